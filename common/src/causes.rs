@@ -3,7 +3,7 @@
 use std::error::Error;
 
 /// Formats `error` with its causes. Skips a cause that the message already ends with.
-pub fn in_full(error: &dyn Error) -> String {
+pub fn error_chain(error: &dyn Error) -> String {
     let mut message = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
@@ -35,7 +35,10 @@ mod tests {
     #[test]
     fn causes_are_appended_without_duplicates() {
         let error = Outer(Inner(io::Error::other("input/output error")));
-        assert_eq!(in_full(&error), "the log cannot be read: a sector is gone: input/output error");
-        assert_eq!(in_full(&io::Error::other(error)), "the log cannot be read: a sector is gone: input/output error");
+        assert_eq!(error_chain(&error), "the log cannot be read: a sector is gone: input/output error");
+        assert_eq!(
+            error_chain(&io::Error::other(error)),
+            "the log cannot be read: a sector is gone: input/output error"
+        );
     }
 }

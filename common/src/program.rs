@@ -90,12 +90,12 @@ pub fn run_daemonizing(command: &mut Command) -> io::Result<Output> {
 
 /// The path of a program that is installed beside this one. After an upgrade the path of the running program ends in
 /// ` (deleted)`, which this replaces too.
-pub fn sibling(name: &str) -> std::path::PathBuf {
+pub fn sibling_binary(name: &str) -> std::path::PathBuf {
     std::env::current_exe().unwrap_or_else(|_| "/usr/bin/hostd".into()).with_file_name(name)
 }
 
 /// A standard input with this content. Unlike a pipe, it cannot block the caller.
-pub fn input(content: &[u8]) -> io::Result<Stdio> {
+pub fn stdin_from_bytes(content: &[u8]) -> io::Result<Stdio> {
     let mut file = memory_file()?;
     file.write_all(content)?;
     file.rewind().map(|()| file.into())
@@ -124,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn streams_larger_than_a_pipe_and_the_status_are_returned() {
         let content = vec![b'x'; 1 << 20];
-        let (command, stdin) = (|| shell("cat >&2; printf done; exit 3"), || input(&content).unwrap());
+        let (command, stdin) = (|| shell("cat >&2; printf done; exit 3"), || stdin_from_bytes(&content).unwrap());
         let outputs = [
             run(command().stdin(stdin()), never_cancel).unwrap(),
             run_daemonizing(command().stdin(stdin())).unwrap(),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::{HostId, Seq};
 
 use crate::types::LogId;
@@ -28,15 +28,17 @@ pub struct PullRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullResponse {
-    pub what: Committed,
-    pub outlook: MembershipView,
+    #[serde(rename = "what")]
+    pub committed: Committed,
+    #[serde(rename = "outlook")]
+    pub membership_view: MembershipView,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committed {
     /// Consecutive batches. Each refers to its predecessor, so appending them verifies the chain. `head` is the
     /// member's applied seq.
-    Batches { batches: Vec<Arc<SealedBatch>>, head: Seq },
+    Batches { batches: Vec<Arc<EncodedBatch>>, head: Seq },
     /// The manifest of the member's snapshot, if the puller is too far behind or needs trimmed batches.
     Snapshot {
         #[serde(with = "serde_bytes")]
@@ -51,12 +53,13 @@ pub struct MembershipView {
     pub voters: Vec<HostId>,
     pub learners: Vec<HostId>,
     /// The committed entry that defined this membership.
-    pub since: Option<LogId>,
+    #[serde(rename = "since")]
+    pub membership_log_id: Option<LogId>,
 }
 
 impl MembershipView {
     /// Whether `host`, which was a member as of `until`, has been removed since.
     pub(crate) fn ends_membership_of(&self, host: HostId, until: Option<LogId>) -> bool {
-        self.since > until && !self.voters.contains(&host) && !self.learners.contains(&host)
+        self.membership_log_id > until && !self.voters.contains(&host) && !self.learners.contains(&host)
     }
 }

@@ -12,11 +12,11 @@ pub const MAX_COMMANDS_PER_MESSAGE: usize = 256;
 pub struct EncodedCommand(#[serde(with = "serde_bytes")] Vec<u8>);
 
 impl EncodedCommand {
-    pub fn of(request: &Request) -> EncodedCommand {
+    pub fn from_request(request: &Request) -> EncodedCommand {
         EncodedCommand(codec::encode(request))
     }
 
-    pub fn bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.0.len()
     }
 }

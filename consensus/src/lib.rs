@@ -19,7 +19,7 @@
 //!
 //! docs/design/log.md describes the purpose of each store, and docs/protocol/consensus.md how a command is committed.
 //!
-//! Start reading at [`node::NodeOn::propose`], and at [`store::Store::open`] for the on-disk state.
+//! Start reading at [`node::RaftNode::propose`], and at [`store::Store::open`] for the on-disk state.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 

@@ -19,6 +19,8 @@ use statemachine::codec;
 use statemachine::ids::BootId;
 use thiserror::Error;
 
+const MIN_DISTINCT_UUID_DIGITS: usize = 3;
+
 const UUID_TEXT_BYTES: usize = 36;
 const PLACEHOLDER_BOARD_UUID: &str = "03000200-0400-0500-0006-000700080009";
 const NET_ADDR_PERM: &str = "0";
@@ -41,7 +43,7 @@ pub enum MachineError {
          or this is the original with replaced hardware: `systemctl stop hostd && quorate host store adopt && \
          systemctl start hostd`. Adopt a restored backup only while all other voters are up, or if it is the last copy"
     )]
-    Another { data_dir: String, name: String, why: String },
+    DifferentMachine { data_dir: String, name: String, why: String },
     #[error("cannot {operation} {path}: {source}", path = path.display())]
     File { operation: &'static str, path: PathBuf, source: io::Error },
 }
@@ -50,47 +52,55 @@ pub enum MachineError {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hardware {
     /// The SMBIOS UUID of the mainboard or VM.
-    pub board: Option<String>,
+    #[serde(rename = "board")]
+    pub board_uuid: Option<String>,
     /// The permanent MAC addresses of the physical NICs.
-    pub cards: BTreeSet<String>,
+    #[serde(rename = "cards")]
+    pub mac_addresses: BTreeSet<String>,
 }
 
 /// Identifies a file, but not its copies: the inode and the creation time in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct FileIdentity {
     inode: u64,
-    born_ns: i128,
+    #[serde(rename = "born_ns")]
+    birth_time_ns: i128,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+struct MachineRecord {
     boot: BootId,
-    place: FileIdentity,
+    #[serde(rename = "place")]
+    file_identity: FileIdentity,
     hardware: Hardware,
 }
 
 impl Hardware {
     /// Reads the IDs from the sysfs mounted at `sys`.
-    pub fn look(sysfs: &Path) -> Hardware {
+    pub fn detect(sysfs: &Path) -> Hardware {
         let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_lowercase());
-        let board = read(sysfs.join("class/dmi/id/product_uuid")).filter(|board| is_unique_uuid(board));
+        let board_uuid = read(sysfs.join("class/dmi/id/product_uuid")).filter(|board_uuid| is_unique_uuid(board_uuid));
         let links = fs::read_dir(sysfs.join("class/net")).into_iter().flatten().flatten().map(|entry| entry.path());
         // Bridges, taps and bonds have no device, and a random MAC address does not identify the machine.
         let physical_links = links.filter(|link| link.join("device").exists());
         let permanent_mac_links =
             physical_links.filter(|link| read(link.join("addr_assign_type")).as_deref() == Some(NET_ADDR_PERM));
-        Hardware { board, cards: permanent_mac_links.filter_map(|link| read(link.join("address"))).collect() }
+        Hardware {
+            board_uuid,
+            mac_addresses: permanent_mac_links.filter_map(|link| read(link.join("address"))).collect(),
+        }
     }
 
     /// Why `other` cannot be the same machine.
     fn difference_from(&self, other: &Hardware) -> Option<&'static str> {
-        match (&self.board, &other.board) {
+        match (&self.board_uuid, &other.board_uuid) {
             (Some(board), Some(other_board)) => {
                 (board != other_board).then_some("its board has a different SMBIOS UUID")
             }
             _ => {
-                let both_known = !self.cards.is_empty() && !other.cards.is_empty();
-                (both_known && self.cards.is_disjoint(&other.cards)).then_some("it has none of the original NICs")
+                let both_known = !self.mac_addresses.is_empty() && !other.mac_addresses.is_empty();
+                (both_known && self.mac_addresses.is_disjoint(&other.mac_addresses))
+                    .then_some("it has none of the original NICs")
             }
         }
     }
@@ -99,7 +109,7 @@ impl Hardware {
 /// Some vendors give all their boards the same UUID.
 fn is_unique_uuid(board: &str) -> bool {
     let digits: BTreeSet<char> = board.chars().filter(char::is_ascii_hexdigit).collect();
-    board.len() == UUID_TEXT_BYTES && digits.len() > 2 && board != PLACEHOLDER_BOARD_UUID
+    board.len() == UUID_TEXT_BYTES && digits.len() >= MIN_DISTINCT_UUID_DIGITS && board != PLACEHOLDER_BOARD_UUID
 }
 
 /// Fails if the state directory comes from another machine; otherwise records this machine. `name` is for the error
@@ -107,23 +117,23 @@ fn is_unique_uuid(board: &str) -> bool {
 pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> Result<(), MachineError> {
     let path = data_dir.join("identity").join(RECORD_FILE);
     let stored_record = match fs::read(&path) {
-        Ok(bytes) => codec::decode::<Record>(&bytes).ok(),
+        Ok(bytes) => codec::decode::<MachineRecord>(&bytes).ok(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(source) => return Err(MachineError::File { operation: "read", path, source }),
     };
     if let Some(stored_record) = stored_record {
         let file_id = file_id_of(&path)?;
-        let is_restored = stored_record.place != file_id || is_overwritten(data_dir, &path, file_id);
+        let is_restored = stored_record.file_identity != file_id || is_overwritten(data_dir, &path, file_id);
         if stored_record.boot == boot && !is_restored {
             return Ok(());
         }
         let copy_reason =
-            (stored_record.place != file_id).then_some("the directory was copied or restored from a backup");
-        let why =
+            (stored_record.file_identity != file_id).then_some("the directory was copied or restored from a backup");
+        let reason =
             stored_record.hardware.difference_from(hardware).or(copy_reason).filter(|_| stored_record.boot != boot);
-        if let Some(why) = why {
-            let (data_dir, name, why) = (data_dir.display().to_string(), name.to_owned(), why.to_owned());
-            return Err(MachineError::Another { data_dir, name, why });
+        if let Some(reason) = reason {
+            let (data_dir, name, reason) = (data_dir.display().to_string(), name.to_owned(), reason.to_owned());
+            return Err(MachineError::DifferentMachine { data_dir, name, why: reason });
         }
         if is_restored {
             mark_restored(&data_dir.join(STORE_DIR))?;
@@ -139,8 +149,9 @@ fn is_overwritten(data_dir: &Path, record: &Path, file_id: FileIdentity) -> bool
     let modified_ns = |file: &fs::Metadata| to_ns(file.mtime(), file.mtime_nsec());
     let is_backdated =
         |file: fs::Metadata| to_ns(file.ctime(), file.ctime_nsec()) > modified_ns(&file) + TIMESTAMP_TOLERANCE_NS;
-    let is_rewritten =
-        |file: fs::Metadata| file_id.born_ns != 0 && modified_ns(&file) > file_id.born_ns + TIMESTAMP_TOLERANCE_NS;
+    let is_rewritten = |file: fs::Metadata| {
+        file_id.birth_time_ns != 0 && modified_ns(&file) > file_id.birth_time_ns + TIMESTAMP_TOLERANCE_NS
+    };
     fs::metadata(data_dir.join(STORE_DIR).join("meta.redb")).is_ok_and(is_backdated)
         || fs::metadata(record).is_ok_and(is_rewritten)
 }
@@ -170,17 +181,20 @@ fn file_id_of(path: &Path) -> Result<FileIdentity, MachineError> {
     // If the file system has no creation time, only the inode is compared.
     let stat = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok();
     let stat_with_btime = stat.filter(|stat| StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME));
-    let born_ns = stat_with_btime
+    let birth_time_ns = stat_with_btime
         .map_or(0, |stat| i128::from(stat.stx_btime.tv_sec) * 1_000_000_000 + i128::from(stat.stx_btime.tv_nsec));
-    Ok(FileIdentity { inode, born_ns })
+    Ok(FileIdentity { inode, birth_time_ns })
 }
 
 /// The record contains the identity of its own file, so create the file first and rename it last.
 fn write(path: &Path, boot: BootId, hardware: &Hardware) -> Result<(), MachineError> {
     let temporary_path = path.with_extension("new");
     let fill = |file: &mut fs::File| -> io::Result<()> {
-        let record =
-            Record { boot, place: file_id_of(&temporary_path).map_err(io::Error::other)?, hardware: hardware.clone() };
+        let record = MachineRecord {
+            boot,
+            file_identity: file_id_of(&temporary_path).map_err(io::Error::other)?,
+            hardware: hardware.clone(),
+        };
         io::Write::write_all(file, &codec::encode(&record))?;
         // After a stall, or with a file left by a crash, the record would otherwise look overwritten.
         file.metadata().and_then(|it| it.created()).map_or(Ok(()), |created| file.set_modified(created))
@@ -195,7 +209,10 @@ mod tests {
     use uuid::Uuid;
 
     fn machine(board: Option<&str>, cards: &[&str]) -> Hardware {
-        Hardware { board: board.map(str::to_owned), cards: cards.iter().map(|mac| (*mac).to_owned()).collect() }
+        Hardware {
+            board_uuid: board.map(str::to_owned),
+            mac_addresses: cards.iter().map(|mac| (*mac).to_owned()).collect(),
+        }
     }
 
     fn boot(n: u128) -> BootId {

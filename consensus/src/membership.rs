@@ -4,7 +4,7 @@
 //! three, or five if it is configured for five and has enough hosts. Up to four other hosts are standby learners, and
 //! removed hosts leave. A voter is replaced in only two cases: by a reachable learner after it was unreachable for ten
 //! minutes, or by a learner in another failure domain if it shares its domain with a voter. One controller
-//! ([`crate::node::NodeOn::reconcile_membership`]) takes one step at a time, because concurrent changes can leave a
+//! ([`crate::node::RaftNode::reconcile_membership`]) takes one step at a time, because concurrent changes can leave a
 //! permanent joint configuration. If a leader fails halfway through a change, the next leader completes it.
 //!
 //! A witness votes like any host, but transfers the leadership away and is never the only voter. The single voter of a
@@ -36,11 +36,11 @@ pub struct CurrentMembership {
     /// Learners that have nearly all of the log. Promoting any other would stall commits until it caught up.
     pub caught_up: BTreeSet<HostId>,
     /// Hosts that have been unreachable long enough to be replaced as voters.
-    pub gone: BTreeSet<HostId>,
+    pub long_unreachable: BTreeSet<HostId>,
     /// The newest membership entry is not committed yet.
     pub is_changing: bool,
     /// The target voters of a joint configuration.
-    pub joint: Option<BTreeSet<HostId>>,
+    pub joint_target: Option<BTreeSet<HostId>>,
 }
 
 impl CurrentMembership {
@@ -95,7 +95,7 @@ pub(crate) fn plan_with(
     }
     let is_allowed = |step: &MembershipStep| availability.allows(current, step);
     let voter_change = || plan_voter_change(state, current, availability).filter(is_allowed);
-    if current.joint.is_some() {
+    if current.joint_target.is_some() {
         return voter_change();
     }
     let step = plan_leader_transfer(state, current, availability).filter(is_allowed).or_else(voter_change);
@@ -112,12 +112,12 @@ fn plan_voter_change(
     // A committed joint configuration means that the previous leader failed before the second half of a change.
     // Complete it, because until then every commit needs a majority of both configurations (found by the simulation,
     // seed 50).
-    let target_voters = current.joint.clone().unwrap_or_else(|| select_voters(state, current, availability));
-    if (target_voters != current.voters || current.joint.is_some()) && !target_voters.is_empty() {
+    let target_voters = current.joint_target.clone().unwrap_or_else(|| select_voters(state, current, availability));
+    if (target_voters != current.voters || current.joint_target.is_some()) && !target_voters.is_empty() {
         if !target_voters.contains(&current.leader) {
             // A leader that removes itself leaves the site leaderless, so first transfer to a voter of both
             // configurations.
-            let successor = current.voters.intersection(&target_voters).find(|host| availability.responds(**host));
+            let successor = current.voters.intersection(&target_voters).find(|host| availability.is_responding(**host));
             return successor.map(|to| MembershipStep::TransferLeader { to: *to });
         }
         return Some(MembershipStep::SetVoters(target_voters));
@@ -133,17 +133,18 @@ fn plan_leader_transfer(
 ) -> Option<MembershipStep> {
     let is_ready = |id: &HostId| {
         let host = state.hosts.get(id).filter(|_| *id != current.leader && current.caught_up.contains(id));
-        availability.responds(*id) && host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
+        availability.is_responding(*id)
+            && host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
     };
     let is_leaving = |id: &HostId| {
         let in_maintenance =
             state.hosts.get(id).is_some_and(|host| host.administrative == AdministrativeState::Maintenance);
-        in_maintenance || state.shutdowns.contains(id)
+        in_maintenance || state.host_shutdowns.contains(id)
     };
     if state.is_witness(current.leader) {
         // A witness records no liveness changes, so it cannot wait for the log to list a host as alive.
         let is_following =
-            |id: &HostId| *id != current.leader && current.caught_up.contains(id) && availability.responds(*id);
+            |id: &HostId| *id != current.leader && current.caught_up.contains(id) && availability.is_responding(*id);
         let successors = current.voters.iter().copied().filter(|id| is_following(id) && state.hosts.contains(id));
         let successor = successors.min_by_key(|id| (!is_ready(id), is_leaving(id)))?;
         return Some(MembershipStep::TransferLeader { to: successor });
@@ -163,55 +164,61 @@ fn plan_leader_transfer(
 
 /// How a host that is about to be removed stops being a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Release {
+pub enum VoterRemovalPlan {
     /// The host is not a voter.
-    NoVoter,
-    Voters(BTreeSet<HostId>),
+    NotAVoter,
+    SetVoters(BTreeSet<HostId>),
     /// The host is the leader: set these voters, then transfer the leadership to `to`, which removes the host.
-    HandOver {
+    TransferLeader {
         voters: Option<BTreeSet<HostId>>,
         to: HostId,
     },
     /// The host is the only voter and no other host can replace it, so removing it would end the site.
-    Nobody,
+    NoSuccessor,
 }
 
-pub fn release(state: &State, current: &CurrentMembership, host: HostId) -> Release {
-    release_with(state, current, host, &Availability::from_log(state, current))
+pub fn plan_voter_removal(state: &State, current: &CurrentMembership, host: HostId) -> VoterRemovalPlan {
+    plan_voter_removal_with(state, current, host, &Availability::from_log(state, current))
 }
 
-pub(crate) fn release_with(
+pub(crate) fn plan_voter_removal_with(
     state: &State,
     current: &CurrentMembership,
     host: HostId,
     availability: &Availability,
-) -> Release {
+) -> VoterRemovalPlan {
     if !current.voters.contains(&host) {
-        return Release::NoVoter;
+        return VoterRemovalPlan::NotAVoter;
     }
     if host == current.leader {
         let other_voters = current.voters.iter().copied().filter(|voter| *voter != host);
-        if let Some(to) = other_voters.min_by_key(|voter| (!availability.responds(*voter), state.is_witness(*voter))) {
-            return Release::HandOver { voters: None, to };
+        if let Some(to) =
+            other_voters.min_by_key(|voter| (!availability.is_responding(*voter), state.is_witness(*voter)))
+        {
+            return VoterRemovalPlan::TransferLeader { voters: None, to };
         }
         let is_eligible = |learner: &HostId| {
             current.caught_up.contains(learner)
                 && state.hosts.get(learner).is_some_and(|it| is_alive(it) && !it.is_witness())
         };
-        let successor = current.learners().filter(is_eligible).min_by_key(|learner| !availability.stays_up(*learner));
-        return successor.map_or(Release::Nobody, |to| Release::HandOver { voters: Some([host, to].into()), to });
+        let successor =
+            current.learners().filter(is_eligible).min_by_key(|learner| !availability.is_available(*learner));
+        return successor.map_or(VoterRemovalPlan::NoSuccessor, |to| VoterRemovalPlan::TransferLeader {
+            voters: Some([host, to].into()),
+            to,
+        });
     }
     let mut state_without_host = state.clone();
     state_without_host.hosts.remove(&host);
     match select_voters(&state_without_host, current, availability) {
-        target_voters if target_voters.is_empty() => Release::Nobody,
-        target_voters => Release::Voters(target_voters),
+        target_voters if target_voters.is_empty() => VoterRemovalPlan::NoSuccessor,
+        target_voters => VoterRemovalPlan::SetVoters(target_voters),
     }
 }
 
 /// Keeps the voters that are still in the site and fills up from caught-up learners. Shrinks to a single voter if the
 /// site has too few hosts to tolerate a failure.
-fn select_voters(state: &State, current: &CurrentMembership, hosts: &Availability) -> BTreeSet<HostId> {
+fn select_voters(state: &State, current: &CurrentMembership, availability: &Availability) -> BTreeSet<HostId> {
     let existing_voters: BTreeSet<HostId> =
         current.voters.iter().copied().filter(|host| state.hosts.contains(host)).collect();
     if state.hosts.len() < VOTERS_MIN {
@@ -220,22 +227,22 @@ fn select_voters(state: &State, current: &CurrentMembership, hosts: &Availabilit
         let alone = eligible.min_by_key(|host| *host != current.leader);
         return alone.into_iter().collect();
     }
-    let mut selection = VoterSelection { state, current, hosts, voters: existing_voters.clone() };
+    let mut selection = VoterSelection { state, current, availability, voters: existing_voters.clone() };
     let target_count = voter_count(state);
-    while selection.voters.len() > target_count && selection.drop_one() {}
-    while selection.voters.len() < target_count && selection.add_one() {}
+    while selection.voters.len() > target_count && selection.try_remove_voter() {}
+    while selection.voters.len() < target_count && selection.try_add_voter() {}
     // Grow from one to three, or from three to five, in one step: an even number needs a larger quorum and tolerates no
     // more failures.
     let alive_count = state.hosts.iter().filter(|(_, host)| is_alive(host)).count();
     let alone = existing_voters.len() <= 1 && (selection.voters.len() < VOTERS_MIN || alive_count < VOTERS_MIN);
-    let even = selection.voters.len() > existing_voters.len()
+    let would_be_even = selection.voters.len() > existing_voters.len()
         && existing_voters.len() >= VOTERS_MIN
         && selection.voters.len() < target_count;
-    if alone || even {
+    if alone || would_be_even {
         selection.voters = existing_voters.clone();
     }
     if selection.voters == existing_voters {
-        selection.replace_one();
+        selection.replace_voter();
     }
     selection.voters
 }
@@ -251,52 +258,58 @@ fn voter_count(state: &State) -> usize {
 struct VoterSelection<'a> {
     state: &'a State,
     current: &'a CurrentMembership,
-    hosts: &'a Availability,
+    availability: &'a Availability,
     voters: BTreeSet<HostId>,
 }
 
 impl VoterSelection<'_> {
-    fn domain(&self, host: HostId) -> Option<&str> {
+    fn failure_domain(&self, host: HostId) -> Option<&str> {
         let domain = self.state.hosts.get(&host)?.failure_domain.as_str();
         (!domain.is_empty()).then_some(domain)
     }
 
     /// Whether another voter is in this host's failure domain.
-    fn shares_domain(&self, host: HostId) -> bool {
-        let domain = self.domain(host);
-        domain.is_some() && self.voters.iter().any(|other| *other != host && self.domain(*other) == domain)
+    fn shares_failure_domain(&self, host: HostId) -> bool {
+        let domain = self.failure_domain(host);
+        domain.is_some() && self.voters.iter().any(|other| *other != host && self.failure_domain(*other) == domain)
     }
 
     /// The best learner to promote now, preferring one that shares no failure domain with a voter.
-    fn candidate(&self) -> Option<HostId> {
+    fn best_candidate(&self) -> Option<HostId> {
         let is_eligible = |host: &HostId| {
-            let is_reachable = self.hosts.stays_up(*host) && self.state.hosts.get(host).is_some_and(is_alive);
+            let is_reachable =
+                self.availability.is_available(*host) && self.state.hosts.get(host).is_some_and(is_alive);
             is_reachable && self.current.caught_up.contains(host) && !self.voters.contains(host)
         };
-        self.current.learners().filter(is_eligible).min_by_key(|host| (self.shares_domain(*host), *host))
+        self.current.learners().filter(is_eligible).min_by_key(|host| (self.shares_failure_domain(*host), *host))
     }
 
     /// The voter to drop first: one that is down, then one that shares a failure domain, then the newest.
     fn least_needed_voter(&self) -> Option<HostId> {
         let followers = self.voters.iter().copied().filter(|host| *host != self.current.leader);
         followers.max_by_key(|host| {
-            (self.current.gone.contains(host), !self.hosts.stays_up(*host), self.shares_domain(*host), *host)
+            (
+                self.current.long_unreachable.contains(host),
+                !self.availability.is_available(*host),
+                self.shares_failure_domain(*host),
+                *host,
+            )
         })
     }
 
-    fn drop_one(&mut self) -> bool {
+    fn try_remove_voter(&mut self) -> bool {
         self.least_needed_voter().is_some_and(|host| self.voters.remove(&host))
     }
 
-    fn add_one(&mut self) -> bool {
-        self.candidate().is_some_and(|host| self.voters.insert(host))
+    fn try_add_voter(&mut self) -> bool {
+        self.best_candidate().is_some_and(|host| self.voters.insert(host))
     }
 
     /// Replaces a voter that is unreachable or shares a failure domain with a better learner.
-    fn replace_one(&mut self) {
-        let (Some(outgoing), Some(incoming)) = (self.least_needed_voter(), self.candidate()) else { return };
-        let is_gone = self.current.gone.contains(&outgoing);
-        let improves_spread = self.shares_domain(outgoing) && !self.shares_domain(incoming);
+    fn replace_voter(&mut self) {
+        let (Some(outgoing), Some(incoming)) = (self.least_needed_voter(), self.best_candidate()) else { return };
+        let is_gone = self.current.long_unreachable.contains(&outgoing);
+        let improves_spread = self.shares_failure_domain(outgoing) && !self.shares_failure_domain(incoming);
         if is_gone || improves_spread {
             self.voters.remove(&outgoing);
             self.voters.insert(incoming);
@@ -329,7 +342,7 @@ fn plan_learner_addition(state: &State, current: &CurrentMembership) -> Option<M
         return Some(MembershipStep::AddLearner { host: *host, address: candidate.address.clone() });
     }
     // Evict an unreachable learner, whose slot a reachable host needs in order to replace a voter.
-    let unreachable_learner = current.learners().find(|learner| current.gone.contains(learner))?;
+    let unreachable_learner = current.learners().find(|learner| current.long_unreachable.contains(learner))?;
     is_alive(candidate).then_some(MembershipStep::RemoveLearner { host: unreachable_learner })
 }
 
@@ -399,9 +412,9 @@ pub(crate) mod tests {
             voters: ids(voters),
             addresses: all.map(|host| (HostId(*host), address(*host))).collect(),
             caught_up: ids(learners),
-            gone: BTreeSet::new(),
+            long_unreachable: BTreeSet::new(),
             is_changing: false,
-            joint: None,
+            joint_target: None,
         }
     }
 
@@ -458,13 +471,13 @@ pub(crate) mod tests {
     fn a_long_unreachable_voter_is_replaced() {
         let site =
             state(&[(1, Liveness::Alive), (2, Liveness::Alive), (3, Liveness::Unreachable), (4, Liveness::Alive)]);
-        let current = CurrentMembership { gone: ids(&[3]), ..members(&[1, 2, 3], &[4]) };
+        let current = CurrentMembership { long_unreachable: ids(&[3]), ..members(&[1, 2, 3], &[4]) };
         assert_eq!(plan(&site, &current), Some(MembershipStep::SetVoters(ids(&[1, 2, 4]))));
         let late = CurrentMembership { caught_up: BTreeSet::new(), ..current.clone() };
         assert_eq!(plan(&site, &late), None, "a voter without the log would stall commits");
         let after = converge(&site, current);
         assert_eq!(after.learners().collect::<Vec<_>>(), vec![HostId(3)], "it comes back as a learner");
-        let leads = CurrentMembership { gone: ids(&[1]), ..members(&[1, 2, 3], &[4]) };
+        let leads = CurrentMembership { long_unreachable: ids(&[1]), ..members(&[1, 2, 3], &[4]) };
         assert_eq!(plan(&site, &leads), None, "the leader is never unreachable");
     }
 
@@ -476,7 +489,7 @@ pub(crate) mod tests {
         let site = with_domains(state(&hosts), &racks);
         let full = members(&[1, 2, 3], &[4, 5, 6, 7]);
         assert_eq!(plan(&site, &full), None, "every slot is taken by a reachable host");
-        let unreachable_learner = CurrentMembership { gone: ids(&[5]), ..full.clone() };
+        let unreachable_learner = CurrentMembership { long_unreachable: ids(&[5]), ..full.clone() };
         assert_eq!(plan(&site, &unreachable_learner), Some(MembershipStep::RemoveLearner { host: HostId(5) }));
         let free = members(&[1, 2, 3], &[4, 6, 7]);
         let step = MembershipStep::AddLearner { host: HostId(10), address: address(10) };
@@ -550,11 +563,11 @@ pub(crate) mod tests {
     fn a_witness_never_becomes_the_single_voter() {
         let site = with_witness(alive(&[1, 2, 3]), 1);
         let current = members(&[1, 2, 3], &[]);
-        assert_eq!(release(&site, &current, HostId(2)), Release::Voters(ids(&[3])));
+        assert_eq!(plan_voter_removal(&site, &current, HostId(2)), VoterRemovalPlan::SetVoters(ids(&[3])));
         let after = converge(&with_witness(alive(&[1, 3]), 1), current);
         assert_eq!((after.leader, after.voters), (HostId(3), ids(&[3])));
         let two = with_witness(self::site(&[1, 2], 3), 2);
-        assert_eq!(release(&two, &members(&[1], &[2]), HostId(1)), Release::Nobody);
+        assert_eq!(plan_voter_removal(&two, &members(&[1], &[2]), HostId(1)), VoterRemovalPlan::NoSuccessor);
         assert_eq!(plan(&in_maintenance(two, 1), &members(&[1], &[2])), None);
     }
 
@@ -562,7 +575,7 @@ pub(crate) mod tests {
     fn the_single_voter_passes_its_vote_on_before_it_goes_down() {
         let two = || site(&[1, 2], 3);
         let mut shuts_down = two();
-        shuts_down.shutdowns.insert(HostId(1), BootId(Uuid::from_u128(1)));
+        shuts_down.host_shutdowns.insert(HostId(1), BootId(Uuid::from_u128(1)));
         for state in [in_maintenance(two(), 1), shuts_down] {
             let after = converge(&state, members(&[1], &[2]));
             assert_eq!((after.leader, after.voters), (HostId(2), ids(&[2])));
@@ -602,11 +615,11 @@ pub(crate) mod tests {
         let hosts = Availability::new(&state, ids(&[1, 2, 3, 4]));
         let allows = |current: &CurrentMembership, host| {
             let command = statemachine::command::PowerSavingCommand::PowerOff { host: HostId(host) }.into();
-            let (host, outage) = quorum::Outage::of(&command).expect("a power-off is an outage");
-            hosts.check(&state, current, host, outage).is_ok()
+            let (host, outage) = quorum::HostDisruption::from_command(&command).expect("a power-off is an outage");
+            hosts.check_disruption(&state, current, host, outage).is_ok()
         };
         assert!(allows(&current, 4) && !allows(&current, 3));
-        current.joint = Some(ids(&[1, 2, 4]));
+        current.joint_target = Some(ids(&[1, 2, 4]));
         assert!(!allows(&current, 4), "it is becoming a voter");
     }
 
@@ -636,7 +649,8 @@ pub(crate) mod tests {
     fn the_next_leader_completes_an_interrupted_change() {
         let mut state = alive(&[2, 3, 4]);
         state.removed_hosts.insert(HostId(1), Seq(9));
-        let half = CurrentMembership { leader: HostId(2), joint: Some(ids(&[2, 3])), ..members(&[1, 2, 3], &[4]) };
+        let half =
+            CurrentMembership { leader: HostId(2), joint_target: Some(ids(&[2, 3])), ..members(&[1, 2, 3], &[4]) };
         assert_eq!(plan(&state, &half), Some(MembershipStep::SetVoters(ids(&[2, 3]))));
         let removed_leads = CurrentMembership { leader: HostId(1), ..half.clone() };
         assert_eq!(plan(&state, &removed_leads), Some(MembershipStep::TransferLeader { to: HostId(2) }));
@@ -677,20 +691,20 @@ pub(crate) mod tests {
             );
         };
         let hosts = Availability::new(&state, up.clone());
-        while let Some(host) =
-            deleted.filter(|host| hosts.check(&state, &current, *host, quorum::Outage::Removal).is_ok())
+        while let Some(host) = deleted
+            .filter(|host| hosts.check_disruption(&state, &current, *host, quorum::HostDisruption::Removal).is_ok())
         {
-            match release_with(&state, &current, host, &hosts) {
-                Release::Voters(voters) if voters.contains(&current.leader) => current.voters = voters,
-                Release::HandOver { voters, to } => {
+            match plan_voter_removal_with(&state, &current, host, &hosts) {
+                VoterRemovalPlan::SetVoters(voters) if voters.contains(&current.leader) => current.voters = voters,
+                VoterRemovalPlan::TransferLeader { voters, to } => {
                     current.voters = voters.unwrap_or(current.voters);
                     current.leader = to;
                 }
-                Release::NoVoter => {
+                VoterRemovalPlan::NotAVoter => {
                     state.hosts.remove(&host);
                     break;
                 }
-                Release::Voters(_) | Release::Nobody => break,
+                VoterRemovalPlan::SetVoters(_) | VoterRemovalPlan::NoSuccessor => break,
             }
             check(&current);
         }
@@ -720,7 +734,12 @@ pub(crate) mod tests {
                     continue;
                 }
                 for state in &states {
-                    simulate(state.clone(), CurrentMembership { gone: down.clone(), ..current.clone() }, &up, None);
+                    simulate(
+                        state.clone(),
+                        CurrentMembership { long_unreachable: down.clone(), ..current.clone() },
+                        &up,
+                        None,
+                    );
                     for deleted in ids(&all).into_iter().map(Some).chain([None]) {
                         simulate(state.clone(), current.clone(), &up, deleted);
                     }

@@ -47,9 +47,9 @@ pub trait AddressBook: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy)]
 pub struct NetworkLimits {
     /// The timeout for a follower's response to an append, after which its stream is reopened.
-    pub append_answer: Duration,
+    pub append_timeout: Duration,
     /// The timeout from offering a snapshot to its installation.
-    pub snapshot: Duration,
+    pub snapshot_timeout: Duration,
 }
 
 /// The factory for openraft's RPC clients.
@@ -76,10 +76,10 @@ impl Network {
         PeerClient {
             network: self.clone(),
             host: HostId(target),
-            fallback: node.address.clone(),
+            fallback_address: node.address.clone(),
             channel,
-            slot: IdleStreamSlot::default(),
-            reach: Reachability::default(),
+            idle_stream: IdleStreamSlot::default(),
+            reachability: Reachability::default(),
         }
     }
 }
@@ -101,22 +101,22 @@ pub struct PeerClient {
     network: Network,
     host: HostId,
     /// The address in the membership entry, for a host that the fold does not know yet.
-    fallback: String,
+    fallback_address: String,
     channel: Channel,
     /// Holds the long-lived stream between two openraft sessions.
-    slot: IdleStreamSlot,
+    idle_stream: IdleStreamSlot,
     /// Tracks responses to heartbeats, for logging.
-    reach: Reachability,
+    reachability: Reachability,
 }
 
 impl PeerClient {
     fn peer(&self) -> Result<Peer, TransportError> {
         // openraft panics if a node connects to itself (see its FAQ), so return an error instead.
-        if self.host == self.network.transport.local() {
+        if self.host == self.network.transport.local_host() {
             let why = "a host does not send Raft messages to itself".to_owned();
             return Err(TransportError::Unreachable { host: self.host, why });
         }
-        let address = self.network.addresses.address(self.host).unwrap_or_else(|| self.fallback.clone());
+        let address = self.network.addresses.address(self.host).unwrap_or_else(|| self.fallback_address.clone());
         Ok(Peer { host: self.host, address })
     }
 
@@ -134,7 +134,7 @@ impl PeerClient {
 /// Maps our errors for openraft, which backs off after `Unreachable` and retries any other error immediately.
 fn rpc_error<R: AsyncRuntime>(error: TransportError) -> RPCError<TypeConfig<R>> {
     match error {
-        TransportError::Unreachable { .. } | TransportError::Refused { .. } => Unreachable::new(&error).into(),
+        TransportError::Unreachable { .. } | TransportError::Rejected { .. } => Unreachable::new(&error).into(),
         _ => NetworkError::new(&error).into(),
     }
 }
@@ -170,12 +170,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
     {
         async move {
             // A heartbeat can fail in several places, so a missing response is detected when the next one is sent.
-            let reachability = (self.channel == Channel::Heartbeats).then(|| self.reach.clone());
+            let reachability = (self.channel == Channel::Heartbeats).then(|| self.reachability.clone());
             if let Some(reachability) = &reachability {
                 reachability.on_send(self.host, Instant::now());
             }
             let peer = self.peer().map_err(rpc_error)?;
-            let cached_stream = self.slot.take();
+            let cached_stream = self.idle_stream.take();
             let stream = match cached_stream {
                 Some(stream) => stream,
                 None => {
@@ -186,9 +186,9 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
             // openraft sends the next heartbeat only when this one ends. An append may wait for the follower's disk.
             let response_timeout = match self.channel {
                 Channel::Heartbeats => option.hard_ttl(),
-                _ => self.network.limits.append_answer.max(option.soft_ttl()),
+                _ => self.network.limits.append_timeout.max(option.soft_ttl()),
             };
-            let responses = exchange::exchange(self.host, self.slot.clone(), stream, input, response_timeout);
+            let responses = exchange::exchange(self.host, self.idle_stream.clone(), stream, input, response_timeout);
             let Some(reachability) = reachability else { return Ok(responses) };
             let host = self.host;
             let record_response = move |result: &Result<_, _>| {
@@ -206,7 +206,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        self.call(Channel::Vote, &VoteMessage::of(request), option.soft_ttl()).await.map_err(rpc_error)
+        self.call(Channel::Vote, &VoteMessage::from_request(request), option.soft_ttl()).await.map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -214,7 +214,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        self.call(Channel::PreVote, &VoteMessage::of(request), option.soft_ttl()).await.map_err(rpc_error)
+        self.call(Channel::PreVote, &VoteMessage::from_request(request), option.soft_ttl()).await.map_err(rpc_error)
     }
 
     async fn full_snapshot(
@@ -226,12 +226,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
         let address = self.network.address.clone();
         let offer = SnapshotOffer { address, vote, manifest: snapshot.snapshot.manifest.encode() };
-        let offer_call = self.call(Channel::SnapshotOffer, &offer, self.network.limits.snapshot);
+        let offer_call = self.call(Channel::SnapshotOffer, &offer, self.network.limits.snapshot_timeout);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             result = offer_call => result.map_err(|error| match error {
-                TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
+                TransportError::Unreachable { .. } | TransportError::Rejected { .. } => {
                     StreamingError::Unreachable(Unreachable::new(&error))
                 }
                 _ => StreamingError::Network(NetworkError::new(&error)),

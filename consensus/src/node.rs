@@ -9,7 +9,7 @@
 //! - [`restored`]: keeps a host with a restored store out of quorums until it has caught up.
 //! - [`status`]: status and metrics.
 //!
-//! Start at [`NodeOn::bootstrap`] for the first host of a site and [`NodeOn::start`] for every other start.
+//! Start at [`RaftNode::bootstrap`] for the first host of a site and [`RaftNode::start`] for every other start.
 
 pub mod config;
 mod forward;
@@ -40,11 +40,11 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use self::config::{NodeConfig, Timers};
-pub use self::guard::GuardReport;
+pub use self::guard::RaftHealthReport;
 pub use self::handler::PeerHandler;
 pub use self::members::MemberError;
 pub use self::reads::ReadError;
-use self::restored::LogTrust;
+use self::restored::LogVerification;
 pub use self::status::{NodeMetrics, NodeStatus, PeerMetrics, Role};
 use crate::decider::{Decider, DeciderLimits, Leadership, ProposeError};
 use crate::feed::MembershipView;
@@ -54,8 +54,8 @@ use crate::network::{AddressBook, Network, NetworkLimits};
 use crate::pki::{Identity, PkiError};
 use crate::platform::Platform;
 use crate::store::event_store::EventStore;
-use crate::store::health::Health;
-use crate::store::history::History;
+use crate::store::health::StoreHealth;
+use crate::store::history::StateHistory;
 use crate::store::snapshot::Snapshots;
 use crate::store::state_machine::StateMachine;
 use crate::store::{CloseSignal, Store, StoreError};
@@ -65,9 +65,9 @@ use crate::transport::quic::{QuicError, QuicTransport};
 use crate::transport::{Peer, Transport};
 use crate::types::{LogId, PeerAddress, TokioRuntime, TypeConfig};
 
-/// The production node. A simulation uses [`NodeOn`] with its own runtime.
-pub type Node = NodeOn<TokioRuntime>;
-pub(crate) type RaftOn<R> = Raft<TypeConfig<R>, StateMachine>;
+/// The production node. A simulation uses [`RaftNode`] with its own runtime.
+pub type Node = RaftNode<TokioRuntime>;
+pub(crate) type RaftHandle<R> = Raft<TypeConfig<R>, StateMachine>;
 
 /// How long the first host waits to elect itself.
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,31 +93,31 @@ pub enum NodeError {
 }
 
 /// A handle to the Raft node. Clones are cheap and refer to the same node.
-pub struct NodeOn<R: AsyncRuntime> {
-    inner: Arc<Inner<R>>,
+pub struct RaftNode<R: AsyncRuntime> {
+    inner: Arc<NodeInner<R>>,
 }
 
-impl<R: AsyncRuntime> Clone for NodeOn<R> {
+impl<R: AsyncRuntime> Clone for RaftNode<R> {
     fn clone(&self) -> Self {
-        NodeOn { inner: self.inner.clone() }
+        RaftNode { inner: self.inner.clone() }
     }
 }
 
-pub(crate) struct Inner<R: AsyncRuntime> {
+pub(crate) struct NodeInner<R: AsyncRuntime> {
     host: HostId,
     config: NodeConfig,
     platform: Platform,
     transport: Arc<dyn Transport>,
-    raft: RaftOn<R>,
+    raft: RaftHandle<R>,
     fold: watch::Receiver<Arc<Fold>>,
     events: Arc<EventStore>,
-    history: History,
+    history: StateHistory,
     snapshots: Arc<Snapshots>,
-    health: Arc<Health>,
+    health: Arc<StoreHealth>,
     closing: CloseSignal,
     decider: Decider,
     /// Commands that wait to be forwarded to the leader.
-    lanes: forward::Lanes,
+    forward_queues: forward::ForwardQueues,
     /// Reads that wait for a ReadIndex round.
     reads: mpsc::Sender<reads::PendingRead>,
     service: RaftService<R, StateMachine>,
@@ -126,19 +126,19 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     /// The boottime in milliseconds of the last append or heartbeat from a leader, and of the last pull response from a
     /// member that knows the leader.
     leader_contact_ms: AtomicU64,
-    pulled_ms: AtomicU64,
+    last_pull_ms: AtomicU64,
     /// The membership as members report it, while this host is not a member.
-    outlook: watch::Sender<Option<MembershipView>>,
+    membership_view: watch::Sender<Option<MembershipView>>,
     /// The newest known membership entry that excludes this host. It overrides older entries in the local log.
-    left: Mutex<Option<LogId>>,
+    removed_at_log_id: Mutex<Option<LogId>>,
     /// On the leader, the boottime in milliseconds since which each host has been unreachable.
     unreachable_since_ms: Mutex<BTreeMap<HostId, u64>>,
-    /// See [`NodeOn::set_may_vote_alone`].
-    may_vote_alone: AtomicBool,
-    log_trust: Mutex<LogTrust>,
+    /// See [`RaftNode::set_allows_single_voter`].
+    allows_single_voter: AtomicBool,
+    log_verification: Mutex<LogVerification>,
     /// One membership change, or one command that takes a host down, at a time.
-    membership: tokio::sync::Mutex<()>,
-    guard: Mutex<GuardReport>,
+    membership_lock: tokio::sync::Mutex<()>,
+    health_report: Mutex<RaftHealthReport>,
     stop: CancellationToken,
 }
 
@@ -195,45 +195,57 @@ impl Node {
     /// log entry. A witness is not trusted with this, and a host that has a leader is still a member.
     pub fn is_rejected_as_removed(&self) -> bool {
         self.status().leader.is_none()
-            && self.inner.transport.removal_reporters().into_iter().any(|host| !self.fold().state.is_vote_only(host))
+            && self
+                .inner
+                .transport
+                .removal_reporters()
+                .into_iter()
+                .any(|host| !self.fold().state.is_restricted_witness(host))
     }
 }
 
-impl<R: AsyncRuntime> NodeOn<R> {
+impl<R: AsyncRuntime> RaftNode<R> {
     /// Starts a node on a given platform and transport, for the simulation and tests.
     pub async fn start_on(
         config: NodeConfig,
         platform: Platform,
         transport: Arc<dyn Transport>,
-    ) -> Result<NodeOn<R>, NodeError> {
-        let host = transport.local();
+    ) -> Result<RaftNode<R>, NodeError> {
+        let host = transport.local_host();
         let is_restored = platform.disk.exists(&config.data_dir.join(RESTORED_MARKER)).map_err(StoreError::from)?;
-        let raft_config = config.raft().map_err(NodeError::Timers)?;
+        let raft_config = config.raft_config().map_err(NodeError::Timers)?;
         let raft_config = Arc::new(openraft::Config { enable_elect: !is_restored, ..raft_config });
         let store = Store::open_with(platform.clone(), &config.data_dir, config.store.clone()).await?;
         let fold = store.fold;
         let addresses = Arc::new(Addresses { fold: fold.clone(), members: Mutex::default() });
         let limits = NetworkLimits {
-            append_answer: Duration::from_millis(2 * config.timers.election_max_ms),
-            snapshot: Duration::from_millis(config::SNAPSHOT_TIMEOUT_MS),
+            append_timeout: Duration::from_millis(2 * config.timers.election_max_ms),
+            snapshot_timeout: Duration::from_millis(config::SNAPSHOT_TIMEOUT_MS),
         };
         let network = Network::new(transport.clone(), addresses.clone(), config.address.clone(), limits);
         // Unboxed, this future would be part of every caller's future, and overflow the stacks of unoptimised tests.
         let raft = Box::pin(Raft::new(host.0, raft_config, network, store.log, store.state_machine))
             .await
             .map_err(|error| NodeError::Core { why: error.to_string() })?;
-        let limits = DeciderLimits { entry: config.propose_timeout() };
+        let limits = DeciderLimits { entry_timeout: config.propose_timeout() };
         let (reads, reads_rx) = mpsc::channel(reads::READ_QUEUE_CAPACITY);
-        let (outlook, outlook_rx) = watch::channel(None);
+        let (membership_view, membership_view_rx) = watch::channel(None);
         let started_ms = platform.clock.boottime_ns() / 1_000_000;
         let stop = CancellationToken::new();
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(NodeInner {
             host,
-            lanes: forward::Lanes::default(),
+            forward_queues: forward::ForwardQueues::default(),
             reads,
-            decider: Decider::start(&stop, raft.clone(), fold.clone(), outlook_rx, platform.clock.clone(), limits),
+            decider: Decider::start(
+                &stop,
+                raft.clone(),
+                fold.clone(),
+                membership_view_rx,
+                platform.clock.clone(),
+                limits,
+            ),
             service: RaftService::new(raft.clone(), store.snapshot_files, transport.clone()),
-            history: History::new(platform.clone(), store.snapshots.clone(), store.events.clone()),
+            history: StateHistory::new(platform.clone(), store.snapshots.clone(), store.events.clone()),
             snapshots: store.snapshots,
             events: store.events,
             health: store.health,
@@ -246,27 +258,31 @@ impl<R: AsyncRuntime> NodeOn<R> {
             addresses,
             peer_handler: RwLock::default(),
             leader_contact_ms: AtomicU64::new(started_ms),
-            pulled_ms: AtomicU64::new(0),
-            outlook,
-            left: Mutex::default(),
+            last_pull_ms: AtomicU64::new(0),
+            membership_view,
+            removed_at_log_id: Mutex::default(),
             unreachable_since_ms: Mutex::default(),
-            may_vote_alone: AtomicBool::new(true),
-            log_trust: Mutex::new(if is_restored { LogTrust::Unverified } else { LogTrust::Complete }),
-            membership: tokio::sync::Mutex::default(),
-            guard: Mutex::default(),
+            allows_single_voter: AtomicBool::new(true),
+            log_verification: Mutex::new(if is_restored {
+                LogVerification::Unverified
+            } else {
+                LogVerification::Complete
+            }),
+            membership_lock: tokio::sync::Mutex::default(),
+            health_report: Mutex::default(),
             stop,
         });
         inner.transport.serve(Arc::new(handler::NodeHandler::new(&inner)));
         tasks::spawn("raft-guard", &inner.stop, guard::monitor(Arc::downgrade(&inner)));
         let read_rounds = reads::batch_read_rounds(Arc::downgrade(&inner), reads_rx);
         tasks::spawn("raft-reads", &inner.stop, read_rounds);
-        let pull_loop = pull::pull_while_outside(Arc::downgrade(&inner));
+        let pull_loop = pull::run_pull_loop(Arc::downgrade(&inner));
         tasks::spawn("raft-pull", &inner.stop, pull_loop);
         if is_restored {
             let rejoin_task = inner.stop.clone().run_until_cancelled_owned(restored::rejoin(Arc::downgrade(&inner)));
             tasks::spawn_job("raft-rejoin", async move { rejoin_task.await.unwrap_or_default() });
         }
-        Ok(NodeOn { inner })
+        Ok(RaftNode { inner })
     }
 
     /// Makes this host the only voter of a new cluster and proposes the first command.
@@ -319,7 +335,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
     }
 
     /// Access to past states.
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &StateHistory {
         &self.inner.history
     }
 
@@ -342,7 +358,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
     }
 }
 
-impl<R: AsyncRuntime> Inner<R> {
+impl<R: AsyncRuntime> NodeInner<R> {
     fn peer(&self, host: HostId) -> Option<Peer> {
         self.cache_member_addresses();
         self.addresses.address(host).map(|address| Peer { host, address })
@@ -358,10 +374,10 @@ impl<R: AsyncRuntime> Inner<R> {
 
     /// The current leadership. A leader that has been silent for two election timeouts counts as unknown: openraft
     /// still reports it, because a failed pre-vote changes nothing.
-    fn leadership_now(&self) -> Leadership {
+    fn current_leadership(&self) -> Leadership {
         let leadership = *self.decider.leadership().borrow();
-        let since_pull_ms = self.boottime_ms().saturating_sub(self.pulled_ms.load(Ordering::Relaxed));
-        let silence_ms = self.silence_ms().min(since_pull_ms);
+        let since_pull_ms = self.boottime_ms().saturating_sub(self.last_pull_ms.load(Ordering::Relaxed));
+        let silence_ms = self.ms_since_leader_contact().min(since_pull_ms);
         match leadership {
             Leadership::Following { .. } if silence_ms > 2 * self.config.timers.election_max_ms => {
                 Leadership::Following { leader: None }
@@ -371,12 +387,12 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     /// The time since the last append from a leader.
-    fn silence_ms(&self) -> u64 {
+    fn ms_since_leader_contact(&self) -> u64 {
         self.boottime_ms().saturating_sub(self.leader_contact_ms.load(Ordering::Relaxed))
     }
 
-    fn leader_now(&self) -> Option<HostId> {
-        match self.leadership_now() {
+    fn current_leader(&self) -> Option<HostId> {
+        match self.current_leadership() {
             Leadership::Leading { .. } => Some(self.host),
             Leadership::Following { leader } => leader,
         }

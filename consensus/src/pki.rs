@@ -1,7 +1,7 @@
 //! The site's CA, and the host identity in certificates.
 //!
 //! A host authenticates with a certificate from this site's CA for the name `host-<id>.<site>.quorate`
-//! ([`server_name`]). The client verifies that name and the server reads it ([`PeerName::of_certificate`]), so a
+//! ([`server_name`]). The client verifies that name and the server reads it ([`PeerName::from_certificate`]), so a
 //! connection cannot reach the wrong host or site by accident. The CA key is a file on voters only; the log has only
 //! fingerprints and serial numbers, never this key. Files and TLS settings are in [`identity`].
 //!
@@ -11,7 +11,7 @@
 //! Users may add the CA to their browsers, so a name constraint limits it to the site's hosts ([`host_name_constraints`], ADR
 //! 27).
 //!
-//! Start at [`ClusterCa::create`], then [`ClusterCa::sign_request`].
+//! Start at [`SiteCa::create`], then [`SiteCa::sign_request`].
 
 pub mod encryption;
 pub mod identity;
@@ -32,8 +32,8 @@ use statemachine::{HostId, SiteId};
 use thiserror::Error;
 use x509_parser::extensions::GeneralName;
 
-pub use identity::{Clients, Identity};
-pub use validity::{Validity, WrongTime};
+pub use identity::{ClientAuth, Identity};
+pub use validity::{Validity, ValidityError};
 
 const SERIAL_HASH_BITS: u8 = 0x3f;
 const SERIAL_POSITIVE_PREFIX: u8 = 0x40;
@@ -54,7 +54,7 @@ const MAX_X509_TIME_MS: u64 = 253_402_300_799_000;
 #[derive(Debug, Error)]
 pub enum PkiError {
     #[error("cannot create a certificate or key")]
-    Make(#[source] rcgen::Error),
+    Generate(#[source] rcgen::Error),
     #[error("the signing request is invalid: it does not parse, or it is not signed by its own key")]
     BadRequest(#[source] rcgen::Error),
     #[error("the signing request has the invalid name {name}")]
@@ -80,11 +80,11 @@ pub enum PkiError {
 
 /// The DNS name in a host's certificate, which its peers verify.
 pub fn server_name(site: SiteId, host: HostId) -> String {
-    format!("host-{host}.{}", domain(site))
+    format!("host-{host}.{}", site_dns_domain(site))
 }
 
 /// The DNS domain that contains exactly the site's hosts.
-fn domain(site: SiteId) -> String {
+fn site_dns_domain(site: SiteId) -> String {
     format!("{site}.quorate")
 }
 
@@ -97,7 +97,7 @@ pub struct PeerName {
 
 impl PeerName {
     /// Reads the host's name from a certificate. Does not verify the chain, which TLS must have done.
-    pub fn of_certificate(der: &[u8]) -> Result<PeerName, PkiError> {
+    pub fn from_certificate(der: &[u8]) -> Result<PeerName, PkiError> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der)
             .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
         let names = certificate
@@ -124,7 +124,7 @@ impl PeerName {
 
 /// Fingerprint of a certificate: blake3 over its DER.
 pub fn certificate_fingerprint(der: &[u8]) -> Fingerprint {
-    Fingerprint::of(der)
+    Fingerprint::compute(der)
 }
 
 /// A host's key pair, before and after it has a certificate.
@@ -135,11 +135,11 @@ pub struct HostKey {
 impl HostKey {
     /// A new P-384 key from the system's randomness.
     pub fn generate() -> Result<HostKey, PkiError> {
-        Ok(HostKey { pair: KeyPair::generate().map_err(PkiError::Make)? })
+        Ok(HostKey { pair: KeyPair::generate().map_err(PkiError::Generate)? })
     }
 
     pub fn from_pem(pem: &str) -> Result<HostKey, PkiError> {
-        Ok(HostKey { pair: KeyPair::from_pem(pem).map_err(PkiError::Make)? })
+        Ok(HostKey { pair: KeyPair::from_pem(pem).map_err(PkiError::Generate)? })
     }
 
     pub fn to_pem(&self) -> String {
@@ -148,22 +148,22 @@ impl HostKey {
 
     /// blake3 of the DER SubjectPublicKeyInfo: what `HostCandidate.public_key` holds.
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.pair.subject_public_key_info())
+        Fingerprint::compute(&self.pair.subject_public_key_info())
     }
 
     /// A certificate signing request in PEM. It requests no names, because the signer chooses them.
     pub fn signing_request(&self) -> Result<String, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name("quorate host".to_owned());
-        let request = params.serialize_request(&self.pair).map_err(PkiError::Make)?;
-        request.pem().map_err(PkiError::Make)
+        let request = params.serialize_request(&self.pair).map_err(PkiError::Generate)?;
+        request.pem().map_err(PkiError::Generate)
     }
 }
 
 /// blake3 of the public key that a signing request proves possession of.
 pub fn request_fingerprint(request_pem: &str) -> Result<Fingerprint, PkiError> {
     let request = CertificateSigningRequestParams::from_pem(request_pem).map_err(PkiError::BadRequest)?;
-    Ok(Fingerprint::of(&request.public_key.subject_public_key_info()))
+    Ok(Fingerprint::compute(&request.public_key.subject_public_key_info()))
 }
 
 /// An issued certificate, with the attributes that are recorded in the log.
@@ -177,19 +177,19 @@ pub struct IssuedCertificate {
 }
 
 /// The CA of one site, with its key.
-pub struct ClusterCa {
+pub struct SiteCa {
     site: SiteId,
     certificate_pem: String,
     key_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl ClusterCa {
+impl SiteCa {
     /// Creates the CA of a new site.
-    pub fn create(site: SiteId, now_ms: u64) -> Result<ClusterCa, PkiError> {
-        ClusterCa::self_signed(
+    pub fn create(site: SiteId, now_ms: u64) -> Result<SiteCa, PkiError> {
+        SiteCa::self_signed(
             site,
-            KeyPair::generate().map_err(PkiError::Make)?,
+            KeyPair::generate().map_err(PkiError::Generate)?,
             Some(host_name_constraints(site)),
             now_ms,
         )
@@ -197,11 +197,11 @@ impl ClusterCa {
 
     /// Returns the same CA with a certificate that expires later. The key and the name are unchanged, so the old and
     /// the new certificate each validate what the other signed.
-    pub fn renewed(&self, now_ms: u64) -> Result<ClusterCa, PkiError> {
-        let key = KeyPair::from_pem(&self.key_pem).map_err(PkiError::Make)?;
+    pub fn renewed(&self, now_ms: u64) -> Result<SiteCa, PkiError> {
+        let key = KeyPair::from_pem(&self.key_pem).map_err(PkiError::Generate)?;
         // A CA from an earlier release has no name constraints, and may have signed other names.
         let name_constraints = has_name_constraints(&self.certificate_pem)?.then(|| host_name_constraints(self.site));
-        ClusterCa::self_signed(self.site, key, name_constraints, now_ms)
+        SiteCa::self_signed(self.site, key, name_constraints, now_ms)
     }
 
     fn self_signed(
@@ -209,7 +209,7 @@ impl ClusterCa {
         key: KeyPair,
         name_constraints: Option<NameConstraints>,
         now_ms: u64,
-    ) -> Result<ClusterCa, PkiError> {
+    ) -> Result<SiteCa, PkiError> {
         let mut params = CertificateParams::default();
         params.name_constraints = name_constraints;
         params.distinguished_name = common_name(format!("Quorate site {site}"));
@@ -219,15 +219,15 @@ impl ClusterCa {
         let serial = serial_of(&key.subject_public_key_info(), HostId(0), now_ms);
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         set_validity(&mut params, CA_NOT_BEFORE_MS.min(now_ms), now_ms.saturating_add(CA_LIFETIME_MS));
-        let certificate = params.self_signed(&key).map_err(PkiError::Make)?;
-        ClusterCa::from_pem(site, certificate.pem(), key.serialize_pem())
+        let certificate = params.self_signed(&key).map_err(PkiError::Generate)?;
+        SiteCa::from_pem(site, certificate.pem(), key.serialize_pem())
     }
 
     /// Loads the CA from its certificate and key.
-    pub fn from_pem(site: SiteId, certificate_pem: String, key_pem: String) -> Result<ClusterCa, PkiError> {
-        let key = KeyPair::from_pem(&key_pem).map_err(PkiError::Make)?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key).map_err(PkiError::Make)?;
-        Ok(ClusterCa { site, certificate_pem, key_pem, issuer })
+    pub fn from_pem(site: SiteId, certificate_pem: String, key_pem: String) -> Result<SiteCa, PkiError> {
+        let key = KeyPair::from_pem(&key_pem).map_err(PkiError::Generate)?;
+        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key).map_err(PkiError::Generate)?;
+        Ok(SiteCa { site, certificate_pem, key_pem, issuer })
     }
 
     pub fn site(&self) -> SiteId {
@@ -245,7 +245,7 @@ impl ClusterCa {
 
     /// blake3 of the CA's public key, as in `SiteInit.ca` and join tokens.
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.issuer.key().subject_public_key_info())
+        Fingerprint::compute(&self.issuer.key().subject_public_key_info())
     }
 
     /// Issues a certificate for `host` at `addresses` to the key of this request.
@@ -262,7 +262,7 @@ impl ClusterCa {
         request.params = self.host_params(host, addresses, now_ms)?;
         let serial = serial_of(&public_key, host, now_ms);
         request.params.serial_number = Some(SerialNumber::from_slice(&serial));
-        let certificate = request.signed_by(&self.issuer).map_err(PkiError::Make)?;
+        let certificate = request.signed_by(&self.issuer).map_err(PkiError::Generate)?;
         Ok(IssuedCertificate {
             certificate_pem: certificate.pem(),
             serial: HEXLOWER.encode(&serial),
@@ -292,12 +292,15 @@ pub fn certificate_key_fingerprint(certificate_pem: &str) -> Result<Fingerprint,
     let (_, pem) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes())
         .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
     let certificate = pem.parse_x509().map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
-    Ok(Fingerprint::of(certificate.public_key().raw))
+    Ok(Fingerprint::compute(certificate.public_key().raw))
 }
 
 /// Limits the CA to the DNS names of its hosts. IP addresses are unconstrained, because a host may have any.
 fn host_name_constraints(site: SiteId) -> NameConstraints {
-    NameConstraints { permitted_subtrees: vec![GeneralSubtree::DnsName(domain(site))], excluded_subtrees: Vec::new() }
+    NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::DnsName(site_dns_domain(site))],
+        excluded_subtrees: Vec::new(),
+    }
 }
 
 fn has_name_constraints(certificate_pem: &str) -> Result<bool, PkiError> {
@@ -354,14 +357,14 @@ mod tests {
 
     #[test]
     fn an_issued_certificate_names_its_host_and_the_joiner_can_check_the_ca() {
-        let ca = ClusterCa::create(site(), NOW_MS).unwrap();
+        let ca = SiteCa::create(site(), NOW_MS).unwrap();
         let key = HostKey::generate().unwrap();
         let request = key.signing_request().unwrap();
         let addresses = ["192.0.2.7".parse().unwrap(), "2001:db8::7".parse().unwrap()];
         let issued = ca.sign_request(&request, HostId(12), &addresses, NOW_MS).unwrap();
 
         let (_, pem) = x509_parser::pem::parse_x509_pem(issued.certificate_pem.as_bytes()).unwrap();
-        assert_eq!(PeerName::of_certificate(&pem.contents).unwrap(), PeerName { site: site(), host: HostId(12) });
+        assert_eq!(PeerName::from_certificate(&pem.contents).unwrap(), PeerName { site: site(), host: HostId(12) });
         assert_eq!(issued.fingerprint, certificate_fingerprint(&pem.contents));
         assert_eq!(certificate_key_fingerprint(&issued.certificate_pem).unwrap(), key.fingerprint());
         assert_eq!(request_fingerprint(&request).unwrap(), key.fingerprint());
@@ -370,7 +373,7 @@ mod tests {
     }
 
     /// Whether a browser that trusts `ca` accepts a certificate for `made_for` at the name `requested`.
-    fn is_trusted(ca: &ClusterCa, made_for: &str, requested: &str) -> bool {
+    fn is_trusted(ca: &SiteCa, made_for: &str, requested: &str) -> bool {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([made_for.to_owned()]).unwrap();
         set_validity(&mut params, NOW_MS, NOW_MS + DAY_MS);
@@ -386,8 +389,8 @@ mod tests {
 
     #[test]
     fn the_ca_is_trusted_only_for_host_names() {
-        let bound = ClusterCa::create(site(), NOW_MS).unwrap();
-        let former = ClusterCa::self_signed(site(), KeyPair::generate().unwrap(), None, NOW_MS).unwrap();
+        let bound = SiteCa::create(site(), NOW_MS).unwrap();
+        let former = SiteCa::self_signed(site(), KeyPair::generate().unwrap(), None, NOW_MS).unwrap();
         let host = server_name(site(), HostId(3));
         for (ca, is_bound) in [(&bound, true), (&former, false)] {
             // Renewal keeps the constraints, because hosts trust what either certificate has signed.
@@ -400,7 +403,7 @@ mod tests {
 
     #[test]
     fn a_browser_finds_a_host_by_its_address() {
-        let ca = ClusterCa::create(site(), NOW_MS).unwrap();
+        let ca = SiteCa::create(site(), NOW_MS).unwrap();
         let request = HostKey::generate().unwrap().signing_request().unwrap();
         let issued = ca.sign_request(&request, HostId(12), &["192.0.2.7".parse().unwrap()], NOW_MS).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(issued.certificate_pem.as_bytes()).unwrap();
@@ -413,21 +416,21 @@ mod tests {
 
     #[test]
     fn the_ca_round_trips_through_pem() {
-        let ca = ClusterCa::create(site(), NOW_MS).unwrap();
-        let again = ClusterCa::from_pem(site(), ca.certificate_pem().to_owned(), ca.key_pem().to_owned()).unwrap();
+        let ca = SiteCa::create(site(), NOW_MS).unwrap();
+        let again = SiteCa::from_pem(site(), ca.certificate_pem().to_owned(), ca.key_pem().to_owned()).unwrap();
         assert_eq!(again.fingerprint(), ca.fingerprint());
     }
 
     #[test]
     fn the_old_and_the_renewed_ca_validate_each_others_certificates() {
         const LATER_MS: u64 = NOW_MS + CA_LIFETIME_MS;
-        let old = ClusterCa::create(site(), NOW_MS).unwrap();
+        let old = SiteCa::create(site(), NOW_MS).unwrap();
         let new = old.renewed(LATER_MS).unwrap();
-        let ends = |ca: &ClusterCa| Validity::of_pem(ca.certificate_pem()).unwrap().not_after_ms;
+        let ends = |ca: &SiteCa| Validity::from_pem(ca.certificate_pem()).unwrap().not_after_ms;
         assert_eq!(new.fingerprint(), old.fingerprint());
         assert_eq!((ends(&old), ends(&new)), (LATER_MS, LATER_MS + CA_LIFETIME_MS));
         let key = HostKey::generate().unwrap();
-        let certified = |ca: &ClusterCa, by: &ClusterCa| {
+        let certified = |ca: &SiteCa, by: &SiteCa| {
             let issued = by.sign_request(&key.signing_request().unwrap(), HostId(3), &[], LATER_MS).unwrap();
             Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap()
         };
@@ -439,18 +442,18 @@ mod tests {
     #[test]
     fn certificates_can_be_issued_at_any_clock_time() {
         for now_ms in [0, 1, NOW_MS, MAX_X509_TIME_MS, u64::MAX] {
-            let ca = ClusterCa::create(site(), now_ms).unwrap();
+            let ca = SiteCa::create(site(), now_ms).unwrap();
             let request = HostKey::generate().unwrap().signing_request().unwrap();
             let issued = ca.sign_request(&request, HostId(1), &[], now_ms).unwrap();
-            Validity::of_pem(&issued.certificate_pem).unwrap();
+            Validity::from_pem(&issued.certificate_pem).unwrap();
         }
     }
 
     #[test]
     fn a_certificate_without_a_host_name_is_rejected() {
-        let ca = ClusterCa::create(site(), NOW_MS).unwrap();
+        let ca = SiteCa::create(site(), NOW_MS).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(ca.certificate_pem().as_bytes()).unwrap();
-        assert!(matches!(PeerName::of_certificate(&pem.contents), Err(PkiError::NotAHost)));
+        assert!(matches!(PeerName::from_certificate(&pem.contents), Err(PkiError::NotAHost)));
         for name in ["host-x.00000000-0000-0000-0000-000000000007.quorate", "host-1.quorate", "web.example"] {
             assert_eq!(PeerName::parse(name), None, "{name}");
         }

@@ -36,14 +36,14 @@ pub trait Exit: Send + Sync + 'static {
 
 /// Where blocking I/O runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Blocking {
+pub enum BlockingMode {
     /// On threads of the runtime's blocking pool.
     Threads,
     /// Inline, so that a simulation stays single-threaded and deterministic.
     Inline,
 }
 
-impl Blocking {
+impl BlockingMode {
     /// Runs work that may block.
     async fn run<T, F>(self, work: F) -> Option<T>
     where
@@ -51,8 +51,8 @@ impl Blocking {
         F: FnOnce() -> T + Send + 'static,
     {
         match self {
-            Blocking::Inline => Some(work()),
-            Blocking::Threads => tokio::task::spawn_blocking(work).await.ok(),
+            BlockingMode::Inline => Some(work()),
+            BlockingMode::Threads => tokio::task::spawn_blocking(work).await.ok(),
         }
     }
 }
@@ -63,7 +63,7 @@ pub struct Platform {
     pub disk: Arc<dyn Disk>,
     pub entropy: Arc<dyn Entropy>,
     pub exit: Arc<dyn Exit>,
-    pub blocking: Blocking,
+    pub blocking: BlockingMode,
 }
 
 impl fmt::Debug for Platform {
@@ -74,12 +74,12 @@ impl fmt::Debug for Platform {
 
 impl Platform {
     /// Runs work that reads or writes the disk. `None` when the runtime is shutting down.
-    pub async fn on_disk<T, F>(&self, work: F) -> Option<T>
+    pub async fn run_disk_io<T, F>(&self, work: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        if let Some(resumed) = self.disk.hangs() {
+        if let Some(resumed) = self.disk.pending_stall() {
             resumed.await;
         }
         self.blocking.run(work).await
@@ -92,7 +92,7 @@ impl Platform {
             disk: Arc::new(RealDisk),
             entropy: Arc::new(RealEntropy),
             exit: Arc::new(ProcessExit),
-            blocking: Blocking::Threads,
+            blocking: BlockingMode::Threads,
         }
     }
 }
@@ -124,8 +124,8 @@ impl Entropy for RealEntropy {
 pub struct ProcessExit;
 
 impl Exit for ProcessExit {
-    fn fatal(&self, why: &dyn Display) {
-        tracing::error!("hostd exits after a fatal error: {why}");
+    fn fatal(&self, reason: &dyn Display) {
+        tracing::error!("hostd exits after a fatal error: {reason}");
         std::process::exit(EXIT_FATAL);
     }
 }

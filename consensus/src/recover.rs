@@ -23,7 +23,7 @@ use thiserror::Error;
 
 use crate::pki::encryption::SealingKeys;
 use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, SEALING_KEYS_FILE, write_private};
-use crate::pki::{ClusterCa, HostKey, Identity, PkiError, encryption};
+use crate::pki::{HostKey, Identity, PkiError, SiteCa, encryption};
 use crate::platform::Platform;
 use crate::store::single_member::{LastEntry, RecoverableState};
 use crate::store::{Store, StoreError};
@@ -67,7 +67,8 @@ pub struct RecoveryPreview {
     pub head: Seq,
     pub at_ms: u64,
     /// The hosts to be removed, each with the number of VMs that had a permit on it.
-    pub leave: Vec<(String, u32)>,
+    #[serde(rename = "leave")]
+    pub removed_hosts: Vec<(String, u32)>,
 }
 
 /// A started recovery, which must be the first command in the log.
@@ -81,7 +82,7 @@ pub struct StartedRecovery {
 pub async fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
     let identity = Identity::load(&data_dir.join(IDENTITY_DIR))?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT_DIR)).await?;
-    let recoverable_state = store.whole().await;
+    let recoverable_state = store.recoverable_state().await;
     store.close().await;
     preview_of(&recoverable_state?, identity.host())
 }
@@ -95,10 +96,10 @@ fn preview_of(recoverable_state: &RecoverableState, local_host: HostId) -> Resul
         site: site.name.clone(),
         host: host.name.clone(),
         generation: site.generation + 1,
-        last_entry: recoverable_state.last,
+        last_entry: recoverable_state.last_entry,
         head: fold.head.seq,
         at_ms: fold.stamp.at_ms,
-        leave: other_hosts.map(|(_, host)| (host.name.clone(), host.usage.vms)).collect(),
+        removed_hosts: other_hosts.map(|(_, host)| (host.name.clone(), host.usage.vms)).collect(),
     })
 }
 
@@ -113,7 +114,7 @@ pub async fn execute(data_dir: &Path, now_ms: u64) -> Result<RecoveryPreview, Re
     }
     let old_identity = Identity::load(&identity_dir)?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT_DIR)).await?;
-    let recoverable_state = store.whole().await?;
+    let recoverable_state = store.recoverable_state().await?;
     let recovery_preview = preview_of(&recoverable_state, old_identity.host())?;
     let address = recoverable_state
         .fold
@@ -160,13 +161,13 @@ fn create_identity(
         move |source| PkiError::File { operation, path, source }
     };
     let inherited_keys = match read_ca_key(identity_dir, old_identity)? {
-        Some(old_key) => encryption::inherited_from(&old_key),
+        Some(old_key) => encryption::inherited_key_lines(&old_key),
         None => SealingKeys::load(identity_dir, old_identity)?.map(|keys| keys.as_former_keys()).unwrap_or_default(),
     };
     std::fs::create_dir_all(next_identity_dir).map_err(file_error("create", next_identity_dir))?;
     let key_file = identity_dir.join(KEY_FILE);
     let key = HostKey::from_pem(&std::fs::read_to_string(&key_file).map_err(file_error("read", &key_file))?)?;
-    let ca = ClusterCa::create(old_identity.site(), now_ms)?;
+    let ca = SiteCa::create(old_identity.site(), now_ms)?;
     let address = address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
     let issued = ca.sign_request(&key.signing_request()?, old_identity.host(), address.as_slice(), now_ms)?;
     let started_recovery = StartedRecovery { generation, ca: ca.fingerprint() };
@@ -190,7 +191,7 @@ fn read_ca_key(identity_dir: &Path, identity: &Identity) -> Result<Option<String
                 return Err(PkiError::File { operation: "use", path, source: std::io::Error::other(why) });
             };
             // The sealing key depends on the exact text, and a file that was pasted may have other whitespace.
-            Ok(Some(key.to_pem() + &encryption::lines(encryption::former_keys(&text))))
+            Ok(Some(key.to_pem() + &encryption::format_former_keys(encryption::former_keys(&text))))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(PkiError::File { operation: "read", path, source }),
@@ -215,7 +216,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), RecoverError> {
 }
 
 /// The recovery that was started on this host and is not in the log yet.
-pub fn begun(identity_dir: &Path) -> Result<Option<StartedRecovery>, RecoverError> {
+pub fn read_started_recovery(identity_dir: &Path) -> Result<Option<StartedRecovery>, RecoverError> {
     let path = identity_dir.join(RECOVERY_FILE);
     match std::fs::read(&path) {
         Ok(bytes) => codec::decode(&bytes).map(Some).map_err(|source| RecoverError::Damaged { path, source }),
@@ -225,7 +226,7 @@ pub fn begun(identity_dir: &Path) -> Result<Option<StartedRecovery>, RecoverErro
 }
 
 /// Removes the marker once the recovery is in the log.
-pub fn finished(identity_dir: &Path) -> Result<(), RecoverError> {
+pub fn mark_finished(identity_dir: &Path) -> Result<(), RecoverError> {
     let path = identity_dir.join(RECOVERY_FILE);
     match std::fs::remove_file(&path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use openraft::OptionalSend;
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::fold::Applied;
 
 /// The runtime trait: tokio, or a simulation's runtime.
@@ -114,11 +114,11 @@ impl fmt::Display for PeerAddress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// Shared: one entry is held by the log's cache, its writer and a replication stream for each follower.
-    pub batches: Arc<[SealedBatch]>,
+    pub batches: Arc<[EncodedBatch]>,
 }
 
 impl Proposal {
-    pub fn new(batches: Vec<SealedBatch>) -> Proposal {
+    pub fn new(batches: Vec<EncodedBatch>) -> Proposal {
         Proposal { batches: batches.into() }
     }
 

@@ -10,31 +10,31 @@ struct EntityKind {
     /// The prefix of its tables, and the name of their entity column.
     name: &'static str,
     /// Whether there is a row per status, with the duration from the log and the usage from the samples.
-    by_status: bool,
+    has_status: bool,
     /// Columns that are averaged over the measured time.
-    means: &'static [&'static str],
+    mean_columns: &'static [&'static str],
     /// Columns that take the maximum. For a counter, that is its last value.
-    maxima: &'static [&'static str],
+    max_columns: &'static [&'static str],
 }
 
 const ENTITY_KINDS: [EntityKind; 5] = [
     EntityKind {
         name: "host",
-        by_status: true,
-        means: &["cpu", "cpu_user", "cpu_system", "load_1min", "memory", "swap_mib"],
-        maxima: &["cpu_max", "load_1min_max", "memory_max", "swap_mib_max"],
+        has_status: true,
+        mean_columns: &["cpu", "cpu_user", "cpu_system", "load_1min", "memory", "swap_mib"],
+        max_columns: &["cpu_max", "load_1min_max", "memory_max", "swap_mib_max"],
     },
     EntityKind {
         name: "vm",
-        by_status: true,
-        means: &["cpu", "cpu_devices", "memory"],
-        maxima: &["cpu_max", "memory_max"],
+        has_status: true,
+        mean_columns: &["cpu", "cpu_devices", "memory"],
+        max_columns: &["cpu_max", "memory_max"],
     },
     EntityKind {
         name: "disk",
-        by_status: false,
-        means: &["read_bytes", "written_bytes", "read_seconds", "write_seconds", "flush_seconds"],
-        maxima: &[
+        has_status: false,
+        mean_columns: &["read_bytes", "written_bytes", "read_seconds", "write_seconds", "flush_seconds"],
+        max_columns: &[
             "read_bytes_max",
             "written_bytes_max",
             "read_seconds_max",
@@ -48,9 +48,9 @@ const ENTITY_KINDS: [EntityKind; 5] = [
     },
     EntityKind {
         name: "nic",
-        by_status: false,
-        means: &["received_bytes", "sent_bytes"],
-        maxima: &[
+        has_status: false,
+        mean_columns: &["received_bytes", "sent_bytes"],
+        max_columns: &[
             "received_bytes_max",
             "sent_bytes_max",
             "received_total",
@@ -60,7 +60,7 @@ const ENTITY_KINDS: [EntityKind; 5] = [
             "speed_mbps",
         ],
     },
-    EntityKind { name: "storage", by_status: false, means: &[], maxima: &["used_mib", "available_mib"] },
+    EntityKind { name: "storage", has_status: false, mean_columns: &[], max_columns: &["used_mib", "available_mib"] },
 ];
 
 /// The retention of statistics.
@@ -72,42 +72,46 @@ pub struct Retention {
 }
 
 impl EntityKind {
-    fn values(&self) -> Vec<&'static str> {
-        ["ms"].into_iter().chain(self.means.iter().copied()).chain(self.maxima.iter().copied()).collect()
+    fn value_columns(&self) -> Vec<&'static str> {
+        ["ms"].into_iter().chain(self.mean_columns.iter().copied()).chain(self.max_columns.iter().copied()).collect()
     }
 
     /// The aggregate expression for each of [`Kind::values`].
-    fn aggregates(&self) -> String {
+    fn aggregates_sql(&self) -> String {
         let mean = |value: &&str| {
             format!("SUM({value} * ms) / SUM(CASE WHEN {value} IS NULL THEN NULL ELSE ms END) AS {value}")
         };
         let maxima = |value: &&str| format!("MAX({value}) AS {value}");
         let aggregates = ["SUM(ms) AS ms".to_owned()].into_iter();
         aggregates
-            .chain(self.means.iter().map(mean))
-            .chain(self.maxima.iter().map(maxima))
+            .chain(self.mean_columns.iter().map(mean))
+            .chain(self.max_columns.iter().map(maxima))
             .collect::<Vec<_>>()
             .join(", ")
     }
 
-    fn assignments(&self, source_table: &str) -> String {
-        self.values().iter().map(|value| format!("{value} = {source_table}.{value}")).collect::<Vec<_>>().join(", ")
+    fn assignments_sql(&self, source_table: &str) -> String {
+        self.value_columns()
+            .iter()
+            .map(|value| format!("{value} = {source_table}.{value}"))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// SQL for the hour that starts at `$1`, from the minutes that end by `$2`.
-    fn hour(&self) -> String {
-        let EntityKind { name, by_status, .. } = self;
-        let (aggregates, values) = (self.aggregates(), self.values().join(", "));
+    fn hourly_sql(&self) -> String {
+        let EntityKind { name, has_status, .. } = self;
+        let (aggregates, values) = (self.aggregates_sql(), self.value_columns().join(", "));
         let from_minutes = format!("FROM {name}_minute WHERE at_ms > $1 AND at_ms <= $2 AND ms > 0 GROUP BY {name}");
-        if *by_status {
-            let assignments = self.assignments("of_minutes");
+        if *has_status {
+            let assignments = self.assignments_sql("of_minutes");
             // Status 0 is down, which has no usage.
             return format!(
                 "UPDATE {name}_hour SET {assignments} FROM (SELECT {name} AS entity, {aggregates} {from_minutes}) AS of_minutes \
                  WHERE {name}_hour.at_ms = $1 AND {name}_hour.{name} = of_minutes.entity AND {name}_hour.status <> 0"
             );
         }
-        let assignments = self.assignments("excluded");
+        let assignments = self.assignments_sql("excluded");
         format!(
             "INSERT INTO {name}_hour (at_ms, {name}, {values}) SELECT $1, {name}, {aggregates} {from_minutes} \
              ON CONFLICT (at_ms, {name}) DO UPDATE SET {assignments}"
@@ -115,12 +119,12 @@ impl EntityKind {
     }
 
     /// SQL for the day that starts at `$1`, from the hours that start before `$2`.
-    fn day(&self) -> String {
-        let EntityKind { name, by_status, .. } = self;
+    fn daily_sql(&self) -> String {
+        let EntityKind { name, has_status, .. } = self;
         let (aggregates, values, assignments) =
-            (self.aggregates(), self.values().join(", "), self.assignments("excluded"));
+            (self.aggregates_sql(), self.value_columns().join(", "), self.assignments_sql("excluded"));
         let from_hours = format!("FROM {name}_hour WHERE at_ms >= $1 AND at_ms < $2 GROUP BY {name}");
-        if *by_status {
+        if *has_status {
             // The condition keeps a day's usage when a rebuild has recreated its expired hours, which have none.
             return format!(
                 "INSERT INTO {name}_day (at_ms, {name}, status, status_ms, version, {values}) \
@@ -149,14 +153,14 @@ const UPDATE_DAILY_GUEST_COUNTS: &str = "UPDATE host_day SET vms = counted.vms, 
     WHERE host_day.at_ms = $1 AND host_day.host = counted.entity AND counted.vms IS NOT NULL";
 
 /// Aggregates an hour from its minutes.
-pub async fn hour(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
-    let hours = ENTITY_KINDS.iter().map(EntityKind::hour).chain([UPDATE_HOURLY_GUEST_COUNTS.to_owned()]);
+pub async fn aggregate_hour(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
+    let hours = ENTITY_KINDS.iter().map(EntityKind::hourly_sql).chain([UPDATE_HOURLY_GUEST_COUNTS.to_owned()]);
     execute_all(transaction, hours, at_ms, at_ms + HOUR_MS).await
 }
 
 /// Aggregates a day from its hours.
-pub async fn day(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
-    let days = ENTITY_KINDS.iter().map(EntityKind::day).chain([UPDATE_DAILY_GUEST_COUNTS.to_owned()]);
+pub async fn aggregate_day(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
+    let days = ENTITY_KINDS.iter().map(EntityKind::daily_sql).chain([UPDATE_DAILY_GUEST_COUNTS.to_owned()]);
     execute_all(transaction, days, at_ms, at_ms + DAY_MS).await
 }
 

@@ -13,7 +13,7 @@ use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 const HOURLY_SPAN_MAX_MS: i64 = 60 * DAY_MS;
 
 /// Two values, each `None` if it was not measured.
-type Pair = [Option<f64>; 2];
+type MeanPair = [Option<f64>; 2];
 
 /// How rows are grouped into points.
 struct Bucketing {
@@ -32,13 +32,14 @@ impl Database {
         let bucketing = Bucketing { grain, step_ms, from_ms: now_ms - span_ms };
         let (cpu_and_memory, disks, nics) = match request.of {
             ChartSubject::Host(host) => {
-                let cpu_and_memory = self.means(&bucketing, "host", ["cpu", "memory"], entity::host(host.0)).await?;
+                let cpu_and_memory =
+                    self.query_means(&bucketing, "host", ["cpu", "memory"], entity::host_id(host.0)).await?;
                 (cpu_and_memory, BTreeMap::new(), BTreeMap::new())
             }
             ChartSubject::Vm(vm) => (
-                self.means(&bucketing, "vm", ["cpu", "memory"], entity::vm(vm.0)).await?,
-                self.means(&bucketing, "disk", ["read_bytes", "written_bytes"], entity::vm(vm.0)).await?,
-                self.means(&bucketing, "nic", ["received_bytes", "sent_bytes"], entity::vm(vm.0)).await?,
+                self.query_means(&bucketing, "vm", ["cpu", "memory"], entity::vm_id(vm.0)).await?,
+                self.query_means(&bucketing, "disk", ["read_bytes", "written_bytes"], entity::vm_id(vm.0)).await?,
+                self.query_means(&bucketing, "nic", ["received_bytes", "sent_bytes"], entity::vm_id(vm.0)).await?,
             ),
         };
         let points = cpu_and_memory.into_iter().filter_map(|(step, [cpu_percent, memory_percent])| {
@@ -58,13 +59,13 @@ impl Database {
     }
 
     /// The means of two columns by step number, for the entity itself or summed over its devices of this kind.
-    async fn means(
+    async fn query_means(
         &self,
         bucketing: &Bucketing,
         kind: &str,
         columns: [&str; 2],
         entity_id: i64,
-    ) -> anyhow::Result<BTreeMap<i64, Pair>> {
+    ) -> anyhow::Result<BTreeMap<i64, MeanPair>> {
         let Bucketing { grain, step_ms, from_ms } = bucketing;
         let [first_mean, second_mean] =
             columns.map(|it| format!("SUM({it} * ms) / SUM(CASE WHEN {it} IS NOT NULL THEN ms END)"));

@@ -19,13 +19,13 @@ use statemachine::digest::Digest;
 use statemachine::{Seq, SiteId};
 
 use crate::aggregate::{self, Retention};
-use crate::history::History;
+use crate::history::Projection;
 use crate::inventory::{self, Inventory};
-use crate::meter::MeteredMinute;
+use crate::meter::MinuteUsage;
 use crate::ovirt;
 use crate::projects::{OwnerRow, ProjectRow};
 use crate::rows::*;
-use crate::table::{ConflictAction, Row, put};
+use crate::table::{ConflictAction, Row, upsert};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 const MAX_CONNECTIONS: u32 = 4;
@@ -55,7 +55,7 @@ const RECHECK_WINDOW_MS: i64 = 2 * DAY_MS;
 pub struct Database {
     pool: AnyPool,
     /// True for SQLite.
-    is_file: bool,
+    is_sqlite: bool,
     /// Statuses that ended before this time have their final rows in `unknown_period`.
     checked_until_ms: AtomicI64,
     /// This process is reading the hosts' samples for the first time, so the newest minute may be of one host only.
@@ -101,10 +101,10 @@ impl Database {
         let file = url.strip_prefix("sqlite:");
         let mode = if may_create { "rwc" } else { "rw" };
         let address = file.map_or(url.to_owned(), |file| format!("sqlite:{file}?mode={mode}"));
-        let is_file = file.is_some();
+        let is_sqlite = file.is_some();
         let options = AnyPoolOptions::new().max_connections(MAX_CONNECTIONS).after_connect(move |connection, _| {
             Box::pin(async move {
-                if is_file {
+                if is_sqlite {
                     // With WAL, readers and the writer do not block each other. Writers wait for the lock.
                     sqlx::query("PRAGMA journal_mode = WAL").execute(&mut *connection).await?;
                     sqlx::query("PRAGMA busy_timeout = 60000").execute(&mut *connection).await?;
@@ -128,15 +128,15 @@ impl Database {
             format!("{file}; dwhd creates it, see `systemctl status dwhd`")
         });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {description}"))?;
-        Ok(Database { pool, is_file, checked_until_ms: AtomicI64::new(0), is_catching_up: AtomicBool::new(false) })
+        Ok(Database { pool, is_sqlite, checked_until_ms: AtomicI64::new(0), is_catching_up: AtomicBool::new(false) })
     }
 
     /// Opens `sqlite:/var/lib/quorate/dwh.db` or `postgres://user@host/database`. With `is_new`, a missing file is
     /// created.
     pub async fn open(url: &str, may_create: bool) -> anyhow::Result<Database> {
         let database = Database::connect(url, may_create, None).await?;
-        migrate(&database.pool, database.is_file).await?;
-        if !database.is_file {
+        migrate(&database.pool, database.is_sqlite).await?;
+        if !database.is_sqlite {
             database.create_ovirt_views().await.context("cannot create the oVirt-compatible views")?;
         }
         let derived_version: Option<(i64,)> =
@@ -160,9 +160,9 @@ impl Database {
         if pending == 0 {
             return Ok(());
         }
-        let mut replay = self.replay(History::default(), i64::MAX);
-        while replay.next().await?.is_some() {}
-        self.write_inventory(&replay.history.inventory).await?;
+        let mut replay = self.replay(Projection::default(), i64::MAX);
+        while replay.next_page().await?.is_some() {}
+        self.write_inventory(&replay.projection.inventory).await?;
         if is_writer {
             sqlx::query("DELETE FROM pending_backfill WHERE name = 'inventory'").execute(&self.pool).await?;
         }
@@ -205,7 +205,7 @@ impl Database {
     }
 
     /// Checks that the warehouse belongs to `site`. A new warehouse is assigned to it.
-    pub async fn is_of(&self, site: SiteId) -> anyhow::Result<()> {
+    pub async fn ensure_site(&self, site: SiteId) -> anyhow::Result<()> {
         sqlx::query("INSERT INTO warehouse (site, derived) SELECT $1, $2 WHERE NOT EXISTS (SELECT 1 FROM warehouse)")
             .bind(site.to_string())
             .bind(DERIVED_VERSION)
@@ -232,65 +232,65 @@ impl Database {
     }
 
     /// The events of a batch.
-    pub async fn batch(&self, seq: Seq) -> anyhow::Result<Vec<EventRow>> {
+    pub async fn batch_events(&self, seq: Seq) -> anyhow::Result<Vec<EventRow>> {
         let rows = sqlx::query_as("SELECT * FROM event WHERE seq = $1 ORDER BY position");
         Ok(rows.bind(seq.0 as i64).fetch_all(&self.pool).await?)
     }
 
     /// The fold of all stored events: the saved fold plus the events since.
-    pub async fn history(&self) -> anyhow::Result<History> {
+    pub async fn load_projection(&self) -> anyhow::Result<Projection> {
         let saved_fold: Option<(String,)> = sqlx::query_as("SELECT saved FROM fold").fetch_optional(&self.pool).await?;
-        let history = saved_fold.and_then(|(saved,)| History::restored(&saved)).unwrap_or_default();
-        let mut replay = self.replay(history, i64::MAX);
-        while replay.next().await?.is_some() {}
-        Ok(replay.history)
+        let projection = saved_fold.and_then(|(saved,)| Projection::from_json(&saved)).unwrap_or_default();
+        let mut replay = self.replay(projection, i64::MAX);
+        while replay.next_page().await?.is_some() {}
+        Ok(replay.projection)
     }
 
     /// Saves the fold, unless a later one is already saved.
-    pub async fn save_fold(&self, history: &History) -> anyhow::Result<()> {
+    pub async fn save_checkpoint(&self, projection: &Projection) -> anyhow::Result<()> {
         sqlx::query(
             "INSERT INTO fold (id, seq, saved) VALUES (1, $1, $2) \
              ON CONFLICT (id) DO UPDATE SET seq = excluded.seq, saved = excluded.saved WHERE fold.seq < excluded.seq",
         )
-        .bind(history.head().0 as i64)
-        .bind(history.saved()?)
+        .bind(projection.head().0 as i64)
+        .bind(projection.to_json()?)
         .execute(&self.pool)
         .await?;
         Ok(())
     }
 
     /// Replays the stored events. Minutes before `minutes_from` are not regenerated.
-    fn replay(&self, mut history: History, minutes_from: i64) -> Replay<'_> {
-        history.minutes_from = minutes_from;
-        Replay { database: self, after: (history.head().0 as i64, i64::MAX), history, batch: Vec::new() }
+    fn replay(&self, mut projection: Projection, minutes_from: i64) -> Replay<'_> {
+        projection.minutes_from_ms = minutes_from;
+        Replay { database: self, cursor: (projection.head().0 as i64, i64::MAX), projection, batch: Vec::new() }
     }
 
     /// Writes the rows of one or more batches.
     pub async fn write(&self, rows: &Rows) -> anyhow::Result<()> {
         let mut transaction = self.pool.begin().await?;
-        put(&mut transaction, &rows.events, ConflictAction::Stays).await?;
-        put_derived(&mut transaction, rows).await?;
+        upsert(&mut transaction, &rows.events, ConflictAction::DoNothing).await?;
+        insert_derived_rows(&mut transaction, rows).await?;
         Ok(transaction.commit().await?)
     }
 
     /// Writes a host's usage for one minute, and the position in its samples.
-    pub async fn write_usage(&self, host: i64, metered: &MeteredMinute) -> anyhow::Result<()> {
-        let MeteredMinute { ends_ms, usage, upto } = metered;
+    pub async fn write_usage(&self, host: i64, metered: &MinuteUsage) -> anyhow::Result<()> {
+        let MinuteUsage { ends_ms, usage, last_sample_id } = metered;
         let mut transaction = self.pool.begin().await?;
-        put(&mut transaction, &usage.entities, ConflictAction::Stays).await?;
-        put(&mut transaction, usage.host.as_slice(), ConflictAction::Grows).await?;
-        put(&mut transaction, &usage.vms, ConflictAction::Grows).await?;
-        put(&mut transaction, &usage.disks, ConflictAction::Grows).await?;
-        put(&mut transaction, &usage.nics, ConflictAction::Grows).await?;
-        put(&mut transaction, &usage.storage, ConflictAction::Grows).await?;
+        upsert(&mut transaction, &usage.entities, ConflictAction::DoNothing).await?;
+        upsert(&mut transaction, usage.host.as_slice(), ConflictAction::UpdateUnlessShorter).await?;
+        upsert(&mut transaction, &usage.vms, ConflictAction::UpdateUnlessShorter).await?;
+        upsert(&mut transaction, &usage.disks, ConflictAction::UpdateUnlessShorter).await?;
+        upsert(&mut transaction, &usage.nics, ConflictAction::UpdateUnlessShorter).await?;
+        upsert(&mut transaction, &usage.storage, ConflictAction::UpdateUnlessShorter).await?;
         inventory::write_domain_minute(&mut transaction, *ends_ms).await?;
         mark_hours_dirty(&mut transaction, [(ends_ms - 1) / HOUR_MS * HOUR_MS].into()).await?;
-        put(&mut transaction, &[RingRow { host, sample: *upto as i64 }], ConflictAction::Changes).await?;
+        upsert(&mut transaction, &[RingRow { host, sample: *last_sample_id as i64 }], ConflictAction::Update).await?;
         Ok(transaction.commit().await?)
     }
 
     /// The position up to which a host's samples were read.
-    pub async fn ring(&self, host: i64) -> anyhow::Result<Option<u64>> {
+    pub async fn last_sample_id(&self, host: i64) -> anyhow::Result<Option<u64>> {
         let row: Option<RingRow> =
             sqlx::query_as("SELECT * FROM ring WHERE host = $1").bind(host).fetch_optional(&self.pool).await?;
         Ok(row.map(|row| row.sample.unsigned_abs()))
@@ -298,11 +298,11 @@ impl Database {
 
     /// Records a gap of trimmed events and continues from a state snapshot. Returns false if another dwhd recorded the
     /// gap first, with a different end.
-    pub async fn jump(&self, gap: &GapRow, snapshot: &StateSnapshot, rows: &Rows) -> anyhow::Result<bool> {
+    pub async fn record_gap(&self, gap: &GapRow, snapshot: &StateSnapshot, rows: &Rows) -> anyhow::Result<bool> {
         let mut transaction = self.pool.begin().await?;
         let base =
             BaseRow { seq: gap.upto_seq, at_ms: gap.upto_ms, entries: serde_json::to_string(&snapshot.entries)? };
-        put(&mut transaction, std::slice::from_ref(gap), ConflictAction::Stays).await?;
+        upsert(&mut transaction, std::slice::from_ref(gap), ConflictAction::DoNothing).await?;
         let stored_gap: (i64,) = sqlx::query_as("SELECT upto_seq FROM gap WHERE after_seq = $1")
             .bind(gap.after_seq)
             .fetch_one(&mut *transaction)
@@ -310,8 +310,8 @@ impl Database {
         if stored_gap.0 != gap.upto_seq {
             return Ok(false);
         }
-        put(&mut transaction, &[base], ConflictAction::Stays).await?;
-        put_derived(&mut transaction, rows).await?;
+        upsert(&mut transaction, &[base], ConflictAction::DoNothing).await?;
+        insert_derived_rows(&mut transaction, rows).await?;
         transaction.commit().await?;
         // A gap can be older than any sample.
         self.checked_until_ms.store(0, Ordering::Relaxed);
@@ -338,11 +338,11 @@ impl Database {
                 let delete_dirty = sqlx::query("DELETE FROM dirty WHERE hours = $1 AND at_ms = $2");
                 delete_dirty.bind(hours).bind(at_ms).execute(&mut *transaction).await?;
                 if hours == 1 {
-                    aggregate::hour(&mut transaction, at_ms).await?;
+                    aggregate::aggregate_hour(&mut transaction, at_ms).await?;
                     let day = DirtyRow { hours: 24, at_ms: at_ms / DAY_MS * DAY_MS };
-                    put(&mut transaction, &[day], ConflictAction::Stays).await?;
+                    upsert(&mut transaction, &[day], ConflictAction::DoNothing).await?;
                 } else {
-                    aggregate::day(&mut transaction, at_ms).await?;
+                    aggregate::aggregate_day(&mut transaction, at_ms).await?;
                 }
                 transaction.commit().await?;
                 aggregated = true;
@@ -365,7 +365,7 @@ impl Database {
 
     /// Runs any SQL query and returns text: the column names, then each row.
     pub async fn query(&self, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
-        if self.is_file {
+        if self.is_sqlite {
             let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&self.pool).await?;
             let header = rows.first().map(|row| row.columns().iter().map(|column| column.name().to_owned()).collect());
             let cells = rows.iter().map(|row| (0..row.columns().len()).map(|column| cell_text(row, column)).collect());
@@ -387,10 +387,10 @@ impl Database {
     }
 
     /// Rebuilds all derived tables from the events.
-    pub async fn rebuild(&self) -> anyhow::Result<History> {
+    pub async fn rebuild(&self) -> anyhow::Result<Projection> {
         let (oldest_minute_ms,): (Option<i64>,) =
             sqlx::query_as("SELECT MIN(at_ms) FROM vm_minute").fetch_one(&self.pool).await?;
-        let mut replay = self.replay(History::default(), oldest_minute_ms.unwrap_or(i64::MAX));
+        let mut replay = self.replay(Projection::default(), oldest_minute_ms.unwrap_or(i64::MAX));
         let mut transaction = self.pool.begin().await?;
         let (head,): (Option<i64>,) = sqlx::query_as("SELECT MAX(seq) FROM event").fetch_one(&mut *transaction).await?;
         let tables = ["data_center", "cluster", "host", "host_nic", "vm", "vm_disk", "vm_nic", "status", "leader"];
@@ -398,24 +398,24 @@ impl Database {
             let statement = format!("DELETE FROM {table} WHERE seq <= $1");
             sqlx::query(AssertSqlSafe(statement)).bind(head).execute(&mut *transaction).await?;
         }
-        while let Some(rows) = replay.next().await? {
-            put_derived(&mut transaction, &rows).await?;
+        while let Some(rows) = replay.next_page().await? {
+            insert_derived_rows(&mut transaction, &rows).await?;
         }
-        replay.history.inventory.write(&mut transaction).await?;
+        replay.projection.inventory.write(&mut transaction).await?;
         sqlx::query("UPDATE warehouse SET derived = $1").bind(DERIVED_VERSION).execute(&mut *transaction).await?;
         transaction.commit().await?;
-        self.save_fold(&replay.history).await?;
-        Ok(replay.history)
+        self.save_checkpoint(&replay.projection).await?;
+        Ok(replay.projection)
     }
 
     /// Returns the expected digest, from the events, and the actual digest of the tables.
     pub async fn verify(&self) -> anyhow::Result<(WarehouseDigest, WarehouseDigest)> {
-        let (mut expected, mut replay) = (WarehouseDigest::default(), self.replay(History::default(), i64::MAX));
-        while let Some(rows) = replay.next().await? {
+        let (mut expected, mut replay) = (WarehouseDigest::default(), self.replay(Projection::default(), i64::MAX));
+        while let Some(rows) = replay.next_page().await? {
             expected.add_all(&rows);
         }
         let Inventory { domains, space, disks, users, nic_models, templates, projects, owners, capabilities, .. } =
-            &replay.history.inventory;
+            &replay.projection.inventory;
         domains.iter().for_each(|row| expected.add(row));
         space.iter().for_each(|row| expected.add(row));
         disks.iter().for_each(|row| expected.add(row));
@@ -425,7 +425,7 @@ impl Database {
         projects.iter().for_each(|row| expected.add(row));
         capabilities.iter().for_each(|row| expected.add(row));
         owners.iter().for_each(|row| expected.add(row));
-        let upto = replay.history.head().0 as i64;
+        let upto = replay.projection.head().0 as i64;
         let mut actual = WarehouseDigest { events: expected.events, ..WarehouseDigest::default() };
         self.digest_table::<DataCenterRow>(&mut actual, upto).await?;
         self.digest_table::<ClusterRow>(&mut actual, upto).await?;
@@ -491,88 +491,90 @@ async fn migrate(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
 /// Folds the events that are in the database, page by page.
 struct Replay<'a> {
     database: &'a Database,
-    history: History,
-    after: (i64, i64),
+    projection: Projection,
+    cursor: (i64, i64),
     /// The events of a batch that may continue in the next page.
     batch: Vec<EventView>,
 }
 
 impl Replay<'_> {
     /// The rows of the next page; `None` at the end.
-    async fn next(&mut self) -> anyhow::Result<Option<Rows>> {
+    async fn next_page(&mut self) -> anyhow::Result<Option<Rows>> {
+        let (after_seq, after_position) = self.cursor;
         let page: Vec<EventRow> =
             sqlx::query_as("SELECT * FROM event WHERE (seq, position) > ($1, $2) ORDER BY seq, position LIMIT $3")
-                .bind(self.after.0)
-                .bind(self.after.1)
+                .bind(after_seq)
+                .bind(after_position)
                 .bind(PAGE_SIZE)
                 .fetch_all(&self.database.pool)
                 .await?;
         let mut rows = Rows::default();
         for row in &page {
-            let view = row.view().with_context(|| format!("event {} of seq {} is corrupt", row.position, row.seq))?;
+            let view =
+                row.to_view().with_context(|| format!("event {} of seq {} is corrupt", row.position, row.seq))?;
             if self.batch.last().is_some_and(|last| last.seq != view.seq) {
-                self.take(&mut rows).await?;
+                self.apply_pending_batch(&mut rows).await?;
             }
             self.batch.push(view);
         }
         if let Some(last) = page.last() {
-            self.after = (last.seq, last.position);
+            self.cursor = (last.seq, last.position);
             return Ok(Some(rows));
         }
         let has_pending = !self.batch.is_empty();
-        self.take(&mut rows).await?;
+        self.apply_pending_batch(&mut rows).await?;
         // The history may end with a jump to a state snapshot, with no events since.
-        let jumped = self.jump(i64::MAX, &mut rows).await?;
+        let jumped = self.skip_gap(i64::MAX, &mut rows).await?;
         Ok((has_pending || jumped).then_some(rows))
     }
 
-    async fn take(&mut self, rows: &mut Rows) -> anyhow::Result<()> {
+    async fn apply_pending_batch(&mut self, rows: &mut Rows) -> anyhow::Result<()> {
         let batch = std::mem::take(&mut self.batch);
-        if let Some(first) = batch.first().filter(|first| first.seq > self.history.head().next()) {
-            self.jump(first.seq.0 as i64, rows).await?;
+        if let Some(first) = batch.first().filter(|first| first.seq > self.projection.head().next()) {
+            self.skip_gap(first.seq.0 as i64, rows).await?;
         }
-        rows.append(self.history.take(&batch)?);
+        rows.append(self.projection.apply_batch(&batch)?);
         Ok(())
     }
 
     /// Jumps to the stored state snapshot before `seq`, if there is one.
-    async fn jump(&mut self, seq: i64, rows: &mut Rows) -> anyhow::Result<bool> {
-        let base: Option<BaseRow> =
+    async fn skip_gap(&mut self, seq: i64, rows: &mut Rows) -> anyhow::Result<bool> {
+        let base_snapshot: Option<BaseRow> =
             sqlx::query_as("SELECT * FROM base WHERE seq > $1 AND seq < $2 ORDER BY seq DESC LIMIT 1")
-                .bind(self.history.head().0 as i64)
+                .bind(self.projection.head().0 as i64)
                 .bind(seq)
                 .fetch_optional(&self.database.pool)
                 .await?;
-        let Some(BaseRow { seq, at_ms, entries }) = base else { return Ok(false) };
+        let Some(BaseRow { seq, at_ms, entries }) = base_snapshot else { return Ok(false) };
         let entries: Entries = serde_json::from_str(&entries)?;
-        rows.append(self.history.jump(entries.state()?, Seq(seq.unsigned_abs()), at_ms));
+        rows.append(self.projection.skip_to_state(entries.state()?, Seq(seq.unsigned_abs()), at_ms));
         Ok(true)
     }
 }
 
-async fn put_derived(transaction: &mut Transaction<'_, Any>, rows: &Rows) -> sqlx::Result<()> {
-    put(transaction, &rows.entities, ConflictAction::Stays).await?;
-    put(transaction, &rows.data_centers, ConflictAction::Stays).await?;
-    put(transaction, &rows.clusters, ConflictAction::Stays).await?;
-    put(transaction, &rows.hosts, ConflictAction::Stays).await?;
-    put(transaction, &rows.host_nics, ConflictAction::Stays).await?;
-    put(transaction, &rows.vms, ConflictAction::Stays).await?;
-    put(transaction, &rows.vm_disks, ConflictAction::Stays).await?;
-    put(transaction, &rows.vm_nics, ConflictAction::Stays).await?;
-    put(transaction, &rows.statuses, ConflictAction::Stays).await?;
-    put(transaction, &rows.leaders, ConflictAction::Stays).await?;
-    let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &rows.passed;
-    put(transaction, host_minutes, ConflictAction::Changes).await?;
-    put(transaction, vm_minutes, ConflictAction::Changes).await?;
-    put(transaction, host_hours, ConflictAction::Changes).await?;
-    put(transaction, vm_hours, ConflictAction::Changes).await?;
+async fn insert_derived_rows(transaction: &mut Transaction<'_, Any>, rows: &Rows) -> sqlx::Result<()> {
+    upsert(transaction, &rows.entities, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.data_centers, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.clusters, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.hosts, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.host_nics, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.vms, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.vm_disks, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.vm_nics, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.statuses, ConflictAction::DoNothing).await?;
+    upsert(transaction, &rows.leaders, ConflictAction::DoNothing).await?;
+    let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &rows.completed_periods;
+    upsert(transaction, host_minutes, ConflictAction::Update).await?;
+    upsert(transaction, vm_minutes, ConflictAction::Update).await?;
+    upsert(transaction, host_hours, ConflictAction::Update).await?;
+    upsert(transaction, vm_hours, ConflictAction::Update).await?;
     mark_hours_dirty(transaction, host_hours.iter().map(|row| row.at_ms).collect()).await
 }
 
 /// Marks these hours to be aggregated again.
 async fn mark_hours_dirty(transaction: &mut Transaction<'_, Any>, hours: BTreeSet<i64>) -> sqlx::Result<()> {
     let dirty: Vec<DirtyRow> = hours.into_iter().map(|at_ms| DirtyRow { hours: 1, at_ms }).collect();
-    put(transaction, &dirty, ConflictAction::Stays).await
+    upsert(transaction, &dirty, ConflictAction::DoNothing).await
 }
 
 fn cell_text(row: &AnyRow, column: usize) -> String {

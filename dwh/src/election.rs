@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct StandbyNotice(Option<PathBuf>);
 
 impl StandbyNotice {
-    pub(crate) fn of(database_url: &str) -> StandbyNotice {
+    pub(crate) fn for_database(database_url: &str) -> StandbyNotice {
         StandbyNotice(database_url.strip_prefix("sqlite:").map(|file| format!("{file}.standby").into()))
     }
 

@@ -15,37 +15,37 @@ fn entity_id(name: &str) -> i64 {
     (u64::from_le_bytes(hash_prefix) >> 1) as i64
 }
 
-pub fn host(id: u64) -> i64 {
+pub fn host_id(id: u64) -> i64 {
     entity_id(&format!("host/{id}"))
 }
 
-pub fn vm(id: Uuid) -> i64 {
+pub fn vm_id(id: Uuid) -> i64 {
     entity_id(&format!("vm/{id}"))
 }
 
 pub fn host_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("host/{id}"), uuids::of_seq(site, SeqEntityKind::Host, id), None)
+    entity_row(format!("host/{id}"), uuids::from_seq(site, SeqEntityKind::Host, id), None)
 }
 
 pub fn cluster_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("cluster/{id}"), uuids::of_seq(site, SeqEntityKind::Cluster, id), None)
+    entity_row(format!("cluster/{id}"), uuids::from_seq(site, SeqEntityKind::Cluster, id), None)
 }
 
 pub fn data_center_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("data_center/{id}"), uuids::of_seq(site, SeqEntityKind::DataCenter, id), None)
+    entity_row(format!("data_center/{id}"), uuids::from_seq(site, SeqEntityKind::DataCenter, id), None)
 }
 
 pub fn vm_row(id: Uuid) -> EntityRow {
-    row(format!("vm/{id}"), id, None)
+    entity_row(format!("vm/{id}"), id, None)
 }
 
 /// A disk, NIC or directory of a VM or host, such as `vm/<id>/disk/<disk>`.
-pub fn part_row(owner: &str, kind: &str, id: &str) -> EntityRow {
+pub fn child_row(owner: &str, kind: &str, id: &str) -> EntityRow {
     let name = format!("{owner}/{kind}/{id}");
-    let uuid = uuids::of_name(&name);
-    row(name, uuid, Some(entity_id(owner)))
+    let uuid = uuids::from_name(&name);
+    entity_row(name, uuid, Some(entity_id(owner)))
 }
 
-pub(crate) fn row(name: String, uuid: Uuid, owner: Option<i64>) -> EntityRow {
+pub(crate) fn entity_row(name: String, uuid: Uuid, owner: Option<i64>) -> EntityRow {
     EntityRow { entity: entity_id(&name), name, uuid: uuid.to_string(), owner }
 }

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use statemachine::{Seq, SiteId};
 
 use crate::database::Database;
-use crate::history::History;
+use crate::history::Projection;
 use crate::inventory::Inventory;
 use crate::rows::{EventRow, GapRow, Rows};
 use crate::tally::HOUR_MS;
@@ -29,7 +29,7 @@ pub async fn follow(
     database: &Database,
     client: &Client,
     forever: bool,
-    cached_history: &mut Option<History>,
+    cached_projection: &mut Option<Projection>,
     minute_retention_ms: i64,
 ) -> anyhow::Result<Seq> {
     let member = client
@@ -37,22 +37,28 @@ pub async fn follow(
         .await?
         .member
         .context("this host is not in a site; run `quorate init` or `quorate join`")?;
-    database.is_of(member.site).await?;
-    let mut history = match cached_history.take() {
-        Some(history) => history,
-        None => database.history().await.context("cannot read the events that are in the database")?,
+    database.ensure_site(member.site).await?;
+    let mut projection = match cached_projection.take() {
+        Some(projection) => projection,
+        None => database.load_projection().await.context("cannot read the events that are in the database")?,
     };
-    history.minutes_from = now_ms() - minute_retention_ms;
-    tracing::info!(site = member.site_name, after = %history.head(), "following the event stream");
-    let mut writer =
-        Writer { database, client, site: member.site, history, pending: Rows::default(), saved_ms: now_ms() };
+    projection.minutes_from_ms = now_ms() - minute_retention_ms;
+    tracing::info!(site = member.site_name, after = %projection.head(), "following the event stream");
+    let mut writer = Writer {
+        database,
+        client,
+        site: member.site,
+        projection,
+        pending: Rows::default(),
+        checkpoint_saved_at_ms: now_ms(),
+    };
     let result = writer.follow(forever).await;
-    if writer.pending.weight() == 0 {
+    if writer.pending.row_count() == 0 {
         // Everything that was folded is stored.
-        database.save_fold(&writer.history).await?;
-        *cached_history = Some(writer.history.clone());
+        database.save_checkpoint(&writer.projection).await?;
+        *cached_projection = Some(writer.projection.clone());
     }
-    result.map(|()| writer.history.head())
+    result.map(|()| writer.projection.head())
 }
 
 const SITE_RECOVERED_MESSAGE: &str = "the site was recovered (`quorate site recover` or `quorate site restore`) from an older state than \
@@ -62,17 +68,17 @@ struct Writer<'a> {
     database: &'a Database,
     client: &'a Client,
     site: SiteId,
-    history: History,
+    projection: Projection,
     /// Rows that are not written yet.
     pending: Rows,
-    saved_ms: i64,
+    checkpoint_saved_at_ms: i64,
 }
 
 impl<'a> Writer<'a> {
     async fn follow(&mut self, forever: bool) -> anyhow::Result<()> {
-        let mut stream = self.open(forever).await?;
+        let mut stream = self.open_stream(forever).await?;
         // Read the last batch again: it differs if the site was recovered from an older state.
-        let last = self.database.batch(self.history.head()).await?;
+        let last = self.database.batch_events(self.projection.head()).await?;
         let mut batch: Vec<EventView> = Vec::new();
         while let Some(item) = stream.next().await? {
             // A batch is complete when the next one starts, or when the stream reports that it has caught up.
@@ -82,41 +88,43 @@ impl<'a> Writer<'a> {
                 StreamItem::Synced(_) | StreamItem::Bookmark(_) | StreamItem::End(_) => (None, true),
             };
             let is_complete = batch.last().is_some_and(|last| next.as_ref().is_none_or(|next| next.seq != last.seq));
-            if is_complete && batch[0].seq > self.history.head().next() {
-                self.jump(Seq(batch[0].seq.0 - 1)).await?;
+            if is_complete && batch[0].seq > self.projection.head().next() {
+                self.skip_gap(Seq(batch[0].seq.0 - 1)).await?;
             }
             // A jump may lead past this batch, and the batch that it ends at is not stored.
-            if is_complete && batch[0].seq <= self.history.head() {
+            if is_complete && batch[0].seq <= self.projection.head() {
                 let is_stored = last.first().is_some_and(|event| event.seq.unsigned_abs() == batch[0].seq.0);
-                let is_same =
-                    batch.iter().map(|view| EventRow::of(view).identity()).eq(last.iter().map(EventRow::identity));
+                let is_same = batch
+                    .iter()
+                    .map(|view| EventRow::from_view(view).identity())
+                    .eq(last.iter().map(EventRow::identity));
                 ensure!(!is_stored || is_same, SITE_RECOVERED_MESSAGE);
                 batch.clear();
             } else if is_complete {
-                match self.history.take(&batch) {
+                match self.projection.apply_batch(&batch) {
                     Ok(rows) => self.pending.append(rows),
                     Err(error) => {
-                        self.write().await?;
+                        self.flush().await?;
                         return Err(error.into());
                     }
                 }
                 batch.clear();
             }
             batch.extend(next);
-            if is_caught_up || self.pending.weight() >= WRITE_BATCH_ROWS {
-                self.write().await?;
+            if is_caught_up || self.pending.row_count() >= WRITE_BATCH_ROWS {
+                self.flush().await?;
             }
             if is_caught_up && forever {
                 self.write_idle_minutes().await?;
             }
         }
-        self.write().await
+        self.flush().await
     }
 
     /// Opens the stream at the last stored batch, or at the oldest event if that batch was trimmed.
-    async fn open(&mut self, forever: bool) -> anyhow::Result<EventStream<'a>> {
+    async fn open_stream(&mut self, forever: bool) -> anyhow::Result<EventStream<'a>> {
         let follow = Some(forever);
-        let head = self.history.head();
+        let head = self.projection.head();
         let after = head.0.checked_sub(1).map(|seq| Cursor::after_batch(self.site, Seq(seq)).to_string());
         let from = after.is_none().then_some(StartFrom::Oldest);
         let query = EventsQuery { after, from, follow, ..EventsQuery::default() };
@@ -141,9 +149,9 @@ impl<'a> Writer<'a> {
 
     /// Continues from the state after `upto`, because the events before it were trimmed. A host that joined after the
     /// log was trimmed has no state that old, so its history continues from the current state.
-    async fn jump(&mut self, upto: Seq) -> anyhow::Result<()> {
-        self.write().await?;
-        let after = self.history.head();
+    async fn skip_gap(&mut self, upto: Seq) -> anyhow::Result<()> {
+        self.flush().await?;
+        let after = self.projection.head();
         let query = ReadQuery { at: Some(At::Seq(upto)), ..ReadQuery::default() };
         let mut snapshot: Result<StateSnapshot, ClientError> =
             self.client.call(routes::state_show().query(&query)).await;
@@ -157,7 +165,7 @@ impl<'a> Writer<'a> {
             )
         })?;
         let upto = snapshot.applied_seq;
-        let after_ms = self.database.batch(after).await?.first().map_or(0, |event| event.at_ms);
+        let after_ms = self.database.batch_events(after).await?.first().map_or(0, |event| event.at_ms);
         let gap = GapRow {
             after_seq: after.0 as i64,
             after_ms,
@@ -170,35 +178,35 @@ impl<'a> Writer<'a> {
             time::of_ms(after_ms.unsigned_abs()),
             snapshot.at
         );
-        let mut history = self.history.clone();
-        let rows = history.jump(snapshot.entries.state()?, upto, gap.upto_ms);
-        self.database.write_inventory(&history.inventory).await?;
+        let mut projection = self.projection.clone();
+        let rows = projection.skip_to_state(snapshot.entries.state()?, upto, gap.upto_ms);
+        self.database.write_inventory(&projection.inventory).await?;
         ensure!(
-            self.database.jump(&gap, &snapshot, &rows).await?,
+            self.database.record_gap(&gap, &snapshot, &rows).await?,
             "another dwhd recorded the gap first; reloading the history"
         );
-        self.history = history;
+        self.projection = projection;
         Ok(())
     }
 
-    async fn write(&mut self) -> anyhow::Result<()> {
-        self.database.write_inventory(&self.history.inventory).await.context("cannot write to the database")?;
-        self.history.inventory = Inventory::default();
-        if self.pending.weight() > 0 {
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        self.database.write_inventory(&self.projection.inventory).await.context("cannot write to the database")?;
+        self.projection.inventory = Inventory::default();
+        if self.pending.row_count() > 0 {
             self.database.write(&self.pending).await.context("cannot write to the database")?;
             self.pending = Rows::default();
         }
-        if now_ms() - self.saved_ms > HOUR_MS {
-            self.saved_ms = now_ms();
-            self.database.save_fold(&self.history).await?;
+        if now_ms() - self.checkpoint_saved_at_ms > HOUR_MS {
+            self.checkpoint_saved_at_ms = now_ms();
+            self.database.save_checkpoint(&self.projection).await?;
         }
         Ok(())
     }
 
     /// Writes the minutes that have ended while the log was idle. The next event rewrites them exactly.
     async fn write_idle_minutes(&self) -> anyhow::Result<()> {
-        let completed_periods = self.history.clone().pass(now_ms() - LATE_EVENT_GRACE_MS);
-        self.database.write(&Rows { passed: completed_periods, ..Rows::default() }).await
+        let completed_periods = self.projection.clone().complete_periods(now_ms() - LATE_EVENT_GRACE_MS);
+        self.database.write(&Rows { completed_periods, ..Rows::default() }).await
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hostd_api::event::EventView;
 use hostd_api::snapshot::Entries;
 use serde::{Deserialize, Serialize};
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::state::{CpuModel, Host, NicModel, RunStrategy, Vm, common_model};
 use statemachine::view::{host_status_in, vm_status};
 use statemachine::{ClusterId, HostId, Seq, SiteId, State, VmId};
@@ -17,14 +17,14 @@ use crate::rows::{
     ClusterRow, CompletedPeriods, DataCenterRow, EventRow, HostNicRow, HostRow, LeaderRow, Rows, StatusRow, VmDiskRow,
     VmNicRow, VmRow,
 };
-use crate::tally::{Class, Tally};
+use crate::tally::{StatusClass, StatusDurationTracker};
 
 const REMOVED_STATUS: &str = "Removed";
 
 #[derive(Debug, Error)]
-pub enum HistoryError {
+pub enum ProjectionError {
     #[error("event {kind} of seq {seq} is from a newer release than this dwhd ({source}); upgrade quorate here")]
-    Unknown {
+    UnknownEvent {
         kind: String,
         seq: Seq,
         #[source]
@@ -36,27 +36,27 @@ pub enum HistoryError {
 
 /// The site's state after the last batch.
 #[derive(Debug, Clone, Default)]
-pub struct History {
+pub struct Projection {
     state: State,
     head: Seq,
     leader: Option<HostId>,
-    tally: Tally,
+    status_tally: StatusDurationTracker,
     /// No rows are produced for minutes before this time.
-    pub minutes_from: i64,
+    pub minutes_from_ms: i64,
     /// The changes since the writer last cleared this.
     pub(crate) inventory: Inventory,
 }
 
 /// The serialized form of a history, saved between runs.
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct ProjectionCheckpoint {
     head: Seq,
     leader: Option<HostId>,
-    tally: Tally,
+    tally: StatusDurationTracker,
     entries: Entries,
 }
 
-impl History {
+impl Projection {
     pub fn head(&self) -> Seq {
         self.head
     }
@@ -66,83 +66,89 @@ impl History {
     }
 
     /// Applies a complete batch and returns its rows.
-    pub fn take(&mut self, batch: &[EventView]) -> Result<Rows, HistoryError> {
+    pub fn apply_batch(&mut self, batch: &[EventView]) -> Result<Rows, ProjectionError> {
         let Some(first) = batch.first() else { return Ok(Rows::default()) };
         if first.seq != self.head.next() {
-            return Err(HistoryError::Gap { head: self.head, got: first.seq });
+            return Err(ProjectionError::Gap { head: self.head, got: first.seq });
         }
         let at_ms = first.at.as_millisecond();
-        let completed_periods = self.pass(at_ms);
-        let at = At { seq: first.seq, at_ms: u64::try_from(at_ms).unwrap_or(0) };
+        let completed_periods = self.complete_periods(at_ms);
+        let at = BatchPosition { seq: first.seq, at_ms: u64::try_from(at_ms).unwrap_or(0) };
         let before = self.state.clone();
         for view in batch {
-            let unknown_event_error = |source| HistoryError::Unknown { kind: view.kind.clone(), seq: view.seq, source };
+            let unknown_event_error =
+                |source| ProjectionError::UnknownEvent { kind: view.kind.clone(), seq: view.seq, source };
             evolve(&mut self.state, &view.event().map_err(unknown_event_error)?, at);
         }
-        let events = batch.iter().map(EventRow::of).collect();
-        let mut rows = Rows { events, passed: completed_periods, ..self.changes(&before, first.seq, at_ms) };
+        let events = batch.iter().map(EventRow::from_view).collect();
+        let mut rows = Rows { events, completed_periods, ..self.diff_rows(&before, first.seq, at_ms) };
         let leader = batch.iter().find_map(leader_of);
         if let Some(host) = leader.filter(|leader| Some(*leader) != self.leader) {
             self.leader = Some(host);
-            rows.leaders.push(LeaderRow { seq: signed(first.seq.0), at_ms, host: signed(host.0) });
+            rows.leaders.push(LeaderRow { seq: saturating_i64(first.seq.0), at_ms, host: saturating_i64(host.0) });
         }
         Ok(rows)
     }
 
     /// Skips to a later state. The events in between are unknown, so only their net changes are returned.
-    pub fn jump(&mut self, state: State, seq: Seq, at_ms: i64) -> Rows {
-        let completed_periods = self.pass(at_ms);
+    pub fn skip_to_state(&mut self, state: State, seq: Seq, at_ms: i64) -> Rows {
+        let completed_periods = self.complete_periods(at_ms);
         let before = std::mem::replace(&mut self.state, state);
-        Rows { passed: completed_periods, ..self.changes(&before, seq, at_ms) }
+        Rows { completed_periods, ..self.diff_rows(&before, seq, at_ms) }
     }
 
     /// Advances the time without events, and returns the minutes and hours that ended.
-    pub fn pass(&mut self, until_ms: i64) -> CompletedPeriods {
-        self.tally.pass(until_ms, self.minutes_from, &self.state)
+    pub fn complete_periods(&mut self, until_ms: i64) -> CompletedPeriods {
+        self.status_tally.advance_to(until_ms, self.minutes_from_ms, &self.state)
     }
 
     /// The rows for the differences from `before`, as of this batch.
-    fn changes(&mut self, before: &State, seq: Seq, at_ms: i64) -> Rows {
+    fn diff_rows(&mut self, before: &State, seq: Seq, at_ms: i64) -> Rows {
         self.head = seq;
-        self.inventory.record(before, &self.state, signed(seq.0), at_ms);
+        self.inventory.record(before, &self.state, saturating_i64(seq.0), at_ms);
         let site = self.state.site.as_ref().map(|site| site.id).unwrap_or_default();
-        let mut changes = Changes {
+        let mut changes = StateDiff {
             site,
-            seq: signed(seq.0),
+            seq: saturating_i64(seq.0),
             at_ms,
             before,
             after: &self.state,
-            tally: &mut self.tally,
+            tally: &mut self.status_tally,
             nic_models: &mut self.inventory.nic_models,
             rows: Rows::default(),
         };
-        changes.clusters();
-        changes.hosts();
-        changes.vms();
+        changes.record_clusters();
+        changes.record_hosts();
+        changes.record_vms();
         changes.rows
     }
 
-    /// Serializes the history for [`History::restored`].
-    pub fn saved(&self) -> serde_json::Result<String> {
+    /// Serializes the history for [`Projection::from_json`].
+    pub fn to_json(&self) -> serde_json::Result<String> {
         let entries = Entries::of(&self.state);
-        serde_json::to_string(&Saved { head: self.head, leader: self.leader, tally: self.tally.clone(), entries })
+        serde_json::to_string(&ProjectionCheckpoint {
+            head: self.head,
+            leader: self.leader,
+            tally: self.status_tally.clone(),
+            entries,
+        })
     }
 
     /// `None` if another release saved it; the caller then replays the events.
-    pub fn restored(saved: &str) -> Option<History> {
-        let Saved { head, leader, tally, entries } = serde_json::from_str(saved).ok()?;
-        Some(History {
+    pub fn from_json(saved: &str) -> Option<Projection> {
+        let ProjectionCheckpoint { head, leader, tally: status_tally, entries } = serde_json::from_str(saved).ok()?;
+        Some(Projection {
             state: entries.state().ok()?,
             head,
             leader,
-            tally,
-            minutes_from: 0,
+            status_tally,
+            minutes_from_ms: 0,
             inventory: Inventory::default(),
         })
     }
 }
 
-pub(crate) fn signed(number: u64) -> i64 {
+pub(crate) fn saturating_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -167,13 +173,13 @@ fn leader_of(view: &EventView) -> Option<HostId> {
 }
 
 /// Compares two states as of a batch.
-struct Changes<'a> {
+struct StateDiff<'a> {
     site: SiteId,
     seq: i64,
     at_ms: i64,
     before: &'a State,
     after: &'a State,
-    tally: &'a mut Tally,
+    tally: &'a mut StatusDurationTracker,
     nic_models: &'a mut Vec<NicModelRow>,
     rows: Rows,
 }
@@ -213,12 +219,18 @@ pub(crate) fn push_all_changed<R: PartialEq>(
     }
 }
 
-impl Changes<'_> {
-    fn clusters(&mut self) {
+impl StateDiff<'_> {
+    fn record_clusters(&mut self) {
         for id in self.before.data_centers.changed(&self.after.data_centers).copied() {
             let row = |state: &State| {
                 let name = state.data_centers.get(&id)?.name.clone();
-                Some(DataCenterRow { data_center: signed(id.0), seq: self.seq, at_ms: self.at_ms, name, removed: 0 })
+                Some(DataCenterRow {
+                    data_center: saturating_i64(id.0),
+                    seq: self.seq,
+                    at_ms: self.at_ms,
+                    name,
+                    removed: 0,
+                })
             };
             push_if_changed(&mut self.rows.data_centers, row(self.before), row(self.after), |row| row.removed = 1);
             self.rows.entities.push(entity::data_center_row(self.site, id.0));
@@ -237,13 +249,13 @@ impl Changes<'_> {
             .filter_map(old_and_new_cluster)
             .filter(|[from, to]| from != to);
         for id in changed_clusters.chain(with_changed_cpus).chain(moves.flatten()).collect::<BTreeSet<ClusterId>>() {
-            let (before, after) = (self.cluster(self.before, id), self.cluster(self.after, id));
+            let (before, after) = (self.cluster_row(self.before, id), self.cluster_row(self.after, id));
             push_if_changed(&mut self.rows.clusters, before, after, |row| row.removed = 1);
             self.rows.entities.push(entity::cluster_row(self.site, id.0));
         }
     }
 
-    fn cluster(&self, state: &State, id: ClusterId) -> Option<ClusterRow> {
+    fn cluster_row(&self, state: &State, id: ClusterId) -> Option<ClusterRow> {
         let cluster = state.clusters.get(&id)?;
         let members = state.hosts.iter().filter(|(_, host)| host.cluster == id);
         let cpus: Vec<_> = members.filter_map(|(host, _)| state.processors.get(host)).collect();
@@ -251,19 +263,19 @@ impl Changes<'_> {
             Some(state.settings_of_cluster(id).cpu_model).filter(|model| *model != CpuModel::Cluster);
         let model = configured_model.or_else(|| common_model(cpus.iter().copied()));
         Some(ClusterRow {
-            cluster: signed(id.0),
+            cluster: saturating_i64(id.0),
             seq: self.seq,
             at_ms: self.at_ms,
             name: cluster.name.clone(),
-            data_center: signed(cluster.data_center.0),
+            data_center: saturating_i64(cluster.data_center.0),
             cpu_model: model.map(api_name).unwrap_or_default(),
             removed: 0,
         })
     }
 
-    fn hosts(&mut self) {
+    fn record_hosts(&mut self) {
         let changed_hosts = self.before.hosts.changed(&self.after.hosts);
-        let changed_machines = self.before.machines.changed(&self.after.machines);
+        let changed_machines = self.before.host_inventories.changed(&self.after.host_inventories);
         let changed_cpus = self.before.processors.changed(&self.after.processors);
         let changed_power_saving = self.before.power_saving_hosts.changed(&self.after.power_saving_hosts);
         for id in changed_hosts
@@ -273,7 +285,7 @@ impl Changes<'_> {
             .copied()
             .collect::<BTreeSet<HostId>>()
         {
-            let row = |state: &State| state.hosts.get(&id).map(|host| self.host(state, id, host));
+            let row = |state: &State| state.hosts.get(&id).map(|host| self.host_row(state, id, host));
             let (before, after) = (row(self.before), row(self.after));
             let status = |state: &State| state.hosts.get(&id).map(|host| host_status_in(state, id, host));
             let (old_status, new_status) = (status(self.before), status(self.after));
@@ -281,21 +293,21 @@ impl Changes<'_> {
                 self.rows.entities.push(entity::host_row(self.site, id.0));
             }
             if old_status != new_status {
-                self.tally.host(id.0, new_status.map(Class::from), self.at_ms);
-                self.status(format!("host/{id}"), new_status.map(|status| status.to_string()), None);
+                self.tally.set_host_class(id.0, new_status.map(StatusClass::from), self.at_ms);
+                self.record_status(format!("host/{id}"), new_status.map(|status| status.to_string()), None);
             }
             if push_if_changed(&mut self.rows.hosts, before, after, |row| row.removed = 1) {
-                self.tally.host_version(id.0, self.seq);
+                self.tally.set_host_version(id.0, self.seq);
             }
-            let (before, after) = (self.host_nics(self.before, id), self.host_nics(self.after, id));
+            let (before, after) = (self.host_nic_rows(self.before, id), self.host_nic_rows(self.after, id));
             let nic_entity =
-                |(nic_entity, _): &(String, HostNicRow)| entity::part_row(&format!("host/{id}"), "nic", nic_entity);
+                |(nic_entity, _): &(String, HostNicRow)| entity::child_row(&format!("host/{id}"), "nic", nic_entity);
             self.rows.entities.extend(after.iter().map(nic_entity));
             push_all_changed(&mut self.rows.host_nics, before, after, |row| row.removed = 1);
         }
     }
 
-    fn vms(&mut self) {
+    fn record_vms(&mut self) {
         // A change in a host's liveness changes the status of its guests.
         let liveness = |state: &State, host: &HostId| state.hosts.get(host).map(|host| host.liveness);
         let hosts = self.before.hosts.changed(&self.after.hosts);
@@ -306,35 +318,35 @@ impl Changes<'_> {
         let changed_vms = changed_vms.chain(self.before.suspensions.changed(&self.after.suspensions));
         let changed_vms = changed_vms.chain(self.before.guests.changed(&self.after.guests)).copied();
         for id in changed_vms.chain(vms_on_changed_hosts).collect::<BTreeSet<VmId>>() {
-            let row = |state: &State| state.vms.get(&id).map(|vm| self.vm(state, id, vm));
+            let row = |state: &State| state.vms.get(&id).map(|vm| self.vm_row(state, id, vm));
             let (before, after) = (row(self.before), row(self.after));
             let status = |state: &State| {
                 let vm = state.vms.get(&id)?;
-                Some((vm_status(state, id, vm), vm.permit.map(|permit| signed(permit.host.0))))
+                Some((vm_status(state, id, vm), vm.permit.map(|permit| saturating_i64(permit.host.0))))
             };
             let (old_status, new_status) = (status(self.before), status(self.after));
             if before.is_none() && after.is_some() {
                 self.rows.entities.push(entity::vm_row(id.0));
             }
             if old_status != new_status {
-                self.tally.vm(id.0, new_status.map(|(status, _)| status.into()), self.at_ms);
-                self.status(
+                self.tally.set_vm_class(id.0, new_status.map(|(status, _)| status.into()), self.at_ms);
+                self.record_status(
                     format!("vm/{id}"),
                     new_status.map(|(status, _)| status.to_string()),
                     new_status.and_then(|(_, host)| host),
                 );
             }
             if push_if_changed(&mut self.rows.vms, before, after, |row| row.removed = 1) {
-                self.tally.vm_version(id.0, self.seq);
+                self.tally.set_vm_version(id.0, self.seq);
             }
             let spec = |state: &State| state.vms.get(&id).map(|vm| vm.spec.clone());
             let (before, after) = (spec(self.before), spec(self.after));
             if before != after {
-                let (disks, nics) = (self.disks(id, before.as_deref()), self.nics(id, before.as_deref()));
-                let (new_disks, new_nics) = (self.disks(id, after.as_deref()), self.nics(id, after.as_deref()));
+                let (disks, nics) = (self.disk_rows(id, before.as_deref()), self.nic_rows(id, before.as_deref()));
+                let (new_disks, new_nics) = (self.disk_rows(id, after.as_deref()), self.nic_rows(id, after.as_deref()));
                 let owner = format!("vm/{id}");
-                let disk_entities = new_disks.iter().map(|(name, _)| entity::part_row(&owner, "disk", name));
-                let nic_entities = new_nics.iter().map(|(name, _)| entity::part_row(&owner, "nic", name));
+                let disk_entities = new_disks.iter().map(|(name, _)| entity::child_row(&owner, "disk", name));
+                let nic_entities = new_nics.iter().map(|(name, _)| entity::child_row(&owner, "nic", name));
                 self.rows.entities.extend(disk_entities.chain(nic_entities));
                 push_all_changed(&mut self.rows.vm_disks, disks, new_disks, |row| row.removed = 1);
                 let mut changed_nics = Vec::new();
@@ -350,31 +362,31 @@ impl Changes<'_> {
         }
     }
 
-    fn status(&mut self, entity: String, status: Option<String>, host: Option<i64>) {
+    fn record_status(&mut self, entity: String, status: Option<String>, host: Option<i64>) {
         let status = status.unwrap_or_else(|| REMOVED_STATUS.to_owned());
         self.rows.statuses.push(StatusRow { entity, seq: self.seq, at_ms: self.at_ms, status, host });
     }
 
-    fn host(&self, state: &State, id: HostId, host: &Host) -> HostRow {
-        let machine = state.machines.get(&id).cloned().unwrap_or_default();
+    fn host_row(&self, state: &State, id: HostId, host: &Host) -> HostRow {
+        let machine = state.host_inventories.get(&id).cloned().unwrap_or_default();
         let cpu = state.processors.get(&id);
         HostRow {
-            host: signed(id.0),
+            host: saturating_i64(id.0),
             seq: self.seq,
             at_ms: self.at_ms,
             name: host.name.clone(),
             address: host.address.clone(),
-            cluster: signed(host.cluster.0),
+            cluster: saturating_i64(host.cluster.0),
             cpu_threads: i64::from(host.facts.capacity.cpu_threads),
-            memory_mib: signed(host.facts.capacity.memory_mib),
+            memory_mib: saturating_i64(host.facts.capacity.memory_mib),
             version: host.facts.version.clone(),
             removed: 0,
             cpu_model: cpu.map(|cpu| cpu.model_name.clone()).unwrap_or_default(),
             cpu_mhz: cpu.map_or(0, |cpu| i64::from(cpu.tsc_khz / 1000)),
             sockets: i64::from(machine.sockets),
             cores: i64::from(machine.cores),
-            total_memory_mib: signed(machine.memory_mib),
-            swap_mib: signed(machine.swap_mib),
+            total_memory_mib: saturating_i64(machine.memory_mib),
+            swap_mib: saturating_i64(machine.swap_mib),
             os: machine.os,
             kernel: machine.kernel,
             manufacturer: machine.manufacturer,
@@ -384,10 +396,10 @@ impl Changes<'_> {
         }
     }
 
-    fn host_nics(&self, state: &State, host: HostId) -> Vec<(String, HostNicRow)> {
-        let nics = state.machines.get(&host).into_iter().flat_map(|machine| &machine.nics);
+    fn host_nic_rows(&self, state: &State, host: HostId) -> Vec<(String, HostNicRow)> {
+        let nics = state.host_inventories.get(&host).into_iter().flat_map(|machine| &machine.nics);
         let row = |nic: &statemachine::state::HostNic| HostNicRow {
-            host: signed(host.0),
+            host: saturating_i64(host.0),
             name: nic.name.clone(),
             seq: self.seq,
             at_ms: self.at_ms,
@@ -400,7 +412,7 @@ impl Changes<'_> {
         nics.map(|nic| (nic.name.clone(), row(nic))).collect()
     }
 
-    fn vm(&self, state: &State, id: VmId, vm: &Vm) -> VmRow {
+    fn vm_row(&self, state: &State, id: VmId, vm: &Vm) -> VmRow {
         let run_strategy = match vm.run_strategy {
             RunStrategy::Always => "Always",
             RunStrategy::Manual => "Manual",
@@ -415,9 +427,9 @@ impl Changes<'_> {
             seq: self.seq,
             at_ms: self.at_ms,
             name: vm.name.clone(),
-            cluster: signed(vm.cluster.0),
+            cluster: saturating_i64(vm.cluster.0),
             vcpus: i64::from(vm.spec.vcpus),
-            memory_mib: signed(vm.spec.memory_mib),
+            memory_mib: saturating_i64(vm.spec.memory_mib),
             run_strategy: run_strategy.to_owned(),
             highly_available: i64::from(vm.spec.highly_available),
             removed: 0,
@@ -427,7 +439,7 @@ impl Changes<'_> {
         }
     }
 
-    fn disks(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, VmDiskRow)> {
+    fn disk_rows(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, VmDiskRow)> {
         let disks = spec.into_iter().flat_map(|spec| &spec.disks).map(|disk| {
             let row = VmDiskRow {
                 vm: vm.to_string(),
@@ -445,14 +457,14 @@ impl Changes<'_> {
         disks.collect()
     }
 
-    fn nics(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, (VmNicRow, NicModel))> {
+    fn nic_rows(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, (VmNicRow, NicModel))> {
         let nics = spec.into_iter().flat_map(|spec| &spec.nics).map(|nic| {
             let row = VmNicRow {
                 vm: vm.to_string(),
                 nic: nic.id.clone(),
                 seq: self.seq,
                 at_ms: self.at_ms,
-                mac: nic.mac_of(vm).to_string(),
+                mac: nic.effective_mac(vm).to_string(),
                 bridge: nic.attachment().to_owned(),
                 removed: 0,
             };
@@ -473,14 +485,14 @@ fn space_separated(items: impl Iterator<Item = impl ToString>) -> String {
 }
 
 impl EventRow {
-    pub fn of(view: &EventView) -> EventRow {
+    pub fn from_view(view: &EventView) -> EventRow {
         EventRow {
-            seq: signed(view.seq.0),
+            seq: saturating_i64(view.seq.0),
             position: i64::from(view.position),
             at_ms: view.at.as_millisecond(),
             kind: view.kind.clone(),
             actor: view.actor.clone(),
-            origin: signed(view.origin.0),
+            origin: saturating_i64(view.origin.0),
             entities: crate::entity_list::join(&view.entities),
             data: view.data.to_string(),
             address: view.address.map(|address| address.to_string()),
@@ -494,7 +506,7 @@ impl EventRow {
     }
 
     /// Converts the row back to a stream event, for replay.
-    pub fn view(&self) -> Result<EventView, serde_json::Error> {
+    pub fn to_view(&self) -> Result<EventView, serde_json::Error> {
         let seq = Seq(self.seq.unsigned_abs());
         let position = u32::try_from(self.position).unwrap_or(u32::MAX);
         let site = SiteId::default();

@@ -10,10 +10,10 @@ use statemachine::storage::{DiskId, DomainId, DomainPlace};
 use statemachine::{HostId, State, VmId};
 
 use crate::entity;
-use crate::history::{api_name, push_all_changed, push_if_changed, signed};
+use crate::history::{api_name, push_all_changed, push_if_changed, saturating_i64};
 use crate::projects::{OwnerRow, ProjectRow, owner_row, project_row};
 use crate::rows::EntityRow;
-use crate::table::{ConflictAction, put, rows};
+use crate::table::{ConflictAction, rows, upsert};
 use crate::tally::MINUTE_MS;
 
 pub(crate) const TABLES: [&str; 9] = [
@@ -129,7 +129,7 @@ impl Inventory {
         for id in domains {
             let (old, new) = (domain_row(before, id, seq, at_ms), domain_row(after, id, seq, at_ms));
             if push_if_changed(&mut self.domains, old, new, |row| row.removed = 1) {
-                self.entities.push(entity::row(format!("domain/{id}"), id.0, None));
+                self.entities.push(entity::entity_row(format!("domain/{id}"), id.0, None));
             }
             let (old, new) = (space_row(before, id, seq, at_ms), space_row(after, id, seq, at_ms));
             push_if_changed(&mut self.space, old, new, |row| (row.total_mib, row.available_mib) = (0, 0));
@@ -137,7 +137,7 @@ impl Inventory {
         for id in disks {
             let (old, new) = (disk_row(before, id, seq, at_ms), disk_row(after, id, seq, at_ms));
             if push_if_changed(&mut self.disks, old, new, |row| row.removed = 1) {
-                self.entities.push(entity::row(format!("disk/{id}"), id.0, None));
+                self.entities.push(entity::entity_row(format!("disk/{id}"), id.0, None));
             }
         }
         for object in before.annotations.changed(&after.annotations) {
@@ -164,16 +164,16 @@ impl Inventory {
     }
 
     pub(crate) async fn write(&self, transaction: &mut Transaction<'_, Any>) -> sqlx::Result<()> {
-        put(transaction, &self.entities, ConflictAction::Stays).await?;
-        put(transaction, &self.domains, ConflictAction::Stays).await?;
-        put(transaction, &self.space, ConflictAction::Stays).await?;
-        put(transaction, &self.disks, ConflictAction::Stays).await?;
-        put(transaction, &self.nic_models, ConflictAction::Stays).await?;
-        put(transaction, &self.templates, ConflictAction::Stays).await?;
-        put(transaction, &self.projects, ConflictAction::Stays).await?;
-        put(transaction, &self.owners, ConflictAction::Stays).await?;
-        put(transaction, &self.capabilities, ConflictAction::Stays).await?;
-        put(transaction, &self.users, ConflictAction::Stays).await
+        upsert(transaction, &self.entities, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.domains, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.space, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.disks, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.nic_models, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.templates, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.projects, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.owners, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.capabilities, ConflictAction::DoNothing).await?;
+        upsert(transaction, &self.users, ConflictAction::DoNothing).await
     }
 }
 
@@ -191,7 +191,7 @@ fn template_row(state: &State, vm: VmId, seq: i64) -> Option<VmTemplateRow> {
 fn capability_rows(state: &State, host: HostId, seq: i64, at_ms: i64) -> Vec<(String, CapabilityRow)> {
     let rows = state.host_capabilities.get(&host).into_iter().flatten().map(|it| {
         let (name, status, detail) = (it.name.clone(), it.status.as_str().to_owned(), it.detail.clone());
-        (it.name.clone(), CapabilityRow { host: signed(host.0), name, seq, at_ms, status, detail, removed: 0 })
+        (it.name.clone(), CapabilityRow { host: saturating_i64(host.0), name, seq, at_ms, status, detail, removed: 0 })
     });
     rows.collect()
 }
@@ -215,7 +215,7 @@ pub(crate) async fn write_domain_minute(transaction: &mut Transaction<'_, Any>, 
 
 fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<DomainRow> {
     let domain = state.domains.get(&id)?;
-    let (storage_type, location) = match &domain.place {
+    let (storage_type, location) = match &domain.location {
         DomainPlace::Local { path, .. } => ("local", path.clone()),
         DomainPlace::Shared { path } => ("shared", path.clone()),
         DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
@@ -229,7 +229,7 @@ fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<Domai
         seq,
         at_ms,
         name: domain.name.clone(),
-        data_center: signed(domain.data_center.0),
+        data_center: saturating_i64(domain.data_center.0),
         storage_type: storage_type.to_owned(),
         location,
         phase: api_name(domain.phase),
@@ -239,7 +239,7 @@ fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<Domai
 
 fn space_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<SpaceRow> {
     let space = state.domain_space(id)?;
-    let (total_mib, available_mib) = (signed(space.total_bytes >> 20), signed(space.free_bytes >> 20));
+    let (total_mib, available_mib) = (saturating_i64(space.total_bytes >> 20), saturating_i64(space.free_bytes >> 20));
     Some(SpaceRow { domain: id.to_string(), seq, at_ms, total_mib, available_mib })
 }
 
@@ -254,7 +254,7 @@ fn disk_row(state: &State, id: DiskId, seq: i64, at_ms: i64) -> Option<DiskRow> 
         domain: disk.domain.to_string(),
         content: api_name(disk.content),
         format: top.map(|volume| api_name(volume.allocation.format())),
-        size_mib: top.map(|volume| signed(volume.bytes.div_ceil(1 << 20))),
+        size_mib: top.map(|volume| saturating_i64(volume.bytes.div_ceil(1 << 20))),
         shareable: i64::from(disk.shareable),
         removed: 0,
     })
@@ -266,7 +266,7 @@ fn user_row(state: &State, account: &Account, seq: i64, at_ms: i64) -> Option<Us
         account: account.to_string(),
         seq,
         at_ms,
-        uuid: uuids::of_name(&format!("user/{account}")).to_string(),
+        uuid: uuids::from_name(&format!("user/{account}")).to_string(),
         directory: account.directory().to_owned(),
         full_name: user.full_name.clone(),
         external_id: user.subject.clone(),

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use common::causes::in_full;
+use common::causes::error_chain;
 use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
-use dwh::pull::{PULL_INTERVAL, Pull};
+use dwh::pull::{PULL_INTERVAL, SamplePoller};
 use dwh::report::Period;
 use dwh::server::serve;
 use hostd_api::chart::HistoryQuery;
@@ -82,7 +82,7 @@ struct RetentionArgs {
 }
 
 impl RetentionArgs {
-    fn times(&self) -> Retention {
+    fn to_retention(&self) -> Retention {
         let to_ms = |time: &Duration| time.as_millis() as i64;
         Retention {
             minutes_ms: to_ms(&self.keep_minutes),
@@ -146,7 +146,7 @@ async fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("dwhd: {}", in_full(error.as_ref()));
+            eprintln!("dwhd: {}", error_chain(error.as_ref()));
             ExitCode::FAILURE
         }
     }
@@ -169,7 +169,7 @@ fn parse_args() -> Args {
 
 /// Logs an error unless it repeats the last one, as it does for as long as a host waits for `init` or `join`.
 fn log_once(last_message: &mut String, operation: &str, result: anyhow::Result<()>) {
-    let message = result.err().map(|error| in_full(error.as_ref())).unwrap_or_default();
+    let message = result.err().map(|error| error_chain(error.as_ref())).unwrap_or_default();
     if !message.is_empty() && message != *last_message {
         tracing::error!("{operation}: {message}");
     }
@@ -200,9 +200,9 @@ fn write_stdout(text: &str) -> io::Result<()> {
 }
 
 async fn follow_loop(database: &Database, client: &Client, retention: Retention) {
-    let (mut cached_history, mut last_error) = (None, String::new());
+    let (mut cached_projection, mut last_error) = (None, String::new());
     loop {
-        let result = follow(database, client, true, &mut cached_history, retention.minutes_ms).await;
+        let result = follow(database, client, true, &mut cached_projection, retention.minutes_ms).await;
         log_once(&mut last_error, "cannot update the history", result.map(drop));
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -211,17 +211,17 @@ async fn follow_loop(database: &Database, client: &Client, retention: Retention)
 /// Pulls the hosts' samples and aggregates them, forever.
 async fn statistics_loop(database: &Database, client: &Client, retention: Retention, database_url: &str) {
     let sqlite_file = database_url.strip_prefix("sqlite:").map(Path::new);
-    let (mut pull, mut last_error) = (Pull::default(), String::new());
+    let (mut poller, mut last_error) = (SamplePoller::default(), String::new());
     loop {
         let update = async {
             let free_space = ensure_free_space(sqlite_file);
             if free_space.is_ok() {
-                pull.once(database, client).await?;
+                poller.poll_hosts(database, client).await?;
             }
             // Also when space is low, because aggregation deletes expired rows.
             database.aggregate(now_ms(), retention).await.and(free_space)?;
             // Not earlier, because a database that has just resumed lacks the samples of some hosts.
-            StandbyNotice::of(database_url).remove()
+            StandbyNotice::for_database(database_url).remove()
         };
         let result = update.await;
         log_once(&mut last_error, "cannot update the statistics", result);
@@ -256,7 +256,7 @@ fn connect(connection: &Connection) -> anyhow::Result<Client> {
 
 /// Records and serves the history. Returns only if the database cannot be opened.
 async fn record(args: &Args, client: &Client) -> anyhow::Result<()> {
-    let (database, retention) = (Database::open(&args.database, true).await?, args.keep.times());
+    let (database, retention) = (Database::open(&args.database, true).await?, args.keep.to_retention());
     tokio::join!(
         follow_loop(&database, client, retention),
         statistics_loop(&database, client, retention, &args.database),
@@ -274,7 +274,7 @@ async fn run_service(args: &Args) -> anyhow::Result<()> {
     }
     anyhow::ensure!(!is_remote, "--record elected conflicts with --server, because only hosts are elected; omit one");
     loop {
-        election::wait_until_elected(&client, &StandbyNotice::of(&args.database)).await;
+        election::wait_until_elected(&client, &StandbyNotice::for_database(&args.database)).await;
         // Cancelling is as safe as a crash: every write is a transaction.
         tokio::select! {
             result = record(args, &client) => return result,
@@ -285,7 +285,7 @@ async fn run_service(args: &Args) -> anyhow::Result<()> {
 
 /// The outdated database of a host that is not elected is read only on request.
 fn check_standby(args: &Args) -> anyhow::Result<()> {
-    let Some(notice) = StandbyNotice::of(&args.database).read() else { return Ok(()) };
+    let Some(notice) = StandbyNotice::for_database(&args.database).read() else { return Ok(()) };
     anyhow::ensure!(
         args.has_explicit_database,
         "{notice}; run the command there, or add --database {} to read what this host recorded earlier",
@@ -316,16 +316,16 @@ async fn run(args: Args) -> anyhow::Result<bool> {
     let database = Database::open(&args.database, matches!(command, Command::Catchup)).await?;
     match command {
         Command::Catchup => {
-            let (client, retention) = (connect(&args.connection)?, args.keep.times());
+            let (client, retention) = (connect(&args.connection)?, args.keep.to_retention());
             let head = follow(&database, &client, false, &mut None, retention.minutes_ms).await?;
-            Pull::default().once(&database, &client).await?;
+            SamplePoller::default().poll_hosts(&database, &client).await?;
             database.aggregate(now_ms(), retention).await?;
             print_line(format_args!("the database is up to date at seq {head}"))?;
             Ok(true)
         }
         Command::Rebuild => {
-            let history = database.rebuild().await?;
-            print_line(format_args!("rebuilt all tables from the events up to seq {}", history.head()))?;
+            let projection = database.rebuild().await?;
+            print_line(format_args!("rebuilt all tables from the events up to seq {}", projection.head()))?;
             Ok(true)
         }
         Command::Verify => {
@@ -356,7 +356,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
                 anyhow::ensure!(!if_complete, lag.message);
                 eprintln!("warning: {}", lag.message);
             }
-            let kind = ReportKind::named(&about).expect("clap accepts only the names of reports");
+            let kind = ReportKind::from_name(&about).expect("clap accepts only the names of reports");
             let report = database.report(&ReportRequest { kind, from_ms, to_ms, count, projects: None }, None).await?;
             match output {
                 ReportFormat::Csv => write_stdout(&report.without_sparkline_column().csv())?,

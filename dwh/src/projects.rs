@@ -9,7 +9,7 @@ use statemachine::project::{OwnedObject, ProjectId};
 
 use crate::database::Database;
 use crate::follow::now_ms;
-use crate::history::signed;
+use crate::history::saturating_i64;
 use crate::report::{Period, Report};
 use crate::scope::ReportScope;
 use crate::table::{from_columns, rows};
@@ -37,13 +37,13 @@ rows! {
 pub(crate) fn project_row(state: &State, id: ProjectId, seq: i64, at_ms: i64) -> Option<ProjectRow> {
     let project = state.projects.get(&id)?;
     Some(ProjectRow {
-        project: signed(id.0),
+        project: saturating_i64(id.0),
         seq,
         at_ms,
         name: project.name.clone(),
-        vcpus_limit: project.quota.vcpus.map(signed),
-        memory_mib_limit: project.quota.memory_mib.map(signed),
-        storage_bytes_limit: project.quota.storage_bytes.map(signed),
+        vcpus_limit: project.quota.vcpus.map(saturating_i64),
+        memory_mib_limit: project.quota.memory_mib.map(saturating_i64),
+        storage_bytes_limit: project.quota.storage_bytes.map(saturating_i64),
         removed: 0,
     })
 }
@@ -61,7 +61,7 @@ pub(crate) fn owner_row(state: &State, object: &OwnedObject, seq: i64, at_ms: i6
         OwnedObject::BackupSchedule(name) => ("backup_schedule", name.clone()),
         OwnedObject::Job(_) | OwnedObject::BackupTask(_) => return None,
     };
-    Some(OwnerRow { kind: kind.to_owned(), object_id, seq, at_ms, project: signed(project.0), removed: 0 })
+    Some(OwnerRow { kind: kind.to_owned(), object_id, seq, at_ms, project: saturating_i64(project.0), removed: 0 })
 }
 
 from_columns! {
@@ -103,10 +103,10 @@ impl Database {
     /// Reports the size of each project's VMs and disks, multiplied by the time for which it owned them. Stopped VMs
     /// count, as they do for a quota.
     pub async fn report_projects(&self, period: Period) -> anyhow::Result<Report> {
-        self.projects_in(&ReportScope::default(), period).await
+        self.projects_report(&ReportScope::default(), period).await
     }
 
-    pub(crate) async fn projects_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
+    pub(crate) async fn projects_report(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
         let (from_ms, to_ms) = (period.from_ms, period.to_ms.min(now_ms()));
         let allocations: Vec<Allocation> =
             query_as(ALLOCATIONS_SQL).bind(from_ms).bind(to_ms).fetch_all(self.pool()).await?;

@@ -13,8 +13,8 @@ use hostd_client::client::{Client, ClientError};
 
 use crate::database::Database;
 use crate::entity;
-use crate::meter::Meter;
-use crate::unobserved::{Detector, Finding};
+use crate::meter::SampleAggregator;
+use crate::unobserved::{SampleGapDetector, SamplingEvent};
 
 /// Short enough to fetch the last sample of a minute soon after the minute ends.
 pub const PULL_INTERVAL: Duration = Duration::from_secs(20);
@@ -24,21 +24,21 @@ const MAX_CONCURRENT_HOSTS: usize = 16;
 
 /// The read position and state for one host.
 struct HostSampleReader {
-    meter: Meter,
-    detector: Detector,
-    after: u64,
+    aggregator: SampleAggregator,
+    detector: SampleGapDetector,
+    last_sample_id: u64,
     /// Whether the host's failure to respond was already logged.
     is_unreachable: bool,
 }
 
 #[derive(Default)]
-pub struct Pull {
+pub struct SamplePoller {
     readers: BTreeMap<u64, HostSampleReader>,
 }
 
-impl Pull {
+impl SamplePoller {
     /// Writes the new minutes of all hosts.
-    pub async fn once(&mut self, database: &Database, client: &Client) -> anyhow::Result<()> {
+    pub async fn poll_hosts(&mut self, database: &Database, client: &Client) -> anyhow::Result<()> {
         let hosts = client.call(routes::hosts_list()).await?;
         let mut readers = std::mem::take(&mut self.readers);
         database.is_catching_up.store(readers.is_empty(), Ordering::Relaxed);
@@ -48,17 +48,17 @@ impl Pull {
                 Some(reader) => reader,
                 None => {
                     // Resume with the last sample of the previous minute, which is the baseline for the next.
-                    let last_sample_id = database.ring(entity::host(host.id.0)).await?;
+                    let last_sample_id = database.last_sample_id(entity::host_id(host.id.0)).await?;
                     let after = last_sample_id.map_or(0, |sample| sample.saturating_sub(1));
                     HostSampleReader {
-                        meter: Meter::new(host.id.0),
-                        detector: Detector::default(),
-                        after,
+                        aggregator: SampleAggregator::new(host.id.0),
+                        detector: SampleGapDetector::default(),
+                        last_sample_id: after,
                         is_unreachable: false,
                     }
                 }
             };
-            host_reads.push(read(database, client, host, reader));
+            host_reads.push(read_host_samples(database, client, host, reader));
         }
         let mut read = futures::stream::iter(host_reads).buffer_unordered(MAX_CONCURRENT_HOSTS);
         let mut failure = None;
@@ -74,7 +74,7 @@ impl Pull {
 }
 
 /// Reads all new samples of a host. Only database errors are returned.
-async fn read(
+async fn read_host_samples(
     database: &Database,
     client: &Client,
     host: HostView,
@@ -83,7 +83,7 @@ async fn read(
     let (id, name) = (host.id.0, host.name);
     let id_text = id.to_string();
     loop {
-        let query = SamplesQuery { after: Some(reader.after), limit: None };
+        let query = SamplesQuery { after: Some(reader.last_sample_id), limit: None };
         let page: Result<SamplePage, ClientError> =
             client.call_once(routes::hosts_samples_list(&id_text).query(&query)).await;
         let samples = match page {
@@ -99,15 +99,17 @@ async fn read(
             tracing::info!("the samples of host {name} are available again");
         }
         let Some(last) = samples.last() else { return (id, Ok(reader)) };
-        reader.after = last.id;
+        reader.last_sample_id = last.id;
         // Before the minutes, because those move the position at which a restarted dwhd continues.
-        let findings: Vec<Finding> = samples.iter().flat_map(|sample| reader.detector.take(sample)).collect();
-        if let Err(error) = database.write_findings(id as i64, &findings, last.at.as_millisecond()).await {
+        let sampling_events: Vec<SamplingEvent> =
+            samples.iter().flat_map(|sample| reader.detector.add_sample(sample)).collect();
+        if let Err(error) = database.write_sampling_events(id as i64, &sampling_events, last.at.as_millisecond()).await
+        {
             return (id, Err(error.context("cannot write to the database")));
         }
         for sample in samples {
-            for metered in reader.meter.take(sample) {
-                if let Err(error) = database.write_usage(entity::host(id), &metered).await {
+            for metered in reader.aggregator.add_sample(sample) {
+                if let Err(error) = database.write_usage(entity::host_id(id), &metered).await {
                     return (id, Err(error.context("cannot write to the database")));
                 }
             }

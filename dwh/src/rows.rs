@@ -135,7 +135,7 @@ rows! {
 
     /// A host at the end of a minute.
     HostMinuteRow in "host_minute" by { at_ms: i64, host: i64, } with {
-        /// One of [`crate::tally::Class`].
+        /// One of [`crate::tally::StatusClass`].
         status: i64,
         vms: i64,
         vcpus: i64,
@@ -279,7 +279,7 @@ pub struct Rows {
     pub statuses: Vec<StatusRow>,
     pub leaders: Vec<LeaderRow>,
     /// The minutes and hours that ended before the batch.
-    pub passed: CompletedPeriods,
+    pub completed_periods: CompletedPeriods,
 }
 
 /// Completed minutes and hours.
@@ -317,12 +317,12 @@ impl Rows {
         self.vm_nics.append(&mut other.vm_nics);
         self.statuses.append(&mut other.statuses);
         self.leaders.append(&mut other.leaders);
-        self.passed.append(other.passed);
+        self.completed_periods.append(other.completed_periods);
     }
 
     /// The number of event, minute and hour rows to write.
-    pub fn weight(&self) -> usize {
-        let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &self.passed;
+    pub fn row_count(&self) -> usize {
+        let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &self.completed_periods;
         self.events.len() + host_minutes.len() + vm_minutes.len() + host_hours.len() + vm_hours.len()
     }
 }

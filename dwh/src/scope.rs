@@ -6,8 +6,11 @@ use sqlx::{AssertSqlSafe, query_as};
 use statemachine::ProjectId;
 
 use crate::database::Database;
-use crate::history::signed;
+use crate::history::saturating_i64;
 use crate::table::from_columns;
+
+/// Keeps the SQL `IN` list from being empty.
+const NO_PROJECT_ID: i64 = -1;
 
 from_columns! {
     /// A period in which one of the projects owned an object. Both ends are inclusive, so that it has the deletion.
@@ -36,7 +39,7 @@ impl ReportScope {
         projects: Option<&[ProjectId]>,
         row_limit: Option<usize>,
     ) -> anyhow::Result<ReportScope> {
-        let projects = projects.map(|ids| ids.iter().map(|id| signed(id.0)).collect());
+        let projects = projects.map(|ids| ids.iter().map(|id| saturating_i64(id.0)).collect());
         let mut scope = ReportScope { projects, ownerships: BTreeMap::new(), row_limit };
         if let Some(sql) = scope.ownerships_sql() {
             let ownerships: Vec<Ownership> = query_as(AssertSqlSafe(sql)).fetch_all(database.pool()).await?;
@@ -83,7 +86,7 @@ impl ReportScope {
     /// A query with the columns of [`Ownership`]. `None` for the whole site.
     pub(crate) fn ownerships_sql(&self) -> Option<String> {
         // No project has the id -1, and SQL has no empty list.
-        let ids: Vec<String> = self.projects.as_ref()?.iter().chain(&[-1]).map(i64::to_string).collect();
+        let ids: Vec<String> = self.projects.as_ref()?.iter().chain(&[NO_PROJECT_ID]).map(i64::to_string).collect();
         let (ids, open_end) = (ids.join(", "), i64::MAX);
         Some(format!(
             "SELECT * FROM (SELECT project, kind, object_id, removed, seq AS from_seq, at_ms AS from_ms, \

@@ -8,7 +8,7 @@ use hostd_api::report::{ReportPoint, ReportSeries};
 use sqlx::{AssertSqlSafe, query_as};
 
 use crate::database::Database;
-use crate::report::{Availability, Period, StatusPeriod, measured};
+use crate::report::{Availability, Period, StatusPeriod, usage_subquery};
 use crate::scope::ReportScope;
 use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 
@@ -16,17 +16,17 @@ use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 const STORAGE_POINTS: i64 = 60;
 
 /// Divides a period into steps, which are numbered from the Unix epoch so that they align with hours and days.
-struct Steps {
+struct TimeSteps {
     period: Period,
     step_ms: i64,
 }
 
-impl Steps {
-    fn new(period: Period, min_step_ms: i64) -> Steps {
+impl TimeSteps {
+    fn new(period: Period, min_step_ms: i64) -> TimeSteps {
         let min_ms = min_step_ms.max((period.to_ms - period.from_ms) / Chart::POINTS as i64);
         let round_step_ms =
             [MINUTE_MS, 15 * MINUTE_MS, HOUR_MS, 6 * HOUR_MS, DAY_MS].into_iter().find(|ms| *ms >= min_ms);
-        Steps { period, step_ms: round_step_ms.unwrap_or((min_ms / DAY_MS + 1) * DAY_MS) }
+        TimeSteps { period, step_ms: round_step_ms.unwrap_or((min_ms / DAY_MS + 1) * DAY_MS) }
     }
 
     fn overlapping(&self, from_ms: i64, to_ms: i64) -> RangeInclusive<i64> {
@@ -51,11 +51,12 @@ impl Steps {
     }
 }
 
-pub(crate) fn uptime(statuses: &[StatusPeriod], period: Period) -> ReportSeries {
-    let steps = Steps::new(period, MINUTE_MS);
+pub(crate) fn uptime_series(statuses: &[StatusPeriod], period: Period) -> ReportSeries {
+    let steps = TimeSteps::new(period, MINUTE_MS);
     let mut totals: BTreeMap<i64, (i64, i64)> = BTreeMap::new();
     for status in statuses {
-        let Some(availability) = Availability::of_status(&status.status).filter(|it| *it != Availability::PlannedDown)
+        let Some(availability) =
+            Availability::from_status(&status.status).filter(|it| *it != Availability::PlannedDown)
         else {
             continue;
         };
@@ -76,8 +77,8 @@ pub(crate) fn uptime(statuses: &[StatusPeriod], period: Period) -> ReportSeries 
     )
 }
 
-pub(crate) fn changes(times_ms: impl Iterator<Item = i64>, period: Period) -> ReportSeries {
-    let steps = Steps::new(period, MINUTE_MS);
+pub(crate) fn change_count_series(times_ms: impl Iterator<Item = i64>, period: Period) -> ReportSeries {
+    let steps = TimeSteps::new(period, MINUTE_MS);
     let mut counts: BTreeMap<i64, f64> = steps.overlapping(period.from_ms, period.to_ms).map(|it| (it, 0.0)).collect();
     for at_ms in times_ms {
         *counts.entry(at_ms / steps.step_ms).or_default() += 1.0;
@@ -93,15 +94,15 @@ impl Database {
         period: Period,
         scope: &ReportScope,
     ) -> anyhow::Result<Vec<ReportSeries>> {
-        let usage_sql = measured(kind, "cpu, memory", scope);
+        let usage_sql = usage_subquery(kind, "cpu, memory", scope);
         // A step must not be shorter than the rows in it, which are days once the hours have expired.
         let longest_sql = format!(
             "SELECT COALESCE(MAX(end_ms - start_ms), 0) FROM {}",
-            measured("host", "cpu", &ReportScope::default())
+            usage_subquery("host", "cpu", &ReportScope::default())
         );
         let (longest_ms,): (i64,) =
             query_as(AssertSqlSafe(longest_sql)).bind(period.from_ms).bind(period.to_ms).fetch_one(self.pool()).await?;
-        let steps = Steps::new(period, longest_ms);
+        let steps = TimeSteps::new(period, longest_ms);
         let means = format!(
             "SELECT start_ms / {} AS step, SUM(cpu * ms) / SUM(ms), \
                     SUM(memory * ms) / SUM(CASE WHEN memory IS NOT NULL THEN ms END) \
@@ -124,7 +125,7 @@ impl Database {
                AND d.removed = 0 AND d.from_ms < $2 AND COALESCE(d.to_ms, $2) >= $2 ORDER BY s.from_ms";
         let spaces: Vec<(String, i64, i64, i64, i64)> =
             query_as(spaces).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
-        let steps = Steps::new(period, (period.to_ms - period.from_ms) / STORAGE_POINTS);
+        let steps = TimeSteps::new(period, (period.to_ms - period.from_ms) / STORAGE_POINTS);
         let mut domains: BTreeMap<String, BTreeMap<i64, [f64; 2]>> = BTreeMap::new();
         for (name, from_ms, to_ms, total_mib, available_mib) in spaces {
             let used_mib = total_mib - available_mib;

@@ -23,11 +23,11 @@ pub trait Row: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConflictAction {
     /// Keep the existing row.
-    Stays,
+    DoNothing,
     /// Overwrite the columns of this row type, and keep the others.
-    Changes,
-    /// Like `Changes`, but only if the new row was measured for at least as long.
-    Grows,
+    Update,
+    /// Like `Update`, but only if the new row was measured for at least as long.
+    UpdateUnlessShorter,
 }
 
 /// Defines a struct whose fields map to the columns of the same names. sqlx can derive this, but its macros would
@@ -73,7 +73,7 @@ macro_rules! rows {
 pub(crate) use rows;
 
 /// Upserts rows, whose keys must be unique.
-pub async fn put<R: Row>(
+pub async fn upsert<R: Row>(
     transaction: &mut Transaction<'_, Any>,
     rows: &[R],
     conflict_action: ConflictAction,
@@ -104,9 +104,9 @@ fn insert_sql<R: Row>(row_count: usize, conflict_action: ConflictAction, has_num
     let rows: Vec<String> = (0..row_count).map(row).collect();
     let assignments: Vec<String> = R::VALUES.iter().map(|value| format!("{value} = excluded.{value}")).collect();
     let on_conflict = match conflict_action {
-        ConflictAction::Stays => "NOTHING".to_owned(),
-        ConflictAction::Changes => format!("UPDATE SET {}", assignments.join(", ")),
-        ConflictAction::Grows => {
+        ConflictAction::DoNothing => "NOTHING".to_owned(),
+        ConflictAction::Update => format!("UPDATE SET {}", assignments.join(", ")),
+        ConflictAction::UpdateUnlessShorter => {
             let table = R::TABLE;
             format!("UPDATE SET {} WHERE COALESCE({table}.ms, 0) <= excluded.ms", assignments.join(", "))
         }
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn rows_are_upserted_in_one_statement() {
         assert_eq!(
-            insert_sql::<Seen>(2, ConflictAction::Stays, true),
+            insert_sql::<Seen>(2, ConflictAction::DoNothing, true),
             "INSERT INTO seen (host, at_ms, ms, cpu) VALUES ($1, $2, $3, $4), ($5, $6, $7, $8) ON CONFLICT (host, at_ms) DO NOTHING"
         );
-        let grows = insert_sql::<Seen>(1, ConflictAction::Grows, false);
+        let grows = insert_sql::<Seen>(1, ConflictAction::UpdateUnlessShorter, false);
         assert!(grows.contains("VALUES (?, ?, ?, ?) ON"), "{grows}");
         assert!(
             grows.ends_with(

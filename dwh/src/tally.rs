@@ -16,44 +16,46 @@ pub const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// The status classes in statistics, numbered as in oVirt's data warehouse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Class {
+pub enum StatusClass {
     /// Only for VMs.
     Down = 0,
     Up = 1,
     /// A host in maintenance, a VM that is paused or suspended.
-    Resting = 2,
-    Trouble = 3,
+    #[serde(rename = "Resting")]
+    Inactive = 2,
+    #[serde(rename = "Trouble")]
+    Problem = 3,
 }
 
-impl From<HostStatus> for Class {
-    fn from(status: HostStatus) -> Class {
+impl From<HostStatus> for StatusClass {
+    fn from(status: HostStatus) -> StatusClass {
         match status {
-            HostStatus::Initializing | HostStatus::Up | HostStatus::PreparingForMaintenance => Class::Up,
-            HostStatus::Maintenance => Class::Resting,
-            HostStatus::Connecting | HostStatus::NonResponsive | HostStatus::NonOperational => Class::Trouble,
+            HostStatus::Initializing | HostStatus::Up | HostStatus::PreparingForMaintenance => StatusClass::Up,
+            HostStatus::Maintenance => StatusClass::Inactive,
+            HostStatus::Connecting | HostStatus::NonResponsive | HostStatus::NonOperational => StatusClass::Problem,
         }
     }
 }
 
-impl From<VmStatus> for Class {
-    fn from(status: VmStatus) -> Class {
+impl From<VmStatus> for StatusClass {
+    fn from(status: VmStatus) -> StatusClass {
         match status {
-            VmStatus::Down | VmStatus::WaitForLaunch => Class::Down,
+            VmStatus::Down | VmStatus::WaitForLaunch => StatusClass::Down,
             VmStatus::Up
             | VmStatus::PoweringUp
             | VmStatus::PoweringDown
             | VmStatus::MigratingFrom
             | VmStatus::MigratingTo
             | VmStatus::SavingState
-            | VmStatus::RestoringState => Class::Up,
-            VmStatus::Paused | VmStatus::Suspended => Class::Resting,
-            VmStatus::Unknown => Class::Trouble,
+            | VmStatus::RestoringState => StatusClass::Up,
+            VmStatus::Paused | VmStatus::Suspended => StatusClass::Inactive,
+            VmStatus::Unknown => StatusClass::Problem,
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct Tally {
+pub struct StatusDurationTracker {
     /// Rows have been produced up to this time.
     now_ms: i64,
     hosts: BTreeMap<u64, StatusDurations>,
@@ -64,17 +66,18 @@ pub struct Tally {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct StatusDurations {
     /// `None` if the entity was removed during the current hour.
-    class: Option<Class>,
+    class: Option<StatusClass>,
     since_ms: i64,
     /// Seq of its configuration.
     version: i64,
-    before: BTreeMap<Class, i64>,
+    #[serde(rename = "before")]
+    elapsed_ms_by_class: BTreeMap<StatusClass, i64>,
 }
 
 impl StatusDurations {
     /// The time in each status since the start of the hour.
-    fn hour(&self, now_ms: i64) -> BTreeMap<Class, i64> {
-        let mut times = self.before.clone();
+    fn current_hour_ms(&self, now_ms: i64) -> BTreeMap<StatusClass, i64> {
+        let mut times = self.elapsed_ms_by_class.clone();
         if let Some(class) = self.class {
             *times.entry(class).or_default() += now_ms - self.since_ms;
         }
@@ -82,37 +85,43 @@ impl StatusDurations {
         times
     }
 
-    fn change(&mut self, class: Option<Class>, now_ms: i64) {
-        self.before = self.hour(now_ms);
+    fn set_class(&mut self, class: Option<StatusClass>, now_ms: i64) {
+        self.elapsed_ms_by_class = self.current_hour_ms(now_ms);
         self.since_ms = now_ms;
         self.class = class;
     }
 }
 
-impl Tally {
-    pub fn host(&mut self, host: u64, class: Option<Class>, now_ms: i64) {
-        Self::set(&mut self.hosts, host, class, now_ms);
+impl StatusDurationTracker {
+    pub fn set_host_class(&mut self, host: u64, class: Option<StatusClass>, now_ms: i64) {
+        Self::set_class(&mut self.hosts, host, class, now_ms);
     }
 
-    pub fn vm(&mut self, vm: uuid::Uuid, class: Option<Class>, now_ms: i64) {
-        Self::set(&mut self.vms, vm, class, now_ms);
+    pub fn set_vm_class(&mut self, vm: uuid::Uuid, class: Option<StatusClass>, now_ms: i64) {
+        Self::set_class(&mut self.vms, vm, class, now_ms);
     }
 
-    pub fn host_version(&mut self, host: u64, seq: i64) {
+    pub fn set_host_version(&mut self, host: u64, seq: i64) {
         self.hosts.entry(host).and_modify(|durations| durations.version = seq);
     }
 
-    pub fn vm_version(&mut self, vm: uuid::Uuid, seq: i64) {
+    pub fn set_vm_version(&mut self, vm: uuid::Uuid, seq: i64) {
         self.vms.entry(vm).and_modify(|durations| durations.version = seq);
     }
 
-    fn set<K: Ord>(durations_by_id: &mut BTreeMap<K, StatusDurations>, id: K, class: Option<Class>, now_ms: i64) {
-        let initial = StatusDurations { class: None, since_ms: now_ms, version: 0, before: BTreeMap::new() };
-        durations_by_id.entry(id).or_insert(initial).change(class, now_ms);
+    fn set_class<K: Ord>(
+        durations_by_id: &mut BTreeMap<K, StatusDurations>,
+        id: K,
+        class: Option<StatusClass>,
+        now_ms: i64,
+    ) {
+        let initial =
+            StatusDurations { class: None, since_ms: now_ms, version: 0, elapsed_ms_by_class: BTreeMap::new() };
+        durations_by_id.entry(id).or_insert(initial).set_class(class, now_ms);
     }
 
-    /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before `minutes_from`.
-    pub fn pass(&mut self, until_ms: i64, minutes_from: i64, state: &State) -> CompletedPeriods {
+    /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before `minutes_from_ms`.
+    pub fn advance_to(&mut self, until_ms: i64, minutes_from_ms: i64, state: &State) -> CompletedPeriods {
         let mut completed = CompletedPeriods::default();
         if self.now_ms == 0 {
             self.now_ms = until_ms;
@@ -123,23 +132,23 @@ impl Tally {
                 return completed;
             }
             self.now_ms = next_minute_ms;
-            if next_minute_ms >= minutes_from {
-                self.minute(state, &mut completed);
+            if next_minute_ms >= minutes_from_ms {
+                self.complete_minute(state, &mut completed);
             }
             if next_minute_ms % HOUR_MS == 0 {
-                self.hour(state, &mut completed);
+                self.complete_hour(state, &mut completed);
             }
         }
     }
 
-    fn minute(&self, state: &State, completed: &mut CompletedPeriods) {
+    fn complete_minute(&self, state: &State, completed: &mut CompletedPeriods) {
         for (id, durations) in &self.hosts {
             let (Some(class), Some(host)) = (durations.class, state.hosts.get(&statemachine::HostId(*id))) else {
                 continue;
             };
             completed.host_minutes.push(HostMinuteRow {
                 at_ms: self.now_ms,
-                host: entity::host(*id),
+                host: entity::host_id(*id),
                 status: class as i64,
                 vms: i64::from(host.usage.vms),
                 vcpus: i64::from(host.usage.vcpus),
@@ -150,33 +159,33 @@ impl Tally {
             let (Some(class), Some(vm)) = (durations.class, state.vms.get(&statemachine::VmId(*id))) else { continue };
             completed.vm_minutes.push(VmMinuteRow {
                 at_ms: self.now_ms,
-                vm: entity::vm(*id),
+                vm: entity::vm_id(*id),
                 epoch: vm.permit.map_or(0, |permit| permit.epoch.0 as i64),
                 status: class as i64,
-                host: vm.permit.map(|permit| entity::host(permit.host.0)),
+                host: vm.permit.map(|permit| entity::host_id(permit.host.0)),
                 version: durations.version,
             });
         }
     }
 
-    fn hour(&mut self, state: &State, completed: &mut CompletedPeriods) {
+    fn complete_hour(&mut self, state: &State, completed: &mut CompletedPeriods) {
         let (now_ms, at_ms) = (self.now_ms, self.now_ms - HOUR_MS);
         for (id, durations) in &self.hosts {
-            for (class, status_ms) in durations.hour(now_ms) {
-                let (host, version) = (entity::host(*id), durations.version);
+            for (class, status_ms) in durations.current_hour_ms(now_ms) {
+                let (host, version) = (entity::host_id(*id), durations.version);
                 completed.host_hours.push(HostHourRow { at_ms, host, status: class as i64, status_ms, version });
             }
         }
         for (id, durations) in &self.vms {
             let permit = state.vms.get(&statemachine::VmId(*id)).and_then(|vm| vm.permit);
-            let host = permit.map(|permit| entity::host(permit.host.0));
-            for (class, status_ms) in durations.hour(now_ms) {
-                let (vm, version) = (entity::vm(*id), durations.version);
+            let host = permit.map(|permit| entity::host_id(permit.host.0));
+            for (class, status_ms) in durations.current_hour_ms(now_ms) {
+                let (vm, version) = (entity::vm_id(*id), durations.version);
                 completed.vm_hours.push(VmHourRow { at_ms, vm, status: class as i64, status_ms, host, version });
             }
         }
         let start_next_hour = |durations: &mut StatusDurations| {
-            (durations.since_ms, durations.before) = (now_ms, BTreeMap::new());
+            (durations.since_ms, durations.elapsed_ms_by_class) = (now_ms, BTreeMap::new());
             durations.class.is_some()
         };
         self.hosts.retain(|_, durations| start_next_hour(durations));
@@ -196,22 +205,22 @@ mod tests {
         /// However often a status changes, and wherever hours end, no millisecond is lost or counted twice.
         #[test]
         fn the_hours_of_a_vm_add_up_to_its_life(steps in prop::collection::vec((0_i64..5_000_000, 0_u8..4), 1..40)) {
-            let (mut tally, state, vm) = (Tally::default(), State::default(), uuid::Uuid::from_u128(1));
+            let (mut tally, state, vm) = (StatusDurationTracker::default(), State::default(), uuid::Uuid::from_u128(1));
             let begin = 7_000_000;
             let (mut now, mut hours) = (begin, Vec::new());
             let mut expected: BTreeMap<i64, i64> = BTreeMap::new();
-            let mut class = Class::Down;
-            tally.pass(now, i64::MAX, &state);
-            tally.vm(vm, Some(class), now);
+            let mut class = StatusClass::Down;
+            tally.advance_to(now, i64::MAX, &state);
+            tally.set_vm_class(vm, Some(class), now);
             for (ms, next) in steps {
                 *expected.entry(class as i64).or_default() += ms;
                 now += ms;
-                hours.extend(tally.pass(now, i64::MAX, &state).vm_hours);
-                class = [Class::Down, Class::Up, Class::Resting, Class::Trouble][usize::from(next)];
-                tally.vm(vm, Some(class), now);
+                hours.extend(tally.advance_to(now, i64::MAX, &state).vm_hours);
+                class = [StatusClass::Down, StatusClass::Up, StatusClass::Inactive, StatusClass::Problem][usize::from(next)];
+                tally.set_vm_class(vm, Some(class), now);
             }
-            tally.vm(vm, None, now);
-            hours.extend(tally.pass(now + HOUR_MS, i64::MAX, &state).vm_hours);
+            tally.set_vm_class(vm, None, now);
+            hours.extend(tally.advance_to(now + HOUR_MS, i64::MAX, &state).vm_hours);
             prop_assert!(tally.vms.is_empty());
             let mut actual: BTreeMap<i64, i64> = BTreeMap::new();
             let mut of_hour: BTreeMap<i64, i64> = BTreeMap::new();

@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, query, query_as};
 
 use crate::database::Database;
 use crate::report::{Period, needs_confirmation};
-use crate::table::{ConflictAction, from_columns, put, rows};
+use crate::table::{ConflictAction, from_columns, rows, upsert};
 
 /// The statuses that were current at `$1`, and all later ones.
 const RECENT_STATUSES_SQL: &str = "entity AS e JOIN status AS s ON s.entity = e.name \
@@ -55,7 +55,7 @@ impl Database {
             delete.bind(entity).bind(seq).bind(from_ms).execute(&mut *transaction).await?;
         }
         let new_rows: Vec<UnknownRow> = computed.into_iter().filter(|row| !stored.contains(&as_tuple(row))).collect();
-        put(&mut transaction, &new_rows, ConflictAction::Changes).await?;
+        upsert(&mut transaction, &new_rows, ConflictAction::Update).await?;
         Ok(transaction.commit().await?)
     }
 
@@ -68,7 +68,7 @@ impl Database {
         let mut statuses: Vec<Status> = query_as(AssertSqlSafe(statuses)).bind(since_ms).fetch_all(self.pool()).await?;
         statuses.retain(|it| needs_confirmation(&it.status));
         let from_ms = statuses.iter().map(|it| it.from_ms).min().unwrap_or(now_ms);
-        let unobserved = self.unobserved(Period { from_ms, to_ms: i64::MAX }, now_ms).await?;
+        let unobserved = self.unobserved_periods(Period { from_ms, to_ms: i64::MAX }, now_ms).await?;
         let mut rows = Vec::new();
         for Status { entity, name, seq, host, from_ms, to_ms, .. } in statuses {
             let (host, vm) = match name.strip_prefix("vm/") {

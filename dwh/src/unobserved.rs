@@ -11,7 +11,7 @@ use statemachine::VmId;
 
 use crate::database::Database;
 use crate::report::Period;
-use crate::table::{ConflictAction, put, rows};
+use crate::table::{ConflictAction, rows, upsert};
 
 const INTERVAL_MS: i64 = SAMPLE_PERIOD_MS as i64;
 const HALF_INTERVAL_MS: i64 = INTERVAL_MS / 2;
@@ -28,7 +28,7 @@ rows! {
         from_ms: i64,
     } with {
         to_ms: Option<i64>,
-        /// 1 for a [`Finding::GuestFrozen`] of a guest that was not busy.
+        /// 1 for a [`SamplingEvent::GuestFrozen`] of a guest that was not busy.
         may_be_idle: i64,
     }
 }
@@ -47,7 +47,7 @@ const STORED_PERIODS_SQL: &str = "SELECT * FROM unobserved AS u WHERE from_ms < 
 
 /// What two consecutive samples of a host show.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub(crate) enum SamplingEvent {
     HostSilent(Period),
     GuestStopped {
         vm: VmId,
@@ -68,16 +68,16 @@ pub(crate) enum Finding {
 
 /// Compares the consecutive samples of one host.
 #[derive(Debug, Default)]
-pub(crate) struct Detector {
+pub(crate) struct SampleGapDetector {
     previous: Option<Sample>,
     /// The last finding for each guest of the previous sample.
     is_running: BTreeMap<VmId, bool>,
     /// The run time of each guest's vCPUs in the last three intervals, oldest first.
-    run_ms: BTreeMap<VmId, [u64; 3]>,
+    recent_run_ms: BTreeMap<VmId, [u64; 3]>,
 }
 
-impl Detector {
-    pub(crate) fn take(&mut self, sample: &Sample) -> Vec<Finding> {
+impl SampleGapDetector {
+    pub(crate) fn add_sample(&mut self, sample: &Sample) -> Vec<SamplingEvent> {
         let mut sample = sample.clone();
         // A guest whose lease has expired counts as stopped, however idle it was before.
         sample.vms.retain(|_, guest| !guest.is_halted());
@@ -89,19 +89,19 @@ impl Detector {
             true => sample.uptime_ms.saturating_sub(previous.uptime_ms) as i64,
             false => now_ms - previous_ms,
         };
-        let mut findings = Vec::new();
+        let mut events = Vec::new();
         if elapsed_ms > INTERVAL_MS + HALF_INTERVAL_MS && period.from_ms < period.to_ms {
-            findings.push(Finding::HostSilent(period));
+            events.push(SamplingEvent::HostSilent(period));
         }
         for vm in previous.vms.keys().filter(|vm| !sample.vms.contains_key(*vm)) {
             self.is_running.remove(vm);
-            self.run_ms.remove(vm);
-            findings.push(Finding::GuestStopped { vm: *vm, at_ms: period.from_ms });
+            self.recent_run_ms.remove(vm);
+            events.push(SamplingEvent::GuestStopped { vm: *vm, at_ms: period.from_ms });
         }
         for (vm, guest) in &sample.vms {
             let previous_guest = previous.vms.get(vm);
             let is_running = previous_guest.is_none_or(|previous_guest| !is_frozen(previous_guest, guest));
-            let recent_run_ms = self.run_ms.entry(*vm).or_default();
+            let recent_run_ms = self.recent_run_ms.entry(*vm).or_default();
             // The last interval does not count, because a guest that freezes runs in only a part of it.
             let was_busy = recent_run_ms[0].min(recent_run_ms[1]) >= MIN_BUSY_RUN_MS;
             let ran_ms = previous_guest
@@ -110,13 +110,13 @@ impl Detector {
             if self.is_running.insert(*vm, is_running) == Some(is_running) {
                 continue;
             }
-            findings.push(match is_running {
-                true => Finding::GuestRunning { vm: *vm, at_ms: period.to_ms },
+            events.push(match is_running {
+                true => SamplingEvent::GuestRunning { vm: *vm, at_ms: period.to_ms },
                 // It froze in the interval before the previous sample.
-                false => Finding::GuestFrozen { vm: *vm, at_ms: previous_ms - HALF_INTERVAL_MS, was_busy },
+                false => SamplingEvent::GuestFrozen { vm: *vm, at_ms: previous_ms - HALF_INTERVAL_MS, was_busy },
             });
         }
-        findings
+        events
     }
 }
 
@@ -131,19 +131,19 @@ fn is_frozen(earlier: &VmSample, later: &VmSample) -> bool {
 
 /// The unobserved periods that are relevant for one report.
 #[derive(Debug, Default)]
-pub(crate) struct Unobserved {
+pub(crate) struct UnobservedPeriods {
     /// Events that were trimmed before they were read. All lists are sorted by their start.
-    gaps: Vec<Period>,
+    event_gaps: Vec<Period>,
     /// By host and VM, as in [`UnobservedRow`].
-    periods: BTreeMap<(i64, String), Vec<Period>>,
+    sample_gaps: BTreeMap<(i64, String), Vec<Period>>,
 }
 
-impl Unobserved {
+impl UnobservedPeriods {
     /// The unconfirmed parts of a status on `host`, in order and without overlap. `vm` is empty for the host's own status.
     pub(crate) fn within(&self, host: Option<i64>, vm: &str, status_period: Period) -> Vec<Period> {
-        let sampled = ["", vm].into_iter().filter_map(|key| self.periods.get(&(host?, key.to_owned())));
+        let sampled = ["", vm].into_iter().filter_map(|key| self.sample_gaps.get(&(host?, key.to_owned())));
         let mut candidates: Vec<Period> = Vec::new();
-        for periods in sampled.chain([&self.gaps]) {
+        for periods in sampled.chain([&self.event_gaps]) {
             // The log is more exact than the samples where it recorded the change in time, or has heard from the host since.
             let first = periods.partition_point(|it| it.from_ms + HALF_INTERVAL_MS <= status_period.from_ms);
             candidates.extend(periods[first..].iter().take_while(|it| it.from_ms + INTERVAL_MS < status_period.to_ms));
@@ -164,7 +164,12 @@ impl Unobserved {
 
 impl Database {
     /// Stores the findings in a page of samples that ends at `last_ms`. Writing a page again changes nothing.
-    pub(crate) async fn write_findings(&self, host: i64, findings: &[Finding], last_ms: i64) -> anyhow::Result<()> {
+    pub(crate) async fn write_sampling_events(
+        &self,
+        host: i64,
+        events: &[SamplingEvent],
+        last_ms: i64,
+    ) -> anyhow::Result<()> {
         let mut transaction = self.pool().begin().await?;
         // First, so that this row's lock orders two writers of the same host.
         sqlx::query(
@@ -175,11 +180,11 @@ impl Database {
         .bind(last_ms)
         .execute(&mut *transaction)
         .await?;
-        for finding in findings {
-            let (vm, from_ms, to_ms) = match *finding {
-                Finding::HostSilent(period) => (String::new(), period.from_ms, Some(period.to_ms)),
-                Finding::GuestStopped { vm, at_ms } => (vm.to_string(), at_ms, None),
-                Finding::GuestFrozen { vm, at_ms, .. } => {
+        for event in events {
+            let (vm, from_ms, to_ms) = match *event {
+                SamplingEvent::HostSilent(period) => (String::new(), period.from_ms, Some(period.to_ms)),
+                SamplingEvent::GuestStopped { vm, at_ms } => (vm.to_string(), at_ms, None),
+                SamplingEvent::GuestFrozen { vm, at_ms, .. } => {
                     // An idle guest can look the same, and only a guest with a lease is frozen when the majority is lost.
                     let ha_query =
                         "SELECT highly_available FROM vm WHERE vm = $1 AND at_ms <= $2 ORDER BY seq DESC LIMIT 1";
@@ -190,7 +195,7 @@ impl Database {
                     }
                     (vm.to_string(), at_ms, None)
                 }
-                Finding::GuestRunning { vm, at_ms } => {
+                SamplingEvent::GuestRunning { vm, at_ms } => {
                     let close_sql = "UPDATE unobserved SET to_ms = $3 WHERE host = $1 AND vm = $2 AND to_ms IS NULL AND from_ms < $3";
                     sqlx::query(close_sql)
                         .bind(host)
@@ -201,14 +206,18 @@ impl Database {
                     continue;
                 }
             };
-            let may_be_idle = i64::from(matches!(finding, Finding::GuestFrozen { was_busy: false, .. }));
-            put(&mut transaction, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], ConflictAction::Stays)
-                .await?;
+            let may_be_idle = i64::from(matches!(event, SamplingEvent::GuestFrozen { was_busy: false, .. }));
+            upsert(
+                &mut transaction,
+                &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }],
+                ConflictAction::DoNothing,
+            )
+            .await?;
         }
         Ok(transaction.commit().await?)
     }
 
-    pub(crate) async fn unobserved(&self, period: Period, now_ms: i64) -> anyhow::Result<Unobserved> {
+    pub(crate) async fn unobserved_periods(&self, period: Period, now_ms: i64) -> anyhow::Result<UnobservedPeriods> {
         let stored =
             sqlx::query_as(STORED_PERIODS_SQL).bind(period.from_ms).bind(period.to_ms).bind(now_ms - OVERDUE_MS);
         let mut rows: Vec<UnobservedRow> = stored.bind(2 * INTERVAL_MS).fetch_all(self.pool()).await?;
@@ -219,14 +228,14 @@ impl Database {
             rows.push(UnobservedRow { host, from_ms: at_ms + HALF_INTERVAL_MS, ..UnobservedRow::default() });
         }
         rows.sort_by_key(|row| row.from_ms);
-        let gaps = "SELECT after_ms, upto_ms FROM gap ORDER BY after_ms";
-        let gaps: Vec<(i64, i64)> = sqlx::query_as(gaps).fetch_all(self.pool()).await?;
-        let gaps = gaps.into_iter().map(|(from_ms, to_ms)| Period { from_ms, to_ms }).collect();
-        let mut periods: BTreeMap<(i64, String), Vec<Period>> = BTreeMap::new();
+        let event_gaps = "SELECT after_ms, upto_ms FROM gap ORDER BY after_ms";
+        let event_gaps: Vec<(i64, i64)> = sqlx::query_as(event_gaps).fetch_all(self.pool()).await?;
+        let event_gaps = event_gaps.into_iter().map(|(from_ms, to_ms)| Period { from_ms, to_ms }).collect();
+        let mut sample_gaps: BTreeMap<(i64, String), Vec<Period>> = BTreeMap::new();
         for UnobservedRow { host, vm, from_ms, to_ms, .. } in rows {
-            periods.entry((host, vm)).or_default().push(Period { from_ms, to_ms: to_ms.unwrap_or(i64::MAX) });
+            sample_gaps.entry((host, vm)).or_default().push(Period { from_ms, to_ms: to_ms.unwrap_or(i64::MAX) });
         }
-        Ok(Unobserved { gaps, periods })
+        Ok(UnobservedPeriods { event_gaps, sample_gaps })
     }
 }
 

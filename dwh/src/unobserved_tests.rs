@@ -79,9 +79,9 @@ async fn reported(script: &[(Phase, i64)], highly_available: bool) -> [f64; 2] {
     // dwhd restarts after every three samples, and reads the last ones again.
     for first in (0..samples.len()).step_by(3) {
         let page = &samples[first..samples.len().min(first + 5)];
-        let mut detector = Detector::default();
-        let findings: Vec<Finding> = page.iter().flat_map(|sample| detector.take(sample)).collect();
-        database.write_findings(1, &findings, page.last().unwrap().at.as_millisecond()).await.unwrap();
+        let mut detector = SampleGapDetector::default();
+        let findings: Vec<SamplingEvent> = page.iter().flat_map(|sample| detector.add_sample(sample)).collect();
+        database.write_sampling_events(1, &findings, page.last().unwrap().at.as_millisecond()).await.unwrap();
     }
     let total_s: i64 = script.iter().map(|(_, seconds)| seconds).sum();
     let period = Period { from_ms: START_MS, to_ms: START_MS + total_s * 1000 };
@@ -151,15 +151,16 @@ async fn outages_that_the_log_missed_are_unknown_to_within_one_sample() {
 fn a_step_of_the_wall_clock_is_not_an_outage() {
     let mut samples = samples(&[(Phase::Healthy, 16)]);
     samples[1].at = jiff::Timestamp::from_millisecond(START_MS + 3_600_000).unwrap();
-    let mut detector = Detector::default();
-    let findings: Vec<Finding> = samples.iter().flat_map(|sample| detector.take(sample)).collect();
-    assert!(matches!(findings[..], [Finding::GuestRunning { .. }]), "{findings:?}");
+    let mut detector = SampleGapDetector::default();
+    let findings: Vec<SamplingEvent> = samples.iter().flat_map(|sample| detector.add_sample(sample)).collect();
+    assert!(matches!(findings[..], [SamplingEvent::GuestRunning { .. }]), "{findings:?}");
 }
 
 #[test]
 fn a_stop_and_a_start_that_the_log_recorded_keep_their_exact_times() {
     let stopped = Period { from_ms: 97_500, to_ms: 202_500 };
-    let unobserved = Unobserved { gaps: Vec::new(), periods: [((1, "web".to_owned()), vec![stopped])].into() };
+    let unobserved =
+        UnobservedPeriods { event_gaps: Vec::new(), sample_gaps: [((1, "web".to_owned()), vec![stopped])].into() };
     let within = |from_ms, to_ms| unobserved.within(Some(1), "web", Period { from_ms, to_ms });
     assert!(within(0, 104_000).is_empty() && within(196_000, i64::MAX).is_empty());
     assert_eq!(within(0, i64::MAX), [stopped]);

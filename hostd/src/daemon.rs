@@ -14,7 +14,7 @@ use anyhow::Context;
 use consensus::machine::{self, Hardware, MachineError};
 use consensus::pki::encryption::SealingKeys;
 use consensus::pki::identity::CERTIFICATE_FILE;
-use consensus::pki::{Clients, Identity};
+use consensus::pki::{ClientAuth, Identity};
 use consensus::platform::Platform;
 use consensus::recover;
 use consensus::tasks::{self, Supervision};
@@ -26,7 +26,7 @@ use hostd_node::admission::{Admission, Listener};
 use hostd_node::background::TaskDriver;
 use statemachine::Seq;
 use statemachine::command::{Actor, Command, Request};
-use statemachine::fold::{Answer, Decision};
+use statemachine::fold::{CommandResponse, Decision};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -53,27 +53,27 @@ pub struct Daemon {
     admission: Arc<Admission>,
     host: watch::Sender<Option<Arc<Host>>>,
     /// Serializes phase changes.
-    changing: Mutex<()>,
+    membership_lock: Mutex<()>,
     /// Why this machine cannot run as a host although it has an identity.
-    barred: OnceLock<Problem>,
+    startup_error: OnceLock<Problem>,
     cancel: CancellationToken,
-    own_uid: u32,
+    process_uid: u32,
 }
 
 /// Runs until SIGTERM or SIGINT. Guests are left running. A failed background task ends the process ([`tasks`]).
 pub async fn run(config: Config) -> anyhow::Result<()> {
     directories::prepare(&config).context("run hostd as root, or choose other directories")?;
-    let _lock = lock(&config.data_dir)?;
+    let _lock = lock_data_dir(&config.data_dir)?;
     let socket = serve::bind_unix(&config.socket_path())?;
     let cancel = CancellationToken::new();
-    let daemon = Daemon::on(Platform::real(), config, cancel.clone());
+    let daemon = Daemon::new(Platform::real(), config, cancel.clone());
     let supervision = Supervision::start();
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
 
     // Serve the socket while the node starts, so that `status` always responds.
     let (socket, router) = (Listener::new(socket, &daemon.admission), daemon.router());
-    tasks::spawn_graceful("unix-listener", &cancel, serve::local(socket, router, cancel.clone()));
+    tasks::spawn_graceful("unix-listener", &cancel, serve::serve_unix(socket, router, cancel.clone()));
     let start_result = tokio::select! {
         resumed = daemon.resume() => resumed,
         _ = terminate.recv() => return Ok(()),
@@ -81,16 +81,16 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     };
     match start_result {
         // Keep running, so that requests get this error.
-        Err(BootstrapError::Machine(error @ MachineError::Another { .. })) => {
+        Err(BootstrapError::Machine(error @ MachineError::DifferentMachine { .. })) => {
             tracing::error!("{error}");
-            let _ = daemon.barred.set(Problem::new(Code::Forbidden, error.to_string()));
+            let _ = daemon.startup_error.set(Problem::new(Code::Forbidden, error.to_string()));
         }
         start_result => start_result.context("cannot start this host as a member of its site")?,
     }
     notify::ready("starting");
     let (hosts, reporter) = (daemon.host.subscribe(), daemon.clone());
-    let status = systemd_status::task(hosts, move || reporter.no_host().sentence());
-    TaskDriver::default().until(&cancel).spawn(status);
+    let status = systemd_status::task(hosts, move || reporter.not_joined_problem().detail_with_action());
+    TaskDriver::default().with_shutdown(&cancel).spawn(status);
     tokio::select! {
         _ = terminate.recv() => tracing::info!("SIGTERM: stopping; guests keep running"),
         _ = interrupt.recv() => tracing::info!("SIGINT: stopping; guests keep running"),
@@ -108,12 +108,21 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
 
 impl Daemon {
     /// Creates a daemon on a given platform, whose clock may differ from the machine's.
-    pub fn on(platform: Platform, config: Config, cancel: CancellationToken) -> Arc<Daemon> {
-        let own_uid = rustix::process::geteuid().as_raw();
+    pub fn new(platform: Platform, config: Config, cancel: CancellationToken) -> Arc<Daemon> {
+        let process_uid = rustix::process::geteuid().as_raw();
         let host = watch::Sender::new(None);
-        let (changing, barred) = (Mutex::new(()), OnceLock::new());
+        let (membership_lock, startup_error) = (Mutex::new(()), OnceLock::new());
         let admission = Admission::new(config.limits, &config.trusted_proxies, cancel.clone());
-        Arc::new(Daemon { config: Arc::new(config), platform, admission, host, changing, barred, cancel, own_uid })
+        Arc::new(Daemon {
+            config: Arc::new(config),
+            platform,
+            admission,
+            host,
+            membership_lock,
+            startup_error,
+            cancel,
+            process_uid,
+        })
     }
 
     pub fn config(&self) -> &Arc<Config> {
@@ -136,7 +145,7 @@ impl Daemon {
 
     /// Starts as a member if the identity directory has a complete identity.
     pub async fn resume(self: &Arc<Self>) -> Result<(), BootstrapError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         // The socket is served first, so `quorate init` may have finished already.
         if self.host().is_some() {
             return Ok(());
@@ -144,7 +153,7 @@ impl Daemon {
         let directory = self.config.identity_dir();
         let partial_identity_path = self.config.data_dir.join(recover::IDENTITY_NEXT);
         if partial_identity_path.exists() {
-            return Err(BootstrapError::HalfRecovered { path: partial_identity_path });
+            return Err(BootstrapError::IncompleteRecovery { path: partial_identity_path });
         }
         // The certificate is written last, so its presence means that the identity is complete.
         if !directory.join(CERTIFICATE_FILE).exists() {
@@ -152,18 +161,18 @@ impl Daemon {
         }
         let genesis = init::pending_genesis(&self.config)?;
         let identity = Identity::load(&directory)?;
-        self.become_host(identity, genesis).await.map(|_| ())
+        self.start_host(identity, genesis).await.map(|_| ())
     }
 
     /// `quorate init`.
     pub async fn init(self: &Arc<Self>, name: &str) -> Result<Arc<Host>, BootstrapError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         self.require_uninitialized()?;
         // Check the port first, so that a conflict does not leave a partly created site.
         drop(serve::bind_tcp(self.config.listen()).await?);
         join::set_witness(&self.config, false)?;
         let site = init::prepare(&self.config, name, self.platform.clock.wall_ms())?;
-        let host = self.become_host(site.identity, Some(site.genesis)).await?;
+        let host = self.start_host(site.identity, Some(site.genesis)).await?;
         tracing::info!(site = %host.member.site(), name, "created a new site");
         Ok(host)
     }
@@ -174,16 +183,16 @@ impl Daemon {
     }
 
     async fn join_as(self: &Arc<Self>, token: &SecretText, is_witness: bool) -> Result<Arc<Host>, BootstrapError> {
-        let _guard = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         self.require_uninitialized()?;
         drop(serve::bind_tcp(self.config.listen()).await?);
         join::set_witness(&self.config, is_witness)?;
         let identity = join::request_join(&self.config, &self.platform.clock, token).await?;
-        let host = self.become_host(identity, None).await?;
+        let host = self.start_host(identity, None).await?;
         let member = &host.member;
-        tracing::info!(site = %member.site(), host = %member.own(), "this host joined");
+        tracing::info!(site = %member.site(), host = %member.local_host_id(), "this host joined");
         let mut fold = member.node().watch_fold();
-        let applied = fold.wait_for(|fold| fold.state.hosts.contains(&member.own()));
+        let applied = fold.wait_for(|fold| fold.state.hosts.contains(&member.local_host_id()));
         let is_applied = matches!(tokio::time::timeout(JOIN_APPLY_TIMEOUT, applied).await, Ok(Ok(_)));
         // The site may lose its only voter right after the join, or encrypt a disk. A background task retries.
         if is_applied && let Err(why) = hostd_node::sealing_keys::sync(member).await {
@@ -192,42 +201,42 @@ impl Daemon {
         match is_applied {
             true => Ok(host.clone()),
             // A large site over a slow link: the leader is known, and its snapshot is still in transfer.
-            _ if member.raft().leader.is_some() => {
+            _ if member.raft_view().leader.is_some() => {
                 tracing::info!("this host is still catching up with the site");
                 Ok(host.clone())
             }
-            _ => Err(BootstrapError::NotHeard {
-                host: member.own().0,
-                after_s: JOIN_APPLY_TIMEOUT.as_secs(),
+            _ => Err(BootstrapError::ReplicationTimeout {
+                host: member.local_host_id().0,
+                timeout_s: JOIN_APPLY_TIMEOUT.as_secs(),
                 port: self.config.address.port(),
             }),
         }
     }
 
     /// `quorate leave`: leaves the site. The local state is moved aside, not deleted.
-    pub async fn leave(&self) -> Result<Answer, Problem> {
-        let _guard = self.changing.lock().await;
+    pub async fn leave(&self) -> Result<CommandResponse, Problem> {
+        let _guard = self.membership_lock.lock().await;
         let host = self.host().ok_or_else(|| Problem::new(Code::Uninitialised, "this host belongs to no site"))?;
         let member = &host.member;
-        let local_host = member.own();
-        let removed_at = member.fold().state.removed_hosts.get(&local_host).copied();
+        let local_host = member.local_host_id();
+        let removed_at = member.current_fold().state.removed_hosts.get(&local_host).copied();
         let result = match removed_at {
             // After `host delete` on another host, only the local state is left.
-            Some(seq) => Answer { seq, created: None },
+            Some(seq) => CommandResponse { seq, created: None },
             None if member.node().is_rejected_as_removed() => {
                 if !host.agent.running().is_empty() {
                     let why = "this host was removed from its site, but still runs guests";
                     return Err(Problem::new(Code::BadRequest, why).action("reboot it, then run `quorate leave` again"));
                 }
-                Answer { seq: member.fold().head.seq, created: None }
+                CommandResponse { seq: member.current_fold().head.seq, created: None }
             }
             // The host joined but never received the log, so it cannot propose its removal.
-            None if member.fold().state.site.is_none() && host.agent.running().is_empty() => {
-                if member.raft().leader.is_some() {
+            None if member.current_fold().state.site.is_none() && host.agent.running().is_empty() => {
+                if member.raft_view().leader.is_some() {
                     let problem = Problem::new(Code::BadRequest, "this host is still receiving the state of its site");
                     return Err(problem.action("run `quorate leave` again when `quorate host list` shows it as Up"));
                 }
-                Answer { seq: Seq::ZERO, created: None }
+                CommandResponse { seq: Seq::ZERO, created: None }
             }
             None => {
                 let command = Command::HostRemove { host: local_host };
@@ -238,9 +247,9 @@ impl Daemon {
                     idempotency: None,
                     command: command.clone(),
                 };
-                if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
+                if let Decision::Rejected(rejection) = member.current_fold().decide(&request, member.now_ms()) {
                     let state = self.describe_state_directories();
-                    let action = match member.fold().state.hosts.len() {
+                    let action = match member.current_fold().state.hosts.len() {
                         1 => format!("its state is {state}, and includes the definitions of all VMs"),
                         // A host that was down during its removal never receives that log entry.
                         _ => format!(
@@ -250,7 +259,7 @@ impl Daemon {
                     };
                     return Err(Problem::from(&rejection).action(action));
                 }
-                member.hand_over().await;
+                member.transfer_leadership().await;
                 member.propose(Actor::Root(local_host), None, command).await?
             }
         };
@@ -265,7 +274,7 @@ impl Daemon {
         drop(host);
         // With the log that is set aside, the keys would reveal the secrets of the site.
         if let Err(error) = SealingKeys::delete(&self.config.identity_dir()) {
-            tracing::warn!("{}", common::causes::in_full(&error));
+            tracing::warn!("{}", common::causes::error_chain(&error));
         }
         self.archive_state(&name).map_err(|error| {
             let problem = Problem::new(
@@ -274,7 +283,7 @@ impl Daemon {
             );
             problem.action(format!("stop hostd, delete {}, and start hostd", self.describe_state_directories()))
         })?;
-        self.wait_for_port().await;
+        self.wait_for_port_release().await;
         Ok(result)
     }
 
@@ -285,7 +294,7 @@ impl Daemon {
 
     /// Waits until the port is free for the next join. Sockets close only when the last in-flight response releases
     /// them.
-    async fn wait_for_port(&self) {
+    async fn wait_for_port_release(&self) {
         let address = self.config.listen();
         let is_port_free =
             || std::net::UdpSocket::bind(address).is_ok() && std::net::TcpListener::bind(address).is_ok();
@@ -304,7 +313,9 @@ impl Daemon {
         std::fs::create_dir_all(&archive_dir)?;
         let serial_logs = self.config.data_dir.join("serial");
         // Move the identity first, because the other directories are ignored without it.
-        for directory in [self.config.identity_dir(), self.config.raft_dir(), self.config.marks_dir(), serial_logs] {
+        for directory in
+            [self.config.identity_dir(), self.config.raft_dir(), self.config.start_markers_dir(), serial_logs]
+        {
             let Some(name) = directory.file_name() else { continue };
             match std::fs::rename(&directory, archive_dir.join(name)) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -316,9 +327,9 @@ impl Daemon {
 
     fn require_uninitialized(&self) -> Result<(), BootstrapError> {
         match self.member() {
-            None => self.barred.get().map_or(Ok(()), |problem| Err(problem.clone().into())),
+            None => self.startup_error.get().map_or(Ok(()), |problem| Err(problem.clone().into())),
             Some(member) => {
-                let fold = member.fold();
+                let fold = member.current_fold();
                 let name = fold.state.site.as_ref().map(|site| site.name.clone());
                 Err(BootstrapError::AlreadyMember {
                     site: name.unwrap_or_else(|| member.site().to_string()),
@@ -329,27 +340,27 @@ impl Daemon {
     }
 
     /// Starts everything that a host runs.
-    async fn become_host(
+    async fn start_host(
         self: &Arc<Self>,
         identity: Identity,
         genesis: Option<Request>,
     ) -> Result<Arc<Host>, BootstrapError> {
         // Record the machine at the first start, because it may be cloned before hostd restarts.
         let Config { data_dir, name, .. } = self.config.as_ref();
-        machine::check(data_dir, name, facts::boot_id()?, &Hardware::look(Path::new("/sys")))?;
+        machine::check(data_dir, name, facts::boot_id()?, &Hardware::detect(Path::new("/sys")))?;
         let cancel = self.cancel.child_token();
         let listener = serve::bind_tcp(self.config.listen()).await?;
-        let mut tls = identity.server_config(Clients::Optional, serve::ALPN)?;
+        let mut tls = identity.server_config(ClientAuth::Optional, serve::ALPN)?;
         let metrics = Metrics::new().map_err(|error| Problem::new(Code::Internal, format!("metrics: {error}")))?;
         let is_new_site = genesis.is_some();
-        let recovered = recover::begun(&self.config.identity_dir())?;
+        let recovered = recover::read_started_recovery(&self.config.identity_dir())?;
         let (config, platform) = (&self.config, self.platform.clone());
         let member = Member::start(config, identity, genesis, platform, Arc::new(metrics), cancel.clone()).await?;
         let started = async {
             // Before any other task can write: an earlier batch would reuse the ids and cursors of a lost one.
             if let Some(recovery) = recovered {
                 let command = Command::SiteRecover { generation: recovery.generation, ca: recovery.ca };
-                member.propose(Actor::Duty(member.own()), None, command).await?;
+                member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await?;
             }
             Ok::<_, BootstrapError>(Host::start(config, member.clone()).await?)
         };
@@ -362,8 +373,8 @@ impl Daemon {
         };
         host.site_certificate.install(&mut tls);
         let tls = Arc::new(tls);
-        crate::operations::built_in_domain::serve(&host);
-        crate::operations::backups::host_check::serve(&host);
+        crate::operations::built_in_domain::register_peer_handler(&host);
+        crate::operations::backups::host_check::register_peer_handler(&host);
         #[cfg(debug_assertions)]
         crate::test_commands::spawn(&host, &cancel);
         self.host.send_replace(Some(host.clone()));
@@ -371,7 +382,7 @@ impl Daemon {
         let folds = member.node().watch_fold();
         admission.attach(&member.metrics, move |peer| {
             let fold = folds.borrow();
-            !fold.state.is_vote_only(peer) && !fold.state.removed_hosts.contains(&peer)
+            !fold.state.is_restricted_witness(peer) && !fold.state.removed_hosts.contains(&peer)
         });
         member.tasks().spawn(hostd_node::log_meter::task(admission.clone(), member.clone()));
         member.tasks().spawn(listeners::roles_task(
@@ -401,28 +412,28 @@ impl Daemon {
             );
         }
         let server =
-            serve::https(Listener::new(listener, admission), tls, member.site(), self.router(), cancel.clone());
+            serve::serve_https(Listener::new(listener, admission), tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);
         if is_new_site {
             // The first host issued its own certificate before there was a log to record it.
-            let command = init::first_certificate(member.identity())?;
-            member.propose(Actor::Duty(member.own()), None, command).await?;
-            init::finish(&self.config)?;
+            let command = init::first_certificate_command(member.identity())?;
+            member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await?;
+            init::remove_genesis(&self.config)?;
         }
         if let Some(recovery) = recovered {
             let command = Command::SiteRecover { generation: recovery.generation, ca: recovery.ca };
             // One batch removes only a limited number of the former hosts.
             let has_old_hosts = |member: &Member| {
-                let state = &member.fold().state;
+                let state = &member.current_fold().state;
                 let recovered_at = state.site.as_ref().map_or(Seq::ZERO, |site| site.recovered_at);
-                state.hosts.iter().any(|(id, _)| *id != member.own() && id.0 < recovered_at.0)
+                state.hosts.iter().any(|(id, _)| *id != member.local_host_id() && id.0 < recovered_at.0)
             };
             while has_old_hosts(&member) {
-                member.propose(Actor::Duty(member.own()), None, command.clone()).await?;
+                member.propose(Actor::LeaderTask(member.local_host_id()), None, command.clone()).await?;
             }
-            let command = init::first_certificate(member.identity())?;
-            member.propose(Actor::Duty(member.own()), None, command).await?;
-            recover::finished(&self.config.identity_dir())?;
+            let command = init::first_certificate_command(member.identity())?;
+            member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await?;
+            recover::mark_finished(&self.config.identity_dir())?;
             tracing::info!(generation = recovery.generation, "the site is recovered; join other hosts with new tokens");
         }
         Ok(host)
@@ -446,8 +457,8 @@ impl api::Process for Daemon {
         Daemon::host(self)
     }
 
-    fn no_host(&self) -> Problem {
-        self.barred.get().cloned().unwrap_or_else(|| {
+    fn not_joined_problem(&self) -> Problem {
+        self.startup_error.get().cloned().unwrap_or_else(|| {
             if self.config.identity_dir().join(CERTIFICATE_FILE).exists() {
                 return Problem::new(Code::Retry, "this host is starting and is still reading its log")
                     .action("try again in a moment");
@@ -469,16 +480,16 @@ impl api::Process for Daemon {
         run_to_completion(async move { Ok(self.join_as(&token, true).await?) })
     }
 
-    fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<Answer, Problem>> {
+    fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<CommandResponse, Problem>> {
         run_to_completion(async move { Daemon::leave(&self).await })
     }
 
-    fn cancel(&self) -> CancellationToken {
+    fn shutdown_token(&self) -> CancellationToken {
         self.cancel.clone()
     }
 
-    fn own_uid(&self) -> u32 {
-        self.own_uid
+    fn process_uid(&self) -> u32 {
+        self.process_uid
     }
 
     fn portal_file(&self, name: &str) -> Option<Cow<'static, [u8]>> {
@@ -487,7 +498,7 @@ impl api::Process for Daemon {
 }
 
 /// Two hostd on one data directory would be two hosts with one identity.
-fn lock(data_dir: &Path) -> anyhow::Result<File> {
+fn lock_data_dir(data_dir: &Path) -> anyhow::Result<File> {
     let path = data_dir.join("hostd.lock");
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
     let locked = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);

@@ -30,7 +30,7 @@ pub(crate) fn roles_task(
     router: axum::Router,
 ) -> Task {
     let listeners = RoleListeners { config, admission, member, tls, router, listeners: BTreeMap::new() };
-    Task::new("role-listeners", POLL_INTERVAL, listeners, |listeners| listeners.pass().boxed()).real_time()
+    Task::new("role-listeners", POLL_INTERVAL, listeners, |listeners| listeners.run_pass().boxed()).without_time_scale()
 }
 
 struct RoleListeners {
@@ -43,15 +43,15 @@ struct RoleListeners {
 }
 
 impl RoleListeners {
-    async fn pass(&mut self) -> PassResult {
+    async fn run_pass(&mut self) -> PassResult {
         let RoleListeners { config, admission, member, tls, router, listeners } = self;
         let mut outcome = Ok(Pass::Done);
         let role_addresses = [NetworkRole::Migration, NetworkRole::Display]
-            .map(|role| member.fold().state.role_address(member.own(), role));
+            .map(|role| member.current_fold().state.role_address(member.local_host_id(), role));
         let desired_addresses =
             role_addresses.into_iter().flatten().map(|ip| SocketAddr::new(ip, config.address.port()));
         let desired_addresses: Vec<SocketAddr> =
-            desired_addresses.filter(|address| !covers(config.listen(), *address)).collect();
+            desired_addresses.filter(|address| !is_served_by_listener(config.listen(), *address)).collect();
         listeners.retain(|address, _| desired_addresses.contains(address));
         for address in desired_addresses {
             if listeners.contains_key(&address) {
@@ -59,10 +59,11 @@ impl RoleListeners {
             }
             match serve::bind_tcp(address).await {
                 Ok(listener) => {
-                    let (stop, until_shutdown) = (member.cancel().child_token(), member.cancel().clone());
+                    let (stop, until_shutdown) = (member.cancel_token().child_token(), member.cancel_token().clone());
                     // Only the listener ends with the role. Its connections may carry a migration.
                     let listener = Listener::new(listener, admission);
-                    let server = serve::https(listener, tls.clone(), member.site(), router.clone(), until_shutdown);
+                    let server =
+                        serve::serve_https(listener, tls.clone(), member.site(), router.clone(), until_shutdown);
                     tokio::spawn(stop.clone().run_until_cancelled_owned(server));
                     listeners.insert(address, stop.drop_guard());
                 }
@@ -83,20 +84,20 @@ pub(crate) fn serve_api_address(
     router: axum::Router,
 ) -> impl Future<Output = ()> + use<> {
     let (member, lease) = (host.member.clone(), statemachine::network::ApiAddress::LIFETIME);
-    let (site, cancel) = (member.site(), member.cancel().clone());
+    let (site, cancel) = (member.site(), member.cancel_token().clone());
     hostd_agent::network::hold_api_address(member, host.lease.address_grant(), lease, move |address| {
         let stop = cancel.child_token();
-        if !covers(config.listen(), address) {
-            let listener = bind_early(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        if !is_served_by_listener(config.listen(), address) {
+            let listener = bind_nonlocal(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
             let listener = Listener::new(listener, &admission);
-            tokio::spawn(serve::https(listener, tls.clone(), site, router.clone(), stop.clone()));
+            tokio::spawn(serve::serve_https(listener, tls.clone(), site, router.clone(), stop.clone()));
         }
         Ok(stop.drop_guard())
     })
 }
 
 /// Listens before the host has the address, so that no client is refused in between.
-pub(crate) fn bind_early(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     const BACKLOG: u32 = 1024;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
@@ -105,7 +106,7 @@ pub(crate) fn bind_early(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-fn covers(listen: SocketAddr, address: SocketAddr) -> bool {
+fn is_served_by_listener(listen: SocketAddr, address: SocketAddr) -> bool {
     let is_wildcard = listen.ip().is_unspecified() && (listen.is_ipv6() || address.is_ipv4());
     listen == address || is_wildcard && listen.port() == address.port()
 }

@@ -21,7 +21,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_OPTIONS: &u8 = &c"background_thread:true,max_background_threads:1".to_bytes_with_nul()[0];
 
-const HOW_TO: &str = "\
+const QUICK_START_HELP: &str = "\
 A first site:
   1. on the first host:   quorate init
   2. on the first host:   quorate host add USER@HOST...
@@ -34,7 +34,7 @@ Stopping or restarting hostd leaves its guests running; it finds them again at i
 
 /// The daemon of a Quorate host: runs its guests and takes part in the cluster.
 #[derive(Parser)]
-#[command(name = "hostd", version, after_help = HOW_TO)]
+#[command(name = "hostd", version, after_help = QUICK_START_HELP)]
 struct Arguments {
     /// Configuration of this host.
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH, env = "QUORATE_HOSTD_CONFIG")]
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
         return written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     if let Some(Command::Network(command)) = arguments.command {
-        return network(command);
+        return run_network_command(command);
     }
     let mut config = match Config::load(&arguments.config) {
         Ok(config) => config,
@@ -96,18 +96,18 @@ fn main() -> ExitCode {
         for warning in config.limits.warnings() {
             eprintln!("hostd: {}: warning: {warning}", arguments.config.display());
         }
-        return check(&arguments.config, &config);
+        return check_config(&arguments.config, &config);
     }
     // Earlier releases started with a misspelled level, so it must not prevent a start after an upgrade.
-    let misspelled = misspelled_level(&arguments.config, &config);
-    if misspelled.is_some() {
+    let log_level_problem = log_level_error(&arguments.config, &config);
+    if log_level_problem.is_some() {
         config.log.level.insert_str(0, "info,");
     }
     if let Err(error) = journal::start(&config.log) {
         eprintln!("hostd: {}: log.level is invalid: {error}", arguments.config.display());
         return ExitCode::from(EXIT_INVALID_CONFIG);
     }
-    if let Some(why) = misspelled {
+    if let Some(why) = log_level_problem {
         tracing::error!("{why}; the default level is info until then");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -129,18 +129,18 @@ fn main() -> ExitCode {
     }
 }
 
-fn network(command: NetworkCommand) -> ExitCode {
+fn run_network_command(command: NetworkCommand) -> ExitCode {
     let result = match command {
         NetworkCommand::Release { yes } => hostnet::units::release(yes),
-        NetworkCommand::Trial => hostnet::units::trial(),
+        NetworkCommand::Trial => hostnet::units::run_trial_unit(),
         NetworkCommand::RollBack => hostnet::units::roll_back(),
-        NetworkCommand::Boot => hostnet::units::boot(),
-        NetworkCommand::Guard => hostnet::units::guard(),
+        NetworkCommand::Boot => hostnet::units::recover_at_boot(),
+        NetworkCommand::Guard => hostnet::units::fall_back_if_unreachable(),
     };
     result.inspect_err(|error| eprintln!("hostd: {error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn misspelled_level(path: &Path, config: &Config) -> Option<String> {
+fn log_level_error(path: &Path, config: &Config) -> Option<String> {
     let why = journal::check_level(&config.log.level).err()?;
     Some(format!(
         "{}: log.level is invalid: {why}; use error, warn, info, debug, trace or MODULE=LEVEL",
@@ -149,11 +149,11 @@ fn misspelled_level(path: &Path, config: &Config) -> Option<String> {
 }
 
 /// Runs every check that could reject the configuration later.
-fn check(path: &Path, config: &Config) -> ExitCode {
-    let invalid = match (config.check_for_site(path), journal::filter(&config.log)) {
+fn check_config(path: &Path, config: &Config) -> ExitCode {
+    let invalid = match (config.check_for_site(path), journal::build_filter(&config.log)) {
         (Err(error), _) => Some(error.to_string()),
         (_, Err(error)) => Some(format!("{}: log.level is invalid: {error}", path.display())),
-        _ => misspelled_level(path, config),
+        _ => log_level_error(path, config),
     };
     if let Some(why) = invalid {
         eprintln!("hostd: {why}");

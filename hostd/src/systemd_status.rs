@@ -16,44 +16,52 @@ use crate::{alarms, notify};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// `no_host` returns the status of a machine that belongs to no site.
-pub(crate) fn task(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String + Send + 'static) -> Task {
-    let reporter = StatusReporter { host: host.clone(), no_host, reported: String::new(), known: BTreeMap::new() };
-    Task::new("service-status", POLL_INTERVAL, reporter, |reporter| reporter.pass().boxed()).on_change(host)
+/// `uninitialized_status` returns the status of a machine that belongs to no site.
+pub(crate) fn task(
+    host: watch::Receiver<Option<Arc<Host>>>,
+    uninitialized_status: impl Fn() -> String + Send + 'static,
+) -> Task {
+    let reporter = StatusReporter {
+        host: host.clone(),
+        uninitialized_status,
+        last_status: String::new(),
+        active_alarms: BTreeMap::new(),
+    };
+    Task::new("service-status", POLL_INTERVAL, reporter, |reporter| reporter.run_pass().boxed()).on_change(host)
 }
 
 struct StatusReporter<F> {
     host: watch::Receiver<Option<Arc<Host>>>,
-    no_host: F,
-    reported: String,
-    known: BTreeMap<String, String>,
+    uninitialized_status: F,
+    last_status: String,
+    active_alarms: BTreeMap<String, String>,
 }
 
 impl<F: Fn() -> String> StatusReporter<F> {
-    async fn pass(&mut self) -> PassResult {
+    async fn run_pass(&mut self) -> PassResult {
         let current_host = self.host.borrow().clone();
         let alarms: BTreeMap<_, _> = current_host
             .iter()
-            .flat_map(|host| alarms::of(host))
+            .flat_map(|host| alarms::texts(host))
             .map(|alarm| (without_numbers(&alarm), alarm))
             .collect();
-        for (_, alarm) in alarms.iter().filter(|(kind, _)| !self.known.contains_key(*kind)) {
+        for (_, alarm) in alarms.iter().filter(|(kind, _)| !self.active_alarms.contains_key(*kind)) {
             tracing::warn!("alarm: {alarm}");
         }
-        for (_, alarm) in self.known.iter().filter(|(kind, _)| !alarms.contains_key(*kind)) {
+        for (_, alarm) in self.active_alarms.iter().filter(|(kind, _)| !alarms.contains_key(*kind)) {
             tracing::info!("alarm cleared: {alarm}");
         }
         let line = match &current_host {
-            Some(host) => line(&host.member, &alarms),
-            None => (self.no_host)(),
+            Some(host) => status_line(&host.member, &alarms),
+            None => (self.uninitialized_status)(),
         };
-        self.known = alarms;
-        if line != self.reported {
+        self.active_alarms = alarms;
+        if line != self.last_status {
             if current_host.is_none() {
                 tracing::info!("{line}");
             }
             notify::status(&line);
-            self.reported = line;
+            self.last_status = line;
         }
         Ok(Pass::Done)
     }
@@ -69,10 +77,10 @@ fn without_numbers(alarm: &str) -> String {
     tokens.collect::<Vec<_>>().join(" ")
 }
 
-fn line(member: &Member, alarms: &BTreeMap<String, String>) -> String {
-    let state = &member.fold().state;
+fn status_line(member: &Member, alarms: &BTreeMap<String, String>) -> String {
+    let state = &member.current_fold().state;
     let site = state.site.as_ref().map_or_else(|| member.site().to_string(), |site| site.name.clone());
-    let Some(host) = state.hosts.get(&member.own()) else { return format!("joining site {site}") };
+    let Some(host) = state.hosts.get(&member.local_host_id()) else { return format!("joining site {site}") };
     let guests = host.usage.vms;
     let alarm = alarms.values().next().map(|alarm| format!("; ALARM: {alarm}")).unwrap_or_default();
     format!("host {} of site {site}: {}, {guests} guests{alarm}", host.name, host_status(host))

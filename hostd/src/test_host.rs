@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::daemon::Daemon;
 
 /// Far beyond what any step takes; a test that reaches it fails.
-pub const DEADLINE: Duration = Duration::from_secs(30);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct TestHost {
     pub daemon: Arc<Daemon>,
@@ -31,17 +31,17 @@ pub struct TestHost {
 /// The status and body of a response.
 pub type TestResponse = (StatusCode, Value);
 
-pub fn root() -> Peer {
+pub fn root_peer() -> Peer {
     Peer::Local { uid: 0 }
 }
 
 /// A remote client without a certificate.
-pub fn stranger() -> Peer {
+pub fn anonymous_peer() -> Peer {
     Peer::Remote { address: "192.0.2.1:4242".parse().unwrap(), host: None }
 }
 
 /// 127.x.y.n: tests run as processes side by side, and hosts of one test need an address each.
-fn address() -> String {
+fn unique_loopback_address() -> String {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let pid = std::process::id();
     let host = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -51,29 +51,29 @@ fn address() -> String {
 
 impl TestHost {
     /// A host that belongs to no site.
-    pub fn bare(name: &str) -> TestHost {
-        TestHost::bare_on(name, Platform::real())
+    pub fn uninitialized(name: &str) -> TestHost {
+        TestHost::uninitialized_on(name, Platform::real())
     }
 
-    /// Like [`TestHost::bare`], on a given platform, for example with a different clock.
-    pub fn bare_on(name: &str, platform: Platform) -> TestHost {
+    /// Like [`TestHost::uninitialized`], on a given platform, for example with a different clock.
+    pub fn uninitialized_on(name: &str, platform: Platform) -> TestHost {
         let directory = TempDir::new().unwrap();
         let path = directory.path().display();
         let text = format!(
             "name = \"{name}\"\naddress = \"{}\"\ndata_dir = \"{path}/data\"\nrun_dir = \"{path}/run\"\n",
-            address()
+            unique_loopback_address()
         );
         let config = Config::parse(Path::new("hostd.toml"), &text).unwrap();
         std::fs::create_dir_all(config.vms_run_dir()).unwrap();
         std::fs::create_dir_all(&config.data_dir).unwrap();
-        let daemon = Daemon::on(platform, config, CancellationToken::new());
+        let daemon = Daemon::new(platform, config, CancellationToken::new());
         let router = daemon.router();
         TestHost { daemon, directory, router }
     }
 
     /// The first host of a new site.
-    pub async fn first(name: &str) -> TestHost {
-        let host = TestHost::bare(name);
+    pub async fn with_new_site(name: &str) -> TestHost {
+        let host = TestHost::uninitialized(name);
         host.daemon.init("lab").await.unwrap();
         host
     }
@@ -85,7 +85,7 @@ impl TestHost {
     pub async fn send(&self, peer: Peer, request: Request<Body>) -> Response {
         let mut request = request;
         request.extensions_mut().insert(peer);
-        let result = tokio::time::timeout(DEADLINE, self.router.clone().oneshot(request)).await;
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, self.router.clone().oneshot(request)).await;
         result.expect("a response within the deadline").unwrap()
     }
 
@@ -108,19 +108,19 @@ impl TestHost {
     }
 
     pub async fn get(&self, path: &str) -> TestResponse {
-        self.request(root(), Method::GET, path, &[], "").await
+        self.request(root_peer(), Method::GET, path, &[], "").await
     }
 
     pub async fn post(&self, path: &str, body: &str) -> TestResponse {
-        self.request(root(), Method::POST, path, &[], body).await
+        self.request(root_peer(), Method::POST, path, &[], body).await
     }
 
     pub async fn delete(&self, path: &str) -> TestResponse {
-        self.request(root(), Method::DELETE, path, &[], "").await
+        self.request(root_peer(), Method::DELETE, path, &[], "").await
     }
 
     /// Text of a new token.
-    pub async fn token(&self, purpose: &str, ttl_ms: u64) -> String {
+    pub async fn create_token(&self, purpose: &str, ttl_ms: u64) -> String {
         let body = format!(r#"{{"purpose":"{purpose}","ttl_ms":{ttl_ms}}}"#);
         let (status, created) = self.post("/v1/tokens", &body).await;
         assert_eq!(status, StatusCode::OK, "{created}");
@@ -133,8 +133,8 @@ impl TestHost {
 }
 
 /// The message of an error response.
-pub fn sentence(result: &TestResponse) -> String {
+pub fn problem_message(result: &TestResponse) -> String {
     let problem: hostd_api::Problem = serde_json::from_value(result.1.clone()).expect("a problem");
     assert_eq!(problem.status, result.0.as_u16(), "status line and body agree");
-    problem.sentence()
+    problem.detail_with_action()
 }

@@ -34,7 +34,7 @@ pub struct SimArgs {
     #[arg(long)]
     corpus: bool,
     /// Enable a deliberate bug in the product
-    #[arg(long, value_parser = crate::mutants::named)]
+    #[arg(long, value_parser = crate::mutants::parse_mutant)]
     mutant: Option<Mutant>,
     /// Print what happens; one seed at a time
     #[arg(long)]
@@ -91,7 +91,7 @@ pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
         (true, false) => TraceVerbosity::Notes,
         (true, true) => TraceVerbosity::Packets,
     };
-    let options = Options { mutant: args.mutant, prints: verbosity, faults: None };
+    let options = Options { mutant: args.mutant, verbosity, faults: None };
     let outcomes = run_seeds(&seeds, if args.trace { 1 } else { args.jobs }, &options);
     let mut coverage = Coverage::default();
     outcomes.iter().for_each(|outcome| coverage.merge(&outcome.coverage));

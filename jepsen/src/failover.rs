@@ -6,7 +6,7 @@ use std::time::Instant;
 use clap::Args;
 use statemachine::mutant::Mutant;
 
-use crate::sim::prediction::Predicted;
+use crate::sim::prediction::FailoverOutcome;
 use crate::sim::scenario::{DIRECTED_SEEDS, Scenario};
 use crate::sim::trace::TraceVerbosity;
 use crate::sim::{self, Options};
@@ -20,7 +20,7 @@ pub struct FailoverArgs {
     #[arg(long, default_value_t = 1)]
     seeds: u64,
     /// Enable a deliberate bug in the product
-    #[arg(long, value_parser = crate::mutants::named)]
+    #[arg(long, value_parser = crate::mutants::parse_mutant)]
     mutant: Option<Mutant>,
     /// Print what happens
     #[arg(long)]
@@ -31,8 +31,8 @@ pub struct FailoverArgs {
 pub fn run(args: &FailoverArgs) -> bool {
     let started_at = Instant::now();
     let verbosity = if args.trace { TraceVerbosity::Notes } else { TraceVerbosity::Nothing };
-    let options = Options { mutant: args.mutant, prints: verbosity, faults: None };
-    let mut counts = BTreeMap::from(Predicted::ALL.map(|outcome| (outcome, 0_u64)));
+    let options = Options { mutant: args.mutant, verbosity, faults: None };
+    let mut counts = BTreeMap::from(FailoverOutcome::ALL.map(|outcome| (outcome, 0_u64)));
     let mut failed = 0_u64;
     for seed in args.seed..args.seed + args.seeds {
         match sim::run_failover(seed, &options) {
@@ -43,7 +43,7 @@ pub fn run(args: &FailoverArgs) -> bool {
             }
             Err(violation) => {
                 failed += 1;
-                println!("seed {seed}: {violation}\n{}", Scenario::of(seed));
+                println!("seed {seed}: {violation}\n{}", Scenario::from_seed(seed));
                 println!("to repeat it, run `jepsen failover --seed {seed} --trace`");
             }
         }

@@ -15,7 +15,7 @@ pub struct MutantsArgs {
     #[arg(long, default_value_t = 60)]
     seeds: u64,
     /// Run only this mutant
-    #[arg(long, value_parser = named)]
+    #[arg(long, value_parser = parse_mutant)]
     only: Option<Mutant>,
     /// First seed
     #[arg(long, default_value_t = 1)]
@@ -23,11 +23,11 @@ pub struct MutantsArgs {
 }
 
 fn all_mutants() -> impl Iterator<Item = Mutant> {
-    Mutant::ALL.into_iter().chain(Mutant::OF_FAILOVER)
+    Mutant::ALL.into_iter().chain(Mutant::FAILOVER_MUTANTS)
 }
 
 /// A mutant by its name in the code.
-pub fn named(name: &str) -> Result<Mutant, String> {
+pub fn parse_mutant(name: &str) -> Result<Mutant, String> {
     let all_names = || all_mutants().map(|mutant| format!("{mutant:?}")).collect::<Vec<_>>().join(", ");
     let matching = all_mutants().find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name));
     matching.ok_or_else(|| format!("unknown mutant; expected one of {}", all_names()))
@@ -43,7 +43,7 @@ pub fn run(args: &MutantsArgs) -> anyhow::Result<bool> {
         let started_at = Instant::now();
         let options = Options { mutant: Some(mutant), ..Options::default() };
         let caught = (args.seed..args.seed + args.seeds).find_map(|seed| {
-            let violation = match Mutant::OF_FAILOVER.contains(&mutant) {
+            let violation = match Mutant::FAILOVER_MUTANTS.contains(&mutant) {
                 true => sim::run_failover(seed, &options).err(),
                 false => sim::run(seed, &options).violation,
             };

@@ -27,11 +27,12 @@ pub fn run(args: &ScaleArgs) -> anyhow::Result<()> {
     for host_count in &args.hosts {
         eprintln!("forming a site of {host_count} hosts");
         let mut world = World::new(1, &Options::default());
-        world.form_large(usize::from(*host_count))?;
+        world.form_large_site(usize::from(*host_count))?;
         for rate in &args.rates {
             eprintln!("{host_count} hosts, {rate} commands/s");
             let leader_load = world.measure_leader(args.seconds * 1000, *rate)?;
-            let (kib, busy_ms) = (leader_load.traffic.bytes as f64 / 1024.0, leader_load.busy.as_secs_f64() * 1000.0);
+            let (kib, busy_ms) =
+                (leader_load.traffic.bytes as f64 / 1024.0, leader_load.cpu_time.as_secs_f64() * 1000.0);
             let totals = [leader_load.commits as f64, leader_load.traffic.messages as f64, kib, busy_ms];
             let rates = totals.map(|total| format!("{:.1}", total / args.seconds as f64));
             table.add_row([host_count.to_string(), rate.to_string()].into_iter().chain(rates));

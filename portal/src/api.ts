@@ -3,10 +3,10 @@
 import { takePrefetched } from "./prefetch.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import type { Role } from "./users.ts";
-import { expectedNames, forgetNames, recordResponseNames } from "./shown-names.ts";
+import { expectedNamesHeader, invalidateNames, recordResponseNames } from "./shown-names.ts";
 import { Signal } from "./signal.ts";
 import type { Schema } from "./schemas.ts";
-import { withProject } from "./projects/selection.ts";
+import { withProjectParam } from "./projects/selection.ts";
 
 /** RFC 9457 problem details from hostd: `detail` gives the failure and its cause, `action` the next step. */
 export type Problem = Schema<"Problem">;
@@ -42,7 +42,7 @@ export interface WriteRequest {
   path: string;
   body?: object;
   /** The name under which the user has selected the object of `path`, if the page may show another one by now. */
-  shownAs?: string;
+  displayedName?: string;
 }
 
 export type WriteResult = Schema<"WriteAnswer">;
@@ -50,9 +50,9 @@ export type WriteResult = Schema<"WriteAnswer">;
 /** The seq of this page's last write. Not every write changes a row, so the stream may report it seconds later. */
 export const lastWriteSeq = new Signal(0);
 
-let noWrite = new AbortController();
+let writeAbortController = new AbortController();
 /** Returns a signal that aborts on this page's next write, and is already aborted while a write is in flight. */
-export const abortOnWrite = () => noWrite.signal;
+export const nextWriteSignal = () => writeAbortController.signal;
 
 /** The number of writes and other POST requests that await their response. */
 export const writesInFlight = new Signal(0);
@@ -64,11 +64,11 @@ function trackInFlight<T>(response: Promise<T>): Promise<T> {
 
 const JSON_HEADERS = { "content-type": "application/json" };
 /** Makes the host add the sentence of each event. */
-export const DESCRIBE_EVENTS = { "quorate-describe": "true" };
+export const DESCRIBE_EVENTS_HEADER = { "quorate-describe": "true" };
 const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
 
-export async function call(path: string, init: RequestInit = {}): Promise<Response> {
-  const pendingResponse = takePrefetched(path, init) ?? fetch(withProject(path), { credentials: "same-origin", ...init });
+export async function apiFetch(path: string, init: RequestInit = {}): Promise<Response> {
+  const pendingResponse = takePrefetched(path, init) ?? fetch(withProjectParam(path), { credentials: "same-origin", ...init });
   const response = await pendingResponse.catch((error: unknown) => {
     throw init.signal?.aborted ? error : new NetworkError(String(error));
   });
@@ -84,14 +84,14 @@ async function problemOf(response: Response): Promise<Problem> {
 }
 
 export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
-  const response = await call(path, signal ? { signal } : {});
+  const response = await apiFetch(path, signal ? { signal } : {});
   const body = JSON.parse(sanitizeJson(await response.text())) as T;
   recordResponseNames(path, body);
   return body;
 }
 
 /** Reads one entity or a list. */
-export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
+export async function readItem<T>(path: string, signal?: AbortSignal): Promise<T> {
   const result = await read<{ item: T } | { items: T }>(path, signal);
   return "item" in result ? result.item : result.items;
 }
@@ -100,38 +100,38 @@ export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
  * Reads an item for a write that replaces it. The read includes every completed write, and its texts are not sanitized,
  * because they are written back.
  */
-export async function latestItem<T>(path: string): Promise<T> {
-  const result = (await (await call(`${path}?consistency=linearizable`)).json()) as { item: T } | { items: T };
+export async function readLatestItem<T>(path: string): Promise<T> {
+  const result = (await (await apiFetch(`${path}?consistency=linearizable`)).json()) as { item: T } | { items: T };
   return "item" in result ? result.item : result.items;
 }
 
 export function post(path: string, body: object, signal: AbortSignal | null = null): Promise<Response> {
-  return call(path, { method: "POST", headers: JSON_HEADERS, body: JSON.stringify(body), signal });
+  return apiFetch(path, { method: "POST", headers: JSON_HEADERS, body: JSON.stringify(body), signal });
 }
 
 /** Sends an idempotent write. If the cluster is busy or electing a leader, retries with the same key. */
 export function write<T = WriteResult>(writeRequest: WriteRequest): Promise<T> {
-  noWrite.abort();
-  return trackInFlight(send<T>(writeRequest)).finally(() => (noWrite = new AbortController()));
+  writeAbortController.abort();
+  return trackInFlight(send<T>(writeRequest)).finally(() => (writeAbortController = new AbortController()));
 }
 
 /** "Retry" repeats a request for the objects that the user selected, even if the page has caught up since. */
 const namesOfRequest = new WeakMap<WriteRequest, string>();
 
 async function send<T>(request: WriteRequest): Promise<T> {
-  const { method, path, body = {}, shownAs } = request;
-  const names = namesOfRequest.get(request) ?? expectedNames(path, body, shownAs);
+  const { method, path, body = {}, displayedName } = request;
+  const names = namesOfRequest.get(request) ?? expectedNamesHeader(path, body, displayedName);
   namesOfRequest.set(request, names);
   const headers = { ...JSON_HEADERS, "idempotency-key": crypto.randomUUID(), ...(names !== "" && { "quorate-expected-names": names }) };
   for (let attempt = 0; ; attempt += 1) {
     try {
-      const response = await call(path, { method, headers, body: JSON.stringify(body) });
+      const response = await apiFetch(path, { method, headers, body: JSON.stringify(body) });
       const result = JSON.parse(sanitizeJson(await response.text())) as T & WriteResult;
-      if ("name" in body) forgetNames(names);
+      if ("name" in body) invalidateNames(names);
       lastWriteSeq.set(result.seq);
       return result;
     } catch (error) {
-      if (error instanceof ApiError && error.code === "renamed") forgetNames(names);
+      if (error instanceof ApiError && error.code === "renamed") invalidateNames(names);
       const delayMs = RETRY_DELAYS_MS[attempt];
       if (!isTransient(error) || delayMs === undefined) throw error;
       await new Promise((resolve) => setTimeout(resolve, delayMs));
@@ -141,9 +141,9 @@ async function send<T>(request: WriteRequest): Promise<T> {
 
 /** Returns what a write would do now, without applying it. */
 export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSignal): Promise<WriteResult> {
-  const headers = { ...JSON_HEADERS, ...DESCRIBE_EVENTS };
+  const headers = { ...JSON_HEADERS, ...DESCRIBE_EVENTS_HEADER };
   const init = { method, headers, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
-  return call(path, init).then(async (response) => JSON.parse(sanitizeJson(await response.text())) as WriteResult);
+  return apiFetch(path, init).then(async (response) => JSON.parse(sanitizeJson(await response.text())) as WriteResult);
 }
 
 /** Sends a POST request with a JSON body. */
@@ -153,13 +153,13 @@ export async function postJson<T>(path: string, body: object): Promise<T> {
 
 export const session = {
   get: () => read<Session>("/v1/session"),
-  begin: (secret: string) => postJson<Session>("/v1/session", { secret }),
+  byToken: (secret: string) => postJson<Session>("/v1/session", { secret }),
   signInMethods: (signal: AbortSignal) => read<SignInMethods>("/v1/session/ways", signal),
   byPassword: (credentials: { directory: string; user: string; password: string; code?: string }) =>
     postJson<Session>("/v1/session/password", credentials),
   changePassword: (change: { old: string; new: string; code?: string }) =>
-    call("/v1/session/password", { method: "PUT", headers: JSON_HEADERS, body: JSON.stringify(change) }),
+    apiFetch("/v1/session/password", { method: "PUT", headers: JSON_HEADERS, body: JSON.stringify(change) }),
   end: async (signal: AbortSignal) => {
-    await call("/v1/session", { method: "DELETE", signal });
+    await apiFetch("/v1/session", { method: "DELETE", signal });
   },
 };

@@ -6,7 +6,7 @@ const STORED_DISK_PREFIX = "disk:";
 
 export type DiskView = Schema<"DiskView">;
 
-export const isStored = (path: string) => path.startsWith(STORED_DISK_PREFIX);
+export const isStoredDiskPath = (path: string) => path.startsWith(STORED_DISK_PREFIX);
 
 export const diskApiPath = (path: string) => `/v1/disks/${encodeURIComponent(path.slice(STORED_DISK_PREFIX.length))}`;
 

@@ -1,12 +1,12 @@
 // Downloads the raw log, as `quorate events export` does, so that `quorate events verify` can check the file offline.
 
-import { call } from "./api.ts";
+import { apiFetch } from "./api.ts";
 import type { Bytes } from "./transfer/bytes.ts";
 import { spoolBlob } from "./transfer/spool.ts";
 
-const VARINT_U16_TAG = 251;
-const VARINT_U32_TAG = 252;
-const VARINT_U64_TAG = 253;
+export const VARINT_U16_TAG = 251;
+export const VARINT_U32_TAG = 252;
+export const VARINT_U64_TAG = 253;
 
 /** The record format of `statemachine/src/codec.rs`, which stored data depends on. */
 export const HEADER_BYTES = 12;
@@ -32,7 +32,7 @@ export function lastSeqOf(page: ArrayBuffer): number {
 
 async function* logPages(signal: AbortSignal): AsyncGenerator<Bytes> {
   for (let after = 0; ;) {
-    const page = await (await call(`/v1/log?after=${after}`, { signal })).arrayBuffer();
+    const page = await (await apiFetch(`/v1/log?after=${after}`, { signal })).arrayBuffer();
     if (page.byteLength === 0) return;
     after = lastSeqOf(page);
     yield new Uint8Array(page);

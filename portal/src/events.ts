@@ -1,7 +1,7 @@
 // The event log grouped by command: one request from a user or host, with all the events that it produced.
 
 import { useEffect, useState } from "react";
-import { call, DESCRIBE_EVENTS } from "./api.ts";
+import { apiFetch, DESCRIBE_EVENTS_HEADER } from "./api.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
 import { pointInTime } from "./point-in-time.ts";
@@ -33,39 +33,39 @@ type Filter = "entity" | "actor" | "kind";
 /** The number of batches in the first read and in each "older" page. Few batches match a filter, so it covers more. */
 const PAGE_SIZES = { none: 200, kind: 10_000, entity: Infinity, actor: Infinity };
 /** Describing and rendering a command costs about as much as this many entries of a list. */
-const ENTRIES_PER_COMMAND = 50;
+const SCANNED_ENTRIES_PER_COMMAND = 50;
 /** New commands displace the oldest ones beyond this limit. */
 const MAX_COMMANDS = 2_000;
 
 /**
- * Follows the tail of the log; `older` loads earlier commands, by default one page. `term` filters by entity (`vm/<id>`),
+ * Follows the tail of the log; `loadOlder` loads earlier commands, by default one page. `term` filters by entity (`vm/<id>`),
  * by actor or by kinds. A component that changes the filter needs a new `key`.
  */
-export function useLog(term?: string, by: Filter = "entity"): Log & { hasMore: boolean; older: (batches?: number) => void } {
+export function useLog(term?: string, filterBy: Filter = "entity"): Log & { hasMore: boolean; loadOlder: (batches?: number) => void } {
   const [log, setLog] = useState<Log>({ commands: null, after: 0, error: null });
-  const pageSize = PAGE_SIZES[term ? by : "none"];
+  const pageSize = PAGE_SIZES[term ? filterBy : "none"];
   useEffect(() => {
     const controller = new AbortController();
-    let [newestSeq, isFetching, readAt] = [-1, false, 0];
+    let [newestSeq, isFetching, lastReadAtMs] = [-1, false, 0];
     const fetchNewer = () => {
       const { seq } = site.value;
       if (isFetching || seq === newestSeq || !isReadable(streamState.value)) return;
       isFetching = true;
-      const commandsPerSecond = newestSeq < 0 || term ? 0 : (1000 * (seq - newestSeq)) / (performance.now() - readAt);
-      readAt = performance.now();
+      const commandsPerSecond = newestSeq < 0 || term ? 0 : (1000 * (seq - newestSeq)) / (performance.now() - lastReadAtMs);
+      lastReadAtMs = performance.now();
       // That many commands would displace all that are shown.
       const needsReload = newestSeq < 0 || (!term && seq - newestSeq > MAX_COMMANDS);
       const after = needsReload ? Math.max(0, seq - pageSize) : newestSeq;
-      void readAfter(after, term ? { [by]: term } : {}, controller.signal, pointInTime === null ? Infinity : seq)
+      void readAfter(after, term ? { [filterBy]: term } : {}, controller.signal, pointInTime === null ? Infinity : seq)
         .then((commands) => {
           newestSeq = Math.max(seq, commands.at(-1)?.seq ?? 0);
-          setLog((before) => withNewer(needsReload ? { ...before, commands: null, after } : before, commands));
+          setLog((before) => prependCommands(needsReload ? { ...before, commands: null, after } : before, commands));
         })
         .catch((error: unknown) => {
           if (!controller.signal.aborted) setLog((before) => ({ ...before, error: error as Error }));
         })
         .then(async () => {
-          await waitForRefresh(commandsPerSecond * ENTRIES_PER_COMMAND, controller.signal);
+          await waitForRefresh(commandsPerSecond * SCANNED_ENTRIES_PER_COMMAND, controller.signal);
           isFetching = false;
           if (!controller.signal.aborted) fetchNewer();
         });
@@ -76,21 +76,23 @@ export function useLog(term?: string, by: Filter = "entity"): Log & { hasMore: b
       controller.abort();
       for (const unsubscribe of unsubscribers) unsubscribe();
     };
-  }, [term, by, pageSize]);
-  const older = (batches = pageSize) => {
+  }, [term, filterBy, pageSize]);
+  const loadOlder = (batches = pageSize) => {
     const [last, after] = [log.after, Math.max(0, log.after - batches)];
-    readAfter(after, term ? { [by]: term } : {}, undefined, last).then(
+    readAfter(after, term ? { [filterBy]: term } : {}, undefined, last).then(
       // The response to a second click must not add the same commands again.
-      (older) =>
-        setLog((log) => (log.after === last ? { commands: [...(log.commands ?? []), ...older.toReversed()], after, error: null } : log)),
+      (olderCommands) =>
+        setLog((log) =>
+          log.after === last ? { commands: [...(log.commands ?? []), ...olderCommands.toReversed()], after, error: null } : log,
+        ),
       (error: unknown) => setLog((log) => ({ ...log, error: error as Error })),
     );
   };
-  return { ...log, hasMore: log.after > 0, older };
+  return { ...log, hasMore: log.after > 0, loadOlder };
 }
 
 /** Adds `newer`, which is oldest first. The commands that the user has loaded stay as many as they are. */
-function withNewer({ commands, after }: Log, newer: CommandEvents[]): Log {
+function prependCommands({ commands, after }: Log, newer: CommandEvents[]): Log {
   const merged = [...newer.toReversed(), ...(commands ?? [])];
   const limit = Math.max(MAX_COMMANDS, commands?.length ?? 0);
   return { commands: merged.slice(0, limit), after: merged[limit]?.seq ?? after, error: null };
@@ -102,8 +104,8 @@ function readAfter(after: number, filter: Record<string, string>, signal?: Abort
 
 /** Reads `GET /v1/events` for this query, oldest first, up to batch `last` or the newest batch. */
 export async function readLog(query: Record<string, string>, signal?: AbortSignal, lastSeq = Infinity): Promise<CommandEvents[]> {
-  const init = { headers: DESCRIBE_EVENTS, signal: signal ?? null };
-  const response = await call(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, init);
+  const init = { headers: DESCRIBE_EVENTS_HEADER, signal: signal ?? null };
+  const response = await apiFetch(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, init);
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   const parser = new SseParser();
   const commands: CommandEvents[] = [];

@@ -1,12 +1,12 @@
 // Fetches an entity's details or a list, and refetches when the site changes.
 
 import { useEffect, useState } from "react";
-import { isTransient, item, lastWriteSeq } from "./api.ts";
+import { isTransient, readItem, lastWriteSeq } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
 import { waitForRefresh } from "./refresh.ts";
 import { isReadable, streamState, site } from "./stream.ts";
 
-interface ItemState<T> {
+interface ResourceState<T> {
   path: string | null;
   value: T | null;
   /** Distinguishes a `null` item from one that is still loading. */
@@ -22,12 +22,12 @@ const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : null
  * Without a `path` nothing is read. `countEntries` is for an item that contains a long list, and `load` for a response
  * that has more than the item. Both must be constants.
  */
-export function useItem<T>(
+export function useLiveResource<T>(
   path: string | null,
   countEntries: (value: T) => number | null = lengthOf,
-  load: (path: string, signal: AbortSignal) => Promise<T> = item,
-): ItemState<T> {
-  const [state, setState] = useState<ItemState<T>>({ path, ...LOADING });
+  load: (path: string, signal: AbortSignal) => Promise<T> = readItem,
+): ResourceState<T> {
+  const [state, setState] = useState<ResourceState<T>>({ path, ...LOADING });
   useEffect(() => {
     if (path === null) return undefined;
     const controller = new AbortController();

@@ -1,7 +1,7 @@
 // Keeps the results of a VM search current. The host evaluates the search, so the CLI and the portal have one language.
 
 import { useEffect, useState } from "react";
-import { isTransient, item } from "./api.ts";
+import { isTransient, readItem } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
 import { waitForRefresh } from "./refresh.ts";
 import { Signal, useSignal } from "./signal.ts";
@@ -47,14 +47,14 @@ export class LiveSearch {
   }
 
   /** Searches for `query`, and again after changes, until the returned function is called. */
-  follow(query: string): () => void {
+  watchQuery(query: string): () => void {
     const stop = new AbortController();
     if (matchesAll(query)) this.state.set(ALL_VMS);
-    else void this.repeat(query, stop.signal);
+    else void this.searchLoop(query, stop.signal);
     return () => stop.abort();
   }
 
-  private async repeat(query: string, signal: AbortSignal): Promise<void> {
+  private async searchLoop(query: string, signal: AbortSignal): Promise<void> {
     const publish = (change: Partial<SearchState>) => {
       if (!signal.aborted) this.state.set({ ...this.state.value, ...change });
     };
@@ -76,24 +76,24 @@ export class LiveSearch {
 }
 
 /** A search builds no views, so it scans this many VMs in the time that a list takes for one entry. */
-const VMS_PER_LIST_ENTRY = 4;
+const VMS_PER_SCANNED_ENTRY = 4;
 
 const API_SEARCH_SOURCE: SearchSource = {
   find: (search, signal) => {
     // While updates are paused, the results must match the rows that the page still shows.
     const at = streamState.value.freshness === "paused" && { at: String(site.value.seq) };
-    return item<string[]>(withPointInTime(`/v1/search/vms?${new URLSearchParams({ search, ...at })}`), signal);
+    return readItem<string[]>(withPointInTime(`/v1/search/vms?${new URLSearchParams({ search, ...at })}`), signal);
   },
   // The seq also covers fields that no row has, such as the description.
   version: () => site.value.seq,
-  waitForRefresh: (signal) => waitForRefresh(site.value.vms.size / VMS_PER_LIST_ENTRY, signal),
+  waitForRefresh: (signal) => waitForRefresh(site.value.vms.size / VMS_PER_SCANNED_ENTRY, signal),
 };
 
 /** `isPending`: the state still belongs to an earlier query. */
 export function useVmSearch(input: string): SearchState & { isPending: boolean } {
   const query = input.trim();
   const [search] = useState(() => new LiveSearch(query, API_SEARCH_SOURCE));
-  useEffect(() => search.follow(query), [search, query]);
+  useEffect(() => search.watchQuery(query), [search, query]);
   const state = useSignal(search.state);
   return { ...state, isPending: (state.failure ?? state.matches)?.query !== query };
 }

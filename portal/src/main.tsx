@@ -30,5 +30,5 @@ applySettings();
 watchVersion();
 guardBrowserNavigation();
 recoverLostFocus();
-const place = document.getElementById("portal");
-if (place) createRoot(place).render(<Portal />);
+const rootElement = document.getElementById("portal");
+if (rootElement) createRoot(rootElement).render(<Portal />);

@@ -9,11 +9,11 @@ const pathMatch = typeof location === "undefined" ? null : POINT_IN_TIME_PATTERN
 export const pointInTime = pathMatch ? decodeURIComponent(pathMatch[1] ?? "") : null;
 
 /** The path prefix of all pages in this view. */
-export const base = pathMatch?.[0] ?? "";
+export const routerBase = pathMatch?.[0] ?? "";
 
 /** Returns the URL of the current page at another point in time. */
-export function pageAt(time: string | null): string {
-  const page = location.pathname.slice(base.length) || "/";
+export function pageUrlAt(time: string | null): string {
+  const page = location.pathname.slice(routerBase.length) || "/";
   return `${time === null ? "" : `/at/${encodeURIComponent(time)}`}${page}${location.search}`;
 }
 

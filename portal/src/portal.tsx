@@ -2,7 +2,7 @@
 
 import { useEffect, useLayoutEffect } from "react";
 import { Link, Redirect, Route, Router, Switch, useLocation } from "wouter";
-import { forgetActions } from "./actions/run-action.ts";
+import { clearActionResults } from "./actions/run-action.ts";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
@@ -49,14 +49,14 @@ import { Masthead } from "./shell/masthead.tsx";
 import { Navigation } from "./shell/navigation.tsx";
 import { RequestError } from "./components/request-error.tsx";
 import { DiscardDialog, guardNavigation } from "./components/unsaved-input.tsx";
-import { base, pointInTime } from "./point-in-time.ts";
-import { initSession, useSeesSite, authState } from "./session.ts";
+import { routerBase, pointInTime } from "./point-in-time.ts";
+import { initSession, useCanViewSite, authState } from "./session.ts";
 import { useSignal } from "./signal.ts";
 import { streamState } from "./stream.ts";
 import { TASKS_PAGE } from "./tasks/tasks.ts";
 import { useCatalog } from "./i18n/index.ts";
 import { ProjectsPage } from "./pages/projects.tsx";
-import { useSeesInventory } from "./projects/membership.ts";
+import { useCanViewInventory } from "./projects/membership.ts";
 import { PROJECTS_PAGE } from "./projects/selection.ts";
 import { ClusterPage } from "./pages/cluster.tsx";
 import { DomainPage } from "./pages/domain.tsx";
@@ -66,32 +66,32 @@ export function Portal() {
   const auth = useSignal(authState);
   const [path] = useLocation();
   useEffect(() => void initSession(), []);
-  useLayoutEffect(() => forgetActions(), [auth.state]);
-  if (auth.state === "asking") return null;
-  if (auth.state === "out") return <SignIn error={auth.error} hasEnded={auth.hasEnded === true} />;
+  useLayoutEffect(() => clearActionResults(), [auth.state]);
+  if (auth.state === "loading") return null;
+  if (auth.state === "signed-out") return <SignIn error={auth.error} hasEnded={auth.hasEnded === true} />;
   return (
-    <Router base={base} aroundNav={guardNavigation}>
-      <Shell session={auth.session} place={path} />
+    <Router base={routerBase} aroundNav={guardNavigation}>
+      <Shell session={auth.session} currentPath={path} />
       <DiscardDialog />
     </Router>
   );
 }
 
-function Shell({ session, place }: { session: Session; place: string }) {
+function Shell({ session, currentPath }: { session: Session; currentPath: string }) {
   const catalog = useCatalog();
-  const hasNavigation = useSeesInventory();
+  const hasNavigation = useCanViewInventory();
   return (
     <div className={["portal", pointInTime !== null && "then", !hasNavigation && "narrow"].filter(Boolean).join(" ")}>
       <Masthead session={session} />
       {hasNavigation && <Navigation />}
       <div className="content">
         <Banners />
-        {!hasNavigation && place !== "/" && place !== "/vms" && (
+        {!hasNavigation && currentPath !== "/" && currentPath !== "/vms" && (
           <Link href="/" className="back">
             ‹ {catalog.users.myVms}
           </Link>
         )}
-        <ErrorBoundary place={place}>
+        <ErrorBoundary path={currentPath}>
           <Pages />
         </ErrorBoundary>
       </div>
@@ -101,11 +101,11 @@ function Shell({ session, place }: { session: Session; place: string }) {
 
 function Pages() {
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
-  const seesInventory = useSeesInventory();
-  const isOpening = useSignal(streamState, ({ freshness }) => freshness === "opening");
+  const canViewSite = useCanViewSite();
+  const canViewInventory = useCanViewInventory();
+  const isConnecting = useSignal(streamState, ({ freshness }) => freshness === "connecting");
   const error = useSignal(streamState, (it) => it.error);
-  if (isOpening) {
+  if (isConnecting) {
     return (
       <main className="opening" aria-busy="true">
         {error ? <RequestError error={error} /> : catalog.opening}
@@ -117,7 +117,7 @@ function Pages() {
       <Route path="/new-vm" component={CreatePage} />
       <Route path="/vms/:vm/:tab?">{({ vm, tab }) => <VmPage tab={tab} key={vm} vm={decodeURIComponent(vm)} />}</Route>
       <Route path={TASKS_PAGE} component={TasksPage} />
-      {!seesInventory && <Route component={MyVmsPage} />}
+      {!canViewInventory && <Route component={MyVmsPage} />}
       <Route path={PROJECTS_PAGE} component={ProjectsPage} />
       <Route path="/projects/:name/:tab?">{({ name }) => <ProjectPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/security-groups" component={SecurityGroupsPage} />
@@ -127,12 +127,12 @@ function Pages() {
       <Route path="/templates" component={TemplatesPage} />
       <Route path="/disks" component={DisksPage} />
       <Route path="/images" component={ImagesPage} />
-      <Route path="/storage">{seesSite ? <DomainsPage /> : <Redirect to="/disks" replace />}</Route>
+      <Route path="/storage">{canViewSite ? <DomainsPage /> : <Redirect to="/disks" replace />}</Route>
       <Route path="/backups/list" component={BackupListPage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/reports/:tab?">{({ tab }) => <ReportsPage tab={tab} />}</Route>
       <Route path="/more" component={MorePage} />
-      {!seesSite && <Route component={MyVmsPage} />}
+      {!canViewSite && <Route component={MyVmsPage} />}
       <Route path="/" component={Overview} />
       <Route path="/vms">
         <VmsPage />

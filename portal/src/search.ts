@@ -13,7 +13,7 @@ export interface SearchResults<T> {
 type Comparator<T> = (a: T, b: T) => number;
 
 /** Returns the rows with these IDs, or all rows for `null`. An ID has no row if the stream is ahead or behind. */
-export function rowsOf(vms: Site["vms"], ids: readonly string[] | null): VmRow[] {
+export function vmRowsByIds(vms: Site["vms"], ids: readonly string[] | null): VmRow[] {
   return ids ? ids.flatMap((id) => vms.get(id) ?? []) : [...vms.values()];
 }
 
@@ -25,18 +25,18 @@ export function firstSorted<T>(items: readonly T[], compare: Comparator<T>, limi
 }
 
 /** Natural sort order: 2 before 10. */
-export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
+export const compareNames = new Intl.Collator(undefined, { numeric: true }).compare;
 
 const isKeyword = (word: string | undefined, keyword: string) => word?.toLowerCase() === keyword;
 
 /** The path of the list of the VMs whose `field` is `name`. */
-export function searchPage(field: "tag" | "host" | "cluster", name: string): string {
+export function vmSearchUrl(field: "tag" | "host" | "cluster", name: string): string {
   const value = isKeyword(name, "and") || isKeyword(name, "or") ? `"${name}"` : name;
   return `/vms?q=${encodeURIComponent(`${field}=${value}`)}`;
 }
 
 /** The status that `query` requires, if any, and the rest of it, to which another condition can be appended. */
-export function splitStatus(query: string): { status: VmStatus | null; rest: string } {
+export function splitStatusFilter(query: string): { status: VmStatus | null; rest: string } {
   const terms = topLevelTerms(query);
   // `and` binds more tightly than `or`.
   if (terms.some((term) => isKeyword(term, "or"))) return { status: null, rest: `(${terms.join(" ")})` };

@@ -5,22 +5,23 @@ import { ApiError, type Session, session } from "./api.ts";
 import { completeRedirect } from "./oidc.ts";
 import { beginSignOut, completeSignOut, isSignOutPending, onSignOutElsewhere, retrySignOut } from "./sign-out.ts";
 import { Signal, useSignal } from "./signal.ts";
-import { connect, clearSite, streamState } from "./stream.ts";
+import { connectStream, clearSite, streamState } from "./stream.ts";
 import { loadProjects, visibleProjects } from "./projects/projects.ts";
 import { clearProject } from "./projects/selection.ts";
 
-export type AuthState = { state: "asking" } | { state: "in"; session: Session } | { state: "out"; error: Error | null; hasEnded?: boolean };
+export type AuthState =
+  { state: "loading" } | { state: "signed-in"; session: Session } | { state: "signed-out"; error: Error | null; hasEnded?: boolean };
 
-export const authState = new Signal<AuthState>({ state: "asking" });
+export const authState = new Signal<AuthState>({ state: "loading" });
 
 const ANONYMOUS: Session = { name: "", purpose: "user", can_sign_out: false };
 
 export function useSession(): Session {
-  return useSignal(authState, (it) => (it.state === "in" ? it.session : ANONYMOUS));
+  return useSignal(authState, (it) => (it.state === "signed-in" ? it.session : ANONYMOUS));
 }
 
 /** If false, the user sees some VMs but no hosts or events. */
-export function useSeesSite(): boolean {
+export function useCanViewSite(): boolean {
   return useSession().purpose !== "user";
 }
 
@@ -32,7 +33,7 @@ export async function initSession(): Promise<void> {
   if (secret !== undefined) history.replaceState(null, "", location.pathname + location.search);
   streamState.subscribe(onStreamStateChange);
   onSignOutElsewhere(signOutLocally);
-  if (secret !== undefined) return signIn(() => session.begin(decodeURIComponent(secret)));
+  if (secret !== undefined) return signIn(() => session.byToken(decodeURIComponent(secret)));
   const redirect = completeRedirect();
   if (redirect) return signIn(redirect);
   if (isSignOutPending()) {
@@ -44,21 +45,21 @@ export async function initSession(): Promise<void> {
     .then(setSignedIn, (error: unknown) => setSignedOut(error instanceof ApiError && error.problem.status === 401 ? null : error));
 }
 
-let connections = 0;
+let seenConnectionCount = 0;
 
 /** The stream ends with its session, and restarts when the user's roles change. */
 function onStreamStateChange(): void {
-  const isRestart = streamState.value.connections > Math.max(1, connections);
-  ({ connections } = streamState.value);
+  const isRestart = streamState.value.connectionCount > Math.max(1, seenConnectionCount);
+  seenConnectionCount = streamState.value.connectionCount;
   // If this request fails, the stream has ended again and the next connection retries it.
   if (isRestart) void loadProjects();
   if (isRestart)
     session.get().then(
-      (session) => authState.value.state === "in" && authState.set({ state: "in", session }),
+      (session) => authState.value.state === "signed-in" && authState.set({ state: "signed-in", session }),
       () => undefined,
     );
   if (streamState.value.freshness !== "signed-out") return;
-  authState.set({ state: "out", error: null, hasEnded: true });
+  authState.set({ state: "signed-out", error: null, hasEnded: true });
   clearSite();
 }
 
@@ -77,12 +78,12 @@ async function setSignedIn(session: Session): Promise<void> {
   const projects = loadProjects();
   // Without a site role, the projects determine which pages exist.
   if (session.purpose === "user") await projects;
-  authState.set({ state: "in", session });
-  connect();
+  authState.set({ state: "signed-in", session });
+  connectStream();
 }
 
 export function setSignedOut(error: unknown): void {
-  authState.set({ state: "out", error: error as Error | null });
+  authState.set({ state: "signed-out", error: error as Error | null });
 }
 
 export function signOut(): void {

@@ -10,12 +10,12 @@ const HEADER_MAX_BYTES = 6_000;
 type NamedRows = ReadonlyMap<string | number, { name: string }>;
 
 /** The live rows, which take precedence over the responses to reads. */
-let rows: Readonly<Record<string, NamedRows | undefined>> = {};
+let rowsByCollection: Readonly<Record<string, NamedRows | undefined>> = {};
 /** By `COLLECTION/ID`. */
 const namesFromResponses = new Map<string, string>();
 
 export function recordRowNames({ vms, hosts, clusters }: Record<"vms" | "hosts" | "clusters", NamedRows>): void {
-  rows = { vms, hosts, clusters };
+  rowsByCollection = { vms, hosts, clusters };
 }
 
 /** Records the names in the response to a read of an object or a list. */
@@ -30,17 +30,17 @@ export function recordResponseNames(path: string, response: unknown): void {
 }
 
 /** After a rename, a name from an earlier read is no longer one that the page shows. */
-export function forgetNames(header: string): void {
+export function invalidateNames(header: string): void {
   for (const entry of header.split(",")) namesFromResponses.delete(entry.split("=")[0] ?? "");
 }
 
 function nameOf(object: string): string | undefined {
   const [collection = "", id = ""] = object.split("/");
-  return (rows[collection]?.get(id) ?? rows[collection]?.get(Number(id)))?.name ?? namesFromResponses.get(object);
+  return (rowsByCollection[collection]?.get(id) ?? rowsByCollection[collection]?.get(Number(id)))?.name ?? namesFromResponses.get(object);
 }
 
-/** The value of the header `quorate-expected-names`. `shownAs` overrides the name of the object in the path. */
-export function expectedNames(path: string, body: object, shownAs?: string): string {
+/** The value of the header `quorate-expected-names`. `displayedName` overrides the name of the object in the path. */
+export function expectedNamesHeader(path: string, body: object, displayedName?: string): string {
   const [, collection, id] = OBJECT_PATH.exec(path) ?? [];
   const pathObjects = id === undefined ? [] : [`${collection ?? ""}/${id}`];
   const { host, cluster, project } = body as Partial<Record<string, string | number>>;
@@ -49,7 +49,7 @@ export function expectedNames(path: string, body: object, shownAs?: string): str
   const objectsByUuid = uuids.flatMap((uuid) => ["vms", "disks", "storage"].map((kind) => `${kind}/${uuid}`));
   let header = "";
   for (const object of new Set([...pathObjects, ...objectsByNumber, ...objectsByUuid])) {
-    const name = (object === pathObjects[0] ? shownAs : undefined) ?? nameOf(object);
+    const name = (object === pathObjects[0] ? displayedName : undefined) ?? nameOf(object);
     if (name !== undefined && header.length < HEADER_MAX_BYTES) header += `,${object}=${encodeURIComponent(name)}`;
   }
   return header.slice(1);

@@ -11,6 +11,7 @@ const SESSION_MAX_AGE_S = 12 * 60 * 60;
 /** Longer than a host waits for a leader. */
 const REQUEST_TIMEOUT_MS = 10_000;
 const RETRY_INTERVAL_MS = 2_000;
+const NO_SESSION_STATUSES = [401, 422];
 
 let channel: BroadcastChannel | undefined;
 const signOutChannel = () => (channel ??= new BroadcastChannel("quorate.sign-out"));
@@ -46,7 +47,7 @@ async function endSession(): Promise<void> {
   } catch (error) {
     if (!(error instanceof ApiError)) throw new NetworkError(String(error));
     // Either the session has already ended, or the credential is not a session.
-    if (![401, 422].includes(error.problem.status)) throw error;
+    if (!NO_SESSION_STATUSES.includes(error.problem.status)) throw error;
   }
   setPending(false);
 }

@@ -12,7 +12,7 @@ export interface Site {
   seq: number;
 }
 
-export const EMPTY: Site = {
+export const EMPTY_SITE: Site = {
   vms: new Map(),
   hosts: new Map(),
   clusters: new Map(),

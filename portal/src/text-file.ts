@@ -2,9 +2,9 @@
 
 /** Follows a byte order mark, because Windows PowerShell writes UTF-16. Without one, the text is UTF-8. */
 export function decodeText(bytes: Uint8Array, options?: TextDecoderOptions): string {
-  const isLittleEndian = bytes[0] === 0xff && bytes[1] === 0xfe;
-  const isBigEndian = bytes[0] === 0xfe && bytes[1] === 0xff;
-  return new TextDecoder(isLittleEndian ? "utf-16le" : isBigEndian ? "utf-16be" : "utf-8", options).decode(bytes);
+  const hasUtf16LeBom = bytes[0] === 0xff && bytes[1] === 0xfe;
+  const hasUtf16BeBom = bytes[0] === 0xfe && bytes[1] === 0xff;
+  return new TextDecoder(hasUtf16LeBom ? "utf-16le" : hasUtf16BeBom ? "utf-16be" : "utf-8", options).decode(bytes);
 }
 
 /** Rejects a file with bytes that are not valid in its encoding. */

@@ -19,7 +19,7 @@ export function bindingOf({ role, user, group, scope, object }: RoleAssignment):
   return { role: role ?? "", user: user ?? null, group: group ?? null, ...(scope !== "site" && { [scope]: object }) };
 }
 
-export const isBuiltIn = (role: string): role is Role => ROLES.some((it) => it === role);
+export const isBuiltInRole = (role: string): role is Role => ROLES.some((it) => it === role);
 
 /** The OpenAPI document lacks `filters` and `case_insensitive_groups`. */
 export type DirectoryView = Omit<Schema<"DirectoryView">, "protocol"> & {
@@ -31,8 +31,8 @@ export type DirectoryView = Omit<Schema<"DirectoryView">, "protocol"> & {
 export const directoryPath = (name: string) => `/v1/directories/${encodeURIComponent(name)}`;
 
 /** The directory name for users that the site itself stores. */
-export const LOCAL = "local";
+export const LOCAL_DIRECTORY = "local";
 
-export function isLocal(account: string): boolean {
-  return account.endsWith(`@${LOCAL}`);
+export function isLocalAccount(account: string): boolean {
+  return account.endsWith(`@${LOCAL_DIRECTORY}`);
 }

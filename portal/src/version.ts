@@ -3,7 +3,7 @@
 import { Signal } from "./signal.ts";
 import { streamState } from "./stream.ts";
 
-export const isOutdated = new Signal(false);
+export const hasNewPortalVersion = new Signal(false);
 
 const loadedScriptPath = document.querySelector<HTMLScriptElement>('script[src*="/portal-"]')?.getAttribute("src") ?? "";
 
@@ -11,13 +11,13 @@ const loadedScriptPath = document.querySelector<HTMLScriptElement>('script[src*=
 export function watchVersion(): void {
   let seenConnections = 1;
   streamState.subscribe(() => {
-    const { connections } = streamState.value;
-    if (connections > seenConnections) void checkVersion();
-    seenConnections = Math.max(seenConnections, connections);
+    const { connectionCount } = streamState.value;
+    if (connectionCount > seenConnections) void checkVersion();
+    seenConnections = Math.max(seenConnections, connectionCount);
   });
 }
 
 async function checkVersion(): Promise<void> {
   const response = await fetch("/").catch(() => null);
-  if (response?.ok) isOutdated.set(!(await response.text()).includes(loadedScriptPath));
+  if (response?.ok) hasNewPortalVersion.set(!(await response.text()).includes(loadedScriptPath));
 }

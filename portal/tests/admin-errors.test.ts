@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { withoutCli } from "../src/admin/errors.ts";
+import { replaceCliHints } from "../src/admin/errors.ts";
 import { adminInEnglish } from "../src/i18n/admin-en.ts";
 
 const SOURCES = [
@@ -31,8 +31,8 @@ const sentences = SOURCES.flatMap((path) => {
 test("no error of an administration form names a CLI command or flag", () => {
   const namesCli = (text: string) => /quorate [a-z]|[ (]--[a-z]/.test(text);
   assert.ok(sentences.filter(namesCli).length > 15, "too few matches in the sources");
-  assert.deepEqual(sentences.map((text) => withoutCli(text, adminInEnglish)).filter(namesCli), []);
+  assert.deepEqual(sentences.map((text) => replaceCliHints(text, adminInEnglish)).filter(namesCli), []);
   const reason = { why: "VM web1 is using it; run `quorate vm stop web1`", "why.code": "domain-used-by-vm" };
-  assert.equal(withoutCli(reason.why, adminInEnglish, reason), "VM web1 is using it; shut that VM down first");
-  assert.equal(withoutCli("no domain is active; see `quorate storage list`; retry", adminInEnglish), "no domain is active; retry");
+  assert.equal(replaceCliHints(reason.why, adminInEnglish, reason), "VM web1 is using it; shut that VM down first");
+  assert.equal(replaceCliHints("no domain is active; see `quorate storage list`; retry", adminInEnglish), "no domain is active; retry");
 });

@@ -2,11 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { axisTop, DAY_MS, HOUR_MS, nearestIndex, pathOf, timeTicks } from "../src/components/chart-lines.ts";
+import { valueAxisMax, DAY_MS, HOUR_MS, nearestIndex, svgPathOf, timeTicks } from "../src/components/chart-lines.ts";
 import { en } from "../src/i18n/en.tsx";
-import { fixPage, groupAlerts } from "../src/overview/alert-groups.ts";
+import { remediationPage, groupAlerts } from "../src/overview/alert-groups.ts";
 import { overallStatus } from "../src/overview/figures.ts";
-import { forecasts, type SiteHealth, siteLoad } from "../src/overview/health.ts";
+import { forecastDomains, type SiteHealth, siteLoad } from "../src/overview/health.ts";
 import type { HostRow } from "../src/rows.ts";
 
 const host = (id: number, vcpus: number) => ({ id, name: `n${id}`, status: "Up", vcpus, memory_mib: 1024 }) as HostRow;
@@ -14,14 +14,17 @@ const host = (id: number, vcpus: number) => ({ id, name: `n${id}`, status: "Up",
 test("a line spans the full width and has a gap where samples are missing", () => {
   const points = Object.entries({ 0: 0, 10: 100, 40: 250, 50: 50 }).map(([at, value]) => ({ at: Number(at), value }));
   const frame = { from: 0, to: 50, top: 100, stepMs: 10 };
-  assert.equal(pathOf(points, frame), "M0.0 100.0h0L20.0 0.0M80.0 0.0h0L100.0 50.0");
-  assert.equal(pathOf([], frame), "");
+  assert.equal(svgPathOf(points, frame), "M0.0 100.0h0L20.0 0.0M80.0 0.0h0L100.0 50.0");
+  assert.equal(svgPathOf([], frame), "");
   assert.equal(nearestIndex([0, 10, 40], 22), 1);
   assert.equal(nearestIndex([], 22), -1);
 });
 
 test("axes have round values and round local times, also across a change to summer time", () => {
-  assert.deepEqual([axisTop(3, "percent"), axisTop(0, "count"), axisTop(47, "count"), axisTop(3000, "bytes")], [100, 2, 60, 4096]);
+  assert.deepEqual(
+    [valueAxisMax(3, "percent"), valueAxisMax(0, "count"), valueAxisMax(47, "count"), valueAxisMax(3000, "bytes")],
+    [100, 2, 60, 4096],
+  );
   process.env.TZ = "Europe/Berlin";
   const from = new Date(2026, 2, 26, 9, 7).getTime();
   const clocks = (span: number) => timeTicks(from, from + span).map((at) => new Date(at).toTimeString().slice(0, 5));
@@ -39,7 +42,7 @@ test("alerts with one cause are merged under the earliest time, after the critic
   const polled = [unfenced("n1", 9), unfenced("n2", 5), alert("ha-unprotected-on-host", "n3", "no quorum", 7)];
   const groups = groupAlerts(polled, [unfenced("n1", 0), alert("host-lost", "n4", "", 1)]);
   assert.deepEqual(
-    groups.map(({ isCritical, first, others }) => [isCritical, first.since_ms, others.length, fixPage(first.message).to]),
+    groups.map(({ isCritical, first, others }) => [isCritical, first.since_ms, others.length, remediationPage(first.message).to]),
     [
       [true, 1, 0, "/hosts/n4"],
       [false, 7, 0, "/hosts/n3/fencing"],
@@ -67,7 +70,7 @@ test("the domain that fills first leads, and missing data is no forecast", () =>
     points: history(name === "new" ? 2 : 24),
   }));
   assert.deepEqual(
-    forecasts({ domains, alarms: [] }, { rows, series }).map(({ name, fullInDays, tone }) => `${name} ${String(fullInDays)} ${tone}`),
+    forecastDomains({ domains, alarms: [] }, { rows, series }).map(({ name, fullInDays, tone }) => `${name} ${String(fullInDays)} ${tone}`),
     ["growing 8 warning", "unread null unknown", "flat Infinity good", "new null good"],
   );
 });

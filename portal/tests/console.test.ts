@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { Replay } from "../src/console/replay.ts";
-import { keysOf } from "../src/console/keymap.ts";
+import { ReplayDetector } from "../src/console/replay.ts";
+import { textToKeysyms } from "../src/console/keymap.ts";
 import type { VmView } from "../src/views.ts";
 import { clippedText, axeViolations, scrollsHorizontally, launch, visit, type Visitor, button } from "./browser.ts";
 import { noKvm, powerOffAndClose, serialEcho, start, typewriter } from "./guest.ts";
@@ -62,23 +62,23 @@ const showVm = (name: string) => (JSON.parse(site.first.quorate("vm", "show", na
 const shown = (page: Page) => page.locator(".xterm-rows");
 
 test("text is typed only if a US keyboard has all of its characters", () => {
-  assert.deepEqual(keysOf("a~\r\n\t"), { keys: [0x61, 0x7e, 0xff0d, 0xff09] });
-  assert.deepEqual(keysOf("암호: 암€"), { unknown: "암 호 €" });
-  assert.deepEqual(keysOf(""), { keys: [] });
+  assert.deepEqual(textToKeysyms("a~\r\n\t"), { keys: [0x61, 0x7e, 0xff0d, 0xff09] });
+  assert.deepEqual(textToKeysyms("암호: 암€"), { unknown: "암 호 €" });
+  assert.deepEqual(textToKeysyms(""), { keys: [] });
 });
 
 test("responses to replayed terminal queries are not sent to the guest", () => {
   const [cursor, kind, color] = ["\x1b[24;80R", "\x1b[?1;2c", "\x1b]10;rgb:0000/0000/0000\x1b\\"] as const;
-  const replay = new Replay();
+  const replay = new ReplayDetector();
   replay.record(3_000, 0);
   replay.record(3_000, 20);
-  for (const response of [cursor, kind, color]) assert.ok(replay.isLateResponse(response), JSON.stringify(response));
-  for (const key of ["a", "한글", "\x1b", "\x1b[A", "\x1bOP", "\r"]) assert.ok(!replay.isLateResponse(key), JSON.stringify(key));
+  for (const response of [cursor, kind, color]) assert.ok(replay.isResponseToReplay(response), JSON.stringify(response));
+  for (const key of ["a", "한글", "\x1b", "\x1b[A", "\x1bOP", "\r"]) assert.ok(!replay.isResponseToReplay(key), JSON.stringify(key));
   replay.record(4, 5_000);
-  assert.ok(!replay.isLateResponse(cursor), "the query is live");
-  const busy = new Replay();
+  assert.ok(!replay.isResponseToReplay(cursor), "the query is live");
+  const busy = new ReplayDetector();
   for (let kept = 0; kept < 70; kept += 1) busy.record(1_024, kept);
-  assert.ok(!busy.isLateResponse(cursor), "the output exceeds the host's replay buffer");
+  assert.ok(!busy.isResponseToReplay(cursor), "the output exceeds the host's replay buffer");
 });
 
 test("guest output is shown, including Korean, and input reaches the guest", { skip }, async () => {

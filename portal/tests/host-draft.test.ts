@@ -9,14 +9,14 @@ import {
   type HostDraft,
   initialSettings,
   isRemovable,
-  type KindForm,
+  type InterfaceKindForm,
   kindFormOf,
-  lowerChoices,
+  lowerInterfaceChoices,
   parseInterface,
   withInterface,
   withoutInterface,
 } from "../src/networks/host-draft.ts";
-import { changeFields, joinOptions } from "../src/networks/host-options.ts";
+import { networkChangeBody, mergeInterfaceOptions } from "../src/networks/host-options.ts";
 import { parseHostAddresses, parseIps, parseRoutes } from "../src/networks/syntax.ts";
 import { definition, NICS } from "./host-network.ts";
 
@@ -38,7 +38,7 @@ const BRIDGED: HostConfig = {
 const unchanged = (config: HostConfig): HostDraft => ({ base: config, config });
 
 /** Saves the dialog without typing in the settings. `edited` is `null` for a new interface. */
-function save(config: HostConfig, edited: string | null, fields: Partial<KindForm>, typedName?: string): HostConfig {
+function save(config: HostConfig, edited: string | null, fields: Partial<InterfaceKindForm>, typedName?: string): HostConfig {
   const form = { ...kindFormOf(unchanged(config), NICS, edited), ...fields };
   const name = edited ?? typedName ?? defaultName(config, form);
   const parsed = parseInterface(form, initialSettings(unchanged(config), NICS, name, form).settings);
@@ -89,13 +89,13 @@ test("saving an unmodified form changes nothing, and other edits are marked", ()
 });
 
 test("the lists offer only interfaces that can be below the new one", () => {
-  assert.deepEqual(Object.fromEntries(KIND_NAMES.map((kind) => [kind, lowerChoices(unchanged(BRIDGED), NICS, kind, null)])), {
+  assert.deepEqual(Object.fromEntries(KIND_NAMES.map((kind) => [kind, lowerInterfaceChoices(unchanged(BRIDGED), NICS, kind, null)])), {
     bond: ["eno3"],
     bridge: ["eno3"],
     vlan: ["bond0", "br0", "eno3"],
     nic: ["eno3"],
   });
-  assert.deepEqual(lowerChoices(unchanged(BRIDGED), NICS, "bond", "bond0"), ["eno1", "eno2", "eno3"]);
+  assert.deepEqual(lowerInterfaceChoices(unchanged(BRIDGED), NICS, "bond", "bond0"), ["eno1", "eno2", "eno3"]);
 });
 
 test("malformed addresses and routes are rejected", () => {
@@ -120,19 +120,19 @@ test("options survive every edit, move with the addresses, and are sent beside t
   const bond = { mode: "balance-xor" as const, miimon: 0, arp_interval: 500, arp_ip_target: ["192.0.2.1", "192.0.2.2"] };
   const unset = { updelay: null, downdelay: null, lacp_rate: null, min_links: null, xmit_hash_policy: null, arp_validate: null };
   const routing = { metric: 50, onlink: true, route_metrics: [{ to: "203.0.113.0/24", via: "192.0.2.254", metric: 7 }] };
-  const base = joinOptions(config, {
+  const base = mergeInterfaceOptions(config, {
     interfaces: { bond0: { bond: { ...unset, primary: null, primary_reselect: null, ...bond }, ...routing } },
   });
   const options = { interfaces: { bond0: { bond, ...routing } } };
-  assert.deepEqual(changeFields(base, save(base, "bond0", {})), { config, expected: config, options, expected_options: options });
+  assert.deepEqual(networkChangeBody(base, save(base, "bond0", {})), { config, expected: config, options, expected_options: options });
   const bridged = save(base, null, { kind: "bridge", lower: ["bond0"] });
-  assert.deepEqual(changeFields(base, bridged).options, { interfaces: { bond0: { bond }, br0: routing } });
+  assert.deepEqual(networkChangeBody(base, bridged).options, { interfaces: { bond0: { bond }, br0: routing } });
   assert.deepEqual(withoutInterface(bridged, "br0"), base);
   assert.deepEqual(save(base, "bond0", { mode: "802.3ad", bond: { arp_interval: "500", lacp_rate: "slow" } }).interfaces.bond0?.bond, {
     lacp_rate: "slow",
   });
   assert.throws(() => save(base, "bond0", { bond: { miimon: "100ms" } }), /the form is incomplete/);
-  assert.deepEqual(changeFields(base, UNMANAGED).options, { interfaces: {} });
+  assert.deepEqual(networkChangeBody(base, UNMANAGED).options, { interfaces: {} });
   const none = { interfaces: {} };
-  assert.deepEqual(changeFields(BONDED, BRIDGED), { config: BRIDGED, expected: BONDED, options: none, expected_options: none });
+  assert.deepEqual(networkChangeBody(BONDED, BRIDGED), { config: BRIDGED, expected: BONDED, options: none, expected_options: none });
 });

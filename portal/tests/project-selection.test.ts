@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { clearProject, selectProject, withProject } from "../src/projects/selection.ts";
+import { clearProject, selectProject, withProjectParam } from "../src/projects/selection.ts";
 
 test("a page whose reload was canceled keeps writing to the project that it shows", () => {
   let stored: string | null = "mango";
@@ -12,8 +12,8 @@ test("a page whose reload was canceled keeps writing to the project that it show
   });
   for (const next of [null, "lychee"]) {
     selectProject(next);
-    assert.deepEqual([withProject("/v1/vms"), stored], ["/v1/vms?project=mango", next]);
+    assert.deepEqual([withProjectParam("/v1/vms"), stored], ["/v1/vms?project=mango", next]);
   }
   clearProject();
-  assert.equal(withProject("/v1/vms"), "/v1/vms");
+  assert.equal(withProjectParam("/v1/vms"), "/v1/vms");
 });

@@ -3,10 +3,10 @@
 import assert from "node:assert/strict";
 import { globSync, readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { fieldOfError, REMEDY_BY_CODE, withoutCli } from "../src/admin/errors.ts";
+import { fieldOfError, REMEDY_BY_CODE, replaceCliHints } from "../src/admin/errors.ts";
 import { ApiError, type Problem } from "../src/api.ts";
 import { ko } from "../src/i18n/ko.tsx";
-import { PLACEHOLDER, resolvedReasons, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
+import { PLACEHOLDER, resolvedReasonCount, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
 import { reasonsInKorean } from "../src/i18n/reasons-ko.ts";
 import { FENCE_DEVICE_REASONS, needsFenceDevice } from "../src/overview/alert-groups.ts";
 import type { Language } from "../src/settings.ts";
@@ -45,7 +45,7 @@ test("a step of the portal replaces the advice of a reason, whatever its wording
   for (const code of Object.keys(REMEDY_BY_CODE)) assert.match(english[code] ?? "", /; /, code);
   const why = "it runs; reworded; EIO";
   const params = { why, "why.code": "list", "why.0": "it runs; reworded", "why.0.code": "vm-not-stopped", "why.1": "EIO" };
-  assert.equal(withoutCli(why, ko.admin, params), `it runs; ${ko.admin.remedies.stopVm}; EIO`);
+  assert.equal(replaceCliHints(why, ko.admin, params), `it runs; ${ko.admin.remedies.stopVm}; EIO`);
 });
 
 test("an error goes to a form field by its field or its codes", () => {
@@ -70,7 +70,7 @@ test("a reason with an unknown code or a missing parameter stays in English", ()
 
 test("a form replaces the command in a translated reason with its own step", () => {
   const reason = { why: "it runs; run `quorate vm stop web`", "why.code": "vm-not-stopped", "why.vm": "web" };
-  const shown = ko.reason(rewriteReason(reason, (text) => withoutCli(text, ko.admin, reason)));
+  const shown = ko.reason(rewriteReason(reason, (text) => replaceCliHints(text, ko.admin, reason)));
   assert.equal(shown, `이 작업을 하려면 중지되어 있어야 합니다. ${ko.admin.remedies.stopVm}`);
 });
 
@@ -79,7 +79,7 @@ test("the code of a text is requested once", async (context) => {
   const fetched = context.mock.fn(() => Promise.resolve(new Response(body)));
   globalThis.fetch = fetched;
   assert.deepEqual(["text", "text"].map(ko.reason), ["text", "text"]);
-  await new Promise<void>((resolve) => resolvedReasons.subscribe(resolve));
+  await new Promise<void>((resolve) => resolvedReasonCount.subscribe(resolve));
   assert.deepEqual([ko.reason("text"), fetched.mock.callCount()], ["유지 보수 중", 1]);
 });
 
@@ -89,6 +89,6 @@ test("an alert offers a fence device by the code of its reason", async () => {
   globalThis.fetch = () => Promise.resolve(new Response(body));
   const alert = { code: "ha-unprotected-on-host", params: { host: "n1", why: "any wording" }, text: "" };
   assert.equal(needsFenceDevice(alert), false);
-  await new Promise<void>((resolve) => resolvedReasons.subscribe(resolve));
+  await new Promise<void>((resolve) => resolvedReasonCount.subscribe(resolve));
   assert.equal(needsFenceDevice(alert), true);
 });

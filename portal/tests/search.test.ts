@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { NetworkError } from "../src/api.ts";
 import { LiveSearch } from "../src/live-search.ts";
 import type { VmRow } from "../src/rows.ts";
-import { rowsOf, searchPage, splitStatus } from "../src/search.ts";
+import { vmRowsByIds, vmSearchUrl, splitStatusFilter } from "../src/search.ts";
 import { until } from "./site.ts";
 
 const vm = (name: string): [string, VmRow] => [
@@ -15,13 +15,13 @@ const vm = (name: string): [string, VmRow] => [
 const vms = new Map([vm("web10"), vm("web2"), vm("db1")]);
 
 test("a found ID without a row is skipped", () => {
-  const names = (ids: string[] | null) => rowsOf(vms, ids).map((row) => row.name);
+  const names = (ids: string[] | null) => vmRowsByIds(vms, ids).map((row) => row.name);
   assert.deepEqual(names(["web10", "not streamed yet", "web2"]), ["web10", "web2"]);
   assert.deepEqual(names(null), ["web10", "web2", "db1"]);
 });
 
 test("a link searches for exactly one name", () => {
-  const query = (tag: string) => new URLSearchParams(searchPage("tag", tag).split("?")[1]).get("q");
+  const query = (tag: string) => new URLSearchParams(vmSearchUrl("tag", tag).split("?")[1]).get("q");
   assert.deepEqual(["c++", "or", "운영"].map(query), ["tag=c++", 'tag="or"', "tag=운영"]);
 });
 
@@ -36,7 +36,7 @@ test("a status filter leaves the rest of a search valid and unchanged in meaning
     ["(tag=a or tag=b) status=up", "Up", "(tag=a or tag=b)"],
     ['description="up or  status=up"', null, 'description="up or  status=up"'],
   ] as const) {
-    assert.deepEqual(splitStatus(query), { status, rest }, query);
+    assert.deepEqual(splitStatusFilter(query), { status, rest }, query);
   }
 });
 
@@ -55,7 +55,7 @@ function mockSearch() {
   let stop: (() => void) | undefined;
   const type = (query: string) => {
     stop?.();
-    stop = search.follow(query);
+    stop = search.watchQuery(query);
   };
   const nextRequest = () => until("a request is sent", () => requests.shift() ?? assert.fail());
   const shown = (...expected: unknown[]) => until("the states are published", () => assert.deepEqual(states, expected));

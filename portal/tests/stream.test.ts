@@ -4,7 +4,7 @@ import { refreshIntervalMs } from "../src/refresh-interval.ts";
 import { shellQuote, sanitizeJson } from "../src/sanitize.ts";
 import { SseParser } from "../src/sse.ts";
 import type { Rows, VmRow } from "../src/rows.ts";
-import { applyChanges, EMPTY } from "../src/site.ts";
+import { applyChanges, EMPTY_SITE } from "../src/site.ts";
 
 test("frames do not depend on the chunk boundaries of the stream", () => {
   const text = 'event: rows\ndata: {"a":1}\n\n: a comment\n\nevent: synced\ndata: 1\ndata: 2\n\nevent: rows\ndata: not yet';
@@ -27,7 +27,7 @@ test("frames do not depend on the chunk boundaries of the stream", () => {
 test("a row replaces the row with the same id, and unchanged data keeps its identity", () => {
   const row = (id: string, name: string) => ({ id, name }) as VmRow;
   const rows = (seq: number, more: Partial<Rows>): Rows => ({ seq, at: 0, ...more });
-  const before = applyChanges(EMPTY, [rows(1, { vms: [row("a", "old"), row("b", "b")] })]);
+  const before = applyChanges(EMPTY_SITE, [rows(1, { vms: [row("a", "old"), row("b", "b")] })]);
   const after = applyChanges(before, [rows(2, { vms: [row("a", "new")] }), rows(3, { gone: { vms: ["b"] } })]);
   assert.deepEqual([...after.vms.values()], [row("a", "new")]);
   assert.equal(after.seq, 3);

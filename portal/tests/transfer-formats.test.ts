@@ -11,12 +11,12 @@ import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { transferInEnglish } from "../src/i18n/transfer-en.ts";
-import { header } from "../src/site-settings/tar.ts";
-import { formatOfFile } from "../src/storage/image.ts";
+import { tarHeader } from "../src/site-settings/tar.ts";
+import { detectFileFormat } from "../src/storage/image.ts";
 import { TransferError } from "../src/transfer/errors.ts";
 import { type ImportImage, planImage } from "../src/transfer/images.ts";
-import { readManifest, verify } from "../src/transfer/manifest.ts";
-import { openSource, type Source } from "../src/transfer/source.ts";
+import { readManifest, verifyChecksums } from "../src/transfer/manifest.ts";
+import { openSource, type ImportSource } from "../src/transfer/source.ts";
 import { tarMembers } from "../src/transfer/tar-reader.ts";
 import { GRAIN_BYTES, streamOptimizedVmdk } from "../src/transfer/vmdk.ts";
 
@@ -63,7 +63,7 @@ test("tar sizes above 8 GiB are read and written", async () => {
       [["big", size]],
     );
   }
-  writeFileSync(join(dir, "big.tar"), header("", "disk1.vmdk", size, 0));
+  writeFileSync(join(dir, "big.tar"), tarHeader("", "disk1.vmdk", size, 0));
   truncateSync(join(dir, "big.tar"), 512 + size + 1024);
   assert.match(sh("tar -tvf big.tar"), new RegExp(` ${size} .* disk1.vmdk\n$`));
 });
@@ -86,7 +86,7 @@ test("manifests are verified in the spellings of VMware, VirtualBox, OpenSSL and
   const data = randomBytes(1000);
   const hex = (algorithm: string) => createHash(algorithm).update(data).digest("hex");
   const outcome = async (manifest: Buffer | string, content: Buffer) =>
-    outcomeOf(verify(blobOf(content), await readManifest(blobOf(manifest)), [], new AbortController().signal));
+    outcomeOf(verifyChecksums(blobOf(content), await readManifest(blobOf(manifest)), [], new AbortController().signal));
   const manifests = [
     `SHA256(a (1).vmdk)= ${hex("sha256")}\n`,
     `SHA1 (a (1).vmdk) = ${hex("sha1").toUpperCase()}\r\n`,
@@ -104,11 +104,19 @@ test("manifests are verified in the spellings of VMware, VirtualBox, OpenSSL and
 /** Returns the file, format, size and notices of the first image, or why it cannot be imported. */
 function planned(files: Record<string, Buffer | string>, ...images: Partial<ImportImage>[]): Promise<string> {
   const members = Object.entries(files).map(([path, data]) => ({ path, content: blobOf(data) }));
-  const source: Source = { fileName: "", definitionBase64: "", isOvf: false, isArchive: false, members, manifest: [], hasManifest: false };
+  const source: ImportSource = {
+    fileName: "",
+    definitionBase64: "",
+    isOvf: false,
+    isArchive: false,
+    members,
+    manifest: [],
+    hasManifest: false,
+  };
   return plannedFrom(source, images);
 }
 
-async function plannedFrom(source: Source, images: Partial<ImportImage>[], selection?: File): Promise<string> {
+async function plannedFrom(source: ImportSource, images: Partial<ImportImage>[], selection?: File): Promise<string> {
   const flags = { gzip: false, chunked: false, encrypted: false, has_backing: false };
   const all = images.map((it) => ({ location: "there", file: null, format: null, empty_bytes: null, ...flags, ...it }));
   const plan = await planImage(source, all[0] ?? assert.fail(), all, selection);
@@ -147,7 +155,7 @@ test("a flat VMDK and chunks are assembled only if they are complete", async () 
 });
 
 const fileOf = (name: string, data: Buffer | string) => new File([blobOf(data)], name);
-function sourceOf(files: Record<string, Buffer | string>): Promise<Source> {
+function sourceOf(files: Record<string, Buffer | string>): Promise<ImportSource> {
   const selected = Object.entries(files).map(([name, data]) => fileOf(name, data));
   return openSource(selected, new AbortController().signal);
 }
@@ -205,7 +213,7 @@ test("a raw disk below its capacity is rejected, unless oVirt has rounded that",
 
 test("the name of an upload must match its content, unless it specifies raw", async () => {
   const vmdk = "KDMV".padEnd(512, "\0");
-  assert.equal(await formatOfFile(fileOf("a.img", vmdk)), "vmdk");
-  assert.equal(await formatOfFile(fileOf("a.raw", vmdk)), "raw");
-  assert.equal(await formatOfFile(fileOf("a.qcow2", "Access denied")), undefined);
+  assert.equal(await detectFileFormat(fileOf("a.img", vmdk)), "vmdk");
+  assert.equal(await detectFileFormat(fileOf("a.raw", vmdk)), "raw");
+  assert.equal(await detectFileFormat(fileOf("a.qcow2", "Access denied")), undefined);
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cloudInitDraft, firstBootOf, passwordOf } from "../src/vms/cloud-init.ts";
-import { nextName, withoutCliAdvice } from "../src/vms/rejection.ts";
+import { incrementName, withoutCliAdvice } from "../src/vms/rejection.ts";
 
 test("a rejection keeps its cause and the advice that needs no CLI", () => {
   for (const [text, expected] of [
@@ -22,7 +22,7 @@ test("a rejection keeps its cause and the advice that needs no CLI", () => {
 });
 
 test("the name that replaces a taken one counts up", () => {
-  assert.deepEqual(["web", "web9", "db-007"].map(nextName), ["web-2", "web10", "db-008"]);
+  assert.deepEqual(["web", "web9", "db-007"].map(incrementName), ["web-2", "web10", "db-008"]);
 });
 
 test("cloud-init settings with two gateways and DHCP survive the form", () => {

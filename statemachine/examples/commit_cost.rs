@@ -18,7 +18,7 @@ use statemachine::command::{
 };
 use statemachine::decide::FEATURE_LEVEL;
 use statemachine::event::{AddressAssigned, DiskDefined, OwnerChanged, VmDefined, VolumeDefined};
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::fold::Decision;
 use statemachine::project::OwnedObject;
 use statemachine::state::{
@@ -38,18 +38,18 @@ const ROOT: Actor = Actor::Root(HostId(1));
 const BOOT: BootId = BootId(Uuid::from_u128(1));
 const DOMAIN: DomainId = DomainId(Uuid::from_u128(1));
 
-type CommandFor = fn(&Fold, VmId) -> Command;
+type CommandFactory = fn(&Fold, VmId) -> Command;
 
 /// The name of each step, its commits in a round, and its command.
-const COMMAND_MIX: [(&str, u32, CommandFor); 8] = [
+const COMMAND_MIX: [(&str, u32, CommandFactory); 8] = [
     ("start", 100, |_, vm| Command::VmStart { vm, host: None }),
     ("report up", 100, |fold, vm| {
-        let (report, epoch) = report_on(fold, vm);
+        let (report, epoch) = report_id_and_epoch(fold, vm);
         Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up }
     }),
     ("stop", 100, |_, vm| Command::VmStop { vm, mode: StopMode::PowerOff }),
     ("report exit", 100, |fold, vm| {
-        let (report, epoch) = report_on(fold, vm);
+        let (report, epoch) = report_id_and_epoch(fold, vm);
         Command::ReportVmExited { report, vm, epoch, reason: ExitReason::PoweredOff, detail: String::new() }
     }),
     ("rename", 100, |_, vm| Command::VmChange {
@@ -86,7 +86,7 @@ fn main() {
         for (name, count, command_for) in COMMAND_MIX {
             let start_ns = cpu_time_ns();
             for index in 0..count {
-                let command = command_for(&fold, VmId(id(index * (VM_COUNT / count))));
+                let command = command_for(&fold, VmId(numbered_uuid(index * (VM_COUNT / count))));
                 commit(&mut fold, command);
             }
             let fastest = fastest_ns.entry(name).or_insert(u64::MAX);
@@ -109,7 +109,7 @@ fn cpu_time_ns() -> u64 {
 
 fn commit(fold: &mut Fold, command: Command) {
     let (actor, origin) = match &command {
-        Command::HostJoin { .. } => (Actor::Joiner, HostId(1)),
+        Command::HostJoin { .. } => (Actor::JoiningHost, HostId(1)),
         Command::ReportOverlay { host, .. } => (Actor::Host(*host), *host),
         Command::ReportHost { report, .. }
         | Command::ReportVmStatus { report, .. }
@@ -118,18 +118,18 @@ fn commit(fold: &mut Fold, command: Command) {
     };
     let request = Request { actor, origin, idempotency: None, command };
     match fold.decide(&request, 1_000_000 + fold.head.seq.0) {
-        Decision::Batch { sealed, .. } => fold.apply_sealed(&sealed).expect("a decided batch applies"),
-        Decision::Settled(_) => panic!("{request:?} changes nothing"),
-        Decision::Rejected(why) => panic!("{request:?}: {why}"),
+        Decision::Batch { encoded, .. } => fold.apply_encoded(&encoded).expect("a decided batch applies"),
+        Decision::NoChange(_) => panic!("{request:?} changes nothing"),
+        Decision::Rejected(rejection) => panic!("{request:?}: {rejection}"),
     };
 }
 
-fn report_on(fold: &Fold, vm: VmId) -> (ReportId, Epoch) {
+fn report_id_and_epoch(fold: &Fold, vm: VmId) -> (ReportId, Epoch) {
     let permit = fold.state.vms.get(&vm).and_then(|vm| vm.permit).expect("the VM was started");
     (ReportId { host: permit.host, boot: BOOT, counter: fold.head.seq.0 }, permit.epoch)
 }
 
-fn id(number: u32) -> Uuid {
+fn numbered_uuid(number: u32) -> Uuid {
     Uuid::from_u128(u128::from(number) + 1)
 }
 
@@ -153,7 +153,7 @@ fn candidate(number: u8) -> HostCandidate {
 
 fn site() -> Fold {
     let mut fold = Fold::default();
-    let (site, ca) = (SiteId(id(0)), Fingerprint([0; 32]));
+    let (site, ca) = (SiteId(numbered_uuid(0)), Fingerprint([0; 32]));
     commit(&mut fold, Command::SiteInit { site, name: "bench".to_owned(), ca, first_host: candidate(1) });
     for number in 2..=HOST_COUNT {
         let (purpose, secret_hash) = (TokenPurpose::Join, [number; 32]);
@@ -167,11 +167,11 @@ fn site() -> Fold {
         commit(&mut fold, Command::ReportHost { report, facts: stored_host.facts });
         commit(&mut fold, Command::ReportOverlay { host, boot: BOOT, status: Default::default() });
     }
-    let (name, place) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-    commit(&mut fold, StorageCommand::DomainAdd { domain: DOMAIN, name, place, secret: None, generation: 1 }.into());
-    commit(&mut fold, StorageCommand::DomainStock { domain: DOMAIN, items: Vec::new() }.into());
+    let (name, location) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+    commit(&mut fold, StorageCommand::DomainAdd { domain: DOMAIN, name, location, secret: None, generation: 1 }.into());
+    commit(&mut fold, StorageCommand::DomainImportRecords { domain: DOMAIN, items: Vec::new() }.into());
     // Commands would take quadratic time, because each compares its MAC address with all others.
-    let at = At { seq: fold.head.seq, at_ms: fold.stamp.at_ms };
+    let at = BatchPosition { seq: fold.head.seq, at_ms: fold.stamp.at_ms };
     (0..VM_COUNT).flat_map(vm_events).for_each(|event| evolve(&mut fold.state, &event, at));
     fold
 }
@@ -186,15 +186,20 @@ fn add_project(fold: &mut Fold, number: u32) {
         ..ProjectChange::default()
     };
     commit(fold, ProjectCommand::Create { name: name.clone(), change }.into());
-    let (to, at) = (fold.state.project_by_name(&name), At { seq: fold.head.seq, at_ms: fold.stamp.at_ms });
-    let ids = (number..VM_COUNT).step_by(PROJECT_COUNT as usize).map(id);
+    let (to, at) = (fold.state.project_by_name(&name), BatchPosition { seq: fold.head.seq, at_ms: fold.stamp.at_ms });
+    let ids = (number..VM_COUNT).step_by(PROJECT_COUNT as usize).map(numbered_uuid);
     for object in ids.flat_map(|id| [OwnedObject::Vm(VmId(id)), OwnedObject::Disk(DiskId(id))]) {
         evolve(&mut fold.state, &OwnerChanged { object, from: None, to }.into(), at);
     }
 }
 
 fn vm_events(number: u32) -> [Event; 4] {
-    let (vm, disk, volume, name) = (VmId(id(number)), DiskId(id(number)), VolumeId(id(number)), format!("vm{number}"));
+    let (vm, disk, volume, name) = (
+        VmId(numbered_uuid(number)),
+        DiskId(numbered_uuid(number)),
+        VolumeId(numbered_uuid(number)),
+        format!("vm{number}"),
+    );
     let top = StoredVolume {
         domain: DOMAIN,
         disk,

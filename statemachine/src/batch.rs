@@ -55,18 +55,18 @@ struct BatchWire {
 
 /// A batch as bytes: what the log carries, the stream serves and the chain hash covers.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SealedBatch(#[serde(with = "serde_bytes")] Vec<u8>);
+pub struct EncodedBatch(#[serde(with = "serde_bytes")] Vec<u8>);
 
-impl std::fmt::Debug for SealedBatch {
+impl std::fmt::Debug for EncodedBatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "SealedBatch({} bytes)", self.0.len())
     }
 }
 
-impl SealedBatch {
-    /// Wraps unchecked bytes from a log, a peer or a file; [`SealedBatch::open`] validates them.
-    pub fn from_bytes(bytes: Vec<u8>) -> SealedBatch {
-        SealedBatch(bytes)
+impl EncodedBatch {
+    /// Wraps unchecked bytes from a log, a peer or a file; [`SealedBatch::decode`] validates them.
+    pub fn from_bytes(bytes: Vec<u8>) -> EncodedBatch {
+        EncodedBatch(bytes)
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -79,25 +79,25 @@ impl SealedBatch {
 
     /// The head that this batch references, read without decoding its events. Compare-and-append needs nothing more, so
     /// a superseded batch is a no-op even if its events are unknown.
-    pub fn previous(&self) -> Result<Head, CodecError> {
-        self.wire().map(|wire| wire.previous)
+    pub fn previous_head(&self) -> Result<Head, CodecError> {
+        self.decode_wire().map(|wire| wire.previous)
     }
 
-    pub fn open(&self) -> Result<Batch, CodecError> {
-        self.wire()?.decode()
+    pub fn decode(&self) -> Result<Batch, CodecError> {
+        self.decode_wire()?.decode()
     }
 
     /// Decodes the batch only if it follows `head`, because a superseded batch may contain unknown events.
-    pub fn open_after(&self, head: Head) -> Result<Option<Batch>, CodecError> {
-        let wire = self.wire()?;
+    pub fn decode_if_follows(&self, head: Head) -> Result<Option<Batch>, CodecError> {
+        let wire = self.decode_wire()?;
         match wire.previous == head {
             true => wire.decode().map(Some),
             false => Ok(None),
         }
     }
 
-    fn wire(&self) -> Result<BatchWire, CodecError> {
-        codec::open_value(RecordKind::Batch, &self.0, MAX_BATCH_LEN)
+    fn decode_wire(&self) -> Result<BatchWire, CodecError> {
+        codec::decode_record(RecordKind::Batch, &self.0, MAX_BATCH_LEN)
     }
 }
 
@@ -120,7 +120,7 @@ impl Batch {
         self.previous.seq.next()
     }
 
-    pub fn seal(&self) -> SealedBatch {
+    pub fn encode(&self) -> EncodedBatch {
         let wire = BatchWire {
             previous: self.previous,
             stamp: self.stamp,
@@ -130,6 +130,6 @@ impl Batch {
             created: self.created,
             events: self.events.iter().map(Event::encode).collect(),
         };
-        SealedBatch(codec::seal_value(RecordKind::Batch, &wire))
+        EncodedBatch(codec::encode_record(RecordKind::Batch, &wire))
     }
 }

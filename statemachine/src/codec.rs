@@ -48,8 +48,8 @@ pub enum RecordKind {
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum CodecError {
-    #[error("record is truncated: {have} of {need} bytes")]
-    Truncated { have: usize, need: usize },
+    #[error("record is truncated: {actual_len} of {expected_len} bytes")]
+    Truncated { actual_len: usize, expected_len: usize },
     #[error("record does not begin with the magic bytes of a Quorate record")]
     BadMagic,
     #[error("record version {0} is unknown to this build; upgrade this host")]
@@ -103,7 +103,7 @@ fn bad_value(error: bincode::error::DecodeError) -> CodecError {
 }
 
 /// Wraps a payload into a record.
-pub fn seal(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
+pub fn frame_record(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
     debug_assert!(payload.len() <= MAX_PAYLOAD, "callers limit the payload size");
     let mut record = Vec::with_capacity(HEADER_LEN + payload.len());
     record.extend_from_slice(&MAGIC);
@@ -116,14 +116,14 @@ pub fn seal(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a value and wraps it.
-pub fn seal_value<T: Serialize>(kind: RecordKind, value: &T) -> Vec<u8> {
-    seal(kind, &encode(value))
+pub fn encode_record<T: Serialize>(kind: RecordKind, value: &T) -> Vec<u8> {
+    frame_record(kind, &encode(value))
 }
 
 /// Parses the record at the start of `bytes`. Returns its payload and the record's total length.
-pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8], usize), CodecError> {
+pub fn unframe_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8], usize), CodecError> {
     let Some(header) = bytes.get(..HEADER_LEN) else {
-        return Err(CodecError::Truncated { have: bytes.len(), need: HEADER_LEN });
+        return Err(CodecError::Truncated { actual_len: bytes.len(), expected_len: HEADER_LEN });
     };
     if header[..VERSION_OFFSET] != MAGIC {
         return Err(CodecError::BadMagic);
@@ -140,7 +140,7 @@ pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8
     }
     let record_len = HEADER_LEN + len;
     let Some(payload) = bytes.get(HEADER_LEN..record_len) else {
-        return Err(CodecError::Truncated { have: bytes.len(), need: record_len });
+        return Err(CodecError::Truncated { actual_len: bytes.len(), expected_len: record_len });
     };
     let stored_checksum = u32::from_le_bytes(std::array::from_fn(|index| header[CHECKSUM_OFFSET + index]));
     if stored_checksum != checksum(&header[VERSION_OFFSET..CHECKSUM_OFFSET], payload) {
@@ -150,8 +150,8 @@ pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8
 }
 
 /// Parses a record that must fill `bytes` exactly.
-pub fn open(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<&[u8], CodecError> {
-    let (payload, consumed) = open_prefix(kind, bytes, limit)?;
+pub fn unframe_record(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<&[u8], CodecError> {
+    let (payload, consumed) = unframe_prefix(kind, bytes, limit)?;
     match bytes.len() - consumed {
         0 => Ok(payload),
         trailing => Err(CodecError::TrailingBytes(trailing)),
@@ -159,8 +159,8 @@ pub fn open(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<&[u8], Codec
 }
 
 /// Parses and decodes a record that must fill `bytes` exactly.
-pub fn open_value<T: DeserializeOwned>(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<T, CodecError> {
-    decode(open(kind, bytes, limit)?)
+pub fn decode_record<T: DeserializeOwned>(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<T, CodecError> {
+    decode(unframe_record(kind, bytes, limit)?)
 }
 
 fn checksum(header: &[u8], payload: &[u8]) -> u32 {

@@ -44,13 +44,13 @@ use crate::state::{
 pub use audit::{AuditRecord, EventSeverity, ExternalEvent, GuestOperation};
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
-    BackupCommand, BackupReport, DrillReport, ObjectRestoreOrder, RepositoryChange, RestoreOrder, RestoreTarget,
+    BackupCommand, BackupReport, DrillReport, ObjectRestoreParams, RepositoryChange, RestoreParams, RestoreTarget,
     SavedObject, SavedVm,
 };
 pub use composite::{AtomicPart, VmCopy};
 pub use host_device::{DeviceMappingChange, HostDeviceCommand};
 pub use host_network::HostNetworkCommand;
-pub use inbound::{ApiReport, InboundCommand, NicChoice};
+pub use inbound::{ApiReport, InboundCommand, NicSelector};
 pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
 pub use lun::{LunChange, LunCommand};
 pub use network::{
@@ -67,7 +67,7 @@ pub use storage::{
 };
 pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use users::{AuthProof, DirectoryStatus, UserChange};
-pub use vm_change::{Level8Change, MachineChange, VmChange, VmSpecChange};
+pub use vm_change::{MachineChange, PlatformChange, VmChange, VmSpecChange};
 pub use vm_import::VmImportCommand;
 
 /// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.
@@ -297,10 +297,12 @@ pub enum Command {
         vm: VmId,
         epoch: Epoch,
         device: String,
-        word: DeviceReport,
+        #[serde(rename = "word")]
+        device_report: DeviceReport,
     },
     /// The CPU models that a host can provide to guests.
-    ReportProcessor {
+    #[serde(rename = "ReportProcessor")]
+    ReportCpu {
         report: ReportId,
         processor: HostProcessor,
     },
@@ -334,7 +336,8 @@ pub enum Command {
         name: String,
     },
     /// Changes the address at which other hosts reach a host.
-    HostMove {
+    #[serde(rename = "HostMove")]
+    HostSetAddress {
         host: HostId,
         address: String,
     },
@@ -344,9 +347,12 @@ pub enum Command {
         boot: BootId,
     },
     /// A placement command with the preflight check failures of the hosts that were queried.
-    Considered {
-        placing: PlacementCommand,
-        objections: Vec<PreflightFailure>,
+    #[serde(rename = "Considered")]
+    PlaceWithPreflight {
+        #[serde(rename = "placing")]
+        placement: PlacementCommand,
+        #[serde(rename = "objections")]
+        preflight_failures: Vec<PreflightFailure>,
     },
 
     // -- since level 5
@@ -376,13 +382,16 @@ pub enum Command {
     HostPower {
         host: HostId,
         action: PowerAction,
-        by: Option<HostId>,
+        #[serde(rename = "by")]
+        proxy_host: Option<HostId>,
     },
     /// The result of the power order at seq `order`, reported by the proxy host.
     ReportPower {
-        by: HostId,
+        #[serde(rename = "by")]
+        proxy_host: HostId,
         host: HostId,
-        order: Seq,
+        #[serde(rename = "order")]
+        request_seq: Seq,
         outcome: PowerOutcome,
     },
     AffinityGroupCreate {
@@ -407,11 +416,13 @@ pub enum Command {
         busy: bool,
     },
     /// Activates a host and fails back the guests that were evacuated from it.
-    HostCallBack {
+    #[serde(rename = "HostCallBack")]
+    HostFailBack {
         host: HostId,
     },
     /// Sent by the host when a guest that passed its liveness probes starts to fail them.
-    VmUnwell {
+    #[serde(rename = "VmUnwell")]
+    VmProbeFailed {
         vm: VmId,
         epoch: Epoch,
         detail: String,
@@ -442,7 +453,8 @@ pub enum Command {
     /// The host's result for the upgrade order at seq `order`.
     ReportUpgrade {
         host: HostId,
-        order: Seq,
+        #[serde(rename = "order")]
+        request_seq: Seq,
         failure: Option<String>,
     },
 
@@ -583,12 +595,13 @@ pub enum Command {
         filters: crate::state::LdapFilters,
     },
     /// Starts a stopped VM with settings for this run only. `objections` are the failed preflight checks, as in
-    /// [`Command::Considered`].
+    /// [`Command::PlaceWithPreflight`].
     VmRunOnce {
         vm: VmId,
         host: Option<HostId>,
         settings: crate::state::RunOnce,
-        objections: Vec<PreflightFailure>,
+        #[serde(rename = "objections")]
+        preflight_failures: Vec<PreflightFailure>,
     },
     NetworkCreate {
         name: String,
@@ -661,7 +674,8 @@ pub enum Command {
         host: Option<HostId>,
         settings: crate::state::RunOnce,
         initialization: Box<crate::state::RunInitialization>,
-        objections: Vec<PreflightFailure>,
+        #[serde(rename = "objections")]
+        preflight_failures: Vec<PreflightFailure>,
     },
     Project(Box<ProjectCommand>),
     /// See [`Command::in_project`].
@@ -690,10 +704,12 @@ pub enum Command {
     },
     /// No guest of this boot has a longer lease than the failover profile that was set at `setting` allows. With
     /// `watchdog_timeout_ms`, the watchdog enforces that profile too.
-    ReportFailoverTerms {
+    #[serde(rename = "ReportFailoverTerms")]
+    ReportFailoverTimers {
         host: HostId,
         boot: BootId,
-        setting: Seq,
+        #[serde(rename = "setting")]
+        setting_seq: Seq,
         watchdog_timeout_ms: Option<u32>,
     },
     Lun(Box<LunCommand>),
@@ -791,7 +807,7 @@ pub enum PlacementCommand {
 }
 
 impl PlacementCommand {
-    pub fn of(command: &Command) -> Option<PlacementCommand> {
+    pub fn from_command(command: &Command) -> Option<PlacementCommand> {
         match *command {
             Command::VmStart { vm, host } => Some(PlacementCommand::Start { vm, host }),
             Command::VmPlace { vm } => Some(PlacementCommand::Place { vm }),
@@ -809,7 +825,7 @@ impl PlacementCommand {
     }
 
     /// The host that the caller requested.
-    pub fn pinned(self) -> Option<HostId> {
+    pub fn requested_host(self) -> Option<HostId> {
         match self {
             PlacementCommand::Start { host, .. } | PlacementCommand::Migrate { host, .. } => host,
             PlacementCommand::Place { .. } => None,
@@ -822,12 +838,13 @@ impl PlacementCommand {
 #[serde(rename = "Objection")]
 pub struct PreflightFailure {
     pub host: HostId,
-    pub why: String,
+    #[serde(rename = "why")]
+    pub reason: String,
 }
 
 impl PreflightFailure {
     /// The maximum length of `why`, in bytes.
-    pub const MAX_WORDS: usize = 256;
+    pub const MAX_REASON_LEN: usize = 256;
     /// One for each host.
     pub const MAX: usize = HOSTS_MAX;
 }

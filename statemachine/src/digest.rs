@@ -85,7 +85,7 @@ impl fmt::Debug for Digest {
 
 /// A key and its entity, with the hash and length of their canonical encoding.
 struct Hashed<P: ?Sized> {
-    encoding: Encoding,
+    digest: EntryDigest,
     pair: P,
 }
 
@@ -101,12 +101,12 @@ impl Entry {
     }
 
     /// Copies the pair first if another map shares it.
-    fn make_mut<K: MapKey, V: MapValue>(&mut self) -> (&mut (K, V), &mut Encoding) {
+    fn make_mut<K: MapKey, V: MapValue>(&mut self) -> (&mut (K, V), &mut EntryDigest) {
         if Arc::strong_count(&self.0) > 1 {
-            self.0 = Arc::new(Hashed { encoding: self.0.encoding, pair: self.pair::<K, V>().clone() });
+            self.0 = Arc::new(Hashed { digest: self.0.digest, pair: self.pair::<K, V>().clone() });
         }
         let hashed = self.unshared();
-        (hashed.pair.downcast_mut().expect(WRONG_TYPE_MESSAGE), &mut hashed.encoding)
+        (hashed.pair.downcast_mut().expect(WRONG_TYPE_MESSAGE), &mut hashed.digest)
     }
 
     #[inline(never)]
@@ -117,7 +117,7 @@ impl Entry {
 
 impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
-        self.0.encoding == other.0.encoding
+        self.0.digest == other.0.digest
     }
 }
 
@@ -128,35 +128,36 @@ impl<V: Clone + Serialize + Send + Sync + 'static> MapValue for V {}
 
 /// The hash and length of an encoded entry.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Encoding {
+struct EntryDigest {
     hash: Digest,
     bytes: u32,
 }
 
-impl Encoding {
+impl EntryDigest {
     #[inline(never)]
-    fn of(domain: &str, encoded: Vec<u8>) -> Encoding {
-        Encoding { hash: Digest::of_encoded(domain, &encoded), bytes: encoded.len() as u32 }
+    fn of(domain: &str, encoded: Vec<u8>) -> EntryDigest {
+        EntryDigest { hash: Digest::of_encoded(domain, &encoded), bytes: encoded.len() as u32 }
     }
 }
 
 /// The part of a [`DigestMap`] that is compiled once, and not for each map of the state (ADR 0032).
 #[derive(Clone)]
 struct ErasedMap {
-    domain: &'static str,
+    hash_domain: &'static str,
     entries: OrdMap<ErasedKey, Entry>,
-    sum: Digest,
+    total_digest: Digest,
     bytes: u64,
 }
 
 impl ErasedMap {
     #[inline(never)]
-    fn new(domain: &'static str) -> ErasedMap {
-        ErasedMap { domain, entries: OrdMap::new(), sum: Digest::default(), bytes: 0 }
+    fn new(hash_domain: &'static str) -> ErasedMap {
+        ErasedMap { hash_domain, entries: OrdMap::new(), total_digest: Digest::default(), bytes: 0 }
     }
 
     fn get(&self, key: &DynLookupKey<'_>) -> Option<&Entry> {
-        self.entries.get(key)
+        // Most maps are empty on most sites, because they belong to features that are not in use.
+        if self.entries.is_empty() { None } else { self.entries.get(key) }
     }
 
     fn get_mut(&mut self, key: &DynLookupKey<'_>) -> Option<&mut Entry> {
@@ -175,58 +176,62 @@ impl ErasedMap {
     }
 
     fn insert(&mut self, key: ErasedKey, entry: Entry) {
-        self.count(entry.0.encoding);
+        self.add_to_totals(entry.0.digest);
         if let Some(old) = self.entries.insert(key, entry) {
-            self.subtract_from_totals(old.0.encoding);
+            self.subtract_from_totals(old.0.digest);
         }
     }
 
     fn remove(&mut self, key: &DynLookupKey<'_>) -> Option<Entry> {
         let old = self.entries.remove(key)?;
-        self.subtract_from_totals(old.0.encoding);
+        self.subtract_from_totals(old.0.digest);
         Some(old)
     }
 
     fn remove_all(&mut self, keys: Vec<ErasedKey>) {
         for key in keys {
             if let Some(old) = self.entries.remove(&key) {
-                self.subtract_from_totals(old.0.encoding);
+                self.subtract_from_totals(old.0.digest);
             }
         }
     }
 
-    fn count(&mut self, encoding: Encoding) {
-        self.sum.add(encoding.hash);
+    fn add_to_totals(&mut self, encoding: EntryDigest) {
+        self.total_digest.add(encoding.hash);
         self.bytes += u64::from(encoding.bytes);
     }
 
-    fn subtract_from_totals(&mut self, encoding: Encoding) {
-        self.sum.remove(encoding.hash);
+    fn subtract_from_totals(&mut self, encoding: EntryDigest) {
+        self.total_digest.remove(encoding.hash);
         self.bytes -= u64::from(encoding.bytes);
     }
 
     fn recompute(&self, encode: fn(&Entry) -> Vec<u8>) -> Digest {
         let mut sum = Digest::default();
         for entry in self.entries.values() {
-            sum.add(Digest::of_encoded(self.domain, &encode(entry)));
+            sum.add(Digest::of_encoded(self.hash_domain, &encode(entry)));
         }
         sum
     }
 }
 
 /// Restores the types of entries. `Iterator::map` would add two generic functions to every search and fold.
-struct TypedIter<I, K, V>(I, PhantomData<(K, V)>);
+struct TypedIter<I, K, V> {
+    entries: I,
+    entry_type: PhantomData<(K, V)>,
+}
 
 impl<'a, I: Iterator<Item = (&'a ErasedKey, &'a Entry)>, K: MapKey, V: MapValue> Iterator for TypedIter<I, K, V> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (key, value) = self.0.next()?.1.pair();
+        let (_, entry) = self.entries.next()?;
+        let (key, value) = entry.pair();
         Some((key, value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.0.size_hint()
+        self.entries.size_hint()
     }
 }
 
@@ -235,7 +240,8 @@ where
     I: DoubleEndedIterator<Item = (&'a ErasedKey, &'a Entry)>,
 {
     fn next_back(&mut self) -> Option<Self::Item> {
-        let (key, value) = self.0.next_back()?.1.pair();
+        let (_, entry) = self.entries.next_back()?;
+        let (key, value) = entry.pair();
         Some((key, value))
     }
 }
@@ -259,15 +265,15 @@ impl<K: MapKey + fmt::Debug, V: MapValue + fmt::Debug> fmt::Debug for DigestMap<
 impl<K: MapKey, V: MapValue + PartialEq> PartialEq for DigestMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         let (ours, theirs) = (&self.erased, &other.erased);
-        (ours.domain, ours.sum, ours.bytes) == (theirs.domain, theirs.sum, theirs.bytes)
+        (ours.hash_domain, ours.total_digest, ours.bytes) == (theirs.hash_domain, theirs.total_digest, theirs.bytes)
             && (ours.entries.ptr_eq(&theirs.entries) || self.iter().eq(other.iter()))
     }
 }
 
 impl<K: MapKey, V: MapValue> DigestMap<K, V> {
     /// An empty map; `domain` keeps equal encodings of different kinds apart.
-    pub fn new(domain: &'static str) -> Self {
-        DigestMap { erased: ErasedMap::new(domain), entry_type: PhantomData }
+    pub fn new(hash_domain: &'static str) -> Self {
+        DigestMap { erased: ErasedMap::new(hash_domain), entry_type: PhantomData }
     }
 
     pub fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -291,12 +297,12 @@ impl<K: MapKey, V: MapValue> DigestMap<K, V> {
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        TypedIter(self.erased.entries.iter(), PhantomData::<(K, V)>)
+        TypedIter { entries: self.erased.entries.iter(), entry_type: PhantomData::<(K, V)> }
     }
 
     /// Iterates from `first` on, whether or not that key exists.
     pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
-        TypedIter(self.erased.iter_from(&lookup_key::<K, K>(&first)), PhantomData::<(K, V)>)
+        TypedIter { entries: self.erased.iter_from(&lookup_key::<K, K>(&first)), entry_type: PhantomData::<(K, V)> }
     }
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
@@ -328,8 +334,8 @@ impl<K: MapKey, V: MapValue> DigestMap<K, V> {
     #[inline(never)]
     pub fn insert(&mut self, key: K, value: V) {
         let pair = (key, value);
-        let encoding = Encoding::of(self.erased.domain, codec::encode(&pair));
-        self.erased.insert(ErasedKey::of(&pair.0), Entry(Arc::new(Hashed { encoding, pair })));
+        let digest = EntryDigest::of(self.erased.hash_domain, codec::encode(&pair));
+        self.erased.insert(ErasedKey::of(&pair.0), Entry(Arc::new(Hashed { digest, pair })));
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
@@ -350,14 +356,14 @@ impl<K: MapKey, V: MapValue> DigestMap<K, V> {
 
     /// Changes one entity in place; an absent key is left absent (`evolve` is total).
     pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) {
-        let domain = self.erased.domain;
+        let hash_domain = self.erased.hash_domain;
         let Some(entry) = self.erased.get_mut(&lookup_key::<K, K>(key)) else { return };
         let (pair, stored) = entry.make_mut::<K, V>();
         change(&mut pair.1);
-        let encoding = Encoding::of(domain, codec::encode(&*pair));
+        let encoding = EntryDigest::of(hash_domain, codec::encode(&*pair));
         let old = std::mem::replace(stored, encoding);
         self.erased.subtract_from_totals(old);
-        self.erased.count(encoding);
+        self.erased.add_to_totals(encoding);
     }
 
     /// The encoded size of all entries.
@@ -367,7 +373,7 @@ impl<K: MapKey, V: MapValue> DigestMap<K, V> {
 
     /// The incrementally maintained digest.
     pub fn digest(&self) -> Digest {
-        self.erased.sum
+        self.erased.total_digest
     }
 
     /// Recomputes the digest from every entry. Differs from [`Self::digest`] only if memory is corrupt.

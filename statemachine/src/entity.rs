@@ -88,7 +88,7 @@ entity_kinds! {
 
 impl EntityKind {
     /// The kinds that the entities of events have. The events of the others carry their VM or their network.
-    pub fn of_events() -> impl Iterator<Item = EntityKind> {
+    pub fn event_subject_kinds() -> impl Iterator<Item = EntityKind> {
         Self::ALL.iter().copied().filter(|kind| !matches!(kind, Self::Snapshot | Self::PortForward | Self::FloatingIp))
     }
 }

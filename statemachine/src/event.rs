@@ -59,6 +59,9 @@ use crate::storage::{
     SnapshotSchedule, Space, SpaceLevel, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
 };
 
+const FENCING_LEVEL: u32 = 5;
+const STORAGE_EVICTION_LEVEL: u32 = 13;
+
 /// An event as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncodedEvent {
@@ -382,7 +385,7 @@ events! {
     68 SuspensionDiscarded level 3 { vm: VmId, suspension: MigrationId, host: HostId } subjects [vm, host] secrets []
 
     /// A storage domain was created or changed.
-    100 DomainDefined level 11 max(|e| e.definition.place.feature_level())
+    100 DomainDefined level 11 max(|e| e.definition.location.feature_level())
         { domain: DomainId, definition: Domain } subjects [domain] secrets [definition]
     /// The storage domain was removed from the site, with its disks and volumes.
     101 DomainRemoved level 11 { domain: DomainId, name: String } subjects [domain] secrets []
@@ -423,13 +426,13 @@ events! {
         { job: JobId, definition: Box<Job> } subjects [job, definition.vm] secrets []
     120 JobProgressed level 11 { job: JobId, progress: Progress } subjects [job] secrets []
     /// A step of the job completed, and these steps remain.
-    121 JobAdvanced level 11 max(|e| JobStep::content_level(&e.steps)) { job: JobId, steps: Vec<JobStep> }
+    121 JobAdvanced level 11 max(|e| JobStep::required_feature_level(&e.steps)) { job: JobId, steps: Vec<JobStep> }
         subjects [job] secrets []
-    122 JobEnded level 11 max(|e| if e.kind == JobKind::Sparsify { crate::storage::SPARSIFY_LEVEL } else { 11 })
+    122 JobEnded level 11 max(|e| if e.kind == JobKind::Sparsify { crate::storage::SPARSIFY_LEVEL } else { crate::storage::FEATURE_LEVEL })
         { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
         subjects [job, vm] secrets []
     /// A host was assigned these tasks. The attempt's token is the seq of this batch.
-    123 AttemptBegan level 11 max(|e| e.attempt.content_level()) { attempt: Attempt } subjects [attempt.job] secrets []
+    123 AttemptBegan level 11 max(|e| e.attempt.required_feature_level()) { attempt: Attempt } subjects [attempt.job] secrets []
     /// The attempt is stale, because its host was fenced. Its volumes stay reserved until it has ended.
     124 AttemptFenced level 11 { job: JobId, token: Seq, host: HostId } subjects [job] secrets []
     125 AttemptEnded level 11 { job: JobId, token: Seq, host: HostId, failure: Option<String> }
@@ -918,7 +921,7 @@ pub enum ReleaseEvidence {
 
 impl ReleaseEvidence {
     /// Whether this evidence releases a permit of this class.
-    pub fn releases(self, class: ReleaseClass) -> bool {
+    pub fn can_release(self, class: ReleaseClass) -> bool {
         match self {
             ReleaseEvidence::Host | ReleaseEvidence::BootId | ReleaseEvidence::Operator => true,
             ReleaseEvidence::Lease => class == ReleaseClass::Lease,
@@ -930,8 +933,8 @@ impl ReleaseEvidence {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             ReleaseEvidence::Host | ReleaseEvidence::BootId | ReleaseEvidence::Operator => 1,
-            ReleaseEvidence::Lease | ReleaseEvidence::Power => 5,
-            ReleaseEvidence::Storage => 13,
+            ReleaseEvidence::Lease | ReleaseEvidence::Power => FENCING_LEVEL,
+            ReleaseEvidence::Storage => STORAGE_EVICTION_LEVEL,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Builds the cloud-init seed from a VM's cloud-init settings ([`FirstBoot`]).
 //!
-//! [`tidied`] normalizes user input. [`seed_image`] repeats the validation of the settings, so stored settings always
+//! [`normalize`] normalizes user input. [`seed_image`] repeats the validation of the settings, so stored settings always
 //! produce a seed. [`unattend_file`] is the equivalent for Windows.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,51 +15,53 @@ use crate::names;
 use crate::reasons;
 use crate::state::{FirstBoot, FirstUser, GuestSecret, Interface, Nic, SealedDocument, VmSpec};
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 const MAX_QUOTED_CHARS: usize = 64;
 
-const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
+const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY_BYTES);
 
 /// Why a seed cannot be built from the settings.
 #[derive(Debug, Error)]
 pub enum FirstBootError {
-    #[error("{}", reasons::cloud_init_value_invalid(&format!("{what} {text:?}"), .example))]
-    Malformed { what: &'static str, text: String, example: &'static str },
+    #[error("{}", reasons::cloud_init_value_invalid(&format!("{field} {text:?}"), .example))]
+    Malformed { field: &'static str, text: String, example: &'static str },
     #[error("{}", reasons::cloud_init_nic_missing(.0))]
-    NoCard(String),
+    UnknownNic(String),
     #[error("{}", reasons::cloud_init_dhcp_twice(.0))]
-    SameCard(String),
-    #[error("{}", reasons::cloud_init_two_gateways(.card, .one, .other))]
-    Gateways { card: String, one: IpAddr, other: IpAddr },
+    DuplicateNic(String),
+    #[error("{}", reasons::cloud_init_two_gateways(.nic, .first, .second))]
+    ConflictingGateways { nic: String, first: IpAddr, second: IpAddr },
     #[error("{}", reasons::CLOUD_INIT_DNS_NEEDS_NIC)]
-    DnsWithoutCard,
+    DnsWithoutNic,
     #[error("{}", reasons::CLOUD_INIT_HOSTNAME_INVALID)]
-    HostName,
+    InvalidHostName,
     #[error("{why}")]
     Seed { why: String },
 }
 
 /// The seed format that this guest uses.
-pub fn form(spec: &VmSpec) -> seed::Form {
-    if spec.names_cards { seed::Form::NamedCards } else { seed::Form::First }
+pub fn seed_layout(spec: &VmSpec) -> seed::SeedLayout {
+    if spec.names_cards { seed::SeedLayout::NamedNics } else { seed::SeedLayout::Original }
 }
 
 /// Normalizes the settings for storage, and derives omitted values from the VM.
-pub fn tidied(first_boot: &FirstBoot, vm_name: &str, nics: &[Nic]) -> Result<FirstBoot, FirstBootError> {
+pub fn normalize(first_boot: &FirstBoot, vm_name: &str, nics: &[Nic]) -> Result<FirstBoot, FirstBootError> {
     let trimmed = |text: &String| text.trim().to_owned();
     let mut normalized = FirstBoot {
         host_name: trimmed(&first_boot.host_name),
         user: first_boot.user.as_ref().map(normalized_user),
         interfaces: first_boot.interfaces.iter().flat_map(normalized_interface).collect(),
         dns: first_boot.dns.iter().map(trimmed).collect(),
-        user_data: first_boot.user_data.as_deref().map(seed::tidied_user_data),
+        user_data: first_boot.user_data.as_deref().map(seed::normalize_user_data),
     };
     if normalized.host_name.is_empty() {
-        normalized.host_name = names::guest_host(vm_name).ok_or(FirstBootError::HostName)?;
+        normalized.host_name = names::guest_hostname(vm_name).ok_or(FirstBootError::InvalidHostName)?;
     }
     if let Some(interface) =
         normalized.interfaces.iter().find(|interface| !nics.iter().any(|nic| nic.id == interface.nic))
     {
-        return Err(FirstBootError::NoCard(interface.nic.clone()));
+        return Err(FirstBootError::UnknownNic(interface.nic.clone()));
     }
     match nics {
         _ if normalized.dns.is_empty() || !normalized.interfaces.is_empty() => {}
@@ -68,14 +70,14 @@ pub fn tidied(first_boot: &FirstBoot, vm_name: &str, nics: &[Nic]) -> Result<Fir
         [only_nic] => {
             normalized.interfaces.push(Interface { nic: only_nic.id.clone(), addresses: Vec::new(), gateway: None })
         }
-        _ => return Err(FirstBootError::DnsWithoutCard),
+        _ => return Err(FirstBootError::DnsWithoutNic),
     }
     Ok(normalized)
 }
 
 /// What validation makes of user data before it looks for the sealed form.
-pub fn tidied_document(text: &str) -> String {
-    seed::tidied_user_data(text)
+pub fn normalized_user_data(text: &str) -> String {
+    seed::normalize_user_data(text)
 }
 
 /// The decrypted secrets of a VM. An empty value is not set.
@@ -116,8 +118,8 @@ pub fn unattend_file(spec: &VmSpec, secrets: &PlainSecrets) -> Option<String> {
         user_locale: &settings.user_locale,
     };
     match (settings.is_set(), spec.unattend.is_empty()) {
-        (true, true) => Some(values.generated()),
-        (true, false) => Some(values.substituted(&spec.unattend)),
+        (true, true) => Some(values.generate_answer_file()),
+        (true, false) => Some(values.substitute_variables(&spec.unattend)),
         (false, true) => None,
         (false, false) => Some(spec.unattend.clone()),
     }
@@ -131,8 +133,8 @@ pub fn seed_image(
     secrets: &PlainSecrets,
 ) -> Result<Vec<u8>, FirstBootError> {
     let seed = checked_seed(first_boot, vm, spec, &secrets.password_hash)?;
-    let seed = Seed { instance_id: spec.instance_id_of(vm).to_string(), ..seed };
-    seed.image(form(spec)).map_err(|error| FirstBootError::Seed { why: error.to_string() })
+    let seed = Seed { instance_id: spec.effective_instance_id(vm).to_string(), ..seed };
+    seed.image(seed_layout(spec)).map_err(|error| FirstBootError::Seed { why: error.to_string() })
 }
 
 /// Checks that [`seed_image`] will succeed.
@@ -193,7 +195,7 @@ pub(crate) fn normalized_user(user: &FirstUser) -> FirstUser {
 }
 
 fn is_blank(character: char) -> bool {
-    character.is_whitespace() || character == '\u{feff}'
+    character.is_whitespace() || character == BYTE_ORDER_MARK
 }
 
 /// The methods for IPv6 become a separate entry, which a copy of the VM keeps.
@@ -253,7 +255,7 @@ fn seed_interface(
     };
     let has_method = |method: &str| interface.addresses.iter().any(|it| it == method);
     Ok(seed::Interface {
-        mac: nic.mac_of(vm),
+        mac: nic.effective_mac(vm),
         addresses: if interface.addresses.is_empty() { Addresses::Dhcp } else { Addresses::Static(addresses) },
         dhcp6: has_method(Interface::DHCP6),
         slaac: has_method(Interface::SLAAC),
@@ -267,17 +269,19 @@ fn seed_interface(
 fn merge(id: &str, target: &mut seed::Interface, addition: seed::Interface) -> Result<(), FirstBootError> {
     target.addresses = match (std::mem::replace(&mut target.addresses, Addresses::Dhcp), addition.addresses) {
         (Addresses::Static(existing), Addresses::Static(added)) => Addresses::Static([existing, added].concat()),
-        (Addresses::DhcpAnd(existing), Addresses::Static(added)) => Addresses::DhcpAnd([existing, added].concat()),
-        (Addresses::Dhcp, Addresses::Static(fixed)) | (Addresses::Static(fixed), Addresses::Dhcp) => {
-            Addresses::DhcpAnd(fixed)
+        (Addresses::DhcpAndStatic(existing), Addresses::Static(added)) => {
+            Addresses::DhcpAndStatic([existing, added].concat())
         }
-        _ => return Err(FirstBootError::SameCard(id.to_owned())),
+        (Addresses::Dhcp, Addresses::Static(fixed)) | (Addresses::Static(fixed), Addresses::Dhcp) => {
+            Addresses::DhcpAndStatic(fixed)
+        }
+        _ => return Err(FirstBootError::DuplicateNic(id.to_owned())),
     };
     let gateway_conflict =
-        |one: IpAddr, other: IpAddr| Err(FirstBootError::Gateways { card: id.to_owned(), one, other });
+        |first: IpAddr, second: IpAddr| Err(FirstBootError::ConflictingGateways { nic: id.to_owned(), first, second });
     match (target.gateway4, addition.gateway4, target.gateway6, addition.gateway6) {
-        (Some(one), Some(other), ..) if one != other => return gateway_conflict(one.into(), other.into()),
-        (.., Some(one), Some(other)) if one != other => return gateway_conflict(one.into(), other.into()),
+        (Some(first), Some(second), ..) if first != second => return gateway_conflict(first.into(), second.into()),
+        (.., Some(first), Some(second)) if first != second => return gateway_conflict(first.into(), second.into()),
         _ => {}
     }
     target.dhcp6 |= addition.dhcp6;
@@ -302,9 +306,9 @@ fn parse_all<T: std::str::FromStr>(
     texts.iter().map(|text| parse(what, text, example)).collect()
 }
 
-fn parse<T: std::str::FromStr>(what: &'static str, text: &str, example: &'static str) -> Result<T, FirstBootError> {
+fn parse<T: std::str::FromStr>(field: &'static str, text: &str, example: &'static str) -> Result<T, FirstBootError> {
     text.parse().map_err(|_| FirstBootError::Malformed {
-        what,
+        field,
         text: text.chars().take(MAX_QUOTED_CHARS).collect(),
         example,
     })

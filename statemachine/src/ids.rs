@@ -189,14 +189,14 @@ pub fn vm_id(site: SiteId, seq: Seq) -> VmId {
 }
 
 /// The id of the history that a recovery begins. Its CA is random, so two recoveries from the same log differ too.
-pub(crate) fn history_id(site: SiteId, recovered_at: Seq, ca: Fingerprint) -> SiteId {
+pub(crate) fn timeline_id(site: SiteId, recovered_at: Seq, ca: Fingerprint) -> SiteId {
     SiteId(derive_uuid(b"quorate history id\0", site, recovered_at, &ca.0))
 }
 
 /// Stands in for the site in ids that are stored on domains. A state directory that is restored from a backup uses seqs
 /// again without a recovery, but at other times.
-pub(crate) fn at_time(history: SiteId, at_ms: u64) -> SiteId {
-    SiteId(derive_uuid(b"quorate id time\0", history, Seq::ZERO, &at_ms.to_be_bytes()))
+pub(crate) fn timestamped_namespace(timeline: SiteId, at_ms: u64) -> SiteId {
+    SiteId(derive_uuid(b"quorate id time\0", timeline, Seq::ZERO, &at_ms.to_be_bytes()))
 }
 
 /// The id of a storage object, of which one batch can create several.

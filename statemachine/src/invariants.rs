@@ -12,44 +12,55 @@ use crate::state::{
 use crate::storage::extents;
 use crate::{references, scheduler};
 
+const SINGLE_PERMIT: &str = "R2";
+const NO_OVERALLOCATION: &str = "R3";
+const SINGLE_STORAGE_MANAGER: &str = "S1";
+const SINGLE_VOLUME_WRITER: &str = "S2";
+const SINGLE_ADDRESS_HOLDER: &str = "N1";
+const FILTERED_TAPS: &str = "N2";
+const CONSISTENT_STATE: &str = "E2";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// R2, R3, S1, S2, N1, E2.
     pub invariant: &'static str,
-    pub what: String,
+    pub description: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
+        write!(f, "{}: {}", self.invariant, self.description)
     }
 }
 
-fn violation(invariant: &'static str, what: String) -> Violation {
-    Violation { invariant, what }
+fn violation(invariant: &'static str, description: String) -> Violation {
+    Violation { invariant, description }
 }
 
 fn check_storage(state: &State, violations: &mut Vec<Violation>) {
-    for (_, domain) in state.domains.iter().filter(|(id, domain)| !extents::is_sound(state, **id, &domain.layout)) {
-        violations.push(violation("S2", format!("an extent of domain {} has two owners", domain.name)));
+    for (_, domain) in
+        state.domains.iter().filter(|(id, domain)| !extents::is_allocation_valid(state, **id, &domain.layout))
+    {
+        violations.push(violation(SINGLE_VOLUME_WRITER, format!("an extent of domain {} has two owners", domain.name)));
     }
     let mut top_volumes = BTreeSet::new();
     let snapshot_volumes: BTreeSet<_> = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes()).collect();
     for (id, disk) in state.disks.iter() {
         if disk.top.is_some_and(|top| !top_volumes.insert(top) || snapshot_volumes.contains(&top)) {
             violations.push(violation(
-                "S2",
+                SINGLE_VOLUME_WRITER,
                 format!("disk {} writes to a volume of another disk or of a snapshot", disk.name),
             ));
         }
         if state.disk_names.get(&disk.name) != Some(id) || state.disk_names.len() != state.disks.len() {
-            violations.push(violation("E2", format!("the name index differs from disk {}", disk.name)));
+            violations.push(violation(CONSISTENT_STATE, format!("the name index differs from disk {}", disk.name)));
         }
     }
     let mut locked = BTreeSet::new();
     for (id, job) in state.jobs.iter().filter(|(_, job)| job.mirror().is_some() || !state.is_queued(job)) {
         if !job.locks.iter().all(|disk| locked.insert(*disk)) {
-            violations.push(violation("S1", format!("job {id} locks a disk that another job also locks")));
+            violations
+                .push(violation(SINGLE_STORAGE_MANAGER, format!("job {id} locks a disk that another job also locks")));
         }
     }
 }
@@ -63,29 +74,37 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_host_devices(state, &mut violations);
     check_volumes(state, &mut violations);
     check_storage(state, &mut violations);
-    let is_indexed =
-        |(key, remembered): (_, &IdempotencyRecord)| state.remembered_order.get(&remembered.seq) == Some(key);
-    if state.remembered.len() != state.remembered_order.len() || !state.remembered.iter().all(is_indexed) {
-        violations.push(violation("E2", "the idempotency cache differs from its order index".to_owned()));
+    let is_indexed = |(key, record): (_, &IdempotencyRecord)| state.idempotency_order.get(&record.seq) == Some(key);
+    if state.idempotency_cache.len() != state.idempotency_order.len() || !state.idempotency_cache.iter().all(is_indexed)
+    {
+        violations.push(violation(CONSISTENT_STATE, "the idempotency cache differs from its order index".to_owned()));
     }
-    if OpenVolumes::of(state.vms.iter()) != state.open_volumes {
-        violations.push(violation("S2", "the index of open volumes differs from what guests were granted".to_owned()));
+    if OpenVolumes::from_vms(state.vms.iter()) != state.open_volumes {
+        violations.push(violation(
+            SINGLE_VOLUME_WRITER,
+            "the index of open volumes differs from what guests were granted".to_owned(),
+        ));
     }
-    if crate::state::PermitIndex::of(state.vms.iter()) != state.permit_index {
-        violations.push(violation("E2", "the index of permits by host differs from the permits of the VMs".to_owned()));
+    if crate::state::PermitIndex::from_vms(state.vms.iter()) != state.permit_index {
+        violations.push(violation(
+            CONSISTENT_STATE,
+            "the index of permits by host differs from the permits of the VMs".to_owned(),
+        ));
     }
     if state.digest() != state.recompute_digest() {
-        violations.push(violation("E2", "the incremental digest differs from the recomputed one".to_owned()));
+        violations
+            .push(violation(CONSISTENT_STATE, "the incremental digest differs from the recomputed one".to_owned()));
     }
     for (name, vm) in state.vm_names.iter() {
         if state.vms.get(vm).is_none_or(|vm| vm.name != *name) {
-            violations.push(violation("E2", format!("the name index points {name} at a VM of another name")));
+            violations
+                .push(violation(CONSISTENT_STATE, format!("the name index points {name} at a VM of another name")));
         }
     }
-    for (host, loss) in state.losses.iter() {
+    for (host, loss) in state.lost_hosts.iter() {
         if state.hosts.get(host).is_none_or(|host| host.liveness != Liveness::Unreachable) {
             violations.push(violation(
-                "E2",
+                CONSISTENT_STATE,
                 format!("host {host} is recorded as lost since {}, but is not unreachable", loss.at),
             ));
         }
@@ -95,7 +114,10 @@ pub fn check(state: &State) -> Vec<Violation> {
             host.administrative == crate::state::AdministrativeState::Active || host.usage.vms > 0
         };
         if state.hosts.get(id).is_some_and(is_in_use) {
-            violations.push(violation("E2", format!("host {id} is off to save power, but is active or has guests")));
+            violations.push(violation(
+                CONSISTENT_STATE,
+                format!("host {id} is off to save power, but is active or has guests"),
+            ));
         }
     }
     check_migrations(state, &mut violations);
@@ -107,18 +129,20 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_owners(state, &mut violations);
     // A missing owner would be reported twice.
     if violations.is_empty() {
-        violations.extend(references::violations(state).map(|what| violation("E2", what)));
+        violations.extend(references::violations(state).map(|description| violation(CONSISTENT_STATE, description)));
     }
     violations
 }
 
 /// R2 across products: a VM that may run on the source of its import neither runs here nor is about to.
 fn check_imports(state: &State, violations: &mut Vec<Violation>) {
-    for (id, _) in state.vm_imports.iter().filter(|(_, record)| record.phase.is_held()) {
+    for (id, _) in state.vm_imports.iter().filter(|(_, record)| record.phase.locks_vm()) {
         let is_active = |vm: &Vm| vm.permit.is_some() || vm.desired == crate::state::Desired::Running;
         if state.vms.get(id).is_some_and(is_active) || state.suspensions.contains(id) {
-            violations
-                .push(violation("R2", format!("VM {id} is held by its import, but runs, starts or is suspended")));
+            violations.push(violation(
+                SINGLE_PERMIT,
+                format!("VM {id} is held by its import, but runs, starts or is suspended"),
+            ));
         }
     }
 }
@@ -127,7 +151,7 @@ fn check_imports(state: &State, violations: &mut Vec<Violation>) {
 fn check_owners(state: &State, violations: &mut Vec<Violation>) {
     state.visit_owners(&mut |map, owner| {
         if !owner.exists(state) {
-            violations.push(violation("E2", format!("an entry of {map} has outlived its owner {owner:?}")));
+            violations.push(violation(CONSISTENT_STATE, format!("an entry of {map} has outlived its owner {owner:?}")));
         }
     });
 }
@@ -145,35 +169,44 @@ fn check_addresses(state: &State, violations: &mut Vec<Violation>) {
         let specs = specs.chain(state.spec_before_preview(*vm));
         let is_used = specs.flat_map(|spec| &spec.nics).any(|nic| state.address_of(*vm, nic) == Some(address));
         if !is_holder || !is_used {
-            violations
-                .push(violation("N1", format!("VM {vm} has {address:?}, but does not hold it or has no NIC for it")));
+            violations.push(violation(
+                SINGLE_ADDRESS_HOLDER,
+                format!("VM {vm} has {address:?}, but does not hold it or has no NIC for it"),
+            ));
         }
     }
-    for ((vm, id), further) in state.further_addresses.iter() {
+    for ((vm, id), additional_addresses) in state.further_addresses.iter() {
         let specs = state.vms.get(vm).into_iter().flat_map(|stored_vm| state.specs_of(vm, stored_vm));
         let mut nics = specs.chain(state.spec_before_preview(*vm)).flat_map(|spec| &spec.nics);
         let is_assigned = |network: &crate::network::Network| {
-            let mut in_subnet = further.ranges.iter().filter(|range| network.subnet.contains(*range));
+            let mut in_subnet = additional_addresses.ranges.iter().filter(|range| network.subnet.contains(*range));
             in_subnet.any(|range| state.addresses_in(network).any(|(ip, _)| range.contains(&ip)))
         };
-        if !nics.any(|nic| nic.id == *id && nic.network == further.network)
-            || state.networks.get(&further.network).is_some_and(is_assigned)
+        if !nics.any(|nic| nic.id == *id && nic.network == additional_addresses.network)
+            || state.networks.get(&additional_addresses.network).is_some_and(is_assigned)
         {
-            violations.push(violation("N1", format!("VM {vm} has {further:?}, which is assigned or has no NIC")));
+            violations.push(violation(
+                SINGLE_ADDRESS_HOLDER,
+                format!("VM {vm} has {additional_addresses:?}, which is assigned or has no NIC"),
+            ));
         }
     }
     if count != state.addresses.len() {
-        violations
-            .push(violation("N1", format!("NICs have {count} addresses, but {} are held", state.addresses.len())));
+        violations.push(violation(
+            SINGLE_ADDRESS_HOLDER,
+            format!("NICs have {count} addresses, but {} are held", state.addresses.len()),
+        ));
     }
     for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
         for nic in spec.nics.iter().filter(|nic| nic.is_on_network() && state.address_of(*id, nic).is_none()) {
             match state.physical_networks.get(&nic.network) {
                 Some(network) if network.profiles.contains_key(nic.profile_name()) => {}
-                Some(_) => {
-                    violations.push(violation("N2", format!("NIC {} of running VM {id} has no profile", nic.id)))
-                }
-                None => violations.push(violation("N1", format!("NIC {} of running VM {id} has no address", nic.id))),
+                Some(_) => violations
+                    .push(violation(FILTERED_TAPS, format!("NIC {} of running VM {id} has no profile", nic.id))),
+                None => violations.push(violation(
+                    SINGLE_ADDRESS_HOLDER,
+                    format!("NIC {} of running VM {id} has no address", nic.id),
+                )),
             }
         }
     }
@@ -184,7 +217,7 @@ fn check_users(state: &State, violations: &mut Vec<Violation>) {
     for (id, name) in state.token_users.iter() {
         let is_enabled = state.users.get(name).is_some_and(|user| !user.disabled);
         if state.tokens.get(id).is_some_and(|token| token.status == TokenStatus::Valid && !is_enabled) {
-            violations.push(violation("E2", format!("token {id} of {name} is left behind")));
+            violations.push(violation(CONSISTENT_STATE, format!("token {id} of {name} is left behind")));
         }
     }
 }
@@ -192,21 +225,29 @@ fn check_users(state: &State, violations: &mut Vec<Violation>) {
 /// Every device that is being plugged or unplugged is in the granted spec; otherwise S2 would miss it. Device ids are
 /// unique, and so are slots once they are assigned.
 fn check_devices(state: &State, violations: &mut Vec<Violation>) {
-    for (id, plugs) in state.plugs.iter() {
+    for (id, plugs) in state.hotplugs.iter() {
         let granted = state.vms.get(id).and_then(|vm| vm.granted_spec.as_ref());
         let is_granted = |device: &String| {
             granted.is_some_and(|spec| spec.has_device(device) || spec.resize_id().as_ref() == Some(device))
         };
-        if !plugs.coming.iter().chain(&plugs.leaving).all(is_granted) || !plugs.coming.is_disjoint(&plugs.leaving) {
-            violations.push(violation("S2", format!("vm {id} may have {plugs:?} open, and is granted {granted:?}")));
+        if !plugs.plugging.iter().chain(&plugs.unplugging).all(is_granted)
+            || !plugs.plugging.is_disjoint(&plugs.unplugging)
+        {
+            violations.push(violation(
+                SINGLE_VOLUME_WRITER,
+                format!("vm {id} may have {plugs:?} open, and is granted {granted:?}"),
+            ));
         }
     }
     for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
         let mut names = BTreeSet::new();
-        let slots: Vec<u8> = spec.named_slots().collect();
+        let slots: Vec<u8> = spec.assigned_slots().collect();
         let has_duplicate_id = !spec.device_ids().all(|device| names.insert(device));
         if has_duplicate_id || slots.iter().collect::<BTreeSet<_>>().len() != slots.len() {
-            violations.push(violation("S2", format!("two devices of vm {id} have one name or one slot: {spec:?}")));
+            violations.push(violation(
+                SINGLE_VOLUME_WRITER,
+                format!("two devices of vm {id} have one name or one slot: {spec:?}"),
+            ));
         }
     }
 }
@@ -222,7 +263,7 @@ fn check_migrations(state: &State, violations: &mut Vec<Violation>) {
         let permit = state.vms.get(vm).and_then(|vm| vm.permit);
         let permit_matches = permit.is_some_and(|permit| permit.epoch == epoch && permit.host == host);
         if !permit_matches || migration.from == migration.to || migration.epoch >= Epoch(migration.id.0) {
-            violations.push(violation("R2", format!("vm {vm} has permit {permit:?} in {migration:?}")));
+            violations.push(violation(SINGLE_PERMIT, format!("vm {vm} has permit {permit:?} in {migration:?}")));
         }
     }
 }
@@ -238,7 +279,7 @@ fn check_suspensions(state: &State, violations: &mut Vec<Violation>) {
             }
         };
         if !permit_matches || !state.vms.contains(vm) || state.migrations.contains(vm) {
-            violations.push(violation("R2", format!("vm {vm} has permit {permit:?} in {suspension:?}")));
+            violations.push(violation(SINGLE_PERMIT, format!("vm {vm} has permit {permit:?} in {suspension:?}")));
         }
     }
 }
@@ -250,25 +291,28 @@ fn check_suspensions(state: &State, violations: &mut Vec<Violation>) {
 fn check_capacity(state: &State, violations: &mut Vec<Violation>) {
     for (id, host) in state.hosts.iter() {
         let (mut usage, mut guarantees) = (HostUsage::default(), ExplicitGuarantees::default());
-        let moving = state.all_moving().filter(|(_, moving)| moving.to == *id);
-        let incoming_vms = moving.filter_map(|(vm, _)| state.vms.get(&vm));
+        let migration = state.active_migrations().filter(|(_, migration)| migration.to == *id);
+        let incoming_vms = migration.filter_map(|(vm, _)| state.vms.get(&vm));
         for vm in state.permits_on(*id).map(|(_, vm, _)| vm).chain(incoming_vms) {
             let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
             usage.vcpus += spec.vcpus;
-            usage.memory_mib += state.booked_mib(spec);
+            usage.memory_mib += state.allocated_mib(spec);
             usage.vms += 1;
-            let guest = ExplicitGuarantees::of(state, spec);
+            let guest = ExplicitGuarantees::for_spec(state, spec);
             guarantees.memory_mib += guest.memory_mib;
             guarantees.guaranteed_mib += guest.guaranteed_mib;
         }
         let recorded = state.explicit_guarantees_on(*id);
         if guarantees != recorded {
-            violations
-                .push(violation("R3", format!("host {} records {recorded:?}, but has {guarantees:?}", host.name)));
+            violations.push(violation(
+                NO_OVERALLOCATION,
+                format!("host {} records {recorded:?}, but has {guarantees:?}", host.name),
+            ));
         }
         if usage != host.usage {
-            let what = format!("host {} records usage {:?}, but its permits use {usage:?}", host.name, host.usage);
-            violations.push(violation("R3", what));
+            let description =
+                format!("host {} records usage {:?}, but its permits use {usage:?}", host.name, host.usage);
+            violations.push(violation(NO_OVERALLOCATION, description));
         }
     }
 }
@@ -278,13 +322,13 @@ fn check_hotplugged(state: &State, violations: &mut Vec<Violation>) {
     let vms = state.vms.values().map(|it| (&it.name, &it.spec));
     let definitions = vms.chain(state.templates.values().map(|it| (&it.name, &it.spec)));
     for (name, spec) in definitions.filter(|(_, spec)| spec.resize_id().is_some()) {
-        violations.push(violation("R3", format!("the definition of {name} has {:?}", spec.hotplugged)));
+        violations.push(violation(NO_OVERALLOCATION, format!("the definition of {name} has {:?}", spec.hotplugged)));
     }
-    let held_specs = state.vms.iter().filter_map(|(id, vm)| state.held_spec(id, vm));
+    let held_specs = state.vms.iter().filter_map(|(id, vm)| state.active_or_suspended_spec(id, vm));
     for spec in
         held_specs.chain(state.snapshots.values().map(|it| &it.spec)).filter(|spec| !spec.has_valid_hotplugged())
     {
-        violations.push(violation("R3", format!("no hot plug can result in {spec:?}")));
+        violations.push(violation(NO_OVERALLOCATION, format!("no hot plug can result in {spec:?}")));
     }
 }
 
@@ -307,38 +351,47 @@ fn check_growth(after: &State, old: &Vm, new: &Vm, was_resizing: bool) -> Option
         && (new_spec.memory_mib == old_spec.memory_mib
             || new_spec.memory_mib > old_spec.memory_mib && memory_fits()
             || was_resizing && new_spec.memory_mib.max(new.spec.memory_mib) < old_spec.memory_mib);
-    (!is_valid).then(|| violation("R3", format!("vm {} was resized from {old_spec:?} to {new_spec:?}", new.name)))
+    (!is_valid)
+        .then(|| violation(NO_OVERALLOCATION, format!("vm {} was resized from {old_spec:?} to {new_spec:?}", new.name)))
 }
 
 /// R3: no host CPU is booked twice, and a guest that needs a booking has one exactly where it runs or migrates to.
 fn check_pinnings(state: &State, violations: &mut Vec<Violation>) {
-    let mut booked_cpus = BTreeSet::new();
+    let mut reserved_cpus = BTreeSet::new();
     for ((host, vm), pinning) in state.pinnings.iter() {
-        if let Some(cpu) = pinning.dedicated_cpus().find(|cpu| !booked_cpus.insert((*host, *cpu))) {
-            violations.push(violation("R3", format!("CPU {cpu} of host {host} is booked twice, also for vm {vm}")));
+        if let Some(cpu) = pinning.dedicated_cpus().find(|cpu| !reserved_cpus.insert((*host, *cpu))) {
+            violations.push(violation(
+                NO_OVERALLOCATION,
+                format!("CPU {cpu} of host {host} is booked twice, also for vm {vm}"),
+            ));
         }
     }
     let pinned_vms =
         state.vms.iter().filter(|(_, vm)| vm.granted_spec.as_ref().is_some_and(|spec| spec.needs_pinning()));
-    let hosts_of = |id: VmId, vm: &Vm| [vm.permit.map(|permit| permit.host), state.moving(id).map(|moving| moving.to)];
-    let expected_bookings: BTreeSet<(HostId, VmId)> =
+    let hosts_of = |id: VmId, vm: &Vm| {
+        [vm.permit.map(|permit| permit.host), state.active_migration(id).map(|migration| migration.to)]
+    };
+    let expected_pinnings: BTreeSet<(HostId, VmId)> =
         pinned_vms.flat_map(|(id, vm)| hosts_of(*id, vm).into_iter().flatten().map(move |host| (host, *id))).collect();
-    let recorded_bookings: BTreeSet<(HostId, VmId)> = state.pinnings.iter().map(|(key, _)| *key).collect();
-    for (host, vm) in expected_bookings.symmetric_difference(&recorded_bookings) {
-        violations.push(violation("R3", format!("the booking of vm {vm} on host {host} is missing or left behind")));
+    let recorded_pinnings: BTreeSet<(HostId, VmId)> = state.pinnings.iter().map(|(key, _)| *key).collect();
+    for (host, vm) in expected_pinnings.symmetric_difference(&recorded_pinnings) {
+        violations.push(violation(
+            NO_OVERALLOCATION,
+            format!("the booking of vm {vm} on host {host} is missing or left behind"),
+        ));
     }
 }
 
 /// R3: two VMs never hold one host device. A guest has exactly the bookings that it needs, and stays on their host.
 fn check_host_devices(state: &State, violations: &mut Vec<Violation>) {
-    for (host, _) in state.hosts.iter().filter(|_| !state.device_bookings.is_empty()) {
+    for (host, _) in state.hosts.iter().filter(|_| !state.device_assignments.is_empty()) {
         let host_bookings: Vec<_> =
-            state.device_bookings_on(*host).map(|(vm, booking)| (vm, &booking.device)).collect();
+            state.device_assignments_on(*host).map(|(vm, booking)| (vm, &booking.device)).collect();
         for (index, (vm, device)) in host_bookings.iter().enumerate() {
             for (other, other_device) in &host_bookings[..index] {
                 if device.excludes(other_device) || vm != other && device.conflicts_with(other_device) {
                     violations.push(violation(
-                        "R3",
+                        NO_OVERALLOCATION,
                         format!("vm {vm} has {device} of host {host}, and vm {other} has {other_device}"),
                     ));
                 }
@@ -346,26 +399,30 @@ fn check_host_devices(state: &State, violations: &mut Vec<Violation>) {
         }
     }
     for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
-        let bookings = state.device_bookings_of(*id);
+        let bookings = state.device_assignments_of(*id);
         let requests = scheduler::device_requests(state, spec).map(|it| (it.id, it.mapping));
         if !requests.eq(bookings.iter().map(|it| (it.id.as_str(), it.mapping.as_str()))) {
-            violations
-                .push(violation("R3", format!("the host devices of vm {id} differ from its bookings {bookings:?}")));
+            violations.push(violation(
+                NO_OVERALLOCATION,
+                format!("the host devices of vm {id} differ from its bookings {bookings:?}"),
+            ));
         }
         if !bookings.is_empty() && (state.migrations.contains(id) || state.suspensions.contains(id)) {
-            violations.push(violation("R3", format!("vm {id} migrates or suspends with a host device")));
+            violations.push(violation(NO_OVERALLOCATION, format!("vm {id} migrates or suspends with a host device")));
         }
     }
 }
 
 /// S2: a volume has one writer, unless it is shareable.
 fn check_volumes(state: &State, violations: &mut Vec<Violation>) {
-    let held: Vec<_> = state.vms.iter().filter_map(|(id, vm)| Some((id, state.held_spec(id, vm)?))).collect();
+    let held: Vec<_> =
+        state.vms.iter().filter_map(|(id, vm)| Some((id, state.active_or_suspended_spec(id, vm)?))).collect();
     for (index, (vm, spec)) in held.iter().enumerate() {
         for (other, other_spec) in &held[..index] {
             let other_volumes = || other_spec.volumes();
-            if spec.volumes().any(|volume| other_volumes().any(|held| held.clashes(&volume))) {
-                violations.push(violation("S2", format!("vms {vm} and {other} may both write one volume")));
+            if spec.volumes().any(|volume| other_volumes().any(|held| held.conflicts_with(&volume))) {
+                violations
+                    .push(violation(SINGLE_VOLUME_WRITER, format!("vms {vm} and {other} may both write one volume")));
             }
         }
     }
@@ -383,26 +440,36 @@ pub fn check_step(before: &State, after: &State) -> Vec<Violation> {
         else {
             continue;
         };
-        let source_migration =
-            before.moving(*id).filter(|moving| Some(moving.epoch) == previous.map(|previous| previous.epoch));
+        let source_migration = before
+            .active_migration(*id)
+            .filter(|migration| Some(migration.epoch) == previous.map(|previous| previous.epoch));
         let handed_over =
-            source_migration.is_some_and(|moving| moving.to == current.host && moving.to_boot == current.boot);
+            source_migration.is_some_and(|migration| migration.to == current.host && migration.to_boot == current.boot);
         check_new_permit(*id, previous.map(|previous| previous.epoch), current.epoch, handed_over, &mut violations);
         if !handed_over {
             check_fit(after, *id, current.host, &mut violations);
         }
     }
-    for (vm, moving) in after.all_moving().filter(|(vm, moving)| before.moving(*vm).map(|it| it.id) != Some(moving.id))
+    for (vm, migration) in after
+        .active_migrations()
+        .filter(|(vm, migration)| before.active_migration(*vm).map(|it| it.id) != Some(migration.id))
     {
-        check_fit(after, vm, moving.to, &mut violations);
+        check_fit(after, vm, migration.to, &mut violations);
     }
-    violations.extend(references::step_violations(before, after).into_iter().map(|what| violation("E2", what)));
+    violations.extend(
+        references::step_violations(before, after)
+            .into_iter()
+            .map(|description| violation(CONSISTENT_STATE, description)),
+    );
     for (id, data_center) in after.data_centers.iter() {
         let previous = before.data_centers.get(id).and_then(|dc| dc.spm);
         if let (Some(previous), Some(current)) = (previous, data_center.spm)
             && previous != current
         {
-            violations.push(violation("S1", format!("data center {id} changed its storage manager without a release")));
+            violations.push(violation(
+                SINGLE_STORAGE_MANAGER,
+                format!("data center {id} changed its storage manager without a release"),
+            ));
         }
     }
     violations
@@ -421,7 +488,7 @@ fn check_guest_reports(vm: VmId, before: Option<&Vm>, after: &Vm, violations: &m
         if permit != Some(epoch) {
             let holder = permit.map_or("none".to_owned(), |epoch| epoch.to_string());
             violations.push(violation(
-                "R2",
+                SINGLE_PERMIT,
                 format!("a report for epoch {epoch} of VM {vm} was accepted, but its permit is {holder}"),
             ));
         }
@@ -432,23 +499,24 @@ fn check_guest_reports(vm: VmId, before: Option<&Vm>, after: &Vm, violations: &m
 fn check_new_permit(vm: VmId, old: Option<Epoch>, new: Epoch, handed_over: bool, violations: &mut Vec<Violation>) {
     if let Some(old) = old {
         if !handed_over {
-            violations.push(violation("R2", format!("vm {vm} got epoch {new} while epoch {old} was not released")));
+            violations
+                .push(violation(SINGLE_PERMIT, format!("vm {vm} got epoch {new} while epoch {old} was not released")));
         }
         if old > new {
-            violations.push(violation("R2", format!("vm {vm} fell from epoch {old} to {new}")));
+            violations.push(violation(SINGLE_PERMIT, format!("vm {vm} fell from epoch {old} to {new}")));
         }
     }
 }
 
 /// R3: a guest fits its host at the time of placement.
 fn check_fit(after: &State, vm: VmId, host: HostId, violations: &mut Vec<Violation>) {
-    let Some(known) = after.vms.get(&vm) else { return };
-    let host_and_cluster = after.hosts.get(&host).zip(after.clusters.get(&known.cluster));
-    let is_within_limits = host_and_cluster.is_some_and(|(known, cluster)| {
-        scheduler::within_limits(known, &cluster.scheduling)
-            && after.guaranteed_mib_on(host) <= known.facts.capacity.memory_mib
+    let Some(entry) = after.vms.get(&vm) else { return };
+    let host_and_cluster = after.hosts.get(&host).zip(after.clusters.get(&entry.cluster));
+    let is_within_limits = host_and_cluster.is_some_and(|(entry, cluster)| {
+        scheduler::is_within_limits(entry, &cluster.scheduling)
+            && after.guaranteed_mib_on(host) <= entry.facts.capacity.memory_mib
     });
     if !is_within_limits {
-        violations.push(violation("R3", format!("vm {vm} was placed on host {host} beyond its capacity")));
+        violations.push(violation(NO_OVERALLOCATION, format!("vm {vm} was placed on host {host} beyond its capacity")));
     }
 }

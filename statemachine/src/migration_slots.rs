@@ -21,23 +21,23 @@ struct ClusterSlots {
 }
 
 impl<'a> MigrationSlots<'a> {
-    pub fn of(state: &'a State) -> MigrationSlots<'a> {
+    pub fn from_state(state: &'a State) -> MigrationSlots<'a> {
         let mut slots = MigrationSlots { state, by_host: BTreeMap::new(), by_cluster: BTreeMap::new() };
         for host in state.hosts.values().filter(|host| !host.is_witness()) {
             slots.by_cluster.entry(host.cluster).or_default().hosts += 1;
         }
-        for (_, migration) in state.all_moving() {
+        for (_, migration) in state.active_migrations() {
             slots.occupy(migration.from);
         }
         slots
     }
 
     /// Takes a slot for a migration out of `from`.
-    pub fn take(&mut self, from: HostId) -> Result<(), Rejection> {
+    pub fn try_acquire(&mut self, from: HostId) -> Result<(), Rejection> {
         let Some(host) = self.state.hosts.get(&from) else { return Ok(()) };
-        if self.by_host.get(&from).is_some_and(|used| *used >= Migration::MAX_OUT_OF_HOST) {
+        if self.by_host.get(&from).is_some_and(|used| *used >= Migration::MAX_OUTGOING_PER_HOST) {
             let place = format!("host {}", host.name);
-            return Err(Rejection::MigrationLimit { place, limit: Migration::MAX_OUT_OF_HOST });
+            return Err(Rejection::MigrationLimit { place, limit: Migration::MAX_OUTGOING_PER_HOST });
         }
         let cluster = self.by_cluster.entry(host.cluster).or_default();
         let limit = cluster.hosts.max(Migration::MAX_IN_CLUSTER);

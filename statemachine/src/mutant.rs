@@ -13,7 +13,7 @@ pub enum Mutant {
     /// A request is acknowledged when the leader has decided it, before a majority has stored it.
     AcknowledgeBeforeQuorum,
     /// A rejection is returned before the batches that it depends on are applied.
-    AnswerBeforeGround,
+    RejectBeforeApply,
     /// A decider starts from the currently applied state, without a barrier.
     DeciderWithoutBarrier,
     /// A snapshot installs one segment less than it names.
@@ -33,15 +33,15 @@ pub enum Mutant {
     /// The memory of guests that are placed but not up yet is not allocated.
     CapacityIgnoresPending,
     /// A late report about an ended epoch is accepted.
-    LateReportBelieved,
+    StaleReportAccepted,
     /// A guest runs on the target as soon as its state is loaded, before the log commits the migration.
     RunBeforeCommit,
     /// A guest that is paused for a migration resumes on the source without an abort.
-    GoOnWithoutAbort,
+    ResumeWithoutAbort,
     /// An unreachable host's guests restart elsewhere before its last lease has expired.
     FencedWithinLease,
     /// A fence device is trusted while a lease of its host may still be valid.
-    DeviceBelievedAtOnce,
+    DeviceTrustedWithinLease,
     /// The result of a storage attempt is accepted regardless of its token.
     TokenNotCompared,
     /// A host takes over a job while another may still be working on it.
@@ -63,26 +63,26 @@ pub enum Mutant {
     /// The target of a migration gets the filter of a NIC only at the commit, after it has created the tap.
     IncomingTapWithoutFilter,
     /// The target of a migration passes on frames for a guest that it has run before.
-    TargetPassesFramesOn,
+    TargetForwardsFrames,
     /// The target of a migration loads the security groups of a NIC only at the commit.
     IncomingTapWithoutPolicy,
 }
 
 impl Mutant {
     /// Those that the simulation of storage has to catch.
-    pub const OF_STORAGE: [Mutant; 3] =
+    pub const STORAGE_MUTANTS: [Mutant; 3] =
         [Mutant::TokenNotCompared, Mutant::TakeoverBeforeEvidence, Mutant::FencedVolumesReused];
 
     /// Those that the simulation of networks has to catch.
-    pub const OF_NETWORKS: [Mutant; 4] = [
+    pub const NETWORK_MUTANTS: [Mutant; 4] = [
         Mutant::AddressReleasedUnderGuest,
         Mutant::IncomingTapWithoutFilter,
-        Mutant::TargetPassesFramesOn,
+        Mutant::TargetForwardsFrames,
         Mutant::IncomingTapWithoutPolicy,
     ];
 
     /// Those that the failover scenarios of the simulation have to catch.
-    pub const OF_FAILOVER: [Mutant; 5] = [
+    pub const FAILOVER_MUTANTS: [Mutant; 5] = [
         Mutant::UnverifiedDeviceTrusted,
         Mutant::DuplicateDeviceAccepted,
         Mutant::WitnessSchedulable,
@@ -95,7 +95,7 @@ impl Mutant {
         Mutant::VoteNotSynced,
         Mutant::AppendNotSynced,
         Mutant::AcknowledgeBeforeQuorum,
-        Mutant::AnswerBeforeGround,
+        Mutant::RejectBeforeApply,
         Mutant::DeciderWithoutBarrier,
         Mutant::SegmentDroppedAtInstall,
         Mutant::EpochStartedTwice,
@@ -105,11 +105,11 @@ impl Mutant {
         Mutant::LeaseFromReceive,
         Mutant::HostIdReused,
         Mutant::CapacityIgnoresPending,
-        Mutant::LateReportBelieved,
+        Mutant::StaleReportAccepted,
         Mutant::RunBeforeCommit,
-        Mutant::GoOnWithoutAbort,
+        Mutant::ResumeWithoutAbort,
         Mutant::FencedWithinLease,
-        Mutant::DeviceBelievedAtOnce,
+        Mutant::DeviceTrustedWithinLease,
     ];
 }
 

@@ -6,12 +6,12 @@ use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
 /// The maximum length of a DNS label.
-pub const MAX: usize = 63;
+pub const MAX_NAME_LEN: usize = 63;
 /// The maximum length of a VM name in characters, as in oVirt.
-pub const VM_MAX: usize = 64;
+pub const MAX_VM_NAME_CHARS: usize = 64;
 
 /// Validates a host name by DNS rules, so it is case-insensitive.
-pub fn host(name: &str) -> Result<(), String> {
+pub fn check_host(name: &str) -> Result<(), String> {
     let is_edge_char = |character: char| character.is_ascii_alphanumeric();
     match is_valid_name(name, is_edge_char) {
         true => Ok(()),
@@ -20,7 +20,7 @@ pub fn host(name: &str) -> Result<(), String> {
 }
 
 /// Validates the id of a disk or NIC. The guest sees a disk's id as its serial number.
-pub fn device(name: &str) -> Result<(), String> {
+pub fn check_device(name: &str) -> Result<(), String> {
     let is_edge_char = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     match is_valid_name(name, is_edge_char) {
         true => Ok(()),
@@ -34,17 +34,17 @@ pub fn device(name: &str) -> Result<(), String> {
 }
 
 /// Validates the name of a network, which is one label of its DNS domain.
-pub fn network(name: &str) -> Result<(), String> {
+pub fn check_network(name: &str) -> Result<(), String> {
     let is_edge_char = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     match is_valid_name(name, is_edge_char) && !name.contains('.') {
         true => Ok(()),
-        false => Err(reasons::network_name_invalid(&MAX)),
+        false => Err(reasons::network_name_invalid(&MAX_NAME_LEN)),
     }
 }
 
 fn is_valid_name(name: &str, is_edge_char: impl Fn(char) -> bool) -> bool {
     let is_inner_char = |character: char| is_edge_char(character) || character == '-' || character == '.';
-    (1..=MAX).contains(&name.len())
+    (1..=MAX_NAME_LEN).contains(&name.len())
         && name.chars().all(is_inner_char)
         && name.starts_with(&is_edge_char)
         && name.ends_with(&is_edge_char)
@@ -58,9 +58,9 @@ fn error_with_suggestion(
 ) -> String {
     let sanitize =
         |character: char| if is_edge_char(map(character)) || character == '.' { map(character) } else { '-' };
-    let proposal: String = name.chars().take(MAX).map(sanitize).collect();
+    let proposal: String = name.chars().take(MAX_NAME_LEN).map(sanitize).collect();
     let proposal = proposal.trim_matches(|character: char| !is_edge_char(character));
-    let why = reasons::name_invalid(&MAX, &letters);
+    let why = reasons::name_invalid(&MAX_NAME_LEN, &letters);
     match proposal.is_empty() {
         true => why,
         false => format!("{why}; {}", reasons::name_suggestion(&proposal)),
@@ -69,13 +69,13 @@ fn error_with_suggestion(
 
 /// Validates a VM name by oVirt's rules: letters of any alphabet, digits, `.`, `_`, `+` and `-`. Returns the name in
 /// NFC, because `ü` is one code point on some keyboards and two on others.
-pub fn vm(name: &str) -> Result<String, String> {
-    let name = normal(name);
+pub fn normalize_vm(name: &str) -> Result<String, String> {
+    let name = to_nfc(name);
     let invalid_char = name.chars().find(|character| !is_letter(*character) && !"._+-".contains(*character));
     let has_letter_or_digit = name.chars().any(char::is_alphanumeric) && !name.starts_with(is_combining_mark);
     match invalid_char {
-        None if has_letter_or_digit && name.chars().count() <= VM_MAX => Ok(name),
-        None => Err(reasons::vm_name_invalid(&VM_MAX)),
+        None if has_letter_or_digit && name.chars().count() <= MAX_VM_NAME_CHARS => Ok(name),
+        None => Err(reasons::vm_name_invalid(&MAX_VM_NAME_CHARS)),
         Some(character) => Err(reasons::vm_name_character(&format!("{character:?}"))),
     }
 }
@@ -90,7 +90,7 @@ pub(crate) fn snapshot_argument(name: &dyn std::fmt::Display) -> String {
 }
 
 /// The normal form (NFC) in which VM names are stored and looked up.
-pub fn normal(name: &str) -> String {
+pub fn to_nfc(name: &str) -> String {
     name.nfc().collect()
 }
 
@@ -102,21 +102,27 @@ pub(crate) fn is_letter(character: char) -> bool {
 
 /// Invisible letters and marks, which would make two different names appear identical.
 fn is_invisible(character: char) -> bool {
-    matches!(
-        character,
-        '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{3164}'
-    ) || matches!(character, '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}' | '\u{e0100}'..='\u{e01ef}')
+    let is_grapheme_joiner = character == '\u{34f}';
+    let is_hangul_filler = matches!(character, '\u{115f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}');
+    let is_khmer_inherent_vowel = matches!(character, '\u{17b4}' | '\u{17b5}');
+    let is_mongolian_format_control = matches!(character, '\u{180b}'..='\u{180f}');
+    let is_variation_selector = matches!(character, '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}');
+    is_grapheme_joiner
+        || is_hangul_filler
+        || is_khmer_inherent_vowel
+        || is_mongolian_format_control
+        || is_variation_selector
 }
 
 /// Derives a guest hostname from a VM name: `_` and `+` become `-`. `None` if the result is invalid, such as for
 /// non-ASCII names.
-pub fn guest_host(vm: &str) -> Option<String> {
+pub fn guest_hostname(vm: &str) -> Option<String> {
     let host = vm.replace(['_', '+'], "-");
     Seed::check_host_name(&host).is_ok().then_some(host)
 }
 
 /// `VM web1`, or `VMs a, b, c and 4 more`. `None` if there are none.
-pub(crate) fn vm_list<'a>(vms: impl Iterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn format_vm_list<'a>(vms: impl Iterator<Item = &'a str>) -> Option<String> {
     const MAX_SHOWN: usize = 3;
     let names: std::collections::BTreeSet<&str> = vms.collect();
     let shown_names = names.iter().copied().take(MAX_SHOWN).collect::<Vec<_>>().join(", ");
@@ -135,31 +141,31 @@ mod tests {
     #[test]
     fn host_names_follow_dns_rules() {
         for name in ["h1", "HV01", "Kvm-1.example.org", "7"] {
-            assert_eq!(host(name), Ok(()), "{name}");
+            assert_eq!(check_host(name), Ok(()), "{name}");
         }
         for (name, proposal) in [("KVM_01", "`KVM-01`"), ("-a", "`a`"), ("rack 1/b", "`rack-1-b`"), ("büro", "`b-ro`")]
         {
-            let why = host(name).unwrap_err();
+            let why = check_host(name).unwrap_err();
             assert!(why.contains(proposal), "{name}: {why}");
         }
         for name in ["", "_", &"a".repeat(64)] {
-            assert!(host(name).is_err(), "{name}");
+            assert!(check_host(name).is_err(), "{name}");
         }
     }
 
     #[test]
     fn device_ids_are_lowercase() {
-        assert_eq!(device("root.1-a"), Ok(()));
-        assert!(device("Root_1").unwrap_err().contains("`root-1`"));
+        assert_eq!(check_device("root.1-a"), Ok(()));
+        assert!(check_device("Root_1").unwrap_err().contains("`root-1`"));
     }
 
     #[test]
     fn vm_names_follow_ovirt_rules() {
         for name in ["web1", "Web_01", "웹서버-1", "büro.db+2", "10.0.0.5", "a..b", "हिन्दी", "-x", &"웹".repeat(64)]
         {
-            assert_eq!(vm(name).as_deref(), Ok(name));
+            assert_eq!(normalize_vm(name).as_deref(), Ok(name));
         }
-        assert_eq!(vm("bu\u{308}ro").as_deref(), Ok("büro"), "equivalent spellings are normalized");
+        assert_eq!(normalize_vm("bu\u{308}ro").as_deref(), Ok("büro"), "equivalent spellings are normalized");
         for name in [
             "",
             ".",
@@ -175,7 +181,7 @@ mod tests {
             "\u{3164}",
             &"a".repeat(65),
         ] {
-            assert!(vm(name).is_err(), "{name:?}");
+            assert!(normalize_vm(name).is_err(), "{name:?}");
         }
     }
 
@@ -184,10 +190,10 @@ mod tests {
         for (name, host) in
             [("web1", Some("web1")), ("Web_01", Some("Web-01")), ("db+2.example.org", Some("db-2.example.org"))]
         {
-            assert_eq!(guest_host(name).as_deref(), host);
+            assert_eq!(guest_hostname(name).as_deref(), host);
         }
         for name in ["10.0.0.5", "a..b", "웹서버-1", "büro.db+2", "_a"] {
-            assert_eq!(guest_host(name), None, "{name}");
+            assert_eq!(guest_hostname(name), None, "{name}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::fencing;
 use crate::ids::{AffinityGroupId, HostId, Seq, VmId};
 use crate::scheduler;
 use crate::state::{
-    AdministrativeState, Affinity, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State, Vm,
+    AdministrativeState, Affinity, Desired, Liveness, PowerOperation, PowerOutcome, RestartBackoff, State, Vm,
 };
 use crate::storage::{background_tasks, disks_of};
 use crate::{upgrade, view};
@@ -21,7 +21,7 @@ const POWER_RETRY_MAX_MS: u64 = 60_000;
 const POWER_RETRY_MAX_DOUBLINGS: u32 = 6;
 
 /// Commands that are due when `leader` leads.
-pub fn due(state: &State, leader: HostId) -> Vec<Command> {
+pub fn pending_commands(state: &State, leader: HostId) -> Vec<Command> {
     let mut commands = site_commands(state, leader);
     commands.extend(placements(state));
     commands
@@ -29,7 +29,7 @@ pub fn due(state: &State, leader: HostId) -> Vec<Command> {
 
 /// The due commands that place no VM, and so wait for no preflight check.
 pub fn site_commands(state: &State, leader: HostId) -> Vec<Command> {
-    let activation = feature_level(state).into_iter();
+    let activation = feature_level_activation(state).into_iter();
     // The others would be rejected, and then wait for their backoff.
     if state.feature_level() < MIN_FEATURE_LEVEL {
         return activation.collect();
@@ -38,20 +38,21 @@ pub fn site_commands(state: &State, leader: HostId) -> Vec<Command> {
         .chain(leader_change(state, leader))
         .chain(power_commands(state))
         .chain(state.next_api_holder(leader).map(|host| InboundCommand::ApiAssign { host }.into()))
-        .chain(upgrade::next(state, leader).map(|host| Command::HostUpgrade { host }))
+        .chain(upgrade::next_host(state, leader).map(|host| Command::HostUpgrade { host }))
         .chain(spm_grants(state, leader))
         .collect()
 }
 
 /// Power orders for unreachable hosts that must be powered off, or on again.
 fn power_commands(state: &State) -> impl Iterator<Item = Command> {
-    let due_orders = state.losses.iter().filter_map(|(host, _)| Some((*host, fencing::power_due(state, *host)?)));
-    due_orders.map(|(host, (action, proxy))| Command::HostPower { host, action, by: Some(proxy) })
+    let due_actions =
+        state.lost_hosts.iter().filter_map(|(host, _)| Some((*host, fencing::next_power_action(state, *host)?)));
+    due_actions.map(|(host, (action, proxy))| Command::HostPower { host, action, proxy_host: Some(proxy) })
 }
 
 /// Activates the highest level that the leader and every reachable host support. A host that is off to save power
 /// counts too, because it could not return otherwise.
-fn feature_level(state: &State) -> Option<Command> {
+fn feature_level_activation(state: &State) -> Option<Command> {
     let counted_hosts =
         state.hosts.iter().filter(|(id, host)| limits_feature_level(state, host) || state.is_saving_power(**id));
     let common_level = counted_hosts.map(|(_, host)| host.facts.feature_level).min()?;
@@ -71,7 +72,7 @@ pub fn placements(state: &State) -> impl Iterator<Item = Command> {
     let mut waiting: Vec<VmId> = state
         .vms
         .iter()
-        .filter(|(id, vm)| vm.waits() && !state.waits_for_storage(**id, vm))
+        .filter(|(id, vm)| vm.awaits_placement() && !state.waits_for_storage(**id, vm))
         .map(|(id, _)| *id)
         .collect();
     let groups = if waiting.len() > 1 { hard_affinity_groups(state) } else { BTreeMap::new() };
@@ -84,8 +85,8 @@ pub fn placements(state: &State) -> impl Iterator<Item = Command> {
 pub fn start_commands(state: &State, id: VmId, vm: &Vm) -> Vec<Command> {
     let mut commands = vec![Command::VmPlace { vm: id }];
     if state.job_of_vm(id, vm).is_none() {
-        commands.extend(state.needs_stateless_reset(id).then(|| StorageCommand::PoolRefresh { vm: id }.into()));
-        let unsettled_disks = disks_of(&vm.spec).filter(|disk| state.has_unsettled_header(*disk));
+        commands.extend(state.needs_stateless_reset(id).then(|| StorageCommand::PoolResetVm { vm: id }.into()));
+        let unsettled_disks = disks_of(&vm.spec).filter(|disk| state.has_stale_header_risk(*disk));
         commands.extend(unsettled_disks.map(|disk| Command::from(StorageCommand::DiskMerge { disk })));
     }
     commands
@@ -99,20 +100,20 @@ fn hard_affinity_groups(state: &State) -> BTreeMap<VmId, AffinityGroupId> {
 
 /// The delay before the first attempt of a command: the restart backoff of a guest, or the retry delay of a fence
 /// device.
-pub fn wait_ms(state: &State, command: &Command) -> u64 {
+pub fn retry_delay_ms(state: &State, command: &Command) -> u64 {
     match command {
-        Command::VmPlace { vm } => state.setbacks.get(vm).map_or(0, RestartBackoff::wait_ms),
-        Command::HostPower { host, .. } => state.power_orders.get(host).map_or(0, power_wait_ms),
-        Command::Storage(command) => background_tasks::wait_ms(state, command),
+        Command::VmPlace { vm } => state.restart_backoffs.get(vm).map_or(0, RestartBackoff::delay_ms),
+        Command::HostPower { host, .. } => state.power_orders.get(host).map_or(0, power_retry_delay_ms),
+        Command::Storage(command) => background_tasks::retry_delay_ms(state, command),
         _ => 0,
     }
 }
 
 /// A failing fence device is retried with exponential backoff.
-fn power_wait_ms(order: &PowerOrder) -> u64 {
-    match order.outcome {
+fn power_retry_delay_ms(request: &PowerOperation) -> u64 {
+    match request.outcome {
         Some(PowerOutcome::Failed(_)) => {
-            (POWER_RETRY_MIN_MS << order.failed_before.min(POWER_RETRY_MAX_DOUBLINGS)).min(POWER_RETRY_MAX_MS)
+            (POWER_RETRY_MIN_MS << request.previous_failures.min(POWER_RETRY_MAX_DOUBLINGS)).min(POWER_RETRY_MAX_MS)
         }
         _ => 0,
     }
@@ -131,31 +132,40 @@ pub fn evacuations(state: &State) -> impl Iterator<Item = Command> {
     let movable = state.vms.iter().filter(move |(vm, stored_vm)| {
         stored_vm.desired == Desired::Running
             && stored_vm.permit.is_some_and(|permit| is_evacuating(&permit.host))
-            && evacuation::departure(state, **vm, stored_vm) == EvacuationAction::Moves
+            && evacuation::evacuation_action(state, **vm, stored_vm) == EvacuationAction::Migrate
     });
     movable.map(|(vm, _)| Command::VmMigrate { vm: *vm, host: None })
 }
 
 /// Failback migrations to the hosts from which guests were evacuated. Submitted like [`evacuations`].
-pub fn returns(state: &State) -> impl Iterator<Item = Command> {
+pub fn failback_migrations(state: &State) -> impl Iterator<Item = Command> {
     let is_active_again = |host: &HostId| {
         let host = state.hosts.get(host);
         host.is_some_and(|host| host.administrative == AdministrativeState::Active && host.liveness == Liveness::Alive)
     };
-    let recalled =
-        state.evacuees.iter().filter(move |(_, evacuee)| evacuee.is_called && is_active_again(&evacuee.from));
-    let movable = recalled.filter(|(vm, _)| {
+    let failing_back = state
+        .evacuees
+        .iter()
+        .filter(move |(_, evacuee)| evacuee.is_failback_requested && is_active_again(&evacuee.from));
+    let movable = failing_back.filter(|(vm, _)| {
         let stored_vm =
             state.vms.get(vm).filter(|stored_vm| stored_vm.desired == Desired::Running && stored_vm.permit.is_some());
-        stored_vm.is_some_and(|stored_vm| evacuation::departure(state, **vm, stored_vm) == EvacuationAction::Moves)
+        stored_vm
+            .is_some_and(|stored_vm| evacuation::evacuation_action(state, **vm, stored_vm) == EvacuationAction::Migrate)
     });
     movable.map(|(vm, evacuee)| Command::VmMigrate { vm: *vm, host: Some(evacuee.from) })
 }
 
 /// At most one migration per cluster that improves placement, among the guests that `may` allows to migrate now.
-pub fn improvements(state: &State, seq: Seq, may_migrate: impl Fn(VmId) -> bool) -> impl Iterator<Item = Command> {
-    let moves =
-        state.clusters.iter().filter_map(move |(cluster, _)| scheduler::next_move(state, *cluster, &may_migrate, seq));
+pub fn rebalancing_migrations(
+    state: &State,
+    seq: Seq,
+    may_migrate: impl Fn(VmId) -> bool,
+) -> impl Iterator<Item = Command> {
+    let moves = state
+        .clusters
+        .iter()
+        .filter_map(move |(cluster, _)| scheduler::next_migration(state, *cluster, &may_migrate, seq));
     moves.map(|(vm, host)| Command::VmMigrate { vm, host })
 }
 
@@ -166,10 +176,10 @@ fn spm_grants(state: &State, leader: HostId) -> impl Iterator<Item = Command> {
     without_spm.filter_map(move |(data_center, _)| {
         let is_in_data_center = |cluster| state.clusters.get(cluster).is_some_and(|it| it.data_center == *data_center);
         let candidates =
-            state.hosts.iter().filter(|(_, host)| is_in_data_center(&host.cluster) && view::may_be_spm(host));
+            state.hosts.iter().filter(|(_, host)| is_in_data_center(&host.cluster) && view::is_spm_eligible(host));
         let candidates = candidates.filter(|(id, _)| state.required_storage_problem(**id).is_none());
         // A host that shuts down would release the role at once.
-        let candidates = candidates.filter(|(id, _)| !state.shutdowns.contains(id));
+        let candidates = candidates.filter(|(id, _)| !state.host_shutdowns.contains(id));
         let best = candidates.max_by_key(|(id, host)| (**id == leader, host.spm_priority, Reverse(**id)));
         best.map(|(host, _)| Command::SpmGrant { data_center: *data_center, host: *host })
     })

@@ -9,7 +9,7 @@ use crate::collect::CollectMap;
 use crate::ids::{ClusterId, DiskId, VmId};
 use crate::project::{OwnedObject, ProjectId};
 use crate::state::{State, Vm, VmSpec};
-use crate::storage::{JobStep, Snapshot, SnapshotKind, Source, StepEffect, VolumeId, own_disks_of};
+use crate::storage::{JobStep, Snapshot, SnapshotKind, Source, StepEffect, VolumeId, exclusive_disks_of};
 
 /// The limits of a cluster. An absent one is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -31,35 +31,37 @@ pub struct QuotaUsage {
 
 /// What storage jobs will add when they end. It counts at once, or concurrent requests could all claim the same space.
 #[derive(Default)]
-struct Pending<'a> {
+struct PendingUsage<'a> {
     disk_bytes: BTreeMap<DiskId, u64>,
     snapshot_bytes: BTreeMap<VmId, u64>,
     restored_specs: BTreeMap<VmId, &'a VmSpec>,
 }
 
-impl<'a> Pending<'a> {
-    fn of(state: &'a State) -> Pending<'a> {
-        let mut pending = Pending::default();
+impl<'a> PendingUsage<'a> {
+    fn from_jobs(state: &'a State) -> PendingUsage<'a> {
+        let mut pending = PendingUsage::default();
         for (job, step) in state.jobs.values().flat_map(|job| job.steps.iter().map(move |step| (job, step))) {
-            let JobStep::Make { volumes, then } = step else { continue };
+            let JobStep::CreateVolumes { volumes, effect } = step else { continue };
             for volume in volumes.iter().filter(|volume| volume.source != Source::Memory) {
                 let bytes = pending.disk_bytes.entry(volume.disk).or_default();
                 *bytes = volume.bytes.max(*bytes);
             }
             let Some(vm) = job.vm else { continue };
             // The reservation of its schedule covers a scheduled snapshot.
-            if matches!(then, StepEffect::Snapshot { kind: SnapshotKind::Manual, .. }) {
+            if matches!(effect, StepEffect::Snapshot { kind: SnapshotKind::Manual, .. }) {
                 pending.snapshot_bytes.insert(vm, volumes.iter().map(|volume| volume.bytes).sum());
             }
             // A live restore keeps the disks that it overwrites as a snapshot.
-            if *then == StepEffect::Start {
-                pending.snapshot_bytes.insert(vm, volumes.iter().map(|new| top_bytes(state, new.disk)).sum());
+            if *effect == StepEffect::Start {
+                pending
+                    .snapshot_bytes
+                    .insert(vm, volumes.iter().map(|new_volume| top_bytes(state, new_volume.disk)).sum());
             }
-            if let StepEffect::Restore { snapshot, preview, .. } = then {
+            if let StepEffect::Restore { snapshot, preview, .. } = effect {
                 pending.restored_specs.extend(state.snapshots.get(&(vm, *snapshot)).map(|it| (vm, &*it.spec)));
                 // A preview keeps the current disks as a snapshot.
                 let preview_disks =
-                    state.vms.get(&vm).filter(|_| *preview).map(|stored_vm| own_disks_of(&stored_vm.spec));
+                    state.vms.get(&vm).filter(|_| *preview).map(|stored_vm| exclusive_disks_of(&stored_vm.spec));
                 pending
                     .snapshot_bytes
                     .insert(vm, preview_disks.into_iter().flatten().map(|disk| top_bytes(state, disk)).sum());
@@ -68,7 +70,7 @@ impl<'a> Pending<'a> {
         pending
     }
 
-    fn size(&self, state: &State, disk: DiskId) -> u64 {
+    fn disk_size_bytes(&self, state: &State, disk: DiskId) -> u64 {
         top_bytes(state, disk).max(self.disk_bytes.get(&disk).copied().unwrap_or(0))
     }
 }
@@ -82,7 +84,7 @@ fn top_bytes(state: &State, disk: DiskId) -> u64 {
 }
 
 /// A schedule reserves the space of the snapshots that it keeps, so that the quota never has to reject one.
-fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u64 {
+fn snapshot_bytes(state: &State, pending: &PendingUsage<'_>, id: VmId, vm: &Vm) -> u64 {
     let size = |snapshot: &Snapshot| snapshot.all_volumes().map(|volume| volume_bytes(state, volume)).sum::<u64>();
     let (mut manual_bytes, mut scheduled_sizes) = (pending.snapshot_bytes.get(&id).copied().unwrap_or(0), Vec::new());
     for (_, snapshot) in state.snapshots_of(id) {
@@ -95,7 +97,8 @@ fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u6
     }
     let existing_bytes: u64 = scheduled_sizes.iter().sum();
     let Some(schedule) = state.snapshot_schedules.get(&id) else { return manual_bytes + existing_bytes };
-    let disk_bytes = |spec: &VmSpec| own_disks_of(spec).map(|disk| pending.size(state, disk)).sum::<u64>();
+    let disk_bytes =
+        |spec: &VmSpec| exclusive_disks_of(spec).map(|disk| pending.disk_size_bytes(state, disk)).sum::<u64>();
     let next_snapshot_bytes =
         disk_bytes(&vm.spec).max(pending.restored_specs.get(&id).map_or(0, |spec| disk_bytes(spec)));
     // An existing snapshot may be larger than the next ones, and stays until they have replaced it.
@@ -115,7 +118,7 @@ fn add_missing_pool_vms(state: &State, usage_by_project: &mut BTreeMap<ProjectId
         };
         let Some(spec) = state.templates.get(&pool.template).map(|template| &template.spec) else { continue };
         let missing = u64::from(pool.size).saturating_sub(members.get(name.as_str()).copied().unwrap_or(0));
-        let bytes: u64 = own_disks_of(spec).map(|disk| top_bytes(state, disk)).sum();
+        let bytes: u64 = exclusive_disks_of(spec).map(|disk| top_bytes(state, disk)).sum();
         usage.vcpus += missing * u64::from(spec.vcpus);
         usage.memory_mib += missing * spec.memory_mib;
         usage.storage_bytes = usage.storage_bytes.saturating_add(missing.saturating_mul(bytes));
@@ -140,7 +143,7 @@ fn usage_of_projects(state: &State, projects: BTreeSet<ProjectId>) -> BTreeMap<P
     if usage_by_project.is_empty() {
         return usage_by_project;
     }
-    let pending = Pending::of(state);
+    let pending = PendingUsage::from_jobs(state);
     let has_built_in = projects.iter().any(|project| !state.projects.contains(project));
     let owned_by_clusters =
         state.vms.iter().take_while(|_| has_built_in).filter(|(id, _)| !state.owners.contains(&OwnedObject::Vm(**id)));
@@ -167,7 +170,7 @@ fn usage_of_projects(state: &State, projects: BTreeSet<ProjectId>) -> BTreeMap<P
     });
     for (project, disk) in owned_by_clusters.chain(owned_by_projects).filter(|(_, disk)| !state.is_drill_disk(**disk)) {
         if let Some(usage) = usage_by_project.get_mut(&project) {
-            usage.storage_bytes = usage.storage_bytes.saturating_add(pending.size(state, *disk));
+            usage.storage_bytes = usage.storage_bytes.saturating_add(pending.disk_size_bytes(state, *disk));
         }
     }
     usage_by_project

@@ -102,12 +102,12 @@ impl Redact for Arc<VmSpec> {
 
 impl Redact for FirstBoot {
     fn redact(&mut self) {
-        mask(GuestDocument::among(Some(self), None));
+        mask(GuestDocument::collect_mut(Some(self), None));
     }
 }
 
 pub(crate) fn mask_unattend(unattend: &mut String) {
-    mask(GuestDocument::among(None, Some(unattend)));
+    mask(GuestDocument::collect_mut(None, Some(unattend)));
 }
 
 fn mask(documents: Vec<(GuestDocument, &mut String)>) {

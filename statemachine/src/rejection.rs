@@ -46,7 +46,7 @@ pub enum Rejection {
     NotFound { noun: EntityKind, name: String },
     #[error("{} {name} already exists; choose another name", .noun.label())]
     NameTaken { noun: EntityKind, name: String },
-    #[error("{field} {} invalid: {why}", verb_for(.field))]
+    #[error("{field} {} invalid: {why}", is_or_are(.field))]
     Invalid { field: String, why: String },
     #[error("the token was rejected: {fault}; create a new one with `quorate token create`")]
     TokenRefused { fault: TokenFault },
@@ -125,7 +125,7 @@ pub enum RejectionClass {
 }
 
 /// The verb that agrees with a field name. Plurals end in `s`, but so do "address", "disk bus" and others.
-fn verb_for(field: &str) -> &'static str {
+fn is_or_are(field: &str) -> &'static str {
     let is_plural =
         field.ends_with('s') && !["ss", "status", " os", "bus", "nfs"].iter().any(|end| field.ends_with(*end));
     if is_plural { "are" } else { "is" }

@@ -23,7 +23,7 @@ pub(crate) enum Resource {
 /// `usb_devices`.
 pub fn pending_reasons(state: &State, id: VmId, vm: &Vm) -> BTreeMap<String, String> {
     let reason = |(field, resource): (&str, Resource)| {
-        let why = grow(state, id, vm, state.held_spec(&id, vm)?, resource)?.err();
+        let why = grow(state, id, vm, state.active_or_suspended_spec(&id, vm)?, resource)?.err();
         let why = match why {
             None => reasons::RESIZE_POSSIBLE.to_owned(),
             Some(why) if why == reasons::RESIZE_DECREASE && state.is_resizing(id) => {
@@ -33,8 +33,10 @@ pub fn pending_reasons(state: &State, id: VmId, vm: &Vm) -> BTreeMap<String, Str
         };
         Some((field.to_owned(), why))
     };
-    let usb_reason =
-        state.held_spec(&id, vm).filter(|held_spec| held_spec.usb_devices != vm.spec.usb_devices).map(|held_spec| {
+    let usb_reason = state
+        .active_or_suspended_spec(&id, vm)
+        .filter(|held_spec| held_spec.usb_devices != vm.spec.usb_devices)
+        .map(|held_spec| {
             let why = match held_spec.machine.is_version_3() {
                 true => check_guest_state(state, id, vm).err().unwrap_or(reasons::RESIZE_POSSIBLE),
                 false => reasons::RESIZE_MACHINE_TYPE,
@@ -53,18 +55,18 @@ pub fn pending_reasons(state: &State, id: VmId, vm: &Vm) -> BTreeMap<String, Str
 /// A definition below an unconfirmed booking cancels it, but only the host knows how much the guest already has. A
 /// resize that completes after its cancellation is booked again.
 pub fn corrected_size(state: &State, id: VmId, vm: &Vm, reported: &str) -> Option<(u32, u64)> {
-    fn corrected<T: Ord + Copy>(present: T, booked: T, defined: T, may_cancel: bool) -> T {
-        if may_cancel && defined < booked { present } else { present.max(booked) }
+    fn corrected<T: Ord + Copy>(present: T, allocated: T, defined: T, may_cancel: bool) -> T {
+        if may_cancel && defined < allocated { present } else { present.max(allocated) }
     }
-    let ((vcpus, memory_mib), booked) = (VmSpec::parse_size_id(reported)?, vm.granted_spec.as_deref()?);
+    let ((vcpus, memory_mib), granted) = (VmSpec::parse_size_id(reported)?, vm.granted_spec.as_deref()?);
     let may_cancel = state.is_resizing(id);
-    let vcpus = corrected(vcpus, booked.vcpus, vm.spec.vcpus, may_cancel).max(booked.start_vcpus());
+    let vcpus = corrected(vcpus, granted.vcpus, vm.spec.vcpus, may_cancel).max(granted.start_vcpus());
     let memory_mib =
-        corrected(memory_mib, booked.memory_mib, vm.spec.memory_mib, may_cancel).max(booked.start_memory_mib());
-    if (vcpus, memory_mib) == (booked.vcpus, booked.memory_mib) || check_guest_state(state, id, vm).is_err() {
+        corrected(memory_mib, granted.memory_mib, vm.spec.memory_mib, may_cancel).max(granted.start_memory_mib());
+    if (vcpus, memory_mib) == (granted.vcpus, granted.memory_mib) || check_guest_state(state, id, vm).is_err() {
         return None;
     }
-    let resized = booked.resized_to(vcpus, memory_mib);
+    let resized = granted.resized_to(vcpus, memory_mib);
     (resized.has_valid_hotplugged() && resized.topology().vcpus() == Some(vcpus)).then_some((vcpus, memory_mib))
 }
 
@@ -141,14 +143,14 @@ fn check_blocker(blocker: Option<HotplugBlocker>) -> Result<(), &'static str> {
 /// A migration has booked the current size on its target, and a snapshot has a volume of that size.
 fn check_guest_state(state: &State, id: VmId, vm: &Vm) -> Result<(), &'static str> {
     let saves_memory = |step: &JobStep| match step {
-        JobStep::Make { volumes, .. } => volumes.iter().any(|volume| volume.source == Source::Memory),
+        JobStep::CreateVolumes { volumes, .. } => volumes.iter().any(|volume| volume.source == Source::Memory),
         _ => false,
     };
     if state.suspensions.contains(&id) {
         Err(reasons::RESIZE_SUSPENDED)
     } else if vm.desired != Desired::Running {
         Err(reasons::RESIZE_POWERING_DOWN)
-    } else if state.moving(id).is_some() {
+    } else if state.active_migration(id).is_some() {
         Err(reasons::RESIZE_DURING_MIGRATION)
     } else if state.jobs.values().any(|job| job.vm == Some(id) && job.steps.iter().any(saves_memory)) {
         Err(reasons::RESIZE_DURING_SNAPSHOT)
@@ -161,14 +163,14 @@ impl State {
     /// Whether the log has booked vCPUs or memory that the host has not reported as added.
     pub fn is_resizing(&self, vm: VmId) -> bool {
         let id = self.vms.get(&vm).and_then(|stored_vm| stored_vm.granted_spec.as_ref()?.resize_id());
-        id.zip(self.plugs.get(&vm)).is_some_and(|(id, plugs)| plugs.coming.contains(&id))
+        id.zip(self.hotplugs.get(&vm)).is_some_and(|(id, plugs)| plugs.plugging.contains(&id))
             // A resumed guest has only the report.
-            || self.refused_resize(vm).is_some()
+            || self.rejected_resize_id(vm).is_some()
     }
 
     /// The ID of the booked resize, if its last attempt failed.
-    pub(crate) fn refused_resize(&self, vm: VmId) -> Option<String> {
+    pub(crate) fn rejected_resize_id(&self, vm: VmId) -> Option<String> {
         let id = self.vms.get(&vm)?.granted_spec.as_ref()?.resize_id()?;
-        matches!(self.plugs.get(&vm)?.reported.get(&id)?, DeviceReport::NotPlugged(_)).then_some(id)
+        matches!(self.hotplugs.get(&vm)?.reported.get(&id)?, DeviceReport::NotPlugged(_)).then_some(id)
     }
 }

@@ -111,11 +111,11 @@ pub fn vm_status(state: &State, id: VmId, vm: &Vm) -> VmStatus {
 /// Whether the host is responding, and is not shutting down or being powered off to save power.
 pub fn is_up(state: &State, id: HostId) -> bool {
     state.hosts.get(&id).is_some_and(|host| host.liveness == Liveness::Alive)
-        && !state.shutdowns.contains(&id)
+        && !state.host_shutdowns.contains(&id)
         && state.power_saving_phase(id) != Some(PowerSavingPhase::Off)
 }
 
-pub fn may_be_spm(host: &Host) -> bool {
+pub fn is_spm_eligible(host: &Host) -> bool {
     let has_storage = !host.is_witness() || mutant::is_on(Mutant::WitnessManagesStorage);
     host_status(host) == HostStatus::Up && host.spm_priority >= 0 && has_storage
 }

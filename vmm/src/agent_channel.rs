@@ -35,7 +35,7 @@ pub const TO_GUEST_BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum AgentChannelError {
     #[error("the guest agent is in use by another client; retry when it has disconnected")]
-    Taken,
+    AlreadyAttached,
     #[error("cannot create an eventfd for the guest agent channel")]
     EventFd(#[source] io::Error),
 }
@@ -109,7 +109,7 @@ impl AgentChannel {
         let mut state = locked(&self.state);
         if state.client.is_some() {
             state.counters.clients_refused += 1;
-            return Err(AgentChannelError::Taken);
+            return Err(AgentChannelError::AlreadyAttached);
         }
         state.last_id += 1;
         state.counters.clients += 1;
@@ -121,7 +121,7 @@ impl AgentChannel {
     }
 
     /// Whether a process in the guest has the port open.
-    pub fn guest_open(&self) -> bool {
+    pub fn is_guest_open(&self) -> bool {
         locked(&self.state).guest_open
     }
 
@@ -155,7 +155,7 @@ impl AgentChannel {
 
 impl AgentChannelState {
     /// The current client, if the device has acknowledged it.
-    fn served(&self) -> Option<&Arc<Connection>> {
+    fn acknowledged_client(&self) -> Option<&Arc<Connection>> {
         self.client.as_ref().filter(|client| Some(client.id) == self.acknowledged)
     }
 }
@@ -163,7 +163,7 @@ impl AgentChannelState {
 impl ConsoleSink for AgentChannel {
     fn write(&self, bytes: &[u8]) {
         let mut state = locked(&self.state);
-        let Some(client) = state.served() else {
+        let Some(client) = state.acknowledged_client() else {
             state.counters.bytes_discarded += bytes.len() as u64;
             return;
         };
@@ -172,16 +172,18 @@ impl ConsoleSink for AgentChannel {
         state.counters.bytes_out += bytes.len() as u64;
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         let state = locked(&self.state);
-        state.served().is_none_or(|client| locked(&client.buffers).to_client.len() < TO_CLIENT_BUFFER_BYTES)
+        state
+            .acknowledged_client()
+            .is_none_or(|client| locked(&client.buffers).to_client.len() < TO_CLIENT_BUFFER_BYTES)
     }
 }
 
 impl ConsoleSource for AgentChannel {
     fn read(&self, buffer: &mut [u8]) -> usize {
         let mut state = locked(&self.state);
-        let Some(client) = state.served().filter(|_| state.guest_open) else {
+        let Some(client) = state.acknowledged_client().filter(|_| state.guest_open) else {
             return 0;
         };
         let read_bytes = take_into(&mut locked(&client.buffers).to_guest, buffer);
@@ -192,7 +194,7 @@ impl ConsoleSource for AgentChannel {
         read_bytes
     }
 
-    fn ready(&self) -> &Arc<EventNotifier> {
+    fn notifier(&self) -> &Arc<EventNotifier> {
         &self.device_notifier
     }
 }
@@ -228,7 +230,7 @@ impl AgentClient {
     }
 
     /// Number of bytes that [`send`](Self::send) currently accepts.
-    pub fn room(&self) -> usize {
+    pub fn free_bytes(&self) -> usize {
         TO_GUEST_BUFFER_BYTES.saturating_sub(locked(&self.connection.buffers).to_guest.len())
     }
 
@@ -242,8 +244,8 @@ impl AgentClient {
         part.len()
     }
 
-    /// Becomes readable when the result of [`read`](Self::read) or [`room`](Self::room) may have changed.
-    pub fn ready(&self) -> &EventNotifier {
+    /// Becomes readable when the result of [`read`](Self::read) or [`free_bytes`](Self::room) may have changed.
+    pub fn notifier(&self) -> &EventNotifier {
         &self.connection.notifier
     }
 }
@@ -259,33 +261,33 @@ impl Drop for AgentClient {
 
 /// Why a client's connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AgentEnd {
-    HungUp,
+pub enum AgentDisconnect {
+    ClientClosed,
     GuestClosed,
 }
 
 /// Copies between a client and its socket until one end closes. `received` was read together with the attach request.
 /// Blocks, so run it on a dedicated thread.
-pub fn serve_client(client: &AgentClient, mut stream: UnixStream, received: Vec<u8>) -> io::Result<AgentEnd> {
+pub fn serve_client(client: &AgentClient, mut stream: UnixStream, received: Vec<u8>) -> io::Result<AgentDisconnect> {
     stream.set_nonblocking(true)?;
-    let (mut unsent, mut undelivered) = (VecDeque::new(), VecDeque::from(received));
+    let (mut pending_to_client, mut pending_to_guest) = (VecDeque::new(), VecDeque::from(received));
     let mut buffer = [0u8; 4096];
     loop {
         // Clear before checking the buffers, so that later changes notify again.
-        client.ready().clear();
-        deliver(client, &mut undelivered);
-        if unsent.is_empty() {
+        client.notifier().clear();
+        deliver(client, &mut pending_to_guest);
+        if pending_to_client.is_empty() {
             match client.read(&mut buffer) {
-                AgentRead::Bytes(count) => unsent.extend(&buffer[..count]),
+                AgentRead::Bytes(count) => pending_to_client.extend(&buffer[..count]),
                 AgentRead::Empty => {}
-                AgentRead::Ended => return Ok(AgentEnd::GuestClosed),
+                AgentRead::Ended => return Ok(AgentDisconnect::GuestClosed),
             }
         }
-        if !unsent.is_empty() {
-            match stream.write(unsent.make_contiguous()) {
-                Ok(0) => return Ok(AgentEnd::HungUp),
+        if !pending_to_client.is_empty() {
+            match stream.write(pending_to_client.make_contiguous()) {
+                Ok(0) => return Ok(AgentDisconnect::ClientClosed),
                 Ok(count) => {
-                    unsent.drain(..count);
+                    pending_to_client.drain(..count);
                     continue;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
@@ -295,27 +297,27 @@ pub fn serve_client(client: &AgentClient, mut stream: UnixStream, received: Vec<
         }
         let mut interest = PollFlags::empty();
         // Backpressure: input that the guest does not consume stays in the socket.
-        interest.set(PollFlags::POLLIN, undelivered.is_empty() && client.room() > 0);
-        interest.set(PollFlags::POLLOUT, !unsent.is_empty());
-        let ready_events = wait_for(client.ready(), &stream, interest)?;
+        interest.set(PollFlags::POLLIN, pending_to_guest.is_empty() && client.free_bytes() > 0);
+        interest.set(PollFlags::POLLOUT, !pending_to_client.is_empty());
+        let ready_events = wait_for(client.notifier(), &stream, interest)?;
         if ready_events.contains(PollFlags::POLLIN) {
             match stream.read(&mut buffer) {
-                Ok(0) => return Ok(AgentEnd::HungUp),
-                Ok(count) => undelivered.extend(&buffer[..count]),
+                Ok(0) => return Ok(AgentDisconnect::ClientClosed),
+                Ok(count) => pending_to_guest.extend(&buffer[..count]),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
         } else if ready_events.intersects(PollFlags::POLLHUP | PollFlags::POLLERR) {
-            return Ok(AgentEnd::HungUp);
+            return Ok(AgentDisconnect::ClientClosed);
         }
     }
 }
 
-fn deliver(client: &AgentClient, undelivered: &mut VecDeque<u8>) {
-    if !undelivered.is_empty() {
-        let sent = client.send(undelivered.make_contiguous());
-        undelivered.drain(..sent);
+fn deliver(client: &AgentClient, pending_to_guest: &mut VecDeque<u8>) {
+    if !pending_to_guest.is_empty() {
+        let sent = client.send(pending_to_guest.make_contiguous());
+        pending_to_guest.drain(..sent);
     }
 }
 
@@ -349,7 +351,7 @@ mod tests {
     fn there_is_one_client_at_a_time() {
         let channel = open_channel();
         let first = channel.attach().unwrap();
-        assert!(matches!(channel.attach(), Err(AgentChannelError::Taken)));
+        assert!(matches!(channel.attach(), Err(AgentChannelError::AlreadyAttached)));
         drop(first);
         channel.attach().unwrap();
         assert_eq!((channel.counters().clients, channel.counters().clients_refused), (2, 1));
@@ -358,7 +360,7 @@ mod tests {
     #[test]
     fn output_without_a_client_is_discarded() {
         let channel = open_channel();
-        assert!(channel.has_room());
+        assert!(channel.has_capacity());
         channel.write(b"{\"return\": {}}\n");
         let client = channel.attach().unwrap();
         // The guest has not been notified of this client yet, so this output belongs to an earlier one.
@@ -395,19 +397,19 @@ mod tests {
         let channel = open_channel();
         let client = channel.attach().unwrap();
         channel.acknowledge();
-        channel.ready().clear();
+        channel.notifier().clear();
         let chunk = [b'x'; 1000];
         let mut written = 0;
-        while channel.has_room() {
+        while channel.has_capacity() {
             channel.write(&chunk);
             written += chunk.len();
         }
         assert!(written >= TO_CLIENT_BUFFER_BYTES && written < TO_CLIENT_BUFFER_BYTES + chunk.len());
-        assert!(!channel.ready().clear(), "no reason to wake the device");
+        assert!(!channel.notifier().clear(), "no reason to wake the device");
         let mut buffer = vec![0; written];
         assert_eq!(client.read(&mut buffer), AgentRead::Bytes(written));
-        assert!(channel.has_room());
-        assert!(channel.ready().clear(), "the device is notified of free space");
+        assert!(channel.has_capacity());
+        assert!(channel.notifier().clear(), "the device is notified of free space");
     }
 
     #[test]
@@ -425,7 +427,7 @@ mod tests {
         channel.set_guest_open(true);
         assert_eq!(next.read(&mut buffer), AgentRead::Empty);
         assert!(
-            matches!(channel.attach(), Err(AgentChannelError::Taken)),
+            matches!(channel.attach(), Err(AgentChannelError::AlreadyAttached)),
             "dropping the first client must not detach the second"
         );
     }
@@ -453,11 +455,11 @@ mod tests {
         // The guest echoes as fast as the client reads.
         let mut echoed = 0;
         while echoed < total {
-            let part = if channel.has_room() { read(&channel) } else { Vec::new() };
+            let part = if channel.has_capacity() { read(&channel) } else { Vec::new() };
             channel.write(&part);
             echoed += part.len();
             if part.is_empty() {
-                channel.ready().wait(None);
+                channel.notifier().wait(None);
             }
         }
         let got = receiver.join().unwrap();
@@ -465,7 +467,7 @@ mod tests {
         assert_eq!(&got[..6], b"first ");
         assert!(got[6..] == sent[..]);
         drop(near);
-        assert_eq!(server.join().unwrap().unwrap(), AgentEnd::HungUp);
+        assert_eq!(server.join().unwrap().unwrap(), AgentDisconnect::ClientClosed);
     }
 
     #[test]
@@ -479,7 +481,7 @@ mod tests {
         channel.set_guest_open(false);
         let mut remaining = Vec::new();
         // The thread drops its end of the socket with the connection.
-        assert_eq!(server.join().unwrap().unwrap(), AgentEnd::GuestClosed);
+        assert_eq!(server.join().unwrap().unwrap(), AgentDisconnect::GuestClosed);
         near.read_to_end(&mut remaining).unwrap();
         assert_eq!(remaining, b"bye");
     }

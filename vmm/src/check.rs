@@ -20,10 +20,13 @@ use crate::machine::layout::Layout;
 use crate::memory::{self, GuestMemory};
 use crate::sys::{ImmediateExit, KickTimer, ThreadId, boottime_ns};
 
+const RFLAGS_RESERVED_BIT: u64 = 2;
+const IDT_GATE_BYTES: u64 = 16;
+
 /// The guests' load addresses, and the port to which they write their result.
 const CODE_ADDRESS: u64 = 0x10_0000;
 const REAL_MODE_CODE_ADDRESS: u64 = 0x1000;
-const IDT: u64 = 0x20_0000;
+const IDT_ADDRESS: u64 = 0x20_0000;
 const RESULT_PORT: u16 = 0xf4;
 /// The byte that a guest writes on success.
 const PASSED_MARKER: u8 = b'Q';
@@ -128,9 +131,9 @@ impl GuestResult {
 
 /// The results of the check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct KvmCheckReport {
     /// The error, if /dev/kvm cannot be used.
-    pub unusable: Option<String>,
+    pub kvm_error: Option<String>,
     /// The loaded KVM kernel modules.
     pub modules: Vec<&'static str>,
     pub real_mode: GuestResult,
@@ -138,18 +141,21 @@ pub struct Report {
     pub long_mode: GuestResult,
 }
 
-impl Report {
+impl KvmCheckReport {
     /// Whether a stock Linux kernel can be expected to boot.
-    pub fn runs_linux(&self) -> bool {
-        self.unusable.is_none() && self.hardware().is_some() && self.protected_mode.passed() && self.long_mode.passed()
+    pub fn can_run_linux(&self) -> bool {
+        self.kvm_error.is_none()
+            && self.hardware_extension().is_some()
+            && self.protected_mode.passed()
+            && self.long_mode.passed()
     }
 
     /// Whether small guests without paging run: enough for tests.
-    pub fn runs_flat_guests(&self) -> bool {
-        self.unusable.is_none() && self.protected_mode.passed()
+    pub fn can_run_flat_guests(&self) -> bool {
+        self.kvm_error.is_none() && self.protected_mode.passed()
     }
 
-    fn hardware(&self) -> Option<&'static str> {
+    fn hardware_extension(&self) -> Option<&'static str> {
         hardware_extension(&self.modules)
     }
 
@@ -158,13 +164,13 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for KvmCheckReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(why) = &self.unusable {
+        if let Some(why) = &self.kvm_error {
             return write!(f, "No guest runs on this host: {why}.");
         }
-        if self.runs_linux() {
-            let extension = self.hardware().unwrap_or("this CPU");
+        if self.can_run_linux() {
+            let extension = self.hardware_extension().unwrap_or("this CPU");
             return write!(f, "This host runs any guest: KVM uses {extension}, and all test guests passed.");
         }
         let passed: Vec<&str> = self.guests().iter().filter(|(_, r)| r.passed()).map(|(name, _)| *name).collect();
@@ -207,14 +213,14 @@ pub(crate) fn hardware_extension(modules: &[&str]) -> Option<&'static str> {
 }
 
 /// Runs the test guests.
-pub fn run() -> Report {
+pub fn run() -> KvmCheckReport {
     let modules = loaded_modules();
     let not_run = || GuestResult::Failed("not run".to_owned());
     let kvm = match kvm::open() {
         Ok(kvm) => kvm,
         Err(error) => {
-            return Report {
-                unusable: Some(error.to_string()),
+            return KvmCheckReport {
+                kvm_error: Some(error.to_string()),
                 modules,
                 real_mode: not_run(),
                 protected_mode: not_run(),
@@ -222,8 +228,8 @@ pub fn run() -> Report {
             };
         }
     };
-    Report {
-        unusable: None,
+    KvmCheckReport {
+        kvm_error: None,
         modules,
         real_mode: run_guest(&kvm, Mode::Real),
         protected_mode: run_guest(&kvm, Mode::Protected),
@@ -260,7 +266,7 @@ fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), P
     // This requests the AMX permission, which the kernel grants only before the first vCPU exists.
     let supported = cpuid::supported(kvm)?;
     let vcpu = vm.create_vcpu(0)?;
-    let guest_cpuid = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0);
+    let guest_cpuid = cpuid::for_vcpu(&supported, CpuConfig::single_socket(CpuModel::Host, 1), 0);
     vcpu.set_cpuid2(&guest_cpuid.to_kvm().ok_or("too many CPUID leaves for KVM")?)?;
     msr::set_capabilities(&vcpu, &guest_cpuid)?;
     msr::set_firmware_defaults(&vcpu)?;
@@ -272,7 +278,7 @@ fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), P
             (sregs.cs.base, sregs.cs.selector) = (0, 0);
             vcpu.set_sregs(&sregs)?;
             let mut regs = vcpu.get_regs()?;
-            (regs.rip, regs.rflags) = (REAL_MODE_CODE_ADDRESS, 2);
+            (regs.rip, regs.rflags) = (REAL_MODE_CODE_ADDRESS, RFLAGS_RESERVED_BIT);
             vcpu.set_regs(&regs)?;
         }
         Mode::Protected => {
@@ -285,19 +291,19 @@ fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), P
             let code = code_between(start, &raw const quorate_check_64_end);
             memory.write_slice(code, GuestAddress(CODE_ADDRESS))?;
             let handler = code_between(start, &raw const quorate_check_64_handler).len() as u64;
-            write_gate(&memory, CODE_ADDRESS + handler)?;
-            regs::set_entry(&vcpu, &memory, Entry::Long { rip: CODE_ADDRESS, zero_page: 0 })?;
+            write_idt_gate(&memory, CODE_ADDRESS + handler)?;
+            regs::set_entry(&vcpu, &memory, Entry::LongMode { rip: CODE_ADDRESS, zero_page: 0 })?;
         }
     }
     Ok((vm, memory, vcpu))
 }
 
 /// Writes an interrupt gate for the breakpoint exception.
-fn write_gate(memory: &GuestMemory, handler: u64) -> Result<(), PrepareError> {
+fn write_idt_gate(memory: &GuestMemory, handler: u64) -> Result<(), PrepareError> {
     const PRESENT_INTERRUPT_GATE: u64 = 0x8e00;
     let low =
         (handler & 0xffff) | (CODE_SELECTOR << 16) | (PRESENT_INTERRUPT_GATE << 32) | ((handler >> 16 & 0xffff) << 48);
-    let gate_address = IDT + BREAKPOINT_VECTOR * 16;
+    let gate_address = IDT_ADDRESS + BREAKPOINT_VECTOR * IDT_GATE_BYTES;
     memory.write_obj(low, GuestAddress(gate_address))?;
     memory.write_obj(handler >> 32, GuestAddress(gate_address + 8))?;
     Ok(())
@@ -339,9 +345,9 @@ fn run_to_completion(vcpu: &mut VcpuFd) -> GuestResult {
 mod tests {
     use super::*;
 
-    fn report(module: &'static str, long_mode: GuestResult) -> Report {
-        Report {
-            unusable: None,
+    fn report(module: &'static str, long_mode: GuestResult) -> KvmCheckReport {
+        KvmCheckReport {
+            kvm_error: None,
             modules: vec![module],
             real_mode: GuestResult::Passed,
             protected_mode: GuestResult::Passed,
@@ -352,14 +358,14 @@ mod tests {
     #[test]
     fn report_includes_the_next_step() {
         let good = report("kvm_amd", GuestResult::Passed);
-        assert!(good.runs_linux());
+        assert!(good.can_run_linux());
         assert!(good.to_string().contains("AMD-V"));
         let pvm = report("kvm_pvm", GuestResult::Failed("hangs".into()));
-        assert!(!pvm.runs_linux());
+        assert!(!pvm.can_run_linux());
         let text = pvm.to_string();
         assert!(text.contains("kvm_pvm") && text.contains("64-bit paged: hangs") && text.contains("lab up"), "{text}");
-        let none = Report { unusable: Some("it is not there".into()), ..pvm };
-        assert!(!none.runs_flat_guests());
+        let none = KvmCheckReport { kvm_error: Some("it is not there".into()), ..pvm };
+        assert!(!none.can_run_flat_guests());
         assert_eq!(none.to_string(), "No guest runs on this host: it is not there.");
     }
 }

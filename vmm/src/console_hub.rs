@@ -3,9 +3,9 @@
 //! The guest must never wait for a reader. Output goes to a 64 KiB scrollback ring, to a bounded buffer per client, and
 //! to the log thread's buffer. A slow client or a hung log disk loses its oldest bytes and gets a count of them. Input
 //! is bounded too, and goes only to the focused device, because two terminals would both echo it.
-//! [`keyboard_is_virtio`] determines which one the guest kernel reads.
+//! [`is_primary_console_virtio`] determines which one the guest kernel reads.
 //!
-//! Start at [`ConsoleHub::device`] (guest side), [`ConsoleHub::attach`] (client side) and [`serve_client`], which
+//! Start at [`ConsoleHub::add_device`] (guest side), [`ConsoleHub::attach`] (client side) and [`serve_client`], which
 //! connects a client's socket to the hub.
 
 use std::collections::VecDeque;
@@ -45,8 +45,8 @@ pub trait ConsoleSink: Send + Sync {
     fn write(&self, bytes: &[u8]);
 
     /// Whether the device may write now. A console always accepts output; a sink that applies backpressure notifies
-    /// [`ConsoleSource::ready`] when it has space again.
-    fn has_room(&self) -> bool {
+    /// [`ConsoleSource::notifier`] when it has space again.
+    fn has_capacity(&self) -> bool {
         true
     }
 }
@@ -56,7 +56,7 @@ pub trait ConsoleSource: Send + Sync {
     /// Reads up to `buffer.len()` bytes. Returns 0 if there are none.
     fn read(&self, buffer: &mut [u8]) -> usize;
     /// Notified when input is available. Clear it before [`read`](Self::read) to avoid spurious wake-ups.
-    fn ready(&self) -> &Arc<EventNotifier>;
+    fn notifier(&self) -> &Arc<EventNotifier>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -97,27 +97,27 @@ struct ConsoleHubState {
     scrollback: VecDeque<u8>,
     devices: Vec<Arc<InputQueue>>,
     /// The device that receives input. Defaults to the first device.
-    focus: Option<Arc<InputQueue>>,
+    focused_input: Option<Arc<InputQueue>>,
     clients: Vec<Arc<ClientBuffer>>,
     bytes_out: u64,
-    bytes_left_out: u64,
+    bytes_dropped: u64,
 }
 
 struct InputQueue {
     bytes: Mutex<VecDeque<u8>>,
-    ready: Arc<EventNotifier>,
+    notifier: Arc<EventNotifier>,
 }
 
 struct ClientBuffer {
     state: Mutex<ClientState>,
-    ready: EventNotifier,
+    notifier: EventNotifier,
 }
 
 #[derive(Default)]
 struct ClientState {
     bytes: VecDeque<u8>,
     /// Number of bytes dropped before the start of `bytes`.
-    left_out: u64,
+    dropped_bytes: u64,
 }
 
 #[derive(Default)]
@@ -127,7 +127,7 @@ struct LogBuffer {
     /// The log thread has taken a batch from the buffer and has not finished writing it.
     writing: bool,
     bytes: VecDeque<u8>,
-    lost: u64,
+    lost_bytes: u64,
 }
 
 /// Appends, and keeps only the last `limit` bytes. Returns how many old bytes were lost.
@@ -168,31 +168,31 @@ impl ConsoleHub {
     }
 
     /// Registers a guest device.
-    pub fn device(&self) -> Result<ConsoleDevice, ConsoleError> {
+    pub fn add_device(&self) -> Result<ConsoleDevice, ConsoleError> {
         let ready = EventNotifier::new().map_err(ConsoleError::EventFd)?;
-        let input = Arc::new(InputQueue { bytes: Mutex::default(), ready: Arc::new(ready) });
+        let input = Arc::new(InputQueue { bytes: Mutex::default(), notifier: Arc::new(ready) });
         locked(&self.shared.state).devices.push(Arc::clone(&input));
         Ok(ConsoleDevice { shared: Arc::clone(&self.shared), input })
     }
 
     /// Sends all further input to this device.
-    pub fn focus(&self, device: &ConsoleDevice) {
-        locked(&self.shared.state).focus = Some(Arc::clone(&device.input));
+    pub fn route_input_to(&self, device: &ConsoleDevice) {
+        locked(&self.shared.state).focused_input = Some(Arc::clone(&device.input));
     }
 
     /// Attaches a client, which reads the scrollback first.
     pub fn attach(&self) -> Result<ConsoleClient, ConsoleError> {
-        let ready = EventNotifier::new().map_err(ConsoleError::EventFd)?;
+        let notifier = EventNotifier::new().map_err(ConsoleError::EventFd)?;
         let mut state = locked(&self.shared.state);
         if state.clients.len() >= MAX_CLIENTS {
             return Err(ConsoleError::TooManyClients);
         }
         if !state.scrollback.is_empty() {
-            ready.notify();
+            notifier.notify();
         }
         let buffer = Arc::new(ClientBuffer {
-            state: Mutex::new(ClientState { bytes: state.scrollback.clone(), left_out: 0 }),
-            ready,
+            state: Mutex::new(ClientState { bytes: state.scrollback.clone(), dropped_bytes: 0 }),
+            notifier,
         });
         state.clients.push(Arc::clone(&buffer));
         Ok(ConsoleClient { shared: Arc::clone(&self.shared), buffer })
@@ -211,9 +211,9 @@ impl ConsoleHub {
     }
 
     /// Total bytes that the guest printed, and total bytes dropped for slow clients.
-    pub fn counters(&self) -> (u64, u64) {
+    pub fn output_and_dropped_bytes(&self) -> (u64, u64) {
         let state = locked(&self.shared.state);
-        (state.bytes_out, state.bytes_left_out)
+        (state.bytes_out, state.bytes_dropped)
     }
 }
 
@@ -226,7 +226,7 @@ impl Drop for ConsoleHub {
 }
 
 impl Shared {
-    fn output(&self, bytes: &[u8]) {
+    fn write_output(&self, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
         }
@@ -234,19 +234,19 @@ impl Shared {
             let mut state = locked(&self.state);
             state.bytes_out += bytes.len() as u64;
             push_bounded(&mut state.scrollback, bytes, SCROLLBACK_BYTES);
-            state.bytes_left_out += state.clients.iter().map(|client| client.offer(bytes)).sum::<u64>();
+            state.bytes_dropped += state.clients.iter().map(|client| client.push_output(bytes)).sum::<u64>();
         }
         let mut log = locked(&self.log);
         if log.enabled {
-            log.lost += push_bounded(&mut log.bytes, bytes, LOG_BUFFER_BYTES);
+            log.lost_bytes += push_bounded(&mut log.bytes, bytes, LOG_BUFFER_BYTES);
             self.log_wake.notify_one();
         }
     }
 
     /// Returns the number of bytes that the focused device accepted.
-    fn input(&self, bytes: &[u8]) -> usize {
+    fn queue_input(&self, bytes: &[u8]) -> usize {
         let state = locked(&self.state);
-        let Some(device) = state.focus.as_ref().or(state.devices.first()) else {
+        let Some(device) = state.focused_input.as_ref().or(state.devices.first()) else {
             return 0;
         };
         let mut queue = locked(&device.bytes);
@@ -254,7 +254,7 @@ impl Shared {
         let part = &bytes[..bytes.len().min(free)];
         queue.extend(part);
         if !part.is_empty() {
-            device.ready.notify();
+            device.notifier.notify();
         }
         part.len()
     }
@@ -262,25 +262,25 @@ impl Shared {
 
 /// Whether a Linux guest reads input from the virtio console. `/dev/console` is the last `console=` on its command
 /// line, or the serial port if there is none.
-pub fn keyboard_is_virtio(cmdline: &str) -> bool {
+pub fn is_primary_console_virtio(cmdline: &str) -> bool {
     let mut consoles_reversed = cmdline.split_ascii_whitespace().rev().filter_map(|word| word.strip_prefix("console="));
     consoles_reversed.next().is_some_and(|name| name.starts_with("hvc"))
 }
 
 impl ClientBuffer {
     /// Queues output for the client and returns the number of bytes dropped.
-    fn offer(&self, bytes: &[u8]) -> u64 {
+    fn push_output(&self, bytes: &[u8]) -> u64 {
         let mut state = locked(&self.state);
         let mut dropped_bytes = 0;
         if state.bytes.len() + bytes.len() > CLIENT_BUFFER_BYTES {
             dropped_bytes = push_bounded(&mut state.bytes, bytes, SCROLLBACK_BYTES);
             let line_end = state.bytes.iter().take(LINE_SEARCH_BYTES).position(|byte| *byte == b'\n');
             dropped_bytes += state.bytes.drain(..line_end.map_or(0, |index| index + 1)).len() as u64;
-            state.left_out += dropped_bytes;
+            state.dropped_bytes += dropped_bytes;
         } else {
             state.bytes.extend(bytes);
         }
-        self.ready.notify();
+        self.notifier.notify();
         dropped_bytes
     }
 }
@@ -293,7 +293,7 @@ pub struct ConsoleDevice {
 
 impl ConsoleSink for ConsoleDevice {
     fn write(&self, bytes: &[u8]) {
-        self.shared.output(bytes);
+        self.shared.write_output(bytes);
     }
 }
 
@@ -302,8 +302,8 @@ impl ConsoleSource for ConsoleDevice {
         pop_into(&mut locked(&self.input.bytes), buffer)
     }
 
-    fn ready(&self) -> &Arc<EventNotifier> {
-        &self.input.ready
+    fn notifier(&self) -> &Arc<EventNotifier> {
+        &self.input.notifier
     }
 }
 
@@ -311,7 +311,7 @@ impl Drop for ConsoleDevice {
     fn drop(&mut self) {
         let mut state = locked(&self.shared.state);
         state.devices.retain(|queue| !Arc::ptr_eq(queue, &self.input));
-        state.focus.take_if(|queue| Arc::ptr_eq(queue, &self.input));
+        state.focused_input.take_if(|queue| Arc::ptr_eq(queue, &self.input));
     }
 }
 
@@ -319,10 +319,10 @@ impl Drop for ConsoleDevice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientRead {
     Bytes(usize),
-    /// No output is available; wait for [`ConsoleClient::ready`].
+    /// No output is available; wait for [`ConsoleClient::notifier`].
     Empty,
     /// This many bytes were dropped because the client was too slow; the next read continues after them.
-    LeftOut(u64),
+    Dropped(u64),
 }
 
 /// One reader of the console. Dropping it detaches it.
@@ -334,8 +334,8 @@ pub struct ConsoleClient {
 impl ConsoleClient {
     pub fn read(&self, buffer: &mut [u8]) -> ClientRead {
         let mut state = locked(&self.buffer.state);
-        if state.left_out > 0 {
-            return ClientRead::LeftOut(std::mem::take(&mut state.left_out));
+        if state.dropped_bytes > 0 {
+            return ClientRead::Dropped(std::mem::take(&mut state.dropped_bytes));
         }
         match pop_into(&mut state.bytes, buffer) {
             0 => ClientRead::Empty,
@@ -345,12 +345,12 @@ impl ConsoleClient {
 
     /// Sends input to the guest and returns the number of bytes accepted.
     pub fn send_input(&self, bytes: &[u8]) -> usize {
-        self.shared.input(bytes)
+        self.shared.queue_input(bytes)
     }
 
     /// Becomes readable when [`read`](Self::read) has data.
-    pub fn ready(&self) -> &EventNotifier {
-        &self.buffer.ready
+    pub fn notifier(&self) -> &EventNotifier {
+        &self.buffer.notifier
     }
 }
 
@@ -367,10 +367,10 @@ pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Resul
     let mut buffer = [0u8; 4096];
     loop {
         if unsent.is_empty() {
-            client.ready().clear();
+            client.notifier().clear();
             match client.read(&mut buffer) {
                 ClientRead::Bytes(n) => unsent.extend(&buffer[..n]),
-                ClientRead::LeftOut(n) => {
+                ClientRead::Dropped(n) => {
                     unsent.extend(format!("\r\n[{n} bytes of console output left out: slow reader]\r\n").as_bytes());
                 }
                 ClientRead::Empty => {}
@@ -389,7 +389,7 @@ pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Resul
             }
         }
         let interest = if unsent.is_empty() { PollFlags::POLLIN } else { PollFlags::POLLIN | PollFlags::POLLOUT };
-        if !wait_for(client.ready(), &stream, interest)? {
+        if !wait_socket_readable(client.notifier(), &stream, interest)? {
             continue;
         }
         match stream.read(&mut buffer) {
@@ -406,7 +406,7 @@ pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Resul
 }
 
 /// Waits for output or socket readiness. Returns true if the socket is readable or closed.
-fn wait_for(output: &EventNotifier, stream: &UnixStream, interest: PollFlags) -> io::Result<bool> {
+fn wait_socket_readable(output: &EventNotifier, stream: &UnixStream, interest: PollFlags) -> io::Result<bool> {
     let mut fds = [PollFd::new(stream.as_fd(), interest), readable(output)];
     // While unsent output waits for the socket, poll only the socket, so that more output causes no wake-up.
     let watched = if interest.contains(PollFlags::POLLOUT) { &mut fds[..1] } else { &mut fds[..] };

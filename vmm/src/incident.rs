@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use vmm_control::{OnPanic, PanicKind, PauseReason, WatchdogAction};
 
 use crate::cpu::gate::{RunGate, StopReason};
-use crate::machine::{EndReason, EndSender};
+use crate::machine::{EndReason, EndReasonSender};
 use crate::metrics::Counter;
 use crate::sync::locked;
 
@@ -43,7 +43,7 @@ pub struct Incidents {
     on_panic: OnPanic,
     on_watchdog: WatchdogAction,
     gate: Arc<RunGate>,
-    endings: Arc<EndSender>,
+    end_sender: Arc<EndReasonSender>,
     listener: IncidentListener,
     state: Mutex<IncidentState>,
     panics: Counter,
@@ -54,7 +54,7 @@ pub struct Incidents {
 #[derive(Default)]
 struct IncidentState {
     panic: Option<PanicKind>,
-    paused: Option<PauseReason>,
+    pause_reason: Option<PauseReason>,
     nmi: Option<Arc<dyn NmiSink>>,
 }
 
@@ -63,14 +63,14 @@ impl Incidents {
         on_panic: OnPanic,
         on_watchdog: WatchdogAction,
         gate: Arc<RunGate>,
-        endings: Arc<EndSender>,
+        end_sender: Arc<EndReasonSender>,
         listener: IncidentListener,
     ) -> Arc<Self> {
         Arc::new(Self {
             on_panic,
             on_watchdog,
             gate,
-            endings,
+            end_sender,
             listener,
             state: Mutex::default(),
             panics: Counter::default(),
@@ -80,9 +80,9 @@ impl Incidents {
 
     /// Resets the state for a new machine and clears any incident pause. `panic` is a panic that an incoming guest has
     /// already reported.
-    pub fn machine_is(&self, nmi: Arc<dyn NmiSink>, panic: Option<PanicKind>) {
+    pub fn attach_machine(&self, nmi: Arc<dyn NmiSink>, panic: Option<PanicKind>) {
         let mut state = locked(&self.state);
-        *state = IncidentState { nmi: Some(nmi), panic, paused: None };
+        *state = IncidentState { nmi: Some(nmi), panic, pause_reason: None };
         self.gate.open(StopReason::Incident);
     }
 
@@ -92,8 +92,8 @@ impl Incidents {
     }
 
     /// The pause reason, if an incident paused the guest.
-    pub fn paused(&self) -> Option<PauseReason> {
-        locked(&self.state).paused
+    pub fn pause_reason(&self) -> Option<PauseReason> {
+        locked(&self.state).pause_reason
     }
 
     /// Number of panics in this process, including those handled by a crash kernel.
@@ -108,16 +108,16 @@ impl Incidents {
     /// Resumes a guest that an incident paused. The recorded panic is kept.
     pub fn resume(&self) {
         let mut state = locked(&self.state);
-        state.paused = None;
+        state.pause_reason = None;
         self.gate.open(StopReason::Incident);
     }
 
     fn pause(&self, reason: PauseReason) {
         {
             let mut state = locked(&self.state);
-            state.paused.get_or_insert(reason);
+            state.pause_reason.get_or_insert(reason);
             // Close the gate under the lock, so that a concurrent resume is ordered entirely before or after.
-            self.gate.shut(StopReason::Incident);
+            self.gate.close(StopReason::Incident);
         }
         (self.listener)(Incident::Paused(reason));
     }
@@ -143,8 +143,8 @@ impl PanicSink for Incidents {
         }
         match self.on_panic {
             OnPanic::Report => {}
-            OnPanic::Reset => self.endings.post(EndReason::Reset),
-            OnPanic::PowerOff => self.endings.post(EndReason::GuestPanicked),
+            OnPanic::Reset => self.end_sender.post(EndReason::Reset),
+            OnPanic::PowerOff => self.end_sender.post(EndReason::GuestPanicked),
             OnPanic::Pause => self.pause(PauseReason::GuestPanicked),
         }
     }
@@ -156,8 +156,8 @@ impl WatchdogSink for Incidents {
         self.watchdog_expired.add(1);
         (self.listener)(Incident::WatchdogExpired);
         match self.on_watchdog {
-            WatchdogAction::Reset => self.endings.post(EndReason::Reset),
-            WatchdogAction::PowerOff => self.endings.post(EndReason::WatchdogExpired),
+            WatchdogAction::Reset => self.end_sender.post(EndReason::Reset),
+            WatchdogAction::PowerOff => self.end_sender.post(EndReason::WatchdogExpired),
             WatchdogAction::Pause => self.pause(PauseReason::Watchdog),
             WatchdogAction::InjectNmi => self.inject_nmi(),
             WatchdogAction::None => {}
@@ -170,12 +170,12 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::machine::EndReceiver;
+    use crate::machine::EndReasonReceiver;
 
     struct Fixture {
         incidents: Arc<Incidents>,
         gate: Arc<RunGate>,
-        endings: EndReceiver,
+        endings: EndReasonReceiver,
         reported: Arc<Mutex<Vec<Incident>>>,
     }
 
@@ -191,7 +191,7 @@ mod tests {
 
     fn policy(on_panic: OnPanic, on_watchdog: WatchdogAction) -> Fixture {
         let gate = RunGate::new();
-        let (sender, endings) = EndSender::new(Arc::clone(&gate));
+        let (sender, endings) = EndReasonSender::new(Arc::clone(&gate));
         let reported: Arc<Mutex<Vec<Incident>>> = Arc::default();
         let listener = {
             let reported = Arc::clone(&reported);
@@ -204,7 +204,7 @@ mod tests {
     impl Fixture {
         /// How the machine ends, if it does.
         fn ending(&self) -> Option<EndReason> {
-            self.gate.holds(StopReason::End).then(|| self.endings.wait().unwrap())
+            self.gate.is_closed_for(StopReason::End).then(|| self.endings.wait().unwrap())
         }
     }
 
@@ -218,7 +218,7 @@ mod tests {
             policy.incidents.panicked(PanicKind::Panicked);
             assert_eq!(locked(&policy.reported)[0], Incident::Panic(PanicKind::Panicked));
             assert_eq!(policy.ending(), ending, "{on_panic:?}");
-            assert_eq!(policy.gate.holds(StopReason::Incident), on_panic == Pause);
+            assert_eq!(policy.gate.is_closed_for(StopReason::Incident), on_panic == Pause);
             assert_eq!(policy.incidents.panic(), Some(PanicKind::Panicked));
         }
     }
@@ -244,7 +244,7 @@ mod tests {
         ] {
             let policy = policy(OnPanic::Report, action);
             let nmis = Arc::new(Nmis::default());
-            policy.incidents.machine_is(nmis.clone(), None);
+            policy.incidents.attach_machine(nmis.clone(), None);
             policy.incidents.expired();
             assert_eq!(*locked(&policy.reported), [Incident::WatchdogExpired]);
             assert_eq!(policy.ending(), ending, "{action:?}");
@@ -257,18 +257,18 @@ mod tests {
         let policy = policy(OnPanic::Pause, WatchdogAction::Pause);
         policy.incidents.panicked(PanicKind::Panicked);
         policy.incidents.expired();
-        assert_eq!(policy.incidents.paused(), Some(PauseReason::GuestPanicked), "the first reason is reported");
-        policy.gate.shut(StopReason::Lease);
+        assert_eq!(policy.incidents.pause_reason(), Some(PauseReason::GuestPanicked), "the first reason is reported");
+        policy.gate.close(StopReason::Lease);
         policy.incidents.resume();
-        assert!(!policy.gate.holds(StopReason::Incident) && !policy.gate.is_open());
-        assert_eq!((policy.incidents.paused(), policy.incidents.panic()), (None, Some(PanicKind::Panicked)));
+        assert!(!policy.gate.is_closed_for(StopReason::Incident) && !policy.gate.is_open());
+        assert_eq!((policy.incidents.pause_reason(), policy.incidents.panic()), (None, Some(PanicKind::Panicked)));
 
         policy.incidents.expired();
-        assert_eq!(policy.incidents.paused(), Some(PauseReason::Watchdog));
-        policy.incidents.machine_is(Arc::new(Nmis::default()), None);
-        assert_eq!((policy.incidents.paused(), policy.incidents.panic()), (None, None));
+        assert_eq!(policy.incidents.pause_reason(), Some(PauseReason::Watchdog));
+        policy.incidents.attach_machine(Arc::new(Nmis::default()), None);
+        assert_eq!((policy.incidents.pause_reason(), policy.incidents.panic()), (None, None));
         let migrated_panic = Some(PanicKind::CrashKernel);
-        policy.incidents.machine_is(Arc::new(Nmis::default()), migrated_panic);
+        policy.incidents.attach_machine(Arc::new(Nmis::default()), migrated_panic);
         assert_eq!((policy.incidents.panic(), policy.incidents.panics()), (migrated_panic, 1));
         policy.gate.open(StopReason::Lease);
         assert!(policy.gate.is_open());

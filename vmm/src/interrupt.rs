@@ -10,8 +10,8 @@ use vmm_sys_util::eventfd::EventFd;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InterruptError {
-    #[error("cannot allocate {wanted} more interrupt vectors ({used} of {limit} are in use)")]
-    NoVectors { wanted: u16, used: usize, limit: usize },
+    #[error("cannot allocate {requested} more interrupt vectors ({used} of {limit} are in use)")]
+    NoVectors { requested: u16, used: usize, limit: usize },
     #[error("vector {index} is out of range; the device has {count}")]
     NoSuchVector { index: u16, count: u16 },
     #[error("cannot create an eventfd for an interrupt")]

@@ -17,12 +17,12 @@ use crate::sync::locked;
 const RESET_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// Called from a disk's thread; must not block.
-pub type IoStopListener = Box<dyn Fn() + Send + Sync>;
+pub type IoErrorPauseListener = Box<dyn Fn() + Send + Sync>;
 
-pub struct IoStop {
+pub struct IoErrorPause {
     gate: Arc<RunGate>,
     causes: Mutex<PauseCauses>,
-    listener: IoStopListener,
+    listener: IoErrorPauseListener,
 }
 
 #[derive(Default)]
@@ -30,11 +30,11 @@ struct PauseCauses {
     /// The first error since the guest last ran.
     fault: Option<DiskFault>,
     /// The disks whose reset waits for storage, and since when, oldest first.
-    resets: Vec<(String, Instant)>,
+    pending_resets: Vec<(String, Instant)>,
 }
 
-impl IoStop {
-    pub fn new(gate: Arc<RunGate>, listener: IoStopListener) -> Arc<Self> {
+impl IoErrorPause {
+    pub fn new(gate: Arc<RunGate>, listener: IoErrorPauseListener) -> Arc<Self> {
         Arc::new(Self { gate, causes: Mutex::default(), listener })
     }
 
@@ -46,9 +46,9 @@ impl IoStop {
     fn fault_at(&self, now: Instant) -> Option<DiskFault> {
         let causes = locked(&self.causes);
         causes.fault.clone().or_else(|| {
-            let (disk, _) = causes.resets.first().filter(|(_, since)| *since + RESET_REPORT_DELAY <= now)?;
-            let what = "reset by the guest: the storage does not respond".to_owned();
-            Some(DiskFault { disk: disk.clone(), what, no_space: false })
+            let (disk, _) = causes.pending_resets.first().filter(|(_, since)| *since + RESET_REPORT_DELAY <= now)?;
+            let message = "reset by the guest: the storage does not respond".to_owned();
+            Some(DiskFault { disk: disk.clone(), message, no_space: false })
         })
     }
 
@@ -56,30 +56,30 @@ impl IoStop {
     fn update(&self, change: impl FnOnce(&mut PauseCauses)) {
         let mut causes = locked(&self.causes);
         change(&mut causes);
-        if causes.fault.is_none() && causes.resets.is_empty() {
+        if causes.fault.is_none() && causes.pending_resets.is_empty() {
             self.gate.open(StopReason::IoError);
         } else {
-            self.gate.shut(StopReason::IoError);
+            self.gate.close(StopReason::IoError);
         }
     }
 
     /// Resumes the guest, then retries the failed requests, which pause it again if they fail. In the opposite order an
     /// immediate failure would be lost.
     pub fn resume(&self, disks: &[Arc<BlockHandle>]) {
-        self.forget();
+        self.clear_fault();
         for disk in disks {
             disk.retry();
         }
     }
 
     /// Clears the error, as when the machine is replaced. Only its disk can end the wait of a reset.
-    pub fn forget(&self) {
+    pub fn clear_fault(&self) {
         self.update(|causes| causes.fault = None);
     }
 }
 
-impl DiskFaults for IoStop {
-    fn stopped(&self, fault: DiskFault) {
+impl DiskFaults for IoErrorPause {
+    fn report_stop(&self, fault: DiskFault) {
         self.update(|causes| _ = causes.fault.get_or_insert(fault));
         (self.listener)();
     }
@@ -87,9 +87,9 @@ impl DiskFaults for IoStop {
     fn set_reset_waiting(&self, disk: &str, is_waiting: bool) {
         self.update(|causes| {
             if is_waiting {
-                causes.resets.push((disk.to_owned(), Instant::now()));
-            } else if let Some(index) = causes.resets.iter().position(|(name, _)| name == disk) {
-                causes.resets.remove(index);
+                causes.pending_resets.push((disk.to_owned(), Instant::now()));
+            } else if let Some(index) = causes.pending_resets.iter().position(|(name, _)| name == disk) {
+                causes.pending_resets.remove(index);
             }
         });
     }
@@ -102,20 +102,20 @@ mod tests {
     use super::*;
 
     fn fault(disk: &str) -> DiskFault {
-        DiskFault { disk: disk.into(), what: "write of 512 bytes at 0".into(), no_space: false }
+        DiskFault { disk: disk.into(), message: "write of 512 bytes at 0".into(), no_space: false }
     }
 
     #[test]
     fn waiting_resets_and_an_error_pause_the_guest_independently() {
         let (gate, start) = (RunGate::new(), Instant::now());
-        let stop = IoStop::new(gate.clone(), Box::new(|| ()));
+        let stop = IoErrorPause::new(gate.clone(), Box::new(|| ()));
         stop.set_reset_waiting("sda", true);
         stop.set_reset_waiting("sdb", true);
         stop.resume(&[]);
         stop.set_reset_waiting("sda", false);
         assert_eq!((gate.is_open(), stop.fault_at(start)), (false, None));
         assert_eq!(stop.fault_at(Instant::now() + RESET_REPORT_DELAY).unwrap().disk, "sdb");
-        stop.stopped(fault("vda"));
+        stop.report_stop(fault("vda"));
         stop.set_reset_waiting("sdb", false);
         assert!(!gate.is_open());
         stop.resume(&[]);
@@ -126,23 +126,23 @@ mod tests {
     fn an_error_and_the_lease_both_have_to_let_the_guest_run() {
         let gate = RunGate::new();
         let notifications = Arc::new(AtomicUsize::new(0));
-        let stop = IoStop::new(gate.clone(), {
+        let stop = IoErrorPause::new(gate.clone(), {
             let notifications = notifications.clone();
             Box::new(move || {
                 notifications.fetch_add(1, Ordering::SeqCst);
             })
         });
-        gate.shut(StopReason::Lease);
-        stop.stopped(fault("vda"));
-        stop.stopped(fault("vdb"));
+        gate.close(StopReason::Lease);
+        stop.report_stop(fault("vda"));
+        stop.report_stop(fault("vdb"));
         assert_eq!(stop.fault().unwrap().disk, "vda", "the first error is reported");
         assert_eq!(notifications.load(Ordering::SeqCst), 2);
 
         gate.open(StopReason::Lease);
-        assert!(gate.holds(StopReason::IoError) && !gate.is_open());
-        gate.shut(StopReason::Lease);
+        assert!(gate.is_closed_for(StopReason::IoError) && !gate.is_open());
+        gate.close(StopReason::Lease);
         stop.resume(&[]);
-        assert!(!gate.holds(StopReason::IoError) && !gate.is_open());
+        assert!(!gate.is_closed_for(StopReason::IoError) && !gate.is_open());
         assert_eq!(stop.fault(), None);
         gate.open(StopReason::Lease);
         assert!(gate.is_open());

@@ -11,7 +11,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use vmm_control::LogLevel;
 
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 
 const MAX_QUEUED_LINES: usize = 1024;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,8 +49,8 @@ fn max_level(level: LogLevel) -> LevelFilter {
 
 impl PendingLogWriter {
     /// Starts the thread that writes the queued and all future lines.
-    pub fn write(self) -> io::Result<()> {
-        Role::Log.spawn("", move || write_lines(&self.0)).map(drop)
+    pub fn spawn(self) -> io::Result<()> {
+        ThreadRole::Log.spawn("", move || write_lines(&self.0)).map(drop)
     }
 }
 

@@ -13,6 +13,9 @@ use vmm::process::{self, RunOptions};
 use vmm::sandbox::UserId;
 use vmm::{check, error, probe};
 
+const EXIT_FLAT_GUESTS_ONLY: u8 = 1;
+const EXIT_NO_GUESTS: u8 = 2;
+
 /// Run one Quorate guest on KVM
 #[derive(Parser)]
 #[command(version)]
@@ -80,7 +83,13 @@ fn main() -> ExitCode {
             let report = check::run();
             println!("{report}");
             // 0: any guest; 1: small guests only; 2: none.
-            ExitCode::from(if report.runs_linux() { 0 } else { 2 - u8::from(report.runs_flat_guests()) })
+            ExitCode::from(if report.can_run_linux() {
+                0
+            } else if report.can_run_flat_guests() {
+                EXIT_FLAT_GUESTS_ONLY
+            } else {
+                EXIT_NO_GUESTS
+            })
         }
         Command::Manual => {
             let result = clap_mangen::Man::new(Arguments::command()).section("8").render(&mut std::io::stdout());

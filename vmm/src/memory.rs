@@ -16,7 +16,7 @@ use rustix::mm::{Advice, madvise};
 use vm_memory::bitmap::AtomicBitmap;
 use vm_memory::{FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 
-use self::huge_pages::{HugePagesError, Reserved};
+use self::huge_pages::{HugePageReservation, HugePagesError};
 use crate::machine::layout::Layout;
 
 /// Guest RAM, mapped. Clones share the mapping.
@@ -48,10 +48,10 @@ pub enum MemoryError {
 }
 
 /// Maps zeroed guest RAM, backed by `reserved` huge pages if given.
-pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMemory, MemoryError> {
+pub fn allocate(layout: &Layout, reserved: Option<&HugePageReservation>) -> Result<GuestMemory, MemoryError> {
     let ram = layout.ram();
     let bytes = ram.iter().map(|window| window.size).sum();
-    let reserved_pages = reserved.map(Reserved::take).transpose()?;
+    let reserved_pages = reserved.map(HugePageReservation::take).transpose()?;
     let map_error = |source| MemoryError::Map { bytes, source };
     let mut offset = 0;
     let mut regions = Vec::with_capacity(ram.len());
@@ -78,7 +78,7 @@ pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMem
 }
 
 /// Whether the RAM is backed by reserved huge pages, which the balloon cannot return to the host.
-pub fn is_reserved(memory: &GuestMemory) -> bool {
+pub fn has_reserved_huge_pages(memory: &GuestMemory) -> bool {
     memory.iter().any(|region| region.file_offset().is_some())
 }
 

@@ -41,8 +41,8 @@ pub struct ExitCounters {
 /// Lease events.
 #[derive(Debug, Default)]
 pub struct LeaseCounters {
-    pub confirmed: Counter,
-    pub refused: Counter,
+    pub renewed: Counter,
+    pub rejected: Counter,
     pub expired: Counter,
     pub resumed: Counter,
     /// Failed attempts to quiesce the disks.

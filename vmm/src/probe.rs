@@ -17,7 +17,7 @@ use crate::machine::{kvm, smm};
 /// Probes KVM and io_uring.
 pub fn host() -> HostProbe {
     let (kvm, has_smm) = match kvm::open() {
-        Ok(kvm) => (run_test_guests(), smm::check(&kvm).is_ok()),
+        Ok(kvm) => (run_test_guests(), smm::check_kvm_support(&kvm).is_ok()),
         // Omits the advice of this error, because `host check` gives its own.
         Err(kvm::KvmError::Open(cause)) => {
             (KvmProbe::Unusable { error: format!("cannot open /dev/kvm: {cause}") }, false)
@@ -45,5 +45,5 @@ pub fn disk(path: PathBuf) -> Result<DiskProbe, BlockError> {
     // With the block size of the storage, no supported alignment falls back to the page cache.
     let config = DiskConfig { id: "probe".to_owned(), path, block_size: BlockSize::Device, ..DiskConfig::default() };
     let disk = OpenDisk::open(&BlockConfig::from(&config), &DiskFiles::by_path())?;
-    Ok(DiskProbe { direct_alignment_bytes: disk.direct, can_discard: disk.facts.can_discard })
+    Ok(DiskProbe { direct_alignment_bytes: disk.direct_alignment, can_discard: disk.info.can_discard })
 }

@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use kvm_ioctls::Kvm;
-use vmm_control::open::{Access, fill_last_block, open_files};
+use vmm_control::open::{Access, open_files, pad_last_block};
 use vmm_control::{ExitReason, ExitReport, Notice, PauseReason, VmmConfig};
 
 use crate::agent_channel::AgentChannel;
 use crate::boot::Boot;
 use crate::console_hub::ConsoleHub;
-use crate::control::{Control, ControlServer, Running};
+use crate::control::{Control, ControlServer, RuntimeHandles};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::cpu::{cpuid, model};
 use crate::devices::block::DiskFiles;
@@ -31,9 +31,9 @@ use crate::devices::net::{KernelTap, TapFd, tap};
 use crate::devices::tpm::{Emulator, Tpm};
 use crate::devices::vfio::{self, Passthrough};
 use crate::error::chain;
-use crate::firmware::variables::Variables;
+use crate::firmware::variables::UefiVariableStore;
 use crate::incident::{Incident, Incidents};
-use crate::io_stop::IoStop;
+use crate::io_stop::IoErrorPause;
 use crate::lease::quiesce::DiskGate;
 use crate::lease::{self, Lease, LeaseChange};
 use crate::log;
@@ -41,10 +41,10 @@ use crate::machine::build::build_with;
 use crate::machine::cdroms::{Cdroms, Media, open_media};
 use crate::machine::device_manager::{DeviceManager, OpenFiles};
 use crate::machine::layout::Layout;
-use crate::machine::open_device::Host;
+use crate::machine::open_device::DeviceOpener;
 use crate::machine::size::Hotplugged;
-use crate::machine::{Context, EndReason, EndReceiver, EndSender, Machine, StartMode, kvm, smm};
-use crate::memory::huge_pages::Reserved;
+use crate::machine::{EndReason, EndReasonReceiver, EndReasonSender, Machine, MachineContext, StartMode, kvm, smm};
+use crate::memory::huge_pages::HugePageReservation;
 use crate::metrics::{self, ExitCounters};
 use crate::sandbox::{self, UserId};
 use crate::saved::incoming::Incoming;
@@ -73,17 +73,17 @@ pub struct RunOptions {
 }
 
 /// How the process ended; the input to the exit report.
-struct Outcome {
+struct ExitOutcome {
     reason: ExitReason,
     detail: String,
-    ran: bool,
+    has_guest_run: bool,
     drained: bool,
     panics: u64,
 }
 
-impl Outcome {
+impl ExitOutcome {
     fn not_started(reason: ExitReason, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self { reason, detail: chain(error), ran: false, drained: true, panics: 0 }
+        Self { reason, detail: chain(error), has_guest_run: false, drained: true, panics: 0 }
     }
 }
 
@@ -116,7 +116,7 @@ pub fn run(options: &RunOptions, process_start: Instant) -> u8 {
     };
     let opened = open(options, &config);
     // Start the first thread only now, because the sandbox must be entered single-threaded.
-    if let Err(error) = log.write() {
+    if let Err(error) = log.spawn() {
         eprintln!("vmm: cannot start the log: {error}");
         return ExitReason::StartFailed.exit_code();
     }
@@ -125,10 +125,10 @@ pub fn run(options: &RunOptions, process_start: Instant) -> u8 {
         Err(outcome) => ProcessEnd { outcome, epoch: config.epoch, by_signal: false, server: None },
     };
     let code = outcome.reason.exit_code();
-    report(&config, epoch, by_signal, outcome);
+    write_exit_report(&config, epoch, by_signal, outcome);
     // Close the connection only now, so that hostd finds the report when it sees EOF.
     if let Some(server) = server {
-        server.finish();
+        server.shutdown();
     }
     log::flush();
     drop(lock);
@@ -142,7 +142,7 @@ fn take_lock(options: &RunOptions, config: &VmmConfig) -> Result<VmLock, StartEr
     }
 }
 
-fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
+fn write_exit_report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: ExitOutcome) {
     let mut detail = outcome.detail;
     if detail.len() > vmm_control::exit::MAX_DETAIL_BYTES {
         let mut end = vmm_control::exit::MAX_DETAIL_BYTES;
@@ -169,7 +169,7 @@ fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
         epoch,
         reason: outcome.reason,
         detail,
-        ran: outcome.ran,
+        ran: outcome.has_guest_run,
         drained: outcome.drained,
         panics: outcome.panics,
         by_signal,
@@ -191,7 +191,7 @@ const CONSOLE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 struct PreopenedResources {
     taps: Vec<KernelTap>,
     kvm: Kvm,
-    reserved: Option<Reserved>,
+    reserved: Option<HugePageReservation>,
     boot: Boot,
     /// Disk files, if the process is sandboxed and cannot open them later.
     disks: OpenFiles,
@@ -202,28 +202,28 @@ struct PreopenedResources {
 
 /// Opens the resources without parsing their contents, then enters the sandbox if requested. The process must be
 /// single-threaded.
-fn open(options: &RunOptions, config: &VmmConfig) -> Result<PreopenedResources, Outcome> {
+fn open(options: &RunOptions, config: &VmmConfig) -> Result<PreopenedResources, ExitOutcome> {
     // A cheap early check: a used epoch must not even open its disks. Creating the marker later is the authoritative
     // check.
     if !options.incoming && config.started_marker.exists() {
         let error = StartError::AlreadyStarted { epoch: config.epoch, path: config.started_marker.clone() };
-        return Err(Outcome::not_started(ExitReason::AlreadyStarted, &error));
+        return Err(ExitOutcome::not_started(ExitReason::AlreadyStarted, &error));
     }
     remove_old_report(&config.run_dir);
-    open_and_confine(options, config).map_err(|error| Outcome::not_started(ExitReason::StartFailed, error.as_ref()))
+    open_and_confine(options, config).map_err(|error| ExitOutcome::not_started(ExitReason::StartFailed, error.as_ref()))
 }
 
 fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<PreopenedResources, PrepareError> {
     let taps = tap::adopt_all(&config.nics, &options.tap_fds, options.lock_fd)?;
     let kvm = kvm::open()?;
-    let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
+    let layout = Layout::for_machine(config.machine, config.memory_bytes, config.max_memory_bytes());
     // Detect missing host capabilities before the epoch is consumed.
     model::leaves(config.cpu().model, &cpuid::supported(&kvm)?, layout.address_bits())?;
     if config.secure_boot() {
-        smm::fits(config)?;
-        smm::check(&kvm)?;
+        smm::check_guest_size(config)?;
+        smm::check_kvm_support(&kvm)?;
     }
-    let reserve = |pages| Reserved::take_from_nodes(pages, config.memory_bytes, &config.host_nodes);
+    let reserve = |pages| HugePageReservation::take_from_nodes(pages, config.memory_bytes, &config.host_nodes);
     let reserved = config.huge_pages.map(reserve).transpose()?;
     let boot = Boot::open(config)?;
     let media = open_media(&config.cdroms)?;
@@ -240,17 +240,17 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Preopene
     if options.sandbox {
         metrics::open()?;
         crate::saved::pagemap::open();
-        let access = if options.incoming { Access::Look } else { Access::Use };
-        for disk in config.storage() {
+        let access = if options.incoming { Access::Inspect } else { Access::Locked };
+        for disk in config.disks_and_variables() {
             let opened = open_files(disk, access);
             let fill_result = opened.and_then(|files| match access {
-                Access::Use => fill_last_block(disk, &files).map(|()| files),
-                Access::Look => Ok(files),
+                Access::Locked => pad_last_block(disk, &files).map(|()| files),
+                Access::Inspect => Ok(files),
             });
             let opened = fill_result.map_err(|source| DiskOpenError { disk: disk.id.clone(), source })?;
             disks.insert(disk.id.clone(), opened);
         }
-        sandbox::enter(&sandbox::AllowedPaths::of(config, &options.control), options.user)?;
+        sandbox::enter(&sandbox::AllowedPaths::from_config(config, &options.control), options.user)?;
     }
     Ok(PreopenedResources { taps, kvm, reserved, boot, disks, media, tpm, passthrough })
 }
@@ -265,9 +265,9 @@ struct DiskOpenError {
 
 /// Everything that is set up before the epoch is consumed.
 struct Prepared {
-    context: Context,
+    context: MachineContext,
     control: Arc<Control>,
-    endings: EndReceiver,
+    end_receiver: EndReasonReceiver,
     /// Set for an incoming guest.
     incoming: Option<Arc<Incoming>>,
 }
@@ -280,15 +280,15 @@ fn prepare(
     opened: PreopenedResources,
     process_start: Instant,
 ) -> Result<Prepared, PrepareError> {
-    let PreopenedResources { taps, kvm, reserved, boot, mut disks, media, tpm, passthrough } = opened;
+    let PreopenedResources { taps, kvm, reserved: huge_pages, boot, mut disks, media, tpm, passthrough } = opened;
     let cdroms = Cdroms::new(&config.cdroms, media)?;
     let screen = Screen::for_guest(config)?;
     let console = ConsoleHub::with_log(&config.run_dir.join("console.log"))?;
     let gate = RunGate::new();
     let disk_gate = DiskGate::new();
-    let (endings, receiver) = EndSender::new(Arc::clone(&gate));
+    let (end_sender, receiver) = EndReasonSender::new(Arc::clone(&gate));
     let agent = AgentChannel::new()?;
-    let control = Control::new(config, Arc::clone(&console), Arc::clone(&agent), Arc::clone(&endings))?;
+    let control = Control::new(config, Arc::clone(&console), Arc::clone(&agent), Arc::clone(&end_sender))?;
     let listener = {
         let control = Arc::clone(&control);
         Box::new(move |change| control.lease_changed(change))
@@ -298,13 +298,13 @@ fn prepare(
     let io_stop = {
         let control = Arc::clone(&control);
         let listener = move || control.notify(Notice::Paused { reason: PauseReason::IoError, quiesced: false });
-        IoStop::new(Arc::clone(&gate), Box::new(listener))
+        IoErrorPause::new(Arc::clone(&gate), Box::new(listener))
     };
     let incidents = {
         let control = Arc::clone(&control);
         let listener = move |incident| control.notify(incident_notice(incident));
         let on_watchdog = config.watchdog.unwrap_or_default().action;
-        Incidents::new(config.on_panic, on_watchdog, Arc::clone(&gate), Arc::clone(&endings), Box::new(listener))
+        Incidents::new(config.on_panic, on_watchdog, Arc::clone(&gate), Arc::clone(&end_sender), Box::new(listener))
     };
     let control_notify = Arc::clone(&control);
     let notify: Arc<dyn Fn(Notice) + Send + Sync> = Arc::new(move |notice| control_notify.notify(notice));
@@ -314,10 +314,14 @@ fn prepare(
         _ => None,
     };
     let devices = {
-        let host = Host {
+        let host = DeviceOpener {
             gate: Arc::clone(&gate),
             lease: Arc::clone(&lease),
-            disks: Host::disk_opener_for(DiskProfile::of(config), Arc::clone(&disk_gate), Arc::clone(&io_stop) as _),
+            open_block_device: DeviceOpener::disk_opener_for(
+                DiskProfile::from_config(config),
+                Arc::clone(&disk_gate),
+                Arc::clone(&io_stop) as _,
+            ),
             opens_paths: !options.sandbox,
             variables: variables.clone(),
             notify,
@@ -325,36 +329,37 @@ fn prepare(
         DeviceManager::new(config, taps, disks, host)?
     };
     if let Some(passthrough) = passthrough {
-        lease.guard_dma(Arc::clone(devices.passthrough.get_or_init(|| passthrough)), Arc::clone(&endings) as _);
+        lease
+            .set_guarded_dma(Arc::clone(devices.passthrough.get_or_init(|| passthrough)), Arc::clone(&end_sender) as _);
     }
     let boot_time = BootTime::new(process_start);
     let exits = Arc::new(ExitCounters::default());
     let saves = SaveManager::new(Arc::clone(&gate), Arc::clone(&disk_gate));
     let incoming = options.incoming.then(Arc::<Incoming>::default);
     if incoming.is_some() {
-        gate.shut(StopReason::Incoming);
-        disk_gate.hold();
+        gate.close(StopReason::Incoming);
+        disk_gate.hold_for_save();
     }
-    control.connect(Running {
+    control.set_running(RuntimeHandles {
         lease: Arc::clone(&lease),
         gate: Arc::clone(&gate),
         io_stop: Arc::clone(&io_stop),
-        incidents: Arc::clone(&incidents),
+        guest_incidents: Arc::clone(&incidents),
         boot_time: Arc::clone(&boot_time),
         exits: Arc::clone(&exits),
         saves: Arc::clone(&saves),
         incoming: incoming.clone(),
         devices: Arc::clone(&devices),
         cdroms: Arc::clone(&cdroms),
-        screen: config.firmware.is_some().then(|| Arc::clone(&screen)),
+        display: config.firmware.is_some().then(|| Arc::clone(&screen)),
     });
     // Also without a deadline: the control thread, which may set one later, is not allowed to start this thread.
     lease::thread::start(Arc::clone(&lease))?;
-    let clock = Arc::new(Mutex::new(RealTimeClock::ahead_by(i64::from(config.clock_offset_minutes) * 60)));
+    let clock = Arc::new(Mutex::new(RealTimeClock::with_offset(i64::from(config.clock_offset_minutes) * 60)));
     if config.machine.has_firmware() {
         rtc::timer::start(&clock, &gate)?;
     }
-    let context = Context {
+    let context = MachineContext {
         config: config.clone(),
         kvm,
         boot,
@@ -363,7 +368,7 @@ fn prepare(
         cdroms,
         screen,
         clock,
-        reserved,
+        huge_pages,
         devices,
         console,
         agent,
@@ -373,26 +378,26 @@ fn prepare(
         incidents,
         watchdog_has_fired: Arc::default(),
         lease,
-        endings,
+        end_sender,
         boot_time,
         exits,
         saves,
-        given_cpuid: OnceLock::new(),
+        saved_cpuid: OnceLock::new(),
     };
-    Ok(Prepared { context, control, endings: receiver, incoming })
+    Ok(Prepared { context, control, end_receiver: receiver, incoming })
 }
 
 fn open_variables(
     options: &RunOptions,
     config: &VmmConfig,
     (boot, files): (&Boot, &mut OpenFiles),
-    (gate, faults): (&Arc<DiskGate>, &Arc<IoStop>),
+    (gate, faults): (&Arc<DiskGate>, &Arc<IoErrorPause>),
     notify: &Arc<dyn Fn(Notice) + Send + Sync>,
-) -> Result<Option<Arc<Variables>>, PrepareError> {
+) -> Result<Option<Arc<UefiVariableStore>>, PrepareError> {
     let secure_boot = config.secure_boot();
     let (Some(config), Boot::Firmware(firmware)) = (config.variables().cloned(), boot) else { return Ok(None) };
     let files = match files.remove(&config.id) {
-        Some(passed_fds) => DiskFiles::handed(&config, passed_fds, Host::file_requester(notify))?,
+        Some(passed_fds) => DiskFiles::passed(&config, passed_fds, DeviceOpener::file_requester(notify))?,
         None => DiskFiles::by_path(),
     };
     let (gate, faults) = (Arc::clone(gate), Arc::clone(faults));
@@ -400,10 +405,10 @@ fn open_variables(
         true => {
             // These files were opened only for inspection, because the source host still writes to them.
             files.release();
-            Variables::closed(config, files, gate, faults)?
+            UefiVariableStore::new_closed(config, files, gate, faults)?
         }
         false => {
-            let variables = Variables::open(config, files, gate, faults, || firmware.first_variables())?;
+            let variables = UefiVariableStore::open(config, files, gate, faults, || firmware.initial_variables())?;
             variables.warn_of_key_mismatch(secure_boot);
             variables
         }
@@ -412,7 +417,7 @@ fn open_variables(
 
 /// The state left for the exit report and the final cleanup.
 struct ProcessEnd {
-    outcome: Outcome,
+    outcome: ExitOutcome,
     /// The epoch that the guest ran under. An incoming guest gets it only with its permit.
     epoch: u64,
     by_signal: bool,
@@ -429,13 +434,13 @@ fn run_locked(
     let prepared = match prepare(options, config, opened, process_start) {
         Ok(prepared) => prepared,
         Err(error) => {
-            return end_without_server(Outcome::not_started(ExitReason::StartFailed, error.as_ref()));
+            return end_without_server(ExitOutcome::not_started(ExitReason::StartFailed, error.as_ref()));
         }
     };
     let server = match ControlServer::start(&options.control, Arc::clone(&prepared.control)) {
         Ok(server) => server,
         Err(error) => {
-            return end_without_server(Outcome::not_started(ExitReason::StartFailed, &error));
+            return end_without_server(ExitOutcome::not_started(ExitReason::StartFailed, &error));
         }
     };
     let outcome = match receive_or_mark_started(&prepared) {
@@ -451,13 +456,13 @@ fn run_locked(
         tracing::warn!("cannot write the end of the console log: the disk of the run directory is too slow");
     }
     prepared.control.notify(Notice::ShuttingDown { reason: outcome.reason });
-    let by_signal = prepared.control.got_signal();
+    let by_signal = prepared.control.was_signaled();
     ProcessEnd { outcome, epoch: prepared.context.lease.epoch(), by_signal, server: Some(server) }
 }
 
 /// Consumes the epoch. For a normal start, that happens before the first machine is built. For an incoming guest, the
 /// machine is built first and returned, and the epoch is consumed after all other fallible steps.
-fn receive_or_mark_started(prepared: &Prepared) -> Result<Option<Machine>, Outcome> {
+fn receive_or_mark_started(prepared: &Prepared) -> Result<Option<Machine>, ExitOutcome> {
     let config = &prepared.context.config;
     match &prepared.incoming {
         Some(incoming) => incoming::receive(prepared, incoming).map(Some),
@@ -465,13 +470,13 @@ fn receive_or_mark_started(prepared: &Prepared) -> Result<Option<Machine>, Outco
     }
 }
 
-fn write_start_marker(started_marker: &Path, epoch: u64) -> Result<(), Outcome> {
+fn write_start_marker(started_marker: &Path, epoch: u64) -> Result<(), ExitOutcome> {
     mark_started(started_marker, epoch).map_err(|error| {
         let reason = match error {
             StartError::AlreadyStarted { .. } => ExitReason::AlreadyStarted,
             _ => ExitReason::StartFailed,
         };
-        Outcome::not_started(reason, &error)
+        ExitOutcome::not_started(reason, &error)
     })
 }
 
@@ -486,9 +491,9 @@ fn remove_old_report(run_dir: &Path) {
 }
 
 /// Runs one machine after another, building a new one on each reset, until the guest stops.
-fn run_machines(prepared: &Prepared, mut incoming_machine: Option<Machine>) -> Outcome {
-    let Prepared { context, control, endings, .. } = prepared;
-    let mut ran = false;
+fn run_machines(prepared: &Prepared, mut incoming_machine: Option<Machine>) -> ExitOutcome {
+    let Prepared { context, control, end_receiver, .. } = prepared;
+    let mut has_guest_run = false;
     let mut hotplugged = Hotplugged::default();
     loop {
         let panics = context.incidents.panics();
@@ -497,25 +502,31 @@ fn run_machines(prepared: &Prepared, mut incoming_machine: Option<Machine>) -> O
         let mut machine = match build_result {
             Ok(machine) => machine,
             Err(error) => {
-                return Outcome { reason: ExitReason::StartFailed, detail: chain(&error), ran, drained: true, panics };
+                return ExitOutcome {
+                    reason: ExitReason::StartFailed,
+                    detail: chain(&error),
+                    has_guest_run,
+                    drained: true,
+                    panics,
+                };
             }
         };
-        control.machine_is(&machine);
-        let end_reason = match run_machine(&mut machine, prepared, &mut ran) {
+        control.set_machine(&machine);
+        let end_reason = match run_machine(&mut machine, prepared, &mut has_guest_run) {
             Ok(end_reason) => end_reason,
             Err(detail) => {
-                machine.stop();
-                return Outcome { reason: ExitReason::Internal, detail, ran, drained: true, panics };
+                machine.stop_and_drain();
+                return ExitOutcome { reason: ExitReason::Internal, detail, has_guest_run, drained: true, panics };
             }
         };
         if !matches!(end_reason, EndReason::Reset) {
             context.screen.end();
         }
-        let drained = machine.stop();
+        let drained = machine.stop_and_drain();
         let panics = context.incidents.panics();
-        context.devices.forget(drained);
+        context.devices.release_handles(drained);
         let (reason, detail) = match end_reason {
-            EndReason::Reset if drained => match endings.drain() {
+            EndReason::Reset if drained => match end_receiver.drain() {
                 None => {
                     hotplugged = machine.hotplugged();
                     drop(machine);
@@ -533,26 +544,26 @@ fn run_machines(prepared: &Prepared, mut incoming_machine: Option<Machine>) -> O
             EndReason::WatchdogExpired => (ExitReason::WatchdogExpired, "the guest's watchdog expired".to_owned()),
             EndReason::Fault(detail) => (ExitReason::GuestFault, detail),
         };
-        context.screen.finish(FINAL_FRAME_TIMEOUT);
+        context.screen.wait_for_viewers(FINAL_FRAME_TIMEOUT);
         control.clear_machine();
-        return Outcome { reason, detail, ran, drained, panics };
+        return ExitOutcome { reason, detail, has_guest_run, drained, panics };
     }
 }
 
 fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Result<EndReason, String> {
-    let Prepared { context, endings, .. } = prepared;
+    let Prepared { context, end_receiver, .. } = prepared;
     // Clear any I/O error of the previous machine. The gate stays closed by `StopReason::End`.
-    context.io_stop.forget();
-    context.incidents.machine_is(machine.nmi(), machine.panic());
+    context.io_stop.clear_fault();
+    context.incidents.attach_machine(machine.nmi(), machine.panic());
     context.lease.open_disks_if_valid();
-    if let Some(end_reason) = endings.drain() {
+    if let Some(end_reason) = end_receiver.drain() {
         return Ok(end_reason);
     }
     *ran = true;
     machine.start().map_err(|e| chain(&e))?;
     prepared.control.mark_machine_running();
     incoming::resume_incoming(prepared);
-    endings.wait_with(|| prepared.control.apply_resize(machine)).map_err(|e| e.to_string())
+    end_receiver.wait_with(|| prepared.control.apply_resize(machine)).map_err(|e| e.to_string())
 }
 
 /// Converts a lease change to a notice for hostd.

@@ -10,6 +10,18 @@ use vmm_control::SystemStrings;
 use crate::machine::layout::{HIGH_MEMORY_START, SMBIOS_START};
 use crate::memory::GuestMemory;
 
+const STATE_SAFE: u8 = 3;
+const SECURITY_UNKNOWN: u8 = 2;
+
+const SYSTEM_HANDLE: u16 = 0x100;
+const CHASSIS_HANDLE: u16 = 0x300;
+const END_OF_TABLE_HANDLE: u16 = 0x7f00;
+const CHARACTERISTICS_NOT_SUPPORTED: u64 = 1u64 << 3;
+const IS_VIRTUAL_MACHINE: u8 = 1 << 4;
+const WAKE_UP_POWER_SWITCH: u8 = 6;
+const CHASSIS_TYPE_OTHER: u8 = 1;
+const ENTRY_CHECKSUM_OFFSET: usize = 5;
+
 const TYPE_BIOS: u8 = 0;
 const TYPE_SYSTEM: u8 = 1;
 const TYPE_CHASSIS: u8 = 3;
@@ -42,22 +54,22 @@ pub struct Board<'a> {
 struct Structure {
     bytes: Vec<u8>,
     strings: Vec<u8>,
-    count: u8,
+    string_count: u8,
 }
 
 impl Structure {
     fn new(kind: u8, handle: u16) -> Self {
         let mut bytes = vec![kind, 0];
         bytes.extend(handle.to_le_bytes());
-        Self { bytes, strings: Vec::new(), count: 0 }
+        Self { bytes, strings: Vec::new(), string_count: 0 }
     }
 
     fn string(mut self, text: &str) -> Self {
         if text.is_empty() {
             self.bytes.push(0);
         } else {
-            self.count += 1;
-            self.bytes.push(self.count);
+            self.string_count += 1;
+            self.bytes.push(self.string_count);
             self.strings.extend(text.bytes());
             self.strings.push(0);
         }
@@ -73,7 +85,7 @@ impl Structure {
         self.bytes[1] = self.bytes.len() as u8;
         self.bytes.append(&mut self.strings);
         // The string set ends with an extra NUL, or with two if it is empty.
-        if self.count == 0 {
+        if self.string_count == 0 {
             self.bytes.push(0);
         }
         self.bytes.push(0);
@@ -93,8 +105,8 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
         .string("")
         .data(&[0])
         // Characteristics: this field is not supported; extension: a virtual machine.
-        .data(&(1u64 << 3).to_le_bytes())
-        .data(&[0, 1 << 4])
+        .data(&CHARACTERISTICS_NOT_SUPPORTED.to_le_bytes())
+        .data(&[0, IS_VIRTUAL_MACHINE])
         .data(&[0xff; 4])
         .finish();
     [bios, system_information(board, system), chassis(board).finish(), end_of_table()].concat()
@@ -103,7 +115,7 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
 /// `system` overrides strings only in this structure (type 1), as in QEMU.
 fn system_information(board: &Board, system: &SystemStrings) -> Vec<u8> {
     let SystemStrings { manufacturer, product, version, sku, family } = system;
-    Structure::new(TYPE_SYSTEM, 0x100)
+    Structure::new(TYPE_SYSTEM, SYSTEM_HANDLE)
         .string(or_default(manufacturer, MANUFACTURER))
         .string(or_default(product, board.product))
         .string(or_default(version, board.version))
@@ -111,28 +123,28 @@ fn system_information(board: &Board, system: &SystemStrings) -> Vec<u8> {
         // The first three fields are little endian since SMBIOS 2.6.
         .data(&board.uuid.to_bytes_le())
         // Wake-up type: power switch.
-        .data(&[6])
+        .data(&[WAKE_UP_POWER_SWITCH])
         .string(sku)
         .string(family)
         .finish()
 }
 
 fn chassis(board: &Board) -> Structure {
-    Structure::new(TYPE_CHASSIS, 0x300)
+    Structure::new(TYPE_CHASSIS, CHASSIS_HANDLE)
         .string(MANUFACTURER)
         // "Other".
-        .data(&[1])
+        .data(&[CHASSIS_TYPE_OTHER])
         .string(board.version)
         .string(board.serial)
         .string("")
-        // Boot, power and thermal state safe, no security.
-        .data(&[3, 3, 3, 2])
+        // Boot, power and thermal state safe.
+        .data(&[STATE_SAFE, STATE_SAFE, STATE_SAFE, SECURITY_UNKNOWN])
         .data(&[0; 4])
         .data(&[0, 0, 0, 0])
 }
 
 fn end_of_table() -> Vec<u8> {
-    Structure::new(TYPE_END_OF_TABLE, 0x7f00).finish()
+    Structure::new(TYPE_END_OF_TABLE, END_OF_TABLE_HANDLE).finish()
 }
 
 fn entry_point(table_bytes: u32) -> Vec<u8> {
@@ -141,7 +153,7 @@ fn entry_point(table_bytes: u32) -> Vec<u8> {
     entry.extend(table_bytes.to_le_bytes());
     entry.extend((SMBIOS_START + TABLE_OFFSET).to_le_bytes());
     let sum = entry.iter().fold(0u8, |sum, b| sum.wrapping_add(*b));
-    entry[5] = sum.wrapping_neg();
+    entry[ENTRY_CHECKSUM_OFFSET] = sum.wrapping_neg();
     entry
 }
 

@@ -26,9 +26,9 @@ pub enum StartError {
     NotAFile { fd: RawFd },
     #[error("another process holds the VM's lock: a VMM is already running for this VM")]
     Locked,
-    #[error("cannot lock {what}")]
+    #[error("cannot lock {lock_name}")]
     Lock {
-        what: String,
+        lock_name: String,
         #[source]
         source: io::Error,
     },
@@ -69,7 +69,7 @@ impl VmLock {
             .write(true)
             .mode(0o600)
             .open(&path)
-            .map_err(|source| StartError::Lock { what: lock_name.clone(), source })?;
+            .map_err(|source| StartError::Lock { lock_name: lock_name.clone(), source })?;
         Self::lock(file.into(), lock_name)
     }
 
@@ -78,7 +78,7 @@ impl VmLock {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(StartError::Locked),
-            Err(source) => Err(StartError::Lock { what: lock_name, source: source.into() }),
+            Err(source) => Err(StartError::Lock { lock_name, source: source.into() }),
         }
     }
 }

@@ -21,7 +21,7 @@ use rustix::net::{
     recvmsg, sendmsg,
 };
 
-use crate::checked;
+use crate::check_syscall;
 
 // linux/seccomp.h
 const NOTIF_RECV: libc::Ioctl = 0xc050_2100;
@@ -41,7 +41,7 @@ pub struct FileBroker {
     results: Receiver<io::Result<()>>,
 }
 
-struct Grant {
+struct PathGrant {
     path: PathBuf,
     is_writable: bool,
 }
@@ -53,11 +53,11 @@ pub(crate) struct SetupError {
 }
 
 impl FileBroker {
-    /// Also returns the socket for [`report`]. The thread inherits the caller's credentials.
+    /// Also returns the socket for [`send_setup_result`]. The thread inherits the caller's credentials.
     pub(crate) fn start(readable_paths: &[PathBuf], writable_paths: &[PathBuf]) -> io::Result<(Self, UnixStream)> {
         let mut grants = Vec::new();
         for (paths, is_writable) in [(writable_paths, true), (readable_paths, false)] {
-            grants.extend(paths.iter().map(|path| Grant { path: path.clone(), is_writable }));
+            grants.extend(paths.iter().map(|path| PathGrant { path: path.clone(), is_writable }));
         }
         let (broker_socket, child_socket) = UnixStream::pair()?;
         let socket = child_socket.try_clone()?;
@@ -100,7 +100,7 @@ impl Drop for FileBroker {
 }
 
 /// Sends the child's only message, without allocating: the listener, or an errno and the step that failed.
-pub(crate) fn report(socket: &UnixStream, result: Result<OwnedFd, SetupError>) -> io::Result<()> {
+pub(crate) fn send_setup_result(socket: &UnixStream, result: Result<OwnedFd, SetupError>) -> io::Result<()> {
     match result {
         Ok(listener) => {
             let descriptors = [listener.as_fd()];
@@ -140,7 +140,7 @@ fn receive_listener(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
 }
 
 /// Once `listener` is closed, each `openat` of the program fails with ENOSYS.
-fn serve(listener: &OwnedFd, socket: &UnixStream, grants: &[Grant]) -> io::Result<()> {
+fn serve(listener: &OwnedFd, socket: &UnixStream, grants: &[PathGrant]) -> io::Result<()> {
     loop {
         let mut events = [PollFd::new(listener, PollFlags::IN), PollFd::new(socket, PollFlags::IN)];
         retry_on_intr(|| poll(&mut events, None))?;
@@ -156,7 +156,7 @@ fn serve(listener: &OwnedFd, socket: &UnixStream, grants: &[Grant]) -> io::Resul
     }
 }
 
-fn handle_notification(listener: &OwnedFd, grants: &[Grant]) -> io::Result<()> {
+fn handle_notification(listener: &OwnedFd, grants: &[PathGrant]) -> io::Result<()> {
     // SAFETY: the struct holds only integers.
     let mut notification: libc::seccomp_notif = unsafe { std::mem::zeroed() };
     // SAFETY: the type is that of the request.
@@ -179,7 +179,7 @@ fn handle_notification(listener: &OwnedFd, grants: &[Grant]) -> io::Result<()> {
     unsafe { ioctl(listener, NOTIF_SEND, &mut response) }.map(drop)
 }
 
-impl Grant {
+impl PathGrant {
     fn open(&self, flags: i32) -> io::Result<File> {
         let is_write = flags & libc::O_ACCMODE != libc::O_RDONLY;
         if is_write && !self.is_writable {
@@ -201,7 +201,7 @@ fn read_path_argument(thread: u32, address: usize) -> io::Result<Vec<u8>> {
         .map(|(start, iov_len)| libc::iovec { iov_base: std::ptr::without_provenance_mut(start), iov_len });
     // SAFETY: the kernel writes only to `name`, and checks the remote addresses.
     let result = unsafe { libc::process_vm_readv(thread as i32, &raw const local, 1, remote.as_ptr(), 2, 0) };
-    match checked(result as i64) {
+    match check_syscall(result as i64) {
         Err(error) if error.raw_os_error() != Some(libc::EFAULT) => Err(error),
         _ => Ok(name.into_iter().take_while(|byte| *byte != 0).collect()),
     }
@@ -213,7 +213,7 @@ fn read_path_argument(thread: u32, address: usize) -> io::Result<Vec<u8>> {
 unsafe fn ioctl<T>(listener: &OwnedFd, request: libc::Ioctl, argument: &mut T) -> io::Result<i64> {
     loop {
         // SAFETY: the caller guarantees the type.
-        match checked(unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut *argument) }) {
+        match check_syscall(unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut *argument) }) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => return result,
         }

@@ -5,7 +5,7 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 use libc::{SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO, SECCOMP_RET_USER_NOTIF, c_long, c_ulong, sock_filter};
 
-use crate::checked;
+use crate::check_syscall;
 
 // Opcodes of classic BPF.
 const LOAD: u16 = 0x20;
@@ -95,7 +95,7 @@ fn install(filter: &[sock_filter], flags: c_ulong) -> io::Result<i64> {
     rustix::thread::set_no_new_privs(true)?;
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
     // SAFETY: the kernel only reads the program.
-    checked(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) })
+    check_syscall(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) })
 }
 
 /// Imitates a kernel that lacks `call`, for tests and benchmarks. It fails with ENOSYS in `body`, and in all threads

@@ -29,7 +29,7 @@ pub fn has_landlock() -> bool {
 }
 
 /// Converts the result of a system call.
-fn checked(result: impl Into<i64>) -> io::Result<i64> {
+fn check_syscall(result: impl Into<i64>) -> io::Result<i64> {
     let result = result.into();
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -65,7 +65,7 @@ pub fn confine(
     let mut restrictions = Restrictions { root, landlock, groups, filter: filter::compile(), parent: getpid() };
     let (broker, socket) = FileBroker::start(readable_paths, writable_paths)?;
     // SAFETY: system calls on what was prepared before the fork; nothing is allocated.
-    unsafe { command.pre_exec(move || broker::report(&socket, restrictions.apply())) };
+    unsafe { command.pre_exec(move || broker::send_setup_result(&socket, restrictions.apply())) };
     Ok(broker)
 }
 

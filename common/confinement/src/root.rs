@@ -10,7 +10,7 @@ use libc::{MS_BIND, MS_MOVE, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, MS_REC, 
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::process::{chdir, chroot, getegid, geteuid};
 
-use crate::checked;
+use crate::check_syscall;
 
 /// Where the new root is assembled. Every host has this directory, and no selected path is below it.
 const STAGING_DIRECTORY: &CStr = c"/proc";
@@ -24,9 +24,9 @@ pub struct PrivateRoot {
 enum Step {
     Unshare(c_int),
     Write(&'static CStr, String),
-    MountStage,
-    Directory(CString),
-    File(CString),
+    MountStaging,
+    CreateDirectory(CString),
+    CreateFile(CString),
     Symlink { target: CString, link: CString },
     Bind { source: CString, target: CString },
     Remount(CString, c_ulong),
@@ -54,7 +54,7 @@ impl PrivateRoot {
                 if canonical_path.is_dir() {
                     directories.insert(canonical_path);
                 } else {
-                    entries.push(Step::File(target.clone()));
+                    entries.push(Step::CreateFile(target.clone()));
                 }
                 mounts.extend([
                     Step::Bind { source, target: target.clone() },
@@ -71,10 +71,10 @@ impl PrivateRoot {
                 Step::Write(c"/proc/self/gid_map", format!("{0} {0} 1", getegid().as_raw())),
             ]);
         }
-        steps.extend([Step::Unshare(libc::CLONE_NEWNS), Step::MountStage]);
+        steps.extend([Step::Unshare(libc::CLONE_NEWNS), Step::MountStaging]);
         // Everything is created before the first bind mount, so nothing is created on the host. The first one is `/`.
         for directory in directories.iter().skip(1) {
-            steps.push(Step::Directory(staging_path(directory)?));
+            steps.push(Step::CreateDirectory(staging_path(directory)?));
         }
         steps.append(&mut entries);
         steps.push(Step::Remount(STAGING_DIRECTORY.to_owned(), MS_RDONLY));
@@ -120,24 +120,26 @@ impl Step {
         match self {
             Self::Unshare(flags) => {
                 // SAFETY: a new user or mount namespace shares nothing that memory safety depends on.
-                checked(unsafe { libc::unshare(*flags) })?;
+                check_syscall(unsafe { libc::unshare(*flags) })?;
             }
             Self::Write(path, content) => {
                 let file = rustix::fs::open(*path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
                 rustix::io::write(file, content.as_bytes())?;
             }
-            Self::MountStage => {
+            Self::MountStaging => {
                 // No mount reaches the host, but the host's unmounts reach this namespace.
                 mount(c"", c"/", MS_REC | MS_SLAVE)?;
                 mount(c"tmpfs", STAGING_DIRECTORY, 0)?;
                 rustix::fs::chmod(STAGING_DIRECTORY, Mode::from_raw_mode(0o755))?;
             }
-            Self::Directory(path) => {
+            Self::CreateDirectory(path) => {
                 // `mkdir` would apply the umask.
                 rustix::fs::mkdir(path.as_c_str(), Mode::empty())?;
                 rustix::fs::chmod(path.as_c_str(), Mode::from_raw_mode(0o755))?;
             }
-            Self::File(path) => rustix::fs::mknodat(CWD, path.as_c_str(), FileType::RegularFile, Mode::empty(), 0)?,
+            Self::CreateFile(path) => {
+                rustix::fs::mknodat(CWD, path.as_c_str(), FileType::RegularFile, Mode::empty(), 0)?
+            }
             Self::Symlink { target, link } => rustix::fs::symlink(target.as_c_str(), link.as_c_str())?,
             Self::Bind { source, target } => mount(source, target, MS_BIND | MS_REC)?,
             Self::Remount(path, flags) => mount(c"", path, REMOUNT_FLAGS | flags)?,
@@ -153,9 +155,9 @@ impl Step {
 fn pivot() -> io::Result<()> {
     chdir(STAGING_DIRECTORY)?;
     // SAFETY: the strings are NUL-terminated.
-    match checked(unsafe { libc::syscall(libc::SYS_pivot_root, c".".as_ptr(), c".".as_ptr()) }) {
+    match check_syscall(unsafe { libc::syscall(libc::SYS_pivot_root, c".".as_ptr(), c".".as_ptr()) }) {
         // SAFETY: as above.
-        Ok(_) => checked(unsafe { libc::umount2(c".".as_ptr(), libc::MNT_DETACH) }).map(drop),
+        Ok(_) => check_syscall(unsafe { libc::umount2(c".".as_ptr(), libc::MNT_DETACH) }).map(drop),
         // An initramfs cannot be unmounted, so it is covered, as by switch_root(8).
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
             mount(c".", c"/", MS_MOVE)?;
@@ -168,6 +170,6 @@ fn pivot() -> io::Result<()> {
 /// The kernel uses the file system type only for a new mount.
 fn mount(source: &CStr, target: &CStr, flags: c_ulong) -> io::Result<()> {
     // SAFETY: the strings are NUL-terminated, and the options may be null.
-    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), c"tmpfs".as_ptr(), flags, std::ptr::null()) })
+    check_syscall(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), c"tmpfs".as_ptr(), flags, std::ptr::null()) })
         .map(drop)
 }

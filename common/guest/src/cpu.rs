@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+const NESTED_AND_VERSIONED_MODELS_LEVEL: u32 = 4;
+
 /// The CPU that the guest sees, and its share of the host's CPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -110,7 +112,7 @@ impl CpuModel {
 
     /// The models that `cluster` can resolve to, highest first. Later models are used only on request, because clients
     /// of earlier releases cannot decode their names.
-    pub const NAMED: [CpuModel; 8] = [
+    pub const CLUSTER_CANDIDATES: [CpuModel; 8] = [
         CpuModel::V3R4,
         CpuModel::V3R3,
         CpuModel::V3R2,
@@ -153,7 +155,7 @@ impl CpuModel {
             | CpuModel::V2R4
             | CpuModel::V3R2
             | CpuModel::V3R3
-            | CpuModel::V3R4 => 4,
+            | CpuModel::V3R4 => NESTED_AND_VERSIONED_MODELS_LEVEL,
             CpuModel::V3R5 | CpuModel::V3R6 | CpuModel::V3R7 | CpuModel::V4 | CpuModel::V4R6 | CpuModel::V4R7 => {
                 Self::VERSION_5_LEVEL
             }
@@ -161,7 +163,7 @@ impl CpuModel {
     }
 
     /// Whether support for this model varies between hosts, so that each host reports it.
-    pub fn is_reported(self) -> bool {
+    pub fn is_host_dependent(self) -> bool {
         !matches!(self, CpuModel::Cluster | CpuModel::Host)
     }
 
@@ -176,7 +178,7 @@ impl CpuModel {
     }
 
     /// Whether a guest that was started with `granted` satisfies this model.
-    pub fn can_settle_to(self, granted: CpuModel) -> bool {
+    pub fn can_resolve_to(self, granted: CpuModel) -> bool {
         self == granted || self == CpuModel::Cluster || self.versions().contains(&granted)
     }
 }

@@ -69,13 +69,13 @@ impl VmSpec {
     }
 
     /// The slots that the definition assigns explicitly.
-    pub fn named_slots(&self) -> impl Iterator<Item = u8> {
+    pub fn assigned_slots(&self) -> impl Iterator<Item = u8> {
         let emulated = self.disks.iter().map(|disk| disk.slot).chain(self.nics.iter().map(|nic| nic.slot));
         emulated.chain(self.pci_devices.iter().map(|device| device.slot)).flatten()
     }
 
     /// The devices whose IDs match the predicate.
-    pub fn devices_of(&self, is_selected: impl Fn(&str) -> bool) -> Devices {
+    pub fn select_devices(&self, is_selected: impl Fn(&str) -> bool) -> Devices {
         Devices {
             disks: self.disks.iter().filter(|disk| is_selected(&disk.id)).cloned().collect(),
             nics: self.nics.iter().filter(|nic| is_selected(&nic.id)).cloned().collect(),
@@ -83,7 +83,7 @@ impl VmSpec {
     }
 
     /// Copies the slot of each device that `other` also has.
-    pub fn take_slots_of(&mut self, other: &VmSpec) {
+    pub fn copy_slots_from(&mut self, other: &VmSpec) {
         let disks = self.disks.iter_mut().map(|disk| (&disk.id, &mut disk.slot));
         let nics = self.nics.iter_mut().map(|nic| (&nic.id, &mut nic.slot));
         for (id, slot) in disks.chain(nics) {
@@ -98,14 +98,14 @@ impl VmSpec {
     }
 
     /// Returns the spec with these devices added.
-    pub fn with(mut self, added: &Devices) -> VmSpec {
+    pub fn with_devices(mut self, added: &Devices) -> VmSpec {
         self.disks.extend(added.disks.iter().cloned());
         self.nics.extend(added.nics.iter().cloned());
         self
     }
 
     /// Returns the spec without this device, which also leaves the boot order.
-    pub fn without(mut self, id: &str) -> VmSpec {
+    pub fn without_device(mut self, id: &str) -> VmSpec {
         self.disks.retain(|disk| disk.id != id);
         self.nics.retain(|nic| nic.id != id);
         self.prune_boot_order();
@@ -116,7 +116,7 @@ impl VmSpec {
     /// NICs from the highest. `None` if there are too few slots.
     pub fn with_slots(mut self) -> Option<VmSpec> {
         let seed_slot = self.first_boot.as_ref().map(|_| FirstBoot::SLOT);
-        let mut used_slots: BTreeSet<u8> = self.named_slots().chain(seed_slot).collect();
+        let mut used_slots: BTreeSet<u8> = self.assigned_slots().chain(seed_slot).collect();
         for disk in self.disks.iter_mut().filter(|disk| disk.slot.is_none()) {
             disk.slot = Some(self.machine.disk_slots().find(|slot| used_slots.insert(*slot))?);
         }
@@ -153,7 +153,8 @@ mod tests {
         let placed = spec.clone().with_slots().unwrap();
         assert_eq!(slots(&placed), [2, 1, 3, 23, 22, 21].map(Some));
         assert_eq!(placed.clone().with_slots(), Some(placed.clone()));
-        let removed = placed.without("a").with(&Devices { disks: vec![disk("d", None)], nics: Vec::new() });
+        let removed =
+            placed.without_device("a").with_devices(&Devices { disks: vec![disk("d", None)], nics: Vec::new() });
         assert_eq!(slots(&removed.with_slots().unwrap()), [1, 3, 2, 23, 22, 21].map(Some));
     }
 

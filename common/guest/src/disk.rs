@@ -10,6 +10,10 @@ use utoipa::ToSchema;
 use crate::tagged::tagged_fields;
 use crate::{MachineType, is_default};
 
+const DISCARD_AND_BLOCK_SIZE_LEVEL: u32 = 4;
+const LEAVE_PAUSED_AND_KILL_LEVEL: u32 = 6;
+const SATA_LEVEL: u32 = 12;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Disk {
@@ -107,7 +111,7 @@ impl DiskBus {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             DiskBus::Virtio | DiskBus::Scsi => 1,
-            DiskBus::Sata => 12,
+            DiskBus::Sata => SATA_LEVEL,
         }
     }
 }
@@ -185,15 +189,15 @@ impl Disk {
 
     /// The feature level that hosts need to decode this disk in a command or a spec.
     pub fn feature_level(&self) -> u32 {
-        let format = match FormatBytes::of(self) {
+        let format = match FormatBytes::from_disk(self) {
             FormatBytes::Raw | FormatBytes::Qcow2 => 1,
-            FormatBytes::Later(_) => 4,
-            FormatBytes::OnBus(..) => MachineType::FIRMWARE_LEVEL,
+            FormatBytes::Level4(_) => DISCARD_AND_BLOCK_SIZE_LEVEL,
+            FormatBytes::WithBus(..) => MachineType::FIRMWARE_LEVEL,
             FormatBytes::Tagged(_, _, fields) => fields.feature_level(),
         };
         let on_error = match self.on_error {
             OnError::Stop | OnError::Report | OnError::Ignore | OnError::Enospc => 1,
-            OnError::LeavePaused | OnError::Kill => 6,
+            OnError::LeavePaused | OnError::Kill => LEAVE_PAUSED_AND_KILL_LEVEL,
         };
         format.max(on_error).max(self.bus.feature_level())
     }
@@ -226,9 +230,11 @@ struct DiskBytes {
 enum FormatBytes {
     Raw,
     Qcow2,
-    Later(Level4DiskFields),
+    #[serde(rename = "Later")]
+    Level4(Level4DiskFields),
     /// Level 8.
-    OnBus(Level4DiskFields, DiskBus),
+    #[serde(rename = "OnBus")]
+    WithBus(Level4DiskFields, DiskBus),
     /// The last variant: every later field is a tagged one (ADR 0031).
     Tagged(Level4DiskFields, DiskBus, DiskFields),
 }
@@ -244,7 +250,7 @@ struct Level4DiskFields {
 
 impl FormatBytes {
     /// The oldest variant that can represent the disk.
-    fn of(disk: &Disk) -> FormatBytes {
+    fn from_disk(disk: &Disk) -> FormatBytes {
         let Disk { format, discard, block_size, bus, .. } = *disk;
         let level4_fields = Level4DiskFields { format, discard, block_size };
         let fields = DiskFields::of(disk);
@@ -254,15 +260,15 @@ impl FormatBytes {
         match (bus, discard, block_size, format) {
             (DiskBus::Virtio, Discard::Unmap, BlockSize::B512, DiskFormat::Raw) => FormatBytes::Raw,
             (DiskBus::Virtio, Discard::Unmap, BlockSize::B512, DiskFormat::Qcow2) => FormatBytes::Qcow2,
-            (DiskBus::Virtio, ..) => FormatBytes::Later(level4_fields),
-            (bus, ..) => FormatBytes::OnBus(level4_fields, bus),
+            (DiskBus::Virtio, ..) => FormatBytes::Level4(level4_fields),
+            (bus, ..) => FormatBytes::WithBus(level4_fields, bus),
         }
     }
 }
 
 impl From<&Disk> for DiskBytes {
     fn from(disk: &Disk) -> DiskBytes {
-        let format = FormatBytes::of(disk);
+        let format = FormatBytes::from_disk(disk);
         let Disk { id, path, read_only, shareable, backing, on_error, rate_limit, slot, .. } = disk.clone();
         DiskBytes { id, path, read_only, shareable, format, backing, on_error, rate_limit, slot }
     }
@@ -276,8 +282,8 @@ impl From<DiskBytes> for Disk {
         let (Level4DiskFields { format, discard, block_size }, bus, fields) = match format {
             FormatBytes::Raw => (with_defaults(DiskFormat::Raw), DiskBus::Virtio, DiskFields::default()),
             FormatBytes::Qcow2 => (with_defaults(DiskFormat::Qcow2), DiskBus::Virtio, DiskFields::default()),
-            FormatBytes::Later(level4_fields) => (level4_fields, DiskBus::Virtio, DiskFields::default()),
-            FormatBytes::OnBus(level4_fields, bus) => (level4_fields, bus, DiskFields::default()),
+            FormatBytes::Level4(level4_fields) => (level4_fields, DiskBus::Virtio, DiskFields::default()),
+            FormatBytes::WithBus(level4_fields, bus) => (level4_fields, bus, DiskFields::default()),
             FormatBytes::Tagged(level4_fields, bus, fields) => (level4_fields, bus, fields),
         };
         let raw = Disk::raw(&id, &path);
@@ -318,14 +324,14 @@ pub struct Volume<'a> {
 impl Volume<'_> {
     /// S2: a volume has one writer, unless all its users mark it shareable. Equal paths count as one volume on any
     /// host, because two hosts may see the same device there.
-    pub fn clashes(&self, other: &Volume<'_>) -> bool {
-        let both = |of: fn(&Volume<'_>) -> bool| of(self) && of(other);
+    pub fn conflicts_with(&self, other: &Volume<'_>) -> bool {
+        let both = |has_flag: fn(&Volume<'_>) -> bool| has_flag(self) && has_flag(other);
         let is_same_path = path_components(self.path).eq(path_components(other.path));
         is_same_path && !both(|volume| volume.read_only) && !both(|volume| volume.shareable)
     }
 
     /// The normalized path.
-    pub fn place(&self) -> String {
+    pub fn normalized_path(&self) -> String {
         path_components(self.path).flat_map(|part| ["/", part]).collect()
     }
 }
@@ -395,7 +401,7 @@ impl RateLimit {
     pub const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
     pub const MAX_BYTES_PER_SECOND: u64 = 1 << 40;
     /// A burst is at least a hundredth of a second at the rate, which is the VMM's timer resolution.
-    pub const MIN_BURST_OF_RATE: u64 = 100;
+    pub const MIN_BURST_DIVISOR: u64 = 100;
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl GuestDocument {
     pub const ALL: [GuestDocument; 2] = [GuestDocument::UserData, GuestDocument::Unattend];
 
     /// The name in JSON. It is part of each encryption, so it never changes.
-    pub fn field(self) -> &'static str {
+    pub fn field_name(self) -> &'static str {
         match self {
             GuestDocument::UserData => "user_data",
             GuestDocument::Unattend => "unattend",
@@ -27,7 +27,7 @@ impl GuestDocument {
     }
 
     /// The documents that are set among these fields of a spec, a change or an event.
-    pub fn among<'a>(
+    pub fn collect_mut<'a>(
         first_boot: Option<&'a mut FirstBoot>,
         unattend: Option<&'a mut String>,
     ) -> Vec<(GuestDocument, &'a mut String)> {
@@ -88,7 +88,7 @@ impl VmSpec {
     }
 
     pub fn documents_mut(&mut self) -> Vec<(GuestDocument, &mut String)> {
-        GuestDocument::among(self.first_boot.as_mut(), Some(&mut self.unattend))
+        GuestDocument::collect_mut(self.first_boot.as_mut(), Some(&mut self.unattend))
     }
 
     pub fn has_sealed_documents(&self) -> bool {

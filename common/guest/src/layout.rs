@@ -9,16 +9,23 @@ use crate::{
     VmFields, VmSpec,
 };
 
+const LEVEL3_SPEC_LEVEL: u32 = 3;
+const NAMED_NICS_LEVEL: u32 = 4;
+
 /// A spec as it is stored in logs and snapshots. A variant's number and fields never change. The number comes first,
 /// where the original format, with one machine type and one layout, had the machine type.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Layout {
-    First(Level1Spec),
-    Second(Box<Level3Spec>),
+    #[serde(rename = "First")]
+    Level1(Level1Spec),
+    #[serde(rename = "Second")]
+    Level3(Box<Level3Spec>),
     /// Level 4: the second layout, for a guest whose seed names its NICs.
-    NamedCards(Box<Level3Spec>),
+    #[serde(rename = "NamedCards")]
+    NamedNics(Box<Level3Spec>),
     /// Level 8.
-    Third(Box<FirmwareSpec>),
+    #[serde(rename = "Third")]
+    Firmware(Box<FirmwareSpec>),
     /// The last layout: every later field is a tagged one (ADR 0031).
     Tagged(Box<FirmwareSpec>, Box<VmFields>),
 }
@@ -74,7 +81,8 @@ pub(crate) struct Level3Spec {
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Third")]
 pub(crate) struct FirmwareSpec {
-    second: Level3Spec,
+    #[serde(rename = "second")]
+    level3: Level3Spec,
     names_cards: bool,
     uefi_variables: Option<String>,
     cdroms: Vec<String>,
@@ -86,7 +94,7 @@ pub(crate) struct FirmwareSpec {
 }
 
 impl Level1Disk {
-    fn of(disk: &Disk) -> Option<Level1Disk> {
+    fn from_disk(disk: &Disk) -> Option<Level1Disk> {
         let level1 = Level1Disk {
             id: disk.id.clone(),
             path: disk.path.clone(),
@@ -105,9 +113,9 @@ impl From<&Level1Disk> for Disk {
 
 impl Level1Spec {
     /// The part of the spec that this layout can represent.
-    fn of(spec: &VmSpec) -> Option<Level1Spec> {
+    fn from_spec(spec: &VmSpec) -> Option<Level1Spec> {
         let VmSpec { vcpus, memory_mib, highly_available, release, .. } = *spec;
-        let disks = spec.disks.iter().map(Level1Disk::of).collect::<Option<Vec<_>>>()?;
+        let disks = spec.disks.iter().map(Level1Disk::from_disk).collect::<Option<Vec<_>>>()?;
         let (kernel, initrd, cmdline) = (spec.kernel.clone(), spec.initrd.clone(), spec.cmdline.clone());
         Some(Level1Spec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release })
     }
@@ -133,11 +141,11 @@ impl From<&Level1Spec> for VmSpec {
 }
 
 impl FirmwareSpec {
-    fn of(second: Level3Spec, spec: &VmSpec) -> FirmwareSpec {
+    fn from_parts(level3: Level3Spec, spec: &VmSpec) -> FirmwareSpec {
         let VmSpec { names_cards, os, clock_offset_minutes, tpm, secure_boot, virtio_transitional, .. } = *spec;
         let (uefi_variables, cdroms) = (spec.uefi_variables.clone(), spec.cdroms.clone());
         FirmwareSpec {
-            second,
+            level3,
             names_cards,
             uefi_variables,
             cdroms,
@@ -153,7 +161,7 @@ impl FirmwareSpec {
 impl From<FirmwareSpec> for VmSpec {
     fn from(firmware_spec: FirmwareSpec) -> VmSpec {
         let FirmwareSpec {
-            second,
+            level3,
             names_cards,
             uefi_variables,
             cdroms,
@@ -172,13 +180,13 @@ impl From<FirmwareSpec> for VmSpec {
             tpm,
             secure_boot,
             virtio_transitional,
-            ..VmSpec::from(second)
+            ..VmSpec::from(level3)
         }
     }
 }
 
 /// Generates both conversions from one field list, so that neither can miss a field.
-macro_rules! second_is {
+macro_rules! level3_conversions {
     ($($field:ident),* $(,)?) => {
         impl Level3Spec {
             fn of(spec: VmSpec) -> Level3Spec {
@@ -196,7 +204,7 @@ macro_rules! second_is {
     };
 }
 
-second_is!(
+level3_conversions!(
     machine,
     vcpus,
     memory_mib,
@@ -217,31 +225,34 @@ second_is!(
 
 impl Layout {
     /// The oldest layout that can represent the spec.
-    pub(crate) fn of(spec: &VmSpec) -> Layout {
+    pub(crate) fn from_spec(spec: &VmSpec) -> Layout {
         let fields = VmFields::of(spec);
         if !fields.is_empty() {
-            return Layout::Tagged(Box::new(FirmwareSpec::of(Level3Spec::of(spec.clone()), spec)), Box::new(fields));
+            return Layout::Tagged(
+                Box::new(FirmwareSpec::from_parts(Level3Spec::of(spec.clone()), spec)),
+                Box::new(fields),
+            );
         }
-        if let Some(level1) = Level1Spec::of(spec).filter(|level1| VmSpec::from(level1) == *spec) {
-            return Layout::First(level1);
+        if let Some(level1) = Level1Spec::from_spec(spec).filter(|level1| VmSpec::from(level1) == *spec) {
+            return Layout::Level1(level1);
         }
-        let second = Box::new(Level3Spec::of(spec.clone()));
+        let level3 = Box::new(Level3Spec::of(spec.clone()));
         let names_cards = spec.names_cards;
-        let round_tripped = VmSpec { names_cards, ..VmSpec::from((*second).clone()) };
+        let round_tripped = VmSpec { names_cards, ..VmSpec::from((*level3).clone()) };
         match round_tripped == *spec {
-            true if names_cards => Layout::NamedCards(second),
-            true => Layout::Second(second),
-            false => Layout::Third(Box::new(FirmwareSpec::of(*second, spec))),
+            true if names_cards => Layout::NamedNics(level3),
+            true => Layout::Level3(level3),
+            false => Layout::Firmware(Box::new(FirmwareSpec::from_parts(*level3, spec))),
         }
     }
 
     /// The feature level that hosts need to decode this layout.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
-            Layout::First(_) => 1,
-            Layout::Second(_) => 3,
-            Layout::NamedCards(_) => 4,
-            Layout::Third(_) => 8,
+            Layout::Level1(_) => 1,
+            Layout::Level3(_) => LEVEL3_SPEC_LEVEL,
+            Layout::NamedNics(_) => NAMED_NICS_LEVEL,
+            Layout::Firmware(_) => MachineType::FIRMWARE_LEVEL,
             Layout::Tagged(_, fields) => fields.feature_level(),
         }
     }
@@ -250,10 +261,10 @@ impl Layout {
 impl From<Layout> for VmSpec {
     fn from(layout: Layout) -> VmSpec {
         match layout {
-            Layout::First(level1) => VmSpec::from(&level1),
-            Layout::Second(second) => VmSpec::from(*second),
-            Layout::NamedCards(second) => VmSpec { names_cards: true, ..VmSpec::from(*second) },
-            Layout::Third(firmware_spec) => VmSpec::from(*firmware_spec),
+            Layout::Level1(level1) => VmSpec::from(&level1),
+            Layout::Level3(level3) => VmSpec::from(*level3),
+            Layout::NamedNics(level3) => VmSpec { names_cards: true, ..VmSpec::from(*level3) },
+            Layout::Firmware(firmware_spec) => VmSpec::from(*firmware_spec),
             Layout::Tagged(firmware_spec, fields) => {
                 let mut spec = VmSpec::from(*firmware_spec);
                 fields.apply_to(&mut spec);
@@ -268,7 +279,7 @@ impl Serialize for VmSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
             true => VmSpec::serialize(self, serializer),
-            false => Layout::of(self).serialize(serializer),
+            false => Layout::from_spec(self).serialize(serializer),
         }
     }
 }

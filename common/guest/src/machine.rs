@@ -61,7 +61,7 @@ impl MachineType {
     }
 
     /// Whether the firmware stores UEFI variables, such as the boot order.
-    pub fn has_variables(self) -> bool {
+    pub fn has_uefi_variables(self) -> bool {
         matches!(self, MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3)
     }
 
@@ -70,7 +70,7 @@ impl MachineType {
     }
 
     /// Also true for version 3, which only adds to the hardware of version 2.
-    pub fn is_version_2(self) -> bool {
+    pub fn is_at_least_version_2(self) -> bool {
         matches!(self, MachineType::QBios2 | MachineType::QUefi2) || self.is_version_3()
     }
 
@@ -99,27 +99,27 @@ impl MachineType {
 
     pub fn max_vcpus(self) -> u32 {
         // APIC IDs have 8 bits, and 255 is the broadcast ID.
-        if self.is_version_2() { VERSION_2_MAX_VCPUS } else { VmSpec::MAX_VCPUS }
+        if self.is_at_least_version_2() { VERSION_2_MAX_VCPUS } else { VmSpec::MAX_VCPUS }
     }
 
     pub fn max_disks(self) -> usize {
-        if self.is_version_2() { VERSION_2_MAX_DISKS } else { VmSpec::MAX_DISKS }
+        if self.is_at_least_version_2() { VERSION_2_MAX_DISKS } else { VmSpec::MAX_DISKS }
     }
 
     /// The number of slots that disks, NICs and the cloud-init seed share. They are numbered from 1.
-    pub fn slots(self) -> u8 {
-        if self.is_version_2() { VERSION_2_SLOTS } else { VmSpec::SLOTS }
+    pub fn slot_count(self) -> u8 {
+        if self.is_at_least_version_2() { VERSION_2_SLOTS } else { VmSpec::SLOTS }
     }
 
     /// The order in which disks without an explicit slot get one.
     pub fn disk_slots(self) -> impl Iterator<Item = u8> {
-        1..=self.slots()
+        1..=self.slot_count()
     }
 
     /// The order in which NICs without an explicit slot get one. It starts with the slots of version 1, so that a
     /// guest's interface names survive a change of the machine type.
     pub fn nic_slots(self) -> impl Iterator<Item = u8> {
-        (1..=VmSpec::SLOTS).rev().chain(VmSpec::SLOTS + 1..=self.slots())
+        (1..=VmSpec::SLOTS).rev().chain(VmSpec::SLOTS + 1..=self.slot_count())
     }
 
     pub fn feature_level(self) -> u32 {

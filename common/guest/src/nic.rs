@@ -46,7 +46,7 @@ pub struct Nic {
     #[serde(default)]
     #[schema(required = true)]
     pub bridge: String,
-    /// The MAC address. `None`: derived by [`Nic::mac_of`].
+    /// The MAC address. `None`: derived by [`Nic::effective_mac`].
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
     pub mac: Option<MacAddr>,
     /// The slot, 1 to 23, or to 71 on a version 2 machine type. `None`: the last free slot up to 23, then the first
@@ -141,7 +141,7 @@ impl Nic {
     /// The MAC address that the guest sees. The default is derived from the VM and NIC IDs, so it is stable on every
     /// host and needs no MAC pool. It is 46 bits of a hash, locally administered and unicast. The chance of a collision
     /// among 20,000 NICs is 3 in a million, and `decide` then rejects the second NIC.
-    pub fn mac_of(&self, vm: VmId) -> MacAddr {
+    pub fn effective_mac(&self, vm: VmId) -> MacAddr {
         self.mac.unwrap_or_else(|| {
             let mut hasher = blake3::Hasher::new();
             hasher.update(b"nic");
@@ -227,12 +227,12 @@ mod tests {
     #[test]
     fn derived_mac_addresses_are_stable_and_distinct() {
         let vm = |number| VmId(Uuid::from_u128(number));
-        let address = nic("lan").mac_of(vm(1));
-        assert_eq!(Nic { bridge: "br1".to_owned(), ..nic("lan") }.mac_of(vm(1)), address);
+        let address = nic("lan").effective_mac(vm(1));
+        assert_eq!(Nic { bridge: "br1".to_owned(), ..nic("lan") }.effective_mac(vm(1)), address);
         assert!(address.is_local() && address.is_unicast(), "{address}");
-        assert_ne!(nic("wan").mac_of(vm(1)), address);
-        assert_ne!(nic("lan").mac_of(vm(2)), address);
+        assert_ne!(nic("wan").effective_mac(vm(1)), address);
+        assert_ne!(nic("lan").effective_mac(vm(2)), address);
         let chosen = MacAddr::new(0x52, 0x54, 0, 1, 2, 3);
-        assert_eq!(Nic { mac: Some(chosen), ..nic("lan") }.mac_of(vm(1)), chosen);
+        assert_eq!(Nic { mac: Some(chosen), ..nic("lan") }.effective_mac(vm(1)), chosen);
     }
 }

@@ -35,12 +35,12 @@ impl Smbios {
     pub const MAX_STRING_BYTES: usize = 255;
 
     /// The UUID that the guest of `vm` sees.
-    pub fn uuid_of(&self, vm: VmId) -> Uuid {
+    pub fn effective_uuid(&self, vm: VmId) -> Uuid {
         self.uuid.unwrap_or(vm.0)
     }
 
     /// The serial number that the guest of `vm` sees.
-    pub fn serial_of(&self, vm: VmId) -> String {
+    pub fn effective_serial(&self, vm: VmId) -> String {
         if self.serial.is_empty() { vm.to_string() } else { self.serial.clone() }
     }
 

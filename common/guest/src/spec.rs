@@ -187,16 +187,16 @@ impl VmSpec {
     pub const MAX_CDROMS: usize = 4;
     /// The most disks and NICs with legacy virtio registers. A PCI bridge forwards at least 4 KiB of I/O ports, and
     /// SeaBIOS has space for eight such windows. The console uses one.
-    pub const MAX_TRANSITIONAL: usize = 7;
+    pub const MAX_TRANSITIONAL_DEVICES: usize = 7;
     /// A day, on either side of UTC.
     pub const MAX_CLOCK_OFFSET_MINUTES: i32 = 24 * 60;
-    /// The slots for disks, NICs and the cloud-init seed in version 1; see [`MachineType::slots`].
+    /// The slots for disks, NICs and the cloud-init seed in version 1; see [`MachineType::slot_count`].
     pub const SLOTS: u8 = 23;
     /// Linux accepts 2047 bytes, and the host appends the epoch.
-    pub const MAX_CMDLINE: usize = 2000;
+    pub const MAX_CMDLINE_BYTES: usize = 2000;
 
     /// The instance ID that cloud-init sees in the VM `vm`.
-    pub fn instance_id_of(&self, vm: VmId) -> VmId {
+    pub fn effective_instance_id(&self, vm: VmId) -> VmId {
         if is_default(&self.instance_id) { vm } else { self.instance_id }
     }
 
@@ -213,19 +213,19 @@ impl VmSpec {
     pub fn volumes(&self) -> impl Iterator<Item = Volume<'_>> {
         let variables = self.uefi_variables.as_deref();
         let variables = variables.map(|path| Volume { path, read_only: false, shareable: false });
-        self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.media())
+        self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.cdrom_media())
     }
 
     /// The VMM's name and the image of each CD-ROM drive. The names cannot clash with device IDs, which have no capital
     /// letters.
-    pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {
+    pub fn cdrom_drives(&self) -> impl Iterator<Item = (String, &str)> {
         (1..).zip(&self.cdroms).map(|(number, image): (u32, _)| (format!("CD{number}"), &**image))
     }
 
     /// The names that the boot order may contain: the disks, the CD-ROM drives and the NICs.
     pub fn boot_devices(&self) -> impl Iterator<Item = String> {
         let disks = self.disks.iter().map(|disk| disk.id.clone());
-        disks.chain(self.drives().map(|(id, _)| id)).chain(self.nics.iter().map(|nic| nic.id.clone()))
+        disks.chain(self.cdrom_drives().map(|(id, _)| id)).chain(self.nics.iter().map(|nic| nic.id.clone()))
     }
 
     /// Removes the devices that the VM does not have from its boot order.
@@ -235,7 +235,7 @@ impl VmSpec {
     }
 
     /// The images in the CD-ROM drives.
-    pub fn media(&self) -> impl Iterator<Item = Volume<'_>> {
+    pub fn cdrom_media(&self) -> impl Iterator<Item = Volume<'_>> {
         let images = self.cdroms.iter().filter(|path| !path.is_empty());
         images.map(|path| Volume { path, read_only: true, shareable: false })
     }
@@ -246,6 +246,6 @@ impl VmSpec {
         let machine = self.machine.feature_level().max(self.cpu.model.feature_level());
         let first_boot = self.first_boot.as_ref().map_or(1, FirstBoot::feature_level);
         let documents = if self.has_sealed_documents() { SealedDocument::FEATURE_LEVEL } else { 1 };
-        devices.fold(Layout::of(self).feature_level().max(machine).max(first_boot).max(documents), u32::max)
+        devices.fold(Layout::from_spec(self).feature_level().max(machine).max(first_boot).max(documents), u32::max)
     }
 }

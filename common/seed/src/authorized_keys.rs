@@ -19,7 +19,7 @@ const NEGATABLE_OPTIONS: [&str; 7] =
 /// text, which may be a secret.
 pub fn parse(text: &str) -> Result<Vec<String>, String> {
     if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
-        return Err(KeyFault::Private.to_string());
+        return Err(KeyFault::PrivateKey.to_string());
     }
     let lines = text.split(['\r', '\n']).map(|line| line.trim_start_matches('\u{feff}').trim());
     let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -30,7 +30,7 @@ pub fn parse(text: &str) -> Result<Vec<String>, String> {
         } else {
             Some(line.replace('\t', " "))
         };
-        let key = key.filter(|key| key.len() <= Seed::MAX_SSH_KEY && !key.contains(is_control_or_line_break));
+        let key = key.filter(|key| key.len() <= Seed::MAX_SSH_KEY_BYTES && !key.contains(is_control_or_line_break));
         if let Some(key) = &key {
             check_line(keys.len() + 1, key)?;
         }
@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<Vec<String>, String> {
             return Err(format!(
                 "key {} is not a complete public key of up to {} bytes; write it as `ssh-ed25519 AAAA... name` on one line",
                 keys.len() + 1,
-                Seed::MAX_SSH_KEY
+                Seed::MAX_SSH_KEY_BYTES
             ));
         };
         keys.push(key);

@@ -21,10 +21,10 @@ pub(crate) const KEY_KINDS: [&str; 7] = [
 ];
 
 /// Everything except the user data.
-pub(crate) fn settings(seed: &Seed) -> Result<(), SeedError> {
+pub(crate) fn check_settings(seed: &Seed) -> Result<(), SeedError> {
     check_search_domains(&seed.dns_search)?;
     check_instance_id(&seed.instance_id)?;
-    host_name(&seed.host_name)?;
+    check_host_name(&seed.host_name)?;
     if let Some(user) = &seed.user {
         check_user(user)?;
         // User data may give the user a password, or fetch its keys.
@@ -39,7 +39,7 @@ fn check_search_domains(names: &[String]) -> Result<(), SeedError> {
     if names.len() > Seed::MAX_SEARCH_DOMAINS {
         return Err(SeedError::TooManySearchDomains(names.len()));
     }
-    match names.iter().find(|name| host_name(name.strip_suffix('.').unwrap_or(name)).is_err()) {
+    match names.iter().find(|name| check_host_name(name.strip_suffix('.').unwrap_or(name)).is_err()) {
         Some(name) => Err(SeedError::SearchDomain(name.chars().take(MAX_QUOTED_CHARS).collect())),
         None => Ok(()),
     }
@@ -51,7 +51,7 @@ fn check_instance_id(id: &str) -> Result<(), SeedError> {
     if is_valid { Ok(()) } else { Err(SeedError::InstanceId { length: id.len() }) }
 }
 
-pub(crate) fn host_name(name: &str) -> Result<(), SeedError> {
+pub(crate) fn check_host_name(name: &str) -> Result<(), SeedError> {
     if name.len() > Seed::MAX_HOST_NAME {
         return Err(SeedError::HostNameLength { length: name.len() });
     }
@@ -93,26 +93,30 @@ fn check_user(user: &User) -> Result<(), SeedError> {
 
 fn check_ssh_key(key: &str) -> Result<(), KeyFault> {
     if key.contains("PRIVATE KEY-----") {
-        return Err(KeyFault::Private);
+        return Err(KeyFault::PrivateKey);
     }
     if key.starts_with("---- BEGIN SSH2") {
         return Err(KeyFault::Ssh2);
     }
-    if key.len() > Seed::MAX_SSH_KEY {
-        return Err(KeyFault::Length { length: key.len() });
+    if key.len() > Seed::MAX_SSH_KEY_BYTES {
+        return Err(KeyFault::TooLong { length: key.len() });
     }
     // A second line would inject a second key, with arbitrary options.
     if key.chars().any(is_control_or_line_break) {
-        return Err(KeyFault::Sign);
+        return Err(KeyFault::ControlCharacter);
     }
     let kind = key.split(' ').next().unwrap_or_default();
     if !KEY_KINDS.contains(&kind) {
-        return Err(if KEY_KINDS.iter().any(|kind| key.contains(kind)) { KeyFault::Options } else { KeyFault::Kind });
+        return Err(if KEY_KINDS.iter().any(|kind| key.contains(kind)) {
+            KeyFault::Options
+        } else {
+            KeyFault::UnknownType
+        });
     }
     let rest = key.strip_prefix(kind).unwrap_or_default().trim_start_matches(' ');
     let encoded_blob = rest.split(' ').next().unwrap_or_default();
     let blob = BASE64.decode(encoded_blob).map_err(|_| KeyFault::Base64)?;
-    is_blob_of(kind, &blob).ok_or(KeyFault::Content)
+    is_blob_of(kind, &blob).ok_or(KeyFault::InvalidBlob)
 }
 
 /// YAML treats some non-ASCII characters as line breaks, and forbids others. All other characters are allowed, because

@@ -18,11 +18,11 @@ const VOLUME_ID: u32 = 0x4349_4441;
 
 /// Always returns the FAT epoch. Real timestamps would make two images of one seed differ.
 #[derive(Debug)]
-struct NoTime;
+struct FixedTime;
 
-static NO_TIME: NoTime = NoTime;
+static FIXED_TIME: FixedTime = FixedTime;
 
-impl TimeProvider for NoTime {
+impl TimeProvider for FixedTime {
     fn get_current_date(&self) -> Date {
         Date { year: 1980, month: 1, day: 1 }
     }
@@ -33,7 +33,7 @@ impl TimeProvider for NoTime {
 }
 
 /// Sets every parameter explicitly: the library's defaults may change between versions, and the bytes must not.
-pub(crate) fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
+pub(crate) fn build_image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
     let mut disk = Cursor::new(vec![0; Seed::IMAGE_BYTES]);
     let layout = FormatVolumeOptions::new()
         .fat_type(FatType::Fat12)
@@ -49,7 +49,8 @@ pub(crate) fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u
         .volume_id(VOLUME_ID)
         .volume_label(label);
     fatfs::format_volume(&mut disk, layout)?;
-    let filesystem = FileSystem::new(&mut disk, FsOptions::new().time_provider(&NO_TIME).update_accessed_date(false))?;
+    let filesystem =
+        FileSystem::new(&mut disk, FsOptions::new().time_provider(&FIXED_TIME).update_accessed_date(false))?;
     for document in documents {
         for (end, _) in document.name.match_indices('/') {
             // Opens the directory if it exists.

@@ -5,7 +5,7 @@
 //! | `meta-data` | instance ID and hostname | always |
 //! | `user-data` | the owner's user data, unchanged | always; an empty `#cloud-config` if there is none |
 //! | `vendor-data` | the user, SSH keys and the password's hash | with a user or a password |
-//! | `network-config` | version 2; NICs matched by MAC address, and named in the later [`Form`] | with NICs |
+//! | `network-config` | version 2; NICs matched by MAC address, and named in the later [`SeedLayout`] | with NICs |
 //!
 //! Generated settings go into vendor-data, never into the owner's file. cloud-init applies both, and user data wins on
 //! conflict; "vendor" is its term for the operator of the machine. Merging them would mean parsing the owner's YAML or
@@ -21,31 +21,31 @@ use ipnet::IpNet;
 use serde::Serialize;
 
 use crate::network::is_on_link;
-use crate::{Form, Interface, Seed, User};
+use crate::{Interface, Seed, SeedLayout, User};
 
 pub(crate) struct Document {
     pub name: &'static str,
     pub content: Vec<u8>,
 }
 
-pub(crate) fn of(seed: &Seed, form: Form) -> serde_json::Result<Vec<Document>> {
+pub(crate) fn from_seed(seed: &Seed, layout: SeedLayout) -> serde_json::Result<Vec<Document>> {
     let meta_data = MetaData { instance_id: &seed.instance_id, local_hostname: &seed.host_name };
     let user_data = seed.user_data.as_deref().unwrap_or("#cloud-config\n{}\n");
     let mut documents = vec![
-        document("meta-data", "", &meta_data)?,
+        json_document("meta-data", "", &meta_data)?,
         Document { name: "user-data", content: user_data.as_bytes().to_vec() },
     ];
     if seed.user.is_some() || seed.password_hash.is_some() {
-        let vendor_data = VendorData::of(seed.user.as_ref(), seed.password_hash.as_deref());
-        documents.push(document("vendor-data", "#cloud-config\n", &vendor_data)?);
+        let vendor_data = VendorData::new(seed.user.as_ref(), seed.password_hash.as_deref());
+        documents.push(json_document("vendor-data", "#cloud-config\n", &vendor_data)?);
     }
     if !seed.network.is_empty() {
-        documents.push(document("network-config", "", &NetworkConfig::of(seed, form))?);
+        documents.push(json_document("network-config", "", &NetworkConfig::from_seed(seed, layout))?);
     }
     Ok(documents)
 }
 
-fn document(name: &'static str, first_line: &str, value: &impl Serialize) -> serde_json::Result<Document> {
+fn json_document(name: &'static str, first_line: &str, value: &impl Serialize) -> serde_json::Result<Document> {
     let text = serde_json::to_string_pretty(value)?;
     Ok(Document { name, content: format!("{first_line}{text}\n").into_bytes() })
 }
@@ -90,7 +90,7 @@ struct Password<'a> {
 
 impl<'a> VendorData<'a> {
     /// These forms work in every cloud-init, whereas `chpasswd.users` needs 22.3 and `chpasswd.list` is deprecated.
-    fn of(user: Option<&'a User>, hash: Option<&'a str>) -> Self {
+    fn new(user: Option<&'a User>, hash: Option<&'a str>) -> Self {
         let data = VendorData { ssh_pwauth: hash.map(|_| true), ..VendorData::default() };
         let password = hash.map(|hashed_passwd| Password { hashed_passwd, lock_passwd: false });
         // cloud-init takes any other hash in `password` for plain text.
@@ -129,10 +129,10 @@ struct NetworkConfig<'a> {
 }
 
 impl<'a> NetworkConfig<'a> {
-    fn of(seed: &'a Seed, form: Form) -> Self {
+    fn from_seed(seed: &'a Seed, layout: SeedLayout) -> Self {
         let ethernet = |(number, interface): (usize, &'a Interface)| {
             let name = format!("nic{number}");
-            let set_name = (form == Form::NamedCards).then(|| name.clone());
+            let set_name = (layout == SeedLayout::NamedNics).then(|| name.clone());
             let (addresses, search) = (&interface.dns[..], &seed.dns_search[..]);
             let nameservers = (addresses.len() + search.len() > 0).then_some(NameServers { addresses, search });
             (name, Ethernet { set_name, nameservers, ..interface.into() })
@@ -190,7 +190,7 @@ struct NameServers<'a> {
 
 impl<'a> From<&'a Interface> for Ethernet<'a> {
     fn from(interface: &'a Interface) -> Self {
-        let addresses = interface.addresses.fixed();
+        let addresses = interface.addresses.static_addresses();
         let needs_on_link_route = |gateway: IpAddr| is_on_link(&gateway, addresses);
         let on_link_gateway4 = interface.gateway4.map(IpAddr::V4).filter(|gateway| needs_on_link_route(*gateway));
         let on_link_gateway6 = interface.gateway6.map(IpAddr::V6).filter(|gateway| needs_on_link_route(*gateway));

@@ -48,7 +48,7 @@ pub enum SeedError {
     #[error("{mac} is not a valid MAC address for a NIC: specify the NIC's actual address")]
     Mac { mac: MacAddr },
     #[error("two NICs have the MAC address {mac}, so the guest cannot distinguish them: configure each NIC once")]
-    SameMac { mac: MacAddr },
+    DuplicateMac { mac: MacAddr },
     #[error("NIC {mac} has neither DHCP nor an address: specify one of them, or omit the NIC")]
     NoAddress { mac: MacAddr },
     #[error("NIC {mac} has {count} addresses, but the limit is {}: specify fewer", Seed::MAX_ADDRESSES)]
@@ -58,12 +58,12 @@ pub enum SeedError {
     )]
     Address { address: IpNet },
     #[error("NIC {mac} has the address {address} twice: specify it once")]
-    SameAddress { mac: MacAddr, address: IpAddr },
+    DuplicateAddress { mac: MacAddr, address: IpAddr },
     #[error(
         "the gateway {gateway} is not another host in a subnet of NIC {mac}, so the guest cannot reach it: specify a \
          gateway in the subnet, or use a /32 (/128) address if your provider assigns one; with DHCP, omit the gateway"
     )]
-    GatewayOutside { mac: MacAddr, gateway: IpAddr },
+    GatewayOutsideSubnet { mac: MacAddr, gateway: IpAddr },
     #[error("NIC {mac} has {count} name servers, but the limit is {}: specify fewer", Seed::MAX_DNS)]
     TooManyNameServers { mac: MacAddr, count: usize },
     #[error("{address} is not a valid name server: specify a unicast address")]
@@ -72,7 +72,7 @@ pub enum SeedError {
     TooManySearchDomains(usize),
     #[error("{0:?} is not a valid search domain: specify a name such as example.com")]
     SearchDomain(String),
-    #[error("user data has {length} bytes, but the limit is {}: make it download the rest", Seed::MAX_USER_DATA)]
+    #[error("user data has {length} bytes, but the limit is {}: make it download the rest", Seed::MAX_USER_DATA_BYTES)]
     UserDataLength { length: usize },
     #[error("user data is empty: omit it, or start it with `#cloud-config`, or with `#!` for a script")]
     UserDataEmpty,
@@ -88,7 +88,7 @@ pub enum SeedError {
     )]
     UserDataKind,
     #[error("user data starts with a Markdown code fence: remove the lines with ```")]
-    UserDataFence,
+    UserDataCodeFence,
     #[error("the Ignition config is not valid JSON, or is nested too deeply: correct line {line}, column {column}")]
     IgnitionSyntax { line: usize, column: usize },
     #[error("user data in JSON must be an Ignition config, but {0}")]
@@ -102,12 +102,12 @@ pub enum SeedError {
 /// Why an SSH key is invalid.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum KeyFault {
-    #[error("it has {length} bytes, but the limit is {}", Seed::MAX_SSH_KEY)]
-    Length { length: usize },
+    #[error("it has {length} bytes, but the limit is {}", Seed::MAX_SSH_KEY_BYTES)]
+    TooLong { length: usize },
     #[error("it contains a line break or a control character")]
-    Sign,
+    ControlCharacter,
     #[error("it is a private key, which must stay secret; the public key is in the file that ends with .pub")]
-    Private,
+    PrivateKey,
     #[error("it is in PuTTY's format; `ssh-keygen -i -f FILE` converts it to OpenSSH's")]
     Ssh2,
     #[error("it has options before the key, which are not supported in the cloud-init settings")]
@@ -117,9 +117,9 @@ pub enum KeyFault {
     #[error("it has a second key on the same line, which sshd would ignore; add a line break between them")]
     Concatenated,
     #[error("it does not start with an OpenSSH key type")]
-    Kind,
+    UnknownType,
     #[error("the key data is not valid base64")]
     Base64,
     #[error("the key data is truncated or does not match the key type")]
-    Content,
+    InvalidBlob,
 }

@@ -20,7 +20,7 @@ pub(crate) fn config_of(seed: &Seed) -> Option<&str> {
 }
 
 pub(crate) fn documents(text: &str, seed: &Seed) -> Result<Vec<Document>, SeedError> {
-    if text.len() > Seed::MAX_USER_DATA {
+    if text.len() > Seed::MAX_USER_DATA_BYTES {
         return Err(SeedError::UserDataLength { length: text.len() });
     }
     if !seed.network.is_empty() || !seed.dns_search.is_empty() {

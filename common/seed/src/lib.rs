@@ -90,30 +90,30 @@ pub enum Addresses {
     /// Addresses with prefix lengths: `10.77.9.5/24`.
     Static(Vec<IpNet>),
     /// DHCP plus these static addresses.
-    DhcpAnd(Vec<IpNet>),
+    DhcpAndStatic(Vec<IpNet>),
 }
 
 impl Addresses {
-    fn fixed(&self) -> &[IpNet] {
+    fn static_addresses(&self) -> &[IpNet] {
         match self {
             Addresses::Dhcp => &[],
-            Addresses::Static(networks) | Addresses::DhcpAnd(networks) => networks,
+            Addresses::Static(networks) | Addresses::DhcpAndStatic(networks) => networks,
         }
     }
 
     fn uses_dhcp(&self) -> bool {
-        matches!(self, Addresses::Dhcp | Addresses::DhcpAnd(_))
+        matches!(self, Addresses::Dhcp | Addresses::DhcpAndStatic(_))
     }
 }
 
 /// The format version of a seed. A guest keeps the version that it started with, because its disk must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum SeedLayout {
     /// The guest matches its NICs by MAC address and chooses their names.
-    First,
+    Original,
     /// Also names the NICs `nic0`, `nic1` and so on, because cloud-init before 22.2 does not configure a NIC without a
     /// name.
-    NamedCards,
+    NamedNics,
 }
 
 impl Seed {
@@ -126,25 +126,25 @@ impl Seed {
     pub const MAX_USER_NAME: usize = 32;
     pub const MAX_SSH_KEYS: usize = 16;
     /// An RSA key of 16384 bits has 2.8 KiB.
-    pub const MAX_SSH_KEY: usize = 4 << 10;
+    pub const MAX_SSH_KEY_BYTES: usize = 4 << 10;
     pub const MAX_INTERFACES: usize = 8;
     pub const MAX_ADDRESSES: usize = 16;
     /// Resolvers read three; some guests read more.
     pub const MAX_DNS: usize = 8;
     /// The limit of older resolvers.
     pub const MAX_SEARCH_DOMAINS: usize = 6;
-    pub const MAX_USER_DATA: usize = 64 << 10;
+    pub const MAX_USER_DATA_BYTES: usize = 64 << 10;
     /// Every image has this size.
     pub const IMAGE_BYTES: usize = 1 << 20;
 
     /// Checks that `name` is an RFC 1123 hostname and not an IP address.
     pub fn check_host_name(name: &str) -> Result<(), SeedError> {
-        check::host_name(name)
+        check::check_host_name(name)
     }
 
     /// Validates the seed without building the image. A definition must pass before it is stored.
     pub fn check(&self) -> Result<(), SeedError> {
-        check::settings(self)?;
+        check::check_settings(self)?;
         match ignition::config_of(self) {
             Some(config) => ignition::documents(config, self).map(drop),
             None => self.user_data.as_deref().map_or(Ok(()), user_data::check),
@@ -152,11 +152,13 @@ impl Seed {
     }
 
     /// Builds the disk of [`Seed::IMAGE_BYTES`]: a config drive for Ignition, otherwise a NoCloud seed.
-    pub fn image(&self, form: Form) -> Result<Vec<u8>, SeedError> {
+    pub fn image(&self, layout: SeedLayout) -> Result<Vec<u8>, SeedError> {
         self.check()?;
         let image = match ignition::config_of(self) {
-            Some(config) => disk::image(disk::CONFIG_DRIVE_LABEL, &ignition::documents(config, self)?),
-            None => documents::of(self, form).map_err(Into::into).and_then(|it| disk::image(disk::NOCLOUD_LABEL, &it)),
+            Some(config) => disk::build_image(disk::CONFIG_DRIVE_LABEL, &ignition::documents(config, self)?),
+            None => documents::from_seed(self, layout)
+                .map_err(Into::into)
+                .and_then(|it| disk::build_image(disk::NOCLOUD_LABEL, &it)),
         };
         image.map_err(SeedError::Image)
     }
@@ -164,8 +166,8 @@ impl Seed {
 
 /// Removes invisible characters that would make cloud-init ignore the user data. Use it only on input: the bytes of a
 /// stored seed must not change.
-pub fn tidied_user_data(text: &str) -> String {
-    user_data::tidied(text)
+pub fn normalize_user_data(text: &str) -> String {
+    user_data::normalize(text)
 }
 
 /// Whether `text` is an Ignition config that another one replaces, so that it cannot take a user or a password.

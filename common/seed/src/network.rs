@@ -18,22 +18,22 @@ pub(crate) fn check(interfaces: &[Interface]) -> Result<(), SeedError> {
             return Err(SeedError::Mac { mac });
         }
         if !seen.insert(mac.octets()) {
-            return Err(SeedError::SameMac { mac });
+            return Err(SeedError::DuplicateMac { mac });
         }
         let networks = match &interface.addresses {
             Addresses::Static(networks) if networks.is_empty() && !interface.dhcp6 && !interface.slaac => {
                 return Err(SeedError::NoAddress { mac });
             }
-            addresses => addresses.fixed(),
+            addresses => addresses.static_addresses(),
         };
-        addresses(interface, networks)?;
+        check_addresses(interface, networks)?;
         check_gateways(interface, networks)?;
         check_name_servers(interface)?;
     }
     Ok(())
 }
 
-fn addresses(interface: &Interface, networks: &[IpNet]) -> Result<(), SeedError> {
+fn check_addresses(interface: &Interface, networks: &[IpNet]) -> Result<(), SeedError> {
     let mac = interface.mac;
     if networks.len() > Seed::MAX_ADDRESSES {
         return Err(SeedError::TooManyAddresses { mac, count: networks.len() });
@@ -53,7 +53,7 @@ fn addresses(interface: &Interface, networks: &[IpNet]) -> Result<(), SeedError>
             return Err(SeedError::Address { address: *network });
         }
         if !seen.insert(network.addr()) {
-            return Err(SeedError::SameAddress { mac, address: network.addr() });
+            return Err(SeedError::DuplicateAddress { mac, address: network.addr() });
         }
     }
     Ok(())
@@ -63,7 +63,7 @@ fn check_gateways(interface: &Interface, networks: &[IpNet]) -> Result<(), SeedE
     let configured_gateways = [interface.gateway4.map(IpAddr::V4), interface.gateway6.map(IpAddr::V6)];
     for gateway in configured_gateways.into_iter().flatten() {
         if !is_directly_reachable(&gateway, networks) && !is_on_link(&gateway, networks) {
-            return Err(SeedError::GatewayOutside { mac: interface.mac, gateway });
+            return Err(SeedError::GatewayOutsideSubnet { mac: interface.mac, gateway });
         }
     }
     Ok(())

@@ -74,7 +74,7 @@ impl<'a> SysprepValues<'a> {
 
     /// Replaces the variables of a well-formed file in one pass, so that a value is never read as a variable or as
     /// markup. Comments stay as they are.
-    pub fn substituted(&self, file: &str) -> String {
+    pub fn substitute_variables(&self, file: &str) -> String {
         let (variables, mut result, mut rest) = (self.variables(), String::new(), file);
         let mut is_in_cdata = false;
         while let Some(next) = rest.chars().next() {
@@ -100,7 +100,7 @@ impl<'a> SysprepValues<'a> {
     }
 
     /// The file for 64-bit Windows 7 and later. Unset values are omitted, because Setup fails on some empty elements.
-    pub fn generated(&self) -> String {
+    pub fn generate_answer_file(&self) -> String {
         let identity = [
             text_element("ComputerName", netbios_name(self.computer_name)),
             text_element("ProductKey", self.product_key),

@@ -54,5 +54,5 @@ fn syntax_cause(error: &roxmltree::Error) -> String {
 
 /// Builds the CD-ROM image for a [`normalized`] file. The bytes must never change, as for a seed.
 pub fn image(text: &str) -> Vec<u8> {
-    crate::iso::image("UNATTEND", &FILE_NAMES, text.as_bytes())
+    crate::iso::build_image("UNATTEND", &FILE_NAMES, text.as_bytes())
 }

@@ -20,7 +20,7 @@ const MIME_HEADER_SEARCH_BYTES: usize = 4096;
 
 /// Removes what would make cloud-init ignore the user data: a BOM, leading blank lines, and Windows line endings, which
 /// break the `#!` line.
-pub(crate) fn tidied(text: &str) -> String {
+pub(crate) fn normalize(text: &str) -> String {
     let mut text = text.replace("\r\n", "\n");
     if !text.contains('\n') {
         text = text.replace('\r', "\n");
@@ -29,7 +29,7 @@ pub(crate) fn tidied(text: &str) -> String {
 }
 
 pub(crate) fn check(text: &str) -> Result<(), SeedError> {
-    if text.len() > Seed::MAX_USER_DATA {
+    if text.len() > Seed::MAX_USER_DATA_BYTES {
         return Err(SeedError::UserDataLength { length: text.len() });
     }
     if has_format_marker(text) || is_mime(text) {
@@ -42,7 +42,7 @@ pub(crate) fn check(text: &str) -> Result<(), SeedError> {
     let first_line = text.lines().next().unwrap_or_default();
     match first_line.trim_end() {
         "" if text.trim().is_empty() => Err(SeedError::UserDataEmpty),
-        line if line.starts_with("```") => Err(SeedError::UserDataFence),
+        line if line.starts_with("```") => Err(SeedError::UserDataCodeFence),
         "---" => Err(SeedError::UserDataHeader),
         line if is_setting(line) => Err(SeedError::UserDataHeader),
         _ => Err(SeedError::UserDataKind),

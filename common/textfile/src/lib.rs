@@ -9,4 +9,4 @@ mod decode;
 mod read;
 
 pub use decode::{TextError, decode, decode_lossy};
-pub use read::{read, read_file, read_text, read_text_file, read_text_file_or_stdin, unpacked};
+pub use read::{decompress_if_gzip, read, read_file, read_text, read_text_file, read_text_file_or_stdin};

@@ -53,7 +53,7 @@ pub fn read_text_file_or_stdin(path: &Path, max_bytes: usize) -> io::Result<Stri
 
 /// Decompresses gzip data, which cloud providers accept as user data, and returns other data unchanged. The limit
 /// applies to the decompressed size.
-pub fn unpacked(bytes: Vec<u8>, max_bytes: usize) -> io::Result<Vec<u8>> {
+pub fn decompress_if_gzip(bytes: Vec<u8>, max_bytes: usize) -> io::Result<Vec<u8>> {
     match bytes.starts_with(&GZIP_MAGIC) {
         true => read(MultiGzDecoder::new(&bytes[..]), max_bytes),
         false => Ok(bytes),

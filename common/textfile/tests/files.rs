@@ -5,7 +5,7 @@ use std::io::Write;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use proptest::prelude::*;
-use textfile::{TextError, decode, decode_lossy, read, unpacked};
+use textfile::{TextError, decode, decode_lossy, decompress_if_gzip, read};
 
 const CLEAN: &str = "name = \"h1\"\n# Jürgen's host\naddress = \"192.0.2.10:7443\"\n";
 
@@ -64,10 +64,10 @@ fn the_size_limit_also_applies_to_compressed_files() {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     packed.write_all(&[b'a'; 100_000]).unwrap();
     let packed = packed.finish().unwrap();
-    assert_eq!(unpacked(packed.clone(), 100_000).unwrap().len(), 100_000);
-    assert!(unpacked(packed.clone(), 99_999).is_err());
-    assert!(unpacked(packed[..40].to_vec(), 100_000).is_err(), "the data is truncated");
-    assert_eq!(unpacked(b"plain".to_vec(), 9).unwrap(), b"plain");
+    assert_eq!(decompress_if_gzip(packed.clone(), 100_000).unwrap().len(), 100_000);
+    assert!(decompress_if_gzip(packed.clone(), 99_999).is_err());
+    assert!(decompress_if_gzip(packed[..40].to_vec(), 100_000).is_err(), "the data is truncated");
+    assert_eq!(decompress_if_gzip(b"plain".to_vec(), 9).unwrap(), b"plain");
 }
 
 proptest! {

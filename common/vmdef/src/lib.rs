@@ -29,7 +29,7 @@ pub mod yaml;
 #[cfg(test)]
 mod tests;
 
-pub use convert::{Converted, NETWORK_PREFIX, Options, SiteDeviceMapping, SiteNetwork, map_host_devices};
+pub use convert::{ConvertedVm, NETWORK_PREFIX, Options, SiteDeviceMapping, SiteNetwork, map_host_devices};
 pub use error::Error;
 use error::Result;
 pub use model::*;
@@ -57,9 +57,9 @@ pub fn read(text: &str, file_stem: &str, selection: &Selection) -> Result<Source
             "domain" => libvirt::read(&root)?,
             other => return Err(Error::UnknownRoot(other.to_owned())),
         }
-    } else if vmx::recognizes(text) {
+    } else if vmx::matches_format(text) {
         vmx::read(text, file_stem)?
-    } else if kubevirt::recognizes(text) {
+    } else if kubevirt::matches_format(text) {
         selection.choose_configuration(&[], 0)?;
         return kubevirt::read(text, selection);
     } else {

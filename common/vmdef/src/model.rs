@@ -93,7 +93,7 @@ pub struct SourceDisk {
     /// The backing chain, nearest image first.
     pub backing: Vec<Image>,
     pub bus: SourceBus,
-    pub boot: BootIndex,
+    pub boot_index: BootIndex,
     pub serial: Option<String>,
     pub read_only: bool,
     pub shareable: bool,
@@ -169,7 +169,7 @@ impl Default for Location {
 
 impl Location {
     /// An absolute path, or a name relative to the definition.
-    pub(crate) fn of_path(path: &str) -> Location {
+    pub(crate) fn from_path(path: &str) -> Location {
         match path.starts_with('/') {
             true => Location::Path(path.to_owned()),
             false => Location::File { name: path.to_owned(), gzip: false, chunked: false },
@@ -199,7 +199,7 @@ impl Image {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SourceCdrom {
     pub medium: Option<String>,
-    pub boot: BootIndex,
+    pub boot_index: BootIndex,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -217,7 +217,7 @@ pub struct SourceNic {
     pub network: String,
     /// The libvirt network that manages the bridge `network`, or VirtualBox's attachment type. A user may map either
     /// name.
-    pub managed_by: Option<String>,
+    pub alternative_network_name: Option<String>,
     /// Everything that limits the NIC to less than a plain port of the bridge `network`.
     pub restrictions: Vec<Restriction>,
     /// The limits of the traffic to and from the guest, in kbit/s; 0 for none.
@@ -225,8 +225,8 @@ pub struct SourceNic {
     /// The PCI slot, which determines the interface name in the guest, such as `ens18`.
     pub slot: Option<u8>,
     /// The interface name in the guest, if it is known to change.
-    pub old_name: Option<String>,
-    pub boot: BootIndex,
+    pub guest_interface_name: Option<String>,
+    pub boot_index: BootIndex,
     /// Notices that apply only if the NIC is imported.
     pub notices: Vec<String>,
 }
@@ -244,7 +244,7 @@ impl SourceNic {
     pub(crate) fn set_pci_address(&mut self, bus: u8, slot: u8) {
         match bus {
             0 => self.slot = Some(slot),
-            _ => self.old_name = Some(format!("enp{bus}s{slot}")),
+            _ => self.guest_interface_name = Some(format!("enp{bus}s{slot}")),
         }
     }
 }
@@ -267,7 +267,7 @@ pub enum Restriction {
 
 impl Restriction {
     /// For the kinds of attachment of VirtualBox and VMware Workstation, such as `NAT`. `setting` is the source's term.
-    pub(crate) fn of_attachment(setting: &str, kind: &str) -> Restriction {
+    pub(crate) fn from_attachment(setting: &str, kind: &str) -> Restriction {
         match kind.eq_ignore_ascii_case("bridged") {
             true => Restriction::UnknownBridge(
                 "bridged to an interface of the source host, whose network is not in the file".to_owned(),
@@ -319,19 +319,22 @@ pub(crate) enum BootClass {
 
 impl SourceVm {
     pub(crate) fn has_boot_order(&self) -> bool {
-        let disks = self.disks.iter().map(|disk| disk.boot);
-        let cdroms_and_nics = self.cdroms.iter().map(|drive| drive.boot).chain(self.nics.iter().map(|nic| nic.boot));
+        let disks = self.disks.iter().map(|disk| disk.boot_index);
+        let cdroms_and_nics =
+            self.cdroms.iter().map(|drive| drive.boot_index).chain(self.nics.iter().map(|nic| nic.boot_index));
         disks.chain(cdroms_and_nics).any(|index| index.is_some())
     }
 
     /// Gives a boot index to the first disk, and to the first `limit` CD-ROM drives and NICs.
-    pub(crate) fn boot_by_class(&mut self, classes: &[BootClass], max_per_class: usize) {
+    pub(crate) fn assign_boot_order(&mut self, classes: &[BootClass], max_per_class: usize) {
         let mut indexes = 1..;
         for class in classes {
             let devices: Vec<&mut BootIndex> = match class {
-                BootClass::Disk => self.disks.iter_mut().take(1).map(|disk| &mut disk.boot).collect(),
-                BootClass::Cdrom => self.cdroms.iter_mut().take(max_per_class).map(|drive| &mut drive.boot).collect(),
-                BootClass::Network => self.nics.iter_mut().take(max_per_class).map(|nic| &mut nic.boot).collect(),
+                BootClass::Disk => self.disks.iter_mut().take(1).map(|disk| &mut disk.boot_index).collect(),
+                BootClass::Cdrom => {
+                    self.cdroms.iter_mut().take(max_per_class).map(|drive| &mut drive.boot_index).collect()
+                }
+                BootClass::Network => self.nics.iter_mut().take(max_per_class).map(|nic| &mut nic.boot_index).collect(),
             };
             devices.into_iter().filter(|boot| boot.is_none()).for_each(|boot| *boot = indexes.next());
         }
@@ -348,24 +351,26 @@ impl SourceVm {
         self.disks.iter().map(|disk| disk.id.clone()).collect()
     }
 
-    pub(crate) fn notice(&mut self, text: impl Into<String>) {
+    pub(crate) fn add_notice(&mut self, text: impl Into<String>) {
         self.notices.push(text.into());
     }
 
     pub(crate) fn notice_cpu_model(&mut self, model: &str) {
-        self.notice(format!(
+        self.add_notice(format!(
             "its CPU model {model}: it gets the cluster's; choose another with `quorate vm set NAME --cpu`"
         ));
     }
 
     pub(crate) fn notice_time_zone(&mut self, zone: &str) {
-        self.notice(format!(
+        self.add_notice(format!(
             "the time zone {zone:?} of its hardware clock: set the offset with `quorate vm set NAME --clock-offset \
              +HH:MM`"
         ));
     }
 
     pub(crate) fn notice_cloud_init(&mut self, what: &str) {
-        self.notice(format!("its cloud-init settings ({what}): set users, keys and addresses with `quorate vm set`"));
+        self.add_notice(format!(
+            "its cloud-init settings ({what}): set users, keys and addresses with `quorate vm set`"
+        ));
     }
 }

@@ -9,29 +9,29 @@ use crate::error::{Error, Result};
 use crate::model::{
     BootClass, BootIndex, Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm,
 };
-use crate::tree::{Irrelevant, Node};
+use crate::tree::{IgnoreRule, Node};
 use crate::values;
 
 const MAX_QUOTED_CHARS: usize = 60;
 const DEFAULT_MEMORY_MIB: u32 = 512;
 const LAST_ROOT_BUS_NIC: u8 = 5;
 
-const IRRELEVANT: &[Irrelevant] = &[
-    Irrelevant { reason: "text for users", patterns: "description" },
-    Irrelevant { reason: "bookkeeping of Proxmox VE", patterns: "digest meta parent fleecing-images" },
-    Irrelevant { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vmgenid" },
-    Irrelevant {
+const IRRELEVANT: &[IgnoreRule] = &[
+    IgnoreRule { reason: "text for users", patterns: "description" },
+    IgnoreRule { reason: "bookkeeping of Proxmox VE", patterns: "digest meta parent fleecing-images" },
+    IgnoreRule { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vmgenid" },
+    IgnoreRule {
         reason: "what every Quorate VM has or does",
         patterns: "agent acpi=1 kvm=1 reboot=1 numa=0 tablet hotplug rng0 serial0=socket tdf freeze=0
             protection=0 template=0 cpulimit=0 watchdog/model",
     },
-    Irrelevant { reason: "every VM has a VGA display with a VNC console", patterns: "vga keyboard" },
-    Irrelevant {
+    IgnoreRule { reason: "every VM has a VGA display with a VNC console", patterns: "vga keyboard" },
+    IgnoreRule {
         reason: "I/O tuning and jobs of the source host, which the guest does not see",
         patterns: "**/cache **/aio **/iothread **/queues **/detect_zeroes **/replicate",
     },
-    Irrelevant { reason: "the image has the size", patterns: "**/size" },
-    Irrelevant { reason: "Quorate's default", patterns: "**/discard=on **/media=disk **/ssd=0 **/snapshot=0" },
+    IgnoreRule { reason: "the image has the size", patterns: "**/size" },
+    IgnoreRule { reason: "Quorate's default", patterns: "**/discard=on **/media=disk **/ssd=0 **/snapshot=0" },
 ];
 
 /// In the order in which Proxmox VE looks for the first disk.
@@ -47,9 +47,9 @@ const NIC_OPTIONS: [&str; 10] =
 pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     let mut vm = SourceVm::default();
     let config = parse(text, &mut vm)?;
-    values::check_architecture(config.text("arch"))?;
-    vm.name = config.text("name").map_or_else(|| format!("vm{file_stem}"), str::to_owned);
-    vm.autostart = config.flag("onboot")?.unwrap_or(false);
+    values::check_architecture(config.take_text("arch"))?;
+    vm.name = config.take_text("name").map_or_else(|| format!("vm{file_stem}"), str::to_owned);
+    vm.autostart = config.take_bool("onboot")?.unwrap_or(false);
     // The SPICE displays always share it.
     let shares_clipboard =
         |option: &str| option == "clipboard=vnc" || option.trim_start_matches("type=").starts_with("qxl");
@@ -58,14 +58,14 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     read_firmware(&config, &mut vm)?;
     read_smbios(&config, &mut vm)?;
     // Windows types (`win11`, `w2k8`, `wvista`, `wxp`) use local time unless `localtime` disables it.
-    if config.text("ostype").is_some_and(|system| system.starts_with(['w', 'W'])) {
+    if config.take_text("ostype").is_some_and(|system| system.starts_with(['w', 'W'])) {
         vm.os = OsKind::Windows;
     }
-    vm.local_time = config.flag("localtime")?.unwrap_or(vm.os == OsKind::Windows);
+    vm.local_time = config.take_bool("localtime")?.unwrap_or(vm.os == OsKind::Windows);
     vm.on_watchdog = config.take("watchdog/action", values::watchdog_action).unwrap_or_default();
     read_devices(&config, &mut vm)?;
-    crate::host_devices::proxmox(&config, &mut vm);
-    vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
+    crate::host_devices::parse_proxmox(&config, &mut vm);
+    vm.notices.extend(config.unconsumed_notices(&[IRRELEVANT]));
     Ok(vm)
 }
 
@@ -110,14 +110,14 @@ fn parse(text: &str, vm: &mut SourceVm) -> Result<Node> {
             Some(default) => {
                 let options = value.split(',').map(str::trim).filter(|option| !option.is_empty());
                 let options = options.map(|option| option.split_once('=').unwrap_or((default, option)));
-                let mut node = Node::of_settings(options.map(|(k, v)| Node::new(k.trim(), v, Vec::new())).collect());
+                let mut node = Node::from_settings(options.map(|(k, v)| Node::new(k.trim(), v, Vec::new())).collect());
                 node.rename(key);
                 node
             }
             None => Node::new(key, &value, Vec::new()),
         });
     }
-    let config = Node::of_settings(settings).within_limits("Proxmox VE configuration")?;
+    let config = Node::from_settings(settings).enforce_limits("Proxmox VE configuration")?;
     let is_hardware = |setting: &Node| default_option(setting.name()).is_some();
     if config.peek_node("rootfs").is_some() {
         return Err(Error::Unsupported("it defines a container, and Quorate runs only VMs".to_owned()));
@@ -128,27 +128,27 @@ fn parse(text: &str, vm: &mut SourceVm) -> Result<Node> {
     }
     for section in lines().filter_map(|line| line.strip_prefix('[')).map(|line| line.trim_end_matches(']')) {
         match section {
-            "PENDING" => vm.notice("its pending changes ([PENDING]): it gets the settings that it ran with"),
-            _ if section.starts_with("special:") => vm.notice(format!("its section [{section}]")),
-            _ => vm.notice(format!("its snapshot {section}: only the current state of the disks is copied")),
+            "PENDING" => vm.add_notice("its pending changes ([PENDING]): it gets the settings that it ran with"),
+            _ if section.starts_with("special:") => vm.add_notice(format!("its section [{section}]")),
+            _ => vm.add_notice(format!("its snapshot {section}: only the current state of the disks is copied")),
         }
     }
     Ok(config)
 }
 
 fn read_cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
-    let (sockets, cores) = (config.count("sockets")?.unwrap_or(1), config.count("cores")?.unwrap_or(1));
+    let (sockets, cores) = (config.take_positive("sockets")?.unwrap_or(1), config.take_positive("cores")?.unwrap_or(1));
     let maximum = sockets.saturating_mul(cores);
-    vm.vcpus = config.count("vcpus")?.unwrap_or(maximum);
+    vm.vcpus = config.take_positive("vcpus")?.unwrap_or(maximum);
     if vm.vcpus < maximum {
         vm.max_vcpus = maximum;
     }
     vm.cpu.topology = (sockets > 1).then_some(Topology { sockets, cores, threads: 1 });
     // With NUMA enabled, Proxmox VE makes each socket a node, unless `numa0` and the following keys define the nodes.
-    if config.peek_node("numa0").is_none() && config.take_if("numa", "1") && sockets > 1 {
+    if config.peek_node("numa0").is_none() && config.take_if_equal("numa", "1") && sockets > 1 {
         vm.numa_nodes = sockets;
     }
-    match config.text("cpu/cputype") {
+    match config.take_text("cpu/cputype") {
         None => {}
         Some("host" | "max") => vm.cpu.model = CpuModel::Host,
         // A guest gets the newest version of the level that its cluster supports, which has AES if all hosts do.
@@ -161,7 +161,7 @@ fn read_cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     let bounds = Cpu::MIN_CAP_PERCENT..=MachineType::QUefi2.max_vcpus() * 100;
     vm.cpu.cap_percent = config.take("cpulimit", |limit| percent(limit).filter(|it| bounds.contains(it)));
     vm.memory_mib =
-        config.strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(DEFAULT_MEMORY_MIB).into();
+        config.take_strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(DEFAULT_MEMORY_MIB).into();
     if config.peek_node("memory").is_some_and(|memory| memory.peek_children().count() != 1) {
         return Err(Error::missing("`memory` as a single number of MiB"));
     }
@@ -178,15 +178,15 @@ fn read_cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
 
 fn read_firmware(config: &Node, vm: &mut SourceVm) -> Result<()> {
     let is_ovmf = |name: &str| ["seabios", "ovmf"].contains(&name).then_some(name == "ovmf");
-    vm.uefi = config.strict("bios", "seabios or ovmf", is_ovmf)?.unwrap_or(false);
-    vm.virtio_transitional = config.text("machine/type").is_none_or(values::is_i440fx);
+    vm.uefi = config.take_strict("bios", "seabios or ovmf", is_ovmf)?.unwrap_or(false);
+    vm.virtio_transitional = config.take_text("machine/type").is_none_or(values::is_i440fx);
     // Variables of the older type `2m` belong to an incompatible firmware build, so they remain and are reported.
-    if let Some(disk) = config.peek_node("efidisk0").filter(|disk| vm.uefi && disk.take_if("efitype", "4m")) {
-        vm.uefi_variables = image(disk);
-        vm.secure_boot = disk.flag("pre-enrolled-keys")?.unwrap_or(false);
+    if let Some(disk) = config.peek_node("efidisk0").filter(|disk| vm.uefi && disk.take_if_equal("efitype", "4m")) {
+        vm.uefi_variables = read_image(disk);
+        vm.secure_boot = disk.take_bool("pre-enrolled-keys")?.unwrap_or(false);
     }
     if let Some(state) = config.peek_node("tpmstate0").filter(|state| state.peek("version") == Some("v2.0")) {
-        state.dismiss("the conversion reports that the TPM is new");
+        state.ignore("the conversion reports that the TPM is new");
         vm.tpm = true;
     }
     Ok(())
@@ -194,7 +194,7 @@ fn read_firmware(config: &Node, vm: &mut SourceVm) -> Result<()> {
 
 fn read_smbios(config: &Node, vm: &mut SourceVm) -> Result<()> {
     let Some(options) = config.child("smbios1") else { return Ok(()) };
-    let is_encoded = options.flag("base64")?.unwrap_or(false);
+    let is_encoded = options.take_bool("base64")?.unwrap_or(false);
     let decode = |text: &str| match is_encoded {
         true => String::from_utf8(STANDARD.decode(text).ok()?).ok(),
         false => Some(text.to_owned()),
@@ -216,17 +216,18 @@ fn read_devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
         nodes.sort_by_key(|(number, _)| *number);
         nodes
     };
-    let boot_order: Option<Vec<&str>> =
-        config.text("boot/order").map(|boot_order| boot_order.split([';', ' ']).filter(|it| !it.is_empty()).collect());
+    let boot_order: Option<Vec<&str>> = config
+        .take_text("boot/order")
+        .map(|boot_order| boot_order.split([';', ' ']).filter(|it| !it.is_empty()).collect());
     let boot_index =
         |key: &str| (1..).zip(boot_order.iter().flatten()).find(|(_, it)| **it == key).map(|(index, _)| index);
     for key in boot_order.iter().flatten() {
         let is_device = split_numbered_key(key).is_some_and(|(kind, _)| kind == "net" || DRIVE_BUSES.contains(&kind));
         if !is_device || config.peek_node(key).is_none() {
-            vm.notice(format!("{key} in its boot order"));
+            vm.add_notice(format!("{key} in its boot order"));
         }
     }
-    let controller = config.text("scsihw").unwrap_or("lsi");
+    let controller = config.take_text("scsihw").unwrap_or("lsi");
     for kind in DRIVE_BUSES {
         let bus = match kind {
             "virtio" => SourceBus::Virtio,
@@ -235,12 +236,12 @@ fn read_devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
             _ => SourceBus::Emulated(kind.to_owned()),
         };
         for (_, node) in nodes_of_kind(kind) {
-            drive(node, bus.clone(), boot_index(node.name()), vm)?;
+            read_drive(node, bus.clone(), boot_index(node.name()), vm)?;
         }
     }
     for (number, node) in nodes_of_kind("net") {
         let slot = (number <= LAST_ROOT_BUS_NIC).then(|| FIRST_NIC_SLOT + number);
-        let mut nic = SourceNic { slot, boot: boot_index(node.name()), ..nic(node)? };
+        let mut nic = SourceNic { slot, boot_index: boot_index(node.name()), ..read_nic(node)? };
         // On Q35, these slots are on a PCI bridge too.
         if slot.is_none() || !vm.virtio_transitional {
             nic.notices.push(format!(
@@ -250,7 +251,7 @@ fn read_devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
         }
         vm.nics.push(nic);
     }
-    let boot_disk = config.text("bootdisk");
+    let boot_disk = config.take_text("bootdisk");
     if boot_order.is_none() {
         read_legacy_boot_order(config, boot_disk, vm);
     }
@@ -267,7 +268,7 @@ fn read_legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut Sourc
     let letters = letters.unwrap_or("cdn");
     let has_boot_disk = vm.disks.iter().any(|disk| Some(disk.id.as_str()) == boot_disk);
     if letters.contains('c') && !has_boot_disk && !vm.disks.is_empty() {
-        vm.notice(
+        vm.add_notice(
             "the entry c of its boot order, because bootdisk names no disk: add one with `quorate vm set NAME \
              --boot-order`",
         );
@@ -281,14 +282,14 @@ fn read_legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut Sourc
     };
     let original_disk_ids = vm.disk_ids();
     vm.disks.sort_by_key(|disk| Some(disk.id.as_str()) != boot_disk);
-    vm.boot_by_class(&letters.chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
+    vm.assign_boot_order(&letters.chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
     vm.restore_disk_order(&original_disk_ids);
 }
 
 /// `STORAGE:VOLUME` or a path. Volumes without a suffix are block devices, which are raw.
-fn image(drive: &Node) -> Option<Image> {
-    let volume = drive.text("file").or_else(|| drive.text("volume")).filter(|volume| *volume != "none")?;
-    let format = drive.text("format").or_else(|| values::format_of_suffix(volume)).unwrap_or("raw");
+fn read_image(drive: &Node) -> Option<Image> {
+    let volume = drive.take_text("file").or_else(|| drive.take_text("volume")).filter(|volume| *volume != "none")?;
+    let format = drive.take_text("format").or_else(|| values::format_of_suffix(volume)).unwrap_or("raw");
     let location = match volume.starts_with('/') {
         true => Location::Path(volume.to_owned()),
         false => Location::ProxmoxVolume(volume.to_owned()),
@@ -296,31 +297,31 @@ fn image(drive: &Node) -> Option<Image> {
     Some(Image::new(location, Some(format)))
 }
 
-fn drive(node: &Node, bus: SourceBus, boot: BootIndex, vm: &mut SourceVm) -> Result<()> {
-    let (key, image) = (node.name(), image(node));
+fn read_drive(node: &Node, bus: SourceBus, boot_index: BootIndex, vm: &mut SourceVm) -> Result<()> {
+    let (key, image) = (node.name(), read_image(node));
     let volume = image.as_ref().map(|image| image.location.to_string());
     let stem = volume.as_deref().map(|it| it.trim_end_matches(".qcow2").trim_end_matches(".raw")).unwrap_or_default();
     if stem.ends_with("-cloudinit") || stem.ends_with(":cloudinit") {
-        vm.notice_cloud_init(&format!("{key}: {}", node.report()));
+        vm.notice_cloud_init(&format!("{key}: {}", node.take_summary()));
         return Ok(());
     }
     let is_cdrom = |media: &str| ["disk", "cdrom"].contains(&media).then_some(media == "cdrom");
-    if node.strict("media", "disk or cdrom", is_cdrom)? == Some(true) || stem == "cdrom" {
-        vm.cdroms.push(SourceCdrom { medium: volume, boot });
+    if node.take_strict("media", "disk or cdrom", is_cdrom)? == Some(true) || stem == "cdrom" {
+        vm.cdroms.push(SourceCdrom { medium: volume, boot_index });
         return Ok(());
     }
     let Some(image) = image else {
-        vm.notice(format!("its disk {key}, which has no volume: {}", node.report()));
+        vm.add_notice(format!("its disk {key}, which has no volume: {}", node.take_summary()));
         return Ok(());
     };
     let mut disk = SourceDisk {
         id: key.to_owned(),
         image,
         bus,
-        boot,
+        boot_index,
         // Proxmox VE decodes percent signs, so such a serial is reported instead.
         serial: node.take("serial", |serial| (!serial.contains('%')).then(|| serial.to_owned())),
-        read_only: node.flag("ro")?.unwrap_or(false),
+        read_only: node.take_bool("ro")?.unwrap_or(false),
         on_error: node.take("werror", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
@@ -328,41 +329,43 @@ fn drive(node: &Node, bus: SourceBus, boot: BootIndex, vm: &mut SourceVm) -> Res
         disk.default_serial_to_drive_id(key);
     }
     if node.take("backup", values::boolean) == Some(false) {
-        vm.notice(format!("{key} backup=0: snapshots and exports of the VM include this disk"));
+        vm.add_notice(format!("{key} backup=0: snapshots and exports of the VM include this disk"));
     }
-    if node.peek("discard").is_none() || node.take_if("discard", "ignore") {
+    if node.peek("discard").is_none() || node.take_if_equal("discard", "ignore") {
         disk.discard = Discard::Ignore;
     }
     let parse_mib_rate = |text: &str| values::bytes_per_second((values::number::<f64>(text)? * 1048576.0) as u64);
     disk.rate_limit.iops = node.take("iops", values::iops);
     disk.rate_limit.bytes_per_second = node.take("mbps", parse_mib_rate);
     // The option declares that every node reaches the volume. It does not mean that several VMs write to it.
-    if node.flag("shared")? == Some(true) {
-        vm.notice(format!("{key} shared=1: only this VM may write the disk; if others do too, make it `shareable`"));
+    if node.take_bool("shared")? == Some(true) {
+        vm.add_notice(format!(
+            "{key} shared=1: only this VM may write the disk; if others do too, make it `shareable`"
+        ));
     }
     vm.disks.push(disk);
     Ok(())
 }
 
 /// `virtio=BC:24:11:2A:3B:4C,bridge=vmbr0,tag=100`.
-fn nic(node: &Node) -> Result<SourceNic> {
+fn read_nic(node: &Node) -> Result<SourceNic> {
     let is_model = |it: &&Node| !NIC_OPTIONS.contains(&it.name()) && it.peek("").and_then(values::mac).is_some();
     let shorthand_option = node.enter().peek_children().find(is_model);
-    let model = shorthand_option.map(Node::name).or_else(|| node.text("model")).unwrap_or("an unspecified model");
+    let model = shorthand_option.map(Node::name).or_else(|| node.take_text("model")).unwrap_or("an unspecified model");
     let mut nic = SourceNic {
         id: node.name().to_owned(),
         mac: shorthand_option.and_then(|it| it.take("", values::mac)).or_else(|| node.take("macaddr", values::mac)),
         emulated_model: (model != "virtio").then(|| model.to_owned()),
-        network: node.text("bridge").unwrap_or("user").to_owned(),
+        network: node.take_text("bridge").unwrap_or("user").to_owned(),
         ..SourceNic::default()
     };
     nic.rates_kbps = [node.take("rate", |text| values::rate_kbps(text, 1 << 20)).unwrap_or(0); 2];
     let restrictions = [
         node.peek("bridge").is_none().then(|| Restriction::NotBridged("user-mode NAT".to_owned())),
-        node.text("tag").map(|tag| Restriction::Vlan(tag.to_owned())),
-        node.text("trunks").map(|tags| Restriction::Trunk(tags.to_owned())),
-        (node.flag("link_down")? == Some(true)).then_some(Restriction::Disconnected),
-        (node.flag("firewall")? == Some(true)).then(|| Restriction::Filter("the Proxmox VE firewall".to_owned())),
+        node.take_text("tag").map(|tag| Restriction::Vlan(tag.to_owned())),
+        node.take_text("trunks").map(|tags| Restriction::Trunk(tags.to_owned())),
+        (node.take_bool("link_down")? == Some(true)).then_some(Restriction::Disconnected),
+        (node.take_bool("firewall")? == Some(true)).then(|| Restriction::Filter("the Proxmox VE firewall".to_owned())),
     ];
     nic.restrictions.extend(restrictions.into_iter().flatten());
     Ok(nic)

@@ -179,7 +179,10 @@ fn a_usb_device_of_the_vmware_host_is_reported() {
 #[test]
 fn a_vmx_drive_with_an_iso_image_and_no_type_is_a_cdrom() {
     let vm = source(&VMX.replace("a.vmdk", "a.ISO"));
-    assert_eq!((vm.disks.len(), vm.cdroms), (0, vec![SourceCdrom { medium: Some("a.ISO".to_owned()), boot: None }]));
+    assert_eq!(
+        (vm.disks.len(), vm.cdroms),
+        (0, vec![SourceCdrom { medium: Some("a.ISO".to_owned()), boot_index: None }])
+    );
 }
 
 #[test]
@@ -212,7 +215,7 @@ fn devices_keep_their_hardware_or_become_sata_and_e1000e() {
         net2: virtio=02:00:00:00:00:03,bridge=br0\n";
     let convert = |force_virtio| {
         let options = Options { force_virtio, keep_disk_order: true, ..Options::default() };
-        let Converted { spec, notices, .. } =
+        let ConvertedVm { spec, notices, .. } =
             read(config, "a", &Selection::default()).unwrap().convert(&options).unwrap();
         let bus = |id| spec.disks.iter().find(|disk| disk.id == id).unwrap().bus;
         let models: Vec<_> = spec.nics.iter().map(|nic| nic.model).collect();
@@ -257,7 +260,7 @@ fn a_disk_that_sata_cannot_present_becomes_scsi() {
     for setting in ["<readonly/>", "<blockio logical_block_size='4096'/>"] {
         let text =
             LIBVIRT.replace("<target dev='vda' bus='virtio'/>", &format!("<target dev='sda' bus='sata'/>{setting}"));
-        let Converted { spec, notices, .. } =
+        let ConvertedVm { spec, notices, .. } =
             read(&text, "a", &Selection::default()).unwrap().convert(&Options::default()).unwrap();
         assert_eq!(spec.disks[0].bus, guest::DiskBus::Scsi, "{setting}");
         assert!(notices.iter().any(|notice| notice.contains("becomes virtio-scsi")), "{notices:?}");
@@ -294,7 +297,7 @@ fn the_legacy_boot_order_of_proxmox_has_only_the_disk_that_bootdisk_names() {
         ("boot: ncd", [None, Some(2), Some(1)]),
     ] {
         let vm = source(&format!("{devices}{setting}\n"));
-        assert_eq!([vm.disks[0].boot, vm.cdroms[0].boot, vm.nics[0].boot], expected, "{setting}");
+        assert_eq!([vm.disks[0].boot_index, vm.cdroms[0].boot_index, vm.nics[0].boot_index], expected, "{setting}");
         let is_reported = vm.notices.iter().any(|notice| notice.contains("bootdisk names no disk"));
         assert_eq!(is_reported, expected[0].is_none(), "{setting}");
     }
@@ -372,7 +375,7 @@ fn only_the_capacity_of_an_ovirt_disk_may_be_rounded() {
     let allowed = |attribute: &str| {
         let disk = format!("<Disk capacity='2' capacityAllocationUnits='byte * 2^30' {attribute} ");
         let capacity = disk_capacities(&OVF.replace("<Disk ", &disk), &Selection::default())["a.vmdk"];
-        [1024u64, 1025, 2048, 3071, 3072].map(|mib| capacity.allows(mib << 20))
+        [1024u64, 1025, 2048, 3071, 3072].map(|mib| capacity.matches_size(mib << 20))
     };
     assert_eq!(allowed(""), [false, false, true, false, false]);
     assert_eq!(allowed("volume-format='RAW'"), [false, true, true, true, false]);
@@ -401,7 +404,7 @@ fn hot_plug_limits_and_the_clipboard_are_imported_or_reported() {
         (format!("{VMX}{copy}{}", copy.replace("copy", "paste")), (0, 0, true), 0),
     ] {
         let source = read(&text, "a", &Selection::default()).unwrap();
-        let Converted { spec, notices, .. } = source.convert(&Options::default()).unwrap();
+        let ConvertedVm { spec, notices, .. } = source.convert(&Options::default()).unwrap();
         assert_eq!((spec.max_vcpus, spec.max_memory_mib, spec.clipboard), expected, "{text}");
         let is_loss = |notice: &&String| notice.contains("hot plug up to") || notice.contains("clipboard");
         assert_eq!(notices.iter().filter(is_loss).count(), losses, "{notices:?}");

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::model::SourceVm;
 
 /// The first virtual hardware version with SMBIOS 2.7 (VMware KB 53609).
-const SMBIOS_2_7_VERSION: u32 = 13;
+const SMBIOS_2_7_HARDWARE_VERSION: u32 = 13;
 
 /// `windows9_64Guest`, `winLonghorn64Guest` and `winnetstandard` are Windows, and `darwin` is not.
 pub(crate) fn is_windows(guest_id: &str) -> bool {
@@ -23,7 +23,7 @@ pub(crate) fn is_arm(guest_id: &str) -> bool {
 /// endian, and other systems do so from SMBIOS 2.6 on.
 pub(crate) fn set_identity(vm: &mut SourceVm, bios_uuid: Uuid, hardware_version: Option<u32>) {
     let bytes = bios_uuid.into_bytes();
-    let is_swapped = vm.os == OsKind::Windows || hardware_version.is_none_or(|it| it >= SMBIOS_2_7_VERSION);
+    let is_swapped = vm.os == OsKind::Windows || hardware_version.is_none_or(|it| it >= SMBIOS_2_7_HARDWARE_VERSION);
     vm.smbios.uuid = Some(if is_swapped { Uuid::from_bytes_le(bytes) } else { bios_uuid });
     let hex = |half: &[u8]| half.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
     vm.smbios.serial = format!("VMware-{}-{}", hex(&bytes[..8]), hex(&bytes[8..]));

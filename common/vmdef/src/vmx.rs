@@ -5,65 +5,65 @@ use guest::{OsKind, Topology};
 
 use crate::error::{Error, Result};
 use crate::model::{BootClass, Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
-use crate::tree::{Irrelevant, Node};
+use crate::tree::{IgnoreRule, Node};
 use crate::{values, vmware};
 
-const IRRELEVANT: &[Irrelevant] = &[
-    Irrelevant { reason: "text for users", patterns: "annotation guestos.detailed.data guestinfo.detailed.data" },
-    Irrelevant {
+const IRRELEVANT: &[IgnoreRule] = &[
+    IgnoreRule { reason: "text for users", patterns: "annotation guestos.detailed.data guestinfo.detailed.data" },
+    IgnoreRule {
         reason: "the format of the file, and VMware's bookkeeping",
         patterns: ".encoding config.version virtualhw.productcompatibility extendedconfigfile uuid.location uuid.action
             vc.uuid vm.createdate vm.lastpowerrequesttimestamp cleanshutdown softpoweroff migrate.* vmotion.* replay.*
             sched.swap.* checkpoint.vmstate= *cpuid.# evccompatibilitymode monitor.phys_bits_used numa.autosize.*
             msg.autoanswer vmxstats.filename **/redo= **/generatedaddressoffset **/addresstype **/saswwid",
     },
-    Irrelevant { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vm.genid*" },
-    Irrelevant { reason: "the conversion reports that the UEFI variables are new", patterns: "nvram" },
-    Irrelevant {
+    IgnoreRule { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vm.genid*" },
+    IgnoreRule { reason: "the conversion reports that the UEFI variables are new", patterns: "nvram" },
+    IgnoreRule {
         reason: "VMware Tools and the VMware console, which do not work on KVM",
         patterns: "tools* powertype.* vmci* isolation.* hgfs.* gui.* proxyapps.* unity.* remotedisplay.*
             **/allowguestconnectioncontrol",
     },
-    Irrelevant {
+    IgnoreRule {
         reason: "what every Quorate VM has",
         patterns: "svga.* mks.* hpet# usb.* usb:# ehci.* usb_xhci* chipset.onlinestandby=false bios.bootretry.delay",
     },
-    Irrelevant {
+    IgnoreRule {
         reason: "Quorate lays out the buses; a changed disk bus or NIC model has its own notice",
         patterns: "pcibridge# **/pcislotnumber",
     },
-    Irrelevant {
+    IgnoreRule {
         reason: "tuning of the source host, at its default",
         patterns: "sched.*.shares=normal sched.*.min=0 sched.*.minsize=0 sched.cpu.units sched.cpu.affinity=all
             sched.cpu.latencysensitivity=normal sched.*.throughputcap=off memallowautoscaledown **/uptcompatibility
             **/wakeonpcktrcv **/linkstatepropagation.enable **/bsdname **/displayname **/mode=persistent
             **/sharedbus=none **/sharing=none",
     },
-    Irrelevant { reason: "hot plug has default limits, and VMware stores none", patterns: "*.hotadd" },
+    IgnoreRule { reason: "hot plug has default limits, and VMware stores none", patterns: "*.hotadd" },
 ];
 
 /// In the order in which VMware's firmware looks for a boot disk.
 const BUSES: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
 
-pub(crate) fn recognizes(text: &str) -> bool {
+pub(crate) fn matches_format(text: &str) -> bool {
     let mut keys = text.lines().filter_map(|line| line.split_once('=')).map(|(key, _)| key.trim().to_ascii_lowercase());
     keys.any(|key| ["config.version", "virtualhw.version", "memsize"].contains(&key.as_str()))
 }
 
 pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     let config = parse(text)?;
-    let guest_os = config.text("guestos").unwrap_or_default();
+    let guest_os = config.take_text("guestos").unwrap_or_default();
     if vmware::is_arm(guest_os) {
         return Err(Error::Architecture("arm".to_owned()));
     }
     let is_efi = |name: &str| ["bios", "efi"].iter().position(|it| it.eq_ignore_ascii_case(name)).map(|it| it == 1);
     let mut vm = SourceVm {
-        name: config.text("displayname").unwrap_or(file_stem).to_owned(),
-        vcpus: config.count("numvcpus")?.unwrap_or(1),
-        memory_mib: config.count("memsize")?.ok_or_else(|| Error::missing("its memory size (memSize)"))?.into(),
-        uefi: config.strict("firmware", "bios or efi", is_efi)?.unwrap_or(false),
-        secure_boot: config.flag("uefi.secureboot.enabled")?.unwrap_or(false),
-        tpm: config.flag("vtpm.present")?.unwrap_or(false),
+        name: config.take_text("displayname").unwrap_or(file_stem).to_owned(),
+        vcpus: config.take_positive("numvcpus")?.unwrap_or(1),
+        memory_mib: config.take_positive("memsize")?.ok_or_else(|| Error::missing("its memory size (memSize)"))?.into(),
+        uefi: config.take_strict("firmware", "bios or efi", is_efi)?.unwrap_or(false),
+        secure_boot: config.take_bool("uefi.secureboot.enabled")?.unwrap_or(false),
+        tpm: config.take_bool("vtpm.present")?.unwrap_or(false),
         ..SourceVm::default()
     };
     if vmware::is_windows(guest_os) {
@@ -72,7 +72,8 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     let is_allowed = |key| config.peek(key).and_then(values::boolean) == Some(false);
     vm.clipboard = is_allowed("isolation.tools.copy.disable") && is_allowed("isolation.tools.paste.disable");
     // Version 20 and later write 0 to let the host choose.
-    let cores = config.strict("cpuid.corespersocket", "a number", values::number::<u32>)?.filter(|cores| *cores > 0);
+    let cores =
+        config.take_strict("cpuid.corespersocket", "a number", values::number::<u32>)?.filter(|cores| *cores > 0);
     vm.cpu.topology = cores.map(|cores| Topology { sockets: vm.vcpus / cores, cores, threads: 1 });
     let version = config.take("virtualhw.version", values::number);
     if let Some(uuid) = config.take("uuid.bios", values::uuid) {
@@ -80,20 +81,21 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     }
     for device in config.peek_children().filter(|node| node.peek_node("present").is_some()) {
         if device.peek("present").and_then(values::boolean) == Some(false) {
-            device.dismiss("the VM does not have the device");
+            device.ignore("the VM does not have the device");
         }
     }
     read_drives(&config, &mut vm)?;
-    let mut nics: Vec<_> = config.peek_children().filter_map(|it| Some((address(it, "ethernet")?, it))).collect();
+    let mut nics: Vec<_> =
+        config.peek_children().filter_map(|it| Some((parse_device_address(it, "ethernet")?, it))).collect();
     nics.sort_by_key(|(address, _)| *address);
     for ((number, _), node) in nics {
-        if node.flag("present")? == Some(true) {
-            vm.nics.push(nic(node, number)?);
+        if node.take_bool("present")? == Some(true) {
+            vm.nics.push(read_nic(node, number)?);
         }
     }
     read_boot_order(&config, &mut vm);
-    crate::host_devices::vmx(&config, &mut vm);
-    vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
+    crate::host_devices::parse_vmx(&config, &mut vm);
+    vm.notices.extend(config.unconsumed_notices(&[IRRELEVANT]));
     Ok(vm)
 }
 
@@ -121,11 +123,11 @@ fn parse(text: &str) -> Result<Node> {
         }
     }
     for (name, keys) in devices {
-        let mut device = Node::of_settings(keys);
+        let mut device = Node::from_settings(keys);
         device.rename(name);
         settings.push(device);
     }
-    Node::of_settings(settings).within_limits(".vmx file")
+    Node::from_settings(settings).enforce_limits(".vmx file")
 }
 
 /// VMware writes a quote as `|22`.
@@ -142,7 +144,7 @@ fn unescape(value: &str) -> String {
 }
 
 /// The numbers in a device name such as `ethernet1` or `scsi0:1`.
-fn address(device: &Node, kind: &str) -> Option<(u32, Option<u32>)> {
+fn parse_device_address(device: &Node, kind: &str) -> Option<(u32, Option<u32>)> {
     let numbers = device.name().strip_prefix(kind)?;
     match numbers.split_once(':') {
         Some((controller, unit)) => Some((controller.parse().ok()?, Some(unit.parse().ok()?))),
@@ -152,62 +154,64 @@ fn address(device: &Node, kind: &str) -> Option<(u32, Option<u32>)> {
 
 fn read_drives(config: &Node, vm: &mut SourceVm) -> Result<()> {
     for kind in BUSES {
-        let mut nodes: Vec<_> = config.peek_children().filter_map(|it| Some((address(it, kind)?, it))).collect();
+        let mut nodes: Vec<_> =
+            config.peek_children().filter_map(|it| Some((parse_device_address(it, kind)?, it))).collect();
         nodes.sort_by_key(|(address, _)| *address);
         for ((controller, unit), node) in nodes {
-            if node.flag("present")? != Some(true) {
+            if node.take_bool("present")? != Some(true) {
                 continue;
             }
-            let model = config.text(&format!("{kind}{controller}/virtualdev"));
+            let model = config.take_text(&format!("{kind}{controller}/virtualdev"));
             if unit.is_some() {
-                drive(node, model.map_or_else(|| kind.to_owned(), |model| format!("{kind} ({model})")), vm);
+                read_drive(node, model.map_or_else(|| kind.to_owned(), |model| format!("{kind} ({model})")), vm);
             }
         }
     }
     Ok(())
 }
 
-fn drive(node: &Node, bus: String, vm: &mut SourceVm) {
-    let file = node.text("filename");
+fn read_drive(node: &Node, bus: String, vm: &mut SourceVm) {
+    let file = node.take_text("filename");
     let is_iso = file.is_some_and(|file| file.to_ascii_lowercase().ends_with(".iso"));
-    let kind = node.text("devicetype").unwrap_or(if is_iso { "cdrom-image" } else { "disk" }).to_ascii_lowercase();
+    let kind = node.take_text("devicetype").unwrap_or(if is_iso { "cdrom-image" } else { "disk" }).to_ascii_lowercase();
     if kind.contains("cdrom") {
         let medium = file.filter(|_| kind == "cdrom-image").map(str::to_owned);
-        vm.cdroms.push(SourceCdrom { medium, boot: None });
-        return node.dismiss("the other settings belong to the medium, which is reported");
+        vm.cdroms.push(SourceCdrom { medium, boot_index: None });
+        return node.ignore("the other settings belong to the medium, which is reported");
     }
     let Some(file) = file.filter(|_| kind.contains("disk")) else {
-        return vm.notice(format!("its device {}: {}", node.name(), node.report()));
+        return vm.add_notice(format!("its device {}: {}", node.name(), node.take_summary()));
     };
     vm.disks.push(SourceDisk {
         id: node.name().replace(':', "-"),
-        image: Image::new(Location::of_path(file), Some("vmdk")),
+        image: Image::new(Location::from_path(file), Some("vmdk")),
         bus: SourceBus::Emulated(bus),
-        shareable: node.take_if("sharing", "multi-writer"),
+        shareable: node.take_if_equal("sharing", "multi-writer"),
         ..SourceDisk::default()
     });
 }
 
-fn nic(node: &Node, number: u32) -> Result<SourceNic> {
+fn read_nic(node: &Node, number: u32) -> Result<SourceNic> {
     let (static_mac, generated_mac) = (node.take("address", values::mac), node.take("generatedaddress", values::mac));
     let is_generated = node.peek("addresstype").is_some_and(|kind| !kind.eq_ignore_ascii_case("static"));
     let mut nic = SourceNic {
         id: format!("net{number}"),
         mac: if is_generated { generated_mac.or(static_mac) } else { static_mac.or(generated_mac) },
-        emulated_model: Some(node.text("virtualdev").unwrap_or("vlance").to_owned()),
+        emulated_model: Some(node.take_text("virtualdev").unwrap_or("vlance").to_owned()),
         ..SourceNic::default()
     };
-    let kind = node.text("connectiontype").unwrap_or("bridged");
-    let name = node.text("networkname").or_else(|| node.text("dvs.portgroupid")).or_else(|| node.text("vnet"));
+    let kind = node.take_text("connectiontype").unwrap_or("bridged");
+    let name =
+        node.take_text("networkname").or_else(|| node.take_text("dvs.portgroupid")).or_else(|| node.take_text("vnet"));
     nic.network = name.unwrap_or(kind).to_owned();
     if name.is_none() || !kind.eq_ignore_ascii_case("bridged") {
-        nic.restrictions.push(Restriction::of_attachment("connection type", kind));
+        nic.restrictions.push(Restriction::from_attachment("connection type", kind));
     }
-    if node.flag("startconnected")? == Some(false) {
+    if node.take_bool("startconnected")? == Some(false) {
         nic.restrictions.push(Restriction::Disconnected);
     }
     if let Some(filter) = node.peek_children().find(|key| key.name().starts_with("filter")) {
-        nic.restrictions.push(Restriction::Filter(format!("the filter {}", filter.report())));
+        nic.restrictions.push(Restriction::Filter(format!("the filter {}", filter.take_summary())));
     }
     Ok(nic)
 }
@@ -216,25 +220,25 @@ fn nic(node: &Node, number: u32) -> Result<SourceNic> {
 fn read_boot_order(config: &Node, vm: &mut SourceVm) {
     let split_list = |text: &str| text.split(',').map(|it| it.trim().to_ascii_lowercase()).collect::<Vec<_>>();
     let disk_order = config
-        .text("bios.hddorder")
+        .take_text("bios.hddorder")
         .map(|boot_entries| split_list(&boot_entries.replace(':', "-")))
         .unwrap_or_default();
     let original_disk_ids = vm.disk_ids();
     vm.disks.sort_by_key(|disk| disk_order.iter().position(|id| *id == disk.id).unwrap_or(usize::MAX));
-    let boot_entries = config.text("bios.bootorder").map(split_list);
+    let boot_entries = config.take_text("bios.bootorder").map(split_list);
     if boot_entries.is_none() && vm.disk_ids() != original_disk_ids {
-        vm.boot_by_class(&[BootClass::Disk, BootClass::Cdrom, BootClass::Network], usize::MAX);
+        vm.assign_boot_order(&[BootClass::Disk, BootClass::Cdrom, BootClass::Network], usize::MAX);
     }
     for (index, entry) in (1..).zip(boot_entries.unwrap_or_default()) {
         let nic = entry.strip_prefix("ethernet").map(|number| format!("net{number}"));
         let boot = match entry.as_str() {
-            "hdd" => vm.disks.first_mut().map(|disk| &mut disk.boot),
-            "cdrom" => vm.cdroms.first_mut().map(|drive| &mut drive.boot),
-            _ => vm.nics.iter_mut().find(|it| Some(&it.id) == nic.as_ref()).map(|it| &mut it.boot),
+            "hdd" => vm.disks.first_mut().map(|disk| &mut disk.boot_index),
+            "cdrom" => vm.cdroms.first_mut().map(|drive| &mut drive.boot_index),
+            _ => vm.nics.iter_mut().find(|it| Some(&it.id) == nic.as_ref()).map(|it| &mut it.boot_index),
         };
         match boot {
             Some(boot) => *boot = Some(index),
-            None => vm.notice(format!("{entry} in its boot order")),
+            None => vm.add_notice(format!("{entry} in its boot order")),
         }
     }
     vm.restore_disk_order(&original_disk_ids);

@@ -21,7 +21,7 @@ use thiserror::Error;
 
 pub use self::catalog::Catalog;
 pub use self::export::{Export, Upload};
-pub use self::history::History;
+pub use self::history::Timeline;
 pub use self::install::NewSite;
 pub use self::replay::{Fetch, Replay, RestorePoint};
 use crate::pki::PkiError;
@@ -57,10 +57,10 @@ pub enum SiteBackupError {
 
 type Result<T> = std::result::Result<T, SiteBackupError>;
 
-fn at(path: &Path) -> impl FnOnce(std::io::Error) -> SiteBackupError {
+fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> SiteBackupError {
     move |source| SiteBackupError::File { path: path.to_owned(), source }
 }
 
-fn invalid(why: impl ToString) -> SiteBackupError {
-    SiteBackupError::Invalid(why.to_string())
+fn invalid_backup(reason: impl ToString) -> SiteBackupError {
+    SiteBackupError::Invalid(reason.to_string())
 }

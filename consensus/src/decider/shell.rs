@@ -1,4 +1,4 @@
-//! The task that runs a [`Session`]: command queue, barrier, proposals, timeouts and leadership changes.
+//! The task that runs a [`DeciderSession`]: command queue, barrier, proposals, timeouts and leadership changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::vote::RaftLeaderId;
 use openraft::{AsyncRuntime, Raft};
 use statemachine::command::Request;
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::mutant::{self, Mutant};
 use statemachine::{Fold, HostId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::session::Session;
+use super::session::DeciderSession;
 use super::{Leadership, ProposeError};
 use crate::feed::MembershipView;
 use crate::platform::Clock;
@@ -28,7 +28,7 @@ use crate::tasks;
 use crate::types::{CommittedLeaderId, Proposal, TypeConfig};
 
 /// The capacity of the command queue. Further commands are rejected as busy.
-pub const QUEUE: usize = 4096;
+pub const QUEUE_CAPACITY: usize = 4096;
 /// The delay before the next session while this host is still the leader, so that a leader without a quorum does not
 /// spin on rejected barriers.
 const NEXT_SESSION_DELAY: Duration = Duration::from_millis(50);
@@ -37,21 +37,21 @@ const NEXT_SESSION_DELAY: Duration = Duration::from_millis(50);
 pub struct DeciderLimits {
     /// The session ends if an entry is not applied within this time, because openraft's responder can stay pending for
     /// minutes.
-    pub entry: Duration,
+    pub entry_timeout: Duration,
 }
 
-struct Queued {
+struct QueuedRequest {
     request: Request,
     reply: Reply,
 }
 
-type Reply = oneshot::Sender<Result<Answer, ProposeError>>;
+type Reply = oneshot::Sender<Result<CommandResponse, ProposeError>>;
 type Completion<R> = OneshotReceiverOf<TypeConfig<R>, ClientWriteResult<TypeConfig<R>>>;
 
 /// A handle to the decider's queue. Cloning is cheap.
 #[derive(Clone)]
 pub struct Decider {
-    queue: mpsc::Sender<Queued>,
+    queue: mpsc::Sender<QueuedRequest>,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -62,7 +62,7 @@ impl Decider {
         shutdown: &CancellationToken,
         raft: Raft<TypeConfig<R>, SM>,
         fold: watch::Receiver<Arc<Fold>>,
-        outlook_rx: watch::Receiver<Option<MembershipView>>,
+        membership_view_rx: watch::Receiver<Option<MembershipView>>,
         clock: Arc<dyn Clock>,
         limits: DeciderLimits,
     ) -> Decider
@@ -70,18 +70,18 @@ impl Decider {
         R: AsyncRuntime,
         SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>,
     {
-        let (queue, commands) = mpsc::channel(QUEUE);
+        let (queue, commands) = mpsc::channel(QUEUE_CAPACITY);
         let (leadership_tx, leadership) = watch::channel(Leadership::Following { leader: None });
-        let shell = Shell {
+        let shell = DeciderTask {
             raft,
             fold,
-            outlook_rx,
+            membership_view_rx,
             clock,
             limits,
             commands,
             announce: leadership_tx,
             session: 0,
-            ended: String::new(),
+            last_end_reason: String::new(),
         };
         tasks::spawn_graceful("raft-core", shutdown, shell.run());
         Decider { queue, leadership }
@@ -92,44 +92,44 @@ impl Decider {
     }
 
     /// The number of queued commands.
-    pub fn queued(&self) -> usize {
-        QUEUE - self.queue.capacity()
+    pub fn queue_len(&self) -> usize {
+        QUEUE_CAPACITY - self.queue.capacity()
     }
 
     /// Queues a command and waits for its result. The decider's timeouts bound the wait.
-    pub async fn propose(&self, request: Request) -> Result<Answer, ProposeError> {
+    pub async fn propose(&self, request: Request) -> Result<CommandResponse, ProposeError> {
         let (reply, result) = oneshot::channel();
-        self.queue.try_send(Queued { request, reply }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ProposeError::Busy { queued: QUEUE },
+        self.queue.try_send(QueuedRequest { request, reply }).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => ProposeError::Busy { queued: QUEUE_CAPACITY },
             mpsc::error::TrySendError::Closed(_) => ProposeError::NoLeader,
         })?;
         result.await.unwrap_or_else(|_| Err(ProposeError::retry("this host is stopping")))
     }
 }
 
-struct Shell<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>> {
+struct DeciderTask<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>> {
     raft: Raft<TypeConfig<R>, SM>,
     fold: watch::Receiver<Arc<Fold>>,
     /// On a non-member, the membership as members report it.
-    outlook_rx: watch::Receiver<Option<MembershipView>>,
+    membership_view_rx: watch::Receiver<Option<MembershipView>>,
     clock: Arc<dyn Clock>,
     limits: DeciderLimits,
-    commands: mpsc::Receiver<Queued>,
+    commands: mpsc::Receiver<QueuedRequest>,
     announce: watch::Sender<Leadership>,
     session: u64,
     /// Why the last session ended. A leader without a quorum ends one every [`NEXT_SESSION_DELAY`], and logs that only
     /// once.
-    ended: String,
+    last_end_reason: String,
 }
 
 /// The task must end, because Raft stopped or all handles were dropped.
-struct Stop;
+struct Shutdown;
 
 /// The leader according to the full vote.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RaftRole {
     Leader(CommittedLeaderId),
-    Other(Option<HostId>),
+    NonLeader(Option<HostId>),
 }
 
 struct InFlightEntry<R: AsyncRuntime> {
@@ -137,45 +137,45 @@ struct InFlightEntry<R: AsyncRuntime> {
     deadline: Instant,
 }
 
-impl<R, SM> Shell<R, SM>
+impl<R, SM> DeciderTask<R, SM>
 where
     R: AsyncRuntime,
     SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>,
 {
     async fn run(mut self) {
         while self.follow().await.is_ok() {
-            let RaftRole::Leader(leader) = self.view() else {
+            let RaftRole::Leader(leader) = self.raft_role() else {
                 continue;
             };
             self.session += 1;
             self.announce(Leadership::Leading { session: self.session, ready: false });
-            let why = match self.begin(leader).await {
+            let reason = match self.begin_session(leader).await {
                 Ok(session) => {
                     self.announce(Leadership::Leading { session: self.session, ready: true });
                     tracing::info!(session = self.session, "this host is the leader and accepts commands");
-                    self.ended.clear();
+                    self.last_end_reason.clear();
                     self.lead(leader, session).await
                 }
-                Err(why) => why,
+                Err(reason) => reason,
             };
-            if why == self.ended {
+            if reason == self.last_end_reason {
                 tracing::debug!(
                     session = self.session,
-                    "a decider session ended for the same reason as the last: {why}"
+                    "a decider session ended for the same reason as the last: {reason}"
                 );
             } else {
-                tracing::info!(session = self.session, "a decider session ended: {why}");
+                tracing::info!(session = self.session, "a decider session ended: {reason}");
             }
             self.announce_following();
-            self.drain(&why);
-            self.ended = why;
+            self.reject_queued(&reason);
+            self.last_end_reason = reason;
             tokio::time::sleep(NEXT_SESSION_DELAY).await;
         }
         self.commands.close();
-        self.drain("this host is stopping");
+        self.reject_queued("this host is stopping");
     }
 
-    fn view(&self) -> RaftRole {
+    fn raft_role(&self) -> RaftRole {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let local = HostId(metrics.id);
@@ -183,9 +183,10 @@ where
         if metrics.state.is_leader() && vote.is_committed() && HostId(*vote.leader_id.node_id()) == local {
             return RaftRole::Leader(vote.leader_id.to_committed());
         }
-        let reported_leader = || self.outlook_rx.borrow().as_ref().and_then(|outlook| outlook.leader);
+        let reported_leader =
+            || self.membership_view_rx.borrow().as_ref().and_then(|membership_view| membership_view.leader);
         // Prefer the members' report: openraft keeps returning the last leader that it had contact with.
-        RaftRole::Other(reported_leader().or(metrics.current_leader.map(HostId)).filter(|leader| *leader != local))
+        RaftRole::NonLeader(reported_leader().or(metrics.current_leader.map(HostId)).filter(|leader| *leader != local))
     }
 
     fn announce(&self, leadership: Leadership) {
@@ -193,27 +194,27 @@ where
     }
 
     fn announce_following(&self) {
-        let leader = match self.view() {
+        let leader = match self.raft_role() {
             RaftRole::Leader(_) => None,
-            RaftRole::Other(leader) => leader,
+            RaftRole::NonLeader(leader) => leader,
         };
         self.announce(Leadership::Following { leader });
     }
 
     /// Returns when this host is the leader. Until then, rejects commands with the current leader.
-    async fn follow(&mut self) -> Result<(), Stop> {
+    async fn follow(&mut self) -> Result<(), Shutdown> {
         let mut metrics = self.raft.metrics();
         loop {
-            let RaftRole::Other(leader) = self.view() else {
+            let RaftRole::NonLeader(leader) = self.raft_role() else {
                 return Ok(());
             };
             self.announce(Leadership::Following { leader });
             tokio::select! {
                 biased;
-                changed = metrics.changed() => changed.map_err(|_| Stop)?,
-                Ok(()) = self.outlook_rx.changed() => {}
+                changed = metrics.changed() => changed.map_err(|_| Shutdown)?,
+                Ok(()) = self.membership_view_rx.changed() => {}
                 command = self.commands.recv() => {
-                    let Queued { reply, .. } = command.ok_or(Stop)?;
+                    let QueuedRequest { reply, .. } = command.ok_or(Shutdown)?;
                     let _ = reply.send(Err(ProposeError::NotLeader { leader }));
                 }
             }
@@ -222,9 +223,9 @@ where
 
     /// Proposes the barrier and waits until it is applied. The fold then has everything that any earlier leader,
     /// including this host before a restart, may have committed.
-    async fn begin(&mut self, leader: CommittedLeaderId) -> Result<Session<Reply>, String> {
+    async fn begin_session(&mut self, leader: CommittedLeaderId) -> Result<DeciderSession<Reply>, String> {
         if mutant::is_on(Mutant::DeciderWithoutBarrier) {
-            return Ok(Session::begin(&self.fold.borrow().clone()));
+            return Ok(DeciderSession::begin(&self.fold.borrow().clone()));
         }
         let mut in_flight_entry = self.propose(Proposal::barrier(), leader).await?;
         let mut metrics = self.raft.metrics();
@@ -233,7 +234,7 @@ where
                 biased;
                 completed = &mut in_flight_entry.completion => {
                     completed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-                    return Ok(Session::begin(&self.fold.borrow().clone()));
+                    return Ok(DeciderSession::begin(&self.fold.borrow().clone()));
                 }
                 _ = metrics.changed() => self.check_still_leader(leader)?,
                 () = tokio::time::sleep_until(in_flight_entry.deadline) => return Err("its barrier was not applied in time".into()),
@@ -242,7 +243,7 @@ where
     }
 
     fn check_still_leader(&self, leader: CommittedLeaderId) -> Result<(), String> {
-        if self.view() == RaftRole::Leader(leader) {
+        if self.raft_role() == RaftRole::Leader(leader) {
             Ok(())
         } else {
             Err("this host is no longer the leader".to_owned())
@@ -251,36 +252,36 @@ where
 
     async fn propose(&self, proposal: Proposal, leader: CommittedLeaderId) -> Result<InFlightEntry<R>, String> {
         let (responder, completion) = ProgressResponder::complete_only();
-        let deadline = Instant::now() + self.limits.entry;
+        let deadline = Instant::now() + self.limits.entry_timeout;
         let write = self.raft.write(proposal).responder(responder).with_leader(leader);
         write.await.map_err(|error| error.to_string())?;
         Ok(InFlightEntry { completion, deadline })
     }
 
     /// Decides commands until the session ends, and returns the reason.
-    async fn lead(&mut self, leader: CommittedLeaderId, mut session: Session<Reply>) -> String {
-        let why = match self.serve(leader, &mut session).await {
+    async fn lead(&mut self, leader: CommittedLeaderId, mut session: DeciderSession<Reply>) -> String {
+        let reason = match self.serve(leader, &mut session).await {
             Ok(never) => match never {},
-            Err(why) => why,
+            Err(reason) => reason,
         };
-        for reply in session.end() {
-            let _ = reply.send(Err(ProposeError::retry(why.clone())));
+        for reply in session.into_waiters() {
+            let _ = reply.send(Err(ProposeError::retry(reason.clone())));
         }
-        why
+        reason
     }
 
     async fn serve(
         &mut self,
         leader: CommittedLeaderId,
-        session: &mut Session<Reply>,
+        session: &mut DeciderSession<Reply>,
     ) -> Result<std::convert::Infallible, String> {
         let mut metrics = self.raft.metrics();
         let mut in_flight: VecDeque<InFlightEntry<R>> = VecDeque::new();
         loop {
-            while let Some((reply, outcome)) = session.release() {
+            while let Some((reply, outcome)) = session.pop_ready_response() {
                 let _ = reply.send(outcome.map_err(ProposeError::from));
             }
-            if session.is_due()
+            if session.should_propose()
                 && let Some(batches) = session.take_entry()
             {
                 in_flight.push_back(self.propose(Proposal::new(batches), leader).await?);
@@ -290,7 +291,7 @@ where
                 completed = await_oldest_entry(&mut in_flight) => {
                     in_flight.pop_front();
                     let result = completed?;
-                    session.entry_applied(&result).map_err(|session_error| session_error.to_string())?;
+                    session.on_entry_applied(&result).map_err(|session_error| session_error.to_string())?;
                 }
                 _ = metrics.changed() => self.check_still_leader(leader)?,
                 command = self.commands.recv(), if !session.is_full() => {
@@ -302,10 +303,10 @@ where
     }
 
     /// Decides this command and the other queued ones, up to the size of one entry.
-    fn decide_group(&mut self, session: &mut Session<Reply>, first: Queued) {
+    fn decide_group(&mut self, session: &mut DeciderSession<Reply>, first: QueuedRequest) {
         let wall_ms = self.clock.wall_ms();
         let mut next = Some(first);
-        while let Some(Queued { request, reply }) = next {
+        while let Some(QueuedRequest { request, reply }) = next {
             // Skip a command whose caller timed out while it was queued. The caller will retry.
             if !reply.is_closed() {
                 session.decide(&request, wall_ms, reply);
@@ -314,9 +315,9 @@ where
         }
     }
 
-    fn drain(&mut self, why: &str) {
-        while let Ok(Queued { reply, .. }) = self.commands.try_recv() {
-            let _ = reply.send(Err(ProposeError::retry(why)));
+    fn reject_queued(&mut self, reason: &str) {
+        while let Ok(QueuedRequest { reply, .. }) = self.commands.try_recv() {
+            let _ = reply.send(Err(ProposeError::retry(reason)));
         }
     }
 }

@@ -8,11 +8,11 @@ use statemachine::reasons;
 use statemachine::state::{PowerAction, UpgradeStep};
 use statemachine::{HostId, Rejection, State, view};
 
-use super::{CurrentMembership, MembershipStep, Release, is_alive, release_with};
+use super::{CurrentMembership, MembershipStep, VoterRemovalPlan, is_alive, plan_voter_removal_with};
 
 /// How a command takes a host out of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outage {
+pub(crate) enum HostDisruption {
     Removal,
     PowerOff,
     /// An idle host is powered off for an unlimited time.
@@ -23,17 +23,17 @@ pub(crate) enum Outage {
     Restart,
 }
 
-impl Outage {
-    pub(crate) fn of(command: &Command) -> Option<(HostId, Outage)> {
+impl HostDisruption {
+    pub(crate) fn from_command(command: &Command) -> Option<(HostId, HostDisruption)> {
         match *command {
-            Command::HostRemove { host } => Some((host, Outage::Removal)),
-            Command::HostPower { host, action: PowerAction::Off, .. } => Some((host, Outage::PowerOff)),
+            Command::HostRemove { host } => Some((host, HostDisruption::Removal)),
+            Command::HostPower { host, action: PowerAction::Off, .. } => Some((host, HostDisruption::PowerOff)),
             Command::PowerSaving(ref command) => match **command {
-                PowerSavingCommand::PowerOff { host } => Some((host, Outage::PowerSaving)),
+                PowerSavingCommand::PowerOff { host } => Some((host, HostDisruption::PowerSaving)),
                 _ => None,
             },
-            Command::HostUpgrade { host } => Some((host, Outage::Restart)),
-            _ => command.address_change().map(|(host, _)| (host, Outage::AddressChange)),
+            Command::HostUpgrade { host } => Some((host, HostDisruption::Restart)),
+            _ => command.address_change().map(|(host, _)| (host, HostDisruption::AddressChange)),
         }
     }
 }
@@ -57,27 +57,27 @@ impl Availability {
         Availability::new(state, alive.chain([current.leader]).collect())
     }
 
-    pub(crate) fn responds(&self, host: HostId) -> bool {
+    pub(crate) fn is_responding(&self, host: HostId) -> bool {
         self.responding.contains(&host)
     }
 
-    pub(super) fn stays_up(&self, host: HostId) -> bool {
-        self.responds(host) && !self.stopping.contains(&host)
+    pub(super) fn is_available(&self, host: HostId) -> bool {
+        self.is_responding(host) && !self.stopping.contains(&host)
     }
 
     pub(crate) fn has_quorum_without(&self, voters: &BTreeSet<HostId>, host: HostId) -> bool {
-        has_majority(voters, |voter| voter != host && self.stays_up(voter))
+        has_majority(voters, |voter| voter != host && self.is_available(voter))
     }
 
     pub(crate) fn allows(&self, current: &CurrentMembership, step: &MembershipStep) -> bool {
         match step {
             // A joint configuration needs a majority of its target already.
-            MembershipStep::SetVoters(voters) if current.joint.as_ref() == Some(voters) => true,
+            MembershipStep::SetVoters(voters) if current.joint_target.as_ref() == Some(voters) => true,
             // A leader that is stopping still counts, because it needs this step to pass on its vote.
             MembershipStep::SetVoters(voters) => {
-                has_majority(voters, |voter| voter == current.leader || self.stays_up(voter))
+                has_majority(voters, |voter| voter == current.leader || self.is_available(voter))
             }
-            MembershipStep::TransferLeader { to } => self.responds(*to),
+            MembershipStep::TransferLeader { to } => self.is_responding(*to),
             MembershipStep::AddLearner { .. }
             | MembershipStep::SetAddress { .. }
             | MembershipStep::RemoveLearner { .. } => true,
@@ -85,32 +85,37 @@ impl Availability {
     }
 
     /// Rejects an outage of `host` that would end the quorum.
-    pub(crate) fn check(
+    pub(crate) fn check_disruption(
         &self,
         state: &State,
         current: &CurrentMembership,
         host: HostId,
-        outage: Outage,
+        disruption: HostDisruption,
     ) -> Result<(), Rejection> {
         let voters = &current.voters;
         let down_voters: Vec<HostId> =
-            voters.iter().copied().filter(|voter| *voter != host && !self.stays_up(*voter)).collect();
-        let is_dispensable = !voters.contains(&host) || !self.responds(host) || self.has_quorum_without(voters, host);
-        let is_allowed = match outage {
-            Outage::Removal => match release_with(state, current, host, self) {
-                Release::Voters(voters) | Release::HandOver { voters: Some(voters), .. } => {
+            voters.iter().copied().filter(|voter| *voter != host && !self.is_available(*voter)).collect();
+        let is_dispensable =
+            !voters.contains(&host) || !self.is_responding(host) || self.has_quorum_without(voters, host);
+        let is_allowed = match disruption {
+            HostDisruption::Removal => match plan_voter_removal_with(state, current, host, self) {
+                VoterRemovalPlan::SetVoters(voters) | VoterRemovalPlan::TransferLeader { voters: Some(voters), .. } => {
                     self.allows(current, &MembershipStep::SetVoters(voters))
                 }
                 // The voters stay as they are. After a transfer, the next leader checks the removal.
-                Release::HandOver { voters: None, .. } | Release::NoVoter | Release::Nobody => true,
+                VoterRemovalPlan::TransferLeader { voters: None, .. }
+                | VoterRemovalPlan::NotAVoter
+                | VoterRemovalPlan::NoSuccessor => true,
             },
-            Outage::PowerOff => is_dispensable,
+            HostDisruption::PowerOff => is_dispensable,
             // The site would tolerate one failure less.
-            Outage::PowerSaving => !voters.iter().chain(current.joint.iter().flatten()).any(|voter| *voter == host),
+            HostDisruption::PowerSaving => {
+                !voters.iter().chain(current.joint_target.iter().flatten()).any(|voter| *voter == host)
+            }
             // A single voter reaches itself at any address.
-            Outage::AddressChange => is_dispensable || voters.len() == 1,
+            HostDisruption::AddressChange => is_dispensable || voters.len() == 1,
             // A site with fewer than three voters could otherwise never be upgraded.
-            Outage::Restart => is_dispensable || down_voters.is_empty(),
+            HostDisruption::Restart => is_dispensable || down_voters.is_empty(),
         };
         if is_allowed {
             return Ok(());
@@ -131,10 +136,10 @@ fn has_majority(voters: &BTreeSet<HostId>, is_up: impl Fn(HostId) -> bool) -> bo
 
 fn is_stopping(state: &State, host: HostId) -> bool {
     let pending_power_order = state.power_orders.get(&host).filter(|pending_power_order| {
-        pending_power_order.outcome.is_none() && view::is_up(state, pending_power_order.by)
+        pending_power_order.outcome.is_none() && view::is_up(state, pending_power_order.proxy_host)
     });
-    state.shutdowns.contains(&host)
-        || state.is_ordered_off(host)
+    state.host_shutdowns.contains(&host)
+        || state.is_power_off_requested(host)
         || pending_power_order.is_some_and(|pending_power_order| pending_power_order.action == PowerAction::Off)
-        || state.upgrades.get(&host).is_some_and(|upgrade| matches!(upgrade.step, UpgradeStep::UnderWay { .. }))
+        || state.upgrades.get(&host).is_some_and(|upgrade| matches!(upgrade.step, UpgradeStep::InProgress { .. }))
 }

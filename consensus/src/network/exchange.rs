@@ -72,12 +72,12 @@ type ReceiveResult = (Box<dyn RecordSource>, Result<Option<Bytes>, TransportErro
 enum ReadHalf {
     Idle(Box<dyn RecordSource>),
     Busy(BoxFuture<'static, ReceiveResult>),
-    Gone,
+    Taken,
 }
 
 struct Exchange {
     host: HostId,
-    slot: IdleStreamSlot,
+    idle_stream: IdleStreamSlot,
     /// Sends until openraft has no more to send.
     sending: BoxFuture<'static, SendResult>,
     /// The sink, once everything is sent.
@@ -85,7 +85,7 @@ struct Exchange {
     reading: ReadHalf,
     in_flight: Arc<InFlight>,
     window: Arc<Semaphore>,
-    limit: Duration,
+    response_timeout: Duration,
 }
 
 /// The result of one request, as openraft receives it.
@@ -99,7 +99,7 @@ enum ExchangeEvent {
 
 pub(super) fn exchange<R, S>(
     host: HostId,
-    slot: IdleStreamSlot,
+    idle_stream: IdleStreamSlot,
     stream: PeerStream,
     input: S,
     response_timeout: Duration,
@@ -112,13 +112,13 @@ where
     let window = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let exchange = Exchange {
         host,
-        slot,
+        idle_stream,
         sending: send_all(stream.sink, input, in_flight.clone(), window.clone()).boxed(),
         sink: None,
         reading: ReadHalf::Idle(stream.source),
         in_flight,
         window,
-        limit: response_timeout,
+        response_timeout,
     };
     let responses = futures::stream::unfold(Some(exchange), |exchange| async move {
         let mut exchange = exchange?;
@@ -148,7 +148,7 @@ impl Exchange {
             if oldest_sent_at.is_some() {
                 self.start_reading();
             }
-            let deadline = oldest_sent_at.unwrap_or_else(Instant::now) + self.limit;
+            let deadline = oldest_sent_at.unwrap_or_else(Instant::now) + self.response_timeout;
             tokio::select! {
                 biased;
                 (source, received) = read(&mut self.reading) => {
@@ -161,14 +161,14 @@ impl Exchange {
                 }
                 () = self.in_flight.sent.notified() => {}
                 () = tokio::time::sleep_until(deadline), if oldest_sent_at.is_some() => {
-                    return Err(TransportError::timeout(self.host, self.limit));
+                    return Err(TransportError::timeout(self.host, self.response_timeout));
                 }
             }
         }
     }
 
     fn start_reading(&mut self) {
-        self.reading = match std::mem::replace(&mut self.reading, ReadHalf::Gone) {
+        self.reading = match std::mem::replace(&mut self.reading, ReadHalf::Taken) {
             ReadHalf::Idle(mut source) => ReadHalf::Busy(Box::pin(async move {
                 let received = source.next().await;
                 (source, received)
@@ -189,7 +189,7 @@ impl Exchange {
 
     fn return_stream(self) {
         if let (Some(sink), ReadHalf::Idle(source)) = (self.sink, self.reading) {
-            self.slot.put(PeerStream { sink, source });
+            self.idle_stream.put(PeerStream { sink, source });
         }
     }
 }
@@ -197,7 +197,7 @@ impl Exchange {
 async fn read(reading: &mut ReadHalf) -> ReceiveResult {
     match reading {
         ReadHalf::Busy(receiving) => receiving.await,
-        ReadHalf::Idle(_) | ReadHalf::Gone => std::future::pending().await,
+        ReadHalf::Idle(_) | ReadHalf::Taken => std::future::pending().await,
     }
 }
 

@@ -16,7 +16,7 @@ pub struct VoteMessage {
 }
 
 impl VoteMessage {
-    pub(crate) fn of<R: AsyncRuntime>(request: VoteRequest<TypeConfig<R>>) -> VoteMessage {
+    pub(crate) fn from_request<R: AsyncRuntime>(request: VoteRequest<TypeConfig<R>>) -> VoteMessage {
         let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
         VoteMessage { vote, last_log_id, is_leadership_transfer: leadership_transfer_from.is_some() }
     }
@@ -44,7 +44,7 @@ pub(super) enum AppendStreamResponse {
 }
 
 impl AppendStreamResponse {
-    pub(super) fn of<R: AsyncRuntime>(result: AppendResult<TypeConfig<R>>) -> AppendStreamResponse {
+    pub(super) fn from_result<R: AsyncRuntime>(result: AppendResult<TypeConfig<R>>) -> AppendStreamResponse {
         match result {
             Ok(log_id) => AppendStreamResponse::Matching(log_id),
             Err(AppendError::Conflict { log_id, hint: _ }) => AppendStreamResponse::Conflict(log_id),

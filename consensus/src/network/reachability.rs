@@ -21,20 +21,20 @@ struct MissedHeartbeats {
 }
 
 impl Reachability {
-    fn silence(&self) -> MutexGuard<'_, MissedHeartbeats> {
+    fn missed_heartbeats(&self) -> MutexGuard<'_, MissedHeartbeats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Call before a heartbeat is sent.
     pub(super) fn on_send(&self, host: HostId, now: Instant) {
-        if let Some(silent_for) = self.silence().on_send(now) {
+        if let Some(silent_for) = self.missed_heartbeats().on_send(now) {
             tracing::warn!(%host, silent_s = silent_for.as_secs_f32(), "a host does not respond to this leader's heartbeats");
         }
     }
 
     /// Call when a response arrives.
     pub(super) fn on_response(&self, host: HostId, now: Instant) {
-        if let Some(silent_for) = self.silence().on_response(now) {
+        if let Some(silent_for) = self.missed_heartbeats().on_response(now) {
             tracing::info!(%host, after_s = silent_for.as_secs_f32(), "a host responds to this leader's heartbeats again");
         }
     }

@@ -50,7 +50,7 @@ pub struct RaftService<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, Snap
     files: Arc<dyn SnapshotFiles>,
     transport: Arc<dyn Transport>,
     /// One snapshot at a time: two would write the same files.
-    installing: tokio::sync::Mutex<()>,
+    install_lock: tokio::sync::Mutex<()>,
 }
 
 impl<R, SM> RaftService<R, SM>
@@ -63,47 +63,51 @@ where
         files: Arc<dyn SnapshotFiles>,
         transport: Arc<dyn Transport>,
     ) -> RaftService<R, SM> {
-        RaftService { raft, files, transport, installing: tokio::sync::Mutex::default() }
+        RaftService { raft, files, transport, install_lock: tokio::sync::Mutex::default() }
     }
 
     pub async fn vote(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         let message: VoteMessage = decode_request(&body)?;
         let own_vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(RequestRejection::new)?;
-        response(self.raft.vote(message.into_request(own_vote)).await)
+        encode_response(self.raft.vote(message.into_request(own_vote)).await)
     }
 
     pub async fn pre_vote(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         let message: VoteMessage = decode_request(&body)?;
-        response(self.raft.pre_vote(VoteRequest::new(message.vote, message.last_log_id)).await)
+        encode_response(self.raft.pre_vote(VoteRequest::new(message.vote, message.last_log_id)).await)
     }
 
     pub async fn transfer_leader(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
-        response(self.raft.handle_transfer_leader(decode_request(&body)?).await)
+        encode_response(self.raft.handle_transfer_leader(decode_request(&body)?).await)
     }
 
-    pub async fn chunk(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
+    pub async fn serve_chunk(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         let ChunkRequest { part, offset } = decode_request(&body)?;
         self.files.read(part, offset, CHUNK_BYTES).await.map_err(RequestRejection::new)
     }
 
     /// Pulls and installs the snapshot that `leader` offers.
-    pub async fn install(&self, leader: HostId, body: Bytes) -> Result<Bytes, RequestRejection> {
+    pub async fn install_snapshot(&self, leader: HostId, body: Bytes) -> Result<Bytes, RequestRejection> {
         let offer: SnapshotOffer = decode_request(&body)?;
         let peer = Peer { host: leader, address: offer.address };
-        let (_guard, handle) = self.fetch(peer, &offer.manifest).await.map_err(RequestRejection::new)?;
-        response(self.raft.install_full_snapshot(offer.vote, handle.snapshot()).await)
+        let (_guard, handle) = self.fetch_snapshot(peer, &offer.manifest).await.map_err(RequestRejection::new)?;
+        encode_response(self.raft.install_full_snapshot(offer.vote, handle.into_snapshot()).await)
     }
 
     /// Pulls the parts of `manifest` that this host lacks. The returned guard excludes other pulls.
-    pub async fn fetch(&self, from: Peer, manifest: &[u8]) -> Result<(MutexGuard<'_, ()>, SnapshotHandle), String> {
-        let guard = self.installing.try_lock().map_err(|_| "a snapshot is being installed already".to_owned())?;
+    pub async fn fetch_snapshot(
+        &self,
+        from: Peer,
+        manifest: &[u8],
+    ) -> Result<(MutexGuard<'_, ()>, SnapshotHandle), String> {
+        let guard = self.install_lock.try_lock().map_err(|_| "a snapshot is being installed already".to_owned())?;
         let source = PeerChunkSource { transport: self.transport.clone(), peer: from };
         let handle = self.files.pull(manifest, &source).await?;
         Ok((guard, handle))
     }
 
     /// Serves a stream of appends or heartbeats until it ends. `admits` is checked for each record.
-    pub async fn appends(&self, stream: PeerStream, is_admitted: impl Fn() -> bool + Send + Sync + 'static) {
+    pub async fn serve_appends(&self, stream: PeerStream, is_admitted: impl Fn() -> bool + Send + Sync + 'static) {
         let PeerStream { mut sink, source } = stream;
         let requests = futures::stream::unfold((source, is_admitted), |(mut source, is_admitted)| async move {
             // The end of the stream, a lost connection and a damaged record all end the session; the leader opens
@@ -114,7 +118,7 @@ where
         });
         let mut responses = Box::pin(self.raft.stream_append(requests));
         while let Some(Ok(result)) = responses.next().await {
-            let record = Bytes::from(codec::encode(&AppendStreamResponse::of(result)));
+            let record = Bytes::from(codec::encode(&AppendStreamResponse::from_result(result)));
             if sink.send(record).await.is_err() {
                 return;
             }
@@ -139,6 +143,6 @@ fn decode_request<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, RequestRejectio
     codec::decode(body).map_err(RequestRejection::new)
 }
 
-fn response<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, RequestRejection> {
+fn encode_response<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, RequestRejection> {
     result.map(|response| Bytes::from(codec::encode(&response))).map_err(RequestRejection::new)
 }

@@ -49,13 +49,13 @@ pub struct NodeConfig {
     /// The timeout from requesting a linearizable read until this host has applied it.
     pub read_timeout_ms: u64,
     /// Log entries between two snapshots.
-    pub snapshot_every: u64,
+    pub snapshot_interval_entries: u64,
     /// Sizes of the stores' files.
     pub store: StoreConfig,
     /// Log entries kept before a snapshot, so that a briefly unreachable host needs no snapshot.
-    pub keep_behind_snapshot: u64,
+    pub retained_log_entries: u64,
     /// A puller that is more than this many batches behind a snapshot gets the snapshot instead.
-    pub snapshot_ahead: u64,
+    pub snapshot_lag_threshold: u64,
     /// A voter that is unreachable for this long is replaced.
     pub replace_voter_after_ms: u64,
 }
@@ -71,9 +71,9 @@ impl NodeConfig {
             propose_timeout_ms: 5_000,
             read_timeout_ms: 2_000,
             store: StoreConfig::default(),
-            snapshot_every: 20_000,
-            keep_behind_snapshot: 5_000,
-            snapshot_ahead: 50_000,
+            snapshot_interval_entries: 20_000,
+            retained_log_entries: 5_000,
+            snapshot_lag_threshold: 50_000,
             replace_voter_after_ms: 600_000,
         }
     }
@@ -86,12 +86,12 @@ impl NodeConfig {
         Duration::from_millis(self.read_timeout_ms)
     }
 
-    pub(super) fn heartbeat(&self) -> Duration {
+    pub(super) fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.timers.heartbeat_ms)
     }
 
     /// openraft's settings. Each deviation from its defaults has a comment.
-    pub(super) fn raft(&self) -> Result<Config, openraft::ConfigError> {
+    pub(super) fn raft_config(&self) -> Result<Config, openraft::ConfigError> {
         let config = Config {
             cluster_name: "quorate".to_owned(),
             heartbeat_interval: self.timers.heartbeat_ms,

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
 use statemachine::{HostId, codec, reasons};
 
-use super::restored::LogTrust;
-use super::{Inner, NodeOn};
+use super::restored::LogVerification;
+use super::{NodeInner, RaftNode};
 use crate::transport::{Channel, Handler, PeerKind, PeerStream, RequestRejection};
 
 /// Handles hostd's own peer requests. `from` is authenticated by its certificate.
@@ -27,8 +27,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     }
 }
 
-impl<R: AsyncRuntime> NodeOn<R> {
-    /// Sets the handler for [`NodeOn::peer_call`] on this host, replacing any earlier one.
+impl<R: AsyncRuntime> RaftNode<R> {
+    /// Sets the handler for [`RaftNode::peer_call`] on this host, replacing any earlier one.
     pub fn set_peer_handler(&self, handler: Arc<dyn PeerHandler>) {
         *self.inner.peer_handler.write().unwrap_or_else(PoisonError::into_inner) = Some(handler);
     }
@@ -36,11 +36,11 @@ impl<R: AsyncRuntime> NodeOn<R> {
 
 /// Holds the node weakly: the transport outlives it at shutdown, and must not keep it alive.
 pub(super) struct NodeHandler<R: AsyncRuntime> {
-    inner: Weak<Inner<R>>,
+    inner: Weak<NodeInner<R>>,
 }
 
 impl<R: AsyncRuntime> NodeHandler<R> {
-    pub(super) fn new(inner: &Arc<Inner<R>>) -> NodeHandler<R> {
+    pub(super) fn new(inner: &Arc<NodeInner<R>>) -> NodeHandler<R> {
         NodeHandler { inner: Arc::downgrade(inner) }
     }
 }
@@ -68,9 +68,9 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
             let Some(inner) = weak.upgrade() else {
                 return;
             };
-            if inner.log_trust() == LogTrust::Unverified {
+            if inner.log_verification() == LogVerification::Unverified {
                 // The leader reopens a closed stream immediately, so close it only after a delay.
-                let delay = inner.config.heartbeat();
+                let delay = inner.config.heartbeat_interval();
                 drop(inner);
                 return tokio::time::sleep(delay).await;
             }
@@ -81,19 +81,19 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
                     inner.admits(from)
                 })
             };
-            stop.run_until_cancelled(inner.service.appends(stream, admits)).await;
+            stop.run_until_cancelled(inner.service.serve_appends(stream, admits)).await;
         }
         .boxed()
     }
 }
 
-impl<R: AsyncRuntime> Inner<R> {
+impl<R: AsyncRuntime> NodeInner<R> {
     fn admits(&self, host: HostId) -> bool {
         !self.fold.borrow().state.removed_hosts.contains(&host)
     }
 
     pub(super) fn is_vote_only(&self, host: HostId) -> bool {
-        self.fold.borrow().state.is_vote_only(host)
+        self.fold.borrow().state.is_restricted_witness(host)
     }
 
     pub(super) fn current_peer_handler(&self) -> Option<Arc<dyn PeerHandler>> {
@@ -103,14 +103,16 @@ impl<R: AsyncRuntime> Inner<R> {
     async fn serve(&self, from: HostId, channel: Channel, body: Bytes) -> Result<Bytes, RequestRejection> {
         match channel {
             Channel::Vote | Channel::PreVote if !self.may_vote_for(&body) => self.deny_vote().await,
-            Channel::TransferLeader | Channel::SnapshotOffer if self.log_trust() == LogTrust::Unverified => {
+            Channel::TransferLeader | Channel::SnapshotOffer
+                if self.log_verification() == LogVerification::Unverified =>
+            {
                 Err(RequestRejection::new("this host has not checked its restored log yet"))
             }
             Channel::Vote => self.service.vote(body).await,
             Channel::PreVote => self.service.pre_vote(body).await,
             Channel::TransferLeader => self.service.transfer_leader(body).await,
-            Channel::SnapshotOffer => self.service.install(from, body).await,
-            Channel::SnapshotChunk => self.service.chunk(body).await,
+            Channel::SnapshotOffer => self.service.install_snapshot(from, body).await,
+            Channel::SnapshotChunk => self.service.serve_chunk(body).await,
             Channel::Propose => self.serve_forwarded(from, &body).await,
             Channel::ReadIndex => {
                 let seq = self.confirm_leadership().await.map_err(RequestRejection::new)?;

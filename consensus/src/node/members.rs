@@ -11,9 +11,9 @@ use statemachine::state::Liveness;
 use statemachine::{HostId, State};
 use thiserror::Error;
 
-use super::{Inner, NodeOn};
+use super::{NodeInner, RaftNode};
 use crate::membership::quorum::Availability;
-use crate::membership::{self, CurrentMembership, MembershipStep, Release};
+use crate::membership::{self, CurrentMembership, MembershipStep, VoterRemovalPlan};
 use crate::types::PeerAddress;
 
 /// A learner within this many entries of the leader's log counts as caught up.
@@ -29,21 +29,21 @@ pub enum MemberError {
     #[error("host {host} is not a voter, so it cannot be the leader")]
     NotAVoter { host: HostId },
     #[error("the membership change was not accepted: {why}")]
-    Refused { why: String },
+    Rejected { why: String },
 }
 
-impl<R: AsyncRuntime> NodeOn<R> {
+impl<R: AsyncRuntime> RaftNode<R> {
     /// Executes the next step of [`membership::plan`], if there is one and no other is in progress. hostd calls this on
     /// the leader about once a second. A returned step is complete.
     pub async fn reconcile_membership(&self) -> Result<Option<MembershipStep>, MemberError> {
         let inner = &self.inner;
-        let Ok(_guard) = inner.membership.try_lock() else {
+        let Ok(_guard) = inner.membership_lock.try_lock() else {
             return Ok(None);
         };
-        let current = inner.current().ok_or(MemberError::NotLeader)?;
+        let current = inner.current_membership().ok_or(MemberError::NotLeader)?;
         let is_step_allowed = |step: &MembershipStep| {
             let is_single_voter = matches!(step, MembershipStep::SetVoters(voters) if voters.len() == 1);
-            !is_single_voter || current.joint.is_some() || inner.may_vote_alone.load(Ordering::Relaxed)
+            !is_single_voter || current.joint_target.is_some() || inner.allows_single_voter.load(Ordering::Relaxed)
         };
         let mut step = membership::plan(&self.fold().state, &current).filter(is_step_allowed);
         // A probe writes to the log, so it runs only when a step depends on it. The handover of a witness does.
@@ -54,36 +54,37 @@ impl<R: AsyncRuntime> NodeOn<R> {
         }
         let Some(step) = step else { return Ok(None) };
         tracing::info!(?step, "changing the Raft membership");
-        inner.take_step(step.clone()).await?;
+        inner.apply_membership_step(step.clone()).await?;
         Ok(Some(step))
     }
 
     /// While this is false, the membership does not shrink to this host. hostd sets it to whether it has the CA key: the
     /// previous voter may be powered off as soon as it has lost its vote.
-    pub fn set_may_vote_alone(&self, is_allowed: bool) {
-        self.inner.may_vote_alone.store(is_allowed, Ordering::Relaxed);
+    pub fn set_allows_single_voter(&self, is_allowed: bool) {
+        self.inner.allows_single_voter.store(is_allowed, Ordering::Relaxed);
     }
 
     /// The membership as this leader knows it; `None` on a follower.
     pub fn membership(&self) -> Option<CurrentMembership> {
-        self.inner.current()
+        self.inner.current_membership()
     }
 
-    /// Transfers the leadership to another voter. Returns once it is requested; [`NodeOn::leadership`] shows the
+    /// Transfers the leadership to another voter. Returns once it is requested; [`RaftNode::leadership`] shows the
     /// outcome.
     pub async fn transfer_leader(&self, to: HostId) -> Result<(), MemberError> {
         let inner = &self.inner;
         // The leader accepts no writes during a transfer, so one to a dead voter would stop the site until an election.
-        let is_other_voter = to != inner.host && inner.current().is_some_and(|current| current.voters.contains(&to));
+        let is_other_voter =
+            to != inner.host && inner.current_membership().is_some_and(|current| current.voters.contains(&to));
         if is_other_voter && !inner.ping(inner.peer(to)).await {
-            return Err(MemberError::Refused { why: format!("host {to} is not responding") });
+            return Err(MemberError::Rejected { why: format!("host {to} is not responding") });
         }
-        inner.transfer(to).await
+        inner.transfer_leadership(to).await
     }
 }
 
-impl<R: AsyncRuntime> Inner<R> {
-    pub(super) fn current(&self) -> Option<CurrentMembership> {
+impl<R: AsyncRuntime> NodeInner<R> {
+    pub(super) fn current_membership(&self) -> Option<CurrentMembership> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() {
@@ -104,9 +105,9 @@ impl<R: AsyncRuntime> Inner<R> {
                 .filter(|(_, matched)| is_caught_up(matched.as_ref().map(|log_id| log_id.index)))
                 .map(|(host, _)| HostId(*host))
                 .collect(),
-            gone: self.long_unreachable_hosts(),
+            long_unreachable: self.long_unreachable_hosts(),
             is_changing: metrics.membership_config != metrics.committed_membership_config,
-            joint: match membership.get_joint_config().as_slice() {
+            joint_target: match membership.get_joint_config().as_slice() {
                 [_, .., to] => Some(to.iter().copied().map(HostId).collect()),
                 _ => None,
             },
@@ -129,9 +130,9 @@ impl<R: AsyncRuntime> Inner<R> {
         unreachable_since.iter().filter(is_long_unreachable).map(|(host, _)| *host).collect()
     }
 
-    async fn take_step(&self, step: MembershipStep) -> Result<(), MemberError> {
+    async fn apply_membership_step(&self, step: MembershipStep) -> Result<(), MemberError> {
         let change = match step {
-            MembershipStep::TransferLeader { to } => return self.transfer(to).await,
+            MembershipStep::TransferLeader { to } => return self.transfer_leadership(to).await,
             MembershipStep::AddLearner { host, address } => ChangeMembers::AddNodes(single_node_map(host, address)),
             MembershipStep::SetAddress { host, address } => ChangeMembers::SetNodes(single_node_map(host, address)),
             MembershipStep::SetVoters(voters) => {
@@ -144,7 +145,7 @@ impl<R: AsyncRuntime> Inner<R> {
         };
         // `retain`: a voter that is left out stays as a learner until the plan removes it.
         let changed = self.raft.change_membership(change, true).await;
-        changed.map_err(|error| MemberError::Refused { why: error.to_string() })?;
+        changed.map_err(|error| MemberError::Rejected { why: error.to_string() })?;
         Ok(())
     }
 
@@ -158,17 +159,17 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     /// Removes a host from the voters, if it is one, and promotes a replacement if there is one. The removal must have
-    /// passed [`Availability::check`] with the same arguments.
-    pub(super) async fn release_voter(
+    /// passed [`Availability::check_disruption`] with the same arguments.
+    pub(super) async fn remove_voter(
         &self,
         state: &State,
         current: &CurrentMembership,
         availability: &Availability,
         host: HostId,
     ) -> Result<(), MemberError> {
-        let reject = |why: &str| Err(MemberError::Refused { why: why.to_owned() });
-        let release = membership::release_with(state, current, host, availability);
-        if release == Release::NoVoter {
+        let reject = |why: &str| Err(MemberError::Rejected { why: why.to_owned() });
+        let release = membership::plan_voter_removal_with(state, current, host, availability);
+        if release == VoterRemovalPlan::NotAVoter {
             return Ok(());
         }
         if current.is_changing {
@@ -176,35 +177,37 @@ impl<R: AsyncRuntime> Inner<R> {
         }
         tracing::info!(%host, ?release, "a host is about to be removed");
         match release {
-            Release::NoVoter => Ok(()),
+            VoterRemovalPlan::NotAVoter => Ok(()),
             // A witness that is the leader cannot remove itself from the voters.
-            Release::Voters(voters) if !voters.contains(&current.leader) => {
+            VoterRemovalPlan::SetVoters(voters) if !voters.contains(&current.leader) => {
                 reject("the leader is a witness, and must transfer the leadership first")
             }
-            Release::Voters(voters) => self.take_step(MembershipStep::SetVoters(voters)).await,
-            Release::HandOver { voters, to } => {
+            VoterRemovalPlan::SetVoters(voters) => self.apply_membership_step(MembershipStep::SetVoters(voters)).await,
+            VoterRemovalPlan::TransferLeader { voters, to } => {
                 if let Some(voters) = voters {
-                    self.take_step(MembershipStep::SetVoters(voters)).await?;
+                    self.apply_membership_step(MembershipStep::SetVoters(voters)).await?;
                 }
-                self.take_step(MembershipStep::TransferLeader { to }).await?;
+                self.apply_membership_step(MembershipStep::TransferLeader { to }).await?;
                 reject("it is the leader, and must transfer the leadership first")
             }
-            Release::Nobody => reject("it is the only voter, and no other host that is up has the whole log"),
+            VoterRemovalPlan::NoSuccessor => {
+                reject("it is the only voter, and no other host that is up has the whole log")
+            }
         }
     }
 
-    pub(super) async fn transfer(&self, to: HostId) -> Result<(), MemberError> {
-        let current = self.current().ok_or(MemberError::NotLeader)?;
+    pub(super) async fn transfer_leadership(&self, to: HostId) -> Result<(), MemberError> {
+        let current = self.current_membership().ok_or(MemberError::NotLeader)?;
         if !current.voters.contains(&to) {
             return Err(MemberError::NotAVoter { host: to });
         }
         let requested = self.raft.trigger().transfer_leader(to.0).await;
-        requested.map_err(|error| MemberError::Refused { why: error.to_string() })
+        requested.map_err(|error| MemberError::Rejected { why: error.to_string() })
     }
 
     /// The other voter whose log is most up to date.
     pub(super) fn best_successor(&self) -> Option<HostId> {
-        let current = self.current()?;
+        let current = self.current_membership()?;
         let fold = self.fold.borrow().clone();
         let is_other_host = |id: &HostId| *id != self.host && !fold.state.is_witness(*id);
         let is_alive = |id: &HostId| fold.state.hosts.get(id).is_some_and(|host| host.liveness == Liveness::Alive);

@@ -10,7 +10,7 @@ use statemachine::{Fold, HostId, Seq, codec};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{Inner, NodeOn};
+use super::{NodeInner, RaftNode};
 use crate::decider::Leadership;
 use crate::transport::Channel;
 
@@ -32,7 +32,7 @@ pub(super) type PendingRead = oneshot::Sender<Result<Seq, ReadError>>;
 /// The capacity of the queue for the next round. Further reads wait to enter it.
 pub(super) const READ_QUEUE_CAPACITY: usize = 4096;
 
-impl<R: AsyncRuntime> NodeOn<R> {
+impl<R: AsyncRuntime> RaftNode<R> {
     /// What this host has applied. O(1).
     pub fn fold(&self) -> Arc<Fold> {
         self.inner.fold.borrow().clone()
@@ -62,7 +62,10 @@ impl<R: AsyncRuntime> NodeOn<R> {
 
 /// Shares each ReadIndex round among all waiting reads, so a thousand readers cost the leader no more than one. A read
 /// that arrives during a round waits for the next, because it must not use a round that started before it.
-pub(super) async fn batch_read_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut reads: mpsc::Receiver<PendingRead>) {
+pub(super) async fn batch_read_rounds<R: AsyncRuntime>(
+    node: Weak<NodeInner<R>>,
+    mut reads: mpsc::Receiver<PendingRead>,
+) {
     while let Some(first) = reads.recv().await {
         let Some(inner) = node.upgrade() else { return };
         let mut group = vec![first];
@@ -76,7 +79,7 @@ pub(super) async fn batch_read_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut
     }
 }
 
-impl<R: AsyncRuntime> Inner<R> {
+impl<R: AsyncRuntime> NodeInner<R> {
     pub(super) async fn wait_applied(&self, seq: Seq, timeout: Duration) -> Result<Arc<Fold>, ReadError> {
         if self.events.head() < seq {
             // The head changes right after the fold, and its notifications are never delayed.
@@ -107,7 +110,7 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     async fn read_round(&self) -> Result<Seq, ReadError> {
-        match self.leadership_now() {
+        match self.current_leadership() {
             Leadership::Leading { .. } => self.confirm_leadership().await,
             Leadership::Following { leader: Some(leader) } => {
                 // Connections to a leader that lost power stay open, and every write waits for this round.

@@ -12,7 +12,7 @@ use openraft::AsyncRuntime;
 use openraft::raft::{VoteRequest, VoteResponse};
 use statemachine::{HostId, codec};
 
-use super::{Inner, NodeOn};
+use super::{NodeInner, RaftNode};
 use crate::machine::RESTORED_MARKER;
 use crate::network::VoteMessage;
 use crate::transport::{Channel, RequestRejection};
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const NO_HOST: NodeId = 0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogTrust {
+pub(super) enum LogVerification {
     /// The host neither votes nor accepts appends. It pulls committed batches instead.
     Unverified,
     /// The host accepts appends, and votes only for a candidate whose log reaches this entry.
@@ -35,16 +35,16 @@ pub(super) enum LogTrust {
 #[derive(Debug, Clone, Copy)]
 struct RaftPosition {
     term: u64,
-    last: Option<LogId>,
+    last_log_id: Option<LogId>,
 }
 
 impl RaftPosition {
-    fn of<R: AsyncRuntime>(response: VoteResponse<TypeConfig<R>>) -> RaftPosition {
-        RaftPosition { term: response.vote.leader_id.term, last: response.last_log_id }
+    fn from_response<R: AsyncRuntime>(response: VoteResponse<TypeConfig<R>>) -> RaftPosition {
+        RaftPosition { term: response.vote.leader_id.term, last_log_id: response.last_log_id }
     }
 
     fn merge(self, other: RaftPosition) -> RaftPosition {
-        RaftPosition { term: self.term.max(other.term), last: self.last.max(other.last) }
+        RaftPosition { term: self.term.max(other.term), last_log_id: self.last_log_id.max(other.last_log_id) }
     }
 }
 
@@ -53,18 +53,18 @@ fn position_query<R: AsyncRuntime>() -> VoteRequest<TypeConfig<R>> {
     VoteRequest::new(Vote::new(0, NO_HOST), None)
 }
 
-impl<R: AsyncRuntime> NodeOn<R> {
+impl<R: AsyncRuntime> RaftNode<R> {
     /// Whether this host started from a restored store, and may still lack entries that it had acknowledged.
     pub fn is_restored(&self) -> bool {
-        self.inner.log_trust() != LogTrust::Complete
+        self.inner.log_verification() != LogVerification::Complete
     }
 }
 
 /// Ends when the host is a full member again, or with the node.
-pub(super) async fn rejoin<R: AsyncRuntime>(node: Weak<Inner<R>>) {
+pub(super) async fn rejoin<R: AsyncRuntime>(node: Weak<NodeInner<R>>) {
     tracing::warn!("the Raft store was copied or restored; this host does not vote until it has checked its log");
     while let Some(inner) = node.upgrade() {
-        if inner.advance_trust().await == Some(true) {
+        if inner.check_caught_up().await == Some(true) {
             return inner.finish_rejoin().await;
         }
         drop(inner);
@@ -72,22 +72,22 @@ pub(super) async fn rejoin<R: AsyncRuntime>(node: Weak<Inner<R>>) {
     }
 }
 
-impl<R: AsyncRuntime> Inner<R> {
-    pub(super) fn log_trust(&self) -> LogTrust {
-        *self.log_trust.lock().unwrap_or_else(PoisonError::into_inner)
+impl<R: AsyncRuntime> NodeInner<R> {
+    pub(super) fn log_verification(&self) -> LogVerification {
+        *self.log_verification.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set_log_trust(&self, trust: LogTrust) {
-        *self.log_trust.lock().unwrap_or_else(PoisonError::into_inner) = trust;
+    fn set_log_verification(&self, verification: LogVerification) {
+        *self.log_verification.lock().unwrap_or_else(PoisonError::into_inner) = verification;
     }
 
     pub(super) fn may_vote_for(&self, request: &[u8]) -> bool {
-        match self.log_trust() {
-            LogTrust::Unverified => false,
-            LogTrust::CatchingUp(last) => {
+        match self.log_verification() {
+            LogVerification::Unverified => false,
+            LogVerification::CatchingUp(last) => {
                 codec::decode::<VoteMessage>(request).is_ok_and(|request| request.last_log_id >= last)
             }
-            LogTrust::Complete => true,
+            LogVerification::Complete => true,
         }
     }
 
@@ -99,16 +99,17 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     /// Returns whether the log is complete, or `None` while that is unknown.
-    async fn advance_trust(&self) -> Option<bool> {
-        if let LogTrust::CatchingUp(last) = self.log_trust() {
+    async fn check_caught_up(&self) -> Option<bool> {
+        if let LogVerification::CatchingUp(last) = self.log_verification() {
             let flushed = self.raft.watch_log_progress().get().and_then(|point| point.last_log_id);
             // A host outside the Raft group gets no appends, and must catch up before any promotion.
-            let is_outside = self.outlook.borrow().as_ref().is_some_and(|it| it.ends_membership_of(self.host, None));
+            let is_outside =
+                self.membership_view.borrow().as_ref().is_some_and(|it| it.ends_membership_of(self.host, None));
             return Some(flushed >= last || is_outside);
         }
         let local_response = self.raft.pre_vote(position_query()).await.ok()?;
         let stored_vote = local_response.vote;
-        let local_position = RaftPosition::of(local_response);
+        let local_position = RaftPosition::from_response(local_response);
         let highest_position = match self.position_of_leader().await {
             Some(leader) => leader.merge(local_position),
             None => self.position_of_all_voters(local_position).await?,
@@ -117,17 +118,20 @@ impl<R: AsyncRuntime> Inner<R> {
             // From now on openraft rejects deposed leaders, and a second vote in a forgotten term. A transfer from
             // the stored leader overrides its lease, which openraft renews at startup.
             let vote = Vote::new(highest_position.term, NO_HOST);
-            let request =
-                VoteRequest { vote, last_log_id: highest_position.last, leadership_transfer_from: Some(stored_vote) };
+            let request = VoteRequest {
+                vote,
+                last_log_id: highest_position.last_log_id,
+                leadership_transfer_from: Some(stored_vote),
+            };
             self.raft.vote(request).await.ok().filter(|response| response.vote_granted)?;
         }
-        self.set_log_trust(LogTrust::CatchingUp(highest_position.last));
-        Some(local_position.last >= highest_position.last)
+        self.set_log_verification(LogVerification::CatchingUp(highest_position.last_log_id));
+        Some(local_position.last_log_id >= highest_position.last_log_id)
     }
 
     /// This host acknowledges no heartbeats, so a leader that passes a ReadIndex round has a majority without it.
     async fn position_of_leader(&self) -> Option<RaftPosition> {
-        let leader = self.leader_now()?;
+        let leader = self.current_leader()?;
         self.request_read_index(leader, self.config.read_timeout()).await.ok()?;
         self.position_of(leader).await
     }
@@ -147,27 +151,27 @@ impl<R: AsyncRuntime> Inner<R> {
             let Some(position) = self.position_of(host).await else { continue };
             responded.insert(host);
             highest_position = highest_position.merge(position);
-            if let Some(outlook) = self.request_membership_view(self.peer(host)?).await {
-                pending.extend(outlook.voters.into_iter().filter(|voter| voters.insert(*voter)));
+            if let Some(membership_view) = self.request_membership_view(self.peer(host)?).await {
+                pending.extend(membership_view.voters.into_iter().filter(|voter| voters.insert(*voter)));
             }
         }
         (!voters.is_empty() && voters.is_subset(&responded)).then_some(highest_position)
     }
 
     async fn position_of(&self, host: HostId) -> Option<RaftPosition> {
-        let query = Bytes::from(codec::encode(&VoteMessage::of(position_query::<R>())));
+        let query = Bytes::from(codec::encode(&VoteMessage::from_request(position_query::<R>())));
         let response =
             self.transport.call(self.peer(host)?, Channel::PreVote, query, self.probe_timeout()).await.ok()?;
-        codec::decode(&response).ok().map(RaftPosition::of::<R>)
+        codec::decode(&response).ok().map(RaftPosition::from_response::<R>)
     }
 
     async fn finish_rejoin(&self) {
         let (disk, dir) = (self.platform.disk.clone(), self.config.data_dir.clone());
         let remove_marker = move || disk.remove(&dir.join(RESTORED_MARKER)).and_then(|()| disk.sync_dir(&dir));
-        if let Some(Err(error)) = self.platform.on_disk(remove_marker).await {
+        if let Some(Err(error)) = self.platform.run_disk_io(remove_marker).await {
             tracing::warn!("the restored log will be checked again at the next start: {error}");
         }
-        self.set_log_trust(LogTrust::Complete);
+        self.set_log_verification(LogVerification::Complete);
         self.raft.runtime_config().elect(true);
         tracing::info!("the restored log has caught up");
     }

@@ -4,7 +4,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, Instant as _, ServerState};
 use statemachine::{HostId, Seq};
 
-use super::{GuardReport, NodeOn};
+use super::{RaftHealthReport, RaftNode};
 use crate::decider::Leadership;
 use crate::store::health::HealthCounters;
 
@@ -16,7 +16,7 @@ pub enum Role {
     /// Holds the log and does not vote.
     Learner,
     /// Not a member of the Raft group; pulls committed batches from one ([`crate::feed`]).
-    Puller,
+    NonMemberReplica,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,9 +51,9 @@ pub struct NodeMetrics {
     pub queued_commands: usize,
     pub members: Vec<PeerMetrics>,
     pub disk: HealthCounters,
-    pub guard: GuardReport,
+    pub health: RaftHealthReport,
     /// The core stopped; the host must be restarted.
-    pub stopped: Option<String>,
+    pub fatal_error: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -65,18 +65,26 @@ pub struct PeerMetrics {
     pub lag_entries: Option<u64>,
 }
 
-impl<R: AsyncRuntime> NodeOn<R> {
+impl<R: AsyncRuntime> RaftNode<R> {
     pub fn status(&self) -> NodeStatus {
         let inner = &self.inner;
         let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let leadership = inner.leadership_now();
+        let leadership = inner.current_leadership();
         let applied = inner.fold.borrow().head.seq;
-        let leader = inner.leader_now();
-        if let Some(outlook) = &*inner.outlook.borrow() {
-            let (voters, learners) = (outlook.voters.clone(), outlook.learners.clone());
-            return NodeStatus { host: inner.host, role: Role::Puller, leader, voters, learners, applied, leadership };
+        let leader = inner.current_leader();
+        if let Some(membership_view) = &*inner.membership_view.borrow() {
+            let (voters, learners) = (membership_view.voters.clone(), membership_view.learners.clone());
+            return NodeStatus {
+                host: inner.host,
+                role: Role::NonMemberReplica,
+                leader,
+                voters,
+                learners,
+                applied,
+                leadership,
+            };
         }
         NodeStatus {
             host: inner.host,
@@ -109,7 +117,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         });
         NodeMetrics {
             is_leader: metrics.state.is_leader(),
-            has_leader: !matches!(inner.leadership_now(), Leadership::Following { leader: None }),
+            has_leader: !matches!(inner.current_leadership(), Leadership::Following { leader: None }),
             term: metrics.current_term,
             last_log_index,
             committed_index: metrics.local_committed.map_or(0, |log_id| log_id.index),
@@ -121,11 +129,11 @@ impl<R: AsyncRuntime> NodeOn<R> {
                 .last_quorum_acked
                 .filter(|_| voters.len() > 1)
                 .map(|at| at.elapsed().as_millis() as u64),
-            queued_commands: inner.decider.queued(),
+            queued_commands: inner.decider.queue_len(),
             members: members.filter(|member| member.host != inner.host).collect(),
             disk: inner.health.counters(),
-            guard: inner.guard_report(),
-            stopped: metrics.running_state.as_ref().err().map(|error| error.to_string()),
+            health: inner.health_report(),
+            fatal_error: metrics.running_state.as_ref().err().map(|error| error.to_string()),
         }
     }
 }

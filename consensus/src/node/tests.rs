@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::impls::ProgressResponder;
 use openraft::storage::RaftLogStorage;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::codec::{self, RecordKind};
 use statemachine::command::{Actor, Command, Request};
 use statemachine::decide::FEATURE_LEVEL;
@@ -61,15 +61,15 @@ async fn alone_on(platform: Platform) -> Node {
     node
 }
 
-async fn write(node: &Node, batches: Vec<SealedBatch>) -> ProposalResult {
+async fn write(node: &Node, batches: Vec<EncodedBatch>) -> ProposalResult {
     let (responder, completion) = ProgressResponder::complete_only();
     node.inner.raft.write(Proposal::new(batches)).responder(responder).await.unwrap();
     completion.await.unwrap().unwrap().data
 }
 
-fn decided(fold: &Fold, number: u8) -> SealedBatch {
+fn decided(fold: &Fold, number: u8) -> EncodedBatch {
     match fold.decide(&token(number), 1_763_000_000_000) {
-        statemachine::fold::Decision::Batch { sealed, .. } => sealed,
+        statemachine::fold::Decision::Batch { encoded, .. } => encoded,
         other => panic!("a token is created, not {other:?}"),
     }
 }
@@ -81,7 +81,7 @@ async fn a_batch_after_a_gap_is_superseded_and_stops_no_host() {
     let fold = node.fold();
     let mut ahead = Fold::clone(&fold);
     let lost = decided(&ahead, 1);
-    ahead.apply_sealed(&lost).unwrap();
+    ahead.apply_encoded(&lost).unwrap();
     let behind_the_hole = decided(&ahead, 2);
 
     assert_eq!(write(&node, vec![behind_the_hole]).await.applied, [Applied::Superseded]);
@@ -150,7 +150,7 @@ async fn an_undecodable_batch_stops_the_host_with_a_message() {
         .unwrap();
     node.wait_to_lead(Duration::from_secs(30)).await.unwrap();
 
-    let garbage = SealedBatch::from_bytes(codec::seal(RecordKind::Batch, b"garbage"));
+    let garbage = EncodedBatch::from_bytes(codec::frame_record(RecordKind::Batch, b"garbage"));
     let (responder, completion) = ProgressResponder::complete_only();
     node.inner.raft.write(Proposal::new(vec![garbage])).responder(responder).await.unwrap();
     assert!(completion.await.is_err(), "the proposal never completes");
@@ -177,7 +177,7 @@ async fn a_single_voter_is_never_reported_as_rejected() {
     let node = alone().await;
     // Longer than the timeout for a rejected leader.
     tokio::time::sleep(Duration::from_millis(config::REJECTED_LEADER_TIMEOUT_MS + 1000)).await;
-    assert!(!node.metrics().guard.is_refused);
+    assert!(!node.metrics().health.is_rejected_leader);
     assert_eq!(node.metrics().quorum_ack_age_ms, None);
     node.propose(token(1)).await.unwrap();
     node.close().await;
@@ -191,7 +191,7 @@ async fn a_leader_whose_disk_hangs_steps_down_or_exits() {
     let until = async |holds: &dyn Fn() -> bool| {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         while !holds() {
-            assert!(tokio::time::Instant::now() < deadline, "{:?}", node.metrics().guard);
+            assert!(tokio::time::Instant::now() < deadline, "{:?}", node.metrics().health);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -201,10 +201,10 @@ async fn a_leader_whose_disk_hangs_steps_down_or_exits() {
     clock.0.fetch_add(3_000_000_000, Ordering::Relaxed);
     until(&|| {
         hang();
-        node.metrics().guard.is_gray
+        node.metrics().health.has_gray_failure
     })
     .await;
-    assert_eq!(node.metrics().guard.hand_overs, 1, "it requested a leadership transfer");
+    assert_eq!(node.metrics().health.leader_transfers, 1, "it requested a leadership transfer");
     assert!(fatal_errors.0.lock().unwrap().is_empty(), "and gave it time");
     clock.0.fetch_add(3_000_000_000, Ordering::Relaxed);
     until(&|| {

@@ -14,13 +14,13 @@ use super::{Identity, PkiError, certificate_key_fingerprint};
 const KEY_FOR: &str = "quorate.example 2026-12-22 passwords of fence devices";
 const FORMER_KEY_PREFIX: &str = "Former-Sealing-Key: ";
 /// Encrypted volumes depend on this string.
-const DOMAIN_KEY_FOR: &str = "quorate.example 2027-01-08 keys of storage domains";
+const DOMAIN_KEY_CONTEXT: &str = "quorate.example 2027-01-08 keys of storage domains";
 
 /// The current key and the former ones, newest first, without the CA key.
 pub struct SealingKeys(Vec<[u8; 32]>);
 
 impl SealingKeys {
-    pub fn of_ca_key_file(text: &str) -> SealingKeys {
+    pub fn from_ca_key_file(text: &str) -> SealingKeys {
         SealingKeys(std::iter::once(current_key(text)).chain(former_keys(text)).collect())
     }
 
@@ -42,7 +42,7 @@ impl SealingKeys {
 
     /// What a new CA's key file must end with to decrypt everything that these keys do.
     pub(crate) fn as_former_keys(&self) -> String {
-        lines(self.0.iter().copied())
+        format_former_keys(self.0.iter().copied())
     }
 
     /// `None` if the identity directory has no such file.
@@ -75,7 +75,7 @@ impl SealingKeys {
 
     /// The key that each generation of the site gives to a storage domain, newest first.
     pub fn domain_keys(&self, domain: statemachine::ids::DomainId) -> impl Iterator<Item = [u8; 32]> {
-        self.0.iter().map(move |key| blake3::derive_key(DOMAIN_KEY_FOR, &[&key[..], domain.0.as_bytes()].concat()))
+        self.0.iter().map(move |key| blake3::derive_key(DOMAIN_KEY_CONTEXT, &[&key[..], domain.0.as_bytes()].concat()))
     }
 }
 
@@ -94,11 +94,11 @@ pub fn former_keys(ca_key_file: &str) -> impl Iterator<Item = [u8; 32]> {
 }
 
 /// What a new CA's key file must end with to decrypt everything that `old_key_file` does.
-pub(crate) fn inherited_from(old_key_file: &str) -> String {
-    SealingKeys::of_ca_key_file(old_key_file).as_former_keys()
+pub(crate) fn inherited_key_lines(old_key_file: &str) -> String {
+    SealingKeys::from_ca_key_file(old_key_file).as_former_keys()
 }
 
-pub(crate) fn lines(keys: impl Iterator<Item = [u8; 32]>) -> String {
+pub(crate) fn format_former_keys(keys: impl Iterator<Item = [u8; 32]>) -> String {
     keys.map(|key| format!("{FORMER_KEY_PREFIX}{}\n", blake3::Hash::from(key).to_hex())).collect()
 }
 
@@ -109,8 +109,8 @@ mod tests {
     #[test]
     fn each_recovery_changes_the_key_and_keeps_the_earlier_ones() {
         let released = |pem: &str| blake3::derive_key(KEY_FOR, pem.as_bytes());
-        let second = format!("second\n{}", inherited_from("first\n"));
-        let third = format!("third\n{}", inherited_from(&second));
+        let second = format!("second\n{}", inherited_key_lines("first\n"));
+        let third = format!("third\n{}", inherited_key_lines(&second));
         assert_eq!([current_key("first\n"), current_key(&third)], [released("first\n"), released("third\n")]);
         assert_eq!(Vec::from_iter(former_keys(&third)), [released("second\n"), released("first\n")]);
     }

@@ -1,6 +1,6 @@
 //! A host's identity: its certificate, its key and the CA certificate, as files and as TLS configurations.
 //!
-//! Existing TLS configurations present a renewed certificate ([`Identity::renewed`], [`Identity::show`]) from their
+//! Existing TLS configurations present a renewed certificate ([`Identity::renewed`], [`Identity::activate`]) from their
 //! next handshake. No connection is closed for it.
 
 use std::path::Path;
@@ -30,7 +30,7 @@ pub const KEY_FILE: &str = "host.key";
 
 /// Whether a server requires a client certificate of this site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Clients {
+pub enum ClientAuth {
     /// For peers, which must present one.
     Required,
     /// For the API: hosts present a certificate, users a token, and joining hosts have neither yet.
@@ -91,18 +91,18 @@ impl std::fmt::Debug for Identity {
 
 impl Identity {
     pub fn new(ca_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Identity, PkiError> {
-        let certificate = certificate_of(certificate_pem)?;
+        let certificate = parse_certificate(certificate_pem)?;
         let chain = |certificates| {
             let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
                 .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
             CertifiedKey::from_der(certificates, key, &provider()).map(Arc::new).map_err(PkiError::Tls)
         };
         let chains = Chains {
-            as_server: chain(vec![certificate.clone(), certificate_of(ca_pem)?])?,
+            as_server: chain(vec![certificate.clone(), parse_certificate(ca_pem)?])?,
             as_client: chain(vec![certificate.clone()])?,
         };
         Ok(Identity {
-            name: PeerName::of_certificate(&certificate)?,
+            name: PeerName::from_certificate(&certificate)?,
             ca_pem: ca_pem.into(),
             certificate_pem: certificate_pem.into(),
             key_pem: key_pem.into(),
@@ -111,7 +111,7 @@ impl Identity {
         })
     }
 
-    /// The same host and key with newer certificates. They are not presented until [`Identity::show`].
+    /// The same host and key with newer certificates. They are not presented until [`Identity::activate`].
     pub fn renewed(&self, ca_pem: &str, certificate_pem: &str) -> Result<Identity, PkiError> {
         let renewed = Identity::new(ca_pem, certificate_pem, &self.key_pem)?;
         match renewed.name == self.name {
@@ -122,7 +122,7 @@ impl Identity {
 
     /// Makes all TLS configurations of this identity, and of those that it was renewed from, present it from the next
     /// handshake.
-    pub fn show(&self) {
+    pub fn activate(&self) {
         *self.active.0.write().unwrap_or_else(PoisonError::into_inner) = self.chains.clone();
     }
 
@@ -149,7 +149,7 @@ impl Identity {
 
     /// The certificate's validity period.
     pub fn validity(&self) -> Result<Validity, PkiError> {
-        Validity::of_pem(&self.certificate_pem)
+        Validity::from_pem(&self.certificate_pem)
     }
 
     /// A signing request for this host's existing key.
@@ -175,11 +175,11 @@ impl Identity {
     }
 
     /// TLS 1.3 for servers, without early data.
-    pub fn server_config(&self, clients: Clients, alpn: &[&[u8]]) -> Result<ServerConfig, PkiError> {
+    pub fn server_config(&self, clients: ClientAuth, alpn: &[&[u8]]) -> Result<ServerConfig, PkiError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), provider());
         let verifier = match clients {
-            Clients::Required => verifier,
-            Clients::Optional => verifier.allow_unauthenticated(),
+            ClientAuth::Required => verifier,
+            ClientAuth::Optional => verifier.allow_unauthenticated(),
         };
         let verifier = verifier.build().map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
         let mut config = ServerConfig::builder_with_provider(provider())
@@ -210,12 +210,12 @@ impl Identity {
 
     fn roots(&self) -> Result<RootCertStore, PkiError> {
         let mut roots = RootCertStore::empty();
-        roots.add(certificate_of(&self.ca_pem)?).map_err(PkiError::Tls)?;
+        roots.add(parse_certificate(&self.ca_pem)?).map_err(PkiError::Tls)?;
         Ok(roots)
     }
 }
 
-fn certificate_of(pem: &str) -> Result<CertificateDer<'static>, PkiError> {
+fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, PkiError> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| PkiError::BadCertificate { why: error.to_string() })
 }
 
@@ -236,12 +236,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::pki::ClusterCa;
+    use crate::pki::SiteCa;
 
     #[test]
     fn an_identity_survives_its_files_and_its_key_is_private() {
         let site = SiteId(uuid::Uuid::from_u128(3));
-        let ca = ClusterCa::create(site, 1_763_000_000_000).unwrap();
+        let ca = SiteCa::create(site, 1_763_000_000_000).unwrap();
         let key = HostKey::generate().unwrap();
         let issued = ca.sign_request(&key.signing_request().unwrap(), HostId(5), &[], 1_763_000_000_000).unwrap();
         let identity = Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap();
@@ -251,7 +251,7 @@ mod tests {
         let loaded = Identity::load(directory.path()).unwrap();
         assert_eq!((loaded.host(), loaded.site()), (HostId(5), site));
         assert_eq!(loaded.not_after_ms().unwrap() / 1000, issued.not_after_ms / 1000);
-        loaded.server_config(Clients::Required, &[b"quorate-raft/1"]).unwrap();
+        loaded.server_config(ClientAuth::Required, &[b"quorate-raft/1"]).unwrap();
         loaded.client_config(&[b"quorate-raft/1"]).unwrap();
         let mode = std::fs::metadata(directory.path().join(KEY_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);

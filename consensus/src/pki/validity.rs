@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-pub use common::certificate_time::WrongTime;
+pub use common::certificate_time::ValidityError;
 use common::certificate_time::timestamp as at;
 use rustls_pki_types::UnixTime;
 
 use super::PkiError;
+
+const RENEWAL_WINDOW_DIVISOR: u64 = 3;
 
 /// Unix milliseconds, in whole seconds. Both ends are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +18,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    pub fn of_der(der: &[u8]) -> Result<Validity, PkiError> {
+    pub fn from_der(der: &[u8]) -> Result<Validity, PkiError> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der)
             .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
         let to_ms = |time: x509_parser::time::ASN1Time| time.timestamp().max(0) as u64 * 1000;
@@ -24,37 +26,37 @@ impl Validity {
         Ok(Validity { not_before_ms: to_ms(validity.not_before), not_after_ms: to_ms(validity.not_after) })
     }
 
-    pub fn of_pem(pem: &str) -> Result<Validity, PkiError> {
+    pub fn from_pem(pem: &str) -> Result<Validity, PkiError> {
         let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes())
             .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
-        Validity::of_der(&pem.contents)
+        Validity::from_der(&pem.contents)
     }
 
     /// Clamps `now_ms` to this period.
-    pub fn nearest(self, now_ms: u64) -> u64 {
+    pub fn clamp_ms(self, now_ms: u64) -> u64 {
         now_ms.max(self.not_before_ms).min(self.not_after_ms)
     }
 
-    /// Like [`Validity::nearest`], for rustls's time type.
-    pub fn nearest_time(self, now: UnixTime) -> UnixTime {
-        UnixTime::since_unix_epoch(Duration::from_millis(self.nearest(now.as_secs().saturating_mul(1000))))
+    /// Like [`Validity::clamp_ms`], for rustls's time type.
+    pub fn clamp_time(self, now: UnixTime) -> UnixTime {
+        UnixTime::since_unix_epoch(Duration::from_millis(self.clamp_ms(now.as_secs().saturating_mul(1000))))
     }
 
     /// Fails if `now_ms` is outside the period.
-    pub fn check(self, now_ms: u64) -> Result<(), WrongTime> {
+    pub fn check(self, now_ms: u64) -> Result<(), ValidityError> {
         let now = at(now_ms);
         if now_ms < self.not_before_ms {
-            return Err(WrongTime::NotBegun { now, begin: at(self.not_before_ms) });
+            return Err(ValidityError::NotYetValid { now, begin: at(self.not_before_ms) });
         }
         match now_ms / 1000 > self.not_after_ms / 1000 {
-            true => Err(WrongTime::Ended { now, end: at(self.not_after_ms) }),
+            true => Err(ValidityError::Expired { now, end: at(self.not_after_ms) }),
             false => Ok(()),
         }
     }
 
     /// True in the last third of `lifetime_ms`, and whenever the certificate is not valid.
     pub fn is_renewal_due(self, lifetime_ms: u64, now_ms: u64) -> bool {
-        self.check(now_ms).is_err() || now_ms.saturating_add(lifetime_ms / 3) >= self.not_after_ms
+        self.check(now_ms).is_err() || now_ms.saturating_add(lifetime_ms / RENEWAL_WINDOW_DIVISOR) >= self.not_after_ms
     }
 }
 
@@ -80,7 +82,7 @@ mod tests {
             late,
             "the current time is 1970-01-01T00:00:41Z, but the certificate expired at 1970-01-01T00:00:40Z"
         );
-        assert_eq!([0, 20_000, 90_000].map(|now_ms| LIFE.nearest(now_ms)), [10_000, 20_000, 40_000]);
+        assert_eq!([0, 20_000, 90_000].map(|now_ms| LIFE.clamp_ms(now_ms)), [10_000, 20_000, 40_000]);
     }
 
     #[test]
@@ -94,8 +96,11 @@ mod tests {
         let time = |s| UnixTime::since_unix_epoch(std::time::Duration::from_secs(s));
         let expired = CertificateError::ExpiredContext { time: time(50), not_after: time(40) };
         let buried = io::Error::other(io::Error::other(rustls::Error::InvalidCertificate(expired)));
-        assert_eq!(WrongTime::among(&buried), Some(WrongTime::Ended { now: at(50_000), end: at(40_000) }));
+        assert_eq!(
+            ValidityError::find_in_chain(&buried),
+            Some(ValidityError::Expired { now: at(50_000), end: at(40_000) })
+        );
         let other = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        assert_eq!(WrongTime::among(&io::Error::other(other)), None);
+        assert_eq!(ValidityError::find_in_chain(&io::Error::other(other)), None);
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct IgnoreValidity<V: ?Sized>(pub(super) Arc<V>);
 
 fn verification_time(certificate: &CertificateDer<'_>, now: UnixTime) -> UnixTime {
     // A certificate that does not parse is rejected at any time.
-    Validity::of_der(certificate).map_or(now, |validity| validity.nearest_time(now))
+    Validity::from_der(certificate).map_or(now, |validity| validity.clamp_time(now))
 }
 
 impl ServerCertVerifier for IgnoreValidity<WebPkiServerVerifier> {
@@ -112,8 +112,8 @@ pub(super) mod tests {
     use statemachine::{HostId, SiteId};
 
     use super::*;
-    use crate::pki::identity::{Clients, Identity};
-    use crate::pki::{ClusterCa, HOST_LIFETIME_MS, HostKey, certificate_fingerprint, server_name};
+    use crate::pki::identity::{ClientAuth, Identity};
+    use crate::pki::{HOST_LIFETIME_MS, HostKey, SiteCa, certificate_fingerprint, server_name};
 
     const NOW_MS: u64 = 1_763_000_000_000;
     const YEAR_MS: u64 = HOST_LIFETIME_MS;
@@ -130,7 +130,7 @@ pub(super) mod tests {
     /// Performs a handshake in memory with both clocks at `now_ms`. Returns the certificates that the client and the
     /// server received.
     pub(in crate::pki) fn trusts(client: &Identity, server: &Identity, now_ms: u64) -> Result<[Vec<u8>; 2], Error> {
-        let mut listening = server.server_config(Clients::Required, &[b"test"]).unwrap();
+        let mut listening = server.server_config(ClientAuth::Required, &[b"test"]).unwrap();
         let mut dialling = client.client_config(&[b"test"]).unwrap();
         listening.time_provider = Arc::new(FixedTime(now_ms));
         dialling.time_provider = Arc::new(FixedTime(now_ms));
@@ -159,7 +159,7 @@ pub(super) mod tests {
         Ok([first(client.peer_certificates()), first(server.peer_certificates())])
     }
 
-    fn host(ca: &ClusterCa, host: u64, made_ms: u64) -> Identity {
+    fn host(ca: &SiteCa, host: u64, made_ms: u64) -> Identity {
         let key = HostKey::generate().unwrap();
         let issued = ca.sign_request(&key.signing_request().unwrap(), HostId(host), &[], made_ms).unwrap();
         Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap()
@@ -167,8 +167,8 @@ pub(super) mod tests {
 
     #[test]
     fn hosts_accept_only_their_own_site_at_any_clock_time() {
-        let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
-        let other = ClusterCa::create(ca.site(), NOW_MS).unwrap();
+        let ca = SiteCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
+        let other = SiteCa::create(ca.site(), NOW_MS).unwrap();
         let (one, two, stranger) = (host(&ca, 1, NOW_MS), host(&ca, 2, NOW_MS), host(&other, 2, NOW_MS));
         for now_ms in [0, NOW_MS - 2 * YEAR_MS, NOW_MS, NOW_MS + 2 * YEAR_MS, NOW_MS + 40 * YEAR_MS] {
             trusts(&one, &two, now_ms).unwrap();
@@ -180,16 +180,16 @@ pub(super) mod tests {
 
     #[test]
     fn existing_tls_configs_present_a_renewed_certificate() {
-        let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
+        let ca = SiteCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
         let (one, two) = (host(&ca, 1, NOW_MS), host(&ca, 2, NOW_MS));
-        let listening = Arc::new(two.server_config(Clients::Required, &[b"test"]).unwrap());
+        let listening = Arc::new(two.server_config(ClientAuth::Required, &[b"test"]).unwrap());
         let dialling = Arc::new(one.client_config(&[b"test"]).unwrap());
         let before = handshake(&dialling, &listening, &two).unwrap();
         for identity in [&one, &two] {
             let request = identity.signing_request().unwrap();
             let issued = ca.sign_request(&request, identity.host(), &[], NOW_MS + YEAR_MS).unwrap();
             let renewed = identity.clone().renewed(ca.certificate_pem(), &issued.certificate_pem).unwrap();
-            renewed.show();
+            renewed.activate();
             // Use a new client, because the old one would resume its session without certificates.
             let dialling = Arc::new(one.client_config(&[b"test"]).unwrap());
             let [server, client] = handshake(&dialling, &listening, &two).unwrap();

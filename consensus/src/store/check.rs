@@ -17,7 +17,7 @@ use statemachine::{Fold, Seq};
 use super::StoreError;
 use super::disk::Disk;
 use super::index::{EventIndex, SledIndex};
-use super::log_view::{LogView, Reopen};
+use super::log_view::{LogView, RecoveryObserver};
 use super::memory_disk::MemoryDisk;
 use super::meta::{Meta, MetaValues};
 use super::segments;
@@ -29,7 +29,7 @@ use crate::types::LogId;
 
 /// The components of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum StorePart {
     /// Votes and log markers, `meta.redb`.
     Votes,
     /// The Raft log, `wal/`.
@@ -42,35 +42,35 @@ pub enum Part {
     Index,
 }
 
-impl Part {
+impl StorePart {
     pub fn name(self) -> &'static str {
         match self {
-            Part::Votes => "votes and markers",
-            Part::Log => "raft log",
-            Part::Events => "event segments",
-            Part::State => "snapshot",
-            Part::Index => "event index",
+            StorePart::Votes => "votes and markers",
+            StorePart::Log => "raft log",
+            StorePart::Events => "event segments",
+            StorePart::State => "snapshot",
+            StorePart::Index => "event index",
         }
     }
 }
 
 /// The check result for one part.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub part: Part,
+pub struct PartReport {
+    pub part: StorePart,
     pub files: usize,
     pub bytes: u64,
     /// A description of its content.
-    pub holds: String,
+    pub summary: String,
     /// The damage found, if any.
     pub damage: Option<String>,
     /// Whether [`Inspection::rebuild`] can regenerate it.
     pub can_be_rebuilt: bool,
 }
 
-impl Finding {
-    fn new(part: Part) -> Finding {
-        Finding { part, files: 0, bytes: 0, holds: String::new(), damage: None, can_be_rebuilt: false }
+impl PartReport {
+    fn new(part: StorePart) -> PartReport {
+        PartReport { part, files: 0, bytes: 0, summary: String::new(), damage: None, can_be_rebuilt: false }
     }
 }
 
@@ -85,15 +85,15 @@ pub struct Inspection {
 }
 
 /// The result of folding the events.
-struct Replayed {
+struct ReplayedEvents {
     segments: Vec<SegmentFile>,
     /// The head after the last batch read. `None` before the first batch of a trimmed stream.
     head: Option<Head>,
     /// `None` if the stream was trimmed, because the fold depends on the missing events.
     fold: Option<Fold>,
     /// Head and fold of the chain at the snapshot's seq, when the events reach it.
-    chain_at_snapshot: Option<Head>,
-    at_snapshot: Option<Fold>,
+    head_at_snapshot: Option<Head>,
+    fold_at_snapshot: Option<Fold>,
 }
 
 impl Inspection {
@@ -112,24 +112,24 @@ impl Inspection {
     }
 
     /// Reads and verifies all parts.
-    pub fn check(&self, progress: Progress<'_>) -> Result<Vec<Finding>, StoreError> {
-        let (mut state, manifest) = self.read_state()?;
-        let (events, replayed) = self.read_events(manifest.as_ref(), progress)?;
+    pub fn check(&self, progress: Progress<'_>) -> Result<Vec<PartReport>, StoreError> {
+        let (mut state, manifest) = self.check_state()?;
+        let (events, replayed) = self.check_events(manifest.as_ref(), progress)?;
         verify_state(&mut state, manifest.as_ref(), replayed.as_ref());
-        let (votes, values) = self.read_votes()?;
-        let (mut log, last) = self.read_log()?;
+        let (votes, values) = self.check_votes()?;
+        let (mut log, last) = self.check_log()?;
         if let Some(values) = values.filter(|_| log.damage.is_none()) {
             let applied = manifest.as_ref().and_then(|manifest| manifest.last_applied);
             let loss_check = super::check_no_acknowledged_loss(&values, last, applied);
             log.damage = loss_check.err().map(|error| error.to_string());
         }
-        Ok(vec![votes, log, events, state, self.read_index()?])
+        Ok(vec![votes, log, events, state, self.check_index()?])
     }
 
     /// Rebuilds the index, and the snapshot's state if it is damaged. Returns a description of each action.
     pub fn rebuild(&self, progress: Progress<'_>) -> Result<Vec<String>, StoreError> {
-        let (mut state, manifest) = self.read_state()?;
-        let (events, replayed) = self.read_events(manifest.as_ref(), progress)?;
+        let (mut state, manifest) = self.check_state()?;
+        let (events, replayed) = self.check_events(manifest.as_ref(), progress)?;
         verify_state(&mut state, manifest.as_ref(), replayed.as_ref());
         let (None, Some(replayed)) = (&events.damage, replayed) else {
             let why = events.damage.unwrap_or_default();
@@ -137,7 +137,8 @@ impl Inspection {
         };
         let mut actions = Vec::new();
         if let Some(damage) = state.damage {
-            let (Some(manifest), Some(fold), true) = (manifest, &replayed.at_snapshot, state.can_be_rebuilt) else {
+            let (Some(manifest), Some(fold), true) = (manifest, &replayed.fold_at_snapshot, state.can_be_rebuilt)
+            else {
                 return Err(StoreError::CannotRebuild { why: format!("the snapshot is damaged: {damage}") });
             };
             Snapshots::rewrite_state(self.disk.as_ref(), &self.dir.join("snapshots"), &manifest, fold)?;
@@ -150,7 +151,7 @@ impl Inspection {
                 .map_err(|error| StoreError::CannotRebuild { why: format!("sled: {error}") })?;
             let mut mark_count = 0;
             for segment in &replayed.segments {
-                let segment_marks = segment.marks()?;
+                let segment_marks = segment.build_index_marks()?;
                 mark_count += segment_marks.len();
                 index.add(&segment.id, &segment_marks);
             }
@@ -170,7 +171,7 @@ impl Inspection {
     }
 
     /// Copies the files to memory, where opening them may write.
-    fn copy(&self, paths: &[PathBuf]) -> Result<(Arc<MemoryDisk>, u64), StoreError> {
+    fn copy_to_memory(&self, paths: &[PathBuf]) -> Result<(Arc<MemoryDisk>, u64), StoreError> {
         let copy = MemoryDisk::new();
         let mut bytes = 0;
         for path in paths {
@@ -181,22 +182,22 @@ impl Inspection {
         Ok((Arc::new(copy), bytes))
     }
 
-    fn read_votes(&self) -> Result<(Finding, Option<MetaValues>), StoreError> {
+    fn check_votes(&self) -> Result<(PartReport, Option<MetaValues>), StoreError> {
         let path = self.dir.join("meta.redb");
-        let mut finding = Finding::new(Part::Votes);
+        let mut finding = PartReport::new(StorePart::Votes);
         if !self.disk.exists(&path)? {
             let has_log = !self.files("wal")?.is_empty();
-            finding.holds = "nothing".to_owned();
+            finding.summary = "nothing".to_owned();
             finding.damage = has_log.then(|| "it is missing: this host has lost its votes".to_owned());
             return Ok((finding, None));
         }
-        let (copy, bytes) = self.copy(std::slice::from_ref(&path))?;
+        let (copy, bytes) = self.copy_to_memory(std::slice::from_ref(&path))?;
         (finding.files, finding.bytes) = (1, bytes);
         Ok(match Meta::open(copy.as_ref(), &path) {
             Ok((_, values)) => {
                 let vote = values.vote.map_or("no vote".to_owned(), |vote| format!("vote {vote}"));
                 let index = values.committed.map_or(0, |committed| committed.index);
-                finding.holds = format!("{vote}, committed up to entry {index}");
+                finding.summary = format!("{vote}, committed up to entry {index}");
                 (finding, Some(values))
             }
             Err(error) => {
@@ -206,28 +207,28 @@ impl Inspection {
         })
     }
 
-    fn read_log(&self) -> Result<(Finding, Option<LogId>), StoreError> {
+    fn check_log(&self) -> Result<(PartReport, Option<LogId>), StoreError> {
         let paths = self.files("wal")?;
-        let (copy, bytes) = self.copy(&paths)?;
-        let mut finding = Finding { files: paths.len(), bytes, ..Finding::new(Part::Log) };
+        let (copy, bytes) = self.copy_to_memory(&paths)?;
+        let mut finding = PartReport { files: paths.len(), bytes, ..PartReport::new(StorePart::Log) };
         let mut view = LogView::new(0);
         if !paths.is_empty() {
-            match Wal::open(copy, &self.dir.join("wal"), 1 << 20, &mut Reopen(&mut view)) {
-                Ok((_, opened)) if opened.torn_tail_cut => {
-                    finding.holds = "; its last write is incomplete, and is truncated at the next start".to_owned();
+            match Wal::open(copy, &self.dir.join("wal"), 1 << 20, &mut RecoveryObserver(&mut view)) {
+                Ok((_, opened)) if opened.truncated_torn_tail => {
+                    finding.summary = "; its last write is incomplete, and is truncated at the next start".to_owned();
                 }
                 Ok(_) => {}
                 Err(error) => finding.damage = Some(error.to_string()),
             }
         }
         let last = view.last.map_or("no entry".to_owned(), |last| format!("entries up to {}", last.index));
-        finding.holds.insert_str(0, &last);
+        finding.summary.insert_str(0, &last);
         Ok((finding, view.last))
     }
 
-    fn read_state(&self) -> Result<(Finding, Option<Manifest>), StoreError> {
+    fn check_state(&self) -> Result<(PartReport, Option<Manifest>), StoreError> {
         let paths = self.files("snapshots")?;
-        let mut finding = Finding { files: paths.len(), ..Finding::new(Part::State) };
+        let mut finding = PartReport { files: paths.len(), ..PartReport::new(StorePart::State) };
         for path in &paths {
             finding.bytes += self.disk.open(path)?.len()?;
         }
@@ -235,7 +236,7 @@ impl Inspection {
         let manifest = match Snapshots::read_manifest(self.disk.as_ref(), &dir) {
             Ok(Some(manifest)) => manifest,
             Ok(None) => {
-                finding.holds = "nothing yet".to_owned();
+                finding.summary = "nothing yet".to_owned();
                 return Ok((finding, None));
             }
             Err(error) => {
@@ -243,19 +244,19 @@ impl Inspection {
                 return Ok((finding, None));
             }
         };
-        finding.holds = format!("state at seq {}, digest {}", manifest.head.seq, manifest.digest);
+        finding.summary = format!("state at seq {}, digest {}", manifest.head.seq, manifest.digest);
         finding.damage = Snapshots::load(self.disk.as_ref(), &dir).err().map(|error| error.to_string());
         Ok((finding, Some(manifest)))
     }
 
     /// Reads and folds every event.
-    fn read_events(
+    fn check_events(
         &self,
         manifest: Option<&Manifest>,
         progress: Progress<'_>,
-    ) -> Result<(Finding, Option<Replayed>), StoreError> {
+    ) -> Result<(PartReport, Option<ReplayedEvents>), StoreError> {
         let paths = self.files("segments")?.into_iter().filter(|path| path.to_string_lossy().ends_with(file::SUFFIX));
-        let mut finding = Finding::new(Part::Events);
+        let mut finding = PartReport::new(StorePart::Events);
         let mut segments = Vec::new();
         for path in paths {
             finding.files += 1;
@@ -274,16 +275,17 @@ impl Inspection {
             return Ok((finding, None));
         }
         // Ignore leftover segments, which the next start would remove.
-        let (segments, _) = segments::select(segments, listed_segments);
+        let (segments, _) = segments::select_contiguous(segments, listed_segments);
         let first = segments.first().map_or(Seq(1), |segment| segment.id.first);
         let (head, fold) = match first == Seq(1) {
             true => (Some(Head::default()), Some(Fold::default())),
             false => (None, None),
         };
-        let mut replayed = Replayed { segments: Vec::new(), head, fold, chain_at_snapshot: None, at_snapshot: None };
+        let mut replayed =
+            ReplayedEvents { segments: Vec::new(), head, fold, head_at_snapshot: None, fold_at_snapshot: None };
         let mut bytes_read = 0;
         for segment in segments {
-            if let Err(damage) = replayed.take(&segment, manifest) {
+            if let Err(damage) = replayed.replay_segment(&segment, manifest) {
                 finding.damage = Some(format!("{}: {damage}", segment.path.display()));
                 return Ok((finding, None));
             }
@@ -292,23 +294,28 @@ impl Inspection {
             replayed.segments.push(segment);
         }
         let last = replayed.head.map_or(Seq::ZERO, |head| head.seq);
-        finding.holds = match &replayed.fold {
+        finding.summary = match &replayed.fold {
             Some(_) => format!("batches 1 to {last}"),
             None => format!("batches {first} to {last}; older ones are trimmed, so only the hash chain is verified"),
         };
         Ok((finding, Some(replayed)))
     }
 
-    fn read_index(&self) -> Result<Finding, StoreError> {
-        let holds = "only an index; verified on each use".to_owned();
-        Ok(Finding { files: self.files("index")?.len(), holds, can_be_rebuilt: true, ..Finding::new(Part::Index) })
+    fn check_index(&self) -> Result<PartReport, StoreError> {
+        let summary = "only an index; verified on each use".to_owned();
+        Ok(PartReport {
+            files: self.files("index")?.len(),
+            summary,
+            can_be_rebuilt: true,
+            ..PartReport::new(StorePart::Index)
+        })
     }
 }
 
-impl Replayed {
+impl ReplayedEvents {
     /// Verifies and folds a segment's batches, and saves the fold at the snapshot's head.
-    fn take(&mut self, segment: &SegmentFile, manifest: Option<&Manifest>) -> Result<(), String> {
-        let bytes = segment.chunk(0, segment.id.bytes).map_err(|error| error.to_string())?;
+    fn replay_segment(&mut self, segment: &SegmentFile, manifest: Option<&Manifest>) -> Result<(), String> {
+        let bytes = segment.read_chunk(0, segment.id.bytes).map_err(|error| error.to_string())?;
         if !file::verify(&bytes, &segment.id) {
             return Err("its content does not match the hash in its seal".to_owned());
         }
@@ -322,21 +329,21 @@ impl Replayed {
             if self.head.is_some_and(|head| stored.seq <= head.seq) {
                 continue;
             }
-            let previous = stored.sealed.previous().map_err(|error| format!("batch {}: {error}", stored.seq))?;
+            let previous = stored.encoded.previous_head().map_err(|error| format!("batch {}: {error}", stored.seq))?;
             if self.head.is_some_and(|head| previous != head) {
                 return Err(format!("batch {} does not follow the previous batch", stored.seq));
             }
-            let head = Head { seq: stored.seq, hash: stored.sealed.hash() };
+            let head = Head { seq: stored.seq, hash: stored.encoded.hash() };
             self.head = Some(head);
             let is_snapshot_seq = manifest.is_some_and(|manifest| manifest.head.seq == stored.seq);
-            self.chain_at_snapshot = self.chain_at_snapshot.or(is_snapshot_seq.then_some(head));
+            self.head_at_snapshot = self.head_at_snapshot.or(is_snapshot_seq.then_some(head));
             let Some(fold) = &mut self.fold else { continue };
-            match fold.apply_sealed(&stored.sealed) {
+            match fold.apply_encoded(&stored.encoded) {
                 Ok(Applied::Applied(seq)) if seq == stored.seq => {}
                 other => return Err(format!("batch {} does not follow the previous batch: {other:?}", stored.seq)),
             }
             if is_snapshot_seq {
-                self.at_snapshot = Some(fold.clone());
+                self.fold_at_snapshot = Some(fold.clone());
             }
         }
         match self.head.filter(|head| head.seq == segment.head.seq && *head != segment.head) {
@@ -347,19 +354,19 @@ impl Replayed {
 }
 
 /// Compares the snapshot with the events, and determines whether its state can be rebuilt from them.
-fn verify_state(state: &mut Finding, manifest: Option<&Manifest>, replayed: Option<&Replayed>) {
+fn verify_state(state: &mut PartReport, manifest: Option<&Manifest>, replayed: Option<&ReplayedEvents>) {
     let (Some(manifest), Some(replayed)) = (manifest, replayed) else { return };
     if manifest.head == Head::default() {
         return;
     }
-    let mismatch = mismatch(manifest, replayed);
-    state.can_be_rebuilt = mismatch.is_none() && replayed.at_snapshot.is_some();
+    let mismatch = snapshot_mismatch(manifest, replayed);
+    state.can_be_rebuilt = mismatch.is_none() && replayed.fold_at_snapshot.is_some();
     state.damage = state.damage.take().or(mismatch);
 }
 
 /// How the snapshot differs from the folded events, if it does.
-fn mismatch(manifest: &Manifest, replayed: &Replayed) -> Option<String> {
-    let Some(head) = replayed.chain_at_snapshot else {
+fn snapshot_mismatch(manifest: &Manifest, replayed: &ReplayedEvents) -> Option<String> {
+    let Some(head) = replayed.head_at_snapshot else {
         let last = replayed.head.map_or(Seq::ZERO, |head| head.seq);
         return Some(format!("it is at seq {}, but the events end at {last}", manifest.head.seq));
     };
@@ -369,6 +376,6 @@ fn mismatch(manifest: &Manifest, replayed: &Replayed) -> Option<String> {
             manifest.head.hash, head.hash
         ));
     }
-    let digest = replayed.at_snapshot.as_ref().map(|fold| fold.state.digest()).filter(|it| *it != manifest.digest);
+    let digest = replayed.fold_at_snapshot.as_ref().map(|fold| fold.state.digest()).filter(|it| *it != manifest.digest);
     digest.map(|digest| format!("its digest is {}, but the events fold to {digest}", manifest.digest))
 }

@@ -59,7 +59,7 @@ pub trait Disk: Send + Sync + 'static {
     fn lock(&self, path: &Path) -> Result<Box<dyn Any + Send + Sync>, DiskError>;
     /// If the disk is hung, a future that completes when it recovers. A real disk blocks in the call itself, on a pool
     /// thread, but a simulated one cannot block its only thread.
-    fn hangs(&self) -> Option<BoxFuture<'static, ()>> {
+    fn pending_stall(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
     /// Whether the paths exist in the operating system, so that sled, which opens files itself, can use them.

@@ -8,7 +8,7 @@
 //! There is no checksum here: both users wrap the result in a record (`statemachine::codec`), which has one.
 
 use serde::{Deserialize, Serialize};
-use statemachine::batch::{MAX_BATCH_LEN, SealedBatch};
+use statemachine::batch::{EncodedBatch, MAX_BATCH_LEN};
 use statemachine::codec::{self, CodecError};
 
 use crate::types::{Entry, LogId, Membership, Payload, Proposal};
@@ -66,9 +66,9 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
                     return Err(CodecError::TooLong { len, limit });
                 }
                 let Some((batch, remaining)) = rest.split_at_checked(len) else {
-                    return Err(CodecError::Truncated { have: rest.len(), need: len });
+                    return Err(CodecError::Truncated { actual_len: rest.len(), expected_len: len });
                 };
-                batches.push(SealedBatch::from_bytes(batch.to_vec()));
+                batches.push(EncodedBatch::from_bytes(batch.to_vec()));
                 rest = remaining;
             }
             Payload::Normal(Proposal::new(batches))
@@ -87,11 +87,11 @@ pub fn decode_log_id(bytes: &[u8]) -> Result<LogId, CodecError> {
 
 fn split_head(bytes: &[u8]) -> Result<(EntryHead, &[u8]), CodecError> {
     let Some((len, rest)) = bytes.split_first_chunk::<4>() else {
-        return Err(CodecError::Truncated { have: bytes.len(), need: 4 });
+        return Err(CodecError::Truncated { actual_len: bytes.len(), expected_len: 4 });
     };
     let len = u32::from_le_bytes(*len) as usize;
     let Some((head, rest)) = rest.split_at_checked(len) else {
-        return Err(CodecError::Truncated { have: rest.len(), need: len });
+        return Err(CodecError::Truncated { actual_len: rest.len(), expected_len: len });
     };
     Ok((codec::decode(head)?, rest))
 }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_entry_round_trips() {
-        let batches = vec![SealedBatch::from_bytes(vec![1; 100]), SealedBatch::from_bytes(vec![2; 3])];
+        let batches = vec![EncodedBatch::from_bytes(vec![1; 100]), EncodedBatch::from_bytes(vec![2; 3])];
         round_trip(&entry(Payload::Blank));
         round_trip(&entry(Payload::Normal(Proposal::barrier())));
         round_trip(&entry(Payload::Normal(Proposal::new(batches))));

@@ -58,7 +58,7 @@ impl EventStore {
             return Err(EventStoreError::Trimmed { after, oldest });
         }
         let segments = self.segments.clone();
-        let read = self.platform.on_disk(move || segments.read_sealed(after, limit_batches, limit_bytes)).await;
+        let read = self.platform.run_disk_io(move || segments.read_sealed(after, limit_batches, limit_bytes)).await;
         let mut batches = match read.ok_or(EventStoreError::ShuttingDown)? {
             // The segment was trimmed while it was being read.
             Err(_) if after.next() < self.oldest() => {
@@ -74,13 +74,13 @@ impl EventStore {
     pub async fn stamp_ms(&self, seq: Seq) -> Result<u64, EventStoreError> {
         let batches = self.read(Seq(seq.0.saturating_sub(1)), 1, 1).await?;
         // A batch that does not decode would already have stopped this host.
-        Ok(batches.first().and_then(|batch| batch.sealed.open().ok()).map_or(u64::MAX, |batch| batch.stamp.at_ms))
+        Ok(batches.first().and_then(|batch| batch.encoded.decode().ok()).map_or(u64::MAX, |batch| batch.stamp.at_ms))
     }
 
     /// The last batch decided by `at_ms`, or the seq before the oldest if no retained batch is that old.
     pub async fn last_seq_at_time(&self, at_ms: u64) -> Result<Seq, EventStoreError> {
         let (oldest, end) = (self.oldest(), self.head().next());
-        let first_later = first_since(oldest, end, at_ms.saturating_add(1), |seq| self.stamp_ms(seq)).await?;
+        let first_later = first_seq_since(oldest, end, at_ms.saturating_add(1), |seq| self.stamp_ms(seq)).await?;
         Ok(Seq(first_later.0.saturating_sub(1)))
     }
 
@@ -91,7 +91,7 @@ impl EventStore {
 
     /// First seq that can still be read.
     pub fn oldest(&self) -> Seq {
-        self.segments.oldest()
+        self.segments.oldest_seq()
     }
 
     /// Changes whenever more batches can be read.
@@ -101,7 +101,7 @@ impl EventStore {
 }
 
 /// Binary search for the first batch of `begin..end` decided at or after `since_ms`. Returns `end` if there is none.
-pub async fn first_since<E, F>(begin: Seq, end: Seq, since_ms: u64, stamp_ms: impl Fn(Seq) -> F) -> Result<Seq, E>
+pub async fn first_seq_since<E, F>(begin: Seq, end: Seq, since_ms: u64, stamp_ms: impl Fn(Seq) -> F) -> Result<Seq, E>
 where
     F: Future<Output = Result<u64, E>>,
 {

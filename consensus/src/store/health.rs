@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Shared by the writer, the state machine and their monitors. All times are on the platform's boottime clock.
 #[derive(Debug, Default)]
-pub struct Health {
+pub struct StoreHealth {
     /// When the writer's current append was submitted; 0 when idle.
     append_since_ns: AtomicU64,
     /// When the current apply started; 0 when idle.
@@ -19,7 +19,7 @@ pub struct Health {
     batches_pulled: AtomicU64,
     /// Bytes of batches that were applied since this process started, and how many of them the newest snapshot holds.
     applied_bytes: AtomicU64,
-    snapshot_bytes: AtomicU64,
+    applied_bytes_at_snapshot: AtomicU64,
 }
 
 /// A copy of the counters.
@@ -39,7 +39,7 @@ pub struct HealthCounters {
     pub batches_pulled: u64,
 }
 
-impl Health {
+impl StoreHealth {
     /// Age in nanoseconds of the append that is not durable yet.
     pub fn append_age_ns(&self, now_ns: u64) -> Option<u64> {
         age(&self.append_since_ns, now_ns)
@@ -79,7 +79,7 @@ impl Health {
         self.apply_since_ns.store(0, Ordering::Relaxed);
     }
 
-    pub(crate) fn synced(&self, entries: usize, bytes: usize, took_ns: u64) {
+    pub(crate) fn record_sync(&self, entries: usize, bytes: usize, took_ns: u64) {
         self.wal_syncs.fetch_add(1, Ordering::Relaxed);
         self.wal_entries.fetch_add(entries as u64, Ordering::Relaxed);
         self.wal_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -94,11 +94,11 @@ impl Health {
         self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn pulled(&self, batches: usize) {
+    pub(crate) fn record_pulled(&self, batches: usize) {
         self.batches_pulled.fetch_add(batches as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn applied(&self, bytes: usize) {
+    pub(crate) fn record_applied(&self, bytes: usize) {
         self.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
@@ -108,11 +108,11 @@ impl Health {
 
     /// Records that a snapshot covers everything up to this value of [`Self::applied_bytes`].
     pub(crate) fn record_snapshot_bytes(&self, applied_bytes: u64) {
-        self.snapshot_bytes.fetch_max(applied_bytes, Ordering::Relaxed);
+        self.applied_bytes_at_snapshot.fetch_max(applied_bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
-        self.applied_bytes().saturating_sub(self.snapshot_bytes.load(Ordering::Relaxed))
+        self.applied_bytes().saturating_sub(self.applied_bytes_at_snapshot.load(Ordering::Relaxed))
     }
 
     pub(crate) fn record_wal_size(&self, disk_bytes: u64) {

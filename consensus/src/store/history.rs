@@ -26,7 +26,7 @@ pub enum HistoryError {
     #[error("{FOLDS_MAX} reads of past states are already open on this host; retry later")]
     Busy,
     #[error("the event after seq {after} does not follow the state")]
-    Misfit { after: Seq },
+    BrokenChain { after: Seq },
     #[error(transparent)]
     Events(EventStoreError),
     #[error(transparent)]
@@ -41,40 +41,40 @@ pub enum HistoryError {
 /// could otherwise occupy every thread of the blocking pool.
 type FoldLock = OwnedMutexGuard<Vec<Weak<Fold>>>;
 
-pub struct History {
+pub struct StateHistory {
     platform: Platform,
     snapshots: Arc<Snapshots>,
     events: Arc<EventStore>,
     /// The states that are still in use. The lock is held while folding, so requests run one at a time.
-    open: Arc<Mutex<Vec<Weak<Fold>>>>,
+    open_folds: Arc<Mutex<Vec<Weak<Fold>>>>,
 }
 
-impl History {
-    pub fn new(platform: Platform, snapshots: Arc<Snapshots>, events: Arc<EventStore>) -> History {
-        History { platform, snapshots, events, open: Arc::default() }
+impl StateHistory {
+    pub fn new(platform: Platform, snapshots: Arc<Snapshots>, events: Arc<EventStore>) -> StateHistory {
+        StateHistory { platform, snapshots, events, open_folds: Arc::default() }
     }
 
     /// The state after the batch of this seq.
-    pub async fn at(&self, seq: Seq) -> Result<Arc<Fold>, HistoryError> {
-        Ok(self.both(seq, seq).await?.0)
+    pub async fn fold_at(&self, seq: Seq) -> Result<Arc<Fold>, HistoryError> {
+        Ok(self.folds_at(seq, seq).await?.0)
     }
 
     /// The states at two seqs, where `second` is not older. They share their unchanged parts.
-    pub async fn both(&self, first: Seq, second: Seq) -> Result<(Arc<Fold>, Arc<Fold>), HistoryError> {
+    pub async fn folds_at(&self, first: Seq, second: Seq) -> Result<(Arc<Fold>, Arc<Fold>), HistoryError> {
         let head = self.events.head();
         if second > head {
             return Err(HistoryError::Ahead { seq: second, head });
         }
-        if first < self.snapshots.first_state() {
-            return Err(HistoryError::TooOld { first: self.snapshots.first_state() });
+        if first < self.snapshots.oldest_state_seq() {
+            return Err(HistoryError::TooOld { first: self.snapshots.oldest_state_seq() });
         }
-        let mut open_folds = self.open.clone().lock_owned().await;
+        let mut open_folds = self.open_folds.clone().lock_owned().await;
         open_folds.retain(|fold| fold.strong_count() > 0);
         if open_folds.len() >= FOLDS_MAX {
             return Err(HistoryError::Busy);
         }
         let snapshots = self.snapshots.clone();
-        let loaded = self.platform.on_disk(move || (snapshots.state_before(first), open_folds)).await;
+        let loaded = self.platform.run_disk_io(move || (snapshots.state_before(first), open_folds)).await;
         let (base_fold, open_folds) = loaded.ok_or(HistoryError::ShuttingDown)?;
         let base_fold = base_fold?.unwrap_or_default();
         let (before, open_folds) = self.fold_up_to(base_fold, first, open_folds).await?;
@@ -94,13 +94,13 @@ impl History {
             let after = fold.head.seq;
             let count = CHUNK_BATCHES.min((upto.0 - after.0) as usize);
             let batches = self.events.read(after, count, CHUNK_BYTES).await.map_err(|error| match error {
-                EventStoreError::Trimmed { .. } => HistoryError::TooOld { first: self.snapshots.first_state() },
+                EventStoreError::Trimmed { .. } => HistoryError::TooOld { first: self.snapshots.oldest_state_seq() },
                 other => HistoryError::Events(other),
             })?;
-            let folded = self.platform.on_disk(move || {
+            let folded = self.platform.run_disk_io(move || {
                 for batch in &batches {
-                    if fold.apply_sealed(&batch.sealed)? == Applied::Superseded {
-                        return Err(HistoryError::Misfit { after: fold.head.seq });
+                    if fold.apply_encoded(&batch.encoded)? == Applied::Superseded {
+                        return Err(HistoryError::BrokenChain { after: fold.head.seq });
                     }
                 }
                 Ok((fold, lock))

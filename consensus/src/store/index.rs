@@ -13,6 +13,10 @@ use statemachine::Seq;
 use super::disk::Disk;
 use super::segments::file::SegmentId;
 
+const KEY_HASH_OFFSET: usize = 8;
+const KEY_SEQ_OFFSET: usize = 16;
+const KEY_BYTES: usize = 24;
+
 const FLUSH_INTERVAL_MS: u64 = 1000;
 
 pub trait EventIndex: Send + Sync + 'static {
@@ -30,23 +34,23 @@ pub trait EventIndex: Send + Sync + 'static {
 }
 
 /// Segment, then seq: the marks of a segment are one range of keys.
-fn key(segment: &SegmentId, seq: Seq) -> [u8; 24] {
-    let mut key = [0; 24];
+fn key(segment: &SegmentId, seq: Seq) -> [u8; KEY_BYTES] {
+    let mut key = [0; KEY_BYTES];
     // Include 8 bytes of the content hash, so that stale entries of another segment do not match.
-    key[..8].copy_from_slice(&segment.first.0.to_be_bytes());
-    key[8..16].copy_from_slice(&segment.hash[..8]);
-    key[16..].copy_from_slice(&seq.0.to_be_bytes());
+    key[..KEY_HASH_OFFSET].copy_from_slice(&segment.first.0.to_be_bytes());
+    key[KEY_HASH_OFFSET..KEY_SEQ_OFFSET].copy_from_slice(&segment.hash[..KEY_SEQ_OFFSET - KEY_HASH_OFFSET]);
+    key[KEY_SEQ_OFFSET..].copy_from_slice(&seq.0.to_be_bytes());
     key
 }
 
 fn seq_of(key: &[u8]) -> Option<Seq> {
-    Some(Seq(u64::from_be_bytes(*key.get(16..)?.first_chunk::<8>()?)))
+    Some(Seq(u64::from_be_bytes(*key.get(KEY_SEQ_OFFSET..)?.first_chunk::<8>()?)))
 }
 
 /// In memory: for simulation, for tests, and when sled cannot be opened.
 #[derive(Default)]
 pub struct MemoryIndex {
-    marks: Mutex<BTreeMap<[u8; 24], u64>>,
+    marks: Mutex<BTreeMap<[u8; KEY_BYTES], u64>>,
 }
 
 impl EventIndex for MemoryIndex {

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::platform::Platform;
 use crate::store::StoreError;
-use crate::store::log_view::{LogView, Source};
-use crate::store::log_writer::{Job, Work};
+use crate::store::log_view::{EntrySource, LogView};
+use crate::store::log_writer::{Job, WriteOperation};
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// The approximate size of one read, so that a lagging follower costs little memory.
@@ -43,12 +43,15 @@ impl LogStore {
         self.reader.clone()
     }
 
-    async fn submit(&self, work: Work) -> io::Result<()> {
+    async fn submit(&self, work: WriteOperation) -> io::Result<()> {
         let job = Job { submitted_ns: self.reader.platform.clock.boottime_ns(), work };
         self.jobs.send(job).await.map_err(|_| StoreError::WriterStopped.into())
     }
 
-    async fn submit_and_wait(&self, make_work: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Work) -> io::Result<()> {
+    async fn submit_and_wait(
+        &self,
+        make_work: impl FnOnce(oneshot::Sender<io::Result<()>>) -> WriteOperation,
+    ) -> io::Result<()> {
         let (done, done_rx) = oneshot::channel();
         self.submit(make_work(done)).await?;
         done_rx.await.map_err(|_| io::Error::from(StoreError::WriterStopped))?
@@ -65,7 +68,7 @@ impl LogReader {
     }
 
     /// Id of the last entry, durable or not.
-    pub fn last(&self) -> Option<LogId> {
+    pub fn last_log_id(&self) -> Option<LogId> {
         self.view().last
     }
 
@@ -79,15 +82,15 @@ impl LogReader {
             let view = self.view();
             let (start, end) = view.clamp(start, end);
             match start < end {
-                true => view.source(start, end, READ_CHUNK_BYTES),
+                true => view.locate_entries(start, end, READ_CHUNK_BYTES),
                 false => return Ok(Vec::new()),
             }
         };
         match source {
-            Source::Memory(entries) => Ok(entries),
-            Source::Missing => Err(self.fatal(StoreError::EntryMissing { index: start })),
-            Source::Disk(plan) => {
-                let read = self.platform.on_disk(move || plan.read(READ_CHUNK_BYTES)).await;
+            EntrySource::Memory(entries) => Ok(entries),
+            EntrySource::Missing => Err(self.fatal(StoreError::EntryMissing { index: start })),
+            EntrySource::Disk(plan) => {
+                let read = self.platform.run_disk_io(move || plan.read(READ_CHUNK_BYTES)).await;
                 match read {
                     Some(Ok(entries)) => Ok(entries),
                     Some(Err(error)) => Err(self.fatal(error.into())),
@@ -126,7 +129,7 @@ impl LogReader {
     }
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open_range(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start.saturating_add(1),
@@ -145,7 +148,7 @@ impl<R: AsyncRuntime> RaftLogReader<TypeConfig<R>> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let (start, end) = half_open_range(&range);
         self.read_all(start, end).await
     }
 
@@ -161,7 +164,7 @@ impl<R: AsyncRuntime> RaftLogReader<TypeConfig<R>> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let (start, end) = half_open_range(&range);
         let chunks = stream::unfold((self.clone(), Some(start)), move |(reader, next)| async move {
             let next = next.filter(|next| *next < end)?;
             match reader.read_chunk(next, end).await {
@@ -183,7 +186,7 @@ impl<R: AsyncRuntime> RaftLogReader<TypeConfig<R>> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let (start, end) = half_open_range(&range);
         let chunks = stream::unfold((self.clone(), Some(start)), move |(reader, next)| async move {
             let next = next.filter(|next| *next < end)?;
             let read = async {
@@ -219,7 +222,7 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.submit_and_wait(|done| Work::Vote { vote, done }).await
+        self.submit_and_wait(|done| WriteOperation::Vote { vote, done }).await
     }
 
     /// Updates only memory; the writer persists it with a later job. openraft calls this before each apply, and waiting
@@ -254,12 +257,12 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore {
             }
         }
         let done = Box::new(move |result| callback.io_completed(result));
-        self.submit(Work::Append { entries, done }).await
+        self.submit(WriteOperation::Append { entries, done }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         self.reader.view().truncate(last);
-        self.submit_and_wait(|done| Work::Truncate { last, done }).await
+        self.submit_and_wait(|done| WriteOperation::Truncate { last, done }).await
     }
 
     async fn purge(&mut self, purged: LogId) -> io::Result<()> {
@@ -269,6 +272,6 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore {
             view.purge(purged);
             reset
         };
-        self.submit_and_wait(|done| Work::Purge { purged, reset, done }).await
+        self.submit_and_wait(|done| WriteOperation::Purge { purged, reset, done }).await
     }
 }

@@ -18,7 +18,7 @@ pub struct LogView {
     pub committed: Option<LogId>,
     pub index: WalIndex,
     /// Index of the oldest entry; meaningful while there is one.
-    first: u64,
+    first_index: u64,
     /// The newest entries, contiguous up to `last`. Includes every entry that is not durable yet.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -28,7 +28,7 @@ pub struct LogView {
 }
 
 /// Where the entries of a range come from.
-pub enum Source {
+pub enum EntrySource {
     Memory(Vec<Entry>),
     Disk(ReadPlan),
     Missing,
@@ -42,7 +42,7 @@ impl LogView {
             vote: None,
             committed: None,
             index: WalIndex::default(),
-            first: 0,
+            first_index: 0,
             cache: VecDeque::new(),
             cache_bytes: 0,
             cache_limit_bytes,
@@ -53,7 +53,7 @@ impl LogView {
     /// Adds an entry at the end, readable at once.
     pub fn push(&mut self, entry: Entry) {
         if self.is_empty() {
-            self.first = entry.log_id.index;
+            self.first_index = entry.log_id.index;
         }
         self.last = Some(entry.log_id);
         self.cache_bytes += entry_bytes(&entry);
@@ -68,17 +68,17 @@ impl LogView {
     /// The part of `start..end` that is in the log.
     pub fn clamp(&self, start: u64, end: u64) -> (u64, u64) {
         match self.last {
-            Some(last) if !self.is_empty() => (start.max(self.first), end.min(last.index + 1)),
+            Some(last) if !self.is_empty() => (start.max(self.first_index), end.min(last.index + 1)),
             _ => (start, start),
         }
     }
 
     /// The first entries of a clamped, non-empty range: about `limit_bytes` of them, at least one.
-    pub fn source(&self, start: u64, end: u64, limit_bytes: usize) -> Source {
+    pub fn locate_entries(&self, start: u64, end: u64, limit_bytes: usize) -> EntrySource {
         let first_cached_index = self.cache.front().map_or(u64::MAX, |entry| entry.log_id.index);
         if start < first_cached_index {
             let upto = (end - 1).min(first_cached_index - 1);
-            return self.index.plan(start, upto, limit_bytes).map_or(Source::Missing, Source::Disk);
+            return self.index.plan_read(start, upto, limit_bytes).map_or(EntrySource::Missing, EntrySource::Disk);
         }
         let mut entries = Vec::new();
         let mut taken_bytes = 0;
@@ -90,7 +90,7 @@ impl LogView {
             taken_bytes += bytes;
             entries.push(entry.clone());
         }
-        Source::Memory(entries)
+        EntrySource::Memory(entries)
     }
 
     /// Drops entries after `last`.
@@ -104,7 +104,7 @@ impl LogView {
         while self.cache.back().is_some_and(|entry| entry.log_id.index >= first_removed) {
             self.evict_newest();
         }
-        self.first = self.first.min(first_removed);
+        self.first_index = self.first_index.min(first_removed);
         self.last = last;
     }
 
@@ -117,7 +117,7 @@ impl LogView {
             self.evict_oldest();
         }
         self.purged = Some(purged);
-        self.first = purged.index + 1;
+        self.first_index = purged.index + 1;
         if self.last.is_none_or(|last| last.index <= purged.index) {
             self.last = Some(purged);
         }
@@ -168,10 +168,10 @@ pub fn entry_bytes(entry: &Entry) -> usize {
 }
 
 /// Rebuilds the view while the write-ahead log is opened.
-pub struct Reopen<'a>(pub &'a mut LogView);
+pub struct RecoveryObserver<'a>(pub &'a mut LogView);
 
-impl WalObserver for Reopen<'_> {
-    fn entry(
+impl WalObserver for RecoveryObserver<'_> {
+    fn on_entry(
         &mut self,
         segment: u64,
         file: &Arc<dyn DiskFile>,
@@ -191,12 +191,12 @@ impl WalObserver for Reopen<'_> {
         Ok(())
     }
 
-    fn truncate(&mut self, last: Option<LogId>) {
+    fn on_truncate(&mut self, last: Option<LogId>) {
         self.0.truncate(last);
         self.0.index.truncate_from(last.map_or(0, |last| last.index + 1));
     }
 
-    fn reset(&mut self, purged: LogId) {
+    fn on_reset(&mut self, purged: LogId) {
         self.0.purge(purged);
         self.0.index.truncate_from(0);
     }
@@ -212,7 +212,7 @@ impl DurableIndexer<'_> {
 }
 
 impl WalObserver for DurableIndexer<'_> {
-    fn entry(
+    fn on_entry(
         &mut self,
         segment: u64,
         file: &Arc<dyn DiskFile>,
@@ -227,7 +227,7 @@ impl WalObserver for DurableIndexer<'_> {
         Ok(())
     }
 
-    fn truncate(&mut self, last: Option<LogId>) {
+    fn on_truncate(&mut self, last: Option<LogId>) {
         let first_removed = last.map_or(0, |last| last.index + 1);
         let mut view = self.view();
         view.index.truncate_from(first_removed);
@@ -235,7 +235,7 @@ impl WalObserver for DurableIndexer<'_> {
         view.mark_durable_upto(end);
     }
 
-    fn reset(&mut self, purged: LogId) {
+    fn on_reset(&mut self, purged: LogId) {
         let mut view = self.view();
         view.index.truncate_from(0);
         view.mark_durable_upto(purged.index + 1);

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use statemachine::mutant::{self, Mutant};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::platform::{Blocking, Platform};
+use crate::platform::{BlockingMode, Platform};
 use crate::store::StoreError;
-use crate::store::health::Health;
+use crate::store::health::StoreHealth;
 use crate::store::log_view::{DurableIndexer, LogView};
 use crate::store::meta::Meta;
 use crate::store::wal::Wal;
@@ -27,10 +27,10 @@ type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 pub struct Job {
     pub submitted_ns: u64,
-    pub work: Work,
+    pub work: WriteOperation,
 }
 
-pub enum Work {
+pub enum WriteOperation {
     Append {
         entries: Vec<Entry>,
         done: CompletionCallback,
@@ -56,12 +56,12 @@ pub struct Writer {
     pub wal: Wal,
     pub meta: Meta,
     pub view: Arc<Mutex<LogView>>,
-    pub health: Arc<Health>,
+    pub health: Arc<StoreHealth>,
     pub group_bytes: usize,
     pub saved_committed: Option<LogId>,
     pub saved_committed_ns: u64,
     /// Completes when the background preallocation of the next segment has finished.
-    pub spare: Option<oneshot::Receiver<()>>,
+    pub spare_segment_done: Option<oneshot::Receiver<()>>,
     /// The lock on the data directory. It is the last field so that it is dropped last, because redb writes when it
     /// closes.
     pub lock: Box<dyn std::any::Any + Send + Sync>,
@@ -73,7 +73,7 @@ impl Writer {
     pub fn spawn(mut self, mut jobs: mpsc::Receiver<Job>) -> watch::Receiver<bool> {
         let (ended_tx, ended_rx) = watch::channel(false);
         match self.platform.blocking {
-            Blocking::Threads => drop(tokio::task::spawn_blocking(move || {
+            BlockingMode::Threads => drop(tokio::task::spawn_blocking(move || {
                 tasks::run_blocking("raft-log-writer", || {
                     while let Some(job) = jobs.blocking_recv() {
                         if !self.process_round(job, &mut jobs) {
@@ -84,9 +84,9 @@ impl Writer {
                 self.finish();
                 ended_tx.send_replace(true);
             })),
-            Blocking::Inline => drop(tokio::spawn(async move {
+            BlockingMode::Inline => drop(tokio::spawn(async move {
                 while let Some(job) = jobs.recv().await {
-                    if let Some(resumed) = self.platform.disk.hangs() {
+                    if let Some(resumed) = self.platform.disk.pending_stall() {
                         self.health.append_began(job.submitted_ns);
                         resumed.await;
                     }
@@ -122,17 +122,17 @@ impl Writer {
     }
 
     fn process_jobs(&mut self, pending_jobs: Vec<Job>) -> Result<(), StoreError> {
-        let mut group = Group::default();
+        let mut group = AppendGroup::default();
         for job in pending_jobs {
             match job.work {
-                Work::Append { entries, done } => {
+                WriteOperation::Append { entries, done } => {
                     group.add(entries, done);
                     if group.bytes >= self.group_bytes {
-                        self.write(&mut group)?;
+                        self.write_group(&mut group)?;
                     }
                 }
-                Work::Vote { vote, done } => {
-                    self.write(&mut group)?;
+                WriteOperation::Vote { vote, done } => {
+                    self.write_group(&mut group)?;
                     let save_result = match mutant::is_on(Mutant::VoteNotSynced) {
                         true => Ok(()),
                         false => self.meta.save_vote(&vote).map_err(StoreError::from),
@@ -142,42 +142,42 @@ impl Writer {
                     }
                     send_result(save_result, done)?;
                 }
-                Work::Truncate { last, done } => {
-                    self.write(&mut group)?;
+                WriteOperation::Truncate { last, done } => {
+                    self.write_group(&mut group)?;
                     let truncate_result =
                         self.wal.truncate(last, &mut DurableIndexer(&self.view)).map_err(StoreError::from);
                     send_result(truncate_result, done)?;
                 }
-                Work::Purge { purged, reset, done } => {
-                    self.write(&mut group)?;
+                WriteOperation::Purge { purged, reset, done } => {
+                    self.write_group(&mut group)?;
                     let purge_result = self.purge(purged, reset);
                     send_result(purge_result, done)?;
                 }
             }
         }
-        self.write(&mut group)?;
+        self.write_group(&mut group)?;
         self.save_committed(false)?;
-        self.prepare_spare()
+        self.prepare_spare_segment()
     }
 
-    fn write(&mut self, group: &mut Group) -> Result<(), StoreError> {
-        if group.entries.is_empty() && group.done.is_empty() {
+    fn write_group(&mut self, group: &mut AppendGroup) -> Result<(), StoreError> {
+        if group.entries.is_empty() && group.callbacks.is_empty() {
             return Ok(());
         }
-        let Group { entries, done, .. } = std::mem::take(group);
+        let AppendGroup { entries, callbacks, .. } = std::mem::take(group);
         let started_ns = self.platform.clock.boottime_ns();
         let written = self.wal.append(&entries, &mut DurableIndexer(&self.view));
         match written {
             Ok(bytes) => {
-                let took_ns = self.platform.clock.boottime_ns().saturating_sub(started_ns);
-                self.health.synced(entries.len(), bytes, took_ns);
+                let duration_ns = self.platform.clock.boottime_ns().saturating_sub(started_ns);
+                self.health.record_sync(entries.len(), bytes, duration_ns);
                 self.health.record_wal_size(self.wal.disk_bytes());
-                done.into_iter().for_each(|done| done(Ok(())));
+                callbacks.into_iter().for_each(|callbacks| callbacks(Ok(())));
                 Ok(())
             }
             Err(error) => {
                 let error = StoreError::from(error);
-                done.into_iter().for_each(|done| done(Err(io::Error::other(error.to_string()))));
+                callbacks.into_iter().for_each(|callbacks| callbacks(Err(io::Error::other(error.to_string()))));
                 Err(error)
             }
         }
@@ -194,7 +194,7 @@ impl Writer {
             view.index.purge_before(purged.index + 1);
             view.index.oldest_segment()
         };
-        self.wal.unlink_before(oldest_needed.unwrap_or(self.wal.number()))?;
+        self.wal.unlink_before(oldest_needed.unwrap_or(self.wal.current_segment()))?;
         self.health.record_wal_size(self.wal.disk_bytes());
         Ok(())
     }
@@ -218,14 +218,14 @@ impl Writer {
         Ok(())
     }
 
-    fn prepare_spare(&mut self) -> Result<(), StoreError> {
-        let Some(work) = self.wal.spare_work() else { return Ok(()) };
+    fn prepare_spare_segment(&mut self) -> Result<(), StoreError> {
+        let Some(work) = self.wal.spare_preallocation_task() else { return Ok(()) };
         match self.platform.blocking {
-            Blocking::Inline => work()?,
-            Blocking::Threads => {
+            BlockingMode::Inline => work()?,
+            BlockingMode::Threads => {
                 let exit = self.platform.exit.clone();
                 let (done, spare_done) = oneshot::channel();
-                self.spare = Some(spare_done);
+                self.spare_segment_done = Some(spare_done);
                 drop(tokio::task::spawn_blocking(move || {
                     if let Err(error) = work() {
                         exit.fatal(&error);
@@ -243,7 +243,7 @@ impl Writer {
         if let Err(error) = self.save_committed(true) {
             tracing::warn!("cannot save the last committed position: {error}");
         }
-        if let Some(spare) = self.spare.take() {
+        if let Some(spare) = self.spare_segment_done.take() {
             // The sender signals completion by being dropped.
             let _ = spare.blocking_recv();
         }
@@ -255,17 +255,17 @@ impl Writer {
 }
 
 #[derive(Default)]
-struct Group {
+struct AppendGroup {
     entries: Vec<Entry>,
-    done: Vec<CompletionCallback>,
+    callbacks: Vec<CompletionCallback>,
     bytes: usize,
 }
 
-impl Group {
+impl AppendGroup {
     fn add(&mut self, entries: Vec<Entry>, done: CompletionCallback) {
         self.bytes += entries.iter().map(crate::store::log_view::entry_bytes).sum::<usize>();
         self.entries.extend(entries);
-        self.done.push(done);
+        self.callbacks.push(done);
     }
 }
 

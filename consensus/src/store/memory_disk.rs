@@ -26,45 +26,45 @@ const SECTOR_BYTES: usize = 512;
 /// Clones share the same storage.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    platter: Arc<Mutex<MemoryDiskState>>,
-    hangs: Arc<watch::Sender<bool>>,
+    state: Arc<Mutex<MemoryDiskState>>,
+    is_stalled: Arc<watch::Sender<bool>>,
 }
 
 #[derive(Default)]
 struct MemoryDiskState {
-    files: BTreeMap<u64, Content>,
+    files: BTreeMap<u64, FileContent>,
     next_file: u64,
     names: BTreeMap<PathBuf, u64>,
     synced_names: BTreeMap<PathBuf, u64>,
     /// Paths of the files that are held open, as they were named when they were opened.
-    open: Vec<PathBuf>,
+    open_paths: Vec<PathBuf>,
     /// Incremented at each power cut.
     incarnation: u64,
     /// How many more changes succeed before the power fails.
-    changes_left: Option<u64>,
+    changes_until_failure: Option<u64>,
     /// The first change that failed.
-    failed: Option<(&'static str, PathBuf)>,
-    changes: u64,
+    failed_operation: Option<(&'static str, PathBuf)>,
+    change_count: u64,
 }
 
 #[derive(Default, Clone)]
-struct Content {
+struct FileContent {
     bytes: Vec<u8>,
     synced: Vec<u8>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingChange>,
 }
 
 #[derive(Clone)]
-enum Pending {
+enum PendingChange {
     Write { offset: usize, bytes: Vec<u8> },
     SetLen(usize),
 }
 
-impl Content {
-    fn apply(bytes: &mut Vec<u8>, change: &Pending) {
+impl FileContent {
+    fn apply(bytes: &mut Vec<u8>, change: &PendingChange) {
         match change {
-            Pending::SetLen(len) => bytes.resize(*len, 0),
-            Pending::Write { offset, bytes: written } => {
+            PendingChange::SetLen(len) => bytes.resize(*len, 0),
+            PendingChange::Write { offset, bytes: written } => {
                 let end = offset + written.len();
                 if bytes.len() < end {
                     bytes.resize(end, 0);
@@ -77,19 +77,21 @@ impl Content {
     fn lose_power(&mut self, coin_flip: &mut impl FnMut() -> bool) {
         for change in std::mem::take(&mut self.pending) {
             match change {
-                Pending::SetLen(_) => {
+                PendingChange::SetLen(_) => {
                     if coin_flip() {
                         Self::apply(&mut self.synced, &change);
                     }
                 }
-                Pending::Write { offset, bytes } => {
+                PendingChange::Write { offset, bytes } => {
                     let mut position = 0;
                     while position < bytes.len() {
                         let sector_end = (offset + position) / SECTOR_BYTES * SECTOR_BYTES + SECTOR_BYTES;
                         let end = (sector_end - offset).min(bytes.len());
                         if coin_flip() {
-                            let piece =
-                                Pending::Write { offset: offset + position, bytes: bytes[position..end].to_vec() };
+                            let piece = PendingChange::Write {
+                                offset: offset + position,
+                                bytes: bytes[position..end].to_vec(),
+                            };
                             Self::apply(&mut self.synced, &piece);
                         }
                         position = end;
@@ -114,11 +116,11 @@ impl MemoryDisk {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, MemoryDiskState> {
-        self.platter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Simulates a process kill: invalidates the open handles, but keeps all written data.
-    pub fn kill(&self) {
+    pub fn invalidate_handles(&self) {
         self.lock_state().incarnation += 1;
     }
 
@@ -134,9 +136,9 @@ impl MemoryDisk {
             (mixed ^ (mixed >> 31)) & 1 == 0
         };
         let mut disk_state = self.lock_state();
-        self.hangs.send_replace(false);
+        self.is_stalled.send_replace(false);
         disk_state.incarnation += 1;
-        disk_state.changes_left = None;
+        disk_state.changes_until_failure = None;
         disk_state.names = disk_state.synced_names.clone();
         let linked_files: Vec<u64> = disk_state.names.values().copied().collect();
         disk_state.files.retain(|file, _| linked_files.contains(file));
@@ -156,7 +158,7 @@ impl MemoryDisk {
         let (names, next_file) = (disk_state.names.clone(), disk_state.next_file);
         let copied =
             MemoryDiskState { files, next_file, synced_names: names.clone(), names, ..MemoryDiskState::default() };
-        MemoryDisk { platter: Arc::new(Mutex::new(copied)), hangs: Arc::default() }
+        MemoryDisk { state: Arc::new(Mutex::new(copied)), is_stalled: Arc::default() }
     }
 
     /// Every file and its size in bytes.
@@ -168,32 +170,32 @@ impl MemoryDisk {
 
     /// Lets this many changes (writes, syncs, names) succeed; all I/O after them fails until [`Self::power_cut`].
     pub fn fail_after(&self, changes: u64) {
-        self.lock_state().changes_left = Some(changes);
+        self.lock_state().changes_until_failure = Some(changes);
     }
 
     /// Makes all I/O hang until this is called with `false`.
-    pub fn hang(&self, hangs: bool) {
-        self.hangs.send_replace(hangs);
+    pub fn set_stalled(&self, hangs: bool) {
+        self.is_stalled.send_replace(hangs);
     }
 
     /// Cancels a scheduled failure.
     pub fn clear_failure(&self) {
-        self.lock_state().changes_left = None;
+        self.lock_state().changes_until_failure = None;
     }
 
     /// The number of changes so far, for injecting a failure at each.
-    pub fn changes(&self) -> u64 {
-        self.lock_state().changes
+    pub fn change_count(&self) -> u64 {
+        self.lock_state().change_count
     }
 
     /// The operation and the path of the first change that failed.
     pub fn failed_at(&self) -> Option<(&'static str, PathBuf)> {
-        self.lock_state().failed.clone()
+        self.lock_state().failed_operation.clone()
     }
 
     /// The open files. A closed store must have none.
     pub fn open_files(&self) -> Vec<PathBuf> {
-        self.lock_state().open.clone()
+        self.lock_state().open_paths.clone()
     }
 
     /// Flips one bit of a file, in both the cached and the synced content.
@@ -211,29 +213,29 @@ impl MemoryDisk {
         true
     }
 
-    fn change<T>(
+    fn apply_change<T>(
         &self,
         operation: &'static str,
         path: &Path,
         change: impl FnOnce(&mut MemoryDiskState) -> io::Result<T>,
     ) -> Result<T, DiskError> {
         let mut disk_state = self.lock_state();
-        let power_check = match disk_state.changes_left {
+        let power_check = match disk_state.changes_until_failure {
             Some(0) => {
-                disk_state.failed.get_or_insert_with(|| (operation, path.to_owned()));
+                disk_state.failed_operation.get_or_insert_with(|| (operation, path.to_owned()));
                 Err(io::Error::other("the power is gone"))
             }
             remaining => {
-                disk_state.changes_left = remaining.map(|remaining| remaining - 1);
+                disk_state.changes_until_failure = remaining.map(|remaining| remaining - 1);
                 Ok(())
             }
         };
-        disk_state.changes += 1;
+        disk_state.change_count += 1;
         power_check.and_then(|()| change(&mut disk_state)).map_err(|source| DiskError::new(operation, path, source))
     }
 
-    fn handle(&self, disk_state: &mut MemoryDiskState, path: &Path, file: u64) -> Arc<dyn DiskFile> {
-        disk_state.open.push(path.to_owned());
+    fn open_handle(&self, disk_state: &mut MemoryDiskState, path: &Path, file: u64) -> Arc<dyn DiskFile> {
+        disk_state.open_paths.push(path.to_owned());
         let incarnation = disk_state.incarnation;
         Arc::new(MemoryFile { disk: self.clone(), path: path.to_owned(), file, incarnation })
     }
@@ -251,13 +253,13 @@ impl Disk for MemoryDisk {
     fn open(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError> {
         let mut disk_state = self.lock_state();
         match disk_state.names.get(path).copied() {
-            Some(file) => Ok(self.handle(&mut disk_state, path, file)),
+            Some(file) => Ok(self.open_handle(&mut disk_state, path, file)),
             None => Err(DiskError::new("open", path, not_found())),
         }
     }
 
     fn create(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError> {
-        self.change("create", path, |disk_state| {
+        self.apply_change("create", path, |disk_state| {
             let file = match disk_state.names.get(path) {
                 Some(file) => *file,
                 None => {
@@ -268,8 +270,8 @@ impl Disk for MemoryDisk {
             disk_state.names.insert(path.to_owned(), file);
             let content = disk_state.files.entry(file).or_default();
             content.bytes.clear();
-            content.pending.push(Pending::SetLen(0));
-            Ok(self.handle(disk_state, path, file))
+            content.pending.push(PendingChange::SetLen(0));
+            Ok(self.open_handle(disk_state, path, file))
         })
     }
 
@@ -298,7 +300,7 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        self.change("rename", from, |disk_state| {
+        self.apply_change("rename", from, |disk_state| {
             let file = disk_state.names.remove(from).ok_or_else(not_found)?;
             disk_state.names.insert(to.to_owned(), file);
             Ok(())
@@ -306,18 +308,18 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<(), DiskError> {
-        self.change("remove", path, |disk_state| disk_state.names.remove(path).map(drop).ok_or_else(not_found))
+        self.apply_change("remove", path, |disk_state| disk_state.names.remove(path).map(drop).ok_or_else(not_found))
     }
 
     fn remove_dir_all(&self, dir: &Path) -> Result<(), DiskError> {
-        self.change("remove directory", dir, |disk_state| {
+        self.apply_change("remove directory", dir, |disk_state| {
             disk_state.names.retain(|path, _| !path.starts_with(dir));
             Ok(())
         })
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
-        self.change("sync directory", dir, |disk_state| {
+        self.apply_change("sync directory", dir, |disk_state| {
             disk_state.synced_names.retain(|path, _| path.parent() != Some(dir));
             let current_entries = disk_state.names.iter().filter(|(path, _)| path.parent() == Some(dir));
             let current_entries: Vec<(PathBuf, u64)> =
@@ -331,8 +333,8 @@ impl Disk for MemoryDisk {
         Ok(Box::new(()))
     }
 
-    fn hangs(&self) -> Option<BoxFuture<'static, ()>> {
-        let mut hangs = self.hangs.subscribe();
+    fn pending_stall(&self) -> Option<BoxFuture<'static, ()>> {
+        let mut hangs = self.is_stalled.subscribe();
         if !*hangs.borrow_and_update() {
             return None;
         }
@@ -347,7 +349,7 @@ impl Disk for MemoryDisk {
 
 impl Drop for MemoryFile {
     fn drop(&mut self) {
-        let open = &mut self.disk.lock_state().open;
+        let open = &mut self.disk.lock_state().open_paths;
         if let Some(at) = open.iter().position(|path| *path == self.path) {
             open.swap_remove(at);
         }
@@ -355,12 +357,12 @@ impl Drop for MemoryFile {
 }
 
 impl MemoryFile {
-    fn change(
+    fn apply_change(
         &self,
         operation: &'static str,
-        change: impl FnOnce(&mut Content) -> io::Result<()>,
+        change: impl FnOnce(&mut FileContent) -> io::Result<()>,
     ) -> Result<(), DiskError> {
-        self.disk.change(operation, &self.path, |disk_state| {
+        self.disk.apply_change(operation, &self.path, |disk_state| {
             if disk_state.incarnation != self.incarnation {
                 return Err(io::Error::other("the power was cut since this file was opened"));
             }
@@ -389,27 +391,27 @@ impl DiskFile for MemoryFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.change("write", |content| {
-            let change = Pending::Write { offset: offset as usize, bytes: bytes.to_vec() };
-            Content::apply(&mut content.bytes, &change);
+        self.apply_change("write", |content| {
+            let change = PendingChange::Write { offset: offset as usize, bytes: bytes.to_vec() };
+            FileContent::apply(&mut content.bytes, &change);
             content.pending.push(change);
             Ok(())
         })
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
-        self.change("resize", |content| {
-            let change = Pending::SetLen(len as usize);
-            Content::apply(&mut content.bytes, &change);
+        self.apply_change("resize", |content| {
+            let change = PendingChange::SetLen(len as usize);
+            FileContent::apply(&mut content.bytes, &change);
             content.pending.push(change);
             Ok(())
         })
     }
 
     fn sync_data(&self) -> Result<(), DiskError> {
-        self.change("sync", |content| {
+        self.apply_change("sync", |content| {
             for change in std::mem::take(&mut content.pending) {
-                Content::apply(&mut content.synced, &change);
+                FileContent::apply(&mut content.synced, &change);
             }
             Ok(())
         })

@@ -127,8 +127,8 @@ impl Meta {
     }
 
     fn save<T: Serialize>(&self, key: &'static str, value: &T) -> Result<(), MetaError> {
-        let record = codec::seal_value(RecordKind::RaftMeta, value);
-        let write_error = |why: String| MetaError::Write { path: self.path.clone(), key, why };
+        let record = codec::encode_record(RecordKind::RaftMeta, value);
+        let write_error = |reason: String| MetaError::Write { path: self.path.clone(), key, why: reason };
         let mut transaction = self.database.begin_write().map_err(|e| write_error(e.to_string()))?;
         transaction.set_durability(Durability::Immediate).map_err(|e| write_error(e.to_string()))?;
         transaction.set_two_phase_commit(true);
@@ -150,13 +150,13 @@ impl Meta {
         let Some(record) = table.get(key).map_err(|error| damaged(path, error))? else {
             return Ok(None);
         };
-        let value = codec::open_value(RecordKind::RaftMeta, record.value(), MAX_VALUE_LEN);
+        let value = codec::decode_record(RecordKind::RaftMeta, record.value(), MAX_VALUE_LEN);
         value.map(Some).map_err(|error| damaged(path, format!("{key}: {error}")))
     }
 }
 
-fn damaged(path: &Path, why: impl fmt::Display) -> MetaError {
-    MetaError::Damaged { path: path.to_owned(), why: why.to_string() }
+fn damaged(path: &Path, reason: impl fmt::Display) -> MetaError {
+    MetaError::Damaged { path: path.to_owned(), why: reason.to_string() }
 }
 
 /// redb over our disk, so that a simulated power cut reaches it too.

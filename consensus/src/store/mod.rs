@@ -49,10 +49,10 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
 use self::event_store::EventStore;
-use self::health::Health;
+use self::health::StoreHealth;
 use self::index::{EventIndex, MemoryIndex, SledIndex};
 use self::log_store::LogStore;
-use self::log_view::{LogView, Reopen};
+use self::log_view::{LogView, RecoveryObserver};
 use self::log_writer::{QUEUE_LEN, Writer};
 use self::meta::{Meta, MetaError, MetaValues};
 use self::segments::{SegmentError, Segments};
@@ -148,14 +148,14 @@ pub struct Store {
     pub snapshots: Arc<Snapshots>,
     /// The snapshots, as the transport serves and pulls them.
     pub snapshot_files: Arc<SnapshotService>,
-    pub health: Arc<Health>,
+    pub health: Arc<StoreHealth>,
     pub closing: CloseSignal,
 }
 
 /// Signals when the data directory is no longer in use.
 #[derive(Clone)]
 pub struct CloseSignal {
-    ended: watch::Receiver<bool>,
+    writer_stopped: watch::Receiver<bool>,
     segments: Arc<Segments>,
 }
 
@@ -163,7 +163,7 @@ impl CloseSignal {
     /// Waits until openraft has dropped the log store and the writer has ended; the directory may be opened again.
     pub async fn closed(mut self) {
         // An error means that the writer is gone, which also ends the wait.
-        let _ = self.ended.wait_for(|ended| *ended).await;
+        let _ = self.writer_stopped.wait_for(|ended| *ended).await;
         self.segments.close_index();
     }
 }
@@ -185,12 +185,12 @@ impl Store {
 
     /// Like [`Store::open`], with other sizes.
     pub async fn open_with(platform: Platform, dir: &Path, config: StoreConfig) -> Result<Store, StoreError> {
-        let health = Arc::new(Health::default());
+        let health = Arc::new(StoreHealth::default());
         let parts = {
             let task_platform = platform.clone();
             let (dir, health) = (dir.to_owned(), health.clone());
             let open = move || Self::open_parts(&task_platform, &dir, &config, health);
-            platform.on_disk(open).await.ok_or(StoreError::ShuttingDown)??
+            platform.run_disk_io(open).await.ok_or(StoreError::ShuttingDown)??
         };
         let OpenParts { writer, segments, snapshots, applied } = parts;
         let (jobs, queue) = mpsc::channel(QUEUE_LEN);
@@ -200,7 +200,7 @@ impl Store {
         let (fold_sender, fold) = watch::channel(Arc::new(applied.fold.clone()));
         let events = Arc::new(EventStore::new(platform.clone(), segments.clone(), head));
         let snapshot_files = Arc::new(SnapshotService::new(platform.clone(), snapshots.clone()));
-        let closing = CloseSignal { ended: writer_ended, segments: segments.clone() };
+        let closing = CloseSignal { writer_stopped: writer_ended, segments: segments.clone() };
         let state_machine = StateMachine {
             platform,
             applied: Box::new(applied),
@@ -208,7 +208,7 @@ impl Store {
             segments,
             snapshots: snapshots.clone(),
             health: health.clone(),
-            building: Arc::default(),
+            snapshot_build_lock: Arc::default(),
             fold: paced_sender::PacedSender::new(fold_sender),
             head: head_sender,
         };
@@ -219,7 +219,7 @@ impl Store {
         platform: &Platform,
         dir: &Path,
         config: &StoreConfig,
-        health: Arc<Health>,
+        health: Arc<StoreHealth>,
     ) -> Result<OpenParts, StoreError> {
         let disk = &platform.disk;
         disk.create_dir_all(dir)?;
@@ -242,13 +242,14 @@ impl Store {
         }
         let (meta, values) = Meta::open(disk.as_ref(), &meta_path)?;
         let mut view = LogView::new(config.log_cache_bytes);
-        let (wal, opened) = Wal::open(disk.clone(), &wal_dir, config.wal_segment_bytes, &mut Reopen(&mut view))?;
+        let (wal, opened) =
+            Wal::open(disk.clone(), &wal_dir, config.wal_segment_bytes, &mut RecoveryObserver(&mut view))?;
         if let Some(purged) = values.purged {
             view.purge(purged);
         }
         view.vote = values.vote;
         view.committed = values.committed;
-        if opened.torn_tail_cut {
+        if opened.truncated_torn_tail {
             tracing::info!(last = ?view.last, "truncated an incomplete write at the end of the write-ahead log");
         }
         check_no_acknowledged_loss(&values, view.last, applied.last_applied)?;
@@ -262,7 +263,7 @@ impl Store {
             group_bytes: config.wal_group_bytes,
             saved_committed: values.committed,
             saved_committed_ns: 0,
-            spare: None,
+            spare_segment_done: None,
             lock,
         };
         Ok(OpenParts { writer, segments, snapshots, applied })

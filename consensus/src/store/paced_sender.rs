@@ -18,11 +18,11 @@ const MAX_BURST: u32 = 64;
 
 pub(super) struct PacedSender<T> {
     sender: watch::Sender<T>,
-    pace: Arc<Mutex<Pace>>,
+    bucket: Arc<Mutex<TokenBucket>>,
 }
 
 /// A token bucket.
-struct Pace {
+struct TokenBucket {
     /// When the bucket is full again.
     full_at: Instant,
     is_scheduled: bool,
@@ -36,8 +36,8 @@ enum Notification {
     Scheduled,
 }
 
-impl Pace {
-    fn next(&mut self, now: Instant) -> Notification {
+impl TokenBucket {
+    fn next_notification(&mut self, now: Instant) -> Notification {
         if self.is_scheduled {
             return Notification::Scheduled;
         }
@@ -50,7 +50,10 @@ impl Pace {
 
 impl<T: Send + Sync + 'static> PacedSender<T> {
     pub(super) fn new(sender: watch::Sender<T>) -> PacedSender<T> {
-        PacedSender { sender, pace: Arc::new(Mutex::new(Pace { full_at: Instant::now(), is_scheduled: false })) }
+        PacedSender {
+            sender,
+            bucket: Arc::new(Mutex::new(TokenBucket { full_at: Instant::now(), is_scheduled: false })),
+        }
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<T> {
@@ -73,11 +76,11 @@ impl<T: Send + Sync + 'static> PacedSender<T> {
             std::mem::swap(current, &mut value);
             false
         });
-        let notification = self.pace.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+        let notification = self.bucket.lock().unwrap_or_else(PoisonError::into_inner).next_notification(Instant::now());
         match notification {
             Notification::Now => self.sender.send_modify(|_| ()),
             Notification::At(due) => {
-                let (sender, pace) = (self.sender.clone(), self.pace.clone());
+                let (sender, pace) = (self.sender.clone(), self.bucket.clone());
                 tasks::spawn_job("fold-notification", async move {
                     tokio::time::sleep_until(due).await;
                     pace.lock().unwrap_or_else(PoisonError::into_inner).is_scheduled = false;
@@ -96,15 +99,15 @@ mod tests {
     #[test]
     fn a_burst_is_not_delayed_and_sustained_changes_share_notifications() {
         let start = Instant::now();
-        let mut pace = Pace { full_at: start, is_scheduled: false };
-        assert!((0..MAX_BURST).all(|_| pace.next(start) == Notification::Now));
-        assert_eq!(pace.next(start), Notification::At(start + NOTIFY_INTERVAL));
-        assert_eq!(pace.next(start), Notification::Scheduled);
+        let mut pace = TokenBucket { full_at: start, is_scheduled: false };
+        assert!((0..MAX_BURST).all(|_| pace.next_notification(start) == Notification::Now));
+        assert_eq!(pace.next_notification(start), Notification::At(start + NOTIFY_INTERVAL));
+        assert_eq!(pace.next_notification(start), Notification::Scheduled);
         pace.is_scheduled = false;
-        assert_eq!(pace.next(start + NOTIFY_INTERVAL), Notification::At(start + 2 * NOTIFY_INTERVAL));
+        assert_eq!(pace.next_notification(start + NOTIFY_INTERVAL), Notification::At(start + 2 * NOTIFY_INTERVAL));
         pace.is_scheduled = false;
         let after_quiet = start + NOTIFY_INTERVAL * (MAX_BURST + 2);
-        assert!((0..MAX_BURST).all(|_| pace.next(after_quiet) == Notification::Now));
+        assert!((0..MAX_BURST).all(|_| pace.next_notification(after_quiet) == Notification::Now));
     }
 
     #[tokio::test]
@@ -125,7 +128,7 @@ mod tests {
     async fn an_urgent_change_does_not_wait_for_a_scheduled_notification() {
         let (sender, mut receiver) = watch::channel(0);
         let sender = PacedSender::new(sender);
-        sender.pace.lock().unwrap().is_scheduled = true;
+        sender.bucket.lock().unwrap().is_scheduled = true;
         sender.send(1);
         assert!(!receiver.has_changed().unwrap());
         sender.send_now(2);

@@ -30,29 +30,30 @@ pub struct LastEntry {
 pub struct RecoverableState {
     pub fold: Fold,
     /// `None` on a host that pulled, whose batches are all committed.
-    pub last: Option<LastEntry>,
+    pub last_entry: Option<LastEntry>,
 }
 
 impl Store {
     /// Folds everything on this host, read-only: the snapshot, the sealed events after it (which are committed), and
     /// every entry of the local log.
-    pub async fn whole(&self) -> Result<RecoverableState, StoreError> {
+    pub async fn recoverable_state(&self) -> Result<RecoverableState, StoreError> {
         let mut fold = self.fold_sealed().await?;
         self.for_each_unapplied_entry(async |entry| {
             if let Payload::Normal(proposal) = &entry.payload {
                 for sealed in proposal.batches.iter() {
-                    fold.apply_sealed(sealed)?;
+                    fold.apply_encoded(sealed)?;
                 }
             }
             Ok(())
         })
         .await?;
-        let last = self.last_entry().map(|last| LastEntry { term: last.leader_id.term, index: last.index });
-        Ok(RecoverableState { fold, last })
+        let last_entry =
+            self.last_entry().map(|last_entry| LastEntry { term: last_entry.leader_id.term, index: last_entry.index });
+        Ok(RecoverableState { fold, last_entry })
     }
 
     fn last_entry(&self) -> Option<LogId> {
-        self.log.reader().last().max(self.state_machine.applied.last_applied)
+        self.log.reader().last_log_id().max(self.state_machine.applied.last_applied)
     }
 
     async fn fold_sealed(&self) -> Result<Fold, StoreError> {
@@ -60,12 +61,12 @@ impl Store {
         loop {
             let (segments, after) = (self.state_machine.segments.clone(), fold.head.seq);
             let read = move || segments.read_sealed(after, READ_BATCHES, READ_BYTES);
-            let batches = self.state_machine.platform.on_disk(read).await.ok_or(StoreError::ShuttingDown)??;
+            let batches = self.state_machine.platform.run_disk_io(read).await.ok_or(StoreError::ShuttingDown)??;
             if batches.is_empty() {
                 return Ok(fold);
             }
             for batch in batches {
-                if fold.apply_sealed(&batch.sealed)? == Applied::Superseded {
+                if fold.apply_encoded(&batch.encoded)? == Applied::Superseded {
                     let why = format!("event {} does not follow the snapshot of this host", batch.seq);
                     return Err(StoreError::CannotRebuild { why });
                 }
@@ -78,7 +79,7 @@ impl Store {
         mut visit: impl AsyncFnMut(&Entry) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let log = self.log.reader();
-        let Some(last) = log.last() else { return Ok(()) };
+        let Some(last) = log.last_log_id() else { return Ok(()) };
         let mut next = self.state_machine.applied.last_applied.map_or(0, |applied| applied.index + 1);
         while next <= last.index {
             let entries = log.read_chunk(next, last.index + 1).await.map_err(StoreError::Log)?;
@@ -91,7 +92,7 @@ impl Store {
         Ok(())
     }
 
-    /// Makes `host` the only member. Durable on return; a power loss before that leaves the previous state.
+    /// Makes `host` the only member. Durable on return; a power loss before that leaves the previous log and state.
     pub async fn force_single_member(mut self, host: HostId, address: String) -> Result<(), StoreError> {
         // A host that pulled has no log, so it starts one.
         let last = self.last_entry().unwrap_or_else(|| LogId::new_term_index(1, 1));
@@ -115,7 +116,7 @@ impl Store {
         let voted_term = self.log.reader().vote().map_or(0, |vote| vote.leader_id.term);
         let vote = Vote::new(voted_term.max(last.leader_id.term) + 1, host.0);
         RaftLogStorage::<TypeConfig>::save_vote(&mut self.log, &vote).await.map_err(StoreError::Log)?;
-        self.state_machine.build().await?;
+        self.state_machine.build_snapshot_now().await?;
         // The snapshot is now current, and covers the whole log.
         RaftLogStorage::<TypeConfig>::purge(&mut self.log, last).await.map_err(StoreError::Log)?;
         self.close().await;

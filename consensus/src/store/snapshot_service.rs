@@ -26,7 +26,7 @@ impl SnapshotService {
         &self,
         work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
     ) -> Result<T, PullError> {
-        match self.platform.on_disk(work).await {
+        match self.platform.run_disk_io(work).await {
             Some(Ok(value)) => Ok(value),
             Some(Err(SnapshotError::PartDamaged { part })) => Err(PullError::PartDamaged(part)),
             Some(Err(error)) => Err(PullError::Other(error.to_string())),
@@ -40,7 +40,7 @@ impl SnapshotService {
         let mut damaged_parts = 0;
         loop {
             let incoming_for_query = incoming.clone();
-            let Some((part, offset)) = self.run(move || incoming_for_query.wants()).await? else { break };
+            let Some((part, offset)) = self.run(move || incoming_for_query.next_missing_chunk()).await? else { break };
             let chunk = source.chunk(&part.name(), offset).await.map_err(PullError::Other)?;
             if chunk.is_empty() {
                 return Err(PullError::Other(format!("the other host no longer has {part}")));
@@ -75,7 +75,7 @@ impl SnapshotFiles for SnapshotService {
         Box::pin(async move {
             let part =
                 Part::from_name(&part_name).ok_or_else(|| format!("{part_name} is not a valid snapshot part name"))?;
-            let read = platform.on_disk(move || snapshots.chunk(&part, offset, u64::from(len))).await;
+            let read = platform.run_disk_io(move || snapshots.read_chunk(&part, offset, u64::from(len))).await;
             match read.ok_or("this host is shutting down")? {
                 // An empty chunk means that the part is gone. The transfer ends, and the next offer has a newer
                 // snapshot.

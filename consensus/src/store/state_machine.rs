@@ -7,14 +7,14 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{AsyncRuntime, OptionalSend};
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::fold::{Applied, ApplyError};
 use statemachine::{Fold, Seq};
 use tokio::sync::watch;
 
-use crate::platform::{Blocking, Platform};
+use crate::platform::{BlockingMode, Platform};
 use crate::store::StoreError;
-use crate::store::health::Health;
+use crate::store::health::StoreHealth;
 use crate::store::paced_sender::PacedSender;
 use crate::store::segments::Segments;
 use crate::store::snapshot::{AppliedSinceSnapshot, AppliedState, SnapshotError, SnapshotHandle, Snapshots};
@@ -32,30 +32,30 @@ pub struct StateMachine {
     pub(super) pulled_upto: Seq,
     pub(super) segments: Arc<Segments>,
     pub(super) snapshots: Arc<Snapshots>,
-    pub(super) health: Arc<Health>,
+    pub(super) health: Arc<StoreHealth>,
     /// Held while a puller writes a snapshot.
-    pub(super) building: Arc<tokio::sync::Mutex<()>>,
+    pub(super) snapshot_build_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) fold: PacedSender<Arc<Fold>>,
     pub(super) head: watch::Sender<Seq>,
 }
 
 /// How an append of pulled batches ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PulledEnd {
+pub enum PullOutcome {
     /// All batches were appended, up to this head.
-    At(Seq),
+    AppliedUpTo(Seq),
     /// A batch does not follow `after`, this host's head: it is from another chain, or the fold has grown since the
     /// request.
-    Misfit { after: Seq },
+    BrokenChain { after: Seq },
     /// A batch that follows the head does not decode. That is not fatal, because the host can pull from another member.
-    Unsound { why: String },
+    Invalid { why: String },
 }
 
 /// Writes a snapshot of the state as of the builder's creation.
 pub struct SnapshotBuilder {
     platform: Platform,
     snapshots: Arc<Snapshots>,
-    health: Arc<Health>,
+    health: Arc<StoreHealth>,
     applied: AppliedState,
     applied_bytes: u64,
 }
@@ -64,7 +64,7 @@ impl SnapshotBuilder {
     async fn build(&self) -> Result<SnapshotHandle, StoreError> {
         let (snapshots, applied) = (self.snapshots.clone(), self.applied.clone());
         let started_ns = self.platform.clock.boottime_ns();
-        let built = self.platform.on_disk(move || snapshots.build(&applied)).await;
+        let built = self.platform.run_disk_io(move || snapshots.build(&applied)).await;
         let handle = built.ok_or(StoreError::ShuttingDown)??;
         self.health.record_snapshot_bytes(self.applied_bytes);
         let (seq, bytes) = (handle.manifest.head.seq, handle.manifest.state.bytes);
@@ -101,9 +101,9 @@ impl StateMachine {
             }
             Payload::Normal(proposal) => {
                 for sealed in proposal.batches.iter() {
-                    self.health.applied(sealed.as_bytes().len());
+                    self.health.record_applied(sealed.as_bytes().len());
                     let applied = self.append(sealed)?;
-                    let is_replay = || sealed.previous().is_ok_and(|previous| previous.seq < self.pulled_upto);
+                    let is_replay = || sealed.previous_head().is_ok_and(|previous| previous.seq < self.pulled_upto);
                     if applied == Applied::Superseded && !is_replay() {
                         self.health.batch_superseded();
                     }
@@ -117,8 +117,8 @@ impl StateMachine {
     }
 
     /// Appends one batch to the fold and to the stream, if it follows the head.
-    fn append(&mut self, sealed: &SealedBatch) -> Result<Applied, StoreError> {
-        let applied = self.applied.fold.apply_sealed(sealed)?;
+    fn append(&mut self, sealed: &EncodedBatch) -> Result<Applied, StoreError> {
+        let applied = self.applied.fold.apply_encoded(sealed)?;
         if let Applied::Applied(_) = applied
             && self.segments.push(self.applied.fold.head, sealed)?
         {
@@ -132,18 +132,18 @@ impl StateMachine {
             return Ok(());
         }
         let (segments, upto) = (self.segments.clone(), self.applied.fold.head.seq);
-        let sealed = self.platform.on_disk(move || segments.seal_up_to(upto)).await;
+        let sealed = self.platform.run_disk_io(move || segments.seal_up_to(upto)).await;
         Ok(sealed.ok_or(StoreError::ShuttingDown)??)
     }
 
     /// Appends batches pulled from a member, on a host outside the Raft group. Writes a snapshot when one is due after
-    /// `snapshot_every` batches, because such a host has no log to keep them.
+    /// `snapshot_interval_entries` batches, because such a host has no log to keep them.
     pub async fn append_pulled(
         &mut self,
-        batches: Vec<Arc<SealedBatch>>,
-        snapshot_every: u64,
-    ) -> Result<PulledEnd, StoreError> {
-        match self.try_append_pulled(&batches, snapshot_every).await {
+        batches: Vec<Arc<EncodedBatch>>,
+        snapshot_interval: u64,
+    ) -> Result<PullOutcome, StoreError> {
+        match self.try_append_pulled(&batches, snapshot_interval).await {
             Err(error) if !matches!(error, StoreError::ShuttingDown) => {
                 self.platform.exit.fatal(&error);
                 Err(error)
@@ -154,18 +154,20 @@ impl StateMachine {
 
     async fn try_append_pulled(
         &mut self,
-        batches: &[Arc<SealedBatch>],
-        snapshot_every: u64,
-    ) -> Result<PulledEnd, StoreError> {
+        batches: &[Arc<EncodedBatch>],
+        snapshot_interval: u64,
+    ) -> Result<PullOutcome, StoreError> {
         let start_seq = self.applied.fold.head.seq;
         let mut early_end = None;
         for sealed in batches {
-            self.health.applied(sealed.as_bytes().len());
+            self.health.record_applied(sealed.as_bytes().len());
             match self.append(sealed) {
                 Ok(Applied::Applied(_)) => {}
-                Ok(Applied::Superseded) => early_end = Some(PulledEnd::Misfit { after: self.applied.fold.head.seq }),
+                Ok(Applied::Superseded) => {
+                    early_end = Some(PullOutcome::BrokenChain { after: self.applied.fold.head.seq })
+                }
                 Err(StoreError::Apply(error @ ApplyError::Undecodable { .. })) => {
-                    early_end = Some(PulledEnd::Unsound { why: error.to_string() });
+                    early_end = Some(PullOutcome::Invalid { why: error.to_string() });
                 }
                 Err(error) => return Err(error),
             }
@@ -175,7 +177,7 @@ impl StateMachine {
         }
         self.seal_overfull().await?;
         let head = self.applied.fold.head.seq;
-        self.health.pulled((head.0 - start_seq.0) as usize);
+        self.health.record_pulled((head.0 - start_seq.0) as usize);
         self.pulled_upto = head;
         self.publish_fold();
         if let Some(early_end) = early_end {
@@ -186,10 +188,10 @@ impl StateMachine {
             entries: head.0.saturating_sub(snapshot_seq.0),
             bytes: self.health.bytes_since_snapshot(),
         };
-        if since_snapshot.is_due(snapshot_every, self.applied.fold.state.bytes()) {
-            self.build_in_background().await?;
+        if since_snapshot.is_due(snapshot_interval, self.applied.fold.state.bytes()) {
+            self.snapshot_in_background().await?;
         }
-        Ok(PulledEnd::At(head))
+        Ok(PullOutcome::AppliedUpTo(head))
     }
 
     fn builder(&self) -> SnapshotBuilder {
@@ -202,16 +204,16 @@ impl StateMachine {
         }
     }
 
-    pub(super) async fn build(&self) -> Result<(), StoreError> {
+    pub(super) async fn build_snapshot_now(&self) -> Result<(), StoreError> {
         self.builder().build().await.map(drop)
     }
 
     /// Writes a snapshot in the background, because a large one takes seconds. Only one runs at a time.
-    async fn build_in_background(&self) -> Result<(), StoreError> {
-        if self.platform.blocking == Blocking::Inline {
-            return self.build().await;
+    async fn snapshot_in_background(&self) -> Result<(), StoreError> {
+        if self.platform.blocking == BlockingMode::Inline {
+            return self.build_snapshot_now().await;
         }
-        let Ok(guard) = self.building.clone().try_lock_owned() else { return Ok(()) };
+        let Ok(guard) = self.snapshot_build_lock.clone().try_lock_owned() else { return Ok(()) };
         let builder = self.builder();
         tasks::spawn_job("raft-snapshot", async move {
             let _ = builder.build_or_exit().await;
@@ -225,9 +227,9 @@ impl StateMachine {
         if snapshot.manifest.head.seq <= self.applied.fold.head.seq {
             return Ok(());
         }
-        let snapshot = snapshot.at(self.applied.last_applied, self.applied.membership.clone());
+        let snapshot = snapshot.with_log_position(self.applied.last_applied, self.applied.membership.clone());
         let snapshots = self.snapshots.clone();
-        let installed = self.platform.on_disk(move || snapshots.install(snapshot)).await;
+        let installed = self.platform.run_disk_io(move || snapshots.install(snapshot)).await;
         match installed.ok_or(StoreError::ShuttingDown)? {
             Ok(applied) => {
                 *self.applied = applied;
@@ -252,9 +254,9 @@ impl StateMachine {
     async fn adopt_log_position(&mut self, snapshot: &SnapshotHandle) -> Result<(), StoreError> {
         self.applied.last_applied = snapshot.manifest.last_applied;
         self.applied.membership = snapshot.manifest.membership.clone();
-        self.build().await?;
+        self.build_snapshot_now().await?;
         let snapshots = self.snapshots.clone();
-        let cleared = self.platform.on_disk(move || snapshots.clear_incoming()).await;
+        let cleared = self.platform.run_disk_io(move || snapshots.clear_incoming()).await;
         Ok(cleared.ok_or(StoreError::ShuttingDown)??)
     }
 
@@ -266,12 +268,12 @@ impl StateMachine {
                 exit.fatal(&error);
             }
         };
-        match self.platform.disk.hangs() {
+        match self.platform.disk.pending_stall() {
             Some(_) => {
                 let platform = self.platform.clone();
-                drop(tokio::spawn(async move { platform.on_disk(seal).await }));
+                drop(tokio::spawn(async move { platform.run_disk_io(seal).await }));
             }
-            None if self.platform.blocking == Blocking::Inline => seal(),
+            None if self.platform.blocking == BlockingMode::Inline => seal(),
             None => drop(tokio::task::spawn_blocking(seal)),
         }
     }
@@ -286,7 +288,7 @@ impl StateMachine {
         if self.fold.borrow().head != self.applied.fold.head {
             let fold = Arc::new(self.applied.fold.clone());
             // The guest of a committed migration is paused until its target has acted on the change.
-            match self.applied.fold.state.migrations.iter().all(|(_, migration)| migration.is_moving()) {
+            match self.applied.fold.state.migrations.iter().all(|(_, migration)| migration.is_in_progress()) {
                 true => self.fold.send(fold),
                 false => self.fold.send_now(fold),
             }
@@ -349,7 +351,7 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
             };
         }
         let snapshots = self.snapshots.clone();
-        let installed = self.platform.on_disk(move || snapshots.install(snapshot)).await;
+        let installed = self.platform.run_disk_io(move || snapshots.install(snapshot)).await;
         match installed {
             None => Err(StoreError::ShuttingDown.into()),
             Some(Err(error)) => Err(self.fatal(error.into())),
@@ -366,7 +368,7 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let current = self.snapshots.current();
         // A puller's snapshot has no position in openraft's log.
-        Ok(current.filter(|snapshot| snapshot.manifest.last_applied.is_some()).map(SnapshotHandle::snapshot))
+        Ok(current.filter(|snapshot| snapshot.manifest.last_applied.is_some()).map(SnapshotHandle::into_snapshot))
     }
 }
 
@@ -374,6 +376,6 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<TypeConfig<R>> for SnapshotBuilder {
     type SnapshotData = SnapshotHandle;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        Ok(self.build_or_exit().await?.snapshot())
+        Ok(self.build_or_exit().await?.into_snapshot())
     }
 }

@@ -11,7 +11,9 @@ use statemachine::codec::{self, CodecError, HEADER_LEN, RecordKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{Channel, RequestRejection, TransportError};
-use common::causes::in_full;
+use common::causes::error_chain;
+
+const RECORD_LENGTH_OFFSET: usize = 4;
 
 /// The largest message body: the largest record minus the request header.
 pub const MAX_BODY: usize = codec::MAX_PAYLOAD - REQUEST_HEAD_BYTES;
@@ -39,7 +41,7 @@ impl RequestFrame {
 
     pub fn decode(payload: Bytes) -> Result<RequestFrame, CodecError> {
         let Some(head) = payload.first_chunk::<REQUEST_HEAD_BYTES>() else {
-            return Err(CodecError::Truncated { have: payload.len(), need: REQUEST_HEAD_BYTES });
+            return Err(CodecError::Truncated { actual_len: payload.len(), expected_len: REQUEST_HEAD_BYTES });
         };
         let number = u16::from_le_bytes([head[0], head[1]]);
         let kind = u16::from_le_bytes([head[2], head[3]]);
@@ -65,13 +67,15 @@ pub fn decode_response(host: HostId, payload: Bytes) -> Result<Bytes, TransportE
     match payload.first() {
         Some(&STATUS_SERVED) => Ok(payload.slice(1..)),
         Some(&STATUS_REJECTED) => {
-            Err(TransportError::Refused { host, why: String::from_utf8_lossy(&payload[1..]).into_owned() })
+            Err(TransportError::Rejected { host, why: String::from_utf8_lossy(&payload[1..]).into_owned() })
         }
         Some(status) => {
             let source = CodecError::BadValue(format!("response status {status} is unknown to this build"));
             Err(TransportError::BadRecord { host, source })
         }
-        None => Err(TransportError::BadRecord { host, source: CodecError::Truncated { have: 0, need: 1 } }),
+        None => {
+            Err(TransportError::BadRecord { host, source: CodecError::Truncated { actual_len: 0, expected_len: 1 } })
+        }
     }
 }
 
@@ -85,8 +89,8 @@ pub async fn write_record<W: AsyncWrite + Unpin>(
     if payload.len() > codec::MAX_PAYLOAD {
         return Err(TransportError::TooLong { len: payload.len(), limit: codec::MAX_PAYLOAD });
     }
-    let record = codec::seal(kind, payload);
-    stream.write_all(&record).await.map_err(|error| TransportError::Closed { host, why: in_full(&error) })
+    let record = codec::frame_record(kind, payload);
+    stream.write_all(&record).await.map_err(|error| TransportError::Closed { host, why: error_chain(&error) })
 }
 
 /// Reads one record's payload. `None` at a clean end between records.
@@ -95,7 +99,7 @@ pub async fn read_record<R: AsyncRead + Unpin>(
     stream: &mut R,
     kind: RecordKind,
 ) -> Result<Option<Bytes>, TransportError> {
-    let closed_error = |error: std::io::Error| TransportError::Closed { host, why: in_full(&error) };
+    let closed_error = |error: std::io::Error| TransportError::Closed { host, why: error_chain(&error) };
     let bad_record = |source| TransportError::BadRecord { host, source };
     let mut header = [0; HEADER_LEN];
     let first_read_bytes = stream.read(&mut header).await.map_err(closed_error)?;
@@ -103,7 +107,7 @@ pub async fn read_record<R: AsyncRead + Unpin>(
         return Ok(None);
     }
     stream.read_exact(&mut header[first_read_bytes..]).await.map_err(closed_error)?;
-    let len = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    let len = u32::from_le_bytes(std::array::from_fn(|index| header[RECORD_LENGTH_OFFSET + index])) as usize;
     // Check the untrusted length before allocating.
     if len > codec::MAX_PAYLOAD {
         return Err(bad_record(CodecError::TooLong { len, limit: codec::MAX_PAYLOAD }));
@@ -112,7 +116,7 @@ pub async fn read_record<R: AsyncRead + Unpin>(
     record.extend_from_slice(&header);
     record.resize(HEADER_LEN + len, 0);
     stream.read_exact(&mut record[HEADER_LEN..]).await.map_err(closed_error)?;
-    codec::open(kind, &record, codec::MAX_PAYLOAD).map_err(bad_record)?;
+    codec::unframe_record(kind, &record, codec::MAX_PAYLOAD).map_err(bad_record)?;
     Ok(Some(Bytes::from(record).slice(HEADER_LEN..)))
 }
 
@@ -140,12 +144,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_corrupt_or_oversized_record_is_rejected() {
-        let mut damaged = codec::seal(RecordKind::RaftAppend, b"payload");
+        let mut damaged = codec::frame_record(RecordKind::RaftAppend, b"payload");
         damaged[HEADER_LEN] ^= 1;
         let error = read_record(HOST, &mut damaged.as_slice(), RecordKind::RaftAppend).await.unwrap_err();
         assert_eq!(error, TransportError::BadRecord { host: HOST, source: CodecError::BadChecksum });
 
-        let mut oversized = codec::seal(RecordKind::RaftAppend, b"payload");
+        let mut oversized = codec::frame_record(RecordKind::RaftAppend, b"payload");
         oversized[4..8].copy_from_slice(&u32::MAX.to_le_bytes());
         let error = read_record(HOST, &mut oversized.as_slice(), RecordKind::RaftAppend).await.unwrap_err();
         assert!(matches!(error, TransportError::BadRecord { source: CodecError::TooLong { .. }, .. }));
@@ -161,7 +165,7 @@ mod tests {
         assert_eq!(decode_response(HOST, served.into()).unwrap(), "yes");
         let rejected = encode_response(&Err(RequestRejection::new("removed")));
         let error = decode_response(HOST, rejected.into()).unwrap_err();
-        assert_eq!(error, TransportError::Refused { host: HOST, why: "removed".into() });
+        assert_eq!(error, TransportError::Rejected { host: HOST, why: "removed".into() });
         assert!(decode_response(HOST, Bytes::new()).is_err());
     }
 }

@@ -20,13 +20,13 @@ const STREAM_CAPACITY: usize = 64;
 
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
-    wires: Arc<Mutex<MemoryNetworkState>>,
+    state: Arc<Mutex<MemoryNetworkState>>,
 }
 
 #[derive(Default)]
 struct MemoryNetworkState {
     handlers: BTreeMap<HostId, Arc<dyn Handler>>,
-    cut: BTreeSet<(HostId, HostId)>,
+    cut_links: BTreeSet<(HostId, HostId)>,
     delay: Duration,
 }
 
@@ -37,47 +37,47 @@ impl MemoryNetwork {
 
     /// The transport of one host.
     pub fn transport(&self, host: HostId) -> Arc<MemoryTransport> {
-        Arc::new(MemoryTransport { host, switchboard: self.clone() })
+        Arc::new(MemoryTransport { host, network: self.clone() })
     }
 
     /// Drops everything that `from` sends to `to`, and breaks the streams on that link.
-    pub fn cut(&self, from: HostId, to: HostId) {
-        self.wires().cut.insert((from, to));
+    pub fn cut_link(&self, from: HostId, to: HostId) {
+        self.state().cut_links.insert((from, to));
     }
 
     /// Cuts all links of `host` in both directions.
     pub fn isolate(&self, host: HostId) {
-        let others: Vec<HostId> = self.wires().handlers.keys().copied().filter(|other| *other != host).collect();
+        let others: Vec<HostId> = self.state().handlers.keys().copied().filter(|other| *other != host).collect();
         for other in others {
-            self.cut(host, other);
-            self.cut(other, host);
+            self.cut_link(host, other);
+            self.cut_link(other, host);
         }
     }
 
     /// All links work again.
     pub fn heal(&self) {
-        self.wires().cut.clear();
+        self.state().cut_links.clear();
     }
 
     /// Every message takes this long, one way.
     pub fn set_delay(&self, delay: Duration) {
-        self.wires().delay = delay;
+        self.state().delay = delay;
     }
 
-    fn wires(&self) -> MutexGuard<'_, MemoryNetworkState> {
-        self.wires.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, MemoryNetworkState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_cut(&self, from: HostId, to: HostId) -> bool {
-        self.wires().cut.contains(&(from, to))
+        self.state().cut_links.contains(&(from, to))
     }
 
     fn delay(&self) -> Duration {
-        self.wires().delay
+        self.state().delay
     }
 
     fn handler(&self, host: HostId) -> Option<Arc<dyn Handler>> {
-        self.wires().handlers.get(&host).cloned()
+        self.state().handlers.get(&host).cloned()
     }
 
     async fn simulate_latency(&self) {
@@ -97,7 +97,7 @@ impl MemoryNetwork {
             .handler(to)
             .ok_or_else(|| TransportError::Unreachable { host: to, why: "it is not running".to_owned() })?;
         if !handler.admits(from) {
-            return Err(TransportError::Refused { host: to, why: format!("host {from} was removed from this site") });
+            return Err(TransportError::Rejected { host: to, why: format!("host {from} was removed from this site") });
         }
         Ok(handler)
     }
@@ -112,37 +112,37 @@ impl MemoryNetwork {
         if self.is_cut(to, from) {
             return std::future::pending().await;
         }
-        response.map_err(|rejection| TransportError::Refused { host: to, why: rejection.why })
+        response.map_err(|rejection| TransportError::Rejected { host: to, why: rejection.why })
     }
 
-    async fn join(self, from: HostId, to: HostId, channel: Channel) -> Result<PeerStream, TransportError> {
+    async fn open_stream(self, from: HostId, to: HostId, channel: Channel) -> Result<PeerStream, TransportError> {
         let handler = self.reach_handler(from, to).await?;
-        let (client_sink, server_source) = self.wire(from, to);
-        let (server_sink, client_source) = self.wire(to, from);
+        let (client_sink, server_source) = self.create_channel(from, to);
+        let (server_sink, client_source) = self.create_channel(to, from);
         let server_stream = PeerStream { sink: Box::new(server_sink), source: Box::new(server_source) };
         tokio::spawn(handler.stream(from, channel, server_stream));
         Ok(PeerStream { sink: Box::new(client_sink), source: Box::new(client_source) })
     }
 
-    fn wire(&self, from: HostId, to: HostId) -> (WireSink, WireSource) {
+    fn create_channel(&self, from: HostId, to: HostId) -> (MemorySink, MemorySource) {
         let (sender, receiver) = mpsc::channel(STREAM_CAPACITY);
-        (WireSink { to, sender }, WireSource { from, to, receiver, switchboard: self.clone() })
+        (MemorySink { to, sender }, MemorySource { from, to, receiver, network: self.clone() })
     }
 }
 
-struct WireSink {
+struct MemorySink {
     to: HostId,
     sender: mpsc::Sender<(tokio::time::Instant, Bytes)>,
 }
 
-struct WireSource {
+struct MemorySource {
     from: HostId,
     to: HostId,
     receiver: mpsc::Receiver<(tokio::time::Instant, Bytes)>,
-    switchboard: MemoryNetwork,
+    network: MemoryNetwork,
 }
 
-impl RecordSink for WireSink {
+impl RecordSink for MemorySink {
     fn send(&mut self, payload: Bytes) -> BoxFuture<'_, Result<(), TransportError>> {
         async move {
             let sent = self.sender.send((tokio::time::Instant::now(), payload)).await;
@@ -152,17 +152,17 @@ impl RecordSink for WireSink {
     }
 }
 
-impl RecordSource for WireSource {
+impl RecordSource for MemorySource {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
         async move {
             let Some((sent_at, payload)) = self.receiver.recv().await else {
                 return Ok(None);
             };
-            let delay = self.switchboard.delay();
+            let delay = self.network.delay();
             if !delay.is_zero() {
                 tokio::time::sleep_until(sent_at + delay).await;
             }
-            if self.switchboard.is_cut(self.from, self.to) {
+            if self.network.is_cut(self.from, self.to) {
                 let why = "its link was cut".to_owned();
                 return Err(TransportError::Closed { host: self.from, why });
             }
@@ -175,11 +175,11 @@ impl RecordSource for WireSource {
 /// One host's end of a [`MemoryNetwork`].
 pub struct MemoryTransport {
     host: HostId,
-    switchboard: MemoryNetwork,
+    network: MemoryNetwork,
 }
 
 impl Transport for MemoryTransport {
-    fn local(&self) -> HostId {
+    fn local_host(&self) -> HostId {
         self.host
     }
 
@@ -190,7 +190,7 @@ impl Transport for MemoryTransport {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let request = self.switchboard.clone().request(self.host, to.host, channel, body);
+        let request = self.network.clone().request(self.host, to.host, channel, body);
         async move {
             tokio::time::timeout(timeout, request).await.unwrap_or(Err(TransportError::timeout(to.host, timeout)))
         }
@@ -203,23 +203,23 @@ impl Transport for MemoryTransport {
         channel: Channel,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<PeerStream, TransportError>> {
-        let opening = self.switchboard.clone().join(self.host, to.host, channel);
+        let opening = self.network.clone().open_stream(self.host, to.host, channel);
         async move { tokio::time::timeout(timeout, opening).await.unwrap_or(Err(TransportError::timeout(to.host, timeout))) }
             .boxed()
     }
 
     fn serve(&self, handler: Arc<dyn Handler>) {
-        self.switchboard.wires().handlers.insert(self.host, handler);
+        self.network.state().handlers.insert(self.host, handler);
     }
 
     fn round_trip(&self, _host: HostId) -> Option<Duration> {
-        Some(self.switchboard.delay() * 2)
+        Some(self.network.delay() * 2)
     }
 
     fn shutdown(&self) -> BoxFuture<'static, ()> {
-        let (network, host) = (self.switchboard.clone(), self.host);
+        let (network, host) = (self.network.clone(), self.host);
         async move {
-            network.wires().handlers.remove(&host);
+            network.state().handlers.remove(&host);
         }
         .boxed()
     }

@@ -119,7 +119,7 @@ pub enum TransportError {
     #[error("host {host} did not respond within {after_ms} ms")]
     Timeout { host: HostId, after_ms: u64 },
     #[error("host {host} rejected the request: {why}")]
-    Refused { host: HostId, why: String },
+    Rejected { host: HostId, why: String },
     #[error("the stream with host {host} ended: {why}")]
     Closed { host: HostId, why: String },
     #[error("host {host} sent a corrupt record: {source}")]
@@ -134,7 +134,7 @@ impl TransportError {
     }
 }
 
-/// Why a handler rejects a request. The caller sees it as [`TransportError::Refused`].
+/// Why a handler rejects a request. The caller sees it as [`TransportError::Rejected`].
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("{why}")]
 pub struct RequestRejection {
@@ -142,14 +142,14 @@ pub struct RequestRejection {
 }
 
 impl RequestRejection {
-    pub fn new(why: impl ToString) -> RequestRejection {
-        RequestRejection { why: why.to_string() }
+    pub fn new(reason: impl ToString) -> RequestRejection {
+        RequestRejection { why: reason.to_string() }
     }
 }
 
 /// Sends messages to other hosts. Never retries, because only the caller knows what is idempotent.
 pub trait Transport: Send + Sync + 'static {
-    fn local(&self) -> HostId;
+    fn local_host(&self) -> HostId;
 
     /// Sends one request and waits for its response. `timeout` includes connecting.
     fn call(

@@ -13,7 +13,7 @@ use crate::scope::ReportScope;
 
 impl Database {
     /// Reports each backup, restore drill, failover and maintenance of a repository that ended in the period, oldest first.
-    pub(crate) async fn backups_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
+    pub(crate) async fn backups_report(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
         let sql = "SELECT at_ms, kind, data, entities, seq FROM event WHERE at_ms >= $1 AND at_ms < $2 \
                      AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \
                      'DrillFailed', 'VmFailedOver', 'SiteRestored', 'ObjectBackupCompleted', 'ObjectBackupFailed') \
@@ -87,7 +87,7 @@ mod tests {
                 ordered_ms: 0,
                 duration_ms: 12_340,
                 failure,
-                screenshot: None,
+                screenshot_host: None,
             };
             let row = row(0, kind, &json!(DrillPassed { vm, result }), &[(vm.to_string(), "web".to_owned())].into());
             assert_eq!(json!(row[1..]), json!(["vault", "web", outcome, "3f9c", null, null, detail]));

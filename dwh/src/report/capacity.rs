@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, query_as};
 
 use super::storage::{DOMAINS_SQL, Domain};
 use super::usage::usage_subquery_with;
-use super::{Period, Report, bars};
+use super::{Period, Report, sparkline};
 use crate::database::Database;
 use crate::scope::ReportScope;
 use crate::table::from_columns;
@@ -70,8 +70,9 @@ impl Database {
             .map(|host| {
                 let capacity = format!("{} threads, {} MiB", host.cpu_threads, host.memory_mib);
                 let guests = format!("{:.1} VMs, at most {} vCPUs", host.vms.unwrap_or(0.0), host.vcpus.unwrap_or(0.0));
-                let bar =
-                    bars(&[host.cpu, host.cpu_max, host.memory, host.memory_max].map(|it| it.map(|it| it / 100.0)));
+                let bar = sparkline(
+                    &[host.cpu, host.cpu_max, host.memory, host.memory_max].map(|it| it.map(|it| it / 100.0)),
+                );
                 vec![
                     json!(host.name),
                     json!(capacity),
@@ -87,13 +88,13 @@ impl Database {
             .collect();
         let domains: Vec<Domain> =
             query_as(DOMAINS_SQL).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
-        rows.extend(domains.iter().map(|domain| domain.row(period)));
+        rows.extend(domains.iter().map(|domain| domain.capacity_row(period)));
         for directory_samples in storage.chunk_by(|one, other| one.name == other.name) {
             let (Some(first), Some(last)) = (directory_samples.first(), directory_samples.last()) else { continue };
             // `h1:host/1/storage//srv` is `h1:/srv`.
             let (host, name) = last.name.split_once(':').unwrap_or(("", &last.name));
             let directory = name.split_once("/storage/").map_or(name, |(_, directory)| directory);
-            if domains.iter().any(|domain| domain.covers(directory)) {
+            if domains.iter().any(|domain| domain.overlaps_directory(directory)) {
                 continue;
             }
             let total_mib = (last.used_mib + last.available_mib).max(1) as f64;
@@ -110,7 +111,7 @@ impl Database {
                 Value::Null,
                 Value::Null,
                 Value::Null,
-                json!(bars(&[Some(used_fraction)])),
+                json!(sparkline(&[Some(used_fraction)])),
                 json!(full_in_days.map(|days| days.min(MAX_FORECAST_DAYS))),
             ]);
         }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sqlx::{AssertSqlSafe, query_as};
 use statemachine::state::{PoolKey, TemplateKey};
 
-use super::sentences::Sentences;
+use super::sentences::EventDescriptions;
 use super::{Period, Report};
 use crate::database::Database;
 use crate::scope::ReportScope;
@@ -47,8 +47,8 @@ fn scope_name(kind: &str, data: &str) -> Option<(String, String)> {
     let data: Value = serde_json::from_str(data).ok()?;
     let name = data["name"].as_str().or_else(|| data["definition"]["name"].as_str())?;
     let key = match kind.starts_with("Pool") {
-        true => format!("pool/{}", PoolKey::of(name).0),
-        false => format!("template/{}", TemplateKey::of(name).0),
+        true => format!("pool/{}", PoolKey::from_name(name).0),
+        false => format!("template/{}", TemplateKey::from_name(name).0),
     };
     Some((key, name.to_owned()))
 }
@@ -56,10 +56,10 @@ fn scope_name(kind: &str, data: &str) -> Option<(String, String)> {
 impl Database {
     /// Reports the changes made by users, oldest first.
     pub async fn report_changes(&self, period: Period) -> anyhow::Result<Report> {
-        Ok(self.changes_in(&ReportScope::default(), period).await?.0)
+        Ok(self.changes_report(&ReportScope::default(), period).await?.0)
     }
 
-    pub(crate) async fn changes_in(
+    pub(crate) async fn changes_report(
         &self,
         scope: &ReportScope,
         period: Period,
@@ -93,9 +93,10 @@ impl Database {
         .take(scope.row_limit())
         .try_collect()
         .await?;
-        let mut sentences: Sentences = events.iter().map(|event| ((event.seq, event.position), None)).collect();
-        self.describe(scope, &mut sentences).await?;
-        let counts = series::changes(events.iter().map(|event| event.at_ms), period);
+        let mut descriptions: EventDescriptions =
+            events.iter().map(|event| ((event.seq, event.position), None)).collect();
+        self.describe_events(scope, &mut descriptions).await?;
+        let counts = series::change_count_series(events.iter().map(|event| event.at_ms), period);
         let names_sql = "SELECT 'host/' || host_id AS id, name FROM v1_host_names \
                      UNION ALL SELECT 'project/' || project_id, name FROM v1_projects WHERE to_ms IS NULL";
         let names: Vec<(String, String)> = query_as(names_sql).fetch_all(self.pool()).await?;
@@ -111,7 +112,7 @@ impl Database {
             (Some(display_name), Some((kind, _))) => format!("{kind} {display_name}"),
             _ => entity.replace('/', " "),
         };
-        let rows = events.into_iter().zip(sentences.into_values()).map(|(event, sentence)| {
+        let rows = events.into_iter().zip(descriptions.into_values()).map(|(event, description)| {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
             let mut entities = crate::entity_list::split(&event.entities);
             entities.retain(|entity| scope.has_entity(entity, event.seq));
@@ -124,7 +125,7 @@ impl Database {
                 json!(subjects),
                 json!(event.address),
                 json!(detail),
-                json!(sentence),
+                json!(description),
             ]
         });
         let titles = vec!["at", "who", "what", "about", "address", "detail", "description"];
@@ -148,8 +149,8 @@ mod tests {
             change_detail("RoleRevoked", &data.to_string(), &names).unwrap()
         };
         use statemachine::state::Scope::{Pool, Site, Template};
-        assert_eq!(detail(Template(TemplateKey::of("base"))), "user ann@local, role admin on template base");
-        assert_eq!(detail(Pool(PoolKey::of("lab"))), "user ann@local, role admin on pool lab");
+        assert_eq!(detail(Template(TemplateKey::from_name("base"))), "user ann@local, role admin on template base");
+        assert_eq!(detail(Pool(PoolKey::from_name("lab"))), "user ann@local, role admin on pool lab");
         assert_eq!(detail(Site), "user ann@local, role admin");
     }
 }

@@ -84,7 +84,7 @@ impl Database {
         let mut rows = query_as::<_, EventRow>(sql).bind(until_ms).fetch(self.pool());
         let mut tracker = FailureTracker::default();
         while let Some(row) = rows.try_next().await? {
-            tracker.apply(&row.view()?.event()?, row.seq, row.at_ms);
+            tracker.apply(&row.to_view()?.event()?, row.seq, row.at_ms);
         }
         Ok(tracker.ends)
     }

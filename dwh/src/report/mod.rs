@@ -13,13 +13,13 @@ mod usage;
 pub mod worker;
 
 use hostd_api::report::csv;
-pub use hostd_api::report::text;
+pub use hostd_api::report::format_cell;
 use serde_json::{Map, Value};
 
 pub(crate) use self::uptime::{Availability, StatusPeriod, needs_confirmation};
-pub(crate) use self::usage::measured;
+pub(crate) use self::usage::usage_subquery;
 
-const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const SPARKLINE_CHARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// A time range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,14 +46,14 @@ impl Report {
 
     pub fn csv(&self) -> String {
         let titles: Vec<String> = self.titles.iter().map(|title| (*title).to_owned()).collect();
-        csv(std::iter::once(titles).chain(self.rows.iter().map(|row| row.iter().map(text).collect())))
+        csv(std::iter::once(titles).chain(self.rows.iter().map(|row| row.iter().map(format_cell).collect())))
     }
 }
 
 /// Renders fractions from 0 to 1 as a sparkline.
-fn bars(fractions: &[Option<f64>]) -> String {
+fn sparkline(fractions: &[Option<f64>]) -> String {
     let bar = |fraction: &Option<f64>| {
-        fraction.map_or('·', |fraction| BARS[(fraction.clamp(0.0, 1.0) * 8.0).round() as usize])
+        fraction.map_or('·', |fraction| SPARKLINE_CHARS[(fraction.clamp(0.0, 1.0) * 8.0).round() as usize])
     };
     fractions.iter().map(bar).collect()
 }

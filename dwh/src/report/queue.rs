@@ -53,7 +53,7 @@ impl ReportQueue {
             Problem::new(Code::Busy, "the data warehouse is running other reports").action("try again in a moment")
         })?;
         let output = async {
-            let stdin = program::input(&serde_json::to_vec(request)?)?;
+            let stdin = program::stdin_from_bytes(&serde_json::to_vec(request)?)?;
             program::run_async(&mut worker, stdin, time_limit.saturating_sub(started.elapsed())).await
         };
         let output: io::Result<std::process::Output> = output.await;

@@ -3,7 +3,7 @@
 use hostd_api::report::{ReportKind, ReportRequest, ReportView};
 use jiff::Timestamp;
 
-use super::uptime::uptime;
+use super::uptime::uptime_report;
 use super::{Period, Report};
 use crate::database::Database;
 use crate::scope::ReportScope;
@@ -19,7 +19,7 @@ impl Database {
         let (Report { titles, rows }, series) = match kind {
             ReportKind::Uptime | ReportKind::Hosts => {
                 let statuses = self.status_periods(kind == ReportKind::Hosts, period, scope).await?;
-                (uptime(&statuses, period), vec![series::uptime(&statuses, period)])
+                (uptime_report(&statuses, period), vec![series::uptime_series(&statuses, period)])
             }
             ReportKind::Capacity => {
                 let series = [self.load_series("host", period, scope).await?, self.storage_series(period).await?];
@@ -28,11 +28,13 @@ impl Database {
             ReportKind::Storage => (self.report_storage(period).await?, self.storage_series(period).await?),
             ReportKind::Usage | ReportKind::Top => {
                 let count = if kind == ReportKind::Top { request.count } else { u32::MAX };
-                (self.usage_in(scope, period, count).await?, self.load_series("vm", period, scope).await?)
+                (self.usage_report(scope, period, count).await?, self.load_series("vm", period, scope).await?)
             }
-            ReportKind::Changes => self.changes_in(scope, period).await.map(|(table, counts)| (table, vec![counts]))?,
-            ReportKind::Backups => (self.backups_in(scope, period).await?, Vec::new()),
-            ReportKind::Projects => (self.projects_in(scope, period).await?, Vec::new()),
+            ReportKind::Changes => {
+                self.changes_report(scope, period).await.map(|(table, counts)| (table, vec![counts]))?
+            }
+            ReportKind::Backups => (self.backups_report(scope, period).await?, Vec::new()),
+            ReportKind::Projects => (self.projects_report(scope, period).await?, Vec::new()),
         };
         let columns: Vec<String> = titles.into_iter().map(str::to_owned).collect();
         let rows = rows.into_iter().map(|row| columns.iter().cloned().zip(row).collect()).collect();

@@ -12,7 +12,7 @@ use statemachine::{Seq, State};
 
 use super::changes::BY_USER_SQL;
 use crate::database::Database;
-use crate::history::signed;
+use crate::history::saturating_i64;
 use crate::rows::EventRow;
 use crate::scope::ReportScope;
 
@@ -23,12 +23,17 @@ const NAMING_EVENTS_SQL: &str = "(kind NOT LIKE 'Volume%' AND (kind LIKE '%Defin
      'TokenAssigned')))";
 
 /// By the seq and the position of the event.
-pub(super) type Sentences = BTreeMap<(i64, i64), Option<String>>;
+pub(super) type EventDescriptions = BTreeMap<(i64, i64), Option<String>>;
 
 impl Database {
     /// Fills in the sentence of each key, which must be an event of a user, in one pass over the events.
-    pub(super) async fn describe(&self, scope: &ReportScope, sentences: &mut Sentences) -> anyhow::Result<()> {
-        let (Some(&(first_seq, _)), Some(&(last_seq, _))) = (sentences.keys().next(), sentences.keys().next_back())
+    pub(super) async fn describe_events(
+        &self,
+        scope: &ReportScope,
+        descriptions: &mut EventDescriptions,
+    ) -> anyhow::Result<()> {
+        let (Some(&(first_seq, _)), Some(&(last_seq, _))) =
+            (descriptions.keys().next(), descriptions.keys().next_back())
         else {
             return Ok(());
         };
@@ -42,17 +47,17 @@ impl Database {
         loop {
             let row = rows.try_next().await?;
             // A sentence can need a name from a later event of its batch.
-            if row.as_ref().map(|row| row.seq) != batch.last().map(|event| signed(event.seq.0)) {
+            if row.as_ref().map(|row| row.seq) != batch.last().map(|event| saturating_i64(event.seq.0)) {
                 for event in std::mem::take(&mut batch) {
-                    let key = (signed(event.seq.0), i64::from(event.position));
-                    sentences.entry(key).and_modify(|it| *it = sentence(event, &names, scope));
+                    let key = (saturating_i64(event.seq.0), i64::from(event.position));
+                    descriptions.entry(key).and_modify(|it| *it = describe_event(event, &names, scope));
                 }
             }
             let Some(row) = row else { return Ok(()) };
             while let Some((base,)) = bases.pop_if(|base| base.0 < row.seq) {
                 names = self.names_after_gap(base).await?;
             }
-            let event = row.view()?;
+            let event = row.to_view()?;
             names.record(&event);
             batch.push(event);
         }
@@ -67,7 +72,7 @@ impl Database {
 }
 
 /// `None` if the sentence would name another tenant or one of its objects.
-fn sentence(mut event: EventView, names: &NameHistory, scope: &ReportScope) -> Option<String> {
+fn describe_event(mut event: EventView, names: &NameHistory, scope: &ReportScope) -> Option<String> {
     if event.kind == "OwnerChanged" && event.data["to"].as_i64().is_some_and(|to| !scope.has_project(to)) {
         // For the former owner, a move is a removal.
         event.data["to"] = Value::Null;
@@ -75,7 +80,7 @@ fn sentence(mut event: EventView, names: &NameHistory, scope: &ReportScope) -> O
     let EventDescription { text, parts, .. } = EventDescription::of(&event, names);
     let is_foreign = |entity: &str| {
         matches!(entity.split_once('/'), Some(("vm" | "disk" | "project", _)))
-            && !scope.has_entity(entity, signed(event.seq.0))
+            && !scope.has_entity(entity, saturating_i64(event.seq.0))
     };
     (!parts.iter().filter_map(|part| part.entity.as_deref()).any(is_foreign)).then_some(text)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sqlx::query_as;
 
-use super::{Period, Report, bars};
+use super::{Period, Report, sparkline};
 use crate::database::Database;
 use crate::table::from_columns;
 use crate::tally::DAY_MS;
@@ -41,20 +41,20 @@ pub(super) const DOMAINS_SQL: &str = "SELECT d.name, d.storage_type, d.location,
 
 impl Domain {
     /// Whether this directory, which hosts sample, is on the domain's file system.
-    pub(super) fn covers(&self, directory: &str) -> bool {
+    pub(super) fn overlaps_directory(&self, directory: &str) -> bool {
         self.storage_type == "shared"
             && (Path::new(directory).starts_with(&self.location) || Path::new(&self.location).starts_with(directory))
     }
 
     /// The growth of the used space in MiB, and the days over which it was observed.
-    fn growth(&self, period: Period) -> Option<(f64, f64)> {
+    fn growth_mib_and_days(&self, period: Period) -> Option<(f64, f64)> {
         let days = (period.to_ms - self.first_ms?.max(period.from_ms)) as f64 / DAY_MS as f64;
         let growth_mib = (self.first_available_mib? - self.available_mib?) as f64;
         (days > 0.0).then_some((growth_mib, days))
     }
 
     fn full_in_days(&self, period: Period) -> Option<f64> {
-        let ((growth_mib, days), available_mib) = (self.growth(period)?, self.available_mib? as f64);
+        let ((growth_mib, days), available_mib) = (self.growth_mib_and_days(period)?, self.available_mib? as f64);
         (growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(MAX_FORECAST_DAYS))
     }
 
@@ -67,14 +67,14 @@ impl Domain {
             json!(self.total_mib.map(|mib| mib << 20)),
             json!(total_and_available.map(|(total, available)| (total - available) << 20)),
             json!(total_and_available.map(|(total, available)| 100.0 * (total - available) as f64 / total as f64)),
-            json!(self.growth(period).map(|(mib, days)| (mib * 1_048_576.0 / days) as i64)),
+            json!(self.growth_mib_and_days(period).map(|(mib, days)| (mib * 1_048_576.0 / days) as i64)),
             json!(self.full_in_days(period)),
             json!(self.disks),
         ]
     }
 
     /// Its row in `report capacity`.
-    pub(super) fn row(&self, period: Period) -> Vec<Value> {
+    pub(super) fn capacity_row(&self, period: Period) -> Vec<Value> {
         let total_and_available = self.total_mib.zip(self.available_mib);
         let used_fraction = total_and_available.map(|(total, available)| (total - available) as f64 / total as f64);
         vec![
@@ -85,7 +85,7 @@ impl Domain {
             Value::Null,
             Value::Null,
             Value::Null,
-            json!(bars(&[used_fraction])),
+            json!(sparkline(&[used_fraction])),
             json!(self.full_in_days(period)),
             json!(self.storage_type),
             json!(self.disks),

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use sqlx::query_as;
 
 use super::failures::FailureEnds;
-use super::{Period, Report, bars};
+use super::{Period, Report, sparkline};
 use crate::database::Database;
 use crate::follow::now_ms;
 use crate::scope::ReportScope;
 use crate::table::from_columns;
-use crate::unobserved::Unobserved;
+use crate::unobserved::UnobservedPeriods;
 
 const TIMELINE_BUCKETS: usize = 24;
 /// Replaces a status where the samples do not confirm it.
@@ -73,7 +73,7 @@ impl LoggedStatus {
     }
 
     /// Splits a status that counts as uptime into its confirmed and unconfirmed parts, some of which may be empty.
-    fn split_at_unobserved(&self, unobserved: &Unobserved) -> Vec<StatusPeriod> {
+    fn split_at_unobserved(&self, unobserved: &UnobservedPeriods) -> Vec<StatusPeriod> {
         let make_period = |status: &str, from_ms, to_ms| StatusPeriod {
             name: self.name.clone(),
             status: status.to_owned(),
@@ -104,7 +104,7 @@ pub(crate) enum Availability {
 
 impl Availability {
     /// `None` once the VM or host has been removed.
-    pub(crate) fn of_status(status: &str) -> Option<Availability> {
+    pub(crate) fn from_status(status: &str) -> Option<Availability> {
         match status {
             "Up" | "PoweringDown" | "MigratingFrom" | MIGRATING_TO | "SavingState" | "PreparingForMaintenance" => {
                 Some(Availability::Up)
@@ -119,7 +119,7 @@ impl Availability {
 
 /// Whether a report or one of the views counts this status of the log as uptime.
 pub(crate) fn needs_confirmation(status: &str) -> bool {
-    Availability::of_status(status) == Some(Availability::Up)
+    Availability::from_status(status) == Some(Availability::Up)
         || matches!(status, "PoweringUp" | "RestoringState" | "Initializing")
 }
 
@@ -139,7 +139,7 @@ struct GracePeriod {
 
 impl GracePeriod {
     /// `None` for a restart after a failure, which is part of the outage.
-    fn of_start(previous_status: Option<&str>, start_ms: i64) -> Option<GracePeriod> {
+    fn for_start(previous_status: Option<&str>, start_ms: i64) -> Option<GracePeriod> {
         let reported_status = match previous_status {
             None | Some("Removed") => STARTING,
             Some(status) if is_stopped(status) => STARTING,
@@ -160,7 +160,7 @@ fn apply_grace_periods(statuses: Vec<StatusPeriod>) -> Vec<StatusPeriod> {
         if !is_starting(&current.status) {
             grace = None;
         } else if !previous_status.is_some_and(is_starting) {
-            grace = GracePeriod::of_start(previous_status, current.from_ms);
+            grace = GracePeriod::for_start(previous_status, current.from_ms);
         }
         if let Some(grace) = grace.filter(|grace| current.from_ms < grace.until_ms) {
             let to_ms = current.to_ms.unwrap_or(i64::MAX).min(grace.until_ms);
@@ -237,16 +237,16 @@ impl UptimeTotals {
             json!(self.outages),
             json!(self.longest_outage_ms as f64 / 1000.0),
             json!(self.planned_down_ms / 1000),
-            json!(bars(&timeline)),
+            json!(sparkline(&timeline)),
             json!(self.unknown_ms as f64 / 1000.0),
         ]
     }
 }
 
-pub(crate) fn uptime(statuses: &[StatusPeriod], period: Period) -> Report {
+pub(crate) fn uptime_report(statuses: &[StatusPeriod], period: Period) -> Report {
     let mut totals_by_name: BTreeMap<&str, UptimeTotals> = BTreeMap::new();
     for status in statuses {
-        let Some(availability) = Availability::of_status(&status.status) else { continue };
+        let Some(availability) = Availability::from_status(&status.status) else { continue };
         let from_ms = status.from_ms.max(period.from_ms);
         let to_ms = status.to_ms.unwrap_or(i64::MAX).min(period.to_ms);
         if from_ms < to_ms {
@@ -262,7 +262,7 @@ pub(crate) fn uptime(statuses: &[StatusPeriod], period: Period) -> Report {
 
 impl Database {
     pub async fn report_uptime(&self, is_for_hosts: bool, period: Period) -> anyhow::Result<Report> {
-        Ok(uptime(&self.status_periods(is_for_hosts, period, &ReportScope::default()).await?, period))
+        Ok(uptime_report(&self.status_periods(is_for_hosts, period, &ReportScope::default()).await?, period))
     }
 
     pub(crate) async fn status_periods(
@@ -293,7 +293,7 @@ impl Database {
             logged = logged.iter().flat_map(|status| status.owned_parts(scope, &names)).collect();
             logged.sort_by(|a, b| (&a.name, a.from_ms, a.to_ms).cmp(&(&b.name, b.from_ms, b.to_ms)));
         }
-        let unobserved = self.unobserved(period, now_ms()).await?;
+        let unobserved = self.unobserved_periods(period, now_ms()).await?;
         Ok(apply_grace_periods(logged.iter().flat_map(|status| status.split_at_unobserved(&unobserved)).collect()))
     }
 }
@@ -317,7 +317,7 @@ mod tests {
             status("Down", 200_000, Some(280_000)),
             status("Up", 280_000, None),
         ];
-        let report = uptime(&statuses, Period { from_ms: 20_000, to_ms: 300_000 });
+        let report = uptime_report(&statuses, Period { from_ms: 20_000, to_ms: 300_000 });
         assert_eq!(report.rows.len(), 1);
         let row = report.json()[0].clone();
         assert_eq!((&row["up_s"], &row["missing_s"], &row["resting_s"]), (&json!(180), &json!(20.0), &json!(80)));
@@ -337,7 +337,7 @@ mod tests {
                 status("PoweringUp", 12_000, Some(up_ms)),
                 status("Up", up_ms, None),
             ];
-            let report = uptime(&apply_grace_periods(statuses), Period { from_ms: 0, to_ms: 100_000 }).json();
+            let report = uptime_report(&apply_grace_periods(statuses), Period { from_ms: 0, to_ms: 100_000 }).json();
             json!([report[0]["outages"], report[0]["missing_s"], report[0]["resting_s"]])
         };
         assert_eq!(outages("Down", 15_000), json!([0, 0.0, 15]));

@@ -3,7 +3,7 @@
 use serde_json::json;
 use sqlx::{AssertSqlSafe, query_as};
 
-use super::{Period, Report, bars};
+use super::{Period, Report, sparkline};
 use crate::database::Database;
 use crate::scope::ReportScope;
 use crate::table::from_columns;
@@ -14,9 +14,9 @@ const AGGREGATED_UNTIL_SQL: &str = "(SELECT COALESCE(MAX(at_ms) + 3600000, 0) FR
 /// The start of the first hour that has not expired. Usage before it comes from the days.
 const FIRST_HOUR_SQL: &str = "(SELECT COALESCE(MIN(at_ms), 9223372036854775807) FROM host_hour WHERE ms > 0)";
 
-/// The SQL table `measured`: the usage of one kind of entity from `$1` to `$2`, in days, hours and minutes that do not
+/// The SQL table `usage_subquery`: the usage of one kind of entity from `$1` to `$2`, in days, hours and minutes that do not
 /// overlap. A row in which a VM changed its project counts for both projects.
-pub(crate) fn measured(kind: &str, columns: &str, scope: &ReportScope) -> String {
+pub(crate) fn usage_subquery(kind: &str, columns: &str, scope: &ReportScope) -> String {
     usage_subquery_with(kind, columns, columns, scope)
 }
 
@@ -42,10 +42,10 @@ pub(super) fn usage_subquery_with(kind: &str, columns: &str, minute_columns: &st
 impl Database {
     /// Reports the VMs with the highest usage.
     pub async fn report_top(&self, period: Period, count: u32) -> anyhow::Result<Report> {
-        self.usage_in(&ReportScope::default(), period, count).await
+        self.usage_report(&ReportScope::default(), period, count).await
     }
 
-    pub(crate) async fn usage_in(&self, scope: &ReportScope, period: Period, count: u32) -> anyhow::Result<Report> {
+    pub(crate) async fn usage_report(&self, scope: &ReportScope, period: Period, count: u32) -> anyhow::Result<Report> {
         from_columns! {
             struct Row {
                 name: String,
@@ -57,7 +57,7 @@ impl Database {
             }
         }
         // The rates of all devices are over the time in which their VM was measured.
-        let usage_sql = |kind: &str, columns: &str| measured(kind, columns, scope);
+        let usage_sql = |kind: &str, columns: &str| usage_subquery(kind, columns, scope);
         let names_sql = scope.vm_names_sql();
         let vms = usage_sql("vm", "cpu, cpu_max, memory");
         let (disks, nics) =
@@ -80,7 +80,7 @@ impl Database {
         .fetch_all(self.pool())
         .await?;
         let rows = rows.into_iter().map(|row| {
-            let bar = bars(&[row.cpu.map(|cpu| cpu / 100.0)]);
+            let bar = sparkline(&[row.cpu.map(|cpu| cpu / 100.0)]);
             let cells = [row.cpu, row.cpu_max, row.memory, row.disks, row.nics].map(|value| json!(value));
             [vec![json!(row.name)], cells.to_vec(), vec![json!(bar)]].concat()
         });

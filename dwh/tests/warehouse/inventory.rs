@@ -18,14 +18,14 @@ use super::{block_on, merged, reports, rows_of};
 /// `own` fills by 10 GiB in a day. The domain `gone` and the user `bob` are removed again.
 fn changed_site() -> Log {
     let (mut log, host) = (Log::new(), HostId(1));
-    for (number, name, place) in [
+    for (number, name, location) in [
         (1, "own", DomainPlace::Local { host, path: "/srv/own".to_owned() }),
         (2, "data", DomainPlace::Shared { path: "/mnt/data".to_owned() }),
         (3, "gone", DomainPlace::Shared { path: "/mnt/gone".to_owned() }),
     ] {
         let (domain, name) = (DomainId(Uuid::from_u128(number)), name.to_owned());
-        log.root(StorageCommand::DomainAdd { domain, name, place, secret: None, generation: 1 }.into());
-        log.root(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
+        log.root(StorageCommand::DomainAdd { domain, name, location, secret: None, generation: 1 }.into());
+        log.root(StorageCommand::DomainImportRecords { domain, items: Vec::new() }.into());
     }
     log.root(StorageCommand::DomainRemove { domain: DomainId(Uuid::from_u128(3)), force: true }.into());
     for (name, full_name) in [("alice", "Alice"), ("bob", "Bob"), ("alice", "Alice O'Hara")] {
@@ -45,7 +45,7 @@ fn changed_site() -> Log {
 /// Stores the log without an inventory, leaves the backfill pending as the migration does, and opens the database again.
 pub(crate) async fn upgraded(url: &str, log: &Log) -> Database {
     let old = Database::open(url, true).await.unwrap();
-    old.is_of(site()).await.unwrap();
+    old.ensure_site(site()).await.unwrap();
     old.write(&merged(&rows_of(log))).await.unwrap();
     let admin = sqlx::AnyPool::connect(url).await.unwrap();
     sqlx::query("INSERT INTO pending_backfill (name) VALUES ('inventory')").execute(&admin).await.unwrap();

@@ -55,7 +55,7 @@ impl Log {
             let secret_hash = [number; 32];
             let (purpose, note) = (TokenPurpose::Join, String::new());
             log.root(Command::TokenCreate { purpose, secret_hash, ttl_ms: 60_000, note });
-            log.execute(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
+            log.execute(Actor::JoiningHost, Command::HostJoin { secret_hash, candidate: candidate(number) });
         }
         for host in log.hosts() {
             let facts = log.fold.state.hosts.get(&host).expect("joined").facts.clone();
@@ -98,22 +98,22 @@ impl Log {
     }
 
     pub(crate) fn as_leader(&mut self, command: Command) {
-        self.execute(Actor::Duty(FIRST), command);
+        self.execute(Actor::LeaderTask(FIRST), command);
     }
 
     pub(crate) fn execute(&mut self, actor: Actor, command: Command) {
         let origin = match actor {
-            Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => host,
-            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => FIRST,
+            Actor::Root(host) | Actor::Host(host) | Actor::LeaderTask(host) => host,
+            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::JoiningHost => FIRST,
         };
         let request = Request { actor, origin, idempotency: None, command };
         match self.fold.decide(&request, self.now_ms) {
-            Decision::Batch { batch, sealed, .. } => {
-                self.fold.append(&batch, &sealed);
+            Decision::Batch { batch, encoded, .. } => {
+                self.fold.append(&batch, &encoded);
                 self.batches.push(EventView::of_batch(site(), &batch));
                 self.folds.push(self.fold.clone());
             }
-            Decision::Settled(_) => {}
+            Decision::NoChange(_) => {}
             Decision::Rejected(why) => panic!("{why}"),
         }
     }

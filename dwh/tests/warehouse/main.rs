@@ -14,7 +14,7 @@ mod unknown;
 use std::path::Path;
 
 use dwh::database::{Database, WarehouseDigest};
-use dwh::history::{History, HistoryError};
+use dwh::history::{Projection, ProjectionError};
 use dwh::rows::{GapRow, Rows};
 use hostd_api::snapshot::StateSnapshot;
 use proptest::prelude::*;
@@ -28,8 +28,8 @@ use self::log::{Log, site};
 use self::postgres::Postgres;
 
 fn rows_of(log: &Log) -> Vec<Rows> {
-    let mut history = History::default();
-    log.batches.iter().map(|batch| history.take(batch).expect("it follows")).collect()
+    let mut history = Projection::default();
+    log.batches.iter().map(|batch| history.apply_batch(batch).expect("it follows")).collect()
 }
 
 /// Merges the rows of several batches, as during a catch-up.
@@ -43,7 +43,7 @@ fn merged(batches: &[Rows]) -> Rows {
 async fn open(directory: &Path) -> Database {
     let database =
         Database::open(&format!("sqlite:{}", directory.join("dwh.db").display()), true).await.expect("it opens");
-    database.is_of(site()).await.expect("its site");
+    database.ensure_site(site()).await.expect("its site");
     database
 }
 
@@ -88,9 +88,9 @@ fn statuses_are_exact_to_the_millisecond_of_the_log() {
 #[test]
 fn a_non_consecutive_batch_is_rejected() {
     let log = Log::new();
-    let mut history = History::default();
-    history.take(&log.batches[0]).expect("the first");
-    assert!(matches!(history.take(&log.batches[2]), Err(HistoryError::Gap { .. })));
+    let mut history = Projection::default();
+    history.apply_batch(&log.batches[0]).expect("the first");
+    assert!(matches!(history.apply_batch(&log.batches[2]), Err(ProjectionError::Gap { .. })));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn the_tables_are_rebuilt_from_the_events() {
         database.rebuild().await.expect("rebuilt");
         assert_eq!(database.verify().await.expect("readable").1, actual);
         let other = SiteId(Uuid::from_u128(8));
-        let error = database.is_of(other).await.expect_err("another site").to_string();
+        let error = database.ensure_site(other).await.expect_err("another site").to_string();
         assert!(error.contains("specify another database"), "{error}");
     });
 }
@@ -120,22 +120,22 @@ fn after_trimmed_events_the_history_continues_from_the_state() {
         let database = open(home.path()).await;
         let all = rows_of(&log);
         database.write(&merged(&all[..seen])).await.expect("written");
-        let mut history = database.history().await.expect("readable");
+        let mut history = database.load_projection().await.expect("readable");
         let at = log.folds[missed - 1].clone();
         let snapshot = StateSnapshot::of(&at);
         let gap = GapRow { after_seq: seen as i64, after_ms: 1, upto_seq: missed as i64, upto_ms: 1_000_000 };
-        let rows = history.jump(snapshot.entries.state().expect("sound"), at.head.seq, gap.upto_ms);
-        assert!(database.jump(&gap, &snapshot, &rows).await.expect("written"));
+        let rows = history.skip_to_state(snapshot.entries.state().expect("sound"), at.head.seq, gap.upto_ms);
+        assert!(database.record_gap(&gap, &snapshot, &rows).await.expect("written"));
         let other = GapRow { upto_seq: 5, ..gap.clone() };
-        assert!(!database.jump(&other, &snapshot, &rows).await.expect("readable"), "the first recorded gap wins");
+        assert!(!database.record_gap(&other, &snapshot, &rows).await.expect("readable"), "the first recorded gap wins");
         for batch in &log.batches[missed..] {
-            database.write(&history.take(batch).expect("it follows")).await.expect("written");
+            database.write(&history.apply_batch(batch).expect("it follows")).await.expect("written");
         }
         let (expected, actual) = database.verify().await.expect("readable");
         assert_eq!(expected, actual);
         database.rebuild().await.expect("rebuilt");
         assert_eq!(database.verify().await.expect("readable").1, actual);
-        let known = database.history().await.expect("readable");
+        let known = database.load_projection().await.expect("readable");
         assert_eq!(known.head(), log.fold.head.seq);
         // Compare only VMs and hosts: a snapshot has no secrets or stored responses to clients.
         assert_eq!(known.state().vms, log.fold.state.vms);
@@ -150,7 +150,7 @@ fn sqlite_and_postgresql_hold_the_same_rows() {
     block_on(async {
         let all = rows_of(&Log::new());
         let second = Database::open(&server.url(), true).await.expect("it opens");
-        second.is_of(site()).await.expect("its site");
+        second.ensure_site(site()).await.expect("its site");
         let mut digests = Vec::new();
         for database in [open(home.path()).await, second] {
             database.write(&merged(&all)).await.expect("written");
@@ -179,12 +179,12 @@ proptest! {
                 // Each resumes from the database, which the other may have advanced, so the last batches are written
                 // twice.
                 let writer = &writers[turn % 2];
-                let known = writer.history().await.expect("readable").head().0 as usize;
+                let known = writer.load_projection().await.expect("readable").head().0 as usize;
                 let from = known.saturating_sub(turn % 3);
                 let upto = (known + length).min(all.len());
                 writer.write(&merged(&all[from.min(upto)..upto])).await.expect("written");
             }
-            let known = writers[0].history().await.expect("readable").head().0 as usize;
+            let known = writers[0].load_projection().await.expect("readable").head().0 as usize;
             writers[0].write(&merged(&all[known..])).await.expect("written");
             let (expected, actual) = writers[1].verify().await.expect("readable");
             assert_eq!(expected, actual);

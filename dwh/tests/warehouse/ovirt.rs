@@ -19,7 +19,7 @@ async fn changed_site(server: &Postgres) -> Database {
     }
     log.root(Command::VmDelete { vm: log.fold.state.vm_by_name("gone").unwrap().0 });
     let database = Database::open(&server.url(), true).await.unwrap();
-    database.is_of(site()).await.unwrap();
+    database.ensure_site(site()).await.unwrap();
     database.write(&merged(&rows_of(&log))).await.unwrap();
     database
 }
@@ -95,7 +95,7 @@ fn a_vm_has_the_template_and_the_disk_ids_of_the_api() {
 
         let disks = "SELECT vm_disk_id::TEXT FROM v4_5_latest_configuration_vms_disks \
                      JOIN v4_5_latest_configuration_vms_devices ON device_id = vm_disk_id";
-        let of_file = hostd_api::uuids::of_name(&format!("vm/{vm}/disk/root"));
+        let of_file = hostd_api::uuids::from_name(&format!("vm/{vm}/disk/root"));
         assert_eq!(lines(&database, disks).await, [of_file.to_string()]);
         let stored = uuid::Uuid::from_u128(7);
         sqlx::query("UPDATE vm_disk SET path = $1").bind(format!("disk:{stored}")).execute(&admin).await.unwrap();

@@ -61,7 +61,7 @@ fn moved_vm() -> Log {
 fn a_project_gets_only_the_time_and_the_name_of_its_ownership() {
     let (log, home, server) = (moved_vm(), tempfile::tempdir().unwrap(), Postgres::start());
     let (state, end_ms) = (&log.fold.state, 6 * HOUR_MS);
-    let vm = entity::vm(state.vm_by_name("shop-vm").unwrap().0.0);
+    let vm = entity::vm_id(state.vm_by_name("shop-vm").unwrap().0.0);
     block_on(async {
         for url in [format!("sqlite:{}/dwh.db", home.path().display()), server.url()] {
             let database = upgraded(&url, &log).await;

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::entity;
-use dwh::meter::{Meter, MeteredMinute};
+use dwh::meter::{MinuteUsage, SampleAggregator};
 use dwh::report::Period;
 use dwh::rows::{CompletedPeriods, HostHourRow, HostRow, Rows, VmHourRow, VmRow};
-use dwh::tally::{Class, DAY_MS, HOUR_MS};
+use dwh::tally::{DAY_MS, HOUR_MS, StatusClass};
 use hostd_api::chart::{ChartSubject, HistoryQuery};
 use hostd_api::report::ReportKind;
 use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_PERIOD_MS, Sample, VcpuSample, VmSample};
-use hostd_api::usage::Span;
+use hostd_api::usage::SampleInterval;
 use proptest::prelude::*;
 use serde_json::json;
 use statemachine::command::Command;
@@ -95,16 +95,16 @@ impl World {
 
 /// The vCPU time between consecutive samples, and the total time measured.
 fn direct(samples: &[Sample]) -> (f64, u64) {
-    let spans = samples.windows(2).filter_map(|two| Span::between(&two[0], &two[1]));
+    let spans = samples.windows(2).filter_map(|two| SampleInterval::between(&two[0], &two[1]));
     spans.fold((0.0, 0), |(ran, ms), span| {
         let usage = span.vms().next().expect("the guest").1;
-        (ran + usage.cpu_percent * span.ms as f64 / 100.0, ms + span.ms)
+        (ran + usage.cpu_percent * span.duration_ms as f64 / 100.0, ms + span.duration_ms)
     })
 }
 
-async fn write(database: &Database, metered: &[MeteredMinute]) {
+async fn write(database: &Database, metered: &[MinuteUsage]) {
     for minute in metered {
-        database.write_usage(entity::host(HOST), minute).await.expect("written");
+        database.write_usage(entity::host_id(HOST), minute).await.expect("written");
     }
 }
 
@@ -112,25 +112,25 @@ async fn write(database: &Database, metered: &[MeteredMinute]) {
 async fn was_up(database: &Database, from_ms: i64, hours: i64) {
     let vm_hours = (0..hours).map(|hour| VmHourRow {
         at_ms: from_ms + hour * HOUR_MS,
-        vm: entity::vm(vm().0),
-        status: Class::Up as i64,
+        vm: entity::vm_id(vm().0),
+        status: StatusClass::Up as i64,
         status_ms: HOUR_MS,
-        host: Some(entity::host(HOST)),
+        host: Some(entity::host_id(HOST)),
         version: 1,
     });
     let host_hours = (0..hours).map(|hour| HostHourRow {
         at_ms: from_ms + hour * HOUR_MS,
-        host: entity::host(HOST),
-        status: Class::Up as i64,
+        host: entity::host_id(HOST),
+        status: StatusClass::Up as i64,
         status_ms: HOUR_MS,
         ..HostHourRow::default()
     });
-    let passed = CompletedPeriods {
+    let completed_periods = CompletedPeriods {
         vm_hours: vm_hours.collect(),
         host_hours: host_hours.collect(),
         ..CompletedPeriods::default()
     };
-    database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
+    database.write(&Rows { completed_periods, ..Rows::default() }).await.expect("written");
 }
 
 /// Records the names of the host and the guest.
@@ -165,10 +165,11 @@ fn hours_and_days_agree_with_the_samples() {
     let (home, server) = (tempfile::tempdir().expect("a directory"), Postgres::start());
     block_on(async {
         let second = Database::open(&server.url(), true).await.expect("it opens");
-        second.is_of(site()).await.expect("its site");
+        second.ensure_site(site()).await.expect("its site");
         for database in [open(home.path()).await, second] {
-            let mut meter = Meter::new(HOST);
-            let metered: Vec<MeteredMinute> = samples.iter().cloned().flat_map(|sample| meter.take(sample)).collect();
+            let mut meter = SampleAggregator::new(HOST);
+            let metered: Vec<MinuteUsage> =
+                samples.iter().cloned().flat_map(|sample| meter.add_sample(sample)).collect();
             write(&database, &metered).await;
             was_up(&database, begin, 6).await;
             named(&database).await;
@@ -227,8 +228,8 @@ fn a_backward_clock_step_loses_only_the_repeated_time() {
     let mut samples: Vec<Sample> = (0..40).map(|_| world.sample()).collect();
     world.clock_ms -= 120_000;
     samples.extend((0..40).map(|_| world.sample()));
-    let mut meter = Meter::new(HOST);
-    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    let mut meter = SampleAggregator::new(HOST);
+    let metered: Vec<MinuteUsage> = samples.into_iter().flat_map(|sample| meter.add_sample(sample)).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -243,8 +244,8 @@ fn a_backward_clock_step_loses_only_the_repeated_time() {
 fn expired_minutes_and_hours_are_deleted_and_days_remain() {
     let begin = 20_000 * DAY_MS;
     let mut world = World::new(begin);
-    let mut meter = Meter::new(HOST);
-    let metered: Vec<MeteredMinute> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
+    let mut meter = SampleAggregator::new(HOST);
+    let metered: Vec<MinuteUsage> = (0..480).flat_map(|_| meter.add_sample(world.sample())).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -270,8 +271,8 @@ fn a_rebuild_keeps_the_usage_of_old_hours_and_days() {
     let mut log = super::log::Log::new();
     log.now_ms = 2 * DAY_MS.unsigned_abs();
     log.root(Command::VmStop { vm: log.vm(), mode: StopMode::PowerOff });
-    let (mut world, mut meter) = (World::new(HOUR_MS), Meter::new(1));
-    let metered: Vec<MeteredMinute> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
+    let (mut world, mut meter) = (World::new(HOUR_MS), SampleAggregator::new(1));
+    let metered: Vec<MinuteUsage> = (0..480).flat_map(|_| meter.add_sample(world.sample())).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -301,15 +302,15 @@ proptest! {
     fn minutes_do_not_depend_on_how_samples_are_read(breaks in prop::collection::vec(1_usize..90, 1..8)) {
         let mut world = World::new(20_000 * DAY_MS);
         let samples: Vec<Sample> = (0..200).map(|_| world.sample()).collect();
-        let mut whole = Meter::new(HOST);
-        let expected: BTreeMap<i64, MeteredMinute> =
-            samples.iter().cloned().flat_map(|sample| whole.take(sample)).map(|minute| (minute.ends_ms, minute)).collect();
+        let mut whole = SampleAggregator::new(HOST);
+        let expected: BTreeMap<i64, MinuteUsage> =
+            samples.iter().cloned().flat_map(|sample| whole.add_sample(sample)).map(|minute| (minute.ends_ms, minute)).collect();
         let (mut actual, mut from) = (BTreeMap::new(), 0);
         for length in breaks.into_iter().chain([usize::MAX]) {
-            let (mut meter, since) = (Meter::new(HOST), from);
+            let (mut meter, since) = (SampleAggregator::new(HOST), from);
             let read = samples.iter().filter(|sample| sample.id >= since).take(length).cloned();
-            for minute in read.flat_map(|sample| meter.take(sample)) {
-                from = minute.upto;
+            for minute in read.flat_map(|sample| meter.add_sample(sample)) {
+                from = minute.last_sample_id;
                 actual.insert(minute.ends_ms, minute);
             }
         }
@@ -323,7 +324,7 @@ fn ovirts_views_have_the_columns_that_its_reports_read() {
     let server = Postgres::start();
     block_on(async {
         let database = Database::open(&server.url(), true).await.expect("it opens");
-        database.is_of(site()).await.expect("its site");
+        database.ensure_site(site()).await.expect("its site");
         let columns = "SELECT table_name, string_agg(column_name || ' ' || udt_name, ', ' ORDER BY ordinal_position) FROM information_schema.columns \
                        WHERE table_name LIKE 'v4_5_%' GROUP BY table_name ORDER BY table_name";
         let actual = database.query(columns).await.expect("readable");
@@ -355,19 +356,19 @@ fn an_hour_with_two_statuses_counts_once_in_reports() {
         samples.push(sample);
     }
     let (ran_ms, measured_ms) = direct(&samples[..480]);
-    let mut meter = Meter::new(HOST);
-    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    let mut meter = SampleAggregator::new(HOST);
+    let metered: Vec<MinuteUsage> = samples.into_iter().flat_map(|sample| meter.add_sample(sample)).collect();
     block_on(async {
         let database = open(home.path()).await;
         write(&database, &metered).await;
         was_up(&database, begin, 2).await;
         named(&database).await;
         let (at_ms, status, status_ms) = (begin, 2, 1000);
-        let vm_hours = vec![VmHourRow { at_ms, vm: entity::vm(vm().0), status, status_ms, host: None, version: 1 }];
+        let vm_hours = vec![VmHourRow { at_ms, vm: entity::vm_id(vm().0), status, status_ms, host: None, version: 1 }];
         let host_hours =
-            vec![HostHourRow { at_ms, host: entity::host(HOST), status, status_ms, ..HostHourRow::default() }];
-        let passed = CompletedPeriods { vm_hours, host_hours, ..CompletedPeriods::default() };
-        database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
+            vec![HostHourRow { at_ms, host: entity::host_id(HOST), status, status_ms, ..HostHourRow::default() }];
+        let completed_periods = CompletedPeriods { vm_hours, host_hours, ..CompletedPeriods::default() };
+        database.write(&Rows { completed_periods, ..Rows::default() }).await.expect("written");
         database.aggregate(begin + 3 * HOUR_MS, KEEP).await.expect("made");
 
         let period = Period { from_ms: begin, to_ms: begin + DAY_MS };
@@ -388,10 +389,10 @@ fn an_hour_with_two_statuses_counts_once_in_reports() {
 #[test]
 fn usage_is_reported_after_its_hours_have_expired() {
     let (begin, home) = (20_000 * DAY_MS, tempfile::tempdir().expect("a directory"));
-    let (mut world, mut meter) = (World::new(begin), Meter::new(HOST));
+    let (mut world, mut meter) = (World::new(begin), SampleAggregator::new(HOST));
     let samples: Vec<Sample> = (0..241).map(|_| world.sample()).collect();
     let (ran_ms, measured_ms) = direct(&samples[..240]);
-    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    let metered: Vec<MinuteUsage> = samples.into_iter().flat_map(|sample| meter.add_sample(sample)).collect();
     block_on(async {
         let database = open(home.path()).await;
         write(&database, &metered).await;

@@ -29,7 +29,7 @@ fn unobserved_time_is_not_uptime_in_any_view() {
     block_on(async {
         for url in [format!("sqlite:{}/dwh.db", home.path().display()), server.url()] {
             let database = Database::open(&url, true).await.unwrap();
-            database.is_of(site()).await.unwrap();
+            database.ensure_site(site()).await.unwrap();
             database.write(&rows).await.unwrap();
             let admin = sqlx::AnyPool::connect(&url).await.unwrap();
             let execute = async |sql: String| sqlx::query(AssertSqlSafe(sql)).execute(&admin).await.unwrap();

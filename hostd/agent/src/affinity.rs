@@ -37,7 +37,7 @@ pub(crate) fn vcpu_cpus(topology: &HostTopology, dedicated: &Cpus, pinning: &Pin
 }
 
 /// Parses a list such as `0-3,8`.
-pub(crate) fn parse_list(text: &str) -> Cpus {
+pub(crate) fn parse_cpu_list(text: &str) -> Cpus {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
@@ -53,7 +53,7 @@ pub(crate) fn cpu_set(cpus: &Cpus) -> CpuSet {
 
 /// Moves the vCPU threads of a VMM to `vcpus`, and all other threads to `shared`. Without an entry in `vcpus`, or if
 /// that fails, a vCPU is shared too. Returns the errors of the vCPUs, by index.
-pub(crate) fn apply(pid: i32, vcpu_sets: &[CpuSet], shared_set: &CpuSet) -> Vec<(usize, io::Error)> {
+pub(crate) fn apply_affinity(pid: i32, vcpu_sets: &[CpuSet], shared_set: &CpuSet) -> Vec<(usize, io::Error)> {
     let mut errors = Vec::new();
     // A process that has exited has no threads to move.
     for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
@@ -99,18 +99,18 @@ mod tests {
     #[test]
     fn shared_vcpus_stay_on_their_nodes_and_off_dedicated_cores() {
         // CPU 5 came online after its core was booked.
-        let dedicated = parse_list("1");
-        assert_eq!(shared_cpus(&topology(), &dedicated), parse_list("0,2-4,6-7"));
-        assert_eq!(shared_cpus(&topology(), &parse_list("0-3")), parse_list("0-7"));
+        let dedicated = parse_cpu_list("1");
+        assert_eq!(shared_cpus(&topology(), &dedicated), parse_cpu_list("0,2-4,6-7"));
+        assert_eq!(shared_cpus(&topology(), &parse_cpu_list("0-3")), parse_cpu_list("0-7"));
         let pinning = Pinning { host_nodes: vec![2, 0], ..Pinning::default() };
-        let expected = ["2-3,6-7", "2-3,6-7", "0,4", "0,4"].map(parse_list);
+        let expected = ["2-3,6-7", "2-3,6-7", "0,4", "0,4"].map(parse_cpu_list);
         assert_eq!(vcpu_cpus(&topology(), &dedicated, &pinning, 4), expected);
     }
 
     #[test]
     fn a_dedicated_vcpu_has_one_cpu_unless_that_is_offline() {
         let pinning = Pinning { cpus: vec![7, 9], host_nodes: vec![2], ..Pinning::default() };
-        assert_eq!(vcpu_cpus(&topology(), &parse_list("7,9"), &pinning, 2), ["7", ""].map(parse_list));
+        assert_eq!(vcpu_cpus(&topology(), &parse_cpu_list("7,9"), &pinning, 2), ["7", ""].map(parse_cpu_list));
     }
 
     /// This process stands in for a VMM. Its other threads keep their CPUs, because those are the shared ones.
@@ -130,7 +130,7 @@ mod tests {
                 std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, body).unwrap()
             });
             barrier.wait();
-            let errors = apply(std::process::id() as i32, &vcpus, &shared);
+            let errors = apply_affinity(std::process::id() as i32, &vcpus, &shared);
             barrier.wait();
             (errors, threads.map(|thread| thread.join().unwrap()))
         });

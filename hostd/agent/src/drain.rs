@@ -39,28 +39,28 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of trying to migrate a guest away.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Outcome {
+enum DrainAction {
     /// The guest is migrating, or will be once other migrations have finished.
-    Migrates,
+    Migrate,
     /// The guest is shut down here, for this reason.
-    ShutsDown(String),
+    ShutDown(String),
     NoLeader,
 }
 
-fn classify(outcome: &Result<(), ProposeError>) -> Outcome {
+fn classify(outcome: &Result<(), ProposeError>) -> DrainAction {
     match outcome {
-        Ok(()) | Err(ProposeError::Busy { .. } | ProposeError::Retry { .. }) => Outcome::Migrates,
-        Err(ProposeError::Rejected(rejection)) if rejection.is_below_min_feature_level() => Outcome::NoLeader,
+        Ok(()) | Err(ProposeError::Busy { .. } | ProposeError::Retry { .. }) => DrainAction::Migrate,
+        Err(ProposeError::Rejected(rejection)) if rejection.is_below_min_feature_level() => DrainAction::NoLeader,
         Err(ProposeError::Rejected(rejection)) => match **rejection {
-            Rejection::MigrationLimit { .. } => Outcome::Migrates,
-            ref rejection => Outcome::ShutsDown(rejection.to_string()),
+            Rejection::MigrationLimit { .. } => DrainAction::Migrate,
+            ref rejection => DrainAction::ShutDown(rejection.to_string()),
         },
-        Err(ProposeError::NoLeader | ProposeError::NotLeader { .. }) => Outcome::NoLeader,
+        Err(ProposeError::NoLeader | ProposeError::NotLeader { .. }) => DrainAction::NoLeader,
     }
 }
 
 /// The timers of a drain.
-struct Progress {
+struct DrainProgress {
     started: Instant,
     /// Set while the log lacks the shutdown of this host.
     unrecorded_since: Option<Instant>,
@@ -70,13 +70,19 @@ struct Progress {
     last_shutdown_at: Instant,
 }
 
-impl Progress {
-    fn new(now: Instant) -> Progress {
-        Progress { started: now, unrecorded_since: None, empty_since: None, shutdown_count: 0, last_shutdown_at: now }
+impl DrainProgress {
+    fn new(now: Instant) -> DrainProgress {
+        DrainProgress {
+            started: now,
+            unrecorded_since: None,
+            empty_since: None,
+            shutdown_count: 0,
+            last_shutdown_at: now,
+        }
     }
 
     fn update(&mut self, fold: &Fold, local_host: HostId, has_guests: bool, now: Instant) {
-        let shutdowns = &fold.state.shutdowns;
+        let shutdowns = &fold.state.host_shutdowns;
         self.unrecorded_since = (!shutdowns.contains(&local_host)).then_some(self.unrecorded_since.unwrap_or(now));
         self.empty_since = (!has_guests).then_some(self.empty_since.unwrap_or(now));
         if std::mem::replace(&mut self.shutdown_count, shutdowns.len()) < shutdowns.len() {
@@ -91,7 +97,7 @@ pub struct Drain {
     policy: Shutdown,
     created: Instant,
     /// Set from the start of a drain until it is canceled, even after the last guest has left.
-    progress: Mutex<Option<Progress>>,
+    progress: Mutex<Option<DrainProgress>>,
 }
 
 impl Drain {
@@ -106,12 +112,12 @@ impl Drain {
             tracing::info!("this host is shutting down; draining its guests");
             let drain = self.clone();
             tasks::spawn_job("drain", async move { drain.run().await });
-            Progress::new(Instant::now())
+            DrainProgress::new(Instant::now())
         });
         self.view(progress)
     }
 
-    fn view(&self, progress: &mut Progress) -> DrainView {
+    fn view(&self, progress: &mut DrainProgress) -> DrainView {
         let fold = self.cluster.fold();
         let mut remaining_vms = self.remaining_guests(&fold);
         // A guest whose migration is committed has its permit here before it runs.
@@ -122,18 +128,18 @@ impl Drain {
         if progress.empty_since.is_some_and(|since| since.elapsed() >= REPORT_TIMEOUT) {
             remaining_vms.clear();
         }
-        let going_down = self.agent.going_down();
+        let vms_to_shut_down = self.agent.vms_to_shut_down();
         let drained_guest = |vm: VmId| DrainedGuest {
             vm,
             name: fold.state.vms.get(&vm).map(|stored_vm| stored_vm.name.clone()).unwrap_or_default(),
-            shuts_down: going_down.contains(&vm),
+            shuts_down: vms_to_shut_down.contains(&vm),
         };
         let wait_reason = if remaining_vms.is_empty() { self.wait_reason(&fold, progress) } else { None };
         DrainView { guests: remaining_vms.into_iter().map(drained_guest).collect(), wait_reason }
     }
 
     /// Why this host stays up although it has no guests.
-    fn wait_reason(&self, fold: &Fold, progress: &Progress) -> Option<String> {
+    fn wait_reason(&self, fold: &Fold, progress: &DrainProgress) -> Option<String> {
         if !self.has_quorum() {
             return None;
         }
@@ -152,7 +158,7 @@ impl Drain {
     /// Judged by this host's lease, because only a majority renews it. A known leader proves nothing.
     fn has_quorum(&self) -> bool {
         match self.agent.lease_deadline() {
-            Some(deadline) => Boottime::of(self.cluster.platform().clock.as_ref()) < deadline,
+            Some(deadline) => Boottime::from_clock(self.cluster.platform().clock.as_ref()) < deadline,
             None => self.created.elapsed() < NO_LEADER_TIMEOUT,
         }
     }
@@ -174,10 +180,10 @@ impl Drain {
         let mut unresponsive_hosts = UnresponsiveHosts::new();
         while !self.agent.is_stopped() {
             let fold = self.cluster.fold();
-            let is_shutdown_recorded = fold.state.shutdowns.contains(&self.cluster.host());
+            let is_shutdown_recorded = fold.state.host_shutdowns.contains(&self.cluster.host());
             if was_shutdown_recorded && !is_shutdown_recorded {
                 tracing::info!("the host was activated again; drain canceled");
-                self.agent.shut_down(BTreeSet::new());
+                self.agent.shut_down_guests(BTreeSet::new());
                 *self.progress.lock().await = None;
                 return;
             }
@@ -190,7 +196,7 @@ impl Drain {
             }
             // Read the state again, or an activation before the next pass would go unnoticed.
             was_shutdown_recorded |=
-                is_shutdown_recorded || self.cluster.fold().state.shutdowns.contains(&self.cluster.host());
+                is_shutdown_recorded || self.cluster.fold().state.host_shutdowns.contains(&self.cluster.host());
             let view = self.progress.lock().await.as_mut().map(|progress| self.view(progress));
             if let Some(new_view) = view.as_ref().filter(|new_view| new_view.guests.is_empty() && view != last_view) {
                 match &new_view.wait_reason {
@@ -204,21 +210,21 @@ impl Drain {
             let permitted_vms = fold.state.permits_on(self.cluster.host()).map(|(vm, ..)| vm).collect::<BTreeSet<_>>();
             for vm in permitted_vms.difference(&to_shut_down.clone()) {
                 let outcome = match self.policy.guests == GuestsAtShutdown::Move && !is_past_deadline {
-                    true if !self.has_quorum() => Outcome::NoLeader,
+                    true if !self.has_quorum() => DrainAction::NoLeader,
                     true => classify(&self.migrate(*vm, &mut unresponsive_hosts).await),
-                    false => Outcome::ShutsDown("migration is disabled or has timed out".to_owned()),
+                    false => DrainAction::ShutDown("migration is disabled or has timed out".to_owned()),
                 };
                 match outcome {
-                    Outcome::Migrates => leader_seen_at = Instant::now(),
-                    Outcome::NoLeader if leader_seen_at.elapsed() < NO_LEADER_TIMEOUT => {}
-                    Outcome::NoLeader => drop(to_shut_down.insert(*vm)),
-                    Outcome::ShutsDown(why) => {
+                    DrainAction::Migrate => leader_seen_at = Instant::now(),
+                    DrainAction::NoLeader if leader_seen_at.elapsed() < NO_LEADER_TIMEOUT => {}
+                    DrainAction::NoLeader => drop(to_shut_down.insert(*vm)),
+                    DrainAction::ShutDown(why) => {
                         tracing::info!(%vm, "the guest shuts down with its host: {why}");
                         to_shut_down.insert(*vm);
                     }
                 }
             }
-            self.agent.shut_down(to_shut_down.clone());
+            self.agent.shut_down_guests(to_shut_down.clone());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -235,8 +241,8 @@ impl Drain {
 
     async fn migrate(&self, vm: VmId, unresponsive_hosts: &mut UnresponsiveHosts) -> Result<(), ProposeError> {
         let command = Command::VmMigrate { vm, host: None };
-        let command = preflight::considered(self.cluster.as_ref(), command, unresponsive_hosts).await;
-        self.propose(Actor::Duty(self.cluster.host()), command).await
+        let command = preflight::with_preflight_results(self.cluster.as_ref(), command, unresponsive_hosts).await;
+        self.propose(Actor::LeaderTask(self.cluster.host()), command).await
     }
 
     async fn propose(&self, actor: Actor, command: Command) -> Result<(), ProposeError> {

@@ -16,14 +16,14 @@ const STAT_FIRST_FIELD_AFTER_COMM: usize = 3;
 /// Milliseconds in a tick: `USER_HZ` is 100 on every architecture that guests run on.
 const TICK_MS: u64 = 10;
 
-pub fn host() -> HostSample {
+pub fn host_sample() -> HostSample {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let meminfo = read("/proc/meminfo");
     let meminfo_bytes = |name: &str| number_after(&meminfo, name).unwrap_or(0) * 1024;
     let vmstat = read("/proc/vmstat");
     let pressure = |resource: &str| pressure_us(&read(&format!("/proc/pressure/{resource}")));
     HostSample {
-        cpu: cpu().unwrap_or_default(),
+        cpu: read_cpu_times().unwrap_or_default(),
         load_1min: read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0),
         memory_total_bytes: meminfo_bytes("MemTotal:"),
         memory_available_bytes: meminfo_bytes("MemAvailable:"),
@@ -73,13 +73,13 @@ pub(crate) fn total_and_available_memory(meminfo: &Path) -> Option<(u64, u64)> {
 }
 
 /// This host's cumulative CPU times since boot.
-pub fn cpu() -> Option<CpuTimes> {
-    cpu_times(&fs::read_to_string("/proc/stat").ok()?)
+pub fn read_cpu_times() -> Option<CpuTimes> {
+    parse_cpu_times(&fs::read_to_string("/proc/stat").ok()?)
 }
 
 /// Parses the first line of `/proc/stat`: `cpu user nice system idle iowait irq softirq steal guest ...`. Guest time is
 /// already included in `user`.
-fn cpu_times(stat: &str) -> Option<CpuTimes> {
+fn parse_cpu_times(stat: &str) -> Option<CpuTimes> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let ticks: Vec<u64> = line.split_whitespace().map_while(|number| number.parse().ok()).collect();
     let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = ticks[..] else { return None };
@@ -104,7 +104,7 @@ fn pressure_us(text: &str) -> Option<u64> {
 }
 
 /// Counters of NICs, bonds, VLANs and bridges.
-pub fn nics() -> BTreeMap<String, NicSample> {
+pub fn nic_samples() -> BTreeMap<String, NicSample> {
     read_nics(Path::new("/sys/class/net"))
 }
 
@@ -147,7 +147,7 @@ pub struct ProcessTimes {
 }
 
 /// `None` if the process has exited.
-pub fn process(pid: i32) -> Option<ProcessTimes> {
+pub fn process_times(pid: i32) -> Option<ProcessTimes> {
     let proc = format!("/proc/{pid}");
     let (user, system, resident_pages) = parse_process_stat(&fs::read_to_string(format!("{proc}/stat")).ok()?)?;
     let mut vcpus = BTreeMap::new();
@@ -197,11 +197,11 @@ mod tests {
 
     #[test]
     fn iowait_is_not_busy_and_guest_time_counts_once() {
-        let times = cpu_times("cpu  100 20 30 800 50 4 5 6 90 0\ncpu0 100 20 30 800 50 4 5 6 90 0\n").unwrap();
+        let times = parse_cpu_times("cpu  100 20 30 800 50 4 5 6 90 0\ncpu0 100 20 30 800 50 4 5 6 90 0\n").unwrap();
         let CpuTimes { user_ms, system_ms, idle_ms, iowait_ms, steal_ms } = times;
         assert_eq!([user_ms, system_ms, idle_ms, iowait_ms, steal_ms], [1200, 390, 8000, 500, 60]);
         assert_eq!((times.busy_ms(), times.total_cpu_ms()), (1650, 10_150));
-        assert_eq!(cpu_times("intr 1 2 3"), None);
+        assert_eq!(parse_cpu_times("intr 1 2 3"), None);
     }
 
     #[test]
@@ -212,10 +212,10 @@ mod tests {
 
     #[test]
     fn the_counters_of_this_machine_are_read() {
-        let (host, own) = (host(), process(std::process::id() as i32).unwrap());
+        let (host, own) = (host_sample(), process_times(std::process::id() as i32).unwrap());
         assert!(host.cpu.total_cpu_ms() > 0 && host.memory_available_bytes <= host.memory_total_bytes, "{host:?}");
         assert!(own.resident_bytes > 1 << 20 && own.vcpus.is_empty(), "{own:?}");
-        assert_eq!(process(i32::MAX), None);
+        assert_eq!(process_times(i32::MAX), None);
     }
 
     #[test]

@@ -37,17 +37,17 @@ pub enum ClientError {
     #[error("cannot read from the VMM: {0}")]
     Read(#[source] io::Error),
     #[error("invalid response from the VMM: {0}")]
-    Nonsense(String),
+    InvalidResponse(String),
     #[error("the VMM did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
-    Silent,
+    Timeout,
     /// The connection is still usable.
     #[error("the VMM rejected the request: {0}")]
-    Refused(#[source] Fault),
+    Rejected(#[source] Fault),
 }
 
 impl ClientError {
-    pub fn is_refusal(&self) -> bool {
-        matches!(self, ClientError::Refused(_))
+    pub fn is_rejection(&self) -> bool {
+        matches!(self, ClientError::Rejected(_))
     }
 
     /// An I/O error on the socket. When the VMM exits, a write gets EPIPE, and a read gets ECONNRESET if the VMM left a
@@ -91,13 +91,13 @@ pub(crate) async fn raw_stream_with_fds(
                 Ok(Message::Notice(_)) => {}
                 Ok(Message::Reply(reply)) => match reply.error {
                     None => return Ok(stream),
-                    Some(fault) => return Err(ClientError::Refused(fault)),
+                    Some(fault) => return Err(ClientError::Rejected(fault)),
                 },
-                Err(error) => return Err(ClientError::Nonsense(error.to_string())),
+                Err(error) => return Err(ClientError::InvalidResponse(error.to_string())),
             }
         }
     });
-    response.await.unwrap_or(Err(ClientError::Silent))
+    response.await.unwrap_or(Err(ClientError::Timeout))
 }
 
 #[derive(Debug)]
@@ -135,11 +135,11 @@ impl VmmClient {
     /// Sends a request and waits for the response. Notices that arrive in between are buffered.
     pub async fn call<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, ClientError> {
         let value = self.request(call).await?;
-        serde_json::from_value(value).map_err(|error| ClientError::Nonsense(error.to_string()))
+        serde_json::from_value(value).map_err(|error| ClientError::InvalidResponse(error.to_string()))
     }
 
     /// Sends a request and discards its result value.
-    pub async fn order(&mut self, call: Call) -> Result<(), ClientError> {
+    pub async fn execute(&mut self, call: Call) -> Result<(), ClientError> {
         self.request(call).await.map(|_| ())
     }
 
@@ -159,12 +159,12 @@ impl VmmClient {
                     }
                     Message::Reply(reply) if reply.id == id => {
                         return match reply.error {
-                            Some(fault) => Err(ClientError::Refused(fault)),
+                            Some(fault) => Err(ClientError::Rejected(fault)),
                             None => Ok(reply.result.unwrap_or_default()),
                         };
                     }
                     Message::Reply(reply) => {
-                        return Err(ClientError::Nonsense(format!(
+                        return Err(ClientError::InvalidResponse(format!(
                             "a response to request {} instead of {id}",
                             reply.id
                         )));
@@ -172,18 +172,18 @@ impl VmmClient {
                 }
             }
         });
-        response.await.unwrap_or(Err(ClientError::Silent))
+        response.await.unwrap_or(Err(ClientError::Timeout))
     }
 
     /// The next notice. Cancel-safe.
-    pub async fn notice(&mut self) -> Result<Notice, ClientError> {
+    pub async fn next_notice(&mut self) -> Result<Notice, ClientError> {
         if let Some(notice) = self.notices.pop_front() {
             return Ok(notice);
         }
         match self.receive().await? {
             Message::Notice(notice) => Ok(notice),
             Message::Reply(reply) => {
-                Err(ClientError::Nonsense(format!("an unsolicited response to request {}", reply.id)))
+                Err(ClientError::InvalidResponse(format!("an unsolicited response to request {}", reply.id)))
             }
         }
     }
@@ -192,8 +192,8 @@ impl VmmClient {
         let line = self.lines.next().await.ok_or(ClientError::Closed)?;
         let line = line.map_err(|error| match error {
             LinesCodecError::Io(error) => ClientError::from_io_error(error, ClientError::Read),
-            too_long => ClientError::Nonsense(too_long.to_string()),
+            too_long => ClientError::InvalidResponse(too_long.to_string()),
         })?;
-        Message::decode(line.as_bytes()).map_err(|error| ClientError::Nonsense(error.to_string()))
+        Message::decode(line.as_bytes()).map_err(|error| ClientError::InvalidResponse(error.to_string()))
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::reasons;
-use statemachine::scheduler::{AffinityViolation, breaches};
+use statemachine::scheduler::{AffinityViolation, find_violations};
 use statemachine::state::{Affinity, AffinityGroup};
 use statemachine::{AffinityGroupId, State};
 use utoipa::ToSchema;
@@ -79,15 +79,15 @@ impl AffinityGroupView {
     pub fn of(state: &State, id: AffinityGroupId, group: &AffinityGroup) -> AffinityGroupView {
         let host = |id| state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
         let vm = |id| state.vms.get(&id).map_or_else(|| id.to_string(), |vm| vm.name.clone());
-        let breach = |breach: AffinityViolation| {
-            let is_together = breach.affinity.is_together();
-            let why = match breach.mate {
-                Some(mate) if is_together => reasons::affinity_vm_apart(&vm(mate)),
-                Some(mate) => reasons::affinity_vm_together(&vm(mate)),
+        let violation = |violation: AffinityViolation| {
+            let is_together = violation.affinity.is_together();
+            let why = match violation.peer_vm {
+                Some(other_vm) if is_together => reasons::affinity_vm_apart(&vm(other_vm)),
+                Some(other_vm) => reasons::affinity_vm_together(&vm(other_vm)),
                 None if is_together => reasons::AFFINITY_HOST_OUTSIDE.to_owned(),
                 None => reasons::AFFINITY_HOST_INSIDE.to_owned(),
             };
-            AffinityViolationView { vm: vm(breach.vm), host: host(breach.host), rule: breach.affinity, why }
+            AffinityViolationView { vm: vm(violation.vm), host: host(violation.host), rule: violation.affinity, why }
         };
         AffinityGroupView {
             id,
@@ -98,7 +98,7 @@ impl AffinityGroupView {
             with_hosts: group.with_hosts,
             vms: group.vms.iter().copied().map(vm).collect(),
             hosts: group.hosts.iter().copied().map(host).collect(),
-            broken: breaches(state, id).into_iter().map(breach).collect(),
+            broken: find_violations(state, id).into_iter().map(violation).collect(),
         }
     }
 }

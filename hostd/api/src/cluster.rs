@@ -52,7 +52,7 @@ impl ClusterView {
             name: cluster.name.clone(),
             hosts: state.hosts.iter().filter(|(_, host)| host.cluster == id).count(),
             vms: state.vms.iter().filter(|(_, vm)| vm.cluster == id).count(),
-            cpu: state.settled_model(id, CpuModel::Cluster),
+            cpu: state.resolved_cpu_model(id, CpuModel::Cluster),
             migration: state.migration_policies.get(&id).copied().unwrap_or_default().or(MigrationPolicy::DEFAULT),
             scheduling: ClusterSchedulingView {
                 policy: cluster.scheduling.policy,

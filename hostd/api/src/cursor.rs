@@ -14,7 +14,7 @@ const ENCODED_LEN_MAX: usize = 64;
 
 const PREFIX: &str = "qrc1.";
 const CHECKSUM_LEN: usize = 4;
-const FIELDS_LEN: usize = 16 + 8 + 4;
+const FIELDS_LEN: usize = size_of::<Uuid>() + size_of::<u64>() + size_of::<u32>();
 
 /// Everything up to and including event `position` of batch `seq` was delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

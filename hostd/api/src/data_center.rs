@@ -25,7 +25,7 @@ impl DataCenterView {
             name: it.name.clone(),
             clusters: state.clusters.values().filter(|it| it.data_center == *id).map(|it| it.name.clone()).collect(),
             storage: state.domains.values().filter(|it| it.data_center == *id).map(|it| it.name.clone()).collect(),
-            hosts: state.hosts.iter().filter(|(host, _)| !state.is_outside(**host, *id)).count(),
+            hosts: state.hosts.iter().filter(|(host, _)| !state.is_outside_data_center(**host, *id)).count(),
             spm: it.spm.and_then(|spm| Some(state.hosts.get(&spm.host)?.name.clone())),
         });
         views.collect()

@@ -88,9 +88,10 @@ impl DiffView {
             "host",
             states,
             |state| &state.hosts,
-            |state, id, host| (host.name.clone(), json(&HostView::of(state, id, host))),
+            |state, id, host| (host.name.clone(), to_json(&HostView::of(state, id, host))),
         );
-        let view = |state: &State, id| state.vms.get(&id).map(|vm| (vm.name.clone(), json(&VmView::of(state, id, vm))));
+        let view =
+            |state: &State, id| state.vms.get(&id).map(|vm| (vm.name.clone(), to_json(&VmView::of(state, id, vm))));
         for id in changed_vms(states.0, states.1) {
             let masked_changes = document_changes(states.0, states.1, id);
             items.extend(Difference::of(format!("vm/{id}"), view(states.0, id), view(states.1, id), masked_changes));
@@ -100,20 +101,20 @@ impl DiffView {
             "cluster",
             states,
             |state| &state.clusters,
-            |state, id, cluster| (cluster.name.clone(), json(&ClusterView::of(state, id, cluster))),
+            |state, id, cluster| (cluster.name.clone(), to_json(&ClusterView::of(state, id, cluster))),
         );
         diff_entities(
             &mut items,
             "affinity_group",
             states,
             |state| &state.affinity_groups,
-            |state, id, group| (group.name.clone(), json(&AffinityGroupView::of(state, id, group))),
+            |state, id, group| (group.name.clone(), to_json(&AffinityGroupView::of(state, id, group))),
         );
         DiffView { from: diff_point(before), to: diff_point(after), items }
     }
 }
 
-fn json(view: &impl Serialize) -> Value {
+fn to_json(view: &impl Serialize) -> Value {
     serde_json::to_value(view).unwrap_or_default()
 }
 
@@ -138,14 +139,14 @@ fn diff_entities<K, V>(
 
 /// The VMs that may differ. There can be thousands of VMs, so entries that both states share are skipped.
 fn changed_vms(before: &State, after: &State) -> BTreeSet<VmId> {
-    let State { vms, guests, migrations, suspensions, setbacks, disk_faults, plugs, .. } = before;
+    let State { vms, guests, migrations, suspensions, restart_backoffs, disk_faults, hotplugs, .. } = before;
     let mut changed: BTreeSet<VmId> = vms.changed(&after.vms).copied().collect();
     changed.extend(guests.changed(&after.guests));
     changed.extend(migrations.changed(&after.migrations));
     changed.extend(suspensions.changed(&after.suspensions));
-    changed.extend(setbacks.changed(&after.setbacks));
+    changed.extend(restart_backoffs.changed(&after.restart_backoffs));
     changed.extend(disk_faults.changed(&after.disk_faults));
-    changed.extend(plugs.changed(&after.plugs));
+    changed.extend(hotplugs.changed(&after.hotplugs));
     changed.extend(before.pauses.changed(&after.pauses));
     changed.extend(before.memory_targets.changed(&after.memory_targets));
     changed.extend(before.vm_scheduling.changed(&after.vm_scheduling));

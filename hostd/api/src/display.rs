@@ -14,7 +14,7 @@ const SUMMARY_MAX_CHARS: usize = 160;
 const HASH_PREFIX_CHARS: usize = 12;
 
 /// Formats a time in the local time zone.
-pub fn moment(at: Timestamp) -> String {
+pub fn format_local_time(at: Timestamp) -> String {
     at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
@@ -26,7 +26,7 @@ pub fn printable(text: &str) -> String {
 /// Summarizes an event's scalar fields, down to one level of nesting, without those that repeat its entities.
 pub fn summary(data: &Value, entities: &[String]) -> String {
     let mut parts = Vec::new();
-    collect(&mut parts, "", data, entities, 0);
+    collect_fields(&mut parts, "", data, entities, 0);
     let text = parts.join(" ");
     match text.char_indices().nth(SUMMARY_MAX_CHARS) {
         Some((cut_offset, _)) => format!("{}...", &text[..cut_offset]),
@@ -37,14 +37,14 @@ pub fn summary(data: &Value, entities: &[String]) -> String {
 /// Formats a log stamp as a time. Returns `None` for small values, which are durations.
 fn format_timestamp_ms(ms: Option<u64>) -> Option<String> {
     const YEAR_2001_MS: u64 = 1_000_000_000_000;
-    ms.filter(|ms| *ms > YEAR_2001_MS).map(|ms| moment(time::of_ms(ms)).replace(' ', "T"))
+    ms.filter(|ms| *ms > YEAR_2001_MS).map(|ms| format_local_time(time::of_ms(ms)).replace(' ', "T"))
 }
 
 fn is_hash(text: &str) -> bool {
     text.len() == HASH_HEX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn collect(parts: &mut Vec<String>, prefix: &str, data: &Value, entities: &[String], depth: usize) {
+fn collect_fields(parts: &mut Vec<String>, prefix: &str, data: &Value, entities: &[String], depth: usize) {
     let Value::Object(fields) = data else { return };
     for (name, value) in fields {
         let value = match value {
@@ -58,7 +58,7 @@ fn collect(parts: &mut Vec<String>, prefix: &str, data: &Value, entities: &[Stri
             Value::Number(number) => number.to_string(),
             Value::Bool(flag) => flag.to_string(),
             Value::Object(_) if depth == 0 => {
-                collect(parts, &format!("{name}."), value, entities, depth + 1);
+                collect_fields(parts, &format!("{name}."), value, entities, depth + 1);
                 continue;
             }
             Value::Null | Value::Array(_) | Value::Object(_) => continue,

@@ -132,8 +132,8 @@ pub struct EventView {
 impl EventView {
     /// `SEQ.POSITION`, followed by the id of the history once `site` was recovered, because seqs may then repeat.
     pub fn unique_id(&self, site: SiteId) -> String {
-        let history = if self.cursor.site == site { String::new() } else { format!(".{}", self.cursor.site) };
-        format!("{}.{}{history}", self.seq, self.position)
+        let site_suffix = if self.cursor.site == site { String::new() } else { format!(".{}", self.cursor.site) };
+        format!("{}.{}{site_suffix}", self.seq, self.position)
     }
 
     /// All events of a batch, in order.
@@ -189,8 +189,8 @@ pub fn actor_name(actor: &Actor) -> String {
         Actor::Token(token) | Actor::TokenFrom(token, _) => format!("token/{token}"),
         Actor::User { name, .. } => format!("user/{name}"),
         Actor::Host(host) => format!("host/{host}"),
-        Actor::Duty(host) => format!("duty@host/{host}"),
-        Actor::Joiner => "joiner".to_owned(),
+        Actor::LeaderTask(host) => format!("duty@host/{host}"),
+        Actor::JoiningHost => "joiner".to_owned(),
     }
 }
 
@@ -329,20 +329,23 @@ pub enum FilterError {
 }
 
 impl EventFilter {
-    pub fn of(query: &EventsQuery) -> Result<EventFilter, FilterError> {
-        let filter =
-            EventFilter { kinds: terms(&query.kind)?, entities: terms(&query.entity)?, actors: terms(&query.actor)? };
+    pub fn from_query(query: &EventsQuery) -> Result<EventFilter, FilterError> {
+        let filter = EventFilter {
+            kinds: parse_terms(&query.kind)?,
+            entities: parse_terms(&query.entity)?,
+            actors: parse_terms(&query.actor)?,
+        };
         let is_known_kind = |kind: &String| Event::KINDS.iter().any(|(_, name)| name == kind);
         if let Some(kind) = filter.kinds.iter().find(|kind| !is_known_kind(kind)) {
-            return Err(FilterError::UnknownKind(shortened(kind)));
+            return Err(FilterError::UnknownKind(truncate_term(kind)));
         }
         let entity_kinds = entity_prefixes();
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entity_kinds)) {
-            return Err(FilterError::NotAnEntity(shortened(entity)));
+            return Err(FilterError::NotAnEntity(truncate_term(entity)));
         }
         let actor_kinds = ["root@host", "user", "token", "host", "duty@host"];
         if let Some(actor) = filter.actors.iter().find(|term| *term != "joiner" && !is_term_of(term, &actor_kinds)) {
-            return Err(FilterError::NotAnActor(shortened(actor)));
+            return Err(FilterError::NotAnActor(truncate_term(actor)));
         }
         Ok(filter)
     }
@@ -351,7 +354,7 @@ impl EventFilter {
         self.kinds.is_empty() && self.entities.is_empty() && self.actors.is_empty()
     }
 
-    pub fn passes(&self, event: &EventView) -> bool {
+    pub fn matches(&self, event: &EventView) -> bool {
         let accepts = |filter_terms: &[String], term: &String| filter_terms.is_empty() || filter_terms.contains(term);
         accepts(&self.kinds, &event.kind)
             && accepts(&self.actors, &event.actor)
@@ -359,12 +362,12 @@ impl EventFilter {
     }
 
     /// State items have no actor or event kind, so only the entity filter applies.
-    pub fn passes_state(&self, item: &StateItem) -> bool {
+    pub fn matches_state(&self, item: &StateItem) -> bool {
         self.entities.is_empty() || self.entities.contains(&item.entity)
     }
 }
 
-fn terms(list: &Option<String>) -> Result<Vec<String>, FilterError> {
+fn parse_terms(list: &Option<String>) -> Result<Vec<String>, FilterError> {
     let Some(list) = list else { return Ok(Vec::new()) };
     let terms: Vec<String> = list
         .split(',')
@@ -386,14 +389,14 @@ fn normalize_term(term: &str) -> String {
 }
 
 fn entity_prefixes() -> Vec<&'static str> {
-    EntityKind::of_events().map(EntityKind::prefix).collect()
+    EntityKind::event_subject_kinds().map(EntityKind::prefix).collect()
 }
 
 fn is_term_of(term: &str, prefixes: &[&str]) -> bool {
     term.split_once('/').is_some_and(|(prefix, id)| prefixes.contains(&prefix) && !id.is_empty())
 }
 
-fn shortened(term: &str) -> String {
+fn truncate_term(term: &str) -> String {
     term.chars().take(ECHOED_TERM_MAX_CHARS).collect()
 }
 

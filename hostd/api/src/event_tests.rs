@@ -66,22 +66,22 @@ fn an_event_must_match_every_list_of_a_filter() {
     let views = EventView::of_batch(SiteId::default(), &batch(vec![deleted(1), deleted(2)]));
     let entity = views[0].entities[0].clone();
 
-    assert!(EventFilter::of(&query(None, None)).unwrap().passes(&views[0]));
-    let of_vm = EventFilter::of(&query(Some("VmDefined, VmDeleted"), Some(&entity))).unwrap();
-    assert!(of_vm.passes(&views[0]) && !of_vm.passes(&views[1]));
-    assert!(!EventFilter::of(&query(Some("VmDefined"), None)).unwrap().passes(&views[0]));
+    assert!(EventFilter::from_query(&query(None, None)).unwrap().matches(&views[0]));
+    let of_vm = EventFilter::from_query(&query(Some("VmDefined, VmDeleted"), Some(&entity))).unwrap();
+    assert!(of_vm.matches(&views[0]) && !of_vm.matches(&views[1]));
+    assert!(!EventFilter::from_query(&query(Some("VmDefined"), None)).unwrap().matches(&views[0]));
 }
 
 #[test]
 fn a_filter_that_could_never_match_is_rejected() {
     let kind = EventsQuery { kind: Some("VmDelted".into()), ..Default::default() };
-    assert_eq!(EventFilter::of(&kind), Err(FilterError::UnknownKind("VmDelted".into())));
+    assert_eq!(EventFilter::from_query(&kind), Err(FilterError::UnknownKind("VmDelted".into())));
     let entity = EventsQuery { entity: Some("web1".into()), ..Default::default() };
-    assert_eq!(EventFilter::of(&entity), Err(FilterError::NotAnEntity("web1".into())));
+    assert_eq!(EventFilter::from_query(&entity), Err(FilterError::NotAnEntity("web1".into())));
     let actor = EventsQuery { actor: Some("root".into()), ..Default::default() };
-    assert_eq!(EventFilter::of(&actor), Err(FilterError::NotAnActor("root".into())));
+    assert_eq!(EventFilter::from_query(&actor), Err(FilterError::NotAnActor("root".into())));
     let many = EventsQuery { entity: Some("vm/1,".repeat(65)), ..Default::default() };
-    assert_eq!(EventFilter::of(&many), Err(FilterError::TooMany));
+    assert_eq!(EventFilter::from_query(&many), Err(FilterError::TooMany));
 }
 
 /// Every event kind in every stored layout, from the golden files.
@@ -103,9 +103,10 @@ fn a_filter_selects_by_every_kind_of_entity_that_an_event_carries() {
     let views = EventView::of_batch(SiteId::default(), &batch(stored().collect()));
     let mut carried = std::collections::BTreeSet::new();
     for entity in views.iter().flat_map(|view| &view.entities) {
-        let filter = EventFilter::of(&EventsQuery { entity: Some(entity.clone()), ..Default::default() }).unwrap();
+        let filter =
+            EventFilter::from_query(&EventsQuery { entity: Some(entity.clone()), ..Default::default() }).unwrap();
         for view in &views {
-            assert_eq!(filter.passes(view), view.entities.contains(entity), "{entity} and {}", view.kind);
+            assert_eq!(filter.matches(view), view.entities.contains(entity), "{entity} and {}", view.kind);
         }
         carried.insert(entity.split_once('/').unwrap().0);
     }

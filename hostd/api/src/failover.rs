@@ -42,9 +42,9 @@ impl SiteFailoverView {
                 name: host.name.clone(),
                 lease_wait_ms: has_lease_fencing.then(|| profile::lease_wait(state, *id).as_millis() as u64),
                 power_wait_ms: profile::power_wait(state, *id).as_millis() as u64,
-                obstacle: profile::obstacle(state, *id),
+                obstacle: profile::profile_blocker(state, *id),
             }
         });
-        SiteFailoverView { profile: profile::of_site(state), hosts: hosts.collect() }
+        SiteFailoverView { profile: profile::site_profile(state), hosts: hosts.collect() }
     }
 }

@@ -8,7 +8,7 @@ use statemachine::evacuation::{self, EvacuationAction};
 use statemachine::fencing;
 use statemachine::redact::Redact;
 use statemachine::state::{
-    AdministrativeState, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOrder,
+    AdministrativeState, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOperation,
     PowerOutcome, UpgradeStep,
 };
 use statemachine::view::{HostStatus, host_status_in};
@@ -107,10 +107,10 @@ impl LeavingGuest {
             return Vec::new();
         }
         let leaving = state.permits_on(id).map(|(vm, stored_vm, _)| {
-            let destination = state.moving(vm).and_then(|migration| state.hosts.get(&migration.to));
-            let (how, stays) = match evacuation::departure(state, vm, stored_vm) {
+            let destination = state.active_migration(vm).and_then(|migration| state.hosts.get(&migration.to));
+            let (how, stays) = match evacuation::evacuation_action(state, vm, stored_vm) {
                 _ if stored_vm.desired != Desired::Running => ("it is being stopped".to_owned(), false),
-                EvacuationAction::Moves => match destination {
+                EvacuationAction::Migrate => match destination {
                     Some(destination) => (format!("it is migrating to {}", destination.name), false),
                     None => (
                         format!(
@@ -120,11 +120,11 @@ impl LeavingGuest {
                         false,
                     ),
                 },
-                EvacuationAction::Restarts if state.has_evacuation_timed_out(vm) => {
+                EvacuationAction::Restart if state.has_evacuation_timed_out(vm) => {
                     (statemachine::reasons::evacuation_shutdown_timed_out(&stored_vm.name), true)
                 }
-                EvacuationAction::Restarts => ("it shuts down and restarts on another host".to_owned(), false),
-                EvacuationAction::Stays(why) => (why, true),
+                EvacuationAction::Restart => ("it shuts down and restarts on another host".to_owned(), false),
+                EvacuationAction::Blocked(why) => (why, true),
             };
             LeavingGuest { vm: stored_vm.name.clone(), how, stays }
         });
@@ -178,7 +178,7 @@ pub struct FenceDeviceBody {
     pub secrets: BTreeMap<String, SecretText>,
     /// Lower numbers are tried first. Devices with the same number are switched together, as for redundant power
     /// supplies.
-    #[serde(default = "first")]
+    #[serde(default = "default_fence_order")]
     pub order: u8,
 }
 
@@ -211,7 +211,7 @@ impl std::fmt::Debug for FenceDeviceBody {
     }
 }
 
-fn first() -> u8 {
+fn default_fence_order() -> u8 {
     1
 }
 
@@ -289,7 +289,7 @@ pub struct CertificateView {
 /// The status to display. A host that is shutting down is evacuated like one that enters maintenance.
 pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
     match host_status_in(state, id, host) {
-        HostStatus::Up if state.shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
+        HostStatus::Up if state.host_shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
         HostStatus::Up
             if state.required_storage_problem(id).or_else(|| state.required_network_problem(id)).is_some() =>
         {
@@ -309,8 +309,9 @@ impl FenceDeviceView {
 }
 
 impl PowerOrderView {
-    fn of(state: &State, order: &PowerOrder) -> PowerOrderView {
-        let by = state.hosts.get(&order.by).map_or_else(|| order.by.to_string(), |host| host.name.clone());
+    fn of(state: &State, order: &PowerOperation) -> PowerOrderView {
+        let by =
+            state.hosts.get(&order.proxy_host).map_or_else(|| order.proxy_host.to_string(), |host| host.name.clone());
         PowerOrderView { seq: order.at, action: order.action, by, outcome: order.outcome.clone() }
     }
 }
@@ -342,14 +343,14 @@ impl HostView {
             boot: host.facts.boot,
             watchdog_timeout_ms: host.facts.watchdog_timeout_ms,
             clock_runs_while_stopped: host.facts.clock_runs_while_stopped,
-            fencing: fencing::outlook(state, id),
+            fencing: fencing::failover_summary(state, id),
             fence_devices: state.fence_devices.get(&id).into_iter().flatten().map(FenceDeviceView::of).collect(),
             labels: state.host_labels.get(&id).cloned().unwrap_or_default(),
             busy: state.busy_hosts.contains(&id),
             leaving: LeavingGuest::of_host(state, id, host),
             power_order: state.power_orders.get(&id).map(|order| PowerOrderView::of(state, order)),
             upgrade: state.upgrades.get(&id).map(|upgrade| upgrade.step.clone()),
-            machine: state.machines.get(&id).cloned(),
+            machine: state.host_inventories.get(&id).cloned(),
             numa_nodes: NumaNodeView::of_host(state, id),
             power_saving: HostPowerSavingView::of(state, id),
             certificate: host.certificate.as_ref().map(|certificate| CertificateView {
@@ -384,7 +385,7 @@ impl SpmView {
                 data_center_name: data_center.name.clone(),
                 host,
                 host_name: host.and_then(|host| state.hosts.get(&host)).map(|host| host.name.clone()),
-                token: data_center.spm.map(|spm| spm.token),
+                token: data_center.spm.map(|spm| spm.fencing_token),
             }
         });
         views.collect()

@@ -152,8 +152,8 @@ pub struct VfProfileBody {
 struct DeviceHolders<'a>(Vec<(&'a String, &'a BookedDevice)>);
 
 impl<'a> DeviceHolders<'a> {
-    fn on(state: &'a State, host: HostId) -> DeviceHolders<'a> {
-        let bookings = state.device_bookings_on(host);
+    fn for_host(state: &'a State, host: HostId) -> DeviceHolders<'a> {
+        let bookings = state.device_assignments_on(host);
         DeviceHolders(bookings.filter_map(|(vm, booking)| Some((&state.vms.get(&vm)?.name, &booking.device))).collect())
     }
 
@@ -169,12 +169,12 @@ impl<'a> DeviceHolders<'a> {
 impl HostDevicesView {
     pub fn of(state: &State, host: HostId) -> HostDevicesView {
         let Some(devices) = state.host_devices.get(&host) else { return HostDevicesView::default() };
-        let holders = DeviceHolders::on(state, host);
+        let holders = DeviceHolders::for_host(state, host);
         let pci = devices.pci.iter().map(|device| PciDeviceView {
             device: device.clone(),
             desired_vfs: state.vf_counts.get(&(host, device.address.clone())).copied(),
-            vms: holders.names(|it| it.group().contains(&device.address)),
-            unavailable: state.pci_obstacle(host, device),
+            vms: holders.names(|it| it.iommu_group().contains(&device.address)),
+            unavailable: state.pci_unavailable_reason(host, device),
         });
         let mdev_types = devices.mdev_types.iter().map(|device| MdevTypeView {
             device: device.clone(),
@@ -185,8 +185,8 @@ impl HostDevicesView {
         });
         let usb = devices.usb.iter().map(|device| UsbDeviceView {
             device: device.clone(),
-            vms: holders.names(|it| it.conflicts_with(&device.as_booked())),
-            unavailable: device.obstacle(),
+            vms: holders.names(|it| it.conflicts_with(&device.as_assigned())),
+            unavailable: device.unavailable_reason(),
         });
         HostDevicesView { pci: pci.collect(), mdev_types: mdev_types.collect(), usb: usb.collect() }
     }
@@ -194,7 +194,8 @@ impl HostDevicesView {
 
 impl MappedDeviceView {
     pub fn of(state: &State, entry: &MappedDevice) -> MappedDeviceView {
-        let (holders, offers) = (DeviceHolders::on(state, entry.host), Vec::from_iter(state.device_offers(entry)));
+        let (holders, offers) =
+            (DeviceHolders::for_host(state, entry.host), Vec::from_iter(state.device_candidates(entry)));
         let offered_devices = || offers.iter().flatten();
         MappedDeviceView {
             host_name: host_name(state, entry.host),
@@ -210,7 +211,7 @@ impl MappedDeviceView {
 impl DeviceMappingView {
     pub fn of(state: &State, name: &str, mapping: &DeviceMapping) -> DeviceMappingView {
         let devices: Vec<_> = mapping.devices.iter().map(|entry| MappedDeviceView::of(state, entry)).collect();
-        let usable_devices = mapping.devices.iter().zip(&devices).filter(|(entry, _)| state.takes_guests(entry.host));
+        let usable_devices = mapping.devices.iter().zip(&devices).filter(|(entry, _)| state.accepts_guests(entry.host));
         let profiles = state.vf_profiles.iter().flat_map(|(network, profiles)| {
             profiles.iter().filter(|(_, it)| *it == name).map(move |(profile, _)| format!("{network}/{profile}"))
         });
@@ -242,7 +243,7 @@ mod tests {
             hardware_id: id.parse().unwrap(),
             ..HostUsbDevice::default()
         };
-        let booked = usb("1-4", "0781:5583").as_booked();
+        let booked = usb("1-4", "0781:5583").as_assigned();
         for (port, id, present) in
             [("1-4", "0781:5583", true), ("1-5", "0781:5583", false), ("1-4", "0781:0001", false)]
         {

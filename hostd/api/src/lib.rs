@@ -132,8 +132,8 @@ pub const EXPECTED_NAMES_HEADER: &str = "quorate-expected-names";
 /// Value of `Upgrade:` for `GET /v1/vms/{id}/console`; raw bytes in both directions follow.
 pub const CONSOLE_PROTOCOL: &str = "quorate-console";
 /// Values of `Upgrade:` for the graphical (VNC) console and for a screenshot.
-pub const SCREEN_PROTOCOL: &str = "quorate-screen";
-pub const PICTURE_PROTOCOL: &str = "quorate-picture";
+pub const VNC_PROTOCOL: &str = "quorate-screen";
+pub const SCREENSHOT_PROTOCOL: &str = "quorate-picture";
 /// Value of `Upgrade:` for `GET /v1/vms/{id}/ports/{port}`; the bytes of a TCP connection follow.
 pub const PORT_PROTOCOL: &str = "quorate-tcp";
 /// Media type of a [`Problem`].

@@ -36,7 +36,7 @@ impl NumaNodeView {
             let memory = [MemoryPages::Any, MemoryPages::Mib2, MemoryPages::Gib1].map(|pages| NodeMemoryView {
                 pages,
                 total_mib: node.memory_mib_of(pages),
-                booked_mib: state.booked_mib_on_node(host, node.id, pages),
+                booked_mib: state.allocated_mib_on_node(host, node.id, pages),
             });
             NumaNodeView {
                 id: node.id,

@@ -32,7 +32,7 @@ impl HostPowerSavingView {
 
 pub(crate) struct PhaseExplanation {
     pub(crate) code: &'static str,
-    pub(crate) why: String,
+    pub(crate) cause: String,
     pub(crate) text: String,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn explain(state: &State, host: HostId) -> Option<PhaseExplanation> {
             ("host-power-on-failed", why, text)
         }
     };
-    Some(PhaseExplanation { code, why, text })
+    Some(PhaseExplanation { code, cause: why, text })
 }
 
 fn wake_cause(reason: WakeReason) -> &'static str {

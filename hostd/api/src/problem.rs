@@ -48,7 +48,7 @@ pub enum Code {
     /// A browser request whose body is not JSON.
     NotJson,
     /// Too many sign-in attempts.
-    TooManyTries,
+    TooManyAttempts,
     /// No such resource, host or VM.
     NotFound,
     /// The body, a parameter or a header is invalid.
@@ -70,7 +70,7 @@ pub enum Code {
     /// The VM is not running, so it has no console.
     NotRunning,
     /// The guest agent returned an error or did not respond.
-    GuestRefused,
+    GuestAgentFailed,
     /// The state at the requested time is no longer retained.
     StateGone,
     CursorTrimmed,
@@ -100,18 +100,18 @@ pub enum Code {
 
 impl Code {
     pub fn as_str(self) -> &'static str {
-        let (name, ..) = self.table();
+        let (name, ..) = self.name_status_title();
         name
     }
 
-    fn table(self) -> (&'static str, u16, &'static str) {
+    fn name_status_title(self) -> (&'static str, u16, &'static str) {
         match self {
             Code::Uninitialised => ("uninitialised", 409, "This host belongs to no site"),
             Code::Unauthenticated => ("unauthenticated", 401, "Authentication required"),
             Code::Forbidden => ("forbidden", 403, "Permission denied"),
             Code::CrossSite => ("cross-site", 403, "Cross-site request denied"),
             Code::NotJson => ("not-json", 415, "The body is not JSON"),
-            Code::TooManyTries => ("too-many-tries", 429, "Too many attempts"),
+            Code::TooManyAttempts => ("too-many-tries", 429, "Too many attempts"),
             Code::NotFound => ("not-found", 404, "Not found"),
             Code::BadRequest => ("bad-request", 400, "Invalid request"),
             Code::UnknownParameter => ("unknown-parameter", 400, "Unknown parameter"),
@@ -123,7 +123,7 @@ impl Code {
             Code::Renamed => ("renamed", 409, "The object was renamed"),
             Code::HostUnreachable => ("host-unreachable", 502, "Host unreachable"),
             Code::NotRunning => ("not-running", 409, "The VM is not running"),
-            Code::GuestRefused => ("guest-refused", 502, "Guest agent request failed"),
+            Code::GuestAgentFailed => ("guest-refused", 502, "Guest agent request failed"),
             Code::StateGone => ("state-gone", 410, "The state is no longer retained"),
             Code::CursorTrimmed => ("cursor-trimmed", 410, "The events were trimmed"),
             Code::CursorFuture => ("cursor-future", 409, "The cursor is ahead of this host"),
@@ -146,7 +146,7 @@ const URN_PREFIX: &str = "urn:quorate:problem:";
 
 impl Problem {
     pub fn new(code: Code, detail: impl Into<String>) -> Problem {
-        let (name, status, title) = code.table();
+        let (name, status, title) = code.name_status_title();
         Problem {
             kind: format!("{URN_PREFIX}{name}"),
             title: title.to_owned(),
@@ -164,7 +164,7 @@ impl Problem {
     }
 
     /// Names the invalid form field, by the name that validation uses.
-    pub fn about(mut self, field: &str) -> Problem {
+    pub fn with_field(mut self, field: &str) -> Problem {
         self.params.insert("field".to_owned(), field.to_owned());
         self
     }
@@ -178,7 +178,7 @@ impl Problem {
         self
     }
 
-    pub fn at(mut self, cursor: Cursor) -> Problem {
+    pub fn with_cursor(mut self, cursor: Cursor) -> Problem {
         self.cursor = Some(cursor);
         self
     }
@@ -204,7 +204,7 @@ impl Problem {
     }
 
     /// The message for users: the detail, then the next step.
-    pub fn sentence(&self) -> String {
+    pub fn detail_with_action(&self) -> String {
         match &self.action {
             Some(action) => format!("{}; {action}", self.detail.trim_end_matches('.')),
             None => self.detail.clone(),
@@ -284,7 +284,7 @@ mod tests {
     fn a_rejection_keeps_its_message_and_code() {
         let problem = Problem::from(&Rejection::AlreadyInitialised);
         assert_eq!((problem.status, problem.code()), (409, "already-initialised"));
-        assert_eq!(problem.sentence(), Rejection::AlreadyInitialised.to_string());
+        assert_eq!(problem.detail_with_action(), Rejection::AlreadyInitialised.to_string());
         assert_eq!(problem.params, BTreeMap::new());
     }
 
@@ -339,7 +339,7 @@ mod tests {
         assert_eq!(json["type"], "urn:quorate:problem:no-leader");
         assert_eq!(json["status"], 503);
         assert!(json.get("cursor").is_none());
-        assert_eq!(problem.sentence(), "no leader is known; try again in a second");
+        assert_eq!(problem.detail_with_action(), "no leader is known; try again in a second");
         assert!(problem.is_transient());
     }
 }

@@ -53,7 +53,7 @@ impl RdpFile {
 
 /// Matches by MAC address, because guests also report the interfaces of their containers and VPNs. Prefers IPv4.
 fn reported_address(facts: &GuestFacts, vm: VmId, nic: &Nic) -> Option<IpAddr> {
-    let interfaces = facts.interfaces.iter().filter(|interface| interface.mac == Some(nic.mac_of(vm)));
+    let interfaces = facts.interfaces.iter().filter(|interface| interface.mac == Some(nic.effective_mac(vm)));
     interfaces.flat_map(|interface| &interface.addresses).map(|net| net.addr().to_canonical()).filter(is_routable).min()
 }
 
@@ -81,7 +81,8 @@ mod tests {
                 mac,
                 addresses: addresses.iter().map(|net| net.parse().unwrap()).collect(),
             };
-            let interfaces = [interface(None, &["10.0.0.1/8"]), interface(Some(nic.mac_of(vm)), addresses)].into();
+            let interfaces =
+                [interface(None, &["10.0.0.1/8"]), interface(Some(nic.effective_mac(vm)), addresses)].into();
             let facts = GuestFacts { hostname: None, os: None, interfaces, filesystems: Default::default() };
             let file = RdpFile::new((reported_address(&facts, vm, &nic)?, RDP_PORT).into(), false);
             file.content.lines().next().map(str::to_owned)

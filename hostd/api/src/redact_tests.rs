@@ -103,7 +103,7 @@ fn the_event_stream_has_no_secret() {
         let batch = Batch {
             previous: Head::default(),
             stamp: Stamp::default(),
-            actor: Actor::Joiner,
+            actor: Actor::JoiningHost,
             origin: HostId(1),
             idempotency: None,
             created: None,
@@ -127,7 +127,7 @@ fn rows_state_items_and_differences_have_no_secret() {
     assert_no_secret_in_json("state items", &StateItem::all(&fold.state, Seq(1)).collect::<Vec<_>>());
     assert_no_secret_in_json("differences", &DiffView::of(&Fold::default(), &fold));
     let scene = RowInputs { fold: Arc::new(fold), ..RowInputs::default() };
-    assert_no_secret_in_json("rows", &Rows::whole(&scene).collect::<Vec<_>>());
+    assert_no_secret_in_json("rows", &Rows::snapshot_chunks(&scene).collect::<Vec<_>>());
 }
 
 #[test]

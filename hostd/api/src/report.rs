@@ -47,7 +47,7 @@ impl ReportKind {
         (Self::Projects, "projects", "vCPUs, memory and disk space of each project over time, including stopped VMs"),
     ];
 
-    pub fn named(name: &str) -> Option<ReportKind> {
+    pub fn from_name(name: &str) -> Option<ReportKind> {
         Self::ALL.iter().find(|(_, kind_name, _)| *kind_name == name).map(|(kind, ..)| *kind)
     }
 
@@ -200,7 +200,7 @@ impl WarehouseStatus {
     }
 
     /// Orders warehouses for a report: the one with the lowest value has the most of its period.
-    pub fn shortfall(&self, head: Seq, to_ms: u64) -> impl Ord + use<> {
+    pub fn missing_data_rank(&self, head: Seq, to_ms: u64) -> impl Ord + use<> {
         let missing_commits = head.0.saturating_sub(self.seq.0);
         (self.missing_ms.saturating_add(self.stale_ms(to_ms)), self.is_catching_up, missing_commits)
     }
@@ -215,7 +215,7 @@ impl ReportView {
     pub fn without_sparkline_column(mut self) -> ReportView {
         if let Some(position) = self.columns.iter().position(|column| SPARKLINE_COLUMNS.contains(&column.as_str())) {
             let column = self.columns.remove(position);
-            let cells = self.rows.iter_mut().map(|row| text(&row.remove(&column).unwrap_or_default())).collect();
+            let cells = self.rows.iter_mut().map(|row| format_cell(&row.remove(&column).unwrap_or_default())).collect();
             self.sparklines = Some(ReportSparklines { column, position: position as u32, cells });
         }
         self
@@ -233,12 +233,14 @@ impl ReportView {
     }
 
     /// The rows for display, in the order of the columns.
-    pub fn texts(&self) -> impl Iterator<Item = Vec<String>> {
-        self.rows.iter().map(|row| self.columns.iter().map(|it| row.get(it).map(text).unwrap_or_default()).collect())
+    pub fn formatted_rows(&self) -> impl Iterator<Item = Vec<String>> {
+        self.rows
+            .iter()
+            .map(|row| self.columns.iter().map(|it| row.get(it).map(format_cell).unwrap_or_default()).collect())
     }
 
     pub fn csv(&self) -> String {
-        csv(std::iter::once(self.columns.clone()).chain(self.texts()))
+        csv(std::iter::once(self.columns.clone()).chain(self.formatted_rows()))
     }
 }
 
@@ -252,7 +254,7 @@ pub fn csv(lines: impl Iterator<Item = Vec<String>>) -> String {
 }
 
 /// Formats a cell for display.
-pub fn text(cell: &Value) -> String {
+pub fn format_cell(cell: &Value) -> String {
     match cell {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
@@ -289,7 +291,7 @@ mod tests {
 
     #[test]
     fn only_a_whole_hundred_is_shown_as_100() {
-        assert_eq!([99.984_f64, 99.999, 100.0].map(|it| text(&Value::from(it))), ["99.98", "99.99", "100.00"]);
+        assert_eq!([99.984_f64, 99.999, 100.0].map(|it| format_cell(&Value::from(it))), ["99.98", "99.99", "100.00"]);
     }
 
     #[test]
@@ -338,7 +340,7 @@ mod tests {
         assert!(new.lag(head, now_ms).unwrap().message.contains("history before 1970-01-04T00:00:00Z"));
         assert!(starting.lag(head, now_ms).unwrap().message.contains("the samples of every host"));
         let behind = WarehouseStatus { seq: Seq(6), ..complete };
-        let ranks = [complete, behind, starting, stale, new].map(|it| it.shortfall(head, now_ms));
+        let ranks = [complete, behind, starting, stale, new].map(|it| it.missing_data_rank(head, now_ms));
         assert!(ranks.is_sorted_by(|better, worse| better < worse));
     }
 }

@@ -38,11 +38,12 @@ pub struct RoleAssignment {
 
 impl RoleAssignment {
     pub fn all(state: &State) -> Vec<RoleAssignment> {
-        let templates = state.templates.values().map(|it| (Scope::Template(TemplateKey::of(&it.name)), &it.name));
-        let pools = state.pools.iter().map(|(name, _)| (Scope::Pool(PoolKey::of(name)), name));
+        let templates =
+            state.templates.values().map(|it| (Scope::Template(TemplateKey::from_name(&it.name)), &it.name));
+        let pools = state.pools.iter().map(|(name, _)| (Scope::Pool(PoolKey::from_name(name)), name));
         let networks =
             state.networks.iter().map(|(name, _)| name).chain(state.physical_networks.iter().map(|(name, _)| name));
-        let networks = networks.map(|name| (Scope::Network(NetworkKey::of(name)), name));
+        let networks = networks.map(|name| (Scope::Network(NetworkKey::from_name(name)), name));
         let names_by_scope: BTreeMap<Scope, &String> = templates.chain(pools).chain(networks).collect();
 
         let built_in = state.roles.iter().map(|((principal, scope), role)| (principal, scope, role.to_string()));

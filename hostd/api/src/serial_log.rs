@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use statemachine::state::GuestFacts;
 use utoipa::ToSchema;
 
+const ESCAPE: char = '\x1b';
+const CSI_PARAMETER_AND_INTERMEDIATE_CHARS: std::ops::RangeInclusive<char> = ' '..='?';
+const CSI_FINAL_CHARS: std::ops::RangeInclusive<char> = '@'..='~';
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SerialLog {
     /// Oldest first. Each start, migration and resume from a suspension begins a segment.
@@ -27,7 +31,7 @@ impl SerialLog {
     const MAX_SEGMENTS: usize = 32;
 
     /// How many of the oldest segments exceed the limits of a log. `sizes` are in bytes, oldest first.
-    pub fn excess(sizes: &[usize]) -> usize {
+    pub fn excess_segment_count(sizes: &[usize]) -> usize {
         let mut total_bytes = 0;
         let retained_sizes = sizes.iter().rev().take(Self::MAX_SEGMENTS).take_while(|size| {
             total_bytes += **size;
@@ -41,7 +45,7 @@ impl SerialLog {
         self.segments.extend(segments);
         self.segments.sort_by_key(|segment| segment.seq);
         let sizes: Vec<usize> = self.segments.iter().map(|segment| segment.text.len()).collect();
-        self.segments.drain(..Self::excess(&sizes));
+        self.segments.drain(..Self::excess_segment_count(&sizes));
     }
 }
 
@@ -50,10 +54,10 @@ pub fn plain_text(output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);
     let (mut chars, mut text) = (output.chars().peekable(), String::new());
     while let Some(ch) = chars.next() {
-        if ch == '\x1b' && chars.next_if_eq(&'[').is_some() {
-            while chars.next_if(|ch| (' '..='?').contains(ch)).is_some() {}
-            chars.next_if(|ch| ('@'..='~').contains(ch));
-        } else if GuestFacts::is_plain(ch) || matches!(ch, '\n' | '\t') {
+        if ch == ESCAPE && chars.next_if_eq(&'[').is_some() {
+            while chars.next_if(|ch| CSI_PARAMETER_AND_INTERMEDIATE_CHARS.contains(ch)).is_some() {}
+            chars.next_if(|ch| CSI_FINAL_CHARS.contains(ch));
+        } else if GuestFacts::is_printable(ch) || matches!(ch, '\n' | '\t') {
             text.push(ch);
         }
     }
@@ -78,6 +82,6 @@ mod tests {
         log.merge([2, 5, 6].map(segment).into());
         log.merge([1, 3, 7].map(segment).into());
         assert_eq!(Vec::from_iter(log.segments.iter().map(|segment| segment.seq)), [3, 5, 6, 7]);
-        assert_eq!(SerialLog::excess(&[1; 40]), 8);
+        assert_eq!(SerialLog::excess_segment_count(&[1; 40]), 8);
     }
 }

@@ -9,7 +9,7 @@ use statemachine::state::{Account, DirectoryProtocol, TokenPurpose};
 use utoipa::ToSchema;
 
 use crate::secret::{Secret, SecretText};
-use crate::token_text::tidied;
+use crate::token_text::strip_quotes_and_blanks;
 
 /// Because of the `__Host-` prefix, a browser accepts this cookie only from the host itself over TLS, and sends it
 /// nowhere else.
@@ -119,13 +119,13 @@ pub struct SignInLink {
 
 impl SignInLink {
     /// Encodes the secret compactly, because links are copied from terminals that wrap lines.
-    pub fn secret_text(secret: &Secret) -> String {
+    pub fn encode_secret(secret: &Secret) -> String {
         URL_SAFE_NO_PAD.encode(secret.expose())
     }
 
-    /// Decodes the secret from the output of [`Self::secret_text`] or from the whole link.
-    pub fn secret_of(text: &str) -> Option<Secret> {
-        let text = tidied(text);
+    /// Decodes the secret from the output of [`Self::encode_secret`] or from the whole link.
+    pub fn parse_secret(text: &str) -> Option<Secret> {
+        let text = strip_quotes_and_blanks(text);
         let text = text.split_once(LINK_FRAGMENT).map_or(text.as_str(), |(_, secret)| secret);
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         bytes.try_into().ok().map(Secret::from_bytes)
@@ -139,14 +139,14 @@ mod tests {
     #[test]
     fn a_link_secret_survives_line_wrapping_and_other_text_is_rejected() {
         let secret = Secret::from_bytes(std::array::from_fn(|at| at as u8 * 7));
-        let text = SignInLink::secret_text(&secret);
+        let text = SignInLink::encode_secret(&secret);
         assert_eq!(text.len(), 43);
         let (first, rest) = text.split_at(20);
         for text in [format!(" {first}\n{rest} "), format!("https://192.0.2.7:7443/#signin={text}")] {
-            assert_eq!(SignInLink::secret_of(&text).as_ref(), Some(&secret), "{text}");
+            assert_eq!(SignInLink::parse_secret(&text).as_ref(), Some(&secret), "{text}");
         }
         for other in ["", &text[1..], "qra1.AAAA", &format!("{text}AA")] {
-            assert_eq!(SignInLink::secret_of(other), None, "{other}");
+            assert_eq!(SignInLink::parse_secret(other), None, "{other}");
         }
     }
 }

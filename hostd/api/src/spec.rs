@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::VmId;
-use statemachine::command::{Level8Change, MachineChange, VmSpecChange};
+use statemachine::command::{MachineChange, PlatformChange, VmSpecChange};
 use statemachine::state::{
     BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, GuestSecret,
     HostDeviceRequest, MachineType, MemoryPages, MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit,
@@ -225,6 +225,7 @@ pub struct DiskBody {
     #[serde(default, skip_serializing_if = "is_default")]
     pub passthrough: bool,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
+    // The name is part of the `Debug` output that hosts of 0.4 hash to recognize a retry.
     #[serde(skip)]
     pub format_is_said: bool,
 }
@@ -334,14 +335,14 @@ impl VmSpecBody {
         };
         let (vcpus, memory_mib, cmdline) = (1, Self::DEFAULT_MEMORY_MIB, cmdline.to_owned());
         let default_spec = VmSpec { machine, vcpus, memory_mib, cmdline, ..VmSpec::default() };
-        VmSpecChange::from(self).over(&default_spec)
+        VmSpecChange::from(self).applied_to(&default_spec)
     }
 }
 
 impl From<VmSpecBody> for VmSpecChange {
     fn from(body: VmSpecBody) -> VmSpecChange {
         VmSpecChange {
-            machine: MachineChange::of(Level8Change {
+            machine: MachineChange::from_platform(PlatformChange {
                 machine: body.machine,
                 uefi_variables: body.uefi_variables.map(|path| normalize_path(&path)),
                 cdroms: body.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect()),

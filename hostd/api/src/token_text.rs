@@ -40,7 +40,7 @@ pub enum TokenTextError {
     #[error(
         "the token format is newer than this version supports; upgrade this host, or create a token on an older host"
     )]
-    NewerKind,
+    NewerFormat,
     #[error(
         "the token is damaged: its checksum does not match, so a part is missing or altered; copy the whole line again"
     )]
@@ -80,7 +80,7 @@ impl JoinToken {
     }
 
     pub fn from_text(text: &str) -> Result<JoinToken, TokenTextError> {
-        let text = &tidied(text);
+        let text = &strip_quotes_and_blanks(text);
         if text.starts_with(API_PREFIX) {
             return Err(TokenTextError::ApiTokenForJoin);
         }
@@ -124,7 +124,7 @@ impl ApiToken {
     }
 
     pub fn from_text(text: &str) -> Result<ApiToken, TokenTextError> {
-        let text = &tidied(text);
+        let text = &strip_quotes_and_blanks(text);
         if text.starts_with(JOIN_PREFIX) {
             return Err(TokenTextError::JoinTokenForApi);
         }
@@ -133,7 +133,7 @@ impl ApiToken {
     }
 
     /// Like [`Self::from_text`], but rejects a token of any site other than `ours`.
-    pub fn of_site(text: &str, local_site: SiteId) -> Result<ApiToken, TokenTextError> {
+    pub fn parse_for_site(text: &str, local_site: SiteId) -> Result<ApiToken, TokenTextError> {
         let token = Self::from_text(text)?;
         match token.site == local_site {
             true => Ok(token),
@@ -149,7 +149,7 @@ impl ApiToken {
 }
 
 /// Removes the whitespace and quotation marks that terminals, email and web pages add. A token never contains them.
-pub fn tidied(text: &str) -> String {
+pub fn strip_quotes_and_blanks(text: &str) -> String {
     let is_quote = |character: char| matches!(character, '"' | '\'' | '`' | '“' | '”' | '„' | '‘' | '’' | '<' | '>');
     let is_blank = |character: char| {
         character.is_whitespace() || matches!(character, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
@@ -182,7 +182,7 @@ fn decode(
         let is_newer_format =
             text.strip_prefix(prefix_stem).is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
         return Err(if is_newer_format {
-            TokenTextError::NewerKind
+            TokenTextError::NewerFormat
         } else {
             TokenTextError::NotAToken { expected: token_kind, prefix }
         });

@@ -54,7 +54,7 @@ fn token_kinds_are_distinguished() {
     let api = api_token().to_text();
     assert_eq!(JoinToken::from_text(api.expose()), Err(TokenTextError::ApiTokenForJoin));
     assert_eq!(ApiToken::from_text(join.expose()), Err(TokenTextError::JoinTokenForApi));
-    assert_eq!(JoinToken::from_text("qrt2.AAAA"), Err(TokenTextError::NewerKind));
+    assert_eq!(JoinToken::from_text("qrt2.AAAA"), Err(TokenTextError::NewerFormat));
     assert!(matches!(JoinToken::from_text("hunter2"), Err(TokenTextError::NotAToken { .. })));
     assert!(matches!(ApiToken::from_text(""), Err(TokenTextError::NotAToken { .. })));
     // Relabelling a join token as an API token does not make it one.
@@ -66,8 +66,11 @@ fn token_kinds_are_distinguished() {
 fn an_api_token_of_another_site_is_foreign() {
     let ours = SiteId(Uuid::from_u128(1));
     let theirs = api_token().site;
-    assert_eq!(ApiToken::of_site(api_token().to_text().expose(), ours), Err(TokenTextError::Foreign { theirs, ours }));
-    assert_eq!(ApiToken::of_site(api_token().to_text().expose(), theirs), Ok(api_token()));
+    assert_eq!(
+        ApiToken::parse_for_site(api_token().to_text().expose(), ours),
+        Err(TokenTextError::Foreign { theirs, ours })
+    );
+    assert_eq!(ApiToken::parse_for_site(api_token().to_text().expose(), theirs), Ok(api_token()));
 }
 
 #[test]

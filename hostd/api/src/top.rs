@@ -5,7 +5,7 @@ use statemachine::{HostId, VmId};
 use utoipa::ToSchema;
 
 use crate::sample::Sample;
-use crate::usage::Span;
+use crate::usage::SampleInterval;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct TopView {
@@ -46,15 +46,18 @@ impl TopView {
 
     /// Adds a host and its VMs from its recent samples, which are oldest first.
     pub fn add(&mut self, host: HostId, samples: &[Sample]) {
-        let Some(span) = samples.last_chunk().and_then(|[before, after]| Span::between(before, after)) else { return };
-        let usage = span.host();
+        let Some(interval) = samples.last_chunk().and_then(|[before, after]| SampleInterval::between(before, after))
+        else {
+            return;
+        };
+        let usage = interval.host();
         self.hosts.push(HostLoad {
             host,
             cpu_percent: usage.cpu_user_percent + usage.cpu_system_percent,
             memory_percent: usage.memory_percent,
             load_1min: usage.load_1min,
         });
-        self.vms.extend(span.vms().map(|(vm, usage)| VmLoad {
+        self.vms.extend(interval.vms().map(|(vm, usage)| VmLoad {
             vm,
             host,
             cpu_percent: usage.cpu_percent,

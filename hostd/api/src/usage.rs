@@ -14,10 +14,10 @@ pub const MAX_SAMPLE_GAP_MS: u64 = 20_000;
 
 /// Two consecutive samples of the same boot.
 #[derive(Debug, Clone, Copy)]
-pub struct Span<'a> {
+pub struct SampleInterval<'a> {
     before: &'a Sample,
     after: &'a Sample,
-    pub ms: u64,
+    pub duration_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -61,11 +61,14 @@ pub struct VmUsage {
     pub nics: BTreeMap<String, NicUsage>,
 }
 
-impl<'a> Span<'a> {
+impl<'a> SampleInterval<'a> {
     /// `None` if the samples are not consecutive or are from different boots.
-    pub fn between(before: &'a Sample, after: &'a Sample) -> Option<Span<'a>> {
-        let ms = after.uptime_ms.checked_sub(before.uptime_ms).filter(|ms| (1..=MAX_SAMPLE_GAP_MS).contains(ms))?;
-        (before.boot == after.boot).then_some(Span { before, after, ms })
+    pub fn between(before: &'a Sample, after: &'a Sample) -> Option<SampleInterval<'a>> {
+        let duration_ms = after
+            .uptime_ms
+            .checked_sub(before.uptime_ms)
+            .filter(|duration_ms| (1..=MAX_SAMPLE_GAP_MS).contains(duration_ms))?;
+        (before.boot == after.boot).then_some(SampleInterval { before, after, duration_ms })
     }
 
     pub fn host(&self) -> HostUsage {
@@ -84,33 +87,33 @@ impl<'a> Span<'a> {
     }
 
     pub fn nics(&self) -> impl Iterator<Item = (&'a str, NicUsage)> {
-        let Span { before, after, ms } = *self;
+        let SampleInterval { before, after, duration_ms } = *self;
         let sample_pairs = after.nics.iter().filter_map(move |(name, nic)| Some((name, before.nics.get(name)?, nic)));
-        sample_pairs.map(move |(name, before, after)| (name.as_str(), NicUsage::between(*before, *after, ms)))
+        sample_pairs.map(move |(name, before, after)| (name.as_str(), NicUsage::between(*before, *after, duration_ms)))
     }
 
     /// Usage of the guests that are running at the end of the span.
     pub fn vms(&self) -> impl Iterator<Item = (VmId, VmUsage)> {
-        let Span { before, after, ms } = *self;
+        let SampleInterval { before, after, duration_ms } = *self;
         let empty_sample = VmSample::default();
         after.vms.iter().map(move |(id, vm)| {
             let previous = before.vms.get(id).filter(|previous| previous.epoch == vm.epoch).unwrap_or(&empty_sample);
-            (*id, VmUsage::between(previous, vm, ms))
+            (*id, VmUsage::between(previous, vm, duration_ms))
         })
     }
 }
 
 impl NicUsage {
-    fn between(before: NicSample, after: NicSample, ms: u64) -> NicUsage {
+    fn between(before: NicSample, after: NicSample, duration_ms: u64) -> NicUsage {
         NicUsage {
-            received_bytes_per_s: rate_per_s(before.received_bytes, after.received_bytes, ms),
-            sent_bytes_per_s: rate_per_s(before.sent_bytes, after.sent_bytes, ms),
+            received_bytes_per_s: rate_per_s(before.received_bytes, after.received_bytes, duration_ms),
+            sent_bytes_per_s: rate_per_s(before.sent_bytes, after.sent_bytes, duration_ms),
         }
     }
 }
 
 impl DiskUsage {
-    fn between(before: DiskSample, after: DiskSample, ms: u64) -> DiskUsage {
+    fn between(before: DiskSample, after: DiskSample, duration_ms: u64) -> DiskUsage {
         let latency = |time_us: fn(&DiskSample) -> Option<u64>, requests: fn(&DiskSample) -> u64| {
             let (elapsed_us, request_count) = (
                 counter_delta(time_us(&before).unwrap_or(0), time_us(&after)?),
@@ -119,10 +122,10 @@ impl DiskUsage {
             (request_count > 0).then(|| elapsed_us as f64 / 1e6 / request_count as f64)
         };
         DiskUsage {
-            reads_per_s: rate_per_s(before.reads, after.reads, ms),
-            writes_per_s: rate_per_s(before.writes, after.writes, ms),
-            read_bytes_per_s: rate_per_s(before.read_bytes, after.read_bytes, ms),
-            written_bytes_per_s: rate_per_s(before.written_bytes, after.written_bytes, ms),
+            reads_per_s: rate_per_s(before.reads, after.reads, duration_ms),
+            writes_per_s: rate_per_s(before.writes, after.writes, duration_ms),
+            read_bytes_per_s: rate_per_s(before.read_bytes, after.read_bytes, duration_ms),
+            written_bytes_per_s: rate_per_s(before.written_bytes, after.written_bytes, duration_ms),
             read_latency_s: latency(|disk| disk.read_us, |disk| disk.reads),
             write_latency_s: latency(|disk| disk.write_us, |disk| disk.writes),
             flush_latency_s: latency(|disk| disk.flush_us, |disk| disk.flushes),
@@ -131,18 +134,18 @@ impl DiskUsage {
 }
 
 impl VmUsage {
-    fn between(before: &VmSample, after: &VmSample, ms: u64) -> VmUsage {
+    fn between(before: &VmSample, after: &VmSample, duration_ms: u64) -> VmUsage {
         let vcpus_ms = |vm: &VmSample| vm.vcpus.iter().map(|vcpu| vcpu.run_ms).sum::<u64>();
-        let available_ms = ms as f64 * after.vcpus.len().max(1) as f64;
+        let available_ms = duration_ms as f64 * after.vcpus.len().max(1) as f64;
         let process_ms = counter_delta(before.user_ms + before.system_ms, after.user_ms + after.system_ms);
         let vcpu_run_ms = counter_delta(vcpus_ms(before), vcpus_ms(after));
         // A halted guest's sample has no vCPU counters to subtract.
         let vcpu_run_ms = if before.is_halted() { vcpu_run_ms.min(process_ms) } else { vcpu_run_ms };
         let disks = after.disks.iter().map(|(id, disk)| {
-            (id.clone(), DiskUsage::between(before.disks.get(id).copied().unwrap_or_default(), *disk, ms))
+            (id.clone(), DiskUsage::between(before.disks.get(id).copied().unwrap_or_default(), *disk, duration_ms))
         });
         let nics = after.nics.iter().map(|(id, nic)| {
-            (id.clone(), NicUsage::between(before.nics.get(id).copied().unwrap_or_default(), *nic, ms))
+            (id.clone(), NicUsage::between(before.nics.get(id).copied().unwrap_or_default(), *nic, duration_ms))
         });
         let memory = after.memory.map(|memory| {
             percent(memory.total_bytes.saturating_sub(memory.available_bytes) as f64, memory.total_bytes as f64)
@@ -214,16 +217,16 @@ mod tests {
     fn a_new_epoch_counts_from_zero_and_a_gap_has_no_rates() {
         let before = sample(15_000, &[(1, guest(7, 40_000)), (2, guest(3, 9_000))]);
         let after = sample(30_000, &[(1, guest(9, 7_500)), (2, guest(3, 9_000))]);
-        let span = Span::between(&before, &after).unwrap();
+        let span = SampleInterval::between(&before, &after).unwrap();
         let usage: Vec<VmUsage> = span.vms().map(|(_, usage)| usage).collect();
         assert_eq!((usage[0].cpu_percent, usage[1].cpu_percent), (50.0, 0.0));
         assert_eq!(usage[0].disks["root"].reads_per_s, 500.0);
         let latency = |usage: &VmUsage| usage.disks["root"].read_latency_s;
         assert_eq!((latency(&usage[0]), latency(&usage[1])), (Some(0.002), None));
         let late = sample(50_001, &[]);
-        assert!(Span::between(&after, &late).is_none() && Span::between(&late, &after).is_none());
+        assert!(SampleInterval::between(&after, &late).is_none() && SampleInterval::between(&late, &after).is_none());
         let rebooted = Sample { boot: BootId(uuid::Uuid::from_u128(5)), ..sample(45_000, &[]) };
-        assert!(Span::between(&after, &rebooted).is_none());
+        assert!(SampleInterval::between(&after, &rebooted).is_none());
     }
 
     proptest! {
@@ -239,8 +242,8 @@ mod tests {
                 run += ms * percent / 100;
                 samples.push(sample(uptime, &[(1, guest(7, run))]));
             }
-            let spans = samples.windows(2).map(|two| Span::between(&two[0], &two[1]).unwrap());
-            let sum: f64 = spans.map(|span| span.vms().next().unwrap().1.cpu_percent * span.ms as f64 / 100.0).sum();
+            let spans = samples.windows(2).map(|two| SampleInterval::between(&two[0], &two[1]).unwrap());
+            let sum: f64 = spans.map(|span| span.vms().next().unwrap().1.cpu_percent * span.duration_ms as f64 / 100.0).sum();
             prop_assert!((sum - run as f64).abs() < 1.0, "{sum} of {run}");
         }
     }

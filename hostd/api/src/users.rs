@@ -104,8 +104,8 @@ impl RoleBinding {
     /// The bindings on the wanted scopes. Roles on other objects and custom roles are left out, because a client
     /// would read them as roles on the site.
     pub fn all(state: &State, includes_scope: impl Fn(Scope) -> bool) -> Vec<RoleBinding> {
-        let wanted = state.roles.iter().filter(|((_, scope), _)| includes_scope(*scope));
-        let bindings = wanted.filter_map(|((principal, scope), role)| {
+        let selected = state.roles.iter().filter(|((_, scope), _)| includes_scope(*scope));
+        let bindings = selected.filter_map(|((principal, scope), role)| {
             let mut binding = RoleBinding { role: Some(*role), ..RoleBinding::default() };
             match principal {
                 Principal::User(name) => binding.user = Some(name.to_string()),
@@ -152,8 +152,8 @@ pub struct PoolRoleView {
 impl PoolRoleView {
     /// `pool` is the pool's name as it is stored.
     pub fn all(state: &State, pool: &str) -> Vec<PoolRoleView> {
-        let wanted = Scope::Pool(PoolKey::of(pool));
-        let views = state.roles.iter().filter(|((_, scope), _)| *scope == wanted).map(|((principal, _), role)| {
+        let selected = Scope::Pool(PoolKey::from_name(pool));
+        let views = state.roles.iter().filter(|((_, scope), _)| *scope == selected).map(|((principal, _), role)| {
             let (user, group) = match principal {
                 Principal::User(name) => (Some(name.to_string()), None),
                 Principal::Group(name) => (None, Some(name.to_string())),

@@ -36,7 +36,7 @@ pub struct VmCreate {
     #[schema(value_type = Option<u64>)]
     pub cluster: Option<ClusterId>,
     /// `Always`, `Manual` (default) or `Halted`.
-    #[serde(default = "manual")]
+    #[serde(default = "default_run_strategy")]
     #[schema(value_type = String, example = "Manual")]
     pub run_strategy: RunStrategy,
     pub spec: VmSpecBody,
@@ -91,7 +91,7 @@ impl From<VmSchedulingBody> for VmSchedulingChange {
     }
 }
 
-fn manual() -> RunStrategy {
+fn default_run_strategy() -> RunStrategy {
     RunStrategy::Manual
 }
 
@@ -199,7 +199,7 @@ impl VmRunOnceBody {
 #[serde(deny_unknown_fields)]
 pub struct VmStop {
     /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
-    #[serde(default = "shutdown")]
+    #[serde(default = "default_stop_mode")]
     #[schema(value_type = String, example = "shutdown")]
     pub mode: StopMode,
 }
@@ -215,7 +215,7 @@ pub struct ShutdownQuery {
     pub timeout_s: Option<NonZeroU32>,
 }
 
-fn shutdown() -> StopMode {
+fn default_stop_mode() -> StopMode {
     StopMode::Shutdown
 }
 
@@ -269,7 +269,7 @@ impl MigrationView {
             id: migration.id,
             from: host_name(state, migration.from),
             to: host_name(state, migration.to),
-            committed: !migration.is_moving(),
+            committed: !migration.is_in_progress(),
             progress: migration.progress.or(disk_progress),
         }
     }
@@ -435,14 +435,14 @@ pub struct DeviceView {
 
 impl DeviceView {
     fn of_all(plugs: &PendingHotplugs) -> Vec<DeviceView> {
-        let ids = plugs.reported.keys().chain(&plugs.coming).chain(&plugs.leaving).collect::<BTreeSet<_>>();
+        let ids = plugs.reported.keys().chain(&plugs.plugging).chain(&plugs.unplugging).collect::<BTreeSet<_>>();
         ids.into_iter().map(|id| DeviceView::of(plugs, id)).collect()
     }
 
     fn of(plugs: &PendingHotplugs, id: &str) -> DeviceView {
         let (state, why) = match plugs.reported.get(id) {
-            Some(DeviceReport::Kept(why)) => ("kept", Some(why.clone())),
-            _ if plugs.leaving.contains(id) => ("leaving", None),
+            Some(DeviceReport::NotUnplugged(why)) => ("kept", Some(why.clone())),
+            _ if plugs.unplugging.contains(id) => ("leaving", None),
             Some(DeviceReport::NotPlugged(why)) => ("not_plugged", Some(why.clone())),
             Some(DeviceReport::Plugged) => ("plugged", None),
             Some(DeviceReport::Unplugged) | None => ("plugging", None),
@@ -510,9 +510,11 @@ impl VmView {
                 epoch: exit.epoch,
                 at: exit.at,
             }),
-            setback: vm.waits().then(|| state.setbacks.get(&id)).flatten().map(|backoff| RestartBackoffView {
-                count: backoff.count,
-                next_start_ms: backoff.last_ms.saturating_add(backoff.wait_ms()),
+            setback: vm.awaits_placement().then(|| state.restart_backoffs.get(&id)).flatten().map(|backoff| {
+                RestartBackoffView {
+                    count: backoff.count,
+                    next_start_ms: backoff.last_ms.saturating_add(backoff.delay_ms()),
+                }
             }),
             migration: state.migrations.get(&id).map(|migration| MigrationView::of(state, migration)),
             suspension: state.suspensions.get(&id).map(|suspension| SuspensionView::of(state, suspension)),
@@ -521,7 +523,7 @@ impl VmView {
             spec,
             spec_pending: state.has_pending_changes(id, vm),
             run_once: state.run_once.get(&id).cloned(),
-            devices: state.plugs.get(&id).map(DeviceView::of_all).unwrap_or_default(),
+            devices: state.hotplugs.get(&id).map(DeviceView::of_all).unwrap_or_default(),
             addresses: state.current_addresses(id).map(|(_, address)| address.clone()).collect(),
             memory_target_mib: state.memory_targets.get(&id).copied(),
             scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),
@@ -594,12 +596,12 @@ mod tests {
         assert_eq!((spec.vcpus, spec.memory_mib, spec.disks.len()), (1, 512, 1));
 
         let patch: VmPatch = serde_json::from_str(r#"{"spec":{"vcpus":2,"initrd":""}}"#).unwrap();
-        let changed = patch.into_change().spec.over(&spec);
+        let changed = patch.into_change().spec.applied_to(&spec);
         assert_eq!((changed.vcpus, changed.initrd.as_deref()), (2, None));
         assert_eq!((&changed.kernel, &changed.disks), (&spec.kernel, &spec.disks));
 
         let swap = r#"{"plug":{"disks":[{"id":"data","path":"/vm/data.raw"}]},"unplug":["root"]}"#;
-        let swapped = serde_json::from_str::<VmPatch>(swap).unwrap().into_change().spec.over(&spec);
+        let swapped = serde_json::from_str::<VmPatch>(swap).unwrap().into_change().spec.applied_to(&spec);
         assert_eq!(swapped.device_ids().collect::<Vec<_>>(), ["data"]);
     }
 
@@ -634,5 +636,7 @@ mod tests {
                 r#"VmCreate {{ name: "a", cluster: None, run_strategy: Manual, spec: {spec:?}, scheduling: None }}"#
             )
         );
+        let disk: crate::spec::DiskBody = serde_json::from_str(r#"{"id": "d", "path": "/d"}"#).unwrap();
+        assert!(format!("{disk:?}").ends_with("passthrough: false, format_is_said: false }"), "{disk:?}");
     }
 }

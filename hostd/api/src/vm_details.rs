@@ -74,13 +74,14 @@ impl VmDetails {
             _ => BTreeSet::new(),
         };
         let stored_disks = disks_of(&vm.spec).filter_map(|disk| Some((disk.path(), AttachedDisk::of(state, disk)?)));
-        let mac_addresses = vm.spec.nics.iter().map(|nic| (nic.id.clone(), nic.mac_of(id).to_string())).collect();
+        let mac_addresses =
+            vm.spec.nics.iter().map(|nic| (nic.id.clone(), nic.effective_mac(id).to_string())).collect();
         let pending_reasons = statemachine::resize::pending_reasons(state, id, vm);
         let host_devices = vm.permit.and_then(|permit| state.host_devices.get(&permit.host));
-        let bookings = state.device_bookings_of(id).iter();
+        let bookings = state.device_assignments_of(id).iter();
         let booked_devices =
             bookings.map(|it| (it.id.clone(), BookedDeviceView::of(&it.device, host_devices))).collect();
-        let hotplug_spec = state.held_spec(&id, vm).filter(|spec| spec.machine.is_version_3());
+        let hotplug_spec = state.active_or_suspended_spec(&id, vm).filter(|spec| spec.machine.is_version_3());
         let exceeds_hosts = !pending_reasons.is_empty() && statemachine::scheduler::exceeds_every_host(state, vm);
         VmDetails {
             vm: view,
@@ -91,12 +92,12 @@ impl VmDetails {
             booked_devices,
             hotplug_limit: hotplug_spec.map(|spec| HotplugLimit::of(state, spec)),
             exceeds_hosts,
-            import_hold: state.import_hold(id),
+            import_hold: state.import_lock_reason(id),
         }
     }
 
     /// Replaces the spec, whose user data and unattend file are masked.
-    pub fn reveal(&mut self, decrypted_spec: VmSpec) {
+    pub fn set_decrypted_spec(&mut self, decrypted_spec: VmSpec) {
         self.vm.spec = decrypted_spec.into();
     }
 }
@@ -111,10 +112,10 @@ impl AttachedDisk {
 /// The VM's spec without the differences that `State::has_pending_changes` ignores.
 fn comparable_spec(view: &VmView, defined: &VmSpec, running: &VmSpec) -> VmSpec {
     let mut spec = match &view.run_once {
-        Some(settings) => settings.comparable(defined, running),
+        Some(settings) => settings.spec_for_comparison(defined, running),
         None => defined.clone(),
     };
-    if spec.cpu.model.can_settle_to(running.cpu.model) {
+    if spec.cpu.model.can_resolve_to(running.cpu.model) {
         spec.cpu.model = running.cpu.model;
     }
     spec.migration = running.migration;

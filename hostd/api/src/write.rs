@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::Seq;
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::state::Created;
 use utoipa::ToSchema;
 
@@ -25,8 +25,8 @@ pub struct WriteResponse {
     pub events: Option<Vec<EventView>>,
 }
 
-impl From<Answer> for WriteResponse {
-    fn from(result: Answer) -> Self {
+impl From<CommandResponse> for WriteResponse {
+    fn from(result: CommandResponse) -> Self {
         WriteResponse { seq: result.seq, id: result.created.map(created_id), events: None }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hostd_api::rows::{
     AlarmRow, ClusterRow, HostRow, LocalRowInputs, Message, RowInputs, Rows, SiteRow, StatusChangeTimes, VmRow,
 };
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::view::VmStatus;
 use statemachine::{ClusterId, Fold, HostId, VmId};
 
@@ -23,7 +23,7 @@ struct Page {
 impl Page {
     fn whole(scene: &RowInputs) -> Page {
         let mut page = Page::default();
-        Rows::whole(scene).for_each(|rows| page.take(rows));
+        Rows::snapshot_chunks(scene).for_each(|rows| page.take(rows));
         page
     }
 
@@ -64,32 +64,33 @@ fn beside(fold: &Fold, before: &Arc<LocalRowInputs>) -> Arc<LocalRowInputs> {
         alarms: (0..choice % 3).map(|id| AlarmRow { id: id.to_string(), message: message(id) }).collect(),
         vm_notices: vms.into_iter().skip(some).step_by(2).map(|vm| (vm, message(choice % 2))).collect(),
         host_notices: hosts.into_iter().skip(some).map(|host| (host, message(choice % 2))).collect(),
-        times: StatusChangeTimes::default(),
+        status_change_times: StatusChangeTimes::default(),
     })
 }
 
 /// Applies the log, and follows the rows after each `gather` batches. Returns the statuses that VMs were seen in.
-fn follow(log: &[SealedBatch], gather: usize) -> BTreeSet<String> {
+fn follow(log: &[EncodedBatch], gather: usize) -> BTreeSet<String> {
     let mut fold = Fold::default();
     let mut scene = RowInputs::default();
     let mut page = Page::whole(&scene);
     let mut seen = BTreeSet::new();
     for together in log.chunks(gather) {
-        let mut now = scene.beside.clone();
+        let mut now = scene.local.clone();
         for batch in together {
-            fold.apply_sealed(batch).unwrap();
+            fold.apply_encoded(batch).unwrap();
             now = beside(&fold, &now);
         }
-        let mut times = scene.beside.times.clone();
-        times.go_on(&scene.fold, &fold);
+        let mut status_change_times = scene.local.status_change_times.clone();
+        status_change_times.advance(&scene.fold, &fold);
         if variation(&fold).is_multiple_of(3) {
-            let passed = times.missing(&fold.state).into_iter().filter(|seq| seq.0.is_multiple_of(2));
-            times.learn(&fold.state, &passed.map(|seq| (seq, seq.0)).collect());
+            let passed =
+                status_change_times.seqs_without_time(&fold.state).into_iter().filter(|seq| seq.0.is_multiple_of(2));
+            status_change_times.fill_missing(&fold.state, &passed.map(|seq| (seq, seq.0)).collect());
         }
-        let beside = Arc::new(LocalRowInputs { times, ..LocalRowInputs::clone(&now) });
-        let after = RowInputs { fold: Arc::new(fold.clone()), beside };
+        let beside = Arc::new(LocalRowInputs { status_change_times, ..LocalRowInputs::clone(&now) });
+        let after = RowInputs { fold: Arc::new(fold.clone()), local: beside };
         let whole = Page::whole(&after);
-        if let Some(rows) = Rows::between(&scene, &after) {
+        if let Some(rows) = Rows::diff(&scene, &after) {
             assert_eq!(rows.seq, fold.head.seq);
             let before = Page::whole(&scene);
             let is_news = rows.vms.iter().all(|row| before.vms.get(&row.id) != Some(row));

@@ -110,13 +110,18 @@ impl BlobReader {
             pack.blobs.iter().all(|blob| self.locate((blob.tpe, *blob.id)).is_some_and(|entry| entry.pack == *pack.id))
         };
         let mut packs = Vec::new();
-        let spare_packs = repair::find_spare_packs(&self.repository, |pack| {
+        let spare_packs = repair::find_recoverable_packs(&self.repository, |pack| {
             if !is_in_live_index(&pack) {
                 packs.push(pack);
             }
         })?;
-        packs
-            .extend(spare_packs.marked.into_iter().chain(spare_packs.unindexed).filter(|pack| !is_in_live_index(pack)));
+        packs.extend(
+            spare_packs
+                .marked_for_deletion
+                .into_iter()
+                .chain(spare_packs.unindexed)
+                .filter(|pack| !is_in_live_index(pack)),
+        );
         index::load_packs(&self.repository, self.repository.backend(), &packs)
     }
 }

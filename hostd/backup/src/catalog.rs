@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{FileType, Id};
 
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::library::OpenedRepository;
 use crate::parallel::{self, REQUEST_THREADS};
 use crate::repository::Repository;
@@ -37,9 +37,9 @@ pub(crate) fn load(repository: &Repository) -> Result<Catalog> {
 
 /// Skips the files that do not exist.
 pub(crate) fn load_by_ids(repository: &Repository, ids: &[Id]) -> Result<Catalog> {
-    let view = repository.view(repository.backend())?;
+    let view = repository.open_with_backend(repository.backend())?;
     let mut catalog = Catalog::default();
-    for (id, result) in ids.iter().zip(parallel::map(REQUEST_THREADS, ids, |id| split_damage(read(&view, *id)))?) {
+    for (id, result) in ids.iter().zip(parallel::map(REQUEST_THREADS, ids, |id| catch_damage(read(&view, *id)))?) {
         match result {
             Ok(backup) => catalog.backups.extend(backup),
             Err(error) if error.is_missing_file => {}
@@ -57,7 +57,7 @@ pub(crate) fn find(repository: &Repository, name: &str) -> Result<Backup> {
         Err(_) => resolve_prefix(repository, name)?,
     };
     // The cache may still have a snapshot that was deleted.
-    match read(&repository.view(repository.without_cache().backend())?, id) {
+    match read(&repository.open_with_backend(repository.without_cache().backend())?, id) {
         Err(error) if error.is_missing_file => Err(not_found(name)),
         result => result?.ok_or_else(|| not_found(name)),
     }
@@ -66,7 +66,7 @@ pub(crate) fn find(repository: &Repository, name: &str) -> Result<Backup> {
 /// Like [`find`], and accepts a corrupt snapshot file, which blocks prune. Its author is unknown, so that takes the full
 /// id.
 pub(crate) fn find_removable(repository: &Repository, name: &str) -> Result<Id> {
-    match (split_damage(find(repository, name))?, name.parse()) {
+    match (catch_damage(find(repository, name))?, name.parse()) {
         (Ok(backup), _) => Ok(backup.id),
         (Err(_), Ok(id)) if repository.is_corrupt(FileType::Snapshot, &id)? => Ok(id),
         (Err(error), _) => Err(error.next_step("use the full id to delete a corrupt snapshot")),

@@ -11,7 +11,7 @@ use crate::blobs::{BlobKey, BlobReader};
 use crate::error::{Error, Result};
 use crate::parallel::{self, REQUEST_THREADS};
 use crate::repository::Repository;
-use crate::tree::{BackupTree, Group};
+use crate::tree::{BackupTree, PartGroup};
 use crate::{catalog, repair, suspects};
 
 /// The backups whose manifests are read at once.
@@ -20,13 +20,13 @@ const BACKUPS_PER_BATCH: usize = 256;
 pub(crate) struct Checker {
     pub reader: BlobReader,
     /// Blobs that count as missing although the index has them.
-    pub lost: HashSet<BlobKey>,
+    pub lost_blobs: HashSet<BlobKey>,
     /// The blobs that the checked backups need, and that are in no live pack.
-    pub missing: HashSet<BlobKey>,
+    pub missing_blobs: HashSet<BlobKey>,
     /// The live packs that the checked backups need.
-    pub packs: HashSet<Id>,
+    pub referenced_packs: HashSet<Id>,
     /// Successive backups share most groups.
-    groups: HashMap<Group, GroupSummary>,
+    checked_groups: HashMap<PartGroup, GroupSummary>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,8 +37,8 @@ struct GroupSummary {
 
 impl Checker {
     pub(crate) fn open(repository: &Repository) -> Result<Self> {
-        let (lost, missing, packs, groups) = Default::default();
-        Ok(Self { reader: BlobReader::open(repository)?, lost, missing, packs, groups })
+        let (lost_blobs, missing_blobs, referenced_packs, checked_groups) = Default::default();
+        Ok(Self { reader: BlobReader::open(repository)?, lost_blobs, missing_blobs, referenced_packs, checked_groups })
     }
 
     /// Checks the backup with the given root tree.
@@ -84,8 +84,8 @@ impl Checker {
         Ok(backup)
     }
 
-    fn check_group(&mut self, group: Group) -> Result<GroupSummary> {
-        if let Some(summary) = self.groups.get(&group) {
+    fn check_group(&mut self, group: PartGroup) -> Result<GroupSummary> {
+        if let Some(summary) = self.checked_groups.get(&group) {
             return Ok(*summary);
         }
         let parts = group.parts(&self.reader)?;
@@ -97,16 +97,16 @@ impl Checker {
             }
         }
         let summary = GroupSummary { parts: parts.len() as u64, missing_blobs };
-        self.groups.insert(group, summary);
+        self.checked_groups.insert(group, summary);
         Ok(summary)
     }
 
     /// Records that a blob is needed, and returns its size if it is in a live pack.
     fn require_blob(&mut self, blob: BlobKey) -> Option<u64> {
-        let entry = self.reader.locate(blob).filter(|_| !self.lost.contains(&blob));
+        let entry = self.reader.locate(blob).filter(|_| !self.lost_blobs.contains(&blob));
         match &entry {
-            Some(entry) => self.packs.insert(entry.pack),
-            None => self.missing.insert(blob),
+            Some(entry) => self.referenced_packs.insert(entry.pack),
+            None => self.missing_blobs.insert(blob),
         };
         entry.map(|entry| entry.size_bytes)
     }
@@ -138,17 +138,17 @@ pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashS
         Ok(findings.filter(|(_, finding)| finding.is_none()).map(|(root, _)| *root).collect())
     };
     let mut checker = Checker::open(repository)?;
-    checker.lost = suspects::find_lost_blobs(repository)?;
+    checker.lost_blobs = suspects::find_lost_blobs(repository)?;
     let intact_roots = check_all(&mut checker)?;
-    let incomplete_packs = repair::find_incomplete_packs(repository, &checker.packs)?;
+    let incomplete_packs = repair::find_incomplete_packs(repository, &checker.referenced_packs)?;
     if incomplete_packs.is_empty() {
         return Ok(intact_roots);
     }
     if incomplete_packs.iter().any(|pack| pack.blobs.is_empty()) {
         return Err(Error::other("the index changed while the backups were checked").next_step("retry later"));
     }
-    checker.lost.extend(incomplete_packs.iter().flat_map(|pack| &pack.blobs).map(repair::key));
-    checker.groups.clear();
+    checker.lost_blobs.extend(incomplete_packs.iter().flat_map(|pack| &pack.blobs).map(repair::blob_key));
+    checker.checked_groups.clear();
     check_all(&mut checker)
 }
 
@@ -157,10 +157,10 @@ pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashS
 pub(crate) fn recover_backups(repository: &Repository, roots: &[Id]) -> Result<()> {
     let mut checker = Checker::open(repository)?;
     checker.check_each(roots)?;
-    if checker.missing.is_empty() {
+    if checker.missing_blobs.is_empty() {
         return Ok(());
     }
-    let mut spare_packs = repair::find_spare_packs(repository, drop)?;
-    spare_packs.retain_containing(&checker.missing);
-    spare_packs.recover(repository, &checker.missing)
+    let mut spare_packs = repair::find_recoverable_packs(repository, drop)?;
+    spare_packs.retain_containing(&checker.missing_blobs);
+    spare_packs.recover(repository, &checker.missing_blobs)
 }

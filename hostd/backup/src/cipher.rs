@@ -13,18 +13,22 @@ const NONCE_BYTES: usize = 16;
 const TAG_BYTES: usize = 16;
 
 #[derive(Clone)]
-pub(crate) struct Cipher(Key);
+pub(crate) struct Cipher {
+    key: Key,
+}
 
 impl Cipher {
     pub(crate) fn new(key: &MasterKey) -> Result<Self> {
         let bytes = [&key.encrypt[..], &key.mac.k, &key.mac.r].concat();
-        Key::from_exact_iter(bytes).map(Self).ok_or_else(|| Error::damaged("the master key has a wrong length"))
+        Key::from_exact_iter(bytes)
+            .map(|key| Self { key })
+            .ok_or_else(|| Error::damaged("the master key has a wrong length"))
     }
 
     /// A cipher that accepts no ciphertext of this one, or of one for another purpose.
     pub(crate) fn derive(&self, purpose: &str) -> Self {
-        let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &self.0), purpose.as_bytes());
-        Self(key.as_ref().iter().copied().collect())
+        let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &self.key), purpose.as_bytes());
+        Self { key: key.as_ref().iter().copied().collect() }
     }
 
     /// Encrypts the concatenation of `pieces`.
@@ -33,7 +37,7 @@ impl Cipher {
         SystemRandom::new().fill(&mut nonce).map_err(|_| Error::other("failed to generate a nonce"))?;
         let mut message = [&[&nonce[..]], pieces, &[&[0; TAG_BYTES][..]]].concat().concat();
         let tag_offset = message.len() - TAG_BYTES;
-        let tag = Aes256CtrPoly1305Aes::new(&self.0)
+        let tag = Aes256CtrPoly1305Aes::new(&self.key)
             .encrypt_in_place_detached(&nonce.into(), &[], &mut message[NONCE_BYTES..tag_offset])
             .map_err(|_| Error::other("encryption failed"))?;
         message[tag_offset..].copy_from_slice(&tag);
@@ -46,7 +50,7 @@ impl Cipher {
         let mut message = Vec::from(message);
         let (nonce, rest) = message.split_first_chunk_mut::<NONCE_BYTES>().ok_or_else(decryption_error)?;
         let (data, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().ok_or_else(decryption_error)?;
-        Aes256CtrPoly1305Aes::new(&self.0)
+        Aes256CtrPoly1305Aes::new(&self.key)
             .decrypt_in_place_detached(&(*nonce).into(), &[], data, &(*tag).into())
             .map_err(|_| decryption_error())?;
         let tag_offset = message.len() - TAG_BYTES;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use backup_protocol::{
-    FAILOVER_POINT_PREFIX, FailureKind, LedgerEntry, PROVENANCE_KEY, Response, Retention, Stored, in_history_order,
+    FAILOVER_POINT_PREFIX, FailureKind, LedgerEntry, PROVENANCE_KEY, Response, Retention, Stored, in_timeline_order,
 };
 use jiff::Timestamp;
 
@@ -72,9 +72,9 @@ fn select_entries_to_copy(
     retention: &Retention,
     now: Timestamp,
 ) -> Result<Vec<LedgerEntry>> {
-    let copied_identities: HashSet<&str> = target_entries.iter().map(LedgerEntry::identity).collect();
-    source_entries.retain(|entry| !copied_identities.contains(entry.identity()));
-    let ordered_entries = in_history_order(
+    let copied_identities: HashSet<&str> = target_entries.iter().map(LedgerEntry::original_id).collect();
+    source_entries.retain(|entry| !copied_identities.contains(entry.original_id()));
+    let ordered_entries = in_timeline_order(
         target_entries.iter().filter(|it| it.original.is_some()).chain(&source_entries).collect(),
         |it| *it,
     );
@@ -84,7 +84,7 @@ fn select_entries_to_copy(
     }
     let mut expired_ids = HashSet::new();
     for series in by_vm.into_values() {
-        let positions = expire::expired(&series, retention, &|_| true, now)?;
+        let positions = expire::expired_positions(&series, retention, &|_| true, now)?;
         expired_ids.extend(positions.into_iter().map(|position| series[position].info.id.clone()));
     }
     source_entries.retain(|entry| !expired_ids.contains(&entry.info.id));
@@ -111,7 +111,7 @@ fn copy_backup(
     let Some(definition) = manifest.definition.as_object_mut() else {
         return Ok(Err(Error::damaged("its definition is no JSON object")));
     };
-    definition.insert(ORIGINAL_KEY.to_owned(), entry.identity().into());
+    definition.insert(ORIGINAL_KEY.to_owned(), entry.original_id().into());
     if let Some(mut provenance) = entry.provenance.clone() {
         provenance.retention = entry.info.label.schedule.is_some().then(|| retention.clone());
         definition.insert(PROVENANCE_KEY.to_owned(), serde_json::json!(provenance));

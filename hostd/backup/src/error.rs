@@ -149,7 +149,7 @@ impl From<Box<RusticError>> for Error {
 }
 
 /// Separates damage, which the caller handles, from all other errors, which end the operation.
-pub(crate) fn split_damage<T>(result: Result<T>) -> Result<Result<T>> {
+pub(crate) fn catch_damage<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(error) if !error.is_damage() => Err(error),
         result => Ok(result),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup_protocol::{LedgerEntry, Retention, RetentionOrder, in_history_order};
+use backup_protocol::{LedgerEntry, Retention, RetentionOrder, in_timeline_order};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::Id;
@@ -23,24 +23,24 @@ pub(crate) fn apply_order(repository: &Repository, order: &RetentionOrder, now: 
     let is_in_log = |entry: &LedgerEntry| {
         entry.provenance.as_ref().is_none_or(|provenance| {
             order
-                .histories
+                .timelines
                 .iter()
                 .rfind(|(first_seq, _)| *first_seq <= provenance.seq)
-                .is_some_and(|(_, id)| *id == provenance.history)
+                .is_some_and(|(_, id)| *id == provenance.timeline_id)
         })
     };
     let removed_by = match &order.schedule {
         Some(schedule) => format!("the retention of schedule {schedule}"),
         None => "the retention of the copy job".to_owned(),
     };
-    let find_expired = |series: &[&LedgerEntry]| expired(series, &order.retention, &is_in_log, now);
+    let find_expired = |series: &[&LedgerEntry]| expired_positions(series, &order.retention, &is_in_log, now);
     apply(repository, &is_selected, &find_expired, (!order.is_preview).then_some(removed_by.as_str()))
 }
 
 /// A host that writes a shorter retention into new backups does not shorten that of the earlier ones.
 pub(crate) fn apply_recorded_retention(repository: &Repository, now: Timestamp) -> Result<Vec<String>> {
     let find_expired = |series: &[&LedgerEntry]| match series.last().and_then(|newest| recorded_retention(newest)) {
-        Some(newest) => expired(series, newest, &|_| false, now),
+        Some(newest) => expired_positions(series, newest, &|_| false, now),
         None => Ok(Vec::new()),
     };
     apply(repository, &|_| true, &find_expired, Some("its recorded retention"))
@@ -64,10 +64,10 @@ fn time_zone(retention: &Retention) -> Result<TimeZone> {
 
 /// The positions of the backups that `current` does not keep. Unless `current` `supersedes` the retention under which a
 /// backup was made, that one must not keep it either.
-pub(crate) fn expired(
+pub(crate) fn expired_positions(
     series: &[&LedgerEntry],
     current_rule: &Retention,
-    supersedes: &dyn Fn(&LedgerEntry) -> bool,
+    is_under_current_rule: &dyn Fn(&LedgerEntry) -> bool,
     now: Timestamp,
 ) -> Result<Vec<usize>> {
     let time_of = |entry: &&LedgerEntry| {
@@ -77,16 +77,16 @@ pub(crate) fn expired(
     // A repeated attempt can store a checkpoint twice, and the log may name either backup. They count as one.
     let positions: Vec<usize> = (0..series.len()).collect();
     let is_same_checkpoint =
-        |a: &usize, b: &usize| series[*a].position().is_some_and(|it| Some(it) == series[*b].position());
+        |a: &usize, b: &usize| series[*a].log_position().is_some_and(|it| Some(it) == series[*b].log_position());
     let checkpoints: Vec<&[usize]> = positions.chunk_by(is_same_checkpoint).collect();
     let times: Vec<Timestamp> = checkpoints.iter().map(|checkpoint| time_of(&series[checkpoint[0]])).collect();
     let expired_under = |rule: &Retention| {
-        let expired = retention::expired(&times, rule, &time_zone(rule)?, now);
+        let expired = retention::expired_positions(&times, rule, &time_zone(rule)?, now);
         Ok::<Vec<usize>, Error>(expired.into_iter().flat_map(|it| checkpoints[it].iter().copied()).collect())
     };
     let (mut expired_by_rule, mut positions) = (Vec::<(&Retention, Vec<usize>)>::new(), Vec::new());
     for position in expired_under(current_rule)? {
-        if !supersedes(series[position]) {
+        if !is_under_current_rule(series[position]) {
             let Some(rule) = recorded_retention(series[position]) else { continue };
             if expired_by_rule.iter().all(|(cached_rule, _)| *cached_rule != rule) {
                 expired_by_rule.push((rule, expired_under(rule)?));
@@ -195,5 +195,5 @@ fn read_intact(repository: &Repository, entries: &[LedgerEntry]) -> Result<Vec<L
     let backups = catalog::load_by_ids(&repository.without_cache(), &ids)?.backups;
     let intact = check::find_intact(repository, &backups.iter().map(|backup| backup.tree).collect::<Vec<_>>())?;
     let backups = backups.into_iter().filter(|backup| intact.contains(&backup.tree));
-    Ok(in_history_order(backups.map(|backup| backup.entry).collect(), |entry| entry))
+    Ok(in_timeline_order(backups.map(|backup| backup.entry).collect(), |entry| entry))
 }

@@ -89,7 +89,7 @@ fn has_data(version: &Version) -> bool {
 /// A file that was created since then gets its first content, because no writer ever changes a file. That also covers
 /// the servers that update the time of a version when its lock is extended.
 fn find_version_to_restore(versions: &[Version], since: Timestamp) -> Option<usize> {
-    let restore_index = match versions.iter().position(|version| version.at < since) {
+    let restore_index = match versions.iter().position(|version| version.modified_at < since) {
         Some(earlier_index) if has_data(&versions[earlier_index]) => earlier_index,
         earlier_index => versions[..earlier_index.unwrap_or(versions.len())].iter().rposition(has_data)?,
     };
@@ -105,7 +105,7 @@ mod tests {
     fn undeleted(history: &str) -> Option<char> {
         let version = |word: &str| Version {
             id: String::new(),
-            at: Timestamp::from_second(word[..1].parse().unwrap()).unwrap(),
+            modified_at: Timestamp::from_second(word[..1].parse().unwrap()).unwrap(),
             is_delete_marker: word.ends_with('-'),
             size_bytes: u64::from(!word.ends_with(['-', '_'])),
             etag: word[1..].to_owned(),

@@ -11,7 +11,7 @@ use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, RepairIndexOptions};
 
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::library::{Backend, IndexedRepository};
 use crate::repository::Repository;
 use crate::store::{checksum, file_name};
@@ -31,13 +31,13 @@ pub(crate) struct IndexScan {
 
 /// Visits each readable index file. If a prune replaces files meanwhile, the new ones are visited too.
 pub(crate) fn scan(repository: &Repository, mut visit: impl FnMut(Id, IndexFile) -> Result<()>) -> Result<IndexScan> {
-    let view = repository.view(repository.backend())?;
+    let view = repository.open_with_backend(repository.backend())?;
     let mut scan = IndexScan::default();
     let mut visited = HashSet::new();
     for _ in 0..MAX_ATTEMPTS {
         let mut is_complete = true;
         for id in repository.list(FileType::Index)?.into_iter().filter(|id| visited.insert(*id)) {
-            match split_damage(view.get_file::<IndexFile>(&id.into()).map_err(Error::from))? {
+            match catch_damage(view.get_file::<IndexFile>(&id.into()).map_err(Error::from))? {
                 Ok(mut file) => {
                     // The rustic program has a second kind of mark. Such a pack is not live either.
                     file.packs_to_delete.append(&mut file.packs_to_recover);
@@ -66,7 +66,7 @@ pub(crate) fn load(repository: &Repository) -> Result<(IndexedRepository, Arc<Ba
         let listing = files.into_iter().map(|id| (id, 0)).collect();
         let backend =
             Arc::new(repository.backend().with_listing(FileType::Index, listing).in_memory(FileType::Snapshot));
-        match split_damage(repository.view(backend.clone())?.to_indexed().map_err(Error::from))? {
+        match catch_damage(repository.open_with_backend(backend.clone())?.to_indexed().map_err(Error::from))? {
             Ok(indexed) => return Ok((indexed, backend)),
             Err(_) => files = scan(repository, |_, _| Ok(()))?.readable,
         }
@@ -81,7 +81,7 @@ pub(crate) fn load_packs(repository: &Repository, backend: Backend, packs: &[Ind
         let (id, data) = encode(repository, &file)?;
         backend = backend.with_file(FileType::Index, id, data);
     }
-    Ok(repository.view(backend)?.to_indexed()?)
+    Ok(repository.open_with_backend(backend)?.to_indexed()?)
 }
 
 /// Builds index entries from the headers of packs. Leaves out the packs whose header is damaged.
@@ -89,7 +89,7 @@ pub(crate) fn read_pack_headers(repository: &Repository, mut packs: Vec<(Id, u32
     // The library subtracts the size of the header's length field without a check.
     packs.retain(|(_, size)| *size > HEADER_LENGTH_FIELD_BYTES);
     let backend = Arc::new(repository.backend().with_listing(FileType::Pack, packs).in_memory(FileType::Index));
-    let view = repository.view(backend.clone())?;
+    let view = repository.open_with_backend(backend.clone())?;
     view.repair_index(&RepairIndexOptions::default(), false)?;
     // The library skips a pack after any error, so an outage would look like damage.
     if let Some(error) = backend.read_error() {
@@ -103,7 +103,7 @@ pub(crate) fn read_pack_headers(repository: &Repository, mut packs: Vec<(Id, u32
 }
 
 /// An index entry without blobs, time and size.
-pub(crate) fn entry(id: Id) -> IndexPack {
+pub(crate) fn empty_pack_entry(id: Id) -> IndexPack {
     let mut pack = IndexPack::default();
     pack.id = id.into();
     pack
@@ -123,7 +123,7 @@ pub(crate) fn mark_unindexed(repository: &Repository) -> Result<()> {
     })?;
     let time = Some(Timestamp::now());
     let mark = |(id, size): (Id, u32)| {
-        let mut pack = entry(id);
+        let mut pack = empty_pack_entry(id);
         (pack.time, pack.size) = (time, Some(size));
         pack
     };

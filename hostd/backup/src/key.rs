@@ -12,7 +12,7 @@ use rustic_core::repofile::{KeyFile, MasterKey};
 use rustic_core::{FileType, Id};
 
 use crate::cipher::Cipher;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::library::Backend;
 use crate::repository::Repository;
 use crate::store::{Store, checksum, file_name};
@@ -57,7 +57,7 @@ pub(crate) fn retire_replaced(repository: &Repository, current_key: &Secret) -> 
 fn find_matching_and_replaced(repository: &Repository, recovery_key: &Secret) -> Result<(Vec<Id>, Vec<Id>)> {
     let (key_ids, mut matching_ids, mut replaced_ids) = (repository.list(FileType::Key)?, Vec::new(), Vec::new());
     for id in &key_ids {
-        let data = split_damage(read(&repository.store, id))?.ok();
+        let data = catch_damage(read(&repository.store, id))?.ok();
         let file = data.and_then(|data| serde_json::from_slice::<KeyFile>(&data).ok());
         if let Some(file) = file.filter(|file| file.key_from_password(&recovery_key.0).is_ok()) {
             let ids = file.username.as_deref().and_then(|text| text.strip_prefix(REPLACES_PREFIX)).unwrap_or_default();

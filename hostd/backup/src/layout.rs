@@ -116,7 +116,7 @@ pub(crate) fn readme(file: &ManifestFile) -> String {
          set RESTIC_PASSWORD to the recovery key, set SNAPSHOT to the id of this snapshot, for S3 also\n\
          AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and run in bash:\n\n    \
          set -o pipefail\n",
-        backup_protocol::noun_of(&file.manifest.label.vm_id),
+        backup_protocol::subject_kind_name(&file.manifest.label.vm_id),
         file.manifest.label.vm_name
     );
     for ManifestDisk { id, name, size_bytes } in &file.manifest.disks {

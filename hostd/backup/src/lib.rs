@@ -72,7 +72,7 @@ use crate::ledger::Ledger;
 use crate::progress::ProgressReporter;
 use crate::repository::Repository;
 use crate::store::Store;
-use crate::store::s3::Limits;
+use crate::store::s3::RequestLimits;
 use crate::tree::BackupTree;
 
 /// Direct I/O needs no copy of a buffer with this alignment.
@@ -81,7 +81,7 @@ const BUFFER_ALIGNMENT: usize = 4096;
 /// The content of a disk at a checkpoint. Several threads read it at once.
 pub trait DiskSource: Send + Sync {
     /// The ranges that may hold data other than zeros, ascending and disjoint.
-    fn data(&self) -> &[Range<u64>];
+    fn data_ranges(&self) -> &[Range<u64>];
 
     /// The ranges that changed since the parent backup, ascending and disjoint. `None` if that is unknown.
     fn changed(&self) -> Option<&[Range<u64>]>;
@@ -129,7 +129,7 @@ pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<R
     let store: Arc<dyn Store> = reporter.clone();
     let open = || Repository::open(store.clone(), &access.key, access.cache.as_deref());
     catch_panic(|| match operation {
-        Operation::Probe => Ok(Response::Probed { exists: store.probe()? }),
+        Operation::Probe => Ok(Response::Probed { exists: store.probe_repository_exists()? }),
         Operation::ProbeDeletion => Ok(Response::Deletion { is_allowed: store.named_files().allows_deletion()? }),
         Operation::Create => Repository::create(store.clone(), &access.key).map(|()| Response::Empty),
         Operation::ExtendLocks => immutability::extend_locks(&access.location, &*reporter),
@@ -169,18 +169,19 @@ fn connect(request: &Request, environment: Arc<dyn Environment>) -> Result<(Arc<
 }
 
 fn open_source(access: &Access, reporter: &ProgressReporter) -> Result<Repository> {
-    let store = store::connect(&access.location, Limits::BACKGROUND, reporter);
+    let store = store::connect(&access.location, RequestLimits::BACKGROUND, reporter);
     let store = Arc::new(reporter.with_store(store.map_err(|error| error.context("the source"))?));
     let context = format!("the source {}", store.location());
     Repository::open(store, &access.key, access.cache.as_deref()).map_err(|error| error.context(context))
 }
 
-fn s3_limits(operation: &Operation) -> Limits {
+fn s3_limits(operation: &Operation) -> RequestLimits {
     match operation {
         // The first write to a bucket can be slow, for example while SeaweedFS allocates volumes.
-        Operation::Probe | Operation::Create => {
-            Limits { inactivity_timeout: Limits::DEFAULT.inactivity_timeout, ..Limits::INTERACTIVE }
-        }
+        Operation::Probe | Operation::Create => RequestLimits {
+            inactivity_timeout: RequestLimits::DEFAULT.inactivity_timeout,
+            ..RequestLimits::INTERACTIVE
+        },
         Operation::List
         | Operation::Show { .. }
         | Operation::Delete { .. }
@@ -194,14 +195,14 @@ fn s3_limits(operation: &Operation) -> Limits {
         | Operation::Annotate { .. }
         | Operation::AddKey { .. }
         | Operation::RetireKeys
-        | Operation::ProbeDeletion => Limits::INTERACTIVE,
-        Operation::ApplyRetention(order) if order.is_preview => Limits::INTERACTIVE,
+        | Operation::ProbeDeletion => RequestLimits::INTERACTIVE,
+        Operation::ApplyRetention(order) if order.is_preview => RequestLimits::INTERACTIVE,
         Operation::Backup(_)
         | Operation::Copy { .. }
         | Operation::Prune
         | Operation::Verify { .. }
-        | Operation::VerifyBackup { .. } => Limits::BACKGROUND,
-        _ => Limits::DEFAULT,
+        | Operation::VerifyBackup { .. } => RequestLimits::BACKGROUND,
+        _ => RequestLimits::DEFAULT,
     }
 }
 
@@ -246,7 +247,7 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
             Response::Empty
         }
         Operation::Measure { backup, disk, base } => {
-            Response::Measured { data_bytes: update::measure(repository, backup, disk, base.as_ref())? }
+            Response::Measured { data_bytes: update::changed_bytes(repository, backup, disk, base.as_ref())? }
         }
         Operation::SiteList => Response::SiteFiles(site::list(repository)?),
         Operation::SiteWrite { directory, names, delete } => {
@@ -265,7 +266,7 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::Expire { site, schedule, retention } => {
             let (site, schedule, retention) = (site.clone(), Some(schedule.clone()), retention.clone());
             let order =
-                RetentionOrder { site, schedule, project: None, retention, histories: Vec::new(), is_preview: false };
+                RetentionOrder { site, schedule, project: None, retention, timelines: Vec::new(), is_preview: false };
             Response::Expired { backups: expire::apply_order(repository, &order, Timestamp::now())? }
         }
         Operation::ApplyRetention(order) => {
@@ -276,7 +277,7 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         }
         Operation::VerifyBackup { backup } => Response::Verified(readback::verify(repository, backup, &*environment)?),
         Operation::Salvage { backup } => Response::Stored(readback::salvage(repository, backup, environment)?),
-        Operation::Prune => prune::run(repository, prune::Periods::DEFAULT)?,
+        Operation::Prune => prune::run(repository, prune::GracePeriods::DEFAULT)?,
         Operation::Verify { slice } => Response::Verified(verify::run(repository, *slice, &*environment)?),
         Operation::Check { backups } => Response::Verified(check::run(repository, backups)?),
     })

@@ -20,7 +20,7 @@ const SUPERSEDED_MARK_TIME: Timestamp = Timestamp::constant(1 << 36, 0);
 
 /// What a prune does with marked packs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MarkedPacks {
+pub(crate) enum MarkedPackAction {
     /// Removes those whose mark is old enough. The plan is valid only if no snapshot needs a marked pack.
     Remove,
     /// Makes those live that a snapshot needs, and marks the others anew.
@@ -28,7 +28,7 @@ pub(crate) enum MarkedPacks {
 }
 
 /// A backend in which a live entry supersedes all marks of its pack, and a mark supersedes the earlier ones.
-pub(crate) fn backend_for_prune(repository: &Repository, action: MarkedPacks) -> Result<Backend> {
+pub(crate) fn backend_for_prune(repository: &Repository, action: MarkedPackAction) -> Result<Backend> {
     let (mut live_packs, mut files_with_marks) = (HashSet::new(), Vec::new());
     let scan = index::scan(repository, |id, file| {
         live_packs.extend(file.packs.iter().map(|pack| *pack.id));
@@ -60,13 +60,13 @@ pub(crate) fn backend_for_prune(repository: &Repository, action: MarkedPacks) ->
 }
 
 /// Returns whether it has changed the file.
-fn adjust_marks(file: &mut IndexFile, is_valid: impl Fn(&IndexPack) -> bool, action: MarkedPacks) -> bool {
+fn adjust_marks(file: &mut IndexFile, is_valid: impl Fn(&IndexPack) -> bool, action: MarkedPackAction) -> bool {
     let mut is_changed = false;
     for mut pack in std::mem::take(&mut file.packs_to_delete) {
         if !is_valid(&pack) {
             (pack.time, is_changed) = (Some(SUPERSEDED_MARK_TIME), true);
             file.packs_to_delete.push(pack);
-        } else if action == MarkedPacks::Recover && !pack.blobs.is_empty() {
+        } else if action == MarkedPackAction::Recover && !pack.blobs.is_empty() {
             (pack.time, is_changed) = (Some(Timestamp::UNIX_EPOCH), true);
             file.packs_to_recover.push(pack);
         } else {

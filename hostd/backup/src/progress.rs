@@ -23,27 +23,27 @@ pub(crate) struct ProgressReporter {
     environment: Arc<dyn Environment>,
     store: Arc<dyn Store>,
     /// The last `done_bytes` and `total_bytes`. The lock is held during a report, so old figures never follow new ones.
-    figures: Arc<Mutex<(u64, u64)>>,
+    last_progress: Arc<Mutex<(u64, u64)>>,
 }
 
 impl ProgressReporter {
     pub(crate) fn new(environment: Arc<dyn Environment>, store: Arc<dyn Store>) -> Self {
-        Self { environment, store, figures: Arc::default() }
+        Self { environment, store, last_progress: Arc::default() }
     }
 
     /// For a second repository of the same request.
     pub(crate) fn with_store(&self, store: Arc<dyn Store>) -> Self {
-        Self { environment: self.environment.clone(), store, figures: self.figures.clone() }
+        Self { environment: self.environment.clone(), store, last_progress: self.last_progress.clone() }
     }
 
     fn repeat_progress(&self) {
-        let progress_bytes = lock(&self.figures);
+        let progress_bytes = lock(&self.last_progress);
         let (done_bytes, total_bytes) = *progress_bytes;
         self.environment.progress(done_bytes, total_bytes);
     }
 
     /// A call that did not reach the store is not progress.
-    fn report<T>(&self, result: Result<T>) -> Result<T> {
+    fn report_activity<T>(&self, result: Result<T>) -> Result<T> {
         if !result.as_ref().is_err_and(|error| error.kind == FailureKind::Unreachable) {
             self.repeat_progress();
         }
@@ -69,7 +69,7 @@ impl Environment for ProgressReporter {
     }
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
-        let mut progress_bytes = lock(&self.figures);
+        let mut progress_bytes = lock(&self.last_progress);
         *progress_bytes = (done_bytes, total_bytes);
         self.environment.progress(done_bytes, total_bytes);
     }
@@ -88,36 +88,36 @@ impl Store for ProgressReporter {
         self.store.named_files()
     }
 
-    fn probe(&self) -> Result<bool> {
-        self.report(self.store.probe())
+    fn probe_repository_exists(&self) -> Result<bool> {
+        self.report_activity(self.store.probe_repository_exists())
     }
 
     fn create(&self) -> Result<()> {
-        self.report(self.store.create())
+        self.report_activity(self.store.create())
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        self.report(self.store.list_with_progress(kind, &|| self.repeat_progress()))
+        self.report_activity(self.store.list_with_progress(kind, &|| self.repeat_progress()))
     }
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
-        self.report(self.store.read(kind, id))
+        self.report_activity(self.store.read(kind, id))
     }
 
     fn read_range(&self, kind: FileType, id: &Id, offset: u32, length: u32) -> Result<Bytes> {
-        self.report(self.store.read_range(kind, id, offset, length))
+        self.report_activity(self.store.read_range(kind, id, offset, length))
     }
 
     fn write(&self, kind: FileType, id: &Id, content: Vec<Bytes>) -> Result<()> {
-        self.report(self.store.write(kind, id, content))
+        self.report_activity(self.store.write(kind, id, content))
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        self.report(self.store.remove(kind, id))
+        self.report_activity(self.store.remove(kind, id))
     }
 
     fn remove_temporary_files(&self, min_age: Duration) -> Result<()> {
-        self.report(self.store.remove_temporary_files(min_age))
+        self.report_activity(self.store.remove_temporary_files(min_age))
     }
 
     fn record_cache_read(&self) {

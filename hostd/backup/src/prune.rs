@@ -1,7 +1,7 @@
 //! Freeing the space of removed backups, in two phases.
 //!
 //! A running backup may refer to blobs that no snapshot needs yet. So a prune only marks unused packs, and a later
-//! prune removes them if they are still unused and [`KEEP_DELETE`] has passed.
+//! prune removes them if they are still unused and [`DELETION_GRACE_PERIOD`] has passed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,36 +12,36 @@ use rustic_core::{ALL_FILE_TYPES, FileType, Id, LimitOption, PruneOptions};
 
 use crate::error::{Error, Result};
 use crate::ledger::Ledger;
-use crate::marks::{self, MarkedPacks};
+use crate::marks::{self, MarkedPackAction};
 use crate::repository::Repository;
 use crate::{catalog, check, index, reserve};
 
 const REPACK_LIMIT_DIVISOR: u64 = 10;
 
-pub(crate) const KEEP_DELETE: SignedDuration = SignedDuration::from_hours(23);
+pub(crate) const DELETION_GRACE_PERIOD: SignedDuration = SignedDuration::from_hours(23);
 /// Repacking needs free space until the next prune, so one prune copies at most a tenth of the repository, or this.
 const MIN_REPACK_LIMIT_BYTES: u64 = 1 << 30;
 const MAX_ATTEMPTS: usize = 5;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Periods {
+pub(crate) struct GracePeriods {
     /// How long a pack stays marked before it is removed.
-    pub keep_delete: SignedDuration,
+    pub before_deletion: SignedDuration,
     /// Younger packs are neither marked nor repacked, because they may belong to a running backup.
-    pub keep_pack: SignedDuration,
+    pub min_pack_age: SignedDuration,
     /// How much of the one-hour margin in `backup::commit` planning may use. The rest covers clock skew.
     pub planning_margin: SignedDuration,
 }
 
-impl Periods {
+impl GracePeriods {
     pub(crate) const DEFAULT: Self = Self {
-        keep_delete: KEEP_DELETE,
-        keep_pack: SignedDuration::from_hours(23),
+        before_deletion: DELETION_GRACE_PERIOD,
+        min_pack_age: SignedDuration::from_hours(23),
         planning_margin: SignedDuration::from_mins(10),
     };
 }
 
-pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response> {
+pub(crate) fn run(repository: &Repository, periods: GracePeriods) -> Result<Response> {
     // The decision to remove data must rest on the repository's own files.
     let repository = &repository.without_cache();
     let catalog_before = catalog::load(repository)?;
@@ -49,7 +49,7 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
         let context = format!("the data of snapshot {} is unknown", id.to_hex().as_str());
         return Err(error.context(context).next_step("restore the file, or delete that backup by its full id"));
     }
-    repository.store.remove_temporary_files(periods.keep_delete.unsigned_abs())?;
+    repository.store.remove_temporary_files(periods.before_deletion.unsigned_abs())?;
 
     let repack_limit_bytes = MIN_REPACK_LIMIT_BYTES.max(stored_bytes(repository)? / REPACK_LIMIT_DIVISOR);
     let freed_bytes = match prune(repository, periods, repack_limit_bytes) {
@@ -79,17 +79,17 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
 }
 
 /// Returns the size of the removed packs. With a limit of 0, it uses the reserve.
-fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> Result<u64> {
+fn prune(repository: &Repository, periods: GracePeriods, repack_limit_bytes: u64) -> Result<u64> {
     let mut options = PruneOptions::default();
     let to_span = |period: SignedDuration| {
         let period = rustic_core::jiff::SignedDuration::new(period.as_secs(), period.subsec_nanos());
         period.try_into().map_err(|_| Error::invalid("a prune period is out of range"))
     };
-    options.keep_pack = to_span(periods.keep_pack)?;
+    options.keep_pack = to_span(periods.min_pack_age)?;
     options.max_repack = repack_limit_bytes.to_string().parse::<LimitOption>()?;
-    let (mut keep_extension, mut marked_packs) = (SignedDuration::ZERO, MarkedPacks::Remove);
+    let (mut grace_extension, mut marked_packs) = (SignedDuration::ZERO, MarkedPackAction::Remove);
     for _ in 0..MAX_ATTEMPTS {
-        options.keep_marked = to_span(periods.keep_delete + keep_extension)?;
+        options.keep_marked = to_span(periods.before_deletion + grace_extension)?;
         // The library's cutoff uses the wall clock too.
         let started = Timestamp::now();
         // The library lists the index first, so a backup committed in between would seem to lack its blobs.
@@ -97,7 +97,7 @@ fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> 
         let backend = marks::backend_for_prune(repository, marked_packs)?;
         let index_files = backend.list_files(FileType::Index)?;
         let backend = Arc::new(backend.with_listing(FileType::Snapshot, snapshots.clone()));
-        let view = repository.view(backend.clone())?;
+        let view = repository.open_with_backend(backend.clone())?;
         let plan = match view.prune_plan(&options).map_err(Error::from) {
             Ok(plan) => plan,
             Err(error) if error.is_missing_file && was_any_file_removed(repository, &snapshots, &index_files)? => {
@@ -108,16 +108,16 @@ fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> 
             }
             Err(error) => return Err(error),
         };
-        if plan.stats.packs_to_delete.recover > 0 && marked_packs == MarkedPacks::Remove {
-            marked_packs = MarkedPacks::Recover;
+        if plan.stats.packs_to_delete.recover > 0 && marked_packs == MarkedPackAction::Remove {
+            marked_packs = MarkedPackAction::Recover;
             continue;
         }
         let freed_bytes = plan.stats.size_to_delete.remove;
         // The library measures the age of marks at the end of planning, but the plan ignores backups that were
         // committed after its start. Such a backup may need a pack whose mark became old enough in between.
         let planning_time = Timestamp::now().duration_since(started);
-        if plan.stats.packs_to_delete.remove > 0 && planning_time > keep_extension + periods.planning_margin {
-            keep_extension = planning_time * 2;
+        if plan.stats.packs_to_delete.remove > 0 && planning_time > grace_extension + periods.planning_margin {
+            grace_extension = planning_time * 2;
             continue;
         }
         // As late as possible, because any other writer can take the space.

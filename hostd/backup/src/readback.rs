@@ -9,7 +9,7 @@ use backup_protocol::{Gap, Manifest, SALVAGE_KEY, Salvage, Stored, Verification}
 
 use crate::backup::rewrite::{self, DiskChunks};
 use crate::blobs::BlobReader;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::repository::Repository;
 use crate::restore::thread_count;
 use crate::tags::ORIGINAL_KEY;
@@ -28,7 +28,7 @@ pub(crate) fn verify(repository: &Repository, name: &str, environment: &dyn Envi
     let repository = &repository.with_fresh_cache();
     let result = catalog::find(repository, name)
         .and_then(|backup| read(repository, &BlobReader::open(repository)?, backup.tree, environment));
-    let (read_bytes, problem) = match split_damage(result)? {
+    let (read_bytes, problem) = match catch_damage(result)? {
         Ok(Readback { read_bytes, gaps, first_error, .. }) => {
             let lost_bytes: u64 = gaps.iter().map(|gap| gap.length).sum();
             let first_gap = gaps.first().map(|gap| format!("disk {} at offset {}", gap.disk, gap.offset));
@@ -84,7 +84,7 @@ fn read(
     };
     for (DiskTree { disk, .. }, (chunks, mut lost_ranges)) in disks.into_iter().zip(disk_maps) {
         let errors = parallel::map(thread_count(), &chunks, |chunk| {
-            let error = split_damage(reader.read_chunk(chunk, &mut vec![0; chunk.size_bytes as usize]))?.err();
+            let error = catch_damage(reader.read_chunk(chunk, &mut vec![0; chunk.size_bytes as usize]))?.err();
             let earlier_bytes = done_bytes.fetch_add(chunk.size_bytes, Ordering::Relaxed);
             environment.progress(earlier_bytes + chunk.size_bytes, total_bytes);
             Ok(error.map(Box::new))
@@ -117,12 +117,12 @@ type DiskMap = (Vec<Chunk>, Vec<(Range<u64>, Error)>);
 
 fn map_disk(reader: &BlobReader, disk: &DiskTree) -> Result<DiskMap> {
     let (mut chunks, mut lost_ranges, mut part_count) = (Vec::new(), Vec::new(), 0);
-    let groups = match split_damage(disk.groups(reader))? {
+    let groups = match catch_damage(disk.groups(reader))? {
         Ok(groups) => groups,
         Err(error) => return Ok((chunks, vec![(0..disk.disk.size_bytes, error)])),
     };
     for group in groups {
-        match split_damage(group.parts(reader))? {
+        match catch_damage(group.parts(reader))? {
             Ok(parts) => {
                 part_count += parts.len() as u64;
                 chunks.extend(parts.into_iter().flat_map(|part| part.chunks).filter(|chunk| !chunk.is_zero()));

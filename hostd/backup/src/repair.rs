@@ -11,10 +11,12 @@ use rustic_core::repofile::{BlobType, IndexBlob, IndexPack};
 use rustic_core::{FileType, Id};
 
 use crate::blobs::{BlobKey, read_verified};
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::index;
 use crate::repository::Repository;
 use crate::store::{self, checksum, file_name};
+
+const COMPRESSED_BLOB_TYPE_SHIFT: u8 = 1;
 
 const HEADER_ENTRY_BYTES: u64 = 37;
 const COMPRESSED_HEADER_ENTRY_BYTES: u64 = 41;
@@ -22,14 +24,17 @@ const COMPRESSED_HEADER_ENTRY_BYTES: u64 = 41;
 const HEADER_OVERHEAD_BYTES: u64 = 36;
 
 /// The existing packs that are not live.
-pub(crate) struct SparePacks {
+pub(crate) struct RecoverablePacks {
     /// Marked by a prune. `time` is the time of the mark.
-    pub marked: Vec<IndexPack>,
+    pub marked_for_deletion: Vec<IndexPack>,
     /// The entries of these packs come from their headers. A verification may have found them damaged.
     pub unindexed: Vec<IndexPack>,
 }
 
-pub(crate) fn find_spare_packs(repository: &Repository, mut visit_live: impl FnMut(IndexPack)) -> Result<SparePacks> {
+pub(crate) fn find_recoverable_packs(
+    repository: &Repository,
+    mut visit_live: impl FnMut(IndexPack),
+) -> Result<RecoverablePacks> {
     let mut live_packs = HashSet::new();
     let mut marked_by_id = HashMap::new();
     index::scan(repository, |_, file| {
@@ -40,27 +45,27 @@ pub(crate) fn find_spare_packs(repository: &Repository, mut visit_live: impl FnM
         );
         Ok(())
     })?;
-    let (mut marked, mut unindexed) = (Vec::new(), Vec::new());
+    let (mut marked_for_deletion, mut unindexed) = (Vec::new(), Vec::new());
     for (id, size) in repository.store.list(FileType::Pack)?.into_iter().filter(|(id, _)| !live_packs.contains(id)) {
         match marked_by_id.remove(&id) {
-            Some(pack) => marked.push(pack),
+            Some(pack) => marked_for_deletion.push(pack),
             None => unindexed.push((id, size)),
         }
     }
-    Ok(SparePacks { marked, unindexed: index::read_pack_headers(repository, unindexed)? })
+    Ok(RecoverablePacks { marked_for_deletion, unindexed: index::read_pack_headers(repository, unindexed)? })
 }
 
-impl SparePacks {
+impl RecoverablePacks {
     /// Keeps only the packs that have one of the blobs.
     pub(crate) fn retain_containing(&mut self, blobs: &HashSet<BlobKey>) {
-        for packs in [&mut self.marked, &mut self.unindexed] {
-            packs.retain(|pack| pack.blobs.iter().any(|blob| blobs.contains(&key(blob))));
+        for packs in [&mut self.marked_for_deletion, &mut self.unindexed] {
+            packs.retain(|pack| pack.blobs.iter().any(|blob| blobs.contains(&blob_key(blob))));
         }
     }
 
     /// Makes the packs live. Of a damaged pack, only the intact blobs that are in `needed` are copied to a new pack.
     pub(crate) fn recover(self, repository: &Repository, needed_blobs: &HashSet<BlobKey>) -> Result<()> {
-        let mut packs = self.marked;
+        let mut packs = self.marked_for_deletion;
         for pack in self.unindexed {
             match inspect(repository, &pack)? {
                 None => packs.push(pack),
@@ -71,7 +76,7 @@ impl SparePacks {
     }
 }
 
-pub(crate) fn key(blob: &IndexBlob) -> BlobKey {
+pub(crate) fn blob_key(blob: &IndexBlob) -> BlobKey {
     (blob.tpe, *blob.id)
 }
 
@@ -87,19 +92,19 @@ pub(crate) fn expected_size(pack: &IndexPack) -> u64 {
 
 pub(crate) struct PackDamage {
     pub problem: String,
-    pub lost: Vec<BlobKey>,
+    pub lost_blobs: Vec<BlobKey>,
     /// The blobs that are still readable, encrypted.
-    intact: Vec<(IndexBlob, Bytes)>,
+    intact_blobs: Vec<(IndexBlob, Bytes)>,
 }
 
 /// Reads a pack, and checks its checksum and each blob. Returns `None` if the pack is intact.
 pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Option<PackDamage>> {
-    let (data, read_error) = match split_damage(repository.store.read(FileType::Pack, &pack.id))? {
+    let (data, read_error) = match catch_damage(repository.store.read(FileType::Pack, &pack.id))? {
         Ok(data) => (data, None),
         Err(error) if error.is_eio => (read_each_blob(repository, pack)?, Some(error)),
         Err(error) => {
-            let lost_blobs = pack.blobs.iter().map(key).collect();
-            return Ok(Some(PackDamage { problem: error.to_string(), lost: lost_blobs, intact: Vec::new() }));
+            let lost_blobs = pack.blobs.iter().map(blob_key).collect();
+            return Ok(Some(PackDamage { problem: error.to_string(), lost_blobs, intact_blobs: Vec::new() }));
         }
     };
     // The repository's index could resolve a blob to a copy in another pack, so this view has only the one pack.
@@ -108,9 +113,9 @@ pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Optio
     let (mut intact_blobs, mut lost_blobs) = (Vec::new(), Vec::new());
     for blob in &pack.blobs {
         let stored = store::slice(&data, FileType::Pack, &pack.id, blob.location.offset, blob.location.length);
-        match read_verified(&view, key(blob)).and(stored) {
+        match read_verified(&view, blob_key(blob)).and(stored) {
             Ok(stored) => intact_blobs.push((*blob, stored)),
-            Err(_) => lost_blobs.push(key(blob)),
+            Err(_) => lost_blobs.push(blob_key(blob)),
         }
     }
     if lost_blobs.is_empty() && data.len() as u64 == expected_size(pack) && checksum(&data) == *pack.id {
@@ -120,7 +125,7 @@ pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Optio
     let cause = read_error.map(|error| format!(": {error}")).unwrap_or_default();
     let problem =
         format!("{name} is damaged: {} of its {} blobs are unreadable{cause}", lost_blobs.len(), pack.blobs.len());
-    Ok(Some(PackDamage { problem, lost: lost_blobs, intact: intact_blobs }))
+    Ok(Some(PackDamage { problem, lost_blobs, intact_blobs }))
 }
 
 /// The content of a pack with zeros in place of unreadable blobs, so that a bad sector loses only the blob in it.
@@ -129,7 +134,7 @@ fn read_each_blob(repository: &Repository, pack: &IndexPack) -> Result<Bytes> {
     for blob in &pack.blobs {
         let (offset, length) = (blob.location.offset, blob.location.length);
         if let Some(target) = data.get_mut(offset as usize..offset as usize + length as usize)
-            && let Ok(stored) = split_damage(repository.store.read_range(FileType::Pack, &pack.id, offset, length))?
+            && let Ok(stored) = catch_damage(repository.store.read_range(FileType::Pack, &pack.id, offset, length))?
         {
             target.copy_from_slice(&stored);
         }
@@ -144,7 +149,7 @@ pub(crate) fn find_incomplete_packs(repository: &Repository, ids: &HashSet<Id>) 
         |pack: &IndexPack| sizes.get(&*pack.id).is_some_and(|size| u64::from(*size) >= expected_size(pack));
     // A pack that has left the index meanwhile gets an entry without blobs.
     let unlisted_ids = ids.iter().filter(|id| !sizes.contains_key(id));
-    let mut suspects: HashMap<Id, IndexPack> = unlisted_ids.map(|id| (*id, index::entry(*id))).collect();
+    let mut suspects: HashMap<Id, IndexPack> = unlisted_ids.map(|id| (*id, index::empty_pack_entry(*id))).collect();
     index::scan(repository, |_, file| {
         let packs = file.packs.into_iter().chain(file.packs_to_delete).filter(|pack| !pack.blobs.is_empty());
         suspects
@@ -155,7 +160,7 @@ pub(crate) fn find_incomplete_packs(repository: &Repository, ids: &HashSet<Id>) 
     for pack in suspects.into_values() {
         // A listing may lag behind, for example in an NFS client's cache.
         let last_byte = u32::try_from(expected_size(&pack) - 1).unwrap_or(u32::MAX);
-        if split_damage(repository.store.read_range(FileType::Pack, &pack.id, last_byte, 1))?.is_err() {
+        if catch_damage(repository.store.read_range(FileType::Pack, &pack.id, last_byte, 1))?.is_err() {
             incomplete.push(pack);
         }
     }
@@ -171,7 +176,7 @@ impl PackDamage {
         is_needed: impl Fn(BlobKey) -> bool,
     ) -> Result<Option<IndexPack>> {
         let (mut blobs, mut content, mut header) = (Vec::new(), Vec::new(), Vec::new());
-        for (mut blob, stored) in self.intact.iter().filter(|(blob, _)| is_needed(key(blob))).cloned() {
+        for (mut blob, stored) in self.intact_blobs.iter().filter(|(blob, _)| is_needed(blob_key(blob))).cloned() {
             blob.location.offset = u32::try_from(content.len()).map_err(|_| Error::damaged(&self.problem))?;
             content.extend_from_slice(&stored);
             header.extend(header_entry(&blob));
@@ -185,7 +190,7 @@ impl PackDamage {
         content.extend_from_slice(&(header.len() as u32).to_le_bytes());
         let id = checksum(&content);
         repository.store.write(FileType::Pack, &id, vec![content.into()])?;
-        let mut pack = index::entry(id);
+        let mut pack = index::empty_pack_entry(id);
         (pack.blobs, pack.time) = (blobs, Some(Timestamp::now()));
         Ok(Some(pack))
     }
@@ -194,7 +199,7 @@ impl PackDamage {
 /// A blob's entry in a pack header (restic's design document, "Pack Format").
 fn header_entry(blob: &IndexBlob) -> Vec<u8> {
     let is_compressed = blob.location.uncompressed_length.is_some();
-    let mut entry = vec![u8::from(blob.tpe == BlobType::Tree) | u8::from(is_compressed) << 1];
+    let mut entry = vec![u8::from(blob.tpe == BlobType::Tree) | u8::from(is_compressed) << COMPRESSED_BLOB_TYPE_SHIFT];
     entry.extend(blob.location.length.to_le_bytes());
     entry.extend(blob.location.uncompressed_length.into_iter().flat_map(|length| length.get().to_le_bytes()));
     entry.extend(id_bytes(&blob.id));

@@ -9,7 +9,7 @@ use rustic_core::repofile::{Chunker, MasterKey};
 use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions};
 
 use crate::cipher::Cipher;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::key;
 use crate::layout::CHUNK_BYTES;
 use crate::library::{self, Backend, OpenedRepository};
@@ -31,7 +31,7 @@ impl Repository {
         if key.0.is_empty() {
             return Err(Error::invalid("the key is empty"));
         }
-        if store.probe()? {
+        if store.probe_repository_exists()? {
             return Err(Error::other("the location already has a repository").next_step("add it with its recovery key"));
         }
         let mut options = ConfigOptions::default();
@@ -58,7 +58,7 @@ impl Repository {
         let keys = store.list(FileType::Key)?;
         let mut key_damage = keys.is_empty().then(|| Error::damaged("the repository has no key file"));
         for (id, _) in keys {
-            match split_damage(key::read(&store, &id))? {
+            match catch_damage(key::read(&store, &id))? {
                 Ok(data) => backend = backend.with_file(FileType::Key, id, data),
                 Err(error) => key_damage = Some(error),
             }
@@ -89,13 +89,13 @@ impl Repository {
         Self { cache: self.cache.as_ref().map(Cache::fresh), ..self.clone() }
     }
 
-    /// A view of all the repository's files, which the caller may narrow before passing it to [`Self::view`].
+    /// A view of all the repository's files, which the caller may narrow before passing it to [`Self::open_with_backend`].
     pub(crate) fn backend(&self) -> Backend {
         let backend = Backend::new(self.store.clone(), self.cache.clone());
         backend.with_file(FileType::Config, Id::default(), self.config.clone())
     }
 
-    pub(crate) fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
+    pub(crate) fn open_with_backend(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
         Ok(library::attach(backend.into())?.open(&Credentials::Masterkey(self.master_key.clone()))?)
     }
 
@@ -108,7 +108,7 @@ impl Repository {
 
     /// Whether a file's content differs from its id. A file that is merely in an unknown format is not corrupt.
     pub(crate) fn is_corrupt(&self, kind: FileType, id: &Id) -> Result<bool> {
-        let result = split_damage(self.without_cache().backend().read_file(kind, id))?;
+        let result = catch_damage(self.without_cache().backend().read_file(kind, id))?;
         Ok(result.is_err_and(|error| !error.is_missing_file))
     }
 }

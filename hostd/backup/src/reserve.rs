@@ -8,6 +8,9 @@ use crate::layout::CHUNK_BYTES;
 use crate::repository::Repository;
 use crate::store::Directory;
 
+const HEADROOM_NUMERATOR: u64 = 5;
+const HEADROOM_DENOMINATOR: u64 = 4;
+
 /// The files are in the site directory, whose listing omits names that begin with a dot.
 const FILE_PREFIX: &str = ".reserve-";
 const FILE_BYTES: u64 = 1 << 20;
@@ -17,7 +20,8 @@ const INDEX_BYTES_PER_CHUNK: u64 = 64;
 /// Sets aside the size that the index will have after `new_bytes` more data, and a quarter more.
 pub(crate) fn fill(repository: &Repository, new_bytes: u64) -> Result<()> {
     let index_bytes: u64 = repository.store.list(FileType::Index)?.iter().map(|(_, size)| u64::from(*size)).sum();
-    let reserve_bytes = (index_bytes + new_bytes / CHUNK_BYTES * INDEX_BYTES_PER_CHUNK) / 4 * 5;
+    let reserve_bytes =
+        (index_bytes + new_bytes / CHUNK_BYTES * INDEX_BYTES_PER_CHUNK) / HEADROOM_DENOMINATOR * HEADROOM_NUMERATOR;
     let existing_names = list(repository)?;
     for name in (0..=reserve_bytes / FILE_BYTES)
         .map(|number| format!("{FILE_PREFIX}{number}"))

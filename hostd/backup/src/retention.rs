@@ -16,7 +16,12 @@ type Period = fn(Date) -> (i16, i16);
 /// Only periods that have a backup count, so nothing expires merely because time passes or the clock jumps ahead. A
 /// backup dated after `now` is kept and counts for no rule, so it cannot displace a real one. The newest other backup
 /// is always kept.
-pub(crate) fn expired(times: &[Timestamp], policy: &Retention, zone: &TimeZone, now: Timestamp) -> Vec<usize> {
+pub(crate) fn expired_positions(
+    times: &[Timestamp],
+    policy: &Retention,
+    zone: &TimeZone,
+    now: Timestamp,
+) -> Vec<usize> {
     let mut newest_first: Vec<usize> = (0..times.len()).rev().filter(|position| times[*position] <= now).collect();
 
     let mut retained_positions: HashSet<usize> =

@@ -12,15 +12,17 @@ use bytes::Bytes;
 use common::atomic_file::{AtomicFile, Fsync};
 
 use crate::Environment;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::repository::Repository;
 use crate::store::{Directory, MAX_FILE_BYTES};
+
+const ENCODING_OVERHEAD_BYTES: u64 = 12 << 20;
 
 const KEY_PURPOSE: &str = "quorate site files";
 const FORMAT_VERSION: u8 = 1;
 const MAX_NAME_BYTES: usize = 200;
 /// Compression may expand the content, and the store must still be able to read the file.
-const MAX_CONTENT_BYTES: u64 = MAX_FILE_BYTES - (12 << 20);
+const MAX_CONTENT_BYTES: u64 = MAX_FILE_BYTES - ENCODING_OVERHEAD_BYTES;
 
 pub(crate) fn list(repository: &Repository) -> Result<Vec<String>> {
     let mut names = repository.store.named_files().list_names(Directory::Site)?;
@@ -68,7 +70,7 @@ pub(crate) fn copy_empty(
     let target_names = list(target)?;
     for name in source_names.iter().filter(|name| name.starts_with(prefix) && target_names.binary_search(name).is_err())
     {
-        if split_damage(read_compressed(source, name))?.is_ok() {
+        if catch_damage(read_compressed(source, name))?.is_ok() {
             write_empty(target, name)?;
         }
     }
@@ -97,7 +99,7 @@ pub(crate) fn read(
     let mut unreadable = Vec::new();
     for name in names {
         let path = directory.join(name);
-        match split_damage(read_compressed(repository, name))? {
+        match catch_damage(read_compressed(repository, name))? {
             Ok(data) => decompress(&data, &path).map_err(|error| local_error("write", &path, &error))?,
             Err(_) => match fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(local_error("remove", &path, &error)),

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use backup_protocol::SUSPECT_PREFIX;
+use backup_protocol::SUSPECT_PACK_PREFIX;
 use rustic_core::Id;
 
 use crate::blobs::BlobKey;
@@ -21,7 +21,7 @@ pub(crate) fn record(repository: &Repository, error: &Error) {
 }
 
 pub(crate) fn list(repository: &Repository) -> Result<HashSet<Id>> {
-    Ok(site::list(repository)?.iter().filter_map(|name| name.strip_prefix(SUSPECT_PREFIX)?.parse().ok()).collect())
+    Ok(site::list(repository)?.iter().filter_map(|name| name.strip_prefix(SUSPECT_PACK_PREFIX)?.parse().ok()).collect())
 }
 
 /// Reads the suspect packs that are still live, for a caller that must not repair the index.
@@ -30,7 +30,7 @@ pub(crate) fn find_lost_blobs(repository: &Repository) -> Result<HashSet<BlobKey
     if !suspects.is_empty() {
         index::scan(repository, |_, file| {
             for pack in file.packs.iter().filter(|pack| suspects.contains(&*pack.id)) {
-                lost_blobs.extend(repair::inspect(repository, pack)?.into_iter().flat_map(|damage| damage.lost));
+                lost_blobs.extend(repair::inspect(repository, pack)?.into_iter().flat_map(|damage| damage.lost_blobs));
             }
             Ok(())
         })?;
@@ -46,5 +46,5 @@ pub(crate) fn clear(repository: &Repository, packs: &HashSet<Id>) {
 }
 
 fn file_name(pack: &Id) -> String {
-    format!("{SUSPECT_PREFIX}{}", pack.to_hex().as_str())
+    format!("{SUSPECT_PACK_PREFIX}{}", pack.to_hex().as_str())
 }

@@ -21,14 +21,14 @@ pub(crate) const ORIGINAL_KEY: &str = "original_backup";
 
 const WHOLE_VM_TAG: &str = "quorate-backup";
 /// Release 0.3 takes such a snapshot for a foreign one, and so never restores it as the newest backup of a VM.
-const OTHER_TAG: &str = "quorate-other";
+const OTHER_BACKUP_TAG: &str = "quorate-other";
 
 pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestamp) -> SnapshotFile {
     let Manifest { label, disks, definition } = manifest;
     let (kind, salvaged_from) = (definition[KIND_KEY].as_str(), definition[SALVAGE_KEY]["backup"].as_str());
     let is_whole_vm = kind.is_none_or(|kind| kind == "vm") && salvaged_from.is_none();
     let mut tags = vec![
-        if is_whole_vm { WHOLE_VM_TAG } else { OTHER_TAG }.to_owned(),
+        if is_whole_vm { WHOLE_VM_TAG } else { OTHER_BACKUP_TAG }.to_owned(),
         format!("site={}", label.site),
         format!("vm={}", label.vm_id),
         format!("consistency={}", label.consistency),
@@ -44,10 +44,15 @@ pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestam
     ];
     tags.extend(optional_tags.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))));
     if let Ok(provenance) = Provenance::deserialize(&definition[PROVENANCE_KEY]) {
-        let Provenance { history, generation, seq, claim, is_standby, retention, group, follows_ms } = provenance;
-        tags.extend([format!("history={history}"), format!("position={generation}.{seq}"), format!("claim={claim}")]);
+        let Provenance { timeline_id, generation, seq, failover_claim, is_standby, retention, group, min_sort_time_ms } =
+            provenance;
+        tags.extend([
+            format!("history={timeline_id}"),
+            format!("position={generation}.{seq}"),
+            format!("claim={failover_claim}"),
+        ]);
         tags.extend(is_standby.then(|| "role=standby".to_owned()));
-        tags.extend(follows_ms.map(|at_ms| format!("follows={at_ms}")));
+        tags.extend(min_sort_time_ms.map(|at_ms| format!("follows={at_ms}")));
         tags.extend(group.map(|GroupLabel { id, size }| format!("group={id}.{size}")));
         if let Some(Retention { last, daily, weekly, monthly, yearly, zone }) = retention {
             tags.extend([format!("keep={last}.{daily}.{weekly}.{monthly}.{yearly}"), format!("zone={zone}")]);
@@ -67,7 +72,7 @@ pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestam
 
 /// Returns `None` for a foreign snapshot.
 pub(crate) fn parse_snapshot(id: Id, snapshot: &SnapshotFile) -> Option<Backup> {
-    if !snapshot.tags.contains(WHOLE_VM_TAG) && !snapshot.tags.contains(OTHER_TAG) {
+    if !snapshot.tags.contains(WHOLE_VM_TAG) && !snapshot.tags.contains(OTHER_BACKUP_TAG) {
         return None;
     }
     let tag = |name| tag(snapshot, name);
@@ -101,14 +106,14 @@ fn tag<'a>(snapshot: &'a SnapshotFile, name: &str) -> Option<&'a str> {
 fn parse_provenance(snapshot: &SnapshotFile) -> Option<Provenance> {
     let (generation, seq) = tag(snapshot, "position")?.split_once('.')?;
     Some(Provenance {
-        history: tag(snapshot, "history")?.into(),
+        timeline_id: tag(snapshot, "history")?.into(),
         generation: generation.parse().ok()?,
         seq: seq.parse().ok()?,
-        claim: tag(snapshot, "claim")?.parse().ok()?,
+        failover_claim: tag(snapshot, "claim")?.parse().ok()?,
         is_standby: tag(snapshot, "role") == Some("standby"),
         retention: parse_retention(snapshot),
         group: parse_group(snapshot),
-        follows_ms: tag(snapshot, "follows").and_then(|at_ms| at_ms.parse().ok()),
+        min_sort_time_ms: tag(snapshot, "follows").and_then(|at_ms| at_ms.parse().ok()),
     })
 }
 

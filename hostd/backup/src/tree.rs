@@ -15,6 +15,8 @@ use crate::layout::{self, CHUNK_BYTES, MAX_MANIFEST_BYTES, ManifestFile, PARTS_P
 use crate::rustic_time::from_rustic;
 use crate::store::checksum;
 
+const ECHOED_NAME_MAX_CHARS: usize = 64;
+
 pub(crate) struct BackupTree {
     pub manifest: Manifest,
     pub disks: Vec<DiskTree>,
@@ -31,7 +33,7 @@ pub(crate) struct DiskTree {
 
 /// The directory for one GiB of a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Group {
+pub(crate) struct PartGroup {
     number: u32,
     disk_bytes: u64,
     pub tree: Id,
@@ -76,14 +78,14 @@ impl Chunk {
 impl BackupTree {
     pub(crate) fn read(reader: &BlobReader, root: Id) -> Result<Self> {
         let nodes = read_directory(reader, root)?;
-        let ManifestFile { manifest, parts, .. } = read_manifest(reader, find(&nodes, layout::MANIFEST)?)?;
-        let disks_tree = subtree(find(&nodes, layout::DISKS)?)?;
+        let ManifestFile { manifest, parts, .. } = read_manifest(reader, find_node(&nodes, layout::MANIFEST)?)?;
+        let disks_tree = subtree(find_node(&nodes, layout::DISKS)?)?;
         let disk_nodes = read_directory(reader, disks_tree)?;
         let mut disks = Vec::new();
         for disk in &manifest.disks {
             let missing_count_error = || Error::damaged(format!("the manifest has no part count for disk {}", disk.id));
             let part_count = *parts.get(&disk.id).ok_or_else(missing_count_error)?;
-            disks.push(DiskTree { disk: disk.clone(), tree: subtree(find(&disk_nodes, &disk.id)?)?, part_count });
+            disks.push(DiskTree { disk: disk.clone(), tree: subtree(find_node(&disk_nodes, &disk.id)?)?, part_count });
         }
         let file_blobs = nodes.iter().flat_map(content_ids).map(|id| (BlobType::Data, id));
         let metadata_blobs = file_blobs.chain([(BlobType::Tree, root), (BlobType::Tree, disks_tree)]).collect();
@@ -113,10 +115,12 @@ impl DiskTree {
     }
 
     /// In ascending order.
-    pub(crate) fn groups(&self, reader: &BlobReader) -> Result<Vec<Group>> {
+    pub(crate) fn groups(&self, reader: &BlobReader) -> Result<Vec<PartGroup>> {
         let disk_bytes = self.disk.size_bytes;
         let nodes = read_directory(reader, self.tree)?;
-        let group = |node| Ok(Group { number: number(node, layout::group_name)?, disk_bytes, tree: subtree(node)? });
+        let group = |node| {
+            Ok(PartGroup { number: parse_entry_number(node, layout::group_name)?, disk_bytes, tree: subtree(node)? })
+        };
         nodes.iter().map(group).collect()
     }
 
@@ -134,24 +138,24 @@ impl DiskTree {
     ) -> Result<impl Iterator<Item = Result<Part>> + Send + 'a> {
         let mut groups = self.groups(reader)?.into_iter();
         let mut pending_parts = Vec::new().into_iter();
-        let mut count = Some(0);
+        let mut yielded_count = Some(0);
         Ok(std::iter::from_fn(move || {
             loop {
                 if let Some(part) = pending_parts.next() {
-                    *count.as_mut()? += 1;
+                    *yielded_count.as_mut()? += 1;
                     return Some(Ok(part));
                 }
                 match groups.next().map(|group| group.parts(reader)) {
                     Some(Ok(parts)) => pending_parts = parts.into_iter(),
-                    Some(Err(error)) => return count.take().map(|_| Err(error)),
-                    None => return self.check_part_count(count.take()?).err().map(Err),
+                    Some(Err(error)) => return yielded_count.take().map(|_| Err(error)),
+                    None => return self.check_part_count(yielded_count.take()?).err().map(Err),
                 }
             }
         }))
     }
 }
 
-impl Group {
+impl PartGroup {
     pub(crate) fn range(&self) -> Range<u64> {
         let offset = |group: u32| layout::part_offset(group * PARTS_PER_GROUP).min(self.disk_bytes);
         offset(self.number)..offset(self.number + 1)
@@ -163,7 +167,7 @@ impl Group {
     }
 
     fn part(&self, node: &Node) -> Result<Part> {
-        let number = number(node, layout::part_name)?;
+        let number = parse_entry_number(node, layout::part_name)?;
         let size_bytes = layout::part_size(number, self.disk_bytes);
         let is_valid = node.is_file()
             && number / PARTS_PER_GROUP == self.number
@@ -198,7 +202,7 @@ fn read_manifest(reader: &BlobReader, node: &Node) -> Result<ManifestFile> {
     ManifestFile::decode(&chunks.concat())
 }
 
-fn find<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node> {
+fn find_node<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node> {
     let position = nodes.binary_search_by(|node| node.name.as_str().cmp(name));
     position.map(|position| &nodes[position]).map_err(|_| Error::damaged(format!("the backup lacks {name}")))
 }
@@ -212,11 +216,14 @@ fn subtree(node: &Node) -> Result<Id> {
 }
 
 /// Parses a name that `format` must have produced. A fixed width makes the order of names that of the numbers.
-fn number(node: &Node, format: fn(u32) -> String) -> Result<u32> {
+fn parse_entry_number(node: &Node, format: fn(u32) -> String) -> Result<u32> {
     let is_canonical = |number: &u32| format(*number) == node.name && node.name.len() == format(0).len();
     node.name.parse().ok().filter(is_canonical).ok_or_else(|| unexpected_entry_error(node))
 }
 
 fn unexpected_entry_error(node: &Node) -> Error {
-    Error::damaged(format!("the backup has an unexpected entry {:?}", node.name.chars().take(64).collect::<String>()))
+    Error::damaged(format!(
+        "the backup has an unexpected entry {:?}",
+        node.name.chars().take(ECHOED_NAME_MAX_CHARS).collect::<String>()
+    ))
 }

@@ -18,12 +18,12 @@ use crate::{Environment, catalog, parallel};
 const MAX_ZERO_RANGE_BYTES: u64 = 16 << 30;
 
 #[derive(Default)]
-struct Content {
+struct DiskContent {
     size_bytes: u64,
     chunks: Vec<Chunk>,
 }
 
-impl Content {
+impl DiskContent {
     fn read(repository: &Repository, reader: &BlobReader, backup: &str, disk: &str) -> Result<Self> {
         let tree = BackupTree::read(reader, catalog::find(repository, backup)?.tree)?;
         let disk = tree.require_disk(disk)?;
@@ -50,12 +50,12 @@ impl Difference {
         disk: &str,
         base: Option<&BackupDisk>,
     ) -> Result<Self> {
-        let new_content = Content::read(repository, reader, backup, disk)?;
-        let base = match base.map(|base| Content::read(repository, reader, &base.backup, &base.disk)) {
+        let new_content = DiskContent::read(repository, reader, backup, disk)?;
+        let base = match base.map(|base| DiskContent::read(repository, reader, &base.backup, &base.disk)) {
             // An image without a backing image reads as zeros.
-            None => Content { size_bytes: new_content.size_bytes, chunks: Vec::new() },
+            None => DiskContent { size_bytes: new_content.size_bytes, chunks: Vec::new() },
             Some(Err(error)) if error.is_damage() || error.is_newer_format || error.kind == FailureKind::NotFound => {
-                Content::default()
+                DiskContent::default()
             }
             Some(result) => result?,
         };
@@ -69,7 +69,12 @@ fn total_size(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| chunk.size_bytes).sum()
 }
 
-pub(crate) fn measure(repository: &Repository, backup: &str, disk: &str, base: Option<&BackupDisk>) -> Result<u64> {
+pub(crate) fn changed_bytes(
+    repository: &Repository,
+    backup: &str,
+    disk: &str,
+    base: Option<&BackupDisk>,
+) -> Result<u64> {
     Ok(total_size(&Difference::read(repository, &BlobReader::open(repository)?, backup, disk, base)?.changed))
 }
 
@@ -101,7 +106,7 @@ pub(crate) fn run(
 
 /// The holes of `new` in which the backing image may have data. That includes everything after the end of `base`,
 /// because a device can be longer than the disk on it.
-fn new_holes(base: &Content, new: &Content) -> Vec<Range<u64>> {
+fn new_holes(base: &DiskContent, new: &DiskContent) -> Vec<Range<u64>> {
     let mut holes: Vec<Range<u64>> = Vec::new();
     for start in (0..new.size_bytes).step_by(CHUNK_BYTES as usize) {
         let end = new.size_bytes.min(start + CHUNK_BYTES);

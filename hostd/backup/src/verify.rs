@@ -11,7 +11,7 @@ use rustic_core::{FileType, Id};
 use crate::blobs::BlobKey;
 use crate::catalog::{self, Backup};
 use crate::check::Checker;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::parallel::{self, lock};
 use crate::repository::Repository;
 use crate::store::eio::EioClassifier;
@@ -31,13 +31,13 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
     let repository = &cached_repository.without_cache();
     let verifier = Verifier {
         repository,
-        cached: cached_repository,
+        cached_repository,
         store: &store,
         problems: Mutex::default(),
-        lost: Mutex::default(),
+        lost_blobs: Mutex::default(),
     };
     for id in repository.list(FileType::Key)? {
-        if let Err(error) = split_damage(key::read(&repository.store, &id))? {
+        if let Err(error) = catch_damage(key::read(&repository.store, &id))? {
             verifier.report(error.to_string());
         }
     }
@@ -64,7 +64,7 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
     // If the repository disappeared meanwhile, the findings are worthless.
     store.check_available()?;
     // Damage that is still in the index must be found by the next verification too.
-    if lock(&verifier.lost).is_empty() {
+    if lock(&verifier.lost_blobs).is_empty() {
         suspects::clear(repository, &suspects);
     }
     let problems = std::mem::take(&mut *lock(&verifier.problems));
@@ -74,11 +74,11 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
 struct Verifier<'a> {
     repository: &'a Repository,
     /// The same repository, for reading trees.
-    cached: Repository,
+    cached_repository: Repository,
     store: &'a EioClassifier,
     problems: Mutex<Vec<String>>,
     /// Damaged blobs that are still in the index, because it could not be written.
-    lost: Mutex<HashSet<BlobKey>>,
+    lost_blobs: Mutex<HashSet<BlobKey>>,
 }
 
 impl Verifier<'_> {
@@ -127,9 +127,9 @@ impl Verifier<'_> {
                     // A live pack has the blobs that are still needed.
                     lock(&removable_packs).insert(*pack.id, Vec::new());
                 } else if self.try_repair(salvage) {
-                    lock(&removable_packs).insert(*pack.id, damage.lost);
+                    lock(&removable_packs).insert(*pack.id, damage.lost_blobs);
                 } else {
-                    lock(&self.lost).extend(damage.lost);
+                    lock(&self.lost_blobs).extend(damage.lost_blobs);
                 }
             }
             environment
@@ -141,7 +141,7 @@ impl Verifier<'_> {
         let removable_packs = std::mem::take(&mut *lock(&removable_packs));
         let remove = || index::remove_packs(self.repository, &removable_packs.keys().copied().collect());
         if !removable_packs.is_empty() && !self.try_repair(remove) {
-            lock(&self.lost).extend(removable_packs.into_values().flatten());
+            lock(&self.lost_blobs).extend(removable_packs.into_values().flatten());
         }
         Ok(total_bytes)
     }
@@ -155,8 +155,8 @@ impl Verifier<'_> {
             self.report_file(FileType::Index, id, error);
         }
         self.try_repair(|| {
-            let mut spare_packs = repair::find_spare_packs(self.repository, drop)?;
-            spare_packs.marked.clear();
+            let mut spare_packs = repair::find_recoverable_packs(self.repository, drop)?;
+            spare_packs.marked_for_deletion.clear();
             spare_packs.recover(self.repository, &HashSet::new())?;
             // Without a readable index, the pack headers were the first evidence of whether packs are readable.
             self.store.check_available()?;
@@ -174,7 +174,7 @@ impl Verifier<'_> {
         let (mut damaged_backups, missing_blobs) = self.find_damaged(backups.iter())?;
         if !missing_blobs.is_empty() {
             // A prune that overlapped a backup, or a lost index file, leaves needed blobs in packs that are not live.
-            let mut spare_packs = repair::find_spare_packs(self.repository, drop)?;
+            let mut spare_packs = repair::find_recoverable_packs(self.repository, drop)?;
             spare_packs.retain_containing(&missing_blobs);
             if self.try_repair(|| spare_packs.recover(self.repository, &missing_blobs)) {
                 damaged_backups = self.find_damaged(damaged_backups.into_iter().map(|(backup, _)| backup))?.0;
@@ -188,8 +188,8 @@ impl Verifier<'_> {
     }
 
     fn find_damaged<'b>(&self, backups: impl Iterator<Item = &'b Backup>) -> Result<Findings<'b>> {
-        let mut checker = Checker::open(&self.cached)?;
-        checker.lost = lock(&self.lost).clone();
+        let mut checker = Checker::open(&self.cached_repository)?;
+        checker.lost_blobs = lock(&self.lost_blobs).clone();
         let (backups, mut damaged) = (backups.collect::<Vec<_>>(), Vec::new());
         let roots: Vec<Id> = backups.iter().map(|backup| backup.tree).collect();
         for (backup, finding) in backups.into_iter().zip(checker.check_each(&roots)?) {
@@ -199,7 +199,7 @@ impl Verifier<'_> {
                 None => {}
             }
         }
-        Ok((damaged, checker.missing))
+        Ok((damaged, checker.missing_blobs))
     }
 }
 

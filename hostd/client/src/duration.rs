@@ -17,7 +17,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a time, or a duration that means that long ago. The zone defaults to the local one, and the date to today.
-pub fn moment(text: &str) -> Result<Timestamp, String> {
+pub fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     let now = ZonedDateTime::now();
     let in_local_zone =

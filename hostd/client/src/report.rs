@@ -5,7 +5,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use hostd_api::report::{ReportKind, ReportRequest, ReportView};
 use jiff::Timestamp;
 
-use crate::duration::moment;
+use crate::duration::parse_timestamp;
 
 #[derive(Debug, Args)]
 #[non_exhaustive]
@@ -14,10 +14,10 @@ pub struct ReportArgs {
     #[arg(value_name = "REPORT", value_parser = report_names())]
     pub about: String,
     /// Start of the period: a time such as 2026-12-01 or "2026-12-01 08:30", or an age such as 90m or 30d
-    #[arg(long, alias = "since", value_name = "WHEN", default_value = "7d", value_parser = moment)]
+    #[arg(long, alias = "since", value_name = "WHEN", default_value = "7d", value_parser = parse_timestamp)]
     pub from: Timestamp,
     /// End of the period (default: now)
-    #[arg(long, alias = "until", value_name = "WHEN", value_parser = moment)]
+    #[arg(long, alias = "until", value_name = "WHEN", value_parser = parse_timestamp)]
     pub to: Option<Timestamp>,
     /// Number of VMs in `top`
     #[arg(long, default_value_t = ReportRequest::DEFAULT_COUNT)]
@@ -26,7 +26,7 @@ pub struct ReportArgs {
 
 /// The cells of a table. Whole seconds have no decimals, whether their column has integers or fractions.
 pub fn table_rows(report: &ReportView) -> impl Iterator<Item = Vec<String>> {
-    report.texts().map(move |mut cells| {
+    report.formatted_rows().map(move |mut cells| {
         for (cell, column) in cells.iter_mut().zip(&report.columns) {
             if column.ends_with("_s") && !column.ends_with("_per_s") && cell.ends_with(".00") {
                 cell.truncate(cell.len() - ".00".len());

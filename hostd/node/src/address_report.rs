@@ -22,11 +22,13 @@ use crate::member::Member;
 use crate::peer::kind;
 
 pub fn task(member: Arc<Member>) -> Task {
-    Task::new("address-report", REPORT_INTERVAL, member, |member| report(member).boxed()).real_time()
+    Task::new("address-report", REPORT_INTERVAL, member, |member| report(member).boxed()).without_time_scale()
 }
 
 async fn report(member: &Member) -> PassResult {
-    let Some(address) = changed_address(member, &member.fold().state, member.own()) else { return Ok(Pass::Done) };
+    let Some(address) = changed_address(member, &member.current_fold().state, member.local_host_id()) else {
+        return Ok(Pass::Done);
+    };
     let is_reporting = |host| member.reported_addresses.get(host, Instant::now()).is_some();
     broadcast(member, &report_recipients(member, is_reporting), kind::ADDRESS, Bytes::from(address)).await
 }
@@ -50,8 +52,8 @@ impl PeerHandler for AddressHandler {
 
 /// The address that the host has now, if the log has another.
 fn changed_address(member: &Member, state: &State, host: HostId) -> Option<String> {
-    let current_address = match host == member.own() {
-        true => member.configured().1.clone(),
+    let current_address = match host == member.local_host_id() {
+        true => member.configured_name_and_address().1.clone(),
         false => member.reported_addresses.get(host, Instant::now())?.to_string(),
     };
     (state.hosts.get(&host)?.address != current_address).then_some(current_address)
@@ -59,14 +61,14 @@ fn changed_address(member: &Member, state: &State, host: HostId) -> Option<Strin
 
 /// The voters that receive no log entries because of a changed address, and so do not count toward a quorum.
 pub fn disconnected_voters(member: &Member, state: &State) -> Vec<HostId> {
-    member.raft().voters.into_iter().filter(|voter| changed_address(member, state, *voter).is_some()).collect()
+    member.raft_view().voters.into_iter().filter(|voter| changed_address(member, state, *voter).is_some()).collect()
 }
 
 /// The alarm for a host that runs under another address than the log has.
 pub fn alarm(member: &Member, state: &State, host: HostId) -> Option<Message> {
     let (current_address, stored_host) = (changed_address(member, state, host)?, state.hosts.get(&host)?);
     let (name, recorded_address) = (&stored_host.name, &stored_host.address);
-    let (role, quorum_note) = match member.raft().voters.contains(&host) {
+    let (role, quorum_note) = match member.raft_view().voters.contains(&host) {
         true => ("voter", format!("; {}", reasons::VOTER_RECEIVES_NO_LOG)),
         false => ("learner", String::new()),
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::pki::{ClusterCa, request_fingerprint};
+use consensus::pki::{SiteCa, request_fingerprint};
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -23,18 +23,20 @@ use statemachine::{Fold, HostId};
 use crate::member::Member;
 use crate::peer::kind;
 use crate::work_limit::WorkLimit;
-use common::causes::in_full;
+use common::causes::error_chain;
+
+const CONCURRENT_JOINS_MAX: usize = 16;
 
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Anonymous clients start joins, and each forwarded one takes a stream of the connection that carries heartbeats.
-static JOIN_LIMIT: WorkLimit = WorkLimit::new("joins", 16, Duration::from_secs(5));
+static JOIN_LIMIT: WorkLimit = WorkLimit::new("joins", CONCURRENT_JOINS_MAX, Duration::from_secs(5));
 
 /// Handles a join request on this host if it is the leader, and otherwise forwards it to the leader.
 pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     check_join_request(member, &request)?;
     let _slot = JOIN_LIMIT.acquire().await?;
-    match member.raft().leader {
-        Some(leader) if leader == member.own() => admit(member, request).await,
+    match member.raft_view().leader {
+        Some(leader) if leader == member.local_host_id() => admit(member, request).await,
         Some(leader) => forward(member, leader, &request).await,
         None => {
             Err(Problem::new(Code::NoLeader, "cannot join the site: it has no leader").action("try again in a second"))
@@ -59,7 +61,7 @@ fn check_join_request(member: &Member, request: &HostJoinRequest) -> Result<Join
         let error = TokenTextError::Foreign { theirs: token.site, ours: member.site() };
         return Err(Problem::new(Code::Forbidden, error.to_string()));
     }
-    let key_fingerprint = request_fingerprint(&request.csr).map_err(|error| bad_request(in_full(&error)))?;
+    let key_fingerprint = request_fingerprint(&request.csr).map_err(|error| bad_request(error_chain(&error)))?;
     match key_fingerprint == request.candidate.public_key {
         true => Ok(token),
         false => Err(bad_request("the certificate signing request does not match the joining host's key".to_owned())),
@@ -70,20 +72,25 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     let token = check_join_request(member, &request)?;
     // A recovered witness is the only voter. If a host joined before it has reported its capacity, it could neither
     // decide commands nor hand over.
-    if member.fold().state.is_witness(member.own()) {
+    if member.current_fold().state.is_witness(member.local_host_id()) {
         let problem = Problem::new(Code::Retry, "cannot join the site: its leader is a witness");
         return Err(problem.action("try again in a few seconds"));
     }
     let command = Command::HostJoin { secret_hash: token.secret.hash(), candidate: request.candidate.clone() };
     // The caller is not authenticated yet and must not put load on the log, so invalid joins are rejected before the
     // proposal.
-    let proposal = Request { actor: Actor::Joiner, origin: member.own(), idempotency: None, command: command.clone() };
+    let proposal = Request {
+        actor: Actor::JoiningHost,
+        origin: member.local_host_id(),
+        idempotency: None,
+        command: command.clone(),
+    };
     let (fold, now_ms) = (member.read_linearizable().await?, member.now_ms());
     if let Decision::Rejected(why) = fold.decide(&proposal, now_ms) {
         return Err(join_error(&fold, &why, &token.secret.hash(), now_ms));
     }
-    let ca = authority(member).await?;
-    let response = member.propose(Actor::Joiner, None, command).await?;
+    let ca = load_or_fetch_ca(member).await?;
+    let response = member.propose(Actor::JoiningHost, None, command).await?;
     let Some(Created::Host(host)) = response.created else {
         return Err(Problem::new(Code::Internal, "the join was committed but returned no host id"));
     };
@@ -92,16 +99,16 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     let addresses = certificate_addresses(&fold_after_join, host);
     let issued = ca
         .sign_request(&request.csr, host, &addresses, member.now_ms())
-        .map_err(|error| Problem::new(Code::BadRequest, in_full(&error)))?;
+        .map_err(|error| Problem::new(Code::BadRequest, error_chain(&error)))?;
     let command = Command::CertificateIssue {
         host,
         serial: issued.serial,
         fingerprint: issued.fingerprint,
         not_after_ms: issued.not_after_ms,
     };
-    member.propose(Actor::Duty(member.own()), None, command).await?;
+    member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await?;
     tracing::info!(%host, name = request.candidate.name, "host joined");
-    let fold = member.fold();
+    let fold = member.current_fold();
     Ok(HostJoinResponse {
         site: member.site(),
         site_name: fold.state.site.as_ref().map(|site| site.name.clone()).unwrap_or_default(),
@@ -141,12 +148,12 @@ fn join_error(fold: &Fold, why: &Rejection, secret_hash: &[u8; 32], now_ms: u64)
 
 /// Loads or fetches the CA key. Called before the token is consumed, so that a join never starts if it cannot get a
 /// certificate.
-pub(crate) async fn authority(member: &Member) -> Result<ClusterCa, Problem> {
-    let internal_error = |error| Problem::new(Code::Internal, in_full(&error));
-    if let Some(ca) = member.authority().load().map_err(internal_error)? {
+pub(crate) async fn load_or_fetch_ca(member: &Member) -> Result<SiteCa, Problem> {
+    let internal_error = |error| Problem::new(Code::Internal, error_chain(&error));
+    if let Some(ca) = member.ca_key_store().load().map_err(internal_error)? {
         return Ok(ca);
     }
-    member.authority().fetch().await.map_err(internal_error)?.ok_or_else(|| {
+    member.ca_key_store().fetch().await.map_err(internal_error)?.ok_or_else(|| {
         let problem = Problem::new(Code::Retry, "the leader does not have the CA key yet");
         problem.action("try again in a few seconds; if the error persists, restore identity/ca.key on a voter")
     })
@@ -169,7 +176,7 @@ impl PeerHandler for JoinHandler {
             let request: HostJoinRequest =
                 serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed join request"))?;
             // Never forwarded again, so a join cannot loop between hosts that disagree about the leader.
-            let response = match member.raft().leader == Some(member.own()) {
+            let response = match member.raft_view().leader == Some(member.local_host_id()) {
                 true => admit(&member, request).await,
                 false => {
                     Err(Problem::new(Code::Retry, "the leader changed while the join request was being forwarded"))
@@ -193,7 +200,7 @@ mod tests {
     /// The second of the three hosts is the witness.
     fn site_with_witness() -> (Fold, [HostId; 3]) {
         let site = Site::with_hosts(3);
-        let mut fold = site.now();
+        let mut fold = site.current_fold();
         fold.state.hosts.update(&site.hosts[1], |host| host.facts.capacity = Capacity::WITNESS);
         (fold, [0, 1, 2].map(|index: usize| site.hosts[index]))
     }
@@ -203,7 +210,7 @@ mod tests {
         let (mut fold, [host, witness, _]) = site_with_witness();
         let ip = |last: u8| IpAddr::from([10, 0, 0, last]);
         let address = SocketAddr::new(ip(99), 7443);
-        let api = ApiAddress { address, holder: None, since: Seq(1), phase: ApiPhase::Active, failed: [].into() };
+        let api = ApiAddress { address, holder: None, since: Seq(1), phase: ApiPhase::Active, failed_hosts: [].into() };
         fold.state.api_addresses.insert(SiteId::default(), api);
         assert_eq!(certificate_addresses(&fold, host), [ip(1), ip(99)]);
         assert_eq!(certificate_addresses(&fold, witness), [ip(2)]);

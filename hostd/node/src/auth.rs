@@ -7,7 +7,7 @@
 //! command by [`Actor`].
 //!
 //! A user starts with their site-wide role, which may be none. Their role on a VM applies only to requests for that VM
-//! ([`Caller::on_vm`]), so a new operation reveals nothing to users with per-VM roles unless it opts in.
+//! ([`Caller::with_vm_scope`]), so a new operation reveals nothing to users with per-VM roles unless it opts in.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -74,37 +74,37 @@ pub enum AuthError {
         "authentication required; send an API token as `Authorization: Bearer TOKEN` (create one with `quorate token \
          create --purpose admin`)"
     )]
-    Unnamed,
+    MissingCredentials,
     #[error("the Authorization header contains no bearer token; send `Authorization: Bearer TOKEN`")]
     NotBearer,
-    #[error("invalid API token: {why}; create a new one with `quorate token create --purpose admin`")]
-    Token { why: &'static str },
+    #[error("invalid API token: {reason}; create a new one with `quorate token create --purpose admin`")]
+    Token { reason: &'static str },
     #[error(transparent)]
     TokenText(#[from] TokenTextError),
-    #[error("the session is no longer valid: {why}; sign in again")]
-    SignedOut { why: &'static str },
+    #[error("the session is no longer valid: {reason}; sign in again")]
+    SignedOut { reason: &'static str },
     #[error("cross-site request denied: the browser did not send it from this host's portal; open the portal instead")]
-    Elsewhere,
+    CrossSiteRequest,
     #[error("token {id} is read-only; use a token with write permission")]
-    Viewer { id: TokenId },
+    ViewerForbidden { id: TokenId },
     #[error("token {id} may only start, stop and migrate VMs; use an admin token")]
-    Operator { id: TokenId },
+    OperatorForbidden { id: TokenId },
     #[error(
         "host {host} was removed from this site at seq {at}; to use the machine again, run `quorate leave` there and join it with a new token"
     )]
     Removed { host: HostId, at: Seq },
     #[error("a host certificate does not permit this request; use the host's Unix socket or an API token")]
-    HostMayNot,
+    HostForbidden,
     #[error("permission denied: this needs the role {needed} on {}; an administrator can grant it with `quorate role \
          grant`", scope.display_name())]
-    Role { needed: UserRole, scope: Scope },
+    MissingRole { needed: UserRole, scope: Scope },
 }
 
 impl AuthError {
     /// Whether other credentials on the same connection could help (HTTP 401 rather than 403).
-    pub fn is_about_credentials(&self) -> bool {
-        use AuthError::{NotBearer, SignedOut, Token, TokenText, Unnamed};
-        matches!(self, Unnamed | NotBearer | Token { .. } | TokenText(_) | SignedOut { .. })
+    pub fn is_unauthenticated(&self) -> bool {
+        use AuthError::{MissingCredentials, NotBearer, SignedOut, Token, TokenText};
+        matches!(self, MissingCredentials | NotBearer | Token { .. } | TokenText(_) | SignedOut { .. })
     }
 }
 
@@ -128,12 +128,12 @@ pub fn identify(
         PresentedCredentials::Nothing => {}
         PresentedCredentials::Authorization(header) => {
             let text = bearer(header).ok_or(AuthError::NotBearer)?;
-            let token = ApiToken::of_site(text, site)?;
+            let token = ApiToken::parse_for_site(text, site)?;
             return check_token(&token.secret.hash(), state, now_ms);
         }
         PresentedCredentials::Cookie(text) => {
-            let unknown_session = AuthError::SignedOut { why: "it is unknown to this site" };
-            let token = ApiToken::of_site(text, site).map_err(|_| unknown_session)?;
+            let unknown_session = AuthError::SignedOut { reason: "it is unknown to this site" };
+            let token = ApiToken::parse_for_site(text, site).map_err(|_| unknown_session)?;
             return check_session(&token.secret.hash(), state, now_ms);
         }
     }
@@ -150,7 +150,7 @@ pub fn identify(
 
 /// Denies a request that comes from `host`, or that `host` would serve, if it is a witness.
 pub fn deny_witness(state: &State, host: HostId) -> Result<(), Problem> {
-    match state.is_vote_only(host) {
+    match state.is_restricted_witness(host) {
         true => Err(Problem::new(Code::Forbidden, statemachine::reasons::WITNESS_ONLY_VOTES)),
         false => Ok(()),
     }
@@ -158,54 +158,58 @@ pub fn deny_witness(state: &State, host: HostId) -> Result<(), Problem> {
 
 fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, AuthError> {
     let session = state.token_by_hash(hash).filter(|(id, _)| state.sessions.contains(id));
-    let Some((id, token)) = session else { return Err(AuthError::SignedOut { why: "it is unknown to this site" }) };
-    match token.fault(now_ms) {
-        None if state.is_witness_session(id) => Err(AuthError::SignedOut { why: "it was created on a witness" }),
-        None => Caller::of_token(state, id),
+    let Some((id, token)) = session else { return Err(AuthError::SignedOut { reason: "it is unknown to this site" }) };
+    match token.unusable_reason(now_ms) {
+        None if state.is_witness_session(id) => Err(AuthError::SignedOut { reason: "it was created on a witness" }),
+        None => Caller::from_token(state, id),
         Some(TokenFault::Expired) => Err(AuthError::SignedOut {
-            why: "it is older than 12 hours, or the credential used to sign in has expired",
+            reason: "it is older than 12 hours, or the credential used to sign in has expired",
         }),
-        Some(_) => Err(AuthError::SignedOut { why: "it was signed out" }),
+        Some(_) => Err(AuthError::SignedOut { reason: "it was signed out" }),
     }
 }
 
 /// Authenticates an API token, sent either with a request or to sign in.
 pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, AuthError> {
     let Some((id, token)) = state.token_by_hash(hash) else {
-        return Err(AuthError::Token { why: "this site never issued it, or it was altered" });
+        return Err(AuthError::Token { reason: "this site never issued it, or it was altered" });
     };
     if state.sessions.get(&id).is_some_and(|session| session.by != SignedInBy::Login) {
-        return Err(AuthError::Token { why: "it is a browser session token, which is valid only as a cookie" });
+        return Err(AuthError::Token { reason: "it is a browser session token, which is valid only as a cookie" });
     }
-    match (token.fault(now_ms), token.purpose) {
+    match (token.unusable_reason(now_ms), token.purpose) {
         (Some(_), _) if state.sessions.contains(&id) => {
-            Err(AuthError::SignedOut { why: "the session of `quorate login` has expired or was ended" })
+            Err(AuthError::SignedOut { reason: "the session of `quorate login` has expired or was ended" })
         }
-        (Some(TokenFault::Revoked), _) => Err(AuthError::Token { why: "it was revoked" }),
-        (_, TokenPurpose::Join) => Err(AuthError::Token { why: "it is a join token, which only admits a host" }),
-        (Some(TokenFault::Used), _) => Err(AuthError::Token { why: "it was already used" }),
-        (Some(_), _) => Err(AuthError::Token { why: "it has expired" }),
-        (None, _) => Caller::of_token(state, id),
+        (Some(TokenFault::Revoked), _) => Err(AuthError::Token { reason: "it was revoked" }),
+        (_, TokenPurpose::Join) => Err(AuthError::Token { reason: "it is a join token, which only admits a host" }),
+        (Some(TokenFault::Used), _) => Err(AuthError::Token { reason: "it was already used" }),
+        (Some(_), _) => Err(AuthError::Token { reason: "it has expired" }),
+        (None, _) => Caller::from_token(state, id),
     }
 }
 
 impl Caller {
-    fn of_token(state: &State, id: TokenId) -> Result<Caller, AuthError> {
+    fn from_token(state: &State, id: TokenId) -> Result<Caller, AuthError> {
         match state.effective_purpose(id) {
-            None => Err(AuthError::Token { why: "the user who created it no longer has a role on the site" }),
+            None => Err(AuthError::Token { reason: "the user who created it no longer has a role on the site" }),
             Some(TokenPurpose::User) => {
-                Ok(Caller::User { token: id, scope: Scope::Site, role: None, permissions: &[] }.on(state, Scope::Site))
+                Ok(Caller::User { token: id, scope: Scope::Site, role: None, permissions: &[] }
+                    .with_scope(state, Scope::Site))
             }
             Some(purpose) => Ok(Caller::Token { id, purpose }),
         }
     }
 
     /// Returns a user with their role on `scope`. Other callers have the same rights in every scope.
-    pub fn on(self, state: &State, scope: Scope) -> Caller {
+    pub fn with_scope(self, state: &State, scope: Scope) -> Caller {
         match self {
-            Caller::User { token, permissions, .. } => {
-                Caller::User { token, scope, role: state.roles_for(token, permissions).on(state, scope), permissions }
-            }
+            Caller::User { token, permissions, .. } => Caller::User {
+                token,
+                scope,
+                role: state.roles_for(token, permissions).role_on(state, scope),
+                permissions,
+            },
             other => other,
         }
     }
@@ -214,16 +218,16 @@ impl Caller {
     pub fn for_permissions(self, state: &State, permissions: &'static [Permission]) -> Caller {
         match self {
             Caller::User { token, scope, role, .. } => {
-                Caller::User { token, scope, role, permissions }.on(state, scope)
+                Caller::User { token, scope, role, permissions }.with_scope(state, scope)
             }
             other => other,
         }
     }
 
-    /// Like [`Caller::on`], for a VM given by name or id. A user without a role on the VM gets "not found".
-    pub fn on_vm(self, state: &State, name: &str) -> Result<Caller, Problem> {
-        match find::vm(state, name).map_or(self, |vm| self.on(state, Scope::Vm(vm))) {
-            Caller::User { role: None, .. } => Err(Problem::from(&find::no_vm(name))),
+    /// Like [`Caller::with_scope`], for a VM given by name or id. A user without a role on the VM gets "not found".
+    pub fn with_vm_scope(self, state: &State, name: &str) -> Result<Caller, Problem> {
+        match find::vm(state, name).map_or(self, |vm| self.with_scope(state, Scope::Vm(vm))) {
+            Caller::User { role: None, .. } => Err(Problem::from(&find::vm_not_found(name))),
             caller if caller.role() == self.role() => Ok(self),
             caller => Ok(caller),
         }
@@ -235,16 +239,16 @@ impl Caller {
 
     /// Finds a VM by name or id. Returns only the VM that the caller was authorized for, because in another state the
     /// name may belong to a different VM.
-    pub fn vm<'a>(self, state: &'a State, name: &str) -> Result<(VmId, &'a Vm), Problem> {
+    pub fn authorized_vm<'a>(self, state: &'a State, name: &str) -> Result<(VmId, &'a Vm), Problem> {
         let is_authorized =
             |id: &VmId| !matches!(self, Caller::User { scope: Scope::Vm(authorized), .. } if authorized != *id);
         let authorized_vm =
             find::vm(state, name).ok().filter(is_authorized).and_then(|id| Some((id, state.vms.get(&id)?)));
-        authorized_vm.ok_or_else(|| Problem::from(&find::no_vm(name)))
+        authorized_vm.ok_or_else(|| Problem::from(&find::vm_not_found(name)))
     }
 
     /// The roles of a user who has no site-wide role. `None` for other callers, who see everything.
-    pub fn narrow_roles(self, state: &State) -> Option<Roles> {
+    pub fn scoped_roles(self, state: &State) -> Option<Roles> {
         if let Caller::User { token, role: None, permissions, .. } = self {
             Some(state.roles_for(token, permissions))
         } else {
@@ -253,16 +257,16 @@ impl Caller {
     }
 
     /// Revalidates the caller against `state` and refreshes their role.
-    pub fn again(self, state: &State, now_ms: u64) -> Result<Caller, AuthError> {
-        let is_invalid = |id| state.tokens.get(&id).is_none_or(|token| token.fault(now_ms).is_some());
+    pub fn revalidate(self, state: &State, now_ms: u64) -> Result<Caller, AuthError> {
+        let is_invalid = |id| state.tokens.get(&id).is_none_or(|token| token.unusable_reason(now_ms).is_some());
         match self {
             Caller::Token { id, .. } | Caller::User { token: id, .. } if is_invalid(id) => {
-                Err(AuthError::Token { why: "it was revoked or has expired" })
+                Err(AuthError::Token { reason: "it was revoked or has expired" })
             }
-            Caller::Token { id, .. } => Caller::of_token(state, id),
-            Caller::User { scope, .. } => Ok(self.on(state, scope)),
+            Caller::Token { id, .. } => Caller::from_token(state, id),
+            Caller::User { scope, .. } => Ok(self.with_scope(state, scope)),
             // This host may have applied the join of the witness only after the request began.
-            Caller::Host(host) if state.is_vote_only(host) => Err(AuthError::HostMayNot),
+            Caller::Host(host) if state.is_restricted_witness(host) => Err(AuthError::HostForbidden),
             Caller::Host(host) => {
                 state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(AuthError::Removed { host, at: *at }))
             }
@@ -273,20 +277,22 @@ impl Caller {
     pub fn require(self, right: Right) -> Result<(), AuthError> {
         let (role, denial) = match self {
             Caller::Root => return Ok(()),
-            Caller::Token { id, purpose: TokenPurpose::Operator } => (Role::Operator, AuthError::Operator { id }),
-            Caller::Token { id, purpose } => (Role::from(purpose), AuthError::Viewer { id }),
+            Caller::Token { id, purpose: TokenPurpose::Operator } => {
+                (Role::Operator, AuthError::OperatorForbidden { id })
+            }
+            Caller::Token { id, purpose } => (Role::from(purpose), AuthError::ViewerForbidden { id }),
             Caller::User { scope, role, .. } => {
                 let needed = match right {
-                    Right::Look => UserRole::Viewer,
+                    Right::Read => UserRole::Viewer,
                     Right::Operate => UserRole::Operator,
                     Right::Administer => UserRole::Admin,
                 };
-                (role.map_or(Role::Stranger, Role::from), AuthError::Role { needed, scope })
+                (role.map_or(Role::Unauthenticated, Role::from), AuthError::MissingRole { needed, scope })
             }
-            Caller::Host(host) => (Role::Host(host), AuthError::HostMayNot),
-            Caller::Anonymous => (Role::Stranger, AuthError::Unnamed),
+            Caller::Host(host) => (Role::Host(host), AuthError::HostForbidden),
+            Caller::Anonymous => (Role::Unauthenticated, AuthError::MissingCredentials),
         };
-        match role.has(right) {
+        match role.has_right(right) {
             true => Ok(()),
             false => Err(denial),
         }
@@ -298,12 +304,12 @@ impl Caller {
             Caller::Root => Actor::Root(local_host),
             Caller::Token { id, .. } | Caller::User { token: id, .. } => Actor::Token(id),
             Caller::Host(host) => Actor::Host(host),
-            Caller::Anonymous => Actor::Joiner,
+            Caller::Anonymous => Actor::JoiningHost,
         }
     }
 
     /// The actor as the log records it, including the user name and client address.
-    pub fn actor_in(self, state: &State, local_host: HostId, address: Option<IpAddr>) -> Actor {
+    pub fn audit_actor(self, state: &State, local_host: HostId, address: Option<IpAddr>) -> Actor {
         let Actor::Token(token) = self.actor(local_host) else { return self.actor(local_host) };
         match (state.token_users.get(&token), address) {
             (Some(name), _) => Actor::User { name: name.clone(), token: Some(token), address },
@@ -316,8 +322,8 @@ impl Caller {
 impl From<AuthError> for Problem {
     fn from(error: AuthError) -> Problem {
         let code = match error {
-            AuthError::Elsewhere => Code::CrossSite,
-            _ if error.is_about_credentials() => Code::Unauthenticated,
+            AuthError::CrossSiteRequest => Code::CrossSite,
+            _ if error.is_unauthenticated() => Code::Unauthenticated,
             _ => Code::Forbidden,
         };
         Problem::new(code, error.to_string())
@@ -356,7 +362,7 @@ mod tests {
             ca,
             feature_level: statemachine::decide::FEATURE_LEVEL,
             trimmed_upto: Seq::ZERO,
-            voters: Site::VOTERS,
+            voters: Site::DEFAULT_VOTERS,
             generation: 0,
             recovered_at: Seq::ZERO,
         };
@@ -436,7 +442,7 @@ mod tests {
             ("Bearer ".to_owned(), "Bearer TOKEN"),
         ] {
             let refusal = check(&header).unwrap_err();
-            assert!(refusal.is_about_credentials(), "{expected}");
+            assert!(refusal.is_unauthenticated(), "{expected}");
             assert!(refusal.to_string().contains(expected), "{expected}: {refusal}");
         }
     }
@@ -464,7 +470,7 @@ mod tests {
             (String::new(), "unknown to this site"),
         ] {
             let refusal = show(&text).unwrap_err();
-            assert!(refusal.is_about_credentials() && refusal.to_string().contains(expected), "{expected}: {refusal}");
+            assert!(refusal.is_unauthenticated() && refusal.to_string().contains(expected), "{expected}: {refusal}");
         }
     }
 
@@ -481,13 +487,13 @@ mod tests {
     #[test]
     fn viewers_and_hosts_only_read_and_operators_cannot_administer() {
         let viewer = Caller::Token { id: TokenId(5), purpose: TokenPurpose::Viewer };
-        assert_eq!(viewer.require(Right::Look), Ok(()));
-        assert_eq!(viewer.require(Right::Administer), Err(AuthError::Viewer { id: TokenId(5) }));
+        assert_eq!(viewer.require(Right::Read), Ok(()));
+        assert_eq!(viewer.require(Right::Administer), Err(AuthError::ViewerForbidden { id: TokenId(5) }));
         let operator = Caller::Token { id: TokenId(6), purpose: TokenPurpose::Operator };
-        assert_eq!((operator.require(Right::Look), operator.require(Right::Operate)), (Ok(()), Ok(())));
-        assert_eq!(operator.require(Right::Administer), Err(AuthError::Operator { id: TokenId(6) }));
-        assert_eq!(Caller::Host(HostId(2)).require(Right::Look), Ok(()));
-        assert_eq!(Caller::Host(HostId(2)).require(Right::Administer), Err(AuthError::HostMayNot));
-        assert_eq!(Caller::Anonymous.require(Right::Look), Err(AuthError::Unnamed));
+        assert_eq!((operator.require(Right::Read), operator.require(Right::Operate)), (Ok(()), Ok(())));
+        assert_eq!(operator.require(Right::Administer), Err(AuthError::OperatorForbidden { id: TokenId(6) }));
+        assert_eq!(Caller::Host(HostId(2)).require(Right::Read), Ok(()));
+        assert_eq!(Caller::Host(HostId(2)).require(Right::Administer), Err(AuthError::HostForbidden));
+        assert_eq!(Caller::Anonymous.require(Right::Read), Err(AuthError::MissingCredentials));
     }
 }

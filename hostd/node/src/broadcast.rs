@@ -19,9 +19,9 @@ const SITE_WIDE_REPORTERS_MAX: usize = 8;
 
 /// `is_reporting` selects the hosts from which this one has a current report of the same kind.
 pub(crate) fn report_recipients(member: &Member, is_reporting: impl Fn(HostId) -> bool) -> Vec<HostId> {
-    let hosts: Vec<HostId> = member.fold().state.hosts.iter().map(|(id, _)| *id).collect();
-    let raft = member.raft();
-    recipients(member.own(), hosts, &[raft.voters, raft.learners].concat(), is_reporting)
+    let hosts: Vec<HostId> = member.current_fold().state.hosts.iter().map(|(id, _)| *id).collect();
+    let raft = member.raft_view();
+    recipients(member.local_host_id(), hosts, &[raft.voters, raft.learners].concat(), is_reporting)
 }
 
 /// Fails only if no recipient accepts the report, because some may be down or run an older release.

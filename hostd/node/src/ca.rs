@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::node::{Node, PeerHandler};
 use consensus::pki::encryption::SealingKeys;
 use consensus::pki::identity::{CA_FILE, CA_KEY_FILE, write_private};
-use consensus::pki::{ClusterCa, Identity, PkiError};
+use consensus::pki::{Identity, PkiError, SiteCa};
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -41,12 +41,12 @@ pub struct CaKeyStore {
 
 /// When other voters last confirmed that they have the key.
 #[derive(Default)]
-struct Confirmations {
+struct KeyCopyConfirmations {
     requested_at: Option<Instant>,
     by_host: BTreeMap<HostId, Instant>,
 }
 
-impl Confirmations {
+impl KeyCopyConfirmations {
     /// Only `voters` count, because a host that has lost its vote since may have deleted its copy, relying on this one.
     fn has_recent_voter_copy(&self, voters: &[HostId], now: Instant) -> bool {
         self.by_host
@@ -67,20 +67,20 @@ pub fn save_key(directory: &Path, key_pem: &str) -> Result<(), PkiError> {
 impl CaKeyStore {
     pub fn new(directory: PathBuf, identity: Identity, node: Node) -> CaKeyStore {
         let key_store = CaKeyStore { directory, identity, node };
-        key_store.node.set_may_vote_alone(key_store.has_key());
+        key_store.node.set_allows_single_voter(key_store.has_key());
         key_store
     }
 
     /// Loads the CA with its key. `None` if this host does not have the key.
-    pub fn load(&self) -> Result<Option<ClusterCa>, PkiError> {
+    pub fn load(&self) -> Result<Option<SiteCa>, PkiError> {
         let Some(key) = self.key_pem()? else { return Ok(None) };
-        ClusterCa::from_pem(self.identity.site(), self.certificate_pem()?, key).map(Some)
+        SiteCa::from_pem(self.identity.site(), self.certificate_pem()?, key).map(Some)
     }
 
     /// The keys that decrypt the site's secrets, from the CA key or from this host's copy of them.
     pub(crate) fn sealing_keys(&self) -> Result<Option<SealingKeys>, PkiError> {
         match self.key_pem()? {
-            Some(text) => Ok(Some(SealingKeys::of_ca_key_file(&text))),
+            Some(text) => Ok(Some(SealingKeys::from_ca_key_file(&text))),
             None => SealingKeys::load(&self.directory, &self.identity),
         }
     }
@@ -121,7 +121,7 @@ impl CaKeyStore {
     }
 
     /// Requests the key from the hosts that may have it, starting with the leader.
-    pub async fn fetch(&self) -> Result<Option<ClusterCa>, PkiError> {
+    pub async fn fetch(&self) -> Result<Option<SiteCa>, PkiError> {
         let status = self.node.status();
         let mut voters: Vec<HostId> = status.voters.into_iter().filter(|host| *host != status.host).collect();
         voters.sort_by_key(|host| status.leader != Some(*host));
@@ -129,7 +129,7 @@ impl CaKeyStore {
         voters.extend(status.learners.into_iter().filter(|host| *host != status.host));
         for voter in voters {
             match self.node.peer_call(voter, kind::CA_KEY, Bytes::new(), REQUEST_TIMEOUT).await {
-                Ok(key) => match self.accept(&key) {
+                Ok(key) => match self.verify_key(&key) {
                     Some(ca) => {
                         save_key(&self.directory, ca.key_pem())?;
                         tracing::info!(from = %voter, "received the CA key");
@@ -144,9 +144,9 @@ impl CaKeyStore {
     }
 
     /// Accepts only the key of the CA whose fingerprint is in the log.
-    fn accept(&self, key: &[u8]) -> Option<ClusterCa> {
+    fn verify_key(&self, key: &[u8]) -> Option<SiteCa> {
         let key = String::from_utf8(key.to_vec()).ok()?;
-        let ca = ClusterCa::from_pem(self.identity.site(), self.certificate_pem().ok()?, key).ok()?;
+        let ca = SiteCa::from_pem(self.identity.site(), self.certificate_pem().ok()?, key).ok()?;
         let fold = self.node.fold();
         let site_fingerprint = fold.state.site.as_ref()?.ca;
         (ca.fingerprint() == site_fingerprint).then_some(ca)
@@ -156,16 +156,16 @@ impl CaKeyStore {
     pub(crate) fn task(self) -> Task {
         // The previous leader may be about to shut down.
         let elections = self.node.leadership();
-        let state = (self, Confirmations::default());
+        let state = (self, KeyCopyConfirmations::default());
         Task::new("ca-key", RECONCILE_INTERVAL, state, |(key_store, confirmations)| {
             key_store.pass(confirmations).boxed()
         })
         .on_change(elections)
     }
 
-    async fn pass(&self, confirmations: &mut Confirmations) -> PassResult {
+    async fn pass(&self, confirmations: &mut KeyCopyConfirmations) -> PassResult {
         let reconcile_result = self.reconcile().await;
-        self.node.set_may_vote_alone(self.has_key());
+        self.node.set_allows_single_voter(self.has_key());
         self.delete_after_removal(confirmations).await?;
         reconcile_result.map(|()| Pass::Done)
     }
@@ -174,7 +174,7 @@ impl CaKeyStore {
         let status = self.node.status();
         match (status.voters.contains(&status.host), self.has_key()) {
             (true, false) if !self.node.fold().state.is_witness(status.host) => {
-                let fetched = self.fetch().await.map_err(|error| in_full(&error))?;
+                let fetched = self.fetch().await.map_err(|error| error_chain(&error))?;
                 fetched.map(drop).ok_or_else(|| "no other host has provided the CA key".to_owned())
             }
             // The membership must list this host as a learner; a host that has no membership yet keeps its key.
@@ -183,8 +183,8 @@ impl CaKeyStore {
                     return Ok(());
                 }
                 // The voter may run release 0.4, which does not serve the sealing keys.
-                if let Some(keys) = self.sealing_keys().map_err(|error| in_full(&error))? {
-                    keys.save(&self.directory, &self.identity).map_err(|error| in_full(&error))?;
+                if let Some(keys) = self.sealing_keys().map_err(|error| error_chain(&error))? {
+                    keys.save(&self.directory, &self.identity).map_err(|error| error_chain(&error))?;
                 }
                 tracing::info!("this host is no longer a voter; deleting the CA key");
                 self.delete_key()
@@ -194,7 +194,7 @@ impl CaKeyStore {
     }
 
     /// Tracks when another voter last confirmed its copy, so that a removal never deletes the only one.
-    async fn delete_after_removal(&self, confirmations: &mut Confirmations) -> Result<(), String> {
+    async fn delete_after_removal(&self, confirmations: &mut KeyCopyConfirmations) -> Result<(), String> {
         if !self.has_key() {
             return Ok(());
         }
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn only_a_recent_confirmation_of_a_current_voter_shows_a_copy_of_the_key() {
         let (holder, other, now) = (HostId(1), HostId(2), Instant::now());
-        let confirmations = Confirmations { requested_at: Some(now), by_host: [(holder, now)].into() };
+        let confirmations = KeyCopyConfirmations { requested_at: Some(now), by_host: [(holder, now)].into() };
         assert!(confirmations.has_recent_voter_copy(&[holder, other], now + CONFIRMATION_INTERVAL));
         assert!(!confirmations.has_recent_voter_copy(&[other], now));
         assert!(!confirmations.has_recent_voter_copy(&[holder, other], now + 2 * CONFIRMATION_MAX_AGE));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::decider::{Leadership, ProposeError};
-use consensus::node::NodeOn;
+use consensus::node::RaftNode;
 use consensus::platform::Platform;
 use consensus::store::event_store::EventStore;
 use consensus::transport::PeerKind;
@@ -15,7 +15,7 @@ use consensus::types::AsyncRuntime;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::command::Request;
-use statemachine::fold::{Answer, Fold};
+use statemachine::fold::{CommandResponse, Fold};
 use statemachine::ids::{HostId, Seq};
 use statemachine::mutant::{self, Mutant};
 use thiserror::Error;
@@ -29,7 +29,7 @@ pub struct ClusterRequestError(pub String);
 /// A membership change that was started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipStep {
-    pub what: String,
+    pub description: String,
     /// Whether the change has taken effect, so that the next one can follow immediately.
     pub is_done: bool,
 }
@@ -48,11 +48,11 @@ pub trait Cluster: Send + Sync + 'static {
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
     /// Proposes a command to the current leader.
-    fn propose(&self, request: Request) -> BoxFuture<'_, Result<Answer, ProposeError>>;
+    fn propose(&self, request: Request) -> BoxFuture<'_, Result<CommandResponse, ProposeError>>;
 
     /// Starts a new ReadIndex round as the leader of exactly `session`, and waits until this host has applied up to the
     /// result. Another leader's round proves nothing about grants issued here.
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>>;
+    fn confirm_leadership(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>>;
 
     /// Sends a request to a host, which may be this one.
     fn peer_call(
@@ -86,33 +86,33 @@ fn request_error(error: impl std::fmt::Display) -> ClusterRequestError {
     ClusterRequestError(error.to_string())
 }
 
-impl<R: AsyncRuntime> Cluster for NodeOn<R> {
+impl<R: AsyncRuntime> Cluster for RaftNode<R> {
     fn host(&self) -> HostId {
-        NodeOn::host(self)
+        RaftNode::host(self)
     }
 
     fn platform(&self) -> &Platform {
-        NodeOn::platform(self)
+        RaftNode::platform(self)
     }
 
     fn fold(&self) -> Arc<Fold> {
-        NodeOn::fold(self)
+        RaftNode::fold(self)
     }
 
     fn watch_fold(&self) -> watch::Receiver<Arc<Fold>> {
-        NodeOn::watch_fold(self)
+        RaftNode::watch_fold(self)
     }
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
-        NodeOn::leadership(self)
+        RaftNode::leadership(self)
     }
 
-    fn propose(&self, request: Request) -> BoxFuture<'_, Result<Answer, ProposeError>> {
-        NodeOn::propose(self, request).boxed()
+    fn propose(&self, request: Request) -> BoxFuture<'_, Result<CommandResponse, ProposeError>> {
+        RaftNode::propose(self, request).boxed()
     }
 
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
-        let leadership = NodeOn::leadership(self);
+    fn confirm_leadership(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
+        let leadership = RaftNode::leadership(self);
         async move {
             // Sessions never repeat, so one that is current before and after the round was current throughout, and
             // the round was this host's own.
@@ -121,7 +121,7 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
                 return Err(ClusterRequestError("this host is no longer the leader of that session".to_owned()));
             }
             if mutant::is_on(Mutant::GrantByAge) {
-                return Ok(NodeOn::fold(self).head.seq);
+                return Ok(RaftNode::fold(self).head.seq);
             }
             let seq = self.read_index().await.map_err(request_error)?;
             if !is_current() {
@@ -140,8 +140,8 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>> {
         async move {
-            NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(|error| {
-                let name = NodeOn::fold(self).state.hosts.get(&to).map(|host| host.name.clone());
+            RaftNode::peer_call(self, to, kind, body, timeout).await.map_err(|error| {
+                let name = RaftNode::fold(self).state.hosts.get(&to).map(|host| host.name.clone());
                 // Users read this error, and the transport has only the host's ID.
                 let host_label = format!("host {}", name.unwrap_or_else(|| to.to_string()));
                 ClusterRequestError(error.to_string().replacen(&format!("host {to}"), &host_label, 1))
@@ -151,23 +151,26 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
     }
 
     fn events(&self) -> Option<Arc<EventStore>> {
-        Some(NodeOn::events(self).clone())
+        Some(RaftNode::events(self).clone())
     }
 
     fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, ClusterRequestError>> {
         async move {
-            let step = NodeOn::reconcile_membership(self).await.map_err(request_error)?;
-            Ok(step.map(|step| MembershipStep { what: format!("{step:?}"), is_done: step.completes_synchronously() }))
+            let step = RaftNode::reconcile_membership(self).await.map_err(request_error)?;
+            Ok(step.map(|step| MembershipStep {
+                description: format!("{step:?}"),
+                is_done: step.completes_synchronously(),
+            }))
         }
         .boxed()
     }
 
     fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
-        async move { NodeOn::transfer_leader(self, to).await.map_err(request_error) }.boxed()
+        async move { RaftNode::transfer_leader(self, to).await.map_err(request_error) }.boxed()
     }
 
     fn check_restart(&self) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
-        async move { NodeOn::check_restart(self).await.map_err(request_error) }.boxed()
+        async move { RaftNode::check_restart(self).await.map_err(request_error) }.boxed()
     }
 
     fn voters(&self) -> Vec<HostId> {

@@ -17,6 +17,9 @@ use thiserror::Error;
 use vmm_control::channel::Compression;
 use vmm_control::firmware::FirmwareOverrides;
 
+const LEASE_MAX_MS: u64 = 12_000;
+const HOURS_PER_LEAP_YEAR: u64 = 8784;
+
 pub use self::limits::Limits;
 
 const SOCKET_PATH_MAX_BYTES: usize = 107;
@@ -38,8 +41,8 @@ pub enum ConfigError {
     Unset { path: PathBuf, lines: String },
     #[error("cannot read {path}: {source}")]
     Text { path: PathBuf, source: TextError },
-    #[error("{path}: {key} is invalid: {why}")]
-    Value { path: PathBuf, key: &'static str, why: String },
+    #[error("{path}: {key} is invalid: {reason}")]
+    Value { path: PathBuf, key: &'static str, reason: String },
 }
 
 fn read_error_advice(error: &std::io::Error) -> &'static str {
@@ -57,7 +60,7 @@ pub struct Config {
     pub name: String,
     /// The IP address and port at which other hosts and API clients reach this host, over UDP and TCP. The default port
     /// is 7443.
-    #[serde(default = "nowhere", deserialize_with = "address")]
+    #[serde(default = "unset_address", deserialize_with = "address")]
     pub address: SocketAddr,
     /// The listen address, if it differs from `address`: behind NAT, or `0.0.0.0:7443` or `[::]:7443` for all
     /// interfaces.
@@ -163,23 +166,23 @@ impl Default for Timers {
 }
 
 impl Timers {
-    pub fn host_heartbeat(&self) -> Duration {
+    pub fn host_heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.host_heartbeat_ms)
     }
 
-    pub fn lease(&self) -> Duration {
+    pub fn lease_duration(&self) -> Duration {
         Duration::from_millis(self.lease_ms)
     }
 
-    pub fn suspect(&self) -> Duration {
+    pub fn suspect_timeout(&self) -> Duration {
         Duration::from_millis(self.suspect_ms)
     }
 
-    pub fn lost(&self) -> Duration {
+    pub fn lost_timeout(&self) -> Duration {
         Duration::from_millis(self.lost_ms)
     }
 
-    pub fn shutdown(&self) -> Duration {
+    pub fn shutdown_timeout(&self) -> Duration {
         Duration::from_millis(self.shutdown_ms)
     }
 
@@ -205,7 +208,7 @@ impl Timers {
             (
                 "timers.lease_ms",
                 // The VMM rejects a later deadline (vmm_control::MAX_LEASE_NS), and fencing waits no longer.
-                (1000..=12_000).contains(&self.lease_ms) && self.lease_ms > 3 * self.election_max_ms,
+                (1000..=LEASE_MAX_MS).contains(&self.lease_ms) && self.lease_ms > 3 * self.election_max_ms,
                 "use 1000 to 12000, and more than three times election_max_ms, or a leader change pauses guests",
             ),
             (
@@ -243,8 +246,8 @@ impl Default for Events {
 
 impl Events {
     pub fn retention(&self) -> Retention {
-        let keep_for = Duration::from_secs(self.keep_days * 24 * 3600);
-        Retention { keep_for, keep_batches: self.keep_batches, ..Retention::default() }
+        let max_age = Duration::from_secs(self.keep_days * 24 * 3600);
+        Retention { max_age, max_batches: self.keep_batches, ..Retention::default() }
     }
 
     fn check(&self) -> Result<(), (&'static str, String)> {
@@ -272,12 +275,12 @@ impl Default for Samples {
 }
 
 impl Samples {
-    pub fn keep(&self) -> SampleRetention {
-        SampleRetention { hours: self.keep_hours, bytes: self.max_mib << 20 }
+    pub fn retention(&self) -> SampleRetention {
+        SampleRetention { max_hours: self.keep_hours, max_bytes: self.max_mib << 20 }
     }
 
     fn check(&self) -> Result<(), (&'static str, String)> {
-        match ((1..=8784).contains(&self.keep_hours), (1..=1 << 20).contains(&self.max_mib)) {
+        match ((1..=HOURS_PER_LEAP_YEAR).contains(&self.keep_hours), (1..=1 << 20).contains(&self.max_mib)) {
             (false, _) => Err(("samples.keep_hours", "write 1 to 8784".to_owned())),
             (_, false) => Err(("samples.max_mib", "write 1 to 1048576".to_owned())),
             _ => Ok(()),
@@ -415,7 +418,7 @@ pub struct Watchdog {
 }
 
 /// Placeholder for a missing `address`.
-fn nowhere() -> SocketAddr {
+fn unset_address() -> SocketAddr {
     SocketAddr::from(([0, 0, 0, 0], 0))
 }
 
@@ -480,22 +483,22 @@ impl Config {
         let config = Config::parse_unchecked(path, text)?;
         let unset_settings = [
             (config.name.is_empty(), "  name = \"h1\"                    # this host's name in the site\n"),
-            (config.address == nowhere(), "  address = \"192.0.2.10:7443\"   # where the other hosts reach it\n"),
+            (config.address == unset_address(), "  address = \"192.0.2.10:7443\"   # where the other hosts reach it\n"),
         ];
         let lines: String =
             unset_settings.into_iter().filter_map(|(is_unset, line)| is_unset.then_some(line)).collect();
         if !lines.is_empty() {
             return Err(ConfigError::Unset { path: path.to_owned(), lines });
         }
-        config.check().map_err(|(key, why)| ConfigError::Value { path: path.to_owned(), key, why })?;
+        config.check().map_err(|(key, reason)| ConfigError::Value { path: path.to_owned(), key, reason })?;
         Ok(config)
     }
 
     /// Checks the name as `quorate init` or a join would. This is separate from parsing so that a host of an older site
     /// still starts with a name that is now invalid.
     pub fn check_for_site(&self, path: &Path) -> Result<(), ConfigError> {
-        let invalid = |why| ConfigError::Value { path: path.to_owned(), key: "name", why };
-        names::host(&self.name).map_err(invalid)
+        let invalid = |reason| ConfigError::Value { path: path.to_owned(), key: "name", reason };
+        names::check_host(&self.name).map_err(invalid)
     }
 
     fn check(&self) -> Result<(), (&'static str, String)> {
@@ -559,7 +562,7 @@ impl Config {
     }
 
     /// Markers of started epochs: `marks/<vm>/<epoch>`.
-    pub fn marks_dir(&self) -> PathBuf {
+    pub fn start_markers_dir(&self) -> PathBuf {
         self.data_dir.join("marks")
     }
 
@@ -613,20 +616,20 @@ fn check_absolute(key: &'static str, path: &Path) -> Result<(), (&'static str, S
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
     /// Batches younger than this are kept.
-    pub keep_for: Duration,
+    pub max_age: Duration,
     /// Maximum number of batches, regardless of age.
-    pub keep_batches: u64,
+    pub max_batches: u64,
     /// Interval of the leader's retention checks.
-    pub look_every: Duration,
+    pub check_interval: Duration,
 }
 
 impl Default for Retention {
     /// 30 days, 10 million batches.
     fn default() -> Retention {
         Retention {
-            keep_for: Duration::from_secs(30 * 24 * 3600),
-            keep_batches: 10_000_000,
-            look_every: Duration::from_secs(600),
+            max_age: Duration::from_secs(30 * 24 * 3600),
+            max_batches: 10_000_000,
+            check_interval: Duration::from_secs(600),
         }
     }
 }
@@ -634,8 +637,8 @@ impl Default for Retention {
 /// Limits of the sample files; the first limit that is reached applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SampleRetention {
-    pub hours: u64,
-    pub bytes: u64,
+    pub max_hours: u64,
+    pub max_bytes: u64,
 }
 
 #[cfg(test)]

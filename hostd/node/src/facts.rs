@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use common::causes::in_full;
+use common::causes::error_chain;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use statemachine::BootId;
@@ -23,8 +23,8 @@ const CLOCKSOURCE_PATH: &str = "/sys/devices/system/clocksource/clocksource0/cur
 pub enum FactsError {
     #[error("cannot read {path}; is /proc mounted?")]
     Read { path: &'static str, source: std::io::Error },
-    #[error("{path} contains no {what}")]
-    Unreadable { path: &'static str, what: &'static str },
+    #[error("{path} contains no {expected}")]
+    Unreadable { path: &'static str, expected: &'static str },
 }
 
 /// Collects the facts about this host that the log records.
@@ -52,7 +52,7 @@ pub fn witness_file(config: &Config) -> PathBuf {
 
 /// The id of the current boot.
 pub fn boot_id() -> Result<BootId, FactsError> {
-    let unreadable = FactsError::Unreadable { path: BOOT_ID_PATH, what: "UUID" };
+    let unreadable = FactsError::Unreadable { path: BOOT_ID_PATH, expected: "UUID" };
     read(BOOT_ID_PATH)?.trim().parse().map_err(|_| unreadable)
 }
 
@@ -63,7 +63,7 @@ fn read(path: &'static str) -> Result<String, FactsError> {
 fn total_memory_mib(meminfo: &str) -> Result<u64, FactsError> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = line.and_then(|rest| rest.trim().strip_suffix("kB")).and_then(|kib| kib.trim().parse::<u64>().ok());
-    kib.map(|kib| kib / 1024).ok_or(FactsError::Unreadable { path: MEMINFO_PATH, what: "MemTotal in kB" })
+    kib.map(|kib| kib / 1024).ok_or(FactsError::Unreadable { path: MEMINFO_PATH, expected: "MemTotal in kB" })
 }
 
 /// The properties of this host's clock.
@@ -102,7 +102,7 @@ impl ClockFacts {
 
 impl From<FactsError> for Problem {
     fn from(error: FactsError) -> Problem {
-        Problem::new(Code::Internal, in_full(&error))
+        Problem::new(Code::Internal, error_chain(&error))
     }
 }
 

@@ -24,15 +24,15 @@ use crate::config::{Log, LogFormat};
 use crate::log_targets;
 
 /// The state of this host's site, used to resolve ids to names.
-static SITE: RwLock<Option<watch::Receiver<Arc<Fold>>>> = RwLock::new(None);
+static FOLD_SOURCE: RwLock<Option<watch::Receiver<Arc<Fold>>>> = RwLock::new(None);
 
 /// Sets the state from which ids in log lines are resolved to names.
-pub fn set_fold_source(site: watch::Receiver<Arc<Fold>>) {
-    *SITE.write().unwrap_or_else(PoisonError::into_inner) = Some(site);
+pub fn set_fold_source(fold_source: watch::Receiver<Arc<Fold>>) {
+    *FOLD_SOURCE.write().unwrap_or_else(PoisonError::into_inner) = Some(fold_source);
 }
 
 /// Builds the log filter from the configured level.
-pub fn filter(log: &Log) -> Result<EnvFilter, ParseError> {
+pub fn build_filter(log: &Log) -> Result<EnvFilter, ParseError> {
     // openraft logs an unreachable host at every heartbeat, while hostd logs it once. Name openraft in the filter to
     // see more.
     let level = match log.level.contains("openraft") {
@@ -57,7 +57,7 @@ pub fn check_level(level: &str) -> Result<(), String> {
 }
 
 pub fn start(log: &Log) -> Result<(), ParseError> {
-    let filter = filter(log)?;
+    let filter = build_filter(log)?;
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(Journal { call_site: None }).with_target(true);
     match log.format {
@@ -68,7 +68,7 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
         }
         LogFormat::Text => {
             let format_field =
-                |writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug| write(writer, field, value);
+                |writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug| write_field(writer, field, value);
             let subscriber = subscriber.with_ansi(false).fmt_fields(format::debug_fn(format_field).delimited(" "));
             match is_journal(std::env::var("JOURNAL_STREAM").ok().as_deref()) {
                 true => {
@@ -88,9 +88,9 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
 }
 
 /// Changes the log level for `holds_for`. A later call replaces the level and restarts the timer.
-pub fn set(level: &str, duration: Duration) -> Result<(), String> {
+pub fn set_temporary_level(level: &str, duration: Duration) -> Result<(), String> {
     check_level(level)?;
-    let filter = filter(&Log { level: level.to_owned(), ..Log::default() }).map_err(|error| error.to_string())?;
+    let filter = build_filter(&Log { level: level.to_owned(), ..Log::default() }).map_err(|error| error.to_string())?;
     let generation = LEVEL.change(filter);
     tokio::spawn(async move {
         tokio::time::sleep(duration).await;
@@ -100,47 +100,49 @@ pub fn set(level: &str, duration: Duration) -> Result<(), String> {
 }
 
 /// The most recent log lines, oldest first.
-pub fn recent() -> Vec<String> {
+pub fn recent_lines() -> Vec<String> {
     RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
 }
 
 /// The reloadable log filter and its configured value.
-struct Level {
-    change: Mutex<Option<Change>>,
+struct LevelControl {
+    change: Mutex<Option<FilterReloader>>,
     /// Number of changes so far.
-    number: AtomicU64,
+    generation: AtomicU64,
 }
 
-struct Change {
+struct FilterReloader {
     apply: Box<dyn Fn(EnvFilter) + Send>,
     configured: Log,
 }
 
-static LEVEL: Level = Level { change: Mutex::new(None), number: AtomicU64::new(0) };
+static LEVEL: LevelControl = LevelControl { change: Mutex::new(None), generation: AtomicU64::new(0) };
 
-impl Level {
+impl LevelControl {
     fn register<S: 'static>(&self, log: &Log, handle: reload::Handle<EnvFilter, S>) {
         let apply = Box::new(move |filter| drop(handle.reload(filter)));
-        *self.lock() = Some(Change { apply, configured: log.clone() });
+        *self.lock() = Some(FilterReloader { apply, configured: log.clone() });
     }
 
     fn change(&self, filter: EnvFilter) -> u64 {
         if let Some(change) = &*self.lock() {
             (change.apply)(filter);
         }
-        self.number.fetch_add(1, Ordering::SeqCst) + 1
+        self.generation.fetch_add(1, Ordering::SeqCst) + 1
     }
 
     /// Restores the configured level, unless there was another change after change `number`.
     fn restore(&self, generation: u64) {
         let change = self.lock();
-        let Some(change) = change.as_ref().filter(|_| self.number.load(Ordering::SeqCst) == generation) else { return };
-        if let Ok(filter) = filter(&change.configured) {
+        let Some(change) = change.as_ref().filter(|_| self.generation.load(Ordering::SeqCst) == generation) else {
+            return;
+        };
+        if let Ok(filter) = build_filter(&change.configured) {
             (change.apply)(filter);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Change>> {
+    fn lock(&self) -> MutexGuard<'_, Option<FilterReloader>> {
         self.change.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -206,13 +208,13 @@ fn is_journal(stream: Option<&str>) -> bool {
     stream == Some(&format!("{}:{}", stderr_metadata.dev(), stderr_metadata.ino()))
 }
 
-fn write(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
     if field.name() == "message" {
         return write!(writer, "{value:?}");
     }
     let text = format!("{value:?}");
-    let site = SITE.read().unwrap_or_else(PoisonError::into_inner);
-    let name = site.as_ref().and_then(|site| name_of(&site.borrow(), field.name(), &text));
+    let fold_source = FOLD_SOURCE.read().unwrap_or_else(PoisonError::into_inner);
+    let name = fold_source.as_ref().and_then(|fold_source| object_name(&fold_source.borrow(), field.name(), &text));
     match name {
         Some(name) => write!(writer, "{}={name} {}_id={text}", field.name(), field.name()),
         None => write!(writer, "{}={text}", field.name()),
@@ -220,7 +222,7 @@ fn write(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt:
 }
 
 /// Resolves an id to a name. The field name determines the kind of object.
-fn name_of(fold: &Fold, field: &str, id: &str) -> Option<String> {
+fn object_name(fold: &Fold, field: &str, id: &str) -> Option<String> {
     match field {
         "vm" => fold.state.vms.get(&VmId(id.parse().ok()?)).map(|vm| vm.name.clone()),
         "host" | "from" | "to" | "leader" => {
@@ -238,18 +240,18 @@ mod tests {
 
     #[test]
     fn ids_of_the_site_have_names() {
-        let site = Site::with_hosts(2);
-        let vm = site.define("web1", spec(ReleaseClass::Operator));
-        let fold = site.now();
-        assert_eq!(name_of(&fold, "vm", &vm.to_string()).as_deref(), Some("web1"));
-        assert_eq!(name_of(&fold, "to", &site.hosts[1].to_string()).as_deref(), Some("h2"));
-        assert_eq!(name_of(&fold, "epoch", "1"), None);
-        assert_eq!(name_of(&fold, "vm", "no id"), None);
+        let fold_source = Site::with_hosts(2);
+        let vm = fold_source.define("web1", spec(ReleaseClass::Operator));
+        let fold = fold_source.current_fold();
+        assert_eq!(object_name(&fold, "vm", &vm.to_string()).as_deref(), Some("web1"));
+        assert_eq!(object_name(&fold, "to", &fold_source.hosts[1].to_string()).as_deref(), Some("h2"));
+        assert_eq!(object_name(&fold, "epoch", "1"), None);
+        assert_eq!(object_name(&fold, "vm", "no id"), None);
     }
 
     /// The short names of the targets whose debug lines pass the filter.
     fn debug_enabled(level: &str) -> Vec<&'static str> {
-        let filter = filter(&Log { level: level.to_owned(), ..Log::default() }).unwrap();
+        let filter = build_filter(&Log { level: level.to_owned(), ..Log::default() }).unwrap();
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
         macro_rules! enabled {
             ($($name:literal: $target:literal,)*) => {

@@ -45,19 +45,21 @@ pub fn read(directory: &Path) -> Vec<consensus::transport::Peer> {
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The last report that each host has sent directly, such as its new address.
-pub(crate) struct PeerReports<T>(Mutex<BTreeMap<HostId, (T, Instant)>>);
+pub(crate) struct PeerReports<T> {
+    by_host: Mutex<BTreeMap<HostId, (T, Instant)>>,
+}
 
 impl<T: Clone> PeerReports<T> {
     pub(crate) fn new() -> PeerReports<T> {
-        PeerReports(Mutex::default())
+        PeerReports { by_host: Mutex::default() }
     }
 
     pub(crate) fn record(&self, host: HostId, report: T, now: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, (report, now));
+        self.by_host.lock().unwrap_or_else(PoisonError::into_inner).insert(host, (report, now));
     }
 
     pub(crate) fn get(&self, host: HostId, now: Instant) -> Option<T> {
-        let (report, received_at) = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&host)?.clone();
+        let (report, received_at) = self.by_host.lock().unwrap_or_else(PoisonError::into_inner).get(&host)?.clone();
         (now < received_at + REPORT_LIFETIME).then_some(report)
     }
 }

@@ -19,14 +19,14 @@ const READ_MAX_BYTES: usize = 1 << 20;
 
 pub fn task(admission: Arc<Admission>, member: Arc<Member>) -> Task {
     let (head, charged_seq) = (member.node().events().watch_head(), member.node().events().head());
-    let meter = LogMeter { admission, member, charged: charged_seq };
+    let meter = LogMeter { admission, member, charged_seq };
     Task::new("log-meter", NO_PERIOD, meter, |meter| meter.pass().boxed()).on_change(head).min_gap(MIN_GAP)
 }
 
 struct LogMeter {
     admission: Arc<Admission>,
     member: Arc<Member>,
-    charged: Seq,
+    charged_seq: Seq,
 }
 
 impl LogMeter {
@@ -34,16 +34,17 @@ impl LogMeter {
         let events = self.member.node().events().clone();
         let head = events.head();
         // Retention or an installed snapshot may have removed the next batches.
-        self.charged = self.charged.max(Seq(events.oldest().0.saturating_sub(1)));
-        while self.charged < head {
-            let read_result = events.read(self.charged, READ_MAX_BATCHES, READ_MAX_BYTES).await;
+        self.charged_seq = self.charged_seq.max(Seq(events.oldest().0.saturating_sub(1)));
+        while self.charged_seq < head {
+            let read_result = events.read(self.charged_seq, READ_MAX_BATCHES, READ_MAX_BYTES).await;
             // After a failure this skips to the head, so that a damaged segment does not stop the metering.
-            self.charged = read_result.as_ref().ok().and_then(|batches| batches.last()).map_or(head, |last| last.seq);
+            self.charged_seq =
+                read_result.as_ref().ok().and_then(|batches| batches.last()).map_or(head, |last| last.seq);
             for stored in read_result.map_err(|error| format!("cannot read the event log: {error}"))? {
-                let bytes = stored.sealed.as_bytes().len();
+                let bytes = stored.encoded.as_bytes().len();
                 if bytes > LOG_BYTES_PER_WRITE
-                    && let Ok(batch) = stored.sealed.open()
-                    && batch.origin == self.member.own()
+                    && let Ok(batch) = stored.encoded.decode()
+                    && batch.origin == self.member.local_host_id()
                 {
                     self.admission.charge_batch(&actor_name(&batch.actor), bytes);
                 }

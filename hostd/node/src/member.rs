@@ -22,7 +22,7 @@ use hostd_api::read::{Consistency, ReadQuery};
 use hostd_api::status::Role;
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Actor, Command, IdempotencyKey, Request};
-use statemachine::fold::{Answer, Decision};
+use statemachine::fold::{CommandResponse, Decision};
 use statemachine::{Fold, HostId, Seq, SiteId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -51,19 +51,19 @@ pub struct Member {
     node: Node,
     identity: Identity,
     peers: PeerClients,
-    authority: CaKeyStore,
+    ca_key_store: CaKeyStore,
     /// A join and the background task both fetch the keys.
     pub(crate) sealing_keys_lock: tokio::sync::Mutex<()>,
     certificates: Certificates,
     pub metrics: Arc<Metrics>,
     /// Name and address from `hostd.toml`.
-    configured: (String, String),
+    configured_name_and_address: (String, String),
     pub(crate) reported_addresses: PeerReports<SocketAddr>,
     /// By task name.
     pub(crate) reported_task_errors: PeerReports<BTreeMap<String, String>>,
     tasks: TaskDriver,
     data_dir: PathBuf,
-    cancel: CancellationToken,
+    cancel_token: CancellationToken,
 }
 
 /// Raft as the API shows it.
@@ -83,7 +83,7 @@ impl Member {
         genesis: Option<Request>,
         platform: Platform,
         metrics: Arc<Metrics>,
-        cancel: CancellationToken,
+        cancel_token: CancellationToken,
     ) -> Result<Arc<Member>, NodeError> {
         let node_config = node_config(config);
         let node = match genesis {
@@ -103,18 +103,18 @@ impl Member {
         let ca_key_store = CaKeyStore::new(config.identity_dir(), identity.clone(), node.clone());
         let member = Member {
             peers: PeerClients::new(identity.clone()),
-            authority: ca_key_store.clone(),
+            ca_key_store: ca_key_store.clone(),
             sealing_keys_lock: tokio::sync::Mutex::default(),
             certificates: Certificates::new(config.identity_dir(), identity.clone()),
             node,
             identity,
             metrics,
-            configured: (config.name.clone(), config.address.to_string()),
+            configured_name_and_address: (config.name.clone(), config.address.to_string()),
             reported_addresses: PeerReports::new(),
             reported_task_errors: PeerReports::new(),
-            tasks: TaskDriver::from_environment(cancel.clone()),
+            tasks: TaskDriver::from_environment(cancel_token.clone()),
             data_dir: config.data_dir.clone(),
-            cancel,
+            cancel_token,
         };
         let member = Arc::new(member);
         journal::set_fold_source(member.node.watch_fold());
@@ -140,8 +140,8 @@ impl Member {
         &self.peers
     }
 
-    pub fn authority(&self) -> &CaKeyStore {
-        &self.authority
+    pub fn ca_key_store(&self) -> &CaKeyStore {
+        &self.ca_key_store
     }
 
     /// The current certificates of this host.
@@ -150,15 +150,15 @@ impl Member {
     }
 
     /// Name and address from `hostd.toml`.
-    pub fn configured(&self) -> &(String, String) {
-        &self.configured
+    pub fn configured_name_and_address(&self) -> &(String, String) {
+        &self.configured_name_and_address
     }
 
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    pub fn own(&self) -> HostId {
+    pub fn local_host_id(&self) -> HostId {
         self.identity.host()
     }
 
@@ -167,7 +167,7 @@ impl Member {
     }
 
     /// The state that this host has applied.
-    pub fn fold(&self) -> Arc<Fold> {
+    pub fn current_fold(&self) -> Arc<Fold> {
         self.node.fold()
     }
 
@@ -177,11 +177,11 @@ impl Member {
     }
 
     /// Canceled when this host stops being a member, or hostd stops.
-    pub fn cancel(&self) -> &CancellationToken {
-        &self.cancel
+    pub fn cancel_token(&self) -> &CancellationToken {
+        &self.cancel_token
     }
 
-    /// The driver of the background tasks that end with [`Member::cancel`].
+    /// The driver of the background tasks that end with [`Member::cancel_token`].
     pub fn tasks(&self) -> &TaskDriver {
         &self.tasks
     }
@@ -194,7 +194,7 @@ impl Member {
         actor: Actor,
         idempotency: Option<IdempotencyKey>,
         command: Command,
-    ) -> BoxFuture<'_, Result<Answer, Problem>> {
+    ) -> BoxFuture<'_, Result<CommandResponse, Problem>> {
         Box::pin(self.propose_with_retries(actor, idempotency, command))
     }
 
@@ -203,11 +203,11 @@ impl Member {
         actor: Actor,
         idempotency: Option<IdempotencyKey>,
         command: Command,
-    ) -> Result<Answer, Problem> {
+    ) -> Result<CommandResponse, Problem> {
         self.reject_if_removed()?;
-        let command = self.considered(command).await?;
+        let command = self.with_preflight_results(command).await?;
         let idempotency = idempotency.or_else(|| Some(random_idempotency_key()));
-        let request = Request { actor, origin: self.own(), idempotency, command };
+        let request = Request { actor, origin: self.local_host_id(), idempotency, command };
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let outcome = loop {
             let outcome = self.propose_to_this_leader(&request).await;
@@ -218,7 +218,7 @@ impl Member {
             tokio::time::sleep(WRITE_RETRY_DELAY).await;
         };
         self.metrics.raft_proposals.with_label_values(&[outcome_name(&outcome)]).inc();
-        let response = outcome.map_err(problem_of_proposal)?;
+        let response = outcome.map_err(proposal_problem)?;
         // Let the caller's next read on this host see the write. It is already committed, so a timeout is not an error.
         if self.node.wait_applied(response.seq, CATCH_UP_TIMEOUT).await.is_err() {
             tracing::warn!(seq = %response.seq, "this host is behind the leader");
@@ -227,37 +227,38 @@ impl Member {
     }
 
     /// Dry run: decides a command on this host without proposing it, and returns the resulting events or the rejection.
-    pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteResponse, Problem> {
-        let command = self.considered(command).await?;
-        self.rehearse_all(actor, vec![command]).await
+    pub async fn dry_run_command(&self, actor: Actor, command: Command) -> Result<WriteResponse, Problem> {
+        let command = self.with_preflight_results(command).await?;
+        self.dry_run_commands(actor, vec![command]).await
     }
 
     /// Adds the results of the hosts' preflight checks to a command that places a VM. The future is boxed, because it
     /// would otherwise be copied as part of every request handler.
-    async fn considered(&self, command: Command) -> Result<Command, Problem> {
+    async fn with_preflight_results(&self, command: Command) -> Result<Command, Problem> {
         let _slot =
             if preflight::places_vm(&command) { Some(preflight::PLACEMENT_LIMIT.acquire().await?) } else { None };
-        Ok(Box::pin(preflight::considered(&self.node, command, &mut UnresponsiveHosts::new())).await)
+        Ok(Box::pin(preflight::with_preflight_results(&self.node, command, &mut UnresponsiveHosts::new())).await)
     }
 
     /// Dry run of several commands, each on the state that the previous ones would produce.
-    pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteResponse, Problem> {
-        let request = |command| Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
+    pub async fn dry_run_commands(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteResponse, Problem> {
+        let request =
+            |command| Request { actor: actor.clone(), origin: self.local_host_id(), idempotency: None, command };
         self.dry_run(commands.into_iter().map(request).collect()).await
     }
 
-    /// [`Member::rehearse_all`] for requests of different actors and hosts.
+    /// [`Member::dry_run_commands`] for requests of different actors and hosts.
     pub async fn dry_run(&self, requests: Vec<Request>) -> Result<WriteResponse, Problem> {
         let mut fold = Fold::clone(&*self.read_linearizable().await?);
         let (seq, mut events) = (fold.head.seq, Vec::new());
         for request in requests {
             match fold.decide(&request, self.now_ms()) {
-                Decision::Batch { batch, sealed, .. } => {
+                Decision::Batch { batch, encoded, .. } => {
                     Box::pin(self.node.check_quorum(&request.command)).await.map_err(|why| Problem::from(&why))?;
-                    fold.apply_sealed(&sealed).map_err(|why| Problem::new(Code::Internal, why.to_string()))?;
+                    fold.apply_encoded(&encoded).map_err(|why| Problem::new(Code::Internal, why.to_string()))?;
                     events.extend(EventView::of_batch(self.site(), &batch));
                 }
-                Decision::Settled(_) => {}
+                Decision::NoChange(_) => {}
                 Decision::Rejected(rejection) => return Err(Problem::from(&rejection)),
             }
         }
@@ -266,8 +267,8 @@ impl Member {
 
     /// A removed host sees no leader, so report the removal instead of that symptom.
     fn reject_if_removed(&self) -> Result<(), Problem> {
-        match self.fold().state.removed_hosts.get(&self.own()) {
-            Some(removed_at) => Err(AuthError::Removed { host: self.own(), at: *removed_at }.into()),
+        match self.current_fold().state.removed_hosts.get(&self.local_host_id()) {
+            Some(removed_at) => Err(AuthError::Removed { host: self.local_host_id(), at: *removed_at }.into()),
             None if self.node.is_rejected_as_removed() => {
                 let problem = Problem::new(Code::Forbidden, "this host was removed from its site");
                 Err(problem.action("run `quorate leave` on it, and join it with a new token"))
@@ -278,8 +279,8 @@ impl Member {
 
     /// One attempt. Connections to a leader that lost power stay open until they time out, so a leader change ends the
     /// wait.
-    async fn propose_to_this_leader(&self, request: &Request) -> Result<Answer, ProposeError> {
-        let local_host = self.own();
+    async fn propose_to_this_leader(&self, request: &Request) -> Result<CommandResponse, ProposeError> {
+        let local_host = self.local_host_id();
         let leader_of = |leadership: &Leadership| match leadership {
             Leadership::Leading { .. } => Some(local_host),
             Leadership::Following { leader } => *leader,
@@ -300,7 +301,7 @@ impl Member {
     pub async fn read(&self, query: &ReadQuery) -> Result<Arc<Fold>, Problem> {
         if let Some(at) = query.at {
             // Boxed, so that the common reads do not copy this large future.
-            return Box::pin(past::at(&self.node, at)).await;
+            return Box::pin(past::fold_at(&self.node, at)).await;
         }
         if query.consistency == Some(Consistency::Linearizable) {
             self.read_linearizable().await?;
@@ -308,13 +309,13 @@ impl Member {
         if let Some(seq) = query.min_seq {
             self.catch_up(seq).await?;
         }
-        Ok(self.fold())
+        Ok(self.current_fold())
     }
 
     pub async fn read_linearizable(&self) -> Result<Arc<Fold>, Problem> {
         self.reject_if_removed()?;
-        self.node.read_index().await.map_err(problem_of_read)?;
-        Ok(self.fold())
+        self.node.read_index().await.map_err(read_problem)?;
+        Ok(self.current_fold())
     }
 
     /// The linearizable read that precedes a write. Like the write itself, it waits for an election, and its failure
@@ -324,13 +325,13 @@ impl Member {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let error = loop {
             match self.node.read_index().await {
-                Ok(_) => return Ok(self.fold()),
+                Ok(_) => return Ok(self.current_fold()),
                 Err(error) if Instant::now() + WRITE_RETRY_DELAY >= deadline => break error,
                 Err(_) => tokio::time::sleep(WRITE_RETRY_DELAY).await,
             }
         };
         let (outcome, problem) = match error {
-            ReadError::NoLeader => ("no_leader", problem_of_proposal(ProposeError::NoLeader)),
+            ReadError::NoLeader => ("no_leader", proposal_problem(ProposeError::NoLeader)),
             error => ("retry", Problem::new(Code::Retry, error.to_string())),
         };
         self.metrics.raft_proposals.with_label_values(&[outcome]).inc();
@@ -339,40 +340,40 @@ impl Member {
 
     /// Waits until this host has applied `seq`.
     pub async fn catch_up(&self, seq: Seq) -> Result<Arc<Fold>, Problem> {
-        self.node.wait_applied(seq, CATCH_UP_TIMEOUT).await.map_err(problem_of_read)
+        self.node.wait_applied(seq, CATCH_UP_TIMEOUT).await.map_err(read_problem)
     }
 
     /// Checks that an authenticated caller still has `right`. Long-lived streams call this repeatedly.
     pub fn recheck_access(&self, caller: Caller, right: Right) -> Result<(), Problem> {
-        Ok(caller.again(&self.fold().state, self.now_ms())?.require(right)?)
+        Ok(caller.revalidate(&self.current_fold().state, self.now_ms())?.require(right)?)
     }
 
     /// The caller's name as events show it, for actions that bypass the log.
-    pub fn who(&self, caller: Caller) -> String {
-        hostd_api::event::actor_name(&caller.actor_in(&self.fold().state, self.own(), None))
+    pub fn caller_name(&self, caller: Caller) -> String {
+        hostd_api::event::actor_name(&caller.audit_actor(&self.current_fold().state, self.local_host_id(), None))
     }
 
-    pub fn raft(&self) -> RaftView {
+    pub fn raft_view(&self) -> RaftView {
         let status = self.node.status();
         let role = match status.role {
             consensus::node::Role::Leader => Role::Leader,
             consensus::node::Role::Follower => Role::Follower,
             consensus::node::Role::Candidate => Role::Candidate,
             consensus::node::Role::Learner => Role::Learner,
-            consensus::node::Role::Puller => Role::Puller,
+            consensus::node::Role::NonMemberReplica => Role::Puller,
         };
         RaftView { role, leader: status.leader, voters: status.voters, learners: status.learners }
     }
 
     /// Transfers leadership to a voter that responds, if this host is the leader, and waits for the new leader.
-    pub async fn hand_over(&self) {
-        let raft = self.raft();
+    pub async fn transfer_leadership(&self) {
+        let raft = self.raft_view();
         if raft.role != Role::Leader {
             return;
         }
         let mut voters = raft.voters.into_iter();
         loop {
-            let Some(successor) = voters.find(|voter| *voter != self.own()) else { return };
+            let Some(successor) = voters.find(|voter| *voter != self.local_host_id()) else { return };
             match self.node.transfer_leader(successor).await {
                 Ok(()) => break,
                 Err(error) => tracing::warn!(%error, "leadership transfer failed"),
@@ -380,14 +381,14 @@ impl Member {
         }
         let mut leadership = self.node.leadership();
         let new_leader_elected = leadership.wait_for(
-            |leadership| matches!(leadership, Leadership::Following { leader: Some(leader) } if *leader != self.own()),
+            |leadership| matches!(leadership, Leadership::Following { leader: Some(leader) } if *leader != self.local_host_id()),
         );
         let _ = tokio::time::timeout(NEW_LEADER_TIMEOUT, new_leader_elected).await;
     }
 
     /// Stops the node of this process. Guests keep running.
     pub async fn stop(&self) {
-        self.cancel.cancel();
+        self.cancel_token.cancel();
         // Break the reference cycle between the node and its handlers.
         self.node.set_peer_handler(Arc::new(Router::new()));
         self.node.shutdown().await;
@@ -407,8 +408,8 @@ fn node_config(config: &Config) -> NodeConfig {
         election_min_ms: config.timers.election_min_ms,
         election_max_ms: config.timers.election_max_ms,
     };
-    node.snapshot_every = config.raft.snapshot_every_entries;
-    node.keep_behind_snapshot = config.raft.keep_behind_snapshot_entries;
+    node.snapshot_interval_entries = config.raft.snapshot_every_entries;
+    node.retained_log_entries = config.raft.keep_behind_snapshot_entries;
     node
 }
 
@@ -421,7 +422,7 @@ async fn count_leader_change(member: &Member, last_leader: &mut Option<HostId>) 
     Ok(Pass::Done)
 }
 
-fn outcome_name(outcome: &Result<Answer, ProposeError>) -> &'static str {
+fn outcome_name(outcome: &Result<CommandResponse, ProposeError>) -> &'static str {
     match outcome {
         Ok(_) => "ok",
         Err(ProposeError::Rejected(_)) => "rejected",
@@ -431,7 +432,7 @@ fn outcome_name(outcome: &Result<Answer, ProposeError>) -> &'static str {
     }
 }
 
-fn problem_of_proposal(error: ProposeError) -> Problem {
+fn proposal_problem(error: ProposeError) -> Problem {
     let code = match &error {
         ProposeError::Rejected(rejection) => return Problem::from(&**rejection),
         ProposeError::Retry { .. } => Code::Retry,
@@ -441,7 +442,7 @@ fn problem_of_proposal(error: ProposeError) -> Problem {
     Problem::new(code, error.to_string())
 }
 
-fn problem_of_read(error: ReadError) -> Problem {
+fn read_problem(error: ReadError) -> Problem {
     let code = match error {
         ReadError::NoLeader => Code::NoLeader,
         ReadError::NotConfirmed { .. } => Code::Retry,

@@ -10,26 +10,26 @@ use hostd_api::problem::Code;
 use hostd_api::read::At;
 use statemachine::{Fold, Seq};
 
-pub async fn at(node: &Node, at: At) -> Result<Arc<Fold>, Problem> {
-    let seq = seq_of(node, at).await?;
-    node.history().at(seq).await.map_err(history_problem)
+pub async fn fold_at(node: &Node, at: At) -> Result<Arc<Fold>, Problem> {
+    let seq = resolve_seq(node, at).await?;
+    node.history().fold_at(seq).await.map_err(history_problem)
 }
 
 /// Returns two states. The second must not be older than the first.
-pub async fn both(node: &Node, first: At, second: Option<At>) -> Result<(Arc<Fold>, Arc<Fold>), Problem> {
-    let first = seq_of(node, first).await?;
+pub async fn folds_at(node: &Node, first: At, second: Option<At>) -> Result<(Arc<Fold>, Arc<Fold>), Problem> {
+    let first = resolve_seq(node, first).await?;
     let second = match second {
-        Some(second) => seq_of(node, second).await?,
+        Some(second) => resolve_seq(node, second).await?,
         None => node.events().head(),
     };
     if first > second {
         let message = format!("the first point in time, seq {first}, is after the second, seq {second}");
         return Err(Problem::new(Code::BadRequest, message).action("specify the older one first"));
     }
-    node.history().both(first, second).await.map_err(history_problem)
+    node.history().folds_at(first, second).await.map_err(history_problem)
 }
 
-async fn seq_of(node: &Node, at: At) -> Result<Seq, Problem> {
+async fn resolve_seq(node: &Node, at: At) -> Result<Seq, Problem> {
     let time = match at {
         At::Seq(seq) => return Ok(seq),
         At::Time(time) => time,

@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::node::PeerHandler;
 use consensus::pki::{Identity, server_name};
 use consensus::transport::{PeerKind, RequestRejection};
@@ -39,7 +39,7 @@ pub mod kind {
     /// A new voter requests the CA key.
     pub const CA_KEY: PeerKind = PeerKind(0x0202);
     /// Preflight check: whether the host can run a VM.
-    pub const MAY_RUN: PeerKind = PeerKind(0x0203);
+    pub const PREFLIGHT: PeerKind = PeerKind(0x0203);
     /// A host requests the leader's time and, when renewal is due, a new certificate.
     pub const RENEWAL: PeerKind = PeerKind(0x0204);
     /// Encrypt the passwords of fence devices, or decrypt them for a power order.
@@ -134,14 +134,14 @@ const POOL_ACK_TIMEOUT: Duration = Duration::from_millis(2500);
 pub struct PeerClients {
     identity: Identity,
     /// Replaces the IP address that the log has for the other host.
-    ip: Option<IpAddr>,
+    ip_override: Option<IpAddr>,
     /// The clients that keep their connections, each for one address of its host.
     pooled: Arc<Mutex<BTreeMap<HostId, (SocketAddr, reqwest::Client)>>>,
 }
 
 impl PeerClients {
     pub fn new(identity: Identity) -> PeerClients {
-        PeerClients { identity, ip: None, pooled: Arc::default() }
+        PeerClients { identity, ip_override: None, pooled: Arc::default() }
     }
 
     /// Reuses connections. Other requests open a new one, because they cannot be repeated if the host has closed it.
@@ -152,7 +152,7 @@ impl PeerClients {
             Err(error) if !error.is_connect() => self.client(fold, host)?.0.get(&url).send().await,
             response => response,
         };
-        json_of(fold, host, response.map_err(|error| unreachable_host(fold, host, &error))?).await
+        parse_json_response(fold, host, response.map_err(|error| unreachable_host(fold, host, &error))?).await
     }
 
     /// Never retries, because the request may not be idempotent.
@@ -167,7 +167,7 @@ impl PeerClients {
         let (client, base) = self.client(fold, host)?;
         let request = client.post(format!("{base}{path}")).json(body).timeout(timeout);
         let response = request.send().await.map_err(|error| unreachable_host(fold, host, &error))?;
-        json_of(fold, host, response).await
+        parse_json_response(fold, host, response).await
     }
 
     /// Returns the body of the response while it arrives.
@@ -179,7 +179,7 @@ impl PeerClients {
         body: &impl Serialize,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
         let (client, base) = self.client(fold, host)?;
-        Self::streamed(fold, host, client.post(format!("{base}{path}")).json(body)).await
+        Self::send_streamed(fold, host, client.post(format!("{base}{path}")).json(body)).await
     }
 
     /// Returns the body of the response while it arrives.
@@ -190,17 +190,17 @@ impl PeerClients {
         path: &str,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
         let (client, base) = self.client(fold, host)?;
-        Self::streamed(fold, host, client.get(format!("{base}{path}"))).await
+        Self::send_streamed(fold, host, client.get(format!("{base}{path}"))).await
     }
 
-    async fn streamed(
+    async fn send_streamed(
         fold: &Fold,
         host: HostId,
         request: reqwest::RequestBuilder,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
         match request.send().await.map_err(|error| unreachable_host(fold, host, &error))? {
             response if response.status().is_success() => Ok(response.bytes_stream().map_err(io::Error::other).boxed()),
-            response => Err(problem_of(fold, host, response).await),
+            response => Err(problem_from_response(fold, host, response).await),
         }
     }
 
@@ -222,7 +222,7 @@ impl PeerClients {
     }
 
     /// Opens a raw byte stream to another host with an HTTP upgrade (101).
-    pub async fn upgraded(
+    pub async fn open_upgraded(
         &self,
         fold: &Fold,
         host: HostId,
@@ -234,14 +234,14 @@ impl PeerClients {
         let request = client.get(format!("{base}{path}")).header("connection", "upgrade").header("upgrade", protocol);
         let response = request.send().await.map_err(to_problem)?;
         if response.status() != reqwest::StatusCode::SWITCHING_PROTOCOLS {
-            return Err(problem_of(fold, host, response).await);
+            return Err(problem_from_response(fold, host, response).await);
         }
         response.upgrade().await.map_err(to_problem)
     }
 
-    /// Like [`PeerClients::upgraded`], over the subnet of a role. If that fails, it uses the management network, and
+    /// Like [`PeerClients::open_upgraded`], over the subnet of a role. If that fails, it uses the management network, and
     /// also returns the cause: an evacuation must not depend on a second network.
-    pub async fn upgraded_over(
+    pub async fn open_upgraded_via_role(
         &self,
         role: NetworkRole,
         fold: &Fold,
@@ -249,10 +249,16 @@ impl PeerClients {
         path: &str,
         protocol: &str,
     ) -> Result<(reqwest::Upgraded, Option<String>), Problem> {
-        self.over(role, fold, host, |peers| async move { peers.upgraded(fold, host, path, protocol).await }).await
+        self.open_via_role(
+            role,
+            fold,
+            host,
+            |peers| async move { peers.open_upgraded(fold, host, path, protocol).await },
+        )
+        .await
     }
 
-    async fn over<T, F: Future<Output = Result<T, Problem>>>(
+    async fn open_via_role<T, F: Future<Output = Result<T, Problem>>>(
         &self,
         role: NetworkRole,
         fold: &Fold,
@@ -262,13 +268,13 @@ impl PeerClients {
         let state = &fold.state;
         let host_without_role = [host, self.identity.host()]
             .into_iter()
-            .find_map(|id| Some((state.hosts.get(&id)?, state.missing_role(id, role)?)));
+            .find_map(|id| Some((state.hosts.get(&id)?, state.missing_role_subnet(id, role)?)));
         let bypass_reason = match (host_without_role, state.role_address(host, role)) {
             (Some((host_without_role, subnet)), _) => {
                 Some(format!("host {} has no address in {subnet}", host_without_role.name))
             }
             (None, None) => None,
-            (None, ip) => match open(PeerClients { ip, ..self.clone() }).await {
+            (None, ip_override) => match open(PeerClients { ip_override, ..self.clone() }).await {
                 Err(problem) if problem.code() == Code::HostUnreachable.as_str() => Some(problem.detail),
                 result => return Ok((result?, None)),
             },
@@ -285,7 +291,7 @@ impl PeerClients {
             || Problem::new(Code::HostUnreachable, format!("the address of host {host} is not known here"));
         let stored_host = fold.state.hosts.get(&host).ok_or_else(unknown_address)?;
         let address: SocketAddr = stored_host.address.parse().map_err(|_| unknown_address())?;
-        Ok(SocketAddr::new(self.ip.unwrap_or(address.ip()), address.port()))
+        Ok(SocketAddr::new(self.ip_override.unwrap_or(address.ip()), address.port()))
     }
 
     fn endpoint(&self, fold: &Fold, host: HostId) -> Result<(SocketAddr, ClientConfig), Problem> {
@@ -342,7 +348,7 @@ fn unreachable_host(fold: &Fold, host: HostId, error: &reqwest::Error) -> Proble
     unreachable_with_cause(
         fold,
         host,
-        if timed_out { "the connection attempt timed out".to_owned() } else { in_full(error) },
+        if timed_out { "the connection attempt timed out".to_owned() } else { error_chain(error) },
     )
 }
 
@@ -365,9 +371,13 @@ fn unreachable_with_cause(fold: &Fold, host: HostId, why: String) -> Problem {
         .action("check that `quorate host list` shows it as up, and that its firewall allows its TCP port")
 }
 
-async fn json_of<T: DeserializeOwned>(fold: &Fold, host: HostId, response: reqwest::Response) -> Result<T, Problem> {
+async fn parse_json_response<T: DeserializeOwned>(
+    fold: &Fold,
+    host: HostId,
+    response: reqwest::Response,
+) -> Result<T, Problem> {
     if !response.status().is_success() {
-        return Err(problem_of(fold, host, response).await);
+        return Err(problem_from_response(fold, host, response).await);
     }
     if response.content_length().is_some_and(|length| length > RESPONSE_MAX_BYTES as u64) {
         let message = format!("the response of host {host} exceeds {RESPONSE_MAX_BYTES} bytes");
@@ -377,7 +387,7 @@ async fn json_of<T: DeserializeOwned>(fold: &Fold, host: HostId, response: reqwe
 }
 
 /// The problem in a peer's error response, or a generic one if the body contains none.
-async fn problem_of(fold: &Fold, host: HostId, response: reqwest::Response) -> Problem {
+async fn problem_from_response(fold: &Fold, host: HostId, response: reqwest::Response) -> Problem {
     let status = response.status();
     response.json().await.unwrap_or_else(|_| problem_without_details(fold, host, status))
 }

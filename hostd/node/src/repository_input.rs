@@ -13,7 +13,7 @@ const KEY_GROUPS: usize = 8;
 
 const SECRET_MAX_BYTES: usize = 1024;
 
-pub fn location(
+pub fn parse_location(
     directory: Option<String>,
     nfs: Option<NfsBody>,
     s3: Option<S3Body>,
@@ -24,7 +24,7 @@ pub fn location(
             let parts = export.trim().split_once(":/").filter(|(_, path)| !path.starts_with('/'));
             let malformed_export = || {
                 Problem::new(Code::BadRequest, "invalid NFS export")
-                    .about("location")
+                    .with_field("location")
                     .action("use the form SERVER:/PATH")
             };
             let (server, path) = parts.ok_or_else(malformed_export)?;
@@ -34,11 +34,11 @@ pub fn location(
             // Every viewer can read the location.
             if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
                 let problem =
-                    Problem::new(Code::BadRequest, "the CA file contains a private key").about("CA certificate");
+                    Problem::new(Code::BadRequest, "the CA file contains a private key").with_field("CA certificate");
                 return Err(problem.action("give a file with certificates only"));
             }
             let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
-            Ok(RepositoryLocation::S3 { url: s3_url(&url)?, region, access_key_id, ca })
+            Ok(RepositoryLocation::S3 { url: parse_s3_url(&url)?, region, access_key_id, ca })
         }
         _ => Err(Problem::new(
             Code::BadRequest,
@@ -48,7 +48,7 @@ pub fn location(
 }
 
 /// The error does not quote the text, which may contain a password.
-fn s3_url(text: &str) -> Result<String, Problem> {
+fn parse_s3_url(text: &str) -> Result<String, Problem> {
     let text = text.trim();
     let url = Url::parse(text.strip_prefix("s3:").unwrap_or(text)).ok().filter(|url| {
         let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
@@ -56,20 +56,20 @@ fn s3_url(text: &str) -> Result<String, Problem> {
     });
     url.map(|url| url.as_str().trim_end_matches('/').to_owned()).ok_or_else(|| {
         Problem::new(Code::BadRequest, "invalid S3 URL")
-            .about("location")
+            .with_field("location")
             .action("use https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without credentials")
     })
 }
 
 /// Every viewer can read the URL, so it must not have a password.
-pub fn proxy_url(text: &str) -> Result<String, Problem> {
+pub fn parse_proxy_url(text: &str) -> Result<String, Problem> {
     let url = Url::parse(text.trim()).ok().filter(|url| {
         let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
         matches!(url.scheme(), "http" | "https") && url.path() == "/" && !has_extras
     });
     url.map(|url| url.origin().ascii_serialization()).ok_or_else(|| {
         Problem::new(Code::BadRequest, "invalid proxy URL")
-            .about("proxy")
+            .with_field("proxy")
             .action("use http://HOST:PORT or https://HOST:PORT, without credentials")
     })
 }
@@ -85,7 +85,7 @@ fn hyphenate_groups(digits: &str) -> String {
 
 /// A key in eight groups of four may be typed in lower case, with spaces, or with 0 and 1 for O and I, which Base32
 /// does not use. Any other text is taken as it is.
-pub fn recovery_key(entered: &SecretText) -> Result<String, Problem> {
+pub fn normalize_recovery_key(entered: &SecretText) -> Result<String, Problem> {
     let text = secret_text(entered)?;
     let groups: Vec<_> = text.split([' ', '-']).filter(|group| !group.is_empty()).collect();
     let digits = groups.concat().to_ascii_uppercase().replace('0', "O").replace('1', "I");
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_key_may_be_typed_from_paper() {
-        let entered = |text: &str| recovery_key(&SecretText::new(text)).unwrap();
+        let entered = |text: &str| normalize_recovery_key(&SecretText::new(text)).unwrap();
         let key = "ABCD-EFGH-IJKL-MNOP-QRST-UVWX-YZ23-4567";
         assert_eq!(entered(" abcd efgh 1jkl mn0p  qrst-uvwx yz23 4567\r\n"), key);
         assert_eq!(entered("a restic password"), "a restic password");
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_nfs_export_has_one_spelling() {
-        let parse = |text: &str| location(None, Some(NfsBody { export: text.into(), version: None }), None);
+        let parse = |text: &str| parse_location(None, Some(NfsBody { export: text.into(), version: None }), None);
         for (entered, stored) in [(" nas:/a/b/ ", "nas:/a/b"), ("nas:/", "nas:/"), ("[fd00::1]:/a", "[fd00::1]:/a")] {
             assert_eq!(parse(entered).unwrap().to_string(), stored);
         }
@@ -127,19 +127,19 @@ mod tests {
 
     #[test]
     fn a_proxy_url_has_neither_a_path_nor_credentials() {
-        assert_eq!(proxy_url(" http://Proxy.example.com:3128/ ").unwrap(), "http://proxy.example.com:3128");
+        assert_eq!(parse_proxy_url(" http://Proxy.example.com:3128/ ").unwrap(), "http://proxy.example.com:3128");
         for url in ["proxy:3128", "socks5://proxy:1080", "http://user:secret@proxy:3128", "http://proxy/secret"] {
-            assert!(!proxy_url(url).unwrap_err().sentence().contains("secret"), "{url}");
+            assert!(!parse_proxy_url(url).unwrap_err().detail_with_action().contains("secret"), "{url}");
         }
     }
 
     #[test]
     fn an_s3_url_names_a_bucket_and_has_no_credentials() {
-        assert_eq!(s3_url(" s3:https://S3.example.com/b/p/ ").unwrap(), "https://s3.example.com/b/p");
+        assert_eq!(parse_s3_url(" s3:https://S3.example.com/b/p/ ").unwrap(), "https://s3.example.com/b/p");
         for url in
             ["s3://bucket", "https://s3.example.com", "https://id:secret@s3.example.com/b", "https://h/b?x=secret"]
         {
-            assert!(!s3_url(url).unwrap_err().sentence().contains("secret"), "{url}");
+            assert!(!parse_s3_url(url).unwrap_err().detail_with_action().contains("secret"), "{url}");
         }
     }
 }

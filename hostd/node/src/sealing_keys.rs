@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::node::PeerHandler;
 use consensus::pki::encryption::SealingKeys;
 use consensus::transport::{PeerKind, RequestRejection};
@@ -33,9 +33,9 @@ pub fn task(member: Arc<Member>) -> Task {
 /// Fetches the keys if this host lacks them, and records its copy in the log. A removed host deletes its copy.
 pub async fn sync(member: &Member) -> PassResult {
     let _guard = member.sealing_keys_lock.lock().await;
-    let (local_host, fold, store) = (member.own(), member.fold(), member.authority());
+    let (local_host, fold, store) = (member.local_host_id(), member.current_fold(), member.ca_key_store());
     if fold.state.removed_hosts.contains(&local_host) || member.node().is_rejected_as_removed() {
-        return SealingKeys::delete(store.directory()).map(|()| Pass::Done).map_err(|error| in_full(&error));
+        return SealingKeys::delete(store.directory()).map(|()| Pass::Done).map_err(|error| error_chain(&error));
     }
     if fold.state.hosts.get(&local_host).is_none_or(|host| host.is_witness()) {
         return Ok(Pass::Done);
@@ -43,26 +43,27 @@ pub async fn sync(member: &Member) -> PassResult {
     // A damaged file is replaced.
     if !matches!(store.sealing_keys(), Ok(Some(_))) {
         let Some(keys) = fetch(member).await? else { return Ok(Pass::Skipped) };
-        keys.save(store.directory(), member.identity()).map_err(|error| in_full(&error))?;
+        keys.save(store.directory(), member.identity()).map_err(|error| error_chain(&error))?;
     }
     let is_reportable = fold.state.feature_level() >= KEY_COPIES_LEVEL && fold.state.hosts.len() > 1;
     if is_reportable && !fold.state.holds_sealing_keys(local_host) {
-        if member.raft().leader.is_none() {
+        if member.raft_view().leader.is_none() {
             return Ok(Pass::Skipped);
         }
         let report = StorageCommand::Report { host: local_host, report: StorageReport::SealingKeysStored };
         let report_result = member.propose(Actor::Host(local_host), None, report.into()).await;
-        report_result
-            .map_err(|problem| format!("cannot report the copy of the sealing keys: {}", problem.sentence()))?;
+        report_result.map_err(|problem| {
+            format!("cannot report the copy of the sealing keys: {}", problem.detail_with_action())
+        })?;
     }
     Ok(Pass::Done)
 }
 
 /// `None` if no voter is known that runs a release which serves the keys.
 async fn fetch(member: &Member) -> Result<Option<SealingKeys>, String> {
-    let (raft, fold) = (member.raft(), member.fold());
+    let (raft, fold) = (member.raft_view(), member.current_fold());
     let serves_keys = |id: &HostId| {
-        let host = fold.state.hosts.get(id).filter(|_| *id != member.own());
+        let host = fold.state.hosts.get(id).filter(|_| *id != member.local_host_id());
         host.is_some_and(|host| !host.is_witness() && host.facts.feature_level >= KEY_COPIES_LEVEL)
     };
     let followers = raft.voters.into_iter().filter(|id| Some(*id) != raft.leader);
@@ -89,9 +90,9 @@ impl SealingKeysHandler {
         if self.0.node().fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) {
             return Err(format!("sealing key request denied: host {from} is a witness or unknown"));
         }
-        let keys = self.0.sealing_keys().map_err(|error| in_full(&error))?;
+        let keys = self.0.sealing_keys().map_err(|error| error_chain(&error))?;
         let text = keys.ok_or("this host does not have the sealing keys")?.to_text(self.0.identity());
-        text.map(Bytes::from).map_err(|error| in_full(&error))
+        text.map(Bytes::from).map_err(|error| error_chain(&error))
     }
 }
 

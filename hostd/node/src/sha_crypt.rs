@@ -23,7 +23,7 @@ pub(crate) fn is_hash(text: &str) -> bool {
     }
 }
 
-pub(crate) fn salt_of(entropy: &[u8]) -> String {
+pub(crate) fn derive_salt(entropy: &[u8]) -> String {
     digest(&SHA512, entropy).as_ref().iter().take(SALT_CHARS).map(|byte| encode_char(u32::from(*byte))).collect()
 }
 

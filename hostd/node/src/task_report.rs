@@ -27,7 +27,7 @@ pub fn task(member: Arc<Member>) -> Task {
     Task::new("task-report", REPORT_INTERVAL, (member, AlarmedHosts::default()), |(member, alarmed)| {
         report(member, alarmed).boxed()
     })
-    .real_time()
+    .without_time_scale()
 }
 
 /// The recipients of the last report, if it had errors.
@@ -79,7 +79,7 @@ impl PeerHandler for TaskReportHandler {
 pub fn alarms(member: &Member, state: &State) -> Vec<Message> {
     let mut alarms = Vec::new();
     for (id, host) in state.hosts.iter() {
-        let errors = match *id == member.own() {
+        let errors = match *id == member.local_host_id() {
             true => local_task_errors(member),
             false => member.reported_task_errors.get(*id, Instant::now()).unwrap_or_default(),
         };

@@ -17,7 +17,7 @@ use hostd_api::sample::Sample;
 use statemachine::codec;
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, ReportId, Request};
 use statemachine::decide::FEATURE_LEVEL;
-use statemachine::fold::{Answer, Decision, Fold};
+use statemachine::fold::{CommandResponse, Decision, Fold};
 use statemachine::ids::{BootId, Epoch, HostId, Seq, SiteId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
@@ -74,15 +74,16 @@ pub fn sample(at_ms: u64) -> Sample {
 /// A site whose hosts are all up. The first boot id of the nth host is `boot(n)`.
 pub struct Site {
     pub fold: Mutex<Fold>,
-    publish: watch::Sender<Arc<Fold>>,
+    fold_sender: watch::Sender<Arc<Fold>>,
     pub hosts: Vec<HostId>,
-    reports: Mutex<u64>,
+    report_counter: Mutex<u64>,
 }
 
 impl Site {
     pub fn with_hosts(count: usize) -> Site {
-        let (publish, _) = watch::channel(Arc::new(Fold::default()));
-        let mut site = Site { fold: Mutex::new(Fold::default()), publish, hosts: Vec::new(), reports: Mutex::new(0) };
+        let (fold_sender, _) = watch::channel(Arc::new(Fold::default()));
+        let mut site =
+            Site { fold: Mutex::new(Fold::default()), fold_sender, hosts: Vec::new(), report_counter: Mutex::new(0) };
         for n in 1..=count {
             let host = site.join(n);
             site.hosts.push(host);
@@ -96,117 +97,117 @@ impl Site {
         let candidate = HostCandidate {
             name: format!("h{n}"),
             address: format!("10.0.0.{n}:7443"),
-            public_key: Fingerprint::of(&[n as u8]),
+            public_key: Fingerprint::compute(&[n as u8]),
             facts: facts(boot(n as u128)),
         };
-        let answer = if n == 1 {
+        let response = if n == 1 {
             let init = Command::SiteInit {
                 // Unique per test, because VM ids are derived from it and cgroups are named after those.
                 site: SiteId(Uuid::new_v4()),
                 name: "lab".to_owned(),
-                ca: Fingerprint::of(b"ca"),
+                ca: Fingerprint::compute(b"ca"),
                 first_host: candidate,
             };
-            self.must(Actor::Root(HostId(1)), init)
+            self.expect_accepted(Actor::Root(HostId(1)), init)
         } else {
             let secret_hash = [n as u8; 32];
             let token =
                 Command::TokenCreate { purpose: TokenPurpose::Join, secret_hash, ttl_ms: 60_000, note: String::new() };
-            self.must(Actor::Root(self.hosts[0]), token);
-            self.must(Actor::Joiner, Command::HostJoin { secret_hash, candidate })
+            self.expect_accepted(Actor::Root(self.hosts[0]), token);
+            self.expect_accepted(Actor::JoiningHost, Command::HostJoin { secret_hash, candidate })
         };
-        let Some(Created::Host(host)) = answer.created else { panic!("a join creates a host") };
+        let Some(Created::Host(host)) = response.created else { panic!("a join creates a host") };
         host
     }
 
-    pub fn now(&self) -> Fold {
+    pub fn current_fold(&self) -> Fold {
         self.fold.lock().unwrap().clone()
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Fold>> {
-        self.publish.subscribe()
+        self.fold_sender.subscribe()
     }
 
-    pub fn request(&self, request: &Request) -> Result<Answer, Rejection> {
+    pub fn request(&self, request: &Request) -> Result<CommandResponse, Rejection> {
         let mut fold = self.fold.lock().unwrap();
-        let answer = match fold.decide(request, 1_000) {
-            Decision::Batch { batch, sealed, answer } => {
-                fold.append(&batch, &sealed);
-                Ok(answer)
+        let response = match fold.decide(request, 1_000) {
+            Decision::Batch { batch, encoded, response } => {
+                fold.append(&batch, &encoded);
+                Ok(response)
             }
-            Decision::Settled(answer) => Ok(answer),
+            Decision::NoChange(response) => Ok(response),
             Decision::Rejected(rejection) => Err(rejection),
         };
-        self.publish.send_replace(Arc::new(fold.clone()));
-        answer
+        self.fold_sender.send_replace(Arc::new(fold.clone()));
+        response
     }
 
-    pub fn try_command(&self, actor: Actor, command: Command) -> Result<Answer, Rejection> {
+    pub fn try_command(&self, actor: Actor, command: Command) -> Result<CommandResponse, Rejection> {
         let origin = match &actor {
-            Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => *host,
-            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => self.hosts[0],
+            Actor::Root(host) | Actor::Host(host) | Actor::LeaderTask(host) => *host,
+            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::JoiningHost => self.hosts[0],
         };
         self.request(&Request { actor, origin, idempotency: None, command })
     }
 
-    pub fn must(&self, actor: Actor, command: Command) -> Answer {
+    pub fn expect_accepted(&self, actor: Actor, command: Command) -> CommandResponse {
         self.try_command(actor, command).expect("the command is accepted")
     }
 
-    pub fn root(&self, command: Command) -> Answer {
-        self.must(Actor::Root(self.hosts[0]), command)
+    pub fn run_as_root(&self, command: Command) -> CommandResponse {
+        self.expect_accepted(Actor::Root(self.hosts[0]), command)
     }
 
-    pub fn duty(&self, command: Command) -> Answer {
-        self.must(Actor::Duty(self.hosts[0]), command)
+    pub fn run_as_leader(&self, command: Command) -> CommandResponse {
+        self.expect_accepted(Actor::LeaderTask(self.hosts[0]), command)
     }
 
     pub fn report_id(&self, host: HostId, boot: BootId) -> ReportId {
-        let mut counter = self.reports.lock().unwrap();
+        let mut counter = self.report_counter.lock().unwrap();
         *counter += 1;
         ReportId { host, boot, counter: *counter }
     }
 
     pub fn report_boot(&self, host: HostId, boot: BootId) {
         let report = self.report_id(host, boot);
-        self.must(Actor::Host(host), Command::ReportHost { report, facts: facts(boot) });
+        self.expect_accepted(Actor::Host(host), Command::ReportHost { report, facts: facts(boot) });
     }
 
     /// Gives the host a watchdog, so that lease expiry is evidence for fencing it.
-    pub fn has_watchdog(&self, host: HostId) {
+    pub fn report_watchdog(&self, host: HostId) {
         let report = self.report_id(host, self.boot_of(host));
         let facts = HostFacts { watchdog_timeout_ms: Some(10_000), ..facts(report.boot) };
-        self.must(Actor::Host(host), Command::ReportHost { report, facts });
+        self.expect_accepted(Actor::Host(host), Command::ReportHost { report, facts });
     }
 
     pub fn boot_of(&self, host: HostId) -> BootId {
-        self.now().state.hosts.get(&host).expect("a host of the site").facts.boot
+        self.current_fold().state.hosts.get(&host).expect("a host of the site").facts.boot
     }
 
     pub fn define(&self, name: &str, spec: VmSpec) -> VmId {
         let define =
             Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual };
-        let Some(Created::Vm(vm)) = self.root(define).created else { panic!("VmDefine creates a VM") };
+        let Some(Created::Vm(vm)) = self.run_as_root(define).created else { panic!("VmDefine creates a VM") };
         vm
     }
 
     /// Starts a VM on `host` and returns the epoch of its permit.
     pub fn start(&self, vm: VmId, host: HostId) -> Epoch {
-        Epoch::from(self.root(Command::VmStart { vm, host: Some(host) }).seq)
+        Epoch::from(self.run_as_root(Command::VmStart { vm, host: Some(host) }).seq)
     }
 
     /// Reports the status of a guest that runs on `host`.
-    pub fn status(&self, vm: VmId, host: HostId, status: GuestStatus) {
-        let epoch = self.now().state.vms.get(&vm).and_then(|vm| vm.permit).expect("the VM has a permit").epoch;
+    pub fn report_status(&self, vm: VmId, host: HostId, status: GuestStatus) {
+        let epoch = self.current_fold().state.vms.get(&vm).and_then(|vm| vm.permit).expect("the VM has a permit").epoch;
         let report = self.report_id(host, self.boot_of(host));
-        self.must(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch, status });
+        self.expect_accepted(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch, status });
     }
 
-    pub fn exited(&self, vm: VmId, epoch: Epoch, host: HostId) {
+    pub fn report_exit(&self, vm: VmId, epoch: Epoch, host: HostId) {
         let report = self.report_id(host, self.boot_of(host));
         let reason = ExitReason::GuestPoweredOff;
         let exited = Command::ReportVmExited { report, vm, epoch, reason, detail: String::new() };
-        self.must(Actor::Host(host), exited);
+        self.expect_accepted(Actor::Host(host), exited);
     }
 }
 
@@ -217,13 +218,13 @@ pub struct TestCluster {
     platform: Platform,
     /// The step that every membership check returns.
     pub membership_step: Mutex<Option<MembershipStep>>,
-    pub membership_looks: AtomicU64,
+    pub membership_checks: AtomicU64,
     leadership: watch::Sender<Leadership>,
     pub has_majority: AtomicBool,
     /// The lease manager that receives heartbeats.
     pub lease_manager: OnceLock<Arc<Grants>>,
     /// The preflight failure that each host returns.
-    pub objections: Mutex<BTreeMap<HostId, String>>,
+    pub preflight_failures: Mutex<BTreeMap<HostId, String>>,
     /// Hosts that have no ISO image.
     pub without_images: Mutex<BTreeSet<HostId>>,
     /// Pairs of a VM and a host that lacks a file of it.
@@ -236,17 +237,17 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    pub fn of(site: &Arc<Site>, host: HostId) -> Arc<TestCluster> {
-        TestCluster::on(Platform::real(), site, host)
+    pub fn new(site: &Arc<Site>, host: HostId) -> Arc<TestCluster> {
+        TestCluster::with_platform(Platform::real(), site, host)
     }
 
-    pub fn on(platform: Platform, site: &Arc<Site>, host: HostId) -> Arc<TestCluster> {
+    pub fn with_platform(platform: Platform, site: &Arc<Site>, host: HostId) -> Arc<TestCluster> {
         let (leadership, _) = watch::channel(Leadership::Following { leader: None });
         let (site, has_majority, lease_manager) = (site.clone(), AtomicBool::new(true), OnceLock::new());
         let (membership_step, membership_checks) = (Mutex::default(), AtomicU64::new(0));
-        let objections = Mutex::default();
+        let preflight_failures = Mutex::default();
         Arc::new(TestCluster {
-            objections,
+            preflight_failures,
             without_images: Mutex::default(),
             without_files: Mutex::default(),
             on_hung_storage: Mutex::default(),
@@ -256,7 +257,7 @@ impl TestCluster {
             host,
             platform,
             membership_step,
-            membership_looks: membership_checks,
+            membership_checks,
             leadership,
             has_majority,
             lease_manager,
@@ -267,7 +268,7 @@ impl TestCluster {
         self.leadership.send_replace(leadership);
     }
 
-    pub fn lead(&self, session: u64) {
+    pub fn become_leader(&self, session: u64) {
         self.set_leadership(Leadership::Leading { session, ready: true });
     }
 }
@@ -291,7 +292,7 @@ impl Cluster for TestCluster {
     }
 
     fn fold(&self) -> Arc<Fold> {
-        Arc::new(self.site.now())
+        Arc::new(self.site.current_fold())
     }
 
     fn watch_fold(&self) -> watch::Receiver<Arc<Fold>> {
@@ -302,7 +303,7 @@ impl Cluster for TestCluster {
         self.leadership.subscribe()
     }
 
-    fn propose(&self, request: Request) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+    fn propose(&self, request: Request) -> BoxFuture<'_, Result<CommandResponse, ProposeError>> {
         let result = match self.has_majority.load(Ordering::SeqCst) {
             true => self.site.request(&request).map_err(ProposeError::from),
             false => Err(ProposeError::NoLeader),
@@ -310,10 +311,10 @@ impl Cluster for TestCluster {
         delayed(*self.latency.lock().unwrap(), result)
     }
 
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
+    fn confirm_leadership(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
         let is_leader = self.leadership.borrow().ready_session() == Some(session);
         let is_confirmed = is_leader && self.has_majority.load(Ordering::SeqCst);
-        let seq = self.site.now().head.seq;
+        let seq = self.site.current_fold().head.seq;
         async move { is_confirmed.then_some(seq).ok_or_else(|| ClusterRequestError("no majority".to_owned())) }.boxed()
     }
 
@@ -324,19 +325,19 @@ impl Cluster for TestCluster {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>> {
-        if kind == peer::kind::MAY_RUN {
+        if kind == peer::kind::PREFLIGHT {
             let request: PreflightRequest = codec::decode(&body).expect("a valid preflight request");
             let lacks_image =
-                request.spec.media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
-            let objection = self.objections.lock().unwrap().get(&to).cloned();
-            let objection = objection.or_else(|| lacks_image.then(|| "no such image".to_owned()));
+                request.spec.cdrom_media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
+            let failure = self.preflight_failures.lock().unwrap().get(&to).cloned();
+            let failure = failure.or_else(|| lacks_image.then(|| "no such image".to_owned()));
             let lacks_file = self.without_files.lock().unwrap().contains(&(request.vm, to));
             self.checks.lock().unwrap().push((request.vm, to));
-            let (delay, objection) = match self.on_hung_storage.lock().unwrap().contains(&request.vm) {
+            let (delay, failure) = match self.on_hung_storage.lock().unwrap().contains(&request.vm) {
                 true => (Duration::from_millis(1500), Some("the storage hangs".to_owned())),
-                false => (*self.latency.lock().unwrap(), objection.or(lacks_file.then(|| "no such file".to_owned()))),
+                false => (*self.latency.lock().unwrap(), failure.or(lacks_file.then(|| "no such file".to_owned()))),
             };
-            return delayed(delay, Ok(Bytes::from(codec::encode(&objection))));
+            return delayed(delay, Ok(Bytes::from(codec::encode(&failure))));
         }
         let lease_manager = self.lease_manager.get().cloned();
         async move {
@@ -352,7 +353,7 @@ impl Cluster for TestCluster {
     }
 
     fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, ClusterRequestError>> {
-        self.membership_looks.fetch_add(1, Ordering::SeqCst);
+        self.membership_checks.fetch_add(1, Ordering::SeqCst);
         let step = self.membership_step.lock().unwrap().clone();
         async { Ok(step) }.boxed()
     }

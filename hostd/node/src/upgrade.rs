@@ -67,13 +67,13 @@ enum UpgradeAction {
 #[derive(Debug, Default)]
 struct CommandState {
     /// Time since the last output. `None` if the command has not started.
-    idle: Option<Duration>,
+    idle_time: Option<Duration>,
     exit_code: Option<i32>,
     last_output: String,
 }
 
 impl UpgradeOrder {
-    fn step(self, command_state: &CommandState, boot: BootId) -> UpgradeAction {
+    fn next_action(self, command_state: &CommandState, boot: BootId) -> UpgradeAction {
         let has_booted = boot != self.boot;
         match command_state.exit_code {
             Some(0) if self.reboot && !has_booted => UpgradeAction::Reboot,
@@ -85,7 +85,7 @@ impl UpgradeOrder {
                 "its upgrade command exited with {code}: {}",
                 command_state.last_output
             ))),
-            None => match command_state.idle {
+            None => match command_state.idle_time {
                 None => UpgradeAction::Begin,
                 Some(_) if has_booted => {
                     UpgradeAction::Report(Some("it rebooted before its upgrade command finished".to_owned()))
@@ -121,8 +121,8 @@ impl OrderExecutor {
         if self.grant.borrow().as_ref().is_none_or(|grant| fold.head.seq < grant.applied) {
             return Ok(Pass::Skipped);
         }
-        let Some(order) = order(&fold, cluster.host()) else { return Ok(Pass::Done) };
-        match order.step(&self.upgrades.find(order.seq), self.upgrades.boot) {
+        let Some(order) = pending_order(&fold, cluster.host()) else { return Ok(Pass::Done) };
+        match order.next_action(&self.upgrades.read_command_state(order.seq), self.upgrades.boot) {
             UpgradeAction::Begin => {
                 let script = self.upgrades.path(order.seq, "command");
                 tracing::warn!(script = %script.display(), "upgrading this host");
@@ -152,21 +152,21 @@ impl Upgrades {
         let (local_host, folds) = (cluster.host(), cluster.watch_fold());
         let executor = OrderExecutor { upgrades: self, cluster, grant, is_rebooting: false };
         Task::new("upgrade", POLL_INTERVAL, executor, |executor| executor.pass().boxed())
-            .on_change_of(folds, move |fold| order(fold, local_host))
+            .on_change_of(folds, move |fold| pending_order(fold, local_host))
     }
 
     fn path(&self, order: Seq, extension: &str) -> PathBuf {
         self.directory.join(format!("{order}.{extension}"))
     }
 
-    fn find(&self, order: Seq) -> CommandState {
+    fn read_command_state(&self, order: Seq) -> CommandState {
         let log = self.path(order, "log");
         let exit_code = fs::read_to_string(self.path(order, "exit")).ok();
         let exit_code = exit_code.map(|code| code.trim().parse().unwrap_or(1));
         // A clock that was set back does not count as idle time.
         let modified = log.metadata().and_then(|log| log.modified()).ok();
-        let idle = modified.map(|modified| modified.elapsed().unwrap_or_default());
-        CommandState { idle, exit_code, last_output: exit_code.map(|_| last_output(&log)).unwrap_or_default() }
+        let idle_time = modified.map(|modified| modified.elapsed().unwrap_or_default());
+        CommandState { idle_time, exit_code, last_output: exit_code.map(|_| last_output(&log)).unwrap_or_default() }
     }
 
     /// Starts the command. Under systemd it gets a separate unit, so that a restart of hostd does not kill it.
@@ -201,10 +201,12 @@ impl Upgrades {
     }
 }
 
-fn order(fold: &Fold, host: HostId) -> Option<UpgradeOrder> {
+fn pending_order(fold: &Fold, host: HostId) -> Option<UpgradeOrder> {
     let upgrade = fold.state.upgrades.get(&host)?;
     match upgrade.step {
-        UpgradeStep::UnderWay { order, boot } => Some(UpgradeOrder { seq: order, boot, reboot: upgrade.reboot }),
+        UpgradeStep::InProgress { started_seq, boot } => {
+            Some(UpgradeOrder { seq: started_seq, boot, reboot: upgrade.reboot })
+        }
         _ => None,
     }
 }
@@ -228,14 +230,14 @@ fn reboot() -> Result<(), String> {
 }
 
 /// Reports the result. If the proposal fails, the next poll repeats it.
-async fn report(cluster: &dyn Cluster, order: Seq, failure: Option<String>) -> PassResult {
+async fn report(cluster: &dyn Cluster, request_seq: Seq, failure: Option<String>) -> PassResult {
     let host = cluster.host();
     match &failure {
         None => tracing::info!(version = env!("CARGO_PKG_VERSION"), "upgrade of this host finished"),
         Some(why) => tracing::error!("upgrade of this host failed: {why}"),
     }
     let failure = failure.as_deref().map(text::detail);
-    background::report(cluster, "the upgrade result", Command::ReportUpgrade { host, order, failure }).await
+    background::report(cluster, "the upgrade result", Command::ReportUpgrade { host, request_seq, failure }).await
 }
 
 #[cfg(test)]
@@ -258,11 +260,11 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let upgrades = Upgrades { command: command.to_owned(), directory: home.path().join("upgrade"), boot: boot(1) };
         let order = UpgradeOrder { seq: Seq(7), boot: boot(1), reboot: false };
-        assert_eq!(order.step(&upgrades.find(order.seq), boot(1)), UpgradeAction::Begin);
+        assert_eq!(order.next_action(&upgrades.read_command_state(order.seq), boot(1)), UpgradeAction::Begin);
         upgrades.begin(order.seq).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
-            match order.step(&upgrades.find(order.seq), boot(1)) {
+            match order.next_action(&upgrades.read_command_state(order.seq), boot(1)) {
                 UpgradeAction::Wait if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
                 step => return step,
             }
@@ -282,13 +284,13 @@ mod tests {
     #[test]
     fn an_upgrade_with_reboot_finishes_after_the_reboot() {
         let order = UpgradeOrder { seq: Seq(7), boot: boot(1), reboot: true };
-        let ended = CommandState { idle: Some(Duration::ZERO), exit_code: Some(0), last_output: String::new() };
-        assert_eq!(order.step(&ended, boot(1)), UpgradeAction::Reboot);
-        assert_eq!(order.step(&ended, boot(2)), UpgradeAction::Report(None));
-        let cut_short = CommandState { idle: Some(Duration::ZERO), ..CommandState::default() };
-        assert_eq!(order.step(&cut_short, boot(1)), UpgradeAction::Wait);
-        assert!(matches!(order.step(&cut_short, boot(2)), UpgradeAction::Report(Some(_))));
-        let gone = CommandState { idle: Some(2 * IDLE_TIMEOUT), ..CommandState::default() };
-        assert!(matches!(order.step(&gone, boot(1)), UpgradeAction::Report(Some(_))));
+        let ended = CommandState { idle_time: Some(Duration::ZERO), exit_code: Some(0), last_output: String::new() };
+        assert_eq!(order.next_action(&ended, boot(1)), UpgradeAction::Reboot);
+        assert_eq!(order.next_action(&ended, boot(2)), UpgradeAction::Report(None));
+        let cut_short = CommandState { idle_time: Some(Duration::ZERO), ..CommandState::default() };
+        assert_eq!(order.next_action(&cut_short, boot(1)), UpgradeAction::Wait);
+        assert!(matches!(order.next_action(&cut_short, boot(2)), UpgradeAction::Report(Some(_))));
+        let gone = CommandState { idle_time: Some(2 * IDLE_TIMEOUT), ..CommandState::default() };
+        assert!(matches!(order.next_action(&gone, boot(1)), UpgradeAction::Report(Some(_))));
     }
 }

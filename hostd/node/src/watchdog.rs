@@ -24,22 +24,22 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// driver.
 const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn unarmed(why: impl std::fmt::Display) -> WatchdogStatus {
+fn unreachable_status(why: impl std::fmt::Display) -> WatchdogStatus {
     WatchdogStatus::Unarmed {
         why: format!("cannot reach quorate-watchdog ({why}); run `systemctl start quorate-watchdog`"),
     }
 }
 
 /// Tracks the watchdog's status until `cancel`. Returns once the watchdog is armed, or after a timeout.
-pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiver<WatchdogStatus> {
-    let (status_tx, mut status) = watch::channel(unarmed("not connected yet"));
+pub async fn watch_status(socket: PathBuf, cancel: CancellationToken) -> watch::Receiver<WatchdogStatus> {
+    let (status_tx, mut status) = watch::channel(unreachable_status("not connected yet"));
     tasks::spawn("watchdog-client", &cancel, async move {
         loop {
             let disconnect_reason = match UnixStream::connect(&socket).await {
-                Ok(stream) => listen(stream, &status_tx).await,
+                Ok(stream) => read_statuses(stream, &status_tx).await,
                 Err(error) => error.to_string(),
             };
-            let status = unarmed(disconnect_reason);
+            let status = unreachable_status(disconnect_reason);
             status_tx.send_if_modified(|current| {
                 let was_armed = matches!(current, WatchdogStatus::Armed { .. });
                 if was_armed {
@@ -56,7 +56,7 @@ pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiv
     status
 }
 
-async fn listen(stream: UnixStream, status_tx: &watch::Sender<WatchdogStatus>) -> String {
+async fn read_statuses(stream: UnixStream, status_tx: &watch::Sender<WatchdogStatus>) -> String {
     let mut lines = BufReader::new(stream).lines();
     loop {
         match lines.next_line().await {
@@ -110,7 +110,7 @@ mod tests {
             stream
         });
         let cancel = CancellationToken::new();
-        let status = follow(socket, cancel.clone()).await;
+        let status = watch_status(socket, cancel.clone()).await;
         assert_eq!(timeout_ms(&status.borrow()), Some(10_000));
         let (sender, mut facts) = watch::channel(test_site::facts(test_site::boot(1)));
         tokio::spawn(facts_task(status, sender).run());

@@ -8,15 +8,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Slots that requests get in the order of their arrival.
 pub struct WorkLimit {
-    work: &'static str,
+    work_name: &'static str,
     slots: Semaphore,
     queue_timeout: Duration,
 }
 
 impl WorkLimit {
     /// `work` is a plural noun for the error, which a request gets after waiting for `queue_timeout`.
-    pub const fn new(work: &'static str, slots: usize, queue_timeout: Duration) -> WorkLimit {
-        WorkLimit { work, slots: Semaphore::const_new(slots), queue_timeout }
+    pub const fn new(work_name: &'static str, slots: usize, queue_timeout: Duration) -> WorkLimit {
+        WorkLimit { work_name, slots: Semaphore::const_new(slots), queue_timeout }
     }
 
     pub async fn acquire(&self) -> Result<SemaphorePermit<'_>, Problem> {
@@ -26,7 +26,7 @@ impl WorkLimit {
         }
         let slot = tokio::time::timeout(self.queue_timeout, self.slots.acquire()).await;
         slot.ok().and_then(Result::ok).ok_or_else(|| {
-            Problem::new(Code::Busy, format!("too many concurrent {} on this host", self.work))
+            Problem::new(Code::Busy, format!("too many concurrent {} on this host", self.work_name))
                 .action("try again in a moment")
         })
     }

@@ -13,7 +13,7 @@ use crate::call::Call;
 use crate::collection::Collection;
 use crate::fault::shortened;
 use crate::resources::ZERO_ID;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::stored::{self, site_prefix};
 use crate::wire::Tree;
 use crate::{Fault, ROOT, Result, Site};
@@ -33,28 +33,30 @@ const ELEMENT_TYPES: [(&str, &str); 7] = [
 
 /// One direction of the translation: by id and then by type.
 #[derive(Default)]
-pub(crate) struct Translation(HashMap<String, HashMap<String, String>>);
+pub(crate) struct IdMap {
+    by_id: HashMap<String, HashMap<String, String>>,
+}
 
 #[derive(Default)]
 pub(crate) struct Aliases {
-    pub(crate) to_native: Translation,
-    pub(crate) to_shown: Translation,
+    pub(crate) to_native: IdMap,
+    pub(crate) to_public: IdMap,
 }
 
-impl Translation {
+impl IdMap {
     /// `name` is that of a type or an element.
     fn get(&self, name: &str, id: &str) -> Option<&str> {
         let type_name = ELEMENT_TYPES.iter().find(|(element, _)| *element == name).map_or(name, |(_, it)| it);
-        self.0.get(id)?.get(type_name).map(String::as_str)
+        self.by_id.get(id)?.get(type_name).map(String::as_str)
     }
 
     /// The segments of a path below the root.
-    pub(crate) fn segments(&self, segments: &mut [String]) {
+    pub(crate) fn translate_segments(&self, segments: &mut [String]) {
         for index in (1..segments.len()).step_by(2) {
-            if !self.0.contains_key(&segments[index]) {
+            if !self.by_id.contains_key(&segments[index]) {
                 continue;
             }
-            let collection = Collection::find(&crate::dispatch::pattern(&segments[..index]));
+            let collection = Collection::find(&crate::dispatch::route_pattern(&segments[..index]));
             if let Some(id) = collection.and_then(|it| self.get(it.singular, &segments[index])) {
                 segments[index] = id.to_owned();
             }
@@ -62,18 +64,18 @@ impl Translation {
     }
 
     /// Each `id` and `href` in the element `name`.
-    pub(crate) fn tree(&self, name: &str, tree: &mut Value) {
-        if self.0.is_empty() {
+    pub(crate) fn translate_tree(&self, name: &str, tree: &mut Value) {
+        if self.by_id.is_empty() {
             return;
         }
         if let Value::Array(items) = tree {
-            return items.iter_mut().for_each(|item| self.tree(name, item));
+            return items.iter_mut().for_each(|item| self.translate_tree(name, item));
         }
         let mut id = self.get(name, &tree.id().to_lowercase()).map(str::to_owned);
         if let Some(path) = tree.text("href").strip_prefix(ROOT).and_then(|path| path.strip_prefix('/')) {
             let mut segments: Vec<_> = path.split('/').map(str::to_owned).collect();
             let ends_with_id = segments.last().is_some_and(|last| last == tree.id());
-            self.segments(&mut segments);
+            self.translate_segments(&mut segments);
             id = segments.last().filter(|last| ends_with_id && *last != tree.id()).cloned().or(id);
             tree["href"] = format!("{ROOT}/{}", segments.join("/")).into();
         }
@@ -81,15 +83,15 @@ impl Translation {
             tree["id"] = id.into();
         }
         let members = tree.as_object_mut().into_iter().flatten();
-        members.filter(|(name, _)| !name.starts_with('_')).for_each(|(name, member)| self.tree(name, member));
+        members.filter(|(name, _)| !name.starts_with('_')).for_each(|(name, member)| self.translate_tree(name, member));
     }
 
     /// Each id in a search or another parameter. One of `type_name` is preferred.
-    pub(crate) fn text(&self, type_name: &str, text: &str) -> String {
+    pub(crate) fn translate_text(&self, type_name: &str, text: &str) -> String {
         let is_separator = |character: char| !character.is_ascii_alphanumeric() && character != '-';
         let words = text.split_inclusive(is_separator).map(|piece| {
             let word = piece.trim_end_matches(is_separator);
-            let by_type = self.0.get(&word.to_lowercase());
+            let by_type = self.by_id.get(&word.to_lowercase());
             let id = by_type.and_then(|ids_by_type| ids_by_type.get(type_name).or(ids_by_type.values().min()));
             format!("{}{}", id.map_or(word, String::as_str), &piece[word.len()..])
         });
@@ -98,31 +100,31 @@ impl Translation {
 }
 
 impl Aliases {
-    pub(crate) fn of(annotations: &Annotations) -> Aliases {
+    pub(crate) fn from_annotations(annotations: &Annotations) -> Aliases {
         let recorded = annotations.iter().filter(|(key, _)| key.ends_with(KEY_SUFFIX));
         let recorded = recorded.filter_map(|(key, value)| Some((stored::id_in_key(key)?, value.split_once(' ')?)));
         let mut aliases = Aliases::default();
         recorded.clone().for_each(|(native, (type_name, alias))| aliases.insert(type_name, native, alias));
         // After a rename, a new object with the old name has the alias as its native id. It needs another one.
         for (_, (type_name, alias)) in recorded {
-            if aliases.to_shown.get(type_name, alias).is_none() {
-                aliases.insert(type_name, alias, &id_of(format!("shadowed/{alias}")));
+            if aliases.to_public.get(type_name, alias).is_none() {
+                aliases.insert(type_name, alias, &uuid_from_name(format!("shadowed/{alias}")));
             }
         }
         aliases
     }
 
     fn insert(&mut self, type_name: &str, native: &str, alias: &str) {
-        for (translation, from, to) in [(&mut self.to_native, alias, native), (&mut self.to_shown, native, alias)] {
-            translation.0.entry(from.to_owned()).or_default().insert(type_name.to_owned(), to.to_owned());
+        for (translation, from, to) in [(&mut self.to_native, alias, native), (&mut self.to_public, native, alias)] {
+            translation.by_id.entry(from.to_owned()).or_default().insert(type_name.to_owned(), to.to_owned());
         }
     }
 
-    pub(crate) fn shown<'a>(&'a self, type_name: &str, native: &'a str) -> &'a str {
-        self.to_shown.get(type_name, native).unwrap_or(native)
+    pub(crate) fn public_id<'a>(&'a self, type_name: &str, native: &'a str) -> &'a str {
+        self.to_public.get(type_name, native).unwrap_or(native)
     }
 
-    pub(crate) fn native<'a>(&'a self, type_name: &str, shown: &'a str) -> &'a str {
+    pub(crate) fn native_id<'a>(&'a self, type_name: &str, shown: &'a str) -> &'a str {
         self.to_native.get(type_name, shown).unwrap_or(shown)
     }
 }
@@ -134,7 +136,7 @@ fn key(type_name: &str, native: &str) -> String {
 /// Gives `alias` to the object `native`. It takes the alias from an object that was deleted through `/v1`.
 pub(crate) async fn record(call: &Call, type_name: &str, native: &str, alias: &str, dry_run: bool) -> Result {
     let aliases = call.aliases().await?;
-    let holder = aliases.native(type_name, alias);
+    let holder = aliases.native_id(type_name, alias);
     if !dry_run && holder == native {
         return Ok(());
     }
@@ -152,7 +154,7 @@ pub(crate) async fn record(call: &Call, type_name: &str, native: &str, alias: &s
 pub(crate) async fn follow_rename(call: &Call, new_id: &str) -> Result {
     let (type_name, old_id, aliases) = (call.collection.singular, call.item.id(), call.aliases().await?);
     let (mut values, shown_id) =
-        (stored::moved(call, type_name, old_id, new_id).await?, aliases.shown(type_name, old_id));
+        (stored::rekey_patch(call, type_name, old_id, new_id).await?, aliases.public_id(type_name, old_id));
     values.insert(
         key(type_name, new_id),
         if shown_id == new_id { String::new() } else { format!("{type_name} {shown_id}") },
@@ -161,11 +163,11 @@ pub(crate) async fn follow_rename(call: &Call, new_id: &str) -> Result {
 }
 
 /// Makes the API show the existing object `id` with the id `alias`. `type_name` is the name of its element.
-pub async fn alias(site: &Arc<Site>, type_name: &str, id: &str, alias: &str) -> Result {
+pub async fn set_alias(site: &Arc<Site>, type_name: &str, id: &str, alias: &str) -> Result {
     let invalid = |_| Fault::bad_request(format!("the id {} is not a UUID", shortened(alias)));
     let (alias, call) = (alias.parse::<uuid::Uuid>().map_err(invalid)?, Call::new(site, "vms", Arc::default())?);
     let aliases = site.aliases().await?;
-    let native = aliases.native(type_name, id);
+    let native = aliases.native_id(type_name, id);
     if type_name == "vm" || native == ZERO_ID {
         return Err(Fault::bad_request(format!("the id of {type_name} {native} cannot have an alias")));
     }

@@ -22,11 +22,11 @@ use crate::wire::Tree;
 use crate::{Fault, ROOT, Result, Site, aliases, stored};
 
 /// How long a request waits for a job whose object shows that it is locked. Most failures come early.
-pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const JOB_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a job whose progress clients cannot poll.
-pub(crate) const LONG_WAIT: Duration = Duration::from_secs(6 * 3600);
+pub(crate) const JOB_FINISH_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How long a write waits for merges that lock its object. A client may give up on a longer request.
-const MERGE_WAIT: Duration = Duration::from_secs(60);
+const MERGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(crate) struct Call {
@@ -40,21 +40,21 @@ pub(crate) struct Call {
     /// What the unread part of the input may repeat.
     pub(crate) expected: Arc<Value>,
     pub(crate) query: Arc<Query>,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<ItemIdentity>,
 }
 
 /// What a write does to the id of its item.
 #[derive(Default)]
-pub(crate) struct Identity {
+pub(crate) struct ItemIdentity {
     /// The `id` of a `POST`. It becomes an alias unless the handler reads it.
-    pub(crate) requested: Option<String>,
+    pub(crate) requested_id: Option<String>,
     is_checked: OnceLock<()>,
-    pub(crate) moved_to: OnceLock<String>,
+    pub(crate) new_id: OnceLock<String>,
 }
 
-impl Identity {
-    pub(crate) fn requesting(id: Option<String>) -> Arc<Identity> {
-        Arc::new(Identity { requested: id, ..Identity::default() })
+impl ItemIdentity {
+    pub(crate) fn with_requested_id(id: Option<String>) -> Arc<ItemIdentity> {
+        Arc::new(ItemIdentity { requested_id: id, ..ItemIdentity::default() })
     }
 }
 
@@ -99,7 +99,7 @@ impl Call {
     }
 
     /// For the handler of another collection, which gets one element of the input. That may repeat `item`.
-    pub(crate) fn part(&self, path: &str, item: Value) -> Call {
+    pub(crate) fn for_element(&self, path: &str, item: Value) -> Call {
         let item = Arc::new(item);
         Call { input: self.input.part(path), expected: item.clone(), item, identity: Arc::default(), ..self.clone() }
     }
@@ -108,9 +108,9 @@ impl Call {
         let name = self.collection.path.rsplit('/').next().unwrap_or_default();
         let base = format!("{}/{name}", self.parent["href"].as_str().unwrap_or(ROOT));
         for item in items.iter_mut().filter(|item| item["_stub"].is_null()) {
-            *item = self.collection.complete(&base, item.take());
+            *item = self.collection.complete_item(&base, item.take());
         }
-        stored::show(self, &mut items).await.map(|()| items)
+        stored::add_stored_elements(self, &mut items).await.map(|()| items)
     }
 
     pub(crate) async fn items(&self) -> Result<Vec<Value>> {
@@ -121,7 +121,7 @@ impl Call {
         let matches = match &self.collection.get {
             Some(get) => self.complete_items(vec![get(self.with_item(json!({"id": id}))).await?]).await?,
             None if self.parent.is_null() => {
-                self.all(&self.collection.path).await?.get(id).cloned().into_iter().collect()
+                self.items_by_id(&self.collection.path).await?.get(id).cloned().into_iter().collect()
             }
             None => self.items().await?,
         };
@@ -132,7 +132,7 @@ impl Call {
 
     /// Whether the caller sees an object of this type, below any parent.
     pub(crate) async fn exists(&self, type_name: &str, id: &str) -> Result<bool> {
-        let mut names = Collection::home(type_name).map_or(type_name, |home| &home.path).split("/*/");
+        let mut names = Collection::canonical_for(type_name).map_or(type_name, |home| &home.path).split("/*/");
         let mut calls = vec![Call::new(self, names.next().unwrap_or(type_name), Arc::default())?];
         for name in names.collect::<Vec<_>>() {
             for call in std::mem::take(&mut calls) {
@@ -151,17 +151,17 @@ impl Call {
     }
 
     /// For a rename that changes an id which is derived from the name. The client's id becomes an alias.
-    pub(crate) fn moved_to(&self, id: &str) {
-        self.identity.moved_to.get_or_init(|| id.to_owned());
+    pub(crate) fn record_new_id(&self, id: &str) {
+        self.identity.new_id.get_or_init(|| id.to_owned());
     }
 
     /// The `id` of a `POST`, if the handler has not read it.
     pub(crate) fn requested_alias(&self) -> Option<&str> {
-        self.identity.requested.as_deref().filter(|_| self.input.has("id"))
+        self.identity.requested_id.as_deref().filter(|_| self.input.has("id"))
     }
 
     /// The items of a top-level collection by id.
-    pub(crate) async fn all(&self, path: &str) -> Result<Arc<BTreeMap<String, Value>>> {
+    pub(crate) async fn items_by_id(&self, path: &str) -> Result<Arc<BTreeMap<String, Value>>> {
         let load = async {
             let items = Call::new(self, path, Arc::default())?.items().await?;
             Ok(items.into_iter().map(|item| (item.id().to_owned(), item)).collect())
@@ -169,8 +169,8 @@ impl Call {
         self.cached(&format!("all {path}"), load).await
     }
 
-    pub(crate) async fn all_where(&self, path: &str, predicate: impl Fn(&Value) -> bool) -> Result<Vec<Value>> {
-        Ok(self.all(path).await?.values().filter(|item| predicate(item)).cloned().collect())
+    pub(crate) async fn items_where(&self, path: &str, predicate: impl Fn(&Value) -> bool) -> Result<Vec<Value>> {
+        Ok(self.items_by_id(path).await?.values().filter(|item| predicate(item)).cloned().collect())
     }
 
     /// An item of a top-level collection.
@@ -179,7 +179,7 @@ impl Call {
     }
 
     /// Consumes the element `path`, which refers to an item of `collection` by id or name.
-    pub(crate) async fn referenced(&self, path: &str, collection: &str) -> Result<Option<Value>> {
+    pub(crate) async fn optional_reference(&self, path: &str, collection: &str) -> Result<Option<Value>> {
         let reference = self.input.take(path);
         if reference.is_null() || reference == "" || reference == json!({}) {
             return Ok(None);
@@ -192,12 +192,12 @@ impl Call {
     }
 
     pub(crate) async fn required_reference(&self, path: &str, collection: &str) -> Result<Value> {
-        self.referenced(path, collection).await?.ok_or_else(|| self.input.missing(path))
+        self.optional_reference(path, collection).await?.ok_or_else(|| self.input.missing(path))
     }
 
     /// Consumes a reference that an update cannot change.
     pub(crate) async fn require_unchanged(&self, path: &str, collection: &str) -> Result {
-        match self.referenced(path, collection).await?.is_none_or(|it| it.id() == self.item[path].id()) {
+        match self.optional_reference(path, collection).await?.is_none_or(|it| it.id() == self.item[path].id()) {
             true => Ok(()),
             false => Err(self.input.invalid(path, "cannot be changed")),
         }
@@ -205,7 +205,7 @@ impl Call {
 
     /// For a body that is itself a reference, as when a tag is assigned.
     pub(crate) async fn body_as_reference(&self, collection: &str) -> Result<Value> {
-        let reference = json!({"id": self.input.word("id")?, "name": self.input.word("name")?});
+        let reference = json!({"id": self.input.trimmed_text("id")?, "name": self.input.trimmed_text("name")?});
         let item = self.resolve(&reference, collection).await?;
         self.input.drop_unchanged(&item);
         Ok(item)
@@ -220,14 +220,14 @@ impl Call {
             return Err(Fault::bad_request("a reference needs one id or name"));
         }
         if collection == "vms" {
-            let vm: Value = self.read_item(&format!("vms/{}", crate::site::encoded(name))).await?;
+            let vm: Value = self.read_item(&format!("vms/{}", crate::site::percent_encoded(name))).await?;
             return self.lookup(collection, vm.id()).await;
         }
-        let mut candidates = self.all_where(collection, |it| it["name"] == name || it.key() == name).await?;
+        let mut candidates = self.items_where(collection, |it| it["name"] == name || it.key() == name).await?;
         // Further elements narrow the choice. Without them, the name of a template means its first version.
         let other_fields = Input::new(reference.clone().merged(json!({"name": null})));
         candidates.retain(|it| {
-            other_fields.finish(it).is_ok() && (other_fields.has("version") || it["_is_later_version"] != true)
+            other_fields.reject_unread(it).is_ok() && (other_fields.has("version") || it["_is_later_version"] != true)
         });
         match candidates.pop() {
             Some(item) if candidates.is_empty() => Ok(item),
@@ -238,24 +238,24 @@ impl Call {
         }
     }
 
-    pub(crate) fn finish_input(&self) -> Result {
-        self.input.finish(&self.expected)
+    pub(crate) fn reject_unread_input(&self) -> Result {
+        self.input.reject_unread(&self.expected)
     }
 
-    /// Before a [`Call::part`] writes, which checks only its own element.
-    pub(crate) fn finish_input_except(&self, name: &str) -> Result {
+    /// Before a [`Call::for_element`] writes, which checks only its own element.
+    pub(crate) fn reject_unread_input_except(&self, name: &str) -> Result {
         let mut expected = Value::clone(&self.expected);
         expected[name] = self.input.peek(name);
-        self.input.finish(&expected)
+        self.input.reject_unread(&expected)
     }
 
     /// Every write goes through here, so a request with an unsupported element changes nothing.
     pub(crate) async fn write_raw(&self, method: &str, path: &str, body: Value) -> Result<Vec<u8>> {
-        self.finish_input()?;
+        self.reject_unread_input()?;
         if let Some(alias) = self.requested_alias().filter(|_| self.identity.is_checked.set(()).is_ok()) {
             aliases::record(self, self.collection.singular, ZERO_ID, alias, true).await?;
         }
-        let (body, mut remaining_wait) = (without_nulls(body), MERGE_WAIT);
+        let (body, mut remaining_wait) = (without_nulls(body), MERGE_TIMEOUT);
         // These bodies can hold a list that was read before the wait, and would undo another client's change.
         let may_retry = !matches!(method, "PATCH" | "PUT");
         loop {
@@ -272,7 +272,7 @@ impl Call {
         let Some(id) = fault.blocking_job() else { return false };
         while let Ok(job) = self.read_item::<JobView>(&format!("jobs/{id}?min_seq={id}")).await
             && matches!(job.kind, JobKind::Merge | JobKind::CheckpointMerge)
-            && self.wait(remaining_wait).await
+            && self.sleep_if_time_remains(remaining_wait).await
         {
             if !matches!(job.status, JobStatus::Waiting | JobStatus::Running) {
                 return true;
@@ -296,7 +296,7 @@ impl Call {
     /// Sends nothing for an empty change, which could need a higher role than the rest of the request.
     pub(crate) async fn patch(&self, path: &str, body: Value) -> Result {
         match is_blank(&body) {
-            true => self.finish_input(),
+            true => self.reject_unread_input(),
             false => self.write_raw("PATCH", path, body).await.map(drop),
         }
     }
@@ -304,11 +304,11 @@ impl Call {
     /// Writes, and waits for the end of the resulting job.
     pub(crate) async fn run_job(&self, method: &str, path: &str, body: Value) -> Result<WriteResponse> {
         let response = self.write(method, path, body).await?;
-        self.finish_job(response.seq).await.map(|()| response)
+        self.await_job_completion(response.seq).await.map(|()| response)
     }
 
-    pub(crate) async fn finish_job(&self, job: Seq) -> Result {
-        match self.wait_for_job(job, LONG_WAIT).await? {
+    pub(crate) async fn await_job_completion(&self, job: Seq) -> Result {
+        match self.wait_for_job(job, JOB_FINISH_TIMEOUT).await? {
             true => Ok(()),
             false => Err(Fault::new(504, format!("job {job} is still running; run `quorate job wait {job}`"))),
         }
@@ -325,7 +325,7 @@ impl Call {
     /// Writes, and waits for the resulting job if that is short. Returns the id of what was created.
     pub(crate) async fn start_job(&self, path: &str, body: Value) -> Result<String> {
         let response = self.write("POST", path, body).await?;
-        self.wait_for_job(response.seq, SHORT_WAIT).await?;
+        self.wait_for_job(response.seq, JOB_START_TIMEOUT).await?;
         Ok(response.id.unwrap_or_default())
     }
 

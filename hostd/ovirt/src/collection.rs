@@ -42,7 +42,7 @@ pub(crate) struct Collection {
     pub(crate) remove: Option<Handler<()>>,
     /// Each returns further elements of its response.
     pub(crate) actions: Vec<(&'static str, Handler<Value>)>,
-    pub(crate) fields: Fields,
+    pub(crate) search_fields: Fields,
     /// Elements with the same value in every item. A request may repeat them.
     pub(crate) constants: Value,
     /// Elements that `update` gets even if they have their current value.
@@ -72,7 +72,7 @@ impl Collection {
     }
 
     /// The collection of a type that is nearest to the root. Others select or assign its items.
-    pub(crate) fn home(singular: &str) -> Option<&'static Collection> {
+    pub(crate) fn canonical_for(singular: &str) -> Option<&'static Collection> {
         COLLECTIONS.iter().filter(|it| it.singular == singular).min_by_key(|it| it.path.matches('/').count())
     }
 
@@ -86,7 +86,7 @@ impl Collection {
             update: None,
             remove: None,
             actions: Vec::new(),
-            fields: &[],
+            search_fields: &[],
             constants: json!({}),
             always_read: &[],
             children: Vec::new(),
@@ -119,8 +119,8 @@ impl Collection {
         self
     }
 
-    pub(crate) fn searched_by(self, fields: Fields) -> Collection {
-        Collection { fields, ..self }
+    pub(crate) fn with_search_fields(self, search_fields: Fields) -> Collection {
+        Collection { search_fields, ..self }
     }
 
     pub(crate) fn constants(self, constants: Value) -> Collection {
@@ -140,7 +140,7 @@ impl Collection {
     }
 
     /// Adds what all items have. `base` is the `href` of the collection.
-    pub(crate) fn complete(&self, base: &str, item: Value) -> Value {
+    pub(crate) fn complete_item(&self, base: &str, item: Value) -> Value {
         let mut item = self.constants.clone().merged(item);
         let href = format!("{base}/{}", item.id());
         let link = |name: &str| json!({"href": format!("{href}/{name}"), "rel": name});

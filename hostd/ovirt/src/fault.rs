@@ -37,7 +37,7 @@ impl Fault {
     }
 
     /// Whether the caller cannot see the object, whatever the reason.
-    pub(crate) fn is_hidden(&self) -> bool {
+    pub(crate) fn is_forbidden_or_missing(&self) -> bool {
         matches!(self.status, 403 | 404)
     }
 
@@ -53,7 +53,7 @@ impl Fault {
 impl From<Problem> for Fault {
     fn from(problem: Problem) -> Fault {
         // oVirt's clients do not know 422.
-        Fault::new(if problem.status == 422 { 400 } else { problem.status }, problem.sentence())
+        Fault::new(if problem.status == 422 { 400 } else { problem.status }, problem.detail_with_action())
     }
 }
 

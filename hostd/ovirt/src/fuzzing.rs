@@ -23,12 +23,12 @@ pub fn write_vm(tree: &Value, format: Format) -> String {
 pub fn check_unchanged(requested: Value, current: &Value) -> Result {
     let input = Input::new(requested);
     input.drop_unchanged(current);
-    input.finish(current)
+    input.reject_unread(current)
 }
 
 /// Returns whether the search finds each VM.
 pub fn search_vms(text: &str, vms: &[Value]) -> Result<Vec<bool>> {
-    let search = Search::parse(text, Collection::find("vms").expect("the API has VMs").fields)?;
+    let search = Search::parse(text, Collection::find("vms").expect("the API has VMs").search_fields)?;
     Ok(vms.iter().map(|vm| search.matches(vm, false)).collect())
 }
 

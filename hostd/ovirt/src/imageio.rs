@@ -10,8 +10,10 @@ use statemachine::State;
 use statemachine::state::AnnotatedObject;
 
 use crate::resources::transfers::{Direction, Source, Transfer};
-use crate::site::encoded;
+use crate::site::percent_encoded;
 use crate::{Fault, Result, Site, parse_form};
+
+const MAX_DOWNLOAD_READERS: u32 = 8;
 
 pub struct Request {
     pub transfer: String,
@@ -72,7 +74,9 @@ async fn translate_request(site: &Site, transfer: &Transfer, request: &Request) 
         )),
         ("OPTIONS", "", _) => {
             let features = if has_checksum(transfer) { &["checksum", "extents"][..] } else { &["extents"] };
-            Ok(TransferAction::Respond(json!({"features": features, "max_readers": 8, "max_writers": 1})))
+            Ok(TransferAction::Respond(
+                json!({"features": features, "max_readers": MAX_DOWNLOAD_READERS, "max_writers": 1}),
+            ))
         }
         ("GET", "extents", _) => extents(site, transfer, &request.query).await.map(TransferAction::Respond),
         ("GET", "checksum/algorithms", _) => {
@@ -81,7 +85,7 @@ async fn translate_request(site: &Site, transfer: &Transfer, request: &Request) 
         ("GET", "checksum", Direction::Download { source, etag }) if has_checksum(transfer) => {
             let parameters =
                 parse_form(&request.query).filter(|(name, _)| ["algorithm", "block_size"].contains(&&**name));
-            let parameters = parameters.map(|(name, value)| format!("{name}={}", encoded(&value)));
+            let parameters = parameters.map(|(name, value)| format!("{name}={}", percent_encoded(&value)));
             let query: Vec<_> = parameters.chain(source.snapshot.map(|id| format!("snapshot={id}"))).collect();
             let checksum = site.read(&format!("{disk}/checksum?{}", query.join("&"))).await?;
             read_extents(site, transfer, Source { since: None, ..*source }, etag).await?;
@@ -90,7 +94,10 @@ async fn translate_request(site: &Site, transfer: &Transfer, request: &Request) 
         ("GET", "checksum", _) => Err(Fault::new(404, "only a raw download that is not shallow has a checksum")),
         ("GET" | "HEAD", "", Direction::Download { source, etag }) => {
             let resource = if transfer.options.is_cow { "qcow2" } else { "content" };
-            Ok(TransferAction::Read { path: format!("{disk}/{resource}?{}", source.query(false)), etag: etag.clone() })
+            Ok(TransferAction::Read {
+                path: format!("{disk}/{resource}?{}", source.query_string(false)),
+                etag: etag.clone(),
+            })
         }
         ("PUT", "", Direction::Upload { job }) => {
             let length = request.content_length.ok_or_else(|| Fault::bad_request("Content-Length is required"))?;
@@ -156,7 +163,7 @@ async fn extents(site: &Site, transfer: &Transfer, query: &str) -> Result<Value>
 
 async fn read_extents(site: &Site, transfer: &Transfer, source: Source, etag: &str) -> Result<DiskExtents> {
     let disk_extents: DiskExtents =
-        site.read(&format!("disks/{}/extents?{}", transfer.disk, source.query(true))).await?;
+        site.read(&format!("disks/{}/extents?{}", transfer.disk, source.query_string(true))).await?;
     match disk_extents.etag == etag {
         true => Ok(disk_extents),
         false => Err(Fault::conflict("the disk has changed since the transfer began; start a new transfer")),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::Value;
 
 use crate::fault::shortened;
-use crate::model::{self, ObjectType, Treatment};
+use crate::model::{self, ElementHandling, ObjectType};
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
@@ -28,7 +28,7 @@ impl Input {
         Input { tree: Arc::new(Mutex::new(tree)), prefix: String::new(), object_type: None }
     }
 
-    pub(crate) fn of_type(type_name: &str, tree: Value) -> Input {
+    pub(crate) fn for_type(type_name: &str, tree: Value) -> Input {
         Input { object_type: ObjectType::find(type_name), ..Input::new(tree) }
     }
 
@@ -43,38 +43,38 @@ impl Input {
                 _ => {}
             }
         }
-        self.with(|tree| fill(tree, defaults));
+        self.with_tree(|tree| fill(tree, defaults));
     }
 
     pub(crate) fn part(&self, path: &str) -> Input {
         Input { prefix: format!("{}/{path}", self.prefix), ..self.clone() }
     }
 
-    fn with<T>(&self, read: impl FnOnce(&mut Value) -> T) -> T {
+    fn with_tree<T>(&self, read: impl FnOnce(&mut Value) -> T) -> T {
         let mut tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         read(tree.pointer_mut(&self.prefix).unwrap_or(&mut Value::Null))
     }
 
     pub(crate) fn peek(&self, path: &str) -> Value {
-        self.part(path).with(|node| node.clone())
+        self.part(path).with_tree(|node| node.clone())
     }
 
     pub(crate) fn has(&self, path: &str) -> bool {
-        self.part(path).with(|node| !node.is_null())
+        self.part(path).with_tree(|node| !node.is_null())
     }
 
     /// Consumes an element with all that it contains.
     pub(crate) fn take(&self, path: &str) -> Value {
-        self.part(path).with(Value::take)
+        self.part(path).with_tree(Value::take)
     }
 
     /// Consumes all that is left, for a handler that passes it on in another request.
     pub(crate) fn take_all(&self) -> Value {
-        self.with(Value::take)
+        self.with_tree(Value::take)
     }
 
     /// Consumes elements that cannot change the result. docs/reference/ovirt-api.md lists them.
-    pub(crate) fn accept_hints(&self, paths: &[&str]) {
+    pub(crate) fn ignore_elements(&self, paths: &[&str]) {
         paths.iter().for_each(|path| drop(self.take(path)));
     }
 
@@ -94,17 +94,17 @@ impl Input {
     }
 
     /// Text without surrounding white space. An empty element counts as absent.
-    pub(crate) fn word(&self, path: &str) -> Result<Option<String>> {
+    pub(crate) fn trimmed_text(&self, path: &str) -> Result<Option<String>> {
         Ok(self.text(path)?.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()))
     }
 
     pub(crate) fn required(&self, path: &str) -> Result<String> {
-        self.word(path)?.ok_or_else(|| self.missing(path))
+        self.trimmed_text(path)?.ok_or_else(|| self.missing(path))
     }
 
     /// `what` completes "must be".
-    pub(crate) fn parsed<T: FromStr>(&self, path: &str, what: &str) -> Result<Option<T>> {
-        let parse = |text: String| text.trim().parse().map_err(|_| self.invalid(path, &format!("must be {what}")));
+    pub(crate) fn parsed<T: FromStr>(&self, path: &str, expected: &str) -> Result<Option<T>> {
+        let parse = |text: String| text.trim().parse().map_err(|_| self.invalid(path, &format!("must be {expected}")));
         self.text(path)?.map(parse).transpose()
     }
 
@@ -134,8 +134,8 @@ impl Input {
     }
 
     /// The path of each occurrence of an element.
-    pub(crate) fn each(&self, path: &str) -> Vec<String> {
-        self.part(path).with(|node| match node {
+    pub(crate) fn element_paths(&self, path: &str) -> Vec<String> {
+        self.part(path).with_tree(|node| match node {
             Value::Array(items) => (0..items.len()).map(|index| format!("{path}/{index}")).collect(),
             Value::Null => Vec::new(),
             _ => vec![path.to_owned()],
@@ -144,7 +144,7 @@ impl Input {
 
     /// Consumes the elements that `current` already has, so that an object can be read, edited and sent back.
     pub(crate) fn drop_unchanged(&self, current: &Value) {
-        self.with(|tree| {
+        self.with_tree(|tree| {
             for (name, value) in tree.as_object_mut().into_iter().flatten() {
                 if current
                     .get(name)
@@ -157,8 +157,8 @@ impl Input {
     }
 
     /// The unread elements of this part that the handler had to read, and the paths of the unknown ones.
-    fn unread(&self, current: &Value) -> Result<(Value, Vec<String>)> {
-        let Some(object_type) = self.object_type else { return Ok((self.with(|tree| tree.clone()), Vec::new())) };
+    fn unread_elements(&self, current: &Value) -> Result<(Value, Vec<String>)> {
+        let Some(object_type) = self.object_type else { return Ok((self.with_tree(|tree| tree.clone()), Vec::new())) };
         let tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut fault, mut unknown_paths) = (None, Vec::new());
         let unread_tree = object_type.filter(&tree, &mut |element| {
@@ -176,27 +176,27 @@ impl Input {
             };
             let (name, differs) =
                 (describe_pointer(&pointer), first_differing_path(value, current_value, true).is_some());
-            let why = match row.treatment {
-                Treatment::Rejected(reason) if differs && !row.is_neutral(value) => {
+            let why = match row.handling {
+                ElementHandling::Rejected(reason) if differs && !row.is_empty_or_default(value) => {
                     Some(format!("Quorate does not support {name}: {reason}"))
                 }
-                Treatment::Link if differs && !model::is_empty(value) && !has_only_linked_items(value) => {
+                ElementHandling::Link if differs && !model::is_empty(value) && !has_only_linked_items(value) => {
                     Some(format!("{name} is a collection; omit it, and send each item to its own route"))
                 }
-                Treatment::Applied(_) => emptied_list_path(value, current_value)
+                ElementHandling::Applied(_) => emptied_list_path(value, current_value)
                     .map(|it| format!("{} cannot be emptied; omit it", describe_pointer(&format!("{pointer}{it}")))),
                 _ => None,
             };
             fault = fault.take().or(why);
-            matches!(row.treatment, Treatment::Applied(_) | Treatment::Part(_))
+            matches!(row.handling, ElementHandling::Applied(_) | ElementHandling::Nested(_))
         });
         let unread_tree = unread_tree.pointer(&self.prefix).cloned().unwrap_or_default();
         fault.map_or(Ok((unread_tree, unknown_paths)), |why| Err(Fault::bad_request(why)))
     }
 
     /// Fails for an unread element, unless it requests what `current` has anyway.
-    pub(crate) fn finish(&self, current: &Value) -> Result {
-        let (unread, unknown_paths) = self.unread(current)?;
+    pub(crate) fn reject_unread(&self, current: &Value) -> Result {
+        let (unread, unknown_paths) = self.unread_elements(current)?;
         let Some(path) = first_differing_path(&unread, current, false) else { return Ok(()) };
         if let Some(path) = unknown_paths.iter().find(|it| format!("{path}/").starts_with(&format!("{it}/"))) {
             return Err(self.invalid(&path[1..], "is unknown; correct its name, or omit it"));

@@ -37,7 +37,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use aliases::alias;
+pub use aliases::set_alias;
 pub use dispatch::{Reply, handle};
 pub use fault::Fault;
 pub use request::{Request, parse_form};

@@ -39,7 +39,7 @@ impl Request {
     }
 
     pub(crate) fn format(&self) -> Format {
-        Format::accepted(&self.accept)
+        Format::from_accept_header(&self.accept)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::fault::shortened;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
-const BYTES_MAX: usize = 2048;
+const QUERY_BYTES_MAX: usize = 2048;
 const OPERATORS: [(&str, &[Ordering]); 6] = [
     ("!=", &[Less, Greater]),
     ("<=", &[Less, Equal]),
@@ -37,7 +37,7 @@ pub(crate) enum Field {
     /// With the values, separated by spaces. Case and underscores do not matter.
     Choice(&'static str, &'static str),
     /// A choice whose values are in ascending order.
-    Level(&'static str, &'static str),
+    OrderedChoice(&'static str, &'static str),
     Time(&'static str),
 }
 
@@ -54,7 +54,7 @@ const COMMON_FIELDS: Fields = &[
 pub(crate) struct Search {
     condition: Group,
     /// With whether the order is descending.
-    pub(crate) order: Option<(Field, bool)>,
+    pub(crate) sort_by: Option<(Field, bool)>,
     pub(crate) page: Option<usize>,
 }
 
@@ -64,17 +64,17 @@ struct Group {
     /// In parentheses.
     groups: Vec<Group>,
     /// The parts are joined by `or`.
-    is_any: bool,
+    is_disjunction: bool,
 }
 
 #[derive(Debug)]
 struct Term {
     /// `None` for free text.
     field: Option<(&'static str, Field)>,
-    accepted: &'static [Ordering],
+    accepted_orderings: &'static [Ordering],
     value: String,
     /// What `=` matches in a field that has an order.
-    range: Range<i64>,
+    equal_range: Range<i64>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -86,11 +86,11 @@ enum Token<'a> {
     Close,
 }
 
-fn invalid(why: impl AsRef<str>) -> Fault {
-    Fault::bad_request(format!("the search is invalid: {}", why.as_ref()))
+fn invalid(reason: impl AsRef<str>) -> Fault {
+    Fault::bad_request(format!("the search is invalid: {}", reason.as_ref()))
 }
 
-fn tokens(mut text: &str) -> Result<Vec<Token<'_>>> {
+fn tokenize(mut text: &str) -> Result<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     while let Some(first) = text.trim_start().chars().next() {
         text = text.trim_start();
@@ -124,12 +124,12 @@ fn tokens(mut text: &str) -> Result<Vec<Token<'_>>> {
 
 /// What the words of a search mean.
 #[derive(Clone, Copy)]
-struct Vocabulary {
+struct ParseContext {
     fields: [Fields; 2],
     now: Timestamp,
 }
 
-impl Vocabulary {
+impl ParseContext {
     /// `Clusters.name`, `cluster.name` and `cluster` are the same field.
     fn field(self, text: &str) -> Result<(&'static str, Field)> {
         let lower = text.to_lowercase().replace("s.", ".");
@@ -159,21 +159,21 @@ fn normalize_choice(choice: &str) -> String {
 
 impl Search {
     pub(crate) fn parse_for(text: &str, collection: &Collection, now: Timestamp) -> Result<Search> {
-        let fields = [collection.fields, related::fields(&collection.path)];
-        Search::parse_with(without_prefix(text, &collection.path), Vocabulary { fields, now })
+        let fields = [collection.search_fields, related::fields(&collection.path)];
+        Search::parse_with(without_prefix(text, &collection.path), ParseContext { fields, now })
     }
 
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn parse(text: &str, fields: Fields) -> Result<Search> {
-        Search::parse_with(text, Vocabulary { fields: [fields, &[]], now: Timestamp::UNIX_EPOCH })
+        Search::parse_with(text, ParseContext { fields: [fields, &[]], now: Timestamp::UNIX_EPOCH })
     }
 
-    fn parse_with(text: &str, vocabulary: Vocabulary) -> Result<Search> {
+    fn parse_with(text: &str, context: ParseContext) -> Result<Search> {
         use Token::Word;
-        if text.len() > BYTES_MAX {
-            return Err(invalid(reasons::search_too_long(&BYTES_MAX)));
+        if text.len() > QUERY_BYTES_MAX {
+            return Err(invalid(reasons::search_too_long(&QUERY_BYTES_MAX)));
         }
-        let (tokens, mut search) = (tokens(text)?, Search::default());
+        let (tokens, mut search) = (tokenize(text)?, Search::default());
         let mut rest = &tokens[..];
         if let [head @ .., Word(page), Word(number)] = rest
             && matches_keyword(page, "page")
@@ -186,22 +186,22 @@ impl Search {
                 if matches_keyword(keyword, "sortby")
                     && (matches_keyword(direction, "asc") || matches_keyword(direction, "desc")) =>
             {
-                (search.order, rest) = (Some((vocabulary.field(name)?.1, matches_keyword(direction, "desc"))), head);
+                (search.sort_by, rest) = (Some((context.field(name)?.1, matches_keyword(direction, "desc"))), head);
             }
             [head @ .., Word(keyword), Word(name)] if matches_keyword(keyword, "sortby") => {
-                (search.order, rest) = (Some((vocabulary.field(name)?.1, false)), head);
+                (search.sort_by, rest) = (Some((context.field(name)?.1, false)), head);
             }
             _ => {}
         }
-        Ok(Search { condition: Group::parse(rest, vocabulary)?, ..search })
+        Ok(Search { condition: Group::parse(rest, context)?, ..search })
     }
 
     pub(crate) fn needs_items(&self) -> bool {
-        self.condition.len() > 0 || self.order.is_some()
+        self.condition.len() > 0 || self.sort_by.is_some()
     }
 
     pub(crate) fn matches(&self, item: &Value, is_case_sensitive: bool) -> bool {
-        self.condition.holds(item, is_case_sensitive)
+        self.condition.matches(item, is_case_sensitive)
     }
 
     /// What the field is compared with, so that a list can compute an expensive field only where it matters.
@@ -214,12 +214,16 @@ impl Search {
     /// The paths in an item that the search reads.
     fn paths(&self) -> Vec<&'static str> {
         let fields = self.condition.all_terms().into_iter().filter_map(|term| Some(term.field?.1));
-        fields.chain(self.order.map(|(field, _)| field)).map(Field::path).collect()
+        fields.chain(self.sort_by.map(|(field, _)| field)).map(Field::path).collect()
     }
 
     /// The fields and patterns that every result matches.
-    pub(crate) fn required(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let equalities = self.condition.terms.iter().filter(|term| !self.condition.is_any && term.accepted == [Equal]);
+    pub(crate) fn required_equalities(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let equalities = self
+            .condition
+            .terms
+            .iter()
+            .filter(|term| !self.condition.is_disjunction && term.accepted_orderings == [Equal]);
         equalities.filter_map(|term| Some((term.field?.0, term.value.as_str())))
     }
 }
@@ -237,11 +241,11 @@ impl Group {
         self.terms.iter().chain(self.groups.iter().flat_map(Group::all_terms)).collect()
     }
 
-    /// Parts that are joined in the same way are merged, so that [`Search::required`] finds their terms.
-    fn of(parts: Vec<Group>, is_any: bool) -> Group {
-        let mut group = Group { is_any: is_any && parts.len() > 1, ..Group::default() };
+    /// Parts that are joined in the same way are merged, so that [`Search::required_equalities`] finds their terms.
+    fn from_parts(parts: Vec<Group>, is_any: bool) -> Group {
+        let mut group = Group { is_disjunction: is_any && parts.len() > 1, ..Group::default() };
         for part in parts {
-            if part.is_any == group.is_any || part.len() == 1 && part.groups.is_empty() {
+            if part.is_disjunction == group.is_disjunction || part.len() == 1 && part.groups.is_empty() {
                 group.terms.extend(part.terms);
                 group.groups.extend(part.groups);
             } else {
@@ -252,26 +256,26 @@ impl Group {
     }
 
     /// As in oVirt, `and` binds tightest, then `or`, and last the implicit `and` between adjacent conditions.
-    fn parse(mut rest: &[Token<'_>], vocabulary: Vocabulary) -> Result<Group> {
+    fn parse(mut rest: &[Token<'_>], context: ParseContext) -> Result<Group> {
         let (mut adjacent, mut alternatives, mut factors) = (Vec::new(), Vec::new(), Vec::new());
         let mut has_more = !rest.is_empty();
         while has_more {
-            let (factor, after) = Group::parse_factor(rest, vocabulary)?;
+            let (factor, after) = Group::parse_factor(rest, context)?;
             factors.push(factor);
             let follows = |keyword| matches!(after.first(), Some(Token::Word(word)) if matches_keyword(word, keyword));
             let (is_and, is_or) = (follows("and"), follows("or"));
             if !is_and {
-                alternatives.push(Group::of(std::mem::take(&mut factors), false));
+                alternatives.push(Group::from_parts(std::mem::take(&mut factors), false));
             }
             if !is_and && !is_or {
-                adjacent.push(Group::of(std::mem::take(&mut alternatives), true));
+                adjacent.push(Group::from_parts(std::mem::take(&mut alternatives), true));
             }
             (rest, has_more) = (&after[usize::from(is_and || is_or)..], !after.is_empty());
         }
-        Ok(Group::of(adjacent, false))
+        Ok(Group::from_parts(adjacent, false))
     }
 
-    fn parse_factor<'a, 'b>(tokens: &'a [Token<'b>], vocabulary: Vocabulary) -> Result<(Group, &'a [Token<'b>])> {
+    fn parse_factor<'a, 'b>(tokens: &'a [Token<'b>], context: ParseContext) -> Result<(Group, &'a [Token<'b>])> {
         use Token::{Close, Open, Operator, Quoted, Word};
         let is_keyword =
             |word| ["and", "or", "not", "sortby", "page"].iter().any(|keyword| matches_keyword(word, keyword));
@@ -282,27 +286,28 @@ impl Group {
             [Open, inner @ ..] => {
                 let end = inner.iter().position(|token| *token == Close).filter(|end| *end > 0);
                 let end = end.ok_or_else(|| invalid("parentheses are empty, nested or not closed"))?;
-                return Ok((Group::parse(&inner[..end], vocabulary)?, &inner[end + 1..]));
+                return Ok((Group::parse(&inner[..end], context)?, &inner[end + 1..]));
             }
             [Word(name), Operator(accepted), Word(value) | Quoted(value), rest @ ..] => {
-                (Term::new(vocabulary.field(name)?, accepted, value, vocabulary.now)?, rest)
+                (Term::new(context.field(name)?, accepted, value, context.now)?, rest)
             }
-            [Word(text) | Quoted(text), rest @ ..] if !text.is_empty() && !text.contains(':') => {
-                (Term { field: None, accepted: &[Equal], value: format!("*{text}*"), range: 0..0 }, rest)
-            }
+            [Word(text) | Quoted(text), rest @ ..] if !text.is_empty() && !text.contains(':') => (
+                Term { field: None, accepted_orderings: &[Equal], value: format!("*{text}*"), equal_range: 0..0 },
+                rest,
+            ),
             _ => return Err(invalid("expected FIELD=VALUE")),
         };
         Ok((Group { terms: vec![term], ..Group::default() }, rest))
     }
 
-    fn holds(&self, item: &Value, is_case_sensitive: bool) -> bool {
-        let terms = self.terms.iter().map(|term| term.holds(item, is_case_sensitive));
-        let mut parts = terms.chain(self.groups.iter().map(|group| group.holds(item, is_case_sensitive)));
-        if self.is_any { parts.any(|holds| holds) } else { parts.all(|holds| holds) }
+    fn matches(&self, item: &Value, is_case_sensitive: bool) -> bool {
+        let terms = self.terms.iter().map(|term| term.matches(item, is_case_sensitive));
+        let mut parts = terms.chain(self.groups.iter().map(|group| group.matches(item, is_case_sensitive)));
+        if self.is_disjunction { parts.any(|holds| holds) } else { parts.all(|holds| holds) }
     }
 }
 
-fn position(values: &str, value: &str) -> Option<i64> {
+fn choice_index(values: &str, value: &str) -> Option<i64> {
     values.split(' ').position(|choice| normalize_choice(choice) == normalize_choice(value)).map(|index| index as i64)
 }
 
@@ -312,7 +317,7 @@ impl Field {
         | Field::Number(path)
         | Field::Time(path)
         | Field::Choice(path, _)
-        | Field::Level(path, _)) = self;
+        | Field::OrderedChoice(path, _)) = self;
         path
     }
 
@@ -320,7 +325,7 @@ impl Field {
         let value = item.at(self.path());
         match self {
             Field::Time(_) => value.time_ms(),
-            Field::Level(_, values) => position(values, value.as_str()?),
+            Field::OrderedChoice(_, values) => choice_index(values, value.as_str()?),
             _ => value.as_i64(),
         }
     }
@@ -333,31 +338,38 @@ impl Field {
 impl Term {
     fn new(
         (name, field): (&'static str, Field),
-        accepted: &'static [Ordering],
+        accepted_orderings: &'static [Ordering],
         value: &str,
         now: Timestamp,
     ) -> Result<Term> {
         let single_value_range = |number: i64| number..number.saturating_add(1);
         let range = match field {
-            Field::Text(_) | Field::Choice(..) if accepted.contains(&Less) != accepted.contains(&Greater) => {
+            Field::Text(_) | Field::Choice(..)
+                if accepted_orderings.contains(&Less) != accepted_orderings.contains(&Greater) =>
+            {
                 Err(format!("`{name}` can only be compared with = and !="))
             }
             Field::Text(_) => Ok(0..0),
             Field::Number(_) => {
                 value.parse().map(single_value_range).map_err(|_| format!("`{name}` needs a whole number"))
             }
-            Field::Choice(_, values) | Field::Level(_, values) => position(values, value)
+            Field::Choice(_, values) | Field::OrderedChoice(_, values) => choice_index(values, value)
                 .map(single_value_range)
                 .ok_or_else(|| format!("`{name}` must be one of: {values}")),
             Field::Time(_) => dates::parse(value, now)
                 .ok_or_else(|| format!("`{name}` needs `today`, `yesterday`, a weekday, or a date such as 2026-12-31")),
         };
-        Ok(Term { field: Some((name, field)), accepted, value: value.to_owned(), range: range.map_err(invalid)? })
+        Ok(Term {
+            field: Some((name, field)),
+            accepted_orderings,
+            value: value.to_owned(),
+            equal_range: range.map_err(invalid)?,
+        })
     }
 
-    fn holds(&self, item: &Value, is_case_sensitive: bool) -> bool {
+    fn matches(&self, item: &Value, is_case_sensitive: bool) -> bool {
         let normalize = |text: &str| {
-            statemachine::names::normal(&if is_case_sensitive { text.to_owned() } else { text.to_lowercase() })
+            statemachine::names::to_nfc(&if is_case_sensitive { text.to_owned() } else { text.to_lowercase() })
         };
         let matches_at = |path| {
             let mut texts = item.at(path).elements().iter().filter_map(Value::as_str);
@@ -371,13 +383,15 @@ impl Term {
             }
             Some(ordered) => match ordered.number(item) {
                 None => return false,
-                Some(number) if self.accepted.contains(&Less) == self.accepted.contains(&Greater) => {
-                    self.range.contains(&number)
+                Some(number)
+                    if self.accepted_orderings.contains(&Less) == self.accepted_orderings.contains(&Greater) =>
+                {
+                    self.equal_range.contains(&number)
                 }
-                Some(number) => return self.accepted.contains(&number.cmp(&self.range.start)),
+                Some(number) => return self.accepted_orderings.contains(&number.cmp(&self.equal_range.start)),
             },
         };
-        is_equal == self.accepted.contains(&Equal)
+        is_equal == self.accepted_orderings.contains(&Equal)
     }
 }
 

@@ -57,9 +57,9 @@ pub struct Environment {
     pub host: HostId,
     pub now: jiff::Timestamp,
     /// Whether the leader has confirmed, after the request arrived, that this host's state is up to date.
-    pub is_current: bool,
+    pub is_state_current: bool,
     /// The host name and the port at which the client can use console tickets.
-    pub vnc: Option<(String, u16)>,
+    pub vnc_endpoint: Option<(String, u16)>,
 }
 
 pub struct Site {
@@ -70,14 +70,14 @@ pub struct Site {
 }
 
 /// A path segment or a query value.
-pub(crate) fn encoded(text: &str) -> String {
+pub(crate) fn percent_encoded(text: &str) -> String {
     const RESERVED: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// `None` if the object does not exist or the caller cannot see it.
 pub(crate) fn if_visible<T>(result: Result<T>) -> Result<Option<T>> {
-    result.map(Some).or_else(|fault| if fault.is_hidden() { Ok(None) } else { Err(fault) })
+    result.map(Some).or_else(|fault| if fault.is_forbidden_or_missing() { Ok(None) } else { Err(fault) })
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
@@ -85,8 +85,8 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 }
 
 /// The id of an object that has only a name. It equals the id in the data warehouse.
-pub(crate) fn id_of(name: impl AsRef<str>) -> String {
-    uuids::of_name(name.as_ref()).to_string()
+pub(crate) fn uuid_from_name(name: impl AsRef<str>) -> String {
+    uuids::from_name(name.as_ref()).to_string()
 }
 
 impl Site {
@@ -153,7 +153,7 @@ impl Site {
     }
 
     /// The site's annotations for any caller. Read only those of objects that the caller sees.
-    pub(crate) async fn object_annotations(&self) -> Result<Arc<Annotations>> {
+    pub(crate) async fn unfiltered_site_annotations(&self) -> Result<Arc<Annotations>> {
         let load = async {
             match self.backend.site_annotations() {
                 Some(annotations) => Ok(annotations),
@@ -164,11 +164,12 @@ impl Site {
     }
 
     pub(crate) async fn aliases(&self) -> Result<Arc<Aliases>> {
-        self.cached("aliases", async { Ok(Aliases::of(&*self.object_annotations().await?)) }).await
+        self.cached("aliases", async { Ok(Aliases::from_annotations(&*self.unfiltered_site_annotations().await?)) })
+            .await
     }
 
     /// Waits for one polling interval out of `remaining`. Returns false when none is left.
-    pub(crate) async fn wait(&self, remaining: &mut Duration) -> bool {
+    pub(crate) async fn sleep_if_time_remains(&self, remaining: &mut Duration) -> bool {
         let Some(rest) = remaining.checked_sub(POLL_INTERVAL) else { return false };
         *remaining = rest;
         self.backend.sleep(POLL_INTERVAL).await;
@@ -188,21 +189,21 @@ impl Site {
                         detail.unwrap_or_default()
                     )));
                 }
-                Some(_) if self.wait(&mut remaining_wait).await => {}
+                Some(_) if self.sleep_if_time_remains(&mut remaining_wait).await => {}
                 Some(_) => return Ok(false),
             }
         }
     }
 
     pub(crate) fn host_reference(&self, id: HostId) -> Value {
-        reference("hosts", uuids::of_seq(self.environment.site, SeqEntityKind::Host, id.0))
+        reference("hosts", uuids::from_seq(self.environment.site, SeqEntityKind::Host, id.0))
     }
 
     pub(crate) fn cluster_reference(&self, id: ClusterId) -> Value {
-        reference("clusters", uuids::of_seq(self.environment.site, SeqEntityKind::Cluster, id.0))
+        reference("clusters", uuids::from_seq(self.environment.site, SeqEntityKind::Cluster, id.0))
     }
 
     pub(crate) fn data_center_reference(&self, id: DataCenterId) -> Value {
-        reference("datacenters", uuids::of_seq(self.environment.site, SeqEntityKind::DataCenter, id.0))
+        reference("datacenters", uuids::from_seq(self.environment.site, SeqEntityKind::DataCenter, id.0))
     }
 }

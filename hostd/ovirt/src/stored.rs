@@ -9,42 +9,42 @@ use statemachine::state::Annotations;
 
 use crate::call::{Call, annotation_key, with_prefix};
 use crate::collection::Collection;
-use crate::model::{ObjectType, Treatment, ValueType};
+use crate::model::{ElementHandling, ObjectType, ValueType};
 use crate::resources::{ZERO_ID, check_annotation};
 use crate::site::if_visible;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// Of the keys in a VM or disk.
-pub(crate) const OWN_PREFIX: &str = "ovirt/";
+pub(crate) const ANNOTATION_PREFIX: &str = "ovirt/";
 /// A disk's comment is one of its settings. It is an annotation only if it was written below feature level 14.
 const DISK_COMMENT_KEY: &str = "ovirt/comment";
 /// Three quarters of what a VM or disk may have. It bounds a new one, for which no dry run is possible.
 const REQUEST_BYTES_MAX: usize = 12 << 10;
 const NOTE_ELEMENTS: [&str; 2] = ["description", "comment"];
 /// The keys of these types have only the id. Other types may share their id with one of these.
-const KEYED_BY_ID: &str =
+const TYPES_KEYED_BY_ID_ONLY: &str =
     "affinity_group cluster data_center host network permission quota storage_domain tag template vnic_profile";
 
 /// The start of the keys of an object that has its annotations in the site.
 pub(crate) fn site_prefix(type_name: &str, id: &str) -> String {
-    match KEYED_BY_ID.split(' ').any(|name| name == type_name) {
+    match TYPES_KEYED_BY_ID_ONLY.split(' ').any(|name| name == type_name) {
         true => annotation_key(id, ""),
         false => annotation_key(&format!("{id}.{type_name}"), ""),
     }
 }
 
 /// The key of another annotation of such an object, which is removed with its stored elements.
-pub(crate) fn own_key(type_name: &str, id: &str, name: &str) -> String {
+pub(crate) fn site_object_key(type_name: &str, id: &str, name: &str) -> String {
     site_prefix(type_name, id) + name
 }
 
 /// The id in a key that starts with a [`site_prefix`].
 pub(crate) fn id_in_key(key: &str) -> Option<&str> {
-    key.strip_prefix(OWN_PREFIX)?.split(['/', '.']).next()
+    key.strip_prefix(ANNOTATION_PREFIX)?.split(['/', '.']).next()
 }
 
-enum Holder {
+enum AnnotationOwner {
     Site,
     Vm(String),
     Disk(String),
@@ -52,54 +52,58 @@ enum Holder {
 
 /// Where the stored elements of an object are.
 struct Location {
-    holder: Holder,
+    owner: AnnotationOwner,
     prefix: String,
 }
 
 /// The collection and the id of the VM or template, if the call is for one of its devices or snapshots.
-fn owner(call: &Call) -> Option<(&str, &str)> {
+fn enclosing_object(call: &Call) -> Option<(&str, &str)> {
     let top_collection = ["vms", "templates"]
         .into_iter()
         .find(|top_collection| call.collection.path.starts_with(&format!("{top_collection}/")))?;
-    let home_collection = Collection::home(call.collection.singular)?;
+    let canonical_collection = Collection::canonical_for(call.collection.singular)?;
     let id = call.parent.text("href").strip_prefix(crate::ROOT)?.split('/').nth(2)?;
-    home_collection.path.contains('/').then_some((top_collection, id))
+    canonical_collection.path.contains('/').then_some((top_collection, id))
 }
 
 impl Location {
-    fn of(call: &Call, item: &Value) -> Location {
+    fn for_item(call: &Call, item: &Value) -> Location {
         let (name, id) = (call.collection.singular, item.id());
-        let (holder, prefix) = match (name, owner(call)) {
-            ("vm", _) => (Holder::Vm(id.to_owned()), OWN_PREFIX.to_owned()),
-            ("disk", _) if item["storage_type"] == "lun" => (Holder::Site, site_prefix(name, id)),
-            ("disk", _) => (Holder::Disk(id.to_owned()), OWN_PREFIX.to_owned()),
+        let (owner, prefix) = match (name, enclosing_object(call)) {
+            ("vm", _) => (AnnotationOwner::Vm(id.to_owned()), ANNOTATION_PREFIX.to_owned()),
+            ("disk", _) if item["storage_type"] == "lun" => (AnnotationOwner::Site, site_prefix(name, id)),
+            ("disk", _) => (AnnotationOwner::Disk(id.to_owned()), ANNOTATION_PREFIX.to_owned()),
             // The key of a device, unlike its id, is the same in a copy of the VM.
-            (_, Some(("vms", vm))) => (Holder::Vm(vm.to_owned()), format!("{OWN_PREFIX}{name}/{}/", item.key())),
-            (_, Some((_, template))) => (Holder::Site, annotation_key(template, &format!("{name}/{}/", item.key()))),
-            (_, None) => (Holder::Site, site_prefix(name, id)),
+            (_, Some(("vms", vm))) => {
+                (AnnotationOwner::Vm(vm.to_owned()), format!("{ANNOTATION_PREFIX}{name}/{}/", item.key()))
+            }
+            (_, Some((_, template))) => {
+                (AnnotationOwner::Site, annotation_key(template, &format!("{name}/{}/", item.key())))
+            }
+            (_, None) => (AnnotationOwner::Site, site_prefix(name, id)),
         };
-        Location { holder, prefix }
+        Location { owner, prefix }
     }
 
     fn route(&self) -> String {
-        match &self.holder {
-            Holder::Site => "annotations".to_owned(),
-            Holder::Vm(id) => format!("vms/{id}/annotations"),
-            Holder::Disk(id) => format!("disks/{id}/annotations"),
+        match &self.owner {
+            AnnotationOwner::Site => "annotations".to_owned(),
+            AnnotationOwner::Vm(id) => format!("vms/{id}/annotations"),
+            AnnotationOwner::Disk(id) => format!("disks/{id}/annotations"),
         }
     }
 
     async fn read(&self, call: &Call) -> Result<Arc<Annotations>> {
-        match &self.holder {
-            Holder::Site => call.object_annotations().await,
-            Holder::Vm(id) => call.annotations(&format!("vm/{id}")).await.map(Arc::new),
-            Holder::Disk(id) => call.annotations(&format!("disk/{id}")).await.map(Arc::new),
+        match &self.owner {
+            AnnotationOwner::Site => call.unfiltered_site_annotations().await,
+            AnnotationOwner::Vm(id) => call.annotations(&format!("vm/{id}")).await.map(Arc::new),
+            AnnotationOwner::Disk(id) => call.annotations(&format!("disk/{id}")).await.map(Arc::new),
         }
     }
 
     /// The caller has checked the input.
     async fn write(&self, call: &Call, mut values: Annotations, dry_run: bool) -> Result {
-        if let Holder::Disk(id) = &self.holder
+        if let AnnotationOwner::Disk(id) = &self.owner
             && let Some(comment) = values.get_mut(DISK_COMMENT_KEY)
         {
             let body = json!({"settings": {"comment": comment.as_str()}, "dry_run": dry_run});
@@ -121,7 +125,7 @@ impl Location {
 
 /// Sets the stored elements of `item` to what `annotation` returns for their paths.
 fn set_stored<'a>(object_type: &ObjectType, item: &mut Value, annotation: impl Fn(&str) -> Option<&'a str>) {
-    for (path, value_type) in object_type.stored() {
+    for (path, value_type) in object_type.stored_elements() {
         let Some(mut value) = annotation(path).and_then(|text| value_type.decode(text)) else { continue };
         add_hrefs(path.rsplit('/').next().unwrap_or(path), &mut value);
         item.set(path, value);
@@ -130,15 +134,16 @@ fn set_stored<'a>(object_type: &ObjectType, item: &mut Value, annotation: impl F
 
 /// Clients follow a reference by its `href`.
 fn add_hrefs(name: &str, value: &mut Value) {
-    match Collection::home(name).filter(|it| !it.path.contains('/') && !value.id().is_empty()) {
+    match Collection::canonical_for(name).filter(|it| !it.path.contains('/') && !value.id().is_empty()) {
         Some(collection) => *value = reference(&collection.path, value.id()),
         None => value.as_object_mut().into_iter().flatten().for_each(|(name, value)| add_hrefs(name, value)),
     }
 }
 
 /// The elements that requests have stored for an object in the site, without defaults.
-pub(crate) async fn explicit(call: &Call, type_name: &str, id: &str) -> Result<Value> {
-    let (annotations, prefix, mut tree) = (call.object_annotations().await?, site_prefix(type_name, id), json!({}));
+pub(crate) async fn explicit_elements(call: &Call, type_name: &str, id: &str) -> Result<Value> {
+    let (annotations, prefix, mut tree) =
+        (call.unfiltered_site_annotations().await?, site_prefix(type_name, id), json!({}));
     if let Some(object_type) = ObjectType::find(type_name) {
         set_stored(object_type, &mut tree, |path| annotations.get(&format!("{prefix}{path}")).map(String::as_str));
     }
@@ -146,42 +151,42 @@ pub(crate) async fn explicit(call: &Call, type_name: &str, id: &str) -> Result<V
 }
 
 /// Adds the stored elements and the defaults to the items of the call's collection.
-pub(crate) async fn show(call: &Call, items: &mut [Value]) -> Result {
+pub(crate) async fn add_stored_elements(call: &Call, items: &mut [Value]) -> Result {
     let Some(object_type) = ObjectType::find(call.collection.singular) else { return Ok(()) };
-    let (has_stored, is_list) = (object_type.stored().next().is_some(), items.len() > 1);
+    let (has_stored, is_list) = (object_type.stored_elements().next().is_some(), items.len() > 1);
     // An item that was taken from another collection has them already.
     for item in items.iter_mut().filter(|item| item["_stub"].is_null() && item["_has_stored"].is_null()) {
-        let location = Location::of(call, item);
+        let location = Location::for_item(call, item);
         let vm_annotations =
             if object_type.name == "vm" { &item["_annotations"] } else { &call.parent["_annotations"] };
-        let annotations = match &location.holder {
+        let annotations = match &location.owner {
             _ if !has_stored => Arc::default(),
             // A VM without them is only a reference.
-            Holder::Vm(_) if vm_annotations.is_object() || object_type.name == "vm" => {
+            AnnotationOwner::Vm(_) if vm_annotations.is_object() || object_type.name == "vm" => {
                 Arc::new(serde_json::from_value(vm_annotations.clone()).unwrap_or_default())
             }
-            Holder::Disk(id) if is_list || id.parse::<uuid::Uuid>().is_err() => {
+            AnnotationOwner::Disk(id) if is_list || id.parse::<uuid::Uuid>().is_err() => {
                 annotations_by_disk(call).await?.get(&format!("disk/{id}")).cloned().unwrap_or_default()
             }
             _ => location.read(call).await?,
         };
         let mut item_values: BTreeMap<_, _> = with_prefix(&annotations, &location.prefix).collect();
         // `/v1` shows the notes of the site's admins only to users with a role there.
-        if matches!(location.holder, Holder::Site)
+        if matches!(location.owner, AnnotationOwner::Site)
             && NOTE_ELEMENTS.iter().any(|path| item_values.contains_key(path))
             && if_visible(call.site_annotations().await)?.is_none_or(|visible| visible.is_empty())
         {
             item_values.retain(|path, _| !NOTE_ELEMENTS.contains(path));
         }
-        if matches!(location.holder, Holder::Disk(_)) && item["comment"].is_string() {
+        if matches!(location.owner, AnnotationOwner::Disk(_)) && item["comment"].is_string() {
             item_values.remove("comment");
         }
         set_stored(object_type, item, |path| item_values.get(path).copied());
         if object_type.name == "cluster" {
-            crate::resources::power_saving::show(item);
+            crate::resources::power_saving::add_policy_properties(item);
         }
         for (path, row) in &object_type.rows {
-            if let Some(default) = row.default().filter(|_| item.at(path).is_null()) {
+            if let Some(default) = row.default_value().filter(|_| item.at(path).is_null()) {
                 item.set(path, default);
             }
         }
@@ -199,36 +204,36 @@ async fn annotations_by_disk(call: &Call) -> Result<Arc<BTreeMap<String, Arc<Ann
 }
 
 /// The stored elements of a request.
-pub(crate) struct Requested {
+pub(crate) struct RequestedElements {
     object_type: &'static ObjectType,
     values: Vec<(&'static str, &'static ValueType, String)>,
     /// With the name of their element.
-    parts: Vec<(&'static str, Requested)>,
+    nested_objects: Vec<(&'static str, RequestedElements)>,
 }
 
-impl Requested {
+impl RequestedElements {
     /// Validates them, and leaves them in the input, because a handler may need one too.
-    pub(crate) fn read(input: &crate::input::Input, type_name: &str) -> Result<Requested> {
+    pub(crate) fn read(input: &crate::input::Input, type_name: &str) -> Result<RequestedElements> {
         let unknown = || Fault::new(500, format!("the table of oVirt's model lacks the type {type_name}"));
         let object_type = ObjectType::find(type_name).ok_or_else(unknown)?;
-        let (mut values, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (path, value_type) in object_type.stored().filter(|(path, _)| input.has(path)) {
+        let (mut values, mut nested_objects, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (path, value_type) in object_type.stored_elements().filter(|(path, _)| input.has(path)) {
             let text = value_type.encode(&input.peek(path));
             let text = text.map_err(|expected_type| input.invalid(path, &format!("must be {expected_type}")))?;
             check_annotation(input, path, &text)?;
             bytes += path.len() + text.len();
             if bytes > REQUEST_BYTES_MAX {
-                let why = format!("brings the stored elements to more than {REQUEST_BYTES_MAX} bytes; shorten them");
-                return Err(input.invalid(path, &why));
+                let reason = format!("brings the stored elements to more than {REQUEST_BYTES_MAX} bytes; shorten them");
+                return Err(input.invalid(path, &reason));
             }
             values.push((path, value_type, text));
         }
         for (path, row) in object_type.rows.iter().filter(|(path, _)| input.has(path)) {
-            if let Treatment::Part(part) = row.treatment {
-                parts.push((*path, Requested::read(&input.part(path), part)?));
+            if let ElementHandling::Nested(part) = row.handling {
+                nested_objects.push((*path, RequestedElements::read(&input.part(path), part)?));
             }
         }
-        Ok(Requested { object_type, values, parts })
+        Ok(RequestedElements { object_type, values, nested_objects })
     }
 
     /// The annotations that make the object, which shows `item` and has `known`, show the requested values.
@@ -246,15 +251,15 @@ impl Requested {
         changes.collect()
     }
 
-    /// Fails if [`Requested::write`] would fail after the creation of an item of the call's collection.
+    /// Fails if [`RequestedElements::write`] would fail after the creation of an item of the call's collection.
     pub(crate) async fn check_creation(&self, call: &Call) -> Result {
         let mut item = json!({"id": ZERO_ID, "name": call.input.peek("name")});
         self.object_type
             .rows
             .iter()
-            .filter_map(|(path, row)| Some((path, row.default()?)))
+            .filter_map(|(path, row)| Some((path, row.default_value()?)))
             .for_each(|(path, it)| item.set(path, it));
-        let location = Location::of(call, &item);
+        let location = Location::for_item(call, &item);
         // A VM's creator has a role only on the new VM. A body with an id may refer to an object that has the values.
         if self.object_type.name == "vm" || call.input.has("id") && self.object_type.name != "disk" {
             return Ok(());
@@ -267,22 +272,22 @@ impl Requested {
     }
 
     /// Stores the elements of `call.item` and of its parts. Returns whether any has changed.
-    pub(crate) async fn write(&self, call: &Call, dry_run: bool) -> Result<bool> {
-        let mut has_changed = self.write_own(call, dry_run).await?;
-        for (name, part) in self.parts.iter().filter(|(_, part)| !part.values.is_empty()) {
-            let Some(home_collection) = Collection::home(part.object_type.name) else { continue };
-            let part_call = Call::new(call, &home_collection.path, Arc::default())?;
+    pub(crate) async fn write_if_changed(&self, call: &Call, dry_run: bool) -> Result<bool> {
+        let mut has_changed = self.write_own_if_changed(call, dry_run).await?;
+        for (name, part) in self.nested_objects.iter().filter(|(_, part)| !part.values.is_empty()) {
+            let Some(canonical_collection) = Collection::canonical_for(part.object_type.name) else { continue };
+            let part_call = Call::new(call, &canonical_collection.path, Arc::default())?;
             let item = part_call.find_item(call.item[name].id()).await?;
-            has_changed |= part.write_own(&part_call.with_item(item), dry_run).await?;
+            has_changed |= part.write_own_if_changed(&part_call.with_item(item), dry_run).await?;
         }
         Ok(has_changed)
     }
 
-    async fn write_own(&self, call: &Call, dry_run: bool) -> Result<bool> {
+    async fn write_own_if_changed(&self, call: &Call, dry_run: bool) -> Result<bool> {
         if self.values.is_empty() {
             return Ok(false);
         }
-        let location = Location::of(call, &call.item);
+        let location = Location::for_item(call, &call.item);
         let changes = self.changes(&call.item, &*location.read(call).await?, &location.prefix);
         let has_changed = !changes.is_empty();
         location.write(call, changes, dry_run).await.map(|()| has_changed)
@@ -290,17 +295,17 @@ impl Requested {
 }
 
 /// Removes the annotations of `call.item` after a `DELETE`, unless that has only ended an assignment.
-pub(crate) async fn forget(call: &Call) -> Result {
-    let (name, location) = (call.collection.singular, Location::of(call, &call.item));
+pub(crate) async fn delete_stored_elements(call: &Call) -> Result {
+    let (name, location) = (call.collection.singular, Location::for_item(call, &call.item));
     // Quorate removes those of a VM or disk.
-    if location.prefix == OWN_PREFIX {
+    if location.prefix == ANNOTATION_PREFIX {
         return Ok(());
     }
     let annotations = location.read(call).await?;
     let keys = with_prefix(&annotations, &location.prefix).map(|(path, _)| format!("{}{path}", location.prefix));
     let removed: Annotations = keys.map(|key| (key, String::new())).collect();
     if removed.is_empty()
-        || owner(call).is_none() && if_visible(call.exists(name, call.item.id()).await)? != Some(false)
+        || enclosing_object(call).is_none() && if_visible(call.exists(name, call.item.id()).await)? != Some(false)
     {
         return Ok(());
     }
@@ -309,9 +314,9 @@ pub(crate) async fn forget(call: &Call) -> Result {
 }
 
 /// The changes to the site's annotations that move those of an object to its new id.
-pub(crate) async fn moved(call: &Call, type_name: &str, from: &str, to: &str) -> Result<Annotations> {
+pub(crate) async fn rekey_patch(call: &Call, type_name: &str, from: &str, to: &str) -> Result<Annotations> {
     let (annotations, from, to) =
-        (call.object_annotations().await?, site_prefix(type_name, from), site_prefix(type_name, to));
+        (call.unfiltered_site_annotations().await?, site_prefix(type_name, from), site_prefix(type_name, to));
     let cleared = [&from, &to]
         .into_iter()
         .flat_map(|it| with_prefix(&annotations, it).map(move |(path, _)| format!("{it}{path}")));
@@ -321,8 +326,8 @@ pub(crate) async fn moved(call: &Call, type_name: &str, from: &str, to: &str) ->
 
 /// Whether `key` of a VM or disk holds one of its own stored elements.
 pub(crate) fn is_stored_key(type_name: &str, key: &str) -> bool {
-    let row = key.strip_prefix(OWN_PREFIX).and_then(|path| ObjectType::find(type_name)?.rows.get(path));
-    row.is_some_and(|row| matches!(row.treatment, Treatment::Stored(_)))
+    let row = key.strip_prefix(ANNOTATION_PREFIX).and_then(|path| ObjectType::find(type_name)?.rows.get(path));
+    row.is_some_and(|row| matches!(row.handling, ElementHandling::Stored(_)))
 }
 
 /// Copies the stored elements of a `vm` or `disk` to another.

@@ -39,7 +39,7 @@ fn the_manual_lists_exactly_the_supported_routes() {
 
 #[test]
 fn a_search_that_is_not_understood_is_rejected() {
-    let fields = Collection::find("vms").unwrap().fields;
+    let fields = Collection::find("vms").unwrap().search_fields;
     let long = "name=a ".repeat(400);
     let searches = "name=|name= and status=up|=web|name==web|name=a and|or name=a|name=a or|nmae!=web|status!=upp|name>a|\
                     memory=much|name=\"web|name='web'|name=a and or name=c|(name=a|()|((a))|not name=a|sortby|\
@@ -74,7 +74,7 @@ fn both_formats_follow_ovirts_rules() {
     let json = r#"{"comment":"","cpu":{"name":"a"},"id":"1","memory":"2","name":"<&\"","time":1795168800123}"#;
     assert_eq!(Format::Json.document("vm", &tree), json);
     for text in [xml, json] {
-        assert_eq!(Input::new(wire::parse(text.as_bytes(), "vm").unwrap()).finish(&tree), Ok(()));
+        assert_eq!(Input::new(wire::parse(text.as_bytes(), "vm").unwrap()).reject_unread(&tree), Ok(()));
     }
 }
 
@@ -104,8 +104,9 @@ fn a_syntax_error_does_not_repeat_a_long_name() {
 #[test]
 fn an_unread_element_is_named_unless_it_changes_nothing() {
     let current = json!({"usb": {"enabled": false}, "io": {"threads": 1}, "usages": {"usage": ["vm"]}});
-    let unread =
-        |body: Value| Input::new(body).finish(&current).err().map(|it| it.detail.split('`').nth(1).unwrap().to_owned());
+    let unread = |body: Value| {
+        Input::new(body).reject_unread(&current).err().map(|it| it.detail.split('`').nth(1).unwrap().to_owned())
+    };
     assert_eq!(
         unread(json!({"usb": {"enabled": "false"}, "io": {"threads": "1"}, "lease": "", "volatile": false})),
         None

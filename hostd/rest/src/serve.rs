@@ -1,7 +1,7 @@
 //! The listeners for TLS over TCP and for the Unix socket, both served by one HTTP router.
 //!
 //! Both take their connections from the admission layer ([`hostd_node::admission`]). `http` attaches the [`Peer`] and the
-//! admitted request to each request, and `body` applies the deadlines. Start at [`local`] and [`https`].
+//! admitted request to each request, and `body` applies the deadlines. Start at [`serve_unix`] and [`serve_https`].
 
 mod body;
 mod handshake;
@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
 use self::handshake::Handshaker;
-use self::http::Client;
+use self::http::ConnectionService;
 use crate::auth::Peer;
 
 /// HTTP/2 is for browsers, which open at most six HTTP/1.1 connections, so a seventh portal tab would hang. Clients
@@ -59,18 +59,18 @@ pub async fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ServeError> {
 }
 
 /// Serves the Unix socket until canceled.
-pub async fn local(listener: Listener<UnixListener>, router: Router, cancel: CancellationToken) {
+pub async fn serve_unix(listener: Listener<UnixListener>, router: Router, cancel: CancellationToken) {
     let idle_timeout = listener.idle_timeout();
     while let Some((socket, credentials)) = cancel.run_until_cancelled(listener.admit()).await {
         let peer = Peer::Local { uid: credentials.uid() };
         let connection = socket.connection();
-        let client = Client { connection: connection.clone(), peer, router: router.clone(), idle_timeout };
+        let client = ConnectionService { connection: connection.clone(), peer, router: router.clone(), idle_timeout };
         connection.spawn(client.serve_http1(socket, cancel.clone()));
     }
 }
 
 /// Serves TLS connections until canceled.
-pub async fn https(
+pub async fn serve_https(
     listener: Listener<TcpListener>,
     config: Arc<rustls::ServerConfig>,
     site: SiteId,
@@ -86,7 +86,7 @@ pub async fn https(
             let Some((stream, peer)) = Box::pin(handshaker.complete(socket, address)).await else { return };
             let is_host = matches!(peer, Peer::Remote { host: Some(_), .. });
             let idle_timeout = if is_host { connection.extend_timeouts_for_host(idle_timeout) } else { idle_timeout };
-            let client = Client { connection, peer, router, idle_timeout };
+            let client = ConnectionService { connection, peer, router, idle_timeout };
             // Boxed, so that a connection has memory only for the stage that it has reached.
             if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) {
                 Box::pin(client.serve_http2(stream, cancel)).await;

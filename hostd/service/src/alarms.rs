@@ -6,7 +6,7 @@ use std::sync::{MutexGuard, PoisonError};
 use consensus::node::NodeMetrics;
 use hostd_api::health::ActiveAlarm;
 use hostd_api::rows::Message;
-use hostd_api::rows::notice::of_power_saving;
+use hostd_api::rows::notice::power_saving_notice;
 use hostd_node::{address_report, task_report};
 use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
@@ -29,22 +29,22 @@ const LOW_SPACE_MIB: u64 = 2048;
 const CHECK_INTERVAL_MS: u64 = 5_000;
 
 /// The alarm texts.
-pub fn of(host: &Host) -> Vec<String> {
-    messages(host).into_iter().map(|alarm| alarm.text).collect()
+pub fn texts(host: &Host) -> Vec<String> {
+    refresh(host).into_iter().map(|alarm| alarm.text).collect()
 }
 
 /// The alarms with their codes and parameters, for translation.
-pub fn messages(host: &Host) -> Vec<Message> {
-    let alarms = check(host);
-    lock_alarm_times(host).record(host.member.own(), &alarms, host.member.now_ms());
+pub fn refresh(host: &Host) -> Vec<Message> {
+    let alarms = evaluate(host);
+    lock_alarm_times(host).record(host.member.local_host_id(), &alarms, host.member.now_ms());
     alarms
 }
 
 /// The result of a recent check, because every other host may request it.
-pub(crate) fn with_times(host: &Host) -> Vec<ActiveAlarm> {
+pub(crate) fn active_alarms(host: &Host) -> Vec<ActiveAlarm> {
     let age_ms = lock_alarm_times(host).age_ms(host.member.now_ms());
     if age_ms > CHECK_INTERVAL_MS {
-        messages(host);
+        refresh(host);
     }
     lock_alarm_times(host).active()
 }
@@ -53,16 +53,16 @@ fn lock_alarm_times(host: &Host) -> MutexGuard<'_, AlarmTimes> {
     host.alarm_times.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn check(host: &Host) -> Vec<Message> {
+fn evaluate(host: &Host) -> Vec<Message> {
     let mut alarms = Vec::new();
     let member = &host.member;
-    let (local_host, fold, raft) = (member.own(), member.fold(), member.node().metrics());
+    let (local_host, fold, raft) = (member.local_host_id(), member.current_fold(), member.node().metrics());
     if let Some(at) = fold.state.removed_hosts.get(&local_host) {
         let text = format!(
             "this host was removed from its site at seq {at}; to use the machine again, run `quorate leave` here and join it with a new token"
         );
         alarms.push(Message::new("host-removed", [("seq", at.to_string())], text));
-        if member.authority().has_key() {
+        if member.ca_key_store().has_key() {
             let text = "this removed host still has the site's CA key; check that a voter has identity/ca.key, then delete it here";
             alarms.push(Message::new("ca-key-left", [], text));
         }
@@ -71,7 +71,7 @@ fn check(host: &Host) -> Vec<Message> {
                     `quorate leave` here and join it with a new token";
         alarms.push(Message::new("host-removed", [], text));
     } else if !raft.has_leader {
-        let port = member.configured().1.rsplit(':').next().unwrap_or_default();
+        let port = member.configured_name_and_address().1.rsplit(':').next().unwrap_or_default();
         let text = format!(
             "no leader is known: writes wait until a majority of the voters is up and connected; if they are, check \
              that udp port {port} is open between the hosts in both directions"
@@ -86,28 +86,29 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(lost_hosts(&fold));
     let power_saving_failures = fold.state.power_saving_hosts.iter().filter(|(_, entry)| entry.phase.is_failure());
     alarms.extend(
-        power_saving_failures.filter_map(|(id, _)| of_power_saving(&fold.state, *id)).take(MAX_ALARMS_PER_KIND),
+        power_saving_failures.filter_map(|(id, _)| power_saving_notice(&fold.state, *id)).take(MAX_ALARMS_PER_KIND),
     );
-    let (voters, is_witness) = (member.raft().voters, fold.state.is_witness(local_host));
+    let (voters, is_witness) = (member.raft_view().voters, fold.state.is_witness(local_host));
     alarms.extend(protection::alarms(member, &fold.state, &voters));
-    alarms.extend(host.checks.alarms(&fold.state).into_iter().take(MAX_ALARMS_PER_KIND));
+    alarms.extend(host.fence_device_checks.alarms(&fold.state).into_iter().take(MAX_ALARMS_PER_KIND));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(MAX_ALARMS_PER_KIND));
     alarms.extend(crate::image_refresh::alarms(&fold.state).take(MAX_ALARMS_PER_KIND));
     alarms.extend(crate::backup::report::alarms(&fold.state, member.now_ms()).into_iter().take(MAX_ALARMS_PER_KIND));
     alarms.extend(backup_report::alarms(&fold.state, member.now_ms()).into_iter().take(MAX_ALARMS_PER_KIND));
-    alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
-    alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));
-    alarms.extend(network_alarms::of_inbound(&fold.state));
-    alarms.extend(memory_report::alarms(&fold.state, local_host, &host.memory.borrow()));
-    alarms.extend(references::dangling(&fold.state).take(MAX_ALARMS_PER_KIND).map(dangling_reference));
-    alarms.extend(stalls::stalled_pools(&fold, local_host, member.now_ms()).take(MAX_ALARMS_PER_KIND));
+    alarms.extend(network_alarms::network_alarms(&fold.state, host.networks.warnings()));
+    alarms.extend(network_alarms::host_network_alarms(&fold.state, host.networks.lost_seq()));
+    alarms.extend(network_alarms::inbound_alarms(&fold.state));
+    alarms.extend(memory_report::alarms(&fold.state, local_host, &host.memory_status.borrow()));
+    alarms.extend(references::dangling_references(&fold.state).take(MAX_ALARMS_PER_KIND).map(dangling_reference));
+    alarms.extend(stalls::stalled_pool_alarms(&fold, local_host, member.now_ms()).take(MAX_ALARMS_PER_KIND));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
-    alarms.extend(host.failed_history_checks.borrow().alarm(&fold.state, local_host));
+    alarms.extend(host.warehouse_failures.borrow().alarm(&fold.state, local_host));
     alarms.extend(ha_reservation_alarms(&fold));
-    let waiting_vm_alarms = stalls::waiting_vms(&fold, local_host, member.now_ms(), host.duties.waiting(&fold));
+    let waiting_vm_alarms =
+        stalls::waiting_vm_alarms(&fold, local_host, member.now_ms(), host.leader_tasks.unplaced_vms(&fold));
     alarms.extend(waiting_vm_alarms.into_iter().take(MAX_ALARMS_PER_KIND));
-    if let Some(why) = host.able.host_preflight_failure().filter(|_| !is_witness) {
+    if let Some(why) = host.preflight.host_preflight_failure().filter(|_| !is_witness) {
         let text = format!("this host cannot run guests: {why}");
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
     }
@@ -120,7 +121,7 @@ fn check(host: &Host) -> Vec<Message> {
     }
     alarms.extend(member.certificates().alarms(member.now_ms()));
     alarms.extend(host.site_certificate.alarms(&fold.state, member.now_ms()));
-    if voters.contains(&local_host) && !is_witness && !member.authority().has_key() {
+    if voters.contains(&local_host) && !is_witness && !member.ca_key_store().has_key() {
         let text = "this voter does not have the CA key yet; no host can join while it is the leader";
         alarms.push(Message::new("no-authority-key", [], text));
     }
@@ -137,22 +138,22 @@ pub(crate) fn dangling_reference(DanglingReference { referrer, why, .. }: Dangli
 /// Alarms for problems that the consensus core detected with this host or its network.
 fn consensus_alarms(raft: &NodeMetrics) -> Vec<Message> {
     let mut alarms = Vec::new();
-    if let Some(why) = &raft.stopped {
+    if let Some(why) = &raft.fatal_error {
         let text = format!("the consensus core of this host stopped ({why}); restart hostd, and see its log");
         alarms.push(Message::new("consensus-stopped", [("why", why.clone())], text));
     }
-    if raft.guard.is_gray {
+    if raft.health.has_gray_failure {
         let text = "this leader's disk or state machine is stalled, so it is transferring leadership; check the disk under \
              data_dir";
         alarms.push(Message::new("leader-hangs", [], text));
     }
-    if raft.guard.is_refused {
+    if raft.health.is_rejected_leader {
         let text = "this leader's peers are reachable but reject its requests, so it is stepping down; check the clocks and \
              load of the hosts";
         alarms.push(Message::new("leader-refused", [], text));
     }
-    if raft.guard.heartbeat_too_short {
-        let p99 = raft.guard.round_trip_p99.as_millis();
+    if raft.health.heartbeat_too_short {
+        let p99 = raft.health.round_trip_p99.as_millis();
         let min_heartbeat_ms = ROUND_TRIPS_PER_HEARTBEAT * p99;
         let text = format!(
             "round trips between hosts reach {p99} ms; set timers.heartbeat_ms to at least {min_heartbeat_ms} in hostd.toml on every host"
@@ -165,8 +166,8 @@ fn consensus_alarms(raft: &NodeMetrics) -> Vec<Message> {
 
 /// Alarms for a name or address that differs between `hostd.toml` and the log. Neither is updated automatically.
 fn config_mismatches(member: &Member, fold: &Fold) -> Vec<Message> {
-    let Some(host_record) = fold.state.hosts.get(&member.own()) else { return Vec::new() };
-    let (name, address) = member.configured();
+    let Some(host_record) = fold.state.hosts.get(&member.local_host_id()) else { return Vec::new() };
+    let (name, address) = member.configured_name_and_address();
     let pairs = [("name", name, &host_record.name), ("address", address, &host_record.address)];
     let mismatches = pairs.into_iter().filter(|(_, configured, logged)| configured != logged);
     let alarms = mismatches.map(|(key, configured, logged)| {
@@ -205,12 +206,12 @@ fn low_disk_space(data_dir: &Path) -> Option<Message> {
 /// Alarms for unreachable hosts that have guests, and for disarmed fencing.
 fn lost_hosts(fold: &Fold) -> Vec<Message> {
     let state = &fold.state;
-    let lost_entries = state.losses.iter().filter_map(|(id, _)| Some((id, state.hosts.get(id)?)));
+    let lost_entries = state.lost_hosts.iter().filter_map(|(id, _)| Some((id, state.hosts.get(id)?)));
     let lost_with_guests = lost_entries.filter(|(_, host)| host.usage.vms > 0);
     let alarms = lost_with_guests.map(|(id, host)| {
-        let outlook = fencing::outlook(state, *id);
-        let text = reasons::on_host(&host.name, &outlook);
-        Message::new("host-lost", [("host", host.name.clone()), ("outlook", outlook)], text)
+        let failover_summary = fencing::failover_summary(state, *id);
+        let text = reasons::on_host(&host.name, &failover_summary);
+        Message::new("host-lost", [("host", host.name.clone()), ("outlook", failover_summary)], text)
     });
     let disarmed = state.disarmed.values().map(|since| {
         let text = format!(
@@ -227,15 +228,16 @@ fn ha_reservation_alarms(fold: &Fold) -> Vec<Message> {
     let state = &fold.state;
     let reserving_clusters = state.cluster_options.iter().filter(|(_, options)| options.ha_reservation);
     let alarms = reserving_clusters.filter_map(|(id, _)| {
-        let (cluster, shortage) = (state.clusters.get(id)?, scheduler::shortage(state, *id)?);
-        let host = &state.hosts.get(&shortage.host)?.name;
+        let (cluster, shortage) = (state.clusters.get(id)?, scheduler::failover_shortage(state, *id)?);
+        let host = &state.hosts.get(&shortage.worst_host)?.name;
         let text = format!(
             "cluster {} has no capacity for {} if host {host} fails; run `quorate simulate host-failure {host}` for \
              details",
             cluster.name,
-            fencing::guests(shortage.vms as usize)
+            fencing::format_guest_count(shortage.unplaced_vms as usize)
         );
-        let params = [("cluster", cluster.name.clone()), ("host", host.clone()), ("vms", shortage.vms.to_string())];
+        let params =
+            [("cluster", cluster.name.clone()), ("host", host.clone()), ("vms", shortage.unplaced_vms.to_string())];
         Some(Message::new("cluster-lacks-reserve", params, text))
     });
     alarms.collect()
@@ -245,10 +247,10 @@ fn ha_reservation_alarms(fold: &Fold) -> Vec<Message> {
 fn stuck_webhooks(host: &Host, fold: &Fold) -> Vec<Message> {
     let names = fold.state.webhooks.iter().map(|(name, _)| name);
     let stuck = names.filter_map(|name| {
-        Some((name, host.webhooks.stuck(name).filter(|stuck| stuck.tries >= FAILURES_BEFORE_ALARM)?))
+        Some((name, host.webhooks.delivery_failure(name).filter(|stuck| stuck.attempts >= FAILURES_BEFORE_ALARM)?))
     });
     let alarms = stuck.map(|(name, stuck)| {
-        let why = &stuck.why;
+        let why = &stuck.error;
         let text = format!(
             "cannot deliver events to webhook {name}: {why}; they are sent when the receiver recovers; see `quorate \
              webhook list`"
@@ -260,7 +262,7 @@ fn stuck_webhooks(host: &Host, fold: &Fold) -> Vec<Message> {
 
 /// Alarms for guests in a crash loop.
 fn crash_loops(fold: &Fold) -> Vec<Message> {
-    let failing = fold.state.setbacks.iter().filter(|(_, backoff)| backoff.count >= FAILURES_BEFORE_ALARM);
+    let failing = fold.state.restart_backoffs.iter().filter(|(_, backoff)| backoff.count >= FAILURES_BEFORE_ALARM);
     let alarms = failing.filter_map(|(vm, backoff)| {
         let vm_record = fold.state.vms.get(vm)?;
         let why = vm_record.last_exit.as_ref().map(|exit| exit.detail.as_str()).filter(|detail| !detail.is_empty());

@@ -15,7 +15,7 @@ use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(60);
-/// Records of one [`Class`] in a window.
+/// Records of one [`RecordClass`] in a window.
 const MAX_RECORDS_PER_CLASS: u32 = 60;
 /// Records of one caller or address in a window.
 const MAX_RECORDS_PER_SOURCE: u32 = 20;
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Each class has its own limit, so that a flood of one does not displace the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Class {
+pub(crate) enum RecordClass {
     Authenticated,
     Anonymous,
     SignIn,
@@ -35,12 +35,12 @@ pub(crate) enum Class {
 
 #[derive(Debug, Default)]
 pub(crate) struct AuditQueue {
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingRecords>,
     changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingRecords {
     records: Vec<AuditRecord>,
     /// `records` has one of an authenticated caller, which does not wait.
     has_authenticated: bool,
@@ -49,18 +49,19 @@ struct Pending {
     dropped_reported_at: Option<Instant>,
     window_start: Option<Instant>,
     /// Records admitted in this window, by class and source.
-    admitted: BTreeMap<(Class, String), u32>,
+    admitted_by_source: BTreeMap<(RecordClass, String), u32>,
 }
 
-impl Pending {
-    fn push(&mut self, class: Class, source: String, record: AuditRecord, now: Instant) {
+impl PendingRecords {
+    fn push(&mut self, class: RecordClass, source: String, record: AuditRecord, now: Instant) {
         if self.window_start.is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW) {
             self.window_start = Some(now);
-            self.admitted.clear();
+            self.admitted_by_source.clear();
         }
-        let class_count: u32 = self.admitted.iter().filter(|(key, _)| key.0 == class).map(|(_, count)| *count).sum();
+        let class_count: u32 =
+            self.admitted_by_source.iter().filter(|(key, _)| key.0 == class).map(|(_, count)| *count).sum();
         let key = (class, source);
-        let source_count = self.admitted.get(&key).copied().unwrap_or(0);
+        let source_count = self.admitted_by_source.get(&key).copied().unwrap_or(0);
         if class_count >= MAX_RECORDS_PER_CLASS
             || source_count >= MAX_RECORDS_PER_SOURCE
             || self.records.len() >= AuditRecord::MAX
@@ -68,9 +69,9 @@ impl Pending {
             self.dropped += 1;
             return;
         }
-        self.admitted.insert(key, source_count + 1);
+        self.admitted_by_source.insert(key, source_count + 1);
         self.records.push(record);
-        self.has_authenticated |= class == Class::Authenticated;
+        self.has_authenticated |= class == RecordClass::Authenticated;
     }
 
     /// The records, and the number of dropped ones. That number is reported at once, and then at most once a window.
@@ -94,12 +95,12 @@ impl Pending {
 }
 
 impl AuditQueue {
-    fn pending(&self) -> MutexGuard<'_, Pending> {
+    fn pending(&self) -> MutexGuard<'_, PendingRecords> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// `source` is the caller or the address whose limit applies.
-    pub(crate) fn push(&self, class: Class, source: String, record: AuditRecord) {
+    pub(crate) fn push(&self, class: RecordClass, source: String, record: AuditRecord) {
         self.pending().push(class, source, record, Instant::now());
         self.changed.send_replace(());
     }
@@ -116,7 +117,7 @@ impl AuditQueue {
         if count == 0 {
             return Ok(if self.pending().dropped == 0 { Pass::Done } else { Pass::Skipped });
         }
-        let host = member.own();
+        let host = member.local_host_id();
         let command = Command::ReportAudit { host, records, dropped };
         if let Err(problem) = member.propose(Actor::Host(host), None, command).await {
             self.pending().dropped += count;
@@ -132,55 +133,55 @@ mod tests {
 
     use super::*;
 
-    fn push(pending: &mut Pending, class: Class, source: &str, now: Instant) {
+    fn push(pending: &mut PendingRecords, class: RecordClass, source: &str, now: Instant) {
         let record = SignInFailed { user: None, address: source.to_owned(), reason: String::new() };
         pending.push(class, source.to_owned(), AuditRecord::SignIn(record), now);
     }
 
-    fn take(pending: &mut Pending, now: Instant) -> (usize, u64) {
+    fn take(pending: &mut PendingRecords, now: Instant) -> (usize, u64) {
         let (records, dropped) = pending.take(now);
         (records.len(), dropped)
     }
 
     #[test]
     fn a_flood_is_counted_and_displaces_no_other_source() {
-        let (mut pending, now) = (Pending::default(), Instant::now());
+        let (mut pending, now) = (PendingRecords::default(), Instant::now());
         for _ in 0..1000 {
-            push(&mut pending, Class::SignIn, "flood", now);
+            push(&mut pending, RecordClass::SignIn, "flood", now);
         }
         assert_eq!(take(&mut pending, now), (20, 980));
-        push(&mut pending, Class::SignIn, "flood", now);
-        push(&mut pending, Class::SignIn, "other", now);
+        push(&mut pending, RecordClass::SignIn, "flood", now);
+        push(&mut pending, RecordClass::SignIn, "other", now);
         assert_eq!(take(&mut pending, now + ANONYMOUS_INTERVAL), (1, 0), "the next count is not due yet");
-        push(&mut pending, Class::SignIn, "flood", now + RATE_LIMIT_WINDOW);
+        push(&mut pending, RecordClass::SignIn, "flood", now + RATE_LIMIT_WINDOW);
         assert_eq!(take(&mut pending, now + RATE_LIMIT_WINDOW), (1, 1));
     }
 
     #[test]
     fn paced_anonymous_failures_share_a_batch() {
-        let (mut pending, start) = (Pending::default(), Instant::now());
+        let (mut pending, start) = (PendingRecords::default(), Instant::now());
         let mut batches = Vec::new();
         for second in 0..=21 {
             let now = start + Duration::from_secs(second);
-            let class = if second % 2 == 0 { Class::SignIn } else { Class::Anonymous };
+            let class = if second % 2 == 0 { RecordClass::SignIn } else { RecordClass::Anonymous };
             push(&mut pending, class, &second.to_string(), now);
             batches.push((second, take(&mut pending, now).0));
         }
         batches.retain(|(_, records)| *records > 0);
         assert_eq!(batches, [(0, 1), (10, 10), (20, 10)]);
         let now = start + Duration::from_secs(22);
-        push(&mut pending, Class::Authenticated, "user/ann@local", now);
+        push(&mut pending, RecordClass::Authenticated, "user/ann@local", now);
         assert_eq!(take(&mut pending, now), (2, 0), "an authenticated failure does not wait");
     }
 
     #[test]
     fn a_flood_from_many_addresses_displaces_no_other_class() {
-        let (mut pending, now) = (Pending::default(), Instant::now());
+        let (mut pending, now) = (PendingRecords::default(), Instant::now());
         for source in 0..1000 {
-            push(&mut pending, Class::Anonymous, &source.to_string(), now);
+            push(&mut pending, RecordClass::Anonymous, &source.to_string(), now);
         }
-        push(&mut pending, Class::Authenticated, "user/ann@local", now);
+        push(&mut pending, RecordClass::Authenticated, "user/ann@local", now);
         assert_eq!(take(&mut pending, now), (61, 940));
-        assert_eq!(pending.admitted.len(), 61);
+        assert_eq!(pending.admitted_by_source.len(), 61);
     }
 }

@@ -9,7 +9,7 @@ use crate::metrics::Metrics;
 use crate::restore_report;
 
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
-    let mut alarms = Vec::from_iter(overdue(state, now_ms));
+    let mut alarms = Vec::from_iter(overdue_vms_alarm(state, now_ms));
     alarms.extend(failed_objects_alarm(state));
     alarms.extend(overdue_disks_alarm(state, now_ms));
     alarms.extend(restore_report::alarms(state));
@@ -23,11 +23,11 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
             );
             alarms.push(Message::new("repository-key-unconfirmed", [repository_param()], text));
         }
-        if let Some((_, why)) = state.copy_statuses.get(name).and_then(|status| status.failure.as_ref()) {
+        if let Some((_, cause)) = state.copy_statuses.get(name).and_then(|status| status.failure.as_ref()) {
             let text = format!(
-                "the copy to repository {name} failed: {why}; fix the cause, then run `quorate backup repository copy {name}`"
+                "the copy to repository {name} failed: {cause}; fix the cause, then run `quorate backup repository copy {name}`"
             );
-            alarms.push(Message::new("backup-copy-failed", [repository_param(), ("why", why.clone())], text));
+            alarms.push(Message::new("backup-copy-failed", [repository_param(), ("why", cause.clone())], text));
         }
         let Some(health) = state.repository_health.get(name) else { continue };
         let count = health.damaged_backups.len();
@@ -37,17 +37,17 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
                  `quorate backup list --repository {name}`"
             );
             alarms.push(Message::new("backups-damaged", [repository_param(), ("count", count.to_string())], text));
-        } else if let Some(why) = health.error.as_ref().or(health.problems.first()) {
-            let params = [repository_param(), ("why", why.clone())];
-            alarms.push(if repository.maintenance {
+        } else if let Some(cause) = health.error.as_ref().or(health.problems.first()) {
+            let params = [repository_param(), ("why", cause.clone())];
+            alarms.push(if repository.runs_maintenance {
                 let text = format!(
-                    "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate backup \
+                    "the maintenance of repository {name} failed: {cause}; fix the cause, then run `quorate backup \
                      repository verify {name}`"
                 );
                 Message::new("repository-maintenance-failed", params, text)
             } else {
                 let text = format!(
-                    "the check or retention of this site's backups in repository {name} failed: {why}; fix the cause, and \
+                    "the check or retention of this site's backups in repository {name} failed: {cause}; fix the cause, and \
                      the site retries by itself"
                 );
                 Message::new("repository-check-failed", params, text)
@@ -57,24 +57,24 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     alarms
 }
 
-fn overdue(state: &State, now_ms: u64) -> Option<Message> {
+fn overdue_vms_alarm(state: &State, now_ms: u64) -> Option<Message> {
     let scheduled = state.vms.iter().take_while(|_| !state.backup_schedules.is_empty());
     let overdue_vms = scheduled.filter(|(id, _)| state.coverage(**id, now_ms) == Coverage::Overdue);
-    let (count, vms) = restore_report::summary(overdue_vms.map(|(_, vm)| vm.name.as_str()))?;
+    let (count, vms) = restore_report::count_and_names(overdue_vms.map(|(_, vm)| vm.name.as_str()))?;
     let text = format!("VMs have missed their recovery point objective ({count}: {vms}); see `quorate backup status`");
     Some(Message::new("backups-overdue", [("count", count), ("vms", vms)], text))
 }
 
 fn failed_objects_alarm(state: &State) -> Option<Message> {
     let names: Vec<String> = state.objects_with_failed_backups().into_iter().filter_map(|it| it.name(state)).collect();
-    let (count, objects) = restore_report::summary(names.iter().map(String::as_str))?;
+    let (count, objects) = restore_report::count_and_names(names.iter().map(String::as_str))?;
     let text = format!("backups of templates or disks have failed ({count}: {objects}); see `quorate backup status`");
     Some(Message::new("object-backups-failed", [("count", count), ("objects", objects)], text))
 }
 
 fn overdue_disks_alarm(state: &State, now_ms: u64) -> Option<Message> {
     let names: Vec<_> = state.overdue_shareable_disks(now_ms).into_iter().filter_map(|it| it.name(state)).collect();
-    let (count, disks) = restore_report::summary(names.iter().map(String::as_str))?;
+    let (count, disks) = restore_report::count_and_names(names.iter().map(String::as_str))?;
     let text = format!(
         "shareable disks cannot be backed up while they are in use, and have missed their recovery point objective \
          ({count}: {disks}); stop their VMs for a backup, or run `quorate disk set DISK --backup false`"

@@ -26,7 +26,7 @@ fn weakens_safety(state: &State, host: &Host, capability: &str) -> bool {
         SOCKET_ABORT => {
             let data_center = state.clusters.get(&host.cluster).map(|cluster| cluster.data_center);
             let mut domains = state.domains.values().filter(|domain| Some(domain.data_center) == data_center);
-            host.facts.watchdog_timeout_ms.is_some() && domains.any(|it| matches!(it.place, DomainPlace::Nfs { .. }))
+            host.facts.watchdog_timeout_ms.is_some() && domains.any(|it| matches!(it.location, DomainPlace::Nfs { .. }))
         }
         _ => false,
     }
@@ -51,9 +51,9 @@ mod tests {
     #[test]
     fn only_a_fallback_that_weakens_safety_raises_an_alarm() {
         let site = Site::with_hosts(1);
-        let host = *site.now().state.hosts.iter().next().unwrap().0;
-        site.has_watchdog(host);
-        let mut state = site.now().state;
+        let host = *site.current_fold().state.hosts.iter().next().unwrap().0;
+        site.report_watchdog(host);
+        let mut state = site.current_fold().state;
         let alarms_if = |state: &mut State, status: CapabilityStatus| -> Vec<String> {
             let capability = |name: &str| HostCapability { name: name.to_owned(), status, detail: String::new() };
             let names = [IO_URING, LANDLOCK, SELINUX, SOCKET_ABORT, CGROUP_V2, "of-a-later-release"];
@@ -65,7 +65,7 @@ mod tests {
         let domain = Domain {
             name: "nas".to_owned(),
             data_center: state.clusters.values().next().unwrap().data_center,
-            place: DomainPlace::Nfs { export: "nas:/vms".to_owned(), version: None },
+            location: DomainPlace::Nfs { export: "nas:/vms".to_owned(), version: None },
             secret: None,
             phase: DomainPhase::Active,
             layout: Default::default(),

@@ -6,7 +6,7 @@ use statemachine::state::{FenceDevice, PowerAction};
 use statemachine::{HostId, State};
 
 /// One clause for each device, to follow the host's fencing outlook.
-pub(crate) fn last_tests(state: &State, host: HostId) -> String {
+pub(crate) fn describe_last_tests(state: &State, host: HostId) -> String {
     let devices = state.fence_devices.get(&host).into_iter().flatten();
     let clause = |device: &FenceDevice| {
         let name = &device.name;

@@ -12,25 +12,27 @@ use tokio::sync::watch;
 
 use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
-use crate::samples::warehouse::Warehouse;
+use crate::samples::warehouse::WarehouseClient;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Outlasts the reboot of a site's only history host, and the time that dwhd needs to catch up afterwards.
 const FAILURES_BEFORE_ALARM: u32 = 15;
 /// `systemctl mask dwhd`, the documented way to turn the history off, links this file to `/dev/null`.
-const UNIT_OVERRIDE: &str = "/etc/systemd/system/dwhd.service";
+const DWHD_UNIT_OVERRIDE: &str = "/etc/systemd/system/dwhd.service";
 
 /// The number of consecutive checks that found no recording warehouse.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct FailedHistoryChecks(u32);
+pub(crate) struct WarehouseFailureCount {
+    consecutive: u32,
+}
 
-impl FailedHistoryChecks {
+impl WarehouseFailureCount {
     fn record(&mut self, has_failed: bool) {
-        self.0 = if has_failed { self.0.saturating_add(1) } else { 0 };
+        self.consecutive = if has_failed { self.consecutive.saturating_add(1) } else { 0 };
     }
 
     pub(crate) fn alarm(self, state: &State, local_host: HostId) -> Option<Message> {
-        (self.0 >= FAILURES_BEFORE_ALARM).then(|| {
+        (self.consecutive >= FAILURES_BEFORE_ALARM).then(|| {
             let hosts = WarehouseElection::of(state, local_host).history_hosts.join(", ");
             let text = format!(
                 "no data warehouse on the history hosts ({hosts}) is recording, so usage samples are lost when they \
@@ -41,24 +43,26 @@ impl FailedHistoryChecks {
     }
 }
 
-struct HistoryMonitor {
+struct WarehouseMonitor {
     member: Arc<Member>,
-    warehouse: Warehouse,
-    failed: watch::Sender<FailedHistoryChecks>,
+    warehouse: WarehouseClient,
+    failed_checks: watch::Sender<WarehouseFailureCount>,
 }
 
-pub(crate) fn task(member: Arc<Member>, failed: watch::Sender<FailedHistoryChecks>) -> Task {
-    let monitor = HistoryMonitor { member, warehouse: Warehouse::default(), failed };
-    Task::new("history-check", CHECK_INTERVAL, monitor, |monitor| monitor.check().boxed()).wait_first().real_time()
+pub(crate) fn task(member: Arc<Member>, failed_checks: watch::Sender<WarehouseFailureCount>) -> Task {
+    let monitor = WarehouseMonitor { member, warehouse: WarehouseClient::default(), failed_checks };
+    Task::new("history-check", CHECK_INTERVAL, monitor, |monitor| monitor.check().boxed())
+        .delay_first_pass()
+        .without_time_scale()
 }
 
-impl HistoryMonitor {
+impl WarehouseMonitor {
     async fn check(&self) -> PassResult {
         let member = &self.member;
-        let is_due = is_checked_by(&member.fold().state, member.own(), member.raft().leader)
-            && !is_masked(Path::new(UNIT_OVERRIDE));
+        let is_due = is_checked_by(&member.current_fold().state, member.local_host_id(), member.raft_view().leader)
+            && !is_masked(Path::new(DWHD_UNIT_OVERRIDE));
         let has_failed = is_due && !self.warehouse.is_recording(member).await;
-        self.failed.send_modify(|failed| failed.record(has_failed));
+        self.failed_checks.send_modify(|failed| failed.record(has_failed));
         Ok(Pass::Done)
     }
 }
@@ -81,7 +85,7 @@ mod tests {
     #[test]
     fn the_alarm_needs_consecutive_failed_checks_and_clears_with_one_success() {
         let site = Site::with_hosts(4);
-        let (fold, mut failed) = (site.now(), FailedHistoryChecks::default());
+        let (fold, mut failed) = (site.current_fold(), WarehouseFailureCount::default());
         let mut alarm_after = |checks: u32, has_failed: bool| {
             (0..checks).for_each(|_| failed.record(has_failed));
             failed.alarm(&fold.state, site.hosts[3])
@@ -99,7 +103,7 @@ mod tests {
     fn only_the_history_hosts_and_the_leader_check() {
         let site = Site::with_hosts(5);
         let checking = |leader: Option<HostId>| -> Vec<bool> {
-            site.hosts.iter().map(|host| is_checked_by(&site.now().state, *host, leader)).collect()
+            site.hosts.iter().map(|host| is_checked_by(&site.current_fold().state, *host, leader)).collect()
         };
         assert_eq!(checking(Some(site.hosts[4])), [true, true, true, false, true]);
         assert_eq!(checking(None), [false; 5]);

@@ -34,15 +34,15 @@ use crate::drain::Drain;
 use crate::facts::{self, FactsError};
 use crate::grants::wire::HEARTBEAT;
 use crate::grants::{self, Grants};
-use crate::history_alarm::{self, FailedHistoryChecks};
-use crate::leader_tasks::{self, DutiesHandle};
+use crate::history_alarm::{self, WarehouseFailureCount};
+use crate::leader_tasks::{self, LeaderTasksHandle};
 use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::peer::{Router, kind};
 use crate::power;
-use crate::power::agents::Agents;
-use crate::power::checks::{self, Checks};
+use crate::power::agents::FenceAgents;
+use crate::power::checks::{self, FenceDeviceChecks};
 use crate::power::secrets::SecretsHandler;
 use crate::reconcile::path_binding::FileIdentityHandler;
 use crate::reconcile::preflight::{Preflight, PreflightHandler};
@@ -50,21 +50,21 @@ use crate::reconcile::probe_handover::PassedProbesHandler;
 use crate::reconcile::{self, AgentConfig, AgentError, AgentHandle};
 use crate::renewal;
 use crate::renewal::issue::RenewalHandler;
-use crate::rows::RowSubscription;
-use crate::samples::warehouse::{HistoryHandler, Warehouse};
+use crate::rows::SharedRowFeed;
+use crate::samples::warehouse::{HistoryHandler, WarehouseClient};
 use crate::samples::{self, Sampler};
-use crate::sign_in::SignIns;
+use crate::sign_in::SignInTracker;
 use crate::site_certificate::ServedCertificate;
 use crate::site_import::ImportRuns;
-use crate::storage::resolve::Resolver;
-use crate::storage::{Log, Storage};
+use crate::storage::resolve::DiskResolver;
+use crate::storage::{ClusterClient, Storage};
 use crate::stream::log::LogSource;
 use crate::stream::rendered::RenderedLog;
 use crate::upgrade::Upgrades;
 use crate::users::totp::TotpHandler;
 use crate::users::{DirectoryHandler, recheck, token_issuers};
 use crate::watchdog;
-use crate::webhooks::Webhooks;
+use crate::webhooks::WebhookStatus;
 
 #[derive(Debug, Error)]
 pub enum HostError {
@@ -79,45 +79,45 @@ pub struct Host {
     /// The event log, rendered for subscribers.
     pub events: Arc<RenderedLog<LogSource>>,
     /// The live rows for user interfaces.
-    pub rows: RowSubscription,
+    pub ui_row_feed: SharedRowFeed,
     /// The recent events of tasks. Each request for tasks brings it up to date.
     pub(crate) task_log: tokio::sync::Mutex<TaskLog>,
     pub(crate) alarm_times: std::sync::Mutex<AlarmTimes>,
     /// The last health summary, and when it expires.
-    pub(crate) health: tokio::sync::Mutex<Option<(tokio::time::Instant, SiteHealth)>>,
+    pub(crate) cached_health: tokio::sync::Mutex<Option<(tokio::time::Instant, SiteHealth)>>,
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
     pub(crate) import_runs: ImportRuns,
     lldp: LldpService,
-    pub(crate) memory: watch::Receiver<MemoryStatus>,
+    pub(crate) memory_status: watch::Receiver<MemoryStatus>,
     pub(crate) misplaced_vcpus: watch::Receiver<MisplacedVcpus>,
     pub drain: Arc<Drain>,
     /// Preflight checks of whether this host can run a guest.
-    pub able: Arc<Preflight>,
+    pub preflight: Arc<Preflight>,
     pub lease: LeaseHandle,
     pub grants: Arc<Grants>,
-    pub duties: DutiesHandle,
+    pub leader_tasks: LeaderTasksHandle,
     /// Pending sign-in links and sign-in rate limits.
-    pub sign_ins: SignIns,
+    pub sign_ins: SignInTracker,
     /// The certificate for the site's own DNS names.
     pub site_certificate: Arc<ServedCertificate>,
     /// The status of failing webhook deliveries.
-    pub webhooks: Arc<Webhooks>,
+    pub webhooks: Arc<WebhookStatus>,
     /// The latest fence device test results.
-    pub checks: Arc<Checks>,
+    pub fence_device_checks: Arc<FenceDeviceChecks>,
     /// This host's latest sample. Older samples are in `samples_directory`.
-    pub samples: samples::LatestSample,
+    pub latest_sample: samples::LatestSample,
     pub samples_directory: PathBuf,
     /// The client for usage history that is older than the samples.
-    pub warehouse: Warehouse,
-    pub(crate) failed_history_checks: watch::Receiver<FailedHistoryChecks>,
+    pub warehouse: WarehouseClient,
+    pub(crate) warehouse_failures: watch::Receiver<WarehouseFailureCount>,
     /// The status of the watchdog that enforces this host's leases.
     pub watchdog: watch::Receiver<::watchdog::WatchdogStatus>,
-    /// The handlers of [`Host::serve_peers`].
-    late_routes: std::sync::Mutex<Vec<(PeerKind, Arc<dyn PeerHandler>)>>,
+    /// The handlers of [`Host::add_peer_route`].
+    extra_peer_routes: std::sync::Mutex<Vec<(PeerKind, Arc<dyn PeerHandler>)>>,
     /// Keeps the channel open for the lease and the agent, which stop after the task that updates it.
-    _facts: watch::Sender<HostFacts>,
+    _facts_sender: watch::Sender<HostFacts>,
 }
 
 impl Host {
@@ -126,26 +126,27 @@ impl Host {
         let cluster: Arc<dyn Cluster> = Arc::new(member.node().clone());
         let grants = Grants::spawn(grants::lease_manager::Timers::from(config), cluster.clone());
         let volumes = Arc::new(Volumes::new(config.run_dir.join("volumes")));
-        let disk_resolver = Resolver::new(volumes.clone(), cluster.watch_fold());
+        let disk_resolver = DiskResolver::new(volumes.clone(), cluster.watch_fold());
         let networks = Networks::new(config, cluster.host(), cluster.watch_fold());
         let agent_config =
-            AgentConfig { stored: disk_resolver.clone(), networks: networks.clone(), ..AgentConfig::from(config) };
+            AgentConfig { resolver: disk_resolver.clone(), networks: networks.clone(), ..AgentConfig::from(config) };
         let preflight = Arc::new(Preflight::from(&agent_config));
         let lldp = LldpService::default();
-        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &preflight, &networks, &lldp)));
+        member.node().set_peer_handler(Arc::new(peer_router(config, &member, &grants, &preflight, &networks, &lldp)));
         let driver = member.tasks().clone();
         driver.spawn(renewal::task(member.clone(), grants.clone()));
-        driver.spawn(power::task(cluster.clone(), Arc::new(Agents::default())));
+        driver.spawn(power::task(cluster.clone(), Arc::new(FenceAgents::default())));
 
         driver.spawn(address_report::task(member.clone()));
         driver.spawn(task_report::task(member.clone()));
         driver.spawn(hostd_node::sealing_keys::task(member.clone()));
         let site_certificate = Arc::new(ServedCertificate::default());
         driver.spawn(site_certificate.clone().task(member.clone()));
-        let checks = Arc::new(Checks::default());
-        driver.spawn(checks::task(member.clone(), checks.clone()));
+        let fence_device_checks = Arc::new(FenceDeviceChecks::default());
+        driver.spawn(checks::task(member.clone(), fence_device_checks.clone()));
 
-        let watchdog = watchdog::follow(::watchdog::socket(&config.run_dir), member.cancel().clone()).await;
+        let watchdog =
+            watchdog::watch_status(::watchdog::socket_path(&config.run_dir), member.cancel_token().clone()).await;
         let facts =
             facts::collect(config, watchdog::timeout_ms(&watchdog.borrow())).inspect_err(|_| grants.shutdown())?;
         let (guest_sender, guests) = reconcile::guest_channel();
@@ -159,8 +160,8 @@ impl Host {
         driver.spawn(upgrades.task(cluster.clone(), lease.grant()));
         let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
         driver.spawn(watchdog::suspension::task(cluster.clone(), lease.grant(), suspension));
-        let terms_files = ::watchdog::terms::TermsFiles::new(&config.run_dir);
-        driver.spawn(watchdog::terms::task(cluster.clone(), lease.terms(), terms_files, boot));
+        let failover_timer_files = ::watchdog::terms::TimerFiles::new(&config.run_dir);
+        driver.spawn(watchdog::terms::task(cluster.clone(), lease.terms(), failover_timer_files, boot));
         networks.tasks(cluster.clone(), lease.grant(), boot).into_iter().for_each(|task| driver.spawn(task));
         driver.spawn(HostNetwork::new(config, member.clone(), networks.clone()).task());
         driver.spawn(lldp.clone().task());
@@ -175,10 +176,10 @@ impl Host {
         })?);
         let misplaced_vcpus = pinning::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
         reconcile::host_devices::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
-        let (runtime, cancel) = (tokio::runtime::Handle::current(), member.cancel().clone());
-        let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending: cancel };
+        let (runtime, cancel) = (tokio::runtime::Handle::current(), member.cancel_token().clone());
+        let log = ClusterClient { cluster: cluster.clone(), grant: lease.grant(), runtime, shutdown: cancel };
         let storage = Storage::new(config, log, volumes, disk_resolver, agent.clone());
-        storage.connect_through(member.clone());
+        storage.set_member(member.clone());
         storage.start_tasks(&driver);
         crate::backup::start(member.clone(), storage.clone()).await;
         let sampler = Sampler {
@@ -187,20 +188,20 @@ impl Host {
             boot,
             directory: config.samples_dir(),
             allowed_paths: config.allowed_paths.clone(),
-            keep: config.samples.keep(),
+            retention: config.samples.retention(),
         };
-        let (sample_sender, samples) = watch::channel(None);
+        let (sample_sender, latest_sample) = watch::channel(None);
         driver.spawn(sampler.task(sample_sender));
-        let (history_checks, failed_history_checks) = watch::channel(FailedHistoryChecks::default());
-        driver.spawn(history_alarm::task(member.clone(), history_checks));
-        let memory = memory::start(&driver, cluster.clone(), agent.clone(), &config.run_dir);
+        let (warehouse_failures_sender, warehouse_failures) = watch::channel(WarehouseFailureCount::default());
+        driver.spawn(history_alarm::task(member.clone(), warehouse_failures_sender));
+        let memory_status = memory::start(&driver, cluster.clone(), agent.clone(), &config.run_dir);
         let fold = member.node().watch_fold();
-        let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
+        let histories = move || fold.borrow().state.timelines.iter().map(|(seq, id)| (*seq, *id)).collect();
         let log = LogSource(EventStore::clone(member.node().events()));
-        let events = Arc::new(RenderedLog::new(member.site(), log).with_histories(histories));
-        let webhooks = Arc::new(Webhooks::default());
+        let events = Arc::new(RenderedLog::new(member.site(), log).with_timelines(histories));
+        let webhooks = Arc::new(WebhookStatus::default());
         driver.spawn(webhooks.clone().task(member.clone(), events.clone()));
-        let sign_ins = SignIns::default();
+        let sign_ins = SignInTracker::default();
         driver.spawn(sign_ins.audit.clone().task(member.clone()));
         driver.spawn(recheck::task(member.clone(), Duration::from_secs(config.ldap_recheck_s)));
         driver.spawn(token_issuers::task(member.clone()));
@@ -208,41 +209,42 @@ impl Host {
         driver.spawn(crate::image_refresh::task(member.clone(), config.socket_path(), import_runs.directory.clone()));
         Ok(Host {
             events,
-            rows: RowSubscription::default(),
+            ui_row_feed: SharedRowFeed::default(),
             alarm_times: Default::default(),
             import_runs,
-            health: Default::default(),
+            cached_health: Default::default(),
             task_log: tokio::sync::Mutex::default(),
             webhooks,
             storage,
             networks,
             lldp,
-            memory,
+            memory_status,
             misplaced_vcpus,
-            able: preflight,
-            checks,
+            preflight,
+            fence_device_checks,
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),
             agent,
             lease,
-            duties: leader_tasks::start(&driver, cluster, grants.clone(), config.events.retention()),
+            leader_tasks: leader_tasks::start(&driver, cluster, grants.clone(), config.events.retention()),
             grants,
             sign_ins,
             site_certificate,
-            samples,
-            warehouse: Warehouse::default(),
-            failed_history_checks,
+            latest_sample,
+            warehouse: WarehouseClient::default(),
+            warehouse_failures,
             samples_directory: config.samples_dir(),
             watchdog,
-            late_routes: Default::default(),
-            _facts: facts_sender,
+            extra_peer_routes: Default::default(),
+            _facts_sender: facts_sender,
             member,
         })
     }
 
     /// Serves one more kind of request from other hosts, for a handler that needs the started host.
-    pub(crate) fn serve_peers(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
-        let router = router(&self.storage.config, &self.member, &self.grants, &self.able, &self.networks, &self.lldp);
-        let mut routes = self.late_routes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    pub(crate) fn add_peer_route(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
+        let router =
+            peer_router(&self.storage.config, &self.member, &self.grants, &self.preflight, &self.networks, &self.lldp);
+        let mut routes = self.extra_peer_routes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         routes.push((kind, handler));
         let router = routes.iter().fold(router, |router, (kind, handler)| router.route(*kind, handler.clone()));
         self.member.node().set_peer_handler(Arc::new(router));
@@ -251,10 +253,10 @@ impl Host {
     /// Stops everything but the guests.
     pub async fn stop(&self) {
         // Each task stops before those that it depends on: a closed channel would otherwise count as a task failure.
-        self.member.cancel().cancel();
+        self.member.cancel_token().cancel();
         self.agent.shutdown().await;
-        self.networks.remove_if_left().await;
-        self.duties.shutdown();
+        self.networks.tear_down_if_removed().await;
+        self.leader_tasks.shutdown();
         self.grants.shutdown();
         self.lease.shutdown();
         self.member.stop().await;
@@ -263,7 +265,7 @@ impl Host {
 
 /// Routes requests from other hosts to their handlers. The node owns the router, so handlers must not hold a strong
 /// reference to the member.
-fn router(
+fn peer_router(
     config: &Config,
     member: &Arc<Member>,
     grants: &Arc<Grants>,
@@ -277,7 +279,7 @@ fn router(
         .route(HEARTBEAT, heartbeats)
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
         .route(kind::FAILING_TASKS, Arc::new(TaskReportHandler(weak.clone())))
-        .route(kind::MAY_RUN, Arc::new(PreflightHandler(preflight.clone(), weak.clone())))
+        .route(kind::PREFLIGHT, Arc::new(PreflightHandler(preflight.clone(), weak.clone())))
         .route(kind::FILE_IDENTITY, Arc::new(FileIdentityHandler(config.allowed_paths.clone())))
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
@@ -292,6 +294,6 @@ fn router(
         .route(kind::TOTP, Arc::new(TotpHandler(weak.clone())))
         .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuery::SOCKET).into())))
         .route(kind::RENEWAL, Arc::new(RenewalHandler { member: weak, grants: grants.clone() }))
-        .route(kind::SEALING_KEYS, Arc::new(SealingKeysHandler(member.authority().clone())))
-        .route(kind::CA_KEY, Arc::new(KeyHandler(member.authority().clone())))
+        .route(kind::SEALING_KEYS, Arc::new(SealingKeysHandler(member.ca_key_store().clone())))
+        .route(kind::CA_KEY, Arc::new(KeyHandler(member.ca_key_store().clone())))
 }

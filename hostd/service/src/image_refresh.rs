@@ -24,7 +24,7 @@ use crate::text;
 
 const LOW_SPACE_DIVISOR: u64 = 10;
 
-const PERIOD: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A server that sends slowly must not block the other sources forever.
 const TIMEOUT_HOURS: u64 = 12;
@@ -43,7 +43,7 @@ struct Refresher {
 pub(crate) fn task(member: Arc<Member>, socket: PathBuf, directory: PathBuf) -> Task {
     let (leadership, folds) = (member.node().leadership(), member.node().watch_fold());
     let requested_count = |fold: &Arc<Fold>| fold.state.image_sources.values().filter(|it| it.is_requested).count();
-    Task::new("image-refresh", PERIOD, Refresher { member, socket, directory }, |it| it.pass().boxed())
+    Task::new("image-refresh", CHECK_INTERVAL, Refresher { member, socket, directory }, |it| it.pass().boxed())
         .leader_only(leadership)
         .on_change_of(folds, requested_count)
 }
@@ -51,38 +51,40 @@ pub(crate) fn task(member: Arc<Member>, socket: PathBuf, directory: PathBuf) -> 
 impl Refresher {
     /// A failed download is recorded with its source, and does not fail the pass.
     async fn pass(&self) -> PassResult {
-        let fold = self.member.fold();
+        let fold = self.member.current_fold();
         let Some(name) = fold.state.due_image_source(self.member.now_ms()).cloned() else { return Ok(Pass::Done) };
         // The child process needs the API, which starts after this task.
-        if fold.state.is_witness(self.member.own()) || tokio::net::UnixStream::connect(&self.socket).await.is_err() {
+        if fold.state.is_witness(self.member.local_host_id())
+            || tokio::net::UnixStream::connect(&self.socket).await.is_err()
+        {
             return Ok(Pass::Skipped);
         }
         drop(fold);
         self.propose(&name, StorageCommand::ImageRefreshStart { name: name.clone() }).await?;
         let Some(disk) = self.staged_disk(&name) else { return Ok(Pass::Skipped) };
         let outcome = self.fetch(&name, disk).await;
-        let outcome = outcome.unwrap_or_else(|why| ImageRefreshOutcome::Failed(text::detail(&why)));
+        let outcome = outcome.unwrap_or_else(|cause| ImageRefreshOutcome::Failed(text::detail(&cause)));
         // The next leader repeats a refresh that a shutdown has interrupted.
-        if self.staged_disk(&name) == Some(disk) && !self.member.cancel().is_cancelled() {
+        if self.staged_disk(&name) == Some(disk) && !self.member.cancel_token().is_cancelled() {
             self.propose(&name, StorageCommand::ImageRefreshEnd { name: name.clone(), disk, outcome }).await?;
         }
-        Ok(Pass::Again(Duration::ZERO))
+        Ok(Pass::RunAgainAfter(Duration::ZERO))
     }
 
     fn staged_disk(&self, name: &str) -> Option<DiskId> {
-        self.member.fold().state.image_sources.get(name)?.staged
+        self.member.current_fold().state.image_sources.get(name)?.staged
     }
 
     async fn propose(&self, name: &str, command: StorageCommand) -> Result<(), String> {
-        let result = self.member.propose(Actor::Duty(self.member.own()), None, command.into()).await;
+        let result = self.member.propose(Actor::LeaderTask(self.member.local_host_id()), None, command.into()).await;
         result.map(drop).map_err(|problem| format!("cannot record the refresh of image {name}: {}", problem.detail))
     }
 
-    fn order(&self, name: &str, disk: DiskId) -> Result<ImageFetchOrder, String> {
-        let fold = self.member.fold();
+    fn fetch_request(&self, name: &str, disk: DiskId) -> Result<ImageFetchOrder, String> {
+        let fold = self.member.current_fold();
         let settings = &fold.state.image_sources.get(name).ok_or("the image source was deleted")?.settings;
         let decrypt_url = |url: &SealedUrl| {
-            secrets::open_named(&self.member, secrets::IMAGE_URL, name, &url.sealed).map(SecretText::new)
+            secrets::decrypt_named(&self.member, secrets::IMAGE_URL, name, &url.sealed).map(SecretText::new)
         };
         Ok(ImageFetchOrder {
             url: decrypt_url(&settings.url)?,
@@ -96,16 +98,16 @@ impl Refresher {
     async fn fetch(&self, name: &str, disk: DiskId) -> Result<ImageRefreshOutcome, String> {
         let directory_error = |error: std::io::Error| format!("cannot use {}: {error}", self.directory.display());
         let work_directory = private_directory(&self.directory).map_err(directory_error)?;
-        let order = serde_json::to_vec(&self.order(name, disk)?).map_err(|error| error.to_string())?;
-        std::fs::write(work_directory.path().join(ImageFetchOrder::FILE), order).map_err(directory_error)?;
+        let request_json = serde_json::to_vec(&self.fetch_request(name, disk)?).map_err(|error| error.to_string())?;
+        std::fs::write(work_directory.path().join(ImageFetchOrder::FILE), request_json).map_err(directory_error)?;
         let command = vec!["--output=json".into(), "image-source".into(), "fetch".into(), work_directory.path().into()];
         let site = SiteConnection::Socket(self.socket.clone());
-        let invocation = Invocation::of_command(&self.directory, &site, command).map_err(directory_error)?;
-        let program = common::program::sibling("quorate");
+        let invocation = Invocation::for_command(&self.directory, &site, command).map_err(directory_error)?;
+        let program = common::program::sibling_binary("quorate");
         // Dropping the future terminates the child process.
         tokio::select! {
-            result = process::run_without_output(&program, invocation, self.member.cancel()) => {
-                result.map_err(|stderr| process::error_in(&stderr))?;
+            result = process::run_without_output(&program, invocation, self.member.cancel_token()) => {
+                result.map_err(|stderr| process::extract_error(&stderr))?;
             }
             why = self.wait_for_abort_reason(name, disk) => return Err(why),
         }
@@ -141,12 +143,12 @@ fn is_nearly_full(directory: &Path) -> bool {
 
 pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Message> {
     state.image_sources.iter().filter_map(|(name, source)| {
-        let why = source.failure.clone()?;
+        let cause = source.failure.clone()?;
         let text = format!(
-            "cannot refresh image {name}: {why}; its versions are unchanged; retry with `quorate image-source refresh \
+            "cannot refresh image {name}: {cause}; its versions are unchanged; retry with `quorate image-source refresh \
              {name}`"
         );
-        Some(Message::new("image-refresh-fails", [("image", name.clone()), ("why", why)], text))
+        Some(Message::new("image-refresh-fails", [("image", name.clone()), ("why", cause)], text))
     })
 }
 

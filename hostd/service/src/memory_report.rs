@@ -20,12 +20,12 @@ pub(crate) fn alarms(state: &State, local_host: HostId, status: &MemoryStatus) -
         ];
         Message::new("host-memory-short", params, text)
     });
-    let ksm = status.ksm_error.as_ref().map(|why| {
+    let ksm = status.ksm_error.as_ref().map(|cause| {
         let text = format!(
-            "host {host} cannot control KSM: {why}; use a kernel with CONFIG_KSM and let hostd write to /sys, or turn \
+            "host {host} cannot control KSM: {cause}; use a kernel with CONFIG_KSM and let hostd write to /sys, or turn \
              KSM off for the cluster"
         );
-        Message::new("ksm-fails", [("host", host.clone()), ("why", why.clone())], text)
+        Message::new("ksm-fails", [("host", host.clone()), ("why", cause.clone())], text)
     });
     shortage.into_iter().chain(ksm).collect()
 }

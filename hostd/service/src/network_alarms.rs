@@ -11,16 +11,16 @@ use statemachine::{Seq, State, VmId, decide};
 /// The most alarms of one kind.
 const MAX_ALARMS_PER_KIND: usize = 10;
 
-pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
+pub(crate) fn network_alarms(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
     let (mut failed, mut blocked) = (Vec::new(), Vec::new());
     for (id, overlay) in state.host_overlays.iter() {
         let Some(host) = state.hosts.get(id).map(|host| &host.name) else { continue };
-        for (network, why) in overlay.status.errors.iter().filter(|(network, _)| state.has_network(network)) {
-            let text = format!("host {host} cannot set up network {network}, and starts no guest on it: {why}");
-            let params = [("host", host.clone()), ("network", network.clone()), ("why", why.clone())];
+        for (network, cause) in overlay.status.errors.iter().filter(|(network, _)| state.has_network(network)) {
+            let text = format!("host {host} cannot set up network {network}, and starts no guest on it: {cause}");
+            let params = [("host", host.clone()), ("network", network.clone()), ("why", cause.clone())];
             failed.push(Message::new("network-failed", params, text));
         }
-        for network in overlay.status.no_link.iter().filter(|network| state.has_network(network)) {
+        for network in overlay.status.networks_without_link.iter().filter(|network| state.has_network(network)) {
             let text = format!("host {host} is cut off from network {network}: {NO_LINK}");
             failed.push(Message::new("network-no-link", [("host", host.clone()), ("network", network.clone())], text));
         }
@@ -35,9 +35,9 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
         }
     }
     for (id, host) in state.hosts.iter() {
-        if let Some(why) = state.required_network_problem(*id) {
-            let text = format!("host {} is NonOperational, and gets no guests at all: {why}", host.name);
-            failed.insert(0, Message::new("network-required", [("host", host.name.clone()), ("why", why)], text));
+        if let Some(cause) = state.required_network_problem(*id) {
+            let text = format!("host {} is NonOperational, and gets no guests at all: {cause}", host.name);
+            failed.insert(0, Message::new("network-required", [("host", host.name.clone()), ("why", cause)], text));
         }
     }
     // The host that blocks the port reaches the fewest peers.
@@ -47,7 +47,7 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
         let text = format!("network {network} has no free address; delete unused VMs, or create another network");
         Message::new("network-full", [("network", network.clone())], text)
     });
-    let full_pools = state.mac_pools.iter().filter(|(_, pool)| pool.used(state).len() as u64 >= pool.size());
+    let full_pools = state.mac_pools.iter().filter(|(_, pool)| pool.used_macs(state).len() as u64 >= pool.size());
     let exhausted = exhausted.chain(full_pools.filter_map(|(cluster, _)| state.clusters.get(cluster)).map(|cluster| {
         let text = format!(
             "the MAC pool of cluster {} has no free address; add a range with `quorate network mac-pool set`",
@@ -57,11 +57,11 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
     }));
     let blocked = blocked.into_iter().map(|(_, alarm)| alarm).take(MAX_ALARMS_PER_KIND);
     let path_alarms = path_problems(state).take(MAX_ALARMS_PER_KIND).map(|(host, network, failure)| {
-        let (host, why) = (host_name(state, host), failure.problem());
-        let text = format!("network {network} fails its probes on host {host}: {why}");
-        Message::new("network-path", [("host", host), ("network", network.to_owned()), ("why", why)], text)
+        let (host, cause) = (host_name(state, host), failure.problem());
+        let text = format!("network {network} fails its probes on host {host}: {cause}");
+        Message::new("network-path", [("host", host), ("network", network.to_owned()), ("why", cause)], text)
     });
-    let local_warnings = warnings.into_iter().map(warning).take(MAX_ALARMS_PER_KIND);
+    let local_warnings = warnings.into_iter().map(warning_message).take(MAX_ALARMS_PER_KIND);
     failed
         .into_iter()
         .take(MAX_ALARMS_PER_KIND)
@@ -73,11 +73,13 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
 }
 
 /// The alarms of the hosts' own networks. `lost_seq` is an entry that this host's log has lost.
-pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
+pub(crate) fn host_network_alarms(state: &State, missing_applied_seq: Option<Seq>) -> Vec<Message> {
     let (mut alarms, mut role_alarms) = (Vec::new(), Vec::new());
     for (id, host) in state.hosts.iter().map(|(id, host)| (*id, &host.name)) {
         let host_param = || ("host", host.clone());
-        for (role, subnet) in NetworkRole::ALL.into_iter().filter_map(|it| Some((it, state.missing_role(id, it)?))) {
+        for (role, subnet) in
+            NetworkRole::ALL.into_iter().filter_map(|it| Some((it, state.missing_role_subnet(id, it)?)))
+        {
             let text = format!(
                 "host {host} has no address in the {role} network {subnet}; see `quorate host network show {host}`"
             );
@@ -98,8 +100,8 @@ pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
             );
             alarms.push(Message::new("host-network-restored", [host_param()], text));
         }
-        if !status.edited.is_empty() {
-            let files = status.edited.join(", ");
+        if !status.edited_files.is_empty() {
+            let files = status.edited_files.join(", ");
             let text = format!(
                 "the network files of host {host} were edited: {files}; undo that, or overwrite them with `quorate \
                  host network set {host} --discard`"
@@ -107,7 +109,7 @@ pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
             alarms.push(Message::new("host-network-edited", [host_param(), ("files", files)], text));
         }
     }
-    let outdated_log_alarm = lost_seq.map(|seq| {
+    let outdated_log_alarm = missing_applied_seq.map(|seq| {
         let text = format!(
             "this host's log lacks seq {seq}, which it has applied since its boot, so it changes no network and starts \
              no guest on one; restore the current data directory, or stop all its guests that use networks"
@@ -122,46 +124,46 @@ pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
 }
 
 /// The alarms of the API address, of port forwards and of floating addresses.
-pub(crate) fn of_inbound(state: &State) -> impl Iterator<Item = Message> {
+pub(crate) fn inbound_alarms(state: &State) -> impl Iterator<Item = Message> {
     let api = ApiAddressView::of(state).and_then(|api| {
-        let (address, why) = (api.ip.to_string(), api.problem?);
-        let text = format!("the API address {address} is not available: {why}");
-        Some(Message::new("api-address-down", [("address", address), ("why", why)], text))
+        let (address, cause) = (api.ip.to_string(), api.problem?);
+        let text = format!("the API address {address} is not available: {cause}");
+        Some(Message::new("api-address-down", [("address", address), ("why", cause)], text))
     });
     let errors =
         state.host_overlays.iter().flat_map(|(id, it)| it.status.inbound_errors.iter().map(|error| (*id, error)));
-    let failed = errors.map(|(host, (subject, why))| {
+    let failed = errors.map(|(host, (subject, cause))| {
         let host = host_name(state, host);
-        let text = format!("host {host} cannot serve {subject}: {why}");
-        Message::new("inbound-failed", [("host", host), ("subject", subject.clone()), ("why", why.clone())], text)
+        let text = format!("host {host} cannot serve {subject}: {cause}");
+        Message::new("inbound-failed", [("host", host), ("subject", subject.clone()), ("why", cause.clone())], text)
     });
     api.into_iter().chain(failed.take(MAX_ALARMS_PER_KIND))
 }
 
 /// The NICs that keep a VM from starting. A restored snapshot, a pool or an imported domain can have them.
-pub(crate) fn of_vm(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
+pub(crate) fn nic_address_warnings(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
     vm.spec.nics.iter().filter_map(move |nic| {
-        let (why, name) = (decide::address_problem(state, id, nic)?.to_string(), &vm.name);
+        let (cause, name) = (decide::address_problem(state, id, nic)?.to_string(), &vm.name);
         let text = format!(
-            "NIC {} cannot be connected, so {name} cannot start: {why}; `quorate vm set {name} --nic` changes the NIC",
+            "NIC {} cannot be connected, so {name} cannot start: {cause}; `quorate vm set {name} --nic` changes the NIC",
             nic.id
         );
-        Some(Message::new("nic-without-address", [("vm", name.clone()), ("nic", nic.id.clone()), ("why", why)], text))
+        Some(Message::new("nic-without-address", [("vm", name.clone()), ("nic", nic.id.clone()), ("why", cause)], text))
     })
 }
 
 /// The NICs that do not pass all traffic, although the VM can start.
-pub(crate) fn limited_nics(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
+pub(crate) fn limited_nic_warnings(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
     vm.spec.nics.iter().filter_map(move |nic| {
-        let why = state.nic_warning(id, nic)?;
-        let params = [("vm", vm.name.clone()), ("nic", nic.id.clone()), ("why", why.clone())];
-        Some(Message::new("nic-traffic-limited", params, why))
+        let cause = state.nic_warning(id, nic)?;
+        let params = [("vm", vm.name.clone()), ("nic", nic.id.clone()), ("why", cause.clone())];
+        Some(Message::new("nic-traffic-limited", params, cause))
     })
 }
 
 /// The health probes that security groups block, and that would therefore reset the guest.
-pub(crate) fn blocked_probes(state: &State, id: VmId, vm: &Vm) -> Vec<Message> {
-    let spec = state.held_spec(&id, vm).unwrap_or(&vm.spec);
+pub(crate) fn blocked_probe_warnings(state: &State, id: VmId, vm: &Vm) -> Vec<Message> {
+    let spec = state.active_or_suspended_spec(&id, vm).unwrap_or(&vm.spec);
     let probes = state.vm_scheduling.get(&id).into_iter().flat_map(|scheduling| &scheduling.probes);
     let is_on_overlay =
         |ip: std::net::IpAddr| state.current_addresses(id).any(|(_, overlay_address)| ip == overlay_address.ip);
@@ -180,7 +182,7 @@ pub(crate) fn blocked_probes(state: &State, id: VmId, vm: &Vm) -> Vec<Message> {
     ports.filter(|port| state.is_closed_to_lan(spec, *port)).map(warning).collect()
 }
 
-fn warning(warning: Warning) -> Message {
+fn warning_message(warning: Warning) -> Message {
     match warning {
         Warning::Firewall { chain } if chain == firewalld::FORWARD_CHAIN => {
             Message::new("network-firewall", [("chain", chain)], firewalld::FORWARD_PROBLEM.to_owned())
@@ -197,10 +199,10 @@ fn warning(warning: Warning) -> Message {
             );
             Message::new("network-firewall", [("chain", chain)], text)
         }
-        Warning::Unlimited { network, why } => {
+        Warning::RateLimitFailed { network, reason: cause } => {
             let text =
-                format!("rate limits or mirror ports of network {network} are not in effect on this host: {why}");
-            Message::new("network-unlimited", [("network", network), ("why", why)], text)
+                format!("rate limits or mirror ports of network {network} are not in effect on this host: {cause}");
+            Message::new("network-unlimited", [("network", network), ("why", cause)], text)
         }
         Warning::Overlap { network, subnet, route } => {
             let text = format!(

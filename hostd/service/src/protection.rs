@@ -1,11 +1,11 @@
-//! The warnings and alarms for highly available VMs that are not protected ([`Protection`]).
+//! The warnings and alarms for highly available VMs that are not protected ([`HaProtection`]).
 
 use std::collections::BTreeMap;
 
 use hostd_api::rows::Message;
 use hostd_node::address_report::disconnected_voters;
 use statemachine::fencing::protection::{
-    Protection, ProtectionGap, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
+    HaProtection, ProtectionGap, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
 };
 use statemachine::state::{Liveness, ReleaseClass, Vm};
 use statemachine::{HostId, State, fencing};
@@ -16,8 +16,8 @@ const ALARMS_MAX: usize = 10;
 const NAMES_MAX: usize = 3;
 
 /// The protection with what this host knows beyond the log.
-pub(crate) fn current<'a>(member: &Member, state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
-    Protection::new(state, voters).without_votes_of(disconnected_voters(member, state))
+pub(crate) fn current_protection<'a>(member: &Member, state: &'a State, voters: &'a [HostId]) -> HaProtection<'a> {
+    HaProtection::new(state, voters).without_votes_of(disconnected_voters(member, state))
 }
 
 /// Warnings for one VM that is highly available, or whose release class suggests so.
@@ -25,8 +25,8 @@ pub(crate) fn warnings(member: &Member, state: &State, vm: &Vm) -> Vec<Message> 
     if !vm.spec.highly_available && vm.spec.release_class() != ReleaseClass::Storage {
         return Vec::new();
     }
-    let (voters, name) = (member.raft().voters, &vm.name);
-    let protection = current(member, state, &voters);
+    let (voters, name) = (member.raft_view().voters, &vm.name);
+    let protection = current_protection(member, state, &voters);
     let warnings = protection.gaps(vm).into_iter().map(|gap| match gap {
         ProtectionGap::LocalDisk { disk, host } => {
             let text = format!(
@@ -40,14 +40,14 @@ pub(crate) fn warnings(member: &Member, state: &State, vm: &Vm) -> Vec<Message> 
             Message::new("ha-unprotected", [("vm", name.clone()), ("why", gap.to_string())], text)
         }
     });
-    warnings.chain(protection.single_voter().map(single_voter)).collect()
+    warnings.chain(protection.single_voter().map(single_voter_message)).collect()
 }
 
 /// One alarm for each host and cause, then those for voters and watchdogs. Disarmed fencing has a separate alarm.
 pub(crate) fn alarms(member: &Member, state: &State, voters: &[HostId]) -> Vec<Message> {
-    let protection = current(member, state, voters);
+    let protection = current_protection(member, state, voters);
     let mut groups: BTreeMap<(HostId, String), Vec<&str>> = BTreeMap::new();
-    for (vm, host, gaps) in protection.unprotected() {
+    for (vm, host, gaps) in protection.unprotected_vms() {
         if let Some((gap, vm)) = gaps.iter().find(|gap| **gap != ProtectionGap::Disarmed).zip(state.vms.get(&vm)) {
             groups.entry((host, gap.to_string())).or_default().push(&vm.name);
         }
@@ -64,7 +64,7 @@ pub(crate) fn alarms(member: &Member, state: &State, voters: &[HostId]) -> Vec<M
         Some(Message::new("ha-unprotected-on-host", params, text))
     });
     let has_running_ha_vm = || state.vms.values().any(|vm| vm.spec.highly_available && vm.permit.is_some());
-    let alarms = alarms.chain(protection.single_voter().filter(|_| has_running_ha_vm()).map(single_voter));
+    let alarms = alarms.chain(protection.single_voter().filter(|_| has_running_ha_vm()).map(single_voter_message));
     alarms.chain(lost_voter_alarms(member, state, voters)).chain(enforcing_watchdogs_alarm(state)).collect()
 }
 
@@ -85,7 +85,7 @@ fn lost_voter_alarms(member: &Member, state: &State, voters: &[HostId]) -> Vec<M
 }
 
 fn enforcing_watchdogs_alarm(state: &State) -> Option<Message> {
-    let hosts = Some(fencing::enforcing_hosts(state).join(", ")).filter(|hosts| !hosts.is_empty())?;
+    let hosts = Some(fencing::hosts_with_active_watchdog(state).join(", ")).filter(|hosts| !hosts.is_empty())?;
     let text = format!(
         "{WATCHDOG_ALARM_PREFIX} {hosts}; a quorate-watchdog process of an older release cannot be suspended, and is \
          replaced when its host reboots"
@@ -93,6 +93,6 @@ fn enforcing_watchdogs_alarm(state: &State) -> Option<Message> {
     Some(Message::new("watchdog-not-suspended", [("hosts", hosts)], text))
 }
 
-fn single_voter(voter: &str) -> Message {
+fn single_voter_message(voter: &str) -> Message {
     Message::new("single-voter", [("host", voter.to_owned())], single_voter_warning(voter))
 }

@@ -12,11 +12,11 @@ const MAX_NAMES_SHOWN: usize = 5;
 fn is_stalled(state: &State, disk: DiskId) -> bool {
     state
         .job_of_disk(disk)
-        .is_none_or(|(_, job)| job.trouble.is_some() && (job.attempt.is_none() || job.progress.done_bytes == 0))
+        .is_none_or(|(_, job)| job.last_error.is_some() && (job.attempt.is_none() || job.progress.done_bytes == 0))
 }
 
 /// The count and the first names. `None` if there are none.
-pub(crate) fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<(String, String)> {
+pub(crate) fn count_and_names<'a>(names: impl Iterator<Item = &'a str>) -> Option<(String, String)> {
     let mut names: Vec<_> = names.collect();
     names.sort_unstable();
     let count = names.len();
@@ -27,12 +27,12 @@ pub(crate) fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<(Strin
 
 pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Message> {
     let failed = state.last_drills.iter().filter(|(_, result)| result.failure.is_some());
-    let drills = summary(failed.filter_map(|(vm, _)| Some(&*state.vms.get(vm)?.name))).map(|(count, vms)| {
+    let drills = count_and_names(failed.filter_map(|(vm, _)| Some(&*state.vms.get(vm)?.name))).map(|(count, vms)| {
         let text = format!("VMs have failed their restore drill ({count}: {vms}); see `quorate backup status`");
         Message::new("drills-failed", [("count", count), ("vms", vms)], text)
     });
     let stalled = state.live_restore_disks().filter(|disk| is_stalled(state, *disk));
-    let restores = summary(stalled.filter_map(|disk| Some(&*state.disks.get(&disk)?.name))).map(|(count, disks)| {
+    let restores = count_and_names(stalled.filter_map(|disk| Some(&*state.disks.get(&disk)?.name))).map(|(count, disks)| {
         let text = format!(
             "disks still depend on a backup, because their live restore is stalled ({count}: {disks}); see `quorate \
              backup status`"

@@ -18,37 +18,37 @@ use crate::task_filter::without_internal_jobs;
 use crate::{alarms, backup_report, capability_report, memory_report, watchdog};
 
 /// The text of `/metrics`.
-pub fn text(host: &Host) -> Result<String, prometheus::Error> {
+pub fn render_metrics(host: &Host) -> Result<String, prometheus::Error> {
     let (member, node) = (&host.member, host.member.node());
     let metrics = &member.metrics;
-    let (fold, raft) = (member.fold(), node.metrics());
+    let (fold, raft) = (member.current_fold(), node.metrics());
     set_raft(metrics, &raft, &node.status());
     set_peers(metrics, &raft);
     metrics.events_applied_seq.set(fold.head.seq.0 as i64);
     metrics.events_oldest_seq.set(node.events().oldest().0 as i64);
-    set_hosts(metrics, member.own(), &fold.state);
+    set_hosts(metrics, member.local_host_id(), &fold.state);
     set_services(metrics, host);
     set_background_tasks(metrics, host);
-    set_networks(metrics, member.own(), &fold.state);
-    set_drops(metrics, host, &fold.state);
-    set_host_network(metrics, member.own(), &fold.state);
-    set_inbound(metrics, member.own(), &fold.state);
+    set_networks(metrics, member.local_host_id(), &fold.state);
+    set_dropped_packets(metrics, host, &fold.state);
+    set_host_network(metrics, member.local_host_id(), &fold.state);
+    set_inbound(metrics, member.local_host_id(), &fold.state);
     set_quotas(metrics, &fold.state);
     set_projects(metrics, &fold.state);
     set_tasks(metrics, &fold.state);
     crate::site_import::set_metrics(metrics, &fold.state);
     crate::backup::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
-    memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
-    capability_report::set_metrics(metrics, &fold.state, member.own());
+    memory_report::set_metrics(metrics, &fold.state, member.local_host_id(), &host.memory_status.borrow());
+    capability_report::set_metrics(metrics, &fold.state, member.local_host_id());
     set_pinning(metrics, host, &fold.state);
-    set_mapped_devices(metrics, host.member.own(), &fold.state);
+    set_mapped_devices(metrics, host.member.local_host_id(), &fold.state);
     set_site_certificate(metrics, &fold.state);
-    metrics.alarms.set(alarms::of(host).len() as i64);
-    if let Some(sample) = host.samples.borrow().as_deref() {
+    metrics.alarms.set(alarms::texts(host).len() as i64);
+    if let Some(sample) = host.latest_sample.borrow().as_deref() {
         set_usage(metrics, sample);
     }
-    metrics.text()
+    metrics.render_text()
 }
 
 fn set_raft(metrics: &Metrics, raft: &NodeMetrics, status: &NodeStatus) {
@@ -63,7 +63,7 @@ fn set_raft(metrics: &Metrics, raft: &NodeMetrics, status: &NodeStatus) {
     metrics.raft_queued_commands.set(raft.queued_commands as i64);
     metrics.raft_voters.set(status.voters.len() as i64);
     metrics.raft_learners.set(status.learners.len() as i64);
-    metrics.raft_hand_overs.set(raft.guard.hand_overs as i64);
+    metrics.raft_hand_overs.set(raft.health.leader_transfers as i64);
     metrics.disk_wal_syncs.set(raft.disk.wal_syncs as i64);
     metrics.disk_wal_sync_seconds.set(raft.disk.wal_sync_ns as f64 / 1e9);
     metrics.disk_wal_written_bytes.set(raft.disk.wal_bytes as i64);
@@ -98,22 +98,22 @@ fn set_peers(metrics: &Metrics, raft: &NodeMetrics) {
 
 /// Copies the counters that the agent, the lease, the grants and the leader tasks maintain.
 fn set_services(metrics: &Metrics, host: &Host) {
-    let (grants, lease, duties) = (host.grants.counters(), host.lease.counters(), host.duties.counters());
-    count(&metrics.lease_granted, &grants.granted);
-    count(&metrics.lease_grants_refused, &grants.refused);
-    count(&metrics.lease_rounds, &grants.rounds);
-    count(&metrics.lease_rounds_failed, &grants.rounds_failed);
-    count(&metrics.lease_heartbeats, &lease.sent);
-    count(&metrics.lease_confirmed, &lease.granted);
-    count(&metrics.lease_heartbeats_refused, &lease.refused);
-    count(&metrics.lease_heartbeats_failed, &lease.failed);
-    count(&metrics.fence_suspected, &grants.suspected);
-    count(&metrics.fence_unreachable, &grants.lost);
-    count(&metrics.fence_recovered, &grants.recovered);
-    count(&metrics.fence_fenced, &grants.fenced);
-    count(&metrics.duties_issued, &duties.issued);
-    count(&metrics.duties_accepted, &duties.accepted);
-    count(&metrics.membership_steps, &duties.membership_steps);
+    let (grants, lease, leader_tasks) = (host.grants.counters(), host.lease.counters(), host.leader_tasks.counters());
+    sync_counter(&metrics.lease_granted, &grants.granted);
+    sync_counter(&metrics.lease_grants_refused, &grants.rejected);
+    sync_counter(&metrics.lease_rounds, &grants.rounds);
+    sync_counter(&metrics.lease_rounds_failed, &grants.rounds_failed);
+    sync_counter(&metrics.lease_heartbeats, &lease.sent);
+    sync_counter(&metrics.lease_confirmed, &lease.granted);
+    sync_counter(&metrics.lease_heartbeats_refused, &lease.rejected);
+    sync_counter(&metrics.lease_heartbeats_failed, &lease.failed);
+    sync_counter(&metrics.fence_suspected, &grants.suspected);
+    sync_counter(&metrics.fence_unreachable, &grants.lost);
+    sync_counter(&metrics.fence_recovered, &grants.recovered);
+    sync_counter(&metrics.fence_fenced, &grants.fenced);
+    sync_counter(&metrics.duties_issued, &leader_tasks.issued);
+    sync_counter(&metrics.duties_accepted, &leader_tasks.accepted);
+    sync_counter(&metrics.membership_steps, &leader_tasks.membership_steps);
     metrics.fence_watchdog_armed.set(i64::from(watchdog::timeout_ms(&host.watchdog.borrow()).is_some()));
     if let Some(remaining_ms) = host.lease.status().remaining_ms {
         metrics.lease_remaining_seconds.set(remaining_ms as f64 / 1e3);
@@ -122,7 +122,7 @@ fn set_services(metrics: &Metrics, host: &Host) {
         &metrics.host_guests,
         host.agent.running().iter().map(|guest| phase_name(&guest.phase).to_owned()),
     );
-    set_storage(metrics, host, &host.member.fold().state);
+    set_storage(metrics, host, &host.member.current_fold().state);
 }
 
 fn set_background_tasks(metrics: &Metrics, host: &Host) {
@@ -137,7 +137,7 @@ fn set_background_tasks(metrics: &Metrics, host: &Host) {
             passes.inc_by(total.saturating_sub(passes.get()));
         }
         let seconds = metrics.background_task_seconds.with_label_values(&[name]);
-        seconds.inc_by((task.busy.as_secs_f64() - seconds.get()).max(0.0));
+        seconds.inc_by((task.busy_time.as_secs_f64() - seconds.get()).max(0.0));
         let running_s = task.running_since.map_or(0.0, |since| since.elapsed().as_secs_f64());
         metrics.background_task_running_seconds.with_label_values(&[name]).set(running_s);
         if task.successes + task.failures > 0 {
@@ -168,7 +168,7 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
             }
         }
         if state.domain_reservations.contains(id) {
-            let is_registered = state.is_registered(*id, host.member.own()) && state.is_reserved(*id);
+            let is_registered = state.is_registered(*id, host.member.local_host_id()) && state.is_reserved(*id);
             metrics.storage_registered.with_label_values(&[name]).set(i64::from(is_registered));
         }
         metrics.storage_stale_writes.with_label_values(&[name]).set(state.facts_of_domain(*id).stale_writes as i64);
@@ -185,12 +185,12 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
     }
 }
 
-fn set_drops(metrics: &Metrics, host: &Host, state: &State) {
+fn set_dropped_packets(metrics: &Metrics, host: &Host, state: &State) {
     metrics.network_filtered_packets.reset();
-    let drops = host.networks.drops();
-    for (id, vm, _) in state.permits_on(host.member.own()).take_while(|_| !drops.is_empty()) {
+    let drops = host.networks.drop_counts();
+    for (id, vm, _) in state.permits_on(host.member.local_host_id()).take_while(|_| !drops.is_empty()) {
         for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
-            let counts = drops.get(&nic.mac_of(id)).into_iter();
+            let counts = drops.get(&nic.effective_mac(id)).into_iter();
             for (direction, packets) in counts.flat_map(|count| [("in", count.inbound), ("out", count.outbound)]) {
                 let counter = metrics.network_filtered_packets.with_label_values(&[
                     &*id.to_string(),
@@ -210,14 +210,14 @@ fn set_host_network(metrics: &Metrics, local_host: HostId, state: &State) {
         metrics
             .network_role_missing
             .with_label_values(&[role.as_str()])
-            .set(state.missing_role(local_host, role).is_some().into());
+            .set(state.missing_role_subnet(local_host, role).is_some().into());
     }
     let Some(HostNetworking { status, pending, last }) = state.host_networks.get(&local_host) else { return };
     for (name, is_set) in [
         ("pending", pending.is_some()),
         ("failed", last.as_ref().is_some_and(|last| last.failure.is_some())),
         ("restored", status.is_restored),
-        ("edited", !status.edited.is_empty()),
+        ("edited", !status.edited_files.is_empty()),
     ] {
         metrics.network_host_change.with_label_values(&[name]).set(is_set.into());
     }
@@ -245,7 +245,7 @@ fn set_site_certificate(metrics: &Metrics, state: &State) {
 }
 
 fn set_pinning(metrics: &Metrics, host: &Host, state: &State) {
-    let local_host = host.member.own();
+    let local_host = host.member.local_host_id();
     metrics.host_dedicated_cpus.set(state.dedicated_cpus_on(local_host).len() as i64);
     metrics.host_misplaced_vcpus.set(host.misplaced_vcpus.borrow().len() as i64);
     metrics.host_numa_memory_bytes.reset();
@@ -317,7 +317,8 @@ fn set_networks(metrics: &Metrics, local_host: HostId, state: &State) {
         metrics.network_failed_paths.with_label_values(&[network, failure.path.as_str()]).inc();
     }
     let status = state.host_overlays.get(&local_host).map(|overlay| &overlay.status);
-    let has_failed = |name: &str| status.is_some_and(|it| it.errors.contains_key(name) || it.no_link.contains(name));
+    let has_failed =
+        |name: &str| status.is_some_and(|it| it.errors.contains_key(name) || it.networks_without_link.contains(name));
     for (name, _) in state.physical_networks.iter() {
         metrics.network_failed.with_label_values(&[name]).set(has_failed(name).into());
     }
@@ -405,11 +406,11 @@ fn phase_name(phase: &Phase) -> &'static str {
         Phase::Incoming { .. } => "incoming",
         Phase::Alive { quiesced: true, .. } => "quiesced",
         Phase::Alive { .. } => "alive",
-        Phase::Gone(_) => "gone",
+        Phase::Exited(_) => "gone",
     }
 }
 
 /// Raises a counter to a monotonic total that is maintained elsewhere.
-fn count(counter: &IntCounter, total: &AtomicU64) {
+fn sync_counter(counter: &IntCounter, total: &AtomicU64) {
     counter.inc_by(total.load(Ordering::Relaxed).saturating_sub(counter.get()));
 }

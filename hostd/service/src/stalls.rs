@@ -13,7 +13,7 @@ use statemachine::{Command, Fold, HostId, Rejection, VmId, planner};
 const VM_DRY_RUNS_MAX: usize = 32;
 
 fn dry_run(fold: &Fold, origin: HostId, now_ms: u64, command: Command) -> Option<Rejection> {
-    match fold.decide(&Request { actor: Actor::Duty(origin), origin, idempotency: None, command }, now_ms) {
+    match fold.decide(&Request { actor: Actor::LeaderTask(origin), origin, idempotency: None, command }, now_ms) {
         Decision::Rejected(why) => Some(why),
         _ => None,
     }
@@ -25,7 +25,7 @@ pub(crate) fn start_rejection(fold: &Fold, origin: HostId, now_ms: u64, id: VmId
 }
 
 /// For a rejection that another host would not avoid.
-pub(crate) fn start_blocked(vm: &str, why: &Rejection) -> Message {
+pub(crate) fn start_blocked_alarm(vm: &str, why: &Rejection) -> Message {
     let text = format!("VM {vm} cannot start yet: {why}");
     Message::new("vm-start-blocked", [("vm", vm.to_owned()), ("why", why.to_string())], text)
 }
@@ -37,24 +37,29 @@ fn no_host_alarm(vm: String, why: String) -> Message {
 
 /// `attempts` has the names of VMs and the leader's last rejections, which include preflight checks. It is empty on the
 /// other hosts.
-pub(crate) fn waiting_vms(fold: &Fold, origin: HostId, now_ms: u64, attempts: Vec<(String, String)>) -> Vec<Message> {
-    let mut attempts = BTreeMap::from_iter(attempts);
+pub(crate) fn waiting_vm_alarms(
+    fold: &Fold,
+    origin: HostId,
+    now_ms: u64,
+    leader_rejections: Vec<(String, String)>,
+) -> Vec<Message> {
+    let mut leader_rejections = BTreeMap::from_iter(leader_rejections);
     let mut alarms = Vec::new();
-    for (id, vm) in fold.state.vms.iter().filter(|(_, vm)| vm.waits()).take(VM_DRY_RUNS_MAX) {
-        let attempt = attempts.remove(&vm.name);
+    for (id, vm) in fold.state.vms.iter().filter(|(_, vm)| vm.awaits_placement()).take(VM_DRY_RUNS_MAX) {
+        let leader_rejection = leader_rejections.remove(&vm.name);
         alarms.extend(match start_rejection(fold, origin, now_ms, *id, vm) {
             Some(why @ Rejection::NoHostFits { .. }) => {
-                Some(no_host_alarm(vm.name.clone(), attempt.unwrap_or_else(|| why.to_string())))
+                Some(no_host_alarm(vm.name.clone(), leader_rejection.unwrap_or_else(|| why.to_string())))
             }
-            Some(why) => Some(start_blocked(&vm.name, &why)),
-            None => attempt.map(|why| no_host_alarm(vm.name.clone(), why)),
+            Some(why) => Some(start_blocked_alarm(&vm.name, &why)),
+            None => leader_rejection.map(|why| no_host_alarm(vm.name.clone(), why)),
         });
     }
-    alarms.extend(attempts.into_iter().map(|(vm, why)| no_host_alarm(vm, why)));
+    alarms.extend(leader_rejections.into_iter().map(|(vm, why)| no_host_alarm(vm, why)));
     alarms
 }
 
-pub(crate) fn stalled_pools(fold: &Fold, origin: HostId, now_ms: u64) -> impl Iterator<Item = Message> + '_ {
+pub(crate) fn stalled_pool_alarms(fold: &Fold, origin: HostId, now_ms: u64) -> impl Iterator<Item = Message> + '_ {
     let state = &fold.state;
     let incomplete = state.pools.iter().filter(|(name, pool)| state.members_of(name).count() < pool.size as usize);
     incomplete.filter_map(move |(pool, _)| {
@@ -75,7 +80,7 @@ mod tests {
     fn keep_running(site: &Site, name: &str, spec: VmSpec) {
         let vm = site.define(name, spec);
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
-        site.root(Command::VmChange { vm, change });
+        site.run_as_root(Command::VmChange { vm, change });
     }
 
     #[test]
@@ -84,7 +89,7 @@ mod tests {
         for (name, memory_mib) in [("small", 64), ("large", 1 << 17)] {
             keep_running(&site, name, VmSpec { memory_mib, ..spec(ReleaseClass::Operator) });
         }
-        let alarms = waiting_vms(&site.now(), site.hosts[1], 0, Vec::new());
+        let alarms = waiting_vm_alarms(&site.current_fold(), site.hosts[1], 0, Vec::new());
         let [alarm] = &alarms[..] else { panic!("{alarms:?}") };
         assert!(alarm.text.starts_with("no host can run VM large"), "{alarm:?}");
     }
@@ -96,7 +101,7 @@ mod tests {
             keep_running(&site, name, VmSpec { memory_mib, ..spec(ReleaseClass::Operator) });
         }
         let attempts = vec![("small".to_owned(), "no host can run VM small: h1: no bridge br0".to_owned())];
-        let alarms = waiting_vms(&site.now(), site.hosts[0], 0, attempts);
+        let alarms = waiting_vm_alarms(&site.current_fold(), site.hosts[0], 0, attempts);
         let mut names: Vec<_> = alarms.iter().map(|alarm| alarm.params["vm"].as_str()).collect();
         names.sort_unstable();
         assert_eq!(names, ["large", "small"]);

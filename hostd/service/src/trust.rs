@@ -9,7 +9,7 @@ use rustls::{ClientConfig, RootCertStore};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Trusts the CAs in this PEM text, or this host's system CAs if it is empty.
-pub fn tls(ca: &str) -> Result<ClientConfig, String> {
+pub fn tls_config(ca: &str) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     if ca.is_empty() {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -29,7 +29,7 @@ pub fn tls(ca: &str) -> Result<ClientConfig, String> {
 }
 
 /// An HTTPS client that does not follow redirects.
-pub fn https(tls: ClientConfig) -> Result<reqwest::Client, String> {
+pub fn https_client(tls: ClientConfig) -> Result<reqwest::Client, String> {
     let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(REQUEST_TIMEOUT);
     builder.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| error.to_string())
 }

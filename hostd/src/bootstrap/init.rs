@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use consensus::pki::identity::write_private;
-use consensus::pki::{ClusterCa, HostKey, Identity, PkiError, certificate_fingerprint};
+use consensus::pki::{HostKey, Identity, PkiError, SiteCa, certificate_fingerprint};
 use data_encoding::HEXLOWER;
 use hostd_api::Problem;
 use statemachine::command::{Actor, Command, HostCandidate, Request};
@@ -29,7 +29,7 @@ pub struct NewSite {
 /// site at its next start.
 pub fn prepare(config: &Config, name: &str, now_ms: u64) -> Result<NewSite, BootstrapError> {
     let site = SiteId(uuid::Uuid::new_v4());
-    let ca = ClusterCa::create(site, now_ms)?;
+    let ca = SiteCa::create(site, now_ms)?;
     let key = HostKey::generate()?;
     let issued = ca.sign_request(&key.signing_request()?, FIRST_HOST, &[config.address.ip()], now_ms)?;
     let identity = Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem())?;
@@ -66,7 +66,7 @@ pub fn pending_genesis(config: &Config) -> Result<Option<Request>, BootstrapErro
 }
 
 /// The command that records the first host's self-issued certificate in the log.
-pub fn first_certificate(identity: &Identity) -> Result<Command, BootstrapError> {
+pub fn first_certificate_command(identity: &Identity) -> Result<Command, BootstrapError> {
     let parse_error = |why: String| PkiError::BadCertificate { why };
     let (_, pem) = x509_parser::pem::parse_x509_pem(identity.certificate_pem().as_bytes())
         .map_err(|error| parse_error(error.to_string()))?;
@@ -80,7 +80,7 @@ pub fn first_certificate(identity: &Identity) -> Result<Command, BootstrapError>
 }
 
 /// Records that the site's first batch is committed.
-pub fn finish(config: &Config) -> Result<(), BootstrapError> {
+pub fn remove_genesis(config: &Config) -> Result<(), BootstrapError> {
     let path = genesis_path(&config.identity_dir());
     match std::fs::remove_file(&path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {

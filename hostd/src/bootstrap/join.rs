@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::pki::identity::{KEY_FILE, write_private};
-use consensus::pki::{HostKey, Identity, PkiError, WrongTime, certificate_key_fingerprint};
+use consensus::pki::{HostKey, Identity, PkiError, ValidityError, certificate_key_fingerprint};
 use consensus::platform::Clock;
 use hostd_api::site::{HostJoinRequest, HostJoinResponse};
 use hostd_api::{JoinToken, Problem, SecretText};
@@ -16,7 +16,7 @@ use super::pin::{self, ValidityCheck};
 use super::{BootstrapError, known_peers};
 use crate::config::Config;
 use crate::facts;
-use common::causes::in_full;
+use common::causes::error_chain;
 
 /// Total timeout for all addresses and retries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,14 +25,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The result of contacting one address.
-enum Attempt {
+enum JoinAttempt {
     Accepted(HostJoinResponse),
     /// No response, or a transient error.
     Transient(String),
     Rejected(Problem),
     OtherSite,
     /// The server's certificate is not valid by this host's clock.
-    WrongTime(WrongTime),
+    WrongTime(ValidityError),
 }
 
 /// Sends the join request and stores the resulting identity. A retry with the same key pair gets the same response, so
@@ -43,7 +43,7 @@ pub async fn request_join(
     text: &SecretText,
 ) -> Result<Identity, BootstrapError> {
     let token = JoinToken::from_text(text.expose())?;
-    let key = key_pair(config)?;
+    let key = load_or_create_key(config)?;
     let request = HostJoinRequest {
         token: text.clone(),
         csr: key.signing_request()?,
@@ -55,7 +55,7 @@ pub async fn request_join(
         },
     };
     let reply = try_all_addresses(&token, clock, &request).await?;
-    let identity = accept(&token, &key, &reply)?;
+    let identity = verify_response(&token, &key, &reply)?;
     // Store the peers before the identity, whose presence marks the join as complete.
     known_peers::save_peers(&config.identity_dir(), &reply.peers)?;
     identity.save(&config.identity_dir())?;
@@ -79,7 +79,7 @@ pub(crate) fn set_witness(config: &Config, is_witness: bool) -> Result<(), Boots
 }
 
 /// The key of an earlier attempt, or a new one that is stored before it is used.
-fn key_pair(config: &Config) -> Result<HostKey, BootstrapError> {
+fn load_or_create_key(config: &Config) -> Result<HostKey, BootstrapError> {
     let directory = config.identity_dir();
     let file_error = |operation, path: &std::path::Path| {
         let path = path.to_owned();
@@ -103,21 +103,21 @@ async fn try_all_addresses(
     clock: &Arc<dyn Clock>,
     request: &HostJoinRequest,
 ) -> Result<HostJoinResponse, BootstrapError> {
-    let http = client(token, clock, ValidityCheck::Kept)?;
+    let http = client(token, clock, ValidityCheck::Enforced)?;
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let mut failures = Vec::new();
         let (mut other_site_count, mut wrong_time) = (0, None);
         for address in &token.addresses {
             match try_address(&http, address, request).await {
-                Attempt::Accepted(reply) => return Ok(reply),
-                Attempt::Rejected(problem) => return Err(problem.into()),
-                Attempt::Transient(why) => failures.push(format!("{address}: {why}")),
-                Attempt::OtherSite => {
+                JoinAttempt::Accepted(reply) => return Ok(reply),
+                JoinAttempt::Rejected(problem) => return Err(problem.into()),
+                JoinAttempt::Transient(why) => failures.push(format!("{address}: {why}")),
+                JoinAttempt::OtherSite => {
                     other_site_count += 1;
-                    failures.push(format!("{address}: {}", pin::OTHER_AUTHORITY));
+                    failures.push(format!("{address}: {}", pin::CA_MISMATCH_MESSAGE));
                 }
-                Attempt::WrongTime(time_error) => {
+                JoinAttempt::WrongTime(time_error) => {
                     failures.push(format!("{address}: {time_error}"));
                     wrong_time = Some((address.clone(), time_error));
                 }
@@ -126,10 +126,10 @@ async fn try_all_addresses(
         // A retry cannot fix a wrong clock.
         if let Some((address, time_error)) = wrong_time {
             let remote_time = fetch_remote_time(&client(token, clock, ValidityCheck::Ignored)?, &address).await;
-            return Err(BootstrapError::Clock { address, wrong: time_error, there: remote_time });
+            return Err(BootstrapError::ClockSkew { address, time_error, remote_time });
         }
         if other_site_count == token.addresses.len() || Instant::now() >= deadline {
-            return Err(BootstrapError::NobodyAnswers { tried: failures.join("; ") });
+            return Err(BootstrapError::NoHostReachable { failures: failures.join("; ") });
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -148,7 +148,7 @@ fn client(
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
         .build()
-        .map_err(|error| BootstrapError::NobodyAnswers { tried: in_full(&error) })
+        .map_err(|error| BootstrapError::NoHostReachable { failures: error_chain(&error) })
 }
 
 /// The server's time, from the `Date` header of its response.
@@ -158,34 +158,38 @@ async fn fetch_remote_time(client: &reqwest::Client, address: &str) -> Option<Ti
     Some(jiff::fmt::rfc2822::parse(date).ok()?.timestamp())
 }
 
-async fn try_address(client: &reqwest::Client, address: &str, request: &HostJoinRequest) -> Attempt {
+async fn try_address(client: &reqwest::Client, address: &str, request: &HostJoinRequest) -> JoinAttempt {
     let response = match client.post(format!("https://{address}/v1/hosts/join")).json(request).send().await {
         Ok(response) => response,
         Err(error) => {
-            if let Some(time_error) = WrongTime::among(&error) {
-                return Attempt::WrongTime(time_error);
+            if let Some(time_error) = ValidityError::find_in_chain(&error) {
+                return JoinAttempt::WrongTime(time_error);
             }
-            let why = in_full(&error);
-            return if why.contains(pin::OTHER_AUTHORITY) { Attempt::OtherSite } else { Attempt::Transient(why) };
+            let why = error_chain(&error);
+            return if why.contains(pin::CA_MISMATCH_MESSAGE) {
+                JoinAttempt::OtherSite
+            } else {
+                JoinAttempt::Transient(why)
+            };
         }
     };
     let status = response.status();
     if status.is_success() {
         return match response.json().await {
-            Ok(reply) => Attempt::Accepted(reply),
-            Err(error) => Attempt::Transient(in_full(&error)),
+            Ok(reply) => JoinAttempt::Accepted(reply),
+            Err(error) => JoinAttempt::Transient(error_chain(&error)),
         };
     }
     match response.json::<Problem>().await {
-        Ok(problem) if problem.is_transient() => Attempt::Transient(problem.sentence()),
-        Ok(problem) => Attempt::Rejected(problem),
-        Err(_) => Attempt::Transient(format!("it returned {status} without an error description")),
+        Ok(problem) if problem.is_transient() => JoinAttempt::Transient(problem.detail_with_action()),
+        Ok(problem) => JoinAttempt::Rejected(problem),
+        Err(_) => JoinAttempt::Transient(format!("it returned {status} without an error description")),
     }
 }
 
 /// Verifies that the response is from the CA that the token pins, and for this host's key.
-fn accept(token: &JoinToken, key: &HostKey, reply: &HostJoinResponse) -> Result<Identity, BootstrapError> {
-    let invalid_response = |why| Err(BootstrapError::BadAnswer { why });
+fn verify_response(token: &JoinToken, key: &HostKey, reply: &HostJoinResponse) -> Result<Identity, BootstrapError> {
+    let invalid_response = |why| Err(BootstrapError::InvalidResponse { why });
     if certificate_key_fingerprint(&reply.ca_certificate)? != token.ca {
         return invalid_response("its CA is not the one that the token pins");
     }

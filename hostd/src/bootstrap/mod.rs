@@ -17,7 +17,7 @@ mod pin;
 mod tests;
 
 use consensus::node::NodeError;
-use consensus::pki::{PkiError, WrongTime};
+use consensus::pki::{PkiError, ValidityError};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::token_text::TokenTextError;
@@ -28,7 +28,7 @@ use thiserror::Error;
 use crate::facts::FactsError;
 use crate::host::HostError;
 use crate::serve::ServeError;
-use common::causes::in_full;
+use common::causes::error_chain;
 
 #[derive(Debug, Error)]
 pub enum BootstrapError {
@@ -50,32 +50,32 @@ pub enum BootstrapError {
     #[error(transparent)]
     Host(#[from] HostError),
     /// The site, or a rule of the log, rejected the request.
-    #[error("{}", .0.sentence())]
-    Refused(Box<Problem>),
+    #[error("{}", .0.detail_with_action())]
+    Rejected(Box<Problem>),
     #[error(
-        "no host of the site responds ({tried}); check that one of them is running and reachable from this host, or \
+        "no host of the site responds ({failures}); check that one of them is running and reachable from this host, or \
          create a new token there"
     )]
-    NobodyAnswers { tried: String },
-    #[error("{}", clock_message(.address, .wrong, .there.as_ref()))]
-    Clock { address: String, wrong: WrongTime, there: Option<Timestamp> },
+    NoHostReachable { failures: String },
+    #[error("{}", clock_message(.address, .time_error, .remote_time.as_ref()))]
+    ClockSkew { address: String, time_error: ValidityError, remote_time: Option<Timestamp> },
     #[error("invalid response from the site: {why}; nothing was stored; create a new token on a host that you trust")]
-    BadAnswer { why: &'static str },
+    InvalidResponse { why: &'static str },
     #[error("{path} exists: a recovery of this host was started but not completed; run `quorate site recover` or `quorate site restore` again", path = path.display())]
-    HalfRecovered { path: std::path::PathBuf },
+    IncompleteRecovery { path: std::path::PathBuf },
     #[error(transparent)]
     Recover(#[from] consensus::recover::RecoverError),
     #[error(transparent)]
     Machine(#[from] consensus::machine::MachineError),
     #[error(
-        "this host joined as host {host}, but received nothing from the site within {after_s} s; it keeps trying: \
+        "this host joined as host {host}, but received nothing from the site within {timeout_s} s; it keeps trying: \
          check that udp port {port} is open between the hosts"
     )]
-    NotHeard { host: u64, after_s: u64, port: u16 },
+    ReplicationTimeout { host: u64, timeout_s: u64, port: u16 },
 }
 
 /// The message for a site certificate that is invalid by this host's clock. `there` is the site's time, if known.
-fn clock_message(address: &str, time_error: &WrongTime, remote_time: Option<&Timestamp>) -> String {
+fn clock_message(address: &str, time_error: &ValidityError, remote_time: Option<&Timestamp>) -> String {
     const NEXT_STEP: &str = "then run `quorate join` again with the same token";
     match remote_time {
         Some(remote_time) if remote_time.duration_since(time_error.now()).abs() > SignedDuration::from_hours(1) => {
@@ -94,21 +94,21 @@ fn clock_message(address: &str, time_error: &WrongTime, remote_time: Option<&Tim
 
 impl From<Problem> for BootstrapError {
     fn from(problem: Problem) -> BootstrapError {
-        BootstrapError::Refused(Box::new(problem))
+        BootstrapError::Rejected(Box::new(problem))
     }
 }
 
 impl From<BootstrapError> for Problem {
     fn from(error: BootstrapError) -> Problem {
         let code = match error {
-            BootstrapError::Refused(problem) => return *problem,
+            BootstrapError::Rejected(problem) => return *problem,
             BootstrapError::AlreadyMember { .. } => {
                 return Problem { status: 409, ..Problem::new(Code::Forbidden, error.to_string()) };
             }
             BootstrapError::Token(_) => Code::BadRequest,
-            BootstrapError::NobodyAnswers { .. } | BootstrapError::NotHeard { .. } => Code::HostUnreachable,
-            BootstrapError::BadAnswer { .. } | BootstrapError::Clock { .. } => Code::Forbidden,
-            BootstrapError::HalfRecovered { .. }
+            BootstrapError::NoHostReachable { .. } | BootstrapError::ReplicationTimeout { .. } => Code::HostUnreachable,
+            BootstrapError::InvalidResponse { .. } | BootstrapError::ClockSkew { .. } => Code::Forbidden,
+            BootstrapError::IncompleteRecovery { .. }
             | BootstrapError::Recover(_)
             | BootstrapError::Machine(_)
             | BootstrapError::Facts(_)
@@ -117,6 +117,6 @@ impl From<BootstrapError> for Problem {
             | BootstrapError::Serve(_)
             | BootstrapError::Host(_) => Code::Internal,
         };
-        Problem::new(code, in_full(&error))
+        Problem::new(code, error_chain(&error))
     }
 }

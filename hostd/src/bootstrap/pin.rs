@@ -16,14 +16,14 @@ use statemachine::SiteId;
 use statemachine::state::Fingerprint;
 
 /// The message of a failed pin. A connection error is searched for it to distinguish that from a network failure.
-pub(crate) const OTHER_AUTHORITY: &str = "the server is not of the site that the token names";
+pub(crate) const CA_MISMATCH_MESSAGE: &str = "the server is not of the site that the token names";
 
 /// Whether a certificate's validity period is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValidityCheck {
     /// Required before a token is sent. A joining host has no log, so it cannot know that the server was removed from
     /// the site; certificate expiry is its only protection.
-    Kept,
+    Enforced,
     /// Only for requests that contain no secret.
     Ignored,
 }
@@ -31,12 +31,12 @@ pub(crate) enum ValidityCheck {
 /// A client that talks to hosts of `site` only, whatever address they have.
 pub(crate) fn client_config(
     site: SiteId,
-    authority: Fingerprint,
+    ca_fingerprint: Fingerprint,
     validity_check: ValidityCheck,
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = PinnedAuthority { site, authority, validity_check, provider: provider.clone() };
+    let verifier = PinnedCaVerifier { site, ca_fingerprint, validity_check, provider: provider.clone() };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -63,21 +63,21 @@ impl TimeProvider for HostTimeProvider {
 
 /// Accepts a chain that ends in the CA with this key, for a host name of this site.
 #[derive(Debug)]
-struct PinnedAuthority {
+struct PinnedCaVerifier {
     site: SiteId,
-    authority: Fingerprint,
+    ca_fingerprint: Fingerprint,
     validity_check: ValidityCheck,
     provider: Arc<CryptoProvider>,
 }
 
-impl PinnedAuthority {
+impl PinnedCaVerifier {
     fn is_pinned(&self, certificate: &CertificateDer<'_>) -> bool {
         x509_parser::parse_x509_certificate(certificate)
-            .is_ok_and(|(_, certificate)| Fingerprint::of(certificate.public_key().raw) == self.authority)
+            .is_ok_and(|(_, certificate)| Fingerprint::compute(certificate.public_key().raw) == self.ca_fingerprint)
     }
 }
 
-impl ServerCertVerifier for PinnedAuthority {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -86,13 +86,13 @@ impl ServerCertVerifier for PinnedAuthority {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let other_site_error = || Error::General(OTHER_AUTHORITY.to_owned());
+        let other_site_error = || Error::General(CA_MISMATCH_MESSAGE.to_owned());
         let pinned_ca =
             intermediates.iter().find(|certificate| self.is_pinned(certificate)).ok_or_else(other_site_error)?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned_ca.clone().into_owned())?;
         // The address may belong to any host. The certificate names the host, and the CA vouches for that name.
-        let name = PeerName::of_certificate(end_entity)
+        let name = PeerName::from_certificate(end_entity)
             .ok()
             .filter(|name| name.site == self.site)
             .ok_or_else(other_site_error)?;
@@ -101,8 +101,8 @@ impl ServerCertVerifier for PinnedAuthority {
             .build()
             .map_err(|_| Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let now = match self.validity_check {
-            ValidityCheck::Kept => now,
-            ValidityCheck::Ignored => Validity::of_der(end_entity).map_or(now, |validity| validity.nearest_time(now)),
+            ValidityCheck::Enforced => now,
+            ValidityCheck::Ignored => Validity::from_der(end_entity).map_or(now, |validity| validity.clamp_time(now)),
         };
         verifier.verify_server_cert(end_entity, intermediates, &expected, ocsp_response, now)
     }
@@ -133,8 +133,8 @@ impl ServerCertVerifier for PinnedAuthority {
 
 #[cfg(test)]
 mod tests {
-    use consensus::pki::ClusterCa;
     use consensus::pki::HostKey;
+    use consensus::pki::SiteCa;
     use rustls::pki_types::pem::PemObject;
     use statemachine::HostId;
     use uuid::Uuid;
@@ -144,9 +144,9 @@ mod tests {
     const NOW_MS: u64 = 1_763_000_000_000;
 
     /// A CA, and the chain that its host 1 presents.
-    fn site(number: u128) -> (SiteId, ClusterCa, Vec<CertificateDer<'static>>) {
+    fn site(number: u128) -> (SiteId, SiteCa, Vec<CertificateDer<'static>>) {
         let site = SiteId(Uuid::from_u128(number));
-        let ca = ClusterCa::create(site, NOW_MS).unwrap();
+        let ca = SiteCa::create(site, NOW_MS).unwrap();
         let request = HostKey::generate().unwrap().signing_request().unwrap();
         let issued = ca.sign_request(&request, HostId(1), &[], NOW_MS).unwrap();
         let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
@@ -155,17 +155,17 @@ mod tests {
     }
 
     fn verify(pinned: (SiteId, Fingerprint), chain: &[CertificateDer<'static>]) -> Result<(), Error> {
-        verify_at(pinned, chain, ValidityCheck::Kept, NOW_MS)
+        verify_at(pinned, chain, ValidityCheck::Enforced, NOW_MS)
     }
 
     fn verify_at(
-        (site, authority): (SiteId, Fingerprint),
+        (site, ca_fingerprint): (SiteId, Fingerprint),
         chain: &[CertificateDer<'static>],
         validity_check: ValidityCheck,
         now_ms: u64,
     ) -> Result<(), Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = PinnedAuthority { site, authority, validity_check, provider };
+        let verifier = PinnedCaVerifier { site, ca_fingerprint, validity_check, provider };
         let dialled = ServerName::try_from("192.0.2.9").unwrap();
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(now_ms));
         verifier.verify_server_cert(&chain[0], &chain[1..], &dialled, &[], now).map(|_| ())
@@ -182,7 +182,7 @@ mod tests {
             (NOW_MS + YEAR_MS / 2, true),
             (NOW_MS + 2 * YEAR_MS, false),
         ] {
-            assert_eq!(verify_at(pinned, &chain, ValidityCheck::Kept, now_ms).is_ok(), is_good, "{now_ms}");
+            assert_eq!(verify_at(pinned, &chain, ValidityCheck::Enforced, now_ms).is_ok(), is_good, "{now_ms}");
             verify_at(pinned, &chain, ValidityCheck::Ignored, now_ms).unwrap();
         }
     }

@@ -12,35 +12,35 @@ use ovirt::ROOT;
 use super::backend::Client;
 use super::images;
 use crate::operations::access::RequestScope;
-use crate::operations::audit::{FailedRequest, request_failed};
+use crate::operations::audit::{FailedRequest, record_request_failure};
 
 /// What the `/v1` requests of one oVirt request have shown.
 #[derive(Default)]
-pub(super) struct AuditContext(Mutex<Findings>);
+pub(super) struct AuditContext(Mutex<AuditState>);
 
 #[derive(Default)]
-struct Findings {
+struct AuditState {
     token: Option<SecretText>,
     last_problem: Option<Problem>,
     is_recorded: bool,
 }
 
 impl AuditContext {
-    fn lock(&self) -> MutexGuard<'_, Findings> {
+    fn lock(&self) -> MutexGuard<'_, AuditState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note_response(&self, token: &SecretText, is_sign_in: bool, response: &Response) {
-        let mut findings = self.lock();
-        findings.token = Some(token.clone());
+    pub(super) fn record_response(&self, token: &SecretText, is_sign_in: bool, response: &Response) {
+        let mut audit_state = self.lock();
+        audit_state.token = Some(token.clone());
         // `/v1` records each failed sign-in, and takes the problem out of any other response that it records.
         match response.extensions().get::<Problem>() {
-            Some(problem) if !is_sign_in => findings.last_problem = Some(problem.clone()),
-            _ => findings.is_recorded |= !response.status().is_success(),
+            Some(problem) if !is_sign_in => audit_state.last_problem = Some(problem.clone()),
+            _ => audit_state.is_recorded |= !response.status().is_success(),
         }
     }
 
-    pub(super) fn note_problem(&self, problem: &Problem) {
+    pub(super) fn record_problem(&self, problem: &Problem) {
         self.lock().last_problem = Some(problem.clone());
     }
 }
@@ -51,7 +51,7 @@ pub(super) fn record_failure(client: &Client, parts: &Parts, status: u16) {
     let is_image = path.starts_with(images::PREFIX);
     let is_write = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(method);
     let is_audited = if is_write { status >= 400 } else { is_image && method.is_safe() && matches!(status, 401 | 403) };
-    let Findings { token, last_problem, is_recorded } = std::mem::take(&mut *client.audit.lock());
+    let AuditState { token, last_problem, is_recorded } = std::mem::take(&mut *client.audit.lock());
     if !is_audited || is_recorded {
         return;
     }
@@ -64,12 +64,12 @@ pub(super) fn record_failure(client: &Client, parts: &Parts, status: u16) {
         requester: token.and_then(|token| client.with_token(token.expose()).requester(RequestScope::default()).ok()),
         address: Some(client.address),
         operation: format!("{method} {route}"),
-        with_arguments: format!("{method} {path}"),
+        operation_with_arguments: format!("{method} {path}"),
         vm: path.split('/').skip_while(|segment| *segment != "vms").nth(1),
     };
     // A translation also makes reads that are expected to fail.
     let cause = last_problem.filter(|problem| [status, 401].contains(&problem.status));
-    request_failed(&client.server.host, failed_request, &cause.unwrap_or_else(|| generic_problem(status)));
+    record_request_failure(&client.server.host, failed_request, &cause.unwrap_or_else(|| generic_problem(status)));
 }
 
 /// The text of a fault can quote the request body, so only its status is recorded.

@@ -21,12 +21,13 @@ use tower::ServiceExt;
 use uuid::Uuid;
 
 use super::audit::AuditContext;
-use super::{Server, images, text, vnc};
+use super::{Server, header_text, images, vnc};
 use crate::auth::{Peer, PresentedCredentials, client_address};
 use crate::operations::access::RequestScope;
 use crate::operations::freshness::CaughtUp;
 use crate::operations::{Requester, console};
 
+const ROOT_UID: u32 = 0;
 const FORWARDED_FOR: &str = "x-forwarded-for";
 /// As in oVirt.
 const CORRELATION_ID_MAX: usize = 50;
@@ -50,9 +51,9 @@ pub(super) struct Client {
     pub(super) correlation_id: Option<String>,
     pub(super) token: SecretText,
     /// Set by [`Client::catch_up`].
-    pub(super) is_current: bool,
+    pub(super) is_caught_up: bool,
     /// Shared with the `/v1` requests, which charge it to the caller.
-    pub(super) admitted: Arc<AdmittedRequest>,
+    pub(super) admitted_request: Arc<AdmittedRequest>,
     pub(super) audit: Arc<AuditContext>,
     catch_up_timeout: Duration,
     peer: Peer,
@@ -67,7 +68,7 @@ pub(super) fn token_requester(
     scope: RequestScope<'_>,
 ) -> Result<Requester, Problem> {
     let header = format!("Bearer {}", token.expose());
-    Requester::authenticate(server.host.clone(), peer, PresentedCredentials::Authorization(&header), 0, scope)
+    Requester::authenticate(server.host.clone(), peer, PresentedCredentials::Authorization(&header), ROOT_UID, scope)
 }
 
 impl Client {
@@ -86,8 +87,9 @@ impl Client {
             authority: Authority::from_static("invalid"),
             correlation_id: None,
             token: SecretText::new(String::new()),
-            is_current: false,
-            admitted: admitted.ok_or_else(|| Fault::new(500, "the request has bypassed the admission layer"))?,
+            is_caught_up: false,
+            admitted_request: admitted
+                .ok_or_else(|| Fault::new(500, "the request has bypassed the admission layer"))?,
             audit: Arc::default(),
             catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
             peer,
@@ -99,7 +101,7 @@ impl Client {
     pub(super) fn with_headers(&self, parts: &Parts) -> Result<Client, Fault> {
         let query_parameter =
             ovirt::parse_form(parts.uri.query().unwrap_or_default()).find(|(name, _)| name == "correlation_id");
-        let id = query_parameter.map_or(text(parts, "correlation-id").to_owned(), |(_, id)| id);
+        let id = query_parameter.map_or(header_text(parts, "correlation-id").to_owned(), |(_, id)| id);
         if id.len() > CORRELATION_ID_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Fault::new(
                 400,
@@ -107,7 +109,7 @@ impl Client {
             ));
         }
         Ok(Client {
-            authority: text(parts, "host")
+            authority: header_text(parts, "host")
                 .parse()
                 .map_err(|_| Fault::new(400, "the header `Host` is missing or invalid"))?,
             correlation_id: (!id.is_empty()).then_some(id),
@@ -120,7 +122,7 @@ impl Client {
     }
 
     pub(super) fn requester(&self, scope: RequestScope<'_>) -> Result<Requester, Problem> {
-        let scope = RequestScope { caught_up: self.is_current.then_some(CaughtUp), ..scope };
+        let scope = RequestScope { caught_up: self.is_caught_up.then_some(CaughtUp), ..scope };
         token_requester(&self.server, self.peer, &self.token, scope)
     }
 
@@ -131,13 +133,13 @@ impl Client {
                 tokio::time::sleep(CATCH_UP_RETRY_DELAY).await;
             }
         };
-        self.is_current = tokio::time::timeout(self.catch_up_timeout, confirmed).await.is_ok();
+        self.is_caught_up = tokio::time::timeout(self.catch_up_timeout, confirmed).await.is_ok();
     }
 
     pub(super) fn request(&self, method: &str, path: &str) -> Builder {
         let request = Builder::new().method(method).uri(format!("/v1/{path}")).extension(self.peer);
-        let request = request.extension(self.admitted.clone());
-        let request = if self.is_current { request.extension(CaughtUp) } else { request };
+        let request = request.extension(self.admitted_request.clone());
+        let request = if self.is_caught_up { request.extension(CaughtUp) } else { request };
         let request = self.forwarded_for.iter().fold(request, |request, line| request.header(FORWARDED_FOR, line));
         request.header(header::AUTHORIZATION, format!("Bearer {}", self.token.expose()))
     }
@@ -148,8 +150,8 @@ impl Client {
         // Most requests complete without waiting, and a long list makes thousands of them.
         tokio::task::coop::consume_budget().await;
         let is_sign_in = request.uri().path() == "/v1/session/login";
-        let Ok(response) = self.server.v1.clone().oneshot(request).await;
-        self.audit.note_response(&self.token, is_sign_in, &response);
+        let Ok(response) = self.server.v1_router.clone().oneshot(request).await;
+        self.audit.record_response(&self.token, is_sign_in, &response);
         Ok(response)
     }
 
@@ -157,10 +159,10 @@ impl Client {
         let (member, name) = (&self.server.host.member, self.authority.host().trim_matches(['[', ']']));
         let environment = Environment {
             site: member.site(),
-            host: member.own(),
+            host: member.local_host_id(),
             now: hostd_api::time::of_ms(member.now_ms()),
-            is_current: self.is_current,
-            vnc: self.server.settings.vnc_port.map(|port| (name.to_owned(), port.get())),
+            is_state_current: self.is_caught_up,
+            vnc_endpoint: self.server.settings.vnc_port.map(|port| (name.to_owned(), port.get())),
         };
         Site::new(Box::new(self), environment)
     }
@@ -192,12 +194,22 @@ impl Backend for Client {
     }
 
     fn site_annotations(&self) -> Option<Annotations> {
-        Some(self.server.host.member.fold().state.annotations.get(&AnnotatedObject::Site).cloned().unwrap_or_default())
+        Some(
+            self.server
+                .host
+                .member
+                .current_fold()
+                .state
+                .annotations
+                .get(&AnnotatedObject::Site)
+                .cloned()
+                .unwrap_or_default(),
+        )
     }
 
     fn run_ova_task(&self, task: OvaTask) -> BoxFuture<'_, Result<String, Fault>> {
         Box::pin(async move {
-            Ok(super::ova::run(self, task).await.inspect_err(|problem| self.audit.note_problem(problem))?)
+            Ok(super::ova::run(self, task).await.inspect_err(|problem| self.audit.record_problem(problem))?)
         })
     }
 
@@ -206,13 +218,13 @@ impl Backend for Client {
     }
 
     fn transfer_url(&self, transfer: &str) -> Result<String, Fault> {
-        let ticket = self.server.tickets.for_transfer(&self.token, transfer);
+        let ticket = self.server.tickets.issue_transfer_ticket(&self.token, transfer);
         Ok(format!("https://{}{}{ticket}", self.authority, images::PREFIX))
     }
 
     fn console_ticket(&self, vm: &str, lifetime: Duration) -> Result<String, Fault> {
-        let authorized = self.requester(vnc::scope(vm)).and_then(|requester| console::authorize(&requester));
-        authorized.inspect_err(|problem| self.audit.note_problem(problem))?;
-        self.server.tickets.for_console(&self.token, vm, lifetime)
+        let authorized = self.requester(vnc::console_scope(vm)).and_then(|requester| console::authorize(&requester));
+        authorized.inspect_err(|problem| self.audit.record_problem(problem))?;
+        self.server.tickets.issue_console_ticket(&self.token, vm, lifetime)
     }
 }

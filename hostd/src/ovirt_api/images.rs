@@ -14,7 +14,7 @@ use ovirt::Fault;
 use ovirt::imageio::{self, TransferAction};
 
 use super::backend::Client;
-use super::{read_body, status_code, text};
+use super::{header_text, read_body, status_code};
 
 pub(super) const PREFIX: &str = "/images/";
 
@@ -28,19 +28,19 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
     let (secret, resource) = path.split_once('/').unwrap_or((path, ""));
     let unknown_ticket =
         || Fault::new(403, "this host has no such ticket; read the image transfer again for its current URL");
-    let ticket = client.server.tickets.transfer(secret).ok_or_else(unknown_ticket)?;
+    let ticket = client.server.tickets.find_transfer_ticket(secret).ok_or_else(unknown_ticket)?;
     let mut client = client.with_token(ticket.token.expose());
     client.catch_up().await;
     let request = imageio::Request {
-        transfer: ticket.object.clone(),
+        transfer: ticket.target_id.clone(),
         method: parts.method.to_string(),
         resource: resource.to_owned(),
         query: parts.uri.query().unwrap_or_default().to_owned(),
         content_range: parts
             .headers
             .contains_key(header::CONTENT_RANGE)
-            .then(|| text(parts, "content-range").to_owned()),
-        content_length: text(parts, "content-length").parse().ok(),
+            .then(|| header_text(parts, "content-range").to_owned()),
+        content_length: header_text(parts, "content-length").parse().ok(),
         body: if parts.method == Method::PATCH {
             read_body(&client, std::mem::take(&mut body)).await?
         } else {
@@ -55,7 +55,7 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
             let ranges = parts.headers.get_all(header::RANGE).iter();
             let request = ranges.fold(request, |request, range| request.header(header::RANGE, range));
             let response = client.execute(request, Body::empty()).await?;
-            client.admitted.add_check(open_transfer_check(&client, ticket.object));
+            client.admitted_request.add_check(open_transfer_check(&client, ticket.target_id));
             response
         }
         TransferAction::Write { path } => client.execute(client.request("PUT", &path), body).await?,
@@ -74,7 +74,7 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
 fn open_transfer_check(client: &Client, transfer: String) -> AccessCheck {
     let member = Arc::downgrade(&client.server.host.member);
     Box::new(move || {
-        if member.upgrade().is_some_and(|member| imageio::is_open(&member.fold().state, &transfer)) {
+        if member.upgrade().is_some_and(|member| imageio::is_open(&member.current_fold().state, &transfer)) {
             return Ok(());
         }
         Err(Problem::new(Code::Forbidden, "the image transfer has ended").action("start a new one"))

@@ -32,19 +32,19 @@ use crate::host::Host;
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// imageio clients do not reconnect, and leave connections idle while they inspect an image.
-const IDLE_TIMEOUT_FACTOR: u32 = 12;
+const HTTPS_IDLE_TIMEOUT_FACTOR: u32 = 12;
 /// VNC viewers prompt for the password during the handshake. Both factors apply to `limits.header_timeout_s`.
-const VNC_TIMEOUT_FACTOR: u32 = 6;
+const VNC_HANDSHAKE_TIMEOUT_FACTOR: u32 = 6;
 
 struct Server {
     host: Arc<Host>,
-    v1: Router,
+    v1_router: Router,
     settings: Ovirt,
     trusted_proxies: Vec<IpAddr>,
     tickets: Tickets,
-    passwords: sign_in::PasswordCache,
+    password_cache: sign_in::PasswordCache,
     /// By a hash of [`ovirt::Request::lock_name`].
-    locks: [tokio::sync::Mutex<()>; 256],
+    request_locks: [tokio::sync::Mutex<()>; 256],
 }
 
 /// Never returns. `own_tls` provides the certificates.
@@ -54,12 +54,13 @@ pub(crate) async fn serve(
     admission: Arc<Admission>,
     host: Arc<Host>,
     host_tls: Arc<rustls::ServerConfig>,
-    v1: Router,
+    v1_router: Router,
 ) {
     let (member, listen, vnc_port) = (host.member.clone(), settings.listen, settings.vnc_port);
-    let locks = std::array::from_fn(|_| Default::default());
-    let (tickets, passwords) = (Tickets::new(), Default::default());
-    let server = Arc::new(Server { host, v1, settings, trusted_proxies, tickets, passwords, locks });
+    let request_locks = std::array::from_fn(|_| Default::default());
+    let (tickets, password_cache) = (Tickets::new(), Default::default());
+    let server =
+        Arc::new(Server { host, v1_router, settings, trusted_proxies, tickets, password_cache, request_locks });
     // With TLS 1.2, for clients on older distributions. A host's certificate means nothing here.
     let builder = rustls::ServerConfig::builder_with_provider(host_tls.crypto_provider().clone());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider supports the default versions");
@@ -68,24 +69,24 @@ pub(crate) async fn serve(
         Listener::new(socket, &admission).with_idle_timeout(factor * admission.limits().header_timeout())
     };
     let https = async {
-        let listener = admit(bind(listen).await, IDLE_TIMEOUT_FACTOR);
+        let listener = admit(bind_with_retry(listen).await, HTTPS_IDLE_TIMEOUT_FACTOR);
         let router = Router::new().fallback(respond).with_state(server.clone());
-        crate::serve::https(listener, tls, member.site(), router, member.cancel().clone()).await;
+        crate::serve::serve_https(listener, tls, member.site(), router, member.cancel_token().clone()).await;
     };
     let consoles = async {
         if let Some(port) = vnc_port {
-            let socket = bind(SocketAddr::new(listen.ip(), port.get())).await;
-            vnc::serve(admit(socket, VNC_TIMEOUT_FACTOR), &server).await;
+            let socket = bind_with_retry(SocketAddr::new(listen.ip(), port.get())).await;
+            vnc::serve(admit(socket, VNC_HANDSHAKE_TIMEOUT_FACTOR), &server).await;
         }
     };
     tokio::join!(https, consoles, std::future::pending::<()>());
 }
 
 /// A port that is in use must not keep the host from running guests.
-async fn bind(address: SocketAddr) -> TcpListener {
+async fn bind_with_retry(address: SocketAddr) -> TcpListener {
     let mut is_reported = false;
     loop {
-        match crate::listeners::bind_early(address) {
+        match crate::listeners::bind_nonlocal(address) {
             Ok(listener) => {
                 tracing::info!(%address, "listening for oVirt's clients");
                 return listener;
@@ -100,7 +101,7 @@ async fn bind(address: SocketAddr) -> TcpListener {
     }
 }
 
-fn text<'a>(parts: &'a Parts, name: &str) -> &'a str {
+fn header_text<'a>(parts: &'a Parts, name: &str) -> &'a str {
     parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
@@ -111,7 +112,7 @@ fn status_code(status: u16) -> StatusCode {
 async fn read_body(client: &Client, body: Body) -> Result<Vec<u8>, Fault> {
     let too_large = || Fault::new(413, format!("the request body has more than {} bytes", ovirt::BODY_BYTES_MAX));
     let bytes = axum::body::to_bytes(body, ovirt::BODY_BYTES_MAX).await;
-    bytes.map(Vec::from).map_err(|_| client.admitted.body_failure().map_or_else(too_large, Fault::from))
+    bytes.map(Vec::from).map_err(|_| client.admitted_request.body_failure().map_or_else(too_large, Fault::from))
 }
 
 /// The part of a metric's label after [`ROOT`].
@@ -121,7 +122,7 @@ struct MatchedRoute(&'static str);
 async fn respond(State(server): State<Arc<Server>>, request: Request) -> Response {
     let ((parts, body), started) = (request.into_parts(), Instant::now());
     let mut response = route(&server, &parts, body).await.unwrap_or_else(|fault| {
-        let format = Format::accepted(text(&parts, "accept"));
+        let format = Format::from_accept_header(header_text(&parts, "accept"));
         let challenge = (fault.status == 401).then_some([(header::WWW_AUTHENTICATE, "Basic realm=\"RESTAPI\"")]);
         (status_code(fault.status), challenge, [(header::CONTENT_TYPE, format.media_type())], fault.render(format))
             .into_response()
@@ -137,7 +138,7 @@ async fn respond(State(server): State<Arc<Server>>, request: Request) -> Respons
 
 /// A browser would add its cookie or a remembered password to the request of any page.
 fn reject_web_pages(parts: &Parts) -> Result<(), Fault> {
-    if parts.headers.contains_key(header::ORIGIN) || !["", "none"].contains(&text(parts, "sec-fetch-site")) {
+    if parts.headers.contains_key(header::ORIGIN) || !["", "none"].contains(&header_text(parts, "sec-fetch-site")) {
         return Err(Fault::new(403, "this API does not accept requests from web pages; use the portal"));
     }
     Ok(())
@@ -151,7 +152,7 @@ async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Respon
         }
     })?;
     match path {
-        "/ovirt-engine/sso/oauth/token" => Ok(sign_in::token(client, parts, body).await),
+        "/ovirt-engine/sso/oauth/token" => Ok(sign_in::issue_token(client, parts, body).await),
         "/ovirt-engine/sso/oauth/revoke" | "/ovirt-engine/services/sso-logout" => {
             Ok(sign_in::logout(client, parts, body).await)
         }
@@ -163,7 +164,7 @@ async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Respon
             Ok(response)
         }
         _ if path.strip_prefix(ROOT).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ';'])) => {
-            let result = api(client.clone(), parts, body).await;
+            let result = handle_api_request(client.clone(), parts, body).await;
             let status = result.as_ref().map_or_else(|fault| fault.status, |response| response.status().as_u16());
             audit::record_failure(&client, parts, status);
             result
@@ -187,7 +188,7 @@ fn ca_certificate(client: &Client, parts: &Parts) -> Result<Response, Fault> {
     }
     let (member, name) = (&client.server.host.member, client.authority.host().to_lowercase());
     let wildcard = name.split_once('.').map(|(_, domain)| format!("*.{domain}"));
-    let fold = member.fold();
+    let fold = member.current_fold();
     let site_certificate = fold
         .state
         .site_certificate()
@@ -197,24 +198,30 @@ fn ca_certificate(client: &Client, parts: &Parts) -> Result<Response, Fault> {
     Ok(([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], pem).into_response())
 }
 
-async fn api(client: Client, parts: &Parts, body: Body) -> Result<Response, Fault> {
+async fn handle_api_request(client: Client, parts: &Parts, body: Body) -> Result<Response, Fault> {
     let client = sign_in::authenticate(client, parts).await?;
     // After a 401, libgovirt repeats a GET with the length of a body that it never sends.
     let body = if parts.method.is_safe() { Vec::new() } else { read_body(&client, body).await? };
-    if !["", "4"].contains(&text(parts, "version")) {
+    if !["", "4"].contains(&header_text(parts, "version")) {
         return Err(Fault::new(400, "Quorate supports only version 4 of the API"));
     }
-    let close_header = (parts.method.is_safe() && !["", "0"].contains(&text(parts, "content-length")))
+    let close_header = (parts.method.is_safe() && !["", "0"].contains(&header_text(parts, "content-length")))
         .then_some([(header::CONNECTION, "close")]);
-    let wants_cookie = text(parts, "prefer").contains("persistent-auth");
-    let cookie = wants_cookie.then(|| [(header::SET_COOKIE, sign_in::cookie(&client))]);
+    let wants_cookie = header_text(parts, "prefer").contains("persistent-auth");
+    let cookie = wants_cookie.then(|| [(header::SET_COOKIE, sign_in::session_cookie(&client))]);
     let correlation_id = client.correlation_id.clone().map(|id| [("correlation-id", id)]);
     let target = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
-    let request =
-        ovirt::Request { method: parts.method.to_string(), target, accept: text(parts, "accept").to_owned(), body };
+    let request = ovirt::Request {
+        method: parts.method.to_string(),
+        target,
+        accept: header_text(parts, "accept").to_owned(),
+        body,
+    };
     let handling = async move {
         let server = client.server.clone();
-        let lock = request.lock_name().map(|name| server.locks[usize::from(server.tickets.hash("", &name)[0])].lock());
+        let lock = request
+            .lock_name()
+            .map(|name| server.request_locks[usize::from(server.tickets.keyed_hash("", &name)[0])].lock());
         let _guard = futures::future::OptionFuture::from(lock).await;
         ovirt::handle(client.into_site(), request).await
     };
@@ -223,7 +230,7 @@ async fn api(client: Client, parts: &Parts, body: Body) -> Result<Response, Faul
         // In a separate task, so that a client that disconnects does not leave a change half done.
         false => tokio::spawn(handling).await.map_err(|error| Fault::new(500, error.to_string()))?,
     };
-    let body = match reply.rest {
+    let body = match reply.remaining_chunks {
         Some(rest) => {
             let chunks = futures::stream::iter([Ok(reply.body)]).chain(rest);
             Body::from_stream(chunks.map_err(|fault| std::io::Error::other(fault.detail)))

@@ -8,7 +8,7 @@ use crate::operations::access::{RequestScope, WriteAccess};
 use crate::operations::ova::{self, OvaImport};
 
 pub(super) async fn run(client: &Client, task: OvaTask) -> Result<String, Problem> {
-    let permit = client.requester(RequestScope::default())?.into_write_permit(WriteAccess::Administer)?;
+    let permit = client.requester(RequestScope::default())?.authorize_write(WriteAccess::Administer)?;
     let writer = permit.into_writer(Some(client.address), None, [0; 32], false);
     match task {
         OvaTask::CheckExport { directory, filename } => {

@@ -17,7 +17,7 @@ use ovirt::{Backend, Fault};
 use serde_json::{Value, json};
 
 use super::backend::Client;
-use super::{basic_auth, read_body, status_code, text};
+use super::{basic_auth, header_text, read_body, status_code};
 use crate::operations::access::RequestScope;
 use crate::operations::admission;
 
@@ -37,7 +37,7 @@ pub(super) struct PasswordCache(Mutex<CheckedPasswords>);
 struct CheckedPasswords {
     sessions: HashMap<[u8; 32], SecretText>,
     /// The last check for each address, so that every address has its own audited sign-in.
-    checks: HashMap<([u8; 32], IpAddr), Instant>,
+    verified_at: HashMap<([u8; 32], IpAddr), Instant>,
 }
 
 impl PasswordCache {
@@ -53,47 +53,47 @@ impl PasswordCache {
         }
         let cache = self.lock();
         // Without a leader no password can be checked, and monitoring matters most then.
-        let is_valid = |checked: &Instant| checked.elapsed() < RECHECK_INTERVAL || !client.is_current;
-        let is_checked = cache.checks.get(&(key, client.address)).is_some_and(is_valid);
-        cache.sessions.get(&key).map(|token| (client.with_token(token.expose()), is_checked))
+        let is_valid = |checked: &Instant| checked.elapsed() < RECHECK_INTERVAL || !client.is_caught_up;
+        let is_recently_verified = cache.verified_at.get(&(key, client.address)).is_some_and(is_valid);
+        cache.sessions.get(&key).map(|token| (client.with_token(token.expose()), is_recently_verified))
     }
 
     fn insert(&self, client: &Client, key: [u8; 32]) {
         let mut cache = self.lock();
-        if cache.checks.len() >= PASSWORDS_MAX {
+        if cache.verified_at.len() >= PASSWORDS_MAX {
             *cache = CheckedPasswords::default();
         }
         cache.sessions.insert(key, client.token.clone());
-        cache.checks.insert((key, client.address), Instant::now());
+        cache.verified_at.insert((key, client.address), Instant::now());
     }
 }
 
-async fn call(client: &Client, method: &str, path: &str, body: Option<Value>) -> Result<Value, Fault> {
+async fn call_v1(client: &Client, method: &str, path: &str, body: Option<Value>) -> Result<Value, Fault> {
     let (status, body) = client.send(method, path, body).await?;
     match serde_json::from_slice::<Problem>(&body) {
         _ if status < 300 => Ok(serde_json::from_slice(&body).unwrap_or_default()),
         Ok(problem) if problem.is(Code::CodeRequired) => {
             Err(Fault::new(401, "the user has two-factor authentication; use one of their API tokens as the password"))
         }
-        Ok(problem) if status < 429 => Err(Fault::new(401, problem.sentence())),
+        Ok(problem) if status < 429 => Err(Fault::new(401, problem.detail_with_action())),
         Ok(problem) => Err(problem.into()),
         Err(error) => Err(Fault::new(500, error.to_string())),
     }
 }
 
-async fn session(client: &Client) -> Result<Value, Fault> {
-    call(client, "GET", "session", None).await
+async fn fetch_session(client: &Client) -> Result<Value, Fault> {
+    call_v1(client, "GET", "session", None).await
 }
 
 /// A password that is a token of this site stands for itself.
 async fn login(client: &Client, name: &str, password: &str) -> Result<Client, Fault> {
-    if ApiToken::of_site(password.trim(), client.server.host.member.site()).is_ok() {
+    if ApiToken::parse_for_site(password.trim(), client.server.host.member.site()).is_ok() {
         return Ok(client.with_token(password.trim()));
     }
     let (user, directory) = ovirt::split_user_name(name);
     let body = json!({"user": user, "directory": directory, "password": password});
     Ok(client
-        .with_token(call(client, "POST", "session/login", Some(body)).await?["token"].as_str().unwrap_or_default()))
+        .with_token(call_v1(client, "POST", "session/login", Some(body)).await?["token"].as_str().unwrap_or_default()))
 }
 
 async fn authenticate_basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
@@ -101,12 +101,12 @@ async fn authenticate_basic(client: &Client, encoded: &str) -> Result<Client, Fa
     let credentials = decoded.as_deref().and_then(|text| text.split_once(':'));
     let (name, password) =
         credentials.ok_or_else(|| Fault::new(401, "the Basic credentials are not USER:PASSWORD in Base64"))?;
-    let (cache, key) = (&client.server.passwords, client.server.tickets.hash(name, password));
+    let (cache, key) = (&client.server.password_cache, client.server.tickets.keyed_hash(name, password));
     let mut cached = cache.get(client, key);
-    if let Some((cached_client, is_checked)) = &cached {
-        let outcome = session(cached_client).await;
+    if let Some((cached_client, is_recently_verified)) = &cached {
+        let outcome = fetch_session(cached_client).await;
         match outcome {
-            Ok(_) if *is_checked => return Ok(cached_client.clone()),
+            Ok(_) if *is_recently_verified => return Ok(cached_client.clone()),
             Ok(_) => {}
             Err(fault) if fault.status == 401 => cached = None,
             // The caller is at a quota, which another session would not change.
@@ -123,7 +123,7 @@ async fn authenticate_basic(client: &Client, encoded: &str) -> Result<Client, Fa
     }
     // A user has at most 16 sessions, so one more each minute would end those of running scripts.
     let session_client = match cached {
-        Some((cached, _)) => call(&new_session, "DELETE", "session", None).await.map(|_| cached)?,
+        Some((cached, _)) => call_v1(&new_session, "DELETE", "session", None).await.map(|_| cached)?,
         None => new_session,
     };
     cache.insert(&session_client, key);
@@ -131,8 +131,8 @@ async fn authenticate_basic(client: &Client, encoded: &str) -> Result<Client, Fa
 }
 
 pub(super) async fn authenticate(mut client: Client, parts: &Parts) -> Result<Client, Fault> {
-    let cookie = cookie_value(text(parts, "cookie"), SESSION_COOKIE).map(|token| ("bearer", token));
-    let credentials = text(parts, "authorization").split_once(' ').or(cookie);
+    let cookie = cookie_value(header_text(parts, "cookie"), SESSION_COOKIE).map(|token| ("bearer", token));
+    let credentials = header_text(parts, "authorization").split_once(' ').or(cookie);
     let (scheme, value) = credentials.ok_or_else(|| Fault::new(401, "authentication is required"))?;
     // The session may have been created through another host a moment ago.
     client.catch_up().await;
@@ -141,13 +141,13 @@ pub(super) async fn authenticate(mut client: Client, parts: &Parts) -> Result<Cl
         "basic" => authenticate_basic(&client, value.trim()).await?,
         _ => return Err(Fault::new(401, "Quorate supports only Basic and Bearer authentication")),
     };
-    session(&client).await.map(|_| client).map_err(|fault| match fault.status {
+    fetch_session(&client).await.map(|_| client).map_err(|fault| match fault.status {
         401 => Fault::new(401, format!("{EXPIRED_MESSAGE} {}", fault.detail)),
         _ => fault,
     })
 }
 
-pub(super) fn cookie(client: &Client) -> String {
+pub(super) fn session_cookie(client: &Client) -> String {
     format!("{SESSION_COOKIE}={}; Path={}; Secure; HttpOnly; SameSite=Strict", client.token.expose(), ovirt::ROOT)
 }
 
@@ -169,7 +169,7 @@ fn sso_response(result: Result<Value, Fault>) -> Response {
     })
 }
 
-pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Response {
+pub(super) async fn issue_token(mut client: Client, parts: &Parts, body: Body) -> Response {
     let granted = async {
         let field = read_form(&client, parts, body).await?;
         if field("grant_type") != "password" {
@@ -179,9 +179,12 @@ pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Resp
         let client = login(&client, &field("username"), &field("password")).await?;
         // A token as the password has not passed the sign-in limit of `/v1`.
         if client.token.expose() == field("password").trim() {
-            admission::sign_in_with(&client.server.host, client.address, || client.requester(RequestScope::default()))?;
+            admission::rate_limited_sign_in(&client.server.host, client.address, || {
+                client.requester(RequestScope::default())
+            })?;
         }
-        let expires = session(&client).await?["expires"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        let expires =
+            fetch_session(&client).await?["expires"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
         let expires = expires.map(|at| at.as_millisecond().to_string());
         let token = client.token.expose();
         Ok(json!({"access_token": token, "token_type": "bearer", "scope": "ovirt-app-api", "exp": expires}))
@@ -195,8 +198,8 @@ pub(super) async fn logout(mut client: Client, parts: &Parts, body: Body) -> Res
         let token = read_form(&client, parts, body).await?("token");
         client.catch_up().await;
         let client = client.with_token(&token);
-        if session(&client).await.is_ok_and(|session| session["can_sign_out"] == true) {
-            call(&client, "DELETE", "session", None).await?;
+        if fetch_session(&client).await.is_ok_and(|session| session["can_sign_out"] == true) {
+            call_v1(&client, "DELETE", "session", None).await?;
         }
         Ok(json!({}))
     };

@@ -18,7 +18,7 @@ use super::backend::token_requester;
 use crate::auth::Peer;
 use crate::operations::access::RequestScope;
 use crate::operations::admission;
-use crate::operations::audit::{FailedRequest, request_failed};
+use crate::operations::audit::{FailedRequest, record_request_failure};
 use crate::operations::console::{self, Connection};
 
 const RFB_VERSION: &[u8; 12] = b"RFB 003.008\n";
@@ -31,7 +31,7 @@ const RELAY_BUFFER_BYTES: usize = 64 << 10;
 type Viewer = AdmittedSocket<TcpStream>;
 
 /// The scope of `/v1/vms/{vm}/screen`.
-pub(super) fn scope(vm: &str) -> RequestScope<'_> {
+pub(super) fn console_scope(vm: &str) -> RequestScope<'_> {
     RequestScope { vm: Some(vm), permissions: &[Permission::VmConsole], ..RequestScope::default() }
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn serve(listener: Listener<TcpListener>, server: &Arc<Server>)
 }
 
 /// The key is the password with the bits of each byte reversed, which RFC 6143 has only as an erratum.
-fn encrypt(password: &str, mut challenge: [u8; 16]) -> [u8; 16] {
+fn challenge_response(password: &str, mut challenge: [u8; 16]) -> [u8; 16] {
     let key: [u8; 8] = std::array::from_fn(|at| password.as_bytes().get(at).map_or(0, |byte| byte.reverse_bits()));
     let cipher = Des::new(&key.into());
     challenge.as_chunks_mut::<8>().0.iter_mut().for_each(|block| cipher.encrypt_block(block.into()));
@@ -86,7 +86,7 @@ async fn authenticate(
     let opened = Box::pin(open_console(server, &request, address, challenge, response)).await;
     let why = match opened {
         Ok(guest) => return viewer.write_u32(SECURITY_RESULT_OK).await.map(|()| (guest, request.revocation().clone())),
-        Err(problem) => problem.sentence(),
+        Err(problem) => problem.detail_with_action(),
     };
     viewer.write_u32(SECURITY_RESULT_FAILED).await?;
     if version == *RFB_VERSION {
@@ -104,27 +104,28 @@ async fn open_console(
     response: [u8; 16],
 ) -> Result<Connection, Problem> {
     let (peer, ip) = (Peer::Remote { address, host: None }, address.ip().to_canonical());
-    let (holder, ticket) = admission::sign_in_with(&server.host, ip, || {
-        let ticket = server.tickets.take_console(|password| encrypt(password, challenge) == response);
+    let (holder, ticket) = admission::rate_limited_sign_in(&server.host, ip, || {
+        let ticket =
+            server.tickets.redeem_console_ticket(|password| challenge_response(password, challenge) == response);
         let ticket =
             ticket.ok_or_else(|| Problem::new(Code::Unauthenticated, "the ticket is wrong, used or expired"))?;
         token_requester(server, peer, &ticket.token, RequestScope::default()).map(|holder| (holder, ticket))
     })?;
-    let vm = ticket.object.as_str();
-    let requester = token_requester(server, peer, &ticket.token, scope(vm))
+    let vm = ticket.target_id.as_str();
+    let requester = token_requester(server, peer, &ticket.token, console_scope(vm))
         .and_then(|requester| console::authorize(&requester).map(|()| requester))
         .inspect_err(|problem| {
             let failed = FailedRequest {
                 requester: Some(holder),
                 address: Some(ip),
                 operation: "GET /v1/vms/{vm}/screen".to_owned(),
-                with_arguments: format!("GET /v1/vms/{vm}/screen"),
+                operation_with_arguments: format!("GET /v1/vms/{vm}/screen"),
                 vm: Some(vm),
             };
-            request_failed(&server.host, failed, problem);
+            record_request_failure(&server.host, failed, problem);
         })?;
     admission::admit(&requester, request, RequestKind::Tunnel, Some(vm))?;
-    console::connect(requester, vm.to_owned(), console::SCREEN, false).await
+    console::connect(requester, vm.to_owned(), console::GRAPHICAL_CONSOLE, false).await
 }
 
 /// Completes the VMM's handshake, which has no password, in the viewer's place.

@@ -4,24 +4,24 @@ use axum::body::Body;
 use axum::http::{Method, Request, StatusCode, header};
 use futures::StreamExt;
 
-use crate::samples::ring::Ring;
-use crate::test_host::{DEADLINE, TestHost, root, sentence, stranger};
+use crate::samples::ring::SampleRing;
+use crate::test_host::{REQUEST_TIMEOUT, TestHost, anonymous_peer, problem_message, root_peer};
 use crate::test_site::sample;
 
 const WEB1: &str = r#"{"name":"web1","spec":{"kernel":"/images/vmlinuz"}}"#;
 
 #[tokio::test]
 async fn an_uninitialized_host_suggests_init_and_accepts_only_local_root() {
-    let host = TestHost::bare("h1");
+    let host = TestHost::uninitialized("h1");
     let (status, body) = host.get("/v1/status").await;
     assert_eq!((status, &body["member"]), (StatusCode::OK, &serde_json::Value::Null));
     let rejected = host.get("/v1/vms").await;
     assert_eq!(rejected.0, StatusCode::CONFLICT);
-    assert!(sentence(&rejected).contains("quorate init"));
+    assert!(problem_message(&rejected).contains("quorate init"));
     for path in ["/v1/init", "/v1/join", "/v1/join-witness", "/v1/leave"] {
-        let rejected = host.request(stranger(), Method::POST, path, &[], "{}").await;
+        let rejected = host.request(anonymous_peer(), Method::POST, path, &[], "{}").await;
         assert_eq!(rejected.0, StatusCode::FORBIDDEN, "{path}");
-        assert!(sentence(&rejected).contains("Unix socket"));
+        assert!(problem_message(&rejected).contains("Unix socket"));
     }
     let rejected = host.post("/v1/init", r#"{"name":"No such Name"}"#).await;
     assert_eq!(rejected.0, StatusCode::UNPROCESSABLE_ENTITY);
@@ -30,15 +30,18 @@ async fn an_uninitialized_host_suggests_init_and_accepts_only_local_root() {
 
 #[tokio::test]
 async fn a_starting_host_does_not_suggest_init() {
-    let host = TestHost::bare("h1");
+    let host = TestHost::uninitialized("h1");
     crate::bootstrap::init::prepare(host.daemon.config(), "lab", 1_800_000_000_000).unwrap();
     let rejected = host.get("/v1/vms").await;
-    assert_eq!((rejected.0, sentence(&rejected).contains("is starting")), (StatusCode::SERVICE_UNAVAILABLE, true));
+    assert_eq!(
+        (rejected.0, problem_message(&rejected).contains("is starting")),
+        (StatusCode::SERVICE_UNAVAILABLE, true)
+    );
 }
 
 #[tokio::test]
 async fn a_vm_is_defined_read_changed_and_deleted() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (status, created) = host.post("/v1/vms", WEB1).await;
     assert_eq!(status, StatusCode::OK, "{created}");
     let id = created["id"].as_str().unwrap();
@@ -47,7 +50,8 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
     assert_eq!((shown["item"]["id"].as_str(), shown["item"]["status"].as_str()), (Some(id), Some("Down")));
     assert!(shown["applied_seq"].as_u64() >= created["seq"].as_u64());
 
-    let (status, changed) = host.request(root(), Method::PATCH, "/v1/vms/web1", &[], r#"{"spec":{"vcpus":2}}"#).await;
+    let (status, changed) =
+        host.request(root_peer(), Method::PATCH, "/v1/vms/web1", &[], r#"{"spec":{"vcpus":2}}"#).await;
     assert_eq!(status, StatusCode::OK, "{changed}");
     let (_, shown) = host.get(&format!("/v1/vms/{id}?consistency=linearizable")).await;
     assert_eq!(shown["item"]["spec"]["vcpus"], 2);
@@ -57,12 +61,12 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
     assert_eq!(status, StatusCode::OK);
     let missing = host.get("/v1/vms/web1").await;
     assert_eq!(missing.0, StatusCode::NOT_FOUND);
-    assert!(sentence(&missing).contains("quorate vm list"));
+    assert!(problem_message(&missing).contains("quorate vm list"));
 }
 
 #[tokio::test]
 async fn a_vm_without_a_machine_type_gets_the_current_one() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let body = r#"{"name":"web1","spec":{"disks":[{"id":"root","path":"/images/web1.raw"}]}}"#;
     let (status, created) = host.post("/v1/vms", body).await;
     assert_eq!(status, StatusCode::OK, "{created}");
@@ -72,25 +76,26 @@ async fn a_vm_without_a_machine_type_gets_the_current_one() {
 
 #[tokio::test]
 async fn a_repeated_key_is_idempotent_and_a_different_body_is_rejected() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let key = [("idempotency-key", "k-1")];
-    let create = async |body: &str| host.request(root(), Method::POST, "/v1/vms", &key, body).await;
+    let create = async |body: &str| host.request(root_peer(), Method::POST, "/v1/vms", &key, body).await;
     let first = create(WEB1).await;
     assert_eq!(first.0, StatusCode::OK);
     assert_eq!(create(WEB1).await, first);
     let other = create(r#"{"name":"web2","spec":{"kernel":"/images/vmlinuz"}}"#).await;
     assert_eq!(other.0, StatusCode::CONFLICT);
-    assert!(sentence(&other).contains("idempotency key"));
+    assert!(problem_message(&other).contains("idempotency key"));
     // Without a key the same request is a new one.
     let again = host.post("/v1/vms", WEB1).await;
-    assert_eq!((again.0, sentence(&again).contains("already exists")), (StatusCode::CONFLICT, true));
+    assert_eq!((again.0, problem_message(&again).contains("already exists")), (StatusCode::CONFLICT, true));
 }
 
 #[tokio::test]
 async fn the_events_of_a_dry_run_are_described_only_on_request() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let body = r#"{"name":"web1","spec":{"kernel":"/images/vmlinuz"},"dry_run":true}"#;
-    let (_, described) = host.request(root(), Method::POST, "/v1/vms", &[("quorate-describe", "true")], body).await;
+    let (_, described) =
+        host.request(root_peer(), Method::POST, "/v1/vms", &[("quorate-describe", "true")], body).await;
     let sentence_of = |event: &serde_json::Value| event["description"]["text"].as_str().unwrap().to_owned();
     let sentences: Vec<_> = described["events"].as_array().unwrap().iter().map(sentence_of).collect();
     assert!(sentences.iter().any(|text| text == "VM web1 created"), "{described}");
@@ -100,40 +105,40 @@ async fn the_events_of_a_dry_run_are_described_only_on_request() {
 
 #[tokio::test]
 async fn a_token_has_the_permissions_of_its_purpose_until_revoked() {
-    let host = TestHost::first("h1").await;
-    let (admin, viewer) = (host.token("admin", 60_000).await, host.token("viewer", 60_000).await);
+    let host = TestHost::with_new_site("h1").await;
+    let (admin, viewer) = (host.create_token("admin", 60_000).await, host.create_token("viewer", 60_000).await);
     let call_with = async |token: &str, method: Method, path: &str, body: &str| {
         let bearer = format!("Bearer {token}");
-        host.request(stranger(), method, path, &[("authorization", &bearer)], body).await
+        host.request(anonymous_peer(), method, path, &[("authorization", &bearer)], body).await
     };
     assert_eq!(call_with(&viewer, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
     let rejected = call_with(&viewer, Method::POST, "/v1/vms", WEB1).await;
-    assert_eq!((rejected.0, sentence(&rejected).contains("is read-only")), (StatusCode::FORBIDDEN, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("is read-only")), (StatusCode::FORBIDDEN, true));
     assert_eq!(call_with(&admin, Method::POST, "/v1/vms", WEB1).await.0, StatusCode::OK);
 
     let (_, tokens) = host.get("/v1/tokens").await;
     let id = &tokens["items"][0]["id"];
     assert_eq!(host.delete(&format!("/v1/tokens/{id}")).await.0, StatusCode::OK);
     let rejected = call_with(&admin, Method::GET, "/v1/vms", "").await;
-    assert_eq!((rejected.0, sentence(&rejected).contains("revoked")), (StatusCode::UNAUTHORIZED, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("revoked")), (StatusCode::UNAUTHORIZED, true));
 }
 
 #[tokio::test]
 async fn an_anonymous_client_gets_an_authentication_challenge() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for path in ["/v1/status", "/v1/vms", "/v1/events", "/v1/rows", "/metrics", "/v1/tokens", "/v1/vms/web1/console"] {
         let request = Request::builder().uri(path).body(Body::empty()).unwrap();
-        let response = host.send(stranger(), request).await;
+        let response = host.send(anonymous_peer(), request).await;
         assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{path}");
         assert_eq!(response.headers()[header::CONTENT_TYPE], hostd_api::PROBLEM_MEDIA_TYPE);
         assert_eq!(response.headers()[header::WWW_AUTHENTICATE], "Bearer");
     }
-    assert_eq!(host.request(stranger(), Method::GET, "/healthz", &[], "").await.0, StatusCode::OK);
+    assert_eq!(host.request(anonymous_peer(), Method::GET, "/healthz", &[], "").await.0, StatusCode::OK);
 }
 
 #[tokio::test]
 async fn a_bad_request_gets_a_descriptive_error() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let huge = format!(r#"{{"name":"{}"}}"#, "x".repeat(hostd_api::MAX_BODY_BYTES));
     for (method, path, body, status, expected) in [
         (Method::GET, "/v1/vms?colour=blue", "", 400, "colour"),
@@ -151,9 +156,9 @@ async fn a_bad_request_gets_a_descriptive_error() {
         (Method::GET, "/v1/cats", "", 404, "openapi.json"),
         (Method::PUT, "/v1/vms", "", 405, "openapi.json"),
     ] {
-        let response = host.request(root(), method.clone(), path, &[], body).await;
+        let response = host.request(root_peer(), method.clone(), path, &[], body).await;
         assert_eq!(response.0.as_u16(), status, "{method} {path}: {}", response.1);
-        assert!(sentence(&response).contains(expected), "{method} {path}: {}", response.1);
+        assert!(problem_message(&response).contains(expected), "{method} {path}: {}", response.1);
     }
     let (_, problem) = host.get("/v1/events?colour=blue").await;
     assert_eq!(problem["type"], "urn:quorate:problem:unknown-parameter");
@@ -161,9 +166,9 @@ async fn a_bad_request_gets_a_descriptive_error() {
 
 #[tokio::test]
 async fn a_426_names_the_protocol() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let request = Request::builder().uri("/v1/vms/web1/console").body(Body::empty()).unwrap();
-    let response = host.send(root(), request).await;
+    let response = host.send(root_peer(), request).await;
     assert_eq!(response.status(), StatusCode::UPGRADE_REQUIRED);
     assert_eq!(response.headers()[header::UPGRADE], hostd_api::CONSOLE_PROTOCOL);
     assert_eq!(response.headers()[header::CONNECTION], "upgrade");
@@ -172,7 +177,7 @@ async fn a_426_names_the_protocol() {
 
 #[tokio::test]
 async fn everything_that_the_description_lists_is_served() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, description) = host.get("/v1/openapi.json").await;
     let paths = description["paths"].as_object().unwrap();
     assert!(paths.len() >= 20, "{}", paths.len());
@@ -181,7 +186,7 @@ async fn everything_that_the_description_lists_is_served() {
             let method: Method = method.to_uppercase().parse().unwrap();
             // Anonymous, so nothing is changed. An unknown path or method would fail before authentication.
             let path = path.replace(['{', '}'], "");
-            let (status, problem) = host.request(stranger(), method.clone(), &path, &[], "").await;
+            let (status, problem) = host.request(anonymous_peer(), method.clone(), &path, &[], "").await;
             let unknown = status == StatusCode::NOT_FOUND || status == StatusCode::METHOD_NOT_ALLOWED;
             assert!(!unknown, "{method} {path}: {problem}");
         }
@@ -190,18 +195,18 @@ async fn everything_that_the_description_lists_is_served() {
 
 #[tokio::test]
 async fn the_stream_carries_what_was_written_and_resumes_by_its_ids() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, created) = host.post("/v1/vms", WEB1).await;
     let read = async |query: &str, last: &str| {
         let request = Request::builder().uri(format!("/v1/events?follow=false{query}")).header("last-event-id", last);
         let request =
             if last.is_empty() { Request::builder().uri(format!("/v1/events?follow=false{query}")) } else { request };
-        let response = host.send(root(), request.body(Body::empty()).unwrap()).await;
+        let response = host.send(root_peer(), request.body(Body::empty()).unwrap()).await;
         assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
         assert_eq!(response.headers()["x-accel-buffering"], "no");
         let mut body = response.into_body().into_data_stream();
         let mut text = String::new();
-        while let Some(chunk) = tokio::time::timeout(DEADLINE, body.next()).await.unwrap() {
+        while let Some(chunk) = tokio::time::timeout(REQUEST_TIMEOUT, body.next()).await.unwrap() {
             text.push_str(std::str::from_utf8(&chunk.unwrap()).unwrap());
         }
         text
@@ -222,7 +227,7 @@ async fn the_stream_carries_what_was_written_and_resumes_by_its_ids() {
 
 #[tokio::test]
 async fn a_scrape_shows_this_host() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, text) = host.get("/metrics").await;
     let text = text.as_str().unwrap().to_owned();
     for line in ["quorate_raft_is_leader 1", "quorate_raft_voters 1", "quorate_events_oldest_seq 1", "name=\"h1\""] {
@@ -235,11 +240,11 @@ async fn a_scrape_shows_this_host() {
 
 #[tokio::test]
 async fn samples_can_be_read_through_any_host() {
-    let first = TestHost::first("h1").await;
-    let second = TestHost::bare("h2");
-    assert_eq!(second.join(&first.token("join", 60_000).await).await.0, StatusCode::OK);
+    let first = TestHost::with_new_site("h1").await;
+    let second = TestHost::uninitialized("h2");
+    assert_eq!(second.join(&first.create_token("join", 60_000).await).await.0, StatusCode::OK);
     let config = second.daemon.config();
-    let mut ring = Ring::open(config.samples_dir(), config.samples.keep());
+    let mut ring = SampleRing::open(config.samples_dir(), config.samples.retention());
     for uptime_ms in [1000, 2000, 3000] {
         ring.append(&mut sample(uptime_ms)).unwrap();
     }
@@ -255,14 +260,14 @@ async fn samples_can_be_read_through_any_host() {
         assert_eq!(ids(host, "?after=1000&limit=1").await, [2000]);
     }
     let rejected = first.get("/v1/hosts/h2/samples?afer=1").await;
-    assert!(sentence(&rejected).contains("afer"), "{rejected:?}");
+    assert!(problem_message(&rejected).contains("afer"), "{rejected:?}");
     assert_eq!(first.get("/v1/hosts/h3/samples").await.0, StatusCode::NOT_FOUND);
 }
 
 #[tokio::test]
 async fn no_secret_reaches_the_log_the_stream_or_the_snapshot() {
-    let host = TestHost::first("h1").await;
-    let text = host.token("join", 60_000).await;
+    let host = TestHost::with_new_site("h1").await;
+    let text = host.create_token("join", 60_000).await;
     let secret = *hostd_api::JoinToken::from_text(&text).unwrap().secret.expose();
     let key = std::fs::read_to_string(host.daemon.config().identity_dir().join("ca.key")).unwrap();
     let key_line = key.lines().nth(1).unwrap().to_owned();
@@ -284,15 +289,15 @@ async fn no_secret_reaches_the_log_the_stream_or_the_snapshot() {
 
 #[tokio::test]
 async fn rows_follow_changes() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let request = Request::builder().uri("/v1/rows").body(Body::empty()).unwrap();
-    let response = host.send(root(), request).await;
+    let response = host.send(root_peer(), request).await;
     assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
     let mut body = response.into_body().into_data_stream();
     let mut text = String::new();
     let mut read_until = async |what: &str| {
         while !text.contains(what) {
-            let more = tokio::time::timeout(DEADLINE, body.next())
+            let more = tokio::time::timeout(REQUEST_TIMEOUT, body.next())
                 .await
                 .expect("a frame")
                 .expect("the stream continues")
@@ -307,19 +312,19 @@ async fn rows_follow_changes() {
     let change = read_until("web1").await;
     assert!(change.contains("event: rows") && !change.contains(r#""site""#), "{change}");
     let rejected = host.get("/v1/rows?colour=blue").await;
-    assert_eq!((rejected.0, sentence(&rejected).contains("colour")), (StatusCode::BAD_REQUEST, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("colour")), (StatusCode::BAD_REQUEST, true));
 }
 
 #[tokio::test]
 async fn rows_of_a_past_moment_end_with_it() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, created) = host.post("/v1/vms", WEB1).await;
     let (status, deleted) = host.delete("/v1/vms/web1").await;
     assert_eq!(status, StatusCode::OK);
     let read = async |at: u64| {
         let request = Request::builder().uri(format!("/v1/rows?at={at}")).body(Body::empty()).unwrap();
-        let body = axum::body::to_bytes(host.send(root(), request).await.into_body(), 1 << 20);
-        let bytes = tokio::time::timeout(DEADLINE, body).await.expect("an end").unwrap();
+        let body = axum::body::to_bytes(host.send(root_peer(), request).await.into_body(), 1 << 20);
+        let bytes = tokio::time::timeout(REQUEST_TIMEOUT, body).await.expect("an end").unwrap();
         String::from_utf8(bytes.to_vec()).unwrap()
     };
     let (then, later) = (read(created["seq"].as_u64().unwrap()).await, read(deleted["seq"].as_u64().unwrap()).await);
@@ -331,16 +336,17 @@ async fn rows_of_a_past_moment_end_with_it() {
 
 #[tokio::test]
 async fn actions_depend_on_the_callers_permissions() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     assert_eq!(host.post("/v1/vms", WEB1).await.0, StatusCode::OK);
     let (_, root) = host.get("/v1/vms/web1/actions").await;
     let start = &root["item"]["start"]["refused"];
     assert_eq!((&root["item"]["delete"], &root["item"]["shut_down"]), (&"possible".into(), &"pointless".into()));
     assert!(start.is_null() || start["params"]["name"] == "web1", "{start}");
-    let viewer = host.token("viewer", 60_000).await;
+    let viewer = host.create_token("viewer", 60_000).await;
     let bearer = format!("Bearer {viewer}");
     for path in ["/v1/vms/web1/actions", "/v1/hosts/h1/actions"] {
-        let (status, actions) = host.request(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
+        let (status, actions) =
+            host.request(anonymous_peer(), Method::GET, path, &[("authorization", &bearer)], "").await;
         assert_eq!(status, StatusCode::OK, "{actions}");
         let all = actions["item"].as_object().unwrap();
         assert!(all.values().all(|it| it["refused"]["status"] == 403), "{actions}");

@@ -9,8 +9,8 @@ use consensus::platform::{Clock, Platform, RealClock};
 use statemachine::state::Fingerprint;
 
 use crate::alarms;
-use crate::renewal::look;
-use crate::test_host::{DEADLINE, TestHost, sentence};
+use crate::renewal::renew_if_due;
+use crate::test_host::{REQUEST_TIMEOUT, TestHost, problem_message};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 const DAY_MS: i64 = 24 * HOUR_MS;
@@ -41,7 +41,7 @@ impl Clock for OffsetClock {
 }
 
 fn host(name: &str, clock: &Arc<OffsetClock>) -> TestHost {
-    TestHost::bare_on(name, Platform { clock: clock.clone(), ..Platform::real() })
+    TestHost::uninitialized_on(name, Platform { clock: clock.clone(), ..Platform::real() })
 }
 
 /// A site of hosts with these clocks.
@@ -53,7 +53,7 @@ async fn site<const N: usize>(clocks: [&Arc<OffsetClock>; N]) -> [TestHost; N] {
     });
     hosts[0].daemon.init("lab").await.unwrap();
     for joining in &hosts[1..] {
-        let (status, response) = joining.join(&hosts[0].token("join", HOUR_MS as u64).await).await;
+        let (status, response) = joining.join(&hosts[0].create_token("join", HOUR_MS as u64).await).await;
         assert_eq!(status, StatusCode::OK, "{response}");
     }
     hosts
@@ -62,9 +62,9 @@ async fn site<const N: usize>(clocks: [&Arc<OffsetClock>; N]) -> [TestHost; N] {
 /// Runs the renewal check, and retries while a leader is missing.
 async fn renew(host: &TestHost) {
     let host = host.daemon.host().unwrap();
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    while let Err(problem) = look(&host.member, &host.grants).await {
-        assert!(tokio::time::Instant::now() < deadline, "{}", problem.sentence());
+    let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
+    while let Err(problem) = renew_if_due(&host.member, &host.grants).await {
+        assert!(tokio::time::Instant::now() < deadline, "{}", problem.detail_with_action());
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
@@ -75,7 +75,7 @@ fn certificate(host: &TestHost) -> Validity {
 
 /// The alarms about clocks and certificates.
 fn alarms(host: &TestHost) -> String {
-    let mut alarms = alarms::of(&host.daemon.host().unwrap());
+    let mut alarms = alarms::texts(&host.daemon.host().unwrap());
     alarms.retain(|alarm| alarm.contains("clock") || alarm.contains("certificate"));
     alarms.join("\n")
 }
@@ -106,7 +106,7 @@ async fn certificates_are_renewed_at_two_thirds_without_a_restart_and_the_log_kn
         assert!(clock.wall_ms().abs_diff(end_ms - HOST_LIFETIME_MS) < 60_000, "a year from now");
         let member = host.daemon.member().unwrap();
         let fold = hosts[0].daemon.member().unwrap().read_linearizable().await.unwrap();
-        let logged = fold.state.hosts.get(&member.own()).unwrap().certificate.clone().unwrap();
+        let logged = fold.state.hosts.get(&member.local_host_id()).unwrap().certificate.clone().unwrap();
         assert_eq!((shown(host).await, logged.not_after_ms / 1000), (logged.fingerprint, end_ms / 1000));
         assert_eq!(alarms(host), "");
     }
@@ -139,11 +139,11 @@ async fn the_ca_is_renewed_in_its_last_third_and_every_host_has_it() {
         assert_eq!(authority(host), authority(&hosts[0]));
         assert!(certificate(host).check(clock.wall_ms()).is_ok());
     }
-    let end_ms = Validity::of_pem(&authority(&hosts[0])).unwrap().not_after_ms;
+    let end_ms = Validity::from_pem(&authority(&hosts[0])).unwrap().not_after_ms;
     assert!(clock.wall_ms().abs_diff(end_ms - CA_LIFETIME_MS) < 60_000, "twenty years from now");
     // Tokens pin the key, which is the same.
     let late = host("h4", &clock);
-    let (status, response) = late.join(&hosts[1].token("join", HOUR_MS as u64).await).await;
+    let (status, response) = late.join(&hosts[1].create_token("join", HOUR_MS as u64).await).await;
     assert_eq!(status, StatusCode::OK, "{response}");
     assert_eq!(authority(&late), authority(&hosts[0]));
 }
@@ -160,17 +160,17 @@ async fn a_site_begun_by_a_wrong_clock_works_once_the_clock_is_right() {
         assert!(wrong.check(clock.wall_ms()).is_err() && certificate(&first).check(clock.wall_ms()).is_ok());
         assert_eq!(alarms(&first), "");
         let identity = first.daemon.member().unwrap().certificates().identity();
-        assert!(Validity::of_pem(identity.ca_pem()).unwrap().check(clock.wall_ms()).is_ok());
+        assert!(Validity::from_pem(identity.ca_pem()).unwrap().check(clock.wall_ms()).is_ok());
 
         // A one-hour token expires after an hour, regardless of the log's time.
         let second = host("h2", &clock);
-        let token = first.token("join", HOUR_MS as u64).await;
-        let late = first.token("join", HOUR_MS as u64).await;
+        let token = first.create_token("join", HOUR_MS as u64).await;
+        let late = first.create_token("join", HOUR_MS as u64).await;
         assert_eq!(second.join(&token).await.0, StatusCode::OK);
         clock.advance(2 * HOUR_MS);
         let rejected = host("h3", &clock).join(&late).await;
-        assert!(sentence(&rejected).contains("expired"), "{}", sentence(&rejected));
-        assert!(sentence(&rejected).contains("the leader's clock reads"), "{}", sentence(&rejected));
+        assert!(problem_message(&rejected).contains("expired"), "{}", problem_message(&rejected));
+        assert!(problem_message(&rejected).contains("the leader's clock reads"), "{}", problem_message(&rejected));
     }
 }
 
@@ -181,7 +181,7 @@ async fn a_clock_hours_off_raises_an_alarm_and_one_years_off_fails_the_join() {
     for (name, off_ms) in [("behind", -9 * HOUR_MS), ("ahead", 9 * HOUR_MS)] {
         let wrong = OffsetClock::by(off_ms);
         let joined = host(name, &wrong);
-        let (status, response) = joined.join(&first.token("join", HOUR_MS as u64).await).await;
+        let (status, response) = joined.join(&first.create_token("join", HOUR_MS as u64).await).await;
         assert_eq!(status, StatusCode::OK, "{response}");
         renew(&joined).await;
         assert!(alarms(&joined).contains("the clock of this host is "), "{}", alarms(&joined));
@@ -192,8 +192,8 @@ async fn a_clock_hours_off_raises_an_alarm_and_one_years_off_fails_the_join() {
     for off_ms in [-30 * YEAR_MS, 30 * YEAR_MS] {
         let wrong = OffsetClock::by(off_ms);
         let lost = host("lost", &wrong);
-        let token = first.token("join", HOUR_MS as u64).await;
-        let rejected = sentence(&lost.join(&token).await);
+        let token = first.create_token("join", HOUR_MS as u64).await;
+        let rejected = problem_message(&lost.join(&token).await);
         let now = |clock: &OffsetClock| hostd_api::time::of_ms(clock.wall_ms()).to_string()[..7].to_owned();
         assert!(rejected.contains("clock") && rejected.contains("set the wrong one"), "{rejected}");
         assert!(rejected.contains(&now(&wrong)) && rejected.contains(&now(&right)), "both times: {rejected}");
@@ -212,7 +212,7 @@ async fn clocks_that_contradict_each_other_make_no_certificate() {
     wrong.advance(3 * YEAR_MS);
     right.advance(YEAR_MS);
     let host = hosts[1].daemon.host().unwrap();
-    let problem = look(&host.member, &host.grants).await.unwrap_err().sentence();
+    let problem = renew_if_due(&host.member, &host.grants).await.unwrap_err().detail_with_action();
     assert!(problem.contains("clocks"), "{problem}");
     let active = alarms(&hosts[1]);
     assert!(active.contains("ahead of the leader h1") && active.contains("is not valid"), "{active}");

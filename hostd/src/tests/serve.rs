@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::serve::ALPN;
-use crate::test_host::{DEADLINE, TestHost};
+use crate::test_host::{REQUEST_TIMEOUT, TestHost};
 
 /// Connects as a client that offers these protocols, with the host's own certificate.
 async fn connect(host: &TestHost, alpn: &[&[u8]]) -> TlsStream<TcpStream> {
@@ -24,8 +24,8 @@ async fn connect(host: &TestHost, alpn: &[&[u8]]) -> TlsStream<TcpStream> {
 
 #[tokio::test]
 async fn a_browser_has_more_streams_open_than_it_makes_connections() {
-    let host = TestHost::first("h1").await;
-    let token = host.token("viewer", 60_000).await;
+    let host = TestHost::with_new_site("h1").await;
+    let token = host.create_token("viewer", 60_000).await;
     let stream = connect(&host, ALPN).await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
     let (requests, connection) =
@@ -38,10 +38,10 @@ async fn a_browser_has_more_streams_open_than_it_makes_connections() {
             .uri(format!("https://{}/v1/rows", host.address()))
             .header("authorization", format!("Bearer {token}"));
         let pending = requests.clone().send_request(request.body(Body::empty()).unwrap());
-        let response = tokio::time::timeout(DEADLINE, pending).await.expect("a response").unwrap();
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, pending).await.expect("a response").unwrap();
         assert_eq!(response.status(), StatusCode::OK);
         let mut body = Body::new(response.into_body()).into_data_stream();
-        let first = tokio::time::timeout(DEADLINE, body.next()).await.expect("rows").unwrap().unwrap();
+        let first = tokio::time::timeout(REQUEST_TIMEOUT, body.next()).await.expect("rows").unwrap().unwrap();
         assert!(first.starts_with(b"event: rows"));
         open.push(body);
     }
@@ -50,13 +50,13 @@ async fn a_browser_has_more_streams_open_than_it_makes_connections() {
 
 #[tokio::test]
 async fn clients_of_earlier_releases_speak_as_they_did() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for alpn in [&[b"http/1.1".as_slice()][..], &[]] {
         let mut stream = connect(&host, alpn).await;
         assert_eq!(stream.get_ref().1.alpn_protocol(), alpn.first().copied());
         stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: h1\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut reply = String::new();
-        tokio::time::timeout(DEADLINE, stream.read_to_string(&mut reply)).await.expect("a response").unwrap();
+        tokio::time::timeout(REQUEST_TIMEOUT, stream.read_to_string(&mut reply)).await.expect("a response").unwrap();
         assert!(reply.starts_with("HTTP/1.1 200 OK"), "{reply}");
     }
 }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::{Method, Request, StatusCode, header};
 use serde_json::Value;
 
-use crate::test_host::{TestHost, TestResponse, root, sentence, stranger};
+use crate::test_host::{TestHost, TestResponse, anonymous_peer, problem_message, root_peer};
 
 const OWN_PAGE: (&str, &str) = ("sec-fetch-site", "same-origin");
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -13,7 +13,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 async fn sign_in(host: &TestHost, secret: &str) -> Result<String, TestResponse> {
     let body = serde_json::json!({ "secret": secret }).to_string();
     let request = Request::post("/v1/session").header(OWN_PAGE.0, OWN_PAGE.1).header(JSON.0, JSON.1);
-    let response = host.send(stranger(), request.body(Body::from(body)).unwrap()).await;
+    let response = host.send(anonymous_peer(), request.body(Body::from(body)).unwrap()).await;
     let status = response.status();
     let cookie = response.headers().get(header::SET_COOKIE).map(|value| value.to_str().unwrap().to_owned());
     let bytes = axum::body::to_bytes(response.into_body(), 1 << 16).await.unwrap();
@@ -34,19 +34,19 @@ fn pair(cookie: &str) -> &str {
 }
 
 async fn call_with_cookie(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> TestResponse {
-    host.request(stranger(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
+    host.request(anonymous_peer(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
 }
 
 #[tokio::test]
 async fn a_link_signs_one_browser_in_until_it_signs_out() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let secret = link(&host).await;
     let cookie = sign_in(&host, &secret).await.unwrap();
     let expected = "Path=/; Max-Age=43";
     assert!(cookie.starts_with("__Host-quorate=qra1.") && cookie.contains(expected), "{cookie}");
     assert!(cookie.ends_with("; Secure; HttpOnly; SameSite=Strict"), "{cookie}");
     let rejected = sign_in(&host, &secret).await.unwrap_err();
-    assert_eq!((rejected.0, sentence(&rejected).contains("quorate web")), (StatusCode::UNAUTHORIZED, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("quorate web")), (StatusCode::UNAUTHORIZED, true));
 
     let (_, session) = call_with_cookie(&host, &cookie, Method::GET, "/v1/session", "").await;
     assert_eq!((&session["name"], &session["purpose"]), (&"root on h1".into(), &"admin".into()));
@@ -69,13 +69,13 @@ async fn a_link_signs_one_browser_in_until_it_signs_out() {
 
     assert_eq!(call_with_cookie(&host, &cookie, Method::DELETE, "/v1/session", "").await.0, StatusCode::NO_CONTENT);
     let rejected = call_with_cookie(&host, &cookie, Method::GET, "/v1/session", "").await;
-    assert_eq!((rejected.0, sentence(&rejected).contains("sign in again")), (StatusCode::UNAUTHORIZED, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("sign in again")), (StatusCode::UNAUTHORIZED, true));
 }
 
 #[tokio::test]
 async fn an_api_token_signs_in_and_takes_its_browsers_with_it() {
-    let host = TestHost::first("h1").await;
-    let viewer = host.token("viewer", 60_000).await;
+    let host = TestHost::with_new_site("h1").await;
+    let viewer = host.create_token("viewer", 60_000).await;
     let [one, other] = [sign_in(&host, &viewer).await.unwrap(), sign_in(&host, &format!(" {viewer}\n")).await.unwrap()];
     assert_eq!(call_with_cookie(&host, &one, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
     assert_eq!(call_with_cookie(&host, &one, Method::DELETE, "/v1/vms/a", "").await.0, StatusCode::FORBIDDEN);
@@ -87,36 +87,36 @@ async fn an_api_token_signs_in_and_takes_its_browsers_with_it() {
     host.delete(&format!("/v1/tokens/{}", tokens["items"][0]["id"])).await;
     assert_eq!(call_with_cookie(&host, &other, Method::GET, "/v1/vms", "").await.0, StatusCode::UNAUTHORIZED);
     let rejected = sign_in(&host, &viewer).await.unwrap_err();
-    assert!(sentence(&rejected).contains("revoked"), "{rejected:?}");
-    let join = host.token("join", 60_000).await;
-    assert!(sentence(&sign_in(&host, &join).await.unwrap_err()).contains("join token"));
+    assert!(problem_message(&rejected).contains("revoked"), "{rejected:?}");
+    let join = host.create_token("join", 60_000).await;
+    assert!(problem_message(&sign_in(&host, &join).await.unwrap_err()).contains("join token"));
 }
 
 #[tokio::test]
 async fn root_and_token_callers_are_not_browser_sessions() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, own) = host.get("/v1/session").await;
     assert_eq!(own, serde_json::json!({ "name": "root on h1", "purpose": "admin", "can_sign_out": false }));
-    let bearer = format!("Bearer {}", host.token("viewer", 60_000).await);
+    let bearer = format!("Bearer {}", host.create_token("viewer", 60_000).await);
     let by_token = [("authorization", bearer.as_str())];
-    let (_, shown) = host.request(stranger(), Method::GET, "/v1/session", &by_token, "").await;
+    let (_, shown) = host.request(anonymous_peer(), Method::GET, "/v1/session", &by_token, "").await;
     assert_eq!((&shown["purpose"], &shown["can_sign_out"]), (&"viewer".into(), &false.into()));
-    for (peer, headers) in [(stranger(), &by_token[..]), (root(), &[])] {
+    for (peer, headers) in [(anonymous_peer(), &by_token[..]), (root_peer(), &[])] {
         let rejected = host.request(peer, Method::DELETE, "/v1/session", headers, "").await;
-        assert!(sentence(&rejected).contains("the caller has no browser session"), "{rejected:?}");
+        assert!(problem_message(&rejected).contains("the caller has no browser session"), "{rejected:?}");
     }
-    let rejected = host.request(stranger(), Method::POST, "/v1/session/link", &by_token, "").await;
+    let rejected = host.request(anonymous_peer(), Method::POST, "/v1/session/link", &by_token, "").await;
     assert_eq!(rejected.0, StatusCode::FORBIDDEN, "only root may create links");
 }
 
 #[tokio::test]
 async fn repeated_guesses_are_rate_limited() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for _ in 0..10 {
         assert_eq!(sign_in(&host, "guess").await.unwrap_err().0, StatusCode::UNAUTHORIZED);
     }
     let rejected = sign_in(&host, &link(&host).await).await.unwrap_err();
-    assert_eq!((rejected.0, sentence(&rejected).contains("wait ")), (StatusCode::TOO_MANY_REQUESTS, true));
+    assert_eq!((rejected.0, problem_message(&rejected).contains("wait ")), (StatusCode::TOO_MANY_REQUESTS, true));
 }
 
 /// The method and path of each write operation in the OpenAPI document.
@@ -131,16 +131,16 @@ async fn changes(host: &TestHost) -> Vec<(Method, String)> {
 
 #[tokio::test]
 async fn cross_site_writes_are_rejected() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let cookie = sign_in(&host, &link(&host).await).await.unwrap();
     let changes = changes(&host).await;
     assert!(changes.len() >= 40, "{}", changes.len());
     let signed_in = ("cookie", pair(&cookie));
     let elsewhere = [
-        (root(), vec![("host", "localhost:8080"), ("sec-fetch-site", "cross-site")]),
-        (root(), vec![("host", "evil.example"), OWN_PAGE]),
-        (stranger(), vec![signed_in]),
-        (stranger(), vec![signed_in, ("sec-fetch-site", "same-site"), ("origin", "https://h1.example:9090")]),
+        (root_peer(), vec![("host", "localhost:8080"), ("sec-fetch-site", "cross-site")]),
+        (root_peer(), vec![("host", "evil.example"), OWN_PAGE]),
+        (anonymous_peer(), vec![signed_in]),
+        (anonymous_peer(), vec![signed_in, ("sec-fetch-site", "same-site"), ("origin", "https://h1.example:9090")]),
     ];
     for (method, path) in &changes {
         for (peer, headers) in &elsewhere {
@@ -151,27 +151,27 @@ async fn cross_site_writes_are_rejected() {
             );
         }
         // Anonymous, so nothing is changed. The CSRF check must not reject the portal's own page.
-        let own = host.request(stranger(), method.clone(), path, &[OWN_PAGE, JSON], "{}").await;
+        let own = host.request(anonymous_peer(), method.clone(), path, &[OWN_PAGE, JSON], "{}").await;
         assert_ne!(own.1["type"], "urn:quorate:problem:cross-site", "{method} {path}");
-        let form = host.request(stranger(), method.clone(), path, &[OWN_PAGE, signed_in], "{}").await;
+        let form = host.request(anonymous_peer(), method.clone(), path, &[OWN_PAGE, signed_in], "{}").await;
         assert_eq!(form.0, StatusCode::UNSUPPORTED_MEDIA_TYPE, "{method} {path}");
     }
 }
 
 #[tokio::test]
 async fn cross_site_reads_are_rejected() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let cookie = sign_in(&host, &link(&host).await).await.unwrap();
     for (peer, headers) in [
-        (stranger(), vec![("cookie", pair(&cookie))]),
-        (stranger(), vec![("cookie", pair(&cookie)), ("sec-fetch-site", "same-site")]),
-        (root(), vec![("host", "evil.example:8080"), ("accept-language", "en")]),
+        (anonymous_peer(), vec![("cookie", pair(&cookie))]),
+        (anonymous_peer(), vec![("cookie", pair(&cookie)), ("sec-fetch-site", "same-site")]),
+        (root_peer(), vec![("host", "evil.example:8080"), ("accept-language", "en")]),
     ] {
         for path in ["/v1/vms", "/v1/events", "/v1/session", "/v1/status", "/metrics"] {
             let rejected = host.request(peer, Method::GET, path, &headers, "").await;
             assert_eq!(rejected.1["type"], "urn:quorate:problem:cross-site", "{path} {headers:?}: {rejected:?}");
         }
     }
-    let (status, _): (_, Value) = host.request(root(), Method::GET, "/v1/vms", &[("host", "hostd")], "").await;
+    let (status, _): (_, Value) = host.request(root_peer(), Method::GET, "/v1/vms", &[("host", "hostd")], "").await;
     assert_eq!(status, StatusCode::OK, "API clients are not subject to the CSRF check");
 }

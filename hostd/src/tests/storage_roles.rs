@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::test_host::{DEADLINE, TestHost, TestResponse, root, sentence, stranger};
+use crate::test_host::{REQUEST_TIMEOUT, TestHost, TestResponse, anonymous_peer, problem_message, root_peer};
 
 const MIB: u64 = 1 << 20;
 
@@ -22,13 +22,13 @@ fn assert_ok(response: TestResponse) -> Value {
 #[track_caller]
 fn assert_needs(response: TestResponse, role: &str) {
     assert_eq!(response.0, StatusCode::FORBIDDEN, "{}", response.1);
-    assert!(sentence(&response).contains(&format!("needs the role {role}")), "{}", response.1);
+    assert!(problem_message(&response).contains(&format!("needs the role {role}")), "{}", response.1);
 }
 
 impl Site {
     async fn new() -> Site {
-        let host = TestHost::first("h1").await;
-        assert_ok(host.request(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await);
+        let host = TestHost::with_new_site("h1").await;
+        assert_ok(host.request(root_peer(), Method::PATCH, "/v1/users/ann", &[], "{}").await);
         let token = assert_ok(host.post("/v1/users/ann/tokens", r#"{"ttl_ms":600000}"#).await);
         let site = Site { host, bearer: format!("Bearer {}", token["token"].as_str().unwrap()) };
         for name in ["gold", "iron"] {
@@ -45,15 +45,15 @@ impl Site {
 
     /// Sends a request that must succeed, and waits for its job.
     async fn root(&self, method: Method, path: &str, body: Value) {
-        assert_ok(self.host.request(root(), method, path, &[], &body.to_string()).await);
+        assert_ok(self.host.request(root_peer(), method, path, &[], &body.to_string()).await);
         self.wait_until(|state| state.jobs.is_empty()).await;
     }
 
     async fn wait_until(&self, condition: impl Fn(&statemachine::State) -> bool) {
         let host = self.host.daemon.host().unwrap();
         let mut changes = host.member.node().watch_fold();
-        while !condition(&host.member.fold().state) {
-            tokio::time::timeout(DEADLINE, changes.changed()).await.expect("a change of the state").unwrap();
+        while !condition(&host.member.current_fold().state) {
+            tokio::time::timeout(REQUEST_TIMEOUT, changes.changed()).await.expect("a change of the state").unwrap();
         }
     }
 
@@ -67,7 +67,7 @@ impl Site {
     }
 
     async fn ann(&self, method: Method, path: &str, body: Value) -> TestResponse {
-        self.host.request(stranger(), method, path, &[("authorization", &self.bearer)], &body.to_string()).await
+        self.host.request(anonymous_peer(), method, path, &[("authorization", &self.bearer)], &body.to_string()).await
     }
 
     /// Sends a request of `ann` that must succeed, and checks that she can follow its job.
@@ -158,8 +158,8 @@ async fn a_template_operator_creates_a_vm_and_becomes_its_admin() {
     }
     let clone = |template: &str, spec: Value| json!({"name": "dev", "from": {"template": template}, "spec": spec});
     let one_version =
-        site.host.request(root(), Method::PUT, "/v1/templates/base@1/roles", &[], r#"{"user":"ann"}"#).await;
-    assert!(sentence(&one_version).contains("all versions"), "{one_version:?}");
+        site.host.request(root_peer(), Method::PUT, "/v1/templates/base@1/roles", &[], r#"{"user":"ann"}"#).await;
+    assert!(problem_message(&one_version).contains("all versions"), "{one_version:?}");
     site.set_role("templates/base", Some("viewer")).await;
     assert_eq!(site.names("/v1/templates").await, ["base"]);
     assert_needs(site.ann(Method::POST, "/v1/clones", clone("base", json!({}))).await, "operator on the template");

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use statemachine::state::Permission;
 
-use crate::test_host::{DEADLINE, TestHost, TestResponse, root, stranger};
+use crate::test_host::{REQUEST_TIMEOUT, TestHost, TestResponse, anonymous_peer, root_peer};
 
 const UNUSED_ID: &str = "11111111-2222-4333-8444-555555555555";
 
@@ -17,7 +17,7 @@ struct Site(TestHost);
 impl Site {
     /// Sends a request as root, and waits for its jobs.
     async fn set_up(&self, method: Method, path: &str, body: Value) -> Value {
-        let (status, response) = self.0.request(root(), method, path, &[], &body.to_string()).await;
+        let (status, response) = self.0.request(root_peer(), method, path, &[], &body.to_string()).await;
         assert_eq!(status, StatusCode::OK, "{path}: {response}");
         self.wait_for_jobs().await;
         response
@@ -25,7 +25,7 @@ impl Site {
 
     async fn wait_for_jobs(&self) {
         let mut fold = self.0.daemon.host().unwrap().member.node().watch_fold();
-        tokio::time::timeout(DEADLINE, fold.wait_for(|it| it.state.jobs.is_empty())).await.unwrap().unwrap();
+        tokio::time::timeout(REQUEST_TIMEOUT, fold.wait_for(|it| it.state.jobs.is_empty())).await.unwrap().unwrap();
     }
 
     /// Creates a user, and returns their `Authorization` header.
@@ -42,7 +42,7 @@ impl Site {
 
     async fn call(&self, bearer: &str, method: &str, path: &str, body: &Value) -> TestResponse {
         let method = method.to_uppercase().parse().unwrap();
-        self.0.request(stranger(), method, path, &[("authorization", bearer)], &body.to_string()).await
+        self.0.request(anonymous_peer(), method, path, &[("authorization", bearer)], &body.to_string()).await
     }
 
     /// The method and path of every operation, except those of sessions, which would sign the caller out.
@@ -82,7 +82,7 @@ impl Site {
 
     async fn rows(&self, bearer: &str) -> BodyDataStream {
         let request = Request::get("/v1/rows").header("authorization", bearer).body(Body::empty()).unwrap();
-        self.0.send(stranger(), request).await.into_body().into_data_stream()
+        self.0.send(anonymous_peer(), request).await.into_body().into_data_stream()
     }
 }
 
@@ -106,7 +106,7 @@ fn fill(path: &str, name: &str, numbers: &[(&str, String)]) -> String {
 
 #[tokio::test]
 async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
-    let site = Site(TestHost::first("h1").await);
+    let site = Site(TestHost::with_new_site("h1").await);
     let path = site.0.directory.path().join("shared");
     std::fs::create_dir(&path).unwrap();
     site.set_up(Method::POST, "/v1/storage", json!({"name": "shared", "place": {"shared": {"path": path}}})).await;
@@ -222,7 +222,7 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
 
 #[tokio::test]
 async fn each_permission_opens_only_its_own_routes() {
-    let site = Site(TestHost::first("h1").await);
+    let site = Site(TestHost::with_new_site("h1").await);
     site.set_up(Method::POST, "/v1/vms", json!({"name": "x", "spec": {"kernel": "/images/k"}})).await;
     let ann = site.user("ann").await;
     site.set_up(Method::POST, "/v1/custom-roles/own", json!({"permissions": ["vm.power"]})).await;
@@ -307,7 +307,7 @@ async fn each_permission_opens_only_its_own_routes() {
 
 #[tokio::test]
 async fn a_tenant_reads_only_the_luns_of_its_vms_and_changes_none() {
-    let site = Site(TestHost::first("h1").await);
+    let site = Site(TestHost::with_new_site("h1").await);
     let (ann, none) = (site.user("ann").await, json!({}));
     for (name, wwid) in [("mine", "36001405aabbccdd"), ("theirs", "36001405aabbccde")] {
         site.set_up(Method::POST, "/v1/luns", json!({"name": name, "wwid": wwid})).await;
@@ -325,7 +325,7 @@ async fn a_tenant_reads_only_the_luns_of_its_vms_and_changes_none() {
 
 #[tokio::test]
 async fn a_tenant_reads_only_the_address_sets_of_its_groups_and_no_foreign_dropped_packets() {
-    let site = Site(TestHost::first("h1").await);
+    let site = Site(TestHost::with_new_site("h1").await);
     let (ann, none) = (site.user("ann").await, json!({}));
     site.set_up(Method::POST, "/v1/projects", json!({"name": "shop"})).await;
     site.grant("ann", "admin", "project", Some("shop")).await;

@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use hostd_api::transfer::DEFINITION_MAX_BYTES;
 use serde_json::{Value, json};
 
-use crate::test_host::{TestHost, TestResponse, sentence};
+use crate::test_host::{TestHost, TestResponse, problem_message};
 
 const PROXMOX: &str =
     "name: web\nmemory: 64\nonboot: 1\nvirtio0: local:101/a.qcow2\nnet0: virtio=02:00:00:00:00:01,bridge=vmbr0,tag=7\n";
@@ -19,7 +19,7 @@ async fn preview(host: &TestHost, content: &str, mut options: Value) -> TestResp
 
 #[tokio::test]
 async fn a_preview_maps_networks_and_reads_a_file_as_windows_saves_it() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let (_, unmapped) = preview(&host, PROXMOX, json!({})).await;
     assert_eq!(unmapped["source_networks"], json!(["vmbr0.7"]), "{unmapped}");
     assert_eq!(unmapped["definition"]["spec"]["nics"], json!([]));
@@ -37,17 +37,20 @@ async fn a_preview_maps_networks_and_reads_a_file_as_windows_saves_it() {
 
 #[tokio::test]
 async fn a_preview_accepts_a_definition_up_to_its_limit() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     let padded = |bytes: usize| format!("{PROXMOX}#{}", "x".repeat(bytes - PROXMOX.len() - 1));
     assert_eq!(preview(&host, &padded(DEFINITION_MAX_BYTES), json!({})).await.0, StatusCode::OK);
     let rejected = preview(&host, &padded(DEFINITION_MAX_BYTES + 1), json!({})).await;
-    assert!(sentence(&rejected).starts_with("cannot import 101.conf: it has more than 4194304 bytes"), "{rejected:?}");
+    assert!(
+        problem_message(&rejected).starts_with("cannot import 101.conf: it has more than 4194304 bytes"),
+        "{rejected:?}"
+    );
     assert_eq!(preview(&host, &padded(2 * DEFINITION_MAX_BYTES), json!({})).await.0, StatusCode::PAYLOAD_TOO_LARGE);
 }
 
 #[tokio::test]
 async fn deeply_nested_definitions_are_rejected_without_exhausting_the_stack() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for (content, cause) in [
         (format!("<domain>{}{}</domain>", "<a>".repeat(60_000), "</a>".repeat(60_000)), "more than 128 levels"),
         (format!("<domain>{}{}</domain>", "<a>".repeat(200_000), "</a>".repeat(200_000)), "too deeply nested"),
@@ -57,6 +60,6 @@ async fn deeply_nested_definitions_are_rejected_without_exhausting_the_stack() {
         ),
     ] {
         let rejected = preview(&host, &content, json!({})).await;
-        assert!(sentence(&rejected).contains(cause), "{rejected:?}");
+        assert!(problem_message(&rejected).contains(cause), "{rejected:?}");
     }
 }

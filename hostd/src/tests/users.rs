@@ -7,19 +7,19 @@ use hostd_api::snapshot::StateSnapshot;
 use serde_json::json;
 use statemachine::HostId;
 use statemachine::command::Actor;
-use statemachine::state::{RememberedKey, Sealed};
+use statemachine::state::{IdempotencyCacheKey, Sealed};
 
-use crate::test_host::{DEADLINE, TestHost, TestResponse, root, sentence, stranger};
+use crate::test_host::{REQUEST_TIMEOUT, TestHost, TestResponse, anonymous_peer, problem_message, root_peer};
 
 /// A site with the VMs `mine` and `theirs`, and the bearer of a token of `ann`, who has this role on the first.
 async fn site(role: &str) -> (TestHost, String) {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for name in ["mine", "theirs"] {
         host.post("/v1/vms", &json!({"name": name, "spec": {"kernel": "/images/k"}}).to_string()).await;
     }
-    host.request(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await;
+    host.request(root_peer(), Method::PATCH, "/v1/users/ann", &[], "{}").await;
     host.request(
-        root(),
+        root_peer(),
         Method::PUT,
         "/v1/roles",
         &[],
@@ -31,7 +31,7 @@ async fn site(role: &str) -> (TestHost, String) {
 }
 
 async fn call_as_ann((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> TestResponse {
-    host.request(stranger(), method, path, &[("authorization", bearer)], body).await
+    host.request(anonymous_peer(), method, path, &[("authorization", bearer)], body).await
 }
 
 #[tokio::test]
@@ -47,7 +47,10 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
             let body = if path.ends_with("log-level") { r#"{"level":"info","seconds":1}"# } else { "{}" };
             let result = call_as_ann(&site, method.to_uppercase().parse().unwrap(), &target, body).await;
             if path.contains("{vm}") {
-                assert!(sentence(&result).starts_with("VM theirs does not exist"), "{method} {path}: {result:?}");
+                assert!(
+                    problem_message(&result).starts_with("VM theirs does not exist"),
+                    "{method} {path}: {result:?}"
+                );
             } else if result.0 != StatusCode::FORBIDDEN {
                 not_denied.push(format!("{method} {path}"));
             }
@@ -96,7 +99,10 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(call_as_ann(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
     for path in ["/v1/annotations", "/v1/vms/theirs/annotations", "/v1/disks/theirs/annotations"] {
-        assert_eq!(site.0.request(root(), Method::PATCH, path, &[], r#"{"values":{"a":"b"}}"#).await.0, StatusCode::OK);
+        assert_eq!(
+            site.0.request(root_peer(), Method::PATCH, path, &[], r#"{"values":{"a":"b"}}"#).await.0,
+            StatusCode::OK
+        );
     }
     let lists = [
         "annotations",
@@ -130,9 +136,10 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         }
     }
     let created = call_as_ann(&site, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/k"}}"#).await;
-    assert!(sentence(&created).contains("admin on the cluster"), "{created:?}");
+    assert!(problem_message(&created).contains("admin on the cluster"), "{created:?}");
     let request = Request::get("/v1/rows").header("authorization", &site.1).body(Body::empty()).unwrap();
-    let (mut frames, mut rows) = (site.0.send(stranger(), request).await.into_body().into_data_stream(), String::new());
+    let (mut frames, mut rows) =
+        (site.0.send(anonymous_peer(), request).await.into_body().into_data_stream(), String::new());
     while !rows.contains("event: synced") {
         rows += str::from_utf8(&frames.next().await.unwrap().unwrap()).unwrap();
     }
@@ -176,7 +183,7 @@ async fn a_vm_viewer_has_no_console_or_exec_access() {
         (Method::GET, "rdp", "", "operator"),
     ] {
         let rejected = call_as_ann(&site, method, &format!("/v1/vms/mine/{path}"), body).await;
-        assert!(sentence(&rejected).contains(&format!("the role {role} on the VM")), "{path}: {rejected:?}");
+        assert!(problem_message(&rejected).contains(&format!("the role {role} on the VM")), "{path}: {rejected:?}");
     }
 }
 
@@ -187,7 +194,7 @@ async fn the_serial_log_of_a_former_owner_needs_a_site_role() {
     host.post("/v1/projects", r#"{"name":"shop","clusters":["Default"]}"#).await;
     let (status, assigned) = host.post("/v1/projects/shop/objects", r#"{"kind":"vm","name":"mine"}"#).await;
     assert_eq!(status, StatusCode::OK, "{assigned}");
-    host.request(root(), Method::PUT, "/v1/roles", &[], r#"{"user":"ann","vm":"mine","role":"operator"}"#).await;
+    host.request(root_peer(), Method::PUT, "/v1/roles", &[], r#"{"user":"ann","vm":"mine","role":"operator"}"#).await;
     let (seq, (_, vm)) = (assigned["seq"].as_u64().unwrap(), host.get("/v1/vms/mine").await);
     let directory = host.daemon.config().data_dir.join("serial").join(vm["item"]["id"].as_str().unwrap());
     std::fs::create_dir_all(&directory).unwrap();
@@ -202,16 +209,17 @@ async fn the_serial_log_of_a_former_owner_needs_a_site_role() {
 
 #[tokio::test]
 async fn no_exposed_or_stored_hash_helps_to_guess_a_password() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for (key, password) in [("1", "the first password"), ("2", "the second password")] {
         let body = json!({ "password": password }).to_string();
         assert_eq!(
-            host.request(root(), Method::PATCH, "/v1/users/ann", &[("idempotency-key", key)], &body).await.0,
+            host.request(root_peer(), Method::PATCH, "/v1/users/ann", &[("idempotency-key", key)], &body).await.0,
             StatusCode::OK
         );
     }
-    let state = &host.daemon.host().unwrap().member.fold().state;
-    let hash = |key| state.remembered.get(&RememberedKey::of(&Actor::Root(HostId(1)), key)).unwrap().body_hash;
+    let state = &host.daemon.host().unwrap().member.current_fold().state;
+    let hash =
+        |key| state.idempotency_cache.get(&IdempotencyCacheKey::new(&Actor::Root(HostId(1)), key)).unwrap().body_hash;
     assert_eq!(hash("1"), hash("2"));
     let snapshot: StateSnapshot = serde_json::from_value(host.get("/v1/state").await.1).unwrap();
     assert_eq!(snapshot.entries.state().unwrap().users.values().next().unwrap().password, Some(Sealed::default()));
@@ -228,7 +236,7 @@ async fn audit_events(host: &TestHost, kind: &str) -> Vec<String> {
         if lines.iter().any(|line| line.contains(kind)) {
             return lines;
         }
-        tokio::time::timeout(DEADLINE, fold.changed()).await.expect("an audit event").unwrap();
+        tokio::time::timeout(REQUEST_TIMEOUT, fold.changed()).await.expect("an audit event").unwrap();
     }
 }
 
@@ -239,11 +247,11 @@ async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
     assert_eq!(call_as_ann(&site, Method::POST, "/v1/vms/mine/start", "").await.0, StatusCode::FORBIDDEN);
     assert_eq!(call_as_ann(&site, Method::GET, "/v1/hosts", "").await.0, StatusCode::FORBIDDEN);
     assert_eq!(host.post("/v1/vms/nothing/start", r#"{"dry_run":true}"#).await.0, StatusCode::NOT_FOUND);
-    let quoted = host.request(root(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
-    assert!(sentence(&quoted).contains("hunter2"), "{quoted:?}");
+    let quoted = host.request(root_peer(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
+    assert!(problem_message(&quoted).contains("hunter2"), "{quoted:?}");
     for user in ["hunter2", "ann"] {
         let body = json!({"directory": "local", "user": user, "password": "hunter2"}).to_string();
-        let result = host.request(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
+        let result = host.request(anonymous_peer(), Method::POST, "/v1/session/password", &[], &body).await;
         assert_eq!(result.0, StatusCode::UNAUTHORIZED);
     }
     host.delete("/v1/vms/last-request").await;
@@ -265,9 +273,12 @@ async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
 
 #[tokio::test]
 async fn a_flood_of_failed_requests_leaves_a_few_records_and_a_count() {
-    let host = TestHost::first("h1").await;
+    let host = TestHost::with_new_site("h1").await;
     for _ in 0..200 {
-        assert_eq!(host.request(stranger(), Method::DELETE, "/v1/vms/web", &[], "").await.0, StatusCode::UNAUTHORIZED);
+        assert_eq!(
+            host.request(anonymous_peer(), Method::DELETE, "/v1/vms/web", &[], "").await.0,
+            StatusCode::UNAUTHORIZED
+        );
     }
     let events = audit_events(&host, "AuditRecordsDropped").await;
     assert_eq!(events.iter().filter(|event| event.contains("DELETE /v1/vms/{vm}")).count(), 20, "{events:#?}");

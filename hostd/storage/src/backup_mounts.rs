@@ -45,32 +45,32 @@ impl BackupMounts {
         BackupMounts { directory, errors: Mutex::default() }
     }
 
-    fn error_of(&self, backup: &str) -> Arc<Mutex<Option<String>>> {
+    fn error_slot(&self, backup: &str) -> Arc<Mutex<Option<String>>> {
         locked(&self.errors).entry(backup.to_owned()).or_default().clone()
     }
 
     /// The image of a disk in a mounted backup.
-    pub fn image(&self, source: &BackupSource) -> Result<PathBuf> {
+    pub fn image_path(&self, source: &BackupSource) -> Result<PathBuf> {
         let mountpoint = self.directory.join(&source.backup);
         if is_mounted(&mountpoint) {
             return Ok(mountpoint.join(source.disk.to_string()));
         }
-        let error = self.error_of(&source.backup).try_lock().ok().and_then(|error| error.clone());
+        let error = self.error_slot(&source.backup).try_lock().ok().and_then(|error| error.clone());
         reject(error.unwrap_or_else(|| reasons::LIVE_RESTORE_UNMOUNTED.to_owned()))
     }
 
     /// Mounts the backup, unless a worker already serves it.
     pub fn mount(&self, source: &BackupSource, access: impl FnOnce() -> Result<Access>) -> Result {
-        let (mountpoint, slot) = (self.directory.join(&source.backup), self.error_of(&source.backup));
+        let (mountpoint, slot) = (self.directory.join(&source.backup), self.error_slot(&source.backup));
         let mut error = locked(&slot);
         if is_mounted(&mountpoint) {
             return Ok(());
         }
         let mount = || {
             detach(&mountpoint)?;
-            DirBuilder::new().recursive(true).mode(0o700).create(&mountpoint).at("create", &mountpoint)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&mountpoint).io_context("create", &mountpoint)?;
             let operation = Operation::Mount { backup: source.backup.clone(), mountpoint: mountpoint.clone() };
-            launch(&Request { access: access()?, operation })
+            launch_mount_worker(&Request { access: access()?, operation })
         };
         *error = mount().err().map(|why| reasons::backup_mount_failed(&source.repository, &why));
         error.clone().map_or(Ok(()), reject)
@@ -78,11 +78,11 @@ impl BackupMounts {
 
     /// Unmounts the backups that are no longer used. Images that are open stay readable.
     pub fn unmount_unused(&self, is_used: impl Fn(&str) -> bool) -> Result {
-        for backup in store::list(&self.directory)? {
-            let (mountpoint, slot) = (self.directory.join(&backup), self.error_of(&backup));
+        for backup in store::list_directory(&self.directory)? {
+            let (mountpoint, slot) = (self.directory.join(&backup), self.error_slot(&backup));
             let Ok(_guard) = slot.try_lock() else { continue };
             if !is_used(&backup) {
-                detach(&mountpoint).and_then(|()| fs::remove_dir(&mountpoint).at("remove", &mountpoint))?;
+                detach(&mountpoint).and_then(|()| fs::remove_dir(&mountpoint).io_context("remove", &mountpoint))?;
             }
         }
         locked(&self.errors).retain(|backup, slot| Arc::strong_count(slot) > 1 || is_used(backup));
@@ -108,18 +108,18 @@ fn is_stale(path: &Path) -> bool {
 
 fn detach(mountpoint: &Path) -> Result {
     match is_mounted(mountpoint) || is_stale(mountpoint) {
-        true => UMOUNT.finish(UMOUNT.command().arg("--lazy").arg(mountpoint)).map(drop),
+        true => UMOUNT.execute(UMOUNT.command().arg("--lazy").arg(mountpoint)).map(drop),
         false => Ok(()),
     }
 }
 
 /// hostd's unit has `KillMode=process`, so its own process group is all that the worker needs to survive a restart.
-fn launch(request: &Request) -> Result {
-    let program = common::program::sibling("quorate-backup");
+fn launch_mount_worker(request: &Request) -> Result {
+    let program = common::program::sibling_binary("quorate-backup");
     let mut command = Command::new(&program);
     command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir("/").process_group(0);
     // The worker logs the causes of failed reads to hostd's standard error.
-    let mut worker = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().at("start", &program)?;
+    let mut worker = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().io_context("start", &program)?;
     let mounted = wait_until_mounted(&mut worker, request).inspect_err(|_| drop(worker.kill()));
     std::thread::spawn(move || worker.wait());
     mounted

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use backup_protocol::{COMMIT, Failure, Message, Operation, Request, Response};
+use backup_protocol::{COMMIT_LINE, Failure, Message, Operation, Request, Response};
 use statemachine::storage::Progress;
 
 use crate::program::Program;
@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STDERR_MAX_BYTES: u64 = 4096;
 const MAX_QUEUED_MESSAGES: usize = 16;
 
-static PATH: LazyLock<String> =
-    LazyLock::new(|| common::program::sibling("quorate-backup").to_string_lossy().into_owned());
+static WORKER_PATH: LazyLock<String> =
+    LazyLock::new(|| common::program::sibling_binary("quorate-backup").to_string_lossy().into_owned());
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
@@ -46,16 +46,12 @@ pub struct Supervisor<'a> {
 
 /// The process no longer writes to any volume when this returns.
 pub fn run(request: &Request, supervisor: &Supervisor<'_>) -> std::result::Result<Response, WorkerError> {
-    let program = Program { name: PATH.as_str(), package: distro::Package::Quorate };
+    let program = Program { name: WORKER_PATH.as_str(), package: distro::Package::Quorate };
     let guestfs_settings = std::env::vars_os().filter(|(name, _)| {
         name.to_str().is_some_and(|name| name.starts_with("LIBGUESTFS_") || name.starts_with("SUPERMIN_"))
     });
-    let mut child = program
-        .command()
-        .envs(guestfs_settings)
-        .stdin(Stdio::piped())
-        .spawn()
-        .map_err(|error| program.failed(error))?;
+    let mut child =
+        program.command().envs(guestfs_settings).stdin(Stdio::piped()).spawn().map_err(|error| program.error(error))?;
     let stderr = child.stderr.take().map(|mut pipe| {
         std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -91,7 +87,7 @@ fn supervise(
     supervisor: &Supervisor<'_>,
 ) -> std::result::Result<Option<Response>, WorkerError> {
     let (Some(mut input), Some(output)) = (child.stdin.take(), child.stdout.take()) else { return Ok(None) };
-    let line = serde_json::to_string(request).map_err(|error| Error::Refused(error.to_string()))?;
+    let line = serde_json::to_string(request).map_err(|error| Error::Rejected(error.to_string()))?;
     let messages = read_messages(output);
     // A failed write means that the worker has exited, which the loop reports.
     let _ = writeln!(input, "{line}");
@@ -102,7 +98,7 @@ fn supervise(
             Ok(Message::Progress { done_bytes, total_bytes }) => progress = Progress { done_bytes, total_bytes },
             Ok(Message::ReadComplete) => {
                 (supervisor.on_read_complete)()?;
-                let _ = writeln!(input, "{COMMIT}");
+                let _ = writeln!(input, "{COMMIT_LINE}");
             }
             Ok(Message::Mounted) => {}
             Ok(Message::Done(response)) => return Ok(Some(response)),

@@ -33,13 +33,13 @@ pub struct CephDomain<'a> {
     target: Target<'a>,
     access: Access,
     /// The mount point, or a symlink to the RBD device. It stays the same when the kernel client is replaced.
-    point: PathBuf,
+    local_path: PathBuf,
 }
 
 impl<'a> CephDomain<'a> {
     /// `None` if the domain is not on Ceph.
-    pub fn of(place: &'a DomainPlace, mounts: &Path, access: Access) -> Option<CephDomain<'a>> {
-        let (ceph, target, name) = match place {
+    pub fn new(location: &'a DomainPlace, mounts: &Path, access: Access) -> Option<CephDomain<'a>> {
+        let (ceph, target, name) = match location {
             DomainPlace::Cephfs { ceph, file_system: name, path } => {
                 (ceph, Target::FileSystem { name, path }, format!("cephfs {name} {path}"))
             }
@@ -49,9 +49,9 @@ impl<'a> CephDomain<'a> {
             _ => return None,
         };
         // A later release must find the connections of this one, so no `Debug` format is hashed.
-        let identity = format!("{} {} {} {name}", ceph.monitors.join(","), ceph.client, access == Access::Use);
+        let identity = format!("{} {} {} {name}", ceph.monitors.join(","), ceph.client, access == Access::ReadWrite);
         let mount_point = mounts.join(&blake3::hash(identity.as_bytes()).to_hex()[..16]);
-        Some(CephDomain { system: System::host(), ceph, target, access, point: mount_point })
+        Some(CephDomain { system: System::host(), ceph, target, access, local_path: mount_point })
     }
 
     fn cluster<'b>(&'b self, key: &'b str) -> Result<Cluster<'b>> {
@@ -62,16 +62,16 @@ impl<'a> CephDomain<'a> {
     pub fn is_connected(&self) -> Result<bool> {
         match self.target {
             Target::FileSystem { .. } => cephfs::is_mounted(self),
-            Target::Image { pool, image } => Ok(rbd::mapping(self, pool, image).is_some()),
+            Target::Image { pool, image } => Ok(rbd::find_mapping(self, pool, image).is_some()),
         }
     }
 
     /// Keeps two threads from creating a client each, of which only one would be registered.
     fn lock(&self) -> Result<File> {
-        let path = self.point.with_extension("lock");
-        path.parent().map_or(Ok(()), fs::create_dir_all).at("create", &path)?;
-        let file = File::create(&path).at("create", &path)?;
-        flock(&file, FlockOperation::LockExclusive).at("lock", &path).map(|()| file)
+        let path = self.local_path.with_extension("lock");
+        path.parent().map_or(Ok(()), fs::create_dir_all).io_context("create", &path)?;
+        let file = File::create(&path).io_context("create", &path)?;
+        flock(&file, FlockOperation::LockExclusive).io_context("lock", &path).map(|()| file)
     }
 
     /// Mounts or maps, unless already connected. Only then is `key` called, under the lock, so that its error can
@@ -89,8 +89,8 @@ impl<'a> CephDomain<'a> {
             }
         }
         Ok(match self.target {
-            Target::FileSystem { .. } => Medium::Directory(self.point.clone()),
-            Target::Image { .. } => Medium::Devices(vec![self.point.clone()]),
+            Target::FileSystem { .. } => Medium::Directory(self.local_path.clone()),
+            Target::Image { .. } => Medium::Devices(vec![self.local_path.clone()]),
         })
     }
 
@@ -103,7 +103,7 @@ impl<'a> CephDomain<'a> {
     }
 
     /// Gives up a blocklisted client, which can never be used again, so that [`CephDomain::connect`] creates another.
-    pub fn abandon_client(&self) -> Result {
+    pub fn retire_client(&self) -> Result {
         let _lock = self.lock()?;
         match self.target {
             Target::FileSystem { .. } => cephfs::unmount(self, &["--force"]),
@@ -112,7 +112,7 @@ impl<'a> CephDomain<'a> {
     }
 
     /// Unmaps the devices of abandoned clients that no volume uses any more.
-    pub fn remove_abandoned_clients(&self) -> Result {
+    pub fn remove_retired_clients(&self) -> Result {
         rbd::unmap_retired(self)
     }
 
@@ -121,7 +121,7 @@ impl<'a> CephDomain<'a> {
         let address = match self.target {
             Target::FileSystem { .. } if cephfs::is_mounted(self)? => Some(cephfs::client_address(self)?),
             Target::FileSystem { .. } => None,
-            Target::Image { pool, image } => rbd::mapping(self, pool, image).map(|it| it.attribute("client_addr")),
+            Target::Image { pool, image } => rbd::find_mapping(self, pool, image).map(|it| it.attribute("client_addr")),
         };
         match address {
             Some(address) if !is_ceph_client_address(&address) => {
@@ -153,12 +153,12 @@ impl<'a> CephDomain<'a> {
     }
 
     /// Fails unless the client stays evicted for longer than any host stalls.
-    pub fn check_stays_evicted(&self, key: &str, address: &str) -> Result {
-        self.cluster(key)?.check_lasting_entry(address)
+    pub fn check_blocklist_expiry(&self, key: &str, address: &str) -> Result {
+        self.cluster(key)?.check_blocklist_expiry(address)
     }
 
     /// Fails unless Ceph permits every step of an eviction.
-    pub fn check_eviction(&self, key: &str) -> Result {
+    pub fn check_can_evict(&self, key: &str) -> Result {
         let cluster = self.cluster(key)?;
         // In this order, because each blocklist entry creates an OSD map, and a failed check is repeated.
         self.wait_for_osds(&cluster)?;

@@ -11,7 +11,7 @@ use crate::{Result, direct};
 
 const CHUNK_BYTES: u64 = 4 << 20;
 /// The data that is read between two calls of `proceed`.
-const CHECK_INTERVAL_BYTES: u64 = 64 << 20;
+const CANCEL_CHECK_INTERVAL_BYTES: u64 = 64 << 20;
 /// ovirt-imageio shortens BLAKE2b to this.
 const BLAKE2B_BYTES: usize = 32;
 const SECTOR_BYTES: u64 = 512;
@@ -72,18 +72,18 @@ impl Hasher {
 }
 
 /// Reads through a [`ChainReader`], and stops when `proceed` fails.
-struct CheckedReader<'a> {
+struct CancellableReader<'a> {
     reader: ChainReader,
-    proceed: &'a mut dyn FnMut() -> Result,
-    unchecked_bytes: u64,
+    check_canceled: &'a mut dyn FnMut() -> Result,
+    bytes_since_check: u64,
 }
 
-impl CheckedReader<'_> {
+impl CancellableReader<'_> {
     fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> Result {
-        self.unchecked_bytes += buffer.len() as u64;
-        if self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
-            self.unchecked_bytes = 0;
-            (self.proceed)()?;
+        self.bytes_since_check += buffer.len() as u64;
+        if self.bytes_since_check >= CANCEL_CHECK_INTERVAL_BYTES {
+            self.bytes_since_check = 0;
+            (self.check_canceled)()?;
         }
         self.reader.read_at(offset, buffer)
     }
@@ -91,15 +91,19 @@ impl CheckedReader<'_> {
 
 /// The SHA-256 of the concatenated `ranges`, in hexadecimal. Only the parts of the disk with a range are mapped, so
 /// ranges should ascend.
-pub fn of_ranges(
+pub fn hash_ranges(
     chain: &[Layer],
     size_bytes: u64,
     ranges: &[Range<u64>],
-    proceed: &mut dyn FnMut() -> Result,
+    check_canceled: &mut dyn FnMut() -> Result,
 ) -> Result<String> {
-    let mut reader = CheckedReader { reader: ChainReader::unscanned(chain, size_bytes)?, proceed, unchecked_bytes: 0 };
+    let mut reader = CancellableReader {
+        reader: ChainReader::open_without_scan(chain, size_bytes)?,
+        check_canceled,
+        bytes_since_check: 0,
+    };
     let (mut hasher, mut memory) = (Algorithm::Sha256.hasher(), Vec::new());
-    let buffer = direct::aligned(&mut memory, CHUNK_BYTES as usize);
+    let buffer = direct::aligned_buffer(&mut memory, CHUNK_BYTES as usize);
     for range in ranges {
         for offset in range.clone().step_by(CHUNK_BYTES as usize) {
             let chunk = &mut buffer[..CHUNK_BYTES.min(range.end - offset) as usize];
@@ -111,18 +115,18 @@ pub fn of_ranges(
 }
 
 /// The checksum of ovirt-imageio for the first `length` bytes, in hexadecimal: the digest of the digests of all blocks.
-pub fn of_blocks(
+pub fn hash_blocks(
     chain: &[Layer],
     length: u64,
     algorithm: Algorithm,
     block_bytes: u64,
-    proceed: &mut dyn FnMut() -> Result,
+    check_canceled: &mut dyn FnMut() -> Result,
 ) -> Result<String> {
     let mut reader = ChainReader::open(chain, length.next_multiple_of(SECTOR_BYTES), 0)?;
-    let mut data_ranges = std::mem::take(&mut reader.data).into_iter().peekable();
-    let mut reader = CheckedReader { reader, proceed, unchecked_bytes: 0 };
+    let mut data_ranges = std::mem::take(&mut reader.data_ranges).into_iter().peekable();
+    let mut reader = CancellableReader { reader, check_canceled, bytes_since_check: 0 };
     let (zeros, mut memory) = (vec![0; block_bytes as usize], Vec::new());
-    let buffer = direct::aligned(&mut memory, zeros.len());
+    let buffer = direct::aligned_buffer(&mut memory, zeros.len());
     let (mut hasher, zero_digest) = (algorithm.hasher(), algorithm.digest(&zeros));
     for offset in (0..length).step_by(zeros.len()) {
         let block = &mut buffer[..block_bytes.min(length - offset) as usize];

@@ -20,7 +20,7 @@ use crate::error::reject;
 use crate::iscsi::Session;
 use crate::lvm::Label;
 use crate::medium::{Access, Medium};
-use crate::system::{BlockDevice, System, attribute};
+use crate::system::{BlockDevice, System, read_attribute};
 use crate::{PathContext, Result, lun, lvm, volume_group};
 
 /// How long a preflight check waits for the result of a scan.
@@ -28,22 +28,22 @@ const PREFLIGHT_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 const MOUNTINFO_DEVICE_FIELD: usize = 2;
 const MOUNTINFO_MOUNT_POINT_FIELD: usize = 4;
 
-/// [`Access::Look`] creates no multipath map, which can take longer than a preflight check may.
-pub fn device(state: &State, wwid: &str, access: Access) -> Result<PathBuf> {
+/// [`Access::Inspect`] creates no multipath map, which can take longer than a preflight check may.
+pub fn device_path(state: &State, wwid: &str, access: Access) -> Result<PathBuf> {
     resolve(&System::host(), state, wwid, access)
 }
 
 /// The size that the kernel has last read. It sends no request to the LUN.
-pub fn bytes(wwid: &str) -> Option<u64> {
-    top_devices(&lun::paths_with_wwid(&System::host(), wwid)).first().map(BlockDevice::bytes)
+pub fn size_bytes(wwid: &str) -> Option<u64> {
+    top_devices(&lun::paths_with_wwid(&System::host(), wwid)).first().map(BlockDevice::size_bytes)
 }
 
-/// The [`bytes`] of each LUN, from one pass over the host's block devices.
+/// The [`size_bytes`] of each LUN, from one pass over the host's block devices.
 pub fn sizes(wwids: &[&str]) -> Vec<Option<u64>> {
-    if wwids.is_empty() { Vec::new() } else { sizes_on(&System::host(), wwids) }
+    if wwids.is_empty() { Vec::new() } else { sizes_on_system(&System::host(), wwids) }
 }
 
-fn sizes_on(system: &System, wwids: &[&str]) -> Vec<Option<u64>> {
+fn sizes_on_system(system: &System, wwids: &[&str]) -> Vec<Option<u64>> {
     let mut paths: BTreeMap<String, Vec<BlockDevice>> = BTreeMap::new();
     for device in system.devices() {
         if let Some(wwid) = device.wwid() {
@@ -53,7 +53,7 @@ fn sizes_on(system: &System, wwids: &[&str]) -> Vec<Option<u64>> {
     let paths_of = |wwid: &str| paths.get(&wwid.to_ascii_lowercase());
     let size = |wwid: &&str| {
         let lun_paths = paths_of(wwid).or_else(|| paths_of(&lun::linked_wwid(system, wwid)?))?;
-        top_devices(lun_paths).first().map(BlockDevice::bytes)
+        top_devices(lun_paths).first().map(BlockDevice::size_bytes)
     };
     wwids.iter().map(size).collect()
 }
@@ -89,7 +89,7 @@ fn resolve(system: &System, state: &State, wwid: &str, access: Access) -> Result
         if device.paths().iter().any(BlockDevice::is_online) {
             has_online_path = true;
             // An ALUA standby path rejects reads.
-            readable.extend(lvm::label(&device.node()).map(|label| (device, label)));
+            readable.extend(lvm::read_label(&device.node()).map(|label| (device, label)));
         }
     }
     let Some((first_device, label)) = readable.first() else {
@@ -97,7 +97,7 @@ fn resolve(system: &System, state: &State, wwid: &str, access: Access) -> Result
         return reject(format!("all paths to LUN {wwid} {cause}; check the array and the network to it"));
     };
     let identity =
-        |device: &BlockDevice, label: &Option<Label>| (device.bytes(), label.as_ref().map(|it| it.id.clone()));
+        |device: &BlockDevice, label: &Option<Label>| (device.size_bytes(), label.as_ref().map(|it| it.id.clone()));
     if readable.iter().any(|(device, device_label)| identity(device, device_label) != identity(first_device, label)) {
         return reject(format!(
             "the devices with the WWID {wwid} differ in size or content; give each LUN a unique WWID, or rescan all \
@@ -114,8 +114,8 @@ fn resolve(system: &System, state: &State, wwid: &str, access: Access) -> Result
         ));
     }
     match access {
-        Access::Look => Ok(first_device.node()),
-        Access::Use => lun::find(system, &sessions_with(system, &paths), 0, wwid),
+        Access::Inspect => Ok(first_device.node()),
+        Access::ReadWrite => lun::find(system, &sessions_for_paths(system, &paths), 0, wwid),
     }
 }
 
@@ -124,8 +124,8 @@ fn discover(system: &System, wwid: &str, access: Access) -> Result<Vec<BlockDevi
     let mut paths = lun::paths_with_wwid(system, wwid);
     let (timeout, advice) = match access {
         _ if !paths.is_empty() => return Ok(paths),
-        Access::Use => (scan(system).map(|()| lun::SCAN_TIMEOUT)?, ""),
-        Access::Look => {
+        Access::ReadWrite => (scan(system).map(|()| lun::SCAN_TIMEOUT)?, ""),
+        Access::Inspect => {
             scan_in_background(system)?;
             (PREFLIGHT_SCAN_TIMEOUT, "; if it was just mapped, try again, because the host is rescanning")
         }
@@ -138,14 +138,14 @@ fn discover(system: &System, wwid: &str, access: Access) -> Result<Vec<BlockDevi
             return Ok(paths);
         }
         if Instant::now() >= deadline {
-            return reject(lun::not_found(&[], wwid) + advice);
+            return reject(lun::not_found_message(&[], wwid) + advice);
         }
         std::thread::sleep(lun::POLL_INTERVAL);
     }
 }
 
 fn scan(system: &System) -> Result {
-    for session in Session::of_host(system).iter().filter(|session| session.is_logged_in()) {
+    for session in Session::list(system).iter().filter(|session| session.is_logged_in()) {
         // The LUN may be on another target.
         let _ = session.rescan();
     }
@@ -161,13 +161,13 @@ fn scan_in_background(system: &System) -> Result {
     }
     let thread_system = system.clone();
     let spawned = std::thread::Builder::new().name("lun-scan".to_owned()).spawn(move || scan(&thread_system));
-    let previous = scans.insert(system.clone(), spawned.at("scan", &system.path("sys/class/scsi_host"))?);
+    let previous = scans.insert(system.clone(), spawned.io_context("scan", &system.path("sys/class/scsi_host"))?);
     previous.and_then(|ended| ended.join().ok()).unwrap_or(Ok(()))
 }
 
 /// All sessions of the targets that expose these paths, so that those that lack the LUN are rescanned.
-fn sessions_with(system: &System, paths: &[BlockDevice]) -> Vec<Session> {
-    let mut sessions = Session::of_host(system);
+fn sessions_for_paths(system: &System, paths: &[BlockDevice]) -> Vec<Session> {
+    let mut sessions = Session::list(system);
     let exposing_sessions =
         sessions.iter().filter(|session| session.disks().iter().any(|(_, disk)| paths.contains(disk)));
     let targets: Vec<_> = exposing_sessions.map(Session::target).collect();
@@ -188,7 +188,7 @@ fn check_no_domain(state: &State, wwid: &str, label: &Label, node: &Path) -> Res
     if let Some(domain) = state.domains.values().find(|domain| domain.layout.luns.iter().any(|lun| lun.id == id)) {
         return reject(reasons::lun_of_domain(&wwid, &domain.name));
     }
-    match id.starts_with(volume_group::ID_PREFIX) || lvm::is_in_ovirt_domain(node, label)? {
+    match id.starts_with(volume_group::PV_ID_PREFIX) || lvm::is_in_ovirt_domain(node, label)? {
         true => reject(format!(
             "LUN {wwid} contains a storage domain that is not in this site; import it with `quorate storage import`, or \
              specify another LUN"
@@ -210,16 +210,17 @@ fn host_usage(system: &System, device: &BlockDevice) -> Option<String> {
     if let Some(holder) = holders.first() {
         return Some(format!("{name} is part of {}", holder.display_name()));
     }
-    let entries = system.devices_in(&device.sysfs(""));
-    let partitions = entries.iter().filter(|entry| device.sysfs(&entry.name).join("partition").exists());
+    let entries = system.devices_in(&device.sysfs_path(""));
+    let partitions = entries.iter().filter(|entry| device.sysfs_path(&entry.name).join("partition").exists());
     partitions.chain(&mapped).find_map(|partition| host_usage(system, partition)).or_else(|| {
         // A mapping claims the whole device.
-        (mapped.is_empty() && is_claimed(&device.node())).then(|| format!("{name} is swap space or open exclusively"))
+        (mapped.is_empty() && is_opened_exclusively(&device.node()))
+            .then(|| format!("{name} is swap space or open exclusively"))
     })
 }
 
 fn mount_point(system: &System, device: &BlockDevice) -> Option<String> {
-    let (mounts, number) = (attribute(&system.path("proc/self/mountinfo")), device.attribute("dev"));
+    let (mounts, number) = (read_attribute(&system.path("proc/self/mountinfo")), device.attribute("dev"));
     let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     mounts
         .find(|fields| fields.get(MOUNTINFO_DEVICE_FIELD) == Some(&number.as_str()))?
@@ -228,7 +229,7 @@ fn mount_point(system: &System, device: &BlockDevice) -> Option<String> {
 }
 
 /// Finds users that sysfs does not show, such as ZFS and other mount namespaces.
-fn is_claimed(node: &Path) -> bool {
+fn is_opened_exclusively(node: &Path) -> bool {
     // Two checks of one LUN would otherwise find each other.
     static PROBE: Mutex<()> = Mutex::new(());
     let _probe = PROBE.lock().unwrap_or_else(PoisonError::into_inner);

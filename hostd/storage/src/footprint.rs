@@ -10,20 +10,21 @@ use crate::{PathContext, Result};
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The space that a volume occupies. Holes in a file do not count.
-pub(crate) fn allocated(layer: &Layer) -> Result<u64> {
-    let metadata = layer.path.metadata().at("measure", &layer.path)?;
+pub(crate) fn allocated_bytes(layer: &Layer) -> Result<u64> {
+    let metadata = layer.path.metadata().io_context("measure", &layer.path)?;
     if metadata.is_file() { Ok(metadata.blocks() * STAT_BLOCK_BYTES) } else { used_bytes(layer) }
 }
 
 /// The part of a file's length that occupies no space, because of holes or compression. 0 for a device.
-pub(crate) fn unallocated(layer: &Layer) -> Result<u64> {
-    let metadata = layer.path.metadata().at("measure", &layer.path)?;
+pub(crate) fn unallocated_bytes(layer: &Layer) -> Result<u64> {
+    let metadata = layer.path.metadata().io_context("measure", &layer.path)?;
     Ok(metadata.len().saturating_sub(metadata.blocks() * STAT_BLOCK_BYTES))
 }
 
 /// The data of the first layer for which the second has no space yet. `bytes` are the sizes of both.
-pub(crate) fn of_commit(chain: &[Layer], bytes: [u64; 2]) -> Result<u64> {
-    let (child, parent) = (content::extents(chain, bytes[0], 1)?, content::extents(&chain[1..], bytes[1], 1)?);
+pub(crate) fn commit_growth_bytes(chain: &[Layer], virtual_sizes: [u64; 2]) -> Result<u64> {
+    let [child_bytes, parent_bytes] = virtual_sizes;
+    let (child, parent) = (content::extents(chain, child_bytes, 1)?, content::extents(&chain[1..], parent_bytes, 1)?);
     Ok(uncovered_bytes(&child, &parent))
 }
 

@@ -1,7 +1,7 @@
 //! Scans a medium for an existing domain to import. Scanning is read-only.
 
 use statemachine::State;
-use statemachine::storage::{BlockLayout, Description, DomainId, Lun};
+use statemachine::storage::{BlockLayout, DomainId, DomainMetadata, Lun};
 
 use crate::error::reject;
 use crate::medium::Medium;
@@ -11,11 +11,11 @@ use crate::{Result, lvm, metadata, ovirt, volume_group};
 pub struct DiscoveredDomain {
     /// Its LUNs are in the order of the description's layout.
     pub store: Store,
-    pub description: Description,
+    pub metadata: DomainMetadata,
     /// The generation of the newest metadata record.
     pub generation: u64,
     /// The previous owner has not detached the domain.
-    pub is_attached: bool,
+    pub is_attached_elsewhere: bool,
     /// Warnings about what is not imported.
     pub notes: Vec<String>,
     pub ovirt: Option<ovirt::Domain>,
@@ -26,7 +26,7 @@ fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
     let store = |id: DomainId, layout| Store { id, medium: medium.clone(), layout };
     let candidates: Vec<Store> = match medium {
         Medium::Directory(directory) => {
-            let names = store::list(&directory.join(store::TOP_DIRECTORY))?;
+            let names = store::list_directory(&directory.join(store::TOP_DIRECTORY))?;
             names.iter().filter_map(|name| Some(store(name.parse().ok()?, BlockLayout::default()))).collect()
         }
         Medium::Devices(devices) => {
@@ -38,13 +38,13 @@ fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
     };
     candidates
         .into_iter()
-        .filter_map(|store| metadata::newest_head(&store).map(|head| head.map(|_| store)).transpose())
+        .filter_map(|store| metadata::newest_version(&store).map(|head| head.map(|_| store)).transpose())
         .collect()
 }
 
 pub(crate) fn has_domain(medium: &Medium) -> Result<bool> {
     Ok(!quorate_domains(medium)?.is_empty()
-        || matches!(medium, Medium::Directory(directory) if !ovirt::ids_in(directory)?.is_empty()))
+        || matches!(medium, Medium::Directory(directory) if !ovirt::domain_ids_in(directory)?.is_empty()))
 }
 
 /// Scans `medium` for a domain to import into the site of `state`.
@@ -56,7 +56,7 @@ pub fn discover(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
             return reject("this directory contains several storage domains; move each to a separate directory");
         }
     };
-    let Some((head, description)) = metadata::read(&store)? else {
+    let Some((head, metadata)) = metadata::read(&store)? else {
         return reject("all metadata records of this domain are corrupt");
     };
     if let Medium::Devices(devices) = &mut store.medium {
@@ -65,17 +65,17 @@ pub fn discover(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
             (&actual.id, actual.start) == (&lun.id, lun.start) && actual.extents >= lun.extents
         };
         let device = |lun| Some(devices[store.layout.luns.iter().position(|it| is_same(it, lun))?].clone());
-        let Some(ordered_devices) = description.layout.luns.iter().map(device).collect() else {
+        let Some(ordered_devices) = metadata.layout.luns.iter().map(device).collect() else {
             return reject("the LUNs do not match those in the domain's metadata");
         };
-        (*devices, store.layout) = (ordered_devices, description.layout.clone());
+        (*devices, store.layout) = (ordered_devices, metadata.layout.clone());
     }
-    let is_attached = !head.detached && state.site.as_ref().is_none_or(|site| site.id != head.site);
+    let is_attached_elsewhere = !head.detached && state.site.as_ref().is_none_or(|site| site.id != head.site);
     Ok(DiscoveredDomain {
         store,
-        description,
+        metadata,
         generation: head.generation,
-        is_attached,
+        is_attached_elsewhere,
         notes: Vec::new(),
         ovirt: None,
     })

@@ -9,35 +9,37 @@ use statemachine::{Epoch, Fold, Seq};
 
 /// A position in a site's log. Includes the recovery count, because a recovery reuses seqs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Position {
-    pub recovery: u32,
+pub struct LogPosition {
+    #[serde(rename = "recovery")]
+    pub site_generation: u32,
     pub seq: Seq,
 }
 
-impl Position {
-    pub fn of(fold: &Fold) -> Position {
-        Position { recovery: fold.state.site.as_ref().map_or(0, |site| site.generation), seq: fold.head.seq }
+impl LogPosition {
+    pub fn from_fold(fold: &Fold) -> LogPosition {
+        LogPosition { site_generation: fold.state.site.as_ref().map_or(0, |site| site.generation), seq: fold.head.seq }
     }
 }
 
 /// The default revokes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
-    pub as_of: Position,
+    pub as_of: LogPosition,
     /// Includes guests on other domains: a reader may not know that its guest's disk has moved.
-    pub epochs: BTreeSet<Epoch>,
+    pub active_epochs: BTreeSet<Epoch>,
 }
 
 impl Leases {
-    pub fn of(fold: &Fold) -> Leases {
-        let epochs = fold.state.vms.values().filter_map(|vm| Some(vm.permit?.epoch)).collect();
-        Leases { as_of: Position::of(fold), epochs }
+    pub fn from_fold(fold: &Fold) -> Leases {
+        let active_epochs = fold.state.vms.values().filter_map(|vm| Some(vm.permit?.epoch)).collect();
+        Leases { as_of: LogPosition::from_fold(fold), active_epochs }
     }
 
     /// Whether a permit that was valid at `known` is revoked. A host that missed a recovery was removed from the site
     /// by it.
-    pub fn revoke(&self, epoch: Epoch, known_position: Position) -> bool {
-        self.as_of > known_position && (self.as_of.recovery > known_position.recovery || !self.epochs.contains(&epoch))
+    pub fn is_revoked(&self, epoch: Epoch, known_position: LogPosition) -> bool {
+        self.as_of > known_position
+            && (self.as_of.site_generation > known_position.site_generation || !self.active_epochs.contains(&epoch))
     }
 }
 
@@ -47,12 +49,12 @@ mod tests {
 
     #[test]
     fn only_a_newer_record_revokes_a_lease() {
-        let at = |recovery, seq| Position { recovery, seq: Seq(seq) };
-        let leases = Leases { as_of: at(1, 50), epochs: [Epoch(20)].into() };
-        assert!(leases.revoke(Epoch(30), at(1, 40)));
-        assert!(!leases.revoke(Epoch(20), at(1, 40)));
-        assert!(!leases.revoke(Epoch(55), at(1, 60)), "the record is behind");
-        assert!(!leases.revoke(Epoch(30), at(2, 40)), "the record is from before a recovery");
-        assert!(leases.revoke(Epoch(20), at(0, 90)), "the epoch may now belong to another guest");
+        let at = |site_generation, seq| LogPosition { site_generation, seq: Seq(seq) };
+        let leases = Leases { as_of: at(1, 50), active_epochs: [Epoch(20)].into() };
+        assert!(leases.is_revoked(Epoch(30), at(1, 40)));
+        assert!(!leases.is_revoked(Epoch(20), at(1, 40)));
+        assert!(!leases.is_revoked(Epoch(55), at(1, 60)), "the record is behind");
+        assert!(!leases.is_revoked(Epoch(30), at(2, 40)), "the record is from before a recovery");
+        assert!(leases.is_revoked(Epoch(20), at(0, 90)), "the epoch may now belong to another guest");
     }
 }

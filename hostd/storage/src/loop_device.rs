@@ -9,14 +9,16 @@ use nix::errno::Errno;
 use rustix::fs::OFlags;
 
 use crate::error::reject;
-use crate::system::attribute;
+use crate::system::read_attribute;
 use crate::volumes::sector_bytes;
 use crate::{PathContext, Result};
 
+const EXT4_SUPER_MAGIC: rustix::fs::FsWord = 0xef53;
+const XFS_SUPER_MAGIC: rustix::fs::FsWord = 0x5846_5342;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_DIRECT_IO: u32 = 16;
 /// ext4 and XFS, on which a direct write that fails in part returns the error.
-const FAILING_WHOLE_WRITES: [rustix::fs::FsWord; 2] = [0xef53, 0x5846_5342];
+const FS_TYPES_REPORTING_PARTIAL_WRITES: [rustix::fs::FsWord; 2] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC];
 /// Another process can take a free device before it is configured.
 const MAX_ATTACH_ATTEMPTS: u32 = 100;
 const SECTOR_BYTES: u64 = 512;
@@ -74,13 +76,13 @@ impl LoopDevice {
             Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => (open(OFlags::empty()), 0),
             opened => (opened, LO_FLAGS_DIRECT_IO),
         };
-        let (backing, control_path) = (backing.at("open", path)?, Path::new("/dev/loop-control"));
-        let control = File::open(control_path).at("open", control_path)?;
+        let (backing, control_path) = (backing.io_context("open", path)?, Path::new("/dev/loop-control"));
+        let control = File::open(control_path).io_context("open", control_path)?;
         let info = LoopInfo::new(bytes.next_multiple_of(SECTOR_BYTES), LO_FLAGS_AUTOCLEAR | direct_io);
         let config = LoopConfig { fd: backing.as_raw_fd() as u32, block_size: 0, info, reserved: [0; 8] };
         for _ in 0..MAX_ATTACH_ATTEMPTS {
             // SAFETY: the request has no argument.
-            let number = unsafe { ioctl::get_free(control.as_raw_fd()) }.at("use", control_path)?;
+            let number = unsafe { ioctl::get_free(control.as_raw_fd()) }.io_context("use", control_path)?;
             let device = match LoopDevice::open(PathBuf::from(format!("/dev/loop{number}"))) {
                 // Its former user is still detaching it.
                 Err(crate::Error::Io { cause, .. }) if cause.raw_os_error() == Some(Errno::ENXIO as i32) => continue,
@@ -89,7 +91,7 @@ impl LoopDevice {
             // SAFETY: `config` has the layout that the request reads.
             match unsafe { ioctl::configure(device.file.as_raw_fd(), &config) } {
                 Err(Errno::EBUSY) => continue,
-                configured => configured.at("attach a loop device to", path)?,
+                configured => configured.io_context("attach a loop device to", path)?,
             };
             if device.status()?.flags & LO_FLAGS_DIRECT_IO != direct_io {
                 return reject(format!(
@@ -97,20 +99,20 @@ impl LoopDevice {
                     path.display()
                 ));
             }
-            limit_requests(&backing, number)?;
+            limit_request_size(&backing, number)?;
             return device.extend(bytes).map(|()| device);
         }
         reject("no loop device is free on this host; see `losetup --list`")
     }
 
     pub(crate) fn open(node: PathBuf) -> Result<LoopDevice> {
-        Ok(LoopDevice { file: File::options().read(true).write(true).open(&node).at("open", &node)?, node })
+        Ok(LoopDevice { file: File::options().read(true).write(true).open(&node).io_context("open", &node)?, node })
     }
 
     fn status(&self) -> Result<LoopInfo> {
         let mut info = LoopInfo::new(0, 0);
         // SAFETY: `info` has the layout that the request writes.
-        unsafe { ioctl::get_status(self.file.as_raw_fd(), &mut info) }.at("query", &self.node).map(|_| info)
+        unsafe { ioctl::get_status(self.file.as_raw_fd(), &mut info) }.io_context("query", &self.node).map(|_| info)
     }
 
     /// The file must have this size, rounded up to a whole sector.
@@ -119,25 +121,25 @@ impl LoopDevice {
         if info.size_limit < size_limit {
             // SAFETY: the argument has the layout that the request reads.
             unsafe { ioctl::set_status(self.file.as_raw_fd(), &LoopInfo { size_limit, ..info }) }
-                .at("extend", &self.node)?;
+                .io_context("extend", &self.node)?;
         }
         // SAFETY: the request has no argument.
-        unsafe { ioctl::set_capacity(self.file.as_raw_fd()) }.at("extend", &self.node).map(drop)
+        unsafe { ioctl::set_capacity(self.file.as_raw_fd()) }.io_context("extend", &self.node).map(drop)
     }
 }
 
 /// The loop driver reports a partial write as complete. NFS and most other file systems write what fits when they run
 /// full or lose their server, so their requests are limited to one page, which is written or fails as a whole.
-fn limit_requests(backing: &File, number: i32) -> Result {
+fn limit_request_size(backing: &File, number: i32) -> Result {
     let queue = PathBuf::from(format!("/sys/block/loop{number}/queue"));
-    let file_system = rustix::fs::fstatfs(backing).at("identify the file system under", &queue)?.f_type;
+    let file_system = rustix::fs::fstatfs(backing).io_context("identify the file system under", &queue)?.f_type;
     // The limit of a former user of the device persists.
-    let max_request_kib = match FAILING_WHOLE_WRITES.contains(&file_system) {
-        true => attribute(&queue.join("max_hw_sectors_kb")),
+    let max_request_kib = match FS_TYPES_REPORTING_PARTIAL_WRITES.contains(&file_system) {
+        true => read_attribute(&queue.join("max_hw_sectors_kb")),
         false => (rustix::param::page_size() >> 10).to_string(),
     };
     let limit_path = queue.join("max_sectors_kb");
-    std::fs::write(&limit_path, max_request_kib).at("write", &limit_path)
+    std::fs::write(&limit_path, max_request_kib).io_context("write", &limit_path)
 }
 
 #[cfg(test)]
@@ -153,9 +155,9 @@ mod tests {
         file.as_file().write_all_at(&[7; 4096], 1 << 20).unwrap();
         let device = LoopDevice::attach(file.path(), 1 << 20).unwrap();
         let opened = || DirectFile::open(&device.node, false).unwrap();
-        assert_eq!(opened().bytes().unwrap(), 1 << 20);
+        assert_eq!(opened().size_bytes().unwrap(), 1 << 20);
         device.extend((1 << 20) + 4000).unwrap();
-        assert_eq!(opened().bytes().unwrap(), (1 << 20) + 4096);
+        assert_eq!(opened().size_bytes().unwrap(), (1 << 20) + 4096);
         assert_eq!(opened().read(1 << 20, 4096).unwrap(), [7; 4096]);
         assert_ne!(device.status().unwrap().flags & LO_FLAGS_AUTOCLEAR, 0);
     }
@@ -171,9 +173,9 @@ mod tests {
         sh("umount --lazy $0");
         let device = device.unwrap();
         let error = DirectFile::open(&device.node, true).unwrap().write(0, &[7; 64 << 10]).unwrap_err();
-        assert!(error.is(std::io::ErrorKind::StorageFull), "{error}");
+        assert!(error.has_io_kind(std::io::ErrorKind::StorageFull), "{error}");
         // Not every kernel hides the partial write.
         let queue = Path::new("/sys/block").join(device.node.file_name().unwrap()).join("queue");
-        assert_eq!(attribute(&queue.join("max_sectors_kb")), (rustix::param::page_size() >> 10).to_string());
+        assert_eq!(read_attribute(&queue.join("max_sectors_kb")), (rustix::param::page_size() >> 10).to_string());
     }
 }

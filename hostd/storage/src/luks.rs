@@ -35,7 +35,7 @@ impl std::fmt::Debug for dyn DomainKeys {
 
 /// hostd serializes the commands on a volume, and cryptsetup's locks would not exclude other hosts anyway.
 fn cryptsetup(action: &str, input: &str) -> Result<Command> {
-    let input = common::program::input(input.as_bytes()).at("write", Path::new("a passphrase"))?;
+    let input = common::program::stdin_from_bytes(input.as_bytes()).io_context("write", Path::new("a passphrase"))?;
     let mut command = CRYPTSETUP.command();
     command.args([action, "--batch-mode", "--disable-locks"]).stdin(input);
     Ok(command)
@@ -48,7 +48,7 @@ pub(crate) fn format(container: &Path, id: VolumeId, passphrase: &str) -> Result
     command.args(["--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512", "--sector-size=512"]);
     command.args(KEY_DERIVATION).args(["--luks2-metadata-size=16k", "--key-file", STANDARD_INPUT]);
     command.arg(format!("--offset={}", id.header_bytes() / SECTOR_BYTES)).arg(format!("--uuid={id}")).arg(container);
-    CRYPTSETUP.finish(&mut command).map(drop)
+    CRYPTSETUP.execute(&mut command).map(drop)
 }
 
 /// For the copy of a volume from another domain.
@@ -56,7 +56,7 @@ pub(crate) fn change_passphrase(container: &Path, old: &str, new: &str) -> Resul
     let mut command = cryptsetup("luksChangeKey", &format!("{old}{new}"))?;
     command.args(KEY_DERIVATION).args(["--key-file", STANDARD_INPUT]);
     command.arg(format!("--keyfile-size={}", old.len())).arg(format!("--new-keyfile-offset={}", old.len()));
-    CRYPTSETUP.finish(command.arg(container).arg(STANDARD_INPUT)).map(drop)
+    CRYPTSETUP.execute(command.arg(container).arg(STANDARD_INPUT)).map(drop)
 }
 
 /// What holds the header and the ciphertext of a volume.
@@ -66,7 +66,7 @@ pub(crate) struct Container<'a> {
     /// Not taken from `stat`, which fails during an outage: cryptsetup would attach the file without direct I/O.
     pub(crate) is_file: bool,
     /// The part to open, with the header. A device must have exactly this size.
-    pub(crate) bytes: u64,
+    pub(crate) size_bytes: u64,
 }
 
 /// The open encrypted volumes of one domain on this host. The packaged `56-quorate.rules` covers their names.
@@ -79,7 +79,7 @@ pub(crate) struct CryptDevices {
 
 impl CryptDevices {
     /// `owner` is a directory of this hostd, so that it never closes the devices of another on the same machine.
-    pub(crate) fn of(owner: &Path, domain: DomainId) -> CryptDevices {
+    pub(crate) fn new(owner: &Path, domain: DomainId) -> CryptDevices {
         let hash = blake3::hash(&[owner.as_os_str().as_encoded_bytes(), domain.0.as_bytes()].concat());
         let prefix = format!("quorate_luks_{}_", HEXLOWER.encode(&hash.as_bytes()[..8]));
         CryptDevices { prefix, last_requested: BTreeMap::new() }
@@ -108,32 +108,32 @@ impl CryptDevices {
     pub(crate) fn open(
         &mut self,
         id: VolumeId,
-        Container { path: container, is_file, bytes }: Container<'_>,
+        Container { path: container, is_file, size_bytes }: Container<'_>,
         passphrase: impl FnOnce() -> Result<String>,
     ) -> Result<PathBuf> {
         self.last_requested.insert(id, Instant::now());
-        let (name, image_bytes) = (self.name(id), bytes.saturating_sub(id.header_bytes()));
+        let (name, image_bytes) = (self.name(id), size_bytes.saturating_sub(id.header_bytes()));
         match self.find(id) {
-            Some(device) if device.bytes() >= image_bytes => return Ok(device.node()),
+            Some(device) if device.size_bytes() >= image_bytes => return Ok(device.node()),
             Some(device) => {
                 for backing_device in device.slaves().iter().filter(|_| is_file) {
                     // Refreshes the length that NFS has cached.
-                    std::fs::File::open(container).at("open", container)?;
-                    LoopDevice::open(backing_device.node())?.extend(bytes)?;
+                    std::fs::File::open(container).io_context("open", container)?;
+                    LoopDevice::open(backing_device.node())?.extend(size_bytes)?;
                 }
-                CRYPTSETUP.finish(cryptsetup("resize", "")?.args(["--disable-keyring", &name]))?;
+                CRYPTSETUP.execute(cryptsetup("resize", "")?.args(["--disable-keyring", &name]))?;
             }
             None => {
                 let mut command = cryptsetup("open", &passphrase()?)?;
-                let loop_device = is_file.then(|| LoopDevice::attach(container, bytes)).transpose()?;
+                let loop_device = is_file.then(|| LoopDevice::attach(container, size_bytes)).transpose()?;
                 // With the volume key in the kernel's keyring, each extension would need the passphrase.
                 command.args(["--type=luks2", "--disable-keyring", "--key-file", STANDARD_INPUT]);
-                CRYPTSETUP.finish(command.arg(loop_device.as_ref().map_or(container, |it| &it.node)).arg(&name))?;
+                CRYPTSETUP.execute(command.arg(loop_device.as_ref().map_or(container, |it| &it.node)).arg(&name))?;
             }
         }
         match self.find(id) {
-            Some(device) if device.bytes() >= image_bytes => Ok(device.node()),
-            _ => Err(CRYPTSETUP.failed(format!("{} does not hold {image_bytes} bytes", container.display()))),
+            Some(device) if device.size_bytes() >= image_bytes => Ok(device.node()),
+            _ => Err(CRYPTSETUP.error(format!("{} does not hold {image_bytes} bytes", container.display()))),
         }
     }
 
@@ -142,14 +142,14 @@ impl CryptDevices {
     pub(crate) fn close(&mut self, id: VolumeId, is_deferred: bool) -> Result {
         if self.is_open(id) {
             let mut command = DMSETUP.command();
-            DMSETUP.finish(command.arg("remove").args(is_deferred.then_some("--deferred")).arg(self.name(id)))?;
+            DMSETUP.execute(command.arg("remove").args(is_deferred.then_some("--deferred")).arg(self.name(id)))?;
         }
         self.last_requested.remove(&id);
         Ok(())
     }
 
     /// Closes the devices that were not requested for `idle` and are not `kept`.
-    pub(crate) fn tidy(&mut self, idle_timeout: Duration, should_keep: &dyn Fn(VolumeId) -> bool) {
+    pub(crate) fn close_idle(&mut self, idle_timeout: Duration, should_keep: &dyn Fn(VolumeId) -> bool) {
         for id in self.devices().map(|(id, _)| id).filter(|id| !should_keep(*id)).collect::<Vec<_>>() {
             let is_idle = self.last_requested.entry(id).or_insert_with(Instant::now).elapsed() >= idle_timeout;
             if is_idle && self.close(id, false).is_err() {

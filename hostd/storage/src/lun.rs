@@ -18,7 +18,7 @@ use crate::iscsi::Session;
 use crate::medium::Medium;
 use crate::program::Program;
 use crate::store::Store;
-use crate::system::{BlockDevice, System, entries, file_name};
+use crate::system::{BlockDevice, System, file_name, sorted_entries};
 use crate::{PathContext, Result, lvm};
 
 const MULTIPATH: Program = Program { name: "multipath", package: distro::Package::Multipath };
@@ -29,12 +29,12 @@ const MAP_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The WWIDs whose map was waited for. A LUN that multipathd never claims must not delay every probe.
-static AWAITED_MAPS: Mutex<BTreeSet<(System, Option<String>)>> = Mutex::new(BTreeSet::new());
+static MAPS_ALREADY_AWAITED: Mutex<BTreeSet<(System, Option<String>)>> = Mutex::new(BTreeSet::new());
 
 impl BlockDevice {
     /// A map has no size until its first table is active.
     fn is_multipath_map(&self) -> bool {
-        self.attribute("dm/uuid").starts_with("mpath-") && self.bytes() > 0
+        self.attribute("dm/uuid").starts_with("mpath-") && self.size_bytes() > 0
     }
 
     pub(crate) fn multipath_map(&self) -> Option<BlockDevice> {
@@ -67,7 +67,7 @@ impl BlockDevice {
 }
 
 /// For a LUN that is named by a path: the multipath map that has claimed that device, else the path as it is.
-pub(crate) fn prefer_map(system: &System, path: &Path) -> PathBuf {
+pub(crate) fn prefer_multipath_map(system: &System, path: &Path) -> PathBuf {
     let map = system.device_at(path).filter(|device| !device.is_multipath_map()).and_then(|it| it.multipath_map());
     map.map_or_else(|| path.to_owned(), |map| map.stable_node(system))
 }
@@ -89,7 +89,7 @@ pub(crate) fn paths_with_wwid(system: &System, wwid: &str) -> Vec<BlockDevice> {
 
 /// Finds a LUN by number or WWID, behind `sessions` or, without any, among all disks of the host. `portals` is the
 /// number of paths that are configured.
-pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: &str) -> Result<PathBuf> {
+pub(crate) fn find(system: &System, sessions: &[Session], portal_count: usize, name: &str) -> Result<PathBuf> {
     let lun = LunName::parse(name);
     let has_wwid = wwid_matcher(system, name);
     let disks_of = |session: &Session| -> Vec<BlockDevice> {
@@ -119,9 +119,9 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
         let mut usable: Vec<_> = paths.iter().filter(can_open).collect();
         if map().is_none() {
             // An ALUA standby path opens, and rejects reads.
-            usable.sort_by_cached_key(|path| lvm::label(&path.node()).is_err());
+            usable.sort_by_cached_key(|path| lvm::read_label(&path.node()).is_err());
         }
-        if map().is_none() && paths.len().max(portals) > 1 {
+        if map().is_none() && paths.len().max(portal_count) > 1 {
             // One path works without a map, and `path_count` reports the lack of redundancy.
             let _ = create_map(system, &usable);
         }
@@ -138,13 +138,13 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
             return reject(format!("all paths to LUN {name} are down; check the array and the network to it"));
         }
         if started.elapsed() >= SCAN_TIMEOUT {
-            return reject(not_found(sessions, name));
+            return reject(not_found_message(sessions, name));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-pub(crate) fn not_found(sessions: &[Session], name: &str) -> String {
+pub(crate) fn not_found_message(sessions: &[Session], name: &str) -> String {
     if sessions.is_empty() {
         return format!(
             "this host has no LUN with the WWID {name}; map it to this host, and compare `ls /dev/disk/by-id`"
@@ -159,9 +159,9 @@ pub(crate) fn not_found(sessions: &[Session], name: &str) -> String {
 
 /// Finds LUNs that were mapped after the host booted.
 pub(crate) fn scan_fibre_channel(system: &System) -> Result {
-    entries(&system.path("sys/class/fc_host")).iter().try_for_each(|host| {
+    sorted_entries(&system.path("sys/class/fc_host")).iter().try_for_each(|host| {
         let scan = system.path("sys/class/scsi_host").join(file_name(host)).join("scan");
-        fs::write(&scan, "- - -").at("write", &scan)
+        fs::write(&scan, "- - -").io_context("write", &scan)
     })
 }
 
@@ -171,15 +171,16 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
     let Some(first_path) = paths.first() else { return Ok(()) };
     system.run(MULTIPATHD, &["show", "daemon"]).map_err(|error| match error {
         // Red Hat's multipathd does not start without /etc/multipath.conf, which its package does not create.
-        crate::Error::Program { words, .. } if distro::Family::current() == distro::Family::EnterpriseLinux => {
-            MULTIPATHD.failed(format!("{words}; run `mpathconf --enable --with_multipathd y`"))
+        crate::Error::ProgramFailed { message, .. } if distro::Family::current() == distro::Family::EnterpriseLinux => {
+            MULTIPATHD.error(format!("{message}; run `mpathconf --enable --with_multipathd y`"))
         }
         error => error,
     })?;
     // An unused path still has the old size if the LUN has grown.
     paths.iter().try_for_each(|path| refresh_size(system, &path.node()))?;
     // Some software targets give unrelated LUNs the same WWID, and multipathd would spread writes over all of them.
-    let identity = |disk: &BlockDevice| lvm::label(&disk.node()).map(|label| (disk.bytes(), label.map(|it| it.id)));
+    let identity =
+        |disk: &BlockDevice| lvm::read_label(&disk.node()).map(|label| (disk.size_bytes(), label.map(|it| it.id)));
     let expected_identity = identity(first_path)?;
     let has_same_wwid =
         |disk: &BlockDevice| disk.wwid().is_some() && disk.wwid() == first_path.wwid() && disk.is_online();
@@ -195,7 +196,7 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
     let added = paths.iter().try_for_each(|path| multipathd(system, &["add", "path", &path.name]));
     // The map of a new LUN can appear after that command has returned, and LVM rejects a path that is in a map.
     let is_first_attempt =
-        AWAITED_MAPS.lock().unwrap_or_else(PoisonError::into_inner).insert((system.clone(), first_path.wwid()));
+        MAPS_ALREADY_AWAITED.lock().unwrap_or_else(PoisonError::into_inner).insert((system.clone(), first_path.wwid()));
     let started = Instant::now();
     while is_first_attempt && paths.iter().all(|path| path.multipath_map().is_none()) && started.elapsed() < MAP_TIMEOUT
     {
@@ -208,7 +209,7 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
 fn multipathd(system: &System, arguments: &[&str]) -> Result {
     match system.run(MULTIPATHD, arguments)?.trim() {
         "ok" => Ok(()),
-        response => Err(MULTIPATHD.failed(format!("`{}` returned {response:?}", arguments.join(" ")))),
+        response => Err(MULTIPATHD.error(format!("`{}` returned {response:?}", arguments.join(" ")))),
     }
 }
 
@@ -217,10 +218,10 @@ fn multipathd(system: &System, arguments: &[&str]) -> Result {
 fn add_resized_paths(system: &System, map: &BlockDevice, paths: &[&BlockDevice]) -> Result {
     let members = map.slaves();
     let resized_paths: Vec<_> =
-        paths.iter().filter(|path| !members.contains(path) && path.bytes() != map.bytes()).collect();
+        paths.iter().filter(|path| !members.contains(path) && path.size_bytes() != map.size_bytes()).collect();
     for path in resized_paths {
         let [map_id, path_id] =
-            [map, path].map(|device| Ok::<_, crate::Error>(lvm::label(&device.node())?.map(|it| it.id)));
+            [map, path].map(|device| Ok::<_, crate::Error>(lvm::read_label(&device.node())?.map(|it| it.id)));
         if map_id?.zip(path_id?).is_some_and(|(map_id, path_id)| map_id == path_id) {
             [path, map].into_iter().try_for_each(|device| refresh_size(system, &device.node()))?;
             multipathd(system, &["add", "path", &path.name])?;
@@ -233,17 +234,17 @@ fn add_resized_paths(system: &System, map: &BlockDevice, paths: &[&BlockDevice])
 /// after their VM was restarted on another host.
 pub fn maps_that_queue_forever(medium: &Medium) -> Result<Vec<String>> {
     let Medium::Devices(devices) = medium else { return Ok(Vec::new()) };
-    queueing_forever(&System::host(), devices)
+    find_queueing_maps(&System::host(), devices)
 }
 
-fn queueing_forever(system: &System, devices: &[PathBuf]) -> Result<Vec<String>> {
+fn find_queueing_maps(system: &System, devices: &[PathBuf]) -> Result<Vec<String>> {
     let maps = devices.iter().filter_map(|node| system.device_at(node)).filter(BlockDevice::is_multipath_map);
     let mut names: Vec<_> = maps.map(|map| map.attribute("dm/name")).collect();
     if !names.is_empty() {
         // The other values are `off`, `-`, and a number of checks or seconds.
         let output = system.run(MULTIPATHD, &["show", "maps", "raw", "format", "%n %Q"])?;
         if output.trim() == "timeout" {
-            return Err(MULTIPATHD.failed("the daemon is busy"));
+            return Err(MULTIPATHD.error("the daemon is busy"));
         }
         names.retain(|name| output.lines().any(|line| line.split_whitespace().eq([name.as_str(), "on"])));
     }
@@ -255,19 +256,19 @@ pub(crate) fn refresh_size(system: &System, node: &Path) -> Result {
     let Some(device) = system.device_at(node) else { return Ok(()) };
     let paths = device.paths();
     // Other devices than SCSI disks notice a new size by themselves. A rescan of a path that is down would block.
-    for rescan in paths.iter().filter(|path| path.is_online()).map(|path| path.sysfs("device/rescan")) {
+    for rescan in paths.iter().filter(|path| path.is_online()).map(|path| path.sysfs_path("device/rescan")) {
         if rescan.exists() {
-            fs::write(&rescan, "1").at("write", &rescan)?;
+            fs::write(&rescan, "1").io_context("write", &rescan)?;
         }
     }
-    let bytes = paths.iter().map(BlockDevice::bytes).max().unwrap_or(0);
-    if bytes <= device.bytes() {
+    let bytes = paths.iter().map(BlockDevice::size_bytes).max().unwrap_or(0);
+    if bytes <= device.size_bytes() {
         return Ok(());
     }
     // multipathd 0.9.4 checks only the first path.
-    if let Some(stale) = paths.iter().find(|path| (1..bytes).contains(&path.bytes())) {
+    if let Some(stale) = paths.iter().find(|path| (1..bytes).contains(&path.size_bytes())) {
         let cause = format!("its path {} still has the old size; restore that path (see `multipath -ll`)", stale.name);
-        return Err(io::Error::other(cause)).at("resize", node);
+        return Err(io::Error::other(cause)).io_context("resize", node);
     }
     multipathd(system, &["resize", "map", &device.attribute("dm/name")])
 }
@@ -275,7 +276,7 @@ pub(crate) fn refresh_size(system: &System, node: &Path) -> Result {
 /// Rescans a LUN that has less than `bytes` on this host, as after another host has grown its domain.
 pub(crate) fn require_size(system: &System, node: &Path, bytes: u64) -> Result {
     let size_if_too_small =
-        || system.device_at(node).map(|device| device.bytes()).filter(|actual_bytes| *actual_bytes < bytes);
+        || system.device_at(node).map(|device| device.size_bytes()).filter(|actual_bytes| *actual_bytes < bytes);
     if size_if_too_small().is_some() {
         refresh_size(system, node)?;
     }
@@ -283,7 +284,7 @@ pub(crate) fn require_size(system: &System, node: &Path, bytes: u64) -> Result {
     let [actual_bytes, bytes] = [actual_bytes, bytes].map(format_size);
     let cause =
         format!("it has {actual_bytes} on this host after a rescan, and its domain needs {bytes}; check the array");
-    Err(io::Error::other(cause)).at("use", node)
+    Err(io::Error::other(cause)).io_context("use", node)
 }
 
 /// Makes this host see all extents of a block domain.
@@ -297,12 +298,12 @@ pub fn require_sizes(store: &Store) -> Result {
 /// Detects a path that leads to another LUN with the same WWID. multipathd adds such a path to a map that exists, and
 /// would send writes there.
 #[derive(Debug, Default)]
-pub struct PathCheck {
+pub struct PathIdentityCheck {
     /// By the LUN's id. Paths are read again only when this list changes.
-    verified: BTreeMap<String, Vec<String>>,
+    verified_paths_by_lun: BTreeMap<String, Vec<String>>,
 }
 
-impl PathCheck {
+impl PathIdentityCheck {
     /// Removes such a path from its map, and fails.
     pub fn run(&mut self, store: &Store) -> Result {
         let Medium::Devices(devices) = &store.medium else { return Ok(()) };
@@ -314,14 +315,14 @@ impl PathCheck {
         let Some(map) = system.device_at(node).filter(BlockDevice::is_multipath_map) else { return Ok(()) };
         let paths: Vec<_> = map.slaves().into_iter().filter(BlockDevice::is_online).collect();
         let names: Vec<_> = paths.iter().map(|path| path.name.clone()).collect();
-        if self.verified.get(id) == Some(&names) {
+        if self.verified_paths_by_lun.get(id) == Some(&names) {
             return Ok(());
         }
         // `None`: the path cannot be read now.
         let matches_label =
-            |path: &BlockDevice| Some(lvm::label(&path.node()).ok()?.is_some_and(|label| label.id == id));
+            |path: &BlockDevice| Some(lvm::read_label(&path.node()).ok()?.is_some_and(|label| label.id == id));
         let label_matches: Vec<_> = paths.iter().map(matches_label).collect();
-        // If no path has the label, the name leads to another LUN altogether, which `Store::probe` reports.
+        // If no path has the label, the name leads to another LUN altogether, which `Store::probe_repository_exists` reports.
         if let Some(index) =
             label_matches.iter().position(|it| *it == Some(false)).filter(|_| label_matches.contains(&Some(true)))
         {
@@ -336,7 +337,7 @@ impl PathCheck {
             ));
         }
         if label_matches.iter().all(|it| *it == Some(true)) {
-            self.verified.insert(id.to_owned(), names);
+            self.verified_paths_by_lun.insert(id.to_owned(), names);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::{Error, Result};
 
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 const AREA_MAGIC: &[u8] = b" LVM2 x[5A%r0N*>";
 const METADATA_BYTES_MAX: u64 = 64 << 20;
 /// Valid metadata nests four sections deep.
@@ -30,7 +30,7 @@ const TEXT_FLAGS_OFFSET: usize = 60;
 const RAW_LOCN_IGNORED: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
+pub struct VolumeGroup {
     pub name: String,
     pub tags: Vec<String>,
     /// In the order of the devices that it was read from.
@@ -48,38 +48,39 @@ pub struct LogicalVolume {
 pub struct Label {
     pub id: String,
     /// The offset of its metadata area.
-    metadata: Option<u64>,
+    metadata_offset: Option<u64>,
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u64> {
-    Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
+fn read_u64_le(bytes: &[u8], byte_offset: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.get(byte_offset..)?.first_chunk()?))
 }
 
-pub fn label(device: &Path) -> Result<Option<Label>> {
-    let start = DirectFile::open(device, false)?.read(0, LABEL_SCAN_SECTORS * SECTOR as usize)?;
+pub fn read_label(device: &Path) -> Result<Option<Label>> {
+    let start = DirectFile::open(device, false)?.read(0, LABEL_SCAN_SECTORS * SECTOR_BYTES as usize)?;
     let parse = |sector: &[u8]| {
-        let header = sector.get(number(sector, LABEL_PV_HEADER_POINTER)? as u32 as usize..)?;
+        let header = sector.get(read_u64_le(sector, LABEL_PV_HEADER_POINTER)? as u32 as usize..)?;
         // Two zero-terminated lists of (offset, size): data areas, then metadata areas.
-        let areas = header.get(PV_AREA_LIST_OFFSET..)?.chunks(PV_AREA_ENTRY_BYTES).map_while(|area| number(area, 0));
-        let metadata = areas.skip_while(|offset| *offset != 0).nth(1).filter(|offset| *offset != 0);
-        Some(Label { id: String::from_utf8(header.get(..PV_UUID_BYTES)?.to_vec()).ok()?, metadata })
+        let areas =
+            header.get(PV_AREA_LIST_OFFSET..)?.chunks(PV_AREA_ENTRY_BYTES).map_while(|area| read_u64_le(area, 0));
+        let metadata_offset = areas.skip_while(|offset| *offset != 0).nth(1).filter(|offset| *offset != 0);
+        Some(Label { id: String::from_utf8(header.get(..PV_UUID_BYTES)?.to_vec()).ok()?, metadata_offset })
     };
-    Ok(start.chunks(SECTOR as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
+    Ok(start.chunks(SECTOR_BYTES as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
 }
 
-fn is_ignored(area_header: &[u8]) -> bool {
+fn is_area_ignored(area_header: &[u8]) -> bool {
     area_header[TEXT_FLAGS_OFFSET] & RAW_LOCN_IGNORED != 0
 }
 
 /// Reads the newest metadata text from the ring buffer after the area header. oVirt stores metadata only on its first
 /// device.
-fn text(device: &Path, area: u64) -> Result<Option<String>> {
+fn read_metadata_text(device: &Path, area_offset: u64) -> Result<Option<String>> {
     let device = DirectFile::open(device, false)?;
-    let header = device.read(area, SECTOR as usize)?;
-    let [ring_bytes, offset, len] =
-        [AREA_SIZE_OFFSET, TEXT_LOCATION_OFFSET, TEXT_SIZE_OFFSET].map(|at| number(&header, at).unwrap_or(0));
+    let header = device.read(area_offset, SECTOR_BYTES as usize)?;
+    let [ring_bytes, offset, len] = [AREA_SIZE_OFFSET, TEXT_LOCATION_OFFSET, TEXT_SIZE_OFFSET]
+        .map(|byte_offset| read_u64_le(&header, byte_offset).unwrap_or(0));
     if &header[AREA_MAGIC_RANGE] != AREA_MAGIC
-        || is_ignored(&header)
+        || is_area_ignored(&header)
         || !(1..=METADATA_BYTES_MAX).contains(&len)
         || offset >= ring_bytes
     {
@@ -87,22 +88,22 @@ fn text(device: &Path, area: u64) -> Result<Option<String>> {
     }
     let first_part_bytes = len.min(ring_bytes - offset);
     let parts = [
-        device.read(area.saturating_add(offset), first_part_bytes as usize)?,
-        device.read(area + SECTOR, (len - first_part_bytes) as usize)?,
+        device.read(area_offset.saturating_add(offset), first_part_bytes as usize)?,
+        device.read(area_offset + SECTOR_BYTES, (len - first_part_bytes) as usize)?,
     ];
     Ok(Some(String::from_utf8_lossy(&parts.concat()).into_owned()))
 }
 
 /// Whether the metadata area of this physical volume is intact, and no metadata was ever committed to it.
 pub(crate) fn is_unused(device: &Path, label: &Label) -> Result<bool> {
-    let Some(area) = label.metadata else { return Ok(false) };
-    let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
+    let Some(area) = label.metadata_offset else { return Ok(false) };
+    let header = DirectFile::open(device, false)?.read(area, SECTOR_BYTES as usize)?;
     Ok(&header[AREA_MAGIC_RANGE] == AREA_MAGIC
         && header[TEXT_LOCATION_OFFSET..TEXT_CHECKSUM_OFFSET].iter().all(|byte| *byte == 0))
 }
 
 /// The name of the group that these devices belong to, and the ids of all its physical volumes.
-pub(crate) fn members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
+pub(crate) fn read_members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
     let (name, section, _) = newest_metadata(devices)?;
     let physical_volumes =
         section.sections.get("physical_volumes").into_iter().flat_map(|list_section| list_section.sections.values());
@@ -112,17 +113,17 @@ pub(crate) fn members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
 /// Whether the device is part of an oVirt block domain. Only its first device has the group's tags, and on the others
 /// the metadata area is marked as ignored.
 pub(crate) fn is_in_ovirt_domain(device: &Path, label: &Label) -> Result<bool> {
-    let Some(area) = label.metadata else { return Ok(false) };
-    let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
+    let Some(area) = label.metadata_offset else { return Ok(false) };
+    let header = DirectFile::open(device, false)?.read(area, SECTOR_BYTES as usize)?;
     let has_tag = |(_, group): (String, Section)| group.list("tags").iter().any(|tag| tag == "RHAT_storage_domain");
-    Ok(&header[AREA_MAGIC_RANGE] == AREA_MAGIC && is_ignored(&header)
-        || text(device, area)?.and_then(|text| parse(&text)).is_some_and(has_tag))
+    Ok(&header[AREA_MAGIC_RANGE] == AREA_MAGIC && is_area_ignored(&header)
+        || read_metadata_text(device, area)?.and_then(|text| parse(&text)).is_some_and(has_tag))
 }
 
 /// Reads a volume group. `devices` must be exactly its physical volumes.
-pub fn read(devices: &[PathBuf]) -> Result<Group> {
+pub fn read(devices: &[PathBuf]) -> Result<VolumeGroup> {
     let (name, section, ids) = newest_metadata(devices)?;
-    group(name, &section, &ids)
+    parse_volume_group(name, &section, &ids)
 }
 
 /// The group's name and section, and the id of each device.
@@ -130,14 +131,20 @@ fn newest_metadata(devices: &[PathBuf]) -> Result<(String, Section, Vec<String>)
     let (mut ids, mut copies) = (Vec::new(), Vec::new());
     for device in devices {
         let no_domain_error = || {
-            Error::Refused(format!(
+            Error::Rejected(format!(
                 "{} contains no storage domain; create one with `quorate storage create`",
                 device.display()
             ))
         };
-        let label = label(device)?.ok_or_else(no_domain_error)?;
-        copies
-            .extend(label.metadata.map(|area| text(device, area)).transpose()?.flatten().and_then(|text| parse(&text)));
+        let label = read_label(device)?.ok_or_else(no_domain_error)?;
+        copies.extend(
+            label
+                .metadata_offset
+                .map(|area| read_metadata_text(device, area))
+                .transpose()?
+                .flatten()
+                .and_then(|text| parse(&text)),
+        );
         ids.push(label.id);
     }
     match copies.into_iter().max_by_key(|(_, group)| group.number("seqno")) {
@@ -146,9 +153,9 @@ fn newest_metadata(devices: &[PathBuf]) -> Result<(String, Section, Vec<String>)
     }
 }
 
-fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
+fn parse_volume_group(name: String, section: &Section, ids: &[String]) -> Result<VolumeGroup> {
     let not_a_domain = || {
-        Error::Refused(format!(
+        Error::Rejected(format!(
             "volume group {name:?} is not a storage domain: it is corrupt, or does not use linear volumes with 128 \
              MiB extents"
         ))
@@ -167,7 +174,11 @@ fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
         ));
     }
     let lun = |(id, (_, it)): (&String, &(&String, &Section))| {
-        Some(Lun { id: id.clone(), start: u64::from(it.number("pe_start")?) * SECTOR, extents: it.number("pe_count")? })
+        Some(Lun {
+            id: id.clone(),
+            start: u64::from(it.number("pe_start")?) * SECTOR_BYTES,
+            extents: it.number("pe_count")?,
+        })
     };
     let parse_segment = |segment: &Section| {
         let [device, first] = segment.list("stripes") else { return None };
@@ -183,12 +194,12 @@ fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
     };
     section
         .number("extent_size")
-        .filter(|sectors| u64::from(*sectors) * SECTOR == EXTENT_BYTES)
+        .filter(|sectors| u64::from(*sectors) * SECTOR_BYTES == EXTENT_BYTES)
         .ok_or_else(not_a_domain)?;
     let volumes = section.sections.get("logical_volumes").into_iter().flat_map(|list_section| &list_section.sections);
     let volumes = volumes.map(parse_volume).collect::<Option<_>>().ok_or_else(not_a_domain)?;
     let luns = ids.iter().zip(&ordered_volumes).map(lun).collect::<Option<_>>().ok_or_else(not_a_domain)?;
-    Ok(Group { name, tags: section.list("tags").to_vec(), luns, volumes })
+    Ok(VolumeGroup { name, tags: section.list("tags").to_vec(), luns, volumes })
 }
 
 /// `name { key = value  key = [value, value]  name { ... } }`
@@ -207,7 +218,7 @@ impl Section {
         self.list(key).first()?.parse().ok()
     }
 
-    fn of<'a>(tokens: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> Option<Section> {
+    fn parse<'a>(tokens: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> Option<Section> {
         let unquote = |token: &str| token.trim_matches('"').to_owned();
         let mut section = Section::default();
         loop {
@@ -216,7 +227,7 @@ impl Section {
                 key => key.to_owned(),
             };
             match tokens.next()? {
-                "{" if depth < DEPTH_MAX => drop(section.sections.insert(key, Section::of(tokens, depth + 1)?)),
+                "{" if depth < DEPTH_MAX => drop(section.sections.insert(key, Section::parse(tokens, depth + 1)?)),
                 "=" if tokens.next_if_eq(&"[").is_some() => {
                     section
                         .values
@@ -247,7 +258,7 @@ fn parse(mut text: &str) -> Option<(String, Section)> {
     let mut tokens = tokens.filter(|token| !token.starts_with('#')).peekable();
     let name = tokens.next()?.to_owned();
     tokens.next_if_eq(&"{")?;
-    Some((name, Section::of(&mut tokens, 0)?))
+    Some((name, Section::parse(&mut tokens, 0)?))
 }
 
 #[cfg(test)]
@@ -264,9 +275,9 @@ mod tests {
             segment9 { start_extent = 0 extent_count = 2 stripes = ["pv1", 3] } } } }
         "#;
 
-    fn read(text: &str, ids: &[&str]) -> Option<Result<Group>> {
+    fn read(text: &str, ids: &[&str]) -> Option<Result<VolumeGroup>> {
         let (name, section) = parse(text)?;
-        Some(group(name, &section, &ids.iter().map(|id| (*id).to_owned()).collect::<Vec<_>>()))
+        Some(parse_volume_group(name, &section, &ids.iter().map(|id| (*id).to_owned()).collect::<Vec<_>>()))
     }
 
     #[test]

@@ -19,18 +19,18 @@ pub enum Medium {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Read-only inspection. NFS and Ceph get a separate read-only connection.
-    Look,
-    Use,
+    Inspect,
+    ReadWrite,
 }
 
 /// Mounts below `mounts`, or logs in, unless already connected. `password` is called only for a login or a new Ceph client.
 pub fn connect(
-    place: &DomainPlace,
+    location: &DomainPlace,
     password: &dyn Fn() -> Result<String>,
     mounts: &Path,
     access: Access,
 ) -> Result<Medium> {
-    match place {
+    match location {
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => match Path::new(path).is_dir() {
             true => Ok(Medium::Directory(path.into())),
             false => reject(format!("{path} is not a directory on this host; create it, or mount its file system")),
@@ -39,14 +39,16 @@ pub fn connect(
             nfs::mount(export, version.as_deref(), mounts, access).map(Medium::Directory)
         }
         DomainPlace::Cephfs { .. } | DomainPlace::Rbd { .. } => {
-            CephDomain::of(place, mounts, access).ok_or(crate::Error::Interrupted)?.connect(password)
+            CephDomain::new(location, mounts, access).ok_or(crate::Error::Interrupted)?.connect(password)
         }
         DomainPlace::Block { luns, iscsi: target } => {
             let system = System::host();
             let sessions = target.as_ref().map_or(Ok(Vec::new()), |it| iscsi::log_in(&system, it, password))?;
             let portals = target.as_ref().map_or(0, |target| target.portals().count());
             let device = |name: &String| match LunName::parse(name) {
-                LunName::Path(path) => device(Path::new(path)).map(|path| lun::prefer_map(&system, &path)),
+                LunName::Path(path) => {
+                    require_block_device(Path::new(path)).map(|path| lun::prefer_multipath_map(&system, &path))
+                }
                 LunName::Number(_) | LunName::Wwid(_) => lun::find(&system, &sessions, portals, name),
             };
             let devices: Vec<_> = luns.iter().map(device).collect::<Result<_>>()?;
@@ -61,8 +63,8 @@ pub fn connect(
     }
 }
 
-fn device(path: &Path) -> Result<PathBuf> {
-    match path.metadata().at("find", path)?.file_type().is_block_device() {
+fn require_block_device(path: &Path) -> Result<PathBuf> {
+    match path.metadata().io_context("find", path)?.file_type().is_block_device() {
         true => Ok(path.to_owned()),
         false => reject(format!(
             "{} is not a block device; `ls -l /dev/disk/by-id` lists the devices of this host",
@@ -72,9 +74,9 @@ fn device(path: &Path) -> Result<PathBuf> {
 }
 
 /// Keeps iSCSI sessions, because other domains and direct LUNs may use them.
-pub fn disconnect(place: &DomainPlace, mounts: &Path, access: Access) -> Result {
-    match place {
+pub fn disconnect(location: &DomainPlace, mounts: &Path, access: Access) -> Result {
+    match location {
         DomainPlace::Nfs { export, version } => nfs::unmount(export, version.as_deref(), mounts, access),
-        _ => CephDomain::of(place, mounts, access).map_or(Ok(()), |ceph| ceph.disconnect()),
+        _ => CephDomain::new(location, mounts, access).map_or(Ok(()), |ceph| ceph.disconnect()),
     }
 }

@@ -22,30 +22,35 @@ const UNMOUNT: Program = Program { name: "umount.nfs", package: distro::Package:
 const MOUNT_OPTIONS: &str =
     "softerr,timeo=100,retrans=3,retry=0,lookupcache=positive,nosharecache,nolock,nosuid,nodev,noexec";
 /// The uid of `vdsm` and gid of `kvm`, which own exports that were set up for oVirt.
-const OVIRT_ID: u32 = 36;
+const OVIRT_UID_GID: u32 = 36;
 
+/// Mounts outlive an upgrade of hostd, so the hashed text never changes.
 fn mount_point(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> PathBuf {
-    mounts.join(&blake3::hash(format!("{export} {version:?} {access:?}").as_bytes()).to_hex()[..16])
+    let access = match access {
+        Access::Inspect => "Look",
+        Access::ReadWrite => "Use",
+    };
+    mounts.join(&blake3::hash(format!("{export} {version:?} {access}").as_bytes()).to_hex()[..16])
 }
 
 /// Reads the kernel's mount table, because a `stat` of the directory would block on the server.
 fn is_mounted(point: &Path) -> Result<bool> {
     let mount_table = Path::new("/proc/self/mounts");
     let entry = format!("/{} nfs", point.file_name().unwrap_or_default().display());
-    Ok(String::from_utf8_lossy(&fs::read(mount_table).at("read", mount_table)?).contains(&entry))
+    Ok(String::from_utf8_lossy(&fs::read(mount_table).io_context("read", mount_table)?).contains(&entry))
 }
 
 pub(crate) fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result<PathBuf> {
     let point = mount_point(export, version, mounts, access);
     // Root squashing keeps supplementary groups unless the server uses `manage-gids`, and all our files are
     // group-accessible.
-    let groups = getgroups().at("mount", &point)?;
-    if !groups.contains(&Gid::from_raw(OVIRT_ID)) {
-        setgroups(&[&groups[..], &[Gid::from_raw(OVIRT_ID)]].concat()).at("mount", &point)?;
+    let groups = getgroups().io_context("mount", &point)?;
+    if !groups.contains(&Gid::from_raw(OVIRT_UID_GID)) {
+        setgroups(&[&groups[..], &[Gid::from_raw(OVIRT_UID_GID)]].concat()).io_context("mount", &point)?;
     }
     if !is_mounted(&point)? {
-        fs::create_dir_all(&point).at("create", &point)?;
-        run_mount(export, version, &point, if access == Access::Look { "ro" } else { "rw" })?;
+        fs::create_dir_all(&point).io_context("create", &point)?;
+        run_mount(export, version, &point, if access == Access::Inspect { "ro" } else { "rw" })?;
     }
     Ok(point)
 }
@@ -65,15 +70,16 @@ pub(crate) fn unmount(export: &str, version: Option<&str>, mounts: &Path, access
     if is_mounted(&point)? {
         UNMOUNT.run(&[&point.to_string_lossy(), "-n", "-l"])?;
     }
-    ignore_kind(ErrorKind::NotFound, fs::remove_dir(&point).at("remove", &point))
+    ignore_kind(ErrorKind::NotFound, fs::remove_dir(&point).io_context("remove", &point))
 }
 
 /// Runs `work`, and retries it as oVirt's user if root is denied. Changes only this thread's fsuid and fsgid.
 pub(crate) fn retry_as_ovirt_user(work: impl Fn() -> Result) -> Result {
     match work() {
-        Err(error) if error.is(ErrorKind::PermissionDenied) => {
-            let thread_capabilities = capabilities(None).at("read", Path::new("this thread's capabilities"))?;
-            let (previous_gid, previous_uid) = (setfsgid(Gid::from_raw(OVIRT_ID)), setfsuid(Uid::from_raw(OVIRT_ID)));
+        Err(error) if error.has_io_kind(ErrorKind::PermissionDenied) => {
+            let thread_capabilities = capabilities(None).io_context("read", Path::new("this thread's capabilities"))?;
+            let (previous_gid, previous_uid) =
+                (setfsgid(Gid::from_raw(OVIRT_UID_GID)), setfsuid(Uid::from_raw(OVIRT_UID_GID)));
             // `setfsuid` dropped the capabilities, but only root may traverse the path to the mount point.
             let result = set_capabilities(None, thread_capabilities).map_or(Err(error), |()| work());
             setfsuid(previous_uid);
@@ -81,5 +87,17 @@ pub(crate) fn retry_as_ovirt_user(work: impl Fn() -> Result) -> Result {
             result
         }
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_points_are_those_of_0_4() {
+        let point = |version, access| mount_point("nas:/vms", version, Path::new("/mnt"), access);
+        assert_eq!(point(None, Access::Inspect), Path::new("/mnt/c3f1d44f516e9bd1"));
+        assert_eq!(point(Some("4.2"), Access::ReadWrite), Path::new("/mnt/7848ac9db7bddec0"));
     }
 }

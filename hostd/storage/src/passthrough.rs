@@ -21,7 +21,7 @@ use crate::{Result, lun};
 
 /// Rejects a LUN that has no SCSI commands, such as an NVMe namespace.
 pub fn check_is_scsi(wwid: &str) -> Result {
-    match lun::paths_with_wwid(&System::host(), wwid).iter().all(|it| it.sysfs("device/scsi_level").exists()) {
+    match lun::paths_with_wwid(&System::host(), wwid).iter().all(|it| it.sysfs_path("device/scsi_level").exists()) {
         true => Ok(()),
         false => reject(format!("LUN {wwid} is not a SCSI disk; attach it without `passthrough`")),
     }
@@ -49,7 +49,7 @@ impl PassthroughLun {
     pub fn sync_paths(&mut self) {
         if self.registration.keys != GuestKeys::default() {
             let paths = self.online_paths();
-            self.registration.sync(&guard(&paths, &*self.is_permitted));
+            self.registration.sync(&guard_paths(&paths, &*self.is_permitted));
         }
     }
 
@@ -63,7 +63,7 @@ impl PassthroughLun {
     }
 
     fn execute_on(&mut self, paths: &[impl ScsiPath], request: &[u8]) -> Response {
-        let paths = guard(paths, &*self.is_permitted);
+        let paths = guard_paths(paths, &*self.is_permitted);
         if request == SYNC_PATHS {
             self.registration.sync(&paths);
             return Response::default();
@@ -83,7 +83,7 @@ struct GuardedPath<'a> {
     is_permitted: &'a dyn Fn() -> bool,
 }
 
-fn guard<'a>(paths: &'a [impl ScsiPath], is_permitted: &'a dyn Fn() -> bool) -> Vec<GuardedPath<'a>> {
+fn guard_paths<'a>(paths: &'a [impl ScsiPath], is_permitted: &'a dyn Fn() -> bool) -> Vec<GuardedPath<'a>> {
     paths.iter().map(|path| GuardedPath { path, is_permitted }).collect()
 }
 

@@ -38,29 +38,33 @@ impl Program {
 
     /// Runs the command and returns its stdout.
     pub(crate) fn run(self, arguments: &[&str]) -> Result<String> {
-        self.finish(self.command().args(arguments))
+        self.execute(self.command().args(arguments))
     }
 
-    pub(crate) fn finish(self, command: &mut Command) -> Result<String> {
-        self.finish_with_timeout(command, DEFAULT_TIMEOUT)
+    pub(crate) fn execute(self, command: &mut Command) -> Result<String> {
+        self.execute_with_timeout(command, DEFAULT_TIMEOUT)
     }
 
-    pub(crate) fn finish_with_timeout(self, command: &mut Command, timeout: Duration) -> Result<String> {
+    pub(crate) fn execute_with_timeout(self, command: &mut Command, timeout: Duration) -> Result<String> {
         let started = Instant::now();
-        self.watch(command, &|_| match started.elapsed() < timeout {
+        self.execute_streaming(command, &|_| match started.elapsed() < timeout {
             true => Ok(()),
-            false => Err(self.failed(format!("timed out after {} s", timeout.as_secs()))),
+            false => Err(self.error(format!("timed out after {} s", timeout.as_secs()))),
         })
     }
 
     /// Runs `command` and passes its output so far to `on_output` at least ten times a second. An error from
     /// `on_output` kills the process. The process has exited when this returns.
-    pub(crate) fn watch(self, command: &mut Command, on_output: &dyn Fn(&[u8]) -> Result) -> Result<String> {
+    pub(crate) fn execute_streaming(
+        self,
+        command: &mut Command,
+        on_output: &dyn Fn(&[u8]) -> Result,
+    ) -> Result<String> {
         let Output { status, stdout, stderr } = program::run(command, on_output).map_err(|error| match error {
             RunError::Spawn(error) if error.kind() == io::ErrorKind::NotFound => {
                 Error::NotInstalled { program: self.name, package: self.package.name(distro::Family::current()) }
             }
-            RunError::Spawn(error) | RunError::Capture(error) => self.failed(error),
+            RunError::Spawn(error) | RunError::Capture(error) => self.error(error),
             RunError::Canceled(error) => error,
         })?;
         let [stdout_text, stderr_text] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -70,14 +74,14 @@ impl Program {
             _ if status.success() => Ok(stdout_text),
             // multipathd prints its errors to stdout. So does qemu-io, once for each write.
             message if message.is_empty() && status.code().is_some() && lines.len() == 1 => {
-                Err(self.failed(format!("{} ({status})", lines[0])))
+                Err(self.error(format!("{} ({status})", lines[0])))
             }
-            message if message.is_empty() => Err(self.failed(status)),
-            message => Err(self.failed(message.replace(&format!("{}: ", self.name), ""))),
+            message if message.is_empty() => Err(self.error(status)),
+            message => Err(self.error(message.replace(&format!("{}: ", self.name), ""))),
         }
     }
 
-    pub(crate) fn failed(self, message: impl ToString) -> Error {
-        Error::Program { program: self.name, words: message.to_string() }
+    pub(crate) fn error(self, message: impl ToString) -> Error {
+        Error::ProgramFailed { program: self.name, message: message.to_string() }
     }
 }

@@ -3,26 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use statemachine::storage::{Description, DiskId, DomainRecord, StoredVolume, VolumeId};
+use statemachine::storage::{DiskId, DomainMetadata, DomainRecord, StoredVolume, VolumeId};
 
-use crate::metadata::Head;
+use crate::metadata::RecordVersion;
 
 #[derive(Debug)]
 pub struct RecordedMetadata {
-    pub head: Head,
+    pub head: RecordVersion,
     volumes: BTreeMap<VolumeId, StoredVolume>,
-    tops: BTreeMap<DiskId, VolumeId>,
-    of_snapshots: BTreeSet<VolumeId>,
+    top_volumes: BTreeMap<DiskId, VolumeId>,
+    snapshot_volumes: BTreeSet<VolumeId>,
 }
 
 impl RecordedMetadata {
-    pub(crate) fn of(head: Head, description: Description) -> RecordedMetadata {
-        let (mut volumes, mut tops, mut of_snapshots) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        for item in description.items {
+    pub(crate) fn new(head: RecordVersion, metadata: DomainMetadata) -> RecordedMetadata {
+        let (mut volumes, mut top_volumes, mut snapshot_volumes) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        for item in metadata.items {
             match item {
                 DomainRecord::Volume(id, volume) => volumes.extend([(id, volume)]),
-                DomainRecord::Disk(id, disk) => tops.extend(disk.top.map(|top| (id, top))),
-                DomainRecord::Snapshot(_, _, snapshot) => of_snapshots.extend(snapshot.all_volumes()),
+                DomainRecord::Disk(id, disk) => top_volumes.extend(disk.top.map(|top| (id, top))),
+                DomainRecord::Snapshot(_, _, snapshot) => snapshot_volumes.extend(snapshot.all_volumes()),
                 DomainRecord::Template(..)
                 | DomainRecord::Vm { .. }
                 | DomainRecord::VmMetadata(..)
@@ -31,25 +31,25 @@ impl RecordedMetadata {
                 | DomainRecord::BackupVolume(..) => {}
             }
         }
-        RecordedMetadata { head, volumes, tops, of_snapshots }
+        RecordedMetadata { head, volumes, top_volumes, snapshot_volumes }
     }
 
     /// Whether the metadata has the volume with this parent, size and extents.
-    pub fn has(&self, id: VolumeId, volume: &StoredVolume) -> bool {
+    pub fn contains_volume(&self, id: VolumeId, volume: &StoredVolume) -> bool {
         self.volumes.get(&id) == Some(volume)
     }
 
     pub(crate) fn tops_and_snapshots(&self) -> impl Iterator<Item = (VolumeId, &StoredVolume)> {
-        self.tops.values().chain(&self.of_snapshots).filter_map(|id| Some((*id, self.volumes.get(id)?)))
+        self.top_volumes.values().chain(&self.snapshot_volumes).filter_map(|id| Some((*id, self.volumes.get(id)?)))
     }
 
     pub fn top(&self, disk: DiskId) -> Option<VolumeId> {
-        self.tops.get(&disk).copied()
+        self.top_volumes.get(&disk).copied()
     }
 
     /// Whether all disks and snapshots read `parent` only through `child`, so that a merge changes none of them.
-    pub fn hides(&self, child: VolumeId, parent: VolumeId) -> bool {
-        self.tops.values().chain(&self.of_snapshots).all(|start_volume| {
+    pub fn is_parent_hidden(&self, child: VolumeId, parent: VolumeId) -> bool {
+        self.top_volumes.values().chain(&self.snapshot_volumes).all(|start_volume| {
             let chain = std::iter::successors(Some(*start_volume), |id| self.volumes.get(id)?.parent);
             chain.take(self.volumes.len()).find(|id| [child, parent].contains(id)) != Some(parent)
         })

@@ -48,8 +48,8 @@ pub enum AbortStatus {
 }
 
 impl LunPaths {
-    fn failed(&self, operation: &str, error: &ScsiError) -> Error {
-        Error::Refused(format!("cannot {operation} LUN {}: {error}", self.name))
+    fn error(&self, operation: &str, error: &ScsiError) -> Error {
+        Error::Rejected(format!("cannot {operation} LUN {}: {error}", self.name))
     }
 
     /// The result of the first path on which the command succeeds.
@@ -65,11 +65,11 @@ impl LunPaths {
     }
 
     fn keys(&self) -> Result<Vec<u64>> {
-        self.on_any_path(read_keys).map_err(|error| self.failed("read the keys of", &error))
+        self.on_any_path(read_keys).map_err(|error| self.error("read the keys of", &error))
     }
 
     fn is_reserved(&self) -> Result<bool> {
-        match self.on_any_path(read_reservation).map_err(|error| self.failed("read the reservation of", &error))? {
+        match self.on_any_path(read_reservation).map_err(|error| self.error("read the reservation of", &error))? {
             Some(other) if other.kind != TYPE => reject(format!(
                 "LUN {} has a reservation of type {} by key {:#x}; remove it with `sg_persist`",
                 self.name, other.kind, other.key
@@ -79,19 +79,20 @@ impl LunPaths {
     }
 
     fn inspect(&self, key: u64) -> Result<ReservationState> {
-        let (entries, is_reserved) = (self.keys()?.iter().filter(|it| **it == key).count(), self.is_reserved()?);
+        let (registration_count, is_reserved) =
+            (self.keys()?.iter().filter(|it| **it == key).count(), self.is_reserved()?);
         // The entries may be those of sessions that have ended. Reserving again changes nothing, and tests the nexus.
         // Linux's target rejects an unregistered session with a check condition if the host has a registered one.
         let is_rejected = |path: &dyn ScsiPath| {
             reserve_out(path, ServiceAction::Reserve, TYPE, (key, 0), 0).is_err_and(|error| !error.is_path_failure())
         };
         let is_registered = match is_reserved {
-            true => entries > 0 && !self.paths.iter().any(|path| is_rejected(path.as_ref())),
-            false => entries >= self.paths.len(),
+            true => registration_count > 0 && !self.paths.iter().any(|path| is_rejected(path.as_ref())),
+            false => registration_count >= self.paths.len(),
         };
         let is_writing =
             |volume: &BlockDevice| volume.attribute("inflight").split_whitespace().nth(1).is_some_and(|it| it != "0");
-        let has_rejected_write = is_reserved && entries == 0 && self.volumes.iter().any(is_writing);
+        let has_rejected_write = is_reserved && registration_count == 0 && self.volumes.iter().any(is_writing);
         Ok(ReservationState { is_registered, is_reserved, has_rejected_write })
     }
 
@@ -104,13 +105,13 @@ impl LunPaths {
         let mut errors =
             self.paths.iter().zip(&results).filter_map(|(path, result)| Some((path, result.as_ref().err()?)));
         match errors.find(|(_, error)| !is_tolerated(error)) {
-            Some((path, error)) => Err(self.failed(&format!("register path {} of", path.name()), error)),
+            Some((path, error)) => Err(self.error(&format!("register path {} of", path.name()), error)),
             None if results.is_empty() => reject(format!("all paths to LUN {} are down", self.name)),
             None => Ok(()),
         }
     }
 
-    fn evict(&self, own_key: u64, allowed_keys: &BTreeSet<u64>) -> Result<AbortStatus> {
+    fn preempt_other_keys(&self, own_key: u64, allowed_keys: &BTreeSet<u64>) -> Result<AbortStatus> {
         let keys_to_evict = || {
             Ok::<_, Error>(self.keys()?.into_iter().filter(|key| !allowed_keys.contains(key)).collect::<BTreeSet<_>>())
         };
@@ -121,7 +122,7 @@ impl LunPaths {
                 Ok(()) => {}
                 // Another host may have preempted the key. The check below decides.
                 Err(ScsiError::Conflict) => aborts = AbortStatus::Unknown,
-                Err(error) => return Err(self.failed(&format!("preempt key {key:#x} on"), &error)),
+                Err(error) => return Err(self.error(&format!("preempt key {key:#x} on"), &error)),
             }
         }
         match keys_to_evict()?.first() {
@@ -137,14 +138,14 @@ impl LunPaths {
         match self.on_any_path(read_keys) {
             Ok(keys) => Ok(keys.into_iter().find(|key| is_host_key(*key))),
             Err(error) if error.is_unsupported() => Ok(None),
-            Err(error) => Err(self.failed("read the keys of", &error)),
+            Err(error) => Err(self.error("read the keys of", &error)),
         }
     }
 }
 
 impl DomainLuns {
     /// Reads only sysfs.
-    pub fn of(medium: &Medium) -> Result<DomainLuns> {
+    pub fn from_medium(medium: &Medium) -> Result<DomainLuns> {
         let Medium::Devices(nodes) = medium else { return Ok(DomainLuns(Vec::new())) };
         let lun = |node: &std::path::PathBuf| {
             let name = node.display().to_string();
@@ -170,7 +171,7 @@ impl DomainLuns {
                 Ok(it) if !it.may_have_all_registrants_type => "lacks the type Write Exclusive, All Registrants",
                 Ok(_) => return Ok(()),
                 Err(error) if error.is_unsupported() => "does not support SCSI-3 persistent reservations",
-                Err(error) => return Err(lun.failed("read the capabilities of", &error)),
+                Err(error) => return Err(lun.error("read the capabilities of", &error)),
             };
             reject(format!("LUN {} {limitation}", lun.name))
         })
@@ -201,14 +202,16 @@ impl DomainLuns {
     pub fn reserve(&self, key: u64) -> Result {
         self.0.iter().try_for_each(|lun| {
             let reserved = lun.on_any_path(|path| reserve_out(path, ServiceAction::Reserve, TYPE, (key, 0), 0));
-            reserved.map_err(|error| lun.failed("reserve", &error))
+            reserved.map_err(|error| lun.error("reserve", &error))
         })
     }
 
     /// Succeeds once only paths with the keys in `kept` can write. Unknown keys are preempted too, because a path of
     /// the evicted host may still have one from an earlier setting or membership.
-    pub fn evict(&self, own_key: u64, allowed_keys: &BTreeSet<u64>) -> Result<AbortStatus> {
-        self.0.iter().try_fold(AbortStatus::Complete, |aborts, lun| Ok(aborts.min(lun.evict(own_key, allowed_keys)?)))
+    pub fn preempt_other_keys(&self, own_key: u64, allowed_keys: &BTreeSet<u64>) -> Result<AbortStatus> {
+        self.0.iter().try_fold(AbortStatus::Complete, |aborts, lun| {
+            Ok(aborts.min(lun.preempt_other_keys(own_key, allowed_keys)?))
+        })
     }
 
     /// Whether a host of any site is registered.
@@ -225,7 +228,7 @@ impl DomainLuns {
                 reserve_out(path, ServiceAction::RegisterAndIgnoreExistingKey, 0, (0, key), APTPL)?;
                 reserve_out(path, ServiceAction::Clear, 0, (key, 0), 0)
             });
-            cleared.map_err(|error| lun.failed("clear the reservation of", &error))
+            cleared.map_err(|error| lun.error("clear the reservation of", &error))
         })
     }
 }

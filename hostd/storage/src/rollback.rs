@@ -7,7 +7,7 @@ use statemachine::Fold;
 use statemachine::storage::{StoredVolume, VolumeId, extents};
 
 use crate::Result;
-use crate::leases::Position;
+use crate::leases::LogPosition;
 use crate::metadata;
 use crate::recorded::RecordedMetadata;
 use crate::store::Store;
@@ -16,14 +16,14 @@ use crate::store::Store;
 pub struct Metadata<'a> {
     store: &'a Store,
     record: RecordedMetadata,
-    as_of: Position,
+    as_of: LogPosition,
 }
 
 impl Metadata<'_> {
     pub fn read(store: &Store) -> Result<Option<Metadata<'_>>> {
         let as_of = metadata::newest_position(store)?;
         let record = metadata::newest_complete(store, u64::MAX)?
-            .map(|(head, description)| RecordedMetadata::of(head, description));
+            .map(|(head, description)| RecordedMetadata::new(head, description));
         Ok(record.map(|record| Metadata { store, record, as_of }))
     }
 
@@ -33,11 +33,11 @@ impl Metadata<'_> {
     pub fn is_ahead_of(&self, fold: &Fold) -> bool {
         let is_unknown = |(id, recorded): (VolumeId, &StoredVolume)| match fold.state.volumes.get(&id) {
             // A volume never shrinks.
-            Some(volume) => extents::bytes(&recorded.extents) > extents::bytes(&volume.extents),
+            Some(volume) => extents::total_bytes(&recorded.extents) > extents::total_bytes(&volume.extents),
             // A file may be deleted while the metadata still uses it; extents may not.
-            None => self.store.file(id).is_none_or(|file| File::open(file).is_ok()),
+            None => self.store.volume_file(id).is_none_or(|file| File::open(file).is_ok()),
         };
-        self.as_of > Position::of(fold) || self.record.tops_and_snapshots().any(is_unknown)
+        self.as_of > LogPosition::from_fold(fold) || self.record.tops_and_snapshots().any(is_unknown)
     }
 
     pub fn is_replaced(&self) -> Result<bool> {

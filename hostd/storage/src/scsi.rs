@@ -16,6 +16,9 @@ use rustix::fs::OFlags;
 
 use crate::system::BlockDevice;
 
+const DESCRIPTOR_SENSE_OFFSETS: [usize; 3] = [1, 2, 3];
+const FIXED_SENSE_OFFSETS: [usize; 3] = [2, 12, 13];
+
 pub(crate) const GOOD: u8 = 0x00;
 pub(crate) const CHECK_CONDITION: u8 = 0x02;
 const BUSY: u8 = 0x08;
@@ -61,8 +64,11 @@ pub(crate) struct Response {
 impl Response {
     /// The sense key, ASC and ASCQ, from the fixed or the descriptor format.
     pub(crate) fn sense_code(&self) -> Option<(u8, u8, u8)> {
-        let [key, asc, ascq] =
-            if self.sense.first()? & RESPONSE_CODE_MASK >= DESCRIPTOR_FORMAT_SENSE { [1, 2, 3] } else { [2, 12, 13] };
+        let [key, asc, ascq] = if self.sense.first()? & RESPONSE_CODE_MASK >= DESCRIPTOR_FORMAT_SENSE {
+            DESCRIPTOR_SENSE_OFFSETS
+        } else {
+            FIXED_SENSE_OFFSETS
+        };
         let code = (self.sense.get(key)? & SENSE_KEY_MASK, *self.sense.get(asc)?, *self.sense.get(ascq)?);
         (self.status == CHECK_CONDITION).then_some(code)
     }
@@ -109,7 +115,7 @@ impl ScsiPath for BlockDevice {
 
     fn execute(&self, cdb: &[u8], transfer: Transfer<'_>) -> io::Result<Response> {
         // virtio-blk and NVMe have no SCSI commands, and a partition would pass them to its whole disk.
-        if !self.sysfs("device/scsi_level").exists() {
+        if !self.sysfs_path("device/scsi_level").exists() {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "it is not a whole SCSI disk"));
         }
         // Read-only, because udev probes a disk again whenever a writer closes it.

@@ -23,7 +23,7 @@ pub struct StagedWriter {
     path: PathBuf,
     is_file: bool,
     punches_holes: bool,
-    bytes: u64,
+    size_bytes: u64,
 }
 
 fn chunks(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
@@ -32,11 +32,11 @@ fn chunks(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
 
 impl StagedWriter {
     /// `bytes` is the size of the image.
-    pub fn open(path: &Path, bytes: u64) -> Result<StagedWriter> {
+    pub fn open(path: &Path, size_bytes: u64) -> Result<StagedWriter> {
         let (direct, buffered) =
-            (DirectFile::open(path, true)?, File::options().write(true).open(path).at("open", path)?);
+            (DirectFile::open(path, true)?, File::options().write(true).open(path).io_context("open", path)?);
         let is_file = path.is_file();
-        Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file, punches_holes: is_file, bytes })
+        Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file, punches_holes: is_file, size_bytes })
     }
 
     /// For a preallocated file, whose zeros keep their space.
@@ -47,9 +47,9 @@ impl StagedWriter {
     pub fn write(&self, offset: u64, data: &[u8]) -> Result {
         match direct::is_aligned(offset, data) {
             true => self.direct.write_aligned(offset, data)?,
-            false => self.buffered.write_all_at(data, offset).at("write", &self.path)?,
+            false => self.buffered.write_all_at(data, offset).io_context("write", &self.path)?,
         }
-        self.pad(offset + data.len() as u64)
+        self.pad_last_sector(offset + data.len() as u64)
     }
 
     /// Makes the range read as zeros: an earlier request, or the previous owner of a device's extents, may have written
@@ -66,31 +66,31 @@ impl StagedWriter {
                 // NFS 3 cannot punch holes, but keeps those that are never written.
                 if !self.is_file || self.direct.read(at, len)? != zeros[..len] {
                     before_write(len as u64)?;
-                    self.buffered.write_all_at(&zeros[..len], at).at("write", &self.path)?;
+                    self.buffered.write_all_at(&zeros[..len], at).io_context("write", &self.path)?;
                 }
             }
         }
-        self.pad(range.end)
+        self.pad_last_sector(range.end)
     }
 
     /// The last sector of a device would otherwise keep data of the previous owner.
-    fn pad(&self, end: u64) -> Result {
-        let len = if end == self.bytes { end.next_multiple_of(SECTOR_BYTES) - end } else { 0 };
-        self.buffered.write_all_at(&[0; SECTOR_BYTES as usize][..len as usize], end).at("write", &self.path)
+    fn pad_last_sector(&self, end: u64) -> Result {
+        let len = if end == self.size_bytes { end.next_multiple_of(SECTOR_BYTES) - end } else { 0 };
+        self.buffered.write_all_at(&[0; SECTOR_BYTES as usize][..len as usize], end).io_context("write", &self.path)
     }
 
     pub fn sync(&self) -> Result {
-        self.buffered.sync_data().at("write", &self.path)
+        self.buffered.sync_data().io_context("write", &self.path)
     }
 }
 
 /// The SHA-256 of a range, in hexadecimal. `proceed` gets the offset of each read, and stops the work with an error.
-pub fn sha256(path: &Path, range: Range<u64>, proceed: &dyn Fn(u64) -> Result) -> Result<String> {
+pub fn sha256(path: &Path, range: Range<u64>, on_progress: &dyn Fn(u64) -> Result) -> Result<String> {
     let (file, mut checksum) = (DirectFile::open(path, false)?, digest::Context::new(&digest::SHA256));
     let mut memory = Vec::new();
-    let buffer = direct::aligned(&mut memory, CHUNK_BYTES as usize);
+    let buffer = direct::aligned_buffer(&mut memory, CHUNK_BYTES as usize);
     for (at, len) in chunks(range) {
-        proceed(at)?;
+        on_progress(at)?;
         file.read_into(at, &mut buffer[..len])?;
         checksum.update(&buffer[..len]);
     }

@@ -30,12 +30,12 @@ pub struct Store {
 
 /// A part of a volume that is contiguous on a LUN.
 #[derive(Debug, Clone, Copy)]
-pub struct Piece<'a> {
+pub struct DeviceSegment<'a> {
     /// The offset in the volume.
-    pub at: u64,
+    pub volume_offset: u64,
     pub bytes: u64,
     pub device: &'a Path,
-    pub offset: u64,
+    pub device_offset: u64,
 }
 
 impl Store {
@@ -61,7 +61,7 @@ impl Store {
         // Remove directories that root cannot use, or a retry would mistake them for a domain.
         direct::sync(&root).inspect_err(|_| {
             drop(nfs::retry_as_ovirt_user(|| {
-                directories.iter().rev().try_for_each(|it| fs::remove_dir(it).at("remove", it))
+                directories.iter().rev().try_for_each(|it| fs::remove_dir(it).io_context("remove", it))
             }));
         })
     }
@@ -72,36 +72,36 @@ impl Store {
         Some(directory.join(TOP_DIRECTORY).join(self.id.to_string()))
     }
 
-    pub fn file(&self, volume: VolumeId) -> Option<PathBuf> {
+    pub fn volume_file(&self, volume: VolumeId) -> Option<PathBuf> {
         Some(self.root()?.join("vol").join(volume.to_string()))
     }
 
     /// Maps the first `bytes` of these extents to ranges on the LUNs.
-    pub fn pieces(&self, extents: &[Extents], bytes: u64) -> Result<Vec<Piece<'_>>> {
+    pub fn device_segments(&self, extents: &[Extents], bytes: u64) -> Result<Vec<DeviceSegment<'_>>> {
         let devices = if let Medium::Devices(devices) = &self.medium { &devices[..] } else { &[] };
-        let (mut pieces, mut at) = (Vec::new(), 0);
+        let (mut segments, mut volume_offset) = (Vec::new(), 0);
         for run in extents {
             let Some((device, lun)) = devices.get(usize::from(run.lun)).zip(self.layout.luns.get(usize::from(run.lun)))
             else {
                 return reject("the domain has a LUN that is not yet visible on this host");
             };
-            let bytes = (u64::from(run.count) * EXTENT_BYTES).min(bytes - at);
-            pieces.extend((bytes > 0).then_some(Piece {
-                at,
+            let bytes = (u64::from(run.count) * EXTENT_BYTES).min(bytes - volume_offset);
+            segments.extend((bytes > 0).then_some(DeviceSegment {
+                volume_offset,
                 bytes,
                 device,
-                offset: lun.start + u64::from(run.first) * EXTENT_BYTES,
+                device_offset: lun.start + u64::from(run.first) * EXTENT_BYTES,
             }));
-            at += bytes;
+            volume_offset += bytes;
         }
-        Ok(pieces)
+        Ok(segments)
     }
 
     /// Verifies on the storage that it holds this domain and belongs to this site. Returns the space of a file domain.
     pub fn probe(&self, site: SiteId) -> Result<Option<Space>> {
         if let Medium::Devices(devices) = &self.medium {
             for (device, lun) in devices.iter().zip(&self.layout.luns) {
-                if lvm::label(device)?.is_none_or(|label| label.id != lun.id) {
+                if lvm::read_label(device)?.is_none_or(|label| label.id != lun.id) {
                     return reject(format!(
                         "{} is a different LUN on this host; use a name from /dev/disk/by-id, which is the same on \
                          all hosts",
@@ -110,8 +110,8 @@ impl Store {
                 }
             }
         }
-        let head = metadata::newest_head(self)?.ok_or_else(|| {
-            Error::Refused("the domain's metadata was not found; check that its file system is mounted".to_owned())
+        let head = metadata::newest_version(self)?.ok_or_else(|| {
+            Error::Rejected("the domain's metadata was not found; check that its file system is mounted".to_owned())
         })?;
         if head.site != site {
             return reject(
@@ -124,7 +124,7 @@ impl Store {
     /// `None` for LUNs, whose space the log allocates.
     pub(crate) fn space(&self) -> Result<Option<Space>> {
         let Some(root) = self.root() else { return Ok(None) };
-        let stats = rustix::fs::statvfs(&root).at("measure", &root)?;
+        let stats = rustix::fs::statvfs(&root).io_context("measure", &root)?;
         let [total_bytes, free_bytes] =
             [stats.f_blocks, stats.f_bavail].map(|blocks| blocks.saturating_mul(stats.f_frsize));
         Ok(Some(Space { total_bytes, free_bytes }))
@@ -134,13 +134,13 @@ impl Store {
 /// Creates a group-writable setgid directory, so that its contents inherit the group (see [`nfs`]).
 pub(crate) fn create_directory(path: &Path) -> Result {
     let created = fs::create_dir(path).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o2770)));
-    ignore_kind(ErrorKind::AlreadyExists, created.at("create", path))?;
+    ignore_kind(ErrorKind::AlreadyExists, created.io_context("create", path))?;
     sync_parent(path)
 }
 
 pub(crate) fn create_file(path: &Path) -> Result<File> {
-    let file = File::options().write(true).create_new(true).mode(0o660).open(path).at("create", path)?;
-    file.set_permissions(Permissions::from_mode(0o660)).at("create", path).map(|()| file)
+    let file = File::options().write(true).create_new(true).mode(0o660).open(path).io_context("create", path)?;
+    file.set_permissions(Permissions::from_mode(0o660)).io_context("create", path).map(|()| file)
 }
 
 pub(crate) fn sync_parent(path: &Path) -> Result {
@@ -148,18 +148,19 @@ pub(crate) fn sync_parent(path: &Path) -> Result {
 }
 
 /// The sorted names in a directory. Empty if the directory does not exist.
-pub(crate) fn list(dir: &Path) -> Result<Vec<String>> {
+pub(crate) fn list_directory(dir: &Path) -> Result<Vec<String>> {
     let listing = fs::read_dir(dir)
         .and_then(|entries| entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect());
-    let mut names: Vec<String> =
-        listing.at("list", dir).or_else(|error| if error.is_gone() { Ok(Vec::new()) } else { Err(error) })?;
+    let mut names: Vec<String> = listing
+        .io_context("list", dir)
+        .or_else(|error| if error.is_missing() { Ok(Vec::new()) } else { Err(error) })?;
     names.sort();
     Ok(names)
 }
 
 /// Requires a regular file: another writer of the storage could have planted a symlink to a file of this host.
 pub(crate) fn require_regular_file(path: PathBuf) -> Result<PathBuf> {
-    match path.symlink_metadata().at("find", &path)?.is_file() {
+    match path.symlink_metadata().io_context("find", &path)?.is_file() {
         true => Ok(path),
         false => reject(format!(
             "{} is not a regular file; symlinks are not followed, because they may point outside the domain",

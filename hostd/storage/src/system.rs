@@ -11,7 +11,7 @@ use crate::program::Program;
 #[cfg(test)]
 pub(crate) mod fake;
 
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct System {
@@ -19,14 +19,14 @@ pub(crate) struct System {
 }
 
 /// Sorted. A missing directory has no entries.
-pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn sorted_entries(dir: &Path) -> Vec<PathBuf> {
     let mut entries: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     entries.sort();
     entries
 }
 
 /// A missing attribute is empty: devices disappear at any time.
-pub(crate) fn attribute(path: &Path) -> String {
+pub(crate) fn read_attribute(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
@@ -52,7 +52,7 @@ impl System {
     }
 
     pub(crate) fn run(&self, program: Program, arguments: &[&str]) -> Result<String> {
-        program.finish(self.command(program).args(arguments))
+        program.execute(self.command(program).args(arguments))
     }
 
     pub(crate) fn device(&self, name: &str) -> BlockDevice {
@@ -60,7 +60,7 @@ impl System {
     }
 
     pub(crate) fn devices_in(&self, dir: &Path) -> Vec<BlockDevice> {
-        entries(dir).iter().map(|entry| self.device(&file_name(entry))).collect()
+        sorted_entries(dir).iter().map(|entry| self.device(&file_name(entry))).collect()
     }
 
     pub(crate) fn devices(&self) -> Vec<BlockDevice> {
@@ -71,7 +71,7 @@ impl System {
     pub(crate) fn device_at(&self, path: &Path) -> Option<BlockDevice> {
         let node = path.canonicalize().ok()?;
         let device_by_name = self.device(&file_name(&node));
-        if device_by_name.node() == node && device_by_name.sysfs("").exists() {
+        if device_by_name.node() == node && device_by_name.sysfs_path("").exists() {
             return Some(device_by_name);
         }
         // Without udev, /dev/mapper contains device nodes instead of symlinks.
@@ -93,12 +93,12 @@ impl BlockDevice {
         self.system.path("dev").join(&self.name)
     }
 
-    pub(crate) fn sysfs(&self, path: &str) -> PathBuf {
+    pub(crate) fn sysfs_path(&self, path: &str) -> PathBuf {
         self.system.path("sys/class/block").join(&self.name).join(path)
     }
 
     pub(crate) fn attribute(&self, path: &str) -> String {
-        attribute(&self.sysfs(path))
+        read_attribute(&self.sysfs_path(path))
     }
 
     /// The name that `lsblk` prints.
@@ -106,17 +106,17 @@ impl BlockDevice {
         Some(self.attribute("dm/name")).filter(|name| !name.is_empty()).unwrap_or_else(|| self.name.clone())
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
-        self.attribute("size").parse().unwrap_or(0) * SECTOR
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.attribute("size").parse().unwrap_or(0) * SECTOR_BYTES
     }
 
     /// The device-mapper devices that are built on this one.
     pub(crate) fn holders(&self) -> Vec<BlockDevice> {
-        self.system.devices_in(&self.sysfs("holders"))
+        self.system.devices_in(&self.sysfs_path("holders"))
     }
 
     /// The devices in the table of a device-mapper device.
     pub(crate) fn slaves(&self) -> Vec<BlockDevice> {
-        self.system.devices_in(&self.sysfs("slaves"))
+        self.system.devices_in(&self.sysfs_path("slaves"))
     }
 }

@@ -16,11 +16,11 @@ const RESOURCE_DISK: &str = "17";
 const RESOURCE_STORAGE_CONTROLLER: &str = "20";
 
 /// What the OVA of a VM contains.
-pub struct Contents<'a> {
+pub struct OvaContents<'a> {
     vm: &'a VmView,
     /// In the order of the archive.
     pub disks: Vec<ExportedDisk<'a>>,
-    pub variables: Option<DiskId>,
+    pub uefi_variables: Option<DiskId>,
 }
 
 pub struct ExportedDisk<'a> {
@@ -33,30 +33,30 @@ pub struct ExportedDisk<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct DiskSizes {
     /// The bytes that the guest sees.
-    pub capacity: u64,
+    pub capacity_bytes: u64,
     /// The bytes of the archive member. The standard allows omitting them.
-    pub file: Option<u64>,
+    pub file_bytes: Option<u64>,
 }
 
-impl<'a> Contents<'a> {
-    pub fn of(vm: &'a VmView) -> Contents<'a> {
+impl<'a> OvaContents<'a> {
+    pub fn new(vm: &'a VmView) -> OvaContents<'a> {
         let exclusive_disks = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
-        let managed_disks = exclusive_disks.filter_map(|device| Some((DiskId::of_path(&device.path)?, device)));
+        let managed_disks = exclusive_disks.filter_map(|device| Some((DiskId::from_path(&device.path)?, device)));
         let exported_disk = |((id, device), number)| ExportedDisk { id, file: format!("disk{number}.vmdk"), device };
-        let variables = vm.spec.uefi_variables.as_deref().and_then(DiskId::of_path);
-        Contents { vm, disks: managed_disks.zip(1_usize..).map(exported_disk).collect(), variables }
+        let uefi_variables = vm.spec.uefi_variables.as_deref().and_then(DiskId::from_path);
+        OvaContents { vm, disks: managed_disks.zip(1_usize..).map(exported_disk).collect(), uefi_variables }
     }
 
     pub fn variables_file(&self) -> Option<&'static str> {
-        self.variables.map(|_| VARIABLES_FILE)
+        self.uefi_variables.map(|_| VARIABLES_FILE)
     }
 
     /// Describes the parts of the VM that are not in the OVA.
     pub fn omitted(&self) -> Vec<&'static str> {
-        let Contents { vm, disks, variables } = self;
+        let OvaContents { vm, disks, uefi_variables } = self;
         let omitted = [
             (
-                vm.spec.uefi_variables.is_some() && variables.is_none(),
+                vm.spec.uefi_variables.is_some() && uefi_variables.is_none(),
                 "UEFI variables and TPM state, which are a file of the hosts; run `quorate disk adopt` first",
             ),
             (
@@ -79,7 +79,7 @@ impl<'a> Contents<'a> {
     }
 }
 
-fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> String {
+fn envelope(contents: &OvaContents<'_>, sizes: &[DiskSizes], definition: &str) -> String {
     const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
     let vm = contents.vm;
     let (spec, name) = (&vm.spec, escape(&vm.name));
@@ -101,7 +101,7 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
         "memory",
         &[("AllocationUnits", "byte * 2^20"), ("VirtualQuantity", &spec.memory_mib.to_string())],
     );
-    for (ExportedDisk { file, device, .. }, DiskSizes { capacity: bytes, file: size }) in
+    for (ExportedDisk { file, device, .. }, DiskSizes { capacity_bytes: bytes, file_bytes: size }) in
         contents.disks.iter().zip(sizes)
     {
         let size = size.map(|size| format!(r#" ovf:size="{size}""#)).unwrap_or_default();
@@ -130,7 +130,7 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
             RESOURCE_ETHERNET,
             &nic.id,
             &[
-                ("Address", &nic.mac_of(vm.id).to_string()),
+                ("Address", &nic.effective_mac(vm.id).to_string()),
                 ("Connection", nic.attachment()),
                 ("ResourceSubType", model),
             ],
@@ -141,7 +141,7 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
     let (networks, items) = (bridges.into_iter().collect::<String>(), items.join("\n      "));
     let system = if spec.os == OsKind::Windows { "Windows" } else { "Other" };
     let (namespace, definition, secure_boot) = (native::NAMESPACE, escape(definition), spec.secure_boot);
-    let firmware = if spec.machine.has_variables() { "efi" } else { "bios" };
+    let firmware = if spec.machine.has_uefi_variables() { "efi" } else { "bios" };
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
 <Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1" xmlns:vmw="http://www.vmware.com/schema/ovf"

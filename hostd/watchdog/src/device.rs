@@ -23,13 +23,13 @@ nix::ioctl_readwrite!(set_timeout, b'W', 6, nix::libc::c_int);
 pub enum DeviceError {
     #[error("{path}: {source}")]
     Open { path: PathBuf, source: io::Error },
-    #[error("{path} set a timeout of {got} s instead of {} s", TIMEOUT.as_secs())]
-    Timeout { path: PathBuf, got: i32 },
+    #[error("{path} set a timeout of {applied_seconds} s instead of {} s", TIMEOUT.as_secs())]
+    TimeoutRejected { path: PathBuf, applied_seconds: i32 },
     #[error(
         "cannot arm a watchdog ({0}); load a driver with `modprobe softdog`, and check that nothing else uses the \
          device (RuntimeWatchdogSec in /etc/systemd/system.conf)"
     )]
-    NoneLeft(String),
+    NoUsableDevice(String),
 }
 
 /// An armed watchdog. Dropping it disarms it, unless it is to reset the host.
@@ -37,7 +37,7 @@ pub enum DeviceError {
 pub struct Device {
     file: File,
     path: PathBuf,
-    resets: bool,
+    stays_armed_on_exit: bool,
     is_timeout_changed: bool,
     timeout: Duration,
 }
@@ -48,16 +48,16 @@ impl Device {
         if let Some(path) = configured {
             return Device::open(path);
         }
-        let first_attempt = Device::first();
+        let first_attempt = Device::open_first_usable();
         if first_attempt.is_ok() {
             return first_attempt;
         }
         // Hardware drivers load by device ID, but `softdog` has to be loaded explicitly.
         let _ = Command::new("modprobe").arg("softdog").status();
-        Device::first()
+        Device::open_first_usable()
     }
 
-    fn first() -> Result<Device, DeviceError> {
+    fn open_first_usable() -> Result<Device, DeviceError> {
         let mut errors = Vec::new();
         for number in 0..MAX_DEVICES {
             let path = PathBuf::from(format!("/dev/watchdog{number}"));
@@ -70,7 +70,7 @@ impl Device {
             }
         }
         let why = if errors.is_empty() { "/dev/watchdog0 does not exist".to_owned() } else { errors.join("; ") };
-        Err(DeviceError::NoneLeft(why))
+        Err(DeviceError::NoUsableDevice(why))
     }
 
     fn open(path: &Path) -> Result<Device, DeviceError> {
@@ -83,7 +83,7 @@ impl Device {
     }
 
     fn new(file: File, path: &Path) -> Device {
-        Device { file, path: path.to_owned(), resets: false, is_timeout_changed: false, timeout: TIMEOUT }
+        Device { file, path: path.to_owned(), stays_armed_on_exit: false, is_timeout_changed: false, timeout: TIMEOUT }
     }
 
     /// A regular file in place of the device.
@@ -101,7 +101,7 @@ impl Device {
         self.timeout
     }
 
-    pub fn feed(&mut self) -> io::Result<()> {
+    pub fn ping(&mut self) -> io::Result<()> {
         self.file.write_all(b"\n")
     }
 
@@ -117,13 +117,13 @@ impl Device {
 
     /// Sets whether the device stays armed when this process exits.
     pub fn set_armed_on_exit(&mut self, stays_armed: bool) {
-        self.resets = stays_armed;
+        self.stays_armed_on_exit = stays_armed;
     }
 }
 
 impl Drop for Device {
     fn drop(&mut self) {
-        if self.resets {
+        if self.stays_armed_on_exit {
             return;
         }
         if let Err(error) = self.file.write_all(MAGIC_CLOSE) {
@@ -142,7 +142,7 @@ mod tests {
         let written = || std::fs::read(file.path()).unwrap();
         let open = || Device::mock(file.path());
         let mut device = open();
-        device.feed().unwrap();
+        device.ping().unwrap();
         drop(device);
         assert_eq!(written(), b"\nV");
         let mut device = open();

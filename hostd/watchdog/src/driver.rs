@@ -80,22 +80,22 @@ pub(crate) fn configure(driver: &impl Driver, path: &Path) -> Result<(), DeviceE
              another device under [watchdog] in hostd.toml"
         )))
     })?;
-    let timeout = (TIMEOUT.as_secs() / expiries(&identity)) as i32;
+    let timeout = (TIMEOUT.as_secs() / expiries_before_reset(&identity)) as i32;
     match driver.set_timeout(timeout).map_err(|errno| failed(errno.into()))? {
         applied_seconds if applied_seconds == timeout => Ok(()),
-        applied_seconds => Err(DeviceError::Timeout { path: path.to_owned(), got: applied_seconds }),
+        applied_seconds => Err(DeviceError::TimeoutRejected { path: path.to_owned(), applied_seconds }),
     }
 }
 
 /// How often the hardware counts down before it resets the host.
-fn expiries(identity: &str) -> u64 {
+fn expiries_before_reset(identity: &str) -> u64 {
     if identity == INTEL_TCO { 2 } else { 1 }
 }
 
 /// Changes the timeout of a configured device, which also pings it. Returns the longest time from a ping to the reset:
 /// `wanted`, or more if the device cannot do that.
 pub(crate) fn change_timeout(driver: &impl Driver, requested: Duration) -> nix::Result<Duration> {
-    let expiries = expiries(&driver.identity()?);
+    let expiries = expiries_before_reset(&driver.identity()?);
     let max_seconds = (TIMEOUT.as_secs() / expiries) as i32;
     let seconds = (requested.as_secs().div_ceil(expiries) as i32).clamp(MIN_TIMEOUT_SECONDS, max_seconds);
     let applied_seconds = match driver.set_timeout(seconds) {

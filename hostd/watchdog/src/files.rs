@@ -28,7 +28,7 @@ pub(crate) fn replace_json(path: &Path, content: Option<&impl Serialize>) -> io:
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stamped<T> {
+struct BootScopedState<T> {
     boot: String,
     state: T,
 }
@@ -36,24 +36,25 @@ struct Stamped<T> {
 /// State for the next process of the same boot. The boot id is stored with it, because `run_dir` need not be a tmpfs.
 pub(crate) struct StateFile {
     path: PathBuf,
-    boot: String,
+    boot_id: String,
     is_failing: bool,
 }
 
 impl StateFile {
     pub(crate) fn new(run_dir: &Path, name: &str) -> StateFile {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        StateFile { path: run_dir.join("watchdog").join(name), boot: boot.trim().to_owned(), is_failing: false }
+        StateFile { path: run_dir.join("watchdog").join(name), boot_id: boot.trim().to_owned(), is_failing: false }
     }
 
     pub(crate) fn load<T: DeserializeOwned>(&self) -> Option<T> {
-        let stamped: Stamped<T> = read_json(&self.path).ok()??;
-        (stamped.boot == self.boot).then_some(stamped.state)
+        let stamped: BootScopedState<T> = read_json(&self.path).ok()??;
+        (stamped.boot == self.boot_id).then_some(stamped.state)
     }
 
     /// `None` removes the file. An error is only logged, because the running process does not need the file.
     pub(crate) fn store<T: Serialize>(&mut self, state: Option<T>) {
-        let result = replace_json(&self.path, state.map(|state| Stamped { boot: self.boot.clone(), state }).as_ref());
+        let result =
+            replace_json(&self.path, state.map(|state| BootScopedState { boot: self.boot_id.clone(), state }).as_ref());
         if let Err(error) = &result {
             // A successor would take outdated state for current.
             let _ = std::fs::remove_file(&self.path);
@@ -78,7 +79,7 @@ mod tests {
         let file = || StateFile::new(run_dir.path(), "state.json");
         file().store(Some(7));
         assert_eq!(file().load(), Some(7));
-        StateFile { boot: "earlier".to_owned(), ..file() }.store(Some(7));
+        StateFile { boot_id: "earlier".to_owned(), ..file() }.store(Some(7));
         assert_eq!(file().load::<u32>(), None);
     }
 }

@@ -19,7 +19,7 @@ use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS, ReleaseClass};
 
 use crate::dma::{DeviceHolder, PciDevice};
-use crate::terms::WatchdogTerms;
+use crate::terms::WatchdogTimers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Polling starts when a lease seems this old, so that missed renewals are known before an iSCSI connection times out,
@@ -114,9 +114,9 @@ struct FirstLease {
 
 impl Config {
     /// The deadline to assume until the VMM responds. Its guest had no lease to enforce at `absent_ns`.
-    fn first_deadline_ns(&self, absent_ns: u64, timers: &Timers) -> u64 {
+    fn first_deadline_ns(&self, last_absent_ns: u64, timers: &Timers) -> u64 {
         let configured_ns = self.lease.as_ref().map_or(0, |lease| lease.deadline_boottime_ns);
-        configured_ns.max(absent_ns).min(now_ns() + timers.lease_ns())
+        configured_ns.max(last_absent_ns).min(now_ns() + timers.lease_ns())
     }
 
     fn read(directory: &Path) -> Option<Config> {
@@ -148,55 +148,55 @@ struct Status {
 #[derive(Debug)]
 struct Guest {
     name: String,
-    known: Mutex<LeaseState>,
+    lease_state: Mutex<LeaseState>,
     timers: Arc<Timers>,
 }
 
 impl Guest {
-    fn known(&self) -> MutexGuard<'_, LeaseState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lease(&self) -> MutexGuard<'_, LeaseState> {
+        self.lease_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The guests whose leases are not being renewed, and that have not quiesced.
 #[derive(Debug, Clone)]
 pub(crate) struct ExpiringGuests {
-    /// The guest that is overdue first, at `overdue_ns`.
+    /// The guest that is overdue first, at `overdue_at_ns`.
     pub(crate) first_name: String,
-    pub(crate) overdue_ns: u64,
+    pub(crate) overdue_at_ns: u64,
     pub(crate) pids: Vec<i32>,
 }
 
 /// The tracked guests, by the name of their run directory.
 #[derive(Debug)]
-pub struct Guests {
+pub struct GuestRegistry {
     /// `<run_dir>/vm`.
     directory: PathBuf,
-    known: Arc<Mutex<BTreeMap<OsString, Arc<Guest>>>>,
+    guests: Arc<Mutex<BTreeMap<OsString, Arc<Guest>>>>,
     timers: Arc<Timers>,
     /// When the last scan began. No lease of a guest that it did not find ends earlier. `u64::MAX` if unknown.
-    scanned_ns: AtomicU64,
+    last_scan_ns: AtomicU64,
 }
 
-impl Guests {
-    pub fn of(run_dir: &Path) -> Guests {
+impl GuestRegistry {
+    pub fn new(run_dir: &Path) -> GuestRegistry {
         let timers = Arc::new(Timers { lease_ns: MAX_LEASE_NS.into(), drain_ns: QUIESCE_TIMEOUT_NS.into() });
-        Guests { directory: run_dir.join("vm"), known: Arc::default(), timers, scanned_ns: u64::MAX.into() }
+        GuestRegistry { directory: run_dir.join("vm"), guests: Arc::default(), timers, last_scan_ns: u64::MAX.into() }
     }
 
     /// No lease of this host's guests ends before this time.
     pub(crate) fn earliest_deadline_ns(&self) -> u64 {
-        let guests = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        guests.values().map(|guest| guest.known().deadline_ns).fold(self.scanned_ns.load(Ordering::Relaxed), u64::min)
+        let guests = self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        guests.values().map(|guest| guest.lease().deadline_ns).fold(self.last_scan_ns.load(Ordering::Relaxed), u64::min)
     }
 
     /// Takes an earlier process's [`earliest_deadline_ns`](Self::earliest_deadline_ns), before the first scan.
     pub(crate) fn inherit_earliest_deadline(&self, deadline_ns: u64) {
-        self.scanned_ns.store(deadline_ns, Ordering::Relaxed);
+        self.last_scan_ns.store(deadline_ns, Ordering::Relaxed);
     }
 
     /// `None` restores the default timers, which are also the longest.
-    pub(crate) fn set_terms(&self, terms: Option<&WatchdogTerms>) {
+    pub(crate) fn set_timers(&self, terms: Option<&WatchdogTimers>) {
         let capped_ns = |ms: Option<u32>, max_ns: u64| ms.map_or(max_ns, |ms| max_ns.min(u64::from(ms) * 1_000_000));
         self.timers.lease_ns.store(capped_ns(terms.map(|terms| terms.lease_ms), MAX_LEASE_NS), Ordering::Relaxed);
         self.timers.drain_ns.store(capped_ns(terms.map(|terms| terms.drain_ms), QUIESCE_TIMEOUT_NS), Ordering::Relaxed);
@@ -212,11 +212,11 @@ impl Guests {
     /// guest, and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running
     /// guest*).
     pub fn discover(&self) {
-        let absent_ns = self.scanned_ns.swap(now_ns(), Ordering::Relaxed);
+        let last_absent_ns = self.last_scan_ns.swap(now_ns(), Ordering::Relaxed);
         let Ok(entries) = std::fs::read_dir(&self.directory) else { return };
         for entry in entries.flatten() {
             let (name, path) = (entry.file_name(), entry.path());
-            let mut guests = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut guests = self.guests.lock().unwrap_or_else(PoisonError::into_inner);
             if guests.contains_key(&name) {
                 continue;
             }
@@ -224,11 +224,11 @@ impl Guests {
             let Some(config) = config.filter(|config| config.release == ReleaseClass::Lease) else { continue };
             // The configuration is there before the VMM listens, and after it has exited.
             let Ok(stream) = connect(&path) else { continue };
-            let deadline_ns = config.first_deadline_ns(absent_ns, &self.timers);
+            let deadline_ns = config.first_deadline_ns(last_absent_ns, &self.timers);
             let initial_lease = Mutex::new(LeaseState { deadline_ns, is_quiesced: false, pid: peer_pid(&stream) });
-            let guest = Arc::new(Guest { name: config.name, known: initial_lease, timers: self.timers.clone() });
+            let guest = Arc::new(Guest { name: config.name, lease_state: initial_lease, timers: self.timers.clone() });
             guests.insert(name.clone(), guest.clone());
-            let shared_guests = self.known.clone();
+            let shared_guests = self.guests.clone();
             tokio::spawn(async move {
                 monitor_guest(&path, &guest, stream).await;
                 shared_guests.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
@@ -237,8 +237,8 @@ impl Guests {
     }
 
     fn count(&self, predicate: impl Fn(LeaseState) -> bool) -> usize {
-        let guests = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        guests.values().filter(|guest| predicate(*guest.known())).count()
+        let guests = self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        guests.values().filter(|guest| predicate(*guest.lease())).count()
     }
 
     /// Whether any tracked guest is not known to be quiesced.
@@ -249,19 +249,24 @@ impl Guests {
     pub(crate) fn expiring(&self) -> Option<ExpiringGuests> {
         let (now_ns, drain_ns) = (now_ns(), self.drain_ns());
         let renewed_ns = now_ns + self.timers.poll_lead_ns().saturating_sub(RENEWAL_TIMEOUT_NS);
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut guests: Vec<_> = known.values().map(|guest| (&guest.name, *guest.known())).collect();
+        let registered_guests = self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guests: Vec<_> = registered_guests.values().map(|guest| (&guest.name, *guest.lease())).collect();
         guests.retain(|(_, it)| it.is_overdue(now_ns, drain_ns) || !it.is_quiesced && it.deadline_ns < renewed_ns);
-        let (name, earliest_lease) = guests.iter().min_by_key(|(_, known)| known.deadline_ns)?;
-        let pids = guests.iter().filter_map(|(_, known)| known.pid).collect();
-        Some(ExpiringGuests { first_name: name.to_string(), overdue_ns: earliest_lease.deadline_ns + drain_ns, pids })
+        let (name, earliest_lease) =
+            guests.iter().min_by_key(|(_, registered_guests)| registered_guests.deadline_ns)?;
+        let pids = guests.iter().filter_map(|(_, registered_guests)| registered_guests.pid).collect();
+        Some(ExpiringGuests {
+            first_name: name.to_string(),
+            overdue_at_ns: earliest_lease.deadline_ns + drain_ns,
+            pids,
+        })
     }
 
     /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.
     pub fn overdue_guest_name(&self) -> Option<String> {
         let (now_ns, drain_ns) = (now_ns(), self.drain_ns());
-        let guests = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        guests.values().find(|guest| guest.known().is_overdue(now_ns, drain_ns)).map(|guest| guest.name.clone())
+        let guests = self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        guests.values().find(|guest| guest.lease().is_overdue(now_ns, drain_ns)).map(|guest| guest.name.clone())
     }
 }
 
@@ -291,7 +296,7 @@ async fn is_exiting(pid: Option<i32>) -> bool {
 async fn monitor_guest(directory: &Path, guest: &Guest, mut stream: UnixStream) {
     let (mut holder, mut disconnected_ns): (Option<DeviceHolder>, u64) = (None, 0);
     loop {
-        let (pid, lease) = (peer_pid(&stream), *guest.known());
+        let (pid, lease) = (peer_pid(&stream), *guest.lease());
         if let Some(config) = Config::read(directory) {
             // The VM was started again without a lease. hostd writes the file before the new process listens.
             if config.release != ReleaseClass::Lease {
@@ -299,7 +304,7 @@ async fn monitor_guest(directory: &Path, guest: &Guest, mut stream: UnixStream) 
             }
             if pid != lease.pid {
                 let deadline_ns = config.first_deadline_ns(disconnected_ns, &guest.timers);
-                *guest.known() = LeaseState { deadline_ns, is_quiesced: false, pid };
+                *guest.lease() = LeaseState { deadline_ns, is_quiesced: false, pid };
             }
             if !config.pci_devices.is_empty() {
                 match DeviceHolder::open(pid, config.pci_devices) {
@@ -319,7 +324,7 @@ async fn monitor_guest(directory: &Path, guest: &Guest, mut stream: UnixStream) 
             }
             let Some(holder) = &holder else { return };
             // A quiesced guest's devices have stopped, and a mediated one cannot be checked.
-            if guest.known().extend_during_exit(now_ns(), guest.timers.drain_ns()) || !holder.may_do_dma().await {
+            if guest.lease().extend_during_exit(now_ns(), guest.timers.drain_ns()) || !holder.may_do_dma().await {
                 return;
             }
         };
@@ -336,10 +341,10 @@ async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util
     loop {
         tokio::select! {
             _ = ticker.tick() => {
-                let lease = *guest.known();
+                let lease = *guest.lease();
                 let is_silent = lease.is_quiesced && now_ns() > lease.deadline_ns + RENEWAL_TIMEOUT_NS;
                 if is_silent && is_exiting(lease.pid).await {
-                    guest.known().extend_during_exit(now_ns(), guest.timers.drain_ns());
+                    guest.lease().extend_during_exit(now_ns(), guest.timers.drain_ns());
                 } else if lease.is_quiesced || now_ns() + guest.timers.poll_lead_ns() >= lease.deadline_ns {
                     lines.send(request()).await?;
                 }
@@ -348,10 +353,10 @@ async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util
                 let Some(line) = line.transpose()? else { return Ok(()) };
                 match serde_json::from_str(&line) {
                     Ok(Reply { id, result: Some(status) }) => {
-                        guest.known().update(&status, id.unwrap_or(0).min(now_ns()));
+                        guest.lease().update(&status, id.unwrap_or(0).min(now_ns()));
                     }
                     // The notice may be that an overdue guest has quiesced, which must be known before the reset.
-                    Ok(Reply { id: None, .. }) if now_ns() >= guest.known().deadline_ns => lines.send(request()).await?,
+                    Ok(Reply { id: None, .. }) if now_ns() >= guest.lease().deadline_ns => lines.send(request()).await?,
                     _ => {}
                 }
             }

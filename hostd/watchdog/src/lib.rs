@@ -55,6 +55,6 @@ pub enum WatchdogStatus {
 }
 
 /// The status socket for hostd. `run_dir` comes from `hostd.toml`.
-pub fn socket(run_dir: &Path) -> PathBuf {
+pub fn socket_path(run_dir: &Path) -> PathBuf {
     run_dir.join("watchdog.sock")
 }

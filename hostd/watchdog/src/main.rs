@@ -38,7 +38,7 @@ struct WatchdogSection {
 
 /// Returns the configuration and what is wrong with the file. An error must not stop this service, because guests with
 /// a lease may be running.
-fn config(path: &Path) -> (Config, Option<String>) {
+fn load_config(path: &Path) -> (Config, Option<String>) {
     let text = match std::fs::read(path) {
         Ok(bytes) => textfile::decode_lossy(&bytes),
         Err(error) => return (Config::default(), Some(format!("cannot read {}: {error}", path.display()))),
@@ -89,7 +89,7 @@ fn run(args: &Args) -> Result<()> {
     if let Err(error) = rustix::mm::mlockall(lock_flags) {
         tracing::warn!("cannot lock memory, so this process may be swapped out: {error}");
     }
-    let (Config { run_dir, watchdog }, error) = config(&args.config);
+    let (Config { run_dir, watchdog }, error) = load_config(&args.config);
     let monitor = LeaseMonitor { run_dir: run_dir.unwrap_or_else(|| "/run/quorate".into()), device: watchdog.device };
     if let Some(error) = error {
         let device = monitor.device.as_ref().map_or("the first usable device".into(), |path| path.to_string_lossy());
@@ -121,7 +121,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |text: &str| {
             std::fs::write(file.path(), text).unwrap();
-            config(file.path())
+            load_config(file.path())
         };
         let named = || Config {
             run_dir: Some("/run/q".into()),
@@ -137,6 +137,6 @@ mod tests {
         assert_eq!(salvaged, named(), "an error in another line does not lose these keys");
         let error = error.unwrap();
         assert!(error.starts_with(&format!("cannot parse {}, line 2: ", file.path().display())), "{error}");
-        assert!(config(&file.path().join("missing")).1.unwrap().starts_with("cannot read "));
+        assert!(load_config(&file.path().join("missing")).1.unwrap().starts_with("cannot read "));
     }
 }

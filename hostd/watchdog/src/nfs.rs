@@ -33,27 +33,35 @@ struct Mount {
     port: u16,
 }
 
-pub(crate) struct Aborter {
+pub(crate) struct NfsAborter {
     /// Where hostd mounts storage domains. Other mounts belong to other software and are left alone.
-    directory: PathBuf,
+    mounts_dir: PathBuf,
     /// The server ports of connections that may hold aborted writes.
-    tainted: BTreeSet<u16>,
+    tainted_ports: BTreeSet<u16>,
     /// The guest for which requests were aborted last.
-    guest: Option<String>,
+    overdue_guest: Option<String>,
     /// Holds `guest` and `tainted` for a restarted process.
-    file: StateFile,
-    aborting: Option<JoinHandle<()>>,
-    next_abort: Instant,
+    state_file: StateFile,
+    abort_task: Option<JoinHandle<()>>,
+    next_abort_at: Instant,
     can_destroy_connections: Arc<AtomicBool>,
 }
 
-impl Aborter {
-    pub(crate) fn new(run_dir: &Path) -> Aborter {
-        let directory = run_dir.canonicalize().unwrap_or_else(|_| run_dir.to_owned()).join("mounts");
-        let file = StateFile::new(run_dir, "nfs-tainted.json");
-        let (guest, tainted) = file.load().unwrap_or_default();
-        let (next_abort, can_destroy_connections) = (Instant::now(), Arc::default());
-        Aborter { directory, tainted, guest, file, aborting: None, next_abort, can_destroy_connections }
+impl NfsAborter {
+    pub(crate) fn new(run_dir: &Path) -> NfsAborter {
+        let mounts_dir = run_dir.canonicalize().unwrap_or_else(|_| run_dir.to_owned()).join("mounts");
+        let state_file = StateFile::new(run_dir, "nfs-tainted.json");
+        let (overdue_guest, tainted_ports) = state_file.load().unwrap_or_default();
+        let (next_abort_at, can_destroy_connections) = (Instant::now(), Arc::default());
+        NfsAborter {
+            mounts_dir,
+            tainted_ports,
+            overdue_guest,
+            state_file,
+            abort_task: None,
+            next_abort_at,
+            can_destroy_connections,
+        }
     }
 
     /// Saves the first abort the time of the probe.
@@ -65,28 +73,28 @@ impl Aborter {
     /// Takes the guest that has not quiesced in time, if any, and aborts the NFS requests that may block it. Returns
     /// the guest whose aborted writes may still be in a socket, for which the host must be reset even if it quiesced.
     pub(crate) async fn abort_for(&mut self, overdue_guest: Option<String>) -> Option<String> {
-        if overdue_guest.is_some() && self.aborting.is_none() && Instant::now() >= self.next_abort {
-            (self.guest, self.next_abort) = (overdue_guest, Instant::now() + ABORT_INTERVAL);
+        if overdue_guest.is_some() && self.abort_task.is_none() && Instant::now() >= self.next_abort_at {
+            (self.overdue_guest, self.next_abort_at) = (overdue_guest, Instant::now() + ABORT_INTERVAL);
             let mount_table = tokio::fs::read("/proc/self/mounts").await.unwrap_or_default();
-            let mounts = nfs_mounts(&String::from_utf8_lossy(&mount_table), &self.directory);
+            let mounts = nfs_mounts(&String::from_utf8_lossy(&mount_table), &self.mounts_dir);
             if !mounts.is_empty() && self.can_abort(sockets::probe_destroy).await {
                 self.abort_requests(mounts);
             }
         }
-        if let Some(task) = &mut self.aborting
+        if let Some(task) = &mut self.abort_task
             && timeout(STEP_TIMEOUT, task).await.is_ok()
         {
-            self.aborting = None;
+            self.abort_task = None;
         }
-        if self.aborting.is_none() && !self.tainted.is_empty() {
+        if self.abort_task.is_none() && !self.tainted_ports.is_empty() {
             // Every server is included, because pNFS and trunking use addresses that the mount table does not list. NFS
             // clients reconnect by themselves.
-            match sockets::destroy_by_port(&self.tainted).await {
+            match sockets::destroy_by_port(&self.tainted_ports).await {
                 Ok(()) => self.set_tainted(BTreeSet::new()),
                 Err(error) => tracing::error!("cannot destroy the NFS connections, so the host is reset: {error}"),
             }
         }
-        self.guest.clone().filter(|_| !self.tainted.is_empty())
+        self.overdue_guest.clone().filter(|_| !self.tainted_ports.is_empty())
     }
 
     /// A failed probe is repeated, because `ss` may have been installed since.
@@ -101,14 +109,17 @@ impl Aborter {
     }
 
     fn set_tainted(&mut self, ports: BTreeSet<u16>) {
-        self.file.store((!ports.is_empty()).then_some((&self.guest, &ports)));
-        self.tainted = ports;
+        self.state_file.store((!ports.is_empty()).then_some((&self.overdue_guest, &ports)));
+        self.tainted_ports = ports;
     }
 
     fn abort_requests(&mut self, mounts: Vec<Mount>) {
-        tracing::warn!(guest = self.guest, "the guest has not quiesced: aborting the NFS requests of this host");
-        self.set_tainted(mounts.iter().map(|mount| mount.port).chain(self.tainted.iter().copied()).collect());
-        self.aborting = Some(tokio::task::spawn_blocking(move || {
+        tracing::warn!(
+            guest = self.overdue_guest,
+            "the guest has not quiesced: aborting the NFS requests of this host"
+        );
+        self.set_tainted(mounts.iter().map(|mount| mount.port).chain(self.tainted_ports.iter().copied()).collect());
+        self.abort_task = Some(tokio::task::spawn_blocking(move || {
             // A pool thread must not keep the private mount namespace.
             let thread = std::thread::Builder::new().spawn(move || force_unmount_copies(&mounts));
             match thread.map(std::thread::JoinHandle::join) {
@@ -169,14 +180,14 @@ mod tests {
         let mut client = TcpStream::connect(address).unwrap();
         let run_dir = tempfile::tempdir().unwrap();
         crate::suspension::Suspension::new(run_dir.path()).announce_support().unwrap();
-        let mut aborter = Aborter::new(run_dir.path());
+        let mut aborter = NfsAborter::new(run_dir.path());
         assert_eq!(aborter.abort_for(Some("db".to_owned())).await, None);
         client.write_all(b"without an NFS mount, no connection is touched").unwrap();
 
         aborter.set_tainted([address.port()].into());
         // The process is restarted between the abort and the destruction of the connections.
-        let mut aborter = Aborter::new(run_dir.path());
-        assert_eq!(aborter.tainted, [address.port()].into());
+        let mut aborter = NfsAborter::new(run_dir.path());
+        assert_eq!(aborter.tainted_ports, [address.port()].into());
         let overdue = aborter.abort_for(None).await;
         let is_open = client.write_all(b"late write").is_ok();
         assert_eq!(overdue.as_deref(), is_open.then_some("db"));
@@ -185,7 +196,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_aborted_until_a_probe_has_destroyed_a_connection() {
         let run_dir = tempfile::tempdir().unwrap();
-        let aborter = Aborter::new(run_dir.path());
+        let aborter = NfsAborter::new(run_dir.path());
         assert!(!aborter.can_abort(async || Err(io::Error::other("no CONFIG_INET_DIAG_DESTROY"))).await);
         assert!(aborter.can_abort(async || Ok(())).await);
         assert!(aborter.can_abort(async || panic!("a successful probe is not repeated")).await);

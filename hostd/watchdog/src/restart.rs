@@ -27,7 +27,7 @@ pub(crate) struct LastPing {
 }
 
 impl LastPing {
-    pub(crate) fn file(run_dir: &Path) -> StateFile {
+    pub(crate) fn state_file(run_dir: &Path) -> StateFile {
         StateFile::new(run_dir, "last-ping.json")
     }
 

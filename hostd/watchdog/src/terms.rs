@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::device::TIMEOUT;
 use crate::files::{read_json, replace_json};
-use crate::guests::Guests;
+use crate::guests::GuestRegistry;
 
 const REQUEST_FILE: &str = "terms.json";
 const ACKNOWLEDGEMENT_FILE: &str = "terms-applied.json";
@@ -22,9 +22,10 @@ const LOCK_FILE: &str = "terms.lock";
 
 /// Timers that are shorter than the default ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WatchdogTerms {
+pub struct WatchdogTimers {
     /// With `setting`, this keeps an old acknowledgement from matching a new request, even if `run_dir` is no tmpfs.
-    pub boot: String,
+    #[serde(rename = "boot")]
+    pub boot_id: String,
     pub setting: u64,
     /// The lease that is assumed for a guest until it reports its deadline.
     pub lease_ms: u32,
@@ -34,20 +35,20 @@ pub struct WatchdogTerms {
 
 #[derive(Serialize, Deserialize)]
 struct Acknowledgement {
-    terms: WatchdogTerms,
+    terms: WatchdogTimers,
     /// The longest time from a ping to the reset, which is more than requested on some devices.
     timeout_ms: u32,
 }
 
 #[derive(Debug, Clone)]
-pub struct TermsFiles {
+pub struct TimerFiles {
     directory: PathBuf,
 }
 
-impl TermsFiles {
+impl TimerFiles {
     /// `run_dir` comes from `hostd.toml`.
-    pub fn new(run_dir: &Path) -> TermsFiles {
-        TermsFiles { directory: run_dir.join("watchdog") }
+    pub fn new(run_dir: &Path) -> TimerFiles {
+        TimerFiles { directory: run_dir.join("watchdog") }
     }
 
     pub fn request_path(&self) -> PathBuf {
@@ -55,15 +56,15 @@ impl TermsFiles {
     }
 
     /// `None` requests the default timers. Does nothing until the watchdog has created its directory.
-    pub fn request(&self, terms: Option<&WatchdogTerms>) -> io::Result<()> {
-        match self.read::<WatchdogTerms>(REQUEST_FILE) {
+    pub fn request(&self, terms: Option<&WatchdogTimers>) -> io::Result<()> {
+        match self.read::<WatchdogTimers>(REQUEST_FILE) {
             Ok(current) if current.as_ref() == terms => Ok(()),
             _ => self.replace(REQUEST_FILE, terms),
         }
     }
 
     /// The longest time from a ping to the reset, if the watchdog enforces exactly these terms.
-    pub fn acknowledged_timeout_ms(&self, terms: &WatchdogTerms) -> Option<u32> {
+    pub fn acknowledged_timeout_ms(&self, terms: &WatchdogTimers) -> Option<u32> {
         let acknowledgement: Acknowledgement = self.read(ACKNOWLEDGEMENT_FILE).ok()??;
         let lock = File::open(self.directory.join(LOCK_FILE)).ok()?;
         let is_alive = matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
@@ -80,21 +81,21 @@ impl TermsFiles {
 }
 
 /// The watchdog's side of the files.
-pub(crate) struct TermsSwitch {
-    files: TermsFiles,
-    requested: Option<WatchdogTerms>,
+pub(crate) struct TimerSwitch {
+    files: TimerFiles,
+    requested: Option<WatchdogTimers>,
     /// Whether the device, the guests and the acknowledgement match `requested`.
     is_applied: bool,
     lock: Option<File>,
 }
 
-impl TermsSwitch {
+impl TimerSwitch {
     /// Gives `guests` the requested timers at once, because the log may already rely on them.
-    pub(crate) fn new(run_dir: &Path, guests: &Guests) -> TermsSwitch {
+    pub(crate) fn new(run_dir: &Path, guests: &GuestRegistry) -> TimerSwitch {
         let mut switch =
-            TermsSwitch { files: TermsFiles::new(run_dir), requested: None, is_applied: false, lock: None };
+            TimerSwitch { files: TimerFiles::new(run_dir), requested: None, is_applied: false, lock: None };
         switch.read_request();
-        guests.set_terms(switch.requested.as_ref());
+        guests.set_timers(switch.requested.as_ref());
         switch
     }
 
@@ -112,14 +113,14 @@ impl TermsSwitch {
     pub(crate) fn apply(
         &mut self,
         is_reset_due: bool,
-        guests: &Guests,
+        guests: &GuestRegistry,
         set_timeout: impl FnOnce(Duration) -> io::Result<Duration>,
     ) {
         if self.is_applied || is_reset_due {
             return;
         }
         self.is_applied = true;
-        guests.set_terms(self.requested.as_ref());
+        guests.set_timers(self.requested.as_ref());
         let requested_timeout =
             self.requested.as_ref().map_or(TIMEOUT, |terms| Duration::from_millis(terms.timeout_ms.into()));
         let timeout = set_timeout(requested_timeout).inspect_err(|error| {
@@ -154,12 +155,12 @@ mod tests {
     use super::*;
     use crate::suspension::Suspension;
 
-    fn terms(setting: u64) -> WatchdogTerms {
-        WatchdogTerms { boot: "a".to_owned(), setting, lease_ms: 5_000, drain_ms: 2_000, timeout_ms: 5_000 }
+    fn terms(setting: u64) -> WatchdogTimers {
+        WatchdogTimers { boot_id: "a".to_owned(), setting, lease_ms: 5_000, drain_ms: 2_000, timeout_ms: 5_000 }
     }
 
     /// One iteration of the main loop, on a device that adds a second. Returns the timeout that was set, if any.
-    fn iterate(switch: &mut TermsSwitch, guests: &Guests, is_reset_due: bool) -> Option<u64> {
+    fn iterate(switch: &mut TimerSwitch, guests: &GuestRegistry, is_reset_due: bool) -> Option<u64> {
         let mut set = None;
         switch.read_request();
         switch.apply(is_reset_due, guests, |wanted| {
@@ -172,11 +173,11 @@ mod tests {
     #[test]
     fn a_request_is_acknowledged_with_the_timeout_of_the_device_unless_a_reset_is_due() {
         let run_dir = tempfile::tempdir().unwrap();
-        let (files, guests) = (TermsFiles::new(run_dir.path()), Guests::of(run_dir.path()));
+        let (files, guests) = (TimerFiles::new(run_dir.path()), GuestRegistry::new(run_dir.path()));
         files.request(Some(&terms(7))).unwrap();
         assert!(!Suspension::new(run_dir.path()).is_supported(), "only the watchdog creates its directory");
         Suspension::new(run_dir.path()).announce_support().unwrap();
-        let mut switch = TermsSwitch::new(run_dir.path(), &guests);
+        let mut switch = TimerSwitch::new(run_dir.path(), &guests);
 
         files.request(Some(&terms(7))).unwrap();
         assert_eq!(iterate(&mut switch, &guests, true), None, "that would postpone the reset");
@@ -184,7 +185,7 @@ mod tests {
         assert_eq!(iterate(&mut switch, &guests, false), Some(5));
         assert_eq!((files.acknowledged_timeout_ms(&terms(7)), guests.drain_ns()), (Some(6_000), 2_000_000_000));
         assert_eq!(files.acknowledged_timeout_ms(&terms(8)), None);
-        assert_eq!(files.acknowledged_timeout_ms(&WatchdogTerms { boot: "b".to_owned(), ..terms(7) }), None);
+        assert_eq!(files.acknowledged_timeout_ms(&WatchdogTimers { boot_id: "b".to_owned(), ..terms(7) }), None);
 
         std::fs::write(files.request_path(), "{").unwrap();
         assert_eq!(iterate(&mut switch, &guests, false), None, "an invalid request");
@@ -197,16 +198,16 @@ mod tests {
     fn a_restarted_watchdog_keeps_the_terms_or_removes_its_acknowledgement() {
         let run_dir = tempfile::tempdir().unwrap();
         Suspension::new(run_dir.path()).announce_support().unwrap();
-        let (files, guests) = (TermsFiles::new(run_dir.path()), Guests::of(run_dir.path()));
+        let (files, guests) = (TimerFiles::new(run_dir.path()), GuestRegistry::new(run_dir.path()));
         files.request(Some(&terms(7))).unwrap();
-        let mut switch = TermsSwitch::new(run_dir.path(), &guests);
+        let mut switch = TimerSwitch::new(run_dir.path(), &guests);
         assert_eq!(guests.drain_ns(), 2_000_000_000, "before the device is armed");
         assert_eq!(iterate(&mut switch, &guests, false), Some(5));
         assert_eq!(files.acknowledged_timeout_ms(&terms(7)), Some(6_000));
         drop(switch);
         assert_eq!(files.acknowledged_timeout_ms(&terms(7)), None, "its successor may be of an older release");
 
-        TermsSwitch::new(run_dir.path(), &guests).apply(false, &guests, |_| Err(io::Error::other("no such device")));
+        TimerSwitch::new(run_dir.path(), &guests).apply(false, &guests, |_| Err(io::Error::other("no such device")));
         assert_eq!(files.acknowledged_timeout_ms(&terms(7)), None);
     }
 }

@@ -13,13 +13,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::device::{Device, TIMEOUT};
-use crate::guests::{Guests, now_ns};
-use crate::nfs::Aborter;
+use crate::guests::{GuestRegistry, now_ns};
+use crate::nfs::NfsAborter;
 use crate::restart::{LastPing, SYSRQ_TRIGGER};
 use crate::san::SanMonitor;
 use crate::suspension::Suspension;
-use crate::terms::TermsSwitch;
-use crate::{WatchdogStatus, socket};
+use crate::terms::TimerSwitch;
+use crate::{WatchdogStatus, socket_path};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// While a reset is due, a guest that quiesces must be noticed soon: some devices reset 2.4 s after the last ping.
@@ -41,7 +41,7 @@ impl LeaseMonitor {
     /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.
     pub async fn run(&self, stop: CancellationToken) -> io::Result<()> {
         let root = if cfg!(test) { self.run_dir.as_path() } else { self.system_root() };
-        let guests = Arc::new(Guests::of(&self.run_dir));
+        let guests = Arc::new(GuestRegistry::new(&self.run_dir));
         let (status_tx, arm_status) =
             watch::channel(WatchdogStatus::Unarmed { why: "hostd has not connected yet".to_owned() });
         let (connected_tx, mut connections) = watch::channel(());
@@ -53,9 +53,9 @@ impl LeaseMonitor {
         }
         tokio::spawn(accept_loop(listener, arm_status, connected_tx));
 
-        let mut nfs = Aborter::new(&self.run_dir);
-        let mut terms = TermsSwitch::new(&self.run_dir, &guests);
-        let mut ping_file = LastPing::file(&self.run_dir);
+        let mut nfs = NfsAborter::new(&self.run_dir);
+        let mut timer_switch = TimerSwitch::new(&self.run_dir, &guests);
+        let mut ping_file = LastPing::state_file(&self.run_dir);
         let mut inherited_ping: Option<LastPing> = ping_file.load().filter(LastPing::is_current);
         if let Some(last_ping) = inherited_ping {
             guests.inherit_earliest_deadline(last_ping.earliest_deadline_ns);
@@ -77,14 +77,14 @@ impl LeaseMonitor {
             if let Some(last_ping) = inherited_ping.take() {
                 inherited_reset = Some(last_ping.schedule_reset(root.join(SYSRQ_TRIGGER)));
             }
-            terms.read_request();
+            timer_switch.read_request();
             guests.discover();
             let is_unarmed = device.is_none() && inherited_reset.is_none();
             if is_unarmed && (must_arm || guests.any_may_run()) && Instant::now() >= arm_at {
                 arm_at = Instant::now() + ARM_RETRY_DELAY;
                 device = self.arm(&status_tx);
                 if let Some(device) = &mut device {
-                    terms.apply(false, &guests, |timeout| device.change_timeout(timeout));
+                    timer_switch.apply(false, &guests, |timeout| device.change_timeout(timeout));
                     nfs.probe_in_background();
                 }
                 ping_file.store(device.as_ref().map(|device| last_ping(device, &guests)));
@@ -102,7 +102,7 @@ impl LeaseMonitor {
             }
             if let Some(device) = &mut device {
                 ping_unless_expiring(device, status);
-                terms.apply(status == Status::Expiring, &guests, |timeout| device.change_timeout(timeout));
+                timer_switch.apply(status == Status::Expiring, &guests, |timeout| device.change_timeout(timeout));
                 if status != Status::Expiring {
                     ping_file.store(Some(last_ping(device, &guests)));
                 }
@@ -147,11 +147,11 @@ impl LeaseMonitor {
 enum Status {
     Healthy,
     /// A guest has overrun its lease, and the reset is suspended.
-    Tolerating,
+    ResetSuspended,
     Expiring,
 }
 
-fn last_ping(device: &Device, guests: &Guests) -> LastPing {
+fn last_ping(device: &Device, guests: &GuestRegistry) -> LastPing {
     let reset_ns = now_ns() + device.timeout().as_nanos() as u64;
     LastPing { reset_ns, earliest_deadline_ns: guests.earliest_deadline_ns() }
 }
@@ -160,11 +160,11 @@ fn last_ping(device: &Device, guests: &Guests) -> LastPing {
 fn next_status(overdue_guest: Option<String>, suspension: &Suspension, previous: Status) -> Status {
     let status = match overdue_guest {
         None => Status::Healthy,
-        Some(_) if suspension.is_active() => Status::Tolerating,
+        Some(_) if suspension.is_active() => Status::ResetSuspended,
         Some(_) => Status::Expiring,
     };
     match (overdue_guest.filter(|_| status != previous), status) {
-        (Some(guest), Status::Tolerating) => {
+        (Some(guest), Status::ResetSuspended) => {
             tracing::warn!(
                 guest,
                 "the guest has not quiesced after its lease expired; not resetting the host, because fencing is \
@@ -186,7 +186,7 @@ fn next_status(overdue_guest: Option<String>, suspension: &Suspension, previous:
 fn ping_unless_expiring(device: &mut Device, status: Status) {
     device.set_armed_on_exit(status == Status::Expiring);
     if status != Status::Expiring
-        && let Err(error) = device.feed()
+        && let Err(error) = device.ping()
     {
         tracing::error!(device = %device.path().display(), "cannot ping the watchdog: {error}");
     }
@@ -194,7 +194,7 @@ fn ping_unless_expiring(device: &mut Device, status: Status) {
 
 /// Only root may connect, because a connection arms the device, which resets this host if this process dies.
 fn listen(run_dir: &Path) -> io::Result<UnixListener> {
-    let path = socket(run_dir);
+    let path = socket_path(run_dir);
     std::fs::create_dir_all(run_dir)?;
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -278,7 +278,7 @@ mod tests {
         std::fs::create_dir(run_dir.join("proc")).unwrap();
         std::fs::write(&device, "").unwrap();
         Suspension::new(run_dir).announce_support().unwrap();
-        LastPing::file(run_dir).store(Some(last_ping));
+        LastPing::state_file(run_dir).store(Some(last_ping));
         let written = || [&device, &trigger].map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let monitor = LeaseMonitor { run_dir: run_dir.to_owned(), device: Some(device.clone()) };
         tokio::select! {
@@ -328,7 +328,7 @@ mod tests {
         std::fs::write(&device, "").unwrap();
         let watch = LeaseMonitor { run_dir: run_dir.path().to_owned(), device: Some(device.clone()) };
         let stop = CancellationToken::new();
-        let (stopped, path) = (stop.clone(), socket(run_dir.path()));
+        let (stopped, path) = (stop.clone(), socket_path(run_dir.path()));
         let running = tokio::spawn(async move { watch.run(stopped).await });
         let begun = Instant::now();
         let stream = loop {

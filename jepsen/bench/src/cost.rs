@@ -23,10 +23,10 @@ impl Cost {
     }
 
     /// The cost of the measured part of a load that starts now.
-    pub(crate) async fn during(load: Load, servers: Vec<u32>) -> Cost {
+    pub(crate) async fn measure(load: Load, servers: Vec<u32>) -> Cost {
         tokio::time::sleep(load.warm_up).await;
         let before = Cost::cumulative(&servers);
-        tokio::time::sleep(load.measure).await;
+        tokio::time::sleep(load.duration).await;
         let after = Cost::cumulative(&servers);
         Cost {
             servers_cpu: after.servers_cpu.saturating_sub(before.servers_cpu),
@@ -38,7 +38,7 @@ impl Cost {
     pub(crate) const TITLES: [&str; 3] = ["servers' CPU us each", "client's CPU us each", "context switches each"];
 
     /// For each of `operations`, in the order of [`Cost::TITLES`].
-    pub(crate) fn each(&self, operations: u64) -> [f64; 3] {
+    pub(crate) fn per_operation(&self, operations: u64) -> [f64; 3] {
         let micros = |cpu: Duration| cpu.as_secs_f64() * 1e6;
         [micros(self.servers_cpu), micros(self.client_cpu), self.context_switches as f64]
             .map(|total| total / operations as f64)

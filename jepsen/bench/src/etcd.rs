@@ -15,7 +15,7 @@ use tonic_prost::ProstCodec;
 
 use super::http2::{self, Connections};
 use super::process::Process;
-use super::site::{MEMBERS, SUBJECTS, WATCH_BUFFER_EVENTS};
+use super::site::{MEMBERS, TARGET_VM_COUNT, WATCH_BUFFER_EVENTS};
 
 const BINARY: &str = "/usr/bin/etcd";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,7 +107,7 @@ pub struct Etcd {
 }
 
 fn key(client: usize) -> Vec<u8> {
-    format!("vm{}", client % SUBJECTS).into_bytes()
+    format!("vm{}", client % TARGET_VM_COUNT).into_bytes()
 }
 
 fn client_url(member: usize) -> String {
@@ -119,7 +119,7 @@ fn peer_url(member: usize) -> String {
 }
 
 /// Creates a CA and one certificate for all members, because identities are irrelevant to the benchmark.
-fn make_certificates(dir: &Path) -> anyhow::Result<String> {
+fn create_certificates(dir: &Path) -> anyhow::Result<String> {
     let mut ca = CertificateParams::new(Vec::<String>::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca_key = KeyPair::generate()?;
@@ -169,7 +169,7 @@ impl Etcd {
         if !Path::new(BINARY).exists() {
             bail!("{BINARY} not found; run `apt-get install etcd-server`");
         }
-        let ca = make_certificates(dir)?;
+        let ca = create_certificates(dir)?;
         let members = (0..MEMBERS).map(|member| start_member(dir, member)).collect::<anyhow::Result<Vec<_>>>()?;
         let connections = Connections::new(client_url, ca.as_bytes())?;
         // Watches are long-lived, so their endpoints have no timeout.
@@ -182,7 +182,7 @@ impl Etcd {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        for subject in 0..SUBJECTS {
+        for subject in 0..TARGET_VM_COUNT {
             site.commit(subject, &"x".repeat(256)).await?;
         }
         Ok(site)
@@ -190,13 +190,13 @@ impl Etcd {
 
     pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
         let put = PutRequest { key: key(client), value: payload.as_bytes().to_vec() };
-        call::<_, IgnoredResponse>(self.connections.of(client), "/etcdserverpb.KV/Put", put).await?;
+        call::<_, IgnoredResponse>(self.connections.channel_for(client), "/etcdserverpb.KV/Put", put).await?;
         Ok(())
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
         let range = RangeRequest { key: key(client) };
-        call::<_, IgnoredResponse>(self.connections.of(client), "/etcdserverpb.KV/Range", range).await?;
+        call::<_, IgnoredResponse>(self.connections.channel_for(client), "/etcdserverpb.KV/Range", range).await?;
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl Etcd {
         let mut leader = None;
         for (member, id) in ids.iter_mut().enumerate() {
             let request = call::<_, StatusResponse>(
-                self.connections.of(member),
+                self.connections.channel_for(member),
                 "/etcdserverpb.Maintenance/Status",
                 StatusRequest {},
             );

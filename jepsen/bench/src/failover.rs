@@ -11,12 +11,12 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 
-use super::site::{Kind, MEMBERS, Site};
+use super::site::{MEMBERS, Site, SiteKind};
 use super::{Peer, network};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum one-way trips in one attempt: TCP, TLS, the request, forwarding to the leader, and replication.
-const TRIPS_PER_ATTEMPT: u32 = 16;
+const ONE_WAY_DELAYS_PER_ATTEMPT: u32 = 16;
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,16 +32,17 @@ pub struct FailoverArgs {
 
 impl FailoverArgs {
     pub fn delay_network(&self) -> anyhow::Result<()> {
-        if self.delay_ms == 0 { Ok(()) } else { network::delay(self.delay_ms) }
+        if self.delay_ms == 0 { Ok(()) } else { network::add_delay(self.delay_ms) }
     }
 }
 
 pub async fn run(args: &FailoverArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     let mut table = Table::new();
     table.load_style(ASCII_MARKDOWN);
-    let attempt_timeout = ATTEMPT_TIMEOUT + TRIPS_PER_ATTEMPT * Duration::from_millis(u64::from(args.delay_ms));
+    let attempt_timeout =
+        ATTEMPT_TIMEOUT + ONE_WAY_DELAYS_PER_ATTEMPT * Duration::from_millis(u64::from(args.delay_ms));
     table.set_header(["site", "runs", "median s", "p90 s", "max s"]);
-    for kind in Kind::beside(peer) {
+    for kind in SiteKind::with_peer(peer) {
         let site = Arc::new(RwLock::new(Site::start(kind, dir).await?));
         let mut seconds = Vec::new();
         for run in 1..=args.runs {

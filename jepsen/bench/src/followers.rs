@@ -25,7 +25,7 @@ use statemachine::state::{Created, TokenPurpose};
 use statemachine::{HostId, VmId};
 
 use super::process::resident_mib;
-use super::synthetic::{self, FIRST, Node};
+use super::synthetic::{self, FIRST_HOST, Node};
 
 const VOTERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,41 +46,41 @@ pub struct FollowersArgs {
 }
 
 struct Site {
-    switchboard: MemoryNetwork,
+    network: MemoryNetwork,
     voters: Vec<Node>,
     followers: Vec<Node>,
-    hosts: usize,
+    host_count: usize,
     vm: VmId,
     /// Counter that makes every change unique.
-    numbers: AtomicU64,
+    next_commit_number: AtomicU64,
 }
 
 fn request(actor: Actor, command: Command) -> Request {
-    Request { actor, origin: FIRST, idempotency: None, command }
+    Request { actor, origin: FIRST_HOST, idempotency: None, command }
 }
 
 fn root_request(command: Command) -> Request {
-    request(Actor::Root(FIRST), command)
+    request(Actor::Root(FIRST_HOST), command)
 }
 
 impl Site {
     async fn begin(dir: &Path) -> anyhow::Result<Site> {
         let network = MemoryNetwork::new();
-        let first = start(&network, FIRST, 1, Some(dir)).await?;
+        let first = start_node(&network, FIRST_HOST, 1, Some(dir)).await?;
         first.initialise(root_request(synthetic::site_init())).await?;
         let defined = first.propose(root_request(synthetic::vm_define(0))).await?;
         let Some(Created::Vm(vm)) = defined.created else { bail!("a definition creates a VM") };
         let mut site = Site {
-            switchboard: network,
+            network,
             voters: vec![first],
             followers: Vec::new(),
-            hosts: 1,
+            host_count: 1,
             vm,
-            numbers: AtomicU64::new(1),
+            next_commit_number: AtomicU64::new(1),
         };
         for _ in 1..VOTERS {
             let (host, number) = site.join().await?;
-            site.voters.push(start(&site.switchboard, host, number, Some(dir)).await?);
+            site.voters.push(start_node(&site.network, host, number, Some(dir)).await?);
         }
         let deadline = Instant::now() + TIMEOUT;
         while site.leader()?.status().voters.len() < VOTERS {
@@ -99,8 +99,8 @@ impl Site {
     }
 
     async fn join(&mut self) -> anyhow::Result<(HostId, usize)> {
-        self.hosts += 1;
-        let number = self.hosts;
+        self.host_count += 1;
+        let number = self.host_count;
         let mut secret_hash = [7; 32];
         secret_hash[..8].copy_from_slice(&(number as u64).to_le_bytes());
         let token =
@@ -108,20 +108,20 @@ impl Site {
         let leader = self.leader()?;
         leader.propose(root_request(token)).await?;
         let join = Command::HostJoin { secret_hash, candidate: synthetic::candidate(number) };
-        match leader.propose(request(Actor::Joiner, join)).await?.created {
+        match leader.propose(request(Actor::JoiningHost, join)).await?.created {
             Some(Created::Host(host)) => Ok((host, number)),
             other => bail!("a join creates a host, not {other:?}"),
         }
     }
 
     /// Adds pulling hosts up to this number, and waits until all have caught up.
-    async fn grow(&mut self, followers: usize) -> anyhow::Result<()> {
+    async fn add_followers(&mut self, followers: usize) -> anyhow::Result<()> {
         while self.followers.len() < followers {
             let (host, number) = self.join().await?;
-            self.followers.push(start(&self.switchboard, host, number, None).await?);
+            self.followers.push(start_node(&self.network, host, number, None).await?);
         }
         self.catch_up().await?;
-        let is_puller = |node: &Node| node.status().role == Role::Puller;
+        let is_puller = |node: &Node| node.status().role == Role::NonMemberReplica;
         if !self.followers.iter().all(is_puller) {
             bail!("a host that should pull does not");
         }
@@ -140,39 +140,39 @@ impl Site {
 
     /// Commits at a fixed rate (open loop). Returns the latencies and the number of failed commits, for example after a
     /// leader change.
-    async fn load(&self, rate: u64, seconds: u64, bytes: usize) -> anyhow::Result<(Histogram<u64>, usize)> {
+    async fn run_load(&self, rate: u64, seconds: u64, bytes: usize) -> anyhow::Result<(Histogram<u64>, usize)> {
         let leader = self.leader()?.clone();
         let mut ticker = tokio::time::interval(Duration::from_secs(1) / rate as u32);
         let mut commits = tokio::task::JoinSet::new();
         for _ in 0..rate * seconds {
             let sent_at = ticker.tick().await;
             let (node, vm) = (leader.clone(), self.vm);
-            let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+            let number = self.next_commit_number.fetch_add(1, Ordering::Relaxed);
             commits.spawn(async move {
                 let result = node.propose(root_request(synthetic::vm_change(vm, number, bytes))).await;
                 result.map(|_| sent_at.elapsed())
             });
         }
-        let (mut took_us, mut errors) = (Histogram::new(3)?, 0);
+        let (mut latency_us, mut errors) = (Histogram::new(3)?, 0);
         while let Some(commit) = commits.join_next().await {
             match commit? {
-                Ok(latency) => took_us.record(latency.as_micros() as u64)?,
+                Ok(latency) => latency_us.record(latency.as_micros() as u64)?,
                 Err(error) => {
                     errors += 1;
                     tracing::debug!("commit failed: {error}");
                 }
             }
         }
-        Ok((took_us, errors))
+        Ok((latency_us, errors))
     }
 }
 
 /// Starts a voter on disk, or a pulling host in memory, because only its CPU time is of interest.
-async fn start(network: &MemoryNetwork, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
+async fn start_node(network: &MemoryNetwork, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
     let any_address = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
     let data_dir = dir.map_or("/data".into(), |dir| dir.join(format!("host{number}")));
     let mut config = NodeConfig::new(data_dir, any_address, synthetic::address(number));
-    config.peers = vec![Peer { host: FIRST, address: synthetic::address(1) }];
+    config.peers = vec![Peer { host: FIRST_HOST, address: synthetic::address(1) }];
     let mut platform = Platform::real();
     if dir.is_none() {
         platform.disk = Arc::new(MemoryDisk::new());
@@ -201,13 +201,13 @@ pub async fn run(args: &FollowersArgs, dir: &Path) -> anyhow::Result<()> {
         "resident MiB",
     ]);
     for followers in &args.followers {
-        site.grow(*followers).await?;
+        site.add_followers(*followers).await?;
         for rate in &args.rates {
             let (began, cpu) = (Instant::now(), cpu_time()?);
-            let (took_us, errors) = site.load(*rate, args.seconds, args.bytes).await?;
+            let (latency_us, errors) = site.run_load(*rate, args.seconds, args.bytes).await?;
             let cpus = (cpu_time()? - cpu).as_secs_f64() / began.elapsed().as_secs_f64();
             let catch_up = site.catch_up().await?;
-            let ms = |quantile: f64| format!("{:.2}", took_us.value_at_quantile(quantile) as f64 / 1000.0);
+            let ms = |quantile: f64| format!("{:.2}", latency_us.value_at_quantile(quantile) as f64 / 1000.0);
             let resident = resident_mib(std::process::id()).map_or(String::new(), |mib| format!("{mib:.0}"));
             table.add_row([
                 followers.to_string(),

@@ -12,17 +12,17 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use super::load::{self, Load, LoadResult, Work};
+use super::load::{self, Load, LoadResult, Workload};
 use super::process::{peak_mib, resident_mib};
-use super::quorate::{NEWCOMER, Quorate};
-use super::site::{SUBJECTS, Site};
+use super::quorate::{JOINING_MEMBER, Quorate};
+use super::site::{Site, TARGET_VM_COUNT};
 
 /// Concurrent VM definitions.
 const CONCURRENCY: usize = 32;
 /// Small enough that the benchmark's commits trigger a snapshot of the full state within seconds.
 const SETTINGS: &str = "[raft]\nsnapshot_every_entries = 500\nkeep_behind_snapshot_entries = 100\n";
 /// A host counts as caught up within this many batches, because commits continue.
-const MAX_LAG: u64 = 200;
+const MAX_LAG_BATCHES: u64 = 200;
 const WINDOW: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -40,46 +40,46 @@ pub struct GrowthArgs {
 }
 
 /// Commit measurements of one phase.
-struct Commits(LoadResult);
+struct CommitTotals(LoadResult);
 
-impl Commits {
-    fn new() -> anyhow::Result<Commits> {
-        Ok(Commits(LoadResult { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
+impl CommitTotals {
+    fn new() -> anyhow::Result<CommitTotals> {
+        Ok(CommitTotals(LoadResult { completed: 0, errors: 0, seconds: 0.0, latency_us: Histogram::new(3)? }))
     }
 
     fn add(&mut self, measured: &LoadResult) -> anyhow::Result<()> {
-        self.0.answers += measured.answers;
+        self.0.completed += measured.completed;
         self.0.errors += measured.errors;
         self.0.seconds += measured.seconds;
-        Ok(self.0.took_us.add(&measured.took_us)?)
+        Ok(self.0.latency_us.add(&measured.latency_us)?)
     }
 }
 
-struct Rows(Table);
+struct ResultTable(Table);
 
-impl Rows {
-    fn new() -> Rows {
+impl ResultTable {
+    fn new() -> ResultTable {
         let mut table = Table::new();
         table.load_style(ASCII_MARKDOWN);
         table.set_header(["what", "took", "resident MiB", "peak MiB", "commits/s", "p99 ms", "max ms", "errors"]);
-        Rows(table)
+        ResultTable(table)
     }
 
-    fn row(&mut self, label: &str, duration: Duration, process: u32, commits: &Commits) {
-        let Commits(measured) = commits;
+    fn add_row(&mut self, label: &str, duration: Duration, process: u32, commits: &CommitTotals) {
+        let CommitTotals(measured) = commits;
         let mib = |mib: Option<f64>| mib.map_or(String::new(), |mib| format!("{mib:.0}"));
         let mut cells = vec![label.to_owned(), format!("{:.1} s", duration.as_secs_f64())];
         cells.extend([mib(resident_mib(process)), mib(peak_mib(process))]);
         if measured.seconds > 0.0 {
             cells.push(format!("{:.0}", measured.rate()));
-            cells.extend([0.99, 1.0].map(|quantile| format!("{:.1}", measured.ms_at(quantile))));
+            cells.extend([0.99, 1.0].map(|quantile| format!("{:.1}", measured.quantile_ms(quantile))));
             cells.push(measured.errors.to_string());
         }
         self.0.add_row(cells);
     }
 }
 
-fn quorate(site: &Site) -> anyhow::Result<&Quorate> {
+fn as_quorate(site: &Site) -> anyhow::Result<&Quorate> {
     match site {
         Site::Quorate(site) => Ok(site),
         Site::Etcd(_) => bail!("a site of hostd was started"),
@@ -96,31 +96,31 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
     let leader = site.leader().await?;
     let window_load = Load {
         clients: args.clients,
-        work: Work::Commit { bytes: 256 },
+        workload: Workload::Commit { bytes: 256 },
         warm_up: Duration::ZERO,
-        measure: WINDOW,
-        pace: None,
+        duration: WINDOW,
+        request_interval: None,
     };
-    let mut rows = Rows::new();
-    let mut commits = Commits::new()?;
-    commits.add(&load::put(&site, window_load).await?)?;
-    rows.row("the leader of a small site", WINDOW, site.processes()[leader], &commits);
+    let mut rows = ResultTable::new();
+    let mut commits = CommitTotals::new()?;
+    commits.add(&load::run(&site, window_load).await?)?;
+    rows.add_row("the leader of a small site", WINDOW, site.pids()[leader], &commits);
 
     let began = Instant::now();
-    let define_task = tokio::spawn(define(site.clone(), args.vms, args.user_data));
-    let mut commits = Commits::new()?;
+    let define_task = tokio::spawn(define_vms(site.clone(), args.vms, args.user_data));
+    let mut commits = CommitTotals::new()?;
     while !define_task.is_finished() {
-        commits.add(&load::put(&site, window_load).await?)?;
+        commits.add(&load::run(&site, window_load).await?)?;
     }
     define_task.await??;
-    rows.row(&format!("define {} VMs", args.vms), began.elapsed(), site.processes()[leader], &commits);
+    rows.add_row(&format!("define {} VMs", args.vms), began.elapsed(), site.pids()[leader], &commits);
 
     let full_state_bytes = (args.vms * args.user_data) as u64;
-    let (began, mut commits) = (Instant::now(), Commits::new()?);
+    let (began, mut commits) = (Instant::now(), CommitTotals::new()?);
     let snapshot = loop {
-        commits.add(&load::put(&site, window_load).await?)?;
+        commits.add(&load::run(&site, window_load).await?)?;
         if let Some(snapshot) =
-            quorate(&site)?.snapshots(leader)?.into_iter().rfind(|written| written.bytes >= full_state_bytes)
+            as_quorate(&site)?.snapshots(leader)?.into_iter().rfind(|written| written.bytes >= full_state_bytes)
         {
             break snapshot;
         }
@@ -129,7 +129,7 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
         }
     };
     let what = format!("write a snapshot of {} MiB", snapshot.bytes >> 20);
-    rows.row(&what, snapshot.took, site.processes()[leader], &commits);
+    rows.add_row(&what, snapshot.duration, site.pids()[leader], &commits);
 
     let follower = (leader + 1) % super::site::MEMBERS;
     let began = Instant::now();
@@ -137,29 +137,29 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
     exclusive_site.kill(follower);
     exclusive_site.restart(follower).await?;
     let commits = load_until_caught_up(&site, follower, leader, window_load).await?;
-    rows.row("restart a host and catch up", began.elapsed(), site.processes()[follower], &commits);
+    rows.add_row("restart a host and catch up", began.elapsed(), site.pids()[follower], &commits);
 
     let began = Instant::now();
     let Site::Quorate(exclusive_site) = Arc::get_mut(&mut site).context("a client did not end")? else {
         bail!("a site of hostd was started")
     };
-    exclusive_site.add_newcomer().await?;
-    let commits = load_until_caught_up(&site, NEWCOMER, leader, window_load).await?;
-    rows.row("join a new host and catch up", began.elapsed(), site.processes()[NEWCOMER], &commits);
+    exclusive_site.join_new_member().await?;
+    let commits = load_until_caught_up(&site, JOINING_MEMBER, leader, window_load).await?;
+    rows.add_row("join a new host and catch up", began.elapsed(), site.pids()[JOINING_MEMBER], &commits);
     println!("{}", rows.0);
     let final_leader = site.leader().await?;
     println!("{}", if final_leader == leader { "the leader did not change" } else { "the leader changed" });
     Ok(())
 }
 
-async fn define(site: Arc<Site>, vms: usize, user_data: usize) -> anyhow::Result<()> {
+async fn define_vms(site: Arc<Site>, vms: usize, user_data: usize) -> anyhow::Result<()> {
     let mut pending = tokio::task::JoinSet::new();
-    for number in SUBJECTS..vms {
+    for number in TARGET_VM_COUNT..vms {
         if pending.len() == CONCURRENCY {
             pending.join_next().await.context("a request is pending")???;
         }
         let site = site.clone();
-        pending.spawn(async move { quorate(&site)?.define(number, user_data).await });
+        pending.spawn(async move { as_quorate(&site)?.define_vm(number, user_data).await });
     }
     while let Some(defined) = pending.join_next().await {
         defined??;
@@ -168,11 +168,16 @@ async fn define(site: Arc<Site>, vms: usize, user_data: usize) -> anyhow::Result
 }
 
 /// Commits until a host has applied what the leader has.
-async fn load_until_caught_up(site: &Arc<Site>, host: usize, leader: usize, window: Load) -> anyhow::Result<Commits> {
-    let (began, mut commits) = (Instant::now(), Commits::new()?);
-    let short_load = Load { measure: Duration::from_millis(500), ..window };
-    while quorate(site)?.applied(host).await? + MAX_LAG < quorate(site)?.applied(leader).await? {
-        commits.add(&load::put(site, short_load).await?)?;
+async fn load_until_caught_up(
+    site: &Arc<Site>,
+    host: usize,
+    leader: usize,
+    window: Load,
+) -> anyhow::Result<CommitTotals> {
+    let (began, mut commits) = (Instant::now(), CommitTotals::new()?);
+    let short_load = Load { duration: Duration::from_millis(500), ..window };
+    while as_quorate(site)?.applied_seq(host).await? + MAX_LAG_BATCHES < as_quorate(site)?.applied_seq(leader).await? {
+        commits.add(&load::run(site, short_load).await?)?;
         if began.elapsed() > TIMEOUT {
             bail!("host {} has not caught up within {} s", host + 1, TIMEOUT.as_secs());
         }

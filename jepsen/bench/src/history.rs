@@ -10,8 +10,8 @@ use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 use dwh::aggregate::Retention;
 use dwh::database::Database;
-use dwh::history::History;
-use dwh::meter::MeteredMinute;
+use dwh::history::Projection;
+use dwh::meter::MinuteUsage;
 use dwh::rows::{DiskUsageRow, HostUsageRow, NicUsageRow, Rows, StorageUsageRow, Usage, VmUsageRow};
 use dwh::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 use dwh::{entity, follow};
@@ -22,7 +22,7 @@ use statemachine::state::{Capacity, GuestStatus, TokenPurpose};
 use statemachine::{Fold, HostId, SiteId, VmId};
 use uuid::Uuid;
 
-use super::synthetic::{FIRST, candidate, site_init, vm_define};
+use super::synthetic::{FIRST_HOST, candidate, site_init, vm_define};
 
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
@@ -106,41 +106,42 @@ const REPORTS: [(&str, &str, &str); 10] = [
 /// A synthetic site whose VMs all run, spread over its hosts.
 struct SyntheticSite {
     fold: Fold,
-    history: History,
+    history: Projection,
     now_ms: u64,
     rows: Rows,
 }
 
 impl SyntheticSite {
-    fn of(args: &HistoryArgs, begin_ms: i64) -> anyhow::Result<SyntheticSite> {
+    fn new(args: &HistoryArgs, begin_ms: i64) -> anyhow::Result<SyntheticSite> {
         let mut synthetic = SyntheticSite {
             fold: Fold::default(),
-            history: History::default(),
+            history: Projection::default(),
             now_ms: begin_ms.unsigned_abs(),
             rows: Rows::default(),
         };
         let Command::SiteInit { site, name, ca, .. } = site_init() else { unreachable!("it begins a site") };
-        synthetic.submit(Actor::Root(FIRST), Command::SiteInit { site, name, ca, first_host: large_host(1) })?;
+        synthetic.submit(Actor::Root(FIRST_HOST), Command::SiteInit { site, name, ca, first_host: large_host(1) })?;
         for number in 2..=args.hosts {
             let mut secret_hash = [0; 32];
             secret_hash[..8].copy_from_slice(&(number as u64).to_le_bytes());
             let token =
                 Command::TokenCreate { purpose: TokenPurpose::Join, secret_hash, ttl_ms: 60_000, note: String::new() };
-            synthetic.submit(Actor::Root(FIRST), token)?;
-            synthetic.submit(Actor::Joiner, Command::HostJoin { secret_hash, candidate: large_host(number) })?;
+            synthetic.submit(Actor::Root(FIRST_HOST), token)?;
+            synthetic.submit(Actor::JoiningHost, Command::HostJoin { secret_hash, candidate: large_host(number) })?;
         }
         for host in synthetic.hosts() {
             let facts = synthetic.fold.state.hosts.get(&host).context("joined")?.facts.clone();
-            synthetic.submit(Actor::Host(host), Command::ReportHost { report: report(host, facts.boot, 1), facts })?;
+            synthetic
+                .submit(Actor::Host(host), Command::ReportHost { report: report_id(host, facts.boot, 1), facts })?;
         }
         let hosts = synthetic.hosts();
         for number in 0..args.vms {
-            synthetic.submit(Actor::Root(FIRST), vm_define(number))?;
+            synthetic.submit(Actor::Root(FIRST_HOST), vm_define(number))?;
             let vm = synthetic.fold.state.vm_by_name(&format!("vm{number}")).context("defined")?.0;
             let host = hosts[number % hosts.len()];
-            synthetic.submit(Actor::Root(FIRST), Command::VmStart { vm, host: Some(host) })?;
+            synthetic.submit(Actor::Root(FIRST_HOST), Command::VmStart { vm, host: Some(host) })?;
             let permit = synthetic.fold.state.vms.get(&vm).and_then(|vm| vm.permit).context("it runs")?;
-            let report = report(host, permit.boot, number as u64 + 2);
+            let report = report_id(host, permit.boot, number as u64 + 2);
             let status = GuestStatus::Up;
             synthetic.submit(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status })?;
         }
@@ -154,16 +155,16 @@ impl SyntheticSite {
     fn submit(&mut self, actor: Actor, command: Command) -> anyhow::Result<()> {
         let origin = match actor {
             Actor::Host(host) => host,
-            _ => FIRST,
+            _ => FIRST_HOST,
         };
         let request = Request { actor, origin, idempotency: None, command };
         match self.fold.decide(&request, self.now_ms) {
-            Decision::Batch { batch, sealed, .. } => {
-                self.fold.append(&batch, &sealed);
-                self.rows.append(self.history.take(&EventView::of_batch(SiteId(Uuid::from_u128(1)), &batch))?);
+            Decision::Batch { batch, encoded, .. } => {
+                self.fold.append(&batch, &encoded);
+                self.rows.append(self.history.apply_batch(&EventView::of_batch(SiteId(Uuid::from_u128(1)), &batch))?);
                 Ok(())
             }
-            Decision::Settled(_) => Ok(()),
+            Decision::NoChange(_) => Ok(()),
             Decision::Rejected(why) => anyhow::bail!("{why}"),
         }
     }
@@ -176,18 +177,18 @@ fn large_host(number: usize) -> HostCandidate {
     host
 }
 
-fn report(host: HostId, boot: statemachine::BootId, counter: u64) -> ReportId {
+fn report_id(host: HostId, boot: statemachine::BootId, counter: u64) -> ReportId {
     ReportId { host, boot, counter }
 }
 
 /// One minute of a host's usage. The values vary, so that the database size is realistic.
-fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
+fn synthetic_usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
     let spread = |seed: i64| (at_ms / MINUTE_MS * 7919 + seed * 104_729).rem_euclid(10_007) as f64;
     let percent = |seed: i64| Some(spread(seed) / 100.1);
     let mut usage = Usage {
         host: Some(HostUsageRow {
             at_ms,
-            host: entity::host(host),
+            host: entity::host_id(host),
             ms: MINUTE_MS,
             cpu: percent(1),
             cpu_max: percent(2),
@@ -217,11 +218,11 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
         ..NicUsageRow::default()
     };
     for nic_index in 0..4 {
-        usage.nics.push(nic(entity::part_row(&owner, "nic", &format!("eth{nic_index}")), nic_index));
+        usage.nics.push(nic(entity::child_row(&owner, "nic", &format!("eth{nic_index}")), nic_index));
     }
     usage.storage.push(StorageUsageRow {
         at_ms,
-        storage: entity::part_row(&owner, "storage", "/srv").entity,
+        storage: entity::child_row(&owner, "storage", "/srv").entity,
         ms: MINUTE_MS,
         used_mib: 1 << 20,
         available_mib: 1 << 20,
@@ -230,7 +231,7 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
         let (seed, epoch) = (index as i64 + 10, *epoch);
         usage.vms.push(VmUsageRow {
             at_ms,
-            vm: entity::vm(vm.0),
+            vm: entity::vm_id(vm.0),
             epoch,
             ms: MINUTE_MS,
             cpu: percent(seed),
@@ -242,7 +243,7 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
         let owner = format!("vm/{vm}");
         usage.disks.push(DiskUsageRow {
             at_ms,
-            disk: entity::part_row(&owner, "disk", "root").entity,
+            disk: entity::child_row(&owner, "disk", "root").entity,
             ms: MINUTE_MS,
             at_end: 1,
             read_bytes: Some(spread(seed) * 1e3),
@@ -257,7 +258,7 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
             size_mib: Some(10_240),
             ..DiskUsageRow::default()
         });
-        usage.nics.push(nic(entity::part_row(&owner, "nic", "lan"), seed));
+        usage.nics.push(nic(entity::child_row(&owner, "nic", "lan"), seed));
     }
     usage
 }
@@ -274,8 +275,8 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             }
         }
         let database = Database::open(url, true).await?;
-        database.is_of(SiteId(Uuid::from_u128(1))).await?;
-        let mut synthetic = SyntheticSite::of(args, begin_ms)?;
+        database.ensure_site(SiteId(Uuid::from_u128(1))).await?;
+        let mut synthetic = SyntheticSite::new(args, begin_ms)?;
         database.write(&std::mem::take(&mut synthetic.rows)).await?;
         let (hosts, vms) =
             (synthetic.hosts(), synthetic.fold.state.vms.iter().map(|(id, vm)| (*id, vm.permit)).collect::<Vec<_>>());
@@ -289,17 +290,19 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
         let (began, mut rows) = (Instant::now(), 0);
         for minute in 1..=args.hours * 60 {
             let at_ms = begin_ms + minute * MINUTE_MS;
-            let passed = synthetic.history.pass(at_ms);
-            rows += passed.vm_minutes.len() + passed.host_minutes.len() + passed.vm_hours.len();
-            database.write(&Rows { passed, ..Rows::default() }).await?;
+            let completed_periods = synthetic.history.complete_periods(at_ms);
+            rows += completed_periods.vm_minutes.len()
+                + completed_periods.host_minutes.len()
+                + completed_periods.vm_hours.len();
+            database.write(&Rows { completed_periods, ..Rows::default() }).await?;
             for (host, vms) in &vms_by_host {
-                let mut usage = usage(*host, vms, at_ms);
+                let mut usage = synthetic_usage(*host, vms, at_ms);
                 if minute == 1 {
                     usage.entities = entities_by_host[host].clone();
                 }
                 rows += 2 + usage.vms.len() + usage.disks.len() + usage.nics.len();
-                let metered = MeteredMinute { ends_ms: at_ms, usage, upto: minute.unsigned_abs() };
-                database.write_usage(entity::host(*host), &metered).await?;
+                let metered = MinuteUsage { ends_ms: at_ms, usage, last_sample_id: minute.unsigned_abs() };
+                database.write_usage(entity::host_id(*host), &metered).await?;
             }
             if minute % 60 == 2 {
                 database.aggregate(at_ms, retention).await?;
@@ -350,11 +353,11 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
 fn entities(vms_by_host: &BTreeMap<u64, Vec<(VmId, i64)>>) -> BTreeMap<u64, Vec<dwh::rows::EntityRow>> {
     let rows_of_host = |host: &u64, vms: &Vec<(VmId, i64)>| {
         let owner = format!("host/{host}");
-        let nics = (0..4).map(|nic_index| entity::part_row(&owner, "nic", &format!("eth{nic_index}")));
-        let host_rows = nics.chain([entity::part_row(&owner, "storage", "/srv")]);
+        let nics = (0..4).map(|nic_index| entity::child_row(&owner, "nic", &format!("eth{nic_index}")));
+        let host_rows = nics.chain([entity::child_row(&owner, "storage", "/srv")]);
         let vm_rows = vms.iter().flat_map(|(vm, _)| {
             let owner = format!("vm/{vm}");
-            [entity::part_row(&owner, "disk", "root"), entity::part_row(&owner, "nic", "lan")]
+            [entity::child_row(&owner, "disk", "root"), entity::child_row(&owner, "nic", "lan")]
         });
         host_rows.chain(vm_rows).collect()
     };

@@ -15,7 +15,7 @@ use super::site::MEMBERS;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections per member, so that a single connection is not the bottleneck.
-const CONNECTIONS: usize = 4;
+const CONNECTIONS_PER_MEMBER: usize = 4;
 
 /// Connections to all members. Each is opened on first use, and again after an error.
 pub(crate) struct Connections(Vec<Channel>);
@@ -29,17 +29,17 @@ pub(crate) fn endpoint(url: String, ca_pem: &[u8]) -> anyhow::Result<Endpoint> {
 impl Connections {
     pub(crate) fn new(url: fn(usize) -> String, ca_pem: &[u8]) -> anyhow::Result<Connections> {
         let connect = |slot| Ok(endpoint(url(slot % MEMBERS), ca_pem)?.timeout(REQUEST_TIMEOUT).connect_lazy());
-        (0..MEMBERS * CONNECTIONS).map(connect).collect::<anyhow::Result<_>>().map(Connections)
+        (0..MEMBERS * CONNECTIONS_PER_MEMBER).map(connect).collect::<anyhow::Result<_>>().map(Connections)
     }
 
     /// The connection of a client, which leads to member `client % MEMBERS`.
-    pub(crate) fn of(&self, client: usize) -> &Channel {
+    pub(crate) fn channel_for(&self, client: usize) -> &Channel {
         &self.0[client % self.0.len()]
     }
 
     /// Sends a REST request and reads the whole response, which must be a success.
     pub(crate) async fn send(&self, client: usize, request: Request<String>) -> anyhow::Result<()> {
-        let mut channel = self.of(client).clone();
+        let mut channel = self.channel_for(client).clone();
         poll_fn(|context| channel.poll_ready(context)).await?;
         let (head, mut body) = channel.call(request.map(Body::new)).await?.into_parts();
         let mut problem = Vec::new();

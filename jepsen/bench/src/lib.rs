@@ -40,7 +40,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use self::load::Work;
+use self::load::Workload;
 
 /// The system to compare with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -95,7 +95,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
     // The provider can be installed once per process; a second attempt is harmless.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     match &args.bench {
-        Bench::Newcomer(newcomer) => newcomer.narrow_network()?,
+        Bench::Newcomer(newcomer) => newcomer.limit_bandwidth()?,
         Bench::Failover(failover) => failover.delay_network()?,
         Bench::Site(site) => site.isolate(&args.dir)?,
         _ => {}
@@ -104,9 +104,9 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
     runtime.block_on(async {
         match &args.bench {
             Bench::Commit(commit) => {
-                compare::run(&commit.rounds, Work::Commit { bytes: commit.bytes }, &args.dir, args.peer).await
+                compare::run(&commit.rounds, Workload::Commit { bytes: commit.bytes }, &args.dir, args.peer).await
             }
-            Bench::Read(rounds) => compare::run(rounds, Work::Read, &args.dir, args.peer).await,
+            Bench::Read(rounds) => compare::run(rounds, Workload::Read, &args.dir, args.peer).await,
             Bench::Watch(watch) => watch::run(watch, &args.dir, args.peer).await,
             Bench::Readers(readers) => readers::run(readers, &args.dir).await,
             Bench::Syncs(syncs) => syncs::run(syncs, &args.dir, args.peer).await,

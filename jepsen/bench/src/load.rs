@@ -14,7 +14,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// What clients do.
 #[derive(Debug, Clone, Copy)]
-pub enum Work {
+pub enum Workload {
     /// Commits with this payload size.
     Commit { bytes: usize },
     /// Linearizable reads.
@@ -24,57 +24,57 @@ pub enum Work {
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
     pub clients: usize,
-    pub work: Work,
+    pub workload: Workload,
     /// Unmeasured time at the start.
     pub warm_up: Duration,
-    pub measure: Duration,
+    pub duration: Duration,
     /// Minimum interval between a client's requests.
-    pub pace: Option<Duration>,
+    pub request_interval: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
 pub struct LoadResult {
     /// The number of successful responses.
-    pub answers: u64,
+    pub completed: u64,
     pub errors: u64,
     pub seconds: f64,
     /// Request latency in microseconds.
-    pub took_us: Histogram<u64>,
+    pub latency_us: Histogram<u64>,
 }
 
 impl LoadResult {
     pub fn rate(&self) -> f64 {
-        self.answers as f64 / self.seconds
+        self.completed as f64 / self.seconds
     }
 
-    pub fn ms_at(&self, quantile: f64) -> f64 {
-        self.took_us.value_at_quantile(quantile) as f64 / 1000.0
+    pub fn quantile_ms(&self, quantile: f64) -> f64 {
+        self.latency_us.value_at_quantile(quantile) as f64 / 1000.0
     }
 }
 
 /// Puts a load on a site.
-pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<LoadResult> {
+pub async fn run(site: &Arc<Site>, load: Load) -> anyhow::Result<LoadResult> {
     let began = Instant::now();
-    let (measure_start, measure_end) = (began + load.warm_up, began + load.warm_up + load.measure);
+    let (measure_start, measure_end) = (began + load.warm_up, began + load.warm_up + load.duration);
     let errors = Arc::new(AtomicU64::new(0));
     let mut clients = tokio::task::JoinSet::new();
     for client in 0..load.clients {
         let (site, errors) = (site.clone(), errors.clone());
         clients.spawn(async move {
-            let mut took_us = Histogram::<u64>::new(3)?;
+            let mut latency_us = Histogram::<u64>::new(3)?;
             for n in 0u64.. {
                 let sent_at = Instant::now();
                 if sent_at >= measure_end {
                     break;
                 }
-                let result = match load.work {
-                    Work::Commit { bytes } => site.commit(client, &payload(client, n, bytes)).await,
-                    Work::Read => site.read(client).await,
+                let result = match load.workload {
+                    Workload::Commit { bytes } => site.commit(client, &payload(client, n, bytes)).await,
+                    Workload::Read => site.read(client).await,
                 };
                 let completed_at = Instant::now();
                 let is_measured = (measure_start..=measure_end).contains(&completed_at);
                 match result {
-                    Ok(()) if is_measured => took_us.record((completed_at - sent_at).as_micros() as u64)?,
+                    Ok(()) if is_measured => latency_us.record((completed_at - sent_at).as_micros() as u64)?,
                     Ok(()) => {}
                     Err(error) => {
                         if is_measured && errors.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -83,19 +83,19 @@ pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<LoadResult> {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
                 }
-                if let Some(pace) = load.pace {
+                if let Some(pace) = load.request_interval {
                     tokio::time::sleep_until(sent_at + pace).await;
                 }
             }
-            anyhow::Ok(took_us)
+            anyhow::Ok(latency_us)
         });
     }
-    let mut took_us = Histogram::<u64>::new(3)?;
+    let mut latency_us = Histogram::<u64>::new(3)?;
     while let Some(client) = clients.join_next().await {
-        took_us.add(client??)?;
+        latency_us.add(client??)?;
     }
     let errors = errors.load(Ordering::Relaxed);
-    Ok(LoadResult { answers: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
+    Ok(LoadResult { completed: latency_us.len(), errors, seconds: load.duration.as_secs_f64(), latency_us })
 }
 
 pub fn now_ns() -> u64 {

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use nix::sched::CloneFlags;
 
 /// Limits the bandwidth of one address in each direction.
-pub fn narrow(address: &str, kbit: u32) -> anyhow::Result<()> {
+pub fn limit_bandwidth(address: &str, kbit: u32) -> anyhow::Result<()> {
     enter_namespace()?;
     for step in [
         "tc qdisc add dev lo root handle 1: htb default 10",
@@ -22,7 +22,7 @@ pub fn narrow(address: &str, kbit: u32) -> anyhow::Result<()> {
 }
 
 /// Adds a one-way delay to every packet.
-pub fn delay(delay_ms: u32) -> anyhow::Result<()> {
+pub fn add_delay(delay_ms: u32) -> anyhow::Result<()> {
     enter_namespace()?;
     run_command(&format!("tc qdisc add dev lo root netem delay {delay_ms}ms limit 100000"))
 }

@@ -13,13 +13,13 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use super::load::{self, Load, LoadResult, Work};
+use super::load::{self, Load, LoadResult, Workload};
 use super::network;
-use super::quorate::NEWCOMER;
-use super::site::{Kind, Site};
+use super::quorate::JOINING_MEMBER;
+use super::site::{Site, SiteKind};
 
 /// The new host counts as caught up within this many batches, because commits continue.
-const MAX_LAG: u64 = 200;
+const MAX_LAG_BATCHES: u64 = 200;
 const WINDOW: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -37,47 +37,47 @@ pub struct NewcomerArgs {
 }
 
 impl NewcomerArgs {
-    pub fn narrow_network(&self) -> anyhow::Result<()> {
-        network::narrow(&format!("127.0.0.{}", NEWCOMER + 1), self.kbit)
+    pub fn limit_bandwidth(&self) -> anyhow::Result<()> {
+        network::limit_bandwidth(&format!("127.0.0.{}", JOINING_MEMBER + 1), self.kbit)
     }
 }
 
 pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
-    let Site::Quorate(mut site) = Site::start(Kind::Quorate, dir).await? else { bail!("expected a Quorate site") };
+    let Site::Quorate(mut site) = Site::start(SiteKind::Quorate, dir).await? else { bail!("expected a Quorate site") };
     let leader = site.leader().await?;
     let share = |site| Arc::new(Site::Quorate(site));
     let shared = share(site);
     let fill = Load {
         clients: 64,
-        work: Work::Commit { bytes: 256 },
+        workload: Workload::Commit { bytes: 256 },
         warm_up: Duration::ZERO,
-        measure: Duration::from_secs(args.fill),
-        pace: None,
+        duration: Duration::from_secs(args.fill),
+        request_interval: None,
     };
-    load::put(&shared, fill).await?;
-    let window = Load { clients: args.clients, measure: WINDOW, ..fill };
-    let baseline = load::put(&shared, window).await?;
+    load::run(&shared, fill).await?;
+    let window = Load { clients: args.clients, duration: WINDOW, ..fill };
+    let baseline = load::run(&shared, window).await?;
     let Ok(Site::Quorate(unwrapped_site)) = Arc::try_unwrap(shared) else { bail!("a client did not end") };
     site = unwrapped_site;
 
-    let backlog = site.applied(leader).await?;
+    let backlog = site.applied_seq(leader).await?;
     let began = Instant::now();
-    site.add_newcomer().await?;
+    site.join_new_member().await?;
     let join_time = began.elapsed();
     let shared = share(site);
-    let mut during_catch_up = LoadResult { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
+    let mut during_catch_up = LoadResult { completed: 0, errors: 0, seconds: 0.0, latency_us: Histogram::new(3)? };
     let mut leader_changes = 0;
     let catch_up_time = loop {
-        let measured = load::put(&shared, window).await?;
-        during_catch_up.answers += measured.answers;
+        let measured = load::run(&shared, window).await?;
+        during_catch_up.completed += measured.completed;
         during_catch_up.errors += measured.errors;
         during_catch_up.seconds += measured.seconds;
-        during_catch_up.took_us.add(&measured.took_us)?;
+        during_catch_up.latency_us.add(&measured.latency_us)?;
         let Site::Quorate(site) = &*shared else { bail!("a site of hostd was started") };
         leader_changes += usize::from(site.leader().await? != leader);
-        let (newcomer, head) = (site.applied(NEWCOMER).await?, site.applied(leader).await?);
+        let (newcomer, head) = (site.applied_seq(JOINING_MEMBER).await?, site.applied_seq(leader).await?);
         eprintln!("after {:5.1} s: the newcomer is at {newcomer} of {head}", began.elapsed().as_secs_f64());
-        if newcomer + MAX_LAG >= head {
+        if newcomer + MAX_LAG_BATCHES >= head {
             break began.elapsed();
         }
         if began.elapsed() > TIMEOUT {
@@ -96,7 +96,7 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
     ]);
     for (phase, measured) in [("before", &baseline), ("while it catches up", &during_catch_up)] {
         let mut cells = vec![phase.to_owned(), format!("{:.0}", measured.rate())];
-        cells.extend([0.5, 0.99, 1.0].map(|quantile| format!("{:.2}", measured.ms_at(quantile))));
+        cells.extend([0.5, 0.99, 1.0].map(|quantile| format!("{:.2}", measured.quantile_ms(quantile))));
         cells.push(measured.errors.to_string());
         table.add_row(cells);
     }

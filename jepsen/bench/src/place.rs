@@ -14,7 +14,7 @@ use statemachine::event::{
     AffinityGroupDefined, ClusterCreated, DataCenterCreated, Event, HostJoined, HostProcessorReported, HostReported,
     SiteInitialised, VmDefined, VmPermitGranted,
 };
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::fold::{Decision, Fold};
 use statemachine::scheduler;
 use statemachine::state::{
@@ -42,22 +42,26 @@ const CLUSTER: ClusterId = ClusterId(1);
 
 pub fn run(args: &PlaceArgs) -> anyhow::Result<()> {
     let running_count = args.vms.checked_sub(args.placements).context("there are fewer VMs than placements")?;
-    let mut fold = site(args, running_count);
+    let mut fold = build_site(args, running_count);
     let (mut schedule_times, mut decide_times) = (Histogram::<u64>::new(3)?, Histogram::<u64>::new(3)?);
     let mut unplaced = 0;
     for index in running_count..args.vms {
-        let (vm, leader) = (vm(index), host(0));
+        let (vm, leader) = (vm_id(index), host_id(0));
         let stored_vm = fold.state.vms.get(&vm).context("it is defined")?;
         let began = Instant::now();
         let placed = scheduler::place(&fold.state, stored_vm, None, fold.head.seq);
         schedule_times.record(began.elapsed().as_nanos() as u64)?;
-        let request =
-            Request { actor: Actor::Duty(leader), origin: leader, idempotency: None, command: Command::VmPlace { vm } };
+        let request = Request {
+            actor: Actor::LeaderTask(leader),
+            origin: leader,
+            idempotency: None,
+            command: Command::VmPlace { vm },
+        };
         let began = Instant::now();
         let decision = fold.decide(&request, 0);
         decide_times.record(began.elapsed().as_nanos() as u64)?;
         match decision {
-            Decision::Batch { batch, sealed, .. } => fold.append(&batch, &sealed),
+            Decision::Batch { batch, encoded, .. } => fold.append(&batch, &encoded),
             Decision::Rejected(_) if placed.is_err() => unplaced += 1,
             other => bail!("expected a placement or a rejection, got {other:?}"),
         }
@@ -74,16 +78,16 @@ pub fn run(args: &PlaceArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn host(index: usize) -> HostId {
+fn host_id(index: usize) -> HostId {
     HostId(10 + index as u64)
 }
 
-fn vm(index: usize) -> VmId {
+fn vm_id(index: usize) -> VmId {
     // Scrambled, like real ids.
     VmId(Uuid::from_u128((index as u128 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)))
 }
 
-fn boot(index: usize) -> BootId {
+fn boot_id(index: usize) -> BootId {
     BootId(Uuid::from_u128(1 + index as u128))
 }
 
@@ -91,9 +95,9 @@ fn candidate(index: usize) -> HostCandidate {
     HostCandidate {
         name: format!("host{index}"),
         address: format!("10.{}.{}.1:7443", index / 250, index % 250),
-        public_key: Fingerprint::of(&index.to_le_bytes()),
+        public_key: Fingerprint::compute(&index.to_le_bytes()),
         facts: HostFacts {
-            boot: boot(index),
+            boot: boot_id(index),
             capacity: Capacity { cpu_threads: 64, memory_mib: 256 << 10 },
             feature_level: FEATURE_LEVEL,
             version: "bench".to_owned(),
@@ -113,7 +117,7 @@ fn definition(args: &PlaceArgs, index: usize) -> VmDefined {
         ..VmSpec::default()
     };
     let run_strategy = if index < args.vms - args.placements { RunStrategy::Manual } else { RunStrategy::Always };
-    VmDefined { vm: vm(index), name: format!("vm{index}"), cluster: CLUSTER, spec: spec.into(), run_strategy }
+    VmDefined { vm: vm_id(index), name: format!("vm{index}"), cluster: CLUSTER, spec: spec.into(), run_strategy }
 }
 
 /// Two CPU generations, so that the scheduler must find a common model.
@@ -121,7 +125,7 @@ fn host_cpu(index: usize) -> HostProcessor {
     HostProcessor {
         vendor: "AuthenticAMD".to_owned(),
         model_name: "EPYC".to_owned(),
-        models: CpuModel::NAMED[index % 2..].to_vec(),
+        models: CpuModel::CLUSTER_CANDIDATES[index % 2..].to_vec(),
         fingerprint: (index % 2).to_string(),
         tsc_khz: 2_000_000,
         scales_tsc: true,
@@ -129,13 +133,13 @@ fn host_cpu(index: usize) -> HostProcessor {
 }
 
 /// Cycles through the rules, so that each occurs equally often.
-fn group(args: &PlaceArgs, index: usize) -> AffinityGroupDefined {
+fn affinity_group(args: &PlaceArgs, index: usize) -> AffinityGroupDefined {
     let rules = [Affinity::Apart, Affinity::PreferApart, Affinity::PreferTogether, Affinity::None];
     let among_vms = rules[index % rules.len()];
-    let mut vms: Vec<VmId> = (index..args.vms).step_by(args.groups).map(vm).collect();
+    let mut vms: Vec<VmId> = (index..args.vms).step_by(args.groups).map(vm_id).collect();
     vms.sort_unstable();
     let with_hosts = if among_vms == Affinity::None { Affinity::Together } else { Affinity::None };
-    let hosts = (0..args.hosts).filter(|host| (host + index).is_multiple_of(4)).map(host).collect();
+    let hosts = (0..args.hosts).filter(|host| (host + index).is_multiple_of(4)).map(host_id).collect();
     let definition = AffinityGroup {
         name: format!("group{index}"),
         cluster: CLUSTER,
@@ -149,7 +153,7 @@ fn group(args: &PlaceArgs, index: usize) -> AffinityGroupDefined {
 }
 
 /// Builds the site from events, because validating commands would take minutes.
-fn site(args: &PlaceArgs, running: usize) -> Fold {
+fn build_site(args: &PlaceArgs, running: usize) -> Fold {
     let (site, ca) = (SiteId(Uuid::from_u128(1)), Fingerprint([1; 32]));
     let (data_center, name) = (DataCenterId(1), || "Default".to_owned());
     let mut events: Vec<Event> = vec![
@@ -158,28 +162,28 @@ fn site(args: &PlaceArgs, running: usize) -> Fold {
         ClusterCreated { cluster: CLUSTER, data_center, name: name(), scheduling: SchedulingPolicy::default() }.into(),
     ];
     for index in 0..args.hosts {
-        let (host, candidate) = (host(index), candidate(index));
+        let (host, candidate) = (host_id(index), candidate(index));
         let facts = candidate.facts.clone();
         events.push(HostJoined { host, cluster: CLUSTER, candidate }.into());
         events.push(HostReported { host, counter: 1, facts }.into());
         events.push(HostProcessorReported { host, counter: 2, processor: host_cpu(index) }.into());
     }
     events.extend((0..args.vms).map(|index| definition(args, index).into()));
-    events.extend((0..args.groups).map(|index| group(args, index).into()));
+    events.extend((0..args.groups).map(|index| affinity_group(args, index).into()));
     // Put the VMs of a group on different hosts, if there are enough hosts.
     events.extend((0..running).map(|index| {
         let host_index = (index / args.groups + index % args.groups * 7) % args.hosts;
         VmPermitGranted {
-            vm: vm(index),
-            host: host(host_index),
-            boot: boot(host_index),
+            vm: vm_id(index),
+            host: host_id(host_index),
+            boot: boot_id(host_index),
             release: ReleaseClass::Operator,
         }
         .into()
     }));
     let mut fold = Fold::default();
     for (index, event) in events.iter().enumerate() {
-        evolve(&mut fold.state, event, At { seq: Seq(2_000_000 + index as u64), at_ms: 0 });
+        evolve(&mut fold.state, event, BatchPosition { seq: Seq(2_000_000 + index as u64), at_ms: 0 });
     }
     fold
 }

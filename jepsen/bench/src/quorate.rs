@@ -24,10 +24,10 @@ use uuid::Uuid;
 
 use super::http2::Connections;
 use super::process::Process;
-use super::site::{MEMBERS, SUBJECTS, WATCH_BUFFER_EVENTS};
+use super::site::{MEMBERS, TARGET_VM_COUNT, WATCH_BUFFER_EVENTS};
 
 /// Index of a host that joins later.
-pub const NEWCOMER: usize = MEMBERS;
+pub const JOINING_MEMBER: usize = MEMBERS;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/tests/testsite.py");
@@ -80,16 +80,16 @@ fn start_member(home: &Path) -> anyhow::Result<Process> {
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotInfo {
     pub bytes: u64,
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 impl SnapshotInfo {
-    fn of(line: &str) -> Option<SnapshotInfo> {
+    fn parse(line: &str) -> Option<SnapshotInfo> {
         let (_, fields) = line.split_once("wrote a snapshot of the state")?;
         let field = |name: &str| {
             fields.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse::<u64>().ok())
         };
-        Some(SnapshotInfo { bytes: field("bytes")?, took: Duration::from_millis(field("took_ms")?) })
+        Some(SnapshotInfo { bytes: field("bytes")?, duration: Duration::from_millis(field("took_ms")?) })
     }
 }
 
@@ -146,7 +146,7 @@ impl Quorate {
             status.is_some_and(|member| member.voters.len() == MEMBERS)
         };
         wait_until("all hosts vote", all_hosts_vote).await?;
-        for subject in 0..SUBJECTS {
+        for subject in 0..TARGET_VM_COUNT {
             let spec = VmSpecBody {
                 kernel: Some("/srv/vmlinuz".to_owned()),
                 memory_mib: Some(64),
@@ -177,7 +177,7 @@ impl Quorate {
     }
 
     pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
-        let request = Request::patch(format!("/v1/vms/vm{}", client % SUBJECTS))
+        let request = Request::patch(format!("/v1/vms/vm{}", client % TARGET_VM_COUNT))
             .header(AUTHORIZATION, &self.authorization)
             .header(CONTENT_TYPE, "application/json")
             .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string());
@@ -185,7 +185,7 @@ impl Quorate {
     }
 
     /// Defines a stopped VM with this many bytes of user data.
-    pub async fn define(&self, number: usize, user_data: usize) -> anyhow::Result<()> {
+    pub async fn define_vm(&self, number: usize, user_data: usize) -> anyhow::Result<()> {
         let name = format!("vm{number}");
         let first_boot =
             json!({"host_name": name, "user_data": format!("#cloud-config\n{:#<user_data$}", "")[..user_data]});
@@ -207,11 +207,11 @@ impl Quorate {
     /// The snapshots that a member has written, according to its log file.
     pub fn snapshots(&self, member: usize) -> anyhow::Result<Vec<SnapshotInfo>> {
         let log = std::fs::read_to_string(home(&self.dir, member).join("log"))?;
-        Ok(log.lines().filter_map(SnapshotInfo::of).collect())
+        Ok(log.lines().filter_map(SnapshotInfo::parse).collect())
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
-        let request = Request::get(format!("/v1/vms/vm{}?consistency=linearizable", client % SUBJECTS));
+        let request = Request::get(format!("/v1/vms/vm{}?consistency=linearizable", client % TARGET_VM_COUNT));
         self.connections.send(client, request.header(AUTHORIZATION, &self.authorization).body(String::new())?).await
     }
 
@@ -258,16 +258,16 @@ impl Quorate {
     }
 
     /// Joins a fourth host without waiting for it to catch up.
-    pub async fn add_newcomer(&mut self) -> anyhow::Result<()> {
-        self.members.push(create_member(&self.dir, NEWCOMER, &self.settings)?);
+    pub async fn join_new_member(&mut self) -> anyhow::Result<()> {
+        self.members.push(create_member(&self.dir, JOINING_MEMBER, &self.settings)?);
         let request = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
         let token = client(&self.dir, 0)?.call(routes::tokens_create(&request)).await?.token;
-        client(&self.dir, NEWCOMER)?.join(&JoinRequest { token }).await?;
+        client(&self.dir, JOINING_MEMBER)?.join(&JoinRequest { token }).await?;
         Ok(())
     }
 
     /// The seq up to which a member has applied the log.
-    pub async fn applied(&self, member: usize) -> anyhow::Result<u64> {
+    pub async fn applied_seq(&self, member: usize) -> anyhow::Result<u64> {
         let status = client(&self.dir, member)?.call(routes::status()).await?;
         Ok(status.member.map_or(0, |member| member.applied_seq.0))
     }

@@ -47,7 +47,7 @@ pub struct ReadersArgs {
 /// What a reader has seen.
 struct ReaderStats {
     events: u64,
-    last: (u64, u64),
+    last_position: (u64, u64),
     /// Hash of all event data.
     hasher: blake3::Hasher,
     connections: u64,
@@ -56,9 +56,9 @@ struct ReaderStats {
 /// A reader's behavior.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Behavior {
-    Quick,
+    Fast,
     /// Stops reading for a while.
-    Stops,
+    StallsOnce,
     /// Pauses after each chunk while commits continue.
     Slow,
 }
@@ -69,13 +69,13 @@ struct Reader {
     urls: Vec<String>,
     behavior: Behavior,
     /// The last seq, once commits have ended.
-    until: Arc<AtomicU64>,
-    is_over: Arc<AtomicBool>,
+    final_seq: Arc<AtomicU64>,
+    is_load_finished: Arc<AtomicBool>,
 }
 
 impl Reader {
     async fn read(self, number: usize) -> anyhow::Result<ReaderStats> {
-        let mut stats = ReaderStats { events: 0, last: (0, 0), hasher: blake3::Hasher::new(), connections: 0 };
+        let mut stats = ReaderStats { events: 0, last_position: (0, 0), hasher: blake3::Hasher::new(), connections: 0 };
         let (began, mut cursor, mut has_stalled) = (Instant::now(), None::<String>, false);
         loop {
             let url = &self.urls[(number + stats.connections as usize) % self.urls.len()];
@@ -93,26 +93,32 @@ impl Reader {
                 for event in events.drain(..).filter(|event| event.name == SSE_EVENT) {
                     let position =
                         event_position(&event.data).with_context(|| format!("no place in {}", event.data))?;
-                    ensure!(stats.last < position, "reader {number} got {position:?} after {:?}", stats.last);
+                    ensure!(
+                        stats.last_position < position,
+                        "reader {number} got {position:?} after {:?}",
+                        stats.last_position
+                    );
                     // Events after the last seq only wake the readers.
-                    if (1..position.0).contains(&self.until.load(Ordering::SeqCst)) {
+                    if (1..position.0).contains(&self.final_seq.load(Ordering::SeqCst)) {
                         return Ok(stats);
                     }
-                    stats.last = position;
+                    stats.last_position = position;
                     stats.events += 1;
                     stats.hasher.update(event.data.as_bytes());
                     cursor = event.id;
                 }
-                let final_seq = self.until.load(Ordering::SeqCst);
-                if final_seq > 0 && stats.last.0 >= final_seq {
+                let final_seq = self.final_seq.load(Ordering::SeqCst);
+                if final_seq > 0 && stats.last_position.0 >= final_seq {
                     return Ok(stats);
                 }
                 match self.behavior {
-                    Behavior::Stops if !has_stalled && began.elapsed() > STALL_DURATION => {
+                    Behavior::StallsOnce if !has_stalled && began.elapsed() > STALL_DURATION => {
                         has_stalled = true;
                         tokio::time::sleep(STALL_DURATION).await;
                     }
-                    Behavior::Slow if !self.is_over.load(Ordering::SeqCst) => tokio::time::sleep(RETRY_DELAY).await,
+                    Behavior::Slow if !self.is_load_finished.load(Ordering::SeqCst) => {
+                        tokio::time::sleep(RETRY_DELAY).await
+                    }
                     _ => {}
                 }
             }
@@ -139,11 +145,12 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
     for number in 0..args.readers {
         let (http, token, urls) = site.read().await.client_settings()?;
         let behavior = match number {
-            0 => Behavior::Stops,
+            0 => Behavior::StallsOnce,
             1 => Behavior::Slow,
-            _ => Behavior::Quick,
+            _ => Behavior::Fast,
         };
-        let reader = Reader { http, token, urls, behavior, until: final_seq.clone(), is_over: is_over.clone() };
+        let reader =
+            Reader { http, token, urls, behavior, final_seq: final_seq.clone(), is_load_finished: is_over.clone() };
         readers.spawn(reader.read(number));
     }
     let committed = Arc::new(AtomicU64::new(0));
@@ -185,7 +192,7 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
     loop {
         let mut applied = 0;
         for member in 0..MEMBERS {
-            applied = applied.max(site.applied(member).await?);
+            applied = applied.max(site.applied_seq(member).await?);
         }
         if std::mem::replace(&mut last_applied, applied) == applied {
             break;

@@ -14,16 +14,16 @@ use consensus::types::{Entry, LeaderId, LogId, Payload, Proposal, TokioRuntime, 
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::fold::Decision;
 use statemachine::{Fold, Seq};
 
 use super::process::resident_mib;
-use super::site::SUBJECTS;
-use super::synthetic::{self, FIRST};
+use super::site::TARGET_VM_COUNT;
+use super::synthetic::{self, FIRST_HOST};
 
-type C = TypeConfig<TokioRuntime>;
+type RaftConfig = TypeConfig<TokioRuntime>;
 
 const READ_BATCHES: usize = 4096;
 const READ_BYTES: usize = 4 << 20;
@@ -41,13 +41,13 @@ pub struct ReplayArgs {
 }
 
 /// The result table.
-struct Rows(Table);
+struct ResultTable(Table);
 
-impl Rows {
-    fn new() -> Rows {
+impl ResultTable {
+    fn new() -> ResultTable {
         let mut table = Table::new();
         table.load_style(ASCII_MARKDOWN).set_header(["what", "took", "rate", "resident MiB"]);
-        Rows(table)
+        ResultTable(table)
     }
 
     fn row(&mut self, label: &str, count: u64, duration: Duration) {
@@ -68,40 +68,40 @@ impl Rows {
 }
 
 /// A site of one host and some VMs, and commands that change one after the other.
-struct Writer {
+struct BatchGenerator {
     fold: Fold,
     vms: Vec<statemachine::ids::VmId>,
-    bytes: usize,
-    n: u64,
+    payload_bytes: usize,
+    command_count: u64,
 }
 
-impl Writer {
-    fn decide(&mut self, command: Command, actor: Actor) -> anyhow::Result<SealedBatch> {
-        let request = Request { actor, origin: FIRST, idempotency: None, command };
-        self.n += 1;
-        match self.fold.decide(&request, self.n) {
-            Decision::Batch { batch, sealed, .. } => {
-                self.fold.append(&batch, &sealed);
-                Ok(sealed)
+impl BatchGenerator {
+    fn decide(&mut self, command: Command, actor: Actor) -> anyhow::Result<EncodedBatch> {
+        let request = Request { actor, origin: FIRST_HOST, idempotency: None, command };
+        self.command_count += 1;
+        match self.fold.decide(&request, self.command_count) {
+            Decision::Batch { batch, encoded, .. } => {
+                self.fold.append(&batch, &encoded);
+                Ok(encoded)
             }
-            Decision::Settled(_) => bail!("a command that changes nothing"),
+            Decision::NoChange(_) => bail!("a command that changes nothing"),
             Decision::Rejected(why) => bail!("rejected: {why}"),
         }
     }
 
-    fn begin(bytes: usize) -> anyhow::Result<(Writer, Vec<SealedBatch>)> {
-        let mut writer = Writer { fold: Fold::default(), vms: Vec::new(), bytes, n: 0 };
-        let mut sealed = vec![writer.decide(synthetic::site_init(), Actor::Root(FIRST))?];
-        for number in 0..SUBJECTS {
-            sealed.push(writer.decide(synthetic::vm_define(number), Actor::Root(FIRST))?);
+    fn start(payload_bytes: usize) -> anyhow::Result<(BatchGenerator, Vec<EncodedBatch>)> {
+        let mut writer = BatchGenerator { fold: Fold::default(), vms: Vec::new(), payload_bytes, command_count: 0 };
+        let mut sealed = vec![writer.decide(synthetic::site_init(), Actor::Root(FIRST_HOST))?];
+        for number in 0..TARGET_VM_COUNT {
+            sealed.push(writer.decide(synthetic::vm_define(number), Actor::Root(FIRST_HOST))?);
         }
         writer.vms = writer.fold.state.vms.iter().map(|(vm, _)| *vm).collect();
         Ok((writer, sealed))
     }
 
-    fn next(&mut self) -> anyhow::Result<SealedBatch> {
-        let vm = *self.vms.get(self.n as usize % SUBJECTS).context("a VM")?;
-        self.decide(synthetic::vm_change(vm, self.n, self.bytes), Actor::Root(FIRST))
+    fn next_batch(&mut self) -> anyhow::Result<EncodedBatch> {
+        let vm = *self.vms.get(self.command_count as usize % TARGET_VM_COUNT).context("a VM")?;
+        self.decide(synthetic::vm_change(vm, self.command_count, self.payload_bytes), Actor::Root(FIRST_HOST))
     }
 }
 
@@ -109,21 +109,21 @@ fn log_id(index: u64) -> LogId {
     LogId::new(LeaderId::new(1, 1).to_committed(), index)
 }
 
-async fn append_and_apply(store: &mut Store, index: u64, batches: Vec<SealedBatch>) -> anyhow::Result<()> {
+async fn append_and_apply(store: &mut Store, index: u64, batches: Vec<EncodedBatch>) -> anyhow::Result<()> {
     let entry = Entry { log_id: log_id(index), payload: Payload::Normal(Proposal::new(batches)) };
-    let (flushed_tx, flushed_rx) = C::oneshot();
-    let callback: IOFlushed<C> = IOFlushed::signal(flushed_tx);
-    RaftLogStorage::<C>::append(&mut store.log, vec![entry.clone()], callback).await?;
+    let (flushed_tx, flushed_rx) = RaftConfig::oneshot();
+    let callback: IOFlushed<RaftConfig> = IOFlushed::signal(flushed_tx);
+    RaftLogStorage::<RaftConfig>::append(&mut store.log, vec![entry.clone()], callback).await?;
     flushed_rx.await.context("the writer has stopped")??;
     let items = futures::stream::iter([Ok((entry, None))]);
-    RaftStateMachine::<C>::apply(&mut store.state_machine, items).await?;
+    RaftStateMachine::<RaftConfig>::apply(&mut store.state_machine, items).await?;
     Ok(())
 }
 
 async fn snapshot(store: &mut Store, upto: u64) -> anyhow::Result<()> {
-    let mut builder = RaftStateMachine::<C>::get_snapshot_builder(&mut store.state_machine).await;
-    RaftSnapshotBuilder::<C>::build_snapshot(&mut builder).await?;
-    RaftLogStorage::<C>::purge(&mut store.log, log_id(upto)).await?;
+    let mut builder = RaftStateMachine::<RaftConfig>::get_snapshot_builder(&mut store.state_machine).await;
+    RaftSnapshotBuilder::<RaftConfig>::build_snapshot(&mut builder).await?;
+    RaftLogStorage::<RaftConfig>::purge(&mut store.log, log_id(upto)).await?;
     Ok(())
 }
 
@@ -132,23 +132,23 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         std::fs::remove_dir_all(&dir)?;
     }
-    let mut rows = Rows::new();
-    let (mut writer, mut batches) = Writer::begin(args.bytes)?;
+    let mut rows = ResultTable::new();
+    let (mut writer, mut batches) = BatchGenerator::start(args.bytes)?;
     let began = Instant::now();
     let mut sample = Vec::new();
     for _ in 0..args.events.min(50_000) {
-        sample.push(writer.next()?);
+        sample.push(writer.next_batch()?);
     }
     rows.row("decide and seal, in memory", sample.len() as u64, began.elapsed());
     drop(sample);
 
-    let (mut store_writer, mut written) = (Writer::begin(args.bytes)?.0, batches.len() as u64);
+    let (mut store_writer, mut written) = (BatchGenerator::start(args.bytes)?.0, batches.len() as u64);
     let mut store = Store::open(Platform::real(), &dir).await?;
     let (began, mut index, mut last_snapshot_at) = (Instant::now(), 1, 0);
     append_and_apply(&mut store, index, std::mem::take(&mut batches)).await?;
     while written < args.events {
         let count = (args.events - written).min(MAX_ENTRY_COMMANDS as u64);
-        let next_batches = (0..count).map(|_| store_writer.next()).collect::<anyhow::Result<Vec<_>>>()?;
+        let next_batches = (0..count).map(|_| store_writer.next_batch()).collect::<anyhow::Result<Vec<_>>>()?;
         written += count;
         index += 1;
         append_and_apply(&mut store, index, next_batches).await?;
@@ -164,17 +164,18 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
     let mut store = Store::open(Platform::real(), &dir).await?;
     let mut reader = store.log.reader();
     // Reapply the entries after the snapshot, as openraft does at startup.
-    let applied = RaftStateMachine::<C>::applied_state(&mut store.state_machine).await?.0.map_or(0, |last| last.index);
+    let applied =
+        RaftStateMachine::<RaftConfig>::applied_state(&mut store.state_machine).await?.0.map_or(0, |last| last.index);
     let unapplied_entries =
-        openraft::storage::RaftLogReader::<C>::try_get_log_entries(&mut reader, applied + 1..).await?;
+        openraft::storage::RaftLogReader::<RaftConfig>::try_get_log_entries(&mut reader, applied + 1..).await?;
     let items = futures::stream::iter(unapplied_entries.into_iter().map(|entry| Ok((entry, None))));
-    RaftStateMachine::<C>::apply(&mut store.state_machine, items).await?;
+    RaftStateMachine::<RaftConfig>::apply(&mut store.state_machine, items).await?;
     rows.row("restart and catch up", 0, began.elapsed());
 
     let (began, mut after, mut bytes) = (Instant::now(), Seq(0), 0);
     while after.0 < args.events {
         let stored_batches = store.events.read(after, READ_BATCHES, READ_BYTES).await?;
-        bytes += stored_batches.iter().map(|batch| batch.sealed.as_bytes().len()).sum::<usize>();
+        bytes += stored_batches.iter().map(|batch| batch.encoded.as_bytes().len()).sum::<usize>();
         after = stored_batches.last().context("the stream ends early")?.seq;
     }
     rows.row(&format!("read the whole stream ({:.0} MiB)", bytes as f64 / 1048576.0), args.events, began.elapsed());
@@ -184,7 +185,7 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
         let stored_batches = store.events.read(fold.head.seq, READ_BATCHES, READ_BYTES).await?;
         let began = Instant::now();
         for batch in &stored_batches {
-            fold.apply_sealed(&batch.sealed)?;
+            fold.apply_encoded(&batch.encoded)?;
         }
         evolve_time += began.elapsed();
     }

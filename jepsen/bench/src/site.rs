@@ -14,7 +14,7 @@ pub const MEMBERS: usize = 3;
 /// Capacity of a watcher's channel.
 pub const WATCH_BUFFER_EVENTS: usize = 1024;
 /// Number of distinct objects that commits change.
-pub const SUBJECTS: usize = 64;
+pub const TARGET_VM_COUNT: usize = 64;
 
 pub enum Site {
     Quorate(Quorate),
@@ -23,37 +23,37 @@ pub enum Site {
 
 /// What to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum SiteKind {
     Quorate,
     Etcd,
 }
 
-impl Kind {
+impl SiteKind {
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Quorate => "quorate",
-            Kind::Etcd => "etcd",
+            SiteKind::Quorate => "quorate",
+            SiteKind::Etcd => "etcd",
         }
     }
 
     /// Quorate, followed by the peer if there is one.
-    pub fn beside(peer: Option<Peer>) -> Vec<Kind> {
-        let peer = peer.map(|Peer::Etcd| Kind::Etcd);
-        std::iter::once(Kind::Quorate).chain(peer).collect()
+    pub fn with_peer(peer: Option<Peer>) -> Vec<SiteKind> {
+        let peer = peer.map(|Peer::Etcd| SiteKind::Etcd);
+        std::iter::once(SiteKind::Quorate).chain(peer).collect()
     }
 }
 
 impl Site {
     /// Starts a new site in an emptied directory.
-    pub async fn start(kind: Kind, dir: &Path) -> anyhow::Result<Site> {
+    pub async fn start(kind: SiteKind, dir: &Path) -> anyhow::Result<Site> {
         let dir = std::path::absolute(dir)?.join(kind.name());
         if dir.exists() {
             std::fs::remove_dir_all(&dir)?;
         }
         std::fs::create_dir_all(&dir)?;
         Ok(match kind {
-            Kind::Quorate => Site::Quorate(Quorate::start(&dir).await?),
-            Kind::Etcd => Site::Etcd(Etcd::start(&dir).await?),
+            SiteKind::Quorate => Site::Quorate(Quorate::start(&dir).await?),
+            SiteKind::Etcd => Site::Etcd(Etcd::start(&dir).await?),
         })
     }
 
@@ -105,7 +105,7 @@ impl Site {
     }
 
     /// Process ids, by member.
-    pub fn processes(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         let members = match self {
             Site::Quorate(site) => &site.members,
             Site::Etcd(site) => &site.members,
@@ -115,6 +115,6 @@ impl Site {
 
     /// Resident memory of each member, in MiB.
     pub fn resident_mib(&self) -> Vec<f64> {
-        self.processes().into_iter().filter_map(resident_mib).collect()
+        self.pids().into_iter().filter_map(resident_mib).collect()
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Peer;
 use super::process::Process;
-use super::site::{Kind, MEMBERS, Site};
+use super::site::{MEMBERS, Site, SiteKind};
 
 const STRACE: &str = "/usr/bin/strace";
 /// Timeout for strace to attach and see a sync.
@@ -40,7 +40,7 @@ impl Tracer {
         Ok(Tracer { output, _strace: Process::start(command, &dir.join("strace.log"))? })
     }
 
-    fn syncs(&self) -> usize {
+    fn sync_count(&self) -> usize {
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         // A call that another thread's output interrupts is printed twice, the second time without the parenthesis.
         text.lines().filter(|line| line.contains("sync(")).count()
@@ -61,21 +61,21 @@ pub async fn run(args: &SyncsArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
         "idle syncs per second: leader",
         "followers",
     ]);
-    for kind in Kind::beside(peer) {
+    for kind in SiteKind::with_peer(peer) {
         let site = Site::start(kind, dir).await?;
         let leader = site.leader().await?;
         let tracers: Vec<Tracer> = (0..MEMBERS)
-            .zip(site.processes())
+            .zip(site.pids())
             .map(|(member, process)| Tracer::attach(dir, member, process))
             .collect::<anyhow::Result<_>>()?;
         let began = Instant::now();
-        while tracers.iter().any(|tracer| tracer.syncs() == 0) {
+        while tracers.iter().any(|tracer| tracer.sync_count() == 0) {
             if began.elapsed() > ATTACH_TIMEOUT {
                 bail!("strace saw no sync; see {}", dir.join("strace.log").display());
             }
             site.commit(leader, &format!("attached? {:?}", began.elapsed())).await?;
         }
-        let count = || tracers.iter().map(Tracer::syncs).collect::<Vec<_>>();
+        let count = || tracers.iter().map(Tracer::sync_count).collect::<Vec<_>>();
         let (before, began) = (count(), Instant::now());
         for n in 0..args.commits {
             site.commit(leader, &format!("{n:x<256}")).await?;

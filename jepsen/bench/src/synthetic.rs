@@ -7,8 +7,8 @@ use statemachine::state::{Capacity, Fingerprint, RunStrategy, VmSpec};
 use statemachine::{BootId, HostId, SiteId, VmId};
 use uuid::Uuid;
 
-pub const FIRST: HostId = HostId(1);
-pub type Node = consensus::node::NodeOn<TokioRuntime>;
+pub const FIRST_HOST: HostId = HostId(1);
+pub type Node = consensus::node::RaftNode<TokioRuntime>;
 
 pub fn address(number: usize) -> String {
     format!("192.0.{}.{}:7443", 2 + number / 250, number % 250 + 1)

@@ -12,8 +12,8 @@ use hdrhistogram::Histogram;
 use super::Peer;
 use super::compare::{median_and_range, median_costs};
 use super::cost::Cost;
-use super::load::{self, Load, LoadResult, Work};
-use super::site::{Kind, Site};
+use super::load::{self, Load, LoadResult, Workload};
+use super::site::{Site, SiteKind};
 
 /// A round ends when no event has arrived for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -43,13 +43,18 @@ pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
     let titles = ["watchers", "site", "commits/s", "delivered", "due", "p50 ms", "p99 ms", "p99 vs. peer"];
     table.set_header(titles.into_iter().chain(Cost::TITLES));
     for &watchers in &args.watchers {
-        let mut rows: Vec<(Kind, Vec<Round>)> = Kind::beside(peer).into_iter().map(|kind| (kind, Vec::new())).collect();
+        let mut rows: Vec<(SiteKind, Vec<Round>)> =
+            SiteKind::with_peer(peer).into_iter().map(|kind| (kind, Vec::new())).collect();
         for round in 1..=args.rounds {
             for turn in 0..rows.len() {
                 let index = (round + turn) % rows.len();
                 let (kind, rounds) = &mut rows[index];
                 let measured = Round::measure(args, watchers, Site::start(*kind, dir).await?).await?;
-                eprintln!("round {round}: {:<8} {watchers} watchers: p99 {:.1} ms", kind.name(), measured.ms_at(0.99));
+                eprintln!(
+                    "round {round}: {:<8} {watchers} watchers: p99 {:.1} ms",
+                    kind.name(),
+                    measured.quantile_ms(0.99)
+                );
                 rounds.push(measured);
             }
         }
@@ -59,18 +64,18 @@ pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
             let ratios = rounds
                 .iter()
                 .zip(peer_rounds)
-                .map(|(quorate_round, peer)| quorate_round.ms_at(0.99) / peer.ms_at(0.99));
+                .map(|(quorate_round, peer)| quorate_round.quantile_ms(0.99) / peer.quantile_ms(0.99));
             let cells = [
                 watchers.to_string(),
                 kind.name().to_owned(),
                 summarize(|round| round.commits.rate()),
                 rounds.iter().map(|round| round.lag_us.len()).sum::<u64>().to_string(),
-                rounds.iter().map(|round| round.commits.answers * watchers as u64).sum::<u64>().to_string(),
-                summarize(|round| round.ms_at(0.5)),
-                summarize(|round| round.ms_at(0.99)),
+                rounds.iter().map(|round| round.commits.completed * watchers as u64).sum::<u64>().to_string(),
+                summarize(|round| round.quantile_ms(0.5)),
+                summarize(|round| round.quantile_ms(0.99)),
                 median_and_range(ratios.collect()),
             ];
-            let costs: Vec<_> = rounds.iter().map(|round| round.cost.each(round.lag_us.len())).collect();
+            let costs: Vec<_> = rounds.iter().map(|round| round.cost.per_operation(round.lag_us.len())).collect();
             table.add_row(cells.into_iter().chain(median_costs(&costs)));
         }
     }
@@ -102,10 +107,11 @@ impl Round {
             });
         }
         let measure = Duration::from_secs(args.seconds);
-        let pace = args.rate.map(|rate| Duration::from_secs(args.clients as u64) / rate.max(1));
-        let work = Work::Commit { bytes: 256 };
-        let load = Load { clients: args.clients, work, warm_up: Duration::ZERO, measure, pace };
-        let (commits, cost) = tokio::join!(load::put(&site, load), Cost::during(load, site.processes()));
+        let request_interval = args.rate.map(|rate| Duration::from_secs(args.clients as u64) / rate.max(1));
+        let workload = Workload::Commit { bytes: 256 };
+        let load =
+            Load { clients: args.clients, workload, warm_up: Duration::ZERO, duration: measure, request_interval };
+        let (commits, cost) = tokio::join!(load::run(&site, load), Cost::measure(load, site.pids()));
         let delivered = || lag_us.lock().unwrap_or_else(PoisonError::into_inner).clone();
         loop {
             let before = delivered();
@@ -116,7 +122,7 @@ impl Round {
         }
     }
 
-    fn ms_at(&self, quantile: f64) -> f64 {
+    fn quantile_ms(&self, quantile: f64) -> f64 {
         self.lag_us.value_at_quantile(quantile) as f64 / 1000.0
     }
 }

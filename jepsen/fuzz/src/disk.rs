@@ -7,17 +7,17 @@ use std::io;
 use std::os::fd::FromRawFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use vmm::devices::block::backend::{Backend, Completion, Io, Token};
-use vmm::devices::block::worker::{Buffers, Medium, Work};
+use vmm::devices::block::backend::{Backend, Completion, Io, RequestId};
+use vmm::devices::block::worker::{BlockingIo, Buffers, Work};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 /// The outcome of one request. Any other byte means success.
-mod fate {
+mod io_outcome {
     pub const LATER: u8 = 1;
     pub const CANCELED: u8 = 2;
     pub const PARTIAL: u8 = 3;
-    pub const AGAIN: u8 = 4;
-    pub const FAILS: u8 = 5;
+    pub const WOULD_BLOCK: u8 = 4;
+    pub const IO_ERROR: u8 = 5;
     pub const NO_SPACE: u8 = 6;
     pub const QUEUE_FULL: u8 = 7;
     pub const COUNT: u8 = 16;
@@ -25,11 +25,11 @@ mod fate {
 
 /// Request outcomes, shared by all backends that a disk opens.
 #[derive(Default)]
-pub struct Script {
+pub struct OutcomeScript {
     outcomes: VecDeque<u8>,
 }
 
-impl Script {
+impl OutcomeScript {
     pub fn extend(&mut self, outcomes: &[u8]) {
         self.outcomes.extend(outcomes);
     }
@@ -40,61 +40,61 @@ impl Script {
     }
 
     fn next(&mut self) -> u8 {
-        self.outcomes.pop_front().unwrap_or(0) % fate::COUNT
+        self.outcomes.pop_front().unwrap_or(0) % io_outcome::COUNT
     }
 }
 
-pub type SharedScript = Arc<Mutex<Script>>;
+pub type SharedScript = Arc<Mutex<OutcomeScript>>;
 
-pub fn locked(script: &SharedScript) -> MutexGuard<'_, Script> {
+pub fn locked(script: &SharedScript) -> MutexGuard<'_, OutcomeScript> {
     script.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub struct Storage {
-    medium: Arc<dyn Medium>,
+pub struct ScriptedStorage {
+    medium: Arc<dyn BlockingIo>,
     bytes: u64,
     script: SharedScript,
-    started: VecDeque<(Token, Work)>,
+    started: VecDeque<(RequestId, Work)>,
     ended: Vec<Completion>,
     event_fd: EventFd,
 }
 
-impl Storage {
+impl ScriptedStorage {
     /// `bytes` is the virtual disk size.
-    pub fn new(medium: Arc<dyn Medium>, bytes: u64, script: SharedScript) -> Self {
+    pub fn new(medium: Arc<dyn BlockingIo>, bytes: u64, script: SharedScript) -> Self {
         let event_fd = EventFd::new(EFD_NONBLOCK).expect("an event descriptor");
         Self { medium, bytes, script, started: VecDeque::new(), ended: Vec::new(), event_fd }
     }
 
-    fn is_inside(&self, offset: u64, len: u64) -> bool {
+    fn is_in_bounds(&self, offset: u64, len: u64) -> bool {
         offset.checked_add(len).is_some_and(|end| end <= self.bytes)
     }
 
-    fn execute(&self, work: Work, fate: u8) -> i64 {
+    fn execute(&self, work: Work, outcome: u8) -> i64 {
         let halve_last_buffer = |mut buffers: Buffers| {
             if let Some(last) = buffers.0.last_mut() {
                 last.iov_len /= 2;
             }
             buffers
         };
-        let work = match (fate, work) {
-            (fate::CANCELED, _) => return -i64::from(libc::ECANCELED),
-            (fate::AGAIN, _) => return -i64::from(libc::EAGAIN),
-            (fate::FAILS, _) => return -i64::from(libc::EIO),
-            (fate::NO_SPACE, _) => return -i64::from(libc::ENOSPC),
-            (fate::PARTIAL, Work::Read { offset, buffers }) => {
+        let work = match (outcome, work) {
+            (io_outcome::CANCELED, _) => return -i64::from(libc::ECANCELED),
+            (io_outcome::WOULD_BLOCK, _) => return -i64::from(libc::EAGAIN),
+            (io_outcome::IO_ERROR, _) => return -i64::from(libc::EIO),
+            (io_outcome::NO_SPACE, _) => return -i64::from(libc::ENOSPC),
+            (io_outcome::PARTIAL, Work::Read { offset, buffers }) => {
                 Work::Read { offset, buffers: halve_last_buffer(buffers) }
             }
-            (fate::PARTIAL, Work::Write { offset, buffers, durable }) => {
+            (io_outcome::PARTIAL, Work::Write { offset, buffers, durable }) => {
                 Work::Write { offset, buffers: halve_last_buffer(buffers), durable }
             }
             (_, work) => work,
         };
-        self.medium.carry_out(&work)
+        self.medium.perform(&work)
     }
 }
 
-impl Backend for Storage {
+impl Backend for ScriptedStorage {
     fn name(&self) -> &'static str {
         "a script"
     }
@@ -103,8 +103,9 @@ impl Backend for Storage {
         &self.event_fd
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
-        if self.script.lock().unwrap_or_else(PoisonError::into_inner).outcomes.front() == Some(&fate::QUEUE_FULL) {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
+        if self.script.lock().unwrap_or_else(PoisonError::into_inner).outcomes.front() == Some(&io_outcome::QUEUE_FULL)
+        {
             locked(&self.script).next();
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -118,7 +119,7 @@ impl Backend for Storage {
                 (offset, total_bytes(buffers), Work::Write { offset, buffers: copy_buffers(buffers), durable })
             }
             Io::Flush => (0, 0, Work::Flush),
-            Io::Settle => (0, 0, Work::Settle),
+            Io::Drain => (0, 0, Work::Drain),
             Io::Discard { offset, len: total_bytes } => {
                 (offset, total_bytes, Work::Discard { offset, len: total_bytes })
             }
@@ -126,7 +127,7 @@ impl Backend for Storage {
                 (offset, total_bytes, Work::Zero { offset, len: total_bytes, unmap })
             }
         };
-        assert!(self.is_inside(offset, bytes), "{bytes} bytes at {offset} of {}", self.bytes);
+        assert!(self.is_in_bounds(offset, bytes), "{bytes} bytes at {offset} of {}", self.bytes);
         self.started.push_back((token, work));
         Ok(())
     }
@@ -135,11 +136,11 @@ impl Backend for Storage {
         Ok(())
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         let (canceled, remaining) =
             std::mem::take(&mut self.started).into_iter().partition(|(token, _)| tokens.contains(token));
         self.started = remaining;
-        let canceled: VecDeque<(Token, Work)> = canceled;
+        let canceled: VecDeque<(RequestId, Work)> = canceled;
         let result = -i64::from(libc::ECANCELED);
         self.ended.extend(canceled.into_iter().map(|(token, _)| Completion { token, result }));
         Ok(())
@@ -149,8 +150,8 @@ impl Backend for Storage {
         completions.append(&mut self.ended);
         for (token, work) in std::mem::take(&mut self.started) {
             match locked(&self.script).next() {
-                fate::LATER => self.started.push_back((token, work)),
-                fate => completions.push(Completion { token, result: self.execute(work, fate) }),
+                io_outcome::LATER => self.started.push_back((token, work)),
+                outcome => completions.push(Completion { token, result: self.execute(work, outcome) }),
             }
         }
     }

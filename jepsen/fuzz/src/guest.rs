@@ -16,35 +16,42 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use crate::fields::Fields;
 
+const USED_RING_FIXED_BYTES: u64 = 6;
+const USED_ELEMENT_BYTES: u64 = 8;
+const ADDRESS_KIND_MASK: u8 = 7;
+/// Slightly larger than the RAM behind the base address, so that some buffers cross its end.
+const BUFFER_OFFSET_LIMIT: u16 = 0x8100;
+const SHORT_LENGTH_LIMIT: u16 = 0x2000;
+
 /// Makes a chain available: queue, head, form, segments.
 pub const CHAIN: u8 = 0;
 /// Makes an arbitrary head available: queue, head.
 pub const OFFER: u8 = 1;
 /// Advances the available index: queue, increment.
-pub const MOVE_AVAIL: u8 = 2;
+pub const ADVANCE_AVAIL: u8 = 2;
 /// Writes to any address: address, bytes.
 pub const POKE: u8 = 3;
 /// Sets interrupt suppression: queue, flags, event index.
-pub const EVENT: u8 = 4;
+pub const SET_EVENT_INDEXES: u8 = 4;
 /// First target-specific tag.
-pub const OWN: u8 = 5;
+pub const FIRST_DEVICE_TAG: u8 = 5;
 const DESCRIPTOR_BYTES: u64 = 16;
 const RING_INDEX_OFFSET: u64 = 2;
 const RING_ENTRIES_OFFSET: u64 = 4;
 
 /// Flags of a chain's form.
 pub const INDIRECT: u8 = 1;
-const CUT: u8 = 2;
+const INVALID_NEXT: u8 = 2;
 const LOOP: u8 = 4;
 const NOT_OFFERED: u8 = 8;
 
 /// Bits of a segment's first byte: address region, long length, writable.
-pub const HIGH: u8 = 4;
-const LOW: u8 = 6;
-const ANYWHERE: u8 = 7;
-const LONG: u8 = 8;
+pub const HIGH_RAM_ADDRESS: u8 = 4;
+const LOW_RAM_ADDRESS: u8 = 6;
+const ANY_ADDRESS: u8 = 7;
+const LONG_LENGTH: u8 = 8;
 pub const WRITE: u8 = 16;
-/// Only for [`many_buffers`]: a repeat count follows. Three bits, so that most random segments are single.
+/// Only for [`decode_repeated_buffers`]: a repeat count follows. Three bits, so that most random segments are single.
 const REPEATED: u8 = 0xe0;
 
 const NEXT_FLAG: u16 = 1;
@@ -167,7 +174,7 @@ impl Guest {
     /// Executes a generic driver action. Returns false for a target-specific tag.
     pub fn act(&mut self, tag: u8, body: &[u8]) -> bool {
         let mut fields = Fields(body);
-        if tag >= OWN {
+        if tag >= FIRST_DEVICE_TAG {
             return false;
         }
         if tag == POKE {
@@ -184,7 +191,7 @@ impl Guest {
                 self.chain(queue, Some(head), chain_flags, &buffers);
             }
             OFFER => self.offer(queue, fields.u16()),
-            MOVE_AVAIL => {
+            ADVANCE_AVAIL => {
                 let ring = &mut self.rings[queue];
                 ring.avail = ring.avail.wrapping_add(fields.u16());
                 self.publish_avail(queue);
@@ -238,27 +245,27 @@ impl Guest {
             let is_last = nth + 1 == count;
             let mut flags = if buffer.write { WRITE_FLAG } else { 0 };
             let mut next = index(nth + 1);
-            if !is_last || chain_flags & (CUT | LOOP) != 0 {
+            if !is_last || chain_flags & (INVALID_NEXT | LOOP) != 0 {
                 flags |= NEXT_FLAG;
             }
-            if is_last && chain_flags & CUT != 0 {
+            if is_last && chain_flags & INVALID_NEXT != 0 {
                 next = u16::MAX;
             } else if is_last && chain_flags & LOOP != 0 {
                 next = index(0);
             }
-            self.descriptor(table + u64::from(index(nth)) * DESCRIPTOR_BYTES, buffer, flags, next);
+            self.write_descriptor(table + u64::from(index(nth)) * DESCRIPTOR_BYTES, buffer, flags, next);
         }
         if indirect {
             let len = count as u32 * DESCRIPTOR_BYTES as u32;
             let buffer = Buffer { address: table, len, write: false };
-            self.descriptor(base + u64::from(head) * DESCRIPTOR_BYTES, &buffer, INDIRECT_FLAG, 0);
+            self.write_descriptor(base + u64::from(head) * DESCRIPTOR_BYTES, &buffer, INDIRECT_FLAG, 0);
         }
         if chain_flags & NOT_OFFERED == 0 {
             self.offer(queue, head);
         }
     }
 
-    fn descriptor(&mut self, at: u64, buffer: &Buffer, flags: u16, next: u16) {
+    fn write_descriptor(&mut self, at: u64, buffer: &Buffer, flags: u16, next: u16) {
         let Buffer { address, len, write } = *buffer;
         if write {
             let range = address..address.saturating_add(len.into());
@@ -299,13 +306,13 @@ impl Guest {
             }
             let result = work();
             for (range, copy) in RAM.into_iter().zip(before.iter()) {
-                self.compare(range, copy);
+                self.check_writes(range, copy);
             }
             result
         })
     }
 
-    fn compare(&self, range: Range<u64>, before: &[u8]) {
+    fn check_writes(&self, range: Range<u64>, before: &[u8]) {
         const LINE: usize = 4096;
         let mut line = [0; LINE];
         for (old, start) in before.chunks(LINE).zip((range.start..).step_by(LINE)) {
@@ -322,7 +329,7 @@ impl Guest {
     fn may_write(&self, address: u64) -> bool {
         let in_used = |ring: &Ring| {
             let used = ring.base + USED_OFFSET;
-            (used..used + 6 + 8 * u64::from(ring.size)).contains(&address)
+            (used..used + USED_RING_FIXED_BYTES + USED_ELEMENT_BYTES * u64::from(ring.size)).contains(&address)
         };
         self.rings.iter().any(in_used) || self.writable.iter().any(|range| range.contains(&address))
     }
@@ -350,18 +357,18 @@ impl Guest {
     }
 
     /// Whether the range lies within one memory region.
-    pub fn holds(address: u64, len: u64) -> bool {
+    pub fn is_in_ram(address: u64, len: u64) -> bool {
         RAM.iter().any(|range| address >= range.start && address.checked_add(len).is_some_and(|end| end <= range.end))
     }
 }
 
 /// Picks an address: usually in the buffer area, sometimes in the rings or anywhere.
 pub fn address(fields: &mut Fields, kind: u8) -> u64 {
-    match kind & 7 {
-        ANYWHERE => fields.u64(),
-        LOW => u64::from(fields.u16()),
-        HIGH | 5 => RAM[1].start + u64::from(fields.u16() % 0x8100),
-        _ => BUFFERS_BASE + u64::from(fields.u16() % 0x8100),
+    match kind & ADDRESS_KIND_MASK {
+        ANY_ADDRESS => fields.u64(),
+        LOW_RAM_ADDRESS => u64::from(fields.u16()),
+        HIGH_RAM_ADDRESS | 5 => RAM[1].start + u64::from(fields.u16() % BUFFER_OFFSET_LIMIT),
+        _ => BUFFERS_BASE + u64::from(fields.u16() % BUFFER_OFFSET_LIMIT),
     }
 }
 
@@ -376,7 +383,7 @@ pub fn buffers(fields: &mut Fields) -> Vec<Buffer> {
 }
 
 /// Like [`buffers`], but a segment can be repeated, so that a short input reaches a disk's limit on the chain length.
-pub fn many_buffers(fields: &mut Fields) -> Vec<Buffer> {
+pub fn decode_repeated_buffers(fields: &mut Fields) -> Vec<Buffer> {
     let mut buffers = Vec::new();
     while !fields.is_empty() && buffers.len() < MAX_REPEATED_SEGMENTS {
         let kind = fields.u8();
@@ -389,11 +396,11 @@ pub fn many_buffers(fields: &mut Fields) -> Vec<Buffer> {
 
 fn buffer(fields: &mut Fields, kind: u8) -> Buffer {
     let address = address(fields, kind);
-    let len = if kind & LONG != 0 { fields.u32() } else { u32::from(fields.u16() % 0x2000) };
+    let len = if kind & LONG_LENGTH != 0 { fields.u32() } else { u32::from(fields.u16() % SHORT_LENGTH_LIMIT) };
     Buffer { address, len, write: kind & WRITE != 0 }
 }
 
-/// The bytes from which [`many_buffers`] reads `count` equal buffers.
+/// The bytes from which [`decode_repeated_buffers`] reads `count` equal buffers.
 pub fn repeated_buffer_bytes(kind: u8, offset: u16, len: u16, count: u16) -> Vec<u8> {
     [buffer_bytes(kind | REPEATED, offset, len), count.to_le_bytes().to_vec()].concat()
 }

@@ -11,7 +11,8 @@ use vmtransfer::import::{self, ImportOptions};
 pub fn check(definition: &[u8]) -> bool {
     let flag = |bit: u32| (definition.len() >> bit) & 1 == 1;
     let conversion = vmdef::Options { force_virtio: flag(2), ..Default::default() };
-    let options = ImportOptions { images: Some("/vm".into()), upload: flag(0), conversion, ..Default::default() };
+    let options =
+        ImportOptions { image_directory: Some("/vm".into()), upload: flag(0), conversion, ..Default::default() };
     let selection = Selection { vm: flag(3).then(|| "1".into()), configuration: None };
     let result = import::read(definition.to_vec(), "101", &selection, &options);
     let output_bytes = result.as_ref().map_or_else(String::len, |it| it.not_imported.iter().map(String::len).sum());
@@ -19,7 +20,7 @@ pub fn check(definition: &[u8]) -> bool {
     let Ok(imported) = result else { return false };
 
     let vm = &imported.definition;
-    assert!(names::vm(&vm.name).is_ok(), "{:?} is not a VM name", vm.name);
+    assert!(names::normalize_vm(&vm.name).is_ok(), "{:?} is not a VM name", vm.name);
     assert_eq!(vm.run_strategy, RunStrategy::Manual, "an import never starts the VM");
     assert!(vm.spec.kernel.is_none() && vm.spec.initrd.is_none(), "a definition chooses no kernel of the host");
     assert!(vm.spec.cdroms.iter().flatten().all(String::is_empty), "a definition chooses no medium");

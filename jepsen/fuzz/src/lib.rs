@@ -40,7 +40,7 @@ use statemachine::codec::{self, RecordKind};
 /// Wraps a payload in a record, truncating it to the maximum size.
 #[cfg(feature = "hosts")]
 pub fn sealed(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
-    codec::seal(kind, &payload[..payload.len().min(codec::MAX_PAYLOAD)])
+    codec::frame_record(kind, &payload[..payload.len().min(codec::MAX_PAYLOAD)])
 }
 
 /// The payload of a valid record.
@@ -51,7 +51,7 @@ pub fn payload(record: &[u8]) -> &[u8] {
 
 /// Writes samples to libFuzzer's corpus directory, so that fuzzing starts from valid input and a format change leaves
 /// no stale files. Writes nothing when reproducing a single input.
-pub fn keep_samples(samples: &[Vec<u8>]) {
+pub fn write_samples(samples: &[Vec<u8>]) {
     let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
     let Some(corpus) = arguments.map(PathBuf::from).find(|path| path.is_dir()) else { return };
     for (number, sample) in samples.iter().enumerate() {
@@ -64,10 +64,10 @@ fn write_sample(corpus: &Path, number: usize, sample: &[u8]) {
     std::fs::write(&path, sample).unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
 }
 
-/// Like [`keep_samples`], but fails for a sample that the parser no longer accepts, which would cost coverage unnoticed.
-pub fn keep_accepted_samples(samples: &[impl AsRef<[u8]>], is_accepted: fn(&[u8]) -> bool) {
+/// Like [`write_samples`], but fails for a sample that the parser no longer accepts, which would cost coverage unnoticed.
+pub fn write_accepted_samples(samples: &[impl AsRef<[u8]>], is_accepted: fn(&[u8]) -> bool) {
     let samples: Vec<_> = samples.iter().map(|sample| sample.as_ref().to_vec()).collect();
-    keep_samples(&samples);
+    write_samples(&samples);
     for (number, sample) in samples.iter().enumerate() {
         assert!(is_accepted(sample), "the parser rejects sample {number}; update the sample");
     }

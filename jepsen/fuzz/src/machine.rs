@@ -1,4 +1,4 @@
-//! The PCI hierarchy of a small machine, with [`Recorder`] devices in slots 0 and 1 and at a fixed address. Slots 2 and
+//! The PCI hierarchy of a small machine, with [`MockVirtioDevice`] devices in slots 0 and 1 and at a fixed address. Slots 2 and
 //! 23 are empty.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,11 @@ use vmm::pci::topology::RNG_DEVICE;
 use vmm::pci::{PciBus, PciError, PciMap, SharedFunction, SlotEvents, Topology};
 use vmm::virtio::{PciAttachment, VirtioPci};
 
-use crate::recorder::Recorder;
+use crate::recorder::MockVirtioDevice;
+
+const VENDOR_INTEL: u16 = 0x8086;
+const VENDOR_RED_HAT: u16 = 0x1b36;
+const VENDOR_VIRTIO: u16 = 0x1af4;
 
 pub const SLOTS: [u8; 4] = [0, 1, 2, 23];
 pub const ECAM: u64 = 0xb000_0000;
@@ -25,10 +29,10 @@ struct EjectedSlots(Mutex<Vec<u8>>);
 
 impl SlotEvents for EjectedSlots {
     fn ejected(&self, slot: u8, device: SharedFunction) {
-        assert!(device.decoded().is_empty(), "a removed device is reset");
+        assert!(device.decoded_bars().is_empty(), "a removed device is reset");
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
     }
-    fn kept(&self, _slot: u8) {}
+    fn removal_declined(&self, _slot: u8) {}
 }
 
 pub struct Machine {
@@ -36,7 +40,7 @@ pub struct Machine {
     pub pio: Arc<PioBus>,
     pub mmio: Arc<MmioBus>,
     /// Indexed by slot; the last device is at the fixed address.
-    pub devices: BTreeMap<u8, Arc<Recorder>>,
+    pub devices: BTreeMap<u8, Arc<MockVirtioDevice>>,
     pub functions: BTreeMap<u8, Arc<VirtioPci>>,
     map: PciMap,
     msi: Arc<FakeMsi>,
@@ -67,16 +71,16 @@ impl Machine {
                 topology.add_root_port(slot).expect("the slot is free");
                 continue;
             }
-            let device = Arc::new(Recorder::default());
+            let device = Arc::new(MockVirtioDevice::default());
             let function = VirtioPci::new(device.clone(), memory.clone(), &*msi, io_events.clone());
             let function = function.expect("a small device");
             topology.add_root_port_device(slot, function.clone()).expect("the slot is free");
             devices.insert(slot, device);
             functions.insert(slot, function);
         }
-        let device = Arc::new(Recorder::default());
+        let device = Arc::new(MockVirtioDevice::default());
         let attachment = PciAttachment { is_integrated: true, pin: None };
-        let function = VirtioPci::at(attachment, device.clone(), memory.clone(), &*msi, io_events.clone());
+        let function = VirtioPci::with_attachment(attachment, device.clone(), memory.clone(), &*msi, io_events.clone());
         let function = function.expect("a small device");
         topology.add_fixed(RNG_DEVICE, function.clone()).expect("the place is free");
         devices.insert(FIXED_SLOT, device);
@@ -89,7 +93,7 @@ impl Machine {
     }
 
     pub fn insert(&mut self, slot: u8) {
-        let device = Arc::new(Recorder::default());
+        let device = Arc::new(MockVirtioDevice::default());
         let function = VirtioPci::new(device.clone(), self.memory.clone(), &*self.msi, self.io_events.clone());
         let function = function.expect("a small device");
         let is_taken = self.bus.is_occupied(slot);
@@ -100,13 +104,13 @@ impl Machine {
         }
     }
 
-    pub fn take_out(&mut self, slot: u8) {
-        if self.bus.take_out(slot).is_ok() {
-            self.forget(slot);
+    pub fn remove_device(&mut self, slot: u8) {
+        if self.bus.force_remove(slot).is_ok() {
+            self.untrack_device(slot);
         }
     }
 
-    fn forget(&mut self, slot: u8) {
+    fn untrack_device(&mut self, slot: u8) {
         let device = self.devices.remove(&slot).expect("it was in its slot");
         self.functions.remove(&slot);
         assert!(!device.is_active(), "a removed device is reset");
@@ -116,7 +120,7 @@ impl Machine {
     pub fn check(&mut self) {
         let ejected = std::mem::take(&mut *self.ejected.0.lock().unwrap_or_else(PoisonError::into_inner));
         for slot in ejected {
-            self.forget(slot);
+            self.untrack_device(slot);
         }
         for slot in SLOTS {
             assert_eq!(self.bus.is_occupied(slot), self.functions.contains_key(&slot), "slot {slot}");
@@ -124,7 +128,7 @@ impl Machine {
         for (address, function) in self.bus.root_functions() {
             let mut vendor = [0; 2];
             function.config_read(0, &mut vendor);
-            assert!(matches!(u16::from_le_bytes(vendor), 0x8086 | 0x1b36 | 0x1af4), "{address}");
+            assert!(matches!(u16::from_le_bytes(vendor), VENDOR_INTEL | VENDOR_RED_HAT | VENDOR_VIRTIO), "{address}");
         }
         let address = |(doorbell, _)| match doorbell {
             DoorbellAccess::Memory(address) => address,
@@ -149,7 +153,7 @@ impl Machine {
     }
 
     /// Restores `saved` into a new machine with the same devices.
-    pub fn moved(&self, saved: BTreeMap<String, serde_json::Value>) -> Result<Machine, PciError> {
+    pub fn restore_copy(&self, saved: BTreeMap<String, serde_json::Value>) -> Result<Machine, PciError> {
         let machine = Machine::new(&self.occupied());
         machine.bus.restore(saved)?;
         Ok(machine)

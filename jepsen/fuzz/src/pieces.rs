@@ -2,6 +2,12 @@
 
 use libfuzzer_sys::fuzzer_mutate;
 
+const DUPLICATE_PIECE: u32 = 4;
+const REMOVE_PIECE: u32 = 5;
+const SWAP_WITH_FIRST: u32 = 6;
+const CHANGE_TAG: u32 = 7;
+const INSERT_EXTREME: u32 = 8;
+
 /// An input as pieces: `tag u8 | length u16 LE | bytes`. The last piece may be truncated.
 #[derive(Clone, Copy)]
 pub struct Pieces<'a>(pub &'a [u8]);
@@ -37,15 +43,15 @@ const EXTREMES: [u64; 4] = [u64::MAX, u64::MAX - 1, 1 << 63, u32::MAX as u64];
 pub fn mutate(data: &mut [u8], size: usize, max_size: usize, seed: u32) -> usize {
     let mut pieces = owned_pieces(&data[..size]);
     let (choice, index) = (seed % 16, (seed / 16) as usize % pieces.len().max(1));
-    if pieces.is_empty() || choice < 4 {
+    if pieces.is_empty() || choice < DUPLICATE_PIECE {
         return fuzzer_mutate(data, size, max_size);
     }
     match choice {
-        4 => pieces.insert(index, pieces[index].clone()),
-        5 => drop(pieces.remove(index)),
-        6 => pieces.swap(index, 0),
-        7 => pieces[index].0 = (seed >> 24) as u8,
-        8 if !pieces[index].1.is_empty() => {
+        DUPLICATE_PIECE => pieces.insert(index, pieces[index].clone()),
+        REMOVE_PIECE => drop(pieces.remove(index)),
+        SWAP_WITH_FIRST => pieces.swap(index, 0),
+        CHANGE_TAG => pieces[index].0 = (seed >> 24) as u8,
+        INSERT_EXTREME if !pieces[index].1.is_empty() => {
             let piece = &mut pieces[index].1;
             let byte = (seed >> 16) as usize % piece.len();
             let extreme = bincode::encode_to_vec(EXTREMES[seed as usize >> 8 & 3], bincode::config::standard());

@@ -1,7 +1,7 @@
 //! A small qcow2 image, written by hand: header, refcount table, one refcount block, an L1 table, an L2 table, a cluster of data.
 
 pub const CLUSTER: usize = 512;
-pub const CLUSTERS: usize = 6;
+pub const CLUSTER_COUNT: usize = 6;
 pub const DISK_BYTES: u64 = 16 << 10;
 const VERSION_FIELD: usize = 4;
 const CLUSTER_BITS_FIELD: usize = 20;
@@ -22,7 +22,7 @@ const DATA: u64 = 5;
 const COPIED: u64 = 1 << 63;
 
 pub fn image() -> Vec<u8> {
-    let mut bytes = vec![0; CLUSTER * CLUSTERS];
+    let mut bytes = vec![0; CLUSTER * CLUSTER_COUNT];
     let offset = |cluster: u64| cluster * CLUSTER as u64;
     put(&mut bytes, 0, b"QFI\xfb");
     put(&mut bytes, VERSION_FIELD, &3u32.to_be_bytes());
@@ -35,7 +35,7 @@ pub fn image() -> Vec<u8> {
     put(&mut bytes, REFCOUNT_ORDER_FIELD, &4u32.to_be_bytes());
     put(&mut bytes, HEADER_LENGTH_FIELD, &104u32.to_be_bytes());
     put(&mut bytes, CLUSTER, &offset(REFCOUNT_BLOCK).to_be_bytes());
-    for cluster in 0..CLUSTERS {
+    for cluster in 0..CLUSTER_COUNT {
         put(&mut bytes, 2 * CLUSTER + cluster * 2, &1u16.to_be_bytes());
     }
     put(&mut bytes, 3 * CLUSTER, &(COPIED | offset(L2)).to_be_bytes());

@@ -11,12 +11,12 @@ const QUEUE_SIZES: &[u16] = &[64, 16];
 const FEATURES: u64 = 1 << 3 | 1 << 40;
 
 #[derive(Default)]
-pub struct Recorder {
-    state: Mutex<RecorderState>,
+pub struct MockVirtioDevice {
+    state: Mutex<MockDeviceState>,
 }
 
 #[derive(Default)]
-struct RecorderState {
+struct MockDeviceState {
     active: Option<Activation>,
     /// Requests of the previous driver are still in flight in the kernel.
     holds_memory: bool,
@@ -25,8 +25,8 @@ struct RecorderState {
     mark: u64,
 }
 
-impl Recorder {
-    fn state(&self) -> MutexGuard<'_, RecorderState> {
+impl MockVirtioDevice {
+    fn state(&self) -> MutexGuard<'_, MockDeviceState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,7 +48,7 @@ impl Recorder {
     }
 }
 
-impl VirtioDevice for Recorder {
+impl VirtioDevice for MockVirtioDevice {
     fn kind(&self) -> DeviceKind {
         DeviceKind { id: 3, class: [7, 0x80, 0], name: "recorder" }
     }
@@ -102,8 +102,9 @@ impl VirtioDevice for Recorder {
     }
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let missing_mark = || "it has no mark".to_owned();
-        let mark =
-            saved["mark"].as_u64().ok_or_else(|| DeviceError::Unfit { device: "recorder", what: missing_mark() })?;
+        let mark = saved["mark"]
+            .as_u64()
+            .ok_or_else(|| DeviceError::IncompatibleState { device: "recorder", detail: missing_mark() })?;
         self.state().mark = mark;
         Ok(())
     }

@@ -10,9 +10,22 @@ use vmm::machine::layout::Layout;
 use vmm::saved::frame::FrameWriter;
 use vmm::saved::header::{Destination, Header};
 use vmm::saved::payload::Payload;
-use vmm::saved::stream::{GuestReader, Item};
+use vmm::saved::stream::{Item, SaveStreamReader};
 
 use crate::fields::Fields;
+
+const SET_UNSIGNED: u8 = 4;
+const SET_SIGNED: u8 = 5;
+const SET_POWER_OF_TWO: u8 = 6;
+const SET_LOW_BITS: u8 = 7;
+const RESIZE_ARRAY: u8 = 8;
+const COPY_ELEMENT: u8 = 9;
+const REMOVE_KEY: u8 = 10;
+const PATCH_BASE64: u8 = 11;
+const SET_BOOL: u8 = 12;
+const SET_NULL: u8 = 13;
+const SET_STRING: u8 = 14;
+const MUTATION_COUNT: u8 = 16;
 
 /// Smaller than any real guest, so that all memory can be compared.
 pub const MEMORY_BYTES: u64 = 256 << 10;
@@ -30,11 +43,11 @@ pub struct Fixture {
 pub fn fixture() -> &'static Fixture {
     static FIXTURE: OnceLock<Fixture> = OnceLock::new();
     FIXTURE.get_or_init(|| {
-        let (mut header, mut reader) = GuestReader::start(FIXTURE_FILE).expect("a saved guest");
+        let (mut header, mut reader) = SaveStreamReader::start(FIXTURE_FILE).expect("a saved guest");
         reader.accept(&layout(&header));
         let mut payloads = Vec::new();
         loop {
-            match reader.item().expect("a saved guest") {
+            match reader.next_item().expect("a saved guest") {
                 Item::State(payload) => payloads.push(payload),
                 Item::End => break,
                 _ => {}
@@ -63,18 +76,18 @@ pub fn preamble() -> Vec<u8> {
 
 /// A frame of any kind and body, with a valid checksum.
 pub fn frame(kind: u32, sequence: u32, body: &[u8]) -> Vec<u8> {
-    frame_of(kind, sequence, body, &[])
+    frame_with_payload(kind, sequence, body, &[])
 }
 
 /// A page frame with valid checksums.
 pub fn pages_frame(sequence: u32, run: [u64; 2], pages: &[u8]) -> Vec<u8> {
     let checksum = xxhash_rust::xxh64::xxh64(pages, 0);
     let head: Vec<u8> = [run[0], run[1], checksum].into_iter().flat_map(u64::to_le_bytes).collect();
-    frame_of(PAGES_FRAME_KIND, sequence, &head, pages)
+    frame_with_payload(PAGES_FRAME_KIND, sequence, &head, pages)
 }
 
 /// The frame checksum covers `body`, but not `rest`.
-fn frame_of(kind: u32, sequence: u32, body: &[u8], rest: &[u8]) -> Vec<u8> {
+fn frame_with_payload(kind: u32, sequence: u32, body: &[u8], rest: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend(kind.to_le_bytes());
     frame.extend(sequence.to_le_bytes());
@@ -92,18 +105,18 @@ pub fn change(state: &mut Value, mut fields: Fields) {
     let mutation = fields.u8();
     let candidate_count = count(state, mutation).max(1);
     let mut index = usize::from(number) % candidate_count;
-    if let Some(value) = nth(state, mutation, &mut index) {
-        change_value(value, mutation, fields);
+    if let Some(value) = nth_candidate(state, mutation, &mut index) {
+        mutate_value(value, mutation, fields);
     }
 }
 
 /// Whether the mutation applies to this value. Without this filter, arrays would rarely be picked among their elements.
 fn accepts_mutation(value: &Value, mutation: u8) -> bool {
-    match mutation % 16 {
-        0..4 => value.is_number() || value.is_string(),
-        8 | 9 => value.is_array(),
-        10 => value.is_object(),
-        11 => value.is_string(),
+    match mutation % MUTATION_COUNT {
+        0..SET_UNSIGNED => value.is_number() || value.is_string(),
+        RESIZE_ARRAY | COPY_ELEMENT => value.is_array(),
+        REMOVE_KEY => value.is_object(),
+        PATCH_BASE64 => value.is_string(),
         _ => true,
     }
 }
@@ -118,7 +131,7 @@ fn count(value: &Value, mutation: u8) -> usize {
     inner + usize::from(accepts_mutation(value, mutation))
 }
 
-fn nth<'a>(value: &'a mut Value, mutation: u8, remaining: &mut usize) -> Option<&'a mut Value> {
+fn nth_candidate<'a>(value: &'a mut Value, mutation: u8, remaining: &mut usize) -> Option<&'a mut Value> {
     if accepts_mutation(value, mutation) {
         if *remaining == 0 {
             return Some(value);
@@ -126,38 +139,38 @@ fn nth<'a>(value: &'a mut Value, mutation: u8, remaining: &mut usize) -> Option<
         *remaining -= 1;
     }
     match value {
-        Value::Array(values) => values.iter_mut().find_map(|value| nth(value, mutation, remaining)),
-        Value::Object(values) => values.values_mut().find_map(|value| nth(value, mutation, remaining)),
+        Value::Array(values) => values.iter_mut().find_map(|value| nth_candidate(value, mutation, remaining)),
+        Value::Object(values) => values.values_mut().find_map(|value| nth_candidate(value, mutation, remaining)),
         _ => None,
     }
 }
 
-fn change_value(value: &mut Value, mutation: u8, mut fields: Fields) {
-    match (mutation % 16, &mut *value) {
+fn mutate_value(value: &mut Value, mutation: u8, mut fields: Fields) {
+    match (mutation % MUTATION_COUNT, &mut *value) {
         // A nearby number; the arms below produce boundary values.
-        (0..4, Value::Number(number)) => {
+        (0..SET_UNSIGNED, Value::Number(number)) => {
             let delta = i64::from(fields.u8() as i8);
             *value = number.as_i64().map_or(Value::from(delta), |number| Value::from(number.wrapping_add(delta)));
         }
-        (4, _) => *value = Value::from(fields.u64()),
-        (5, _) => *value = Value::from(fields.u64() as i64),
-        (6, _) => *value = Value::from(1u64 << (fields.u8() % 64)),
-        (7, _) => *value = Value::from(u64::MAX >> (fields.u8() % 64)),
-        (8, Value::Array(values)) => {
+        (SET_UNSIGNED, _) => *value = Value::from(fields.u64()),
+        (SET_SIGNED, _) => *value = Value::from(fields.u64() as i64),
+        (SET_POWER_OF_TWO, _) => *value = Value::from(1u64 << (fields.u8() % 64)),
+        (SET_LOW_BITS, _) => *value = Value::from(u64::MAX >> (fields.u8() % 64)),
+        (RESIZE_ARRAY, Value::Array(values)) => {
             let count = usize::from(fields.u16()).min(4096);
             let last = values.last().cloned().unwrap_or(Value::from(0));
             values.resize(count, last);
         }
-        (9, Value::Array(values)) if !values.is_empty() => {
+        (COPY_ELEMENT, Value::Array(values)) if !values.is_empty() => {
             let (from, to) = (usize::from(fields.u8()) % values.len(), usize::from(fields.u8()) % values.len());
             values[to] = values[from].clone();
         }
-        (10, Value::Object(values)) => {
+        (REMOVE_KEY, Value::Object(values)) => {
             let key = values.keys().nth(usize::from(fields.u8()) % values.len().max(1)).cloned();
             key.map(|key| values.remove(&key));
         }
         // Base64 data: overwrite some of the bytes.
-        (0..12, Value::String(text)) => {
+        (0..SET_BOOL, Value::String(text)) => {
             let mut bytes = STANDARD.decode(&*text).unwrap_or_default();
             let at = usize::from(fields.u16());
             for (byte, new_byte) in bytes.iter_mut().skip(at).zip(fields.rest()) {
@@ -165,9 +178,9 @@ fn change_value(value: &mut Value, mutation: u8, mut fields: Fields) {
             }
             *text = STANDARD.encode(bytes);
         }
-        (12, _) => *value = Value::Bool(fields.u8() & 1 != 0),
-        (13, _) => *value = Value::Null,
-        (14, _) => *value = Value::from(String::from_utf8_lossy(fields.rest()).into_owned()),
+        (SET_BOOL, _) => *value = Value::Bool(fields.u8() & 1 != 0),
+        (SET_NULL, _) => *value = Value::Null,
+        (SET_STRING, _) => *value = Value::from(String::from_utf8_lossy(fields.rest()).into_owned()),
         _ => {
             if let Ok(parsed) = serde_json::from_slice(fields.rest()) {
                 *value = parsed;

@@ -1,7 +1,7 @@
 //! A small site built through the state machine: three hosts, tokens, one running VM and one stopped VM.
 
 use hostd_api::event::StateItem;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::command::{
     Actor, Command, HostCandidate, HostChange, HostFacts, IdempotencyKey, ReportId, Request, VmChange, VmSpecChange,
 };
@@ -20,7 +20,7 @@ pub const LEADER: HostId = HostId(1);
 pub struct SmallSite {
     pub fold: Fold,
     /// Every batch from the first on.
-    pub batches: Vec<SealedBatch>,
+    pub batches: Vec<EncodedBatch>,
     /// The request behind each batch.
     pub requests: Vec<Request>,
 }
@@ -37,7 +37,7 @@ impl SmallSite {
             let secret_hash = [number; 32];
             let (purpose, note) = (TokenPurpose::Join, "rack 4".to_owned());
             site.submit(root.clone(), Command::TokenCreate { purpose, secret_hash, ttl_ms: 10_800_000, note });
-            site.submit(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
+            site.submit(Actor::JoiningHost, Command::HostJoin { secret_hash, candidate: candidate(number) });
             let joined = site.fold.state.hosts.iter().map(|(host, _)| *host).max();
             site.report(joined.expect("a site has hosts"));
         }
@@ -49,14 +49,14 @@ impl SmallSite {
             let (name, spec) = (name.to_owned(), spec(name));
             site.submit(root.clone(), Command::VmDefine { name, cluster: None, spec, run_strategy });
         }
-        for command in planner::due(&site.fold.state, LEADER) {
-            site.submit(Actor::Duty(LEADER), command);
+        for command in planner::pending_commands(&site.fold.state, LEADER) {
+            site.submit(Actor::LeaderTask(LEADER), command);
         }
         site
     }
 
     /// One request of each kind that the site has not processed yet, with the batch that it would produce.
-    pub fn further(&self) -> Vec<(Request, SealedBatch)> {
+    pub fn follow_up_samples(&self) -> Vec<(Request, EncodedBatch)> {
         let state = &self.fold.state;
         let vm = |name| state.vm_by_name(name).map(|(vm, _)| vm).expect("it was defined");
         let (running, stopped) = (vm("web1"), vm("web2"));
@@ -75,7 +75,7 @@ impl SmallSite {
             run_strategy: Some(RunStrategy::Halted),
             spec: VmSpecChange { vcpus: Some(4), ..VmSpecChange::default() },
         };
-        let (root, duty, holder) = (Actor::Root(LEADER), Actor::Duty(LEADER), Actor::Host(permit.host));
+        let (root, duty, holder) = (Actor::Root(LEADER), Actor::LeaderTask(LEADER), Actor::Host(permit.host));
         let detail = "oops".to_owned();
         let (status, reason) = (GuestStatus::Up, ExitReason::GuestFault);
         let serial = "01ab".to_owned();
@@ -124,7 +124,7 @@ impl SmallSite {
         let key = IdempotencyKey { key: format!("key-{}", self.fold.head.seq), body_hash: [1; 32] };
         let request = Request { actor, origin, idempotency: Some(key), command };
         match self.fold.decide(&request, WALL_MS) {
-            Decision::Batch { batch, sealed, .. } => {
+            Decision::Batch { batch, encoded: sealed, .. } => {
                 self.fold.append(&batch, &sealed);
                 self.batches.push(sealed);
                 self.requests.push(request);
@@ -148,13 +148,13 @@ impl Default for SmallSite {
 
 /// Decides a request, applies the result, and checks the invariants.
 pub fn decide(fold: &mut Fold, request: &Request) {
-    let Decision::Batch { batch, sealed, .. } = fold.decide(request, WALL_MS) else { return };
+    let Decision::Batch { batch, encoded: sealed, .. } = fold.decide(request, WALL_MS) else { return };
     let before = fold.clone();
     fold.append(&batch, &sealed);
     let mut violations = invariants::check(&fold.state);
     violations.extend(invariants::check_step(&before.state, &fold.state));
     assert!(violations.is_empty(), "{request:?} led to {violations:?}");
-    assert_eq!(sealed.open().as_ref(), Ok(&batch), "a batch round-trips");
+    assert_eq!(sealed.decode().as_ref(), Ok(&batch), "a batch round-trips");
 }
 
 /// Checks that a state is usable. It may be inconsistent, because fuzzed events bypass validation.
@@ -167,8 +167,8 @@ pub fn check_usable(fold: &Fold) {
     assert!(restored.entries().eq(state.entries()), "a state round-trips");
     assert_eq!(restored.digest(), state.digest(), "a restored state has the same digest");
     serde_json::to_string(&StateItem::all(state, fold.head.seq).collect::<Vec<_>>()).expect("a state can be shown");
-    for command in planner::due(state, LEADER) {
-        let request = Request { actor: Actor::Duty(LEADER), origin: LEADER, idempotency: None, command };
+    for command in planner::pending_commands(state, LEADER) {
+        let request = Request { actor: Actor::LeaderTask(LEADER), origin: LEADER, idempotency: None, command };
         let _ = fold.decide(&request, WALL_MS);
     }
 }

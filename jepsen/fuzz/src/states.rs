@@ -51,7 +51,7 @@ use vmm::virtio::VirtioDevice;
 use vmm::virtio::device::QueuePosition;
 use vmm_control::{Discard, DiskBus, DiskFormat, OnError, PanicKind};
 
-use crate::disk::{SharedScript, Storage, memory_file};
+use crate::disk::{ScriptedStorage, SharedScript, memory_file};
 use crate::guest::Guest;
 use crate::saved::here;
 
@@ -99,9 +99,9 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
         PayloadKind::Irqchip => decode_round_trip::<SavedIrqchip>(state).is_some(),
         PayloadKind::Pit => decode_round_trip::<SavedPit>(state).is_some(),
         PayloadKind::Clock => decode_round_trip::<SavedClock>(state).is_some(),
-        PayloadKind::PowerManagement => power_management(state),
-        PayloadKind::RealTimeClock => real_time_clock(state),
-        PayloadKind::Serial => serial(state),
+        PayloadKind::PowerManagement => restore_power_management(state),
+        PayloadKind::RealTimeClock => restore_rtc(state),
+        PayloadKind::Serial => restore_serial(state),
         PayloadKind::ResetPort => decode_round_trip(state).is_some_and(|saved| {
             let mut port = ResetPort::new(Arc::new(NoopSink));
             port.restore(saved);
@@ -139,7 +139,7 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
     }
 }
 
-fn power_management(state: &Value) -> bool {
+fn restore_power_management(state: &Value) -> bool {
     let Some(saved) = decode_round_trip(state) else { return false };
     let mut pm = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(NoopSink));
     pm.restore(saved);
@@ -160,7 +160,7 @@ fn power_management(state: &Value) -> bool {
     true
 }
 
-fn real_time_clock(state: &Value) -> bool {
+fn restore_rtc(state: &Value) -> bool {
     let Some(saved) = decode_round_trip(state) else { return false };
     let mut clock = RealTimeClock::default();
     if clock.restore(saved).is_err() {
@@ -180,10 +180,10 @@ fn real_time_clock(state: &Value) -> bool {
     true
 }
 
-fn serial(state: &Value) -> bool {
+fn restore_serial(state: &Value) -> bool {
     let Some(saved) = decode_round_trip(state) else { return false };
     let hub = ConsoleHub::new();
-    let device = Arc::new(hub.device().expect("an event descriptor"));
+    let device = Arc::new(hub.add_device().expect("an event descriptor"));
     let mut port = SerialPort::new(Arc::new(FakeLine::default()), device);
     if port.restore(saved).is_err() {
         return false;
@@ -192,7 +192,7 @@ fn serial(state: &Value) -> bool {
     port.restore(saved.clone()).expect("a saved state can be restored");
     assert_eq!(port.save(), saved);
     exercise_ports(&mut port);
-    port.take_input();
+    port.fill_rx_fifo();
     true
 }
 
@@ -216,7 +216,7 @@ fn geometry() -> (BlockConfig, Geometry) {
 
 /// A disk with a request of each kind.
 pub fn disk() -> Value {
-    let mut state = serde_json::to_value(SavedBlock::of(&geometry().1, &[])).expect("a state is JSON");
+    let mut state = serde_json::to_value(SavedBlock::new(&geometry().1, &[])).expect("a state is JSON");
     let request = |head: u16, operation: Value, data: Value| json!({"head": head, "operation": operation, "data": data, "status": [[0x1_0000 + u64::from(head), 1]]});
     state["pending"] = json!([
         request(0, json!({"read": {"offset": 512}}), json!([[0x1_1000, 512], [0x2_0000, 1024]])),
@@ -228,7 +228,7 @@ pub fn disk() -> Value {
     state
 }
 
-pub fn take_disk(state: &Value) -> bool {
+pub fn restore_disk(state: &Value) -> bool {
     let Some(saved) = decode_round_trip::<SavedBlock>(state) else { return false };
     let (config, geometry) = geometry();
     if saved.check(&geometry).is_err() {
@@ -236,7 +236,7 @@ pub fn take_disk(state: &Value) -> bool {
     }
     let guest = Guest::new(&[QUEUE_SIZE], false);
     let requests = saved.clone().requests();
-    let fits = |request: &Request| request.head < QUEUE_SIZE && request.fits(&geometry, &guest.memory);
+    let fits = |request: &Request| request.head < QUEUE_SIZE && request.is_valid_for(&geometry, &guest.memory);
     if requests.len() > usize::from(QUEUE_SIZE) || !requests.iter().all(fits) {
         return false;
     }
@@ -246,18 +246,18 @@ pub fn take_disk(state: &Value) -> bool {
     engine.activate(guest.device_queue(0, position, MAX_CHAIN_BUFFERS), None, false);
     let count = requests.len();
     engine.adopt(requests);
-    let standing = engine.standing().expect("no I/O is in flight");
+    let snapshot = engine.queue_snapshot().expect("no I/O is in flight");
     // Empty buffers have no effect and are omitted.
-    assert_eq!(SavedBlock::of(&geometry, &standing.pending).requests(), saved.requests());
-    let storage = Storage::new(Arc::new(memory_file(DISK_BYTES)), DISK_BYTES, SharedScript::default());
+    assert_eq!(SavedBlock::new(&geometry, &snapshot.pending).requests(), saved.requests());
+    let storage = ScriptedStorage::new(Arc::new(memory_file(DISK_BYTES)), DISK_BYTES, SharedScript::default());
     engine.open(Box::new(storage), None);
     for _ in 0..3 {
         engine.serve(Duration::ZERO).expect("the ring is empty");
         engine.reap(Duration::ZERO).expect("the requests were checked");
     }
-    let standing = engine.standing().expect("all I/O has completed");
-    assert!(standing.pending.is_empty());
-    assert_eq!(standing.position, Some(QueuePosition::default()), "{count} requests are completed");
+    let snapshot = engine.queue_snapshot().expect("all I/O has completed");
+    assert!(snapshot.pending.is_empty());
+    assert_eq!(snapshot.position, Some(QueuePosition::default()), "{count} requests are completed");
     true
 }
 
@@ -266,16 +266,16 @@ fn nic_config() -> NetConfig {
 }
 
 pub fn nic() -> Value {
-    serde_json::to_value(SavedNet::of(&nic_config(), true)).expect("a state is JSON")
+    serde_json::to_value(SavedNet::new(&nic_config(), true)).expect("a state is JSON")
 }
 
-pub fn take_nic(state: &Value) -> bool {
+pub fn restore_nic(state: &Value) -> bool {
     decode_round_trip::<SavedNet>(state).is_some_and(|saved| saved.check(&nic_config()).is_ok())
 }
 
 fn open_console() -> Arc<Console> {
     let hub = ConsoleHub::new();
-    let device = Arc::new(hub.device().expect("an event descriptor"));
+    let device = Arc::new(hub.add_device().expect("an event descriptor"));
     let channel = AgentChannel::new().expect("an event descriptor");
     Console::without_thread(device, channel, RunGate::new()).expect("an event descriptor")
 }
@@ -287,7 +287,7 @@ pub fn console() -> Value {
     state
 }
 
-pub fn take_console(state: &Value) -> bool {
+pub fn restore_console(state: &Value) -> bool {
     let console = open_console();
     if console.restore(state.clone()).is_err() {
         return false;
@@ -300,13 +300,13 @@ pub fn take_console(state: &Value) -> bool {
     true
 }
 
-pub fn watchdog() -> Value {
+pub fn watchdog_state() -> Value {
     let mut timer = Timer::new(false);
     timer.write_lock(2, Duration::ZERO);
     serde_json::to_value(timer.save(Duration::from_millis(5))).expect("a state is JSON")
 }
 
-pub fn take_watchdog(state: &Value) -> bool {
+pub fn restore_watchdog(state: &Value) -> bool {
     let Some(saved) = decode_round_trip::<SavedTimer>(state) else { return false };
     let now = Duration::from_secs(3);
     let Ok(mut timer) = Timer::restore(&saved, now) else { return false };
@@ -325,6 +325,6 @@ pub fn balloon() -> Value {
     json!({"version": 1, "wanted_pages": 10, "given_pages": 5})
 }
 
-pub fn take_balloon(state: &Value) -> bool {
+pub fn restore_balloon(state: &Value) -> bool {
     decode_round_trip::<SavedBalloon>(state).is_some_and(|saved| saved.check(MEMORY_PAGES).is_ok())
 }

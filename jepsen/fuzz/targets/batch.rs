@@ -7,10 +7,10 @@
 use std::sync::LazyLock;
 
 use fuzz::site::{self, LEADER, SmallSite};
-use fuzz::{Pieces, joined, keep_samples, payload, sealed};
+use fuzz::{Pieces, joined, payload, sealed, write_samples};
 use hostd_api::event::EventView;
 use libfuzzer_sys::fuzz_target;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::codec::{self, RecordKind};
 use statemachine::command::Actor;
 use statemachine::event::EncodedEvent;
@@ -24,8 +24,8 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    apply(&mut Fold::default(), &SealedBatch::from_bytes(data.to_vec()));
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
+    apply(&mut Fold::default(), &EncodedBatch::from_bytes(data.to_vec()));
     let mut fold = SITE.fold.clone();
     for (tag, piece) in Pieces(data) {
         let batch = match tag {
@@ -42,28 +42,28 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 });
 
 /// Prepends the current head, which is the first field of a batch.
-fn batch_from_bytes(fold: &Fold, rest: &[u8]) -> SealedBatch {
+fn batch_from_bytes(fold: &Fold, rest: &[u8]) -> EncodedBatch {
     let mut payload = codec::encode(&fold.head);
     payload.extend_from_slice(rest);
-    SealedBatch::from_bytes(sealed(RecordKind::Batch, &payload))
+    EncodedBatch::from_bytes(sealed(RecordKind::Batch, &payload))
 }
 
-fn batch_from_event(fold: &Fold, kind: u8, payload: &[u8]) -> Option<SealedBatch> {
+fn batch_from_event(fold: &Fold, kind: u8, payload: &[u8]) -> Option<EncodedBatch> {
     let encoded = EncodedEvent { kind: kind.into(), version: 1, payload: payload.to_vec() };
     let events = vec![Event::decode(&encoded).ok()?];
     let (actor, origin) = (Actor::Root(LEADER), LEADER);
     let stamp = fold.stamp.advance(site::WALL_MS);
-    Some(Batch { previous: fold.head, stamp, actor, origin, idempotency: None, created: None, events }.seal())
+    Some(Batch { previous: fold.head, stamp, actor, origin, idempotency: None, created: None, events }.encode())
 }
 
-fn apply(fold: &mut Fold, sealed: &SealedBatch) {
-    let opened = sealed.open();
+fn apply(fold: &mut Fold, sealed: &EncodedBatch) {
+    let opened = sealed.decode();
     if let Ok(batch) = &opened {
-        assert_eq!(batch.seal().open().as_ref(), Ok(batch), "a batch round-trips");
+        assert_eq!(batch.encode().decode().as_ref(), Ok(batch), "a batch round-trips");
         serde_json::to_string(&EventView::of_batch(SiteId::default(), batch)).expect("a batch can be shown");
     }
     let before = fold.clone();
-    match fold.apply_sealed(sealed) {
+    match fold.apply_encoded(sealed) {
         Ok(Applied::Applied(seq)) => assert_eq!((fold.head.seq, fold.head.hash), (seq, sealed.hash())),
         Ok(Applied::Superseded) | Err(_) => assert_eq!(*fold, before, "a batch that is not applied changes nothing"),
     }
@@ -71,10 +71,10 @@ fn apply(fold: &mut Fold, sealed: &SealedBatch) {
 
 /// Every event kind that the state machine produces: as complete batches, as batches on top of the site, and alone.
 fn samples() -> Vec<Vec<u8>> {
-    let follow_ups = SITE.further();
+    let follow_ups = SITE.follow_up_samples();
     let mut samples = Vec::new();
     for sealed in SITE.batches.iter().chain(follow_ups.iter().map(|(_, sealed)| sealed)) {
-        let batch = sealed.open().expect("the site's batches open");
+        let batch = sealed.decode().expect("the site's batches open");
         let head_len = codec::encode(&batch.previous).len();
         let events: Vec<EncodedEvent> = batch.events.iter().map(Event::encode).collect();
         samples.push(sealed.as_bytes().to_vec());

@@ -5,40 +5,40 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuzz::disk::{SharedScript, Storage, locked, memory_file};
-use fuzz::guest::{self, Buffer, Guest, OWN};
-use fuzz::{Fields, Pieces, joined, keep_samples, qcow2};
+use fuzz::disk::{ScriptedStorage, SharedScript, locked, memory_file};
+use fuzz::guest::{self, Buffer, FIRST_DEVICE_TAG, Guest};
+use fuzz::{Fields, Pieces, joined, qcow2, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::block::config::{Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE};
 use vmm::devices::block::engine::Engine;
 use vmm::devices::block::qcow2::exercise::open_bytes;
 use vmm::devices::block::state::SavedBlock;
-use vmm::devices::block::worker::Medium;
+use vmm::devices::block::worker::BlockingIo;
 use vmm::devices::block::{BlockConfig, BlockMetrics, BlockSize};
 use vmm::lease::quiesce::DiskGate;
 use vmm::virtio::device::QueuePosition;
 use vmm_control::{Discard, DiskBus, DiskFormat, OnError, RateLimit};
 
 /// A request: kind, sector, form, header address, status address, then data buffers.
-const REQUEST: u8 = OWN;
+const REQUEST: u8 = FIRST_DEVICE_TAG;
 /// A request with a range: kind, sector, count, flags.
-const RANGE: u8 = OWN + 1;
+const RANGE: u8 = FIRST_DEVICE_TAG + 1;
 /// Runs the disk thread: elapsed milliseconds.
-const SERVE: u8 = OWN + 2;
+const SERVE: u8 = FIRST_DEVICE_TAG + 2;
 /// Outcomes of the next storage requests.
-const SCRIPT: u8 = OWN + 3;
-const RESET: u8 = OWN + 4;
+const SCRIPT: u8 = FIRST_DEVICE_TAG + 3;
+const RESET: u8 = FIRST_DEVICE_TAG + 4;
 /// The lease ends, or the guest is saved: the gate closes, the disk drains, its file is closed.
-const CLOSE: u8 = OWN + 5;
-const OPEN: u8 = OWN + 6;
-const RETRY: u8 = OWN + 7;
+const CLOSE: u8 = FIRST_DEVICE_TAG + 5;
+const OPEN: u8 = FIRST_DEVICE_TAG + 6;
+const RETRY: u8 = FIRST_DEVICE_TAG + 7;
 /// Migrates to a new engine.
-const MIGRATE: u8 = OWN + 8;
+const MIGRATE: u8 = FIRST_DEVICE_TAG + 8;
 /// Restores arbitrary pending requests, given as JSON.
-const STATE: u8 = OWN + 9;
+const STATE: u8 = FIRST_DEVICE_TAG + 9;
 /// Truncates a raw disk's file: size in KiB.
-const SHORTEN: u8 = OWN + 10;
-const TAG_COUNT: u8 = OWN + 11;
+const SHORTEN: u8 = FIRST_DEVICE_TAG + 10;
+const TAG_COUNT: u8 = FIRST_DEVICE_TAG + 11;
 const SHAPE_QCOW2: u8 = 1;
 const SHAPE_READ_ONLY: u8 = 2;
 const SHAPE_4K_BLOCKS: u8 = 4;
@@ -52,11 +52,11 @@ const RAW_BYTES: u64 = 64 << 10;
 const HEADER_BYTES: u32 = 16;
 const REQUEST_TYPES: [u32; 8] = [0, 1, 4, 8, 11, 13, 2, u32::MAX];
 /// More turns than any script can delay a request.
-const MAX_TURNS: usize = 2000;
+const MAX_REAP_ROUNDS: usize = 2000;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let (shape, settings) = pieces.next().unwrap_or((0, &[]));
     let mut disk = Disk::new(shape, Fields(settings));
@@ -72,7 +72,7 @@ struct Disk {
     geometry: Geometry,
     gate: Arc<DiskGate>,
     script: SharedScript,
-    medium: Arc<dyn Medium>,
+    medium: Arc<dyn BlockingIo>,
     file: Option<Arc<std::fs::File>>,
     direct: Option<usize>,
     write_through: bool,
@@ -85,12 +85,12 @@ struct Disk {
 /// A raw file that can be truncated while in use.
 struct SharedFile(Arc<std::fs::File>);
 
-impl Medium for SharedFile {
+impl BlockingIo for SharedFile {
     fn name(&self) -> &'static str {
         "a file"
     }
-    fn carry_out(&self, work: &vmm::devices::block::worker::Work) -> i64 {
-        self.0.carry_out(work)
+    fn perform(&self, work: &vmm::devices::block::worker::Work) -> i64 {
+        self.0.perform(work)
     }
 }
 
@@ -117,7 +117,7 @@ impl Disk {
             rate_limit,
             bus: DiskBus::Virtio,
         };
-        let (medium, bytes, file): (Arc<dyn Medium>, _, _) = if is_image {
+        let (medium, bytes, file): (Arc<dyn BlockingIo>, _, _) = if is_image {
             let image = open_bytes(&qcow2::image()).expect("an image that is right");
             (Arc::new(image), qcow2::DISK_BYTES, None)
         } else {
@@ -152,7 +152,7 @@ impl Disk {
 
     fn open(&mut self) {
         let bytes = self.geometry.capacity_sectors * 512;
-        let storage = Storage::new(Arc::clone(&self.medium), bytes, Arc::clone(&self.script));
+        let storage = ScriptedStorage::new(Arc::clone(&self.medium), bytes, Arc::clone(&self.script));
         self.engine.open(Box::new(storage), self.direct);
     }
 
@@ -168,19 +168,19 @@ impl Disk {
         }
         let mut fields = Fields(body);
         match tag {
-            REQUEST => self.request(fields),
+            REQUEST => self.submit_request(fields),
             RANGE => self.range(fields),
             SERVE => {
                 self.now += Duration::from_millis(fields.u16().into());
-                self.wake();
+                self.reap_and_serve();
             }
             SCRIPT => locked(&self.script).extend(body),
             RESET => self.reset(),
             CLOSE => {
                 self.gate.close();
                 self.engine.begin_drain();
-                self.settle();
-                assert_eq!(self.engine.close(), self.engine.in_flight() == 0);
+                self.drain_in_flight();
+                assert_eq!(self.engine.try_close(), self.engine.in_flight() == 0);
             }
             OPEN => {
                 self.gate.open();
@@ -188,7 +188,7 @@ impl Disk {
                     self.open();
                 }
             }
-            RETRY => self.engine.retry(),
+            RETRY => self.engine.retry_failed(),
             MIGRATE => self.migrate(|saved| saved),
             STATE => {
                 let Ok(pending) = serde_json::from_slice::<serde_json::Value>(body) else { return };
@@ -206,7 +206,7 @@ impl Disk {
     }
 
     /// One iteration of the disk thread.
-    fn wake(&mut self) {
+    fn reap_and_serve(&mut self) {
         let Self { guest, engine, now, .. } = self;
         let reaped = guest.step(|| engine.reap(*now));
         self.handle_result(reaped);
@@ -214,7 +214,7 @@ impl Disk {
         let served = guest.step(|| engine.serve(*now));
         self.handle_result(served.map(drop));
         self.engine.take_fault();
-        if let Some(position) = self.engine.standing().and_then(|standing| standing.position) {
+        if let Some(position) = self.engine.queue_snapshot().and_then(|snapshot| snapshot.position) {
             self.guest.check_position(0, position);
         }
     }
@@ -228,14 +228,14 @@ impl Disk {
 
     fn reset(&mut self) {
         self.engine.reset();
-        self.settle();
+        self.drain_in_flight();
         self.guest.restart();
         self.activate(QueuePosition::default());
     }
 
     /// Reaps until no I/O is in flight, which the script can delay.
-    fn settle(&mut self) {
-        for _ in 0..MAX_TURNS {
+    fn drain_in_flight(&mut self) {
+        for _ in 0..MAX_REAP_ROUNDS {
             if self.engine.in_flight() == 0 {
                 return;
             }
@@ -251,7 +251,7 @@ impl Disk {
         assert_eq!(self.engine.in_flight(), 0, "no I/O remains in flight");
     }
 
-    fn request(&mut self, mut fields: Fields) {
+    fn submit_request(&mut self, mut fields: Fields) {
         let kind = fields.u8();
         let kind = if kind < 250 { REQUEST_TYPES[usize::from(kind) % REQUEST_TYPES.len()] } else { fields.u32() };
         let sector = match fields.u8() {
@@ -259,7 +259,7 @@ impl Disk {
             small_sector => u64::from(small_sector),
         };
         let (chain_flags, header_at, status_at) = (fields.u8(), fields.u16(), fields.u16());
-        let data = guest::many_buffers(&mut fields);
+        let data = guest::decode_repeated_buffers(&mut fields);
         self.submit(kind, sector, chain_flags, (header_at, status_at), &data, &[]);
     }
 
@@ -301,8 +301,8 @@ impl Disk {
 
     /// Saves the disk and continues in a new engine, if that accepts the state.
     fn migrate(&mut self, change: impl FnOnce(serde_json::Value) -> serde_json::Value) {
-        let Some(standing) = self.engine.standing() else { return };
-        let saved = SavedBlock::of(&self.geometry, &standing.pending);
+        let Some(snapshot) = self.engine.queue_snapshot() else { return };
+        let saved = SavedBlock::new(&self.geometry, &snapshot.pending);
         let value = serde_json::to_value(&saved).expect("a state is JSON");
         let Ok(migrated) = serde_json::from_value::<SavedBlock>(change(value.clone())) else { return };
         let is_same = migrated == saved;
@@ -310,7 +310,7 @@ impl Disk {
         let pending = migrated.clone().requests();
         let memory = &self.guest.memory;
         let fits = |request: &vmm::devices::block::request::Request| {
-            request.head < QUEUE_SIZE && request.fits(&self.geometry, memory)
+            request.head < QUEUE_SIZE && request.is_valid_for(&self.geometry, memory)
         };
         let can_restore = pending.len() <= usize::from(QUEUE_SIZE) && pending.iter().all(fits);
         assert!(can_restore || !is_same, "a saved state can be restored: {migrated:?}");
@@ -319,14 +319,14 @@ impl Disk {
         }
         let metrics = Arc::new(BlockMetrics::default());
         let new_engine = Engine::new(&self.config, self.geometry.clone(), Arc::clone(&self.gate), metrics);
-        std::mem::replace(&mut self.engine, new_engine).abandon();
-        if let Some(position) = standing.position {
+        std::mem::replace(&mut self.engine, new_engine).drop_or_leak();
+        if let Some(position) = snapshot.position {
             self.activate(position);
             self.engine.adopt(pending);
-            let restored = self.engine.standing().expect("nothing is in storage");
+            let restored = self.engine.queue_snapshot().expect("nothing is in storage");
             assert_eq!(restored.position, Some(position));
             assert_eq!(
-                SavedBlock::of(&self.geometry, &restored.pending),
+                SavedBlock::new(&self.geometry, &restored.pending),
                 migrated,
                 "a restored state is saved unchanged"
             );
@@ -348,11 +348,11 @@ impl Disk {
             self.open();
         }
         self.engine.reset();
-        self.settle();
+        self.drain_in_flight();
         self.gate.close();
         self.engine.begin_drain();
-        self.settle();
-        assert!(self.engine.close(), "nothing is in storage");
+        self.drain_in_flight();
+        assert!(self.engine.try_close(), "nothing is in storage");
     }
 }
 
@@ -363,7 +363,7 @@ fn samples() -> Vec<Vec<u8>> {
     };
     let (readable_buffer, writable_buffer) =
         (guest::buffer_bytes(0, 0x1000, 512), guest::buffer_bytes(guest::WRITE, 0x2000, 512));
-    let large = guest::buffer_bytes(guest::HIGH | guest::WRITE, 0x1001, 4096);
+    let large = guest::buffer_bytes(guest::HIGH_RAM_ADDRESS | guest::WRITE, 0x1001, 4096);
     let serve = || (SERVE, vec![1, 0]);
     let workload = || {
         vec![
@@ -398,7 +398,7 @@ fn samples() -> Vec<Vec<u8>> {
         let mut chain = vec![0, 0, 0];
         chain.extend(guest::buffer_bytes(0, 0, HEADER_BYTES as u16 + 4));
         (0..254).for_each(|_| chain.extend(guest::buffer_bytes(0, 0x100, 2)));
-        chain.extend(guest::buffer_bytes(guest::HIGH | guest::WRITE, 0, 1));
+        chain.extend(guest::buffer_bytes(guest::HIGH_RAM_ADDRESS | guest::WRITE, 0, 1));
         vec![(guest::POKE, header.to_vec()), (guest::CHAIN, chain)]
     };
     let pieces = [

@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use fuzz::site::{self, LEADER, SmallSite};
-use fuzz::{Pieces, joined, keep_samples};
+use fuzz::{Pieces, joined, write_samples};
 use hostd_api::event::{EventFilter, EventView, EventsQuery, StateItem};
 use hostd_api::site::HostJoinRequest;
 use hostd_api::token::TokenCreate;
@@ -32,7 +32,7 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut fold = SITE.fold.clone();
     for (tag, body) in Pieces(data) {
         // The higher bits choose among the VMs.
@@ -40,8 +40,8 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         let vm = vms.get(usize::from(tag / KIND_COUNT) % vms.len().max(1)).copied().unwrap_or_default();
         if tag % KIND_COUNT == EVENTS {
             query(&fold, body);
-        } else if let Some(command) = command(&fold, tag % KIND_COUNT, vm, body) {
-            let actor = if matches!(command, Command::HostJoin { .. }) { Actor::Joiner } else { Actor::Root(LEADER) };
+        } else if let Some(command) = decode_command(&fold, tag % KIND_COUNT, vm, body) {
+            let actor = if matches!(command, Command::HostJoin { .. }) { Actor::JoiningHost } else { Actor::Root(LEADER) };
             let request = Request { actor, origin: LEADER, idempotency: None, command };
             site::decide(&mut fold, &request);
         }
@@ -53,26 +53,26 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 });
 
 /// Converts a body to a command, as the API does.
-fn command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
+fn decode_command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
     Some(match kind {
         CREATE => {
-            let VmCreate { name, cluster, run_strategy, spec, .. } = read(body)?;
+            let VmCreate { name, cluster, run_strategy, spec, .. } = decode_round_trip(body)?;
             Command::VmDefine { name, cluster, spec: spec.into_spec(), run_strategy }
         }
-        PATCH => Command::VmChange { vm, change: read::<VmPatch>(body)?.into_change() },
+        PATCH => Command::VmChange { vm, change: decode_round_trip::<VmPatch>(body)?.into_change() },
         START => {
-            let VmStart { host } = read(body)?;
+            let VmStart { host } = decode_round_trip(body)?;
             let host = host.map(|host| find::host(&fold.state, &host)).transpose().ok()?;
             Command::VmStart { vm, host }
         }
-        STOP => Command::VmStop { vm, mode: read::<VmStop>(body)?.mode },
+        STOP => Command::VmStop { vm, mode: decode_round_trip::<VmStop>(body)?.mode },
         TOKEN => {
-            let TokenCreate { purpose, ttl_ms, note } = read(body)?;
+            let TokenCreate { purpose, ttl_ms, note } = decode_round_trip(body)?;
             let secret_hash = *blake3::hash(body).as_bytes();
             Command::TokenCreate { purpose, secret_hash, ttl_ms, note }
         }
         JOIN => {
-            let HostJoinRequest { token, candidate, .. } = read(body)?;
+            let HostJoinRequest { token, candidate, .. } = decode_round_trip(body)?;
             let secret_hash = match JoinToken::from_text(token.expose()) {
                 Ok(token) => token.secret.hash(),
                 // The newest token is an unused join token, so that the candidate gets validated.
@@ -86,7 +86,7 @@ fn command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
 }
 
 /// Parses a body and checks that it round-trips, because the CLI serializes the same types.
-fn read<T: DeserializeOwned + Serialize + PartialEq>(body: &[u8]) -> Option<T> {
+fn decode_round_trip<T: DeserializeOwned + Serialize + PartialEq>(body: &[u8]) -> Option<T> {
     let value: T = serde_json::from_slice(body).ok()?;
     let round_tripped = serde_json::to_vec(&value).expect("a body can be written");
     assert!(
@@ -97,15 +97,16 @@ fn read<T: DeserializeOwned + Serialize + PartialEq>(body: &[u8]) -> Option<T> {
 }
 
 fn query(fold: &Fold, query: &[u8]) {
-    let Some(query) = read::<EventsQuery>(query) else { return };
+    let Some(query) = decode_round_trip::<EventsQuery>(query) else { return };
     let _ = query.after.as_ref().map(|after| after.parse::<Cursor>());
-    let Ok(filter) = EventFilter::of(&query) else { return };
-    for batch in SITE.batches.iter().filter_map(|sealed| sealed.open().ok()) {
-        let passed = EventView::of_batch(SiteId::default(), &batch).iter().filter(|event| filter.passes(event)).count();
+    let Ok(filter) = EventFilter::from_query(&query) else { return };
+    for batch in SITE.batches.iter().filter_map(|sealed| sealed.decode().ok()) {
+        let passed =
+            EventView::of_batch(SiteId::default(), &batch).iter().filter(|event| filter.matches(event)).count();
         assert!(!filter.matches_everything() || passed == batch.events.len(), "an empty filter passes every event");
     }
     for item in StateItem::all(&fold.state, fold.head.seq) {
-        let _ = filter.passes_state(&item);
+        let _ = filter.matches_state(&item);
     }
 }
 

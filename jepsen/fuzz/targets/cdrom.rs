@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::sync::Arc;
 
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::{Bytes, GuestAddress};
 use vmm::devices::ahci::{Ahci, Drive, Medium};
@@ -13,6 +13,20 @@ use vmm::lease::quiesce::DiskGate;
 use vmm::machine::layout::Layout;
 use vmm::memory::{self, GuestMemory};
 use vmm::pci::PciFunction;
+
+const PX_CLB: u64 = PORT;
+const PX_CLBU: u64 = PORT + 4;
+const PX_FB: u64 = PORT + 8;
+const PX_FBU: u64 = PORT + 12;
+const COMMAND_HEADER_BYTES: u64 = 32;
+const COMMAND_TABLE_BYTES: u64 = 0x100;
+const ATAPI_COMMAND_OFFSET: u64 = 0x40;
+const PRDT_OFFSET: u64 = 0x80;
+const HEADER_FIS_DWORDS: u32 = 5;
+const HEADER_ATAPI: u32 = 1 << 5;
+const HEADER_ONE_PRD: u32 = 1 << 16;
+const GHC_HBA_RESET: u32 = 1;
+const TFD_ERROR: u32 = 1;
 
 /// A register of the controller: place, value.
 const REGISTER: u8 = 0;
@@ -44,7 +58,7 @@ const PX_CMD_RUN: u32 = 0x11;
 /// A frame to the drive with a packet for it, moved by DMA.
 const PACKET_FIS: [u8; 4] = [0x27, 0x80, 0xa0, 1];
 const READ_SECTOR_0: [u8; 12] = [0x28, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
-const SECTOR: usize = 2048;
+const SECTOR_BYTES: usize = 2048;
 /// Step limit per action. The longest command has one buffer per chunk of the medium.
 const MAX_STEPS: usize = 64;
 
@@ -60,17 +74,17 @@ struct Guest {
 fn medium() -> Medium {
     let file = File::open("/proc/self/exe").expect("this program is there");
     let bytes = file.metadata().expect("it has a size").len();
-    Medium::of("install.iso".to_owned(), file, bytes - bytes % SECTOR as u64).expect("whole sectors")
+    Medium::with_size("install.iso".to_owned(), file, bytes - bytes % SECTOR_BYTES as u64).expect("whole sectors")
 }
 
 impl Guest {
     fn new(memory: GuestMemory) -> Self {
         let drive = Drive::new("CD1");
         drive.insert(medium()).expect("it is empty");
-        Self::with(drive, memory)
+        Self::with_drive(drive, memory)
     }
 
-    fn with(drive: Arc<Drive>, memory: GuestMemory) -> Self {
+    fn with_drive(drive: Arc<Drive>, memory: GuestMemory) -> Self {
         let drives = [Some(Arc::clone(&drive)), None, None, None, None, None];
         let ahci = Ahci::without_thread(drives, memory.clone(), &*FakeMsi::new(), DiskGate::new(), None);
         Self { ahci: ahci.expect("there is room for its registers"), drive, memory }
@@ -93,40 +107,41 @@ impl Guest {
 
     fn start(&self) {
         self.write(PX_CMD, 0);
-        self.write(PORT, COMMAND_LIST as u32);
-        self.write(PORT + 4, 0);
-        self.write(PORT + 8, RECEIVED_FIS as u32);
-        self.write(PORT + 12, 0);
+        self.write(PX_CLB, COMMAND_LIST as u32);
+        self.write(PX_CLBU, 0);
+        self.write(PX_FB, RECEIVED_FIS as u32);
+        self.write(PX_FBU, 0);
         self.write(PX_CMD, PX_CMD_RUN);
     }
 
     fn command(&self, slot: u32, packet: &[u8], len: u32) {
-        let table = TABLE + u64::from(slot) * 0x100;
-        let header = [5 | 1 << 5 | 1 << 16, 0, table as u32, 0].map(u32::to_le_bytes).concat();
+        let table = TABLE + u64::from(slot) * COMMAND_TABLE_BYTES;
+        let header =
+            [HEADER_FIS_DWORDS | HEADER_ATAPI | HEADER_ONE_PRD, 0, table as u32, 0].map(u32::to_le_bytes).concat();
         let buffer = [BUFFER as u32, 0, 0, len.saturating_sub(1)].map(u32::to_le_bytes).concat();
-        self.put(COMMAND_LIST + u64::from(slot) * 32, &header);
+        self.put(COMMAND_LIST + u64::from(slot) * COMMAND_HEADER_BYTES, &header);
         self.put(table, &[0; 0x80]);
         self.put(table, &PACKET_FIS);
-        self.put(table + 0x40, packet);
-        self.put(table + 0x80, &buffer);
+        self.put(table + ATAPI_COMMAND_OFFSET, packet);
+        self.put(table + PRDT_OFFSET, &buffer);
         self.write(PX_CI, 1 << slot);
     }
 
     /// Checks that a driver can reinitialize the drive from any state and read the medium.
     fn assert_recovers(&self) {
-        while self.ahci.step_here() {}
+        while self.ahci.step_inline() {}
         // Fails harmlessly if the medium was not ejected.
         let _ = self.drive.insert(medium());
-        self.write(GHC, 1);
-        let mut expected = [0; SECTOR];
+        self.write(GHC, GHC_HBA_RESET);
+        let mut expected = [0; SECTOR_BYTES];
         medium().read(0, &mut expected).expect("this program is longer");
         // The first commands report the media change.
         for _ in 0..4 {
             self.start();
-            self.command(0, &READ_SECTOR_0, SECTOR as u32);
-            while self.ahci.step_here() {}
-            if self.read(PX_TFD) & 1 == 0 {
-                let mut actual = [0; SECTOR];
+            self.command(0, &READ_SECTOR_0, SECTOR_BYTES as u32);
+            while self.ahci.step_inline() {}
+            if self.read(PX_TFD) & TFD_ERROR == 0 {
+                let mut actual = [0; SECTOR_BYTES];
                 self.memory.read_slice(&mut actual, GuestAddress(BUFFER)).expect("there is memory");
                 return assert_eq!(actual, expected);
             }
@@ -135,7 +150,7 @@ impl Guest {
     }
 }
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let Ok(memory) = memory::allocate(&Layout::new(MEMORY_BYTES, MEMORY_BYTES), None) else { return };
     let mut guest = Guest::new(memory);
     guest.start();
@@ -155,14 +170,14 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
             CONFIG => guest.ahci.config_write(u16::from(fields.u8()) & !3, &fields.u32().to_le_bytes()),
             _ => {
                 let saved = guest.ahci.save().expect("it can be written down");
-                let next = Guest::with(Arc::clone(&guest.drive), guest.memory.clone());
+                let next = Guest::with_drive(Arc::clone(&guest.drive), guest.memory.clone());
                 next.ahci.restore(saved.clone()).expect("it was saved a moment ago");
                 assert_eq!(next.ahci.save().expect("as before"), saved);
                 guest = next;
             }
         }
         for _ in 0..MAX_STEPS {
-            if !guest.ahci.step_here() {
+            if !guest.ahci.step_inline() {
                 break;
             }
         }

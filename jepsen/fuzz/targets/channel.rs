@@ -5,7 +5,7 @@
 #![no_main]
 
 use fuzz::saved::MEMORY_BYTES;
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::{Bytes, GuestAddress};
 use vmm::memory::GuestMemory;
@@ -22,7 +22,7 @@ const ZSTD_FRAME: [u8; 10] = [0x28, 0xb5, 0x2f, 0xfd, 0, 0x38, 0x03, 0x80, 0, 7]
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let (mut channel, mut named) = (Vec::new(), [false; 512]);
     for (kind, body) in Pieces(data) {
         let mut fields = Fields(body);

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fuzz::guest::{self, Buffer, Guest, OWN};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::guest::{self, Buffer, FIRST_DEVICE_TAG, Guest};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::agent_channel::{AgentChannel, AgentClient, AgentRead, TO_GUEST_BUFFER_BYTES};
 use vmm::console_hub::{ConsoleClient, ConsoleHub};
@@ -15,25 +15,31 @@ use vmm::devices::console::config::{CONTROL_RECEIVE, CONTROL_TRANSMIT, MULTIPORT
 use vmm::virtio::device::QueuePosition;
 use vmm::virtio::{Activation, VirtioDevice};
 
+const SHAPE_EVENT_IDX: u8 = 1;
+const SHAPE_SINGLE_PORT: u8 = 2;
+const AGENT_DETACH: u8 = 0;
+const AGENT_ATTACH: u8 = 1;
+const AGENT_READ: u8 = 2;
+
 /// A control message: id, event, value, and what follows.
-const CONTROL: u8 = OWN;
+const CONTROL: u8 = FIRST_DEVICE_TAG;
 /// Guest output: port, form, buffers.
-const PRINT: u8 = OWN + 1;
+const PRINT: u8 = FIRST_DEVICE_TAG + 1;
 /// Buffers to read into: which queue, how many, form, buffers.
-const ADD_RECEIVE_BUFFERS: u8 = OWN + 2;
+const ADD_RECEIVE_BUFFERS: u8 = FIRST_DEVICE_TAG + 2;
 /// The console's thread wakes.
-const SERVE: u8 = OWN + 3;
+const SERVE: u8 = FIRST_DEVICE_TAG + 3;
 /// Input from the console client.
-const TYPE: u8 = OWN + 4;
+const SEND_INPUT: u8 = FIRST_DEVICE_TAG + 4;
 /// The agent client: 0 disconnects, 1 connects, 2 reads; any other value sends the remaining bytes.
-const CLIENT: u8 = OWN + 5;
+const CLIENT: u8 = FIRST_DEVICE_TAG + 5;
 /// Restarts the driver: features, disabled queues.
-const RESET: u8 = OWN + 6;
+const RESET: u8 = FIRST_DEVICE_TAG + 6;
 /// Migrates to a new device.
-const MIGRATE: u8 = OWN + 7;
+const MIGRATE: u8 = FIRST_DEVICE_TAG + 7;
 /// Restores an arbitrary state.
-const STATE: u8 = OWN + 8;
-const TAG_COUNT: u8 = OWN + 9;
+const STATE: u8 = FIRST_DEVICE_TAG + 8;
+const TAG_COUNT: u8 = FIRST_DEVICE_TAG + 9;
 
 const QUEUES: usize = QUEUE_SIZES.len();
 /// Queues to the guest, and from it, by port.
@@ -44,7 +50,7 @@ const MAX_PASSES: usize = 64;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let (shape, settings) = pieces.next().unwrap_or((0, &[]));
     let mut terminal = Terminal::new(shape, settings.first().copied().unwrap_or(0));
@@ -70,9 +76,9 @@ impl Terminal {
         let hub = ConsoleHub::new();
         let console_client = hub.attach().expect("the first client");
         let channel = AgentChannel::new().expect("an event descriptor");
-        let guest = Guest::new(QUEUE_SIZES, shape & 1 != 0);
+        let guest = Guest::new(QUEUE_SIZES, shape & SHAPE_EVENT_IDX != 0);
         let console = console(&hub, &channel);
-        let features = if shape & 2 == 0 { MULTIPORT } else { 0 };
+        let features = if shape & SHAPE_SINGLE_PORT == 0 { MULTIPORT } else { 0 };
         let enabled = enabled(disabled_queues);
         let mut terminal = Self { guest, hub, console_client, channel, client: None, console, features, enabled };
         terminal.activate(&[]);
@@ -121,11 +127,11 @@ impl Terminal {
                 }
             }
             SERVE => self.serve(usize::from(fields.u8())),
-            TYPE => drop(self.console_client.send_input(body)),
+            SEND_INPUT => drop(self.console_client.send_input(body)),
             CLIENT => self.drive_agent_client(fields.u8(), fields.rest()),
             RESET => {
                 self.console.begin_reset();
-                assert!(self.console.is_reset() && !self.channel.guest_open());
+                assert!(self.console.is_reset() && !self.channel.is_guest_open());
                 self.guest.restart();
                 self.features = if fields.u8() & 1 == 0 { MULTIPORT } else { 0 };
                 self.enabled = enabled(fields.u8());
@@ -170,7 +176,7 @@ impl Terminal {
         let positions = self.console.positions().expect("a console knows where it is");
         let needs_reset = self.guest.interrupts.resets.load(Ordering::Relaxed) != resets;
         assert!(!needs_reset || positions.is_empty(), "a console that needs a reset serves no queues");
-        assert!(!needs_reset || !self.channel.guest_open());
+        assert!(!needs_reset || !self.channel.is_guest_open());
         let multiport = self.features & MULTIPORT != 0;
         for (queue, position) in positions.into_iter().enumerate() {
             let is_pair_enabled = self.enabled[queue] && self.enabled[queue ^ 1];
@@ -184,9 +190,9 @@ impl Terminal {
 
     fn drive_agent_client(&mut self, action: u8, bytes: &[u8]) {
         match (action, &self.client) {
-            (0, _) => self.client = None,
-            (1, None) => self.client = self.channel.attach().ok(),
-            (1, Some(client)) => {
+            (AGENT_DETACH, _) => self.client = None,
+            (AGENT_ATTACH, None) => self.client = self.channel.attach().ok(),
+            (AGENT_ATTACH, Some(client)) => {
                 let Ok(next) = self.channel.attach() else { return };
                 // Only one client can attach, so the guest must have disconnected the previous one.
                 let mut buffer = [0; 4096];
@@ -194,14 +200,14 @@ impl Terminal {
                 assert_eq!(client.read(&mut buffer), AgentRead::Ended);
                 self.client = Some(next);
             }
-            (2, Some(client)) => {
+            (AGENT_READ, Some(client)) => {
                 let mut buffer = vec![0; 4096];
                 if let AgentRead::Bytes(count) = client.read(&mut buffer) {
                     assert!((1..=buffer.len()).contains(&count));
                 }
             }
             (_, Some(client)) => {
-                let capacity = client.room();
+                let capacity = client.free_bytes();
                 assert!(capacity <= TO_GUEST_BUFFER_BYTES);
                 assert_eq!(client.send(bytes), bytes.len().min(capacity));
             }
@@ -211,7 +217,7 @@ impl Terminal {
 }
 
 fn console(hub: &ConsoleHub, channel: &Arc<AgentChannel>) -> Arc<Console> {
-    let device = Arc::new(hub.device().expect("an event descriptor"));
+    let device = Arc::new(hub.add_device().expect("an event descriptor"));
     Console::without_thread(device, Arc::clone(channel), RunGate::new()).expect("an event descriptor")
 }
 
@@ -225,12 +231,13 @@ fn samples() -> Vec<Vec<u8>> {
     };
     let buffer = |len: u16| guest::buffer_bytes(0, 0x800, len);
     let print = |port: u8, chain_flags: u8| (PRINT, [&[port, chain_flags][..], &buffer(300), &buffer(5000)].concat());
-    let stock = |queue: u8, count: u8| (ADD_RECEIVE_BUFFERS, [&[queue, count, 0][..], &buffer(64)].concat());
+    let add_receive_buffers =
+        |queue: u8, count: u8| (ADD_RECEIVE_BUFFERS, [&[queue, count, 0][..], &buffer(64)].concat());
     let serve = || (SERVE, vec![4]);
     let client = |action: u8| (CLIENT, [&[action][..], b"{\"execute\":\"guest-ping\"}\n"].concat());
     let set_up = || {
         vec![
-            stock(2, 15),
+            add_receive_buffers(2, 15),
             control(u32::MAX, 0, 1),
             control(0, 3, 1),
             control(1, 3, 1),
@@ -238,9 +245,9 @@ fn samples() -> Vec<Vec<u8>> {
             control(1, 6, 1),
             client(1),
             client(9),
-            stock(0, 3),
-            stock(1, 3),
-            (TYPE, b"ls\n".to_vec()),
+            add_receive_buffers(0, 3),
+            add_receive_buffers(1, 3),
+            (SEND_INPUT, b"ls\n".to_vec()),
             serve(),
             print(0, 0),
             print(1, guest::INDIRECT),

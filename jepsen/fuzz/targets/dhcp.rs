@@ -4,9 +4,15 @@
 
 use std::net::Ipv6Addr;
 
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use libfuzzer_sys::fuzz_target;
 use netd::fuzzing;
+
+const ETHERNET_HEADER_BYTES: usize = 14;
+const IPV6_MIN_MTU: usize = 1280;
+const BOOTP_MIN_BYTES: usize = 300;
+const SOURCE_MAC: std::ops::Range<usize> = 6..12;
+const PAYLOAD_LENGTH: std::ops::Range<usize> = 18..20;
 
 const XID: std::ops::Range<usize> = 4..8;
 const YIADDR: std::ops::Range<usize> = 16..20;
@@ -21,7 +27,7 @@ const ICMPV6: u8 = 58;
 /// The Ethernet and IPv6 headers.
 const HEADER_BYTES: usize = 54;
 
-fuzz_target!(init: keep_accepted_samples(&samples(), check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&samples(), check), |data: &[u8]| {
     check(data);
 });
 
@@ -36,7 +42,7 @@ fn check_ipv4(request: &[u8]) -> bool {
     assert!([nic_address, [255; 4]].contains(&destination.ip().octets()), "no other guest is addressed");
     assert!(reply[YIADDR] == nic_address || reply[YIADDR] == [0; 4], "a NIC gets only its own address");
     assert_eq!((&reply[XID], &reply[CHADDR]), (&request[XID], &request[CHADDR]), "xid and chaddr are echoed");
-    assert!((300..=request.len() + 128).contains(&reply.len()), "the reply has {} bytes", reply.len());
+    assert!((BOOTP_MIN_BYTES..=request.len() + 128).contains(&reply.len()), "the reply has {} bytes", reply.len());
     assert_eq!(fuzzing::dhcp(&reply), None, "two servers cannot loop");
     true
 }
@@ -44,8 +50,8 @@ fn check_ipv4(request: &[u8]) -> bool {
 fn check_ipv6(frame: &[u8]) -> bool {
     let Some(response) = fuzzing::ipv6(frame) else { return false };
     assert!(frame[6..11] == NIC_MAC[..5] && (2..=6).contains(&frame[11]), "only a known NIC gets a response");
-    assert_eq!(response[..6], frame[6..12], "the response goes to the sender");
-    assert!(response.len() <= 14 + 1280, "{} bytes exceed the minimum MTU", response.len());
+    assert_eq!(response[..6], frame[SOURCE_MAC], "the response goes to the sender");
+    assert!(response.len() <= ETHERNET_HEADER_BYTES + IPV6_MIN_MTU, "{} bytes exceed the minimum MTU", response.len());
     if response[NEXT_HEADER_OFFSET] == UDP {
         // IA_NA, and its IA Address options (RFC 8415, sections 21.4 and 21.6).
         let associations = options(&response[HEADER_BYTES + 12..], OPTION_IA_NA);
@@ -76,9 +82,9 @@ fn address_of(nic: u8) -> [u8; 16] {
 fn with_correct_lengths(frame: &[u8]) -> Vec<u8> {
     let mut frame = frame.to_vec();
     if let Some(length @ 8..) = frame.len().checked_sub(HEADER_BYTES) {
-        frame[18..20].copy_from_slice(&(length as u16).to_be_bytes());
+        frame[PAYLOAD_LENGTH].copy_from_slice(&(length as u16).to_be_bytes());
         if frame[NEXT_HEADER_OFFSET] == UDP {
-            frame.copy_within(18..20, HEADER_BYTES + 4);
+            frame.copy_within(PAYLOAD_LENGTH, HEADER_BYTES + 4);
         }
     }
     frame

@@ -1,16 +1,19 @@
 //! Fuzzes netd's DNS server with a message from a guest, on networks with and without NAT.
 #![no_main]
 
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use libfuzzer_sys::fuzz_target;
 use netd::fuzzing::{DnsOutcome, dns};
 
+const MAX_EDNS_BYTES: usize = 1232;
+const MAX_PLAIN_UDP_BYTES: usize = 512;
+
 const HEADER_BYTES: u16 = 12;
 
-fuzz_target!(init: keep_accepted_samples(&samples(), check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&samples(), check), |data: &[u8]| {
     check(data);
 });
 
@@ -30,7 +33,10 @@ fn check(query: &[u8]) -> bool {
                 let response = Message::from_vec(&bytes).expect("the response is well-formed");
                 assert_eq!(bytes[..2], query[..2], "the ID is echoed");
                 assert!(response.queries.iter().all(|echoed| *echoed == question()), "the question is echoed");
-                assert!(bytes.len() <= if response.edns.is_some() { 1232 } else { 512 }, "the response fits");
+                assert!(
+                    bytes.len() <= if response.edns.is_some() { MAX_EDNS_BYTES } else { MAX_PLAIN_UDP_BYTES },
+                    "the response fits"
+                );
                 assert_eq!(dns(&bytes, has_nat), DnsOutcome::Ignored, "two servers cannot loop");
             }
         }

@@ -20,7 +20,7 @@ use consensus::transport::Channel;
 use consensus::transport::frame::{self, RequestFrame};
 use consensus::types::{Entry, LeaderId, LogId, Vote};
 use fuzz::site::{self, LEADER, SmallSite};
-use fuzz::{Pieces, joined, keep_samples, log, sealed};
+use fuzz::{Pieces, joined, log, sealed, write_samples};
 use hostd_api::site::HostJoinRequest;
 use hostd_node::grants::lease_manager::{LeaseManager, Timers};
 use hostd_node::grants::wire::{Grant, GrantRejection, GrantResponse, HEARTBEAT, Heartbeat, Nonce};
@@ -29,13 +29,13 @@ use libfuzzer_sys::fuzz_target;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::codec::{self, RecordKind};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::{Epoch, Fold, HostId};
 
 const REQUEST: u8 = 0;
 const RESPONSE: u8 = 1;
 const GRANT: u8 = 2;
-const PULLED: u8 = 3;
+const PULL_RESPONSE: u8 = 3;
 const STREAM: u8 = 4;
 const KIND_COUNT: u8 = 5;
 
@@ -47,19 +47,19 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut leader = Leader { fold: SITE.fold.clone(), lease_manager: LeaseManager::new(Timers::default()), now: Duration::ZERO };
-    leader.lease_manager.lead(1, true, leader.now);
+    leader.lease_manager.become_leader(1, true, leader.now);
     for (tag, message) in Pieces(data) {
         match tag % KIND_COUNT {
             REQUEST => leader.serve(message),
-            RESPONSE => response(message),
+            RESPONSE => check_response(message),
             GRANT => drop(read::<GrantResponse>(message)),
-            PULLED => pulled(message),
-            _ => stream(message),
+            PULL_RESPONSE => pulled(message),
+            _ => check_stream(message),
         }
     }
-    stream(data);
+    check_stream(data);
 });
 
 struct Leader {
@@ -112,7 +112,7 @@ impl Leader {
             "a heartbeat survives being written"
         );
         self.now += Duration::from_secs(1);
-        self.lease_manager.heartbeat(heartbeat.clone(), self.now, site::WALL_MS);
+        self.lease_manager.receive_heartbeat(heartbeat.clone(), self.now, site::WALL_MS);
         let Some((round, _)) = self.lease_manager.begin_round(self.now) else { return };
         let verdicts = self.lease_manager.end_round(round, Some(self.fold.head.seq), &self.fold, self.now);
         for grant in verdicts.into_iter().filter_map(|verdict| verdict.outcome.ok()) {
@@ -121,7 +121,7 @@ impl Leader {
             let permit_epochs: Vec<Epoch> = permits.map(|(_, _, permit)| permit.epoch).collect();
             assert_eq!(grant.epochs, permit_epochs, "the grant lists exactly the permits of this boot");
         }
-        let _ = self.lease_manager.due(&self.fold, self.now);
+        let _ = self.lease_manager.due_liveness_changes(&self.fold, self.now);
         let _ = self.lease_manager.clock_error(self.now);
     }
 }
@@ -148,19 +148,19 @@ fn check_appends(body: &[u8]) {
     }
 }
 
-fn response(payload: &[u8]) {
+fn check_response(payload: &[u8]) {
     let Ok(body) = frame::decode_response(LEADER, Bytes::copy_from_slice(payload)) else { return };
     assert_eq!(frame::encode_response(&Ok(body.clone())), payload, "a response round-trips");
     let _ = read::<Option<LogId>>(&body);
-    let _ = read::<Result<Answer, String>>(&body);
+    let _ = read::<Result<CommandResponse, String>>(&body);
 }
 
 fn pulled(body: &[u8]) {
-    match read::<PullResponse>(body).map(|pulled| pulled.what) {
+    match read::<PullResponse>(body).map(|pulled| pulled.committed) {
         Some(Committed::Batches { batches, .. }) => {
             let mut fold = Fold::default();
             // A receiver stops at the first that it cannot apply.
-            let _ = batches.iter().try_for_each(|sealed| fold.apply_sealed(sealed).map(drop));
+            let _ = batches.iter().try_for_each(|sealed| fold.apply_encoded(sealed).map(drop));
         }
         Some(Committed::Snapshot { manifest }) => drop(Manifest::decode(&manifest, Path::new("manifest"))),
         None => {}
@@ -168,7 +168,7 @@ fn pulled(body: &[u8]) {
 }
 
 /// Reads consecutive stream records, both from the raw input and with a valid checksum.
-fn stream(bytes: &[u8]) {
+fn check_stream(bytes: &[u8]) {
     for bytes in [bytes, &sealed(RecordKind::RaftAppend, bytes)] {
         let mut rest = bytes;
         while let Some(payload) = now(frame::read_record(LEADER, &mut rest, RecordKind::RaftAppend)) {
@@ -213,8 +213,9 @@ fn samples() -> Vec<Vec<u8>> {
     let offer = SnapshotOffer { address: "10.0.0.1:7443".to_owned(), vote, manifest: vec![1, 2, 3] };
     let batches = SITE.batches[..2].iter().cloned().map(Into::into).collect();
     let (head, voters) = (SITE.fold.head.seq, vec![LEADER, HostId(4)]);
-    let membership = MembershipView { leader: Some(LEADER), voters, learners: vec![HostId(7)], since: None };
-    let answer = Answer { seq: SITE.fold.head.seq, created: None };
+    let membership =
+        MembershipView { leader: Some(LEADER), voters, learners: vec![HostId(7)], membership_log_id: None };
+    let answer = CommandResponse { seq: SITE.fold.head.seq, created: None };
     let ok_response = |body: Vec<u8>| (RESPONSE, frame::encode_response(&Ok(body.into())));
 
     let mut messages: Vec<(u8, Vec<u8>)> = vec![
@@ -229,22 +230,29 @@ fn samples() -> Vec<Vec<u8>> {
         request(Channel::SnapshotChunk, codec::encode(&(Part::State(state).name(), 512u64))),
         request(Channel::Pull, codec::encode(&PullRequest { after: SITE.fold.head.seq, wait_ms: 10 })),
         request(Channel::Peer(HEARTBEAT), heartbeat.encode().to_vec()),
-        ok_response(codec::encode(&Ok::<Answer, String>(answer))),
+        ok_response(codec::encode(&Ok::<CommandResponse, String>(answer))),
         (RESPONSE, vec![1, b'n', b'o']),
         (GRANT, GrantResponse::Granted(grant).encode().to_vec()),
         (GRANT, GrantResponse::Refused(GrantRejection::NotReady).encode().to_vec()),
         (
-            PULLED,
-            codec::encode(&PullResponse { what: Committed::Batches { batches, head }, outlook: membership.clone() }),
+            PULL_RESPONSE,
+            codec::encode(&PullResponse {
+                committed: Committed::Batches { batches, head },
+                membership_view: membership.clone(),
+            }),
         ),
         (
-            PULLED,
-            codec::encode(&PullResponse { what: Committed::Snapshot { manifest: vec![1, 2, 3] }, outlook: membership }),
+            PULL_RESPONSE,
+            codec::encode(&PullResponse {
+                committed: Committed::Snapshot { manifest: vec![1, 2, 3] },
+                membership_view: membership,
+            }),
         ),
         (STREAM, [sealed(RecordKind::RaftAppend, b"one"), sealed(RecordKind::RaftAppend, b"")].concat()),
     ];
-    let follow_ups = SITE.further();
+    let follow_ups = SITE.follow_up_samples();
     let requests = SITE.requests.iter().chain(follow_ups.iter().map(|(request, _)| request));
-    messages.extend(requests.map(|it| request(Channel::Propose, forwarded::encode(&[EncodedCommand::of(it)]))));
+    messages
+        .extend(requests.map(|it| request(Channel::Propose, forwarded::encode(&[EncodedCommand::from_request(it)]))));
     messages.iter().map(|(tag, message)| joined([(*tag, message.as_slice())])).collect()
 }

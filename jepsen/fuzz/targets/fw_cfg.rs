@@ -9,13 +9,13 @@ use vmm::firmware::fw_cfg::{Content, FwCfg};
 use vmm::machine::layout::Layout;
 use vmm::memory;
 
-const MEMORY: u64 = 16 << 20;
+const MEMORY_BYTES: u64 = 16 << 20;
 const DMA_REQUEST: u64 = 0x1000;
 /// The low half of the address register, which starts a DMA request.
-const START: u16 = 8;
+const DMA_START_PORT: u16 = 8;
 
 fuzz_target!(|data: &[u8]| {
-    let Ok(memory) = memory::allocate(&Layout::new(MEMORY, MEMORY), None) else { return };
+    let Ok(memory) = memory::allocate(&Layout::new(MEMORY_BYTES, MEMORY_BYTES), None) else { return };
     let files: Vec<(&'static str, Content)> = vec![("order", Box::new(|| vec![7; 300]))];
     let mut device = FwCfg::new(memory.clone(), vec![(0, b"QEMU".to_vec())], files);
     for (tag, body) in Pieces(data) {
@@ -23,7 +23,7 @@ fuzz_target!(|data: &[u8]| {
         if tag % 2 == 0 {
             // An arbitrary DMA request in memory.
             memory.write_slice(fields.bytes(16), GuestAddress(DMA_REQUEST)).expect("there is memory");
-            device.write(START, &(DMA_REQUEST as u32).to_be_bytes());
+            device.write(DMA_START_PORT, &(DMA_REQUEST as u32).to_be_bytes());
         } else {
             let (port, width) = (u16::from(fields.u8()) % 12, usize::from(fields.u8()) % 4 + 1);
             let mut value = fields.u32().to_le_bytes();

@@ -2,7 +2,7 @@
 #![no_main]
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use hostd_api::serial_log::plain_text;
 use libfuzzer_sys::fuzz_target;
 use seed::authorized_keys::key_data;
@@ -17,7 +17,7 @@ fn samples() -> [String; 2] {
     ]
 }
 
-fuzz_target!(init: keep_accepted_samples(&samples(), check_key), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&samples(), check_key), |data: &[u8]| {
     check_serial_output(data);
     check_key(data);
 });

@@ -9,13 +9,13 @@ mod headers;
 use std::net::IpAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use headers::{bearer, client_address, cookie_value};
 use libfuzzer_sys::fuzz_target;
 
 const SAMPLES: [&str; 4] = ["a=b; session=c", "Bearer qra1.abc", "YW5uOvw=", "[2001:db8::1]:443, ::ffff:192.0.2.1"];
 
-fuzz_target!(init: keep_accepted_samples(&SAMPLES, check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&SAMPLES, check), |data: &[u8]| {
     check(data);
 });
 

@@ -4,7 +4,7 @@
 #![no_main]
 
 use fuzz::qcow2::{self, CLUSTER, put};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::block::qcow2::exercise::{Step, exercise, open_bytes};
 
@@ -27,7 +27,7 @@ const MAX_STEPS: usize = 32;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let (mut image, mut steps) = (qcow2::image(), Vec::new());
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);

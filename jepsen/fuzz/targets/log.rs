@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus::platform::Disk;
-use consensus::store::log_view::{LogView, Reopen, Source};
+use consensus::store::log_view::{EntrySource, LogView, RecoveryObserver};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::wal::record::{self, RecordRef, SegmentHeader, WAL_FORMAT};
 use consensus::store::wal::{OpenedWal, Wal};
 use consensus::types::{Entry, LogId};
-use fuzz::{Pieces, joined, keep_samples, log, payload, sealed};
+use fuzz::{Pieces, joined, log, payload, sealed, write_samples};
 use libfuzzer_sys::fuzz_target;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::codec::{self, RecordKind};
 
 /// An entry that follows the one before it; the piece is its batch.
@@ -41,26 +41,26 @@ const CACHE_BYTES: usize = 200;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let disk = build_disk(data);
-    let Some((_, mut view, opened)) = open(&disk) else { return };
-    let entries = read(&mut view);
-    let (mut wal, mut again, second) = open(&disk).expect("what opened once opens again");
-    assert!(!second.torn_tail_cut, "a tail is cut once: {opened:?}");
+    let Some((_, mut view, opened)) = open_wal(&disk) else { return };
+    let entries = read_entries(&mut view);
+    let (mut wal, mut again, second) = open_wal(&disk).expect("what opened once opens again");
+    assert!(!second.truncated_torn_tail, "a tail is cut once: {opened:?}");
     assert_eq!((again.last, again.purged), (view.last, view.purged));
-    assert_eq!(read(&mut again), entries, "a start changes no entry");
+    assert_eq!(read_entries(&mut again), entries, "a start changes no entry");
 
     let next = again.next_index().unwrap_or(1);
     if next == u64::MAX {
         // The maximum index has no successor and is rejected.
         return;
     }
-    let entry = log::entry(next, &[SealedBatch::from_bytes(vec![7; 100])]);
-    let appended = wal.append(std::slice::from_ref(&entry), &mut Reopen(&mut again));
+    let entry = log::entry(next, &[EncodedBatch::from_bytes(vec![7; 100])]);
+    let appended = wal.append(std::slice::from_ref(&entry), &mut RecoveryObserver(&mut again));
     appended.expect("a log that opens takes the entry that follows");
-    let (_, mut third, opened) = open(&disk).expect("what was appended opens");
-    assert_eq!((third.last, opened.torn_tail_cut), (Some(entry.log_id), false));
-    if let (Some(mut expected), Some(found)) = (entries, read(&mut third)) {
+    let (_, mut third, opened) = open_wal(&disk).expect("what was appended opens");
+    assert_eq!((third.last, opened.truncated_torn_tail), (Some(entry.log_id), false));
+    if let (Some(mut expected), Some(found)) = (entries, read_entries(&mut third)) {
         expected.push(entry);
         assert_eq!(found, expected, "an append adds its entry and no more");
     }
@@ -69,7 +69,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 /// A disk with the segments that the input describes.
 fn build_disk(data: &[u8]) -> MemoryDisk {
     let disk = MemoryDisk::new();
-    let (mut segment, mut bytes) = (1, header(1, 0));
+    let (mut segment, mut bytes) = (1, segment_header(1, 0));
     let (mut index, mut group_start) = (0, bytes.len());
     for (tag, piece) in Pieces(data) {
         let record_start = bytes.len();
@@ -79,7 +79,7 @@ fn build_disk(data: &[u8]) -> MemoryDisk {
         match tag % SAME_GROUP % KIND_COUNT {
             ENTRY => {
                 index += 1;
-                let entry = log::entry(index, &[SealedBatch::from_bytes(piece.to_vec())]);
+                let entry = log::entry(index, &[EncodedBatch::from_bytes(piece.to_vec())]);
                 bytes.extend(record::encode(group_start as u32, RecordRef::Entry(&entry)));
             }
             RECORD => {
@@ -88,10 +88,10 @@ fn build_disk(data: &[u8]) -> MemoryDisk {
             }
             BYTES => bytes.extend(piece),
             kind => {
-                write(&disk, segment, &bytes);
+                write_segment(&disk, segment, &bytes);
                 segment += 1;
                 bytes = match kind {
-                    SEGMENT => header(segment, record_start as u64),
+                    SEGMENT => segment_header(segment, record_start as u64),
                     _ => sealed(RecordKind::WalHeader, piece),
                 };
                 group_start = bytes.len();
@@ -106,22 +106,22 @@ fn build_disk(data: &[u8]) -> MemoryDisk {
     }
     // The last one is not full: its space is preallocated.
     bytes.resize(bytes.len().max(SEGMENT_BYTES as usize), 0);
-    write(&disk, segment, &bytes);
+    write_segment(&disk, segment, &bytes);
     disk
 }
 
-fn header(number: u64, previous_end: u64) -> Vec<u8> {
-    codec::seal_value(RecordKind::WalHeader, &SegmentHeader { format: WAL_FORMAT, number, previous_end })
+fn segment_header(number: u64, previous_end: u64) -> Vec<u8> {
+    codec::encode_record(RecordKind::WalHeader, &SegmentHeader { format: WAL_FORMAT, number, previous_end })
 }
 
-fn write(disk: &MemoryDisk, segment: u64, bytes: &[u8]) {
+fn write_segment(disk: &MemoryDisk, segment: u64, bytes: &[u8]) {
     let path = PathBuf::from(format!("{DIR}/{segment:016}.wal"));
     disk.create(&path).and_then(|file| file.write_at(0, bytes)).expect("memory takes it");
 }
 
-fn open(disk: &MemoryDisk) -> Option<(Wal, LogView, OpenedWal)> {
+fn open_wal(disk: &MemoryDisk) -> Option<(Wal, LogView, OpenedWal)> {
     let mut view = LogView::new(CACHE_BYTES);
-    match Wal::open(Arc::new(disk.clone()), Path::new(DIR), SEGMENT_BYTES, &mut Reopen(&mut view)) {
+    match Wal::open(Arc::new(disk.clone()), Path::new(DIR), SEGMENT_BYTES, &mut RecoveryObserver(&mut view)) {
         Ok((wal, opened)) => Some((wal, view, opened)),
         Err(error) => {
             assert!(!error.to_string().is_empty());
@@ -131,14 +131,14 @@ fn open(disk: &MemoryDisk) -> Option<(Wal, LogView, OpenedWal)> {
 }
 
 /// Reads all entries. Returns `None` on a read error, which a real node would report.
-fn read(view: &mut LogView) -> Option<Vec<Entry>> {
+fn read_entries(view: &mut LogView) -> Option<Vec<Entry>> {
     let (mut start, end) = view.clamp(0, u64::MAX);
     let mut entries: Vec<Entry> = Vec::new();
     while start < end {
-        let chunk = match view.source(start, end, CACHE_BYTES) {
-            Source::Memory(chunk) => chunk,
-            Source::Disk(plan) => plan.read(CACHE_BYTES).ok()?,
-            Source::Missing => return None,
+        let chunk = match view.locate_entries(start, end, CACHE_BYTES) {
+            EntrySource::Memory(chunk) => chunk,
+            EntrySource::Disk(plan) => plan.read(CACHE_BYTES).ok()?,
+            EntrySource::Missing => return None,
         };
         assert!(!chunk.is_empty(), "a range that is not empty has a first entry");
         for entry in chunk {
@@ -158,7 +158,7 @@ fn samples() -> Vec<Vec<u8>> {
     let truncate = after_group(record::encode(0, RecordRef::Truncate(Some(id(1)))));
     let truncate_all = after_group(record::encode(0, RecordRef::Truncate(None)));
     let reset = after_group(record::encode(0, RecordRef::Reset(id(9))));
-    let second_header = header(2, header(1, 0).len() as u64);
+    let second_header = segment_header(2, segment_header(1, 0).len() as u64);
     let tenth_entry = after_group(record::encode(0, RecordRef::Entry(&log::entry(10, &[]))));
     let batch: &[u8] = &[5; 90];
     let three_entries = [(ENTRY, batch), (ENTRY | SAME_GROUP, batch), (ENTRY, batch)];

@@ -9,8 +9,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fuzz::disk::memory_file;
-use fuzz::guest::{self, Buffer, Guest, OWN};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::guest::{self, Buffer, FIRST_DEVICE_TAG, Guest};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::net::config::{
     FEATURES, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, NegotiatedParameters, Offloads, QUEUE_SIZES, RECEIVE,
@@ -21,23 +21,25 @@ use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
 use vmm::devices::net::{NetMetrics, Tap};
 use vmm::virtio::device::QueuePosition;
 
+const SHAPE_EVENT_IDX: u8 = 1;
+
 /// The guest sends: header, form, then the frame's buffers.
-const SEND: u8 = OWN;
+const SEND: u8 = FIRST_DEVICE_TAG;
 /// Posts receive chains: count, form, buffers.
-const ADD_RECEIVE_BUFFERS: u8 = OWN + 1;
+const ADD_RECEIVE_BUFFERS: u8 = FIRST_DEVICE_TAG + 1;
 /// A frame for the guest: how long, header, its first bytes.
-const ARRIVE: u8 = OWN + 2;
+const RECEIVE_FRAME: u8 = FIRST_DEVICE_TAG + 2;
 /// Runs the NIC thread.
-const SERVE: u8 = OWN + 3;
+const SERVE: u8 = FIRST_DEVICE_TAG + 3;
 /// Outcomes of the next tap operations.
-const TAP_OUTCOMES: u8 = OWN + 4;
+const TAP_OUTCOMES: u8 = FIRST_DEVICE_TAG + 4;
 /// Sets the link state.
-const LINK: u8 = OWN + 5;
+const LINK: u8 = FIRST_DEVICE_TAG + 5;
 /// Restarts the driver with these features.
-const RESET: u8 = OWN + 6;
+const RESET: u8 = FIRST_DEVICE_TAG + 6;
 /// Migrates to a new engine.
-const MIGRATE: u8 = OWN + 7;
-const TAG_COUNT: u8 = OWN + 8;
+const MIGRATE: u8 = FIRST_DEVICE_TAG + 7;
+const TAG_COUNT: u8 = FIRST_DEVICE_TAG + 8;
 
 const RX: usize = RECEIVE as usize;
 const TX: usize = TRANSMIT as usize;
@@ -47,7 +49,7 @@ const MTU: u16 = 1500;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let (shape, settings) = pieces.next().unwrap_or((0, &[]));
     let mut nic = Nic::new(shape, Fields(settings).u32());
@@ -56,7 +58,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     }
 });
 
-mod mood {
+mod tap_outcome {
     pub const FULL: u8 = 1;
     pub const INTERRUPTED: u8 = 2;
     pub const INVALID: u8 = 3;
@@ -66,7 +68,7 @@ mod mood {
 
 /// The host side of the tap, shared with the fuzz target.
 #[derive(Default)]
-struct Wire {
+struct TapState {
     to_guest: VecDeque<Vec<u8>>,
     outcomes: VecDeque<u8>,
     to_guest_offloads: Offloads,
@@ -75,21 +77,21 @@ struct Wire {
 }
 
 struct FakeTap {
-    wire: Arc<Mutex<Wire>>,
+    wire: Arc<Mutex<TapState>>,
     descriptor: File,
 }
 
-fn locked(wire: &Mutex<Wire>) -> MutexGuard<'_, Wire> {
+fn locked(wire: &Mutex<TapState>) -> MutexGuard<'_, TapState> {
     wire.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Wire {
+impl TapState {
     fn next_outcome(&mut self) -> io::Result<()> {
-        let error = match self.outcomes.pop_front().unwrap_or(0) % mood::COUNT {
-            mood::FULL => libc::EAGAIN,
-            mood::INTERRUPTED => libc::EINTR,
-            mood::INVALID => libc::EINVAL,
-            mood::GONE => libc::EBADFD,
+        let error = match self.outcomes.pop_front().unwrap_or(0) % tap_outcome::COUNT {
+            tap_outcome::FULL => libc::EAGAIN,
+            tap_outcome::INTERRUPTED => libc::EINTR,
+            tap_outcome::INVALID => libc::EINVAL,
+            tap_outcome::GONE => libc::EBADFD,
             _ => return Ok(()),
         };
         Err(io::Error::from_raw_os_error(error))
@@ -101,9 +103,9 @@ impl Wire {
         let (header, frame) = message.split_first_chunk::<HEADER_BYTES>().expect("a frame has a header");
         assert!((MIN_FRAME_BYTES..=MAX_FRAME_BYTES).contains(&frame.len()), "{} bytes", frame.len());
         let header = FrameHeader::decode(header);
-        assert_eq!(header.toward_host(negotiated, frame.len()), Ok(header), "the header was already validated");
+        assert_eq!(header.validate_from_guest(negotiated, frame.len()), Ok(header), "the header was already validated");
         assert!(header.flags == 0 || negotiated.checksum);
-        assert!(!header.is_segmented() || negotiated.segments());
+        assert!(!header.is_segmented() || negotiated.has_tso());
         self.sent += 1;
     }
 }
@@ -153,12 +155,12 @@ struct Nic {
     guest: Guest,
     engine: Engine,
     metrics: Arc<NetMetrics>,
-    wire: Arc<Mutex<Wire>>,
+    wire: Arc<Mutex<TapState>>,
     features: u64,
     needs_reset: bool,
 }
 
-fn engine(wire: &Arc<Mutex<Wire>>, metrics: &Arc<NetMetrics>) -> Engine {
+fn engine(wire: &Arc<Mutex<TapState>>, metrics: &Arc<NetMetrics>) -> Engine {
     let tap = FakeTap { wire: Arc::clone(wire), descriptor: memory_file(0) };
     Engine::new(Box::new(tap), Arc::clone(metrics))
 }
@@ -166,7 +168,7 @@ fn engine(wire: &Arc<Mutex<Wire>>, metrics: &Arc<NetMetrics>) -> Engine {
 impl Nic {
     fn new(shape: u8, features: u32) -> Self {
         let (wire, metrics) = (Arc::default(), Arc::default());
-        let guest = Guest::new(QUEUE_SIZES, shape & 1 != 0);
+        let guest = Guest::new(QUEUE_SIZES, shape & SHAPE_EVENT_IDX != 0);
         let engine = engine(&wire, &metrics);
         let mut nic = Self { guest, engine, metrics, wire, features: 0, needs_reset: false };
         // Negotiate all features except those that the input masks out.
@@ -206,7 +208,7 @@ impl Nic {
                     self.guest.chain(RX, None, chain_flags, &chain);
                 }
             }
-            ARRIVE => {
+            RECEIVE_FRAME => {
                 let len = usize::from(fields.u16()) * if fields.u8() & 1 == 0 { 1 } else { 2 };
                 let mut message = fields.rest().to_vec();
                 message.resize(len.max(message.len()).min(HEADER_BYTES + MAX_FRAME_BYTES), 0x5a);
@@ -264,29 +266,30 @@ fn samples() -> Vec<Vec<u8>> {
         gso_size: 1448,
         checksum_start: 34,
         checksum_offset: 16,
-        buffers: 0,
+        num_buffers: 0,
     };
     let send = |header: FrameHeader, chain_flags: u8, len: u16| {
         let buffer = guest::buffer_bytes(0, 0x100, len);
         (SEND, [&header.encode()[..], &[chain_flags], &buffer, &buffer].concat())
     };
-    let stock = |count: u8, chain_flags: u8, len: u16| {
+    let add_receive_buffers = |count: u8, chain_flags: u8, len: u16| {
         (ADD_RECEIVE_BUFFERS, [&[count, chain_flags][..], &guest::buffer_bytes(0, 0x2000, len)].concat())
     };
-    let arrive = |header: FrameHeader, len: u16| (ARRIVE, [&len.to_le_bytes()[..], &[0], &header.encode()].concat());
+    let receive_frame =
+        |header: FrameHeader, len: u16| (RECEIVE_FRAME, [&len.to_le_bytes()[..], &[0], &header.encode()].concat());
     let serve = || (SERVE, vec![]);
     let traffic = || {
         vec![
             send(plain, 0, 60),
             send(segments, guest::INDIRECT, 4000),
             serve(),
-            stock(3, 0, 2000),
-            arrive(plain, 1000),
-            arrive(segments, 5000),
+            add_receive_buffers(3, 0, 2000),
+            receive_frame(plain, 1000),
+            receive_frame(segments, 5000),
             serve(),
-            arrive(segments, 30_000),
+            receive_frame(segments, 30_000),
             serve(),
-            stock(8, guest::INDIRECT, 4096),
+            add_receive_buffers(8, guest::INDIRECT, 4096),
             serve(),
         ]
     };

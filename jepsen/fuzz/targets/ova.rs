@@ -10,13 +10,15 @@ mod ova;
 use std::io::{Cursor, Read};
 use std::path::Path;
 
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use image_format::{Container, VHD_FOOTER_BYTES};
 use libfuzzer_sys::fuzz_target;
 use statemachine::storage::ImageFormat;
 use tar::Header;
 
-fuzz_target!(init: keep_accepted_samples(&samples(), check), |data: &[u8]| {
+const USTAR_MAGIC_OFFSET: usize = 257;
+
+fuzz_target!(init: write_accepted_samples(&samples(), check), |data: &[u8]| {
     check(data);
     check(&with_correct_checksums(data));
 });
@@ -26,7 +28,7 @@ fn check(archive: &[u8]) -> bool {
     let format = image_format::detect(disk, &disk[disk.len().saturating_sub(VHD_FOOTER_BYTES as usize)..]);
     // A text descriptor names files of the host.
     assert_eq!(format == Ok(Container::Image(ImageFormat::Vmdk)), disk.starts_with(b"KDMV"));
-    image_format::internal_snapshots(disk);
+    image_format::internal_snapshot_count(disk);
 
     let Some(manifest) = member(archive, "mf") else { return false };
     let manifest = format!("{}\nSHA256(a.vmdk)= 00", String::from_utf8_lossy(manifest));
@@ -50,7 +52,9 @@ fn member<'a>(archive: &'a [u8], extension: &str) -> Option<&'a [u8]> {
 
 fn with_correct_checksums(archive: &[u8]) -> Vec<u8> {
     let mut archive = archive.to_vec();
-    for block in archive.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[257..].starts_with(b"ustar")) {
+    for block in
+        archive.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[USTAR_MAGIC_OFFSET..].starts_with(b"ustar"))
+    {
         let mut header = Header::from_byte_slice(block).clone();
         header.set_cksum();
         *block = *header.as_bytes();

@@ -2,7 +2,7 @@
 #![no_main]
 
 use fuzz::import::check;
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use libfuzzer_sys::fuzz_target;
 
 const SAMPLES: [&str; 4] = [
@@ -14,6 +14,6 @@ const SAMPLES: [&str; 4] = [
 
 fuzz::mutate_text!();
 
-fuzz_target!(init: keep_accepted_samples(&SAMPLES, check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&SAMPLES, check), |data: &[u8]| {
     check(data);
 });

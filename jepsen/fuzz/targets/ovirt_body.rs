@@ -1,7 +1,7 @@
 //! Fuzzes the XML and JSON request bodies of oVirt's API, and the writers of both formats.
 #![no_main]
 
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use libfuzzer_sys::fuzz_target;
 use ovirt::fuzzing::{check_unchanged, read_vm, write_vm};
 use ovirt::{Fault, Format};
@@ -18,7 +18,7 @@ const SAMPLES: [&str; 3] = [
 
 fuzz::mutate_text!();
 
-fuzz_target!(init: keep_accepted_samples(&SAMPLES, check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&SAMPLES, check), |data: &[u8]| {
     check(data);
 });
 
@@ -31,7 +31,7 @@ fn check(body: &[u8]) -> bool {
     assert_eq!(check_unchanged(tree.clone(), &tree), Ok(()), "an object can be sent back");
 
     // The names in a response are constants, but its values come from requests.
-    let text = texts(&tree);
+    let text = concat_strings(&tree);
     let is_xml = |it: char| !matches!(it, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}') || "\t\n\r".contains(it);
     for (format, expected) in [(Format::Json, &text), (Format::Xml, &text.replace(|it| !is_xml(it), "\u{fffd}"))] {
         // The reader limits equals signs, which a JSON body may have in any number.
@@ -43,10 +43,10 @@ fn check(body: &[u8]) -> bool {
     true
 }
 
-fn texts(tree: &Value) -> String {
+fn concat_strings(tree: &Value) -> String {
     match tree {
-        Value::Array(items) => items.iter().map(texts).collect(),
-        Value::Object(members) => members.values().map(texts).collect(),
+        Value::Array(items) => items.iter().map(concat_strings).collect(),
+        Value::Object(members) => members.values().map(concat_strings).collect(),
         other => other.as_str().unwrap_or_default().to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use fuzz::keep_accepted_samples;
+use fuzz::write_accepted_samples;
 use libfuzzer_sys::fuzz_target;
 use ovirt::fuzzing::{read_url, search_vms};
 use ovirt::{Fault, Format, parse_form, split_user_name};
@@ -26,7 +26,7 @@ static VMS: LazyLock<[Value; 3]> =
 
 fuzz::mutate_text!();
 
-fuzz_target!(init: keep_accepted_samples(&[&SEARCHES[..], &URLS].concat(), check), |data: &[u8]| {
+fuzz_target!(init: write_accepted_samples(&[&SEARCHES[..], &URLS].concat(), check), |data: &[u8]| {
     check(data);
 });
 
@@ -64,7 +64,10 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
 
 fn check_url(text: &str) -> bool {
     assert!(text.trim().starts_with(split_user_name(text).0), "the user is the start of the name");
-    assert!(Format::accepted(text) == Format::Xml || text.to_lowercase().contains("json"), "XML is the default");
+    assert!(
+        Format::from_accept_header(text) == Format::Xml || text.to_lowercase().contains("json"),
+        "XML is the default"
+    );
     let Ok((segments, parameters)) = read_url(text).inspect_err(check_fault) else { return false };
     let encode = |text: &String| text.bytes().map(|byte| format!("%{byte:02x}")).collect::<Vec<_>>().concat();
     let path = segments.iter().map(encode).collect::<Vec<_>>().join("/");

@@ -2,7 +2,7 @@
 #![no_main]
 
 use fuzz::machine::{ECAM, FIXED_SLOT, Machine, SLOTS};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::pci::PciFunction;
 
@@ -18,9 +18,9 @@ const QUEUE_ENABLE: u64 = 28;
 const QUEUE_DESC: u64 = 32;
 const QUEUE_DRIVER: u64 = 40;
 const QUEUE_DEVICE: u64 = 48;
-const STATUS_DRIVER: u8 = 3;
-const STATUS_FEATURES_OK: u8 = 11;
-const STATUS_DRIVER_OK: u8 = 15;
+const STATUS_AFTER_DRIVER: u8 = 3;
+const STATUS_AFTER_FEATURES_OK: u8 = 11;
+const STATUS_AFTER_DRIVER_OK: u8 = 15;
 const MSIX_TABLE: u64 = 0x4000;
 const CONFIG_ADDRESS_PORT: u16 = 0xcf8;
 const MSI_ADDRESS: u64 = 0xfee0_0000;
@@ -32,7 +32,7 @@ const PORTS: u8 = 1;
 /// A BAR at its current address: device, offset, width, value.
 const BAR: u8 = 2;
 /// Any address: width, address, value.
-const ANYWHERE: u8 = 3;
+const RAW_MMIO: u8 = 3;
 /// Full driver initialization: device, masked features, queue addresses.
 const START: u8 = 4;
 /// An interrupt, configuration change, failure or slow reset: device, action.
@@ -53,20 +53,20 @@ const MAX_MIGRATIONS: usize = 2;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut machine = Machine::new(&[0, 1]);
     let mut moves = 0;
     for (tag, body) in Pieces(data) {
         let tag = tag % TAG_COUNT;
         moves += usize::from(tag == MIGRATE);
         if tag != MIGRATE || moves <= MAX_MIGRATIONS {
-            act(&mut machine, tag, Fields(body));
+            apply_action(&mut machine, tag, Fields(body));
             machine.check();
         }
     }
 });
 
-fn access(machine: &Machine, address: u64, access_mode: u8, value: u64) {
+fn access_mmio(machine: &Machine, address: u64, access_mode: u8, value: u64) {
     let mut bytes = value.to_le_bytes();
     let width = WIDTHS[usize::from(access_mode >> 1) % WIDTHS.len()];
     if access_mode & WRITE != 0 {
@@ -81,12 +81,12 @@ fn pick_slot(machine: &Machine, number: u8) -> u8 {
     slots[usize::from(number) % slots.len()]
 }
 
-fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
+fn apply_action(machine: &mut Machine, tag: u8, mut fields: Fields) {
     match tag {
         CONFIG => {
             let (bus, device, register) = (u64::from(fields.u8()), u64::from(fields.u8()), u64::from(fields.u16()));
             let address = ECAM + (bus << 20 | device << 12 | register & 0xfff);
-            access(machine, address, fields.u8(), fields.u64());
+            access_mmio(machine, address, fields.u8(), fields.u64());
         }
         PORTS => {
             machine.pio.write(CONFIG_ADDRESS_PORT, &fields.u32().to_le_bytes());
@@ -101,13 +101,13 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
         }
         BAR => {
             let function = &machine.functions[&pick_slot(machine, fields.u8())];
-            let Some(range) = function.decoded().first().copied() else { return };
+            let Some(range) = function.decoded_bars().first().copied() else { return };
             let address = range.base.wrapping_add(u64::from(fields.u16()) % BAR_BYTES);
-            access(machine, address, fields.u8(), fields.u64());
+            access_mmio(machine, address, fields.u8(), fields.u64());
         }
-        ANYWHERE => {
+        RAW_MMIO => {
             let access_mode = fields.u8();
-            access(machine, fields.u64(), access_mode, fields.u64());
+            access_mmio(machine, fields.u64(), access_mode, fields.u64());
         }
         START => start(machine, fields),
         DEVICE => {
@@ -126,17 +126,17 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
             match fields.u8() % 3 {
                 0 => machine.insert(slot),
                 1 => machine.bus.request_removal(slot).expect("there is a port"),
-                _ => machine.take_out(slot),
+                _ => machine.remove_device(slot),
             }
         }
         RESET => machine.bus.reset().expect("the windows are as large as before"),
         _ => {
             // Devices that wait for their reset are drained first.
             machine.devices.values().for_each(|device| device.release());
-            let migrated = machine.moved(machine.save()).expect("a saved state can be restored");
+            let migrated = machine.restore_copy(machine.save()).expect("a saved state can be restored");
             // A restore raises interrupts again, which changes the state once.
             let saved = migrated.save();
-            let migrated_twice = migrated.moved(saved.clone()).expect("a saved state can be restored");
+            let migrated_twice = migrated.restore_copy(saved.clone()).expect("a saved state can be restored");
             assert_eq!(migrated_twice.save(), saved, "a restored state is saved unchanged");
             for (slot, device) in &machine.devices {
                 let is_active = device.is_active();
@@ -153,7 +153,7 @@ fn start(machine: &Machine, mut fields: Fields) {
     let (features, rings, size) = (fields.u64(), u64::from(fields.u16()) << 4, 1u16 << (fields.u8() % 8));
     let write = |offset: u64, bytes: &[u8]| function.bar_write(0, offset, bytes);
     write(DEVICE_STATUS, &[0]);
-    write(DEVICE_STATUS, &[STATUS_DRIVER]);
+    write(DEVICE_STATUS, &[STATUS_AFTER_DRIVER]);
     for select in [0u32, 1] {
         write(DRIVER_FEATURE_SELECT, &select.to_le_bytes());
         let mut offered = [0; 4];
@@ -162,7 +162,7 @@ fn start(machine: &Machine, mut fields: Fields) {
         let accepted = u32::from_le_bytes(offered) & !((features >> (32 * select)) as u32);
         write(DRIVER_FEATURE, &accepted.to_le_bytes());
     }
-    write(DEVICE_STATUS, &[STATUS_FEATURES_OK]);
+    write(DEVICE_STATUS, &[STATUS_AFTER_FEATURES_OK]);
     for queue in 0..2u16 {
         write(QUEUE_SELECT, &queue.to_le_bytes());
         write(QUEUE_SIZE, &size.to_le_bytes());
@@ -176,7 +176,7 @@ fn start(machine: &Machine, mut fields: Fields) {
         write(entry, &MSI_ADDRESS.to_le_bytes());
         write(entry + 12, &0u32.to_le_bytes());
     }
-    write(DEVICE_STATUS, &[STATUS_DRIVER_OK]);
+    write(DEVICE_STATUS, &[STATUS_AFTER_DRIVER_OK]);
 }
 
 fn samples() -> Vec<Vec<u8>> {
@@ -248,7 +248,7 @@ fn samples() -> Vec<Vec<u8>> {
             bar(2, 0x4030, 6, 0),
             bar(2, 0x5000, 6, 0),
             bar(2, 0x1000, 0, 0),
-            (ANYWHERE, vec![7; 17]),
+            (RAW_MMIO, vec![7; 17]),
         ],
     ];
     scenarios.iter().map(|pieces| joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))).collect()

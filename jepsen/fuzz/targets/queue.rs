@@ -1,40 +1,43 @@
 //! Fuzzes a virtqueue with arbitrary ring contents. Chains are popped, read, written and completed in any order.
 #![no_main]
 
-use fuzz::guest::{self, Guest, OWN, WRITE, buffer_bytes};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::guest::{self, FIRST_DEVICE_TAG, Guest, WRITE, buffer_bytes};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::Permissions;
 use vmm::virtio::device::QueuePosition;
 use vmm::virtio::{Chain, DeviceQueue, QueueError, Segments};
 
+const SHAPE_SIZE_LOG2_MASK: u8 = 7;
+const SHAPE_EVENT_IDX: u8 = 8;
+
 /// Takes a chain from the ring.
-const POP: u8 = OWN;
+const POP: u8 = FIRST_DEVICE_TAG;
 /// Reads from a chain: which, how much.
-const READ: u8 = OWN + 1;
+const READ: u8 = FIRST_DEVICE_TAG + 1;
 /// Writes to a chain: which, bytes.
-const FILL: u8 = OWN + 2;
+const FILL: u8 = FIRST_DEVICE_TAG + 2;
 /// Completes chains: first, count.
-const COMPLETE: u8 = OWN + 3;
+const COMPLETE: u8 = FIRST_DEVICE_TAG + 3;
 /// Cuts a chain: which, how many bytes from the front.
-const CUT: u8 = OWN + 4;
+const SPLIT: u8 = FIRST_DEVICE_TAG + 4;
 /// Doorbells on, off, and an interrupt.
-const NOTIFY: u8 = OWN + 5;
+const NOTIFY: u8 = FIRST_DEVICE_TAG + 5;
 /// Migrates to a new device, optionally completing all chains first.
-const MIGRATE: u8 = OWN + 6;
+const MIGRATE: u8 = FIRST_DEVICE_TAG + 6;
 /// Builds the iovecs for the kernel: chain, bytes to skip.
-const HOST_BUFFERS: u8 = OWN + 7;
-const TAG_COUNT: u8 = OWN + 8;
+const HOST_BUFFERS: u8 = FIRST_DEVICE_TAG + 7;
+const TAG_COUNT: u8 = FIRST_DEVICE_TAG + 8;
 
 const MAX_BUFFERS: usize = 64;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let shape = pieces.next().map_or(0, |(shape, _)| shape);
-    let size = 1 << (shape & 7);
-    let mut guest = Guest::new(&[size], shape & 8 != 0);
+    let size = 1 << (shape & SHAPE_SIZE_LOG2_MASK);
+    let mut guest = Guest::new(&[size], shape & SHAPE_EVENT_IDX != 0);
     let mut device = Device::new(&guest, QueuePosition::default());
     for (tag, body) in pieces {
         let tag = tag % TAG_COUNT;
@@ -49,7 +52,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         if tag == MIGRATE {
             let held = device.held;
             device = Device::new(&guest, device.queue.position());
-            device.queue.adopt(held.len() as u16);
+            device.queue.add_restored_chains(held.len() as u16);
             device.held = held;
         }
         guest.check_position(0, device.queue.position());
@@ -112,10 +115,10 @@ impl Device {
                         assert_eq!(writable.write(&memory, bytes), bytes.len() as u64 <= writable.len());
                         assert!(writable.mark_written(&memory, writable.len().min(bytes.len() as u64)));
                     }
-                    CUT => {
+                    SPLIT => {
                         let at = u64::from(fields.u16());
-                        cut(readable, at);
-                        cut(writable, at);
+                        check_split(readable, at);
+                        check_split(writable, at);
                     }
                     HOST_BUFFERS => {
                         let skip = u64::from(fields.u16());
@@ -139,12 +142,12 @@ fn check_chain(chain: &Chain) {
     assert!(chain.readable.count() + chain.writable.count() <= MAX_BUFFERS);
     for segment in chain.readable.iter().chain(chain.writable.iter()) {
         assert!(segment.len > 0);
-        assert!(Guest::holds(segment.address.0, segment.len.into()), "{segment:?} is no memory");
+        assert!(Guest::is_in_ram(segment.address.0, segment.len.into()), "{segment:?} is no memory");
     }
 }
 
 /// Splits bytes off both ends and checks that none is lost or duplicated.
-fn cut(segments: &mut Segments, at: u64) {
+fn check_split(segments: &mut Segments, at: u64) {
     let (original, len) = (segments.clone(), segments.len());
     let Some(front) = segments.take_front(at) else {
         assert!(at > len && *segments == original);
@@ -176,7 +179,7 @@ fn samples() -> Vec<Vec<u8>> {
         [&[0, head, chain_flags], buffers.concat().as_slice()].concat()
     };
     let (readable_buffer, writable_buffer) = (buffer_bytes(0, 0x100, 16), buffer_bytes(WRITE, 0x1000, 600));
-    let (far, high) = (buffer_bytes(WRITE, 0x80ff, 0x1fff), buffer_bytes(guest::HIGH | WRITE, 0x10, 32));
+    let (far, high) = (buffer_bytes(WRITE, 0x80ff, 0x1fff), buffer_bytes(guest::HIGH_RAM_ADDRESS | WRITE, 0x10, 32));
     let direct =
         chain(0, 0, &[readable_buffer.clone(), readable_buffer.clone(), writable_buffer.clone(), high.clone()]);
     let indirect = chain(5, guest::INDIRECT, &[readable_buffer.clone(), writable_buffer.clone(), high]);
@@ -185,12 +188,12 @@ fn samples() -> Vec<Vec<u8>> {
         (READ, vec![0, 20, 0]),
         (FILL, [&[0u8][..], &[7; 100]].concat()),
         (HOST_BUFFERS, vec![0, 3, 0]),
-        (CUT, vec![0, 17, 0]),
+        (SPLIT, vec![0, 17, 0]),
         (COMPLETE, vec![0, 1, 4, 0, 0, 0]),
         (NOTIFY, vec![]),
     ];
     let sample = |shape: u8, chains: &[Vec<u8>]| {
-        let mut pieces: Vec<(u8, Vec<u8>)> = vec![(shape, vec![]), (guest::EVENT, vec![0, 0, 0, 0, 0])];
+        let mut pieces: Vec<(u8, Vec<u8>)> = vec![(shape, vec![]), (guest::SET_EVENT_INDEXES, vec![0, 0, 0, 0, 0])];
         for chain in chains {
             pieces.push((guest::CHAIN, chain.clone()));
             pieces.extend(serve.iter().cloned());

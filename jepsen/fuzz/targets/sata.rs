@@ -2,7 +2,7 @@
 //! migrations. The `block` target covers the layer below the commands.
 #![no_main]
 
-use fuzz::keep_samples;
+use fuzz::write_samples;
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::block::exercise_sata;
 
@@ -10,7 +10,7 @@ use vmm::devices::block::exercise_sata;
 const DISK_CONFIG: u8 = 5;
 const RUN_ENGINE: [u8; 12] = [31; 12];
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| exercise_sata(data));
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| exercise_sata(data));
 
 /// Each opcode on the last four sectors of the disk, which random commands rarely reach.
 fn samples() -> Vec<Vec<u8>> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::bus::{MmioDevice, PioDevice};
 use vmm::devices::legacy::{PowerControl, PowerRequest};
@@ -12,7 +12,7 @@ use vmm::devices::ps2::Ps2;
 use vmm::devices::vga::{FRAMEBUFFER_BYTES, FramebufferSlot, LEGACY_WINDOW, REGISTER_BYTES, Vga};
 use vmm::interrupt::fake::FakeLine;
 use vmm::pci::PciFunction;
-use vmm::vnc::{ConnectionOrigin, Damage, DisplayHandles, Pages, Screen, Viewer};
+use vmm::vnc::{ConnectionOrigin, DamageTracker, DisplayHandles, PageBitmap, Screen, Viewer};
 
 /// What the viewer sends.
 const VIEWER: u8 = 0;
@@ -23,7 +23,7 @@ const PORT: u8 = 2;
 /// A register of configuration space: place, value.
 const CONFIG: u8 = 3;
 /// The viewer reads pending output: maximum bytes.
-const TAKE: u8 = 4;
+const CONSUME_OUTPUT: u8 = 4;
 /// Migrates to a new machine.
 const MIGRATE: u8 = 5;
 /// Legacy VGA memory: offset, width, value.
@@ -41,7 +41,7 @@ fuzz::mutate_pieces!();
 struct NoopFramebufferSlot;
 
 impl FramebufferSlot for NoopFramebufferSlot {
-    fn place(&self, _base: Option<u64>) {}
+    fn set_base(&self, _base: Option<u64>) {}
 }
 
 impl PowerControl for NoopFramebufferSlot {
@@ -49,10 +49,10 @@ impl PowerControl for NoopFramebufferSlot {
 }
 
 /// Always reports all pages as dirty.
-impl Damage for NoopFramebufferSlot {
-    fn watch(&self, _is_watched: bool) {}
-    fn take(&self, pages: &mut Pages) {
-        *pages = Pages::ALL;
+impl DamageTracker for NoopFramebufferSlot {
+    fn set_tracking(&self, _is_watched: bool) {}
+    fn take(&self, pages: &mut PageBitmap) {
+        *pages = PageBitmap::ALL;
     }
 }
 
@@ -63,11 +63,11 @@ struct Machine {
 
 impl Machine {
     fn new(screen: &Screen) -> Self {
-        let memory = Vga::memory().expect("there is memory");
+        let memory = Vga::allocate_framebuffer().expect("there is memory");
         assert_eq!(memory.size(), FRAMEBUFFER_BYTES);
         let vga = Vga::new(memory, Arc::new(NoopFramebufferSlot)).expect("it has the right size");
         let ps2 = Ps2::new(Arc::<FakeLine>::default(), Arc::<FakeLine>::default(), Arc::new(NoopFramebufferSlot));
-        screen.show(Some(DisplayHandles {
+        screen.set_display(Some(DisplayHandles {
             display: vga.display(),
             input: ps2.clone(),
             damage: Arc::new(NoopFramebufferSlot),
@@ -82,7 +82,7 @@ impl Machine {
             device.read(port, &mut read[..width]);
         };
         match device % 4 {
-            0 => touch(&mut self.vga.mode_ports(), port % 4, 2),
+            0 => touch(&mut self.vga.vbe_ports(), port % 4, 2),
             1 => touch(&mut self.vga.vga_ports(), port % 0x20, 1 + usize::from(value[1] & 1)),
             2 => touch(&mut self.ps2.data_port(), 0, 1),
             _ => touch(&mut self.ps2.command_port(), 0, 1),
@@ -97,17 +97,17 @@ fn poll_viewer(viewer: &mut Viewer, now: &mut Instant) {
     assert!(viewer.output().len() <= MAX_OUTPUT_BYTES, "{} bytes wait for one viewer", viewer.output().len());
 }
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let screen = Screen::new("fuzz");
     let (mut machine, mut now) = (Machine::new(&screen), Instant::now());
-    let mut viewer = screen.attach(ConnectionOrigin::Now).expect("it is the first");
+    let mut viewer = screen.attach(ConnectionOrigin::New).expect("it is the first");
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
         match tag % TAG_COUNT {
             // A viewer that violates the protocol is disconnected and replaced.
             VIEWER => {
                 if viewer.receive(body).is_err() {
-                    viewer = screen.attach(ConnectionOrigin::Before).expect("at most two");
+                    viewer = screen.attach(ConnectionOrigin::Migrated).expect("at most two");
                 }
             }
             REGISTER => {
@@ -124,7 +124,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
                 machine.vga.legacy_window().write(place, &value[..width]);
                 machine.vga.legacy_window().read(place, &mut value[..width]);
             }
-            TAKE => viewer.taken(viewer.output().len().min(usize::from(fields.u16()))),
+            CONSUME_OUTPUT => viewer.consume_output(viewer.output().len().min(usize::from(fields.u16()))),
             _ => {
                 // Only the first restore may change the state, by releasing the viewer's keys and buttons.
                 machine.ps2.restore(machine.ps2.save()).expect("a saved state is valid");
@@ -163,10 +163,10 @@ fn samples() -> Vec<Vec<u8>> {
         viewer(b"RFB 003.008\n"),
         viewer(&[1]),
         viewer(&[1]),
-        (TAKE, vec![0xff, 0xff]),
+        (CONSUME_OUTPUT, vec![0xff, 0xff]),
         viewer(&[2, 0, 0, 1, 0, 0, 0, 16]),
         viewer(&update_request),
-        (TAKE, vec![0xff, 0xff]),
+        (CONSUME_OUTPUT, vec![0xff, 0xff]),
         viewer(&[4, 1, 0, 0, 0, 0, 0, 0x61]),
         viewer(&[5, 1, 0, 10, 0, 10]),
         port(3, 0x20),

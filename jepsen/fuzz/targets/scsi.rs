@@ -6,33 +6,39 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuzz::disk::{SharedScript, Storage, locked, memory_file};
-use fuzz::guest::{self, Buffer, Guest, OWN};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::disk::{ScriptedStorage, SharedScript, locked, memory_file};
+use fuzz::guest::{self, Buffer, FIRST_DEVICE_TAG, Guest};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::block::config::{Geometry, MAX_CHAIN_BUFFERS};
 use vmm::devices::block::engine::Engine;
 use vmm::devices::block::state::SavedBlock;
 use vmm::devices::block::virtio_scsi::{CONTROL_QUEUE, CONTROL_QUEUE_SIZE, QUEUE_SIZES, REQUEST_QUEUE};
-use vmm::devices::block::worker::{Medium, Work};
+use vmm::devices::block::worker::{BlockingIo, Work};
 use vmm::devices::block::{BlockConfig, BlockMetrics, BlockSize};
 use vmm::lease::quiesce::DiskGate;
 use vmm::virtio::device::QueuePosition;
 use vmm_control::{Discard, DiskBus, DiskFormat, OnError};
 
+const SHAPE_READ_ONLY: u8 = 1;
+const SHAPE_4K_BLOCKS: u8 = 2;
+const SHAPE_IGNORE_DISCARD: u8 = 4;
+const SHAPE_STOP_ON_ERROR: u8 = 8;
+const SHAPE_EVENT_IDX: u8 = 16;
+
 /// A command: form of its chain, 16 bytes of the command, then data as of a chain.
-const COMMAND: u8 = OWN;
+const COMMAND: u8 = FIRST_DEVICE_TAG;
 /// Task management: function.
-const TASK_MANAGEMENT: u8 = OWN + 1;
+const TASK_MANAGEMENT: u8 = FIRST_DEVICE_TAG + 1;
 /// The disk's thread wakes.
-const SERVE: u8 = OWN + 2;
+const SERVE: u8 = FIRST_DEVICE_TAG + 2;
 /// Outcomes of the next storage requests.
-const SCRIPT: u8 = OWN + 3;
-const RETRY: u8 = OWN + 4;
-const RESET: u8 = OWN + 5;
+const SCRIPT: u8 = FIRST_DEVICE_TAG + 3;
+const RETRY: u8 = FIRST_DEVICE_TAG + 4;
+const RESET: u8 = FIRST_DEVICE_TAG + 5;
 /// Migrates to a new engine.
-const MIGRATE: u8 = OWN + 6;
-const TAG_COUNT: u8 = OWN + 7;
+const MIGRATE: u8 = FIRST_DEVICE_TAG + 6;
+const TAG_COUNT: u8 = FIRST_DEVICE_TAG + 7;
 
 const DISK_BYTES: u64 = 64 << 10;
 const LUN_ADDRESS: [u8; 8] = [1, 0, 0x40, 0, 0, 0, 0, 0];
@@ -43,14 +49,14 @@ const TMF_RESPONSE: Buffer = Buffer { address: 0x2_0100, len: 1, write: true };
 
 fuzz::mutate_pieces!();
 
-struct InMemory(File);
+struct MemoryMedium(File);
 
-impl Medium for InMemory {
+impl BlockingIo for MemoryMedium {
     fn name(&self) -> &'static str {
         "a file"
     }
-    fn carry_out(&self, work: &Work) -> i64 {
-        self.0.carry_out(work)
+    fn perform(&self, work: &Work) -> i64 {
+        self.0.perform(work)
     }
 }
 
@@ -58,7 +64,7 @@ struct Disk {
     guest: Guest,
     config: BlockConfig,
     geometry: Geometry,
-    medium: Arc<dyn Medium>,
+    medium: Arc<dyn BlockingIo>,
     script: SharedScript,
     engine: Engine,
 }
@@ -68,20 +74,20 @@ impl Disk {
         let config = BlockConfig {
             name: "sda".into(),
             path: "/disk".into(),
-            read_only: shape & 1 != 0,
+            read_only: shape & SHAPE_READ_ONLY != 0,
             serial: "disk-0001".into(),
-            block_size: if shape & 2 != 0 { BlockSize::B4096 } else { BlockSize::B512 },
-            discard: if shape & 4 != 0 { Discard::Ignore } else { Discard::Unmap },
+            block_size: if shape & SHAPE_4K_BLOCKS != 0 { BlockSize::B4096 } else { BlockSize::B512 },
+            discard: if shape & SHAPE_IGNORE_DISCARD != 0 { Discard::Ignore } else { Discard::Unmap },
             format: DiskFormat::Raw,
             backing: Vec::new(),
-            on_error: if shape & 8 != 0 { OnError::Stop } else { OnError::Report },
+            on_error: if shape & SHAPE_STOP_ON_ERROR != 0 { OnError::Stop } else { OnError::Report },
             rate_limit: None,
             bus: DiskBus::Scsi,
         };
         let geometry = Geometry::new(&config, DISK_BYTES);
         let engine = engine(&config, &geometry);
-        let guest = Guest::new(QUEUE_SIZES, shape & 16 != 0);
-        let medium = Arc::new(InMemory(memory_file(DISK_BYTES)));
+        let guest = Guest::new(QUEUE_SIZES, shape & SHAPE_EVENT_IDX != 0);
+        let medium = Arc::new(MemoryMedium(memory_file(DISK_BYTES)));
         let mut disk = Self { guest, config, geometry, medium, script: SharedScript::default(), engine };
         disk.begin(QueuePosition::default(), QueuePosition::default());
         disk
@@ -89,7 +95,7 @@ impl Disk {
 
     /// Activates the device with its queues at these positions.
     fn begin(&mut self, requests: QueuePosition, control: QueuePosition) {
-        let storage = Storage::new(Arc::clone(&self.medium), DISK_BYTES, Arc::clone(&self.script));
+        let storage = ScriptedStorage::new(Arc::clone(&self.medium), DISK_BYTES, Arc::clone(&self.script));
         self.engine.open(Box::new(storage), None);
         let queue = self.guest.device_queue(REQUEST_QUEUE.into(), requests, MAX_CHAIN_BUFFERS);
         let control = self.guest.device_queue(CONTROL_QUEUE.into(), control, CONTROL_QUEUE_SIZE.into());
@@ -106,7 +112,7 @@ impl Disk {
                 let (chain_flags, command) = (fields.u8(), fields.bytes(16));
                 self.guest.poke(HEADER.address, &[&LUN_ADDRESS[..], &[0; 11], command].concat());
                 let (writable, readable): (Vec<Buffer>, Vec<Buffer>) =
-                    guest::many_buffers(&mut fields).into_iter().partition(|buffer| buffer.write);
+                    guest::decode_repeated_buffers(&mut fields).into_iter().partition(|buffer| buffer.write);
                 let chain = [&[HEADER][..], &readable, &[RESPONSE], &writable].concat();
                 self.guest.chain(REQUEST_QUEUE.into(), None, chain_flags, &chain);
             }
@@ -117,7 +123,7 @@ impl Disk {
             }
             SERVE => self.wake(),
             SCRIPT => locked(&self.script).extend(body),
-            RETRY => self.engine.retry(),
+            RETRY => self.engine.retry_failed(),
             RESET => self.reset(),
             _ => self.migrate(),
         }
@@ -135,27 +141,27 @@ impl Disk {
 
     fn reset(&mut self) {
         self.engine.reset();
-        self.settle();
+        self.drain_io();
         self.guest.restart();
         self.begin(QueuePosition::default(), QueuePosition::default());
     }
 
     /// Completes all in-flight I/O.
-    fn settle(&mut self) {
+    fn drain_io(&mut self) {
         locked(&self.script).forget();
         let _ = self.engine.reap(Duration::ZERO);
         assert_eq!(self.engine.in_flight(), 0, "no I/O remains in flight");
     }
 
     fn migrate(&mut self) {
-        let Some(standing) = self.engine.standing() else { return };
-        let (Some(requests), Some(control)) = (standing.position, standing.control) else { return };
-        let saved = SavedBlock::of(&self.geometry, &standing.pending);
+        let Some(snapshot) = self.engine.queue_snapshot() else { return };
+        let (Some(requests), Some(control)) = (snapshot.position, snapshot.control) else { return };
+        let saved = SavedBlock::new(&self.geometry, &snapshot.pending);
         let value = serde_json::to_value(&saved).expect("a state is JSON");
         let migrated: SavedBlock = serde_json::from_value(value).expect("it was written a moment ago");
         assert_eq!(migrated, saved);
         let pending = migrated.requests();
-        assert!(pending.iter().all(|request| request.fits(&self.geometry, &self.guest.memory)), "{pending:?}");
+        assert!(pending.iter().all(|request| request.is_valid_for(&self.geometry, &self.guest.memory)), "{pending:?}");
         self.engine = engine(&self.config, &self.geometry);
         self.begin(requests, control);
         self.engine.adopt(pending);
@@ -166,7 +172,7 @@ fn engine(config: &BlockConfig, geometry: &Geometry) -> Engine {
     Engine::new(config, geometry.clone(), DiskGate::new(), Arc::new(BlockMetrics::default()))
 }
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let (shape, _) = pieces.next().unwrap_or((0, &[]));
     let mut disk = Disk::new(shape);
@@ -177,7 +183,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     // A driver must be able to reinitialize the device from any state.
     disk.act(COMMAND, &[0; 17]);
     disk.wake();
-    let position = disk.engine.standing().and_then(|standing| standing.position);
+    let position = disk.engine.queue_snapshot().and_then(|standing| standing.position);
     assert_eq!(position, Some(QueuePosition { next_avail: 1, next_used: 1 }));
 });
 

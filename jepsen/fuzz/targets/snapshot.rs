@@ -16,12 +16,12 @@ use consensus::store::snapshot::{
 };
 use consensus::types::{LogId, StoredMembership};
 use fuzz::site::{self, SmallSite};
-use fuzz::{Pieces, joined, keep_samples, log, payload, sealed};
+use fuzz::{Pieces, joined, log, payload, sealed, write_samples};
 use libfuzzer_sys::fuzz_target;
 use statemachine::batch::Head;
 use statemachine::codec::{self, RecordKind};
 use statemachine::digest::Digest;
-use statemachine::state::StateImage;
+use statemachine::state::LegacyStateSnapshot;
 use statemachine::{Fold, Seq, Stamp, State};
 
 /// The piece is the manifest, and also supplies the bytes of its parts.
@@ -39,14 +39,14 @@ const KIND_COUNT: u8 = 5;
 /// Size of a peer's chunks.
 const CHUNK_BYTES: usize = 600;
 
-type StateFile = (Head, Stamp, StateImage);
+type StateFile = (Head, Stamp, LegacyStateSnapshot);
 
 static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 static EVENTS: LazyLock<(SegmentId, Vec<u8>)> = LazyLock::new(events);
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let mut host = Host::new();
     host.offer(data, &[]);
     for (tag, piece) in Pieces(data) {
@@ -84,9 +84,9 @@ impl Host {
         }
         let Ok(incoming) = self.snapshots.receive(manifest) else { return };
         for _ in 0..8 {
-            let Ok(Some((part, offset))) = incoming.wants() else { break };
+            let Ok(Some((part, offset))) = incoming.next_missing_chunk() else { break };
             name(part.name().as_bytes());
-            let chunk_len = part.bytes().saturating_sub(offset).min(bytes.len() as u64);
+            let chunk_len = part.size_bytes().saturating_sub(offset).min(bytes.len() as u64);
             if incoming.write(&part, offset, &bytes[..chunk_len as usize]).is_err() {
                 break;
             }
@@ -132,7 +132,7 @@ impl Host {
         let content_of = |part: &Part| if *part == Part::State(state) { record } else { events };
         // Partial data from an earlier offer may have to be discarded first.
         for _ in 0..2 * (record.len() + events.len()) / CHUNK_BYTES + 8 {
-            match next_piece(&incoming, content_of) {
+            match write_next_chunk(&incoming, content_of) {
                 Ok(true) | Err(SnapshotError::PartDamaged { .. }) => {}
                 Ok(false) => break,
                 Err(error) => panic!("a valid part was rejected: {error}"),
@@ -153,11 +153,11 @@ impl Host {
 }
 
 /// Sends the requested chunk. Returns false if none is requested.
-fn next_piece<'a>(
+fn write_next_chunk<'a>(
     incoming: &IncomingSnapshot,
     content_of: impl Fn(&Part) -> &'a Vec<u8>,
 ) -> Result<bool, SnapshotError> {
-    let Some((part, offset)) = incoming.wants()? else { return Ok(false) };
+    let Some((part, offset)) = incoming.next_missing_chunk()? else { return Ok(false) };
     let rest = content_of(&part).get(offset as usize..).unwrap_or_default();
     incoming.write(&part, offset, &rest[..rest.len().min(CHUNK_BYTES)])?;
     Ok(true)
@@ -175,14 +175,14 @@ fn events() -> (SegmentId, Vec<u8>) {
         .batches
         .iter()
         .zip(1..)
-        .map(|(sealed, seq)| StoredBatch { seq: Seq(seq), sealed: Arc::new(sealed.clone()) });
+        .map(|(sealed, seq)| StoredBatch { seq: Seq(seq), encoded: Arc::new(sealed.clone()) });
     let stored: Vec<StoredBatch> = stored.collect();
     let (segment, _) = file::write(&disk, Path::new("/"), Head::default(), &stored).expect("memory takes it");
     (segment.id, disk.read(&segment.path).expect("memory is read"))
 }
 
 fn samples() -> Vec<Vec<u8>> {
-    let content = |fold: &Fold| codec::encode(&(fold.head, fold.stamp, StateImage::from(&fold.state)));
+    let content = |fold: &Fold| codec::encode(&(fold.head, fold.stamp, LegacyStateSnapshot::from(&fold.state)));
     let (state, empty) = (content(&SITE.fold), content(&Fold::default()));
     let head = codec::encode(&(SITE.fold.head, SITE.fold.stamp));
     let entries = [head].into_iter().chain(SITE.fold.state.entries().map(|entry| codec::encode(&entry)));

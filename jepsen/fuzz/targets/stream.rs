@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use fuzz::saved::{MEMORY_BYTES, fixture, frame, here, layout, pages_frame, preamble};
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::{Bytes, GuestAddress};
 use vmm::memory::GuestMemory;
@@ -14,7 +14,7 @@ use vmm::saved::frame::PAGE_BYTES;
 use vmm::saved::header::Header;
 use vmm::saved::memory::{put_pages, put_zeros, send_all};
 use vmm::saved::payload::{Payload, PayloadKind, Payloads};
-use vmm::saved::stream::{GuestReader, GuestWriter, Item};
+use vmm::saved::stream::{Item, SaveStreamReader, SaveStreamWriter};
 
 /// A header that is compatible with this host.
 const HEADER: u8 = 0;
@@ -47,9 +47,9 @@ const MAX_PAGES: usize = 8;
 
 fuzz::mutate_pieces!();
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let Some(guest) = receive(&build_stream(data)) else { return };
-    let mut writer = GuestWriter::start(Vec::new(), &guest.header).expect("memory takes it");
+    let mut writer = SaveStreamWriter::start(Vec::new(), &guest.header).expect("memory takes it");
     send_all(&guest.memory, &mut writer, |_, _| true).expect("memory takes it");
     for payload in guest.payloads.values() {
         writer.state(payload).expect("what came in a frame goes into one");
@@ -74,7 +74,7 @@ fn contents(memory: &GuestMemory) -> Vec<u8> {
 
 /// Receives a guest as an incoming VMM does, but without KVM.
 fn receive(stream: &[u8]) -> Option<ReceivedGuest> {
-    let (header, mut reader) = GuestReader::start(stream).ok()?;
+    let (header, mut reader) = SaveStreamReader::start(stream).ok()?;
     header.check(&here()).ok()?;
     reader.accept(&layout(&header));
     // The `channel` target covers the memory of such a stream.
@@ -83,7 +83,7 @@ fn receive(stream: &[u8]) -> Option<ReceivedGuest> {
     let mut expected = vec![0; MEMORY_BYTES as usize];
     let (mut payloads, mut received_payloads) = (Payloads::default(), BTreeMap::new());
     loop {
-        match reader.item().ok()? {
+        match reader.next_item().ok()? {
             Item::Pages { address, data } => {
                 put_pages(&memory, address, data).expect("a run of memory");
                 expected[address as usize..][..data.len()].copy_from_slice(data);
@@ -134,20 +134,20 @@ fn build_stream(data: &[u8]) -> Vec<u8> {
 }
 
 impl Stream {
-    fn frame(&mut self, kind: u32, body: &[u8]) {
+    fn push_frame(&mut self, kind: u32, body: &[u8]) {
         self.bytes.extend(frame(kind, self.sequence, body));
         self.sequence = self.sequence.wrapping_add(1);
     }
 
-    fn run(&mut self, kind: u32, address: u64, pages: u64, data: &[u8]) {
+    fn push_page_run(&mut self, kind: u32, address: u64, pages: u64, data: &[u8]) {
         let head = [address.to_le_bytes(), pages.to_le_bytes()].concat();
-        self.frame(kind, &[&head, data].concat());
+        self.push_frame(kind, &[&head, data].concat());
     }
 
     fn add(&mut self, tag: u8, mut fields: Fields) {
         match tag {
-            HEADER => self.frame(HEADER_KIND, &fixture().header.encode()),
-            OTHER_HEADER => self.frame(HEADER_KIND, fields.rest()),
+            HEADER => self.push_frame(HEADER_KIND, &fixture().header.encode()),
+            OTHER_HEADER => self.push_frame(HEADER_KIND, fields.rest()),
             PAGES => {
                 let address = address(&mut fields);
                 let (page_selector, count_error) = (usize::from(fields.u8()), u64::from(fields.u8()));
@@ -161,13 +161,13 @@ impl Stream {
                     self.bytes.extend(pages_frame(self.sequence, [address, declared], &data));
                     self.sequence = self.sequence.wrapping_add(1);
                 } else {
-                    self.run(OLD_PAGES_KIND, address, declared, &data);
+                    self.push_page_run(OLD_PAGES_KIND, address, declared, &data);
                 }
             }
             ZEROS => {
                 let (address, pages) = (address(&mut fields), fields.u64());
                 self.zeros = self.zeros.wrapping_add(pages);
-                self.run(ZEROS_KIND, address, pages, &[]);
+                self.push_page_run(ZEROS_KIND, address, pages, &[]);
             }
             STATE => {
                 let kind = PayloadKind::ALL[usize::from(fields.u8()) % PayloadKind::ALL.len()];
@@ -176,16 +176,16 @@ impl Stream {
                 let data = serde_json::from_slice(fields.rest()).ok();
                 let data = data.or_else(|| fixture_payload().map(|payload| payload.data.clone())).unwrap_or_default();
                 let payload = Payload { kind, instance, version, data };
-                self.frame(STATE_KIND, &serde_json::to_vec(&payload).expect("a state is JSON"));
+                self.push_frame(STATE_KIND, &serde_json::to_vec(&payload).expect("a state is JSON"));
             }
             END => {
                 let (pages, zeros) = (self.pages, self.zeros);
                 let (more_pages, more_zeros) = (fields.u64(), fields.u64());
-                self.run(END_KIND, pages.wrapping_add(more_pages), zeros.wrapping_add(more_zeros), &[]);
+                self.push_page_run(END_KIND, pages.wrapping_add(more_pages), zeros.wrapping_add(more_zeros), &[]);
             }
             FRAME => {
                 let kind = u32::from(fields.u8());
-                self.frame(kind, fields.rest());
+                self.push_frame(kind, fields.rest());
             }
             _ => self.bytes.extend(fields.rest()),
         }

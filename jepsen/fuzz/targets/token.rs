@@ -3,21 +3,21 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use fuzz::keep_samples;
+use fuzz::write_samples;
 use hostd_api::secret::Secret;
 use hostd_api::{ApiToken, Cursor, JoinToken};
 use libfuzzer_sys::fuzz_target;
 use statemachine::state::Fingerprint;
 use statemachine::{Seq, SiteId};
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     for prefix in ["qrt1.", "qra1."] {
         let hashed = [prefix.as_bytes(), data].concat();
-        read(&armored(prefix, data, &blake3::hash(&hashed).as_bytes()[..8]));
+        check_round_trip(&armored(prefix, data, &blake3::hash(&hashed).as_bytes()[..8]));
     }
-    read(&armored("qrc1.", data, &blake3::hash(data).as_bytes()[..4]));
+    check_round_trip(&armored("qrc1.", data, &blake3::hash(data).as_bytes()[..4]));
     if let Ok(text) = std::str::from_utf8(data) {
-        read(text);
+        check_round_trip(text);
     }
 });
 
@@ -26,14 +26,14 @@ fn armored(prefix: &str, fields: &[u8], checksum: &[u8]) -> String {
 }
 
 /// Parses the text as a join token, an API token and a cursor, and checks that each round-trips.
-fn read(text: &str) {
+fn check_round_trip(text: &str) {
     if let Ok(token) = JoinToken::from_text(text) {
         assert!((1..=JoinToken::ADDRESSES_MAX).contains(&token.addresses.len()), "every join token has a host address");
         assert_eq!(token.to_text().expose(), text.trim(), "one token, one text");
     }
     if let Ok(token) = ApiToken::from_text(text) {
         assert_eq!(token.to_text().expose(), text.trim(), "one token, one text");
-        assert_eq!(ApiToken::of_site(text, token.site), Ok(token));
+        assert_eq!(ApiToken::parse_for_site(text, token.site), Ok(token));
     }
     if let Ok(cursor) = text.parse::<Cursor>() {
         assert_eq!(cursor.to_string(), text, "one cursor, one text");

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use fuzz::{Fields, Pieces, joined, keep_samples};
+use fuzz::{Fields, Pieces, joined, write_samples};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::{Bytes, GuestAddress};
 use vmm::cpu::gate::RunGate;
@@ -13,6 +13,19 @@ use vmm::machine::layout::Layout;
 use vmm::memory::{self, GuestMemory};
 use vmm::pci::PciFunction;
 use vmm::vnc::input::{Buttons, PointerEvent};
+
+const TRB_TYPE_SHIFT: u32 = 10;
+const TRB_TOGGLE_CYCLE: u32 = 2;
+const TRB_INTERRUPT_ON_SHORT: u32 = 4;
+const TRB_INTERRUPT_ON_COMPLETION: u32 = 0x20;
+const TRB_IMMEDIATE_DATA: u32 = 0x40;
+const SLOT_1: u32 = 1 << 24;
+const USBCMD_RUN: u32 = 1;
+const USBCMD_RESET: u32 = 2;
+const PORT_POWER_AND_RESET: u32 = 0x210;
+const COMMAND_RING: usize = 0;
+const CONTROL_RING: usize = 1;
+const REPORT_RING: usize = 2;
 
 const CRCR: u64 = 0x58;
 const DCBAAP: u64 = 0x70;
@@ -39,9 +52,9 @@ const REQUEST: u8 = 3;
 /// Posts a buffer for a report: length.
 const POST_REPORT: u8 = 4;
 /// A pointer event: x, y, buttons.
-const POINT: u8 = 5;
+const POINTER_EVENT: u8 = 5;
 /// The driver has read events up to here.
-const READ: u8 = 6;
+const DEQUEUE_EVENTS: u8 = 6;
 /// A register of configuration space: place, value.
 const CONFIG: u8 = 7;
 /// Migrates to a new machine.
@@ -60,7 +73,7 @@ const RINGS: [u64; 3] = [0x1_0000, 0x2_0000, 0x3_0000];
 const BUFFER: u64 = 0x4_0000;
 
 const COMMAND_REGISTER: u64 = 0x40;
-const PORT: u64 = 0x440;
+const PORT_STATUS_REGISTER: u64 = 0x440;
 const EVENT_DEQUEUE_REGISTER: u64 = 0x1038;
 const DOORBELLS: u64 = 0x2000;
 /// TRBs in a ring before its link TRB.
@@ -97,7 +110,7 @@ impl Guest {
         let _ = self.memory.write_slice(bytes, GuestAddress(address));
     }
 
-    fn put_words(&self, address: u64, words: &[u32]) {
+    fn write_dwords(&self, address: u64, words: &[u32]) {
         self.put(address, &words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>());
     }
 
@@ -110,66 +123,72 @@ impl Guest {
     fn enqueue(&mut self, ring: usize, (parameter, status, control): Trb) {
         let (address, cycle) = self.next(ring);
         self.put(address, &parameter.to_le_bytes());
-        self.put_words(address + 8, &[status, control & !1 | cycle]);
+        self.write_dwords(address + 8, &[status, control & !1 | cycle]);
         self.enqueued[ring] += 1;
         if self.enqueued[ring].is_multiple_of(TRBS_PER_RING) {
-            self.put_words(RINGS[ring] + TRBS_PER_RING * 16, &[RINGS[ring] as u32, 0, 0, TRB_LINK << 10 | 2 | cycle]);
+            self.write_dwords(
+                RINGS[ring] + TRBS_PER_RING * 16,
+                &[RINGS[ring] as u32, 0, 0, TRB_LINK << TRB_TYPE_SHIFT | TRB_TOGGLE_CYCLE | cycle],
+            );
         }
     }
 
     fn command(&mut self, kind: u32, target: u32, parameter: u64) {
-        self.enqueue(0, (parameter, 0, kind << 10 | target));
+        self.enqueue(COMMAND_RING, (parameter, 0, kind << TRB_TYPE_SHIFT | target));
         self.write_32(DOORBELLS, 0);
     }
 
     fn request(&mut self, setup: u64, buffer_len: u32) {
         for block in [
-            (setup, 8, TRB_SETUP << 10 | 0x40),
-            (BUFFER, buffer_len, TRB_DATA << 10 | 4),
-            (0, 0, TRB_STATUS << 10 | 0x20),
+            (setup, 8, TRB_SETUP << TRB_TYPE_SHIFT | TRB_IMMEDIATE_DATA),
+            (BUFFER, buffer_len, TRB_DATA << TRB_TYPE_SHIFT | TRB_INTERRUPT_ON_SHORT),
+            (0, 0, TRB_STATUS << TRB_TYPE_SHIFT | TRB_INTERRUPT_ON_COMPLETION),
         ] {
-            self.enqueue(1, block);
+            self.enqueue(CONTROL_RING, block);
         }
         self.write_32(DOORBELLS + 4, 1);
     }
 
     fn post_report(&mut self, buffer_len: u32) {
-        self.enqueue(2, (BUFFER + 0x1000, buffer_len, TRB_NORMAL << 10 | 0x20));
+        self.enqueue(
+            REPORT_RING,
+            (BUFFER + 0x1000, buffer_len, TRB_NORMAL << TRB_TYPE_SHIFT | TRB_INTERRUPT_ON_COMPLETION),
+        );
         self.write_32(DOORBELLS + 4, 3);
     }
 
     fn point(&self, x: u16, y: u16, buttons: u8) -> bool {
         let event = PointerEvent { x, y, width: 1024, height: 1024, buttons: Buttons(buttons) };
         let is_accepted = self.xhci.pointer(event);
-        self.xhci.step_here();
+        self.xhci.run_pass_now();
         is_accepted
     }
 
     /// Initializes the controller as a driver does, until it can receive pointer reports.
     fn start(&mut self) {
-        self.write_32(COMMAND_REGISTER, 2);
+        self.write_32(COMMAND_REGISTER, USBCMD_RESET);
         self.enqueued = [0; 3];
         for address in [DEVICE_CONTEXT_ARRAY, EVENT_RING, OUTPUT_CONTEXT].into_iter().chain(RINGS) {
             self.put(address, &[0; 0x1000]);
         }
         self.write_32(CONFIG_REGISTER, 8);
         self.write(DCBAAP, DEVICE_CONTEXT_ARRAY);
-        self.write(CRCR, RINGS[0] | 1);
-        self.put_words(TABLE, &[EVENT_RING as u32, 0, EVENT_ENTRIES, 0]);
+        self.write(CRCR, RINGS[COMMAND_RING] | 1);
+        self.write_dwords(TABLE, &[EVENT_RING as u32, 0, EVENT_ENTRIES, 0]);
         self.write_32(ERSTSZ, 1);
         self.write(EVENT_DEQUEUE_REGISTER, EVENT_RING);
         self.write(ERSTBA, TABLE);
-        self.write_32(COMMAND_REGISTER, 1);
-        self.write_32(PORT, 0x210);
+        self.write_32(COMMAND_REGISTER, USBCMD_RUN);
+        self.write_32(PORT_STATUS_REGISTER, PORT_POWER_AND_RESET);
         self.command(ENABLE_SLOT, 0, 0);
         self.put(DEVICE_CONTEXT_ARRAY + 8, &OUTPUT_CONTEXT.to_le_bytes());
         self.put(INPUT_CONTEXT, &[0; 0x400]);
-        self.put_words(INPUT_CONTEXT, &[0, 0xb]);
-        self.put_words(INPUT_CONTEXT + 0x20, &[3 << 27 | 3 << 20, 1 << 16]);
-        self.put_words(INPUT_CONTEXT + 0x40, &[0, 64 << 16 | 4 << 3, RINGS[1] as u32 | 1]);
-        self.put_words(INPUT_CONTEXT + 0x80, &[0, 8 << 16 | 7 << 3, RINGS[2] as u32 | 1]);
-        self.command(ADDRESS_DEVICE, 1 << 24, INPUT_CONTEXT);
-        self.command(CONFIGURE_ENDPOINT, 1 << 24, INPUT_CONTEXT);
+        self.write_dwords(INPUT_CONTEXT, &[0, 0xb]);
+        self.write_dwords(INPUT_CONTEXT + 0x20, &[3 << 27 | 3 << 20, 1 << 16]);
+        self.write_dwords(INPUT_CONTEXT + 0x40, &[0, 64 << 16 | 4 << 3, RINGS[CONTROL_RING] as u32 | 1]);
+        self.write_dwords(INPUT_CONTEXT + 0x80, &[0, 8 << 16 | 7 << 3, RINGS[REPORT_RING] as u32 | 1]);
+        self.command(ADDRESS_DEVICE, SLOT_1, INPUT_CONTEXT);
+        self.command(CONFIGURE_ENDPOINT, SLOT_1, INPUT_CONTEXT);
         self.request(u64::from_le_bytes([0, 9, 1, 0, 0, 0, 0, 0]), 0);
         self.post_report(8);
     }
@@ -191,7 +210,7 @@ impl Guest {
     }
 }
 
-fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
+fuzz_target!(init: write_samples(&samples()), |data: &[u8]| {
     let Ok(memory) = memory::allocate(&Layout::new(MEMORY_BYTES, MEMORY_BYTES), None) else { return };
     let mut guest = Guest::new(memory);
     guest.start();
@@ -209,8 +228,8 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
                 guest.request(fields.u64(), buffer_len);
             }
             POST_REPORT => guest.post_report(u32::from(fields.u8())),
-            POINT => _ = guest.point(fields.u16(), fields.u16(), fields.u8()),
-            READ => guest.write(EVENT_DEQUEUE_REGISTER, (EVENT_RING + u64::from(fields.u8()) * 16) | 8),
+            POINTER_EVENT => _ = guest.point(fields.u16(), fields.u16(), fields.u8()),
+            DEQUEUE_EVENTS => guest.write(EVENT_DEQUEUE_REGISTER, (EVENT_RING + u64::from(fields.u8()) * 16) | 8),
             CONFIG => guest.xhci.config_write(u16::from(fields.u8()) & !3, &fields.u32().to_le_bytes()),
             _ => {
                 // A restore raises the interrupt again, which changes the state once.
@@ -231,7 +250,7 @@ fn samples() -> Vec<Vec<u8>> {
     };
     let request = |buffer_len: u16, setup: [u8; 8]| (REQUEST, [&buffer_len.to_le_bytes()[..], &setup].concat());
     let register = |offset: u16, value: u32| (REGISTER, [&offset.to_le_bytes()[..], &value.to_le_bytes()].concat());
-    let point = |x: u8, buttons: u8| (POINT, vec![x, 0, 9, 0, buttons]);
+    let point = |x: u8, buttons: u8| (POINTER_EVENT, vec![x, 0, 9, 0, buttons]);
     let (report_endpoint, control_endpoint) = (1 << 24 | 3 << 16, 1 << 24 | 1 << 16);
     let pieces = [
         request(64, [0x80, 6, 0, 1, 0, 0, 64, 0]),
@@ -242,14 +261,14 @@ fn samples() -> Vec<Vec<u8>> {
         point(2, 1),
         (POST_REPORT, vec![8]),
         (MIGRATE, Vec::new()),
-        (READ, vec![12]),
+        (DEQUEUE_EVENTS, vec![12]),
         command(15, report_endpoint, 0),
-        command(16, report_endpoint, RINGS[2] | 1),
+        command(16, report_endpoint, RINGS[REPORT_RING] | 1),
         command(14, control_endpoint, 0),
-        command(13, 1 << 24, INPUT_CONTEXT),
-        command(17, 1 << 24, 0),
-        command(10, 1 << 24, 0),
-        register(PORT as u16, 0x210),
+        command(13, SLOT_1, INPUT_CONTEXT),
+        command(17, SLOT_1, 0),
+        command(10, SLOT_1, 0),
+        register(PORT_STATUS_REGISTER as u16, PORT_POWER_AND_RESET),
         register(COMMAND_REGISTER as u16, 0),
         register(COMMAND_REGISTER as u16, 5),
     ];

@@ -163,14 +163,14 @@ impl Connection {
         bytes.push(b'\n');
         self.writer.write_all(&bytes).await.context(CONNECTION_ENDED)?;
         loop {
-            let line = self.line().await?;
+            let line = self.read_line().await?;
             // 0xff marks the start of a sync response; anything before it is stale.
             let response = line.rsplit(|byte| *byte == SYNC_DELIMITER).next().unwrap_or(&line);
             if serde_json::from_slice::<Value>(response).is_ok_and(|response| response["return"] == id) {
                 break;
             }
         }
-        let line = self.line().await?;
+        let line = self.read_line().await?;
         let response: Value = serde_json::from_slice(&line).context("the agent's response is not JSON")?;
         if let Some(error) = response.get("error") {
             return Err(AgentError(error["desc"].as_str().unwrap_or("no reason given").to_owned()).into());
@@ -178,7 +178,7 @@ impl Connection {
         Ok(response["return"].clone())
     }
 
-    async fn line(&mut self) -> Result<Vec<u8>> {
+    async fn read_line(&mut self) -> Result<Vec<u8>> {
         let mut line = Vec::new();
         let length =
             (&mut self.reader).take(MAX_RESPONSE_BYTES).read_until(b'\n', &mut line).await.context(CONNECTION_ENDED)?;

@@ -58,7 +58,7 @@ pub(crate) async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
 
 /// Puts the terminal in raw mode, and restores it on drop.
 struct RawTerminal {
-    before: Termios,
+    original_mode: Termios,
 }
 
 impl RawTerminal {
@@ -70,13 +70,13 @@ impl RawTerminal {
         let mut raw = original_mode.clone();
         termios::cfmakeraw(&mut raw);
         termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw).context("set the terminal's mode")?;
-        Ok(Some(Self { before: original_mode }))
+        Ok(Some(Self { original_mode }))
     }
 }
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
         // Ignore errors: the terminal may be gone.
-        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.before);
+        let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.original_mode);
     }
 }

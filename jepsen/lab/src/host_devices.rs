@@ -25,21 +25,23 @@ pub(crate) const MODULES: &[&str] =
 const DISKS: [&str; 3] = ["nvme", "ahci", "usb"];
 const DISK_BYTES: u64 = 16 << 20;
 
-pub(crate) fn disk(dir: &LabDir, host: HostId, name: &str) -> PathBuf {
+pub(crate) fn disk_path(dir: &LabDir, host: HostId, name: &str) -> PathBuf {
     dir.disks().join(format!("{host}-{name}.img"))
 }
 
 /// The content of `note.txt` on a disk.
-pub(crate) fn note(host: HostId, disk: &str) -> String {
+pub(crate) fn marker_text(host: HostId, disk: &str) -> String {
     format!("the {disk} disk of {host}")
 }
 
 pub(crate) fn create_disks(dir: &LabDir, host: HostId) -> Result<()> {
     for name in DISKS {
-        let path = disk(dir, host, name);
+        let path = disk_path(dir, host, name);
         let text = path.with_extension("txt");
         let created = File::create(&path).and_then(|file| file.set_len(DISK_BYTES));
-        created.and(std::fs::write(&text, note(host, name))).with_context(|| format!("create {}", path.display()))?;
+        created
+            .and(std::fs::write(&text, marker_text(host, name)))
+            .with_context(|| format!("create {}", path.display()))?;
         run(Command::new("mformat").arg("-i").arg(&path).arg("::"))?;
         run(Command::new("mcopy").arg("-i").arg(&path).arg(&text).arg("::note.txt"))?;
     }
@@ -48,7 +50,7 @@ pub(crate) fn create_disks(dir: &LabDir, host: HostId) -> Result<()> {
 
 /// The tap and the MAC address of the igb NIC.
 pub(crate) fn igb_port(host: HostId) -> (String, String) {
-    System::SmallWithDevices.nics(host).swap_remove(1)
+    System::SmallWithDevices.taps_and_macs(host).swap_remove(1)
 }
 
 /// QEMU options and their values. They must precede all other PCI devices.
@@ -57,7 +59,7 @@ pub(crate) fn igb_port(host: HostId) -> (String, String) {
 pub(crate) fn qemu_options(dir: &LabDir, host: HostId) -> Vec<(&'static str, String)> {
     let mut options = vec![("device", "intel-iommu,intremap=on,caching-mode=on".to_owned())];
     for name in DISKS {
-        options.push(("drive", format!("if=none,id={name},format=raw,file={}", disk(dir, host, name).display())));
+        options.push(("drive", format!("if=none,id={name},format=raw,file={}", disk_path(dir, host, name).display())));
     }
     let (tap, mac) = igb_port(host);
     let igb = format!("igb,netdev={tap},mac={mac}");

@@ -132,13 +132,13 @@ pub(crate) fn probe_api(server: &str, identity: &Path) -> Result<String> {
 pub(crate) fn peak_vmm_count(stop_file: &Path) -> Result<usize> {
     let mut peak = 0;
     while !stop_file.exists() {
-        peak = peak.max(vmm_processes()?);
+        peak = peak.max(count_vmm_processes()?);
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(peak)
 }
 
-fn vmm_processes() -> Result<usize> {
+fn count_vmm_processes() -> Result<usize> {
     let mut count = 0;
     for entry in std::fs::read_dir("/proc").context("read /proc")? {
         let path = entry?.path();

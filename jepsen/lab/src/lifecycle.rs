@@ -20,7 +20,7 @@ use crate::{host_devices, image, net};
 const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directory of the product's binaries: `$QUORATE_PROGRAMS`, or else that of this binary, where cargo puts them.
-pub(crate) fn programs_directory() -> Result<PathBuf> {
+pub(crate) fn binaries_directory() -> Result<PathBuf> {
     if let Some(directory) = std::env::var_os("QUORATE_PROGRAMS").filter(|it| !it.is_empty()) {
         return std::path::absolute(directory).context("resolve QUORATE_PROGRAMS");
     }
@@ -39,17 +39,17 @@ pub(crate) async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout
     for directory in [dir.root().to_owned(), dir.logs(), dir.sockets(), dir.disks()] {
         std::fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
     }
-    remove_witnesses(dir)?;
+    remove_previous_logs(dir)?;
     let start = Instant::now();
     let mut log_progress = |line: &str| println!("[{:5.1} s] {line}", start.elapsed().as_secs_f64());
     let images = image::build(dir, binaries, config.system, &mut log_progress)?;
     image::install_disk(&images.root_disk, &dir.shared_disk(ROOT_DISK))?;
     for host in config.host_ids() {
-        if let Some(installed) = images.installed(config.system.of_host(host)) {
-            image::install_disk(&installed.disk, &dir.own_disk(host))?;
+        if let Some(installed) = images.distribution_image(config.system.for_host(host)) {
+            image::install_disk(&installed.disk, &dir.local_disk(host))?;
         }
     }
-    for (lun, gib) in config.system.luns().iter().filter(|(lun, _)| !dir.shared_disk(lun).exists()) {
+    for (lun, gib) in config.system.lun_sizes_gib().iter().filter(|(lun, _)| !dir.shared_disk(lun).exists()) {
         std::fs::File::create(dir.shared_disk(lun)).and_then(|file| file.set_len(gib << 30)).context("create a LUN")?;
     }
     if config.system == System::SmallWithDevices {
@@ -92,17 +92,17 @@ async fn start_daemon(dir: &LabDir) -> Result<()> {
 pub(crate) fn down(dir: &LabDir, keep_disks: bool) -> Result<()> {
     let Some(state) = LabState::load(dir)? else { return Ok(()) };
     if let Some(daemon) = state.daemon {
-        daemon.end().context("stop the lab's daemon")?;
+        daemon.kill_and_wait().context("stop the lab's daemon")?;
     }
     // Reload the state, which the daemon may have changed before it exited.
     let state = LabState::load(dir)?.unwrap_or(state);
     for host in &state.hosts {
         if let Some(qemu) = host.qemu {
-            qemu.end().with_context(|| format!("stop the emulator of {}", host.id))?;
+            qemu.kill_and_wait().with_context(|| format!("stop the emulator of {}", host.id))?;
         }
     }
     for stray in emulators_in(&state.config.netns)? {
-        stray.end()?;
+        stray.kill_and_wait()?;
     }
     net::remove(&state.config.netns)?;
     remove_if_exists(&dir.sockets())?;
@@ -125,7 +125,7 @@ fn emulators_in(netns: &str) -> Result<Vec<ProcessId>> {
         .split_whitespace()
         .filter_map(|pid| pid.parse().ok())
         .filter(is_emulator)
-        .filter_map(|pid| ProcessId::of(pid).ok())
+        .filter_map(|pid| ProcessId::from_pid(pid).ok())
         .collect())
 }
 
@@ -139,12 +139,12 @@ fn remove_if_exists(directory: &Path) -> Result<()> {
 }
 
 /// Removes the witness files and logs of the previous lab run.
-fn remove_witnesses(dir: &LabDir) -> Result<()> {
+fn remove_previous_logs(dir: &LabDir) -> Result<()> {
     for entry in std::fs::read_dir(dir.root())? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_witness = name.ends_with(".jsonl") && (name.starts_with("witness-") || name.starts_with("console-"));
-        if is_witness {
+        let is_event_log = name.ends_with(".jsonl") && (name.starts_with("witness-") || name.starts_with("console-"));
+        if is_event_log {
             std::fs::remove_file(entry.path()).with_context(|| format!("remove {name}"))?;
         }
     }

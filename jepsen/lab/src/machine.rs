@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::host_devices;
 use crate::image::Images;
-use crate::nbd::{OWN_DISK, SHARED};
+use crate::nbd::{LOCAL_DISK, SHARED_DISKS};
 use crate::paths::LabDir;
 use crate::process::ProcessId;
 use crate::state::{Accelerator, HostId, LabConfig, System};
@@ -86,8 +86,8 @@ pub(crate) fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host:
     add("display", "none".to_owned());
     add("vga", "none".to_owned());
 
-    let system = config.system.of_host(host);
-    let (kernel, initrd) = match images.installed(system) {
+    let system = config.system.for_host(host);
+    let (kernel, initrd) = match images.distribution_image(system) {
         Some(installed) => (&installed.kernel, &installed.initrd),
         None => (&images.host_kernel, &images.host_initrd),
     };
@@ -116,13 +116,13 @@ pub(crate) fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host:
         add("device", format!("virtserialport,chardev={id},name={name}"));
     }
 
-    for (tap, mac) in config.system.nics(host) {
+    for (tap, mac) in config.system.taps_and_macs(host) {
         add("netdev", format!("tap,id={tap},ifname={tap},script=no,downscript=no"));
         if !has_devices || tap == host.tap() {
             add("device", format!("virtio-net-pci,netdev={tap},mac={mac},romfile="));
         }
     }
-    for export in std::iter::once(OWN_DISK).chain(SHARED.iter().map(|(name, _)| *name)) {
+    for export in std::iter::once(LOCAL_DISK).chain(SHARED_DISKS.iter().map(|(name, _)| *name)) {
         let drive = json!({
             "driver": "nbd",
             "node-name": export,
@@ -132,10 +132,10 @@ pub(crate) fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host:
             "cache": {"direct": true, "no-flush": false},
         });
         add("blockdev", drive.to_string());
-        let sharing = if export == OWN_DISK { "" } else { ",share-rw=on" };
+        let sharing = if export == LOCAL_DISK { "" } else { ",share-rw=on" };
         add("device", format!("virtio-blk-pci,drive={export},serial={export},write-cache=on{sharing}"));
     }
-    for (lun, _) in config.system.luns() {
+    for (lun, _) in config.system.lun_sizes_gib() {
         let cache = json!({"no-flush": true});
         let file = json!({"driver": "file", "node-name": lun, "filename": dir.shared_disk(lun), "locking": "off", "cache": cache});
         add("blockdev", file.to_string());
@@ -233,7 +233,7 @@ mod tests {
         };
         let arguments = arguments(&dir, &config, &images, HostId(2));
         let drives: Vec<_> = arguments.iter().filter(|word| word.contains("\"nbd\"")).collect();
-        assert_eq!(drives.len(), 1 + SHARED.len());
+        assert_eq!(drives.len(), 1 + SHARED_DISKS.len());
         assert!(drives.iter().all(|drive| drive.contains(r#""cache":{"direct":true,"no-flush":false}"#)));
         assert!(drives.iter().all(|drive| drive.contains("/lab/sock/host2.nbd")));
         assert!(arguments.iter().any(|word| word.ends_with("hid=2")));

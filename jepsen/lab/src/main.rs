@@ -265,14 +265,14 @@ fn run(cli: Cli) -> Result<ExitCode> {
             InHostTask::Clock => println!("{}", in_host::boottime_ns()),
             InHostTask::MostVmm { enough: stop_file } => println!("{}", in_host::peak_vmm_count(stop_file)?),
             InHostTask::OutsideGuest { name } => println!("{}", scenario::outside_guests::launch::run(name)?),
-            InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::take(options)?),
+            InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::run_benchmark(options)?),
             InHostTask::Q35(options) => scenario::q35::launch::run(options)?,
             InHostTask::VmmStatus { vm } => println!("{}", in_host::vmm_status(vm)?),
         }
         return Ok(ExitCode::SUCCESS);
     }
     if let LabCommand::InGuest { task } = &cli.command {
-        println!("{}", scenario::benchmark::guest::perform(task)?);
+        println!("{}", scenario::benchmark::guest::run_task(task)?);
         return Ok(ExitCode::SUCCESS);
     }
     if let LabCommand::Clock = cli.command {
@@ -297,7 +297,7 @@ async fn run_command(dir: LabDir, lab_command: LabCommand) -> Result<ExitCode> {
     };
     match lab_command {
         LabCommand::Image { binaries } => {
-            let binaries = binaries.map_or_else(lifecycle::programs_directory, Ok)?;
+            let binaries = binaries.map_or_else(lifecycle::binaries_directory, Ok)?;
             image::build(&dir, &binaries, System::Small, &mut |line| println!("{line}"))?;
         }
         LabCommand::Fetch => image::fetch(&dir, &mut |line| println!("lab: {line}"))?,
@@ -310,9 +310,9 @@ async fn run_command(dir: LabDir, lab_command: LabCommand) -> Result<ExitCode> {
                 cpus,
                 numa_nodes: 0,
                 ignore_flush,
-                netns: format!("quorate-lab-{}", dir.tag()),
+                netns: format!("quorate-lab-{}", dir.path_hash()),
             };
-            let binaries = binaries.map_or_else(lifecycle::programs_directory, Ok)?;
+            let binaries = binaries.map_or_else(lifecycle::binaries_directory, Ok)?;
             lifecycle::up(&dir, config, &binaries, timeout).await?;
         }
         LabCommand::Status { json } => {
@@ -325,7 +325,7 @@ async fn run_command(dir: LabDir, lab_command: LabCommand) -> Result<ExitCode> {
                 std::io::stdin().read_to_end(&mut input).context("read standard input")?;
             }
             let request = Request::Exec { host, argv: command, input: BASE64.encode(input), timeout_s: timeout };
-            return report::finished(&send_request(request).await?);
+            return report::print_exec_result(&send_request(request).await?);
         }
         LabCommand::Console { host } => console::attach(&dir, host).await?,
         LabCommand::Power { host, action, wait } => {
@@ -359,7 +359,7 @@ async fn run_command(dir: LabDir, lab_command: LabCommand) -> Result<ExitCode> {
         LabCommand::Run { command } => {
             let Some(state) = LabState::load(&dir)? else { bail!("no lab is running here: run `lab up`") };
             let (program, arguments) = command.split_first().context("no command to run")?;
-            let error = net::inside(&state.config.netns, program).args(arguments).exec();
+            let error = net::command_in_netns(&state.config.netns, program).args(arguments).exec();
             return Err(error).context("run ip netns exec");
         }
         LabCommand::Down { keep_disks } => lifecycle::down(&dir, keep_disks)?,

@@ -29,7 +29,7 @@ pub(crate) fn create(config: &LabConfig) -> Result<()> {
     ip(&["-n", ns, "link", "add", BRIDGE, "address", LAB_MAC, "type", "bridge"])?;
     ip(&["-n", ns, "addr", "add", LAB_ADDRESS, "dev", BRIDGE])?;
     ip(&["-n", ns, "link", "set", BRIDGE, "up"])?;
-    for (tap, _) in config.host_ids().flat_map(|host| config.system.nics(host)) {
+    for (tap, _) in config.host_ids().flat_map(|host| config.system.taps_and_macs(host)) {
         ip(&["-n", ns, "tuntap", "add", "dev", &tap, "mode", "tap"])?;
         ip(&["-n", ns, "link", "set", &tap, "master", BRIDGE])?;
         ip(&["-n", ns, "link", "set", &tap, "up"])?;
@@ -46,7 +46,7 @@ pub(crate) fn remove(netns: &str) -> Result<()> {
 }
 
 /// A command that runs inside the lab's network.
-pub(crate) fn inside(netns: &str, program: &str) -> Command {
+pub(crate) fn command_in_netns(netns: &str, program: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", netns, program]);
     command
@@ -61,7 +61,7 @@ pub(crate) fn enter(netns: &str) -> Result<()> {
 }
 
 /// Runs `open` on a temporary thread in the lab's network namespace, and returns the socket that it opened.
-pub(crate) fn open_inside<T: Send>(netns: &str, open: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+pub(crate) fn open_in_netns<T: Send>(netns: &str, open: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let opened = std::thread::scope(|scope| scope.spawn(|| enter(netns).and_then(|()| open())).join());
     opened.ok().context("the thread that opens a socket in the lab's network panicked")?
 }
@@ -87,7 +87,7 @@ pub(crate) fn packet_socket(device: &str) -> Result<OwnedFd> {
 
 /// Replaces all rules by those for the hosts' links, in one transaction.
 pub(crate) fn apply_filter(netns: &str, hosts: &[HostState]) -> Result<()> {
-    let mut child = inside(netns, "nft")
+    let mut child = command_in_netns(netns, "nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
@@ -124,15 +124,17 @@ fn filter_rules(hosts: &[HostState]) -> String {
 }
 
 /// Sets the delay on a host's tap. Returns false if this machine's kernel has no netem.
-pub(crate) fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
+pub(crate) fn try_delay_on_tap(netns: &str, host: &HostState) -> Result<bool> {
     let tap = host.id.tap();
     if host.link.delay_ms == 0 {
         // There may be no qdisc to delete; a kernel without netem never has one.
-        let _ = inside(netns, "tc").args(["qdisc", "del", "dev", &tap, "root"]).output().context("run tc")?;
+        let _ = command_in_netns(netns, "tc").args(["qdisc", "del", "dev", &tap, "root"]).output().context("run tc")?;
         return Ok(true);
     }
-    let output =
-        inside(netns, "tc").args(netem_arguments("replace", &tap, host.link.delay_ms)).output().context("run tc")?;
+    let output = command_in_netns(netns, "tc")
+        .args(netem_arguments("replace", &tap, host.link.delay_ms))
+        .output()
+        .context("run tc")?;
     let stderr_text = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         Ok(true)
@@ -144,7 +146,7 @@ pub(crate) fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
 }
 
 /// The command that delays outgoing packets inside a host. It uses the full path, because busybox's tc lacks netem.
-pub(crate) fn delay_inside_host(delay_ms: u32) -> Vec<String> {
+pub(crate) fn host_delay_command(delay_ms: u32) -> Vec<String> {
     let command = if delay_ms == 0 {
         "/usr/sbin/tc qdisc del dev eth0 root 2>/dev/null; true".to_owned()
     } else {

@@ -39,7 +39,7 @@ impl LabDir {
     }
 
     /// Eight hex digits that distinguish this lab from others on the machine.
-    pub(crate) fn tag(&self) -> String {
+    pub(crate) fn path_hash(&self) -> String {
         blake3::hash(self.root.as_os_str().as_encoded_bytes()).to_hex()[..8].to_owned()
     }
 
@@ -60,7 +60,7 @@ impl LabDir {
     }
 
     /// The backing file of a host's local disk.
-    pub(crate) fn own_disk(&self, host: HostId) -> PathBuf {
+    pub(crate) fn local_disk(&self, host: HostId) -> PathBuf {
         self.disks().join(format!("{host}.raw"))
     }
 

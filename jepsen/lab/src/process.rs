@@ -14,20 +14,21 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ProcessId {
     pub pid: i32,
     /// Clock ticks since boot, field 22 of /proc/PID/stat.
-    pub started: u64,
+    #[serde(rename = "started")]
+    pub start_ticks: u64,
 }
 
 impl ProcessId {
-    pub(crate) fn of(pid: u32) -> Result<Self> {
+    pub(crate) fn from_pid(pid: u32) -> Result<Self> {
         let pid = i32::try_from(pid).context("pid out of range")?;
         let stat = Stat::read(pid).with_context(|| format!("process {pid} does not exist"))?;
-        Ok(Self { pid, started: stat.started })
+        Ok(Self { pid, start_ticks: stat.start_ticks })
     }
 
     /// Whether the process is running or stopped. A zombie counts as alive while it has other threads, because its
     /// taps, locks and sockets are still held. A killed emulator with a hung disk exits one thread at a time.
     pub(crate) fn is_alive(&self) -> bool {
-        let same_process = Stat::read(self.pid).filter(|stat| stat.started == self.started);
+        let same_process = Stat::read(self.pid).filter(|stat| stat.start_ticks == self.start_ticks);
         same_process.is_some_and(|stat| stat.state != 'Z' || thread_count(self.pid) > 1)
     }
 
@@ -39,7 +40,7 @@ impl ProcessId {
     }
 
     /// Kills the process and waits for it to exit. Returns at once if it already has.
-    pub(crate) fn end(&self) -> Result<()> {
+    pub(crate) fn kill_and_wait(&self) -> Result<()> {
         if !self.is_alive() {
             return Ok(());
         }
@@ -57,7 +58,7 @@ impl ProcessId {
 
 struct Stat {
     state: char,
-    started: u64,
+    start_ticks: u64,
 }
 
 impl Stat {
@@ -75,7 +76,7 @@ fn parse_stat(text: &str) -> Option<Stat> {
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
     let state = fields.next()?.chars().next()?;
-    Some(Stat { state, started: fields.nth(FIELDS_BETWEEN_STATE_AND_START_TIME)?.parse().ok()? })
+    Some(Stat { state, start_ticks: fields.nth(FIELDS_BETWEEN_STATE_AND_START_TIME)?.parse().ok()? })
 }
 
 #[cfg(test)]
@@ -86,7 +87,7 @@ mod tests {
     fn a_name_with_parentheses_does_not_shift_the_fields() {
         let text = "7 (a) b) S 1 7 7 0 -1 4 1 2 3 4 5 6 7 8 20 0 1 0 4242 99 1";
         let stat = parse_stat(text).expect("a stat line");
-        assert_eq!((stat.state, stat.started), ('S', 4242));
+        assert_eq!((stat.state, stat.start_ticks), ('S', 4242));
     }
 
     #[test]
@@ -96,7 +97,7 @@ mod tests {
         let mut python = std::process::Command::new("python3");
         let spawned = python.args(["-c", script]).stdin(std::process::Stdio::piped()).spawn();
         let mut child = spawned.expect("python3, which Debian has");
-        let process = ProcessId::of(child.id()).expect("it runs");
+        let process = ProcessId::from_pid(child.id()).expect("it runs");
         let deadline = Instant::now() + Duration::from_secs(20);
         while Stat::read(process.pid).is_some_and(|stat| stat.state != 'Z') {
             assert!(Instant::now() < deadline, "the main thread did not exit");
@@ -113,8 +114,8 @@ mod tests {
 
     #[test]
     fn a_pid_that_was_given_to_another_is_not_ours() {
-        let me = ProcessId::of(std::process::id()).expect("this process runs");
+        let me = ProcessId::from_pid(std::process::id()).expect("this process runs");
         assert!(me.is_alive());
-        assert!(!ProcessId { started: me.started + 1, ..me }.is_alive());
+        assert!(!ProcessId { start_ticks: me.start_ticks + 1, ..me }.is_alive());
     }
 }

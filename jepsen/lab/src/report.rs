@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
 /// Prints a command's output and returns its exit code.
-pub(crate) fn finished(response: &Value) -> Result<ExitCode> {
+pub(crate) fn print_exec_result(response: &Value) -> Result<ExitCode> {
     let output = |name: &str| -> Result<Vec<u8>> {
         let text = response[name].as_str().with_context(|| format!("the response has no {name}"))?;
         BASE64.decode(text).with_context(|| format!("{name} is not base64"))

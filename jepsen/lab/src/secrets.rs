@@ -36,8 +36,8 @@ pub(crate) struct SecretsOptions {
 
 /// One encoding of a secret.
 struct Needle {
-    of: String,
-    form: &'static str,
+    secret_name: String,
+    encoding: &'static str,
     bytes: Vec<u8>,
 }
 
@@ -63,20 +63,20 @@ pub(crate) fn search(options: &SecretsOptions) -> Result<ExitCode> {
     println!(
         "{} forms of {} secrets, {} files, {} bytes: {} found",
         needles.len(),
-        needles.iter().map(|needle| &needle.of).collect::<BTreeSet<_>>().len(),
+        needles.iter().map(|needle| &needle.secret_name).collect::<BTreeSet<_>>().len(),
         results.files,
         results.bytes,
         results.found.len()
     );
     for (path, needle) in &results.found {
-        println!("{} holds {} ({})", path.display(), needles[*needle].of, needles[*needle].form);
+        println!("{} holds {} ({})", path.display(), needles[*needle].secret_name, needles[*needle].encoding);
     }
     let is_success = match options.must_find {
         false => results.found.is_empty(),
         true => {
             let found_secrets: BTreeSet<&str> =
-                results.found.iter().map(|(_, needle)| needles[*needle].of.as_str()).collect();
-            needles.iter().all(|needle| found_secrets.contains(needle.of.as_str()))
+                results.found.iter().map(|(_, needle)| needles[*needle].secret_name.as_str()).collect();
+            needles.iter().all(|needle| found_secrets.contains(needle.secret_name.as_str()))
         }
     };
     Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -111,7 +111,7 @@ fn search_path(path: &Path, except: &[PathBuf], needles: &[Needle], results: &mu
 }
 
 fn key_needles(secret_name: &str, file: &[u8]) -> Vec<Needle> {
-    let needle = |form, bytes: Vec<u8>| Needle { of: secret_name.to_owned(), form, bytes };
+    let needle = |encoding, bytes: Vec<u8>| Needle { secret_name: secret_name.to_owned(), encoding, bytes };
     let text = std::str::from_utf8(file).unwrap_or_default();
     let body: Vec<&str> = text.lines().filter(|line| !line.starts_with("-----")).map(str::trim).collect();
     let der = STANDARD.decode(body.concat()).unwrap_or_default();
@@ -135,7 +135,7 @@ fn token_needles(secret_name: &str, text: &str) -> Result<Vec<Needle>> {
         Ok(token) => token.secret,
         Err(_) => ApiToken::from_text(text).context("neither a join token nor an API token")?.secret,
     };
-    let needle = |form, bytes: Vec<u8>| Needle { of: secret_name.to_owned(), form, bytes };
+    let needle = |encoding, bytes: Vec<u8>| Needle { secret_name: secret_name.to_owned(), encoding, bytes };
     let raw = secret.expose().to_vec();
     Ok(vec![
         needle("text", text.as_bytes().to_vec()),

@@ -92,13 +92,13 @@ impl System {
     }
 
     /// The system of one host in a lab of this kind.
-    pub(crate) fn of_host(self, host: HostId) -> System {
+    pub(crate) fn for_host(self, host: HostId) -> System {
         if self == System::EnterpriseLinux && !EL_HOSTS.contains(&host) { System::DebianWithStorage } else { self }
     }
 
     /// The tap and the MAC address of each NIC of a host.
-    pub(crate) fn nics(self, host: HostId) -> Vec<(String, String)> {
-        let spares = match self.of_host(host) {
+    pub(crate) fn taps_and_macs(self, host: HostId) -> Vec<(String, String)> {
+        let spares = match self.for_host(host) {
             System::DebianWithNetworkManagers => 2,
             System::SmallWithDevices | System::EnterpriseLinux => 1,
             _ => 0,
@@ -109,7 +109,7 @@ impl System {
 
     /// Additional shared disks and their sizes in GiB. They are plain files that bypass the block server, so they are
     /// fast and never lose a write.
-    pub(crate) fn luns(self) -> &'static [(&'static str, u64)] {
+    pub(crate) fn lun_sizes_gib(self) -> &'static [(&'static str, u64)] {
         match self {
             System::DebianWithStorage | System::DebianWithCeph => {
                 &[("lun1", 32), ("lun2", 4), ("lun3", 8), ("lun4", 8), ("nas", 32), ("bundle", 1)]

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-pub(crate) struct Witness {
+pub(crate) struct JsonLinesLog {
     file: Mutex<File>,
 }
 
@@ -22,7 +22,8 @@ pub(crate) struct WriteRecord<'a> {
     pub offset: u64,
     pub length: usize,
     /// The first bytes as text, up to the first NUL, with `.` for unprintable bytes.
-    pub head: String,
+    #[serde(rename = "head")]
+    pub data_prefix: String,
 }
 
 /// A guest console line, as received from its host.
@@ -43,7 +44,7 @@ pub(crate) struct EventRecord<'a> {
     pub event: &'a str,
 }
 
-impl Witness {
+impl JsonLinesLog {
     pub(crate) fn append_to(path: &Path) -> Result<Self> {
         let file = OpenOptions::new()
             .create(true)
@@ -70,11 +71,11 @@ impl Witness {
 }
 
 /// Number of leading bytes of a write that are recorded.
-const HEAD_BYTES: usize = 64;
+const PREFIX_BYTES: usize = 64;
 
-pub(crate) fn head_text(data: &[u8]) -> String {
+pub(crate) fn printable_prefix(data: &[u8]) -> String {
     data.iter()
-        .take(HEAD_BYTES)
+        .take(PREFIX_BYTES)
         .take_while(|byte| **byte != 0)
         .map(|byte| if byte.is_ascii_graphic() || *byte == b' ' { *byte as char } else { '.' })
         .collect()
@@ -86,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_head_of_a_write_is_printable_and_short() {
-        assert_eq!(head_text(b"epoch=7 n=3\n\0\0junk"), "epoch=7 n=3.");
-        assert_eq!(head_text(&[0xff; 100]).len(), HEAD_BYTES);
+        assert_eq!(printable_prefix(b"epoch=7 n=3\n\0\0junk"), "epoch=7 n=3.");
+        assert_eq!(printable_prefix(&[0xff; 100]).len(), PREFIX_BYTES);
     }
 }

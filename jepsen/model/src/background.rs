@@ -15,28 +15,29 @@ use statemachine::{Command, HostId, Seq, State, VmId, backup, fencing, planner};
 use crate::kinds::{self, merged};
 use crate::world::World;
 
-pub(crate) fn due(world: &World) -> Vec<Request> {
-    let duties = leader_duties(world).into_iter().map(|command| world.request(Actor::Duty(world.leader()), command));
-    let mut hosts = HostReports { world, state: world.state(), requests: duties.collect() };
-    hosts.membership();
+pub(crate) fn due_requests(world: &World) -> Vec<Request> {
+    let leader_requests =
+        leader_commands(world).into_iter().map(|command| world.request(Actor::LeaderTask(world.leader()), command));
+    let mut hosts = HostReports { world, state: world.state(), requests: leader_requests.collect() };
+    hosts.add_host_reports();
     for (id, vm) in world.state().vms.iter() {
         if let Some(permit) = vm.permit {
-            hosts.guest(*id, vm, permit);
+            hosts.add_guest_reports(*id, vm, permit);
         }
     }
-    hosts.storage();
-    hosts.backups();
+    hosts.add_storage_reports();
+    hosts.add_backup_reports();
     hosts.requests
 }
 
-fn leader_duties(world: &World) -> Vec<Command> {
+fn leader_commands(world: &World) -> Vec<Command> {
     let state = world.state();
-    let mut commands = planner::due(state, world.leader());
-    commands.extend(planner::evacuations(state).chain(planner::returns(state)));
-    commands.extend(background_tasks::due(state, world.clock_ms));
-    commands.extend(backup::due(state, world.clock_ms, &|_| None));
-    commands.extend(state.losses.iter().filter_map(|(host, _)| {
-        let (loss, evidence) = fencing::wanted(state, *host)?;
+    let mut commands = planner::pending_commands(state, world.leader());
+    commands.extend(planner::evacuations(state).chain(planner::failback_migrations(state)));
+    commands.extend(background_tasks::pending_commands(state, world.clock_ms));
+    commands.extend(backup::due_commands(state, world.clock_ms, &|_| None));
+    commands.extend(state.lost_hosts.iter().filter_map(|(host, _)| {
+        let (loss, evidence) = fencing::pending_fencing(state, *host)?;
         Some(Command::HostFence { host: *host, lost_at: loss.at, evidence })
     }));
     commands
@@ -57,10 +58,11 @@ pub(crate) fn reboot_report(world: &World, host: HostId) -> Option<Value> {
 }
 
 /// Whether the attempt takes the checkpoint of a backup group's member, and has yet to report that it is held.
-fn is_before_barrier(state: &State, token: Seq) -> bool {
+fn is_before_barrier(state: &State, attempt_id: Seq) -> bool {
     let checkpoint_group =
-        state.current_attempt(token).and_then(|(attempt, _)| state.group_of_checkpoint_job(attempt.job));
-    checkpoint_group.is_some_and(|(_, group, member)| group.cut_ms.is_none() && member.attempt != Some(token))
+        state.current_attempt(attempt_id).and_then(|(attempt, _)| state.group_of_checkpoint_job(attempt.job));
+    checkpoint_group
+        .is_some_and(|(_, group, member)| group.consistency_point_ms.is_none() && member.attempt != Some(attempt_id))
 }
 
 struct HostReports<'a> {
@@ -78,27 +80,30 @@ impl HostReports<'_> {
         }
     }
 
-    fn membership(&mut self) {
+    fn add_host_reports(&mut self) {
         let state = self.state;
         for (&id, host) in state.hosts.iter() {
-            if host.liveness == Liveness::New || state.shutdowns.contains(&id) && host.usage.vms == 0 {
+            if host.liveness == Liveness::New || state.host_shutdowns.contains(&id) && host.usage.vms == 0 {
                 self.send(id, "ReportHost", json!(reboot_report(self.world, id)));
             }
             if state.host_overlays.get(&id).is_none_or(|it| it.status.public_key.is_none()) {
                 let status = OverlayStatus { public_key: Some(host.public_key.0), ..OverlayStatus::default() };
                 self.send(id, "ReportOverlay", json!({"boot": host.facts.boot, "status": status}));
             }
-            if let Some(order) = state.power_orders.get(&id).filter(|it| it.outcome.is_none()) {
-                let fields = json!({"by": order.by, "host": id, "order": order.at, "outcome": "done"});
-                self.send(order.by, "ReportPower", fields);
+            if let Some(started_seq) = state.power_orders.get(&id).filter(|it| it.outcome.is_none()) {
+                let fields =
+                    json!({"by": started_seq.proxy_host, "host": id, "order": started_seq.at, "outcome": "done"});
+                self.send(started_seq.proxy_host, "ReportPower", fields);
             }
-            if let Some(UpgradeStep::UnderWay { order, .. }) = state.upgrades.get(&id).map(|it| &it.step) {
-                self.send(id, "ReportUpgrade", json!({"order": order}));
+            if let Some(UpgradeStep::InProgress { started_seq, .. }) = state.upgrades.get(&id).map(|it| &it.step) {
+                self.send(id, "ReportUpgrade", json!({"order": started_seq}));
             }
-            match state.network_change(id).map(|it| (it.step, it.order)) {
-                Some((ChangeStep::Trial, order)) => self.send(id, "HostNetwork.ReportChecked", json!({"order": order})),
-                Some((ChangeStep::Confirmed | ChangeStep::Cancelled, order)) => {
-                    let fields = json!({"status": HostNetworkStatus::default(), "outcome": {"order": order}});
+            match state.network_change(id).map(|it| (it.step, it.request_seq)) {
+                Some((ChangeStep::Trial, started_seq)) => {
+                    self.send(id, "HostNetwork.ReportChecked", json!({"order": started_seq}))
+                }
+                Some((ChangeStep::Confirmed | ChangeStep::Cancelled, started_seq)) => {
+                    let fields = json!({"status": HostNetworkStatus::default(), "outcome": {"order": started_seq}});
                     self.send(id, "HostNetwork.Report", fields);
                 }
                 _ => {}
@@ -112,10 +117,10 @@ impl HostReports<'_> {
         }
     }
 
-    fn guest(&mut self, id: VmId, vm: &Vm, Permit { host, epoch, .. }: Permit) {
+    fn add_guest_reports(&mut self, id: VmId, vm: &Vm, Permit { host, epoch, .. }: Permit) {
         let state = self.state;
         let with_vm_fields = |fields| merged(json!({"vm": id, "epoch": epoch}), fields);
-        let is_paused = state.pauses.get(&id).is_some_and(|it| it.wanted);
+        let is_paused = state.pauses.get(&id).is_some_and(|it| it.is_requested);
         let status = if is_paused { GuestStatus::PausedUser } else { GuestStatus::Up };
         if let Some(it) = state.suspensions.get(&id).filter(|it| matches!(it.phase, SuspensionPhase::Saving { .. })) {
             self.send(host, "ReportVmSuspended", with_vm_fields(json!({"suspension": it.id, "bytes": MIB})));
@@ -123,17 +128,17 @@ impl HostReports<'_> {
             self.send(host, "ReportVmExited", with_vm_fields(json!({"reason": "guest_powered_off", "detail": ""})));
         } else if vm.observed.is_none_or(|it| (it.epoch, it.status) != (epoch, status)) {
             self.send(host, "ReportVmStatus", with_vm_fields(json!({"status": status})));
-        } else if let Some(migration) = state.moving(id) {
+        } else if let Some(migration) = state.active_migration(id) {
             self.send(migration.to, "ReportMigrationLoaded", with_vm_fields(json!({"migration": migration.id})));
-        } else if let Some(plugs) = state.plugs.get(&id) {
-            let leaving = plugs.leaving.iter().map(|device| (device, "unplugged"));
-            for (device, status_word) in leaving.chain(plugs.coming.iter().map(|device| (device, "plugged"))) {
-                self.send(host, "ReportVmDevice", with_vm_fields(json!({"device": device, "word": status_word})));
+        } else if let Some(plugs) = state.hotplugs.get(&id) {
+            let leaving = plugs.unplugging.iter().map(|device| (device, "unplugged"));
+            for (device, device_status) in leaving.chain(plugs.plugging.iter().map(|device| (device, "plugged"))) {
+                self.send(host, "ReportVmDevice", with_vm_fields(json!({"device": device, "word": device_status})));
             }
         }
     }
 
-    fn storage(&mut self) {
+    fn add_storage_reports(&mut self) {
         let state = self.state;
         let mut send = |host, report: Value| self.send(host, "Storage.Report", json!({"report": report}));
         if state.feature_level() >= statemachine::storage::KEY_COPIES_LEVEL {
@@ -143,52 +148,60 @@ impl HostReports<'_> {
         }
         for (id, job) in state.jobs.iter().filter(|(_, job)| job.attempt.is_none()) {
             let awaits_commit = matches!(job.steps.first(), Some(JobStep::Overwrite { .. }));
-            if let Some(host) = state.worker(job).filter(|_| !awaits_commit) {
+            if let Some(host) = state.worker_host(job).filter(|_| !awaits_commit) {
                 send(host, json!({"Take": {"job": id}}));
             }
         }
         // An attempt that is held does not wait for its group, like one whose timeout has passed.
-        for (token, attempt) in state.attempts.iter().filter(|(token, _)| !is_before_barrier(state, **token)) {
-            let mirror = state.current_attempt(*token).and_then(|(_, job)| job.mirror());
+        for (attempt_id, attempt) in
+            state.attempts.iter().filter(|(attempt_id, _)| !is_before_barrier(state, **attempt_id))
+        {
+            let mirror = state.current_attempt(*attempt_id).and_then(|(_, job)| job.mirror());
             if mirror.is_some_and(|(_, phase)| phase == MirrorPhase::Copying) {
-                send(attempt.host, json!({"Synchronized": {"token": token}}));
+                send(attempt.host, json!({"Synchronized": {"token": attempt_id}}));
                 continue;
             }
             // Only the host can measure an uploaded or adopted image.
-            let created = attempt.tasks.iter().filter_map(Task::made);
+            let created = attempt.tasks.iter().filter_map(Task::created_volume);
             let unmeasured = created.filter(|id| state.volumes.get(id).is_some_and(|it| it.bytes == 0));
             let sizes: Value = unmeasured.map(|id| (id.to_string(), MIB)).collect();
             let outcome = json!({"Done": {"sizes": sizes, "frozen": false}});
-            send(attempt.host, json!({"Ended": {"token": token, "outcome": outcome}}));
+            send(attempt.host, json!({"Ended": {"token": attempt_id, "outcome": outcome}}));
         }
         for (id, _) in state.domains.iter().filter(|(_, it)| it.phase == DomainPhase::Detaching) {
-            if let Some(host) = state.keeper(*id) {
+            if let Some(host) = state.metadata_owner(*id) {
                 send(host, json!({"Detached": {"domain": id, "generation": state.facts_of_domain(*id).generation}}));
             }
         }
     }
 
-    fn backups(&mut self) {
+    fn add_backup_reports(&mut self) {
         let (world, state) = (self.world, self.state);
-        for (token, attempt) in state.attempts.iter().filter(|(token, _)| is_before_barrier(state, **token)) {
-            self.send(attempt.host, "Backup.GroupReport", json!({"token": token, "stage": "held"}));
+        for (attempt_id, attempt) in
+            state.attempts.iter().filter(|(attempt_id, _)| is_before_barrier(state, **attempt_id))
+        {
+            self.send(attempt.host, "Backup.GroupReport", json!({"token": attempt_id, "stage": "held"}));
         }
         for (id, task) in state.backup_tasks.iter() {
             let Some(attempt) = task.attempt() else { continue };
             // Only this report ends the retries of a failed copy job.
             if task.work.is_maintenance() && state.copy_statuses.contains(&task.repository) {
-                self.send(attempt.host, "Backup.CopyReport", json!({"task": id, "token": attempt.token, "backups": 0}));
+                self.send(
+                    attempt.host,
+                    "Backup.CopyReport",
+                    json!({"task": id, "token": attempt.attempt_id, "backups": 0}),
+                );
             }
             let outcome = match task.work.is_maintenance() {
                 false => json!({"stored": {"id": format!("{:064x}", id.0), "read_bytes": 1, "added_bytes": 1}}),
                 true => json!({"maintained": MaintenanceResult::default()}),
             };
-            let fields = json!({"task": id, "token": attempt.token, "report": {"Ended": outcome}});
+            let fields = json!({"task": id, "token": attempt.attempt_id, "report": {"Ended": outcome}});
             self.send(attempt.host, "Backup.Report", fields);
         }
         for (vm, drill) in state.drills.iter() {
-            let Some(host) = drill.reporter(state) else { continue };
-            let report = match (drill.guest, world.data.backups.iter().find(|it| it.id == drill.backup)) {
+            let Some(host) = drill.reporting_host(state) else { continue };
+            let report = match (drill.temporary_vm, world.data.backups.iter().find(|it| it.id == drill.backup)) {
                 (None, Some(backup)) => json!({"Definition": backup.saved}),
                 _ => json!({"Ended": {"has_screenshot": false}}),
             };

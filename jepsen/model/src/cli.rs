@@ -68,7 +68,7 @@ pub fn run() -> anyhow::Result<()> {
     match Cli::parse() {
         Cli::Run(args) => run_scripts(&args)?,
         Cli::Replay { script } => {
-            let site = setup::site()?;
+            let site = setup::initial_site()?;
             if let Err(failure) = script::run(&site, &script::parse(&String::from_utf8(read(&script)?)?)?) {
                 bail!("the script fails:\n{}", script::describe(&site, &failure));
             }
@@ -92,7 +92,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 fn run_scripts(args: &RunArgs) -> anyhow::Result<()> {
-    let (site, mut failures) = (setup::site()?, 0);
+    let (site, mut failures) = (setup::initial_site()?, 0);
     for seed in (args.seed..=u64::MAX).take(args.seeds) {
         let Err(failure) = script::run(&site, &script::generate(seed, args.steps)) else { continue };
         failures += 1;

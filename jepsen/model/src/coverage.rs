@@ -61,7 +61,9 @@ impl Coverage {
         for kind in kinds::all().iter().map(String::as_str).chain(round_trips::ALL.map(|(name, _)| name)) {
             match self.counts(kind) {
                 CommandCounts { accepted: 1.., .. } => {}
-                CommandCounts { last_rejection: Some(why), .. } => gaps.push(format!("never accepted: {kind}: {why}")),
+                CommandCounts { last_rejection: Some(rejection), .. } => {
+                    gaps.push(format!("never accepted: {kind}: {rejection}"))
+                }
                 _ => gaps.push(format!("never generated, or never with an effect: {kind}")),
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use statemachine::backup::BackupOutcome;
 use statemachine::command::{BackupCommand, BackupReport, SavedDisk, SavedVm, StorageCommand, StorageReport};
-use statemachine::storage::{DiskId, Outcome, Source, Task, VolumeId, own_disks_of};
+use statemachine::storage::{DiskId, Outcome, Source, Task, VolumeId, exclusive_disks_of};
 use statemachine::{Command, Seq, State, VmId};
 
 pub(crate) type Writes = BTreeSet<u64>;
@@ -29,7 +29,7 @@ pub(crate) struct StoredData {
 impl StoredData {
     /// Writes to each exclusive disk of a VM.
     pub(crate) fn write(&mut self, state: &State, vm: VmId) {
-        let disks = state.vms.get(&vm).into_iter().flat_map(|it| own_disks_of(&it.spec));
+        let disks = state.vms.get(&vm).into_iter().flat_map(|it| exclusive_disks_of(&it.spec));
         for top in disks.filter_map(|disk| state.disks.get(&disk)?.top) {
             self.last_write += 1;
             self.volumes.entry(top).or_default().insert(self.last_write);
@@ -37,7 +37,7 @@ impl StoredData {
     }
 
     pub(crate) fn read(&self, state: &State, top: VolumeId) -> Writes {
-        state.chain(top).into_iter().flatten().flat_map(|(volume, _)| self.writes_of_volume(volume)).collect()
+        state.backing_chain(top).into_iter().flatten().flat_map(|(volume, _)| self.writes_of_volume(volume)).collect()
     }
 
     fn writes_of_volume(&self, volume: VolumeId) -> Writes {
@@ -48,9 +48,9 @@ impl StoredData {
     pub(crate) fn apply(&mut self, state: &State, command: &Command) {
         if let Command::Storage(command) = command
             && let StorageCommand::Report { report, .. } = &**command
-            && let StorageReport::Ended { token, outcome: Outcome::Done { .. } } = report
+            && let StorageReport::Ended { attempt_id, outcome: Outcome::Done { .. } } = report
         {
-            state.attempts.get(token).iter().flat_map(|it| &it.tasks).for_each(|task| self.run_task(state, task));
+            state.attempts.get(attempt_id).iter().flat_map(|it| &it.tasks).for_each(|task| self.run_task(state, task));
         }
         if let Command::Backup(command) = command
             && let BackupCommand::Report { task, report, .. } = &**command
@@ -82,7 +82,7 @@ impl StoredData {
         let vm = backup_task.work.vm()?;
         let (stored_vm, (_, checkpoint)) = (state.vms.get(&vm)?, state.checkpoint_of(task, vm)?);
         let disks = checkpoint.volumes.iter().map(|(id, volume)| {
-            let (disk, chain) = (state.disks.get(id)?, state.chain(*volume)?);
+            let (disk, chain) = (state.disks.get(id)?, state.backing_chain(*volume)?);
             let (bytes, allocation) = (chain.first()?.1.bytes, chain.last()?.1.allocation);
             Some((
                 *id,

@@ -23,14 +23,15 @@ mod setup;
 mod tests;
 mod world;
 
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 
 /// The log of a site that is set up, runs a random script, and deletes everything. For the tests of other crates.
 ///
 /// # Errors
 ///
 /// If the script fails one of the model's own checks.
-pub fn random_log(seed: u64, steps: usize) -> anyhow::Result<Vec<SealedBatch>> {
-    let world = script::run(&setup::site()?, &script::generate(seed, steps)).map_err(|failure| failure.finding)?;
-    Ok(world.log.iter().map(|batch| SealedBatch::clone(batch)).collect())
+pub fn random_log(seed: u64, steps: usize) -> anyhow::Result<Vec<EncodedBatch>> {
+    let world =
+        script::run(&setup::initial_site()?, &script::generate(seed, steps)).map_err(|failure| failure.finding)?;
+    Ok(world.log.iter().map(|batch| EncodedBatch::clone(batch)).collect())
 }

@@ -16,7 +16,7 @@ pub(crate) fn mentioned_in<'a>(state: &'a State, text: &str) -> BTreeMap<String,
 }
 
 /// The fields of a command with names in place of UUIDs, and without empty values.
-pub(crate) fn readable(state: &State, mut fields: Value) -> String {
+pub(crate) fn format_with_names(state: &State, mut fields: Value) -> String {
     prune_empty(&mut fields);
     let text = fields.to_string().replace('"', "");
     mentioned_in(state, &text).iter().fold(text, |text, (id, name)| text.replace(id, name))

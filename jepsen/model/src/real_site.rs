@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
-use statemachine::batch::{MAX_BATCH_LEN, SealedBatch};
+use statemachine::batch::{EncodedBatch, MAX_BATCH_LEN};
 use statemachine::codec::{self, RecordKind};
 use statemachine::fold::Decision;
 
@@ -15,13 +15,13 @@ const DRAWS_PER_COMMAND: usize = 500;
 
 /// `log` is the concatenated responses of `GET /v1/log`.
 pub(crate) fn load(mut log: &[u8]) -> anyhow::Result<World> {
-    let mut world = World { is_real: true, ..World::default() };
+    let mut world = World { is_real_site: true, ..World::default() };
     while !log.is_empty() {
         let seq = world.fold.head.seq.next();
         let (_, length) =
-            codec::open_prefix(RecordKind::Batch, log, MAX_BATCH_LEN).context(format!("cannot read batch {seq}"))?;
-        let sealed = SealedBatch::from_bytes(log[..length].to_vec());
-        let batch = sealed.open_after(world.fold.head)?;
+            codec::unframe_prefix(RecordKind::Batch, log, MAX_BATCH_LEN).context(format!("cannot read batch {seq}"))?;
+        let sealed = EncodedBatch::from_bytes(log[..length].to_vec());
+        let batch = sealed.decode_if_follows(world.fold.head)?;
         world.append(&batch.context(format!("batch {seq} is missing; read the log from its start"))?, sealed);
         log = &log[length..];
     }
@@ -50,7 +50,7 @@ pub(crate) fn next_commands(
     let (state, random) = (world.state(), Random::new(seed));
     let draw_command = |_| {
         let user = random.pick(state.users.iter().map(|(it, _)| it.name()).chain(["root"]))?;
-        let request = random.pick(&choices)?.generate(world, user, random.number())?;
+        let request = random.pick(&choices)?.generate(world, user, random.next_u64())?;
         let Decision::Batch { .. } = world.fold.decide(&request, world.clock_ms) else { return None };
         let (kind, fields) = kinds::split(&request.command);
         let encoded = HEXLOWER.encode(&codec::encode(&request));

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use anyhow::{Context, bail, ensure};
 use statemachine::command::{IdempotencyKey, Request};
 
-use crate::checks::{Checked, Finding, replay, round_trips, teardown};
+use crate::checks::{CheckResult, Finding, replay, round_trips, teardown};
 use crate::generators::{self, AREAS, Generator, Sender};
 use crate::random::Random;
 use crate::setup::{ADMINS, USERS};
@@ -21,17 +21,17 @@ pub(crate) enum Step {
     /// `USER KIND SEED`: a command or a round trip.
     Run { user: String, kind: String, seed: u64 },
     /// `round`: one round of background work, which leaves jobs and migrations unfinished.
-    Round,
-    /// `settle`: a minute passes, and all background work ends.
-    Settle,
+    BackgroundRound,
+    /// `run_until_idle`: a minute passes, and all background work ends.
+    RunUntilIdle,
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Step::Run { user, kind, seed } => write!(f, "{user} {kind} {seed}"),
-            Step::Round => f.write_str("round"),
-            Step::Settle => f.write_str("settle"),
+            Step::BackgroundRound => f.write_str("round"),
+            Step::RunUntilIdle => f.write_str("settle"),
         }
     }
 }
@@ -41,8 +41,8 @@ impl FromStr for Step {
 
     fn from_str(line: &str) -> anyhow::Result<Step> {
         Ok(match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["round"] => Step::Round,
-            ["settle"] => Step::Settle,
+            ["round"] => Step::BackgroundRound,
+            ["settle"] => Step::RunUntilIdle,
             [user, kind, seed] => {
                 ensure!(USERS.contains(&user), "the user must be one of {}", USERS.join(", "));
                 let is_known = generators::find(kind).is_some() || round_trips::ALL.iter().any(|it| it.0 == kind);
@@ -90,21 +90,21 @@ pub(crate) fn generate(seed: u64, length: usize) -> Vec<Step> {
         .flatten()
         .flat_map(|area| area.iter().cycle().take(2 * area.len()));
     let choices = repeat_by_weight(generators::all().chain(favored_generators));
-    let steps_per_round = 8 << random.below(3);
+    let steps_per_round = 8 << random.next_below(3);
     let step = |user: &str, kind: &str| match kind {
-        "round" => Step::Round,
-        "settle" => Step::Settle,
-        _ => Step::Run { user: user.to_owned(), kind: kind.to_owned(), seed: random.below(1 << 32) },
+        "round" => Step::BackgroundRound,
+        "settle" => Step::RunUntilIdle,
+        _ => Step::Run { user: user.to_owned(), kind: kind.to_owned(), seed: random.next_below(1 << 32) },
     };
     let next_steps = || {
         if random.one_in(40) {
             let kinds = random.pick(SEQUENCES)?.split(' ').filter(|_| !random.one_in(8));
             return Some(kinds.map(|kind| step("root", kind)).collect());
         }
-        let generator = choices[random.below(choices.len() as u64) as usize];
+        let generator = choices[random.next_below(choices.len() as u64) as usize];
         Some(vec![match generator.sender {
-            _ if random.one_in(2 * steps_per_round) => Step::Settle,
-            _ if random.one_in(steps_per_round) => Step::Round,
+            _ if random.one_in(2 * steps_per_round) => Step::RunUntilIdle,
+            _ if random.one_in(steps_per_round) => Step::BackgroundRound,
             _ if random.one_in(100) => step("root", random.pick(round_trips::ALL)?.0),
             Sender::System => step("root", generator.kind),
             Sender::Admin | Sender::Infrastructure if !random.one_in(8) => step(random.pick(ADMINS)?, generator.kind),
@@ -119,12 +119,12 @@ pub(crate) fn repeat_by_weight<'a>(generators: impl Iterator<Item = &'a Generato
     generators.flat_map(|it| (0..it.weight).map(move |_| it)).collect()
 }
 
-fn run_step(world: &mut World, step: &Step) -> Checked {
+fn run_step(world: &mut World, step: &Step) -> CheckResult {
     match step {
-        Step::Round => world.run_round().map(drop)?,
-        Step::Settle => {
+        Step::BackgroundRound => world.run_round().map(drop)?,
+        Step::RunUntilIdle => {
             world.clock_ms += 60_000;
-            world.settle()?;
+            world.run_until_idle()?;
         }
         Step::Run { user, kind, seed } => {
             if let Some((name, scenario)) = round_trips::ALL.iter().find(|it| it.0 == kind) {
@@ -138,10 +138,10 @@ fn run_step(world: &mut World, step: &Step) -> Checked {
 }
 
 /// Sometimes with an idempotency key that may have been used before, or on a leader whose clock is behind.
-fn submit(world: &mut World, mut request: Request, seed: u64) -> Checked {
+fn submit(world: &mut World, mut request: Request, seed: u64) -> CheckResult {
     let random = Random::new(!seed);
     if random.one_in(12) {
-        let (key, body_hash) = (format!("key{}", random.below(16)), [u8::from(random.flag()); 32]);
+        let (key, body_hash) = (format!("key{}", random.next_below(16)), [u8::from(random.next_bool()); 32]);
         request.idempotency = Some(IdempotencyKey { key, body_hash });
     }
     let lag_ms = if random.one_in(50) { 500_000 } else { 0 };
@@ -204,7 +204,7 @@ pub(crate) fn describe(site: &World, failure: &Failure) -> String {
         if let Step::Run { user, kind, seed } = step
             && let Some(request) = generators::find(kind).and_then(|it| it.generate(&world, user, *seed))
         {
-            text += &format!("  # {}", names::readable(world.state(), kinds::split(&request.command).1));
+            text += &format!("  # {}", names::format_with_names(world.state(), kinds::split(&request.command).1));
         }
         text.push('\n');
         // The finding is already known.

@@ -7,8 +7,8 @@ use statemachine::command::Actor;
 use statemachine::state::{Account, NetworkKey, UserRole, VmSpec};
 use statemachine::storage::MIB;
 
-use crate::checks::{Check, Checked, Finding};
-use crate::generators::{self, candidate, repository};
+use crate::checks::{Check, CheckResult, Finding};
+use crate::generators::{self, join_candidate, repository_fields};
 use crate::kinds::with_defaults;
 use crate::random::Random;
 use crate::world::World;
@@ -16,26 +16,26 @@ use crate::world::World;
 pub(crate) const ADMINS: [&str; 2] = ["root", "admin"];
 pub(crate) const USERS: [&str; 5] = ["root", "admin", "alpha", "beta", "gamma"];
 
-pub(crate) fn site() -> Result<World, Finding> {
+pub(crate) fn initial_site() -> Result<World, Finding> {
     let mut site = Setup::with_hosts(4)?;
     let cluster = site.isolate_last_host()?;
-    let domains = [site.domain("nas1")?, site.domain("nas2")?];
-    site.networks()?;
-    site.run("root", "Backup.RepositoryAdd", repository("vault"))?;
-    site.user("admin", json!("site"), UserRole::Admin)?;
+    let domains = [site.add_domain("nas1")?, site.add_domain("nas2")?];
+    site.create_networks()?;
+    site.run("root", "Backup.RepositoryAdd", repository_fields("vault"))?;
+    site.add_user("admin", json!("site"), UserRole::Admin)?;
     for name in ["alpha", "beta"] {
         let change = json!({
             "quota": {}, "clusters": [1], "domains": domains, "networks": ["lan", "public"], "repositories": ["vault"],
         });
         let project = site.run("root", "Project.Create", json!({"name": name, "change": change}))?;
-        site.user(name, json!({"project": project}), UserRole::Admin)?;
+        site.add_user(name, json!({"project": project}), UserRole::Admin)?;
     }
-    site.user("gamma", json!({"cluster": cluster}), UserRole::Admin)?;
-    site.grant("gamma", json!({"domain": domains[0]}), UserRole::Operator)?;
-    site.grant("gamma", json!({"network": NetworkKey::of("lan")}), UserRole::Operator)?;
-    USERS.iter().try_for_each(|user| site.vm(user))?;
+    site.add_user("gamma", json!({"cluster": cluster}), UserRole::Admin)?;
+    site.grant_role("gamma", json!({"domain": domains[0]}), UserRole::Operator)?;
+    site.grant_role("gamma", json!({"network": NetworkKey::from_name("lan")}), UserRole::Operator)?;
+    USERS.iter().try_for_each(|user| site.define_vm(user))?;
     site.run("beta", "VmStart", json!({"vm": site.world.state().vm_names.get("beta-vm")}))?;
-    site.hardware()?;
+    site.report_hardware()?;
     Ok(site.world)
 }
 
@@ -48,9 +48,9 @@ impl Setup {
     pub(crate) fn with_hosts(count: u64) -> Result<Setup, Finding> {
         let world = World { clock_ms: 1_800_000_000_000, ..World::default() };
         let mut site = Setup { world, random: Random::new(0) };
-        site.first_host()?;
+        site.init_first_host()?;
         for number in 2..=count {
-            let (secret, candidate) = (site.random.secret(), candidate(&site.random, number));
+            let (secret, candidate) = (site.random.secret(), join_candidate(&site.random, number));
             let token = json!({"purpose": "join", "secret_hash": secret, "ttl_ms": 60_000, "note": ""});
             site.run("root", "TokenCreate", token)?;
             site.run("joiner", "HostJoin", json!({"secret_hash": secret, "candidate": candidate}))?;
@@ -60,26 +60,26 @@ impl Setup {
 
     /// Returns the seq of the command, which is the id of a new host, cluster or project.
     pub(crate) fn run(&mut self, user: &str, kind: &str, fields: Value) -> Result<u64, Finding> {
-        let actor = self.world.actor(user).unwrap_or(Actor::Joiner);
-        if let Err(why) = self.world.submit_as(actor, kind, fields)? {
-            return Check::Setup.fail(format!("{kind} by {user} is rejected: {why}"));
+        let actor = self.world.actor(user).unwrap_or(Actor::JoiningHost);
+        if let Err(error) = self.world.submit_as(actor, kind, fields)? {
+            return Check::Setup.fail(format!("{kind} by {user} is rejected: {error}"));
         }
         let seq = self.world.fold.head.seq.0;
-        self.world.settle().map(|()| seq)
+        self.world.run_until_idle().map(|()| seq)
     }
 
     /// Starts the log at the previous feature level, so that the leader raises it.
-    fn first_host(&mut self) -> Checked {
-        let (site, ca, host) = (self.random.uuid(), self.random.secret(), candidate(&self.random, 1));
+    fn init_first_host(&mut self) -> CheckResult {
+        let (site, ca, host) = (self.random.uuid(), self.random.secret(), join_candidate(&self.random, 1));
         let mut scratch_world = self.world.clone();
         let fields = json!({"site": site, "name": "model", "ca": ca, "first_host": host});
-        scratch_world.submit_as_root("SiteInit", fields)?.or_else(|why| Check::Setup.fail(why.to_string()))?;
-        let mut batch = scratch_world.log[0].open().or_else(|why| Check::Replay.fail(why.to_string()))?;
+        scratch_world.submit_as_root("SiteInit", fields)?.or_else(|error| Check::Setup.fail(error.to_string()))?;
+        let mut batch = scratch_world.log[0].decode().or_else(|error| Check::Replay.fail(error.to_string()))?;
         if let Some(Event::SiteInitialised(site)) = batch.events.first_mut() {
             site.feature_level -= 1;
         }
-        self.world.append(&batch, batch.seal());
-        self.world.settle()
+        self.world.append(&batch, batch.encode());
+        self.world.run_until_idle()
     }
 
     /// Returns the isolated cluster.
@@ -92,7 +92,7 @@ impl Setup {
         self.run("root", "HostActivate", json!({"host": host})).map(|_| cluster)
     }
 
-    pub(crate) fn domain(&mut self, name: &str) -> Result<uuid::Uuid, Finding> {
+    pub(crate) fn add_domain(&mut self, name: &str) -> Result<uuid::Uuid, Finding> {
         let (domain, place) = (self.random.uuid(), json!({"shared": {"path": format!("/srv/{name}")}}));
         self.run(
             "root",
@@ -103,15 +103,16 @@ impl Setup {
     }
 
     /// Most hosts report their CPUs and devices, so that a script can book them.
-    fn hardware(&mut self) -> Checked {
+    fn report_hardware(&mut self) -> CheckResult {
         for kind in ["ReportTopology", "HostDevice.Report"].repeat(6) {
-            let request = generators::find(kind).and_then(|it| it.generate(&self.world, "root", self.random.number()));
+            let request =
+                generators::find(kind).and_then(|it| it.generate(&self.world, "root", self.random.next_u64()));
             request.map(|it| self.world.submit(&it)).transpose()?;
         }
         Ok(())
     }
 
-    fn networks(&mut self) -> Checked {
+    fn create_networks(&mut self) -> CheckResult {
         self.run(
             "root",
             "NetworkCreate",
@@ -123,20 +124,20 @@ impl Setup {
         self.run("root", "Inbound.RangeSet", json!({"network": "public", "range": range})).map(drop)
     }
 
-    pub(crate) fn user(&mut self, name: &str, scope: Value, role: UserRole) -> Checked {
+    pub(crate) fn add_user(&mut self, name: &str, scope: Value, role: UserRole) -> CheckResult {
         let (user, secret) = (Account::user(name).ok(), self.random.secret());
         self.run("root", "UserAdd", json!({"user": user, "change": {"password": "sealed"}}))?;
-        self.grant(name, scope, role)?;
+        self.grant_role(name, scope, role)?;
         let token = json!({"user": user, "secret_hash": secret, "ttl_ms": 30 * 24 * 3_600_000_u64, "note": ""});
         self.run("root", "UserTokenCreate", token).map(drop)
     }
 
-    fn grant(&mut self, name: &str, scope: Value, role: UserRole) -> Checked {
+    fn grant_role(&mut self, name: &str, scope: Value, role: UserRole) -> CheckResult {
         let principal = json!({"user": Account::user(name).ok()});
         self.run("root", "RoleSet", json!({"principal": principal, "scope": scope, "role": role})).map(drop)
     }
 
-    fn vm(&mut self, user: &str) -> Checked {
+    fn define_vm(&mut self, user: &str) -> CheckResult {
         let disk =
             json!({"name": format!("{user}-disk"), "bytes": MIB, "shareable": false, "wipe": false, "with_vm": true});
         self.run(user, "Storage.DiskCreate", json!({"disk": disk, "from": "Blank"}))?;
@@ -145,7 +146,7 @@ impl Setup {
             "machine": if is_uefi { "q-uefi-3" } else { "q-bios-3" }, "tpm": is_uefi, "vcpus": 1, "memory_mib": 256,
             "max_memory_mib": 512,
             "disks": [{"id": "d0", "path": format!("disk:{user}-disk")}], "nics": [{"id": "n0", "network": "lan"}],
-            "smbios": {"serial": self.random.name("serial")},
+            "smbios": {"serial": self.random.random_name("serial")},
         }));
         let run_strategy = if user == "admin" { "Always" } else { "Manual" };
         self.run(user, "VmDefine", json!({"name": format!("{user}-vm"), "spec": spec, "run_strategy": run_strategy}))

@@ -43,13 +43,13 @@ impl EvictionRule {
 
     /// Checks the model with all rules, or without this one.
     pub fn check(self, with_rule: bool) -> ModelCheckResult {
-        check_model(Eviction { without: (!with_rule).then_some(self) })
+        check_model(Eviction { omitted_rule: (!with_rule).then_some(self) })
     }
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Eviction {
-    without: Option<EvictionRule>,
+    omitted_rule: Option<EvictionRule>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -81,15 +81,15 @@ enum PendingWrite {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct EvictionState {
-    losses: u8,
+    loss_count: u8,
     is_lost: bool,
-    grants: u8,
+    grant_count: u8,
     is_grant_open: bool,
     /// The log has moved the guest's permit to another host.
     is_released: bool,
     host: HostStep,
     /// The grants whose reports are in flight, as a bit mask.
-    reports: u8,
+    pending_report_mask: u8,
     is_guest_gone: bool,
     write: PendingWrite,
     evictor: EvictorStep,
@@ -99,7 +99,7 @@ struct EvictionState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
-    Lose,
+    MarkHostLost,
     Recover,
     Request,
     Grant,
@@ -116,7 +116,7 @@ enum Action {
 
 impl Eviction {
     fn is_rule_enabled(&self, rule: EvictionRule) -> bool {
-        self.without != Some(rule)
+        self.omitted_rule != Some(rule)
     }
 
     fn grant(&self, state: &mut EvictionState, lists_guest: bool) {
@@ -124,8 +124,8 @@ impl Eviction {
             || lists_guest && state.is_released && self.is_rule_enabled(EvictionRule::NoGrantWithStaleGuest);
         state.host = HostStep::Idle;
         if !is_rejected {
-            (state.grants, state.is_grant_open) = (state.grants + 1, true);
-            state.host = HostStep::Registering(state.grants);
+            (state.grant_count, state.is_grant_open) = (state.grant_count + 1, true);
+            state.host = HostStep::Registering(state.grant_count);
         }
     }
 
@@ -144,7 +144,7 @@ impl Model for Eviction {
 
     fn actions(&self, _: &EvictionState, actions: &mut Vec<Action>) {
         use Action::*;
-        actions.extend([Lose, Recover, Request, Grant, Register, BeginEviction, Preempt, CommitEviction]);
+        actions.extend([MarkHostLost, Recover, Request, Grant, Register, BeginEviction, Preempt, CommitEviction]);
         actions.extend([GuestWrites, KillGuest, WriteArrives, WriteCompletes]);
         actions.extend((1..=MAX_GRANTS).map(CommitReport));
     }
@@ -152,11 +152,11 @@ impl Model for Eviction {
     fn next_state(&self, before: &EvictionState, action: Action) -> Option<EvictionState> {
         let mut state = before.clone();
         match (action, before.host, before.evictor) {
-            (Action::Lose, ..) if !state.is_lost && state.losses < MAX_LOSSES => {
-                (state.is_lost, state.losses) = (true, state.losses + 1);
+            (Action::MarkHostLost, ..) if !state.is_lost && state.loss_count < MAX_LOSSES => {
+                (state.is_lost, state.loss_count) = (true, state.loss_count + 1);
             }
             (Action::Recover, ..) => state.is_lost = false,
-            (Action::Request, HostStep::Idle, _) if state.grants < MAX_GRANTS => {
+            (Action::Request, HostStep::Idle, _) if state.grant_count < MAX_GRANTS => {
                 let has_orphan = state.is_guest_gone && state.write == PendingWrite::InHost;
                 if !(has_orphan && self.is_rule_enabled(EvictionRule::DrainBeforeGrant)) {
                     state.host = HostStep::Requesting(!state.is_guest_gone);
@@ -164,18 +164,19 @@ impl Model for Eviction {
             }
             (Action::Grant, HostStep::Requesting(lists_guest), _) => self.grant(&mut state, lists_guest),
             (Action::Register, HostStep::Registering(grant), _) => {
-                (state.is_unregistered, state.host, state.reports) =
-                    (false, HostStep::Idle, state.reports | 1 << grant);
+                (state.is_unregistered, state.host, state.pending_report_mask) =
+                    (false, HostStep::Idle, state.pending_report_mask | 1 << grant);
             }
             (Action::Register, ..) if !self.is_rule_enabled(EvictionRule::RegisterWithGrant) => {
                 state.is_unregistered = false
             }
-            (Action::CommitReport(grant), ..) if state.reports & 1 << grant != 0 => {
-                state.reports &= !(1 << grant);
-                state.is_grant_open &= grant != state.grants && self.is_rule_enabled(EvictionRule::ReportNamesGrant);
+            (Action::CommitReport(grant), ..) if state.pending_report_mask & 1 << grant != 0 => {
+                state.pending_report_mask &= !(1 << grant);
+                state.is_grant_open &=
+                    grant != state.grant_count && self.is_rule_enabled(EvictionRule::ReportNamesGrant);
             }
             (Action::BeginEviction, _, EvictorStep::Idle) if self.may_evict(before) => {
-                state.evictor = EvictorStep::Preempting(state.losses);
+                state.evictor = EvictorStep::Preempting(state.loss_count);
             }
             (Action::Preempt, _, EvictorStep::Preempting(loss)) => {
                 (state.is_unregistered, state.evictor) = (true, EvictorStep::Reporting(loss));
@@ -184,7 +185,7 @@ impl Model for Eviction {
                 }
             }
             (Action::CommitEviction, _, EvictorStep::Reporting(loss)) => {
-                let is_current = loss == state.losses || !self.is_rule_enabled(EvictionRule::PreemptNamesLoss);
+                let is_current = loss == state.loss_count || !self.is_rule_enabled(EvictionRule::PreemptNamesLoss);
                 state.is_released |= is_current && self.may_evict(before);
                 state.evictor = EvictorStep::Idle;
             }

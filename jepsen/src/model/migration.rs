@@ -7,7 +7,7 @@ use super::Rule;
 #[derive(Debug, Clone, Copy)]
 pub struct Migration {
     /// The rule to omit.
-    pub without: Option<Rule>,
+    pub omitted_rule: Option<Rule>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -18,17 +18,17 @@ pub enum Outcome {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Source {
-    Runs,
+    Running,
     /// Paused for the final memory copy.
-    Stands,
-    Ended,
+    Paused,
+    Exited,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Target {
-    TakesIn,
-    HoldsAll,
-    Runs,
+    Receiving,
+    Loaded,
+    Running,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -36,26 +36,26 @@ pub struct MigrationState {
     source: Source,
     target: Target,
     /// Reports in flight to the leader: the target has loaded the guest; the source has given up.
-    loaded: bool,
-    given_up: bool,
+    has_loaded_report: bool,
+    has_abort_request: bool,
     outcomes: Vec<Outcome>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    Stand,
+    PauseSource,
     Load,
-    GiveUp,
-    DecideLoaded,
-    DecideGivenUp,
-    SourceGoesOn,
-    SourceEnds,
-    TargetRuns,
+    RequestAbort,
+    DecideCommit,
+    DecideAbort,
+    ResumeSource,
+    StopSource,
+    StartTarget,
 }
 
 impl Migration {
     fn is_rule_enabled(&self, rule: Rule) -> bool {
-        self.without != Some(rule)
+        self.omitted_rule != Some(rule)
     }
 
     fn decide(&self, state: &mut MigrationState, outcome: Outcome) {
@@ -70,46 +70,61 @@ impl Model for Migration {
     type Action = Action;
 
     fn init_states(&self) -> Vec<MigrationState> {
-        let (source, target) = (Source::Runs, Target::TakesIn);
-        vec![MigrationState { source, target, loaded: false, given_up: false, outcomes: Vec::new() }]
+        let (source, target) = (Source::Running, Target::Receiving);
+        vec![MigrationState {
+            source,
+            target,
+            has_loaded_report: false,
+            has_abort_request: false,
+            outcomes: Vec::new(),
+        }]
     }
 
     fn actions(&self, _: &MigrationState, actions: &mut Vec<Action>) {
         use Action::*;
-        actions.extend([Stand, Load, GiveUp, DecideLoaded, DecideGivenUp, SourceGoesOn, SourceEnds, TargetRuns]);
+        actions.extend([
+            PauseSource,
+            Load,
+            RequestAbort,
+            DecideCommit,
+            DecideAbort,
+            ResumeSource,
+            StopSource,
+            StartTarget,
+        ]);
     }
 
     fn next_state(&self, before: &MigrationState, action: Action) -> Option<MigrationState> {
         let mut state = before.clone();
         let is_logged = |outcome| before.outcomes.contains(&outcome);
         match action {
-            Action::Stand if before.source == Source::Runs && before.outcomes.is_empty() => {
-                state.source = Source::Stands;
+            Action::PauseSource if before.source == Source::Running && before.outcomes.is_empty() => {
+                state.source = Source::Paused;
             }
-            Action::Load if before.source == Source::Stands && before.target == Target::TakesIn => {
-                (state.target, state.loaded) = (Target::HoldsAll, true);
+            Action::Load if before.source == Source::Paused && before.target == Target::Receiving => {
+                (state.target, state.has_loaded_report) = (Target::Loaded, true);
             }
-            Action::GiveUp if before.source == Source::Stands => state.given_up = true,
-            Action::DecideLoaded if before.loaded => {
-                state.loaded = false;
+            Action::RequestAbort if before.source == Source::Paused => state.has_abort_request = true,
+            Action::DecideCommit if before.has_loaded_report => {
+                state.has_loaded_report = false;
                 self.decide(&mut state, Outcome::Committed);
             }
-            Action::DecideGivenUp if before.given_up => {
-                state.given_up = false;
+            Action::DecideAbort if before.has_abort_request => {
+                state.has_abort_request = false;
                 self.decide(&mut state, Outcome::Aborted);
             }
             // Without the rule, the source only checks that the migration has not been committed yet.
-            Action::SourceGoesOn if before.source == Source::Stands => {
-                let may_resume = match self.is_rule_enabled(Rule::GoOnWhenAborted) {
+            Action::ResumeSource if before.source == Source::Paused => {
+                let may_resume = match self.is_rule_enabled(Rule::ResumeWhenAborted) {
                     true => is_logged(Outcome::Aborted),
                     false => !is_logged(Outcome::Committed),
                 };
-                may_resume.then(|| state.source = Source::Runs)?;
+                may_resume.then(|| state.source = Source::Running)?;
             }
-            Action::SourceEnds if is_logged(Outcome::Committed) => state.source = Source::Ended,
-            Action::TargetRuns if before.target == Target::HoldsAll => {
+            Action::StopSource if is_logged(Outcome::Committed) => state.source = Source::Exited,
+            Action::StartTarget if before.target == Target::Loaded => {
                 (is_logged(Outcome::Committed) || !self.is_rule_enabled(Rule::RunWhenCommitted))
-                    .then(|| state.target = Target::Runs)?;
+                    .then(|| state.target = Target::Running)?;
             }
             _ => return None,
         }
@@ -119,9 +134,9 @@ impl Model for Migration {
     fn properties(&self) -> Vec<Property<Migration>> {
         vec![
             Property::<Migration>::always("R1: one writer", |_, state| {
-                state.source != Source::Runs || state.target != Target::Runs
+                state.source != Source::Running || state.target != Target::Running
             }),
-            Property::<Migration>::sometimes("the guest runs elsewhere", |_, state| state.target == Target::Runs),
+            Property::<Migration>::sometimes("the guest runs elsewhere", |_, state| state.target == Target::Running),
         ]
     }
 

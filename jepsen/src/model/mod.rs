@@ -21,7 +21,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use self::claims::ClaimRule;
 use self::eviction::EvictionRule;
 use self::migration::Migration;
-use self::permits::{Permits, World};
+use self::permits::{FaultModel, Permits};
 use self::profiles::ProfileRule;
 use self::storage::Storage;
 
@@ -37,9 +37,9 @@ pub enum Rule {
     /// A guest's process holds its lock for its whole lifetime.
     OneProcess,
     /// Lease expiry is evidence only for hosts whose clocks keep running while they are stopped.
-    ClocksThatRun,
+    RequireUnstoppableClock,
     /// Lease evidence also waits for disk I/O to drain and for the watchdog.
-    WaitForQuiet,
+    WaitForQuiesce,
     /// Lease evidence is valid only for the host loss that it was collected for.
     LeaseNamesLoss,
     /// Power evidence is valid only for the host loss that it was collected for.
@@ -47,15 +47,15 @@ pub enum Rule {
     /// Power evidence is not accepted before the leases have expired.
     PowerWaitsForLease,
     /// While most of a site is unreachable, lease expiry is not used as evidence.
-    StormsWait,
+    NoLeaseFenceOnMassLoss,
     /// Guests that no other host would restart keep running without a leader.
-    OnlyLeasesStop,
+    OnlyLeaseGuestsPause,
     /// A leader that cannot write steps down.
-    HungLeadersFallSilent,
+    HungLeaderStepsDown,
     /// A migration has one outcome.
     OneOutcome,
     /// The source resumes only when the log records the migration as aborted.
-    GoOnWhenAborted,
+    ResumeWhenAborted,
     /// The target runs only when the log records the migration as committed.
     RunWhenCommitted,
     /// Object names include the storage manager's token, and readers use the highest.
@@ -69,16 +69,16 @@ impl Rule {
         Rule::LeaseFromSend,
         Rule::StartAsGranted,
         Rule::OneProcess,
-        Rule::ClocksThatRun,
-        Rule::WaitForQuiet,
+        Rule::RequireUnstoppableClock,
+        Rule::WaitForQuiesce,
         Rule::LeaseNamesLoss,
         Rule::PowerNamesLoss,
         Rule::PowerWaitsForLease,
-        Rule::StormsWait,
-        Rule::OnlyLeasesStop,
-        Rule::HungLeadersFallSilent,
+        Rule::NoLeaseFenceOnMassLoss,
+        Rule::OnlyLeaseGuestsPause,
+        Rule::HungLeaderStepsDown,
         Rule::OneOutcome,
-        Rule::GoOnWhenAborted,
+        Rule::ResumeWhenAborted,
         Rule::RunWhenCommitted,
         Rule::ObjectsNameToken,
     ];
@@ -91,39 +91,39 @@ impl Rule {
             Rule::LeaseFromSend => "borrowed time",
             Rule::StartAsGranted => "old permit",
             Rule::OneProcess => "second vmm",
-            Rule::ClocksThatRun => "stopped clock",
-            Rule::WaitForQuiet => "late write",
+            Rule::RequireUnstoppableClock => "stopped clock",
+            Rule::WaitForQuiesce => "late write",
             Rule::LeaseNamesLoss | Rule::PowerNamesLoss => "late evidence",
             Rule::PowerWaitsForLease => "lying device",
-            Rule::StormsWait => "storm",
-            Rule::OnlyLeasesStop => "stopped site",
-            Rule::HungLeadersFallSilent => "gray leader",
-            Rule::OneOutcome | Rule::GoOnWhenAborted | Rule::RunWhenCommitted => "two outcomes",
+            Rule::NoLeaseFenceOnMassLoss => "storm",
+            Rule::OnlyLeaseGuestsPause => "stopped site",
+            Rule::HungLeaderStepsDown => "gray leader",
+            Rule::OneOutcome | Rule::ResumeWhenAborted | Rule::RunWhenCommitted => "two outcomes",
             Rule::ObjectsNameToken => "stale manager",
         }
     }
 
     /// The fault assumptions under which the rule matters.
-    fn world(self) -> World {
+    fn fault_model(self) -> FaultModel {
         match self {
-            Rule::ClocksThatRun => World { clocks_stop: true, ..World::default() },
-            Rule::PowerWaitsForLease => World { device_lies: true, ..World::default() },
-            Rule::OnlyLeasesStop => World { plain_guest: true, ..World::default() },
-            Rule::HungLeadersFallSilent => World { leader_hangs: true, ..World::default() },
-            Rule::StormsWait => World { storms: true, ..World::default() },
-            _ => World::default(),
+            Rule::RequireUnstoppableClock => FaultModel { clock_can_stop: true, ..FaultModel::default() },
+            Rule::PowerWaitsForLease => FaultModel { fence_reports_false_success: true, ..FaultModel::default() },
+            Rule::OnlyLeaseGuestsPause => FaultModel { guest_has_no_lease: true, ..FaultModel::default() },
+            Rule::HungLeaderStepsDown => FaultModel { leader_hangs: true, ..FaultModel::default() },
+            Rule::NoLeaseFenceOnMassLoss => FaultModel { allows_mass_loss: true, ..FaultModel::default() },
+            _ => FaultModel::default(),
         }
     }
 
     /// Checks the rule's model, with or without the rule.
-    pub fn try_all(self, with_rule: bool) -> ModelCheckResult {
+    pub fn check(self, with_rule: bool) -> ModelCheckResult {
         let omitted_rule = (!with_rule).then_some(self);
         match self {
-            Rule::OneOutcome | Rule::GoOnWhenAborted | Rule::RunWhenCommitted => {
-                check_model(Migration { without: omitted_rule })
+            Rule::OneOutcome | Rule::ResumeWhenAborted | Rule::RunWhenCommitted => {
+                check_model(Migration { omitted_rule })
             }
-            Rule::ObjectsNameToken => check_model(Storage { without: omitted_rule }),
-            _ => check_model(Permits { world: self.world(), without: omitted_rule }),
+            Rule::ObjectsNameToken => check_model(Storage { omitted_rule }),
+            _ => check_model(Permits { faults: self.fault_model(), omitted_rule }),
         }
     }
 }
@@ -131,9 +131,9 @@ impl Rule {
 /// The result of an exhaustive check.
 #[derive(Debug, Clone)]
 pub struct ModelCheckResult {
-    pub states: usize,
+    pub state_count: usize,
     /// The failed property and its shortest counterexample, which is empty for a reachability property.
-    pub broken: Option<(&'static str, Vec<String>)>,
+    pub violation: Option<(&'static str, Vec<String>)>,
 }
 
 fn check_model<M>(model: M) -> ModelCheckResult
@@ -155,7 +155,7 @@ where
             _ => None,
         }
     });
-    ModelCheckResult { states: checker.unique_state_count(), broken: violation }
+    ModelCheckResult { state_count: checker.unique_state_count(), violation }
 }
 
 #[derive(Debug, Args)]
@@ -175,10 +175,10 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     let mut add_row = |hazard: &str, rule: &dyn std::fmt::Debug, check: &dyn Fn(bool) -> ModelCheckResult| {
         let started_at = Instant::now();
         let (with_rule, without_rule) = (check(true), check(false));
-        passed &= with_rule.broken.is_none() && without_rule.broken.is_some();
-        let (property, steps) = without_rule.broken.unwrap_or(("NOTHING BREAKS", Vec::new()));
-        let holds = match &with_rule.broken {
-            None => with_rule.states.to_string(),
+        passed &= with_rule.violation.is_none() && without_rule.violation.is_some();
+        let (property, steps) = without_rule.violation.unwrap_or(("NOTHING BREAKS", Vec::new()));
+        let holds = match &with_rule.violation {
+            None => with_rule.state_count.to_string(),
             Some((property, steps)) => format!("BROKEN: {property}: {}", steps.join(", ")),
         };
         if args.trace {
@@ -187,7 +187,7 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
         let (steps, seconds) = (steps.len().to_string(), format!("{:.1}", started_at.elapsed().as_secs_f64()));
         table.add_row([hazard, &format!("{rule:?}"), property, &steps, &holds, &seconds]);
     };
-    Rule::ALL.iter().for_each(|rule| add_row(rule.hazard(), rule, &|holds| rule.try_all(holds)));
+    Rule::ALL.iter().for_each(|rule| add_row(rule.hazard(), rule, &|holds| rule.check(holds)));
     ClaimRule::ALL.iter().for_each(|rule| add_row("two sites", rule, &|holds| rule.check(holds)));
     EvictionRule::ALL.iter().for_each(|rule| add_row("late registration", rule, &|holds| rule.check(holds)));
     // These rules share one model, so one check with all of them is enough.

@@ -53,12 +53,12 @@ impl ProfileRule {
 
     /// Checks the model, with or without the rule.
     pub fn check(self, with_rule: bool) -> ModelCheckResult {
-        check_model(Profiles { without: (!with_rule).then_some(self) })
+        check_model(Profiles { omitted_rule: (!with_rule).then_some(self) })
     }
 }
 
 struct Profiles {
-    without: Option<ProfileRule>,
+    omitted_rule: Option<ProfileRule>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -88,13 +88,13 @@ struct Report {
 struct Timer {
     setting: u8,
     is_acknowledged: bool,
-    remaining: u8,
+    remaining_ticks: u8,
     is_outlasted: bool,
 }
 
 /// The part of the host that is of an older release until the reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Outdated {
+enum OutdatedComponent {
     /// It cannot decode a grant with terms.
     Hostd,
     Watchdog,
@@ -103,30 +103,30 @@ enum Outdated {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Host {
     has_rebooted: bool,
-    outdated: Option<Outdated>,
+    outdated_component: Option<OutdatedComponent>,
     /// The setting of the last grant to this hostd.
-    granted: Option<u8>,
+    granted_setting: Option<u8>,
     timer: Option<Timer>,
     /// The fast settings in the request to the watchdog, and in its acknowledgement.
-    requested: Option<u8>,
-    acknowledged: Option<u8>,
+    requested_setting: Option<u8>,
+    acknowledged_setting: Option<u8>,
     is_watchdog_fast: bool,
     /// Ticks until the guest's deadline, and since then.
-    lease: u8,
-    overrun: u8,
-    writes: bool,
+    lease_ticks: u8,
+    overrun_ticks: u8,
+    is_writing: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct ProfilesState {
     log: Log,
-    knows_reboot: bool,
+    is_reboot_logged: bool,
     /// Set while the host is unreachable: the log as the leader has applied it, which may be older than the host's.
-    lost: Option<Log>,
+    applied_log_while_lost: Option<Log>,
     /// The leader has not applied the last change of the setting.
     is_leader_behind: bool,
     /// Ticks since the leader's last grant, or since its election.
-    since: u8,
+    ticks_since_grant: u8,
     report: Option<Report>,
     host: Host,
     /// The evidence that released the permit, and the ticks that the leader had waited.
@@ -147,7 +147,7 @@ enum Action {
     Elect,
     Grant,
     /// hostd updates its request to the watchdog, and reads the acknowledgement.
-    SyncTerms,
+    SyncTimers,
     SwitchWatchdog,
     SendReport,
     DecideReport,
@@ -155,7 +155,7 @@ enum Action {
     RestartWatchdog,
     Reboot,
     ReportReboot,
-    Lose,
+    MarkLost,
     Recover,
     Fence(Evidence),
 }
@@ -164,20 +164,20 @@ fn is_fast(setting: u8) -> bool {
     setting % 2 == 1
 }
 
-fn ticks(is_fast: bool) -> u8 {
+fn lease_ticks(is_fast: bool) -> u8 {
     if is_fast { SHORT_TICKS } else { LONG_TICKS }
 }
 
 impl Profiles {
     fn is_rule_enabled(&self, rule: ProfileRule) -> bool {
-        self.without != Some(rule)
+        self.omitted_rule != Some(rule)
     }
 
-    fn wait(&self, applied: Log, evidence: Evidence) -> u8 {
+    fn fencing_delay_ticks(&self, applied: Log, evidence: Evidence) -> u8 {
         let is_assumed = is_fast(applied.setting) && !self.is_rule_enabled(ProfileRule::WaitLongUnlessConfirmed);
         match (evidence, if is_assumed { Confirmation::LeaseAndWatchdog } else { applied.confirmation }) {
-            (Evidence::Lease, confirmation) => 2 * ticks(confirmation == Confirmation::LeaseAndWatchdog),
-            (Evidence::Power, confirmation) => ticks(confirmation != Confirmation::Missing),
+            (Evidence::Lease, confirmation) => 2 * lease_ticks(confirmation == Confirmation::LeaseAndWatchdog),
+            (Evidence::Power, confirmation) => lease_ticks(confirmation != Confirmation::Missing),
         }
     }
 }
@@ -185,36 +185,36 @@ impl Profiles {
 impl Host {
     fn tick(&mut self) {
         if let Some(timer) = &mut self.timer {
-            timer.remaining = timer.remaining.saturating_sub(1);
+            timer.remaining_ticks = timer.remaining_ticks.saturating_sub(1);
         }
-        match self.lease {
-            0 => self.overrun += u8::from(self.writes),
-            _ => self.lease -= 1,
+        match self.lease_ticks {
+            0 => self.overrun_ticks += u8::from(self.is_writing),
+            _ => self.lease_ticks -= 1,
         }
         // The reset is not a reboot here, so that a later grant lets the guest write again.
-        if self.overrun >= ticks(self.is_watchdog_fast) {
-            (self.writes, self.overrun) = (false, 0);
+        if self.overrun_ticks >= lease_ticks(self.is_watchdog_fast) {
+            (self.is_writing, self.overrun_ticks) = (false, 0);
         }
     }
 
     fn accept_grant(&mut self, setting: u8, lists_permit: bool) {
-        let lease = ticks(is_fast(setting));
-        self.granted = Some(setting);
+        let lease = lease_ticks(is_fast(setting));
+        self.granted_setting = Some(setting);
         if let Some(timer) = &mut self.timer {
-            timer.is_outlasted |= timer.setting == setting && lease >= timer.remaining;
+            timer.is_outlasted |= timer.setting == setting && lease >= timer.remaining_ticks;
         }
         if lists_permit {
-            (self.lease, self.overrun, self.writes) = (self.lease.max(lease), 0, true);
+            (self.lease_ticks, self.overrun_ticks, self.is_writing) = (self.lease_ticks.max(lease), 0, true);
         }
     }
 
-    fn sync_terms(&mut self, setting: u8) {
-        self.requested = Some(setting).filter(|setting| is_fast(*setting));
-        let is_acknowledged = self.acknowledged == Some(setting);
+    fn sync_timers(&mut self, setting: u8) {
+        self.requested_setting = Some(setting).filter(|setting| is_fast(*setting));
+        let is_acknowledged = self.acknowledged_setting == Some(setting);
         let current_timer =
             self.timer.filter(|timer| (timer.setting, timer.is_acknowledged) == (setting, is_acknowledged));
-        let new_timer = Timer { setting, is_acknowledged, remaining: LONG_TICKS, is_outlasted: false };
-        self.timer = self.requested.map(|_| current_timer.unwrap_or(new_timer));
+        let new_timer = Timer { setting, is_acknowledged, remaining_ticks: LONG_TICKS, is_outlasted: false };
+        self.timer = self.requested_setting.map(|_| current_timer.unwrap_or(new_timer));
     }
 }
 
@@ -223,17 +223,24 @@ impl Model for Profiles {
     type Action = Action;
 
     fn init_states(&self) -> Vec<ProfilesState> {
-        let running = |outdated| Host { outdated, lease: LONG_TICKS, writes: true, ..Host::default() };
-        let releases = [None, Some(Outdated::Hostd), Some(Outdated::Watchdog)];
-        releases.map(|outdated| ProfilesState { host: running(outdated), ..ProfilesState::default() }).into()
+        let running = |outdated_component| Host {
+            outdated_component,
+            lease_ticks: LONG_TICKS,
+            is_writing: true,
+            ..Host::default()
+        };
+        let outdated_components = [None, Some(OutdatedComponent::Hostd), Some(OutdatedComponent::Watchdog)];
+        outdated_components
+            .map(|outdated_component| ProfilesState { host: running(outdated_component), ..ProfilesState::default() })
+            .into()
     }
 
     fn actions(&self, state: &ProfilesState, actions: &mut Vec<Action>) {
         use Action::*;
         // An unreachable host gets no grant, so nothing can start again after the release.
         if state.released.is_none() {
-            actions.extend([Tick, ChangeProfile, Elect, Grant, SyncTerms, SwitchWatchdog, SendReport, DecideReport]);
-            actions.extend([RestartHostd, RestartWatchdog, Reboot, ReportReboot, Lose, Recover]);
+            actions.extend([Tick, ChangeProfile, Elect, Grant, SyncTimers, SwitchWatchdog, SendReport, DecideReport]);
+            actions.extend([RestartHostd, RestartWatchdog, Reboot, ReportReboot, MarkLost, Recover]);
             actions.extend([Fence(Evidence::Lease), Fence(Evidence::Power)]);
         }
     }
@@ -244,7 +251,7 @@ impl Model for Profiles {
         let host = &mut state.host;
         match action {
             Action::Tick => {
-                state.since = (before.since + 1).min(2 * LONG_TICKS);
+                state.ticks_since_grant = (before.ticks_since_grant + 1).min(2 * LONG_TICKS);
                 host.tick();
             }
             Action::ChangeProfile => {
@@ -254,30 +261,32 @@ impl Model for Profiles {
                 }
             }
             Action::Elect => {
-                (state.since, state.lost) = (0, before.lost.map(|_| before.log));
+                (state.ticks_since_grant, state.applied_log_while_lost) =
+                    (0, before.applied_log_while_lost.map(|_| before.log));
                 state.is_leader_behind =
                     before.log.setting > 0 && !self.is_rule_enabled(ProfileRule::GrantFromCurrentSetting);
             }
             Action::Grant => {
-                before.lost.is_none().then_some(())?;
-                state.since = 0;
+                before.applied_log_while_lost.is_none().then_some(())?;
+                state.ticks_since_grant = 0;
                 let setting = before.log.setting - u8::from(before.is_leader_behind);
-                if !is_fast(setting) || host.outdated != Some(Outdated::Hostd) {
-                    host.accept_grant(setting, host.has_rebooted == before.knows_reboot);
+                if !is_fast(setting) || host.outdated_component != Some(OutdatedComponent::Hostd) {
+                    host.accept_grant(setting, host.has_rebooted == before.is_reboot_logged);
                 }
             }
-            Action::SyncTerms => {
-                (host.outdated != Some(Outdated::Hostd)).then_some(())?;
-                let granted = host.granted?;
-                host.sync_terms(if self.is_rule_enabled(ProfileRule::TermsOnlyFromGrants) {
+            Action::SyncTimers => {
+                (host.outdated_component != Some(OutdatedComponent::Hostd)).then_some(())?;
+                let granted = host.granted_setting?;
+                host.sync_timers(if self.is_rule_enabled(ProfileRule::TermsOnlyFromGrants) {
                     granted
                 } else {
                     before.log.setting
                 });
             }
             Action::SwitchWatchdog => {
-                (host.outdated.is_none() && host.overrun == 0).then_some(())?;
-                (host.acknowledged, host.is_watchdog_fast) = (host.requested, host.requested.is_some());
+                (host.outdated_component.is_none() && host.overrun_ticks == 0).then_some(())?;
+                (host.acknowledged_setting, host.is_watchdog_fast) =
+                    (host.requested_setting, host.requested_setting.is_some());
             }
             Action::SendReport => {
                 let timer = host.timer?;
@@ -294,33 +303,39 @@ impl Model for Profiles {
                 let is_any_setting =
                     is_fast(before.log.setting) && !self.is_rule_enabled(ProfileRule::ConfirmationNamesSetting);
                 if (report.setting == before.log.setting || is_any_setting)
-                    && (report.has_rebooted == before.knows_reboot
+                    && (report.has_rebooted == before.is_reboot_logged
                         || !self.is_rule_enabled(ProfileRule::ConfirmationNamesBoot))
                 {
                     state.log.confirmation = report.confirmation;
-                    state.lost = before.lost.map(|_| state.log);
+                    state.applied_log_while_lost = before.applied_log_while_lost.map(|_| state.log);
                 }
             }
             Action::RestartHostd => {
-                (host.granted, host.timer) = (None, None);
-                host.requested = host.requested.filter(|_| self.is_rule_enabled(ProfileRule::HostdKeepsTerms));
+                (host.granted_setting, host.timer) = (None, None);
+                host.requested_setting =
+                    host.requested_setting.filter(|_| self.is_rule_enabled(ProfileRule::HostdKeepsTerms));
             }
             Action::RestartWatchdog => host.is_watchdog_fast &= self.is_rule_enabled(ProfileRule::WatchdogKeepsTerms),
             Action::Reboot => *host = (!host.has_rebooted).then_some(Host { has_rebooted: true, ..Host::default() })?,
             Action::ReportReboot => {
-                (host.has_rebooted && !before.knows_reboot).then_some(())?;
-                (state.knows_reboot, state.lost) = (true, None);
+                (host.has_rebooted && !before.is_reboot_logged).then_some(())?;
+                (state.is_reboot_logged, state.applied_log_while_lost) = (true, None);
                 if self.is_rule_enabled(ProfileRule::RebootEndsConfirmation) {
                     state.log.confirmation = Confirmation::Missing;
                 }
             }
-            Action::Lose => state.lost = Some(before.log),
-            Action::Recover => state.lost = None,
+            Action::MarkLost => state.applied_log_while_lost = Some(before.log),
+            Action::Recover => state.applied_log_while_lost = None,
             Action::Fence(evidence) => {
-                (before.since >= self.wait(before.lost?, evidence)).then_some(())?;
+                (before.ticks_since_grant >= self.fencing_delay_ticks(before.applied_log_while_lost?, evidence))
+                    .then_some(())?;
                 // Only the guest matters from here on.
-                let host = Host { lease: host.lease, writes: host.writes, ..Host::default() };
-                state = ProfilesState { host, released: Some((evidence, before.since)), ..ProfilesState::default() };
+                let host = Host { lease_ticks: host.lease_ticks, is_writing: host.is_writing, ..Host::default() };
+                state = ProfilesState {
+                    host,
+                    released: Some((evidence, before.ticks_since_grant)),
+                    ..ProfilesState::default()
+                };
             }
         }
         (state != *before).then_some(state)
@@ -330,8 +345,8 @@ impl Model for Profiles {
         vec![
             Property::<Profiles>::always("R1: one writer", |_, state| match state.released {
                 None => true,
-                Some((Evidence::Lease, _)) => !state.host.writes,
-                Some((Evidence::Power, _)) => state.host.lease == 0,
+                Some((Evidence::Lease, _)) => !state.host.is_writing,
+                Some((Evidence::Power, _)) => state.host.lease_ticks == 0,
             }),
             Property::<Profiles>::sometimes("a fast failover", |_, state| {
                 state.released == Some((Evidence::Lease, 2 * SHORT_TICKS))

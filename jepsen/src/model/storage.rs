@@ -8,7 +8,7 @@ use super::Rule;
 #[derive(Debug, Clone, Copy)]
 pub struct Storage {
     /// The rule to omit.
-    pub without: Option<Rule>,
+    pub omitted_rule: Option<Rule>,
 }
 
 /// Two successive managers. Each token is the seq of the manager's grant.
@@ -17,11 +17,11 @@ const TOKENS: [u8; 2] = [1, 2];
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StorageState {
     /// The newest token that was issued.
-    granted: u8,
+    granted_token: u8,
     /// Which managers have a write in flight.
-    under_way: [bool; 2],
+    is_write_in_flight: [bool; 2],
     /// Objects that the storage holds, in the order in which they arrived.
-    objects: Vec<u8>,
+    object_tokens: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,16 +29,16 @@ pub enum Action {
     /// The first manager's host is fenced, and the other takes over.
     TakeOver,
     Write(usize),
-    Arrive(usize),
+    CompleteWrite(usize),
 }
 
 impl Storage {
     /// The object that a reader considers current.
-    fn current(&self, state: &StorageState) -> Option<u8> {
-        match self.without == Some(Rule::ObjectsNameToken) {
+    fn current_token(&self, state: &StorageState) -> Option<u8> {
+        match self.omitted_rule == Some(Rule::ObjectsNameToken) {
             // One object, which each write replaces.
-            true => state.objects.last().copied(),
-            false => state.objects.iter().max().copied(),
+            true => state.object_tokens.last().copied(),
+            false => state.object_tokens.iter().max().copied(),
         }
     }
 }
@@ -48,23 +48,25 @@ impl Model for Storage {
     type Action = Action;
 
     fn init_states(&self) -> Vec<StorageState> {
-        vec![StorageState { granted: TOKENS[0], under_way: [false; 2], objects: Vec::new() }]
+        vec![StorageState { granted_token: TOKENS[0], is_write_in_flight: [false; 2], object_tokens: Vec::new() }]
     }
 
     fn actions(&self, _: &StorageState, actions: &mut Vec<Action>) {
         actions.push(Action::TakeOver);
         actions.extend([0, 1].map(Action::Write));
-        actions.extend([0, 1].map(Action::Arrive));
+        actions.extend([0, 1].map(Action::CompleteWrite));
     }
 
     fn next_state(&self, before: &StorageState, action: Action) -> Option<StorageState> {
         let mut state = before.clone();
         match action {
-            Action::TakeOver => state.granted = TOKENS[1],
-            Action::Write(manager) if before.granted == TOKENS[manager] => state.under_way[manager] = true,
-            Action::Arrive(manager) if before.under_way[manager] => {
-                state.under_way[manager] = false;
-                state.objects.push(TOKENS[manager]);
+            Action::TakeOver => state.granted_token = TOKENS[1],
+            Action::Write(manager) if before.granted_token == TOKENS[manager] => {
+                state.is_write_in_flight[manager] = true
+            }
+            Action::CompleteWrite(manager) if before.is_write_in_flight[manager] => {
+                state.is_write_in_flight[manager] = false;
+                state.object_tokens.push(TOKENS[manager]);
             }
             _ => return None,
         }
@@ -73,12 +75,12 @@ impl Model for Storage {
 
     fn properties(&self) -> Vec<Property<Storage>> {
         vec![Property::<Storage>::always("S1: a lower token is never current", |model, state| {
-            let newest = state.objects.iter().max().copied();
-            model.current(state) == newest
+            let newest = state.object_tokens.iter().max().copied();
+            model.current_token(state) == newest
         })]
     }
 
     fn within_boundary(&self, state: &StorageState) -> bool {
-        state.objects.len() <= 4
+        state.object_tokens.len() <= 4
     }
 }

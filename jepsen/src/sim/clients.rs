@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus::decider::ProposeError;
 use statemachine::command::{Actor, Command, IdempotencyKey, Request};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::state::{GuestStatus, ReleaseClass, RunStrategy, StopMode, Vm, VmSpec};
 use statemachine::{Fold, HostId, Seq, TokenId};
 
@@ -24,13 +24,13 @@ const MAX_PENDING: usize = 6;
 const BURST_SIZE: usize = 30;
 
 enum Completion {
-    Answered { id: u64, through: HostId, outcome: Result<Answer, ProposeError> },
-    Read { host: HostId, seen: Seq, acknowledged: Seq },
+    Response { id: u64, via_host: HostId, outcome: Result<CommandResponse, ProposeError> },
+    Read { host: HostId, read_seq: Seq, acknowledged: Seq },
 }
 
 struct PendingRequest {
     request: Request,
-    tries: u32,
+    attempts: u32,
     /// Time of the next attempt.
     due_ms: u64,
     in_flight: bool,
@@ -38,24 +38,24 @@ struct PendingRequest {
     /// The log head at the first attempt.
     first_sent_seq: Seq,
     /// The name of the VM that the request defines. An accepted definition always has its own batch.
-    name: Option<String>,
+    defined_vm_name: Option<String>,
 }
 
 #[derive(Default)]
 pub struct Clients {
-    open: BTreeMap<u64, PendingRequest>,
+    pending: BTreeMap<u64, PendingRequest>,
     completions: Arc<Mutex<Vec<Completion>>>,
-    next: u64,
-    next_at_ms: u64,
-    acknowledged: Seq,
+    next_id: u64,
+    next_submit_ms: u64,
+    acknowledged_seq: Seq,
     /// The API token that the clients use. Root creates it first.
     pub token: TokenId,
     /// Generate new requests, in addition to retrying old ones.
-    pub wishes: bool,
+    pub generates_commands: bool,
     /// Generate migrations.
-    pub moves: bool,
+    pub generates_migrations: bool,
     /// Generate suspensions.
-    pub sleeps: bool,
+    pub generates_suspensions: bool,
 }
 
 fn idempotency_key(request: &Request) -> &str {
@@ -73,7 +73,7 @@ fn random_definition(rng: &mut SimRng, id: u64) -> Command {
         ..VmSpec::default()
     };
     // Reuse some names: the second definition must be rejected, based on committed state.
-    let id = if rng.one_in(3) { id.saturating_sub(rng.below(4)) } else { id };
+    let id = if rng.one_in(3) { id.saturating_sub(rng.next_below(4)) } else { id };
     let run_strategy = if rng.one_in(2) { RunStrategy::Always } else { RunStrategy::Manual };
     Command::VmDefine { name: format!("vm{id}"), cluster: None, spec, run_strategy }
 }
@@ -82,7 +82,7 @@ fn random_definition(rng: &mut SimRng, id: u64) -> Command {
 fn random_command(rng: &mut SimRng, fold: &Fold, id: u64) -> Command {
     let vms: Vec<_> = fold.state.vms.iter().map(|(vm, _)| *vm).collect();
     let Some(vm) = rng.pick(&vms).copied().filter(|_| vms.len() >= 3) else { return random_definition(rng, id) };
-    match rng.below(12) {
+    match rng.next_below(12) {
         0..3 if vms.len() < 24 => random_definition(rng, id),
         3..6 => Command::VmStart { vm, host: None },
         6 => Command::VmStop { vm, mode: StopMode::PowerOff },
@@ -101,8 +101,8 @@ fn random_command(rng: &mut SimRng, fold: &Fold, id: u64) -> Command {
 /// Migrates a running guest, or cancels a migration.
 fn random_migration(rng: &mut SimRng, fold: &Fold) -> Option<Command> {
     if rng.one_in(12) {
-        let moving: Vec<_> = fold.state.all_moving().map(|(vm, _)| vm).collect();
-        return rng.pick(&moving).map(|vm| Command::VmCancelMigration { vm: *vm });
+        let migrating: Vec<_> = fold.state.active_migrations().map(|(vm, _)| vm).collect();
+        return rng.pick(&migrating).map(|vm| Command::VmCancelMigration { vm: *vm });
     }
     if !rng.one_in(3) {
         return None;
@@ -115,9 +115,9 @@ fn random_migration(rng: &mut SimRng, fold: &Fold) -> Option<Command> {
 /// Suspends a running guest, or resumes or powers off a suspended one.
 fn random_suspension(rng: &mut SimRng, fold: &Fold) -> Option<Command> {
     let suspended: Vec<_> =
-        fold.state.suspensions.iter().filter(|(_, it)| it.suspended().is_some()).map(|(vm, _)| *vm).collect();
-    let wakes = rng.one_in(2);
-    if let Some(vm) = rng.pick(&suspended).copied().filter(|_| wakes) {
+        fold.state.suspensions.iter().filter(|(_, it)| it.saved_file().is_some()).map(|(vm, _)| *vm).collect();
+    let should_resume = rng.one_in(2);
+    if let Some(vm) = rng.pick(&suspended).copied().filter(|_| should_resume) {
         return Some(match rng.one_in(6) {
             true => Command::VmStop { vm, mode: StopMode::PowerOff },
             false => Command::VmStart { vm, host: None },
@@ -133,10 +133,10 @@ fn random_suspension(rng: &mut SimRng, fold: &Fold) -> Option<Command> {
 
 impl Clients {
     pub fn submit(&mut self, command: Command, now_ms: u64) {
-        let id = self.next;
-        self.next += 1;
-        let name = match &command {
-            Command::VmDefine { name, .. } => Some(name.clone()),
+        let id = self.next_id;
+        self.next_id += 1;
+        let defined_vm_name = match &command {
+            Command::VmDefine { name: defined_vm_name, .. } => Some(defined_vm_name.clone()),
             _ => None,
         };
         let body_hash = *blake3::hash(format!("{command:?}").as_bytes()).as_bytes();
@@ -144,18 +144,18 @@ impl Clients {
         let request = Request { actor: Actor::Token(self.token), origin: HostId(1), idempotency, command };
         let pending = PendingRequest {
             request,
-            tries: 0,
+            attempts: 0,
             due_ms: now_ms,
             in_flight: false,
             sent_ms: 0,
             first_sent_seq: Seq(0),
-            name,
+            defined_vm_name,
         };
-        self.open.insert(id, pending);
+        self.pending.insert(id, pending);
     }
 
     pub fn is_idle(&self) -> bool {
-        self.open.is_empty()
+        self.pending.is_empty()
     }
 
     /// Processes responses, retries, and generates new requests.
@@ -168,23 +168,24 @@ impl Clients {
         now_ms: u64,
     ) {
         self.process_completions(checker, trace, now_ms);
-        if self.wishes && now_ms >= self.next_at_ms && self.open.len() < MAX_PENDING {
-            self.next_at_ms = now_ms + rng.range(20..500);
+        if self.generates_commands && now_ms >= self.next_submit_ms && self.pending.len() < MAX_PENDING {
+            self.next_submit_ms = now_ms + rng.range(20..500);
             // Occasional bursts give the leader several entries in flight when a fault occurs.
             for _ in 0..if rng.one_in(12) { BURST_SIZE } else { 1 } {
-                let migration = if self.moves { random_migration(rng, &checker.fold) } else { None };
-                let suspension = if self.sleeps { random_suspension(rng, &checker.fold) } else { None };
-                let command = migration.or(suspension).unwrap_or_else(|| random_command(rng, &checker.fold, self.next));
+                let migration = if self.generates_migrations { random_migration(rng, &checker.fold) } else { None };
+                let suspension = if self.generates_suspensions { random_suspension(rng, &checker.fold) } else { None };
+                let command =
+                    migration.or(suspension).unwrap_or_else(|| random_command(rng, &checker.fold, self.next_id));
                 self.submit(command, now_ms);
             }
             if rng.one_in(3) {
-                self.read(hosts, rng);
+                self.start_read(hosts, rng);
             }
         }
         let mut running_hosts: Vec<&Host> =
-            hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
-        running_hosts.retain(|host| !host.hardware.equipment.is_witness);
-        for (id, pending) in &mut self.open {
+            hosts.values().filter(|host| host.is_running() && host.hostd().is_some()).collect();
+        running_hosts.retain(|host| !host.hardware.profile.is_witness);
+        for (id, pending) in &mut self.pending {
             if pending.in_flight && now_ms > pending.sent_ms + TIMEOUT_MS {
                 // The host may be gone. A late response is still valid.
                 pending.in_flight = false;
@@ -195,33 +196,34 @@ impl Clients {
             }
             let Some(host) = rng.pick(&running_hosts) else { continue };
             let Some(hostd) = host.hostd() else { continue };
-            if pending.tries == 0 {
+            if pending.attempts == 0 {
                 pending.first_sent_seq = checker.fold.head.seq;
             }
-            pending.tries += 1;
+            pending.attempts += 1;
             pending.in_flight = true;
             pending.sent_ms = now_ms;
             let request = Request { origin: host.id, ..pending.request.clone() };
             let (completions, id, via_host) = (self.completions.clone(), *id, host.id);
             host.spawn(async move {
                 let outcome = hostd.node.propose(request).await;
-                completions.lock().unwrap_or_else(PoisonError::into_inner).push(Completion::Answered {
+                completions.lock().unwrap_or_else(PoisonError::into_inner).push(Completion::Response {
                     id,
-                    through: via_host,
+                    via_host,
                     outcome,
                 });
             });
         }
     }
 
-    fn read(&self, hosts: &BTreeMap<HostId, Host>, rng: &mut SimRng) {
-        let running_hosts: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
+    fn start_read(&self, hosts: &BTreeMap<HostId, Host>, rng: &mut SimRng) {
+        let running_hosts: Vec<&Host> =
+            hosts.values().filter(|host| host.is_running() && host.hostd().is_some()).collect();
         let Some(host) = rng.pick(&running_hosts) else { return };
         let Some(hostd) = host.hostd() else { return };
-        let (completions, acknowledged, host_id) = (self.completions.clone(), self.acknowledged, host.id);
+        let (completions, acknowledged, host_id) = (self.completions.clone(), self.acknowledged_seq, host.id);
         host.spawn(async move {
-            if let Ok(seen) = hostd.node.read_index().await {
-                let read = Completion::Read { host: host_id, seen, acknowledged };
+            if let Ok(read_seq) = hostd.node.read_index().await {
+                let read = Completion::Read { host: host_id, read_seq, acknowledged };
                 completions.lock().unwrap_or_else(PoisonError::into_inner).push(read);
             }
         });
@@ -231,9 +233,9 @@ impl Clients {
         let completions = std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
         for completions in completions {
             match completions {
-                Completion::Read { host, seen, acknowledged } => checker.read(host, seen, acknowledged),
-                Completion::Answered { id, through, outcome } => {
-                    self.handle_response(id, through, outcome, checker, trace, now_ms)
+                Completion::Read { host, read_seq, acknowledged } => checker.check_read(host, read_seq, acknowledged),
+                Completion::Response { id, via_host, outcome } => {
+                    self.handle_response(id, via_host, outcome, checker, trace, now_ms)
                 }
             }
         }
@@ -243,35 +245,35 @@ impl Clients {
         &mut self,
         id: u64,
         via_host: HostId,
-        outcome: Result<Answer, ProposeError>,
+        outcome: Result<CommandResponse, ProposeError>,
         checker: &mut Checker,
         trace: &Trace,
         now_ms: u64,
     ) {
-        let Some(pending) = self.open.get_mut(&id) else { return };
+        let Some(pending) = self.pending.get_mut(&id) else { return };
         match outcome {
-            Ok(answer) => {
-                trace.note(now_ms, format_args!("{} is {}", idempotency_key(&pending.request), answer.seq));
+            Ok(response) => {
+                trace.note(now_ms, format_args!("{} is {}", idempotency_key(&pending.request), response.seq));
                 // A command that changed nothing has no batch.
-                if pending.name.is_some() {
-                    checker.acknowledged(idempotency_key(&pending.request), answer.seq);
+                if pending.defined_vm_name.is_some() {
+                    checker.record_acknowledgement(idempotency_key(&pending.request), response.seq);
                 }
-                checker.check_response(idempotency_key(&pending.request), pending.first_sent_seq, answer.seq);
-                self.acknowledged = self.acknowledged.max(answer.seq);
-                self.open.remove(&id);
+                checker.check_response(idempotency_key(&pending.request), pending.first_sent_seq, response.seq);
+                self.acknowledged_seq = self.acknowledged_seq.max(response.seq);
+                self.pending.remove(&id);
             }
-            Err(ProposeError::Rejected(why)) => {
-                trace.note(now_ms, format_args!("{} is refused: {why}", idempotency_key(&pending.request)));
+            Err(ProposeError::Rejected(rejection)) => {
+                trace.note(now_ms, format_args!("{} is refused: {rejection}", idempotency_key(&pending.request)));
                 let request = Request { origin: via_host, ..pending.request.clone() };
-                checker.check_rejection(&request, pending.first_sent_seq, &why);
-                self.open.remove(&id);
+                checker.check_rejection(&request, pending.first_sent_seq, &rejection);
+                self.pending.remove(&id);
             }
             Err(_) => {
                 checker.coverage.add(CoveragePoint::UnknownOutcomes, 1);
                 pending.in_flight = false;
                 pending.due_ms = now_ms + RETRY_MS;
-                if pending.tries >= MAX_ATTEMPTS {
-                    self.open.remove(&id);
+                if pending.attempts >= MAX_ATTEMPTS {
+                    self.pending.remove(&id);
                 }
             }
         }

@@ -9,14 +9,14 @@ pub enum CoveragePoint {
     /// A leader that died and returned before another was elected.
     RestoredLeaders,
     /// Decider sessions that ended on a host that still led.
-    RefusedProposals,
+    RejectedProposals,
     SupersededBatches,
     SnapshotInstalls,
     Purges,
     MembershipChanges,
     UnsyncedWritesLost,
-    LateAnswers,
-    LapsedLeases,
+    LateResponses,
+    ExpiredLeases,
     ResumedLeases,
     // General activity, without which the other counters mean little.
     AcceptedCommands,
@@ -34,18 +34,18 @@ pub enum CoveragePoint {
     /// Unreachable hosts whose guests were released to start elsewhere.
     HostsFenced,
     /// Hosts powered off by their fence devices.
-    SwitchedOff,
+    PowerFences,
     HostsRemoved,
     /// Batches that hosts outside the Raft group took from a member.
     PulledBatches,
     /// Hosts that pulled first and became members.
-    PullersTakenIn,
+    PullersJoinedRaft,
     /// Guests that continued on another host.
     Migrations,
     /// Guests that resumed from a file.
-    Wakings,
+    ResumesFromSuspend,
     /// Guests that paused for a migration or suspension and resumed on the same host.
-    MigrationsUndone,
+    MigrationsAborted,
 }
 
 impl CoveragePoint {
@@ -53,25 +53,25 @@ impl CoveragePoint {
     pub const REQUIRED: [CoveragePoint; 21] = [
         CoveragePoint::LeaderChanges,
         CoveragePoint::RestoredLeaders,
-        CoveragePoint::RefusedProposals,
+        CoveragePoint::RejectedProposals,
         CoveragePoint::SupersededBatches,
         CoveragePoint::SnapshotInstalls,
         CoveragePoint::Purges,
         CoveragePoint::MembershipChanges,
         CoveragePoint::UnsyncedWritesLost,
-        CoveragePoint::LateAnswers,
-        CoveragePoint::LapsedLeases,
+        CoveragePoint::LateResponses,
+        CoveragePoint::ExpiredLeases,
         CoveragePoint::ResumedLeases,
         CoveragePoint::DiskFailures,
         CoveragePoint::DiskHangs,
         CoveragePoint::TrimmedStreams,
         CoveragePoint::PulledBatches,
-        CoveragePoint::PullersTakenIn,
+        CoveragePoint::PullersJoinedRaft,
         CoveragePoint::Migrations,
-        CoveragePoint::Wakings,
-        CoveragePoint::MigrationsUndone,
+        CoveragePoint::ResumesFromSuspend,
+        CoveragePoint::MigrationsAborted,
         CoveragePoint::HostsFenced,
-        CoveragePoint::SwitchedOff,
+        CoveragePoint::PowerFences,
     ];
 }
 

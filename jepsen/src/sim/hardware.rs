@@ -14,7 +14,7 @@ use statemachine::state::{ExitReason, GuestStatus, ReleaseClass};
 use tokio::sync::oneshot;
 
 use super::clock::HostClock;
-use super::equipment::Equipment;
+use super::equipment::HardwareProfile;
 
 /// A fake VMM that models only what matters for permits, mainly the lease deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,16 +24,16 @@ pub struct Vmm {
     pub deadline: Boottime,
     pub state: VmmState,
     /// True time at which the guest powers off after the power button.
-    pub off_at_ms: Option<u64>,
+    pub power_off_at_ms: Option<u64>,
     /// The migration or suspension for which the guest is paused.
-    pub stands_for: Option<MigrationId>,
+    pub paused_for_migration: Option<MigrationId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VmmState {
     Running,
     /// Quiesced at its deadline.
-    Lapsed,
+    LeaseExpired,
     /// Receiving a guest. Until it runs, its epoch is the migration id.
     Incoming {
         loaded: bool,
@@ -44,15 +44,15 @@ impl Vmm {
     /// Would the next KVM_RUN enter the guest? The check before each entry.
     pub fn may_run_vcpus(&self, now: Boottime) -> bool {
         self.state == VmmState::Running
-            && self.stands_for.is_none()
+            && self.paused_for_migration.is_none()
             && (self.release != ReleaseClass::Lease || now < self.deadline)
     }
 
     pub fn status(&self) -> GuestStatus {
         match self.state {
-            VmmState::Running if self.off_at_ms.is_some() => GuestStatus::PoweringDown,
+            VmmState::Running if self.power_off_at_ms.is_some() => GuestStatus::PoweringDown,
             VmmState::Running => GuestStatus::Up,
-            VmmState::Lapsed => GuestStatus::PausedLease,
+            VmmState::LeaseExpired => GuestStatus::PausedLease,
             VmmState::Incoming { .. } => GuestStatus::PoweringUp,
         }
     }
@@ -74,7 +74,7 @@ pub enum SpontaneousExit {
     /// The VMM is killed; its configuration still identifies the epoch.
     Killed,
     /// The VMM is killed and its files in `/run` are deleted, leaving only the epoch marker.
-    Traceless,
+    KilledWithoutRecord,
 }
 
 /// A guest event, which the checker collects after each step.
@@ -85,29 +85,29 @@ pub enum GuestEvent {
         epoch: Epoch,
     },
     /// From another host, by a migration.
-    Arrived {
+    MigratedIn {
         vm: VmId,
         epoch: Epoch,
     },
     /// From the file of this suspension.
-    Woke {
+    ResumedFromSuspend {
         vm: VmId,
         epoch: Epoch,
         suspension: MigrationId,
     },
     /// Resumed after an aborted migration.
-    WentOn {
+    ResumedAfterAbort {
         vm: VmId,
     },
-    Lapsed {
-        vm: VmId,
-        epoch: Epoch,
-    },
-    Resumed {
+    LeaseExpired {
         vm: VmId,
         epoch: Epoch,
     },
-    Ended {
+    ResumedAfterRenewal {
+        vm: VmId,
+        epoch: Epoch,
+    },
+    Exited {
         vm: VmId,
         epoch: Epoch,
     },
@@ -118,12 +118,12 @@ pub struct Machine {
     pub vmms: BTreeMap<VmId, Vmm>,
     pub launches: Vec<Launch>,
     /// Used epochs, on a disk that survives.
-    pub marks: BTreeSet<(VmId, Epoch)>,
+    pub started_markers: BTreeSet<(VmId, Epoch)>,
     /// Files of guests that are suspended, on the same disk.
-    pub suspended: BTreeSet<(VmId, MigrationId)>,
+    pub suspension_files: BTreeSet<(VmId, MigrationId)>,
     /// Exit reports and configurations, in `/run`: gone after a reboot.
-    pub remains: BTreeMap<VmId, (Epoch, ReleaseClass, GuestExit)>,
-    pub sights: Vec<GuestEvent>,
+    pub exit_records: BTreeMap<VmId, (Epoch, ReleaseClass, GuestExit)>,
+    pub guest_events: Vec<GuestEvent>,
     pub now_ms: u64,
 }
 
@@ -132,14 +132,14 @@ pub struct Hardware {
     pub clock: Arc<HostClock>,
     pub disk: MemoryDisk,
     pub boot: BootId,
-    pub(crate) equipment: Equipment,
+    pub(crate) profile: HardwareProfile,
     machine: Arc<Mutex<Machine>>,
 }
 
 impl Hardware {
     pub fn new(boot: BootId) -> Hardware {
         let (clock, disk) = (Arc::default(), MemoryDisk::new());
-        Hardware { clock, disk, boot, equipment: Equipment::SERVER, machine: Arc::default() }
+        Hardware { clock, disk, boot, profile: HardwareProfile::SERVER, machine: Arc::default() }
     }
 
     pub fn machine(&self) -> MutexGuard<'_, Machine> {
@@ -157,12 +157,12 @@ impl Hardware {
         let mut machine = self.machine();
         machine.vmms.clear();
         machine.launches.clear();
-        machine.remains.clear();
+        machine.exit_records.clear();
         lost_writes
     }
 
     /// Lets the machine's processes run up to now.
-    pub fn run(&self, now_ms: u64) {
+    pub fn tick(&self, now_ms: u64) {
         let now = self.now();
         let mut machine = self.machine();
         machine.now_ms = now_ms;
@@ -179,10 +179,10 @@ impl Machine {
             // As in the real VMM: take the lock, then create the marker before the first instruction.
             let has_vmm = self.vmms.contains_key(&vm);
             let is_incoming = matches!(vmm.state, VmmState::Incoming { .. });
-            let starts = !has_vmm && (is_incoming || self.marks.insert((vm, vmm.epoch)));
+            let starts = !has_vmm && (is_incoming || self.started_markers.insert((vm, vmm.epoch)));
             if starts {
                 if !is_incoming {
-                    self.sights.push(GuestEvent::Launched { vm, epoch: vmm.epoch });
+                    self.guest_events.push(GuestEvent::Launched { vm, epoch: vmm.epoch });
                 }
                 self.vmms.insert(vm, vmm);
             }
@@ -193,19 +193,19 @@ impl Machine {
     fn run_guests(&mut self, now: Boottime) {
         let mut powered_off = Vec::new();
         for (vm, vmm) in &mut self.vmms {
-            if vmm.state == VmmState::Running && vmm.stands_for.is_none() && !vmm.may_run_vcpus(now) {
-                vmm.state = VmmState::Lapsed;
-                self.sights.push(GuestEvent::Lapsed { vm: *vm, epoch: vmm.epoch });
+            if vmm.state == VmmState::Running && vmm.paused_for_migration.is_none() && !vmm.may_run_vcpus(now) {
+                vmm.state = VmmState::LeaseExpired;
+                self.guest_events.push(GuestEvent::LeaseExpired { vm: *vm, epoch: vmm.epoch });
             }
             if vmm.state == VmmState::Running
-                && vmm.stands_for.is_none()
-                && vmm.off_at_ms.is_some_and(|at| at <= self.now_ms)
+                && vmm.paused_for_migration.is_none()
+                && vmm.power_off_at_ms.is_some_and(|at| at <= self.now_ms)
             {
                 powered_off.push(*vm);
             }
         }
         for vm in powered_off {
-            self.end(vm, ExitReason::GuestPoweredOff, "the guest powered off");
+            self.record_exit(vm, ExitReason::GuestPoweredOff, "the guest powered off");
         }
     }
 
@@ -213,57 +213,59 @@ impl Machine {
     /// instruction.
     pub fn run_incoming(&mut self, vm: VmId, migration: Epoch, epoch: Epoch, deadline: Boottime) {
         let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.epoch == migration) else { return };
-        if vmm.state == (VmmState::Incoming { loaded: true }) && self.marks.insert((vm, epoch)) {
+        if vmm.state == (VmmState::Incoming { loaded: true }) && self.started_markers.insert((vm, epoch)) {
             (vmm.epoch, vmm.deadline, vmm.state) = (epoch, deadline, VmmState::Running);
             let suspension = MigrationId(migration.0);
-            self.sights.push(match self.suspended.contains(&(vm, suspension)) {
-                true => GuestEvent::Woke { vm, epoch, suspension },
-                false => GuestEvent::Arrived { vm, epoch },
+            self.guest_events.push(match self.suspension_files.contains(&(vm, suspension)) {
+                true => GuestEvent::ResumedFromSuspend { vm, epoch, suspension },
+                false => GuestEvent::MigratedIn { vm, epoch },
             });
         }
     }
 
     /// Resumes a guest after an aborted migration.
     pub fn resume(&mut self, vm: VmId, migration: MigrationId) {
-        if let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.stands_for == Some(migration)) {
-            vmm.stands_for = None;
-            self.sights.push(GuestEvent::WentOn { vm });
+        if let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.paused_for_migration == Some(migration)) {
+            vmm.paused_for_migration = None;
+            self.guest_events.push(GuestEvent::ResumedAfterAbort { vm });
         }
     }
 
     /// hostd confirms an epoch up to a deadline of its own boot.
-    pub fn confirm(&mut self, vm: VmId, epoch: Epoch, deadline: Boottime, now: Boottime) {
+    pub fn renew_lease(&mut self, vm: VmId, epoch: Epoch, deadline: Boottime, now: Boottime) {
         let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.epoch == epoch) else { return };
         vmm.deadline = vmm.deadline.max(deadline);
-        if vmm.state == VmmState::Lapsed && now < vmm.deadline {
+        if vmm.state == VmmState::LeaseExpired && now < vmm.deadline {
             vmm.state = VmmState::Running;
-            self.sights.push(GuestEvent::Resumed { vm, epoch });
+            self.guest_events.push(GuestEvent::ResumedAfterRenewal { vm, epoch });
         }
     }
 
     /// Ends about half of the guests, selected by `number`.
-    pub fn exit_guests(&mut self, exit_kind: SpontaneousExit, number: u64) {
+    pub fn exit_guests(&mut self, exit_kind: SpontaneousExit, guest_selector: u64) {
         let affected_vms: Vec<VmId> =
-            self.vmms.keys().copied().filter(|vm| (vm.0.as_u128() as u64 ^ number) & 1 == 0).collect();
+            self.vmms.keys().copied().filter(|vm| (vm.0.as_u128() as u64 ^ guest_selector) & 1 == 0).collect();
         for vm in affected_vms {
             match exit_kind {
-                SpontaneousExit::PowersOff => self.end(vm, ExitReason::GuestPoweredOff, "the guest powered off"),
-                SpontaneousExit::Killed => self.end(vm, ExitReason::Lost, "its process is gone"),
-                SpontaneousExit::Traceless => {
-                    self.end(vm, ExitReason::Lost, "its process is gone");
-                    self.remains.remove(&vm);
+                SpontaneousExit::PowersOff => {
+                    self.record_exit(vm, ExitReason::GuestPoweredOff, "the guest powered off")
+                }
+                SpontaneousExit::Killed => self.record_exit(vm, ExitReason::Lost, "its process is gone"),
+                SpontaneousExit::KilledWithoutRecord => {
+                    self.record_exit(vm, ExitReason::Lost, "its process is gone");
+                    self.exit_records.remove(&vm);
                 }
             }
         }
     }
 
-    pub fn end(&mut self, vm: VmId, reason: ExitReason, detail: &str) {
+    pub fn record_exit(&mut self, vm: VmId, reason: ExitReason, detail: &str) {
         let Some(vmm) = self.vmms.remove(&vm) else { return };
         let exit = GuestExit { reason, detail: detail.to_owned() };
         if matches!(vmm.state, VmmState::Incoming { .. }) {
             return;
         }
-        self.sights.push(GuestEvent::Ended { vm, epoch: vmm.epoch });
-        self.remains.insert(vm, (vmm.epoch, vmm.release, exit));
+        self.guest_events.push(GuestEvent::Exited { vm, epoch: vmm.epoch });
+        self.exit_records.insert(vm, (vmm.epoch, vmm.release, exit));
     }
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::causes::in_full;
-use consensus::node::{NodeConfig, NodeOn, PeerHandler, Timers};
-use consensus::platform::{Blocking, Exit, Platform};
+use common::causes::error_chain;
+use consensus::node::{NodeConfig, PeerHandler, RaftNode, Timers};
+use consensus::platform::{BlockingMode, Exit, Platform};
 use consensus::store::StoreConfig;
 use consensus::transport::{Peer, PeerKind, RequestRejection};
 use futures::FutureExt;
@@ -20,7 +20,7 @@ use hostd_node::cluster::Cluster;
 use hostd_node::grants::wire::HEARTBEAT as HEARTBEATS;
 use hostd_node::grants::{self, Grants};
 use hostd_node::leader_tasks::retention::Retention;
-use hostd_node::leader_tasks::{self, DutiesHandle};
+use hostd_node::leader_tasks::{self, LeaderTasksHandle};
 use hostd_node::lease::{self, LeaseConfig, LeaseHandle};
 use hostd_node::power;
 use statemachine::command::{HostFacts, Request};
@@ -35,19 +35,19 @@ use super::clock::SimulatedClock;
 use super::hardware::Hardware;
 use super::migration_links::MigrationLinks;
 use super::network::{Incarnation, Network};
-use super::power::{FenceDevices, Outlets};
+use super::power::{FenceDevices, SimulatedPowerControl};
 use super::processes::SimulatedProcesses;
-use super::random::Seeded;
+use super::random::SeededRng;
 use super::runtime::SimRuntime;
 
-pub type SimNode = NodeOn<SimRuntime>;
+pub type SimNode = RaftNode<SimRuntime>;
 
 /// The lease of the product.
 pub const LEASE: Duration = Duration::from_secs(12);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Short, so that trimming occurs within a run.
 const RETENTION: Retention =
-    Retention { keep_for: Duration::from_secs(25), keep_batches: 250, look_every: Duration::from_secs(3) };
+    Retention { max_age: Duration::from_secs(25), max_batches: 250, check_interval: Duration::from_secs(3) };
 
 /// The reason for a fatal exit, if any.
 #[derive(Clone, Default)]
@@ -60,7 +60,7 @@ impl Exit for FatalExit {
 }
 
 impl FatalExit {
-    pub fn why(&self) -> Option<String> {
+    pub fn reason(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -72,21 +72,21 @@ pub struct Hostd {
     pub lease: Arc<LeaseHandle>,
     pub grants: Arc<Grants>,
     _agent: Arc<AgentHandle>,
-    _duties: Arc<DutiesHandle>,
+    _leader_tasks: Arc<LeaderTasksHandle>,
     _facts: Arc<watch::Sender<HostFacts>>,
 }
 
 /// A process of hostd.
 pub struct Process {
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// `None` while it starts.
-    started: Arc<Mutex<Option<Hostd>>>,
-    pub ending: FatalExit,
+    hostd: Arc<Mutex<Option<Hostd>>>,
+    pub fatal_exit: FatalExit,
     runtime: Runtime,
-    began: tokio::time::Instant,
-    began_local_ns: u64,
+    started_at: tokio::time::Instant,
+    started_local_ns: u64,
     /// The machine was stopped since its last step, while its clock advanced.
-    was_stopped: bool,
+    was_paused: bool,
 }
 
 pub struct Host {
@@ -95,17 +95,17 @@ pub struct Host {
     peers: Vec<HostId>,
     pub hardware: Hardware,
     migration_links: MigrationLinks,
-    devices: FenceDevices,
+    fence_devices: FenceDevices,
     pub clock: SimulatedClock,
     pub process: Option<Process>,
     pub is_powered: bool,
     /// SIGSTOP of everything on the machine.
-    pub is_stopped: bool,
+    pub is_paused: bool,
     /// Its disk is failing, or will soon.
-    pub disk_fails: bool,
+    pub is_disk_failing: bool,
     /// Until this time, hostd may exit because of a recent disk hang.
-    pub excused_until_ms: u64,
-    pub lives: u64,
+    pub exit_allowed_until_ms: u64,
+    pub process_starts: u64,
     pub boots: u64,
 }
 
@@ -131,7 +131,7 @@ pub fn facts(boot: BootId) -> HostFacts {
 /// The node and its peer handler form a reference cycle. Break it, so that a killed process is freed.
 impl Drop for Process {
     fn drop(&mut self) {
-        if let Some(hostd) = &*self.started.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(hostd) = &*self.hostd.lock().unwrap_or_else(PoisonError::into_inner) {
             hostd.node.set_peer_handler(Arc::new(hostd_node::peer::Router::new()));
         }
     }
@@ -143,9 +143,9 @@ fn node_config(host: HostId, peers: &[HostId]) -> NodeConfig {
     NodeConfig {
         peers: peers.iter().map(|peer| Peer { host: *peer, address: address(*peer) }).collect(),
         timers: Timers::default(),
-        snapshot_every: 60,
-        keep_behind_snapshot: 20,
-        snapshot_ahead: 150,
+        snapshot_interval_entries: 60,
+        retained_log_entries: 20,
+        snapshot_lag_threshold: 150,
         replace_voter_after_ms: 8_000,
         store: StoreConfig {
             wal_segment_bytes: 32 << 10,
@@ -163,29 +163,29 @@ impl Host {
         peers: Vec<HostId>,
         clock: SimulatedClock,
         migration_links: MigrationLinks,
-        devices: FenceDevices,
+        fence_devices: FenceDevices,
     ) -> Host {
         let hardware = Hardware::new(boot_id(id, 1));
         migration_links.connect(id, hardware.clone());
         Host {
             migration_links,
-            devices,
+            fence_devices,
             id,
             peers,
             hardware,
             clock,
             process: None,
             is_powered: true,
-            is_stopped: false,
-            disk_fails: false,
-            excused_until_ms: 0,
-            lives: 0,
+            is_paused: false,
+            is_disk_failing: false,
+            exit_allowed_until_ms: 0,
+            process_starts: 0,
             boots: 1,
         }
     }
 
     pub fn hostd(&self) -> Option<Hostd> {
-        let started = &self.process.as_ref()?.started;
+        let started = &self.process.as_ref()?.hostd;
         started.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -196,34 +196,34 @@ impl Host {
 
     /// Starts hostd. `genesis` founds the site; the first host's first life alone has it.
     pub fn start(&mut self, network: &Network, now_ms: u64, genesis: Option<Request>) {
-        self.lives += 1;
+        self.process_starts += 1;
         self.set_clock(now_ms);
-        let life = Incarnation { host: self.id, number: self.lives };
-        let Ok(runtime) = process_runtime(self.id, self.lives) else { return };
-        let began = runtime.block_on(async { tokio::time::Instant::now() });
-        let ending = FatalExit::default();
+        let incarnation = Incarnation { host: self.id, number: self.process_starts };
+        let Ok(runtime) = process_runtime(self.id, self.process_starts) else { return };
+        let started_at = runtime.block_on(async { tokio::time::Instant::now() });
+        let fatal_exit = FatalExit::default();
         let started = Arc::new(Mutex::new(None));
-        let transport = network.attach(life, runtime.handle().clone(), self.hardware.clock.clone());
+        let transport = network.attach(incarnation, runtime.handle().clone(), self.hardware.clock.clone());
         let platform = Platform {
             clock: self.hardware.clock.clone(),
             disk: Arc::new(self.hardware.disk.clone()),
-            entropy: Arc::new(Seeded),
-            exit: Arc::new(ending.clone()),
-            blocking: Blocking::Inline,
+            entropy: Arc::new(SeededRng),
+            exit: Arc::new(fatal_exit.clone()),
+            blocking: BlockingMode::Inline,
         };
         let processes = SimulatedProcesses {
             hardware: self.hardware.clone(),
             host: self.id,
             migration_links: self.migration_links.clone(),
         };
-        let (hostd_slot, exit) = (started.clone(), ending.clone());
+        let (hostd_slot, exit) = (started.clone(), fatal_exit.clone());
         let config = node_config(self.id, &self.peers);
-        let devices = self.devices.clone();
+        let devices = self.fence_devices.clone();
         runtime.spawn(async move {
             let starting = async {
-                let node = SimNode::start_on(config, platform, transport).await.map_err(|e| in_full(&e))?;
+                let node = SimNode::start_on(config, platform, transport).await.map_err(|e| error_chain(&e))?;
                 if let Some(genesis) = genesis {
-                    node.initialise(genesis).await.map_err(|error| in_full(&error))?;
+                    node.initialise(genesis).await.map_err(|error| error_chain(&error))?;
                 }
                 start_hostd(node, processes, devices).await
             };
@@ -232,14 +232,22 @@ impl Host {
                 Err(why) => exit.fatal(&why),
             }
         });
-        let began_local_ns = self.clock.local_ns(now_ms);
-        self.process = Some(Process { life, started, ending, runtime, began, began_local_ns, was_stopped: false });
+        let started_local_ns = self.clock.local_ns(now_ms);
+        self.process = Some(Process {
+            incarnation,
+            hostd: started,
+            fatal_exit,
+            runtime,
+            started_at,
+            started_local_ns,
+            was_paused: false,
+        });
     }
 
     /// hostd dies; its runtime goes with every task and handle. Guests live on.
     pub fn kill(&mut self, network: &Network) {
         network.detach(self.id);
-        self.hardware.disk.kill();
+        self.hardware.disk.invalidate_handles();
         self.process = None;
     }
 
@@ -250,8 +258,8 @@ impl Host {
         let lost_writes = self.hardware.power_cut(seed, boot_id(self.id, self.boots));
         self.process = None;
         self.is_powered = false;
-        self.is_stopped = false;
-        self.disk_fails = false;
+        self.is_paused = false;
+        self.is_disk_failing = false;
         lost_writes
     }
 
@@ -261,34 +269,34 @@ impl Host {
         self.start(network, now_ms, None);
     }
 
-    pub fn stop(&mut self) {
-        self.is_stopped = true;
+    pub fn pause(&mut self) {
+        self.is_paused = true;
     }
 
     pub fn resume(&mut self) {
-        self.is_stopped = false;
+        self.is_paused = false;
         if let Some(process) = &mut self.process {
-            process.was_stopped = true;
+            process.was_paused = true;
         }
     }
 
-    pub fn runs(&self) -> bool {
-        self.is_powered && !self.is_stopped
+    pub fn is_running(&self) -> bool {
+        self.is_powered && !self.is_paused
     }
 
     /// Runs the host until true time `now_ms`.
     pub fn run(&mut self, now_ms: u64) {
         self.set_clock(now_ms);
-        if !self.runs() {
+        if !self.is_running() {
             return;
         }
-        self.hardware.run(now_ms);
+        self.hardware.tick(now_ms);
         let local_ns = self.clock.local_ns(now_ms);
         let Some(process) = &mut self.process else { return };
-        let until = process.began + Duration::from_nanos(local_ns.saturating_sub(process.began_local_ns));
-        let was_stopped = std::mem::take(&mut process.was_stopped);
+        let until = process.started_at + Duration::from_nanos(local_ns.saturating_sub(process.started_local_ns));
+        let was_paused = std::mem::take(&mut process.was_paused);
         process.runtime.block_on(async move {
-            if was_stopped {
+            if was_paused {
                 // Jump over the whole gap, so that all timers fire late together.
                 let gap = until.saturating_duration_since(tokio::time::Instant::now());
                 tokio::time::advance(gap).await;
@@ -306,8 +314,8 @@ impl Host {
 }
 
 /// A runtime with a paused clock, whose scheduling order depends only on the host and life.
-fn process_runtime(host: HostId, life: u64) -> std::io::Result<Runtime> {
-    let seed = RngSeed::from_bytes(&[host.0.to_le_bytes(), life.to_le_bytes()].concat());
+fn process_runtime(host: HostId, incarnation: u64) -> std::io::Result<Runtime> {
+    let seed = RngSeed::from_bytes(&[host.0.to_le_bytes(), incarnation.to_le_bytes()].concat());
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build()
 }
 
@@ -325,27 +333,27 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     let cluster: Arc<dyn Cluster> = Arc::new(node.clone());
     let grants = Grants::spawn(grants::lease_manager::Timers::default(), cluster.clone());
     let router = hostd_node::peer::Router::new().route(HEARTBEATS, Arc::new(grants::HeartbeatHandler(grants.clone())));
-    node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(AcceptAll))));
+    node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::PREFLIGHT, Arc::new(AcceptAll))));
     let checked_devices = devices.clone();
     let driver = TaskDriver::default();
-    driver.spawn(power::task(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
+    driver.spawn(power::task(cluster.clone(), Arc::new(SimulatedPowerControl { node: node.clone(), devices })));
     tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));
     let facts = facts(processes.hardware.boot);
-    let facts = processes.hardware.equipment.adjust(facts);
+    let facts = processes.hardware.profile.apply_to_facts(facts);
     let (publish, guests) = reconcile::guest_channel();
     let (facts_sender, facts) = watch::channel(facts);
-    let config = LeaseConfig { facts: facts.clone(), heartbeat: HEARTBEAT, lease: LEASE };
+    let config = LeaseConfig { facts: facts.clone(), heartbeat_interval: HEARTBEAT, lease_duration: LEASE };
     let lease = lease::spawn(config, cluster.clone(), guests);
     let processes = Arc::new(processes);
     let stop = StopTimers::default();
     let agent = reconcile::spawn_on(processes, "/run".into(), stop, cluster.clone(), facts, lease.grant(), publish)
         .await
-        .map_err(|error| in_full(&error))?;
+        .map_err(|error| error_chain(&error))?;
     hostd_agent::storage::start_planners(&driver, &cluster);
     Ok(Hostd {
         node,
         lease: Arc::new(lease),
-        _duties: Arc::new(leader_tasks::start(&driver, cluster, grants.clone(), RETENTION)),
+        _leader_tasks: Arc::new(leader_tasks::start(&driver, cluster, grants.clone(), RETENTION)),
         grants,
         _agent: Arc::new(agent),
         _facts: Arc::new(facts_sender),

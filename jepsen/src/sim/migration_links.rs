@@ -26,7 +26,7 @@ impl MigrationLinks {
 
     /// The destination machine, if both directions are open and its hostd is running.
     pub fn reachable_hardware(&self, from: HostId, to: HostId) -> Option<Hardware> {
-        let is_connected = self.network.carries(from, to) && self.network.carries(to, from);
+        let is_connected = self.network.is_reachable(from, to) && self.network.is_reachable(to, from);
         let machines = self.machines.lock().unwrap_or_else(PoisonError::into_inner);
         machines.get(&to).filter(|_| is_connected).cloned()
     }

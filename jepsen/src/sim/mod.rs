@@ -45,7 +45,7 @@ use statemachine::mutant::{self, Mutant};
 use self::checker::Violation;
 use self::coverage::Coverage;
 use self::faults::PlannedFault;
-use self::prediction::Predicted;
+use self::prediction::FailoverOutcome;
 use self::scenario::Scenario;
 use self::trace::TraceVerbosity;
 
@@ -55,7 +55,7 @@ pub const STEP_MS: u64 = 2;
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     pub mutant: Option<Mutant>,
-    pub prints: TraceVerbosity,
+    pub verbosity: TraceVerbosity,
     /// Overrides the seed's fault plan.
     pub faults: Option<Vec<PlannedFault>>,
 }
@@ -83,9 +83,9 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 }
 
 /// Runs the failover scenario of one seed, and returns the confirmed outcome of each VM.
-pub(crate) fn run_failover(seed: u64, options: &Options) -> Result<Vec<Predicted>, Violation> {
+pub(crate) fn run_failover(seed: u64, options: &Options) -> Result<Vec<FailoverOutcome>, Violation> {
     mutant::switch_on(options.mutant);
-    let result = world::World::new(seed, options).run_failover(&Scenario::of(seed));
+    let result = world::World::new(seed, options).run_failover(&Scenario::from_seed(seed));
     mutant::switch_on(None);
     result
 }

@@ -24,6 +24,12 @@ use super::clock::HostClock;
 use super::random::SimRng;
 use super::trace::Trace;
 
+const TRACE_REQUEST: u8 = 1;
+const TRACE_RESPONSE: u8 = 2;
+const TRACE_OPEN: u8 = 3;
+const TRACE_OPENED: u8 = 4;
+const TRACE_RECORD: u8 = 5;
+
 const NETWORK_SEED_SALT: u64 = 0x6e65_7477;
 
 /// Retransmission delay of a stream record on a cut link.
@@ -43,59 +49,59 @@ pub struct Incarnation {
 }
 
 struct Endpoint {
-    life: u64,
+    incarnation: u64,
     runtime: Handle,
     handler: Option<Arc<dyn Handler>>,
 }
 
 struct NetworkState {
     now_ms: u64,
-    order: u64,
+    last_sequence: u64,
     queue: BinaryHeap<Packet>,
     endpoints: BTreeMap<HostId, Endpoint>,
-    cut: BTreeSet<(HostId, HostId)>,
+    cut_links: BTreeSet<(HostId, HostId)>,
     /// Extra delay of a host's links.
-    slow: BTreeMap<HostId, u64>,
+    extra_delay_ms: BTreeMap<HostId, u64>,
     /// One in this many messages is lost; 0 disables loss.
     loss_one_in: u64,
-    dice: SimRng,
+    rng: SimRng,
     trace: Trace,
     /// Send times of each host's heartbeats on its own clock, from which its leases may count.
     heartbeats: BTreeMap<HostId, VecDeque<u64>>,
-    pub late_answers: u64,
+    pub late_responses: u64,
     pub delivered: u64,
 }
 
 struct Packet {
-    at_ms: u64,
-    order: u64,
+    arrival_ms: u64,
+    sequence: u64,
     first_try_ms: u64,
     from: Incarnation,
     to: HostId,
-    load: Payload,
+    payload: Payload,
 }
 
 type ResponseResult = Result<Bytes, TransportError>;
 
 enum Payload {
     Request { channel: Channel, body: Bytes, reply: oneshot::Sender<ResponseResult> },
-    Answer { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
-    Open { channel: Channel, far: StreamEnd, reply: oneshot::Sender<Result<(), TransportError>> },
+    Response { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
+    Open { channel: Channel, remote_end: StreamEnd, reply: oneshot::Sender<Result<(), TransportError>> },
     Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
     Record { record: Record },
 }
 
 /// A record and its place in its stream.
 struct Record {
-    wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>,
-    number: u64,
+    sender: mpsc::UnboundedSender<Result<Bytes, TransportError>>,
+    sequence: u64,
     /// The number that the receiver waits for.
-    expected: Arc<AtomicU64>,
+    next_sequence: Arc<AtomicU64>,
     payload: Bytes,
 }
 
 struct StreamEnd {
-    wire: Wire,
+    sender: StreamSender,
     receiver: mpsc::UnboundedReceiver<Result<Bytes, TransportError>>,
 }
 
@@ -113,7 +119,7 @@ impl PartialOrd for Packet {
 }
 impl Ord for Packet {
     fn cmp(&self, other: &Packet) -> Ordering {
-        (other.at_ms, other.order).cmp(&(self.at_ms, self.order))
+        (other.arrival_ms, other.sequence).cmp(&(self.arrival_ms, self.sequence))
     }
 }
 
@@ -121,67 +127,67 @@ impl Network {
     pub fn new(seed: u64, trace: Trace) -> Network {
         Network(Arc::new(Mutex::new(NetworkState {
             now_ms: 0,
-            order: 0,
+            last_sequence: 0,
             queue: BinaryHeap::new(),
             endpoints: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            slow: BTreeMap::new(),
+            cut_links: BTreeSet::new(),
+            extra_delay_ms: BTreeMap::new(),
             loss_one_in: 0,
-            dice: SimRng::new(seed ^ NETWORK_SEED_SALT),
+            rng: SimRng::new(seed ^ NETWORK_SEED_SALT),
             trace,
             heartbeats: BTreeMap::new(),
-            late_answers: 0,
+            late_responses: 0,
             delivered: 0,
         })))
     }
 
-    fn wires(&self) -> MutexGuard<'_, NetworkState> {
+    fn state(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a new life of a host's process and returns its transport.
-    pub fn attach(&self, life: Incarnation, runtime: Handle, clock: Arc<HostClock>) -> Arc<SimTransport> {
-        let endpoint = Endpoint { life: life.number, runtime, handler: None };
-        self.wires().endpoints.insert(life.host, endpoint);
-        Arc::new(SimTransport { life, clock, network: self.clone() })
+    pub fn attach(&self, incarnation: Incarnation, runtime: Handle, clock: Arc<HostClock>) -> Arc<SimTransport> {
+        let endpoint = Endpoint { incarnation: incarnation.number, runtime, handler: None };
+        self.state().endpoints.insert(incarnation.host, endpoint);
+        Arc::new(SimTransport { incarnation, clock, network: self.clone() })
     }
 
     pub fn detach(&self, host: HostId) {
-        self.wires().endpoints.remove(&host);
+        self.state().endpoints.remove(&host);
     }
 
     pub fn cut(&self, from: HostId, to: HostId) {
-        self.wires().cut.insert((from, to));
+        self.state().cut_links.insert((from, to));
     }
 
     pub fn heal(&self, from: HostId, to: HostId) {
-        self.wires().cut.remove(&(from, to));
+        self.state().cut_links.remove(&(from, to));
     }
 
     /// Would a byte that is sent now arrive at a process?
-    pub fn carries(&self, from: HostId, to: HostId) -> bool {
-        let state = self.wires();
-        !state.cut.contains(&(from, to)) && state.endpoints.contains_key(&to)
+    pub fn is_reachable(&self, from: HostId, to: HostId) -> bool {
+        let state = self.state();
+        !state.cut_links.contains(&(from, to)) && state.endpoints.contains_key(&to)
     }
 
-    pub fn slow(&self, host: HostId, extra_ms: u64) {
+    pub fn set_extra_delay(&self, host: HostId, extra_ms: u64) {
         if extra_ms == 0 {
-            self.wires().slow.remove(&host);
+            self.state().extra_delay_ms.remove(&host);
         } else {
-            self.wires().slow.insert(host, extra_ms);
+            self.state().extra_delay_ms.insert(host, extra_ms);
         }
     }
 
-    pub fn lose_one_in(&self, n: u64) {
-        self.wires().loss_one_in = n;
+    pub fn set_loss_one_in(&self, n: u64) {
+        self.state().loss_one_in = n;
     }
 
-    pub fn late_answers(&self) -> u64 {
-        self.wires().late_answers
+    pub fn late_responses(&self) -> u64 {
+        self.state().late_responses
     }
 
-    fn note_heartbeat(&self, host: HostId, local_ns: u64) {
-        let mut state = self.wires();
+    fn record_heartbeat(&self, host: HostId, local_ns: u64) {
+        let mut state = self.state();
         let sent = state.heartbeats.entry(host).or_default();
         sent.push_back(local_ns);
         if sent.len() > MAX_HEARTBEAT_HISTORY {
@@ -191,19 +197,19 @@ impl Network {
 
     /// Did a heartbeat leave the host at this moment of its clock?
     pub fn was_heartbeat_sent(&self, host: HostId, local_ns: u64) -> bool {
-        self.wires().heartbeats.get(&host).is_some_and(|sent| sent.contains(&local_ns))
+        self.state().heartbeats.get(&host).is_some_and(|sent| sent.contains(&local_ns))
     }
 
     pub fn delivered(&self) -> u64 {
-        self.wires().delivered
+        self.state().delivered
     }
 
     /// Delivers what is due, in the order of time.
     pub fn deliver(&self, now_ms: u64) {
         loop {
-            let mut state = self.wires();
+            let mut state = self.state();
             state.now_ms = now_ms;
-            if state.queue.peek().is_none_or(|packet| packet.at_ms > now_ms) {
+            if state.queue.peek().is_none_or(|packet| packet.arrival_ms > now_ms) {
                 return;
             }
             let Some(packet) = state.queue.pop() else { return };
@@ -211,86 +217,95 @@ impl Network {
             // Handlers and wakers run without the lock: they may send.
             drop(state);
             if let Some(arrival) = arrival {
-                arrival.act(self);
+                arrival.dispatch(self);
             }
         }
     }
 
     fn send(&self, from: Incarnation, to: HostId, load: Payload) {
-        self.wires().send(from, to, load, None);
+        self.state().send(from, to, load, None);
     }
 }
 
 impl NetworkState {
     fn send(&mut self, from: Incarnation, to: HostId, load: Payload, not_before_ms: Option<u64>) -> u64 {
-        let mut delay_ms = self.dice.range(1..4);
-        if self.dice.one_in(40) {
-            delay_ms += self.dice.range(5..40);
+        let mut delay_ms = self.rng.range(1..4);
+        if self.rng.one_in(40) {
+            delay_ms += self.rng.range(5..40);
         }
-        delay_ms += [from.host, to].iter().filter_map(|host| self.slow.get(host)).sum::<u64>();
-        let at_ms = (self.now_ms + delay_ms).max(not_before_ms.unwrap_or(0));
-        self.order += 1;
-        self.queue.push(Packet { at_ms, order: self.order, first_try_ms: self.now_ms, from, to, load });
-        at_ms
+        delay_ms += [from.host, to].iter().filter_map(|host| self.extra_delay_ms.get(host)).sum::<u64>();
+        let arrival_ms = (self.now_ms + delay_ms).max(not_before_ms.unwrap_or(0));
+        self.last_sequence += 1;
+        self.queue.push(Packet {
+            arrival_ms,
+            sequence: self.last_sequence,
+            first_try_ms: self.now_ms,
+            from,
+            to,
+            payload: load,
+        });
+        arrival_ms
     }
 
     fn arrive(&mut self, packet: Packet) -> Option<Arrival> {
         // A cut link drops the packet.
-        if self.cut.contains(&(packet.from.host, packet.to)) {
-            return self.lose(packet);
+        if self.cut_links.contains(&(packet.from.host, packet.to)) {
+            return self.drop_or_retransmit(packet);
         }
-        if let Payload::Record { record } = &packet.load
-            && record.number != record.expected.load(Atomic::Relaxed)
+        if let Payload::Record { record } = &packet.payload
+            && record.sequence != record.next_sequence.load(Atomic::Relaxed)
         {
             // An earlier record is still being retransmitted.
-            let at_ms = self.now_ms + 1;
-            self.queue.push(Packet { at_ms, ..packet });
+            let arrival_ms = self.now_ms + 1;
+            self.queue.push(Packet { arrival_ms, ..packet });
             return None;
         }
-        let may_be_lost = !matches!(packet.load, Payload::Record { .. });
-        if may_be_lost && self.loss_one_in > 0 && self.dice.one_in(self.loss_one_in) {
+        let may_be_lost = !matches!(packet.payload, Payload::Record { .. });
+        if may_be_lost && self.loss_one_in > 0 && self.rng.one_in(self.loss_one_in) {
             return None;
         }
         self.delivered += 1;
-        self.trace.packet(self.now_ms, packet.from.host, packet.to, &packet.load.summary());
-        match packet.load {
-            Payload::Answer { reply, response } => {
-                self.late_answers += u64::from(reply.is_closed());
-                Some(Arrival::Answer { reply, response })
+        self.trace.record_packet(self.now_ms, packet.from.host, packet.to, &packet.payload.summary());
+        match packet.payload {
+            Payload::Response { reply, response } => {
+                self.late_responses += u64::from(reply.is_closed());
+                Some(Arrival::Response { reply, response })
             }
             Payload::Opened { reply, response } => Some(Arrival::Opened { reply, response }),
             Payload::Record { record } => {
-                record.expected.fetch_add(1, Atomic::Relaxed);
-                Some(Arrival::Record { wire: record.wire, payload: record.payload })
+                record.next_sequence.fetch_add(1, Atomic::Relaxed);
+                Some(Arrival::Record { sender: record.sender, payload: record.payload })
             }
-            load @ (Payload::Request { .. } | Payload::Open { .. }) => self.call(packet.from, packet.to, load),
+            payload @ (Payload::Request { .. } | Payload::Open { .. }) => {
+                self.route_to_handler(packet.from, packet.to, payload)
+            }
         }
     }
 
-    fn call(&mut self, from: Incarnation, to: HostId, load: Payload) -> Option<Arrival> {
+    fn route_to_handler(&mut self, from: Incarnation, to: HostId, payload: Payload) -> Option<Arrival> {
         let endpoint = self.endpoints.get(&to);
         let Some((endpoint, handler)) = endpoint.and_then(|it| Some((it, it.handler.clone()?))) else {
             let error = TransportError::Unreachable { host: to, why: "it is not running".to_owned() };
-            return Some(load.reject(error));
+            return Some(payload.reject(error));
         };
         if !handler.admits(from.host) {
             let why = format!("host {} was removed from this site", from.host);
-            return Some(load.reject(TransportError::Refused { host: to, why }));
+            return Some(payload.reject(TransportError::Rejected { host: to, why }));
         }
-        let life = Incarnation { host: to, number: endpoint.life };
-        Some(Arrival::Call { from, life, runtime: endpoint.runtime.clone(), handler, load })
+        let callee = Incarnation { host: to, number: endpoint.incarnation };
+        Some(Arrival::Call { from, callee, runtime: endpoint.runtime.clone(), handler, payload })
     }
 
     /// A cut link drops requests and responses. A stream record is retransmitted in order until the idle timeout breaks
     /// the stream.
-    fn lose(&mut self, packet: Packet) -> Option<Arrival> {
-        let Packet { first_try_ms, from, to, load, order, .. } = packet;
-        let Payload::Record { record } = load else { return None };
+    fn drop_or_retransmit(&mut self, packet: Packet) -> Option<Arrival> {
+        let Packet { first_try_ms, from, to, payload, sequence, .. } = packet;
+        let Payload::Record { record } = payload else { return None };
         if self.now_ms.saturating_sub(first_try_ms) > IDLE_TIMEOUT_MS {
-            return Some(Arrival::Broken { wire: record.wire, host: from.host });
+            return Some(Arrival::Broken { sender: record.sender, host: from.host });
         }
-        let at_ms = self.now_ms + RETRANSMIT_MS;
-        self.queue.push(Packet { at_ms, order, first_try_ms, from, to, load: Payload::Record { record } });
+        let arrival_ms = self.now_ms + RETRANSMIT_MS;
+        self.queue.push(Packet { arrival_ms, sequence, first_try_ms, from, to, payload: Payload::Record { record } });
         None
     }
 }
@@ -298,62 +313,62 @@ impl NetworkState {
 impl Payload {
     fn summary(&self) -> (u8, u16, usize) {
         match self {
-            Payload::Request { channel, body, .. } => (1, channel.to_wire().0, body.len()),
-            Payload::Answer { response, .. } => {
-                (2, u16::from(response.is_ok()), response.as_ref().map_or(0, Bytes::len))
+            Payload::Request { channel, body, .. } => (TRACE_REQUEST, channel.to_wire().0, body.len()),
+            Payload::Response { response, .. } => {
+                (TRACE_RESPONSE, u16::from(response.is_ok()), response.as_ref().map_or(0, Bytes::len))
             }
-            Payload::Open { channel, .. } => (3, channel.to_wire().0, 0),
-            Payload::Opened { response, .. } => (4, u16::from(response.is_ok()), 0),
-            Payload::Record { record } => (5, 0, record.payload.len()),
+            Payload::Open { channel, .. } => (TRACE_OPEN, channel.to_wire().0, 0),
+            Payload::Opened { response, .. } => (TRACE_OPENED, u16::from(response.is_ok()), 0),
+            Payload::Record { record } => (TRACE_RECORD, 0, record.payload.len()),
         }
     }
 
     /// Fails the call immediately, like a connection to a port without a listener.
     fn reject(self, error: TransportError) -> Arrival {
         match self {
-            Payload::Request { reply, .. } => Arrival::Answer { reply, response: Err(error) },
+            Payload::Request { reply, .. } => Arrival::Response { reply, response: Err(error) },
             Payload::Open { reply, .. } => Arrival::Opened { reply, response: Err(error) },
-            Payload::Answer { .. } | Payload::Opened { .. } | Payload::Record { .. } => Arrival::Nothing,
+            Payload::Response { .. } | Payload::Opened { .. } | Payload::Record { .. } => Arrival::Nothing,
         }
     }
 }
 
 enum Arrival {
     Nothing,
-    Answer { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
+    Response { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
     Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
-    Record { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, payload: Bytes },
-    Broken { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, host: HostId },
-    Call { from: Incarnation, life: Incarnation, runtime: Handle, handler: Arc<dyn Handler>, load: Payload },
+    Record { sender: mpsc::UnboundedSender<Result<Bytes, TransportError>>, payload: Bytes },
+    Broken { sender: mpsc::UnboundedSender<Result<Bytes, TransportError>>, host: HostId },
+    Call { from: Incarnation, callee: Incarnation, runtime: Handle, handler: Arc<dyn Handler>, payload: Payload },
 }
 
 impl Arrival {
-    fn act(self, network: &Network) {
+    fn dispatch(self, network: &Network) {
         match self {
             Arrival::Nothing => {}
-            Arrival::Answer { reply, response } => drop(reply.send(response)),
+            Arrival::Response { reply, response } => drop(reply.send(response)),
             Arrival::Opened { reply, response } => drop(reply.send(response)),
-            Arrival::Record { wire, payload } => drop(wire.send(Ok(payload))),
-            Arrival::Broken { wire, host } => {
+            Arrival::Record { sender, payload } => drop(sender.send(Ok(payload))),
+            Arrival::Broken { sender, host } => {
                 let why = "its link is cut".to_owned();
-                drop(wire.send(Err(TransportError::Closed { host, why })));
+                drop(sender.send(Err(TransportError::Closed { host, why })));
             }
-            Arrival::Call { from, life, runtime, handler, load: Payload::Request { channel, body, reply } } => {
+            Arrival::Call { from, callee, runtime, handler, payload: Payload::Request { channel, body, reply } } => {
                 let network = network.clone();
                 // As on a real network, the handler keeps running if the caller gives up.
                 runtime.spawn(async move {
                     let served = handler.call(from.host, channel, body).await;
                     let response =
-                        served.map_err(|refusal| TransportError::Refused { host: life.host, why: refusal.why });
-                    network.send(life, from.host, Payload::Answer { reply, response });
+                        served.map_err(|rejection| TransportError::Rejected { host: callee.host, why: rejection.why });
+                    network.send(callee, from.host, Payload::Response { reply, response });
                 });
             }
-            Arrival::Call { from, life, runtime, handler, load: Payload::Open { channel, far, reply } } => {
-                network.send(life, from.host, Payload::Opened { reply, response: Ok(()) });
-                let StreamEnd { mut wire, receiver } = far;
-                wire.from = life;
+            Arrival::Call { from, callee, runtime, handler, payload: Payload::Open { channel, remote_end, reply } } => {
+                network.send(callee, from.host, Payload::Opened { reply, response: Ok(()) });
+                let StreamEnd { mut sender, receiver } = remote_end;
+                sender.from = callee;
                 let stream =
-                    PeerStream { sink: Box::new(Sink(wire)), source: Box::new(Source { from: from.host, receiver }) };
+                    PeerStream { sink: Box::new(Sink(sender)), source: Box::new(Source { from: from.host, receiver }) };
                 runtime.spawn(async move { handler.stream(from.host, channel, stream).await });
             }
             Arrival::Call { .. } => {}
@@ -362,29 +377,30 @@ impl Arrival {
 }
 
 /// One direction of a stream. Records leave in order and arrive in order.
-struct Wire {
+struct StreamSender {
     network: Network,
     from: Incarnation,
     to: HostId,
     sender: mpsc::UnboundedSender<Result<Bytes, TransportError>>,
-    last_ms: u64,
-    sent: u64,
-    expected: Arc<AtomicU64>,
+    last_arrival_ms: u64,
+    records_sent: u64,
+    next_sequence: Arc<AtomicU64>,
 }
 
-struct Sink(Wire);
+struct Sink(StreamSender);
 
 impl RecordSink for Sink {
     fn send(&mut self, payload: Bytes) -> BoxFuture<'_, Result<(), TransportError>> {
-        let wire = &mut self.0;
-        if wire.sender.is_closed() {
+        let stream = &mut self.0;
+        if stream.sender.is_closed() {
             let why = "the other side ended it".to_owned();
-            return futures::future::ready(Err(TransportError::Closed { host: wire.to, why })).boxed();
+            return futures::future::ready(Err(TransportError::Closed { host: stream.to, why })).boxed();
         }
-        let (sender, expected) = (wire.sender.clone(), wire.expected.clone());
-        let load = Payload::Record { record: Record { wire: sender, number: wire.sent, expected, payload } };
-        wire.sent += 1;
-        wire.last_ms = wire.network.wires().send(wire.from, wire.to, load, Some(wire.last_ms));
+        let (sender, next_sequence) = (stream.sender.clone(), stream.next_sequence.clone());
+        let load = Payload::Record { record: Record { sender, sequence: stream.records_sent, next_sequence, payload } };
+        stream.records_sent += 1;
+        stream.last_arrival_ms =
+            stream.network.state().send(stream.from, stream.to, load, Some(stream.last_arrival_ms));
         futures::future::ready(Ok(())).boxed()
     }
 }
@@ -412,22 +428,22 @@ impl RecordSource for Source {
 
 /// One life's end of the network.
 pub struct SimTransport {
-    life: Incarnation,
+    incarnation: Incarnation,
     clock: Arc<HostClock>,
     network: Network,
 }
 
 impl Transport for SimTransport {
-    fn local(&self) -> HostId {
-        self.life.host
+    fn local_host(&self) -> HostId {
+        self.incarnation.host
     }
 
     fn call(&self, to: Peer, channel: Channel, body: Bytes, timeout: Duration) -> BoxFuture<'static, ResponseResult> {
         let (reply, pending_response) = oneshot::channel();
         if channel == Channel::Peer(HEARTBEAT) {
-            self.network.note_heartbeat(self.life.host, self.clock.boottime_ns());
+            self.network.record_heartbeat(self.incarnation.host, self.clock.boottime_ns());
         }
-        self.network.send(self.life, to.host, Payload::Request { channel, body, reply });
+        self.network.send(self.incarnation, to.host, Payload::Request { channel, body, reply });
         async move {
             let response = async {
                 match pending_response.await {
@@ -449,23 +465,26 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'static, Result<PeerStream, TransportError>> {
         let (outbound, outbound_receiver) = mpsc::unbounded_channel();
         let (inbound, inbound_receiver) = mpsc::unbounded_channel();
-        let wire = |from, to, sender| Wire {
+        let stream_sender = |from, to, sender| StreamSender {
             network: self.network.clone(),
             from,
             to,
             sender,
-            last_ms: 0,
-            sent: 0,
-            expected: Arc::default(),
+            last_arrival_ms: 0,
+            records_sent: 0,
+            next_sequence: Arc::default(),
         };
         // The far end learns its own life when it is served.
-        let far = StreamEnd { wire: wire(self.life, self.life.host, inbound), receiver: outbound_receiver };
+        let remote_end = StreamEnd {
+            sender: stream_sender(self.incarnation, self.incarnation.host, inbound),
+            receiver: outbound_receiver,
+        };
         let local_stream = PeerStream {
-            sink: Box::new(Sink(wire(self.life, to.host, outbound))),
+            sink: Box::new(Sink(stream_sender(self.incarnation, to.host, outbound))),
             source: Box::new(Source { from: to.host, receiver: inbound_receiver }),
         };
         let (reply, opened) = oneshot::channel();
-        self.network.send(self.life, to.host, Payload::Open { channel, far, reply });
+        self.network.send(self.incarnation, to.host, Payload::Open { channel, remote_end, reply });
         async move {
             let response = async {
                 match opened.await {
@@ -483,9 +502,11 @@ impl Transport for SimTransport {
     }
 
     fn serve(&self, handler: Arc<dyn Handler>) {
-        let mut state = self.network.wires();
-        let local_endpoint =
-            state.endpoints.get_mut(&self.life.host).filter(|endpoint| endpoint.life == self.life.number);
+        let mut state = self.network.state();
+        let local_endpoint = state
+            .endpoints
+            .get_mut(&self.incarnation.host)
+            .filter(|endpoint| endpoint.incarnation == self.incarnation.number);
         if let Some(endpoint) = local_endpoint {
             endpoint.handler = Some(handler);
         }
@@ -496,11 +517,12 @@ impl Transport for SimTransport {
     }
 
     fn shutdown(&self) -> BoxFuture<'static, ()> {
-        let (network, life) = (self.network.clone(), self.life);
+        let (network, incarnation) = (self.network.clone(), self.incarnation);
         async move {
-            let mut state = network.wires();
-            if state.endpoints.get(&life.host).is_some_and(|endpoint| endpoint.life == life.number) {
-                state.endpoints.remove(&life.host);
+            let mut state = network.state();
+            if state.endpoints.get(&incarnation.host).is_some_and(|endpoint| endpoint.incarnation == incarnation.number)
+            {
+                state.endpoints.remove(&incarnation.host);
             }
         }
         .boxed()

@@ -9,7 +9,7 @@ thread_local! {
 }
 
 /// Installs a hook that records panics of simulated hosts per thread instead of printing them.
-pub(crate) fn watch() {
+pub(crate) fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let previous_hook = panic::take_hook();

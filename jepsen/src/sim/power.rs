@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use hostd_node::cluster::Cluster;
 use hostd_node::power::PowerControl;
 use statemachine::command::{Actor, Command, Request};
-use statemachine::state::{PowerAction, PowerOrder, State};
+use statemachine::state::{PowerAction, PowerOperation, State};
 use statemachine::{HostId, fencing};
 use tokio::sync::oneshot;
 
@@ -16,32 +16,32 @@ use super::host::SimNode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceDeviceBehavior {
-    Obeys,
+    Correct,
     /// Reports success and does nothing.
-    Lies,
+    FalseSuccess,
     Slow,
     /// Reports failure, and acts after the caller has given up.
-    Late,
+    ActsAfterFailure,
     Dead,
 }
 
 impl FenceDeviceBehavior {
     pub const ALL: [FenceDeviceBehavior; 6] = [
-        FenceDeviceBehavior::Obeys,
-        FenceDeviceBehavior::Lies,
-        FenceDeviceBehavior::Lies,
+        FenceDeviceBehavior::Correct,
+        FenceDeviceBehavior::FalseSuccess,
+        FenceDeviceBehavior::FalseSuccess,
         FenceDeviceBehavior::Slow,
-        FenceDeviceBehavior::Late,
+        FenceDeviceBehavior::ActsAfterFailure,
         FenceDeviceBehavior::Dead,
     ];
 
     /// Returns the response delay, whether it reports success, and the delay of the action.
-    fn plan(self) -> (u64, bool, Option<u64>) {
+    fn timing(self) -> (u64, bool, Option<u64>) {
         match self {
-            FenceDeviceBehavior::Obeys => (300, true, Some(300)),
-            FenceDeviceBehavior::Lies => (300, true, None),
+            FenceDeviceBehavior::Correct => (300, true, Some(300)),
+            FenceDeviceBehavior::FalseSuccess => (300, true, None),
             FenceDeviceBehavior::Slow => (9_000, true, Some(9_000)),
-            FenceDeviceBehavior::Late => (4_000, false, Some(20_000)),
+            FenceDeviceBehavior::ActsAfterFailure => (4_000, false, Some(20_000)),
             FenceDeviceBehavior::Dead => (20_000, false, None),
         }
     }
@@ -60,32 +60,32 @@ pub(crate) enum Wiring {
 
 /// A scheduled action or response of a device.
 enum ScheduledEvent {
-    Act { host: HostId, action: PowerAction },
-    Answer { succeeds: bool, to: oneshot::Sender<bool> },
+    SwitchPower { host: HostId, action: PowerAction },
+    Respond { succeeds: bool, reply: oneshot::Sender<bool> },
 }
 
 #[derive(Default)]
-struct Inner {
+struct FenceDevicesState {
     now_ms: u64,
     behaviors: BTreeMap<HostId, FenceDeviceBehavior>,
     wiring: BTreeMap<HostId, Wiring>,
-    due: Vec<(u64, ScheduledEvent)>,
+    scheduled: Vec<(u64, ScheduledEvent)>,
 }
 
 /// All fence devices, shared by the world and its hosts.
 #[derive(Clone, Default)]
-pub struct FenceDevices(Arc<Mutex<Inner>>);
+pub struct FenceDevices(Arc<Mutex<FenceDevicesState>>);
 
 impl FenceDevices {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, FenceDevicesState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn is(&self, host: HostId, behavior: FenceDeviceBehavior) {
+    pub fn set_behavior(&self, host: HostId, behavior: FenceDeviceBehavior) {
         self.inner().behaviors.insert(host, behavior);
     }
 
-    pub(crate) fn wire(&self, host: HostId, wiring: Wiring) {
+    pub(crate) fn set_wiring(&self, host: HostId, wiring: Wiring) {
         self.inner().wiring.insert(host, wiring);
     }
 
@@ -99,14 +99,14 @@ impl FenceDevices {
     }
 
     /// Sends the responses that are due, and returns the power actions that are due.
-    pub fn run(&self, now_ms: u64) -> Vec<(HostId, PowerAction)> {
+    pub fn take_due_actions(&self, now_ms: u64) -> Vec<(HostId, PowerAction)> {
         let mut inner = self.inner();
         inner.now_ms = now_ms;
         let mut power_actions = Vec::new();
-        for (_, due) in inner.due.extract_if(.., |(at_ms, _)| *at_ms <= now_ms) {
+        for (_, due) in inner.scheduled.extract_if(.., |(at_ms, _)| *at_ms <= now_ms) {
             match due {
-                ScheduledEvent::Act { host, action } => power_actions.push((host, action)),
-                ScheduledEvent::Answer { succeeds, to } => drop(to.send(succeeds)),
+                ScheduledEvent::SwitchPower { host, action } => power_actions.push((host, action)),
+                ScheduledEvent::Respond { succeeds, reply } => drop(reply.send(succeeds)),
             }
         }
         power_actions
@@ -114,34 +114,36 @@ impl FenceDevices {
 
     fn request(&self, host: HostId, action: PowerAction) -> oneshot::Receiver<bool> {
         let mut inner = self.inner();
-        let (to, response) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let (behavior, host) = match inner.wiring.get(&host) {
-            None => (inner.behaviors.get(&host).copied().unwrap_or(FenceDeviceBehavior::Obeys), host),
-            Some(Wiring::Host(wired_host)) => (FenceDeviceBehavior::Obeys, *wired_host),
+            None => (inner.behaviors.get(&host).copied().unwrap_or(FenceDeviceBehavior::Correct), host),
+            Some(Wiring::Host(wired_host)) => (FenceDeviceBehavior::Correct, *wired_host),
             // Switching the spare succeeds, and changes nothing in the site.
-            Some(Wiring::Spare) => (FenceDeviceBehavior::Lies, host),
+            Some(Wiring::Spare) => (FenceDeviceBehavior::FalseSuccess, host),
             Some(Wiring::Disconnected) => (FenceDeviceBehavior::Dead, host),
         };
-        let (response_delay_ms, succeeds, action_delay_ms) = behavior.plan();
+        let (response_delay_ms, succeeds, action_delay_ms) = behavior.timing();
         let now_ms = inner.now_ms;
-        inner.due.extend(action_delay_ms.map(|after_ms| (now_ms + after_ms, ScheduledEvent::Act { host, action })));
-        inner.due.push((now_ms + response_delay_ms, ScheduledEvent::Answer { succeeds, to }));
+        inner
+            .scheduled
+            .extend(action_delay_ms.map(|after_ms| (now_ms + after_ms, ScheduledEvent::SwitchPower { host, action })));
+        inner.scheduled.push((now_ms + response_delay_ms, ScheduledEvent::Respond { succeeds, reply }));
         response
     }
 }
 
 /// A host's access to the fence devices.
-pub struct Outlets {
+pub struct SimulatedPowerControl {
     pub node: SimNode,
     pub devices: FenceDevices,
 }
 
-impl PowerControl for Outlets {
-    fn switch<'a>(
+impl PowerControl for SimulatedPowerControl {
+    fn set_power<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
         host: HostId,
-        order: &'a PowerOrder,
+        order: &'a PowerOperation,
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
             // Like a voter before it reveals a secret, check that the order is still current.
@@ -159,7 +161,7 @@ impl PowerControl for Outlets {
 }
 
 /// Stands in for `hostd_node::power::checks`: the leader records the status of each device, and which devices stop
-/// responding. A device in [`FenceDeviceBehavior::Lies`] passes and fails only later, which leaves the lease as the
+/// responding. A device in [`FenceDeviceBehavior::FalseSuccess`] passes and fails only later, which leaves the lease as the
 /// last defence.
 pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
     let (local_host, mut folds) = (cluster.host(), cluster.watch_fold());
@@ -170,7 +172,12 @@ pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
         for command in missing_checks(&cluster.fold().state, &bmcs) {
             // A failed proposal is repeated after the next batch.
             let _ = cluster
-                .propose(Request { actor: Actor::Duty(local_host), origin: local_host, idempotency: None, command })
+                .propose(Request {
+                    actor: Actor::LeaderTask(local_host),
+                    origin: local_host,
+                    idempotency: None,
+                    command,
+                })
                 .await;
         }
     }
@@ -178,7 +185,7 @@ pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
 
 fn missing_checks(state: &State, bmcs: &FenceDevices) -> Vec<Command> {
     let mut checks = Vec::new();
-    for (&host, devices) in state.fence_devices.iter().filter(|(host, _)| !state.losses.contains(host)) {
+    for (&host, devices) in state.fence_devices.iter().filter(|(host, _)| !state.lost_hosts.contains(host)) {
         for device in devices {
             let boxed = || Box::new(device.clone());
             match (bmcs.status(host), fencing::reported_power(state, host, &device.name)) {

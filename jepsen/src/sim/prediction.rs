@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use statemachine::fencing::protection::{Protection, ProtectionGap, keeps_quorum};
-use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap, keeps_quorum};
+use statemachine::simulation::{PlacementSimulation, PredictedOutcome};
 use statemachine::state::ReleaseClass;
 use statemachine::{Fold, HostId, VmId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Predicted {
+pub(crate) enum FailoverOutcome {
     /// On a surviving host.
     KeepsRunning,
     /// On a surviving host, because the single voter is lost.
@@ -24,17 +24,17 @@ pub(crate) enum Predicted {
     NoFencing,
 }
 
-impl Predicted {
-    pub(crate) const ALL: [Predicted; 9] = [
-        Predicted::KeepsRunning,
-        Predicted::Pauses,
-        Predicted::Restarts,
-        Predicted::NoCapacity,
-        Predicted::NotHighlyAvailable,
-        Predicted::StorageClass,
-        Predicted::NoQuorum,
-        Predicted::Disarmed,
-        Predicted::NoFencing,
+impl FailoverOutcome {
+    pub(crate) const ALL: [FailoverOutcome; 9] = [
+        FailoverOutcome::KeepsRunning,
+        FailoverOutcome::Pauses,
+        FailoverOutcome::Restarts,
+        FailoverOutcome::NoCapacity,
+        FailoverOutcome::NotHighlyAvailable,
+        FailoverOutcome::StorageClass,
+        FailoverOutcome::NoQuorum,
+        FailoverOutcome::Disarmed,
+        FailoverOutcome::NoFencing,
     ];
 }
 
@@ -43,12 +43,12 @@ pub(crate) struct Prediction {
     pub name: String,
     /// Where the VM runs before the failure.
     pub host: HostId,
-    pub outcome: Predicted,
+    pub outcome: FailoverOutcome,
 }
 
 /// One prediction for each running VM. Fails if the two commands contradict each other.
 pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<Vec<Prediction>, String> {
-    let protection = Protection::new(&fold.state, voters);
+    let protection = HaProtection::new(&fold.state, voters);
     let simulated_outcomes = simulate_host_loss(fold, voters, victim);
     let loses_single_voter = protection.single_voter().is_some() && voters.contains(&victim);
     let mut predictions = Vec::new();
@@ -58,9 +58,9 @@ pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<
             classify(protection.gaps(vm).first(), simulated_outcomes.get(id))
                 .map_err(|why| format!("vm {}: {why}", vm.name))?
         } else if loses_single_voter && permit.release == ReleaseClass::Lease {
-            Predicted::Pauses
+            FailoverOutcome::Pauses
         } else {
-            Predicted::KeepsRunning
+            FailoverOutcome::KeepsRunning
         };
         predictions.push(Prediction { vm: *id, name: vm.name.clone(), host: permit.host, outcome });
     }
@@ -69,28 +69,28 @@ pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<
 
 /// As `hostd_service::operations::simulation`, except that no simulated host objects to a placement.
 fn simulate_host_loss(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, PredictedOutcome> {
-    let rehearsal = Rehearsal::host_loss(fold, fold.stamp.wall_ms, &[victim]);
-    let Some(mut rehearsal) = rehearsal.filter(|_| keeps_quorum(&fold.state, voters, &[victim])) else {
+    let simulation = PlacementSimulation::host_loss(fold, fold.stamp.wall_ms, &[victim]);
+    let Some(mut simulation) = simulation.filter(|_| keeps_quorum(&fold.state, voters, &[victim])) else {
         return BTreeMap::new();
     };
-    while let Some(command) = rehearsal.upcoming() {
-        rehearsal.give(command);
+    while let Some(command) = simulation.next_command() {
+        simulation.execute(command);
     }
-    rehearsal.fates()
+    simulation.outcomes()
 }
 
-fn classify(gap: Option<&ProtectionGap>, simulated: Option<&PredictedOutcome>) -> Result<Predicted, String> {
+fn classify(gap: Option<&ProtectionGap>, simulated: Option<&PredictedOutcome>) -> Result<FailoverOutcome, String> {
     match (gap, simulated) {
-        (None, Some(PredictedOutcome::Starts(_))) => Ok(Predicted::Restarts),
-        (None, Some(PredictedOutcome::Waits(_))) => Ok(Predicted::NoCapacity),
-        (None, _) | (_, Some(PredictedOutcome::Starts(_) | PredictedOutcome::Moves(_))) => {
+        (None, Some(PredictedOutcome::Starts(_))) => Ok(FailoverOutcome::Restarts),
+        (None, Some(PredictedOutcome::Waits(_))) => Ok(FailoverOutcome::NoCapacity),
+        (None, _) | (_, Some(PredictedOutcome::Starts(_) | PredictedOutcome::Migrates(_))) => {
             Err(format!("`vm show` reports the gap {gap:?}, but `simulate` reports {simulated:?}"))
         }
-        (Some(ProtectionGap::NotHighlyAvailable), _) => Ok(Predicted::NotHighlyAvailable),
-        (Some(ProtectionGap::StorageClass), _) => Ok(Predicted::StorageClass),
-        (Some(ProtectionGap::NoQuorum { .. }), _) => Ok(Predicted::NoQuorum),
-        (Some(ProtectionGap::Disarmed), _) => Ok(Predicted::Disarmed),
-        (Some(ProtectionGap::NoFencing { .. }), _) => Ok(Predicted::NoFencing),
+        (Some(ProtectionGap::NotHighlyAvailable), _) => Ok(FailoverOutcome::NotHighlyAvailable),
+        (Some(ProtectionGap::StorageClass), _) => Ok(FailoverOutcome::StorageClass),
+        (Some(ProtectionGap::NoQuorum { .. }), _) => Ok(FailoverOutcome::NoQuorum),
+        (Some(ProtectionGap::Disarmed), _) => Ok(FailoverOutcome::Disarmed),
+        (Some(ProtectionGap::NoFencing { .. }), _) => Ok(FailoverOutcome::NoFencing),
         (Some(gap), _) => Err(format!("`vm show` reports a gap that no scenario contains: {gap}")),
     }
 }

@@ -1,4 +1,4 @@
-//! The agent's files and processes in a simulation: [`Processes`] over a [`Machine`]. hostd's own agent loop, plan, reports
+//! The agent's files and processes in a simulation: [`GuestDriver`] over a [`Machine`]. hostd's own agent loop, plan, reports
 //! and lease run above it unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,10 @@ use hostd_agent::migration::source::Transfer;
 use hostd_agent::reconcile::AgentError;
 use hostd_agent::reconcile::adopt::RunDirStatus;
 use hostd_agent::reconcile::guest::{GuestEvent, MonitoredGuest, ObservedStatus};
-use hostd_agent::reconcile::guest_files::GuestIdentity;
+use hostd_agent::reconcile::guest_files::LaunchParams;
 use hostd_agent::reconcile::marks::MarkError;
 use hostd_agent::reconcile::plan::{Device, GuestExit, VmmCommand};
-use hostd_agent::reconcile::work::{Discovered, GuestEventSender, Processes, WorkResult};
+use hostd_agent::reconcile::work::{Discovered, GuestDriver, GuestEventSender, WorkResult};
 use rand::Rng;
 use statemachine::HostId;
 use statemachine::command::{Command, Request};
@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::hardware::{Hardware, Launch, Machine, Vmm, VmmState};
 use super::migration_links::MigrationLinks;
-use super::random::Seeded;
+use super::random::SeededRng;
 
 /// Poll interval of an attendant.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,56 +43,56 @@ pub struct SimulatedProcesses {
 
 /// A random duration from the product's RNG, to simulate the latency of a real process.
 fn random_delay(min_ms: u64, max_ms: u64) -> Duration {
-    Duration::from_millis(min_ms + Seeded.next_u64() % (max_ms - min_ms))
+    Duration::from_millis(min_ms + SeededRng.next_u64() % (max_ms - min_ms))
 }
 
-fn found(machine: &Machine, vm: VmId) -> RunDirStatus {
+fn run_dir_status(machine: &Machine, vm: VmId) -> RunDirStatus {
     if let Some(vmm) = machine.vmms.get(&vm) {
         let incoming = matches!(vmm.state, VmmState::Incoming { .. }).then(|| MigrationId(vmm.epoch.0));
         return RunDirStatus::Alive { epoch: vmm.epoch, release: vmm.release, incoming };
     }
     // A launch that is under way holds the lock.
     if machine.launches.iter().any(|launch| launch.vm == vm) {
-        return RunDirStatus::Unclear("it is being launched".to_owned());
+        return RunDirStatus::Indeterminate("it is being launched".to_owned());
     }
-    match machine.remains.get(&vm) {
-        Some((epoch, release, ended)) => RunDirStatus::Gone { epoch: *epoch, release: *release, ended: ended.clone() },
-        None => RunDirStatus::Nothing,
+    match machine.exit_records.get(&vm) {
+        Some((epoch, release, ended)) => RunDirStatus::Exited { epoch: *epoch, release: *release, exit: ended.clone() },
+        None => RunDirStatus::Empty,
     }
 }
 
-async fn launch(hardware: Hardware, identity: GuestIdentity) -> WorkResult {
-    let GuestIdentity { vm, epoch, release, deadline, incoming, .. } = identity;
+async fn launch(hardware: Hardware, identity: LaunchParams) -> WorkResult {
+    let LaunchParams { vm, epoch, release, deadline, incoming, .. } = identity;
     tokio::time::sleep(random_delay(2, 40)).await;
     let (launched, is_launched) = oneshot::channel();
     {
         let mut machine = hardware.machine();
         if mutant::is_on(Mutant::EpochStartedTwice) {
-            machine.marks.remove(&(vm, epoch));
+            machine.started_markers.remove(&(vm, epoch));
         }
         let state = if incoming.is_some() { VmmState::Incoming { loaded: false } } else { VmmState::Running };
-        let vmm = Vmm { epoch, release, deadline, state, off_at_ms: None, stands_for: None };
+        let vmm = Vmm { epoch, release, deadline, state, power_off_at_ms: None, paused_for_migration: None };
         let at_ms = machine.now_ms + random_delay(2, 60).as_millis() as u64;
         machine.launches.push(Launch { at_ms, vm, vmm, launched });
     }
     if is_launched.await == Ok(true) {
         return WorkResult::Started { epoch };
     }
-    let dir_status = found(&hardware.machine(), vm);
+    let dir_status = run_dir_status(&hardware.machine(), vm);
     match dir_status {
-        RunDirStatus::Nothing | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
-        found => WorkResult::Found { instead_of: Some(epoch), found },
+        RunDirStatus::Empty | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
+        status => WorkResult::Inspected { replaced_epoch: Some(epoch), status },
     }
 }
 
 /// Simulates pre-copy rounds and then the final copy of the paused guest. At each step, hostd may die or the target may
 /// be unreachable.
 async fn send(source: SimulatedProcesses, transfer: Transfer) -> Result<(), String> {
-    let Transfer { vm, migration, to, .. } = transfer;
+    let Transfer { vm, migration, target_host, .. } = transfer;
     let target_hardware = || {
         source
             .migration_links
-            .reachable_hardware(source.host, to)
+            .reachable_hardware(source.host, target_host)
             .ok_or_else(|| "the other host is not reached".to_owned())
     };
     let is_target_waiting = |machine: &Machine| {
@@ -106,12 +106,12 @@ async fn send(source: SimulatedProcesses, transfer: Transfer) -> Result<(), Stri
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    for _ in 0..Seeded.next_u64() % 4 {
+    for _ in 0..SeededRng.next_u64() % 4 {
         tokio::time::sleep(random_delay(20, 800)).await;
         target_hardware()?;
     }
     match source.hardware.machine().vmms.get_mut(&vm) {
-        Some(vmm) if vmm.state == VmmState::Running => vmm.stands_for = Some(migration),
+        Some(vmm) if vmm.state == VmmState::Running => vmm.paused_for_migration = Some(migration),
         _ => return Err("it does not run".to_owned()),
     }
     tokio::time::sleep(random_delay(1, 60)).await;
@@ -130,31 +130,31 @@ async fn send(source: SimulatedProcesses, transfer: Transfer) -> Result<(), Stri
 /// full.
 async fn save(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<u64, String> {
     match hardware.machine().vmms.get_mut(&vm) {
-        Some(vmm) if vmm.state == VmmState::Running => vmm.stands_for = Some(suspension),
+        Some(vmm) if vmm.state == VmmState::Running => vmm.paused_for_migration = Some(suspension),
         _ => return Err("it does not run".to_owned()),
     }
     tokio::time::sleep(random_delay(20, 800)).await;
-    if Seeded.next_u64().is_multiple_of(8) {
+    if SeededRng.next_u64().is_multiple_of(8) {
         return Err("no space".to_owned());
     }
     let is_paused_for_save =
-        |machine: &Machine| machine.vmms.get(&vm).is_some_and(|vmm| vmm.stands_for == Some(suspension));
+        |machine: &Machine| machine.vmms.get(&vm).is_some_and(|vmm| vmm.paused_for_migration == Some(suspension));
     {
         let mut machine = hardware.machine();
         if !is_paused_for_save(&machine) {
             return Err("its process is gone".to_owned());
         }
-        machine.suspended.insert((vm, suspension));
+        machine.suspension_files.insert((vm, suspension));
     }
     tokio::time::sleep(random_delay(1, 60)).await;
     Ok(1)
 }
 
 /// Loads a suspended guest into the process that was started for it.
-async fn feed(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<(), String> {
+async fn restore_saved_state(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<(), String> {
     tokio::time::sleep(random_delay(20, 800)).await;
     let mut machine = hardware.machine();
-    if !machine.suspended.contains(&(vm, suspension)) {
+    if !machine.suspension_files.contains(&(vm, suspension)) {
         return Err("no such file".to_owned());
     }
     match machine.vmms.get_mut(&vm).filter(|vmm| vmm.epoch == Epoch(suspension.0)) {
@@ -166,45 +166,49 @@ async fn feed(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<(
     }
 }
 
-impl Processes for SimulatedProcesses {
-    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
+impl GuestDriver for SimulatedProcesses {
+    fn discover(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
         let machine = self.hardware.machine();
-        let mut vms: Vec<VmId> = machine.vmms.keys().chain(machine.remains.keys()).copied().collect();
+        let mut vms: Vec<VmId> = machine.vmms.keys().chain(machine.exit_records.keys()).copied().collect();
         vms.extend(machine.launches.iter().map(|launch| launch.vm));
         vms.sort_unstable();
         vms.dedup();
-        let found = vms.into_iter().map(|vm| (vm, found(&machine, vm))).collect();
-        let discovered = Discovered { marked: machine.marks.clone(), suspended: machine.suspended.clone(), found };
+        let found = vms.into_iter().map(|vm| (vm, run_dir_status(&machine, vm))).collect();
+        let discovered = Discovered {
+            used_epochs: machine.started_markers.clone(),
+            state_files: machine.suspension_files.clone(),
+            run_dirs: found,
+        };
         futures::future::ready(Ok(discovered)).boxed()
     }
 
-    fn start(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
+    fn start(&self, identity: LaunchParams, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         launch(self.hardware.clone(), identity).boxed()
     }
 
-    fn receive(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
+    fn start_incoming(&self, identity: LaunchParams, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         launch(self.hardware.clone(), identity).boxed()
     }
 
-    fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
+    fn send_migration(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
         send(self.clone(), transfer).boxed()
     }
 
-    fn save(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>> {
+    fn save_state_file(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>> {
         save(self.hardware.clone(), vm, suspension).boxed()
     }
 
     fn feed(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>> {
-        feed(self.hardware.clone(), vm, suspension).boxed()
+        restore_saved_state(self.hardware.clone(), vm, suspension).boxed()
     }
 
     fn discard(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>> {
-        self.hardware.machine().suspended.remove(&(vm, suspension));
+        self.hardware.machine().suspension_files.remove(&(vm, suspension));
         future::ready(Ok(())).boxed()
     }
 
     /// Simulated hosts are identical and report no CPU.
-    fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>> {
+    fn detect_cpu(&self) -> BoxFuture<'static, Option<HostProcessor>> {
         future::ready(None).boxed()
     }
 
@@ -225,88 +229,89 @@ impl Processes for SimulatedProcesses {
         future::ready(Ok(())).boxed()
     }
 
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
-        let found = found(&self.hardware.machine(), vm);
+    fn inspect_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
+        let found = run_dir_status(&self.hardware.machine(), vm);
         async move {
             tokio::time::sleep(random_delay(1, 20)).await;
             match found {
-                RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found },
-                RunDirStatus::Gone { epoch, release, ended } if epoch == permit.epoch => {
-                    WorkResult::Ended { epoch, release, ended }
+                RunDirStatus::Alive { .. } => WorkResult::Inspected { replaced_epoch: None, status: found },
+                RunDirStatus::Exited { epoch, release, exit: ended } if epoch == permit.epoch => {
+                    WorkResult::Exited { epoch, release, exit: ended }
                 }
-                RunDirStatus::Unclear(_) => {
+                RunDirStatus::Indeterminate(_) => {
                     tokio::time::sleep(RETRY_DELAY).await;
-                    WorkResult::Again
+                    WorkResult::Retry
                 }
-                RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {
+                RunDirStatus::Exited { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Empty => {
                     let ended = GuestExit { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
-                    WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
+                    WorkResult::Exited { epoch: permit.epoch, release: permit.release, exit: ended }
                 }
             }
         }
         .boxed()
     }
 
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
+    fn reinspect(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
         let hardware = self.hardware.clone();
         async move {
             tokio::time::sleep(RETRY_DELAY).await;
-            WorkResult::Found { instead_of: None, found: found(&hardware.machine(), vm) }
+            WorkResult::Inspected { replaced_epoch: None, status: run_dir_status(&hardware.machine(), vm) }
         }
         .boxed()
     }
 
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
+    fn release_unused_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
         let hardware = self.hardware.clone();
         async move {
             tokio::time::sleep(random_delay(1, 20)).await;
             let mut machine = hardware.machine();
-            match found(&machine, vm) {
-                found @ RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found },
-                RunDirStatus::Unclear(_) => WorkResult::Again,
+            match run_dir_status(&machine, vm) {
+                status @ RunDirStatus::Alive { .. } => WorkResult::Inspected { replaced_epoch: None, status },
+                RunDirStatus::Indeterminate(_) => WorkResult::Retry,
                 _ => {
-                    machine.marks.insert((vm, permit.epoch));
+                    machine.started_markers.insert((vm, permit.epoch));
                     let detail = "stopped before it was started".to_owned();
-                    let ended = GuestExit { reason: ExitReason::PoweredOff, detail };
-                    WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
+                    let exit = GuestExit { reason: ExitReason::PoweredOff, detail };
+                    WorkResult::Exited { epoch: permit.epoch, release: permit.release, exit }
                 }
             }
         }
         .boxed()
     }
 
-    fn forget(&self, vm: VmId, _vm_exists: bool) -> BoxFuture<'static, WorkResult> {
+    fn clean_up(&self, vm: VmId, _vm_exists: bool) -> BoxFuture<'static, WorkResult> {
         let mut machine = self.hardware.machine();
-        let is_in_use = matches!(found(&machine, vm), RunDirStatus::Alive { .. } | RunDirStatus::Unclear(_));
+        let is_in_use =
+            matches!(run_dir_status(&machine, vm), RunDirStatus::Alive { .. } | RunDirStatus::Indeterminate(_));
         if !is_in_use {
-            machine.remains.remove(&vm);
+            machine.exit_records.remove(&vm);
         }
         async move {
             if is_in_use {
                 tokio::time::sleep(RETRY_DELAY).await;
-                return WorkResult::Again;
+                return WorkResult::Retry;
             }
-            WorkResult::Forgotten
+            WorkResult::CleanedUp
         }
         .boxed()
     }
 
-    fn burn_before(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>> {
+    fn mark_epoch_before_report(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>> {
         if let Command::ReportVmExited { vm, epoch, .. } = request.command {
-            self.hardware.machine().marks.insert((vm, epoch));
+            self.hardware.machine().started_markers.insert((vm, epoch));
         }
         futures::future::ready(Ok(())).boxed()
     }
 
-    fn attend(
+    fn monitor(
         &self,
-        who: MonitoredGuest,
-        orders: mpsc::Receiver<VmmCommand>,
-        reports: GuestEventSender,
+        guest: MonitoredGuest,
+        commands: mpsc::Receiver<VmmCommand>,
+        events: GuestEventSender,
     ) -> BoxFuture<'static, ()> {
-        let MonitoredGuest { vm, epoch, incoming, .. } = who;
+        let MonitoredGuest { vm, epoch, incoming, .. } = guest;
         let hardware = self.hardware.clone();
-        SimulatedVmmMonitor { hardware, vm, epoch, incoming, orders, reports, seen: None }.run().boxed()
+        SimulatedVmmMonitor { hardware, vm, epoch, incoming, commands, events, last_status: None }.run().boxed()
     }
 }
 
@@ -315,9 +320,9 @@ struct SimulatedVmmMonitor {
     vm: VmId,
     epoch: Epoch,
     incoming: Option<MigrationId>,
-    orders: mpsc::Receiver<VmmCommand>,
-    reports: GuestEventSender,
-    seen: Option<ObservedStatus>,
+    commands: mpsc::Receiver<VmmCommand>,
+    events: GuestEventSender,
+    last_status: Option<ObservedStatus>,
 }
 
 impl SimulatedVmmMonitor {
@@ -326,7 +331,7 @@ impl SimulatedVmmMonitor {
         loop {
             tokio::select! {
                 biased;
-                order = self.orders.recv() => match order {
+                order = self.commands.recv() => match order {
                     Some(order) => {
                         tokio::time::sleep(random_delay(1, 5)).await;
                         self.execute(order);
@@ -336,9 +341,9 @@ impl SimulatedVmmMonitor {
                 _ = poll_timer.tick() => {}
             }
             let epoch = self.epoch;
-            let Some(news) = self.poll_event() else { continue };
-            let is_gone = matches!(news, GuestEvent::Gone { .. });
-            if self.reports.send((self.vm, epoch, news)).await.is_err() || is_gone {
+            let Some(event) = self.poll_event() else { continue };
+            let is_gone = matches!(event, GuestEvent::Exited { .. });
+            if self.events.send((self.vm, epoch, event)).await.is_err() || is_gone {
                 return;
             }
         }
@@ -348,22 +353,24 @@ impl SimulatedVmmMonitor {
         let now = self.hardware.now();
         let mut machine = self.hardware.machine();
         match command {
-            VmmCommand::Confirm { deadline } => machine.confirm(self.vm, self.epoch, deadline, now),
+            VmmCommand::RenewLease { deadline } => machine.renew_lease(self.vm, self.epoch, deadline, now),
             VmmCommand::PowerButton => {
                 let off_at_ms = machine.now_ms + random_delay(100, 3_000).as_millis() as u64;
                 if let Some(vmm) = machine.vmms.get_mut(&self.vm) {
-                    vmm.off_at_ms.get_or_insert(off_at_ms);
+                    vmm.power_off_at_ms.get_or_insert(off_at_ms);
                 }
             }
-            VmmCommand::PowerOff | VmmCommand::Kill => machine.end(self.vm, ExitReason::PoweredOff, "powered off"),
+            VmmCommand::PowerOff | VmmCommand::Kill => {
+                machine.record_exit(self.vm, ExitReason::PoweredOff, "powered off")
+            }
             VmmCommand::Run { epoch, deadline } => machine.run_incoming(self.vm, self.epoch, epoch, deadline),
-            VmmCommand::GoOn { migration } => machine.resume(self.vm, migration),
+            VmmCommand::ResumeAfterAbort { migration } => machine.resume(self.vm, migration),
             // Simulated clients never request these.
             VmmCommand::ArmLease { .. }
             | VmmCommand::Reset { .. }
             | VmmCommand::Pause
             | VmmCommand::Resume { .. }
-            | VmmCommand::Memory { .. } => {}
+            | VmmCommand::SetBalloon { .. } => {}
         }
     }
 
@@ -375,22 +382,23 @@ impl SimulatedVmmMonitor {
             && vmm.epoch != self.epoch
         {
             (self.epoch, self.incoming) = (vmm.epoch, None);
-            return Some(GuestEvent::RunsAs(vmm.epoch));
+            return Some(GuestEvent::EpochAssigned(vmm.epoch));
         }
         let Some(vmm) = machine.vmms.get(&self.vm).filter(|vmm| vmm.epoch == self.epoch) else {
-            let ended = machine.remains.get(&self.vm).filter(|(epoch, _, _)| *epoch == self.epoch);
+            let exit = machine.exit_records.get(&self.vm).filter(|(epoch, _, _)| *epoch == self.epoch);
             let lost_exit = || GuestExit { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
-            let ended = ended.map_or_else(lost_exit, |(_, _, ended)| ended.clone());
-            let marked = machine.marks.iter().filter(|(vm, _)| *vm == self.vm).map(|(_, epoch)| *epoch).collect();
-            return Some(GuestEvent::Gone { ended, marked });
+            let exit = exit.map_or_else(lost_exit, |(_, _, exit)| exit.clone());
+            let used_epochs =
+                machine.started_markers.iter().filter(|(vm, _)| *vm == self.vm).map(|(_, epoch)| *epoch).collect();
+            return Some(GuestEvent::Exited { exit, used_epochs });
         };
-        let quiesced = vmm.state == VmmState::Lapsed;
+        let quiesced = vmm.state == VmmState::LeaseExpired;
         let deadline_ns = Some(vmm.deadline.as_ns());
-        let loaded = match vmm.state {
-            VmmState::Incoming { loaded } => Some(loaded),
+        let incoming_loaded = match vmm.state {
+            VmmState::Incoming { loaded: incoming_loaded } => Some(incoming_loaded),
             _ => None,
         };
-        let (status, stands_for) = (vmm.status(), vmm.stands_for);
+        let (status, paused_for_migration) = (vmm.status(), vmm.paused_for_migration);
         let observed = ObservedStatus {
             status,
             quiesced,
@@ -398,20 +406,20 @@ impl SimulatedVmmMonitor {
             pid: None,
             overhead_bytes: None,
             fault: None,
-            loaded,
-            stands_for,
+            incoming_loaded,
+            paused_for_migration,
             progress: None,
             devices: BTreeMap::new(),
-            links: Default::default(),
-            files_wanted: BTreeSet::new(),
+            link_up_by_nic: Default::default(),
+            disks_awaiting_files: BTreeSet::new(),
             media: BTreeMap::new(),
             ejected: BTreeSet::new(),
             is_paused_by_policy: false,
         };
-        if self.seen.as_ref() == Some(&observed) {
+        if self.last_status.as_ref() == Some(&observed) {
             return None;
         }
-        self.seen = Some(observed.clone());
-        Some(GuestEvent::Seen(observed))
+        self.last_status = Some(observed.clone());
+        Some(GuestEvent::StatusObserved(observed))
     }
 }

@@ -19,7 +19,7 @@ impl SimRng {
         SimRng(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
-    pub fn below(&mut self, end: u64) -> u64 {
+    pub fn next_below(&mut self, end: u64) -> u64 {
         self.0.random_range(0..end.max(1))
     }
 
@@ -29,16 +29,16 @@ impl SimRng {
 
     /// One in `n`.
     pub fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
+        self.next_below(n) == 0
     }
 
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
-        if items.is_empty() { None } else { items.get(self.below(items.len() as u64) as usize) }
+        if items.is_empty() { None } else { items.get(self.next_below(items.len() as u64) as usize) }
     }
 
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {
-            items.swap(end, self.below(end as u64 + 1) as usize);
+            items.swap(end, self.next_below(end as u64 + 1) as usize);
         }
     }
 }
@@ -54,9 +54,9 @@ pub fn seed_product_rng(seed: u64) {
 
 /// The generator of the code under test.
 #[derive(Debug, Clone, Copy)]
-pub struct Seeded;
+pub struct SeededRng;
 
-impl TryRng for Seeded {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -73,7 +73,7 @@ impl TryRng for Seeded {
     }
 }
 
-impl Entropy for Seeded {
+impl Entropy for SeededRng {
     fn fill(&self, bytes: &mut [u8]) {
         PRODUCT_RNG.with_borrow_mut(|random| random.fill_bytes(bytes));
     }

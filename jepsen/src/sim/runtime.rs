@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus::types::{AsyncRuntime, TokioRuntime};
 use openraft::OptionalSend;
 
-use super::random::Seeded;
+use super::random::SeededRng;
 
 type Tokio = TokioRuntime;
 
@@ -22,7 +22,7 @@ impl AsyncRuntime for SimRuntime {
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Seeded;
+    type ThreadLocalRng = SeededRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
@@ -56,8 +56,8 @@ impl AsyncRuntime for SimRuntime {
         Tokio::is_panic(error)
     }
 
-    fn thread_rng() -> Seeded {
-        Seeded
+    fn thread_rng() -> SeededRng {
+        SeededRng
     }
 
     fn new(threads: usize) -> Self {

@@ -7,7 +7,7 @@ use std::fmt;
 
 use statemachine::state::{ReleaseClass, RunStrategy};
 
-use super::equipment::Equipment;
+use super::equipment::HardwareProfile;
 use super::random::SimRng;
 
 pub(crate) const DIRECTED_SEEDS: u64 = 12;
@@ -17,7 +17,7 @@ pub(crate) const VM_MEMORY_MIB: u64 = 170;
 pub(crate) const VMS_PER_HOST: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Device {
+pub(crate) enum FenceDeviceSetup {
     Correct,
     /// It controls a spare machine that is off.
     Spare,
@@ -36,7 +36,7 @@ pub(crate) enum Failure {
     /// A power loss after the single voter has entered maintenance.
     PowerLossInMaintenance,
     /// A power loss while the last host is powered off for maintenance.
-    PowerLossBesideMaintenance,
+    PowerLossWithPeerInMaintenance,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -60,25 +60,25 @@ const MIXED_VMS: [VmPlan; VMS_PER_HOST] = [
 
 #[derive(Debug, Clone)]
 pub(crate) struct HostPlan {
-    pub equipment: Equipment,
-    pub device: Option<Device>,
+    pub hardware_profile: HardwareProfile,
+    pub fence_device: Option<FenceDeviceSetup>,
     pub vms: Vec<VmPlan>,
 }
 
-const WITNESS: HostPlan = HostPlan { equipment: Equipment::WITNESS, device: None, vms: Vec::new() };
+const WITNESS: HostPlan = HostPlan { hardware_profile: HardwareProfile::WITNESS, fence_device: None, vms: Vec::new() };
 
 #[derive(Debug, Clone)]
 pub(crate) struct Scenario {
     /// In the order in which they join. A witness is last.
     pub hosts: Vec<HostPlan>,
-    pub is_armed: bool,
+    pub is_fencing_armed: bool,
     /// The index of the host that fails.
     pub victim: usize,
     pub failure: Failure,
 }
 
 impl Scenario {
-    pub(crate) fn of(seed: u64) -> Scenario {
+    pub(crate) fn from_seed(seed: u64) -> Scenario {
         // The world draws from the seed itself.
         Scenario::directed(seed).unwrap_or_else(|| Scenario::random(&mut SimRng::new(!seed)))
     }
@@ -87,22 +87,22 @@ impl Scenario {
     fn basic(servers: usize, has_witness: bool, victim: usize) -> Scenario {
         let server = |index| {
             let vms = if index == victim { MIXED_VMS.to_vec() } else { vec![HA_VM, NON_HA_VM] };
-            HostPlan { equipment: Equipment::SERVER, device: None, vms }
+            HostPlan { hardware_profile: HardwareProfile::SERVER, fence_device: None, vms }
         };
         let hosts = (0..servers).map(server).chain(has_witness.then_some(WITNESS)).collect();
-        Scenario { hosts, is_armed: true, victim, failure: Failure::PowerLoss }
+        Scenario { hosts, is_fencing_armed: true, victim, failure: Failure::PowerLoss }
     }
 
-    fn with_device(mut self, device: Device) -> Scenario {
-        self.hosts[self.victim].device = Some(device);
-        if let Device::CopyOf(owner) = device {
-            self.hosts[owner].device = Some(Device::Correct);
+    fn with_device(mut self, device: FenceDeviceSetup) -> Scenario {
+        self.hosts[self.victim].fence_device = Some(device);
+        if let FenceDeviceSetup::CopyOf(owner) = device {
+            self.hosts[owner].fence_device = Some(FenceDeviceSetup::Correct);
         }
         self
     }
 
-    fn with_equipment(mut self, equipment: Equipment) -> Scenario {
-        self.hosts[self.victim].equipment = equipment;
+    fn with_hardware_profile(mut self, equipment: HardwareProfile) -> Scenario {
+        self.hosts[self.victim].hardware_profile = equipment;
         self
     }
 
@@ -113,22 +113,22 @@ impl Scenario {
 
     fn directed(seed: u64) -> Option<Scenario> {
         let basic = Scenario::basic;
-        let no_watchdog = Equipment { has_watchdog: false, ..Equipment::SERVER };
-        let stoppable_clock = Equipment { clock_can_stop: true, ..Equipment::SERVER };
+        let no_watchdog = HardwareProfile { has_watchdog: false, ..HardwareProfile::SERVER };
+        let stoppable_clock = HardwareProfile { clock_can_stop: true, ..HardwareProfile::SERVER };
         Some(match seed {
             1 => basic(2, true, 0),
             2 => basic(2, true, 1),
             3 => basic(2, true, 2),
             4 => basic(2, false, 0),
             5 => Scenario { failure: Failure::PowerLossInMaintenance, ..basic(2, false, 0).with_vms(0, &[]) },
-            6 => Scenario { failure: Failure::Isolation, ..basic(3, false, 1).with_device(Device::Spare) },
-            7 => basic(3, false, 1).with_device(Device::CopyOf(2)),
-            8 => basic(2, true, 0).with_device(Device::Correct).with_equipment(no_watchdog),
-            9 => Scenario { is_armed: false, ..basic(3, false, 2).with_device(Device::Correct) },
+            6 => Scenario { failure: Failure::Isolation, ..basic(3, false, 1).with_device(FenceDeviceSetup::Spare) },
+            7 => basic(3, false, 1).with_device(FenceDeviceSetup::CopyOf(2)),
+            8 => basic(2, true, 0).with_device(FenceDeviceSetup::Correct).with_hardware_profile(no_watchdog),
+            9 => Scenario { is_fencing_armed: false, ..basic(3, false, 2).with_device(FenceDeviceSetup::Correct) },
             10 => basic(2, false, 1).with_vms(0, &[NON_HA_VM; VMS_PER_HOST - 1]),
-            11 => basic(3, false, 1).with_device(Device::Failing).with_equipment(stoppable_clock),
+            11 => basic(3, false, 1).with_device(FenceDeviceSetup::Failing).with_hardware_profile(stoppable_clock),
             DIRECTED_SEEDS => {
-                Scenario { failure: Failure::PowerLossBesideMaintenance, ..basic(4, false, 2).with_vms(3, &[]) }
+                Scenario { failure: Failure::PowerLossWithPeerInMaintenance, ..basic(4, false, 2).with_vms(3, &[]) }
             }
             _ => return None,
         })
@@ -139,27 +139,29 @@ impl Scenario {
         let is_crowded = rng.one_in(3);
         let mut hosts: Vec<HostPlan> = (0..servers).map(|_| random_server(rng, is_crowded)).collect();
         hosts.extend(rng.one_in(2).then_some(WITNESS));
-        let victim = rng.below(hosts.len() as u64) as usize;
+        let victim = rng.next_below(hosts.len() as u64) as usize;
         // An isolated single voter keeps its quorum. To the site, that is the loss of the other host.
         let failure = if hosts.len() > 2 && rng.one_in(3) { Failure::Isolation } else { Failure::PowerLoss };
-        let scenario = Scenario { hosts, is_armed: !rng.one_in(6), victim, failure };
+        let scenario = Scenario { hosts, is_fencing_armed: !rng.one_in(6), victim, failure };
         match victim < servers && rng.one_in(6) {
-            true => scenario.with_device(Device::CopyOf((victim + 1) % servers)),
+            true => scenario.with_device(FenceDeviceSetup::CopyOf((victim + 1) % servers)),
             false => scenario,
         }
     }
 }
 
 fn random_server(rng: &mut SimRng, is_crowded: bool) -> HostPlan {
-    let equipment = Equipment { is_witness: false, has_watchdog: !rng.one_in(4), clock_can_stop: rng.one_in(5) };
-    let devices = [Device::Correct, Device::Correct, Device::Spare, Device::Failing];
-    let device = if rng.one_in(3) { None } else { rng.pick(&devices).copied() };
-    let count = if is_crowded { VMS_PER_HOST as u64 - rng.below(2) } else { rng.range(1..5) };
-    HostPlan { equipment, device, vms: (0..count).map(|_| random_vm(rng)).collect() }
+    let hardware_profile =
+        HardwareProfile { is_witness: false, has_watchdog: !rng.one_in(4), clock_can_stop: rng.one_in(5) };
+    let devices =
+        [FenceDeviceSetup::Correct, FenceDeviceSetup::Correct, FenceDeviceSetup::Spare, FenceDeviceSetup::Failing];
+    let fence_device = if rng.one_in(3) { None } else { rng.pick(&devices).copied() };
+    let count = if is_crowded { VMS_PER_HOST as u64 - rng.next_below(2) } else { rng.range(1..5) };
+    HostPlan { hardware_profile, fence_device, vms: (0..count).map(|_| random_vm(rng)).collect() }
 }
 
 fn random_vm(rng: &mut SimRng) -> VmPlan {
-    let release = match rng.below(6) {
+    let release = match rng.next_below(6) {
         0 => ReleaseClass::Operator,
         1 => ReleaseClass::Storage,
         2 => ReleaseClass::Power,
@@ -177,10 +179,10 @@ pub(crate) fn vm_name(host: usize, vm: usize) -> String {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fencing = if self.is_armed { "armed" } else { "disarmed" };
+        let fencing = if self.is_fencing_armed { "armed" } else { "disarmed" };
         write!(f, "{:?} of host{}, fencing {fencing}", self.failure, self.victim + 1)?;
         for (index, host) in self.hosts.iter().enumerate() {
-            write!(f, "\n  host{}: {:?}, fence device {:?}", index + 1, host.equipment, host.device)?;
+            write!(f, "\n  host{}: {:?}, fence device {:?}", index + 1, host.hardware_profile, host.fence_device)?;
             for (number, vm) in host.vms.iter().enumerate() {
                 write!(f, "\n    {}: {vm:?}", vm_name(index, number))?;
             }

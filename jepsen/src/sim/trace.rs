@@ -8,7 +8,7 @@ use statemachine::HostId;
 #[derive(Clone)]
 pub struct Trace {
     hasher: Arc<Mutex<blake3::Hasher>>,
-    prints: TraceVerbosity,
+    verbosity: TraceVerbosity,
 }
 
 /// How much of a run is printed.
@@ -22,15 +22,15 @@ pub enum TraceVerbosity {
 
 impl Trace {
     pub fn new(verbosity: TraceVerbosity) -> Trace {
-        Trace { hasher: Arc::default(), prints: verbosity }
+        Trace { hasher: Arc::default(), verbosity }
     }
 
-    pub fn packet(&self, now_ms: u64, from: HostId, to: HostId, (kind, channel, len): &(u8, u16, usize)) {
+    pub fn record_packet(&self, now_ms: u64, from: HostId, to: HostId, (kind, channel, len): &(u8, u16, usize)) {
         let mut hasher = self.hasher.lock().unwrap_or_else(PoisonError::into_inner);
         for number in [now_ms, from.0, to.0, u64::from(*kind), u64::from(*channel), *len as u64] {
             hasher.update(&number.to_le_bytes());
         }
-        if self.prints == TraceVerbosity::Packets {
+        if self.verbosity == TraceVerbosity::Packets {
             println!("{:>9.3} {from} -> {to} kind {kind} channel {channel} {len} bytes", now_ms as f64 / 1000.0);
         }
     }
@@ -39,7 +39,7 @@ impl Trace {
     pub fn note(&self, now_ms: u64, message: impl Display) {
         let line = format!("{:>9.3} {message}", now_ms as f64 / 1000.0);
         self.hasher.lock().unwrap_or_else(PoisonError::into_inner).update(line.as_bytes());
-        if self.prints >= TraceVerbosity::Notes {
+        if self.verbosity >= TraceVerbosity::Notes {
             println!("{line}");
         }
     }

@@ -37,7 +37,7 @@ fn mutants_that_are_caught_soon_are_caught() {
         Mutant::VoteNotSynced,
         Mutant::AppendNotSynced,
         Mutant::AcknowledgeBeforeQuorum,
-        Mutant::AnswerBeforeGround,
+        Mutant::RejectBeforeApply,
         Mutant::SegmentDroppedAtInstall,
         Mutant::StartWithoutGrant,
         Mutant::LeaseFromReceive,

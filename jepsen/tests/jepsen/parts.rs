@@ -10,19 +10,19 @@ use jepsen::sim::{Options, run};
 #[test]
 fn every_rule_is_needed_and_together_they_are_enough() {
     for rule in Rule::ALL {
-        let (with, without) = (rule.try_all(true), rule.try_all(false));
-        assert_eq!(with.broken, None, "{rule:?} holds");
-        assert!(without.broken.is_some(), "nothing breaks without {rule:?}, in {} states", without.states);
+        let (with, without) = (rule.check(true), rule.check(false));
+        assert_eq!(with.violation, None, "{rule:?} holds");
+        assert!(without.violation.is_some(), "nothing breaks without {rule:?}, in {} states", without.state_count);
     }
 }
 
 #[test]
 fn every_rule_of_failover_claims_is_needed_and_together_they_are_enough() {
     let rules = jepsen::model::claims::ClaimRule::ALL;
-    assert_eq!(rules[0].check(true).broken, None);
+    assert_eq!(rules[0].check(true).violation, None);
     for rule in rules {
         assert!(
-            rule.check(false).broken.is_some_and(|(_, steps)| !steps.is_empty()),
+            rule.check(false).violation.is_some_and(|(_, steps)| !steps.is_empty()),
             "nothing breaks without {rule:?}"
         );
     }
@@ -31,10 +31,10 @@ fn every_rule_of_failover_claims_is_needed_and_together_they_are_enough() {
 #[test]
 fn every_rule_of_failover_profiles_is_needed_and_together_they_are_enough() {
     let rules = jepsen::model::profiles::ProfileRule::ALL;
-    assert_eq!(rules[0].check(true).broken, None);
+    assert_eq!(rules[0].check(true).violation, None);
     for rule in rules {
         assert!(
-            rule.check(false).broken.is_some_and(|(_, steps)| !steps.is_empty()),
+            rule.check(false).violation.is_some_and(|(_, steps)| !steps.is_empty()),
             "nothing breaks without {rule:?}"
         );
     }
@@ -43,10 +43,10 @@ fn every_rule_of_failover_profiles_is_needed_and_together_they_are_enough() {
 #[test]
 fn every_rule_of_evictions_is_needed_and_together_they_are_enough() {
     let rules = jepsen::model::eviction::EvictionRule::ALL;
-    assert_eq!(rules[0].check(true).broken, None);
+    assert_eq!(rules[0].check(true).violation, None);
     for rule in rules {
         assert!(
-            rule.check(false).broken.is_some_and(|(_, steps)| !steps.is_empty()),
+            rule.check(false).violation.is_some_and(|(_, steps)| !steps.is_empty()),
             "nothing breaks without {rule:?}"
         );
     }

@@ -20,11 +20,11 @@ function pemOf(bytes: Uint8Array): string {
 interface Props {
   value: string;
   change: (pem: string) => void;
-  syntaxError: string | false;
-  means?: string;
+  errorMessage: string | false;
+  help?: string;
 }
 
-export function CaField({ value, change, syntaxError, means }: Props) {
+export function CaField({ value, change, errorMessage, help }: Props) {
   const texts = useCatalog().access;
   const [isFileWrong, setFileWrong] = useState(false);
   const load = async (file: File) => {
@@ -43,8 +43,8 @@ export function CaField({ value, change, syntaxError, means }: Props) {
           setFileWrong(false);
           change(text);
         }}
-        means={means ?? texts.caHelp}
-        syntaxError={isFileWrong ? texts.noCertificate : syntaxError}
+        help={help ?? texts.caHelp}
+        errorMessage={isFileWrong ? texts.noCertificate : errorMessage}
       />
       <input
         type="file"

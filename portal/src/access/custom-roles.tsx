@@ -3,10 +3,10 @@
 import { TableSection } from "../admin/admin-table.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
-import { latestItem, write, type WriteRequest } from "../api.ts";
+import { readLatestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import type { CustomRoleView, Permission } from "../users.ts";
 
@@ -21,8 +21,8 @@ export function CustomRoles() {
     <TableSection
       id="custom-roles"
       label={texts.customRoles}
-      beside={<DialogButton text={texts.createRole} dialog={(props) => <RoleDialog {...props} role={null} />} />}
-      rows={useItem<CustomRoleView[]>("/v1/custom-roles")}
+      headerActions={<DialogButton text={texts.createRole} dialog={(props) => <RoleDialog {...props} role={null} />} />}
+      rows={useLiveResource<CustomRoleView[]>("/v1/custom-roles")}
       empty={texts.noCustomRoles}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
@@ -44,7 +44,7 @@ function RoleDialog({ role, ...dialogProps }: DialogBaseProps & { role: CustomRo
   // The request replaces all permissions, so an outdated list would restore one that another admin has removed.
   const sendEdits = async ({ description, permissions: initial }: CustomRoleView) => {
     const latestPermissions =
-      (await latestItem<CustomRoleView[]>("/v1/custom-roles")).find((it) => it.name === name)?.permissions ?? initial;
+      (await readLatestItem<CustomRoleView[]>("/v1/custom-roles")).find((it) => it.name === name)?.permissions ?? initial;
     const addedPermissions = draft.permissions.filter((it) => !initial.includes(it));
     const retainedPermissions = latestPermissions.filter((it) => !initial.includes(it) || draft.permissions.includes(it));
     const edits = {
@@ -58,15 +58,15 @@ function RoleDialog({ role, ...dialogProps }: DialogBaseProps & { role: CustomRo
   return (
     <FormDialog
       {...dialogProps}
-      does={role ? catalog.actions.save : catalog.actions.create}
+      submitLabel={role ? catalog.actions.save : catalog.actions.create}
       request={name.trim() !== "" && draft.permissions.length > 0 ? request : null}
       fields={FIELDS}
       send={role ? () => sendEdits(role) : write}
     >
       {(errorOf) => (
         <>
-          {!role && <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />}
-          <Field label={catalog.metadata.description} {...bind("description")} syntaxError={errorOf("description")} />
+          {!role && <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />}
+          <Field label={catalog.metadata.description} {...bind("description")} errorMessage={errorOf("description")} />
           <fieldset className="group-choice">
             <legend>{texts.allows}</legend>
             {(Object.keys(texts.permissions) as Permission[]).map((it) => (

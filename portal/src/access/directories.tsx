@@ -10,7 +10,7 @@ import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { directoryPath, type DirectoryView } from "../users.ts";
@@ -21,19 +21,19 @@ type Props = DialogBaseProps & { directory: DirectoryView };
 export function Directories() {
   const catalog = useCatalog();
   const texts = catalog.access;
-  const directories = useItem<DirectoryView[]>("/v1/directories");
+  const directories = useLiveResource<DirectoryView[]>("/v1/directories");
   const existingDirectories = directories.value;
   const addButton = existingDirectories && (
     <DialogButton
       text={texts.addDirectory}
-      dialog={(props) => <DirectoryDialog {...props} directory={null} known={existingDirectories} />}
+      dialog={(props) => <DirectoryDialog {...props} directory={null} existingDirectories={existingDirectories} />}
     />
   );
   return (
     <TableSection
       id="directories"
       label={catalog.users.directories}
-      beside={addButton}
+      headerActions={addButton}
       rows={directories}
       empty={catalog.users.noDirectories}
       columns={[
@@ -44,7 +44,7 @@ export function Directories() {
         { title: texts.groupFilter, value: (it) => it.filters?.group_filter },
       ]}
       notice={({ case_insensitive_groups: groups = [] }) => groups.length > 0 && texts.caseInsensitive(groups.join(", "))}
-      edit={(it, props) => <DirectoryDialog {...props} directory={it} known={[]} />}
+      edit={(it, props) => <DirectoryDialog {...props} directory={it} existingDirectories={[]} />}
       actions={(it) => [
         it.protocol.ldap && { text: texts.editFilters, dialog: (props) => <FiltersDialog {...props} directory={it} /> },
         it.protocol.ldap && { text: texts.testUser, dialog: (props) => <TestUserDialog {...props} directory={it} /> },
@@ -52,7 +52,7 @@ export function Directories() {
           catalog.actions.vm.delete,
           texts.deleteDirectoryWarning,
           { method: "DELETE", path: directoryPath(it.name) },
-          { isLossy: true },
+          { isDestructive: true },
         ),
       ]}
     />
@@ -67,15 +67,15 @@ function FiltersDialog({ directory, ...dialogProps }: Props) {
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={{ method: "PUT", path: `${directoryPath(directory.name)}/filters`, body }}
       skipDryRun
       fields={{ user: ["user filter", "why:ldap-no-user-matches"], group: ["group filter", "why:ldap-no-group-matches"] }}
     >
       {(errorOf) => (
         <>
-          <Field label={texts.userFilter} {...bind("user")} means={texts.userFilterHelp} syntaxError={errorOf("user")} autoFocus />
-          <Field label={texts.groupFilter} {...bind("group")} means={texts.groupFilterHelp} syntaxError={errorOf("group")} />
+          <Field label={texts.userFilter} {...bind("user")} help={texts.userFilterHelp} errorMessage={errorOf("user")} autoFocus />
+          <Field label={texts.groupFilter} {...bind("group")} help={texts.groupFilterHelp} errorMessage={errorOf("group")} />
         </>
       )}
     </FormDialog>
@@ -100,12 +100,12 @@ function TestUserDialog({ directory, ...dialogProps }: Props) {
   const groups = report?.groups.map(({ name, has_role }) => <p key={name}>{has_role ? texts.groupWithRole(name) : name}</p>);
   return (
     <Dialog {...dialogProps} isReady={user.trim() !== ""} submit={lookUp}>
-      <Field label={catalog.users.userName} value={user} change={setUser} means={texts.testUserHelp} isRequired autoFocus />
+      <Field label={catalog.users.userName} value={user} change={setUser} help={texts.testUserHelp} isRequired autoFocus />
       {error && <ErrorText error={error} />}
       <div className="result" aria-live="polite">
         {report && (
           <Facts
-            of={[
+            entries={[
               [catalog.users.user, report.user],
               [catalog.users.fullName, report.full_name],
               ["DN", report.dn],

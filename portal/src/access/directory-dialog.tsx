@@ -69,21 +69,21 @@ function bodyOf(draft: ReturnType<typeof draftOf>): object | null {
 
 export function DirectoryDialog({
   directory,
-  known,
+  existingDirectories,
   ...dialogProps
-}: DialogBaseProps & { directory: DirectoryView | null; known: readonly DirectoryView[] }) {
+}: DialogBaseProps & { directory: DirectoryView | null; existingDirectories: readonly DirectoryView[] }) {
   const catalog = useCatalog();
   const texts = catalog.access;
   const [draft, bind] = useDraft(draftOf(directory));
   const name = draft.name.trim();
-  const isTaken = isNameTaken(name, known);
+  const isTaken = isNameTaken(name, existingDirectories);
   const body = name && !isTaken ? bodyOf(draft) : null;
   const secretInputProps = { type: "password", autoComplete: "new-password" } as const;
   // A dry run contacts the servers, and would try each half-typed password on the search account.
   return (
     <FormDialog
       {...dialogProps}
-      does={texts.testAndSave}
+      submitLabel={texts.testAndSave}
       request={body && { method: "PUT", path: directoryPath(name), body }}
       skipDryRun
       fields={FIELDS}
@@ -97,15 +97,15 @@ export function DirectoryDialog({
               <Field
                 label={catalog.columns.name}
                 {...bind("name")}
-                means={texts.directoryNameHelp}
-                syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+                help={texts.directoryNameHelp}
+                errorMessage={isTaken ? catalog.admin.nameTaken : errorOf("name")}
                 isRequired
                 autoFocus
               />
               <Choice
                 label={catalog.storage.kind}
                 {...bind("type")}
-                of={[
+                options={[
                   ["ldap", texts.ldap],
                   ["oidc", "OpenID Connect"],
                 ]}
@@ -114,37 +114,37 @@ export function DirectoryDialog({
           )}
           {draft.type === "ldap" ? (
             <>
-              <Field label={texts.servers} {...bind("urls")} means={texts.serversHelp} syntaxError={errorOf("address")} isRequired />
+              <Field label={texts.servers} {...bind("urls")} help={texts.serversHelp} errorMessage={errorOf("address")} isRequired />
               <div className="side-by-side">
-                <Field label={texts.baseDn} {...bind("base")} means={texts.baseDnHelp} syntaxError={errorOf("base")} isRequired />
-                <Field label={texts.groupBaseDn} {...bind("groupBase")} means={texts.groupBaseDnHelp} />
+                <Field label={texts.baseDn} {...bind("base")} help={texts.baseDnHelp} errorMessage={errorOf("base")} isRequired />
+                <Field label={texts.groupBaseDn} {...bind("groupBase")} help={texts.groupBaseDnHelp} />
               </div>
               <div className="side-by-side">
                 <Field
                   label={texts.bindDn}
                   {...bind("bindDn")}
-                  means={texts.bindDnHelp}
-                  syntaxError={errorOf("bindDn")}
+                  help={texts.bindDnHelp}
+                  errorMessage={errorOf("bindDn")}
                   isRequired={draft.password !== ""}
                 />
                 <Field
                   label={catalog.users.password}
                   {...secretInputProps}
                   {...bind("password")}
-                  syntaxError={errorOf("password")}
+                  errorMessage={errorOf("password")}
                   isRequired={draft.bindDn !== ""}
                 />
               </div>
               <Field
                 label={texts.userAttribute}
                 {...bind("attribute")}
-                means={texts.userAttributeHelp}
-                syntaxError={errorOf("attribute")}
+                help={texts.userAttributeHelp}
+                errorMessage={errorOf("attribute")}
               />
             </>
           ) : (
             <>
-              <Field label={texts.issuer} {...bind("issuer")} syntaxError={errorOf("address")} isRequired />
+              <Field label={texts.issuer} {...bind("issuer")} errorMessage={errorOf("address")} isRequired />
               <div className="side-by-side">
                 <Field label={texts.clientId} {...bind("clientId")} isRequired />
                 {!draft.isPublic && (
@@ -152,7 +152,7 @@ export function DirectoryDialog({
                     label={texts.clientSecret}
                     {...secretInputProps}
                     {...bind("clientSecret")}
-                    means={texts.clientSecretHelp}
+                    help={texts.clientSecretHelp}
                     isRequired
                   />
                 )}
@@ -168,7 +168,7 @@ export function DirectoryDialog({
               </p>
             </>
           )}
-          <CaField {...bind("ca")} syntaxError={errorOf("ca")} />
+          <CaField {...bind("ca")} errorMessage={errorOf("ca")} />
         </>
       )}
     </FormDialog>

@@ -10,7 +10,7 @@ import { write, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { type Role, ROLES, type UserView } from "../users.ts";
@@ -28,7 +28,7 @@ const LIFETIME_DAYS = [1, 7, 30, 90, 365, 1095];
 export function Tokens() {
   const catalog = useCatalog();
   const texts = catalog.access;
-  const { value, error } = useItem<TokenView[]>("/v1/tokens");
+  const { value, error } = useLiveResource<TokenView[]>("/v1/tokens");
   const [showsAll, setShowsAll] = useState(false);
   const tokens = value?.filter((it) => showsAll || (it.status === "valid" && it.signed_in_by === undefined)).sort((a, b) => b.id - a.id);
   const nameOf = ({ id, signed_in_by }: TokenView) => (signed_in_by === undefined ? texts.token(id) : texts.session(id));
@@ -44,7 +44,7 @@ export function Tokens() {
     <TableSection<TokenView>
       id="tokens"
       label={texts.tokens}
-      beside={<DialogButton text={texts.createToken} dialog={(props) => <TokenDialog {...props} />} />}
+      headerActions={<DialogButton text={texts.createToken} dialog={(props) => <TokenDialog {...props} />} />}
       toolbar={<Checkbox label={texts.showAll} value={showsAll} change={setShowsAll} />}
       rows={{ value: tokens ?? null, error }}
       empty={texts.noTokens}
@@ -61,7 +61,7 @@ export function Tokens() {
       deletion={{
         text: texts.revoke,
         warning: texts.revokeWarning,
-        refused: (it) => it.status !== "valid" && texts.alreadyInvalid,
+        disabledReason: (it) => it.status !== "valid" && texts.alreadyInvalid,
         request: (it) => ({ method: "DELETE", path: `/v1/tokens/${it.id}` }),
       }}
     />
@@ -73,9 +73,9 @@ function TokenDialog(dialogProps: DialogBaseProps) {
   const texts = catalog.access;
   const [draft, bind] = useDraft({ note: "", purpose: "viewer", user: "", days: "30" });
   const isForUser = draft.purpose === "user";
-  const users = useItem<UserView[]>(isForUser ? "/v1/users" : null).value ?? [];
+  const users = useLiveResource<UserView[]>(isForUser ? "/v1/users" : null).value ?? [];
   const [secret, setSecret] = useState<string | null>(null);
-  if (secret !== null) return <SecretDialog title={texts.newToken} secret={secret} means={texts.newTokenHelp} close={dialogProps.close} />;
+  if (secret !== null) return <SecretDialog title={texts.newToken} secret={secret} help={texts.newTokenHelp} close={dialogProps.close} />;
 
   const body = { ttl_ms: Number(draft.days) * DAY_MS, note: draft.note.trim() };
   const request: WriteRequest = isForUser
@@ -89,7 +89,7 @@ function TokenDialog(dialogProps: DialogBaseProps) {
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.create}
+      submitLabel={catalog.actions.create}
       request={isForUser && draft.user === "" ? null : request}
       skipDryRun
       fields={{ note: ["note"] }}
@@ -97,16 +97,16 @@ function TokenDialog(dialogProps: DialogBaseProps) {
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.metadata.description} {...bind("note")} means={texts.noteHelp} syntaxError={errorOf("note")} autoFocus />
-          <Choice label={catalog.users.role} {...bind("purpose")} of={[...roles, ["user", texts.rolesOfUser]]} />
+          <Field label={catalog.metadata.description} {...bind("note")} help={texts.noteHelp} errorMessage={errorOf("note")} autoFocus />
+          <Choice label={catalog.users.role} {...bind("purpose")} options={[...roles, ["user", texts.rolesOfUser]]} />
           {isForUser && (
             <Choice
               label={catalog.users.user}
               {...bind("user")}
-              of={[["", texts.selectUser], ...users.filter((it) => !it.disabled).map(({ name }) => [name, name] as const)]}
+              options={[["", texts.selectUser], ...users.filter((it) => !it.disabled).map(({ name }) => [name, name] as const)]}
             />
           )}
-          <Choice label={texts.lifetime} {...bind("days")} of={LIFETIME_DAYS.map((it) => [String(it), catalog.admin.days(it)])} />
+          <Choice label={texts.lifetime} {...bind("days")} options={LIFETIME_DAYS.map((it) => [String(it), catalog.admin.days(it)])} />
           <p className="aside">{texts.creatorHelp}</p>
         </>
       )}

@@ -11,11 +11,11 @@ import { type ActionItem, rejectionText } from "./menu.tsx";
 
 interface Props extends ButtonProps {
   /** The action's availability according to the cluster. If omitted, the site admin role is required. */
-  may?: Availability | undefined;
+  availability?: Availability | undefined;
   /** Omits the button for users without permission, instead of disabling it. */
   hideIfDenied?: boolean;
   /** Why the action is unavailable even with the permission. */
-  refused?: ActionItem["refused"];
+  disabledReason?: ActionItem["disabledReason"];
 }
 
 /** Returns why the user may not run an action, or `undefined` if they may. */
@@ -26,12 +26,12 @@ export function useDenial(): (availability: Availability | undefined) => Problem
     rejectionOf(availability) ?? (purpose === "admin" || availability === "possible" ? undefined : catalog.actions.forbidden[purpose]);
 }
 
-export function ActionButton({ may, hideIfDenied = false, refused, ...props }: Props) {
+export function ActionButton({ availability, hideIfDenied = false, disabledReason, ...props }: Props) {
   const catalog = useCatalog();
-  const denial = useDenial()(may);
+  const denial = useDenial()(availability);
   // A historical view is read-only.
   if (pointInTime !== null || (denial && hideIfDenied)) return null;
-  const reason = denial ?? refused;
+  const reason = denial ?? disabledReason;
   if (!reason) return <Button size="sm" {...props} />;
   return (
     <Tooltip content={rejectionText(reason, catalog)}>

@@ -7,17 +7,17 @@ import { useSignal } from "../signal.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { dismissError, actionFailures } from "./run-action.ts";
 
-export function ActionError({ about }: { about: string }) {
+export function ActionError({ objectKey }: { objectKey: string }) {
   const catalog = useCatalog();
-  const failure = useSignal(actionFailures, (it) => it.get(about));
+  const failure = useSignal(actionFailures, (it) => it.get(objectKey));
   if (!failure) return null;
   return (
     <div className="banner refused-here">
       <div>
-        <strong>{catalog.actions.refused(failure.what)}</strong>
-        <RequestError error={failure.error} again={failure.again} />
+        <strong>{catalog.actions.refused(failure.description)}</strong>
+        <RequestError error={failure.error} retry={failure.retry} />
       </div>
-      <Button variant="plain" size="sm" icon={<CloseIcon />} aria-label={catalog.actions.dismiss} onClick={() => dismissError(about)} />
+      <Button variant="plain" size="sm" icon={<CloseIcon />} aria-label={catalog.actions.dismiss} onClick={() => dismissError(objectKey)} />
     </div>
   );
 }

@@ -17,7 +17,7 @@ export interface Action {
   body?: object;
   command: string;
   /** The action is destructive and requires confirmation. */
-  isLossy?: true;
+  isDestructive?: true;
 }
 
 export const VM_ACTIONS = {
@@ -29,9 +29,9 @@ export const VM_ACTIONS = {
   cancel_migration: { path: "/cancel-migration", command: "cancel-migration" },
   suspend: { path: "/suspend", command: "suspend" },
   pause: { path: "/pause", command: "pause" },
-  reset: { path: "/reset", command: "reset", isLossy: true },
-  power_off: { path: "/stop", body: { mode: "power_off" }, command: "stop --power-off", isLossy: true },
-  delete: { method: "DELETE", path: "", command: "delete", isLossy: true },
+  reset: { path: "/reset", command: "reset", isDestructive: true },
+  power_off: { path: "/stop", body: { mode: "power_off" }, command: "stop --power-off", isDestructive: true },
+  delete: { method: "DELETE", path: "", command: "delete", isDestructive: true },
 } satisfies Record<string, Action>;
 export type VmAction = keyof typeof VM_ACTIONS;
 
@@ -39,8 +39,8 @@ export const HOST_ACTIONS = {
   maintenance: { path: "/maintenance", command: "maintenance" },
   call_back: { path: "/call-back", command: "activate --fail-back" },
   activate: { path: "/activate", command: "activate" },
-  confirm_off: { path: "/fence", body: { is_off: true }, command: "fence --confirm-off", isLossy: true },
-  remove: { method: "DELETE", path: "", command: "delete", isLossy: true },
+  confirm_off: { path: "/fence", body: { is_off: true }, command: "fence --confirm-off", isDestructive: true },
+  remove: { method: "DELETE", path: "", command: "delete", isDestructive: true },
 } satisfies Record<string, Action>;
 export type HostAction = keyof typeof HOST_ACTIONS;
 
@@ -52,7 +52,7 @@ export const vmRequest = (id: string, action: VmAction): WriteRequest => request
 export const hostRequest = (id: number, action: HostAction): WriteRequest => requestOf("hosts", id, HOST_ACTIONS[action]);
 
 export function isDestructive(action: Action): boolean {
-  return action.isLossy === true;
+  return action.isDestructive === true;
 }
 
 /** Builds the CLI command, such as `quorate vm stop web1 --power-off`. */

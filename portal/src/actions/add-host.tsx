@@ -3,7 +3,7 @@
 import { ModalBody, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { useState } from "react";
 import { write } from "../api.ts";
-import { Command, Sentence } from "../components/command.tsx";
+import { Command, TextWithCommands } from "../components/command.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { ActionButton } from "./action-button.tsx";
@@ -37,7 +37,7 @@ export function AddHost() {
           <ModalHeader title={catalog.actions.addHost} labelId="add-host" />
           <ModalBody>
             <p>
-              <Sentence text={catalog.actions.joinHow} />
+              <TextWithCommands text={catalog.actions.joinHow} />
             </p>
             <p className="same" role="status">
               {token !== null && <Command line={`quorate join ${token}`} />}

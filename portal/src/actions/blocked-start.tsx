@@ -11,10 +11,10 @@ import { useSignal } from "../signal.ts";
 
 const ACTIONS: Partial<Record<VmStatus, "start" | "resume">> = { Down: "start", Suspended: "start", Paused: "resume" };
 
-export function BlockedStart({ row, may }: { row: VmRow; may: Availabilities<"start" | "resume"> | null }) {
+export function BlockedStart({ row, availabilities }: { row: VmRow; availabilities: Availabilities<"start" | "resume"> | null }) {
   const catalog = useCatalog();
   const action = ACTIONS[row.status];
-  const problem = action && rejectionOf(may?.[action]);
+  const problem = action && rejectionOf(availabilities?.[action]);
   const failure = useSignal(actionFailures, (it) => it.get(`vm/${row.id}`))?.error;
   if (!problem) return null;
   const error = new ApiError(problem);
@@ -24,7 +24,7 @@ export function BlockedStart({ row, may }: { row: VmRow; may: Availabilities<"st
   if (failure instanceof ApiError && failure.code === error.code) return null;
   return (
     <p className="banner blocked-start">
-      <StatusIcon tone="held" />
+      <StatusIcon tone="waiting" />
       <span>
         <strong>{catalog.actions.blocked[action]}</strong> {errorText(error, catalog)}
       </span>

@@ -7,9 +7,9 @@ import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import type { BulkAction } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import type { VmRow } from "../rows.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { type VmAction, vmRequest } from "./actions.ts";
 
 const EMPTY_DRAFT = { added: "", removed: "", snapshot: "" };
@@ -19,8 +19,8 @@ const tagsOf = (list: string) => list.match(/[^\s,]+/g) ?? [];
 export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
   const catalog = useCatalog();
   const texts = catalog.table.vms;
-  const seesSite = useSeesSite();
-  const mayBackUp = useMayManage() === "possible";
+  const canViewSite = useCanViewSite();
+  const mayBackUp = useManageAvailability() === "possible";
   const [draft, setDraft] = useState(EMPTY_DRAFT);
   const [repository, setRepository] = useState("");
   const bind = (name: keyof typeof EMPTY_DRAFT) => ({
@@ -30,7 +30,7 @@ export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
   const bulkAction = (text: string, request: (vm: string) => WriteRequest): BulkAction<VmRow> => ({
     text,
     title: (count) => catalog.actions.bulkTitle(text, count),
-    run: ({ id, name }) => write({ ...request(id), shownAs: name }),
+    run: ({ id, name }) => write({ ...request(id), displayedName: name }),
     reset: () => setDraft(EMPTY_DRAFT),
   });
   const vmAction = (name: VmAction) => ({
@@ -43,21 +43,21 @@ export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
     vmAction("start"),
     vmAction("shut_down"),
     vmAction("reboot"),
-    seesSite && vmAction("migrate"),
+    canViewSite && vmAction("migrate"),
     vmAction("suspend"),
     {
       ...bulkAction(texts.tag, (vm) => ({ method: "PATCH", path: `/v1/vms/${vm}/metadata`, body: tags })),
       isReady: tags.add_tags.length + tags.remove_tags.length > 0,
       fields: (
         <>
-          <Field label={texts.addTags} {...bind("added")} means={catalog.metadata.tagsHelp} autoFocus />
+          <Field label={texts.addTags} {...bind("added")} help={catalog.metadata.tagsHelp} autoFocus />
           <Field label={texts.removeTags} {...bind("removed")} />
         </>
       ),
     },
     {
       ...bulkAction(texts.snapshot, (vm) => ({ method: "POST", path: `/v1/vms/${vm}/snapshots`, body: snapshot })),
-      fields: <Field label={catalog.columns.name} {...bind("snapshot")} means={catalog.vmSnapshots.nameHelp} autoFocus />,
+      fields: <Field label={catalog.columns.name} {...bind("snapshot")} help={catalog.vmSnapshots.nameHelp} autoFocus />,
     },
     mayBackUp && {
       ...bulkAction(texts.backUp, (vm) => ({ method: "POST", path: `/v1/vms/${vm}/backups`, body: { repository } })),
@@ -78,5 +78,5 @@ function RepositoryChoice({ value, change }: { value: string; change: (name: str
   }, [repositories, value, change]);
   if (!repositories) return error && <RequestError error={error} />;
   if (repositories.length === 0) return <p>{catalog.table.vms.noRepository}</p>;
-  return <Choice label={catalog.backups.repository} value={value} change={change} of={repositories.map(({ name }) => [name, name])} />;
+  return <Choice label={catalog.backups.repository} value={value} change={change} options={repositories.map(({ name }) => [name, name])} />;
 }

@@ -29,7 +29,7 @@ export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
   return (
     <FormDialog
       title={texts.title(row.name)}
-      does={texts.submit}
+      submitLabel={texts.submit}
       command={`quorate vm clone ${shellQuote(row.name)} ${shellQuote(name || "NAME")}${otherCluster ? ` --cluster ${shellQuote(otherCluster.name)}` : ""}${keepsTpm ? " --keep-tpm" : ""}`}
       request={name ? { method: "POST", path: clonesPath(otherCluster?.id ?? null), body } : null}
       fields={FIELDS}
@@ -38,9 +38,9 @@ export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} value={typedName} change={setName} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.columns.name} value={typedName} change={setName} errorMessage={errorOf("name")} isRequired autoFocus />
           {clusters.size > 1 && <ClusterChoice value={cluster} change={(id) => setCluster(id ?? row.cluster)} />}
-          <Checkbox label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} value={keepsTpm} change={setKeepsTpm} />
+          <Checkbox label={catalog.vmForm.keepTpm} help={catalog.vmForm.keepTpmHelp} value={keepsTpm} change={setKeepsTpm} />
           <p className="aside">{texts.help}</p>
         </>
       )}

@@ -34,7 +34,7 @@ export function AddNicDialog({ view, close }: Props) {
   return (
     <FormDialog
       title={texts.addNic}
-      does={texts.add}
+      submitLabel={texts.add}
       command={`quorate vm hotplug ${shellQuote(view.name)} --nic id=${id},${nicArgument(nic)}${isDefaultModel ? "" : `,model=${model}`}`}
       request={fields && { method: "PATCH", path: `/v1/vms/${view.id}`, body }}
       close={close}
@@ -44,7 +44,7 @@ export function AddNicDialog({ view, close }: Props) {
         label={texts.model}
         value={model}
         change={setModel}
-        of={[
+        options={[
           ["virtio", "virtio"],
           ["e1000e", texts.withoutVirtio("e1000e")],
         ]}
@@ -58,8 +58,8 @@ export function RemoveNicDialog({ view, nic, close }: Props & { nic: string }) {
   return (
     <FormDialog
       title={texts.removeOf(nic)}
-      does={texts.remove}
-      isLossy
+      submitLabel={texts.remove}
+      isDestructive
       command={`quorate vm hotunplug ${shellQuote(view.name)} ${shellQuote(nic)}`}
       request={{ method: "PATCH", path: `/v1/vms/${view.id}`, body: { unplug: [nic] } }}
       close={close}

@@ -1,13 +1,13 @@
 // Dry-runs a write while the user fills in a form, to show its effects or why it would be rejected.
 
 import { useEffect, useState } from "react";
-import { ApiError, dryRun, abortOnWrite, type WriteRequest } from "../api.ts";
+import { ApiError, dryRun, nextWriteSignal, type WriteRequest } from "../api.ts";
 import type { EventView } from "../events.ts";
 import { EventList } from "../components/log.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { site } from "../stream.ts";
-import { rejectsPlaceholder } from "../vms/planned-disk.ts";
+import { isPlaceholderRejection } from "../vms/planned-disk.ts";
 
 export interface DryRunResult {
   /** `null` until the dry run completes. */
@@ -21,8 +21,8 @@ const DEBOUNCE_MS = 250;
 
 /** Pass `null` while there is no request to check. */
 export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
-  const [result, setResult] = useState<DryRunResult & { seq?: number; text?: string }>(EMPTY_RESULT);
-  const [retriedAt, setRetriedAt] = useState(0);
+  const [result, setResult] = useState<DryRunResult & { seq?: number; requestJson?: string }>(EMPTY_RESULT);
+  const [retriedAtSeq, setRetriedAtSeq] = useState(0);
   const requestJson = writeRequest && JSON.stringify(writeRequest);
   // The cause of a rejection can go away, for example when a job ends. The next change of the site repeats the dry run once.
   useEffect(() => {
@@ -31,7 +31,7 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
     const retry = () => {
       if (isRetried || site.value.seq === result.seq) return;
       isRetried = true;
-      setRetriedAt(site.value.seq);
+      setRetriedAtSeq(site.value.seq);
     };
     retry();
     return site.subscribe(retry);
@@ -40,7 +40,7 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
     if (requestJson === null) return undefined;
     const controller = new AbortController();
     // A dry run that follows the real write would conflict with the entity just created.
-    const writeSignal = abortOnWrite();
+    const writeSignal = nextWriteSignal();
     writeSignal.addEventListener("abort", () => controller.abort(), { signal: controller.signal });
     const timer = setTimeout(() => {
       if (writeSignal.aborted) {
@@ -53,7 +53,7 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
         ({ events = [] }) => setResult({ events, error: null }),
         (error: unknown) => {
           if (!controller.signal.aborted)
-            setResult(rejectsPlaceholder(request, error) ? EMPTY_RESULT : { events: null, error: error as Error, seq, text: requestJson });
+            setResult(isPlaceholderRejection(request, error) ? EMPTY_RESULT : { events: null, error: error as Error, seq, requestJson });
         },
       );
     }, DEBOUNCE_MS);
@@ -61,9 +61,9 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
       clearTimeout(timer);
       controller.abort();
     };
-  }, [requestJson, retriedAt]);
+  }, [requestJson, retriedAtSeq]);
   // The rejection of earlier input must not block the corrected one.
-  return requestJson === null || (result.error && result.text !== requestJson) ? EMPTY_RESULT : result;
+  return requestJson === null || (result.error && result.requestJson !== requestJson) ? EMPTY_RESULT : result;
 }
 
 /** `limit` is the number of events to list. */

@@ -5,22 +5,22 @@ import { useEffect, useState } from "react";
 import { flushSync } from "react-dom";
 import { useLocation } from "wouter";
 import { rebaseDraft } from "../admin/draft.ts";
-import { call, latestItem } from "../api.ts";
+import { apiFetch, readLatestItem } from "../api.ts";
 import { CPU_MODELS } from "../clusters/clusters.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { leaveForms } from "../components/unsaved-input.tsx";
-import { isStored } from "../disks.ts";
+import { confirmIfUnsaved } from "../components/unsaved-input.tsx";
+import { isStoredDiskPath } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { upgradeOf } from "../machine-type.ts";
+import { HOT_PLUG_MACHINE_VERSION, upgradedMachineType } from "../machine-type.ts";
 import { vmPage } from "../page-paths.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
-import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf, repeatedResize } from "../vms/edit-vm.ts";
+import { type EditDraft, editDraft, machineOf, buildMetadataPatch, buildVmPatch, resizeRetryPatch } from "../vms/edit-vm.ts";
 import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
 import { DraftDialog } from "../vms/draft-dialog.tsx";
-import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
+import { FormCheckbox, type Form, FieldGroup, FormMemory, Select, FieldSlot, FormText } from "../vms/form.tsx";
 import { VM_FIELDS } from "../vms/new-vm.ts";
 import { dismissError } from "./run-action.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
@@ -67,7 +67,7 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
   const catalog = useCatalog();
   const [, navigate] = useLocation();
   const view = useStoredDefinition(id);
-  const dialogProps: DialogBaseProps = { title: catalog.actions.changeOf(name), does: catalog.actions.save, close };
+  const dialogProps: DialogBaseProps = { title: catalog.actions.changeOf(name), submitLabel: catalog.actions.save, close };
   if (view === null) return null;
   if (view instanceof Error)
     return (
@@ -77,13 +77,13 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
     );
   const [path, initial] = [`/v1/vms/${id}`, editDraft(view)];
   const requestFor = (base: VmDetails, draft: EditDraft) => {
-    const [definition, metadata] = [patchOf(base, rebaseDraft(draft, initial, editDraft(base))), metadataPatchOf(initial, draft)];
+    const [definition, metadata] = [buildVmPatch(base, rebaseDraft(draft, initial, editDraft(base))), buildMetadataPatch(initial, draft)];
     if (metadata) return { method: "POST" as const, path: `${path}/update`, body: { definition, metadata } };
-    const body = definition ?? repeatedResize(base);
+    const body = definition ?? resizeRetryPatch(base);
     return body && { method: "PATCH" as const, path, body };
   };
   // The API replaces the CPU, migration, SMBIOS and cloud-init settings and the list of CDs as a whole.
-  const rebase = async (draft: EditDraft) => requestFor(await latestItem<VmDetails>(path), draft);
+  const rebase = async (draft: EditDraft) => requestFor(await readLatestItem<VmDetails>(path), draft);
   const onSaved = (draft: EditDraft) => {
     // The error of an earlier action, such as a start, is about the previous settings.
     dismissError(`vm/${id}`);
@@ -101,26 +101,31 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
       request={(draft) => requestFor(view, draft)}
       rebase={rebase}
       fields={FIELDS}
-      done={onSaved}
+      onSuccess={onSaved}
     >
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} />
+          <FormText form={form} name="name" label={catalog.columns.name} />
           <SizeFields form={form} />
-          <Button variant="link" isInline className="own-width" onClick={() => leaveForms(openDevices)}>
+          <Button variant="link" isInline className="own-width" onClick={() => confirmIfUnsaved(openDevices)}>
             {catalog.vmPage.goToDevices}
           </Button>
           <Select
             form={form}
             name="runStrategy"
             label={catalog.runStrategy}
-            of={["Manual", "Always", "Halted"].map((it) => [it, catalog.runStrategies[it] ?? it])}
+            options={["Manual", "Always", "Halted"].map((it) => [it, catalog.runStrategies[it] ?? it])}
           />
-          <Check form={form} name="ha" label={catalog.highlyAvailable} means={catalog.vmForm.haHelp} />
-          <Text form={form} name="description" label={catalog.metadata.description} />
-          <Text form={form} name="tags" label={catalog.metadata.tags} means={catalog.metadata.tagsHelp} />
-          <Text form={form} name="comment" label={catalog.metadata.comment} rows={2} />
-          <Check form={form} name="isProtected" label={catalog.metadata.deleteProtection} means={catalog.metadata.deleteProtectionHelp} />
+          <FormCheckbox form={form} name="ha" label={catalog.highlyAvailable} help={catalog.vmForm.haHelp} />
+          <FormText form={form} name="description" label={catalog.metadata.description} />
+          <FormText form={form} name="tags" label={catalog.metadata.tags} help={catalog.metadata.tagsHelp} />
+          <FormText form={form} name="comment" label={catalog.metadata.comment} rows={2} />
+          <FormCheckbox
+            form={form}
+            name="isProtected"
+            label={catalog.metadata.deleteProtection}
+            help={catalog.metadata.deleteProtectionHelp}
+          />
           <FirmwareGroup form={form} view={view} />
           <BootGroup form={form} view={view} />
           <CpuGroup form={form} view={view} />
@@ -139,7 +144,7 @@ function useStoredDefinition(id: string): VmDetails | Error | null {
   const [result, setResult] = useState<VmDetails | Error | null>(null);
   useEffect(() => {
     const controller = new AbortController();
-    call(`/v1/vms/${id}`, { signal: controller.signal })
+    apiFetch(`/v1/vms/${id}`, { signal: controller.signal })
       .then(async (response) => setResult(((await response.json()) as { item: VmDetails }).item))
       .catch((error: unknown) => controller.signal.aborted || setResult(error as Error));
     return () => controller.abort();
@@ -153,17 +158,18 @@ function FirmwareGroup({ form, view }: Props) {
   const { draft } = form;
   const initial = editDraft(view);
   const currentMachine = machineOf({ ...draft, version: initial.version });
-  const upgrade = upgradeOf(currentMachine);
+  const upgrade = upgradedMachineType(currentMachine);
   // Settings that the new firmware lacks are visibly turned off with it.
   const change = (changes: Partial<EditDraft>) =>
     form.change({
       ...(changes.firmware !== undefined && changes.firmware !== "uefi" && { tpm: false, secureBoot: false }),
       ...(changes.firmware !== undefined && changes.firmware !== "bios" && { transitional: false }),
-      ...(changes.version !== undefined && changes.version !== "3" && { maxVcpus: "", maxMemoryGib: "", clipboard: false }),
+      ...(changes.version !== undefined &&
+        changes.version !== HOT_PLUG_MACHINE_VERSION && { maxVcpus: "", maxMemoryGib: "", clipboard: false }),
       ...changes,
     });
   return (
-    <Group title={texts.firmwareAndOs}>
+    <FieldGroup title={texts.firmwareAndOs}>
       <FirmwareFields form={{ ...form, change }} hasDirectBoot />
       {draft.firmware !== initial.firmware && <p className="banner">{texts.firmwareWarning}</p>}
       {initial.tpm && !draft.tpm && <p className="banner">{texts.tpmWarning}</p>}
@@ -172,21 +178,23 @@ function FirmwareGroup({ form, view }: Props) {
           form={form}
           name="version"
           label={catalog.machineType}
-          of={[
+          options={[
             [initial.version, currentMachine],
             [upgrade.slice(-1), catalog.machineUpgrade(upgrade)],
           ]}
         />
       )}
-      {draft.firmware === "bios" && <Check form={form} name="transitional" label={texts.transitional} means={texts.transitionalHelp} />}
-      {draft.firmware === "uefi" && !isStored(initial.uefiVariables) && (
-        <Text form={form} name="uefiVariables" label={texts.uefiVariables} means={texts.uefiVariablesHelp} />
+      {draft.firmware === "bios" && (
+        <FormCheckbox form={form} name="transitional" label={texts.transitional} help={texts.transitionalHelp} />
       )}
-      <Text form={form} name="clockOffset" label={texts.clockOffset} means={texts.clockOffsetHelp} />
+      {draft.firmware === "uefi" && !isStoredDiskPath(initial.uefiVariables) && (
+        <FormText form={form} name="uefiVariables" label={texts.uefiVariables} help={texts.uefiVariablesHelp} />
+      )}
+      <FormText form={form} name="clockOffset" label={texts.clockOffset} help={texts.clockOffsetHelp} />
       {(draft.os === "windows" || initial.unattend !== "") && (
-        <Text form={form} name="unattend" label={texts.unattend} means={texts.unattendHelp} rows={4} />
+        <FormText form={form} name="unattend" label={texts.unattend} help={texts.unattendHelp} rows={4} />
       )}
-    </Group>
+    </FieldGroup>
   );
 }
 
@@ -194,18 +202,18 @@ function BootGroup({ form, view }: Props) {
   const catalog = useCatalog();
   const texts = catalog.vmForm;
   return (
-    <Group title={texts.boot}>
-      <Select form={form} name="drives" label={texts.drives} of={DRIVE_COUNTS.map((count) => [count, count])} />
+    <FieldGroup title={texts.boot}>
+      <Select form={form} name="drives" label={texts.drives} options={DRIVE_COUNTS.map((count) => [count, count])} />
       {form.draft.firmware === "direct" ? (
         <>
-          <Text form={form} name="kernel" label={texts.kernel} means={texts.hostPath} />
-          <Text form={form} name="initrd" label={texts.initrd} means={texts.hostPath} />
-          <Text form={form} name="cmdline" label={texts.cmdline} />
+          <FormText form={form} name="kernel" label={texts.kernel} help={texts.hostPath} />
+          <FormText form={form} name="initrd" label={texts.initrd} help={texts.hostPath} />
+          <FormText form={form} name="cmdline" label={texts.cmdline} />
         </>
       ) : (
         <BootOrder form={form} view={view} />
       )}
-    </Group>
+    </FieldGroup>
   );
 }
 
@@ -229,18 +237,18 @@ function BootOrder({ form, view: { spec, stored_disks } }: Props) {
         .filter(Boolean),
     });
   return (
-    <Slot form={form} name="bootOrder">
+    <FieldSlot form={form} name="bootOrder">
       {positions.map((id, position) => (
         <Choice
           key={position}
           label={texts.bootDevice(position + 1)}
           value={id}
           change={(id) => select(position, id)}
-          of={[["", position === 0 && bootOrder.length < 2 ? texts.defaultOrder : catalog.none], ...devices, ...removedDevices]}
+          options={[["", position === 0 && bootOrder.length < 2 ? texts.defaultOrder : catalog.none], ...devices, ...removedDevices]}
         />
       ))}
       <p className="aside">{texts.bootOrderHelp}</p>
-    </Slot>
+    </FieldSlot>
   );
 }
 
@@ -249,24 +257,24 @@ function CpuGroup({ form }: Props) {
   const texts = catalog.vmForm;
   const models = [...CPU_MODELS, "host-nested"].map((model) => [model, model === "cluster" ? texts.asInCluster : model] as const);
   return (
-    <Group title={texts.cpu}>
-      <Select form={form} name="cpuModel" label={catalog.cpuModel} of={models} />
-      <Text form={form} name="topology" label={texts.topology} means={texts.topologyHelp} />
+    <FieldGroup title={texts.cpu}>
+      <Select form={form} name="cpuModel" label={catalog.cpuModel} options={models} />
+      <FormText form={form} name="topology" label={texts.topology} help={texts.topologyHelp} />
       <div className="side-by-side">
-        <Text form={form} name="cpuWeight" label={texts.cpuWeight} means={texts.cpuWeightHelp} />
-        <Text form={form} name="cpuCap" label={texts.cpuCap} means={texts.cpuCapHelp} />
+        <FormText form={form} name="cpuWeight" label={texts.cpuWeight} help={texts.cpuWeightHelp} />
+        <FormText form={form} name="cpuCap" label={texts.cpuCap} help={texts.cpuCapHelp} />
       </div>
-      <Select form={form} name="cpuPolicy" label={texts.cpuPolicy} of={Object.entries(texts.cpuPolicies)} />
-      <Text form={form} name="numaNodes" label={texts.numaNodes} means={texts.numaNodesHelp} />
-      <Memory form={form} name="guaranteedGib" label={texts.guaranteedMemory} means={texts.guaranteedMemoryHelp} />
-      {form.draft.version === "3" && (
+      <Select form={form} name="cpuPolicy" label={texts.cpuPolicy} options={Object.entries(texts.cpuPolicies)} />
+      <FormText form={form} name="numaNodes" label={texts.numaNodes} help={texts.numaNodesHelp} />
+      <FormMemory form={form} name="guaranteedGib" label={texts.guaranteedMemory} help={texts.guaranteedMemoryHelp} />
+      {form.draft.version === HOT_PLUG_MACHINE_VERSION && (
         <>
-          <Text form={form} name="maxVcpus" label={texts.specFields.max_vcpus} means={texts.maxVcpusHelp} />
-          <Memory form={form} name="maxMemoryGib" label={texts.specFields.max_memory_mib} means={texts.maxMemoryHelp} />
+          <FormText form={form} name="maxVcpus" label={texts.specFields.max_vcpus} help={texts.maxVcpusHelp} />
+          <FormMemory form={form} name="maxMemoryGib" label={texts.specFields.max_memory_mib} help={texts.maxMemoryHelp} />
         </>
       )}
-      <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
-    </Group>
+      <Select form={form} name="pages" label={texts.pages} options={Object.entries(texts.pageSizes)} />
+    </FieldGroup>
   );
 }
 
@@ -277,17 +285,22 @@ function SchedulingGroup({ form, view }: Props) {
   const releases = Object.entries(texts.releases).filter(([release]) => release !== "" || view.spec.release === null);
   const actions = (...names: (keyof typeof texts.guestActions)[]) => names.map((name) => [name, texts.guestActions[name]] as const);
   return (
-    <Group title={texts.scheduling}>
-      <Text form={form} name="priority" label={catalog.priority} means={texts.priorityHelp} />
-      <Text form={form} name="labels" label={texts.labels} means={texts.labelsHelp} />
-      <Select form={form} name="eviction" label={texts.eviction} of={Object.entries(texts.evictions)} />
-      <Select form={form} name="release" label={texts.release} of={releases} />
-      <Text form={form} name="probes" label={texts.probes} means={texts.expected.probe} rows={2} />
+    <FieldGroup title={texts.scheduling}>
+      <FormText form={form} name="priority" label={catalog.priority} help={texts.priorityHelp} />
+      <FormText form={form} name="labels" label={texts.labels} help={texts.labelsHelp} />
+      <Select form={form} name="eviction" label={texts.eviction} options={Object.entries(texts.evictions)} />
+      <Select form={form} name="release" label={texts.release} options={releases} />
+      <FormText form={form} name="probes" label={texts.probes} help={texts.expected.probe} rows={2} />
       <div className="side-by-side">
-        <Select form={form} name="onWatchdog" label={texts.onWatchdog} of={actions("reset", "power_off", "pause", "inject_nmi", "none")} />
-        <Select form={form} name="onPanic" label={texts.onPanic} of={actions("report", "reset", "power_off", "pause")} />
+        <Select
+          form={form}
+          name="onWatchdog"
+          label={texts.onWatchdog}
+          options={actions("reset", "power_off", "pause", "inject_nmi", "none")}
+        />
+        <Select form={form} name="onPanic" label={texts.onPanic} options={actions("report", "reset", "power_off", "pause")} />
       </div>
-    </Group>
+    </FieldGroup>
   );
 }
 
@@ -297,22 +310,22 @@ function MigrationGroup({ form }: Props) {
   const { asInCluster } = catalog.vmForm;
   const choices = { "": asInCluster, true: catalog.yes, false: catalog.no };
   return (
-    <Group title={texts.migration}>
-      <Select form={form} name="migrateAutomatically" label={texts.automaticMigration} of={Object.entries(choices)} />
-      <Text form={form} name="downtime" label={`${texts.downtime} (ms)`} placeholder={asInCluster} />
-      <Text form={form} name="bandwidth" label={`${texts.bandwidth} (MiB/s)`} placeholder={asInCluster} />
-      <Text form={form} name="migrationTimeout" label={catalog.vmForm.migrationTimeout} placeholder={asInCluster} />
-    </Group>
+    <FieldGroup title={texts.migration}>
+      <Select form={form} name="migrateAutomatically" label={texts.automaticMigration} options={Object.entries(choices)} />
+      <FormText form={form} name="downtime" label={`${texts.downtime} (ms)`} placeholder={asInCluster} />
+      <FormText form={form} name="bandwidth" label={`${texts.bandwidth} (MiB/s)`} placeholder={asInCluster} />
+      <FormText form={form} name="migrationTimeout" label={catalog.vmForm.migrationTimeout} placeholder={asInCluster} />
+    </FieldGroup>
   );
 }
 
 function SmbiosGroup({ form }: Props) {
   const { smbios } = useCatalog();
   return (
-    <Group title="SMBIOS">
+    <FieldGroup title="SMBIOS">
       {(["uuid", "manufacturer", "product", "smbiosVersion", "serial", "sku", "family"] as const).map((name) => (
-        <Text key={name} form={form} name={name} label={smbios[name === "smbiosVersion" ? "version" : name]} />
+        <FormText key={name} form={form} name={name} label={smbios[name === "smbiosVersion" ? "version" : name]} />
       ))}
-    </Group>
+    </FieldGroup>
   );
 }

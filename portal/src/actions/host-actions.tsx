@@ -3,7 +3,7 @@
 import { type ReactNode, useEffect, useState } from "react";
 import { useLocation } from "wouter";
 import { postJson } from "../api.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
@@ -28,60 +28,68 @@ const NEXT_STEPS: Partial<Record<HostStatus, HostAction>> = {
   NonResponsive: "confirm_off",
 };
 
-/** `children` are rendered between the buttons and the menu, which starts with the items of `more`. */
-export function HostButtons({ row, more = [], children }: { row: HostRow; more?: readonly ActionItem[]; children?: ReactNode }) {
+/** `children` are rendered between the buttons and the menu, which starts with the items of `extraItems`. */
+export function HostButtons({
+  row,
+  extraItems = [],
+  children,
+}: {
+  row: HostRow;
+  extraItems?: readonly ActionItem[];
+  children?: ReactNode;
+}) {
   const catalog = useCatalog();
   const [dialogFor, setDialogFor] = useState<HostAction | null>(null);
   const [isMoving, setMoving] = useState(false);
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   const { purpose } = useSession();
-  const { value } = useItem<Availabilities<HostAction>>(`/v1/hosts/${row.id}/actions`);
-  const choose = (action: HostAction) => {
+  const { value } = useLiveResource<Availabilities<HostAction>>(`/v1/hosts/${row.id}/actions`);
+  const onSelect = (action: HostAction) => {
     const needsDialog = isDestructive(HOST_ACTIONS[action]) || (action === "maintenance" && row.vms > 0);
     if (needsDialog) setDialogFor(action);
     else void runAction(`host/${row.id}`, catalog.actions.onHost(catalog.actions.host[action], row.name), hostRequest(row.id, action));
   };
   const denial = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
   const moveItems = hasClusters
-    ? [{ id: "move", refused: denial, text: catalog.clusters.moveToCluster, choose: () => setMoving(true) }]
+    ? [{ id: "move", disabledReason: denial, text: catalog.clusters.moveToCluster, onSelect: () => setMoving(true) }]
     : [];
   return (
     <>
       <ActionButtons
         name={row.name}
-        offers={value && [...more, ...moveItems, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)]}
-        inFront={PRIMARY_ACTIONS.filter((id) => value?.[id] === "possible" || id === NEXT_STEPS[row.status])}
+        items={value && [...extraItems, ...moveItems, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, onSelect)]}
+        buttonIds={PRIMARY_ACTIONS.filter((id) => value?.[id] === "possible" || id === NEXT_STEPS[row.status])}
       >
         {children}
       </ActionButtons>
       {isMoving && <MoveToClusterDialog noun="host" row={row} close={() => setMoving(false)} />}
-      {dialogFor && <HostDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
+      {dialogFor && <HostDialog row={row} action={dialogFor} close={() => setDialogFor(null)} />}
     </>
   );
 }
 
-export function HostDialog({ row, dialogFor, close }: { row: HostRow; dialogFor: HostAction; close: () => void }) {
+export function HostDialog({ row, action, close }: { row: HostRow; action: HostAction; close: () => void }) {
   const catalog = useCatalog();
   const [, navigate] = useLocation();
-  const text = catalog.actions.host[dialogFor];
+  const text = catalog.actions.host[action];
   const titles: Partial<Record<HostAction, string>> = {
     maintenance: catalog.actions.maintenanceOf(row.name),
     confirm_off: catalog.actions.confirmOffOf(row.name),
   };
   const submit = async () => {
-    const result = await runAction(`host/${row.id}`, catalog.actions.onHost(text, row.name), hostRequest(row.id, dialogFor));
-    if (result && dialogFor === "remove") navigate("/hosts");
+    const result = await runAction(`host/${row.id}`, catalog.actions.onHost(text, row.name), hostRequest(row.id, action));
+    if (result && action === "remove") navigate("/hosts");
   };
   return (
     <Dialog
-      title={titles[dialogFor] ?? catalog.actions.confirm(text, row.name)}
-      does={text}
-      isLossy={isDestructive(HOST_ACTIONS[dialogFor])}
-      command={commandOf("host", row.name, HOST_ACTIONS[dialogFor])}
+      title={titles[action] ?? catalog.actions.confirm(text, row.name)}
+      submitLabel={text}
+      isDestructive={isDestructive(HOST_ACTIONS[action])}
+      command={commandOf("host", row.name, HOST_ACTIONS[action])}
       submit={submit}
       close={close}
     >
-      {dialogFor === "maintenance" ? <MaintenancePreview host={row.name} /> : <p>{catalog.actions.hostWarnings[dialogFor]}</p>}
+      {action === "maintenance" ? <MaintenancePreview host={row.name} /> : <p>{catalog.actions.hostWarnings[action]}</p>}
     </Dialog>
   );
 }

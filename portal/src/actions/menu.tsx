@@ -17,30 +17,30 @@ export interface ActionItem {
   id: string;
   text: string;
   /** The server's rejection, or a translated sentence. */
-  refused?: Problem | string | false | undefined;
-  isLossy?: boolean;
+  disabledReason?: Problem | string | false | undefined;
+  isDestructive?: boolean;
   /** Set if the item links to another page instead of running an action. */
   href?: string;
-  choose?: () => void;
+  onSelect?: () => void;
 }
 
 export function rejectionText(rejection: Problem | string, catalog: Catalog): string {
   return typeof rejection === "string" ? rejection : capitalize(catalog.reason(reasonOf(rejection)));
 }
 
-function ActionItemButton({ offer, isFirst }: { offer: ActionItem; isFirst: boolean }) {
+function ActionItemButton({ item, isPrimary }: { item: ActionItem; isPrimary: boolean }) {
   const catalog = useCatalog();
   const button = (
     <Button
-      variant={offer.isLossy ? "danger" : isFirst ? "primary" : "secondary"}
+      variant={item.isDestructive ? "danger" : isPrimary ? "primary" : "secondary"}
       size="sm"
-      isAriaDisabled={Boolean(offer.refused)}
-      {...(offer.href === undefined || offer.refused ? { onClick: offer.choose } : { component: "a", href: offer.href })}
+      isAriaDisabled={Boolean(item.disabledReason)}
+      {...(item.href === undefined || item.disabledReason ? { onClick: item.onSelect } : { component: "a", href: item.href })}
     >
-      {offer.text}
+      {item.text}
     </Button>
   );
-  return offer.refused ? <Tooltip content={rejectionText(offer.refused, catalog)}>{button}</Tooltip> : button;
+  return item.disabledReason ? <Tooltip content={rejectionText(item.disabledReason, catalog)}>{button}</Tooltip> : button;
 }
 
 /** Builds the actions from the availability that the cluster reported. Omits actions that would have no effect. */
@@ -48,38 +48,38 @@ export function actionItemsOf<A extends string>(
   actions: Readonly<Record<A, Action>>,
   availability: Availabilities<A>,
   texts: Readonly<Record<A, string>>,
-  choose: (action: A) => void,
+  onSelect: (action: A) => void,
 ): ActionItem[] {
   return (Object.keys(actions) as A[]).flatMap((id): ActionItem[] => {
     const actionAvailability = availability[id];
     if (actionAvailability === undefined || actionAvailability === "pointless") return [];
-    const refused = rejectionOf(actionAvailability);
-    return [{ id, text: texts[id], refused, isLossy: isDestructive(actions[id]), choose: () => choose(id) }];
+    const disabledReason = rejectionOf(actionAvailability);
+    return [{ id, text: texts[id], disabledReason, isDestructive: isDestructive(actions[id]), onSelect: () => onSelect(id) }];
   });
 }
 
 interface ActionItemsProps {
   /** The name of the entity that the actions apply to. */
   name: string;
-  offers: readonly ActionItem[] | null;
+  items: readonly ActionItem[] | null;
   /** IDs of the actions shown as buttons, in order, even if they are blocked. The others appear in a menu. */
-  inFront: readonly string[];
-  hasFirst?: boolean;
+  buttonIds: readonly string[];
+  highlightsFirst?: boolean;
   /** Rendered between the buttons and the menu. */
   children?: ReactNode;
 }
 
-export function ActionButtons({ name, offers, inFront, hasFirst = false, children }: ActionItemsProps) {
+export function ActionButtons({ name, items, buttonIds, highlightsFirst = false, children }: ActionItemsProps) {
   const catalog = useCatalog();
-  const primaryItems = inFront.flatMap((id) => offers?.find((offer) => offer.id === id) ?? []);
+  const primaryItems = buttonIds.flatMap((id) => items?.find((item) => item.id === id) ?? []);
   return (
     <>
-      {primaryItems.map((offer, index) => (
-        <ActionItemButton key={offer.id} offer={offer} isFirst={hasFirst && index === 0} />
+      {primaryItems.map((item, index) => (
+        <ActionItemButton key={item.id} item={item} isPrimary={highlightsFirst && index === 0} />
       ))}
       {children}
       <ActionMenu label={catalog.actions.moreFor(name)}>
-        {(close) => <ActionMenuItems offers={offers?.filter((offer) => !primaryItems.includes(offer)) ?? null} close={close} />}
+        {(close) => <ActionMenuItems items={items?.filter((item) => !primaryItems.includes(item)) ?? null} close={close} />}
       </ActionMenu>
     </>
   );
@@ -104,7 +104,8 @@ export function ActionMenu({ label, children }: { label: string; children: (clos
           icon={<EllipsisIcon />}
           isExpanded={isOpen}
           onClick={(event) => {
-            setOpenedByKey(event.detail === 0);
+            const clickCount = event.detail;
+            setOpenedByKey(clickCount === 0);
             setOpen(!isOpen);
           }}
           aria-label={label}
@@ -116,21 +117,24 @@ export function ActionMenu({ label, children }: { label: string; children: (clos
   );
 }
 
-/** `offers` is `null` until the cluster responds. */
-export function ActionMenuItems({ offers, close }: { offers: readonly ActionItem[] | null; close: () => void }) {
+/** `items` is `null` until the cluster responds. */
+export function ActionMenuItems({ items, close }: { items: readonly ActionItem[] | null; close: () => void }) {
   const catalog = useCatalog();
-  if (!offers) return <p className="asking">{catalog.actions.loadingText}</p>;
+  if (!items) return <p className="asking">{catalog.actions.loadingText}</p>;
   return (
     <DropdownList>
-      {offers.map(({ id, text, refused, isLossy = false, href, choose }) => (
+      {items.map(({ id, text, disabledReason, isDestructive = false, href, onSelect }) => (
         <DropdownItem
           key={id}
-          isDanger={isLossy && !refused}
-          {...(refused && { isAriaDisabled: true, tooltipProps: { content: rejectionText(refused, catalog), position: "left" } })}
-          {...(href !== undefined && !refused && { to: href })}
+          isDanger={isDestructive && !disabledReason}
+          {...(disabledReason && {
+            isAriaDisabled: true,
+            tooltipProps: { content: rejectionText(disabledReason, catalog), position: "left" },
+          })}
+          {...(href !== undefined && !disabledReason && { to: href })}
           onClick={() => {
             close();
-            choose?.();
+            onSelect?.();
           }}
         >
           {text}

@@ -5,7 +5,7 @@ import { type WriteRequest, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
 import { Dialog } from "../components/dialog.tsx";
 import type { HostRow, VmRow } from "../rows.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -15,7 +15,7 @@ import { capitalize } from "../components/command.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useFormat } from "../format.ts";
 import type { Explanation } from "../views.ts";
-import { forForm } from "../vms/rejection.ts";
+import { toFormError } from "../vms/rejection.ts";
 
 export function MigrateDialog({ row, close }: { row: VmRow; close: () => void }) {
   const catalog = useCatalog();
@@ -36,7 +36,7 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
   return (
     <Dialog
       title={catalog.actions.migrateTitle(row.name)}
-      does={catalog.actions.vm.migrate}
+      submitLabel={catalog.actions.vm.migrate}
       command={`quorate vm migrate ${shellQuote(row.name)}${targetHost === undefined ? "" : ` --to ${shellQuote(targetHost)}`}`}
       isReady={isRanked && error === null}
       submit={() =>
@@ -53,7 +53,7 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
               <strong>{name === recommendedHost ? catalog.actions.recommended(name) : name}</strong>
               <span className={reason === undefined ? "aside" : "refused"}>
                 {reason === undefined
-                  ? `${catalog.columns.memory}: ${catalog.usedOf(...format.mibOf(used_memory_mib, memory_mib))}`
+                  ? `${catalog.columns.memory}: ${catalog.usedOf(...format.mibOfTotal(used_memory_mib, memory_mib))}`
                   : capitalize(catalog.reason(reason))}
               </span>
             </label>
@@ -62,7 +62,7 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
       ) : (
         <p>{catalog.actions.loadingText}</p>
       )}
-      {error && !isExplained && <RequestError error={forForm(error)} />}
+      {error && !isExplained && <RequestError error={toFormError(error)} />}
     </Dialog>
   );
 }
@@ -77,5 +77,5 @@ function migrationTargets(hosts: readonly HostRow[], explanation: Explanation | 
     const rank = ranked.includes(host.id) ? ranked.indexOf(host.id) : ranked.length + Number(reason !== undefined);
     return { ...host, reason, rank };
   });
-  return targets.sort((a, b) => a.rank - b.rank || byName(a.name, b.name));
+  return targets.sort((a, b) => a.rank - b.rank || compareNames(a.name, b.name));
 }

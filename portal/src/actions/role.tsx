@@ -3,11 +3,11 @@
 import { useState } from "react";
 import { type WriteRequest, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { bindingOf, type CustomRoleView, isBuiltIn, type RoleAssignment, ROLES, type ScopeKind, type UserView } from "../users.ts";
+import { bindingOf, type CustomRoleView, isBuiltInRole, type RoleAssignment, ROLES, type ScopeKind, type UserView } from "../users.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -39,21 +39,21 @@ export function GrantDialog({ vm, project, close }: { vm?: string | undefined; p
   const catalog = useCatalog();
   const texts = catalog.users;
   const { vms, clusters } = useSignal(site);
-  const users = useItem<UserView[]>("/v1/users").value ?? [];
+  const users = useLiveResource<UserView[]>("/v1/users").value ?? [];
   const [kind, setKind] = useState<"user" | "group">("user");
   const [principalName, setPrincipalName] = useState("");
   const [chosenRole, setRole] = useState("operator");
   const [scope, setScope] = useState<ScopeKind>(project === undefined ? "vm" : "project");
   const [fixedObject, hasProjects] = [vm ?? project, useHasProjects()];
   const [objectName, setObjectName] = useState(fixedObject ?? "");
-  const customRoles = useItem<CustomRoleView[]>(CUSTOM_ROLE_SCOPES.includes(scope) ? "/v1/custom-roles" : null).value ?? [];
-  const role = isBuiltIn(chosenRole) || customRoles.some(({ name }) => name === chosenRole) ? chosenRole : "viewer";
+  const customRoles = useLiveResource<CustomRoleView[]>(CUSTOM_ROLE_SCOPES.includes(scope) ? "/v1/custom-roles" : null).value ?? [];
+  const role = isBuiltInRole(chosenRole) || customRoles.some(({ name }) => name === chosenRole) ? chosenRole : "viewer";
   const object = scope === "site" ? null : objectName.trim();
   const assignment: RoleAssignment = { role, user: null, group: null, [kind]: principalName.trim(), scope, object };
   const isComplete = principalName.trim() !== "" && object !== "";
   const { error } = useDryRun(isComplete ? grantRequest(assignment) : null);
   const listedScope = LISTED_SCOPES.find((it) => it === scope);
-  const listedObjects = useItem<{ name: string }[]>(listedScope ? `/v1/${COLLECTIONS[listedScope]}` : null).value ?? [];
+  const listedObjects = useLiveResource<{ name: string }[]>(listedScope ? `/v1/${COLLECTIONS[listedScope]}` : null).value ?? [];
   const scopeObjects: { name: string }[] = listedScope ? listedObjects : [...(scope === "vm" ? vms : clusters).values()];
   const roleDescriptions = listedScope ? texts.objectRoleMeans[listedScope] : texts.roleMeans;
   const labels = { vm: catalog.vm, cluster: catalog.cluster, ...texts.objectScopes };
@@ -64,7 +64,7 @@ export function GrantDialog({ vm, project, close }: { vm?: string | undefined; p
   return (
     <Dialog
       title={texts.grantTitle}
-      does={texts.grant}
+      submitLabel={texts.grant}
       isReady={isComplete}
       {...(isComplete && { command: `quorate role grant ${argumentsOf(assignment)}` })}
       submit={() => write(grantRequest(assignment)).then(() => lastCompletedAction.set(texts.binding(bindingOf(assignment))))}
@@ -74,7 +74,7 @@ export function GrantDialog({ vm, project, close }: { vm?: string | undefined; p
         label={texts.to}
         value={kind}
         change={setKind}
-        of={[
+        options={[
           ["user", texts.user],
           ["group", texts.group],
         ]}
@@ -83,17 +83,17 @@ export function GrantDialog({ vm, project, close }: { vm?: string | undefined; p
         label={catalog.columns.name}
         value={principalName}
         change={setPrincipalName}
-        means={texts.nameMeans}
-        known={users.flatMap((user) => (kind === "user" ? user.name : user.groups))}
+        help={texts.nameMeans}
+        suggestions={users.flatMap((user) => (kind === "user" ? user.name : user.groups))}
         autoFocus
       />
-      <Choice label={texts.role} value={role} change={setRole} of={roles} />
+      <Choice label={texts.role} value={role} change={setRole} options={roles} />
       {fixedObject === undefined && (
         <Choice
           label={texts.on}
           value={scope}
           change={setScope}
-          of={[
+          options={[
             ["vm", texts.oneVm],
             ["cluster", texts.oneCluster],
             ...LISTED_SCOPES.filter((it) => hasProjects || it !== "project").map((it) => [it, texts.objectScopes[it]] as const),
@@ -102,7 +102,12 @@ export function GrantDialog({ vm, project, close }: { vm?: string | undefined; p
         />
       )}
       {fixedObject === undefined && scope !== "site" && (
-        <Field label={labels[scope]} value={objectName} change={setObjectName} known={[...new Set(scopeObjects.map(({ name }) => name))]} />
+        <Field
+          label={labels[scope]}
+          value={objectName}
+          change={setObjectName}
+          suggestions={[...new Set(scopeObjects.map(({ name }) => name))]}
+        />
       )}
       {error && <RequestError error={error} />}
     </Dialog>
@@ -115,8 +120,8 @@ export function RevokeDialog({ assignment, close }: { assignment: RoleAssignment
   return (
     <Dialog
       title={texts.revokeTitle}
-      does={texts.revoke}
-      isLossy
+      submitLabel={texts.revoke}
+      isDestructive
       command={`quorate role revoke ${argumentsOf(assignment)}`}
       submit={() =>
         write({ method: "POST", path: "/v1/role-assignments/revoke", body: assignment }).then(() =>

@@ -6,9 +6,9 @@ import { Signal } from "../signal.ts";
 
 export interface ActionFailure {
   /** A description of the attempted action. */
-  what: string;
+  description: string;
   error: Error;
-  again: () => void;
+  retry: () => void;
 }
 
 /** Errors by entity, such as `vm/<id>`. */
@@ -17,7 +17,7 @@ export const actionFailures = new Signal<ReadonlyMap<string, ActionFailure>>(new
 export const lastCompletedAction = new Signal<string | { result: string }>({ result: "" });
 
 /** The next user of this tab must not see the objects of the previous one. */
-export function forgetActions(): void {
+export function clearActionResults(): void {
   lastCompletedAction.set({ result: "" });
   actionFailures.set(new Map());
 }
@@ -27,7 +27,7 @@ export function dismissError(objectKey: string): void {
   if (remaining.delete(objectKey)) actionFailures.set(remaining);
 }
 
-/** `what` is the action's label, such as "Start web1". Returns `null` and displays the error if the request fails. */
+/** `description` is the action's label, such as "Start web1". Returns `null` and displays the error if the request fails. */
 export async function runAction(objectKey: string, description: string, writeRequest: WriteRequest): Promise<WriteResult | null> {
   dismissError(objectKey);
   try {
@@ -36,7 +36,7 @@ export async function runAction(objectKey: string, description: string, writeReq
     return result;
   } catch (error) {
     const retry = () => void runAction(objectKey, description, writeRequest);
-    actionFailures.set(new Map(actionFailures.value).set(objectKey, { what: description, error: error as Error, again: retry }));
+    actionFailures.set(new Map(actionFailures.value).set(objectKey, { description, error: error as Error, retry }));
     return null;
   }
 }

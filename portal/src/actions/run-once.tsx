@@ -5,11 +5,11 @@ import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { VmView } from "../views.ts";
-import { MediumField, mediumFields, pathOf } from "../vms/fields.tsx";
+import { MediumField, mediumErrorFields, mediumPathOf } from "../vms/fields.tsx";
 import { FormError, useDraft, useForm } from "../vms/form.tsx";
 import { useDryRun } from "./dry-run.tsx";
 import { lastCompletedAction } from "./run-action.ts";
@@ -25,20 +25,20 @@ function bootOrderStartingWith(firstDevice: string, { disks, boot_order = [] }: 
 export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.actions.runOnce;
-  const spec = useItem<VmView>(`/v1/vms/${row.id}`).value?.spec;
+  const spec = useLiveResource<VmView>(`/v1/vms/${row.id}`).value?.spec;
   const [firstDevice, setFirstDevice] = useState(FIRST_DRIVE);
   const [draft, change] = useDraft({ medium: "", path: "" });
-  const [image, insertedImage] = [pathOf(draft), spec?.cdroms?.[0] ?? ""];
+  const [image, insertedImage] = [mediumPathOf(draft), spec?.cdroms?.[0] ?? ""];
   const bootOrder = spec ? bootOrderStartingWith(firstDevice, spec) : [firstDevice];
   const body = { boot_order: bootOrder, ...(image !== "" && { cdroms: [image] }) };
   const writeRequest: WriteRequest = { method: "POST", path: `/v1/vms/${row.id}/run-once`, body };
   const isComplete = spec !== undefined && (firstDevice !== FIRST_DRIVE || image !== "" || insertedImage !== "");
   const { error } = useDryRun(isComplete ? writeRequest : null);
-  const form = useForm(draft, change, error, mediumFields(draft));
+  const form = useForm(draft, change, error, mediumErrorFields(draft));
   return (
     <Dialog
       title={texts.title(row.name)}
-      does={catalog.actions.vm.start}
+      submitLabel={catalog.actions.vm.start}
       command={`quorate vm start ${shellQuote(row.name)}${image && ` --cdrom ${shellQuote(image)}`} --boot-order ${shellQuote(bootOrder.join(","))}`}
       isReady={isComplete && !error}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(texts.title(row.name)))}
@@ -48,7 +48,7 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
         label={texts.first}
         value={firstDevice}
         change={setFirstDevice}
-        of={[
+        options={[
           [FIRST_DRIVE, catalog.actions.devices.isoPath],
           ...(spec?.disks ?? []).map(({ id }) => [id, texts.disk(id)] as const),
           ...(spec?.nics ?? []).map(({ id }) => [id, texts.nic(id)] as const),
@@ -58,7 +58,7 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
         form={form}
         label={catalog.actions.devices.isoPath}
         kind="iso"
-        none={insertedImage ? catalog.vmDisks.insertedCd : catalog.none}
+        emptyLabel={insertedImage ? catalog.vmDisks.insertedCd : catalog.none}
       />
       <p>{texts.means}</p>
       <FormError form={form} />

@@ -6,24 +6,32 @@ import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { CodeField } from "../two-factor/code-field.tsx";
 import { totp, useResponse } from "../two-factor/totp.ts";
-import { isLocal, LOCAL, type UserView } from "../users.ts";
+import { isLocalAccount, LOCAL_DIRECTORY, type UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
 
 export const userPath = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
 
-/** Without `user`, creates a user whose name must not be in `known`. */
-export function UserDialog({ user, known, close }: { user: UserView | null; known: readonly UserView[]; close: () => void }) {
+/** Without `user`, creates a user whose name must not be in `existingUsers`. */
+export function UserDialog({
+  user,
+  existingUsers,
+  close,
+}: {
+  user: UserView | null;
+  existingUsers: readonly UserView[];
+  close: () => void;
+}) {
   const catalog = useCatalog();
   const texts = catalog.users;
   const [name, setName] = useState(user?.name ?? "");
   const [fullName, setFullName] = useState(user?.full_name ?? "");
-  const initialGroups = user?.groups.filter(isLocal).join(", ") ?? "";
+  const initialGroups = user?.groups.filter(isLocalAccount).join(", ") ?? "";
   const [groups, setGroups] = useState(initialGroups);
   const [password, setPassword] = useState("");
   const [maySignIn, setMaySignIn] = useState(user?.disabled ? "no" : "yes");
   const normalizedName = name.trim().toLowerCase();
-  const isTaken = !user && known.some((other) => [normalizedName, `${normalizedName}@${LOCAL}`].includes(other.name));
+  const isTaken = !user && existingUsers.some((other) => [normalizedName, `${normalizedName}@${LOCAL_DIRECTORY}`].includes(other.name));
   const title = user ? catalog.actions.changeOf(name) : texts.addUser;
   // Send only the edited fields, because another admin may have disabled the user meanwhile.
   const body = {
@@ -35,13 +43,13 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
   return (
     <Dialog
       title={title}
-      does={user ? catalog.actions.save : catalog.actions.create}
+      submitLabel={user ? catalog.actions.save : catalog.actions.create}
       isReady={normalizedName !== "" && !isTaken}
       submit={() => write({ method: "PATCH", path: userPath(name), body }).then(() => lastCompletedAction.set(title))}
       close={close}
     >
-      {!user && <Field label={texts.userName} value={name} change={setName} {...(isTaken && { means: texts.nameTaken })} autoFocus />}
-      {(!user || isLocal(name)) && (
+      {!user && <Field label={texts.userName} value={name} change={setName} {...(isTaken && { help: texts.nameTaken })} autoFocus />}
+      {(!user || isLocalAccount(name)) && (
         <>
           <Field label={texts.fullName} value={fullName} change={setFullName} />
           <Field
@@ -49,18 +57,18 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
             type="password"
             value={password}
             change={setPassword}
-            means={texts.passwordMeans}
+            help={texts.passwordMeans}
             autoComplete="new-password"
           />
         </>
       )}
-      <Field label={texts.localGroups} value={groups} change={setGroups} means={texts.groupsMean} />
+      <Field label={texts.localGroups} value={groups} change={setGroups} help={texts.groupsMean} />
       {user && (
         <Choice
           label={texts.maySignIn}
           value={maySignIn}
           change={setMaySignIn}
-          of={[
+          options={[
             ["yes", catalog.yes],
             ["no", texts.mayNotSignIn],
           ]}
@@ -81,7 +89,7 @@ export function PasswordDialog({ close }: { close: () => void }) {
   return (
     <Dialog
       title={texts.changePassword}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={newPassword !== "" && newPassword === confirmation}
       submit={() =>
         session
@@ -103,7 +111,7 @@ export function PasswordDialog({ close }: { close: () => void }) {
         type="password"
         value={newPassword}
         change={setNewPassword}
-        means={texts.passwordMeans}
+        help={texts.passwordMeans}
         autoComplete="new-password"
       />
       <Field
@@ -111,7 +119,7 @@ export function PasswordDialog({ close }: { close: () => void }) {
         type="password"
         value={confirmation}
         change={setConfirmation}
-        {...(!newPassword.startsWith(confirmation) && { means: texts.differ })}
+        {...(!newPassword.startsWith(confirmation) && { help: texts.differ })}
         autoComplete="new-password"
       />
       {needsCode && <CodeField value={code} change={setCode} />}

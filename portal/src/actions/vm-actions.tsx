@@ -7,11 +7,11 @@ import PlayIcon from "@patternfly/react-icons/dist/esm/icons/play-icon";
 import TerminalIcon from "@patternfly/react-icons/dist/esm/icons/terminal-icon";
 import { type ReactNode, useState } from "react";
 import { useLocation } from "wouter";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import type { VmRow, VmStatus } from "../rows.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { ExportVmDialog } from "../transfer/export-dialog.tsx";
@@ -22,7 +22,7 @@ import { runAction } from "./run-action.ts";
 import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItemsOf } from "./menu.tsx";
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { CreateSnapshot, CreateTemplate } from "../storage/snapshot-dialogs.tsx";
 import { vmPage } from "../page-paths.ts";
 
@@ -52,29 +52,29 @@ export function runVmAction(action: VmAction, row: VmRow, catalog: Catalog): voi
 /** Returns `null` until the cluster responds. `setDialogFor` opens a dialog. */
 function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => void): ActionItem[] | null {
   const catalog = useCatalog();
-  const { value: availabilities } = useItem<Availabilities<VmAction | "console" | "change" | "plug">>(`/v1/vms/${row.id}/actions`);
-  const seesSite = useSeesSite();
-  const mayManage = useMayManage();
+  const { value: availabilities } = useLiveResource<Availabilities<VmAction | "console" | "change" | "plug">>(`/v1/vms/${row.id}/actions`);
+  const canViewSite = useCanViewSite();
+  const mayManage = useManageAvailability();
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!availabilities) return null;
-  const choose = (action: VmAction) =>
+  const onSelect = (action: VmAction) =>
     action === "migrate" || isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog);
-  const dialogItem = (id: DialogAction, text: string, refused: ActionItem["refused"]) => ({
+  const dialogItem = (id: DialogAction, text: string, disabledReason: ActionItem["disabledReason"]) => ({
     id,
     text,
-    refused,
-    choose: () => setDialogFor(id),
+    disabledReason,
+    onSelect: () => setDialogFor(id),
   });
-  const items = actionItemsOf(VM_ACTIONS, availabilities, catalog.actions.vm, choose)
-    .filter(({ id, refused }) => !refused || !UNDO_ACTIONS.includes(id) || buttonsOf(row).includes(id))
+  const items = actionItemsOf(VM_ACTIONS, availabilities, catalog.actions.vm, onSelect)
+    .filter(({ id, disabledReason }) => !disabledReason || !UNDO_ACTIONS.includes(id) || buttonsOf(row).includes(id))
     // Users without a site role see no hosts to migrate to.
-    .filter(({ id }) => seesSite || id !== "migrate");
+    .filter(({ id }) => canViewSite || id !== "migrate");
   if (row.status === "Down") items.splice(1, 0, dialogItem("run_once", catalog.actions.runOnce.open, rejectionOf(availabilities.start)));
   // Like a hot plug, a clone, an export and a move need the admin role on the VM's cluster.
   const denial = rejectionOf(availabilities.plug);
   // Destructive actions stay last.
   items.splice(
-    items.findLastIndex(({ isLossy }) => !isLossy) + 1,
+    items.findLastIndex(({ isDestructive }) => !isDestructive) + 1,
     0,
     dialogItem("snapshot", `${catalog.storage.take}…`, rejectionOf(availabilities.change)),
     dialogItem("clone", catalog.actions.clone.open, denial),
@@ -83,46 +83,46 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
     ...(hasClusters ? [dialogItem("change_cluster", catalog.clusters.moveToCluster, denial)] : []),
   );
   if (row.host !== null && buttonsOf(row).includes("console")) {
-    const [name, refused] = [encodeURIComponent(row.name), rejectionOf(availabilities.console)];
+    const [name, disabledReason] = [encodeURIComponent(row.name), rejectionOf(availabilities.console)];
     items.unshift(
-      { id: "screen", refused, text: catalog.actions.screen, href: `/screen/${name}` },
-      { id: "console", refused, text: catalog.actions.console, href: `/console/${name}` },
+      { id: "screen", disabledReason, text: catalog.actions.screen, href: `/screen/${name}` },
+      { id: "console", disabledReason, text: catalog.actions.console, href: `/console/${name}` },
     );
   }
   return items;
 }
 
-function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogAction | null; close: () => void }) {
+function VmDialog({ row, action, close }: { row: VmRow; action: DialogAction | null; close: () => void }) {
   const catalog = useCatalog();
   const [, navigate] = useLocation();
-  if (dialogFor === null) return null;
-  if (dialogFor === "snapshot") {
+  if (action === null) return null;
+  if (action === "snapshot") {
     const { take } = catalog.storage;
-    return <CreateSnapshot title={`${take}: ${row.name}`} does={take} vm={row.id} isRunning={row.host !== null} close={close} />;
+    return <CreateSnapshot title={`${take}: ${row.name}`} submitLabel={take} vm={row.id} isRunning={row.host !== null} close={close} />;
   }
-  if (dialogFor === "template") {
+  if (action === "template") {
     const { makeTemplate } = catalog.storage;
-    return <CreateTemplate title={`${makeTemplate}: ${row.name}`} does={makeTemplate} from={{ vm: row.id }} close={close} />;
+    return <CreateTemplate title={`${makeTemplate}: ${row.name}`} submitLabel={makeTemplate} from={{ vm: row.id }} close={close} />;
   }
-  if (dialogFor === "migrate") return <MigrateDialog row={row} close={close} />;
-  if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;
-  if (dialogFor === "clone") return <CloneDialog row={row} close={close} />;
-  if (dialogFor === "export") return <ExportVmDialog row={row} close={close} />;
-  if (dialogFor === "change_cluster") return <MoveToClusterDialog noun="vm" row={row} close={close} />;
+  if (action === "migrate") return <MigrateDialog row={row} close={close} />;
+  if (action === "run_once") return <RunOnceDialog row={row} close={close} />;
+  if (action === "clone") return <CloneDialog row={row} close={close} />;
+  if (action === "export") return <ExportVmDialog row={row} close={close} />;
+  if (action === "change_cluster") return <MoveToClusterDialog noun="vm" row={row} close={close} />;
   const submit = async () => {
-    const result = await runAction(`vm/${row.id}`, actionLabel(dialogFor, row, catalog), vmRequest(row.id, dialogFor));
-    if (result && dialogFor === "delete") navigate("/vms");
+    const result = await runAction(`vm/${row.id}`, actionLabel(action, row, catalog), vmRequest(row.id, action));
+    if (result && action === "delete") navigate("/vms");
   };
   return (
     <Dialog
-      title={catalog.actions.confirm(catalog.actions.vm[dialogFor], row.name)}
-      does={catalog.actions.vm[dialogFor]}
-      isLossy
-      command={commandOf("vm", row.name, VM_ACTIONS[dialogFor])}
+      title={catalog.actions.confirm(catalog.actions.vm[action], row.name)}
+      submitLabel={catalog.actions.vm[action]}
+      isDestructive
+      command={commandOf("vm", row.name, VM_ACTIONS[action])}
       submit={submit}
       close={close}
     >
-      <p>{catalog.actions.vmWarnings[dialogFor]}</p>
+      <p>{catalog.actions.vmWarnings[action]}</p>
     </Dialog>
   );
 }
@@ -132,10 +132,10 @@ export function VmButtons({ row, children }: { row: VmRow; children?: ReactNode 
   const [dialogFor, setDialogFor] = useState<DialogAction | null>(null);
   return (
     <>
-      <ActionButtons name={row.name} offers={useActionItems(row, setDialogFor)} inFront={buttonsOf(row)} hasFirst>
+      <ActionButtons name={row.name} items={useActionItems(row, setDialogFor)} buttonIds={buttonsOf(row)} highlightsFirst>
         {children}
       </ActionButtons>
-      <VmDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />
+      <VmDialog row={row} action={dialogFor} close={() => setDialogFor(null)} />
     </>
   );
 }
@@ -172,7 +172,7 @@ export function VmMenu({ row }: { row: VmRow }) {
       <ActionMenu label={catalog.actions.moreFor(row.name)}>
         {(close) => <RowItems row={row} setDialogFor={setDialogFor} close={close} />}
       </ActionMenu>
-      <VmDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />
+      <VmDialog row={row} action={dialogFor} close={() => setDialogFor(null)} />
     </>
   );
 }
@@ -182,8 +182,8 @@ function RowItems({ row, setDialogFor, close }: { row: VmRow; setDialogFor: (dia
   const [, navigate] = useLocation();
   const actionItems = useActionItems(row, setDialogFor);
   const tabs = Object.entries({ hardware: catalog.vmPage.hardware, snapshots: catalog.storage.snapshots });
-  const links = tabs.map(([id, text]) => ({ id, text, choose: () => navigate(`${vmPage(row.name)}/${id}`) }));
+  const links = tabs.map(([id, text]) => ({ id, text, onSelect: () => navigate(`${vmPage(row.name)}/${id}`) }));
   // The row has its own buttons for the consoles of a running VM.
   const menuActions = actionItems?.filter(({ href }) => href === undefined || row.status !== "Up");
-  return <ActionMenuItems offers={menuActions ? [...links, ...menuActions] : null} close={close} />;
+  return <ActionMenuItems items={menuActions ? [...links, ...menuActions] : null} close={close} />;
 }

@@ -15,8 +15,8 @@ import { FormDialog } from "../components/form-dialog.tsx";
 const SECTION_PAGE_SIZE = 20;
 
 export interface AdminAction extends RowAction {
-  /** Overrides `may` of the table. */
-  may?: Availability | undefined;
+  /** Overrides `availability` of the table. */
+  availability?: Availability | undefined;
 }
 
 /** Describes both the last item of a row's menu and the bulk action. */
@@ -28,12 +28,12 @@ export interface Deletion<T> {
   request: (row: T) => WriteRequest;
   /** The equivalent CLI command. */
   command?: (row: T) => string;
-  refused?: (row: T) => string | false;
+  disabledReason?: (row: T) => string | false;
 }
 
 interface Props<T> extends Omit<DataTableProps<T>, "actions" | "bulk"> {
   /** If omitted, the site admin role is required. */
-  may?: Availability | undefined;
+  availability?: Availability | undefined;
   /** The dialog of the first menu item, Edit. */
   edit?: (row: T, dialogProps: DialogBaseProps) => ReactNode;
   actions?: (row: T) => readonly Optional<AdminAction>[];
@@ -41,7 +41,7 @@ interface Props<T> extends Omit<DataTableProps<T>, "actions" | "bulk"> {
   bulk?: readonly Optional<BulkAction<T>>[];
 }
 
-export function AdminTable<T>({ may, edit, actions, deletion, bulk = [], ...table }: Props<T>) {
+export function AdminTable<T>({ availability, edit, actions, deletion, bulk = [], ...table }: Props<T>) {
   const catalog = useCatalog();
   const denialOf = useDenial();
   const deleteLabel = deletion?.text ?? catalog.actions.vm.delete;
@@ -51,24 +51,28 @@ export function AdminTable<T>({ may, edit, actions, deletion, bulk = [], ...tabl
       ...(actions?.(row) ?? []),
       deletion && {
         text: deleteLabel,
-        refused: deletion.refused?.(row),
+        disabledReason: deletion.disabledReason?.(row),
         dialog: (props) => <DeletionDialog {...props} deletion={deletion} row={row} />,
       },
     ];
-    return rowActions.filter(isPresent).map((action): RowAction => ({ ...action, refused: denialOf(action.may ?? may) ?? action.refused }));
+    return rowActions
+      .filter(isPresent)
+      .map((action): RowAction => ({ ...action, disabledReason: denialOf(action.availability ?? availability) ?? action.disabledReason }));
   };
   const bulkDelete = typeof deletion?.warning === "string" && {
     text: deleteLabel,
     warning: deletion.warning,
     run: (row: T) => write(deletion.request(row)),
   };
-  return <DataTable {...table} actions={(edit ?? actions ?? deletion) && actionsOf} bulk={!denialOf(may) && [...bulk, bulkDelete]} />;
+  return (
+    <DataTable {...table} actions={(edit ?? actions ?? deletion) && actionsOf} bulk={!denialOf(availability) && [...bulk, bulkDelete]} />
+  );
 }
 
 /** A section that has only a table, whose label is its title. */
-export function TableSection<T>({ beside, ...table }: Props<T> & { beside?: ReactNode }) {
+export function TableSection<T>({ headerActions, ...table }: Props<T> & { headerActions?: ReactNode }) {
   return (
-    <Section title={table.label} beside={beside}>
+    <Section title={table.label} headerActions={headerActions}>
       <AdminTable pageSize={SECTION_PAGE_SIZE} {...table} />
     </Section>
   );
@@ -80,7 +84,7 @@ function DeletionDialog<T>({
   ...dialogProps
 }: DialogBaseProps & { deletion: Deletion<T>; row: T }) {
   return (
-    <FormDialog {...dialogProps} isLossy request={request(row)} {...(command && { command: command(row) })}>
+    <FormDialog {...dialogProps} isDestructive request={request(row)} {...(command && { command: command(row) })}>
       <p>{typeof warning === "string" ? warning : warning(row)}</p>
     </FormDialog>
   );

@@ -1,7 +1,7 @@
 // The columns and notices that many tables share.
 
 import type { ComponentProps } from "react";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import type { Column } from "../components/table/columns.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -37,7 +37,7 @@ export function ErrorNotice({ reason }: { reason: string }) {
     <p className="error-notice">
       <StatusIcon tone="bad" />
       <span>
-        <Sentence text={capitalize(catalog.reason(reason))} />
+        <TextWithCommands text={capitalize(catalog.reason(reason))} />
       </span>
     </p>
   );

@@ -63,7 +63,7 @@ function withRemedies(text: string, params: ReasonParams, names: readonly Remedy
 }
 
 /** Replaces the commands for which the portal has a step, and keeps the others. */
-export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error {
+export function withPortalRemedies(error: Error, { remedies }: AdminCatalog): Error {
   if (!(error instanceof ApiError)) return error;
   const rewrite = (text: string) => withRemedies(text, error.problem.params ?? {}, GENERAL_REMEDIES, remedies);
   return new ApiError(rewriteProblem(error.problem, rewrite));
@@ -72,7 +72,7 @@ export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error
 /** A command with the words that introduce it, up to the end of its clause. */
 const CLI_HINT_PATTERN = /[;,:]? *(?:\b(?:add one |or |then )?(?:run|see|use|try|with) )?`quorate [^`]*`[^;]*/g;
 
-export function withoutCli(text: string, { remedies, flags }: AdminCatalog, params: ReasonParams = {}): string {
+export function replaceCliHints(text: string, { remedies, flags }: AdminCatalog, params: ReasonParams = {}): string {
   const labels: Partial<Record<string, string>> = flags;
   return withRemedies(text, params, Object.keys(remedies) as Remedy[], remedies)
     .replace(CLI_HINT_PATTERN, "")
@@ -80,8 +80,8 @@ export function withoutCli(text: string, { remedies, flags }: AdminCatalog, para
     .replace(/(?<=^|[ (])--([a-z-]+)/g, (flag, name: string) => (labels[name] ? `“${labels[name]}”` : flag));
 }
 
-export const problemWithoutCli = (problem: Problem, texts: AdminCatalog) =>
-  rewriteProblem(problem, (text) => withoutCli(text, texts, problem.params));
+export const replaceProblemCliHints = (problem: Problem, texts: AdminCatalog) =>
+  rewriteProblem(problem, (text) => replaceCliHints(text, texts, problem.params));
 
 function rewriteProblem({ detail, action, params = {}, ...problem }: Problem, rewrite: (text: string) => string): Problem {
   return {

@@ -2,7 +2,7 @@
 
 import { Link } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 
 const MAX_LINKS = 12;
 
@@ -12,7 +12,7 @@ export function NameLinks({ page, names }: { page: "/vms" | "/hosts" | "/cluster
   return (
     <span className="links">
       {names
-        .toSorted(byName)
+        .toSorted(compareNames)
         .slice(0, MAX_LINKS)
         .map((name) => (
           <Link key={name} href={`${page}/${encodeURIComponent(name)}`}>

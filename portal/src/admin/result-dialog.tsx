@@ -33,10 +33,10 @@ export function ResultDialog({ title, close, isWide = false, buttons, children }
   );
 }
 
-export function SecretDialog({ secret, means, ...props }: Props & { secret: string; means: string }) {
+export function SecretDialog({ secret, help, ...props }: Props & { secret: string; help: string }) {
   return (
     <ResultDialog {...props}>
-      <p>{means}</p>
+      <p>{help}</p>
       <p>
         <Command line={secret} />
       </p>

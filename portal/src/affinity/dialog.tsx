@@ -53,31 +53,37 @@ export function GroupDialog({ title, group, close }: { title: string; group: Aff
     definition && (group ? editRequest(group, definition) : { method: "POST", path: GROUPS_PATH, body: { ...definition, cluster } });
   const ruleOptions = (labels: Record<Rule, string>) => RULES.map((rule) => [rule, labels[rule]] as const);
   return (
-    <FormDialog title={title} does={group ? catalog.actions.save : catalog.actions.create} request={request} fields={FIELDS} close={close}>
+    <FormDialog
+      title={title}
+      submitLabel={group ? catalog.actions.save : catalog.actions.create}
+      request={request}
+      fields={FIELDS}
+      close={close}
+    >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
           {!group && clusters.size > 1 && (
             <Choice
               label={catalog.cluster}
               value={cluster}
               change={(cluster) => update({ cluster, vms: [], hosts: [] })}
-              of={clusterList.map(({ name }) => [name, name])}
+              options={clusterList.map(({ name }) => [name, name])}
             />
           )}
-          <Picker label={catalog.vms} of={namesInCluster(vms.values())} key={`vms ${cluster}`} {...bind("vms")} />
-          <Choice label={texts.vmRule} {...bind("among_vms")} of={ruleOptions(texts.vmRules)} />
-          <Choice label={texts.hostRule} {...bind("with_hosts")} of={ruleOptions(texts.hostRules)} />
+          <Picker label={catalog.vms} options={namesInCluster(vms.values())} key={`vms ${cluster}`} {...bind("vms")} />
+          <Choice label={texts.vmRule} {...bind("among_vms")} options={ruleOptions(texts.vmRules)} />
+          <Choice label={texts.hostRule} {...bind("with_hosts")} options={ruleOptions(texts.hostRules)} />
           {(draft.with_hosts !== "none" || draft.hosts.length > 0) && (
-            <Picker label={catalog.hosts} of={namesInCluster(hosts.values())} key={`hosts ${cluster}`} {...bind("hosts")} />
+            <Picker label={catalog.hosts} options={namesInCluster(hosts.values())} key={`hosts ${cluster}`} {...bind("hosts")} />
           )}
           <p className="aside">{texts.rulesHelp}</p>
           <Field
             label={texts.priority}
             type="number"
             {...bind("priority")}
-            means={texts.priorityHelp}
-            syntaxError={priority === null && catalog.admin.wholeNumber(PRIORITY_MIN, PRIORITY_MAX)}
+            help={texts.priorityHelp}
+            errorMessage={priority === null && catalog.admin.wholeNumber(PRIORITY_MIN, PRIORITY_MAX)}
           />
         </>
       )}

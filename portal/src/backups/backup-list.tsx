@@ -19,7 +19,7 @@ import { type Backup, backupPath, completedDeletions, isPresentBackup, shortId, 
 import { BackupNotes, DetailsDialog } from "./details-dialog.tsx";
 import { FilesDialog } from "./files-dialog.tsx";
 import { ObjectRestoreDialog, RestoreDialog } from "./restore-dialog.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 
 const TONES = { complete: "good", salvaged: "warning", damaged: "bad", missing: "bad", removed: "idle" } as const;
 
@@ -40,10 +40,10 @@ export function BackupList({ repositories, vm }: Props) {
       {errors.map(({ repository, error }) => (
         <div key={repository}>
           <strong>{texts.cannotList(repository)}</strong>
-          <RequestError error={error} again={reload} />
+          <RequestError error={error} retry={reload} />
         </div>
       ))}
-      {errors.length < repositories.length && <BackupTable backups={backups} pageVm={vm?.id} toolbar={toolbar} />}
+      {errors.length < repositories.length && <BackupTable backups={backups} pageVmId={vm?.id} toolbar={toolbar} />}
     </>
   );
 }
@@ -60,17 +60,17 @@ function statusOf({ removed, missing, damaged, salvaged_from }: Backup): keyof t
   return salvaged_from === null ? "complete" : "salvaged";
 }
 
-/** `pageVm` is the ID of the VM whose page shows the table. */
-function BackupTable({ backups, pageVm, toolbar }: { backups: Backup[]; pageVm: string | undefined; toolbar: ReactNode }) {
+/** `pageVmId` is the ID of the VM whose page shows the table. */
+function BackupTable({ backups, pageVmId, toolbar }: { backups: Backup[]; pageVmId: string | undefined; toolbar: ReactNode }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
-  const mayRestore = useMayManage();
+  const mayRestore = useManageAvailability();
   const vms = useSignal(site, (it) => it.vms);
   const siteId = useSignal(site, (it) => it.site.id);
   const consistencies: Partial<Record<string, string>> = texts.consistencies;
   const originOf = (it: Backup) => {
     if (it.kind !== "vm") return texts.objectKinds[it.kind];
-    if (pageVm !== undefined && pageVm !== it.vm_id) return texts.otherVm;
+    if (pageVmId !== undefined && pageVmId !== it.vm_id) return texts.otherVm;
     return it.site === siteId ? !vms.has(it.vm_id) && texts.deletedVm : texts.otherSite;
   };
   const [, navigate] = useLocation();
@@ -85,7 +85,7 @@ function BackupTable({ backups, pageVm, toolbar }: { backups: Backup[]; pageVm: 
     const [text, help] = backup.protected ? [texts.unprotect, texts.unprotectHelp] : [texts.protect, texts.protectHelp];
     const Restore = backup.kind === "vm" ? RestoreDialog : ObjectRestoreDialog;
     return [
-      { text: catalog.storage.restore, may: mayRestore, dialog: (props) => <Restore {...props} backup={backup} /> },
+      { text: catalog.storage.restore, availability: mayRestore, dialog: (props) => <Restore {...props} backup={backup} /> },
       backup.kind === "vm" && { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
       confirmedAction(texts.verify, texts.verifyBackupHelp, { method: "POST", path: `${path}/verify` }, taskDialogOptions),
       backup.damaged &&
@@ -102,20 +102,20 @@ function BackupTable({ backups, pageVm, toolbar }: { backups: Backup[]; pageVm: 
       rows={backups}
       empty={texts.noBackups}
       sort="-time"
-      {...(!pageVm && { searchLabel: texts.searchBackups })}
+      {...(!pageVmId && { searchLabel: texts.searchBackups })}
       searchText={(it) => it.note}
       toolbar={toolbar}
       keyOf={backupPath}
       nameOf={(it) => `${it.vm} (${shortId(it.id)})`}
       columns={[
-        !pageVm && { title: catalog.vm, value: (it) => it.vm, href: (it) => vms.has(it.vm_id) && vmPage(it.vm_id) },
+        !pageVmId && { title: catalog.vm, value: (it) => it.vm, href: (it) => vms.has(it.vm_id) && vmPage(it.vm_id) },
         { title: texts.time, key: "time", value: (it) => it.at, format: "time" },
         { title: texts.id, value: (it) => shortId(it.id) },
         statusColumn(catalog.columns.status, (it: Backup) => {
           const text = texts.statuses[statusOf(it)];
           return [TONES[statusOf(it)], it.protected ? texts.andProtected(text) : text];
         }),
-        pageVm !== undefined && { title: texts.repository, value: (it) => it.repository, filter: true },
+        pageVmId !== undefined && { title: texts.repository, value: (it) => it.repository, filter: true },
         { title: texts.schedule, value: (it) => it.schedule ?? texts.manual, filter: true },
         { title: catalog.storage.size, value: (it) => it.size_bytes, format: "bytes" },
         { title: texts.added, value: (it) => it.added_bytes, format: "bytes", isSecondary: true },
@@ -124,11 +124,11 @@ function BackupTable({ backups, pageVm, toolbar }: { backups: Backup[]; pageVm: 
       ]}
       notice={(it) => <BackupNotes backup={it} />}
       actions={(backup) => [
-        { text: texts.showDetails, may: "possible", dialog: (props) => <DetailsDialog {...props} backup={backup} /> },
+        { text: texts.showDetails, availability: "possible", dialog: (props) => <DetailsDialog {...props} backup={backup} /> },
         ...(isPresentBackup(backup) ? presentBackupActions(backup) : []),
         !backup.removed && {
           text: catalog.actions.vm.delete,
-          refused: deletionDenial(backup),
+          disabledReason: deletionDenial(backup),
           dialog: (props) => <DeleteDialog {...props} backup={backup} />,
         },
       ]}
@@ -144,12 +144,12 @@ function NoteDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Back
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       skipDryRun
       request={note === backup.note ? null : request}
       fields={{ note: ["note"] }}
     >
-      {(errorOf) => <Field label={catalog.backups.note} value={note} change={setNote} syntaxError={errorOf("note")} autoFocus />}
+      {(errorOf) => <Field label={catalog.backups.note} value={note} change={setNote} errorMessage={errorOf("note")} autoFocus />}
     </FormDialog>
   );
 }
@@ -160,12 +160,12 @@ function DeleteDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Ba
   return (
     <FormDialog
       {...dialogProps}
-      isLossy
+      isDestructive
       skipDryRun
       request={{ method: "DELETE", path: backupPath(backup) }}
       send={() => deleteBackup(backup)}
     >
-      <p>{backup.missing ? texts.deleteMissingHelp : texts.deleteBackupHelp(backup.vm, format.exact(Date.parse(backup.at)))}</p>
+      <p>{backup.missing ? texts.deleteMissingHelp : texts.deleteBackupHelp(backup.vm, format.fullDateTime(Date.parse(backup.at)))}</p>
     </FormDialog>
   );
 }

@@ -1,11 +1,11 @@
 // The types and paths of backups, and the hook that lists the backups in repositories.
 
 import { useEffect, useRef, useState } from "react";
-import { item } from "../api.ts";
+import { readItem } from "../api.ts";
 import { type EventView, useLog } from "../events.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { Signal, useSignal } from "../signal.ts";
 
 export type Backup = Schema<"LedgerEntryView">;
@@ -20,12 +20,12 @@ export const SETTINGS_PATH = "/v1/repository-settings";
 export const repositoryPath = (name: string) => `/v1/repositories/${encodeURIComponent(name)}`;
 export const backupPath = ({ repository, id }: Backup) => `${repositoryPath(repository)}/backups/${id}`;
 
-export const useSchedules = () => useItem<BackupSchedule[]>("/v1/backup-schedules");
-export const useRepositories = () => useItem<Repository[]>("/v1/repositories");
+export const useSchedules = () => useLiveResource<BackupSchedule[]>("/v1/backup-schedules");
+export const useRepositories = () => useLiveResource<Repository[]>("/v1/repositories");
 
 /** `settingsOf` finds nothing for the members of a project, who may not read the settings. */
 export function useRepositorySettings() {
-  const { value, error } = useItem<RepositorySettings[]>(useSeesSite() ? SETTINGS_PATH : null);
+  const { value, error } = useLiveResource<RepositorySettings[]>(useCanViewSite() ? SETTINGS_PATH : null);
   return { settingsOf: (repository: string) => value?.find(({ name }) => name === repository), error };
 }
 
@@ -35,7 +35,7 @@ export function useReadOnce<T>(path: string | null): { value?: T; error?: Error 
   useEffect(() => {
     if (path === null) return undefined;
     const controller = new AbortController();
-    item<T>(path, controller.signal).then(
+    readItem<T>(path, controller.signal).then(
       (value) => setResult({ path, value }),
       (error: unknown) => controller.signal.aborted || setResult({ path, error: error as Error }),
     );
@@ -70,7 +70,7 @@ const RELOAD_EVENT_KINDS = [
   "RepositoryDefined",
 ].join();
 /** The pause after a read is this multiple of its duration, because a large site completes backups continuously. */
-const RELOAD_DELAY_FACTOR = 2;
+const RELOAD_DELAY_PER_READ_TIME = 2;
 
 interface Listing {
   /** Newest first; `null` until loaded. */
@@ -84,7 +84,7 @@ async function readBackups(repositories: readonly string[], query: string, signa
   const errors: Listing["errors"] = [];
   for (const repository of repositories) {
     try {
-      lists.push(await item<Backup[]>(`${repositoryPath(repository)}/ledger?${query}`, signal));
+      lists.push(await readItem<Backup[]>(`${repositoryPath(repository)}/ledger?${query}`, signal));
     } catch (error) {
       errors.push({ repository, error: error as Error });
     }
@@ -129,7 +129,7 @@ export function useBackups(
           isBusy = false;
           if (isOutdated) read();
         };
-        setTimeout(resume, (performance.now() - start) * RELOAD_DELAY_FACTOR);
+        setTimeout(resume, (performance.now() - start) * RELOAD_DELAY_PER_READ_TIME);
       });
     };
     requestRead.current = read;

@@ -15,8 +15,8 @@ export function CreateBackupDialog({ vm, repositories, ...dialogProps }: DialogB
   return (
     <FormDialog {...dialogProps} request={{ method: "POST", path: `/v1/vms/${vm}/backups`, body: { repository, full } }}>
       <p>{texts.backUpHelp}</p>
-      <Choice label={texts.repository} value={repository} change={setRepository} of={repositories.map((name) => [name, name])} />
-      <Checkbox label={texts.fullRead} value={full} change={setFull} means={texts.fullReadHelp} />
+      <Choice label={texts.repository} value={repository} change={setRepository} options={repositories.map((name) => [name, name])} />
+      <Checkbox label={texts.fullRead} value={full} change={setFull} help={texts.fullReadHelp} />
     </FormDialog>
   );
 }
@@ -34,7 +34,7 @@ export function ObjectBackupDialog({ path, ...dialogProps }: DialogBaseProps & {
       {error && <RequestError error={error} />}
       {value?.length === 0 && <p className="refused">{texts.needsRepository}</p>}
       {repository && (
-        <Choice label={texts.repository} value={repository} change={setChosen} of={repositories.map((name) => [name, name])} />
+        <Choice label={texts.repository} value={repository} change={setChosen} options={repositories.map((name) => [name, name])} />
       )}
     </FormDialog>
   );

@@ -18,7 +18,7 @@ export function BackupNotes({ backup: { removed, missing, damaged, salvaged_from
   const format = useFormat();
   return (
     <>
-      {removed && <p>{texts.removedBy(removed.by, format.exact(Date.parse(removed.at)))}</p>}
+      {removed && <p>{texts.removedBy(removed.by, format.fullDateTime(Date.parse(removed.at)))}</p>}
       {!removed && damaged && <ErrorNotice reason={missing ? texts.missingHelp : texts.damagedHelp} />}
       {salvaged_from !== null && <p>{texts.salvagedHelp(shortId(salvaged_from))}</p>}
       {note !== "" && <p>{`${texts.note}: ${note}`}</p>}
@@ -48,11 +48,11 @@ export function DetailsDialog({ backup, title, close }: DialogBaseProps & { back
     <ResultDialog title={title} close={close}>
       <BackupNotes backup={backup} />
       <Facts
-        of={[
+        entries={[
           [texts.id, backup.id],
           [texts.repository, backup.repository],
           original === null ? null : [texts.copyOf, original],
-          [texts.time, format.exact(Date.parse(backup.at))],
+          [texts.time, format.fullDateTime(Date.parse(backup.at))],
           [texts.schedule, backup.schedule ?? texts.manual],
           backup.group ? [texts.group, texts.groupOf(backup.group.id, backup.group.size)] : null,
           backup.schedule !== null && provenance?.keep ? [texts.retention, retentionText(provenance.keep, texts)] : null,

@@ -5,8 +5,8 @@ import { confirmedAction } from "../admin/admin-table.tsx";
 import { parseIntegerInRange } from "../admin/draft.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item } from "../api.ts";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { readItem } from "../api.ts";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { Field } from "../components/field.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
@@ -19,7 +19,7 @@ const MAX_TIMEOUT_S = 7200;
 
 type VmStatus = Schema<"VmBackupStatus">;
 
-interface Binding {
+interface FieldBinding {
   value: string;
   change: (text: string) => void;
 }
@@ -32,12 +32,12 @@ export function drillCheck(text: string, timeout: string): Schema<"DrillCheck"> 
   return timeout_s === null ? null : { console_text: text.trim() === "" ? null : text, timeout_s };
 }
 
-export function DrillCheckFields({ text, timeout }: { text: Binding; timeout: Binding }) {
+export function DrillCheckFields({ text, timeout }: { text: FieldBinding; timeout: FieldBinding }) {
   const texts = useCatalog().drills;
   return (
     <>
-      <Field label={texts.consoleText} {...text} means={texts.consoleTextHelp} />
-      <Field label={texts.timeout} {...timeout} syntaxError={drillCheck("", timeout.value) === null && texts.timeoutSyntax} />
+      <Field label={texts.consoleText} {...text} help={texts.consoleTextHelp} />
+      <Field label={texts.timeout} {...timeout} errorMessage={drillCheck("", timeout.value) === null && texts.timeoutSyntax} />
     </>
   );
 }
@@ -63,7 +63,7 @@ function Screenshot({ image, label }: { image: ImageBitmap; label: string }) {
 }
 
 async function loadScreenshot(vm: string): Promise<ImageBitmap> {
-  const { png_base64 } = await item<Schema<"DrillScreenshot">>(`/v1/drills/${vm}/screenshot`);
+  const { png_base64 } = await readItem<Schema<"DrillScreenshot">>(`/v1/drills/${vm}/screenshot`);
   return createImageBitmap(new Blob([Uint8Array.from(atob(png_base64), (it) => it.charCodeAt(0))], { type: "image/png" }));
 }
 
@@ -71,7 +71,7 @@ export function restoreActions({ id, last, drill, live_restore }: VmStatus, { dr
   const actions: (RowAction | false)[] = [
     drill.phase === null && {
       text: texts.run,
-      refused: last === null && texts.needsBackup,
+      disabledReason: last === null && texts.needsBackup,
       dialog: (props) => <DrillDialog {...props} vm={id} />,
     },
     drill.phase !== null &&
@@ -112,8 +112,8 @@ export function RestoreNotes({ vm: { drill, live_restore } }: { vm: VmStatus }) 
         <p>
           <StatusIcon tone={last.failure === null ? "good" : "bad"} />{" "}
           <strong>{last.failure === null ? texts.passed : texts.failed}</strong>{" "}
-          {texts.result(format.moment(Date.parse(last.ordered)), shortId(last.backup), Math.ceil(last.duration_ms / 1000))}{" "}
-          {last.failure !== null && <Sentence text={capitalize(catalog.reason(last.failure))} />}
+          {texts.result(format.shortDateTime(Date.parse(last.ordered)), shortId(last.backup), Math.ceil(last.duration_ms / 1000))}{" "}
+          {last.failure !== null && <TextWithCommands text={capitalize(catalog.reason(last.failure))} />}
         </p>
       )}
     </>

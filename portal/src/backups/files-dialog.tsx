@@ -5,7 +5,7 @@ import { useEffect, useState } from "react";
 import { ActionButton } from "../actions/action-button.tsx";
 import { ErrorText } from "../admin/error-text.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
-import { call } from "../api.ts";
+import { apiFetch } from "../api.ts";
 import { Choice, Field } from "../components/field.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { download } from "../download.ts";
@@ -32,7 +32,7 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
   const url = urlOf("files", path);
   useEffect(() => {
     const controller = new AbortController();
-    call(url, { signal: controller.signal, cache: "no-store" })
+    apiFetch(url, { signal: controller.signal, cache: "no-store" })
       .then(async (response) => {
         const directory = (await response.json()) as Directory;
         setFilesystems(directory.filesystems);
@@ -49,7 +49,7 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
   const childPath = (name: string) => `${path.replace(/\/+$/, "")}/${name}`;
   const save = (name: string) => {
     setTransfer({ isRunning: true });
-    call(urlOf("file-content", childPath(name)), { cache: "no-store" })
+    apiFetch(urlOf("file-content", childPath(name)), { cache: "no-store" })
       .then(async (response) => {
         const blob = await response.blob();
         download(blob, printableName(name) + (blob.type === "application/x-tar" ? ".tar" : ""));
@@ -78,7 +78,7 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
             label={texts.filesystem}
             value={filesystem}
             change={(selectedFilesystem) => open("/", selectedFilesystem)}
-            of={[["", texts.automatic], ...filesystems.map((it) => [it, printableName(it)] as const)]}
+            options={[["", texts.automatic], ...filesystems.map((it) => [it, printableName(it)] as const)]}
           />
         )}
         <Field label={texts.directory} value={pathInput} change={setPathInput} />
@@ -108,7 +108,7 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
               variant="link"
               isInline
               aria-label={`${texts.download}: ${printableName(name)}`}
-              refused={kind === "other" && texts.specialFile}
+              disabledReason={kind === "other" && texts.specialFile}
               isAriaDisabled={transfer.isRunning === true}
               onClick={() => save(name)}
             >

@@ -5,7 +5,7 @@ import { useEffect, useState } from "react";
 import { ErrorText } from "../admin/error-text.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
-import { call, write, type WriteRequest } from "../api.ts";
+import { apiFetch, write, type WriteRequest } from "../api.ts";
 import { Command } from "../components/command.tsx";
 import { STAY_OPEN } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
@@ -69,7 +69,7 @@ export function RecoverySheetDialog({ name, close, warnings = [] }: Props & { wa
   const [isConfirming, setConfirming] = useState(false);
   useEffect(() => {
     // `no-store` keeps the key out of the browser's disk cache.
-    call(`${repositoryPath(name)}/key`, { cache: "no-store" })
+    apiFetch(`${repositoryPath(name)}/key`, { cache: "no-store" })
       .then(async (response) => setResult({ sheet: (await response.json()) as RecoveryKey }))
       .catch((error: unknown) => setResult({ error: error as Error }));
   }, [name]);
@@ -89,14 +89,14 @@ export function RecoverySheetDialog({ name, close, warnings = [] }: Props & { wa
   );
   return (
     <ResultDialog title={texts.sheetOf(name)} close={close} buttons={buttons}>
-      <Warnings of={warnings} />
+      <Warnings warnings={warnings} />
       {error && <ErrorText error={error} />}
       {!error && !sheet && <p role="status">{catalog.admin.waiting}</p>}
       {sheet && (
         <>
           <p>{texts.sheetHelp}</p>
           <Facts
-            of={[
+            entries={[
               [texts.location, locationOf(sheet.repository)],
               [texts.recoveryKey, <Command key="key" line={sheet.key} />],
             ]}
@@ -130,7 +130,7 @@ export function ConfirmKeyDialog({ name, close }: Props) {
   return (
     <FormDialog
       title={`${texts.confirmKey}: ${name}`}
-      does={texts.confirmKey}
+      submitLabel={texts.confirmKey}
       close={close}
       skipDryRun
       request={key.trim() === "" ? null : { method: "PATCH", path: repositoryPath(name), body: { key } }}
@@ -139,7 +139,7 @@ export function ConfirmKeyDialog({ name, close }: Props) {
       {(errorOf) => (
         <>
           <p>{texts.confirmHelp}</p>
-          <Field label={texts.recoveryKey} value={key} change={setKey} syntaxError={errorOf("key")} isRequired autoFocus />
+          <Field label={texts.recoveryKey} value={key} change={setKey} errorMessage={errorOf("key")} isRequired autoFocus />
         </>
       )}
     </FormDialog>

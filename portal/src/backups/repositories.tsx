@@ -39,7 +39,7 @@ export function Repositories({ repositories }: { repositories: Repository[] }) {
         label={texts.repositories}
         rows={repositories}
         empty={texts.noRepositories}
-        beside={<DialogButton text={texts.addRepository} dialog={(props) => <AddRepositoryDialog {...props} />} />}
+        headerActions={<DialogButton text={texts.addRepository} dialog={(props) => <AddRepositoryDialog {...props} />} />}
         columns={[
           { title: catalog.columns.name, value: (it) => it.name },
           { title: texts.location, value: locationOf },
@@ -79,7 +79,7 @@ function Notes({
       {copy && (
         <p>
           {texts.copyJobOf(copy.source, retentionText(copy.keep, texts))}{" "}
-          {view?.copied ? texts.lastCopied(format.moment(Date.parse(view.copied))) : texts.neverCopied}
+          {view?.copied ? texts.lastCopied(format.shortDateTime(Date.parse(view.copied))) : texts.neverCopied}
         </p>
       )}
       {transferSummary && <p>{transferSummary}</p>}
@@ -98,7 +98,7 @@ function actionsOf(
   const patch = (body: object): WriteRequest => ({ method: "PATCH", path, body });
   const maintenanceActions = [
     confirmedAction(texts.verify, texts.verifyHelp, { method: "POST", path: `${path}/verify` }, { send }),
-    confirmedAction(texts.prune, texts.pruneHelp, { method: "POST", path: `${path}/prune` }, { send, isLossy: true }),
+    confirmedAction(texts.prune, texts.pruneHelp, { method: "POST", path: `${path}/prune` }, { send, isDestructive: true }),
     maintenance
       ? confirmedAction(texts.disableMaintenance, texts.disableMaintenanceHelp, patch({ maintenance: false }))
       : confirmedAction(texts.enableMaintenance, texts.enableMaintenanceHelp, patch({ maintenance: true })),
@@ -110,7 +110,7 @@ function actionsOf(
       texts.rebuildLedger,
       texts.rebuildLedgerHelp,
       { method: "POST", path: `${path}/rebuild-ledger` },
-      { send, isLossy: true },
+      { send, isDestructive: true },
     ),
     confirmedAction(
       site_backup ? recovery.disableSiteBackup : recovery.enableSiteBackup,
@@ -123,7 +123,7 @@ function actionsOf(
     },
     { text: texts.confirmKey, dialog: (props) => <ConfirmKeyDialog {...props} name={name} /> },
     { text: texts.rotateKey, dialog: (props) => <RotateKeyDialog {...props} name={name} /> },
-    confirmedAction(texts.remove, texts.removeHelp, { method: "DELETE", path }, { isLossy: true }),
+    confirmedAction(texts.remove, texts.removeHelp, { method: "DELETE", path }, { isDestructive: true }),
   ];
 }
 

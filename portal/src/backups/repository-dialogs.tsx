@@ -46,7 +46,7 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
     return (
       <ResultDialog title={dialogProps.title} close={dialogProps.close}>
         <p role="status">{texts.repositoryAdded(added.name)}</p>
-        <Warnings of={added.warnings} />
+        <Warnings warnings={added.warnings} />
       </ResultDialog>
     );
 
@@ -71,28 +71,28 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
-          <Choice label={catalog.storage.kind} {...bind("kind")} of={Object.entries(texts.kinds)} />
+          <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
+          <Choice label={catalog.storage.kind} {...bind("kind")} options={Object.entries(texts.kinds)} />
           {isS3 ? (
             <>
-              <Field label={texts.url} {...bind("url")} means={texts.urlHelp} syntaxError={errorOf("location")} isRequired />
-              <Field label={texts.region} {...bind("region")} placeholder="us-east-1" syntaxError={errorOf("region")} />
+              <Field label={texts.url} {...bind("url")} help={texts.urlHelp} errorMessage={errorOf("location")} isRequired />
+              <Field label={texts.region} {...bind("region")} placeholder="us-east-1" errorMessage={errorOf("region")} />
               <Field label={texts.accessKeyId} {...bind("id")} isRequired />
               <Field label={texts.secretAccessKey} {...bind("secret")} type="password" autoComplete="new-password" isRequired />
-              <CaField {...bind("ca")} syntaxError={errorOf("ca")} />
-              <Field label={texts.proxy} {...bind("proxy")} means={texts.proxyHelp} syntaxError={errorOf("proxy")} />
+              <CaField {...bind("ca")} errorMessage={errorOf("ca")} />
+              <Field label={texts.proxy} {...bind("proxy")} help={texts.proxyHelp} errorMessage={errorOf("proxy")} />
             </>
           ) : (
             <Field
               label={catalog.storage.path}
               {...bind("path")}
-              means={isNfs ? texts.nfsHelp : texts.pathHelp}
-              syntaxError={errorOf("location")}
+              help={isNfs ? texts.nfsHelp : texts.pathHelp}
+              errorMessage={errorOf("location")}
               isRequired
             />
           )}
           {isNfs && <NfsVersion {...bind("version")} />}
-          <Checkbox label={texts.existing} {...bind("exists")} means={texts.existingHelp} />
+          <Checkbox label={texts.existing} {...bind("exists")} help={texts.existingHelp} />
           {draft.exists && <Field label={texts.recoveryKey} {...bind("key")} isRequired />}
         </>
       )}
@@ -107,7 +107,7 @@ export function CredentialsDialog({ name, id, ...dialogProps }: DialogBaseProps 
   const credentials = { access_key_id: draft.id.trim(), secret_access_key: draft.secret };
   const request: WriteRequest = { method: "PATCH", path: repositoryPath(name), body: { credentials } };
   return (
-    <FormDialog {...dialogProps} does={catalog.actions.save} skipDryRun request={draft.id.trim() && draft.secret ? request : null}>
+    <FormDialog {...dialogProps} submitLabel={catalog.actions.save} skipDryRun request={draft.id.trim() && draft.secret ? request : null}>
       <p>{texts.credentialsHelp}</p>
       <Field label={texts.accessKeyId} {...bind("id")} isRequired />
       <Field label={texts.secretAccessKey} {...bind("secret")} type="password" autoComplete="new-password" isRequired />

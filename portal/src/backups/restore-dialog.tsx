@@ -7,7 +7,7 @@ import { ErrorText } from "../admin/error-text.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
-import { item, write, type WriteRequest } from "../api.ts";
+import { readItem, write, type WriteRequest } from "../api.ts";
 import { ClusterChoice } from "../clusters/choice.tsx";
 import { STAY_OPEN } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
@@ -58,7 +58,7 @@ function useMayBeStale({ site, vm_id, repository, at }: Backup): boolean | null 
   useEffect(() => {
     const controller = new AbortController();
     const query = new URLSearchParams({ vm_id, repository, before: at }).toString();
-    item<Schema<"BackupView">[]>(`/v1/newest-backup?${query}`, controller.signal).then(
+    readItem<Schema<"BackupView">[]>(`/v1/newest-backup?${query}`, controller.signal).then(
       // A salvaged backup is never the newest, but has the site and the time of the damaged one.
       ([newest]) => setMayBeStale(newest?.site !== site || newest.at !== at),
       () => controller.signal.aborted || setMayBeStale(true),
@@ -108,8 +108,8 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
     // A dry run would start a worker process for each edit.
     <FormDialog
       {...dialogProps}
-      does={isOverwrite ? texts.overwrite : dialogProps.does}
-      isLossy={isOverwrite}
+      submitLabel={isOverwrite ? texts.overwrite : dialogProps.submitLabel}
+      isDestructive={isOverwrite}
       skipDryRun
       request={isComplete ? request : null}
       fields={FIELDS}
@@ -117,36 +117,36 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
     >
       {(errorOf) => (
         <>
-          <p>{texts.backupOf(backup.vm, format.exact(Date.parse(backup.at)))}</p>
+          <p>{texts.backupOf(backup.vm, format.fullDateTime(Date.parse(backup.at)))}</p>
           {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
           {backup.salvaged_from !== null && <p className="refused">{texts.salvagedHelp(shortId(backup.salvaged_from))}</p>}
           {mayBeStale && <p className="refused">{texts.staleHelp}</p>}
-          <Choice label={texts.mode} {...bind("mode")} of={MODES.map((it) => [it, texts.modes[it]])} />
+          <Choice label={texts.mode} {...bind("mode")} options={MODES.map((it) => [it, texts.modes[it]])} />
           <p className={isOverwrite ? "refused" : "aside"}>{texts.modeHelp[mode]}</p>
           <Field
             label={isOverwrite ? texts.vmToOverwrite : catalog.columns.name}
             value={draft.names[mode]}
             change={(text) => update({ names: { ...draft.names, [mode]: text } })}
-            syntaxError={errorOf("name")}
+            errorMessage={errorOf("name")}
             isRequired
           />
-          <Checkbox label={catalog.drills.live} {...bind("live")} means={catalog.drills.liveHelp} />
-          {mode === "copy" && <Checkbox label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} {...bind("keepsTpm")} />}
+          <Checkbox label={catalog.drills.live} {...bind("live")} help={catalog.drills.liveHelp} />
+          {mode === "copy" && <Checkbox label={catalog.vmForm.keepTpm} help={catalog.vmForm.keepTpmHelp} {...bind("keepsTpm")} />}
           {error && <ErrorText error={error} />}
           {!isLoaded && !error && <p role="status">{texts.reading}</p>}
           {details && isOverwrite && (
             <>
               <Checkbox label={texts.allDisks} {...bind("allDisks")} />
-              {!draft.allDisks && <Picker label={catalog.storage.disks} of={devices} {...bind("disks")} />}
+              {!draft.allDisks && <Picker label={catalog.storage.disks} options={devices} {...bind("disks")} />}
             </>
           )}
           {details && !isOverwrite && (
             <>
-              {mode !== "lost" && <ClusterChoice {...bind("cluster")} none={texts.asInBackup(details.cluster)} />}
+              {mode !== "lost" && <ClusterChoice {...bind("cluster")} emptyLabel={texts.asInBackup(details.cluster)} />}
               <Choice
                 label={catalog.storage.domain}
                 {...bind("storage")}
-                of={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
+                options={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
               />
               {[...new Set(mode === "lost" ? [] : details.networks)].map((savedNetwork) => (
                 <Choice
@@ -154,7 +154,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
                   label={texts.networkFor(savedNetwork)}
                   value={Object.hasOwn(draft.networks, savedNetwork) ? (draft.networks[savedNetwork] ?? "") : ""}
                   change={(network) => update({ networks: { ...draft.networks, [savedNetwork]: network } })}
-                  of={[
+                  options={[
                     ["", texts.asInBackup(savedNetwork)],
                     ...siteNetworks.filter(({ name }) => name !== savedNetwork).map(({ name }) => [name, name] as const),
                   ]}
@@ -192,7 +192,7 @@ export function ObjectRestoreDialog({ backup, ...dialogProps }: DialogBaseProps 
       <Choice
         label={catalog.storage.domain}
         {...bind("storage")}
-        of={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
+        options={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
       />
     </FormDialog>
   );
@@ -203,7 +203,7 @@ function RestoreResult({ title, close, message, warnings }: DialogBaseProps & { 
   return (
     <ResultDialog title={title} close={close}>
       <p role="status">{message}</p>
-      <Warnings of={warnings} />
+      <Warnings warnings={warnings} />
       <p>
         <Link href={TASKS_PAGE}>{texts.followRestore}</Link>
       </p>

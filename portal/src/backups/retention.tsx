@@ -56,7 +56,7 @@ export function RetentionFields({ draft, bind, children }: FieldsProps) {
             key={unit}
             label={texts.keep[unit]}
             {...bind(unit)}
-            syntaxError={parseCount(draft[unit]) === null && catalog.inventory.wholeNumber}
+            errorMessage={parseCount(draft[unit]) === null && catalog.inventory.wholeNumber}
           />
         ))}
       </div>
@@ -84,7 +84,7 @@ export function RetentionPreview({ path }: { path: string }) {
       {expired && expired.length > 0 && (
         <ul className="bulk-targets">
           {expired.slice(0, PREVIEW_ROWS_MAX).map(({ id, vm, at }) => (
-            <li key={id}>{`${vm} (${shortId(id)}), ${format.exact(Date.parse(at))}`}</li>
+            <li key={id}>{`${vm} (${shortId(id)}), ${format.fullDateTime(Date.parse(at))}`}</li>
           ))}
           {expired.length > PREVIEW_ROWS_MAX && <li>{catalog.more(expired.length - PREVIEW_ROWS_MAX)}</li>}
         </ul>

@@ -5,11 +5,11 @@ import { ActionButton } from "../actions/action-button.tsx";
 import { isNameTaken, rebaseDraft, splitList, useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
-import { latestItem, write, type WriteRequest } from "../api.ts";
+import { readLatestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useMayManage } from "../projects/membership.ts";
-import { byName } from "../search.ts";
+import { useManageAvailability } from "../projects/membership.ts";
+import { compareNames } from "../search.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { BackupSchedule } from "./backups.ts";
@@ -95,20 +95,20 @@ interface Props extends DialogBaseProps {
   repositories: string[];
   schedule: BackupSchedule | null;
   /** The schedules whose names a new one must not have. */
-  others: readonly BackupSchedule[];
+  existingSchedules: readonly BackupSchedule[];
 }
 
-export function ScheduleDialog({ repositories, schedule, others, ...dialogProps }: Props) {
+export function ScheduleDialog({ repositories, schedule, existingSchedules, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   const [initial] = useState(() => ({
     ...draftOf(schedule, repositories[0]),
-    ...(!schedule && !isNameTaken(DEFAULT_NAME, others) && { name: DEFAULT_NAME }),
+    ...(!schedule && !isNameTaken(DEFAULT_NAME, existingSchedules) && { name: DEFAULT_NAME }),
   }));
   const [draft, bind] = useDraft(initial);
   // The pickers sort on each render, which is fast for 20,000 names only if they are in order.
-  const [vmNames] = useState(() => [...site.value.vms.values()].map(({ name }) => name).sort(byName));
-  const isTaken = isNameTaken(draft.name, others);
+  const [vmNames] = useState(() => [...site.value.vms.values()].map(({ name }) => name).sort(compareNames));
+  const isTaken = isNameTaken(draft.name, existingSchedules);
   const countError = (text: string) => parseCount(text) === null && catalog.inventory.wholeNumber;
   const keep = parseRetention(draft);
   const previewPath = schedule && keep && `${schedulePath(schedule.name)}/expired?${retentionQuery(keep)}`;
@@ -117,13 +117,13 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
   const [shownPreviewPath, setShownPreviewPath] = useState<string | null>(null);
   // The request replaces the schedule, so it must include what others have changed while the form was open.
   const send = async (request: WriteRequest) => {
-    const latest = schedule && (await latestItem<BackupSchedule[]>("/v1/backup-schedules")).find(({ name }) => name === schedule.name);
+    const latest = schedule && (await readLatestItem<BackupSchedule[]>("/v1/backup-schedules")).find(({ name }) => name === schedule.name);
     return write((latest && requestOf(rebaseDraft(draft, initial, draftOf(latest)))) ?? request);
   };
   return (
     <FormDialog
       {...dialogProps}
-      does={schedule ? catalog.actions.save : catalog.actions.create}
+      submitLabel={schedule ? catalog.actions.save : catalog.actions.create}
       request={isTaken ? null : requestOf(draft)}
       fields={FIELDS}
       send={send}
@@ -134,38 +134,38 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
             <Field
               label={catalog.columns.name}
               {...bind("name")}
-              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              errorMessage={isTaken ? catalog.admin.nameTaken : errorOf("name")}
               isRequired
               autoFocus
             />
           )}
-          <Choice label={texts.repository} {...bind("repository")} of={repositories.map((name) => [name, name])} />
-          <Checkbox label={texts.allVms} {...bind("all")} means={texts.allVmsHelp} />
+          <Choice label={texts.repository} {...bind("repository")} options={repositories.map((name) => [name, name])} />
+          <Checkbox label={texts.allVms} {...bind("all")} help={texts.allVmsHelp} />
           {!draft.all && (
             <>
-              <Field label={texts.tags} {...bind("tags")} means={texts.tagsHelp} syntaxError={errorOf("tags")} />
-              <Picker label={catalog.vms} of={vmNames} {...bind("vms")} />
-              <Checkbox label={texts.asGroup} {...bind("group")} means={texts.asGroupHelp} />
+              <Field label={texts.tags} {...bind("tags")} help={texts.tagsHelp} errorMessage={errorOf("tags")} />
+              <Picker label={catalog.vms} options={vmNames} {...bind("vms")} />
+              <Checkbox label={texts.asGroup} {...bind("group")} help={texts.asGroupHelp} />
             </>
           )}
-          <Picker label={texts.excludedVms} of={vmNames} {...bind("excluded")} />
+          <Picker label={texts.excludedVms} options={vmNames} {...bind("excluded")} />
           <div className="side-by-side">
-            <Choice label={texts.frequency} {...bind("frequency")} of={Object.entries(texts.frequencies)} />
+            <Choice label={texts.frequency} {...bind("frequency")} options={Object.entries(texts.frequencies)} />
             {draft.frequency === "daily" ? (
-              <Field label={texts.time} {...bind("time")} syntaxError={parseTime(draft.time) === null && texts.timeSyntax} />
+              <Field label={texts.time} {...bind("time")} errorMessage={parseTime(draft.time) === null && texts.timeSyntax} />
             ) : (
-              <Field label={texts.intervalMinutes} {...bind("interval")} syntaxError={countError(draft.interval) || errorOf("interval")} />
+              <Field label={texts.intervalMinutes} {...bind("interval")} errorMessage={countError(draft.interval) || errorOf("interval")} />
             )}
           </div>
-          <Field label={texts.zone} {...bind("zone")} means={texts.zoneHelp} syntaxError={errorOf("zone")} />
+          <Field label={texts.zone} {...bind("zone")} help={texts.zoneHelp} errorMessage={errorOf("zone")} />
           <RetentionFields draft={draft} bind={bind}>
             {previewPath && (
               <ActionButton
-                may="possible"
+                availability="possible"
                 variant="link"
                 isInline
                 className="own-width"
-                refused={needsSave && texts.previewNeedsSave}
+                disabledReason={needsSave && texts.previewNeedsSave}
                 onClick={() => setShownPreviewPath(previewPath)}
               >
                 {texts.preview}
@@ -173,14 +173,14 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
             )}
             {previewPath && previewPath === shownPreviewPath && !needsSave && <RetentionPreview path={previewPath} />}
           </RetentionFields>
-          <Field label={texts.rpoMinutes} {...bind("rpo")} means={texts.rpoHelp} syntaxError={countError(draft.rpo) || errorOf("rpo")} />
-          <Checkbox label={catalog.drills.title} {...bind("hasDrills")} means={catalog.drills.scheduleHelp} />
+          <Field label={texts.rpoMinutes} {...bind("rpo")} help={texts.rpoHelp} errorMessage={countError(draft.rpo) || errorOf("rpo")} />
+          <Checkbox label={catalog.drills.title} {...bind("hasDrills")} help={catalog.drills.scheduleHelp} />
           {draft.hasDrills && (
             <>
               <Field
                 label={catalog.drills.interval}
                 {...bind("drillHours")}
-                syntaxError={parseDrillHours(draft.drillHours) === null && catalog.drills.intervalSyntax}
+                errorMessage={parseDrillHours(draft.drillHours) === null && catalog.drills.intervalSyntax}
               />
               <DrillCheckFields text={bind("drillText")} timeout={bind("drillTimeout")} />
             </>
@@ -193,14 +193,14 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
 
 export function CreateScheduleButton({ repositories, schedules }: { repositories: string[]; schedules: BackupSchedule[] | null }) {
   const texts = useCatalog().backups;
-  const may = useMayManage();
+  const availability = useManageAvailability();
   if (!schedules) return null;
   return (
     <DialogButton
-      may={may}
-      refused={repositories.length === 0 && texts.needsRepository}
+      availability={availability}
+      disabledReason={repositories.length === 0 && texts.needsRepository}
       text={texts.createSchedule}
-      dialog={(props) => <ScheduleDialog {...props} repositories={repositories} schedule={null} others={schedules} />}
+      dialog={(props) => <ScheduleDialog {...props} repositories={repositories} schedule={null} existingSchedules={schedules} />}
     />
   );
 }

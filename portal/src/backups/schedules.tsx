@@ -7,13 +7,13 @@ import { type BackupSchedule, useSchedules } from "./backups.ts";
 import { RetentionPreview, retentionText } from "./retention.tsx";
 import { clockTime, CreateScheduleButton, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
 import { truncatedNameList } from "./status.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 
 export function Schedules({ repositories }: { repositories: string[] }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   const schedules = useSchedules();
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const frequencyOf = ({ timing, zone }: BackupSchedule) =>
     "daily" in timing ? texts.dailyAt(clockTime(timing.daily), zone) : catalog.vmSnapshots.every(timing.every.minutes);
   const selectionOf = ({ all, tags, vms, selected }: BackupSchedule) =>
@@ -22,10 +22,10 @@ export function Schedules({ repositories }: { repositories: string[] }) {
     <TableSection
       id="backup-schedules"
       label={texts.schedules}
-      beside={<CreateScheduleButton repositories={repositories} schedules={schedules.value} />}
+      headerActions={<CreateScheduleButton repositories={repositories} schedules={schedules.value} />}
       rows={schedules}
       empty={texts.noSchedules}
-      may={may}
+      availability={availability}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
         { title: texts.frequency, value: frequencyOf },
@@ -37,11 +37,11 @@ export function Schedules({ repositories }: { repositories: string[] }) {
         { title: catalog.drills.title, value: (it) => it.drill && catalog.vmSnapshots.every(it.drill.interval_minutes) },
       ]}
       notice={(it) => it.excluded.length > 0 && `${texts.excludedVms}: ${truncatedNameList(it.excluded, catalog)}`}
-      edit={(it, props) => <ScheduleDialog {...props} repositories={repositories} schedule={it} others={[]} />}
+      edit={(it, props) => <ScheduleDialog {...props} repositories={repositories} schedule={it} existingSchedules={[]} />}
       actions={({ name }) => [
         {
           text: texts.preview,
-          may: "possible",
+          availability: "possible",
           dialog: ({ title, close }) => (
             <ResultDialog title={title} close={close}>
               <RetentionPreview path={`${schedulePath(name)}/expired`} />

@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { parseIntegerInRange, rebaseDraft, useDraft } from "../admin/draft.ts";
-import { latestItem, write, type WriteRequest } from "../api.ts";
+import { readLatestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
@@ -53,32 +53,32 @@ export function SettingsDialog({ current, isS3, repositories, ...dialogProps }: 
   const sources = repositories.filter((it) => it !== name).map((it) => [it, it] as const);
   // The request replaces the settings, so it must include what others have changed while the form was open.
   const send = async (request: WriteRequest) => {
-    const latest = (await latestItem<RepositorySettings[]>(SETTINGS_PATH)).find((it) => it.name === name);
+    const latest = (await readLatestItem<RepositorySettings[]>(SETTINGS_PATH)).find((it) => it.name === name);
     return write((latest && requestOf(name, rebaseDraft(draft, initial, draftOf(latest)))) ?? request);
   };
   return (
     // A dry run would connect to a half-typed proxy.
-    <FormDialog {...dialogProps} does={catalog.actions.save} skipDryRun request={requestOf(name, draft)} fields={FIELDS} send={send}>
+    <FormDialog {...dialogProps} submitLabel={catalog.actions.save} skipDryRun request={requestOf(name, draft)} fields={FIELDS} send={send}>
       {(errorOf) => (
         <>
           <Field
             label={texts.bandwidth}
             {...bind("bandwidth")}
-            means={texts.bandwidthHelp}
-            syntaxError={!isBandwidthValid(draft.bandwidth) && texts.bandwidthSyntax}
+            help={texts.bandwidthHelp}
+            errorMessage={!isBandwidthValid(draft.bandwidth) && texts.bandwidthSyntax}
           />
           {isS3 && (
             <>
-              <Field label={texts.proxy} {...bind("proxy")} means={texts.proxyHelp} syntaxError={errorOf("proxy")} />
-              <Checkbox label={texts.appendOnly} {...bind("isAppendOnly")} means={texts.appendOnlyHelp} />
+              <Field label={texts.proxy} {...bind("proxy")} help={texts.proxyHelp} errorMessage={errorOf("proxy")} />
+              <Checkbox label={texts.appendOnly} {...bind("isAppendOnly")} help={texts.appendOnlyHelp} />
             </>
           )}
-          <Choice label={texts.copyFrom} {...bind("source")} of={[["", texts.noCopyJob], ...sources]} />
+          <Choice label={texts.copyFrom} {...bind("source")} options={[["", texts.noCopyJob], ...sources]} />
           {draft.source !== "" && (
             <>
               <p className="aside">{texts.copyJobHelp}</p>
               <RetentionFields draft={draft} bind={bind} />
-              <Field label={texts.zone} {...bind("zone")} means={texts.zoneHelp} syntaxError={errorOf("zone")} />
+              <Field label={texts.zone} {...bind("zone")} help={texts.zoneHelp} errorMessage={errorOf("zone")} />
             </>
           )}
         </>

@@ -5,7 +5,7 @@ import { useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item } from "../api.ts";
+import { readItem } from "../api.ts";
 import { ClusterChoice } from "../clusters/choice.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
@@ -31,8 +31,8 @@ export function EnableDialog({ repositories, ...dialogProps }: Props) {
   return (
     <FormDialog {...dialogProps} skipDryRun request={vms.length > 0 ? { method: "POST", path: "/v1/standbys/enable", body } : null}>
       <p>{texts.enableHelp}</p>
-      <Choice label={catalog.backups.repository} {...bind("repository")} of={repositories.map((name) => [name, name])} />
-      <Picker label={texts.vms} of={[...site.value.vms.values()].map(({ name }) => name)} {...bind("vms")} />
+      <Choice label={catalog.backups.repository} {...bind("repository")} options={repositories.map((name) => [name, name])} />
+      <Picker label={texts.vms} options={[...site.value.vms.values()].map(({ name }) => name)} {...bind("vms")} />
     </FormDialog>
   );
 }
@@ -72,19 +72,19 @@ export function AddStandbyDialog({ repositories, vm, ...dialogProps }: Props & {
       {!vm && (
         <>
           <p>{texts.addHelp}</p>
-          <Choice label={catalog.backups.repository} {...bind("repository")} of={repositories.map((name) => [name, name])} />
+          <Choice label={catalog.backups.repository} {...bind("repository")} options={repositories.map((name) => [name, name])} />
           <Checkbox label={texts.allOffered} {...bind("all")} />
           {!draft.all && <Field label={texts.vms} {...bind("names")} isRequired />}
-          <ClusterChoice {...bind("cluster")} none={texts.automatic} />
+          <ClusterChoice {...bind("cluster")} emptyLabel={texts.automatic} />
         </>
       )}
       <Choice
         label={catalog.storage.domain}
         {...bind("storage")}
-        of={[["", vm ? texts.unchanged : texts.automatic], ...domains.map(({ name }) => [name, name] as const)]}
+        options={[["", vm ? texts.unchanged : texts.automatic], ...domains.map(({ name }) => [name, name] as const)]}
       />
-      <Field label={texts.networks} {...bind("networks")} means={texts.networksSyntax} syntaxError={networkError} />
-      <Field label={texts.rpo} {...bind("rpo")} means={texts.rpoHelp} syntaxError={rpoError} />
+      <Field label={texts.networks} {...bind("networks")} help={texts.networksSyntax} errorMessage={networkError} />
+      <Field label={texts.rpo} {...bind("rpo")} help={texts.rpoHelp} errorMessage={rpoError} />
     </FormDialog>
   );
 }
@@ -92,7 +92,8 @@ export function AddStandbyDialog({ repositories, vm, ...dialogProps }: Props & {
 function useDataLossText(): (vm: Standby) => string {
   const texts = useCatalog().recovery;
   const format = useFormat();
-  return ({ recovery_point }) => (recovery_point === null ? texts.noRecoveryPoint : texts.loses(format.exact(Date.parse(recovery_point))));
+  return ({ recovery_point }) =>
+    recovery_point === null ? texts.noRecoveryPoint : texts.loses(format.fullDateTime(Date.parse(recovery_point)));
 }
 
 export function FailoverDialog({ vms, ...dialogProps }: DialogBaseProps & { vms: Standby[] }) {
@@ -105,19 +106,19 @@ export function FailoverDialog({ vms, ...dialogProps }: DialogBaseProps & { vms:
   return (
     <FormDialog
       {...dialogProps}
-      isLossy={isUnplanned}
+      isDestructive={isUnplanned}
       request={!isUnplanned || isConfirmed ? { method: "POST", path: "/v1/standbys/failover", body } : null}
     >
       <Choice
         label={texts.kind}
         value={kind}
         change={setKind}
-        of={(["planned", "unplanned"] as const).map((it) => [it, texts.kinds[it]])}
+        options={(["planned", "unplanned"] as const).map((it) => [it, texts.kinds[it]])}
       />
       <p>{texts.kindHelp[kind]}</p>
       {isUnplanned && (
         <>
-          <Facts of={vms.map((vm) => [vm.name, lossOf(vm)] as const)} />
+          <Facts entries={vms.map((vm) => [vm.name, lossOf(vm)] as const)} />
           <Checkbox label={texts.sourceIsOff} value={isConfirmed} change={setConfirmed} />
         </>
       )}
@@ -125,7 +126,7 @@ export function FailoverDialog({ vms, ...dialogProps }: DialogBaseProps & { vms:
   );
 }
 
-export function RehearsalDialog(props: { title: string; close: () => void }) {
+export function FailoverSimulationDialog(props: { title: string; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.recovery;
   const lossOf = useDataLossText();
@@ -134,8 +135,8 @@ export function RehearsalDialog(props: { title: string; close: () => void }) {
     return host === null ? texts.staysStopped : texts.startsOn(host);
   };
   return (
-    <QueryDialog {...props} query={() => item<Schema<"FailoverPrediction">[]>("/v1/standbys/rehearsal")}>
-      {(rows) => <Facts of={rows.map((it) => [it.standby.name, `${resultOf(it)} ${lossOf(it.standby)}`] as const)} />}
+    <QueryDialog {...props} query={() => readItem<Schema<"FailoverPrediction">[]>("/v1/standbys/rehearsal")}>
+      {(rows) => <Facts entries={rows.map((it) => [it.standby.name, `${resultOf(it)} ${lossOf(it.standby)}`] as const)} />}
     </QueryDialog>
   );
 }

@@ -5,10 +5,10 @@ import { ErrorNotice, linkColumn, statusColumn } from "../admin/columns.tsx";
 import { capitalize } from "../components/command.tsx";
 import type { Column } from "../components/table/columns.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { vmPage } from "../page-paths.ts";
 import { DialogButton, type RowAction } from "../storage/dialogs.tsx";
-import { AddStandbyDialog, EnableDialog, FailoverDialog, RehearsalDialog, type Standby } from "./standby-dialogs.tsx";
+import { AddStandbyDialog, EnableDialog, FailoverDialog, FailoverSimulationDialog, type Standby } from "./standby-dialogs.tsx";
 
 const TONES = { primary: "good", handing_over: "busy", copying: "busy", standby: "good", overdue: "bad", taking_over: "busy" } as const;
 
@@ -17,7 +17,7 @@ const isStandbyCopy = ({ state }: Standby) => state !== "primary" && state !== "
 export function Standbys({ repositories }: { repositories: string[] }) {
   const catalog = useCatalog();
   const texts = catalog.recovery;
-  const { value, error } = useItem<Standby[]>("/v1/standbys");
+  const { value, error } = useLiveResource<Standby[]>("/v1/standbys");
   const [standbys, primaries] = [value?.filter(isStandbyCopy) ?? null, value?.filter((it) => !isStandbyCopy(it)) ?? null];
   const noRepository = repositories.length === 0 && catalog.backups.needsRepository;
   const noStandby = !standbys?.length && texts.noStandbys;
@@ -39,15 +39,28 @@ export function Standbys({ repositories }: { repositories: string[] }) {
     <span className="beside">
       <DialogButton
         text={texts.add}
-        refused={noRepository}
+        disabledReason={noRepository}
         dialog={(props) => <AddStandbyDialog {...props} repositories={repositories} />}
       />
-      <DialogButton text={texts.rehearse} may="possible" refused={noStandby} dialog={(props) => <RehearsalDialog {...props} />} />
-      <DialogButton text={texts.failOverAll} refused={noStandby} dialog={(props) => <FailoverDialog {...props} vms={failoverReady} />} />
+      <DialogButton
+        text={texts.rehearse}
+        availability="possible"
+        disabledReason={noStandby}
+        dialog={(props) => <FailoverSimulationDialog {...props} />}
+      />
+      <DialogButton
+        text={texts.failOverAll}
+        disabledReason={noStandby}
+        dialog={(props) => <FailoverDialog {...props} vms={failoverReady} />}
+      />
     </span>
   );
   const enableButton = (
-    <DialogButton text={texts.enable} refused={noRepository} dialog={(props) => <EnableDialog {...props} repositories={repositories} />} />
+    <DialogButton
+      text={texts.enable}
+      disabledReason={noRepository}
+      dialog={(props) => <EnableDialog {...props} repositories={repositories} />}
+    />
   );
   return (
     <>
@@ -55,7 +68,7 @@ export function Standbys({ repositories }: { repositories: string[] }) {
         {...tableProps}
         id="standbys"
         label={texts.standbys}
-        beside={buttons}
+        headerActions={buttons}
         rows={{ value: standbys, error }}
         empty={texts.noStandbys}
       />
@@ -63,7 +76,7 @@ export function Standbys({ repositories }: { repositories: string[] }) {
         {...tableProps}
         id="primaries"
         label={texts.primaries}
-        beside={enableButton}
+        headerActions={enableButton}
         rows={{ value: primaries, error }}
         empty={texts.noPrimaries}
       />

@@ -4,14 +4,14 @@ import { ToggleGroup, ToggleGroupItem } from "@patternfly/react-core/dist/esm/co
 import { TableSection } from "../admin/admin-table.tsx";
 import { ErrorNotice, statusColumn } from "../admin/columns.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item } from "../api.ts";
+import { readItem } from "../api.ts";
 import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { useServerList } from "../components/table/server-list.ts";
 import { useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { vmPage } from "../page-paths.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
@@ -33,15 +33,15 @@ const countVms = ({ coverage }: Schema<"BackupSummary">, filter: Coverage | "" =
 
 /** Joins the first names, and counts the others. */
 export function truncatedNameList(names: readonly string[], catalog: Catalog): string {
-  const overflow = names.length > MAX_NAMES ? [catalog.more(names.length - MAX_NAMES)] : [];
-  return [...names.slice(0, MAX_NAMES), ...overflow].join(", ");
+  const moreLabel = names.length > MAX_NAMES ? [catalog.more(names.length - MAX_NAMES)] : [];
+  return [...names.slice(0, MAX_NAMES), ...moreLabel].join(", ");
 }
 
 export function BackupStatus({ repositories }: { repositories: string[] }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.backups;
-  const { value, error } = useItem<Schema<"BackupSummary">>("/v1/backup-summary", countVms);
+  const { value, error } = useLiveResource<Schema<"BackupSummary">>("/v1/backup-summary", countVms);
   const vms = useServerList<VmStatus>("/v1/backup-coverage", "none");
   const countOf = (coverage: Coverage | "") => (value ? countVms(value, coverage) : 0);
   return (
@@ -51,7 +51,7 @@ export function BackupStatus({ repositories }: { repositories: string[] }) {
       <TableSection<VmStatus>
         id="backup-coverage"
         label={texts.coverage}
-        beside={<CreateScheduleButton repositories={repositories} schedules={useSchedules().value} />}
+        headerActions={<CreateScheduleButton repositories={repositories} schedules={useSchedules().value} />}
         rows={vms}
         searchLabel={texts.searchStatus}
         toolbar={
@@ -82,7 +82,7 @@ export function BackupStatus({ repositories }: { repositories: string[] }) {
         actions={(vm) => [
           {
             text: texts.backUpNow,
-            refused: repositories.length === 0 && texts.needsRepository,
+            disabledReason: repositories.length === 0 && texts.needsRepository,
             dialog: (props) => <CreateBackupDialog {...props} vm={vm.id} repositories={repositories} />,
           },
           ...restoreActions(vm, catalog),
@@ -91,11 +91,13 @@ export function BackupStatus({ repositories }: { repositories: string[] }) {
       {value && value.templates + value.other_disks > 0 && (
         <Section
           title={texts.notBackedUp}
-          beside={<DialogButton may="possible" text={texts.showDetails} dialog={(props) => <NotBackedUpDialog {...props} />} />}
+          headerActions={
+            <DialogButton availability="possible" text={texts.showDetails} dialog={(props) => <NotBackedUpDialog {...props} />} />
+          }
         >
           <p className="aside">{texts.notBackedUpHelp}</p>
           <Facts
-            of={[
+            entries={[
               [catalog.storage.templates, format.number(value.templates)],
               [texts.otherDisks, format.number(value.other_disks)],
             ]}
@@ -112,7 +114,7 @@ function NotBackedUpDialog({ close }: DialogBaseProps) {
   const texts = catalog.backups;
   const rowsOf = (kind: string, names: string[]) => names.map((name, index) => ({ id: `${kind} ${index}`, kind, name }));
   return (
-    <QueryDialog title={texts.notBackedUp} close={close} query={() => item<Status>("/v1/backup-status")}>
+    <QueryDialog title={texts.notBackedUp} close={close} query={() => readItem<Status>("/v1/backup-status")}>
       {({ templates, other_disks }) => (
         <DataTable
           id="not-backed-up"

@@ -2,16 +2,16 @@
 
 import { AdminTable, confirmedAction } from "../admin/admin-table.tsx";
 import { linkColumn, statusColumn } from "../admin/columns.tsx";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Section } from "../components/page.tsx";
 import type { DataTableProps } from "../components/table/data-table.tsx";
 import { type Format, useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { hostPage } from "../page-paths.ts";
-import { useMayManage } from "../projects/membership.ts";
-import { useSeesSite } from "../session.ts";
+import { useManageAvailability } from "../projects/membership.ts";
+import { useCanViewSite } from "../session.ts";
 import { type BackupTask, shortId, useRepositorySettings } from "./backups.ts";
 
 const TONES = { waiting: "idle", running: "busy", done: "good", failed: "bad" } as const;
@@ -20,7 +20,7 @@ export const isActive = ({ status }: BackupTask) => status === "waiting" || stat
 
 export function BackupTasks() {
   const texts = useCatalog().backups;
-  const { value, error } = useItem<BackupTask[]>("/v1/backup-tasks");
+  const { value, error } = useLiveResource<BackupTask[]>("/v1/backup-tasks");
   const tasks = value?.toSorted((a, b) => Number(isActive(b)) - Number(isActive(a)) || b.id - a.id) ?? null;
   return (
     <Section title={texts.backupTasks}>
@@ -58,7 +58,7 @@ export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.backups;
-  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const [availability, canViewSite] = [useManageAvailability(), useCanViewSite()];
   const { settingsOf } = useRepositorySettings();
   const titleOf = (task: BackupTask) => taskTitle(task, Boolean(settingsOf(task.repository)?.settings.copy), texts);
   const resultCell = (task: BackupTask) => {
@@ -67,15 +67,20 @@ export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows
       <>
         {total_bytes > 0 && (
           <p className="progress">
-            <Meter used={done_bytes} all={total_bytes} label={titleOf(task)} /> {Math.floor((100 * done_bytes) / total_bytes)} %
+            <Meter used={done_bytes} total={total_bytes} label={titleOf(task)} /> {Math.floor((100 * done_bytes) / total_bytes)} %
           </p>
         )}
-        <Sentence text={task.detail === null ? resultOf(task, catalog, format) : capitalize(catalog.reason(task.detail))} />
+        <TextWithCommands text={task.detail === null ? resultOf(task, catalog, format) : capitalize(catalog.reason(task.detail))} />
       </>
     );
   };
   const cancel = ({ id }: BackupTask) =>
-    confirmedAction(catalog.tasks.cancel, texts.cancelHelp, { method: "POST", path: `/v1/backup-tasks/${id}/cancel` }, { isLossy: true });
+    confirmedAction(
+      catalog.tasks.cancel,
+      texts.cancelHelp,
+      { method: "POST", path: `/v1/backup-tasks/${id}/cancel` },
+      { isDestructive: true },
+    );
   return (
     <AdminTable<BackupTask>
       id="backup-tasks"
@@ -83,13 +88,13 @@ export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows
       rows={rows}
       empty={texts.noTasks}
       sort="none"
-      may={may}
+      availability={availability}
       columns={[
         { title: catalog.tasks.task, value: titleOf },
         { title: texts.id, value: (it) => it.id, isSecondary: true },
         statusColumn(catalog.columns.status, (it) => [TONES[it.status], texts.taskStatuses[it.status]]),
         { title: catalog.tasks.started, value: (it) => it.ordered, format: "time" },
-        seesSite && linkColumn(catalog.host, (it) => it.host, hostPage),
+        canViewSite && linkColumn(catalog.host, (it) => it.host, hostPage),
         { title: catalog.networks.result, cell: resultCell },
       ]}
       actions={(it) => [isActive(it) && cancel(it)]}

@@ -3,20 +3,20 @@
 import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { BackupList } from "./backup-list.tsx";
 import { type BackupTask, useRepositories } from "./backups.ts";
 import { CreateBackupDialog } from "./create-dialog.tsx";
 import { BackupTaskTable, isActive } from "./tasks.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 
 export function VmBackups({ vm }: { vm: { id: string; name: string } }) {
   const texts = useCatalog().backups;
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const { value, error } = useRepositories();
   const repositories = value?.map(({ name }) => name) ?? [];
-  const tasks = useItem<BackupTask[]>(repositories.length > 0 ? "/v1/backup-tasks" : null).value ?? [];
+  const tasks = useLiveResource<BackupTask[]>(repositories.length > 0 ? "/v1/backup-tasks" : null).value ?? [];
   if (!value) return error && <RequestError error={error} />;
   const disabledReason = repositories.length === 0 && texts.needsRepository;
   const vmTasks = tasks.filter(({ work }) => "backup" in work && work.backup.vm === vm.id).sort((a, b) => b.id - a.id);
@@ -24,10 +24,10 @@ export function VmBackups({ vm }: { vm: { id: string; name: string } }) {
   return (
     <Section
       title={texts.title}
-      beside={
+      headerActions={
         <DialogButton
-          may={may}
-          refused={disabledReason}
+          availability={availability}
+          disabledReason={disabledReason}
           text={texts.backUpNow}
           dialog={(props) => <CreateBackupDialog {...props} vm={vm.id} repositories={repositories} />}
         />

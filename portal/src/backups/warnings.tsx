@@ -3,9 +3,9 @@
 import { reasonText } from "../admin/error-text.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
-export function Warnings({ of }: { of: readonly string[] }) {
+export function Warnings({ warnings }: { warnings: readonly string[] }) {
   const catalog = useCatalog();
-  return of.map((warning, index) => (
+  return warnings.map((warning, index) => (
     <p key={index} className="banner">
       {reasonText(warning, catalog)}
     </p>

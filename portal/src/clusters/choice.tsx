@@ -6,7 +6,7 @@ import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { HostRow, VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -16,17 +16,20 @@ interface Props {
   change: (cluster: number | null) => void;
 }
 
-/** `none` is the text of an option that selects no cluster. `without` omits a cluster. */
-export function ClusterChoice({ value, change, none, without }: Props & { none?: string; without?: number }) {
+/** `emptyLabel` is the text of an option that selects no cluster. `excludedId` omits a cluster. */
+export function ClusterChoice({ value, change, emptyLabel, excludedId }: Props & { emptyLabel?: string; excludedId?: number }) {
   const catalog = useCatalog();
   const clusters = useSignal(site, (it) => it.clusters);
-  const selectableClusters = [...clusters.values()].filter(({ id }) => id !== without).sort((a, b) => byName(a.name, b.name));
+  const selectableClusters = [...clusters.values()].filter(({ id }) => id !== excludedId).sort((a, b) => compareNames(a.name, b.name));
   return (
     <Choice
       label={catalog.cluster}
       value={String(value ?? "")}
       change={(id) => change(id === "" ? null : Number(id))}
-      of={[...(none === undefined ? [] : [["", none] as const]), ...selectableClusters.map(({ id, name }) => [String(id), name] as const)]}
+      options={[
+        ...(emptyLabel === undefined ? [] : [["", emptyLabel] as const]),
+        ...selectableClusters.map(({ id, name }) => [String(id), name] as const),
+      ]}
     />
   );
 }
@@ -41,7 +44,7 @@ export function NewVmCluster({ value, change }: Props) {
   const { purpose } = useSession();
   if (clusters.size < 2) return null;
   if (purpose === "admin") return <ClusterChoice value={value ?? Math.min(...clusters.keys())} change={change} />;
-  return <ClusterChoice value={value} change={change} none={catalog.actions.clusterChooses} />;
+  return <ClusterChoice value={value} change={change} emptyLabel={catalog.actions.clusterChooses} />;
 }
 
 export function MoveToClusterDialog({ noun, row, close }: { noun: "vm" | "host"; row: VmRow | HostRow; close: () => void }) {
@@ -53,12 +56,12 @@ export function MoveToClusterDialog({ noun, row, close }: { noun: "vm" | "host";
   return (
     <FormDialog
       title={texts.moveTitle(row.name)}
-      does={texts.move}
+      submitLabel={texts.move}
       command={`quorate ${noun} set ${shellQuote(row.name)} --cluster ${shellQuote(target?.name ?? "NAME")}`}
       request={target ? { method: "PUT", path: `/v1/${noun}s/${row.id}/cluster`, body: { cluster: String(target.id) } } : null}
       close={close}
     >
-      <ClusterChoice value={selected} change={select} none={texts.select} without={source} />
+      <ClusterChoice value={selected} change={select} emptyLabel={texts.select} excludedId={source} />
       <p className="aside">{texts.moveHelp[noun]}</p>
     </FormDialog>
   );

@@ -6,7 +6,7 @@ import type { WriteRequest } from "../api.ts";
 import { Choice, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import type { DataCenterView } from "./clusters.ts";
@@ -26,7 +26,7 @@ export function DataCenters({ list }: { list: { value: DataCenterView[] | null; 
   return (
     <Section
       title={texts.dataCenters}
-      beside={<DialogButton text={texts.createDataCenter} dialog={(props) => <NameDialog {...props} dataCenter={null} />} />}
+      headerActions={<DialogButton text={texts.createDataCenter} dialog={(props) => <NameDialog {...props} dataCenter={null} />} />}
     >
       <AdminTable
         id="data-centers"
@@ -64,7 +64,7 @@ function NameDialog({ dataCenter, ...dialogProps }: DialogBaseProps & { dataCent
   return (
     <FormDialog
       {...dialogProps}
-      does={dataCenter ? catalog.actions.save : catalog.actions.create}
+      submitLabel={dataCenter ? catalog.actions.save : catalog.actions.create}
       request={body.name ? request : null}
       fields={FIELDS}
     >
@@ -73,8 +73,8 @@ function NameDialog({ dataCenter, ...dialogProps }: DialogBaseProps & { dataCent
           label={catalog.columns.name}
           value={name}
           change={setName}
-          means={catalog.inventory.dataCenterHelp}
-          syntaxError={errorOf("name")}
+          help={catalog.inventory.dataCenterHelp}
+          errorMessage={errorOf("name")}
           isRequired
           autoFocus
         />
@@ -86,17 +86,17 @@ function NameDialog({ dataCenter, ...dialogProps }: DialogBaseProps & { dataCent
 function StorageDialog({ dataCenter, ...dialogProps }: DialogBaseProps & { dataCenter: DataCenterView }) {
   const catalog = useCatalog();
   const texts = catalog.inventory;
-  const domains = useItem<Schema<"DomainView">[]>("/v1/storage").value ?? [];
+  const domains = useLiveResource<Schema<"DomainView">[]>("/v1/storage").value ?? [];
   const movable = domains.filter(({ name, status }) => status.toLowerCase() === "detached" && !dataCenter.storage.includes(name));
   const [domain, setDomain] = useState("");
   const request: WriteRequest = { method: "PUT", path: `/v1/storage/${domain}/data-center`, body: { data_center: dataCenter.name } };
   return (
-    <FormDialog {...dialogProps} does={catalog.clusters.move} request={domain ? request : null}>
+    <FormDialog {...dialogProps} submitLabel={catalog.clusters.move} request={domain ? request : null}>
       <Choice
         label={texts.storageDomain}
         value={domain}
         change={setDomain}
-        of={[["", texts.selectDomain], ...movable.map(({ id, name }) => [id, name] as const)]}
+        options={[["", texts.selectDomain], ...movable.map(({ id, name }) => [id, name] as const)]}
       />
       <p className="aside">{texts.addStorageHelp}</p>
     </FormDialog>

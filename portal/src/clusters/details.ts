@@ -1,15 +1,15 @@
 // Clusters with their quotas and data centers, and the texts of their settings.
 
 import type { Catalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { AUTOMATIC_CPU, type ClusterView, type DataCenterView, memoryPolicyOf, type QuotaView } from "./clusters.ts";
 
 export type ClusterDetails = ClusterView & { quota: QuotaView | undefined; dataCenter: string | undefined };
 
 export function useClusterDetails() {
-  const clusters = useItem<ClusterView[]>("/v1/clusters");
-  const quotas = useItem<QuotaView[]>("/v1/quotas");
-  const dataCenters = useItem<DataCenterView[]>("/v1/data-centers");
+  const clusters = useLiveResource<ClusterView[]>("/v1/clusters");
+  const quotas = useLiveResource<QuotaView[]>("/v1/quotas");
+  const dataCenters = useLiveResource<DataCenterView[]>("/v1/data-centers");
   const detailsOf = (cluster: ClusterView): ClusterDetails => ({
     ...cluster,
     quota: quotas.value?.find((it) => it.cluster === cluster.id),

@@ -6,7 +6,7 @@ import { parseIntegerInRange } from "../admin/draft.ts";
 import type { WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { AUTOMATIC_CPU, changedFields, type ClusterView, CPU_MODELS, type DataCenterView, POLICIES } from "./clusters.ts";
 
@@ -47,7 +47,7 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
   const [cpuModel, setCpuModel] = useState<string>(initial.cpu_model);
   const [isolated, setIsolated] = useState(initial.isolated ?? false);
   const [dataCenter, setDataCenter] = useState("");
-  const dataCenters = useItem<DataCenterView[]>(cluster ? null : "/v1/data-centers").value ?? [];
+  const dataCenters = useLiveResource<DataCenterView[]>(cluster ? null : "/v1/data-centers").value ?? [];
   const body =
     name.trim() === ""
       ? null
@@ -69,7 +69,7 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
   return (
     <FormDialog
       title={cluster ? catalog.actions.changeOf(cluster.name) : texts.create}
-      does={cluster ? catalog.actions.save : catalog.actions.create}
+      submitLabel={cluster ? catalog.actions.save : catalog.actions.create}
       command={command.filter(Boolean).join(" ")}
       request={cluster ? patchRequest(`${cluster.id}/settings`, body) : body && { method: "POST", path: "/v1/clusters", body }}
       fields={SETTINGS_FIELDS}
@@ -77,13 +77,13 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} value={name} change={setName} syntaxError={errorOf("name")} isRequired autoFocus />
-          <Field label={catalog.metadata.description} value={description} change={setDescription} syntaxError={errorOf("description")} />
+          <Field label={catalog.columns.name} value={name} change={setName} errorMessage={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.metadata.description} value={description} change={setDescription} errorMessage={errorOf("description")} />
           <Choice
             label={catalog.cpuModel}
             value={cpuModel}
             change={setCpuModel}
-            of={CPU_MODELS.map((model) => [model, model === AUTOMATIC_CPU ? texts.automaticCpu(null) : model])}
+            options={CPU_MODELS.map((model) => [model, model === AUTOMATIC_CPU ? texts.automaticCpu(null) : model])}
           />
           <p className="aside">{texts.cpuModelHelp}</p>
           {dataCenters.length > 1 && (
@@ -91,10 +91,10 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
               label={catalog.inventory.dataCenter}
               value={dataCenter}
               change={setDataCenter}
-              of={dataCenters.map(({ name }, index) => [index === 0 ? "" : name, name])}
+              options={dataCenters.map(({ name }, index) => [index === 0 ? "" : name, name])}
             />
           )}
-          <Checkbox label={catalog.inventory.isolated} value={isolated} change={setIsolated} means={catalog.inventory.isolatedHelp} />
+          <Checkbox label={catalog.inventory.isolated} value={isolated} change={setIsolated} help={catalog.inventory.isolatedHelp} />
         </>
       )}
     </FormDialog>
@@ -122,14 +122,14 @@ export function SchedulingDialog({ cluster, close }: Props) {
   return (
     <FormDialog
       title={texts.schedulingOf(cluster.name)}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={patchRequest(String(cluster.id), scheduling && { scheduling })}
       fields={SCHEDULING_FIELDS}
       close={close}
     >
       {(errorOf) => (
         <>
-          <Choice label={texts.policy} value={policy} change={setPolicy} of={POLICIES.map((it) => [it, texts.policies[it]])} />
+          <Choice label={texts.policy} value={policy} change={setPolicy} options={POLICIES.map((it) => [it, texts.policies[it]])} />
           <p className="aside">{texts.policyHelp[policy]}</p>
           <Field
             label={texts.cpuOvercommit}
@@ -137,10 +137,10 @@ export function SchedulingDialog({ cluster, close }: Props) {
             unit="%"
             value={cpu}
             change={setCpu}
-            syntaxError={cpuPercent === null ? catalog.inventory.wholeNumber : errorOf("cpu")}
+            errorMessage={cpuPercent === null ? catalog.inventory.wholeNumber : errorOf("cpu")}
           />
-          <Checkbox label={texts.balance} value={balance} change={setBalance} means={texts.balanceHelp} />
-          <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} means={texts.haReservationHelp} />
+          <Checkbox label={texts.balance} value={balance} change={setBalance} help={texts.balanceHelp} />
+          <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} help={texts.haReservationHelp} />
         </>
       )}
     </FormDialog>
@@ -168,7 +168,7 @@ export function MigrationDialog({ cluster, close }: Props) {
   const migration = Object.keys(limits).some(isInvalid) ? null : changedFields<object>(initial, { automatic, ...limits });
   // These are text inputs, because a number input reports a typing mistake as an empty text, which would reset the limit.
   const bind = (name: keyof typeof MIGRATION_DEFAULTS, errorOf: ErrorOf<typeof name>) => ({
-    syntaxError: isInvalid(name) ? catalog.inventory.wholeNumber : errorOf(name),
+    errorMessage: isInvalid(name) ? catalog.inventory.wholeNumber : errorOf(name),
     value: inputs[name] ?? String(initial[name] ?? ""),
     change: (text: string) => setInputs({ ...inputs, [name]: text }),
     placeholder: name === "mib_per_second" ? texts.unlimited : String(MIGRATION_DEFAULTS[name]),
@@ -176,7 +176,7 @@ export function MigrationDialog({ cluster, close }: Props) {
   return (
     <FormDialog
       title={texts.migrationOf(cluster.name)}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={patchRequest(String(cluster.id), migration && { migration })}
       fields={MIGRATION_FIELDS}
       close={close}
@@ -187,7 +187,7 @@ export function MigrationDialog({ cluster, close }: Props) {
             label={texts.automaticMigration}
             value={automatic !== false}
             change={setAutomatic}
-            means={texts.automaticMigrationHelp}
+            help={texts.automaticMigrationHelp}
           />
           <Field label={texts.downtime} unit="ms" {...bind("downtime_ms", errorOf)} />
           <Field label={texts.bandwidth} unit="MiB/s" {...bind("mib_per_second", errorOf)} />
@@ -205,8 +205,8 @@ export function DeleteClusterDialog({ cluster, close }: Props) {
   return (
     <FormDialog
       title={catalog.actions.confirm(action, cluster.name)}
-      does={action}
-      isLossy
+      submitLabel={action}
+      isDestructive
       command={`quorate cluster delete ${shellQuote(cluster.name)}`}
       request={{ method: "DELETE", path: `/v1/clusters/${cluster.id}` }}
       close={close}

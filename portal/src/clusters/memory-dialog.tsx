@@ -36,7 +36,7 @@ export function MemoryDialog({ cluster, close }: { cluster: ClusterView; close: 
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       command={`quorate cluster set ${shellQuote(cluster.name)}${options.map(([name, value]) => ` --${name} ${String(value)}`).join("")}`}
       isReady={percent !== null && requests.length > 0 && !error}
       submit={submit}
@@ -48,10 +48,10 @@ export function MemoryDialog({ cluster, close }: { cluster: ClusterView; close: 
         unit="%"
         {...bind("overcommit")}
         error={isOvercommitError ? error : null}
-        syntaxError={percent === null && catalog.inventory.wholeNumber}
+        errorMessage={percent === null && catalog.inventory.wholeNumber}
       />
-      <Checkbox label={texts.ballooning} {...bind("ballooning")} means={texts.ballooningHelp} />
-      <Checkbox label={texts.ksm} {...bind("ksm")} means={texts.ksmHelp} />
+      <Checkbox label={texts.ballooning} {...bind("ballooning")} help={texts.ballooningHelp} />
+      <Checkbox label={texts.ksm} {...bind("ksm")} help={texts.ksmHelp} />
       {error && !isOvercommitError && <RequestError error={error} />}
     </Dialog>
   );

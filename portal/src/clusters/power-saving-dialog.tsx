@@ -26,20 +26,20 @@ export function PowerSavingDialog({ cluster, close }: { cluster: ClusterView; cl
   return (
     <FormDialog
       title={texts.powerSavingOf(cluster.name)}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={patchRequest(`${cluster.id}/power-saving`, change)}
       fields={FIELDS}
       close={close}
     >
       {(errorOf) => (
         <>
-          <Checkbox label={texts.powerOffIdleHosts} value={isEnabled} change={setEnabled} means={texts.powerOffIdleHostsHelp} />
+          <Checkbox label={texts.powerOffIdleHosts} value={isEnabled} change={setEnabled} help={texts.powerOffIdleHostsHelp} />
           <Field
             label={texts.hostsInReserve}
             type="number"
             value={reserve}
             change={setReserve}
-            syntaxError={reserveCount === null ? catalog.inventory.wholeNumber : errorOf("reserve")}
+            errorMessage={reserveCount === null ? catalog.inventory.wholeNumber : errorOf("reserve")}
           />
         </>
       )}

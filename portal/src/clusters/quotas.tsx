@@ -7,7 +7,7 @@ import { Meter } from "../components/meter.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { changedFields, type QuotaView, type Resource, RESOURCES } from "./clusters.ts";
 import { BYTES_PER_MIB, formatLimit, limitOption, parseLimit } from "./limits.ts";
@@ -27,7 +27,7 @@ export function QuotaAmount({ quota: { limits, usage }, resource }: { quota: Quo
   if (limit === null) return texts.usedWithoutLimit(used);
   return (
     <span className="taken">
-      <Meter used={usage[resource]} all={limit} label={texts.resources[resource]} />
+      <Meter used={usage[resource]} total={limit} label={texts.resources[resource]} />
       {catalog.usedOf(used, formats[resource](limit))}
     </span>
   );
@@ -37,7 +37,7 @@ export function QuotaUsage({ quota }: { quota: Quota }) {
   const texts = useCatalog().clusters;
   return (
     <Facts
-      of={RESOURCES.map((resource) => [texts.resources[resource], <QuotaAmount key={resource} quota={quota} resource={resource} />])}
+      entries={RESOURCES.map((resource) => [texts.resources[resource], <QuotaAmount key={resource} quota={quota} resource={resource} />])}
     />
   );
 }
@@ -45,7 +45,7 @@ export function QuotaUsage({ quota }: { quota: Quota }) {
 /** For a user without a site role: the quotas of the clusters that they have a role on. */
 export function MyQuotas() {
   const texts = useCatalog().clusters;
-  const quotas = useItem<QuotaView[]>("/v1/quotas").value ?? [];
+  const quotas = useLiveResource<QuotaView[]>("/v1/quotas").value ?? [];
   const quotasWithLimits = quotas.filter(({ limits }) => RESOURCES.some((resource) => limits[resource] !== null));
   if (quotasWithLimits.length === 0) return null;
   return (
@@ -78,8 +78,8 @@ export function useLimitFields(quota: Quota) {
       value={textOf(resource)}
       change={(text) => setInputs({ ...inputs, [resource]: text })}
       placeholder={texts.unlimited}
-      means={texts.inUse(formats[resource](quota.usage[resource]))}
-      syntaxError={limits[resource] === undefined && texts.limitSyntax}
+      help={texts.inUse(formats[resource](quota.usage[resource]))}
+      errorMessage={limits[resource] === undefined && texts.limitSyntax}
     />
   ));
   return { limits, isValid, changed, fields };
@@ -94,7 +94,7 @@ export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => v
   return (
     <FormDialog
       title={texts.quotaOf(quota.cluster_name)}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       {...(changed && { command: `quorate quota set ${shellQuote(quota.cluster_name)} ${options.join(" ")}` })}
       request={changed && request}
       close={close}

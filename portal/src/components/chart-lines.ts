@@ -16,10 +16,10 @@ const GAP_THRESHOLD_STEPS = 1.5;
 const TICK_STEPS_MS = [1, 5, 15, 30, 60, 180, 360, 720].map((minutes) => minutes * MINUTE_MS);
 
 /** A path in a square of 100 units, whose upper edge is the value `top`. Missing samples leave a gap, and a single one is a dot. */
-export function pathOf(points: readonly Point[], { from, to, stepMs, top }: Record<"from" | "to" | "stepMs" | "top", number>): string {
+export function svgPathOf(points: readonly Point[], { from, to, stepMs, top }: Record<"from" | "to" | "stepMs" | "top", number>): string {
   let [path, previousAt] = ["", -Infinity];
   for (const { at, value } of points) {
-    const coordinates = `${positionOf(at, from, to).toFixed(1)} ${(100 - (100 * Math.min(value, top)) / top).toFixed(1)}`;
+    const coordinates = `${xPercentOf(at, from, to).toFixed(1)} ${(100 - (100 * Math.min(value, top)) / top).toFixed(1)}`;
     path += at - previousAt > GAP_THRESHOLD_STEPS * stepMs ? `M${coordinates}h0` : `L${coordinates}`;
     previousAt = at;
   }
@@ -27,11 +27,11 @@ export function pathOf(points: readonly Point[], { from, to, stepMs, top }: Reco
 }
 
 /** In percent of the time axis. The last step of a series may end after the period. */
-export const positionOf = (at: number, from: number, to: number) =>
+export const xPercentOf = (at: number, from: number, to: number) =>
   Math.max(0, Math.min(100, (100 * (at - from)) / Math.max(1, to - from)));
 
 /** The end of the value axis: a round number in the displayed unit, whose half is round too. */
-export function axisTop(highest: number, unit: Unit): number {
+export function valueAxisMax(highest: number, unit: Unit): number {
   if (unit === "percent") return 100;
   const minTop = Math.max(2, highest);
   if (unit !== "count") return 2 ** Math.ceil(Math.log2(minTop));

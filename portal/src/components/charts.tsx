@@ -15,7 +15,7 @@ const READ_INTERVAL_MS = 15_000;
 const HOUR_MINUTES = 60;
 const DAY_MINUTES = 24 * HOUR_MINUTES;
 /** Hosts retain one day; older data comes from the data warehouse. */
-const SPANS = [
+const TIME_RANGES = [
   ["hour", HOUR_MINUTES],
   ["day", DAY_MINUTES],
   ["month", 30 * DAY_MINUTES],
@@ -24,27 +24,27 @@ const SPANS = [
 
 export type Chart = Schema<"Chart">;
 
-/** `of`: `/v1/vms/<id>` or `/v1/hosts/<id>`. */
-export function Charts({ of }: { of: string }) {
+/** `resourcePath`: `/v1/vms/<id>` or `/v1/hosts/<id>`. */
+export function Charts({ resourcePath }: { resourcePath: string }) {
   const catalog = useCatalog();
   const [minutes, setMinutes] = useState(HOUR_MINUTES);
   const spanToggle = (
     <ToggleGroup aria-label={catalog.charts.title} isCompact>
-      {SPANS.map(([name, span]) => (
+      {TIME_RANGES.map(([name, span]) => (
         <ToggleGroupItem key={name} text={catalog.charts[name]} isSelected={minutes === span} onChange={() => setMinutes(span)} />
       ))}
     </ToggleGroup>
   );
   return (
-    <Section title={catalog.charts.title} beside={spanToggle}>
-      <Lines key={minutes} of={of} minutes={minutes} />
+    <Section title={catalog.charts.title} headerActions={spanToggle}>
+      <UsageCharts key={minutes} resourcePath={resourcePath} minutes={minutes} />
     </Section>
   );
 }
 
-function Lines({ of, minutes }: { of: string; minutes: number }) {
+function UsageCharts({ resourcePath, minutes }: { resourcePath: string; minutes: number }) {
   const { charts: texts, columns } = useCatalog();
-  const { value: chart, error } = usePoll<Chart>(`${of}/usage?minutes=${minutes}`, (READ_INTERVAL_MS * minutes) / HOUR_MINUTES);
+  const { value: chart, error } = usePoll<Chart>(`${resourcePath}/usage?minutes=${minutes}`, (READ_INTERVAL_MS * minutes) / HOUR_MINUTES);
   if (!chart) return error && <RequestError error={error} />;
   const to = chart.points.at(-1)?.at;
   if (to === undefined) return <p className="aside">{texts.nothing}</p>;

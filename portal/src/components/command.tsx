@@ -36,7 +36,7 @@ export function capitalize(text: string): string {
 }
 
 /** Renders a host message in which commands are enclosed in backticks. */
-export function Sentence({ text }: { text: string }) {
+export function TextWithCommands({ text }: { text: string }) {
   const parts = text.split("`");
   return parts.map((part, index) => {
     const isCommand = index % 2 === 1 && index < parts.length - 1;

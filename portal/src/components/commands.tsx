@@ -5,13 +5,13 @@ import { Popover } from "@patternfly/react-core/dist/esm/components/Popover";
 import { useCatalog } from "../i18n/index.ts";
 import { Command } from "./command.tsx";
 
-export function Commands({ of }: { of: readonly (readonly [what: string, line: string])[] }) {
+export function Commands({ commands }: { commands: readonly (readonly [description: string, line: string])[] }) {
   const catalog = useCatalog();
   const list = (
     <dl className="commands">
-      {of.map(([what, line]) => (
+      {commands.map(([description, line]) => (
         <div key={line}>
-          <dt>{what}</dt>
+          <dt>{description}</dt>
           <dd>
             <Command line={line} />
           </dd>

@@ -8,7 +8,7 @@ import { writesInFlight } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useSignal } from "../signal.ts";
 import { Command } from "./command.tsx";
-import { RequestError, SubmitError } from "./request-error.tsx";
+import { RequestError, SubmitErrorContext } from "./request-error.tsx";
 import { useRowPin } from "./table/pinned-row.ts";
 import { closeDiscardDialog, confirmDiscard, isConfirmingDiscard, UnsavedInput, useEditTracking } from "./unsaved-input.tsx";
 import { Modal } from "./modal.tsx";
@@ -19,8 +19,8 @@ export const STAY_OPEN = Symbol("stay open");
 interface Props {
   title: string;
   /** The label of the submit button. */
-  does: string;
-  isLossy?: boolean;
+  submitLabel: string;
+  isDestructive?: boolean;
   isReady?: boolean;
   /** A dialog that only shows information has nothing to cancel. */
   isReadOnly?: boolean;
@@ -34,19 +34,30 @@ interface Props {
   children?: ReactNode;
 }
 
-export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignoresEscape, command, submit, close, children }: Props) {
+export function Dialog({
+  title,
+  submitLabel,
+  isDestructive,
+  isReady = true,
+  isReadOnly,
+  ignoresEscape,
+  command,
+  submit,
+  close,
+  children,
+}: Props) {
   const catalog = useCatalog();
   const id = useId();
   const [error, setError] = useState<Error | null>(null);
   const [isBusy, setBusy] = useState(false);
   // Closing cannot stop a write, and would lose its error or a secret that is shown only once.
-  const isLocked = useSignal(writesInFlight, (count) => count > 0) && isBusy;
+  const isWriting = useSignal(writesInFlight, (count) => count > 0) && isBusy;
   const { isEdited, listeners } = useEditTracking();
   useRowPin();
   // Long work can finish while the user is being asked whether to discard it.
   useEffect(() => closeDiscardDialog, []);
   const dismiss = () => {
-    if (isLocked) return;
+    if (isWriting) return;
     if (isEdited()) confirmDiscard(close);
     else close();
   };
@@ -75,9 +86,9 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
     >
       <ModalHeader title={title} labelId={`${id}-title`} />
       <ModalBody onChange={() => setError(null)} tabIndex={0} aria-label={title}>
-        <UnsavedInput when={isEdited} isSaving={isBusy} />
+        <UnsavedInput isEdited={isEdited} isSaving={isBusy} />
         <form id={id} onSubmit={send} {...(!isReadOnly && listeners)} noValidate>
-          <SubmitError.Provider value={error}>{children}</SubmitError.Provider>
+          <SubmitErrorContext.Provider value={error}>{children}</SubmitErrorContext.Provider>
         </form>
         {command !== undefined && (
           <p className="same">
@@ -87,11 +98,17 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
         {error && <RequestError error={error} />}
       </ModalBody>
       <ModalFooter>
-        <Button type="submit" form={id} variant={isLossy ? "danger" : "primary"} isLoading={isBusy} isAriaDisabled={isBusy || !isReady}>
-          {does}
+        <Button
+          type="submit"
+          form={id}
+          variant={isDestructive ? "danger" : "primary"}
+          isLoading={isBusy}
+          isAriaDisabled={isBusy || !isReady}
+        >
+          {submitLabel}
         </Button>
         {!isReadOnly && (
-          <Button variant="link" isAriaDisabled={isLocked} onClick={dismiss}>
+          <Button variant="link" isAriaDisabled={isWriting} onClick={dismiss}>
             {catalog.actions.cancel}
           </Button>
         )}

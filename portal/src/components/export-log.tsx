@@ -9,7 +9,7 @@ import { shellQuote } from "../sanitize.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { TransferDialog } from "../transfer/dialog.tsx";
-import { Sentence } from "./command.tsx";
+import { TextWithCommands } from "./command.tsx";
 
 export function ExportLogButton() {
   const texts = useCatalog().tasks.events;
@@ -30,13 +30,13 @@ function ExportDialog({ close }: { close: () => void }) {
   return (
     <TransferDialog
       title={texts.export}
-      does={texts.download}
+      submitLabel={texts.download}
       command={`quorate events export ${shellQuote(fileName)}`}
       run={async ({ signal }) => download(await readRawLog(signal), fileName)}
       close={close}
     >
       <p>
-        <Sentence text={texts.exportHelp} />
+        <TextWithCommands text={texts.exportHelp} />
       </p>
     </TransferDialog>
   );

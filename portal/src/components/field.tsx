@@ -9,7 +9,7 @@ import { type ReactNode, useId } from "react";
 import { ApiError } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { validationReason } from "../i18n/reason.ts";
-import { capitalize, Sentence } from "./command.tsx";
+import { capitalize, TextWithCommands } from "./command.tsx";
 import { localizeProblem } from "./message.tsx";
 
 const MAX_SUGGESTIONS = 20;
@@ -19,10 +19,10 @@ interface Props {
   value: string;
   change: (value: string) => void;
   /** The help text; an error replaces it. */
-  means?: string;
+  help?: string;
   error?: Error | null;
   /** An error that the form detects without a request. */
-  syntaxError?: string | false;
+  errorMessage?: string | false;
   type?: "text" | "number" | "password";
   /** The unit of a numeric value. */
   unit?: ReactNode;
@@ -31,7 +31,7 @@ interface Props {
   autoFocus?: boolean;
   autoComplete?: "off" | "username" | "current-password" | "new-password" | "one-time-code";
   /** Autocomplete suggestions. */
-  known?: readonly string[];
+  suggestions?: readonly string[];
   /** Makes the field a text area of this many lines. */
   rows?: number;
 }
@@ -40,30 +40,30 @@ export function Field({
   label,
   value,
   change,
-  means,
+  help,
   error = null,
-  syntaxError = false,
+  errorMessage = false,
   type = "text",
   unit,
   isRequired = false,
   placeholder,
   autoFocus,
   autoComplete = "off",
-  known,
+  suggestions,
   rows,
 }: Props) {
   const id = useId();
   const catalog = useCatalog();
   // The validation error also names the field, which the label already shows.
-  const why = validationReason(error);
+  const reason = validationReason(error);
   const requestError =
-    why !== undefined
-      ? capitalize(catalog.reason(why))
+    reason !== undefined
+      ? capitalize(catalog.reason(reason))
       : error instanceof ApiError
         ? localizeProblem(error.problem, error.code, catalog)
         : null;
-  const errorText = syntaxError === false ? requestError : syntaxError;
-  const help = errorText ?? means;
+  const errorText = errorMessage === false ? requestError : errorMessage;
+  const helperText = errorText ?? help;
   const inputProps = {
     id,
     value,
@@ -72,7 +72,7 @@ export function Field({
     isRequired,
     autoFocus: autoFocus === true,
     ...(placeholder !== undefined && { placeholder }),
-    ...(help !== undefined && { "aria-describedby": `${id}-help` }),
+    ...(helperText !== undefined && { "aria-describedby": `${id}-help` }),
   };
   return (
     <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>
@@ -83,25 +83,25 @@ export function Field({
           {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
           autoComplete={autoComplete}
           autoCapitalize="none"
-          {...(known && { list: `${id}-known` })}
+          {...(suggestions && { list: `${id}-known` })}
           spellCheck={false}
         />
       ) : (
         <TextArea {...inputProps} rows={rows} resizeOrientation="vertical" />
       )}
-      {known && (
+      {suggestions && (
         <datalist id={`${id}-known`}>
-          {[...new Set(known.filter((it) => it.includes(value)))].slice(0, MAX_SUGGESTIONS).map((it) => (
+          {[...new Set(suggestions.filter((it) => it.includes(value)))].slice(0, MAX_SUGGESTIONS).map((it) => (
             <option key={it} value={it} />
           ))}
         </datalist>
       )}
       {unit !== undefined && <span className="unit">{unit}</span>}
-      {help !== undefined && (
+      {helperText !== undefined && (
         <FormHelperText>
           <HelperText>
             <HelperTextItem id={`${id}-help`} variant={errorText ? "error" : "default"}>
-              <Sentence text={help} />
+              <TextWithCommands text={helperText} />
             </HelperTextItem>
           </HelperText>
         </FormHelperText>
@@ -114,15 +114,15 @@ interface ChoiceProps<T extends string> {
   label: string;
   value: T;
   change: (value: T) => void;
-  of: readonly (readonly [value: T, text: string])[];
+  options: readonly (readonly [value: T, text: string])[];
 }
 
-export function Choice<T extends string>({ label, value, change, of }: ChoiceProps<T>) {
+export function Choice<T extends string>({ label, value, change, options }: ChoiceProps<T>) {
   const id = useId();
   return (
     <FormGroup label={label} fieldId={id}>
       <FormSelect id={id} value={value} onChange={(_, value) => change(value as T)}>
-        {of.map(([value, text]) => (
+        {options.map(([value, text]) => (
           <FormSelectOption key={value} value={value} label={text} />
         ))}
       </FormSelect>
@@ -135,20 +135,20 @@ interface CheckboxProps {
   value: boolean;
   change: (value: boolean) => void;
   /** The help text. */
-  means?: string;
+  help?: string;
 }
 
-export function Checkbox({ label, value, change, means }: CheckboxProps) {
+export function Checkbox({ label, value, change, help }: CheckboxProps) {
   const id = useId();
   return (
     <div className="checkbox">
       <label>
-        <input type="checkbox" checked={value} onChange={() => change(!value)} aria-describedby={means && id} />
+        <input type="checkbox" checked={value} onChange={() => change(!value)} aria-describedby={help && id} />
         {label}
       </label>
-      {means && (
+      {help && (
         <p id={id} className="aside">
-          {means}
+          {help}
         </p>
       )}
     </div>

@@ -9,7 +9,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { ErrorText, errorText } from "../admin/error-text.tsx";
 import { fieldOfError, type FieldErrorKeys } from "../admin/errors.ts";
 
-/** Returns the error of a field, in the form that `syntaxError` of `Field` takes. */
+/** Returns the error of a field, in the form that `errorMessage` of `Field` takes. */
 export type ErrorOf<F> = (field: F) => string | false;
 
 interface Props<F extends string> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "submit" | "children"> {

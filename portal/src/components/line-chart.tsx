@@ -3,7 +3,9 @@
 import { type KeyboardEvent, type PointerEvent, useState } from "react";
 import { type Format, useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { axisTop, nearestIndex, pathOf, type Point, positionOf, timeTicks, type Unit } from "./chart-lines.ts";
+import { valueAxisMax, nearestIndex, svgPathOf, type Point, xPercentOf, timeTicks, type Unit } from "./chart-lines.ts";
+
+const MIN_POINTS_WITHOUT_DOTS = 3;
 
 /** The number of line styles. */
 export const LINES_MAX = 5;
@@ -57,7 +59,7 @@ export function LineChart({ title, unit, lines, from, to, stepMs }: Props) {
       </figure>
     );
   }
-  const top = axisTop(Math.max(...allPoints.map(({ value }) => value)), unit);
+  const top = valueAxisMax(Math.max(...allPoints.map(({ value }) => value)), unit);
   const textAt = ({ points }: Line, time?: number) => valueText(points.find((it) => it.at === time)?.value, unit, format);
   const legend = (time?: number) =>
     lines.map((line, style) => (
@@ -81,7 +83,7 @@ export function LineChart({ title, unit, lines, from, to, stepMs }: Props) {
     event.preventDefault();
     select(times[Math.max(0, Math.min(times.length - 1, index + steps))] ?? null);
   };
-  const [x, time] = [positionOf(at, from, to), format.exact(Math.min(at, to))];
+  const [x, time] = [xPercentOf(at, from, to), format.fullDateTime(Math.min(at, to))];
   return (
     <figure className="chart">
       <figcaption>
@@ -112,7 +114,11 @@ export function LineChart({ title, unit, lines, from, to, stepMs }: Props) {
         <svg viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true">
           <path className="grid" d={`M0 0h100M0 50h100M0 100h100${selected === null ? "" : `M${x} 0v100`}`} />
           {lines.map(({ name, points }, style) => (
-            <path key={name} className={`line-${style}${points.length < 3 ? " dots" : ""}`} d={pathOf(points, { from, to, stepMs, top })} />
+            <path
+              key={name}
+              className={`line-${style}${points.length < MIN_POINTS_WITHOUT_DOTS ? " dots" : ""}`}
+              d={svgPathOf(points, { from, to, stepMs, top })}
+            />
           ))}
         </svg>
         {selected !== null && (
@@ -124,8 +130,8 @@ export function LineChart({ title, unit, lines, from, to, stepMs }: Props) {
       </div>
       <div className="time-axis" aria-hidden="true">
         {timeTicks(from, to).map((tick) => (
-          <span key={tick} style={{ left: `min(${positionOf(tick, from, to)}%, 100% - 1.5em)` }}>
-            {format.tick(tick, to - from)}
+          <span key={tick} style={{ left: `min(${xPercentOf(tick, from, to)}%, 100% - 1.5em)` }}>
+            {format.axisTick(tick, to - from)}
           </span>
         ))}
       </div>

@@ -11,7 +11,7 @@ import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { Section } from "./page.tsx";
 import { RequestError } from "./request-error.tsx";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { visibleProjects } from "../projects/projects.ts";
 
 /** The number of events shown after the first one in a collapsed line. */
@@ -27,7 +27,7 @@ export function Log({ commands }: { commands: readonly CommandEvents[] | undefin
   return (
     <ol className="log" aria-label={catalog.events}>
       {commands.map((command) => (
-        <Line key={command.seq} command={command} formatter={formatter} />
+        <LogEntry key={command.seq} command={command} formatter={formatter} />
       ))}
     </ol>
   );
@@ -47,7 +47,7 @@ function summarize(events: readonly EventView[]): EventView[] {
   );
 }
 
-function Line({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
+function LogEntry({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
   const catalog = useCatalog();
   const format = useFormat();
   const [isOpen, setOpen] = useState(false);
@@ -58,8 +58,8 @@ function Line({ command, formatter }: { command: CommandEvents; formatter: LogFo
       <button type="button" aria-expanded={isOpen} aria-label={catalog.allOf(command.seq)} onClick={() => setOpen(!isOpen)}>
         <AngleIcon />
       </button>
-      <time dateTime={new Date(command.at).toISOString()} title={format.exact(command.at)}>
-        {format.moment(command.at)}
+      <time dateTime={new Date(command.at).toISOString()} title={format.fullDateTime(command.at)}>
+        {format.shortDateTime(command.at)}
       </time>
       <span className="who">{formatter.actor(command.actor)}</span>
       <span className="what">
@@ -82,12 +82,12 @@ function Line({ command, formatter }: { command: CommandEvents; formatter: LogFo
 function Details({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   return (
     <div className="details">
       <p>
-        {catalog.batch(command.seq, format.exact(command.at), command.address)}
-        {seesSite && (
+        {catalog.batch(command.seq, format.fullDateTime(command.at), command.address)}
+        {canViewSite && (
           <>
             {" · "}
             <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a> ·{" "}
@@ -213,7 +213,7 @@ export function useLogFormatter(catalog: Catalog): LogFormatter {
         hostOf,
         text,
         mib: (field: string) => format.mib(Number(text(field))),
-        choice: variantName,
+        variantName,
         binding,
         overlay,
       });
@@ -230,7 +230,7 @@ function textOf(value: unknown): string {
 }
 
 /** The event history on an entity's page. */
-export function History({ entity }: { entity: string }) {
+export function EventHistory({ entity }: { entity: string }) {
   const catalog = useCatalog();
   const { commands, error } = useLog(entity);
   const [visibleCount, setVisibleCount] = useState(HISTORY_INITIAL_COUNT);

@@ -4,11 +4,11 @@ import type { Problem } from "../api.ts";
 import type { Message } from "../rows.ts";
 import type { MessageCatalog } from "../i18n/event-text.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
-import { capitalize, Sentence } from "./command.tsx";
+import { capitalize, TextWithCommands } from "./command.tsx";
 
-export function HostMessage({ message }: { message: Message }) {
+export function ServerMessage({ message }: { message: Message }) {
   const catalog = useCatalog();
-  return <Sentence text={localizeMessage(message, catalog)} />;
+  return <TextWithCommands text={localizeMessage(message, catalog)} />;
 }
 
 export function localizeMessage(message: Message, catalog: Catalog): string {

@@ -3,19 +3,19 @@
 import { Link } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { useSeesSite, useSession } from "../session.ts";
+import { useCanViewSite, useSession } from "../session.ts";
 import { Empty } from "./empty.tsx";
 
 export function NoVms() {
   const catalog = useCatalog();
   const { purpose, can_create_vms } = useSession();
   const mayCreate = (purpose === "admin" || can_create_vms === true) && pointInTime === null;
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   return (
     <Empty title={catalog.noVms} text={catalog.firstVm}>
       <p className="first-steps">
         {mayCreate && <Link href="/new-vm">{catalog.actions.createVm}</Link>}
-        {seesSite && <Link href="/images">{catalog.goToImages}</Link>}
+        {canViewSite && <Link href="/images">{catalog.goToImages}</Link>}
       </p>
     </Empty>
   );

@@ -24,7 +24,7 @@ interface Props<T> {
 
 export function ObjectPage<T extends { id: string | number; name: string }>({ name, list, listPage, actions, tabs }: Props<T>) {
   const texts = useCatalog().objects;
-  const refused = useDenial()(undefined);
+  const disabledReason = useDenial()(undefined);
   const { tab } = useParams();
   // The ID keeps the page open after a rename.
   const [lastSeen, setLastSeen] = useState<T | null>(null);
@@ -34,14 +34,14 @@ export function ObjectPage<T extends { id: string | number; name: string }>({ na
   const error = list.error && <RequestError error={list.error} />;
   if (!object) {
     return (
-      <Page title={lastSeen?.name ?? name} lead={backLink}>
+      <Page title={lastSeen?.name ?? name} subtitle={backLink}>
         {error}
         {list.value && <p>{lastSeen ? texts.deleted(lastSeen.name) : texts.notFound(name)}</p>}
       </Page>
     );
   }
   const path = `${listPage.to}/${encodeURIComponent(object.name)}`;
-  const rowActions = actions(object).map((action): RowAction => ({ ...action, refused }));
+  const rowActions = actions(object).map((action): RowAction => ({ ...action, disabledReason }));
   const controls = (
     <>
       {rowActions.slice(0, MAX_BUTTONS).map(({ text, dialog }) => (
@@ -56,7 +56,7 @@ export function ObjectPage<T extends { id: string | number; name: string }>({ na
     </>
   );
   return (
-    <Page title={object.name} lead={backLink} actions={controls}>
+    <Page title={object.name} subtitle={backLink} actions={controls}>
       {error}
       <TabbedContent label={object.name} base={path} current={tab} tabs={tabs(object)} />
     </Page>

@@ -9,22 +9,22 @@ interface Props {
   /** Actions shown beside the heading. */
   actions?: ReactNode;
   /** A one-sentence summary below the heading. */
-  lead?: ReactNode;
+  subtitle?: ReactNode;
   children: ReactNode;
 }
 
 /** The first page keeps the browser's default focus; each later page focuses its heading. */
-let isFirst = true;
+let isFirstPage = true;
 
-export function Page({ title, actions, lead, children }: Props) {
+export function Page({ title, actions, subtitle, children }: Props) {
   const siteName = useSignal(site, (it) => it.site.name);
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => {
     document.title = [title, siteName, "Quorate"].filter(Boolean).join(" · ");
   }, [title, siteName]);
   useEffect(() => {
-    if (!isFirst) heading.current?.focus({ preventScroll: true });
-    isFirst = false;
+    if (!isFirstPage) heading.current?.focus({ preventScroll: true });
+    isFirstPage = false;
   }, []);
   return (
     <main>
@@ -33,7 +33,7 @@ export function Page({ title, actions, lead, children }: Props) {
           <h1 ref={heading} tabIndex={-1}>
             {title}
           </h1>
-          {lead !== undefined && <p className="lead">{lead}</p>}
+          {subtitle !== undefined && <p className="lead">{subtitle}</p>}
         </div>
         {actions && <div className="actions">{actions}</div>}
       </header>
@@ -42,12 +42,12 @@ export function Page({ title, actions, lead, children }: Props) {
   );
 }
 
-export function Section({ title, beside, children }: { title: string; beside?: ReactNode; children: ReactNode }) {
+export function Section({ title, headerActions, children }: { title: string; headerActions?: ReactNode; children: ReactNode }) {
   return (
     <section className="panel">
       <header>
         <h2>{title}</h2>
-        {beside}
+        {headerActions}
       </header>
       {children}
     </section>
@@ -55,8 +55,8 @@ export function Section({ title, beside, children }: { title: string; beside?: R
 }
 
 /** An aligned list of labels and values. */
-export function Facts({ of }: { of: readonly (readonly [name: string, value: ReactNode] | null)[] }) {
-  const visibleFacts = of.filter((fact) => fact !== null);
+export function Facts({ entries }: { entries: readonly (readonly [name: string, value: ReactNode] | null)[] }) {
+  const visibleFacts = entries.filter((fact) => fact !== null);
   return (
     <dl className="facts">
       {visibleFacts.map(([name, value]) => (

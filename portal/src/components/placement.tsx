@@ -3,7 +3,7 @@
 import { ExpandableSection } from "@patternfly/react-core/dist/esm/components/ExpandableSection";
 import { linkColumn } from "../admin/columns.tsx";
 import { hostPage } from "../page-paths.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import type { Explanation } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { STORED_REASONS } from "../i18n/reason.ts";
@@ -11,7 +11,7 @@ import type { Column } from "./table/columns.ts";
 import { DataTable } from "./table/data-table.tsx";
 
 /** The scheduler's reason for excluding the source of a migration. It reads as false once the VM has left that host. */
-const SOURCE_REASON = STORED_REASONS["host-is-source"];
+const MIGRATION_SOURCE_REASON = STORED_REASONS["host-is-source"];
 
 export function Placement({ explanation, isWaiting }: { explanation: Explanation; isWaiting: boolean }) {
   const catalog = useCatalog();
@@ -26,14 +26,16 @@ export function Placement({ explanation, isWaiting }: { explanation: Explanation
         <ul>
           {reasons.map((reason) => (
             <li key={reason}>
-              {reason.endsWith(SOURCE_REASON) ? reason.replace(SOURCE_REASON, catalog.migrationSource) : catalog.reason(reason)}
+              {reason.endsWith(MIGRATION_SOURCE_REASON)
+                ? reason.replace(MIGRATION_SOURCE_REASON, catalog.migrationSource)
+                : catalog.reason(reason)}
             </li>
           ))}
         </ul>
       )}
       {explanation.best.length > 1 && (
         <ExpandableSection toggleText={catalog.ranks}>
-          <Ranks explanation={explanation} />
+          <HostRanking explanation={explanation} />
         </ExpandableSection>
       )}
     </div>
@@ -42,9 +44,9 @@ export function Placement({ explanation, isWaiting }: { explanation: Explanation
 
 type RankedHost = Explanation["best"][number];
 
-function Ranks({ explanation: { best } }: { explanation: Explanation }) {
+function HostRanking({ explanation: { best } }: { explanation: Explanation }) {
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   const unitColumns = (best[0]?.units ?? []).map(({ unit }, index): Column<RankedHost> => ({
     // These names are long, so allow line breaks between their parts.
     title: unit.replace(/(?<=[a-z])(?=[A-Z])/g, "\u200B"),
@@ -58,7 +60,7 @@ function Ranks({ explanation: { best } }: { explanation: Explanation }) {
       rows={best}
       sort="none"
       columns={[
-        linkColumn(catalog.host, (it) => it.name, seesSite && hostPage),
+        linkColumn(catalog.host, (it) => it.name, canViewSite && hostPage),
         { title: catalog.sum, value: (it) => it.total },
         ...unitColumns,
       ]}

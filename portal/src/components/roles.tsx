@@ -2,7 +2,7 @@
 
 import { argumentsOf, GrantDialog } from "../actions/role.tsx";
 import { TableSection } from "../admin/admin-table.tsx";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { DataCenterView } from "../clusters/clusters.ts";
 import { networkPage } from "../networks/networks.ts";
 import { clusterPage, domainPage, projectPage, vmPage } from "../page-paths.ts";
@@ -24,9 +24,9 @@ const PAGES: Partial<Record<ScopeKind, (name: string) => string>> = {
 
 export function Roles({ vm }: { vm?: VmRow }) {
   const texts = useCatalog().users;
-  const { value, error } = useItem<RoleAssignment[]>("/v1/role-assignments");
+  const { value, error } = useLiveResource<RoleAssignment[]>("/v1/role-assignments");
   const cluster = useSignal(site, (it) => vm && it.clusters.get(vm.cluster)?.name);
-  const dataCenters = useItem<DataCenterView[]>(vm ? "/v1/data-centers" : null).value;
+  const dataCenters = useLiveResource<DataCenterView[]>(vm ? "/v1/data-centers" : null).value;
   const dataCenter = dataCenters?.find((it) => cluster !== undefined && it.clusters.includes(cluster))?.name;
   const project = useProjectOfVm(vm?.id);
   // A project's VM inherits no role from its cluster.
@@ -40,7 +40,7 @@ export function Roles({ vm }: { vm?: VmRow }) {
     <TableSection
       id="permissions"
       label={texts.roles}
-      beside={<DialogButton text={texts.grantTitle} dialog={({ close }) => <GrantDialog vm={vm?.name} close={close} />} />}
+      headerActions={<DialogButton text={texts.grantTitle} dialog={({ close }) => <GrantDialog vm={vm?.name} close={close} />} />}
       rows={bindings}
       empty={texts.noRoles}
       nameOf={(it) => texts.binding(it)}

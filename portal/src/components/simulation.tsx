@@ -7,7 +7,7 @@ import { postJson } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import type { SimulationView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { capitalize, Sentence } from "./command.tsx";
+import { capitalize, TextWithCommands } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
 import { StatusIcon } from "./status.tsx";
 
@@ -50,16 +50,16 @@ export function SimulationResult({ remarks, vms, title }: SimulationView & { tit
       <h3>{title}</h3>
       {remarks.map((remark) => (
         <p key={remark}>
-          <Sentence text={capitalize(remark)} />
+          <TextWithCommands text={capitalize(remark)} />
         </p>
       ))}
       {vms.length === 0 && remarks.length === 0 && <p>{catalog.nothingWouldMove}</p>}
       <ul className="leaving">
-        {vms.map(({ vm, name, fate, to, why }) => (
+        {vms.map(({ vm, name, fate: outcome, to, why }) => (
           <li key={vm}>
-            <StatusIcon tone={fate === "waits" ? "held" : "good"} />
+            <StatusIcon tone={outcome === "waits" ? "waiting" : "good"} />
             <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>
-            <span>{catalog.fate(fate, to ?? "", why ?? "")}</span>
+            <span>{catalog.fate(outcome, to ?? "", why ?? "")}</span>
           </li>
         ))}
       </ul>

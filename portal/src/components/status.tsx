@@ -4,18 +4,18 @@ import type { HostStatus, VmStatus } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 /**
- * `good`: healthy. `idle`: inactive, no error. `busy`: in transition. `held`: may need attention. `bad`: needs
+ * `good`: healthy. `idle`: inactive, no error. `busy`: in transition. `waiting`: may need attention. `bad`: needs
  * attention now. `warning`: needs it soon. `unknown`: no data.
  */
-export type Tone = "good" | "idle" | "busy" | "held" | "warning" | "bad" | "unknown";
+export type Tone = "good" | "idle" | "busy" | "waiting" | "warning" | "bad" | "unknown";
 
 const VM_TONES: Record<VmStatus, Tone> = {
   Up: "good",
   PoweringUp: "busy",
-  WaitForLaunch: "held",
+  WaitForLaunch: "waiting",
   MigratingFrom: "busy",
   MigratingTo: "busy",
-  Paused: "held",
+  Paused: "waiting",
   Unknown: "bad",
   PoweringDown: "busy",
   SavingState: "busy",
@@ -29,7 +29,7 @@ const HOST_TONES: Record<HostStatus, Tone> = {
   Initializing: "busy",
   PreparingForMaintenance: "busy",
   Maintenance: "idle",
-  Connecting: "held",
+  Connecting: "waiting",
   NonOperational: "bad",
   NonResponsive: "bad",
 };
@@ -38,7 +38,7 @@ const SHAPES: Record<Tone, string> = {
   good: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2Z",
   idle: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2Zm0 2a4 4 0 1 1 0 8 4 4 0 0 1 0-8Z",
   busy: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2Zm0 2v8a4 4 0 1 1 0-8Z",
-  held: "M4 2.5h3v11H4zM9 2.5h3v11H9z",
+  waiting: "M4 2.5h3v11H4zM9 2.5h3v11H9z",
   warning: "M8 0l8 8-8 8-8-8zM7.2 4v5h1.6V4zM7.2 10.3V12h1.6v-1.7z",
   unknown: "M3.5 5a4.5 4.5 0 1 1 5.7 4.3V11H6.8V7.2H8A2.2 2.2 0 1 0 5.8 5zM6.8 12.6h2.4V15H6.8z",
   bad: "M8 1 15.5 14.5H.5zM7.2 5.5v5h1.6v-5zM7.2 11.5V13h1.6v-1.5z",

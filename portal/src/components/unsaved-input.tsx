@@ -20,7 +20,7 @@ export const isConfirmingDiscard = () => pendingDiscard.value !== null;
 export const closeDiscardDialog = () => pendingDiscard.set(null);
 
 /** Runs `proceed` at once if the page has no unsaved input. */
-export const leaveForms = (proceed: () => void) => (blocksNavigation() ? confirmDiscard(proceed) : proceed());
+export const confirmIfUnsaved = (proceed: () => void) => (blocksNavigation() ? confirmDiscard(proceed) : proceed());
 
 const valuesOf = (form: HTMLFormElement) =>
   JSON.stringify([...form.querySelectorAll<HTMLInputElement>("input, select, textarea")].map(({ value, checked }) => [value, checked]));
@@ -41,19 +41,19 @@ export function useEditTracking() {
   };
 }
 
-/** Guards the page while `when` returns true. */
-export function UnsavedInput({ when, isSaving = false }: { when: () => boolean; isSaving?: boolean }) {
+/** Guards the page while `isEdited` returns true. */
+export function UnsavedInput({ isEdited, isSaving = false }: { isEdited: () => boolean; isSaving?: boolean }) {
   useLayoutEffect(() => {
-    const form = { isEdited: when, isSaving };
+    const form = { isEdited, isSaving };
     forms.add(form);
     return () => void forms.delete(form);
-  }, [when, isSaving]);
+  }, [isEdited, isSaving]);
   return null;
 }
 
 /** For the router. A change of the query alone keeps the page and its forms. */
 export const guardNavigation: AroundNavHandler = (navigate, to, options) => {
-  if (new URL(to, location.href).pathname !== location.pathname) leaveForms(() => navigate(to, options));
+  if (new URL(to, location.href).pathname !== location.pathname) confirmIfUnsaved(() => navigate(to, options));
   else navigate(to, options);
 };
 
@@ -80,7 +80,7 @@ export function guardBrowserNavigation(): void {
   });
 }
 
-function KeepButton({ text }: { text: string }) {
+function KeepEditingButton({ text }: { text: string }) {
   const button = useRef<HTMLButtonElement>(null);
   // The form's focus trap would undo `autoFocus`, and the new trap sets the focus with a timer, which a key can overtake.
   useEffect(() => queueMicrotask(() => button.current?.focus()), []);
@@ -105,7 +105,7 @@ export function DiscardDialog() {
       <ModalHeader title={texts.title} labelId={id} />
       <ModalBody>{texts.warning}</ModalBody>
       <ModalFooter>
-        <KeepButton text={texts.keep} />
+        <KeepEditingButton text={texts.keep} />
         <Button variant="secondary" isDanger onClick={discard}>
           {texts.discard}
         </Button>

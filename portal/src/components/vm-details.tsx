@@ -10,14 +10,14 @@ import { capitalize } from "./command.tsx";
 import { Facts, Section } from "./page.tsx";
 import { useProjectOfVm } from "../projects/membership.ts";
 
-type FactList = ComponentProps<typeof Facts>["of"];
+type FactList = ComponentProps<typeof Facts>["entries"];
 
 const MIB = 1024 * 1024;
 /** The default VM priority. */
 const DEFAULT_PRIORITY = 50;
 const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "sku", "family"] as const;
 
-export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; view: VmDetails | null; isHardwareOnly?: boolean }) {
+export function VmDetailsSection({ row, view, isHardwareOnly = false }: { row: VmRow; view: VmDetails | null; isHardwareOnly?: boolean }) {
   const catalog = useCatalog();
   const format = useFormat();
   const project = useProjectOfVm(row.id);
@@ -107,8 +107,8 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
     view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
     view?.shutdown_timeout_s ? [catalog.shutdownTimeout, catalog.shutdownFailsAfter(format.number(view.shutdown_timeout_s))] : null,
     view?.last_exit ? [catalog.lastExit, <LastExit key="exit" {...view.last_exit} />] : null,
-    view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
-    view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
+    view?.created ? [catalog.created, format.fullDateTime(Date.parse(view.created))] : null,
+    view?.started ? [catalog.lastStart, format.fullDateTime(Date.parse(view.started))] : null,
     [catalog.id, <code key="id">{row.id}</code>],
     ...SMBIOS_FIELDS.map((field) =>
       spec?.smbios?.[field] ? ([catalog.smbios[field], withPendingMark(spec.smbios[field], "smbios")] as const) : null,
@@ -116,7 +116,7 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
   ];
   return (
     <Section title={catalog.machine}>
-      <Facts of={isHardwareOnly ? hardwareFacts : [...hardwareFacts, ...generalFacts]} />
+      <Facts entries={isHardwareOnly ? hardwareFacts : [...hardwareFacts, ...generalFacts]} />
       {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
     </Section>
   );
@@ -139,18 +139,18 @@ function LastExit({ reason, detail }: NonNullable<VmView["last_exit"]>) {
   );
 }
 
-export function Guest({ guest, isUp, menu }: { guest: VmView["guest"]; isUp: boolean; menu: ReactNode }) {
+export function GuestSection({ guest, isUp, menu }: { guest: VmView["guest"]; isUp: boolean; menu: ReactNode }) {
   const catalog = useCatalog();
   if (!guest)
     return (
-      <Section title={catalog.guest} beside={menu}>
+      <Section title={catalog.guest} headerActions={menu}>
         <p className="aside">{isUp ? catalog.vmGuest.noAgent : catalog.vmGuest.notUp}</p>
       </Section>
     );
   return (
-    <Section title={catalog.guest} beside={menu}>
+    <Section title={catalog.guest} headerActions={menu}>
       <Facts
-        of={[
+        entries={[
           guest.hostname ? [catalog.hostName, guest.hostname] : null,
           guest.os?.pretty_name ? [catalog.system, guest.os.pretty_name] : null,
           guest.os?.kernel ? [catalog.kernel, guest.os.kernel] : null,

@@ -13,9 +13,9 @@ export function Metadata({ view }: { view: VmView }) {
   return (
     <Section title={texts.title}>
       <Facts
-        of={[
+        entries={[
           metadata.description ? [texts.description, metadata.description] : null,
-          [texts.tags, metadata.tags.length > 0 ? <Tags key="tags" of={metadata.tags} /> : catalog.none],
+          [texts.tags, metadata.tags.length > 0 ? <Tags key="tags" tags={metadata.tags} /> : catalog.none],
           metadata.comment
             ? [
                 texts.comment,

@@ -11,11 +11,11 @@ import { useCatalog } from "../i18n/index.ts";
 import { hostPage, vmPage } from "../page-paths.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { VmRow } from "../rows.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { type Usage, useUsage } from "../vms/usage.ts";
-import { HostMessage } from "./message.tsx";
+import { ServerMessage } from "./message.tsx";
 import { VmState } from "./status.tsx";
 import { type Column, DataTable, type DataTableProps } from "./table/data-table.tsx";
 import { Tags } from "./tags.tsx";
@@ -23,13 +23,13 @@ import { Tags } from "./tags.tsx";
 const MAX_TAGS = 2;
 
 interface Props extends Pick<DataTableProps<VmRow>, "rows" | "empty" | "sort" | "onSort" | "search" | "searchLabel" | "toolbar"> {
-  without?: readonly ("host" | "cluster")[];
+  hiddenColumns?: readonly ("host" | "cluster")[];
 }
 
 const menuOf = (row: VmRow) => pointInTime === null && <VmMenu row={row} />;
 const searchTextOf = ({ tags = [], addresses }: VmRow) => [...tags, ...addresses].join(" ");
 
-export function VmTable({ without = [], ...table }: Props) {
+export function VmTable({ hiddenColumns = [], ...table }: Props) {
   const catalog = useCatalog();
   const vms = useSignal(site, (it) => it.vms);
   const failures = useSignal(actionFailures);
@@ -37,8 +37,8 @@ export function VmTable({ without = [], ...table }: Props) {
     (row: VmRow) =>
       (row.notice ?? failures.has(`vm/${row.id}`)) && (
         <>
-          <ActionError about={`vm/${row.id}`} />
-          {row.notice && <HostMessage message={row.notice} />}
+          <ActionError objectKey={`vm/${row.id}`} />
+          {row.notice && <ServerMessage message={row.notice} />}
         </>
       ),
     [failures],
@@ -48,7 +48,7 @@ export function VmTable({ without = [], ...table }: Props) {
       {...table}
       id="vms"
       label={catalog.vms}
-      columns={useColumns(!without.includes("host"), !without.includes("cluster"))}
+      columns={useColumns(!hiddenColumns.includes("host"), !hiddenColumns.includes("cluster"))}
       searchText={searchTextOf}
       findRow={(id) => vms.get(id)}
       controls={menuOf}
@@ -101,7 +101,7 @@ function useColumns(hasHost: boolean, hasCluster: boolean) {
 const nameCell = ({ name, tags }: VmRow) => (
   <span className="tagged" title={name}>
     <Link href={vmPage(name)}>{name}</Link>
-    {tags && <Tags of={tags} limit={MAX_TAGS} />}
+    {tags && <Tags tags={tags} limit={MAX_TAGS} />}
   </span>
 );
 
@@ -115,7 +115,7 @@ const addressCell = ({ addresses }: VmRow) =>
 
 function HostName({ row }: { row: VmRow }) {
   const name = useHostName(row);
-  return useSeesSite() && name ? <Link href={hostPage(name)}>{name}</Link> : name;
+  return useCanViewSite() && name ? <Link href={hostPage(name)}>{name}</Link> : name;
 }
 
 function UsageValue({ vm, metric }: { vm: string; metric: keyof Usage }) {

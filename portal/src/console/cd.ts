@@ -1,7 +1,7 @@
 // Inserts and ejects CDs from a console, for example when an installer requests a driver disk.
 
 import { type Availabilities, rejectionOf } from "../actions/actions.ts";
-import { item, latestItem, write } from "../api.ts";
+import { readItem, readLatestItem, write } from "../api.ts";
 import type { DiskView } from "../disks.ts";
 import type { VmDetails } from "../vms/details.ts";
 import type { ConsoleConnection } from "./connection.ts";
@@ -13,17 +13,17 @@ export function cdControl(connection: ConsoleConnection): HTMLButtonElement {
   const label = catalog.actions.devices.changeMedium;
   return dialogButton(label, async (dialog) => {
     const { path } = connection;
-    const [vm, availabilities] = await Promise.all([item<VmDetails>(path), item<Availabilities<"plug">>(`${path}/actions`)]);
+    const [vm, availabilities] = await Promise.all([readItem<VmDetails>(path), readItem<Availabilities<"plug">>(`${path}/actions`)]);
     const [title, denial, insertedMedia] = [`${label}: ${vm.name}`, rejectionOf(availabilities.plug), vm.spec.cdroms ?? []];
     if (denial || insertedMedia.length === 0) {
       dialog.show(title, denial ? problemText(denial) : catalog.noDrive);
       return;
     }
-    const images = await item<DiskView[]>("/v1/disks?filter=content:iso&sort=name");
+    const images = await readItem<DiskView[]>("/v1/disks?filter=content:iso&sort=name");
     const selects = insertedMedia.map((medium) => mediumSelect(medium, vm, images));
     const save = async () => {
       // The API replaces all drives, and another user may have changed one meanwhile.
-      const { cdroms = [] } = (await latestItem<VmDetails>(path)).spec;
+      const { cdroms = [] } = (await readLatestItem<VmDetails>(path)).spec;
       for (const [drive, { value }] of selects.entries()) if (value !== insertedMedia[drive]) cdroms[drive] = value;
       await write({ method: "PATCH", path, body: { spec: { cdroms } } });
       dialog.close();

@@ -4,8 +4,8 @@ import { applySettings } from "../settings.ts";
 import { Toolbar } from "./toolbar.ts";
 import { button, createElement } from "./dom.ts";
 import { ConsoleConnection } from "./connection.ts";
-import { addEscapeKey, vmOfPage } from "./page.ts";
-import { Replay } from "./replay.ts";
+import { addFocusReleaseKey, vmOfPage } from "./page.ts";
+import { ReplayDetector } from "./replay.ts";
 import { openTerminal } from "./terminal.ts";
 import { catalog } from "./i18n.ts";
 import { keysControl, SERIAL_KEYS } from "./keys.ts";
@@ -17,16 +17,16 @@ const COPIED_FEEDBACK_MS = 1_500;
 applySettings();
 const container = createElement("main", { className: "place terminal-place", ariaLabel: catalog.terminal });
 document.body.append(container);
-const { terminal, resizeLetters } = await openTerminal(container, catalog.terminal);
+const { terminal, setFontSize } = await openTerminal(container, catalog.terminal);
 
 let socket: WebSocket | null = null;
-let replay = new Replay();
-const connection = new ConsoleConnection("console", vmOfPage(), (next) => {
-  socket = next;
-  replay = new Replay();
+let replay = new ReplayDetector();
+const connection = new ConsoleConnection("console", vmOfPage(), (newSocket) => {
+  socket = newSocket;
+  replay = new ReplayDetector();
   toolbar.setConnectedText(catalog.silent);
   let isFirst = true;
-  next.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
+  newSocket.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
     if (data.byteLength === 0) return;
     // The host replays earlier output. Keep the old text readable until the replay starts.
     if (isFirst) terminal.reset();
@@ -42,7 +42,7 @@ const copyButton = button(catalog.copy, () => {
   if (text === "") showStatus(catalog.nothingSelected);
   else void navigator.clipboard.writeText(text).then(() => showStatus(catalog.copied));
 });
-const resize = (deltaPx: number) => () => resizeLetters((terminal.options.fontSize ?? 0) + deltaPx);
+const resize = (deltaPx: number) => () => setFontSize((terminal.options.fontSize ?? 0) + deltaPx);
 const smallerButton = Object.assign(button("A−", resize(-1)), { ariaLabel: catalog.smaller, title: catalog.smaller });
 const largerButton = Object.assign(button("A+", resize(1)), { ariaLabel: catalog.larger, title: catalog.larger });
 // Visible only when focused. Screen reader mode is opt-in because it breaks an input method of some phone keyboards.
@@ -55,7 +55,7 @@ screenReader.ariaPressed = "false";
 const keys = keysControl(SERIAL_KEYS, (text) => terminal.input(text));
 const toolbar = new Toolbar("console", connection, [keys, copyButton, smallerButton, largerButton, screenReader], catalog.silent);
 document.body.prepend(toolbar.element);
-addEscapeKey(container, toolbar.vmLink);
+addFocusReleaseKey(container, toolbar.vmLink);
 
 function showStatus(text: string): void {
   copyButton.textContent = text;
@@ -69,7 +69,7 @@ function send(bytes: Uint8Array<ArrayBuffer>): void {
 
 const encoder = new TextEncoder();
 terminal.onData((input) => {
-  if (!replay.isLateResponse(input)) send(encoder.encode(input));
+  if (!replay.isResponseToReplay(input)) send(encoder.encode(input));
 });
 // Legacy mouse reports, which are binary data.
 terminal.onBinary((input) => send(Uint8Array.from(input, (letter) => letter.charCodeAt(0))));

@@ -173,6 +173,6 @@ const ko: Catalog = {
   screen: "콘솔. Ctrl+] 키를 누르면 키보드가 해제됩니다",
 };
 
-const catalogues: Record<Language, Catalog> = { en, ko };
+const catalogs: Record<Language, Catalog> = { en, ko };
 
-export const catalog = catalogues[settings.value.language];
+export const catalog = catalogs[settings.value.language];

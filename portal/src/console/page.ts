@@ -12,7 +12,7 @@ export function vmOfPage(): string {
 }
 
 /** All keys go to the guest, including Tab. Ctrl+] releases the focus, as in `quorate vm console`. */
-export function addEscapeKey(container: HTMLElement, focusTarget: HTMLElement): void {
+export function addFocusReleaseKey(container: HTMLElement, focusTarget: HTMLElement): void {
   const releaseFocus = (event: KeyboardEvent) => {
     if (!event.ctrlKey || event.code !== "BracketRight") return;
     event.preventDefault();

@@ -1,7 +1,7 @@
 // The power actions of a console. A blocked action shows its reason, and a destructive one needs a confirmation.
 
 import { type Availabilities, isDestructive, rejectionOf, VM_ACTIONS, type VmAction } from "../actions/actions.ts";
-import { item, write } from "../api.ts";
+import { readItem, write } from "../api.ts";
 import type { ConsoleConnection } from "./connection.ts";
 import { type ConsoleDialog, dialogButton, problemText } from "./dialog.ts";
 import { button, createElement } from "./dom.ts";
@@ -11,7 +11,7 @@ const POWER_ACTIONS = ["start", "resume", "shut_down", "reboot", "pause", "reset
 
 export function powerControl(connection: ConsoleConnection): HTMLButtonElement {
   return dialogButton(catalog.power, async (dialog) => {
-    const availabilities = await item<Availabilities<VmAction>>(`${connection.path}/actions`);
+    const availabilities = await readItem<Availabilities<VmAction>>(`${connection.path}/actions`);
     const entries = POWER_ACTIONS.filter((action) => (availabilities[action] ?? "pointless") !== "pointless").map((action) => {
       const problem = rejectionOf(availabilities[action]);
       const control = button(catalog.actions.vm[action], () => runPowerAction(action, connection, dialog));

@@ -3,8 +3,8 @@
 // now.
 
 /** The size of the console history that hosts retain. */
-const KEPT_BYTES = 64 << 10;
-const PAUSE_MS = 250;
+const REPLAY_MAX_BYTES = 64 << 10;
+const REPLAY_END_GAP_MS = 250;
 /**
  * Automatic terminal responses: cursor position, device attributes, modes and colors. Shifted function keys produce
  * similar sequences.
@@ -12,21 +12,21 @@ const PAUSE_MS = 250;
 const TERMINAL_RESPONSE = /^\x1b(?:\[[?>=]?[\d;]*\$?[Rcnyt]|P|\])/;
 
 /** The replay state of one connection. Times are in milliseconds from an arbitrary origin. */
-export class Replay {
-  private received = 0;
-  private heard = 0;
-  private isOver = false;
+export class ReplayDetector {
+  private receivedBytes = 0;
+  private lastReceivedMs = 0;
+  private isReplayFinished = false;
 
   /** Records received output. The history arrives in a single burst. */
   record(bytes: number, now: number): void {
-    this.isOver ||= this.received > 0 && now - this.heard > PAUSE_MS;
-    this.received += bytes;
-    this.isOver ||= this.received > KEPT_BYTES;
-    this.heard = now;
+    this.isReplayFinished ||= this.receivedBytes > 0 && now - this.lastReceivedMs > REPLAY_END_GAP_MS;
+    this.receivedBytes += bytes;
+    this.isReplayFinished ||= this.receivedBytes > REPLAY_MAX_BYTES;
+    this.lastReceivedMs = now;
   }
 
   /** Whether this input is the terminal's response to a replayed query. */
-  isLateResponse(input: string): boolean {
-    return !this.isOver && TERMINAL_RESPONSE.test(input);
+  isResponseToReplay(input: string): boolean {
+    return !this.isReplayFinished && TERMINAL_RESPONSE.test(input);
   }
 }

@@ -5,14 +5,15 @@ import { applySettings } from "../settings.ts";
 import { Toolbar } from "./toolbar.ts";
 import { button, createElement } from "./dom.ts";
 import { ConsoleConnection } from "./connection.ts";
-import { addEscapeKey, vmOfPage } from "./page.ts";
+import { addFocusReleaseKey, vmOfPage } from "./page.ts";
 import { typeTextControl } from "./type-text.ts";
 import { catalog } from "./i18n.ts";
 import { keysControl, SCREEN_KEYS } from "./keys.ts";
 import { ClipboardPanel } from "./clipboard.ts";
 import type { VmDetails } from "../vms/details.ts";
 
-const RESIZE_SETTLE_MS = 500;
+const MACHINE_WITHOUT_DISPLAY_RESIZE = /-[12]$/;
+const RESIZE_DEBOUNCE_MS = 500;
 
 applySettings();
 const container = createElement("main", { className: "place", ariaLabel: catalog.screen });
@@ -36,37 +37,37 @@ const connection = new ConsoleConnection("screen", vmOfPage(), (socket) => {
   });
   client.addEventListener("clipboard", (event) => clipboard.showGuestText((event as CustomEvent<{ text: string }>).detail.text));
   rfb = client;
-  if (connection.details) showFeatures(connection.details);
+  if (connection.details) updateFeatureControls(connection.details);
 });
 
-function showFeatures({ spec, pending_changes = [] }: VmDetails): void {
+function updateFeatureControls({ spec, pending_changes = [] }: VmDetails): void {
   // The running guest has the opposite of a pending setting.
   clipboard.setShared((spec.clipboard ?? false) !== pending_changes.includes("clipboard"));
-  resizeButton.hidden = /-[12]$/.test(spec.machine);
+  resizeButton.hidden = MACHINE_WITHOUT_DISPLAY_RESIZE.test(spec.machine);
 }
 
 const clipboard = new ClipboardPanel((text) => {
-  if (!rfb || connection.state.value.is !== "connected") return false;
+  if (!rfb || connection.state.value.kind !== "connected") return false;
   rfb.clipboardPasteFrom(text);
   rfb.focus();
   return true;
 });
 
-function requestSize(): void {
+function requestGuestResize(): void {
   if (rfb) rfb.resizeSession = resizesGuest;
 }
 
 const resizeButton = button(catalog.resize, () => {
   resizesGuest = !resizesGuest;
   resizeButton.ariaPressed = String(resizesGuest);
-  requestSize();
+  requestGuestResize();
 });
 Object.assign(resizeButton, { ariaPressed: "false", title: catalog.resizeHelp, hidden: true });
 // noVNC drops size changes while a request is pending, and does not catch up after the VMM's "request forwarded".
-let settleTimer = 0;
+let debounceTimer = 0;
 new ResizeObserver(() => {
-  clearTimeout(settleTimer);
-  settleTimer = window.setTimeout(requestSize, RESIZE_SETTLE_MS);
+  clearTimeout(debounceTimer);
+  debounceTimer = window.setTimeout(requestGuestResize, RESIZE_DEBOUNCE_MS);
 }).observe(container);
 
 const fitButton = button(catalog.fit, () => {
@@ -87,5 +88,5 @@ fullScreen.hidden = !document.fullscreenEnabled;
 
 const toolbar = new Toolbar("screen", connection, [ctrlAltDel, keys, typing.button, clipboard.button, fitButton, resizeButton, fullScreen]);
 document.body.append(toolbar.element, typing.form, clipboard.element, container);
-addEscapeKey(container, toolbar.vmLink);
+addFocusReleaseKey(container, toolbar.vmLink);
 void connection.run();

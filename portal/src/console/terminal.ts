@@ -9,7 +9,7 @@ const WCAG_AA_CONTRAST_RATIO = 4.5;
 
 const SCROLLBACK_LINES = 10_000;
 /** Operating system commands (ECMA-48, 8.3.89) that affect the browser: titles, links, the clipboard. */
-const BLOCKED_OSC_COMMANDS = [0, 1, 2, 8, 52];
+const BLOCKED_OSC_COMMANDS = { iconNameAndTitle: 0, iconName: 1, title: 2, hyperlink: 8, clipboard: 52 };
 /** A serial line does not report the terminal width, so the guest assumes this one. A narrower window scrolls. */
 const MIN_COLUMNS = 80;
 
@@ -17,7 +17,7 @@ const FONT_PX = { min: 8, default: 14, max: 32 } as const;
 
 export interface GuestTerminal {
   terminal: Terminal;
-  resizeLetters: (px: number) => void;
+  setFontSize: (px: number) => void;
 }
 
 /** Opens the terminal in an element that is already attached to the document. */
@@ -40,7 +40,7 @@ export async function openTerminal(container: HTMLElement, label: string): Promi
     theme: theme(),
     minimumContrastRatio: WCAG_AA_CONTRAST_RATIO,
   });
-  for (const command of BLOCKED_OSC_COMMANDS) terminal.parser.registerOscHandler(command, () => true);
+  for (const command of Object.values(BLOCKED_OSC_COMMANDS)) terminal.parser.registerOscHandler(command, () => true);
   const fitAddon = new FitAddon();
   terminal.loadAddon(fitAddon);
   const fit = () => {
@@ -56,7 +56,7 @@ export async function openTerminal(container: HTMLElement, label: string): Promi
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", repaint);
   return {
     terminal,
-    resizeLetters: (px) => {
+    setFontSize: (px) => {
       terminal.options.fontSize = Math.min(FONT_PX.max, Math.max(FONT_PX.min, px));
       fit();
     },

@@ -14,7 +14,7 @@ export class Toolbar {
   readonly vmLink = createElement("a");
   private readonly statusElement = createElement("span", { className: "status-text", role: "status" });
   /** Links to other hosts, fetched while a host still responds. */
-  private elsewhere: HTMLAnchorElement[] = [];
+  private otherHostLinks: HTMLAnchorElement[] = [];
 
   /** `connectedText`: the status text to show while connected. */
   constructor(
@@ -31,10 +31,10 @@ export class Toolbar {
     };
     updateName();
     connection.name.subscribe(updateName);
-    this.show();
+    this.renderStatus();
     connection.state.subscribe(() => {
-      this.show();
-      if (connection.state.value.is === "connected") void this.showOtherHosts();
+      this.renderStatus();
+      if (connection.state.value.kind === "connected") void this.loadOtherHosts();
     });
     const toolbar = createElement(
       "div",
@@ -53,37 +53,37 @@ export class Toolbar {
   setConnectedText(text: string): void {
     if (text === this.connectedText) return;
     this.connectedText = text;
-    this.show();
+    this.renderStatus();
   }
 
   private pageOf(page: "vms" | "console"): string {
     return `/${page}/${encodeURIComponent(this.connection.name.value)}`;
   }
 
-  private show(): void {
+  private renderStatus(): void {
     const { value } = this.connection.state;
-    this.statusElement.classList.toggle("bad", value.is === "lost" || value.is === "refused");
-    this.statusElement.replaceChildren(...this.parts());
+    this.statusElement.classList.toggle("bad", value.kind === "disconnected" || value.kind === "rejected");
+    this.statusElement.replaceChildren(...this.statusContent());
   }
 
-  private parts(): (Node | string)[] {
+  private statusContent(): (Node | string)[] {
     const { value } = this.connection.state;
-    switch (value.is) {
+    switch (value.kind) {
       case "connecting":
         return [catalog.connecting];
       case "connected":
         return [this.connectedText];
-      case "waits":
+      case "waiting":
         return [catalog.waits];
       case "ended":
         return [catalog.ended, " ", button(catalog.start, () => void this.start())];
-      case "lost":
+      case "disconnected":
         // Guests that use direct kernel boot have no graphical console.
-        if (value.why && this.kind === "screen")
-          return [value.why, createElement("a", { href: this.pageOf("console") }, catalog.toConsole)];
-        if (value.why) return [value.why];
-        return this.elsewhere.length === 0 ? [catalog.lost] : [catalog.lost, " · ", catalog.elsewhere, ...this.elsewhere];
-      case "refused":
+        if (value.reason && this.kind === "screen")
+          return [value.reason, createElement("a", { href: this.pageOf("console") }, catalog.toConsole)];
+        if (value.reason) return [value.reason];
+        return this.otherHostLinks.length === 0 ? [catalog.lost] : [catalog.lost, " · ", catalog.elsewhere, ...this.otherHostLinks];
+      case "rejected":
         return this.errorText(value.problem.status);
     }
   }
@@ -95,8 +95,8 @@ export class Toolbar {
     return [catalog.signedOut, " ", createElement("a", { href: this.pageOf("vms") }, catalog.signIn)];
   }
 
-  private async showOtherHosts(): Promise<void> {
-    this.elsewhere = await otherHostLinks().catch(() => this.elsewhere);
+  private async loadOtherHosts(): Promise<void> {
+    this.otherHostLinks = await otherHostLinks().catch(() => this.otherHostLinks);
   }
 
   private async start(): Promise<void> {

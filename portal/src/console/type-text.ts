@@ -2,7 +2,7 @@
 // shell.
 
 import { button, createElement } from "./dom.ts";
-import { keysOf } from "./keymap.ts";
+import { textToKeysyms } from "./keymap.ts";
 import { catalog } from "./i18n.ts";
 
 /** Firmware buffers 15 keys and reads them at least 18 times per second. */
@@ -27,7 +27,7 @@ export function typeTextControl(press: (key: number) => void): { button: HTMLBut
   toggleButton.ariaExpanded = "false";
 
   const type = async () => {
-    const mapping = keysOf(textArea.value);
+    const mapping = textToKeysyms(textArea.value);
     errorMessage.textContent = "unknown" in mapping ? catalog.noKey(mapping.unknown) : "";
     if ("unknown" in mapping) return;
     submitButton.disabled = true;

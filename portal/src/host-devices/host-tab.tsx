@@ -8,7 +8,7 @@ import { Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { HostRow } from "../rows.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { hardwareIdText, type HostDevices } from "./mappings.ts";
@@ -21,7 +21,7 @@ const U16_MAX = 2 ** 16 - 1;
 export function HostDevicesTab({ host }: { host: HostRow }) {
   const catalog = useCatalog();
   const texts = catalog.hostDevices;
-  const { value: devices, error } = useItem<HostDevices>(`/v1/hosts/${host.id}/devices`);
+  const { value: devices, error } = useLiveResource<HostDevices>(`/v1/hosts/${host.id}/devices`);
   if (!devices) return error && <RequestError error={error} />;
   const usersOf = ({ vms, unavailable }: { vms: string[]; unavailable?: string | null }) => {
     if (vms.length > 0) return <NameLinks page="/vms" names={vms} />;
@@ -84,15 +84,15 @@ function VfCountDialog({ host, pf, ...dialogProps }: DialogBaseProps & { host: H
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={count === null ? null : { method: "PUT", path: `/v1/hosts/${host.id}/vfs`, body: { address: pf.device.address, count } }}
     >
       <Field
         label={texts.vfCount}
         value={text}
         change={setText}
-        means={texts.vfCountHelp}
-        syntaxError={count === null && catalog.inventory.wholeNumber}
+        help={texts.vfCountHelp}
+        errorMessage={count === null && catalog.inventory.wholeNumber}
         autoFocus
       />
     </FormDialog>

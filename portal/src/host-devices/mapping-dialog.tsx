@@ -7,8 +7,8 @@ import { Choice, Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { byName } from "../search.ts";
+import { useLiveResource } from "../item.ts";
+import { compareNames } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
@@ -31,7 +31,7 @@ function difference<T>(items: T[], removed: T[], keyOf: (item: T) => string): T[
 export function MappingDialog({ mapping, ...dialogProps }: DialogBaseProps & { mapping: DeviceMapping | null }) {
   const catalog = useCatalog();
   const texts = catalog.hostDevices;
-  const hosts = [...useSignal(site, (it) => it.hosts).values()].map(({ name }) => name).sort(byName);
+  const hosts = [...useSignal(site, (it) => it.hosts).values()].map(({ name }) => name).sort(compareNames);
   const [initial] = useState({
     name: mapping?.name ?? "",
     description: mapping?.description ?? "",
@@ -52,24 +52,24 @@ export function MappingDialog({ mapping, ...dialogProps }: DialogBaseProps & { m
   return (
     <FormDialog
       {...dialogProps}
-      does={mapping ? catalog.actions.save : catalog.actions.create}
+      submitLabel={mapping ? catalog.actions.save : catalog.actions.create}
       request={isReady ? { method: mapping ? "PATCH" : "POST", path: mappingPath(draft.name.trim()), body } : null}
       fields={FIELDS}
     >
       {(errorOf) => (
         <>
-          {!mapping && <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />}
-          <Field label={catalog.metadata.description} {...bind("description")} syntaxError={errorOf("description")} />
+          {!mapping && <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />}
+          <Field label={catalog.metadata.description} {...bind("description")} errorMessage={errorOf("description")} />
           <Choice
             label={catalog.columns.host}
             {...bind("host")}
-            of={hosts.map((host) => {
+            options={hosts.map((host) => {
               const count = draft.entries.filter((it) => it.host === host).length;
               return [host, count > 0 ? `${host} (${catalog.actions.chosen(count)})` : host] as const;
             })}
           />
           <DevicePicker key={draft.host} host={draft.host} initial={initial.entries} {...bind("entries")} />
-          <Field label={texts.projects} {...bind("projects")} means={texts.projectsHelp} />
+          <Field label={texts.projects} {...bind("projects")} help={texts.projectsHelp} />
         </>
       )}
     </FormDialog>
@@ -86,7 +86,7 @@ interface PickerProps {
 
 function DevicePicker({ host, initial, value, change }: PickerProps) {
   const texts = useCatalog().hostDevices;
-  const { value: devices, error } = useItem<HostDevices>(`/v1/hosts/${encodeURIComponent(host)}/devices`);
+  const { value: devices, error } = useLiveResource<HostDevices>(`/v1/hosts/${encodeURIComponent(host)}/devices`);
   if (!devices) return error && <RequestError error={error} />;
   const candidates = mappableDevices(devices);
   const descriptions = new Map(candidates.map((it) => [selectorText(it.selector), it.description]));
@@ -101,10 +101,10 @@ function DevicePicker({ host, initial, value, change }: PickerProps) {
   return (
     <Picker
       label={texts.devicesOf(host)}
-      of={[...choices.keys()]}
+      options={[...choices.keys()]}
       value={value.filter(isOnHost).map(labelOf)}
       change={select}
-      means={texts.devicesHelp}
+      help={texts.devicesHelp}
     />
   );
 }

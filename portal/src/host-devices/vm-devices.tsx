@@ -9,7 +9,7 @@ import { Choice } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import type { VmView } from "../views.ts";
 import { type DeviceMapping, MAPPINGS_PATH } from "./mappings.ts";
@@ -24,15 +24,15 @@ function replaceRequest(view: VmView, bus: Bus, devices: { id: string; mapping: 
   return { method: "PATCH", path: `/v1/vms/${view.id}`, body: { spec: { [`${bus}_devices`]: devices } } };
 }
 
-export function VmHostDevices({ view, may }: { view: VmView; may: Availability | undefined }) {
+export function VmHostDevices({ view, availability }: { view: VmView; availability: Availability | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.hostDevices;
   return (
     <TableSection
       id="vm-host-devices"
       label={texts.hostDevices}
-      may={may}
-      beside={<DialogButton may={may} text={texts.add} dialog={(props) => <AddDialog {...props} view={view} />} />}
+      availability={availability}
+      headerActions={<DialogButton availability={availability} text={texts.add} dialog={(props) => <AddDialog {...props} view={view} />} />}
       rows={BUSES.flatMap((bus) => devicesOn(view, bus).map((device) => ({ ...device, bus })))}
       columns={[
         { title: catalog.vmPage.device, value: (it) => it.id },
@@ -57,20 +57,20 @@ export function VmHostDevices({ view, may }: { view: VmView; may: Availability |
 function AddDialog({ view, ...dialogProps }: DialogBaseProps & { view: VmView }) {
   const catalog = useCatalog();
   const texts = catalog.hostDevices;
-  const { value: mappings, error } = useItem<DeviceMapping[]>(MAPPINGS_PATH);
+  const { value: mappings, error } = useLiveResource<DeviceMapping[]>(MAPPINGS_PATH);
   const [selectedName, setSelectedName] = useState("");
   const mapping = mappings?.find(({ name }) => name === selectedName) ?? mappings?.[0];
   const requestFor = ({ bus, name }: DeviceMapping) =>
     replaceRequest(view, bus, [...devicesOn(view, bus), { id: freeDeviceId(bus, view.spec), mapping: name }]);
   return (
-    <FormDialog {...dialogProps} does={catalog.actions.devices.add} request={mapping ? requestFor(mapping) : null}>
+    <FormDialog {...dialogProps} submitLabel={catalog.actions.devices.add} request={mapping ? requestFor(mapping) : null}>
       {error && <RequestError error={error} />}
       {mappings && mapping && (
         <Choice
           label={texts.mapping}
           value={mapping.name}
           change={setSelectedName}
-          of={mappings.map(({ name }) => [name, name] as const)}
+          options={mappings.map(({ name }) => [name, name] as const)}
         />
       )}
       {mappings && <p className="aside">{mapping ? texts.help[mapping.bus] : texts.noMappings}</p>}

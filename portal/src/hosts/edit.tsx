@@ -12,8 +12,10 @@ import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
 
+const MAX_SPM_PRIORITY = 10;
+const NEVER_SPM_PRIORITY = "-1";
 const FIELDS = { domain: ["failure domain"], labels: ["label", "labels"], name: ["host name", "name-taken"], address: ["address"] };
-const PRIORITIES = Array.from({ length: 11 }, (_, priority) => String(priority));
+const SPM_PRIORITIES = Array.from({ length: MAX_SPM_PRIORITY + 1 }, (_, priority) => String(priority));
 
 export function EditHostDialog({ host, ...dialogProps }: DialogBaseProps & { host: HostView }) {
   const catalog = useCatalog();
@@ -39,7 +41,7 @@ export function EditHostDialog({ host, ...dialogProps }: DialogBaseProps & { hos
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={body && { method: "PATCH", path: `/v1/hosts/${host.id}`, body }}
       // A host supports no dry run of a new name or address, or of several changes.
       skipDryRun
@@ -51,20 +53,20 @@ export function EditHostDialog({ host, ...dialogProps }: DialogBaseProps & { hos
           <Field
             label={catalog.failureDomain}
             {...bind("failure_domain")}
-            known={[...hosts.values()].map((it) => it.failure_domain).filter(Boolean)}
-            means={texts.failureDomainHelp}
-            syntaxError={errorOf("domain")}
+            suggestions={[...hosts.values()].map((it) => it.failure_domain).filter(Boolean)}
+            help={texts.failureDomainHelp}
+            errorMessage={errorOf("domain")}
             autoFocus
           />
-          <Field label={catalog.labels} {...bind("labels")} means={texts.labelsHelp} syntaxError={errorOf("labels")} />
+          <Field label={catalog.labels} {...bind("labels")} help={texts.labelsHelp} errorMessage={errorOf("labels")} />
           <Choice
             label={texts.spmPriority}
             {...bind("priority")}
-            of={[["-1", texts.never], ...PRIORITIES.map((it) => [it, it] as const)]}
+            options={[[NEVER_SPM_PRIORITY, texts.never], ...SPM_PRIORITIES.map((it) => [it, it] as const)]}
           />
           <div className="side-by-side">
-            <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} />
-            <Field label={catalog.columns.address} {...bind("address")} syntaxError={errorOf("address")} />
+            <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} />
+            <Field label={catalog.columns.address} {...bind("address")} errorMessage={errorOf("address")} />
           </div>
           <p className="aside">{texts.identityHelp}</p>
         </>

@@ -22,7 +22,7 @@ export function FenceDevices({ host }: { host: HostView }) {
     <div className="beside">
       <DialogButton
         text={texts.testDevices}
-        refused={host.fence_devices.length === 0 && texts.needsDevice}
+        disabledReason={host.fence_devices.length === 0 && texts.needsDevice}
         dialog={({ title, close }) => (
           <QueryDialog title={title} close={close} query={() => postJson<TestResult[]>(`${path}/test`, {})}>
             {(results) => <TestResults results={results} />}
@@ -36,7 +36,7 @@ export function FenceDevices({ host }: { host: HostView }) {
     <TableSection
       id="fence-devices"
       label={catalog.fenceDevices}
-      beside={buttons}
+      headerActions={buttons}
       rows={host.fence_devices}
       empty={texts.noDevices}
       sort="order"

@@ -11,7 +11,7 @@ import { joinOptions, splitOptions } from "./fence-options.ts";
 
 const KDUMP = "fence_kdump";
 /** Common agents of the fence-agents package. Any other can be typed. */
-const AGENTS: Readonly<Record<string, string>> = {
+const AGENT_LABELS: Readonly<Record<string, string>> = {
   fence_ipmilan: "IPMI",
   fence_redfish: "Redfish",
   fence_idrac: "Dell iDRAC",
@@ -44,8 +44,8 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
   const initialAgent = device?.agent ?? "fence_ipmilan";
   const [draft, bind, update] = useDraft({
     name: device?.name ?? "",
-    type: initialAgent in AGENTS ? initialAgent : OTHER_AGENT,
-    otherAgent: initialAgent in AGENTS ? "" : initialAgent,
+    type: initialAgent in AGENT_LABELS ? initialAgent : OTHER_AGENT,
+    otherAgent: initialAgent in AGENT_LABELS ? "" : initialAgent,
     ...splitOptions(device?.options ?? {}),
     ...(!device && { other: defaultOptions(initialAgent) }),
     password: "",
@@ -83,7 +83,7 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={body ? { method: "POST", path: `/v1/hosts/${host.id}/fence-devices`, body } : null}
       fields={FIELDS}
     >
@@ -93,7 +93,7 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
             <Field
               label={catalog.columns.name}
               {...bind("name")}
-              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              errorMessage={isTaken ? catalog.admin.nameTaken : errorOf("name")}
               isRequired
               autoFocus
             />
@@ -102,17 +102,17 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
             label={catalog.storage.kind}
             value={draft.type}
             change={changeType}
-            of={[...Object.entries(AGENTS), [OTHER_AGENT, texts.otherAgent]]}
+            options={[...Object.entries(AGENT_LABELS), [OTHER_AGENT, texts.otherAgent]]}
           />
           {draft.type === OTHER_AGENT && (
-            <Field label={texts.agent} {...bind("otherAgent")} means={texts.agentHelp} syntaxError={errorOf("agent")} isRequired />
+            <Field label={texts.agent} {...bind("otherAgent")} help={texts.agentHelp} errorMessage={errorOf("agent")} isRequired />
           )}
           {hasLogin && (
-            <Field label={catalog.columns.address} {...bind("ip")} means={texts.deviceAddressHelp} syntaxError={errorOf("ip")} />
+            <Field label={catalog.columns.address} {...bind("ip")} help={texts.deviceAddressHelp} errorMessage={errorOf("ip")} />
           )}
           <div className="side-by-side">
             <Field label={texts.port} {...bind("ipport")} placeholder={catalog.admin.default} />
-            {hasLogin && <Field label={texts.plug} {...bind("plug")} means={texts.plugHelp} />}
+            {hasLogin && <Field label={texts.plug} {...bind("plug")} help={texts.plugHelp} />}
           </div>
           {hasLogin && (
             <div className="side-by-side">
@@ -122,8 +122,8 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
                 type="password"
                 autoComplete="new-password"
                 {...bind("password")}
-                {...(needsPassword && { isRequired: true, means: catalog.admin.retypeSecret })}
-                syntaxError={errorOf("password")}
+                {...(needsPassword && { isRequired: true, help: catalog.admin.retypeSecret })}
+                errorMessage={errorOf("password")}
               />
             </div>
           )}
@@ -131,8 +131,8 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
             label={texts.otherOptions}
             rows={2}
             {...bind("other")}
-            means={texts.otherOptionsHelp}
-            syntaxError={"badLine" in parsedOptions ? texts.badOption(parsedOptions.badLine) : errorOf("other")}
+            help={texts.otherOptionsHelp}
+            errorMessage={"badLine" in parsedOptions ? texts.badOption(parsedOptions.badLine) : errorOf("other")}
           />
           {hasLogin &&
             draft.secrets.map(({ key, value }, index) => (
@@ -141,8 +141,8 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
                   label={texts.secretName}
                   value={key}
                   change={(key) => changeSecret(index, { key })}
-                  means={texts.secretNameHelp}
-                  syntaxError={isRepeated(key) && catalog.admin.nameTaken}
+                  help={texts.secretNameHelp}
+                  errorMessage={isRepeated(key) && catalog.admin.nameTaken}
                 />
                 <Field
                   label={texts.secretValue}
@@ -150,7 +150,7 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
                   autoComplete="new-password"
                   value={value}
                   change={(value) => changeSecret(index, { value })}
-                  {...(device?.secrets.includes(key) && { means: catalog.admin.retypeSecret })}
+                  {...(device?.secrets.includes(key) && { help: catalog.admin.retypeSecret })}
                   isRequired={key !== ""}
                 />
               </div>
@@ -169,8 +169,8 @@ export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBasePr
             label={texts.order}
             type="number"
             {...bind("order")}
-            means={texts.orderHelp}
-            syntaxError={order === null && catalog.admin.wholeNumber(0, ORDER_MAX)}
+            help={texts.orderHelp}
+            errorMessage={order === null && catalog.admin.wholeNumber(0, ORDER_MAX)}
           />
         </>
       )}

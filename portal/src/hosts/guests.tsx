@@ -14,7 +14,7 @@ export function Guests({ host }: { host: HostRow }) {
   const rows = useMemo(() => [...vms.values()].filter((vm) => vm.host === host.id), [vms, host.id]);
   return (
     <Section title={catalog.guests(host.vms)}>
-      <VmTable rows={rows} empty={catalog.noGuests} without={["host", "cluster"]} />
+      <VmTable rows={rows} empty={catalog.noGuests} hiddenColumns={["host", "cluster"]} />
     </Section>
   );
 }

@@ -74,17 +74,25 @@ export function LogLevelDialog({ host, ...dialogProps }: Props) {
     >
       {(errorOf) => (
         <>
-          <Choice label={texts.level} {...bind("level")} of={[...LEVELS.map((it) => [it, it] as const), [CUSTOM_LEVEL, texts.perModule]]} />
+          <Choice
+            label={texts.level}
+            {...bind("level")}
+            options={[...LEVELS.map((it) => [it, it] as const), [CUSTOM_LEVEL, texts.perModule]]}
+          />
           {draft.level === CUSTOM_LEVEL && (
             <Field
               label={catalog.admin.filter}
               {...bind("custom")}
-              means={texts.perModuleHelp}
-              syntaxError={errorOf("custom")}
+              help={texts.perModuleHelp}
+              errorMessage={errorOf("custom")}
               isRequired
             />
           )}
-          <Choice label={texts.duration} {...bind("minutes")} of={DURATIONS_MINUTES.map((it) => [String(it), catalog.admin.minutes(it)])} />
+          <Choice
+            label={texts.duration}
+            {...bind("minutes")}
+            options={DURATIONS_MINUTES.map((it) => [String(it), catalog.admin.minutes(it)])}
+          />
           <p className="aside">{texts.levelHelp}</p>
         </>
       )}

@@ -24,13 +24,16 @@ export function HostMenu({ row, view, children }: { row: HostRow; view: HostView
     { text: texts.powerOff, dialog: (props) => <PowerDialog {...props} host={host} action="off" /> },
   ];
   const actions = view ? actionsOf(view) : [];
-  const refused = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
+  const disabledReason = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
   return (
     <>
-      <HostButtons row={row} more={actions.map((it) => ({ id: it.text, text: it.text, refused, choose: () => setOpenAction(it) }))}>
+      <HostButtons
+        row={row}
+        extraItems={actions.map((it) => ({ id: it.text, text: it.text, disabledReason, onSelect: () => setOpenAction(it) }))}
+      >
         {children}
       </HostButtons>
-      {openAction?.dialog({ title: `${openAction.text}: ${row.name}`, does: openAction.text, close: () => setOpenAction(null) })}
+      {openAction?.dialog({ title: `${openAction.text}: ${row.name}`, submitLabel: openAction.text, close: () => setOpenAction(null) })}
     </>
   );
 }

@@ -1,6 +1,6 @@
 // Powers a host off or on through its fence devices, and shows the result.
 
-import { withoutCli } from "../admin/errors.ts";
+import { replaceCliHints } from "../admin/errors.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { rewriteReason } from "../i18n/reason.ts";
@@ -12,7 +12,7 @@ export function PowerDialog({ host, action, ...dialogProps }: DialogBaseProps & 
   return (
     <FormDialog
       {...dialogProps}
-      isLossy={action === "off"}
+      isDestructive={action === "off"}
       request={{ method: "POST", path: `/v1/hosts/${host.id}/power`, body: { action } }}
     >
       <p>{texts.powerHelp[action]}</p>
@@ -26,7 +26,7 @@ export function PowerStatus({ order: { action, by, outcome } }: { order: NonNull
   const text = () => {
     if (outcome === null) return texts.powering[action](by);
     if (outcome === "done") return texts.powered[action];
-    return texts.powerFailed[action](catalog.reason(rewriteReason(outcome.failed, (text) => withoutCli(text, catalog.admin))));
+    return texts.powerFailed[action](catalog.reason(rewriteReason(outcome.failed, (text) => replaceCliHints(text, catalog.admin))));
   };
   return (
     <p className="banner" role="status">

@@ -34,7 +34,7 @@ import { directLunsInEnglish } from "./luns-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
-import type { MessageCatalog, Sentence } from "./event-text.ts";
+import type { MessageCatalog, EventFormatter } from "./event-text.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 
@@ -77,7 +77,7 @@ const columns = {
 
 const byCode = (sentences: Record<string, string>): Record<string, string | undefined> => sentences;
 
-const EXITS: Record<string, string> = {
+const EXIT_REASONS: Record<string, string> = {
   guest_powered_off: "the guest shut down",
   powered_off: "powered off without a shutdown",
   guest_fault: "the guest crashed",
@@ -283,7 +283,7 @@ export const en = {
   shutdownTimeout: "Shutdown",
   shutdownFailsAfter: (seconds: string) => `Fails after ${seconds} s`,
   lastExit: "Last exit",
-  exits: byCode(EXITS),
+  exits: byCode(EXIT_REASONS),
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
   fromNextStart: "at next start",
@@ -399,7 +399,7 @@ export const en = {
   },
   ...vmsInEnglish,
   /** Translations by kind. The English sentences come from the host. */
-  event: {} as Readonly<Record<string, Sentence | undefined>>,
+  event: {} as Readonly<Record<string, EventFormatter | undefined>>,
   table: tableInEnglish,
   tasks: tasksInEnglish,
   siteImport: siteImportInEnglish,

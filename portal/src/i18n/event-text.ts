@@ -22,14 +22,14 @@ export interface EventContext {
   /** A field that counts MiB, formatted in a suitable unit. */
   mib: (field: string) => string;
   /** The variant name of an enum field: `Stopped` for `{"Stopped": "shutdown"}`. */
-  choice: (field: string) => string;
+  variantName: (field: string) => string;
   /** For a role event: the user or group, the role and its scope. */
   binding: () => string;
   /** For a host's network status: the failed networks, those without a link, and the unreachable hosts. Each may be empty. */
   overlay: () => { errors: string; noLink: string; unreachable: string };
 }
 
-export type Sentence = (eventContext: EventContext) => ReactNode;
+export type EventFormatter = (eventContext: EventContext) => ReactNode;
 
 /** Translations by host message code. */
 export type MessageCatalog = Readonly<Record<string, ((params: Params) => string) | undefined>>;

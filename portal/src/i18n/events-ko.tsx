@@ -1,4 +1,4 @@
-import type { Sentence } from "./event-text.ts";
+import type { EventFormatter } from "./event-text.ts";
 import { networkRoleInKorean } from "./host-network-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 
@@ -40,7 +40,7 @@ const NETWORK_STEPS: Record<string, string> = {
   cancelled: "취소",
 };
 
-export const EXITS: Record<string, string> = {
+export const EXIT_REASONS: Record<string, string> = {
   guest_powered_off: "게스트에서 종료",
   powered_off: "요청에 따라 전원 끔",
   guest_fault: "게스트 비정상 종료",
@@ -53,8 +53,8 @@ export const EXITS: Record<string, string> = {
 
 const OWNED_KINDS: Record<string, string> = { ...projectsInKorean.kinds, job: "작업", backup_task: "백업 작업" };
 
-const LEVELS: Record<string, string> = { enough: "충분", low: "부족", critical: "매우 부족" };
-const JOBS: Record<string, string> = {
+const SPACE_LEVELS: Record<string, string> = { enough: "충분", low: "부족", critical: "매우 부족" };
+const JOB_KINDS: Record<string, string> = {
   create: "생성",
   upload: "업로드",
   adopt: "등록",
@@ -73,12 +73,12 @@ const JOBS: Record<string, string> = {
   cleanup: "정리",
 };
 
-export const job = (kind: string) => JOBS[kind] ?? kind;
-const saved = (isNew: boolean | null) => (isNew === null ? "저장" : isNew ? "생성" : "변경");
-const named = (name: string, noun: string) => `${name} ${noun}`.trim();
-const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
+export const jobKindText = (kind: string) => JOB_KINDS[kind] ?? kind;
+const saveVerb = (isNew: boolean | null) => (isNew === null ? "저장" : isNew ? "생성" : "변경");
+const namedNoun = (name: string, noun: string) => `${name} ${noun}`.trim();
+const detailSuffix = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
-export const eventsInKorean: Record<string, Sentence> = {
+export const eventsInKorean: Record<string, EventFormatter> = {
   SiteInitialised: ({ text }) => `${text("name")} 사이트 초기화`,
   DataCenterCreated: ({ text }) => `${text("name")} 데이터 센터 생성`,
   ClusterCreated: ({ text }) => `${text("name")} 클러스터 생성`,
@@ -89,10 +89,10 @@ export const eventsInKorean: Record<string, Sentence> = {
   ClusterMigrationPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 마이그레이션 정책 변경`,
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "펜싱 활성화" : "펜싱 비활성화"),
   FailoverProfileChanged: ({ text }) => `페일오버 프로필 변경: ${text("profile")}`,
-  TokenCreated: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성 (${text("purpose")})`,
-  TokenRevoked: ({ nameOf }) => `${named(nameOf("token"), "토큰")} 폐기`,
+  TokenCreated: ({ text, nameOf }) => `${namedNoun(nameOf("token"), "토큰")} 생성 (${text("purpose")})`,
+  TokenRevoked: ({ nameOf }) => `${namedNoun(nameOf("token"), "토큰")} 폐기`,
   SignedIn: ({ text }) => `포털 로그인 (${text("purpose")})`,
-  UserDefined: ({ text, isNew }) => `${text("user")} 사용자 ${saved(isNew)}`,
+  UserDefined: ({ text, isNew }) => `${text("user")} 사용자 ${saveVerb(isNew)}`,
   UserRemoved: ({ text }) => `${text("user")} 사용자 삭제`,
   SiteCertificateChanged: ({ text }) => `포털 인증서 설정, 발급자: ${text("certificate.issuer")}`,
   SiteCertificateRemoved: () => "포털 인증서 삭제",
@@ -102,17 +102,17 @@ export const eventsInKorean: Record<string, Sentence> = {
   TotpCodeRejected: ({ text }) => `${text("user")} 사용자의 인증 코드 불일치`,
   RecoveryCodeUsed: ({ text }) => `${text("user")} 사용자의 복구 코드 사용`,
   RecoveryCodesReplaced: ({ text }) => `${text("user")} 사용자의 복구 코드 교체`,
-  TokenAssigned: ({ text, nameOf }) => `${text("user")} 사용자에게 ${named(nameOf("token"), "토큰")} 할당`,
-  TokenCreatorRecorded: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성자: ${text("user")}`,
-  TokenIssuerRecorded: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 간접 발급자: ${text("user")}`,
+  TokenAssigned: ({ text, nameOf }) => `${text("user")} 사용자에게 ${namedNoun(nameOf("token"), "토큰")} 할당`,
+  TokenCreatorRecorded: ({ text, nameOf }) => `${namedNoun(nameOf("token"), "토큰")} 생성자: ${text("user")}`,
+  TokenIssuerRecorded: ({ text, nameOf }) => `${namedNoun(nameOf("token"), "토큰")} 간접 발급자: ${text("user")}`,
   DirectoryEntryChanged: ({ text }) => `${text("user")} 사용자의 디렉터리 항목 갱신: ${text("entry.name")}`,
-  UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션 및 토큰 폐기${because(text("reason"))}`,
+  UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션 및 토큰 폐기${detailSuffix(text("reason"))}`,
   RequestFailed: ({ request, text }) => (
     <>
-      {request().caller}의 요청({request().action}) 실패{because(text("reason"))}
+      {request().caller}의 요청({request().action}) 실패{detailSuffix(text("reason"))}
     </>
   ),
-  SignInFailed: ({ text }) => `${text("address")}에서 ${text("user") || "알 수 없는"} 사용자 로그인 실패${because(text("reason"))}`,
+  SignInFailed: ({ text }) => `${text("address")}에서 ${text("user") || "알 수 없는"} 사용자 로그인 실패${detailSuffix(text("reason"))}`,
   AuditRecordsDropped: ({ text, host }) => (
     <>
       {host} 호스트에서 실패한 요청 {text("count")}건이 기록되지 않음
@@ -120,13 +120,13 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   RoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
   RoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
-  DirectoryDefined: ({ text, isNew }) => `${text("name")} 디렉터리 ${saved(isNew)}`,
+  DirectoryDefined: ({ text, isNew }) => `${text("name")} 디렉터리 ${saveVerb(isNew)}`,
   DirectoryFiltersChanged: ({ text }) => `${text("name")} 디렉터리의 필터 변경`,
   GroupMadeCaseSensitive: ({ text }) => `${text("group")} 그룹은 대소문자를 구분하여 비교`,
   DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 삭제`,
   TokenUsed: ({ host, nameOf }) => (
     <>
-      {host} 호스트가 {named(nameOf("token"), "참여 토큰")} 사용
+      {host} 호스트가 {namedNoun(nameOf("token"), "참여 토큰")} 사용
     </>
   ),
   HostJoined: ({ host }) => <>{host} 호스트 참여</>,
@@ -205,7 +205,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   HostPowerAnswered: ({ host, text }) => (
     <>
-      {host} 호스트 전원 작업 {text("outcome") === "done" ? "완료" : `실패${because(text("outcome.failed"))}`}
+      {host} 호스트 전원 작업 {text("outcome") === "done" ? "완료" : `실패${detailSuffix(text("outcome.failed"))}`}
     </>
   ),
   HostLabelsChanged: ({ host }) => <>{host} 호스트의 레이블 변경</>,
@@ -226,7 +226,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   HostCapabilitiesReported: ({ host }) => <>{host} 호스트의 지원 기능 갱신</>,
   HostDevicesReported: ({ host }) => <>{host} 호스트의 PCI 및 USB 장치 갱신</>,
   HostVfCountChanged: ({ host }) => <>{host} 호스트의 VF 수 변경</>,
-  DeviceMappingDefined: ({ text, isNew }) => `${text("name")} 장치 매핑 ${saved(isNew)}`,
+  DeviceMappingDefined: ({ text, isNew }) => `${text("name")} 장치 매핑 ${saveVerb(isNew)}`,
   DeviceMappingRemoved: ({ text }) => `${text("name")} 장치 매핑 삭제`,
   VfProfileDefined: ({ text }) => `${text("network")} 네트워크의 ${text("profile")} 프로필에 VF 설정`,
   VmHostDevicesBooked: ({ vm }) => <>{vm} 가상 머신의 호스트 장치 예약 변경</>,
@@ -244,9 +244,9 @@ export const eventsInKorean: Record<string, Sentence> = {
     </>
   ),
   VmDeleted: ({ vm }) => <>{vm} 가상 머신 삭제</>,
-  VmDesiredChanged: ({ vm, choice }) => (
+  VmDesiredChanged: ({ vm, variantName }) => (
     <>
-      {vm} 가상 머신 {choice("desired") === "Running" ? "시작" : "종료"} 요청
+      {vm} 가상 머신 {variantName("desired") === "Running" ? "시작" : "종료"} 요청
     </>
   ),
   VmDesiredReset: ({ vm }) => <>{vm} 가상 머신 재설정 요청</>,
@@ -272,7 +272,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   VmObservedExit: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 꺼짐({EXITS[text("reason")] ?? text("reason")}){because(text("detail").replace(/\n.*/s, ""))}
+      {vm} 가상 머신 꺼짐({EXIT_REASONS[text("reason")] ?? text("reason")}){detailSuffix(text("detail").replace(/\n.*/s, ""))}
     </>
   ),
   VmObservedGuest: ({ vm }) => <>{vm} 가상 머신의 게스트 에이전트 정보 갱신</>,
@@ -281,9 +281,9 @@ export const eventsInKorean: Record<string, Sentence> = {
       {vm} 가상 머신 {text("paused") === "true" ? "일시 정지" : "재개"} 요청
     </>
   ),
-  VmObservedDiskFault: ({ vm, choice }) => (
+  VmObservedDiskFault: ({ vm, variantName }) => (
     <>
-      {vm} 가상 머신의 디스크 I/O 오류 {choice("fault") ? "발생" : "복구"}
+      {vm} 가상 머신의 디스크 I/O 오류 {variantName("fault") ? "발생" : "복구"}
     </>
   ),
   VmDesiredDevices: ({ vm }) => <>{vm} 가상 머신의 장치 변경 요청</>,
@@ -305,7 +305,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   VmSchedulingChanged: ({ vm }) => <>{vm} 가상 머신의 스케줄링 설정 변경</>,
   VmObservedUnwell: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 활성 프로브 실패{because(text("detail"))}
+      {vm} 가상 머신 활성 프로브 실패{detailSuffix(text("detail"))}
     </>
   ),
   MigrationStarted: ({ vm, hostOf }) => (
@@ -321,28 +321,28 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   MigrationAborted: ({ vm, hostOf, text }) => (
     <>
-      {vm} 가상 머신 마이그레이션 중단({hostOf("from")} → {hostOf("to")}){because(text("detail"))}
+      {vm} 가상 머신 마이그레이션 중단({hostOf("from")} → {hostOf("to")}){detailSuffix(text("detail"))}
     </>
   ),
   SuspensionStarted: ({ vm }) => <>{vm} 가상 머신 일시 중단 시작</>,
   SuspensionCompleted: ({ vm }) => <>{vm} 가상 머신 일시 중단 완료</>,
   SuspensionAborted: ({ vm, text }) => (
     <>
-      {vm} 가상 머신이 일시 중단되지 않음{because(text("detail"))}
+      {vm} 가상 머신이 일시 중단되지 않음{detailSuffix(text("detail"))}
     </>
   ),
   SuspensionDiscarded: ({ vm }) => <>{vm} 가상 머신의 저장된 메모리 폐기</>,
   SpmGranted: ({ host }) => <>{host} 호스트에 SPM 역할 할당</>,
   SpmReleased: ({ host }) => <>{host} 호스트의 SPM 역할 해제</>,
-  AffinityGroupDefined: ({ text, isNew }) => `${text("definition.name")} 선호도 그룹 ${saved(isNew)}`,
-  AffinityGroupRemoved: ({ nameOf }) => `${named(nameOf("affinity_group"), "선호도 그룹")} 삭제`,
+  AffinityGroupDefined: ({ text, isNew }) => `${text("definition.name")} 선호도 그룹 ${saveVerb(isNew)}`,
+  AffinityGroupRemoved: ({ nameOf }) => `${namedNoun(nameOf("affinity_group"), "선호도 그룹")} 삭제`,
   ClusterSchedulingChanged: ({ cluster }) => `${cluster} 클러스터의 스케줄링 정책 변경`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "롤링 업그레이드 중지" : "롤링 업그레이드 요청"),
-  WebhookDefined: ({ text, isNew }) => `${text("name")} 웹훅 ${saved(isNew)}`,
+  WebhookDefined: ({ text, isNew }) => `${text("name")} 웹훅 ${saveVerb(isNew)}`,
   WebhookRemoved: ({ text }) => `${text("name")} 웹훅 삭제`,
   WebhookDelivered: ({ text }) => `${text("name")} 웹훅의 전송 위치 갱신: seq ${text("upto")}`,
   NetworkDefined: ({ text, isNew }) =>
-    `${text("name")} 네트워크 ${saved(isNew)}: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
+    `${text("name")} 네트워크 ${saveVerb(isNew)}: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
   NetworkRemoved: ({ text }) => `${text("name")} 네트워크 삭제`,
   AddressAssigned: ({ vm, text }) => (
     <>
@@ -398,7 +398,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   PhysicalNetworkDefined: ({ text, isNew }) => {
     const vlan = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";
     const segment = LAYER2_TUNNELS.get(text("definition.uplink")) ?? vlan;
-    return `${text("name")} 네트워크 ${saved(isNew)}: ${segment}, MTU ${text("definition.mtu")}`;
+    return `${text("name")} 네트워크 ${saveVerb(isNew)}: ${segment}, MTU ${text("definition.mtu")}`;
   },
   VmLinkChanged: ({ vm, text }) => (
     <>
@@ -411,10 +411,10 @@ export const eventsInKorean: Record<string, Sentence> = {
       {vm} 가상 머신의 {text("nic")} NIC에 MAC 주소 {text("mac")} 할당
     </>
   ),
-  SecurityGroupDefined: ({ text, isNew }) => `${text("name")} 보안 그룹 ${saved(isNew)}`,
+  SecurityGroupDefined: ({ text, isNew }) => `${text("name")} 보안 그룹 ${saveVerb(isNew)}`,
   SecurityGroupRemoved: ({ text }) => `${text("name")} 보안 그룹 삭제`,
   ExtendedRulesDefined: ({ text }) => `${text("name")} 보안 그룹의 거부 규칙 또는 주소 집합 규칙 변경`,
-  AddressSetDefined: ({ text, isNew }) => `${text("name")} 주소 집합 ${saved(isNew)}`,
+  AddressSetDefined: ({ text, isNew }) => `${text("name")} 주소 집합 ${saveVerb(isNew)}`,
   AddressSetRemoved: ({ text }) => `${text("name")} 주소 집합 삭제`,
   NicPolicyChanged: ({ vm, text }) => (
     <>
@@ -463,7 +463,7 @@ export const eventsInKorean: Record<string, Sentence> = {
     `${cluster} 클러스터의 ${networkRoleInKorean(text("role"))} 네트워크 역할 ${text("subnet") ? `설정: ${text("subnet")}` : "삭제"}`,
   MigrationNetworkBypassed: ({ vm, host, text }) => (
     <>
-      {vm} 가상 머신을 {host} 호스트로 마이그레이션할 때 마이그레이션 네트워크 대신 관리 네트워크 사용{because(text("why"))}
+      {vm} 가상 머신을 {host} 호스트로 마이그레이션할 때 마이그레이션 네트워크 대신 관리 네트워크 사용{detailSuffix(text("why"))}
     </>
   ),
   PortForwardCreated: ({ vm, text }) => (
@@ -496,18 +496,19 @@ export const eventsInKorean: Record<string, Sentence> = {
   ApiAddressActivated: ({ host }) => <>{host} 호스트에서 API 주소 활성화</>,
   ApiAddressFailed: ({ host, text }) => (
     <>
-      {host} 호스트에서 API 주소 활성화 실패{because(text("why"))}
+      {host} 호스트에서 API 주소 활성화 실패{detailSuffix(text("why"))}
     </>
   ),
   ClusterChanged: ({ text }) => `${text("name")} 클러스터 변경`,
   ClusterRemoved: ({ text }) => `${text("name")} 클러스터 삭제`,
   ClusterMemoryPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 메모리 벌루닝 또는 KSM 설정 변경`,
-  ProjectDefined: ({ text, isNew }) => `${text("definition.name")} 프로젝트 ${saved(isNew)}`,
+  ProjectDefined: ({ text, isNew }) => `${text("definition.name")} 프로젝트 ${saveVerb(isNew)}`,
   ProjectRemoved: ({ text }) => `${text("name")} 프로젝트 삭제`,
-  OwnerChanged: ({ choice, projectOf, vm }) => (
+  OwnerChanged: ({ variantName, projectOf, vm }) => (
     <>
-      {choice("object") === "vm" && <>{vm} </>}
-      {OWNED_KINDS[choice("object")]}: {projectOf("to") ? `${projectOf("to")} 프로젝트에 추가` : `${projectOf("from")} 프로젝트에서 제거`}
+      {variantName("object") === "vm" && <>{vm} </>}
+      {OWNED_KINDS[variantName("object")]}:{" "}
+      {projectOf("to") ? `${projectOf("to")} 프로젝트에 추가` : `${projectOf("from")} 프로젝트에서 제거`}
     </>
   ),
   RequiredGroupChanged: ({ text }) => `${text("network")} 네트워크의 필수 보안 그룹: ${text("group") || "없음"}`,
@@ -541,32 +542,32 @@ export const eventsInKorean: Record<string, Sentence> = {
   DiskClusterAssigned: ({ cluster }) => `${cluster} 클러스터에 디스크 할당`,
   DataCenterChanged: ({ text }) => `${text("name")} 데이터 센터 변경`,
   DataCenterRemoved: ({ text }) => `${text("name")} 데이터 센터 삭제`,
-  InstanceTypeDefined: ({ text, isNew }) => `${text("name")} 인스턴스 유형 ${saved(isNew)}`,
+  InstanceTypeDefined: ({ text, isNew }) => `${text("name")} 인스턴스 유형 ${saveVerb(isNew)}`,
   InstanceTypeRemoved: ({ text }) => `${text("name")} 인스턴스 유형 삭제`,
-  CustomRoleDefined: ({ text, isNew }) => `${text("name")} 역할 ${saved(isNew)}`,
+  CustomRoleDefined: ({ text, isNew }) => `${text("name")} 역할 ${saveVerb(isNew)}`,
   CustomRoleRemoved: ({ text }) => `${text("name")} 역할 삭제`,
   CustomRoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
   CustomRoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
-  TpmResetOrdered: ({ nameOf }) => `${named(nameOf("job"), "작업")}에서 TPM 키를 복사하지 않음`,
-  JobOwnerRecorded: ({ text, nameOf }) => `${text("user")} 사용자가 ${named(nameOf("job"), "작업")} 요청`,
-  DomainDefined: ({ text, isNew }) => `${text("definition.name")} 스토리지 도메인 ${saved(isNew)}`,
+  TpmResetOrdered: ({ nameOf }) => `${namedNoun(nameOf("job"), "작업")}에서 TPM 키를 복사하지 않음`,
+  JobOwnerRecorded: ({ text, nameOf }) => `${text("user")} 사용자가 ${namedNoun(nameOf("job"), "작업")} 요청`,
+  DomainDefined: ({ text, isNew }) => `${text("definition.name")} 스토리지 도메인 ${saveVerb(isNew)}`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
-  LunDefined: ({ text, isNew }) => `${text("definition.name")} LUN ${saved(isNew)}`,
+  LunDefined: ({ text, isNew }) => `${text("definition.name")} LUN ${saveVerb(isNew)}`,
   LunRemoved: ({ text }) => `${text("name")} LUN 삭제`,
-  ImageSourceDefined: ({ text, isNew }) => `${text("name")} 이미지 소스 ${saved(isNew)}`,
+  ImageSourceDefined: ({ text, isNew }) => `${text("name")} 이미지 소스 ${saveVerb(isNew)}`,
   ImageSourceRemoved: ({ text }) => `${text("name")} 이미지 소스 삭제`,
   ImageRefreshRequested: ({ text }) => `${text("name")} 이미지 갱신 요청`,
   ImageRefreshStarted: ({ text }) => `${text("name")} 이미지 갱신 시작`,
   ImageRefreshEnded: ({ text }) =>
-    `${text("name")} 이미지 갱신 ${text("failure") ? "실패" : text("version") ? `완료(버전 ${text("version")})` : "완료(변경 없음)"}${because(text("failure"))}`,
+    `${text("name")} 이미지 갱신 ${text("failure") ? "실패" : text("version") ? `완료(버전 ${text("version")})` : "완료(변경 없음)"}${detailSuffix(text("failure"))}`,
   ImageVersionDefined: ({ text }) => `${text("version.source")} 이미지의 버전 ${text("version.number")} 등록`,
   DomainObserved: ({ host, text }) => (
     <>
       {host} 호스트에서 {text("name")} 스토리지 도메인 접근 {text("trouble") ? "불가" : "가능"}
-      {because(text("trouble"))}
+      {detailSuffix(text("trouble"))}
     </>
   ),
-  DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${LEVELS[text("level")] ?? text("level")}`,
+  DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${SPACE_LEVELS[text("level")] ?? text("level")}`,
   DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 메타데이터 소유자로 지정됨</>,
   DomainReservationsChanged: ({ text }) =>
     `${text("name")} 스토리지 도메인의 예약 ${text("is_enabled") === "true" ? "사용" : "사용 안 함"}`,
@@ -586,22 +587,22 @@ export const eventsInKorean: Record<string, Sentence> = {
     </>
   ),
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
-  DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
+  DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saveVerb(isNew)}`,
   DiskSettingsChanged: ({ text }) => `${text("name")} 디스크 설정 변경`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
-  DiskOverwriteBegan: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 직접 덮어쓰기 시작`,
+  DiskOverwriteBegan: ({ nameOf }) => `${namedNoun(nameOf("disk"), "디스크")} 직접 덮어쓰기 시작`,
   DomainEncryptionChanged: ({ text }) =>
     `${text("name")} 스토리지 도메인의 새 디스크 암호화 ${text("by_default") === "true" ? "사용" : "사용 안 함"}`,
   DomainKeyDefined: ({ text }) => `${text("name")} 스토리지 도메인의 키 기록`,
   DomainKeyConfirmed: ({ text }) => `${text("name")} 스토리지 도메인의 키 사본 확인`,
-  HostSealingKeysStored: ({ nameOf }) => `${named(nameOf("host"), "호스트")}에 봉인 키 사본 저장`,
-  DiskEncryptionOrdered: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 암호화 요청`,
-  DiskRecreated: ({ nameOf }) => `백업에서 ${named(nameOf("disk"), "디스크")} 다시 생성`,
-  VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,
+  HostSealingKeysStored: ({ nameOf }) => `${namedNoun(nameOf("host"), "호스트")}에 봉인 키 사본 저장`,
+  DiskEncryptionOrdered: ({ nameOf }) => `${namedNoun(nameOf("disk"), "디스크")} 암호화 요청`,
+  DiskRecreated: ({ nameOf }) => `백업에서 ${namedNoun(nameOf("disk"), "디스크")} 다시 생성`,
+  VolumeDefined: ({ nameOf }) => `${namedNoun(nameOf("disk"), "디스크")}의 볼륨 저장`,
   VolumeRemoved: () => "볼륨 삭제",
   SnapshotDefined: ({ vm, text, isNew }) => (
     <>
-      {vm} 가상 머신의 {text("definition.name")} 스냅샷 {saved(isNew)}
+      {vm} 가상 머신의 {text("definition.name")} 스냅샷 {saveVerb(isNew)}
     </>
   ),
   SnapshotRemoved: ({ vm, text }) => (
@@ -616,10 +617,10 @@ export const eventsInKorean: Record<string, Sentence> = {
     </>
   ),
   SnapshotScheduleChanged: ({ vm }) => <>{vm} 가상 머신의 스냅샷 일정 변경</>,
-  TemplateDefined: ({ text, isNew }) => `${text("definition.name")}@${text("definition.version")} 템플릿 ${saved(isNew)}`,
+  TemplateDefined: ({ text, isNew }) => `${text("definition.name")}@${text("definition.version")} 템플릿 ${saveVerb(isNew)}`,
   TemplateDomainLost: ({ text }) => `${text("domain_name")} 스토리지 도메인 삭제로 ${text("name")} 템플릿의 디스크 누락`,
   TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
-  PoolDefined: ({ text, isNew }) => `${text("name")} 풀 ${saved(isNew)}`,
+  PoolDefined: ({ text, isNew }) => `${text("name")} 풀 ${saveVerb(isNew)}`,
   PoolRemoved: ({ text }) => `${text("name")} 풀 삭제`,
   PoolTpmPolicyChanged: ({ text }) => `${text("name")} 풀의 TPM 키 정책 설정`,
   PoolMemberChanged: ({ vm, text }) => (
@@ -627,24 +628,25 @@ export const eventsInKorean: Record<string, Sentence> = {
       {text("member.pool")} 풀의 {vm} 가상 머신 {text("member.taken") === "true" ? "할당됨" : "사용 가능"}
     </>
   ),
-  JobOrdered: ({ text }) => `작업 대기열에 추가: ${text("definition.subject")} ${job(text("definition.kind"))}`,
-  JobProgressed: ({ nameOf }) => `${named(nameOf("job"), "작업")} 진행 중`,
-  JobAdvanced: ({ nameOf }) => `${named(nameOf("job"), "작업")}의 한 단계 완료`,
-  JobEnded: ({ text }) => `작업(${text("subject")} ${job(text("kind"))}) ${text("failure") ? "실패" : "완료"}${because(text("failure"))}`,
+  JobOrdered: ({ text }) => `작업 대기열에 추가: ${text("definition.subject")} ${jobKindText(text("definition.kind"))}`,
+  JobProgressed: ({ nameOf }) => `${namedNoun(nameOf("job"), "작업")} 진행 중`,
+  JobAdvanced: ({ nameOf }) => `${namedNoun(nameOf("job"), "작업")}의 한 단계 완료`,
+  JobEnded: ({ text }) =>
+    `작업(${text("subject")} ${jobKindText(text("kind"))}) ${text("failure") ? "실패" : "완료"}${detailSuffix(text("failure"))}`,
   AttemptBegan: ({ hostOf, nameOf }) => (
     <>
-      {hostOf("attempt.host")} 호스트가 {named(nameOf("job"), "작업")} 시작
+      {hostOf("attempt.host")} 호스트가 {namedNoun(nameOf("job"), "작업")} 시작
     </>
   ),
   AttemptFenced: ({ host, nameOf }) => (
     <>
-      {host} 호스트의 {named(nameOf("job"), "작업")} 시도 펜싱됨
+      {host} 호스트의 {namedNoun(nameOf("job"), "작업")} 시도 펜싱됨
     </>
   ),
   AttemptEnded: ({ host, text, nameOf }) => (
     <>
-      {host} 호스트의 {named(nameOf("job"), "작업")} 시도 {text("failure") ? "실패" : "종료"}
-      {because(text("failure"))}
+      {host} 호스트의 {namedNoun(nameOf("job"), "작업")} 시도 {text("failure") ? "실패" : "종료"}
+      {detailSuffix(text("failure"))}
     </>
   ),
   SiteBackupChanged: ({ text }) =>
@@ -672,15 +674,15 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   VmImportRemoved: ({ text }) => `${text("name")} 가상 머신 가져오기 ${text("phase") === "moved" ? "완료" : "포기"}`,
   SiteImportRunRequested: ({ text }) => `${text("source")} 가져오기의 ${text("step")} 단계 요청(원본 사용자: ${text("source_user")})`,
-  RepositoryDefined: ({ text, isNew }) => `${text("name")} 백업 저장소 ${saved(isNew)}`,
+  RepositoryDefined: ({ text, isNew }) => `${text("name")} 백업 저장소 ${saveVerb(isNew)}`,
   RepositoryRemoved: ({ text }) => `${text("name")} 백업 저장소 제거`,
-  BackupScheduleDefined: ({ text, isNew }) => `${text("name")} 백업 일정 ${saved(isNew)}`,
+  BackupScheduleDefined: ({ text, isNew }) => `${text("name")} 백업 일정 ${saveVerb(isNew)}`,
   BackupScheduleRemoved: ({ text }) => `${text("name")} 백업 일정 삭제`,
   BackupTaskOrdered: ({ text }) => {
     const vm = text("definition.work.backup.vm_name");
     return `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소${vm ? `에 ${vm} 가상 머신 백업` : " 유지 보수"}`;
   },
-  BackupTaskAdvanced: ({ nameOf }) => `${named(nameOf("backup_task"), "백업 작업")} 진행 중`,
+  BackupTaskAdvanced: ({ nameOf }) => `${namedNoun(nameOf("backup_task"), "백업 작업")} 진행 중`,
   BackupGroupOrdered: ({ text }) => `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소에 가상 머신 그룹 백업`,
   BackupGroupAdvanced: () => "그룹 백업 진행 중",
   BackupGroupHeld: () => "체크포인트를 위해 백업 그룹의 모든 가상 머신 디스크 일시 중지",
@@ -693,13 +695,13 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   BackupFailed: ({ vm, text }) => (
     <>
-      {text("repository")} 저장소{text("vm") ? <>에 {vm} 가상 머신 백업</> : " 유지 보수"} 실패{because(text("why"))}
+      {text("repository")} 저장소{text("vm") ? <>에 {vm} 가상 머신 백업</> : " 유지 보수"} 실패{detailSuffix(text("why"))}
     </>
   ),
   RepositoryMaintained: ({ text }) => {
     const isDamaged = text("result.damaged_backups.0") || text("result.problems.0");
     const outcome = isDamaged ? "중 손상 발견" : text("result.error") ? "실패" : "완료";
-    return `${text("repository")} 저장소 유지 보수 ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
+    return `${text("repository")} 저장소 유지 보수 ${outcome}${detailSuffix(text("result.problems.0") || text("result.error"))}`;
   },
   RepositoryConfigured: ({ text }) => `${text("name")} 백업 저장소 설정 변경`,
   BackupTaskOptionSet: () => "백업 작업 옵션 설정",
@@ -712,7 +714,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   ObjectBackupCompleted: ({ text }) =>
     `${text("repository")} 저장소에 ${text("name")} ${text("object.disk") ? "디스크" : "템플릿"} 백업 완료`,
   ObjectBackupFailed: ({ text }) =>
-    `${text("repository")} 저장소에 ${text("name")} ${text("object.disk") ? "디스크" : "템플릿"} 백업 실패${because(text("why"))}`,
+    `${text("repository")} 저장소에 ${text("name")} ${text("object.disk") ? "디스크" : "템플릿"} 백업 실패${detailSuffix(text("why"))}`,
   BackupDeleted: ({ text }) => `${text("repository")} 저장소의 ${text("backup").slice(0, 8)} 백업 삭제`,
   BackupVolumeDefined: ({ text }) => `${text("source.repository")} 저장소의 ${text("source.backup").slice(0, 8)} 백업을 디스크에 연결`,
   DrillOrdered: ({ vm }) => <>{vm} 가상 머신 복원 훈련 대기열에 추가</>,
@@ -720,7 +722,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   DrillPassed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 성공</>,
   DrillFailed: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 복원 훈련 실패{because(text("result.failure"))}
+      {vm} 가상 머신 복원 훈련 실패{detailSuffix(text("result.failure"))}
     </>
   ),
   DrillDismissed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 결과 삭제</>,

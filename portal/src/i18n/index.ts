@@ -4,13 +4,13 @@ import { type Language, settings } from "../settings.ts";
 import { useSignal } from "../signal.ts";
 import { en, type Catalog } from "./en.tsx";
 import { ko } from "./ko.tsx";
-import { resolvedReasons } from "./reason.ts";
+import { resolvedReasonCount } from "./reason.ts";
 
-const catalogues: Record<Language, Catalog> = { en, ko };
+const catalogs: Record<Language, Catalog> = { en, ko };
 
 export function useCatalog(): Catalog {
-  useSignal(resolvedReasons);
-  return catalogues[useSignal(settings, ({ language }) => language)];
+  useSignal(resolvedReasonCount);
+  return catalogs[useSignal(settings, ({ language }) => language)];
 }
 
 export type { Catalog };

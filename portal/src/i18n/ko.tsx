@@ -10,7 +10,7 @@ import { backupsInKorean } from "./backups-ko.ts";
 import { clustersInKorean } from "./clusters-ko.ts";
 import { drillsInKorean } from "./drills-ko.ts";
 import { domainsInKorean } from "./domains-ko.ts";
-import { eventsInKorean, EXITS } from "./events-ko.tsx";
+import { eventsInKorean, EXIT_REASONS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
 import { healthInKorean } from "./health-ko.ts";
 import { reportsInKorean } from "./reports-ko.ts";
@@ -254,7 +254,7 @@ export const ko: Catalog = {
   shutdownTimeout: "종료",
   shutdownFailsAfter: (seconds: string) => `${seconds}초가 지나면 실패`,
   lastExit: "마지막 종료",
-  exits: EXITS,
+  exits: EXIT_REASONS,
   id: "ID",
   atNextStart: (value) => `다음 시작 시 ${value}`,
   fromNextStart: "다음 시작 시 적용",

@@ -8,12 +8,12 @@ import type { MessageCatalog } from "./event-text.ts";
 
 const detail = (why: string) => (why ? ` (${reasonInKorean(why)})` : "");
 
-function size(mib: string): string {
+function formatSize(mib: string): string {
   const [amount, unit] = scaleToUnit(Number(mib));
   return `${amount.toLocaleString("ko", { maximumFractionDigits: 1 })} ${unit}`;
 }
 
-function duration(seconds: string): string {
+function formatDuration(seconds: string): string {
   const [minutes, remainder] = [Math.floor(Number(seconds) / 60), Number(seconds) % 60];
   return minutes === 0 ? `${remainder}초` : remainder === 0 ? `${minutes}분` : `${minutes}분 ${remainder}초`;
 }
@@ -48,7 +48,7 @@ export const messagesInKorean: MessageCatalog = {
   "vm-disk-full": ({ disk, why }) => `${disk} 디스크의 공간이 부족합니다${detail(why)}. 공간이 확보되면 자동으로 재개됩니다.`,
   "vm-disk-failed": ({ disk, why }) => `${disk} 디스크에 I/O 오류가 발생했습니다${detail(why)}. 오류가 해결되면 자동으로 재개됩니다.`,
   "vm-ended": ({ count, wait_s, why }) =>
-    `예기치 않게 ${count}회 연속 종료되었습니다${detail(why)}. 종료 ${duration(wait_s)} 후에 다시 시작됩니다.`,
+    `예기치 않게 ${count}회 연속 종료되었습니다${detail(why)}. 종료 ${formatDuration(wait_s)} 후에 다시 시작됩니다.`,
   "vm-ends-again": ({ vm, why }) =>
     `${vm} 가상 머신이 반복해서 종료됩니다${detail(why)}. 원인이 해결될 때까지 재시작 간격이 늘어납니다: \`quorate vm show ${vm}\``,
   "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${reasonInKorean(outlook)}`,
@@ -69,7 +69,7 @@ export const messagesInKorean: MessageCatalog = {
   "no-leader": ({ port }) =>
     `리더가 없습니다. 투표 호스트의 과반수가 연결될 때까지 변경할 수 없습니다. 모두 켜져 있다면 호스트 사이의 UDP ${port} 포트가 양방향으로 열려 있는지 확인하십시오.`,
   "disk-nearly-full": ({ directory, free_mib, total_mib }) =>
-    `${directory} 파일 시스템의 여유 공간이 ${size(total_mib)} 중 ${size(free_mib)}입니다. 가득 차면 hostd가 중지됩니다: \`du -xh ${directory} | sort -h\``,
+    `${directory} 파일 시스템의 여유 공간이 ${formatSize(total_mib)} 중 ${formatSize(free_mib)}입니다. 가득 차면 hostd가 중지됩니다: \`du -xh ${directory} | sort -h\``,
   "ca-key-left": () =>
     "삭제된 이 호스트에 사이트의 CA 키가 남아 있습니다. 투표 호스트에 identity/ca.key가 있는지 확인한 뒤 이 호스트에서 삭제하십시오.",
   "voter-lost": ({ host, up, voters }) =>
@@ -83,7 +83,7 @@ export const messagesInKorean: MessageCatalog = {
   "cluster-lacks-reserve": ({ cluster, host, vms }) =>
     `${host} 호스트에 장애가 발생하면 ${cluster} 클러스터에 가상 머신 ${vms}개를 실행할 용량이 부족합니다: \`quorate simulate host-failure ${host}\``,
   "host-memory-short": ({ host, available_mib, total_mib }) =>
-    `${host} 호스트의 메모리가 오버커밋되어 ${size(total_mib)} 중 ${size(available_mib)}만 사용할 수 있습니다. 게스트가 스왑하거나 강제 종료될 수 있으니 일부를 마이그레이션하거나 중지하십시오.`,
+    `${host} 호스트의 메모리가 오버커밋되어 ${formatSize(total_mib)} 중 ${formatSize(available_mib)}만 사용할 수 있습니다. 게스트가 스왑하거나 강제 종료될 수 있으니 일부를 마이그레이션하거나 중지하십시오.`,
   "ksm-fails": ({ host, why }) =>
     `${host} 호스트에서 KSM을 제어할 수 없습니다${detail(why)}. CONFIG_KSM이 있는 커널을 사용하고 hostd가 /sys에 쓸 수 있게 하거나, 클러스터의 KSM을 끄십시오.`,
   "webhook-stuck": ({ webhook, why }) =>

@@ -34,7 +34,7 @@ export function reasonCodes(error: Error): string[] {
 
 /** A plain text has no codes until the host has responded. */
 export function codesOf(reason: Reason): string[] {
-  const params = typeof reason === "string" ? lookUp(reason) : reason;
+  const params = typeof reason === "string" ? cachedReasonParams(reason) : reason;
   return Object.entries(params).flatMap(([key, code]) => (key.endsWith(".code") ? [code] : []));
 }
 
@@ -44,27 +44,27 @@ export function rewriteReason(reason: Reason, rewrite: (text: string) => string)
   return params.why === undefined ? params : { original: params.why, ...params, why: rewrite(params.why) };
 }
 
-const LOOKUPS_MAX = 10_000;
+const REASON_CACHE_MAX_ENTRIES = 10_000;
 const TEXT_LENGTH_MAX = 4096;
 const RETRY_DELAY_MS = 10_000;
-const lookups = new Map<string, ReasonParams>();
+const reasonCache = new Map<string, ReasonParams>();
 
 /** Counts the lookups that found a code, so that components render the translation. */
-export const resolvedReasons = new Signal(0);
+export const resolvedReasonCount = new Signal(0);
 
 /** Returns no code until the host has responded. */
-function lookUp(why: string): ReasonParams {
-  const known = lookups.get(why);
-  if (known || why === "" || why.length > TEXT_LENGTH_MAX) return known ?? {};
-  if (lookups.size >= LOOKUPS_MAX) lookups.clear();
-  lookups.set(why, {});
-  read<{ params: ReasonParams }>(`/v1/reason?${new URLSearchParams({ why })}`).then(
+function cachedReasonParams(text: string): ReasonParams {
+  const cached = reasonCache.get(text);
+  if (cached || text === "" || text.length > TEXT_LENGTH_MAX) return cached ?? {};
+  if (reasonCache.size >= REASON_CACHE_MAX_ENTRIES) reasonCache.clear();
+  reasonCache.set(text, {});
+  read<{ params: ReasonParams }>(`/v1/reason?${new URLSearchParams({ why: text })}`).then(
     ({ params }) => {
-      lookups.set(why, params);
-      if ("why.code" in params) resolvedReasons.set(resolvedReasons.value + 1);
+      reasonCache.set(text, params);
+      if ("why.code" in params) resolvedReasonCount.set(resolvedReasonCount.value + 1);
     },
     (error: unknown) => {
-      if (!isRejection(error)) setTimeout(() => lookups.delete(why), RETRY_DELAY_MS);
+      if (!isRejection(error)) setTimeout(() => reasonCache.delete(text), RETRY_DELAY_MS);
     },
   );
   return {};
@@ -74,7 +74,8 @@ export const PLACEHOLDER = /\{(-?)(\w+)\}/g;
 
 /** Returns nothing if the reason has no code. A part stays in English if its translation or a parameter is missing. */
 export function translateReason(reason: Reason, templates: Readonly<Record<string, string>>): string | undefined {
-  const params = typeof reason === "string" ? lookUp(reason) : "why.code" in reason ? reason : lookUp(reason.original ?? "");
+  const params =
+    typeof reason === "string" ? cachedReasonParams(reason) : "why.code" in reason ? reason : cachedReasonParams(reason.original ?? "");
   const textOf = (key: string): string => translate(key) ?? params[key] ?? "";
   function translate(key: string): string | undefined {
     const code = params[`${key}.code`] ?? "";

@@ -1,6 +1,6 @@
 // Storage, in Korean.
 
-import { job } from "./events-ko.tsx";
+import { jobKindText } from "./events-ko.tsx";
 import type { storageInEnglish } from "./storage-en.ts";
 
 const STATUSES: Record<string, string> = {
@@ -98,5 +98,5 @@ export const storageInKorean: typeof storageInEnglish = {
     `${vm}의 디스크와 메모리 크기 등의 하드웨어 구성이 ${time} 시점으로 돌아갑니다. 이후에 추가된 디스크는 분리됩니다.`,
   restoreMeans: "마지막 스냅샷 이후에 기록된 데이터는 손실됩니다. 스냅샷은 모두 유지됩니다.",
   status: (status) => STATUSES[status] ?? status,
-  job,
+  job: jobKindText,
 };

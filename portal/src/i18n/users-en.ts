@@ -1,10 +1,10 @@
 // Users, roles, directories and signing in, in English.
 
-import { isBuiltIn, type RoleBinding } from "../users.ts";
+import { isBuiltInRole, type RoleBinding } from "../users.ts";
 
 const site = "Entire site";
 const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
-const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
+const roleName = (role: string) => (isBuiltInRole(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
 function what({ vm, cluster, pool, storage, template, data_center, network, project }: RoleBinding): string {
   if (project) return `Project ${project}`;

@@ -1,11 +1,11 @@
 // Users, roles, directories and signing in, in Korean.
 
-import { isBuiltIn, type RoleBinding } from "../users.ts";
+import { isBuiltInRole, type RoleBinding } from "../users.ts";
 import type { usersInEnglish } from "./users-en.ts";
 
 const site = "사이트 전체";
 const roleNames = { viewer: "조회자", operator: "운영자", admin: "관리자" };
-const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
+const roleName = (role: string) => (isBuiltInRole(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `${group ?? ""} 그룹`;
 function what({ vm, cluster, pool, storage, template, data_center, network, project }: RoleBinding): string {
   if (project) return `${project} 프로젝트`;

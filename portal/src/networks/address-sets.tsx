@@ -5,7 +5,7 @@ import { TableSection } from "../admin/admin-table.tsx";
 import { Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { type AddressSetView, SETS_API_PATH } from "./security-groups.ts";
@@ -24,8 +24,8 @@ export function AddressSets() {
     <TableSection<AddressSetView>
       id="address-sets"
       label={texts.sets}
-      beside={<DialogButton text={texts.createSet} dialog={(props) => <CreateSetDialog {...props} />} />}
-      rows={useItem<AddressSetView[]>(SETS_API_PATH)}
+      headerActions={<DialogButton text={texts.createSet} dialog={(props) => <CreateSetDialog {...props} />} />}
+      rows={useLiveResource<AddressSetView[]>(SETS_API_PATH)}
       empty={texts.noSets}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
@@ -50,8 +50,8 @@ function EntriesField({ text, change }: { text: string; change: (text: string) =
       value={text}
       change={change}
       rows={6}
-      means={texts.setHelp}
-      syntaxError={parseCidrs(text) === null && texts.cidrsSyntax}
+      help={texts.setHelp}
+      errorMessage={parseCidrs(text) === null && texts.cidrsSyntax}
     />
   );
 }
@@ -64,7 +64,7 @@ function CreateSetDialog(props: DialogBaseProps) {
   return (
     <FormDialog
       {...props}
-      does={catalog.actions.create}
+      submitLabel={catalog.actions.create}
       request={name && addresses ? { method: "POST", path: SETS_API_PATH, body: { name, addresses } } : null}
       command={[COMMAND, "create", shellQuote(name || "NAME"), ...(addresses ?? [])].join(" ")}
     >

@@ -6,7 +6,7 @@ import { ActionButton } from "../actions/action-button.tsx";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
 import { type WriteRequest, write } from "../api.ts";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
@@ -14,7 +14,7 @@ import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { acceptsSignIn } from "../hosts/sign-in-hosts.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -29,7 +29,7 @@ const MAX_HOST_LINKS = 3;
 export function SiteApiAddress() {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const { value: address, error, isLoaded } = useItem<ApiAddress | null>(API_ADDRESS_API_PATH);
+  const { value: address, error, isLoaded } = useLiveResource<ApiAddress | null>(API_ADDRESS_API_PATH);
   const [dialog, setDialog] = useState<"set" | "delete" | null>(null);
   const close = () => setDialog(null);
   const button = (dialogKind: "set" | "delete", text: string, label: string) => (
@@ -46,7 +46,7 @@ export function SiteApiAddress() {
     </span>
   );
   return (
-    <Section title={texts.apiAddress} beside={buttons}>
+    <Section title={texts.apiAddress} headerActions={buttons}>
       {error && <RequestError error={error} />}
       {address ? <Details address={address} /> : isLoaded && <p className="aside">{texts.noApiAddress}</p>}
       {dialog === "set" && <ApiAddressDialog current={address} close={close} />}
@@ -82,12 +82,12 @@ function Details({ address: { url, status, host_name, problem, eligible_hosts } 
         <p className="banner network-problem">
           <StatusIcon tone="bad" />
           <span>
-            <Sentence text={capitalize(catalog.reason(problem))} />
+            <TextWithCommands text={capitalize(catalog.reason(problem))} />
           </span>
         </p>
       )}
       <Facts
-        of={[
+        entries={[
           [
             "URL",
             <a key="url" href={url}>
@@ -141,7 +141,7 @@ function ApiAddressDialog({ current, close }: { current: ApiAddress | null; clos
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={isComplete && !dryRun.error}
       command={`quorate site address set ${ip?.includes(":") ? shellQuote(argument) : argument}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(title))}
@@ -154,8 +154,8 @@ function ApiAddressDialog({ current, close }: { current: ApiAddress | null; clos
           label={catalog.networks.ip}
           value={ipText}
           change={setIpText}
-          means={texts.apiAddressHelp}
-          syntaxError={ipText.trim() !== "" && ip === undefined && texts.ipSyntax}
+          help={texts.apiAddressHelp}
+          errorMessage={ipText.trim() !== "" && ip === undefined && texts.ipSyntax}
           autoFocus
         />
         <Field
@@ -163,7 +163,7 @@ function ApiAddressDialog({ current, close }: { current: ApiAddress | null; clos
           value={portText}
           change={setPortText}
           placeholder={catalog.networks.automatic}
-          syntaxError={isPortMalformed && catalog.traffic.countSyntax(String(MAX_PORT))}
+          errorMessage={isPortMalformed && catalog.traffic.countSyntax(String(MAX_PORT))}
         />
       </div>
       <DryRunPreview {...dryRun} />

@@ -21,7 +21,7 @@ const MAX_PACKETS = 10_000;
 const SNAP_LENGTH = 1600;
 const PROGRESS_INTERVAL_MS = 250;
 /** The abort reason when the dialog closes. Any other end of a capture saves the packets. */
-const DISCARD = "discard";
+const DISCARD_ABORT_REASON = "discard";
 
 export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
   const texts = useCatalog().traffic;
@@ -31,7 +31,7 @@ export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
   const [progress, setProgress] = useState<{ packets: number; fraction: number } | null>(null);
   const [isPartial, setPartial] = useState(false);
   const controller = useRef<AbortController>(null);
-  useEffect(() => () => controller.current?.abort(DISCARD), []);
+  useEffect(() => () => controller.current?.abort(DISCARD_ABORT_REASON), []);
   const [seconds, packets] = [parseCount(secondsText, MAX_SECONDS), parseCount(packetsText, MAX_PACKETS)];
   const fileName = `${vm.name}-${nic.id}.pcapng`;
   const title = texts.captureOn(nic.id);
@@ -57,7 +57,7 @@ export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
     } finally {
       clearInterval(timer);
       setProgress(null);
-      if (signal.reason !== DISCARD && file.parts.length > 0) {
+      if (signal.reason !== DISCARD_ABORT_REASON && file.parts.length > 0) {
         download(new Blob(file.parts, { type: "application/x-pcapng" }), fileName);
         lastCompletedAction.set(`${title}: ${vm.name}`);
       }
@@ -71,7 +71,7 @@ export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
   return (
     <Dialog
       title={title}
-      does={texts.capture}
+      submitLabel={texts.capture}
       isReady={seconds !== null && packets !== null}
       command={command.join(" ")}
       submit={submit}
@@ -83,14 +83,14 @@ export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
           type="number"
           value={secondsText}
           change={setSecondsText}
-          syntaxError={seconds === null && texts.countSyntax(format.number(MAX_SECONDS))}
+          errorMessage={seconds === null && texts.countSyntax(format.number(MAX_SECONDS))}
         />
         <Field
           label={texts.packets}
           type="number"
           value={packetsText}
           change={setPacketsText}
-          syntaxError={packets === null && texts.countSyntax(format.number(MAX_PACKETS))}
+          errorMessage={packets === null && texts.countSyntax(format.number(MAX_PACKETS))}
         />
       </div>
       <p className="aside">{texts.captureHelp(MAX_SECONDS, format.number(MAX_PACKETS), format.number(SNAP_LENGTH))}</p>

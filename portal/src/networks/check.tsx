@@ -4,7 +4,7 @@ import { useState } from "react";
 import { ActionButton } from "../actions/action-button.tsx";
 import { ErrorNotice, linkColumn } from "../admin/columns.tsx";
 import { postJson } from "../api.ts";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
@@ -37,7 +37,7 @@ export function ConnectivityCheck({ network }: { network: string }) {
   return (
     <Section
       title={texts.connectivity}
-      beside={
+      headerActions={
         <ActionButton
           variant="secondary"
           isLoading={isRunning}
@@ -83,7 +83,7 @@ function PathResults({ paths }: { paths: PathCheck[] }) {
       <span>
         {texts.pathStatuses[status]}
         {detail && ": "}
-        <Sentence text={catalog.reason(detail)} />
+        <TextWithCommands text={catalog.reason(detail)} />
       </span>
     </span>
   );

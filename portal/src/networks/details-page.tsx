@@ -8,23 +8,23 @@ import { RequestError } from "../components/request-error.tsx";
 
 interface Props<T> {
   name: string;
-  of: { value: T | null; error: Error | null };
+  resource: { value: T | null; error: Error | null };
   notFound: string;
   list: readonly [path: string, title: string];
   actions: (entity: T) => ReactNode;
   children: (entity: T) => ReactNode;
 }
 
-export function DetailsPage<T>({ name, of: { value, error }, notFound, list: [listPath, listTitle], actions, children }: Props<T>) {
+export function DetailsPage<T>({ name, resource: { value, error }, notFound, list: [listPath, listTitle], actions, children }: Props<T>) {
   if (error instanceof ApiError && error.code === "not-found") {
     return (
-      <Page title={name} lead={notFound}>
+      <Page title={name} subtitle={notFound}>
         <Link href={listPath}>{listTitle}</Link>
       </Page>
     );
   }
   return (
-    <Page title={name} lead={<Link href={listPath}>‹ {listTitle}</Link>} actions={value !== null && actions(value)}>
+    <Page title={name} subtitle={<Link href={listPath}>‹ {listTitle}</Link>} actions={value !== null && actions(value)}>
       {error && <RequestError error={error} />}
       {value !== null && children(value)}
     </Page>

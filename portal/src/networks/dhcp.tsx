@@ -6,10 +6,10 @@ import { Choice, Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
-import { useSwitchStates } from "./dialogs.tsx";
+import { useOnOffOptions } from "./dialogs.tsx";
 import { networkApiPath, type OverlayNetwork } from "./networks.ts";
 
 type Options = Schema<"DhcpOptions">;
@@ -32,17 +32,17 @@ export function DhcpOptions({ network }: { network: OverlayNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const path = `${networkApiPath(network.name)}/dhcp`;
-  const { value } = useItem<Options>(path);
+  const { value } = useLiveResource<Options>(path);
   if (!value) return null;
   const { dnsServers, ...otherOptions } = draftOf(value);
   const specified = (Object.entries(otherOptions) as [keyof typeof otherOptions, string][]).filter(([, text]) => text !== "");
   return (
     <Section
       title={texts.dhcp}
-      beside={<DialogButton text={texts.editDhcp} dialog={(props) => <DhcpDialog {...props} path={path} current={value} />} />}
+      headerActions={<DialogButton text={texts.editDhcp} dialog={(props) => <DhcpDialog {...props} path={path} current={value} />} />}
     >
       <Facts
-        of={[
+        entries={[
           [texts.dnsServers, dnsServers || network.gateway],
           [texts.defaultRoute, network.nat && value.default_route ? texts.on : texts.off],
           ...specified.map(([field, text]): [string, string] => [texts[field], text]),
@@ -78,7 +78,7 @@ function DhcpDialog({ path, current, ...dialogProps }: DialogBaseProps & { path:
       </div>
       {field("searchDomains")}
       <div className="side-by-side">
-        <Choice label={texts.defaultRoute} value={defaultRoute} change={setDefaultRoute} of={useSwitchStates()} />
+        <Choice label={texts.defaultRoute} value={defaultRoute} change={setDefaultRoute} options={useOnOffOptions()} />
         {field("routes")}
       </div>
       <p className="aside">{texts.defaultRouteHelp}</p>

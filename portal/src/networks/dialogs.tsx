@@ -34,7 +34,7 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
   return (
     <Dialog
       title={network ? catalog.actions.changeOf(name) : texts.create}
-      does={submitLabel}
+      submitLabel={submitLabel}
       isReady={isComplete && !dryRun.error}
       {...(changes && {
         command: ["quorate network", network ? "set" : "create", shellQuote(name || "NAME"), ...cliOptions(changes)].join(" "),
@@ -47,7 +47,7 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
       ) : (
         <div className="side-by-side">
           <Field label={catalog.columns.name} value={typedName} change={setName} autoFocus />
-          <Choice label={texts.kind} {...bind("kind")} of={NETWORK_KINDS.map((it) => [it, texts.kinds[it]] as const)} />
+          <Choice label={texts.kind} {...bind("kind")} options={NETWORK_KINDS.map((it) => [it, texts.kinds[it]] as const)} />
         </div>
       )}
       <Fields bind={bind} initial={initial} />
@@ -59,7 +59,7 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
 /** Returns the props that connect an input to a field of the draft. */
 type Bind = <F extends keyof NetworkDraft>(field: F) => { value: NetworkDraft[F]; change: (value: NetworkDraft[F]) => void };
 
-export function useSwitchStates() {
+export function useOnOffOptions() {
   const { on, off } = useCatalog().networks;
   return [
     ["on", on],
@@ -70,12 +70,12 @@ export function useSwitchStates() {
 /** A text input, because a number input reports a typing mistake as an empty text, which would be ignored. */
 function MtuField(props: { value: string; change: (value: string) => void; placeholder: string }) {
   const catalog = useCatalog();
-  return <Field label={catalog.networks.mtu} {...props} syntaxError={parseMtu(props.value) === null && catalog.inventory.wholeNumber} />;
+  return <Field label={catalog.networks.mtu} {...props} errorMessage={parseMtu(props.value) === null && catalog.inventory.wholeNumber} />;
 }
 
 function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
   const texts = useCatalog().networks;
-  const switchStates = useSwitchStates();
+  const onOffOptions = useOnOffOptions();
   const routers = useNetworkChoices()?.flatMap(({ options }) => options?.router ?? []) ?? [];
   const outbound = bind("outboundAddresses");
   return (
@@ -83,23 +83,23 @@ function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft })
       <div className="side-by-side">
         <Field label={texts.subnet} {...bind("subnet")} placeholder={initial.subnet || texts.automatic} />
         <MtuField {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
-        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
+        <Choice label={texts.encryption} {...bind("encryption")} options={onOffOptions} />
       </div>
       <div className="side-by-side">
-        <Choice label={texts.nat} {...bind("nat")} of={switchStates} />
-        <Choice label="IPv6" {...bind("ipv6")} of={switchStates} />
-        <Choice label={texts.outboundIpv6} {...bind("outboundIpv6")} of={switchStates} />
+        <Choice label={texts.nat} {...bind("nat")} options={onOffOptions} />
+        <Choice label="IPv6" {...bind("ipv6")} options={onOffOptions} />
+        <Choice label={texts.outboundIpv6} {...bind("outboundIpv6")} options={onOffOptions} />
       </div>
       <p className="aside">{texts.ipv6Help}</p>
-      <Field label={texts.allow} {...bind("allow")} means={texts.allowHelp} />
+      <Field label={texts.allow} {...bind("allow")} help={texts.allowHelp} />
       <div className="side-by-side">
-        <Field label={texts.router} {...bind("router")} known={routers} means={texts.routerHelp} />
+        <Field label={texts.router} {...bind("router")} suggestions={routers} help={texts.routerHelp} />
         <Field
           label={texts.outboundAddresses}
           {...outbound}
           placeholder={texts.hostAddresses}
-          means={texts.outboundAddressesHelp}
-          syntaxError={parseIpv4Range(outbound.value) === null && texts.outboundAddressesSyntax}
+          help={texts.outboundAddressesHelp}
+          errorMessage={parseIpv4Range(outbound.value) === null && texts.outboundAddressesSyntax}
         />
       </div>
     </>
@@ -108,18 +108,18 @@ function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft })
 
 function Layer2Fields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
   const texts = useCatalog().networks;
-  const switchStates = useSwitchStates();
+  const onOffOptions = useOnOffOptions();
   const isNew = initial.kind !== "layer2";
   return (
     <>
       {isNew && <p className="aside">{texts.layer2Help}</p>}
       <div className="side-by-side">
         <MtuField {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
-        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
+        <Choice label={texts.encryption} {...bind("encryption")} options={onOffOptions} />
       </div>
       {!isNew && (
         <>
-          <Choice label={texts.required} {...bind("required")} of={switchStates} />
+          <Choice label={texts.required} {...bind("required")} options={onOffOptions} />
           <p className="aside">{texts.requiredHelp}</p>
         </>
       )}
@@ -129,22 +129,27 @@ function Layer2Fields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) 
 
 function PhysicalFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
   const texts = useCatalog().networks;
-  const switchStates = useSwitchStates();
+  const onOffOptions = useOnOffOptions();
   const [vlan, hostUplinks] = [bind("vlan"), bind("hostUplinks")];
   return (
     <>
       <div className="side-by-side">
-        <Field label={texts.vlan} {...vlan} placeholder={texts.untagged} syntaxError={parseVlan(vlan.value) === null && texts.vlanSyntax} />
+        <Field
+          label={texts.vlan}
+          {...vlan}
+          placeholder={texts.untagged}
+          errorMessage={parseVlan(vlan.value) === null && texts.vlanSyntax}
+        />
         <MtuField {...bind("mtu")} placeholder={initial.mtu || "1500"} />
       </div>
-      <Field label={texts.uplink} {...bind("uplink")} placeholder={texts.clusterInterface} means={texts.uplinkHelp} />
+      <Field label={texts.uplink} {...bind("uplink")} placeholder={texts.clusterInterface} help={texts.uplinkHelp} />
       <Field
         label={texts.hostUplinks}
         {...hostUplinks}
-        means={texts.hostUplinksHelp}
-        syntaxError={parseHostUplinks(hostUplinks.value) === null && texts.hostUplinksSyntax}
+        help={texts.hostUplinksHelp}
+        errorMessage={parseHostUplinks(hostUplinks.value) === null && texts.hostUplinksSyntax}
       />
-      <Choice label={texts.required} {...bind("required")} of={switchStates} />
+      <Choice label={texts.required} {...bind("required")} options={onOffOptions} />
       <p className="aside">{texts.requiredHelp}</p>
     </>
   );
@@ -162,7 +167,7 @@ export function AdoptBridgeDialog({ close }: { close: () => void }) {
   return (
     <Dialog
       title={texts.adoptBridge}
-      does={texts.adopt}
+      submitLabel={texts.adopt}
       isReady={bridge !== "" && !dryRun.error}
       command={`quorate network adopt ${shellQuote(bridge || "BRIDGE")}${name === bridge ? "" : ` --name ${shellQuote(name)}`}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(texts.adopt, bridge)))}
@@ -214,8 +219,8 @@ export function DeleteDialog({ name, writeRequest, command, warning, onDeleted, 
   return (
     <Dialog
       title={catalog.actions.confirm(action, name)}
-      does={action}
-      isLossy
+      submitLabel={action}
+      isDestructive
       isReady={!error}
       command={command}
       submit={submit}

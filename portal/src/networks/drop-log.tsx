@@ -19,7 +19,7 @@ export function DropLogDialog({ vm, nic, close }: NicDialogProps) {
   return (
     <Dialog
       title={`${texts.dropLog}: ${nic.id}`}
-      does={catalog.vmGuest.close}
+      submitLabel={catalog.vmGuest.close}
       isReadOnly
       command={`quorate security-group log ${shellQuote(vm.name)}`}
       submit={() => Promise.resolve()}

@@ -2,19 +2,19 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { type SubmitEvent, useState } from "react";
-import { Command, Sentence } from "../components/command.tsx";
+import { Command, TextWithCommands } from "../components/command.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { TrafficExplanation, Verdict } from "./networks.ts";
 import { hasPorts, PROTOCOLS, type Rule } from "./security-groups.ts";
 import { formatEndpoint, MAX_PORT, parseCount } from "./syntax.ts";
 
-const TONES = { allowed: "good", unknown: "held", blocked: "bad" } as const;
+const TONES = { allowed: "good", unknown: "waiting", blocked: "bad" } as const;
 
 export function ExplainConnection() {
   const catalog = useCatalog();
@@ -29,7 +29,7 @@ export function ExplainConnection() {
   const isComplete = from !== "" && to !== "" && (port !== null || !hasPorts(protocol));
   const path = `/v1/network-explanation?${new URLSearchParams({ from, to, protocol, ...(port !== null && { port: String(port) }) })}`;
   // Editing the form hides the result, which would otherwise seem to apply to the new values.
-  const { value, error } = useItem<TrafficExplanation>(path === submittedPath ? path : null);
+  const { value, error } = useLiveResource<TrafficExplanation>(path === submittedPath ? path : null);
   const explanation = error ? null : value;
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
@@ -47,14 +47,14 @@ export function ExplainConnection() {
             label={texts.protocol}
             value={protocol}
             change={setProtocol}
-            of={PROTOCOLS.filter((it) => it !== "any").map((it) => [it, texts.protocols[it]] as const)}
+            options={PROTOCOLS.filter((it) => it !== "any").map((it) => [it, texts.protocols[it]] as const)}
           />
           {hasPorts(protocol) && (
             <Field
               label={texts.port}
               value={portText}
               change={setPortText}
-              syntaxError={portText !== "" && port === null && texts.countSyntax(String(MAX_PORT))}
+              errorMessage={portText !== "" && port === null && texts.countSyntax(String(MAX_PORT))}
             />
           )}
         </div>
@@ -75,7 +75,7 @@ export function ExplainConnection() {
                 <li key={index}>
                   <VerdictState verdict={verdict} />
                   <span>
-                    <Sentence text={catalog.reason(text)} />
+                    <TextWithCommands text={catalog.reason(text)} />
                   </span>
                 </li>
               ))}

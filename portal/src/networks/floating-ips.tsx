@@ -9,11 +9,11 @@ import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { hostPage, vmPage } from "../page-paths.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { shellQuote } from "../sanitize.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import {
   FLOATING_IPS_API_PATH,
@@ -31,23 +31,23 @@ import { targetArgument, TargetFields, useTargetSelection } from "./target.tsx";
 export function FloatingIps({ vm = null, hideIfEmpty }: InboundListProps) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const [may, seesSite] = [useMayManage(), useSeesSite()];
-  const { value, error } = useItem<FloatingIp[]>(FLOATING_IPS_API_PATH);
-  const ranges = useItem<FloatingRange[]>(FLOATING_RANGES_API_PATH).value;
+  const [availability, canViewSite] = [useManageAvailability(), useCanViewSite()];
+  const { value, error } = useLiveResource<FloatingIp[]>(FLOATING_IPS_API_PATH);
+  const ranges = useLiveResource<FloatingRange[]>(FLOATING_RANGES_API_PATH).value;
   const unattached = value?.filter((it) => it.vm === null) ?? [];
   const buttons = ranges && (
     <span className="beside">
       <DialogButton
         text={texts.allocateFloatingIp}
-        may={may}
-        refused={ranges.length === 0 && texts.needsRange}
+        availability={availability}
+        disabledReason={ranges.length === 0 && texts.needsRange}
         dialog={({ close }) => <AllocateFloatingIpDialog ranges={ranges} vm={vm} close={close} />}
       />
       {vm !== null && (
         <DialogButton
           text={texts.attachFloatingIp}
-          may={may}
-          refused={unattached.length === 0 && texts.noneUnattached}
+          availability={availability}
+          disabledReason={unattached.length === 0 && texts.noneUnattached}
           dialog={({ close }) => <AttachFloatingIpDialog addresses={unattached} vm={vm} close={close} />}
         />
       )}
@@ -58,7 +58,7 @@ export function FloatingIps({ vm = null, hideIfEmpty }: InboundListProps) {
       texts.detach,
       `${texts.disconnectWarning(vm_name ?? "")} ${texts.staysAllocated}`,
       { method: "DELETE", path: `${floatingIpApiPath(ip)}/attachment` },
-      { isLossy: true, command: `quorate network floating detach ${ip}` },
+      { isDestructive: true, command: `quorate network floating detach ${ip}` },
     );
   const rows = value?.filter((it) => vm === null || it.vm === vm) ?? null;
   if (hideIfEmpty && !rows?.length) return null;
@@ -66,18 +66,18 @@ export function FloatingIps({ vm = null, hideIfEmpty }: InboundListProps) {
     <TableSection<FloatingIp>
       id="floating-ips"
       label={texts.floatingIps}
-      beside={buttons}
+      headerActions={buttons}
       rows={{ value: rows, error }}
       empty={texts.noFloatingIps}
-      may={may}
+      availability={availability}
       columns={[
         { title: texts.floatingIp, value: (it) => it.ip },
-        linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
+        linkColumn(catalog.networks.network, (it) => it.network, canViewSite && networkPage),
         vm === null && linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
         { title: catalog.nic, value: (it) => it.nic },
         { title: texts.target, value: (it) => it.target_ip },
-        vm === null && seesSite && linkColumn(catalog.host, (it) => it.host_name, hostPage),
-        { title: catalog.columns.status, cell: (it) => <InboundStatus of={it} /> },
+        vm === null && canViewSite && linkColumn(catalog.host, (it) => it.host_name, hostPage),
+        { title: catalog.columns.status, cell: (it) => <InboundStatus entry={it} /> },
       ]}
       actions={(it) => [
         {
@@ -88,7 +88,7 @@ export function FloatingIps({ vm = null, hideIfEmpty }: InboundListProps) {
       ]}
       deletion={{
         warning: texts.returnsToRange,
-        refused: (it) => it.vm !== null && texts.detachFirst,
+        disabledReason: (it) => it.vm !== null && texts.detachFirst,
         request: (it) => ({ method: "DELETE", path: floatingIpApiPath(it.ip) }),
         command: (it) => `quorate network floating delete ${it.ip}`,
       }}
@@ -125,7 +125,7 @@ function AllocateFloatingIpDialog({ ranges, vm = null, close }: DialogProps & { 
   return (
     <Dialog
       title={texts.allocateFloatingIp}
-      does={texts.allocate}
+      submitLabel={texts.allocate}
       isReady={isComplete && !dryRun.error}
       command={command.join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(texts.allocateFloatingIp))}
@@ -136,16 +136,16 @@ function AllocateFloatingIpDialog({ ranges, vm = null, close }: DialogProps & { 
         label={catalog.networks.network}
         value={network}
         change={setNetwork}
-        of={ranges.map(({ network, first, last }) => [network, `${network} (${first}-${last})`])}
+        options={ranges.map(({ network, first, last }) => [network, `${network} (${first}-${last})`])}
       />
       <Field
         label={catalog.networks.ip}
         value={ipText}
         change={setIpText}
         placeholder={catalog.networks.automatic}
-        syntaxError={isIpMalformed && texts.ipSyntax}
+        errorMessage={isIpMalformed && texts.ipSyntax}
       />
-      <TargetFields of={selection} none={texts.attachLater} isVmFixed={vm !== null} />
+      <TargetFields selection={selection} emptyLabel={texts.attachLater} isVmFixed={vm !== null} />
       <DryRunPreview {...dryRun} />
     </Dialog>
   );
@@ -168,7 +168,7 @@ function AttachFloatingIpDialog({ addresses, vm = null, close }: DialogProps & {
   return (
     <Dialog
       title={vm === null ? catalog.actions.did(submitLabel, ip) : texts.attachFloatingIp}
-      does={submitLabel}
+      submitLabel={submitLabel}
       isReady={isComplete && !dryRun.error}
       command={`quorate network floating attach ${ip} ${targetArgument(target)}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(submitLabel, ip)))}
@@ -176,9 +176,14 @@ function AttachFloatingIpDialog({ addresses, vm = null, close }: DialogProps & {
     >
       <p className="aside">{address?.vm_name ? texts.disconnectWarning(address.vm_name) : texts.floatingIpHelp}</p>
       {vm !== null && (
-        <Choice label={texts.floatingIp} value={ip} change={setIp} of={addresses.map(({ ip, network }) => [ip, `${ip} (${network})`])} />
+        <Choice
+          label={texts.floatingIp}
+          value={ip}
+          change={setIp}
+          options={addresses.map(({ ip, network }) => [ip, `${ip} (${network})`])}
+        />
       )}
-      <TargetFields of={selection} isVmFixed={vm !== null} />
+      <TargetFields selection={selection} isVmFixed={vm !== null} />
       <DryRunPreview {...dryRun} />
     </Dialog>
   );

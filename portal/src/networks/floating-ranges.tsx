@@ -10,7 +10,7 @@ import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { FLOATING_RANGES_API_PATH, type FloatingRange, floatingRangeApiPath, INBOUND_PAGE } from "./inbound.ts";
@@ -27,21 +27,21 @@ interface Props {
 export function FloatingRanges({ networks, isOnNetworkPage = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const { value, error } = useItem<FloatingRange[]>(FLOATING_RANGES_API_PATH);
+  const { value, error } = useLiveResource<FloatingRange[]>(FLOATING_RANGES_API_PATH);
   const ranges = value?.filter((it) => !isOnNetworkPage || networks.includes(it.network)) ?? null;
   const networksWithoutRange = networks.filter((name) => ranges?.every(({ network }) => network !== name));
   const addButton = (
     <DialogButton
       text={texts.addRange}
-      refused={networksWithoutRange.length === 0 && texts.needsNetwork}
-      dialog={({ close }) => <RangeDialog edited={null} networks={networksWithoutRange} close={close} />}
+      disabledReason={networksWithoutRange.length === 0 && texts.needsNetwork}
+      dialog={({ close }) => <RangeDialog editedRange={null} networks={networksWithoutRange} close={close} />}
     />
   );
   return (
     <TableSection<FloatingRange>
       id="floating-ranges"
       label={isOnNetworkPage ? texts.range : texts.ranges}
-      beside={isOnNetworkPage && ranges?.length ? <Link href={INBOUND_PAGE}>{texts.floatingIps}</Link> : addButton}
+      headerActions={isOnNetworkPage && ranges?.length ? <Link href={INBOUND_PAGE}>{texts.floatingIps}</Link> : addButton}
       rows={{ value: ranges, error }}
       empty={texts.noRanges}
       nameOf={(it) => texts.rangeOf(it.network)}
@@ -50,9 +50,9 @@ export function FloatingRanges({ networks, isOnNetworkPage = false }: Props) {
         { title: catalog.networks.addresses, value: (it) => `${it.first}-${it.last}` },
         { title: catalog.networks.subnet, value: (it) => it.subnet },
         { title: catalog.networks.gateway, value: (it) => it.gateway ?? catalog.none },
-        { title: catalog.networks.usage, value: (it) => it.used_addresses, cell: (it) => <AddressUsage of={it} /> },
+        { title: catalog.networks.usage, value: (it) => it.used_addresses, cell: (it) => <AddressUsage usage={it} /> },
       ]}
-      edit={(it, { close }) => <RangeDialog edited={it} networks={[]} close={close} />}
+      edit={(it, { close }) => <RangeDialog editedRange={it} networks={[]} close={close} />}
       deletion={{
         warning: texts.deleteRangeWarning,
         request: (it) => ({ method: "DELETE", path: floatingRangeApiPath(it.network) }),
@@ -62,12 +62,25 @@ export function FloatingRanges({ networks, isOnNetworkPage = false }: Props) {
   );
 }
 
-function RangeDialog({ edited, networks, close }: { edited: FloatingRange | null; networks: readonly string[]; close: () => void }) {
+function RangeDialog({
+  editedRange,
+  networks,
+  close,
+}: {
+  editedRange: FloatingRange | null;
+  networks: readonly string[];
+  close: () => void;
+}) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const [choices] = useState(networks);
-  const [network, setNetwork] = useState(edited?.network ?? choices[0] ?? "");
-  const initial = { subnet: edited?.subnet ?? "", gateway: edited?.gateway ?? "", first: edited?.first ?? "", last: edited?.last ?? "" };
+  const [network, setNetwork] = useState(editedRange?.network ?? choices[0] ?? "");
+  const initial = {
+    subnet: editedRange?.subnet ?? "",
+    gateway: editedRange?.gateway ?? "",
+    first: editedRange?.first ?? "",
+    last: editedRange?.last ?? "",
+  };
   const [draft, setDraft] = useState(initial);
   const body = {
     subnet: parseIpv4Subnet(draft.subnet),
@@ -79,13 +92,13 @@ function RangeDialog({ edited, networks, close }: { edited: FloatingRange | null
   const bind = (field: keyof typeof draft) => ({
     value: draft[field],
     change: (value: string) => setDraft({ ...draft, [field]: value }),
-    syntaxError: isMalformed(field) && (field === "subnet" ? texts.subnetSyntax : texts.ipSyntax),
+    errorMessage: isMalformed(field) && (field === "subnet" ? texts.subnetSyntax : texts.ipSyntax),
   });
   const { subnet, gateway, first, last } = body;
   const isComplete = subnet !== null && first !== null && last !== null && !isMalformed("gateway");
   const writeRequest: WriteRequest = { method: "PUT", path: floatingRangeApiPath(network), body };
   const dryRun = useDryRun(isComplete ? writeRequest : null);
-  const title = edited ? catalog.actions.changeOf(texts.rangeOf(network)) : texts.addRange;
+  const title = editedRange ? catalog.actions.changeOf(texts.rangeOf(network)) : texts.addRange;
   const command = [
     `quorate network floating range set ${shellQuote(network)} ${first ?? "FIRST"}-${last ?? "LAST"}`,
     `--subnet ${subnet ?? "CIDR"} --gateway ${gateway ?? "none"}`,
@@ -93,17 +106,19 @@ function RangeDialog({ edited, networks, close }: { edited: FloatingRange | null
   return (
     <Dialog
       title={title}
-      does={edited ? catalog.actions.save : texts.add}
+      submitLabel={editedRange ? catalog.actions.save : texts.add}
       isReady={isComplete && !dryRun.error}
       command={command.join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(title))}
       close={close}
     >
       <p className="aside">{texts.rangeHelp}</p>
-      {!edited && <Choice label={catalog.networks.network} value={network} change={setNetwork} of={choices.map((it) => [it, it])} />}
+      {!editedRange && (
+        <Choice label={catalog.networks.network} value={network} change={setNetwork} options={choices.map((it) => [it, it])} />
+      )}
       <div className="side-by-side">
         <Field label={catalog.networks.subnet} {...bind("subnet")} autoFocus />
-        <Field label={catalog.networks.gateway} {...bind("gateway")} placeholder={catalog.none} means={texts.gatewayHelp} />
+        <Field label={catalog.networks.gateway} {...bind("gateway")} placeholder={catalog.none} help={texts.gatewayHelp} />
       </div>
       <div className="side-by-side">
         <Field label={texts.firstAddress} {...bind("first")} />

@@ -4,10 +4,10 @@ import { useState } from "react";
 import { Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { VmView } from "../views.ts";
-import { type FurtherAddresses, nicApiPath } from "./networks.ts";
+import { type AdditionalAddresses, nicApiPath } from "./networks.ts";
 import type { NicDialogProps } from "./nic-policy.tsx";
 import { formatIpv4Cidrs, parseIpv4Cidrs } from "./syntax.ts";
 
@@ -15,11 +15,12 @@ import { formatIpv4Cidrs, parseIpv4Cidrs } from "./syntax.ts";
 const countEntries = () => null;
 
 /** Returns `null` while loading, and for a VM that has no NIC on a network. */
-export function useFurtherAddresses({ id, spec }: VmView): readonly FurtherAddresses[] | null {
-  return useItem<FurtherAddresses[]>(spec.nics.some((it) => it.network) ? `/v1/vms/${id}/further-addresses` : null, countEntries).value;
+export function useAdditionalAddresses({ id, spec }: VmView): readonly AdditionalAddresses[] | null {
+  return useLiveResource<AdditionalAddresses[]>(spec.nics.some((it) => it.network) ? `/v1/vms/${id}/further-addresses` : null, countEntries)
+    .value;
 }
 
-export function FurtherAddressesDialog({ vm, nic, addresses, close }: NicDialogProps & { addresses: readonly string[] }) {
+export function AdditionalAddressesDialog({ vm, nic, addresses, close }: NicDialogProps & { addresses: readonly string[] }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const [initial] = useState(formatIpv4Cidrs(addresses));
@@ -30,7 +31,7 @@ export function FurtherAddressesDialog({ vm, nic, addresses, close }: NicDialogP
   return (
     <FormDialog
       title={texts.furtherAddressesOf(nic.id)}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={isChanged ? { method: "PUT", path: `${nicApiPath(vm.id, nic.id)}/addresses`, body: { addresses: cidrs } } : null}
       {...(cidrs && { command: `${command} ${formatIpv4Cidrs(cidrs, ",") || "none"}` })}
       close={close}
@@ -40,8 +41,8 @@ export function FurtherAddressesDialog({ vm, nic, addresses, close }: NicDialogP
         label={texts.furtherAddresses}
         value={text}
         change={setText}
-        means={texts.furtherAddressesSyntax}
-        syntaxError={cidrs === null && texts.furtherAddressesSyntax}
+        help={texts.furtherAddressesSyntax}
+        errorMessage={cidrs === null && texts.furtherAddressesSyntax}
         autoFocus
       />
     </FormDialog>

@@ -8,7 +8,7 @@ import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DeleteDialog } from "./dialogs.tsx";
 import {
@@ -45,7 +45,7 @@ export function CreateGroupDialog({ close }: { close: () => void }) {
   return (
     <Dialog
       title={texts.createGroup}
-      does={submitLabel}
+      submitLabel={submitLabel}
       isReady={name !== "" && !dryRun.error}
       command={`quorate security-group create ${shellQuote(name || "NAME")}${outbound === "none" ? " --no-outbound" : ""}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(submitLabel, name)))}
@@ -58,7 +58,7 @@ export function CreateGroupDialog({ close }: { close: () => void }) {
           label={texts.outbound}
           value={outbound}
           change={setOutbound}
-          of={[
+          options={[
             ["all", texts.allowAll],
             ["none", texts.allowNone],
           ]}
@@ -87,8 +87,8 @@ const NEW_RULE: RuleDraft = { direction: "in", protocol: "tcp", ports: "", peer:
 export function AddRuleDialog({ group, close }: GroupProps) {
   const catalog = useCatalog();
   const texts = catalog.traffic;
-  const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
-  const sets = useItem<AddressSetView[]>(SETS_API_PATH).value ?? [];
+  const groups = useLiveResource<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
+  const sets = useLiveResource<AddressSetView[]>(SETS_API_PATH).value ?? [];
   const [draft, setDraft] = useState(NEW_RULE);
   const bind = <F extends keyof RuleDraft>(field: F) => ({
     value: draft[field],
@@ -101,7 +101,7 @@ export function AddRuleDialog({ group, close }: GroupProps) {
   return (
     <Dialog
       title={texts.addRule}
-      does={catalog.actions.devices.add}
+      submitLabel={catalog.actions.devices.add}
       isReady={firstRule !== undefined && !error}
       command={`quorate security-group ${action} ${shellQuote(group)} ${firstRule ? formatRules([{ ...firstRule, action: "allow" }, ...otherRules]) : "RULE"}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addRule}: ${group}`))}
@@ -112,25 +112,25 @@ export function AddRuleDialog({ group, close }: GroupProps) {
         label={texts.action}
         value={action}
         change={(action) => setDraft({ ...draft, action })}
-        of={ACTIONS.map((it) => [it, texts.actions[it]] as const)}
+        options={ACTIONS.map((it) => [it, texts.actions[it]] as const)}
       />
       <div className="side-by-side">
-        <Choice label={texts.direction} {...bind("direction")} of={DIRECTIONS.map((it) => [it, texts.directions[it]] as const)} />
-        <Choice label={texts.protocol} {...bind("protocol")} of={PROTOCOLS.map((it) => [it, texts.protocols[it]] as const)} />
+        <Choice label={texts.direction} {...bind("direction")} options={DIRECTIONS.map((it) => [it, texts.directions[it]] as const)} />
+        <Choice label={texts.protocol} {...bind("protocol")} options={PROTOCOLS.map((it) => [it, texts.protocols[it]] as const)} />
       </div>
       {hasPorts(draft.protocol) && (
         <Field
           label={texts.ports}
           {...bind("ports")}
           placeholder={texts.allPorts}
-          means={texts.portsHelp}
-          syntaxError={parsePorts(draft.ports) === null && texts.portsSyntax}
+          help={texts.portsHelp}
+          errorMessage={parsePorts(draft.ports) === null && texts.portsSyntax}
         />
       )}
       <Choice
         label={draft.direction === "in" ? texts.source : texts.destination}
         {...bind("peer")}
-        of={[
+        options={[
           ["any", texts.anyAddress],
           ["cidrs", texts.cidrs],
           ...groups.map(({ name }) => [`group:${name}`, texts.groupOf(name)] as const),
@@ -141,8 +141,8 @@ export function AddRuleDialog({ group, close }: GroupProps) {
         <Field
           label={texts.cidrs}
           {...bind("cidrs")}
-          means={texts.cidrsHelp}
-          syntaxError={parseCidrs(draft.cidrs) === null && texts.cidrsSyntax}
+          help={texts.cidrsHelp}
+          errorMessage={parseCidrs(draft.cidrs) === null && texts.cidrsSyntax}
         />
       )}
       {draft.peer.startsWith("group:") && <p className="aside">{texts.peerGroupHelp}</p>}

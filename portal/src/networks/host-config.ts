@@ -48,12 +48,12 @@ export function kindName(kind: InterfaceKind): KindName {
 }
 
 /** Returns the members, the port or the parent. */
-export function lowerOf(kind: InterfaceKind): string[] {
+export function lowerInterfacesOf(kind: InterfaceKind): string[] {
   return kind === "nic" ? [] : "bond" in kind ? kind.bond.members : "bridge" in kind ? [kind.bridge.port] : [kind.vlan.parent];
 }
 
 /** Returns the interfaces directly on top of `name`. */
-export function upperOf({ interfaces }: HostConfig, name: string): { name: string; kind: KindName }[] {
-  const upperInterfaces = Object.entries(interfaces).filter(([, { kind }]) => lowerOf(kind).includes(name));
+export function upperInterfacesOf({ interfaces }: HostConfig, name: string): { name: string; kind: KindName }[] {
+  const upperInterfaces = Object.entries(interfaces).filter(([, { kind }]) => lowerInterfacesOf(kind).includes(name));
   return upperInterfaces.map(([upper, { kind }]) => ({ name: upper, kind: kindName(kind) }));
 }

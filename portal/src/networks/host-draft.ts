@@ -10,9 +10,9 @@ import {
   isManaged,
   type KindName,
   kindName,
-  lowerOf,
+  lowerInterfacesOf,
   type ReportedNic,
-  upperOf,
+  upperInterfacesOf,
 } from "./host-config.ts";
 import { withoutDefaults } from "./host-options.ts";
 import { formatRoute, MAX_METRIC, parseCount, parseHostAddresses, parseIps, parseRoutes } from "./syntax.ts";
@@ -30,7 +30,7 @@ const MAX_VLAN = 4094;
 const MAX_MTU = 65_535;
 
 /** The fields that define an interface's kind. */
-export interface KindForm {
+export interface InterfaceKindForm {
   kind: KindName;
   /** The members, the port or the parent. For a NIC: the NIC itself. */
   lower: string[];
@@ -43,8 +43,8 @@ export type SettingsForm = Record<"mtu" | "addresses" | "gateways" | "metric" | 
   Record<"dhcp" | "autoconf" | "onlink", boolean>;
 
 /** Without `name`, returns the form of a new interface. The first one is usually a bond on the management NIC. */
-export function kindFormOf({ config }: HostDraft, nics: readonly ReportedNic[], name: string | null): KindForm {
-  const form: KindForm = { kind: "bond", lower: [], mode: "active-backup", bond: {}, vlan: "" };
+export function kindFormOf({ config }: HostDraft, nics: readonly ReportedNic[], name: string | null): InterfaceKindForm {
+  const form: InterfaceKindForm = { kind: "bond", lower: [], mode: "active-backup", bond: {}, vlan: "" };
   if (name === null) {
     const management = isManaged(config) ? [] : nics.filter(({ roles }) => roles.includes("management"));
     return { ...form, lower: management.map((nic) => nic.name) };
@@ -54,14 +54,14 @@ export function kindFormOf({ config }: HostDraft, nics: readonly ReportedNic[], 
   return {
     ...form,
     kind: kindName(kind),
-    lower: lowerOf(kind),
+    lower: lowerInterfacesOf(kind),
     ...("bond" in kind && { mode: bond?.mode ?? kind.bond.mode, bond: bondFormOf(bond) }),
     ...("vlan" in kind && { vlan: String(kind.vlan.id) }),
   };
 }
 
-/** Returns the candidates for `KindForm.lower`. `edited` is `null` for a new interface. */
-export function lowerChoices(
+/** Returns the candidates for `InterfaceKindForm.lower`. `edited` is `null` for a new interface. */
+export function lowerInterfaceChoices(
   { base, config }: HostDraft,
   nics: readonly ReportedNic[],
   kind: KindName,
@@ -69,11 +69,11 @@ export function lowerChoices(
 ): string[] {
   // The report has no kinds, so a bond or bridge is recognized by its definition or by its members.
   const isVirtual = (name: string) => (interfaceOf(base, name)?.kind ?? "nic") !== "nic" || nics.some(({ master }) => master === name);
-  const configuredNames = Object.entries(config.interfaces).flatMap(([name, it]) => [name, ...lowerOf(it.kind)]);
+  const configuredNames = Object.entries(config.interfaces).flatMap(([name, it]) => [name, ...lowerInterfacesOf(it.kind)]);
   const names = new Set([...nics.map(({ name }) => name).filter((name) => !isVirtual(name)), ...configuredNames]);
   const isCandidate = (name: string) => {
     const candidateKind = kindName(interfaceOf(config, name)?.kind ?? "nic");
-    const upperKinds = upperOf(config, name).flatMap((upper) => (upper.name === editedName ? [] : [upper.kind]));
+    const upperKinds = upperInterfacesOf(config, name).flatMap((upper) => (upper.name === editedName ? [] : [upper.kind]));
     if (upperKinds.includes("bond")) return false;
     switch (kind) {
       case "nic":
@@ -89,7 +89,7 @@ export function lowerChoices(
   return [...names].filter(isCandidate).sort((one, other) => one.localeCompare(other, "en", { numeric: true }));
 }
 
-export function defaultName(config: HostConfig, { kind, lower: [lower = ""], vlan }: KindForm): string {
+export function defaultName(config: HostConfig, { kind, lower: [lower = ""], vlan }: InterfaceKindForm): string {
   if (kind === "nic") return lower;
   if (kind === "vlan") return lower && vlan.trim() && `${lower}.${vlan.trim()}`;
   const prefix = kind === "bond" ? "bond" : "br";
@@ -99,12 +99,12 @@ export function defaultName(config: HostConfig, { kind, lower: [lower = ""], vla
 }
 
 /** Returns the members or the port that `name` gains. Their settings move to `name`, because they cannot have addresses. */
-function newlyAttached(config: HostConfig, name: string, { kind, lower }: Pick<KindForm, "kind" | "lower">): string[] {
-  const previousLower = lowerOf(interfaceOf(config, name)?.kind ?? "nic");
+function newlyAttached(config: HostConfig, name: string, { kind, lower }: Pick<InterfaceKindForm, "kind" | "lower">): string[] {
+  const previousLower = lowerInterfacesOf(interfaceOf(config, name)?.kind ?? "nic");
   return kind === "bond" || kind === "bridge" ? lower.filter((it) => !previousLower.includes(it)) : [];
 }
 
-function merge(one: Settings, other: Settings): Settings {
+function mergeSettings(one: Settings, other: Settings): Settings {
   return {
     mtu: one.mtu ?? other.mtu,
     addresses: [...new Set([...one.addresses, ...other.addresses])],
@@ -118,13 +118,15 @@ function merge(one: Settings, other: Settings): Settings {
 }
 
 /**
- * Returns the initial settings of `name`: its own, and those of the members or the port that it gains. `movedFrom` lists
- * the latter. `isCopied` is set if addresses come from the host's report, which has no gateways and does not mark leases.
+ * Returns the initial settings of `name`: its own, and those of the members or the port that it gains. `addressesMovedFrom` lists
+ * the latter. `usesReportedAddresses` is set if addresses come from the host's report, which has no gateways and does not mark leases.
  */
-export function initialSettings({ base, config }: HostDraft, nics: readonly ReportedNic[], name: string, form: KindForm) {
+export function initialSettings({ base, config }: HostDraft, nics: readonly ReportedNic[], name: string, form: InterfaceKindForm) {
   // The reported addresses of a managed interface are already in the draft, were deleted from it, or are leases.
   const isConfigured = (it: string) =>
-    [base, config].some((hostConfig) => interfaceOf(hostConfig, it) ?? upperOf(hostConfig, it).some(({ kind }) => kind !== "vlan"));
+    [base, config].some(
+      (hostConfig) => interfaceOf(hostConfig, it) ?? upperInterfacesOf(hostConfig, it).some(({ kind }) => kind !== "vlan"),
+    );
   const reportedAddresses = (it: string) => (isConfigured(it) ? [] : (nics.find((nic) => nic.name === it)?.addresses ?? []));
   const settingsOf = (it: string): Settings => interfaceOf(config, it) ?? { ...NO_SETTINGS, addresses: reportedAddresses(it) };
   const attached = newlyAttached(config, name, form);
@@ -138,7 +140,7 @@ export function initialSettings({ base, config }: HostDraft, nics: readonly Repo
     dns,
     dhcp,
     autoconf,
-  } = attached.map(settingsOf).reduce(merge, settingsOf(name));
+  } = attached.map(settingsOf).reduce(mergeSettings, settingsOf(name));
   const settings: SettingsForm = {
     mtu: String(mtu ?? ""),
     addresses: addresses.join(", "),
@@ -152,8 +154,8 @@ export function initialSettings({ base, config }: HostDraft, nics: readonly Repo
   };
   return {
     settings,
-    movedFrom: attached.filter((it) => hasAddresses(settingsOf(it))),
-    isCopied: [name, ...attached].some((it) => reportedAddresses(it).length > 0),
+    addressesMovedFrom: attached.filter((it) => hasAddresses(settingsOf(it))),
+    usesReportedAddresses: [name, ...attached].some((it) => reportedAddresses(it).length > 0),
   };
 }
 
@@ -163,7 +165,7 @@ export const parseVlanId = (text: string) => parseCount(text, MAX_VLAN);
 export const isValidMtu = (text: string) => text.trim() === "" || parseCount(text, MAX_MTU) !== null;
 export const isValidMetric = (text: string) => text.trim() === "" || parseCount(text, MAX_METRIC) !== null;
 
-function parseKind({ kind, lower, mode, vlan }: KindForm): InterfaceKind | null {
+function parseKind({ kind, lower, mode, vlan }: InterfaceKindForm): InterfaceKind | null {
   const [first] = lower;
   if (first === undefined) return null;
   if (kind === "nic") return kind;
@@ -174,7 +176,7 @@ function parseKind({ kind, lower, mode, vlan }: KindForm): InterfaceKind | null 
 }
 
 /** Returns `null` if a field is missing or malformed. */
-export function parseInterface(kindForm: KindForm, form: SettingsForm): HostInterface | null {
+export function parseInterface(kindForm: InterfaceKindForm, form: SettingsForm): HostInterface | null {
   const kind = parseKind(kindForm);
   const [addresses, gateways, dns] = [parseHostAddresses(form.addresses), parseIps(form.gateways), parseIps(form.dns)];
   const routes = parseRoutes(form.routes);
@@ -202,7 +204,7 @@ function configOf(interfaces: Map<string, HostInterface>): HostConfig {
 export function withInterface(config: HostConfig, name: string, definition: HostInterface): HostConfig {
   const interfaces = new Map(Object.entries(config.interfaces));
   const kind = kindName(definition.kind);
-  for (const lower of newlyAttached(config, name, { kind, lower: lowerOf(definition.kind) })) {
+  for (const lower of newlyAttached(config, name, { kind, lower: lowerInterfacesOf(definition.kind) })) {
     const { kind: lowerKind = "nic", mtu = null, bond } = interfaces.get(lower) ?? {};
     if (lowerKind === "nic" && (kind === "bond" || mtu === null)) interfaces.delete(lower);
     else interfaces.set(lower, { kind: lowerKind, ...NO_SETTINGS, mtu, ...(bond && { bond }) });
@@ -212,17 +214,17 @@ export function withInterface(config: HostConfig, name: string, definition: Host
 
 /** A bond, bridge or VLAN interface must stay while another interface is on top of it. */
 export const isRemovable = (config: HostConfig, name: string) =>
-  interfaceOf(config, name)?.kind === "nic" || upperOf(config, name).length === 0;
+  interfaceOf(config, name)?.kind === "nic" || upperInterfacesOf(config, name).length === 0;
 
 /** The addresses of a bond or bridge move to its first member or its port, so that the host stays reachable. */
 export function withoutInterface(config: HostConfig, name: string): HostConfig {
   const interfaces = new Map(Object.entries(config.interfaces));
   const removed = interfaces.get(name);
   interfaces.delete(name);
-  const [lower] = removed && hasAddresses(removed) && kindName(removed.kind) !== "vlan" ? lowerOf(removed.kind) : [];
+  const [lower] = removed && hasAddresses(removed) && kindName(removed.kind) !== "vlan" ? lowerInterfacesOf(removed.kind) : [];
   if (removed && lower !== undefined) {
     const lowerInterface = interfaces.get(lower) ?? { kind: "nic", ...NO_SETTINGS };
-    interfaces.set(lower, { ...lowerInterface, ...merge(lowerInterface, removed) });
+    interfaces.set(lower, { ...lowerInterface, ...mergeSettings(lowerInterface, removed) });
   }
   return configOf(interfaces);
 }

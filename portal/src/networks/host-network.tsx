@@ -8,7 +8,7 @@ import { ActionError } from "../actions/action-error.tsx";
 import { HostDialog } from "../actions/host-actions.tsx";
 import { lastCompletedAction, runAction } from "../actions/run-action.ts";
 import { write } from "../api.ts";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
@@ -17,7 +17,7 @@ import { UnsavedInput } from "../components/unsaved-input.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { HostRow } from "../rows.ts";
 import { bondFormOf } from "./bond-options.ts";
@@ -27,13 +27,13 @@ import {
   type HostNetworkView,
   isManaged,
   kindName,
-  lowerOf,
+  lowerInterfacesOf,
   type PendingChange,
   type ReportedNic,
   UNMANAGED,
 } from "./host-config.ts";
 import { diffInterfaces, type HostDraft, isRemovable, withoutInterface } from "./host-draft.ts";
-import { changeFields, joinOptions } from "./host-options.ts";
+import { networkChangeBody, mergeInterfaceOptions } from "./host-options.ts";
 import { InterfaceDialog } from "./interface-dialog.tsx";
 import { LldpNeighbors } from "./lldp-neighbors.tsx";
 import { formatRate, formatRoute, parseCount } from "./syntax.ts";
@@ -43,22 +43,24 @@ const TIMEOUT_S = { min: 10, default: 90, max: 600 };
 export function HostNetwork({ row }: { row: HostRow }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  const { value: view, error } = useItem<HostNetworkView>(hostNetworkPath(row.id));
-  const config = view ? joinOptions(view.config, view.options) : UNMANAGED;
+  const { value: view, error } = useLiveResource<HostNetworkView>(hostNetworkPath(row.id));
+  const config = view ? mergeInterfaceOptions(view.config, view.options) : UNMANAGED;
   return (
     <Section title={catalog.networks.network}>
       {/* A trial can disconnect the host that serves this page, so failed requests are expected. */}
       {error && !view?.pending && <RequestError error={error} />}
       {view && (
         <div className="host-network">
-          <ActionError about={`host-network/${row.id}`} />
+          <ActionError objectKey={`host-network/${row.id}`} />
           {view.edited.length > 0 && <Warning>{texts.edited(view.edited.join(", "))}</Warning>}
           {view.is_restored && <Warning>{texts.restored}</Warning>}
           <ReportedNics nics={view.nics} />
           {pointInTime === null && <LldpNeighbors host={row.id} />}
           <h3>{texts.configuration}</h3>
           <div role="status">{view.pending ? <PendingChangeBanner row={row} pending={view.pending} /> : <LastResult view={view} />}</div>
-          {view.pending && <Interfaces draft={{ base: config, config: joinOptions(view.pending.change.config, view.pending_options) }} />}
+          {view.pending && (
+            <Interfaces draft={{ base: config, config: mergeInterfaceOptions(view.pending.change.config, view.pending_options) }} />
+          )}
           {pointInTime === null ? <Editor row={row} view={view} /> : !view.pending && <Interfaces draft={{ base: config, config }} />}
         </div>
       )}
@@ -107,7 +109,7 @@ function PendingChangeBanner({ row, pending: { step, change } }: { row: HostRow;
     void runAction(`host-network/${row.id}`, texts[verb], { method: "POST", path: `${hostNetworkPath(row.id)}/${verb}` });
   return (
     <div className="banner">
-      <StatusIcon tone={step === "awaits_confirmation" ? "held" : "busy"} />
+      <StatusIcon tone={step === "awaits_confirmation" ? "waiting" : "busy"} />
       <div className="host-network">
         <p>{texts.steps[step](change.timeout_s)}</p>
         <div className="beside">
@@ -128,7 +130,7 @@ function LastResult({ view: { last, is_restored } }: { view: HostNetworkView }) 
   if (last.failure === null) return !is_restored && <p className="aside">{catalog.hostNetwork.succeeded}</p>;
   return (
     <Warning>
-      {catalog.hostNetwork.failed} <Sentence text={catalog.reason(last.failure)} />
+      {catalog.hostNetwork.failed} <TextWithCommands text={catalog.reason(last.failure)} />
     </Warning>
   );
 }
@@ -144,7 +146,7 @@ function describeKind({ kind, bond }: HostInterface, texts: Catalog["hostNetwork
           ? ` ${kind.vlan.id}`
           : "";
   const title = texts.kinds[kindName(kind)] + detail;
-  return kind === "nic" ? title : texts.on(title, lowerOf(kind).join(", "));
+  return kind === "nic" ? title : texts.on(title, lowerInterfacesOf(kind).join(", "));
 }
 
 function describeAddresses(definition: HostInterface, texts: Catalog["hostNetwork"]): string {
@@ -195,15 +197,16 @@ function Interfaces({ draft, actions }: { draft: HostDraft; actions?: (name: str
 function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  // `order` is set once the edits are submitted. They are kept until the trial succeeds, so that a failure can be corrected.
-  const [edits, setEdits] = useState<{ draft: HostDraft; order?: number } | null>(null);
+  // `submittedSeq` is set once the edits are submitted. They are kept until the trial succeeds, so that a failure can be corrected.
+  const [edits, setEdits] = useState<{ draft: HostDraft; submittedSeq?: number } | null>(null);
   const [dialogFor, setDialogFor] = useState<{ edit: string | null; from: HostDraft } | { apply: HostDraft } | "maintenance" | null>(null);
   const { last: lastResult, pending } = view;
-  const config = joinOptions(view.config, view.options);
+  const config = mergeInterfaceOptions(view.config, view.options);
   if (pending) return null;
   // The trial can interrupt the connection before the page has read the pending change.
-  if ((edits?.order ?? 0) > (lastResult?.order ?? 0)) return <p>{texts.submitted}</p>;
-  const areEditsCurrent = edits && (edits.order === undefined || (edits.order === lastResult?.order && lastResult.failure !== null));
+  if ((edits?.submittedSeq ?? 0) > (lastResult?.order ?? 0)) return <p>{texts.submitted}</p>;
+  const areEditsCurrent =
+    edits && (edits.submittedSeq === undefined || (edits.submittedSeq === lastResult?.order && lastResult.failure !== null));
   const isChanged = areEditsCurrent === true && diffInterfaces(edits.draft).some(({ difference }) => difference !== null);
   const draft = isChanged ? edits.draft : { base: config, config };
   const isInMaintenance = row.status === "Maintenance";
@@ -220,7 +223,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         variant="plain"
         icon={<RemoveIcon />}
         aria-label={catalog.actions.did(catalog.actions.devices.remove, name)}
-        refused={!isRemovable(draft.config, name) && texts.inUse}
+        disabledReason={!isRemovable(draft.config, name) && texts.inUse}
         onClick={() => setEdits({ draft: { ...draft, config: withoutInterface(draft.config, name) } })}
       />
     </>
@@ -229,10 +232,10 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
     <>
       <Interfaces draft={draft} actions={actions} />
       {isChanged && <p className="aside">{texts.notApplied}</p>}
-      <UnsavedInput when={() => isChanged} />
+      <UnsavedInput isEdited={() => isChanged} />
       <div className="beside">
         {(isChanged || view.edited.length > 0) && (
-          <ActionButton refused={!isInMaintenance && texts.needsMaintenance} onClick={() => setDialogFor({ apply: draft })}>
+          <ActionButton disabledReason={!isInMaintenance && texts.needsMaintenance} onClick={() => setDialogFor({ apply: draft })}>
             {texts.review}
           </ActionButton>
         )}
@@ -247,7 +250,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         {!isChanged && isManaged(config) && (
           <ActionButton
             variant="secondary"
-            refused={!isInMaintenance && texts.needsMaintenance}
+            disabledReason={!isInMaintenance && texts.needsMaintenance}
             onClick={() => setDialogFor({ apply: { base: config, config: UNMANAGED } })}
           >
             {texts.release}
@@ -265,15 +268,20 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         </p>
       )}
       {dialogFor === "maintenance" ? (
-        <HostDialog row={row} dialogFor="maintenance" close={close} />
+        <HostDialog row={row} action="maintenance" close={close} />
       ) : dialogFor && "apply" in dialogFor ? (
-        <ApplyDialog row={row} draft={dialogFor.apply} onSubmitted={(order) => setEdits({ draft: dialogFor.apply, order })} close={close} />
+        <ApplyDialog
+          row={row}
+          draft={dialogFor.apply}
+          onSubmitted={(submittedSeq) => setEdits({ draft: dialogFor.apply, submittedSeq })}
+          close={close}
+        />
       ) : (
         dialogFor && (
           <InterfaceDialog
             draft={dialogFor.from}
             nics={view.nics}
-            edited={dialogFor.edit}
+            editedName={dialogFor.edit}
             change={(config) => setEdits({ draft: { ...dialogFor.from, config } })}
             close={close}
           />
@@ -287,7 +295,7 @@ interface ApplyProps {
   row: HostRow;
   /** An empty configuration releases the host's interfaces. */
   draft: HostDraft;
-  onSubmitted: (order: number) => void;
+  onSubmitted: (seq: number) => void;
   close: () => void;
 }
 
@@ -299,7 +307,7 @@ function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
   const seconds = parseCount(timeoutText, TIMEOUT_S.max) ?? 0;
   const isRelease = !isManaged(draft.config);
   const submit = async () => {
-    const body = { ...changeFields(draft.base, draft.config), timeout_s: seconds, discard, skip_checks: skipChecks };
+    const body = { ...networkChangeBody(draft.base, draft.config), timeout_s: seconds, discard, skip_checks: skipChecks };
     const { seq } = await write({ method: "PUT", path: hostNetworkPath(row.id), body });
     lastCompletedAction.set({ result: texts.requested(row.name) });
     onSubmitted(seq);
@@ -307,8 +315,8 @@ function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
   return (
     <Dialog
       title={isRelease ? texts.releaseOf(row.name) : texts.applyOf(row.name)}
-      does={isRelease ? texts.release : texts.apply}
-      isLossy={isRelease || discard}
+      submitLabel={isRelease ? texts.release : texts.apply}
+      isDestructive={isRelease || discard}
       isReady={seconds >= TIMEOUT_S.min}
       submit={submit}
       close={close}
@@ -319,11 +327,11 @@ function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
         type="number"
         value={timeoutText}
         change={setTimeoutText}
-        means={texts.timeoutHelp}
-        syntaxError={seconds < TIMEOUT_S.min && texts.timeoutSyntax(TIMEOUT_S.min, TIMEOUT_S.max)}
+        help={texts.timeoutHelp}
+        errorMessage={seconds < TIMEOUT_S.min && texts.timeoutSyntax(TIMEOUT_S.min, TIMEOUT_S.max)}
       />
-      <Checkbox label={texts.discard} means={texts.discardHelp} value={discard} change={setDiscard} />
-      <Checkbox label={texts.skipChecks} means={texts.skipChecksHelp} value={skipChecks} change={setSkipChecks} />
+      <Checkbox label={texts.discard} help={texts.discardHelp} value={discard} change={setDiscard} />
+      <Checkbox label={texts.skipChecks} help={texts.skipChecksHelp} value={skipChecks} change={setSkipChecks} />
     </Dialog>
   );
 }

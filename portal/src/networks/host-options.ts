@@ -13,7 +13,7 @@ const isEmpty = (value: unknown) => typeof value === "object" && value !== null 
 export const withoutDefaults = <T extends object>(fields: T) =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => isSet(value))) as { [F in keyof T]?: NonNullable<T[F]> };
 
-export function joinOptions(config: ApiConfig, options: Schema<"HostNetworkOptions"> = { interfaces: {} }): HostConfig {
+export function mergeInterfaceOptions(config: ApiConfig, options: Schema<"HostNetworkOptions"> = { interfaces: {} }): HostConfig {
   const byName = new Map(Object.entries(options.interfaces));
   const entries = Object.entries(config.interfaces).map(([name, definition]): [string, HostInterface] => {
     const interfaceOptions = byName.get(name);
@@ -37,7 +37,7 @@ export function joinOptions(config: ApiConfig, options: Schema<"HostNetworkOptio
   return { interfaces: Object.fromEntries(entries) };
 }
 
-export function splitOptions({ interfaces }: HostConfig) {
+export function splitInterfaceOptions({ interfaces }: HostConfig) {
   const parts = Object.entries(interfaces).map(([name, { bond, metric, onlink, routes, ...rest }]) => ({
     name,
     definition: { ...rest, routes: routes.map(({ to, via }) => ({ to, via })) },
@@ -50,7 +50,7 @@ export function splitOptions({ interfaces }: HostConfig) {
 }
 
 /** The fields of a request that replaces `base` with `config`. */
-export function changeFields(base: HostConfig, config: HostConfig) {
-  const [before, after] = [splitOptions(base), splitOptions(config)];
+export function networkChangeBody(base: HostConfig, config: HostConfig) {
+  const [before, after] = [splitInterfaceOptions(base), splitInterfaceOptions(config)];
   return { config: after.config, expected: before.config, options: after.options, expected_options: before.options };
 }

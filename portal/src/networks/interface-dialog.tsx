@@ -12,9 +12,9 @@ import {
   initialSettings,
   isValidMetric,
   isValidMtu,
-  type KindForm,
+  type InterfaceKindForm,
   kindFormOf,
-  lowerChoices,
+  lowerInterfaceChoices,
   parseInterface,
   parseVlanId,
   type SettingsForm,
@@ -29,25 +29,25 @@ interface Props {
   draft: HostDraft;
   nics: readonly ReportedNic[];
   /** `null` adds an interface. */
-  edited: string | null;
+  editedName: string | null;
   change: (config: HostConfig) => void;
   close: () => void;
 }
 
-export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
+export function InterfaceDialog({ draft, nics, editedName, change, close }: Props) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  const [kindInput, setKindInput] = useState(kindFormOf(draft, nics, edited));
+  const [kindInput, setKindInput] = useState(kindFormOf(draft, nics, editedName));
   const [typedName, setName] = useState("");
   // The other fields follow the selected members or port until the user types in them.
   const [editedSettings, setEditedSettings] = useState<Partial<SettingsForm>>({});
   const { kind } = kindInput;
-  const choices = lowerChoices(draft, nics, kind, edited);
+  const choices = lowerInterfaceChoices(draft, nics, kind, editedName);
   const lower = kindInput.lower.filter((it) => choices.includes(it));
   const form = { ...kindInput, lower: kind === "bond" ? lower : lower.slice(0, 1) };
   const suggestedName = defaultName(draft.config, form);
-  const name = edited ?? ((kind !== "nic" && typedName.trim()) || suggestedName);
-  const hasNameField = edited === null && kind !== "nic";
+  const name = editedName ?? ((kind !== "nic" && typedName.trim()) || suggestedName);
+  const hasNameField = editedName === null && kind !== "nic";
   const isTaken = interfaceOf(draft.config, name) !== undefined || form.lower.includes(name);
   const nameError = hasNameField && name !== "" && (isTaken ? texts.nameTaken : !INTERFACE_NAME.test(name) && texts.nameSyntax);
   const initial = initialSettings(draft, nics, name, form);
@@ -63,46 +63,46 @@ export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
   };
   return (
     <Dialog
-      title={edited === null ? texts.add : catalog.actions.changeOf(edited)}
-      does={texts.saveToDraft}
+      title={editedName === null ? texts.add : catalog.actions.changeOf(editedName)}
+      submitLabel={texts.saveToDraft}
       isReady={definition !== null && nameError === false}
       submit={submit}
       close={close}
     >
-      {edited === null && (
+      {editedName === null && (
         <div className="side-by-side">
           <Choice
             label={catalog.networks.kind}
             value={kind}
             change={(kind) => setKindInput({ ...form, kind })}
-            of={KIND_NAMES.map((it) => [it, texts.kinds[it]])}
+            options={KIND_NAMES.map((it) => [it, texts.kinds[it]])}
           />
           {hasNameField && (
-            <Field label={catalog.columns.name} value={typedName} change={setName} placeholder={suggestedName} syntaxError={nameError} />
+            <Field label={catalog.columns.name} value={typedName} change={setName} placeholder={suggestedName} errorMessage={nameError} />
           )}
         </div>
       )}
-      {(edited === null || kind !== "nic") && <KindFields form={form} choices={choices} change={setKindInput} />}
+      {(editedName === null || kind !== "nic") && <KindFields form={form} choices={choices} change={setKindInput} />}
       {kind === "bond" && <BondFields form={form} change={setKindInput} />}
       <Field
         label={catalog.networks.addresses}
         {...bind("addresses")}
-        means={initial.movedFrom.length > 0 ? texts.movedFrom(initial.movedFrom.join(", ")) : texts.addressesHelp}
-        syntaxError={parseHostAddresses(settings.addresses) === null && texts.addressesHelp}
+        help={initial.addressesMovedFrom.length > 0 ? texts.movedFrom(initial.addressesMovedFrom.join(", ")) : texts.addressesHelp}
+        errorMessage={parseHostAddresses(settings.addresses) === null && texts.addressesHelp}
       />
-      {initial.isCopied && <p className="aside">{texts.copiedHelp}</p>}
+      {initial.usesReportedAddresses && <p className="aside">{texts.copiedHelp}</p>}
       <div className="beside">
         <Checkbox label="DHCP" {...bind("dhcp")} />
         <Checkbox label="IPv6 SLAAC" {...bind("autoconf")} />
       </div>
       <div className="side-by-side">
-        <Field label={texts.gateways} {...bind("gateways")} syntaxError={parseIps(settings.gateways) === null && texts.ipsSyntax} />
-        <Field label={texts.dns} {...bind("dns")} syntaxError={parseIps(settings.dns) === null && texts.ipsSyntax} />
+        <Field label={texts.gateways} {...bind("gateways")} errorMessage={parseIps(settings.gateways) === null && texts.ipsSyntax} />
+        <Field label={texts.dns} {...bind("dns")} errorMessage={parseIps(settings.dns) === null && texts.ipsSyntax} />
         <Field
           label={catalog.networks.mtu}
           {...bind("mtu")}
           placeholder={catalog.networks.automatic}
-          syntaxError={!isValidMtu(settings.mtu) && texts.mtuSyntax}
+          errorMessage={!isValidMtu(settings.mtu) && texts.mtuSyntax}
         />
       </div>
       <div className="side-by-side">
@@ -110,22 +110,22 @@ export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
           label={texts.metric}
           {...bind("metric")}
           placeholder={catalog.networks.automatic}
-          means={texts.metricHelp}
-          syntaxError={!isValidMetric(settings.metric) && texts.metricSyntax}
+          help={texts.metricHelp}
+          errorMessage={!isValidMetric(settings.metric) && texts.metricSyntax}
         />
-        <Checkbox label={texts.onlink} means={texts.onlinkHelp} {...bind("onlink")} />
+        <Checkbox label={texts.onlink} help={texts.onlinkHelp} {...bind("onlink")} />
       </div>
       <Field
         label={texts.routes}
         {...bind("routes")}
-        means={texts.routesHelp}
-        syntaxError={parseRoutes(settings.routes) === null && texts.routesHelp}
+        help={texts.routesHelp}
+        errorMessage={parseRoutes(settings.routes) === null && texts.routesHelp}
       />
     </Dialog>
   );
 }
 
-function BondFields({ form, change }: { form: KindForm; change: (form: KindForm) => void }) {
+function BondFields({ form, change }: { form: InterfaceKindForm; change: (form: InterfaceKindForm) => void }) {
   const texts = useCatalog().hostNetwork;
   const [isInitiallyOpen] = useState(Object.keys(form.bond).length > 0);
   const field = (option: BondOption) => {
@@ -138,10 +138,10 @@ function BondFields({ form, change }: { form: KindForm; change: (form: KindForm)
     const choices = choicesOf(option, form.lower);
     // A primary that is no longer a member stays visible, because the server rejects it.
     if (choices)
-      return <Choice key={option} {...props} of={[...new Set(["", ...choices, value])].map((it) => [it, it || texts.byDefault])} />;
+      return <Choice key={option} {...props} options={[...new Set(["", ...choices, value])].map((it) => [it, it || texts.byDefault])} />;
     const isMalformed = value.trim() !== "" && parseBondOption(option, value) === null;
     const syntax = option === "arp_ip_target" ? texts.arpTargetsSyntax : texts.numberSyntax;
-    return <Field key={option} {...props} placeholder={texts.byDefault} syntaxError={isMalformed && syntax} />;
+    return <Field key={option} {...props} placeholder={texts.byDefault} errorMessage={isMalformed && syntax} />;
   };
   return (
     <details className="field-group" open={isInitiallyOpen}>
@@ -151,7 +151,15 @@ function BondFields({ form, change }: { form: KindForm; change: (form: KindForm)
   );
 }
 
-function KindFields({ form, choices, change }: { form: KindForm; choices: readonly string[]; change: (form: KindForm) => void }) {
+function KindFields({
+  form,
+  choices,
+  change,
+}: {
+  form: InterfaceKindForm;
+  choices: readonly string[];
+  change: (form: InterfaceKindForm) => void;
+}) {
   const texts = useCatalog().hostNetwork;
   const { kind, lower, mode, vlan } = form;
   if (kind === "bond") {
@@ -169,7 +177,7 @@ function KindFields({ form, choices, change }: { form: KindForm; choices: readon
             {choices.length === 0 && <p className="aside">{texts.noFreeNic}</p>}
           </div>
         </fieldset>
-        <Choice label={texts.mode} value={mode} change={(mode) => change({ ...form, mode })} of={BOND_MODES.map((it) => [it, it])} />
+        <Choice label={texts.mode} value={mode} change={(mode) => change({ ...form, mode })} options={BOND_MODES.map((it) => [it, it])} />
       </div>
     );
   }
@@ -179,14 +187,14 @@ function KindFields({ form, choices, change }: { form: KindForm; choices: readon
         label={texts.lower[kind]}
         value={lower[0] ?? ""}
         change={(name) => change({ ...form, lower: [name] })}
-        of={[["", texts.select], ...choices.map((it) => [it, it] as const)]}
+        options={[["", texts.select], ...choices.map((it) => [it, it] as const)]}
       />
       {kind === "vlan" && (
         <Field
           label="VLAN ID"
           value={vlan}
           change={(vlan) => change({ ...form, vlan })}
-          syntaxError={vlan !== "" && parseVlanId(vlan) === null && texts.vlanSyntax}
+          errorMessage={vlan !== "" && parseVlanId(vlan) === null && texts.vlanSyntax}
         />
       )}
     </div>

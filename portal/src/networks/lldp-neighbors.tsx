@@ -2,13 +2,13 @@
 
 import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { hostNetworkPath } from "./host-config.ts";
 
 export function LldpNeighbors({ host }: { host: number }) {
   const texts = useCatalog().hostNetwork;
-  const { value: neighbors, error } = useItem<Schema<"LldpNeighbor">[]>(`${hostNetworkPath(host)}/neighbors`);
+  const { value: neighbors, error } = useLiveResource<Schema<"LldpNeighbor">[]>(`${hostNetworkPath(host)}/neighbors`);
   return (
     <>
       <h3>{texts.neighbors}</h3>

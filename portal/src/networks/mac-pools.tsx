@@ -10,7 +10,7 @@ import { Dialog } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { clusterPage } from "../page-paths.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { MacPoolView } from "./networks.ts";
@@ -25,11 +25,11 @@ export function MacPools() {
     <TableSection<MacPoolView>
       id="mac-pools"
       label={texts.macPools}
-      rows={useItem<MacPoolView[]>("/v1/mac-pools")}
+      rows={useLiveResource<MacPoolView[]>("/v1/mac-pools")}
       columns={[
         linkColumn(catalog.cluster, (it) => it.cluster_name, clusterPage),
         { title: texts.macRanges, value: (it) => it.ranges.map(formatAddressRange).join(", ") || texts.noMacPool },
-        { title: texts.usage, value: (it) => it.used_addresses, cell: (it) => it.ranges.length > 0 && <AddressUsage of={it} /> },
+        { title: texts.usage, value: (it) => it.used_addresses, cell: (it) => it.ranges.length > 0 && <AddressUsage usage={it} /> },
       ]}
       edit={(it, { close }) => <MacPoolDialog pool={it} close={close} />}
     />
@@ -51,7 +51,7 @@ function MacPoolDialog({ pool, close }: { pool: MacPoolView; close: () => void }
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={isChanged && !error}
       command={`quorate network mac-pool ${subcommand} --cluster ${shellQuote(pool.cluster_name)}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(title))}
@@ -63,8 +63,8 @@ function MacPoolDialog({ pool, close }: { pool: MacPoolView; close: () => void }
         value={text}
         change={setText}
         placeholder="56:6f:00:00:00:00-56:6f:00:00:ff:ff"
-        means={texts.macRangesHelp}
-        syntaxError={ranges === null && texts.macRangesSyntax}
+        help={texts.macRangesHelp}
+        errorMessage={ranges === null && texts.macRangesSyntax}
         autoFocus
       />
       {error && <RequestError error={error} />}

@@ -5,23 +5,23 @@ import { shellQuote } from "../sanitize.ts";
 import { kindOf, type NetworkKind, type NetworkView, type Range } from "./networks.ts";
 import { formatAddressRange, formatHostUplinks, parseHostUplinks, parseIpv4Range, parseVlan } from "./syntax.ts";
 
-type Switch = "on" | "off";
+type OnOff = "on" | "off";
 
 export interface NetworkDraft {
   kind: NetworkKind;
   mtu: string;
   subnet: string;
-  nat: Switch;
-  encryption: Switch;
-  ipv6: Switch;
+  nat: OnOff;
+  encryption: OnOff;
+  ipv6: OnOff;
   allow: string;
   router: string;
   outboundAddresses: string;
-  outboundIpv6: Switch;
+  outboundIpv6: OnOff;
   vlan: string;
   uplink: string;
   hostUplinks: string;
-  required: Switch;
+  required: OnOff;
 }
 
 /** The API's `NetworkPatch`. */
@@ -63,7 +63,7 @@ const DEFAULTS: NetworkDraft = {
   required: "off",
 };
 
-export const onOff = (isOn: boolean): Switch => (isOn ? "on" : "off");
+export const onOff = (isOn: boolean): OnOff => (isOn ? "on" : "off");
 
 export function draftOf(network: NetworkView | null): NetworkDraft {
   if (!network) return DEFAULTS;

@@ -1,7 +1,7 @@
 // Overlays, layer 2 overlays and physical networks from `/v1/networks`, and MAC pools from `/v1/mac-pools`.
 
 import { useEffect, useState } from "react";
-import { item } from "../api.ts";
+import { readItem } from "../api.ts";
 import { withPointInTime } from "../point-in-time.ts";
 import { useSession } from "../session.ts";
 import type { Schema } from "../schemas.ts";
@@ -32,7 +32,7 @@ export type NicProfile = Schema<"NicProfile">;
 
 export type ProfileOptions = Schema<"ProfileOptions">;
 
-export type FurtherAddresses = Schema<"FurtherAddressesView">;
+export type AdditionalAddresses = Schema<"FurtherAddressesView">;
 
 export type AddressView = Schema<"AddressView">;
 
@@ -81,7 +81,7 @@ export function useNetworkChoices(isEnabled = true): readonly NetworkView[] | nu
     if (!shouldFetch) return undefined;
     const controller = new AbortController();
     // If the request fails, the form still accepts a host bridge.
-    item<NetworkView[]>(withPointInTime("/v1/networks"), controller.signal).then(setNetworks, () => {
+    readItem<NetworkView[]>(withPointInTime("/v1/networks"), controller.signal).then(setNetworks, () => {
       if (!controller.signal.aborted) setNetworks(NO_NETWORKS);
     });
     return () => controller.abort();

@@ -5,7 +5,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { DEFAULT_PROFILE, type NetworkView, segmentOf } from "./networks.ts";
 import { type NicDraft, networkOf, networkSource, type SelectedNic } from "./nic-draft.ts";
 import { GroupChoice, PolicySummary } from "./nic-policy.tsx";
-import { useMayUseHostResources } from "../projects/membership.ts";
+import { useCanUseHostResources } from "../projects/membership.ts";
 
 interface Props {
   networks: readonly NetworkView[];
@@ -46,7 +46,7 @@ export function AttachmentFields(props: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   // The bridge of a copied NIC stays visible, because the request includes it.
-  const hasBridge = (useMayUseHostResources() || nic.bridge !== "") && !isNetworkRequired;
+  const hasBridge = (useCanUseHostResources() || nic.bridge !== "") && !isNetworkRequired;
   if (networks.length === 0 && !hasBridge) return <p className="aside">{catalog.vmForm.noProjectNetwork}</p>;
   const selected = networks.find(({ name }) => name === networkOf(nic.source));
   return (
@@ -57,7 +57,7 @@ export function AttachmentFields(props: Props) {
           value={nic.source}
           // A pinned address and a profile are valid only on the network that they were chosen for.
           change={(source) => change({ ...nic, source, ip: "", profile: DEFAULT_PROFILE })}
-          of={[
+          options={[
             ...networks.map((network) => [networkSource(network.name), `${network.name} (${segmentOf(network, texts)})`] as const),
             ...(hasBridge ? [["bridge", texts.hostBridge] as const] : []),
             ...(isOptional ? [["none", catalog.none] as const] : []),
@@ -69,7 +69,7 @@ export function AttachmentFields(props: Props) {
           label={texts.profile}
           value={nic.profile}
           change={(profile) => change({ ...nic, profile })}
-          of={Object.keys(selected.profiles).map((name) => [name, name] as const)}
+          options={Object.keys(selected.profiles).map((name) => [name, name] as const)}
         />
       )}
       {selected?.kind === "overlay" && (
@@ -81,7 +81,7 @@ export function AttachmentFields(props: Props) {
           value={nic.bridge}
           change={(bridge) => change({ ...nic, bridge })}
           error={bridgeError}
-          means={catalog.vmForm.bridgeHelp}
+          help={catalog.vmForm.bridgeHelp}
           autoFocus={autoFocus && networks.length === 0}
         />
       )}
@@ -90,7 +90,7 @@ export function AttachmentFields(props: Props) {
           label={texts.link}
           value={nic.link}
           change={(link) => change({ ...nic, link })}
-          of={[
+          options={[
             ["up", texts.linkUp],
             ["down", texts.linkDown],
           ]}

@@ -35,7 +35,7 @@ export function MoveNicDialog({ vm, nic, close }: NicDialogProps) {
   return (
     <Dialog
       title={title}
-      does={texts.moveNic}
+      submitLabel={texts.moveNic}
       isReady={isComplete && !dryRun.error}
       command={["quorate vm nic", shellQuote(vm.name), shellQuote(nic.id), ...options].join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${title}: ${vm.name}`))}

@@ -9,20 +9,20 @@ import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Nic, NicPolicy, VmView } from "../views.ts";
-import { useSwitchStates } from "./dialogs.tsx";
+import { useOnOffOptions } from "./dialogs.tsx";
 import { onOff } from "./network-draft.ts";
 import { nicApiPath } from "./networks.ts";
 import { groupPage, GROUPS_API_PATH, type SecurityGroupView } from "./security-groups.ts";
 import { formatRate, parseRate } from "./syntax.ts";
-import { useSeesInventory } from "../projects/membership.ts";
-import { byName } from "../search.ts";
+import { useCanViewInventory } from "../projects/membership.ts";
+import { compareNames } from "../search.ts";
 
 export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out_kbps = 0, mirror = false }: NicPolicy) {
   const texts = useCatalog().traffic;
-  const seesGroups = useSeesInventory();
+  const canViewGroups = useCanViewInventory();
   const lines = [
     rate_in_kbps > 0 && `${texts.rateIn}: ${formatRate(rate_in_kbps)}`,
     rate_out_kbps > 0 && `${texts.rateOut}: ${formatRate(rate_out_kbps)}`,
@@ -37,7 +37,7 @@ export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out
           {security_groups.map((name, index) => (
             <Fragment key={name}>
               {index > 0 && ", "}
-              {seesGroups ? <Link href={groupPage(name)}>{name}</Link> : name}
+              {canViewGroups ? <Link href={groupPage(name)}>{name}</Link> : name}
             </Fragment>
           ))}
         </span>
@@ -53,9 +53,9 @@ export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out
 export function GroupChoice({ selected, change }: { selected: readonly string[]; change: (groups: string[]) => void }) {
   const texts = useCatalog().traffic;
   const id = useId();
-  const { value: groups, error } = useItem<SecurityGroupView[]>(GROUPS_API_PATH);
+  const { value: groups, error } = useLiveResource<SecurityGroupView[]>(GROUPS_API_PATH);
   // A selected group stays visible even if the list is unavailable or the group was deleted.
-  const names = [...new Set([...selected, ...(groups ?? []).map(({ name }) => name)])].sort(byName);
+  const names = [...new Set([...selected, ...(groups ?? []).map(({ name }) => name)])].sort(compareNames);
   const toggle = (toggled: string) => change(names.filter((name) => selected.includes(name) !== (name === toggled)));
   if (names.length === 0 && !error) return null;
   return (
@@ -86,7 +86,7 @@ export interface NicDialogProps {
 export function NicPolicyDialog({ vm, nic, close }: NicDialogProps) {
   const catalog = useCatalog();
   const texts = catalog.traffic;
-  const switchStates = useSwitchStates();
+  const onOffOptions = useOnOffOptions();
   // Compare with the values at opening, so that saving does not revert another user's concurrent change.
   const [initial] = useState({ security_groups: [], rate_in_kbps: 0, rate_out_kbps: 0, mirror: false, ...nic });
   const [groups, setGroups] = useState<string[]>(initial.security_groups);
@@ -107,7 +107,7 @@ export function NicPolicyDialog({ vm, nic, close }: NicDialogProps) {
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={isComplete && !error}
       command={["quorate vm nic", shellQuote(vm.name), shellQuote(nic.id), ...cliOptions(body)].join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${title}: ${vm.name}`))}
@@ -121,19 +121,19 @@ export function NicPolicyDialog({ vm, nic, close }: NicDialogProps) {
           value={rateInText}
           change={setRateInText}
           placeholder={texts.unlimited}
-          means={texts.rateHelp}
-          syntaxError={rateIn === null && texts.rateSyntax}
+          help={texts.rateHelp}
+          errorMessage={rateIn === null && texts.rateSyntax}
         />
         <Field
           label={texts.rateOut}
           value={rateOutText}
           change={setRateOutText}
           placeholder={texts.unlimited}
-          means={texts.rateHelp}
-          syntaxError={rateOut === null && texts.rateSyntax}
+          help={texts.rateHelp}
+          errorMessage={rateOut === null && texts.rateSyntax}
         />
       </div>
-      <Choice label={texts.mirroring} value={onOff(mirror)} change={(state) => setMirror(state === "on")} of={switchStates} />
+      <Choice label={texts.mirroring} value={onOff(mirror)} change={(state) => setMirror(state === "on")} options={onOffOptions} />
       <p className="aside">{texts.mirrorWarning}</p>
       {error && <RequestError error={error} />}
     </Dialog>

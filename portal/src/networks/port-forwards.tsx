@@ -10,9 +10,9 @@ import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { vmPage } from "../page-paths.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import {
   FORWARD_PROTOCOLS,
@@ -43,24 +43,24 @@ function targetOf({ target_ip, target_port, ports }: ForwardRange): string {
 export function PortForwards({ vm = null, hideIfEmpty }: InboundListProps) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const seesSite = useSeesSite();
-  const { value, error } = useItem<PortForward[]>(FORWARDS_API_PATH);
+  const canViewSite = useCanViewSite();
+  const { value, error } = useLiveResource<PortForward[]>(FORWARDS_API_PATH);
   const rows = value && forwardRanges(value.filter((it) => vm === null || it.vm === vm));
   if (hideIfEmpty && !rows?.length) return null;
   return (
     <TableSection<ForwardRange>
       id="port-forwards"
       label={texts.forwards}
-      beside={<DialogButton text={texts.addForward} dialog={({ close }) => <PortForwardDialog vm={vm} close={close} />} />}
+      headerActions={<DialogButton text={texts.addForward} dialog={({ close }) => <PortForwardDialog vm={vm} close={close} />} />}
       rows={{ value: rows, error }}
       empty={texts.noForwards}
       columns={[
         { title: texts.hostPort, value: (it) => forwardName(it) },
         vm === null && linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
         { title: catalog.nic, value: (it) => it.nic },
-        linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
+        linkColumn(catalog.networks.network, (it) => it.network, canViewSite && networkPage),
         { title: texts.target, value: targetOf },
-        { title: catalog.columns.status, cell: (it) => <InboundStatus of={it} /> },
+        { title: catalog.columns.status, cell: (it) => <InboundStatus entry={it} /> },
       ]}
       actions={(it) => [
         it.ports.first < it.ports.last && { text: texts.deletePorts, dialog: (props) => <DeletePortsDialog {...props} range={it} /> },
@@ -81,8 +81,8 @@ function DeletePortsDialog({ range, ...dialogProps }: DialogBaseProps & { range:
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.networks.delete}
-      isLossy
+      submitLabel={catalog.networks.delete}
+      isDestructive
       request={subrange && deletionRequest(subrange)}
       {...(subrange && { command: deletionCommand(subrange) })}
     >
@@ -90,8 +90,8 @@ function DeletePortsDialog({ range, ...dialogProps }: DialogBaseProps & { range:
         label={texts.hostPort}
         value={text}
         change={setText}
-        means={help}
-        syntaxError={text.trim() !== "" && !subrange && help}
+        help={help}
+        errorMessage={text.trim() !== "" && !subrange && help}
         autoFocus
       />
       <p>{texts.deleteForwardWarning}</p>
@@ -121,7 +121,7 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
   return (
     <Dialog
       title={texts.addForward}
-      does={texts.add}
+      submitLabel={texts.add}
       isReady={isComplete && !dryRun.error}
       command={`quorate network forward create ${name} ${targetArgument(target)}${portSuffix}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addForward}: ${name}`))}
@@ -133,13 +133,13 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
           label={catalog.traffic.protocol}
           value={protocol}
           change={setProtocol}
-          of={FORWARD_PROTOCOLS.map((it) => [it, catalog.traffic.protocols[it]])}
+          options={FORWARD_PROTOCOLS.map((it) => [it, catalog.traffic.protocols[it]])}
         />
         <Field
           label={texts.hostPort}
           value={portText}
           change={setPortText}
-          syntaxError={portText.trim() !== "" && port === null && texts.portRangeSyntax}
+          errorMessage={portText.trim() !== "" && port === null && texts.portRangeSyntax}
           autoFocus
         />
         <Field
@@ -147,10 +147,10 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
           value={targetPortText}
           change={setTargetPortText}
           placeholder={String(port ?? "")}
-          syntaxError={targetPortText.trim() !== "" && targetPort === null && portSyntax}
+          errorMessage={targetPortText.trim() !== "" && targetPort === null && portSyntax}
         />
       </div>
-      <TargetFields of={selection} isVmFixed={vm !== null} />
+      <TargetFields selection={selection} isVmFixed={vm !== null} />
       <DryRunPreview {...dryRun} limit={MAX_PREVIEW_EVENTS} />
     </Dialog>
   );

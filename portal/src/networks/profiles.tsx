@@ -10,7 +10,7 @@ import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { type DeviceMapping, MAPPINGS_PATH } from "../host-devices/mappings.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { onOff } from "./network-draft.ts";
@@ -34,12 +34,12 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   // A virtual function is on the LAN of its device, not on an overlay.
-  const mappings = useItem<DeviceMapping[]>(network.layer2 ? null : MAPPINGS_PATH).value?.filter(({ bus }) => bus === "pci") ?? [];
+  const mappings = useLiveResource<DeviceMapping[]>(network.layer2 ? null : MAPPINGS_PATH).value?.filter(({ bus }) => bus === "pci") ?? [];
   return (
     <TableSection
       id="nic-profiles"
       label={texts.profiles}
-      beside={
+      headerActions={
         <DialogButton
           text={texts.createProfile}
           dialog={({ close }) => <ProfileDialog network={network} mappings={mappings} profile={null} close={close} />}
@@ -59,7 +59,7 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
       edit={(it, { close }) => <ProfileDialog network={network} mappings={mappings} profile={it.name} close={close} />}
       deletion={{
         warning: texts.deleteProfileWarning,
-        refused: (it) => it.name === DEFAULT_PROFILE && texts.defaultProfileStays,
+        disabledReason: (it) => it.name === DEFAULT_PROFILE && texts.defaultProfileStays,
         request: (it) => ({ method: "DELETE", path: profileApiPath(network.name, it.name) }),
         command: (it) => `quorate network profile delete ${shellQuote(network.name)} ${shellQuote(it.name)}`,
       }}
@@ -114,14 +114,20 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
   return (
     <Dialog
       title={profile === null ? texts.createProfile : catalog.actions.changeOf(name)}
-      does={submitLabel}
+      submitLabel={submitLabel}
       isReady={isComplete && !error}
       command={[command, ...(mapping ? [`--vf-mapping ${shellQuote(mapping)}`] : options)].join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(submitLabel, name)))}
       close={close}
     >
       {profile === null ? (
-        <Field label={catalog.columns.name} value={typedName} change={setName} syntaxError={isNameTaken && texts.profileExists} autoFocus />
+        <Field
+          label={catalog.columns.name}
+          value={typedName}
+          change={setName}
+          errorMessage={isNameTaken && texts.profileExists}
+          autoFocus
+        />
       ) : (
         <p className="aside">{texts.appliesImmediately}</p>
       )}
@@ -130,12 +136,17 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
           label={catalog.hostDevices.vfMapping}
           value={mapping}
           change={setMapping}
-          of={[...(currentMapping ? [] : [""]), ...mappings.map((it) => it.name)].map((it) => [it, it || catalog.none] as const)}
+          options={[...(currentMapping ? [] : [""]), ...mappings.map((it) => it.name)].map((it) => [it, it || catalog.none] as const)}
         />
       )}
       {!mapping && (
         <>
-          <Choice label={texts.filter} value={filter} change={setFilter} of={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)} />
+          <Choice
+            label={texts.filter}
+            value={filter}
+            change={setFilter}
+            options={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)}
+          />
           <p className="aside">{network.layer2 && filter === "none" ? texts.layer2FilterHelp : texts.filterHelp[filter]}</p>
         </>
       )}
@@ -144,14 +155,14 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
           label={texts.trunk}
           value={trunkText}
           change={setTrunkText}
-          means={texts.trunkHelp}
-          syntaxError={trunk === null && texts.trunkSyntax}
+          help={texts.trunkHelp}
+          errorMessage={trunk === null && texts.trunkSyntax}
         />
       )}
       {!mapping && (
         <>
-          <Checkbox label={texts.addressFilter} value={addressFilter} change={setAddressFilter} means={texts.addressFilterHelp} />
-          <Checkbox label={texts.isolation} value={isolated} change={setIsolated} means={texts.isolationHelp} />
+          <Checkbox label={texts.addressFilter} value={addressFilter} change={setAddressFilter} help={texts.addressFilterHelp} />
+          <Checkbox label={texts.isolation} value={isolated} change={setIsolated} help={texts.isolationHelp} />
         </>
       )}
       {error && <RequestError error={error} />}

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { Choice } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
@@ -15,12 +15,12 @@ export function RequiredGroup({ network }: { network: string }) {
   const catalog = useCatalog();
   const texts = catalog.traffic;
   const path = `${networkApiPath(network)}/required-group`;
-  const { value } = useItem<Schema<"RequiredGroup">>(path);
+  const { value } = useLiveResource<Schema<"RequiredGroup">>(path);
   if (!value) return null;
   return (
     <Section
       title={texts.requiredGroup}
-      beside={
+      headerActions={
         <DialogButton text={texts.selectGroup} dialog={(props) => <GroupDialog {...props} path={path} current={value.group ?? ""} />} />
       }
     >
@@ -31,7 +31,7 @@ export function RequiredGroup({ network }: { network: string }) {
 
 function GroupDialog({ path, current, ...dialogProps }: DialogBaseProps & { path: string; current: string }) {
   const catalog = useCatalog();
-  const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
+  const groups = useLiveResource<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
   const [group, setGroup] = useState(current);
   return (
     <FormDialog {...dialogProps} request={group === current ? null : { method: "PUT", path, body: { group: group || null } }}>
@@ -39,7 +39,7 @@ function GroupDialog({ path, current, ...dialogProps }: DialogBaseProps & { path
         label={catalog.traffic.requiredGroup}
         value={group}
         change={setGroup}
-        of={[["", catalog.none], ...groups.map(({ name }) => [name, name] as const)]}
+        options={[["", catalog.none], ...groups.map(({ name }) => [name, name] as const)]}
       />
     </FormDialog>
   );

@@ -8,7 +8,7 @@ import { write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { clusterPage } from "../page-paths.ts";
 import { useSignal } from "../signal.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
@@ -26,8 +26,8 @@ export function NetworkRoles() {
     <TableSection<NetworkRoleView>
       id="network-roles"
       label={texts.networkRoles}
-      beside={<DialogButton text={texts.setRole} dialog={({ close }) => <RoleDialog edited={null} close={close} />} />}
-      rows={useItem<NetworkRoleView[]>("/v1/network-roles")}
+      headerActions={<DialogButton text={texts.setRole} dialog={({ close }) => <RoleDialog editedRole={null} close={close} />} />}
+      rows={useLiveResource<NetworkRoleView[]>("/v1/network-roles")}
       empty={texts.noRoles}
       nameOf={(it) => texts.roleOf(texts.roleNames[it.role], it.cluster_name)}
       columns={[
@@ -38,7 +38,7 @@ export function NetworkRoles() {
       notice={({ hosts_without_address: hosts }) =>
         hosts.length > 0 && <ErrorNotice reason={texts.hostsWithoutAddress(hosts.join(", "))} />
       }
-      edit={(it, { close }) => <RoleDialog edited={it} close={close} />}
+      edit={(it, { close }) => <RoleDialog editedRole={it} close={close} />}
       deletion={{
         warning: (it) => texts.deleteRoleWarning[it.role],
         request: (it) => ({ method: "DELETE", path: rolePath(it.cluster, it.role) }),
@@ -47,36 +47,41 @@ export function NetworkRoles() {
   );
 }
 
-function RoleDialog({ edited, close }: { edited: NetworkRoleView | null; close: () => void }) {
+function RoleDialog({ editedRole, close }: { editedRole: NetworkRoleView | null; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
   const clusters = [...useSignal(site, (it) => it.clusters).values()];
-  const [cluster, setCluster] = useState(String(edited?.cluster ?? clusters[0]?.id));
-  const [role, setRole] = useState(edited?.role ?? "migration");
-  const [text, setText] = useState(edited?.subnet ?? "");
+  const [cluster, setCluster] = useState(String(editedRole?.cluster ?? clusters[0]?.id));
+  const [role, setRole] = useState(editedRole?.role ?? "migration");
+  const [text, setText] = useState(editedRole?.subnet ?? "");
   const subnets = parseHostAddresses(text);
   const subnet = subnets?.length === 1 ? subnets[0] : undefined;
-  const title = edited ? catalog.actions.changeOf(texts.roleOf(texts.roleNames[role], edited.cluster_name)) : texts.setRole;
+  const title = editedRole ? catalog.actions.changeOf(texts.roleOf(texts.roleNames[role], editedRole.cluster_name)) : texts.setRole;
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={subnet !== undefined}
       submit={() => write({ method: "PUT", path: rolePath(cluster, role), body: { subnet } }).then(() => lastCompletedAction.set(title))}
       close={close}
     >
-      {!edited && (
+      {!editedRole && (
         <div className="side-by-side">
-          <Choice label={catalog.cluster} value={cluster} change={setCluster} of={clusters.map(({ id, name }) => [String(id), name])} />
-          <Choice label={texts.role} value={role} change={setRole} of={NETWORK_ROLES.map((it) => [it, texts.roleNames[it]])} />
+          <Choice
+            label={catalog.cluster}
+            value={cluster}
+            change={setCluster}
+            options={clusters.map(({ id, name }) => [String(id), name])}
+          />
+          <Choice label={texts.role} value={role} change={setRole} options={NETWORK_ROLES.map((it) => [it, texts.roleNames[it]])} />
         </div>
       )}
       <Field
         label={catalog.networks.subnet}
         value={text}
         change={setText}
-        means={texts.roleHelp[role]}
-        syntaxError={text.trim() !== "" && subnet === undefined && texts.subnetSyntax}
+        help={texts.roleHelp[role]}
+        errorMessage={text.trim() !== "" && subnet === undefined && texts.subnetSyntax}
         autoFocus
       />
     </Dialog>

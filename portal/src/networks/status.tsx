@@ -2,7 +2,7 @@
 
 import { Link } from "wouter";
 import { ErrorNotice } from "../admin/columns.tsx";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
@@ -11,12 +11,16 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { NetworkView } from "./networks.ts";
 
-export function AddressUsage({ of: { used_addresses, total_addresses } }: { of: { used_addresses: number; total_addresses: number } }) {
+export function AddressUsage({
+  usage: { used_addresses, total_addresses },
+}: {
+  usage: { used_addresses: number; total_addresses: number };
+}) {
   const texts = useCatalog().networks;
   const format = useFormat();
   return (
     <span className="taken">
-      <Meter used={used_addresses} all={total_addresses} label={texts.usage} />
+      <Meter used={used_addresses} total={total_addresses} label={texts.usage} />
       {texts.addressesUsed(format.number(used_addresses), format.number(total_addresses))}
     </span>
   );
@@ -33,7 +37,7 @@ export function LinkState({ isUp }: { isUp: boolean }) {
 }
 
 /** The status of a port forward or a floating IP address. */
-export function InboundStatus({ of: { vm, problems } }: { of: { vm: string | null; problems: readonly string[] } }) {
+export function InboundStatus({ entry: { vm, problems } }: { entry: { vm: string | null; problems: readonly string[] } }) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const hasHost = useSignal(site, (it) => typeof it.vms.get(vm ?? "")?.host === "number");
@@ -54,7 +58,7 @@ export function NetworkProblems({ network }: { network: NetworkView }) {
     <p key={index} className="banner network-problem">
       <StatusIcon tone="bad" />
       <span>
-        <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link> <Sentence text={catalog.reason(message)} />
+        <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link> <TextWithCommands text={catalog.reason(message)} />
       </span>
     </p>
   ));

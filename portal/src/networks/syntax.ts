@@ -4,6 +4,7 @@
 import type { StaticRoute } from "./host-config.ts";
 import type { Range } from "./networks.ts";
 
+const MAX_RATE_KBPS = 2 ** 32 - 1;
 const MAC = /^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/i;
 const VLAN = /^\d{1,4}$/;
 const PORT = /^\d{1,5}$/;
@@ -139,7 +140,7 @@ export function parseRate(text: string): number | null {
   const [, amount, unit = ""] = /^(\d+(?:\.\d+)?) *([a-z]+)(?:\/s)?$/i.exec(text.trim()) ?? [];
   const [, kbpsPerUnit = 0] = RATE_UNITS.find(([name]) => name.toLowerCase() === unit.toLowerCase()) ?? [];
   const kbps = Math.round(Number(amount) * kbpsPerUnit);
-  return kbps > 0 && kbps < 2 ** 32 ? kbps : null;
+  return kbps > 0 && kbps <= MAX_RATE_KBPS ? kbps : null;
 }
 
 /** Uses the largest unit that shows the rate exactly, as the CLI does. No limit gives an empty text. */

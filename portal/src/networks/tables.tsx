@@ -4,8 +4,8 @@ import { TableSection } from "../admin/admin-table.tsx";
 import { ErrorNotice, linkColumn, statusColumn } from "../admin/columns.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { hostPage, vmPage } from "../page-paths.ts";
-import { useSeesSite } from "../session.ts";
-import { type AddressView, type FurtherAddresses, networkPage, type NicView } from "./networks.ts";
+import { useCanViewSite } from "../session.ts";
+import { type AddressView, type AdditionalAddresses, networkPage, type NicView } from "./networks.ts";
 import type { GroupMember } from "./security-groups.ts";
 import { formatIpv4Cidrs } from "./syntax.ts";
 
@@ -33,11 +33,11 @@ export function Addresses({ addresses }: { addresses: readonly AddressView[] }) 
   );
 }
 
-export function FurtherAddressTable({ nics }: { nics: readonly FurtherAddresses[] }) {
+export function AdditionalAddressTable({ nics }: { nics: readonly AdditionalAddresses[] }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   return (
-    <TableSection<FurtherAddresses>
+    <TableSection<AdditionalAddresses>
       id="further-addresses"
       label={texts.furtherAddresses}
       rows={nics}
@@ -91,7 +91,7 @@ export function Nics({ nics }: { nics: readonly NicView[] }) {
 
 export function GroupMembers({ nics }: { nics: readonly GroupMember[] }) {
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   return (
     <TableSection<GroupMember>
       id="group-members"
@@ -103,7 +103,7 @@ export function GroupMembers({ nics }: { nics: readonly GroupMember[] }) {
       columns={[
         linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
         { title: catalog.nic, value: (it) => it.nic },
-        linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
+        linkColumn(catalog.networks.network, (it) => it.network, canViewSite && networkPage),
       ]}
     />
   );

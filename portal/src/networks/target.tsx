@@ -4,9 +4,9 @@ import { useMemo, useState } from "react";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
-import { byName, firstSorted } from "../search.ts";
+import { compareNames, firstSorted } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { VmView } from "../views.ts";
@@ -26,7 +26,7 @@ export const targetArgument = (target: Target | null) => (target ? shellQuote(`$
 /** `target` is `null` until a VM with an overlay NIC is selected. */
 export function useTargetSelection(initialVm: string | null = null, initialNic: string | null = null) {
   const [selected, select] = useState({ vm: initialVm ?? "", nic: initialNic ?? "" });
-  const { value: view, error } = useItem<VmView>(selected.vm === "" ? null : `/v1/vms/${selected.vm}`);
+  const { value: view, error } = useLiveResource<VmView>(selected.vm === "" ? null : `/v1/vms/${selected.vm}`);
   // Only NICs on overlay networks have addresses. A NIC that changes its network at the next start has two.
   const nics = view && (view.addresses ?? []).filter(({ nic }, index, all) => all.findIndex((it) => it.nic === nic) === index);
   const nic = (nics?.find((it) => it.nic === selected.nic) ?? nics?.[0])?.nic;
@@ -35,25 +35,25 @@ export function useTargetSelection(initialVm: string | null = null, initialNic: 
 }
 
 interface Props {
-  of: ReturnType<typeof useTargetSelection>;
+  selection: ReturnType<typeof useTargetSelection>;
   /** The text of the option that selects no VM. */
-  none?: string;
+  emptyLabel?: string;
   /** Omits the choice of the VM, for a dialog on the VM's own page. */
   isVmFixed?: boolean;
 }
 
-export function TargetFields({ of: { vm, nics, target, error, select }, none, isVmFixed = false }: Props) {
+export function TargetFields({ selection: { vm, nics, target, error, select }, emptyLabel, isVmFixed = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   return (
     <>
-      {!isVmFixed && <VmChoice value={vm} change={(vm) => select({ vm, nic: "" })} none={none ?? texts.selectVm} />}
+      {!isVmFixed && <VmChoice value={vm} change={(vm) => select({ vm, nic: "" })} emptyLabel={emptyLabel ?? texts.selectVm} />}
       {nics && target && (
         <Choice
           label={catalog.nic}
           value={target.nic}
           change={(nic) => select({ vm, nic })}
-          of={nics.map(({ nic, network, ip }) => [nic, `${nic} (${network}, ${ip})`])}
+          options={nics.map(({ nic, network, ip }) => [nic, `${nic} (${network}, ${ip})`])}
         />
       )}
       {nics?.length === 0 && (
@@ -66,7 +66,7 @@ export function TargetFields({ of: { vm, nics, target, error, select }, none, is
   );
 }
 
-function VmChoice({ value, change, none }: { value: string; change: (vm: string) => void; none: string }) {
+function VmChoice({ value, change, emptyLabel }: { value: string; change: (vm: string) => void; emptyLabel: string }) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const vms = useSignal(site, (it) => it.vms);
@@ -74,20 +74,20 @@ function VmChoice({ value, change, none }: { value: string; change: (vm: string)
   const { rows, count } = useMemo(() => {
     const text = filter.trim().normalize("NFC").toLowerCase();
     const matching = [...vms.values()].filter(({ name }) => name.normalize("NFC").toLowerCase().includes(text));
-    return firstSorted(matching, (a, b) => byName(a.name, b.name), MAX_VM_OPTIONS);
+    return firstSorted(matching, (a, b) => compareNames(a.name, b.name), MAX_VM_OPTIONS);
   }, [vms, filter]);
   const selected = vms.get(value);
   const selectableVms = selected && !rows.includes(selected) ? [selected, ...rows] : rows;
   return (
     <>
       {(vms.size > MAX_VM_OPTIONS || filter !== "") && (
-        <Field label={texts.filterVms} value={filter} change={setFilter} means={texts.vmsListed(rows.length, count)} />
+        <Field label={texts.filterVms} value={filter} change={setFilter} help={texts.vmsListed(rows.length, count)} />
       )}
       <Choice
         label={catalog.vm}
         value={value}
         change={change}
-        of={[["", none], ...selectableVms.map(({ id, name }) => [id, name] as const)]}
+        options={[["", emptyLabel], ...selectableVms.map(({ id, name }) => [id, name] as const)]}
       />
     </>
   );

@@ -99,10 +99,10 @@ const LIST_PAGES = [
   [/^dangling-/, "events", "/events"],
 ] as const;
 
-type FixPage = { to: string } & ({ list: (typeof LIST_PAGES)[number][1] } | { name: string });
+type RemediationPage = { to: string } & ({ list: (typeof LIST_PAGES)[number][1] } | { name: string });
 
 /** The page with the controls that fix an alert. `reporter` is the host that raised it. */
-export function fixPage({ code, params }: Message, reporter?: string): FixPage {
+export function remediationPage({ code, params }: Message, reporter?: string): RemediationPage {
   const page = LIST_PAGES.find(([codes]) => codes.test(code));
   if (page) return { list: page[1], to: page[2] };
   const { storage, cluster, network, vm, host = reporter } = params;

@@ -3,24 +3,24 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import { withoutCli } from "../admin/errors.ts";
+import { replaceCliHints } from "../admin/errors.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { truncatedNameList } from "../backups/status.tsx";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { localizeMessage } from "../components/message.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { FenceDeviceDialog } from "../hosts/fence-dialog.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Message } from "../rows.ts";
 import { useSignal } from "../signal.ts";
 import type { DialogBaseProps, RowAction } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
-import { type Alert, type AlertGroup, fixPage, needsFenceDevice, subjectOf } from "./alert-groups.ts";
-import { byName } from "../search.ts";
+import { type Alert, type AlertGroup, remediationPage, needsFenceDevice, subjectOf } from "./alert-groups.ts";
+import { compareNames } from "../search.ts";
 
 /** These commands run on the host itself, so no button replaces them. */
 const HOST_COMMAND = /`(?:quorate (?:leave|recover|join)|du|timedatectl|multipath|journalctl)\b/;
@@ -40,7 +40,7 @@ export function Alerts({ groups }: { groups: readonly AlertGroup[] }) {
                 <StatusIcon tone={isCritical ? "bad" : "warning"} />
                 {isCritical ? texts.critical : catalog.severity.warning}
               </strong>
-              <AlertLine alert={first} open={setFix} />
+              <AlertLine alert={first} openDialog={setFix} />
               {others.length > 0 && (
                 <details>
                   <summary>
@@ -50,7 +50,7 @@ export function Alerts({ groups }: { groups: readonly AlertGroup[] }) {
                     )}
                   </summary>
                   {others.map((alert) => (
-                    <AlertLine key={alert.message.text} alert={alert} open={setFix} />
+                    <AlertLine key={alert.message.text} alert={alert} openDialog={setFix} />
                   ))}
                 </details>
               )}
@@ -58,29 +58,33 @@ export function Alerts({ groups }: { groups: readonly AlertGroup[] }) {
           ))}
         </ul>
       )}
-      {fix?.dialog({ title: fix.text, does: fix.text, close: () => setFix(null) })}
+      {fix?.dialog({ title: fix.text, submitLabel: fix.text, close: () => setFix(null) })}
     </>
   );
 }
 
-function AlertLine({ alert, open }: { alert: Alert; open: (fix: RowAction) => void }) {
+function AlertLine({ alert, openDialog }: { alert: Alert; openDialog: (fix: RowAction) => void }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.health;
   const hosts = useSignal(site, (it) => it.hosts);
   const { message, since_ms } = alert;
-  const reporters = (alert.hosts ?? []).flatMap((id) => hosts.get(id)?.name ?? []).sort(byName);
-  const [text, dialog, page] = [localizeMessage(message, catalog), fixDialog(message, catalog), fixPage(message, reporters[0])];
+  const reporters = (alert.hosts ?? []).flatMap((id) => hosts.get(id)?.name ?? []).sort(compareNames);
+  const [text, dialog, page] = [
+    localizeMessage(message, catalog),
+    remediationAction(message, catalog),
+    remediationPage(message, reporters[0]),
+  ];
   return (
     <div className="alert-line">
       <p>
-        <Sentence text={HOST_COMMAND.test(text) ? text : withoutCli(text, catalog.admin)} />
+        <TextWithCommands text={HOST_COMMAND.test(text) ? text : replaceCliHints(text, catalog.admin)} />
         <small>
           {since_ms === undefined ? (
             texts.timeUnknown
           ) : (
-            <time dateTime={new Date(since_ms).toISOString()} title={format.exact(since_ms)}>
-              {(alert.may_be_older ? texts.sinceOrEarlier : texts.since)(format.moment(since_ms))}
+            <time dateTime={new Date(since_ms).toISOString()} title={format.fullDateTime(since_ms)}>
+              {(alert.may_be_older ? texts.sinceOrEarlier : texts.since)(format.shortDateTime(since_ms))}
             </time>
           )}
           {reporters.length > 0 &&
@@ -88,7 +92,7 @@ function AlertLine({ alert, open }: { alert: Alert; open: (fix: RowAction) => vo
         </small>
       </p>
       {dialog ? (
-        <ActionButton variant="secondary" onClick={() => open(dialog)}>
+        <ActionButton variant="secondary" onClick={() => openDialog(dialog)}>
           {dialog.text}
         </ActionButton>
       ) : (
@@ -100,7 +104,7 @@ function AlertLine({ alert, open }: { alert: Alert; open: (fix: RowAction) => vo
   );
 }
 
-function fixDialog(message: Message, catalog: Catalog): RowAction | null {
+function remediationAction(message: Message, catalog: Catalog): RowAction | null {
   const { host } = message.params;
   if (host && needsFenceDevice(message)) {
     return { text: catalog.hostAdmin.addDevice, dialog: (props) => <AddFenceDevice {...props} name={host} /> };
@@ -115,7 +119,7 @@ function fixDialog(message: Message, catalog: Catalog): RowAction | null {
 }
 
 function AddFenceDevice({ name, title, ...props }: DialogBaseProps & { name: string }) {
-  const { value, error } = useItem<HostView>(`/v1/hosts/${encodeURIComponent(name)}`);
+  const { value, error } = useLiveResource<HostView>(`/v1/hosts/${encodeURIComponent(name)}`);
   if (!value) return error && <RequestError error={error} />;
   return <FenceDeviceDialog {...props} title={`${title}: ${name}`} host={value} device={null} />;
 }

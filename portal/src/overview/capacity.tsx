@@ -21,12 +21,12 @@ export function StorageCapacity({ domains, trend }: { domains: readonly DomainFo
   const texts = catalog.health;
   const topDomains = domains.slice(0, MAX_ROWS);
   return (
-    <Section title={texts.storageForecast} beside={<Link href="/reports/storage">{texts.history}</Link>}>
+    <Section title={texts.storageForecast} headerActions={<Link href="/reports/storage">{texts.history}</Link>}>
       <ul className="capacities">
         {topDomains.map(({ name, usedPercent, freeBytes, fullInDays }) => (
           <li key={name}>
             <Link href={domainPage(name)}>{name}</Link>
-            {usedPercent === null ? <span /> : <Meter used={usedPercent} all={100} label={texts.storageUsed} />}
+            {usedPercent === null ? <span /> : <Meter used={usedPercent} total={100} label={texts.storageUsed} />}
             <span>{freeBytes === null ? texts.unknown : catalog.free(format.bytes(freeBytes))}</span>
             <span>{forecastText(fullInDays, texts)}</span>
           </li>
@@ -47,15 +47,15 @@ export function HostCapacity({ hosts, loads }: { hosts: readonly HostRow[]; load
   const hostsByAllocation = hosts.filter(({ memory_mib }) => memory_mib > 0).sort((a, b) => allocatedRatio(b) - allocatedRatio(a));
   const total = (key: "used_memory_mib" | "memory_mib" | "used_vcpus" | "vcpus") => sum(hosts, (host) => host[key]);
   return (
-    <Section title={catalog.memoryByHost} beside={<Link href="/reports/capacity">{texts.history}</Link>}>
+    <Section title={catalog.memoryByHost} headerActions={<Link href="/reports/capacity">{texts.history}</Link>}>
       <ul className="capacities">
         {hostsByAllocation.slice(0, MAX_ROWS).map(({ id, name, status, used_memory_mib, memory_mib }) => {
           const load = loads.find(({ host }) => host === id);
           return (
             <li key={id}>
               <Link href={hostPage(name)}>{name}</Link>
-              <Meter used={used_memory_mib} all={memory_mib} label={catalog.memoryTaken} />
-              <span>{catalog.usedOf(...format.mibOf(used_memory_mib, memory_mib))}</span>
+              <Meter used={used_memory_mib} total={memory_mib} label={catalog.memoryTaken} />
+              <span>{catalog.usedOf(...format.mibOfTotal(used_memory_mib, memory_mib))}</span>
               <span>
                 {status === "Up"
                   ? `${catalog.charts.cpu} ${load ? format.percent(Math.round(load.cpu_percent)) : "–"}`
@@ -67,7 +67,7 @@ export function HostCapacity({ hosts, loads }: { hosts: readonly HostRow[]; load
       </ul>
       {hostsByAllocation.length > MAX_ROWS && <Link href="/hosts">{catalog.more(hostsByAllocation.length - MAX_ROWS)}</Link>}
       <p className="aside">
-        {catalog.memoryTaken}: {catalog.usedOf(...format.mibOf(total("used_memory_mib"), total("memory_mib")))} · {catalog.vcpusTaken}:{" "}
+        {catalog.memoryTaken}: {catalog.usedOf(...format.mibOfTotal(total("used_memory_mib"), total("memory_mib")))} · {catalog.vcpusTaken}:{" "}
         {catalog.usedOf(format.number(total("used_vcpus")), catalog.threads(total("vcpus")))}
       </p>
     </Section>

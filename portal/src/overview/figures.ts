@@ -5,52 +5,52 @@ import type { Format } from "../format.ts";
 import type { Catalog } from "../i18n/index.ts";
 import type { HostRow, VmRow } from "../rows.ts";
 import type { AlertGroup } from "./alert-groups.ts";
-import { type DomainForecast, isFailing, isStuck, type SiteHealth, siteLoad, uncheckedHosts, worstTone } from "./health.ts";
+import { type DomainForecast, hasHostProblem, hasVmProblem, type SiteHealth, siteLoad, uncheckedHosts, worstTone } from "./health.ts";
 
-interface Rating {
+interface MetricStatus {
   tone: Tone;
   value: string;
   note?: string;
 }
 
-export type Figure = Rating & { name: string; to: string };
+export type KeyMetric = MetricStatus & { name: string; to: string };
 
-export function inventoryFigures(hosts: readonly HostRow[], vms: Iterable<VmRow>, catalog: Catalog, format: Format): Figure[] {
-  const rate = <T extends HostRow | VmRow>(rows: readonly T[], hasProblem: (row: T) => boolean): Rating => {
+export function inventoryMetrics(hosts: readonly HostRow[], vms: Iterable<VmRow>, catalog: Catalog, format: Format): KeyMetric[] {
+  const countStatus = <T extends HostRow | VmRow>(rows: readonly T[], hasProblem: (row: T) => boolean): MetricStatus => {
     const [up, problems] = [rows.filter(({ status }) => status === "Up").length, rows.filter(hasProblem).length];
     const value = catalog.usedOf(format.number(up), format.number(rows.length));
     return problems > 0 ? { value, tone: "bad", note: catalog.health.withProblems(problems) } : { value, tone: up > 0 ? "good" : "idle" };
   };
   return [
-    { name: catalog.hostsUp, to: "/hosts", ...rate(hosts, isFailing) },
-    { name: catalog.vmsUp, to: "/vms", ...rate([...vms], isStuck) },
+    { name: catalog.hostsUp, to: "/hosts", ...countStatus(hosts, hasHostProblem) },
+    { name: catalog.vmsUp, to: "/vms", ...countStatus([...vms], hasVmProblem) },
   ];
 }
 
-export function healthFigures(
+export function healthMetrics(
   health: SiteHealth | null,
   hosts: readonly HostRow[],
   domains: readonly DomainForecast[],
   catalog: Catalog,
   format: Format,
-): Figure[] {
+): KeyMetric[] {
   const texts = catalog.health;
-  const figure = (name: string, to: string, rating: Rating | null): Figure => ({
+  const metric = (name: string, to: string, metricStatus: MetricStatus | null): KeyMetric => ({
     name,
     to,
     tone: "unknown",
     value: texts.unknown,
-    ...rating,
+    ...metricStatus,
   });
   return [
-    figure(texts.cpuLoad, "/top", health && rateLoad(health, hosts, catalog, format)),
-    figure(texts.storageUsed, "/storage", health && rateStorage(domains, catalog, format)),
-    figure(texts.backedUp, "/backups", health && rateBackups(health, catalog, format)),
-    figure(texts.haProtected, "/rehearse", health && rateHa(health, catalog, format)),
+    metric(texts.cpuLoad, "/top", health && loadStatus(health, hosts, catalog, format)),
+    metric(texts.storageUsed, "/storage", health && storageStatus(domains, catalog, format)),
+    metric(texts.backedUp, "/backups", health && backupStatus(health, catalog, format)),
+    metric(texts.haProtected, "/rehearse", health && haStatus(health, catalog, format)),
   ];
 }
 
-function rateLoad({ loads }: SiteHealth, hosts: readonly HostRow[], { health: texts }: Catalog, format: Format): Rating | null {
+function loadStatus({ loads }: SiteHealth, hosts: readonly HostRow[], { health: texts }: Catalog, format: Format): MetricStatus | null {
   const load = siteLoad(loads, hosts);
   if (!load) return null;
   const note = load.missing > 0 ? texts.notMeasured(load.missing) : texts.memoryUsed(format.percent(Math.round(load.memory)));
@@ -58,7 +58,7 @@ function rateLoad({ loads }: SiteHealth, hosts: readonly HostRow[], { health: te
 }
 
 /** A sum of all domains would hide the one that is full. */
-function rateStorage([worstDomain]: readonly DomainForecast[], { health: texts }: Catalog, format: Format): Rating {
+function storageStatus([worstDomain]: readonly DomainForecast[], { health: texts }: Catalog, format: Format): MetricStatus {
   if (!worstDomain) return { tone: "idle", value: "–", note: texts.noDomains };
   const value = worstDomain.usedPercent === null ? texts.unknown : format.percent(Math.round(worstDomain.usedPercent));
   return { tone: worstDomain.tone, value, note: `${worstDomain.name}: ${forecastText(worstDomain.fullInDays, texts)}` };
@@ -70,7 +70,7 @@ export function forecastText(days: number | null, texts: Catalog["health"]): str
   return days > 365 ? texts.fullAfterYear : days < 1 ? texts.fullWithinDay : texts.fullIn(Math.floor(days));
 }
 
-function rateBackups({ backups }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): Rating {
+function backupStatus({ backups }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): MetricStatus {
   const total = backups.protected + backups.pending + backups.unscheduled + backups.overdue;
   const value = usedOf(format.number(backups.protected), format.number(total));
   if (backups.overdue > 0) return { value, tone: "warning", note: texts.overdue(backups.overdue) };
@@ -79,7 +79,7 @@ function rateBackups({ backups }: SiteHealth, { health: texts, usedOf }: Catalog
   return { value, tone: total > 0 ? "good" : "idle" };
 }
 
-function rateHa({ ha }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): Rating {
+function haStatus({ ha }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): MetricStatus {
   if (ha.vms === 0) return { tone: "idle", value: "–", note: texts.noHaVms };
   const value = usedOf(format.number(Math.min(ha.protected, ha.vms - ha.without_capacity)), format.number(ha.vms));
   if (ha.protected < ha.vms) return { value, tone: "warning", note: texts.wouldNotRestart(ha.vms - ha.protected) };
@@ -91,13 +91,13 @@ export function overallStatus(
   health: SiteHealth | null,
   hosts: readonly HostRow[],
   alerts: readonly AlertGroup[],
-  figures: readonly Figure[],
+  metrics: readonly KeyMetric[],
   catalog: Catalog,
 ): { tone: Tone; text: string } {
   const texts = catalog.health;
   const unchecked = health ? uncheckedHosts(health, hosts).map(({ name }) => name) : [];
   const isComplete = health !== null && unchecked.length === 0;
-  const namesWithTone = (...tones: Tone[]) => figures.flatMap(({ tone, name }) => (tones.includes(tone) ? name : [])).join(", ");
+  const namesWithTone = (...tones: Tone[]) => metrics.flatMap(({ tone, name }) => (tones.includes(tone) ? name : [])).join(", ");
   const [problemNames, unknownNames] = [namesWithTone("bad", "warning"), namesWithTone("unknown")];
   const parts = [
     alerts.length > 0 ? catalog.alarms(alerts.length) : isComplete && catalog.noAlerts,
@@ -105,6 +105,6 @@ export function overallStatus(
     problemNames && texts.needsAttention(problemNames),
     health ? unknownNames && texts.noData(unknownNames) : texts.statusUnknown,
   ];
-  const tones = [...alerts.map(({ isCritical }): Tone => (isCritical ? "bad" : "warning")), ...figures.map(({ tone }) => tone)];
+  const tones = [...alerts.map(({ isCritical }): Tone => (isCritical ? "bad" : "warning")), ...metrics.map(({ tone }) => tone)];
   return { tone: worstTone([...tones, isComplete ? "good" : "unknown"]), text: parts.filter(Boolean).join(" · ") };
 }

@@ -18,10 +18,10 @@ const TONES_WORST_FIRST: readonly Tone[] = ["bad", "warning", "unknown", "busy",
 
 export const worstTone = (tones: readonly Tone[]): Tone => TONES_WORST_FIRST.find((tone) => tones.includes(tone)) ?? "idle";
 
-export const isFailing = ({ status }: HostRow) => ["Connecting", "NonOperational", "NonResponsive"].includes(status);
+export const hasHostProblem = ({ status }: HostRow) => ["Connecting", "NonOperational", "NonResponsive"].includes(status);
 
 /** A VM that should run and does not, unless a user has paused it. */
-export const isStuck = ({ status, notice }: VmRow) =>
+export const hasVmProblem = ({ status, notice }: VmRow) =>
   status === "Unknown" || (notice !== undefined && !["vm-paused", "vm-waits-for-job"].includes(notice.code));
 
 /** A host in maintenance may be off. */
@@ -59,7 +59,7 @@ export interface DomainForecast {
 }
 
 /** Joins the current space with the rows of the storage report. What runs out first comes first. */
-export function forecasts(
+export function forecastDomains(
   { domains, alarms }: Pick<SiteHealth, "domains" | "alarms">,
   report: Pick<Report, "rows" | "series"> | null,
 ): DomainForecast[] {

@@ -44,7 +44,7 @@ export function NextSteps({ health }: { health: SiteHealth }) {
   return (
     <Section
       title={texts.nextSteps}
-      beside={
+      headerActions={
         <button type="button" className="plain-link" onClick={hide}>
           {texts.hide}
         </button>

@@ -10,9 +10,9 @@ import { Commands } from "../components/commands.tsx";
 import { Empty } from "../components/empty.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { clusterPage } from "../page-paths.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 
 const MAX_VIOLATIONS = 5;
@@ -20,15 +20,17 @@ const MAX_VIOLATIONS = 5;
 export function AffinityGroupsPage() {
   const catalog = useCatalog();
   const texts = catalog.affinity;
-  const { value: groups, error } = useItem<AffinityGroupView[]>(GROUPS_PATH);
-  const violatedFirst = groups?.toSorted((a, b) => Number(b.broken.length > 0) - Number(a.broken.length > 0) || byName(a.name, b.name));
+  const { value: groups, error } = useLiveResource<AffinityGroupView[]>(GROUPS_PATH);
+  const violatedFirst = groups?.toSorted(
+    (a, b) => Number(b.broken.length > 0) - Number(a.broken.length > 0) || compareNames(a.name, b.name),
+  );
   const commands = [
     [texts.create, "quorate affinity create NAME --vms apart --vm VM1 --vm VM2"],
     [texts.violated, "quorate affinity violations"],
   ] as const;
   const actions = (
     <>
-      <Commands of={commands} />
+      <Commands commands={commands} />
       <DialogButton
         variant="primary"
         text={texts.create}
@@ -63,17 +65,17 @@ export function AffinityGroupsPage() {
   );
 }
 
-function Violations({ broken }: Pick<AffinityGroupView, "broken">) {
+function Violations({ broken: violations }: Pick<AffinityGroupView, "broken">) {
   const catalog = useCatalog();
   const texts = catalog.affinity;
   return (
     <ul className="violations">
-      {broken.slice(0, MAX_VIOLATIONS).map(({ vm, host, why }) => (
+      {violations.slice(0, MAX_VIOLATIONS).map(({ vm, host, why }) => (
         <li key={`${vm} ${why}`}>
           <Link href={`/vms/${encodeURIComponent(vm)}`}>{vm}</Link> {texts.violation(host, catalog.reason(why))}
         </li>
       ))}
-      {broken.length > MAX_VIOLATIONS && <li>{catalog.more(broken.length - MAX_VIOLATIONS)}</li>}
+      {violations.length > MAX_VIOLATIONS && <li>{catalog.more(violations.length - MAX_VIOLATIONS)}</li>}
     </ul>
   );
 }

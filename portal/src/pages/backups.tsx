@@ -16,7 +16,7 @@ import { PageTabs } from "../components/page-tabs.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 
 const REPOSITORIES_PAGE = "/backups/repositories";
 
@@ -34,9 +34,9 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
   const texts = catalog.backups;
   const [path] = useLocation();
   const { value: repositories, error } = useRepositories();
-  if (!useSeesSite()) {
+  if (!useCanViewSite()) {
     return (
-      <Page title={texts.title} {...(repositories?.length === 0 && { lead: catalog.projects.noRepositories })}>
+      <Page title={texts.title} {...(repositories?.length === 0 && { subtitle: catalog.projects.noRepositories })}>
         {error && <RequestError error={error} />}
         <div className="backups">
           {repositories && children(repositories)}
@@ -63,7 +63,7 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
     [texts.verify, "quorate backup repository verify NAME"],
   ] as const;
   return (
-    <Page title={texts.title} actions={<Commands of={commands} />}>
+    <Page title={texts.title} actions={<Commands commands={commands} />}>
       <div className="backups">
         <PageTabs label={texts.title} tabs={tabs.map(([to, text]) => ({ to, text }))} />
         {error && <RequestError error={error} />}
@@ -87,9 +87,9 @@ function RepositoryBackups({ repositories }: { repositories: string[] }) {
   const repository = repositories.includes(selected) ? selected : repositories[0];
   if (pointInTime !== null) return <p className="aside">{texts.noPastList}</p>;
   if (repository === undefined) return null;
-  const choice = <Choice label={texts.repository} value={repository} change={select} of={repositories.map((name) => [name, name])} />;
+  const choice = <Choice label={texts.repository} value={repository} change={select} options={repositories.map((name) => [name, name])} />;
   return (
-    <Section title={texts.backupsIn(repository)} beside={repositories.length > 1 && choice}>
+    <Section title={texts.backupsIn(repository)} headerActions={repositories.length > 1 && choice}>
       <BackupList key={repository} repositories={[repository]} />
     </Section>
   );

@@ -13,7 +13,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
-import { localTime } from "../shell/time-picker.tsx";
+import { toDateTimeLocal } from "../shell/time-picker.tsx";
 
 type DiffView = Schema<"DiffView">;
 
@@ -39,12 +39,12 @@ export function ChangesPage() {
   const actions = (
     <>
       <Link href="/events">{catalog.events}</Link>
-      <Commands of={[[catalog.tasks.changes.compare, command]]} />
+      <Commands commands={[[catalog.tasks.changes.compare, command]]} />
     </>
   );
   return (
-    <Page title={catalog.tasks.changes.title} lead={catalog.tasks.changes.lead} actions={actions}>
-      <PeriodForm from={from} to={to} submitted={() => setAttempt(attempt + 1)} />
+    <Page title={catalog.tasks.changes.title} subtitle={catalog.tasks.changes.lead} actions={actions}>
+      <PeriodForm from={from} to={to} onSubmitted={() => setAttempt(attempt + 1)} />
       {error && <RequestError error={error} />}
       {view && <Differences view={view} />}
     </Page>
@@ -55,17 +55,17 @@ const HOUR_MS = 3_600_000;
 
 /** A seq has no value in a time field. */
 const fieldValue = (at: string | null) =>
-  at === null || /^\d+$/.test(at) || Number.isNaN(Date.parse(at)) ? "" : localTime(Date.parse(at));
+  at === null || /^\d+$/.test(at) || Number.isNaN(Date.parse(at)) ? "" : toDateTimeLocal(Date.parse(at));
 
-function PeriodForm(props: { from: string | null; to: string | null; submitted: () => void }) {
+function PeriodForm(props: { from: string | null; to: string | null; onSubmitted: () => void }) {
   const texts = useCatalog().tasks.changes;
   const [, setParams] = useSearchParams();
-  const [from, setFrom] = useState(() => (props.from === null ? localTime(Date.now() - HOUR_MS) : fieldValue(props.from)));
+  const [from, setFrom] = useState(() => (props.from === null ? toDateTimeLocal(Date.now() - HOUR_MS) : fieldValue(props.from)));
   const [to, setTo] = useState(() => fieldValue(props.to));
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
     setParams({ from: new Date(from).toISOString(), ...(to && { to: new Date(to).toISOString() }) });
-    props.submitted();
+    props.onSubmitted();
   };
   return (
     <form className="period" onSubmit={submit}>
@@ -100,7 +100,7 @@ function Differences({ view: { from, to, items } }: { view: DiffView }) {
     if (what !== "changed") return [{ ...object, field: texts[what], before: "", after: "" }];
     return fields.map(({ field, before, after }) => ({ ...object, field, before: textOf(before), after: textOf(after) }));
   });
-  const momentOf = ({ seq, time }: DiffView["from"]) => catalog.batch(seq, format.exact(Date.parse(time)), null);
+  const momentOf = ({ seq, time }: DiffView["from"]) => catalog.batch(seq, format.fullDateTime(Date.parse(time)), null);
   return (
     <div className="panel changes">
       <p role="status">

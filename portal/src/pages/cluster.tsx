@@ -41,7 +41,7 @@ function Summary({ cluster }: { cluster: ClusterDetails }) {
     <div className="columns">
       <Section title={catalog.objects.settings}>
         <Facts
-          of={[
+          entries={[
             settings.description ? [catalog.projects.description, settings.description] : null,
             [catalog.inventory.dataCenter, cluster.dataCenter],
             [catalog.cpuModel, cpuModelText(cluster, texts)],
@@ -69,5 +69,5 @@ function Hosts({ cluster }: { cluster: number }) {
 function Vms({ cluster }: { cluster: number }) {
   const vms = useSignal(site, (it) => it.vms);
   const rows = useMemo(() => [...vms.values()].filter((vm) => vm.cluster === cluster), [vms, cluster]);
-  return <VmTable rows={rows} without={["cluster"]} />;
+  return <VmTable rows={rows} hiddenColumns={["cluster"]} />;
 }

@@ -26,12 +26,12 @@ export function ClustersPage() {
   ] as const;
   const actions = (
     <>
-      <Commands of={commands} />
+      <Commands commands={commands} />
       <DialogButton variant="primary" text={texts.create} dialog={({ close }) => <ClusterDialog cluster={null} close={close} />} />
     </>
   );
   return (
-    <Page title={texts.title} lead={texts.lead} actions={actions}>
+    <Page title={texts.title} subtitle={texts.lead} actions={actions}>
       <div className="sections">
         <AdminTable
           id="clusters"

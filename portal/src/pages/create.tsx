@@ -6,43 +6,43 @@ import { useLocation, useSearchParams } from "wouter";
 import { vmRequest } from "../actions/actions.ts";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction, runAction } from "../actions/run-action.ts";
-import { item, type WriteRequest } from "../api.ts";
+import { readItem, type WriteRequest } from "../api.ts";
 import { NewVmCluster } from "../clusters/choice.tsx";
 import { Checkbox, Choice } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { UnsavedInput, useEditTracking } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { NEWEST_VERSION } from "../machine-type.ts";
+import { useLiveResource } from "../item.ts";
+import { NEWEST_MACHINE_VERSION } from "../machine-type.ts";
 import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
-import { byName, firstSorted } from "../search.ts";
+import { compareNames, firstSorted } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import type { TemplateView } from "../storage/templates.tsx";
 import { UploadDialog } from "../storage/upload.tsx";
 import { site } from "../stream.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
-import { defaultDomain, FirmwareFields, SizeFields, useActiveDomains, useFirstDisks } from "../vms/fields.tsx";
-import { Check, type Form, FormError, Group, Select, Slot, Text, useDraft, useForm } from "../vms/form.tsx";
+import { defaultDomain, FirmwareFields, SizeFields, useActiveDomains, useDiskOptions } from "../vms/fields.tsx";
+import { FormCheckbox, type Form, FormError, FieldGroup, Select, FieldSlot, FormText, useDraft, useForm } from "../vms/form.tsx";
 import type { JobProgress } from "../vms/jobs.ts";
-import { EMPTY_NEW_VM, fieldsOf, missingField, type NewVmDraft, planOf, settingsOf } from "../vms/new-vm.ts";
-import { PLANNED_DISK } from "../vms/planned-disk.ts";
-import { Leftovers, Progress } from "../vms/progress.tsx";
-import { type Created, createVm, diskDryRun, PartialFailure, type Plan } from "../vms/provision.ts";
-import { DriverIsoField, type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
+import { EMPTY_NEW_VM, errorFieldsOf, missingField, type NewVmDraft, buildVmPlan, draftFromVm } from "../vms/new-vm.ts";
+import { PLACEHOLDER_DISK_PATH } from "../vms/planned-disk.ts";
+import { LeftoverObjects, Progress } from "../vms/progress.tsx";
+import { type CreatedObject, createVm, diskDryRun, PartialFailure, type ProvisionPlan } from "../vms/provision.ts";
+import { DriverIsoField, type Inventory, draftForSource, SourceFields } from "../vms/source-fields.tsx";
 import { FieldSyntaxError, catchSyntaxError } from "../vms/syntax.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 
 /** A longer list is not practical to choose from. */
 const MAX_SOURCE_VMS = 200;
 
 export function CreatePage() {
   const catalog = useCatalog();
-  const { value, error } = useItem<TemplateView[]>("/v1/templates");
+  const { value, error } = useLiveResource<TemplateView[]>("/v1/templates");
   const [templates, domains, networks] = [value ?? (error && []), useActiveDomains(), useNetworkChoices()];
-  const [iso, image] = [useFirstDisks("iso"), useFirstDisks("image")];
+  const [iso, image] = [useDiskOptions("iso"), useDiskOptions("image")];
   // The defaults depend on these lists.
   const inventory = templates && iso && image && domains && { templates, media: { iso, image }, defaultStorage: defaultDomain(domains) };
   return (
@@ -52,13 +52,13 @@ export function CreatePage() {
   );
 }
 
-function initialDraft(inventory: Inventory, searchParams: URLSearchParams, mayCopy: boolean): NewVmDraft {
+function initialDraft(inventory: Inventory, searchParams: URLSearchParams, canCopyImages: boolean): NewVmDraft {
   const linkedSource = (["iso", "image"] as const).find((source) => searchParams.has(source));
   if (linkedSource)
-    return { ...EMPTY_NEW_VM, ...selectSource(linkedSource, inventory), medium: `disk:${searchParams.get(linkedSource) ?? ""}` };
-  const hasOnlyImages = mayCopy && inventory.media.image.length > 0 && inventory.media.iso.length === 0;
+    return { ...EMPTY_NEW_VM, ...draftForSource(linkedSource, inventory), medium: `disk:${searchParams.get(linkedSource) ?? ""}` };
+  const hasOnlyImages = canCopyImages && inventory.media.image.length > 0 && inventory.media.iso.length === 0;
   const source = inventory.templates.length > 0 ? "template" : hasOnlyImages ? "image" : "iso";
-  return { ...EMPTY_NEW_VM, ...selectSource(source, inventory, searchParams.get("template") ?? undefined) };
+  return { ...EMPTY_NEW_VM, ...draftForSource(source, inventory, searchParams.get("template") ?? undefined) };
 }
 
 function CreateForm({ inventory, networks }: { inventory: Inventory; networks: readonly NetworkView[] }) {
@@ -66,8 +66,8 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const texts = catalog.vmForm;
   const [, navigate] = useLocation();
   const [searchParams] = useSearchParams();
-  const mayCopy = useMayManage() === "possible";
-  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, searchParams, mayCopy));
+  const canCopyImages = useManageAvailability() === "possible";
+  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, searchParams, canCopyImages));
   const [isUploading, setUploading] = useState(false);
   const { isEdited, listeners } = useEditTracking();
   const creation = useCreation();
@@ -77,13 +77,13 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   };
   const nic = withDefaultSource(draft.nic, networks, false);
   const isOnOverlay = networks.some(({ name, kind }) => kind === "overlay" && name === networkOf(nic.source));
-  const machine = `q-${draft.firmware}-${NEWEST_VERSION}`;
+  const machine = `q-${draft.firmware}-${NEWEST_MACHINE_VERSION}`;
   const missing = missingField(draft);
-  const [plan, syntaxError] = catchSyntaxError(() => planOf(draft, { nic, isOnOverlay, machine }));
+  const [plan, syntaxError] = catchSyntaxError(() => buildVmPlan(draft, { nic, isOnOverlay, machine }));
   const planToCheck = missing === null && !creation.isBusy ? plan : null;
-  const vmCheck = useDryRun(planToCheck?.request(PLANNED_DISK) ?? null);
+  const vmCheck = useDryRun(planToCheck?.request(PLACEHOLDER_DISK_PATH) ?? null);
   const diskCheck = useDryRun(planToCheck && diskDryRun(planToCheck));
-  const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, fieldsOf(draft));
+  const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, errorFieldsOf(draft));
   const formElement = useRef<HTMLFormElement>(null);
   // The button is far below most fields.
   useEffect(() => {
@@ -93,40 +93,40 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
     event.preventDefault();
     if (missing !== null) creation.setError(new FieldSyntaxError(missing, missing === "upload" ? "upload" : "value"));
     else if (!plan) creation.setError(syntaxError);
-    else if (!creation.isBusy) void creation.run(plan, draft.runs);
+    else if (!creation.isBusy) void creation.run(plan, draft.startMode);
   };
   const isFromTemplate = draft.source === "template";
   return (
     <>
-      <UnsavedInput when={() => isEdited() && !creation.isBusy} />
+      <UnsavedInput isEdited={() => isEdited() && !creation.isBusy} />
       <form ref={formElement} className="panel create" onSubmit={submit} {...listeners} noValidate>
-        <Text form={form} name="name" label={catalog.columns.name} isRequired autoFocus />
-        <Slot form={form} name="cluster">
+        <FormText form={form} name="name" label={catalog.columns.name} isRequired autoFocus />
+        <FieldSlot form={form} name="cluster">
           <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />
-        </Slot>
+        </FieldSlot>
         <SourceFields form={form} inventory={inventory} upload={() => setUploading(true)} />
-        {!isFromTemplate && <CopySettings change={change} fail={creation.setError} />}
+        {!isFromTemplate && <CopySettings change={change} onError={creation.setError} />}
         <SizeFields form={form} />
-        {isFromTemplate && <Check form={form} name="keepsNics" label={texts.keepNics} />}
+        {isFromTemplate && <FormCheckbox form={form} name="keepsNics" label={texts.keepNics} />}
         {!(isFromTemplate && draft.keepsNics) && (
-          <Slot form={form} name="nic">
+          <FieldSlot form={form} name="nic">
             <NicForm networks={networks} nic={nic} change={(nic) => change({ nic })} isOptional />
-          </Slot>
+          </FieldSlot>
         )}
         <RunFields form={form} />
         {!isFromTemplate && (
-          <Group title={texts.firmwareAndOs}>
+          <FieldGroup title={texts.firmwareAndOs}>
             <FirmwareFields form={form} />
             <DriverIsoField form={form} />
-          </Group>
+          </FieldGroup>
         )}
         <CloudInitFields form={form} nics={isFromTemplate && draft.keepsNics ? [] : ["net0"]} isFromTemplate={isFromTemplate} />
         <FormError form={form} />
-        <Leftovers of={creation.leftovers} change={creation.setLeftovers} />
+        <LeftoverObjects leftovers={creation.leftovers} change={creation.setLeftovers} />
         {creation.job && <Progress job={creation.job} />}
         <p className="buttons">
           <Button type="submit" isLoading={creation.isBusy} isAriaDisabled={creation.isBusy}>
-            {draft.runs === "later" ? catalog.actions.create : texts.createAndStart}
+            {draft.startMode === "later" ? catalog.actions.create : texts.createAndStart}
           </Button>
           <Button variant="link" onClick={() => navigate("/vms")}>
             {creation.isBusy ? texts.continueInBackground : catalog.actions.cancel}
@@ -136,11 +136,11 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
       {isUploading && (
         <UploadDialog
           title={catalog.storage.upload}
-          does={catalog.storage.upload}
+          submitLabel={catalog.storage.upload}
           close={() => setUploading(false)}
-          done={(id, format) => {
+          onUploaded={(id, format) => {
             const source = format === "iso" ? "iso" : "image";
-            change({ ...(source !== draft.source && selectSource(source, inventory)), medium: `disk:${id}` });
+            change({ ...(source !== draft.source && draftForSource(source, inventory)), medium: `disk:${id}` });
           }}
         />
       )}
@@ -155,13 +155,13 @@ function useCreation() {
   const [isBusy, setBusy] = useState(false);
   const [job, setJob] = useState<JobProgress | null>(null);
   const [error, setError] = useState<Error | null>(null);
-  const [leftovers, setLeftovers] = useState<readonly Created[]>([]);
+  const [leftovers, setLeftovers] = useState<readonly CreatedObject[]>([]);
   const isMounted = useRef(true);
   useEffect(() => {
     isMounted.current = true;
     return () => void (isMounted.current = false);
   }, []);
-  const run = async (plan: Plan, runs: NewVmDraft["runs"]) => {
+  const run = async (plan: ProvisionPlan, startMode: NewVmDraft["startMode"]) => {
     setBusy(true);
     setError(null);
     try {
@@ -171,7 +171,8 @@ function useCreation() {
       // The run strategy comes last, because a clone cannot be created with one.
       const runAlwaysRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${id}`, body: { run_strategy: "Always" } };
       const description = catalog.actions.did(catalog.actions.vm.start, plan.vmName);
-      if (runs !== "later") await runAction(`vm/${id}`, description, runs === "always" ? runAlwaysRequest : vmRequest(id, "start"));
+      if (startMode !== "later")
+        await runAction(`vm/${id}`, description, startMode === "always" ? runAlwaysRequest : vmRequest(id, "start"));
     } catch (error) {
       setError(error instanceof PartialFailure ? error.reason : (error as Error));
       if (error instanceof PartialFailure) setLeftovers((before) => [...before, ...error.remaining]);
@@ -182,18 +183,18 @@ function useCreation() {
   return { run, isBusy, job, error, setError, leftovers, setLeftovers };
 }
 
-function CopySettings({ change, fail }: { change: (settings: Partial<NewVmDraft>) => void; fail: (error: Error) => void }) {
+function CopySettings({ change, onError }: { change: (settings: Partial<NewVmDraft>) => void; onError: (error: Error) => void }) {
   const catalog = useCatalog();
   const vms = useSignal(site, (it) => it.vms);
-  const sourceVms = useMemo(() => firstSorted([...vms.values()], (a, b) => byName(a.name, b.name), MAX_SOURCE_VMS).rows, [vms]);
+  const sourceVms = useMemo(() => firstSorted([...vms.values()], (a, b) => compareNames(a.name, b.name), MAX_SOURCE_VMS).rows, [vms]);
   const [sourceVm, setSourceVm] = useState("");
   const copy = (id: string) => {
     setSourceVm(id);
-    if (id) item<VmDetails>(`/v1/vms/${id}`).then((view) => change(settingsOf(view)), fail);
+    if (id) readItem<VmDetails>(`/v1/vms/${id}`).then((view) => change(draftFromVm(view)), onError);
   };
   if (sourceVms.length === 0) return null;
   const options = sourceVms.map(({ id, name }) => [id, name] as const);
-  return <Choice label={catalog.vmForm.copySettings} value={sourceVm} change={copy} of={[["", catalog.none], ...options]} />;
+  return <Choice label={catalog.vmForm.copySettings} value={sourceVm} change={copy} options={[["", catalog.none], ...options]} />;
 }
 
 function RunFields({ form }: { form: Form<NewVmDraft> }) {
@@ -204,16 +205,16 @@ function RunFields({ form }: { form: Form<NewVmDraft> }) {
   return (
     <>
       {source === "template" ? (
-        <Select form={form} name="ha" label={catalog.highlyAvailable} of={Object.entries(choices)} />
+        <Select form={form} name="ha" label={catalog.highlyAvailable} options={Object.entries(choices)} />
       ) : (
         <Checkbox
           label={catalog.highlyAvailable}
-          means={texts.haHelp}
+          help={texts.haHelp}
           value={ha === "yes"}
           change={(on) => form.change({ ha: on ? "yes" : "no" })}
         />
       )}
-      <Select form={form} name="runs" label={texts.runs} of={Object.entries(texts.runChoices)} />
+      <Select form={form} name="startMode" label={texts.runs} options={Object.entries(texts.runChoices)} />
     </>
   );
 }

@@ -6,7 +6,7 @@ import { Page } from "../components/page.tsx";
 import { MappingDialog } from "../host-devices/mapping-dialog.tsx";
 import { type DeviceMapping, MAPPINGS_PATH, mappingPath, selectorText } from "../host-devices/mappings.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 
 export function DeviceMappingsPage() {
@@ -28,11 +28,11 @@ export function DeviceMappingsPage() {
     </div>
   );
   return (
-    <Page title={texts.mappings} lead={texts.lead} actions={createButton}>
+    <Page title={texts.mappings} subtitle={texts.lead} actions={createButton}>
       <AdminTable
         id="device-mappings"
         label={texts.mappings}
-        rows={useItem<DeviceMapping[]>(MAPPINGS_PATH)}
+        rows={useLiveResource<DeviceMapping[]>(MAPPINGS_PATH)}
         columns={[
           { title: catalog.columns.name, value: (it) => it.name },
           { title: texts.bus, value: (it) => it.bus.toUpperCase(), filter: true },

@@ -7,7 +7,7 @@ import { ObjectPage } from "../components/object-page.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { DiskTable } from "../storage/disks.tsx";
 import { type DomainView, iscsiOf } from "../storage/domain-view.ts";
 import { domainActions, DomainState, DomainUsage } from "../storage/domains.tsx";
@@ -21,7 +21,7 @@ export function DomainPage({ name }: { name: string }) {
   return (
     <ObjectPage
       name={name}
-      list={useItem<DomainView[]>("/v1/storage")}
+      list={useLiveResource<DomainView[]>("/v1/storage")}
       listPage={{ to: "/storage", text: catalog.storage.domains }}
       actions={(domain) => domainActions(domain, catalog)}
       tabs={(domain) => [
@@ -37,20 +37,20 @@ function Summary({ domain }: { domain: DomainView }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.domains;
-  const { space, critical_bytes, keeper } = domain;
+  const { space, critical_bytes, keeper: metadataOwner } = domain;
   const trend = usePoll<Report>(pointInTime === null ? "/v1/reports/storage" : null);
   const iscsi = iscsiOf(domain);
   return (
     <div className="columns">
       <Section title={catalog.objects.settings}>
         <Facts
-          of={[
+          entries={[
             [catalog.columns.status, <DomainState key="status" status={domain.status} />],
             [texts.location, domain.location],
             iscsi && [catalog.storage.portals, splitList(iscsi.portal).join(", ")],
-            keeper === null
+            metadataOwner === null
               ? null
-              : [domain.kind === "local" ? catalog.host : catalog.spm, <NameLinks key="host" page="/hosts" names={[keeper]} />],
+              : [domain.kind === "local" ? catalog.host : catalog.spm, <NameLinks key="host" page="/hosts" names={[metadataOwner]} />],
             [texts.required, domain.required ? catalog.yes : catalog.no],
             ["ID", <code key="id">{domain.id}</code>],
           ]}
@@ -63,7 +63,7 @@ function Summary({ domain }: { domain: DomainView }) {
       </Section>
       <Section title={catalog.objects.capacity}>
         <Facts
-          of={[
+          entries={[
             space && [catalog.objects.used, <DomainUsage key="used" domain={domain} />],
             space && [catalog.objects.free, format.bytes(space.free_bytes)],
             [catalog.storage.disks, format.number(domain.disks)],

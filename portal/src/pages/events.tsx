@@ -17,7 +17,7 @@ import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { VerifyLogButton } from "../transfer/verify-log.tsx";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 
 /** The batches that one click on "Search older events" loads. */
 const SEARCH_PAGE_SIZE = 10_000;
@@ -29,7 +29,7 @@ export function EventsPage() {
   const [searchParams] = useSearchParams();
   const user = searchParams.get("by");
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   const [onlyUsers, setOnlyUsers] = useState(false);
   const [minSeverity, setMinSeverity] = useState<Severity>(searchParams.get("severity") === "warning" ? "warning" : "normal");
   const [query, setQuery] = useState(searchParams.get("q") ?? "");
@@ -40,7 +40,7 @@ export function EventsPage() {
       onChange={() => setMinSeverity(minSeverity === severity ? "normal" : severity)}
     />
   );
-  const actions = seesSite && (
+  const actions = canViewSite && (
     <>
       <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>
       <Link href="/changes">{catalog.tasks.changes.title}</Link>
@@ -84,7 +84,7 @@ function Events({ user, onlyUsers, minSeverity, query }: EventsProps) {
   const format = useFormat();
   // The host filters by kind, so that a problem is found far beyond the latest page.
   const kinds = minSeverity === "normal" ? undefined : PROBLEM_KINDS.join();
-  const { commands, hasMore, error, older: loadOlder } = useLog(user ? `user/${user}` : kinds, user ? "actor" : "kind");
+  const { commands, hasMore, error, loadOlder } = useLog(user ? `user/${user}` : kinds, user ? "actor" : "kind");
   const [visibleCount, setVisibleCount] = useState(LINES_PER_PAGE);
   const { vms, hosts } = useSignal(site);
   const nameOf = (entity: string) => {
@@ -112,7 +112,7 @@ function Events({ user, onlyUsers, minSeverity, query }: EventsProps) {
           <Log commands={matchingCommands?.slice(0, visibleCount)} />
         )}
       </div>
-      {query && hasMore && oldest && <p className="aside searched">{texts.searchedBackTo(format.exact(oldest.at))}</p>}
+      {query && hasMore && oldest && <p className="aside searched">{texts.searchedBackTo(format.fullDateTime(oldest.at))}</p>}
       {(hasMore || isTruncated) && (
         <Button variant="secondary" size="sm" onClick={showOlder}>
           {query ? texts.searchOlder : catalog.older}

@@ -4,14 +4,14 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { shellQuote } from "../sanitize.ts";
 import { useFormat } from "../format.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { ActionError } from "../actions/action-error.tsx";
 import { Charts } from "../components/charts.tsx";
 import { Commands } from "../components/commands.tsx";
-import { capitalize, Sentence } from "../components/command.tsx";
-import { History } from "../components/log.tsx";
-import { HostMessage } from "../components/message.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
+import { EventHistory } from "../components/log.tsx";
+import { ServerMessage } from "../components/message.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Facts, Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
@@ -42,7 +42,7 @@ export function HostPage({ host, tab }: { host: string; tab: string | undefined 
   const row = id === undefined ? findHost() : hosts.get(id);
   if (row) return <HostContent row={row} tab={tab} />;
   return (
-    <Page title={host} lead={id === undefined ? catalog.noSuchHost : catalog.removed}>
+    <Page title={host} subtitle={id === undefined ? catalog.noSuchHost : catalog.removed}>
       <Link href="/hosts">{catalog.hosts}</Link>
     </Page>
   );
@@ -50,14 +50,14 @@ export function HostPage({ host, tab }: { host: string; tab: string | undefined 
 
 function HostContent({ row, tab }: { row: HostRow; tab: string | undefined }) {
   const catalog = useCatalog();
-  const { value: view, error } = useItem<HostView>(`/v1/hosts/${row.id}`);
+  const { value: view, error } = useLiveResource<HostView>(`/v1/hosts/${row.id}`);
   const alarms = useSignal(site, (it) => it.alarms);
   const failingTasks = alarms.filter(({ message }) => message.code === "background-task-fails" && message.params.host === row.name);
   const banners = row.notice ? [{ id: "notice", message: row.notice }, ...failingTasks] : failingTasks;
   return (
     <Page
       title={row.name}
-      lead={
+      subtitle={
         <>
           <HostState status={row.status} /> {["", ...clusterRolesOf(row, catalog)].join(" · ")}
         </>
@@ -65,16 +65,16 @@ function HostContent({ row, tab }: { row: HostRow; tab: string | undefined }) {
       actions={
         pointInTime === null && (
           <HostMenu row={row} view={view}>
-            <Commands of={commandsOf(row.name, catalog)} />
+            <Commands commands={commandsOf(row.name, catalog)} />
           </HostMenu>
         )
       }
     >
-      <ActionError about={`host/${row.id}`} />
+      <ActionError objectKey={`host/${row.id}`} />
       {banners.map(({ id, message }) => (
         <p key={id} className="banner">
           <span>
-            <HostMessage message={message} />
+            <ServerMessage message={message} />
           </span>
         </p>
       ))}
@@ -91,7 +91,7 @@ function HostContent({ row, tab }: { row: HostRow; tab: string | undefined }) {
           { id: "network", text: catalog.networks.network, content: <HostNetwork row={row} /> },
           { id: "devices", text: catalog.hostDevices.devices, content: <HostDevicesTab host={row} /> },
           { id: "fencing", text: catalog.ifLost, content: view && <Fencing row={row} view={view} /> },
-          { id: "events", text: catalog.events, content: <History entity={`host/${row.id}`} /> },
+          { id: "events", text: catalog.events, content: <EventHistory entity={`host/${row.id}`} /> },
         ]}
       />
     </Page>
@@ -106,7 +106,7 @@ function Summary({ row, view }: { row: HostRow; view: HostView | null }) {
         {view && <Details row={row} view={view} />}
         <Capabilities host={row} />
       </div>
-      <div>{pointInTime === null && <Charts of={`/v1/hosts/${row.id}`} />}</div>
+      <div>{pointInTime === null && <Charts resourcePath={`/v1/hosts/${row.id}`} />}</div>
     </div>
   );
 }
@@ -117,12 +117,12 @@ function Evacuation({ guests }: { guests: HostView["leaving"] }) {
   return (
     <Section title={catalog.leaving}>
       <ul className="leaving">
-        {guests.map(({ vm, how, stays }) => (
+        {guests.map(({ vm, how: description, stays: staysOnHost }) => (
           <li key={vm}>
-            <StatusIcon tone={stays ? "held" : "busy"} />
+            <StatusIcon tone={staysOnHost ? "waiting" : "busy"} />
             <Link href={`/vms/${encodeURIComponent(vm)}`}>{vm}</Link>
             <span>
-              <Sentence text={how} />
+              <TextWithCommands text={description} />
             </span>
           </li>
         ))}
@@ -137,18 +137,18 @@ function Capacity({ row }: { row: HostRow }) {
   return (
     <Section title={catalog.capacity}>
       <Facts
-        of={[
+        entries={[
           [
             catalog.columns.memory,
             <span key="memory" className="taken">
-              <Meter used={row.used_memory_mib} all={row.memory_mib} label={catalog.columns.memory} />
-              {catalog.usedOf(...format.mibOf(row.used_memory_mib, row.memory_mib))}
+              <Meter used={row.used_memory_mib} total={row.memory_mib} label={catalog.columns.memory} />
+              {catalog.usedOf(...format.mibOfTotal(row.used_memory_mib, row.memory_mib))}
             </span>,
           ],
           [
             catalog.columns.vcpus,
             <span key="vcpus" className="taken">
-              <Meter used={row.used_vcpus} all={row.vcpus} label={catalog.columns.vcpus} />
+              <Meter used={row.used_vcpus} total={row.vcpus} label={catalog.columns.vcpus} />
               {catalog.usedOf(format.number(row.used_vcpus), catalog.threads(row.vcpus))}
             </span>,
           ],
@@ -169,12 +169,14 @@ function Fencing({ row, view }: { row: HostRow; view: HostView }) {
             .split("; ")
             .map((clause, index) => (
               <li key={index}>
-                <Sentence text={view.fence_devices.some(({ name }) => clause.startsWith(`${name} `)) ? clause : capitalize(clause)} />
+                <TextWithCommands
+                  text={view.fence_devices.some(({ name }) => clause.startsWith(`${name} `)) ? clause : capitalize(clause)}
+                />
               </li>
             ))}
         </ul>
         <Facts
-          of={[
+          entries={[
             [catalog.failureDomain, view.failure_domain || catalog.noDomain],
             [catalog.watchdog, view.watchdog_timeout_ms === null ? catalog.none : catalog.seconds(view.watchdog_timeout_ms / 1000)],
           ]}
@@ -193,7 +195,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
   return (
     <Section title={catalog.machine}>
       <Facts
-        of={[
+        entries={[
           [catalog.columns.address, row.address],
           machine ? [catalog.model, [machine.manufacturer, machine.product].filter(Boolean).join(" ") || catalog.unknown] : null,
           machine ? [catalog.system, machine.os] : null,
@@ -203,7 +205,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
           [catalog.cluster, view.cluster_name],
           [catalog.hostAdmin.spmPriority, view.spm_priority < 0 ? catalog.hostAdmin.never : view.spm_priority],
           view.labels.length > 0 ? [catalog.labels, view.labels.join(", ")] : null,
-          certificate ? [catalog.certificate, catalog.until(format.moment(Date.parse(certificate.not_after)))] : null,
+          certificate ? [catalog.certificate, catalog.until(format.shortDateTime(Date.parse(certificate.not_after)))] : null,
         ]}
       />
     </Section>
@@ -217,11 +219,11 @@ function NumaNode({ node }: { node: Schema<"NumaNodeView"> }) {
   return (
     <>
       <div>{texts.nodeCpus(node.cpus, node.dedicated_cpus)}</div>
-      {node.memory.map(({ pages, booked_mib, total_mib }) => (
+      {node.memory.map(({ pages, booked_mib: allocatedMib, total_mib }) => (
         <div key={pages}>
           {texts.nodeMemory(
             pages === "any" ? catalog.columns.memory : texts.pageSizes[pages],
-            format.mib(booked_mib),
+            format.mib(allocatedMib),
             format.mib(total_mib),
           )}
         </div>

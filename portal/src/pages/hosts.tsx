@@ -9,12 +9,12 @@ import { AddHost } from "../actions/add-host.tsx";
 import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { Empty } from "../components/empty.tsx";
-import { HostMessage } from "../components/message.tsx";
+import { ServerMessage } from "../components/message.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Page } from "../components/page.tsx";
 import { HostState } from "../components/status.tsx";
 import type { HostRow } from "../rows.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
@@ -52,10 +52,10 @@ function Actions() {
 /** Groups hosts by failure domain; hosts without one come last. */
 export function groupByFailureDomain(hosts: Iterable<HostRow>): [domain: string, hosts: HostRow[]][] {
   const domains = Map.groupBy(
-    [...hosts].sort((a, b) => byName(a.name, b.name)),
+    [...hosts].sort((a, b) => compareNames(a.name, b.name)),
     (host) => host.failure_domain,
   );
-  return [...domains].sort(([a], [b]) => Number(a === "") - Number(b === "") || byName(a, b));
+  return [...domains].sort(([a], [b]) => Number(a === "") - Number(b === "") || compareNames(a, b));
 }
 
 export function HostTable({ rows }: { rows: readonly HostRow[] }) {
@@ -64,9 +64,9 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
   const format = useFormat();
   const clusters = useSignal(site, (it) => it.clusters);
   const { purpose } = useSession();
-  const refused = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
+  const disabledReason = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
   const clusterOf = (host: HostRow) => clusters.get(host.cluster)?.name ?? "";
-  const hasDomains = rows.some((host) => host.failure_domain !== "");
+  const hasFailureDomains = rows.some((host) => host.failure_domain !== "");
   const statusCell = (host: HostRow) => (
     <>
       <HostState status={host.status} />
@@ -76,7 +76,7 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
   const vcpusCell = (host: HostRow) => catalog.usedOf(format.number(host.used_vcpus), format.number(host.vcpus));
   const memoryCell = ({ used_memory_mib: used, memory_mib: total }: HostRow) => (
     <>
-      <Meter used={used} all={total} label={titles.memory} /> {catalog.usedOf(...format.mibOf(used, total))}
+      <Meter used={used} total={total} label={titles.memory} /> {catalog.usedOf(...format.mibOfTotal(used, total))}
     </>
   );
   return (
@@ -88,7 +88,7 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
         { title: titles.name, value: (host) => host.name, href: (host) => hostPage(host.name) },
         { title: titles.status, value: (host) => catalog.hostStatus[host.status], cell: statusCell, filter: true },
         clusters.size > 1 && { title: titles.cluster, value: clusterOf, href: (host) => clusterPage(clusterOf(host)), filter: true },
-        hasDomains && { title: catalog.failureDomain, value: (host) => host.failure_domain, filter: true },
+        hasFailureDomains && { title: catalog.failureDomain, value: (host) => host.failure_domain, filter: true },
         { title: catalog.vms, value: (host) => host.vms, format: "number" },
         { title: titles.vcpus, value: (host) => host.used_vcpus, cell: vcpusCell, format: "number" },
         { title: titles.memory, value: (host) => host.used_memory_mib, cell: memoryCell, noWrap: true },
@@ -100,15 +100,15 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
         return [
           {
             text: catalog.actions.host[action],
-            refused,
-            dialog: ({ close }) => <HostDialog row={host} dialogFor={action} close={close} />,
+            disabledReason,
+            dialog: ({ close }) => <HostDialog row={host} action={action} close={close} />,
           },
         ];
       }}
       notice={(host) => (
         <>
-          <ActionError about={`host/${host.id}`} />
-          {host.notice && <HostMessage message={host.notice} />}
+          <ActionError objectKey={`host/${host.id}`} />
+          {host.notice && <ServerMessage message={host.notice} />}
         </>
       )}
     />

@@ -9,7 +9,7 @@ import { formatLimit, parseLimit } from "../clusters/limits.ts";
 import { Field } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { MemoryWarning } from "../vms/memory-warning.tsx";
@@ -31,11 +31,11 @@ export function InstanceTypesPage() {
   );
   const denialOf = (it: InstanceType) => it.built_in && texts.builtInIsFixed;
   return (
-    <Page title={texts.instanceTypes} lead={texts.instanceTypesLead} actions={createButton}>
+    <Page title={texts.instanceTypes} subtitle={texts.instanceTypesLead} actions={createButton}>
       <AdminTable
         id="instance-types"
         label={texts.instanceTypes}
-        rows={useItem<InstanceType[]>("/v1/instance-types")}
+        rows={useLiveResource<InstanceType[]>("/v1/instance-types")}
         sort="size"
         columns={[
           { title: catalog.columns.name, value: (it) => it.name },
@@ -43,8 +43,14 @@ export function InstanceTypesPage() {
           { title: catalog.columns.vcpus, value: (it) => it.vcpus, format: "number" },
           { title: catalog.columns.memory, key: "size", value: (it) => it.memory_mib, format: "mib" },
         ]}
-        actions={(it) => [{ text: catalog.actions.change, refused: denialOf(it), dialog: (props) => <TypeDialog {...props} type={it} /> }]}
-        deletion={{ warning: texts.deleteInstanceType, refused: denialOf, request: (it) => ({ method: "DELETE", path: pathOf(it.name) }) }}
+        actions={(it) => [
+          { text: catalog.actions.change, disabledReason: denialOf(it), dialog: (props) => <TypeDialog {...props} type={it} /> },
+        ]}
+        deletion={{
+          warning: texts.deleteInstanceType,
+          disabledReason: denialOf,
+          request: (it) => ({ method: "DELETE", path: pathOf(it.name) }),
+        }}
       />
     </Page>
   );
@@ -68,22 +74,22 @@ function TypeDialog({ type, ...dialogProps }: DialogBaseProps & { type: Instance
   return (
     <FormDialog
       {...dialogProps}
-      does={type ? catalog.actions.save : catalog.actions.create}
+      submitLabel={type ? catalog.actions.save : catalog.actions.create}
       request={isComplete ? request : null}
       fields={FIELDS}
     >
       {(errorOf) => (
         <>
-          {!type && <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />}
-          <Field label={catalog.metadata.description} {...bind("description")} syntaxError={errorOf("description")} />
+          {!type && <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />}
+          <Field label={catalog.metadata.description} {...bind("description")} errorMessage={errorOf("description")} />
           <div className="side-by-side">
-            <Field label={resources.vcpus} {...bind("vcpus")} syntaxError={vcpus === null ? texts.wholeNumber : errorOf("vcpus")} />
+            <Field label={resources.vcpus} {...bind("vcpus")} errorMessage={vcpus === null ? texts.wholeNumber : errorOf("vcpus")} />
             <MemoryField
               label={resources.memory_mib}
               type="number"
 
               {...bind("memory")}
-              syntaxError={memory_mib === null ? texts.number : errorOf("memory")}
+              errorMessage={memory_mib === null ? texts.number : errorOf("memory")}
             />
           </div>
           <MemoryWarning gib={draft.memory} />

@@ -7,7 +7,7 @@ import { usePageGroups } from "../shell/navigation.tsx";
 
 export function MorePage() {
   const catalog = useCatalog();
-  const entries = usePageGroups().flatMap((group) => group.entries.filter(({ isInBar }) => !isInBar));
+  const entries = usePageGroups().flatMap((group) => group.entries.filter(({ isInMobileBar }) => !isInMobileBar));
   return (
     <Page title={catalog.admin.more}>
       <ul className="panel more-pages">

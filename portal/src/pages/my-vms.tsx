@@ -10,12 +10,12 @@ import { VmButtons } from "../actions/vm-actions.tsx";
 import { MyQuotas } from "../clusters/quotas.tsx";
 import { useFormat } from "../format.ts";
 import { Empty } from "../components/empty.tsx";
-import { HostMessage } from "../components/message.tsx";
+import { ServerMessage } from "../components/message.tsx";
 import { Page } from "../components/page.tsx";
 import { VmState } from "../components/status.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { MyPools } from "../pools/table.tsx";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { vmPage } from "../page-paths.ts";
 import { useSession } from "../session.ts";
@@ -24,10 +24,10 @@ import { site } from "../stream.ts";
 import { diskLabel, type VmDetails } from "../vms/details.ts";
 import { ChangeCdDialog } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { CreateButton, TasksLink, VmsPage } from "./vms.tsx";
+import { CreateVmButton, TasksLink, VmsPage } from "./vms.tsx";
 import { NoVms } from "../components/no-vms.tsx";
 import { ImportVmButton } from "../transfer/import-dialog.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
 import { BlockedStart } from "../actions/blocked-start.tsx";
 
@@ -37,7 +37,7 @@ export function MyVmsPage() {
   const catalog = useCatalog();
   const { users: texts, columns: titles } = catalog;
   const session = useSession();
-  const mayManage = useMayManage();
+  const mayManage = useManageAvailability();
   const vms = useSignal(site, (it) => it.vms);
   const [searchParams] = useSearchParams();
   if (vms.size > MAX_DETAILED_VMS || searchParams.has("q") || selectedProject() !== null)
@@ -54,7 +54,7 @@ export function MyVmsPage() {
         <>
           <TasksLink />
           {mayManage && <ImportVmButton />}
-          {session.can_create_vms && <CreateButton />}
+          {session.can_create_vms && <CreateVmButton />}
         </>
       }
     >
@@ -81,12 +81,12 @@ export function MyVmsPage() {
 }
 
 function Notices({ row }: { row: VmRow }) {
-  const availabilities = useItem<Availabilities<"start" | "resume">>(`/v1/vms/${row.id}/actions`).value;
+  const availabilities = useLiveResource<Availabilities<"start" | "resume">>(`/v1/vms/${row.id}/actions`).value;
   return (
     <>
-      <BlockedStart row={row} may={availabilities} />
-      {row.notice && <HostMessage message={row.notice} />}
-      <ActionError about={`vm/${row.id}`} />
+      <BlockedStart row={row} availabilities={availabilities} />
+      {row.notice && <ServerMessage message={row.notice} />}
+      <ActionError objectKey={`vm/${row.id}`} />
     </>
   );
 }
@@ -94,8 +94,8 @@ function Notices({ row }: { row: VmRow }) {
 function Disks({ vm }: { vm: string }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const view = useItem<VmDetails>(`/v1/vms/${vm}`).value;
-  const may = useItem<Availabilities<"plug">>(view?.spec.cdroms ? `/v1/vms/${vm}/actions` : null).value?.plug;
+  const view = useLiveResource<VmDetails>(`/v1/vms/${vm}`).value;
+  const availability = useLiveResource<Availabilities<"plug">>(view?.spec.cdroms ? `/v1/vms/${vm}/actions` : null).value?.plug;
   const [changedDrive, setChangedDrive] = useState<number | null>(null);
   if (!view) return null;
   const { disks, cdroms = [] } = view.spec;
@@ -110,7 +110,7 @@ function Disks({ vm }: { vm: string }) {
       {cdroms.map((path, drive) => (
         <li key={drive}>
           {catalog.cdrom}: {path ? diskLabel(view, path, format) : catalog.noMedium}{" "}
-          <ActionButton may={may} variant="link" isInline onClick={() => setChangedDrive(drive)}>
+          <ActionButton availability={availability} variant="link" isInline onClick={() => setChangedDrive(drive)}>
             {catalog.actions.devices.changeMedium}
           </ActionButton>
           {changedDrive === drive && <ChangeCdDialog vm={view} drive={drive} close={() => setChangedDrive(null)} />}

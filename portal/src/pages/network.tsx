@@ -5,10 +5,10 @@ import { Fragment, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { Commands } from "../components/commands.tsx";
-import { History } from "../components/log.tsx";
+import { EventHistory } from "../components/log.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { ConnectivityCheck } from "../networks/check.tsx";
 import { DetailsPage } from "../networks/details-page.tsx";
 import { DhcpOptions } from "../networks/dhcp.tsx";
@@ -26,7 +26,7 @@ import {
 import { Profiles } from "../networks/profiles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
 import { formatAddressRange, formatHostUplinks } from "../networks/syntax.ts";
-import { Addresses, FurtherAddressTable, Nics, OutboundAddresses } from "../networks/tables.tsx";
+import { Addresses, AdditionalAddressTable, Nics, OutboundAddresses } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { RequiredGroup } from "../networks/required-group.tsx";
 
@@ -35,7 +35,7 @@ export function NetworkPage({ name }: { name: string }) {
   return (
     <DetailsPage
       name={name}
-      of={useItem<NetworkDetails>(networkApiPath(name))}
+      resource={useLiveResource<NetworkDetails>(networkApiPath(name))}
       notFound={texts.notFound}
       list={["/networks", texts.title]}
       actions={(network) => <Actions network={network} />}
@@ -62,10 +62,10 @@ export function NetworkPage({ name }: { name: string }) {
                 {!network.layer2 && <FloatingRanges networks={[network.name]} isOnNetworkPage />}
               </>
             )}
-            {network.further_addresses && <FurtherAddressTable nics={network.further_addresses} />}
+            {network.further_addresses && <AdditionalAddressTable nics={network.further_addresses} />}
             {network.host_outbound_addresses && <OutboundAddresses byHost={network.host_outbound_addresses} />}
             <ConnectivityCheck network={network.name} />
-            <History entity={`network/${network.name}`} />
+            <EventHistory entity={`network/${network.name}`} />
           </div>
         </>
       )}
@@ -94,7 +94,7 @@ function Actions({ network }: { network: NetworkView }) {
       <ActionButton variant="secondary" onClick={() => setDialog("delete")}>
         {texts.delete}
       </ActionButton>
-      <Commands of={commands} />
+      <Commands commands={commands} />
       {dialog === "edit" && <NetworkDialog network={network} close={close} />}
       {dialog === "delete" && <DeleteNetworkDialog name={network.name} onDeleted={() => navigate("/networks")} close={close} />}
     </>
@@ -114,11 +114,11 @@ function OverlaySettings({ network, routed }: { network: OverlayNetwork; routed:
   return (
     <Section title={catalog.machine}>
       <Facts
-        of={[
+        entries={[
           [texts.kind, texts.kinds.overlay],
           [texts.subnet, network.subnet],
           [texts.ipv6Subnet, network.ipv6_subnet ?? texts.off],
-          [texts.usage, <AddressUsage key="usage" of={network} />],
+          [texts.usage, <AddressUsage key="usage" usage={network} />],
           [texts.gateway, network.gateway],
           [texts.domain, network.domain],
           [texts.mtu, network.mtu],
@@ -151,7 +151,7 @@ function PhysicalSettings({ network }: { network: PhysicalNetwork }) {
   return (
     <Section title={catalog.machine}>
       <Facts
-        of={[
+        entries={[
           [texts.kind, texts.kinds[kindOf(network)]],
           ...transport,
           [texts.mtu, network.mtu],

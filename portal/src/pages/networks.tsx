@@ -7,7 +7,7 @@ import { Commands } from "../components/commands.tsx";
 import { Empty } from "../components/empty.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { AdoptBridgeDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { ExplainConnection } from "../networks/explain.tsx";
 import { MacPools } from "../networks/mac-pools.tsx";
@@ -27,7 +27,7 @@ export function NetworksPage() {
   ] as const;
   const actions = (
     <>
-      <Commands of={commands} />
+      <Commands commands={commands} />
       <DialogButton variant="secondary" text={texts.adoptBridge} dialog={({ close }) => <AdoptBridgeDialog close={close} />} />
       <DialogButton variant="primary" text={texts.create} dialog={({ close }) => <NetworkDialog network={null} close={close} />} />
     </>
@@ -43,7 +43,7 @@ export function NetworksPage() {
         id="networks"
         label={texts.title}
         searchLabel={texts.search}
-        rows={useItem<NetworkView[]>("/v1/networks")}
+        rows={useLiveResource<NetworkView[]>("/v1/networks")}
         empty={<Empty title={texts.noNetworks} text={texts.firstNetwork} command={`quorate network create ${DEFAULT_NETWORK}`} />}
         columns={[
           linkColumn(catalog.columns.name, (it) => it.name, networkPage),
@@ -55,7 +55,7 @@ export function NetworksPage() {
           {
             title: texts.usage,
             value: (it) => it.kind === "overlay" && it.used_addresses,
-            cell: (it) => it.kind === "overlay" && <AddressUsage of={it} />,
+            cell: (it) => it.kind === "overlay" && <AddressUsage usage={it} />,
           },
         ]}
         notice={(it) => it.problems.length > 0 && <NetworkProblems network={it} />}

@@ -13,8 +13,8 @@ import { StatusIcon, toneOf, VmState } from "../components/status.tsx";
 import { groupAlerts } from "../overview/alert-groups.ts";
 import { Alerts } from "../overview/alerts.tsx";
 import { HostCapacity, StorageCapacity } from "../overview/capacity.tsx";
-import { type Figure, healthFigures, inventoryFigures, overallStatus } from "../overview/figures.ts";
-import { forecasts, type SiteHealth } from "../overview/health.ts";
+import { type KeyMetric, healthMetrics, inventoryMetrics, overallStatus } from "../overview/figures.ts";
+import { forecastDomains, type SiteHealth } from "../overview/health.ts";
 import { NextSteps } from "../overview/next-steps.tsx";
 import { usePoll } from "../poll.ts";
 import { selectedProject } from "../projects/selection.ts";
@@ -36,29 +36,29 @@ export function Overview() {
   const format = useFormat();
   const { purpose } = useSession();
   const { alarms, hosts: hostsById, vms } = useSignal(site);
-  const isStale = useSignal(streamState, ({ freshness }) => freshness === "old");
+  const isStale = useSignal(streamState, ({ freshness }) => freshness === "stale");
   const isLive = pointInTime === null;
   const healthPoll = usePoll<SiteHealth>(isLive ? "/v1/health" : null, HEALTH_INTERVAL_MS);
   const health = isStale ? null : healthPoll.value;
   const trend = usePoll<Report>(health?.domains.length ? "/v1/reports/storage" : null, TREND_INTERVAL_MS);
   const hosts = useMemo(() => [...hostsById.values()], [hostsById]);
   const busyVms = useMemo(() => [...vms.values()].filter(({ status }) => toneOf(status) === "busy"), [vms]);
-  const inventory = useMemo(() => inventoryFigures(hosts, vms.values(), catalog, format), [hosts, vms, catalog, format]);
-  const domains = health ? forecasts(health, trend.value) : [];
-  const figures = isLive ? [...inventory, ...healthFigures(health, hosts, domains, catalog, format)] : inventory;
+  const inventory = useMemo(() => inventoryMetrics(hosts, vms.values(), catalog, format), [hosts, vms, catalog, format]);
+  const domains = health ? forecastDomains(health, trend.value) : [];
+  const figures = isLive ? [...inventory, ...healthMetrics(health, hosts, domains, catalog, format)] : inventory;
   const alerts = groupAlerts(healthPoll.value?.alarms ?? [], alarms);
   const { tone, text } = overallStatus(health, hosts, alerts, figures, catalog);
-  const lead = isLive && (
+  const statusLine = isLive && (
     <>
       <StatusIcon tone={tone} /> {(healthPoll.value ?? healthPoll.error) ? text : catalog.health.checking}
     </>
   );
   return (
-    <Page title={catalog.overview} lead={lead}>
+    <Page title={catalog.overview} subtitle={statusLine}>
       <div className="dashboard">
         {selectedProject() !== null && <p className="aside">{catalog.health.siteWide}</p>}
         {healthPoll.error && <RequestError error={healthPoll.error} />}
-        <Figures figures={figures} />
+        <KeyMetrics figures={figures} />
         <Alerts groups={alerts} />
         {health && purpose === "admin" && <NextSteps health={health} />}
         <div className="halves">
@@ -72,7 +72,7 @@ export function Overview() {
   );
 }
 
-function Figures({ figures }: { figures: readonly Figure[] }) {
+function KeyMetrics({ figures }: { figures: readonly KeyMetric[] }) {
   return (
     <ul className="figures">
       {figures.map(({ to, name, tone, value, note }) => (
@@ -94,7 +94,7 @@ function RunningTasks({ vms }: { vms: VmRow[] }) {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
   return (
-    <Section title={catalog.runningTasks} beside={<Link href={TASKS_PAGE}>{catalog.tasks.all}</Link>}>
+    <Section title={catalog.runningTasks} headerActions={<Link href={TASKS_PAGE}>{catalog.tasks.all}</Link>}>
       <ul className="lines">
         {vms.slice(0, MAX_TASKS).map((vm) => (
           <li key={vm.id}>
@@ -116,7 +116,7 @@ function RecentEvents() {
   return (
     <Section
       title={[catalog.latest, selectedProject()].filter(Boolean).join(": ")}
-      beside={<Link href="/events">{catalog.allEvents}</Link>}
+      headerActions={<Link href="/events">{catalog.allEvents}</Link>}
     >
       <Log commands={commands?.filter(isUserCommand).slice(0, MAX_EVENTS)} />
     </Section>

@@ -10,7 +10,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { vmPage } from "../page-paths.ts";
 import { projectActions } from "../projects/actions.tsx";
 import { useProjects } from "../projects/membership.ts";
-import { GRANTS, type ProjectObject, projectPath, type ProjectView } from "../projects/projects.ts";
+import { GRANT_KINDS, type ProjectObject, projectPath, type ProjectView } from "../projects/projects.ts";
 import { PROJECTS_PAGE } from "../projects/selection.ts";
 import { bindingOf } from "../users.ts";
 import { AdminTable } from "../admin/admin-table.tsx";
@@ -41,7 +41,7 @@ function Summary({ project }: { project: ProjectView }) {
       {project.description && <p>{project.description}</p>}
       <div className="columns">
         <Section title={catalog.objects.grants}>
-          <Facts of={GRANTS.map((grant) => [catalog.projects.grants[grant], project[grant].join(", ") || catalog.none])} />
+          <Facts entries={GRANT_KINDS.map((grant) => [catalog.projects.grants[grant], project[grant].join(", ") || catalog.none])} />
         </Section>
         <Section title={catalog.clusters.quota}>
           <QuotaUsage quota={project} />

@@ -21,7 +21,7 @@ export function ProjectsPage() {
     <DialogButton
       variant="primary"
       text={texts.create}
-      dialog={(props) => <ProjectDialog {...props} does={catalog.actions.create} project={null} />}
+      dialog={(props) => <ProjectDialog {...props} submitLabel={catalog.actions.create} project={null} />}
     />
   );
   const usageColumns = RESOURCES.map((resource): Column<ProjectView> => ({
@@ -30,7 +30,7 @@ export function ProjectsPage() {
     cell: (it) => <QuotaAmount quota={it} resource={resource} />,
   }));
   return (
-    <Page title={texts.title} lead={texts.lead} actions={createButton}>
+    <Page title={texts.title} subtitle={texts.lead} actions={createButton}>
       <AdminTable
         id="projects"
         label={texts.title}

@@ -7,20 +7,20 @@ import { PageTabs } from "../components/page-tabs.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { usePoll } from "../poll.ts";
-import { selectedProject, withProject } from "../projects/selection.ts";
+import { selectedProject, withProjectParam } from "../projects/selection.ts";
 import { PeriodForm } from "../reports/period-form.tsx";
 import { ReportChart, ReportNotice } from "../reports/report-chart.tsx";
 import { ReportTable } from "../reports/report-table.tsx";
 import { periodOf, type Report, REPORTS } from "../reports/reports.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { NotFoundPage } from "./not-found.tsx";
 
 export function ReportsPage({ tab = "uptime" }: { tab?: string | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.reports;
-  const [seesSite, search, [path, navigate]] = [useSeesSite(), useSearch(), useLocation()];
+  const [canViewSite, search, [path, navigate]] = [useCanViewSite(), useSearch(), useLocation()];
   const [now, setNow] = useState(Date.now);
-  const availableReports = REPORTS.filter(({ isSiteWide }) => seesSite || !isSiteWide);
+  const availableReports = REPORTS.filter(({ isSiteWide }) => canViewSite || !isSiteWide);
   const currentReport = availableReports.find(({ kind }) => kind === tab);
   const period = periodOf(search, now);
   const query = new URLSearchParams({ from: period.from, to: period.to }).toString();
@@ -35,7 +35,7 @@ export function ReportsPage({ tab = "uptime" }: { tab?: string | undefined }) {
     text: texts.kinds[kind],
   }));
   const downloadButton = report && (
-    <Button component="a" variant="secondary" size="sm" href={withProject(`/v1/reports/${tab}/csv?${query}`)} download>
+    <Button component="a" variant="secondary" size="sm" href={withProjectParam(`/v1/reports/${tab}/csv?${query}`)} download>
       {texts.download}
     </Button>
   );
@@ -43,7 +43,7 @@ export function ReportsPage({ tab = "uptime" }: { tab?: string | undefined }) {
     <Page
       title={texts.title}
       actions={downloadButton}
-      lead={currentReport.isSiteWide && selectedProject() !== null ? catalog.health.siteWide : texts.leads[currentReport.kind]}
+      subtitle={currentReport.isSiteWide && selectedProject() !== null ? catalog.health.siteWide : texts.leads[currentReport.kind]}
     >
       <PageTabs label={texts.title} tabs={tabs} />
       <div className="dashboard">

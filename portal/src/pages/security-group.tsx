@@ -5,9 +5,9 @@ import { useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { TableSection } from "../admin/admin-table.tsx";
 import { Commands } from "../components/commands.tsx";
-import { History } from "../components/log.tsx";
+import { EventHistory } from "../components/log.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { DetailsPage } from "../networks/details-page.tsx";
 import { AddRuleDialog, DeleteGroupDialog } from "../networks/group-dialogs.tsx";
 import {
@@ -24,7 +24,7 @@ import {
 import { formatRanges } from "../networks/syntax.ts";
 import { GroupMembers } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 
 export function SecurityGroupPage({ name }: { name: string }) {
@@ -32,7 +32,7 @@ export function SecurityGroupPage({ name }: { name: string }) {
   return (
     <DetailsPage
       name={name}
-      of={useItem<SecurityGroupDetails>(groupApiPath(name))}
+      resource={useLiveResource<SecurityGroupDetails>(groupApiPath(name))}
       notFound={texts.groupNotFound}
       list={[GROUPS_PAGE, texts.groups]}
       actions={() => <Actions group={name} />}
@@ -41,7 +41,7 @@ export function SecurityGroupPage({ name }: { name: string }) {
         <div className="columns">
           <div>
             <Rules group={name} rules={allRules(details)} />
-            <History entity={`security_group/${name}`} />
+            <EventHistory entity={`security_group/${name}`} />
           </div>
           <div>
             <GroupMembers nics={details.nics} />
@@ -54,7 +54,7 @@ export function SecurityGroupPage({ name }: { name: string }) {
 
 function Actions({ group }: { group: string }) {
   const catalog = useCatalog();
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const [, navigate] = useLocation();
   const [isDeleting, setDeleting] = useState(false);
   const name = shellQuote(group);
@@ -66,10 +66,10 @@ function Actions({ group }: { group: string }) {
   ] as const;
   return (
     <>
-      <ActionButton may={may} variant="secondary" onClick={() => setDeleting(true)}>
+      <ActionButton availability={availability} variant="secondary" onClick={() => setDeleting(true)}>
         {catalog.networks.delete}
       </ActionButton>
-      <Commands of={commands} />
+      <Commands commands={commands} />
       {isDeleting && <DeleteGroupDialog group={group} onDeleted={() => navigate(GROUPS_PAGE)} close={() => setDeleting(false)} />}
     </>
   );
@@ -77,7 +77,7 @@ function Actions({ group }: { group: string }) {
 
 function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
   const catalog = useCatalog();
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const texts = catalog.traffic;
   const peerOf = ({ cidr, group, address_set }: Rule) =>
     address_set ? texts.setOf(address_set) : group === null ? (cidr ?? texts.anyAddress) : texts.groupOf(group);
@@ -85,11 +85,17 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
     <TableSection
       id="security-rules"
       label={texts.rules}
-      beside={<DialogButton may={may} text={texts.addRule} dialog={({ close }) => <AddRuleDialog group={group} close={close} />} />}
+      headerActions={
+        <DialogButton
+          availability={availability}
+          text={texts.addRule}
+          dialog={({ close }) => <AddRuleDialog group={group} close={close} />}
+        />
+      }
       rows={rules}
       empty={texts.noRules}
       sort="none"
-      may={may}
+      availability={availability}
       nameOf={(it) => formatRules([it])}
       columns={[
         rules.some((it) => it.action === "deny") && {

@@ -6,11 +6,11 @@ import { Commands } from "../components/commands.tsx";
 import { Empty } from "../components/empty.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { AddressSets } from "../networks/address-sets.tsx";
 import { AddRuleDialog, CreateGroupDialog } from "../networks/group-dialogs.tsx";
 import { allRules, groupApiPath, groupPage, GROUPS_API_PATH, type SecurityGroupView } from "../networks/security-groups.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 
@@ -18,7 +18,7 @@ const CREATE_COMMAND = "quorate security-group create NAME";
 
 export function SecurityGroupsPage() {
   const catalog = useCatalog();
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const texts = catalog.traffic;
   const commands = [
     [texts.listGroups, "quorate security-group list"],
@@ -26,8 +26,13 @@ export function SecurityGroupsPage() {
   ] as const;
   const actions = (
     <>
-      <Commands of={commands} />
-      <DialogButton variant="primary" may={may} text={texts.createGroup} dialog={({ close }) => <CreateGroupDialog close={close} />} />
+      <Commands commands={commands} />
+      <DialogButton
+        variant="primary"
+        availability={availability}
+        text={texts.createGroup}
+        dialog={({ close }) => <CreateGroupDialog close={close} />}
+      />
     </>
   );
   return (
@@ -36,8 +41,8 @@ export function SecurityGroupsPage() {
         id="security-groups"
         label={texts.groups}
         searchLabel={texts.searchGroups}
-        rows={useItem<SecurityGroupView[]>(GROUPS_API_PATH)}
-        may={may}
+        rows={useLiveResource<SecurityGroupView[]>(GROUPS_API_PATH)}
+        availability={availability}
         empty={<Empty title={texts.noGroups} text={texts.firstGroup} command={CREATE_COMMAND} />}
         columns={[
           linkColumn(catalog.columns.name, (it) => it.name, groupPage),

@@ -9,7 +9,7 @@ import { redirectToProvider } from "../oidc.ts";
 import { Command } from "../components/command.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { LOCAL } from "../users.ts";
+import { LOCAL_DIRECTORY } from "../users.ts";
 import { CodeField } from "../two-factor/code-field.tsx";
 import { signIn, setSignedOut } from "../session.ts";
 import { updateSettings, LANGUAGES, settings } from "../settings.ts";
@@ -38,7 +38,7 @@ export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boo
       {hasEnded && <p role="status">{catalog.sessionEnded}</p>}
       {isDelayed && <p role="status">{catalog.signOutDelayed}</p>}
       {shownError && <RequestError error={shownError} />}
-      {methods && <Methods ways={methods} />}
+      {methods && <Methods methods={methods} />}
       <Button variant="link" isInline lang={otherLanguage} onClick={() => updateSettings({ language: otherLanguage })}>
         {LANGUAGES[otherLanguage]}
       </Button>
@@ -68,22 +68,22 @@ function useSignInMethods(): { methods?: SignInMethods; failure?: Error } {
   return result;
 }
 
-function Methods({ ways }: { ways: SignInMethods }) {
+function Methods({ methods }: { methods: SignInMethods }) {
   const catalog = useCatalog();
   return (
     <>
-      {ways.password.length > 0 && <PasswordSignIn directories={ways.password} />}
-      {ways.oidc.map((name) => (
+      {methods.password.length > 0 && <PasswordSignIn directories={methods.password} />}
+      {methods.oidc.map((name) => (
         <Button
           key={name}
-          variant={ways.password.length > 0 ? "secondary" : "primary"}
+          variant={methods.password.length > 0 ? "secondary" : "primary"}
           isBlock
           onClick={() => void redirectToProvider(name).catch(setSignedOut)}
         >
           {catalog.users.signInWith(name)}
         </Button>
       ))}
-      {ways.password.length + ways.oidc.length === 0 ? (
+      {methods.password.length + methods.oidc.length === 0 ? (
         <TokenSignIn />
       ) : (
         <details>
@@ -99,7 +99,7 @@ function PasswordSignIn({ directories }: { directories: string[] }) {
   const texts = useCatalog().users;
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
-  const [selectedDirectory, setSelectedDirectory] = useState(directories[0] ?? LOCAL);
+  const [selectedDirectory, setSelectedDirectory] = useState(directories[0] ?? LOCAL_DIRECTORY);
   const directory = directories.find((name) => user.trim().endsWith(`@${name}`)) ?? selectedDirectory;
   // `null` until the host requests a code.
   const [code, setCode] = useState<string | null>(null);
@@ -118,7 +118,7 @@ function PasswordSignIn({ directories }: { directories: string[] }) {
       <Field label={texts.userName} value={user} change={changeUser} autoComplete="username" autoFocus />
       <Field label={texts.password} type="password" value={password} change={setPassword} autoComplete="current-password" />
       {directories.length > 1 && (
-        <Choice label={texts.directory} value={directory} change={setSelectedDirectory} of={directories.map((it) => [it, it])} />
+        <Choice label={texts.directory} value={directory} change={setSelectedDirectory} options={directories.map((it) => [it, it])} />
       )}
       {code !== null && <CodeField value={code} change={setCode} autoFocus />}
     </SignInForm>
@@ -133,8 +133,8 @@ function TokenSignIn() {
       <p>{catalog.signInHow}</p>
       <Command line="quorate web" />
       <p>{catalog.signInLink}</p>
-      <SignInForm authenticate={() => session.begin(secret)}>
-        <Field label={catalog.token} type="password" value={secret} change={setSecret} means={catalog.tokenMeans} />
+      <SignInForm authenticate={() => session.byToken(secret)}>
+        <Field label={catalog.token} type="password" value={secret} change={setSecret} help={catalog.tokenMeans} />
       </SignInForm>
     </div>
   );

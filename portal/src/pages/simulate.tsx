@@ -21,7 +21,7 @@ export function SimulatePage() {
   const { selected: lostHosts, select } = useSelection([...hosts.values()].map((host) => host.name));
   const [result, setResult] = useState<SimulationView | null>(null);
   const [error, setError] = useState<Error | null>(null);
-  const choose = (names: readonly string[], isLost: boolean) => {
+  const setLostByName = (names: readonly string[], isLost: boolean) => {
     select(names, isLost);
     setResult(null);
   };
@@ -30,16 +30,21 @@ export function SimulatePage() {
     postJson<SimulationView>("/v1/rehearsals", { host_loss: [...lostHosts] }).then(setResult, (error: unknown) => setError(error as Error));
   };
   return (
-    <Page title={catalog.simulate.title} lead={catalog.simulate.means}>
+    <Page title={catalog.simulate.title} subtitle={catalog.simulate.means}>
       <div className="columns">
         <div className="panel racks">
           {groupByFailureDomain(hosts.values()).map(([domain, rows]) => (
             <fieldset key={domain}>
               <legend>
-                <LossCheckbox names={rows.map(({ name }) => name)} text={domain || catalog.noDomain} lost={lostHosts} choose={choose} />
+                <LossCheckbox
+                  names={rows.map(({ name }) => name)}
+                  text={domain || catalog.noDomain}
+                  lostHosts={lostHosts}
+                  setLost={setLostByName}
+                />
               </legend>
               {rows.map((host) => (
-                <HostLine key={host.id} host={host} lost={lostHosts} choose={choose} />
+                <HostLine key={host.id} host={host} lostHosts={lostHosts} setLost={setLostByName} />
               ))}
             </fieldset>
           ))}
@@ -57,8 +62,8 @@ export function SimulatePage() {
 }
 
 interface LossSelection {
-  lost: ReadonlySet<string>;
-  choose: (names: readonly string[], isLost: boolean) => void;
+  lostHosts: ReadonlySet<string>;
+  setLost: (names: readonly string[], isLost: boolean) => void;
 }
 
 function HostLine({ host, ...choice }: { host: HostRow } & LossSelection) {
@@ -71,10 +76,14 @@ function HostLine({ host, ...choice }: { host: HostRow } & LossSelection) {
   );
 }
 
-function LossCheckbox({ names, text, lost, choose }: { names: readonly string[]; text: string } & LossSelection) {
+function LossCheckbox({ names, text, lostHosts, setLost }: { names: readonly string[]; text: string } & LossSelection) {
   return (
     <label>
-      <input type="checkbox" checked={names.every((name) => lost.has(name))} onChange={(event) => choose(names, event.target.checked)} />
+      <input
+        type="checkbox"
+        checked={names.every((name) => lostHosts.has(name))}
+        onChange={(event) => setLost(names, event.target.checked)}
+      />
       {text}
     </label>
   );

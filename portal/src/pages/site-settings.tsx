@@ -8,7 +8,7 @@ import { SiteCertificate } from "../site-settings/certificate.tsx";
 import { Diagnostics } from "../site-settings/diagnostics.tsx";
 import { Failover } from "../site-settings/failover.tsx";
 import { Fencing } from "../site-settings/fencing.tsx";
-import { HistoryHosts } from "../site-settings/history.tsx";
+import { WarehouseHosts } from "../site-settings/history.tsx";
 import { Quorum } from "../site-settings/quorum.tsx";
 import { Upgrade } from "../site-settings/upgrade.tsx";
 import { Webhooks } from "../site-settings/webhooks.tsx";
@@ -27,13 +27,13 @@ export function SiteSettingsPage() {
     [texts.downloadBundle, "quorate support collect"],
   ] as const;
   return (
-    <Page title={texts.title} actions={<Commands of={commands} />}>
+    <Page title={texts.title} actions={<Commands commands={commands} />}>
       <div className="columns">
         <div>
           <Quorum />
           <Upgrade />
           <Fencing />
-          {pointInTime === null && <HistoryHosts />}
+          {pointInTime === null && <WarehouseHosts />}
         </div>
         <div>
           <Failover />

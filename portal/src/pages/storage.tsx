@@ -4,8 +4,8 @@ import type { ComponentProps } from "react";
 import { useLocation } from "wouter";
 import { Page, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useMayManage } from "../projects/membership.ts";
-import { useSeesSite } from "../session.ts";
+import { useManageAvailability } from "../projects/membership.ts";
+import { useCanViewSite } from "../session.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { CreateDisk } from "../storage/disk-dialogs.tsx";
 import { DiskTable } from "../storage/disks.tsx";
@@ -31,7 +31,7 @@ function PageWithJobs({ children, ...props }: ComponentProps<typeof Page>) {
 
 export function DomainsPage() {
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   const actions = (
     <>
       <DialogButton variant="secondary" text={catalog.domains.import} dialog={(props) => <ImportDomainDialog {...props} />} />
@@ -41,28 +41,33 @@ export function DomainsPage() {
   return (
     <PageWithJobs title={catalog.storage.domains} actions={actions}>
       <DomainTable />
-      {seesSite && <LunTable />}
+      {canViewSite && <LunTable />}
     </PageWithJobs>
   );
 }
 
 export function DisksPage() {
   const catalog = useCatalog();
-  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const [availability, canViewSite] = [useManageAvailability(), useCanViewSite()];
   const [, navigate] = useLocation();
   const showIso = (_: string, format: string) => {
     if (format === "iso") navigate("/images");
   };
   const actions = (
     <>
-      {seesSite && <DialogButton variant="secondary" text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} />} />}
+      {canViewSite && <DialogButton variant="secondary" text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} />} />}
       <DialogButton
         variant="secondary"
-        may={may}
+        availability={availability}
         text={catalog.storage.upload}
-        dialog={(props) => <UploadDialog {...props} done={showIso} />}
+        dialog={(props) => <UploadDialog {...props} onUploaded={showIso} />}
       />
-      <DialogButton variant="primary" may={may} text={catalog.storage.createDisk} dialog={(props) => <CreateDisk {...props} />} />
+      <DialogButton
+        variant="primary"
+        availability={availability}
+        text={catalog.storage.createDisk}
+        dialog={(props) => <CreateDisk {...props} />}
+      />
     </>
   );
   return (
@@ -74,9 +79,14 @@ export function DisksPage() {
 
 export function ImagesPage() {
   const catalog = useCatalog();
-  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const [availability, canViewSite] = [useManageAvailability(), useCanViewSite()];
   const uploadButton = (
-    <DialogButton variant="primary" may={may} text={catalog.storage.upload} dialog={(props) => <UploadDialog {...props} />} />
+    <DialogButton
+      variant="primary"
+      availability={availability}
+      text={catalog.storage.upload}
+      dialog={(props) => <UploadDialog {...props} />}
+    />
   );
   return (
     <PageWithJobs title={catalog.objects.images} actions={uploadButton}>
@@ -86,7 +96,7 @@ export function ImagesPage() {
       <Section title={catalog.objects.diskImages}>
         <DiskTable kind="image" />
       </Section>
-      {seesSite && <ImageSourceTable />}
+      {canViewSite && <ImageSourceTable />}
     </PageWithJobs>
   );
 }

@@ -6,8 +6,8 @@ import { Link } from "wouter";
 import { Commands } from "../components/commands.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { useSeesSite } from "../session.ts";
+import { useLiveResource } from "../item.ts";
+import { useCanViewSite } from "../session.ts";
 import { TaskTable } from "../tasks/table.tsx";
 import { isActive, type Task } from "../tasks/tasks.ts";
 
@@ -19,8 +19,8 @@ const FAILED_REQUESTS_PAGE = "/events?severity=warning&q=RequestFailed";
 export function TasksPage() {
   const catalog = useCatalog();
   const texts = catalog.tasks;
-  const seesSite = useSeesSite();
-  const { value: tasks, error } = useItem<Task[]>("/v1/tasks");
+  const canViewSite = useCanViewSite();
+  const { value: tasks, error } = useLiveResource<Task[]>("/v1/tasks");
   const [filter, setFilter] = useState<Filter>("all");
   const commands = [
     [texts.all, "quorate task list --all"],
@@ -29,9 +29,9 @@ export function TasksPage() {
   ] as const;
   const actions = (
     <>
-      {seesSite && <Link href="/backups/tasks">{catalog.backups.backupTasks}</Link>}
-      {seesSite && <Link href="/events">{catalog.events}</Link>}
-      <Commands of={commands} />
+      {canViewSite && <Link href="/backups/tasks">{catalog.backups.backupTasks}</Link>}
+      {canViewSite && <Link href="/events">{catalog.events}</Link>}
+      <Commands commands={commands} />
     </>
   );
   return (
@@ -47,7 +47,7 @@ export function TasksPage() {
           </ToggleGroup>
         }
       />
-      {filter === "failed" && seesSite && (
+      {filter === "failed" && canViewSite && (
         <p className="aside failed-requests">
           {texts.rejectedAreNoTasks} <Link href={FAILED_REQUESTS_PAGE}>{texts.failedRequests}</Link>
         </p>

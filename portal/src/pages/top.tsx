@@ -27,8 +27,8 @@ export function TopPage() {
   return (
     <Page
       title={texts.title}
-      lead={pointInTime === null ? texts.lead : texts.notInPast}
-      actions={<Commands of={[[texts.title, "quorate top"]]} />}
+      subtitle={pointInTime === null ? texts.lead : texts.notInPast}
+      actions={<Commands commands={[[texts.title, "quorate top"]]} />}
     >
       {error && <RequestError error={error} />}
       {view && (
@@ -52,7 +52,7 @@ function usePercentColumns(): Column<{ load: { cpu_percent: number; memory_perce
     cell: ({ load }) =>
       load?.[key] != null && (
         <>
-          <Meter used={load[key]} all={100} label={titles[key]} />
+          <Meter used={load[key]} total={100} label={titles[key]} />
           {format.number(load[key])} %
         </>
       ),

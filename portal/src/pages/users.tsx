@@ -6,14 +6,14 @@ import { CustomRoles } from "../access/custom-roles.tsx";
 import { UserDialog, userPath } from "../actions/user.tsx";
 import { TableSection } from "../admin/admin-table.tsx";
 import { linkColumn, statusColumn } from "../admin/columns.tsx";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { Commands } from "../components/commands.tsx";
 import { Page } from "../components/page.tsx";
 import { Roles } from "../components/roles.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { TwoFactorBadge } from "../two-factor/badge.tsx";
-import { isLocal, type UserView } from "../users.ts";
+import { isLocalAccount, type UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const MAX_GROUPS = 3;
@@ -29,7 +29,7 @@ export function UsersPage() {
     [catalog.access.createToken, "quorate token create --purpose viewer --ttl 30d"],
   ] as const;
   return (
-    <Page title={texts.title} actions={<Commands of={commands} />}>
+    <Page title={texts.title} actions={<Commands commands={commands} />}>
       <Users />
       <Roles />
       <Tokens />
@@ -42,7 +42,7 @@ export function UsersPage() {
 function Users() {
   const catalog = useCatalog();
   const texts = catalog.users;
-  const users = useItem<UserView[]>("/v1/users");
+  const users = useLiveResource<UserView[]>("/v1/users");
   const groupsOf = ({ groups }: UserView) => [
     ...groups.slice(0, MAX_GROUPS),
     ...(groups.length > MAX_GROUPS ? [catalog.more(groups.length - MAX_GROUPS)] : []),
@@ -51,8 +51,11 @@ function Users() {
     <TableSection<UserView>
       id="users"
       label={texts.users}
-      beside={
-        <DialogButton text={texts.addUser} dialog={({ close }) => <UserDialog user={null} known={users.value ?? []} close={close} />} />
+      headerActions={
+        <DialogButton
+          text={texts.addUser}
+          dialog={({ close }) => <UserDialog user={null} existingUsers={users.value ?? []} close={close} />}
+        />
       }
       rows={users}
       empty={texts.noUsers}
@@ -71,9 +74,9 @@ function Users() {
           cell: (it) => it.has_totp && <TwoFactorBadge user={it.name} />,
         },
       ]}
-      edit={(it, { close }) => <UserDialog user={it} known={[]} close={close} />}
+      edit={(it, { close }) => <UserDialog user={it} existingUsers={[]} close={close} />}
       deletion={{
-        warning: users.value?.every((it) => isLocal(it.name)) ? texts.removeMeans : `${texts.removeMeans} ${texts.mayComeBack}`,
+        warning: users.value?.every((it) => isLocalAccount(it.name)) ? texts.removeMeans : `${texts.removeMeans} ${texts.mayComeBack}`,
         request: (it) => ({ method: "DELETE", path: userPath(it.name) }),
         command: (it) => `quorate user delete ${shellQuote(it.name)}`,
       }}

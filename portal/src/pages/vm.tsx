@@ -2,10 +2,11 @@
 
 import { useState } from "react";
 import { Link } from "wouter";
+import { DIRECT_BOOT_MACHINE } from "../machine-type.ts";
 import { shellQuote } from "../sanitize.ts";
-import { isStored } from "../disks.ts";
+import { isStoredDiskPath } from "../disks.ts";
 import { useFormat } from "../format.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Availabilities, Availability } from "../actions/actions.ts";
 import { EditVmDialog } from "../actions/edit-vm.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
@@ -16,19 +17,19 @@ import { pointInTime } from "../point-in-time.ts";
 import { BootWarnings } from "../components/boot-warnings.tsx";
 import { Charts } from "../components/charts.tsx";
 import { Commands } from "../components/commands.tsx";
-import { History } from "../components/log.tsx";
-import { HostMessage } from "../components/message.tsx";
+import { EventHistory } from "../components/log.tsx";
+import { ServerMessage } from "../components/message.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { Roles } from "../components/roles.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { StatusIcon, toneOf } from "../components/status.tsx";
-import { Guest, Machine } from "../components/vm-details.tsx";
+import { GuestSection, VmDetailsSection } from "../components/vm-details.tsx";
 import { Metadata } from "../components/vm-metadata.tsx";
 import { Placement } from "../components/placement.tsx";
 import { VmInboundAccess } from "../networks/vm-inbound.tsx";
 import type { VmRow } from "../rows.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { Snapshots } from "../storage/snapshots.tsx";
 import { site } from "../stream.ts";
@@ -36,7 +37,7 @@ import type { WhyView } from "../views.ts";
 import type { VmDetails } from "../vms/details.ts";
 import { GuestMenu } from "../vms/guest.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
-import { useSeesInventory } from "../projects/membership.ts";
+import { useCanViewInventory } from "../projects/membership.ts";
 import { BlockedStart } from "../actions/blocked-start.tsx";
 import { TabbedContent } from "../components/tabbed-content.tsx";
 import { vmPage } from "../page-paths.ts";
@@ -54,7 +55,7 @@ export function VmPage({ vm, tab }: { vm: string; tab: string | undefined }) {
   const row = id === undefined ? findVm() : vms.get(id);
   if (row) return <VmContent row={row} tab={tab} />;
   return (
-    <Page title={vm} lead={id === undefined ? catalog.noSuchVm : catalog.deleted}>
+    <Page title={vm} subtitle={id === undefined ? catalog.noSuchVm : catalog.deleted}>
       <Link href="/vms">{catalog.vms}</Link>
     </Page>
   );
@@ -62,62 +63,76 @@ export function VmPage({ vm, tab }: { vm: string; tab: string | undefined }) {
 
 function VmContent({ row, tab }: { row: VmRow; tab: string | undefined }) {
   const catalog = useCatalog();
-  const { value: view, error } = useItem<VmDetails>(`/v1/vms/${row.id}`);
-  const { value: availabilities } = useItem<Availabilities<"change" | "plug" | "reboot" | "start" | "resume">>(
+  const { value: view, error } = useLiveResource<VmDetails>(`/v1/vms/${row.id}`);
+  const { value: availabilities } = useLiveResource<Availabilities<"change" | "plug" | "reboot" | "start" | "resume">>(
     pointInTime === null ? `/v1/vms/${row.id}/actions` : null,
   );
-  const seesSite = useSeesSite();
-  const seesInventory = useSeesInventory();
-  const hasStoredDisk = view?.spec.disks.some(({ path }) => isStored(path));
+  const canViewSite = useCanViewSite();
+  const canViewInventory = useCanViewInventory();
+  const hasStoredDisk = view?.spec.disks.some(({ path }) => isStoredDiskPath(path));
   return (
     <Page
       title={row.name}
-      lead={<Lead row={row} view={view} />}
-      actions={pointInTime === null && <Actions row={row} may={availabilities?.change} />}
+      subtitle={<StatusLine row={row} view={view} />}
+      actions={pointInTime === null && <Actions row={row} availability={availabilities?.change} />}
     >
-      <ActionError about={`vm/${row.id}`} />
-      <BlockedStart row={row} may={availabilities} />
+      <ActionError objectKey={`vm/${row.id}`} />
+      <BlockedStart row={row} availabilities={availabilities} />
       {row.notice && (
         <p className="banner">
           <StatusIcon tone={toneOf(row.status)} />
           <span>
-            <HostMessage message={row.notice} />
+            <ServerMessage message={row.notice} />
           </span>
         </p>
       )}
-      {view && !view.import_hold && pointInTime === null && <BootWarnings row={row} view={view} may={availabilities?.plug} />}
+      {view && !view.import_hold && pointInTime === null && <BootWarnings row={row} view={view} availability={availabilities?.plug} />}
       {error && <RequestError error={error} />}
-      {view?.spec_pending && <PendingChanges row={row} may={availabilities?.reboot} />}
+      {view?.spec_pending && <PendingChanges row={row} availability={availabilities?.reboot} />}
       <TabbedContent
         label={row.name}
         base={vmPage(row.name)}
         current={tab}
         tabs={[
           { text: catalog.vmPage.summary, content: <Summary row={row} view={view} /> },
-          { id: "hardware", text: catalog.vmPage.hardware, content: view && <Hardware row={row} view={view} may={availabilities?.plug} /> },
+          {
+            id: "hardware",
+            text: catalog.vmPage.hardware,
+            content: view && <Hardware row={row} view={view} availability={availabilities?.plug} />,
+          },
           {
             id: "snapshots",
             text: catalog.storage.snapshots,
             content: view && (
-              <Snapshots vm={row.id} isRunning={row.host !== null} hasStoredDisk={hasStoredDisk === true} may={availabilities?.change} />
+              <Snapshots
+                vm={row.id}
+                isRunning={row.host !== null}
+                hasStoredDisk={hasStoredDisk === true}
+                availability={availabilities?.change}
+              />
             ),
           },
-          seesInventory && pointInTime === null && { id: "backups", text: catalog.backups.title, content: <VmBackups vm={row} /> },
-          seesInventory && { id: "events", text: catalog.events, content: <History entity={`vm/${row.id}`} /> },
-          seesSite && { id: "permissions", text: catalog.users.roles, content: <Roles vm={row} /> },
+          canViewInventory && pointInTime === null && { id: "backups", text: catalog.backups.title, content: <VmBackups vm={row} /> },
+          canViewInventory && { id: "events", text: catalog.events, content: <EventHistory entity={`vm/${row.id}`} /> },
+          canViewSite && { id: "permissions", text: catalog.users.roles, content: <Roles vm={row} /> },
         ]}
       />
     </Page>
   );
 }
 
-function PendingChanges({ row, may }: { row: VmRow; may: Availability | undefined }) {
+function PendingChanges({ row, availability }: { row: VmRow; availability: Availability | undefined }) {
   const catalog = useCatalog();
   return (
     <p className="banner">
       <span>{catalog.pending}</span>
-      {may !== undefined && may !== "pointless" && (
-        <ActionButton may={may} variant="secondary" className="banner-fix" onClick={() => runVmAction("reboot", row, catalog)}>
+      {availability !== undefined && availability !== "pointless" && (
+        <ActionButton
+          availability={availability}
+          variant="secondary"
+          className="banner-fix"
+          onClick={() => runVmAction("reboot", row, catalog)}
+        >
           {catalog.actions.rebootNow}
         </ActionButton>
       )}
@@ -127,31 +142,31 @@ function PendingChanges({ row, may }: { row: VmRow; may: Availability | undefine
 
 function Summary({ row, view }: { row: VmRow; view: VmDetails | null }) {
   const catalog = useCatalog();
-  const { value: scheduling } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
-  const seesSite = useSeesSite();
+  const { value: scheduling } = useLiveResource<WhyView>(`/v1/vms/${row.id}/why`);
+  const canViewSite = useCanViewSite();
   const isUp = row.status === "Up";
   return (
     <div className="columns">
       <div>
         {view?.stored_disks && <Jobs vm={row.id} />}
-        <Machine row={row} view={view} />
+        <VmDetailsSection row={row} view={view} />
         {view && <Metadata view={view} />}
-        {view && <Guest guest={view.guest} isUp={isUp} menu={<GuestMenu vm={view} row={row} />} />}
+        {view && <GuestSection guest={view.guest} isUp={isUp} menu={<GuestMenu vm={view} row={row} />} />}
       </div>
       <div>
         {" "}
-        {pointInTime === null && <Charts of={`/v1/vms/${row.id}`} />}
+        {pointInTime === null && <Charts resourcePath={`/v1/vms/${row.id}`} />}
         {scheduling?.waiting && (
           <Section title={catalog.whyWaits}>
             <Placement explanation={scheduling.waiting} isWaiting />
           </Section>
         )}
-        {seesSite && pointInTime === null && row.status === "Down" && !scheduling?.waiting && (
+        {canViewSite && pointInTime === null && row.status === "Down" && !scheduling?.waiting && (
           <Section title={catalog.whyHere}>
             <Simulation vm={row.id} />
           </Section>
         )}
-        {seesSite && !scheduling?.waiting && scheduling?.placement && row.host !== null && (
+        {canViewSite && !scheduling?.waiting && scheduling?.placement && row.host !== null && (
           <Section title={catalog.whyHere}>
             {scheduling.placement.chosen !== row.host && <p>{catalog.notThere}</p>}
             <Placement explanation={scheduling.placement} isWaiting={false} />
@@ -162,30 +177,30 @@ function Summary({ row, view }: { row: VmRow; view: VmDetails | null }) {
   );
 }
 
-function Hardware({ row, view, may }: { row: VmRow; view: VmDetails; may: Availability | undefined }) {
-  const seesInventory = useSeesInventory();
+function Hardware({ row, view, availability }: { row: VmRow; view: VmDetails; availability: Availability | undefined }) {
+  const canViewInventory = useCanViewInventory();
   return (
     <>
-      <Machine row={row} view={view} isHardwareOnly />
-      <VmDisks view={view} may={may} />
+      <VmDetailsSection row={row} view={view} isHardwareOnly />
+      <VmDisks view={view} availability={availability} />
       {view.stored_disks && <Jobs vm={row.id} />}
-      <VmNics view={view} may={may} />
-      {view.spec.machine !== "q-direct-1" && <VmHostDevices view={view} may={may} />}
-      {seesInventory && <VmInboundAccess view={view} />}
+      <VmNics view={view} availability={availability} />
+      {view.spec.machine !== DIRECT_BOOT_MACHINE && <VmHostDevices view={view} availability={availability} />}
+      {canViewInventory && <VmInboundAccess view={view} />}
     </>
   );
 }
 
-function Actions({ row, may }: { row: VmRow; may: Availability | undefined }) {
+function Actions({ row, availability }: { row: VmRow; availability: Availability | undefined }) {
   const catalog = useCatalog();
   const [isChanging, setChanging] = useState(false);
   return (
     <>
       <VmButtons row={row}>
-        <ActionButton may={may} variant="secondary" onClick={() => setChanging(true)}>
+        <ActionButton availability={availability} variant="secondary" onClick={() => setChanging(true)}>
           {catalog.actions.change}
         </ActionButton>
-        <Commands of={commandsOf(row.name, catalog)} />
+        <Commands commands={commandsOf(row.name, catalog)} />
       </VmButtons>
       {isChanging && <EditVmDialog vm={row} close={() => setChanging(false)} />}
     </>
@@ -193,7 +208,7 @@ function Actions({ row, may }: { row: VmRow; may: Availability | undefined }) {
 }
 
 /** The status summary, such as *Up on n2 since 10:04*. */
-function Lead({ row, view }: { row: VmRow; view: VmDetails | null }) {
+function StatusLine({ row, view }: { row: VmRow; view: VmDetails | null }) {
   const catalog = useCatalog();
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
@@ -210,7 +225,7 @@ function Lead({ row, view }: { row: VmRow; view: VmDetails | null }) {
       <span>
         {row.progress && row.status.startsWith("Migrating")
           ? catalog.moving(row.host !== row.progress.to && hostLink(row.host), hostLink(row.progress.to), row.progress.percent)
-          : catalog.vmNow(status, hostLink(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
+          : catalog.vmNow(status, hostLink(row.host), row.since_ms === undefined ? null : format.shortDateTime(row.since_ms))}
         {failure && ` (${failure})`}
       </span>
     </span>

@@ -11,8 +11,8 @@ import { Page } from "../components/page.tsx";
 import { SearchError } from "../components/search-error.tsx";
 import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmRow, type VmStatus } from "../rows.ts";
-import { rowsOf, splitStatus } from "../search.ts";
-import { useSeesInventory } from "../projects/membership.ts";
+import { vmRowsByIds, splitStatusFilter } from "../search.ts";
+import { useCanViewInventory } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -38,17 +38,17 @@ export function VmsPage({ children }: { children?: ReactNode }) {
       { replace: true },
     );
   const { matches, failure } = useVmSearch(query);
-  const rows = useMemo(() => matches && rowsOf(vms, matches.ids), [vms, matches]);
+  const rows = useMemo(() => matches && vmRowsByIds(vms, matches.ids), [vms, matches]);
   const pageActions = (
     <>
       <TasksLink />
       <ImportVmButton />
-      <CreateButton />
+      <CreateVmButton />
     </>
   );
   const toolbar = (
     <>
-      <Statuses vms={vms} rows={rows} query={query} choose={(value) => setParam("q", value)} />
+      <StatusFilter vms={vms} rows={rows} query={query} setQuery={(value) => setParam("q", value)} />
       {failure && (
         <div className="search-error">
           <SearchError error={failure.error} />
@@ -84,15 +84,15 @@ export function VmsPage({ children }: { children?: ReactNode }) {
 /** A user without a site role or a project has no navigation. */
 export function TasksLink() {
   const catalog = useCatalog();
-  return !useSeesInventory() && <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>;
+  return !useCanViewInventory() && <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>;
 }
 
-export function CreateButton() {
+export function CreateVmButton() {
   const catalog = useCatalog();
   const [, navigate] = useLocation();
   const { can_create_vms } = useSession();
   return (
-    <ActionButton may={can_create_vms ? "possible" : undefined} onClick={() => navigate("/new-vm")}>
+    <ActionButton availability={can_create_vms ? "possible" : undefined} onClick={() => navigate("/new-vm")}>
       {catalog.actions.createVm}
     </ActionButton>
   );
@@ -104,23 +104,23 @@ function countByStatus(rows: Iterable<VmRow>): Map<VmStatus, number> {
   return counts;
 }
 
-interface StatusesProps {
+interface StatusFilterProps {
   vms: Site["vms"];
   /** The results of `query`. */
   rows: readonly VmRow[] | null;
   query: string;
-  choose: (query: string) => void;
+  setQuery: (query: string) => void;
 }
 
 /** VM counts by status; each count applies a search filter. */
-function Statuses({ vms, rows, query, choose }: StatusesProps) {
+function StatusFilter({ vms, rows, query, setQuery }: StatusFilterProps) {
   const catalog = useCatalog();
   const format = useFormat();
   const totalCounts = useMemo(() => countByStatus(vms.values()), [vms]);
   const matchCounts = useMemo(() => rows && countByStatus(rows), [rows]);
   const presentStatuses = VM_STATUSES.filter((status) => totalCounts.has(status));
   if (presentStatuses.length < 2) return null;
-  const { status: selected, rest } = splitStatus(query);
+  const { status: selected, rest } = splitStatusFilter(query);
   // Results with one status do not show how many VMs of another status match the search or the project.
   const counts = selected === null ? matchCounts : rest === "" && selectedProject() === null && totalCounts;
   return (
@@ -132,7 +132,7 @@ function Statuses({ vms, rows, query, choose }: StatusesProps) {
             key={status}
             type="button"
             aria-pressed={isSelected}
-            onClick={() => choose(isSelected ? rest : `${rest} status=${status.toLowerCase()}`.trim())}
+            onClick={() => setQuery(isSelected ? rest : `${rest} status=${status.toLowerCase()}`.trim())}
           >
             {catalog.vmStatus[status]} {counts && <span>{format.number(counts.get(status) ?? 0)}</span>}
           </button>

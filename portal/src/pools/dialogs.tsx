@@ -7,7 +7,7 @@ import { write, type WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { poolPath, type PoolView } from "./pools.ts";
 
 const FIELDS = { name: ["pool name"], size: ["size"] };
@@ -18,14 +18,14 @@ interface Props {
   title: string;
   pool: PoolView | null;
   /** A new pool must not have the name of one of these. */
-  known: readonly PoolView[];
+  existingPools: readonly PoolView[];
   close: () => void;
 }
 
-export function PoolDialog({ title, pool, known, close }: Props) {
+export function PoolDialog({ title, pool, existingPools, close }: Props) {
   const catalog = useCatalog();
   const texts = catalog.pools;
-  const templates = useItem<{ name: string; version: number }[]>("/v1/templates").value?.map((it) => `${it.name}@${it.version}`);
+  const templates = useLiveResource<{ name: string; version: number }[]>("/v1/templates").value?.map((it) => `${it.name}@${it.version}`);
   const [draft, bind] = useDraft({
     name: pool?.name ?? "",
     template: pool?.template ?? "",
@@ -35,7 +35,7 @@ export function PoolDialog({ title, pool, known, close }: Props) {
     keepsTpm: false,
   });
   const name = draft.name.trim();
-  const isTaken = isNameTaken(name, known);
+  const isTaken = isNameTaken(name, existingPools);
   const [size, prestarted] = [parseIntegerInRange(draft.size, 0, U32_MAX), parseIntegerInRange(draft.prestarted, 0, U32_MAX)];
   const isComplete = name && !isTaken && draft.template && size !== null && prestarted !== null;
   const definition = isComplete ? { template: draft.template, size, prestarted, stateless: draft.stateless } : null;
@@ -44,7 +44,7 @@ export function PoolDialog({ title, pool, known, close }: Props) {
   return (
     <FormDialog
       title={title}
-      does={pool ? catalog.actions.save : catalog.actions.create}
+      submitLabel={pool ? catalog.actions.save : catalog.actions.create}
       request={body && { method: "PUT", path: poolPath(name), body: { ...body, ...(draft.keepsTpm && { keep_tpm: true }) } }}
       fields={FIELDS}
       close={close}
@@ -55,43 +55,43 @@ export function PoolDialog({ title, pool, known, close }: Props) {
             <Field
               label={catalog.columns.name}
               {...bind("name")}
-              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              errorMessage={isTaken ? catalog.admin.nameTaken : errorOf("name")}
               isRequired
               autoFocus
             />
           )}
-          <Choice label={texts.template} {...bind("template")} of={pool ? choices : [["", texts.selectTemplate], ...choices]} />
+          <Choice label={texts.template} {...bind("template")} options={pool ? choices : [["", texts.selectTemplate], ...choices]} />
           {templates?.length === 0 && <p className="aside">{texts.noTemplates}</p>}
           <Field
             label={texts.size}
             type="number"
             {...bind("size")}
-            means={texts.sizeHelp}
-            syntaxError={size === null ? texts.countSyntax : errorOf("size")}
+            help={texts.sizeHelp}
+            errorMessage={size === null ? texts.countSyntax : errorOf("size")}
           />
           <Field
             label={texts.prestarted}
             type="number"
             {...bind("prestarted")}
-            means={texts.prestartedHelp}
-            syntaxError={prestarted === null && texts.countSyntax}
+            help={texts.prestartedHelp}
+            errorMessage={prestarted === null && texts.countSyntax}
           />
-          <Checkbox label={texts.stateless} {...bind("stateless")} means={texts.statelessHelp} />
-          {!pool && <Checkbox label={catalog.vmForm.keepTpm} {...bind("keepsTpm")} means={catalog.vmForm.keepTpmHelp} />}
+          <Checkbox label={texts.stateless} {...bind("stateless")} help={texts.statelessHelp} />
+          {!pool && <Checkbox label={catalog.vmForm.keepTpm} {...bind("keepsTpm")} help={catalog.vmForm.keepTpmHelp} />}
         </>
       )}
     </FormDialog>
   );
 }
 
-export function TakeDialog({ pool, close }: { pool: PoolView; close: () => void }) {
+export function TakeVmDialog({ pool, close }: { pool: PoolView; close: () => void }) {
   const texts = useCatalog().pools;
   const [, navigate] = useLocation();
   const send = async (request: WriteRequest) => navigate(`/vms/${(await write(request)).id ?? ""}`);
   return (
     <FormDialog
       title={texts.takeFrom(pool.name)}
-      does={texts.take}
+      submitLabel={texts.take}
       request={{ method: "POST", path: `${poolPath(pool.name)}/take` }}
       send={send}
       close={close}

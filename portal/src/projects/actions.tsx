@@ -11,10 +11,10 @@ import { projectPath, type ProjectView } from "./projects.ts";
 export function projectActions(project: ProjectView, catalog: Catalog): RowAction[] {
   const texts = catalog.projects;
   return [
-    { text: catalog.actions.change, dialog: (props) => <ProjectDialog {...props} does={catalog.actions.save} project={project} /> },
+    { text: catalog.actions.change, dialog: (props) => <ProjectDialog {...props} submitLabel={catalog.actions.save} project={project} /> },
     { text: texts.addMember, dialog: ({ close }) => <GrantDialog project={project.name} close={close} /> },
     { text: texts.assign, dialog: (props) => <AssignDialog {...props} project={project} /> },
     { text: texts.release, dialog: (props) => <AssignDialog {...props} project={project} isRelease /> },
-    confirmedAction(catalog.actions.vm.delete, texts.deleteHelp, { method: "DELETE", path: projectPath(project) }, { isLossy: true }),
+    confirmedAction(catalog.actions.vm.delete, texts.deleteHelp, { method: "DELETE", path: projectPath(project) }, { isDestructive: true }),
   ];
 }

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { Picker } from "../admin/picker.tsx";
 import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { useSignal } from "../signal.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
@@ -41,9 +41,9 @@ export function AssignDialog({
   const search = `?sort=name&limit=${MAX_NAMES}&q=${encodeURIComponent(query)}`;
   const listPath = isRelease ? null : LIST_PATHS[kind];
   const listedObjects =
-    useItem<({ name: string } | { ip: string })[]>(listPath && (kind === "disk" ? listPath + search : listPath)).value ?? [];
+    useLiveResource<({ name: string } | { ip: string })[]>(listPath && (kind === "disk" ? listPath + search : listPath)).value ?? [];
   const names = kind === "vm" ? [...vms.values()].map(({ name }) => name) : listedObjects.map((it) => ("ip" in it ? it.ip : it.name));
-  const ownedObjects = useItem<ProjectObject[]>(`${projectPath(project)}/objects${search}&filter=kind:${kind}`).value;
+  const ownedObjects = useLiveResource<ProjectObject[]>(`${projectPath(project)}/objects${search}&filter=kind:${kind}`).value;
   const ownedNames = new Set(ownedObjects?.map(({ name }) => name));
   const objects = KINDS.flatMap((kind) => (selected[kind] ?? []).map((name) => ({ kind, name })));
   const [firstObject, ...otherObjects] = objects;
@@ -57,15 +57,15 @@ export function AssignDialog({
           setKind(kind);
           setQuery("");
         }}
-        of={KINDS.map((it) => [it, texts.kinds[it]])}
+        options={KINDS.map((it) => [it, texts.kinds[it]])}
       />
       <Picker
         key={kind}
         label={texts.objects}
-        of={isRelease ? [...ownedNames] : names.filter((name) => !ownedNames.has(name))}
+        options={isRelease ? [...ownedNames] : names.filter((name) => !ownedNames.has(name))}
         value={selected[kind] ?? []}
         change={(names) => setSelected({ ...selected, [kind]: names })}
-        means={texts.assignHelp}
+        help={texts.assignHelp}
         search={setQuery}
       />
       <p>{objects.map(({ kind, name }) => `${texts.kinds[kind]} ${name}`).join(", ")}</p>

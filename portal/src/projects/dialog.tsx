@@ -9,15 +9,15 @@ import { changedFields } from "../clusters/clusters.ts";
 import { useLimitFields } from "../clusters/quotas.tsx";
 import { Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
-import { type Grant, GRANTS, projectPath, type ProjectView } from "./projects.ts";
+import { type GrantKind, GRANT_KINDS, projectPath, type ProjectView } from "./projects.ts";
 
 const FIELDS = { name: ["project name", "name-taken"], description: ["description"] };
 const LIST_PATHS = { clusters: "/v1/clusters", domains: "/v1/storage", networks: "/v1/networks", repositories: "/v1/repositories" };
 const NO_QUOTA = { limits: { vcpus: null, memory_mib: null, storage_bytes: null }, usage: { vcpus: 0, memory_mib: 0, storage_bytes: 0 } };
 
-type Draft = Pick<ProjectView, "name" | "description" | Grant>;
+type Draft = Pick<ProjectView, "name" | "description" | GrantKind>;
 
 const EMPTY_DRAFT: Draft = { name: "", description: "", clusters: [], domains: [], networks: [], repositories: [] };
 
@@ -38,10 +38,10 @@ export function ProjectDialog({ project, ...dialogProps }: DialogBaseProps & { p
     <FormDialog {...dialogProps} request={isReady ? request : null} fields={FIELDS}>
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
-          <Field label={texts.description} {...bind("description")} syntaxError={errorOf("description")} />
+          <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
+          <Field label={texts.description} {...bind("description")} errorMessage={errorOf("description")} />
           <p className="aside">{texts.grantsHelp}</p>
-          {GRANTS.map((grant) => (
+          {GRANT_KINDS.map((grant) => (
             <GrantPicker key={grant} grant={grant} {...bind(grant)} />
           ))}
           {quota.fields}
@@ -51,8 +51,8 @@ export function ProjectDialog({ project, ...dialogProps }: DialogBaseProps & { p
   );
 }
 
-function GrantPicker({ grant, ...props }: { grant: Grant; value: string[]; change: (names: string[]) => void }) {
+function GrantPicker({ grant, ...props }: { grant: GrantKind; value: string[]; change: (names: string[]) => void }) {
   const texts = useCatalog().projects;
-  const candidates = useItem<{ name: string }[]>(LIST_PATHS[grant]).value ?? [];
-  return <Picker label={texts.grants[grant]} of={candidates.map(({ name }) => name)} {...props} />;
+  const candidates = useLiveResource<{ name: string }[]>(LIST_PATHS[grant]).value ?? [];
+  return <Picker label={texts.grants[grant]} options={candidates.map(({ name }) => name)} {...props} />;
 }

@@ -2,10 +2,10 @@
 
 import { useEffect } from "react";
 import type { Availability } from "../actions/actions.ts";
-import { useSeesSite, useSession } from "../session.ts";
+import { useCanViewSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
-import { useItem } from "../item.ts";
-import { PROJECT_LIST, type ProjectView, setVisibleProjects, visibleProjects } from "./projects.ts";
+import { useLiveResource } from "../item.ts";
+import { PROJECT_LIST_PATH, type ProjectView, setVisibleProjects, visibleProjects } from "./projects.ts";
 import { selectedProject } from "./selection.ts";
 import { pointInTime } from "../point-in-time.ts";
 
@@ -13,7 +13,7 @@ export const useHasProjects = () => useSignal(visibleProjects, (it) => it.length
 
 /** Follows the list of projects, and updates the project selector with it. */
 export function useProjects() {
-  const projects = useItem<ProjectView[]>(PROJECT_LIST);
+  const projects = useLiveResource<ProjectView[]>(PROJECT_LIST_PATH);
   useEffect(() => {
     if (projects.value && pointInTime === null) setVisibleProjects(projects.value);
   }, [projects.value]);
@@ -23,17 +23,17 @@ export function useProjects() {
 /** The name of the project that owns a VM. The ownership of a past state is not read. */
 export function useProjectOfVm(vm: string | undefined): string | undefined {
   const shouldFetch = useHasProjects() && vm !== undefined && pointInTime === null;
-  return useItem<ProjectView[]>(shouldFetch ? `${PROJECT_LIST}&vm=${vm}` : null).value?.[0]?.name;
+  return useLiveResource<ProjectView[]>(shouldFetch ? `${PROJECT_LIST_PATH}&vm=${vm}` : null).value?.[0]?.name;
 }
 
 /** Whether the user can list disks, security groups, backups and events: of the site, or of their projects. */
-export function useSeesInventory(): boolean {
-  const [seesSite, hasProjects] = [useSeesSite(), useHasProjects()];
-  return seesSite || hasProjects;
+export function useCanViewInventory(): boolean {
+  const [canViewSite, hasProjects] = [useCanViewSite(), useHasProjects()];
+  return canViewSite || hasProjects;
 }
 
 /** The availability of an action that needs the admin role on the site or on the current project. */
-export function useMayManage(): Availability | undefined {
+export function useManageAvailability(): Availability | undefined {
   const { purpose } = useSession();
   const selected = selectedProject();
   const isProjectAdmin = useSignal(visibleProjects, (projects) =>
@@ -43,10 +43,10 @@ export function useMayManage(): Availability | undefined {
 }
 
 /** Whether forms offer the bridges and files of hosts, which a role on a project does not permit. */
-export function useMayUseHostResources(): boolean {
+export function useCanUseHostResources(): boolean {
   const [{ purpose }, hasProjects] = [useSession(), useHasProjects()];
   const isMember = purpose !== "admin" && hasProjects;
   // A member may also work outside projects. Only clusters on which the user has a role are listed here.
-  const clusters = useItem<unknown[]>(isMember && selectedProject() === null ? "/v1/quotas" : null).value ?? [];
+  const clusters = useLiveResource<unknown[]>(isMember && selectedProject() === null ? "/v1/quotas" : null).value ?? [];
   return !isMember || clusters.length > 0;
 }

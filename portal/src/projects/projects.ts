@@ -1,19 +1,19 @@
 // The projects that the user can see, from `/v1/projects`.
 
-import { item } from "../api.ts";
+import { readItem } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import { Signal } from "../signal.ts";
 import { clearProject, selectedProject } from "./selection.ts";
 
 /** The parts of the site that a project may use. */
-export const GRANTS = ["clusters", "domains", "networks", "repositories"] as const;
-export type Grant = (typeof GRANTS)[number];
+export const GRANT_KINDS = ["clusters", "domains", "networks", "repositories"] as const;
+export type GrantKind = (typeof GRANT_KINDS)[number];
 
 export type ProjectView = Schema<"ProjectView">;
 export type ProjectObject = ProjectView["objects"][number];
 
 /** Omits the objects, of which there can be 60,000. */
-export const PROJECT_LIST = "/v1/projects?objects=false";
+export const PROJECT_LIST_PATH = "/v1/projects?objects=false";
 
 export const projectPath = ({ id }: ProjectView) => `/v1/projects/${id}`;
 
@@ -29,4 +29,4 @@ export function setVisibleProjects(projects: readonly ProjectView[]): void {
 }
 
 /** A failure keeps the previous list; the next connection of the stream reads it again. */
-export const loadProjects = () => item<ProjectView[]>(PROJECT_LIST).then(setVisibleProjects, () => undefined);
+export const loadProjects = () => readItem<ProjectView[]>(PROJECT_LIST_PATH).then(setVisibleProjects, () => undefined);

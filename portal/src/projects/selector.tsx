@@ -2,8 +2,8 @@
 
 import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { byName } from "../search.ts";
-import { useSeesSite } from "../session.ts";
+import { compareNames } from "../search.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { visibleProjects } from "./projects.ts";
 import { selectedProject, selectProject } from "./selection.ts";
@@ -11,15 +11,15 @@ import { selectedProject, selectProject } from "./selection.ts";
 export function ProjectSelector() {
   const texts = useCatalog().projects;
   const names = useSignal(visibleProjects).map(({ name }) => name);
-  const [seesSite, selected] = [useSeesSite(), selectedProject()];
-  if (selected === null && names.length < (seesSite ? 1 : 2)) return null;
+  const [canViewSite, selected] = [useCanViewSite(), selectedProject()];
+  if (selected === null && names.length < (canViewSite ? 1 : 2)) return null;
   return (
     <div className="project-selector">
       <Choice
         label={texts.current}
         value={selected ?? ""}
         change={(name) => selectProject(name || null)}
-        of={[["", texts.all], ...names.sort(byName).map((name) => [name, name] as const)]}
+        options={[["", texts.all], ...names.sort(compareNames).map((name) => [name, name] as const)]}
       />
     </div>
   );

@@ -11,7 +11,7 @@ const MINUTE_MS = 60_000;
 const DATETIME_LOCAL_LENGTH = "YYYY-MM-DDThh:mm".length;
 
 /** The value of a `datetime-local` input. */
-function localTime(text: string): string {
+function toDateTimeLocal(text: string): string {
   const at = new Date(text);
   return Number.isNaN(at.getTime())
     ? ""
@@ -21,7 +21,7 @@ function localTime(text: string): string {
 export function PeriodForm({ period, select }: { period: Period; select: (query: Record<string, string>) => void }) {
   const texts = useCatalog().reports;
   const [edits, setEdits] = useState<{ from?: string; to?: string }>({});
-  const times = { from: localTime(period.from), to: localTime(period.to), ...edits };
+  const times = { from: toDateTimeLocal(period.from), to: toDateTimeLocal(period.to), ...edits };
   const apply = (query: Record<string, string>) => {
     setEdits({});
     select(query);

@@ -1,7 +1,7 @@
 // The chart of one metric of a report, and the reason why a report is missing or incomplete.
 
 import { ApiError } from "../api.ts";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { LineChart, LINES_MAX } from "../components/line-chart.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
@@ -35,7 +35,7 @@ export function ReportNotice({ value, error }: PollResult<Report>) {
   if (error instanceof ApiError && error.code === "no-warehouse") {
     return (
       <p className="aside">
-        <Sentence text={texts.noWarehouse} />
+        <TextWithCommands text={texts.noWarehouse} />
       </p>
     );
   }
@@ -44,7 +44,7 @@ export function ReportNotice({ value, error }: PollResult<Report>) {
   const until = value.lag.statistics_until;
   return (
     <p className="aside">
-      <StatusIcon tone="warning" /> {texts.behind} {until && texts.statisticsUntil(format.exact(Date.parse(until)))}
+      <StatusIcon tone="warning" /> {texts.behind} {until && texts.statisticsUntil(format.fullDateTime(Date.parse(until)))}
     </p>
   );
 }

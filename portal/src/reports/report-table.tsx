@@ -55,7 +55,7 @@ export function ReportTable({ kind, label, report }: { kind: string; label: stri
     if (key === "who") return { ...baseColumn, filter: true, cell: (row) => <Actor actor={text(row)} /> };
     if (key === "backup") return { ...baseColumn, cell: (row) => shortId(text(row)) };
     if (key === "capacity") return { ...baseColumn, cell: (row) => text(row).replace(/\d+ MiB$/, (size) => format.mib(parseInt(size))) };
-    if (key === "at") return { ...baseColumn, noWrap: true, cell: (row) => format.exact(new Date(value(row) ?? 0).getTime()) };
+    if (key === "at") return { ...baseColumn, noWrap: true, cell: (row) => format.fullDateTime(new Date(value(row) ?? 0).getTime()) };
     if (FILTERABLE_COLUMNS.includes(key)) return { ...baseColumn, filter: true };
     if (!UNIT_SUFFIX.test(key) && !rows.some((row) => typeof value(row) === "number")) return baseColumn;
     return {

@@ -10,8 +10,8 @@ import { StatusIcon } from "../components/status.tsx";
 import { acceptsSignIn } from "../hosts/sign-in-hosts.ts";
 import { useSignal } from "../signal.ts";
 import { streamState, site } from "../stream.ts";
-import { HistoryBanner } from "./time-picker.tsx";
-import { isOutdated } from "../version.ts";
+import { PointInTimeBanner } from "./time-picker.tsx";
+import { hasNewPortalVersion } from "../version.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const MAX_HOST_LINKS = 3;
@@ -19,13 +19,13 @@ const MAX_HOST_LINKS = 3;
 export function Banners() {
   const catalog = useCatalog();
   const freshness = useSignal(streamState, (it) => it.freshness);
-  const isPortalOutdated = useSignal(isOutdated);
+  const isPortalOutdated = useSignal(hasNewPortalVersion);
   const canWrite = useSignal(site, (it) => it.site.can_write);
   return (
     <>
       <div role="status">
-        {freshness === "old" && <StaleBanner />}
-        {freshness === "past" && <HistoryBanner />}
+        {freshness === "stale" && <StaleBanner />}
+        {freshness === "point-in-time" && <PointInTimeBanner />}
         {(freshness === "live" || freshness === "paused") && !canWrite && (
           <p className="banner">
             <StatusIcon tone="bad" />
@@ -55,7 +55,7 @@ function StaleBanner() {
   const catalog = useCatalog();
   const format = useFormat();
   const [path] = useLocation();
-  const { heard: lastMessageAt, host, error } = useSignal(streamState);
+  const { lastMessageAt, host, error } = useSignal(streamState);
   const hosts = useSignal(site, (it) => it.hosts);
   // On a workstation, `quorate web` fails over to another host automatically.
   const otherHosts =
@@ -64,7 +64,7 @@ function StaleBanner() {
     <p className="banner">
       <StatusIcon tone="bad" />
       <span>
-        <strong>{catalog.oldSince(format.clock(lastMessageAt))}</strong>{" "}
+        <strong>{catalog.oldSince(format.timeOfDay(lastMessageAt))}</strong>{" "}
         {error instanceof ApiError ? error.problem.detail : catalog.silent(host)}{" "}
         {otherHosts.length > 0 && (
           <>

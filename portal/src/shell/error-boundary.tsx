@@ -5,24 +5,24 @@ import { useCatalog } from "../i18n/index.ts";
 
 interface Props {
   /** Navigating to another page clears the error. */
-  place: string;
+  path: string;
   children: ReactNode;
 }
 
 interface State {
   error: Error | null;
-  place: string;
+  path: string;
 }
 
 export class ErrorBoundary extends Component<Props, State> {
-  override state: State = { error: null, place: this.props.place };
+  override state: State = { error: null, path: this.props.path };
 
   static getDerivedStateFromError(error: Error): Partial<State> {
     return { error };
   }
 
-  static getDerivedStateFromProps({ place }: Props, state: State): Partial<State> | null {
-    return place === state.place ? null : { error: null, place };
+  static getDerivedStateFromProps({ path }: Props, state: State): Partial<State> | null {
+    return path === state.path ? null : { error: null, path };
   }
 
   override render(): ReactNode {

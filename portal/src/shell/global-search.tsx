@@ -6,12 +6,12 @@ import { useLocation } from "wouter";
 import { SearchError } from "../components/search-error.tsx";
 import { useVmSearch } from "../live-search.ts";
 import { networkPage, segmentOf, useNetworkChoices } from "../networks/networks.ts";
-import { firstSorted, rowsOf } from "../search.ts";
-import { useSeesSite } from "../session.ts";
+import { firstSorted, vmRowsByIds } from "../search.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { clusterPage, domainPage, projectPage } from "../page-paths.ts";
 import { visibleProjects } from "../projects/projects.ts";
 import { usePageGroups } from "./navigation.tsx";
@@ -21,7 +21,7 @@ interface SearchResult {
   path: string;
   kind: string;
   name: string;
-  beside: string;
+  subtitle: string;
 }
 
 const MAX_VM_RESULTS = 8;
@@ -82,7 +82,7 @@ export function GlobalSearch({ close }: { close: () => void }) {
         <ul id={id} role="listbox" aria-label={catalog.found}>
           {results.map((result, index) => (
             <li key={result.path} id={`${id}-${index}`} role="option" aria-selected={index === activeIndex} onClick={() => open(result)}>
-              <span>{result.kind}</span> <strong>{result.name}</strong> <span>{result.beside}</span>
+              <span>{result.kind}</span> <strong>{result.name}</strong> <span>{result.subtitle}</span>
             </li>
           ))}
         </ul>
@@ -96,14 +96,14 @@ export function GlobalSearch({ close }: { close: () => void }) {
 function useSearchResults(query: string, vmIds: readonly string[]): SearchResult[] {
   const catalog = useCatalog();
   const { vms, hosts, clusters } = useSignal(site);
-  const seesSite = useSeesSite();
-  const networks = useNetworkChoices(seesSite) ?? [];
+  const canViewSite = useCanViewSite();
+  const networks = useNetworkChoices(canViewSite) ?? [];
   const text = query.trim().toLowerCase();
-  const domains = useItem<{ name: string }[]>(seesSite ? "/v1/storage" : null).value ?? [];
+  const domains = useLiveResource<{ name: string }[]>(canViewSite ? "/v1/storage" : null).value ?? [];
   const projects = useSignal(visibleProjects);
   const pages = [
     ...usePageGroups().flatMap(({ entries }) => entries),
-    ...(seesSite ? [{ to: "/changes", text: catalog.tasks.changes.title, sections: [] }] : []),
+    ...(canViewSite ? [{ to: "/changes", text: catalog.tasks.changes.title, sections: [] }] : []),
   ];
   const matchesQuery = (name: string) => name.toLowerCase().includes(text);
   const exactFirst = (a: { name: string }, b: { name: string }) =>
@@ -113,10 +113,10 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
       .filter(({ name }) => text !== "" && matchesQuery(name))
       .sort(exactFirst)
       .slice(0, MAX_OTHER_RESULTS)
-      .map(({ name }) => ({ path: pageOf(name), kind, name, beside: "" }));
+      .map(({ name }) => ({ path: pageOf(name), kind, name, subtitle: "" }));
   // A word also matches tags and descriptions, so VMs that have it in their name come first.
   const matchingVms = firstSorted(
-    rowsOf(vms, vmIds),
+    vmRowsByIds(vms, vmIds),
     (a, b) => Number(matchesQuery(b.name)) - Number(matchesQuery(a.name)) || a.name.length - b.name.length,
     MAX_VM_RESULTS,
   ).rows;
@@ -125,7 +125,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
       path: `/vms/${encodeURIComponent(vm.name)}`,
       kind: catalog.vm,
       name: vm.name,
-      beside: catalog.vmStatus[vm.status],
+      subtitle: catalog.vmStatus[vm.status],
     })),
     ...[...hosts.values()]
       .filter((host) => matchesQuery(host.name) || host.address.startsWith(text))
@@ -135,19 +135,19 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
         path: `/hosts/${encodeURIComponent(host.name)}`,
         kind: catalog.host,
         name: host.name,
-        beside: catalog.hostStatus[host.status],
+        subtitle: catalog.hostStatus[host.status],
       })),
     ...networks
       .map((network) => ({ name: network.name, segment: segmentOf(network, catalog.networks) }))
       .filter(({ name, segment }) => text !== "" && (matchesQuery(name) || segment.toLowerCase().startsWith(text)))
       .sort(exactFirst)
       .slice(0, MAX_OTHER_RESULTS)
-      .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: segment })),
+      .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, subtitle: segment })),
     ...resultsByName(domains, catalog.storage.domain, domainPage),
-    ...resultsByName(seesSite ? [...clusters.values()] : [], catalog.cluster, clusterPage),
+    ...resultsByName(canViewSite ? [...clusters.values()] : [], catalog.cluster, clusterPage),
     ...resultsByName(projects, catalog.projects.project, projectPage),
     ...pages
-      .map((page) => ({ path: page.to, kind: catalog.page, name: page.text, beside: page.sections?.join(", ") ?? "" }))
-      .filter(({ name, beside }) => matchesQuery(name) || matchesQuery(beside)),
+      .map((page) => ({ path: page.to, kind: catalog.page, name: page.text, subtitle: page.sections?.join(", ") ?? "" }))
+      .filter(({ name, subtitle }) => matchesQuery(name) || matchesQuery(subtitle)),
   ].sort(exactFirst);
 }

@@ -6,7 +6,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import type { Session } from "../api.ts";
 import { ProjectSelector } from "../projects/selector.tsx";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -21,8 +21,8 @@ export function Masthead({ session }: { session: Session }) {
   const catalog = useCatalog();
   const siteName = useSignal(site, (it) => it.site.name);
   const [isSearching, setSearching] = useState(false);
-  const seesSite = useSeesSite();
-  const searchLabel = seesSite ? catalog.searchAll : catalog.users.goToVm;
+  const canViewSite = useCanViewSite();
+  const searchLabel = canViewSite ? catalog.searchAll : catalog.users.goToVm;
   useShortcuts(() => setSearching(true));
   return (
     <header className="masthead">
@@ -46,7 +46,7 @@ export function Masthead({ session }: { session: Session }) {
         <span className="wide">{searchLabel}</span> <kbd className="wide">Ctrl K</kbd>
       </Button>
       <ConnectionStatus />
-      {seesSite && <TimePicker />}
+      {canViewSite && <TimePicker />}
       <UserMenu session={session} />
       {isSearching && <GlobalSearch close={() => setSearching(false)} />}
     </header>

@@ -42,16 +42,16 @@ import { useVmSearch } from "../live-search.ts";
 interface PageEntry {
   to: string;
   /** Further paths that belong to this entry. */
-  also?: readonly string[];
+  extraActivePaths?: readonly string[];
   Icon: ComponentType;
   text: string;
   /** What else the page has, for global search. */
   sections?: readonly string[];
   Count?: ComponentType;
   /** Whether project members without a role on the site get the page. */
-  isForMembers?: true;
+  isVisibleToMembers?: true;
   /** The bottom bar has room for six entries and "More". */
-  isInBar?: true;
+  isInMobileBar?: true;
 }
 
 /** The rows include all projects, so a search finds the VMs of the selected one. */
@@ -76,24 +76,24 @@ export function usePageGroups(): PageGroup[] {
   const { admin, backups, inbound, objects, storage } = catalog;
   const [{ purpose }, hasProjects] = [useSession(), useHasProjects()];
   const isMember = purpose === "user";
-  const [isInBar, isForMembers] = [true, true] as const;
-  const projects: PageEntry = { to: PROJECTS_PAGE, Icon: FolderIcon, text: catalog.projects.title, isForMembers };
+  const [isInMobileBar, isVisibleToMembers] = [true, true] as const;
+  const projects: PageEntry = { to: PROJECTS_PAGE, Icon: FolderIcon, text: catalog.projects.title, isVisibleToMembers };
   const groups: PageGroup[] = [
-    { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar }] },
+    { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInMobileBar }] },
     {
       title: admin.groups.compute,
       entries: [
         {
           to: "/vms",
-          also: isMember ? ["/", "/new-vm"] : ["/new-vm"],
+          extraActivePaths: isMember ? ["/", "/new-vm"] : ["/new-vm"],
           Icon: DesktopIcon,
           text: catalog.vms,
           Count: VmCount,
-          isInBar,
-          isForMembers,
+          isInMobileBar,
+          isVisibleToMembers,
         },
-        { to: "/templates", Icon: LayersIcon, text: storage.templates, isForMembers },
-        { to: "/pools", Icon: CloneIcon, text: catalog.pools.title, isForMembers },
+        { to: "/templates", Icon: LayersIcon, text: storage.templates, isVisibleToMembers },
+        { to: "/pools", Icon: CloneIcon, text: catalog.pools.title, isVisibleToMembers },
         { to: "/instance-types", Icon: MicrochipIcon, text: catalog.inventory.instanceTypes },
         { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
       ],
@@ -101,36 +101,36 @@ export function usePageGroups(): PageGroup[] {
     {
       title: storage.title,
       entries: [
-        { to: "/disks", Icon: DriveIcon, text: storage.disks, isInBar, isForMembers },
-        { to: "/images", Icon: DiscIcon, text: objects.images, sections: [objects.isoImages, storage.upload], isForMembers },
+        { to: "/disks", Icon: DriveIcon, text: storage.disks, isInMobileBar, isVisibleToMembers },
+        { to: "/images", Icon: DiscIcon, text: objects.images, sections: [objects.isoImages, storage.upload], isVisibleToMembers },
         { to: "/storage", Icon: DatabaseIcon, text: storage.domains },
         {
           to: isMember ? "/backups/list" : "/backups",
           Icon: ArchiveIcon,
           text: backups.title,
           sections: [backups.schedules, storage.restore],
-          isForMembers,
+          isVisibleToMembers,
         },
       ],
     },
     {
       title: admin.groups.network,
       entries: [
-        { to: "/networks", Icon: NetworkIcon, text: catalog.networks.title, isInBar },
-        { to: "/security-groups", Icon: ShieldIcon, text: catalog.traffic.groups, isForMembers },
+        { to: "/networks", Icon: NetworkIcon, text: catalog.networks.title, isInMobileBar },
+        { to: "/security-groups", Icon: ShieldIcon, text: catalog.traffic.groups, isVisibleToMembers },
         {
           to: "/inbound-access",
           Icon: GlobeIcon,
           text: inbound.title,
           sections: [inbound.forwards, inbound.floatingIps, inbound.apiAddress],
-          isForMembers,
+          isVisibleToMembers,
         },
       ],
     },
     {
       title: admin.groups.infrastructure,
       entries: [
-        { to: "/hosts", also: ["/rehearse"], Icon: ServerIcon, text: catalog.hosts, Count: HostCount, isInBar },
+        { to: "/hosts", extraActivePaths: ["/rehearse"], Icon: ServerIcon, text: catalog.hosts, Count: HostCount, isInMobileBar },
         {
           to: CLUSTERS_PAGE,
           Icon: ClusterIcon,
@@ -143,10 +143,10 @@ export function usePageGroups(): PageGroup[] {
     {
       title: admin.groups.activity,
       entries: [
-        { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title, sections: [storage.jobs], isForMembers },
-        { to: "/events", also: ["/changes"], Icon: BellIcon, text: catalog.events, isInBar, isForMembers },
+        { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title, sections: [storage.jobs], isVisibleToMembers },
+        { to: "/events", extraActivePaths: ["/changes"], Icon: BellIcon, text: catalog.events, isInMobileBar, isVisibleToMembers },
         { to: "/top", Icon: ChartIcon, text: catalog.tasks.top.title },
-        { to: "/reports", Icon: ReportIcon, text: catalog.reports.title, isForMembers },
+        { to: "/reports", Icon: ReportIcon, text: catalog.reports.title, isVisibleToMembers },
       ],
     },
     {
@@ -165,32 +165,32 @@ export function usePageGroups(): PageGroup[] {
     },
   ];
   return groups
-    .map((group) => ({ ...group, entries: group.entries.filter((entry) => !isMember || (hasProjects && entry.isForMembers)) }))
+    .map((group) => ({ ...group, entries: group.entries.filter((entry) => !isMember || (hasProjects && entry.isVisibleToMembers)) }))
     .filter(({ entries }) => entries.length > 0);
 }
 
 export function Navigation() {
   const catalog = useCatalog();
   const groups = usePageGroups();
-  const morePagePaths = groups.flatMap(({ entries }) => entries.filter(({ isInBar }) => !isInBar).map(({ to }) => to));
+  const morePagePaths = groups.flatMap(({ entries }) => entries.filter(({ isInMobileBar }) => !isInMobileBar).map(({ to }) => to));
   return (
     <nav className="navigation" aria-label={catalog.navigation}>
       {groups.map(({ title, entries }) => (
         <div key={title ?? ""} className="page-group" {...(title !== undefined && { role: "group", "aria-label": title })}>
           {title !== undefined && <p aria-hidden="true">{title}</p>}
           {entries.map((entry) => (
-            <Entry key={entry.to} {...entry} className={entry.isInBar ? "" : "wide"} />
+            <NavLink key={entry.to} {...entry} className={entry.isInMobileBar ? "" : "wide"} />
           ))}
         </div>
       ))}
-      <Entry to="/more" also={morePagePaths} Icon={EllipsisIcon} text={catalog.admin.more} className="bar-only" />
+      <NavLink to="/more" extraActivePaths={morePagePaths} Icon={EllipsisIcon} text={catalog.admin.more} className="bar-only" />
     </nav>
   );
 }
 
-function Entry({ to, also = [], Icon, text, Count, className }: PageEntry & { className: string }) {
+function NavLink({ to, extraActivePaths = [], Icon, text, Count, className }: PageEntry & { className: string }) {
   const [path] = useLocation();
-  const isCurrent = to === "/" ? path === to : [to, ...also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
+  const isCurrent = to === "/" ? path === to : [to, ...extraActivePaths].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
   return (
     <Link href={to} title={text} className={className} aria-current={isCurrent ? "page" : undefined}>
       <Icon />

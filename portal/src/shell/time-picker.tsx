@@ -4,7 +4,7 @@ import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import ClockIcon from "@patternfly/react-icons/dist/esm/icons/history-icon";
 import { useState } from "react";
 import { useFormat } from "../format.ts";
-import { pageAt } from "../point-in-time.ts";
+import { pageUrlAt } from "../point-in-time.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { useSignal } from "../signal.ts";
 import { streamState, site } from "../stream.ts";
@@ -15,7 +15,7 @@ const DATETIME_LOCAL_LENGTH = "YYYY-MM-DDThh:mm".length;
 
 const HOUR_MS = 3_600_000;
 /** Formats a time for a `datetime-local` input: local time without a zone. */
-export const localTime = (ms: number) =>
+export const toDateTimeLocal = (ms: number) =>
   new Date(ms - new Date(ms).getTimezoneOffset() * MINUTE_MS).toISOString().slice(0, DATETIME_LOCAL_LENGTH);
 
 export function TimePicker() {
@@ -31,15 +31,15 @@ export function TimePicker() {
 
 function PointInTimeDialog({ close }: { close: () => void }) {
   const catalog = useCatalog();
-  const [time, setTime] = useState(() => localTime(Date.now() - HOUR_MS));
-  const [latest] = useState(() => localTime(Date.now()));
+  const [time, setTime] = useState(() => toDateTimeLocal(Date.now() - HOUR_MS));
+  const [latest] = useState(() => toDateTimeLocal(Date.now()));
   const at = Date.parse(time);
   const openAtTime = () => {
-    location.assign(pageAt(new Date(at).toISOString()));
+    location.assign(pageUrlAt(new Date(at).toISOString()));
     return Promise.resolve();
   };
   return (
-    <Dialog title={catalog.past.look} does={catalog.past.show} isReady={!Number.isNaN(at)} submit={openAtTime} close={close}>
+    <Dialog title={catalog.past.look} submitLabel={catalog.past.show} isReady={!Number.isNaN(at)} submit={openAtTime} close={close}>
       <label className="moment">
         {catalog.past.when}
         <input type="datetime-local" value={time} max={latest} onChange={(event) => setTime(event.target.value)} autoFocus />
@@ -50,17 +50,17 @@ function PointInTimeDialog({ close }: { close: () => void }) {
 }
 
 /** Marks historical data so that it is never mistaken for live data. */
-export function HistoryBanner() {
+export function PointInTimeBanner() {
   const catalog = useCatalog();
   const format = useFormat();
-  const stateTime = useSignal(streamState, (it) => it.heard);
+  const stateTime = useSignal(streamState, (it) => it.lastMessageAt);
   const seq = useSignal(site, (it) => it.seq);
   return (
     <p className="banner past">
       <ClockIcon />
       <span>
-        <strong>{catalog.past.was(format.exact(stateTime))}</strong> {catalog.past.nothingCanBeDone(seq)}{" "}
-        <a href={pageAt(null)}>{catalog.past.now}</a>
+        <strong>{catalog.past.was(format.fullDateTime(stateTime))}</strong> {catalog.past.nothingCanBeDone(seq)}{" "}
+        <a href={pageUrlAt(null)}>{catalog.past.now}</a>
       </span>
     </p>
   );

@@ -9,17 +9,28 @@ import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useSignal } from "../signal.ts";
-import { changeSource, isComplete, type Plan, SITE_IMPORT_PAGE, source, type Source, startRun } from "./runs.ts";
+import {
+  updateEngineConnection,
+  isConnectionComplete,
+  type Plan,
+  SITE_IMPORT_PAGE,
+  engineConnection,
+  type EngineConnection,
+  startRun,
+} from "./runs.ts";
 
 /** The new plan keeps the edits of `plan`. */
-export function Connect({ plan }: { plan: Plan | null }) {
+export function EngineConnectionForm({ plan }: { plan: Plan | null }) {
   const texts = useCatalog().siteImport;
-  const draft = useSignal(source);
+  const draft = useSignal(engineConnection);
   const [, navigate] = useLocation();
   const [error, setError] = useState<Error | null>(null);
   const [isBusy, setBusy] = useState(false);
-  const bind = (key: keyof Source) => ({ value: draft[key], change: (value: string) => changeSource({ [key]: value }) });
-  const isReady = isComplete(draft) && !isBusy;
+  const bind = (key: keyof EngineConnection) => ({
+    value: draft[key],
+    change: (value: string) => updateEngineConnection({ [key]: value }),
+  });
+  const isReady = isConnectionComplete(draft) && !isBusy;
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (!isReady) return;
@@ -34,9 +45,9 @@ export function Connect({ plan }: { plan: Plan | null }) {
       <form className="site-import-form" onSubmit={submit} noValidate>
         <p>{texts.connectHelp}</p>
         <Field label={texts.url} {...bind("url")} placeholder="https://engine.example.com" isRequired />
-        <Field label={texts.user} {...bind("user")} means={texts.userHelp} isRequired />
-        <Field label={texts.password} {...bind("password")} type="password" means={texts.passwordHelp} isRequired />
-        <CaField {...bind("ca")} syntaxError={false} means={texts.caHelp} />
+        <Field label={texts.user} {...bind("user")} help={texts.userHelp} isRequired />
+        <Field label={texts.password} {...bind("password")} type="password" help={texts.passwordHelp} isRequired />
+        <CaField {...bind("ca")} errorMessage={false} help={texts.caHelp} />
         {error && <RequestError error={error} />}
         <div className="beside">
           <Button type="submit" isLoading={isBusy} isAriaDisabled={!isReady}>

@@ -3,7 +3,7 @@
 import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
 import { useLocation } from "wouter";
 import { statusColumn } from "../admin/columns.tsx";
-import { Sentence } from "../components/command.tsx";
+import { TextWithCommands } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Checkbox } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
@@ -29,30 +29,30 @@ const isImported = ({ skip, result }: PlannedObject) => !skip && result !== "dro
 
 export const kindName = (kind: string, { siteImport }: Catalog) => siteImport.kinds[kind] ?? kind.replaceAll("_", " ");
 
-export function PlanReview({ refused, ...props }: Props & { refused: string | false }) {
+export function PlanReview({ disabledReason, ...props }: Props & { disabledReason: string | false }) {
   const texts = useCatalog().siteImport;
   const steps = props.plan.manual_steps ?? [];
   return (
     <>
-      <Summary {...props} refused={refused} />
+      <Summary {...props} disabledReason={disabledReason} />
       {steps.length > 0 && (
         <Section title={texts.manualSteps}>
           <ul className="transfer-notices">
             {steps.map((step, index) => (
               <li key={index}>
-                <Sentence text={step} />
+                <TextWithCommands text={step} />
               </li>
             ))}
           </ul>
         </Section>
       )}
-      <Mappings {...props} />
-      <Objects {...props} />
+      <MappingTable {...props} />
+      <PlannedObjectTable {...props} />
     </>
   );
 }
 
-function Summary({ plan, change, refused }: Props & { refused: string | false }) {
+function Summary({ plan, change, disabledReason }: Props & { disabledReason: string | false }) {
   const catalog = useCatalog();
   const texts = catalog.siteImport;
   const format = useFormat();
@@ -68,7 +68,7 @@ function Summary({ plan, change, refused }: Props & { refused: string | false })
     <DialogButton
       text={texts.applyPlan}
       variant="primary"
-      refused={refused || (plan.mappings.some(({ target }) => target.trim() === "") && texts.needsTargets)}
+      disabledReason={disabledReason || (plan.mappings.some(({ target }) => target.trim() === "") && texts.needsTargets)}
       dialog={(props) => (
         <Dialog {...props} submit={apply}>
           <p>{texts.applyHelp(imported.length, vms.length)}</p>
@@ -77,9 +77,9 @@ function Summary({ plan, change, refused }: Props & { refused: string | false })
     />
   );
   return (
-    <Section title={texts.summary} beside={button}>
+    <Section title={texts.summary} headerActions={button}>
       <Facts
-        of={[
+        entries={[
           [texts.engine, plan.source],
           [texts.objects, texts.totals(count("kept"), count("changed"), count("dropped"), skipped)],
           [catalog.vms, format.number(vms.length)],
@@ -91,7 +91,7 @@ function Summary({ plan, change, refused }: Props & { refused: string | false })
       <div className="site-import-form">
         <Checkbox
           label={texts.enableIncremental}
-          means={texts.enableIncrementalHelp}
+          help={texts.enableIncrementalHelp}
           value={plan.enable_incremental_backup}
           change={(value) => change({ ...plan, enable_incremental_backup: value })}
         />
@@ -102,7 +102,7 @@ function Summary({ plan, change, refused }: Props & { refused: string | false })
 
 const downtimeText = ({ downtime_s }: PlannedObject, { tasks }: Catalog) => (downtime_s == null ? "" : tasks.durationOf(downtime_s * 1000));
 
-function Mappings({ plan, change }: Props) {
+function MappingTable({ plan, change }: Props) {
   const catalog = useCatalog();
   const texts = catalog.siteImport;
   const setTarget = (row: Mapping, target: string) =>
@@ -138,7 +138,7 @@ function Mappings({ plan, change }: Props) {
   );
 }
 
-function Objects({ plan, change }: Props) {
+function PlannedObjectTable({ plan, change }: Props) {
   const catalog = useCatalog();
   const texts = catalog.siteImport;
   const setSkip = (rows: readonly PlannedObject[], skip: boolean) => {
@@ -177,7 +177,7 @@ function Objects({ plan, change }: Props) {
       <ul className="transfer-notices">
         {linesOf(row).map((line, index) => (
           <li key={index}>
-            <Sentence text={line} />
+            <TextWithCommands text={line} />
           </li>
         ))}
       </ul>

@@ -2,7 +2,7 @@
 
 import { statusColumn } from "../admin/columns.tsx";
 import { postJson } from "../api.ts";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
@@ -13,14 +13,14 @@ import { useCatalog } from "../i18n/index.ts";
 import { usePoll } from "../poll.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { kindName } from "./plan.tsx";
-import { isActive, type Run, RUNS_PATH } from "./runs.ts";
+import { isActive, type ImportRun, RUNS_PATH } from "./runs.ts";
 
-type Outcome = Run["outcomes"][number] & { id: number };
+type Outcome = ImportRun["outcomes"][number] & { id: number };
 
 const TONES = { running: "busy", canceling: "busy", succeeded: "good", failed: "bad", canceled: "idle" } as const;
 const OUTCOMES_INTERVAL_MS = 3_000;
 
-export function RunPanel({ run }: { run: Run }) {
+export function RunPanel({ run }: { run: ImportRun }) {
   const texts = useCatalog().siteImport;
   const format = useFormat();
   const cancelButton = run.state === "running" && (
@@ -34,14 +34,14 @@ export function RunPanel({ run }: { run: Run }) {
     />
   );
   return (
-    <Section title={texts.runTitles[run.step]} beside={cancelButton}>
+    <Section title={texts.runTitles[run.step]} headerActions={cancelButton}>
       <div className="transfer">
         <p className="state" role="status">
           <StatusIcon tone={TONES[run.state]} />
           <span>
             {texts.states[run.state]}
             {run.succeeded + run.failed > 0 && `: ${texts.counts(run.succeeded, run.failed)}`}{" "}
-            <span className="aside">{texts.startedBy(run.started_by, format.moment(Date.parse(run.started)))}</span>
+            <span className="aside">{texts.startedBy(run.started_by, format.shortDateTime(Date.parse(run.started)))}</span>
           </span>
         </p>
         {run.activities.map(({ name, text, done, total }) => (
@@ -55,7 +55,7 @@ export function RunPanel({ run }: { run: Run }) {
         ))}
         {run.error !== null && run.state === "failed" && (
           <p className="refused" role="alert">
-            <Sentence text={capitalize(run.error)} />
+            <TextWithCommands text={capitalize(run.error)} />
           </p>
         )}
         {run.succeeded + run.failed > 0 && (
@@ -70,17 +70,17 @@ export function RunPanel({ run }: { run: Run }) {
   );
 }
 
-function Outcomes({ run }: { run: Run }) {
+function Outcomes({ run }: { run: ImportRun }) {
   const catalog = useCatalog();
   const texts = catalog.siteImport;
-  const { value, error } = usePoll<{ item: Run }>(`${RUNS_PATH}/${run.id}`, isActive(run) ? OUTCOMES_INTERVAL_MS : undefined);
+  const { value, error } = usePoll<{ item: ImportRun }>(`${RUNS_PATH}/${run.id}`, isActive(run) ? OUTCOMES_INTERVAL_MS : undefined);
   if (error) return <RequestError error={error} />;
   const rows = value?.item.outcomes.map((it, id) => ({ ...it, id })).sort((a, b) => Number(b.failed) - Number(a.failed));
   const columns: (Column<Outcome> | false)[] = [
     { title: texts.name, value: (it) => it.name },
     { title: texts.kind, value: (it) => kindName(it.kind, catalog), filter: true, isSecondary: true },
     statusColumn(texts.result, (it) => (it.failed ? ["bad", texts.states.failed] : ["good", texts.states.succeeded])),
-    { title: texts.details, value: (it) => it.text, cell: (it) => <Sentence text={capitalize(it.text)} /> },
+    { title: texts.details, value: (it) => it.text, cell: (it) => <TextWithCommands text={capitalize(it.text)} /> },
     run.step === "cutover" && {
       title: texts.downtime,
       value: (it) => it.downtime_ms,

@@ -7,11 +7,11 @@ import { Signal } from "../signal.ts";
 export const SITE_IMPORT_PAGE = "/site-import";
 export const RUNS_PATH = "/v1/site-import-runs";
 
-export type Run = Schema<"SiteImportRunView">;
+export type ImportRun = Schema<"SiteImportRunView">;
 export type Plan = Schema<"SiteImportPlan">;
-export type Step = Run["step"];
+export type Step = ImportRun["step"];
 
-export interface Source {
+export interface EngineConnection {
   url: string;
   user: string;
   password: string;
@@ -30,33 +30,34 @@ export interface StepOptions {
 
 const STORAGE_KEY = "quorate-site-import";
 
-function storedSource(): Source {
+function loadEngineConnection(): EngineConnection {
   const empty = { url: "", user: "admin@internal", password: "", ca: "" };
   try {
-    return { ...empty, ...(JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "{}") as Partial<Source>) };
+    return { ...empty, ...(JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "{}") as Partial<EngineConnection>) };
   } catch {
     return empty;
   }
 }
 
-export const source = new Signal(storedSource());
+export const engineConnection = new Signal(loadEngineConnection());
 
 /** The password is never stored, so a reload prompts for it again. */
-export function changeSource(changes: Partial<Source>): void {
-  source.set({ ...source.value, ...changes });
+export function updateEngineConnection(changes: Partial<EngineConnection>): void {
+  engineConnection.set({ ...engineConnection.value, ...changes });
   try {
-    sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ ...source.value, password: "" }));
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ ...engineConnection.value, password: "" }));
   } catch {
     // Without browser storage, the input lasts until a reload.
   }
 }
 
-export const isComplete = ({ url, user, password }: Source) => url.trim() !== "" && user.trim() !== "" && password !== "";
+export const isConnectionComplete = ({ url, user, password }: EngineConnection) =>
+  url.trim() !== "" && user.trim() !== "" && password !== "";
 
-export const isActive = ({ state }: Run) => state === "running" || state === "canceling";
+export const isActive = ({ state }: ImportRun) => state === "running" || state === "canceling";
 
-export function startRun(step: Step, options: StepOptions = {}): Promise<Run> {
-  const { url, user, password, ca } = source.value;
+export function startRun(step: Step, options: StepOptions = {}): Promise<ImportRun> {
+  const { url, user, password, ca } = engineConnection.value;
   const connection = { url: url.trim(), user: user.trim(), password, ca_certificate: ca.trim() || undefined };
-  return postJson<Run>(RUNS_PATH, { product: "ovirt", ...connection, step, ...options });
+  return postJson<ImportRun>(RUNS_PATH, { product: "ovirt", ...connection, step, ...options });
 }

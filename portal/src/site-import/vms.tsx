@@ -9,7 +9,7 @@ import { Checkbox, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import type { BulkAction, Column } from "../components/table/data-table.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { vmPage } from "../page-paths.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
@@ -29,7 +29,7 @@ const PHASES_BY_STEP: Record<VmStep, readonly Phase[]> = {
   finish: ["moved"],
 };
 
-const TONES = { creating: "busy", copying: "held", cutting_over: "busy", moved: "good", rolling_back: "warning" } as const;
+const TONES = { creating: "busy", copying: "waiting", cutting_over: "busy", moved: "good", rolling_back: "warning" } as const;
 const BANDWIDTH_MAX_MIB = 1_000_000;
 const DEFAULTS = { bandwidth: "", overwrite: false, discardChanges: false, splitGroups: false, powerOff: false };
 type Draft = typeof DEFAULTS;
@@ -50,17 +50,17 @@ function StepFields({ step, draft, change }: { step: VmStep; draft: Draft; chang
   if (step !== "sync") {
     return (
       <>
-        {step === "cutover" && <Checkbox label={texts.splitGroups} means={texts.splitGroupsHelp} {...bind("splitGroups")} />}
-        {step === "rollback" && <Checkbox label={texts.discardChanges} means={texts.discardChangesHelp} {...bind("discardChanges")} />}
-        <Checkbox label={texts.powerOff} means={texts.powerOffHelp} {...bind("powerOff")} />
+        {step === "cutover" && <Checkbox label={texts.splitGroups} help={texts.splitGroupsHelp} {...bind("splitGroups")} />}
+        {step === "rollback" && <Checkbox label={texts.discardChanges} help={texts.discardChangesHelp} {...bind("discardChanges")} />}
+        <Checkbox label={texts.powerOff} help={texts.powerOffHelp} {...bind("powerOff")} />
       </>
     );
   }
-  const syntaxError = optionsOf(step, draft) === null && texts.bandwidthHelp;
+  const errorMessage = optionsOf(step, draft) === null && texts.bandwidthHelp;
   return (
     <>
-      <Field label={texts.bandwidth} unit="MiB/s" means={texts.bandwidthHelp} syntaxError={syntaxError} {...bind("bandwidth")} />
-      <Checkbox label={texts.overwrite} means={texts.overwriteHelp} {...bind("overwrite")} />
+      <Field label={texts.bandwidth} unit="MiB/s" help={texts.bandwidthHelp} errorMessage={errorMessage} {...bind("bandwidth")} />
+      <Checkbox label={texts.overwrite} help={texts.overwriteHelp} {...bind("overwrite")} />
     </>
   );
 }
@@ -70,7 +70,7 @@ function StepDialog({ step, vms, ...dialogProps }: DialogBaseProps & { step: VmS
   const [draft, setDraft] = useState(DEFAULTS);
   const options = optionsOf(step, draft);
   return (
-    <Dialog {...dialogProps} isLossy={step !== "sync"} isReady={options !== null} submit={() => startRun(step, { ...options, vms })}>
+    <Dialog {...dialogProps} isDestructive={step !== "sync"} isReady={options !== null} submit={() => startRun(step, { ...options, vms })}>
       <p>{texts.stepHelp[step]}</p>
       <StepFields step={step} draft={draft} change={setDraft} />
     </Dialog>
@@ -81,11 +81,11 @@ function abandonAction({ vm }: VmImport, { siteImport: texts }: Catalog) {
   return confirmedAction(texts.abandon, texts.abandonHelp, { method: "DELETE", path: `/v1/vm-imports/${vm}`, body: { force: true } });
 }
 
-/** `refused` is why no step can start. */
-export function ImportedVms({ refused }: { refused: string | false }) {
+/** `disabledReason` is why no step can start. */
+export function ImportedVms({ disabledReason }: { disabledReason: string | false }) {
   const catalog = useCatalog();
   const texts = catalog.siteImport;
-  const rows = useItem<VmImport[]>("/v1/vm-imports");
+  const rows = useLiveResource<VmImport[]>("/v1/vm-imports");
   const [draft, setDraft] = useState(DEFAULTS);
   const columns: Column<VmImport>[] = [
     linkColumn(catalog.vm, (it) => it.name, vmPage),
@@ -97,7 +97,7 @@ export function ImportedVms({ refused }: { refused: string | false }) {
   const actions = (row: VmImport) => [
     ...VM_STEPS.filter((step) => PHASES_BY_STEP[step].includes(row.phase)).map((step) => ({
       text: texts.steps[step],
-      refused,
+      disabledReason,
       dialog: (props: DialogBaseProps) => <StepDialog {...props} step={step} vms={[row.vm]} />,
     })),
     row.phase !== "moved" && row.phase !== "creating" && abandonAction(row, catalog),
@@ -121,12 +121,12 @@ export function ImportedVms({ refused }: { refused: string | false }) {
     <DialogButton
       text={texts.syncAll}
       variant="primary"
-      refused={refused || (!imports.some(({ phase }) => phase === "copying") && texts.nothingToSync)}
+      disabledReason={disabledReason || (!imports.some(({ phase }) => phase === "copying") && texts.nothingToSync)}
       dialog={(props) => <StepDialog {...props} step="sync" vms={[]} />}
     />
   );
   return (
-    <Section title={texts.importedVms} beside={syncAllButton}>
+    <Section title={texts.importedVms} headerActions={syncAllButton}>
       {imports.length > 0 && (
         <p className="aside">{texts.vmsHelp(imports.filter(({ phase }) => phase === "moved").length, imports.length)}</p>
       )}
@@ -135,7 +135,7 @@ export function ImportedVms({ refused }: { refused: string | false }) {
         label={texts.importedVms}
         {...{ rows, columns, actions }}
         keyOf={(it) => it.vm}
-        bulk={refused ? [] : bulk}
+        bulk={disabledReason ? [] : bulk}
         empty={texts.noVms}
       />
     </Section>

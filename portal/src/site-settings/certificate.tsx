@@ -10,7 +10,7 @@ import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { readText } from "../text-file.ts";
 
 const PATH = "/v1/site/certificate";
@@ -28,7 +28,7 @@ export function SiteCertificate() {
   const catalog = useCatalog();
   const texts = catalog.siteCertificate;
   const format = useFormat();
-  const { value: certificate, error, isLoaded } = useItem<CertificateView | null>(PATH);
+  const { value: certificate, error, isLoaded } = useLiveResource<CertificateView | null>(PATH);
   const [dialog, setDialog] = useState<"upload" | "delete" | null>(null);
   const close = () => setDialog(null);
   const uploadTitle = certificate ? texts.replace : texts.upload;
@@ -44,16 +44,16 @@ export function SiteCertificate() {
     </span>
   );
   return (
-    <Section title={texts.title} beside={buttons}>
+    <Section title={texts.title} headerActions={buttons}>
       {error && <RequestError error={error} />}
       {isLoaded && !certificate && <p className="aside">{texts.none}</p>}
       {certificate && (
         <Facts
-          of={[
+          entries={[
             [texts.names, certificate.names.join(", ")],
             [texts.issuer, certificate.issuer],
-            [texts.validFrom, format.moment(Date.parse(certificate.valid_from))],
-            [texts.expires, format.moment(Date.parse(certificate.expires))],
+            [texts.validFrom, format.shortDateTime(Date.parse(certificate.valid_from))],
+            [texts.expires, format.shortDateTime(Date.parse(certificate.expires))],
             [texts.fingerprint, certificate.fingerprint],
           ]}
         />
@@ -62,8 +62,8 @@ export function SiteCertificate() {
       {dialog === "delete" && certificate && (
         <Dialog
           title={texts.delete}
-          does={catalog.networks.delete}
-          isLossy
+          submitLabel={catalog.networks.delete}
+          isDestructive
           command="quorate site certificate delete"
           submit={() => write({ method: "DELETE", path: PATH }).then(() => lastCompletedAction.set(texts.delete))}
           close={close}
@@ -87,7 +87,7 @@ function UploadDialog({ title, close }: { title: string; close: () => void }) {
   return (
     <Dialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       isReady={certificate !== null && !dryRun.error}
       command="quorate site certificate set --cert FILE --key FILE"
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(title))}

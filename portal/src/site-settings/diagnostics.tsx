@@ -26,10 +26,13 @@ export function Diagnostics() {
   );
   return (
     <>
-      <Section title={texts.digests} beside={<DialogButton text={texts.compare} may="possible" dialog={digestsDialog} />}>
+      <Section title={texts.digests} headerActions={<DialogButton text={texts.compare} availability="possible" dialog={digestsDialog} />}>
         <p className="aside">{texts.digestsHelp}</p>
       </Section>
-      <Section title={texts.bundle} beside={<DialogButton text={texts.downloadBundle} dialog={(props) => <BundleDialog {...props} />} />}>
+      <Section
+        title={texts.bundle}
+        headerActions={<DialogButton text={texts.downloadBundle} dialog={(props) => <BundleDialog {...props} />} />}
+      >
         <p className="aside">{texts.bundleHelp}</p>
       </Section>
     </>
@@ -43,7 +46,7 @@ function Digests({ hosts }: { hosts: HostDigest[] }) {
   return (
     <>
       <p role="status">
-        <StatusIcon tone={({ equal: "good", incomplete: "held", different: "bad" } as const)[verdict]} /> {texts.verdicts[verdict]}
+        <StatusIcon tone={({ equal: "good", incomplete: "waiting", different: "bad" } as const)[verdict]} /> {texts.verdicts[verdict]}
       </p>
       <DataTable
         id="digests"
@@ -75,7 +78,12 @@ function BundleDialog(dialogProps: DialogBaseProps) {
   };
   return (
     <Dialog {...dialogProps} submit={send}>
-      <Choice label={texts.eventsSince} value={days} change={setDays} of={EVENT_DAYS.map((it) => [String(it), catalog.admin.days(it)])} />
+      <Choice
+        label={texts.eventsSince}
+        value={days}
+        change={setDays}
+        options={EVENT_DAYS.map((it) => [String(it), catalog.admin.days(it)])}
+      />
       {missing.length > 0 && (
         <div role="alert" className="result">
           <p>{texts.bundleLacks}</p>

@@ -6,7 +6,7 @@ import { FormDialog } from "../components/form-dialog.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 
@@ -16,13 +16,13 @@ const PATH = "/v1/site/failover";
 
 export function Failover() {
   const texts = useCatalog().site.failover;
-  const { value, error } = useItem<SiteFailoverView>(PATH);
-  const pendingHosts = value?.hosts.filter(({ obstacle }) => obstacle !== null).map(({ name }) => name) ?? [];
+  const { value, error } = useLiveResource<SiteFailoverView>(PATH);
+  const pendingHosts = value?.hosts.filter(({ obstacle: pendingReason }) => pendingReason !== null).map(({ name }) => name) ?? [];
   const button = value && <DialogButton text={texts.set} dialog={(props) => <ProfileDialog {...props} current={value.profile} />} />;
   return (
-    <Section title={texts.title} beside={button}>
+    <Section title={texts.title} headerActions={button}>
       {error && <RequestError error={error} />}
-      {value && <Facts of={[[texts.profile, texts.profiles[value.profile]]]} />}
+      {value && <Facts entries={[[texts.profile, texts.profiles[value.profile]]]} />}
       {pendingHosts.length > 0 && <p className="aside">{texts.pending(pendingHosts.join(", "))}</p>}
     </Section>
   );
@@ -35,10 +35,10 @@ function ProfileDialog({ current, ...dialogProps }: DialogBaseProps & { current:
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={profile === current ? null : { method: "PUT", path: PATH, body: { profile } }}
     >
-      <Choice label={texts.profile} value={profile} change={setProfile} of={Object.entries(texts.profiles)} />
+      <Choice label={texts.profile} value={profile} change={setProfile} options={Object.entries(texts.profiles)} />
       <p className="aside">{texts.cost}</p>
     </FormDialog>
   );

@@ -13,16 +13,16 @@ export function Fencing() {
   const texts = catalog.site;
   const isArmed = useSignal(site, ({ alarms }) => !alarms.some(({ message }) => message.code === "fencing-disarmed"));
   const dialog = (props: DialogBaseProps) => (
-    <FormDialog {...props} isLossy={isArmed} request={{ method: "PATCH", path: "/v1/site", body: { fencing_armed: !isArmed } }}>
+    <FormDialog {...props} isDestructive={isArmed} request={{ method: "PATCH", path: "/v1/site", body: { fencing_armed: !isArmed } }}>
       <p>{isArmed ? texts.disarmWarning : texts.armWarning}</p>
     </FormDialog>
   );
   // The key closes an open dialog when another admin switches fencing, so that its button never does the opposite.
   const button = <DialogButton key={String(isArmed)} text={isArmed ? texts.disarm : texts.arm} dialog={dialog} />;
   return (
-    <Section title={catalog.ifLost} beside={button}>
+    <Section title={catalog.ifLost} headerActions={button}>
       <p className="state">
-        <StatusIcon tone={isArmed ? "good" : "held"} />
+        <StatusIcon tone={isArmed ? "good" : "waiting"} />
         {isArmed ? texts.armed : texts.disarmed}
       </p>
       <p className="aside">{isArmed ? texts.armedHelp : texts.disarmedHelp}</p>

@@ -8,7 +8,7 @@ import { useCatalog } from "../i18n/index.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 
-export function HistoryHosts() {
+export function WarehouseHosts() {
   const catalog = useCatalog();
   const texts = catalog.site.history;
   const dialog = ({ title, close }: DialogBaseProps) => (
@@ -29,7 +29,7 @@ export function HistoryHosts() {
     </QueryDialog>
   );
   return (
-    <Section title={texts.title} beside={<DialogButton text={texts.check} may="possible" dialog={dialog} />}>
+    <Section title={texts.title} headerActions={<DialogButton text={texts.check} availability="possible" dialog={dialog} />}>
       <p className="aside">{texts.help}</p>
     </Section>
   );

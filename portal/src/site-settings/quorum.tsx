@@ -8,12 +8,15 @@ import { Choice } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
+
+const LOW_VOTER_LIMIT = "3";
+const HIGH_VOTER_LIMIT = "5";
 
 type SpmView = Schema<"SpmView">;
 
@@ -21,14 +24,14 @@ export function Quorum() {
   const catalog = useCatalog();
   const texts = catalog.site;
   const name = useSignal(site, (it) => it.site.name);
-  const hosts = [...useSignal(site, (it) => it.hosts).values()].sort((a, b) => byName(a.name, b.name));
-  const spms = useItem<SpmView[]>("/v1/spm");
+  const hosts = [...useSignal(site, (it) => it.hosts).values()].sort((a, b) => compareNames(a.name, b.name));
+  const spms = useLiveResource<SpmView[]>("/v1/spm");
   const voters = hosts.filter(({ votes }) => votes).map((host) => host.name);
   return (
-    <Section title={texts.general} beside={<DialogButton text={texts.setVoters} dialog={(props) => <VotersDialog {...props} />} />}>
+    <Section title={texts.general} headerActions={<DialogButton text={texts.setVoters} dialog={(props) => <VotersDialog {...props} />} />}>
       {spms.error && <RequestError error={spms.error} />}
       <Facts
-        of={[
+        entries={[
           [catalog.columns.name, name],
           [texts.leader, hosts.find(({ leads }) => leads)?.name ?? catalog.none],
           [texts.voters, voters.join(", ") || catalog.none],
@@ -52,13 +55,13 @@ function VotersDialog(dialogProps: DialogBaseProps) {
   const catalog = useCatalog();
   const texts = catalog.site;
   // No route returns the limit. A dry run with the current one has no events.
-  const { events, error } = useDryRun(votersRequest("5"));
-  const currentCount = events && (events.length === 0 ? "5" : "3");
+  const { events, error } = useDryRun(votersRequest(HIGH_VOTER_LIMIT));
+  const currentCount = events && (events.length === 0 ? HIGH_VOTER_LIMIT : LOW_VOTER_LIMIT);
   const [selectedCount, setSelectedCount] = useState<string | null>(null);
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={selectedCount === null || selectedCount === currentCount ? null : votersRequest(selectedCount)}
     >
       {currentCount === null ? (
@@ -68,7 +71,7 @@ function VotersDialog(dialogProps: DialogBaseProps) {
           label={texts.maxVoters}
           value={selectedCount ?? currentCount}
           change={setSelectedCount}
-          of={Object.entries(texts.voterCounts)}
+          options={Object.entries(texts.voterCounts)}
         />
       )}
       <p className="aside">{texts.votersHelp}</p>

@@ -3,7 +3,7 @@
 import { seqAt } from "../admin/seq.ts";
 import { read } from "../api.ts";
 import { readLog } from "../events.ts";
-import { tar } from "./tar.ts";
+import { createTar } from "./tar.ts";
 import type { Schema } from "../schemas.ts";
 
 const HOUR_MS = 3_600_000;
@@ -49,6 +49,6 @@ export async function collectBundle(eventDays: number): Promise<{ fileName: stri
 
   const site = status.member.site_name.replace(/[^\p{L}\p{N}._-]/gu, "_").slice(0, SITE_NAME_CHARS);
   const root = `quorate-${site}-${new Date(now).toISOString().replace(/[-:]|\.\d+/g, "")}`;
-  const compressed = tar(root, files, now).stream().pipeThrough(new CompressionStream("gzip"));
+  const compressed = createTar(root, files, now).stream().pipeThrough(new CompressionStream("gzip"));
   return { fileName: `${root}.tar.gz`, content: await new Response(compressed).blob(), missing };
 }

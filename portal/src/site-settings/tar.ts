@@ -23,7 +23,7 @@ function sizeField(size: number): Uint8Array {
   return field;
 }
 
-export function header(directory: string, name: string, size: number, mtimeSeconds: number): Uint8Array<ArrayBuffer> {
+export function tarHeader(directory: string, name: string, size: number, mtimeSeconds: number): Uint8Array<ArrayBuffer> {
   if (encode(name).length > NAME_BYTES || encode(directory).length > PREFIX_BYTES) {
     throw new Error(`cannot archive ${directory}/${name}: the path is too long`);
   }
@@ -48,11 +48,11 @@ export function header(directory: string, name: string, size: number, mtimeSecon
 }
 
 /** `files` maps paths below `directory` to their content. */
-export function tar(directory: string, files: ReadonlyMap<string, string | Blob>, mtimeMs: number): Blob {
+export function createTar(directory: string, files: ReadonlyMap<string, string | Blob>, mtimeMs: number): Blob {
   const members = [...files].flatMap(([name, data]) => {
     const content = typeof data === "string" ? new Blob([data]) : data;
     const padding = new Uint8Array((BLOCK_BYTES - (content.size % BLOCK_BYTES)) % BLOCK_BYTES);
-    return [header(directory, name, content.size, Math.floor(mtimeMs / 1000)), content, padding];
+    return [tarHeader(directory, name, content.size, Math.floor(mtimeMs / 1000)), content, padding];
   });
   return new Blob([...members, new Uint8Array(2 * BLOCK_BYTES)]);
 }

@@ -9,9 +9,9 @@ import { Checkbox } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { hostPage } from "../page-paths.ts";
-import { byName } from "../search.ts";
+import { compareNames } from "../search.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import type { HostView } from "../views.ts";
 
@@ -32,11 +32,11 @@ type HostProgress = ReturnType<typeof progressOf>[number];
 export function Upgrade() {
   const catalog = useCatalog();
   const texts = catalog.site;
-  const { value, error } = useItem<HostView[]>("/v1/hosts");
+  const { value, error } = useLiveResource<HostView[]>("/v1/hosts");
   const hosts = value ?? [];
-  const progress = hosts.flatMap(progressOf).sort((a, b) => STEPS.indexOf(a.step) - STEPS.indexOf(b.step) || byName(a.name, b.name));
+  const progress = hosts.flatMap(progressOf).sort((a, b) => STEPS.indexOf(a.step) - STEPS.indexOf(b.step) || compareNames(a.name, b.name));
   const hasStep = (step: string) => progress.some((it) => it.step === step);
-  const versions = [...new Set(hosts.map(({ version }) => version))].sort(byName);
+  const versions = [...new Set(hosts.map(({ version }) => version))].sort(compareNames);
   const countOf = (version: string) => texts.versionOn(version, hosts.filter((host) => host.version === version).length);
   const button =
     hasStep("under_way") || (hasStep("waits") && !hasStep("failed")) ? (
@@ -53,8 +53,8 @@ export function Upgrade() {
       <DialogButton key="start" text={texts.startUpgrade} dialog={(props) => <UpgradeDialog {...props} hosts={hosts} />} />
     );
   return (
-    <Section title={texts.upgrade} beside={value && button}>
-      <Facts of={[[catalog.version, versions.map(countOf).join(", ")]]} />
+    <Section title={texts.upgrade} headerActions={value && button}>
+      <Facts entries={[[catalog.version, versions.map(countOf).join(", ")]]} />
       <DataTable<HostProgress>
         id="upgrade"
         label={texts.upgrade}
@@ -85,8 +85,8 @@ function UpgradeDialog({ hosts, ...dialogProps }: DialogBaseProps & { hosts: Hos
     <FormDialog {...dialogProps} request={body && { method: "POST", path: PATH, body }}>
       <p>{texts.upgradeHelp}</p>
       <Checkbox label={texts.allHosts} {...bind("isAll")} />
-      {!draft.isAll && <Picker label={catalog.hosts} of={hosts.map(({ name }) => name)} {...bind("hosts")} />}
-      <Checkbox label={texts.reboot} {...bind("reboot")} means={texts.rebootHelp} />
+      {!draft.isAll && <Picker label={catalog.hosts} options={hosts.map(({ name }) => name)} {...bind("hosts")} />}
+      <Checkbox label={texts.reboot} {...bind("reboot")} help={texts.rebootHelp} />
     </FormDialog>
   );
 }

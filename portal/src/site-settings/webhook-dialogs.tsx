@@ -24,7 +24,11 @@ const HOUR_MS = 3_600_000;
 
 const newSecret = () => Array.from(crypto.getRandomValues(new Uint8Array(SECRET_BYTES)), (it) => it.toString(16).padStart(2, "0")).join("");
 
-export function WebhookDialog({ webhook, known, ...dialogProps }: DialogBaseProps & { webhook: WebhookView | null; known: WebhookView[] }) {
+export function WebhookDialog({
+  webhook,
+  existingWebhooks,
+  ...dialogProps
+}: DialogBaseProps & { webhook: WebhookView | null; existingWebhooks: WebhookView[] }) {
   const catalog = useCatalog();
   const texts = catalog.site.webhooks;
   const [generatedSecret] = useState(newSecret);
@@ -37,10 +41,10 @@ export function WebhookDialog({ webhook, known, ...dialogProps }: DialogBaseProp
     kinds: webhook?.kinds ?? [],
     cloudEvents: webhook?.cloud_events ?? false,
   });
-  if (isSaved) return <SecretDialog title={texts.secret} close={dialogProps.close} secret={generatedSecret} means={texts.generatedHelp} />;
+  if (isSaved) return <SecretDialog title={texts.secret} close={dialogProps.close} secret={generatedSecret} help={texts.generatedHelp} />;
 
   const [name, url] = [draft.name.trim(), draft.url.trim()];
-  const isTaken = !webhook && isNameTaken(name, known);
+  const isTaken = !webhook && isNameTaken(name, existingWebhooks);
   const isHttp = !/^(smtps?|snmp):/i.test(url);
   const body = {
     url,
@@ -58,7 +62,7 @@ export function WebhookDialog({ webhook, known, ...dialogProps }: DialogBaseProp
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={isComplete ? { method: "PUT", path: webhookPath(name), body } : null}
       fields={FIELDS}
       send={send}
@@ -71,12 +75,12 @@ export function WebhookDialog({ webhook, known, ...dialogProps }: DialogBaseProp
             <Field
               label={catalog.columns.name}
               {...bind("name")}
-              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              errorMessage={isTaken ? catalog.admin.nameTaken : errorOf("name")}
               isRequired
               autoFocus
             />
           )}
-          <Field label="URL" {...bind("url")} means={texts.urlHelp} syntaxError={errorOf("url")} isRequired />
+          <Field label="URL" {...bind("url")} help={texts.urlHelp} errorMessage={errorOf("url")} isRequired />
           {isHttp && (
             <>
               <Field
@@ -84,14 +88,14 @@ export function WebhookDialog({ webhook, known, ...dialogProps }: DialogBaseProp
                 type="password"
                 autoComplete="new-password"
                 {...bind("secret")}
-                means={texts.secretHelp}
-                syntaxError={errorOf("secret")}
+                help={texts.secretHelp}
+                errorMessage={errorOf("secret")}
               />
               <Checkbox label={texts.cloudEvents} {...bind("cloudEvents")} />
             </>
           )}
           <Checkbox label={texts.allEvents} {...bind("isAll")} />
-          {!draft.isAll && <KindPicker {...bind("kinds")} />}
+          {!draft.isAll && <EventKindPicker {...bind("kinds")} />}
         </>
       )}
     </FormDialog>
@@ -103,7 +107,7 @@ interface OpenApi {
 }
 
 /** The OpenAPI document has the event kinds of the host's own release. */
-function KindPicker(props: { value: string[]; change: (kinds: string[]) => void }) {
+function EventKindPicker(props: { value: string[]; change: (kinds: string[]) => void }) {
   const catalog = useCatalog();
   const [kinds, setKinds] = useState<string[] | Error | null>(null);
   useEffect(() => {
@@ -112,7 +116,7 @@ function KindPicker(props: { value: string[]; change: (kinds: string[]) => void 
       .catch((error: unknown) => setKinds(error as Error));
   }, []);
   if (kinds instanceof Error) return <ErrorText error={kinds} />;
-  return kinds ? <Picker label={catalog.site.webhooks.kinds} of={kinds} {...props} /> : <p>{catalog.opening}</p>;
+  return kinds ? <Picker label={catalog.site.webhooks.kinds} options={kinds} {...props} /> : <p>{catalog.opening}</p>;
 }
 
 export function ResendDialog({ webhook, ...dialogProps }: DialogBaseProps & { webhook: WebhookView }) {
@@ -134,8 +138,8 @@ export function ResendDialog({ webhook, ...dialogProps }: DialogBaseProps & { we
   return (
     <FormDialog
       {...dialogProps}
-      isLossy={draft.range === "skip"}
-      {...(draft.range === "skip" && { does: texts.skip })}
+      isDestructive={draft.range === "skip"}
+      {...(draft.range === "skip" && { submitLabel: texts.skip })}
       request={isComplete ? { method: "POST", path: `${webhookPath(webhook.name)}/resend`, body: { after: seq } } : null}
       skipDryRun
       send={async (request) => write({ ...request, body: { after: await startSeqByRange[draft.range]() } })}
@@ -143,8 +147,10 @@ export function ResendDialog({ webhook, ...dialogProps }: DialogBaseProps & { we
     >
       {(errorOf) => (
         <>
-          <Choice label={catalog.events} {...bind("range")} of={Object.entries(texts.ranges) as [Range, string][]} />
-          {draft.range === "seq" && <Field label={texts.afterSeq} type="number" {...bind("seq")} syntaxError={errorOf("seq")} isRequired />}
+          <Choice label={catalog.events} {...bind("range")} options={Object.entries(texts.ranges) as [Range, string][]} />
+          {draft.range === "seq" && (
+            <Field label={texts.afterSeq} type="number" {...bind("seq")} errorMessage={errorOf("seq")} isRequired />
+          )}
           {["seq", "skip"].includes(draft.range) && <p className="aside">{texts.resendHelp}</p>}
         </>
       )}

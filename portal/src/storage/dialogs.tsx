@@ -9,30 +9,36 @@ import { useCatalog } from "../i18n/index.ts";
 
 export interface DialogBaseProps {
   title: string;
-  does: string;
+  submitLabel: string;
   close: () => void;
 }
 
 export interface RowAction {
   text: string;
   /** Disables the menu item, with this reason. */
-  refused?: ActionItem["refused"];
+  disabledReason?: ActionItem["disabledReason"];
   dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }
 
 interface ButtonProps extends RowAction {
-  may?: Availability | undefined;
+  availability?: Availability | undefined;
   variant?: "link" | "primary" | "secondary";
 }
 
-export function DialogButton({ text, dialog, may, refused, variant = "link" }: ButtonProps) {
+export function DialogButton({ text, dialog, availability, disabledReason, variant = "link" }: ButtonProps) {
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <ActionButton may={may} refused={refused} variant={variant} isInline={variant === "link"} onClick={() => setOpen(true)}>
+      <ActionButton
+        availability={availability}
+        disabledReason={disabledReason}
+        variant={variant}
+        isInline={variant === "link"}
+        onClick={() => setOpen(true)}
+      >
         {text}
       </ActionButton>
-      {isOpen && dialog({ title: text, does: text, close: () => setOpen(false) })}
+      {isOpen && dialog({ title: text, submitLabel: text, close: () => setOpen(false) })}
     </>
   );
 }
@@ -41,11 +47,16 @@ export function RowMenu({ name, rowActions }: { name: string; rowActions: RowAct
   const catalog = useCatalog();
   const [rowAction, setRowAction] = useState<RowAction | null>(null);
   if (pointInTime !== null) return null;
-  const menuItems = rowActions.map((it) => ({ id: it.text, text: it.text, refused: it.refused, choose: () => setRowAction(it) }));
+  const menuItems = rowActions.map((it) => ({
+    id: it.text,
+    text: it.text,
+    disabledReason: it.disabledReason,
+    onSelect: () => setRowAction(it),
+  }));
   return (
     <div>
-      <ActionMenu label={catalog.actions.moreFor(name)}>{(close) => <ActionMenuItems offers={menuItems} close={close} />}</ActionMenu>
-      {rowAction?.dialog({ title: `${rowAction.text}: ${name}`, does: rowAction.text, close: () => setRowAction(null) })}
+      <ActionMenu label={catalog.actions.moreFor(name)}>{(close) => <ActionMenuItems items={menuItems} close={close} />}</ActionMenu>
+      {rowAction?.dialog({ title: `${rowAction.text}: ${name}`, submitLabel: rowAction.text, close: () => setRowAction(null) })}
     </div>
   );
 }

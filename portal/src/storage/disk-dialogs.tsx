@@ -1,20 +1,20 @@
 // Dialogs for showing, creating, copying, editing, resizing, moving and downloading a disk.
 
 import { useState } from "react";
-import { call } from "../api.ts";
+import { apiFetch } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import type { DiskView } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { StorageField } from "../vms/fields.tsx";
 import { DraftDialog } from "../vms/draft-dialog.tsx";
-import { Check, Select, Text } from "../vms/form.tsx";
-import { forForm } from "../vms/rejection.ts";
-import { diskBytes, gibOfBytes } from "../vms/syntax.ts";
+import { FormCheckbox, Select, FormText } from "../vms/form.tsx";
+import { toFormError } from "../vms/rejection.ts";
+import { parseDiskBytes, gibOfBytes } from "../vms/syntax.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import type { VmSnapshots } from "./snapshot-dialogs.tsx";
 
@@ -33,7 +33,7 @@ const FIELDS = {
   storage: "storage",
 };
 
-const post = (path: string, body: object) => ({ method: "POST" as const, path, body });
+const postRequest = (path: string, body: object) => ({ method: "POST" as const, path, body });
 
 export function DiskDetails({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
@@ -41,11 +41,11 @@ export function DiskDetails({ disk, ...dialogProps }: Props) {
   const texts = catalog.vmDisks;
   const allocations: Partial<Record<string, string>> = texts.allocations;
   const yesNo = (value: boolean) => (value ? catalog.yes : catalog.no);
-  const encryption = useItem<Schema<"DiskEncryption">>(`/v1/disks/${disk.id}/encryption`).value?.status;
+  const encryption = useLiveResource<Schema<"DiskEncryption">>(`/v1/disks/${disk.id}/encryption`).value?.status;
   return (
-    <Dialog {...dialogProps} does={catalog.vmGuest.close} isReadOnly submit={() => Promise.resolve()}>
+    <Dialog {...dialogProps} submitLabel={catalog.vmGuest.close} isReadOnly submit={() => Promise.resolve()}>
       <Facts
-        of={[
+        entries={[
           [catalog.storage.size, format.bytes(disk.bytes)],
           [catalog.storage.domain, disk.storage],
           [catalog.vms, disk.vms.join(", ") || catalog.none],
@@ -69,18 +69,18 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
   const texts = catalog.vmDisks;
   const initial = { name: "", sizeGib: "20", storage: "", allocation: "thin", shareable: false, wipe: false, encrypted: false };
   const request = ({ name, sizeGib, storage, ...options }: typeof initial) =>
-    name ? post("/v1/disks", { name, bytes: diskBytes("sizeGib", sizeGib), ...(storage && { storage }), ...options }) : null;
+    name ? postRequest("/v1/disks", { name, bytes: parseDiskBytes("sizeGib", sizeGib), ...(storage && { storage }), ...options }) : null;
   return (
     <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
-          <Text form={form} name="sizeGib" label={catalog.storage.size} type="number" unit="GiB" />
-          <StorageField form={form} none={catalog.actions.clusterChooses} />
-          <Select form={form} name="allocation" label={texts.allocation} of={Object.entries(texts.allocations)} />
-          <Check form={form} name="shareable" label={texts.shareable} />
-          <Check form={form} name="wipe" label={texts.wipe} />
-          <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
+          <FormText form={form} name="name" label={catalog.columns.name} autoFocus />
+          <FormText form={form} name="sizeGib" label={catalog.storage.size} type="number" unit="GiB" />
+          <StorageField form={form} emptyLabel={catalog.actions.clusterChooses} />
+          <Select form={form} name="allocation" label={texts.allocation} options={Object.entries(texts.allocations)} />
+          <FormCheckbox form={form} name="shareable" label={texts.shareable} />
+          <FormCheckbox form={form} name="wipe" label={texts.wipe} />
+          <FormCheckbox form={form} name="encrypted" label={catalog.storage.encrypt} />
         </>
       )}
     </DraftDialog>
@@ -91,14 +91,14 @@ export function CopyDisk({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const initial = { name: `${disk.name}-copy`, storage: "", encrypted: false };
   const request = ({ name, storage, encrypted }: typeof initial) =>
-    name ? post("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }), ...(encrypted && { encrypted }) }) : null;
+    name ? postRequest("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }), ...(encrypted && { encrypted }) }) : null;
   return (
     <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
-          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
-          <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
+          <FormText form={form} name="name" label={catalog.columns.name} autoFocus />
+          <StorageField form={form} emptyLabel={catalog.vmDisks.sameDomain} />
+          <FormCheckbox form={form} name="encrypted" label={catalog.storage.encrypt} />
         </>
       )}
     </DraftDialog>
@@ -119,13 +119,13 @@ export function EditDisk({ disk, ...dialogProps }: Props) {
     return Object.keys(body).length > 0 ? { method: "PATCH" as const, path: `/v1/disks/${disk.id}`, body } : null;
   };
   return (
-    <DraftDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} submitLabel={catalog.actions.save} initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
-          <Check form={form} name="wipe" label={catalog.vmDisks.wipe} />
-          <Check form={form} name="delete_protected" label={catalog.vmDisks.deleteProtection} />
-          <Text form={form} name="comment" label={catalog.vmDisks.comment} />
+          <FormText form={form} name="name" label={catalog.columns.name} autoFocus />
+          <FormCheckbox form={form} name="wipe" label={catalog.vmDisks.wipe} />
+          <FormCheckbox form={form} name="delete_protected" label={catalog.vmDisks.deleteProtection} />
+          <FormText form={form} name="comment" label={catalog.vmDisks.comment} />
         </>
       )}
     </DraftDialog>
@@ -136,10 +136,10 @@ export function ResizeDisk({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const format = useFormat();
   // The row may date from the job that created the disk, when it had no size.
-  const { bytes } = useItem<DiskView>(`/v1/disks/${disk.id}`).value ?? disk;
+  const { bytes } = useLiveResource<DiskView>(`/v1/disks/${disk.id}`).value ?? disk;
   const withSize = ({ sizeGib }: { sizeGib: string | null }) => ({ sizeGib: sizeGib ?? String(Math.floor(bytes / GIB_BYTES) + 1) });
   const request = (draft: { sizeGib: string | null }) =>
-    post(`/v1/disks/${disk.id}/resize`, { bytes: diskBytes("sizeGib", withSize(draft).sizeGib) });
+    postRequest(`/v1/disks/${disk.id}/resize`, { bytes: parseDiskBytes("sizeGib", withSize(draft).sizeGib) });
   const minLargerGib = String(gibOfBytes(bytes + 1));
   return (
     <DraftDialog<{ sizeGib: string | null }>
@@ -150,13 +150,13 @@ export function ResizeDisk({ disk, ...dialogProps }: Props) {
       fields={{ ...FIELDS, Disk: "sizeGib" }}
     >
       {(form) => (
-        <Text
+        <FormText
           form={{ ...form, draft: withSize(form.draft) }}
           name="sizeGib"
           label={catalog.storage.size}
           type="number"
           unit="GiB"
-          means={catalog.vmDisks.resizeHelp(format.bytes(bytes))}
+          help={catalog.vmDisks.resizeHelp(format.bytes(bytes))}
           fix={
             Number(withSize(form.draft).sizeGib) < Number(minLargerGib)
               ? { text: catalog.vmForm.use(`${minLargerGib} GiB`), apply: () => form.change({ sizeGib: minLargerGib }) }
@@ -171,12 +171,12 @@ export function ResizeDisk({ disk, ...dialogProps }: Props) {
 
 export function MoveDisk({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
-  const request = ({ storage }: { storage: string }) => (storage ? post(`/v1/disks/${disk.id}/move`, { storage }) : null);
+  const request = ({ storage }: { storage: string }) => (storage ? postRequest(`/v1/disks/${disk.id}/move`, { storage }) : null);
   return (
     <DraftDialog {...dialogProps} isJob initial={{ storage: "" }} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <StorageField form={form} none={catalog.vmForm.select} />
+          <StorageField form={form} emptyLabel={catalog.vmForm.select} />
           <p className="aside">{catalog.vmDisks.moveHelp(disk.storage)}</p>
         </>
       )}
@@ -189,13 +189,16 @@ export function DownloadDisk({ disk, ...dialogProps }: Props) {
   const format = useFormat();
   const texts = catalog.vmDisks;
   const vm = disk.content === "iso" ? undefined : disk.vms[0];
-  const vmSnapshots = useItem<VmSnapshots>(vm === undefined ? null : `/v1/vms/${encodeURIComponent(vm)}/snapshots`).value?.snapshots ?? [];
+  const vmSnapshots =
+    useLiveResource<VmSnapshots>(vm === undefined ? null : `/v1/vms/${encodeURIComponent(vm)}/snapshots`).value?.snapshots ?? [];
   const snapshots = vmSnapshots.filter(({ disks }) => disks.includes(disk.name)).map(({ name }) => [name, name] as const);
   const [snapshot, setSnapshot] = useState("");
   const submit = async () => {
     const url = `/v1/disks/${disk.id}/content${snapshot && `?snapshot=${encodeURIComponent(snapshot)}`}`;
     // A browser does not show why a download was rejected, so the first byte is requested here.
-    const probe = await call(url, { headers: { range: "bytes=0-0" } }).catch((error: unknown) => Promise.reject(forForm(error as Error)));
+    const probe = await apiFetch(url, { headers: { range: "bytes=0-0" } }).catch((error: unknown) =>
+      Promise.reject(toFormError(error as Error)),
+    );
     await probe.arrayBuffer();
     const extension = disk.content === "iso" ? ".iso" : ".raw";
     const name = [disk.name.replace(/\.(?:iso|raw)$/, ""), snapshot].filter(Boolean).join("-") + extension;
@@ -204,7 +207,7 @@ export function DownloadDisk({ disk, ...dialogProps }: Props) {
   return (
     <Dialog {...dialogProps} submit={submit}>
       {snapshots.length > 0 && (
-        <Choice label={texts.version} value={snapshot} change={setSnapshot} of={[["", texts.current], ...snapshots]} />
+        <Choice label={texts.version} value={snapshot} change={setSnapshot} options={[["", texts.current], ...snapshots]} />
       )}
       <p>{texts.downloadHelp(format.bytes(disk.bytes))}</p>
       {vm !== undefined && <p className="aside">{texts.downloadRunningHelp}</p>}

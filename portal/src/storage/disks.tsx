@@ -10,10 +10,10 @@ import { DataTable } from "../components/table/data-table.tsx";
 import { useServerList } from "../components/table/server-list.ts";
 import { DISK_FILTERS, type DiskView } from "../disks.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { domainPage } from "../page-paths.ts";
-import { useMayManage } from "../projects/membership.ts";
-import { useSeesSite } from "../session.ts";
+import { useManageAvailability } from "../projects/membership.ts";
+import { useCanViewSite } from "../session.ts";
 import { CreateVmLink } from "./create-vm-link.tsx";
 import { confirmedAction } from "../admin/admin-table.tsx";
 import { writeJob } from "../vms/jobs.ts";
@@ -29,10 +29,10 @@ const deleteRequest = ({ id }: DiskView) => ({ method: "DELETE" as const, path: 
 export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; domain?: string }) {
   const catalog = useCatalog();
   const texts = catalog.objects;
-  const [mayManage, seesSite] = [useMayManage() === "possible", useSeesSite()];
+  const [mayManage, canViewSite] = [useManageAvailability() === "possible", useCanViewSite()];
   const filter = DISK_FILTERS[kind] + (domain === undefined ? "" : `,storage:${domain}`);
   const disks = useServerList<DiskView>(`/v1/disks?${new URLSearchParams({ filter })}`);
-  const domains = (useItem<DomainView[]>("/v1/storage").value ?? []).map(({ name }): [string, string] => [name, name]);
+  const domains = (useLiveResource<DomainView[]>("/v1/storage").value ?? []).map(({ name }): [string, string] => [name, name]);
   const [destination, setDestination] = useState("");
   return (
     <DataTable
@@ -54,7 +54,7 @@ export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; do
           key: "storage",
           title: catalog.storage.domain,
           value: (disk) => disk.storage,
-          href: (disk) => seesSite && domainPage(disk.storage),
+          href: (disk) => canViewSite && domainPage(disk.storage),
           filter: domains,
         },
         kind !== "image" && {
@@ -78,7 +78,7 @@ export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; do
               label={catalog.storage.domain}
               value={destination}
               change={setDestination}
-              of={[["", catalog.vmForm.select], ...domains]}
+              options={[["", catalog.vmForm.select], ...domains]}
             />
           ),
           isReady: destination !== "",
@@ -92,7 +92,7 @@ export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; do
 
 function actionsOf(disk: DiskView, catalog: Catalog): RowAction[] {
   const remove = confirmedAction(catalog.actions.vm.delete, catalog.storage.lost, deleteRequest(disk), {
-    isLossy: true,
+    isDestructive: true,
     send: writeJob,
   });
   if (disk.upload) return [{ text: catalog.storage.resume, dialog: (props) => <UploadDialog {...props} disk={disk} /> }, remove];

@@ -41,37 +41,37 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={body && warning !== null && !isCriticalInvalid ? { method: "PATCH", path: domainPath(domain), body } : null}
       fields={{ name: ["storage domain name", "name-taken"] }}
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
           <Field
             label={texts.warning}
             type="number"
             unit="%"
             {...bind("warning")}
-            means={texts.warningHelp}
-            syntaxError={warning === null && catalog.admin.wholeNumber(0, 100)}
+            help={texts.warningHelp}
+            errorMessage={warning === null && catalog.admin.wholeNumber(0, 100)}
           />
           <Field
             label={texts.critical}
             type="number"
             unit="GiB"
             {...bind("critical")}
-            means={texts.criticalHelp}
-            syntaxError={isCriticalInvalid && texts.criticalSyntax}
+            help={texts.criticalHelp}
+            errorMessage={isCriticalInvalid && texts.criticalSyntax}
           />
-          <Checkbox label={texts.required} {...bind("required")} means={texts.requiredHelp} />
+          <Checkbox label={texts.required} {...bind("required")} help={texts.requiredHelp} />
           {(isOnCeph(domain) || iscsiOf(domain)?.user) && (
             <Field
               label={isOnCeph(domain) ? texts.cephKey : catalog.storage.chapPassword}
               type="password"
               autoComplete="new-password"
               {...bind("password")}
-              means={texts.passwordHelp}
+              help={texts.passwordHelp}
             />
           )}
         </>
@@ -95,8 +95,8 @@ export function AddLunsDialog({ domain, ...dialogProps }: Props) {
           label={texts.luns}
           value={text}
           change={setText}
-          means={iscsiOf(domain) ? texts.iscsiLunsMean : texts.lunsMean}
-          syntaxError={errorOf("luns")}
+          help={iscsiOf(domain) ? texts.iscsiLunsMean : texts.lunsMean}
+          errorMessage={errorOf("luns")}
           isRequired
           autoFocus
         />
@@ -112,11 +112,11 @@ export function PortalsDialog({ domain, ...dialogProps }: Props) {
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={portals.length > 0 ? { method: "PUT", path: `${domainPath(domain)}/portals`, body: { portals } } : null}
       fields={{ portals: ["portal", "address"] }}
     >
-      {(errorOf) => <PortalsField value={text} change={setText} syntaxError={errorOf("portals")} />}
+      {(errorOf) => <PortalsField value={text} change={setText} errorMessage={errorOf("portals")} />}
     </FormDialog>
   );
 }
@@ -125,9 +125,9 @@ export function DeleteDomainDialog({ domain, ...dialogProps }: Props) {
   const texts = useCatalog().domains;
   const [force, setForce] = useState(false);
   return (
-    <FormDialog {...dialogProps} isLossy request={{ method: "DELETE", path: domainPath(domain), body: { force } }}>
+    <FormDialog {...dialogProps} isDestructive request={{ method: "DELETE", path: domainPath(domain), body: { force } }}>
       <p>{texts.deleteWarning(domain.disks)}</p>
-      <Checkbox label={texts.force} value={force} change={setForce} means={texts.forceDeleteHelp} />
+      <Checkbox label={texts.force} value={force} change={setForce} help={texts.forceDeleteHelp} />
     </FormDialog>
   );
 }

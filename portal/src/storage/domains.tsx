@@ -3,7 +3,7 @@
 import { reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useFormat } from "../format.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { Choice } from "../components/field.tsx";
 import { Meter } from "../components/meter.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
@@ -19,12 +19,12 @@ import { AdminTable } from "../admin/admin-table.tsx";
 
 const TONES = { Uninitialized: "busy", Active: "good", Inactive: "bad", Maintenance: "idle", Detaching: "busy", Detached: "idle" } as const;
 
-const phaseChange = (domain: DomainView, phase: string) => ({ method: "PATCH" as const, path: domainPath(domain), body: { phase } });
+const phaseChangeRequest = (domain: DomainView, phase: string) => ({ method: "PATCH" as const, path: domainPath(domain), body: { phase } });
 
 export function DomainTable() {
   const catalog = useCatalog();
-  const errorsOf = ({ troubles }: DomainView) => {
-    const [firstError, ...otherErrors] = Object.entries(troubles);
+  const errorsOf = ({ troubles: errorsByHost }: DomainView) => {
+    const [firstError, ...otherErrors] = Object.entries(errorsByHost);
     return (
       firstError && (
         <span className="refused">
@@ -38,7 +38,7 @@ export function DomainTable() {
       id="domains"
       label={catalog.storage.domains}
       empty={catalog.storage.noDomains}
-      rows={useItem<DomainView[]>("/v1/storage")}
+      rows={useLiveResource<DomainView[]>("/v1/storage")}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name, href: (it) => domainPage(it.name) },
         {
@@ -61,11 +61,11 @@ export function DomainTable() {
       notice={errorsOf}
       actions={(it) => domainActions(it, catalog)}
       bulk={[
-        { text: catalog.actions.host.activate, run: (it) => write(phaseChange(it, "active")) },
+        { text: catalog.actions.host.activate, run: (it) => write(phaseChangeRequest(it, "active")) },
         {
           text: catalog.actions.host.maintenance,
           warning: catalog.storage.maintenanceMeans,
-          run: (it) => write(phaseChange(it, "maintenance")),
+          run: (it) => write(phaseChangeRequest(it, "maintenance")),
         },
       ]}
     />
@@ -88,7 +88,7 @@ export function DomainUsage({ domain: { name, space } }: { domain: DomainView })
   const used = space.total_bytes - space.free_bytes;
   return (
     <span className="taken">
-      <Meter used={used} all={space.total_bytes} label={name} />
+      <Meter used={used} total={space.total_bytes} label={name} />
       {catalog.usedOf(format.bytes(used), format.bytes(space.total_bytes))}
     </span>
   );
@@ -100,12 +100,12 @@ export function domainActions(domain: DomainView, catalog: Catalog): RowAction[]
   const phaseAction = (text: string, phase: string, help: string): RowAction => ({
     text,
     dialog: (props) => (
-      <FormDialog {...props} isLossy={phase === "detached"} request={phaseChange(domain, phase)}>
+      <FormDialog {...props} isDestructive={phase === "detached"} request={phaseChangeRequest(domain, phase)}>
         <p>{help}</p>
       </FormDialog>
     ),
   });
-  const grow: RowAction = {
+  const growAction: RowAction = {
     text: catalog.storage.grow,
     dialog: (props) => (
       <FormDialog {...props} request={{ method: "POST", path: `${domainPath(domain)}/grow` }}>
@@ -116,7 +116,7 @@ export function domainActions(domain: DomainView, catalog: Catalog): RowAction[]
   const actions: (RowAction | false)[] = [
     { text: catalog.actions.change, dialog: (props) => <EditDomainDialog {...props} domain={domain} /> },
     "block" in place && { text: texts.addLuns, dialog: (props) => <AddLunsDialog {...props} domain={domain} /> },
-    ("block" in place || "rbd" in place) && grow,
+    ("block" in place || "rbd" in place) && growAction,
     ("block" in place || isOnCeph(domain)) && {
       text: catalog.storage.reservations,
       dialog: (props) => <ReservationsDialog {...props} domain={domain} />,
@@ -135,12 +135,12 @@ export function domainActions(domain: DomainView, catalog: Catalog): RowAction[]
 
 export function DomainChoice(props: { value: string; change: (name: string) => void }) {
   const catalog = useCatalog();
-  const domains = useItem<DomainView[]>("/v1/storage").value ?? [];
+  const domains = useLiveResource<DomainView[]>("/v1/storage").value ?? [];
   return (
     <Choice
       label={catalog.storage.domain}
       {...props}
-      of={[["", catalog.actions.clusterChooses], ...domains.map(({ name }) => [name, name] as const)]}
+      options={[["", catalog.actions.clusterChooses], ...domains.map(({ name }) => [name, name] as const)]}
     />
   );
 }

@@ -7,7 +7,7 @@ import { FormDialog } from "../components/form-dialog.tsx";
 import { Facts } from "../components/page.tsx";
 import { download } from "../download.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { domainPath, type DomainView } from "./domain-view.ts";
@@ -18,22 +18,22 @@ export function EncryptionDialog({ domain, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const texts = catalog.storage;
   const path = `${domainPath(domain)}/encryption`;
-  const current = useItem<Schema<"DomainEncryption">>(path).value;
+  const current = useLiveResource<Schema<"DomainEncryption">>(path).value;
   const [edited, setEdited] = useState<boolean | null>(null);
   const byDefault = edited ?? current?.by_default ?? false;
   const joinNames = (names: readonly string[]) => names.join(", ") || catalog.none;
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={current && byDefault !== current.by_default ? { method: "PUT", path, body: { by_default: byDefault } } : null}
     >
-      <Checkbox label={texts.encryptByDefault} value={byDefault} change={setEdited} means={texts.encryptByDefaultHelp} />
+      <Checkbox label={texts.encryptByDefault} value={byDefault} change={setEdited} help={texts.encryptByDefaultHelp} />
       {current?.is_key_missing && <p className="refused">{texts.keyIsMissing}</p>}
       {current?.needs_key_copy && !current.is_key_missing && <p className="refused">{texts.keyNeedsCopy}</p>}
       {current && (
         <Facts
-          of={[
+          entries={[
             [texts.keyFingerprint, current.fingerprint ?? catalog.none],
             [texts.encryptionStatus.encrypted, joinNames(current.encrypted)],
             [texts.encryptionStatus.partial, joinNames(current.partial)],
@@ -63,7 +63,7 @@ export function ImportKeyDialog({ domain, ...dialogProps }: Props) {
   const [key, setKey] = useState("");
   return (
     <FormDialog {...dialogProps} request={key ? { method: "PUT", path: `${domainPath(domain)}/key`, body: { key } } : null} skipDryRun>
-      <Field label={texts.domainKey} type="password" autoComplete="off" value={key} change={setKey} means={texts.importKeyHelp} autoFocus />
+      <Field label={texts.domainKey} type="password" autoComplete="off" value={key} change={setKey} help={texts.importKeyHelp} autoFocus />
     </FormDialog>
   );
 }

@@ -7,7 +7,7 @@ import type { WriteRequest } from "../api.ts";
 import { Choice, Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "./dialogs.tsx";
@@ -31,8 +31,8 @@ export function ImageSourceTable() {
     <TableSection<ImageSource>
       id="image-sources"
       label={texts.title}
-      beside={<DialogButton text={texts.create} dialog={(props) => <ImageSourceDialog {...props} source={null} />} />}
-      rows={useItem<ImageSource[]>(SOURCES_PATH)}
+      headerActions={<DialogButton text={texts.create} dialog={(props) => <ImageSourceDialog {...props} source={null} />} />}
+      rows={useLiveResource<ImageSource[]>(SOURCES_PATH)}
       empty={texts.empty}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
@@ -56,7 +56,7 @@ export function ImageSourceTable() {
 function ImageSourceDialog({ source, ...dialogProps }: DialogBaseProps & { source: ImageSource | null }) {
   const catalog = useCatalog();
   const texts = catalog.imageSources;
-  const domains = (useItem<DomainView[]>("/v1/storage").value ?? []).map(({ name }): [string, string] => [name, name]);
+  const domains = (useLiveResource<DomainView[]>("/v1/storage").value ?? []).map(({ name }): [string, string] => [name, name]);
   const [initial] = useState({
     name: source?.name ?? "",
     url: source?.url ?? "",
@@ -83,7 +83,7 @@ function ImageSourceDialog({ source, ...dialogProps }: DialogBaseProps & { sourc
   return (
     <FormDialog
       {...dialogProps}
-      does={source ? catalog.actions.save : catalog.actions.create}
+      submitLabel={source ? catalog.actions.save : catalog.actions.create}
       request={name && url && keep !== null ? request : null}
       fields={FIELDS}
     >
@@ -93,21 +93,25 @@ function ImageSourceDialog({ source, ...dialogProps }: DialogBaseProps & { sourc
             <Field
               label={catalog.columns.name}
               {...bind("name")}
-              means={texts.nameHelp}
-              syntaxError={errorOf("name")}
+              help={texts.nameHelp}
+              errorMessage={errorOf("name")}
               isRequired
               autoFocus
             />
           )}
-          <Field label="URL" {...bind("url")} means={texts.urlHelp} syntaxError={errorOf("url")} isRequired />
-          <Field label={texts.checksumUrl} {...bind("checksumUrl")} means={texts.checksumUrlHelp} syntaxError={errorOf("checksumUrl")} />
-          <Choice label={catalog.storage.domain} {...bind("storage")} of={source ? domains : [["", catalog.vmForm.select], ...domains]} />
+          <Field label="URL" {...bind("url")} help={texts.urlHelp} errorMessage={errorOf("url")} isRequired />
+          <Field label={texts.checksumUrl} {...bind("checksumUrl")} help={texts.checksumUrlHelp} errorMessage={errorOf("checksumUrl")} />
+          <Choice
+            label={catalog.storage.domain}
+            {...bind("storage")}
+            options={source ? domains : [["", catalog.vmForm.select], ...domains]}
+          />
           <Choice
             label={catalog.vmSnapshots.interval}
             {...bind("every")}
-            of={intervals.map((minutes): [string, string] => [String(minutes), catalog.vmSnapshots.every(minutes)])}
+            options={intervals.map((minutes): [string, string] => [String(minutes), catalog.vmSnapshots.every(minutes)])}
           />
-          <Field label={texts.keep} {...bind("keep")} type="number" means={texts.keepHelp} isRequired />
+          <Field label={texts.keep} {...bind("keep")} type="number" help={texts.keepHelp} isRequired />
         </>
       )}
     </FormDialog>

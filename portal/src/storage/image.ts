@@ -19,63 +19,64 @@ const SIGNATURES = [
   ["raw", 0, ""],
 ] as const;
 /** Compressed files and archives, image formats that hosts do not read, a VMDK descriptor, the page of a failed download. */
-const UNSUPPORTED_SIGNATURES = [
-  "\xfd7zXZ",
-  "\x1f\x8b\x08",
-  "\x28\xb5\x2f\xfd",
-  "PK\x03\x04",
-  "BZh",
-  "\x50\x2a\x4d\x18",
-  "\x04\x22\x4d\x18",
-  "\x02\x21\x4c\x18",
-  "\x89LZO",
-  "Rar!",
-  "VMA\0",
-  "QED\0",
-  "COWD",
-  "WithoutFreeSpace",
-  "WithouFreSpacExt",
-  "7z\xbc\xaf",
-  "conectix",
-  "# Disk Desc",
-  "<!DOCTYPE",
-  "<!doctype",
-  "<html",
-  "<?xml",
-  "version https://git-lfs",
-  "\x5d\0\0",
-  "\xbe\xba\xfe\xca\0\0\0\0",
-  "QFI\xfb\0\0\0\x01",
-];
+const UNSUPPORTED_SIGNATURES = {
+  xz: "\xfd7zXZ",
+  gzip: "\x1f\x8b\x08",
+  zstd: "\x28\xb5\x2f\xfd",
+  zip: "PK\x03\x04",
+  bzip2: "BZh",
+  zstdSkippableFrame: "\x50\x2a\x4d\x18",
+  lz4: "\x04\x22\x4d\x18",
+  lz4Legacy: "\x02\x21\x4c\x18",
+  lzop: "\x89LZO",
+  rar: "Rar!",
+  proxmoxVma: "VMA\0",
+  qed: "QED\0",
+  vmdk3: "COWD",
+  parallels: "WithoutFreeSpace",
+  parallelsExtended: "WithouFreSpacExt",
+  sevenZip: "7z\xbc\xaf",
+  vhd: "conectix",
+  vmdkDescriptor: "# Disk Desc",
+  doctypeUppercase: "<!DOCTYPE",
+  doctypeLowercase: "<!doctype",
+  html: "<html",
+  xml: "<?xml",
+  gitLfsPointer: "version https://git-lfs",
+  lzma: "\x5d\0\0",
+  vmdkSeSparse: "\xbe\xba\xfe\xca\0\0\0\0",
+  qcow1: "QFI\xfb\0\0\0\x01",
+};
 const RAW_NAME = /(\.raw|-flat\.vmdk)$/i;
 const CONTAINER_NAME = /\.(qcow2?|qed|vmdk|vhdx?|vdi|iso|ova|tar|t?gz|zip|7z|xz|zst|bz2|lz4?|lzma)$/i;
 
 export const FORMATS = [...new Set(SIGNATURES.map(([format]) => format))];
 
-const bytesOf = async (part: Blob) => new Uint8Array(await part.arrayBuffer());
-const textOf = async (part: Blob) => Array.from(await bytesOf(part), (byte) => String.fromCharCode(byte)).join("");
+const readBytes = async (part: Blob) => new Uint8Array(await part.arrayBuffer());
+const readLatin1 = async (part: Blob) => Array.from(await readBytes(part), (byte) => String.fromCharCode(byte)).join("");
 
 /** Returns no format for a file that is not a usable image. */
-export async function formatOf(file: Blob): Promise<string | undefined> {
-  const head = await textOf(file.slice(0, HEAD_BYTES));
+export async function detectFormat(file: Blob): Promise<string | undefined> {
+  const head = await readLatin1(file.slice(0, HEAD_BYTES));
   // A fixed VHD has its signature only in its footer.
-  if ((await textOf(file.slice(-VHD_FOOTER_BYTES))).startsWith("conectix")) return undefined;
-  if (UNSUPPORTED_SIGNATURES.some((magic) => head.startsWith(magic)) || head.startsWith("ustar", TAR_MAGIC_OFFSET)) return undefined;
+  if ((await readLatin1(file.slice(-VHD_FOOTER_BYTES))).startsWith(UNSUPPORTED_SIGNATURES.vhd)) return undefined;
+  if (Object.values(UNSUPPORTED_SIGNATURES).some((magic) => head.startsWith(magic)) || head.startsWith("ustar", TAR_MAGIC_OFFSET))
+    return undefined;
   return SIGNATURES.find(([, offset, magic]) => head.startsWith(magic, offset))?.[0];
 }
 
 /** A guest can write any signature into a raw disk, so a name that specifies raw wins. Any other name must match the content. */
-export async function formatOfFile(file: File): Promise<string | undefined> {
+export async function detectFileFormat(file: File): Promise<string | undefined> {
   if (RAW_NAME.test(file.name) && file.size % SECTOR_BYTES === 0) return "raw";
-  const format = await formatOf(file);
+  const format = await detectFormat(file);
   return format === "raw" && CONTAINER_NAME.test(file.name) ? undefined : format;
 }
 
-export async function checksumOf(file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<string> {
+export async function computeSha256(file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<string> {
   const hasher = sha256.create();
   for (let offset = 0; offset < file.size; offset += CHUNK_BYTES) {
     reportProgress(offset);
-    hasher.update(await bytesOf(file.slice(offset, offset + CHUNK_BYTES)));
+    hasher.update(await readBytes(file.slice(offset, offset + CHUNK_BYTES)));
     signal.throwIfAborted();
   }
   return bytesToHex(hasher.digest());

@@ -13,7 +13,7 @@ const ISCSI_PORT = 3260;
 interface FieldProps {
   value: string;
   change: (value: string) => void;
-  syntaxError: string | false;
+  errorMessage: string | false;
 }
 
 /** The API expects `address:port`, with an IPv6 address in brackets. */
@@ -26,7 +26,7 @@ export function parsePortals(text: string, defaultPort = ISCSI_PORT): string[] {
 
 export function PortalsField(props: FieldProps) {
   const catalog = useCatalog();
-  return <Field label={catalog.storage.portals} means={catalog.storage.portalsMean} isRequired {...props} />;
+  return <Field label={catalog.storage.portals} help={catalog.storage.portalsMean} isRequired {...props} />;
 }
 
 /** A text field until a discovery at `portal` has found targets, and then a list of them. */
@@ -65,9 +65,9 @@ export function TargetField({ portal, ...props }: FieldProps & { portal: string 
             label={catalog.storage.target}
             value={props.value}
             change={props.change}
-            of={[["", catalog.domains.selectTarget], ...targets.map((it) => [it, it] as const)]}
+            options={[["", catalog.domains.selectTarget], ...targets.map((it) => [it, it] as const)]}
           />
-          {props.syntaxError && <p className="refused">{props.syntaxError}</p>}
+          {props.errorMessage && <p className="refused">{props.errorMessage}</p>}
         </>
       ) : (
         <Field label={catalog.storage.target} isRequired {...props} />

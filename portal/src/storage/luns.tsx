@@ -8,7 +8,7 @@ import type { WriteRequest } from "../api.ts";
 import { Field } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "./dialogs.tsx";
@@ -26,8 +26,8 @@ export function LunTable() {
     <TableSection<Lun>
       id="direct-luns"
       label={texts.title}
-      beside={<DialogButton text={texts.register} dialog={(props) => <LunDialog {...props} lun={null} />} />}
-      rows={useItem<Lun[]>(LUNS_PATH)}
+      headerActions={<DialogButton text={texts.register} dialog={(props) => <LunDialog {...props} lun={null} />} />}
+      rows={useLiveResource<Lun[]>(LUNS_PATH)}
       empty={texts.empty}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
@@ -42,7 +42,7 @@ export function LunTable() {
         warning: texts.deleteWarning,
         request: (it) => ({ method: "DELETE", path: `${LUNS_PATH}/${it.id}` }),
         command: (it) => `quorate lun delete ${shellQuote(it.name)}`,
-        refused: (it) => it.vms.length > 0 && texts.attached,
+        disabledReason: (it) => it.vms.length > 0 && texts.attached,
       }}
     />
   );
@@ -74,21 +74,21 @@ function LunDialog({ lun, ...dialogProps }: DialogBaseProps & { lun: Lun | null 
   return (
     <FormDialog
       {...dialogProps}
-      does={lun ? catalog.actions.save : catalog.actions.create}
+      submitLabel={lun ? catalog.actions.save : catalog.actions.create}
       request={isComplete ? request : null}
       fields={FIELDS}
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
-          {!lun && <Field label="WWID" {...bind("wwid")} means={texts.wwidHelp} syntaxError={errorOf("wwid")} isRequired />}
+          <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
+          {!lun && <Field label="WWID" {...bind("wwid")} help={texts.wwidHelp} errorMessage={errorOf("wwid")} isRequired />}
           <Field label={catalog.metadata.description} {...bind("description")} />
-          <Field label={texts.target} {...bind("target")} means={texts.targetHelp} syntaxError={errorOf("target")} />
+          <Field label={texts.target} {...bind("target")} help={texts.targetHelp} errorMessage={errorOf("target")} />
           {iscsi && (
             <>
-              <PortalsField {...bind("portals")} syntaxError={errorOf("portals")} />
+              <PortalsField {...bind("portals")} errorMessage={errorOf("portals")} />
               <div className="side-by-side">
-                <Field label={catalog.storage.chapUser} {...bind("user")} syntaxError={errorOf("user")} />
+                <Field label={catalog.storage.chapUser} {...bind("user")} errorMessage={errorOf("user")} />
                 <Field
                   label={catalog.storage.chapPassword}
                   {...bind("password")}

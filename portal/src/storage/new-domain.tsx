@@ -17,7 +17,7 @@ import type { DialogBaseProps } from "./dialogs.tsx";
 import { parsePortals, PortalsField, TargetField } from "./iscsi.tsx";
 import { NfsVersion } from "./nfs-version.tsx";
 
-type Kind = "local" | "shared" | "nfs" | "iscsi" | "block" | "cephfs" | "rbd";
+type StorageType = "local" | "shared" | "nfs" | "iscsi" | "block" | "cephfs" | "rbd";
 const MAX_NAMES = 20;
 const CEPH_MONITOR_PORT = 6789;
 
@@ -41,7 +41,7 @@ function useDomainForm(isImport: boolean) {
   const texts = catalog.domains;
   const empty = { name: "", path: "", version: "", luns: "", portals: "", target: "", user: "", password: "" };
   const emptyCeph = { monitors: "", client: "", cephKey: "", fileSystem: "", pool: "", image: "" };
-  const [draft, bind] = useDraft<typeof empty & typeof emptyCeph & { kind: Kind }>({
+  const [draft, bind] = useDraft<typeof empty & typeof emptyCeph & { kind: StorageType }>({
     ...empty,
     ...emptyCeph,
     kind: isImport ? "nfs" : "local",
@@ -74,11 +74,11 @@ function useDomainForm(isImport: boolean) {
   const newLunsHelp = isIscsi ? catalog.storage.iscsiLunsMean : catalog.storage.lunsMean;
   const fields = (errorOf: ErrorOf<keyof typeof FIELDS>) => (
     <>
-      <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+      <Field label={catalog.columns.name} {...bind("name")} errorMessage={errorOf("name")} isRequired autoFocus />
       <Choice
         label={catalog.storage.kind}
         {...bind("kind")}
-        of={[
+        options={[
           ["local", `${catalog.storage.local} (${connectedHostName})`],
           ["shared", catalog.storage.shared],
           ["nfs", "NFS"],
@@ -90,10 +90,10 @@ function useDomainForm(isImport: boolean) {
       />
       {isIscsi && (
         <>
-          <PortalsField {...bind("portals")} syntaxError={errorOf("portals")} />
-          <TargetField portal={portals[0]} {...bind("target")} syntaxError={errorOf("target")} />
+          <PortalsField {...bind("portals")} errorMessage={errorOf("portals")} />
+          <TargetField portal={portals[0]} {...bind("target")} errorMessage={errorOf("target")} />
           <div className="side-by-side">
-            <Field label={catalog.storage.chapUser} {...bind("user")} syntaxError={errorOf("user")} />
+            <Field label={catalog.storage.chapUser} {...bind("user")} errorMessage={errorOf("user")} />
             <Field
               label={catalog.storage.chapPassword}
               {...bind("password")}
@@ -106,33 +106,33 @@ function useDomainForm(isImport: boolean) {
       )}
       {isCeph && (
         <>
-          <Field label={texts.monitors} {...bind("monitors")} means={texts.monitorsHelp} syntaxError={errorOf("monitors")} isRequired />
+          <Field label={texts.monitors} {...bind("monitors")} help={texts.monitorsHelp} errorMessage={errorOf("monitors")} isRequired />
           <div className="side-by-side">
-            <Field label={texts.cephClient} {...bind("client")} syntaxError={errorOf("client")} isRequired />
+            <Field label={texts.cephClient} {...bind("client")} errorMessage={errorOf("client")} isRequired />
             <Field label={texts.cephKey} {...bind("cephKey")} type="password" autoComplete="new-password" isRequired />
           </div>
         </>
       )}
-      {kind === "cephfs" && <Field label={texts.fileSystem} {...bind("fileSystem")} syntaxError={errorOf("fileSystem")} isRequired />}
+      {kind === "cephfs" && <Field label={texts.fileSystem} {...bind("fileSystem")} errorMessage={errorOf("fileSystem")} isRequired />}
       {kind === "rbd" ? (
         <>
-          <Field label={texts.rbdPool} {...bind("pool")} syntaxError={errorOf("pool")} isRequired />
-          <Field label={texts.rbdImage} {...bind("image")} means={texts.rbdImageHelp} syntaxError={errorOf("image")} isRequired />
+          <Field label={texts.rbdPool} {...bind("pool")} errorMessage={errorOf("pool")} isRequired />
+          <Field label={texts.rbdImage} {...bind("image")} help={texts.rbdImageHelp} errorMessage={errorOf("image")} isRequired />
         </>
       ) : isBlock ? (
         <Field
           label={catalog.storage.luns}
           {...bind("luns")}
-          means={isImport ? texts.importLunsHelp : newLunsHelp}
-          syntaxError={errorOf("luns")}
+          help={isImport ? texts.importLunsHelp : newLunsHelp}
+          errorMessage={errorOf("luns")}
           isRequired
         />
       ) : (
         <Field
           label={catalog.storage.path}
           {...bind("path")}
-          means={texts.pathHelp[kind]}
-          syntaxError={errorOf("path")}
+          help={texts.pathHelp[kind]}
+          errorMessage={errorOf("path")}
           isRequired={!isCeph}
         />
       )}
@@ -152,26 +152,26 @@ export function CreateDomainDialog(dialogProps: DialogBaseProps) {
   );
 }
 
-type Contents = Schema<"DomainFound">;
+type DomainContents = Schema<"DomainFound">;
 
 /** The dry run mounts the storage or logs in to it, so it is a step of its own, and does not run while the user types. */
 export function ImportDomainDialog(dialogProps: DialogBaseProps) {
   const catalog = useCatalog();
   const texts = catalog.domains;
   const { domain, fields } = useDomainForm(true);
-  const [scan, setScan] = useState<{ of: string; contents: Contents; force: boolean } | null>(null);
-  const currentScan = scan?.of === JSON.stringify(domain) ? scan : null;
+  const [scan, setScan] = useState<{ domainJson: string; contents: DomainContents; force: boolean } | null>(null);
+  const currentScan = scan?.domainJson === JSON.stringify(domain) ? scan : null;
   const send = async ({ path, body }: WriteRequest) => {
-    const contents = await postJson<Contents>(path, { ...body, dry_run: currentScan === null });
+    const contents = await postJson<DomainContents>(path, { ...body, dry_run: currentScan === null });
     if (currentScan) refreshLists();
-    else setScan({ of: JSON.stringify(domain), contents, force: false });
+    else setScan({ domainJson: JSON.stringify(domain), contents, force: false });
     return currentScan ? null : STAY_OPEN;
   };
   return (
     <FormDialog
       {...dialogProps}
-      does={currentScan ? texts.importNow : texts.scan}
-      isLossy={currentScan?.force === true}
+      submitLabel={currentScan ? texts.importNow : texts.scan}
+      isDestructive={currentScan?.force === true}
       request={domain && { method: "POST", path: "/v1/storage-imports", body: { domain, force: currentScan?.force === true } }}
       skipDryRun
       fields={FIELDS}
@@ -191,7 +191,7 @@ export function ImportDomainDialog(dialogProps: DialogBaseProps) {
   );
 }
 
-function ScanResult({ contents, force, setForce }: { contents: Contents; force: boolean; setForce: (force: boolean) => void }) {
+function ScanResult({ contents, force, setForce }: { contents: DomainContents; force: boolean; setForce: (force: boolean) => void }) {
   const catalog = useCatalog();
   const texts = catalog.domains;
   const container = useRef<HTMLDivElement>(null);
@@ -203,7 +203,7 @@ function ScanResult({ contents, force, setForce }: { contents: Contents; force: 
     <div ref={container} className="result" role="group" aria-label={texts.contents} tabIndex={-1}>
       <h3>{texts.contents}</h3>
       <Facts
-        of={[
+        entries={[
           [texts.formerName, `${contents.name}${contents.of_ovirt ? " (oVirt)" : ""}`],
           [catalog.vms, truncatedList(contents.vms)],
           [catalog.storage.templates, truncatedList(contents.templates)],
@@ -223,7 +223,7 @@ function ScanResult({ contents, force, setForce }: { contents: Contents; force: 
           label={texts.force}
           value={force}
           change={setForce}
-          means={`${texts.forceImportHelp} ${contents.of_ovirt ? texts.forceOvirtHelp : ""}`}
+          help={`${texts.forceImportHelp} ${contents.of_ovirt ? texts.forceOvirtHelp : ""}`}
         />
       )}
     </div>

@@ -7,5 +7,7 @@ const VERSIONS = ["4.2", "4.1", "4.0", "3"];
 
 export function NfsVersion(props: { value: string; change: (value: string) => void }) {
   const { domains, actions } = useCatalog();
-  return <Choice label={domains.nfsVersion} {...props} of={[["", actions.clusterChooses], ...VERSIONS.map((it) => [it, it] as const)]} />;
+  return (
+    <Choice label={domains.nfsVersion} {...props} options={[["", actions.clusterChooses], ...VERSIONS.map((it) => [it, it] as const)]} />
+  );
 }

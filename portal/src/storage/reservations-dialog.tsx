@@ -4,7 +4,7 @@ import { useState } from "react";
 import { Checkbox } from "../components/field.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { domainPath, type DomainView, isOnCeph } from "./domain-view.ts";
@@ -13,16 +13,16 @@ export function ReservationsDialog({ domain, ...dialogProps }: DialogBaseProps &
   const catalog = useCatalog();
   const texts = isOnCeph(domain) ? { ...catalog.storage, ...catalog.domains.blocklisting } : catalog.storage;
   const path = `${domainPath(domain)}/reservations`;
-  const current = useItem<Schema<"DomainReservations">>(path).value;
+  const current = useLiveResource<Schema<"DomainReservations">>(path).value;
   const [edited, setEdited] = useState<boolean | null>(null);
   const enabled = edited ?? current?.enabled ?? false;
   return (
     <FormDialog
       {...dialogProps}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       request={current && enabled !== current.enabled ? { method: "PUT", path, body: { enabled } } : null}
     >
-      <Checkbox label={texts.useReservations} value={enabled} change={setEdited} means={texts.reservationsHelp} />
+      <Checkbox label={texts.useReservations} value={enabled} change={setEdited} help={texts.reservationsHelp} />
       {current?.enabled && (
         <>
           <p>{current.reserved ? texts.isReserved : texts.isNotReserved}</p>

@@ -4,8 +4,8 @@ import { useLocation } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
 import { StorageField } from "../vms/fields.tsx";
 import { DraftDialog } from "../vms/draft-dialog.tsx";
-import { Check, Select, Text } from "../vms/form.tsx";
-import { integer } from "../vms/syntax.ts";
+import { FormCheckbox, Select, FormText } from "../vms/form.tsx";
+import { parseInteger } from "../vms/syntax.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import type { Schema } from "../schemas.ts";
 import { useFormat } from "../format.ts";
@@ -28,20 +28,23 @@ const HOUR_MINUTES = 60;
 const DEFAULT_KEPT_SNAPSHOTS = 7;
 const INTERVALS_MINUTES = [15, 30, HOUR_MINUTES, 4 * HOUR_MINUTES, 12 * HOUR_MINUTES, 24 * HOUR_MINUTES, 7 * 24 * HOUR_MINUTES];
 
-const post = (path: string, body: object) => ({ method: "POST" as const, path, body });
+const postRequest = (path: string, body: object) => ({ method: "POST" as const, path, body });
 
 export function CreateSnapshot({ vm, isRunning, ...dialogProps }: DialogBaseProps & { vm: string; isRunning: boolean }) {
   const catalog = useCatalog();
   const texts = catalog.vmSnapshots;
   const initial = { name: "", note: "", memory: false };
-  const request = ({ name, note, memory }: typeof initial) => post(`/v1/vms/${vm}/snapshots`, { ...(name && { name }), note, memory });
+  const request = ({ name, note, memory }: typeof initial) =>
+    postRequest(`/v1/vms/${vm}/snapshots`, { ...(name && { name }), note, memory });
   return (
     <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} means={texts.nameHelp} autoFocus />
-          <Text form={form} name="note" label={catalog.metadata.description} />
-          {(isRunning || form.draft.memory) && <Check form={form} name="memory" label={texts.saveMemory} means={texts.saveMemoryHelp} />}
+          <FormText form={form} name="name" label={catalog.columns.name} help={texts.nameHelp} autoFocus />
+          <FormText form={form} name="note" label={catalog.metadata.description} />
+          {(isRunning || form.draft.memory) && (
+            <FormCheckbox form={form} name="memory" label={texts.saveMemory} help={texts.saveMemoryHelp} />
+          )}
         </>
       )}
     </DraftDialog>
@@ -58,17 +61,17 @@ export function RestoreSnapshot({ vm, snapshot, isPreview = false, ...dialogProp
   const catalog = useCatalog();
   const texts = catalog.vmSnapshots;
   const request = ({ withMemory }: { withMemory: boolean }) =>
-    post(`/v1/vms/${vm}/snapshots/${snapshot.id}/restore`, { preview: isPreview, without_memory: !withMemory });
+    postRequest(`/v1/vms/${vm}/snapshots/${snapshot.id}/restore`, { preview: isPreview, without_memory: !withMemory });
   const format = useFormat();
   const vmName = useSignal(site, (it) => it.vms.get(vm)?.name ?? vm);
   const help = snapshot.kind === "before_preview" ? texts.undoHelp : isPreview ? texts.previewHelp : catalog.storage.restoreMeans;
   return (
-    <DraftDialog {...dialogProps} isJob isLossy={!isPreview} initial={{ withMemory: true }} request={request}>
+    <DraftDialog {...dialogProps} isJob isDestructive={!isPreview} initial={{ withMemory: true }} request={request}>
       {(form) => (
         <>
-          <p>{catalog.storage.restoreScope(vmName, format.exact(Date.parse(snapshot.at)))}</p>
+          <p>{catalog.storage.restoreScope(vmName, format.fullDateTime(Date.parse(snapshot.at)))}</p>
           <p>{help}</p>
-          {snapshot.memory && <Check form={form} name="withMemory" label={texts.restoreMemory} means={texts.restoreMemoryHelp} />}
+          {snapshot.memory && <FormCheckbox form={form} name="withMemory" label={texts.restoreMemory} help={texts.restoreMemoryHelp} />}
         </>
       )}
     </DraftDialog>
@@ -83,7 +86,7 @@ export function DeleteSnapshot({ vm, snapshot, ...dialogProps }: Omit<RestorePro
     checkpoint: catalog.backups.deleteCheckpointHelp,
   };
   return (
-    <DraftDialog {...dialogProps} isJob isLossy initial={{}} request={request}>
+    <DraftDialog {...dialogProps} isJob isDestructive initial={{}} request={request}>
       {() => <p>{helpByKind[snapshot.kind] ?? catalog.vmSnapshots.deleteHelp}</p>}
     </DraftDialog>
   );
@@ -96,16 +99,16 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
   const path = `/v1/vms/${vm}/snapshot-schedule`;
   const request = ({ every, keep }: typeof initial) => {
     if (every === "") return schedule ? { method: "DELETE" as const, path } : null;
-    return { method: "PUT" as const, path, body: { every_minutes: Number(every), keep: integer("keep", keep) } };
+    return { method: "PUT" as const, path, body: { every_minutes: Number(every), keep: parseInteger("keep", keep) } };
   };
   const intervals = [...new Set([...INTERVALS_MINUTES, Number(initial.every)])].sort((a, b) => a - b);
   const options = intervals.map((minutes) => [String(minutes), texts.every(minutes)] as const);
   return (
-    <DraftDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={{ keep: "keep" }}>
+    <DraftDialog {...dialogProps} submitLabel={catalog.actions.save} initial={initial} request={request} fields={{ keep: "keep" }}>
       {(form) => (
         <>
-          <Select form={form} name="every" label={texts.interval} of={[["", texts.noSchedule], ...options]} />
-          {form.draft.every !== "" && <Text form={form} name="keep" label={texts.keep} type="number" means={texts.keepHelp} />}
+          <Select form={form} name="every" label={texts.interval} options={[["", texts.noSchedule], ...options]} />
+          {form.draft.every !== "" && <FormText form={form} name="keep" label={texts.keep} type="number" help={texts.keepHelp} />}
           {form.draft.every !== "" && <p className="aside">{texts.scheduleHelp}</p>}
         </>
       )}
@@ -118,16 +121,16 @@ export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { fro
   const texts = catalog.vmSnapshots;
   const initial = { name: "", note: "", storage: "", seal: false, keep_tpm: false };
   const request = ({ storage, ...body }: typeof initial) =>
-    body.name ? post("/v1/templates", { ...body, from, ...(storage && { storage }) }) : null;
+    body.name ? postRequest("/v1/templates", { ...body, from, ...(storage && { storage }) }) : null;
   return (
     <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} means={texts.templateNameHelp} autoFocus />
-          <Text form={form} name="note" label={catalog.metadata.description} />
-          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
-          <Check form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} />
-          <Check form={form} name="seal" label={texts.seal} means={texts.sealHelp} />
+          <FormText form={form} name="name" label={catalog.columns.name} help={texts.templateNameHelp} autoFocus />
+          <FormText form={form} name="note" label={catalog.metadata.description} />
+          <StorageField form={form} emptyLabel={catalog.vmDisks.sameDomain} />
+          <FormCheckbox form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} help={catalog.vmForm.keepTpmHelp} />
+          <FormCheckbox form={form} name="seal" label={texts.seal} help={texts.sealHelp} />
         </>
       )}
     </DraftDialog>
@@ -139,15 +142,15 @@ export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from
   const [, navigate] = useLocation();
   const initial = { name: "", storage: "", keep_tpm: false };
   const request = ({ storage, ...body }: typeof initial) =>
-    body.name ? post("/v1/clones", { ...body, from, ...(storage && { storage }) }) : null;
+    body.name ? postRequest("/v1/clones", { ...body, from, ...(storage && { storage }) }) : null;
   const openClone = ({ name }: typeof initial) => navigate(`/vms/${encodeURIComponent(name.trim().normalize("NFC"))}`);
   return (
-    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} done={openClone}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} onSuccess={openClone}>
       {(form) => (
         <>
-          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
-          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
-          <Check form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} />
+          <FormText form={form} name="name" label={catalog.columns.name} autoFocus />
+          <StorageField form={form} emptyLabel={catalog.vmDisks.sameDomain} />
+          <FormCheckbox form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} help={catalog.vmForm.keepTpmHelp} />
         </>
       )}
     </DraftDialog>

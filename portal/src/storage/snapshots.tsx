@@ -2,7 +2,7 @@
 
 import type { Availability } from "../actions/actions.ts";
 import { useFormat } from "../format.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
@@ -17,42 +17,42 @@ import {
   type SnapshotView,
   type VmSnapshots,
 } from "./snapshot-dialogs.tsx";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { DataTable } from "../components/table/data-table.tsx";
 
 interface Props {
   vm: string;
   isRunning: boolean;
   hasStoredDisk: boolean;
-  may: Availability | undefined;
+  availability: Availability | undefined;
 }
 
-export function Snapshots({ vm, isRunning, hasStoredDisk, may }: Props) {
+export function Snapshots({ vm, isRunning, hasStoredDisk, availability }: Props) {
   const catalog = useCatalog();
-  const mayManage = useMayManage();
+  const mayManage = useManageAvailability();
   const format = useFormat();
   const texts = catalog.vmSnapshots;
-  const { value, error } = useItem<VmSnapshots>(`/v1/vms/${vm}/snapshots`);
+  const { value, error } = useLiveResource<VmSnapshots>(`/v1/vms/${vm}/snapshots`);
   const preview = value?.snapshots.find(({ kind }) => kind === "before_preview");
   const visibleSnapshots = value?.snapshots.filter((snapshot) => snapshot !== preview).reverse() ?? null;
   return (
     <>
       <Section
         title={catalog.storage.snapshots}
-        beside={
+        headerActions={
           <span className="beside">
             <DialogButton
-              may={may}
+              availability={availability}
               text={catalog.storage.take}
               dialog={(props) => <CreateSnapshot {...props} vm={vm} isRunning={isRunning} />}
             />
             <DialogButton
-              may={may}
+              availability={availability}
               text={texts.schedule}
               dialog={(props) => value && <ScheduleSnapshots {...props} vm={vm} schedule={value.schedule} />}
             />
             <DialogButton
-              may={mayManage}
+              availability={mayManage}
               text={catalog.storage.makeTemplate}
               dialog={(props) => <CreateTemplate {...props} from={{ vm }} />}
             />
@@ -61,10 +61,18 @@ export function Snapshots({ vm, isRunning, hasStoredDisk, may }: Props) {
       >
         {preview && (
           <div className="banner preview">
-            <span>{texts.previewing(format.moment(Date.parse(preview.at)))}</span>
+            <span>{texts.previewing(format.shortDateTime(Date.parse(preview.at)))}</span>
             <span className="beside">
-              <DialogButton may={may} text={texts.commit} dialog={(props) => <DeleteSnapshot {...props} vm={vm} snapshot={preview} />} />
-              <DialogButton may={may} text={texts.undo} dialog={(props) => <RestoreSnapshot {...props} vm={vm} snapshot={preview} />} />
+              <DialogButton
+                availability={availability}
+                text={texts.commit}
+                dialog={(props) => <DeleteSnapshot {...props} vm={vm} snapshot={preview} />}
+              />
+              <DialogButton
+                availability={availability}
+                text={texts.undo}
+                dialog={(props) => <RestoreSnapshot {...props} vm={vm} snapshot={preview} />}
+              />
             </span>
           </div>
         )}
@@ -98,11 +106,15 @@ export function Snapshots({ vm, isRunning, hasStoredDisk, may }: Props) {
 function SnapshotActions({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
   const catalog = useCatalog();
   const texts = catalog.vmSnapshots;
-  const mayManage = useMayManage();
+  const mayManage = useManageAvailability();
   const { id, name } = snapshot;
   const from = { snapshot: { vm, snapshot: id } };
-  const refused = mayManage ? undefined : catalog.actions.forbidden.user;
-  const template: RowAction = { text: catalog.storage.makeTemplate, refused, dialog: (props) => <CreateTemplate {...props} from={from} /> };
+  const disabledReason = mayManage ? undefined : catalog.actions.forbidden.user;
+  const template: RowAction = {
+    text: catalog.storage.makeTemplate,
+    disabledReason,
+    dialog: (props) => <CreateTemplate {...props} from={from} />,
+  };
   const rowActions: RowAction[] = [
     { text: texts.preview, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} isPreview /> },
     { text: catalog.actions.clone.submit, dialog: (props) => <CloneSnapshot {...props} from={from} /> },
@@ -113,7 +125,7 @@ function SnapshotActions({ vm, snapshot }: { vm: string; snapshot: SnapshotView 
   return (
     <>
       <DialogButton
-        may="possible"
+        availability="possible"
         text={catalog.storage.restore}
         dialog={(props) => <RestoreSnapshot {...props} title={`${props.title}: ${name}`} vm={vm} snapshot={snapshot} />}
       />

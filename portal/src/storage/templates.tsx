@@ -4,8 +4,8 @@ import { write } from "../api.ts";
 import { ObjectBackupDialog } from "../backups/create-dialog.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useLiveResource } from "../item.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import type { Schema } from "../schemas.ts";
 import { CreateVmLink } from "./create-vm-link.tsx";
 import { confirmedAction } from "../admin/admin-table.tsx";
@@ -19,13 +19,13 @@ const deleteRequest = ({ id }: TemplateView) => ({ method: "DELETE" as const, pa
 export function TemplateTable() {
   const catalog = useCatalog();
   const texts = catalog.storage;
-  const mayManage = useMayManage() === "possible";
+  const mayManage = useManageAvailability() === "possible";
   return (
     <DataTable
       id="templates"
       label={texts.templates}
       empty={catalog.objects.noTemplates}
-      rows={useItem<TemplateView[]>("/v1/templates")}
+      rows={useLiveResource<TemplateView[]>("/v1/templates")}
       columns={[
         { title: catalog.columns.name, value: nameOf },
         { title: catalog.columns.status, value: (it) => texts.status(it.ready ? "Ok" : "Locked") },
@@ -37,7 +37,7 @@ export function TemplateTable() {
       controls={(it) => it.ready && <CreateVmLink source="template" id={it.id} name={nameOf(it)} />}
       actions={(it) => [
         { text: catalog.backups.backUpNow, dialog: (props) => <ObjectBackupDialog {...props} path={`/v1/templates/${it.id}`} /> },
-        confirmedAction(catalog.actions.vm.delete, texts.templateLost, deleteRequest(it), { isLossy: true, send: writeJob }),
+        confirmedAction(catalog.actions.vm.delete, texts.templateLost, deleteRequest(it), { isDestructive: true, send: writeJob }),
       ]}
       bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.templateLost, run: (it) => write(deleteRequest(it)) }]}
     />

@@ -2,26 +2,26 @@
 
 import { FormDialog } from "../components/form-dialog.tsx";
 import { AdminTable } from "../admin/admin-table.tsx";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { capitalize, TextWithCommands } from "../components/command.tsx";
 import { type LogFormatter, useLogFormatter } from "../components/log.tsx";
 import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import type { DataTableProps } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { STORED_REASONS } from "../i18n/reason.ts";
-import { useSeesSite, useSession } from "../session.ts";
+import { useCanViewSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { isActive, operationOf, type Task } from "./tasks.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 
-const TONES = { queued: "held", running: "busy", completed: "good", failed: "bad", canceled: "idle", unknown: "idle" } as const;
+const TONES = { queued: "waiting", running: "busy", completed: "good", failed: "bad", canceled: "idle", unknown: "idle" } as const;
 
 export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" | "empty">) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
   const { purpose } = useSession();
-  const mayManage = useMayManage();
+  const mayManage = useManageAvailability();
   const { vms, hosts } = useSignal(site);
   const formatter = useLogFormatter(catalog);
   const namesOf = ({ subject, vm, host, target_host }: Task) => [
@@ -44,9 +44,9 @@ export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" |
         {
           title: texts.object,
           value: (it) => namesOf(it).filter(Boolean).join(" "),
-          cell: (it) => <Subject task={it} formatter={formatter} />,
+          cell: (it) => <TaskSubject task={it} formatter={formatter} />,
         },
-        { title: catalog.columns.status, value: (it) => texts.statuses[it.state], cell: (it) => <Result task={it} /> },
+        { title: catalog.columns.status, value: (it) => texts.statuses[it.state], cell: (it) => <TaskStatus task={it} /> },
         { title: texts.started, value: (it) => it.started, format: "time" },
         {
           title: texts.duration,
@@ -63,8 +63,8 @@ export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" |
       actions={(task) => [
         isActive(task) && {
           text: texts.cancel,
-          may: task.kind === "migration" && purpose === "operator" ? "possible" : mayManage,
-          refused: !task.is_cancelable && texts.notCancelable,
+          availability: task.kind === "migration" && purpose === "operator" ? "possible" : mayManage,
+          disabledReason: !task.is_cancelable && texts.notCancelable,
           dialog: (props) => <CancelDialog {...props} task={task} />,
         },
       ]}
@@ -72,15 +72,15 @@ export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" |
   );
 }
 
-function Subject({ task: { subject, vm, host, target_host }, formatter }: { task: Task; formatter: LogFormatter }) {
+function TaskSubject({ task: { subject, vm, host, target_host }, formatter }: { task: Task; formatter: LogFormatter }) {
   const vmName = useSignal(site, (it) => it.vms.get(vm ?? "")?.name);
-  const seesSite = useSeesSite();
+  const canViewSite = useCanViewSite();
   if (vm === null) return host === null ? subject : formatter.host(host, subject ?? undefined);
   if (subject !== null && subject !== vmName && target_host === null) return subject;
   return (
     <>
       {formatter.vm(vm, subject ?? undefined)}
-      {target_host !== null && seesSite && (
+      {target_host !== null && canViewSite && (
         <span className="aside">
           {" "}
           {formatter.host(host)} → {formatter.host(target_host)}
@@ -90,7 +90,7 @@ function Subject({ task: { subject, vm, host, target_host }, formatter }: { task
   );
 }
 
-function Result({ task }: { task: Task }) {
+function TaskStatus({ task }: { task: Task }) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
   const { state, percent, detail } = task;
@@ -104,12 +104,12 @@ function Result({ task }: { task: Task }) {
       </span>
       {percent !== null && (
         <span className="progress">
-          <Meter used={percent} all={100} label={texts.kinds[operationOf(task)]} /> {percent} %
+          <Meter used={percent} total={100} label={texts.kinds[operationOf(task)]} /> {percent} %
         </span>
       )}
       {detail && (
         <p className="aside">
-          <Sentence text={abortReasons[code] ?? capitalize(catalog.reason(detail))} />
+          <TextWithCommands text={abortReasons[code] ?? capitalize(catalog.reason(detail))} />
         </p>
       )}
     </>
@@ -128,8 +128,8 @@ function CancelDialog({ task: { id, kind }, title, close }: { task: Task; title:
   return (
     <FormDialog
       title={title}
-      does={texts.cancel}
-      isLossy={kind !== "migration"}
+      submitLabel={texts.cancel}
+      isDestructive={kind !== "migration"}
       command={`quorate task cancel ${id}`}
       request={{ method: "POST", path: `/v1/tasks/${id}/cancel` }}
       close={close}

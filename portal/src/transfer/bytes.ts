@@ -2,13 +2,13 @@
 
 export type Bytes = Uint8Array<ArrayBuffer>;
 
-export const bytesOf = async (blob: Blob): Promise<Bytes> => new Uint8Array(await blob.arrayBuffer());
+export const readBytes = async (blob: Blob): Promise<Bytes> => new Uint8Array(await blob.arrayBuffer());
 
-export const viewOf = (bytes: Uint8Array) => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+export const dataViewOf = (bytes: Uint8Array) => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
 export const roundUp = (value: number, unit: number) => Math.ceil(value / unit) * unit;
 
-export const isZero = (bytes: Uint8Array) => bytes.every((byte) => byte === 0);
+export const isAllZero = (bytes: Uint8Array) => bytes.every((byte) => byte === 0);
 
 /** `magic` has one character per byte. */
 export const hasMagic = (bytes: Uint8Array, magic: string, offset = 0) =>

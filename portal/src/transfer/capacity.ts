@@ -2,7 +2,7 @@
 
 import { decodeText } from "../text-file.ts";
 import { TransferError } from "./errors.ts";
-import type { Source } from "./source.ts";
+import type { ImportSource } from "./source.ts";
 
 const GIB = 2 ** 30;
 const SECTOR_BYTES = 512;
@@ -14,18 +14,18 @@ export interface Capacity {
 }
 
 /** The attributes of each element of this name, without namespace prefixes. */
-function elementsOf(xml: string, name: string): Map<string | undefined, string | undefined>[] {
+function attributesOfElements(xml: string, name: string): Map<string | undefined, string | undefined>[] {
   const tags = Array.from(xml.matchAll(new RegExp(`<(?:\\w+:)?${name}\\s[^<]*`, "g")), (match) => match[0]);
   const attribute = /\s(?:\w+:)?([\w-]+)\s*=\s*(["'])(.*?)\2/g;
   return tags.map((tag) => new Map(Array.from(tag.matchAll(attribute), (match) => [match[1], match[3]] as const)));
 }
 
 /** Returns nothing unless the capacity is a number of bytes, or of a power of two. */
-export function capacityOf(source: Source, file: string | null): Capacity | undefined {
+export function declaredCapacity(source: ImportSource, file: string | null): Capacity | undefined {
   if (!source.isOvf || file === null) return undefined;
   const xml = decodeText(Uint8Array.from(atob(source.definitionBase64), (char) => char.charCodeAt(0)));
-  const reference = elementsOf(xml, "File").find((it) => it.get("href") === file);
-  const disk = elementsOf(xml, "Disk").find((it) => it.get("fileRef") === (reference?.get("id") ?? file));
+  const reference = attributesOfElements(xml, "File").find((it) => it.get("href") === file);
+  const disk = attributesOfElements(xml, "Disk").find((it) => it.get("fileRef") === (reference?.get("id") ?? file));
   const unit = /^byte(?:\s*\*\s*2\^(\d+))?$/.exec(disk?.get("capacityAllocationUnits") ?? "byte");
   if (!disk || !unit) return undefined;
   const unitBytes = 2 ** Number(unit[1] ?? 0);

@@ -7,14 +7,14 @@ import { RequestError } from "../components/request-error.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { sanitizeJson } from "../sanitize.ts";
-import { Leftovers } from "../vms/progress.tsx";
-import { type Created, PartialFailure } from "../vms/provision.ts";
+import { LeftoverObjects } from "../vms/progress.tsx";
+import { type CreatedObject, PartialFailure } from "../vms/provision.ts";
 import { TransferError } from "./errors.ts";
-import type { Monitor, Progress } from "./progress.ts";
+import type { TransferMonitor, Progress } from "./progress.ts";
 
 interface Props extends Omit<ComponentProps<typeof Dialog>, "submit"> {
   /** May return `STAY_OPEN`. After a cancellation, it undoes its changes and throws. */
-  run: (monitor: Monitor) => Promise<unknown>;
+  run: (monitor: TransferMonitor) => Promise<unknown>;
   /** Why the form is not ready. An error of `run` replaces it, because that usually has the same cause. */
   formError?: ReactNode;
 }
@@ -23,7 +23,7 @@ export function TransferDialog({ run, formError, close, children, ...dialogProps
   const [isRunning, setRunning] = useState(false);
   const [progress, report] = useState<Progress | null>(null);
   const [error, setError] = useState<Error | null>(null);
-  const [leftovers, setLeftovers] = useState<readonly Created[]>([]);
+  const [leftovers, setLeftovers] = useState<readonly CreatedObject[]>([]);
   const controller = useRef<AbortController>(null);
   useEffect(() => () => controller.current?.abort(), []);
   // A closed tab cannot clean up, so the browser prompts for confirmation.
@@ -61,7 +61,7 @@ export function TransferDialog({ run, formError, close, children, ...dialogProps
         <div className="form-error transfer">
           {progress && <ProgressBar {...progress} />}
           {error ? <TransferErrorText error={error} /> : formError}
-          <Leftovers of={leftovers} change={setLeftovers} />
+          <LeftoverObjects leftovers={leftovers} change={setLeftovers} />
         </div>
       )}
     </Dialog>

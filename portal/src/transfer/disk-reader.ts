@@ -1,6 +1,6 @@
 // Reads a disk at a snapshot through the backup API, in ranges that are retried separately.
 
-import { call, NetworkError, read } from "../api.ts";
+import { apiFetch, NetworkError, read } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import { type Bytes, roundUp } from "./bytes.ts";
 import { withRetries } from "./progress.ts";
@@ -39,7 +39,7 @@ function allocatedRanges(extents: readonly Extent[], diskBytes: number): ByteRan
 
 async function readRange(url: string, etag: string, { start, end }: ByteRange, signal: AbortSignal): Promise<Bytes> {
   const headers = { range: `bytes=${start}-${end - 1}`, "if-match": etag };
-  const response = await call(url, { headers, signal, cache: "no-store" });
+  const response = await apiFetch(url, { headers, signal, cache: "no-store" });
   // A host aborts the response if the disk's backing chain is merged meanwhile.
   const body = await response.arrayBuffer().catch(() => null);
   if (body?.byteLength !== end - start) throw new NetworkError(`the response for bytes ${start} to ${end} is incomplete`);

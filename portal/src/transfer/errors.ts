@@ -3,10 +3,10 @@
 import type { Catalog } from "../i18n/index.ts";
 
 /** A message that is translated when it is shown, so that it follows the selected language. */
-export type Text = (texts: Catalog["transfer"]["messages"]) => string;
+export type LocalizedMessage = (texts: Catalog["transfer"]["messages"]) => string;
 
 export class TransferError extends Error {
-  constructor(readonly text: Text) {
+  constructor(readonly text: LocalizedMessage) {
     super("transfer failed");
   }
 }

@@ -7,14 +7,14 @@ import { ApiError, write, type WriteRequest } from "../api.ts";
 import { capitalize } from "../components/command.tsx";
 import { download } from "../download.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
 import { waitForJobs } from "../vms/jobs.ts";
 import { TransferDialog, TransferErrorText } from "./dialog.tsx";
-import { exportVm, isExportSnapshot, readPackage, snapshotRequest } from "./export-vm.ts";
+import { exportVm, isExportSnapshot, fetchOvfPackage, snapshotRequest } from "./export-vm.ts";
 import { Notices } from "./fields.tsx";
-import type { Monitor } from "./progress.ts";
+import type { TransferMonitor } from "./progress.ts";
 import { useAsync } from "./use-async.ts";
 
 export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close: () => void }) {
@@ -22,9 +22,10 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
   const texts = catalog.transfer.export;
   // After the start, these checks would report the export's own snapshot.
   const [hasStarted, setStarted] = useState(false);
-  const ovf = useAsync(useCallback((signal: AbortSignal) => readPackage(id, signal), [id]));
+  const ovf = useAsync(useCallback((signal: AbortSignal) => fetchOvfPackage(id, signal), [id]));
   const snapshotCheck = useDryRun(hasStarted ? null : snapshotRequest(id));
-  const snapshots = useItem<{ snapshots: { name: string }[] }>(hasStarted ? null : `/v1/vms/${id}/snapshots`).value?.snapshots ?? [];
+  const snapshots =
+    useLiveResource<{ snapshots: { name: string }[] }>(hasStarted ? null : `/v1/vms/${id}/snapshots`).value?.snapshots ?? [];
   const fileName = `${name}.ova`;
   const deleteSnapshot = async (snapshot: string, request: WriteRequest) => {
     try {
@@ -36,7 +37,7 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
       if (!isAbsent) await runAction(`vm/${id}`, texts.deleteSnapshot(snapshot), request);
     }
   };
-  const run = async (monitor: Monitor) => {
+  const run = async (monitor: TransferMonitor) => {
     setStarted(true);
     await exportVm(id, monitor, { save: (ova) => download(ova, fileName), deleteSnapshot });
     lastCompletedAction.set(texts.title(name));
@@ -45,7 +46,7 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
   return (
     <TransferDialog
       title={texts.title(name)}
-      does={texts.start}
+      submitLabel={texts.start}
       command={`quorate vm export ${shellQuote(name)} ${shellQuote(fileName)}`}
       isReady={ovf.isCurrent && !error}
       formError={error && <TransferErrorText error={error} />}
@@ -54,7 +55,7 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
     >
       <p>{texts.help(fileName)}</p>
       <p className="banner">{texts.secrets}</p>
-      <Notices title={texts.omitted} of={ovf.value?.omitted.map((it) => capitalize(catalog.reason(it))) ?? []} />
+      <Notices title={texts.omitted} notices={ovf.value?.omitted.map((it) => capitalize(catalog.reason(it))) ?? []} />
       {snapshots.map((it) => isExportSnapshot(it.name) && <p key={it.name}>{texts.otherSnapshot(it.name)}</p>)}
       <p className="aside">{texts.limit}</p>
     </TransferDialog>

@@ -1,15 +1,15 @@
 // Builds an OVA (DMTF DSP0243) from a temporary snapshot, as `quorate vm export` does.
 
-import { call, isRejection, write, type WriteRequest } from "../api.ts";
+import { apiFetch, isRejection, write, type WriteRequest } from "../api.ts";
 import type { Schema } from "../schemas.ts";
-import { tar } from "../site-settings/tar.ts";
+import { createTar } from "../site-settings/tar.ts";
 import { waitForJobs } from "../vms/jobs.ts";
 import type { Bytes } from "./bytes.ts";
 import { openDisk } from "./disk-reader.ts";
 import { TransferError } from "./errors.ts";
-import { checksumsOf } from "./manifest.ts";
-import { byteCounter, type Monitor, withRetries } from "./progress.ts";
-import { checkStored, spool, type Spooled } from "./spool.ts";
+import { computeChecksums } from "./manifest.ts";
+import { byteProgressReporter, type TransferMonitor, withRetries } from "./progress.ts";
+import { verifyBlobStored, spool, type SpooledFile } from "./spool.ts";
 import { type DiskData, streamOptimizedVmdk } from "./vmdk.ts";
 
 export type OvfPackage = Schema<"OvfPackage">;
@@ -23,14 +23,14 @@ export const snapshotRequest = (vm: string, name?: string): WriteRequest => ({
 });
 
 /** The response is not sanitized, because the envelope must keep the cloud-init data unchanged. */
-export async function readPackage(vm: string, signal: AbortSignal): Promise<OvfPackage> {
-  return (await (await call(`/v1/vms/${vm}/ovf`, { signal })).json()) as OvfPackage;
+export async function fetchOvfPackage(vm: string, signal: AbortSignal): Promise<OvfPackage> {
+  return (await (await apiFetch(`/v1/vms/${vm}/ovf`, { signal })).json()) as OvfPackage;
 }
 
-async function packDisk({ disk, file }: OvfPackage["disks"][number], snapshot: string, monitor: Monitor): Promise<Spooled> {
+async function packDisk({ disk, file }: OvfPackage["disks"][number], snapshot: string, monitor: TransferMonitor): Promise<SpooledFile> {
   const { diskBytes, allocated, read } = await openDisk(disk, snapshot, monitor.signal);
   const dataBytes = allocated.reduce((sum, { start, end }) => sum + end - start, 0);
-  return spool(streamOptimizedVmdk(diskBytes, read(allocated, byteCounter(monitor, "download", file, dataBytes))));
+  return spool(streamOptimizedVmdk(diskBytes, read(allocated, byteProgressReporter(monitor, "download", file, dataBytes))));
 }
 
 async function* contentOf(parts: AsyncIterable<DiskData>): AsyncGenerator<Bytes> {
@@ -38,32 +38,40 @@ async function* contentOf(parts: AsyncIterable<DiskData>): AsyncGenerator<Bytes>
 }
 
 /** Variables that were adopted from a larger device use only its start. */
-async function packVariables({ disk, file, bytes }: NonNullable<OvfPackage["uefi_variables"]>, snapshot: string, monitor: Monitor) {
+async function packUefiVariables(
+  { disk, file, bytes }: NonNullable<OvfPackage["uefi_variables"]>,
+  snapshot: string,
+  monitor: TransferMonitor,
+) {
   const { read } = await openDisk(disk, snapshot, monitor.signal);
-  return spool(contentOf(read([{ start: 0, end: bytes }], byteCounter(monitor, "download", file, bytes))));
+  return spool(contentOf(read([{ start: 0, end: bytes }], byteProgressReporter(monitor, "download", file, bytes))));
 }
 
 /** The standard requires this order: envelope, manifest, and the files as the envelope lists them. */
-async function buildOva({ envelope, disks, uefi_variables: variables }: OvfPackage, snapshot: string, monitor: Monitor): Promise<Blob> {
-  const files = new Map<string, Spooled>();
+async function buildOva(
+  { envelope, disks, uefi_variables: variables }: OvfPackage,
+  snapshot: string,
+  monitor: TransferMonitor,
+): Promise<Blob> {
+  const files = new Map<string, SpooledFile>();
   for (const disk of disks) files.set(disk.file, await packDisk(disk, snapshot, monitor));
-  if (variables) files.set(variables.file, await packVariables(variables, snapshot, monitor));
+  if (variables) files.set(variables.file, await packUefiVariables(variables, snapshot, monitor));
   const ovf = new Blob([envelope]);
-  const { SHA256: ovfChecksum = "" } = await checksumsOf(ovf, ["SHA256"], monitor.signal);
+  const { SHA256: ovfChecksum = "" } = await computeChecksums(ovf, ["SHA256"], monitor.signal);
   const manifest = [["vm.ovf", { sha256: ovfChecksum }] as const, ...files].map(([name, { sha256 }]) => `SHA256(${name})= ${sha256}\n`);
   const imageEntries = [...files].map(([name, { content }]) => [name, content] as const);
-  const ova = tar("", new Map([["vm.ovf", ovf], ["vm.mf", new Blob(manifest)], ...imageEntries]), Date.now());
-  return checkStored(ova, ova.size);
+  const ova = createTar("", new Map([["vm.ovf", ovf], ["vm.mf", new Blob(manifest)], ...imageEntries]), Date.now());
+  return verifyBlobStored(ova, ova.size);
 }
 
-interface Effects {
+interface ExportCallbacks {
   save: (ova: Blob) => void;
   /** Sends the request, and reports its failure itself. */
   deleteSnapshot: (name: string, request: WriteRequest) => Promise<void>;
 }
 
-export async function exportVm(vm: string, monitor: Monitor, { save, deleteSnapshot }: Effects): Promise<void> {
-  const currentPackage = () => withRetries(monitor.signal, () => readPackage(vm, monitor.signal));
+export async function exportVm(vm: string, monitor: TransferMonitor, { save, deleteSnapshot }: ExportCallbacks): Promise<void> {
+  const currentPackage = () => withRetries(monitor.signal, () => fetchOvfPackage(vm, monitor.signal));
   const ovfPackage = await currentPackage();
   const name = `export-${Math.floor(Date.now() / 1000)}`;
   const cleanUp = async () => {

@@ -5,13 +5,13 @@ import { useId } from "react";
 import { sanitizeJson } from "../sanitize.ts";
 
 /** Messages may quote a file from anywhere, so they are shown as plain text. */
-export function Notices({ title, of }: { title: string; of: readonly string[] }) {
-  if (of.length === 0) return null;
+export function Notices({ title, notices }: { title: string; notices: readonly string[] }) {
+  if (notices.length === 0) return null;
   return (
     <section>
       <h3>{title}</h3>
       <ul className="transfer-notices">
-        {of.map((notice, index) => (
+        {notices.map((notice, index) => (
           <li key={index}>{sanitizeJson(notice)}</li>
         ))}
       </ul>

@@ -1,6 +1,6 @@
 // Decompresses a gzip file in bounded memory.
 
-import { type Bytes, bytesOf } from "./bytes.ts";
+import { type Bytes, readBytes } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 
 /** Zeros expand about a thousandfold, and a browser decompresses a whole input chunk at once. */
@@ -12,7 +12,7 @@ export async function* gunzip(file: Blob, name: string, onRead?: (bytes: number)
   const input = new ReadableStream<BufferSource>({
     async pull(controller) {
       if (offset >= file.size) controller.close();
-      else controller.enqueue(await bytesOf(file.slice(offset, offset + READ_BYTES)));
+      else controller.enqueue(await readBytes(file.slice(offset, offset + READ_BYTES)));
       offset += READ_BYTES;
     },
   });

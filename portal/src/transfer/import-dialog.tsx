@@ -12,7 +12,7 @@ import { Checkbox, Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { useMayManage } from "../projects/membership.ts";
+import { useManageAvailability } from "../projects/membership.ts";
 import { useNetworkChoices } from "../networks/networks.ts";
 import { sanitizeJson } from "../sanitize.ts";
 import { DomainChoice } from "../storage/domains.tsx";
@@ -22,25 +22,25 @@ import {
   EMPTY_DRAFT,
   type ImageEntry,
   type ImportDraft,
-  planOf,
-  type Preview,
+  buildImportPlan,
+  type ImportPreview,
   SETTING_CLASSES,
   useImages,
   usePreview,
 } from "./import-draft.ts";
 import { ImageField, NetworkField } from "./import-fields.tsx";
-import { type Definition, diskDryRun, importVm, vmRequest } from "./import-vm.ts";
-import type { Monitor } from "./progress.ts";
+import { type VmDefinition, diskDryRun, importVm, vmRequest } from "./import-vm.ts";
+import type { TransferMonitor } from "./progress.ts";
 import { openSource } from "./source.ts";
 import { useAsync } from "./use-async.ts";
 
 export function ImportVmButton() {
   const texts = useCatalog().transfer.import;
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <ActionButton may={may} variant="secondary" onClick={() => setOpen(true)}>
+      <ActionButton availability={availability} variant="secondary" onClick={() => setOpen(true)}>
         {texts.title}
       </ActionButton>
       {isOpen && <ImportVmDialog close={() => setOpen(false)} />}
@@ -66,13 +66,14 @@ function ImportVmDialog({ close }: { close: () => void }) {
   const source = sourceResult.isCurrent ? sourceResult.value : null;
   const preview = usePreview(source, draft);
   const images = useImages(source, preview.value, draft.files);
-  const plan = preview.value && preview.isCurrent && images.value && images.isCurrent ? planOf(draft, preview.value, images.value) : null;
+  const plan =
+    preview.value && preview.isCurrent && images.value && images.isCurrent ? buildImportPlan(draft, preview.value, images.value) : null;
   const planToCheck = isRunning ? null : plan;
   const vmCheck = useDryRun(planToCheck && vmRequest(planToCheck));
   const diskCheck = useDryRun(planToCheck && diskDryRun(planToCheck));
   const error = sourceResult.error ?? preview.error ?? images.error ?? vmCheck.error ?? diskCheck.error;
 
-  const run = async (monitor: Monitor) => {
+  const run = async (monitor: TransferMonitor) => {
     if (!plan) return;
     setRunning(true);
     await importVm(plan, monitor).finally(() => setRunning(false));
@@ -89,13 +90,20 @@ function ImportVmDialog({ close }: { close: () => void }) {
     </>
   );
   return (
-    <TransferDialog title={texts.title} does={texts.start} isReady={plan !== null && !error} formError={formError} run={run} close={close}>
+    <TransferDialog
+      title={texts.title}
+      submitLabel={texts.start}
+      isReady={plan !== null && !error}
+      formError={formError}
+      run={run}
+      close={close}
+    >
       <FileField label={texts.files} help={texts.filesHelp} isMultiple change={selectFiles} />
       {source && (
         <>
           {notices.length > 0 && <p className="banner">{texts.noticesHint}</p>}
           {needsVmName && (
-            <Field label={texts.vm} means={texts.vmHelp} value={draft.vm ?? ""} change={(vm) => change({ vm, networks: new Map() })} />
+            <Field label={texts.vm} help={texts.vmHelp} value={draft.vm ?? ""} change={(vm) => change({ vm, networks: new Map() })} />
           )}
           <Field
             label={catalog.columns.name}
@@ -109,19 +117,19 @@ function ImportVmDialog({ close }: { close: () => void }) {
           {source.isOvf && (
             <Field
               label={texts.configuration}
-              means={texts.configurationHelp}
+              help={texts.configurationHelp}
               value={draft.configuration}
               change={(configuration) => change({ configuration, networks: new Map() })}
             />
           )}
-          <Checkbox label={texts.unique} means={texts.uniqueHelp} value={draft.unique} change={(unique) => change({ unique })} />
-          <Checkbox label={texts.bios} means={texts.biosHelp} value={draft.bios} change={(bios) => change({ bios })} />
-          <Checkbox label={texts.virtio} means={texts.virtioHelp} value={draft.virtio} change={(virtio) => change({ virtio })} />
+          <Checkbox label={texts.unique} help={texts.uniqueHelp} value={draft.unique} change={(unique) => change({ unique })} />
+          <Checkbox label={texts.bios} help={texts.biosHelp} value={draft.bios} change={(bios) => change({ bios })} />
+          <Checkbox label={texts.virtio} help={texts.virtioHelp} value={draft.virtio} change={(virtio) => change({ virtio })} />
           {SETTING_CLASSES.map((name) => (
             <Checkbox
               key={name}
               label={texts.keep[name]}
-              means={texts.keepHelp[name]}
+              help={texts.keepHelp[name]}
               value={draft.keep.includes(name)}
               change={(isKept) => change({ keep: isKept ? [...draft.keep, name] : draft.keep.filter((it) => it !== name) })}
             />
@@ -134,7 +142,7 @@ function ImportVmDialog({ close }: { close: () => void }) {
 }
 
 interface DevicesProps {
-  preview: Preview;
+  preview: ImportPreview;
   images: readonly ImageEntry[];
   draft: ImportDraft;
   change: (changes: Partial<ImportDraft>) => void;
@@ -172,15 +180,15 @@ function Devices({ preview, images, draft, change }: DevicesProps) {
   );
 }
 
-const nicsOf = ({ spec }: Definition) =>
+const nicsOf = ({ spec }: VmDefinition) =>
   (spec.nics ?? []).map(({ id, network, bridge, mac }) => sanitizeJson(`${id}: ${[network, bridge, mac].filter(Boolean).join(", ")}`));
 
-function noticesOf({ notices, had_autostart }: Preview, images: readonly ImageEntry[], { transfer }: Catalog): string[] {
+function noticesOf({ notices, had_autostart }: ImportPreview, images: readonly ImageEntry[], { transfer }: Catalog): string[] {
   const imageNotices = images.flatMap(({ plan }) => ("file" in plan ? plan.file.notices.map((text) => text(transfer.messages)) : []));
   return [...imageNotices, ...notices.map(capitalize), ...(had_autostart ? [transfer.import.autostart] : [])];
 }
 
-function Summary({ definition, notices }: { definition: Definition; notices: readonly string[] }) {
+function Summary({ definition, notices }: { definition: VmDefinition; notices: readonly string[] }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.transfer.import;
@@ -189,14 +197,14 @@ function Summary({ definition, notices }: { definition: Definition; notices: rea
   return (
     <>
       <Facts
-        of={[
+        entries={[
           vcpus ? [catalog.columns.vcpus, vcpus] : null,
           memory_mib ? [catalog.columns.memory, format.mib(memory_mib)] : null,
           machine ? [catalog.boots, catalog.firmware(machine)] : null,
           nics.length > 0 ? [texts.nics, nics] : null,
         ]}
       />
-      <Notices title={texts.notices} of={notices} />
+      <Notices title={texts.notices} notices={notices} />
       <p className="aside">{texts.help}</p>
     </>
   );

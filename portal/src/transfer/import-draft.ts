@@ -5,13 +5,13 @@ import { post } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import { type ImagePlan, type ImportImage, planImage } from "./images.ts";
 import type { DiskSource, ImportPlan } from "./import-vm.ts";
-import type { Source } from "./source.ts";
+import type { ImportSource } from "./source.ts";
 import { useAsync } from "./use-async.ts";
 
 /** The delay after the last keystroke. */
 const DEBOUNCE_MS = 250;
 
-export type Preview = Schema<"ImportPreview">;
+export type ImportPreview = Schema<"ImportPreview">;
 
 /** The settings that reach beyond the VM, which the site drops unless the user keeps them. */
 export const SETTING_CLASSES = ["links", "nic-settings", "probes", "resources"] as const;
@@ -57,7 +57,7 @@ export interface ImageEntry {
 }
 
 /** The response is not sanitized, because its definition is sent back, and its names must match the files. */
-export function usePreview(source: Source | null, { name, vm, configuration, networks, unique, bios, virtio, keep }: ImportDraft) {
+export function usePreview(source: ImportSource | null, { name, vm, configuration, networks, unique, bios, virtio, keep }: ImportDraft) {
   const request = useCallback(
     async (signal: AbortSignal) => {
       const body = {
@@ -73,7 +73,7 @@ export function usePreview(source: Source | null, { name, vm, configuration, net
         ...(keep.length > 0 && { keep }),
         utc_offset_minutes: -new Date().getTimezoneOffset(),
       };
-      return { source, preview: (await (await post("/v1/imports/preview", body, signal)).json()) as Preview };
+      return { source, preview: (await (await post("/v1/imports/preview", body, signal)).json()) as ImportPreview };
     },
     [source, name, vm, configuration, networks, unique, bios, virtio, keep],
   );
@@ -81,7 +81,7 @@ export function usePreview(source: Source | null, { name, vm, configuration, net
   return { ...state, value: value?.source === source ? value.preview : null };
 }
 
-export function useImages(source: Source | null, preview: Preview | null, files: ImportDraft["files"]) {
+export function useImages(source: ImportSource | null, preview: ImportPreview | null, files: ImportDraft["files"]) {
   const inspect = useCallback(async (): Promise<ImageEntry[]> => {
     if (!source || !preview) return [];
     const { definition, disks, uefi_variables } = preview;
@@ -97,7 +97,7 @@ export function useImages(source: Source | null, preview: Preview | null, files:
 }
 
 /** Returns `null` while the form is incomplete. */
-export function planOf(draft: ImportDraft, preview: Preview, images: readonly ImageEntry[]): ImportPlan | null {
+export function buildImportPlan(draft: ImportDraft, preview: ImportPreview, images: readonly ImageEntry[]): ImportPlan | null {
   const sources = images.flatMap(({ plan }): DiskSource[] => ("error" in plan ? [] : [plan]));
   const hasUnmappedNetwork = preview.invalid_networks.length > 0 || [...draft.networks.values()].includes("");
   if (draft.name === "" || hasUnmappedNetwork || sources.length < images.length) return null;

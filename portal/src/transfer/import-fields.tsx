@@ -57,7 +57,7 @@ export function NetworkField({ source, isInvalid, networks, target, change }: Ne
         label={texts.network(name)}
         value={selected}
         change={(option) => change(option === UNCHANGED ? undefined : option === BRIDGE ? "" : option)}
-        of={[[UNCHANGED, isInvalid ? texts.selectNetwork : texts.keepNetwork], ...options, [BRIDGE, texts.hostBridge]]}
+        options={[[UNCHANGED, isInvalid ? texts.selectNetwork : texts.keepNetwork], ...options, [BRIDGE, texts.hostBridge]]}
       />
       {selected === BRIDGE && <Field label={texts.bridge(name)} value={target ?? ""} change={change} isRequired />}
       {isInvalid && <p className="refused field-note">{texts.invalidNetwork(name)}</p>}

@@ -4,7 +4,7 @@ import { sha1 } from "@noble/hashes/legacy.js";
 import { sha256, sha512 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { readText } from "../text-file.ts";
-import { bytesOf } from "./bytes.ts";
+import { readBytes } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 
 const READ_BYTES = 4 << 20;
@@ -38,7 +38,7 @@ export const entriesFor = (manifest: readonly ManifestEntry[], name: string) =>
   manifest.filter(({ file }) => file === stripDotPrefix(name));
 
 /** Computes all checksums in one pass. */
-export async function checksumsOf(
+export async function computeChecksums(
   content: Blob,
   algorithms: readonly Algorithm[],
   signal: AbortSignal,
@@ -47,7 +47,7 @@ export async function checksumsOf(
   const hashes = [...new Set(algorithms)].map((algorithm) => [algorithm, HASHES[algorithm].create()] as const);
   for (let offset = 0; offset < content.size && hashes.length > 0; offset += READ_BYTES) {
     reportProgress?.(offset);
-    const bytes = await bytesOf(content.slice(offset, offset + READ_BYTES));
+    const bytes = await readBytes(content.slice(offset, offset + READ_BYTES));
     signal.throwIfAborted();
     for (const [, hash] of hashes) hash.update(bytes);
   }
@@ -60,14 +60,14 @@ function algorithmOf({ file, algorithm }: ManifestEntry): Algorithm {
 }
 
 /** Throws unless `content` matches all `entries`. Returns its checksums, including those of the `extra` algorithms. */
-export async function verify(
+export async function verifyChecksums(
   content: Blob,
   entries: readonly ManifestEntry[],
-  extra: readonly Algorithm[],
+  extraAlgorithms: readonly Algorithm[],
   signal: AbortSignal,
   reportProgress?: (bytes: number) => void,
 ): Promise<Checksums> {
-  const checksums = await checksumsOf(content, [...entries.map(algorithmOf), ...extra], signal, reportProgress);
+  const checksums = await computeChecksums(content, [...entries.map(algorithmOf), ...extraAlgorithms], signal, reportProgress);
   const mismatch = entries.find((entry) => checksums[algorithmOf(entry)] !== entry.checksum);
   if (mismatch) throw new TransferError((texts) => texts.wrongChecksum(mismatch.file, mismatch.algorithm));
   return checksums;

@@ -12,7 +12,7 @@ export interface Progress {
   totalBytes?: number;
 }
 
-export interface Monitor {
+export interface TransferMonitor {
   signal: AbortSignal;
   report: (progress: Progress) => void;
 }
@@ -22,7 +22,7 @@ const RETRIES_MAX = 30;
 const RETRY_DELAY_MS = 1_000;
 
 /** Returns a callback that reports the completed bytes of one step. */
-export const byteCounter = ({ report }: Monitor, step: Step, subject: string, totalBytes: number) => {
+export const byteProgressReporter = ({ report }: TransferMonitor, step: Step, subject: string, totalBytes: number) => {
   return (doneBytes: number) => report({ step, subject, doneBytes, totalBytes });
 };
 

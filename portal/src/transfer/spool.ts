@@ -7,13 +7,13 @@ import { TransferError } from "./errors.ts";
 
 const PART_BYTES = 32 << 20;
 
-export interface Spooled {
+export interface SpooledFile {
   content: Blob;
   sha256: string;
 }
 
 /** Chromium creates a blob even if its store is full, and fails only when the blob is read. */
-export async function checkStored(blob: Blob, expectedBytes: number): Promise<Blob> {
+export async function verifyBlobStored(blob: Blob, expectedBytes: number): Promise<Blob> {
   const tail = await blob
     .slice(-1)
     .arrayBuffer()
@@ -22,7 +22,7 @@ export async function checkStored(blob: Blob, expectedBytes: number): Promise<Bl
   throw new TransferError((texts) => texts.storeFull);
 }
 
-async function store(chunks: readonly Bytes[], length: number): Promise<Blob> {
+async function storeAsBlob(chunks: readonly Bytes[], length: number): Promise<Blob> {
   const stream = new ReadableStream<Bytes>({
     start(controller) {
       for (const chunk of chunks) controller.enqueue(chunk);
@@ -31,7 +31,7 @@ async function store(chunks: readonly Bytes[], length: number): Promise<Blob> {
   });
   // A streamed blob goes to a temporary file. In Chromium, blobs that are built from buffers can fail at a total of 500 MB.
   const blob = await new Response(stream).blob().catch(() => new Blob());
-  return checkStored(blob, length);
+  return verifyBlobStored(blob, length);
 }
 
 export async function spoolBlob(chunks: AsyncIterable<Bytes>, type = ""): Promise<Blob> {
@@ -41,15 +41,15 @@ export async function spoolBlob(chunks: AsyncIterable<Bytes>, type = ""): Promis
     pending.push(chunk);
     [pendingBytes, totalBytes] = [pendingBytes + chunk.length, totalBytes + chunk.length];
     if (pendingBytes < PART_BYTES) continue;
-    parts.push(await store(pending, pendingBytes));
+    parts.push(await storeAsBlob(pending, pendingBytes));
     [pending, pendingBytes] = [[], 0];
   }
-  parts.push(await store(pending, pendingBytes));
-  return checkStored(new Blob(parts, { type }), totalBytes);
+  parts.push(await storeAsBlob(pending, pendingBytes));
+  return verifyBlobStored(new Blob(parts, { type }), totalBytes);
 }
 
 /** Like `spoolBlob`, and computes the checksum in the same pass. */
-export async function spool(chunks: AsyncIterable<Bytes>): Promise<Spooled> {
+export async function spool(chunks: AsyncIterable<Bytes>): Promise<SpooledFile> {
   const hash = sha256.create();
   async function* hashed() {
     for await (const chunk of chunks) {

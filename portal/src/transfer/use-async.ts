@@ -14,8 +14,8 @@ interface AsyncResult<T> {
 
 /** `compute` must be memoized. With `null`, nothing runs. */
 export function useAsync<T>(compute: Compute<T> | null, delayMs = 0): AsyncResult<T> {
-  const [state, setState] = useState<{ of: Compute<T> | null; value: T | null; error: Error | null }>({
-    of: null,
+  const [state, setState] = useState<{ computedBy: Compute<T> | null; value: T | null; error: Error | null }>({
+    computedBy: null,
     value: null,
     error: null,
   });
@@ -24,8 +24,8 @@ export function useAsync<T>(compute: Compute<T> | null, delayMs = 0): AsyncResul
     const controller = new AbortController();
     const timer = setTimeout(() => {
       compute(controller.signal).then(
-        (value) => controller.signal.aborted || setState({ of: compute, value, error: null }),
-        (error: unknown) => controller.signal.aborted || setState(({ value }) => ({ of: compute, value, error: error as Error })),
+        (value) => controller.signal.aborted || setState({ computedBy: compute, value, error: null }),
+        (error: unknown) => controller.signal.aborted || setState(({ value }) => ({ computedBy: compute, value, error: error as Error })),
       );
     }, delayMs);
     return () => {
@@ -33,6 +33,6 @@ export function useAsync<T>(compute: Compute<T> | null, delayMs = 0): AsyncResul
       controller.abort();
     };
   }, [compute, delayMs]);
-  const isSettled = compute !== null && state.of === compute;
+  const isSettled = compute !== null && state.computedBy === compute;
   return { value: state.value, error: isSettled ? state.error : null, isCurrent: isSettled && state.error === null };
 }

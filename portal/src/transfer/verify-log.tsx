@@ -8,8 +8,8 @@ import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { TransferDialog } from "./dialog.tsx";
 import { FileField } from "./fields.tsx";
-import { type Chain, verifyLog } from "./log-chain.ts";
-import { byteCounter, type Monitor } from "./progress.ts";
+import { type ChainSummary, verifyLog } from "./log-chain.ts";
+import { byteProgressReporter, type TransferMonitor } from "./progress.ts";
 
 export function VerifyLogButton() {
   const texts = useCatalog().transfer.log;
@@ -27,34 +27,34 @@ export function VerifyLogButton() {
 function VerifyLogDialog({ close }: { close: () => void }) {
   const texts = useCatalog().transfer.log;
   const [file, setFile] = useState<File>();
-  const [chain, setChain] = useState<Chain | null>(null);
+  const [chain, setChain] = useState<ChainSummary | null>(null);
   const select = ([selected]: File[]) => {
     setFile(selected);
     setChain(null);
   };
-  const run = async (monitor: Monitor) => {
+  const run = async (monitor: TransferMonitor) => {
     setChain(null);
-    if (file) setChain(await verifyLog(file, monitor.signal, byteCounter(monitor, "verify", file.name, file.size)));
+    if (file) setChain(await verifyLog(file, monitor.signal, byteProgressReporter(monitor, "verify", file.name, file.size)));
     return STAY_OPEN;
   };
   const command = `quorate events verify ${shellQuote(file?.name ?? "FILE")}`;
   return (
-    <TransferDialog title={texts.title} does={texts.verify} command={command} isReady={file !== undefined} run={run} close={close}>
+    <TransferDialog title={texts.title} submitLabel={texts.verify} command={command} isReady={file !== undefined} run={run} close={close}>
       <FileField label={texts.file} help={texts.help} change={select} />
-      <div role="status">{chain && <Result chain={chain} />}</div>
+      <div role="status">{chain && <VerificationResult chain={chain} />}</div>
     </TransferDialog>
   );
 }
 
-function Result({ chain: { batches, first, seq, hash } }: { chain: Chain }) {
+function VerificationResult({ chain: { batchCount, firstSeq, seq, hash } }: { chain: ChainSummary }) {
   const texts = useCatalog().transfer.log;
   return (
     <div className="transfer">
-      <strong>{first === 1 ? texts.intact : texts.intactPart}</strong>
+      <strong>{firstSeq === 1 ? texts.intact : texts.intactPart}</strong>
       <Facts
-        of={[
-          [texts.batches, batches],
-          [texts.firstSeq, first],
+        entries={[
+          [texts.batches, batchCount],
+          [texts.firstSeq, firstSeq],
           [texts.lastSeq, seq],
           [texts.hash, <code key="hash">{hash}</code>],
         ]}

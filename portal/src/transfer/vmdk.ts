@@ -2,14 +2,14 @@
 //
 // header | descriptor | (grains, grain table)... | grain directory | footer | end of stream
 
-import { type Bytes, isZero, roundUp, viewOf } from "./bytes.ts";
+import { type Bytes, isAllZero, roundUp, dataViewOf } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 
 const SECTOR_BYTES = 512;
 const GRAIN_SECTORS = 128;
 export const GRAIN_BYTES = GRAIN_SECTORS * SECTOR_BYTES;
 const TABLE_ENTRIES = 512;
-const TABLE_BYTES = TABLE_ENTRIES * GRAIN_BYTES;
+const TABLE_COVERAGE_BYTES = TABLE_ENTRIES * GRAIN_BYTES;
 /** Table entries are 32-bit sector numbers. */
 const FILE_SECTORS_MAX = 2 ** 32;
 const GRAIN_MARKER_BYTES = 12;
@@ -32,8 +32,10 @@ const COMPRESSION_DEFLATE = 1;
 const ENTRY_BYTES = 4;
 const GEOMETRY = { heads: 16, sectors: 63 };
 const MARKERS = { end: 0, table: 1, directory: 2, footer: 3 };
-/** A valid newline test, compressed grains, and markers. */
-const FLAGS = 0x30001;
+const FLAG_VALID_NEWLINE_TEST = 1 << 0;
+const FLAG_COMPRESSED_GRAINS = 1 << 16;
+const FLAG_MARKERS = 1 << 17;
+const HEADER_FLAGS = FLAG_VALID_NEWLINE_TEST | FLAG_COMPRESSED_GRAINS | FLAG_MARKERS;
 /** In the header, this offset refers to the footer. */
 const DIRECTORY_AT_END = 2n ** 64n - 1n;
 
@@ -51,12 +53,12 @@ interface GrainTable {
 
 const encode = (text: string) => new TextEncoder().encode(text);
 
-function header(capacitySectors: number, directorySector: bigint): Bytes {
+function sparseExtentHeader(capacitySectors: number, directorySector: bigint): Bytes {
   const sector = new Uint8Array(SECTOR_BYTES);
-  const view = viewOf(sector);
+  const view = dataViewOf(sector);
   sector.set(encode("KDMV"));
   view.setUint32(HEADER_OFFSETS.version, VERSION, true);
-  view.setUint32(HEADER_OFFSETS.flags, FLAGS, true);
+  view.setUint32(HEADER_OFFSETS.flags, HEADER_FLAGS, true);
   view.setBigUint64(HEADER_OFFSETS.capacity, BigInt(capacitySectors), true);
   view.setBigUint64(HEADER_OFFSETS.grainSize, BigInt(GRAIN_SECTORS), true);
   view.setBigUint64(HEADER_OFFSETS.descriptorOffset, 1n, true);
@@ -105,8 +107,8 @@ async function grainRecord(offset: number, data: Bytes): Promise<Bytes> {
   const writer = writable.getWriter();
   const [compressed] = await Promise.all([new Response(readable).arrayBuffer(), writer.write(grain), writer.close()]);
   const record = new Uint8Array(roundUp(GRAIN_MARKER_BYTES + compressed.byteLength, SECTOR_BYTES));
-  viewOf(record).setBigUint64(0, BigInt(offset / SECTOR_BYTES), true);
-  viewOf(record).setUint32(MARKER_OFFSETS.size, compressed.byteLength, true);
+  dataViewOf(record).setBigUint64(0, BigInt(offset / SECTOR_BYTES), true);
+  dataViewOf(record).setUint32(MARKER_OFFSETS.size, compressed.byteLength, true);
   record.set(new Uint8Array(compressed), GRAIN_MARKER_BYTES);
   return record;
 }
@@ -115,8 +117,8 @@ async function grainRecord(offset: number, data: Bytes): Promise<Bytes> {
 function metadataRecord(type: keyof typeof MARKERS, content: Uint8Array): Bytes {
   const sectors = Math.ceil(content.length / SECTOR_BYTES);
   const record = new Uint8Array((1 + sectors) * SECTOR_BYTES);
-  viewOf(record).setBigUint64(0, BigInt(sectors), true);
-  viewOf(record).setUint32(MARKER_OFFSETS.type, MARKERS[type], true);
+  dataViewOf(record).setBigUint64(0, BigInt(sectors), true);
+  dataViewOf(record).setUint32(MARKER_OFFSETS.type, MARKERS[type], true);
   record.set(content, SECTOR_BYTES);
   return record;
 }
@@ -124,7 +126,7 @@ function metadataRecord(type: keyof typeof MARKERS, content: Uint8Array): Bytes 
 /** `parts` are in ascending order. What they omit reads as zeros. */
 export async function* streamOptimizedVmdk(diskBytes: number, parts: AsyncIterable<DiskData>): AsyncGenerator<Bytes> {
   const capacitySectors = Math.ceil(diskBytes / SECTOR_BYTES);
-  const directory = new Uint8Array(ENTRY_BYTES * Math.ceil(diskBytes / TABLE_BYTES));
+  const directory = new Uint8Array(ENTRY_BYTES * Math.ceil(diskBytes / TABLE_COVERAGE_BYTES));
   let table = null as GrainTable | null;
   let nextSector = 0;
   const advancePast = (record: Bytes) => {
@@ -133,27 +135,27 @@ export async function* streamOptimizedVmdk(diskBytes: number, parts: AsyncIterab
     return record;
   };
   const tableRecord = ({ index, entries }: GrainTable) => {
-    viewOf(directory).setUint32(ENTRY_BYTES * index, nextSector + 1, true);
+    dataViewOf(directory).setUint32(ENTRY_BYTES * index, nextSector + 1, true);
     return advancePast(metadataRecord("table", entries));
   };
 
-  yield advancePast(header(capacitySectors, DIRECTORY_AT_END));
+  yield advancePast(sparseExtentHeader(capacitySectors, DIRECTORY_AT_END));
   yield advancePast(descriptor(capacitySectors));
   for await (const part of parts) {
     for (let start = 0; start < part.bytes.length; start += GRAIN_BYTES) {
       const [offset, data] = [part.offset + start, part.bytes.subarray(start, start + GRAIN_BYTES)];
-      if (isZero(data)) continue;
-      const index = Math.floor(offset / TABLE_BYTES);
+      if (isAllZero(data)) continue;
+      const index = Math.floor(offset / TABLE_COVERAGE_BYTES);
       if (table?.index !== index) {
         if (table) yield tableRecord(table);
         table = { index, entries: new Uint8Array(ENTRY_BYTES * TABLE_ENTRIES) };
       }
-      viewOf(table.entries).setUint32(ENTRY_BYTES * ((offset % TABLE_BYTES) / GRAIN_BYTES), nextSector, true);
+      dataViewOf(table.entries).setUint32(ENTRY_BYTES * ((offset % TABLE_COVERAGE_BYTES) / GRAIN_BYTES), nextSector, true);
       yield advancePast(await grainRecord(offset, data));
     }
   }
   if (table) yield tableRecord(table);
-  const footer = header(capacitySectors, BigInt(nextSector + 1));
+  const footer = sparseExtentHeader(capacitySectors, BigInt(nextSector + 1));
   yield metadataRecord("directory", directory);
   yield metadataRecord("footer", footer);
   yield metadataRecord("end", new Uint8Array(0));

@@ -12,5 +12,5 @@ interface Props {
 
 export function CodeField({ help, ...props }: Props) {
   const texts = useCatalog().twoFactor;
-  return <Field label={texts.code} means={help ?? texts.codeHelp} autoComplete="one-time-code" {...props} />;
+  return <Field label={texts.code} help={help ?? texts.codeHelp} autoComplete="one-time-code" {...props} />;
 }

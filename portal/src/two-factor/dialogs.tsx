@@ -33,7 +33,7 @@ export function TwoFactorDialog({ close }: { close: () => void }) {
   if (codes) return <RecoveryCodesDialog codes={codes} close={close} />;
   if (error) {
     return (
-      <Dialog title={catalog.twoFactor.title} does={catalog.twoFactor.done} submit={() => Promise.resolve()} close={close}>
+      <Dialog title={catalog.twoFactor.title} submitLabel={catalog.twoFactor.done} submit={() => Promise.resolve()} close={close}>
         <RequestError error={error} />
       </Dialog>
     );
@@ -55,7 +55,7 @@ function EnableDialog({ showCodes, close }: StepProps) {
   return (
     <Dialog
       title={texts.title}
-      does={texts.enable}
+      submitLabel={texts.enable}
       isReady={newSecret !== undefined && password !== "" && code.trim() !== ""}
       submit={() => totp.enable({ password, code, secret: newSecret?.secret ?? "" }).then(showCodes)}
       close={close}
@@ -88,8 +88,8 @@ function ManageDialog({ codesLeft, showCodes, close }: StepProps & { codesLeft: 
   return (
     <Dialog
       title={texts.title}
-      does={action === "disable" ? texts.disable : texts.replaceCodes}
-      isLossy={action === "disable"}
+      submitLabel={action === "disable" ? texts.disable : texts.replaceCodes}
+      isDestructive={action === "disable"}
       isReady={password !== "" && code.trim() !== ""}
       submit={action === "disable" ? disable : () => totp.replaceCodes({ password, code }).then(showCodes)}
       close={close}
@@ -99,7 +99,7 @@ function ManageDialog({ codesLeft, showCodes, close }: StepProps & { codesLeft: 
         label={texts.action}
         value={action}
         change={setAction}
-        of={[
+        options={[
           ["replace", texts.replaceCodes],
           ["disable", texts.disable],
         ]}
@@ -143,8 +143,8 @@ export function ResetTwoFactorDialog({ user, close }: { user: string; close: () 
   return (
     <Dialog
       title={title}
-      does={texts.reset}
-      isLossy
+      submitLabel={texts.reset}
+      isDestructive
       command={`quorate user totp reset ${shellQuote(user)}`}
       submit={() => write({ method: "DELETE", path }).then(() => lastCompletedAction.set(title))}
       close={close}

@@ -3,7 +3,7 @@
 import { Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { CloudInitDraft } from "./cloud-init.ts";
-import { Check, type Form, Group, Slot, Text } from "./form.tsx";
+import { FormCheckbox, type Form, FieldGroup, FieldSlot, FormText } from "./form.tsx";
 
 interface Props {
   form: Form<CloudInitDraft>;
@@ -17,23 +17,23 @@ export function CloudInitFields({ form, nics, isFromTemplate = false, hasPasswor
   const texts = useCatalog().vmForm;
   const { ipConfig } = form.draft;
   return (
-    <Group title={texts.cloudInit}>
+    <FieldGroup title={texts.cloudInit}>
       {isFromTemplate && <p className="banner">{texts.replacesCloudInit}</p>}
-      <Text form={form} name="hostname" label={texts.hostname} means={texts.hostnameHelp} />
-      <Text form={form} name="user" label={texts.user} means={texts.userHelp} />
-      <Text form={form} name="sshKeys" label={texts.sshKeys} means={texts.onePerLine} rows={2} />
+      <FormText form={form} name="hostname" label={texts.hostname} help={texts.hostnameHelp} />
+      <FormText form={form} name="user" label={texts.user} help={texts.userHelp} />
+      <FormText form={form} name="sshKeys" label={texts.sshKeys} help={texts.onePerLine} rows={2} />
       {!form.draft.removesPassword && (
-        <Text
+        <FormText
           form={form}
           name="password"
           type="password"
           autoComplete="new-password"
           label={texts.guestPassword}
-          means={hasPassword ? texts.keepsGuestPassword : texts.guestPasswordHelp}
+          help={hasPassword ? texts.keepsGuestPassword : texts.guestPasswordHelp}
         />
       )}
-      {hasPassword && <Check form={form} name="removesPassword" label={texts.removesGuestPassword} />}
-      <Slot form={form} name="ipConfig">
+      {hasPassword && <FormCheckbox form={form} name="removesPassword" label={texts.removesGuestPassword} />}
+      <FieldSlot form={form} name="ipConfig">
         {[...new Set([...nics, ...Object.keys(ipConfig)])].map((nic) => {
           const config = ipConfig[nic] ?? { addresses: "", gateways: "" };
           const bind = (key: keyof typeof config) => ({
@@ -42,15 +42,15 @@ export function CloudInitFields({ form, nics, isFromTemplate = false, hasPasswor
           });
           return (
             <div key={nic} className="side-by-side">
-              <Field label={texts.addresses(nic)} {...bind("addresses")} means={texts.addressesHelp} />
+              <Field label={texts.addresses(nic)} {...bind("addresses")} help={texts.addressesHelp} />
               <Field label={texts.gateways(nic)} {...bind("gateways")} />
             </div>
           );
         })}
-      </Slot>
-      <Text form={form} name="dns" label={texts.dns} />
-      <Text form={form} name="dnsSearch" label={texts.dnsSearch} />
-      <Text form={form} name="userData" label={texts.userData} means={texts.userDataHelp} rows={4} />
-    </Group>
+      </FieldSlot>
+      <FormText form={form} name="dns" label={texts.dns} />
+      <FormText form={form} name="dnsSearch" label={texts.dnsSearch} />
+      <FormText form={form} name="userData" label={texts.userData} help={texts.userDataHelp} rows={4} />
+    </FieldGroup>
   );
 }

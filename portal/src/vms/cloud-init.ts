@@ -1,7 +1,7 @@
 // The cloud-init fields of the VM forms, and their conversion from and to a spec's `first_boot`.
 
 import type { FirstBoot } from "./details.ts";
-import { linesOf, splitWords } from "./syntax.ts";
+import { nonEmptyLines, splitWords } from "./syntax.ts";
 
 export interface CloudInitDraft {
   hostname: string;
@@ -71,7 +71,7 @@ export function firstBootOf(draft: CloudInitDraft, stored?: FirstBoot | null): F
     config.addresses === storedIpConfig[nic]?.addresses && config.gateways === storedIpConfig[nic].gateways
       ? (stored?.interfaces ?? []).filter((it) => it.nic === nic)
       : interfacesOf(nic, config);
-  const [name, ssh_keys] = [draft.user.trim(), linesOf(draft.sshKeys)];
+  const [name, ssh_keys] = [draft.user.trim(), nonEmptyLines(draft.sshKeys)];
   const firstBoot = {
     host_name: draft.hostname.trim(),
     // Keys without a user are sent too, so that the server rejects them instead of the form dropping them.

@@ -3,31 +3,31 @@
 import { useMemo } from "react";
 import { confirmedAction } from "../admin/admin-table.tsx";
 import { rebaseDraft } from "../admin/draft.ts";
-import { ApiError, latestItem } from "../api.ts";
-import { diskApiPath, type DiskView, isStored } from "../disks.ts";
+import { ApiError, readLatestItem } from "../api.ts";
+import { diskApiPath, type DiskView, isStoredDiskPath } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { byName } from "../search.ts";
+import { useLiveResource } from "../item.ts";
+import { compareNames } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import { DownloadDisk, MoveDisk, ResizeDisk } from "../storage/disk-dialogs.tsx";
 import { site } from "../stream.ts";
 import type { DiskDevice, VmDetails } from "./details.ts";
-import { BusField, HOST_PATH, MediumField, mediumFields, pathOf, StorageField } from "./fields.tsx";
+import { BusField, HOST_PATH_OPTION, MediumField, mediumErrorFields, mediumPathOf, StorageField } from "./fields.tsx";
 import { DraftDialog } from "./draft-dialog.tsx";
-import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
-import { optionalInteger } from "./syntax.ts";
+import { FormCheckbox, type Form, FilterableSelect, Select, FormText } from "./form.tsx";
+import { parseOptionalInteger } from "./syntax.ts";
 import { type Availability, rejectionOf } from "../actions/actions.ts";
 
 const MIB_BYTES = 2 ** 20;
 
-const patch = (vm: VmDetails, body: object) => ({ method: "PATCH" as const, path: `/v1/vms/${vm.id}`, body });
+const patchRequest = (vm: VmDetails, body: object) => ({ method: "PATCH" as const, path: `/v1/vms/${vm.id}`, body });
 
-export function DiskMenu({ vm, device, may }: { vm: VmDetails; device: DiskDevice; may: Availability | undefined }) {
+export function DiskMenu({ vm, device, availability }: { vm: VmDetails; device: DiskDevice; availability: Availability | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.vmDisks;
   const storedDiskAction = (text: string, Dialog: typeof MoveDisk): RowAction[] =>
-    isStored(device.path) ? [{ text, dialog: (props) => <WithDisk {...props} path={device.path} Dialog={Dialog} /> }] : [];
+    isStoredDiskPath(device.path) ? [{ text, dialog: (props) => <DiskDialogLoader {...props} path={device.path} Dialog={Dialog} /> }] : [];
   const isExcluded = device.no_backup === true;
   const backupSetting = confirmedAction(
     isExcluded ? catalog.backups.includeDisk : catalog.backups.excludeDisk,
@@ -38,22 +38,25 @@ export function DiskMenu({ vm, device, may }: { vm: VmDetails; device: DiskDevic
     ...storedDiskAction(catalog.storage.resize, ResizeDisk),
     ...storedDiskAction(texts.move, MoveDisk),
     ...storedDiskAction(texts.download, DownloadDisk),
-    { text: catalog.actions.change, dialog: (props) => <EditDevice {...props} does={catalog.actions.save} vm={vm} device={device} /> },
+    {
+      text: catalog.actions.change,
+      dialog: (props) => <EditDevice {...props} submitLabel={catalog.actions.save} vm={vm} device={device} />,
+    },
     backupSetting,
     {
       text: texts.detach,
       dialog: (props) => (
-        <DraftDialog {...props} isLossy initial={{}} request={() => patch(vm, { unplug: [device.id] })}>
+        <DraftDialog {...props} isDestructive initial={{}} request={() => patchRequest(vm, { unplug: [device.id] })}>
           {() => <p>{texts.detachHelp}</p>}
         </DraftDialog>
       ),
     },
   ];
-  return <RowMenu name={device.id} rowActions={rowActions.map((it) => ({ ...it, refused: rejectionOf(may) }))} />;
+  return <RowMenu name={device.id} rowActions={rowActions.map((it) => ({ ...it, disabledReason: rejectionOf(availability) }))} />;
 }
 
-function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; Dialog: typeof MoveDisk }) {
-  const { value: disk, error } = useItem<DiskView>(diskApiPath(path));
+function DiskDialogLoader({ path, Dialog, ...props }: DialogBaseProps & { path: string; Dialog: typeof MoveDisk }) {
+  const { value: disk, error } = useLiveResource<DiskView>(diskApiPath(path));
   if (disk) return <Dialog {...props} disk={disk} />;
   return (
     error && (
@@ -80,7 +83,7 @@ const deviceDraft = ({ bus, read_only, discard, on_error, rate_limit, serial, pa
 
 function editedDevice(device: DiskDevice, draft: DeviceDraft): object {
   const initial = deviceDraft(device);
-  const [iops, mib] = [optionalInteger("iops", draft.iops), optionalInteger("bandwidth", draft.bandwidth)];
+  const [iops, mib] = [parseOptionalInteger("iops", draft.iops), parseOptionalInteger("bandwidth", draft.bandwidth)];
   // The form rounds the bandwidth and has no burst limits, so an unchanged limit keeps its stored values.
   const limit = {
     ...device.rate_limit,
@@ -106,25 +109,25 @@ function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails;
     const isEdited = ({ id, path }: DiskDevice) => id === device.id && path === device.path;
     if (!spec.disks.some(isEdited)) throw new ApiError({ type: "", title: "", status: 409, detail: texts.replaced(device.id) });
     const disks = spec.disks.map((it) => (isEdited(it) ? editedDevice(it, rebaseDraft(draft, initial, deviceDraft(it))) : it));
-    return patch(vm, { spec: { disks } });
+    return patchRequest(vm, { spec: { disks } });
   };
   const request = (draft: DeviceDraft) => (JSON.stringify(draft) === JSON.stringify(initial) ? null : requestFor(vm, draft));
   // The request replaces all disks, so an outdated list would detach those that were attached since.
-  const rebase = async (draft: DeviceDraft) => requestFor(await latestItem<VmDetails>(`/v1/vms/${vm.id}`), draft);
+  const rebase = async (draft: DeviceDraft) => requestFor(await readLatestItem<VmDetails>(`/v1/vms/${vm.id}`), draft);
   return (
     <DraftDialog {...props} initial={initial} request={request} rebase={rebase} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
       {(form) => (
         <>
           <BusField form={form} />
-          <Check form={form} name="isReadOnly" label={texts.readOnly} />
-          <Check form={form} name="discards" label={texts.discard} />
-          {device.path.startsWith("lun:") && <Check form={form} name="isPassthrough" label={texts.passthrough} />}
-          <Select form={form} name="onError" label={texts.onError} of={Object.entries(texts.errorPolicies)} />
+          <FormCheckbox form={form} name="isReadOnly" label={texts.readOnly} />
+          <FormCheckbox form={form} name="discards" label={texts.discard} />
+          {device.path.startsWith("lun:") && <FormCheckbox form={form} name="isPassthrough" label={texts.passthrough} />}
+          <Select form={form} name="onError" label={texts.onError} options={Object.entries(texts.errorPolicies)} />
           <div className="side-by-side">
-            <Text form={form} name="iops" label={texts.iops} />
-            <Text form={form} name="bandwidth" label={texts.bandwidth} />
+            <FormText form={form} name="iops" label={texts.iops} />
+            <FormText form={form} name="bandwidth" label={texts.bandwidth} />
           </div>
-          <Text form={form} name="serial" label={texts.serial} />
+          <FormText form={form} name="serial" label={texts.serial} />
         </>
       )}
     </DraftDialog>
@@ -137,28 +140,30 @@ export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: num
   const { cdroms = [] } = vm.spec;
   const currentPath = cdroms[drive] ?? "";
   const initial =
-    currentPath === "" || isStored(currentPath) ? { medium: currentPath, path: "" } : { medium: HOST_PATH, path: currentPath };
+    currentPath === "" || isStoredDiskPath(currentPath)
+      ? { medium: currentPath, path: "" }
+      : { medium: HOST_PATH_OPTION, path: currentPath };
   const request = (draft: typeof initial, drives = cdroms) => {
-    const path = pathOf(draft);
-    if (path === currentPath || (draft.medium === HOST_PATH && path === "")) return null;
-    return patch(vm, { spec: { cdroms: [...drives.slice(0, drive), path, ...drives.slice(drive + 1)] } });
+    const path = mediumPathOf(draft);
+    if (path === currentPath || (draft.medium === HOST_PATH_OPTION && path === "")) return null;
+    return patchRequest(vm, { spec: { cdroms: [...drives.slice(0, drive), path, ...drives.slice(drive + 1)] } });
   };
   // The request replaces all drives, and another user may have changed one meanwhile.
-  const rebase = async (draft: typeof initial) => request(draft, (await latestItem<VmDetails>(`/v1/vms/${vm.id}`)).spec.cdroms ?? []);
+  const rebase = async (draft: typeof initial) => request(draft, (await readLatestItem<VmDetails>(`/v1/vms/${vm.id}`)).spec.cdroms ?? []);
   const title = `${catalog.actions.devices.changeMedium}: ${vm.name}`;
   return (
     <DraftDialog
       title={title}
-      does={catalog.actions.save}
+      submitLabel={catalog.actions.save}
       close={close}
       initial={initial}
       request={request}
       rebase={rebase}
-      fields={mediumFields(initial)}
+      fields={mediumErrorFields(initial)}
     >
       {(form) => (
         <>
-          <MediumField form={form} label={catalog.vmForm.iso} kind="iso" none={catalog.vmDisks.emptyDrive} />
+          <MediumField form={form} label={catalog.vmForm.iso} kind="iso" emptyLabel={catalog.vmDisks.emptyDrive} />
           {drive >= cdroms.length && <p className="aside">{catalog.vmDisks.newDriveHelp}</p>}
         </>
       )}
@@ -178,7 +183,7 @@ export function AdoptDialog({ vm, ...props }: DialogBaseProps & { vm?: string })
       {(form) => (
         <>
           {vm === undefined && <VmField form={form} />}
-          <StorageField form={form} none={catalog.actions.clusterChooses} />
+          <StorageField form={form} emptyLabel={catalog.actions.clusterChooses} />
           <p className="aside">{catalog.vmDisks.adoptHelp}</p>
           <p className="aside">{catalog.vmDisks.adoptWarning}</p>
         </>
@@ -194,10 +199,10 @@ export function RebindDialog({ vm, ...props }: DialogBaseProps & { vm: VmDetails
   const request = (body: { host: string }) =>
     body.host === "" ? null : { method: "POST" as const, path: `/v1/vms/${vm.id}/rebind`, body };
   return (
-    <DraftDialog {...props} isLossy initial={{ host: "" }} request={request}>
+    <DraftDialog {...props} isDestructive initial={{ host: "" }} request={request}>
       {(form) => (
         <>
-          <LongSelect form={form} name="host" label={catalog.host} fixed={[["", catalog.vmForm.select]]} of={options} />
+          <FilterableSelect form={form} name="host" label={catalog.host} fixedOptions={[["", catalog.vmForm.select]]} options={options} />
           <p className="aside">{catalog.vmDisks.rebindHelp}</p>
         </>
       )}
@@ -208,6 +213,9 @@ export function RebindDialog({ vm, ...props }: DialogBaseProps & { vm: VmDetails
 function VmField({ form }: { form: Form<{ vm: string }> }) {
   const catalog = useCatalog();
   const vms = useSignal(site, (it) => it.vms);
-  const options = useMemo(() => [...vms.values()].map(({ id, name }) => [id, name] as const).sort(([, a], [, b]) => byName(a, b)), [vms]);
-  return <LongSelect form={form} name="vm" label={catalog.vm} fixed={[["", catalog.vmForm.select]]} of={options} />;
+  const options = useMemo(
+    () => [...vms.values()].map(({ id, name }) => [id, name] as const).sort(([, a], [, b]) => compareNames(a, b)),
+    [vms],
+  );
+  return <FilterableSelect form={form} name="vm" label={catalog.vm} fixedOptions={[["", catalog.vmForm.select]]} options={options} />;
 }

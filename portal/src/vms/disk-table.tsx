@@ -3,9 +3,9 @@
 import { useState } from "react";
 import type { Availability } from "../actions/actions.ts";
 import { ActionButton } from "../actions/action-button.tsx";
-import { diskApiPath, type DiskView, isStored } from "../disks.ts";
-import { useItem } from "../item.ts";
-import { useSeesSite } from "../session.ts";
+import { diskApiPath, type DiskView, isStoredDiskPath } from "../disks.ts";
+import { useLiveResource } from "../item.ts";
+import { useCanViewSite } from "../session.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { AddDiskDialog } from "./add-disk.tsx";
 import { type DiskDevice, type VmDetails } from "./details.ts";
@@ -19,12 +19,12 @@ const BUS_NAMES: Record<string, string> = { virtio: "virtio-blk", scsi: "virtio-
 
 type DriveRow = { id: string; path: string } & ({ disk: DiskDevice } | { disk: null; drive: number });
 
-export function VmDisks({ view, may }: { view: VmDetails; may: Availability | undefined }) {
+export function VmDisks({ view, availability }: { view: VmDetails; availability: Availability | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.actions.devices;
   const [changedDrive, setChangedDrive] = useState<number | null>(null);
   // A role on the VM alone does not permit reading its disks.
-  const seesDisks = useSeesSite() || may === "possible";
+  const canViewDisks = useCanViewSite() || availability === "possible";
   const { disks, cdroms = [] } = view.spec;
   const rows: DriveRow[] = [
     ...disks.map((disk) => ({ id: disk.id, path: disk.path, disk })),
@@ -32,7 +32,7 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
   ];
   const optionsOf = ({ path, format, read_only, shareable, serial, passthrough }: DiskDevice) =>
     [
-      !isStored(path) && format,
+      !isStoredDiskPath(path) && format,
       read_only && catalog.readOnly,
       shareable && catalog.shared,
       passthrough && catalog.vmDisks.passthrough,
@@ -42,9 +42,9 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
       .join(", ");
   const buttons = (
     <span className="beside">
-      <DialogButton may={may} text={texts.addDisk} dialog={({ close }) => <AddDiskDialog vm={view} close={close} />} />
+      <DialogButton availability={availability} text={texts.addDisk} dialog={({ close }) => <AddDiskDialog vm={view} close={close} />} />
       {cdroms.length === 0 && !view.spec.kernel && (
-        <ActionButton may={may} variant="link" isInline onClick={() => setChangedDrive(0)}>
+        <ActionButton availability={availability} variant="link" isInline onClick={() => setChangedDrive(0)}>
           {catalog.vmDisks.insertCd}
         </ActionButton>
       )}
@@ -57,7 +57,7 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
     </span>
   );
   return (
-    <Section title={catalog.storage.disks} beside={buttons}>
+    <Section title={catalog.storage.disks} headerActions={buttons}>
       <DataTable
         id="vm-disks"
         label={catalog.storage.disks}
@@ -67,17 +67,17 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
           { title: catalog.vmPage.device, value: ({ id }) => id },
           { title: catalog.vmPage.source, value: ({ path }) => view.stored_disks?.[path]?.name ?? (path || catalog.noMedium) },
           { title: catalog.storage.size, value: ({ path }) => view.stored_disks?.[path]?.bytes, format: "bytes" },
-          seesDisks && { title: catalog.storage.domain, cell: ({ path }) => isStored(path) && <DomainName path={path} /> },
+          canViewDisks && { title: catalog.storage.domain, cell: ({ path }) => isStoredDiskPath(path) && <DomainName path={path} /> },
           { title: catalog.vmForm.bus, value: ({ disk }) => disk && BUS_NAMES[disk.bus ?? "virtio"] },
           disks.some(optionsOf) && { title: catalog.vmPage.options, value: ({ disk }) => disk && optionsOf(disk) },
         ]}
         notice={({ id }) => deviceState(view, id, catalog)}
         controls={(row) =>
           row.disk ? (
-            <DiskMenu vm={view} device={row.disk} may={may} />
+            <DiskMenu vm={view} device={row.disk} availability={availability} />
           ) : (
             <ActionButton
-              may={may}
+              availability={availability}
               variant="link"
               isInline
               aria-label={`${texts.changeMedium}: ${row.id}`}
@@ -94,5 +94,5 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
 }
 
 function DomainName({ path }: { path: string }) {
-  return useItem<DiskView>(diskApiPath(path)).value?.storage;
+  return useLiveResource<DiskView>(diskApiPath(path)).value?.storage;
 }

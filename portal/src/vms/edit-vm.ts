@@ -1,8 +1,9 @@
 // The form state of the VM editor, and its conversion to a patch that has only the changed settings.
 
+import { HOT_PLUG_MACHINE_VERSION } from "../machine-type.ts";
 import { type CloudInitDraft, cloudInitDraft, firstBootOf, passwordOf } from "./cloud-init.ts";
 import { firmwareOf, metadataOf, type Probe, type Spec, type VmDetails } from "./details.ts";
-import { FieldSyntaxError, gibOfMib, integer, linesOf, memoryMib, optionalInteger, splitWords } from "./syntax.ts";
+import { FieldSyntaxError, gibOfMib, parseInteger, nonEmptyLines, parseMemoryMib, parseOptionalInteger, splitWords } from "./syntax.ts";
 
 const textOf = (value: string | number | boolean | null | undefined) => String(value ?? "");
 
@@ -103,8 +104,8 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
   const isDirect = draft.firmware === "direct";
   const { manufacturer, product, serial, sku, family } = draft;
   return {
-    vcpus: integer("vcpus", draft.vcpus),
-    memory_mib: memoryMib("memoryGib", draft.memoryGib),
+    vcpus: parseInteger("vcpus", draft.vcpus),
+    memory_mib: parseMemoryMib("memoryGib", draft.memoryGib),
     highly_available: draft.ha,
     machine: machineOf(draft),
     os: draft.os,
@@ -113,7 +114,7 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
     clipboard: draft.clipboard,
     virtio_transitional: draft.transitional,
     uefi_variables: draft.uefiVariables.trim(),
-    clock_offset_minutes: integer("clockOffset", draft.clockOffset, -Infinity),
+    clock_offset_minutes: parseInteger("clockOffset", draft.clockOffset, -Infinity),
     cdroms: Array.from({ length: Number(draft.drives) }, (_, drive) => cdroms[drive] ?? ""),
     boot_order: isDirect ? [] : draft.bootOrder,
     kernel: isDirect ? draft.kernel.trim() : "",
@@ -123,23 +124,23 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
     cpu: {
       model: draft.cpuModel,
       topology: parseTopology(draft.topology),
-      weight: optionalInteger("cpuWeight", draft.cpuWeight),
-      cap_percent: optionalInteger("cpuCap", draft.cpuCap),
+      weight: parseOptionalInteger("cpuWeight", draft.cpuWeight),
+      cap_percent: parseOptionalInteger("cpuCap", draft.cpuCap),
     },
     cpu_policy: draft.cpuPolicy,
-    numa_nodes: optionalInteger("numaNodes", draft.numaNodes) ?? 0,
+    numa_nodes: parseOptionalInteger("numaNodes", draft.numaNodes) ?? 0,
     pages: draft.pages,
-    max_vcpus: optionalInteger("maxVcpus", draft.maxVcpus) ?? 0,
-    max_memory_mib: draft.maxMemoryGib.trim() === "" ? 0 : memoryMib("maxMemoryGib", draft.maxMemoryGib),
-    guaranteed_memory_mib: draft.guaranteedGib.trim() === "" ? 0 : memoryMib("guaranteedGib", draft.guaranteedGib),
+    max_vcpus: parseOptionalInteger("maxVcpus", draft.maxVcpus) ?? 0,
+    max_memory_mib: draft.maxMemoryGib.trim() === "" ? 0 : parseMemoryMib("maxMemoryGib", draft.maxMemoryGib),
+    guaranteed_memory_mib: draft.guaranteedGib.trim() === "" ? 0 : parseMemoryMib("guaranteedGib", draft.guaranteedGib),
     release: draft.release,
     on_watchdog: draft.onWatchdog,
     on_panic: draft.onPanic,
     migration: {
       automatic: draft.migrateAutomatically === "" ? null : draft.migrateAutomatically === "true",
-      downtime_ms: optionalInteger("downtime", draft.downtime),
-      mib_per_second: optionalInteger("bandwidth", draft.bandwidth),
-      seconds_per_gib: optionalInteger("migrationTimeout", draft.migrationTimeout),
+      downtime_ms: parseOptionalInteger("downtime", draft.downtime),
+      mib_per_second: parseOptionalInteger("bandwidth", draft.bandwidth),
+      seconds_per_gib: parseOptionalInteger("migrationTimeout", draft.migrationTimeout),
     },
     smbios: { uuid: draft.uuid.trim() || null, manufacturer, product, version: draft.smbiosVersion, serial, sku, family },
     // An empty object removes the settings.
@@ -150,10 +151,10 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
 }
 
 const schedulingOf = (draft: EditDraft) => ({
-  priority: integer("priority", draft.priority),
+  priority: parseInteger("priority", draft.priority),
   labels: splitWords(draft.labels),
   eviction: draft.eviction,
-  probes: linesOf(draft.probes).map(parseProbe),
+  probes: nonEmptyLines(draft.probes).map(parseProbe),
 });
 
 const generalOf = ({ name, runStrategy }: EditDraft) => ({ name: name.trim().normalize("NFC"), run_strategy: runStrategy });
@@ -167,7 +168,7 @@ function changedEntries<T extends object>(before: T, after: T): Partial<T> | nul
  * Returns `null` if nothing changed, and may throw a `FieldSyntaxError`. Unchanged settings are omitted, because they
  * may need a role that the user lacks, and another user may have changed them since.
  */
-export function patchOf(view: VmDetails, draft: EditDraft): object | null {
+export function buildVmPatch(view: VmDetails, draft: EditDraft): object | null {
   const initial = editDraft(view);
   const general = changedEntries(generalOf(initial), generalOf(draft));
   const spec = changedEntries(specOf(initial, view.spec), specOf(draft, view.spec));
@@ -185,9 +186,9 @@ export function patchOf(view: VmDetails, draft: EditDraft): object | null {
 }
 
 /** Saving an unchanged form tries the hot plug of a pending size again. */
-export function repeatedResize({ spec: { machine, vcpus, memory_mib }, pending_reasons }: VmDetails): object | null {
+export function resizeRetryPatch({ spec: { machine, vcpus, memory_mib }, pending_reasons }: VmDetails): object | null {
   const reason = pending_reasons?.vcpus ?? pending_reasons?.memory_mib;
-  return reason !== undefined && machine.endsWith("-3") ? { spec: { vcpus, memory_mib } } : null;
+  return reason !== undefined && machine.endsWith(`-${HOT_PLUG_MACHINE_VERSION}`) ? { spec: { vcpus, memory_mib } } : null;
 }
 
 const notesOf = ({ description, comment, isProtected }: EditDraft) => ({ description, comment, delete_protected: isProtected });
@@ -196,7 +197,7 @@ const tagsOf = ({ tags }: EditDraft) => splitWords(tags.toLowerCase().normalize(
 const tagsOnlyIn = (draft: EditDraft, other: EditDraft) => tagsOf(draft).filter((tag) => !tagsOf(other).includes(tag));
 
 /** `initial` has the values that the form opened with, so a tag that another user has added since then stays. */
-export function metadataPatchOf(initial: EditDraft, draft: EditDraft): object | null {
+export function buildMetadataPatch(initial: EditDraft, draft: EditDraft): object | null {
   const notes = changedEntries(notesOf(initial), notesOf(draft));
   const [add_tags, remove_tags] = [tagsOnlyIn(draft, initial), tagsOnlyIn(initial, draft)];
   return add_tags.length + remove_tags.length > 0 ? { ...notes, add_tags, remove_tags } : notes;

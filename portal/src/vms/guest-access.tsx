@@ -14,12 +14,12 @@ import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
 import { errorText, useDraft } from "./form.tsx";
-import { forForm } from "./rejection.ts";
+import { toFormError } from "./rejection.ts";
 
 type Props = DialogBaseProps & { vm: VmDetails };
 
 export const agentPath = (vm: VmDetails, operation = "") => `/v1/vms/${vm.id}/agent${operation && `/${operation}`}`;
-export const rethrowForForm = (error: unknown) => Promise.reject(forForm(error as Error));
+export const rethrowForForm = (error: unknown) => Promise.reject(toFormError(error as Error));
 const defaultUser = ({ spec }: VmDetails) => spec.first_boot?.user?.name ?? (spec.os === "windows" ? "Administrator" : "root");
 
 /** Reads `path` once. Returns `null` while it loads. */
@@ -39,7 +39,7 @@ export function LoadingOrError({ error }: { error: Error | null }) {
   return error ? <p className="refused">{errorText(error, catalog)}</p> : <p>{catalog.actions.loadingText}</p>;
 }
 
-export function SetPassword({ vm, ...props }: Props) {
+export function SetPasswordDialog({ vm, ...props }: Props) {
   const texts = useCatalog().vmGuest;
   const [{ user, password, repeated }, change] = useDraft({ user: defaultUser(vm), password: "", repeated: "" });
   const submit = () =>
@@ -63,14 +63,14 @@ export function SetPassword({ vm, ...props }: Props) {
         change={(repeated) => change({ repeated })}
         type="password"
         autoComplete="new-password"
-        syntaxError={!password.startsWith(repeated) && texts.passwordsDiffer}
+        errorMessage={!password.startsWith(repeated) && texts.passwordsDiffer}
       />
     </Dialog>
   );
 }
 
 /** Lists the keys of a user, and then saves the changes. */
-export function SshKeys({ vm, ...props }: Props) {
+export function SshKeysDialog({ vm, ...props }: Props) {
   const catalog = useCatalog();
   const texts = catalog.vmGuest;
   const [{ user, added, removed }, change] = useDraft({ user: defaultUser(vm), added: "", removed: [] as string[] });
@@ -84,7 +84,7 @@ export function SshKeys({ vm, ...props }: Props) {
       <Dialog
         key="user"
         {...props}
-        does={texts.listKeys}
+        submitLabel={texts.listKeys}
         isReady={user.trim() !== ""}
         submit={() => send("list-ssh-keys").then(() => STAY_OPEN)}
       >
@@ -101,7 +101,13 @@ export function SshKeys({ vm, ...props }: Props) {
     lastCompletedAction.set(props.title);
   };
   return (
-    <Dialog key="keys" {...props} does={catalog.actions.save} isReady={(hasNewKeys || removed.length > 0) && !isPrivate} submit={submit}>
+    <Dialog
+      key="keys"
+      {...props}
+      submitLabel={catalog.actions.save}
+      isReady={(hasNewKeys || removed.length > 0) && !isPrivate}
+      submit={submit}
+    >
       <p>{keys.length === 0 ? texts.noKeys(user) : texts.keysOf(user)}</p>
       <div className="guest-keys">
         {keys.map((key) => (
@@ -117,23 +123,23 @@ export function SshKeys({ vm, ...props }: Props) {
         label={texts.addKeys}
         value={added}
         change={(added) => change({ added })}
-        syntaxError={isPrivate && texts.privateKey}
+        errorMessage={isPrivate && texts.privateKey}
         rows={3}
       />
     </Dialog>
   );
 }
 
-export function Trim({ vm, ...props }: Props) {
+export function TrimDialog({ vm, ...props }: Props) {
   const texts = useCatalog().vmGuest;
   const format = useFormat();
   const [result, setResult] = useState<Schema<"TrimResponse"> | null>(null);
   if (result)
     return (
-      <Dialog key="result" {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()}>
+      <Dialog key="result" {...props} submitLabel={texts.close} isReadOnly submit={() => Promise.resolve()}>
         {result.filesystems.length === 0 && <p>{texts.nothingTrimmed}</p>}
         <Facts
-          of={result.filesystems.map(
+          entries={result.filesystems.map(
             ({ mountpoint, error, trimmed_bytes }) =>
               [mountpoint, error ?? (typeof trimmed_bytes === "number" ? format.bytes(trimmed_bytes) : texts.trimmed)] as const,
           )}
@@ -161,7 +167,7 @@ export function SerialLog({ vm, ...props }: Props) {
   const isLoaded = log !== null && !(log instanceof Error);
   const text = isLoaded ? log.segments.map((it) => `--- ${it.host_name}, seq ${it.seq} ---\n${it.text.trimEnd()}\n`).join("") : "";
   return (
-    <Dialog {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()}>
+    <Dialog {...props} submitLabel={texts.close} isReadOnly submit={() => Promise.resolve()}>
       {isLoaded ? (
         <div ref={scrollToEnd}>
           {text === "" ? <p>{texts.noSerialLog}</p> : <pre className="guest-output">{text}</pre>}
@@ -187,7 +193,7 @@ export function MemoryDump({ vm, ...props }: Props) {
     return Promise.resolve();
   };
   return (
-    <Dialog {...props} does={texts.download} submit={submit}>
+    <Dialog {...props} submitLabel={texts.download} submit={submit}>
       <p>{texts.dumpHelp}</p>
     </Dialog>
   );
@@ -202,7 +208,7 @@ export function RdpFile({ vm, ...props }: Props) {
     return Promise.resolve();
   };
   return (
-    <Dialog {...props} does={texts.download} isReady={isLoaded} submit={submit}>
+    <Dialog {...props} submitLabel={texts.download} isReady={isLoaded} submit={submit}>
       {isLoaded ? <p>{texts.rdpHelp(file.address)}</p> : <LoadingOrError error={file} />}
       {isLoaded && file.internal && <p className="banner">{texts.rdpInternal}</p>}
     </Dialog>

@@ -11,7 +11,7 @@ import type { VmRow } from "../rows.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
 import { DraftDialog } from "./draft-dialog.tsx";
-import { Select, Memory, Text, useDraft, useForm } from "./form.tsx";
+import { Select, FormMemory, FormText, useDraft, useForm } from "./form.tsx";
 import {
   agentPath,
   LoadingOrError,
@@ -19,12 +19,12 @@ import {
   RdpFile,
   rethrowForForm,
   SerialLog,
-  SetPassword,
-  SshKeys,
-  Trim,
+  SetPasswordDialog,
+  SshKeysDialog,
+  TrimDialog,
   useResponse,
 } from "./guest-access.tsx";
-import { gibOfMib, integer, memoryMib, catchSyntaxError } from "./syntax.ts";
+import { gibOfMib, parseInteger, parseMemoryMib, catchSyntaxError } from "./syntax.ts";
 
 interface Agent {
   health: "absent" | "up" | "silent";
@@ -62,15 +62,15 @@ export function GuestMenu({ vm, row }: { vm: VmDetails; row: VmRow }) {
   });
   const runningActions: RowAction[] = [
     { text: texts.status, dialog: (props) => <AgentStatus {...props} vm={vm} /> },
-    { text: texts.exec, dialog: (props) => <Exec {...props} vm={vm} /> },
-    { text: texts.setPassword, dialog: (props) => <SetPassword {...props} vm={vm} /> },
-    { text: texts.sshKeys, dialog: (props) => <SshKeys {...props} vm={vm} /> },
-    { text: texts.trim, dialog: (props) => <Trim {...props} vm={vm} /> },
+    { text: texts.exec, dialog: (props) => <ExecDialog {...props} vm={vm} /> },
+    { text: texts.setPassword, dialog: (props) => <SetPasswordDialog {...props} vm={vm} /> },
+    { text: texts.sshKeys, dialog: (props) => <SshKeysDialog {...props} vm={vm} /> },
+    { text: texts.trim, dialog: (props) => <TrimDialog {...props} vm={vm} /> },
     agentAction(texts.freeze, texts.freezeHelp(FREEZE_SECONDS), "freeze", { seconds: FREEZE_SECONDS }),
     agentAction(texts.thaw, texts.thawHelp, "thaw"),
     agentAction(texts.setTime, texts.setTimeHelp, "set-time"),
     agentAction(texts.reboot, texts.rebootHelp, "reboot"),
-    { text: texts.balloon, dialog: (props) => <Balloon {...props} vm={vm} maxMib={row.memory_mib} /> },
+    { text: texts.balloon, dialog: (props) => <BalloonDialog {...props} vm={vm} maxMib={row.memory_mib} /> },
     { text: texts.rdp, dialog: (props) => <RdpFile {...props} vm={vm} /> },
   ];
   const rowActions = row.status === "Up" ? runningActions : [];
@@ -80,25 +80,25 @@ export function GuestMenu({ vm, row }: { vm: VmDetails; row: VmRow }) {
   return <RowMenu name={texts.of(vm.name)} rowActions={rowActions} />;
 }
 
-function Balloon({ vm, maxMib, ...props }: Props & { maxMib: number }) {
+function BalloonDialog({ vm, maxMib, ...props }: Props & { maxMib: number }) {
   const catalog = useCatalog();
   const format = useFormat();
   const request = ({ memoryGib }: { memoryGib: string }) => ({
     method: "POST" as const,
     path: `/v1/vms/${vm.id}/memory`,
-    body: { mib: memoryMib("memoryGib", memoryGib) },
+    body: { mib: parseMemoryMib("memoryGib", memoryGib) },
   });
   const initial = { memoryGib: gibOfMib(vm.memory_target_mib ?? maxMib) };
   return (
-    <DraftDialog {...props} does={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
+    <DraftDialog {...props} submitLabel={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
       {(form) => (
-        <Memory
+        <FormMemory
           form={form}
           name="memoryGib"
           label={catalog.columns.memory}
           type="number"
 
-          means={catalog.vmGuest.balloonHelp(format.mib(maxMib))}
+          help={catalog.vmGuest.balloonHelp(format.mib(maxMib))}
           autoFocus
         />
       )}
@@ -114,12 +114,12 @@ function AgentStatus({ vm, ...props }: Props) {
   const usage = ({ used_bytes, total_bytes }: Agent["filesystems"][number]) =>
     used_bytes === null || total_bytes === null ? "" : catalog.usedOf(format.bytes(used_bytes), format.bytes(total_bytes));
   return (
-    <Dialog {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()}>
+    <Dialog {...props} submitLabel={texts.close} isReadOnly submit={() => Promise.resolve()}>
       {agent === null || agent instanceof Error ? (
         <LoadingOrError error={agent} />
       ) : (
         <Facts
-          of={[
+          entries={[
             [catalog.columns.status, texts.health[agent.health]],
             agent.version === null ? null : [texts.version, agent.version],
             [texts.frozen, agent.frozen ? catalog.yes : catalog.no],
@@ -137,16 +137,16 @@ function decodeOutput(base64: string): string {
   return text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, "");
 }
 
-function Exec({ vm, close, ...props }: Props) {
+function ExecDialog({ vm, close, ...props }: Props) {
   const texts = useCatalog().vmGuest;
   const [draft, change] = useDraft({ command: "", shell: vm.spec.os === "windows" ? "powershell" : "sh", timeout: "30" });
-  const [seconds, syntaxError] = catchSyntaxError(() => integer("timeout", draft.timeout));
+  const [seconds, syntaxError] = catchSyntaxError(() => parseInteger("timeout", draft.timeout));
   const form = useForm(draft, change, syntaxError);
   const [result, setResult] = useState<ExecResult | null>(null);
   if (result) {
     const outcome = !result.ended ? texts.stillRunning : result.code === null ? texts.killed(result.signal) : texts.exited(result.code);
     return (
-      <Dialog key="result" {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()} close={close}>
+      <Dialog key="result" {...props} submitLabel={texts.close} isReadOnly submit={() => Promise.resolve()} close={close}>
         <p role="status">{outcome}</p>
         {result.output && <pre className="guest-output">{decodeOutput(result.output)}</pre>}
         {result.errors && <pre className="guest-output refused">{decodeOutput(result.errors)}</pre>}
@@ -166,18 +166,18 @@ function Exec({ vm, close, ...props }: Props) {
   };
   return (
     <Dialog key="form" {...props} isReady={draft.command.trim() !== "" && seconds !== null} submit={submit} close={close}>
-      <Text form={form} name="command" label={texts.command} means={texts.commandHelp} rows={3} autoFocus />
+      <FormText form={form} name="command" label={texts.command} help={texts.commandHelp} rows={3} autoFocus />
       <div className="side-by-side">
         <Select
           form={form}
           name="shell"
           label={texts.shell}
-          of={[
+          options={[
             ["sh", "/bin/sh"],
             ["powershell", "PowerShell"],
           ]}
         />
-        <Text form={form} name="timeout" label={texts.timeout} type="number" unit="s" />
+        <FormText form={form} name="timeout" label={texts.timeout} type="number" unit="s" />
       </div>
     </Dialog>
   );

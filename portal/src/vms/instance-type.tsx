@@ -3,7 +3,7 @@
 import { Choice } from "../components/field.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
+import { useLiveResource } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { gibOfMib } from "./syntax.ts";
 
@@ -15,7 +15,7 @@ export interface SizeDraft {
 export function InstanceTypeChoice({ value, change }: { value: SizeDraft; change: (size: SizeDraft) => void }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const types = useItem<Schema<"InstanceTypeView">[]>("/v1/instance-types").value ?? [];
+  const types = useLiveResource<Schema<"InstanceTypeView">[]>("/v1/instance-types").value ?? [];
   const selected = types.find((it) => String(it.vcpus) === value.vcpus && gibOfMib(it.memory_mib) === value.memoryGib);
   const select = (name: string) => {
     const type = types.find((it) => it.name === name);
@@ -29,7 +29,7 @@ export function InstanceTypeChoice({ value, change }: { value: SizeDraft; change
       label={catalog.vmForm.instanceType}
       value={selected?.name ?? ""}
       change={select}
-      of={selected ? options : [["", catalog.vmForm.custom], ...options]}
+      options={selected ? options : [["", catalog.vmForm.custom], ...options]}
     />
   );
 }

@@ -4,10 +4,10 @@ import { clonesPath } from "../clusters/clusters.ts";
 import { copyNic, EMPTY_NIC, type NicDraft, nicFields, type SelectedNic } from "../networks/nic-draft.ts";
 import { CLOUD_INIT_FIELDS, type CloudInitDraft, cloudInitDraft, firstBootOf, passwordOf } from "./cloud-init.ts";
 import { firmwareOf, type VmDetails } from "./details.ts";
-import { type FirmwareDraft, formatField, type MediumDraft, mediumFields, pathOf } from "./fields.tsx";
+import { type FirmwareDraft, qcow2FormatField, type MediumDraft, mediumErrorFields, mediumPathOf } from "./fields.tsx";
 import type { SizeDraft } from "./instance-type.tsx";
-import type { Plan } from "./provision.ts";
-import { diskBytes, gibOfMib, integer, memoryMib, splitWords } from "./syntax.ts";
+import type { ProvisionPlan } from "./provision.ts";
+import { parseDiskBytes, gibOfMib, parseInteger, parseMemoryMib, splitWords } from "./syntax.ts";
 
 export type Source = "template" | "image" | "iso" | "url" | "disk";
 
@@ -31,7 +31,7 @@ export interface NewVmDraft extends SizeDraft, FirmwareDraft, MediumDraft, Cloud
   nic: NicDraft;
   /** Empty keeps the setting of the template. */
   ha: "" | "yes" | "no";
-  runs: "now" | "always" | "later";
+  startMode: "now" | "always" | "later";
 }
 
 export const DEFAULT_DISK_GIB = "20";
@@ -56,7 +56,7 @@ export const EMPTY_NEW_VM: NewVmDraft = {
   vcpus: "2",
   nic: EMPTY_NIC,
   ha: "no",
-  runs: "now",
+  startMode: "now",
   firmware: "uefi",
   os: "other",
   tpm: false,
@@ -65,7 +65,7 @@ export const EMPTY_NEW_VM: NewVmDraft = {
   ...cloudInitDraft(null),
 };
 
-export function settingsOf({ spec }: VmDetails): Partial<NewVmDraft> {
+export function draftFromVm({ spec }: VmDetails): Partial<NewVmDraft> {
   return {
     memoryGib: gibOfMib(spec.memory_mib),
     vcpus: String(spec.vcpus),
@@ -86,10 +86,10 @@ export function missingField(draft: NewVmDraft): string | null {
   if (draft.source === "url") return "upload";
   // Without an ISO image, the VM can still be installed from the network.
   if (draft.medium === "") return draft.source === "iso" ? null : "medium";
-  return pathOf(draft) === "" ? "path" : null;
+  return mediumPathOf(draft) === "" ? "path" : null;
 }
 
-interface Context {
+interface PlanContext {
   nic: SelectedNic;
   /** The NIC's network has addresses that only cloud-init configures in a cloud image. */
   isOnOverlay: boolean;
@@ -97,7 +97,7 @@ interface Context {
 }
 
 /** May throw a `FieldSyntaxError`. */
-export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context): Plan {
+export function buildVmPlan(draft: NewVmDraft, { nic, isOnOverlay, machine }: PlanContext): ProvisionPlan {
   const { source, cluster, bus } = draft;
   const name = draft.name.trim().normalize("NFC");
   const storage = draft.storage !== "" && { storage: draft.storage };
@@ -106,8 +106,8 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
   const needsCloudInit = source === "image" && isOnOverlay && draft.os !== "windows";
   const firstBoot = firstBootOf(draft) ?? (needsCloudInit ? { host_name: name.replace(/[_+]/g, "-") } : null);
   const commonSpec = {
-    vcpus: integer("vcpus", draft.vcpus),
-    memory_mib: memoryMib("memoryGib", draft.memoryGib),
+    vcpus: parseInteger("vcpus", draft.vcpus),
+    memory_mib: parseMemoryMib("memoryGib", draft.memoryGib),
     ...(draft.ha !== "" && { highly_available: draft.ha === "yes" }),
     ...(firstBoot && { first_boot: firstBoot }),
     ...(draft.dnsSearch.trim() !== "" && { dns_search: splitWords(draft.dnsSearch) }),
@@ -119,10 +119,10 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
     const body = { name, from: { template: draft.template }, full: draft.isFullClone, ...tpm, ...storage, spec };
     return { vmName: name, disk: null, request: () => ({ method: "POST", path: clonesPath(cluster), body }) };
   }
-  const mediumPath = pathOf(draft);
-  const size = source !== "disk" && (source === "iso" || draft.sizeGib !== "") && { bytes: diskBytes("sizeGib", draft.sizeGib) };
+  const mediumPath = mediumPathOf(draft);
+  const size = source !== "disk" && (source === "iso" || draft.sizeGib !== "") && { bytes: parseDiskBytes("sizeGib", draft.sizeGib) };
   const copySource = source === "image" && { copy_of: mediumPath.replace(/^disk:/, "") };
-  const drivers = draft.os === "windows" ? pathOf(draft.drivers) : "";
+  const drivers = draft.os === "windows" ? mediumPathOf(draft.drivers) : "";
   const cdroms = [...(source === "iso" ? [mediumPath] : []), ...(drivers === "" ? [] : [drivers])];
   // The driver CD is not booted. A NIC with a profile may be a VF, which a boot order must not list.
   const bootNics = nics.filter((it) => !it.profile).map((it) => it.id);
@@ -134,7 +134,7 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
     tpm: draft.tpm,
     secure_boot: draft.secureBoot,
     ...(draft.clipboard && { clipboard: true }),
-    disks: [{ id: "root", path, bus, ...formatField(path) }],
+    disks: [{ id: "root", path, bus, ...qcow2FormatField(path) }],
     ...(cdroms.length > 0 && { cdroms }),
     ...(drivers !== "" && { boot_order: bootOrder }),
     nics,
@@ -170,9 +170,9 @@ export const VM_FIELDS = {
   ...CLOUD_INIT_FIELDS,
 };
 
-export const fieldsOf = (draft: NewVmDraft) => ({
+export const errorFieldsOf = (draft: NewVmDraft) => ({
   ...VM_FIELDS,
-  ...mediumFields(draft),
+  ...mediumErrorFields(draft),
   Template: "template",
   Domain: "storage",
   storage: "storage",

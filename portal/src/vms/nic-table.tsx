@@ -7,14 +7,14 @@ import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
 import { CaptureDialog } from "../networks/capture.tsx";
 import { DropLogDialog } from "../networks/drop-log.tsx";
-import { FurtherAddressesDialog, useFurtherAddresses } from "../networks/further-addresses.tsx";
+import { AdditionalAddressesDialog, useAdditionalAddresses } from "../networks/further-addresses.tsx";
 import { networkPage, nicApiPath } from "../networks/networks.ts";
 import { MoveNicDialog } from "../networks/nic-move.tsx";
 import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
 import { LinkState } from "../networks/status.tsx";
 import { formatIpv4Cidrs } from "../networks/syntax.ts";
 import { shellQuote } from "../sanitize.ts";
-import { useSeesSite } from "../session.ts";
+import { useCanViewSite } from "../session.ts";
 import type { Nic } from "../views.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
@@ -26,23 +26,27 @@ import { deviceState } from "./device-state.ts";
 
 interface Props {
   view: VmDetails;
-  may: Availability | undefined;
+  availability: Availability | undefined;
 }
 
-export function VmNics({ view, may }: Props) {
+export function VmNics({ view, availability }: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const seesSite = useSeesSite();
-  const furtherAddresses = useFurtherAddresses(view);
-  const furtherOf = ({ id }: Nic) => furtherAddresses && (furtherAddresses.find((it) => it.nic === id)?.addresses ?? []);
+  const canViewSite = useCanViewSite();
+  const extraAddresses = useAdditionalAddresses(view);
+  const extraAddressesOf = ({ id }: Nic) => extraAddresses && (extraAddresses.find((it) => it.nic === id)?.addresses ?? []);
   const addButton = (
-    <DialogButton may={may} text={catalog.actions.devices.addNic} dialog={({ close }) => <AddNicDialog view={view} close={close} />} />
+    <DialogButton
+      availability={availability}
+      text={catalog.actions.devices.addNic}
+      dialog={({ close }) => <AddNicDialog view={view} close={close} />}
+    />
   );
   const optionsCell = (nic: Nic) => (
     <div>
       {[nic.model ?? "virtio", nic.ip && texts.pinned, nic.profile && texts.profileOf(nic.profile)].filter(Boolean).join(", ")}
       <PolicySummary {...nic} />
-      <FurtherAddressList cidrs={furtherOf(nic) ?? []} />
+      <ExtraAddressList cidrs={extraAddressesOf(nic) ?? []} />
       {nic.link_down && (
         <div>
           <LinkState isUp={false} />
@@ -51,7 +55,7 @@ export function VmNics({ view, may }: Props) {
     </div>
   );
   return (
-    <Section title={texts.nics} beside={addButton}>
+    <Section title={texts.nics} headerActions={addButton}>
       <DataTable
         id="vm-nics"
         label={texts.nics}
@@ -62,14 +66,14 @@ export function VmNics({ view, may }: Props) {
           {
             title: texts.network,
             value: ({ network, bridge }) => network ?? bridge,
-            href: ({ network }) => (seesSite && network ? networkPage(network) : null),
+            href: ({ network }) => (canViewSite && network ? networkPage(network) : null),
           },
           { title: texts.ip, value: (nic) => addressesOf(view, nic).join(", ") },
           { title: catalog.vmPage.mac, value: (nic) => macOf(view, nic), noWrap: true },
           { title: catalog.vmPage.options, cell: optionsCell },
         ]}
         notice={({ id }) => deviceState(view, id, catalog)}
-        controls={(nic) => <NicButtons view={view} nic={nic} further={furtherOf(nic)} may={may} />}
+        controls={(nic) => <NicButtons view={view} nic={nic} extraAddresses={extraAddressesOf(nic)} availability={availability} />}
       />
       {view.addresses && (
         <p className="aside">
@@ -80,7 +84,7 @@ export function VmNics({ view, may }: Props) {
   );
 }
 
-function FurtherAddressList({ cidrs }: { cidrs: readonly string[] }) {
+function ExtraAddressList({ cidrs }: { cidrs: readonly string[] }) {
   const texts = useCatalog().networks;
   return cidrs.length > 0 && <div>{`${texts.furtherAddresses}: ${formatIpv4Cidrs(cidrs)}`}</div>;
 }
@@ -94,8 +98,8 @@ function addressesOf(view: VmDetails, nic: Nic): string[] {
   return view.guest?.interfaces.flatMap(({ mac, addresses }) => (mac && mac === macOf(view, nic) ? addresses : [])) ?? [];
 }
 
-/** `further` is `null` until the further addresses are loaded. */
-function NicButtons({ view, nic, further, may }: Props & { nic: Nic; further: readonly string[] | null }) {
+/** `extraAddresses` is `null` until the further addresses are loaded. */
+function NicButtons({ view, nic, extraAddresses, availability }: Props & { nic: Nic; extraAddresses: readonly string[] | null }) {
   const catalog = useCatalog();
   const [dialog, setDialog] = useState<"policy" | "addresses" | "move" | "capture" | "drops" | "remove" | null>(null);
   const close = () => setDialog(null);
@@ -104,7 +108,7 @@ function NicButtons({ view, nic, further, may }: Props & { nic: Nic; further: re
   const path = `${nicApiPath(view.id, nic.id)}/link`;
   const toggle = () => void runAction(`vm/${view.id}`, `${action}: ${nic.id}`, { method: "PUT", path, body: { up: isDown } });
   const button = (text: string, onClick: () => void) => (
-    <ActionButton may={may} variant="link" isInline aria-label={`${text}: ${nic.id}`} onClick={onClick}>
+    <ActionButton availability={availability} variant="link" isInline aria-label={`${text}: ${nic.id}`} onClick={onClick}>
       {text}
     </ActionButton>
   );
@@ -118,7 +122,9 @@ function NicButtons({ view, nic, further, may }: Props & { nic: Nic; further: re
       {Boolean(nic.security_groups?.length) && button(catalog.traffic.dropLog, () => setDialog("drops"))}
       {button(catalog.actions.devices.remove, () => setDialog("remove"))}
       {dialog === "policy" && <NicPolicyDialog vm={view} nic={nic} close={close} />}
-      {dialog === "addresses" && further && <FurtherAddressesDialog vm={view} nic={nic} addresses={further} close={close} />}
+      {dialog === "addresses" && extraAddresses && (
+        <AdditionalAddressesDialog vm={view} nic={nic} addresses={extraAddresses} close={close} />
+      )}
       {dialog === "move" && <MoveNicDialog vm={view} nic={nic} close={close} />}
       {dialog === "capture" && <CaptureDialog vm={view} nic={nic} close={close} />}
       {dialog === "drops" && <DropLogDialog vm={view} nic={nic} close={close} />}

@@ -3,19 +3,19 @@
 import { ApiError, dryRun, type WriteRequest } from "../api.ts";
 
 /** Stands for the disk. A dry run does not check that a file exists. */
-export const PLANNED_DISK = "/new-disk";
+export const PLACEHOLDER_DISK_PATH = "/new-disk";
 
 /**
  * A tenant may not use files of the hosts, and the placeholder looks like one. Such a rejection says nothing about
  * the real write, which the host checks again.
  */
-export const rejectsPlaceholder = (request: WriteRequest, error: unknown) =>
+export const isPlaceholderRejection = (request: WriteRequest, error: unknown) =>
   error instanceof ApiError &&
   error.problem.params?.["why.code"] === "isolation-host-file" &&
-  JSON.stringify(request).includes(`"${PLANNED_DISK}`);
+  JSON.stringify(request).includes(`"${PLACEHOLDER_DISK_PATH}`);
 
-export async function checkPlanned(request: WriteRequest, signal?: AbortSignal): Promise<void> {
+export async function dryRunWithPlaceholder(request: WriteRequest, signal?: AbortSignal): Promise<void> {
   await dryRun(request, signal).catch((error: unknown) => {
-    if (!rejectsPlaceholder(request, error)) throw error;
+    if (!isPlaceholderRejection(request, error)) throw error;
   });
 }

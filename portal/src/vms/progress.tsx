@@ -6,7 +6,7 @@ import { capitalize } from "../components/command.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { rewriteReason } from "../i18n/reason.ts";
 import type { JobProgress } from "./jobs.ts";
-import { type Created, deleteCreated } from "./provision.ts";
+import { type CreatedObject, deleteCreated } from "./provision.ts";
 import { withoutCliAdvice } from "./rejection.ts";
 
 export function Progress({ job: { progress, detail } }: { job: JobProgress }) {
@@ -22,18 +22,24 @@ export function Progress({ job: { progress, detail } }: { job: JobProgress }) {
   );
 }
 
-export function Leftovers({ of, change }: { of: readonly Created[]; change: (remaining: readonly Created[]) => void }) {
+export function LeftoverObjects({
+  leftovers,
+  change,
+}: {
+  leftovers: readonly CreatedObject[];
+  change: (remaining: readonly CreatedObject[]) => void;
+}) {
   const catalog = useCatalog();
   const texts = catalog.vmForm;
   const [step, setStep] = useState<"offered" | "confirming" | "deleting">("offered");
-  const [uncertain, failed] = [of.filter((it) => it.isUncertain), of.filter((it) => !it.isUncertain)];
+  const [uncertain, failed] = [leftovers.filter((it) => it.isUncertain), leftovers.filter((it) => !it.isUncertain)];
   const retry = () => {
     setStep("deleting");
     void deleteCreated(failed)
       .then((remaining) => change([...uncertain, ...remaining]))
       .finally(() => setStep("offered"));
   };
-  const namesOf = (objects: Created[]) =>
+  const namesOf = (objects: CreatedObject[]) =>
     objects.map(({ kind, name }) => `${kind === "vms" ? catalog.vm : catalog.disk} ${name}`).join(", ");
   // The confirmation is inline, because this banner also appears in a dialog.
   return (

@@ -20,7 +20,7 @@ export function withoutCliAdvice(text: string): string {
   return [beforeCli(cause) || cause, ...advice.map(beforeCli)].filter(Boolean).join("; ");
 }
 
-export function forForm(error: Error): Error {
+export function toFormError(error: Error): Error {
   if (!(error instanceof ApiError)) return error;
   const { detail, action, params, ...problem } = error.problem;
   return new ApiError({
@@ -42,7 +42,7 @@ const CLOUD_INIT_SUBJECTS = [
 ] as const;
 
 /** Returns what was rejected: the API's name of a field, `Vm name`, `memory quota`, or a kind of entity such as `Disk`. */
-export function subjectOf(error: Error): string {
+export function errorSubject(error: Error): string {
   if (!(error instanceof ApiError)) return "";
   const { field, noun = "", resource = "", why = "" } = error.problem.params ?? {};
   if (error.code === "name-taken") return `${noun} name`;
@@ -68,7 +68,7 @@ export function suggestionsOf(error: Error): Suggestion[] {
 }
 
 /** Returns `web-2` for `web`, and `web3` for `web2`. */
-export function nextName(name: string): string {
+export function incrementName(name: string): string {
   const [, stem, digits] = /^(.*?)(\d{1,9})$/.exec(name) ?? [];
   return stem === undefined || digits === undefined ? `${name}-2` : stem + String(Number(digits) + 1).padStart(digits.length, "0");
 }

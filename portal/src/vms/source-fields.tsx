@@ -2,16 +2,16 @@
 
 import { ActionButton } from "../actions/action-button.tsx";
 import { Choice } from "../components/field.tsx";
-import { diskApiPath, type DiskView, isStored } from "../disks.ts";
+import { diskApiPath, type DiskView, isStoredDiskPath } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { TemplateView } from "../storage/templates.tsx";
 import { BusField, type MediumDraft, MediumField, StorageField } from "./fields.tsx";
-import { Check, type Form, Select, Slot, Text } from "./form.tsx";
+import { FormCheckbox, type Form, Select, FieldSlot, FormText } from "./form.tsx";
 import { DEFAULT_DISK_GIB, type NewVmDraft, type Source } from "./new-vm.ts";
 import { gibOfBytes, gibOfMib } from "./syntax.ts";
-import { useMayManage } from "../projects/membership.ts";
-import { useItem } from "../item.ts";
+import { useManageAvailability } from "../projects/membership.ts";
+import { useLiveResource } from "../item.ts";
 
 export interface Inventory {
   templates: readonly TemplateView[];
@@ -27,7 +27,7 @@ const templateSettings = ({ id, vcpus, memory_mib }: TemplateView) => ({
 });
 
 /** Returns the changes that select `source`. The only candidate is preselected, except for a disk that the VM would take. */
-export function selectSource(source: Source, { templates, media, defaultStorage }: Inventory, templateId?: string): Partial<NewVmDraft> {
+export function draftForSource(source: Source, { templates, media, defaultStorage }: Inventory, templateId?: string): Partial<NewVmDraft> {
   if (source === "template") {
     const template = templates.find(({ id }) => id === templateId) ?? (templates.length === 1 ? templates[0] : undefined);
     // A thin clone is possible only on the template's own domain.
@@ -49,21 +49,21 @@ export function SourceFields(props: Props) {
   const { form, inventory } = props;
   const { source } = form.draft;
   // Uploading and copying disks need the admin role on the site or on a project.
-  const sources: Source[] = useMayManage() ? ["template", "image", "iso", "url", "disk"] : ["template", "iso", "disk"];
+  const sources: Source[] = useManageAvailability() ? ["template", "image", "iso", "url", "disk"] : ["template", "iso", "disk"];
   return (
     <>
       <Choice
         label={texts.source}
         value={source}
-        change={(selected) => form.change({ ha: form.draft.ha || "no", ...selectSource(selected, inventory) })}
-        of={sources.map((it) => [it, texts.sources[it]])}
+        change={(selected) => form.change({ ha: form.draft.ha || "no", ...draftForSource(selected, inventory) })}
+        options={sources.map((it) => [it, texts.sources[it]])}
       />
       {source === "template" && <TemplateFields {...props} />}
       {(source === "image" || source === "iso") && <NewDiskFields {...props} />}
       {source === "url" && <UrlFields {...props} />}
       {source === "disk" && (
         <>
-          <MediumField form={form} label={texts.bootDisk} kind="attachable" none={texts.select} />
+          <MediumField form={form} label={texts.bootDisk} kind="attachable" emptyLabel={texts.select} />
           <BusField form={form} />
         </>
       )}
@@ -77,7 +77,12 @@ export function DriverIsoField({ form }: { form: Form<NewVmDraft> }) {
   if (os !== "windows") return null;
   const change = (changes: Partial<MediumDraft>) => form.change({ drivers: { ...drivers, ...changes } });
   return (
-    <MediumField form={{ ...form, draft: drivers, change, rejection: null }} label={texts.driverIso} kind="iso" none={texts.noDriverIso} />
+    <MediumField
+      form={{ ...form, draft: drivers, change, rejection: null }}
+      label={texts.driverIso}
+      kind="iso"
+      emptyLabel={texts.noDriverIso}
+    />
   );
 }
 
@@ -94,11 +99,11 @@ function TemplateFields({ form, inventory: { templates } }: Props) {
         form={{ ...form, change }}
         name="template"
         label={texts.sources.template}
-        of={[["", templates.length === 0 ? texts.noTemplates : texts.select], ...options]}
+        options={[["", templates.length === 0 ? texts.noTemplates : texts.select], ...options]}
       />
-      <StorageField form={form} none={texts.asInTemplate} />
-      <Check form={form} name="isFullClone" label={texts.fullClone} means={texts.fullCloneHelp} />
-      <Check form={form} name="keepsTpm" label={texts.keepTpm} means={texts.keepTpmHelp} />
+      <StorageField form={form} emptyLabel={texts.asInTemplate} />
+      <FormCheckbox form={form} name="isFullClone" label={texts.fullClone} help={texts.fullCloneHelp} />
+      <FormCheckbox form={form} name="keepsTpm" label={texts.keepTpm} help={texts.keepTpmHelp} />
     </>
   );
 }
@@ -107,38 +112,38 @@ function NewDiskFields({ form, upload }: Props) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.vmForm;
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const isImage = form.draft.source === "image";
-  const image = useItem<DiskView>(isImage && isStored(form.draft.medium) ? diskApiPath(form.draft.medium) : null).value;
+  const image = useLiveResource<DiskView>(isImage && isStoredDiskPath(form.draft.medium) ? diskApiPath(form.draft.medium) : null).value;
   const minimumGib = String(gibOfBytes(image?.bytes ?? 0));
   const isTooSmall = image && form.draft.sizeGib !== "" && Number(form.draft.sizeGib) < Number(minimumGib);
   return (
     <>
       {isImage ? (
-        <MediumField key="image" form={form} label={texts.image} kind="image" none={texts.select} hasHostPath={false} />
+        <MediumField key="image" form={form} label={texts.image} kind="image" emptyLabel={texts.select} hasHostPath={false} />
       ) : (
-        <MediumField form={form} label={texts.iso} kind="iso" none={texts.noIso} />
+        <MediumField form={form} label={texts.iso} kind="iso" emptyLabel={texts.noIso} />
       )}
       <p className="aside field-note">
         {isImage && `${texts.imageHelp} `}
-        <ActionButton may={may} hideIfDenied variant="link" isInline onClick={upload}>
+        <ActionButton availability={availability} hideIfDenied variant="link" isInline onClick={upload}>
           {catalog.storage.upload}
         </ActionButton>
       </p>
       <div className="side-by-side">
-        <Text
+        <FormText
           form={form}
           name="sizeGib"
           label={texts.diskSize}
           type="number"
           unit="GiB"
-          {...(image && { means: texts.imageSize(format.bytes(image.bytes)) })}
+          {...(image && { help: texts.imageSize(format.bytes(image.bytes)) })}
           fix={isTooSmall ? { text: texts.use(`${minimumGib} GiB`), apply: () => form.change({ sizeGib: minimumGib }) } : undefined}
         />
         <BusField form={form} />
       </div>
-      <StorageField form={form} none={catalog.actions.clusterChooses} />
-      <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
+      <StorageField form={form} emptyLabel={catalog.actions.clusterChooses} />
+      <FormCheckbox form={form} name="encrypted" label={catalog.storage.encrypt} />
     </>
   );
 }
@@ -146,25 +151,25 @@ function NewDiskFields({ form, upload }: Props) {
 /** Hosts never fetch a URL, and the content security policy keeps scripts from doing so. The browser downloads it. */
 function UrlFields({ form, upload }: Props) {
   const texts = useCatalog().vmForm;
-  const may = useMayManage();
+  const availability = useManageAvailability();
   const url = form.draft.url.trim();
   return (
     <>
-      <Text form={form} name="url" label={texts.url} means={texts.urlHelp} />
-      <Slot form={form} name="upload">
+      <FormText form={form} name="url" label={texts.url} help={texts.urlHelp} />
+      <FieldSlot form={form} name="upload">
         <p className="buttons">
           <ActionButton
-            may={may}
+            availability={availability}
             variant="secondary"
             {...(/^https?:\/\/\S+$/i.test(url) ? { component: "a", href: url, target: "_blank", rel: "noreferrer" } : { isDisabled: true })}
           >
             {texts.downloadStep}
           </ActionButton>
-          <ActionButton may={may} variant="secondary" onClick={upload}>
+          <ActionButton availability={availability} variant="secondary" onClick={upload}>
             {texts.uploadStep}
           </ActionButton>
         </p>
-      </Slot>
+      </FieldSlot>
     </>
   );
 }

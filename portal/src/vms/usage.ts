@@ -13,7 +13,7 @@ export interface Usage {
 /** Hosts take a sample this often. */
 const READ_INTERVAL_MS = 15_000;
 /** Rows that only scroll past, or that the next keystroke of a search replaces, request nothing. */
-const SETTLE_MS = 300;
+const VISIBILITY_DEBOUNCE_MS = 300;
 
 /** Requests run one at a time, so that they leave the browser's connections to the user's actions. */
 let queue: Promise<unknown> = Promise.resolve();
@@ -56,7 +56,7 @@ export function useUsage(vm: string | null, element: RefObject<HTMLElement | nul
     const observer = new IntersectionObserver((entries) => {
       controller.abort();
       controller = new AbortController();
-      if (entries.at(-1)?.isIntersecting) poll(controller.signal, SETTLE_MS);
+      if (entries.at(-1)?.isIntersecting) poll(controller.signal, VISIBILITY_DEBOUNCE_MS);
     });
     observer.observe(element.current);
     return () => {

@@ -85,7 +85,7 @@ impl ClaimFile {
 }
 
 impl ObservedClaims {
-    pub fn of(files: &std::collections::BTreeSet<ClaimFile>) -> BTreeMap<VmId, ObservedClaims> {
+    pub fn from_files(files: &std::collections::BTreeSet<ClaimFile>) -> BTreeMap<VmId, ObservedClaims> {
         let mut by_vm = BTreeMap::<VmId, ObservedClaims>::new();
         // The set has the claims in ascending order, before all other files.
         for file in files {

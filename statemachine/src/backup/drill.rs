@@ -51,9 +51,11 @@ pub struct Drill {
     pub check: DrillCheck,
     pub ordered_ms: u64,
     /// The host that reads the VM's definition from the backup.
-    pub reader: HostId,
+    #[serde(rename = "reader")]
+    pub reader_host: HostId,
     /// The temporary VM.
-    pub guest: Option<VmId>,
+    #[serde(rename = "guest")]
+    pub temporary_vm: Option<VmId>,
     /// The result is recorded, and only the cleanup remains.
     pub has_ended: bool,
 }
@@ -68,40 +70,41 @@ pub struct DrillResult {
     pub duration_ms: u64,
     pub failure: Option<String>,
     /// The host that stores the screenshot.
-    pub screenshot: Option<HostId>,
+    #[serde(rename = "screenshot")]
+    pub screenshot_host: Option<HostId>,
 }
 
 impl State {
     /// Whether this is the temporary VM of a drill.
     pub fn is_drill_guest(&self, vm: VmId) -> bool {
-        self.drills.values().any(|drill| drill.guest == Some(vm))
+        self.drills.values().any(|drill| drill.temporary_vm == Some(vm))
     }
 
     pub fn is_drill_disk(&self, disk: DiskId) -> bool {
-        let guests = self.drills.values().filter_map(|drill| self.vms.get(&drill.guest?));
+        let guests = self.drills.values().filter_map(|drill| self.vms.get(&drill.temporary_vm?));
         guests.flat_map(|guest| disks_of(&guest.spec)).any(|it| it == disk)
     }
 }
 
 impl Drill {
     /// The host whose report the drill is waiting for.
-    pub fn reporter(&self, state: &State) -> Option<HostId> {
-        match self.guest {
+    pub fn reporting_host(&self, state: &State) -> Option<HostId> {
+        match self.temporary_vm {
             _ if self.has_ended => None,
-            None => Some(self.reader),
+            None => Some(self.reader_host),
             Some(guest) => Some(state.vms.get(&guest)?.permit?.host),
         }
     }
 
     /// Why the drill of `vm` can no longer pass.
-    pub(crate) fn failure(&self, state: &State, vm: VmId, now_ms: u64) -> Option<String> {
+    pub(crate) fn failure_reason(&self, state: &State, vm: VmId, now_ms: u64) -> Option<String> {
         if !state.vms.contains(&vm) {
             return Some(reasons::DRILL_VM_DELETED.to_owned());
         }
         if now_ms.abs_diff(self.ordered_ms) > u64::from(self.check.timeout_s) * 1000 + SETUP_TIMEOUT_MS {
             return Some(reasons::DRILL_RESULT_TIMEOUT.to_owned());
         }
-        let id = self.guest?;
+        let id = self.temporary_vm?;
         let Some(guest) = state.vms.get(&id) else {
             let error = state.ended_jobs.values().find(|job| job.vm == Some(id)).and_then(|job| job.failure.clone());
             return error.or_else(|| Some(reasons::DRILL_TEMPORARY_VM_DELETED.to_owned()));
@@ -114,27 +117,27 @@ impl Drill {
     }
 
     fn can_clean_up(&self, state: &State) -> bool {
-        let guest = self.guest.and_then(|id| state.vms.get(&id));
+        let guest = self.temporary_vm.and_then(|id| state.vms.get(&id));
         guest.is_some_and(|it| it.permit.is_none() || it.desired != Desired::Stopped(StopMode::PowerOff))
     }
 }
 
-pub(super) fn due(state: &State, now_ms: u64) -> impl Iterator<Item = BackupCommand> {
+pub(super) fn due_commands(state: &State, now_ms: u64) -> impl Iterator<Item = BackupCommand> {
     let advancing = state.drills.iter().filter(move |(vm, drill)| match drill.has_ended {
         true => drill.can_clean_up(state),
-        false => drill.failure(state, **vm, now_ms).is_some(),
+        false => drill.failure_reason(state, **vm, now_ms).is_some(),
     });
-    advancing.map(|(vm, _)| BackupCommand::DrillAdvance { vm: *vm }).chain(next_scheduled(state, now_ms))
+    advancing.map(|(vm, _)| BackupCommand::DrillAdvance { vm: *vm }).chain(next_scheduled_drill(state, now_ms))
 }
 
 /// Scheduled drills run one at a time, because each takes a VM's memory. The VM with the oldest drill is first.
-fn next_scheduled(state: &State, now_ms: u64) -> Option<BackupCommand> {
+fn next_scheduled_drill(state: &State, now_ms: u64) -> Option<BackupCommand> {
     // The guest of a host that does not respond may remain for a long time, and must not hold up the other drills.
     let is_stuck = |drill: &Drill| {
-        let permit = drill.guest.and_then(|id| state.vms.get(&id)?.permit);
+        let permit = drill.temporary_vm.and_then(|id| state.vms.get(&id)?.permit);
         drill.has_ended && permit.is_some_and(|permit| !crate::view::is_up(state, permit.host))
     };
-    if state.is_on_hold() || !state.drills.values().all(is_stuck) {
+    if state.is_paused_after_restore() || !state.drills.values().all(is_stuck) {
         return None;
     }
     let schedules = state.backup_schedules.iter().filter_map(|(name, it)| Some((name, it, it.drill.as_ref()?)));

@@ -15,12 +15,14 @@ use crate::state::State;
 pub struct FailoverPoint {
     pub vm: VmId,
     /// The number of the claim with which `site` has taken the VM over.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub claim_number: u64,
     pub site: SiteId,
     /// The backup that the disks of the standby equaled.
     pub backup: String,
     /// The number of the claim under which that backup was made, or 0.
-    pub backup_claim: u64,
+    #[serde(rename = "backup_claim")]
+    pub backup_claim_number: u64,
 }
 
 /// The last unplanned failover of a VM to this site.
@@ -34,8 +36,8 @@ pub struct UnplannedFailover {
 
 impl fmt::Display for FailoverPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FailoverPoint { vm, claim, site, backup, backup_claim } = self;
-        write!(f, "failover.{vm}.{claim}.{site}.{backup}.{backup_claim}")
+        let FailoverPoint { vm, claim_number, site, backup, backup_claim_number } = self;
+        write!(f, "failover.{vm}.{claim_number}.{site}.{backup}.{backup_claim_number}")
     }
 }
 
@@ -46,10 +48,10 @@ impl FailoverPoint {
         };
         Some(FailoverPoint {
             vm: VmId(vm.parse().ok()?),
-            claim: claim.parse().ok()?,
+            claim_number: claim.parse().ok()?,
             site: SiteId(site.parse().ok()?),
             backup: backup.to_owned(),
-            backup_claim: backup_claim.parse().ok()?,
+            backup_claim_number: backup_claim.parse().ok()?,
         })
     }
 }

@@ -21,7 +21,8 @@ pub struct BackupGroup {
     pub full: bool,
     pub members: Vec<BackupGroupMember>,
     /// When all members were held at once. This is the time of each checkpoint.
-    pub cut_ms: Option<u64>,
+    #[serde(rename = "cut_ms")]
+    pub consistency_point_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -60,7 +61,7 @@ impl State {
     /// The groups that have neither reached their cut nor failed.
     pub(crate) fn pending_backup_groups(&self) -> impl Iterator<Item = (Seq, &BackupGroup)> {
         let groups = self.backup_groups.iter().map(|(id, group)| (*id, group));
-        groups.filter(move |(id, group)| group.cut_ms.is_none() && self.backup_tasks.contains(id))
+        groups.filter(move |(id, group)| group.consistency_point_ms.is_none() && self.backup_tasks.contains(id))
     }
 
     /// A VM is in at most one pending group, so that two groups never wait for each other.
@@ -86,7 +87,8 @@ impl State {
 
     /// The group and its member, if the job's next step takes the member's checkpoint.
     pub fn group_of_checkpoint_job(&self, job: JobId) -> Option<(Seq, &BackupGroup, BackupGroupMember)> {
-        let JobStep::Make { then: StepEffect::Snapshot { .. }, .. } = self.jobs.get(&job)?.steps.first()? else {
+        let JobStep::CreateVolumes { effect: StepEffect::Snapshot { .. }, .. } = self.jobs.get(&job)?.steps.first()?
+        else {
             return None;
         };
         let phase = BackupPhase::Checkpoint { job };
@@ -96,15 +98,15 @@ impl State {
     }
 
     /// A VM whose current attempt has not reported `stage`. `None` after the cut.
-    pub fn late_group_member(&self, group: &BackupGroup, stage: BackupGroupStage) -> Option<VmId> {
+    pub fn member_behind_stage(&self, group: &BackupGroup, stage: BackupGroupStage) -> Option<VmId> {
         let is_late = |member: &&BackupGroupMember| {
-            member.stage < stage || member.attempt.is_none_or(|token| self.current_attempt(token).is_none())
+            member.stage < stage || member.attempt.is_none_or(|attempt_id| self.current_attempt(attempt_id).is_none())
         };
-        group.members.iter().find(is_late).filter(|_| group.cut_ms.is_none()).map(|member| member.vm)
+        group.members.iter().find(is_late).filter(|_| group.consistency_point_ms.is_none()).map(|member| member.vm)
     }
 
     /// A member waits for the end of an earlier backup to the same repository.
-    pub(crate) fn can_order_group_task(&self, group: &BackupGroup, member: &BackupGroupMember) -> bool {
+    pub(crate) fn can_create_group_task(&self, group: &BackupGroup, member: &BackupGroupMember) -> bool {
         member.task.is_none()
             && self.backup_task_of(member.vm, &group.repository).is_none()
             && self.backup_tasks.len() < BackupTask::MAX
@@ -112,10 +114,10 @@ impl State {
 }
 
 /// The commands that order the missing tasks of the groups.
-pub(super) fn due(state: &State) -> Vec<BackupCommand> {
+pub(super) fn due_commands(state: &State) -> Vec<BackupCommand> {
     let mut due = Vec::new();
     for (id, group) in state.pending_backup_groups() {
-        let members = group.members.iter().filter(|member| state.can_order_group_task(group, member));
+        let members = group.members.iter().filter(|member| state.can_create_group_task(group, member));
         due.extend(members.map(|member| BackupCommand::GroupAdvance { group: id, vm: member.vm }));
     }
     due

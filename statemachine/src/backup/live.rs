@@ -15,7 +15,7 @@ impl Job {
 
 impl State {
     /// The base of the disk, if that is a backup volume.
-    pub fn backup_under(&self, disk: DiskId) -> Option<(VolumeId, &BackupSource)> {
+    pub fn backing_backup(&self, disk: DiskId) -> Option<(VolumeId, &BackupSource)> {
         if self.backup_volumes.is_empty() {
             return None;
         }
@@ -24,20 +24,20 @@ impl State {
     }
 
     pub fn runs_from_backup(&self, spec: &VmSpec) -> bool {
-        disks_of(spec).any(|disk| self.backup_under(disk).is_some())
+        disks_of(spec).any(|disk| self.backing_backup(disk).is_some())
     }
 
     /// The disks whose live restore is not complete.
     pub fn live_restore_disks(&self) -> impl Iterator<Item = DiskId> {
         self.backup_volumes.iter().filter_map(|(id, _)| {
             let disk = self.volumes.get(id)?.disk;
-            (self.backup_under(disk)?.0 == *id && !self.is_drill_disk(disk)).then_some(disk)
+            (self.backing_backup(disk)?.0 == *id && !self.is_drill_disk(disk)).then_some(disk)
         })
     }
 
     /// Whether a storage domain that has yet to be imported may bring back an unfinished live restore.
     pub fn may_have_lost_live_restores(&self) -> bool {
-        self.is_on_hold() || self.vms.values().any(|vm| self.lost_disks(vm).next().is_some())
+        self.is_paused_after_restore() || self.vms.values().any(|vm| self.lost_disks(vm).next().is_some())
     }
 
     /// Whether retention could remove a backup that is being read. It never removes the last backup of a VM, so

@@ -8,7 +8,7 @@
 //! - [`BackupObject`]: a template or a disk that is in no VM's backup, and has its own.
 //! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
 //! - [`SiteBackup`]: the backup of the log. [`Replica`] and [`Claim`]: VMs that can fail over to another site.
-//! - [`due`]: the commands that the leader submits.
+//! - [`due_commands`]: the commands that the leader submits.
 //!
 //! The rules are in `decide/storage/backup`.
 
@@ -33,8 +33,8 @@ pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
 pub use failover_point::*;
 pub use group::{BackupGroup, BackupGroupMember, BackupGroupStage};
 pub use object::*;
-pub(crate) use planner::is_needed_elsewhere;
-pub use planner::{daily_maintenance, due, has_long_task};
+pub(crate) use planner::needs_placement;
+pub use planner::{daily_maintenance, due_commands, has_long_task};
 pub use repository::*;
 pub use schedule::*;
 pub use settings::*;

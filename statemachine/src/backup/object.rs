@@ -9,7 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::coverage::is_plausible;
+use super::coverage::is_plausible_timestamp;
 use super::{BackupPhase, BackupSchedule, BackupTaskOption, MINUTE_MS};
 use crate::command::{SavedDisk, SavedObject};
 use crate::digest::KeyPrefix;
@@ -17,7 +17,7 @@ use crate::ids::{DiskId, Seq, TemplateId};
 use crate::project::OwnedObject;
 use crate::reasons;
 use crate::state::{State, VmSpec};
-use crate::storage::{DiskOwner, VolumeId, disks_of, own_disks_of};
+use crate::storage::{DiskOwner, VolumeId, disks_of, exclusive_disks_of};
 
 /// A disk or a template version that has backups of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -71,7 +71,7 @@ impl BackupObject {
     }
 
     /// `None` for a template that does not exist. A lost disk keeps its owner.
-    pub fn owned(self, state: &State) -> Option<OwnedObject> {
+    pub fn to_owned_object(self, state: &State) -> Option<OwnedObject> {
         match self {
             BackupObject::Disk(id) => Some(OwnedObject::Disk(id)),
             BackupObject::Template(id) => state.templates.get(&id).map(|it| OwnedObject::template(&it.name)),
@@ -82,7 +82,7 @@ impl BackupObject {
         match self {
             BackupObject::Disk(id) => vec![id],
             BackupObject::Template(id) => {
-                state.templates.get(&id).map(|it| own_disks_of(&it.spec).collect()).unwrap_or_default()
+                state.templates.get(&id).map(|it| exclusive_disks_of(&it.spec).collect()).unwrap_or_default()
             }
         }
     }
@@ -106,30 +106,30 @@ pub struct BackupObjectIndex<'a> {
 }
 
 impl<'a> BackupObjectIndex<'a> {
-    pub fn of(state: &'a State) -> BackupObjectIndex<'a> {
+    pub fn new(state: &'a State) -> BackupObjectIndex<'a> {
         let (attached, exclusive, excluded, writers) = Default::default();
         let mut index = BackupObjectIndex { state, attached, exclusive, excluded, writers };
         for (id, vm) in state.vms.iter() {
             index.attached.extend(state.specs_of(id, vm).flat_map(disks_of));
-            index.exclusive.extend(state.specs_of(id, vm).flat_map(own_disks_of));
+            index.exclusive.extend(state.specs_of(id, vm).flat_map(exclusive_disks_of));
             let excluded = vm.spec.disks.iter().filter(|disk| disk.no_backup);
-            index.excluded.extend(excluded.filter_map(|disk| DiskId::of_path(&disk.path)));
-            if let Some(held_spec) = state.held_spec(id, vm) {
+            index.excluded.extend(excluded.filter_map(|disk| DiskId::from_path(&disk.path)));
+            if let Some(held_spec) = state.active_or_suspended_spec(id, vm) {
                 let written_disks =
-                    held_spec.volumes().filter(|it| !it.read_only).filter_map(|it| DiskId::of_path(it.path));
+                    held_spec.volumes().filter(|it| !it.read_only).filter_map(|it| DiskId::from_path(it.path));
                 index.writers.extend(written_disks.map(|disk| (disk, vm.name.as_str())));
             }
         }
         index
     }
 
-    fn is_object(&self, disk: DiskId) -> bool {
+    fn is_standalone_disk(&self, disk: DiskId) -> bool {
         let is_of_template = self.state.disks.get(&disk).is_some_and(|it| matches!(it.owner, DiskOwner::Template(_)));
         !is_of_template && !self.exclusive.contains(&disk) && !self.excluded.contains(&disk)
     }
 
     /// Includes the lost objects.
-    pub fn all(&self) -> BTreeSet<BackupObject> {
+    pub fn all_objects(&self) -> BTreeSet<BackupObject> {
         let state = self.state;
         let mut disks = self.attached.clone();
         disks.extend(state.disks.iter().map(|(id, _)| *id));
@@ -138,12 +138,12 @@ impl<'a> BackupObjectIndex<'a> {
                 disks.insert(*id);
             }
         }
-        let disks = disks.into_iter().filter(|disk| self.is_object(*disk)).map(BackupObject::Disk);
+        let disks = disks.into_iter().filter(|disk| self.is_standalone_disk(*disk)).map(BackupObject::Disk);
         disks.chain(state.templates.iter().map(|(id, _)| BackupObject::Template(*id))).collect()
     }
 
     /// Why the object cannot be read now.
-    pub fn obstacle(&self, object: BackupObject) -> Option<String> {
+    pub fn backup_blocker(&self, object: BackupObject) -> Option<String> {
         let state = self.state;
         if state.is_object_lost(object) || object.name(state).is_none() {
             return Some(reasons::BACKUP_OBJECT_GONE.to_owned());
@@ -152,7 +152,7 @@ impl<'a> BackupObjectIndex<'a> {
             if self.excluded.contains(&disk) {
                 return Some(reasons::BACKUP_OBJECT_EXCLUDED.to_owned());
             }
-            if !self.is_object(disk) {
+            if !self.is_standalone_disk(disk) {
                 return Some(reasons::BACKUP_OBJECT_HAS_OWNER.to_owned());
             }
             if let Some(vm) = self.writers.get(&disk) {
@@ -162,7 +162,7 @@ impl<'a> BackupObjectIndex<'a> {
             if !self.attached.contains(&disk) && state.disks.get(&disk).is_some_and(|it| it.owner == DiskOwner::Vm) {
                 return Some(reasons::BACKUP_OBJECT_AWAITS_VM.to_owned());
             }
-            if state.backup_under(disk).is_some() {
+            if state.backing_backup(disk).is_some() {
                 return Some(reasons::LIVE_RESTORE_DISK_DETACHED.to_owned());
             }
         }
@@ -206,13 +206,13 @@ impl State {
         let &OwnedObject::Disk(disk) = object else { return false };
         self.owners.contains(object)
             && (self.has_object_backup(BackupObject::Disk(disk))
-                || self.vms_with(disk).next().is_some()
+                || self.vms_using_disk(disk).next().is_some()
                 || self.templates.values().any(|it| disks_of(&it.spec).any(|template_disk| template_disk == disk)))
     }
 
     /// The schedules for all VMs, except those of other projects.
     pub fn object_schedules_of(&self, object: BackupObject) -> impl Iterator<Item = (&String, &BackupSchedule)> {
-        let owner = object.owned(self).and_then(|it| self.owner_of(&it));
+        let owner = object.to_owned_object(self).and_then(|it| self.owner_of(&it));
         self.backup_schedules.iter().filter(move |(name, it)| it.all && self.schedule_covers(name, it, owner))
     }
 
@@ -225,8 +225,8 @@ impl State {
         });
         let mut failed: BTreeSet<BackupObject> = failed.map(|((object, _), _)| *object).collect();
         if !failed.is_empty() {
-            let index = BackupObjectIndex::of(self);
-            failed.retain(|object| index.obstacle(*object).is_none());
+            let index = BackupObjectIndex::new(self);
+            failed.retain(|object| index.backup_blocker(*object).is_none());
         }
         failed
     }
@@ -238,7 +238,7 @@ impl State {
             let protection = self.object_protections.get(&(object, schedule.repository.clone()));
             let rpo_ms = u64::from(schedule.rpo_minutes) * MINUTE_MS;
             let last = protection.and_then(|it| it.last.as_ref());
-            last.is_none_or(|it| !is_plausible(it.at_ms, now_ms) || now_ms.saturating_sub(it.at_ms) > rpo_ms)
+            last.is_none_or(|it| !is_plausible_timestamp(it.at_ms, now_ms) || now_ms.saturating_sub(it.at_ms) > rpo_ms)
         };
         if !self.backup_schedules.values().any(|it| it.all) {
             return BTreeSet::new();
@@ -249,8 +249,8 @@ impl State {
             self.object_schedules_of(object).any(|(_, schedule)| exceeds_rpo(object, schedule))
         });
         if !overdue.is_empty() {
-            let index = BackupObjectIndex::of(self);
-            overdue.retain(|disk| index.is_object(*disk) && index.writers.contains_key(disk));
+            let index = BackupObjectIndex::new(self);
+            overdue.retain(|disk| index.is_standalone_disk(*disk) && index.writers.contains_key(disk));
         }
         overdue.into_iter().map(BackupObject::Disk).collect()
     }
@@ -324,15 +324,15 @@ impl State {
         if self.object_protections.is_empty() && self.backup_task_options.is_empty() {
             return;
         }
-        for disk in spec.volumes().filter(|it| !it.read_only).filter_map(|it| DiskId::of_path(it.path)) {
+        for disk in spec.volumes().filter(|it| !it.read_only).filter_map(|it| DiskId::from_path(it.path)) {
             self.mark_disk_changed(disk);
         }
-        for disk in own_disks_of(spec) {
-            self.forget_object_backups(BackupObject::Disk(disk));
+        for disk in exclusive_disks_of(spec) {
+            self.remove_object_protections(BackupObject::Disk(disk));
         }
     }
 
-    pub(crate) fn forget_object_backups(&mut self, object: BackupObject) {
+    pub(crate) fn remove_object_protections(&mut self, object: BackupObject) {
         for key in self.object_protection_keys(object) {
             self.object_protections.remove(&key);
         }

@@ -22,9 +22,11 @@ pub struct Repository {
     /// An administrator has entered the recovery key, so it exists outside the site.
     pub key_confirmed: bool,
     /// This site verifies and prunes the repository daily. Of the sites that share a repository, only one may.
-    pub maintenance: bool,
+    #[serde(rename = "maintenance")]
+    pub runs_maintenance: bool,
     /// The repository gets this site's log, with the keys of all its secrets.
-    pub site_backup: bool,
+    #[serde(rename = "site_backup")]
+    pub stores_site_backup: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -60,13 +62,13 @@ pub struct RepositoryHealth {
 impl Repository {
     pub(crate) const MAX: usize = 32;
     /// Daily maintenance reads every pack once in this many days.
-    pub const SLICES: u32 = 30;
+    pub const VERIFY_SLICES: u32 = 30;
 }
 
 impl State {
     /// Whether a verification of the repository only checks the structure of this site's last backups.
-    pub(crate) fn checks_without_verifying(&self, repository: &str) -> bool {
-        self.repositories.get(repository).is_some_and(|it| !it.maintenance)
+    pub(crate) fn verifies_structure_only(&self, repository: &str) -> bool {
+        self.repositories.get(repository).is_some_and(|it| !it.runs_maintenance)
             && self.feature_level() >= READ_ONLY_CHECK_LEVEL
     }
 }

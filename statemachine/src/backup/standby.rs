@@ -11,7 +11,7 @@ use crate::command::PreflightFailure;
 use crate::ids::{BootId, ClusterId, DomainId, HostId, Seq, SiteId, VmId};
 use crate::reasons;
 use crate::state::{State, VmSpec};
-use crate::storage::{JobId, own_disks_of};
+use crate::storage::{JobId, exclusive_disks_of};
 
 const DEFAULT_RPO_MINUTES: u32 = 30;
 
@@ -25,11 +25,14 @@ pub struct Replica {
     /// The highest claim that this site has read or decided.
     pub claim: Claim,
     /// Whether the repository had that claim at the last read.
-    pub is_published: bool,
+    #[serde(rename = "is_published")]
+    pub is_claim_published: bool,
     /// The holder of that claim has ended the replication.
-    pub has_ended: bool,
+    #[serde(rename = "has_ended")]
+    pub has_replication_ended: bool,
     /// The log was recovered since the last update, so the site may have used a handover without knowing it.
-    pub is_recovered: bool,
+    #[serde(rename = "is_recovered")]
+    pub was_log_recovered: bool,
     /// The backup that the disks equal. Without it they may hold data that exists nowhere else.
     pub applied: Option<RecoveryPoint>,
     pub update: Option<PendingUpdate>,
@@ -68,7 +71,8 @@ pub enum ReplicaRole {
 pub struct RecoveryPoint {
     pub backup: String,
     /// The number of the claim under which the backup was made, or 0.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub claim_number: u64,
     pub at_ms: u64,
     pub was_running: bool,
 }
@@ -113,7 +117,7 @@ pub struct StandbyChange {
 }
 
 impl StandbyChange {
-    pub(crate) fn over(&self, current: Option<&StandbySettings>) -> StandbySettings {
+    pub(crate) fn applied_to(&self, current: Option<&StandbySettings>) -> StandbySettings {
         let mut networks = current.map(|it| it.networks.clone()).unwrap_or_default();
         networks.extend(self.networks.clone());
         networks.retain(|old, new| old != new);
@@ -135,13 +139,13 @@ impl Replica {
     }
 
     /// Whether the disks follow the backups of another site.
-    pub fn is_following(&self) -> bool {
+    pub fn is_standby_side(&self) -> bool {
         matches!(self.role, ReplicaRole::Standby | ReplicaRole::TakingOver)
     }
 
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         let rpo_ms = u64::from(self.settings.rpo_minutes) * MINUTE_MS;
-        self.is_following() && self.applied.as_ref().is_none_or(|it| now_ms.saturating_sub(it.at_ms) > rpo_ms)
+        self.is_standby_side() && self.applied.as_ref().is_none_or(|it| now_ms.saturating_sub(it.at_ms) > rpo_ms)
     }
 
     /// The handover that `own` has requested and received.
@@ -154,7 +158,7 @@ impl Replica {
         self.role == ReplicaRole::Standby
             && self.claim.site == local_site
             && self.claim.handover.is_some()
-            && !self.is_recovered
+            && !self.was_log_recovered
     }
 
     pub fn has_applied(&self, backup: &str) -> bool {
@@ -173,12 +177,12 @@ impl State {
     }
 
     /// Why the backups of a VM would not let another site run it.
-    pub fn replication_obstacle(&self, vm: VmId) -> Option<String> {
+    pub fn replication_blocker(&self, vm: VmId) -> Option<String> {
         match self.vms.get(&vm)?.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
             Some(disk) => Some(reasons::standby_disk_excluded(&disk.id)),
             None if self.pool_members.contains(&vm) => Some(reasons::STANDBY_POOL_VM.to_owned()),
             None if self.is_drill_guest(vm) => Some(reasons::OWNED_BY_DRILL.to_owned()),
-            None => self.backup_obstacle(vm),
+            None => self.backup_blocker(vm),
         }
     }
 
@@ -186,7 +190,7 @@ impl State {
         self.replicas.iter().filter(move |(_, it)| it.settings.repository == repository).map(|(vm, it)| (*vm, it))
     }
 
-    pub fn boots(&self) -> BTreeSet<BootId> {
+    pub fn host_boot_ids(&self) -> BTreeSet<BootId> {
         self.hosts.values().map(|host| host.facts.boot).collect()
     }
 
@@ -203,13 +207,13 @@ impl State {
     }
 
     /// The files to write to a repository that has `present`, and this site's requests to delete from it.
-    pub fn claim_changes(
+    pub fn claim_files_to_add_and_remove(
         &self,
         repository: &str,
         existing_files: &BTreeSet<ClaimFile>,
     ) -> (Vec<ClaimFile>, Vec<ClaimFile>) {
         let mut desired_files = self.claim_files(repository);
-        for (vm, observed) in ObservedClaims::of(existing_files) {
+        for (vm, observed) in ObservedClaims::from_files(existing_files) {
             let is_replicated = self.replicas.get(&vm).is_some_and(|it| it.settings.repository == repository);
             let abandoned = observed.highest.filter(|claim| claim.site == self.site_id() && !is_replicated);
             desired_files.extend(abandoned.map(|Claim { number, site, .. }| ClaimFile::End { vm, number, site }));
@@ -228,10 +232,11 @@ impl State {
     }
 
     /// The hosts that must not start a replicated VM yet. The others need no repository for an HA restart.
-    pub fn claim_objections(&self, vm: VmId) -> Vec<PreflightFailure> {
+    pub fn claim_preflight_failures(&self, vm: VmId) -> Vec<PreflightFailure> {
         let Some(repository) = self.replicas.get(&vm).map(|it| &it.settings.repository) else { return Vec::new() };
         let is_checked = |boot| self.claim_checks.get(repository).is_some_and(|check| check.boots.contains(&boot));
-        let preflight_failure = |host: HostId| PreflightFailure { host, why: reasons::host_claims_unread(&repository) };
+        let preflight_failure =
+            |host: HostId| PreflightFailure { host, reason: reasons::host_claims_unread(&repository) };
         self.hosts
             .iter()
             .filter(|(_, host)| !is_checked(host.facts.boot))
@@ -240,17 +245,19 @@ impl State {
     }
 
     /// Whether the VM exists here with all of its disks.
-    pub fn has_copy_of(&self, vm: VmId) -> bool {
+    pub fn has_complete_copy_of(&self, vm: VmId) -> bool {
         self.vms
             .get(&vm)
-            .is_some_and(|stored_vm| own_disks_of(&stored_vm.spec).all(|disk| self.chain_of_disk(disk).is_some()))
+            .is_some_and(|stored_vm| exclusive_disks_of(&stored_vm.spec).all(|disk| self.chain_of_disk(disk).is_some()))
     }
 
     /// Whether a standby VM can be updated now.
-    pub fn is_ready_for_update(&self, id: VmId) -> bool {
-        self.replicas.get(&id).is_some_and(|it| it.is_following() && it.update.is_none())
+    pub fn is_ready_for_standby_update(&self, id: VmId) -> bool {
+        self.replicas.get(&id).is_some_and(|it| it.is_standby_side() && it.update.is_none())
             && self.vms.get(&id).is_none_or(|vm| {
-                self.held_spec(&id, vm).is_none() && self.is_ready_for_job(id) && !self.runs_from_backup(&vm.spec)
+                self.active_or_suspended_spec(&id, vm).is_none()
+                    && self.is_ready_for_job(id)
+                    && !self.runs_from_backup(&vm.spec)
             })
     }
 

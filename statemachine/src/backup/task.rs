@@ -20,7 +20,8 @@ pub struct BackupTask {
     pub repository: String,
     #[serde(with = "stored_work")]
     pub work: BackupWork,
-    pub ordered_ms: u64,
+    #[serde(rename = "ordered_ms")]
+    pub requested_ms: u64,
     pub phase: BackupPhase,
 }
 
@@ -89,7 +90,7 @@ pub struct Maintenance {
 #[serde(rename_all = "snake_case")]
 pub enum VerifyScope {
     All,
-    /// One of [`super::Repository::SLICES`].
+    /// One of [`super::Repository::VERIFY_SLICES`].
     Slice(u32),
 }
 
@@ -112,7 +113,8 @@ pub enum BackupPhase {
 pub struct BackupAttempt {
     pub host: HostId,
     /// The seq of the assignment, which the host's reports must name.
-    pub token: Seq,
+    #[serde(rename = "token")]
+    pub attempt_id: Seq,
     pub interruptions: u8,
     /// The backing chains of the checkpoint at the assignment. If they change, their space may have been reused.
     pub volumes: Vec<VolumeId>,
@@ -153,8 +155,10 @@ pub struct EndedBackupTask {
     pub repository: String,
     #[serde(with = "stored_work")]
     pub work: BackupWork,
-    pub ordered_ms: u64,
-    pub ended: Seq,
+    #[serde(rename = "ordered_ms")]
+    pub requested_ms: u64,
+    #[serde(rename = "ended")]
+    pub ended_seq: Seq,
     pub outcome: BackupOutcome,
 }
 
@@ -162,9 +166,9 @@ impl BackupTask {
     /// The most active tasks, and the most ended tasks that are kept.
     pub(crate) const MAX: usize = 256;
     /// Tasks of one repository that a host runs at once. A stalled repository therefore delays no other.
-    pub(crate) const PER_HOST: usize = 2;
+    pub(crate) const MAX_PER_HOST: usize = 2;
     /// Backups of templates and disks have slots of their own, so that they neither delay the other tasks nor wait.
-    pub(crate) const OBJECTS_PER_HOST: usize = 1;
+    pub(crate) const MAX_OBJECTS_PER_HOST: usize = 1;
 
     /// Whether a backup should stop waiting for its VM to finish a migration or a job. A hot-plug ends within seconds,
     /// or the guest ignores it.
@@ -174,7 +178,7 @@ impl BackupTask {
         } else {
             MAX_WAIT_MINUTES
         };
-        now_ms.saturating_sub(self.ordered_ms) > timeout_minutes * super::MINUTE_MS
+        now_ms.saturating_sub(self.requested_ms) > timeout_minutes * super::MINUTE_MS
     }
 
     pub fn attempt(&self) -> Option<&BackupAttempt> {
@@ -187,7 +191,7 @@ impl BackupWork {
         if let BackupWork::Backup { vm, .. } = self { Some(*vm) } else { None }
     }
 
-    pub fn is_of_object(&self) -> bool {
+    pub fn is_object_backup(&self) -> bool {
         matches!(self, BackupWork::ObjectBackup { .. })
     }
 
@@ -210,7 +214,7 @@ impl State {
     /// Whether the VM has been down since before this task, which a checkpoint after a power-off does not show.
     pub fn has_been_down_since(&self, task: Seq, id: VmId) -> bool {
         self.vms.get(&id).is_some_and(|vm| {
-            self.held_spec(&id, vm).is_none() && vm.last_exit.as_ref().is_none_or(|exit| exit.at <= task)
+            self.active_or_suspended_spec(&id, vm).is_none() && vm.last_exit.as_ref().is_none_or(|exit| exit.at <= task)
         })
     }
 
@@ -227,7 +231,7 @@ impl State {
 
     /// `None` if one of the domains is not active: another site may then change it.
     pub(super) fn readable_chains(&self, tops: impl Iterator<Item = VolumeId>) -> Option<Vec<VolumeId>> {
-        let volumes = tops.map(|top| self.chain(top)).collect::<Option<Vec<_>>>()?.into_iter().flatten();
+        let volumes = tops.map(|top| self.backing_chain(top)).collect::<Option<Vec<_>>>()?.into_iter().flatten();
         volumes.map(|(id, volume)| self.is_active_domain(volume.domain).then_some(id)).collect()
     }
 
@@ -236,9 +240,9 @@ impl State {
     }
 
     /// The task, if this attempt is its current one and still reads what it began to read.
-    pub fn valid_backup_attempt(&self, id: Seq, token: Seq) -> Option<&BackupTask> {
+    pub fn valid_backup_attempt(&self, id: Seq, attempt_id: Seq) -> Option<&BackupTask> {
         let task = self.backup_tasks.get(&id)?;
-        let attempt = task.attempt().filter(|attempt| attempt.token == token)?;
+        let attempt = task.attempt().filter(|attempt| attempt.attempt_id == attempt_id)?;
         (self.volumes_of_task(id, task)? == attempt.volumes).then_some(task)
     }
 

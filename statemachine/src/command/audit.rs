@@ -56,7 +56,7 @@ impl ExternalEvent {
     pub const MAX_ORIGIN_BYTES: usize = 64;
     pub const MAX_MESSAGE_BYTES: usize = 4096;
     /// How many of the newest custom ids the state keeps.
-    pub const REMEMBERED_IDS: usize = 4096;
+    pub const MAX_DEDUP_IDS: usize = 4096;
 }
 
 /// The severity of an external event.

@@ -50,7 +50,7 @@ pub enum BackupCommand {
         repository: String,
         backup: String,
     },
-    Restore(Box<RestoreOrder>),
+    Restore(Box<RestoreParams>),
     /// Moves a task to its next phase, if it can.
     TaskAdvance {
         task: Seq,
@@ -61,11 +61,12 @@ pub enum BackupCommand {
     Report {
         host: HostId,
         task: Seq,
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
         report: BackupReport,
     },
     /// Starts the VM on overlays above the backup, and copies the data while it runs.
-    RestoreLive(Box<RestoreOrder>),
+    RestoreLive(Box<RestoreParams>),
     /// Orders the copy of a live restore again, after its job has ended or its domain was imported.
     RestoreResume {
         vm: VmId,
@@ -119,7 +120,8 @@ pub enum BackupCommand {
         is_protected: Option<bool>,
     },
     /// Orders a task that verifies or salvages one backup.
-    ReadBack {
+    #[serde(rename = "ReadBack")]
+    VerifyOrSalvage {
         repository: String,
         backup: String,
         salvage: bool,
@@ -128,7 +130,8 @@ pub enum BackupCommand {
     CopyReport {
         host: HostId,
         task: Seq,
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
         backups: u32,
         error: Option<String>,
     },
@@ -138,7 +141,7 @@ pub enum BackupCommand {
         repository: String,
         schedule: Option<String>,
     },
-    ObjectRestore(Box<ObjectRestoreOrder>),
+    ObjectRestore(Box<ObjectRestoreParams>),
     /// Like `Create`, for VMs whose checkpoints are one consistent cut. Orders the task of the first one.
     GroupCreate {
         vms: BTreeSet<VmId>,
@@ -154,7 +157,8 @@ pub enum BackupCommand {
     /// The attempt at a member's checkpoint has reached the barrier of its group.
     GroupReport {
         host: HostId,
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
         stage: BackupGroupStage,
     },
     /// Like `ScheduleSet`, and the selected VMs are backed up as a group.
@@ -211,7 +215,8 @@ pub enum BackupReport {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RestoreOrder {
+#[serde(rename = "RestoreOrder")]
+pub struct RestoreParams {
     pub repository: String,
     pub backup: String,
     /// From the repository, and so validated like user input.
@@ -251,7 +256,8 @@ pub enum RestoreTarget {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ObjectRestoreOrder {
+#[serde(rename = "ObjectRestoreOrder")]
+pub struct ObjectRestoreParams {
     pub repository: String,
     pub backup: String,
     /// From the repository, and so validated like user input.
@@ -295,10 +301,10 @@ impl SavedObject {
     }
 }
 
-impl ObjectRestoreOrder {
+impl ObjectRestoreParams {
     /// The object whose owner the site still knows, and which keeps that owner whatever the backup has recorded.
-    pub fn known_object(&self, state: &State) -> Option<OwnedObject> {
-        let object = self.saved.object().owned(state).filter(|_| self.name.is_none())?;
+    pub fn existing_object(&self, state: &State) -> Option<OwnedObject> {
+        let object = self.saved.object().to_owned_object(state).filter(|_| self.name.is_none())?;
         (matches!(object, OwnedObject::Template(_)) || state.owners.contains(&object)).then_some(object)
     }
 }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     BackupCommand, CloneSource, ClusterSchedulingChange, Command, HostChange, InventoryCommand, NewObject,
-    RestoreOrder, StorageCommand, VmChange, VmMetadataChange, VmSchedulingChange, VmSpecChange, VmSubject,
+    RestoreParams, StorageCommand, VmChange, VmMetadataChange, VmSchedulingChange, VmSpecChange, VmSubject,
 };
 use crate::ids::{ClusterId, DomainId, HostId, VmId};
 use crate::state::{CpuModel, MigrationPolicy};
@@ -87,7 +87,7 @@ impl From<AtomicPart> for Command {
             }
             AtomicPart::VmMetadata { vm, change } => InventoryCommand::VmMetadataSet { vm, change }.into(),
             AtomicPart::VmCluster { vm, cluster } => InventoryCommand::VmClusterSet { vm, cluster }.into(),
-            AtomicPart::HostAddress { host, address } => Command::HostMove { host, address },
+            AtomicPart::HostAddress { host, address } => Command::HostSetAddress { host, address },
             AtomicPart::HostName { host, name } => Command::HostRename { host, name },
             AtomicPart::HostLabels { host, labels } => Command::HostLabels { host, labels },
             AtomicPart::HostSettings { host, change } => Command::HostChange { host, change },
@@ -128,7 +128,7 @@ pub enum VmCopy {
         seal: bool,
     },
     Restore {
-        order: Box<RestoreOrder>,
+        order: Box<RestoreParams>,
         is_live: bool,
     },
     /// A pool stores the choice for its future copies, so `keep_tpm` can also revoke it.
@@ -170,7 +170,7 @@ impl Command {
     /// The host whose address this command changes, with the new address.
     pub fn address_change(&self) -> Option<(HostId, &str)> {
         match self {
-            Command::HostMove { host, address } => Some((*host, address.as_str())),
+            Command::HostSetAddress { host, address } => Some((*host, address.as_str())),
             Command::Atomic { parts } => parts.iter().find_map(|part| match part {
                 AtomicPart::HostAddress { host, address } => Some((*host, address.as_str())),
                 _ => None,

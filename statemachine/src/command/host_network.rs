@@ -33,7 +33,8 @@ pub enum HostNetworkCommand {
     /// The host's checks have passed, and the change needs a confirmation.
     ReportChecked {
         host: HostId,
-        order: Seq,
+        #[serde(rename = "order")]
+        request_seq: Seq,
     },
     /// The host's configuration, with the outcome of its pending change.
     Report {
@@ -42,7 +43,8 @@ pub enum HostNetworkCommand {
         outcome: Option<ChangeOutcome>,
     },
     /// `host` has connected to the target of a migration over the management network.
-    ReportBypass {
+    #[serde(rename = "ReportBypass")]
+    ReportMigrationBypass {
         host: HostId,
         vm: VmId,
         why: String,

@@ -13,7 +13,7 @@ use crate::network::{FloatingRange, HostPort, IpProtocol, PortRange};
 pub enum InboundCommand {
     ForwardCreate {
         port: HostPort,
-        to: NicChoice,
+        to: NicSelector,
         target_port: u16,
     },
     ForwardRemove {
@@ -28,12 +28,12 @@ pub enum InboundCommand {
     FloatingCreate {
         network: Option<String>,
         ip: Option<Ipv4Addr>,
-        to: Option<NicChoice>,
+        to: Option<NicSelector>,
     },
     /// `None` detaches the address.
     FloatingAttach {
         ip: Ipv4Addr,
-        to: Option<NicChoice>,
+        to: Option<NicSelector>,
     },
     FloatingRemove {
         ip: Ipv4Addr,
@@ -55,7 +55,7 @@ pub enum InboundCommand {
     ForwardRangeCreate {
         protocol: IpProtocol,
         ports: PortRange,
-        to: NicChoice,
+        to: NicSelector,
         target_port: u16,
     },
     /// Removes the forwards within `ports`. Level 13.
@@ -67,7 +67,8 @@ pub enum InboundCommand {
 
 /// A NIC on an overlay network. Without `nic`, the VM must have exactly one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NicChoice {
+#[serde(rename = "NicChoice")]
+pub struct NicSelector {
     pub vm: VmId,
     pub nic: Option<String>,
 }

@@ -193,7 +193,7 @@ pub struct QuotaChange {
 }
 
 impl QuotaChange {
-    pub fn over(self, quota: Quota) -> Quota {
+    pub fn applied_to(self, quota: Quota) -> Quota {
         Quota {
             vcpus: self.vcpus.unwrap_or(quota.vcpus),
             memory_mib: self.memory_mib.unwrap_or(quota.memory_mib),

@@ -95,7 +95,7 @@ impl Command {
     pub fn in_project(self, project: ProjectId) -> Command {
         match self {
             Command::Encrypted { project: None, command } => Command::Encrypted { project: Some(project), command },
-            other => other.wrapped(|command| Command::InProject { project, command }),
+            other => other.wrap_if_creating(|command| Command::InProject { project, command }),
         }
     }
 
@@ -104,11 +104,11 @@ impl Command {
         match self {
             other if !is_encrypted => other,
             Command::InProject { project, command } => Command::Encrypted { project: Some(project), command },
-            other => other.wrapped(|command| Command::Encrypted { project: None, command }),
+            other => other.wrap_if_creating(|command| Command::Encrypted { project: None, command }),
         }
     }
 
-    fn wrapped(self, wrap: impl FnOnce(Box<CreatingCommand>) -> Command) -> Command {
+    fn wrap_if_creating(self, wrap: impl FnOnce(Box<CreatingCommand>) -> Command) -> Command {
         let command = match self {
             Command::VmDefine { name, cluster, spec, run_strategy } => {
                 CreatingCommand::VmDefine { name, cluster, spec: Box::new(spec), run_strategy }

@@ -18,9 +18,11 @@ pub enum Actor {
     /// A host that reports on itself and its guests, authenticated by its certificate.
     Host(HostId),
     /// A leader task (planner, lease manager) that runs on this host.
-    Duty(HostId),
+    #[serde(rename = "Duty")]
+    LeaderTask(HostId),
     /// A machine that is joining the site. Its token is in the command.
-    Joiner,
+    #[serde(rename = "Joiner")]
+    JoiningHost,
     /// The bearer of an API token, and the address it came from. Level 8.
     TokenFrom(TokenId, IpAddr),
     /// A user, recorded by name so that the log identifies them after their token is deleted. There is no token during
@@ -30,11 +32,11 @@ pub enum Actor {
 
 impl Actor {
     /// The actor without its address, which is not part of its identity.
-    pub fn who(&self) -> Actor {
+    pub fn without_address(&self) -> Actor {
         match self {
             Actor::TokenFrom(token, _) => Actor::Token(*token),
             Actor::User { name, token, .. } => Actor::User { name: name.clone(), token: *token, address: None },
-            who => who.clone(),
+            other => other.clone(),
         }
     }
 

@@ -37,16 +37,16 @@ impl SavedDisk {
 /// The binary form. It is positional, so the settings are in a further variant of the last field (ADR 31).
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "SavedDisk")]
-struct SavedDiskBytes {
+struct SavedDiskWire {
     name: Option<String>,
     bytes: u64,
     wipe: bool,
-    allocation: AllocationBytes,
+    allocation: AllocationWire,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Allocation", rename_all = "snake_case")]
-enum AllocationBytes {
+enum AllocationWire {
     Thin,
     Preallocated,
     Sparse,
@@ -60,14 +60,12 @@ impl Serialize for SavedDisk {
             return SavedDisk::serialize(self, serializer);
         }
         let allocation = match (self.allocation, self.settings.to_stored().split_first()) {
-            (allocation, Some((first, rest))) => {
-                AllocationBytes::WithSettings(allocation, first.clone(), rest.to_vec())
-            }
-            (Allocation::Thin, None) => AllocationBytes::Thin,
-            (Allocation::Preallocated, None) => AllocationBytes::Preallocated,
-            (Allocation::Sparse, None) => AllocationBytes::Sparse,
+            (allocation, Some((first, rest))) => AllocationWire::WithSettings(allocation, first.clone(), rest.to_vec()),
+            (Allocation::Thin, None) => AllocationWire::Thin,
+            (Allocation::Preallocated, None) => AllocationWire::Preallocated,
+            (Allocation::Sparse, None) => AllocationWire::Sparse,
         };
-        SavedDiskBytes { name: self.name.clone(), bytes: self.bytes, wipe: self.wipe, allocation }.serialize(serializer)
+        SavedDiskWire { name: self.name.clone(), bytes: self.bytes, wipe: self.wipe, allocation }.serialize(serializer)
     }
 }
 
@@ -76,13 +74,13 @@ impl<'de> Deserialize<'de> for SavedDisk {
         if deserializer.is_human_readable() {
             return SavedDisk::deserialize(deserializer);
         }
-        let SavedDiskBytes { name, bytes, wipe, allocation } = SavedDiskBytes::deserialize(deserializer)?;
+        let SavedDiskWire { name, bytes, wipe, allocation } = SavedDiskWire::deserialize(deserializer)?;
         let defaults = DiskSettings::default();
         let (allocation, settings) = match allocation {
-            AllocationBytes::Thin => (Allocation::Thin, defaults),
-            AllocationBytes::Preallocated => (Allocation::Preallocated, defaults),
-            AllocationBytes::Sparse => (Allocation::Sparse, defaults),
-            AllocationBytes::WithSettings(allocation, first, rest) => (allocation, defaults.with(&[first]).with(&rest)),
+            AllocationWire::Thin => (Allocation::Thin, defaults),
+            AllocationWire::Preallocated => (Allocation::Preallocated, defaults),
+            AllocationWire::Sparse => (Allocation::Sparse, defaults),
+            AllocationWire::WithSettings(allocation, first, rest) => (allocation, defaults.with(&[first]).with(&rest)),
         };
         Ok(SavedDisk { name, bytes, wipe, allocation, settings })
     }

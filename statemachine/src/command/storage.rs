@@ -21,18 +21,21 @@ pub enum StorageCommand {
     DomainAdd {
         domain: DomainId,
         name: String,
-        place: DomainPlace,
+        #[serde(rename = "place")]
+        location: DomainPlace,
         secret: Option<Sealed>,
         generation: u64,
     },
     /// Records the layout of the domain's LUNs after they were labeled.
-    DomainLayOut {
+    #[serde(rename = "DomainLayOut")]
+    DomainSetLayout {
         domain: DomainId,
         luns: Vec<String>,
         layout: BlockLayout,
     },
     /// Imports part of the domain's contents.
-    DomainStock {
+    #[serde(rename = "DomainStock")]
+    DomainImportRecords {
         domain: DomainId,
         items: Vec<DomainRecord>,
     },
@@ -47,7 +50,8 @@ pub enum StorageCommand {
         force: bool,
     },
     /// Deletes unused volumes.
-    DomainSweep {
+    #[serde(rename = "DomainSweep")]
+    DomainDeleteUnused {
         domain: DomainId,
     },
 
@@ -129,14 +133,16 @@ pub enum StorageCommand {
     PoolRemove {
         name: String,
     },
-    PoolTake {
+    #[serde(rename = "PoolTake")]
+    PoolAllocateVm {
         name: String,
     },
     /// Creates or prestarts one more VM of the pool.
     PoolFill {
         name: String,
     },
-    PoolRefresh {
+    #[serde(rename = "PoolRefresh")]
+    PoolResetVm {
         vm: VmId,
     },
 
@@ -264,16 +270,19 @@ pub struct ImageSourceChange {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum StorageReport {
     /// The error with which the host cannot reach the domain, or `None` once it can again.
-    Reach {
+    #[serde(rename = "Reach")]
+    Reachability {
         domain: DomainId,
-        trouble: Option<String>,
+        #[serde(rename = "trouble")]
+        error: Option<String>,
     },
     Space {
         domain: DomainId,
         space: Space,
     },
     /// The metadata owner requests a new generation for its metadata writes.
-    Keep {
+    #[serde(rename = "Keep")]
+    RequestGeneration {
         domain: DomainId,
     },
     /// The metadata owner has written the final metadata of a detaching domain.
@@ -282,31 +291,37 @@ pub enum StorageReport {
         generation: u64,
     },
     /// A metadata write with this generation was rejected as stale.
-    Refused {
+    #[serde(rename = "Refused")]
+    StaleWriteRejected {
         domain: DomainId,
         generation: u64,
     },
     /// The host requests an attempt at the job's next step.
-    Take {
+    #[serde(rename = "Take")]
+    RequestAttempt {
         job: JobId,
     },
     Progress {
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
         progress: Progress,
     },
     Ended {
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
         outcome: Outcome,
     },
     /// A volume that the host or its guest writes must be extended to `bytes` in total. From the metadata owner of
     /// its domain: a raw top has been padded to `bytes` (`State::paddable_top`).
-    Grow {
+    #[serde(rename = "Grow")]
+    RequestExtend {
         volume: VolumeId,
         bytes: u64,
     },
     /// The copies of its mirror attempt have caught up with the guest's writes.
     Synchronized {
-        token: Seq,
+        #[serde(rename = "token")]
+        attempt_id: Seq,
     },
     /// Level 13.
     Reservation {
@@ -365,7 +380,8 @@ pub struct NewDisk {
     pub shareable: bool,
     pub wipe: bool,
     /// Whether the disk is deleted with the VM that it is attached to.
-    pub with_vm: bool,
+    #[serde(rename = "with_vm")]
+    pub delete_with_vm: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -386,7 +402,7 @@ pub enum DiskOrigin {
 
 impl DiskOrigin {
     /// The disk whose data the new one gets.
-    pub fn original(&self) -> Option<DiskId> {
+    pub fn source_disk(&self) -> Option<DiskId> {
         match self {
             DiskOrigin::Copy(disk) | DiskOrigin::Snapshot { disk, .. } => Some(*disk),
             DiskOrigin::Blank | DiskOrigin::Upload(_) | DiskOrigin::BlankIso => None,

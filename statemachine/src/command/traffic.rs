@@ -134,7 +134,7 @@ pub struct NicPolicyChange {
 }
 
 impl NicPolicyChange {
-    pub(crate) fn over(&self, nic: &Nic) -> NicPolicy {
+    pub(crate) fn applied_to(&self, nic: &Nic) -> NicPolicy {
         NicPolicy {
             security_groups: self.security_groups.as_ref().unwrap_or(&nic.security_groups).clone(),
             rate_in_kbps: self.rate_in_kbps.unwrap_or(nic.rate_in_kbps),

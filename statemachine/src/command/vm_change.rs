@@ -94,13 +94,14 @@ pub enum MachineChange {
     QDirect1,
     QBios1,
     QUefi1,
-    Later(Box<Level8Change>),
+    #[serde(rename = "Later")]
+    Platform(Box<PlatformChange>),
 }
 
 /// Level 8. Frozen: later fields are in [`VmSpecChange::fields`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "LaterChange")]
-pub struct Level8Change {
+pub struct PlatformChange {
     pub machine: Option<MachineType>,
     /// An empty path means next to the first disk.
     pub uefi_variables: Option<String>,
@@ -115,11 +116,11 @@ pub struct Level8Change {
 
 impl MachineChange {
     /// The most compact encoding of `later`.
-    pub fn of(level8_change: Level8Change) -> Option<MachineChange> {
-        let machine = level8_change.machine;
-        match level8_change == (Level8Change { machine, ..Level8Change::default() }) {
+    pub fn from_platform(platform_change: PlatformChange) -> Option<MachineChange> {
+        let machine = platform_change.machine;
+        match platform_change == (PlatformChange { machine, ..PlatformChange::default() }) {
             true => machine.map(MachineChange::from),
-            false => Some(MachineChange::Later(Box::new(level8_change))),
+            false => Some(MachineChange::Platform(Box::new(platform_change))),
         }
     }
 
@@ -128,20 +129,22 @@ impl MachineChange {
             MachineChange::QDirect1 => MachineType::QDirect1.feature_level(),
             MachineChange::QBios1 => MachineType::QBios1.feature_level(),
             MachineChange::QUefi1 => MachineType::QUefi1.feature_level(),
-            MachineChange::Later(level8_change) => {
-                level8_change.machine.map_or(1, MachineType::feature_level).max(MachineType::FIRMWARE_LEVEL)
+            MachineChange::Platform(platform_change) => {
+                platform_change.machine.map_or(1, MachineType::feature_level).max(MachineType::FIRMWARE_LEVEL)
             }
         }
     }
 
-    fn over(self, spec: &mut VmSpec) {
-        let level8_change = match self {
-            MachineChange::QDirect1 => Level8Change { machine: Some(MachineType::QDirect1), ..Level8Change::default() },
-            MachineChange::QBios1 => Level8Change { machine: Some(MachineType::QBios1), ..Level8Change::default() },
-            MachineChange::QUefi1 => Level8Change { machine: Some(MachineType::QUefi1), ..Level8Change::default() },
-            MachineChange::Later(level8_change) => *level8_change,
+    fn apply_to(self, spec: &mut VmSpec) {
+        let platform_change = match self {
+            MachineChange::QDirect1 => {
+                PlatformChange { machine: Some(MachineType::QDirect1), ..PlatformChange::default() }
+            }
+            MachineChange::QBios1 => PlatformChange { machine: Some(MachineType::QBios1), ..PlatformChange::default() },
+            MachineChange::QUefi1 => PlatformChange { machine: Some(MachineType::QUefi1), ..PlatformChange::default() },
+            MachineChange::Platform(platform_change) => *platform_change,
         };
-        let Level8Change {
+        let PlatformChange {
             machine,
             uefi_variables,
             cdroms,
@@ -150,15 +153,15 @@ impl MachineChange {
             tpm,
             secure_boot,
             virtio_transitional,
-        } = level8_change;
+        } = platform_change;
         spec.machine = machine.unwrap_or(spec.machine);
         match uefi_variables {
             Some(path) => spec.uefi_variables = (!path.is_empty()).then_some(path),
             // Settings that the new machine type does not support are dropped.
-            None if !spec.machine.has_variables() => spec.uefi_variables = None,
+            None if !spec.machine.has_uefi_variables() => spec.uefi_variables = None,
             None => {}
         }
-        let has_variables = spec.machine.has_variables();
+        let has_variables = spec.machine.has_uefi_variables();
         spec.tpm = tpm.unwrap_or(spec.tpm && has_variables);
         spec.secure_boot = secure_boot.unwrap_or(spec.secure_boot && has_variables);
         spec.virtio_transitional = virtio_transitional.unwrap_or(spec.virtio_transitional && spec.machine.is_bios());
@@ -177,7 +180,10 @@ impl From<MachineType> for MachineChange {
             MachineType::QBios1 => MachineChange::QBios1,
             MachineType::QUefi1 => MachineChange::QUefi1,
             MachineType::QBios2 | MachineType::QUefi2 | MachineType::QBios3 | MachineType::QUefi3 => {
-                MachineChange::Later(Box::new(Level8Change { machine: Some(machine), ..Level8Change::default() }))
+                MachineChange::Platform(Box::new(PlatformChange {
+                    machine: Some(machine),
+                    ..PlatformChange::default()
+                }))
             }
         }
     }
@@ -232,14 +238,14 @@ impl VmSpecChange {
     }
 
     pub fn specifies_media(&self) -> bool {
-        matches!(&self.machine, Some(MachineChange::Later(later)) if later.cdroms.is_some())
+        matches!(&self.machine, Some(MachineChange::Platform(later)) if later.cdroms.is_some())
     }
 
     pub(crate) fn specifies_uefi_variables(&self) -> bool {
-        matches!(&self.machine, Some(MachineChange::Later(later)) if later.uefi_variables.is_some())
+        matches!(&self.machine, Some(MachineChange::Platform(later)) if later.uefi_variables.is_some())
     }
 
-    pub fn over(&self, current: &VmSpec) -> VmSpec {
+    pub fn applied_to(&self, current: &VmSpec) -> VmSpec {
         let mut spec = self.replace_fields(current);
         spec.unmask_documents(current);
         spec
@@ -248,30 +254,30 @@ impl VmSpecChange {
     fn replace_fields(&self, current: &VmSpec) -> VmSpec {
         let change = self.clone();
         let mut spec = current.clone();
-        set(&mut spec.vcpus, change.vcpus);
-        set(&mut spec.memory_mib, change.memory_mib);
-        set(&mut spec.kernel, change.kernel);
-        set(&mut spec.initrd, change.initrd.map(|initrd| (!initrd.is_empty()).then_some(initrd)));
-        set(&mut spec.cmdline, change.cmdline);
-        set(&mut spec.disks, change.disks);
-        set(&mut spec.nics, change.nics);
-        set(&mut spec.highly_available, change.highly_available);
-        set(&mut spec.release, change.release.map(Some));
-        set(&mut spec.cpu, change.cpu);
-        set(&mut spec.pages, change.pages);
-        set(&mut spec.first_boot, change.first_boot.map(|seed| (!seed.is_unset()).then_some(seed)));
-        set(&mut spec.on_watchdog, change.on_watchdog);
-        set(&mut spec.on_panic, change.on_panic);
-        set(&mut spec.migration, change.migration);
+        set_if_some(&mut spec.vcpus, change.vcpus);
+        set_if_some(&mut spec.memory_mib, change.memory_mib);
+        set_if_some(&mut spec.kernel, change.kernel);
+        set_if_some(&mut spec.initrd, change.initrd.map(|initrd| (!initrd.is_empty()).then_some(initrd)));
+        set_if_some(&mut spec.cmdline, change.cmdline);
+        set_if_some(&mut spec.disks, change.disks);
+        set_if_some(&mut spec.nics, change.nics);
+        set_if_some(&mut spec.highly_available, change.highly_available);
+        set_if_some(&mut spec.release, change.release.map(Some));
+        set_if_some(&mut spec.cpu, change.cpu);
+        set_if_some(&mut spec.pages, change.pages);
+        set_if_some(&mut spec.first_boot, change.first_boot.map(|seed| (!seed.is_unset()).then_some(seed)));
+        set_if_some(&mut spec.on_watchdog, change.on_watchdog);
+        set_if_some(&mut spec.on_panic, change.on_panic);
+        set_if_some(&mut spec.migration, change.migration);
         self.remove_dependent_settings(&mut spec);
         VmFields { hotplugged: None, ..change.fields }.apply_to(&mut spec);
         if let Some(machine) = change.machine {
-            machine.over(&mut spec);
+            machine.apply_to(&mut spec);
         }
         self.fit_limits_to_size(&mut spec);
         // The order is pruned last, so that a device that is replaced under its ID keeps its position.
         let boot_order = std::mem::take(&mut spec.boot_order);
-        let mut spec = change.unplug.iter().fold(spec, |spec, id| spec.without(id)).with(&change.plug);
+        let mut spec = change.unplug.iter().fold(spec, |spec, id| spec.without_device(id)).with_devices(&change.plug);
         spec.boot_order = boot_order;
         // An order that this change sets is left to validation, which reports its mistakes.
         if self.fields.boot_order.is_none() {
@@ -284,7 +290,7 @@ impl VmSpecChange {
     }
 }
 
-fn set<T>(field: &mut T, value: Option<T>) {
+fn set_if_some<T>(field: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *field = value;
     }

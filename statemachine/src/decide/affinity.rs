@@ -38,7 +38,7 @@ pub(super) fn create(
     if definition.among_vms == Affinity::None && definition.with_hosts == Affinity::None {
         return Err(validate::invalid("affinity group", reasons::AFFINITY_GROUP_WITHOUT_RULE));
     }
-    Ok(Decided::one(AffinityGroupDefined { group, definition }).creating(Created::AffinityGroup(group)))
+    Ok(Decided::one(AffinityGroupDefined { group, definition }).with_created(Created::AffinityGroup(group)))
 }
 
 pub(super) fn change(
@@ -46,20 +46,20 @@ pub(super) fn change(
     group: AffinityGroupId,
     change: &AffinityGroupChange,
 ) -> Result<Decided, Rejection> {
-    let known = known(context, group)?;
-    let definition = apply_change(context, group, known, change)?;
-    match definition == *known {
+    let current = find_group(context, group)?;
+    let definition = apply_change(context, group, current, change)?;
+    match definition == *current {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(AffinityGroupDefined { group, definition })),
     }
 }
 
 pub(super) fn remove(context: &Context<'_>, group: AffinityGroupId) -> Result<Decided, Rejection> {
-    known(context, group)?;
+    find_group(context, group)?;
     Ok(Decided::one(AffinityGroupRemoved { group }))
 }
 
-fn known<'a>(context: &Context<'a>, group: AffinityGroupId) -> Result<&'a AffinityGroup, Rejection> {
+fn find_group<'a>(context: &Context<'a>, group: AffinityGroupId) -> Result<&'a AffinityGroup, Rejection> {
     let not_found = || Rejection::NotFound { noun: EntityKind::AffinityGroup, name: group.to_string() };
     context.state.affinity_groups.get(&group).ok_or_else(not_found)
 }
@@ -76,11 +76,11 @@ fn apply_change(
         priority: change.priority.unwrap_or(current.priority),
         among_vms: change.among_vms.unwrap_or(current.among_vms),
         with_hosts: change.with_hosts.unwrap_or(current.with_hosts),
-        vms: merged(&current.vms, &change.add_vms, &change.remove_vms),
-        hosts: merged(&current.hosts, &change.add_hosts, &change.remove_hosts),
+        vms: merge_members(&current.vms, &change.add_vms, &change.remove_vms),
+        hosts: merge_members(&current.hosts, &change.add_hosts, &change.remove_hosts),
     };
     validate::name("affinity group", &group.name)?;
-    priority(group.priority)?;
+    check_priority(group.priority)?;
     if group.vms.len() > AffinityGroup::MAX_VMS {
         return Err(validate::invalid("affinity group", reasons::affinity_group_full(&AffinityGroup::MAX_VMS)));
     }
@@ -98,21 +98,21 @@ fn apply_change(
         return Err(Rejection::NameTaken { noun: EntityKind::AffinityGroup, name: group.name });
     }
     let group_count_of = |vm: &VmId| other_groups().filter(|other| other.has_vm(*vm)).count();
-    if let Some(vm) = change.add_vms.iter().find(|vm| group_count_of(vm) >= AffinityGroup::MAX_OF_VM) {
-        let why = reasons::vm_affinity_group_limit(&context.vm(*vm)?.name, &AffinityGroup::MAX_OF_VM);
-        return Err(validate::invalid("affinity group", why));
+    if let Some(vm) = change.add_vms.iter().find(|vm| group_count_of(vm) >= AffinityGroup::MAX_PER_VM) {
+        let reason = reasons::vm_affinity_group_limit(&context.vm(*vm)?.name, &AffinityGroup::MAX_PER_VM);
+        return Err(validate::invalid("affinity group", reason));
     }
     let cluster_groups: Vec<&AffinityGroup> =
         other_groups().chain([&group]).filter(|it| it.cluster == group.cluster).collect();
     // If the other groups already conflict, for example after a host was removed, this group is not the cause.
     let existing_conflict = || find_conflict(context.state, &cluster_groups[..cluster_groups.len() - 1]);
     match find_conflict(context.state, &cluster_groups).filter(|_| existing_conflict().is_none()) {
-        Some(why) => Err(validate::invalid("affinity group", why)),
+        Some(reason) => Err(validate::invalid("affinity group", reason)),
         None => Ok(group),
     }
 }
 
-fn merged<T: Ord + Copy>(current: &[T], add: &[T], remove: &[T]) -> Vec<T> {
+fn merge_members<T: Ord + Copy>(current: &[T], add: &[T], remove: &[T]) -> Vec<T> {
     let members: BTreeSet<T> = current.iter().chain(add).filter(|it| !remove.contains(it)).copied().collect();
     members.into_iter().collect()
 }
@@ -189,7 +189,7 @@ fn find_root(parents: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
     vm
 }
 
-fn priority(priority: u8) -> Result<(), Rejection> {
+fn check_priority(priority: u8) -> Result<(), Rejection> {
     match (1..=MAX_PRIORITY).contains(&priority) {
         true => Ok(()),
         false => Err(validate::invalid("priority", reasons::PRIORITY_OUT_OF_RANGE)),
@@ -197,7 +197,7 @@ fn priority(priority: u8) -> Result<(), Rejection> {
 }
 
 /// The event with the VM's new scheduling settings, or `None` if they are unchanged.
-pub(super) fn schedule(
+pub(super) fn change_scheduling(
     context: &Context<'_>,
     vm: VmId,
     change: &VmSchedulingChange,
@@ -218,20 +218,20 @@ pub fn check_scheduling(scheduling: &VmScheduling) -> Result<(), Rejection> {
     if scheduling.probes.len() > Probe::MAX {
         return Err(validate::invalid("probes", reasons::too_many_probes(&Probe::MAX)));
     }
-    if let Some(fault) = scheduling.probes.iter().find_map(Probe::fault) {
+    if let Some(fault) = scheduling.probes.iter().find_map(Probe::validation_error) {
         return Err(validate::invalid("probe", fault));
     }
-    priority(scheduling.priority)?;
-    labels(&scheduling.labels)
+    check_priority(scheduling.priority)?;
+    check_labels(&scheduling.labels)
 }
 
-pub(super) fn host_labels(
+pub(super) fn set_host_labels(
     context: &Context<'_>,
     host: HostId,
     new_labels: &BTreeSet<String>,
 ) -> Result<Decided, Rejection> {
     context.host(host)?;
-    labels(new_labels)?;
+    check_labels(new_labels)?;
     let current = context.state.host_labels.get(&host).cloned().unwrap_or_default();
     match current == *new_labels {
         true => Ok(Decided::nothing()),
@@ -239,7 +239,7 @@ pub(super) fn host_labels(
     }
 }
 
-fn labels(labels: &BTreeSet<String>) -> Result<(), Rejection> {
+fn check_labels(labels: &BTreeSet<String>) -> Result<(), Rejection> {
     if labels.len() > VmScheduling::MAX_LABELS {
         return Err(validate::invalid("labels", reasons::too_many_items(&VmScheduling::MAX_LABELS)));
     }

@@ -11,14 +11,14 @@ pub(super) fn report(host: HostId, records: &[AuditRecord], dropped: u64) -> Res
     if records.len() > AuditRecord::MAX {
         return Err(validate::invalid("audit records", reasons::too_many_audit_records(&AuditRecord::MAX)));
     }
-    let mut events = records.iter().map(event_of).collect::<Result<Vec<Event>, Rejection>>()?;
+    let mut events = records.iter().map(validated_event).collect::<Result<Vec<Event>, Rejection>>()?;
     if dropped > 0 {
         events.push(AuditRecordsDropped { host, count: dropped }.into());
     }
     Ok(Decided::many(events))
 }
 
-fn event_of(record: &AuditRecord) -> Result<Event, Rejection> {
+fn validated_event(record: &AuditRecord) -> Result<Event, Rejection> {
     let check =
         |texts: &[&str]| texts.iter().try_for_each(|text| validate::text("audit record", text, AuditRecord::MAX_TEXT));
     match record {
@@ -33,7 +33,7 @@ fn event_of(record: &AuditRecord) -> Result<Event, Rejection> {
     }
 }
 
-pub(super) fn guest_access(
+pub(super) fn record_guest_access(
     context: &Context<'_>,
     vm: VmId,
     operation: GuestOperation,

@@ -31,7 +31,7 @@ command_table! {
 }
 
 fn totp_reset(context: &Context<'_>, user: &Account) -> Result<Decided, Rejection> {
-    users::known(context, user)?;
+    users::find_user(context, user)?;
     if users::calling_user(context).is_ok_and(|caller| caller == user) {
         let why = reasons::TOTP_RESET_SELF;
         return Err(users::denied(user, why));
@@ -123,8 +123,12 @@ fn decide_action(
 ) -> Result<Decided, Rejection> {
     let user = name.clone();
     match action {
-        AccountAction::SignIn { secret_hash } => users::sign_in_by(context, SignedInBy::User, secret_hash, proof),
-        AccountAction::Login { secret_hash } => users::sign_in_by(context, SignedInBy::Login, secret_hash, proof),
+        AccountAction::SignIn { secret_hash } => {
+            users::sign_in_with_method(context, SignedInBy::User, secret_hash, proof)
+        }
+        AccountAction::Login { secret_hash } => {
+            users::sign_in_with_method(context, SignedInBy::Login, secret_hash, proof)
+        }
         AccountAction::PasswordChange { new } => {
             check_local_password(context, name, proof)?;
             users::user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
@@ -156,7 +160,7 @@ fn decide_action(
 
 fn check_local_password(context: &Context<'_>, name: &Account, proof: &AuthProof) -> Result<(), Rejection> {
     match proof {
-        AuthProof::Password(hash) => users::check_password(users::known(context, name)?, name, hash),
+        AuthProof::Password(hash) => users::check_password(users::find_user(context, name)?, name, hash),
         AuthProof::Directory { .. } => Err(users::denied(name, reasons::CREDENTIALS_IN_DIRECTORY)),
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn create(context: &Context<'_>, id: Uuid, object: &NewObject) -> Res
         NewObject::Vm { name, cluster, spec, run_strategy, scheduling } => create_vm(context, VmId(id), |context| {
             let (name, spec) = (name.clone(), spec.clone());
             let subject = VmSubject::Define { name, cluster: *cluster, spec, run_strategy: *run_strategy };
-            vm::schedule(context, &subject, scheduling)
+            vm::set_scheduling(context, &subject, scheduling)
         }),
         NewObject::Clone { name, cluster, from, full, domain, change } => create_vm(context, VmId(id), |context| {
             storage::clone_into(context, *cluster, name, *from, *full, *domain, change)
@@ -63,7 +63,7 @@ fn check_disk_id(context: &Context<'_>, id: DiskId) -> Result<(), Rejection> {
     let mut specs = state.snapshots.values().map(|it| &it.spec).chain(state.templates.values().map(|it| &it.spec));
     let holder = if let Some(disk) = state.disks.get(&id) {
         format!("disk {}", disk.name)
-    } else if let Some((_, vm)) = state.vms_with(id).next() {
+    } else if let Some((_, vm)) = state.vms_using_disk(id).next() {
         reasons::missing_disk_of_vm(&vm.name)
     } else if specs.any(|spec| disks_of(spec).any(|disk| disk == id)) {
         reasons::MISSING_DISK_OF_SNAPSHOT.to_owned()

@@ -31,7 +31,7 @@ pub(super) fn create(
     let created = ClusterCreated { cluster, data_center, name: name.clone(), scheduling: SchedulingPolicy::default() };
     // Older hosts assume one cluster. The second event has the feature level that keeps them from getting another.
     let events = vec![created.into(), ClusterChanged { cluster, name, settings: settings.clone() }.into()];
-    Ok(Decided::many(events).creating(Created::Cluster(cluster)))
+    Ok(Decided::many(events).with_created(Created::Cluster(cluster)))
 }
 
 pub(super) fn change(
@@ -74,7 +74,7 @@ pub(super) fn unique_name<'a>(
     mut taken_names: impl Iterator<Item = &'a String>,
 ) -> Result<String, Rejection> {
     let field = format!("{noun} name");
-    let name = names::vm(requested_name).map_err(|why| validate::invalid(&field, why))?;
+    let name = names::normalize_vm(requested_name).map_err(|why| validate::invalid(&field, why))?;
     if name.parse::<u64>().is_ok() {
         return Err(validate::invalid(&field, reasons::NAME_LIKE_ID));
     }
@@ -93,7 +93,7 @@ fn check_settings(settings: &ClusterSettings) -> Result<(), Rejection> {
 
 /// A host that has not reported its CPU yet is accepted, and the scheduler checks it later.
 fn check_cpu(context: &Context<'_>, host: HostId, cluster: &str, model: CpuModel) -> Result<(), Rejection> {
-    if context.state.processors.get(&host).is_none_or(|cpu| cpu.runs(model)) {
+    if context.state.processors.get(&host).is_none_or(|cpu| cpu.supports_model(model)) {
         return Ok(());
     }
     let (host, model) = (&context.host(host)?.name, model.name());
@@ -135,13 +135,13 @@ pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<
     }
     attach::check_idle(state, vm, stored_vm)?;
     super::context::check_not_shutting_down(stored_vm)?;
-    match state.held_spec(&vm, stored_vm) {
+    match state.active_or_suspended_spec(&vm, stored_vm) {
         Some(_) => Err(wrong_state(stored_vm, reasons::cluster_change_vm_running(&stored_vm.name))),
         None => Ok(Decided::one(VmClusterChanged { vm, from: stored_vm.cluster, to })),
     }
 }
 
-pub(super) fn schedule(
+pub(super) fn change_scheduling(
     context: &Context<'_>,
     cluster: ClusterId,
     change: &ClusterSchedulingChange,

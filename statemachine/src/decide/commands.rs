@@ -18,16 +18,16 @@ command_table! {
 
     // -- the site
     SiteInit { site, name, ca, first_host }: level 1, role Admin => site::init(context, *site, name, *ca, first_host);
-    VoterCount { voters }: level 1, role Admin => site::voter_count(context, *voters);
-    SiteRecover { generation, ca }: level 1, role Leader => recover::site(context, *generation, *ca);
+    VoterCount { voters }: level 1, role Admin => site::set_voter_count(context, *voters);
+    SiteRecover { generation, ca }: level 1, role Leader => recover::recover_site(context, *generation, *ca);
     FeatureLevelActivate { level }: level 1, role Leader => site::feature_level_activate(context, *level);
     EventsTrim { upto }: level 1, role Leader => site::events_trim(context, *upto);
     LeaderChange { host }: level 7, role Leader => site::leader_change(context, *host);
-    SiteUpgrade { hosts, reboot }: level 6, role Admin => upgrade::order(context, hosts, *reboot);
+    SiteUpgrade { hosts, reboot }: level 6, role Admin => upgrade::start_site_upgrade(context, hosts, *reboot);
     SiteUpgradeStop: level 6, role Admin => upgrade::stop(context);
-    HostUpgrade { host }: level 6, role Leader => upgrade::begin(context, *host);
-    ReportUpgrade { host, order, failure }: level 6, role Host(*host)
-        => upgrade::ended(context, *host, *order, failure.as_deref());
+    HostUpgrade { host }: level 6, role Leader => upgrade::begin_host_upgrade(context, *host);
+    ReportUpgrade { host, request_seq: order, failure }: level 6, role Host(*host)
+        => upgrade::report_ended(context, *host, *order, failure.as_deref());
     WebhookSet { name, webhook }: level 7, role Admin => webhook::set(context, name, webhook);
     WebhookRemove { name }: level 7, role Admin => webhook::remove(context, name);
     WebhookResend { name, after }: level 7, role Admin => webhook::resend(context, name, *after);
@@ -66,16 +66,16 @@ command_table! {
     HostJoin { secret_hash, candidate }: level 1, role Joiner => host::join(context, secret_hash, candidate);
     CertificateIssue { host, serial, fingerprint, not_after_ms }: level 1, role Leader
         => host::certificate_issue(context, *host, serial, *fingerprint, *not_after_ms);
-    HostMaintenance { host }: level 1, role Admin, permission HostMaintenance => host::maintenance(context, *host);
+    HostMaintenance { host }: level 1, role Admin, permission HostMaintenance => host::enter_maintenance(context, *host);
     HostActivate { host }: level 1, role Admin, permission HostMaintenance => host::activate(context, *host);
-    HostCallBack { host }: level 5, role Admin, permission HostMaintenance => host::fail_back(context, *host);
+    HostFailBack { host }: level 5, role Admin, permission HostMaintenance => host::fail_back(context, *host);
     HostRemove { host }: level 1, role Admin => host::remove(context, *host);
     HostChange { host, change }: level 1, role Admin => host::change(context, *host, change);
     HostRename { host, name }: level 4, role Admin => host::rename(context, *host, name);
-    HostMove { host, address }: level 4, role Admin => host::readdress(context, *host, address);
+    HostSetAddress { host, address }: level 4, role Admin => host::change_address(context, *host, address);
     HostShutDown { host, boot }: level 4, role Host(*host) => host::shut_down(context, *host, *boot);
     ReportHost { report, facts }: level 1, role Host(report.host) => host::report(context, report, facts);
-    ReportProcessor { report, processor }: level 1, role Host(report.host)
+    ReportCpu { report, processor }: level 1, role Host(report.host)
         => host::report_cpu(context, report, processor);
     ReportLoad { report, busy }: level 5, role Host(report.host) => host::report_load(context, report, *busy);
     ReportMachine { report, machine }: level 7, role Host(report.host)
@@ -88,32 +88,32 @@ command_table! {
         => host::report_service(context, *host, *boot, *is_stopped);
 
     // -- liveness and fencing
-    HostSuspect { host }: level 1, role Leader => host::suspect(context, *host);
-    HostLost { host }: level 1, role Leader => host::lost(context, *host);
-    HostRecover { host }: level 1, role Leader => host::recover(context, *host);
+    HostSuspect { host }: level 1, role Leader => host::mark_suspected(context, *host);
+    HostLost { host }: level 1, role Leader => host::mark_unreachable(context, *host);
+    HostRecover { host }: level 1, role Leader => host::mark_recovered(context, *host);
     HostFence { host, lost_at, evidence }: level 5 max(evidence.feature_level()), role Leader
         => fencing::fence(context, *host, *lost_at, *evidence);
     HostConfirmOff { host }: level 5, role Admin => fencing::confirm_off(context, *host);
-    FencingSwitch { armed }: level 5, role Admin => fencing::switch(context, *armed);
+    FencingSwitch { armed }: level 5, role Admin => fencing::set_armed(context, *armed);
     ReportWatchdog { host, disarmed_at, is_suspended }: level 12, role Host(*host)
         => fencing::report_watchdog(context, *host, *disarmed_at, *is_suspended);
     FailoverProfileSet { profile }: level 13, role Admin => fencing::set_profile(context, *profile);
-    ReportFailoverTerms { host, boot, setting, watchdog_timeout_ms }: level 13, role Host(*host)
-        => fencing::confirm_terms(context, *host, *boot, *setting, *watchdog_timeout_ms);
+    ReportFailoverTimers { host, boot, setting_seq: setting, watchdog_timeout_ms }: level 13, role Host(*host)
+        => fencing::confirm_timers(context, *host, *boot, *setting, *watchdog_timeout_ms);
     FenceDeviceSet { host, device }: level 5, role Admin => power::set_device(context, *host, device);
     FenceDeviceRemove { host, name }: level 5, role Admin => power::remove_device(context, *host, name);
     FenceDeviceCheck { host, device, power }: level 12, role Leader
-        => power::record_check(context, *host, device, *power);
+        => power::record_device_check(context, *host, device, *power);
     FenceDeviceHealth { host, device, is_failing }: level 12, role Leader
-        => power::record_health(context, *host, device, *is_failing);
-    HostPower { host, action, by }: level 5, role AdminOrLeader, permission HostPower
-        => power::order(context, *host, *action, *by);
-    ReportPower { by, host, order, outcome }: level 5, role Host(*by)
-        => power::record_result(context, *by, *host, *order, outcome);
+        => power::record_device_health(context, *host, device, *is_failing);
+    HostPower { host, action, proxy_host: by }: level 5, role AdminOrLeader, permission HostPower
+        => power::request_power_action(context, *host, *action, *by);
+    ReportPower { proxy_host: by, host, request_seq: order, outcome }: level 5, role Host(*by)
+        => power::record_power_result(context, *by, *host, *order, outcome);
 
     // -- scheduling
-    HostLabels { host, labels }: level 5, role Admin => affinity::host_labels(context, *host, labels);
-    ClusterSchedule { cluster, change }: level 5, role Admin => cluster::schedule(context, *cluster, change);
+    HostLabels { host, labels }: level 5, role Admin => affinity::set_host_labels(context, *host, labels);
+    ClusterSchedule { cluster, change }: level 5, role Admin => cluster::change_scheduling(context, *cluster, change);
     AffinityGroupCreate { name, cluster, change }: level 5, role Admin
         => affinity::create(context, name, *cluster, change);
     AffinityGroupChange { group, change }: level 5, role Admin => affinity::change(context, *group, change);
@@ -126,45 +126,45 @@ command_table! {
         => vm::create(context, name, *cluster, spec, *run_strategy);
     VmChange { vm, change }:
         level 1 max(change.feature_level()), role Admin, permission VmEdit, scope edit(*vm, change),
-        isolation change(*vm, |spec| change.spec.over(spec))
+        isolation change(*vm, |spec| change.spec.applied_to(spec))
         => vm::change(context, *vm, change);
     VmSchedule { subject: subject @ VmSubject::Define { cluster, spec, .. }, scheduling }:
         level 5 max(spec.feature_level()), role Admin, permission VmCreate, scope define(*cluster, spec),
         isolation define_with_probes(*cluster, spec, scheduling)
-        => vm::schedule(context, subject, scheduling);
+        => vm::set_scheduling(context, subject, scheduling);
     VmSchedule { subject: subject @ VmSubject::Change { vm, change }, scheduling }:
         level 5 max(change.feature_level()), role Admin, permission VmEdit, scope change(*vm, &change.spec),
         isolation change_with_probes(*vm, &change.spec, scheduling)
-        => vm::schedule(context, subject, scheduling);
+        => vm::set_scheduling(context, subject, scheduling);
     VmDelete { vm }: level 1, role Admin, permission VmDelete, scope vm(*vm) => vm::delete(context, *vm);
 
     // -- wrappers; the rows of the wrapped commands authorize them
-    Atomic { parts }: level 13 max(composite::level_of(parts)), role Authenticated => composite::atomic(context, parts);
+    Atomic { parts }: level 13 max(composite::max_feature_level(parts)), role Authenticated => composite::atomic(context, parts);
     InProject { project, command }:
-        level 13 max(composite::level_of(std::slice::from_ref(&**command))), role Authenticated
-        => project::run_in(context, *project, command);
+        level 13 max(composite::max_feature_level(std::slice::from_ref(&**command))), role Authenticated
+        => project::decide_in_project(context, *project, command);
     Encrypted { project, command }:
-        level 13 max(composite::level_of(std::slice::from_ref(&**command))), role Authenticated
+        level 13 max(composite::max_feature_level(std::slice::from_ref(&**command))), role Authenticated
         => composite::encrypted(context, *project, command);
-    KeepTpm { copy }: level 13 max(composite::level_of(std::slice::from_ref(copy))), role Authenticated
+    KeepTpm { copy }: level 13 max(composite::max_feature_level(std::slice::from_ref(copy))), role Authenticated
         => composite::keep_tpm(context, copy);
 
     // -- running guests
     VmStart { vm, host }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::start(context, *vm, *host);
-    Considered { placing: PlacementCommand::Start { vm, host }, objections }:
+    PlaceWithPreflight { placement: PlacementCommand::Start { vm, host }, preflight_failures }:
         level 4, role Operator, permission VmPower, scope vm(*vm)
-        => vm::start(&with_objections(context, objections)?, *vm, *host);
+        => vm::start(&with_preflight_failures(context, preflight_failures)?, *vm, *host);
     VmPlace { vm }: level 1, role Leader => vm::place(context, *vm);
-    Considered { placing: PlacementCommand::Place { vm }, objections }: level 4, role Leader
-        => vm::place(&with_objections(context, objections)?, *vm);
-    VmRunOnce { vm, host, settings, objections }:
+    PlaceWithPreflight { placement: PlacementCommand::Place { vm }, preflight_failures }: level 4, role Leader
+        => vm::place(&with_preflight_failures(context, preflight_failures)?, *vm);
+    VmRunOnce { vm, host, settings, preflight_failures }:
         level 12, role Admin, permission VmEdit, scope run_once(*vm, settings),
-        isolation change(*vm, |spec| settings.over(spec))
-        => run_once::start(&with_objections(context, objections)?, *vm, *host, settings, &Default::default());
-    VmRunOnceInitialize { vm, host, settings, initialization, objections }:
+        isolation change(*vm, |spec| settings.applied_to(spec))
+        => run_once::start(&with_preflight_failures(context, preflight_failures)?, *vm, *host, settings, &Default::default());
+    VmRunOnceInitialize { vm, host, settings, initialization, preflight_failures }:
         level 13, role Admin, permission VmEdit, scope run_once(*vm, settings),
-        isolation change(*vm, |spec| settings.over(spec))
-        => run_once::start(&with_objections(context, objections)?, *vm, *host, settings, initialization);
+        isolation change(*vm, |spec| settings.applied_to(spec))
+        => run_once::start(&with_preflight_failures(context, preflight_failures)?, *vm, *host, settings, initialization);
     VmStop { vm, mode }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::stop(context, *vm, *mode);
     VmShutdown { vm, reboot, timeout_s }: level 14, role Operator, permission VmPower, scope vm(*vm)
         => shutdown::with_timeout(context, *vm, *reboot, *timeout_s);
@@ -173,8 +173,8 @@ command_table! {
     VmReset { vm }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::reset(context, *vm);
     VmPause { vm, paused }: level 1, role Operator, permission VmPower, scope vm(*vm)
         => vm::pause(context, *vm, *paused);
-    VmMemory { vm, mib }: level 1, role Admin, permission VmEdit, scope vm(*vm) => devices::memory(context, *vm, *mib);
-    VmUnwell { vm, epoch, detail }: level 5, role HostOfVm(*vm) => vm::event(context, *vm, *epoch, detail);
+    VmMemory { vm, mib }: level 1, role Admin, permission VmEdit, scope vm(*vm) => devices::set_memory_target(context, *vm, *mib);
+    VmProbeFailed { vm, epoch, detail }: level 5, role HostOfVm(*vm) => vm::report_liveness_failure(context, *vm, *epoch, detail);
     ReportVmStatus { report, vm, epoch, status }: level 1, role Host(report.host)
         => vm::report_status(context, report, *vm, *epoch, *status);
     ReportVmExited { report, vm, epoch, reason, detail }: level 1, role Host(report.host)
@@ -183,34 +183,34 @@ command_table! {
         => vm::report_guest(context, report, *vm, *epoch, facts);
     ReportVmDiskFault { report, vm, epoch, fault }: level 1, role Host(report.host)
         => vm::report_disk_fault(context, report, *vm, *epoch, fault.as_ref());
-    ReportVmDevice { report, vm, epoch, device, word }: level 1, role Host(report.host)
-        => devices::report(context, report, *vm, *epoch, device, word);
+    ReportVmDevice { report, vm, epoch, device, device_report }: level 1, role Host(report.host)
+        => devices::report(context, report, *vm, *epoch, device, device_report);
     ReportVmReleaseClass { report, vm, epoch, release }: level 12, role Host(report.host)
         => vm::report_release_class(context, report, *vm, *epoch, *release);
 
     // -- migration and suspend
     VmMigrate { vm, host }: level 1, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
         => migration::start(context, *vm, *host);
-    Considered { placing: PlacementCommand::Migrate { vm, host }, objections }:
+    PlaceWithPreflight { placement: PlacementCommand::Migrate { vm, host }, preflight_failures }:
         level 4, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
-        => migration::start(&with_objections(context, objections)?, *vm, *host);
+        => migration::start(&with_preflight_failures(context, preflight_failures)?, *vm, *host);
     VmRebind { vm, host, files }: level 14, role Admin => super::path_binding::rebind(context, *vm, *host, files);
     ReportVmPaths { host, vm, epoch, files }: level 14, role Host(*host)
         => super::path_binding::record(context, *host, *vm, *epoch, files);
     VmCancelMigration { vm }: level 1, role Operator, permission VmMigrate, scope vm(*vm)
         => migration::cancel(context, *vm);
-    ClusterMigrationPolicy { cluster, policy }: level 1, role Admin => migration::policy(context, *cluster, *policy);
+    ClusterMigrationPolicy { cluster, policy }: level 1, role Admin => migration::set_policy(context, *cluster, *policy);
     ReportMigrationProgress { report, vm, migration, progress }: level 1, role Host(report.host)
-        => migration::progressed(context, report, *vm, *migration, *progress);
+        => migration::report_progress(context, report, *vm, *migration, *progress);
     ReportMigrationLoaded { report, vm, migration }: level 1, role Host(report.host)
-        => migration::loaded(context, report, *vm, *migration);
+        => migration::report_loaded(context, report, *vm, *migration);
     ReportMigrationFailed { report, vm, migration, detail }: level 1, role Host(report.host)
-        => migration::failed(context, report, *vm, *migration, detail);
+        => migration::report_failed(context, report, *vm, *migration, detail);
     VmSuspend { vm }: level 1, role Operator, permission VmPower, scope vm(*vm) => suspension::start(context, *vm);
     ReportVmSuspended { report, vm, suspension, bytes }: level 1, role Host(report.host)
-        => suspension::completed(context, report, *vm, *suspension, *bytes);
+        => suspension::report_completed(context, report, *vm, *suspension, *bytes);
     ReportSuspensionFailed { report, vm, suspension, detail }: level 1, role Host(report.host)
-        => suspension::failed(context, report, *vm, *suspension, detail);
+        => suspension::report_failed(context, report, *vm, *suspension, detail);
 
     // -- networks
     NetworkCreate { name, settings }: level 12, role Admin => network::create(context, name, settings);
@@ -223,7 +223,7 @@ command_table! {
     NicProfileSet { network, name, settings }: level 12, role Admin
         => network::profiles::set(context, network, name, settings.as_ref());
     BridgeAdopt { bridge, network, mtu }: level 12, role Admin
-        => network::physical::adopt(context, bridge, network, *mtu);
+        => network::physical::adopt_bridge(context, bridge, network, *mtu);
     MacPoolSet { cluster, ranges }: level 12, role Admin => network::macs::set_pool(context, *cluster, ranges);
     // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
     VmLink { vm, nic, is_up }: level 12, role Admin, permission VmEdit, scope project_of(*vm)
@@ -261,7 +261,7 @@ command_table! {
     ClusterRemove { cluster }: level 12, role Admin => cluster::remove(context, *cluster);
     QuotaSet { cluster, quota }: level 12, role Admin => quota::set(context, *cluster, *quota);
     QuotaChange { cluster, change }: level 13, role Admin
-        => quota::set(context, *cluster, change.over(context.state.quotas.get(cluster).copied().unwrap_or_default()));
+        => quota::set(context, *cluster, change.applied_to(context.state.quotas.get(cluster).copied().unwrap_or_default()));
     MemoryPolicySet { cluster, ballooning, ksm }: level 12, role Admin
         => cluster::set_memory_policy(context, *cluster, *ballooning, *ksm);
     HostClusterSet { host, cluster }: level 12, role Admin => cluster::move_host(context, *host, *cluster);
@@ -279,11 +279,11 @@ command_table! {
 
     VmClusterSet { vm, cluster }: level 12, role Admin, scope move_vm(*vm, *cluster), isolation move_vm(*vm, *cluster)
         => cluster::move_vm(context, *vm, *cluster);
-    VmMetadataSet { vm, change }: level 12, role Admin, permission VmEdit, scope lasting_change(*vm)
+    VmMetadataSet { vm, change }: level 12, role Admin, permission VmEdit, scope persistent_change(*vm)
         => metadata::set(context, *vm, change);
     VmReboot { vm }: level 12, role Operator, permission VmPower, scope vm(*vm) => reboot::request(context, *vm);
     GuestAccess { vm, operation, guest_user }: level 13, role Admin, permission VmAgent, scope vm(*vm)
-        => audit::guest_access(context, *vm, *operation, guest_user.as_deref());
+        => audit::record_guest_access(context, *vm, *operation, guest_user.as_deref());
     VmClone { cluster, name, from, full, domain, change }:
         level 12 max(change.feature_level()), role Admin, permission VmCreate,
         scope clone_vm(Some(*cluster), *from, change), isolation clone_vm(Some(*cluster), *from, *domain, change)
@@ -301,7 +301,7 @@ command_table! {
     Annotate { object: object @ AnnotatedObject::Site, values }: level 12, role Admin
         => annotations::set(context, *object, values);
     Annotate { object: object @ AnnotatedObject::Vm(vm), values }:
-        level 12, role Admin, permission VmEdit, scope lasting_change(*vm)
+        level 12, role Admin, permission VmEdit, scope persistent_change(*vm)
         => annotations::set(context, *object, values);
     Annotate { object: object @ AnnotatedObject::Disk(disk), values }:
         level 12, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
@@ -315,10 +315,15 @@ impl Command {
     }
 }
 
-fn with_objections<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]) -> Result<Context<'a>, Rejection> {
-    if objections.len() > PreflightFailure::MAX {
+fn with_preflight_failures<'a>(
+    context: &Context<'a>,
+    preflight_failures: &'a [PreflightFailure],
+) -> Result<Context<'a>, Rejection> {
+    if preflight_failures.len() > PreflightFailure::MAX {
         return Err(validate::invalid("objections", reasons::too_many_items(&PreflightFailure::MAX)));
     }
-    objections.iter().try_for_each(|it| validate::text("objection", &it.why, PreflightFailure::MAX_WORDS))?;
-    Ok(Context { objections, ..*context })
+    preflight_failures
+        .iter()
+        .try_for_each(|it| validate::text("objection", &it.reason, PreflightFailure::MAX_REASON_LEN))?;
+    Ok(Context { preflight_failures, ..*context })
 }

@@ -2,10 +2,10 @@
 
 use std::collections::HashSet;
 
-use super::{Context, Decided, decide_in, validate};
+use super::{Context, Decided, decide_with_context, validate};
 use crate::command::{AtomicPart, Command, CreatingCommand, Request, VmCopy};
 use crate::event::{Event, PoolTpmPolicyChanged};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::ProjectId;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -17,7 +17,7 @@ pub(super) fn is_composite(command: &Command) -> bool {
     )
 }
 
-pub(super) fn level_of<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
+pub(super) fn max_feature_level<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
     parts.iter().map(|part| Command::feature_level(&part.clone().into())).fold(0, u32::max)
 }
 
@@ -28,7 +28,7 @@ pub(super) fn atomic(context: &Context<'_>, parts: &[AtomicPart]) -> Result<Deci
     if kinds.len() < parts.len() {
         return Err(validate::invalid("request", reasons::ATOMIC_PART_REPEATED));
     }
-    let (mut state, at) = (context.state.clone(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    let (mut state, at) = (context.state.clone(), BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms });
     let mut events = Vec::new();
     for part in parts {
         let decided = decide_part(&Context { state: &state, ..*context }, part.clone().into())?;
@@ -42,9 +42,9 @@ pub(super) fn keep_tpm(context: &Context<'_>, copy: &VmCopy) -> Result<Decided, 
     let mut decided = decide_part(context, copy.clone().into())?;
     decided.events.retain(|event| !matches!(event, Event::TpmResetOrdered(_) | Event::PoolTpmPolicyChanged(_)));
     if let VmCopy::Pool { name, keep_tpm, .. } = copy {
-        let name = crate::names::normal(name);
-        let keeps_now = !context.state.pool_tpm_resets.contains(&name);
-        if keeps_now != *keep_tpm {
+        let name = crate::names::to_nfc(name);
+        let currently_keeps_tpm = !context.state.pool_tpm_resets.contains(&name);
+        if currently_keeps_tpm != *keep_tpm {
             decided.events.push(PoolTpmPolicyChanged { name, keep_tpm: *keep_tpm }.into());
         }
     }
@@ -56,9 +56,9 @@ pub(super) fn encrypted(
     project: Option<ProjectId>,
     command: &CreatingCommand,
 ) -> Result<Decided, Rejection> {
-    let context = Context { encrypts: true, ..*context };
+    let context = Context { encrypts_new_disks: true, ..*context };
     match project {
-        Some(project) => super::project::run_in(&context, project, command),
+        Some(project) => super::project::decide_in_project(&context, project, command),
         None => decide_part(&context, command.clone().into()),
     }
 }
@@ -66,5 +66,5 @@ pub(super) fn encrypted(
 pub(super) fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {
     let (actor, origin) = (context.request.actor.clone(), context.request.origin);
     let request = Request { actor, origin, idempotency: None, command };
-    decide_in(Context { request: &request, ..*context })
+    decide_with_context(Context { request: &request, ..*context })
 }

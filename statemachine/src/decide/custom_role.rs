@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, metadata, users, validate};
 use crate::event::{CustomRoleDefined, CustomRoleGranted, CustomRoleRemoved, CustomRoleRevoked};
 use crate::names;
@@ -26,7 +26,7 @@ pub(super) fn set(
             return Err(validate::invalid("role", reasons::too_many_custom_roles(&CUSTOM_ROLES_MAX)));
         }
         None if is_new => CustomRole::default(),
-        existing => found(existing, EntityKind::CustomRole, &name)?.clone(),
+        existing => or_not_found(existing, EntityKind::CustomRole, &name)?.clone(),
     };
     let definition = CustomRole {
         description: description.unwrap_or(&before.description).to_owned(),
@@ -73,11 +73,12 @@ pub(super) fn grant(
 
 fn existing_role_name(context: &Context<'_>, requested_name: &str) -> Result<String, Rejection> {
     let name = normalized_name(requested_name)?;
-    found(context.state.custom_roles.get(&name), EntityKind::CustomRole, &name).map(|_| name)
+    or_not_found(context.state.custom_roles.get(&name), EntityKind::CustomRole, &name).map(|_| name)
 }
 
 fn normalized_name(requested_name: &str) -> Result<String, Rejection> {
-    let name = names::vm(&requested_name.to_lowercase()).map_err(|why| validate::invalid("role name", why))?;
+    let name =
+        names::normalize_vm(&requested_name.to_lowercase()).map_err(|why| validate::invalid("role name", why))?;
     match [UserRole::Viewer, UserRole::Operator, UserRole::Admin].iter().any(|role| role.to_string() == name) {
         true => Err(validate::invalid("role name", reasons::name_built_in(&name))),
         false => Ok(name),

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, HOSTS_MAX, cluster, validate};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{DataCenterChanged, DataCenterCreated, DataCenterRemoved, DomainDefined, Event};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
@@ -43,12 +43,12 @@ pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result
 
 /// Detaching has ended all jobs and metadata writes, so the SPMs of the two data centers never both write the domain.
 pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCenterId) -> Result<Decided, Rejection> {
-    let stored_domain = found(context.state.domains.get(&domain), EntityKind::Domain, domain)?;
+    let stored_domain = or_not_found(context.state.domains.get(&domain), EntityKind::Domain, domain)?;
     context.data_center(to)?;
     let moved = Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..stored_domain.clone() } });
     let why = if stored_domain.data_center == to {
         return Ok(Decided::nothing());
-    } else if stored_domain.place.only_host().is_some() {
+    } else if stored_domain.location.local_host().is_some() {
         reasons::DATA_CENTER_CHANGE_LOCAL_DOMAIN.to_owned()
     } else if stored_domain.phase != DomainPhase::Detached {
         // Detaching stops guests, so first report what it would not resolve.
@@ -65,11 +65,11 @@ pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCente
 /// The further events of a host that enters a cluster of `to`: its empty local domains follow it.
 pub(super) fn move_host(context: &Context<'_>, host: HostId, to: DataCenterId) -> Result<Vec<Event>, Rejection> {
     let (state, name) = (context.state, context.host(host)?.name.clone());
-    let local_domains = || state.domains.iter().filter(|(_, domain)| domain.place.only_host() == Some(host));
+    let local_domains = || state.domains.iter().filter(|(_, domain)| domain.location.local_host() == Some(host));
     let is_used = |id: &DomainId| {
         state.disks.values().any(|it| it.domain == *id) || state.volumes.values().any(|it| it.domain == *id)
     };
-    let why = if !state.is_outside(host, to) {
+    let why = if !state.is_outside_data_center(host, to) {
         return Ok(Vec::new());
     } else if state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == host)) {
         reasons::data_center_change_spm(&name)
@@ -92,12 +92,14 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejec
     let Context { state, request, .. } = context;
     // An import recovers what exists, and hosts only finish what was accepted before.
     let is_import =
-        matches!(&request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+        matches!(&request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainImportRecords { .. }));
     if state.data_centers.len() == 1 || is_import || matches!(request.actor, Actor::Host(_)) {
         return Ok(());
     }
     let mut after = (*state).clone();
-    events.iter().for_each(|event| evolve(&mut after, event, At { seq: context.seq, at_ms: context.stamp.at_ms }));
+    events
+        .iter()
+        .for_each(|event| evolve(&mut after, event, BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms }));
     for event in events {
         let (vm, before) = match event {
             Event::VmDefined(e) => (e.vm, None),

@@ -48,7 +48,7 @@ fn update(
         let mut user = user.clone();
         user.groups.retain(Account::is_local);
         user.groups.extend(groups.iter().cloned());
-        events.extend(users::defined(context, name, user)?);
+        events.extend(users::definition_event(context, name, user)?);
     }
     Ok(Decided::many(events))
 }

@@ -1,6 +1,6 @@
 //! Events that other programs write to the log.
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, validate};
 use crate::command::ExternalEvent;
 use crate::event::ExternalEventRecorded;
@@ -23,8 +23,8 @@ pub(super) fn record(context: &Context<'_>, event: &ExternalEvent) -> Result<Dec
     host.map(|id| context.host(id)).transpose()?;
     cluster.map(|id| context.cluster(id)).transpose()?;
     data_center.map(|id| context.data_center(id)).transpose()?;
-    domain.map(|id| found(state.domains.get(&id), EntityKind::Domain, id)).transpose()?;
-    template.map(|id| found(state.templates.get(&id), EntityKind::Template, id)).transpose()?;
+    domain.map(|id| or_not_found(state.domains.get(&id), EntityKind::Domain, id)).transpose()?;
+    template.map(|id| or_not_found(state.templates.get(&id), EntityKind::Template, id)).transpose()?;
     if let Some(seq) = custom_id.and_then(|id| state.external_event_ids.get(&(origin.clone(), id))) {
         return Err(validate::invalid("custom id", reasons::external_event_repeated(seq)));
     }

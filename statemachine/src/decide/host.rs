@@ -60,7 +60,7 @@ pub(super) fn join(
     if let TokenStatus::UsedBy(host) = stored_token.status {
         return retry_join(context, host, candidate);
     }
-    if let Some(fault) = stored_token.fault(context.clock_ms()) {
+    if let Some(fault) = stored_token.unusable_reason(context.clock_ms()) {
         return Err(reject(fault));
     }
     if context.state.effective_purpose(token).is_none() {
@@ -82,7 +82,7 @@ pub(super) fn join(
         let why = reasons::too_many_hosts(&HOSTS_MAX);
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
-    let level = context.level();
+    let level = context.feature_level();
     if candidate.facts.feature_level < level {
         let why = reasons::joining_host_outdated(&level);
         return Err(validate::invalid("feature level", why));
@@ -97,7 +97,7 @@ pub(super) fn join(
     };
     let events =
         vec![HostJoined { host, cluster, candidate: candidate.clone() }.into(), TokenUsed { token, host }.into()];
-    Ok(Decided::many(events).creating(Created::Host(host)))
+    Ok(Decided::many(events).with_created(Created::Host(host)))
 }
 
 /// Handles a join that is retried because the response was lost: the same key pair gets the same host.
@@ -109,7 +109,7 @@ fn retry_join(context: &Context<'_>, host: HostId, candidate: &HostCandidate) ->
                 let why = reasons::join_options_changed(&flag);
                 return Err(validate::invalid("witness", why));
             }
-            Ok(Decided::nothing().creating(Created::Host(host)))
+            Ok(Decided::nothing().with_created(Created::Host(host)))
         }
         _ => Err(Rejection::TokenRefused { fault: TokenFault::Used }),
     }
@@ -127,12 +127,12 @@ pub(super) fn certificate_issue(
     Ok(Decided::one(CertificateIssued { host, serial: serial.to_owned(), fingerprint, not_after_ms }))
 }
 
-pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+pub(super) fn enter_maintenance(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     match context.host(host)?.administrative {
         AdministrativeState::Active => {
             let mut events: Vec<Event> = vec![HostMaintenanceRequested { host }.into()];
             // The host accepts no more guests, so incoming migrations would stay paused forever.
-            events.extend(migration::abort_into(context.state, host, AbortReason::Cancelled));
+            events.extend(migration::abort_incoming(context.state, host, AbortReason::Cancelled));
             Ok(Decided::many(events))
         }
         AdministrativeState::Maintenance => power_saving::on_maintenance(context, host),
@@ -141,11 +141,11 @@ pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided
 
 /// Also clears a shutdown that the host started but did not complete.
 pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
-    network::hosts::check_no_change(context.state, Some(host))?;
+    network::hosts::check_no_pending_change(context.state, Some(host))?;
     if context.state.power_saving_hosts.contains(&host) {
         return power_saving::on_activation(context, host);
     }
-    let is_shutting_down = context.state.shutdowns.contains(&host);
+    let is_shutting_down = context.state.host_shutdowns.contains(&host);
     match context.host(host)?.administrative {
         AdministrativeState::Active if !is_shutting_down => Ok(Decided::nothing()),
         AdministrativeState::Maintenance | AdministrativeState::Active => Ok(Decided::one(HostActivated { host })),
@@ -156,7 +156,7 @@ pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, R
 /// where they are.
 pub(super) fn fail_back(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let mut events = activate(context, host)?.events;
-    let awaits_fail_back = |evacuee: &Evacuee| evacuee.from == host && !evacuee.is_called;
+    let awaits_fail_back = |evacuee: &Evacuee| evacuee.from == host && !evacuee.is_failback_requested;
     if context.state.evacuees.values().any(awaits_fail_back) {
         events.insert(0, HostGuestsCalledBack { host }.into());
     }
@@ -170,11 +170,11 @@ pub(super) fn shut_down(context: &Context<'_>, host: HostId, boot: BootId) -> Re
     if stored_host.facts.boot != boot {
         return Err(Rejection::StaleReport);
     }
-    if context.state.shutdowns.get(&host) == Some(&boot) {
+    if context.state.host_shutdowns.get(&host) == Some(&boot) {
         return Ok(Decided::nothing());
     }
     let mut events: Vec<Event> = vec![HostShutdownBegan { host, boot }.into()];
-    events.extend(migration::abort_into(context.state, host, AbortReason::Cancelled));
+    events.extend(migration::abort_incoming(context.state, host, AbortReason::Cancelled));
     Ok(Decided::many(events))
 }
 
@@ -205,7 +205,7 @@ pub(super) fn rename(context: &Context<'_>, host: HostId, name: &str) -> Result<
     Ok(Decided::one(HostRenamed { host, name: name.to_owned() }))
 }
 
-pub(super) fn readdress(context: &Context<'_>, host: HostId, address: &str) -> Result<Decided, Rejection> {
+pub(super) fn change_address(context: &Context<'_>, host: HostId, address: &str) -> Result<Decided, Rejection> {
     if context.host(host)?.address == address {
         return Ok(Decided::nothing());
     }
@@ -242,10 +242,11 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     // The record of the eviction is what keeps the domain's reservation on.
     let is_evicted =
         context.state.domains.iter().any(|(id, _)| crate::fencing::eviction::is_evicted(context.state, host, *id));
-    if is_evicted && !context.state.is_known_off(host) {
+    if is_evicted && !context.state.is_confirmed_powered_off(host) {
         return reject(reasons::evicted_host_may_run(&stored_host.name));
     }
-    let removal_events = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
+    let removal_events =
+        super::storage::host_removal_events(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
     Ok(Decided::many(removal_events.chain(session::revoke_sessions_of(context, SignedInBy::Root(host))).collect()))
 }
 
@@ -272,7 +273,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
 }
 
 pub(super) fn report_load(context: &Context<'_>, report: &ReportId, busy: bool) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     match context.state.busy_hosts.contains(&report.host) == busy {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(HostLoadReported { host: report.host, counter: report.counter, busy })),
@@ -284,12 +285,12 @@ pub(super) fn report_cpu(
     report: &ReportId,
     processor: &HostProcessor,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     let HostProcessor { vendor, model_name, models, fingerprint, .. } = processor;
     for (field, text) in [("vendor", vendor), ("model name", model_name), ("fingerprint", fingerprint)] {
-        validate::text(field, text, HostProcessor::MAX_WORDS)?;
+        validate::text(field, text, HostProcessor::MAX_TEXT_BYTES)?;
     }
-    if !models.iter().all(|model| model.is_reported()) || models.len() > CpuModel::ALL.len() {
+    if !models.iter().all(|model| model.is_host_dependent()) || models.len() > CpuModel::ALL.len() {
         return Err(validate::invalid("models", reasons::CPU_MODEL_REPORT_INVALID));
     }
     if context.state.processors.get(&report.host) == Some(processor) {
@@ -302,22 +303,22 @@ pub(super) fn report_cpu(
 pub(super) fn report_machine(
     context: &Context<'_>,
     report: &ReportId,
-    machine: &HostMachine,
+    inventory: &HostMachine,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
-    let HostMachine { manufacturer, product, product_version, serial, os, kernel, nics, .. } = machine;
+    context.reporting_host(report)?;
+    let HostMachine { manufacturer, product, product_version, serial, os, kernel, nics, .. } = inventory;
     let names = nics.iter().flat_map(|nic| [Some(&nic.name), nic.master.as_ref()]).flatten();
     for text in [manufacturer, product, product_version, serial, os, kernel].into_iter().chain(names) {
-        validate::text("machine", text, HostMachine::MAX_WORDS)?;
+        validate::text("machine", text, HostMachine::MAX_TEXT_BYTES)?;
     }
     if nics.len() > HostMachine::MAX_NICS || nics.iter().any(|nic| nic.addresses.len() > HostMachine::MAX_ADDRESSES) {
         return Err(validate::invalid("machine", reasons::NIC_REPORT_TOO_LARGE));
     }
-    if context.state.machines.get(&report.host) == Some(machine) {
+    if context.state.host_inventories.get(&report.host) == Some(inventory) {
         return Ok(Decided::nothing());
     }
-    let (host, counter, machine) = (report.host, report.counter, machine.clone());
-    Ok(Decided::one(HostMachineReported { host, counter, machine }))
+    let (host, counter, inventory) = (report.host, report.counter, inventory.clone());
+    Ok(Decided::one(HostMachineReported { host, counter, machine: inventory }))
 }
 
 pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts) -> Result<Decided, Rejection> {
@@ -336,7 +337,7 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     }
     let reported = HostReported { host: report.host, counter: report.counter, facts: facts.clone() };
     if report.boot == host.facts.boot {
-        context.reporter(report)?;
+        context.reporting_host(report)?;
         let has_changed = host.facts != *facts || host.liveness == Liveness::New;
         return Ok(if has_changed { Decided::one(reported) } else { Decided::nothing() });
     }
@@ -347,7 +348,7 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     let mut events: Vec<Event> = Vec::new();
     events.push(HostRebooted { host: report.host, from: host.facts.boot, to: report.boot }.into());
     events.push(reported.into());
-    events.extend(migration::abort_into(context.state, report.host, AbortReason::TargetLost));
+    events.extend(migration::abort_incoming(context.state, report.host, AbortReason::TargetLost));
     for (vm, _, Permit { epoch, host, .. }) in context.state.permits_on(report.host) {
         let (counter, reason, detail) = (report.counter, ExitReason::HostRebooted, String::new());
         let exit = VmObservedExit { vm, epoch, host, counter, reason, detail };
@@ -356,7 +357,7 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     Ok(Decided::many(events))
 }
 
-pub(super) fn suspect(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+pub(super) fn mark_suspected(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     if let Some(decided) = power_saving::on_missed_heartbeats(context, host) {
         return Ok(decided);
     }
@@ -366,21 +367,21 @@ pub(super) fn suspect(context: &Context<'_>, host: HostId) -> Result<Decided, Re
     }
 }
 
-pub(super) fn lost(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+pub(super) fn mark_unreachable(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     if let Some(decided) = power_saving::on_missed_heartbeats(context, host) {
         return Ok(decided);
     }
     match context.host(host)?.liveness {
         Liveness::Alive | Liveness::Suspected => {
             let mut events: Vec<Event> = vec![HostUnreachable { host }.into()];
-            events.extend(migration::abort_into(context.state, host, AbortReason::TargetLost));
+            events.extend(migration::abort_incoming(context.state, host, AbortReason::TargetLost));
             Ok(Decided::many(events))
         }
         Liveness::New | Liveness::Unreachable => Ok(Decided::nothing()),
     }
 }
 
-pub(super) fn recover(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+pub(super) fn mark_recovered(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     match context.host(host)?.liveness {
         Liveness::Suspected | Liveness::Unreachable => Ok(Decided::one(HostRecovered { host })),
         Liveness::New | Liveness::Alive => Ok(Decided::nothing()),

@@ -1,6 +1,6 @@
 //! The instance types that a site defines beside the built-in ones.
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, metadata, validate};
 use crate::event::{InstanceTypeDefined, InstanceTypeRemoved};
 use crate::names;
@@ -18,14 +18,14 @@ pub(super) fn set(
     vcpus: Option<u32>,
     memory_mib: Option<u64>,
 ) -> Result<Decided, Rejection> {
-    let (name, types) = (stored_name(name)?, &context.state.instance_types);
+    let (name, types) = (normalized_name(name)?, &context.state.instance_types);
     let before = match types.get(&name) {
         Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::InstanceType, name }),
         None if is_new && types.len() >= TYPES_MAX => {
             return Err(validate::invalid("instance type", reasons::too_many_instance_types(&TYPES_MAX)));
         }
         None if is_new => InstanceType { description: String::new(), vcpus: 0, memory_mib: 0 },
-        existing => found(existing, EntityKind::InstanceType, &name)?.clone(),
+        existing => or_not_found(existing, EntityKind::InstanceType, &name)?.clone(),
     };
     let definition = InstanceType {
         description: description.unwrap_or(&before.description).to_owned(),
@@ -44,14 +44,15 @@ pub(super) fn set(
 }
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    let name = stored_name(name)?;
-    found(context.state.instance_types.get(&name), EntityKind::InstanceType, &name)?;
+    let name = normalized_name(name)?;
+    or_not_found(context.state.instance_types.get(&name), EntityKind::InstanceType, &name)?;
     Ok(Decided::one(InstanceTypeRemoved { name }))
 }
 
 /// Clients of earlier releases know the built-in types without asking, so those cannot change.
-fn stored_name(input: &str) -> Result<String, Rejection> {
-    let name = names::vm(&input.to_lowercase()).map_err(|why| validate::invalid("instance type name", why))?;
+fn normalized_name(input: &str) -> Result<String, Rejection> {
+    let name =
+        names::normalize_vm(&input.to_lowercase()).map_err(|why| validate::invalid("instance type name", why))?;
     match InstanceType::built_in().any(|(built_in, _)| built_in == name) {
         true => Err(validate::invalid("instance type name", reasons::name_built_in(&name))),
         false => Ok(name),

@@ -28,18 +28,20 @@ pub fn changed_metadata(before: &VmMetadata, change: &VmMetadataChange) -> Resul
     validate::text("description", &description, DESCRIPTION_MAX)?;
     let comment = change.comment.as_ref().unwrap_or(&before.comment).replace("\r\n", "\n");
     validate::text("comment", &comment.replace(['\n', '\t'], " "), COMMENT_MAX)?;
-    let mut tags = normalized(change.tags.as_ref().unwrap_or(&before.tags))?;
-    tags.extend(normalized(&change.add_tags)?);
-    let tags = &tags - &normalized(&change.remove_tags)?;
+    let mut tags = normalized_tags(change.tags.as_ref().unwrap_or(&before.tags))?;
+    tags.extend(normalized_tags(&change.add_tags)?);
+    let tags = &tags - &normalized_tags(&change.remove_tags)?;
     check_tag_count(&tags)?;
     let delete_protected = change.delete_protected.unwrap_or(before.delete_protected);
     Ok(VmMetadata { description, comment, tags, delete_protected })
 }
 
 /// Tags are in lower case, so that `Prod` and `prod` do not become two groups of VMs.
-pub(super) fn normalized(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Rejection> {
+pub(super) fn normalized_tags(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Rejection> {
     check_tag_count(tags)?;
-    tags.iter().map(|tag| names::vm(&tag.trim().to_lowercase()).map_err(|why| validate::invalid("tag", why))).collect()
+    tags.iter()
+        .map(|tag| names::normalize_vm(&tag.trim().to_lowercase()).map_err(|why| validate::invalid("tag", why)))
+        .collect()
 }
 
 fn check_tag_count(tags: &BTreeSet<String>) -> Result<(), Rejection> {

@@ -51,7 +51,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
     }
     match context.state.migrations.get(&vm) {
         // A repeated request for a migration that is already in progress.
-        Some(migration) if migration.is_moving() && requested_host.is_none_or(|host| host == migration.to) => {
+        Some(migration) if migration.is_in_progress() && requested_host.is_none_or(|host| host == migration.to) => {
             return Ok(Decided::nothing());
         }
         Some(_) => {
@@ -75,21 +75,21 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
     if source.liveness != Liveness::Alive {
         return Err(wrong_state(stored_vm, reasons::vm_host_not_responding(&source.name)));
     }
-    if let Actor::Duty(_) = context.request.actor {
+    if let Actor::LeaderTask(_) = context.request.actor {
         check_automatic_allowed(context.state, stored_vm)?;
     }
-    MigrationSlots::of(context.state).take(permit.host)?;
+    MigrationSlots::from_state(context.state).try_acquire(permit.host)?;
     // Copying disks takes long and needs space, so only users start that.
-    let is_automatic = matches!(context.request.actor, Actor::Duty(_));
+    let is_automatic = matches!(context.request.actor, Actor::LeaderTask(_));
     let mut events = Vec::new();
     let (to, to_boot, explanation) = match context.state.placement_with_mirror(vm, stored_vm).filter(|_| !is_automatic)
     {
-        Some((vm_without_disks, storage_objections)) => {
+        Some((vm_without_disks, storage_failures)) => {
             mirror::check_only_own_disks(context.state, vm, stored_vm)?;
-            let objections = [context.objections, &storage_objections].concat();
-            let placement =
-                Context { objections: &objections, ..*context }.choose_host(&vm_without_disks, requested_host)?;
-            events = mirror::order(context, vm, placement.0)?;
+            let all_failures = [context.preflight_failures, &storage_failures].concat();
+            let placement = Context { preflight_failures: &all_failures, ..*context }
+                .choose_host(&vm_without_disks, requested_host)?;
+            events = mirror::submit_job(context, vm, placement.0)?;
             placement
         }
         None => context.choose_host(stored_vm, requested_host)?,
@@ -98,7 +98,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
         check_automatic_needed(context.state, vm, stored_vm, permit.host, to)?;
     }
     events.push(MigrationStarted { vm, epoch: permit.epoch, from: permit.host, to, to_boot, explanation }.into());
-    events.extend(pinning::book(context, vm, stored_vm, to)?);
+    events.extend(pinning::reserve_pinning(context, vm, stored_vm, to)?);
     Ok(Decided::many(events))
 }
 
@@ -106,11 +106,11 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
 /// balancing enabled. The requesting task may have seen an older state, in which the reason still applied.
 fn check_automatic_needed(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> Result<(), Rejection> {
     let Some(host) = state.hosts.get(&from) else { return Ok(()) };
-    let is_evacuating = host.administrative == AdministrativeState::Maintenance || state.shutdowns.contains(&from);
-    let fails_back = state.evacuees.get(&id).is_some_and(|evacuee| evacuee.is_called && evacuee.from == to);
+    let is_evacuating = host.administrative == AdministrativeState::Maintenance || state.host_shutdowns.contains(&from);
+    let fails_back = state.evacuees.get(&id).is_some_and(|evacuee| evacuee.is_failback_requested && evacuee.from == to);
     match is_evacuating
         || fails_back
-        || scheduler::is_better(state, id, vm, from, to)
+        || scheduler::improves_balance(state, id, vm, from, to)
         || scheduler::is_misplaced(state, id, vm)
     {
         true => Ok(()),
@@ -135,18 +135,22 @@ pub(super) fn cancel(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
 
 /// The event that aborts an uncommitted migration, for a batch that makes the migration obsolete.
 pub(super) fn abort(state: &State, vm: VmId, reason: AbortReason) -> Option<Event> {
-    let active_migration = state.moving(vm)?;
+    let active_migration = state.active_migration(vm)?;
     let Migration { id: migration, from, to, .. } = *active_migration;
     Some(MigrationAborted { vm, migration, from, to, reason, detail: String::new() }.into())
 }
 
 /// Aborts all migrations to a host that is unreachable, has rebooted or no longer accepts guests.
-pub(super) fn abort_into(state: &State, host: HostId, reason: AbortReason) -> impl Iterator<Item = Event> {
-    let incoming = state.all_moving().filter(move |(_, migration)| migration.to == host);
+pub(super) fn abort_incoming(state: &State, host: HostId, reason: AbortReason) -> impl Iterator<Item = Event> {
+    let incoming = state.active_migrations().filter(move |(_, migration)| migration.to == host);
     incoming.filter_map(move |(vm, _)| abort(state, vm, reason))
 }
 
-pub(super) fn policy(context: &Context<'_>, cluster: ClusterId, policy: MigrationPolicy) -> Result<Decided, Rejection> {
+pub(super) fn set_policy(
+    context: &Context<'_>,
+    cluster: ClusterId,
+    policy: MigrationPolicy,
+) -> Result<Decided, Rejection> {
     context.cluster(cluster)?;
     validate::migration_policy(&policy)?;
     if context.state.migration_policies.get(&cluster).copied().unwrap_or_default() == policy {
@@ -158,17 +162,21 @@ pub(super) fn policy(context: &Context<'_>, cluster: ClusterId, policy: Migratio
 fn find_migration<'a>(context: &Context<'a>, vm: VmId, migration: MigrationId) -> Result<&'a Migration, Rejection> {
     let stored_vm = context.vm(vm)?;
     let stale_error = || Rejection::StaleMigration { name: stored_vm.name.clone(), migration };
-    context.state.moving(vm).filter(|active_migration| active_migration.id == migration).ok_or_else(stale_error)
+    context
+        .state
+        .active_migration(vm)
+        .filter(|active_migration| active_migration.id == migration)
+        .ok_or_else(stale_error)
 }
 
 /// The target has loaded the complete guest state, and holds the permit from this batch on.
-pub(super) fn loaded(
+pub(super) fn report_loaded(
     context: &Context<'_>,
     report: &ReportId,
     vm: VmId,
     migration: MigrationId,
 ) -> Result<Decided, Rejection> {
-    let target = context.reporter(report)?;
+    let target = context.reporting_host(report)?;
     let stored_vm = context.vm(vm)?;
     let active_migration = find_migration(context, vm, migration)?;
     let reject = |why: &str| Err(Rejection::HostState { name: target.name.clone(), why: why.to_owned() });
@@ -183,20 +191,20 @@ pub(super) fn loaded(
     };
     let (from, to, boot, release) =
         (active_migration.from, active_migration.to, active_migration.to_boot, permit.release);
-    let mut events = mirror::switch(context, vm)?;
+    let mut events = mirror::switch_to_copies(context, vm)?;
     events.push(MigrationCommitted { vm, migration, from, to, boot, release, counter: report.counter }.into());
     Ok(Decided::many(events))
 }
 
 /// The source or the target reports that the migration failed.
-pub(super) fn failed(
+pub(super) fn report_failed(
     context: &Context<'_>,
     report: &ReportId,
     vm: VmId,
     migration: MigrationId,
     detail: &str,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     let active_migration = find_migration(context, vm, migration)?;
     if ![active_migration.from, active_migration.to].contains(&report.host) {
         return Err(Rejection::StaleReport);
@@ -207,14 +215,14 @@ pub(super) fn failed(
     Ok(Decided::one(MigrationAborted { vm, migration, from, to, reason, detail }))
 }
 
-pub(super) fn progressed(
+pub(super) fn report_progress(
     context: &Context<'_>,
     report: &ReportId,
     vm: VmId,
     migration: MigrationId,
     progress: MigrationProgress,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     let active_migration = find_migration(context, vm, migration)?;
     if report.host != active_migration.from {
         return Err(Rejection::StaleReport);

@@ -10,7 +10,7 @@ use crate::rejection::Rejection;
 pub const MIN_FEATURE_LEVEL: u32 = 13;
 
 pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
-    let level = context.level();
+    let level = context.feature_level();
     if level >= MIN_FEATURE_LEVEL || is_needed_to_raise_level(&context.request.command) {
         return Ok(());
     }

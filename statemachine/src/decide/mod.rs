@@ -104,7 +104,7 @@ impl Decided {
         Decided { events, created: None }
     }
 
-    fn creating(mut self, created: Created) -> Decided {
+    fn with_created(mut self, created: Created) -> Decided {
         self.created = Some(created);
         self
     }
@@ -112,12 +112,20 @@ impl Decided {
 
 /// Decides `request` as batch `seq` at `stamp`.
 pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Result<Decided, Rejection> {
-    let context =
-        Context { state, request, seq, stamp, objections: &[], chosen_id: None, project: None, encrypts: false };
-    decide_in(context)
+    let context = Context {
+        state,
+        request,
+        seq,
+        stamp,
+        preflight_failures: &[],
+        chosen_id: None,
+        project: None,
+        encrypts_new_disks: false,
+    };
+    decide_with_context(context)
 }
 
-fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
+fn decide_with_context(context: Context<'_>) -> Result<Decided, Rejection> {
     let Context { state, request, .. } = context;
     check_idempotency_key(request)?;
     let context = Context { project: project::selection::resolve(&context)?, ..context };
@@ -135,14 +143,14 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     references::check(&context, &decided.events)?;
     storage::disk_settings::check_delete_protection(&context, &decided.events)?;
     storage::backup::drill::check_isolation(&context, &decided.events)?;
-    storage::mirror::end_together(&context, &mut decided.events);
-    project::ownership::record(&context, &mut decided.events);
+    storage::mirror::end_job_with_migration(&context, &mut decided.events);
+    project::ownership::append_owner_events(&context, &mut decided.events);
     project::placement::check(&context, &decided.events)?;
     network::addresses::reconcile(&context, &mut decided.events)?;
     network::topology::check(&context, &decided.events)?;
     storage::direct_lun::check_events(&context, &decided.events)?;
     storage::passthrough::check_events(&context, &decided.events)?;
-    host_device::check::result(&context, &decided.events)?;
+    host_device::check::check_events(&context, &decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
     vm_import::check_events(&context, &decided.events)?;
     size_limit::check(state, &request.command, &decided.events)?;
@@ -154,7 +162,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
         _ => None,
     });
-    let level = activated.max().unwrap_or_else(|| context.level());
+    let level = activated.max().unwrap_or_else(|| context.feature_level());
     match decided.events.iter().map(Event::feature_level).max() {
         Some(needed) if needed > level => Err(Rejection::FeatureLevel { needed, level }),
         _ => Ok(decided),

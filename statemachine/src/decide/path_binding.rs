@@ -26,13 +26,16 @@ pub(super) fn record(
     let paths: BTreeSet<_> = match epoch {
         Some(_) => {
             let specs = context.state.specs_of(&vm, stored_vm);
-            specs.flat_map(|spec| context.state.volumes_to_record(vm, host, spec)).map(|it| it.place()).collect()
+            specs
+                .flat_map(|spec| context.state.volumes_to_record(vm, host, spec))
+                .map(|it| it.normalized_path())
+                .collect()
         }
-        None => context.state.volumes_to_monitor(vm, host).iter().map(|it| it.place()).collect(),
+        None => context.state.volumes_to_monitor(vm, host).iter().map(|it| it.normalized_path()).collect(),
     };
     let is_allowed = |(path, file): (&String, &FileIdentity)| {
         let recorded = bindings.get(path).and_then(|binding| binding.identity.as_ref());
-        paths.contains(path) && (epoch.is_some() || recorded.is_none_or(|recorded| file.may_update(recorded)))
+        paths.contains(path) && (epoch.is_some() || recorded.is_none_or(|recorded| file.may_replace_record(recorded)))
     };
     if !is_current || !files.iter().all(is_allowed) {
         return Err(Rejection::StaleReport);
@@ -85,8 +88,9 @@ pub(super) fn rebind(
             true => reasons::variables_missing_on_host(&volume.path, &target.name),
             false => reasons::path_missing_on_host(&volume.path, &target.name),
         };
-        let file = files_on_host.get(&volume.place()).ok_or_else(|| wrong_state(stored_vm, missing_reason()))?;
-        files.insert(volume.place(), file.clone());
+        let file =
+            files_on_host.get(&volume.normalized_path()).ok_or_else(|| wrong_state(stored_vm, missing_reason()))?;
+        files.insert(volume.normalized_path(), file.clone());
     }
     if files.is_empty() {
         return Err(wrong_state(stored_vm, reasons::VM_WITHOUT_WRITABLE_PATHS));

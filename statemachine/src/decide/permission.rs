@@ -34,16 +34,16 @@ pub enum Role {
     Viewer,
     Host(HostId),
     /// A leader task.
-    Duty,
+    LeaderTask,
     /// A machine that has not joined yet, or any other anonymous caller.
-    Stranger,
+    Unauthenticated,
 }
 
 /// The permission that the API requires of a caller before it processes a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
     /// Read everything except secrets.
-    Look,
+    Read,
     /// Start, stop and migrate VMs, and use their serial and graphical consoles.
     Operate,
     /// Change everything.
@@ -84,7 +84,7 @@ impl From<TokenPurpose> for Role {
             TokenPurpose::Operator => Role::Operator,
             TokenPurpose::Viewer => Role::Viewer,
             // A user token grants nothing by itself; the user's roles apply.
-            TokenPurpose::Join | TokenPurpose::User => Role::Stranger,
+            TokenPurpose::Join | TokenPurpose::User => Role::Unauthenticated,
         }
     }
 }
@@ -96,9 +96,9 @@ impl From<UserRole> for Role {
 }
 
 impl Role {
-    pub fn has(self, right: Right) -> bool {
+    pub fn has_right(self, right: Right) -> bool {
         match right {
-            Right::Look => self != Role::Stranger,
+            Right::Read => self != Role::Unauthenticated,
             Right::Operate => matches!(self, Role::Operator | Role::Administrator),
             Right::Administer => self == Role::Administrator,
         }
@@ -107,10 +107,10 @@ impl Role {
     fn satisfies(self, required: RequiredRole, state: &State) -> bool {
         match required {
             RequiredRole::Admin => self == Role::Administrator,
-            RequiredRole::Operator => self.has(Right::Operate),
-            RequiredRole::Leader => self == Role::Duty,
-            RequiredRole::AdminOrLeader => matches!(self, Role::Duty | Role::Administrator),
-            RequiredRole::OperatorOrLeader => self == Role::Duty || self.has(Right::Operate),
+            RequiredRole::Operator => self.has_right(Right::Operate),
+            RequiredRole::Leader => self == Role::LeaderTask,
+            RequiredRole::AdminOrLeader => matches!(self, Role::LeaderTask | Role::Administrator),
+            RequiredRole::OperatorOrLeader => self == Role::LeaderTask || self.has_right(Right::Operate),
             RequiredRole::Host(host) => self == Role::Host(host),
             RequiredRole::HostOfVm(vm) => {
                 let permit = state.vms.get(&vm).and_then(|vm| vm.permit);
@@ -120,7 +120,7 @@ impl Role {
                 let spm = state.data_centers.get(&data_center).and_then(|data_center| data_center.spm);
                 matches!(self, Role::Host(host) if spm.is_none_or(|spm| spm.host == host))
             }
-            RequiredRole::Joiner => self == Role::Stranger,
+            RequiredRole::Joiner => self == Role::Unauthenticated,
             RequiredRole::Authenticated => matches!(self, Role::Viewer | Role::Operator | Role::Administrator),
             // No role allows acting as a user (see `check_user`).
             RequiredRole::SignedInUser | RequiredRole::SignedOutUser | RequiredRole::AnyUser => false,
@@ -142,8 +142,8 @@ impl Request {
 /// request vouches for them.
 fn may_act_through(actor: &Actor, host: HostId) -> bool {
     match actor {
-        Actor::Root(actor_host) | Actor::Host(actor_host) | Actor::Duty(actor_host) => *actor_host == host,
-        Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => true,
+        Actor::Root(actor_host) | Actor::Host(actor_host) | Actor::LeaderTask(actor_host) => *actor_host == host,
+        Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::JoiningHost => true,
     }
 }
 
@@ -156,7 +156,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, reasons::ACTOR_HOST_UNKNOWN)),
         Err(rejection) => return Err(rejection),
     }
-    if context.state.is_vote_only(*origin) && !witness::may_submit(context.request) {
+    if context.state.is_restricted_witness(*origin) && !witness::may_submit(context.request) {
         return Err(forbidden(actor, reasons::WITNESS_ONLY_VOTES));
     }
     let role = match *actor {
@@ -171,9 +171,9 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         Actor::User { ref name, token, .. } => return check_user(context, name, token),
         Actor::Root(_) => Role::Administrator,
         Actor::Host(host) => Role::Host(host),
-        Actor::Duty(_) => Role::Duty,
-        Actor::Joiner => Role::Stranger,
-        Actor::Token(id) | Actor::TokenFrom(id, _) => purpose(context, id, None)?.into(),
+        Actor::LeaderTask(_) => Role::LeaderTask,
+        Actor::JoiningHost => Role::Unauthenticated,
+        Actor::Token(id) | Actor::TokenFrom(id, _) => checked_token_purpose(context, id, None)?.into(),
     };
     match role {
         role if role.satisfies(command.required_role(), context.state) => Ok(()),
@@ -187,11 +187,15 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
 }
 
 /// The effective purpose of a token, which must be valid and belong to `user` (to no user, if `None`).
-fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result<TokenPurpose, Rejection> {
+fn checked_token_purpose(
+    context: &Context<'_>,
+    id: TokenId,
+    user: Option<&Account>,
+) -> Result<TokenPurpose, Rejection> {
     let deny = |why| Err(forbidden(&context.request.actor, why));
     match context.state.tokens.get(&id) {
         None => deny(reasons::TOKEN_UNKNOWN),
-        Some(token) if token.fault(context.clock_ms()).is_some() => deny(reasons::TOKEN_EXPIRED),
+        Some(token) if token.unusable_reason(context.clock_ms()).is_some() => deny(reasons::TOKEN_EXPIRED),
         Some(_) if context.state.is_witness_session(id) => deny(reasons::TOKEN_EXPIRED),
         Some(token) if token.purpose == TokenPurpose::Join => deny(reasons::TOKEN_JOIN_ONLY),
         Some(_) if context.state.token_users.get(&id) != user => deny(reasons::TOKEN_OF_OTHER_USER),
@@ -207,7 +211,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         (None, RequiredRole::SignedOutUser | RequiredRole::AnyUser) => return Ok(()),
         (None, _) => return Err(forbidden(actor, reasons::USER_NOT_SIGNED_IN)),
     };
-    purpose(context, token, Some(name))?;
+    checked_token_purpose(context, token, Some(name))?;
     if matches!(required, RequiredRole::Authenticated | RequiredRole::SignedInUser | RequiredRole::AnyUser) {
         return Ok(());
     }
@@ -215,12 +219,12 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).satisfies(required, state));
     let needed_role = needed_role.ok_or_else(|| forbidden(actor, reasons::PERMISSION_MISSING))?;
     let roles = context.roles_of(token);
-    if roles.on(state, Scope::Site) >= Some(needed_role) {
+    if roles.role_on(state, Scope::Site) >= Some(needed_role) {
         return Ok(());
     }
-    let scope = scope::required(context, &roles);
+    let scope = scope::required_scope(context, &roles);
     let check_isolation = || isolation::check(context, &roles).map_err(|why| forbidden(actor, &why));
-    if roles.on(state, scope) >= Some(needed_role) {
+    if roles.role_on(state, scope) >= Some(needed_role) {
         return check_isolation();
     }
     // A role on a domain or a template must not create objects in the project of others.
@@ -229,13 +233,13 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         command.storage_roles(&StorageRoles { state }).filter(|_| !creates_object || context.project.is_none());
     let (scope, needed_role) = match storage_roles {
         // A user who has none of these roles is pointed to the general one.
-        Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {
-            match required.into_iter().find(|(scope, role)| roles.on(state, *scope) < Some(*role)) {
+        Some(required) if required.iter().any(|(scope, _)| roles.role_on(state, *scope).is_some()) => {
+            match required.into_iter().find(|(scope, role)| roles.role_on(state, *scope) < Some(*role)) {
                 Some(missing) => missing,
                 None => return check_isolation(),
             }
         }
-        _ if creates_object && context.project.is_none() && roles.highest_on_projects() == Some(UserRole::Admin) => {
+        _ if creates_object && context.project.is_none() && roles.highest_project_role() == Some(UserRole::Admin) => {
             return Err(forbidden(actor, reasons::PROJECT_REQUIRED));
         }
         _ => (scope, needed_role),
@@ -251,11 +255,11 @@ pub(super) fn require_site_admin(context: &Context<'_>, why: &str) -> Result<(),
     let actor = &context.request.actor;
     let is_admin = match *actor {
         Actor::Root(_) => true,
-        Actor::Token(id) | Actor::TokenFrom(id, _) => purpose(context, id, None)? == TokenPurpose::Admin,
+        Actor::Token(id) | Actor::TokenFrom(id, _) => checked_token_purpose(context, id, None)? == TokenPurpose::Admin,
         Actor::User { token: Some(token), .. } => {
-            context.roles_of(token).on(context.state, Scope::Site) >= Some(UserRole::Admin)
+            context.roles_of(token).role_on(context.state, Scope::Site) >= Some(UserRole::Admin)
         }
-        Actor::User { .. } | Actor::Host(_) | Actor::Duty(_) | Actor::Joiner => false,
+        Actor::User { .. } | Actor::Host(_) | Actor::LeaderTask(_) | Actor::JoiningHost => false,
     };
     if is_admin { Ok(()) } else { Err(forbidden(actor, why)) }
 }
@@ -266,8 +270,8 @@ fn forbidden(actor: &Actor, why: &str) -> Rejection {
         Actor::Token(token) | Actor::TokenFrom(token, _) => format!("token {token}"),
         Actor::User { name, .. } => format!("user {name}"),
         Actor::Host(host) => format!("host {host}"),
-        Actor::Duty(host) => format!("the leader task on host {host}"),
-        Actor::Joiner => "a machine that is not a host".to_owned(),
+        Actor::LeaderTask(host) => format!("the leader task on host {host}"),
+        Actor::JoiningHost => "a machine that is not a host".to_owned(),
     };
     Rejection::Forbidden { who, why: why.to_owned() }
 }

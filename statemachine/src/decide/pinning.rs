@@ -39,13 +39,18 @@ fn are_distinct_below(mut ids: impl Iterator<Item = u16>, limit: u16) -> bool {
 }
 
 /// The booking on the host that the scheduler has chosen. `None` for a guest that needs none.
-pub(super) fn book(context: &Context<'_>, vm: VmId, stored_vm: &Vm, host: HostId) -> Result<Option<Event>, Rejection> {
+pub(super) fn reserve_pinning(
+    context: &Context<'_>,
+    vm: VmId,
+    stored_vm: &Vm,
+    host: HostId,
+) -> Result<Option<Event>, Rejection> {
     let spec = stored_vm.granted_spec.as_ref().unwrap_or(&stored_vm.spec);
     if !spec.needs_pinning() {
         return Ok(None);
     }
     let policy = &context.cluster(context.host(host)?.cluster)?.scheduling;
-    let pinning = FreeTopology::of(context.state, host, policy)
+    let pinning = FreeTopology::on_host(context.state, host, policy)
         .fit(spec)
         .map_err(|why| wrong_state(stored_vm, why.to_string()))?;
     Ok(Some(VmPinned { vm, host, pinning }.into()))

@@ -1,6 +1,6 @@
 //! Adds an existing VM to a pool, as when a pool moves here from another system.
 
-use super::context::{found, wrong_state};
+use super::context::{or_not_found, wrong_state};
 use super::storage::attach;
 use super::{Context, Decided, validate};
 use crate::event::{Event, PoolDefined, PoolMemberChanged};
@@ -20,7 +20,7 @@ pub(super) fn add(
 ) -> Result<Decided, Rejection> {
     validate::text("pool name", name, validate::NOTE_MAX)?;
     let state = context.state;
-    let (pool, vm) = (*found(state.pools.get(name), EntityKind::Pool, name)?, context.vm(id)?);
+    let (pool, vm) = (*or_not_found(state.pools.get(name), EntityKind::Pool, name)?, context.vm(id)?);
     match state.pool_members.get(&id) {
         Some(member) if member.pool == name => return Ok(Decided::nothing()),
         Some(member) => return Err(wrong_state(vm, reasons::pool_vm_in_other_pool(&member.pool))),
@@ -43,7 +43,7 @@ pub(super) fn add(
     if size > VmPool::MAX_SIZE {
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }
-    let member = PoolMember { pool: name.to_owned(), taken: is_taken, fresh_at: context.seq };
+    let member = PoolMember { pool: name.to_owned(), taken: is_taken, reset_at: context.seq };
     let mut events: Vec<Event> = vec![PoolMemberChanged { vm: id, member }.into()];
     if size > pool.size {
         events.push(PoolDefined { name: name.to_owned(), pool: VmPool { size, ..pool } }.into());

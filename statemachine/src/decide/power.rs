@@ -11,11 +11,13 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{FenceDevice, Liveness, PowerAction, PowerOutcome};
 
+const MAX_CIPHERTEXT_BYTES: usize = 2 * FenceDevice::MAX_VALUE;
+
 const MAX_IDENTIFIER_BYTES: usize = 64;
 
 pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<Decided, Rejection> {
     context.host(host)?;
-    check(device)?;
+    check_device(device)?;
     reject_name_of_another_host(context, host, device)?;
     if device.agent == kdump::AGENT {
         check_kdump(context, host, device)?;
@@ -51,20 +53,23 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
     if device.options.get("family").is_some_and(|family| !["auto", "ipv4", "ipv6"].contains(&family.as_str())) {
         return Err(validate::invalid("options", reasons::FENCE_FAMILY_INVALID));
     }
-    kdump::Timeouts::of(device).map(drop).map_err(|why| validate::invalid("options", why))
+    kdump::Timeouts::from_device(device).map(drop).map_err(|why| validate::invalid("options", why))
 }
 
 /// Such a device passes verification, because the other host is on.
 fn reject_name_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
-    let Some((value, other_host)) = fencing::Target::of(device).other_host(context.state, host) else { return Ok(()) };
+    let Some((value, other_host)) = fencing::Target::from_device(device).targeted_other_host(context.state, host)
+    else {
+        return Ok(());
+    };
     let why = reasons::fence_device_of_other_host(&value, &context.host(other_host)?.name, &context.host(host)?.name);
     Err(validate::invalid("fence device", why))
 }
 
 /// A copied definition passes verification, because the other host is on, and then powers that host off.
 fn reject_device_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
-    let target = fencing::Target::of(device);
-    let has_same_target = |other: &&FenceDevice| fencing::Target::of(other).overlaps(&target);
+    let target = fencing::Target::from_device(device);
+    let has_same_target = |other: &&FenceDevice| fencing::Target::from_device(other).overlaps(&target);
     for (owner, devices) in context.state.fence_devices.iter().filter(|(owner, _)| **owner != host) {
         if let Some(other) = devices.iter().find(has_same_target) {
             let why = reasons::fence_device_duplicate(&other.name, &context.host(*owner)?.name);
@@ -81,9 +86,9 @@ fn reject_plug_of_disqualified_device(
     host: HostId,
     device: &FenceDevice,
 ) -> Result<(), Rejection> {
-    let target = fencing::Target::of(device);
+    let target = fencing::Target::from_device(device);
     for existing_device in context.state.fence_devices.get(&host).into_iter().flatten() {
-        let existing_target = fencing::Target::of(existing_device);
+        let existing_target = fencing::Target::from_device(existing_device);
         let is_disqualified =
             fencing::reported_power(context.state, host, &existing_device.name) == Some(PowerAction::Off);
         let stays_disqualified = existing_device.name == device.name && existing_target == target;
@@ -115,21 +120,21 @@ fn reject_stale_result(context: &Context<'_>, host: HostId, device: &FenceDevice
     }
 }
 
-pub(super) fn record_check(
+pub(super) fn record_device_check(
     context: &Context<'_>,
     host: HostId,
     device: &FenceDevice,
     power: PowerAction,
 ) -> Result<Decided, Rejection> {
     reject_stale_result(context, host, device)?;
-    match fencing::changes_record(fencing::reported_power(context.state, host, &device.name), power) {
+    match fencing::replaces_check_result(fencing::reported_power(context.state, host, &device.name), power) {
         true => Ok(Decided::one(FenceDeviceChecked { host, device: device.name.clone(), power })),
         false => Ok(Decided::nothing()),
     }
 }
 
-/// As [`record_check`], for whether the device returned a status at all.
-pub(super) fn record_health(
+/// As [`record_device_check`], for whether the device returned a status at all.
+pub(super) fn record_device_health(
     context: &Context<'_>,
     host: HostId,
     device: &FenceDevice,
@@ -142,7 +147,7 @@ pub(super) fn record_health(
     }
 }
 
-fn check(device: &FenceDevice) -> Result<(), Rejection> {
+fn check_device(device: &FenceDevice) -> Result<(), Rejection> {
     let FenceDevice { name, agent, options, secrets, .. } = device;
     validate::name("fence device", name)?;
     let is_identifier = |text: &str| {
@@ -175,7 +180,7 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
         return Err(validate::invalid("options", reasons::fence_option_is_secret(&key)));
     }
     options.values().try_for_each(|value| validate::text("options", value, FenceDevice::MAX_VALUE))?;
-    match secrets.values().all(|secret| secret.0.len() <= 2 * FenceDevice::MAX_VALUE) {
+    match secrets.values().all(|secret| secret.0.len() <= MAX_CIPHERTEXT_BYTES) {
         true => Ok(()),
         false => Err(validate::invalid("secrets", reasons::secret_too_long(&FenceDevice::MAX_VALUE))),
     }
@@ -212,7 +217,7 @@ fn forbidden_option_reason(key: &str, value: Option<&str>) -> Option<&'static st
 
 /// Orders a power action. Submitted by an operator, or by the leader to fence an unreachable host and to power it on
 /// again.
-pub(super) fn order(
+pub(super) fn request_power_action(
     context: &Context<'_>,
     host: HostId,
     action: PowerAction,
@@ -224,12 +229,12 @@ pub(super) fn order(
         return reject(reasons::no_fence_device(&stored_host.name));
     }
     if action == PowerAction::Off && stored_host.liveness != Liveness::Unreachable && stored_host.usage.vms > 0 {
-        let guests = fencing::guests(stored_host.usage.vms as usize);
+        let guests = fencing::format_guest_count(stored_host.usage.vms as usize);
         return reject(reasons::power_off_host_has_guests(&guests, &stored_host.name));
     }
     let is_manual = proxy_host.is_none();
     if fencing::devices_for(context.state, host, action, is_manual).is_empty() {
-        return reject(fencing::no_verified_device(context.state, host));
+        return reject(fencing::no_verified_device_reason(context.state, host));
     }
     let is_proxy = |proxy: &HostId| fencing::proxies(context.state, host).any(|it| it == *proxy);
     let proxy_host = proxy_host.or_else(|| fencing::proxies(context.state, host).next()).filter(is_proxy);
@@ -238,7 +243,7 @@ pub(super) fn order(
             let mut decided = Decided::one(HostPowerOrdered { host, action, by: proxy_host, asked: is_manual });
             // Fencing is no decision of an operator to keep the host off.
             if is_manual || action == PowerAction::On {
-                decided.events.extend(power_saving::on_power_order(context, host, action)?);
+                decided.events.extend(power_saving::on_power_request(context, host, action)?);
             }
             Ok(decided)
         }
@@ -247,21 +252,21 @@ pub(super) fn order(
 }
 
 /// Records the result of a power order, as reported by the proxy host that executed it.
-pub(super) fn record_result(
+pub(super) fn record_power_result(
     context: &Context<'_>,
     proxy_host: HostId,
     host: HostId,
-    order_seq: Seq,
+    request_seq: Seq,
     outcome: &PowerOutcome,
 ) -> Result<Decided, Rejection> {
-    let power_order = context.state.power_orders.get(&host);
-    if power_order.is_none_or(|power_order| {
-        power_order.at != order_seq || power_order.by != proxy_host || power_order.outcome.is_some()
+    let power_request = context.state.power_orders.get(&host);
+    if power_request.is_none_or(|power_request| {
+        power_request.at != request_seq || power_request.proxy_host != proxy_host || power_request.outcome.is_some()
     }) {
         return Err(Rejection::StaleReport);
     }
     if let PowerOutcome::Failed(why) = outcome {
         validate::text("failure", why, validate::DETAIL_MAX)?;
     }
-    Ok(Decided::one(HostPowerAnswered { host, order: order_seq, outcome: outcome.clone() }))
+    Ok(Decided::one(HostPowerAnswered { host, order: request_seq, outcome: outcome.clone() }))
 }

@@ -8,7 +8,7 @@ use crate::event::{
     HostPowerSavingEnded, HostPowerSavingFailed, HostWakeRequested, HostWentOffline,
 };
 use crate::ids::{ClusterId, HostId, Seq};
-use crate::power_saving::{awaits_power_off, has_returned, is_off, is_power_on_stuck, may_power_off};
+use crate::power_saving::{awaits_power_off, has_booted_again, is_off, is_power_on_stuck, may_power_off};
 use crate::rejection::Rejection;
 use crate::state::{Liveness, PolicyName, PowerAction, PowerSavingPhase, PowerSavingSettings, WakeReason};
 use crate::{fencing, reasons};
@@ -21,7 +21,7 @@ command_table! {
     PowerOff { host }: level 13, role Leader => power_off(context, *host);
     PowerOn { host, reason }: level 13, role Leader => power_on(context, *host, *reason);
     Activate { host }: level 13, role Leader => activate(context, *host);
-    Fail { host, since, action }: level 13, role Leader => fail(context, *host, *since, *action);
+    Fail { host, since, action }: level 13, role Leader => record_failure(context, *host, *since, *action);
 }
 
 fn set(
@@ -54,13 +54,13 @@ fn reject<T>(context: &Context<'_>, host: HostId, why: impl Into<String>) -> Res
 }
 
 /// The order is marked as requested, so that fencing neither waits for a crash dump nor powers the host on again.
-fn order(context: &Context<'_>, host: HostId, action: PowerAction) -> Result<Event, Rejection> {
+fn power_request_event(context: &Context<'_>, host: HostId, action: PowerAction) -> Result<Event, Rejection> {
     let state = context.state;
     if fencing::devices_for(state, host, action, false).is_empty() {
-        return reject(context, host, fencing::no_verified_device(state, host));
+        return reject(context, host, fencing::no_verified_device_reason(state, host));
     }
-    let last_order = state.power_orders.get(&host).filter(|order| order.action == action);
-    let attempts = last_order.map_or(0, |order| order.failed_before as usize + 1);
+    let last_request = state.power_orders.get(&host).filter(|order| order.action == action);
+    let attempts = last_request.map_or(0, |order| order.previous_failures as usize + 1);
     let proxies: Vec<HostId> = fencing::proxies(state, host).collect();
     match proxies.get(attempts % proxies.len().max(1)) {
         Some(proxy) => Ok(HostPowerOrdered { host, action, by: *proxy, asked: true }.into()),
@@ -73,33 +73,37 @@ fn power_off(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> 
     if host == context.request.origin || !may_power_off(context.state, host, context.clock_ms()) {
         return reject(context, host, reasons::HOST_MUST_STAY_ON);
     }
-    let order = order(context, host, PowerAction::Off)?;
-    Ok(Decided::many(vec![HostPowerSavingBegan { host }.into(), HostMaintenanceRequested { host }.into(), order]))
+    let power_request = power_request_event(context, host, PowerAction::Off)?;
+    Ok(Decided::many(vec![
+        HostPowerSavingBegan { host }.into(),
+        HostMaintenanceRequested { host }.into(),
+        power_request,
+    ]))
 }
 
 fn power_on(context: &Context<'_>, host: HostId, reason: WakeReason) -> Result<Decided, Rejection> {
     let state = context.state;
     match state.power_saving_phase(host) {
         None => Err(Rejection::StaleReport),
-        Some(_) if has_returned(state, host) => activate(context, host),
+        Some(_) if has_booted_again(state, host) => activate(context, host),
         Some(PowerSavingPhase::Off) if !is_off(state, host) => reject(context, host, reasons::HOST_POWERING_OFF),
         Some(PowerSavingPhase::Starting) if !is_power_on_stuck(state, host) => Ok(Decided::nothing()),
         Some(_) => {
-            let order = order(context, host, PowerAction::On)?;
-            Ok(Decided::many(vec![HostWakeRequested { host, reason }.into(), order]))
+            let power_request = power_request_event(context, host, PowerAction::On)?;
+            Ok(Decided::many(vec![HostWakeRequested { host, reason }.into(), power_request]))
         }
     }
 }
 
 fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
-    network::hosts::check_no_change(context.state, Some(host))?;
-    match has_returned(context.state, host) {
+    network::hosts::check_no_pending_change(context.state, Some(host))?;
+    match has_booted_again(context.state, host) {
         true => Ok(Decided::one(HostActivated { host })),
         false => Err(Rejection::StaleReport),
     }
 }
 
-fn fail(context: &Context<'_>, host: HostId, since: Seq, action: PowerAction) -> Result<Decided, Rejection> {
+fn record_failure(context: &Context<'_>, host: HostId, since: Seq, action: PowerAction) -> Result<Decided, Rejection> {
     let entry = context.state.power_saving_hosts.get(&host).filter(|entry| entry.since == since);
     let is_current = match (entry.map(|entry| entry.phase), action) {
         (Some(PowerSavingPhase::Off), PowerAction::Off) => !is_off(context.state, host),
@@ -122,7 +126,7 @@ pub(super) fn on_activation(context: &Context<'_>, host: HostId) -> Result<Decid
 pub(super) fn on_maintenance(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let state = context.state;
     let Some(phase) = state.power_saving_phase(host) else { return Ok(Decided::nothing()) };
-    let is_unconfirmed = phase == PowerSavingPhase::Off && !is_off(state, host) && !has_returned(state, host);
+    let is_unconfirmed = phase == PowerSavingPhase::Off && !is_off(state, host) && !has_booted_again(state, host);
     match is_unconfirmed || awaits_power_off(state, host) {
         true => reject(context, host, reasons::HOST_POWERING_OFF),
         false => Ok(Decided::one(HostPowerSavingEnded { host })),
@@ -130,7 +134,7 @@ pub(super) fn on_maintenance(context: &Context<'_>, host: HostId) -> Result<Deci
 }
 
 /// The event that accompanies an operator's power order: `off` hands the host to the operator, and `on` wakes it.
-pub(super) fn on_power_order(
+pub(super) fn on_power_request(
     context: &Context<'_>,
     host: HostId,
     action: PowerAction,

@@ -32,7 +32,7 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejec
     }
     let after = context.state_after(events);
     let owners: BTreeSet<_> =
-        events.iter().filter_map(placement::touched).map(|it| after.recorded_owner(&it)).collect();
+        events.iter().filter_map(placement::affected_object).map(|it| after.recorded_owner(&it)).collect();
     // An object without a recorded owner can count toward any cluster, such as a job on a shared disk.
     let built_in_projects =
         state.quotas.iter().filter(|_| owners.contains(&None)).map(|(cluster, _)| ProjectId::from(*cluster));
@@ -67,8 +67,8 @@ pub(super) fn check_growth(
 
 /// Hosts and leader tasks only finish what was accepted before, and the import of a domain recovers existing data.
 fn is_exempt(context: &Context<'_>) -> bool {
-    let is_import = |command: &StorageCommand| matches!(command, StorageCommand::DomainStock { .. });
-    matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_))
+    let is_import = |command: &StorageCommand| matches!(command, StorageCommand::DomainImportRecords { .. });
+    matches!(context.request.actor, Actor::Host(_) | Actor::LeaderTask(_))
         || matches!(&context.request.command, Command::Storage(command) if is_import(command))
 }
 

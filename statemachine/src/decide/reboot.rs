@@ -1,10 +1,10 @@
 //! A reboot is a shutdown that [`super::release`] follows with a start. The log holds the request, so the VM also
 //! starts if the client or the leader is gone by then.
 
-use super::context::{migration_in_progress, running, wrong_state};
+use super::context::{migration_in_progress, require_running, wrong_state};
 use super::{Context, Decided, suspension, vm};
 use crate::event::{ReleaseEvidence, VmDesiredChanged, VmPermitReleased, VmRebootRequested};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::VmId;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -15,13 +15,13 @@ pub(super) fn request(context: &Context<'_>, vm: VmId) -> Result<Decided, Reject
     if context.state.reboots.contains(&vm) {
         return Ok(Decided::nothing());
     }
-    let permit = running(stored_vm, "rebooted")?;
+    let permit = require_running(stored_vm, "rebooted")?;
     if context.state.migrations.contains(&vm) {
         return Err(migration_in_progress(stored_vm));
     }
     suspension::check_not_suspending(context, vm, stored_vm)?;
     let name = &stored_vm.name;
-    let is_paused = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
+    let is_paused = context.state.pauses.get(&vm).is_some_and(|pause| pause.is_requested);
     if is_paused || stored_vm.observed.is_none_or(|observed| observed.status != GuestStatus::Up) {
         let why = reasons::REBOOT_VM_NOT_UP;
         return Err(wrong_state(stored_vm, why));
@@ -39,7 +39,7 @@ pub(super) fn request(context: &Context<'_>, vm: VmId) -> Result<Decided, Reject
 fn check_can_start(context: &Context<'_>, id: VmId, permit: Permit) -> Result<(), Rejection> {
     let mut state = context.state.clone();
     let released = VmPermitReleased { vm: id, epoch: permit.epoch, evidence: ReleaseEvidence::Host };
-    evolve(&mut state, &released.into(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    evolve(&mut state, &released.into(), BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms });
     let stopped_context = Context { state: &state, ..*context };
-    vm::permit(&stopped_context, id, stopped_context.vm(id)?, None).map(drop)
+    vm::grant_permit(&stopped_context, id, stopped_context.vm(id)?, None).map(drop)
 }

@@ -19,7 +19,7 @@ pub(super) const EVENTS_MAX: usize = 8_000;
 /// Starts the new generation and removes the hosts of the previous one, with everything that they held, up to the size
 /// of one batch. Repeating the command continues until none is left. A host is removed only after its last permit is
 /// released.
-pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> Result<Decided, Rejection> {
+pub(super) fn recover_site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> Result<Decided, Rejection> {
     let Some(site) = &context.state.site else { return Err(Rejection::NotInitialised) };
     let mut events: Vec<Event> = Vec::new();
     let recovery_seq = match generation {
@@ -44,7 +44,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             .state
             .domains
             .iter()
-            .filter(|(_, it)| it.phase == DomainPhase::Active && it.place.only_host().is_none());
+            .filter(|(_, it)| it.phase == DomainPhase::Active && it.location.local_host().is_none());
         events.extend(shared_domains.map(|(id, it)| {
             DomainDefined { domain: *id, definition: Domain { phase: DomainPhase::Maintenance, ..it.clone() } }.into()
         }));
@@ -59,14 +59,14 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             let exit = VmObservedExit { vm, epoch, host, counter, reason, detail };
             events.extend(context.release_permit(exit, ReleaseEvidence::Operator));
         }
-        events.extend(super::storage::forget_host(context, lost_host)?);
+        events.extend(super::storage::host_removal_events(context, lost_host)?);
         let spm_data_centers =
             context.state.data_centers.iter().filter(|(_, it)| it.spm.is_some_and(|spm| spm.host == lost_host));
         events.extend(
             spm_data_centers.map(|(data_center, _)| SpmReleased { data_center: *data_center, host: lost_host }.into()),
         );
         let is_emitted = |event: &Event| events.contains(event);
-        let migration_aborts: Vec<Event> = migration::abort_into(context.state, lost_host, AbortReason::TargetLost)
+        let migration_aborts: Vec<Event> = migration::abort_incoming(context.state, lost_host, AbortReason::TargetLost)
             .filter(|event| !is_emitted(event))
             .collect();
         events.extend(migration_aborts);

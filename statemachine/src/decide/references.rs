@@ -5,19 +5,19 @@ use super::storage::attach;
 use super::{Context, validate};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{Event, VmSpecChanged};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::{DiskId, DomainId, SnapshotId, TemplateId, VmId};
 use crate::project::OwnedObject;
 use crate::reasons;
-use crate::references::{self, Conflict, Explain, OnDelete, OnMove, Referrer, TABLE, Target};
+use crate::references::{self, Conflict, ConflictFormatter, OnDelete, OnMove, Referrer, TABLE, Target};
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{PoolKey, Roles, Scope, State};
 use crate::storage::disks_of;
 
-type Checked = Result<(), Rejection>;
+type CheckResult = Result<(), Rejection>;
 
 /// Events of other kinds, which include all reports of hosts, cost one comparison each.
-pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Checked {
+pub(super) fn check(context: &Context<'_>, events: &[Event]) -> CheckResult {
     let state = context.state;
     for (index, event) in events.iter().enumerate() {
         // The deletion itself is left out, because `evolve` would drop some of the references that reject it.
@@ -77,21 +77,21 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Checked {
 
 fn state_with_events<'a>(context: &Context<'_>, events: impl Iterator<Item = &'a Event>) -> State {
     let mut state = context.state.clone();
-    events.for_each(|event| evolve(&mut state, event, At { seq: context.seq, at_ms: context.stamp.at_ms }));
+    events.for_each(|event| evolve(&mut state, event, BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms }));
     state
 }
 
-pub(super) fn check_unreferenced(context: &Context<'_>, target: Target<'_>) -> Checked {
+pub(super) fn check_unreferenced(context: &Context<'_>, target: Target<'_>) -> CheckResult {
     TABLE.iter().try_for_each(|row| match row.on_delete {
         OnDelete::Reject(explain) | OnDelete::RejectOrWarn(explain) => {
-            reject_any(context, target, row.references_to(context.state, target), explain)
+            reject_if_broken(context, target, row.references_to(context.state, target), explain)
         }
         OnDelete::Cascade | OnDelete::Warn | OnDelete::Derived => Ok(()),
     })
 }
 
 /// `referrer` and `target` are both the moved object.
-fn check_move(context: &Context<'_>, events: &[Event], referrer: Referrer<'_>, target: Target<'_>) -> Checked {
+fn check_move(context: &Context<'_>, events: &[Event], referrer: Referrer<'_>, target: Target<'_>) -> CheckResult {
     let (before, after) = (context.state, state_with_events(context, events.iter()));
     for row in TABLE {
         let (OnMove::SameCluster(explain) | OnMove::SameDataCenter(explain)) = row.on_move else { continue };
@@ -102,16 +102,16 @@ fn check_move(context: &Context<'_>, events: &[Event], referrer: Referrer<'_>, t
         let mut broken_references =
             [row.select(before, Some(referrer), |_| true), row.references_to(before, target)].concat();
         broken_references.retain(|(from, to)| is_satisfied(before, *from, *to) && !is_satisfied(&after, *from, *to));
-        reject_any(context, target, broken_references, explain)?;
+        reject_if_broken(context, target, broken_references, explain)?;
     }
     Ok(())
 }
 
 /// NICs store names, so a new object takes over the dangling references to its name. That repairs the requester's own
 /// objects, but must not give control over the traffic of others.
-fn check_name_capture(context: &Context<'_>, target: Target<'_>) -> Checked {
+fn check_name_capture(context: &Context<'_>, target: Target<'_>) -> CheckResult {
     let state = context.state;
-    let Some(roles) = context.narrow_roles().filter(|_| !target.exists(state)) else { return Ok(()) };
+    let Some(roles) = context.roles_unless_site_admin().filter(|_| !target.exists(state)) else { return Ok(()) };
     let mut dangling_references = TABLE.iter().flat_map(|row| row.references_to(state, target));
     match dangling_references.all(|(referrer, _)| is_visible(state, &roles, referrer)) {
         true => Ok(()),
@@ -119,12 +119,12 @@ fn check_name_capture(context: &Context<'_>, target: Target<'_>) -> Checked {
     }
 }
 
-fn check_added_disks(context: &Context<'_>, change: &VmSpecChanged) -> Checked {
+fn check_added_disks(context: &Context<'_>, change: &VmSpecChanged) -> CheckResult {
     let Context { state, request, .. } = context;
     // An import recovers what exists, and hosts and leader tasks only finish what was accepted before.
     let is_import =
-        matches!(&request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
-    if state.clusters.len() == 1 || is_import || matches!(request.actor, Actor::Host(_) | Actor::Duty(_)) {
+        matches!(&request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainImportRecords { .. }));
+    if state.clusters.len() == 1 || is_import || matches!(request.actor, Actor::Host(_) | Actor::LeaderTask(_)) {
         return Ok(());
     }
     let Some(vm) = state.vms.get(&change.vm) else { return Ok(()) };
@@ -132,17 +132,17 @@ fn check_added_disks(context: &Context<'_>, change: &VmSpecChanged) -> Checked {
     attach::check_in_cluster(state, vm.cluster, state.present_and_target_domains(added))
 }
 
-fn check_disk_move(state: &State, disk: DiskId, domain: DomainId) -> Checked {
-    if state.domains.get(&domain).is_none_or(|it| it.place.only_host().is_none()) {
+fn check_disk_move(state: &State, disk: DiskId, domain: DomainId) -> CheckResult {
+    if state.domains.get(&domain).is_none_or(|it| it.location.local_host().is_none()) {
         return Ok(());
     }
-    state.vms_with(disk).try_for_each(|(_, vm)| attach::check_in_cluster(state, vm.cluster, [domain]))
+    state.vms_using_disk(disk).try_for_each(|(_, vm)| attach::check_in_cluster(state, vm.cluster, [domain]))
 }
 
 /// The devices of a suspended guest cannot be changed, so all that they refer to must exist, including ISO images.
-fn check_resumable(state: &State, key: (VmId, SnapshotId)) -> Checked {
+fn check_resumable(state: &State, key: (VmId, SnapshotId)) -> CheckResult {
     let Some(snapshot) = state.snapshots.get(&key).filter(|it| it.memory.is_some()) else { return Ok(()) };
-    let dangling = references::unresolved(state, Some(Referrer::Snapshot(&key))).map(|(_, target)| target);
+    let dangling = references::unresolved_references(state, Some(Referrer::Snapshot(&key))).map(|(_, target)| target);
     let missing = dangling.chain(disks_of(&snapshot.spec).map(Target::Disk)).find(|it| !it.exists(state));
     missing.map_or(Ok(()), |target| {
         let why = reasons::snapshot_memory_needs_object(&target.label(state));
@@ -151,31 +151,35 @@ fn check_resumable(state: &State, key: (VmId, SnapshotId)) -> Checked {
 }
 
 /// Rejects a new use of a template whose disks were removed with their storage domain.
-pub(super) fn check_template_disks(state: &State, template: TemplateId) -> Checked {
+pub(super) fn check_template_disks(state: &State, template: TemplateId) -> CheckResult {
     let referrer = Referrer::Template(&template);
-    let missing = references::unresolved(state, Some(referrer)).find(|(_, target)| matches!(target, Target::Disk(_)));
+    let missing =
+        references::unresolved_references(state, Some(referrer)).find(|(_, target)| matches!(target, Target::Disk(_)));
     missing.map_or(Ok(()), |(_, disk)| {
         Err(rejection(state, Target::Template(template), references::missing_reason(state, referrer, disk)))
     })
 }
 
-fn reject_any(
+fn reject_if_broken(
     context: &Context<'_>,
     subject: Target<'_>,
     mut broken_references: Vec<(Referrer<'_>, Target<'_>)>,
-    explain: Explain,
-) -> Checked {
+    explain: ConflictFormatter,
+) -> CheckResult {
     let state = context.state;
     if broken_references.is_empty() {
         return Ok(());
     }
-    if let Some(roles) = context.narrow_roles() {
+    if let Some(roles) = context.roles_unless_site_admin() {
         broken_references.retain(|(referrer, _)| is_visible(state, &roles, *referrer));
     }
     let why = match broken_references.first() {
-        Some(&(first, target)) => {
-            explain(&Conflict { state, target, first, all: broken_references.iter().map(|it| it.0).collect() })
-        }
+        Some(&(first_referrer, target)) => explain(&Conflict {
+            state,
+            target,
+            first_referrer,
+            referrers: broken_references.iter().map(|it| it.0).collect(),
+        }),
         None => reasons::USED_BY_HIDDEN_OBJECT.to_owned(),
     };
     Err(rejection(state, subject, why))
@@ -185,17 +189,17 @@ fn is_visible(state: &State, roles: &Roles, referrer: Referrer<'_>) -> bool {
     let scope = match referrer {
         Referrer::Vm(vm) | Referrer::Snapshot((vm, _)) => Some(Scope::Vm(*vm)),
         Referrer::Template(id) => {
-            return state.templates.get(id).is_some_and(|it| roles.sees_template(state, &it.name));
+            return state.templates.get(id).is_some_and(|it| roles.can_view_template(state, &it.name));
         }
         Referrer::Owned(object) => Some(state.owner_scope(object)),
         Referrer::Disk(id) => Some(state.owner_scope(&OwnedObject::Disk(*id))),
         Referrer::Network(name) => Some(state.owner_scope(&OwnedObject::network(name))),
         Referrer::SecurityGroup(name) => Some(state.owner_scope(&OwnedObject::security_group(name))),
-        Referrer::Pool(name) => Some(Scope::Pool(PoolKey::of(name))),
+        Referrer::Pool(name) => Some(Scope::Pool(PoolKey::from_name(name))),
         Referrer::Domain(id) => Some(Scope::Domain(*id)),
         _ => referrer.cluster(state).map(Scope::Cluster),
     };
-    scope.into_iter().chain([Scope::Site]).any(|scope| roles.on(state, scope).is_some())
+    scope.into_iter().chain([Scope::Site]).any(|scope| roles.role_on(state, scope).is_some())
 }
 
 /// Each kind of object has its own problem code.

@@ -26,15 +26,16 @@ impl Context<'_> {
         events.extend(suspension::abort(self.state, vm, abort_reason));
         events.push(exit.into());
         events.push(VmPermitReleased { vm, epoch, evidence }.into());
-        if let Some(completion) = shutdown::complete_late(self, vm, reason) {
+        if let Some(completion) = shutdown::late_completion_events(self, vm, reason) {
             events.extend(completion);
             return events;
         }
         // A guest that was stopped for a host shutdown or an evacuation should still run, unless that host is
         // permanently gone.
-        let is_host_shutting_down = |permit: Permit| self.state.shutdowns.get(&host) == Some(&permit.boot);
+        let is_host_shutting_down = |permit: Permit| self.state.host_shutdowns.get(&host) == Some(&permit.boot);
         let is_stopped_for_host = |stored_vm: &Vm| {
-            stored_vm.permit.is_some_and(is_host_shutting_down) || evacuation::is_evicted(self.state, vm, stored_vm)
+            stored_vm.permit.is_some_and(is_host_shutting_down)
+                || evacuation::needs_evacuation_restart(self.state, vm, stored_vm)
         };
         let should_keep_running = |stored_vm: &Vm| reason != ExitReason::HostGone && is_stopped_for_host(stored_vm);
         let should_stay_stopped = |stored_vm: &Vm| {

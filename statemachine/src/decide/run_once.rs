@@ -27,7 +27,7 @@ pub(super) fn start(
         return Err(validate::invalid("run once", reasons::RUN_ONCE_EMPTY));
     }
     super::context::check_not_shutting_down(stored_vm)?;
-    if state.held_spec(&id, stored_vm).is_some() || stored_vm.desired == Desired::Running {
+    if state.active_or_suspended_spec(&id, stored_vm).is_some() || stored_vm.desired == Desired::Running {
         let why = reasons::run_once_vm_not_stopped(&stored_vm.name);
         return Err(wrong_state(stored_vm, why));
     }
@@ -36,7 +36,7 @@ pub(super) fn start(
     initialization.apply_to(Arc::make_mut(&mut run_once_vm.spec));
     Arc::make_mut(&mut run_once_vm.spec).unmask_documents(&stored_vm.spec);
     let normalized = validate::vm_spec(context, &stored_vm.name, &run_once_vm.spec, Some(&stored_vm.spec))?;
-    if let Some(order) = settings.boot_order.as_deref().filter(|_| stored_vm.spec.machine.has_variables()) {
+    if let Some(order) = settings.boot_order.as_deref().filter(|_| stored_vm.spec.machine.has_uefi_variables()) {
         check_uefi_order(stored_vm, order)?;
     }
     // An ordinary start would wait, but the settings are not stored before the permit is granted.
@@ -44,8 +44,8 @@ pub(super) fn start(
         attach::check_idle(state, id, &run_once_vm)?;
         return Err(wrong_state(stored_vm, reasons::DISKS_NOT_READY));
     }
-    let mut decided = vm::want_running(context, id)?;
-    decided.events.extend(vm::permit(context, id, &run_once_vm, requested_host)?);
+    let mut decided = vm::set_desired_running(context, id)?;
+    decided.events.extend(vm::grant_permit(context, id, &run_once_vm, requested_host)?);
     let cdroms = settings.cdroms.as_ref().map(|_| run_once_vm.spec.cdroms.clone());
     if !settings.is_empty() {
         decided.events.push(VmRunOnceChanged { vm: id, settings: RunOnce { cdroms, ..settings.clone() } }.into());
@@ -58,7 +58,7 @@ pub(super) fn start(
 
 fn initialization_event(vm: VmId, spec: &VmSpec) -> Event {
     let first_boot = spec.first_boot.clone().map(Box::new);
-    let (unattend, extras) = (spec.unattend.clone(), Box::new(FirstBootExtras::of(spec)));
+    let (unattend, extras) = (spec.unattend.clone(), Box::new(FirstBootExtras::from_spec(spec)));
     VmRunOnceInitialized { vm, first_boot, names_nics: spec.names_cards, unattend, extras }.into()
 }
 
@@ -81,7 +81,8 @@ fn check_uefi_order(stored_vm: &Vm, order: &[String]) -> Result<(), Rejection> {
     // The next start applies the order of the definition, if there is one. Otherwise the stored order remains, which is
     // harmless only if everything before the disks is a drive that will be empty.
     let stays_bootable = |id: &&str| {
-        stored_vm.spec.has_device(id) || stored_vm.spec.drives().any(|(drive, image)| drive == *id && !image.is_empty())
+        stored_vm.spec.has_device(id)
+            || stored_vm.spec.cdrom_drives().any(|(drive, image)| drive == *id && !image.is_empty())
     };
     let remaining: Vec<&str> = order.into_iter().filter(stays_bootable).collect();
     if defined_order.is_empty() && !remaining.starts_with(&disks) {
@@ -92,12 +93,12 @@ fn check_uefi_order(stored_vm: &Vm, order: &[String]) -> Result<(), Rejection> {
 }
 
 /// The events that make the drives follow the definition again. `None` if they already do.
-pub(super) fn end_media(context: &Context<'_>, vm: VmId) -> Option<Vec<Event>> {
+pub(super) fn media_reset_events(context: &Context<'_>, vm: VmId) -> Option<Vec<Event>> {
     let settings = context.state.run_once.get(&vm).filter(|settings| settings.cdroms.is_some())?;
     let mut events = vec![VmRunOnceChanged { vm, settings: RunOnce { cdroms: None, ..settings.clone() } }.into()];
     // Empty settings end run once, but a guest with its own initialization must stay out of memory snapshots.
     let stored_vm = context.state.vms.get(&vm)?;
-    let current_initialization = initialization_event(vm, context.state.held_spec(&vm, stored_vm)?);
+    let current_initialization = initialization_event(vm, context.state.active_or_suspended_spec(&vm, stored_vm)?);
     if current_initialization != initialization_event(vm, &stored_vm.spec) {
         events.push(current_initialization);
     }

@@ -52,10 +52,10 @@ fn current_options(context: &Context<'_>, id: VmId, stored_vm: &Vm) -> ShutdownO
 
 /// Keeps the timeout of a reboot that becomes a stop, and records the run strategy that a halted guest loses. Must
 /// follow the change of the desired state, which clears the options.
-pub(super) fn retain_options(context: &Context<'_>, id: VmId, stored_vm: &Vm, halts: bool) -> Option<Event> {
+pub(super) fn retain_options(context: &Context<'_>, id: VmId, stored_vm: &Vm, becomes_halted: bool) -> Option<Event> {
     let options = current_options(context, id, stored_vm);
-    let is_needed = options.timeout_s.is_some() || halts && options != ShutdownOptions::DEFAULT;
-    (is_needed && stored_vm.permit.is_some() && context.level() >= ShutdownOptions::FEATURE_LEVEL)
+    let is_needed = options.timeout_s.is_some() || becomes_halted && options != ShutdownOptions::DEFAULT;
+    (is_needed && stored_vm.permit.is_some() && context.feature_level() >= ShutdownOptions::FEATURE_LEVEL)
         .then(|| VmShutdownConfigured { vm: id, options }.into())
 }
 
@@ -73,7 +73,7 @@ pub(super) fn report_timeout(
     if stored_vm.desired_at != desired_at {
         return Err(Rejection::StaleReport);
     }
-    if evacuation::is_evicted(state, vm, stored_vm) && !state.has_evacuation_timed_out(vm) {
+    if evacuation::needs_evacuation_restart(state, vm, stored_vm) && !state.has_evacuation_timed_out(vm) {
         return Ok(Decided::one(timed_out(ShutdownPurpose::Evacuation)));
     }
     if stored_vm.desired != SHUTTING_DOWN {
@@ -93,7 +93,7 @@ pub(super) fn report_timeout(
         events.push(VmRunStrategyChanged { vm, run_strategy: current_options(context, vm, stored_vm).fallback }.into());
     }
     // The guest was resumed for the shutdown, and a slow one must be able to finish it.
-    if state.pauses.get(&vm).is_some_and(|pause| pause.wanted) {
+    if state.pauses.get(&vm).is_some_and(|pause| pause.is_requested) {
         events.push(VmDesiredPause { vm, paused: false }.into());
     }
     events.push(timed_out(purpose).into());
@@ -101,13 +101,13 @@ pub(super) fn report_timeout(
 }
 
 /// The failed shutdown that the guest may still complete.
-pub(super) fn overdue<'a>(context: &Context<'a>, vm: VmId) -> Option<&'a FailedShutdown> {
+pub(super) fn overdue_shutdown<'a>(context: &Context<'a>, vm: VmId) -> Option<&'a FailedShutdown> {
     context.state.failed_shutdowns.get(&vm).filter(|failed| failed.may_complete(context.stamp.at_ms))
 }
 
 /// The events that follow an exit which completes a failed shutdown, or `None` for any other exit.
-pub(super) fn complete_late(context: &Context<'_>, vm: VmId, reason: ExitReason) -> Option<Vec<Event>> {
-    let failed_shutdown = overdue(context, vm).filter(|_| reason == ExitReason::GuestPoweredOff)?;
+pub(super) fn late_completion_events(context: &Context<'_>, vm: VmId, reason: ExitReason) -> Option<Vec<Event>> {
+    let failed_shutdown = overdue_shutdown(context, vm).filter(|_| reason == ExitReason::GuestPoweredOff)?;
     let desired_event = |desired| Event::from(VmDesiredChanged { vm, desired });
     Some(match failed_shutdown.purpose {
         ShutdownPurpose::Stop => vec![desired_event(SHUTTING_DOWN)],
@@ -120,5 +120,6 @@ pub(super) fn complete_late(context: &Context<'_>, vm: VmId, reason: ExitReason)
 
 /// Whether a failed stop could still leave the VM down. A request to run the VM withdraws that stop.
 pub(super) fn has_overdue_stop(context: &Context<'_>, vm: VmId) -> bool {
-    overdue(context, vm).is_some_and(|failed| matches!(failed.purpose, ShutdownPurpose::Stop | ShutdownPurpose::Halt))
+    overdue_shutdown(context, vm)
+        .is_some_and(|failed| matches!(failed.purpose, ShutdownPurpose::Stop | ShutdownPurpose::Halt))
 }

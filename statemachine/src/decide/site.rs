@@ -1,6 +1,6 @@
 //! The site and its tokens.
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, MIN_FEATURE_LEVEL, host, session, users, validate};
 use crate::command::HostCandidate;
 use crate::event::{
@@ -38,9 +38,9 @@ use crate::state::{
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =
-    if guest::TAGGED_FIELDS_LEVEL > LISTED_LEVEL { guest::TAGGED_FIELDS_LEVEL } else { LISTED_LEVEL };
+    if guest::TAGGED_FIELDS_LEVEL > LAST_DOCUMENTED_LEVEL { guest::TAGGED_FIELDS_LEVEL } else { LAST_DOCUMENTED_LEVEL };
 /// The last level in the list above.
-const LISTED_LEVEL: u32 = 14;
+const LAST_DOCUMENTED_LEVEL: u32 = 14;
 /// The most valid tokens at one time. Expired, used and revoked tokens do not count.
 const TOKENS_MAX: usize = 1000;
 /// User tokens are counted separately, so that many sign-ins cannot prevent a host from joining.
@@ -66,7 +66,7 @@ pub(super) fn init(
             .into(),
         HostJoined { host, cluster, candidate: first_host.clone() }.into(),
     ];
-    Ok(Decided::many(events).creating(Created::Host(host)))
+    Ok(Decided::many(events).with_created(Created::Host(host)))
 }
 
 /// Records the new leader, unless it is unchanged.
@@ -88,7 +88,7 @@ pub(crate) fn limits_feature_level(state: &State, host: &Host) -> bool {
 }
 
 pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Result<Decided, Rejection> {
-    if level <= context.level() {
+    if level <= context.feature_level() {
         return Ok(Decided::nothing());
     }
     if level > FEATURE_LEVEL {
@@ -104,8 +104,8 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
     }
 }
 
-pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, Rejection> {
-    if ![Site::VOTERS, Site::VOTERS_MAX].contains(&voters) {
+pub(super) fn set_voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, Rejection> {
+    if ![Site::DEFAULT_VOTERS, Site::VOTERS_MAX].contains(&voters) {
         return Err(validate::invalid("voters", reasons::VOTER_COUNT_INVALID));
     }
     match context.state.site.as_ref().is_some_and(|site| site.voters != voters) {
@@ -146,11 +146,11 @@ pub(super) fn token_create(
         expires_ms: context.clock_ms().saturating_add(ttl_ms),
         note: note.to_owned(),
     };
-    Ok(users::with_creator(context, token, Decided::one(created)).creating(Created::Token(token)))
+    Ok(users::with_creator(context, token, Decided::one(created)).with_created(Created::Token(token)))
 }
 
-pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token, Rejection> {
-    found(context.state.tokens.get(&id), EntityKind::Token, id)
+pub(super) fn find_token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token, Rejection> {
+    or_not_found(context.state.tokens.get(&id), EntityKind::Token, id)
 }
 
 /// Checks that the token limit is not reached and that the secret is unique.
@@ -162,7 +162,8 @@ pub(super) fn check_new_token(
     if context.state.token_by_hash(secret_hash).is_some() {
         return Err(validate::invalid("secret", reasons::SECRET_IN_USE));
     }
-    let valid_tokens = context.state.tokens.values().filter(|token| token.fault(context.clock_ms()).is_none());
+    let valid_tokens =
+        context.state.tokens.values().filter(|token| token.unusable_reason(context.clock_ms()).is_none());
     let is_user_token = purpose == TokenPurpose::User;
     let limit = if is_user_token { USER_TOKENS_MAX } else { TOKENS_MAX };
     if valid_tokens.filter(|token| (token.purpose == TokenPurpose::User) == is_user_token).count() >= limit {
@@ -174,7 +175,7 @@ pub(super) fn check_new_token(
 
 /// Also revokes the browser sessions that signed in with the token.
 pub(super) fn token_revoke(context: &Context<'_>, id: TokenId) -> Result<Decided, Rejection> {
-    match token(context, id)?.status {
+    match find_token(context, id)?.status {
         TokenStatus::Valid => {
             let revoked = std::iter::once(TokenRevoked { token: id }.into());
             Ok(Decided::many(revoked.chain(session::revoke_sessions_of(context, SignedInBy::Token(id))).collect()))

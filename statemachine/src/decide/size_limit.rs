@@ -86,7 +86,7 @@ mod tests {
             note: String::new(),
         };
         let mut state = State::default();
-        evolve::evolve(&mut state, &created.clone().into(), evolve::At { seq: Seq(1), at_ms: 1 });
+        evolve::evolve(&mut state, &created.clone().into(), evolve::BatchPosition { seq: Seq(1), at_ms: 1 });
         let bytes = state.bytes();
         assert!(bytes > 32, "a token has a hash, {bytes}");
         assert_eq!(check_with_limit(&state, &OTHER, &[created.clone().into()], bytes + 1), Ok(()));

@@ -19,11 +19,11 @@ pub(super) fn grant(context: &Context<'_>, data_center: DataCenterId, host: Host
         let holder = context.state.hosts.get(&spm.host).map_or_else(|| spm.host.to_string(), |it| it.name.clone());
         return Err(Rejection::SpmHeld { name: stored_data_center.name.clone(), holder });
     }
-    if context.state.is_outside(host, data_center) {
+    if context.state.is_outside_data_center(host, data_center) {
         let why = reasons::SPM_OUTSIDE_DATA_CENTER.to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
-    if !view::may_be_spm(candidate) {
+    if !view::is_spm_eligible(candidate) {
         let why = reasons::SPM_INELIGIBLE.to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }

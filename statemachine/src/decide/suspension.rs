@@ -12,7 +12,7 @@
 //! The guest is paused from before its file is complete until the log records the outcome (R1). A file is used for one
 //! run only: once the guest may have run from it, the file no longer matches the disks.
 
-use super::context::{migration_in_progress, running, wrong_state};
+use super::context::{migration_in_progress, require_running, wrong_state};
 use super::{Context, Decided, validate};
 use crate::command::ReportId;
 use crate::event::{
@@ -34,7 +34,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
             SuspensionPhase::Resuming { .. } => Err(wrong_state(stored_vm, reasons::SUSPEND_WHILE_RESUMING)),
         };
     }
-    let permit = running(stored_vm, "suspended")?;
+    let permit = require_running(stored_vm, "suspended")?;
     super::host_device::booking::check_can_save(context.state, stored_vm)?;
     super::storage::attach::check_idle(context.state, vm, stored_vm)?;
     if context.state.migrations.contains(&vm) {
@@ -104,14 +104,14 @@ fn find_saving<'a>(context: &Context<'a>, vm: VmId, suspension: MigrationId) -> 
 
 /// The host has saved the complete state of the paused guest, so the permit is released. As with a stop, the run
 /// strategy `always` becomes `halted`.
-pub(super) fn completed(
+pub(super) fn report_completed(
     context: &Context<'_>,
     report: &ReportId,
     vm: VmId,
     suspension: MigrationId,
     bytes: u64,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     let stored_vm = context.vm(vm)?;
     let saving = find_saving(context, vm, suspension)?;
     let matching_permit =
@@ -127,14 +127,14 @@ pub(super) fn completed(
     Ok(Decided::many(events))
 }
 
-pub(super) fn failed(
+pub(super) fn report_failed(
     context: &Context<'_>,
     report: &ReportId,
     vm: VmId,
     suspension: MigrationId,
     detail: &str,
 ) -> Result<Decided, Rejection> {
-    context.reporter(report)?;
+    context.reporting_host(report)?;
     if find_saving(context, vm, suspension)?.host != report.host {
         return Err(Rejection::StaleReport);
     }

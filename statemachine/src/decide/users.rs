@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, auth, session, site, validate};
 use crate::codec;
 use crate::command::{Actor, AuthProof, UserChange};
@@ -47,7 +47,7 @@ pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChang
         revoked_tokens.extend(tokens_created_by(context, |creator| creator == name));
     }
     user.password = password.or(user.password);
-    Ok(with_revocations(defined(context, name, user)?, revoked_tokens))
+    Ok(with_revocations(definition_event(context, name, user)?, revoked_tokens))
 }
 
 /// Unlike [`user_set`], this never changes an existing user.
@@ -59,7 +59,7 @@ pub(super) fn user_add(context: &Context<'_>, name: &Account, change: &UserChang
 }
 
 pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
-    known(context, name)?;
+    find_user(context, name)?;
     let created_tokens = tokens_created_by(context, |creator| creator == name);
     Ok(with_revocations(Some(UserRemoved { user: name.clone() }.into()), created_tokens))
 }
@@ -67,7 +67,7 @@ pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decid
 /// Changes the password of the caller, who has presented the old one.
 pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed) -> Result<Decided, Rejection> {
     let name = calling_user(context)?;
-    check_password(known(context, name)?, name, old)?;
+    check_password(find_user(context, name)?, name, old)?;
     auth::require_no_totp(context, name)?;
     user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
 }
@@ -75,13 +75,13 @@ pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed)
 /// Signs a user in who has no second factor.
 pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &AuthProof) -> Result<Decided, Rejection> {
     auth::require_no_totp(context, calling_user(context)?)?;
-    sign_in_by(context, SignedInBy::User, secret_hash, proof)
+    sign_in_with_method(context, SignedInBy::User, secret_hash, proof)
 }
 
 /// A directory may have thousands of unrelated users, so a user who is new to the site can sign in only with a role.
-pub(super) fn sign_in_by(
+pub(super) fn sign_in_with_method(
     context: &Context<'_>,
-    by: SignedInBy,
+    method: SignedInBy,
     secret_hash: &[u8; 32],
     proof: &AuthProof,
 ) -> Result<Decided, Rejection> {
@@ -105,13 +105,13 @@ pub(super) fn sign_in_by(
             user.groups.extend(groups.iter().cloned());
         }
     }
-    if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
+    if before.is_none() && Roles::for_user(context.state, name, &user).is_empty() {
         let quoted = name.shell_quoted();
         let why = reasons::user_without_role(&quoted);
         return Err(denied(name, why));
     }
-    let mut decided = session::sign_in_user(context, name, by, secret_hash)?;
-    decided.events.extend(defined(context, name, user)?);
+    let mut decided = session::sign_in_user(context, name, method, secret_hash)?;
+    decided.events.extend(definition_event(context, name, user)?);
     Ok(decided)
 }
 
@@ -123,7 +123,7 @@ pub(super) fn token_create(
     ttl_ms: u64,
     note: &str,
 ) -> Result<Decided, Rejection> {
-    check_enabled(known(context, name)?, name)?;
+    check_enabled(find_user(context, name)?, name)?;
     let mut decided = site::token_create(context, TokenPurpose::User, secret_hash, ttl_ms, note)?;
     decided.events.push(TokenAssigned { token: TokenId(context.seq.0), user: name.clone() }.into());
     Ok(decided)
@@ -158,21 +158,26 @@ pub(super) fn check_assignment(context: &Context<'_>, principal: &Principal, sco
     match scope {
         Scope::Site => {}
         Scope::Pool(key) => {
-            super::context::found(context.state.pool_name(key), crate::rejection::EntityKind::Pool, key.0).map(drop)?
+            super::context::or_not_found(context.state.pool_name(key), crate::rejection::EntityKind::Pool, key.0)
+                .map(drop)?
         }
         Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
         Scope::DataCenter(id) => context.data_center(id).map(drop)?,
-        Scope::Network(key) => found(context.state.network_name(key), EntityKind::Network, key.0).map(drop)?,
-        Scope::Project(id) => found(context.state.projects.get(&id), EntityKind::Project, id).map(drop)?,
+        Scope::Network(key) => or_not_found(context.state.network_name(key), EntityKind::Network, key.0).map(drop)?,
+        Scope::Project(id) => or_not_found(context.state.projects.get(&id), EntityKind::Project, id).map(drop)?,
         Scope::Vm(vm) => context.vm(vm).map(drop)?,
-        Scope::Domain(domain) => found(context.state.domains.get(&domain), EntityKind::Domain, domain).map(drop)?,
-        Scope::Template(key) => found(context.state.has_template(key).then_some(()), EntityKind::Template, key.0)?,
+        Scope::Domain(domain) => {
+            or_not_found(context.state.domains.get(&domain), EntityKind::Domain, domain).map(drop)?
+        }
+        Scope::Template(key) => {
+            or_not_found(context.state.has_template(key).then_some(()), EntityKind::Template, key.0)?
+        }
     }
     // A misspelled name would grant the role to any user who is later created with that name.
     if let Principal::User(name) = principal
         && name.is_local()
     {
-        known(context, name)?;
+        find_user(context, name)?;
     }
     Ok(())
 }
@@ -206,7 +211,7 @@ pub(super) fn directory_filters_set(
     name: &str,
     filters: &LdapFilters,
 ) -> Result<Decided, Rejection> {
-    found(context.state.directories.get(name), EntityKind::Directory, name)?;
+    or_not_found(context.state.directories.get(name), EntityKind::Directory, name)?;
     if !context.state.is_ldap(name) {
         let why = reasons::filters_need_ldap(&name);
         return Err(validate::invalid("directory", why));
@@ -221,7 +226,7 @@ pub(super) fn directory_filters_set(
 }
 
 pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
-    names::device(name).map_err(|why| validate::invalid("directory name", why))?;
+    names::check_device(name).map_err(|why| validate::invalid("directory name", why))?;
     if name == Account::LOCAL {
         return Err(validate::invalid("directory name", reasons::DIRECTORY_NAME_RESERVED));
     }
@@ -243,7 +248,7 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
 }
 
 pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    found(context.state.directories.get(name), EntityKind::Directory, name)?;
+    or_not_found(context.state.directories.get(name), EntityKind::Directory, name)?;
     let created_tokens = tokens_created_by(context, |creator| creator.directory() == name);
     Ok(with_revocations(Some(DirectoryRemoved { name: name.to_owned() }.into()), created_tokens))
 }
@@ -284,7 +289,9 @@ pub(super) fn recover_issuers(
     was_issuer_removed: bool,
 ) -> Result<Decided, Rejection> {
     let state = context.state;
-    if site::token(context, token)?.fault(context.clock_ms()).is_some() || state.sessions.contains(&token) {
+    if site::find_token(context, token)?.unusable_reason(context.clock_ms()).is_some()
+        || state.sessions.contains(&token)
+    {
         return Ok(Decided::nothing());
     }
     let (mut recorded_issuers, mut events) = (state.issuers_of(token).collect::<BTreeSet<_>>(), Vec::new());
@@ -300,9 +307,10 @@ pub(super) fn recover_issuers(
         }
     }
     if has_former_issuer {
-        let is_its_session = |id: &TokenId| state.sessions.get(id).is_some_and(|it| it.by == SignedInBy::Token(token));
+        let is_token_session =
+            |id: &TokenId| state.sessions.get(id).is_some_and(|it| it.by == SignedInBy::Token(token));
         let valid_tokens = state.tokens.iter().filter(|(_, it)| it.status == TokenStatus::Valid).map(|(id, _)| *id);
-        let revoked_tokens = valid_tokens.filter(|id| *id == token || is_its_session(id));
+        let revoked_tokens = valid_tokens.filter(|id| *id == token || is_token_session(id));
         events.extend(revoked_tokens.map(|token| Event::from(TokenRevoked { token })));
     }
     Ok(Decided::many(events))
@@ -330,11 +338,11 @@ pub(super) fn revoke_limited_tokens(context: &Context<'_>, events: &mut Vec<Even
                 | Event::DirectoryRemoved(_)
         )
     };
-    if context.level() >= TOKEN_LIMIT_LEVEL || !events.iter().any(changes_roles) {
+    if context.feature_level() >= TOKEN_LIMIT_LEVEL || !events.iter().any(changes_roles) {
         return;
     }
     let after = context.state_after(events);
-    let valid_tokens = after.tokens.iter().filter(|(_, token)| token.fault(context.clock_ms()).is_none());
+    let valid_tokens = after.tokens.iter().filter(|(_, token)| token.unusable_reason(context.clock_ms()).is_none());
     let limited_tokens = valid_tokens.map(|(id, _)| *id).filter(|token| !after.limiting_issuers(*token).is_empty());
     events.extend(limited_tokens.map(|token| Event::from(TokenRevoked { token })));
 }
@@ -346,7 +354,7 @@ pub(super) fn with_revocations(cause: Option<Event>, tokens: BTreeSet<TokenId>) 
 }
 
 /// The event that stores `user`, or `None` if the user is unchanged.
-pub(super) fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
+pub(super) fn definition_event(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
     check_principal(context, &Principal::User(name.clone()))?;
     validate::text("full name", &user.full_name, User::MAX_TEXT)?;
     validate::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;
@@ -397,8 +405,8 @@ pub(super) fn check_password(user: &User, name: &Account, verified_hash: &Sealed
     }
 }
 
-pub(super) fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
-    found(context.state.users.get(name), EntityKind::User, name)
+pub(super) fn find_user<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
+    or_not_found(context.state.users.get(name), EntityKind::User, name)
 }
 
 pub(super) fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {

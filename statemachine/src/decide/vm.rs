@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::chosen_id::ChosenId;
-use super::context::{migration_in_progress, running, wrong_state};
+use super::context::{migration_in_progress, require_running, wrong_state};
 use super::host_device::booking;
 use super::storage::attach;
 use super::{
@@ -35,9 +35,12 @@ pub(super) fn new_id(context: &Context<'_>) -> VmId {
     if let Some(ChosenId::Vm(id)) = context.chosen_id {
         return id;
     }
-    let history = context.state.history_id();
+    let timeline = context.state.timeline_id();
     let has_domains = !context.state.domains.is_empty();
-    ids::vm_id(if has_domains { ids::at_time(history, context.stamp.at_ms) } else { history }, context.seq)
+    ids::vm_id(
+        if has_domains { ids::timestamped_namespace(timeline, context.stamp.at_ms) } else { timeline },
+        context.seq,
+    )
 }
 
 /// Defines a VM from a user's input rather than from a stored definition.
@@ -73,7 +76,7 @@ pub(super) fn define(
     check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
     events.extend(assigned_macs);
-    Ok(Decided::many(events).creating(Created::Vm(vm)))
+    Ok(Decided::many(events).with_created(Created::Vm(vm)))
 }
 
 /// Checks that the site can hold another VM and that its MAC addresses and its SMBIOS UUID are unused.
@@ -99,7 +102,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         let why = reasons::device_not_found(&stored_vm.name, &id);
         return Err(validate::invalid("device ID", why));
     }
-    let mut spec = change.spec.over(&stored_vm.spec);
+    let mut spec = change.spec.applied_to(&stored_vm.spec);
     if !change.spec.specifies_uefi_variables() && spec.uefi_variables.is_none() {
         spec.uefi_variables = validate::retained_variables(&stored_vm.spec).map(str::to_owned);
     }
@@ -111,9 +114,9 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let reloads_media = change.spec.specifies_media() && devices::lacks_medium(context, vm, stored_vm);
     // Run-once media stay in the drives until a change specifies media, even those that the definition already has.
-    let run_once_media_events = run_once::end_media(context, vm).filter(|_| change.spec.specifies_media());
+    let run_once_media_events = run_once::media_reset_events(context, vm).filter(|_| change.spec.specifies_media());
     if run_once_media_events.is_some() {
-        let images: Vec<_> = spec.media().filter_map(|medium| DiskId::of_path(medium.path)).collect();
+        let images: Vec<_> = spec.cdrom_media().filter_map(|medium| DiskId::from_path(medium.path)).collect();
         attach::check_usable(context.state, stored_vm, &images)?;
         check_media(context, vm, stored_vm, &spec)?;
     }
@@ -131,12 +134,12 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         let spec = Arc::new(spec);
         events.push(VmSpecChanged { vm, spec: Arc::clone(&spec) }.into());
         events.extend(desired);
-        events.extend(network::links::follow(context, vm, stored_vm, &spec));
-        events.extend(network::policies::follow(context, vm, stored_vm, &spec));
-        events.extend(booking::follow_usb(context, vm, stored_vm, &spec, &change.spec)?);
+        events.extend(network::links::link_change_events(context, vm, stored_vm, &spec));
+        events.extend(network::policies::policy_change_events(context, vm, stored_vm, &spec));
+        events.extend(booking::usb_hotplug_event(context, vm, stored_vm, &spec, &change.spec)?);
         events.extend(reloads_media.then(|| VmSpecChanged { vm, spec }.into()));
     } else {
-        events.extend(booking::follow_usb(context, vm, stored_vm, &spec, &change.spec)?);
+        events.extend(booking::usb_hotplug_event(context, vm, stored_vm, &spec, &change.spec)?);
         events.extend(reloads_media.then(|| VmSpecChanged { vm, spec: stored_vm.spec.clone() }.into()));
     }
     events.extend(run_once_media_events.into_iter().flatten());
@@ -173,7 +176,8 @@ pub(super) fn check_keeps_protected_disks(
         return Ok(());
     }
     let paths = stored_vm.spec.disks.iter().map(|disk| &disk.path).chain(&stored_vm.spec.uefi_variables);
-    let mut detached = paths.filter_map(|path| DiskId::of_path(path)).filter(|id| disks_of(after).all(|it| it != *id));
+    let mut detached =
+        paths.filter_map(|path| DiskId::from_path(path)).filter(|id| disks_of(after).all(|it| it != *id));
     match detached.find_map(|id| state.disks.get(&id)) {
         Some(disk) => Err(wrong_state(stored_vm, reasons::vm_disk_delete_protected(&disk.name, &stored_vm.name))),
         None => Ok(()),
@@ -192,18 +196,18 @@ fn keep_disk_serials(before: &VmSpec, after: &mut VmSpec) {
 fn check_media(context: &Context<'_>, vm: VmId, stored_vm: &Vm, spec: &VmSpec) -> Result<(), Rejection> {
     let changes_media =
         |held_spec: &VmSpec| held_spec.cdroms.len() == spec.cdroms.len() && held_spec.cdroms != spec.cdroms;
-    if !context.state.held_spec(&vm, stored_vm).is_some_and(|held_spec| changes_media(held_spec)) {
+    if !context.state.active_or_suspended_spec(&vm, stored_vm).is_some_and(|held_spec| changes_media(held_spec)) {
         return Ok(());
     }
-    if context.state.moving(vm).is_some() {
+    if context.state.active_migration(vm).is_some() {
         return Err(migration_in_progress(stored_vm));
     }
     suspension::check_not_suspending(context, vm, stored_vm)?;
-    check_volumes(context, vm, &stored_vm.name, spec.media())
+    check_volumes(context, vm, &stored_vm.name, spec.cdrom_media())
 }
 
 /// Defines or changes a VM together with its scheduling settings.
-pub(super) fn schedule(
+pub(super) fn set_scheduling(
     context: &Context<'_>,
     subject: &VmSubject,
     scheduling: &VmSchedulingChange,
@@ -216,15 +220,15 @@ pub(super) fn schedule(
         }
         VmSubject::Change { vm, change } => (*vm, self::change(context, *vm, change)?),
     };
-    decided.events.extend(affinity::schedule(context, vm, scheduling)?.map(Event::from));
+    decided.events.extend(affinity::change_scheduling(context, vm, scheduling)?.map(Event::from));
     Ok(decided)
 }
 
 /// MAC addresses are unique in a site, because two NICs with one address on a network receive each other's frames.
 pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     for (index, nic) in spec.nics.iter().enumerate() {
-        let mac = nic.mac_of(vm);
-        let has_same_mac = |other: &&Nic, owner: VmId| other.mac_of(owner) == mac;
+        let mac = nic.effective_mac(vm);
+        let has_same_mac = |other: &&Nic, owner: VmId| other.effective_mac(owner) == mac;
         if spec.nics[..index].iter().any(|other| has_same_mac(&other, vm)) {
             return Err(validate::invalid("MAC address", reasons::listed_twice(&mac)));
         }
@@ -233,14 +237,14 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
             .vms
             .get(&vm)
             .is_none_or(|stored_vm| !stored_vm.spec.nics.iter().any(|old| has_same_mac(&old, vm)));
-        if is_new && context.state.machines.values().flat_map(|it| &it.nics).any(|it| it.mac == Some(mac)) {
+        if is_new && context.state.host_inventories.values().flat_map(|it| &it.nics).any(|it| it.mac == Some(mac)) {
             return Err(validate::invalid("MAC address", reasons::mac_of_host(&mac)));
         }
         for (id, other) in context.state.vms.iter().filter(|(id, _)| **id != vm) {
             // A running or suspended guest keeps its old address until it stops.
-            let held_nics = context.state.held_spec(id, other).into_iter().flat_map(|spec| &spec.nics);
+            let held_nics = context.state.active_or_suspended_spec(id, other).into_iter().flat_map(|spec| &spec.nics);
             if other.spec.nics.iter().chain(held_nics).any(|nic| has_same_mac(&nic, *id)) {
-                return Err(Rejection::MacInUse { mac: mac.to_string(), holder: context.shown_name(other) });
+                return Err(Rejection::MacInUse { mac: mac.to_string(), holder: context.visible_vm_name(other) });
             }
         }
     }
@@ -250,20 +254,21 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
 /// SMBIOS UUIDs are unique in a site, as in libvirt and oVirt, because licenses, DHCP client IDs and inventories would
 /// confuse two machines with one UUID. Serial numbers may repeat, as under oVirt's serial number policies.
 pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
-    let (state, uuid) = (context.state, spec.smbios.uuid_of(vm));
+    let (state, uuid) = (context.state, spec.smbios.effective_uuid(vm));
     // Only a change is checked: a new VM's UUID is its ID, which is new, or was checked when the caller chose it. A
     // domain import replaces a default UUID that is in use.
-    if uuid == state.vms.get(&vm).map_or(vm.0, |stored_vm| stored_vm.spec.smbios.uuid_of(vm)) {
+    if uuid == state.vms.get(&vm).map_or(vm.0, |stored_vm| stored_vm.spec.smbios.effective_uuid(vm)) {
         return Ok(());
     }
     let Some(other) = other_vm_with_uuid(state, vm, uuid) else { return Ok(()) };
-    let why = reasons::smbios_uuid_in_use(&uuid, &context.shown_name(other));
+    let why = reasons::smbios_uuid_in_use(&uuid, &context.visible_vm_name(other));
     Err(validate::invalid("SMBIOS uuid", why))
 }
 
 /// A VM other than `vm` that has this SMBIOS UUID. A running or suspended guest keeps its old UUID until it stops.
 pub(super) fn other_vm_with_uuid(state: &State, vm: VmId, uuid: Uuid) -> Option<&Vm> {
-    let has_uuid = |id: &VmId, other: &Vm| state.specs_of(id, other).any(|spec| spec.smbios.uuid_of(*id) == uuid);
+    let has_uuid =
+        |id: &VmId, other: &Vm| state.specs_of(id, other).any(|spec| spec.smbios.effective_uuid(*id) == uuid);
     state.vms.iter().find(|(id, other)| **id != vm && has_uuid(id, other)).map(|(_, other)| other)
 }
 
@@ -303,10 +308,11 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
     if let Some(host) = requested_host {
         context.host(host)?;
     }
-    let mut decided = want_running(context, vm)?;
+    let mut decided = set_desired_running(context, vm)?;
     if stored_vm.permit.is_none() {
-        let awaits_host = || requested_host.is_none() && fits_after_wake(context.state, stored_vm, context.objections);
-        match permit(context, vm, stored_vm, requested_host) {
+        let awaits_host =
+            || requested_host.is_none() && fits_after_wake(context.state, stored_vm, context.preflight_failures);
+        match grant_permit(context, vm, stored_vm, requested_host) {
             // The VM waits, and the leader powers a host on for it. A suspended VM can resume only on its own host.
             Err(Rejection::NoHostFits { .. }) if !context.state.suspensions.contains(&vm) && awaits_host() => {}
             events => decided.events.extend(events?),
@@ -316,7 +322,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, requested_host: Option<Host
 }
 
 /// Sets the desired state to running. The leader places the VM later.
-pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
+pub(super) fn set_desired_running(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let stored_vm = context.vm(vm)?;
     let mut events: Vec<Event> = Vec::new();
     if stored_vm.run_strategy == RunStrategy::Halted {
@@ -342,11 +348,11 @@ pub(super) fn place(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     if stored_vm.permit.is_some() || stored_vm.desired != Desired::Running {
         return Ok(Decided::nothing());
     }
-    permit(context, vm, stored_vm, None).map(Decided::many)
+    grant_permit(context, vm, stored_vm, None).map(Decided::many)
 }
 
 /// Chooses a host and grants the permit.
-pub(super) fn permit(
+pub(super) fn grant_permit(
     context: &Context<'_>,
     vm: VmId,
     stored_vm: &Vm,
@@ -361,7 +367,7 @@ pub(super) fn permit(
             .map(|()| Vec::new());
     }
     let (mut stored_vm, mut requested_host) = (stored_vm.clone(), requested_host);
-    if let Some((suspension, saved)) = context.state.suspensions.get(&vm).and_then(|it| Some((it, it.suspended()?))) {
+    if let Some((suspension, saved)) = context.state.suspensions.get(&vm).and_then(|it| Some((it, it.saved_file()?))) {
         let suspension_host = context.host(suspension.host)?;
         if requested_host.is_some_and(|host| host != suspension.host) {
             return Err(wrong_state(&stored_vm, reasons::vm_suspended_elsewhere(&suspension_host.name)));
@@ -372,13 +378,13 @@ pub(super) fn permit(
     let spec = stored_vm.granted_spec.as_ref().unwrap_or(&stored_vm.spec);
     attach::check_usable(context.state, &stored_vm, &disks_of(spec).collect::<Vec<_>>())?;
     check_volumes(context, vm, &stored_vm.name, spec.volumes())?;
-    let objections = [&context.state.claim_objections(vm), context.objections].concat();
+    let all_failures = [&context.state.claim_preflight_failures(vm), context.preflight_failures].concat();
     let (host, boot, explanation) =
-        Context { objections: &objections, ..*context }.choose_host(&stored_vm, requested_host)?;
+        Context { preflight_failures: &all_failures, ..*context }.choose_host(&stored_vm, requested_host)?;
     let release = stored_vm.spec.release_class();
     let mut events = vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()];
-    events.extend(pinning::book(context, vm, &stored_vm, host)?);
-    events.extend(booking::book(context, vm, &stored_vm, host)?);
+    events.extend(pinning::reserve_pinning(context, vm, &stored_vm, host)?);
+    events.extend(booking::reserve_devices(context, vm, &stored_vm, host)?);
     Ok(events)
 }
 
@@ -393,14 +399,14 @@ pub(super) fn check_volumes<'a>(
     let suspended_holder = |volume: &Volume<'_>| {
         let other_suspensions = state.suspensions.iter().filter(|(other, _)| **other != vm);
         let mut held =
-            other_suspensions.filter_map(|(other, suspension)| Some((*other, &suspension.suspended()?.spec)));
-        let clashes = |spec: &VmSpec| spec.volumes().any(|held| held.clashes(volume));
+            other_suspensions.filter_map(|(other, suspension)| Some((*other, &suspension.saved_file()?.spec)));
+        let clashes = |spec: &VmSpec| spec.volumes().any(|held| held.conflicts_with(volume));
         held.find(|(_, spec)| clashes(spec)).map(|(other, _)| other)
     };
     for volume in volumes {
-        let holder = state.open_volumes.clashing(vm, &volume).or_else(|| suspended_holder(&volume));
-        if let Some(holder) = holder.or_else(|| super::storage::direct_lun::holder(state, vm, &volume)) {
-            let holder = context.shown_name(context.vm(holder)?);
+        let holder = state.open_volumes.conflicting_vm(vm, &volume).or_else(|| suspended_holder(&volume));
+        if let Some(holder) = holder.or_else(|| super::storage::direct_lun::conflicting_vm(state, vm, &volume)) {
+            let holder = context.visible_vm_name(context.vm(holder)?);
             return Err(Rejection::DiskInUse { name: name.to_owned(), path: volume.path.to_owned(), holder });
         }
     }
@@ -429,8 +435,8 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, mode: StopMode) -> Result<De
 
 pub(super) fn reset(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let stored_vm = context.vm(vm)?;
-    running(stored_vm, "reset")?;
-    if context.state.moving(vm).is_some() {
+    require_running(stored_vm, "reset")?;
+    if context.state.active_migration(vm).is_some() {
         return Err(migration_in_progress(stored_vm));
     }
     suspension::check_not_suspending(context, vm, stored_vm)?;
@@ -439,13 +445,18 @@ pub(super) fn reset(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
 
 /// Resets a guest whose host reports a failed liveness probe. A paused guest is not expected to respond, nor is one
 /// that may still be shutting down.
-pub(super) fn event(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str) -> Result<Decided, Rejection> {
+pub(super) fn report_liveness_failure(
+    context: &Context<'_>,
+    vm: VmId,
+    epoch: Epoch,
+    detail: &str,
+) -> Result<Decided, Rejection> {
     let stored_vm = context.vm(vm)?;
     let Some(permit) = stored_vm.permit.filter(|permit| permit.epoch == epoch) else {
         return Err(Rejection::StaleReport);
     };
     let is_up = stored_vm.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
-    if !is_up || stored_vm.desired != Desired::Running || shutdown::overdue(context, vm).is_some() {
+    if !is_up || stored_vm.desired != Desired::Running || shutdown::overdue_shutdown(context, vm).is_some() {
         return Err(Rejection::StaleReport);
     }
     validate::text("detail", detail, validate::DETAIL_MAX)?;
@@ -459,9 +470,9 @@ pub(super) fn event(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str)
 /// immediately.
 pub(super) fn pause(context: &Context<'_>, vm: VmId, paused: bool) -> Result<Decided, Rejection> {
     let stored_vm = context.vm(vm)?;
-    running(stored_vm, "paused or resumed")?;
+    require_running(stored_vm, "paused or resumed")?;
     suspension::check_not_suspending(context, vm, stored_vm)?;
-    let is_pause_wanted = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
+    let is_pause_wanted = context.state.pauses.get(&vm).is_some_and(|pause| pause.is_requested);
     // A disk error, a panic or the watchdog pauses a guest without a request.
     let is_observed_paused =
         stored_vm.observed.is_some_and(|it| matches!(it.status, GuestStatus::PausedIo | GuestStatus::PausedUser));
@@ -512,7 +523,7 @@ pub(super) fn report_disk_fault(
     context.reported_vm(report, vm, epoch)?;
     if let Some(fault) = fault {
         validate::text("disk id", &fault.disk, validate::DISK_ID_MAX)?;
-        validate::text("disk fault", &fault.what, DiskFault::MAX_WORDS)?;
+        validate::text("disk fault", &fault.message, DiskFault::MAX_MESSAGE_BYTES)?;
     }
     if context.state.disk_faults.get(&vm) == fault {
         return Ok(Decided::nothing());

@@ -94,7 +94,7 @@ fn check_phase_change(state: &State, vm: VmId, before: &VmImportRecord, next: Vm
             Err(reject(state, vm, before, reasons::IMPORT_NEEDS_VM))
         }
         (Some(stored_vm), VmImportPhase::Moved) => attach::check_idle(state, vm, stored_vm),
-        (Some(stored_vm), _) if !before.phase.is_held() => check_can_hold(state, vm, stored_vm),
+        (Some(stored_vm), _) if !before.phase.locks_vm() => check_can_hold(state, vm, stored_vm),
         _ => Ok(()),
     }
 }
@@ -111,7 +111,7 @@ fn check_can_hold(state: &State, vm: VmId, stored_vm: &Vm) -> Result<(), Rejecti
         Err(wrong_state(stored_vm, reasons::vm_suspended(&stored_vm.name)))
     } else if state.replicas.contains(&vm) {
         Err(wrong_state(stored_vm, reasons::IMPORT_NEEDS_UNREPLICATED))
-    } else if state.jobs.values().any(|job| conflicts_with_import(job) && involves(job, vm, &stored_vm.spec)) {
+    } else if state.jobs.values().any(|job| conflicts_with_import(job) && job_involves_vm(job, vm, &stored_vm.spec)) {
         // A restore can end with a start or with saved memory.
         attach::check_idle(state, vm, stored_vm)
     } else {
@@ -124,7 +124,7 @@ fn remove(state: &State, vm: VmId, force: bool) -> Result<Decided, Rejection> {
     match record.phase {
         _ if !state.vms.contains(&vm) => {}
         VmImportPhase::Creating => return Err(reject(state, vm, record, reasons::IMPORT_RECORD_IN_CREATION)),
-        phase if phase.is_held() && !force => {
+        phase if phase.locks_vm() && !force => {
             return Err(reject(state, vm, record, reasons::IMPORT_RECORD_NEEDS_FORCE));
         }
         _ => {}
@@ -145,7 +145,7 @@ fn reject(state: &State, vm: VmId, record: &VmImportRecord, why: impl Into<Strin
 }
 
 pub(super) fn check_not_held(state: &State, vm: VmId) -> Result<(), Rejection> {
-    match state.vm_imports.get(&vm).zip(state.import_hold(vm)) {
+    match state.vm_imports.get(&vm).zip(state.import_lock_reason(vm)) {
         Some((record, why)) => Err(reject(state, vm, record, why)),
         None => Ok(()),
     }
@@ -180,7 +180,7 @@ fn check_opened_disks(context: &Context<'_>, events: &[Event], vm: VmId) -> Resu
     let mut newly_opened: Vec<&str> = after.specs_of(&vm, stored_vm).flat_map(writable_paths).collect();
     newly_opened.retain(|path| running_spec.is_none_or(|spec| writable_paths(spec).all(|old| old != *path)));
     match held_vms(&after).find(|(_, held_vm)| writable_paths(&held_vm.spec).any(|path| newly_opened.contains(&path))) {
-        Some((_, held_vm)) => Err(wrong_state(stored_vm, reasons::import_disk_held(&context.shown_name(held_vm)))),
+        Some((_, held_vm)) => Err(wrong_state(stored_vm, reasons::import_disk_held(&context.visible_vm_name(held_vm)))),
         None => Ok(()),
     }
 }
@@ -201,23 +201,23 @@ pub(super) fn check_job(state: &State, job: &Job) -> Result<(), Rejection> {
     if !conflicts_with_import(job) {
         return Ok(());
     }
-    let held_vm = held_vms(state).find(|(vm, stored_vm)| involves(job, *vm, &stored_vm.spec));
+    let held_vm = held_vms(state).find(|(vm, stored_vm)| job_involves_vm(job, *vm, &stored_vm.spec));
     held_vm.map_or(Ok(()), |(vm, _)| check_not_held(state, vm))
 }
 
 fn conflicts_with_import(job: &Job) -> bool {
     // The importer writes in place. Every other overwrite stages a copy.
-    let stages_copy = |step: &JobStep| matches!(step, JobStep::Make { then: StepEffect::Stage, .. });
+    let stages_copy = |step: &JobStep| matches!(step, JobStep::CreateVolumes { effect: StepEffect::Stage, .. });
     matches!(job.kind, JobKind::Snapshot | JobKind::Restore | JobKind::LiveRestore | JobKind::Template)
         || job.steps.iter().any(stages_copy)
 }
 
-fn involves(job: &Job, vm: VmId, spec: &VmSpec) -> bool {
-    job.vm == Some(vm) || writable_paths(spec).filter_map(DiskId::of_path).any(|disk| job.locks.contains(&disk))
+fn job_involves_vm(job: &Job, vm: VmId, spec: &VmSpec) -> bool {
+    job.vm == Some(vm) || writable_paths(spec).filter_map(DiskId::from_path).any(|disk| job.locks.contains(&disk))
 }
 
 fn held_vms(state: &State) -> impl Iterator<Item = (VmId, &Vm)> {
-    let held_imports = state.vm_imports.iter().filter(|(_, record)| record.phase.is_held());
+    let held_imports = state.vm_imports.iter().filter(|(_, record)| record.phase.locks_vm());
     held_imports.filter_map(|(vm, _)| Some((*vm, state.vms.get(vm)?)))
 }
 
@@ -243,14 +243,14 @@ pub(super) fn after_site_restore(state: &State, newest: &State) -> Vec<Event> {
                 );
             }
             // The VM was deleted later, perhaps after a rollback.
-            (None, Some(restored_record)) if !restored_record.phase.is_held() => VmImportRecord {
+            (None, Some(restored_record)) if !restored_record.phase.locks_vm() => VmImportRecord {
                 phase: VmImportPhase::RollingBack,
                 revision: restored_record.revision + 1,
                 ..restored_record.clone()
             },
             (None, restored_record) => restored_record?.clone(),
         };
-        if record.phase.is_held() && !record.progress.starts_with(VmImportRecord::RESTORED_PREFIX) {
+        if record.phase.locks_vm() && !record.progress.starts_with(VmImportRecord::RESTORED_PREFIX) {
             record.progress.insert_str(0, VmImportRecord::RESTORED_PREFIX);
             record.revision += 1;
         }

@@ -4,13 +4,13 @@ use crate::ids::{AffinityGroupId, HostId, VmId};
 use crate::mutant::SiteMutant;
 use crate::state::{AffinityGroup, State};
 
-pub(super) fn forget_vm(state: &mut State, vm: VmId) {
+pub(super) fn remove_vm(state: &mut State, vm: VmId) {
     for group in groups_where(state, |group| group.has_vm(vm) && !SiteMutant::DeletedVmStaysInGroup.is_on()) {
         state.affinity_groups.update(&group, |group| group.vms.retain(|it| *it != vm));
     }
 }
 
-pub(super) fn forget_host(state: &mut State, host: HostId) {
+pub(super) fn remove_host(state: &mut State, host: HostId) {
     for group in groups_where(state, |group| group.has_host(host)) {
         state.affinity_groups.update(&group, |group| group.hosts.retain(|it| *it != host));
     }

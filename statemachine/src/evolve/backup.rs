@@ -1,17 +1,18 @@
 //! Repositories, backup schedules and backup tasks, where an event changes more than one entry.
 
-use super::At;
+use super::BatchPosition;
 use crate::backup::{
     BackupObject, BackupOutcome, BackupTask, BackupTaskOption, BackupWork, CopyStatus, EndedBackupTask, LastBackup,
-    LastObjectBackup, ObjectProtection, Protection, Repository, RepositoryHealth, RepositorySettings, VerifyScope,
+    LastObjectBackup, ObjectProtection, Repository, RepositoryHealth, RepositorySettings, VerifyScope,
+    VmBackupProtection,
 };
 use crate::event;
 use crate::ids::{Seq, VmId};
 use crate::state::{EntryOwner, State};
 
-pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined, at: At) {
+pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined, at: BatchPosition) {
     state.repositories.insert(e.name.clone(), e.definition.clone());
-    if !e.definition.site_backup {
+    if !e.definition.stores_site_backup {
         state.site_backups.remove(&e.name);
     }
     if !state.repository_health.contains(&e.name) {
@@ -25,7 +26,7 @@ pub(super) fn repository_removed(state: &mut State, e: &event::RepositoryRemoved
     state.remove_owned_by(EntryOwner::Repository(&e.name));
 }
 
-pub(super) fn configured(state: &mut State, e: &event::RepositoryConfigured) {
+pub(super) fn repository_configured(state: &mut State, e: &event::RepositoryConfigured) {
     let before = state.copy_job(&e.name).cloned();
     match &e.settings.copy {
         None => _ = state.copy_statuses.remove(&e.name),
@@ -43,7 +44,7 @@ pub(super) fn configured(state: &mut State, e: &event::RepositoryConfigured) {
     }
 }
 
-pub(super) fn copied(state: &mut State, e: &event::BackupsCopied, at: At) {
+pub(super) fn backups_copied(state: &mut State, e: &event::BackupsCopied, at: BatchPosition) {
     state.copy_statuses.update(&e.repository, |status| {
         status.copied_ms = if e.error.is_none() { Some(at.at_ms) } else { status.copied_ms };
         status.failure = e.error.clone().map(|why| (at.at_ms, why));
@@ -64,7 +65,7 @@ fn mark_copies_due(state: &mut State, source: &str) {
 pub(super) fn schedule_removed(state: &mut State, e: &event::BackupScheduleRemoved) {
     state.backup_schedules.remove(&e.name);
     state.group_schedules.remove(&e.name);
-    let has_run = |it: &Protection| it.scheduled_ms.contains_key(&e.name);
+    let has_run = |it: &VmBackupProtection| it.scheduled_ms.contains_key(&e.name);
     for key in protection_keys_where(state, |_, it| has_run(it)) {
         state.protections.update(&key, |it| it.scheduled_ms.retain(|name, _| *name != e.name));
     }
@@ -88,12 +89,12 @@ pub(super) fn group_advanced(state: &mut State, e: &event::BackupGroupAdvanced) 
     });
 }
 
-pub(super) fn task_ordered(state: &mut State, e: &event::BackupTaskOrdered) {
+pub(super) fn task_requested(state: &mut State, e: &event::BackupTaskOrdered) {
     if let BackupWork::Maintain(maintenance) = e.definition.work {
         state.repository_health.update(&e.definition.repository, |health| {
             health.has_new_backups &= !maintenance.expire;
             if let Some(VerifyScope::Slice(_)) = maintenance.verify {
-                health.maintained_ms = e.definition.ordered_ms;
+                health.maintained_ms = e.definition.requested_ms;
             }
         });
         state.copy_statuses.update(&e.definition.repository, |status| status.is_due &= !maintenance.expire);
@@ -108,7 +109,7 @@ pub(super) fn failover_point_recorded(state: &mut State, e: &event::FailoverPoin
         .insert(e.vm, crate::backup::UnplannedFailover { repository, point, has_new_backup: false });
 }
 
-pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
+pub(super) fn backup_completed(state: &mut State, e: &event::BackupCompleted, at: BatchPosition) {
     state.unplanned_failovers.update(&e.vm, |it| it.has_new_backup |= it.repository == e.repository);
     let last_backup = state.checkpoint_of(e.task, e.vm).map(|(checkpoint, it)| LastBackup {
         id: e.backup.id.clone(),
@@ -126,7 +127,7 @@ pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
     });
 }
 
-pub(super) fn failed(state: &mut State, e: &event::BackupFailed, at: At) {
+pub(super) fn backup_failed(state: &mut State, e: &event::BackupFailed, at: BatchPosition) {
     let is_single_backup_task = state.backup_task_options.contains(&e.task);
     let work = end_task(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
     let (expires, verifies) = match work {
@@ -145,13 +146,13 @@ pub(super) fn failed(state: &mut State, e: &event::BackupFailed, at: At) {
     }
 }
 
-pub(super) fn object_ordered(state: &mut State, e: &event::ObjectBackupOrdered) {
+pub(super) fn object_requested(state: &mut State, e: &event::ObjectBackupOrdered) {
     state.backup_tasks.insert(e.task, e.definition.clone());
     state.backup_task_options.insert(e.task, BackupTaskOption::Object(e.object));
 }
 
-pub(super) fn object_completed(state: &mut State, e: &event::ObjectBackupCompleted, at: At) {
-    let Some(at_ms) = state.backup_tasks.get(&e.task).map(|task| task.ordered_ms) else { return };
+pub(super) fn object_completed(state: &mut State, e: &event::ObjectBackupCompleted, at: BatchPosition) {
+    let Some(at_ms) = state.backup_tasks.get(&e.task).map(|task| task.requested_ms) else { return };
     let work = end_task(state, e.task, BackupOutcome::Stored(e.backup.clone()), at);
     mark_copies_due(state, &e.repository);
     // A first backup lets none expire, and a site can have thousands of them in a row.
@@ -169,7 +170,7 @@ pub(super) fn object_completed(state: &mut State, e: &event::ObjectBackupComplet
     });
 }
 
-pub(super) fn object_failed(state: &mut State, e: &event::ObjectBackupFailed, at: At) {
+pub(super) fn object_failed(state: &mut State, e: &event::ObjectBackupFailed, at: BatchPosition) {
     end_task(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
     update_object_protection(state, e.object, &e.repository, |it| it.failure = Some((at.at_ms, e.why.clone())));
 }
@@ -187,7 +188,7 @@ fn update_object_protection(
     state.object_protections.insert(key, protection);
 }
 
-pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at: At) {
+pub(super) fn repository_maintained(state: &mut State, e: &event::RepositoryMaintained, at: BatchPosition) {
     // The repository's entry has the ids, which would take much space in each ended task.
     let mut summary = e.result.clone();
     summary.damaged_backups = summary.damaged_backups.into_iter().take(RepositoryHealth::PROBLEMS_MAX).collect();
@@ -200,7 +201,7 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
     let Some(BackupWork::Maintain(work)) = end_task(state, e.task, BackupOutcome::Maintained(summary), at) else {
         return;
     };
-    let verified_ms = (!state.checks_without_verifying(&e.repository)).then_some(at.at_ms);
+    let verified_ms = (!state.verifies_structure_only(&e.repository)).then_some(at.at_ms);
     // The copy job has its own status, which its next success clears.
     let copy_error = state.copy_statuses.get(&e.repository).and_then(|it| it.failure.as_ref()).map(|(_, why)| why);
     let error = e.result.error.clone().filter(|why| Some(why) != copy_error);
@@ -223,28 +224,28 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
             health.problems.clone_from(&e.result.problems);
             health.damaged_backups.clone_from(&e.result.damaged_backups);
             if let VerifyScope::Slice(slice) = scope {
-                health.next_slice = (slice % Repository::SLICES + 1) % Repository::SLICES;
+                health.next_slice = (slice % Repository::VERIFY_SLICES + 1) % Repository::VERIFY_SLICES;
             }
         }
     });
     // The entry of a lost disk stays, because nothing else shows that it has to be restored from a copy.
-    forget_backups(state, &e.repository, |id| e.result.damaged_backups.contains(id), true);
+    remove_backup_records(state, &e.repository, |id| e.result.damaged_backups.contains(id), true);
 }
 
-pub(super) fn deleted(state: &mut State, e: &event::BackupDeleted) {
+pub(super) fn backup_deleted(state: &mut State, e: &event::BackupDeleted) {
     state.repository_health.update(&e.repository, |health| health.damaged_backups.retain(|id| *id != e.backup));
-    forget_backups(state, &e.repository, |id| *id == e.backup, false);
+    remove_backup_records(state, &e.repository, |id| *id == e.backup, false);
 }
 
 /// The disks of a removed domain may return with other content, so no update can build on them.
-pub(super) fn forget_lost_recovery_points(state: &mut State) {
+pub(super) fn clear_lost_recovery_points(state: &mut State) {
     let has_lost_disks = |id: &VmId| state.vms.get(id).is_some_and(|vm| state.lost_disks(vm).next().is_some());
     for vm in state.replicas.iter().map(|(vm, _)| *vm).filter(has_lost_disks).collect::<Vec<_>>() {
         state.replicas.update(&vm, |replica| replica.applied = None);
     }
 }
 
-pub(super) fn forget_vm(state: &mut State, vm: VmId) {
+pub(super) fn remove_vm(state: &mut State, vm: VmId) {
     state.replicas.remove(&vm);
     for repository in state.protections_of(vm).map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         state.protections.remove(&(vm, repository));
@@ -260,7 +261,12 @@ pub(super) fn forget_vm(state: &mut State, vm: VmId) {
 }
 
 /// A VM that loses its last backup is due in all of its schedules, and its next backup reads everything.
-fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String) -> bool, keeps_lost_disks: bool) {
+fn remove_backup_records(
+    state: &mut State,
+    repository: &str,
+    is_lost: impl Fn(&String) -> bool,
+    keeps_lost_disks: bool,
+) {
     for key in protection_keys_where(state, |repository_name, it| {
         repository_name == repository && it.last.as_ref().is_some_and(|last| is_lost(&last.id))
     }) {
@@ -279,7 +285,7 @@ fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String)
     }
 }
 
-fn protection_keys_where(state: &State, matches: impl Fn(&str, &Protection) -> bool) -> Vec<(VmId, String)> {
+fn protection_keys_where(state: &State, matches: impl Fn(&str, &VmBackupProtection) -> bool) -> Vec<(VmId, String)> {
     state
         .protections
         .iter()
@@ -288,7 +294,7 @@ fn protection_keys_where(state: &State, matches: impl Fn(&str, &Protection) -> b
         .collect()
 }
 
-fn update_protection(state: &mut State, vm: VmId, repository: &str, change: impl FnOnce(&mut Protection)) {
+fn update_protection(state: &mut State, vm: VmId, repository: &str, change: impl FnOnce(&mut VmBackupProtection)) {
     if state.vms.contains(&vm) {
         let mut protection = state.protection(vm, repository).cloned().unwrap_or_default();
         change(&mut protection);
@@ -296,14 +302,14 @@ fn update_protection(state: &mut State, vm: VmId, repository: &str, change: impl
     }
 }
 
-fn end_task(state: &mut State, id: Seq, outcome: BackupOutcome, at: At) -> Option<BackupWork> {
-    let BackupTask { repository, work, ordered_ms, .. } = state.backup_tasks.remove(&id)?;
+fn end_task(state: &mut State, id: Seq, outcome: BackupOutcome, at: BatchPosition) -> Option<BackupWork> {
+    let BackupTask { repository, work, requested_ms, .. } = state.backup_tasks.remove(&id)?;
     state.backup_task_options.remove(&id);
-    let oldest = state.ended_backup_tasks.iter().min_by_key(|(_, task)| task.ended).map(|(id, _)| *id);
+    let oldest = state.ended_backup_tasks.iter().min_by_key(|(_, task)| task.ended_seq).map(|(id, _)| *id);
     if let Some(oldest) = oldest.filter(|_| state.ended_backup_tasks.len() >= BackupTask::MAX) {
         state.ended_backup_tasks.remove(&oldest);
     }
-    let ended = EndedBackupTask { repository, work: work.clone(), ordered_ms, ended: at.seq, outcome };
+    let ended = EndedBackupTask { repository, work: work.clone(), requested_ms, ended_seq: at.seq, outcome };
     state.ended_backup_tasks.insert(id, ended);
     let (active, ended) = (&state.backup_tasks, &state.ended_backup_tasks);
     state.backup_groups.retain(|_, group| group.tasks().any(|task| active.contains(&task) || ended.contains(&task)));

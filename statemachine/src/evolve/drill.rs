@@ -5,7 +5,7 @@ use crate::ids::VmId;
 use crate::state::State;
 
 pub(super) fn ended(state: &mut State, vm: VmId, result: &DrillResult) {
-    match state.drills.get(&vm).and_then(|drill| drill.guest).is_some_and(|guest| state.vms.contains(&guest)) {
+    match state.drills.get(&vm).and_then(|drill| drill.temporary_vm).is_some_and(|guest| state.vms.contains(&guest)) {
         true => state.drills.update(&vm, |drill| drill.has_ended = true),
         false => drop(state.drills.remove(&vm)),
     }
@@ -14,6 +14,6 @@ pub(super) fn ended(state: &mut State, vm: VmId, result: &DrillResult) {
     }
 }
 
-pub(super) fn forget_vm(state: &mut State, vm: VmId) {
-    state.drills.retain(|_, drill| !(drill.has_ended && drill.guest == Some(vm)));
+pub(super) fn remove_vm(state: &mut State, vm: VmId) {
+    state.drills.retain(|_, drill| !(drill.has_ended && drill.temporary_vm == Some(vm)));
 }

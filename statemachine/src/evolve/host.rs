@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{At, affinity};
+use super::{BatchPosition, affinity};
 use crate::ids::HostId;
 use crate::state::{
     AdministrativeState, Certificate, EntryOwner, FenceDeviceChecks, Host, HostLoss, HostUsage, Liveness, PowerAction,
-    PowerOrder, PowerOutcome, State,
+    PowerOperation, PowerOutcome, State,
 };
 use crate::{event, fencing};
 
@@ -40,7 +40,7 @@ pub(super) fn certificate_issued(state: &mut State, e: &event::CertificateIssued
 }
 
 /// Records the counter of the host's newest report, so that older ones in flight are dropped.
-pub(super) fn record_report(state: &mut State, host: HostId, counter: u64) {
+pub(super) fn record_report_counter(state: &mut State, host: HostId, counter: u64) {
     state.hosts.update(&host, |host| host.report_counter = counter);
 }
 
@@ -55,17 +55,17 @@ pub(super) fn reported(state: &mut State, e: &event::HostReported) {
 }
 
 pub(super) fn cpu_reported(state: &mut State, e: &event::HostProcessorReported) {
-    record_report(state, e.host, e.counter);
+    record_report_counter(state, e.host, e.counter);
     state.processors.insert(e.host, e.processor.clone());
 }
 
 pub(super) fn machine_reported(state: &mut State, e: &event::HostMachineReported) {
-    record_report(state, e.host, e.counter);
-    state.machines.insert(e.host, e.machine.clone());
+    record_report_counter(state, e.host, e.counter);
+    state.host_inventories.insert(e.host, e.machine.clone());
 }
 
-pub(super) fn load_reported(state: &mut State, e: &event::HostLoadReported, at: At) {
-    record_report(state, e.host, e.counter);
+pub(super) fn load_reported(state: &mut State, e: &event::HostLoadReported, at: BatchPosition) {
+    record_report_counter(state, e.host, e.counter);
     match e.busy {
         true => state.busy_hosts.insert(e.host, at.seq),
         false => drop(state.busy_hosts.remove(&e.host)),
@@ -77,12 +77,12 @@ pub(super) fn rebooted(state: &mut State, e: &event::HostRebooted) {
     state.topologies.remove(&e.host);
     state.host_devices.remove(&e.host);
     state.host_capabilities.remove(&e.host);
-    state.shutdowns.remove(&e.host);
+    state.host_shutdowns.remove(&e.host);
     state.stopped_services.remove(&e.host);
     state.busy_hosts.remove(&e.host);
     // The watchdog of the new boot starts with the default terms.
     state.failover_confirmations.remove(&e.host);
-    forget_loss(state, e.host);
+    clear_host_loss(state, e.host);
     state.hosts.update(&e.host, |host| {
         if host.previous_boots.len() >= Host::PREVIOUS_BOOTS_MAX {
             host.previous_boots.remove(0);
@@ -94,25 +94,25 @@ pub(super) fn rebooted(state: &mut State, e: &event::HostRebooted) {
     });
 }
 
-pub(super) fn set_liveness(state: &mut State, host: HostId, liveness: Liveness, at: At) {
+pub(super) fn set_liveness(state: &mut State, host: HostId, liveness: Liveness, at: BatchPosition) {
     state.hosts.update(&host, |host| host.liveness = liveness);
     match liveness {
-        Liveness::Unreachable => record_losses(state, at),
+        Liveness::Unreachable => record_lost_hosts(state, at),
         // The host may be unresponsive because it is being powered off, so keep its power order.
         Liveness::Suspected => {}
-        Liveness::New | Liveness::Alive => forget_loss(state, host),
+        Liveness::New | Liveness::Alive => clear_host_loss(state, host),
     }
 }
 
 /// Clears the fencing state of a host that responds again.
-fn forget_loss(state: &mut State, host: HostId) {
-    state.losses.remove(&host);
+fn clear_host_loss(state: &mut State, host: HostId) {
+    state.lost_hosts.remove(&host);
     state.power_orders.remove(&host);
 }
 
 /// `On` holds while the agent and its options are unchanged, `Off` while the device controls the same machine. Secrets
 /// count for neither, because a repeated `fence-device create` encrypts the same password differently.
-pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesChanged, at: At) {
+pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesChanged, at: BatchPosition) {
     let old_devices = state.fence_devices.remove(&e.host).unwrap_or_default();
     let is_unchanged =
         |name: &String| e.devices.iter().any(|device| device.name == *name && old_devices.contains(device));
@@ -126,7 +126,7 @@ pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesCh
         let [old, new] = [&old_devices, &e.devices].map(|devices| devices.iter().find(|device| device.name == *name));
         old.zip(new).is_some_and(|(old, new)| match power {
             PowerAction::On => old.agent == new.agent && old.options == new.options,
-            PowerAction::Off => fencing::Target::of(old) == fencing::Target::of(new),
+            PowerAction::Off => fencing::Target::from_device(old) == fencing::Target::from_device(new),
         })
     };
     state.fence_device_checks.update(&e.host, |checks| {
@@ -135,7 +135,7 @@ pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesCh
     });
 }
 
-pub(super) fn fence_device_checked(state: &mut State, e: &event::FenceDeviceChecked, at: At) {
+pub(super) fn fence_device_checked(state: &mut State, e: &event::FenceDeviceChecked, at: BatchPosition) {
     let mut reported = state.fence_device_checks.remove(&e.host).map(|checks| checks.reported).unwrap_or_default();
     reported.insert(e.device.clone(), e.power);
     state.fence_device_checks.insert(e.host, FenceDeviceChecks { changed_at: at.seq, reported });
@@ -157,37 +157,46 @@ fn update_failing_devices(state: &mut State, host: HostId, change: impl FnOnce(&
     }
 }
 
-pub(super) fn power_ordered(state: &mut State, e: &event::HostPowerOrdered, at: At) {
-    let failure_count = |order: &PowerOrder| order.failed_before + u32::from(order.outcome != Some(PowerOutcome::Done));
-    let previous_order = state.power_orders.get(&e.host).filter(|order| order.action == e.action);
-    let failed_before = previous_order.map_or(0, failure_count);
-    let order = PowerOrder { at: at.seq, action: e.action, by: e.by, asked: e.asked, failed_before, outcome: None };
-    state.power_orders.insert(e.host, order);
+pub(super) fn power_requested(state: &mut State, e: &event::HostPowerOrdered, at: BatchPosition) {
+    let failure_count =
+        |request: &PowerOperation| request.previous_failures + u32::from(request.outcome != Some(PowerOutcome::Done));
+    let previous_request = state.power_orders.get(&e.host).filter(|request| request.action == e.action);
+    let previous_failures = previous_request.map_or(0, failure_count);
+    let request = PowerOperation {
+        at: at.seq,
+        action: e.action,
+        proxy_host: e.by,
+        is_requested: e.asked,
+        previous_failures,
+        outcome: None,
+    };
+    state.power_orders.insert(e.host, request);
 }
 
 /// Records a loss for each unreachable host that has none. For hosts that failed before level 5, it starts with that
 /// level.
-pub(super) fn record_losses(state: &mut State, at: At) {
+pub(super) fn record_lost_hosts(state: &mut State, at: BatchPosition) {
     if state.feature_level() < HOST_LOSS_LEVEL {
         return;
     }
-    let is_newly_lost = |id: &HostId, host: &Host| host.liveness == Liveness::Unreachable && !state.losses.contains(id);
+    let is_newly_lost =
+        |id: &HostId, host: &Host| host.liveness == Liveness::Unreachable && !state.lost_hosts.contains(id);
     let lost_hosts: Vec<HostId> =
         state.hosts.iter().filter(|(id, host)| is_newly_lost(id, host)).map(|(id, _)| *id).collect();
     for host in lost_hosts {
-        state.losses.insert(host, HostLoss { at: at.seq, evidence: None });
+        state.lost_hosts.insert(host, HostLoss { at: at.seq, evidence: None });
     }
 }
 
-pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: At) {
-    let is_first_evidence = state.losses.get(&e.host).is_some_and(|loss| loss.evidence.is_none());
-    state.losses.update(&e.host, |loss| loss.evidence = Some(e.evidence));
+pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: BatchPosition) {
+    let is_first_evidence = state.lost_hosts.get(&e.host).is_some_and(|loss| loss.evidence.is_none());
+    state.lost_hosts.update(&e.host, |loss| loss.evidence = Some(e.evidence));
     if is_first_evidence && state.feature_level() >= FENCING_HISTORY_LEVEL {
-        let mut fencing_times = state.fencings.get(&e.host).cloned().unwrap_or_default();
+        let mut fencing_times = state.fencing_times.get(&e.host).cloned().unwrap_or_default();
         fencing_times.push(at.at_ms);
         let excess_count = fencing_times.len().saturating_sub(fencing::REPEATED_FENCING_COUNT);
         fencing_times.drain(..excess_count);
-        state.fencings.insert(e.host, fencing_times);
+        state.fencing_times.insert(e.host, fencing_times);
     }
 }
 
@@ -202,17 +211,17 @@ pub(super) fn maintenance_requested(state: &mut State, e: &event::HostMaintenanc
 
 pub(super) fn activated(state: &mut State, e: &event::HostActivated) {
     state.power_saving_hosts.remove(&e.host);
-    state.shutdowns.remove(&e.host);
+    state.host_shutdowns.remove(&e.host);
     // Guests without a failback request stay on their new hosts.
-    state.evacuees.retain(|_, evacuee| evacuee.from != e.host || evacuee.is_called);
+    state.evacuees.retain(|_, evacuee| evacuee.from != e.host || evacuee.is_failback_requested);
     state.hosts.update(&e.host, |host| host.administrative = AdministrativeState::Active);
 }
 
-pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
+pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: BatchPosition) {
     state.hosts.remove(&e.host);
     state.remove_owned_by(EntryOwner::Host(&e.host));
     super::network::forget_host(state, e.host);
-    affinity::forget_host(state, e.host);
+    affinity::remove_host(state, e.host);
     state.removed_hosts.insert(e.host, at.seq);
     // The suspend files are lost with the host, which ends the runs of their guests.
     for vm in state.run_once.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {

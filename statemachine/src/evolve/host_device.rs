@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::event::{Event, VfProfileDefined, VmHostDevicesBooked};
 use crate::state::{DeviceBooking, DeviceMapping, State};
 
-pub(super) fn booked(state: &mut State, e: &VmHostDevicesBooked) {
+pub(super) fn assigned(state: &mut State, e: &VmHostDevicesBooked) {
     if state.vms.get(&e.vm).is_none_or(|vm| vm.permit.is_none()) {
         return;
     }
     match e.bookings.is_empty() {
-        true => drop(state.device_bookings.remove(&e.vm)),
-        false => state.device_bookings.insert(e.vm, e.bookings.clone()),
+        true => drop(state.device_assignments.remove(&e.vm)),
+        false => state.device_assignments.insert(e.vm, e.bookings.clone()),
     }
     state.vms.update(&e.vm, |vm| {
         if let Some(spec) = vm.granted_spec.as_mut().map(Arc::make_mut) {

@@ -5,22 +5,22 @@ use crate::ids::{HostId, Seq};
 use crate::network::{ChangeOutcome, ChangeStep, HostNetworkOptions, HostNetworking, HostOptionsRecord, PendingChange};
 use crate::state::State;
 
-pub(super) fn requested(state: &mut State, e: &event::HostNetworkChangeRequested, order: Seq) {
-    let pending = PendingChange { order, change: e.change.clone(), step: ChangeStep::Trial };
+pub(super) fn change_requested(state: &mut State, e: &event::HostNetworkChangeRequested, request_seq: Seq) {
+    let pending = PendingChange { request_seq, change: e.change.clone(), step: ChangeStep::Trial };
     update(state, e.host, |record| record.pending = Some(pending));
 }
 
-pub(super) fn advanced(state: &mut State, e: &event::HostNetworkChangeAdvanced) {
+pub(super) fn change_advanced(state: &mut State, e: &event::HostNetworkChangeAdvanced) {
     update(state, e.host, |record| record.pending.iter_mut().for_each(|pending| pending.step = e.step));
 }
 
-pub(super) fn ended(state: &mut State, e: &event::HostNetworkChangeEnded) {
-    let outcome = ChangeOutcome { order: e.order, failure: e.failure.clone() };
+pub(super) fn change_ended(state: &mut State, e: &event::HostNetworkChangeEnded) {
+    let outcome = ChangeOutcome { request_seq: e.order, failure: e.failure.clone() };
     update(state, e.host, |record| (record.pending, record.last) = (None, Some(outcome)));
     update_options(state, e.host, |record| record.pending = HostNetworkOptions::default());
 }
 
-pub(super) fn reported(state: &mut State, e: &event::HostNetworkReported) {
+pub(super) fn status_reported(state: &mut State, e: &event::HostNetworkReported) {
     update(state, e.host, |record| record.status = e.status.clone());
 }
 

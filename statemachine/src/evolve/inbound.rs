@@ -25,31 +25,37 @@ pub(super) fn floating_created(state: &mut State, e: &event::FloatingIpCreated, 
     state.floating_ips.insert(e.ip, FloatingIp { network: e.network.clone(), created_seq, vm: None });
 }
 
-pub(super) fn attached(state: &mut State, e: &event::FloatingIpAttached) {
+pub(super) fn floating_attached(state: &mut State, e: &event::FloatingIpAttached) {
     state.floating_ips.update(&e.ip, |floating| floating.vm = Some(e.vm));
     state.floating_attachments.insert((e.vm, e.ip), e.nic.clone());
 }
 
-pub(super) fn detached(state: &mut State, e: &event::FloatingIpDetached) {
+pub(super) fn floating_detached(state: &mut State, e: &event::FloatingIpDetached) {
     state.floating_ips.update(&e.ip, |floating| floating.vm = None);
     state.floating_attachments.remove(&(e.vm, e.ip));
 }
 
 /// A change of only the port keeps the holder. Of any other address, it is unknown which host may still have it.
-pub(super) fn api_changed(state: &mut State, e: &event::ApiAddressChanged, since: Seq) {
+pub(super) fn api_address_changed(state: &mut State, e: &event::ApiAddressChanged, since: Seq) {
     let previous = state.api_addresses.remove(&e.site);
     let Some(address) = e.address else { return };
     let api_address = match previous.filter(|previous| previous.address.ip() == address.ip()) {
         Some(previous) if previous.phase == ApiPhase::Active => {
             ApiAddress { address, since, phase: ApiPhase::Released, ..previous }
         }
-        _ => ApiAddress { address, holder: None, since, phase: ApiPhase::Waiting { former: None }, failed: [].into() },
+        _ => ApiAddress {
+            address,
+            holder: None,
+            since,
+            phase: ApiPhase::Waiting { former: None },
+            failed_hosts: [].into(),
+        },
     };
     state.api_addresses.insert(e.site, api_address);
 }
 
-pub(super) fn api_assigned(state: &mut State, holder: Option<HostId>, since: Seq) {
-    update_api(state, |api| {
+pub(super) fn api_address_assigned(state: &mut State, holder: Option<HostId>, since: Seq) {
+    update_api_address(state, |api| {
         // While the holder waits, an earlier one may have the address.
         let former_holder = api.holder.filter(|_| !matches!(api.phase, ApiPhase::Waiting { .. }));
         (api.holder, api.since, api.phase) = (holder, since, ApiPhase::Waiting { former: former_holder });
@@ -57,23 +63,23 @@ pub(super) fn api_assigned(state: &mut State, holder: Option<HostId>, since: Seq
 }
 
 pub(super) fn set_api_phase(state: &mut State, phase: ApiPhase) {
-    update_api(state, |api| {
+    update_api_address(state, |api| {
         match phase {
-            ApiPhase::Active => api.failed.clear(),
-            ApiPhase::Failed(_) => api.failed.extend(api.holder),
+            ApiPhase::Active => api.failed_hosts.clear(),
+            ApiPhase::Failed(_) => api.failed_hosts.extend(api.holder),
             ApiPhase::Waiting { .. } | ApiPhase::Released => {}
         }
         api.phase = phase;
     });
 }
 
-pub(super) fn forget_host(state: &mut State, host: HostId) {
+pub(super) fn remove_host(state: &mut State, host: HostId) {
     if let Some(since) = state.api_address().filter(|api| api.holder == Some(host)).map(|api| api.since) {
-        api_assigned(state, None, since);
+        api_address_assigned(state, None, since);
     }
 }
 
-fn update_api(state: &mut State, change: impl FnOnce(&mut ApiAddress)) {
+fn update_api_address(state: &mut State, change: impl FnOnce(&mut ApiAddress)) {
     let site = state.api_addresses.iter().next().map(|(site, _)| *site);
     if let Some(site) = site {
         state.api_addresses.update(&site, change);

@@ -1,14 +1,14 @@
 //! Applies migration events. During a migration, the guest's resources are allocated on both hosts.
 
 use super::vm::running_spec;
-use super::{At, host, network, path_binding, usage};
+use super::{BatchPosition, host, network, path_binding, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{AdministrativeState, Evacuee, Migration, MigrationPhase, Permit, State};
 
 const FAILBACK_LEVEL: u32 = 5;
 
-pub(super) fn started(state: &mut State, e: &event::MigrationStarted, at: At) {
+pub(super) fn started(state: &mut State, e: &event::MigrationStarted, at: BatchPosition) {
     let migration = Migration {
         id: at.seq.into(),
         epoch: e.epoch,
@@ -26,13 +26,13 @@ pub(super) fn started(state: &mut State, e: &event::MigrationStarted, at: At) {
 }
 
 pub(super) fn progressed(state: &mut State, e: &event::MigrationProgressed) {
-    host::record_report(state, e.host, e.counter);
+    host::record_report_counter(state, e.host, e.counter);
     state.migrations.update(&e.vm, |migration| migration.progress = Some(e.progress));
 }
 
-pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At) {
+pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: BatchPosition) {
     let epoch = Epoch::from(at.seq);
-    host::record_report(state, e.to, e.counter);
+    host::record_report_counter(state, e.to, e.counter);
     path_binding::migrated(state, e.vm, e.to);
     state.index_permit(e.vm, Some(e.to));
     state.vms.update(&e.vm, |vm| {
@@ -52,12 +52,12 @@ pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At
 fn update_evacuee(state: &mut State, e: &event::MigrationCommitted) {
     let in_maintenance =
         |host| state.hosts.get(host).is_some_and(|it| it.administrative == AdministrativeState::Maintenance);
-    let is_evacuating = in_maintenance(&e.from) || state.shutdowns.contains(&e.from);
+    let is_evacuating = in_maintenance(&e.from) || state.host_shutdowns.contains(&e.from);
     let original_host = state.evacuees.get(&e.vm).map(|evacuee| evacuee.from);
     if !is_evacuating || original_host == Some(e.to) {
         state.evacuees.remove(&e.vm);
     } else if original_host.is_none() && state.feature_level() >= FAILBACK_LEVEL {
-        state.evacuees.insert(e.vm, Evacuee { from: e.from, is_called: false });
+        state.evacuees.insert(e.vm, Evacuee { from: e.from, is_failback_requested: false });
     }
 }
 
@@ -65,12 +65,12 @@ pub(super) fn failback_requested(state: &mut State, e: &event::HostGuestsCalledB
     let evacuated_vms: Vec<VmId> =
         state.evacuees.iter().filter(|(_, it)| it.from == e.host).map(|(vm, _)| *vm).collect();
     for vm in evacuated_vms {
-        state.evacuees.update(&vm, |evacuee| evacuee.is_called = true);
+        state.evacuees.update(&vm, |evacuee| evacuee.is_failback_requested = true);
     }
 }
 
 pub(super) fn aborted(state: &mut State, e: &event::MigrationAborted) {
-    if let Some(spec) = running_spec(state, e.vm).filter(|_| state.moving(e.vm).is_some()) {
+    if let Some(spec) = running_spec(state, e.vm).filter(|_| state.active_migration(e.vm).is_some()) {
         usage::release(state, e.to, &spec);
         state.pinnings.remove(&(e.to, e.vm));
     }

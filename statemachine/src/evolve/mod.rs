@@ -34,19 +34,19 @@ use crate::storage::reservation::Registration;
 
 /// The position of an event in the log.
 #[derive(Debug, Clone, Copy)]
-pub struct At {
+pub struct BatchPosition {
     pub seq: Seq,
     pub at_ms: u64,
 }
 
-pub fn evolve(state: &mut State, event: &Event, at: At) {
+pub fn evolve(state: &mut State, event: &Event, at: BatchPosition) {
     match event {
         Event::SiteInitialised(e) => site::initialised(state, e),
         Event::FeatureLevelActivated(e) => {
             site::update(state, |site| site.feature_level = e.level);
             usage::recompute(state);
-            host::record_losses(state, at);
-            inventory::claim_all_disks(state);
+            host::record_lost_hosts(state, at);
+            inventory::assign_all_disks_to_clusters(state);
         }
         Event::VoterCountChanged(e) => site::update(state, |site| site.voters = e.voters),
         Event::SiteRecovered(e) => site::recovered(state, e, at),
@@ -64,7 +64,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SignedIn(e) => site::signed_in(state, e, at),
         Event::TokenUsed(e) => state.tokens.update(&e.token, |token| token.status = TokenStatus::UsedBy(e.host)),
         Event::SpmGranted(e) => state.data_centers.update(&e.data_center, |data_center| {
-            data_center.spm = Some(SpmPermit { host: e.host, token: at.seq });
+            data_center.spm = Some(SpmPermit { host: e.host, fencing_token: at.seq });
         }),
         Event::SpmReleased(e) => state.data_centers.update(&e.data_center, |data_center| data_center.spm = None),
 
@@ -134,7 +134,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::FenceDeviceHealthChanged(e) => host::fence_device_health_changed(state, e),
         Event::HostServiceChanged(e) if e.is_stopped => state.stopped_services.insert(e.host, at.seq),
         Event::HostServiceChanged(e) => drop(state.stopped_services.remove(&e.host)),
-        Event::HostPowerOrdered(e) => host::power_ordered(state, e, at),
+        Event::HostPowerOrdered(e) => host::power_requested(state, e, at),
         Event::ClusterPowerSavingChanged(e) => state.power_saving_settings.insert(e.cluster, e.settings),
         Event::HostPowerSavingBegan(e) => power_saving::began(state, e, at),
         Event::HostWentOffline(e) => host::set_liveness(state, e.host, Liveness::Unreachable, at),
@@ -146,11 +146,11 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         }
         Event::HostLabelsChanged(e) if e.labels.is_empty() => drop(state.host_labels.remove(&e.host)),
         Event::HostLabelsChanged(e) => state.host_labels.insert(e.host, e.labels.clone()),
-        Event::HostShutdownBegan(e) => state.shutdowns.insert(e.host, e.boot),
+        Event::HostShutdownBegan(e) => state.host_shutdowns.insert(e.host, e.boot),
         Event::HostRemoved(e) => host::removed(state, e, at),
-        Event::SiteUpgradeOrdered(e) => site::upgrade_ordered(state, e),
+        Event::SiteUpgradeOrdered(e) => site::upgrade_requested(state, e),
         Event::HostUpgradeBegan(e) => state.upgrades.update(&e.host, |upgrade| {
-            upgrade.step = UpgradeStep::UnderWay { order: at.seq, boot: e.boot };
+            upgrade.step = UpgradeStep::InProgress { started_seq: at.seq, boot: e.boot };
         }),
         Event::HostUpgradeEnded(e) => state.upgrades.update(&e.host, |upgrade| {
             upgrade.step = e.failure.clone().map_or(UpgradeStep::Done, UpgradeStep::Failed);
@@ -172,10 +172,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AffinityGroupRemoved(e) => drop(state.affinity_groups.remove(&e.group)),
         Event::VmDesiredChanged(e) => vm::desired_changed(state, e, at),
         Event::VmDesiredReset(e) => state.vms.update(&e.vm, |vm| vm.reset_at = Some(at.seq)),
-        Event::VmDesiredPause(e) => state.pauses.insert(e.vm, Pause { wanted: e.paused, at: at.seq }),
+        Event::VmDesiredPause(e) => state.pauses.insert(e.vm, Pause { is_requested: e.paused, at: at.seq }),
         Event::VmDesiredMemory(e) => state.memory_targets.insert(e.vm, e.mib),
-        Event::VmDesiredSize(e) => devices::desired_size(state, e),
-        Event::VmDesiredDevices(e) => devices::desired(state, e),
+        Event::VmDesiredSize(e) => devices::resize_requested(state, e),
+        Event::VmDesiredDevices(e) => devices::hotplug_requested(state, e),
         Event::VmPlaced(e) => state.vms.update(&e.vm, |vm| vm.placement = Some(e.explanation.clone())),
         Event::VmPermitGranted(e) => vm::permit_granted(state, e, at),
         Event::VmPinned(e) => state.pinnings.insert((e.host, e.vm), e.pinning.clone()),
@@ -196,7 +196,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         }),
         Event::ImageVersionDefined(e) => state.image_versions.insert(e.disk, e.version.clone()),
         Event::VfProfileDefined(e) => host_device::vf_profile_defined(state, e),
-        Event::VmHostDevicesBooked(e) => host_device::booked(state, e),
+        Event::VmHostDevicesBooked(e) => host_device::assigned(state, e),
         Event::VmPermitReleased(e) => vm::permit_released(state, e),
         Event::VmObservedStatus(e) => vm::observed_status(state, e, at),
         Event::VmObservedExit(e) => vm::observed_exit(state, e, at),
@@ -205,7 +205,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmObservedGuest(e) => vm::observed_guest(state, e),
         Event::VmPermitChanged(e) => vm::permit_changed(state, e),
         Event::VmObservedDiskFault(e) => devices::observed_disk_fault(state, e),
-        Event::VmObservedDevice(e) => devices::observed(state, e),
+        Event::VmObservedDevice(e) => devices::device_reported(state, e),
 
         Event::MigrationStarted(e) => migration::started(state, e, at),
         Event::MigrationProgressed(e) => migration::progressed(state, e),
@@ -253,10 +253,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AddressSetRemoved(e) => drop(state.address_sets.remove(&e.name)),
         Event::NicPolicyChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.set_policy(e.policy.clone())),
         Event::NicCaptureStarted(_) | Event::MigrationNetworkBypassed(_) => {}
-        Event::HostNetworkChangeRequested(e) => host_network::requested(state, e, at.seq),
-        Event::HostNetworkChangeAdvanced(e) => host_network::advanced(state, e),
-        Event::HostNetworkChangeEnded(e) => host_network::ended(state, e),
-        Event::HostNetworkReported(e) => host_network::reported(state, e),
+        Event::HostNetworkChangeRequested(e) => host_network::change_requested(state, e, at.seq),
+        Event::HostNetworkChangeAdvanced(e) => host_network::change_advanced(state, e),
+        Event::HostNetworkChangeEnded(e) => host_network::change_ended(state, e),
+        Event::HostNetworkReported(e) => host_network::status_reported(state, e),
         Event::HostNetworkOptionsRequested(e) => host_network::options_requested(state, e),
         Event::HostNetworkOptionsReported(e) => host_network::options_reported(state, e),
         Event::NetworkRoleChanged(e) => host_network::role_changed(state, e),
@@ -264,11 +264,11 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::PortForwardRemoved(e) => inbound::forward_removed(state, e),
         Event::FloatingRangeChanged(e) => inbound::range_changed(state, e),
         Event::FloatingIpCreated(e) => inbound::floating_created(state, e, at.seq),
-        Event::FloatingIpAttached(e) => inbound::attached(state, e),
-        Event::FloatingIpDetached(e) => inbound::detached(state, e),
+        Event::FloatingIpAttached(e) => inbound::floating_attached(state, e),
+        Event::FloatingIpDetached(e) => inbound::floating_detached(state, e),
         Event::FloatingIpRemoved(e) => drop(state.floating_ips.remove(&e.ip)),
-        Event::ApiAddressChanged(e) => inbound::api_changed(state, e, at.seq),
-        Event::ApiAddressAssigned(e) => inbound::api_assigned(state, Some(e.host), at.seq),
+        Event::ApiAddressChanged(e) => inbound::api_address_changed(state, e, at.seq),
+        Event::ApiAddressAssigned(e) => inbound::api_address_assigned(state, Some(e.host), at.seq),
         Event::ApiAddressReleased(_) => inbound::set_api_phase(state, ApiPhase::Released),
         Event::ApiAddressActivated(_) => inbound::set_api_phase(state, ApiPhase::Active),
         Event::ApiAddressFailed(e) => inbound::set_api_phase(state, ApiPhase::Failed(e.why.clone())),
@@ -315,7 +315,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DomainObserved(e) => storage::domain_observed(state, e),
         Event::DomainSpaceReported(e) => storage::update_facts(state, e.domain, |facts| facts.space = Some(e.space)),
         Event::DomainKeeperChanged(e) => storage::update_facts(state, e.domain, |facts| {
-            (facts.generation, facts.keeper) = (e.generation, Some((e.host, at.seq)));
+            (facts.generation, facts.metadata_owner) = (e.generation, Some((e.host, at.seq)));
         }),
         Event::DomainReservationsChanged(e) => storage::reservations_changed(state, e, at),
         Event::HostRegistrationGranted(e) => {
@@ -399,26 +399,28 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::RepositoryRemoved(e) => backup::repository_removed(state, e),
         Event::BackupScheduleDefined(e) => state.backup_schedules.insert(e.name.clone(), e.definition.clone()),
         Event::BackupScheduleRemoved(e) => backup::schedule_removed(state, e),
-        Event::BackupTaskOrdered(e) => backup::task_ordered(state, e),
+        Event::BackupTaskOrdered(e) => backup::task_requested(state, e),
         Event::BackupTaskAdvanced(e) => state.backup_tasks.update(&e.task, |task| task.phase = e.phase.clone()),
-        Event::BackupCompleted(e) => backup::completed(state, e, at),
-        Event::BackupFailed(e) => backup::failed(state, e, at),
-        Event::RepositoryMaintained(e) => backup::maintained(state, e, at),
-        Event::BackupDeleted(e) => backup::deleted(state, e),
-        Event::RepositoryConfigured(e) => backup::configured(state, e),
+        Event::BackupCompleted(e) => backup::backup_completed(state, e, at),
+        Event::BackupFailed(e) => backup::backup_failed(state, e, at),
+        Event::RepositoryMaintained(e) => backup::repository_maintained(state, e, at),
+        Event::BackupDeleted(e) => backup::backup_deleted(state, e),
+        Event::RepositoryConfigured(e) => backup::repository_configured(state, e),
         Event::BackupTaskOptionSet(e) => state.backup_task_options.insert(e.task, e.option.clone()),
         Event::BackupAnnotated(_) => {}
-        Event::BackupsCopied(e) => backup::copied(state, e, at),
-        Event::ObjectBackupOrdered(e) => backup::object_ordered(state, e),
+        Event::BackupsCopied(e) => backup::backups_copied(state, e, at),
+        Event::ObjectBackupOrdered(e) => backup::object_requested(state, e),
         Event::ObjectBackupCompleted(e) => backup::object_completed(state, e, at),
         Event::ObjectBackupFailed(e) => backup::object_failed(state, e, at),
         Event::BackupGroupOrdered(e) => state.backup_groups.insert(e.group, e.definition.clone()),
         Event::BackupGroupAdvanced(e) => backup::group_advanced(state, e),
-        Event::BackupGroupHeld(e) => state.backup_groups.update(&e.group, |group| group.cut_ms = Some(e.at_ms)),
+        Event::BackupGroupHeld(e) => {
+            state.backup_groups.update(&e.group, |group| group.consistency_point_ms = Some(e.at_ms))
+        }
         Event::BackupScheduleGroupingChanged(e) => backup::grouping_changed(state, e),
         Event::BackupVolumeDefined(e) => state.backup_volumes.insert(e.volume, e.source.clone()),
         Event::DrillOrdered(e) => state.drills.insert(e.vm, e.definition.clone()),
-        Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.guest = Some(e.guest)),
+        Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.temporary_vm = Some(e.guest)),
         Event::DrillPassed(e) => drill::ended(state, e.vm, &e.result),
         Event::DrillFailed(e) => drill::ended(state, e.vm, &e.result),
         Event::DrillDismissed(e) => drop(state.last_drills.remove(&e.vm)),

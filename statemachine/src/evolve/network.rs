@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::event;
 use crate::ids::{HostId, VmId};
-use crate::network::{DhcpOptions, FurtherAddresses, HostOverlay, MacPool, NicAddress, OverlayOptions, ProfileOptions};
+use crate::network::{
+    AdditionalAddresses, DhcpOptions, HostOverlay, MacPool, NicAddress, OverlayOptions, ProfileOptions,
+};
 use crate::state::{EntryOwner, Nic, State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
@@ -17,7 +19,7 @@ pub(super) fn defined(state: &mut State, e: &event::NetworkDefined) {
 }
 
 pub(super) fn physical_defined(state: &mut State, e: &event::PhysicalNetworkDefined) {
-    record_vni(state, e.definition.number);
+    record_vni(state, e.definition.vni);
     state.physical_networks.insert(e.name.clone(), e.definition.clone());
     change_profile_options(state, &e.name, |options_by_profile| {
         options_by_profile.retain(|name, _| e.definition.profiles.contains_key(name))
@@ -51,7 +53,7 @@ pub(super) fn overlay_options_changed(state: &mut State, e: &event::OverlayOptio
 
 pub(super) fn further_addresses_changed(state: &mut State, e: &event::FurtherAddressesChanged) {
     let (key, addresses) =
-        ((e.vm, e.nic.clone()), FurtherAddresses { network: e.network.clone(), ranges: e.ranges.clone() });
+        ((e.vm, e.nic.clone()), AdditionalAddresses { network: e.network.clone(), ranges: e.ranges.clone() });
     match e.ranges.is_empty() {
         true => drop(state.further_addresses.remove(&key)),
         false => state.further_addresses.insert(key, addresses),
@@ -66,7 +68,7 @@ fn record_vni(state: &mut State, vni: u32) {
 }
 
 pub(super) fn forget_host(state: &mut State, host: HostId) {
-    super::inbound::forget_host(state, host);
+    super::inbound::remove_host(state, host);
     let names: Vec<String> = state.physical_networks.iter().map(|(name, _)| name.clone()).collect();
     for name in names {
         state.physical_networks.update(&name, |network| network.host_uplinks.retain(|(other, _)| *other != host));
@@ -100,7 +102,7 @@ pub(super) fn mac_assigned(state: &mut State, e: &event::MacAssigned) {
 pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
     state.physical_networks.remove(&e.name);
     state.remove_owned_by(EntryOwner::PhysicalNetwork(&e.name));
-    let removed = crate::state::Scope::Network(crate::state::NetworkKey::of(&e.name));
+    let removed = crate::state::Scope::Network(crate::state::NetworkKey::from_name(&e.name));
     state.retain_roles(|_, scope| scope != removed);
     if let Some(network) = state.networks.remove(&e.name) {
         state.remove_owned_by(EntryOwner::Network(&network.vni));

@@ -23,7 +23,7 @@ pub(super) fn recorded(state: &mut State, e: &event::VmPathsRecorded) {
     // A disk that is removed for a rescue boot must still be bound when it returns.
     if bindings.len() > PathBinding::MAX_PER_VM {
         let volumes = state.specs_of(&e.vm, vm).flat_map(|spec| bound_volumes(spec).chain(read_only_volumes(spec)));
-        let paths: BTreeSet<_> = volumes.map(|volume| volume.place()).collect();
+        let paths: BTreeSet<_> = volumes.map(|volume| volume.normalized_path()).collect();
         bindings.retain(|path, _| paths.contains(path));
     }
     state.path_bindings.insert(e.vm, bindings);
@@ -34,7 +34,8 @@ pub(super) fn rebound(state: &mut State, e: &event::VmPathsRebound) {
         return;
     }
     let mut bindings = state.path_bindings_of(e.vm);
-    bindings.extend(state.volumes_to_rebind(e.vm).iter().map(|it| (it.place(), PathBinding::new(e.host, None))));
+    bindings
+        .extend(state.volumes_to_rebind(e.vm).iter().map(|it| (it.normalized_path(), PathBinding::new(e.host, None))));
     state.path_bindings.insert(e.vm, bindings);
 }
 
@@ -44,7 +45,7 @@ pub(super) fn migrated(state: &mut State, vm: VmId, to: HostId) {
     initialize(state, vm);
     state.path_bindings.update(&vm, |bindings| {
         for volume in bound_volumes(&spec) {
-            bindings.entry(volume.place()).or_insert(PathBinding::new(to, None)).host = Some(to);
+            bindings.entry(volume.normalized_path()).or_insert(PathBinding::new(to, None)).host = Some(to);
         }
     });
 }

@@ -1,6 +1,6 @@
 //! Applies the events of projects, and removes the owners and grants of objects that no longer exist.
 
-use super::At;
+use super::BatchPosition;
 use crate::event::{Event, OwnerChanged};
 use crate::ids::{JobId, ProjectId};
 use crate::project::{OwnedObject, Ownership, Project};
@@ -12,8 +12,8 @@ pub(super) fn removed(state: &mut State, project: ProjectId) {
     release_project_objects(state, project);
 }
 
-pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: At) {
-    release(state, &e.object);
+pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: BatchPosition) {
+    remove_ownership(state, &e.object);
     // A backup records the owner, and only that one can read it.
     if let OwnedObject::Disk(disk) = &e.object {
         state.mark_disk_changed(*disk);
@@ -57,10 +57,10 @@ pub(super) fn cascade(state: &mut State, event: &Event) {
         _ => {}
     }
     candidates.retain(|object| !object.exists(state) && !state.keeps_owner_while_lost(object));
-    candidates.iter().for_each(|object| release(state, object));
+    candidates.iter().for_each(|object| remove_ownership(state, object));
 }
 
-fn release(state: &mut State, object: &OwnedObject) {
+fn remove_ownership(state: &mut State, object: &OwnedObject) {
     if let Some(ownership) = state.owners.remove(object) {
         state.project_objects.remove(&(ownership.project, object.clone()));
     }
@@ -68,7 +68,7 @@ fn release(state: &mut State, object: &OwnedObject) {
 
 fn release_project_objects(state: &mut State, project: ProjectId) {
     let objects: Vec<_> = state.objects_of(project).cloned().collect();
-    objects.iter().for_each(|object| release(state, object));
+    objects.iter().for_each(|object| remove_ownership(state, object));
 }
 
 /// `remove` returns whether the project had the grant.

@@ -1,6 +1,6 @@
 //! Applies events of the site, its data centers and clusters, and its tokens.
 
-use super::At;
+use super::BatchPosition;
 use crate::event::{self, SignedIn, TokenCreated};
 use crate::ids::{HostId, Seq, TokenId};
 use crate::state::{
@@ -18,7 +18,7 @@ pub(super) fn initialised(state: &mut State, e: &event::SiteInitialised) {
         ca: e.ca,
         feature_level: e.feature_level,
         trimmed_upto: Seq::ZERO,
-        voters: Site::VOTERS,
+        voters: Site::DEFAULT_VOTERS,
         generation: 0,
         recovered_at: Seq::ZERO,
     });
@@ -30,7 +30,7 @@ pub(super) fn update(state: &mut State, change: impl FnOnce(&mut Site)) {
     }
 }
 
-pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: At) {
+pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: BatchPosition) {
     update(state, |site| {
         site.generation = e.generation;
         site.ca = e.ca;
@@ -39,10 +39,10 @@ pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: At) {
     // The recovered log may lack a change of the failover profile that the remaining host has followed.
     state.failover_confirmations.retain(|_, _| false);
     for vm in state.replicas.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {
-        state.replicas.update(&vm, |replica| replica.is_recovered = true);
+        state.replicas.update(&vm, |replica| replica.was_log_recovered = true);
     }
     if state.feature_level() >= crate::state::history::FEATURE_LEVEL {
-        state.histories.insert(at.seq, state.history_id());
+        state.timelines.insert(at.seq, state.timeline_id());
     }
 }
 
@@ -52,7 +52,7 @@ pub(super) fn leader_changed(state: &mut State, e: &event::LeaderChanged) {
     }
 }
 
-pub(super) fn fencing_switched(state: &mut State, e: &event::FencingSwitched, at: At) {
+pub(super) fn fencing_switched(state: &mut State, e: &event::FencingSwitched, at: BatchPosition) {
     let Some(site) = state.site.as_ref().map(|site| site.id) else { return };
     match e.armed {
         true => drop(state.disarmed.remove(&site)),
@@ -69,7 +69,7 @@ pub(super) fn watchdog_changed(state: &mut State, e: &event::HostWatchdogChanged
 }
 
 /// One event does both, so that every leader that issues a longer lease also waits for it.
-pub(super) fn failover_profile_changed(state: &mut State, e: &event::FailoverProfileChanged, at: At) {
+pub(super) fn failover_profile_changed(state: &mut State, e: &event::FailoverProfileChanged, at: BatchPosition) {
     let Some(site) = state.site.as_ref().map(|site| site.id) else { return };
     state.failover_confirmations.retain(|_, _| false);
     match e.profile {
@@ -86,17 +86,17 @@ pub(super) fn failover_confirmed(state: &mut State, e: &event::HostFailoverConfi
 }
 
 /// An order without hosts cancels the upgrade. A host that is upgrading continues, unless it is unreachable.
-pub(super) fn upgrade_ordered(state: &mut State, e: &event::SiteUpgradeOrdered) {
+pub(super) fn upgrade_requested(state: &mut State, e: &event::SiteUpgradeOrdered) {
     let State { upgrades, hosts, .. } = state;
     let is_unreachable = |id: &HostId| hosts.get(id).is_none_or(|host| host.liveness == Liveness::Unreachable);
     upgrades.retain(|id, upgrade| match upgrade.step {
         _ if !e.hosts.is_empty() => false,
-        UpgradeStep::Waits => false,
-        UpgradeStep::UnderWay { .. } => !is_unreachable(id),
+        UpgradeStep::Queued => false,
+        UpgradeStep::InProgress { .. } => !is_unreachable(id),
         UpgradeStep::Done | UpgradeStep::Failed(_) => true,
     });
     for host in &e.hosts {
-        upgrades.insert(*host, HostUpgrade { reboot: e.reboot, step: UpgradeStep::Waits });
+        upgrades.insert(*host, HostUpgrade { reboot: e.reboot, step: UpgradeStep::Queued });
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) fn cluster_scheduling_changed(state: &mut State, e: &event::ClusterSc
     }
 }
 
-pub(super) fn token_created(state: &mut State, e: &event::TokenCreated, at: At) {
+pub(super) fn token_created(state: &mut State, e: &event::TokenCreated, at: BatchPosition) {
     let token = Token {
         purpose: e.purpose,
         secret_hash: e.secret_hash,
@@ -127,15 +127,15 @@ pub(super) fn token_created(state: &mut State, e: &event::TokenCreated, at: At) 
         status: TokenStatus::Valid,
     };
     state.tokens.insert(e.token, token);
-    forget_old_tokens(state, at.at_ms);
+    prune_expired_tokens(state, at.at_ms);
 }
 
 /// Also deletes ended sessions, which the log still records. Expiry is judged at the time of this sign-in, by the clock
 /// that decided it.
-pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
+pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: BatchPosition) {
     let now_ms = e.expires_ms.saturating_sub(Session::LIFETIME_MS);
     let State { sessions, tokens, .. } = state;
-    let is_expired = |id: &TokenId| tokens.get(id).is_none_or(|token| token.fault(now_ms).is_some());
+    let is_expired = |id: &TokenId| tokens.get(id).is_none_or(|token| token.unusable_reason(now_ms).is_some());
     let expired_sessions: Vec<TokenId> = sessions.iter().map(|(id, _)| *id).filter(is_expired).collect();
     for token in expired_sessions {
         remove_token(state, token);
@@ -146,11 +146,12 @@ pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
 }
 
 /// Evicts unusable tokens, oldest first, and at most two for each new token.
-fn forget_old_tokens(state: &mut State, now_ms: u64) {
-    if state.feature_level() < TOKEN_PRUNING_LEVEL || state.tokens.len() <= Token::KEPT {
+fn prune_expired_tokens(state: &mut State, now_ms: u64) {
+    if state.feature_level() < TOKEN_PRUNING_LEVEL || state.tokens.len() <= Token::MAX_RETAINED {
         return;
     }
-    let expired_tokens = state.tokens.iter().filter(|(_, token)| token.fault(now_ms).is_some()).map(|(id, _)| *id);
+    let expired_tokens =
+        state.tokens.iter().filter(|(_, token)| token.unusable_reason(now_ms).is_some()).map(|(id, _)| *id);
     for token in expired_tokens.take(MAX_PRUNED_PER_EVENT).collect::<Vec<_>>() {
         remove_token(state, token);
     }

@@ -1,6 +1,6 @@
 //! Domains, disks and jobs, where an event changes more than one entry.
 
-use super::At;
+use super::BatchPosition;
 use crate::backup::BackupObject;
 use crate::event;
 use crate::ids::{DomainId, Seq};
@@ -12,10 +12,10 @@ use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
     if !e.definition.is_attached() {
-        state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
+        state.domain_errors.retain(|(_, domain), _| *domain != e.domain);
     }
     state.domains.insert(e.domain, e.definition.clone());
-    super::inventory::claim_all_disks(state);
+    super::inventory::assign_all_disks_to_clusters(state);
 }
 
 pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
@@ -37,28 +37,28 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.object_protections.retain(|(object, _), it| {
         it.last.is_some() || !matches!(object, BackupObject::Disk(id) if !state.disks.contains(id))
     });
-    super::backup::forget_lost_recovery_points(state);
+    super::backup::clear_lost_recovery_points(state);
 }
 
 /// Roles end with the last version, so that a later template of the same name inherits none.
 pub(super) fn template_removed(state: &mut State, e: &event::TemplateRemoved) {
     let Some(removed) = state.templates.remove(&e.template) else { return };
     state.remove_owned_by(EntryOwner::TemplateVersion(&e.template));
-    state.forget_object_backups(BackupObject::Template(e.template));
+    state.remove_object_protections(BackupObject::Template(e.template));
     if state.versions_of(&removed.name).is_empty() {
-        let template_scope = Scope::Template(TemplateKey::of(&removed.name));
+        let template_scope = Scope::Template(TemplateKey::from_name(&removed.name));
         state.roles.retain(|(_, scope), _| *scope != template_scope);
     }
 }
 
 pub(super) fn domain_observed(state: &mut State, e: &event::DomainObserved) {
     match &e.trouble {
-        Some(why) => state.domain_troubles.insert((e.host, e.domain), why.clone()),
-        None => drop(state.domain_troubles.remove(&(e.host, e.domain))),
+        Some(why) => state.domain_errors.insert((e.host, e.domain), why.clone()),
+        None => drop(state.domain_errors.remove(&(e.host, e.domain))),
     }
 }
 
-pub(super) fn reservations_changed(state: &mut State, e: &event::DomainReservationsChanged, at: At) {
+pub(super) fn reservations_changed(state: &mut State, e: &event::DomainReservationsChanged, at: BatchPosition) {
     state.registrations.retain(|(domain, _), it| *domain != e.domain || matches!(it, Registration::Granted(_)));
     match e.is_enabled {
         true => state.domain_reservations.insert(e.domain, at.seq),
@@ -88,7 +88,7 @@ pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
     }
 }
 
-pub(super) fn disk_overwrite_began(state: &mut State, e: &event::DiskOverwriteBegan, at: At) {
+pub(super) fn disk_overwrite_began(state: &mut State, e: &event::DiskOverwriteBegan, at: BatchPosition) {
     state.disk_overwrites.insert(e.disk, at.seq);
     state.mark_disk_changed(e.disk);
 }
@@ -109,7 +109,7 @@ pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
         state.annotations.remove(&AnnotatedObject::Disk(e.disk));
         // A lost disk whose restore has failed is still lost.
         if disk.top.is_some() {
-            state.forget_object_backups(BackupObject::Disk(e.disk));
+            state.remove_object_protections(BackupObject::Disk(e.disk));
         }
     }
 }
@@ -122,7 +122,7 @@ pub(super) fn snapshot_restored(state: &mut State, e: &event::SnapshotRestored) 
     state.suspensions.insert(e.vm, Suspension { id, host: e.host, phase });
 }
 
-pub(super) fn attempt_began(state: &mut State, e: &event::AttemptBegan, at: At) {
+pub(super) fn attempt_began(state: &mut State, e: &event::AttemptBegan, at: BatchPosition) {
     state.jobs.update(&e.attempt.job, |job| job.attempt = Some(at.seq));
     state.attempts.insert(at.seq, e.attempt.clone());
 }
@@ -137,9 +137,9 @@ pub(super) fn attempt_ended(state: &mut State, e: &event::AttemptEnded) {
     state.attempts.remove(&e.token);
 }
 
-fn release_job(state: &mut State, token: Seq, error: Option<String>) {
-    if let Some(job) = state.current_attempt(token).map(|(attempt, _)| attempt.job) {
-        state.jobs.update(&job, |job| (job.attempt, job.trouble) = (None, error));
+fn release_job(state: &mut State, attempt_id: Seq, error: Option<String>) {
+    if let Some(job) = state.current_attempt(attempt_id).map(|(attempt, _)| attempt.job) {
+        state.jobs.update(&job, |job| (job.attempt, job.last_error) = (None, error));
     }
 }
 
@@ -147,8 +147,8 @@ pub(super) fn job_advanced(state: &mut State, e: &event::JobAdvanced) {
     state.jobs.update(&e.job, |job| (job.steps, job.progress) = (e.steps.clone(), Progress::default()));
 }
 
-pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: At) {
-    let Some(Job { kind, subject, vm, ordered_ms, .. }) = state.jobs.remove(&e.job) else { return };
+pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: BatchPosition) {
+    let Some(Job { kind, subject, vm, created_ms, .. }) = state.jobs.remove(&e.job) else { return };
     let oldest = state.ended_jobs.iter().min_by_key(|(_, job)| job.ended).map(|(id, _)| *id);
     if let Some(oldest) = oldest.filter(|_| state.ended_jobs.len() >= Job::MAX) {
         state.ended_jobs.remove(&oldest);
@@ -156,5 +156,5 @@ pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: At) {
     }
     state
         .ended_jobs
-        .insert(e.job, EndedJob { kind, subject, vm, ordered_ms, ended: at.seq, failure: e.failure.clone() });
+        .insert(e.job, EndedJob { kind, subject, vm, created_ms, ended: at.seq, failure: e.failure.clone() });
 }

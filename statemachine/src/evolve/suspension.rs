@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use super::vm::running_spec;
-use super::{At, host};
+use super::{BatchPosition, host};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{SavedGuestFile, State, Suspension, SuspensionPhase, VmSpec};
 
-pub(super) fn started(state: &mut State, e: &event::SuspensionStarted, at: At) {
+pub(super) fn started(state: &mut State, e: &event::SuspensionStarted, at: BatchPosition) {
     let phase = SuspensionPhase::Saving { epoch: e.epoch };
     state.suspensions.insert(e.vm, Suspension { id: at.seq.into(), host: e.host, phase });
 }
 
 pub(super) fn completed(state: &mut State, e: &event::SuspensionCompleted) {
-    host::record_report(state, e.host, e.counter);
+    host::record_report_counter(state, e.host, e.counter);
     if let Some(spec) = running_spec(state, e.vm) {
         let saved = SavedGuestFile { bytes: e.bytes, spec };
         state.suspensions.update(&e.vm, |it| it.phase = SuspensionPhase::Suspended(saved));
@@ -23,7 +23,7 @@ pub(super) fn completed(state: &mut State, e: &event::SuspensionCompleted) {
 
 /// Starts the resume of a suspended guest under the permit of this epoch, and returns its saved spec.
 pub(super) fn start_resume(state: &mut State, vm: VmId, epoch: Epoch) -> Option<Arc<VmSpec>> {
-    let saved = state.suspensions.get(&vm)?.suspended()?.clone();
+    let saved = state.suspensions.get(&vm)?.saved_file()?.clone();
     let spec = saved.spec.clone();
     state.suspensions.update(&vm, |it| it.phase = SuspensionPhase::Resuming { epoch, saved });
     Some(spec)

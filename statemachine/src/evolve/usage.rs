@@ -4,7 +4,7 @@ use crate::ids::{HostId, VmId};
 use crate::state::{ExplicitGuarantees, HostUsage, Migration, State, Vm, VmSpec};
 
 pub(crate) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
-    let memory_mib = state.booked_mib(spec);
+    let memory_mib = state.allocated_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus += spec.vcpus;
         host.usage.memory_mib += memory_mib;
@@ -14,7 +14,7 @@ pub(crate) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
 }
 
 pub(crate) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
-    let memory_mib = state.booked_mib(spec);
+    let memory_mib = state.allocated_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus = host.usage.vcpus.saturating_sub(spec.vcpus);
         host.usage.memory_mib = host.usage.memory_mib.saturating_sub(memory_mib);
@@ -25,7 +25,7 @@ pub(crate) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
 
 /// A host without explicit guarantees has no entry, so the state of a site that does not use them is unchanged.
 fn account_guarantee(state: &mut State, host: HostId, spec: &VmSpec, apply: fn(u64, u64) -> u64) {
-    let (before, guest) = (state.explicit_guarantees_on(host), ExplicitGuarantees::of(state, spec));
+    let (before, guest) = (state.explicit_guarantees_on(host), ExplicitGuarantees::for_spec(state, spec));
     let after = ExplicitGuarantees {
         memory_mib: apply(before.memory_mib, guest.memory_mib),
         guaranteed_mib: apply(before.guaranteed_mib, guest.guaranteed_mib),
@@ -45,7 +45,7 @@ pub(super) fn recompute(state: &mut State) {
         .vms
         .iter()
         .filter_map(running_allocation)
-        .chain(state.all_moving().filter_map(incoming_allocation))
+        .chain(state.active_migrations().filter_map(incoming_allocation))
         .collect::<Vec<_>>();
     for host in state.hosts.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
         state.hosts.update(&host, |host| host.usage = HostUsage::default());

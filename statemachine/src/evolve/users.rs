@@ -27,7 +27,7 @@ pub(super) fn directory_filters_changed(state: &mut State, e: &event::DirectoryF
 }
 
 pub(super) fn pool_removed(state: &mut State, e: &event::PoolRemoved) {
-    let pool_scope = Scope::Pool(PoolKey::of(&e.name));
+    let pool_scope = Scope::Pool(PoolKey::from_name(&e.name));
     state.retain_roles(|_, scope| scope != pool_scope);
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{At, affinity, devices, host, inventory, path_binding, suspension, usage};
+use super::{BatchPosition, affinity, devices, host, inventory, path_binding, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
@@ -14,7 +14,7 @@ const RESTART_BACKOFF_LEVEL: u32 = 4;
 const DISK_FAULT_BACKOFF_LEVEL: u32 = 6;
 const FIRST_RUN_LEVEL: u32 = 8;
 
-pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
+pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: BatchPosition) {
     let vm = Vm {
         name: e.name.clone(),
         cluster: e.cluster,
@@ -35,7 +35,7 @@ pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
     state.vm_names.insert(e.name.clone(), e.vm);
     state.vms.insert(e.vm, vm);
     inventory::record_creation(state, e.vm, at);
-    inventory::claim_disks(state, e.vm, None);
+    inventory::assign_disks_to_cluster(state, e.vm, None);
 }
 
 pub(super) fn renamed(state: &mut State, e: &event::VmRenamed) {
@@ -47,13 +47,13 @@ pub(super) fn renamed(state: &mut State, e: &event::VmRenamed) {
 }
 
 pub(super) fn spec_changed(state: &mut State, e: &event::VmSpecChanged) {
-    state.setbacks.remove(&e.vm);
+    state.restart_backoffs.remove(&e.vm);
     if state.vms.get(&e.vm).is_some_and(|vm| vm.spec == e.spec) {
         devices::reinsert_media(state, e.vm);
     }
     let old_spec = state.vms.get(&e.vm).map(|vm| vm.spec.clone());
     state.vms.update(&e.vm, |vm| vm.spec = e.spec.clone());
-    inventory::claim_disks(state, e.vm, old_spec.as_deref());
+    inventory::assign_disks_to_cluster(state, e.vm, old_spec.as_deref());
     change_media(state, e.vm);
 }
 
@@ -61,13 +61,15 @@ pub(super) fn spec_changed(state: &mut State, e: &event::VmSpecChanged) {
 /// guest, which can resume only if its medium is available, so a wrong one must be fixable beforehand.
 fn change_media(state: &mut State, vm: VmId) {
     let Some(stored_vm) = state.vms.get(&vm) else { return };
-    let (Some(held_spec), cdroms) = (state.held_spec(&vm, stored_vm), &stored_vm.spec.cdroms) else { return };
+    let (Some(held_spec), cdroms) = (state.active_or_suspended_spec(&vm, stored_vm), &stored_vm.spec.cdroms) else {
+        return;
+    };
     if held_spec.cdroms == *cdroms || held_spec.cdroms.len() != cdroms.len() || state.has_run_once_media(vm) {
         return;
     }
     let changed_spec = Arc::new(VmSpec { cdroms: cdroms.clone(), ..VmSpec::clone(held_spec) });
     if stored_vm.granted_spec.is_some() {
-        state.reopen(vm, Some(&changed_spec));
+        state.update_open_volumes(vm, Some(&changed_spec));
         state.vms.update(&vm, |vm| vm.granted_spec = Some(changed_spec));
     } else {
         suspension::change_spec(state, vm, changed_spec);
@@ -77,22 +79,22 @@ fn change_media(state: &mut State, vm: VmId) {
 /// The first event of a run applies the settings to the new permit. A later one only ends the run-once media.
 pub(super) fn run_once_changed(state: &mut State, e: &event::VmRunOnceChanged) {
     let is_start = state.run_once.remove(&e.vm).is_none();
-    if state.vms.get(&e.vm).is_none_or(|vm| state.held_spec(&e.vm, vm).is_none()) {
+    if state.vms.get(&e.vm).is_none_or(|vm| state.active_or_suspended_spec(&e.vm, vm).is_none()) {
         return;
     }
     if !e.settings.is_empty() {
         state.run_once.insert(e.vm, e.settings.clone());
     }
     if let Some(granted) = running_spec(state, e.vm).filter(|_| is_start) {
-        let spec = Arc::new(e.settings.over(&granted));
-        state.reopen(e.vm, Some(&spec));
+        let spec = Arc::new(e.settings.applied_to(&granted));
+        state.update_open_volumes(e.vm, Some(&spec));
         state.vms.update(&e.vm, |vm| vm.granted_spec = Some(spec));
     }
     change_media(state, e.vm);
 }
 
 pub(super) fn run_once_initialized(state: &mut State, e: &event::VmRunOnceInitialized) {
-    if state.vms.get(&e.vm).is_none_or(|vm| state.held_spec(&e.vm, vm).is_none()) {
+    if state.vms.get(&e.vm).is_none_or(|vm| state.active_or_suspended_spec(&e.vm, vm).is_none()) {
         return;
     }
     if !state.run_once.contains(&e.vm) {
@@ -110,38 +112,38 @@ pub(super) fn run_once_initialized(state: &mut State, e: &event::VmRunOnceInitia
 
 /// Ends the run-once settings of a guest that is neither running nor suspended any more.
 pub(super) fn end_run_once(state: &mut State, vm: VmId) {
-    if state.vms.get(&vm).is_none_or(|stored_vm| state.held_spec(&vm, stored_vm).is_none()) {
+    if state.vms.get(&vm).is_none_or(|stored_vm| state.active_or_suspended_spec(&vm, stored_vm).is_none()) {
         state.run_once.remove(&vm);
     }
 }
 
 pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
-    state.reopen(e.vm, None);
+    state.update_open_volumes(e.vm, None);
     state.index_permit(e.vm, None);
     if let Some(vm) = state.vms.remove(&e.vm) {
         state.vm_names.remove(&vm.name);
         state.remove_owned_by(EntryOwner::Vm(&e.vm));
         state.annotations.remove(&crate::state::AnnotatedObject::Vm(e.vm));
         state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
-        affinity::forget_vm(state, e.vm);
-        super::backup::forget_vm(state, e.vm);
-        super::drill::forget_vm(state, e.vm);
+        affinity::remove_vm(state, e.vm);
+        super::backup::remove_vm(state, e.vm);
+        super::drill::remove_vm(state, e.vm);
         state.vm_imports.remove(&e.vm);
     }
 }
 
-pub(super) fn import_progressed(state: &mut State, e: &event::VmImportProgressed, at: At) {
+pub(super) fn import_progressed(state: &mut State, e: &event::VmImportProgressed, at: BatchPosition) {
     state.vm_imports.update(&e.vm, |record| {
         (record.revision, record.changed_ms) = (e.revision, at.at_ms);
         (record.progress, record.summary) = (e.progress.clone(), e.summary.clone());
     });
 }
 
-pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at: At) {
+pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at: BatchPosition) {
     state.reboots.remove(&e.vm);
     state.shutdown_options.remove(&e.vm);
     state.failed_shutdowns.remove(&e.vm);
-    state.setbacks.remove(&e.vm);
+    state.restart_backoffs.remove(&e.vm);
     state.vms.update(&e.vm, |vm| {
         vm.desired = e.desired;
         vm.desired_at = at.seq;
@@ -156,8 +158,8 @@ pub(super) fn run_strategy_changed(state: &mut State, e: &event::VmRunStrategyCh
     }
 }
 
-pub(super) fn shutdown_timed_out(state: &mut State, e: &event::VmShutdownTimedOut, at: At) {
-    host::record_report(state, e.host, e.counter);
+pub(super) fn shutdown_timed_out(state: &mut State, e: &event::VmShutdownTimedOut, at: BatchPosition) {
+    host::record_report_counter(state, e.host, e.counter);
     // An evacuation does not change the desired state.
     if e.purpose != ShutdownPurpose::Evacuation {
         desired_changed(state, &event::VmDesiredChanged { vm: e.vm, desired: crate::state::Desired::Running }, at);
@@ -168,7 +170,7 @@ pub(super) fn shutdown_timed_out(state: &mut State, e: &event::VmShutdownTimedOu
     state.failed_shutdowns.insert(e.vm, failed);
 }
 
-pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: At) {
+pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: BatchPosition) {
     let epoch = Epoch::from(at.seq);
     // A new placement supersedes any failback.
     state.evacuees.remove(&e.vm);
@@ -179,7 +181,7 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
         inventory::record_start(state, e.vm, at);
     }
     path_binding::initialize(state, e.vm);
-    state.reopen(e.vm, Some(&spec));
+    state.update_open_volumes(e.vm, Some(&spec));
     state.index_permit(e.vm, Some(e.host));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.host, boot: e.boot, release: e.release });
@@ -190,7 +192,7 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
 }
 
 pub(super) fn permit_changed(state: &mut State, e: &event::VmPermitChanged) {
-    host::record_report(state, e.host, e.counter);
+    host::record_report_counter(state, e.host, e.counter);
     state.vms.update(&e.vm, |vm| {
         let Some(permit) = vm.permit.as_mut().filter(|permit| permit.epoch == e.epoch) else { return };
         permit.release = e.release;
@@ -206,7 +208,7 @@ pub(super) fn permit_changed(state: &mut State, e: &event::VmPermitChanged) {
 /// The spec for a guest that starts now: its definition, with the CPU model resolved for its cluster.
 fn spec_with_resolved_cpu(state: &State, vm: VmId) -> Option<Arc<VmSpec>> {
     let Vm { cluster, spec, .. } = state.vms.get(&vm)?;
-    let model = state.settled_model(*cluster, spec.cpu.model);
+    let model = state.resolved_cpu_model(*cluster, spec.cpu.model);
     if model == spec.cpu.model {
         return Some(spec.clone());
     }
@@ -224,7 +226,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     if let Some(spec) = running_spec(state, e.vm) {
         usage::release(state, permit.host, &spec);
     }
-    state.reopen(e.vm, None);
+    state.update_open_volumes(e.vm, None);
     state.index_permit(e.vm, None);
     state.vms.update(&e.vm, |vm| {
         vm.permit = None;
@@ -239,8 +241,8 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     end_run_once(state, e.vm);
 }
 
-pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at: At) {
-    host::record_report(state, e.host, e.counter);
+pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at: BatchPosition) {
+    host::record_report_counter(state, e.host, e.counter);
     if e.status != GuestStatus::PoweringUp {
         let committed_phase = MigrationPhase::Committed { epoch: e.epoch };
         if state.migrations.get(&e.vm).is_some_and(|migration| migration.phase == committed_phase) {
@@ -256,18 +258,18 @@ pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at
     });
 }
 
-fn record_first_run(state: &mut State, vm: VmId, at: At) {
-    let has_variables = running_spec(state, vm).is_some_and(|spec| spec.machine.has_variables());
-    if has_variables && state.feature_level() >= FIRST_RUN_LEVEL && !state.begun.contains(&vm) {
-        state.begun.insert(vm, at.seq);
+fn record_first_run(state: &mut State, vm: VmId, at: BatchPosition) {
+    let has_variables = running_spec(state, vm).is_some_and(|spec| spec.machine.has_uefi_variables());
+    if has_variables && state.feature_level() >= FIRST_RUN_LEVEL && !state.uefi_first_runs.contains(&vm) {
+        state.uefi_first_runs.insert(vm, at.seq);
     }
 }
 
-pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: At) {
+pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: BatchPosition) {
     // An exit caused by a host failure is not the guest's fault, and was not reported by that host.
     if !matches!(e.reason, ExitReason::HostRebooted | ExitReason::HostGone | ExitReason::HostFenced) {
         record_restart_backoff(state, e, at);
-        host::record_report(state, e.host, e.counter);
+        host::record_report_counter(state, e.host, e.counter);
     }
     if e.reason == ExitReason::StartFailed {
         suspension::cancel_resume(state, e.vm, e.epoch);
@@ -280,19 +282,19 @@ pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: At
 }
 
 /// An unexpected exit increases the restart backoff.
-fn record_restart_backoff(state: &mut State, exit: &event::VmObservedExit, at: At) {
+fn record_restart_backoff(state: &mut State, exit: &event::VmObservedExit, at: BatchPosition) {
     let should_run = state.vms.get(&exit.vm).is_some_and(|vm| vm.desired == Desired::Running);
-    if state.feature_level() < RESTART_BACKOFF_LEVEL || !should_run || state.shutdowns.contains(&exit.host) {
+    if state.feature_level() < RESTART_BACKOFF_LEVEL || !should_run || state.host_shutdowns.contains(&exit.host) {
         return;
     }
-    let backoff = state.setbacks.get(&exit.vm).cloned().unwrap_or_default();
+    let backoff = state.restart_backoffs.get(&exit.vm).cloned().unwrap_or_default();
     // Its storage may be accessible from another host.
     let lost_storage = state.feature_level() >= DISK_FAULT_BACKOFF_LEVEL && state.disk_faults.contains(&exit.vm);
     let failed_on = (lost_storage || exit.reason == ExitReason::StartFailed).then_some(exit.host);
-    state.setbacks.insert(exit.vm, backoff.again(at.at_ms, failed_on));
+    state.restart_backoffs.insert(exit.vm, backoff.record_failure(at.at_ms, failed_on));
 }
 
 pub(super) fn observed_guest(state: &mut State, e: &event::VmObservedGuest) {
-    host::record_report(state, e.host, e.counter);
+    host::record_report_counter(state, e.host, e.counter);
     state.guests.insert(e.vm, e.facts.clone());
 }

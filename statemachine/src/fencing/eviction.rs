@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::protection::ProtectionGap;
-use super::{disarmed, is_in_network_trial, manages_storage, suspected_partition};
+use super::{disarmed_reason, is_in_network_trial, manages_storage, suspected_partition};
 use crate::ids::{DiskId, DomainId, HostId};
 use crate::reasons;
 use crate::state::{ReleaseClass, RunStrategy, State, Vm};
@@ -18,9 +18,10 @@ const MAX_EVICTORS: usize = 3;
 pub(crate) fn written_domains(state: &State, vm: &Vm) -> Option<BTreeSet<DomainId>> {
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
     let writable_volumes = spec.volumes().filter(|volume| !volume.read_only);
-    let disks = writable_volumes.map(|volume| DiskId::of_path(volume.path).filter(|disk| state.disks.contains(disk)));
-    let domains = state.domains_under(disks.collect::<Option<Vec<_>>>()?.into_iter());
-    let can_evict = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.place.supports_eviction());
+    let disks = writable_volumes.map(|volume| DiskId::from_path(volume.path).filter(|disk| state.disks.contains(disk)));
+    let domains = state.domains_of_disks(disks.collect::<Option<Vec<_>>>()?.into_iter());
+    let can_evict =
+        |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.location.supports_storage_fencing());
     (!domains.is_empty() && domains.iter().all(can_evict)).then_some(domains)
 }
 
@@ -30,8 +31,9 @@ pub(crate) fn is_evicted(state: &State, host: HostId, domain: DomainId) -> bool 
 
 /// The domains that the host would write as the SPM.
 pub(crate) fn shared_domains(state: &State, host: HostId) -> impl Iterator<Item = DomainId> {
-    let shared = state.domains.iter().filter(|(_, domain)| domain.is_attached() && domain.place.only_host().is_none());
-    shared.filter(move |(_, domain)| !state.is_outside(host, domain.data_center)).map(|(id, _)| *id)
+    let shared =
+        state.domains.iter().filter(|(_, domain)| domain.is_attached() && domain.location.local_host().is_none());
+    shared.filter(move |(_, domain)| !state.is_outside_data_center(host, domain.data_center)).map(|(id, _)| *id)
 }
 
 /// The hosts that preempt the key of `host`, in the order in which they try.
@@ -46,7 +48,7 @@ pub fn evictors(state: &State, host: HostId, domain: DomainId) -> impl Iterator<
 }
 
 /// Why a preempt would not prove that the host cannot write to the domain.
-pub(crate) fn obstacle(state: &State, host: HostId, domain: DomainId) -> Option<String> {
+pub(crate) fn eviction_blocker(state: &State, host: HostId, domain: DomainId) -> Option<String> {
     let name = &state.domains.get(&domain)?.name;
     if !state.domain_reservations.contains(&domain) {
         return Some(reasons::reservations_off(name));
@@ -72,7 +74,7 @@ fn readiness_problem(state: &State, host: HostId, domain: DomainId) -> Option<St
         };
         reasons::reservation_waits_for_host(&state.hosts.get(&unregistered_host).map_or("", |host| &host.name), &cause)
     };
-    obstacle(state, host, domain).or_else(|| match is_evicted(state, host, domain) {
+    eviction_blocker(state, host, domain).or_else(|| match is_evicted(state, host, domain) {
         true => None,
         false if !state.is_reserved(domain) && !state.is_on_ceph(domain) => Some(unreserved_reason()),
         false => evictors(state, host, domain).next().is_none().then(|| reasons::no_evictor(name)),
@@ -80,7 +82,7 @@ fn readiness_problem(state: &State, host: HostId, domain: DomainId) -> Option<St
 }
 
 /// Why storage fencing would not release a guest of class `storage` on this host.
-pub(super) fn gap(state: &State, vm: &Vm, host: Option<HostId>) -> Option<ProtectionGap> {
+pub(super) fn protection_gap(state: &State, vm: &Vm, host: Option<HostId>) -> Option<ProtectionGap> {
     let Some(domains) = written_domains(state, vm) else { return Some(ProtectionGap::StorageClass) };
     let problem = |domain: DomainId| readiness_problem(state, host.unwrap_or_default(), domain);
     let why = domains.into_iter().find_map(problem).or_else(|| suspected_partition(state, host?));
@@ -89,10 +91,13 @@ pub(super) fn gap(state: &State, vm: &Vm, host: Option<HostId>) -> Option<Protec
 
 /// The domains from which this unreachable host is to be evicted now. An eviction also pauses its other guests there,
 /// so it takes a guest that then restarts, or an SPM without guests.
-pub fn due(state: &State, host: HostId) -> BTreeSet<DomainId> {
-    let is_fencing_blocked =
-        || disarmed(state).is_some() || is_in_network_trial(state, host) || suspected_partition(state, host).is_some();
-    if !state.losses.contains(&host) || state.domain_reservations.is_empty() || is_fencing_blocked() {
+pub fn domains_to_evict_from(state: &State, host: HostId) -> BTreeSet<DomainId> {
+    let is_fencing_blocked = || {
+        disarmed_reason(state).is_some()
+            || is_in_network_trial(state, host)
+            || suspected_partition(state, host).is_some()
+    };
+    if !state.lost_hosts.contains(&host) || state.domain_reservations.is_empty() || is_fencing_blocked() {
         return BTreeSet::new();
     }
     let are_ready =
@@ -112,18 +117,18 @@ pub fn due(state: &State, host: HostId) -> BTreeSet<DomainId> {
 }
 
 /// The number of guests that an eviction of the host releases, and why it does not release its others of that class.
-pub(super) fn outlook(state: &State, host: HostId) -> (usize, Option<String>) {
+pub(super) fn failover_coverage(state: &State, host: HostId) -> (usize, Option<String>) {
     let guests = state.permits_on(host).filter(|(_, _, permit)| permit.release == ReleaseClass::Storage);
     let (mut covered_count, mut uncovered) = (0, Vec::new());
     for (_, vm, _) in guests.filter(|(_, vm, _)| vm.spec.highly_available || vm.run_strategy == RunStrategy::Always) {
-        match gap(state, vm, Some(host)).map(|gap| gap.to_string()).or_else(|| disarmed(state)) {
+        match protection_gap(state, vm, Some(host)).map(|gap| gap.to_string()).or_else(|| disarmed_reason(state)) {
             Some(why) => uncovered.push((vm.name.as_str(), why)),
             None => covered_count += 1,
         }
     }
     let uncovered = uncovered.first().map(|(name, why)| match uncovered.len() {
         1 => reasons::no_failover_by_eviction(name, why),
-        count => reasons::no_failover_by_eviction(&super::guests(count), why),
+        count => reasons::no_failover_by_eviction(&super::format_guest_count(count), why),
     });
     (covered_count, uncovered)
 }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use crate::ids::HostId;
 use crate::reasons;
-use crate::state::{FenceDevice, PowerAction, PowerOrder, State};
+use crate::state::{FenceDevice, PowerAction, PowerOperation, State};
 
 pub const AGENT: &str = "fence_kdump";
 /// The agent's option for the seconds that it waits for one message.
@@ -26,10 +26,10 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    pub fn of(device: &FenceDevice) -> Result<Timeouts, String> {
+    pub fn from_device(device: &FenceDevice) -> Result<Timeouts, String> {
         let parse_seconds = |option: &str, default: u64| {
             let value = device.options.get(option).map_or(Some(default), |value| value.parse::<u64>().ok());
-            value.filter(|parse_seconds| TIMEOUT_RANGE_S.contains(parse_seconds)).ok_or_else(|| {
+            value.filter(|seconds| TIMEOUT_RANGE_S.contains(seconds)).ok_or_else(|| {
                 reasons::kdump_timeout_out_of_range(&option, &TIMEOUT_RANGE_S.start(), &TIMEOUT_RANGE_S.end())
             })
         };
@@ -47,18 +47,19 @@ pub(crate) fn device(state: &State, host: HostId) -> Option<&FenceDevice> {
 
 /// The device that delays this order. An operator's order does not wait, and neither does a retry, which would start
 /// the timeouts again.
-pub fn delaying_device<'a>(state: &'a State, host: HostId, order: &PowerOrder) -> Option<&'a FenceDevice> {
-    let is_first_power_off = order.action == PowerAction::Off && !order.asked && order.failed_before == 0;
-    device(state, host).filter(|_| is_first_power_off && order.outcome.is_none())
+pub fn delaying_device<'a>(state: &'a State, host: HostId, request: &PowerOperation) -> Option<&'a FenceDevice> {
+    let is_first_power_off =
+        request.action == PowerAction::Off && !request.is_requested && request.previous_failures == 0;
+    device(state, host).filter(|_| is_first_power_off && request.outcome.is_none())
 }
 
-/// A clause for [`super::outlook`]: the delay that a power-off would have, or has now.
-pub(super) fn outlook(state: &State, host: HostId) -> String {
+/// A clause for [`super::delay_note`]: the delay that a power-off would have, or has now.
+pub(super) fn delay_note(state: &State, host: HostId) -> String {
     let kdump_device = match state.power_orders.get(&host) {
-        Some(order) => delaying_device(state, host, order),
-        None => device(state, host).filter(|_| !state.losses.contains(&host)),
+        Some(request) => delaying_device(state, host, request),
+        None => device(state, host).filter(|_| !state.lost_hosts.contains(&host)),
     };
-    match kdump_device.map(Timeouts::of) {
+    match kdump_device.map(Timeouts::from_device) {
         Some(Ok(Timeouts { message_s, dump_s })) => {
             format!("; {}", reasons::kdump_wait(&message_s, &dump_s))
         }

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::{hardware_obstacle, working_devices};
+use super::{hardware_blocker, working_devices};
 use crate::ids::HostId;
 use crate::reasons;
-use crate::state::{FailoverConfirmation, FailoverProfile, FailoverSetting, FailoverTerms, State};
+use crate::state::{FailoverConfirmation, FailoverProfile, FailoverSetting, FailoverTimers, State};
 
 /// An election, the placement and the start of the guests, in addition to the wait for fencing.
 const RESTART_TIME: Duration = Duration::from_secs(2);
@@ -17,37 +17,37 @@ pub fn setting(state: &State) -> Option<FailoverSetting> {
 }
 
 /// The profile that is set, which may not be in effect on every host.
-pub fn of_site(state: &State) -> FailoverProfile {
+pub fn site_profile(state: &State) -> FailoverProfile {
     setting(state).map(|setting| setting.profile).unwrap_or_default()
 }
 
-fn confirmed_terms(state: &State, host: HostId) -> Option<(FailoverTerms, FailoverConfirmation)> {
-    Some((setting(state)?.profile.terms(), *state.failover_confirmations.get(&host)?))
+fn confirmed_timers(state: &State, host: HostId) -> Option<(FailoverTimers, FailoverConfirmation)> {
+    Some((setting(state)?.profile.timers(), *state.failover_confirmations.get(&host)?))
 }
 
 fn confirmed_lease_wait(state: &State, host: HostId) -> Option<Duration> {
-    let (terms, confirmation) = confirmed_terms(state, host)?;
-    Some(terms.lease_wait(confirmation.watchdog_timeout_ms?.max(terms.watchdog_ms)))
+    let (timers, confirmation) = confirmed_timers(state, host)?;
+    Some(timers.lease_wait(confirmation.watchdog_timeout_ms?.max(timers.watchdog_ms)))
 }
 
 /// Time from the host's last grant until lease expiry is evidence.
 pub fn lease_wait(state: &State, host: HostId) -> Duration {
     confirmed_lease_wait(state, host).unwrap_or_else(|| {
         let timeout_ms = state.hosts.get(&host).and_then(|host| host.facts.watchdog_timeout_ms);
-        FailoverProfile::Default.terms().lease_wait(timeout_ms.unwrap_or(0))
+        FailoverProfile::Default.timers().lease_wait(timeout_ms.unwrap_or(0))
     })
 }
 
 /// Time from the host's last grant until a power-off is evidence.
 pub fn power_wait(state: &State, host: HostId) -> Duration {
-    confirmed_terms(state, host).map_or(FailoverProfile::Default.terms(), |(terms, _)| terms).power_wait()
+    confirmed_timers(state, host).map_or(FailoverProfile::Default.timers(), |(timers, _)| timers).power_wait()
 }
 
 /// Why the site's profile is not in effect on this host.
-pub fn obstacle(state: &State, id: HostId) -> Option<String> {
+pub fn profile_blocker(state: &State, id: HostId) -> Option<String> {
     let host = state.hosts.get(&id).filter(|host| setting(state).is_some() && !host.is_witness())?;
-    let fencing_obstacle = || hardware_obstacle(host).filter(|_| working_devices(state, id).is_empty());
-    missing_confirmation(state, id).or_else(fencing_obstacle)
+    let fencing_blocker = || hardware_blocker(host).filter(|_| working_devices(state, id).is_empty());
+    missing_confirmation(state, id).or_else(fencing_blocker)
 }
 
 pub(super) fn missing_confirmation(state: &State, id: HostId) -> Option<String> {
@@ -63,7 +63,7 @@ pub(super) fn missing_confirmation(state: &State, id: HostId) -> Option<String> 
 }
 
 /// The outlook of a reachable host that lease expiry would fence.
-pub(super) fn lease_outlook(state: &State, host: HostId) -> String {
+pub(super) fn lease_failover_summary(state: &State, host: HostId) -> String {
     match confirmed_lease_wait(state, host) {
         Some(wait) => reasons::failover_by_short_lease(&(wait + RESTART_TIME).as_secs()),
         None => reasons::FAILOVER_BY_LEASE.to_owned(),

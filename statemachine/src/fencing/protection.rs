@@ -1,14 +1,14 @@
 //! Whether a VM restarts on another host when its own host is lost, and why not.
 //!
-//! Warnings, alarms, metrics and the simulation of a host loss all use [`Protection`], so they cannot disagree. Free
+//! Warnings, alarms, metrics and the simulation of a host loss all use [`HaProtection`], so they cannot disagree. Free
 //! capacity is not part of it: that depends on the other guests of the host, and [`crate::simulation`] computes it.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::verification::{failing_devices, no_verified_device, working_devices};
-use super::{disarmed, eviction, hardware_obstacle, proxies};
+use super::verification::{failing_devices_reason, no_verified_device_reason, working_devices};
+use super::{disarmed_reason, eviction, hardware_blocker, proxies};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::scheduler::{FreeDevices, has_eligible_host};
@@ -99,7 +99,7 @@ enum FencingMethod {
     Eviction,
 }
 
-pub struct Protection<'a> {
+pub struct HaProtection<'a> {
     state: &'a State,
     voters: &'a [HostId],
     /// Voters that are listed as up, but receive no log entries.
@@ -109,10 +109,10 @@ pub struct Protection<'a> {
     vms_in_hard_groups: OnceCell<BTreeSet<VmId>>,
 }
 
-impl<'a> Protection<'a> {
+impl<'a> HaProtection<'a> {
     /// The Raft membership is not part of the state. With no `voters`, the quorum is not checked.
-    pub fn new(state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
-        Protection {
+    pub fn new(state: &'a State, voters: &'a [HostId]) -> HaProtection<'a> {
+        HaProtection {
             state,
             voters,
             disconnected: Vec::new(),
@@ -122,8 +122,8 @@ impl<'a> Protection<'a> {
     }
 
     /// Does not count the votes of these hosts, such as those that run under another address than the log has.
-    pub fn without_votes_of(self, disconnected: Vec<HostId>) -> Protection<'a> {
-        Protection { disconnected, host_gaps: RefCell::default(), ..self }
+    pub fn without_votes_of(self, disconnected: Vec<HostId>) -> HaProtection<'a> {
+        HaProtection { disconnected, host_gaps: RefCell::default(), ..self }
     }
 
     /// Empty if the VM is protected. A VM that does not run is judged on the first host of its cluster that has a gap.
@@ -133,14 +133,16 @@ impl<'a> Protection<'a> {
         let should_restart = vm.spec.highly_available || vm.run_strategy == RunStrategy::Always;
         let mut gaps = match class {
             _ if !should_restart => return vec![ProtectionGap::NotHighlyAvailable],
-            ReleaseClass::Storage => Vec::from_iter(eviction::gap(self.state, vm, vm.permit.map(|permit| permit.host))),
+            ReleaseClass::Storage => {
+                Vec::from_iter(eviction::protection_gap(self.state, vm, vm.permit.map(|permit| permit.host)))
+            }
             ReleaseClass::Operator if defined_class == ReleaseClass::Operator => {
                 return vec![ProtectionGap::NotHighlyAvailable];
             }
             ReleaseClass::Operator => vec![ProtectionGap::StartedWithoutHa],
             ReleaseClass::Lease | ReleaseClass::Power => Vec::new(),
         };
-        gaps.extend(self.local_disk(vm).or_else(|| self.failover_target_gap(vm)));
+        gaps.extend(self.local_disk_gap(vm).or_else(|| self.failover_target_gap(vm)));
         let method = match if class == ReleaseClass::Operator { defined_class } else { class } {
             ReleaseClass::Power => FencingMethod::Power,
             ReleaseClass::Storage => FencingMethod::Eviction,
@@ -150,7 +152,7 @@ impl<'a> Protection<'a> {
             Some(permit) => self.host_gaps(permit.host, method),
             None => {
                 let hosts = self.state.hosts.iter();
-                let hosts = hosts.filter(|(id, host)| host.cluster == vm.cluster && self.state.takes_guests(**id));
+                let hosts = hosts.filter(|(id, host)| host.cluster == vm.cluster && self.state.accepts_guests(**id));
                 hosts.map(|(id, _)| self.host_gaps(*id, method)).find(|gaps| !gaps.is_empty()).unwrap_or_default()
             }
         });
@@ -158,7 +160,7 @@ impl<'a> Protection<'a> {
     }
 
     /// The highly available VMs on reachable hosts that are not protected, each with its host and its gaps.
-    pub fn unprotected(&self) -> Vec<(VmId, HostId, Vec<ProtectionGap>)> {
+    pub fn unprotected_vms(&self) -> Vec<(VmId, HostId, Vec<ProtectionGap>)> {
         let running_ha_vms = self.state.vms.iter().filter(|(_, vm)| vm.spec.highly_available);
         let running_ha_vms = running_ha_vms.filter_map(|(id, vm)| Some((*id, vm.permit?.host, vm)));
         let on_live_hosts = running_ha_vms.filter(|(_, host, _)| !is_lost(self.state, *host));
@@ -172,8 +174,8 @@ impl<'a> Protection<'a> {
         self.state.hosts.get(voter).filter(|_| host_count > 1).map(|host| host.name.as_str())
     }
 
-    /// [`super::outlook`], without the promises that a gap would break.
-    pub fn outlook(&self, id: HostId) -> String {
+    /// [`super::failover_summary`], without the promises that a gap would break.
+    pub fn failover_summary(&self, id: HostId) -> String {
         let state = self.state;
         if state.hosts.get(&id).is_some_and(|host| host.is_witness()) {
             return match self.voters.is_empty() || self.voters.contains(&id) {
@@ -182,18 +184,18 @@ impl<'a> Protection<'a> {
             };
         }
         if is_lost(state, id) {
-            return super::outlook(state, id);
+            return super::failover_summary(state, id);
         }
         let is_site_wide =
             |gap: &ProtectionGap| matches!(gap, ProtectionGap::NoOtherHost | ProtectionGap::NoQuorum { .. });
-        let mut outlook = match self.host_gaps(id, FencingMethod::LeaseOrPower).into_iter().find(is_site_wide) {
+        let mut summary = match self.host_gaps(id, FencingMethod::LeaseOrPower).into_iter().find(is_site_wide) {
             Some(gap) => reasons::no_failover(&gap),
-            None => super::outlook(state, id) + &self.unprotected_vms_note(id),
+            None => super::failover_summary(state, id) + &self.unprotected_vms_note(id),
         };
         if let Some(voter) = self.single_voter() {
-            outlook += &format!("; {}", single_voter_warning(voter));
+            summary += &format!("; {}", single_voter_warning(voter));
         }
-        outlook
+        summary
     }
 
     /// The guests whose gaps the general outlook of their host does not name.
@@ -214,20 +216,20 @@ impl<'a> Protection<'a> {
         }
     }
 
-    fn local_disk(&self, vm: &Vm) -> Option<ProtectionGap> {
+    fn local_disk_gap(&self, vm: &Vm) -> Option<ProtectionGap> {
         let state = self.state;
         disks_of(&vm.spec).find_map(|id| {
-            let mut domains = state.domains_under([id].into_iter()).into_iter();
-            let host = state.hosts.get(&domains.find_map(|id| state.domains.get(&id)?.place.only_host())?)?;
+            let mut domains = state.domains_of_disks([id].into_iter()).into_iter();
+            let host = state.hosts.get(&domains.find_map(|id| state.domains.get(&id)?.location.local_host())?)?;
             Some(ProtectionGap::LocalDisk { disk: state.disks.get(&id)?.name.clone(), host: host.name.clone() })
         })
     }
 
     fn failover_target_gap(&self, vm: &Vm) -> Option<ProtectionGap> {
         let (state, current_host) = (self.state, vm.permit?.host);
-        let domains = state.domains_under(disks_of(&vm.spec));
+        let domains = state.domains_of_disks(disks_of(&vm.spec));
         let candidates = state.hosts.iter().filter(|(id, host)| **id != current_host && host.cluster == vm.cluster);
-        let mut candidates = candidates.map(|(id, _)| *id).filter(|id| state.takes_guests(*id)).peekable();
+        let mut candidates = candidates.map(|(id, _)| *id).filter(|id| state.accepts_guests(*id)).peekable();
         candidates.peek()?;
         let reaches_storage = |host: &HostId| domains.iter().all(|it| state.domain_access_error(*it, *host).is_none());
         let mut candidates = candidates.filter(reaches_storage).peekable();
@@ -236,7 +238,8 @@ impl<'a> Protection<'a> {
         }
         let id = *state.vm_names.get(&vm.name)?;
         let needs_devices = state.first_host_device(&vm.spec).is_some();
-        let has_devices = |host: &HostId| !needs_devices || FreeDevices::of(state, *host).fit(id, &vm.spec).is_ok();
+        let has_devices =
+            |host: &HostId| !needs_devices || FreeDevices::on_host(state, *host).fit(id, &vm.spec).is_ok();
         let mut candidates = candidates.filter(has_devices).peekable();
         if candidates.peek().is_none() {
             return Some(ProtectionGap::NoHostDevice);
@@ -259,23 +262,23 @@ impl<'a> Protection<'a> {
         let state = self.state;
         let Some(host) = state.hosts.get(&id) else { return Vec::new() };
         let mut other_hosts = state.hosts.iter().filter(|(other, it)| **other != id && it.cluster == host.cluster);
-        if !other_hosts.any(|(other, _)| state.takes_guests(*other)) {
+        if !other_hosts.any(|(other, _)| state.accepts_guests(*other)) {
             return vec![ProtectionGap::NoOtherHost];
         }
         let mut gaps = Vec::new();
         if !self.voters.is_empty() && !keeps_quorum(state, self.voters, &[&self.disconnected[..], &[id]].concat()) {
             gaps.push(ProtectionGap::NoQuorum { host: host.name.clone() });
         }
-        gaps.extend(disarmed(state).map(|_| ProtectionGap::Disarmed));
+        gaps.extend(disarmed_reason(state).map(|_| ProtectionGap::Disarmed));
         let lease_problem = match method {
-            FencingMethod::LeaseOrPower => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
+            FencingMethod::LeaseOrPower => hardware_blocker(host).or_else(|| super::suspected_partition(state, id)),
             FencingMethod::Power => Some(reasons::POWER_RELEASE_NEEDS_DEVICE.to_owned()),
             FencingMethod::Eviction => return gaps,
         };
         let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();
         if let Some(why) = lease_problem.filter(|_| !has_device) {
             let device_advice = match state.fence_devices.contains(&id) {
-                true => failing_devices(state, id).unwrap_or_else(|| no_verified_device(state, id)),
+                true => failing_devices_reason(state, id).unwrap_or_else(|| no_verified_device_reason(state, id)),
                 false => reasons::ADD_FENCE_DEVICE.to_owned(),
             };
             gaps.push(ProtectionGap::NoFencing { host: host.name.clone(), why: format!("{why}; {device_advice}") });
@@ -286,7 +289,7 @@ impl<'a> Protection<'a> {
     }
 }
 
-/// The start of the alarm for [`super::enforcing_hosts`]. `quorate site fencing disarm` waits until that alarm is gone.
+/// The start of the alarm for [`super::hosts_with_active_watchdog`]. `quorate site fencing disarm` waits until that alarm is gone.
 pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog can still reset";
 
 /// What a site with this single voter cannot survive, and the next step.

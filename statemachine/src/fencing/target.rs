@@ -39,7 +39,7 @@ pub(crate) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(crate) fn of(device: &'a FenceDevice) -> Target<'a> {
+    pub(crate) fn from_device(device: &'a FenceDevice) -> Target<'a> {
         let options = device.options.iter().map(|(key, value)| (canonical_name(key), value.as_str()));
         let mut selectors: BTreeMap<String, &str> = options.collect_map();
         let separator = selectors.get("plug_separator").copied().filter(|it| !it.is_empty()).unwrap_or(",");
@@ -62,7 +62,7 @@ impl<'a> Target<'a> {
     }
 
     /// An option value that is the name or an address of another host of the site, and that host.
-    pub(crate) fn other_host(&self, state: &State, owner: HostId) -> Option<(&'a str, HostId)> {
+    pub(crate) fn targeted_other_host(&self, state: &State, owner: HostId) -> Option<(&'a str, HostId)> {
         // With a plug or a port, the address may be that of a hypervisor or a proxy that serves several machines.
         let is_whole_device = self.plugs.is_empty() && self.selectors.len() == 1;
         let address = self.selectors.get("ip").filter(|_| is_whole_device);
@@ -90,7 +90,7 @@ impl<'a> Target<'a> {
 fn identifies_host(state: &State, id: HostId, value: &str) -> bool {
     let Some(host) = state.hosts.get(&id) else { return false };
     let Ok(ip) = value.parse::<IpAddr>() else { return host.name.eq_ignore_ascii_case(host_name(state, value)) };
-    let nics = state.machines.get(&id).into_iter().flat_map(|machine| &machine.nics);
+    let nics = state.host_inventories.get(&id).into_iter().flat_map(|machine| &machine.nics);
     host.address.parse::<SocketAddr>().is_ok_and(|address| address.ip() == ip)
         || nics.flat_map(|nic| &nic.addresses).any(|network| network.addr() == ip)
 }

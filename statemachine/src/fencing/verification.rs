@@ -7,7 +7,7 @@ use super::kdump;
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
 use crate::reasons;
-use crate::state::{FenceDevice, PowerAction, PowerOrder, State};
+use crate::state::{FenceDevice, PowerAction, PowerOperation, State};
 
 /// The status that a device, as it is defined now, last reported while its host was running.
 pub fn reported_power(state: &State, host: HostId, device: &str) -> Option<PowerAction> {
@@ -16,7 +16,7 @@ pub fn reported_power(state: &State, host: HostId, device: &str) -> Option<Power
 
 /// Whether a check's result replaces the recorded one. `Off` is final for a definition: a later `On` may only mean
 /// that the other machine was powered on.
-pub fn changes_record(recorded: Option<PowerAction>, result: PowerAction) -> bool {
+pub fn replaces_check_result(recorded: Option<PowerAction>, result: PowerAction) -> bool {
     recorded != Some(PowerAction::Off) && recorded != Some(result)
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn working_devices(state: &State, host: HostId) -> Vec<&FenceDevice> 
 }
 
 /// The failing devices of the host and the next step, as one phrase.
-pub(super) fn failing_devices(state: &State, host: HostId) -> Option<String> {
+pub(super) fn failing_devices_reason(state: &State, host: HostId) -> Option<String> {
     let devices: Vec<&str> = state.failing_fence_devices.get(&host)?.iter().map(String::as_str).collect();
     let name = &state.hosts.get(&host)?.name;
     Some(reasons::fence_check_failed(&devices.join(", "), &name))
@@ -77,13 +77,13 @@ pub fn devices_for(state: &State, host: HostId, action: PowerAction, by_operator
 }
 
 /// Whether the order can only have used devices that are verified now.
-pub(super) fn is_evidence(state: &State, host: HostId, order: &PowerOrder) -> bool {
-    let is_current = state.fence_device_checks.get(&host).is_some_and(|checks| checks.changed_at < order.at);
+pub(super) fn is_fencing_evidence(state: &State, host: HostId, request: &PowerOperation) -> bool {
+    let is_current = state.fence_device_checks.get(&host).is_some_and(|checks| checks.changed_at < request.at);
     is_current && !verified_devices(state, host).is_empty()
 }
 
 /// Why each of the host's devices that is not verified is not, as one phrase.
-pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> {
+pub(super) fn unverified_devices_reason(state: &State, host: HostId) -> Option<String> {
     let problems = power_devices(state, host).filter_map(|device| match reported_power(state, host, &device.name) {
         Some(PowerAction::On) => None,
         Some(PowerAction::Off) => Some(reasons::fence_device_reported_off(&device.name)),
@@ -93,12 +93,12 @@ pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> 
 }
 
 /// Why no fence device of this host can fence it, and the next step.
-pub fn no_verified_device(state: &State, host: HostId) -> String {
+pub fn no_verified_device_reason(state: &State, host: HostId) -> String {
     if power_devices(state, host).next().is_none() {
         return reasons::NO_POWER_FENCE_DEVICE.to_owned();
     }
     let name = state.hosts.get(&host).map_or("", |host| host.name.as_str());
-    let problems = unverified_devices(state, host).unwrap_or_default();
+    let problems = unverified_devices_reason(state, host).unwrap_or_default();
     let checks = state.fence_device_checks.get(&host);
     let next_step = match checks.is_some_and(|checks| checks.reported.values().any(|power| *power == PowerAction::Off))
     {

@@ -35,7 +35,8 @@ impl State {
 
     /// The NICs and addresses of the running or suspended guest, or else those that the VM will start with.
     pub fn current_addresses(&self, vm: VmId) -> impl Iterator<Item = (&Nic, &NicAddress)> {
-        let spec = self.vms.get(&vm).map(|stored_vm| self.held_spec(&vm, stored_vm).unwrap_or(&stored_vm.spec));
+        let spec =
+            self.vms.get(&vm).map(|stored_vm| self.active_or_suspended_spec(&vm, stored_vm).unwrap_or(&stored_vm.spec));
         spec.into_iter().flat_map(|spec| &spec.nics).filter_map(move |nic| Some((nic, self.address_of(vm, nic)?)))
     }
 
@@ -63,7 +64,7 @@ fn is_reserved_name(name: &str) -> bool {
 pub fn dns_names<'a>(vm_names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, String> {
     let mut claims: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for vm in vm_names {
-        if let Some(name) = names::guest_host(vm) {
+        if let Some(name) = names::guest_hostname(vm) {
             claims.entry(name.to_ascii_lowercase()).or_default().insert(vm);
         }
     }

@@ -18,7 +18,8 @@ pub struct ApiAddress {
     pub since: Seq,
     pub phase: ApiPhase,
     /// The hosts that could not serve it since it was last active.
-    pub failed: BTreeSet<HostId>,
+    #[serde(rename = "failed")]
+    pub failed_hosts: BTreeSet<HostId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,15 +43,15 @@ impl ApiAddress {
     pub const TAKEOVER_DELAY: Duration = Duration::from_secs(9);
 
     /// After so many hosts, the cause is probably none of a single host.
-    const MAX_FAILED: usize = 3;
+    const MAX_FAILED_HOSTS: usize = 3;
 
     /// Whether a working holder has just released the address, so that no other machine can have it.
     pub fn is_handed_over(&self) -> bool {
-        self.phase == ApiPhase::Released && self.failed.is_empty()
+        self.phase == ApiPhase::Released && self.failed_hosts.is_empty()
     }
 
     /// Whether `host` may have the address, if it has known of this assignment for `known_for`.
-    pub fn is_for(&self, host: HostId, time_since_assignment: Duration) -> bool {
+    pub fn may_be_held_by(&self, host: HostId, time_since_assignment: Duration) -> bool {
         let is_free = matches!(self.phase, ApiPhase::Released | ApiPhase::Active);
         self.holder == Some(host) && (is_free || time_since_assignment >= ApiAddress::TAKEOVER_DELAY)
     }
@@ -62,8 +63,8 @@ impl State {
     }
 
     /// The subnet of a host's interface that contains `ip`.
-    pub(crate) fn subnet_around(&self, host: HostId, ip: IpAddr) -> Option<IpNet> {
-        let nics = self.machines.get(&host).into_iter().flat_map(|machine| &machine.nics);
+    pub(crate) fn host_subnet_containing(&self, host: HostId, ip: IpAddr) -> Option<IpNet> {
+        let nics = self.host_inventories.get(&host).into_iter().flat_map(|machine| &machine.nics);
         nics.flat_map(|nic| &nic.addresses).copied().find(|subnet| subnet.contains(&ip))
     }
 
@@ -73,21 +74,23 @@ impl State {
         let hosts = ip.into_iter().flat_map(|ip| self.hosts.iter().map(move |(id, host)| (ip, *id, host)));
         hosts.filter_map(|(ip, id, host)| {
             let is_up = host.liveness == Liveness::Alive && !host.is_witness();
-            (is_up && self.subnet_around(id, ip).is_some()).then_some(id)
+            (is_up && self.host_subnet_containing(id, ip).is_some()).then_some(id)
         })
     }
 
     /// The host that should take the address over. It moves only to a better host, so it never moves back by itself.
     pub fn next_api_holder(&self, leader: HostId) -> Option<HostId> {
-        let ApiAddress { holder, ref failed, .. } = *self.api_address()?;
-        let may_work = |id: &HostId| !failed.contains(id) || failed.len() >= ApiAddress::MAX_FAILED;
-        let is_staying = |id: HostId| {
+        let ApiAddress { holder, ref failed_hosts, .. } = *self.api_address()?;
+        let is_eligible =
+            |id: &HostId| !failed_hosts.contains(id) || failed_hosts.len() >= ApiAddress::MAX_FAILED_HOSTS;
+        let stays_available = |id: HostId| {
             let is_active = self.hosts.get(&id).is_some_and(|host| host.administrative == AdministrativeState::Active);
-            is_active && !self.shutdowns.contains(&id)
+            is_active && !self.host_shutdowns.contains(&id)
         };
         // The leader is known to be up, which the log shows for other hosts only after a delay.
-        let best =
-            self.api_candidates().max_by_key(|id| (may_work(id), is_staying(*id), Some(*id) == holder, *id == leader));
+        let best = self
+            .api_candidates()
+            .max_by_key(|id| (is_eligible(id), stays_available(*id), Some(*id) == holder, *id == leader));
         best.filter(|best| Some(*best) != holder)
     }
 }

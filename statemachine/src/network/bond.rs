@@ -110,7 +110,7 @@ impl From<BondMode> for BondingMode {
 
 impl BondingMode {
     /// The mode in the bond's definition. Released clients and stored data have only these two.
-    pub fn base(self) -> BondMode {
+    pub fn base_mode(self) -> BondMode {
         if self == BondingMode::Lacp { BondMode::Lacp } else { BondMode::ActiveBackup }
     }
 
@@ -178,8 +178,8 @@ impl BondOptions {
 
     pub(super) fn check(&self, base: BondMode, members: &[String]) -> Result<(), String> {
         let mode = self.mode(base);
-        if mode.base() != base {
-            return Err(reasons::bond_modes_differ(&mode.as_str(), &mode.base().as_str()));
+        if mode.base_mode() != base {
+            return Err(reasons::bond_modes_differ(&mode.as_str(), &mode.base_mode().as_str()));
         }
         if let Some((option, _)) = self.settings().into_iter().find(|(option, _)| !mode.supports(option)) {
             return Err(reasons::bond_option_unsupported(&mode.as_str(), &option));

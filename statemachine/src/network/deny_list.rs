@@ -5,18 +5,24 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::infrastructure::{Infrastructure, Service, subnet_around};
+use super::infrastructure::{Infrastructure, Service, enclosing_subnet};
 use super::server_address::ServerHost;
 use crate::state::State;
+
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+const SMTPS_PORT: u16 = 465;
+const SUBMISSION_PORT: u16 = 587;
+const LDAPS_PORT: u16 = 636;
 
 /// Contains the transit addresses, and the metadata services of clouds.
 const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
 /// The shared address space (RFC 6598), which VPNs use, and the range for benchmarks (RFC 2544).
-const RESERVED_RANGES: [Ipv4Net; 2] =
+const SHARED_AND_BENCHMARK_RANGES: [Ipv4Net; 2] =
     [Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10), Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15)];
 const IPV6_DOCUMENTATION: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32);
 /// HTTP, HTTPS, mail submission and LDAPS. Port 25 is absent, because a relay identifies its clients by their address.
-const PUBLIC_SERVICE_PORTS: [u16; 5] = [80, 443, 465, 587, 636];
+const PUBLIC_SERVICE_PORTS: [u16; 5] = [HTTP_PORT, HTTPS_PORT, SMTPS_PORT, SUBMISSION_PORT, LDAPS_PORT];
 
 /// The destinations that guests may not reach unless their network allows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +73,7 @@ impl DenyList {
 
     /// The part that the log determines: without named servers, and without the mounts and subnets of a host.
     pub fn from_log(state: &State) -> DenyList {
-        DenyList::new(state, &Infrastructure::of(state), &BTreeMap::new())
+        DenyList::new(state, &Infrastructure::from_state(state), &BTreeMap::new())
     }
 
     pub fn denies_address(&self, ip: IpAddr) -> bool {
@@ -80,18 +86,18 @@ impl DenyList {
     fn deny_address(&mut self, ip: IpAddr) {
         match ip {
             IpAddr::V4(ip) => self.ipv4.insert(ip.into()),
-            IpAddr::V6(ip) => self.ipv6.insert(subnet_around(ip)),
+            IpAddr::V6(ip) => self.ipv6.insert(enclosing_subnet(ip)),
         };
     }
 }
 
 fn host_ipv6_subnets(state: &State) -> BTreeSet<Ipv6Net> {
-    let nics = state.machines.values().flat_map(|machine| &machine.nics);
+    let nics = state.host_inventories.values().flat_map(|machine| &machine.nics);
     let nic_ips = nics.flat_map(|nic| &nic.addresses).map(IpNet::addr);
     let cluster_ips = state.hosts.values().filter_map(|host| Some(host.address.parse::<SocketAddr>().ok()?.ip()));
     let subnets = nic_ips.chain(cluster_ips).filter_map(|ip| match ip {
         IpAddr::V4(_) => None,
-        IpAddr::V6(ip) => Some(subnet_around(ip)),
+        IpAddr::V6(ip) => Some(enclosing_subnet(ip)),
     });
     subnets.collect()
 }
@@ -100,7 +106,9 @@ fn host_ipv6_subnets(state: &State) -> BTreeSet<Ipv6Net> {
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
-            ip.is_private() || ip.is_documentation() || RESERVED_RANGES.iter().any(|range| range.contains(&ip))
+            ip.is_private()
+                || ip.is_documentation()
+                || SHARED_AND_BENCHMARK_RANGES.iter().any(|range| range.contains(&ip))
         }
         IpAddr::V6(ip) => ip.is_unique_local() || IPV6_DOCUMENTATION.contains(&ip),
     }

@@ -83,7 +83,7 @@ impl State {
 
     /// Why a guest that configures itself by DHCP does not respond to `client` through a NIC with NAT. An unknown
     /// client may be in any route.
-    pub fn missing_route(&self, vm: VmId, nic: &str, client: Option<IpAddr>) -> Option<String> {
+    pub fn missing_route_reason(&self, vm: VmId, nic: &str, client: Option<IpAddr>) -> Option<String> {
         let (_, address) = self.current_addresses(vm).find(|(other, _)| other.id == nic)?;
         let routes = self.dhcp_options_of(self.networks.get(&address.network).filter(|it| it.nat)?).routes;
         let is_routed = routes.into_iter().any(|route| client.is_none_or(|ip| IpNet::from(route).contains(&ip)));

@@ -102,14 +102,14 @@ fn invalid(field: &str, why: String) -> Rejection {
 }
 
 impl State {
-    /// [`State::explain_with`] for hosts that deny no more than the log determines.
-    pub fn explain(
+    /// [`State::explain_with_deny_list`] for hosts that deny no more than the log determines.
+    pub fn explain_traffic(
         &self,
         ends: (&Endpoint, &Endpoint),
         protocol: IpProtocol,
         port: Option<u16>,
     ) -> Result<TrafficExplanation, Rejection> {
-        self.explain_with(ends, protocol, port, Some(&DenyList::from_log(self)))
+        self.explain_with_deny_list(ends, protocol, port, Some(&DenyList::from_log(self)))
     }
 
     /// The host whose deny list applies to the source: that of a running guest with a NIC on an overlay.
@@ -120,7 +120,7 @@ impl State {
 
     /// `port` is the destination port of TCP or UDP. ICMP stands for an echo request. `deny_list` is that of
     /// [`State::filtering_host`]; without it, the outbound traffic of a running guest is at best unknown.
-    pub fn explain_with(
+    pub fn explain_with_deny_list(
         &self,
         (from, to): (&Endpoint, &Endpoint),
         protocol: IpProtocol,
@@ -139,7 +139,8 @@ impl State {
         let forwarded = self.forward_target(to, HostPort { protocol, port }).filter(|_| from.vm.is_none());
         let (to, port) = forwarded.map_or_else(|| self.with_owning_vm(to, &from).map(|to| (to, port)), Ok)?;
         let connection = Connection { protocol, port, is_ipv6: ip_families.contains(&true) };
-        let (source, target) = (self.end(&from, &to, &connection)?, self.end(&to, &from, &connection)?);
+        let (source, target) =
+            (self.resolve_endpoint(&from, &to, &connection)?, self.resolve_endpoint(&to, &from, &connection)?);
         if source.guest.is_none() && target.guest.is_none() {
             return Err(invalid("endpoints", reasons::TRAFFIC_WITHOUT_VM.to_owned()));
         }
@@ -176,7 +177,7 @@ impl State {
 
     /// The NICs of the running or suspended guest, or else those that the VM will start with.
     fn current_nics<'a>(&'a self, id: VmId, vm: &'a Vm) -> &'a [Nic] {
-        &self.held_spec(&id, vm).unwrap_or(&vm.spec).nics
+        &self.active_or_suspended_spec(&id, vm).unwrap_or(&vm.spec).nics
     }
 
     /// The address that an overlay has assigned, or else those that the guest agent or cloud-init settings list.
@@ -186,7 +187,8 @@ impl State {
             return [address.ip.into()].into_iter().chain(ipv6.map(IpAddr::from)).collect();
         }
         let interfaces = self.guests.get(&id).into_iter().flat_map(|facts| &facts.interfaces);
-        let reported = interfaces.filter(|it| it.mac == Some(nic.mac_of(id))).flat_map(|it| it.addresses.clone());
+        let reported =
+            interfaces.filter(|it| it.mac == Some(nic.effective_mac(id))).flat_map(|it| it.addresses.clone());
         let configured = vm.spec.first_boot.iter().flat_map(|it| &it.interfaces).filter(|it| it.nic == nic.id);
         let configured = configured.flat_map(|it| &it.addresses).filter_map(|text| text.parse().ok());
         let is_routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
@@ -206,7 +208,7 @@ impl State {
         };
         let mut overlays: Vec<&String> = self.networks.iter().filter(contains_ip).map(|(name, _)| name).collect();
         if overlays.len() > 1 {
-            let nics = self.candidates(other);
+            let nics = self.candidate_nics(other);
             overlays.retain(|name| nics.iter().any(|nic| nic.network == **name || self.is_routed(&nic.network, name)));
             if overlays.len() != 1 {
                 return Err(invalid("address", reasons::traffic_address_ambiguous(&ip)));
@@ -219,7 +221,7 @@ impl State {
                 let is_shared = overlay.is_some()
                     && vm.permit.is_some()
                     && other.vm != Some(*id)
-                    && self.may_also_use(*id, nic, ip);
+                    && self.is_additional_ip(*id, nic, ip);
                 Some(&nic.network).filter(|name| self.networks.contains(*name)) == overlay
                     && (is_shared || self.known_addresses(*id, vm, nic).contains(&ip))
             };
@@ -229,15 +231,15 @@ impl State {
         Ok(Endpoint { vm, nic, ip: Some(ip) })
     }
 
-    fn may_also_use(&self, vm: VmId, nic: &Nic, ip: IpAddr) -> bool {
-        matches!(ip, IpAddr::V4(ip) if self.is_further_address(vm, nic, ip))
+    fn is_additional_ip(&self, vm: VmId, nic: &Nic, ip: IpAddr) -> bool {
+        matches!(ip, IpAddr::V4(ip) if self.is_additional_address(vm, nic, ip))
     }
 
     fn is_routed(&self, from: &str, to: &str) -> bool {
         self.routed_peers(from).iter().any(|(name, _)| *name == to)
     }
 
-    fn candidates(&self, endpoint: &Endpoint) -> Vec<&Nic> {
+    fn candidate_nics(&self, endpoint: &Endpoint) -> Vec<&Nic> {
         let nics = endpoint.vm.and_then(|id| Some(self.current_nics(id, self.vms.get(&id)?))).unwrap_or_default();
         let has_only_mirrors = nics.iter().all(|nic| nic.mirror);
         let is_candidate =
@@ -245,7 +247,7 @@ impl State {
         nics.iter().filter(is_candidate).collect()
     }
 
-    fn end(
+    fn resolve_endpoint(
         &self,
         endpoint: &Endpoint,
         peer: &Endpoint,
@@ -254,7 +256,7 @@ impl State {
         let Some((id, vm)) = endpoint.vm.and_then(|id| Some((id, self.vms.get(&id)?))) else {
             return Ok(ResolvedEndpoint { ip: endpoint.ip, ..ResolvedEndpoint::default() });
         };
-        let (nics, peer_nics) = (self.candidates(endpoint), self.candidates(peer));
+        let (nics, peer_nics) = (self.candidate_nics(endpoint), self.candidate_nics(peer));
         // Both ends must choose the same network if they share several.
         let on_same_network = nics.iter().filter(|nic| peer_nics.iter().any(|it| it.attachment() == nic.attachment()));
         let on_routed_network =
@@ -268,7 +270,7 @@ impl State {
                 invalid("NIC", reasons::vm_without_nic(&vm.name, &id_suffix))
             })?;
         let nic_addresses = self.known_addresses(id, vm, nic);
-        let foreign_ip = endpoint.ip.filter(|ip| !nic_addresses.contains(ip) && !self.may_also_use(id, nic, *ip));
+        let foreign_ip = endpoint.ip.filter(|ip| !nic_addresses.contains(ip) && !self.is_additional_ip(id, nic, *ip));
         if let Some((given_ip, assigned)) = foreign_ip.zip(self.address_of(id, nic)) {
             let why = reasons::traffic_address_not_assigned(&nic.id, &vm.name, &assigned.ip, &given_ip);
             return Err(invalid("address", why));
@@ -277,10 +279,10 @@ impl State {
         let is_target = |to: &ForwardTarget| to.nic == nic.id && to.port == connection.port;
         let forwards = self.forwards_of(id).filter(|(port, to)| port.protocol == connection.protocol && is_target(to));
         let (floating, forwards) = (self.floating_ip_of(id, &nic.id), forwards.map(|(port, _)| port).collect());
-        let missing_route = self.missing_route(id, &nic.id, peer.ip);
+        let missing_route = self.missing_route_reason(id, &nic.id, peer.ip);
         let address_filter = self.profile_options_of(nic).address_filter.then(|| match ip {
-            Some(ip) if self.may_also_use(id, nic, ip) => Verdict::Allowed,
-            None if !connection.is_ipv6 && !self.further_addresses_of(id, nic).is_empty() => Verdict::Unknown,
+            Some(ip) if self.is_additional_ip(id, nic, ip) => Verdict::Allowed,
+            None if !connection.is_ipv6 && !self.additional_addresses_of(id, nic).is_empty() => Verdict::Unknown,
             _ => Verdict::Blocked,
         });
         Ok(ResolvedEndpoint { guest: Some((vm, nic)), ip, floating, forwards, missing_route, address_filter })
@@ -448,7 +450,7 @@ impl State {
                 let nat_address =
                     source.floating.or_else(|| self.outbound_address(network, host?)).filter(|_| !connection.is_ipv6);
                 let (verdict, text) =
-                    self.outbound((name, network), source, (nat_address, destination), connection, deny_list);
+                    self.outbound_verdict((name, network), source, (nat_address, destination), connection, deny_list);
                 let host_address = || Some(self.overlay_address(host?, true)?.ip());
                 (step(verdict, text), nat_address.map(IpAddr::from).or_else(host_address))
             }
@@ -456,7 +458,7 @@ impl State {
         }
     }
 
-    fn outbound(
+    fn outbound_verdict(
         &self,
         (name, network): (&str, &Network),
         source: &ResolvedEndpoint<'_>,
@@ -492,7 +494,7 @@ impl State {
         (Verdict::Allowed, reasons::traffic_through_nat(&name, &nat_address))
     }
 
-    /// Why the `outbound` chain of a network or a floating address rejects the connection, in the order of its rules.
+    /// Why the `outbound_verdict` chain of a network or a floating address rejects the connection, in the order of its rules.
     fn denial_reason(
         &self,
         (name, network): (&str, &Network),

@@ -106,7 +106,7 @@ impl State {
     }
 
     /// Whether a NIC can gain access by leaving the group: it has a deny rule, or is the peer of one.
-    pub(crate) fn group_restricts(&self, group: &str) -> bool {
+    pub(crate) fn is_restrictive_group(&self, group: &str) -> bool {
         let is_peer = |rule: &FilterRule| rule.is_deny() && rule.traffic.group.as_deref() == Some(group);
         self.extended_rules_of(group).any(FilterRule::is_deny) || self.extended_rules.values().flatten().any(is_peer)
     }

@@ -30,7 +30,8 @@ pub struct OverlayStatus {
     /// The hosts that do not respond to probes through plain VXLAN.
     pub unreachable_plain: BTreeSet<HostId>,
     /// The physical networks whose uplink has no link.
-    pub no_link: BTreeSet<String>,
+    #[serde(rename = "no_link")]
+    pub networks_without_link: BTreeSet<String>,
     /// Why the host does not serve a forwarded port, such as `tcp/80`, or a floating IP address.
     #[serde(default)]
     pub inbound_errors: BTreeMap<String, String>,
@@ -58,9 +59,9 @@ impl State {
     }
 
     /// Why a guest with `spec` could start on `host`, but would be cut off there.
-    pub(crate) fn isolation(&self, host: HostId, spec: &VmSpec) -> Option<String> {
+    pub(crate) fn isolation_reason(&self, host: HostId, spec: &VmSpec) -> Option<String> {
         spec.nics.iter().find_map(|nic| {
-            if self.host_overlays.get(&host)?.status.no_link.contains(&nic.network) {
+            if self.host_overlays.get(&host)?.status.networks_without_link.contains(&nic.network) {
                 return Some(reasons::network_uplink_down(&nic.network));
             }
             // A blocked port appears in the reports of both ends. The host that blocks it reaches the fewest peers.
@@ -77,9 +78,10 @@ impl State {
         let missing_network_reason = |host: HostId| {
             let is_required = |name: &&String| self.physical_networks.get(*name).is_some_and(|it| it.required);
             let status = self.host_overlays.get(&host).map(|overlay| &overlay.status);
-            let name = status.and_then(|status| status.errors.keys().chain(&status.no_link).find(is_required));
+            let name =
+                status.and_then(|status| status.errors.keys().chain(&status.networks_without_link).find(is_required));
             name.map(|name| reasons::required_network_missing(&name)).or_else(|| {
-                let subnet = self.missing_role(host, NetworkRole::Storage)?;
+                let subnet = self.missing_role_subnet(host, NetworkRole::Storage)?;
                 Some(reasons::no_storage_network_address(&subnet))
             })
         };
@@ -105,7 +107,7 @@ impl State {
             };
             let network = self.networks.get(&nic.network).filter(|it| it.nat);
             let range = network.and_then(|it| self.overlay_options.get(&it.vni)?.outbound_addresses);
-            let lacks_address = range.is_some_and(|range| range.of_host_index(overlay.index).is_none());
+            let lacks_address = range.is_some_and(|range| range.address_for_host_index(overlay.index).is_none());
             let why = overlay.status.errors.get(&nic.network).map(String::as_str);
             let why = why.or(lacks_address.then_some(reasons::HOST_WITHOUT_OUTBOUND_ADDRESS));
             why.map(|why| reasons::network_failed(&nic.network, &why))

@@ -21,7 +21,8 @@ pub struct HostNetworking {
 pub struct HostNetworkStatus {
     pub config: HostNetworkConfig,
     /// The files of the configuration that were edited on the host.
-    pub edited: Vec<String>,
+    #[serde(rename = "edited")]
+    pub edited_files: Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     pub is_restored: bool,
 }
@@ -32,7 +33,8 @@ pub struct HostNetworkChange {
     /// The host rolls back unless its checks pass, and any confirmation arrives, within this time.
     pub timeout_s: u16,
     /// Whether existing settings that the configuration lacks may be dropped.
-    pub discard: bool,
+    #[serde(rename = "discard")]
+    pub discard_unlisted: bool,
     /// Whether only the addresses and the connection to the cluster are checked.
     pub skip_checks: bool,
 }
@@ -41,7 +43,8 @@ pub struct HostNetworkChange {
 pub struct PendingChange {
     /// The batch that requested it.
     #[schema(value_type = u64)]
-    pub order: Seq,
+    #[serde(rename = "order")]
+    pub request_seq: Seq,
     pub change: HostNetworkChange,
     pub step: ChangeStep,
 }
@@ -60,13 +63,14 @@ pub enum ChangeStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangeOutcome {
     #[schema(value_type = u64)]
-    pub order: Seq,
+    #[serde(rename = "order")]
+    pub request_seq: Seq,
     /// Why the host has kept or restored its former configuration.
     pub failure: Option<String>,
 }
 
 impl HostNetworkStatus {
-    pub const MAX_EDITED: usize = 8;
+    pub const MAX_EDITED_FILES: usize = 8;
     pub const MAX_PATH_BYTES: usize = 256;
 }
 

@@ -90,7 +90,7 @@ impl BondMode {
 
 impl InterfaceKind {
     /// The interfaces directly below this one.
-    pub fn lower(&self) -> &[String] {
+    pub fn lower_interfaces(&self) -> &[String] {
         match self {
             InterfaceKind::Nic => &[],
             InterfaceKind::Bond { members, .. } => members,
@@ -121,7 +121,7 @@ impl HostNetworkConfig {
 
     /// The defined interfaces, and the NICs below them.
     pub fn names(&self) -> BTreeSet<&String> {
-        self.interfaces.iter().flat_map(|(name, it)| it.kind.lower().iter().chain([name])).collect()
+        self.interfaces.iter().flat_map(|(name, it)| it.kind.lower_interfaces().iter().chain([name])).collect()
     }
 
     pub fn kind(&self, name: &str) -> &InterfaceKind {
@@ -129,14 +129,14 @@ impl HostNetworkConfig {
     }
 
     /// The interfaces directly on top of this one.
-    pub fn upper<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a InterfaceKind)> {
+    pub fn upper_interfaces<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a InterfaceKind)> {
         let interfaces = self.interfaces.iter().map(|(upper, interface)| (upper, &interface.kind));
-        interfaces.filter(move |(_, kind)| kind.lower().iter().any(|lower| lower == name))
+        interfaces.filter(move |(_, kind)| kind.lower_interfaces().iter().any(|lower| lower == name))
     }
 
     /// The bond or bridge that has this member or port.
     pub fn controller<'a>(&'a self, name: &'a str) -> Option<(&'a String, &'a InterfaceKind)> {
-        self.upper(name).find(|(_, kind)| !matches!(kind, InterfaceKind::Vlan { .. }))
+        self.upper_interfaces(name).find(|(_, kind)| !matches!(kind, InterfaceKind::Vlan { .. }))
     }
 
     /// The effective MTU of an interface of a valid configuration.
@@ -144,7 +144,9 @@ impl HostNetworkConfig {
         match self.controller(name) {
             Some((bond, InterfaceKind::Bond { .. })) => self.mtu(bond),
             _ => self.interfaces.get(name).and_then(|interface| interface.mtu).unwrap_or_else(|| {
-                self.upper(name).map(|(upper, _)| self.mtu(upper)).fold(PhysicalNetwork::DEFAULT_MTU, u16::max)
+                self.upper_interfaces(name)
+                    .map(|(upper, _)| self.mtu(upper))
+                    .fold(PhysicalNetwork::DEFAULT_MTU, u16::max)
             }),
         }
     }
@@ -156,7 +158,7 @@ impl HostNetworkConfig {
     /// Checks the sizes, which bounds the work of all other checks.
     pub(crate) fn check_size(&self, options: &HostNetworkOptions) -> Result<(), String> {
         let sizes = |it: &HostInterface| {
-            [it.kind.lower().len(), it.addresses.len(), it.gateways.len(), it.routes.len(), it.dns.len()]
+            [it.kind.lower_interfaces().len(), it.addresses.len(), it.gateways.len(), it.routes.len(), it.dns.len()]
         };
         let option_sizes =
             options.interfaces.values().flat_map(|it| [it.route_metrics.len(), it.bond.arp_ip_target.len()]);
@@ -180,8 +182,8 @@ impl HostNetworkConfig {
             }
         }
         self.interfaces.iter().try_for_each(|(name, interface)| {
-            let checked =
-                Self::check_routes(interface, options.of(name).onlink).and_then(|()| options.check(self, name));
+            let checked = Self::check_routes(interface, options.for_interface(name).onlink)
+                .and_then(|()| options.check(self, name));
             checked.map_err(|why| reasons::on_interface(&name, &why))
         })
     }
@@ -189,7 +191,7 @@ impl HostNetworkConfig {
     fn check_layers(&self, name: &str, interface: &HostInterface) -> Result<(), String> {
         use InterfaceKind::{Bond, Bridge, Vlan};
         let check_no_other_user = |lower: &str, is_conflict: &dyn Fn(&InterfaceKind) -> bool| {
-            let other = self.upper(lower).find(|(other, kind)| *other != name && is_conflict(kind));
+            let other = self.upper_interfaces(lower).find(|(other, kind)| *other != name && is_conflict(kind));
             other.map_or(Ok(()), |(other, _)| Err(reasons::interface_in_use(&other, &lower)))
         };
         match &interface.kind {
@@ -220,7 +222,7 @@ impl HostNetworkConfig {
                     other != name && matches!(kind, Vlan { id: same, .. } if same == id)
                 };
                 let port = if let Bridge { port } = self.kind(parent) { Some(port) } else { None };
-                match port.into_iter().chain([parent]).find(|lower| self.upper(lower).any(is_same_vlan)) {
+                match port.into_iter().chain([parent]).find(|lower| self.upper_interfaces(lower).any(is_same_vlan)) {
                     Some(lower) => Err(reasons::vlan_interface_duplicate(&lower, &id)),
                     None => Ok(()),
                 }
@@ -233,7 +235,7 @@ impl HostNetworkConfig {
         if !Self::MTUS.contains(&mtu) {
             return Err(reasons::mtu_out_of_range(&mtu, &Self::MTUS.start(), &Self::MTUS.end()));
         }
-        match self.upper(name).find(|(upper, _)| self.mtu(upper) > mtu) {
+        match self.upper_interfaces(name).find(|(upper, _)| self.mtu(upper) > mtu) {
             Some((upper, _)) => Err(reasons::mtu_below_upper_interface(&mtu, &self.mtu(upper), &upper)),
             None => Ok(()),
         }
@@ -268,14 +270,15 @@ impl HostNetworkConfig {
 
     fn check_routes(interface: &HostInterface, onlink: bool) -> Result<(), String> {
         for hop in interface.next_hops() {
-            let own = || interface.addresses.iter().filter(|own| own.addr().is_ipv4() == hop.is_ipv4());
-            let is_on_link = own().any(|own| onlink || own.contains(&hop))
+            let local_address =
+                || interface.addresses.iter().filter(|local_address| local_address.addr().is_ipv4() == hop.is_ipv4());
+            let is_on_link = local_address().any(|local_address| onlink || local_address.contains(&hop))
                 || if hop.is_ipv4() {
                     interface.dhcp
                 } else {
-                    interface.autoconf || is_link_local(hop) && own().count() > 0
+                    interface.autoconf || is_link_local(hop) && local_address().count() > 0
                 };
-            if !is_on_link || !is_unicast(hop) || own().any(|own| own.addr() == hop) {
+            if !is_on_link || !is_unicast(hop) || local_address().any(|local_address| local_address.addr() == hop) {
                 return Err(reasons::gateway_invalid(&hop));
             }
         }

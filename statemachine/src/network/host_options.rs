@@ -72,7 +72,7 @@ impl HostNetworkOptions {
         self.interfaces.is_empty()
     }
 
-    pub fn of(&self, name: &str) -> InterfaceOptions {
+    pub fn for_interface(&self, name: &str) -> InterfaceOptions {
         self.interfaces.get(name).cloned().unwrap_or_default()
     }
 
@@ -85,7 +85,7 @@ impl HostNetworkOptions {
     /// The default routes of an interface, and then its static routes.
     pub fn routes(&self, config: &HostNetworkConfig, name: &str) -> Vec<ConfiguredRoute> {
         let Some(interface) = config.interfaces.get(name) else { return Vec::new() };
-        let options = self.of(name);
+        let options = self.for_interface(name);
         let route = |to, via: IpAddr, metric| {
             let is_link_local = matches!(via, IpAddr::V6(via) if via.is_unicast_link_local());
             let is_in_subnet = is_link_local || interface.addresses.iter().any(|address| address.contains(&via));
@@ -104,7 +104,7 @@ impl HostNetworkOptions {
 
     /// Checks the options of one defined interface.
     pub(super) fn check(&self, config: &HostNetworkConfig, name: &str) -> Result<(), String> {
-        let (Some(interface), options) = (config.interfaces.get(name), self.of(name)) else { return Ok(()) };
+        let (Some(interface), options) = (config.interfaces.get(name), self.for_interface(name)) else { return Ok(()) };
         match &interface.kind {
             InterfaceKind::Bond { mode, members } => options.bond.check(*mode, members)?,
             _ if options.bond != BondOptions::default() => return Err(reasons::BOND_OPTIONS_WITHOUT_BOND.to_owned()),

@@ -110,7 +110,7 @@ impl State {
         let status = &self.host_overlays.get(&host)?.status;
         self.floating_ips_of(vm).find_map(|(ip, _)| {
             let name = &self.floating_ips.get(&ip)?.network;
-            let has_failed = status.errors.contains_key(name) || status.no_link.contains(name);
+            let has_failed = status.errors.contains_key(name) || status.networks_without_link.contains(name);
             has_failed.then(|| reasons::floating_network_missing(&name, &ip))
         })
     }

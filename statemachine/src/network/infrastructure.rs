@@ -35,8 +35,8 @@ impl Infrastructure {
     /// In the report of one host.
     pub const MAX_HOST_ADDRESSES: usize = 4096;
 
-    pub fn of(state: &State) -> Infrastructure {
-        let mut infrastructure = Infrastructure::servers(state);
+    pub fn from_state(state: &State) -> Infrastructure {
+        let mut infrastructure = Infrastructure::from_servers(state);
         infrastructure.addresses.extend(state.host_subnets().map(|(_, address)| address.addr()));
         infrastructure.addresses.extend(state.host_addresses.values().flatten());
         infrastructure.addresses.extend(state.outbound_ranges().flat_map(|(_, range)| range.addresses()));
@@ -47,11 +47,11 @@ impl Infrastructure {
     }
 
     /// Without the hosts.
-    pub fn servers(state: &State) -> Infrastructure {
+    pub fn from_servers(state: &State) -> Infrastructure {
         let mut infrastructure = Infrastructure::default();
         for server in state.server_maps().into_iter().flat_map(|map| map.servers()) {
             match server {
-                Server::Dedicated(server) => infrastructure.add(server),
+                Server::Dedicated(server) => infrastructure.add_server(server),
                 Server::ObjectStore(url) => infrastructure.add_object_store(url),
                 Server::Service(url) => infrastructure.add_service(url),
             }
@@ -59,7 +59,7 @@ impl Infrastructure {
         infrastructure
     }
 
-    /// Differs between two states whose [`Infrastructure::servers`] differ, and takes constant time.
+    /// Differs between two states whose [`Infrastructure::from_servers`] differ, and takes constant time.
     pub fn servers_digest(state: &State) -> Digest {
         let mut total = Digest::default();
         state.server_maps().into_iter().for_each(|map| total.add(map.digest()));
@@ -83,18 +83,18 @@ impl Infrastructure {
         before.hosts.changed(&after.hosts).any(|id| address(before, id) != address(after, id))
             || before.host_overlays.changed(&after.host_overlays).any(|id| endpoint(before, id) != endpoint(after, id))
             || before.api_address().map(|api| api.address) != after.api_address().map(|api| api.address)
-            || before.machines.digest() != after.machines.digest()
+            || before.host_inventories.digest() != after.host_inventories.digest()
             || before.host_addresses.digest() != after.host_addresses.digest()
             || before.overlay_options.digest() != after.overlay_options.digest()
             || Self::servers_digest(before) != Self::servers_digest(after)
-                && Self::servers(before) != Self::servers(after)
+                && Self::from_servers(before) != Self::from_servers(after)
     }
 
     /// Adds a server with all its ports. It is a name or an IP address, which may have a port or be a URL.
-    pub fn add(&mut self, server: &str) {
+    pub fn add_server(&mut self, server: &str) {
         match ServerAddress::parse(server).map(|address| address.host) {
             Some(ServerHost::Address(IpAddr::V4(ip))) => self.addresses.insert(ip),
-            Some(ServerHost::Address(IpAddr::V6(ip))) => self.ipv6_subnets.insert(subnet_around(ip)),
+            Some(ServerHost::Address(IpAddr::V6(ip))) => self.ipv6_subnets.insert(enclosing_subnet(ip)),
             Some(ServerHost::Name(name)) => self.names.insert(name),
             None => false,
         };
@@ -108,7 +108,7 @@ impl Infrastructure {
     fn add_object_store(&mut self, url: &str) {
         match ServerAddress::parse(url) {
             Some(address) if matches!(address.host, ServerHost::Name(_)) => self.insert_service(address, true),
-            _ => self.add(url),
+            _ => self.add_server(url),
         }
     }
 
@@ -118,6 +118,6 @@ impl Infrastructure {
 }
 
 /// The /64 of an address, from which a machine takes further addresses by itself.
-pub(super) fn subnet_around(ip: Ipv6Addr) -> Ipv6Net {
+pub(super) fn enclosing_subnet(ip: Ipv6Addr) -> Ipv6Net {
     Ipv6Net::new_assert(ip, IPV6_SUBNET_PREFIX_LEN).trunc()
 }

@@ -45,7 +45,7 @@ impl MacPool {
     }
 
     /// The addresses of the pool that VMs have. Those of snapshots count, because a restore needs them.
-    pub fn used(&self, state: &State) -> BTreeSet<MacAddr> {
+    pub fn used_macs(&self, state: &State) -> BTreeSet<MacAddr> {
         let vm_specs = state.vms.iter().flat_map(|(id, vm)| state.specs_of(id, vm));
         let specs = vm_specs.chain(state.snapshots.values().map(|snapshot| -> &VmSpec { &snapshot.spec }));
         specs.flat_map(|spec| &spec.nics).filter_map(|nic| nic.mac).filter(|mac| self.contains(*mac)).collect()

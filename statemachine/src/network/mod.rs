@@ -39,7 +39,7 @@ pub use deny_list::DenyList;
 pub use dhcp::DhcpOptions;
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use filter_rule::{FilterRule, RuleAction};
-pub use further_addresses::FurtherAddresses;
+pub use further_addresses::AdditionalAddresses;
 pub use health::{HostOverlay, OverlayStatus};
 pub use host_change::{ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkStatus, HostNetworking, PendingChange};
 pub use host_config::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind, StaticRoute};
@@ -100,9 +100,9 @@ impl Network {
     pub const DEFAULT: &str = "default";
     pub const MTUS: RangeInclusive<u16> = 576..=9000;
     /// The number of transit address pairs. Two networks never have VNIs that are equal modulo this number.
-    pub const TRANSIT_SLOTS: u32 = 8192;
+    pub const TRANSIT_ADDRESS_PAIRS: u32 = 8192;
     pub(crate) const MAX: usize = 1000;
-    pub(crate) const MAX_ALLOWED: usize = 64;
+    pub(crate) const MAX_ALLOWED_DESTINATIONS: usize = 64;
     pub(crate) const PREFIX_LENGTHS: RangeInclusive<u8> = 16..=29;
 
     /// The first address of the subnet, which every host has.
@@ -125,7 +125,7 @@ impl Network {
     }
 
     /// The DNS domain of the network with this name. ICANN reserves `internal` for private use.
-    pub fn domain(name: &str) -> String {
+    pub fn dns_domain(name: &str) -> String {
         format!("{name}.internal")
     }
 }
@@ -158,7 +158,7 @@ impl State {
     pub(crate) fn host_subnets(&self) -> impl Iterator<Item = (&str, Ipv4Net)> {
         self.hosts.iter().flat_map(|(id, host)| {
             let cluster_address = host.address.parse::<SocketAddr>().ok().map(|address| IpNet::from(address.ip()));
-            let nics = self.machines.get(id).into_iter().flat_map(|machine| &machine.nics);
+            let nics = self.host_inventories.get(id).into_iter().flat_map(|machine| &machine.nics);
             nics.flat_map(|nic| nic.addresses.iter().copied()).chain(cluster_address).filter_map(
                 |address| match address {
                     IpNet::V4(address) => Some((host.name.as_str(), address)),

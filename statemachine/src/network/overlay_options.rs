@@ -45,7 +45,7 @@ impl AddressRange {
     }
 
     /// The address of the host with this [`super::HostOverlay::index`], which starts at 1.
-    pub fn of_host_index(&self, index: u16) -> Option<Ipv4Addr> {
+    pub fn address_for_host_index(&self, index: u16) -> Option<Ipv4Addr> {
         self.addresses().nth(index.checked_sub(1)?.into())
     }
 }
@@ -96,7 +96,7 @@ impl State {
     /// The source address of the network's outbound traffic on `host`, if it is not the host's own.
     pub fn outbound_address(&self, network: &Network, host: HostId) -> Option<Ipv4Addr> {
         let range = self.overlay_options.get(&network.vni)?.outbound_addresses?;
-        range.of_host_index(self.host_overlays.get(&host)?.index)
+        range.address_for_host_index(self.host_overlays.get(&host)?.index)
     }
 
     pub(crate) fn outbound_ranges(&self) -> impl Iterator<Item = (&String, AddressRange)> {

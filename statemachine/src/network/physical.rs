@@ -16,7 +16,8 @@ use crate::state::{Nic, State};
 pub struct PhysicalNetwork {
     pub data_center: DataCenterId,
     /// From the sequence of VNIs, so it identifies the network among those of both kinds.
-    pub number: u32,
+    #[serde(rename = "number")]
+    pub vni: u32,
     /// The NIC, bond or bridge of the hosts. `None`: on each host, the interface with its cluster address.
     pub uplink: Option<String>,
     /// The uplinks of hosts on which it has another name.
@@ -125,8 +126,8 @@ impl State {
     }
 
     /// The VNI of an overlay, or the number of a physical network.
-    pub fn network_number(&self, name: &str) -> Option<u32> {
-        self.networks.get(name).map(|it| it.vni).or_else(|| Some(self.physical_networks.get(name)?.number))
+    pub fn network_vni(&self, name: &str) -> Option<u32> {
+        self.networks.get(name).map(|it| it.vni).or_else(|| Some(self.physical_networks.get(name)?.vni))
     }
 
     pub(crate) fn network_mtu(&self, name: &str) -> Option<u16> {
@@ -157,7 +158,7 @@ impl State {
     pub(crate) fn uplink_on<'a>(&'a self, host: HostId, network: &'a PhysicalNetwork) -> Option<&'a str> {
         network.uplink_of(host).or_else(|| {
             let address = self.overlay_address(host, true)?.ip();
-            let mut nics = self.machines.get(&host)?.nics.iter();
+            let mut nics = self.host_inventories.get(&host)?.nics.iter();
             nics.find(|nic| nic.addresses.iter().any(|nic_address| nic_address.addr() == address))
                 .map(|nic| nic.name.as_str())
         })

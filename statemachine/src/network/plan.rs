@@ -19,19 +19,19 @@ use crate::state::{NicPolicy, ReleaseClass, State};
 pub enum Entry {
     /// The host has a guest on the network, expects one, or may still be the gateway of a guest's connections. Without
     /// this entry the others need not be programmed. It sorts first.
-    Needed,
+    NetworkNeeded,
     /// The data for DHCP and DNS.
-    Record { ip: Ipv4Addr, mac: MacAddr, vm_name: String },
+    DnsRecord { ip: Ipv4Addr, mac: MacAddr, vm_name: String },
     /// A running guest's address, so that no ARP request crosses the underlay.
     Neighbor { ip: Ipv4Addr, mac: MacAddr },
     /// Frames for `mac` go to its tap.
-    Local { mac: MacAddr },
+    LocalGuest { mac: MacAddr },
     /// Frames for `mac` go to `host`.
-    Remote { mac: MacAddr, host: HostId },
+    RemoteGuest { mac: MacAddr, host: HostId },
     /// The tap of `mac` may send from this address. A tap without this entry can send nothing.
-    Filter { mac: MacAddr, ip: Ipv4Addr },
+    SpoofFilter { mac: MacAddr, ip: Ipv4Addr },
     /// The guest has left this host or is about to. Frames from hosts that have not applied that yet are passed on.
-    Departed { mac: MacAddr },
+    DepartedGuest { mac: MacAddr },
     /// Broadcast and multicast frames go to `host`, and on a layer 2 overlay those for unknown addresses.
     Flood { host: HostId },
     /// `host` may be the gateway of connections that a local guest opened before it migrated.
@@ -42,7 +42,7 @@ pub enum Entry {
     /// The tap of `mac` is filtered, limited or a mirror port. A NIC with the default policy has no such entry.
     Policy { mac: MacAddr, policy: NicPolicy },
     /// A running guest on any host has a NIC in this security group.
-    Member { group: String, mac: MacAddr },
+    GroupMember { group: String, mac: MacAddr },
     /// Every host forwards this port, so any of them can be the gateway of a guest's connection.
     PortForward { port: HostPort, target: SocketAddrV4 },
     /// The local or incoming NIC with `mac` and `guest_ip` has the floating address `ip`.
@@ -51,9 +51,9 @@ pub enum Entry {
     /// address expires with the host's lease.
     FloatingHeld { ip: Ipv4Addr, is_leased: bool },
     /// The tap of `mac` may also send from these addresses.
-    Further { mac: MacAddr, range: Ipv4Net },
+    AdditionalRange { mac: MacAddr, range: Ipv4Net },
     /// These addresses of the subnet are further addresses of running guests, which resolve them among themselves.
-    Shared { range: Ipv4Net },
+    SharedRange { range: Ipv4Net },
     /// On a physical network: a running guest on any host has this NIC on an isolated port.
     Isolated { mac: MacAddr },
     /// The host has a guest on a routed network, and routes its packets into this one.
@@ -130,13 +130,14 @@ impl HostPlan {
 
     /// All entries of one network.
     pub fn entries(&self, vni: u32) -> impl Iterator<Item = &Entry> {
-        let keys = self.entries.range((vni, Entry::Needed)..).map(|(key, _)| key);
+        let keys = self.entries.range((vni, Entry::NetworkNeeded)..).map(|(key, _)| key);
         keys.take_while(move |(other, _)| *other == vni).map(|(_, entry)| entry)
     }
 
-    /// The [`Entry::Filter`]s of one MAC address.
+    /// The [`Entry::SpoofFilter`]s of one MAC address.
     pub fn filters_of(&self, vni: u32, mac: MacAddr) -> impl Iterator<Item = &Entry> {
-        let [first, last] = [Ipv4Addr::UNSPECIFIED, Ipv4Addr::BROADCAST].map(|ip| (vni, Entry::Filter { mac, ip }));
+        let [first, last] =
+            [Ipv4Addr::UNSPECIFIED, Ipv4Addr::BROADCAST].map(|ip| (vni, Entry::SpoofFilter { mac, ip }));
         self.entries.range(first..=last).map(|((_, entry), _)| entry)
     }
 
@@ -149,12 +150,12 @@ impl HostPlan {
         })
     }
 
-    /// The [`Entry::Member`]s of one group on one network.
-    pub fn members(&self, vni: u32, group: &str) -> impl Iterator<Item = MacAddr> + use<'_> {
-        let [first, last] =
-            [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::Member { group: group.to_owned(), mac }));
+    /// The [`Entry::GroupMember`]s of one group on one network.
+    pub fn group_members(&self, vni: u32, group: &str) -> impl Iterator<Item = MacAddr> + use<'_> {
+        let [first, last] = [MacAddr::zero(), MacAddr::broadcast()]
+            .map(|mac| (vni, Entry::GroupMember { group: group.to_owned(), mac }));
         let entries = self.entries.range(first..=last);
-        entries.filter_map(|((_, entry), _)| if let Entry::Member { mac, .. } = entry { Some(*mac) } else { None })
+        entries.filter_map(|((_, entry), _)| if let Entry::GroupMember { mac, .. } = entry { Some(*mac) } else { None })
     }
 
     /// The [`Entry::PortForward`]s of one network.
@@ -168,7 +169,7 @@ impl HostPlan {
     }
 
     /// The [`Entry::Floating`]s of one network: each floating address, with the MAC and IP address of its NIC.
-    pub fn floating(&self, vni: u32) -> impl Iterator<Item = (Ipv4Addr, MacAddr, Ipv4Addr)> {
+    pub fn floating_ips(&self, vni: u32) -> impl Iterator<Item = (Ipv4Addr, MacAddr, Ipv4Addr)> {
         let unspecified = Ipv4Addr::UNSPECIFIED;
         let first = (vni, Entry::Floating { ip: unspecified, mac: MacAddr::zero(), guest_ip: unspecified });
         self.entries.range(first..).map_while(move |(key, _)| match key {
@@ -177,26 +178,28 @@ impl HostPlan {
         })
     }
 
-    /// The [`Entry::Further`]s of one network.
-    pub fn further_addresses(&self, vni: u32) -> impl Iterator<Item = (MacAddr, Ipv4Net)> {
-        let first = (vni, Entry::Further { mac: MacAddr::zero(), range: Ipv4Net::default() });
+    /// The [`Entry::AdditionalRange`]s of one network.
+    pub fn additional_addresses(&self, vni: u32) -> impl Iterator<Item = (MacAddr, Ipv4Net)> {
+        let first = (vni, Entry::AdditionalRange { mac: MacAddr::zero(), range: Ipv4Net::default() });
         self.entries.range(first..).map_while(move |(key, _)| match key {
-            (other, Entry::Further { mac, range }) if *other == vni => Some((*mac, *range)),
+            (other, Entry::AdditionalRange { mac, range }) if *other == vni => Some((*mac, *range)),
             _ => None,
         })
     }
 
-    /// The [`Entry::Shared`]s of one network.
+    /// The [`Entry::SharedRange`]s of one network.
     pub fn shared_addresses(&self, vni: u32) -> impl Iterator<Item = Ipv4Net> {
-        self.entries.range((vni, Entry::Shared { range: Ipv4Net::default() })..).map_while(move |(key, _)| match key {
-            (other, Entry::Shared { range }) if *other == vni => Some(*range),
-            _ => None,
+        self.entries.range((vni, Entry::SharedRange { range: Ipv4Net::default() })..).map_while(move |(key, _)| {
+            match key {
+                (other, Entry::SharedRange { range }) if *other == vni => Some(*range),
+                _ => None,
+            }
         })
     }
 
     /// The hosts on which a guest of an overlay network, or of a network that is routed to it, runs.
     pub fn guest_hosts(&self, vni: u32) -> BTreeSet<HostId> {
-        let [first, last] = [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::Local { mac }));
+        let [first, last] = [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::LocalGuest { mac }));
         let has_guest = self.entries.range(first..=last).next().is_some() || self.contains(vni, Entry::Routing);
         let this_host = has_guest.then_some(self.host);
         let [first, last] = [0, u64::MAX].map(|id| (vni, Entry::Flood { host: HostId(id) }));
@@ -231,7 +234,7 @@ fn has_new_routing(before: &State, after: &State) -> bool {
 fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     let Some(vm) = state.vms.get(&id) else { return Vec::new() };
     let running_host = vm.permit.map(|permit| permit.host);
-    let migration = state.moving(id);
+    let migration = state.active_migration(id);
     let is_target = migration.is_some_and(|migration| migration.to == host);
     let mut gateways = state.former_gateways.get(&id).cloned().unwrap_or_default();
     // A migration is prepared at its start, so that the commit changes only forwarding entries.
@@ -240,55 +243,56 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     let mut entries = Vec::new();
     if running_host == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
         for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
-            let (Some(number), mac) = (state.network_number(&nic.network), nic.mac_of(id)) else { continue };
-            let port = || (number, Entry::Port { mac, profile: nic.profile_name().to_owned() });
+            let (Some(vni), mac) = (state.network_vni(&nic.network), nic.effective_mac(id)) else { continue };
+            let port = || (vni, Entry::Port { mac, profile: nic.profile_name().to_owned() });
             entries.extend(state.is_on_physical_network(nic).then(port));
-            let further_ranges = state.further_addresses_of(id, nic).iter();
-            entries.extend(further_ranges.map(|range| (number, Entry::Further { mac, range: *range })));
+            let additional_ranges = state.additional_addresses_of(id, nic).iter();
+            entries.extend(additional_ranges.map(|range| (vni, Entry::AdditionalRange { mac, range: *range })));
         }
     }
     for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
         let Some(network) = state.physical_networks.get(&nic.network) else { continue };
         if state.profile_options_of(nic).isolated {
-            entries.push((network.number, Entry::Isolated { mac: nic.mac_of(id) }));
+            entries.push((network.vni, Entry::Isolated { mac: nic.effective_mac(id) }));
         }
         let remote_hosts = running_host.into_iter().chain(migration.map(|it| it.to)).filter(|it| *it != host);
         entries.extend(
-            remote_hosts.filter(|_| network.is_layer2_overlay()).map(|host| (network.number, Entry::Flood { host })),
+            remote_hosts.filter(|_| network.is_layer2_overlay()).map(|host| (network.vni, Entry::Flood { host })),
         );
     }
     for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
         let policy = nic.policy();
-        let Some(number) = state.network_number(&nic.network).filter(|_| !policy.is_default()) else { continue };
-        let mac = nic.mac_of(id);
-        entries.extend(nic.security_groups.iter().map(|group| (number, Entry::Member { group: group.clone(), mac })));
+        let Some(vni) = state.network_vni(&nic.network).filter(|_| !policy.is_default()) else { continue };
+        let mac = nic.effective_mac(id);
+        entries.extend(nic.security_groups.iter().map(|group| (vni, Entry::GroupMember { group: group.clone(), mac })));
         if running_host == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutPolicy) {
-            entries.push((number, Entry::Policy { mac, policy }));
+            entries.push((vni, Entry::Policy { mac, policy }));
         }
     }
     for (nic, address) in state.current_addresses(id) {
         let Some(network) = state.networks.get(&address.network) else { continue };
-        let (mac, ip) = (nic.mac_of(id), address.ip);
+        let (mac, ip) = (nic.effective_mac(id), address.ip);
         let mut add = |entry| entries.push((network.vni, entry));
-        add(Entry::Record { ip, mac, vm_name: vm.name.clone() });
+        add(Entry::DnsRecord { ip, mac, vm_name: vm.name.clone() });
         for (port, target) in state.forwards_of(id).filter(|(_, target)| target.nic == nic.id) {
-            add(Entry::Needed);
+            add(Entry::NetworkNeeded);
             add(Entry::PortForward { port, target: SocketAddrV4::new(ip, target.port) });
         }
         let Some(running_host) = running_host else { continue };
         add(Entry::Neighbor { ip, mac });
-        let shared_ranges = state.further_addresses_of(id, nic).iter().filter(|range| network.subnet.contains(*range));
-        shared_ranges.for_each(|range| add(Entry::Shared { range: *range }));
+        let shared_ranges =
+            state.additional_addresses_of(id, nic).iter().filter(|range| network.subnet.contains(*range));
+        shared_ranges.for_each(|range| add(Entry::SharedRange { range: *range }));
         if running_host == host {
-            add(Entry::Local { mac });
+            add(Entry::LocalGuest { mac });
         } else {
-            add(Entry::Remote { mac, host: running_host });
+            add(Entry::RemoteGuest { mac, host: running_host });
             add(Entry::Flood { host: running_host });
         }
         if running_host == host || is_target {
-            add(Entry::Needed);
+            add(Entry::NetworkNeeded);
             if running_host == host || !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
-                add(Entry::Filter { mac, ip });
+                add(Entry::SpoofFilter { mac, ip });
             }
             gateways.iter().filter(|it| **it != host).for_each(|it| add(Entry::FormerGateway { host: *it }));
             if let Some(floating) = state.floating_ip_of(id, &nic.id) {
@@ -299,9 +303,9 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
             }
         }
         // A target that has not applied the commit yet would send the frames back to the source, in a loop.
-        if gateways.contains(&host) && (!is_target || mutant::is_on(Mutant::TargetPassesFramesOn)) {
-            add(Entry::Needed);
-            add(Entry::Departed { mac });
+        if gateways.contains(&host) && (!is_target || mutant::is_on(Mutant::TargetForwardsFrames)) {
+            add(Entry::NetworkNeeded);
+            add(Entry::DepartedGuest { mac });
         }
         // A packet is routed on the host of its sender, which must also see the ARP frames of shared addresses.
         for (_, peer) in state.routed_peers(&address.network) {
@@ -309,7 +313,7 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
                 peer.vni,
                 if running_host == host { Entry::Routing } else { Entry::Flood { host: running_host } },
             ));
-            entries.extend((running_host == host || is_target).then_some((peer.vni, Entry::Needed)));
+            entries.extend((running_host == host || is_target).then_some((peer.vni, Entry::NetworkNeeded)));
         }
     }
     entries

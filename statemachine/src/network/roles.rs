@@ -55,13 +55,13 @@ impl State {
     }
 
     /// The subnet of a role, if the host has no address in it.
-    pub fn missing_role(&self, host: HostId, role: NetworkRole) -> Option<IpNet> {
+    pub fn missing_role_subnet(&self, host: HostId, role: NetworkRole) -> Option<IpNet> {
         self.role_subnet(host, role).filter(|subnet| self.address_in(host, *subnet).is_none())
     }
 
     /// The addresses of the host's inventory.
     pub(crate) fn host_addresses(&self, host: HostId) -> impl Iterator<Item = IpAddr> {
-        let nics = self.machines.get(&host).into_iter().flat_map(|machine| &machine.nics);
+        let nics = self.host_inventories.get(&host).into_iter().flat_map(|machine| &machine.nics);
         nics.flat_map(|nic| &nic.addresses).map(IpNet::addr)
     }
 

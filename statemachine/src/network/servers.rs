@@ -41,7 +41,7 @@ impl<K: MapKey, V: MapValue + HasServers> ServerMap for DigestMap<K, V> {
 
 impl HasServers for Domain {
     fn servers(&self) -> Vec<Server<'_>> {
-        match &self.place {
+        match &self.location {
             DomainPlace::Nfs { export, .. } => vec![nfs_server(export)],
             DomainPlace::Block { iscsi, .. } => iscsi_portals(iscsi.as_ref()),
             DomainPlace::Cephfs { ceph, .. } | DomainPlace::Rbd { ceph, .. } => {
@@ -107,7 +107,7 @@ impl HasServers for Webhook {
 impl HasServers for ImageSource {
     fn servers(&self) -> Vec<Server<'_>> {
         let urls = self.settings.checksum_url.iter().chain([&self.settings.url]);
-        urls.map(|url| Server::Service(&url.shown)).collect()
+        urls.map(|url| Server::Service(&url.redacted)).collect()
     }
 }
 

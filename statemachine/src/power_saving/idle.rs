@@ -1,7 +1,7 @@
 //! Whether a host may be powered off.
 
-use super::demand::{failover_deficit, needed_host};
-use super::{is_in_effect, is_off, of_cluster, wakeable_hosts};
+use super::demand::{failover_deficit, host_to_wake};
+use super::{hosts_in_cluster, is_enabled, is_off, wakeable_hosts};
 use crate::backup::BackupPhase;
 use crate::ids::{ClusterId, HostId};
 use crate::state::{AdministrativeState, Liveness, State};
@@ -34,9 +34,9 @@ pub(crate) fn may_power_off(state: &State, host: HostId, now_ms: u64) -> bool {
 /// A cluster switches one host at a time, and powers none off after a failure or during work on the site.
 fn allows_power_off(state: &State, cluster: ClusterId) -> bool {
     let is_member = |host: &HostId| state.hosts.get(host).is_some_and(|it| it.cluster == cluster);
-    is_in_effect(state, cluster)
+    is_enabled(state, cluster)
         && state.disarmed.is_empty()
-        && !upgrade::is_under_way(state)
+        && !upgrade::is_in_progress(state)
         && state.power_saving_hosts.iter().all(|(host, _)| !is_member(host) || is_off(state, *host))
 }
 
@@ -63,7 +63,7 @@ fn is_idle(state: &State, host: HostId) -> bool {
             || state
                 .power_orders
                 .iter()
-                .any(|(subject_host, it)| (*subject_host == host || it.by == host) && it.outcome.is_none())
+                .any(|(subject_host, it)| (*subject_host == host || it.proxy_host == host) && it.outcome.is_none())
             || state.network_change(host).is_some()
     };
     // A migrated guest's open connections still pass through the router of its former host.
@@ -71,7 +71,7 @@ fn is_idle(state: &State, host: HostId) -> bool {
         state.api_address().is_some_and(|api| api.holder == Some(host))
             || state.former_gateways.values().any(|hosts| hosts.contains(&host))
     };
-    state.takes_guests(host)
+    state.accepts_guests(host)
         && !state.stopped_services.contains(&host)
         && !has_guests()
         && !has_jobs()
@@ -84,8 +84,8 @@ fn is_spare(state: &State, cluster: ClusterId, host: HostId, now_ms: u64) -> boo
     after.hosts.update(&host, |it| {
         (it.administrative, it.liveness) = (AdministrativeState::Maintenance, Liveness::Unreachable);
     });
-    let mut candidates = of_cluster(state, cluster, &wakeable_hosts(state));
+    let mut candidates = hosts_in_cluster(state, cluster, &wakeable_hosts(state));
     candidates.push(host);
-    needed_host(&after, cluster, &candidates, now_ms).is_none()
+    host_to_wake(&after, cluster, &candidates, now_ms).is_none()
         && failover_deficit(&after, cluster) <= failover_deficit(state, cluster)
 }

@@ -71,7 +71,7 @@ impl State {
 
     /// Projects and clusters share one case-insensitive namespace.
     pub fn project_by_name(&self, name: &str) -> Option<ProjectId> {
-        let name = crate::names::normal(name).to_lowercase();
+        let name = crate::names::to_nfc(name).to_lowercase();
         self.project_ids().find(|id| self.project_name(*id).is_some_and(|it| it.to_lowercase() == name))
     }
 

@@ -11,6 +11,9 @@ use crate::ids::{DiskId, JobId, ProjectId, Seq, VmId};
 use crate::rejection::EntityKind;
 use crate::state::{NetworkKey, PoolKey, Scope, State, TemplateKey, Vm};
 
+const VARIANT_TAG_BITS: u32 = 2;
+const DISK_VARIANT_TAG: u128 = 1 << (u128::BITS - VARIANT_TAG_BITS);
+
 /// Append-only, because it is encoded by position.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -34,8 +37,8 @@ impl KeyPrefix for OwnedObject {
     fn key_prefix(&self) -> u128 {
         // VMs and disks are the first two variants, and most of a large site's objects.
         match self {
-            OwnedObject::Vm(id) => id.key_prefix() >> 2,
-            OwnedObject::Disk(id) => (1 << 126) | (id.key_prefix() >> 2),
+            OwnedObject::Vm(id) => id.key_prefix() >> VARIANT_TAG_BITS,
+            OwnedObject::Disk(id) => DISK_VARIANT_TAG | (id.key_prefix() >> VARIANT_TAG_BITS),
             _ => u128::MAX,
         }
     }
@@ -50,15 +53,15 @@ pub struct Ownership {
 
 impl OwnedObject {
     pub fn template(name: &str) -> OwnedObject {
-        OwnedObject::Template(TemplateKey::of(name))
+        OwnedObject::Template(TemplateKey::from_name(name))
     }
 
     pub fn pool(name: &str) -> OwnedObject {
-        OwnedObject::Pool(PoolKey::of(name))
+        OwnedObject::Pool(PoolKey::from_name(name))
     }
 
     pub fn network(name: &str) -> OwnedObject {
-        OwnedObject::Network(NetworkKey::of(name))
+        OwnedObject::Network(NetworkKey::from_name(name))
     }
 
     pub fn security_group(name: &str) -> OwnedObject {
@@ -86,7 +89,7 @@ impl OwnedObject {
             Self::Vm(id) => state.vms.get(id).map(|vm| vm.name.clone()),
             Self::Disk(id) => state.disks.get(id).map(|disk| disk.name.clone()),
             Self::Template(key) => {
-                state.templates.values().map(|it| &it.name).find(|it| TemplateKey::of(it) == *key).cloned()
+                state.templates.values().map(|it| &it.name).find(|it| TemplateKey::from_name(it) == *key).cloned()
             }
             Self::Pool(key) => state.pool_name(*key).map(str::to_owned),
             Self::Network(key) => state.network_name(*key).map(str::to_owned),
@@ -109,7 +112,7 @@ impl OwnedObject {
             | Self::Pool(PoolKey(id))
             | Self::Network(NetworkKey(id)) => id.to_string(),
             Self::SecurityGroup(name) | Self::BackupSchedule(name) => {
-                name.escape_debug().take(crate::names::VM_MAX).collect()
+                name.escape_debug().take(crate::names::MAX_VM_NAME_CHARS).collect()
             }
             Self::FloatingIp(ip) => ip.to_string(),
             Self::Job(JobId(seq)) | Self::BackupTask(Seq(seq)) => seq.to_string(),

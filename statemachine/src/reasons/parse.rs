@@ -78,7 +78,7 @@ pub fn params(text: &str) -> BTreeMap<String, String> {
     let mut clauses = Vec::new();
     let mut remainder = (text.len() <= TEXT_BYTES_MAX).then_some(text);
     while let Some(rest) = remainder {
-        let clause = parser.reason(rest).unwrap_or_else(|| Span::verbatim(up_to(rest, SEPARATOR)));
+        let clause = parser.parse_reason(rest).unwrap_or_else(|| Span::verbatim(text_before(rest, SEPARATOR)));
         remainder = rest[clause.text.len()..].strip_prefix(SEPARATOR);
         clauses.push(clause);
     }
@@ -99,7 +99,7 @@ struct Parser {
 
 impl Parser {
     /// The reason at the start of `text`.
-    fn reason<'a>(&mut self, text: &'a str) -> Option<Span<'a>> {
+    fn parse_reason<'a>(&mut self, text: &'a str) -> Option<Span<'a>> {
         self.searches_left = self.searches_left.checked_sub(1)?;
         TEMPLATES.iter().find_map(|template| self.match_template(template, text))
     }
@@ -108,10 +108,10 @@ impl Parser {
         let mut rest = text.strip_prefix(template.prefix)?;
         let mut parameters = BTreeMap::new();
         for placeholder in &template.placeholders {
-            let value = self.parameter(placeholder, rest)?;
+            let value = self.parse_parameter(placeholder, rest)?;
             let value_text = value.text;
             // Without a fixed start, a template could take the subject of an enclosing reason for its parameter.
-            let includes_subject = rest.len() == text.len() && up_to(value_text, ": ") != value_text;
+            let includes_subject = rest.len() == text.len() && text_before(value_text, ": ") != value_text;
             let earlier = parameters.insert(placeholder.name, value);
             if includes_subject || earlier.is_some_and(|earlier| earlier.text != value_text) {
                 return None;
@@ -122,9 +122,9 @@ impl Parser {
         (rest.is_empty() || rest.starts_with(SEPARATOR)).then_some(span)
     }
 
-    fn parameter<'a>(&mut self, placeholder: &Placeholder, rest: &'a str) -> Option<Span<'a>> {
+    fn parse_parameter<'a>(&mut self, placeholder: &Placeholder, rest: &'a str) -> Option<Span<'a>> {
         let ends_template = placeholder.suffix.is_empty();
-        let value = up_to(rest, if ends_template { SEPARATOR } else { placeholder.suffix });
+        let value = text_before(rest, if ends_template { SEPARATOR } else { placeholder.suffix });
         if !rest[value.len()..].starts_with(placeholder.suffix) {
             return None;
         }
@@ -133,17 +133,17 @@ impl Parser {
         match placeholder.kind {
             ParameterKind::Word => (!value.contains(' ')).then(|| Span::verbatim(value)),
             ParameterKind::Text => Some(Span::verbatim(value)),
-            ParameterKind::Reason => self.reason(nested),
-            ParameterKind::Cause => self.reason(nested).or_else(|| Some(Span::verbatim(value))),
+            ParameterKind::Reason => self.parse_reason(nested),
+            ParameterKind::Cause => self.parse_reason(nested).or_else(|| Some(Span::verbatim(value))),
         }
     }
 }
 
 /// The text before `literal` or the end of the clause. Strings in the quotes of `{:?}` are skipped.
-fn up_to<'a>(text: &'a str, literal: &str) -> &'a str {
+fn text_before<'a>(text: &'a str, literal: &str) -> &'a str {
     let (mut is_quoted, mut is_escaped) = (false, false);
-    for (at, character) in text.char_indices() {
-        let (before, rest) = text.split_at(at);
+    for (offset, character) in text.char_indices() {
+        let (before, rest) = text.split_at(offset);
         if !is_quoted && (rest.starts_with(literal) || rest.starts_with(SEPARATOR)) {
             return before;
         }

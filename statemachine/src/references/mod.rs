@@ -1,6 +1,6 @@
 //! Which object refers to which, and what deleting or moving one of them does (ADR 64). Start at `table.rs`.
 //!
-//! `decide/references.rs` enforces the table, [`crate::invariants`] verifies it, and [`dangling`] lists the references
+//! `decide/references.rs` enforces the table, [`crate::invariants`] verifies it, and [`dangling_references`] lists the references
 //! whose target is missing.
 
 mod objects;
@@ -16,7 +16,7 @@ use crate::state::State;
 
 type Visitor<'v, 'a> = &'v mut dyn FnMut(Referrer<'a>, Target<'a>);
 /// Returns the reason of a rejection.
-pub(crate) type Explain = fn(&Conflict<'_>) -> String;
+pub(crate) type ConflictFormatter = fn(&Conflict<'_>) -> String;
 
 /// A row of the table: the references from one kind of object to another.
 pub(crate) struct Relation {
@@ -31,10 +31,10 @@ pub(crate) struct Relation {
 #[derive(Clone, Copy)]
 pub(crate) enum OnDelete {
     /// The target always exists.
-    Reject(Explain),
+    Reject(ConflictFormatter),
     /// The deletion is rejected, but an earlier release, an import, a recovery or the removal of a storage domain can
     /// leave the reference dangling, which raises a warning.
-    RejectOrWarn(Explain),
+    RejectOrWarn(ConflictFormatter),
     /// `evolve` removes the reference.
     Cascade,
     /// The reference stays, and raises a warning.
@@ -47,16 +47,16 @@ pub(crate) enum OnDelete {
 #[derive(Clone, Copy)]
 pub(crate) enum OnMove {
     Allow,
-    SameCluster(Explain),
-    SameDataCenter(Explain),
+    SameCluster(ConflictFormatter),
+    SameDataCenter(ConflictFormatter),
 }
 
 /// The references of one row that block a command. It has only referrers that the requester may see.
 pub(crate) struct Conflict<'a> {
     pub(crate) state: &'a State,
     pub(crate) target: Target<'a>,
-    pub(crate) first: Referrer<'a>,
-    pub(crate) all: Vec<Referrer<'a>>,
+    pub(crate) first_referrer: Referrer<'a>,
+    pub(crate) referrers: Vec<Referrer<'a>>,
 }
 
 impl Relation {
@@ -93,15 +93,17 @@ pub struct DanglingReference {
 }
 
 /// One entry for each object of the site that has a dangling reference.
-pub fn dangling(state: &State) -> impl Iterator<Item = DanglingReference> {
-    describe(state, unresolved(state, None))
+pub fn dangling_references(state: &State) -> impl Iterator<Item = DanglingReference> {
+    describe(state, unresolved_references(state, None))
 }
 
 /// The dangling references of a VM and its snapshots. [`crate::decide::address_problem`] covers the VM's own NICs.
-pub fn dangling_of_vm(state: &State, vm: VmId) -> Vec<DanglingReference> {
+pub fn vm_dangling_references(state: &State, vm: VmId) -> Vec<DanglingReference> {
     let snapshots: Vec<_> = state.snapshots_of(vm).into_iter().map(|(id, _)| (vm, id)).collect();
-    let vm_references = unresolved(state, Some(Referrer::Vm(&vm))).filter(|(_, target)| !target.is_named_by_nics());
-    let snapshot_references = snapshots.iter().flat_map(|key| unresolved(state, Some(Referrer::Snapshot(key))));
+    let vm_references =
+        unresolved_references(state, Some(Referrer::Vm(&vm))).filter(|(_, target)| !target.is_named_by_nics());
+    let snapshot_references =
+        snapshots.iter().flat_map(|key| unresolved_references(state, Some(Referrer::Snapshot(key))));
     describe(state, vm_references.chain(snapshot_references)).collect()
 }
 
@@ -117,7 +119,7 @@ fn describe<'a>(
 }
 
 /// The dangling references of one referrer, or with `None` of all.
-pub(crate) fn unresolved<'a>(
+pub(crate) fn unresolved_references<'a>(
     state: &'a State,
     from: Option<Referrer<'a>>,
 ) -> impl Iterator<Item = (Referrer<'a>, Target<'a>)> {
@@ -148,7 +150,8 @@ pub(crate) fn violations(state: &State) -> impl Iterator<Item = String> {
 /// Describes the references whose target one batch has deleted. Only storage and hosts can be removed by force.
 pub(crate) fn step_violations(before: &State, after: &State) -> Vec<String> {
     let is_forced = |target: &Target<'_>| matches!(target, Target::Disk(_) | Target::Domain(_) | Target::Host(_));
-    let broken_references = unresolved(after, None).filter(|(_, target)| !is_forced(target) && target.exists(before));
+    let broken_references =
+        unresolved_references(after, None).filter(|(_, target)| !is_forced(target) && target.exists(before));
     broken_references
         .map(|(referrer, target)| format!("{target:?} was deleted, but {referrer:?} refers to it"))
         .collect()

@@ -59,7 +59,7 @@ relations! {
     Vm in suspensions => Host, |_, _, suspension| [suspension.host],
         Reject(|it| reasons::host_has_suspended_vm(&it.name())),
         SameCluster(|it| reasons::cluster_change_vm_suspended(&it.name()));
-    Domain in domains => Host, |_, _, domain| domain.place.only_host(),
+    Domain in domains => Host, |_, _, domain| domain.location.local_host(),
         RejectOrWarn(|it| reasons::host_has_local_domain(&it.name())), Allow;
     AffinityGroup in affinity_groups => Host, |_, _, group| group.hosts.iter().copied(), Cascade, SameCluster(in_group_reason);
     AffinityGroup in affinity_groups => Host, |_, _, group| only_allowed_host(group),
@@ -73,13 +73,13 @@ relations! {
 
     // Only a partly moved disk outlives its domain.
     Disk in disks => Domain, |_, _, disk| [disk.domain], Warn, Allow;
-    Pool in pools => Domain, |state, _, pool| state.domains_under(spec_of(state, pool).flat_map(disks_of)),
+    Pool in pools => Domain, |state, _, pool| state.domains_of_disks(spec_of(state, pool).flat_map(disks_of)),
         Derived, SameDataCenter(|it| reasons::data_center_change_pool_template(&it.name()));
     Pool in pools => Template, |_, _, pool| [pool.template],
         RejectOrWarn(|it| reasons::template_used_by_pool(&it.name())), Allow;
 
     // `specs_of` includes the spec of a running or suspended guest, and with it the run-once media.
-    Vm in vms => Disk, |state, id, vm| state.specs_of(id, vm).flat_map(disks_of), RejectOrWarn(disk_attached), Allow;
+    Vm in vms => Disk, |state, id, vm| state.specs_of(id, vm).flat_map(disks_of), RejectOrWarn(disk_attached_reason), Allow;
     Snapshot in snapshots => Disk, |_, _, it| it.volumes.keys().copied().chain(required_disks(&it.spec)),
         RejectOrWarn(|it| reasons::disk_in_snapshot(&it.qualifier(), &snapshot_argument(&it.name()))), Allow;
     Template in templates => Disk, |_, _, template| required_disks(&template.spec),
@@ -168,7 +168,7 @@ fn mappings(spec: &VmSpec) -> impl Iterator<Item = &String> {
 
 /// Omits ISO images, because a restore or a clone leaves the drive of a deleted image empty.
 fn required_disks(spec: &VmSpec) -> impl Iterator<Item = DiskId> {
-    disks_of(spec).filter(|disk| spec.cdroms.iter().all(|path| DiskId::of_path(path) != Some(*disk)))
+    disks_of(spec).filter(|disk| spec.cdroms.iter().all(|path| DiskId::from_path(path) != Some(*disk)))
 }
 
 fn spec_of<'a>(state: &'a State, pool: &VmPool) -> impl Iterator<Item = &'a VmSpec> {
@@ -179,7 +179,7 @@ fn spec_of<'a>(state: &'a State, pool: &VmPool) -> impl Iterator<Item = &'a VmSp
 fn local_disks(state: &State, spec: &VmSpec) -> impl Iterator<Item = (DiskId, HostId)> {
     disks_of(spec).flat_map(move |disk| {
         let domains = state.present_and_target_domains([disk].into_iter()).into_iter();
-        domains.filter_map(move |id| Some((disk, state.domains.get(&id)?.place.only_host()?)))
+        domains.filter_map(move |id| Some((disk, state.domains.get(&id)?.location.local_host()?)))
     })
 }
 
@@ -194,26 +194,28 @@ fn only_allowed_host(group: &AffinityGroup) -> Option<HostId> {
 
 /// The only host that can detach a shared domain.
 fn last_host(state: &State, domain: &Domain) -> Option<HostId> {
-    let mut hosts =
-        state.hosts.iter().filter(|(id, it)| !it.is_witness() && !state.is_outside(**id, domain.data_center));
+    let mut hosts = state
+        .hosts
+        .iter()
+        .filter(|(id, it)| !it.is_witness() && !state.is_outside_data_center(**id, domain.data_center));
     let (first, _) = hosts.next()?;
-    (domain.is_attached() && domain.place.only_host().is_none() && hosts.next().is_none()).then_some(*first)
+    (domain.is_attached() && domain.location.local_host().is_none() && hosts.next().is_none()).then_some(*first)
 }
 
 impl Conflict<'_> {
     fn name(&self) -> String {
-        self.first.name(self.state)
+        self.first_referrer.name(self.state)
     }
 
     fn qualifier(&self) -> String {
-        self.first.qualifier(self.state)
+        self.first_referrer.qualifier(self.state)
     }
 }
 
 fn owns_objects_reason(conflict: &Conflict<'_>) -> String {
     const MAX_SHOWN: usize = 5;
-    let labels: Vec<String> = conflict.all.iter().take(MAX_SHOWN).map(|it| it.label(conflict.state)).collect();
-    match conflict.all.len() {
+    let labels: Vec<String> = conflict.referrers.iter().take(MAX_SHOWN).map(|it| it.label(conflict.state)).collect();
+    match conflict.referrers.len() {
         1 => reasons::project_still_owns(&labels[0]),
         count => reasons::project_owns_many(&count, &labels.join(", "), &conflict.target.name(conflict.state)),
     }
@@ -228,21 +230,21 @@ fn stranded_domain_reason(conflict: &Conflict<'_>) -> String {
 }
 
 fn local_disk_reason(conflict: &Conflict<'_>) -> String {
-    let Conflict { state, target, first, .. } = *conflict;
-    let spec = match first {
+    let Conflict { state, target, first_referrer, .. } = *conflict;
+    let spec = match first_referrer {
         Referrer::Vm(id) => state.vms.get(id).map(|vm| &*vm.spec),
         Referrer::Pool(name) => state.pools.get(name).and_then(|pool| spec_of(state, pool).next()),
         _ => None,
     };
     let disk = spec.and_then(|spec| local_disks(state, spec).find(|(_, host)| Target::Host(*host) == target));
     let disk = disk.map(|(disk, _)| Target::Disk(disk).name(state)).unwrap_or_default();
-    reasons::cluster_change_local_disk(&first.label(state), &disk)
+    reasons::cluster_change_local_disk(&first_referrer.label(state), &disk)
 }
 
-fn disk_attached(conflict: &Conflict<'_>) -> String {
-    let Conflict { state, target, first, .. } = *conflict;
+fn disk_attached_reason(conflict: &Conflict<'_>) -> String {
+    let Conflict { state, target, first_referrer, .. } = *conflict;
     let has_disk = |spec: &VmSpec| disks_of(spec).any(|disk| Target::Disk(disk) == target);
-    match first {
+    match first_referrer {
         Referrer::Vm(id)
             if state.has_run_once_media(*id) && state.vms.get(id).is_some_and(|vm| !has_disk(&vm.spec)) =>
         {
@@ -253,12 +255,12 @@ fn disk_attached(conflict: &Conflict<'_>) -> String {
 }
 
 fn used_by_spec_reason(conflict: &Conflict<'_>) -> String {
-    let usage_text = |advice: &str| match conflict.first {
+    let usage_text = |advice: &str| match conflict.first_referrer {
         Referrer::Template(_) => reasons::used_by_template(&conflict.name(), &conflict.qualifier()),
         Referrer::Snapshot(_) => reasons::used_by_snapshot(&conflict.qualifier(), &snapshot_argument(&conflict.name())),
         _ => {
-            let vms: Vec<String> = conflict.all.iter().map(|vm| vm.name(conflict.state)).collect();
-            reasons::used_by_vms(&names::vm_list(vms.iter().map(String::as_str)).unwrap_or_default(), &advice)
+            let vms: Vec<String> = conflict.referrers.iter().map(|vm| vm.name(conflict.state)).collect();
+            reasons::used_by_vms(&names::format_vm_list(vms.iter().map(String::as_str)).unwrap_or_default(), &advice)
         }
     };
     match conflict.target {

@@ -13,7 +13,7 @@ pub(crate) struct Rules<'a> {
     rules: Vec<Rule<'a>>,
     /// If this VM is the first of its affinity set to start, the capacity that the waiting members need on the same
     /// host.
-    pub to_follow: Resources,
+    pub pending_peer_resources: Resources,
     /// The labels that any VM of the affinity set requires.
     pub labels: BTreeSet<&'a str>,
     vm: VmId,
@@ -27,7 +27,7 @@ pub(crate) enum RuleKind {
 
 struct Rule<'a> {
     group: &'a AffinityGroup,
-    about: RuleKind,
+    kind: RuleKind,
     affinity: Affinity,
     /// Where the group's other VMs are, or the group's hosts.
     hosts: BTreeMap<HostId, GroupMembers>,
@@ -41,7 +41,7 @@ struct GroupMembers {
 }
 
 impl<'a> Rules<'a> {
-    pub(crate) fn of(state: &'a State, vm: VmId) -> Rules<'a> {
+    pub(crate) fn for_vm(state: &'a State, vm: VmId) -> Rules<'a> {
         let vm_groups: Vec<&AffinityGroup> = state.affinity_groups.values().filter(|group| group.has_vm(vm)).collect();
         let affinity_set = match vm_groups.iter().any(|group| group.among_vms == Affinity::Together) {
             true => affinity_set(state, vm),
@@ -56,7 +56,7 @@ impl<'a> Rules<'a> {
             let binds_affinity_set = group.with_hosts.is_hard() && affinity_set.iter().any(|vm| group.has_vm(*vm));
             if binds_affinity_set || group.has_vm(vm) {
                 let hosts = group.hosts.iter().map(|host| (*host, GroupMembers::default())).collect();
-                rules.push(Rule { group, about: RuleKind::Hosts, affinity: group.with_hosts, hosts });
+                rules.push(Rule { group, kind: RuleKind::Hosts, affinity: group.with_hosts, hosts });
             }
         }
         let is_allowed_host =
@@ -69,17 +69,17 @@ impl<'a> Rules<'a> {
                 true => affinity_set.iter().copied().collect(),
                 false => group.vms.clone(),
             };
-            let other_placements = places(state, members, affinity).filter(|(other, _)| *other != vm);
+            let other_placements = placements(state, members, affinity).filter(|(other, _)| *other != vm);
             // A VM does not follow another to a host that its rules exclude. The first VM of a group can go anywhere.
             let other_placements =
                 other_placements.filter(|(_, host)| affinity != Affinity::Together || is_allowed_host(host));
-            let hosts = hosts_for_affinity(affinity, by_host(other_placements));
+            let hosts = hosts_for_affinity(affinity, group_by_host(other_placements));
             is_first_of_set &= affinity != Affinity::Together || hosts.is_empty();
             if let Some(hosts) = same_failure_domain(state, &hosts).filter(|_| !affinity.is_together()) {
-                among_vms.push(Rule { group, about: RuleKind::OtherVms, affinity: Affinity::PreferApart, hosts });
+                among_vms.push(Rule { group, kind: RuleKind::OtherVms, affinity: Affinity::PreferApart, hosts });
             }
             if !hosts.is_empty() {
-                among_vms.push(Rule { group, about: RuleKind::OtherVms, affinity, hosts });
+                among_vms.push(Rule { group, kind: RuleKind::OtherVms, affinity, hosts });
             }
         }
         rules.extend(among_vms);
@@ -89,18 +89,18 @@ impl<'a> Rules<'a> {
             .iter()
             .filter(|other| **other != vm && is_first_of_set)
             .filter_map(|other| state.vms.get(other));
-        let to_follow = waiting
-            .filter(|other| other.waits())
+        let pending_peer_resources = waiting
+            .filter(|other| other.awaits_placement())
             .filter_map(|other| {
-                Some(Resources::of(state, &state.clusters.get(&other.cluster)?.scheduling, &other.spec))
+                Some(Resources::required_by(state, &state.clusters.get(&other.cluster)?.scheduling, &other.spec))
             })
             .sum();
-        Rules { rules, to_follow, labels, vm }
+        Rules { rules, pending_peer_resources, labels, vm }
     }
 
     /// The hard rule that a placement on `host` would violate, as a message.
-    pub(crate) fn objection(&self, state: &State, kind: RuleKind, host: HostId) -> Option<String> {
-        let is_hard_rule = |rule: &&Rule<'_>| rule.about == kind && rule.affinity.is_hard();
+    pub(crate) fn hard_rule_failure(&self, state: &State, kind: RuleKind, host: HostId) -> Option<String> {
+        let is_hard_rule = |rule: &&Rule<'_>| rule.kind == kind && rule.affinity.is_hard();
         let violated_rule = self.rules.iter().filter(is_hard_rule).find(|rule| !rule.is_satisfied_on(host))?;
         let group = &violated_rule.group.name;
         let peer_vm =
@@ -119,12 +119,12 @@ impl<'a> Rules<'a> {
         self.rules.iter().any(|rule| rule.affinity == Affinity::Apart && !rule.is_satisfied_on(host))
     }
 
-    pub(crate) fn have_preferences(&self) -> bool {
-        self.to_follow != Resources::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
+    pub(crate) fn has_preferences(&self) -> bool {
+        self.pending_peer_resources != Resources::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
     }
 
     /// The total priority of the soft rules that a placement on `host` would violate.
-    pub(crate) fn broken_preferences(&self, host: HostId) -> u64 {
+    pub(crate) fn soft_rule_penalty(&self, host: HostId) -> u64 {
         let violated = self.rules.iter().filter(|rule| !rule.affinity.is_hard() && !rule.is_satisfied_on(host));
         violated.map(|rule| u64::from(rule.group.priority)).sum()
     }
@@ -154,16 +154,16 @@ fn affinity_set(state: &State, vm: VmId) -> BTreeSet<VmId> {
 
 /// The hosts of these VMs. A migrating VM counts on both hosts for anti-affinity, and on its target for affinity.
 /// Affinity ignores hosts that are about to lose their guests. A suspended VM counts on the host where it resumes.
-fn places(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<Item = (VmId, HostId)> + '_ {
+fn placements(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<Item = (VmId, HostId)> + '_ {
     let stays_available = |host: &HostId| {
         let stays_available =
             |it: &Host| it.administrative == AdministrativeState::Active && it.liveness != Liveness::Unreachable;
-        state.hosts.get(host).is_some_and(stays_available) && !state.shutdowns.contains(host)
+        state.hosts.get(host).is_some_and(stays_available) && !state.host_shutdowns.contains(host)
     };
     vms.into_iter().flat_map(move |id| {
         let permit = state.vms.get(&id).and_then(|vm| vm.permit).map(|permit| permit.host);
         let current_host = permit.or_else(|| state.suspensions.get(&id).map(|suspension| suspension.host));
-        let target_host = state.moving(id).map(|migration| migration.to);
+        let target_host = state.active_migration(id).map(|migration| migration.to);
         let hosts = match affinity.is_together() {
             true => [target_host.or(current_host).filter(stays_available), None],
             false => [current_host, target_host],
@@ -172,9 +172,9 @@ fn places(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<It
     })
 }
 
-fn by_host(places: impl Iterator<Item = (VmId, HostId)>) -> BTreeMap<HostId, GroupMembers> {
+fn group_by_host(vm_hosts: impl Iterator<Item = (VmId, HostId)>) -> BTreeMap<HostId, GroupMembers> {
     let mut hosts: BTreeMap<HostId, GroupMembers> = BTreeMap::new();
-    for (vm, host) in places {
+    for (vm, host) in vm_hosts {
         let members = hosts.entry(host).or_insert(GroupMembers { first: vm, count: 0 });
         members.count += 1;
     }
@@ -210,11 +210,11 @@ pub struct AffinityViolation {
     pub host: HostId,
     pub affinity: Affinity,
     /// The other VM in the violated rule, or `None` if the rule is about hosts.
-    pub mate: Option<VmId>,
+    pub peer_vm: Option<VmId>,
 }
 
 /// The current violations of a group's rules by running VMs.
-pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<AffinityViolation> {
+pub fn find_violations(state: &State, group: AffinityGroupId) -> Vec<AffinityViolation> {
     let Some(group) = state.affinity_groups.get(&group) else { return Vec::new() };
     let running = || {
         let host_of = |id: &VmId| Some((*id, state.vms.get(id)?.permit?.host));
@@ -223,7 +223,7 @@ pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<AffinityViolation>
     let mut violations = Vec::new();
     if group.among_vms != Affinity::None {
         let affinity = group.among_vms;
-        let hosts = by_host(running());
+        let hosts = group_by_host(running());
         let majority_host =
             hosts.iter().rev().max_by_key(|(_, members)| members.count).map(|(host, members)| (*host, members.first));
         for (vm, host) in running() {
@@ -231,13 +231,13 @@ pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<AffinityViolation>
                 true => majority_host.filter(|(majority_host, _)| *majority_host != host).map(|(_, peer_vm)| peer_vm),
                 false => hosts.get(&host).filter(|members| members.first != vm).map(|members| members.first),
             };
-            violations.extend(peer_vm.map(|peer_vm| AffinityViolation { vm, host, affinity, mate: Some(peer_vm) }));
+            violations.extend(peer_vm.map(|peer_vm| AffinityViolation { vm, host, affinity, peer_vm: Some(peer_vm) }));
         }
     }
     if group.with_hosts != Affinity::None {
         let affinity = group.with_hosts;
         let misplaced = running().filter(|(_, host)| group.has_host(*host) != affinity.is_together());
-        violations.extend(misplaced.map(|(vm, host)| AffinityViolation { vm, host, affinity, mate: None }));
+        violations.extend(misplaced.map(|(vm, host)| AffinityViolation { vm, host, affinity, peer_vm: None }));
     }
     violations
 }

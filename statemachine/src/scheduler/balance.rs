@@ -2,13 +2,13 @@
 //! enabled.
 //!
 //! Balancing uses allocated resources, not current load, and a migration must bring its two hosts closer to the
-//! policy's goal ([`is_better`]). So migrations converge, and none undoes another.
+//! policy's goal ([`improves_balance`]). So migrations converge, and none undoes another.
 
 use crate::ids::{ClusterId, HostId, Seq, VmId};
 use crate::scheduler::affinity::{self, RuleKind, Rules};
 use crate::scheduler::filters::{memory_limit_mib, vcpu_limit};
 use crate::scheduler::pinning::FreeTopology;
-use crate::scheduler::{place, place_in_full};
+use crate::scheduler::{place, place_with_ranking};
 use crate::state::{
     Cluster, CpuModel, Desired, GuestStatus, Host, HostUsage, Liveness, PolicyName, SchedulingPolicy, State, Vm, VmSpec,
 };
@@ -31,15 +31,16 @@ const MAX_VIOLATORS_TRIED: usize = 64;
 
 /// The next guest of the cluster to migrate, among those that `may` allows, with a target host if the reason is
 /// balancing.
-pub fn next_move(
+pub fn next_migration(
     state: &State,
     cluster: ClusterId,
     may_migrate: impl Fn(VmId) -> bool,
     seq: Seq,
 ) -> Option<(VmId, Option<HostId>)> {
-    let may_migrate = |vm: &VmId, stored_vm: &Vm| may_migrate(*vm) && is_movable(state, *vm, stored_vm);
+    let may_migrate = |vm: &VmId, stored_vm: &Vm| may_migrate(*vm) && is_migratable(state, *vm, stored_vm);
     let find_violation = || find_violation(state, cluster, &may_migrate, seq).map(|vm| (vm, None));
-    find_violation().or_else(|| find_balancing_move(state, cluster, &may_migrate, seq).map(|(vm, to)| (vm, Some(to))))
+    find_violation()
+        .or_else(|| find_balancing_migration(state, cluster, &may_migrate, seq).map(|(vm, to)| (vm, Some(to))))
 }
 
 type VmPredicate<'a> = &'a dyn Fn(&VmId, &Vm) -> bool;
@@ -47,8 +48,8 @@ type VmPredicate<'a> = &'a dyn Fn(&VmId, &Vm) -> bool;
 /// Finds a guest that violates a hard rule of its groups, such as one that was added while it ran.
 fn find_violation(state: &State, cluster: ClusterId, may_migrate: VmPredicate<'_>, seq: Seq) -> Option<VmId> {
     let groups = state.affinity_groups.iter().filter(|(_, group)| group.cluster == cluster);
-    let violated_groups =
-        groups.filter(|(id, _)| affinity::breaches(state, **id).iter().any(|breach| breach.affinity.is_hard()));
+    let violated_groups = groups
+        .filter(|(id, _)| affinity::find_violations(state, **id).iter().any(|violation| violation.affinity.is_hard()));
     let mut members: Vec<VmId> = violated_groups.flat_map(|(_, group)| group.vms.iter().copied()).collect();
     rotate(&mut members, seq);
     let misplaced = members.into_iter().filter_map(|vm| Some((vm, state.vms.get(&vm)?)));
@@ -64,12 +65,17 @@ fn rotate<T>(guests: &mut [T], seq: Seq) {
     guests.rotate_left(first);
 }
 
-fn find_balancing_move(state: &State, id: ClusterId, may_migrate: VmPredicate<'_>, seq: Seq) -> Option<(VmId, HostId)> {
+fn find_balancing_migration(
+    state: &State,
+    id: ClusterId,
+    may_migrate: VmPredicate<'_>,
+    seq: Seq,
+) -> Option<(VmId, HostId)> {
     let cluster = state.clusters.get(&id).filter(|_| state.cluster_options.get(&id).is_some_and(|it| it.balance))?;
-    let members = state.hosts.iter().filter(|(host, known)| known.cluster == id && state.takes_guests(**host));
-    let members = members.filter(|(_, known)| known.usage.vms > 0);
+    let members = state.hosts.iter().filter(|(host, entry)| entry.cluster == id && state.accepts_guests(**host));
+    let members = members.filter(|(_, entry)| entry.usage.vms > 0);
     let mut hosts: Vec<(u64, HostId)> =
-        members.map(|(host, known)| (load(state, cluster, *host, known), *host)).collect();
+        members.map(|(host, entry)| (host_load(state, cluster, *host, entry), *host)).collect();
     hosts.sort_unstable();
     if cluster.scheduling.policy != PolicyName::PowerSaving {
         hosts.reverse();
@@ -77,22 +83,22 @@ fn find_balancing_move(state: &State, id: ClusterId, may_migrate: VmPredicate<'_
     hosts.into_iter().take(MAX_HOSTS_TRIED).find_map(|(_, from)| {
         let mut guests: Vec<(VmId, &Vm)> = state
             .permits_on(from)
-            .filter(|(vm, known, _)| may_migrate(vm, known))
-            .map(|(vm, known, _)| (vm, known))
+            .filter(|(vm, entry, _)| may_migrate(vm, entry))
+            .map(|(vm, entry, _)| (vm, entry))
             .collect();
         rotate(&mut guests, seq);
-        guests.into_iter().take(MAX_GUESTS_TRIED).find_map(|(vm, known)| {
-            let (_, ranked) = place_in_full(state, known, None, seq);
-            let preferences = Rules::of(state, vm);
-            let is_better_target = |to: &HostId| is_better_by(state, known, &preferences, from, *to);
+        guests.into_iter().take(MAX_GUESTS_TRIED).find_map(|(vm, entry)| {
+            let (_, ranked) = place_with_ranking(state, entry, None, seq);
+            let preferences = Rules::for_vm(state, vm);
+            let is_better_target = |to: &HostId| improves_balance_with_rules(state, entry, &preferences, from, *to);
             ranked.iter().map(|ranked| ranked.host).find(is_better_target).map(|to| (vm, to))
         })
     })
 }
 
-fn is_movable(state: &State, vm: VmId, stored_vm: &Vm) -> bool {
+fn is_migratable(state: &State, vm: VmId, stored_vm: &Vm) -> bool {
     // Any other pause is for a memory dump or after a panic, and a migration would end it.
-    let is_paused_on_request = state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
+    let is_paused_on_request = state.pauses.get(&vm).is_some_and(|pause| pause.is_requested);
     let is_up = stored_vm.observed.is_some_and(|observed| {
         observed.status == GuestStatus::Up || observed.status == GuestStatus::PausedUser && is_paused_on_request
     });
@@ -111,17 +117,19 @@ fn is_movable(state: &State, vm: VmId, stored_vm: &Vm) -> bool {
 /// Whether the guest violates a hard rule of its groups on its current host.
 pub(crate) fn is_misplaced(state: &State, id: VmId, vm: &Vm) -> bool {
     let Some(permit) = vm.permit else { return false };
-    let rules = Rules::of(state, id);
-    [RuleKind::OtherVms, RuleKind::Hosts].into_iter().any(|kind| rules.objection(state, kind, permit.host).is_some())
+    let rules = Rules::for_vm(state, id);
+    [RuleKind::OtherVms, RuleKind::Hosts]
+        .into_iter()
+        .any(|kind| rules.hard_rule_failure(state, kind, permit.host).is_some())
 }
 
 /// Whether the migration brings both hosts closer to the policy's goal without violating more soft rules.
-pub(crate) fn is_better(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> bool {
-    is_better_by(state, vm, &Rules::of(state, id), from, to)
+pub(crate) fn improves_balance(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> bool {
+    improves_balance_with_rules(state, vm, &Rules::for_vm(state, id), from, to)
 }
 
-fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, to: HostId) -> bool {
-    if preferences.broken_preferences(to) > preferences.broken_preferences(from) {
+fn improves_balance_with_rules(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, to: HostId) -> bool {
+    if preferences.soft_rule_penalty(to) > preferences.soft_rule_penalty(from) {
         return false;
     }
     let (hosts, cluster) = (&state.hosts, state.clusters.get(&vm.cluster));
@@ -133,7 +141,7 @@ fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, t
     };
     let policy = &cluster.scheduling;
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
-    let (source_load, target_load) = (load(state, cluster, from, source), load(state, cluster, to, target));
+    let (source_load, target_load) = (host_load(state, cluster, from, source), host_load(state, cluster, to, target));
     match policy.policy {
         PolicyName::None | PolicyName::ClusterMaintenance => false,
         PolicyName::EvenlyDistributed => {
@@ -153,14 +161,16 @@ fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, t
 }
 
 /// The host's load as the policy measures it, excluding guests that are migrating away.
-fn load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
+fn host_load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
     let mut usage = host.usage;
-    let staying = state.pinnings_on(id).filter(|(vm, _)| state.moving(*vm).is_none_or(|moving| moving.from != id));
-    let extra_vcpus = staying.map(|(_, pinning)| pinning.extra_vcpus(&cluster.scheduling)).sum();
-    for (vm, _) in state.all_moving().filter(|(_, moving)| moving.from == id) {
+    let staying = state
+        .pinnings_on(id)
+        .filter(|(vm, _)| state.active_migration(*vm).is_none_or(|migration| migration.from != id));
+    let extra_vcpus = staying.map(|(_, pinning)| pinning.forfeited_overcommit_vcpus(&cluster.scheduling)).sum();
+    for (vm, _) in state.active_migrations().filter(|(_, migration)| migration.from == id) {
         let Some(spec) = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()) else { continue };
         usage.vcpus = usage.vcpus.saturating_sub(spec.vcpus);
-        usage.memory_mib = usage.memory_mib.saturating_sub(state.booked_mib(spec));
+        usage.memory_mib = usage.memory_mib.saturating_sub(state.allocated_mib(spec));
         usage.vms = usage.vms.saturating_sub(1);
     }
     match cluster.scheduling.policy {
@@ -180,10 +190,10 @@ fn load_permille(usage: HostUsage, extra_vcpus: u64, host: &Host, policy: &Sched
 }
 
 fn guest_load_permille(state: &State, spec: &VmSpec, id: HostId, host: &Host, policy: &SchedulingPolicy) -> u64 {
-    let pinning = spec.needs_pinning().then(|| FreeTopology::of(state, id, policy).fit(spec).ok()).flatten();
-    let extra_vcpus = pinning.map_or(0, |pinning| pinning.extra_vcpus(policy));
+    let pinning = spec.needs_pinning().then(|| FreeTopology::on_host(state, id, policy).fit(spec).ok()).flatten();
+    let extra_vcpus = pinning.map_or(0, |pinning| pinning.forfeited_overcommit_vcpus(policy));
     load_permille(
-        HostUsage { vcpus: spec.vcpus, memory_mib: state.booked_mib(spec), vms: 1 },
+        HostUsage { vcpus: spec.vcpus, memory_mib: state.allocated_mib(spec), vms: 1 },
         extra_vcpus,
         host,
         policy,

@@ -14,7 +14,8 @@ use crate::state::PolicyName;
 pub struct Explanation {
     pub policy: PolicyName,
     /// The seq of the state on which the decision was made.
-    pub decided_on: Seq,
+    #[serde(rename = "decided_on")]
+    pub state_seq: Seq,
     pub considered: u32,
     pub chosen: Option<HostId>,
     /// Hosts that a filter excluded, by filter.
@@ -65,13 +66,13 @@ impl Explanation {
     }
 
     /// How many ranked hosts are stored.
-    pub const BEST_KEPT: usize = 8;
+    pub const MAX_RANKED_HOSTS: usize = 8;
     const MAX_REASONS: usize = 4;
 
-    pub(super) fn nowhere(decided_on: Seq) -> Explanation {
+    pub(super) fn empty(state_seq: Seq) -> Explanation {
         Explanation {
             policy: PolicyName::None,
-            decided_on,
+            state_seq,
             considered: 0,
             chosen: None,
             filtered: Vec::new(),
@@ -123,7 +124,7 @@ pub(super) struct FilterTally {
 }
 
 impl FilterTally {
-    pub(crate) fn count(&mut self, filter: FilterName, host: &str, reason: String) {
+    pub(crate) fn record(&mut self, filter: FilterName, host: &str, reason: String) {
         let (hosts, reasons) = self.counts.entry(filter).or_default();
         *hosts += 1;
         if reasons.len() < Explanation::MAX_REASONS {
@@ -145,19 +146,19 @@ mod tests {
     fn the_source_of_a_migration_is_not_a_reason() {
         for (others, expected) in [(0, "its cluster has no other host"), (1, "n2: in maintenance")] {
             let mut tally = FilterTally::default();
-            tally.count(FilterName::Migration, "n1", reasons::HOST_IS_SOURCE.to_owned());
-            (0..others).for_each(|_| tally.count(FilterName::HostStatus, "n2", "in maintenance".to_owned()));
+            tally.record(FilterName::Migration, "n1", reasons::HOST_IS_SOURCE.to_owned());
+            (0..others).for_each(|_| tally.record(FilterName::HostStatus, "n2", "in maintenance".to_owned()));
             let (considered, filtered) = (1 + others, tally.into_counts());
-            assert_eq!(Explanation { considered, filtered, ..Explanation::nowhere(Seq(1)) }.message(), expected);
+            assert_eq!(Explanation { considered, filtered, ..Explanation::empty(Seq(1)) }.message(), expected);
         }
     }
 
     #[test]
     fn a_summary_names_hosts_and_counts_the_rest() {
         let mut tally = FilterTally::default();
-        tally.count(FilterName::HostStatus, "n1", "in maintenance".to_owned());
-        (2..9).for_each(|host| tally.count(FilterName::Memory, &format!("n{host}"), "too small".to_owned()));
-        let explanation = Explanation { considered: 8, filtered: tally.into_counts(), ..Explanation::nowhere(Seq(1)) };
+        tally.record(FilterName::HostStatus, "n1", "in maintenance".to_owned());
+        (2..9).for_each(|host| tally.record(FilterName::Memory, &format!("n{host}"), "too small".to_owned()));
+        let explanation = Explanation { considered: 8, filtered: tally.into_counts(), ..Explanation::empty(Seq(1)) };
         let expected =
             "n1: in maintenance; n2: too small; n3: too small; n4: too small; n5: too small; and 3 more hosts";
         assert_eq!(explanation.summary(), expected);

@@ -32,7 +32,8 @@ pub enum FilterName {
     /// Level 3: the host's CPU does not support the guest's CPU model.
     Processor,
     /// Level 4: the host failed a preflight check, such as a missing file, a missing bridge or no response.
-    HostRefuses,
+    #[serde(rename = "HostRefuses")]
+    Preflight,
     /// Level 4: the VM failed to start on the host, and other hosts remain.
     StartFailed,
     /// Level 5: the placement would violate a VM-to-VM affinity or anti-affinity rule.
@@ -66,7 +67,7 @@ impl fmt::Display for FilterName {
             FilterName::Memory => "Memory",
             FilterName::Migration => "Migration",
             FilterName::Processor => "Processor",
-            FilterName::HostRefuses => "HostRefuses",
+            FilterName::Preflight => "HostRefuses",
             FilterName::StartFailed => "StartFailed",
             FilterName::VmAffinity => "VmAffinity",
             FilterName::VmToHostAffinity => "VmToHostAffinity",
@@ -102,7 +103,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::Memory, memory),
     (FilterName::Memory, guaranteed_memory),
     (FilterName::CpuPinning, cpu_pinning),
-    (FilterName::HostRefuses, preflight),
+    (FilterName::Preflight, preflight),
 ];
 
 pub(super) fn first_failure(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> Option<(FilterName, String)> {
@@ -127,7 +128,7 @@ pub(super) fn first_growth_failure(
 }
 
 fn pin_to_host(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    let pinned = query.pinned?;
+    let pinned = query.pinned_host?;
     (pinned != candidate.id).then(|| reasons::OTHER_HOST_REQUESTED.to_owned())
 }
 
@@ -136,24 +137,21 @@ fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
     if permit.host == candidate.id {
         return Some(reasons::HOST_IS_SOURCE.to_owned());
     }
-    let incoming_count = query.state.all_moving().filter(|(_, other)| other.to == candidate.id).count();
-    (incoming_count >= Migration::MAX_INTO_HOST).then(|| reasons::host_incoming_migrations(&incoming_count))
+    let incoming_count = query.state.active_migrations().filter(|(_, other)| other.to == candidate.id).count();
+    (incoming_count >= Migration::MAX_INCOMING_PER_HOST).then(|| reasons::host_incoming_migrations(&incoming_count))
 }
 
 /// Excludes hosts with overloaded CPUs, unless no other host remains. Returns the excluded hosts.
-pub(super) fn leave_out_busy<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
-    leave_out_unless_all(passed, |candidate| query.state.busy_hosts.contains(&candidate.id))
+pub(super) fn exclude_busy<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    exclude_unless_all(passed, |candidate| query.state.busy_hosts.contains(&candidate.id))
 }
 
 /// Excludes hosts on which the guest would be cut off, unless no other host remains. Returns the excluded hosts.
-pub(super) fn leave_out_isolated<'a>(
-    query: &PlacementQuery<'_>,
-    passed: &mut Vec<Candidate<'a>>,
-) -> Vec<Candidate<'a>> {
-    leave_out_unless_all(passed, |candidate| isolation(query, candidate.id).is_some())
+pub(super) fn exclude_isolated<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    exclude_unless_all(passed, |candidate| isolation_reason(query, candidate.id).is_some())
 }
 
-fn leave_out_unless_all<'a>(
+fn exclude_unless_all<'a>(
     passed: &mut Vec<Candidate<'a>>,
     is_avoided: impl Fn(&Candidate<'_>) -> bool,
 ) -> Vec<Candidate<'a>> {
@@ -167,8 +165,8 @@ fn leave_out_unless_all<'a>(
 
 /// After a failed start, prefers hosts that were not tried, or else the one that failed longest ago. Returns the
 /// excluded hosts.
-pub(super) fn leave_out_failed<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
-    let backoff = query.state.setbacks.get(&query.id);
+pub(super) fn exclude_failed<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    let backoff = query.state.restart_backoffs.get(&query.id);
     let Some(backoff) = backoff.filter(|_| query.vm.permit.is_none()) else { return Vec::new() };
     let failure_position = |candidate: &Candidate<'_>| backoff.hosts.iter().position(|host| *host == candidate.id);
     let Some(best) = passed.iter().map(failure_position).min() else { return Vec::new() };
@@ -179,14 +177,14 @@ pub(super) fn leave_out_failed<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<
 }
 
 fn preflight(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    query.objections.iter().find(|objection| objection.host == candidate.id).map(|objection| objection.why.clone())
+    query.preflight_failures.iter().find(|failure| failure.host == candidate.id).map(|failure| failure.reason.clone())
 }
 
 fn host_status(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     if candidate.host.is_witness() {
         return Some(reasons::HOST_IS_WITNESS.to_owned());
     }
-    if query.state.shutdowns.contains(&candidate.id) {
+    if query.state.host_shutdowns.contains(&candidate.id) {
         return Some(reasons::HOST_SHUTTING_DOWN.to_owned());
     }
     if candidate.host.administrative == AdministrativeState::Maintenance {
@@ -207,7 +205,7 @@ fn cluster_in_maintenance(query: &PlacementQuery<'_>, _: &Candidate<'_>) -> Filt
 
 fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let state = query.state;
-    let domains = state.domains_under(disks_of(query.spec()));
+    let domains = state.domains_of_disks(disks_of(query.spec()));
     let access_error = domains.into_iter().find_map(|domain| state.domain_access_error(domain, candidate.id));
     access_error.or_else(|| state.required_storage_problem(candidate.id))
 }
@@ -222,14 +220,14 @@ fn passthrough(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
 /// A migration to an isolated host would disconnect a guest that is connected now.
 fn network(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let (state, spec) = (query.state, query.spec());
-    let is_connected_now = || query.vm.permit.is_some_and(|permit| isolation(query, permit.host).is_none());
+    let is_connected_now = || query.vm.permit.is_some_and(|permit| isolation_reason(query, permit.host).is_none());
     let problem = state.network_problem(candidate.id, spec).or_else(|| state.required_network_problem(candidate.id));
-    problem.or_else(|| isolation(query, candidate.id).filter(|_| is_connected_now()))
+    problem.or_else(|| isolation_reason(query, candidate.id).filter(|_| is_connected_now()))
 }
 
 /// Why the guest would run on `host`, but be cut off from its network or lose a floating address.
-pub(super) fn isolation(query: &PlacementQuery<'_>, host: HostId) -> Option<String> {
-    query.state.isolation(host, query.spec()).or_else(|| query.state.floating_network_problem(host, query.id))
+pub(super) fn isolation_reason(query: &PlacementQuery<'_>, host: HostId) -> Option<String> {
+    query.state.isolation_reason(host, query.spec()).or_else(|| query.state.floating_network_problem(host, query.id))
 }
 
 fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
@@ -244,27 +242,27 @@ fn host_device(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
     let device = query.state.first_host_device(query.spec())?;
     match query.vm.permit {
         Some(_) => Some(reasons::host_device_blocks_migration(&device)),
-        None => FreeDevices::of(query.state, candidate.id).fit(query.id, query.spec()).err(),
+        None => FreeDevices::on_host(query.state, candidate.id).fit(query.id, query.spec()).err(),
     }
 }
 
 fn vm_to_host_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    query.affinity.objection(query.state, RuleKind::Hosts, candidate.id)
+    query.affinity.hard_rule_failure(query.state, RuleKind::Hosts, candidate.id)
 }
 
 fn vm_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    query.affinity.objection(query.state, RuleKind::OtherVms, candidate.id)
+    query.affinity.hard_rule_failure(query.state, RuleKind::OtherVms, candidate.id)
 }
 
 /// A host that has not reported its CPU passes; its VMM rejects an unsupported model at start.
 fn cpu_model(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let target_cpu = query.state.processors.get(&candidate.id)?;
-    let model = query.model;
-    if !target_cpu.runs(model) {
+    let model = query.cpu_model;
+    if !target_cpu.supports_model(model) {
         return Some(reasons::host_lacks_cpu_model(&model.name()));
     }
     let source_cpu = query.state.processors.get(&query.vm.permit?.host)?;
-    target_cpu.takes(model, source_cpu).err().map(str::to_owned)
+    target_cpu.check_migration_from(model, source_cpu).err().map(str::to_owned)
 }
 
 /// A guest never has more vCPUs than its host has threads for them.
@@ -288,7 +286,7 @@ fn cpu_overload(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> Filter
 fn memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let limit = memory_limit_mib(candidate.host, &query.cluster.scheduling);
     let used = if mutant::is_on(Mutant::CapacityIgnoresPending) { 0 } else { candidate.host.usage.memory_mib };
-    let requested = query.state.booked_mib(query.spec());
+    let requested = query.state.allocated_mib(query.spec());
     (used.saturating_add(requested) > limit)
         .then(|| reasons::host_lacks_mib(&requested, &limit.saturating_sub(used), &limit))
 }
@@ -296,8 +294,8 @@ fn memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailur
 /// Guaranteed memory is never overcommitted.
 fn guaranteed_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let policy = &query.cluster.scheduling;
-    let requested = Resources::of(query.state, policy, query.spec()).scaled_guarantee;
-    let free = Resources::left(query.state, candidate.id, candidate.host, policy).scaled_guarantee;
+    let requested = Resources::required_by(query.state, policy, query.spec()).scaled_guarantee;
+    let free = Resources::free_on(query.state, candidate.id, candidate.host, policy).scaled_guarantee;
     (requested > free && !mutant::is_on(Mutant::CapacityIgnoresPending)).then(|| {
         let (requested, free) = (policy.unscaled_mib(requested), policy.unscaled_mib(free));
         let capacity = candidate.host.facts.capacity.memory_mib;
@@ -311,11 +309,11 @@ fn cpu_pinning(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
     if !spec.needs_pinning() {
         return None;
     }
-    let requested = match FreeTopology::of(state, candidate.id, policy).fit(spec) {
-        Ok(pinning) => Resources::of(state, policy, spec).with_pinning(&pinning, policy),
+    let requested = match FreeTopology::on_host(state, candidate.id, policy).fit(spec) {
+        Ok(pinning) => Resources::required_by(state, policy, spec).with_pinning(&pinning, policy),
         Err(why) => return Some(why.to_string()),
     };
-    (!Resources::left(state, candidate.id, candidate.host, policy).has(requested))
+    (!Resources::free_on(state, candidate.id, candidate.host, policy).can_fit(requested))
         .then(|| reasons::HOST_LACKS_SHARED_CPUS.to_owned())
 }
 
@@ -330,6 +328,6 @@ pub(crate) fn memory_limit_mib(host: &Host, policy: &SchedulingPolicy) -> u64 {
 }
 
 /// Whether the allocations on a host are within its policy's limits.
-pub(crate) fn within_limits(host: &Host, policy: &SchedulingPolicy) -> bool {
+pub(crate) fn is_within_limits(host: &Host, policy: &SchedulingPolicy) -> bool {
     u64::from(host.usage.vcpus) <= vcpu_limit(host, policy) && host.usage.memory_mib <= memory_limit_mib(host, policy)
 }

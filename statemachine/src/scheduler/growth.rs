@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Candidate, PlacementQuery, affinity, filters, shortage};
+use super::{Candidate, PlacementQuery, affinity, failover_shortage, filters};
 use crate::evolve::usage;
 use crate::ids::VmId;
 use crate::reasons;
@@ -21,10 +21,10 @@ pub(crate) fn growth_failure(state: &State, id: VmId, grown: &VmSpec) -> Option<
         cluster: state.clusters.get(&stored_vm.cluster)?,
         id,
         vm: &vm,
-        pinned: None,
-        objections: &[],
-        affinity: affinity::Rules::of(state, id),
-        model: grown.cpu.model,
+        pinned_host: None,
+        preflight_failures: &[],
+        affinity: affinity::Rules::for_vm(state, id),
+        cpu_model: grown.cpu.model,
     };
     let candidate = Candidate { id: host, host: without_guest.hosts.get(&host)? };
     let shortage_at = |size: &VmSpec| {
@@ -34,7 +34,7 @@ pub(crate) fn growth_failure(state: &State, id: VmId, grown: &VmSpec) -> Option<
         let spec =
             Arc::new(VmSpec { vcpus: size.vcpus, memory_mib: size.memory_mib, ..VmSpec::clone(&stored_vm.spec) });
         resized_state.vms.insert(id, Vm { spec, granted_spec: Some(Arc::new(size.clone())), ..stored_vm.clone() });
-        shortage(&resized_state, stored_vm.cluster).map_or(0, |found_shortage| found_shortage.all)
+        failover_shortage(&resized_state, stored_vm.cluster).map_or(0, |found_shortage| found_shortage.total_unplaced)
     };
     filters::first_growth_failure(&query, &candidate, running).or_else(|| {
         let has_reservation =
@@ -48,6 +48,6 @@ pub fn exceeds_every_host(state: &State, vm: &Vm) -> bool {
     let Some(cluster) = state.clusters.get(&vm.cluster) else { return false };
     state.hosts.values().filter(|host| host.cluster == vm.cluster && !host.is_witness()).all(|host| {
         vm.spec.vcpus > host.facts.capacity.cpu_threads
-            || state.booked_mib(&vm.spec) > filters::memory_limit_mib(host, &cluster.scheduling)
+            || state.allocated_mib(&vm.spec) > filters::memory_limit_mib(host, &cluster.scheduling)
     })
 }

@@ -76,57 +76,57 @@ pub(crate) struct FreeDevices<'a> {
 }
 
 impl<'a> FreeDevices<'a> {
-    pub(crate) fn of(state: &'a State, host: HostId) -> FreeDevices<'a> {
-        FreeDevices::apart_from(state, host, None)
+    pub(crate) fn on_host(state: &'a State, host: HostId) -> FreeDevices<'a> {
+        FreeDevices::excluding_vm(state, host, None)
     }
 
     /// Counts the devices of `vm` as free.
-    pub(crate) fn apart_from(state: &'a State, host: HostId, vm: Option<VmId>) -> FreeDevices<'a> {
-        let other_bookings = state.device_bookings_on(host).filter(|(holder, _)| Some(*holder) != vm);
-        FreeDevices { state, host, taken: other_bookings.map(|(_, booking)| booking.device.clone()).collect() }
+    pub(crate) fn excluding_vm(state: &'a State, host: HostId, vm: Option<VmId>) -> FreeDevices<'a> {
+        let other_assignments = state.device_assignments_on(host).filter(|(holder, _)| Some(*holder) != vm);
+        FreeDevices { state, host, taken: other_assignments.map(|(_, assignment)| assignment.device.clone()).collect() }
     }
 
-    pub(super) fn take(&mut self, bookings: Vec<DeviceBooking>) {
-        self.taken.extend(bookings.into_iter().map(|booking| booking.device));
+    pub(super) fn reserve(&mut self, assignments: Vec<DeviceBooking>) {
+        self.taken.extend(assignments.into_iter().map(|assignment| assignment.device));
     }
 
     /// The bookings of a guest that starts.
     pub(crate) fn fit(&self, vm: VmId, spec: &VmSpec) -> Result<Vec<DeviceBooking>, String> {
         match device_problems(self.state, vm, spec).into_iter().next() {
             Some(why) => Err(why),
-            None => self.complete(vm, spec, Vec::new()),
+            None => self.complete_assignments(vm, spec, Vec::new()),
         }
     }
 
     /// Adds a booking for each device that has none in `own`. The result is in the order of the spec.
-    pub(crate) fn complete(
+    pub(crate) fn complete_assignments(
         &self,
         vm: VmId,
         spec: &VmSpec,
-        mut bookings: Vec<DeviceBooking>,
+        mut assignments: Vec<DeviceBooking>,
     ) -> Result<Vec<DeviceBooking>, String> {
         let requests: Vec<_> = device_requests(self.state, spec).collect();
-        let mut unbooked: Vec<_> =
-            requests.iter().filter(|request| bookings.iter().all(|it| it.id != request.id)).collect();
+        let mut unassigned: Vec<_> =
+            requests.iter().filter(|request| assignments.iter().all(|it| it.id != request.id)).collect();
         // Mappings may overlap, so the request with the fewest choices goes first.
-        unbooked.sort_by_cached_key(|request| {
+        unassigned.sort_by_cached_key(|request| {
             let is_pool =
                 |it: &MappedDevice| !matches!(it.selector, DeviceSelector::Pci(_) | DeviceSelector::UsbPort(_));
             let entries = self.entries(request.mapping);
             (entries.iter().copied().any(is_pool), entries.len())
         });
-        for request in unbooked {
-            let device = self.choose(vm, request, &bookings)?;
+        for request in unassigned {
+            let device = self.choose(vm, request, &assignments)?;
             let slot = request.slot.ok_or(reasons::NO_FREE_PCI_SLOT)?;
-            bookings.push(DeviceBooking {
+            assignments.push(DeviceBooking {
                 id: request.id.to_owned(),
                 mapping: request.mapping.to_owned(),
                 slot,
                 device,
             });
         }
-        bookings.sort_by_key(|booking| requests.iter().position(|request| request.id == booking.id));
-        Ok(bookings)
+        assignments.sort_by_key(|assignment| requests.iter().position(|request| request.id == assignment.id));
+        Ok(assignments)
     }
 
     fn entries(&self, mapping: &str) -> Vec<&'a MappedDevice> {
@@ -139,7 +139,7 @@ impl<'a> FreeDevices<'a> {
         &self,
         vm: VmId,
         request: &DeviceRequest<'_>,
-        bookings: &[DeviceBooking],
+        assignments: &[DeviceBooking],
     ) -> Result<BookedDevice, String> {
         if let Some(why) = request.mapping_problem(self.state, vm) {
             return Err(why);
@@ -149,12 +149,12 @@ impl<'a> FreeDevices<'a> {
             return Err(reasons::host_lacks_mapping(&request.mapping));
         }
         // Prefers an IOMMU group that the VM already has, so that a GPU and its audio function are one card.
-        let is_reserved = |address: &String| bookings.iter().any(|it| it.device.group().contains(address));
+        let is_reserved = |address: &String| assignments.iter().any(|it| it.device.iommu_group().contains(address));
         entries.sort_by_key(|entry| !entry.selector.pci_address().is_some_and(is_reserved));
-        let offered = entries.into_iter().flat_map(|entry| self.state.device_offers(entry)).flatten();
+        let offered = entries.into_iter().flat_map(|entry| self.state.device_candidates(entry)).flatten();
         let mut free = offered.filter(|device| {
             !self.taken.iter().any(|it| it.conflicts_with(device))
-                && !bookings.iter().any(|it| it.device.excludes(device))
+                && !assignments.iter().any(|it| it.device.excludes(device))
         });
         let chosen = match request.nic {
             Some(nic) => free.find_map(|device| self.with_nic(device, vm, nic)),
@@ -168,7 +168,7 @@ impl<'a> FreeDevices<'a> {
         let BookedDevice::Pci { vf: Some(vf), nic: settings, .. } = &mut device else { return None };
         let pf_interface = self.state.host_devices.get(&self.host)?.pci_at(&vf.pf)?.pf.as_ref()?.interface.clone()?;
         let vlan = self.state.physical_networks.get(&nic.network)?.vlan;
-        *settings = Some(VfSettings { pf_interface, mac: nic.mac_of(vm), vlan });
+        *settings = Some(VfSettings { pf_interface, mac: nic.effective_mac(vm), vlan });
         Some(device)
     }
 }

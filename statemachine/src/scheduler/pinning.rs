@@ -18,12 +18,12 @@ const PAGE_SIZES: [MemoryPages; 3] = [MemoryPages::Any, MemoryPages::Mib2, Memor
 pub(crate) enum PinningError {
     #[error("{}", reasons::NUMA_TOPOLOGY_NOT_REPORTED)]
     NoTopology,
-    #[error("{}", reasons::host_lacks_dedicated_cpus(.wanted, .free))]
-    Cores { wanted: usize, free: usize },
+    #[error("{}", reasons::host_lacks_dedicated_cpus(.requested, .free))]
+    NotEnoughCores { requested: usize, free: usize },
     #[error("{}", reasons::no_numa_node_fits(.vcpus, .kind, .mib, .memory, .node))]
-    Node { node: u32, vcpus: usize, kind: &'static str, mib: u64, memory: &'static str },
+    NoNodeFits { node: u32, vcpus: usize, kind: &'static str, mib: u64, memory: &'static str },
     #[error("{}", reasons::shared_guest_lacks_cpus(.vcpus))]
-    SharedGuest { vcpus: usize },
+    SharedGuestStarved { vcpus: usize },
 }
 
 /// The cores and the memory of a host that are not booked.
@@ -31,7 +31,7 @@ pub(crate) enum PinningError {
 pub(crate) struct FreeTopology<'a> {
     nodes: Vec<FreeNode<'a>>,
     /// The vCPUs of the host's largest shared guest.
-    widest_shared: usize,
+    max_shared_vcpus: usize,
 }
 
 #[derive(Clone)]
@@ -40,8 +40,8 @@ struct FreeNode<'a> {
     /// The first cores stay shared.
     cores: Vec<&'a [u16]>,
     /// In the order of [`PAGE_SIZES`].
-    memory_mib: [u64; 3],
-    bound: BoundVcpus,
+    memory_mib_by_page_size: [u64; 3],
+    bound_vcpus: BoundVcpus,
 }
 
 /// The shared vCPUs that run only on one host node, because their guest node is placed there.
@@ -49,34 +49,38 @@ struct FreeNode<'a> {
 struct BoundVcpus {
     total: usize,
     /// The most that belong to one guest.
-    widest: usize,
+    max_per_guest: usize,
     overcommit_percent: usize,
 }
 
 impl BoundVcpus {
     fn with_guest(self, vcpus: usize) -> BoundVcpus {
-        BoundVcpus { total: self.total + vcpus, widest: self.widest.max(vcpus), ..self }
+        BoundVcpus { total: self.total + vcpus, max_per_guest: self.max_per_guest.max(vcpus), ..self }
     }
 
     /// The limits of a whole host apply to each node: one thread for each vCPU of a guest, and the overcommit ratio.
     fn threads_needed(self) -> usize {
-        self.widest.max((self.total * 100).div_ceil(self.overcommit_percent.max(1)))
+        self.max_per_guest.max((self.total * 100).div_ceil(self.overcommit_percent.max(1)))
     }
 }
 
 impl<'a> FreeTopology<'a> {
-    pub(crate) fn of(state: &'a State, host: HostId, policy: &SchedulingPolicy) -> FreeTopology<'a> {
+    pub(crate) fn on_host(state: &'a State, host: HostId, policy: &SchedulingPolicy) -> FreeTopology<'a> {
         let dedicated = state.dedicated_cpus_on(host);
         let free_node = |node: &'a HostNode| FreeNode {
             id: node.id,
             cores: node.shared_cores(&dedicated).collect(),
-            memory_mib: PAGE_SIZES.map(|pages| node.memory_mib_of(pages)),
-            bound: BoundVcpus { total: 0, widest: 0, overcommit_percent: policy.cpu_overcommit_percent as usize },
+            memory_mib_by_page_size: PAGE_SIZES.map(|pages| node.memory_mib_of(pages)),
+            bound_vcpus: BoundVcpus {
+                total: 0,
+                max_per_guest: 0,
+                overcommit_percent: policy.cpu_overcommit_percent as usize,
+            },
         };
         let nodes = state.topologies.get(&host).into_iter().flat_map(|topology| &topology.nodes);
-        let mut free = FreeTopology { nodes: nodes.map(free_node).collect(), widest_shared: 0 };
-        state.pinnings_on(host).for_each(|(_, pinning)| free.take_memory(pinning));
-        let incoming = state.all_moving().filter(|(_, moving)| moving.to == host);
+        let mut free = FreeTopology { nodes: nodes.map(free_node).collect(), max_shared_vcpus: 0 };
+        state.pinnings_on(host).for_each(|(_, pinning)| free.reserve_memory(pinning));
+        let incoming = state.active_migrations().filter(|(_, migration)| migration.to == host);
         let incoming = incoming.filter_map(|(id, _)| Some((id, state.vms.get(&id)?)));
         for (id, vm) in state.permits_on(host).map(|(id, vm, _)| (id, vm)).chain(incoming) {
             let Some(spec) = &vm.granted_spec else { continue };
@@ -86,11 +90,11 @@ impl<'a> FreeTopology<'a> {
     }
 
     /// Removes a further guest's booking from the free resources.
-    pub(super) fn take(&mut self, spec: &VmSpec, pinning: &Pinning) {
+    pub(super) fn reserve(&mut self, spec: &VmSpec, pinning: &Pinning) {
         for node in &mut self.nodes {
             node.cores.retain(|core| !core.iter().any(|cpu| pinning.cpus.contains(cpu)));
         }
-        self.take_memory(pinning);
+        self.reserve_memory(pinning);
         self.add_shared(spec, &pinning.host_nodes);
     }
 
@@ -98,16 +102,16 @@ impl<'a> FreeTopology<'a> {
         if spec.cpu_policy != CpuPolicy::Shared {
             return;
         }
-        self.widest_shared = self.widest_shared.max(spec.vcpus as usize);
+        self.max_shared_vcpus = self.max_shared_vcpus.max(spec.vcpus as usize);
         for node in &mut self.nodes {
             let use_count = host_nodes.iter().filter(|id| **id == node.id).count();
-            node.bound = node.bound.with_guest(spec.vcpus as usize / host_nodes.len().max(1) * use_count);
+            node.bound_vcpus = node.bound_vcpus.with_guest(spec.vcpus as usize / host_nodes.len().max(1) * use_count);
         }
     }
 
-    fn take_memory(&mut self, pinning: &Pinning) {
+    fn reserve_memory(&mut self, pinning: &Pinning) {
         for node in &mut self.nodes {
-            for (free_mib, pages) in node.memory_mib.iter_mut().zip(PAGE_SIZES) {
+            for (free_mib, pages) in node.memory_mib_by_page_size.iter_mut().zip(PAGE_SIZES) {
                 *free_mib = free_mib.saturating_sub(pinning.memory_mib_on(node.id, pages));
             }
         }
@@ -128,8 +132,8 @@ impl<'a> FreeTopology<'a> {
         };
         let (threads, dedicated_count) =
             (self.nodes.iter().map(FreeNode::threads).sum(), pinning.dedicated_cpus().count());
-        if dedicated_count > 0 && dedicated_count + self.widest_shared > threads {
-            return Err(PinningError::SharedGuest { vcpus: self.widest_shared });
+        if dedicated_count > 0 && dedicated_count + self.max_shared_vcpus > threads {
+            return Err(PinningError::SharedGuestStarved { vcpus: self.max_shared_vcpus });
         }
         Ok(pinning)
     }
@@ -139,12 +143,12 @@ impl<'a> FreeTopology<'a> {
         let requested = spec.vcpus as usize;
         let free = self.nodes.iter().map(|node| node.dedicated_capacity(vcpus_per_core)).sum();
         if free < requested {
-            return Err(PinningError::Cores { wanted: requested, free });
+            return Err(PinningError::NotEnoughCores { requested, free });
         }
         let mut nodes: Vec<&FreeNode<'_>> = self.nodes.iter().collect();
         nodes.sort_by_key(|node| Reverse(node.dedicated_capacity(vcpus_per_core)));
         let mut pinning = Pinning { pages: spec.pages, ..Pinning::default() };
-        pin(&mut pinning, nodes.into_iter().flat_map(FreeNode::bookable_cores), requested, vcpus_per_core);
+        pin(&mut pinning, nodes.into_iter().flat_map(FreeNode::dedicatable_cores), requested, vcpus_per_core);
         Ok(pinning)
     }
 
@@ -157,23 +161,26 @@ impl<'a> FreeTopology<'a> {
         for guest_node in 0..spec.numa_nodes {
             let use_count = |node: &FreeNode<'_>| pinning.host_nodes.iter().filter(|id| **id == node.id).count();
             let has_cpus = |node: &FreeNode<'_>| match is_shared {
-                true => node.bound.with_guest(vcpus * (use_count(node) + 1)).threads_needed() <= node.threads(),
+                true => node.bound_vcpus.with_guest(vcpus * (use_count(node) + 1)).threads_needed() <= node.threads(),
                 false => node.dedicated_capacity(vcpus_per_core) >= vcpus,
             };
-            let fitting =
-                self.nodes.iter_mut().filter(|node| node.memory_mib[page_size_index] >= mib && has_cpus(node));
-            let Some(node) = fitting.min_by_key(|node| (use_count(node), Reverse(node.memory_mib[page_size_index])))
+            let fitting = self
+                .nodes
+                .iter_mut()
+                .filter(|node| node.memory_mib_by_page_size[page_size_index] >= mib && has_cpus(node));
+            let Some(node) =
+                fitting.min_by_key(|node| (use_count(node), Reverse(node.memory_mib_by_page_size[page_size_index])))
             else {
                 let kind = if is_shared { "shared" } else { "dedicated" };
                 let memory = ["memory", "2 MiB huge pages", "1 GiB huge pages"][page_size_index];
-                return Err(PinningError::Node { node: guest_node, vcpus, kind, mib, memory });
+                return Err(PinningError::NoNodeFits { node: guest_node, vcpus, kind, mib, memory });
             };
-            node.memory_mib[page_size_index] -= mib;
+            node.memory_mib_by_page_size[page_size_index] -= mib;
             pinning.host_nodes.push(node.id);
             if !is_shared {
-                let taken_cores = pin(&mut pinning, node.bookable_cores(), vcpus, vcpus_per_core);
-                let first_bookable = node.cores_kept_shared();
-                node.cores.drain(first_bookable..first_bookable + taken_cores);
+                let taken_cores = pin(&mut pinning, node.dedicatable_cores(), vcpus, vcpus_per_core);
+                let first_dedicatable = node.cores_kept_shared();
+                node.cores.drain(first_dedicatable..first_dedicatable + taken_cores);
             }
         }
         Ok(pinning)
@@ -186,7 +193,7 @@ impl<'a> FreeNode<'a> {
     }
 
     fn cores_kept_shared(&self) -> usize {
-        let mut missing_threads = self.bound.threads_needed().max(1);
+        let mut missing_threads = self.bound_vcpus.threads_needed().max(1);
         let is_needed = |core: &&&[u16]| {
             let is_needed = missing_threads > 0;
             missing_threads = missing_threads.saturating_sub(core.len());
@@ -195,13 +202,13 @@ impl<'a> FreeNode<'a> {
         self.cores.iter().take_while(is_needed).count()
     }
 
-    fn bookable_cores(&self) -> impl Iterator<Item = &'a [u16]> {
+    fn dedicatable_cores(&self) -> impl Iterator<Item = &'a [u16]> {
         self.cores.iter().skip(self.cores_kept_shared()).copied()
     }
 
     /// The number of dedicated vCPUs that the node can still hold.
     fn dedicated_capacity(&self, vcpus_per_core: usize) -> usize {
-        self.bookable_cores().map(|core| core.len().min(vcpus_per_core)).sum()
+        self.dedicatable_cores().map(|core| core.len().min(vcpus_per_core)).sum()
     }
 }
 
@@ -226,9 +233,9 @@ fn pin<'a>(
     taken_cores
 }
 
-/// The total of [`Pinning::extra_vcpus`] on a host.
+/// The total of [`Pinning::forfeited_overcommit_vcpus`] on a host.
 pub(super) fn extra_vcpus_on(state: &State, host: HostId, policy: &SchedulingPolicy) -> u64 {
-    state.pinnings_on(host).map(|(_, pinning)| pinning.extra_vcpus(policy)).sum()
+    state.pinnings_on(host).map(|(_, pinning)| pinning.forfeited_overcommit_vcpus(policy)).sum()
 }
 
 /// The CPU threads of a host that are not dedicated. No new guest may have more vCPUs.

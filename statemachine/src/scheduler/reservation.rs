@@ -14,24 +14,29 @@ const MAX_HOSTS_TRIED: usize = 16;
 
 /// The host whose failure would leave the most guests without capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Shortage {
-    pub host: HostId,
+pub struct FailoverShortage {
+    pub worst_host: HostId,
     /// The number of guests that could not restart.
-    pub vms: u32,
+    pub unplaced_vms: u32,
     /// That number summed over all hosts, each failing alone.
-    pub all: u32,
+    pub total_unplaced: u32,
 }
 
 /// Checks whether the highly available guests of each host would fit on the others, by first-fit decreasing.
-pub fn shortage(state: &State, cluster: ClusterId) -> Option<Shortage> {
-    shortage_with(state, cluster, None)
+pub fn failover_shortage(state: &State, cluster: ClusterId) -> Option<FailoverShortage> {
+    failover_shortage_with(state, cluster, None)
 }
 
-/// Like [`shortage`], with the guest in `more` added to its host.
-fn shortage_with(state: &State, cluster: ClusterId, added_guest: Option<(HostId, &VmSpec)>) -> Option<Shortage> {
+/// Like [`failover_shortage`], with the guest in `more` added to its host.
+fn failover_shortage_with(
+    state: &State,
+    cluster: ClusterId,
+    added_guest: Option<(HostId, &VmSpec)>,
+) -> Option<FailoverShortage> {
     let policy = &state.clusters.get(&cluster)?.scheduling;
-    let available_hosts = state.hosts.iter().filter(|(id, host)| host.cluster == cluster && state.takes_guests(**id));
-    let mut free: Vec<Capacity> = available_hosts.map(|(id, host)| Capacity::of(state, *id, host, policy)).collect();
+    let available_hosts = state.hosts.iter().filter(|(id, host)| host.cluster == cluster && state.accepts_guests(**id));
+    let mut free: Vec<Capacity> =
+        available_hosts.map(|(id, host)| Capacity::on_host(state, *id, host, policy)).collect();
     let mut guests: Vec<(HostId, Resources, VmId, &VmSpec)> = state
         .vms
         .iter()
@@ -39,39 +44,50 @@ fn shortage_with(state: &State, cluster: ClusterId, added_guest: Option<(HostId,
         // A restart applies the pending changes.
         .filter_map(|(id, vm)| Some((vm.permit?.host, &*vm.spec, *id)))
         .filter(|(_, spec, _)| spec.highly_available)
-        .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm, spec))
+        .map(|(host, spec, vm)| (host, Resources::required_by(state, policy, spec), vm, spec))
         .collect();
     let mut topologies = Topologies::new();
     let mut devices = BTreeMap::new();
     if let Some((host, spec)) = added_guest {
-        let resources = Resources::of(state, policy, spec);
+        let resources = Resources::required_by(state, policy, spec);
         let mut pinning = Pinning::default();
         if spec.needs_pinning() {
-            let topology = topologies.entry(host).or_insert(FreeTopology::of(state, host, policy));
+            let topology = topologies.entry(host).or_insert(FreeTopology::on_host(state, host, policy));
             pinning = topology.fit(spec).unwrap_or_default();
-            topology.take(spec, &pinning);
+            topology.reserve(spec, &pinning);
         }
         devices.extend(devices_after(state, &devices, host, VmId::default(), spec).map(|remaining| (host, remaining)));
         let taken = resources.with_pinning(&pinning, policy);
-        free.iter_mut().filter(|free| free.host == host).for_each(|free| free.take(taken, spec, &pinning));
+        free.iter_mut().filter(|free| free.host == host).for_each(|free| free.reserve(taken, spec, &pinning));
         if spec.highly_available {
             guests.push((host, resources, VmId::default(), spec));
         }
     }
-    guests.sort_by_key(|(host, resources, vm, _)| (*host, Reverse(resources.memory), Reverse(resources.vcpus), *vm));
+    guests
+        .sort_by_key(|(host, resources, vm, _)| (*host, Reverse(resources.memory_mib), Reverse(resources.vcpus), *vm));
     // The guests of a host that has already failed need their capacity now.
     let shortages = guests.chunk_by(|a, b| a.0 == b.0).filter_map(|host_guests| {
         let host = host_guests[0].0;
         let remaining = free.iter().filter(|free| free.host != host).copied().collect();
-        let (changed, devices) = (BTreeMap::new(), devices.clone());
-        let mut failover = Failover { state, policy, left: remaining, topologies: &mut topologies, changed, devices };
-        let unplaced = host_guests.iter().filter(|(_, needed, vm, spec)| !failover.restart(*needed, *vm, spec));
-        let vms = unplaced.count() as u32;
-        (vms > 0).then_some(Shortage { host, vms, all: vms })
+        let (changed_topologies, devices) = (BTreeMap::new(), devices.clone());
+        let mut failover = FailoverSimulation {
+            state,
+            policy,
+            free_capacity: remaining,
+            topologies: &mut topologies,
+            changed_topologies,
+            devices,
+        };
+        let unplaced = host_guests.iter().filter(|(_, needed, vm, spec)| !failover.try_restart(*needed, *vm, spec));
+        let unplaced_vms = unplaced.count() as u32;
+        (unplaced_vms > 0).then_some(FailoverShortage { worst_host: host, unplaced_vms, total_unplaced: unplaced_vms })
     });
     shortages.reduce(|worst, other| {
-        let total = worst.all + other.all;
-        Shortage { all: total, ..if other.vms > worst.vms { other } else { worst } }
+        let total = worst.total_unplaced + other.total_unplaced;
+        FailoverShortage {
+            total_unplaced: total,
+            ..if other.unplaced_vms > worst.unplaced_vms { other } else { worst }
+        }
     })
 }
 
@@ -85,8 +101,8 @@ fn devices_after<'a>(
     vm: VmId,
     spec: &VmSpec,
 ) -> Option<FreeDevices<'a>> {
-    let mut free = changed.get(&host).cloned().unwrap_or_else(|| FreeDevices::of(state, host));
-    free.take(free.fit(vm, spec).ok()?);
+    let mut free = changed.get(&host).cloned().unwrap_or_else(|| FreeDevices::on_host(state, host));
+    free.reserve(free.fit(vm, spec).ok()?);
     Some(free)
 }
 
@@ -97,48 +113,49 @@ struct Capacity {
     resources: Resources,
     shared_threads: u32,
     /// The vCPUs of the largest shared guest that the simulation has added.
-    widest_added: u32,
+    largest_added_guest_vcpus: u32,
 }
 
 impl Capacity {
-    fn of(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Capacity {
+    fn on_host(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Capacity {
         let (resources, shared_threads) =
-            (Resources::left(state, id, host, policy), shared_threads_on(state, id, host));
-        Capacity { host: id, resources, shared_threads, widest_added: 0 }
+            (Resources::free_on(state, id, host, policy), shared_threads_on(state, id, host));
+        Capacity { host: id, resources, shared_threads, largest_added_guest_vcpus: 0 }
     }
 
-    fn has(&self, needed: Resources, spec: &VmSpec, pinning: &Pinning) -> bool {
-        let booked = pinning.dedicated_cpus().count() as u32;
-        self.resources.has(needed) && spec.vcpus.max(booked + self.widest_added) <= self.shared_threads
+    fn can_fit(&self, needed: Resources, spec: &VmSpec, pinning: &Pinning) -> bool {
+        let dedicated_count = pinning.dedicated_cpus().count() as u32;
+        self.resources.can_fit(needed)
+            && spec.vcpus.max(dedicated_count + self.largest_added_guest_vcpus) <= self.shared_threads
     }
 
-    fn take(&mut self, taken: Resources, spec: &VmSpec, pinning: &Pinning) {
-        self.resources = self.resources.without(taken);
+    fn reserve(&mut self, taken: Resources, spec: &VmSpec, pinning: &Pinning) {
+        self.resources = self.resources.minus(taken);
         self.shared_threads = self.shared_threads.saturating_sub(pinning.dedicated_cpus().count() as u32);
         if spec.cpu_policy == CpuPolicy::Shared {
-            self.widest_added = self.widest_added.max(spec.vcpus);
+            self.largest_added_guest_vcpus = self.largest_added_guest_vcpus.max(spec.vcpus);
         }
     }
 }
 
 /// The capacity of the surviving hosts during the simulated failure of one host.
-struct Failover<'a, 'b> {
+struct FailoverSimulation<'a, 'b> {
     state: &'a State,
     policy: &'a SchedulingPolicy,
-    left: Vec<Capacity>,
+    free_capacity: Vec<Capacity>,
     /// Filled on demand, and shared by the simulations of all hosts.
     topologies: &'b mut Topologies<'a>,
     /// Replaces the entries of `topologies` for the hosts that got a pinned guest.
-    changed: Topologies<'a>,
+    changed_topologies: Topologies<'a>,
     /// The hosts that got a guest with host devices.
     devices: BTreeMap<HostId, FreeDevices<'a>>,
 }
 
-impl Failover<'_, '_> {
+impl FailoverSimulation<'_, '_> {
     /// Places a guest on the first host that fits. Returns whether there is one.
-    fn restart(&mut self, needed: Resources, vm: VmId, spec: &VmSpec) -> bool {
+    fn try_restart(&mut self, needed: Resources, vm: VmId, spec: &VmSpec) -> bool {
         let unpinned = Pinning::default();
-        for capacity in self.left.iter_mut().filter(|capacity| capacity.has(needed, spec, &unpinned)) {
+        for capacity in self.free_capacity.iter_mut().filter(|capacity| capacity.can_fit(needed, spec, &unpinned)) {
             let mut devices = None;
             if self.state.first_host_device(spec).is_some() {
                 let Some(free) = devices_after(self.state, &self.devices, capacity.host, vm, spec) else { continue };
@@ -146,21 +163,21 @@ impl Failover<'_, '_> {
             }
             if !spec.needs_pinning() {
                 self.devices.extend(devices);
-                capacity.take(needed, spec, &unpinned);
+                capacity.reserve(needed, spec, &unpinned);
                 return true;
             }
             let host = capacity.host;
             let original_topology =
-                &*self.topologies.entry(host).or_insert_with(|| FreeTopology::of(self.state, host, self.policy));
-            let topology = self.changed.get(&host).unwrap_or(original_topology);
+                &*self.topologies.entry(host).or_insert_with(|| FreeTopology::on_host(self.state, host, self.policy));
+            let topology = self.changed_topologies.get(&host).unwrap_or(original_topology);
             let Ok(pinning) = topology.fit(spec) else { continue };
             let needed = needed.with_pinning(&pinning, self.policy);
-            if capacity.has(needed, spec, &pinning) {
+            if capacity.can_fit(needed, spec, &pinning) {
                 let mut topology = topology.clone();
-                topology.take(spec, &pinning);
-                self.changed.insert(host, topology);
+                topology.reserve(spec, &pinning);
+                self.changed_topologies.insert(host, topology);
                 self.devices.extend(devices);
-                capacity.take(needed, spec, &pinning);
+                capacity.reserve(needed, spec, &pinning);
                 return true;
             }
         }
@@ -171,18 +188,20 @@ impl Failover<'_, '_> {
 /// Excludes the best-ranked hosts on which the VM would use reserved capacity. Each check scans all guests, so after
 /// `MAX_HOSTS_TRIED` full hosts the remaining ones count as full too. Highly available VMs that restart after a failure may
 /// use the reservation.
-pub(super) fn leave_out_reserved(query: &PlacementQuery<'_>, ranked: &mut Vec<RankedHost>) -> Vec<RankedHost> {
+pub(super) fn exclude_reserved(query: &PlacementQuery<'_>, ranked: &mut Vec<RankedHost>) -> Vec<RankedHost> {
     let PlacementQuery { state, vm, .. } = *query;
     let has_reservation = state.cluster_options.get(&vm.cluster).is_some_and(|options| options.ha_reservation);
     let is_restarting = vm.spec.highly_available && vm.last_exit.as_ref().is_some_and(|exit| exit.at > vm.desired_at);
     if !has_reservation || is_restarting || vm.permit.is_some() {
         return Vec::new();
     }
-    let total_of = |found_shortage: Option<Shortage>| found_shortage.map_or(0, |found_shortage| found_shortage.all);
+    let total_of = |found_shortage: Option<FailoverShortage>| {
+        found_shortage.map_or(0, |found_shortage| found_shortage.total_unplaced)
+    };
     // An existing shortage does not block a VM that does not increase it.
-    let before = total_of(shortage(state, vm.cluster));
+    let before = total_of(failover_shortage(state, vm.cluster));
     let breaks_reservation =
-        |host: &RankedHost| total_of(shortage_with(state, vm.cluster, Some((host.host, &vm.spec)))) > before;
+        |host: &RankedHost| total_of(failover_shortage_with(state, vm.cluster, Some((host.host, &vm.spec)))) > before;
     let full_count = ranked.iter().take(MAX_HOSTS_TRIED).take_while(|host| breaks_reservation(host)).count();
     let excluded_count = if full_count == MAX_HOSTS_TRIED { ranked.len() } else { full_count };
     ranked.drain(..excluded_count).collect()
@@ -192,7 +211,7 @@ pub(super) fn leave_out_reserved(query: &PlacementQuery<'_>, ranked: &mut Vec<Ra
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Resources {
     vcpus: u64,
-    memory: u64,
+    memory_mib: u64,
     /// In the unit of [`ExplicitGuarantees::scaled_total`].
     pub(super) scaled_guarantee: u64,
 }
@@ -201,46 +220,48 @@ impl Sum for Resources {
     fn sum<I: Iterator<Item = Resources>>(items: I) -> Resources {
         items.fold(Resources::default(), |a, b| Resources {
             vcpus: a.vcpus + b.vcpus,
-            memory: a.memory + b.memory,
+            memory_mib: a.memory_mib + b.memory_mib,
             scaled_guarantee: a.scaled_guarantee + b.scaled_guarantee,
         })
     }
 }
 
 impl Resources {
-    pub(crate) fn of(state: &State, policy: &SchedulingPolicy, spec: &VmSpec) -> Resources {
-        let memory = state.booked_mib(spec);
-        let scaled_guarantee = ExplicitGuarantees::of(state, spec).scaled_total(memory, policy);
-        Resources { vcpus: u64::from(spec.vcpus), memory, scaled_guarantee }
+    pub(crate) fn required_by(state: &State, policy: &SchedulingPolicy, spec: &VmSpec) -> Resources {
+        let memory_mib = state.allocated_mib(spec);
+        let scaled_guarantee = ExplicitGuarantees::for_spec(state, spec).scaled_total(memory_mib, policy);
+        Resources { vcpus: u64::from(spec.vcpus), memory_mib, scaled_guarantee }
     }
 
     /// The capacity that can still be allocated on a host.
-    pub(crate) fn left(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Resources {
+    pub(crate) fn free_on(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Resources {
         let used_vcpus = u64::from(host.usage.vcpus) + extra_vcpus_on(state, id, policy);
         let vcpus = vcpu_limit(host, policy).saturating_sub(used_vcpus);
-        let memory = memory_limit_mib(host, policy).saturating_sub(host.usage.memory_mib);
+        let memory_mib = memory_limit_mib(host, policy).saturating_sub(host.usage.memory_mib);
         let capacity = host.facts.capacity.memory_mib.saturating_mul(policy.memory_overcommit_percent.into());
         let guaranteed = state.explicit_guarantees_on(id).scaled_total(host.usage.memory_mib, policy);
-        Resources { vcpus, memory, scaled_guarantee: capacity.saturating_sub(guaranteed) }
+        Resources { vcpus, memory_mib, scaled_guarantee: capacity.saturating_sub(guaranteed) }
     }
 
     /// Adds the vCPU capacity that a guest's dedicated cores take from the shared pool.
     pub(super) fn with_pinning(self, pinning: &Pinning, policy: &SchedulingPolicy) -> Resources {
-        Resources { vcpus: self.vcpus + pinning.extra_vcpus(policy), ..self }
+        Resources { vcpus: self.vcpus + pinning.forfeited_overcommit_vcpus(policy), ..self }
     }
 
-    pub(crate) fn has(self, needed: Resources) -> bool {
-        self.vcpus >= needed.vcpus && self.memory >= needed.memory && self.scaled_guarantee >= needed.scaled_guarantee
+    pub(crate) fn can_fit(self, needed: Resources) -> bool {
+        self.vcpus >= needed.vcpus
+            && self.memory_mib >= needed.memory_mib
+            && self.scaled_guarantee >= needed.scaled_guarantee
     }
 
-    pub(crate) fn and(self, other: Resources) -> Resources {
+    pub(crate) fn plus(self, other: Resources) -> Resources {
         [self, other].into_iter().sum()
     }
 
-    fn without(self, taken: Resources) -> Resources {
+    fn minus(self, taken: Resources) -> Resources {
         Resources {
             vcpus: self.vcpus.saturating_sub(taken.vcpus),
-            memory: self.memory.saturating_sub(taken.memory),
+            memory_mib: self.memory_mib.saturating_sub(taken.memory_mib),
             scaled_guarantee: self.scaled_guarantee.saturating_sub(taken.scaled_guarantee),
         }
     }

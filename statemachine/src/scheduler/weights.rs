@@ -34,20 +34,24 @@ impl fmt::Display for WeightName {
 /// Lower is better.
 type Score = fn(&PlacementQuery<'_>, &Candidate<'_>) -> u64;
 
-struct Unit {
+struct WeightUnit {
     name: WeightName,
     factor: u32,
     score: Score,
 }
 
-const EVEN_CPU: Unit = Unit { name: WeightName::OptimalForEvenDistributionCpu, factor: 2, score: allocated_cpu };
-const EVEN_MEMORY: Unit =
-    Unit { name: WeightName::OptimalForEvenDistributionMemory, factor: 1, score: allocated_memory };
-const SAVING_CPU: Unit = Unit { name: WeightName::OptimalForPowerSavingCpu, factor: 2, score: free_cpu };
-const SAVING_MEMORY: Unit = Unit { name: WeightName::OptimalForPowerSavingMemory, factor: 1, score: free_memory };
-const EVEN_GUESTS: Unit = Unit { name: WeightName::OptimalForEvenGuestDistribution, factor: 1, score: guests };
+const EVEN_CPU: WeightUnit =
+    WeightUnit { name: WeightName::OptimalForEvenDistributionCpu, factor: 2, score: allocated_cpu_permille };
+const EVEN_MEMORY: WeightUnit =
+    WeightUnit { name: WeightName::OptimalForEvenDistributionMemory, factor: 1, score: allocated_memory_permille };
+const SAVING_CPU: WeightUnit =
+    WeightUnit { name: WeightName::OptimalForPowerSavingCpu, factor: 2, score: free_cpu_permille };
+const SAVING_MEMORY: WeightUnit =
+    WeightUnit { name: WeightName::OptimalForPowerSavingMemory, factor: 1, score: free_memory_permille };
+const EVEN_GUESTS: WeightUnit =
+    WeightUnit { name: WeightName::OptimalForEvenGuestDistribution, factor: 1, score: guest_count_score };
 
-fn units(policy: PolicyName) -> &'static [Unit] {
+fn units(policy: PolicyName) -> &'static [WeightUnit] {
     match policy {
         PolicyName::None => &[],
         PolicyName::EvenlyDistributed | PolicyName::ClusterMaintenance => &[EVEN_CPU, EVEN_MEMORY],
@@ -57,17 +61,22 @@ fn units(policy: PolicyName) -> &'static [Unit] {
 }
 
 /// Soft affinity rules take precedence: one of their ranks outweighs all ranks of the policy.
-fn affinity_unit(query: &PlacementQuery<'_>, candidate_count: usize, policy_units: &[Unit]) -> Option<Unit> {
+fn affinity_unit(
+    query: &PlacementQuery<'_>,
+    candidate_count: usize,
+    policy_units: &[WeightUnit],
+) -> Option<WeightUnit> {
     let policy_factors: u32 = policy_units.iter().map(|unit| unit.factor).sum();
     let factor = 1 + policy_factors * candidate_count as u32;
     let score: Score = |query, candidate| {
         // VMs that must share its host need capacity there too.
         let policy = &query.cluster.scheduling;
-        let needed = Resources::of(query.state, policy, query.spec()).and(query.affinity.to_follow);
-        let fits = Resources::left(query.state, candidate.id, candidate.host, policy).has(needed);
-        query.affinity.broken_preferences(candidate.id) + if fits { 0 } else { PEERS_DO_NOT_FIT_PENALTY }
+        let needed =
+            Resources::required_by(query.state, policy, query.spec()).plus(query.affinity.pending_peer_resources);
+        let fits = Resources::free_on(query.state, candidate.id, candidate.host, policy).can_fit(needed);
+        query.affinity.soft_rule_penalty(candidate.id) + if fits { 0 } else { PEERS_DO_NOT_FIT_PENALTY }
     };
-    query.affinity.have_preferences().then_some(Unit { name: WeightName::Affinity, factor, score })
+    query.affinity.has_preferences().then_some(WeightUnit { name: WeightName::Affinity, factor, score })
 }
 
 /// Hosts from best to worst.
@@ -93,27 +102,28 @@ pub(super) fn rank(query: &PlacementQuery<'_>, candidates: &[Candidate<'_>]) -> 
 }
 
 /// Allocated vCPUs, including this VM's, in thousandths of the host's limit.
-fn allocated_cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+fn allocated_cpu_permille(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
     let limit = filters::vcpu_limit(candidate.host, &query.cluster.scheduling).max(1);
     let extra = extra_vcpus_on(query.state, candidate.id, &query.cluster.scheduling);
     (u64::from(candidate.host.usage.vcpus) + extra + u64::from(query.vm.spec.vcpus)) * 1000 / limit
 }
 
-fn allocated_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+fn allocated_memory_permille(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
     let limit = filters::memory_limit_mib(candidate.host, &query.cluster.scheduling).max(1);
-    candidate.host.usage.memory_mib.saturating_add(query.state.booked_mib(&query.vm.spec)).saturating_mul(1000) / limit
+    candidate.host.usage.memory_mib.saturating_add(query.state.allocated_mib(&query.vm.spec)).saturating_mul(1000)
+        / limit
 }
 
-fn free_cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
-    1000u64.saturating_sub(allocated_cpu(query, candidate))
+fn free_cpu_permille(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    1000u64.saturating_sub(allocated_cpu_permille(query, candidate))
 }
 
-fn free_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
-    1000u64.saturating_sub(allocated_memory(query, candidate))
+fn free_memory_permille(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    1000u64.saturating_sub(allocated_memory_permille(query, candidate))
 }
 
 /// The number of guests on the host. The SPM counts as additional guests (oVirt `SpmVmGrace`).
-fn guests(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+fn guest_count_score(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
     let is_spm = query.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == candidate.id));
     let grace = if is_spm { query.cluster.scheduling.spm_vm_grace } else { 0 };
     u64::from(candidate.host.usage.vms) + u64::from(grace)

@@ -4,6 +4,8 @@ use super::settings;
 use crate::ids::DiskId;
 use crate::state::State;
 
+const MAX_COMMENT_BYTES: usize = 1024;
+
 settings! {
     DiskSetting,
     /// The settings of a disk.
@@ -16,7 +18,7 @@ settings! {
         clone reset, template reset, restore keep;
     /// A note of at most 1024 bytes, which copies inherit and all who see the disk can read; an empty text removes it
     Comment comment: String, level 14, flag "comment", by Manager,
-        clone keep, template keep, restore keep, check |text| crate::decide::check_text("comment", text, 1024);
+        clone keep, template keep, restore keep, check |text| crate::decide::check_text("comment", text, MAX_COMMENT_BYTES);
 }
 
 impl State {

@@ -20,7 +20,7 @@ pub(crate) enum Derivation {
 
 /// Who may change a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ChangedBy {
+pub(crate) enum EditableBy {
     /// An admin of the project that owns the object.
     Owner,
     /// Also whoever may resize or delete the object.
@@ -45,7 +45,7 @@ pub struct SettingInfo {
 /// ```
 ///
 /// A row's position is its tag, so new rows go last, and a released row keeps its type. The type's default must be the
-/// behavior without the setting. `by` is a [`ChangedBy`]. For each [`Derivation`], a row has `keep` or `reset`. `check`
+/// behavior without the setting. `by` is a [`EditableBy`]. For each [`Derivation`], a row has `keep` or `reset`. `check`
 /// is optional.
 macro_rules! settings {
     (@is_kept keep) => { true };
@@ -84,8 +84,8 @@ macro_rules! settings {
                 settings.iter().map(|setting| match setting { $($setting::$variant(_) => $level,)* }).fold(0, u32::max)
             }
 
-            pub(crate) fn changed_by(&self) -> $crate::settings::ChangedBy {
-                match self { $($setting::$variant(_) => $crate::settings::ChangedBy::$by,)* }
+            pub(crate) fn changed_by(&self) -> $crate::settings::EditableBy {
+                match self { $($setting::$variant(_) => $crate::settings::EditableBy::$by,)* }
             }
 
             pub(crate) fn check(&self) -> Result<(), $crate::rejection::Rejection> {

@@ -63,7 +63,7 @@ impl AffinityGroup {
     /// The most VMs in a group.
     pub const MAX_VMS: usize = 1000;
     /// The most groups that one VM can be in.
-    pub const MAX_OF_VM: usize = 16;
+    pub const MAX_PER_VM: usize = 16;
     pub const DEFAULT_PRIORITY: u8 = 50;
 
     pub fn has_vm(&self, vm: VmId) -> bool {

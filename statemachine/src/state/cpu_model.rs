@@ -23,7 +23,7 @@ pub struct HostProcessor {
 }
 
 impl HostProcessor {
-    pub const MAX_WORDS: usize = 128;
+    pub const MAX_TEXT_BYTES: usize = 128;
     /// The feature level from which hosts report their CPU.
     pub const FEATURE_LEVEL: u32 = 3;
 
@@ -33,7 +33,7 @@ impl HostProcessor {
 
     /// Whether a guest with this model can migrate here from `first`. It keeps its CPU vendor and TSC frequency.
     /// Advisory: the target VMM makes the final check against the guest's state.
-    pub fn takes(&self, model: CpuModel, source: &HostProcessor) -> Result<(), &'static str> {
+    pub fn check_migration_from(&self, model: CpuModel, source: &HostProcessor) -> Result<(), &'static str> {
         let difference = u64::from(self.tsc_khz.abs_diff(source.tsc_khz)) * 1_000_000;
         match model {
             CpuModel::Cluster | CpuModel::Host | CpuModel::HostNested if self.fingerprint != source.fingerprint => {
@@ -47,7 +47,7 @@ impl HostProcessor {
         }
     }
 
-    pub fn runs(&self, model: CpuModel) -> bool {
+    pub fn supports_model(&self, model: CpuModel) -> bool {
         match model {
             CpuModel::Cluster | CpuModel::Host => true,
             reported => self.models.contains(&reported),
@@ -66,11 +66,11 @@ pub fn common_model<'a>(cpus: impl Iterator<Item = &'a HostProcessor> + Clone) -
     if cpus.clone().all(|cpu| cpu.fingerprint == first.fingerprint) {
         return Some(CpuModel::Host);
     }
-    CpuModel::NAMED.into_iter().find(|model| cpus.clone().all(|cpu| cpu.runs(*model)))
+    CpuModel::CLUSTER_CANDIDATES.into_iter().find(|model| cpus.clone().all(|cpu| cpu.supports_model(*model)))
 }
 
 /// Resolves `model` for a guest that starts now on hosts with these CPUs. Without any CPU, the model is unchanged.
-pub fn settled<'a>(model: CpuModel, cpus: impl Iterator<Item = &'a HostProcessor> + Clone) -> CpuModel {
+pub fn resolve_model<'a>(model: CpuModel, cpus: impl Iterator<Item = &'a HostProcessor> + Clone) -> CpuModel {
     if cpus.clone().next().is_none() {
         return model;
     }
@@ -79,9 +79,9 @@ pub fn settled<'a>(model: CpuModel, cpus: impl Iterator<Item = &'a HostProcessor
     }
     // A host without AVX-512 is no migration target for any version of level 4, so it must not lower the version.
     // Levels 2 and 3 count every host, because stored events are replayed with that rule.
-    let targets = cpus.filter(|cpu| model != CpuModel::V4 || cpu.runs(model));
+    let targets = cpus.filter(|cpu| model != CpuModel::V4 || cpu.supports_model(model));
     let has_targets = targets.clone().next().is_some();
-    let all_run = |version: &&CpuModel| has_targets && targets.clone().all(|cpu| cpu.runs(**version));
+    let all_run = |version: &&CpuModel| has_targets && targets.clone().all(|cpu| cpu.supports_model(**version));
     model.versions().iter().find(all_run).copied().unwrap_or(model)
 }
 
@@ -111,12 +111,12 @@ mod tests {
         let cascade_lake = host("cascade lake", &[V3R4, V3R5, V3R6, V4, V4R6]);
         let ice_lake = host("ice lake", &[V3R4, V3R5, V3R6, V3R7, V4, V4R6, V4R7]);
         for (other, expected) in [(&skylake, [V3R3, V3R3, V3R5, V4]), (&cascade_lake, [V3R4, V3R4, V3R5, V4R6])] {
-            let resolved = [Cluster, V3, V3R5, V4].map(|model| settled(model, [&ice_lake, other].into_iter()));
+            let resolved = [Cluster, V3, V3R5, V4].map(|model| resolve_model(model, [&ice_lake, other].into_iter()));
             assert_eq!(resolved, expected, "{}", other.fingerprint);
         }
         let broadwell = host("broadwell", &[V3R5]);
-        assert_eq!(settled(V4, [&ice_lake, &broadwell].into_iter()), V4R7);
-        assert_eq!(settled(V4, [&broadwell].into_iter()), V4);
+        assert_eq!(resolve_model(V4, [&ice_lake, &broadwell].into_iter()), V4R7);
+        assert_eq!(resolve_model(V4, [&broadwell].into_iter()), V4);
         assert_eq!(ice_lake.feature_level(), 12);
     }
 
@@ -126,7 +126,7 @@ mod tests {
         let with = |change: fn(&mut HostProcessor)| {
             let mut other = first.clone();
             change(&mut other);
-            let takes = |model| other.takes(model, &first).is_ok();
+            let takes = |model| other.check_migration_from(model, &first).is_ok();
             (takes(CpuModel::Host), takes(CpuModel::V3))
         };
         assert_eq!(with(|_| {}), (true, true));
@@ -154,7 +154,7 @@ mod tests {
     fn a_level_is_its_newest_version_that_all_hosts_run() {
         use CpuModel::*;
         let (new, old) = (cpu(&[V3R4, V3R3, V3R2, V3, V2R2, V2]), cpu(&[V3R2, V3, V2R2, V2]));
-        let settled = |model: CpuModel, hosts: &[&HostProcessor]| super::settled(model, hosts.iter().copied());
+        let settled = |model: CpuModel, hosts: &[&HostProcessor]| super::resolve_model(model, hosts.iter().copied());
         assert_eq!((settled(V3, &[&new]), settled(V3, &[&new, &old])), (V3R4, V3R2));
         assert_eq!((settled(V2, &[&new, &old]), settled(V3, &[])), (V2R2, V3));
         assert_eq!(settled(V3, &[&new, &cpu(&[V2])]), V3, "a host that cannot run it is left out later");
@@ -164,10 +164,13 @@ mod tests {
             "an explicitly requested model is unchanged"
         );
         for model in CpuModel::ALL {
-            assert!(model.can_settle_to(settled(model, &[&new, &old])) && Cluster.can_settle_to(model));
+            assert!(model.can_resolve_to(settled(model, &[&new, &old])) && Cluster.can_resolve_to(model));
         }
         assert!(
-            !V2.can_settle_to(V3) && !V3R2.can_settle_to(V3R4) && !V3.can_settle_to(V2R2) && !Host.can_settle_to(V3)
+            !V2.can_resolve_to(V3)
+                && !V3R2.can_resolve_to(V3R4)
+                && !V3.can_resolve_to(V2R2)
+                && !Host.can_resolve_to(V3)
         );
     }
 }

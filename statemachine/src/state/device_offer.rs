@@ -4,12 +4,14 @@ use super::{BookedDevice, DeviceSelector, HostPciDevice, HostUsbDevice, MappedDe
 use crate::ids::{HostId, ProjectId};
 use crate::reasons;
 
+const BASE_CLASS_SHIFT: u32 = 16;
+
 /// The base class of host, ISA and PCI-to-PCI bridges.
-const BRIDGE_CLASS: u32 = 0x06;
+const BRIDGE_BASE_CLASS: u32 = 0x06;
 
 impl BookedDevice {
     /// The PCI functions that are taken from the host.
-    pub fn group(&self) -> &[String] {
+    pub fn iommu_group(&self) -> &[String] {
         if let Self::Pci { group, .. } = self { group } else { &[] }
     }
 
@@ -24,7 +26,7 @@ impl BookedDevice {
 
     /// Whether two bookings on one host cannot both exist, even for one VM.
     pub(crate) fn excludes(&self, other: &BookedDevice) -> bool {
-        let takes_parent = |a: &Self, b: &Self| b.parent().is_some_and(|parent| a.group().contains(parent));
+        let takes_parent = |a: &Self, b: &Self| b.parent().is_some_and(|parent| a.iommu_group().contains(parent));
         let overlaps = match (self, other) {
             (Self::Pci { address, .. }, Self::Pci { address: other, .. }) => address == other,
             // The types of a parent share its resources in a way that only the driver knows.
@@ -43,12 +45,12 @@ impl BookedDevice {
 
     /// Whether two VMs on one host cannot have these bookings.
     pub fn conflicts_with(&self, other: &BookedDevice) -> bool {
-        self.excludes(other) || self.group().iter().any(|address| other.group().contains(address))
+        self.excludes(other) || self.iommu_group().iter().any(|address| other.iommu_group().contains(address))
     }
 }
 
 impl HostUsbDevice {
-    pub fn as_booked(&self) -> BookedDevice {
+    pub fn as_assigned(&self) -> BookedDevice {
         BookedDevice::Usb {
             port: self.port.clone(),
             hardware_id: self.hardware_id,
@@ -57,24 +59,26 @@ impl HostUsbDevice {
     }
 
     /// Why no guest can get the device.
-    pub fn obstacle(&self) -> Option<String> {
-        self.host_use.as_ref().map(|why| reasons::device_used_by_host(why))
+    pub fn unavailable_reason(&self) -> Option<String> {
+        self.host_use_reason.as_ref().map(|why| reasons::device_used_by_host(why))
     }
 }
 
 /// Each device that an entry of a mapping selects, or the reason why it is not offered.
-pub type DeviceOffers<'a> = Box<dyn Iterator<Item = Result<BookedDevice, String>> + 'a>;
+pub type DeviceCandidates<'a> = Box<dyn Iterator<Item = Result<BookedDevice, String>> + 'a>;
 
 impl State {
     /// Why no guest can get this PCI function, regardless of bookings.
-    pub fn pci_obstacle(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
+    pub fn pci_unavailable_reason(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
         let devices = self.host_devices.get(&host)?;
         let desired_vfs = |pf: &String| self.vf_counts.get(&(host, pf.clone())).copied();
         let host_use_reason = |it: &HostPciDevice| {
             let mut attached = devices.usb.iter().filter(|usb| usb.controller.as_ref() == Some(&it.address));
-            if let Some(why) = it.host_use.as_ref().or_else(|| attached.find_map(|usb| usb.host_use.as_ref())) {
+            if let Some(why) =
+                it.host_use_reason.as_ref().or_else(|| attached.find_map(|usb| usb.host_use_reason.as_ref()))
+            {
                 Some(reasons::device_used_by_host(why))
-            } else if it.class >> 16 == BRIDGE_CLASS {
+            } else if it.class >> BASE_CLASS_SHIFT == BRIDGE_BASE_CLASS {
                 Some(reasons::DEVICE_IS_BRIDGE.to_owned())
             } else {
                 let has_vfs = it.pf.as_ref().is_some_and(|pf| pf.enabled_vfs > 0 || desired_vfs(&it.address) > Some(0));
@@ -86,15 +90,15 @@ impl State {
         host_use_reason(device)
             .or_else(|| device.iommu_group.is_none().then(|| reasons::DEVICE_LACKS_IOMMU.to_owned()))
             .or_else(|| is_unresettable_storage.then(|| reasons::DEVICE_LACKS_RESET.to_owned()))
-            .or_else(|| self.pending_vf_count(host, device))
+            .or_else(|| self.pending_vf_count_reason(host, device))
             .or_else(|| {
-                let group_member = devices.group_of(device).find(|it| host_use_reason(it).is_some())?;
+                let group_member = devices.iommu_group_members(device).find(|it| host_use_reason(it).is_some())?;
                 Some(reasons::iommu_group_shared(&group_member.address))
             })
     }
 
     /// Linux removes all VFs of a function to change their number.
-    fn pending_vf_count(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
+    fn pending_vf_count_reason(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
         let address = &device.vf.as_ref()?.pf;
         let desired = *self.vf_counts.get(&(host, address.clone()))?;
         let enabled = self.host_devices.get(&host)?.pci_at(address)?.pf.as_ref()?.enabled_vfs;
@@ -102,7 +106,7 @@ impl State {
     }
 
     /// Never empty, and independent of bookings.
-    pub fn device_offers<'a>(&'a self, entry: &'a MappedDevice) -> DeviceOffers<'a> {
+    pub fn device_candidates<'a>(&'a self, entry: &'a MappedDevice) -> DeviceCandidates<'a> {
         let mut offers = match self.selected_devices(entry) {
             Ok(offers) => offers.peekable(),
             Err(why) => return Box::new([Err(why)].into_iter()),
@@ -111,7 +115,7 @@ impl State {
         Box::new(offers.chain(absent))
     }
 
-    fn selected_devices<'a>(&'a self, entry: &'a MappedDevice) -> Result<DeviceOffers<'a>, String> {
+    fn selected_devices<'a>(&'a self, entry: &'a MappedDevice) -> Result<DeviceCandidates<'a>, String> {
         let devices = self.host_devices.get(&entry.host).ok_or(reasons::DEVICE_ABSENT)?;
         let pci_device = entry.selector.pci_address().and_then(|address| devices.pci_at(address));
         if let Some((pci_device, expected)) =
@@ -119,17 +123,18 @@ impl State {
         {
             return Err(reasons::device_replaced(&pci_device.hardware_id, &expected));
         }
-        let pci_offer = move |device: &HostPciDevice| match self.pci_obstacle(entry.host, device) {
+        let pci_offer = move |device: &HostPciDevice| match self.pci_unavailable_reason(entry.host, device) {
             Some(why) => Err(why),
             None => Ok(BookedDevice::Pci {
                 address: device.address.clone(),
                 hardware_id: device.hardware_id,
-                group: devices.group_of(device).map(|it| it.address.clone()).collect(),
+                group: devices.iommu_group_members(device).map(|it| it.address.clone()).collect(),
                 vf: device.vf.clone(),
                 nic: None,
             }),
         };
-        let usb_offer = |device: &HostUsbDevice| device.obstacle().map_or_else(|| Ok(device.as_booked()), Err);
+        let usb_offer =
+            |device: &HostUsbDevice| device.unavailable_reason().map_or_else(|| Ok(device.as_assigned()), Err);
         Ok(match &entry.selector {
             DeviceSelector::Pci(_) => Box::new(pci_device.into_iter().map(pci_offer)),
             DeviceSelector::Vfs(address) => {
@@ -141,7 +146,9 @@ impl State {
                 Box::new(vfs.map(pci_offer))
             }
             DeviceSelector::Mdev { parent, mdev_type } => {
-                if let Some(why) = pci_device.and_then(|pci_device| self.pending_vf_count(entry.host, pci_device)) {
+                if let Some(why) =
+                    pci_device.and_then(|pci_device| self.pending_vf_count_reason(entry.host, pci_device))
+                {
                     return Err(why);
                 }
                 let reported_type = devices.mdev_types.iter().find(|it| it.parent == *parent && it.name == *mdev_type);

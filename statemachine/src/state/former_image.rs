@@ -10,23 +10,23 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cluster, DataCenter, DiskFault, GuestFacts, Host, HostProcessor, IdempotencyRecord, Migration, MigrationPolicy,
-    OpenVolumes, Pause, PendingHotplugs, RememberedKey, Site, State, Suspension, Token, Vm,
+    Cluster, DataCenter, DiskFault, GuestFacts, Host, HostProcessor, IdempotencyCacheKey, IdempotencyRecord, Migration,
+    MigrationPolicy, OpenVolumes, Pause, PendingHotplugs, Site, State, Suspension, Token, Vm,
 };
 use crate::digest::DigestMap;
 use crate::ids::{ClusterId, DataCenterId, HostId, Seq, TokenId, VmId};
 
 /// A variant's number and fields never change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum StateImage {
+pub enum LegacyStateSnapshot {
     WithoutSite(Box<Entries>),
     WithSite(Box<(Site, Entries)>),
     /// Includes the maps that were added at level 3.
-    Level3(Box<(Option<Site>, Entries, ImageExtension)>),
+    Level3(Box<(Option<Site>, Entries, Level3Entries)>),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct ImageExtension {
+pub struct Level3Entries {
     facts: Vec<(VmId, Arc<GuestFacts>)>,
     migrations: Vec<(VmId, Migration)>,
     pauses: Vec<(VmId, Pause)>,
@@ -38,10 +38,10 @@ pub struct ImageExtension {
     suspensions: Vec<(VmId, Suspension)>,
 }
 
-impl ImageExtension {
+impl Level3Entries {
     fn is_empty(&self) -> bool {
-        let ImageExtension { facts, migrations, pauses, disk_faults, plugs, memory_targets, .. } = self;
-        let ImageExtension { processors, migration_policies, suspensions, .. } = self;
+        let Level3Entries { facts, migrations, pauses, disk_faults, plugs, memory_targets, .. } = self;
+        let Level3Entries { processors, migration_policies, suspensions, .. } = self;
         let has_no_guest_entries =
             facts.is_empty() && migrations.is_empty() && pauses.is_empty() && disk_faults.is_empty();
         has_no_guest_entries
@@ -62,10 +62,10 @@ pub struct Entries {
     tokens: Vec<(TokenId, Token)>,
     vms: Vec<(VmId, Vm)>,
     vm_names: Vec<(String, VmId)>,
-    remembered: Vec<(RememberedKey, IdempotencyRecord)>,
+    remembered: Vec<(IdempotencyCacheKey, IdempotencyRecord)>,
 }
 
-impl From<&State> for StateImage {
+impl From<&State> for LegacyStateSnapshot {
     fn from(state: &State) -> Self {
         let entries = Entries {
             data_centers: state.data_centers.to_entries(),
@@ -75,41 +75,41 @@ impl From<&State> for StateImage {
             tokens: state.tokens.to_entries(),
             vms: state.vms.to_entries(),
             vm_names: state.vm_names.to_entries(),
-            remembered: state.remembered.to_entries(),
+            remembered: state.idempotency_cache.to_entries(),
         };
-        let extension = ImageExtension {
+        let extension = Level3Entries {
             facts: state.guests.to_entries(),
             migrations: state.migrations.to_entries(),
             pauses: state.pauses.to_entries(),
             disk_faults: state.disk_faults.to_entries(),
-            plugs: state.plugs.to_entries(),
+            plugs: state.hotplugs.to_entries(),
             memory_targets: state.memory_targets.to_entries(),
             processors: state.processors.to_entries(),
             migration_policies: state.migration_policies.to_entries(),
             suspensions: state.suspensions.to_entries(),
         };
         match (state.site.clone(), extension.is_empty()) {
-            (None, true) => StateImage::WithoutSite(Box::new(entries)),
-            (Some(site), true) => StateImage::WithSite(Box::new((site, entries))),
-            (site, false) => StateImage::Level3(Box::new((site, entries, extension))),
+            (None, true) => LegacyStateSnapshot::WithoutSite(Box::new(entries)),
+            (Some(site), true) => LegacyStateSnapshot::WithSite(Box::new((site, entries))),
+            (site, false) => LegacyStateSnapshot::Level3(Box::new((site, entries, extension))),
         }
     }
 }
 
-impl From<StateImage> for State {
-    fn from(image: StateImage) -> Self {
+impl From<LegacyStateSnapshot> for State {
+    fn from(image: LegacyStateSnapshot) -> Self {
         let (site, entries, extension) = match image {
-            StateImage::WithoutSite(entries) => (None, *entries, ImageExtension::default()),
-            StateImage::WithSite(site_and_entries) => {
-                (Some(site_and_entries.0), site_and_entries.1, ImageExtension::default())
+            LegacyStateSnapshot::WithoutSite(entries) => (None, *entries, Level3Entries::default()),
+            LegacyStateSnapshot::WithSite(site_and_entries) => {
+                (Some(site_and_entries.0), site_and_entries.1, Level3Entries::default())
             }
-            StateImage::Level3(parts) => *parts,
+            LegacyStateSnapshot::Level3(parts) => *parts,
         };
         let vms = DigestMap::from_entries("vm", entries.vms);
         State {
             site,
-            open_volumes: OpenVolumes::of(vms.iter()),
-            permit_index: super::PermitIndex::of(vms.iter()),
+            open_volumes: OpenVolumes::from_vms(vms.iter()),
+            permit_index: super::PermitIndex::from_vms(vms.iter()),
             data_centers: DigestMap::from_entries("data_center", entries.data_centers),
             clusters: DigestMap::from_entries("cluster", entries.clusters),
             hosts: DigestMap::from_entries("host", entries.hosts),
@@ -121,13 +121,13 @@ impl From<StateImage> for State {
             migrations: DigestMap::from_entries("migration", extension.migrations),
             pauses: DigestMap::from_entries("pause", extension.pauses),
             disk_faults: DigestMap::from_entries("disk_fault", extension.disk_faults),
-            plugs: DigestMap::from_entries("plugs", extension.plugs),
+            hotplugs: DigestMap::from_entries("plugs", extension.plugs),
             memory_targets: DigestMap::from_entries("memory_target", extension.memory_targets),
             processors: DigestMap::from_entries("processor", extension.processors),
             migration_policies: DigestMap::from_entries("migration_policy", extension.migration_policies),
             suspensions: DigestMap::from_entries("suspension", extension.suspensions),
-            remembered_order: entries.remembered.iter().map(|(key, remembered)| (remembered.seq, *key)).collect(),
-            remembered: DigestMap::from_entries("remembered", entries.remembered),
+            idempotency_order: entries.remembered.iter().map(|(key, remembered)| (remembered.seq, *key)).collect(),
+            idempotency_cache: DigestMap::from_entries("remembered", entries.remembered),
             // Maps that were added later.
             ..State::default()
         }
@@ -168,11 +168,11 @@ mod tests {
     fn a_state_with_nothing_new_has_the_bytes_that_it_always_had() {
         for site in [false, true] {
             let state = state(site);
-            let image = StateImage::from(&state);
+            let image = LegacyStateSnapshot::from(&state);
             let entries = match image.clone() {
-                StateImage::WithoutSite(entries) => *entries,
-                StateImage::WithSite(both) => both.1,
-                StateImage::Level3(_) => panic!("the state has no level 3 entries"),
+                LegacyStateSnapshot::WithoutSite(entries) => *entries,
+                LegacyStateSnapshot::WithSite(both) => both.1,
+                LegacyStateSnapshot::Level3(_) => panic!("the state has no level 3 entries"),
             };
             assert_eq!(codec::encode(&image), codec::encode(&Former { site: state.site, entries }));
         }
@@ -196,9 +196,9 @@ mod tests {
             };
             state.migrations.insert(VmId::default(), migration);
         };
-        let paused = |state: &mut State| state.pauses.insert(VmId::default(), Pause { wanted: true, at: Seq(8) });
+        let paused = |state: &mut State| state.pauses.insert(VmId::default(), Pause { is_requested: true, at: Seq(8) });
         let waits = |state: &mut State| {
-            let fault = DiskFault { disk: "root".to_owned(), what: "no space".to_owned(), no_space: true };
+            let fault = DiskFault { disk: "root".to_owned(), message: "no space".to_owned(), no_space: true };
             state.disk_faults.insert(VmId::default(), fault);
         };
         let suspending = |state: &mut State| {
@@ -209,7 +209,7 @@ mod tests {
         for (site, known) in [false, true].into_iter().flat_map(|site| known.map(|known| (site, known))) {
             let mut state = state(site);
             known(&mut state);
-            let image: StateImage = codec::decode(&codec::encode(&StateImage::from(&state))).unwrap();
+            let image: LegacyStateSnapshot = codec::decode(&codec::encode(&LegacyStateSnapshot::from(&state))).unwrap();
             let restored = State::from(image);
             assert_eq!(restored, state);
             assert_eq!(restored.recompute_digest(), state.digest());

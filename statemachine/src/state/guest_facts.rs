@@ -72,7 +72,7 @@ impl GuestFacts {
 
     /// Whether a character from a guest is safe to display: not a control, invisible or bidirectional formatting
     /// character.
-    pub fn is_plain(c: char) -> bool {
+    pub fn is_printable(c: char) -> bool {
         let is_invisible =
             matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
         !c.is_control() && !is_invisible
@@ -81,29 +81,29 @@ impl GuestFacts {
     /// Checks the limits for facts that enter the log.
     pub fn check(&self) -> Result<(), Rejection> {
         if let Some(hostname) = &self.hostname {
-            text("guest host name", hostname, Self::MAX_HOSTNAME_BYTES)?;
+            check_text("guest host name", hostname, Self::MAX_HOSTNAME_BYTES)?;
         }
         if let Some(os) = &self.os {
             for part in [&os.id, &os.version_id, &os.pretty_name, &os.kernel].into_iter().flatten() {
-                text("guest os", part, Self::MAX_OS_TEXT_BYTES)?;
+                check_text("guest os", part, Self::MAX_OS_TEXT_BYTES)?;
             }
         }
-        count("guest interfaces", self.interfaces.len(), Self::MAX_INTERFACES)?;
+        check_count("guest interfaces", self.interfaces.len(), Self::MAX_INTERFACES)?;
         let mut names = BTreeSet::new();
         for interface in &self.interfaces {
-            text("guest interface", &interface.name, Self::MAX_INTERFACE_NAME_BYTES)?;
+            check_text("guest interface", &interface.name, Self::MAX_INTERFACE_NAME_BYTES)?;
             if !names.insert(&interface.name) {
                 return Err(invalid("guest interface", reasons::listed_twice(&interface.name)));
             }
-            count("guest addresses", interface.addresses.len(), Self::MAX_ADDRESSES)?;
+            check_count("guest addresses", interface.addresses.len(), Self::MAX_ADDRESSES)?;
             if let Some(address) = interface.addresses.iter().find(|address| !is_interface_address(address)) {
                 return Err(invalid("guest addresses", reasons::guest_address_invalid(&address)));
             }
         }
-        count("guest file systems", self.filesystems.len(), Self::MAX_FILESYSTEMS)?;
+        check_count("guest file systems", self.filesystems.len(), Self::MAX_FILESYSTEMS)?;
         for filesystem in &self.filesystems {
-            text("guest mount point", &filesystem.mountpoint, Self::MAX_MOUNTPOINT_BYTES)?;
-            text("guest file system", &filesystem.kind, Self::MAX_FILESYSTEM_KIND_BYTES)?;
+            check_text("guest mount point", &filesystem.mountpoint, Self::MAX_MOUNTPOINT_BYTES)?;
+            check_text("guest file system", &filesystem.kind, Self::MAX_FILESYSTEM_KIND_BYTES)?;
         }
         Ok(())
     }
@@ -119,17 +119,17 @@ fn invalid(field: &str, why: String) -> Rejection {
     Rejection::Invalid { field: field.to_owned(), why }
 }
 
-fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
+fn check_text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     if text.is_empty() || text.len() > max {
         return Err(invalid(field, reasons::guest_text_length(&text.len(), &max)));
     }
-    match text.chars().all(GuestFacts::is_plain) {
+    match text.chars().all(GuestFacts::is_printable) {
         true => Ok(()),
         false => Err(invalid(field, reasons::CONTROL_CHARACTERS.to_owned())),
     }
 }
 
-fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
+fn check_count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count <= max {
         true => Ok(()),
         false => Err(invalid(field, reasons::too_many_listed(&count, &max))),

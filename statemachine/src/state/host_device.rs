@@ -1,7 +1,7 @@
 //! The PCI and USB devices of hosts, their site-wide names, and their bookings for guests (ADR 70).
 //!
 //! A host reports with `HostDeviceCommand::Report` whenever its devices differ from `State::host_devices`. It applies
-//! [`State::vf_counts_on`] and [`State::device_bookings_of`].
+//! [`State::vf_counts_on`] and [`State::device_assignments_of`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,6 +13,8 @@ use utoipa::ToSchema;
 
 use super::{HostDeviceRequest, Nic, State, Vm, VmSpec};
 use crate::ids::{HostId, ProjectId, VmId};
+
+const PROG_IF_BITS: u32 = 8;
 
 const MASS_STORAGE_CLASSES: std::ops::RangeInclusive<u32> = 0x0100..=0x01ff;
 const FIBRE_CHANNEL_CLASS: u32 = 0x0c04;
@@ -48,7 +50,8 @@ pub struct HostPciDevice {
     /// Set if this is an SR-IOV physical function.
     pub pf: Option<PhysicalFunction>,
     /// Why the host itself needs the device. This does not affect its VFs and mediated devices.
-    pub host_use: Option<String>,
+    #[serde(rename = "host_use")]
+    pub host_use_reason: Option<String>,
     /// The host's kernel has no method to reset this function alone.
     #[serde(default)]
     pub lacks_reset: bool,
@@ -57,7 +60,7 @@ pub struct HostPciDevice {
 impl HostPciDevice {
     /// Mass storage controllers and Fibre Channel adapters.
     pub fn is_storage_controller(&self) -> bool {
-        let class = self.class >> 8;
+        let class = self.class >> PROG_IF_BITS;
         MASS_STORAGE_CLASSES.contains(&class) || class == FIBRE_CHANNEL_CLASS
     }
 }
@@ -102,7 +105,8 @@ pub struct HostUsbDevice {
     /// The PCI address of the host controller.
     pub controller: Option<String>,
     /// Why the host itself needs the device.
-    pub host_use: Option<String>,
+    #[serde(rename = "host_use")]
+    pub host_use_reason: Option<String>,
 }
 
 impl HostDevices {
@@ -118,11 +122,14 @@ impl HostDevices {
     }
 
     /// The functions that the host loses when a guest gets `device`: its IOMMU group, without PCI-to-PCI bridges.
-    pub fn group_of<'a>(&'a self, device: &HostPciDevice) -> impl Iterator<Item = &'a HostPciDevice> + use<'a> {
+    pub fn iommu_group_members<'a>(
+        &'a self,
+        device: &HostPciDevice,
+    ) -> impl Iterator<Item = &'a HostPciDevice> + use<'a> {
         let group = device.iommu_group;
-        self.pci
-            .iter()
-            .filter(move |it| group.is_some() && it.iommu_group == group && it.class >> 8 != PCI_BRIDGE_CLASS)
+        self.pci.iter().filter(move |it| {
+            group.is_some() && it.iommu_group == group && it.class >> PROG_IF_BITS != PCI_BRIDGE_CLASS
+        })
     }
 }
 
@@ -296,12 +303,12 @@ impl fmt::Display for BookedDevice {
 
 impl State {
     /// The devices that are booked with the VM's permit. Only the USB devices change while the permit lasts.
-    pub fn device_bookings_of(&self, vm: VmId) -> &[DeviceBooking] {
-        self.device_bookings.get(&vm).map_or(&[], Vec::as_slice)
+    pub fn device_assignments_of(&self, vm: VmId) -> &[DeviceBooking] {
+        self.device_assignments.get(&vm).map_or(&[], Vec::as_slice)
     }
 
-    pub fn device_bookings_on(&self, host: HostId) -> impl Iterator<Item = (VmId, &DeviceBooking)> {
-        self.permits_on(host).flat_map(|(vm, ..)| self.device_bookings_of(vm).iter().map(move |it| (vm, it)))
+    pub fn device_assignments_on(&self, host: HostId) -> impl Iterator<Item = (VmId, &DeviceBooking)> {
+        self.permits_on(host).flat_map(|(vm, ..)| self.device_assignments_of(vm).iter().map(move |it| (vm, it)))
     }
 
     /// The number of VFs that an admin has set, by the address of the physical function. The host leaves others alone.

@@ -44,7 +44,7 @@ pub struct HostNic {
 }
 
 impl HostMachine {
-    pub const MAX_WORDS: usize = 128;
+    pub const MAX_TEXT_BYTES: usize = 128;
     pub const MAX_NICS: usize = 64;
     pub const MAX_ADDRESSES: usize = 32;
 }

@@ -14,9 +14,11 @@ use utoipa::ToSchema;
 #[serde(rename = "Plugs")]
 pub struct PendingHotplugs {
     /// Devices whose hot-plug has not completed yet.
-    pub coming: BTreeSet<String>,
+    #[serde(rename = "coming")]
+    pub plugging: BTreeSet<String>,
     /// Devices whose hot-unplug has not completed yet.
-    pub leaving: BTreeSet<String>,
+    #[serde(rename = "leaving")]
+    pub unplugging: BTreeSet<String>,
     /// The host's last report on each hot-plugged or hot-unplugged device.
     #[serde(rename = "said")]
     pub reported: BTreeMap<String, DeviceReport>,
@@ -31,11 +33,12 @@ pub enum DeviceReport {
     /// The hot-plug failed, and the host will retry.
     NotPlugged(String),
     /// The guest has not released the device, and the host will retry.
-    Kept(String),
+    #[serde(rename = "kept")]
+    NotUnplugged(String),
     /// The device is closed. Stored only for CD-ROM drives, where it marks a medium to insert again.
     Unplugged,
 }
 
 impl DeviceReport {
-    pub const MAX_WORDS: usize = 256;
+    pub const MAX_MESSAGE_BYTES: usize = 256;
 }

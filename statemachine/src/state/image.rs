@@ -12,10 +12,11 @@ use super::owner::{EntryOwner, remove_entries, visit_entries};
 use super::{
     Account, AffinityGroup, AnnotatedObject, Cluster, ClusterOptions, DataCenter, Directory, DirectoryEntry, DiskFault,
     Evacuee, FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostLoss, HostMachine, HostProcessor, HostUpgrade,
-    IdempotencyRecord, Migration, MigrationPolicy, OpenVolumes, Pause, PendingHotplugs, PowerOrder, Principal,
-    RememberedKey, RestartBackoff, Scope, Session, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
+    IdempotencyCacheKey, IdempotencyRecord, Migration, MigrationPolicy, OpenVolumes, Pause, PendingHotplugs,
+    PowerOperation, Principal, RestartBackoff, Scope, Session, Site, Suspension, Token, User, UserRole, Vm,
+    VmScheduling, Webhook,
 };
-use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Protection, Repository, RepositoryHealth};
+use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Repository, RepositoryHealth, VmBackupProtection};
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
 use crate::mutant::SiteMutant;
@@ -53,8 +54,8 @@ macro_rules! maps {
             /// `None` until the first batch.
             pub site: Option<Site>,
             $($(#[$doc])* pub $field: DigestMap<$key, $value>,)*
-            /// Insertion order of `remembered`, so that it can be bounded. An index: neither digested nor stored.
-            pub remembered_order: OrdMap<Seq, RememberedKey>,
+            /// Insertion order of `idempotency_cache`, so that it can be bounded. An index: neither digested nor stored.
+            pub idempotency_order: OrdMap<Seq, IdempotencyCacheKey>,
             /// The volumes that running guests may have open. Also an index.
             pub open_volumes: OpenVolumes,
             /// The index behind [`State::permits_on`].
@@ -66,7 +67,7 @@ macro_rules! maps {
                 State {
                     site: None,
                     $($field: DigestMap::new($domain),)*
-                    remembered_order: OrdMap::new(),
+                    idempotency_order: OrdMap::new(),
                     open_volumes: OpenVolumes::default(),
                     permit_index: super::PermitIndex::default(),
                 }
@@ -97,7 +98,7 @@ macro_rules! maps {
             /// All entries of the state, in the same order on every host. The site comes first, because its feature
             /// level determines whether a build can decode the others.
             pub fn entries(&self) -> impl Iterator<Item = StateEntry> + '_ {
-                let State { site, $($field,)* remembered_order: _, open_volumes: _, permit_index: _ } = self;
+                let State { site, $($field,)* idempotency_order: _, open_volumes: _, permit_index: _ } = self;
                 let entries = site.iter().map(|site| StateEntry::Site(Box::new(site.clone())));
                 let maps = [$($field.iter_cloned(StateEntry::$variant),)*];
                 entries.chain(Vec::from(maps).into_iter().flatten())
@@ -106,7 +107,7 @@ macro_rules! maps {
             /// Restores one of [`Self::entries`].
             pub fn restore(&mut self, entry: StateEntry) {
                 if let StateEntry::Remembered(key, remembered) = &entry {
-                    self.remembered_order.insert(remembered.seq, *key);
+                    self.idempotency_order.insert(remembered.seq, *key);
                 }
                 if let StateEntry::Vm(vm, Vm { granted_spec: Some(spec), .. }) = &entry {
                     self.open_volumes.open(*vm, spec);
@@ -149,9 +150,9 @@ macro_rules! maps {
                 0 $(+ self.$field.bytes())*
             }
 
-            pub(super) fn digest_of_maps(&self, again: bool) -> Digest {
+            pub(super) fn digest_of_maps(&self, recompute: bool) -> Digest {
                 let mut total = Digest::default();
-                $(total.add(if again { self.$field.recompute() } else { self.$field.digest() });)*
+                $(total.add(if recompute { self.$field.recompute() } else { self.$field.digest() });)*
                 total
             }
         }
@@ -192,7 +193,7 @@ maps! {
     /// VM names are unique; the index makes that rule O(log n).
     VmName: vm_names as "vm_name", String => VmId [requires Vm(|_, vm| vm)] secrets none, restore kept, servers none;
     /// The results of idempotent requests, which only hosts use.
-    Remembered: remembered as "remembered", RememberedKey => IdempotencyRecord []
+    Remembered: idempotency_cache as "remembered", IdempotencyCacheKey => IdempotencyRecord []
         secrets withheld, restore kept, servers none;
     /// The last report of the guest agent, for VMs that hold a permit. Level 3.
     Guest: guests as "guest", VmId => Arc<GuestFacts> [cascade Permit] secrets none, restore kept, servers none;
@@ -203,7 +204,7 @@ maps! {
     /// The disk errors on which guests are paused. Level 3.
     DiskFault: disk_faults as "disk_fault", VmId => DiskFault [cascade Permit] secrets none, restore kept, servers none;
     /// The hot-plug state of running guests. Level 3.
-    Plugs: plugs as "plugs", VmId => PendingHotplugs [cascade Permit] secrets none, restore kept, servers none;
+    Plugs: hotplugs as "plugs", VmId => PendingHotplugs [cascade Permit] secrets none, restore kept, servers none;
     /// The memory targets of running guests, in MiB. Level 3.
     MemoryTarget: memory_targets as "memory_target", VmId => u64 [cascade Permit]
         secrets none, restore kept, servers none;
@@ -217,18 +218,18 @@ maps! {
     Suspension: suspensions as "suspension", VmId => Suspension [cascade Vm, cascade Host(|_, it| &it.host)]
         secrets redacted, restore ended, servers none;
     /// Hosts that are shutting down, with their boot id. Level 4.
-    Shutdown: shutdowns as "shutdown", HostId => BootId [cascade Host] secrets none, restore kept, servers none;
+    Shutdown: host_shutdowns as "shutdown", HostId => BootId [cascade Host] secrets none, restore kept, servers none;
     /// Restart backoff of guests in a crash loop. Level 4.
-    Setback: setbacks as "setback", VmId => RestartBackoff [cascade Vm] secrets none, restore kept, servers none;
+    Setback: restart_backoffs as "setback", VmId => RestartBackoff [cascade Vm] secrets none, restore kept, servers none;
     /// Unreachable hosts and their fencing evidence. Level 5.
-    Loss: losses as "loss", HostId => HostLoss [cascade Host] secrets none, restore kept, servers none;
+    Loss: lost_hosts as "loss", HostId => HostLoss [cascade Host] secrets none, restore kept, servers none;
     /// Since when fencing is disabled for the site. Level 5.
     Disarmed: disarmed as "disarmed", SiteId => Seq [] secrets none, restore kept, servers none;
     /// The fence devices of hosts. Level 5.
     FenceDevices: fence_devices as "fence_devices", HostId => Vec<FenceDevice> [cascade Host]
         secrets redacted, restore ended, servers denied;
     /// The last power order for each host that has not responded since. Level 5.
-    PowerOrder: power_orders as "power_order", HostId => PowerOrder [cascade Host]
+    PowerOrder: power_orders as "power_order", HostId => PowerOperation [cascade Host]
         secrets none, restore ended, servers none;
     /// Level 5.
     AffinityGroup: affinity_groups as "affinity_group", AffinityGroupId => AffinityGroup
@@ -250,9 +251,9 @@ maps! {
     /// The last upgrade of the site, host by host. Level 6.
     Upgrade: upgrades as "upgrade", HostId => HostUpgrade [cascade Host] secrets none, restore kept, servers none;
     /// Stamps of the last times that hosts were fenced. Level 6.
-    Fencings: fencings as "fencings", HostId => Vec<u64> [cascade Host] secrets none, restore kept, servers none;
+    Fencings: fencing_times as "fencings", HostId => Vec<u64> [cascade Host] secrets none, restore kept, servers none;
     /// The inventory of hosts. Level 7.
-    Machine: machines as "machine", HostId => HostMachine [cascade Host] secrets none, restore kept, servers none;
+    Machine: host_inventories as "machine", HostId => HostMachine [cascade Host] secrets none, restore kept, servers none;
     /// The last recorded leader of the site. Level 7.
     Leader: leaders as "leader", SiteId => HostId [] secrets none, restore kept, servers none;
     /// Webhooks, by name. Level 7.
@@ -261,7 +262,7 @@ maps! {
     WebhookCursor: webhook_cursors as "webhook_cursor", String => Seq [cascade Webhook]
         secrets none, restore kept, servers none;
     /// UEFI VMs that have run, so that their variables must exist, with the seq of the first observation. Level 8.
-    Begun: begun as "begun", VmId => Seq [cascade Vm] secrets none, restore kept, servers none;
+    Begun: uefi_first_runs as "begun", VmId => Seq [cascade Vm] secrets none, restore kept, servers none;
     /// The tokens that are browser sessions. Level 9.
     // The sessions of root on a host stay, revoked, after its removal.
     Session: sessions as "session", TokenId => Session [cascade Token, outlives Host]
@@ -287,7 +288,7 @@ maps! {
     DomainFacts: domain_facts as "domain_fact", DomainId => DomainFacts [cascade Domain]
         secrets none, restore kept, servers none;
     /// The errors of hosts that cannot reach a domain.
-    DomainTrouble: domain_troubles as "domain_trouble", (HostId, DomainId) => String
+    DomainTrouble: domain_errors as "domain_trouble", (HostId, DomainId) => String
         [cascade Host(|(host, _), _| host), cascade Domain(|(_, domain), _| domain)]
         secrets none, restore kept, servers none;
     // A partly moved disk stays while it has volumes on other domains.
@@ -315,7 +316,7 @@ maps! {
     FenceDeviceChecks: fence_device_checks as "fence_device_checks", HostId => FenceDeviceChecks [cascade Host]
         secrets none, restore kept, servers none;
     /// The ids of the histories that recoveries began, by their first seq. Level 12.
-    History: histories as "history", Seq => SiteId [] secrets none, restore kept, servers none;
+    History: timelines as "history", Seq => SiteId [] secrets none, restore kept, servers none;
     /// VM generation IDs. A VM without an entry has its own id. Level 12.
     VmGeneration: vm_generations as "vm_generation", VmId => uuid::Uuid [cascade Vm]
         secrets none, restore kept, servers none;
@@ -436,7 +437,7 @@ maps! {
     EndedBackupTask: ended_backup_tasks as "ended_backup_task", Seq => EndedBackupTask [outlives Repository]
         secrets none, restore kept, servers none;
     /// By VM and repository.
-    Protection: protections as "protection", (VmId, String) => Protection
+    Protection: protections as "protection", (VmId, String) => VmBackupProtection
         [cascade Repository(|(_, repository), _| repository), requires Vm(|(vm, _), _| vm)]
         secrets none, restore kept, servers none;
     BackupVolume: backup_volumes as "backup_volume", VolumeId => crate::storage::BackupSource [cascade Volume]
@@ -494,7 +495,7 @@ maps! {
     /// For each physical network, the device mappings of the NIC profiles that use VFs.
     VfProfiles: vf_profiles as "vf_profiles", String => std::collections::BTreeMap<String, String>
         [cascade PhysicalNetwork] secrets none, restore kept, servers none;
-    DeviceBookings: device_bookings as "device_bookings", VmId => Vec<super::DeviceBooking> [cascade Permit]
+    DeviceBookings: device_assignments as "device_bookings", VmId => Vec<super::DeviceBooking> [cascade Permit]
         secrets none, restore ended, servers none;
     HostCapabilities: host_capabilities as "host_capabilities", HostId => Vec<super::HostCapability> [cascade Host]
         secrets none, restore ended, servers none;
@@ -552,7 +553,7 @@ maps! {
         String => std::collections::BTreeMap<String, crate::network::ProfileOptions> [cascade PhysicalNetwork]
         secrets none, restore limited, servers none;
     /// By VM and NIC id.
-    FurtherAddresses: further_addresses as "further_addresses", (VmId, String) => crate::network::FurtherAddresses
+    FurtherAddresses: further_addresses as "further_addresses", (VmId, String) => crate::network::AdditionalAddresses
         [requires Vm(|(vm, _), _| vm)] secrets none, restore limited, servers none;
     /// The seqs of the newest external events, by origin and custom id.
     ExternalEventId: external_event_ids as "external_event_id", (String, i32) => Seq []

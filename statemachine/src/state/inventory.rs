@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Whether the host belongs to another data center. False for an unknown host.
-    pub fn is_outside(&self, host: HostId, data_center: DataCenterId) -> bool {
+    pub fn is_outside_data_center(&self, host: HostId, data_center: DataCenterId) -> bool {
         let host_data_center = self.hosts.get(&host).and_then(|host| self.data_center_of(host.cluster));
         host_data_center.is_some_and(|host_data_center| host_data_center != data_center)
     }

@@ -24,16 +24,16 @@ pub struct ExplicitGuarantees {
 
 impl ExplicitGuarantees {
     /// The contribution of one guest. Huge pages are not part of a host's capacity, and so contribute nothing.
-    pub(crate) fn of(state: &State, spec: &VmSpec) -> ExplicitGuarantees {
+    pub(crate) fn for_spec(state: &State, spec: &VmSpec) -> ExplicitGuarantees {
         let guaranteed = state.explicit_guarantee_mib(spec);
-        let memory_mib = if guaranteed == 0 { 0 } else { state.booked_mib(spec) };
+        let memory_mib = if guaranteed == 0 { 0 } else { state.allocated_mib(spec) };
         ExplicitGuarantees { memory_mib, guaranteed_mib: guaranteed.min(memory_mib) }
     }
 
-    /// The guaranteed memory of guests with `booked_mib` in total, in MiB times the overcommit percentage. In this unit
+    /// The guaranteed memory of guests with `allocated_mib` in total, in MiB times the overcommit percentage. In this unit
     /// default guarantees add up without rounding, so that they never reject a guest that the overcommit limit admits.
-    pub(crate) fn scaled_total(self, booked_mib: u64, policy: &SchedulingPolicy) -> u64 {
-        let implicit_guarantee = booked_mib.saturating_sub(self.memory_mib).saturating_mul(100);
+    pub(crate) fn scaled_total(self, allocated_mib: u64, policy: &SchedulingPolicy) -> u64 {
+        let implicit_guarantee = allocated_mib.saturating_sub(self.memory_mib).saturating_mul(100);
         self.guaranteed_mib.saturating_mul(policy.memory_overcommit_percent.into()).saturating_add(implicit_guarantee)
     }
 }

@@ -23,12 +23,12 @@ pub struct Migration {
 
 impl Migration {
     /// OpenShift's and oVirt's limits: migrations out of a host and into a host at one time.
-    pub const MAX_OUT_OF_HOST: usize = 2;
-    pub const MAX_INTO_HOST: usize = 2;
+    pub const MAX_OUTGOING_PER_HOST: usize = 2;
+    pub const MAX_INCOMING_PER_HOST: usize = 2;
     /// The limit of a small cluster. A larger one has one migration for each host.
     pub const MAX_IN_CLUSTER: usize = 5;
 
-    pub fn is_moving(&self) -> bool {
+    pub fn is_in_progress(&self) -> bool {
         self.phase == MigrationPhase::Moving
     }
 }
@@ -38,7 +38,8 @@ impl Migration {
 pub struct Evacuee {
     pub from: HostId,
     /// Whether failback to that host was requested.
-    pub is_called: bool,
+    #[serde(rename = "is_called")]
+    pub is_failback_requested: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -55,7 +55,7 @@ pub use affinity::*;
 pub use annotations::*;
 pub use cpu_model::*;
 pub use custom_role::*;
-pub use device_offer::DeviceOffers;
+pub use device_offer::DeviceCandidates;
 pub use directory::*;
 pub use failover::*;
 pub use former_image::*;
@@ -108,7 +108,7 @@ impl State {
     /// Whether the VM has ever run. If an earlier release observed its first start, its last exit is used instead.
     pub fn has_run(&self, vm: VmId) -> bool {
         let exit = self.vms.get(&vm).and_then(|vm| vm.last_exit.as_ref());
-        self.begun.contains(&vm) || exit.is_some_and(|exit| exit.reason != ExitReason::StartFailed)
+        self.uefi_first_runs.contains(&vm) || exit.is_some_and(|exit| exit.reason != ExitReason::StartFailed)
     }
 
     /// The digest that every host must agree on at equal seq.
@@ -144,13 +144,13 @@ impl State {
 
     /// The regular memory that a guest uses on its host, in MiB. Huge pages are reserved in advance and are not part of
     /// the host's capacity; sites below level 4 count them anyway.
-    pub fn booked_mib(&self, spec: &VmSpec) -> u64 {
+    pub fn allocated_mib(&self, spec: &VmSpec) -> u64 {
         let uses_huge_pages = spec.pages != MemoryPages::Any && self.feature_level() >= HUGE_PAGE_ACCOUNTING_LEVEL;
         if uses_huge_pages { 0 } else { spec.memory_mib }
     }
 
     /// Updates the index of open volumes: the guest may now have exactly those of `spec` open.
-    pub(crate) fn reopen(&mut self, vm: VmId, spec: Option<&VmSpec>) {
+    pub(crate) fn update_open_volumes(&mut self, vm: VmId, spec: Option<&VmSpec>) {
         if let Some(old_spec) = self.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()) {
             self.open_volumes.close(vm, old_spec);
         }
@@ -161,11 +161,11 @@ impl State {
     }
 
     /// Whether the host's state allows placing guests on it.
-    pub fn takes_guests(&self, host: HostId) -> bool {
+    pub fn accepts_guests(&self, host: HostId) -> bool {
         let is_up = |it: &Host| it.administrative == AdministrativeState::Active && it.liveness == Liveness::Alive;
         self.hosts.get(&host).is_some_and(is_up)
             && !self.is_witness(host)
-            && !self.shutdowns.contains(&host)
+            && !self.host_shutdowns.contains(&host)
             && self.required_storage_problem(host).is_none()
             && self.required_network_problem(host).is_none()
     }
@@ -176,33 +176,36 @@ impl State {
 
     /// Whether the restrictions of a witness apply (docs/adr/0062-a-witness-can-only-vote.md). They end when
     /// `quorate site recover` has made it the only host.
-    pub fn is_vote_only(&self, host: HostId) -> bool {
+    pub fn is_restricted_witness(&self, host: HostId) -> bool {
         self.is_witness(host) && self.hosts.len() > 1
     }
 
     /// Whether root on a witness created this browser session, which release 0.3 allowed.
     pub fn is_witness_session(&self, token: TokenId) -> bool {
         let signed_in_by = self.sessions.get(&token).map(|session| session.by);
-        matches!(signed_in_by, Some(SignedInBy::Root(host)) if self.is_vote_only(host))
+        matches!(signed_in_by, Some(SignedInBy::Root(host)) if self.is_restricted_witness(host))
     }
 
     pub fn priority(&self, vm: VmId) -> u8 {
-        self.vm_scheduling.get(&vm).map_or(VmScheduling::MEDIUM, |scheduling| scheduling.priority)
+        self.vm_scheduling.get(&vm).map_or(VmScheduling::MEDIUM_PRIORITY, |scheduling| scheduling.priority)
     }
 
     /// The VM's migration, if it is not committed yet.
-    pub fn moving(&self, vm: VmId) -> Option<&Migration> {
-        self.migrations.get(&vm).filter(|migration| migration.is_moving())
+    pub fn active_migration(&self, vm: VmId) -> Option<&Migration> {
+        self.migrations.get(&vm).filter(|migration| migration.is_in_progress())
     }
 
     /// All uncommitted migrations.
-    pub fn all_moving(&self) -> impl Iterator<Item = (VmId, &Migration)> {
-        self.migrations.iter().filter(|(_, migration)| migration.is_moving()).map(|(vm, migration)| (*vm, migration))
+    pub fn active_migrations(&self) -> impl Iterator<Item = (VmId, &Migration)> {
+        self.migrations
+            .iter()
+            .filter(|(_, migration)| migration.is_in_progress())
+            .map(|(vm, migration)| (*vm, migration))
     }
 
     /// The spec of a running or suspended guest. No other VM may write its volumes or use its MAC addresses.
-    pub fn held_spec<'a>(&'a self, id: &VmId, vm: &'a Vm) -> Option<&'a Arc<VmSpec>> {
-        let suspended = || Some(&self.suspensions.get(id)?.suspended()?.spec);
+    pub fn active_or_suspended_spec<'a>(&'a self, id: &VmId, vm: &'a Vm) -> Option<&'a Arc<VmSpec>> {
+        let suspended = || Some(&self.suspensions.get(id)?.saved_file()?.spec);
         vm.granted_spec.as_ref().or_else(suspended)
     }
 
@@ -215,12 +218,12 @@ impl State {
 
     /// Resolves a CPU model for a guest that starts now. If no host of the cluster has reported its CPU, the model is
     /// unchanged, and a guest with `cluster` gets its host's CPU.
-    pub fn settled_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
+    pub fn resolved_cpu_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
         let cluster_settings = self.cluster_settings.get(&cluster).filter(|_| model == CpuModel::Cluster);
         let model = cluster_settings.map_or(model, |settings| settings.cpu_model);
         let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         let cpus: Vec<_> = members.filter_map(|(id, _)| self.processors.get(id)).collect();
-        settled(model, cpus.iter().copied())
+        resolve_model(model, cpus.iter().copied())
     }
 
     pub fn token_by_hash(&self, secret_hash: &[u8; 32]) -> Option<(TokenId, &Token)> {

@@ -80,7 +80,8 @@ pub struct MarkedEntry {
 impl FileInode {
     /// An NFS client may lack the birth time that its server has.
     fn matches(&self, other: &FileInode) -> bool {
-        self.number == other.number && self.birth_us.zip(other.birth_us).is_none_or(|(own, other)| own == other)
+        self.number == other.number
+            && self.birth_us.zip(other.birth_us).is_none_or(|(birth_us, other)| birth_us == other)
     }
 }
 
@@ -134,7 +135,7 @@ impl FileIdentity {
     }
 
     /// Whether this may replace the record without a start. A guest may still write a file that has lost its name.
-    pub fn may_update(&self, recorded: &FileIdentity) -> bool {
+    pub fn may_replace_record(&self, recorded: &FileIdentity) -> bool {
         self.content.is_some() || self.location == recorded.location
     }
 
@@ -154,13 +155,13 @@ impl FileIdentity {
 
 /// Whether a volume is a file or device of a host, and neither a managed disk nor a direct LUN.
 pub fn is_host_path(volume: &Volume<'_>) -> bool {
-    DiskId::of_path(volume.path).is_none() && direct_lun_wwid(volume.path).is_none()
+    DiskId::from_path(volume.path).is_none() && direct_lun_wwid(volume.path).is_none()
 }
 
 /// The host paths that hold a guest's data: its writable disks with their backing images, and its UEFI variables.
 pub fn bound_volumes(spec: &VmSpec) -> impl Iterator<Item = Volume<'_>> {
     let disks = spec.disks.iter().filter(|disk| !disk.read_only).flat_map(|disk| disk.volumes());
-    let variables = spec.uefi_variables.as_deref().filter(|_| spec.machine.has_variables());
+    let variables = spec.uefi_variables.as_deref().filter(|_| spec.machine.has_uefi_variables());
     disks.chain(variables.map(|path| Volume { path, read_only: false, shareable: false })).filter(is_host_path)
 }
 
@@ -187,7 +188,7 @@ impl State {
         let Some(vm) = self.vms.get(&id).filter(|vm| vm.last_host().is_some() || vm.last_exit.is_some()) else {
             return PathBindings::new();
         };
-        let paths = self.specs_of(&id, vm).flat_map(bound_volumes).map(|volume| volume.place());
+        let paths = self.specs_of(&id, vm).flat_map(bound_volumes).map(|volume| volume.normalized_path());
         paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect_map()
     }
 
@@ -198,11 +199,12 @@ impl State {
         let Some(vm) = self.vms.get(&id) else { return Vec::new() };
         let bindings = self.path_bindings_of(id);
         let identity = |volume: &Volume<'_>| {
-            bindings.get(&volume.place()).filter(|it| it.host == Some(host)).map(|it| it.identity.as_ref())
+            bindings.get(&volume.normalized_path()).filter(|it| it.host == Some(host)).map(|it| it.identity.as_ref())
         };
         let bound_paths: Vec<_> = self.specs_of(&id, vm).flat_map(bound_volumes).collect();
         let was_written = |volume: &Volume<'_>| {
-            identity(volume).is_some() && bound_paths.iter().all(|other| other.place() != volume.place())
+            identity(volume).is_some()
+                && bound_paths.iter().all(|other| other.normalized_path() != volume.normalized_path())
         };
         let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(was_written).collect();
         let can_change = |volume: &Volume<'_>| {
@@ -216,7 +218,7 @@ impl State {
     pub fn volumes_to_record<'a>(&self, id: VmId, host: HostId, spec: &'a VmSpec) -> Vec<Volume<'a>> {
         let bindings = self.path_bindings_of(id);
         let is_bound_to_host =
-            |volume: &Volume<'_>| bindings.get(&volume.place()).is_some_and(|it| it.host == Some(host));
+            |volume: &Volume<'_>| bindings.get(&volume.normalized_path()).is_some_and(|it| it.host == Some(host));
         read_only_volumes(spec).filter(is_bound_to_host).chain(bound_volumes(spec)).collect()
     }
 
@@ -224,7 +226,7 @@ impl State {
     pub fn volumes_to_rebind(&self, id: VmId) -> Vec<Volume<'_>> {
         let Some(Vm { spec, .. }) = self.vms.get(&id) else { return Vec::new() };
         let bindings = self.path_bindings_of(id);
-        let was_written = |volume: &Volume<'_>| bindings.contains_key(&volume.place());
+        let was_written = |volume: &Volume<'_>| bindings.contains_key(&volume.normalized_path());
         // The first start creates the UEFI variables.
         let exists = |volume: &Volume<'_>| spec.uefi_variables.as_deref() != Some(volume.path) || was_written(volume);
         read_only_volumes(spec).filter(was_written).chain(bound_volumes(spec).filter(exists)).collect()
@@ -234,7 +236,7 @@ impl State {
     pub fn bound_hosts(&self, id: VmId, vm: &Vm) -> BTreeSet<HostId> {
         let mut volumes = bound_volumes(&vm.spec).chain(read_only_volumes(&vm.spec)).peekable();
         let bindings = if volumes.peek().is_some() { self.path_bindings_of(id) } else { PathBindings::new() };
-        volumes.filter_map(|volume| bindings.get(&volume.place())?.host).collect()
+        volumes.filter_map(|volume| bindings.get(&volume.normalized_path())?.host).collect()
     }
 
     /// The hosts whose file may have the guest's data.

@@ -8,7 +8,8 @@ use crate::ids::Seq;
 /// The last pause or resume request for a guest. Kept while it holds a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
-    pub wanted: bool,
+    #[serde(rename = "wanted")]
+    pub is_requested: bool,
     /// The seq of the request. A newer resume request makes the host retry failed I/O immediately.
     pub at: Seq,
 }
@@ -20,11 +21,12 @@ pub struct DiskFault {
     /// The disk's id.
     pub disk: String,
     /// The host's description of the request and the error.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
     /// The storage is full. This is the usual cause, and adding space fixes it.
     pub no_space: bool,
 }
 
 impl DiskFault {
-    pub const MAX_WORDS: usize = 256;
+    pub const MAX_MESSAGE_BYTES: usize = 256;
 }

@@ -11,7 +11,7 @@ use crate::ids::{HostId, VmId};
 pub struct PermitIndex(OrdSet<(HostId, VmId)>);
 
 impl PermitIndex {
-    pub(crate) fn of<'a>(vms: impl Iterator<Item = (&'a VmId, &'a Vm)>) -> PermitIndex {
+    pub(crate) fn from_vms<'a>(vms: impl Iterator<Item = (&'a VmId, &'a Vm)>) -> PermitIndex {
         PermitIndex(vms.filter_map(|(id, vm)| Some((vm.permit?.host, *id))).collect())
     }
 

@@ -82,7 +82,7 @@ impl Pinning {
     }
 
     /// The vCPU capacity that the host loses beyond the guest's own vCPUs, because dedicated CPUs are not overcommitted.
-    pub(crate) fn extra_vcpus(&self, policy: &SchedulingPolicy) -> u64 {
+    pub(crate) fn forfeited_overcommit_vcpus(&self, policy: &SchedulingPolicy) -> u64 {
         let threads = (self.cpus.len() + self.idle_cpus.len()) as u64;
         (threads * u64::from(policy.cpu_overcommit_percent)).div_ceil(100).saturating_sub(self.cpus.len() as u64)
     }
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// The memory with this page size that is booked on a NUMA node of a host.
-    pub fn booked_mib_on_node(&self, host: HostId, node: u16, pages: MemoryPages) -> u64 {
+    pub fn allocated_mib_on_node(&self, host: HostId, node: u16, pages: MemoryPages) -> u64 {
         self.pinnings_on(host).map(|(_, pinning)| pinning.memory_mib_on(node, pages)).sum()
     }
 }

@@ -96,16 +96,20 @@ pub enum PowerAction {
 
 /// The last power order for a host, kept until that host responds again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PowerOrder {
+#[serde(rename = "PowerOrder")]
+pub struct PowerOperation {
     /// The batch that issued the order.
     pub at: Seq,
     pub action: PowerAction,
     /// The proxy host that executes the order.
-    pub by: HostId,
+    #[serde(rename = "by")]
+    pub proxy_host: HostId,
     /// Whether an operator or power saving issued the order. Fencing never powers such a host on.
-    pub asked: bool,
+    #[serde(rename = "asked")]
+    pub is_requested: bool,
     /// The number of orders that failed before this one.
-    pub failed_before: u32,
+    #[serde(rename = "failed_before")]
+    pub previous_failures: u32,
     pub outcome: Option<PowerOutcome>,
 }
 

@@ -42,7 +42,7 @@ impl Probe {
     }
 
     /// Why the probe is invalid, if it is.
-    pub fn fault(&self) -> Option<String> {
+    pub fn validation_error(&self) -> Option<String> {
         let address = match self {
             Probe::Agent => return None,
             Probe::Tcp { address } | Probe::Http { address, .. } => address,
@@ -119,7 +119,7 @@ mod tests {
         ];
         for (typed, shown) in cases {
             let probe: Probe = typed.parse().unwrap_or_else(|error| panic!("{error}"));
-            assert_eq!((probe.to_string().as_str(), probe.fault()), (shown, None), "{typed}");
+            assert_eq!((probe.to_string().as_str(), probe.validation_error()), (shown, None), "{typed}");
         }
         for text in ["", "ping", "tcp://192.0.2.5", "http://web1/", "https://192.0.2.5/", "http://"] {
             assert!(text.parse::<Probe>().is_err(), "{text:?}");
@@ -135,10 +135,10 @@ mod tests {
             "tcp://[::ffff:127.0.0.1]:22",
             "tcp://192.0.2.5:0",
         ] {
-            assert!(text.parse::<Probe>().expect("a probe").fault().is_some(), "{text}");
+            assert!(text.parse::<Probe>().expect("a probe").validation_error().is_some(), "{text}");
         }
         let split =
             Probe::Http { address: "192.0.2.5:80".parse().expect("an address"), path: "/ HTTP/1.1\r\n".to_owned() };
-        assert!(split.fault().is_some());
+        assert!(split.validation_error().is_some());
     }
 }

@@ -25,7 +25,7 @@ impl RestartBackoff {
     const HOSTS_MAX: usize = 32;
 
     /// Records another exit at `at_ms`. `failed_on` is the host to avoid, if any.
-    pub fn again(mut self, at_ms: u64, failed_on: Option<HostId>) -> RestartBackoff {
+    pub fn record_failure(mut self, at_ms: u64, failed_on: Option<HostId>) -> RestartBackoff {
         if at_ms.saturating_sub(self.last_ms) > RestartBackoff::RESET_AFTER_MS {
             self = RestartBackoff::default();
         }
@@ -41,7 +41,7 @@ impl RestartBackoff {
     }
 
     /// The delay before the next start: 1 s at first, doubling each time, up to 5 min.
-    pub fn wait_ms(&self) -> u64 {
+    pub fn delay_ms(&self) -> u64 {
         let doublings = self.count.saturating_sub(1).min(MAX_DOUBLINGS);
         (RestartBackoff::MIN_DELAY_MS << doublings).min(RestartBackoff::MAX_DELAY_MS)
     }
@@ -56,18 +56,18 @@ mod tests {
         let mut backoff = RestartBackoff::default();
         let mut waits_s = Vec::new();
         for _ in 0..10 {
-            let at_ms = backoff.last_ms + backoff.wait_ms();
-            backoff = backoff.again(at_ms, None);
-            waits_s.push(backoff.wait_ms() / 1000);
+            let at_ms = backoff.last_ms + backoff.delay_ms();
+            backoff = backoff.record_failure(at_ms, None);
+            waits_s.push(backoff.delay_ms() / 1000);
         }
         assert_eq!(waits_s, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300]);
         let later = backoff.last_ms + RestartBackoff::RESET_AFTER_MS + 1;
-        assert_eq!(backoff.again(later, None).wait_ms(), 1000);
+        assert_eq!(backoff.record_failure(later, None).delay_ms(), 1000);
     }
 
     #[test]
     fn failed_hosts_are_ordered_by_their_last_failure() {
-        let at = |backoff: RestartBackoff, host| backoff.again(1, Some(HostId(host)));
+        let at = |backoff: RestartBackoff, host| backoff.record_failure(1, Some(HostId(host)));
         let backoff = [1, 2, 3, 1].into_iter().fold(RestartBackoff::default(), at);
         assert_eq!(backoff.hosts, [HostId(2), HostId(3), HostId(1)]);
         let many = (0..100).fold(backoff, at);

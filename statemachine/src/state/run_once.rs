@@ -25,7 +25,7 @@ impl RunOnce {
     }
 
     /// Returns `spec` with these settings. Missing drives are added, and drives beyond the list keep their media.
-    pub fn over(&self, spec: &VmSpec) -> VmSpec {
+    pub fn applied_to(&self, spec: &VmSpec) -> VmSpec {
         let mut spec = spec.clone();
         if let Some(boot_order) = &self.boot_order {
             spec.boot_order.clone_from(boot_order);
@@ -37,14 +37,14 @@ impl RunOnce {
     }
 
     /// Returns `defined` without the differences from `running` that run once causes.
-    pub fn comparable(&self, defined: &VmSpec, running: &VmSpec) -> VmSpec {
-        let mut spec = self.over(defined);
+    pub fn spec_for_comparison(&self, defined: &VmSpec, running: &VmSpec) -> VmSpec {
+        let mut spec = self.applied_to(defined);
         // A hot-unplugged device has left the guest's boot order.
         if self.boot_order.is_some() {
             spec.boot_order.clone_from(&running.boot_order);
         }
         let (first_boot, unattend) = (running.first_boot.clone(), running.unattend.clone());
-        FirstBootExtras::of(running).apply_to(&mut spec);
+        FirstBootExtras::from_spec(running).apply_to(&mut spec);
         VmSpec { first_boot, names_cards: running.names_cards, unattend, ..spec }
     }
 }
@@ -80,7 +80,7 @@ pub struct FirstBootExtras {
 }
 
 impl FirstBootExtras {
-    pub(crate) fn of(spec: &VmSpec) -> FirstBootExtras {
+    pub(crate) fn from_spec(spec: &VmSpec) -> FirstBootExtras {
         let [password, product_key, domain_password] = spec.secrets().map(GuestSecret::clone);
         let (dns_search, sysprep) = (spec.dns_search.clone(), Sysprep::clone(&spec.sysprep));
         FirstBootExtras { dns_search, sysprep, password, product_key, domain_password }
@@ -123,7 +123,7 @@ impl State {
     /// The VM as the scheduler and the preflight checks must see it for a run with `settings`. The names of existing
     /// ISO disks are resolved to IDs.
     pub fn vm_for_run_once(&self, vm: &Vm, settings: &RunOnce) -> Vm {
-        let mut spec = settings.over(&vm.spec);
+        let mut spec = settings.applied_to(&vm.spec);
         for path in &mut spec.cdroms {
             if let Some(disk) = path.strip_prefix(DISK_PREFIX).and_then(|name| self.find_disk(name)) {
                 *path = disk.path();
@@ -135,9 +135,9 @@ impl State {
     /// Whether the definition has changed since the guest started. Run-once settings do not count as a change.
     pub fn has_pending_changes(&self, id: VmId, vm: &Vm) -> bool {
         let Some((settings, granted)) = self.run_once.get(&id).zip(vm.granted_spec.as_ref()) else {
-            return vm.runs_with_another_spec();
+            return vm.has_spec_drift();
         };
-        Vm { spec: Arc::new(settings.comparable(&vm.spec, granted)), ..vm.clone() }.runs_with_another_spec()
+        Vm { spec: Arc::new(settings.spec_for_comparison(&vm.spec, granted)), ..vm.clone() }.has_spec_drift()
     }
 
     /// Whether the guest's CD-ROM drives hold run-once media, and so do not follow the definition.

@@ -36,14 +36,14 @@ pub enum Eviction {
 impl Default for VmScheduling {
     fn default() -> VmScheduling {
         let (labels, eviction) = (BTreeSet::new(), Eviction::Migrate);
-        VmScheduling { priority: VmScheduling::MEDIUM, labels, eviction, probes: Vec::new() }
+        VmScheduling { priority: VmScheduling::MEDIUM_PRIORITY, labels, eviction, probes: Vec::new() }
     }
 }
 
 impl VmScheduling {
-    pub const LOW: u8 = 1;
-    pub const MEDIUM: u8 = 50;
-    pub const HIGH: u8 = 100;
+    pub const LOW_PRIORITY: u8 = 1;
+    pub const MEDIUM_PRIORITY: u8 = 50;
+    pub const HIGH_PRIORITY: u8 = 100;
     /// The most labels of one VM or one host.
     pub const MAX_LABELS: usize = 32;
 }

@@ -63,7 +63,7 @@ impl State {
             self.replicas.get(&id).is_some_and(|it| matches!(it.role, ReplicaRole::HandingOver { .. }));
         match self.shutdown_options.get(&id).and_then(|options| options.timeout_s) {
             Some(timeout_s) => u64::from(timeout_s) * 1000,
-            None if is_handing_over || evacuation::is_evicted(self, id, vm) => {
+            None if is_handing_over || evacuation::needs_evacuation_restart(self, id, vm) => {
                 default_ms.saturating_mul(ShutdownOptions::UNATTENDED_TIMEOUT_FACTOR)
             }
             None => default_ms,
@@ -81,7 +81,7 @@ impl Vm {
     /// crash-consistent. A failed start replaces the exit that would show this, so it counts as unclean.
     pub(crate) fn has_shut_down_cleanly(&self) -> bool {
         // A suspended guest whose memory was discarded has been placed, but has no exit.
-        let placement_seq = self.placement.as_ref().map(|placement| placement.decided_on);
+        let placement_seq = self.placement.as_ref().map(|placement| placement.state_seq);
         match &self.last_exit {
             Some(exit) => exit.reason == ExitReason::GuestPoweredOff && placement_seq.is_none_or(|seq| seq < exit.at),
             None => placement_seq.is_none(),

@@ -59,7 +59,7 @@ impl FromStr for Fingerprint {
 }
 
 impl Fingerprint {
-    pub fn of(bytes: &[u8]) -> Fingerprint {
+    pub fn compute(bytes: &[u8]) -> Fingerprint {
         Fingerprint(*blake3::hash(bytes).as_bytes())
     }
 }
@@ -103,7 +103,7 @@ pub struct Site {
 }
 
 impl Site {
-    pub const VOTERS: u8 = 3;
+    pub const DEFAULT_VOTERS: u8 = 3;
     pub const VOTERS_MAX: u8 = 5;
 }
 
@@ -117,7 +117,8 @@ pub struct DataCenter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpmPermit {
     pub host: HostId,
-    pub token: Seq,
+    #[serde(rename = "token")]
+    pub fencing_token: Seq,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -180,10 +181,10 @@ pub struct Token {
 
 impl Token {
     /// Above this number, unusable tokens are evicted, from feature level 4 on.
-    pub const KEPT: usize = 2000;
+    pub const MAX_RETAINED: usize = 2000;
 
     /// Why the token is no longer usable, if it is not.
-    pub fn fault(&self, now_ms: u64) -> Option<TokenFault> {
+    pub fn unusable_reason(&self, now_ms: u64) -> Option<TokenFault> {
         match self.status {
             TokenStatus::Revoked => Some(TokenFault::Revoked),
             TokenStatus::UsedBy(_) => Some(TokenFault::Used),
@@ -211,7 +212,7 @@ impl TokenPurpose {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             TokenPurpose::Join | TokenPurpose::Admin | TokenPurpose::Viewer => 1,
-            TokenPurpose::Operator | TokenPurpose::User => 10,
+            TokenPurpose::Operator | TokenPurpose::User => super::User::FEATURE_LEVEL,
         }
     }
 }
@@ -225,31 +226,31 @@ pub enum TokenStatus {
 
 /// An idempotency key within its scope, the actor who chose it: blake3 of both, so that a comparison follows no pointer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RememberedKey([u8; 32]);
+pub struct IdempotencyCacheKey([u8; 32]);
 
-impl KeyPrefix for RememberedKey {
+impl KeyPrefix for IdempotencyCacheKey {
     fn key_prefix(&self) -> u128 {
         self.0.as_slice().key_prefix()
     }
 }
 
 /// The order of the bytes. The first eight almost always decide it, without a call of `memcmp`.
-impl Ord for RememberedKey {
-    fn cmp(&self, other: &RememberedKey) -> std::cmp::Ordering {
-        let prefix = |key: &RememberedKey| key.0.first_chunk().copied().map(u64::from_be_bytes);
+impl Ord for IdempotencyCacheKey {
+    fn cmp(&self, other: &IdempotencyCacheKey) -> std::cmp::Ordering {
+        let prefix = |key: &IdempotencyCacheKey| key.0.first_chunk().copied().map(u64::from_be_bytes);
         prefix(self).cmp(&prefix(other)).then_with(|| self.0.cmp(&other.0))
     }
 }
 
-impl PartialOrd for RememberedKey {
-    fn partial_cmp(&self, other: &RememberedKey) -> Option<std::cmp::Ordering> {
+impl PartialOrd for IdempotencyCacheKey {
+    fn partial_cmp(&self, other: &IdempotencyCacheKey) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl RememberedKey {
-    pub fn of(actor: &Actor, key: &str) -> RememberedKey {
-        RememberedKey(*blake3::hash(&codec::encode(&(actor.who(), key))).as_bytes())
+impl IdempotencyCacheKey {
+    pub fn new(actor: &Actor, key: &str) -> IdempotencyCacheKey {
+        IdempotencyCacheKey(*blake3::hash(&codec::encode(&(actor.without_address(), key))).as_bytes())
     }
 }
 
@@ -285,7 +286,7 @@ mod tests {
         let with_byte = |(at, value)| std::array::from_fn(|index| if index == at { value } else { 0 });
         let keys: Vec<[u8; 32]> = (0..32).flat_map(|at| [(at, 1), (at, 255)]).map(with_byte).collect();
         for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
-            assert_eq!(RememberedKey(*one).cmp(&RememberedKey(*other)), one.cmp(other));
+            assert_eq!(IdempotencyCacheKey(*one).cmp(&IdempotencyCacheKey(*other)), one.cmp(other));
         }
     }
 }

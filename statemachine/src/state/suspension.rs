@@ -45,7 +45,7 @@ impl Suspension {
     }
 
     /// The saved file, if the guest is suspended.
-    pub fn suspended(&self) -> Option<&SavedGuestFile> {
+    pub fn saved_file(&self) -> Option<&SavedGuestFile> {
         match &self.phase {
             SuspensionPhase::Suspended(saved) => Some(saved),
             SuspensionPhase::Saving { .. } | SuspensionPhase::Resuming { .. } => None,

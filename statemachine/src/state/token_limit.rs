@@ -89,7 +89,7 @@ impl State {
         scope: Scope,
         needed: UserRole,
     ) -> bool {
-        let has_role = |roles: Roles| roles.on(self, scope) >= Some(needed);
+        let has_role = |roles: Roles| roles.role_on(self, scope) >= Some(needed);
         self.token_users.get(&token).is_some_and(|user| has_role(self.account_roles(user, permissions)))
             && !has_role(self.roles_for(token, permissions))
     }
@@ -100,7 +100,7 @@ impl State {
     }
 
     fn site_role_of(&self, name: &Account) -> Option<UserRole> {
-        self.account_roles(name, &[]).on(self, Scope::Site)
+        self.account_roles(name, &[]).role_on(self, Scope::Site)
     }
 
     fn has_rights_of(&self, issuer: &Account, user: &Account) -> bool {

@@ -16,11 +16,14 @@ pub struct HostUpgrade {
 #[serde(rename_all = "snake_case")]
 pub enum UpgradeStep {
     /// Queued behind other hosts.
-    Waits,
-    UnderWay {
+    #[serde(rename = "waits")]
+    Queued,
+    #[serde(rename = "under_way")]
+    InProgress {
         /// The batch that started the host's upgrade.
         #[schema(value_type = u64)]
-        order: Seq,
+        #[serde(rename = "order")]
+        started_seq: Seq,
         /// The host's boot id at that time.
         #[schema(value_type = String, format = Uuid)]
         boot: BootId,

@@ -47,7 +47,7 @@ impl Account {
 
     /// Parses a user's name. Without a directory it is local.
     pub fn user(input: &str) -> Result<Account, String> {
-        let user = Account::of(&names::normal(&input.to_lowercase()), Account::USER_PUNCTUATION)?;
+        let user = Account::parse(&names::to_nfc(&input.to_lowercase()), Account::USER_PUNCTUATION)?;
         match user.name().ends_with(' ') {
             true => Err(reasons::TRAILING_SPACE.to_owned()),
             false => Ok(user),
@@ -56,32 +56,32 @@ impl Account {
 
     /// Parses a group's name and converts it to lower case.
     pub fn group(input: &str) -> Result<Account, String> {
-        Account::exact_group(&names::normal(&input.to_lowercase()))
+        Account::exact_group(&names::to_nfc(&input.to_lowercase()))
     }
 
     /// Parses a group's name and keeps its spelling.
     pub(crate) fn exact_group(input: &str) -> Result<Account, String> {
-        Account::of(input, Account::GROUP_PUNCTUATION)
+        Account::parse(input, Account::GROUP_PUNCTUATION)
     }
 
-    fn of(input: &str, punctuation: &str) -> Result<Account, String> {
+    fn parse(input: &str, punctuation: &str) -> Result<Account, String> {
         let input = input.trim();
         let (name, directory) = input.rsplit_once('@').unwrap_or((input, Account::LOCAL));
         let directory = directory.to_lowercase();
         Account::check_name(name, punctuation, directory != Account::LOCAL)?;
-        names::device(&directory).map_err(|why| reasons::account_directory_invalid(&why))?;
+        names::check_device(&directory).map_err(|why| reasons::account_directory_invalid(&why))?;
         Ok(Account(format!("{name}@{directory}")))
     }
 
-    fn check_name(name: &str, punctuation: &str, is_extended: bool) -> Result<(), String> {
-        let extra = if is_extended { Account::DIRECTORY_PUNCTUATION } else { "" };
+    fn check_name(name: &str, punctuation: &str, is_external_directory: bool) -> Result<(), String> {
+        let extra = if is_external_directory { Account::DIRECTORY_PUNCTUATION } else { "" };
         let is_allowed = |character: char| {
             names::is_letter(character) || punctuation.contains(character) || extra.contains(character)
         };
         if let Some(character) = name.chars().find(|character| !is_allowed(*character)) {
             return Err(reasons::account_name_character(&format!("{character:?}"), &format!("{punctuation}{extra}")));
         }
-        let max_bytes = if is_extended { Account::MAX_DIRECTORY_BYTES } else { 0 };
+        let max_bytes = if is_external_directory { Account::MAX_DIRECTORY_BYTES } else { 0 };
         if name.is_empty() || (name.chars().count() > Account::MAX && name.len() > max_bytes) {
             return Err(reasons::account_name_length(&Account::MAX.max(max_bytes)));
         }
@@ -192,7 +192,7 @@ impl KeyPrefix for Scope {}
 pub struct NetworkKey(pub Uuid);
 
 impl NetworkKey {
-    pub fn of(name: &str) -> NetworkKey {
+    pub fn from_name(name: &str) -> NetworkKey {
         NetworkKey(hash_of_name(name))
     }
 }
@@ -204,7 +204,7 @@ pub struct TemplateKey(pub Uuid);
 
 impl TemplateKey {
     /// `name` is the template's name as it is stored.
-    pub fn of(name: &str) -> TemplateKey {
+    pub fn from_name(name: &str) -> TemplateKey {
         TemplateKey(hash_of_name(name))
     }
 }
@@ -225,7 +225,7 @@ impl PoolKey {
     pub(crate) const FEATURE_LEVEL: u32 = 12;
 
     /// `name` is the pool's name as it is stored.
-    pub fn of(name: &str) -> PoolKey {
+    pub fn from_name(name: &str) -> PoolKey {
         PoolKey(hash_of_name(name))
     }
 }
@@ -292,7 +292,7 @@ pub struct Roles(BTreeMap<Scope, UserRole>);
 
 impl Roles {
     /// A custom role counts as `viewer`.
-    pub fn of(state: &State, name: &Account, user: &User) -> Roles {
+    pub fn for_user(state: &State, name: &Account, user: &User) -> Roles {
         Roles::for_permissions(state, name, user, &[])
     }
 
@@ -320,7 +320,7 @@ impl Roles {
     }
 
     /// The highest role on `scope`, including roles inherited from enclosing scopes.
-    pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
+    pub fn role_on(&self, state: &State, scope: Scope) -> Option<UserRole> {
         let data_center = |id: Option<DataCenterId>| id.map_or(Scope::Site, Scope::DataCenter);
         // Some objects inherit only `admin`: an operator of the site creates neither disks nor VMs.
         let (parent, lowest_inherited) = match scope {
@@ -333,12 +333,12 @@ impl Roles {
             Scope::Template(key) => (state.owner_scope(&OwnedObject::Template(key)), UserRole::Admin),
             Scope::Network(key) => (state.owner_scope(&OwnedObject::Network(key)), UserRole::Admin),
         };
-        self.0.get(&scope).copied().max(self.on(state, parent).filter(|role| *role >= lowest_inherited))
+        self.0.get(&scope).copied().max(self.role_on(state, parent).filter(|role| *role >= lowest_inherited))
     }
 
     /// Whether these roles are at least those of `other` on every scope.
     pub(super) fn includes(&self, state: &State, other: &Roles) -> bool {
-        other.0.iter().all(|(scope, role)| self.on(state, *scope) >= Some(*role))
+        other.0.iter().all(|(scope, role)| self.role_on(state, *scope) >= Some(*role))
     }
 
     /// The lower of both roles on every scope.
@@ -348,7 +348,7 @@ impl Roles {
         }
         // On any other scope, both inherit their role from one of these.
         let scopes = self.0.keys().chain(limit.0.keys());
-        let lower_role = |scope: &Scope| Some((*scope, self.on(state, *scope).min(limit.on(state, *scope))?));
+        let lower_role = |scope: &Scope| Some((*scope, self.role_on(state, *scope).min(limit.role_on(state, *scope))?));
         Roles(scopes.filter_map(lower_role).collect_map())
     }
 
@@ -372,8 +372,8 @@ impl Roles {
             || self.memberships().next().is_some()
     }
 
-    pub fn sees(&self, state: &State, vm: VmId) -> bool {
-        self.on(state, Scope::Vm(vm)).is_some()
+    pub fn can_view_vm(&self, state: &State, vm: VmId) -> bool {
+        self.role_on(state, Scope::Vm(vm)).is_some()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -388,11 +388,11 @@ impl State {
     }
 
     pub(crate) fn has_template(&self, key: TemplateKey) -> bool {
-        self.templates.values().any(|template| TemplateKey::of(&template.name) == key)
+        self.templates.values().any(|template| TemplateKey::from_name(&template.name) == key)
     }
 
     pub fn pool_name(&self, key: PoolKey) -> Option<&str> {
-        self.pools.iter().map(|(name, _)| name.as_str()).find(|name| PoolKey::of(name) == key)
+        self.pools.iter().map(|(name, _)| name.as_str()).find(|name| PoolKey::from_name(name) == key)
     }
 
     /// The VM is in a stateless pool, so it passes from user to user.
@@ -419,6 +419,6 @@ impl State {
     pub fn network_name(&self, key: NetworkKey) -> Option<&str> {
         let names =
             self.networks.iter().map(|(name, _)| name).chain(self.physical_networks.iter().map(|(name, _)| name));
-        names.map(String::as_str).find(|name| NetworkKey::of(name) == key)
+        names.map(String::as_str).find(|name| NetworkKey::from_name(name) == key)
     }
 }

@@ -9,6 +9,8 @@ use crate::ids::{BootId, ClusterId, Epoch, HostId, Seq};
 use crate::scheduler::Explanation;
 use crate::state::{ReleaseClass, VmSpec};
 
+const HOST_FENCED_LEVEL: u32 = 5;
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Vm {
     pub name: String,
@@ -32,15 +34,15 @@ pub struct Vm {
 
 impl Vm {
     /// Whether the VM should run and has no host.
-    pub fn waits(&self) -> bool {
+    pub fn awaits_placement(&self) -> bool {
         self.permit.is_none() && self.desired == Desired::Running
     }
 
     /// Whether the definition has changed since the guest started.
-    pub fn runs_with_another_spec(&self) -> bool {
+    pub fn has_spec_drift(&self) -> bool {
         let Some(granted) = &self.granted_spec else { return false };
         let mut defined = VmSpec::clone(&self.spec);
-        if defined.cpu.model.can_settle_to(granted.cpu.model) {
+        if defined.cpu.model.can_resolve_to(granted.cpu.model) {
             // The model was resolved at the start.
             defined.cpu.model = granted.cpu.model;
         }
@@ -188,7 +190,7 @@ impl ExitReason {
             | ExitReason::Lost
             | ExitReason::HostRebooted
             | ExitReason::HostGone => 1,
-            ExitReason::HostFenced => 5,
+            ExitReason::HostFenced => HOST_FENCED_LEVEL,
         }
     }
 }

@@ -33,7 +33,7 @@ impl VmImportPhase {
         }
     }
 
-    pub fn is_held(self) -> bool {
+    pub fn locks_vm(self) -> bool {
         self != Self::Moved
     }
 
@@ -75,12 +75,12 @@ impl VmImportRecord {
 }
 
 impl State {
-    pub fn is_held_by_import(&self, vm: VmId) -> bool {
-        self.vm_imports.get(&vm).is_some_and(|record| record.phase.is_held())
+    pub fn is_locked_by_import(&self, vm: VmId) -> bool {
+        self.vm_imports.get(&vm).is_some_and(|record| record.phase.locks_vm())
     }
 
     /// Why the import of a VM keeps it from starting.
-    pub fn import_hold(&self, vm: VmId) -> Option<String> {
+    pub fn import_lock_reason(&self, vm: VmId) -> Option<String> {
         let record = self.vm_imports.get(&vm)?;
         let (source, name) = (&record.source, self.import_name(vm, record));
         match record.phase {

@@ -19,13 +19,13 @@ struct OpenVolume {
 }
 
 impl OpenVolume {
-    fn by(vm: VmId, volume: &Volume<'_>) -> OpenVolume {
-        OpenVolume { path: volume.place(), read_only: volume.read_only, shareable: volume.shareable, vm }
+    fn new(vm: VmId, volume: &Volume<'_>) -> OpenVolume {
+        OpenVolume { path: volume.normalized_path(), read_only: volume.read_only, shareable: volume.shareable, vm }
     }
 }
 
 impl OpenVolumes {
-    pub fn of<'a>(vms: impl Iterator<Item = (&'a VmId, &'a Vm)>) -> OpenVolumes {
+    pub fn from_vms<'a>(vms: impl Iterator<Item = (&'a VmId, &'a Vm)>) -> OpenVolumes {
         let mut open = OpenVolumes::default();
         let granted = vms.filter_map(|(id, vm)| Some((*id, vm.granted_spec.as_ref()?)));
         granted.for_each(|(vm, spec)| open.open(vm, spec));
@@ -33,24 +33,24 @@ impl OpenVolumes {
     }
 
     pub fn open(&mut self, vm: VmId, spec: &VmSpec) {
-        self.0.extend(spec.volumes().map(|volume| OpenVolume::by(vm, &volume)));
+        self.0.extend(spec.volumes().map(|volume| OpenVolume::new(vm, &volume)));
     }
 
     pub fn close(&mut self, vm: VmId, spec: &VmSpec) {
         for volume in spec.volumes() {
-            self.0.remove(&OpenVolume::by(vm, &volume));
+            self.0.remove(&OpenVolume::new(vm, &volume));
         }
     }
 
     /// Another VM whose guest has the volume open in a conflicting mode.
-    pub fn clashing(&self, vm: VmId, volume: &Volume<'_>) -> Option<VmId> {
+    pub fn conflicting_vm(&self, vm: VmId, volume: &Volume<'_>) -> Option<VmId> {
         let access_modes = [(false, false), (false, true), (true, false), (true, true)];
         access_modes.into_iter().find_map(|(read_only, shareable)| {
             let other = Volume { read_only, shareable, ..*volume };
-            let clashes = other.clashes(volume);
-            let first = OpenVolume::by(VmId(Uuid::nil()), &other);
+            let conflicts = other.conflicts_with(volume);
+            let first = OpenVolume::new(VmId(Uuid::nil()), &other);
             let last = OpenVolume { vm: VmId(Uuid::max()), ..first.clone() };
-            clashes.then(|| self.0.range(first..=last).find(|open| open.vm != vm)).flatten().map(|open| open.vm)
+            conflicts.then(|| self.0.range(first..=last).find(|open| open.vm != vm)).flatten().map(|open| open.vm)
         })
     }
 }

@@ -14,7 +14,7 @@ use crate::settings::DiskSetting;
 use crate::state::{INVENTORY_LEVEL, State, VmMetadata, VmSpec};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Description {
+pub struct DomainMetadata {
     pub name: String,
     pub layout: BlockLayout,
     /// Each item follows the items that it references.
@@ -66,7 +66,7 @@ impl DomainRecord {
     }
 }
 
-impl Description {
+impl DomainMetadata {
     /// The disks with a layer under their top that no snapshot names, which a site would merge.
     pub fn disks_to_merge(&self) -> Vec<&str> {
         let (mut owners, mut names) = (BTreeMap::new(), BTreeMap::new());
@@ -96,7 +96,7 @@ impl Description {
     }
 
     /// A VM with disks on several domains is described on each.
-    pub fn of(state: &State, id: DomainId) -> Option<Description> {
+    pub fn from_state(state: &State, id: DomainId) -> Option<DomainMetadata> {
         let domain = state.domains.get(&id)?;
         let volumes = || state.volumes.iter().filter(|(_, volume)| volume.domain == id);
         let mut domain_disks: BTreeSet<DiskId> = volumes().map(|(_, volume)| volume.disk).collect();
@@ -139,6 +139,6 @@ impl Description {
                 );
             }
         }
-        Some(Description { name: domain.name.clone(), layout: domain.layout.clone(), items })
+        Some(DomainMetadata { name: domain.name.clone(), layout: domain.layout.clone(), items })
     }
 }

@@ -10,6 +10,8 @@ use super::{DiskId, DomainId, MIB, TemplateId, VolumeId};
 use crate::ids::VmId;
 use crate::state::{DiskFormat, State, Vm, VmSpec};
 
+const CHAIN_CYCLE_LIMIT: usize = 4 * CHAIN_MAX;
+
 const PADDING_ALIGNMENT_BYTES: u64 = 4096;
 
 /// A definition can have this prefix and a disk id in place of a path. Users may type the disk's name instead.
@@ -107,20 +109,20 @@ impl DiskId {
         format!("{DISK_PREFIX}{self}")
     }
 
-    pub fn of_path(path: &str) -> Option<DiskId> {
+    pub fn from_path(path: &str) -> Option<DiskId> {
         path.strip_prefix(DISK_PREFIX)?.parse().ok()
     }
 }
 
 /// The stored disks that a definition names.
 pub fn disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
-    spec.volumes().filter_map(|volume| DiskId::of_path(volume.path))
+    spec.volumes().filter_map(|volume| DiskId::from_path(volume.path))
 }
 
 /// The stored disks that the guest writes exclusively.
-pub fn own_disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
+pub fn exclusive_disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
     let private_volumes = spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
-    private_volumes.filter_map(|volume| DiskId::of_path(volume.path))
+    private_volumes.filter_map(|volume| DiskId::from_path(volume.path))
 }
 
 /// `spec` without the exclusive disks that a user has excluded from its backups.
@@ -132,7 +134,7 @@ pub fn without_excluded_disks(spec: &VmSpec) -> VmSpec {
 }
 
 /// Every path in a definition that may reference a stored disk, with the content type that it requires.
-pub fn places_of(spec: &mut VmSpec) -> impl Iterator<Item = (&mut String, DiskContent)> {
+pub fn disk_paths_mut(spec: &mut VmSpec) -> impl Iterator<Item = (&mut String, DiskContent)> {
     let disks = spec.disks.iter_mut().map(|disk| (&mut disk.path, DiskContent::Data));
     let variables = spec.uefi_variables.iter_mut().map(|path| (path, DiskContent::Variables));
     disks.chain(variables).chain(spec.cdroms.iter_mut().map(|path| (path, DiskContent::Iso)))
@@ -142,14 +144,14 @@ impl State {
     /// By name or id.
     pub fn find_disk(&self, text: &str) -> Option<DiskId> {
         let by_id = text.parse().ok().filter(|id| self.disks.contains(id));
-        by_id.or_else(|| self.disk_names.get(&crate::names::normal(text)).copied())
+        by_id.or_else(|| self.disk_names.get(&crate::names::to_nfc(text)).copied())
     }
 
     /// `spec` with disk names in place of ids, as users would type it.
     pub fn with_disk_names(&self, spec: &VmSpec) -> VmSpec {
         let mut spec = spec.clone();
-        for (path, _) in places_of(&mut spec) {
-            if let Some(disk) = DiskId::of_path(path).and_then(|id| self.disks.get(&id)) {
+        for (path, _) in disk_paths_mut(&mut spec) {
+            if let Some(disk) = DiskId::from_path(path).and_then(|id| self.disks.get(&id)) {
                 *path = format!("{DISK_PREFIX}{}", disk.name);
             }
         }
@@ -157,11 +159,11 @@ impl State {
     }
 
     /// The backing chain of a volume, top first. `None` if part of it is on a domain that is not imported.
-    pub fn chain(&self, top: VolumeId) -> Option<Vec<(VolumeId, &StoredVolume)>> {
+    pub fn backing_chain(&self, top: VolumeId) -> Option<Vec<(VolumeId, &StoredVolume)>> {
         let (mut chain, mut next) = (Vec::new(), Some(top));
         while let Some(id) = next {
             // Imported metadata may contain a cycle.
-            let volume = self.volumes.get(&id).filter(|_| chain.len() < 4 * CHAIN_MAX)?;
+            let volume = self.volumes.get(&id).filter(|_| chain.len() < CHAIN_CYCLE_LIMIT)?;
             chain.push((id, volume));
             next = volume.parent;
         }
@@ -169,7 +171,7 @@ impl State {
     }
 
     pub fn chain_of_disk(&self, disk: DiskId) -> Option<Vec<(VolumeId, &StoredVolume)>> {
-        self.chain(self.disks.get(&disk)?.top?)
+        self.backing_chain(self.disks.get(&disk)?.top?)
     }
 
     /// The raw top of an idle disk that ends within a 4 KiB block, and the size that it has if it was padded to a whole
@@ -184,7 +186,7 @@ impl State {
     }
 
     /// The domains that a host must reach to use these disks.
-    pub fn domains_under(&self, disks: impl Iterator<Item = DiskId>) -> BTreeSet<DomainId> {
+    pub fn domains_of_disks(&self, disks: impl Iterator<Item = DiskId>) -> BTreeSet<DomainId> {
         let mut domains = BTreeSet::new();
         for disk in disks {
             domains.extend(self.disks.get(&disk).map(|disk| disk.domain));
@@ -195,11 +197,11 @@ impl State {
 
     /// The VM's definition, and the spec of its running or suspended guest.
     pub fn specs_of<'a>(&'a self, id: &VmId, vm: &'a Vm) -> impl Iterator<Item = &'a VmSpec> + use<'a> {
-        std::iter::once(&vm.spec).chain(self.held_spec(id, vm)).map(|spec| &**spec)
+        std::iter::once(&vm.spec).chain(self.active_or_suspended_spec(id, vm)).map(|spec| &**spec)
     }
 
     /// The VMs that a disk is attached to.
-    pub fn vms_with(&self, disk: DiskId) -> impl Iterator<Item = (VmId, &Vm)> {
+    pub fn vms_using_disk(&self, disk: DiskId) -> impl Iterator<Item = (VmId, &Vm)> {
         let path = disk.path();
         let uses_disk = move |spec: &VmSpec| spec.volumes().any(|volume| volume.path == path);
         self.vms.iter().filter(move |(id, vm)| self.specs_of(id, vm).any(&uses_disk)).map(|(id, vm)| (*id, vm))

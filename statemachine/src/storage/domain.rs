@@ -18,7 +18,8 @@ const WWID_LENGTHS: std::ops::Range<usize> = 9..128;
 pub struct Domain {
     pub name: String,
     pub data_center: DataCenterId,
-    pub place: DomainPlace,
+    #[serde(rename = "place")]
+    pub location: DomainPlace,
     /// The CHAP password of its iSCSI target, or the key of its Ceph client.
     #[schema(value_type = Option<String>)]
     pub secret: Option<Sealed>,
@@ -129,7 +130,8 @@ pub struct DomainFacts {
     /// would not.
     pub generation: u64,
     /// The metadata owner that got this generation, and when.
-    pub keeper: Option<(HostId, Seq)>,
+    #[serde(rename = "keeper")]
+    pub metadata_owner: Option<(HostId, Seq)>,
     /// The number of writes that were rejected for a stale token.
     pub stale_writes: u64,
 }
@@ -191,12 +193,12 @@ impl DomainPlace {
     }
 
     /// Whether hosts can cut each other off from the domain, with SCSI reservations or Ceph's blocklist.
-    pub fn supports_eviction(&self) -> bool {
+    pub fn supports_storage_fencing(&self) -> bool {
         self.is_block() || self.ceph().is_some()
     }
 
     /// The host of a local domain.
-    pub fn only_host(&self) -> Option<HostId> {
+    pub fn local_host(&self) -> Option<HostId> {
         match self {
             DomainPlace::Local { host, .. } => Some(*host),
             _ => None,
@@ -210,13 +212,13 @@ impl Domain {
         matches!(self.phase, DomainPhase::Active | DomainPhase::Maintenance | DomainPhase::Detaching)
     }
 
-    pub fn critical(&self, space: Space) -> u64 {
+    pub fn critical_threshold_bytes(&self, space: Space) -> u64 {
         self.critical_bytes.unwrap_or(MAX_DEFAULT_CRITICAL_BYTES.min(space.total_bytes / DEFAULT_CRITICAL_DIVISOR))
     }
 
-    pub fn level(&self, space: Space) -> SpaceLevel {
+    pub fn space_level(&self, space: Space) -> SpaceLevel {
         match space.free_bytes {
-            free if free <= self.critical(space) => SpaceLevel::Critical,
+            free if free <= self.critical_threshold_bytes(space) => SpaceLevel::Critical,
             free if free < space.total_bytes / 100 * u64::from(self.warning_percent) => SpaceLevel::Low,
             _ => SpaceLevel::Enough,
         }
@@ -234,16 +236,16 @@ impl State {
 
     pub fn domain_space(&self, id: DomainId) -> Option<Space> {
         match self.domains.get(&id)? {
-            domain if domain.place.is_block() => Some(extents::space(self, id, &domain.layout)),
+            domain if domain.location.is_block() => Some(extents::block_domain_space(self, id, &domain.layout)),
             _ => self.facts_of_domain(id).space,
         }
     }
 
     /// The metadata owner, which also runs the jobs that do not involve a running guest: the SPM, or the host of a
     /// local domain.
-    pub fn keeper(&self, id: DomainId) -> Option<HostId> {
+    pub fn metadata_owner(&self, id: DomainId) -> Option<HostId> {
         let domain = self.domains.get(&id)?;
-        domain.place.only_host().or_else(|| Some(self.data_centers.get(&domain.data_center)?.spm?.host))
+        domain.location.local_host().or_else(|| Some(self.data_centers.get(&domain.data_center)?.spm?.host))
     }
 
     pub fn domain_status(&self, id: DomainId, domain: &Domain) -> DomainStatus {
@@ -262,25 +264,25 @@ impl State {
 
     /// Why this host cannot use the domain.
     pub fn domain_access_error(&self, id: DomainId, host: HostId) -> Option<String> {
-        let Some(Domain { name, place, data_center, .. }) = self.domains.get(&id) else {
+        let Some(Domain { name, location, data_center, .. }) = self.domains.get(&id) else {
             return Some(reasons::domain_not_imported(&id));
         };
         if self.is_witness(host) {
             return Some(reasons::WITNESS_WITHOUT_STORAGE.to_owned());
         }
-        if place.only_host().is_some_and(|local_host| local_host != host) {
+        if location.local_host().is_some_and(|local_host| local_host != host) {
             return Some(reasons::domain_on_other_host(&name));
         }
-        if self.is_outside(host, *data_center) {
+        if self.is_outside_data_center(host, *data_center) {
             return Some(reasons::domain_in_other_data_center(&name));
         }
-        let error = self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why));
+        let error = self.domain_errors.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why));
         error.or_else(|| self.registration_error(id, name, host))
     }
 
     /// Why a host is `NonOperational`: it lacks a required domain that others have.
     pub fn required_storage_problem(&self, host: HostId) -> Option<String> {
-        let errors = self.domain_troubles.iter_from((host, DomainId::default()));
+        let errors = self.domain_errors.iter_from((host, DomainId::default()));
         errors.take_while(|((entry_host, _), _)| *entry_host == host).find_map(|((_, id), _)| {
             let domain = self.domains.get(id).filter(|domain| domain.required)?;
             self.domain_access_error(*id, host).filter(|_| self.domain_status(*id, domain) == DomainStatus::Active)

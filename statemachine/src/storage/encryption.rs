@@ -59,12 +59,12 @@ impl VolumeId {
 impl State {
     /// Whether the volume or one of its backing volumes is encrypted.
     pub fn has_encrypted_layer(&self, top: VolumeId) -> bool {
-        top.is_encrypted() || self.chain(top).into_iter().flatten().any(|(id, _)| id.is_encrypted())
+        top.is_encrypted() || self.backing_chain(top).into_iter().flatten().any(|(id, _)| id.is_encrypted())
     }
 
     /// Whether a volume that is created now for `disk` on `domain` is encrypted, whatever its source. A domain's
     /// default does not change the disks that are already on it.
-    pub(crate) fn encrypts(&self, disk: DiskId, domain: DomainId) -> bool {
+    pub(crate) fn must_encrypt(&self, disk: DiskId, domain: DomainId) -> bool {
         let top = self.disks.get(&disk).and_then(|stored_disk| stored_disk.top);
         let is_new_on_domain = top.and_then(|top| self.volumes.get(&top)).is_none_or(|top| top.domain != domain);
         self.encrypted_disks.contains(&disk)
@@ -82,7 +82,7 @@ impl State {
         for head in
             tops.chain(self.snapshots.values().flat_map(|it| it.volumes.values().copied())).chain(unencrypted_memory)
         {
-            let chain = self.chain(head).unwrap_or_default();
+            let chain = self.backing_chain(head).unwrap_or_default();
             let Some(disk) = chain.first().map(|(_, volume)| volume.disk) else { continue };
             for (id, _) in chain.iter().filter(|(id, it)| it.disk == disk && !self.backup_volumes.contains(id)) {
                 let layer_status =

@@ -34,13 +34,13 @@ impl Extents {
     }
 }
 
-pub fn bytes(extents: &[Extents]) -> u64 {
+pub fn total_bytes(extents: &[Extents]) -> u64 {
     extents.iter().map(|run| u64::from(run.count) * EXTENT_BYTES).sum()
 }
 
 impl StoredVolume {
     /// The space that the volume needs before anything is written.
-    pub fn first_bytes(&self) -> u64 {
+    pub fn initial_bytes(&self) -> u64 {
         match self.allocation {
             Allocation::Thin => INITIAL_THIN_BYTES.min(self.full_image_bytes()),
             Allocation::Preallocated | Allocation::Sparse => self.bytes,
@@ -53,40 +53,40 @@ impl StoredVolume {
     }
 
     /// The size that a thin top with `used` bytes of data needs before a guest opens it, if it is smaller now.
-    pub fn growth_before_open(&self, used_bytes: u64) -> Option<u64> {
+    pub fn growth_target_before_open(&self, used_bytes: u64) -> Option<u64> {
         let target_bytes = self.full_image_bytes().min(used_bytes + GROWTH_BYTES);
-        self.growth(used_bytes).is_some().then_some(target_bytes)
+        self.growth_target(used_bytes).is_some().then_some(target_bytes)
     }
 
-    /// [`StoredVolume::growth_with_headroom`] for the least headroom.
-    pub fn growth(&self, end: u64) -> Option<u64> {
-        self.growth_with_headroom(end, HEADROOM_BYTES)
+    /// [`StoredVolume::growth_target_with_headroom`] for the least headroom.
+    pub fn growth_target(&self, used_bytes: u64) -> Option<u64> {
+        self.growth_target_with_headroom(used_bytes, HEADROOM_BYTES)
     }
 
     /// The size to extend it to when a guest has written up to `end`, if less than `headroom` is left.
-    pub fn growth_with_headroom(&self, end: u64, headroom: u64) -> Option<u64> {
-        let (allocated_bytes, full_bytes) = (bytes(&self.extents), self.full_image_bytes());
-        let max = if end > allocated_bytes {
+    pub fn growth_target_with_headroom(&self, end: u64, headroom_bytes: u64) -> Option<u64> {
+        let (allocated_bytes, full_bytes) = (total_bytes(&self.extents), self.full_image_bytes());
+        let max_bytes = if end > allocated_bytes {
             (allocated_bytes + EXTENT_BYTES).clamp(full_bytes, 2 * full_bytes)
         } else {
             full_bytes
         };
-        let is_low = allocated_bytes.saturating_sub(end) < headroom;
+        let is_low = allocated_bytes.saturating_sub(end) < headroom_bytes;
         let is_thin = self.allocation == Allocation::Thin && allocated_bytes > 0;
-        (is_thin && is_low && allocated_bytes < max)
-            .then(|| max.min(end.min(allocated_bytes) + headroom + GROWTH_BYTES))
+        (is_thin && is_low && allocated_bytes < max_bytes)
+            .then(|| max_bytes.min(end.min(allocated_bytes) + headroom_bytes + GROWTH_BYTES))
     }
 }
 
-fn taken(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
+fn allocated_extents(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
     let volumes = state.volumes.values().filter(|volume| volume.domain == domain);
     let mut taken: Vec<Extents> = volumes.flat_map(|volume| &volume.extents).chain(&layout.reserved).copied().collect();
     taken.sort_unstable();
     taken
 }
 
-fn free(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
-    let taken = taken(state, domain, layout);
+fn free_extents(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
+    let taken = allocated_extents(state, domain, layout);
     let mut free = Vec::new();
     for (lun, lun_layout) in (0..).zip(&layout.luns) {
         let (mut first, end) = (0, Extents { lun, first: lun_layout.extents, count: 0 });
@@ -98,20 +98,22 @@ fn free(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
     free
 }
 
-pub fn space(state: &State, domain: DomainId, layout: &BlockLayout) -> Space {
+pub fn block_domain_space(state: &State, domain: DomainId, layout: &BlockLayout) -> Space {
     let lun_bytes: u64 = layout.luns.iter().map(|lun| u64::from(lun.extents) * EXTENT_BYTES).sum();
     Space {
-        total_bytes: lun_bytes.saturating_sub(bytes(&layout.reserved)),
-        free_bytes: bytes(&free(state, domain, layout)),
+        total_bytes: lun_bytes.saturating_sub(total_bytes(&layout.reserved)),
+        free_bytes: total_bytes(&free_extents(state, domain, layout)),
     }
 }
 
 /// Allocates extents until the volume has `wanted` bytes. Returns false if the domain is full, after allocating what
 /// was free. A no-op on file domains.
-pub fn allocate(state: &State, volume: &mut StoredVolume, target_bytes: u64) -> bool {
-    let Some(domain) = state.domains.get(&volume.domain).filter(|domain| domain.place.is_block()) else { return true };
-    let mut missing_extents = target_bytes.saturating_sub(bytes(&volume.extents)).div_ceil(EXTENT_BYTES);
-    for run in free(state, volume.domain, &domain.layout) {
+pub fn try_allocate(state: &State, volume: &mut StoredVolume, target_bytes: u64) -> bool {
+    let Some(domain) = state.domains.get(&volume.domain).filter(|domain| domain.location.is_block()) else {
+        return true;
+    };
+    let mut missing_extents = target_bytes.saturating_sub(total_bytes(&volume.extents)).div_ceil(EXTENT_BYTES);
+    for run in free_extents(state, volume.domain, &domain.layout) {
         let count = run.count.min(u32::try_from(missing_extents).unwrap_or(u32::MAX));
         missing_extents -= u64::from(count);
         match volume.extents.last_mut() {
@@ -124,8 +126,8 @@ pub fn allocate(state: &State, volume: &mut StoredVolume, target_bytes: u64) -> 
 }
 
 /// Each extent is on a LUN, and has one owner (S2).
-pub fn is_sound(state: &State, domain: DomainId, layout: &BlockLayout) -> bool {
-    let taken = taken(state, domain, layout);
+pub fn is_allocation_valid(state: &State, domain: DomainId, layout: &BlockLayout) -> bool {
+    let taken = allocated_extents(state, domain, layout);
     let is_inside = |run: &Extents| layout.luns.get(usize::from(run.lun)).is_some_and(|lun| run.end() <= lun.extents);
     taken.iter().all(is_inside)
         && taken.windows(2).all(|pair| pair[0].lun != pair[1].lun || pair[0].end() <= pair[1].first)

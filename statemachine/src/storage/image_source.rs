@@ -12,7 +12,8 @@ const RETRY_MINUTES: u32 = 60;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SealedUrl {
     /// Without the credentials and the query.
-    pub shown: String,
+    #[serde(rename = "shown")]
+    pub redacted: String,
     pub sealed: Sealed,
 }
 
@@ -84,7 +85,10 @@ impl ImageSource {
 impl State {
     /// The source whose refresh is most overdue.
     pub fn due_image_source(&self, now_ms: u64) -> Option<&String> {
-        let due = self.image_sources.iter().filter(|(_, source)| source.due_ms() <= now_ms && !self.is_on_hold());
+        let due = self
+            .image_sources
+            .iter()
+            .filter(|(_, source)| source.due_ms() <= now_ms && !self.is_paused_after_restore());
         due.min_by_key(|(_, source)| source.due_ms()).map(|(name, _)| name)
     }
 

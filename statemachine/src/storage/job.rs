@@ -37,13 +37,15 @@ pub struct Job {
     pub steps: Vec<JobStep>,
     /// The object that the job creates. It is removed if the job fails, as are incomplete disks.
     pub product: Option<JobProduct>,
-    pub ordered_ms: u64,
+    #[serde(rename = "ordered_ms")]
+    pub created_ms: u64,
     /// The token of the current attempt.
     pub attempt: Option<Seq>,
     /// The progress of the current step.
     pub progress: Progress,
     /// The error of the last attempt, for a step that is retried until it succeeds.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub last_error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -96,9 +98,11 @@ pub struct Progress {
 #[serde(rename = "Step")]
 pub enum JobStep {
     /// Create new top volumes for disks.
-    Make {
+    #[serde(rename = "make")]
+    CreateVolumes {
         volumes: Vec<NewVolume>,
-        then: StepEffect,
+        #[serde(rename = "then")]
+        effect: StepEffect,
     },
     /// A client uploads to the disk's top volume, through any host.
     Receive {
@@ -119,7 +123,8 @@ pub enum JobStep {
     /// never undone.
     Replace {
         disk: DiskId,
-        by: BTreeMap<VolumeId, VolumeId>,
+        #[serde(rename = "by")]
+        replacements: BTreeMap<VolumeId, VolumeId>,
     },
     Delete {
         volumes: Vec<VolumeId>,
@@ -163,7 +168,8 @@ pub enum Source {
     /// No initial content: the volume is fully written before it is read.
     Unwritten,
     /// An empty overlay on this volume.
-    Over(VolumeId),
+    #[serde(rename = "over")]
+    Overlay(VolumeId),
     /// A flattened copy of this volume and its backing chain.
     Copy(VolumeId),
     /// The file that was uploaded to the disk's top volume.
@@ -184,14 +190,14 @@ pub enum Source {
 
 impl JobStep {
     /// The highest feature level of the steps and of their disk definitions.
-    pub(crate) fn content_level(steps: &[JobStep]) -> u32 {
+    pub(crate) fn required_feature_level(steps: &[JobStep]) -> u32 {
         let volumes = steps.iter().flat_map(|step| match step {
-            JobStep::Make { volumes, .. } => &volumes[..],
+            JobStep::CreateVolumes { volumes, .. } => &volumes[..],
             JobStep::Fetch { copy, .. } => std::slice::from_ref(copy),
             _ => &[],
         });
         let drain_level = steps.contains(&JobStep::Drain).then_some(super::OVERWRITE_MODE_LEVEL);
-        volumes.map(|new| new.source.content_level()).chain(drain_level).max().unwrap_or(1)
+        volumes.map(|new| new.source.required_feature_level()).chain(drain_level).max().unwrap_or(1)
     }
 }
 
@@ -207,7 +213,8 @@ pub struct BackupSource {
 /// An overlay on a volume that equals the backup `base`, with the differences to a later backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupChanges {
-    pub over: VolumeId,
+    #[serde(rename = "over")]
+    pub backing_volume: VolumeId,
     pub base: String,
     pub to: BackupSource,
 }
@@ -302,9 +309,11 @@ pub enum Task {
         to: VolumeId,
     },
     /// End the attempt with [`Outcome::TooLarge`] unless little was written to this volume.
-    Weigh(VolumeId),
+    #[serde(rename = "weigh")]
+    CheckWrittenSize(VolumeId),
     /// The VMM closes these disks until the log records the result of the attempt.
-    Hold {
+    #[serde(rename = "hold")]
+    CloseDisks {
         disks: Vec<DiskId>,
         freeze: bool,
     },
@@ -341,7 +350,8 @@ pub struct EndedJob {
     pub kind: JobKind,
     pub subject: String,
     pub vm: Option<VmId>,
-    pub ordered_ms: u64,
+    #[serde(rename = "ordered_ms")]
+    pub created_ms: u64,
     pub ended: Seq,
     pub failure: Option<String>,
 }
@@ -351,13 +361,11 @@ impl Job {
     pub const MAX: usize = 512;
 
     /// The volumes that its steps will read.
-    pub fn sources(&self) -> Vec<VolumeId> {
+    pub fn source_volumes(&self) -> Vec<VolumeId> {
         let sources_of_step = |step: &JobStep| match step {
-            JobStep::Make { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
+            JobStep::CreateVolumes { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
             JobStep::Overwrite { staged, .. } => vec![*staged],
-            JobStep::Replace { by: replacements, .. } => {
-                replacements.iter().flat_map(|(old, new)| [*old, *new]).collect()
-            }
+            JobStep::Replace { replacements, .. } => replacements.iter().flat_map(|(old, new)| [*old, *new]).collect(),
             JobStep::Mirror { copies, .. } => copies.iter().flat_map(|copy| [copy.from, copy.to]).collect(),
             _ => Vec::new(),
         };
@@ -372,21 +380,22 @@ impl Job {
             _ if self.mirror().is_some() => MIRROR_LEVEL,
             _ => super::FEATURE_LEVEL,
         };
-        kind_level.max(JobStep::content_level(&self.steps))
+        kind_level.max(JobStep::required_feature_level(&self.steps))
     }
 
     pub fn waits_for_client(&self) -> bool {
         matches!(self.steps.first(), Some(JobStep::Receive { .. } | JobStep::Overwrite { .. }))
     }
 
-    pub fn must_finish(&self) -> bool {
+    pub fn is_uncancelable(&self) -> bool {
         matches!(self.steps.first(), Some(JobStep::Replace { .. }))
     }
 
     /// The backups that the job has yet to restore from.
     pub fn backup_sources(&self) -> impl Iterator<Item = &BackupSource> {
         let steps = self.steps.iter();
-        let volumes = steps.flat_map(|step| if let JobStep::Make { volumes, .. } = step { &volumes[..] } else { &[] });
+        let volumes =
+            steps.flat_map(|step| if let JobStep::CreateVolumes { volumes, .. } = step { &volumes[..] } else { &[] });
         volumes.filter_map(|new| match &new.source {
             Source::Backup(source) => Some(&**source),
             Source::Changes(changes) => Some(&changes.to),
@@ -396,7 +405,7 @@ impl Job {
 
     /// The image of an upload job.
     pub fn image(&self) -> Option<&Image> {
-        let JobStep::Make { volumes, .. } = self.steps.last()? else { return None };
+        let JobStep::CreateVolumes { volumes, .. } = self.steps.last()? else { return None };
         match &volumes.first()?.source {
             Source::Upload(image) => Some(image),
             _ => None,
@@ -405,7 +414,7 @@ impl Job {
 
     /// The image of an overwrite that takes an image file.
     pub fn staged_image(&self) -> Option<&Image> {
-        let JobStep::Make { volumes, .. } = self.steps.last()? else { return None };
+        let JobStep::CreateVolumes { volumes, .. } = self.steps.last()? else { return None };
         match &volumes.first()?.source {
             Source::Staged(staged) => Some(&staged.image),
             _ => None,
@@ -424,7 +433,7 @@ impl JobKind {
 }
 
 impl Source {
-    fn content_level(&self) -> u32 {
+    fn required_feature_level(&self) -> u32 {
         match self {
             Source::Path(disk) => disk.feature_level(),
             Source::Staged(_) => super::OVERWRITE_MODE_LEVEL,
@@ -435,8 +444,8 @@ impl Source {
 
     pub(crate) fn volume(&self) -> Option<VolumeId> {
         match self {
-            Source::Over(volume) | Source::Copy(volume) | Source::Layer(volume) => Some(*volume),
-            Source::Changes(changes) => Some(changes.over),
+            Source::Overlay(volume) | Source::Copy(volume) | Source::Layer(volume) => Some(*volume),
+            Source::Changes(changes) => Some(changes.backing_volume),
             Source::Staged(staged) => staged.volume,
             _ => None,
         }
@@ -445,7 +454,7 @@ impl Source {
 
 impl Task {
     /// The volume that the task creates.
-    pub fn made(&self) -> Option<VolumeId> {
+    pub fn created_volume(&self) -> Option<VolumeId> {
         match self {
             Task::Fill { volume: to, .. } | Task::Convert { to, .. } | Task::CopyLayer { to, .. } => Some(*to),
             _ => None,
@@ -453,24 +462,25 @@ impl Task {
     }
 
     /// The volumes that it opens to write.
-    pub fn written(&self) -> Vec<VolumeId> {
+    pub fn written_volumes(&self) -> Vec<VolumeId> {
         match self {
             Task::Receive(volume) | Task::Rebase { volume, .. } | Task::Delete(volume) => vec![*volume],
             Task::Commit { child, parent } => vec![*child, *parent],
-            task => task.made().into_iter().collect(),
+            task => task.created_volume().into_iter().collect(),
         }
     }
 }
 
 impl Attempt {
     /// The highest feature level of the disk definitions in its tasks.
-    pub(crate) fn content_level(&self) -> u32 {
-        let level = |task: &Task| if let Task::Fill { source, .. } = task { source.content_level() } else { 1 };
+    pub(crate) fn required_feature_level(&self) -> u32 {
+        let level =
+            |task: &Task| if let Task::Fill { source, .. } = task { source.required_feature_level() } else { 1 };
         self.tasks.iter().map(level).max().unwrap_or(1)
     }
 
-    pub fn written(&self) -> impl Iterator<Item = VolumeId> + '_ {
-        self.tasks.iter().flat_map(Task::written)
+    pub fn written_volumes(&self) -> impl Iterator<Item = VolumeId> + '_ {
+        self.tasks.iter().flat_map(Task::written_volumes)
     }
 }
 
@@ -483,7 +493,7 @@ impl State {
     pub(crate) fn present_and_target_domains(&self, disks: impl Iterator<Item = DiskId>) -> BTreeSet<DomainId> {
         let disks: Vec<_> = disks.collect();
         let moves_disk = |job: &&Job| job.kind == JobKind::Move && disks.iter().any(|disk| job.locks.contains(disk));
-        let mut domains = self.domains_under(disks.iter().copied());
+        let mut domains = self.domains_of_disks(disks.iter().copied());
         domains.extend(self.jobs.values().filter(moves_disk).flat_map(|job| job.domains.iter().copied()));
         domains
     }
@@ -496,7 +506,7 @@ impl State {
     /// The job of the VM, if it may be canceled in favor of a start or a migration. The leader orders it again later.
     pub fn optional_merge_of(&self, id: VmId) -> Option<JobId> {
         let (job, stored_job) = self.job_of_vm(id, self.vms.get(&id)?)?;
-        (stored_job.kind == JobKind::CheckpointMerge && !stored_job.must_finish()).then_some(job)
+        (stored_job.kind == JobKind::CheckpointMerge && !stored_job.is_uncancelable()).then_some(job)
     }
 
     /// Whether a host is still merging layers of the VM's disks, for example for a job that was just canceled.
@@ -514,11 +524,14 @@ impl State {
     pub(crate) fn is_ready_for_job(&self, id: VmId) -> bool {
         let Some(vm) = self.vms.get(&id) else { return false };
         let is_settled = self.suspensions.get(&id).is_none_or(|it| matches!(it.phase, SuspensionPhase::Suspended(_)));
-        self.job_of_vm(id, vm).is_none() && is_settled && !self.migrations.contains(&id) && self.is_up_or_down(id, vm)
+        self.job_of_vm(id, vm).is_none()
+            && is_settled
+            && !self.migrations.contains(&id)
+            && self.is_in_steady_state(id, vm)
     }
 
     /// False while the guest starts or stops, is paused on an error, or has a disk hot-plug in progress.
-    pub(crate) fn is_up_or_down(&self, id: VmId, vm: &Vm) -> bool {
+    pub(crate) fn is_in_steady_state(&self, id: VmId, vm: &Vm) -> bool {
         let is_up =
             vm.observed.is_some_and(|observed| matches!(observed.status, GuestStatus::Up | GuestStatus::PausedUser));
         vm.permit.is_none() || is_up && !self.has_pending_disk_hot_plug(id)
@@ -534,16 +547,16 @@ impl State {
 
     /// A guest may ignore an unplug request forever, so a NIC must not block its snapshots and backups.
     pub(crate) fn has_pending_disk_hot_plug(&self, id: VmId) -> bool {
-        let (Some(plugs), Some(vm)) = (self.plugs.get(&id), self.vms.get(&id)) else { return false };
+        let (Some(plugs), Some(vm)) = (self.hotplugs.get(&id), self.vms.get(&id)) else { return false };
         let mut disks = vm.granted_spec.iter().flat_map(|spec| &spec.disks);
-        disks.any(|disk| plugs.coming.contains(&disk.id) || plugs.leaving.contains(&disk.id))
+        disks.any(|disk| plugs.plugging.contains(&disk.id) || plugs.unplugging.contains(&disk.id))
     }
 
     pub(crate) fn has_pending_hot_plug(&self, id: VmId) -> bool {
         // A saved guest records its actual size, and the host that loads it retries the rest.
-        let refused = self.refused_resize(id);
-        self.plugs.get(&id).is_some_and(|plugs| {
-            plugs.coming.iter().any(|it| Some(it) != refused.as_ref()) || !plugs.leaving.is_empty()
+        let rejected_resize = self.rejected_resize_id(id);
+        self.hotplugs.get(&id).is_some_and(|plugs| {
+            plugs.plugging.iter().any(|it| Some(it) != rejected_resize.as_ref()) || !plugs.unplugging.is_empty()
         })
     }
 
@@ -551,16 +564,16 @@ impl State {
     pub fn waits_for_storage(&self, id: VmId, vm: &Vm) -> bool {
         self.job_of_vm(id, vm).is_some_and(|(_, job)| !job.is_fetching())
             || self.needs_stateless_reset(id)
-            || disks_of(&vm.spec).any(|disk| self.has_unsettled_header(disk))
+            || disks_of(&vm.spec).any(|disk| self.has_stale_header_risk(disk))
     }
 
     /// A fenced host may still write back the qcow2 header of the disk's top as it read it. That would undo a guest's
     /// changes to the header, so the disk gets a new top before a guest opens it.
-    pub(crate) fn has_unsettled_header(&self, disk: DiskId) -> bool {
-        self.unsettled_headers().any(|it| it == disk)
+    pub(crate) fn has_stale_header_risk(&self, disk: DiskId) -> bool {
+        self.disks_with_stale_header_risk().any(|it| it == disk)
     }
 
-    pub(crate) fn unsettled_headers(&self) -> impl Iterator<Item = DiskId> + '_ {
+    pub(crate) fn disks_with_stale_header_risk(&self) -> impl Iterator<Item = DiskId> + '_ {
         let tasks = self.attempts.values().filter(|attempt| attempt.fenced).flat_map(|attempt| &attempt.tasks);
         tasks.filter_map(|task| {
             let Task::Rebase { volume, .. } = task else { return None };
@@ -572,7 +585,7 @@ impl State {
     /// A move waits for earlier jobs on other disks of its VM, and a complete mirror for the commit of its migration.
     /// A live restore switches volumes only after a starting guest has opened them. A draining job has no work left.
     pub fn is_queued(&self, job: &Job) -> bool {
-        let is_behind = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
+        let has_earlier_job = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
         let is_starting =
             |vm: &Vm| vm.permit.is_some() && vm.observed.is_none_or(|it| it.status == GuestStatus::PoweringUp);
         match job.mirror() {
@@ -580,17 +593,17 @@ impl State {
             None if job.is_draining() => true,
             // LUNs may have no space for another copy until that of the failed attempt is deleted.
             None if let Some(JobStep::Fetch { copy, .. }) = job.steps.first() => {
-                self.domains.get(&copy.domain).is_some_and(|domain| domain.place.is_block())
-                    && super::usage::Usage::of(self)
-                        .unused()
+                self.domains.get(&copy.domain).is_some_and(|domain| domain.location.is_block())
+                    && super::usage::VolumeUsage::from_state(self)
+                        .unused_volumes()
                         .map(|(_, volume)| volume)
                         .chain(self.volumes_in_deletion())
                         .any(|volume| volume.disk == copy.disk)
             }
             None if job.kind == JobKind::LiveRestore => {
-                job.must_finish() && job.vm.and_then(|vm| self.vms.get(&vm)).is_some_and(is_starting)
+                job.is_uncancelable() && job.vm.and_then(|vm| self.vms.get(&vm)).is_some_and(is_starting)
             }
-            None => job.kind == JobKind::Move && job.vm.is_some() && is_behind(),
+            None => job.kind == JobKind::Move && job.vm.is_some() && has_earlier_job(),
         }
     }
 
@@ -600,9 +613,9 @@ impl State {
     }
 
     /// The host that should run the job's next step.
-    pub fn worker(&self, job: &Job) -> Option<HostId> {
+    pub fn worker_host(&self, job: &Job) -> Option<HostId> {
         let guest_host = job.vm.filter(|_| job.mirror().is_none()).and_then(|vm| Some(self.vms.get(&vm)?.permit?.host));
-        guest_host.or(job.host).or_else(|| self.keeper(*job.domains.first()?))
+        guest_host.or(job.host).or_else(|| self.metadata_owner(*job.domains.first()?))
     }
 
     /// Whether a domain of the job is not active. A recovery puts domains into maintenance even if they have jobs.
@@ -611,8 +624,8 @@ impl State {
     }
 
     /// The attempt with this token and its job, if it is the job's current attempt.
-    pub fn current_attempt(&self, token: Seq) -> Option<(&Attempt, &Job)> {
-        let attempt = self.attempts.get(&token)?;
-        Some((attempt, self.jobs.get(&attempt.job).filter(|job| job.attempt == Some(token))?))
+    pub fn current_attempt(&self, attempt_id: Seq) -> Option<(&Attempt, &Job)> {
+        let attempt = self.attempts.get(&attempt_id)?;
+        Some((attempt, self.jobs.get(&attempt.job).filter(|job| job.attempt == Some(attempt_id))?))
     }
 }

@@ -41,7 +41,7 @@ impl State {
     fn has_key_copy_on(&self, domain: DomainId, is_counted: impl Fn(&Host) -> bool) -> bool {
         // Hosts of release 0.4 report nothing. Only voters have the keys there, and a smaller site has one voter.
         let has_unreported_voters =
-            self.feature_level() < KEY_COPIES_LEVEL && self.hosts.len() >= usize::from(Site::VOTERS);
+            self.feature_level() < KEY_COPIES_LEVEL && self.hosts.len() >= usize::from(Site::DEFAULT_VOTERS);
         let holders = self.hosts.iter().filter(|(id, host)| {
             is_counted(host) && (self.holds_sealing_keys(**id) || has_unreported_voters && !host.is_witness())
         });
@@ -56,7 +56,7 @@ impl State {
     /// A new key is derived from the current sealing key, so any backup since the last recovery covers it.
     fn is_key_in_site_backup(&self, domain: DomainId) -> bool {
         // A site on hold uploads nothing, and has its keys from a backup.
-        if self.is_on_hold() {
+        if self.is_paused_after_restore() {
             return self.domain_keys.contains(&domain);
         }
         let recovered_at = self.site.as_ref().map(|site| site.recovered_at).unwrap_or_default();
@@ -64,11 +64,13 @@ impl State {
         let has_second_host = self.hosts.values().filter(|host| !host.is_witness()).nth(1).is_some();
         let survives_host_loss =
             |it: &Repository| has_second_host || !matches!(it.location, RepositoryLocation::Directory { .. });
-        let mut usable_repositories =
-            self.repositories.iter().filter(|(_, it)| it.site_backup && it.key_confirmed && survives_host_loss(it));
+        let mut usable_repositories = self
+            .repositories
+            .iter()
+            .filter(|(_, it)| it.stores_site_backup && it.key_confirmed && survives_host_loss(it));
         usable_repositories.any(|(name, _)| {
             let status = self.site_backups.get(name);
-            status.is_some_and(|it| it.stored_ms.is_some() && it.stored >= recovered_at && it.error.is_none())
+            status.is_some_and(|it| it.stored_ms.is_some() && it.stored_seq >= recovered_at && it.error.is_none())
         })
     }
 }

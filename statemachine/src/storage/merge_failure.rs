@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::usage::Usage;
+use super::usage::VolumeUsage;
 use super::{Allocation, DiskId, EndedJob, Job, JobKind};
 use crate::collect::CollectMap;
 use crate::reasons;
@@ -39,9 +39,9 @@ impl State {
         if last_errors.values().all(Option::is_none) {
             return BTreeMap::new();
         }
-        let usage = Usage::of(self);
+        let usage = VolumeUsage::from_state(self);
         let unmerged_disks =
-            usage.merges().filter_map(|(disk, ..)| self.disks.get(&disk)).map(|disk| disk.name.as_str());
+            usage.mergeable_pairs().filter_map(|(disk, ..)| self.disks.get(&disk)).map(|disk| disk.name.as_str());
         unmerged_disks.filter_map(|name| Some((name, last_errors.get(name).copied().flatten()?))).collect_map()
     }
 }

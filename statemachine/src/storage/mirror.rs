@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{DiskId, DomainId, DomainStatus, Job, JobId, JobStep, VolumeId, own_disks_of};
+use super::{DiskId, DomainId, DomainStatus, Job, JobId, JobStep, VolumeId, exclusive_disks_of};
 use crate::command::PreflightFailure;
 use crate::ids::{HostId, VmId};
 use crate::reasons;
@@ -48,13 +48,14 @@ impl Job {
 impl State {
     /// The job that copies the disks of this VM's uncommitted migration.
     pub fn mirror_job(&self, vm: VmId) -> Option<(JobId, &Job)> {
-        let id = JobId(self.moving(vm)?.id.0);
+        let id = JobId(self.active_migration(vm)?.id.0);
         self.jobs.get(&id).filter(|job| job.mirror().is_some()).map(|job| (id, job))
     }
 
     /// `None` if the VM is not migrating, or needs no disk copied.
     pub fn mirror_phase(&self, vm: VmId) -> Option<MirrorPhase> {
-        Some(self.mirror_job(vm)?.1.mirror()?.1)
+        let (_, job) = self.mirror_job(vm)?;
+        job.mirror().map(|(_, phase)| phase)
     }
 
     /// The volume that becomes the disk's top if the migration of its guest is committed.
@@ -65,25 +66,25 @@ impl State {
     }
 
     pub fn is_local_domain(&self, id: DomainId) -> bool {
-        self.domains.get(&id).is_some_and(|domain| domain.place.only_host().is_some())
+        self.domains.get(&id).is_some_and(|domain| domain.location.local_host().is_some())
     }
 
     pub fn has_local_layer(&self, disk: DiskId) -> bool {
-        self.domains_under([disk].into_iter()).into_iter().any(|domain| self.is_local_domain(domain))
+        self.domains_of_disks([disk].into_iter()).into_iter().any(|domain| self.is_local_domain(domain))
     }
 
     /// The disks that a live migration of the VM has to copy: its own, and those that only its snapshots still have.
     pub(crate) fn local_disks(&self, id: VmId, vm: &Vm) -> BTreeSet<DiskId> {
         let snapshot_disks =
             self.snapshots_of(id).into_iter().flat_map(|(_, snapshot)| snapshot.volumes.keys().copied());
-        let disks = self.specs_of(&id, vm).flat_map(own_disks_of).chain(snapshot_disks);
+        let disks = self.specs_of(&id, vm).flat_map(exclusive_disks_of).chain(snapshot_disks);
         disks.filter(|disk| self.has_local_layer(*disk)).collect()
     }
 
     /// The active local domain of `host` with the most free space.
     pub(crate) fn mirror_target(&self, host: HostId) -> Option<DomainId> {
         let usable = self.domains.iter().filter(|(id, domain)| {
-            domain.place.only_host() == Some(host) && self.domain_status(**id, domain) == DomainStatus::Active
+            domain.location.local_host() == Some(host) && self.domain_status(**id, domain) == DomainStatus::Active
         });
         usable.map(|(id, _)| *id).max_by_key(|id| self.domain_space(*id).map(|space| space.free_bytes))
     }
@@ -95,15 +96,15 @@ impl State {
         if disks.is_empty() {
             return None;
         }
-        let is_not_mirrored = |path: &str| DiskId::of_path(path).is_none_or(|disk| !disks.contains(&disk));
+        let is_not_mirrored = |path: &str| DiskId::from_path(path).is_none_or(|disk| !disks.contains(&disk));
         let mut spec = VmSpec::clone(running);
         spec.disks.retain(|disk| is_not_mirrored(&disk.path));
         spec.uefi_variables.take_if(|path| !is_not_mirrored(path));
         let hosts_without_domain =
             self.hosts.iter().filter(|(host, it)| it.cluster == vm.cluster && self.mirror_target(**host).is_none());
-        let why = reasons::NO_LOCAL_DOMAIN;
-        let objections =
-            hosts_without_domain.map(|(host, _)| PreflightFailure { host: *host, why: why.to_owned() }).collect();
-        Some((Vm { granted_spec: Some(Arc::new(spec)), ..vm.clone() }, objections))
+        let reason = reasons::NO_LOCAL_DOMAIN;
+        let failures =
+            hosts_without_domain.map(|(host, _)| PreflightFailure { host: *host, reason: reason.to_owned() }).collect();
+        Some((Vm { granted_spec: Some(Arc::new(spec)), ..vm.clone() }, failures))
     }
 }

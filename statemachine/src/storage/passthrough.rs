@@ -15,7 +15,8 @@ impl State {
     /// Why `vm` cannot use these disks on `host`.
     pub(crate) fn passthrough_conflict(&self, vm: VmId, disks: &[Disk], host: HostId) -> Option<String> {
         let is_on_host = |id: VmId, other: &Vm| {
-            other.permit.is_some_and(|permit| permit.host == host) || self.moving(id).is_some_and(|it| it.to == host)
+            other.permit.is_some_and(|permit| permit.host == host)
+                || self.active_migration(id).is_some_and(|it| it.to == host)
         };
         disks.iter().find_map(|disk| {
             let wwid = wwid_in_name(&disk.path)?;

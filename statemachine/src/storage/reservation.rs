@@ -61,7 +61,7 @@ impl State {
     }
 
     /// Whether the LUNs are reserved, if the host is registered on all of them.
-    fn registered_and_reserved(&self, domain: DomainId, host: HostId) -> Option<bool> {
+    fn is_reserved_if_registered(&self, domain: DomainId, host: HostId) -> Option<bool> {
         let lun_count = self.domains.get(&domain)?.layout.luns.len();
         match self.registrations.get(&(domain, host))? {
             Registration::Reported(RegistrationStatus::Registered { luns, is_reserved })
@@ -76,7 +76,7 @@ impl State {
     }
 
     pub fn is_on_ceph(&self, domain: DomainId) -> bool {
-        self.domains.get(&domain).is_some_and(|it| it.place.ceph().is_some())
+        self.domains.get(&domain).is_some_and(|it| it.location.ceph().is_some())
     }
 
     /// The address whose blocklist entry evicts the host.
@@ -88,28 +88,29 @@ impl State {
     }
 
     pub fn is_registered(&self, domain: DomainId, host: HostId) -> bool {
-        self.registered_and_reserved(domain, host).is_some()
+        self.is_reserved_if_registered(domain, host).is_some()
     }
 
     /// Whether a host has seen the reservation on all LUNs. That of an unreachable host may be out of date.
     pub fn is_reserved(&self, domain: DomainId) -> bool {
-        let mut hosts = self.registrations_on(domain).filter(|(host, _)| !self.losses.contains(host));
-        hosts.any(|(host, _)| self.registered_and_reserved(domain, host) == Some(true))
+        let mut hosts = self.registrations_on(domain).filter(|(host, _)| !self.lost_hosts.contains(host));
+        hosts.any(|(host, _)| self.is_reserved_if_registered(domain, host) == Some(true))
     }
 
     /// A reachable host that uses the domain and would lose write access if its LUNs were reserved now.
     pub fn unregistered_host(&self, domain: DomainId) -> Option<HostId> {
         let data_center = self.domains.get(&domain)?.data_center;
         let mut hosts = self.hosts.iter().filter(|(id, host)| {
-            let is_up = crate::view::is_up(self, **id) && !host.is_witness() && !self.is_outside(**id, data_center);
-            is_up && !self.domain_troubles.contains(&(**id, domain))
+            let is_up =
+                crate::view::is_up(self, **id) && !host.is_witness() && !self.is_outside_data_center(**id, data_center);
+            is_up && !self.domain_errors.contains(&(**id, domain))
         });
         hosts.find(|(id, _)| !self.is_registered(domain, **id)).map(|(id, _)| *id)
     }
 
     /// Whether the host, unreachable or not, has no process left from before.
-    pub(crate) fn is_known_off(&self, host: HostId) -> bool {
-        let evidence = self.losses.get(&host).and_then(|loss| loss.evidence);
+    pub(crate) fn is_confirmed_powered_off(&self, host: HostId) -> bool {
+        let evidence = self.lost_hosts.get(&host).and_then(|loss| loss.evidence);
         matches!(evidence, Some(ReleaseEvidence::Operator | ReleaseEvidence::Power))
     }
 

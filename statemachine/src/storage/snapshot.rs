@@ -60,7 +60,7 @@ impl Snapshot {
 
     /// The definition that a restore gives to a VM that has `present`. Its disks keep their backup setting. A detached
     /// disk has backups of its own, so it returns as included, unless the end of a preview brings it back.
-    pub(crate) fn spec_over(&self, current: &VmSpec) -> VmSpec {
+    pub(crate) fn restored_spec(&self, current: &VmSpec) -> VmSpec {
         let (mut spec, ends_preview) = (VmSpec::clone(&self.spec), self.kind == SnapshotKind::BeforePreview);
         for disk in &mut spec.disks {
             let attached = current.disks.iter().find(|it| it.path == disk.path);

@@ -18,7 +18,7 @@ impl State {
         let tops: Vec<_> = disks.keys().filter_map(|disk| self.disks.get(disk)?.top).collect();
         for head in tops.into_iter().chain(self.snapshots.values().flat_map(Snapshot::all_volumes)) {
             if let Some(domains) = self.volumes.get(&head).and_then(|volume| disks.get_mut(&volume.disk)) {
-                domains.extend(self.chain(head).into_iter().flatten().map(|(_, volume)| volume.domain));
+                domains.extend(self.backing_chain(head).into_iter().flatten().map(|(_, volume)| volume.domain));
             }
         }
         disks.retain(|_, domains| domains.len() > 1);

@@ -35,7 +35,8 @@ pub struct PoolMember {
     pub pool: String,
     pub taken: bool,
     /// The seq at which the VM's disks were last reset to the template.
-    pub fresh_at: Seq,
+    #[serde(rename = "fresh_at")]
+    pub reset_at: Seq,
 }
 
 impl VmPool {
@@ -59,7 +60,7 @@ impl State {
     pub fn needs_stateless_reset(&self, id: VmId) -> bool {
         let (Some(member), Some(vm)) = (self.pool_members.get(&id), self.vms.get(&id)) else { return false };
         self.pools.get(&member.pool).is_some_and(|pool| pool.stateless)
-            && self.held_spec(&id, vm).is_none()
-            && vm.last_exit.as_ref().is_some_and(|exit| exit.at > member.fresh_at)
+            && self.active_or_suspended_spec(&id, vm).is_none()
+            && vm.last_exit.as_ref().is_some_and(|exit| exit.at > member.reset_at)
     }
 }

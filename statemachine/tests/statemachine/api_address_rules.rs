@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use proptest::strategy::ValueTree;
 use proptest::test_runner::{RngSeed, TestRunner};
 use statemachine::command::{Actor, ApiReport, Command, InboundCommand};
 use statemachine::network::{ApiAddress, ApiPhase};
@@ -72,11 +73,13 @@ fn the_address_leaves_a_suspected_host_or_one_in_maintenance_and_stays_away() {
     cluster.root(Command::HostMaintenance { host: one }).unwrap();
     let second = cluster.assign();
     assert_eq!(second.holder, Some(three));
-    assert!(!second.is_for(three, Duration::from_secs(8)) && second.is_for(three, Duration::from_secs(9)));
+    assert!(
+        !second.may_be_held_by(three, Duration::from_secs(8)) && second.may_be_held_by(three, Duration::from_secs(9))
+    );
     assert!(cluster.report_api(1, second.since, ApiReport::Released).is_err());
     assert!(cluster.report_api(0, first.since, ApiReport::Released).is_err());
     cluster.report_api(0, second.since, ApiReport::Released).unwrap();
-    assert!(cluster.api().is_for(three, Duration::ZERO));
+    assert!(cluster.api().may_be_held_by(three, Duration::ZERO));
 
     cluster.duty(Command::HostSuspect { host: three }).unwrap();
     assert_eq!(cluster.assign().holder, Some(one), "a host in maintenance is better than none");
@@ -143,7 +146,7 @@ fn simulate(mut cluster: Cluster, seconds: &[Second], haste: u64) -> (bool, u32)
             }
             let Some(api) = model.applied.1.as_ref().filter(|_| runs) else { continue };
             model.known = if model.known.0 == api.since { model.known } else { (api.since, now) };
-            if !api.is_for(own, Duration::from_secs(now - model.known.1 + haste)) {
+            if !api.may_be_held_by(own, Duration::from_secs(now - model.known.1 + haste)) {
                 model.has_until = 0;
                 let _ = cluster.report_api(index, api.since, ApiReport::Released);
             } else if let Some((sent, _)) = model.grant.filter(|(_, seq)| model.applied.0 >= *seq) {
@@ -151,7 +154,8 @@ fn simulate(mut cluster: Cluster, seconds: &[Second], haste: u64) -> (bool, u32)
                 let until = sent + ApiAddress::LIFETIME.as_secs() + 1;
                 takeovers += u32::from(model.has_until < now && now <= until);
                 model.has_until = until;
-                let report = if second.change == 16 { ApiReport::Failed("no link".to_owned()) } else { ApiReport::Active };
+                let report =
+                    if second.change == 16 { ApiReport::Failed("no link".to_owned()) } else { ApiReport::Active };
                 let _ = cluster.report_api(index, api.since, report);
             }
         }

@@ -26,7 +26,7 @@ fn site_with_vms() -> (Site, [VmId; 2]) {
 /// Submits what the leader would. No host does anything.
 fn plan(site: &mut Site) {
     for _ in 0..4 {
-        for command in backup::due(&site.state(), site.cluster.clock_ms, &|_| None) {
+        for command in backup::due_commands(&site.state(), site.cluster.clock_ms, &|_| None) {
             site.cluster.duty(command).unwrap();
         }
     }
@@ -42,13 +42,15 @@ fn start(site: &mut Site, vms: [VmId; 2]) -> Seq {
 fn take(site: &mut Site, vm: VmId) -> Seq {
     let state = site.state();
     let (job, known) = state.jobs.iter().find(|(_, job)| job.vm == Some(vm)).expect("a job");
-    let (host, report) = (state.worker(known).unwrap(), StorageReport::Take { job: *job });
+    let (host, report) = (state.worker_host(known).unwrap(), StorageReport::RequestAttempt { job: *job });
     site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap().seq
 }
 
-fn report(site: &mut Site, token: Seq, stage: BackupGroupStage) -> Result<(), Rejection> {
-    let host = site.state().attempts.get(&token).unwrap().host;
-    site.cluster.submit(Actor::Host(host), host, BackupCommand::GroupReport { host, token, stage }.into()).map(drop)
+fn report(site: &mut Site, attempt_id: Seq, stage: BackupGroupStage) -> Result<(), Rejection> {
+    let host = site.state().attempts.get(&attempt_id).unwrap().host;
+    site.cluster
+        .submit(Actor::Host(host), host, BackupCommand::GroupReport { host, attempt_id, stage }.into())
+        .map(drop)
 }
 
 fn hold(site: &mut Site, vm: VmId) -> Seq {
@@ -57,8 +59,9 @@ fn hold(site: &mut Site, vm: VmId) -> Seq {
     token
 }
 
-fn end(site: &mut Site, token: Seq, outcome: Outcome) {
-    let (host, report) = (site.state().attempts.get(&token).unwrap().host, StorageReport::Ended { token, outcome });
+fn end(site: &mut Site, attempt_id: Seq, outcome: Outcome) {
+    let (host, report) =
+        (site.state().attempts.get(&attempt_id).unwrap().host, StorageReport::Ended { attempt_id, outcome });
     site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap();
 }
 
@@ -67,7 +70,7 @@ fn done() -> Outcome {
 }
 
 fn cut_ms(site: &Site, group: Seq) -> Option<u64> {
-    site.state().backup_groups.get(&group).unwrap().cut_ms
+    site.state().backup_groups.get(&group).unwrap().consistency_point_ms
 }
 
 fn checkpoint_ms(site: &Site, vm: VmId) -> Option<u64> {
@@ -172,7 +175,8 @@ fn a_schedule_repeats_the_whole_group_after_a_failure() {
     let set = |definition| Command::from(BackupCommand::GroupScheduleSet { name: "nightly".to_owned(), definition });
     assert!(site.root(set(of_all)).is_err());
     site.set_up(set(definition.clone()));
-    let task = site.cluster.duty(backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0)).unwrap().seq;
+    let task =
+        site.cluster.duty(backup::due_commands(&site.state(), site.cluster.clock_ms, &|_| None).remove(0)).unwrap().seq;
     site.cluster.root(BackupCommand::TaskCancel { task }.into()).unwrap();
     plan(&mut site);
     assert!(site.state().backup_tasks.is_empty(), "the member that had no task waits too");

@@ -36,8 +36,8 @@ pub(crate) fn plan(site: &mut Site) {
         let (state, now_ms) = (site.state(), site.cluster.clock_ms);
         let last_daily_ms = |_: &BackupSchedule| Some(now_ms - now_ms % DAY_MS);
         let (before, leader) = (site.cluster.fold.head.seq, site.cluster.host(0));
-        for command in backup::due(&state, now_ms, &last_daily_ms) {
-            site.submit(&Actor::Duty(leader), command.clone()).unwrap_or_else(|why| panic!("{command:?}: {why}"));
+        for command in backup::due_commands(&state, now_ms, &last_daily_ms) {
+            site.submit(&Actor::LeaderTask(leader), command.clone()).unwrap_or_else(|why| panic!("{command:?}: {why}"));
         }
         if site.cluster.fold.head.seq == before {
             return;
@@ -55,8 +55,10 @@ pub(crate) fn report(
     attempt: &BackupAttempt,
     report: BackupReport,
 ) -> Result<(), Rejection> {
-    let BackupAttempt { host, token, .. } = *attempt;
-    site.cluster.submit(Actor::Host(host), host, BackupCommand::Report { host, task, token, report }.into()).map(drop)
+    let BackupAttempt { host, attempt_id, .. } = *attempt;
+    site.cluster
+        .submit(Actor::Host(host), host, BackupCommand::Report { host, task, attempt_id, report }.into())
+        .map(drop)
 }
 
 pub(crate) fn start(site: &mut Site, vm: VmId) -> Seq {
@@ -168,10 +170,10 @@ fn begin_merge(site: &mut Site, vm: VmId) -> Seq {
     finish_all(site, false);
     let task = start(site, vm);
     report(site, task, &attempt(site, task), BackupReport::Ended(BackupOutcome::Stored(stored(task.0)))).unwrap();
-    let remove = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    let remove = backup::due_commands(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
     let job = JobId(site.cluster.duty(remove).unwrap().seq.0);
-    let host = site.state().worker(site.state().jobs.get(&job).unwrap()).unwrap();
-    let take = StorageCommand::Report { host, report: StorageReport::Take { job } };
+    let host = site.state().worker_host(site.state().jobs.get(&job).unwrap()).unwrap();
+    let take = StorageCommand::Report { host, report: StorageReport::RequestAttempt { job } };
     site.cluster.submit(Actor::Host(host), host, take.into()).unwrap().seq
 }
 
@@ -181,7 +183,7 @@ fn the_merge_of_a_checkpoint_is_canceled_for_a_start() {
     let db = site.cluster.vm("db");
     begin_merge(&mut site, db);
     site.cluster.root(Command::VmStart { vm: db, host: None }).unwrap();
-    let cancel = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    let cancel = backup::due_commands(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
     site.cluster.duty(cancel).unwrap();
     site.run_without_jobs();
     assert!(site.state().vms.get(&db).unwrap().permit.is_some());
@@ -192,13 +194,14 @@ fn a_migration_follows_a_canceled_merge_only_after_its_host_has_stopped_writing(
     let mut site = site();
     let db = site.cluster.vm("db");
     site.set_up(Command::VmStart { vm: db, host: None });
-    let (token, host) = (begin_merge(&mut site, db), site.cluster.permit("db").host);
+    let (attempt_id, host) = (begin_merge(&mut site, db), site.cluster.permit("db").host);
     site.cluster.root(Command::HostMaintenance { host }).unwrap();
-    let cancel = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    let cancel = backup::due_commands(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
     site.cluster.duty(cancel).unwrap();
     let error = site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap_err().to_string();
     assert!(error.contains("has not stopped yet"), "{error}");
-    let ended = StorageCommand::Report { host, report: StorageReport::Ended { token, outcome: Outcome::Interrupted } };
+    let ended =
+        StorageCommand::Report { host, report: StorageReport::Ended { attempt_id, outcome: Outcome::Interrupted } };
     site.cluster.submit(Actor::Host(host), host, ended.into()).unwrap();
     site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap();
 }
@@ -357,7 +360,8 @@ fn a_backup_that_passes_its_own_verification_is_not_damaged_any_more() {
     let mut site = site();
     let (repository, backup) = ("vault".to_owned(), stored(1).id);
     for damaged in [BTreeSet::from([backup.clone()]), BTreeSet::new()] {
-        let verify = BackupCommand::ReadBack { repository: repository.clone(), backup: backup.clone(), salvage: false };
+        let verify =
+            BackupCommand::VerifyOrSalvage { repository: repository.clone(), backup: backup.clone(), salvage: false };
         let task = site.root(verify.into()).unwrap().seq;
         let (running, damaged_backups) = (attempt(&site, task), damaged.clone());
         let result = MaintenanceResult { damaged_backups, ..MaintenanceResult::default() };
@@ -473,10 +477,10 @@ fn a_copy_follows_each_backup_and_a_failed_one_is_retried_without_blocking_the_r
     site.cluster.clock_ms += HOUR_MS / 4;
     plan(&mut site);
     let task = *site.state().backup_tasks.iter().next().expect("the retry").0;
-    let BackupAttempt { host, token, .. } = attempt(&site, task);
-    let copied = |token| BackupCommand::CopyReport { host, task, token, backups: 1, error: None }.into();
+    let BackupAttempt { host, attempt_id, .. } = attempt(&site, task);
+    let copied = |attempt_id| BackupCommand::CopyReport { host, task, attempt_id, backups: 1, error: None }.into();
     assert!(site.cluster.submit(Actor::Host(host), host, copied(Seq(1))).is_err());
-    site.cluster.submit(Actor::Host(host), host, copied(token)).unwrap();
+    site.cluster.submit(Actor::Host(host), host, copied(attempt_id)).unwrap();
     let status = site.state().copy_statuses.get("offsite").unwrap().clone();
     assert!(status.copied_ms.is_some() && status.failure.is_none() && !status.is_due, "{status:?}");
 }

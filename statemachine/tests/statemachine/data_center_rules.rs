@@ -35,10 +35,10 @@ fn add_east(site: &mut Site) -> East {
         InventoryCommand::ClusterCreate { name: "far".to_owned(), settings: Default::default(), data_center: Some(id) };
     let cluster = ClusterId(site.root(create.into()).unwrap().seq.0);
     site.set_up(InventoryCommand::HostClusterSet { host, cluster }.into());
-    let place = DomainPlace::Shared { path: "/srv/san".to_owned() };
-    let add = StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), place, secret: None, generation: 1 };
+    let location = DomainPlace::Shared { path: "/srv/san".to_owned() };
+    let add = StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), location, secret: None, generation: 1 };
     site.cluster.submit(Actor::Root(host), host, add.into()).unwrap();
-    site.set_up(StorageCommand::DomainStock { domain: SAN, items: Vec::new() }.into());
+    site.set_up(StorageCommand::DomainImportRecords { domain: SAN, items: Vec::new() }.into());
     East { id, cluster, host }
 }
 
@@ -47,7 +47,7 @@ fn each_data_center_has_its_own_spm_and_storage() {
     let mut site = Site::new();
     let east = add_east(&mut site);
     let state = site.state();
-    assert_eq!((state.keeper(NAS), state.keeper(SAN)), (Some(site.cluster.host(1)), Some(east.host)));
+    assert_eq!((state.metadata_owner(NAS), state.metadata_owner(SAN)), (Some(site.cluster.host(1)), Some(east.host)));
     assert_eq!(state.domain_access_error(NAS, east.host).unwrap(), "storage domain nas is in another data center");
 
     site.set_up(blank_disk("far", MIB, SAN));
@@ -87,13 +87,13 @@ fn the_spm_and_the_domain_errors_of_a_host_stay_in_their_data_center() {
     let (spm, third) = (site.cluster.host(1), site.cluster.host(2));
     let report = |host| StorageCommand::Report {
         host,
-        report: StorageReport::Reach { domain: NAS, trouble: Some("timeout".to_owned()) },
+        report: StorageReport::Reachability { domain: NAS, error: Some("timeout".to_owned()) },
     };
     site.cluster.submit(Actor::Host(third), third, report(third).into()).unwrap();
-    assert!(!site.state().takes_guests(third));
+    assert!(!site.state().accepts_guests(third));
     let east = add_east(&mut site);
     site.cluster.submit(Actor::Host(third), third, report(third).into()).unwrap();
-    assert!(site.state().takes_guests(third));
+    assert!(site.state().accepts_guests(third));
 
     assert_rejected(
         &mut site,
@@ -141,7 +141,7 @@ fn vms_follow_their_detached_domain_to_another_data_center() {
         .unwrap();
     site.set_up(to_default.into());
     site.set_up(set_phase(SAN, DomainPhase::Active));
-    assert_eq!(site.state().keeper(SAN), Some(site.cluster.host(1)));
+    assert_eq!(site.state().metadata_owner(SAN), Some(site.cluster.host(1)));
     assert!(site.cluster.start("far").unwrap_err().to_string().contains("another data center"));
     site.set_up(InventoryCommand::VmClusterSet { vm: site.cluster.vm("far"), cluster: DEFAULT }.into());
     site.cluster.start("far").unwrap();

@@ -75,7 +75,7 @@ fn insert(state: &mut State, kind: &str, server: &str) {
 /// What `after` denies and `before` does not, if the name `server` has these addresses.
 fn newly_denied(before: &State, after: &State, addresses: &str) -> String {
     let addresses: BTreeSet<IpAddr> = addresses.split(' ').map(|ip| ip.parse().unwrap()).collect();
-    let infrastructure = Infrastructure::of(after);
+    let infrastructure = Infrastructure::from_state(after);
     let names = infrastructure.all_names().into_iter().filter(|name| name == "server");
     let resolved: BTreeMap<_, _> = names.map(|name| (name, addresses.clone())).collect();
     let (old, new) = (DenyList::from_log(before), DenyList::new(after, &infrastructure, &resolved));
@@ -123,7 +123,7 @@ fn only_a_named_service_with_public_addresses_and_a_standard_port_stays_open() {
     let mut before = Cluster::with_network(1).fold.state;
     let nic = HostNic { addresses: ["192.88.99.130/25".parse().unwrap()].into(), ..HostNic::default() };
     let host = *before.hosts.iter().next().unwrap().0;
-    before.machines.insert(host, HostMachine { nics: [nic].into(), ..HostMachine::default() });
+    before.host_inventories.insert(host, HostMachine { nics: [nic].into(), ..HostMachine::default() });
     for (kind, server, addresses, expected) in [
         ("s3", "https://server/bucket", PUBLIC, ""),
         ("image", "http://server/disk.qcow2", PUBLIC, ""),
@@ -162,7 +162,7 @@ fn without_the_deny_list_of_its_host_a_guests_outbound_traffic_is_at_best_unknow
     let verdict = |ip: &str, port| {
         let from = Endpoint { vm: Some(cluster.vm("web")), ..Endpoint::default() };
         let to = Endpoint { ip: ip.parse().ok(), ..Endpoint::default() };
-        state.explain_with((&from, &to), IpProtocol::Udp, Some(port), None).unwrap().verdict
+        state.explain_with_deny_list((&from, &to), IpProtocol::Udp, Some(port), None).unwrap().verdict
     };
     assert_eq!([verdict("10.5.0.1", 162), verdict("10.5.0.1", 161)], [Verdict::Blocked, Verdict::Unknown]);
     // `--allow` does not open the port of plain VXLAN.

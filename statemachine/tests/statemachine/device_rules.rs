@@ -1,6 +1,6 @@
 //! Rules for device hot plug, memory ballooning, CPU models and migration policies.
 
-use statemachine::command::{Actor, Command, Level8Change, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, Command, MachineChange, PlatformChange, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
@@ -50,7 +50,8 @@ fn unplug(cluster: &mut Cluster, vm: VmId, id: &str) -> Result<(), Rejection> {
 fn report_device(cluster: &mut Cluster, name: &str, device: &str, status: DeviceReport) {
     let (vm, permit) = (cluster.vm(name), cluster.permit(name));
     let report = cluster.report(permit.host);
-    let command = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device: device.to_owned(), word: status };
+    let command =
+        Command::ReportVmDevice { report, vm, epoch: permit.epoch, device: device.to_owned(), device_report: status };
     cluster.submit(Actor::Host(permit.host), permit.host, command).expect("the host runs the guest");
     assert_eq!(invariants::check(&cluster.fold.state), []);
 }
@@ -61,7 +62,7 @@ fn granted(cluster: &Cluster, vm: VmId) -> VmSpec {
 }
 
 fn plugs(cluster: &Cluster, vm: VmId) -> PendingHotplugs {
-    cluster.fold.state.plugs.get(&vm).cloned().unwrap_or_default()
+    cluster.fold.state.hotplugs.get(&vm).cloned().unwrap_or_default()
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn a_disk_that_is_plugged_belongs_to_the_guest_before_its_host_acts() {
     let (mut cluster, vm) = running();
     plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap();
     assert_eq!(granted(&cluster, vm).device_ids().collect::<Vec<_>>(), ["root", "data", "n0"]);
-    assert!(plugs(&cluster, vm).coming.contains("data"));
+    assert!(plugs(&cluster, vm).plugging.contains("data"));
     let slots: Vec<_> = granted(&cluster, vm).disks.iter().map(|disk| disk.slot).collect();
     assert_eq!(slots, [Some(1), Some(2)], "existing devices keep their slots");
     assert_eq!(cluster.fold.state.vms.get(&vm).unwrap().spec.disks, granted(&cluster, vm).disks);
@@ -77,8 +78,8 @@ fn a_disk_that_is_plugged_belongs_to_the_guest_before_its_host_acts() {
     cluster.root(Cluster::define_on_disk("db", "/srv/data", false)).unwrap();
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })), "S2");
     report_device(&mut cluster, "web", "data", DeviceReport::Plugged);
-    assert!(plugs(&cluster, vm).coming.is_empty());
-    assert!(!cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec());
+    assert!(plugs(&cluster, vm).plugging.is_empty());
+    assert!(!cluster.fold.state.vms.get(&vm).unwrap().has_spec_drift());
 }
 
 #[test]
@@ -87,7 +88,7 @@ fn an_unplugged_disk_stays_in_use_until_it_is_closed() {
     unplug(&mut cluster, vm, "root").unwrap();
     cluster.root(Cluster::define_on_disk("db", "/srv/root", false)).unwrap();
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })));
-    report_device(&mut cluster, "web", "root", DeviceReport::Kept("the guest keeps it".to_owned()));
+    report_device(&mut cluster, "web", "root", DeviceReport::NotUnplugged("the guest keeps it".to_owned()));
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })));
     let back = plug(&mut cluster, vm, Disk::raw("root", "/srv/root")).unwrap_err();
     assert!(back.to_string().contains("being unplugged"), "{back}");
@@ -138,7 +139,7 @@ fn a_modified_device_is_pending_until_the_next_start() {
     let faster = Disk { read_only: true, ..Disk::raw("root", "/srv/root") };
     change(&mut cluster, vm, VmSpecChange { disks: Some(vec![faster]), ..VmSpecChange::default() }).unwrap();
     assert!(!granted(&cluster, vm).disks[0].read_only);
-    assert!(cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec());
+    assert!(cluster.fold.state.vms.get(&vm).unwrap().has_spec_drift());
     assert_eq!(plugs(&cluster, vm), PendingHotplugs::default());
 }
 
@@ -148,11 +149,11 @@ fn only_expected_device_reports_are_recorded() {
     plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap();
     let before = cluster.fold.head.seq;
     report_device(&mut cluster, "web", "data", DeviceReport::Unplugged);
-    report_device(&mut cluster, "web", "root", DeviceReport::Kept("why".to_owned()));
+    report_device(&mut cluster, "web", "root", DeviceReport::NotUnplugged("why".to_owned()));
     report_device(&mut cluster, "web", "other", DeviceReport::Plugged);
     assert_eq!(cluster.fold.head.seq, before, "unsolicited reports are ignored");
     report_device(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
-    assert!(plugs(&cluster, vm).coming.contains("data"), "the hot plug is retried");
+    assert!(plugs(&cluster, vm).plugging.contains("data"), "the hot plug is retried");
     let seq = cluster.fold.head.seq;
     report_device(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
     assert_eq!(cluster.fold.head.seq, seq, "a repeated report is not recorded");
@@ -186,7 +187,7 @@ fn a_failed_media_change_is_reported_until_resolved() {
     let seq = cluster.fold.head.seq;
     report_device(&mut cluster, "web", "CD2", missing());
     report_device(&mut cluster, "web", "CD1", DeviceReport::Unplugged);
-    report_device(&mut cluster, "web", "CD1", DeviceReport::Kept("why".to_owned()));
+    report_device(&mut cluster, "web", "CD1", DeviceReport::NotUnplugged("why".to_owned()));
     assert_eq!(cluster.fold.head.seq, seq, "CD2 does not exist, and CD1 has no pending report");
 }
 
@@ -195,7 +196,7 @@ fn setting_an_ejected_image_again_reinserts_it() {
     let (mut cluster, vm) = with_cdrom();
     let again = |cluster: &mut Cluster| {
         let cdroms = Some(vec!["/a.iso".to_owned()]);
-        let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
+        let machine = MachineChange::from_platform(PlatformChange { cdroms, ..PlatformChange::default() });
         change(cluster, vm, VmSpecChange { machine, ..VmSpecChange::default() }).unwrap();
         plugs(cluster, vm).reported.get("CD1").cloned()
     };
@@ -215,7 +216,7 @@ fn setting_an_ejected_image_again_reinserts_it() {
     // The same, combined with another change.
     report_device(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
     let cdroms = Some(vec!["/a.iso".to_owned()]);
-    let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
+    let machine = MachineChange::from_platform(PlatformChange { cdroms, ..PlatformChange::default() });
     change(&mut cluster, vm, VmSpecChange { vcpus: Some(3), machine, ..VmSpecChange::default() }).unwrap();
     assert_eq!(plugs(&cluster, vm).reported.get("CD1"), Some(&DeviceReport::Unplugged));
 }
@@ -254,7 +255,7 @@ fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fingerpr
     };
     let report = cluster.report(host);
     cluster
-        .submit(Actor::Host(host), host, Command::ReportProcessor { report, processor })
+        .submit(Actor::Host(host), host, Command::ReportCpu { report, processor })
         .expect("the host may report this");
 }
 
@@ -274,7 +275,7 @@ fn a_guest_gets_the_model_that_its_cluster_has_in_common_when_it_starts() {
     assert_eq!(model(&cluster, "web"), CpuModel::V2);
     report_cpu(&mut cluster, second, &[CpuModel::V3, CpuModel::V2], "b");
     assert_eq!(model(&cluster, "web"), CpuModel::V2, "the model is fixed while the guest runs");
-    assert!(!cluster.fold.state.vms.get(&cluster.vm("web")).unwrap().runs_with_another_spec());
+    assert!(!cluster.fold.state.vms.get(&cluster.vm("web")).unwrap().has_spec_drift());
 }
 
 #[test]
@@ -331,7 +332,7 @@ fn a_guest_keeps_the_version_of_its_model_that_it_was_started_with() {
     let new = with_model(&mut cluster, "new", CpuModel::V3);
     assert_eq!((model(&cluster, old), model(&cluster, new)), (CpuModel::V3, CpuModel::V3R2));
     for vm in [old, new] {
-        assert!(!cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec(), "no change is pending");
+        assert!(!cluster.fold.state.vms.get(&vm).unwrap().has_spec_drift(), "no change is pending");
         cluster.root(Command::VmMigrate { vm, host: Some(second) }).expect("all hosts run it");
     }
     assert_eq!((model(&cluster, old), model(&cluster, new)), (CpuModel::V3, CpuModel::V3R2));
@@ -365,7 +366,7 @@ fn maintenance_evacuates_guests_unless_the_policy_forbids_it() {
     for command in migrations(&cluster) {
         cluster.duty(command).expect("the other host has capacity");
     }
-    assert!(cluster.fold.state.moving(vm).is_some());
+    assert!(cluster.fold.state.active_migration(vm).is_some());
     let seq = cluster.fold.head.seq;
     for command in migrations(&cluster) {
         cluster.duty(command).expect("a repeated request is a no-op");

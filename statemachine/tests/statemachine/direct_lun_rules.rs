@@ -4,7 +4,7 @@ use statemachine::Rejection;
 use statemachine::command::{CloneSource, Command, StorageCommand, VmSpecChange};
 use statemachine::ids::{DomainId, VmId};
 use statemachine::state::{Devices, Disk, DiskFormat, Scope, StopMode, UserRole, VmSpec};
-use statemachine::storage::{DomainPlace, DomainRecord, Snapshot, own_disks_of};
+use statemachine::storage::{DomainPlace, DomainRecord, Snapshot, exclusive_disks_of};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
@@ -43,12 +43,12 @@ fn assert_plug_rejected(site: &mut Site, vm: &str, disk: Disk, cause: &str) {
 }
 
 fn add_block_domain(lun: &str) -> Command {
-    let place = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi: None };
-    StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), place, secret: None, generation: 1 }.into()
+    let location = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi: None };
+    StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), location, secret: None, generation: 1 }.into()
 }
 
 fn partial_snapshot(site: &Site, vm: VmId, memory: bool) -> Command {
-    let disks = own_disks_of(&site.state().vms.get(&vm).unwrap().spec).collect();
+    let disks = exclusive_disks_of(&site.state().vms.get(&vm).unwrap().spec).collect();
     StorageCommand::SnapshotCreatePartial { vm, name: Some("part".to_owned()), note: String::new(), memory, disks }
         .into()
 }
@@ -134,7 +134,7 @@ fn no_snapshot_or_copy_omits_a_lun_silently() {
     let copy = |from| clone_vm("copy", from, VmSpecChange::default());
     assert_rejected(&mut site, ROOT, snapshot(db, "all"), "is a direct LUN");
     assert_rejected(&mut site, ROOT, copy(CloneSource::Vm(db)), "is a direct LUN");
-    assert!(site.state().backup_obstacle(db).unwrap().contains("is a direct LUN"));
+    assert!(site.state().backup_blocker(db).unwrap().contains("is a direct LUN"));
 
     site.set_up(Command::VmStart { vm: db, host: None });
     let with_memory = partial_snapshot(&site, db, true);
@@ -183,12 +183,12 @@ fn no_template_passes_a_lun_on_to_the_vms_of_a_pool() {
 fn an_imported_vm_with_the_same_lun_is_defined_and_does_not_run_beside_the_other() {
     for (path, order) in [LUN, ALIASES[0]].into_iter().flat_map(|it| [(it, ["db", "twin"]), (it, ["twin", "db"])]) {
         let (mut site, _) = site_with_lun();
-        let (domain, place) = (DomainId(Uuid::from_u128(9)), DomainPlace::Shared { path: "/srv/old".to_owned() });
-        let add = StorageCommand::DomainAdd { domain, name: "old".to_owned(), place, secret: None, generation: 1 };
+        let (domain, location) = (DomainId(Uuid::from_u128(9)), DomainPlace::Shared { path: "/srv/old".to_owned() });
+        let add = StorageCommand::DomainAdd { domain, name: "old".to_owned(), location, secret: None, generation: 1 };
         site.set_up(add.into());
         let (id, spec) = (VmId(Uuid::from_u128(5)), VmSpec { disks: vec![disk(path)], ..Cluster::spec(1, 64) });
         let items = vec![DomainRecord::Vm { id, name: "twin".to_owned(), spec: spec.into() }];
-        site.set_up(StorageCommand::DomainStock { domain, items }.into());
+        site.set_up(StorageCommand::DomainImportRecords { domain, items }.into());
         let [first, second] = order.map(|name| Command::VmStart { vm: site.cluster.vm(name), host: None });
         site.set_up(first);
         let rejection = site.root(second).unwrap_err();

@@ -1,11 +1,11 @@
 //! The settings of a disk: who changes them, which copies have them, and what delete protection rejects.
 
-use statemachine::command::{BackupCommand, CloneSource, DiskOrigin, RestoreOrder, RestoreTarget, StorageCommand};
+use statemachine::command::{BackupCommand, CloneSource, DiskOrigin, RestoreParams, RestoreTarget, StorageCommand};
 use statemachine::event::DiskSettingsChanged;
 use statemachine::ids::DiskId;
 use statemachine::settings::{DiskSetting, DiskSettings};
 use statemachine::state::{Scope, UserRole, VmSpec};
-use statemachine::storage::{Description, DomainPhase, DomainPlace, MIB, own_disks_of};
+use statemachine::storage::{DomainMetadata, DomainPhase, DomainPlace, MIB, exclusive_disks_of};
 use statemachine::{Command, Event, codec};
 
 use crate::escalation::site::{DEFAULT, NAS, SAN, Site, blank_disk, clone_vm, new_disk, set_phase};
@@ -26,7 +26,7 @@ fn spec(site: &Site, vm: &str) -> VmSpec {
 }
 
 fn first_disk(spec: &VmSpec) -> DiskId {
-    own_disks_of(spec).next().unwrap()
+    exclusive_disks_of(spec).next().unwrap()
 }
 
 /// The settings of: a copy of the disk, a clone, a template, a restored copy, a restored original, an imported disk.
@@ -44,7 +44,7 @@ fn derived(settings: &[DiskSetting]) -> [DiskSettings; 6] {
     for (name, is_copy) in [("restored-copy", true), ("restored", false)] {
         let target = RestoreTarget::NewVm { name: name.to_owned(), is_copy, cluster: Some(DEFAULT), domain: Some(NAS) };
         let vm = serde_json::from_value(serde_json::to_value(&saved).unwrap()).unwrap();
-        let order = RestoreOrder { repository: "vault".to_owned(), backup: samples::backup::stored(1).id, vm, target };
+        let order = RestoreParams { repository: "vault".to_owned(), backup: samples::backup::stored(1).id, vm, target };
         let command = Command::from(BackupCommand::Restore(Box::new(order)));
         assert_eq!(command.feature_level(), 14, "a host of 0.4 cannot decode the settings");
         site.set_up(codec::decode(&codec::encode(&command)).unwrap());
@@ -54,14 +54,14 @@ fn derived(settings: &[DiskSetting]) -> [DiskSettings; 6] {
     site.set_up(blank_disk("moved", MIB, SAN));
     let moved = site.state().find_disk("moved").unwrap();
     site.set_up(set(moved, settings));
-    let items = Description::of(&site.state(), SAN).unwrap().items;
+    let items = DomainMetadata::from_state(&site.state(), SAN).unwrap().items;
     site.set_up(set(moved, &[DiskSetting::DeleteProtected(false)]));
     site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
     assert!(site.state().settings_of_disk(moved).is_default());
-    let (name, place) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
+    let (name, location) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
     for command in [
-        StorageCommand::DomainAdd { domain: SAN, name, place, secret: None, generation: 2 },
-        StorageCommand::DomainStock { domain: SAN, items },
+        StorageCommand::DomainAdd { domain: SAN, name, location, secret: None, generation: 2 },
+        StorageCommand::DomainImportRecords { domain: SAN, items },
     ] {
         site.cluster.root(command.into()).unwrap();
     }

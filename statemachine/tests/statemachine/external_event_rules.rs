@@ -35,10 +35,10 @@ fn a_custom_id_is_unique_for_its_origin_until_it_is_the_oldest_of_too_many() {
     let error = cluster.root(with_id(i32::MAX)).unwrap_err().to_string();
     assert!(error.contains(&format!("event {first}")), "{error}");
     cluster.root(record(|it| (it.origin, it.custom_id) = ("other".to_owned(), Some(i32::MAX)))).unwrap();
-    for id in 1..ExternalEvent::REMEMBERED_IDS as i32 {
+    for id in 1..ExternalEvent::MAX_DEDUP_IDS as i32 {
         cluster.root(with_id(id)).unwrap();
     }
-    assert_eq!(cluster.fold.state.external_event_ids.len(), ExternalEvent::REMEMBERED_IDS);
+    assert_eq!(cluster.fold.state.external_event_ids.len(), ExternalEvent::MAX_DEDUP_IDS);
     cluster.root(with_id(1)).unwrap_err();
     cluster.root(with_id(i32::MAX)).unwrap();
 }

@@ -134,21 +134,25 @@ impl World {
         let (state, vm) = (self.state(site), self.vm);
         match step {
             0 => {
-                let mut due = backup::due(&state, self.clock_ms, &|_| None);
-                due.extend(planner::due(&state, HOST).into_iter().chain(background_tasks::due(&state, self.clock_ms)));
-                due.into_iter().for_each(|command| _ = self.submit(site, Actor::Duty, command));
+                let mut due = backup::due_commands(&state, self.clock_ms, &|_| None);
+                due.extend(
+                    planner::pending_commands(&state, HOST)
+                        .into_iter()
+                        .chain(background_tasks::pending_commands(&state, self.clock_ms)),
+                );
+                due.into_iter().for_each(|command| _ = self.submit(site, Actor::LeaderTask, command));
             }
             1 => self.run_guest(site, &state),
             2 | 3 => self.run_jobs(site, &state),
             4 => self.run_backups(site, &state),
-            5 => self.sites[site].read = Some((state.boots(), self.files.clone())),
+            5 => self.sites[site].read = Some((state.host_boot_ids(), self.files.clone())),
             6 => {
                 let Some((boots, files)) = self.sites[site].read.take() else { return };
-                let claims = ObservedClaims::of(&files).remove(&vm).unwrap();
-                assert!(self.submit(site, Actor::Duty, StandbyCommand::Observe { vm, claims }));
+                let claims = ObservedClaims::from_files(&files).remove(&vm).unwrap();
+                assert!(self.submit(site, Actor::LeaderTask, StandbyCommand::Observe { vm, claims }));
                 let checked = StandbyCommand::Checked { repository: VAULT.into(), boots: Some(boots), error: None };
-                assert!(self.submit(site, Actor::Duty, checked));
-                self.sites[site].unwritten = self.state(site).claim_changes(VAULT, &files);
+                assert!(self.submit(site, Actor::LeaderTask, checked));
+                self.sites[site].unwritten = self.state(site).claim_files_to_add_and_remove(VAULT, &files);
             }
             7 => {
                 let (missing, withdrawn) = std::mem::take(&mut self.sites[site].unwritten);
@@ -163,7 +167,7 @@ impl World {
                 };
                 let Some(Backup { point, saved, .. }) = self.backups.iter().rfind(is_wanted) else { return };
                 let (point, saved) = (point.clone(), Box::new(saved.clone()));
-                self.submit(site, Actor::Duty, StandbyCommand::Update { vm, name: "db".into(), point, saved });
+                self.submit(site, Actor::LeaderTask, StandbyCommand::Update { vm, name: "db".into(), point, saved });
             }
         }
         assert!(self.runners() <= 1, "the VM runs on two sites");
@@ -191,17 +195,21 @@ impl World {
     fn run_jobs(&mut self, site: usize, state: &State) {
         let command = |report| StorageCommand::Report { host: HOST, report };
         for (job, _) in state.jobs.iter() {
-            self.submit(site, Actor::Host, command(StorageReport::Take { job: *job }));
+            self.submit(site, Actor::Host, command(StorageReport::RequestAttempt { job: *job }));
         }
         for (token, attempt) in self.state(site).attempts.iter() {
             for task in &attempt.tasks {
                 let (volume, content) = match task {
-                    Task::Fill { volume, source: Source::Over(parent) } => (volume, self.content[parent]),
+                    Task::Fill { volume, source: Source::Overlay(parent) } => (volume, self.content[parent]),
                     Task::Fill { volume, source: Source::Backup(it) } => (volume, self.backup(&it.backup).content),
                     Task::Fill { volume, source: Source::Changes(it) } => {
-                        assert_eq!(self.content[&it.over], self.backup(&it.base).content, "an update has a wrong base");
+                        assert_eq!(
+                            self.content[&it.backing_volume],
+                            self.backup(&it.base).content,
+                            "an update has a wrong base"
+                        );
                         assert!(
-                            self.backup(&it.base).point.claim <= self.backup(&it.to.backup).point.claim,
+                            self.backup(&it.base).point.claim_number <= self.backup(&it.to.backup).point.claim_number,
                             "an update goes back"
                         );
                         (volume, self.backup(&it.to.backup).content)
@@ -213,7 +221,7 @@ impl World {
             }
             let done = Outcome::Done { sizes: [].into(), frozen: false };
             let outcome = if self.fails() { Outcome::Failed("the domain is full".into()) } else { done };
-            assert!(self.submit(site, Actor::Host, command(StorageReport::Ended { token: *token, outcome })));
+            assert!(self.submit(site, Actor::Host, command(StorageReport::Ended { attempt_id: *token, outcome })));
         }
     }
 
@@ -221,12 +229,13 @@ impl World {
         for (task, attempt) in state.backup_tasks.iter().filter_map(|(id, task)| Some((*id, task.attempt()?))) {
             let (checkpoint, result) =
                 (state.checkpoint_of(task, self.vm).unwrap().1, stored(self.backups.len() as u64));
-            let claim = state.replicas.get(&self.vm).filter(|it| !it.is_following()).map_or(0, |it| it.claim.number);
+            let claim_number =
+                state.replicas.get(&self.vm).filter(|it| !it.is_standby_side()).map_or(0, |it| it.claim.number);
             let was_running =
                 checkpoint.consistency != Consistency::Stopped && !state.has_been_down_since(task, self.vm);
             self.backups.push(Backup {
                 site: state.site_id(),
-                point: RecoveryPoint { backup: result.id.clone(), claim, at_ms: checkpoint.at_ms, was_running },
+                point: RecoveryPoint { backup: result.id.clone(), claim_number, at_ms: checkpoint.at_ms, was_running },
                 content: self.content[&checkpoint.volumes[&self.disk]],
                 saved: SavedVm {
                     cluster: "Default".into(),
@@ -239,13 +248,13 @@ impl World {
                         SavedDisk { bytes: MIB, allocation: Allocation::Thin, ..SavedDisk::default() },
                     )]
                     .into(),
-                    replica: SavedReplica { claim, networks: [].into() },
+                    replica: SavedReplica { claim: claim_number, networks: [].into() },
                 },
             });
             let outcome =
                 if self.fails() { BackupOutcome::Failed("timeout".into()) } else { BackupOutcome::Stored(result) };
-            let (token, report) = (attempt.token, BackupReport::Ended(outcome));
-            assert!(self.submit(site, Actor::Host, BackupCommand::Report { host: HOST, task, token, report }));
+            let (attempt_id, report) = (attempt.attempt_id, BackupReport::Ended(outcome));
+            assert!(self.submit(site, Actor::Host, BackupCommand::Report { host: HOST, task, attempt_id, report }));
         }
     }
 
@@ -260,7 +269,7 @@ impl World {
     /// The administrator has powered off the other sites, and leaves them off until the claim is written.
     fn force(&mut self, site: usize) {
         let replica = self.state(site).replicas.get(&self.vm).cloned().unwrap();
-        let Some(promised) = replica.applied.as_ref().filter(|_| replica.is_following()) else { return };
+        let Some(promised) = replica.applied.as_ref().filter(|_| replica.is_standby_side()) else { return };
         self.sites.iter_mut().enumerate().for_each(|(index, it)| it.is_on = index == site);
         assert!(self.submit(
             site,
@@ -361,7 +370,7 @@ fn a_planned_failover_is_declined_if_the_guest_does_not_shut_down() {
     assert_eq!((world.role(0), state.vms.get(&vm).unwrap().desired), (ReplicaRole::Primary, Desired::Running));
     assert!(state.replicas.get(&vm).unwrap().error.as_ref().unwrap().contains("did not shut down"));
     world.sites[0].cluster.exit("db", ExitReason::GuestPoweredOff);
-    assert!(world.state(0).vms.get(&vm).unwrap().waits(), "a guest that was only slow starts again");
+    assert!(world.state(0).vms.get(&vm).unwrap().awaits_placement(), "a guest that was only slow starts again");
 }
 
 #[test]
@@ -399,15 +408,17 @@ fn a_restored_site_does_not_take_back_a_vm_that_it_has_handed_over() {
     assert_eq!(world.role(1), ReplicaRole::Primary);
     for (mut fold, newest) in points {
         let (host, repository) = (Cluster::candidate(9), (VAULT.to_owned(), repository("/backup")));
-        SiteRestore { newest: &newest, host, ca: Fingerprint([1; 32]), repository, now_ms: world.clock_ms }
+        SiteRestore { newest_state: &newest, host, ca: Fingerprint([1; 32]), repository, now_ms: world.clock_ms }
             .apply(&mut fold)
             .unwrap();
         let mut restored = Cluster::of(1);
         restored.fold = fold;
-        backup::due(&restored.fold.state, 0, &|_| None).into_iter().for_each(|command| drop(restored.duty(command)));
-        let claims = ObservedClaims::of(&world.files).remove(&vm).unwrap();
+        backup::due_commands(&restored.fold.state, 0, &|_| None)
+            .into_iter()
+            .for_each(|command| drop(restored.duty(command)));
+        let claims = ObservedClaims::from_files(&world.files).remove(&vm).unwrap();
         restored.duty(StandbyCommand::Observe { vm, claims }.into()).unwrap();
         assert!(!restored.fold.state.may_run_here(vm));
-        assert_eq!(restored.fold.state.claim_changes(VAULT, &world.files), Default::default());
+        assert_eq!(restored.fold.state.claim_files_to_add_and_remove(VAULT, &world.files), Default::default());
     }
 }

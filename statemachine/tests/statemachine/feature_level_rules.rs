@@ -48,7 +48,7 @@ fn an_old_site_accepts_no_change_until_its_last_reachable_host_is_upgraded() {
         set_stored_level(&mut cluster, level);
         upgrade(&mut cluster, first);
         upgrade(&mut cluster, second);
-        assert_eq!(planner::due(&cluster.fold.state, first), []);
+        assert_eq!(planner::pending_commands(&cluster.fold.state, first), []);
         let early = cluster.duty(Command::FeatureLevelActivate { level: MIN_FEATURE_LEVEL });
         assert!(matches!(early, Err(Rejection::HostState { ref name, .. }) if name == "host3"), "{early:?}");
         let change = Command::VoterCount { voters: 5 };
@@ -67,14 +67,14 @@ fn dead_hosts_do_not_block_an_old_site_even_if_they_never_reported() {
         let (mut cluster, [first, second, dead]) = site_with_guest();
         let secret_hash = cluster.token(TokenPurpose::Join, 60_000);
         let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(4) };
-        cluster.submit(Actor::Joiner, first, join).unwrap();
+        cluster.submit(Actor::JoiningHost, first, join).unwrap();
         set_stored_level(&mut cluster, level);
         cluster.duty(Command::HostLost { host: second }).unwrap();
         cluster.duty(Command::HostRecover { host: second }).unwrap();
         upgrade(&mut cluster, first);
         upgrade(&mut cluster, second);
         cluster.duty(Command::HostSuspect { host: dead }).unwrap();
-        assert_eq!(planner::due(&cluster.fold.state, first), []);
+        assert_eq!(planner::pending_commands(&cluster.fold.state, first), []);
 
         cluster.duty(Command::HostLost { host: dead }).unwrap();
         cluster.run_duties();

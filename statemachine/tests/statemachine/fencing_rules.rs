@@ -56,13 +56,13 @@ fn ha_guests_fail_over_and_others_wait_for_manual_fencing() {
     start_on(&mut cluster, "web", home);
     let lost_at = mark_unreachable(&mut cluster, home);
     assert_eq!(cluster.status("db"), VmStatus::Unknown);
-    assert!(fencing::outlook(&cluster.fold.state, home).contains("1 guest to restart elsewhere"));
+    assert!(fencing::failover_summary(&cluster.fold.state, home).contains("1 guest to restart elsewhere"));
 
     fence(&mut cluster, home, lost_at).expect("its leases have expired");
     cluster.run_duties();
     assert_ne!(cluster.permit("db").host, home);
     assert_eq!(cluster.permit("web").host, home, "it has no lease and may still be running");
-    assert_eq!(fencing::wanted(&cluster.fold.state, home), None, "no further evidence is needed");
+    assert_eq!(fencing::pending_fencing(&cluster.fold.state, home), None, "no further evidence is needed");
 
     cluster.root(Command::HostConfirmOff { host: home }).expect("the host is unreachable");
     assert_eq!(cluster.status("web"), VmStatus::Down);
@@ -71,7 +71,7 @@ fn ha_guests_fail_over_and_others_wait_for_manual_fencing() {
 
     // After the host recovers, fencing evidence for the old failure is stale.
     cluster.duty(Command::HostRecover { host: home }).expect("the host is reachable again");
-    assert!(cluster.fold.state.losses.is_empty());
+    assert!(cluster.fold.state.lost_hosts.is_empty());
     assert_eq!(fence(&mut cluster, home, lost_at), Err(Rejection::StaleReport));
 }
 
@@ -120,10 +120,10 @@ fn manual_fencing_is_required_where_lease_expiry_is_no_evidence() {
         start_on(&mut cluster, "db", home);
         setup(&mut cluster, home);
         let lost_at = mark_unreachable(&mut cluster, home);
-        assert_eq!(fencing::wanted(&cluster.fold.state, home), None, "{why}");
+        assert_eq!(fencing::pending_fencing(&cluster.fold.state, home), None, "{why}");
         let rejection = fence(&mut cluster, home, lost_at).expect_err(why);
         assert!(rejection.to_string().contains(why), "{rejection}");
-        let outlook = fencing::outlook(&cluster.fold.state, home);
+        let outlook = fencing::failover_summary(&cluster.fold.state, home);
         assert!(outlook.contains(why) && outlook.contains("quorate host fence host4 --confirm-off"), "{outlook}");
 
         cluster.root(Command::HostConfirmOff { host: home }).expect("an operator confirms the power-off");
@@ -157,7 +157,7 @@ fn the_spm_role_of_a_fenced_host_moves_to_another() {
     let (data_center, manager) = (DataCenterId(1), cluster.host(2));
     cluster.duty(Command::SpmGrant { data_center, host: manager }).expect("it is up");
     let lost_at = mark_unreachable(&mut cluster, manager);
-    assert!(fencing::wanted(&cluster.fold.state, manager).is_some(), "though it has no guests");
+    assert!(fencing::pending_fencing(&cluster.fold.state, manager).is_some(), "though it has no guests");
     fence(&mut cluster, manager, lost_at).expect("its lease has expired");
     cluster.run_duties();
     let spm = cluster.fold.state.data_centers.get(&data_center).and_then(|it| it.spm).expect("granted again");
@@ -176,17 +176,17 @@ fn the_guests_of_a_full_host_follow_in_as_many_batches_as_they_need() {
     }
     let lost_at = mark_unreachable(&mut cluster, home);
     let mut batches = 0;
-    while let Some((loss, evidence)) = fencing::wanted(&cluster.fold.state, home) {
+    while let Some((loss, evidence)) = fencing::pending_fencing(&cluster.fold.state, home) {
         assert_eq!((loss.at, evidence), (lost_at, ReleaseEvidence::Lease));
         fence(&mut cluster, home, lost_at).expect("its leases have expired");
         batches += 1;
         assert!(batches < 10, "fencing does not terminate");
     }
     assert!(batches > 1, "one batch cannot hold them");
-    let waits = |vm: &&statemachine::state::Vm| vm.waits();
+    let waits = |vm: &&statemachine::state::Vm| vm.awaits_placement();
     assert_eq!(cluster.fold.state.vms.values().filter(waits).count(), GUESTS);
     assert_eq!(
-        planner::due(&cluster.fold.state, cluster.host(0)).len(),
+        planner::pending_commands(&cluster.fold.state, cluster.host(0)).len(),
         GUESTS + 2,
         "plus the SPM grant and the leader record"
     );
@@ -210,30 +210,34 @@ fn any_live_host_power_cycles_an_unreachable_host() {
     add_verified(&mut cluster, home, &device);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
     start_on(&mut cluster, "db", home);
-    let off = Command::HostPower { host: home, action: PowerAction::Off, by: None };
+    let off = Command::HostPower { host: home, action: PowerAction::Off, proxy_host: None };
     let rejection = cluster.root(off.clone()).expect_err("a guest runs there").to_string();
     assert!(rejection.contains("has 1 guest; evacuate it"), "{rejection}");
 
     let lost_at = mark_unreachable(&mut cluster, home);
     let power_due = |cluster: &Cluster| {
-        let due = planner::due(&cluster.fold.state, leader);
+        let due = planner::pending_commands(&cluster.fold.state, leader);
         due.into_iter().find(|command| matches!(command, Command::HostPower { .. }))
     };
-    let ordered = |action, by| Some(Command::HostPower { host: home, action, by: Some(by) });
+    let ordered = |action, proxy_host| Some(Command::HostPower { host: home, action, proxy_host: Some(proxy_host) });
     assert_eq!(power_due(&cluster), ordered(PowerAction::Off, leader));
-    let order =
+    let request_seq =
         cluster.duty(power_due(&cluster).expect("a power request is due")).expect("the host is unreachable").seq;
     assert_eq!(power_due(&cluster), None, "a power request is in progress");
-    let report_outcome = |cluster: &mut Cluster, by, order, outcome| {
-        cluster.submit(Actor::Host(by), by, Command::ReportPower { by, host: home, order, outcome })
+    let report_outcome = |cluster: &mut Cluster, proxy_host, request_seq, outcome| {
+        cluster.submit(
+            Actor::Host(proxy_host),
+            proxy_host,
+            Command::ReportPower { proxy_host, host: home, request_seq, outcome },
+        )
     };
     let failed = PowerOutcome::Failed("Unable to connect".to_owned());
-    report_outcome(&mut cluster, leader, order, failed).expect("the request is assigned to this host");
-    assert!(fencing::outlook(&cluster.fold.state, home).contains("Unable to connect"));
+    report_outcome(&mut cluster, leader, request_seq, failed).expect("the request is assigned to this host");
+    assert!(fencing::failover_summary(&cluster.fold.state, home).contains("Unable to connect"));
     assert_eq!(power_due(&cluster), ordered(PowerAction::Off, other), "perhaps another host reaches it");
     let again =
         cluster.duty(power_due(&cluster).expect("a power request is due")).expect("the host is unreachable").seq;
-    assert_eq!(report_outcome(&mut cluster, leader, order, PowerOutcome::Done), Err(Rejection::StaleReport));
+    assert_eq!(report_outcome(&mut cluster, leader, request_seq, PowerOutcome::Done), Err(Rejection::StaleReport));
 
     let proof = Command::HostFence { host: home, lost_at, evidence: ReleaseEvidence::Power };
     assert!(cluster.duty(proof.clone()).is_err(), "it may run yet");
@@ -258,7 +262,7 @@ fn a_host_without_ha_guests_is_not_powered_off() {
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
     start_on(&mut cluster, "web", home);
     mark_unreachable(&mut cluster, home);
-    assert_eq!(fencing::power_due(&cluster.fold.state, home), None);
+    assert_eq!(fencing::next_power_action(&cluster.fold.state, home), None);
 }
 
 /// A `fence_ipmilan` device without secrets, with `option` set to an address.
@@ -288,12 +292,15 @@ pub(crate) fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDe
 /// Reports the pending power request as successful.
 fn complete_power_request(cluster: &mut Cluster, host: HostId) {
     let order = cluster.fold.state.power_orders.get(&host).expect("a power request is pending").clone();
-    let report = Command::ReportPower { by: order.by, host, order: order.at, outcome: PowerOutcome::Done };
-    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
+    let report =
+        Command::ReportPower { proxy_host: order.proxy_host, host, request_seq: order.at, outcome: PowerOutcome::Done };
+    cluster
+        .submit(Actor::Host(order.proxy_host), order.proxy_host, report)
+        .expect("the request is assigned to this host");
 }
 
 fn action_due(cluster: &Cluster, host: HostId) -> Option<PowerAction> {
-    fencing::power_due(&cluster.fold.state, host).map(|(action, _)| action)
+    fencing::next_power_action(&cluster.fold.state, host).map(|(action, _)| action)
 }
 
 #[test]
@@ -305,10 +312,10 @@ fn a_host_that_an_operator_powered_off_stays_off() {
     start_on(&mut cluster, "db", home);
     mark_unreachable(&mut cluster, home);
     cluster
-        .root(Command::HostPower { host: home, action: PowerAction::Off, by: None })
+        .root(Command::HostPower { host: home, action: PowerAction::Off, proxy_host: None })
         .expect("the host is unreachable");
     complete_power_request(&mut cluster, home);
-    let (loss, evidence) = fencing::wanted(&cluster.fold.state, home).expect("it is off");
+    let (loss, evidence) = fencing::pending_fencing(&cluster.fold.state, home).expect("it is off");
     cluster.duty(Command::HostFence { host: home, lost_at: loss.at, evidence }).expect("the power-off is confirmed");
     assert_eq!(action_due(&cluster, home), None);
 }
@@ -327,12 +334,12 @@ fn a_host_that_fails_repeatedly_stays_off() {
         mark_unreachable(&mut cluster, home);
         cluster.run_duties();
         complete_power_request(&mut cluster, home);
-        let (loss, evidence) = fencing::wanted(&cluster.fold.state, home).expect("it is off");
+        let (loss, evidence) = fencing::pending_fencing(&cluster.fold.state, home).expect("it is off");
         cluster
             .duty(Command::HostFence { host: home, lost_at: loss.at, evidence })
             .expect("the power-off is confirmed");
         comes_back.push(action_due(&cluster, home) == Some(PowerAction::On));
-        let outlook = fencing::outlook(&cluster.fold.state, home);
+        let outlook = fencing::failover_summary(&cluster.fold.state, home);
         assert_eq!(outlook.contains("quorate host power host3 on"), comes_back.last() == Some(&false), "{outlook}");
         cluster.reboot(home, boot(100 + time)).expect("a new boot");
         cluster.run_duties();
@@ -363,7 +370,7 @@ fn a_power_request_lasts_until_the_host_recovers() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
-    cluster.root(Command::HostPower { host: home, action: PowerAction::Off, by: None }).expect("it is empty");
+    cluster.root(Command::HostPower { host: home, action: PowerAction::Off, proxy_host: None }).expect("it is empty");
     cluster.duty(Command::HostSuspect { host: home }).expect("the host is unreachable");
     complete_power_request(&mut cluster, home);
     cluster.duty(Command::HostRecover { host: home }).expect("the host is reachable again");
@@ -417,8 +424,10 @@ fn a_power_class_guest_waits_for_a_retry_of_the_fence_device() {
     cluster.run_duties();
     let order = cluster.fold.state.power_orders.get(&home).expect("the host is unreachable").clone();
     let outcome = PowerOutcome::Failed("no answer".to_owned());
-    let report = Command::ReportPower { by: order.by, host: home, order: order.at, outcome };
-    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
+    let report = Command::ReportPower { proxy_host: order.proxy_host, host: home, request_seq: order.at, outcome };
+    cluster
+        .submit(Actor::Host(order.proxy_host), order.proxy_host, report)
+        .expect("the request is assigned to this host");
     fence(&mut cluster, home, lost_at).expect("its leases have expired");
     assert_eq!(cluster.permit("db").host, home);
     assert_eq!(action_due(&cluster, home), Some(PowerAction::Off));
@@ -448,7 +457,7 @@ fn outlet(name: &str, order: u8) -> FenceDevice {
 }
 
 fn fence_by_power(cluster: &mut Cluster, host: HostId) -> Result<Seq, Rejection> {
-    let lost_at = cluster.fold.state.losses.get(&host).expect("the host is unreachable").at;
+    let lost_at = cluster.fold.state.lost_hosts.get(&host).expect("the host is unreachable").at;
     cluster.duty(Command::HostFence { host, lost_at, evidence: ReleaseEvidence::Power }).map(|result| result.seq)
 }
 
@@ -478,7 +487,7 @@ fn only_a_device_that_reported_the_running_host_as_on_and_never_as_off_releases_
             check(&mut cluster, home, &device("ip"), *power).expect("the current definition");
         }
         assert_eq!(is_released_after_loss(&mut cluster, home), released, "{reports:?}");
-        let outlook = fencing::outlook(&cluster.fold.state, home);
+        let outlook = fencing::failover_summary(&cluster.fold.state, home);
         assert_eq!(outlook.contains("not verified") && outlook.contains("--confirm-off"), !released, "{outlook}");
     }
 }
@@ -572,7 +581,7 @@ fn a_plug_of_a_disqualified_device_cannot_be_added_in_another_list_or_under_anot
     };
     add(&mut cluster, home, &pdu("pdu", "2,7"));
     check(&mut cluster, home, &pdu("pdu", "2,7"), PowerAction::Off).expect("the current definition");
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.ends_with("correct the address or plug with `quorate fence-device create`"), "{outlook}");
     for device in [pdu("pdu", "5,7"), pdu("pdu", "2,7,8"), pdu("other", "2,7"), pdu("other", "7")] {
         let set = Command::FenceDeviceSet { host: home, device: Box::new(device) };
@@ -599,7 +608,7 @@ fn the_outlook_names_an_unverified_device_beside_a_verified_level() {
     add(&mut cluster, home, &outlet("ipmi", 1));
     check(&mut cluster, home, &outlet("ipmi", 1), PowerAction::Off).expect("the current definition");
     assert_eq!(
-        fencing::outlook(&cluster.fold.state, home),
+        fencing::failover_summary(&cluster.fold.state, home),
         "if it fails, pdu powers it off, and its highly available guests restart elsewhere; \
          tests cannot detect devices that are swapped between running hosts, so power each host off once in \
          maintenance; \
@@ -612,10 +621,10 @@ fn the_outlook_does_not_promise_failover_for_release_class_storage_without_luns(
     let (mut cluster, home) = site_with_guest(ReleaseClass::Storage);
     let exception =
         &format!("; there is no failover for db, because {}", statemachine::reasons::STORAGE_RELEASE_NEEDS_LUNS);
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.ends_with(exception), "{outlook}");
     mark_unreachable(&mut cluster, home);
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.ends_with(exception), "{outlook}");
 }
 
@@ -624,7 +633,7 @@ fn an_operators_power_off_through_an_unverified_device_is_not_evidence() {
     let (mut cluster, home) = site_with_power_guest();
     add(&mut cluster, home, &device("ip"));
     mark_unreachable(&mut cluster, home);
-    let off = Command::HostPower { host: home, action: PowerAction::Off, by: None };
+    let off = Command::HostPower { host: home, action: PowerAction::Off, proxy_host: None };
     cluster.root(off.clone()).expect("an operator may use a device that was not checked");
     complete_power_request(&mut cluster, home);
     assert!(fence_by_power(&mut cluster, home).is_err());

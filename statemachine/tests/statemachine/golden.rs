@@ -21,7 +21,7 @@ use crate::samples::users::{account, directory};
 fn explanation() -> scheduler::Explanation {
     scheduler::Explanation {
         policy: PolicyName::EvenlyDistributed,
-        decided_on: Seq(41),
+        state_seq: Seq(41),
         considered: 3,
         chosen: Some(HostId(4)),
         filtered: vec![scheduler::FilterCount {
@@ -73,7 +73,7 @@ fn at_level_1(facts: HostFacts) -> HostFacts {
 }
 
 fn disk_fault() -> DiskFault {
-    DiskFault { disk: "root".to_owned(), what: "write of 4096 bytes: no space left".to_owned(), no_space: true }
+    DiskFault { disk: "root".to_owned(), message: "write of 4096 bytes: no space left".to_owned(), no_space: true }
 }
 
 fn progress() -> MigrationProgress {
@@ -280,7 +280,7 @@ fn samples() -> Vec<Event> {
             name: text(),
             definition: statemachine::network::PhysicalNetwork {
                 data_center: DataCenterId(1),
-                number: 8,
+                vni: 8,
                 uplink: Some(text()),
                 host_uplinks: vec![(host, text())],
                 vlan: Some(20),
@@ -341,7 +341,7 @@ fn samples() -> Vec<Event> {
             host,
             status: statemachine::network::HostNetworkStatus {
                 config: crate::host_network_rules::change().config,
-                edited: vec![text()],
+                edited_files: vec![text()],
                 is_restored: true,
             },
         }
@@ -510,8 +510,15 @@ fn samples() -> Vec<Event> {
             unplug: vec![text()],
         }
         .into(),
-        VmObservedDevice { vm, epoch: Epoch(40), host, counter: 6, device: text(), word: DeviceReport::Kept(text()) }
-            .into(),
+        VmObservedDevice {
+            vm,
+            epoch: Epoch(40),
+            host,
+            counter: 6,
+            device: text(),
+            word: DeviceReport::NotUnplugged(text()),
+        }
+        .into(),
         VmDesiredMemory { vm, mib: 512 }.into(),
         VmDesiredSize { vm, epoch: Epoch(40), vcpus: 2, memory_mib: 1024 }.into(),
         SuspensionStarted { vm, epoch: Epoch(42), host }.into(),

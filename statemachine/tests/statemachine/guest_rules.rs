@@ -29,9 +29,9 @@ fn a_pause_lasts_until_resume_or_exit() {
     assert_eq!(cluster.fold.head, head);
     let at = pause(&mut cluster, true).expect("it runs").seq;
     let known = |cluster: &Cluster| cluster.fold.state.pauses.get(&vm).copied();
-    assert_eq!(known(&cluster), Some(Pause { wanted: true, at }));
+    assert_eq!(known(&cluster), Some(Pause { is_requested: true, at }));
     let at = pause(&mut cluster, false).expect("it is paused").seq;
-    assert_eq!(known(&cluster), Some(Pause { wanted: false, at }));
+    assert_eq!(known(&cluster), Some(Pause { is_requested: false, at }));
     cluster.exit("web", ExitReason::GuestPoweredOff);
     assert_eq!(known(&cluster), None);
 }
@@ -47,7 +47,7 @@ fn every_resume_after_an_io_error_is_recorded() {
     for _ in 0..2 {
         let at = cluster.root(Command::VmPause { vm, paused: false }).expect("held").seq;
         assert!(at > last);
-        assert_eq!(cluster.fold.state.pauses.get(&vm), Some(&Pause { wanted: false, at }));
+        assert_eq!(cluster.fold.state.pauses.get(&vm), Some(&Pause { is_requested: false, at }));
         last = at;
     }
 }
@@ -64,7 +64,7 @@ fn a_disk_fault_is_stored_until_cleared_or_exit() {
         cluster.submit(Actor::Host(permit.host), permit.host, command)
     };
     let known = |cluster: &Cluster| cluster.fold.state.disk_faults.get(&vm).cloned();
-    let fault = |what: &str| DiskFault { disk: "root".to_owned(), what: what.to_owned(), no_space: true };
+    let fault = |what: &str| DiskFault { disk: "root".to_owned(), message: what.to_owned(), no_space: true };
     send_report(&mut cluster, Some(fault("full"))).expect("news");
     assert_eq!(known(&cluster), Some(fault("full")));
     let escape = send_report(&mut cluster, Some(fault("\u{1b}[2J"))).expect_err("hostile");
@@ -153,7 +153,7 @@ fn a_failed_liveness_probe_resets_the_guest_in_place() {
     cluster.run_duties();
     let vm = cluster.vm("web");
     let permit = cluster.permit("web");
-    let probe_failed = |epoch| Command::VmUnwell { vm, epoch, detail: "agent: not responding".to_owned() };
+    let probe_failed = |epoch| Command::VmProbeFailed { vm, epoch, detail: "agent: not responding".to_owned() };
     let send_report = |cluster: &mut Cluster, host, epoch| cluster.submit(Actor::Host(host), host, probe_failed(epoch));
     assert!(send_report(&mut cluster, permit.host, permit.epoch).is_err(), "it never came up");
     report_status(&mut cluster, "web", GuestStatus::Up);

@@ -66,8 +66,10 @@ fn a_definition_from_a_backup_is_valid_without_its_password() {
 fn the_password_of_one_run_stays_out_of_the_definition() {
     let (mut cluster, vm) = define(VmSpec { password: sealed(1), ..VmSpec::default() });
     let initialization = Box::new(RunInitialization { secrets: [Some(sealed(2)), None, None], ..Default::default() });
-    let (settings, objections) = Default::default();
-    cluster.root(Command::VmRunOnceInitialize { vm, host: None, settings, initialization, objections }).unwrap();
+    let (settings, preflight_failures) = Default::default();
+    cluster
+        .root(Command::VmRunOnceInitialize { vm, host: None, settings, initialization, preflight_failures })
+        .unwrap();
     let known = cluster.fold.state.vms.get(&vm).unwrap();
     assert_eq!((&known.spec.password, &known.granted_spec.as_ref().unwrap().password), (&sealed(1), &sealed(2)));
     assert!(!cluster.fold.state.has_pending_changes(vm, known));
@@ -97,9 +99,9 @@ fn with_user_data(text: &str) -> FirstBoot {
 #[test]
 fn a_sealed_document_is_validated_by_its_outline_and_kept_by_the_mask() {
     let config = r#"{"ignition":{"config":{"replace":{"source":"https://example.com/"}}}}"#;
-    let outline = CheckedDocument::of(GuestDocument::UserData, config).unwrap().outline;
+    let outline = CheckedDocument::parse(GuestDocument::UserData, config).unwrap().outline;
     let stored = SealedDocument { ciphertext: "AAAA", outline }.to_string();
-    assert!(CheckedDocument::of(GuestDocument::UserData, &stored).is_err());
+    assert!(CheckedDocument::parse(GuestDocument::UserData, &stored).is_err());
 
     let (mut cluster, vm) = define(VmSpec::default());
     let masked = || set_first_boot(with_user_data(GuestSecret::MASK));

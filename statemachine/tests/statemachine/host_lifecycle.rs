@@ -2,7 +2,7 @@
 
 use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure};
 use statemachine::event::FeatureLevelActivated;
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::ids::{DataCenterId, HostId, Seq};
 use statemachine::rejection::{Rejection, RejectionClass};
 use statemachine::scheduler::FilterName;
@@ -95,7 +95,7 @@ fn restart_backoff_grows_and_rotates_hosts() {
         cluster.run_duties();
         hosts.push(cluster.permit("web").host);
         cluster.exit("web", ExitReason::StartFailed);
-        waits_ms.push(planner::wait_ms(&cluster.fold.state, &Command::VmPlace { vm }));
+        waits_ms.push(planner::retry_delay_ms(&cluster.fold.state, &Command::VmPlace { vm }));
     }
     assert_eq!(waits_ms, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000]);
     assert_eq!(hosts[..3], hosts[3..], "the host that failed longest ago comes first");
@@ -104,7 +104,7 @@ fn restart_backoff_grows_and_rotates_hosts() {
     assert_eq!(each, [0, 1, 2].map(|index| cluster.host(index)));
     // A stop, like a change of the spec, resets the restart backoff.
     cluster.root(Command::VmStop { vm, mode: StopMode::PowerOff }).expect("a stop");
-    assert!(cluster.fold.state.setbacks.is_empty());
+    assert!(cluster.fold.state.restart_backoffs.is_empty());
 }
 
 #[test]
@@ -113,16 +113,20 @@ fn hosts_that_fail_preflight_are_filtered_with_a_reason() {
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
     let vm = cluster.vm("web");
     let [first, second] = [cluster.host(0), cluster.host(1)];
-    let objection = |host| PreflightFailure { host, why: "kernel /srv/vmlinuz cannot be opened".to_owned() };
-    let start = |objections| Command::Considered { placing: PlacementCommand::Start { vm, host: None }, objections };
+    let objection = |host| PreflightFailure { host, reason: "kernel /srv/vmlinuz cannot be opened".to_owned() };
+    let start = |preflight_failures| Command::PlaceWithPreflight {
+        placement: PlacementCommand::Start { vm, host: None },
+        preflight_failures,
+    };
     let rejection = cluster.root(start(vec![objection(first), objection(second)])).expect_err("no host can run it");
     assert!(rejection.to_string().contains("/srv/vmlinuz"), "{rejection}");
     cluster.root(start(vec![objection(first)])).expect("the other one can");
     assert_eq!(cluster.permit("web").host, second);
     let placement = cluster.fold.state.vms.get(&vm).and_then(|vm| vm.placement.clone()).expect("it was placed");
-    assert_eq!(placement.filtered[0].filter, FilterName::HostRefuses);
+    assert_eq!(placement.filtered[0].filter, FilterName::Preflight);
 
-    let forged = Command::Considered { placing: PlacementCommand::Place { vm }, objections: Vec::new() };
+    let forged =
+        Command::PlaceWithPreflight { placement: PlacementCommand::Place { vm }, preflight_failures: Vec::new() };
     assert_eq!(
         cluster.root(forged).map_err(|no| no.class()),
         Err(RejectionClass::Forbidden),
@@ -135,7 +139,7 @@ fn a_host_is_renamed_and_moved_but_never_onto_another() {
     let mut cluster = Cluster::of(2);
     let host = cluster.host(1);
     let name = |name: &str| Command::HostRename { host, name: name.to_owned() };
-    let address = |address: &str| Command::HostMove { host, address: address.to_owned() };
+    let address = |address: &str| Command::HostSetAddress { host, address: address.to_owned() };
     cluster.root(name("kvm2")).expect("a free name");
     cluster.root(address("[2001:db8::2]:7443")).expect("a free address");
     assert_eq!(cluster.fold.state.host_by_name("kvm2").expect("renamed").1.address, "[2001:db8::2]:7443");
@@ -162,7 +166,7 @@ fn huge_pages_do_not_count_as_ordinary_memory() {
 
     // Upgrade from a feature level at which huge pages counted as ordinary memory.
     let state = &mut cluster.fold.state;
-    let at = At { seq: Seq(1000), at_ms: 0 };
+    let at = BatchPosition { seq: Seq(1000), at_ms: 0 };
     evolve(state, &FeatureLevelActivated { level: 3 }.into(), at);
     assert_eq!(state.hosts.values().next().expect("a host").usage.memory_mib, 4096);
     evolve(state, &FeatureLevelActivated { level: 4 }.into(), at);

@@ -25,7 +25,7 @@ pub(crate) fn change() -> HostNetworkChange {
         "bond0.30": {"kind": vlan("bond0", 30), "mtu": 9000, "dhcp": true},
         "c": {"autoconf": true, "routes": [{"to": "fd00::/64", "via": "fe80::1"}]},
     }));
-    HostNetworkChange { config, timeout_s: 90, discard: true, skip_checks: false }
+    HostNetworkChange { config, timeout_s: 90, discard_unlisted: true, skip_checks: false }
 }
 
 fn bond(members: &[&str]) -> Value {
@@ -46,9 +46,9 @@ impl Cluster {
         Ok(self.root(HostNetworkCommand::Change { host, change, expected: None }.into())?.seq)
     }
 
-    fn report_outcome(&mut self, host: HostId, order: Seq) -> Result<(), Rejection> {
+    fn report_outcome(&mut self, host: HostId, request_seq: Seq) -> Result<(), Rejection> {
         let status = HostNetworkStatus { config: change().config, ..Default::default() };
-        let outcome = Some(ChangeOutcome { order, failure: None });
+        let outcome = Some(ChangeOutcome { request_seq, failure: None });
         self.submit(Actor::Host(host), host, HostNetworkCommand::Report { host, status, outcome }.into()).map(drop)
     }
 
@@ -119,7 +119,7 @@ fn one_host_in_maintenance_changes_at_a_time_and_stays_there_until_the_outcome()
     for command in [
         HostNetworkCommand::Change { host: other, change: change(), expected: None }.into(),
         Command::HostActivate { host },
-        Command::HostCallBack { host },
+        Command::HostFailBack { host },
         Command::SiteUpgrade { hosts: Default::default(), reboot: false },
     ] {
         assert_rejected(cluster.root(command), "its network is being changed");
@@ -136,16 +136,16 @@ fn one_host_in_maintenance_changes_at_a_time_and_stays_there_until_the_outcome()
 #[test]
 fn a_cancelled_change_of_a_lost_host_blocks_only_that_host_until_its_report() {
     let (mut cluster, [host, other]) = Cluster::with_two_in_maintenance();
-    let order = cluster.change_host(host, change().config).unwrap();
+    let request_seq = cluster.change_host(host, change().config).unwrap();
     cluster.root(HostNetworkCommand::Cancel { host }.into()).unwrap();
     assert_eq!(cluster.fold.state.network_change(host).unwrap().step, ChangeStep::Cancelled);
-    let checked = HostNetworkCommand::ReportChecked { host, order }.into();
+    let checked = HostNetworkCommand::ReportChecked { host, request_seq }.into();
     assert_eq!(cluster.submit(Actor::Host(host), host, checked), Err(Rejection::StaleReport));
     assert_rejected(cluster.change_host(other, change().config), "its network is being changed");
     cluster.duty(Command::HostLost { host }).unwrap();
     cluster.change_host(other, change().config).unwrap();
     assert_rejected(cluster.root(Command::HostActivate { host }), "its network is being changed");
-    cluster.report_outcome(host, order).unwrap();
+    cluster.report_outcome(host, request_seq).unwrap();
     cluster.root(Command::HostActivate { host }).unwrap();
 }
 
@@ -160,12 +160,16 @@ fn a_host_is_not_powered_off_during_its_trial() {
         let mut state = cluster.fold.state.clone();
         let data_center = *state.data_centers.iter().next().unwrap().0;
         let granted = statemachine::event::SpmGranted { data_center, host };
-        statemachine::evolve::evolve(&mut state, &granted.into(), statemachine::evolve::At { seq: Seq(1), at_ms: 0 });
+        statemachine::evolve::evolve(
+            &mut state,
+            &granted.into(),
+            statemachine::evolve::BatchPosition { seq: Seq(1), at_ms: 0 },
+        );
         state
     };
-    assert_eq!(fencing::power_due(&make_spm(&cluster), host), None);
+    assert_eq!(fencing::next_power_action(&make_spm(&cluster), host), None);
     cluster.root(HostNetworkCommand::Cancel { host }.into()).unwrap();
-    assert!(fencing::power_due(&make_spm(&cluster), host).is_some());
+    assert!(fencing::next_power_action(&make_spm(&cluster), host).is_some());
 }
 
 #[test]
@@ -176,7 +180,7 @@ fn a_host_outside_the_storage_subnet_gets_no_guests_while_another_is_in_it() {
         let subnet = subnet.parse().ok();
         cluster.root(HostNetworkCommand::RoleSet { cluster: ClusterId(1), role: NetworkRole::Storage, subnet }.into())
     };
-    let take_guests = |cluster: &Cluster| [one, two].map(|host| cluster.fold.state.takes_guests(host));
+    let take_guests = |cluster: &Cluster| [one, two].map(|host| cluster.fold.state.accepts_guests(host));
     cluster.report_address(one, "10.1.0.1/24");
     assert_rejected(set(&mut cluster, "10.1.0.1/24"), "write 10.1.0.0/24");
     set(&mut cluster, "10.1.0.0/24").unwrap();

@@ -123,14 +123,15 @@ fn metrics_order_routes_and_only_onlink_allows_a_gateway_outside_the_subnets() {
 #[test]
 fn options_follow_the_hosts_reports_and_no_request_drops_them_unseen() {
     let (mut cluster, [host, _]) = Cluster::with_two_in_maintenance();
-    let outcome = |order: Seq| Some(ChangeOutcome { order, failure: None });
+    let outcome = |request_seq: Seq| Some(ChangeOutcome { request_seq, failure: None });
     let known = |cluster: &Cluster| {
         cluster.fold.state.host_network_options.get(&host).map(|it| [it.current.clone(), it.pending.clone()])
     };
-    let order = cluster.root(request(host, change(), options()).into()).unwrap().seq;
+    let request_seq = cluster.root(request(host, change(), options()).into()).unwrap().seq;
     assert_eq!(known(&cluster), Some([HostNetworkOptions::default(), options()]));
     let status = HostNetworkStatus { config: change().config, ..Default::default() };
-    let report = HostNetworkCommand::ReportWithOptions { host, status, options: options(), outcome: outcome(order) };
+    let report =
+        HostNetworkCommand::ReportWithOptions { host, status, options: options(), outcome: outcome(request_seq) };
     cluster.submit(Actor::Host(host), host, report.into()).unwrap();
     assert_eq!(known(&cluster), Some([options(), HostNetworkOptions::default()]));
 
@@ -146,8 +147,9 @@ fn options_follow_the_hosts_reports_and_no_request_drops_them_unseen() {
     };
     assert_rejected(cluster.root(outdated.into()), "changed in the meantime");
 
-    let order = cluster.root(of_older_client(HostNetworkChange { config: config(json!({})), ..change() })).unwrap().seq;
-    let report = HostNetworkCommand::Report { host, status: Default::default(), outcome: outcome(order) };
+    let request_seq =
+        cluster.root(of_older_client(HostNetworkChange { config: config(json!({})), ..change() })).unwrap().seq;
+    let report = HostNetworkCommand::Report { host, status: Default::default(), outcome: outcome(request_seq) };
     cluster.submit(Actor::Host(host), host, report.into()).unwrap();
     assert_eq!(known(&cluster), None);
 }

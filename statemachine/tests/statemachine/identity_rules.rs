@@ -1,7 +1,7 @@
 //! Rules for the values that an imported VM keeps: SMBIOS data, boot order and disk serials.
 
 use statemachine::Rejection;
-use statemachine::command::{Actor, CloneSource, Command, Level8Change, MachineChange, StorageCommand, VmSpecChange};
+use statemachine::command::{Actor, CloneSource, Command, MachineChange, PlatformChange, StorageCommand, VmSpecChange};
 use statemachine::ids::VmId;
 use statemachine::state::{
     DeviceReport, Devices, Disk, ExitReason, MachineType, Nic, RunStrategy, Scope, Smbios, UserRole, VmFields, VmSpec,
@@ -96,12 +96,12 @@ fn a_removed_device_leaves_the_boot_order() {
     let none = VmSpecChange::default;
     let unplug = || VmSpecChange { unplug: ids(&["data"]), ..none() };
     let replacement = Devices { disks: vec![Disk::raw("data", "/srv/new")], nics: Vec::new() };
-    let no_drives = Level8Change { cdroms: Some(Vec::new()), ..Default::default() };
+    let no_drives = PlatformChange { cdroms: Some(Vec::new()), ..Default::default() };
     for (edit, expected) in [
         (unplug(), &["lan", "CD1", "root"][..]),
         (VmSpecChange { plug: replacement, ..unplug() }, &all),
         (VmSpecChange { nics: Some(Vec::new()), disks: Some(Vec::new()), ..none() }, &["CD1"]),
-        (VmSpecChange { machine: MachineChange::of(no_drives), ..none() }, &["lan", "data", "root"]),
+        (VmSpecChange { machine: MachineChange::from_platform(no_drives), ..none() }, &["lan", "data", "root"]),
         (VmSpecChange { machine: Some(MachineChange::QDirect1), kernel: Some("/k".to_owned()), ..none() }, &[]),
     ] {
         let mut cluster = Cluster::of(1);
@@ -121,12 +121,12 @@ fn a_hot_unplugged_disk_leaves_the_boot_order_of_the_running_guest() {
     cluster.start("web").unwrap();
     let (vm, permit) = (cluster.vm("web"), cluster.permit("web"));
     cluster.root(change(vm, VmSpecChange { unplug: ids(&["data"]), ..VmSpecChange::default() })).unwrap();
-    let (report, device, word) = (cluster.report(permit.host), "data".to_owned(), DeviceReport::Unplugged);
-    let unplugged = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, word };
+    let (report, device, device_report) = (cluster.report(permit.host), "data".to_owned(), DeviceReport::Unplugged);
+    let unplugged = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, device_report };
     cluster.submit(Actor::Host(permit.host), permit.host, unplugged).unwrap();
     let known = cluster.fold.state.vms.get(&vm).unwrap();
     assert_eq!(known.granted_spec.as_ref().unwrap().boot_order, ["root"]);
-    assert!(!known.runs_with_another_spec());
+    assert!(!known.has_spec_drift());
 }
 
 #[test]
@@ -154,8 +154,8 @@ fn a_vm_on_an_imported_domain_loses_a_uuid_that_is_in_use() {
     let mut cluster = Cluster::of(1);
     let spec = |uuid| VmSpec { smbios: with_uuid(uuid), ..Cluster::spec(1, 64) };
     cluster.root(define("old", spec(UUID))).unwrap();
-    let (domain, place) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-    let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
+    let (domain, location) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+    let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), location, secret: None, generation: 1 };
     cluster.root(add.into()).unwrap();
     let unused = Uuid::from_u128(9);
     let items = [(5, "twin", UUID), (6, "other", unused)].map(|(id, name, uuid)| DomainRecord::Vm {
@@ -163,7 +163,7 @@ fn a_vm_on_an_imported_domain_loses_a_uuid_that_is_in_use() {
         name: name.to_owned(),
         spec: spec(uuid).into(),
     });
-    cluster.root(StorageCommand::DomainStock { domain, items: items.to_vec() }.into()).unwrap();
+    cluster.root(StorageCommand::DomainImportRecords { domain, items: items.to_vec() }.into()).unwrap();
     assert_eq!(["twin", "other"].map(|name| spec_of(&cluster, name).smbios.uuid), [None, Some(unused)]);
 }
 
@@ -171,20 +171,20 @@ fn a_vm_on_an_imported_domain_loses_a_uuid_that_is_in_use() {
 #[test]
 fn a_vm_on_an_imported_domain_gets_new_identifiers_if_its_defaults_are_in_use() {
     let (id, nic) = (VmId(UUID), Nic::new("lan", "br0"));
-    let mac = nic.mac_of(id);
+    let mac = nic.effective_mac(id);
     for (uuid, nics) in [(None, vec![]), (Some(UUID), vec![]), (None, vec![nic.clone()])] {
         let mut cluster = Cluster::of(1);
         let copied_nics = vec![Nic { mac: Some(mac), ..nic.clone() }];
         cluster.root(define("copy", VmSpec { smbios: with_uuid(UUID), nics: copied_nics, ..bios(&[]) })).unwrap();
-        let (domain, place) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-        let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
+        let (domain, location) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+        let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), location, secret: None, generation: 1 };
         cluster.root(add.into()).unwrap();
         let spec = VmSpec { smbios: Smbios { uuid, ..Smbios::default() }, nics, ..Cluster::spec(1, 64) };
         let items = vec![DomainRecord::Vm { id, name: "original".to_owned(), spec: spec.into() }];
-        cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
+        cluster.root(StorageCommand::DomainImportRecords { domain, items }.into()).unwrap();
         let imported = spec_of(&cluster, "original");
-        assert_ne!(imported.smbios.uuid_of(id), UUID);
-        assert!(imported.nics.iter().all(|nic| nic.mac_of(id) != mac));
+        assert_ne!(imported.smbios.effective_uuid(id), UUID);
+        assert!(imported.nics.iter().all(|nic| nic.effective_mac(id) != mac));
     }
 }
 

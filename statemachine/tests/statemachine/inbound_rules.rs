@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use statemachine::command::{Command, InboundCommand, NetworkSettings, NicChoice};
+use statemachine::command::{Command, InboundCommand, NetworkSettings, NicSelector};
 use statemachine::event::ReleaseEvidence;
 use statemachine::network::{Endpoint, Entry, FloatingRange, HostPlan, HostPort, IpProtocol, OverlayStatus, Verdict};
 use statemachine::rejection::Rejection;
@@ -37,8 +37,8 @@ impl Cluster {
         self.root(command.into()).map(drop)
     }
 
-    fn only_nic(&self, vm: &str) -> NicChoice {
-        NicChoice { vm: self.vm(vm), nic: None }
+    fn only_nic(&self, vm: &str) -> NicSelector {
+        NicSelector { vm: self.vm(vm), nic: None }
     }
 
     pub(crate) fn forward(&mut self, port: HostPort, vm: &str) -> Result<(), Rejection> {
@@ -141,7 +141,7 @@ fn a_guest_with_a_floating_address_avoids_a_host_without_its_network() {
         cluster.create_floating(None, Some("a")).unwrap();
         cluster.report_overlay(
             cluster.host(broken),
-            OverlayStatus { no_link: ["office".to_owned()].into(), ..Default::default() },
+            OverlayStatus { networks_without_link: ["office".to_owned()].into(), ..Default::default() },
         );
         cluster.start("a").unwrap();
         assert_eq!(cluster.permit("a").host, cluster.host(1 - broken));
@@ -167,7 +167,7 @@ fn a_permanent_address_stays_with_a_host_that_does_not_respond() {
     cluster
         .duty(Command::HostFence {
             host,
-            lost_at: cluster.fold.state.losses.get(&host).unwrap().at,
+            lost_at: cluster.fold.state.lost_hosts.get(&host).unwrap().at,
             evidence: ReleaseEvidence::Operator,
         })
         .unwrap();
@@ -182,7 +182,7 @@ fn an_explanation_knows_the_ways_in() {
     let at = |ip: Ipv4Addr| Endpoint { ip: Some(ip.into()), ..Default::default() };
     let a = Endpoint { vm: Some(cluster.vm("a")), ..Default::default() };
     let verdict =
-        |to, port| cluster.fold.state.explain((&at(lan(50)), to), IpProtocol::Tcp, Some(port)).unwrap().verdict;
+        |to, port| cluster.fold.state.explain_traffic((&at(lan(50)), to), IpProtocol::Tcp, Some(port)).unwrap().verdict;
     let (floating, host) = (at(lan(100)), at(lan(2)));
     assert_eq!(verdict(&host, 8080), Verdict::Allowed);
     assert_eq!(

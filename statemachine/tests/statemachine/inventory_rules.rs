@@ -11,7 +11,7 @@ use statemachine::state::{
     ClusterSettings, CpuModel, Created, ExitReason, GuestStatus, HostProcessor, MigrationPolicy, RunStrategy, Scope,
     StopMode, UserRole, VmMetadata,
 };
-use statemachine::storage::{Description, DomainPlace, DomainRecord};
+use statemachine::storage::{DomainMetadata, DomainPlace, DomainRecord};
 use statemachine::view::VmStatus;
 
 use crate::cluster::{Cluster, boot};
@@ -52,7 +52,7 @@ fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel]) {
         scales_tsc: true,
     };
     let report = cluster.report(host);
-    cluster.submit(Actor::Host(host), host, Command::ReportProcessor { report, processor }).unwrap();
+    cluster.submit(Actor::Host(host), host, Command::ReportCpu { report, processor }).unwrap();
 }
 
 #[test]
@@ -60,12 +60,12 @@ fn a_vm_on_an_imported_local_domain_joins_the_cluster_of_its_host() {
     let mut cluster = Cluster::of(2);
     let (lab, host) = (create_cluster(&mut cluster, "lab"), cluster.host(1));
     cluster.root(InventoryCommand::HostClusterSet { host, cluster: lab }.into()).unwrap();
-    let (domain, place) = (NAS, DomainPlace::Local { host, path: "/srv/local".to_owned() });
-    let add = StorageCommand::DomainAdd { domain, name: "local".to_owned(), place, secret: None, generation: 1 };
+    let (domain, location) = (NAS, DomainPlace::Local { host, path: "/srv/local".to_owned() });
+    let add = StorageCommand::DomainAdd { domain, name: "local".to_owned(), location, secret: None, generation: 1 };
     cluster.submit(Actor::Root(host), host, add.into()).unwrap();
     let id = statemachine::VmId(uuid::Uuid::from_u128(5));
     let items = vec![DomainRecord::Vm { id, name: "found".to_owned(), spec: Cluster::spec(1, 64).into() }];
-    cluster.submit(Actor::Root(host), host, StorageCommand::DomainStock { domain, items }.into()).unwrap();
+    cluster.submit(Actor::Root(host), host, StorageCommand::DomainImportRecords { domain, items }.into()).unwrap();
     assert_eq!(cluster.fold.state.vms.get(&id).unwrap().cluster, lab);
 }
 
@@ -292,10 +292,10 @@ fn metadata_is_normalized_and_survives_a_restore_and_an_import() {
     assert_eq!(site.state().vm_metadata.get(&vm), Some(&expected));
     assert_rejected(&mut site.cluster, Command::VmDelete { vm }, "delete protection");
 
-    let (mut other, items) = (Cluster::of(1), Description::of(&site.state(), NAS).unwrap().items);
-    let (name, place) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-    other.root(StorageCommand::DomainAdd { domain: NAS, name, place, secret: None, generation: 2 }.into()).unwrap();
-    other.root(StorageCommand::DomainStock { domain: NAS, items }.into()).unwrap();
+    let (mut other, items) = (Cluster::of(1), DomainMetadata::from_state(&site.state(), NAS).unwrap().items);
+    let (name, location) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+    other.root(StorageCommand::DomainAdd { domain: NAS, name, location, secret: None, generation: 2 }.into()).unwrap();
+    other.root(StorageCommand::DomainImportRecords { domain: NAS, items }.into()).unwrap();
     assert_eq!(other.fold.state.vm_metadata.get(&vm), Some(&expected));
 
     let change = VmMetadataChange { delete_protected: Some(false), ..Default::default() };
@@ -363,7 +363,7 @@ fn a_reboot_starts_the_guest_with_its_pending_changes() {
         let state = &cluster.fold.state;
         let (known, times) = (state.vms.get(&vm).unwrap(), state.vm_times.get(&vm).unwrap());
         assert_eq!((known.granted_spec.as_ref().unwrap().vcpus, known.run_strategy), (2, run_strategy));
-        assert!(state.reboots.is_empty() && state.setbacks.is_empty());
+        assert!(state.reboots.is_empty() && state.restart_backoffs.is_empty());
         assert!(first.created_ms.is_some() && first.created_ms < first.started_ms);
         assert!(times.created_ms == first.created_ms && times.started_ms > first.started_ms);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use statemachine::backup::{BackupSchedule, BackupTiming, DrillCheck, DrillSchedule, Maintenance};
 use statemachine::command::{
-    Actor, BackupCommand, CloneSource, Command, DrillReport, InventoryCommand, RestoreOrder, RestoreTarget, SavedDisk,
+    Actor, BackupCommand, CloneSource, Command, DrillReport, InventoryCommand, RestoreParams, RestoreTarget, SavedDisk,
     SavedVm, StorageCommand, StorageReport,
 };
 use statemachine::ids::{DiskId, HostId, JobId, VmId, VolumeId};
@@ -12,7 +12,7 @@ use statemachine::quota::{self, Quota};
 use statemachine::rejection::Rejection;
 use statemachine::state::{Desired, Disk, ExitReason, Nic, RunStrategy, VmSpec};
 use statemachine::storage::{
-    Allocation, Description, DiskContent, DomainPhase, DomainRecord, MIB, Outcome, own_disks_of,
+    Allocation, DiskContent, DomainMetadata, DomainPhase, DomainRecord, MIB, Outcome, exclusive_disks_of,
 };
 
 use crate::backup_rules::{finish_all, plan, set_schedule, site, start};
@@ -34,12 +34,12 @@ fn saved(site: &Site, vm: VmId) -> SavedVm {
         spec: spec(site, vm),
         metadata: Default::default(),
         scheduling: Default::default(),
-        disks: own_disks_of(&spec(site, vm)).map(|id| (id, disk.clone())).collect(),
+        disks: exclusive_disks_of(&spec(site, vm)).map(|id| (id, disk.clone())).collect(),
     }
 }
 
 fn root(site: &Site, vm: VmId) -> DiskId {
-    own_disks_of(&spec(site, vm)).next().unwrap()
+    exclusive_disks_of(&spec(site, vm)).next().unwrap()
 }
 
 fn chain(site: &Site, vm: VmId) -> Vec<VolumeId> {
@@ -58,7 +58,7 @@ fn rejects(site: &mut Site, command: impl Into<Command>, expected: &str) {
 
 fn restore_live(site: &Site, target: RestoreTarget) -> Command {
     let vm = saved(site, site.cluster.vm("db"));
-    BackupCommand::RestoreLive(Box::new(RestoreOrder {
+    BackupCommand::RestoreLive(Box::new(RestoreParams {
         repository: "vault".to_owned(),
         backup: stored(1).id,
         vm,
@@ -69,13 +69,13 @@ fn restore_live(site: &Site, target: RestoreTarget) -> Command {
 
 /// Begins the job's next step, and ends it if there is an outcome.
 fn step(site: &mut Site, job: JobId, outcome: Option<Outcome>) {
-    let host = site.state().worker(site.state().jobs.get(&job).unwrap()).unwrap();
+    let host = site.state().worker_host(site.state().jobs.get(&job).unwrap()).unwrap();
     let mut report = |report| {
         site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap().seq
     };
-    let token = report(StorageReport::Take { job });
+    let attempt_id = report(StorageReport::RequestAttempt { job });
     if let Some(outcome) = outcome {
-        report(StorageReport::Ended { token, outcome });
+        report(StorageReport::Ended { attempt_id, outcome });
     }
     site.run_without_jobs();
 }
@@ -101,7 +101,7 @@ fn a_failed_or_canceled_copy_keeps_the_overlay_and_its_backup() {
     let (vm, job) = running_from_backup(&mut site);
     let (before, host, disk) = (chain(&site, vm), host_of(&site, vm), root(&site, vm));
     step(&mut site, job, Some(Outcome::Failed("unreachable".to_owned())));
-    assert_eq!(site.state().jobs.get(&job).unwrap().trouble.as_deref(), Some("unreachable"));
+    assert_eq!(site.state().jobs.get(&job).unwrap().last_error.as_deref(), Some("unreachable"));
     site.set_up(StorageCommand::JobCancel { job }.into());
     assert_eq!((chain(&site, vm), host_of(&site, vm)), (before, host));
 
@@ -144,8 +144,8 @@ fn the_guest_of_a_fenced_host_restarts_on_its_overlay_before_the_copy_is_complet
     step(&mut site, job, done());
     step(&mut site, job, done());
     let (after, state) = (chain(&site, vm), site.state());
-    assert_eq!((after[0], state.backup_under(root(&site, vm))), (before[0], None));
-    let stale: Vec<_> = state.attempts.values().filter(|it| it.fenced).flat_map(|it| it.written()).collect();
+    assert_eq!((after[0], state.backing_backup(root(&site, vm))), (before[0], None));
+    let stale: Vec<_> = state.attempts.values().filter(|it| it.fenced).flat_map(|it| it.written_volumes()).collect();
     assert!(stale.len() == 1 && !after.contains(&stale[0]));
 }
 
@@ -182,7 +182,9 @@ fn site_with_three_disks() -> (Site, VmId) {
 }
 
 fn tops(site: &Site, vm: VmId) -> BTreeMap<DiskId, VolumeId> {
-    own_disks_of(&spec(site, vm)).map(|disk| (disk, site.state().disks.get(&disk).unwrap().top.unwrap())).collect()
+    exclusive_disks_of(&spec(site, vm))
+        .map(|disk| (disk, site.state().disks.get(&disk).unwrap().top.unwrap()))
+        .collect()
 }
 
 /// Returns when the guest runs on its overlays.
@@ -280,7 +282,7 @@ fn an_unfinished_live_restore_keeps_its_domain_attached_until_the_vm_is_deleted(
 
 fn report(site: &mut Site, vm: VmId, report: DrillReport) -> Result<(), Rejection> {
     let drill = site.state().drills.get(&vm).unwrap().clone();
-    let host = drill.reporter(&site.state()).unwrap();
+    let host = drill.reporting_host(&site.state()).unwrap();
     site.cluster
         .submit(Actor::Host(host), host, BackupCommand::DrillReport { host, vm, drill: drill.id, report }.into())
         .map(drop)
@@ -322,14 +324,14 @@ fn the_guest_of_a_drill_is_isolated_and_stays_so() {
     settle(&mut site);
 
     let state = site.state();
-    let guest = state.drills.get(&vm).unwrap().guest.unwrap();
+    let guest = state.drills.get(&vm).unwrap().temporary_vm.unwrap();
     let running = state.vms.get(&guest).unwrap().granted_spec.clone().unwrap();
     assert_eq!((running.disks.len(), running.nics.len(), running.highly_available), (1, 0, false));
     assert!(chain(&site, guest).iter().all(|volume| !original.1.contains(volume)));
     assert_eq!((state.vms.get(&vm).cloned(), chain(&site, vm)), original);
     assert!(!schedule(BackupTiming::Every { minutes: 60 }).selects(&state, guest));
     assert!(!state.is_retention_suspended("vault"));
-    let items = Description::of(&state, NAS).unwrap().items;
+    let items = DomainMetadata::from_state(&state, NAS).unwrap().items;
     assert!(!items.iter().any(|item| matches!(item, DomainRecord::Vm { id, .. } if *id == guest)));
     for command in [
         change(guest, plug("archive", false)),
@@ -400,19 +402,19 @@ fn a_thin_disk_is_restored_to_luns_that_are_smaller_than_the_disk() {
 
     for command in [BackupCommand::Restore, BackupCommand::RestoreLive] {
         let (mut site, domain, luns) = (site(), crate::escalation::site::SAN, vec!["/dev/mapper/a".to_owned()]);
-        let place = DomainPlace::Block { luns: luns.clone(), iscsi: None };
-        let add = StorageCommand::DomainAdd { domain, name: "san".to_owned(), place, secret: None, generation: 1 };
+        let location = DomainPlace::Block { luns: luns.clone(), iscsi: None };
+        let add = StorageCommand::DomainAdd { domain, name: "san".to_owned(), location, secret: None, generation: 1 };
         let layout =
             BlockLayout { luns: vec![Lun { id: "a".to_owned(), start: 0, extents: 800 }], reserved: Vec::new() };
         site.cluster.root(add.into()).unwrap();
-        site.cluster.root(StorageCommand::DomainLayOut { domain, luns, layout }.into()).unwrap();
-        site.set_up(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
+        site.cluster.root(StorageCommand::DomainSetLayout { domain, luns, layout }.into()).unwrap();
+        site.set_up(StorageCommand::DomainImportRecords { domain, items: Vec::new() }.into());
 
         let mut vm = saved(&site, site.cluster.vm("db"));
         vm.disks.values_mut().for_each(|disk| disk.bytes = 1 << 40);
         let target =
             RestoreTarget::NewVm { name: "big".to_owned(), is_copy: true, cluster: None, domain: Some(domain) };
-        let order = RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target };
+        let order = RestoreParams { repository: "vault".to_owned(), backup: stored(1).id, vm, target };
         site.set_up(command(Box::new(order)).into());
         let (state, layers) = (site.state(), chain(&site, site.cluster.vm("big")));
         let base = state.volumes.get(layers.last().unwrap()).unwrap();

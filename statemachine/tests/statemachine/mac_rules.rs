@@ -21,13 +21,13 @@ fn bridged() -> Nic {
 }
 
 fn substitute() -> MacAddr {
-    let MacAddr(0x0e, 0x72, c, d, e, f) = bridged().mac_of(VM) else { panic!("the derivation has changed") };
+    let MacAddr(0x0e, 0x72, c, d, e, f) = bridged().effective_mac(VM) else { panic!("the derivation has changed") };
     MacAddr(0x0a, 0x72, c, d, e, f)
 }
 
 fn mac(cluster: &Cluster, name: &str) -> MacAddr {
     let (id, vm) = cluster.fold.state.vm_by_name(name).unwrap();
-    vm.spec.nics[0].mac_of(id)
+    vm.spec.nics[0].effective_mac(id)
 }
 
 fn set_pool(cluster: &mut Cluster, range: MacRange) -> Result<(), Rejection> {
@@ -37,12 +37,12 @@ fn set_pool(cluster: &mut Cluster, range: MacRange) -> Result<(), Rejection> {
 
 /// Defines [`VM`] as `old`, from a domain that an earlier release wrote.
 fn import(cluster: &mut Cluster, nic: Nic) {
-    let (domain, place) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-    let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
+    let (domain, location) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+    let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), location, secret: None, generation: 1 };
     cluster.root(add.into()).unwrap();
     let spec = VmSpec { nics: vec![nic], ..Cluster::spec(1, 64) }.into();
     let items = vec![DomainRecord::Vm { id: VM, name: "old".to_owned(), spec }];
-    cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
+    cluster.root(StorageCommand::DomainImportRecords { domain, items }.into()).unwrap();
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_new_nic_never_gets_a_reserved_address_and_keeps_its_substitute() {
 
 #[test]
 fn an_existing_nic_on_a_bridge_keeps_a_reserved_address() {
-    let derived = bridged().mac_of(VM);
+    let derived = bridged().effective_mac(VM);
     for stored in [None, Some(derived)] {
         let mut cluster = Cluster::with_network(1);
         import(&mut cluster, Nic { mac: stored, ..bridged() });

@@ -1,6 +1,6 @@
 //! Tests of machine types: how each boots, and which settings it supports.
 
-use statemachine::command::{Actor, Command, Level8Change, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, Command, MachineChange, PlatformChange, VmChange, VmSpecChange};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
     BlockSize, Cpu, Disk, DiskBus, ExitReason, GuestStatus, MachineType, OsKind, RunStrategy, StopMode, Topology,
@@ -82,7 +82,7 @@ fn uefi_variables_are_next_to_the_first_disk_or_at_an_explicit_path() {
     let own = || Some("/srv/copy.raw.efivars".to_owned());
     let later = |machine, path: Option<&str>| {
         let uefi_variables = path.map(str::to_owned);
-        MachineChange::of(Level8Change { machine, uefi_variables, ..Level8Change::default() })
+        MachineChange::from_platform(PlatformChange { machine, uefi_variables, ..PlatformChange::default() })
     };
     assert_eq!(change(later(None, Some("/srv/own"))), Some("/srv/own".to_owned()));
     assert_eq!(change(later(None, Some(""))), own());
@@ -131,7 +131,12 @@ fn windows_needs_firmware_and_keeps_local_time() {
 
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
     let mut change = |machine, kernel: &str, os, clock_offset_minutes| {
-        let machine = MachineChange::of(Level8Change { machine, os, clock_offset_minutes, ..Level8Change::default() });
+        let machine = MachineChange::from_platform(PlatformChange {
+            machine,
+            os,
+            clock_offset_minutes,
+            ..PlatformChange::default()
+        });
         let spec = VmSpecChange { machine, kernel: Some(kernel.to_owned()), ..VmSpecChange::default() };
         cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } })?;
         let spec = &cluster.fold.state.vm_by_name("win").expect("defined").1.spec;
@@ -166,20 +171,20 @@ fn tpm_and_secure_boot_require_uefi_and_are_dropped_with_it() {
         assert!(error.contains(expected) && error.contains("--firmware uefi"), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
-    let mut change = |later: Level8Change| {
-        let spec = VmSpecChange { machine: MachineChange::of(later), ..VmSpecChange::default() };
+    let mut change = |later: PlatformChange| {
+        let spec = VmSpecChange { machine: MachineChange::from_platform(later), ..VmSpecChange::default() };
         cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } })?;
         let spec = &cluster.fold.state.vm_by_name("win").expect("defined").1.spec;
         Ok::<_, Rejection>((spec.tpm, spec.secure_boot))
     };
-    let kept = change(Level8Change { clock_offset_minutes: Some(60), ..Level8Change::default() });
+    let kept = change(PlatformChange { clock_offset_minutes: Some(60), ..PlatformChange::default() });
     assert_eq!(kept.expect("another time"), (true, true));
     assert_eq!(
-        change(Level8Change { secure_boot: Some(false), ..Level8Change::default() }).expect("off"),
+        change(PlatformChange { secure_boot: Some(false), ..PlatformChange::default() }).expect("off"),
         (true, false)
     );
-    let bios = Level8Change { machine: Some(MachineType::QBios1), ..Level8Change::default() };
-    change(Level8Change { tpm: Some(true), ..bios.clone() }).expect_err("a TPM was explicitly requested");
+    let bios = PlatformChange { machine: Some(MachineType::QBios1), ..PlatformChange::default() };
+    change(PlatformChange { tpm: Some(true), ..bios.clone() }).expect_err("a TPM was explicitly requested");
     assert_eq!(change(bios).expect("a BIOS"), (false, false));
 }
 
@@ -195,17 +200,17 @@ fn transitional_virtio_requires_bios_and_limits_the_device_count() {
         ..Cluster::spec(1, 64)
     };
     let mut define = |name, spec| cluster.root(Cluster::definition(name, spec, RunStrategy::Manual));
-    define("old", spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL)).expect("the maximum number of devices");
+    define("old", spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL_DEVICES)).expect("the maximum number of devices");
     for (invalid, expected) in [
         (spec(MachineType::QUefi1, 1), "--firmware bios"),
-        (spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL + 1), "and this VM has 8"),
+        (spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL_DEVICES + 1), "and this VM has 8"),
     ] {
         let error = define("odd", invalid).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("old").expect("defined").0;
-    let uefi = Level8Change { machine: Some(MachineType::QUefi1), ..Level8Change::default() };
-    let spec = VmSpecChange { machine: MachineChange::of(uefi), ..VmSpecChange::default() };
+    let uefi = PlatformChange { machine: Some(MachineType::QUefi1), ..PlatformChange::default() };
+    let spec = VmSpecChange { machine: MachineChange::from_platform(uefi), ..VmSpecChange::default() };
     cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }).expect("UEFI");
     assert!(!cluster.fold.state.vm_by_name("old").expect("defined").1.spec.virtio_transitional);
 }

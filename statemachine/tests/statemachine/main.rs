@@ -6,6 +6,7 @@
 mod cluster;
 mod samples;
 
+mod api_address_rules;
 mod backup_group_rules;
 mod backup_rules;
 mod data_center_rules;

@@ -16,7 +16,7 @@ fn an_entry_without_its_owner_is_a_violation() {
     assert_eq!(invariants::check(&cluster.fold.state), []);
 
     let (state, unknown) = (&cluster.fold.state, AnnotatedObject::Vm(VmId::default()));
-    assert_orphan(state, "fencings", "Host", |state| state.fencings.insert(HostId(99), Vec::new()));
+    assert_orphan(state, "fencing_times", "Host", |state| state.fencing_times.insert(HostId(99), Vec::new()));
     assert_orphan(state, "memory_targets", "Permit", |state| state.memory_targets.insert(stopped, 64));
     assert_orphan(state, "annotations", "Vm", |state| state.annotations.insert(unknown, Default::default()));
     assert_orphan(state, "clusters", "DataCenter", |state| state.data_centers.retain(|_, _| false));
@@ -27,5 +27,5 @@ fn assert_orphan(state: &State, map: &str, owner: &str, damage: impl FnOnce(&mut
     damage(&mut state);
     let found = invariants::check(&state);
     let expected = format!("an entry of {map} has outlived its owner {owner}(");
-    assert!(matches!(&found[..], [only] if only.what.starts_with(&expected)), "{map}: {found:?}");
+    assert!(matches!(&found[..], [only] if only.description.starts_with(&expected)), "{map}: {found:?}");
 }

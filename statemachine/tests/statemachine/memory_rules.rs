@@ -71,7 +71,7 @@ fn the_ha_reservation_counts_guaranteed_memory() {
         start(&mut site, "ha", VmSpec { highly_available: true, ..spec(1500, 1000) }, first).unwrap();
         let second = site.host(1);
         start(&mut site, "other", spec(1500, guaranteed_mib), second).unwrap();
-        assert_eq!(scheduler::shortage(&site.fold.state, DEFAULT).is_some(), is_short, "{guaranteed_mib}");
+        assert_eq!(scheduler::failover_shortage(&site.fold.state, DEFAULT).is_some(), is_short, "{guaranteed_mib}");
     }
 }
 
@@ -83,8 +83,8 @@ fn the_ha_reservation_ignores_the_guests_of_other_clusters() {
         InventoryCommand::ClusterCreate { name: "lab".to_owned(), settings: Default::default(), data_center: None };
     let lab = ClusterId(site.root(create.into()).unwrap().seq.0);
     assert!(site.fold.state.clusters.contains(&lab));
-    assert!(scheduler::shortage(&site.fold.state, DEFAULT).is_some());
-    assert_eq!(scheduler::shortage(&site.fold.state, lab), None);
+    assert!(scheduler::failover_shortage(&site.fold.state, DEFAULT).is_some());
+    assert_eq!(scheduler::failover_shortage(&site.fold.state, lab), None);
 }
 
 #[test]

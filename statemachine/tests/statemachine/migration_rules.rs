@@ -117,7 +117,7 @@ fn a_guest_is_migrated_automatically_once_off_a_host_that_shuts_down() {
     let shuts_down = Command::HostShutDown { host: source, boot };
     scenario.cluster.submit(Actor::Host(source), source, shuts_down).expect("its own end");
     let migration = MigrationId::from(scenario.cluster.duty(away()).expect("capacity").seq);
-    let target = scenario.cluster.fold.state.moving(vm).expect("migrating").to;
+    let target = scenario.cluster.fold.state.active_migration(vm).expect("migrating").to;
     scenario.loaded(target, migration).expect("it holds everything");
     scenario.report_status(GuestStatus::Up);
     // The host that is shutting down has not seen the commit yet.
@@ -350,7 +350,7 @@ fn a_site_recovery_aborts_migrations() {
     scenario.migrate(None).expect("capacity");
     let ca = statemachine::state::Fingerprint([4; 32]);
     let recover = Command::SiteRecover { generation: 1, ca };
-    scenario.cluster.submit(Actor::Duty(survivor), survivor, recover).expect("the last host");
+    scenario.cluster.submit(Actor::LeaderTask(survivor), survivor, recover).expect("the last host");
     assert!(scenario.cluster.fold.state.migrations.is_empty());
     assert_eq!((scenario.source(), scenario.vms_on(survivor)), (survivor, 1));
     scenario.check();

@@ -63,7 +63,7 @@ fn the_first_nic_that_can_have_it_gets_the_default_route() {
     cluster.create_vm("web", ["closed", "lan", "wan"].map(|name| Nic::on_network(name, name)).into()).unwrap();
     let vm = cluster.vm("web");
     let routed = |cluster: &Cluster, client: &str| {
-        ["lan", "wan"].map(|nic| cluster.fold.state.missing_route(vm, nic, client.parse().ok()).is_none())
+        ["lan", "wan"].map(|nic| cluster.fold.state.missing_route_reason(vm, nic, client.parse().ok()).is_none())
     };
     assert_eq!(routed(&cluster, "192.0.2.7"), [true, false]);
     set(&mut cluster, "lan", serde_json::json!({"default_route": false, "routes": ["192.0.2.0/24"]})).unwrap();
@@ -83,7 +83,7 @@ fn a_host_reports_only_its_own_paths_and_addresses_within_bounds() {
         cluster.submit(Actor::Host(host), host, command).unwrap();
         assert_eq!(Infrastructure::has_changed(&before, &cluster.fold.state), !before.path_failures.is_empty());
     }
-    assert!(Infrastructure::of(&cluster.fold.state).addresses.contains(&added));
+    assert!(Infrastructure::from_state(&cluster.fold.state).addresses.contains(&added));
     assert_eq!(cluster.fold.state.failed_paths().count(), 1);
 
     let many = (0..=PathResult::MAX_FAILURES).flat_map(|number| failures(&number.to_string())).collect();

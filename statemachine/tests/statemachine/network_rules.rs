@@ -281,11 +281,11 @@ fn names_that_clients_trust_get_no_dns_record() {
 
 #[test]
 fn servers_are_recognized_in_every_notation() {
-    let mut found = Infrastructure::of(&Cluster::of(2).fold.state);
+    let mut found = Infrastructure::from_state(&Cluster::of(2).fold.state);
     for server in
         ["192.0.2.1", " 192.0.2.2:3260", "https://192.0.2.3:8443/redfish", "nas:3260", "[::1]:3260", "fe80::1"]
     {
-        found.add(server);
+        found.add_server(server);
     }
     let expected = ["10.0.0.1", "10.0.0.2", "192.0.2.1", "192.0.2.2", "192.0.2.3"];
     assert_eq!(found.addresses, expected.iter().map(|it| it.parse().unwrap()).collect::<BTreeSet<Ipv4Addr>>());

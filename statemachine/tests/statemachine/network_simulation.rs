@@ -16,7 +16,7 @@ use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use statemachine::command::{Actor, Command};
 use statemachine::event::{self, Event};
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::ids::{ClusterId, Epoch, HostId, ProjectId, Seq, VmId};
 use statemachine::mutant::{self, Mutant, SiteMutant};
 use statemachine::network::{Entry, HostPlan, Infrastructure};
@@ -200,7 +200,7 @@ impl Simulation {
             let groups = [&["red"][..], &["red", "blue"], &[]][self.below(3)];
             return drop(self.cluster.set_groups(&name, groups));
         }
-        let (choice, moving) = (self.below(24), self.cluster.fold.state.moving(vm).cloned());
+        let (choice, moving) = (self.below(24), self.cluster.fold.state.active_migration(vm).cloned());
         let mut report = |host, command: &dyn Fn(_) -> Command| {
             let id = self.cluster.report(host);
             self.cluster.submit(Actor::Host(host), host, command(id)).is_ok()
@@ -229,8 +229,8 @@ impl Simulation {
             (4, ..) => self.cluster.exit(&name, ExitReason::GuestPoweredOff),
             (5..8, Some(permit), _) => {
                 let unplugged = |report| {
-                    let (device, word) = (format!("net{}", choice % 2), DeviceReport::Unplugged);
-                    Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, word }
+                    let (device, device_report) = (format!("net{}", choice % 2), DeviceReport::Unplugged);
+                    Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, device_report }
                 };
                 report(permit.host, &unplugged);
             }
@@ -271,14 +271,15 @@ impl Simulation {
         for (id, vm) in state.vms.iter() {
             let (Some(permit), Some(spec)) = (vm.permit, &vm.granted_spec) else { continue };
             // A host creates taps only from a state that has the permit or the migration.
-            if let Some(migration) = state.moving(*id).filter(|_| before.moving(*id).is_none()) {
+            if let Some(migration) = state.active_migration(*id).filter(|_| before.active_migration(*id).is_none()) {
                 self.apply(migration.from, head)?;
                 self.apply(migration.to, head)?;
             }
-            let taps: Vec<HostId> = [permit.host].into_iter().chain(state.moving(*id).map(|it| it.to)).collect();
+            let taps: Vec<HostId> =
+                [permit.host].into_iter().chain(state.active_migration(*id).map(|it| it.to)).collect();
             for (host, nic) in taps.iter().flat_map(|host| spec.nics.iter().map(move |nic| (host, nic))) {
-                let entry = Entry::Policy { mac: nic.mac_of(*id), policy: nic.policy() };
-                let (host, number) = (&self.hosts[host], state.network_number(&nic.network).unwrap());
+                let entry = Entry::Policy { mac: nic.effective_mac(*id), policy: nic.policy() };
+                let (host, number) = (&self.hosts[host], state.network_vni(&nic.network).unwrap());
                 if host.applied == head && !nic.security_groups.is_empty() && !host.kernel.contains(&(number, entry)) {
                     return Err(format!("a tap of {} lacks its security groups", vm.name));
                 }
@@ -293,14 +294,15 @@ impl Simulation {
                     if !had_tap {
                         self.apply(permit.host, head)?;
                     }
-                    let port = (network.number, Entry::Port { mac: nic.mac_of(*id), profile: "default".to_owned() });
-                    let mut taps = [permit.host].into_iter().chain(state.moving(*id).map(|it| it.to));
+                    let port =
+                        (network.vni, Entry::Port { mac: nic.effective_mac(*id), profile: "default".to_owned() });
+                    let mut taps = [permit.host].into_iter().chain(state.active_migration(*id).map(|it| it.to));
                     if !taps.all(|host| self.hosts[&host].kernel.contains(&port)) {
                         return Err(format!("N2: the tap of {port:?} has no filter"));
                     }
                 } else if !self.leases.contains_key(&(*id, nic.id.clone())) {
                     self.apply(permit.host, head)?;
-                    let lease = self.request_lease(permit.host, nic.mac_of(*id))?;
+                    let lease = self.request_lease(permit.host, nic.effective_mac(*id))?;
                     self.leases.insert((*id, nic.id.clone()), lease);
                 }
             }
@@ -311,7 +313,7 @@ impl Simulation {
 
     fn request_lease(&self, host: HostId, wanted: MacAddr) -> Result<Lease, String> {
         let lease = self.hosts[&host].kernel.iter().find_map(|(vni, entry)| match *entry {
-            Entry::Record { ip, mac, .. } if mac == wanted => Some(Lease { vni: *vni, mac, ip }),
+            Entry::DnsRecord { ip, mac, .. } if mac == wanted => Some(Lease { vni: *vni, mac, ip }),
             _ => None,
         });
         lease.ok_or(format!("N1: NIC {wanted} gets no address"))
@@ -325,8 +327,8 @@ impl Simulation {
                 return Err(format!("N1: a guest uses {ip}, which its VM does not hold"));
             }
             let runner = state.vms.get(vm).unwrap().permit.unwrap().host;
-            let taps: Vec<HostId> = [runner].into_iter().chain(state.moving(*vm).map(|it| it.to)).collect();
-            let needed = [(vni, Entry::Needed), (vni, Entry::Filter { mac, ip })];
+            let taps: Vec<HostId> = [runner].into_iter().chain(state.active_migration(*vm).map(|it| it.to)).collect();
+            let needed = [(vni, Entry::NetworkNeeded), (vni, Entry::SpoofFilter { mac, ip })];
             if !taps.iter().all(|host| needed.iter().all(|entry| self.hosts[host].kernel.contains(entry))) {
                 return Err(format!("N2: the tap of {ip} has no filter"));
             }
@@ -341,8 +343,8 @@ impl Simulation {
         let mut at = sender;
         for hop in 0..=HOSTS {
             let kernel = &self.hosts[&at].kernel;
-            let next = self.hosts.keys().find(|host| kernel.contains(&(vni, Entry::Remote { mac, host: **host })));
-            match next.filter(|_| hop == 0 || kernel.contains(&(vni, Entry::Departed { mac }))) {
+            let next = self.hosts.keys().find(|host| kernel.contains(&(vni, Entry::RemoteGuest { mac, host: **host })));
+            match next.filter(|_| hop == 0 || kernel.contains(&(vni, Entry::DepartedGuest { mac }))) {
                 Some(next) => at = *next,
                 None => return Ok(()),
             }
@@ -372,7 +374,8 @@ fn an_address_has_one_holder_and_every_tap_has_its_filter() {
 
 #[test]
 fn each_mutant_is_caught() {
-    for (mutant, expected) in Mutant::OF_NETWORKS.into_iter().zip(["N1: ", "N2: ", "circulate", "security groups"]) {
+    for (mutant, expected) in Mutant::NETWORK_MUTANTS.into_iter().zip(["N1: ", "N2: ", "circulate", "security groups"])
+    {
         mutant::switch_on(Some(mutant));
         let violation = SEEDS.into_iter().find_map(|seed| run(seed).err());
         assert!(violation.as_ref().is_some_and(|why| why.contains(expected)), "{mutant:?}: {violation:?}");
@@ -399,7 +402,7 @@ fn work_for_one_migration(hosts: u16, nics: u32) -> Vec<(u64, usize)> {
     let mut cluster = Cluster::with_network(1);
     cluster.create_network("large", settings("10.8.0.0/16")).unwrap();
     let (mut state, home) = (cluster.fold.state, cluster.fold.head.seq);
-    let at = At { seq: home, at_ms: 0 };
+    let at = BatchPosition { seq: home, at_ms: 0 };
     let emit = |state: &mut State, event: Event| evolve(state, &event, at);
     let (cluster, host_id) = (ClusterId(1), |number: u32| HostId(1000 + u64::from(number)));
     for number in 0..hosts {
@@ -417,7 +420,7 @@ fn work_for_one_migration(hosts: u16, nics: u32) -> Vec<(u64, usize)> {
         emit(&mut state, event::VmPermitGranted { vm, host: host_id(number % u32::from(hosts)), boot, release }.into());
     }
     let (vm, from, to, epoch) = (VmId::default(), host_id(0), host_id(1), Epoch(home.0));
-    let explanation = Arc::new(scheduler::place_in_full(&state, state.vms.get(&vm).unwrap(), None, Seq(1)).0);
+    let explanation = Arc::new(scheduler::place_with_ranking(&state, state.vms.get(&vm).unwrap(), None, Seq(1)).0);
     let mut started = state.clone();
     emit(&mut started, event::MigrationStarted { vm, epoch, from, to, to_boot: boot, explanation }.into());
     let mut committed = started.clone();
@@ -436,8 +439,8 @@ fn work_for_one_migration(hosts: u16, nics: u32) -> Vec<(u64, usize)> {
 
 #[test]
 fn a_migration_costs_each_host_the_same_with_20_000_nics_on_500_hosts() {
-    // The source adds `Departed` and `Remote`, and drops `Local` and `Filter`. The target adds `Filter`, `FormerGateway`
-    // and `Local`, and drops `Remote`. Every other host replaces one `Remote`.
+    // The source adds `DepartedGuest` and `RemoteGuest`, and drops `Local` and `SpoofFilter`. The target adds `SpoofFilter`, `FormerGateway`
+    // and `Local`, and drops `RemoteGuest`. Every other host replaces one `RemoteGuest`.
     let expected = [(2, 4), (2, 4), (2, 2)];
     assert_eq!(work_for_one_migration(5, 200), expected);
     assert_eq!(work_for_one_migration(500, 20_000), expected);

@@ -3,12 +3,12 @@
 use statemachine::backup::{BackupObject, BackupObjectIndex, BackupOutcome, BackupTiming, BackupWork};
 use statemachine::command::{
     BackupCommand, BackupReport, CloneSource, Command, DiskOrigin, InventoryCommand, NewDisk, NewObject,
-    ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, StorageCommand, VmSpecChange,
+    ObjectRestoreParams, RestoreParams, RestoreTarget, SavedObject, StorageCommand, VmSpecChange,
 };
 use statemachine::ids::{DiskId, Seq};
 use statemachine::rejection::Rejection;
 use statemachine::state::{StopMode, VmSpec};
-use statemachine::storage::{Allocation, DiskContent, MIB, own_disks_of};
+use statemachine::storage::{Allocation, DiskContent, MIB, exclusive_disks_of};
 
 use crate::backup_rules::{attempt, finish_all, plan, report, set_schedule, site, start};
 use crate::data_center_rules::{ROOT, assert_rejected};
@@ -36,7 +36,7 @@ fn create(object: BackupObject) -> Command {
 
 pub(crate) fn restore(saved: &SavedObject, name: Option<&str>) -> Command {
     let (repository, backup, name) = ("vault".to_owned(), stored(1).id, name.map(str::to_owned));
-    let order = ObjectRestoreOrder { repository, backup, saved: saved.clone(), name, domain: Some(NAS) };
+    let order = ObjectRestoreParams { repository, backup, saved: saved.clone(), name, domain: Some(NAS) };
     BackupCommand::ObjectRestore(Box::new(order)).into()
 }
 
@@ -72,7 +72,7 @@ fn back_up_hourly(site: &mut Site) {
 
 fn lost(site: &Site) -> Vec<BackupObject> {
     let state = site.state();
-    BackupObjectIndex::of(&state).all().into_iter().filter(|it| state.is_object_lost(*it)).collect()
+    BackupObjectIndex::new(&state).all_objects().into_iter().filter(|it| state.is_object_lost(*it)).collect()
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_guest_that_runs_during_the_read_invalidates_it_and_one_that_keeps_running_p
 #[test]
 fn backups_of_objects_take_no_slot_from_vms_or_from_the_maintenance() {
     let mut site = site_with_san();
-    let objects = BackupObjectIndex::of(&site.state()).all();
+    let objects = BackupObjectIndex::new(&site.state()).all_objects();
     let tasks: Vec<Seq> = objects.into_iter().map(|object| site.root(create(object)).unwrap().seq).collect();
     let is_running = |task: &&Seq| site.state().backup_tasks.get(*task).unwrap().attempt().is_some();
     assert_eq!((tasks.len(), tasks.iter().filter(is_running).count()), (5, 3), "one on each host");
@@ -263,8 +263,8 @@ fn an_excluded_disk_is_in_no_backup_and_no_restore_changes_it() {
     let mut disks = included.disks.clone();
     disks[1].no_backup = true;
     site.set_up(change(db, VmSpecChange { disks: Some(disks), ..VmSpecChange::default() }));
-    assert!(!site.state().vms.get(&db).unwrap().runs_with_another_spec());
-    assert!(site.state().replication_obstacle(db).is_some_and(|why| why.contains("excluded")));
+    assert!(!site.state().vms.get(&db).unwrap().has_spec_drift());
+    assert!(site.state().replication_blocker(db).is_some_and(|why| why.contains("excluded")));
 
     let top = |site: &Site| site.state().disks.get(&swap).unwrap().top;
     let (before, task) = (top(&site), start(&mut site, db));
@@ -280,10 +280,10 @@ fn an_excluded_disk_is_in_no_backup_and_no_restore_changes_it() {
     let copy = RestoreTarget::NewVm { name: "copy".to_owned(), is_copy: true, cluster: None, domain: None };
     for (vm, target) in [(saved(included), overwrite.clone()), (without_swap.clone(), overwrite), (without_swap, copy)]
     {
-        let order = RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target };
+        let order = RestoreParams { repository: "vault".to_owned(), backup: stored(1).id, vm, target };
         site.set_up(BackupCommand::Restore(Box::new(order)).into());
     }
-    assert_eq!((top(&site), own_disks_of(&spec(&site, "copy")).count()), (before, 1));
+    assert_eq!((top(&site), exclusive_disks_of(&spec(&site, "copy")).count()), (before, 1));
 }
 
 fn include(site: &Site, vm: &str, device: &str, is_included: bool) -> Command {

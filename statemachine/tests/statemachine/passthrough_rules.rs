@@ -1,11 +1,11 @@
 //! Direct LUNs with SCSI passthrough.
 
 use statemachine::command::{Command, StorageCommand, VmSpecChange};
-use statemachine::evacuation::{EvacuationAction, departure};
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::evacuation::{EvacuationAction, evacuation_action};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 use statemachine::ids::HostId;
 use statemachine::state::{BlockSize, Devices, Disk, DiskBus, Scope, UserRole};
-use statemachine::storage::own_disks_of;
+use statemachine::storage::exclusive_disks_of;
 
 use crate::data_center_rules::{ROOT, assert_rejected};
 use crate::escalation::site::{DEFAULT, Site, change, define_diskless, set_ha, unplug};
@@ -101,11 +101,13 @@ fn a_guest_with_a_passthrough_disk_is_neither_migrated_nor_saved() {
     site.cluster.root(change(vm, unplug())).unwrap();
     let state = site.state();
     let known = state.vms.get(&vm).unwrap();
-    assert!(matches!(departure(&state, vm, known), EvacuationAction::Stays(why) if why.contains("passthrough disk")));
+    assert!(
+        matches!(evacuation_action(&state, vm, known), EvacuationAction::Blocked(why) if why.contains("passthrough disk"))
+    );
 
     let (mut site, _) = site_with_guest(true);
     let vm = site.cluster.vm("db");
-    let disks = own_disks_of(&site.state().vms.get(&vm).unwrap().spec).collect();
+    let disks = exclusive_disks_of(&site.state().vms.get(&vm).unwrap().spec).collect();
     let snapshot = StorageCommand::SnapshotCreatePartial { vm, name: None, note: String::new(), memory: true, disks };
     assert_rejected(&mut site, ROOT, snapshot, "passthrough disk extra cannot be saved");
     assert_rejected(&mut site, ROOT, Command::VmSuspend { vm }, "passthrough disk extra cannot be saved");
@@ -127,7 +129,7 @@ fn a_host_with_another_user_of_the_lun_is_no_failover_target() {
         site.set_up(plug(&site, vm, lun(true)));
         site.set_up(start(&site, vm, Some(site.cluster.host(index))));
         let state = site.state();
-        let gaps = Protection::new(&state, &[]).gaps(state.vms.get(&db).unwrap());
+        let gaps = HaProtection::new(&state, &[]).gaps(state.vms.get(&db).unwrap());
         assert_eq!(gaps.contains(&ProtectionGap::NoEligibleHost), vm == "third", "{gaps:?}");
     }
 }

@@ -8,7 +8,7 @@ use statemachine::command::{
 use statemachine::event::{VmPathsRebound, VmPathsRecorded};
 use statemachine::ids::{Epoch, HostId, VmId};
 use statemachine::rejection::Rejection;
-use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::simulation::{PlacementSimulation, PredictedOutcome};
 use statemachine::state::{Disk, ExitReason, FileIdentity, FileLocation, GuestStatus, PathBinding, RunStrategy};
 use statemachine::{Event, invariants};
 
@@ -191,13 +191,13 @@ fn a_simulation_reports_the_outcome_of_a_placement_with_preflight_failures() {
     start_on(&mut cluster, first);
     report_up(&mut cluster);
     let outcome = |failing: &[HostId]| {
-        let mut rehearsal = Rehearsal::maintenance(&cluster.fold, cluster.clock_ms, first).unwrap();
-        let placing = PlacementCommand::of(&rehearsal.upcoming().unwrap()).unwrap();
-        let objections = failing.iter().map(|host| PreflightFailure { host: *host, why: "another file".to_owned() });
-        rehearsal.give(Command::Considered { placing, objections: objections.collect() });
-        rehearsal.fates().remove(&vm).unwrap()
+        let mut rehearsal = PlacementSimulation::maintenance(&cluster.fold, cluster.clock_ms, first).unwrap();
+        let placement = PlacementCommand::from_command(&rehearsal.next_command().unwrap()).unwrap();
+        let objections = failing.iter().map(|host| PreflightFailure { host: *host, reason: "another file".to_owned() });
+        rehearsal.execute(Command::PlaceWithPreflight { placement, preflight_failures: objections.collect() });
+        rehearsal.outcomes().remove(&vm).unwrap()
     };
-    assert_eq!(outcome(&[second]), PredictedOutcome::Moves(third));
+    assert_eq!(outcome(&[second]), PredictedOutcome::Migrates(third));
     let stuck = outcome(&[second, third]);
     assert!(matches!(&stuck, PredictedOutcome::Waits(why) if why.contains("another file")), "{stuck:?}");
 }

@@ -1,7 +1,7 @@
 //! The release class of a running guest changes on its host's report, and only then.
 
 use statemachine::command::{Actor, Command, VmChange, VmSpecChange};
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 use statemachine::rejection::Rejection;
 use statemachine::state::{ExitReason, GuestStatus, Permit, ReleaseClass, RunStrategy, Vm};
 
@@ -34,8 +34,8 @@ fn report(cluster: &mut Cluster, permit: Permit, release: ReleaseClass) -> Resul
 fn the_report_changes_the_class_of_the_same_permit() {
     let mut cluster = cluster_with_ha_enabled(None);
     let is_pending = |cluster: &Cluster| {
-        let gaps = Protection::new(&cluster.fold.state, &[]).gaps(web(cluster));
-        (gaps.contains(&ProtectionGap::StartedWithoutHa), web(cluster).runs_with_another_spec())
+        let gaps = HaProtection::new(&cluster.fold.state, &[]).gaps(web(cluster));
+        (gaps.contains(&ProtectionGap::StartedWithoutHa), web(cluster).has_spec_drift())
     };
     let permit = cluster.permit("web");
     assert_eq!((permit.release, is_pending(&cluster)), (ReleaseClass::Operator, (true, true)));
@@ -74,7 +74,7 @@ fn the_class_does_not_change_during_a_migration_on_a_lost_host_or_for_an_old_epo
     let mut cluster = cluster_with_ha_enabled(None);
     let permit = cluster.permit("web");
     let leader = (0..3).map(|index| cluster.host(index)).find(|host| *host != permit.host).expect("three hosts");
-    cluster.submit(Actor::Duty(leader), leader, Command::HostLost { host: permit.host }).expect("it is silent");
+    cluster.submit(Actor::LeaderTask(leader), leader, Command::HostLost { host: permit.host }).expect("it is silent");
     assert_eq!(report(&mut cluster, permit, ReleaseClass::Lease).expect_err("lost").code(), "vm-state");
     assert_eq!(cluster.permit("web"), permit);
 }

@@ -120,7 +120,7 @@ fn the_scheduler_avoids_hosts_that_lack_a_network() {
         result.inspect(|_| cluster.exit(name, ExitReason::GuestPoweredOff)).is_ok()
     };
     let failed = OverlayStatus { errors: [("lan20".to_owned(), "no eth1".to_owned())].into(), ..Default::default() };
-    let no_link = OverlayStatus { no_link: ["lan20".to_owned()].into(), ..Default::default() };
+    let no_link = OverlayStatus { networks_without_link: ["lan20".to_owned()].into(), ..Default::default() };
     cluster.report_overlay(first, failed);
     assert_eq!(["on-it", "other"].map(|name| can_start(&mut cluster, name, first)), [false, true]);
 
@@ -132,14 +132,17 @@ fn the_scheduler_avoids_hosts_that_lack_a_network() {
     cluster.exit("other", ExitReason::GuestPoweredOff);
 
     cluster.change_physical("lan20", PhysicalSettings { required: Some(true), ..Default::default() }).unwrap();
-    assert!(!can_start(&mut cluster, "other", first) && !cluster.fold.state.takes_guests(first));
+    assert!(!can_start(&mut cluster, "other", first) && !cluster.fold.state.accepts_guests(first));
     // A required network that fails everywhere stops no other guest, and a missing link stops none.
     cluster.report_overlay(second, no_link.clone());
     assert!(can_start(&mut cluster, "other", first) && can_start(&mut cluster, "on-it", second));
 
     cluster.create_physical("lan21", 21).unwrap();
     cluster.change_physical("lan21", PhysicalSettings { required: Some(true), ..Default::default() }).unwrap();
-    cluster.report_overlay(second, OverlayStatus { no_link: ["lan21".to_owned()].into(), ..Default::default() });
+    cluster.report_overlay(
+        second,
+        OverlayStatus { networks_without_link: ["lan21".to_owned()].into(), ..Default::default() },
+    );
     assert_eq!([first, second].map(|host| can_start(&mut cluster, "other", host)), [true, true]);
 
     cluster.change_physical("lan20", PhysicalSettings { required: Some(false), ..Default::default() }).unwrap();
@@ -243,7 +246,7 @@ fn the_default_uplink_is_the_interface_with_the_cluster_address() {
     let mut cluster = Cluster::with_network(1);
     let (host, addresses) = (cluster.host(0), ["10.0.0.1/24".parse().unwrap()].into());
     let nics = [HostNic { name: "br0".to_owned(), mac: None, speed_mbps: None, master: None, addresses }].into();
-    cluster.fold.state.machines.insert(host, HostMachine { nics, ..Default::default() });
+    cluster.fold.state.host_inventories.insert(host, HostMachine { nics, ..Default::default() });
     cluster.adopt("br0", "office").unwrap();
     assert_rejected(cluster.create_physical("again", 0), "network office already has the untagged segment");
 }

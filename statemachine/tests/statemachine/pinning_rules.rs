@@ -74,7 +74,7 @@ fn report_up(site: &mut Cluster, name: &str) {
 
 fn commit_migration(site: &mut Cluster, name: &str) {
     let vm = site.vm(name);
-    let Some(moving) = site.fold.state.moving(vm).cloned() else { return };
+    let Some(moving) = site.fold.state.active_migration(vm).cloned() else { return };
     let report = site.report(moving.to);
     let loaded = Command::ReportMigrationLoaded { report, vm, migration: moving.id };
     site.submit(Actor::Host(moving.to), moving.to, loaded).unwrap();
@@ -260,7 +260,11 @@ fn the_ha_reservation_counts_free_cores() {
             start_on(&mut site, 0, name, VmSpec { highly_available: true, ..dedicated(4) }).unwrap();
         }
         start_on(&mut site, 1, "other", dedicated(other_vcpus)).unwrap();
-        assert_eq!(scheduler::shortage(&site.fold.state, DEFAULT).map(|it| it.vms), waiting, "{other_vcpus}");
+        assert_eq!(
+            scheduler::failover_shortage(&site.fold.state, DEFAULT).map(|it| it.unplaced_vms),
+            waiting,
+            "{other_vcpus}"
+        );
     }
 }
 
@@ -270,7 +274,11 @@ fn the_ha_reservation_needs_a_shared_thread_for_each_vcpu_of_a_guest() {
         let mut site = site(2);
         start_on(&mut site, 0, "ha", VmSpec { highly_available: true, ..Cluster::spec(12, 64) }).unwrap();
         start_on(&mut site, 1, "other", dedicated(other_vcpus)).unwrap();
-        assert_eq!(scheduler::shortage(&site.fold.state, DEFAULT).map(|it| it.vms), waiting, "{other_vcpus}");
+        assert_eq!(
+            scheduler::failover_shortage(&site.fold.state, DEFAULT).map(|it| it.unplaced_vms),
+            waiting,
+            "{other_vcpus}"
+        );
     }
 }
 
@@ -326,7 +334,7 @@ proptest! {
                         prop_assert!(cpus.iter().all(|cpu| cpu % 8 / 4 * 2 == *node), "{:?}", pinning);
                     }
                 }
-                prop_assert!([0, 2].iter().all(|node| state.booked_mib_on_node(*host, *node, MemoryPages::Any) <= 1024));
+                prop_assert!([0, 2].iter().all(|node| state.allocated_mib_on_node(*host, *node, MemoryPages::Any) <= 1024));
             }
         }
     }

@@ -8,11 +8,11 @@ use statemachine::command::{
     Actor, AffinityGroupChange, ClusterSchedulingChange, Command, HostChange, VmChange, VmSchedulingChange,
     VmSpecChange, VmSubject,
 };
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 use statemachine::ids::{ClusterId, HostId, VmId};
 use statemachine::rejection::Rejection;
-use statemachine::scheduler::{self, FilterName, breaches};
-use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::scheduler::{self, FilterName, find_violations};
+use statemachine::simulation::{PlacementSimulation, PredictedOutcome};
 use statemachine::state::{
     Affinity, Capacity, Created, Eviction, ExitReason, GuestStatus, Host, MigrationPolicy, PolicyName, RunStrategy,
 };
@@ -54,7 +54,7 @@ fn come_up(cluster: &mut Cluster, vm: VmId) -> HostId {
 
 /// Completes a migration in progress.
 fn complete_migration(cluster: &mut Cluster, vm: VmId) -> HostId {
-    let moving = cluster.fold.state.moving(vm).expect("it is on its way").clone();
+    let moving = cluster.fold.state.active_migration(vm).expect("it is on its way").clone();
     let report = cluster.report(moving.to);
     let loaded = Command::ReportMigrationLoaded { report, vm, migration: moving.id };
     cluster.submit(Actor::Host(moving.to), moving.to, loaded).expect("it has arrived");
@@ -88,7 +88,9 @@ fn improve(cluster: &mut Cluster, minutes: usize) -> Vec<VmId> {
     for _ in 0..minutes {
         for _ in 0..5 {
             let fold = cluster.fold.clone();
-            let Some(command) = planner::improvements(&fold.state, fold.head.seq, |_| true).next() else { break };
+            let Some(command) = planner::rebalancing_migrations(&fold.state, fold.head.seq, |_| true).next() else {
+                break;
+            };
             let Command::VmMigrate { vm, .. } = command else { panic!("guests move, not {command:?}") };
             cluster.duty(command).expect("what is better is possible");
             complete_migration(cluster, vm);
@@ -135,7 +137,7 @@ fn affinity_vms_share_a_host_also_after_an_evacuation() {
         homes.insert(complete_migration(&mut cluster, vm));
     }
     assert_eq!((homes.len(), homes.contains(&home)), (1, false));
-    assert_eq!(breaches(&cluster.fold.state, shop), []);
+    assert_eq!(find_violations(&cluster.fold.state, shop), []);
 }
 
 #[test]
@@ -149,7 +151,7 @@ fn an_affinity_vm_joins_the_majority_of_its_group() {
     let shop = group(&mut cluster, "shop", vms(Affinity::Together, &[a, b, c, d])).expect("a group");
     assert_eq!(start(&mut cluster, d, None), Ok(n1), "although the other host has more capacity");
     assert_eq!(improve(&mut cluster, 3), [c]);
-    assert_eq!(breaches(&cluster.fold.state, shop), []);
+    assert_eq!(find_violations(&cluster.fold.state, shop), []);
 }
 
 #[test]
@@ -206,7 +208,7 @@ fn unsatisfiable_rules_are_rejected() {
     assert!(error.to_string().contains("affinity group licensed"), "{error}");
 
     // A group whose last host an earlier release has removed does not block other groups.
-    let at = statemachine::evolve::At { seq: cluster.fold.head.seq, at_ms: cluster.clock_ms };
+    let at = statemachine::evolve::BatchPosition { seq: cluster.fold.head.seq, at_ms: cluster.clock_ms };
     statemachine::evolve::evolve(&mut cluster.fold.state, &statemachine::event::HostRemoved { host: n2 }.into(), at);
     group(&mut cluster, "four", vms(Affinity::PreferApart, &[a, d])).expect("it has no part in that");
 }
@@ -224,7 +226,7 @@ fn high_priority_vms_start_first_when_capacity_is_short() {
         let scheduling = VmSchedulingChange { priority: Some(priority), ..VmSchedulingChange::default() };
         cluster.root(Command::VmSchedule { subject, scheduling }).expect("a definition");
     }
-    for command in planner::due(&cluster.fold.state, cluster.host(0)) {
+    for command in planner::pending_commands(&cluster.fold.state, cluster.host(0)) {
         let _ = cluster.duty(command);
     }
     let runs = |name| cluster.fold.state.vm_by_name(name).expect("defined").1.permit.is_some();
@@ -241,9 +243,9 @@ fn guests_that_run_against_a_new_rule_are_moved_and_no_others() {
     }
     assert_eq!(improve(&mut cluster, 3), [], "balancing is disabled");
     let dns = group(&mut cluster, "dns", vms(Affinity::Apart, &[a, b])).expect("a group");
-    assert_eq!(breaches(&cluster.fold.state, dns).len(), 1);
+    assert_eq!(find_violations(&cluster.fold.state, dns).len(), 1);
     assert_eq!(improve(&mut cluster, 3).len(), 1);
-    assert_eq!(breaches(&cluster.fold.state, dns), []);
+    assert_eq!(find_violations(&cluster.fold.state, dns), []);
 }
 
 #[test]
@@ -254,7 +256,7 @@ fn ha_reservation_blocks_new_vms_and_admits_restarts() {
     let db = cluster.vm("db");
     start(&mut cluster, db, Some(n1)).expect("capacity");
     schedules(&mut cluster, ClusterSchedulingChange { ha_reservation: Some(true), ..Default::default() });
-    assert_eq!(scheduler::shortage(&cluster.fold.state, ClusterId(1)), None);
+    assert_eq!(scheduler::failover_shortage(&cluster.fold.state, ClusterId(1)), None);
     let [big, small] = [("big", 500), ("small", 300)].map(|(name, mib)| define(&mut cluster, name, mib));
     let error = start(&mut cluster, big, Some(n2)).expect_err("db would not fit there");
     assert!(error.to_string().contains("its capacity is reserved for HA failover"), "{error}");
@@ -356,7 +358,7 @@ proptest! {
         }
         let count = |cluster: &Cluster| {
             let groups: Vec<AffinityGroupId> = cluster.fold.state.affinity_groups.iter().map(|(id, _)| *id).collect();
-            let all = groups.iter().flat_map(|group| breaches(&cluster.fold.state, *group));
+            let all = groups.iter().flat_map(|group| find_violations(&cluster.fold.state, *group));
             all.filter(|breach| breach.affinity.is_hard()).count()
         };
         let broken = count(&cluster);
@@ -410,14 +412,14 @@ fn guests_are_evacuated_by_their_eviction_strategy() {
         start(&mut cluster, vm, Some(home)).expect("capacity");
     }
     let simulated = {
-        let mut simulation = Rehearsal::maintenance(&cluster.fold, 0, home).expect("it is up");
-        while let Some(command) = simulation.upcoming() {
-            simulation.give(command);
+        let mut simulation = PlacementSimulation::maintenance(&cluster.fold, 0, home).expect("it is up");
+        while let Some(command) = simulation.next_command() {
+            simulation.execute(command);
         }
-        simulation.fates()
+        simulation.outcomes()
     };
     let other = cluster.host(1);
-    assert_eq!(simulated[&guests[0]], PredictedOutcome::Moves(other));
+    assert_eq!(simulated[&guests[0]], PredictedOutcome::Migrates(other));
     assert!(
         matches!(&simulated[&guests[1]], PredictedOutcome::Waits(why) if why.contains("`quorate vm migrate stays`"))
     );
@@ -428,7 +430,7 @@ fn guests_are_evacuated_by_their_eviction_strategy() {
 
     let evicted = |cluster: &Cluster| {
         let state = &cluster.fold.state;
-        guests.map(|vm| evacuation::is_evicted(state, vm, state.vms.get(&vm).expect("defined")))
+        guests.map(|vm| evacuation::needs_evacuation_restart(state, vm, state.vms.get(&vm).expect("defined")))
     };
     assert_eq!(evicted(&cluster), [false; 4], "its host keeps its guests");
     cluster.root(Command::HostMaintenance { host: home }).expect("it is up");
@@ -450,7 +452,7 @@ fn a_group_gathers_on_its_hosts_wherever_its_vms_are() {
         AffinityGroupChange { among_vms: Some(Affinity::Together), ..hosts(Affinity::Together, &guests, &[n2]) };
     let licensed = group(&mut cluster, "licensed", rules).expect("a group");
     assert_eq!(improve(&mut cluster, 2).len(), 3);
-    assert_eq!(breaches(&cluster.fold.state, licensed), []);
+    assert_eq!(find_violations(&cluster.fold.state, licensed), []);
 }
 
 #[test]
@@ -526,15 +528,16 @@ fn a_vm_counts_as_protected_only_if_the_simulation_restarts_it() {
         }
         .expect(case);
 
-        let mut simulation = Rehearsal::host_loss(&cluster.fold, cluster.clock_ms, &[n1]).expect("n2 remains");
-        while let Some(command) = simulation.upcoming() {
-            simulation.give(command);
+        let mut simulation =
+            PlacementSimulation::host_loss(&cluster.fold, cluster.clock_ms, &[n1]).expect("n2 remains");
+        while let Some(command) = simulation.next_command() {
+            simulation.execute(command);
         }
-        assert_eq!(simulation.fates()[&db] == PredictedOutcome::Starts(n2), restarts, "{case}");
+        assert_eq!(simulation.outcomes()[&db] == PredictedOutcome::Starts(n2), restarts, "{case}");
         let state = &cluster.fold.state;
-        let gaps = Protection::new(state, &[]).gaps(state.vms.get(&db).expect("defined"));
+        let gaps = HaProtection::new(state, &[]).gaps(state.vms.get(&db).expect("defined"));
         assert!(gaps.iter().all(|gap| *gap == ProtectionGap::NoEligibleHost), "{case}: {gaps:?}");
-        assert_eq!(gaps.is_empty() && scheduler::shortage(state, ClusterId(1)).is_none(), restarts, "{case}");
+        assert_eq!(gaps.is_empty() && scheduler::failover_shortage(state, ClusterId(1)).is_none(), restarts, "{case}");
     }
 }
 
@@ -551,7 +554,7 @@ fn an_existing_shortage_blocks_only_vms_that_increase_it() {
     assert_ne!(start(&mut cluster, big, None), Ok(n1), "one of the others is left for db");
     cluster.root(Command::HostMaintenance { host: n2 }).expect("others are up");
     cluster.root(Command::HostMaintenance { host: n3 }).expect("others are up");
-    assert_eq!(scheduler::shortage(&cluster.fold.state, ClusterId(1)).map(|short| short.host), Some(n1));
+    assert_eq!(scheduler::failover_shortage(&cluster.fold.state, ClusterId(1)).map(|short| short.worst_host), Some(n1));
     let more = define(&mut cluster, "more", 64);
     assert_eq!(start(&mut cluster, more, None), Ok(n1));
 }
@@ -620,7 +623,7 @@ fn evacuated_guests_fail_back_on_request() {
             complete_migration(cluster, vm);
         }
     };
-    let due = |cluster: &Cluster| planner::returns(&cluster.fold.state).collect::<Vec<_>>();
+    let due = |cluster: &Cluster| planner::failback_migrations(&cluster.fold.state).collect::<Vec<_>>();
     empty(&mut cluster);
     // A user migrates this guest again, which excludes it from failback.
     let [.., moved] = guests;
@@ -630,7 +633,7 @@ fn evacuated_guests_fail_back_on_request() {
     complete_migration(&mut cluster, moved);
     assert_eq!(due(&cluster), [], "no failback was requested");
 
-    cluster.root(Command::HostCallBack { host: home }).expect("it is in maintenance");
+    cluster.root(Command::HostFailBack { host: home }).expect("it is in maintenance");
     let back = |vm: VmId| Command::VmMigrate { vm, host: Some(home) };
     assert_eq!(due(&cluster).len(), 2);
     for vm in [guests[0], guests[1]] {
@@ -642,7 +645,7 @@ fn evacuated_guests_fail_back_on_request() {
 
     empty(&mut cluster);
     cluster.root(Command::HostActivate { host: home }).expect("it is in maintenance");
-    cluster.root(Command::HostCallBack { host: home }).expect("it is active");
+    cluster.root(Command::HostFailBack { host: home }).expect("it is active");
     assert_eq!(due(&cluster), [], "they were left where they are");
 }
 

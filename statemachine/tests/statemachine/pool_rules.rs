@@ -15,7 +15,7 @@ fn a_pool_waits_before_it_prestarts_a_vm_that_has_crashed() {
         site.set_up(StorageCommand::PoolSet { name: "kiosk".to_owned(), pool }.into());
         site.cluster.exit("kiosk-1", reason);
         let fill = Command::from(StorageCommand::PoolFill { name: "kiosk".to_owned() });
-        assert_eq!(planner::wait_ms(&site.state(), &fill), wait_ms, "{reason:?}");
+        assert_eq!(planner::retry_delay_ms(&site.state(), &fill), wait_ms, "{reason:?}");
     }
 }
 

@@ -1,8 +1,8 @@
 //! What deleting, moving and previewing do to the references between objects.
 
 use statemachine::command::{
-    AffinityGroupChange, CloneSource, Command, DiskOrigin, InboundCommand, InventoryCommand, NicChoice, ProjectCommand,
-    StorageCommand, TrafficCommand, VmSpecChange,
+    AffinityGroupChange, CloneSource, Command, DiskOrigin, InboundCommand, InventoryCommand, NicSelector,
+    ProjectCommand, StorageCommand, TrafficCommand, VmSpecChange,
 };
 use statemachine::network::{HostPort, IpProtocol};
 use statemachine::state::{Affinity, Nic, Scope, StopMode, UserRole};
@@ -28,7 +28,7 @@ fn snapshot_of_web(site: &Site, name: &str) -> SnapshotId {
 }
 
 fn warnings(site: &Site) -> Vec<String> {
-    references::dangling(&site.cluster.fold.state).map(|it| format!("{}: {}", it.referrer, it.why)).collect()
+    references::dangling_references(&site.cluster.fold.state).map(|it| format!("{}: {}", it.referrer, it.why)).collect()
 }
 
 fn create_group(name: &str) -> Command {
@@ -60,7 +60,7 @@ fn site_with_nic_in_snapshot() -> Site {
 fn a_preview_keeps_addresses_forwards_and_disks_until_it_is_committed() {
     let mut site = site_with_nic();
     let (vm, snapshot) = (site.cluster.vm("web"), snapshot_of_web(&site, "plain"));
-    let (port, to) = (HostPort { protocol: IpProtocol::Tcp, port: 8080 }, NicChoice { vm, nic: None });
+    let (port, to) = (HostPort { protocol: IpProtocol::Tcp, port: 8080 }, NicSelector { vm, nic: None });
     site.set_up(InboundCommand::ForwardCreate { port, to, target_port: 80 }.into());
     site.set_up(new_disk("data", MIB, DiskOrigin::Blank));
     site.set_up(change(vm, plug("data", false)));
@@ -106,7 +106,7 @@ fn an_existing_dangling_reference_warns_and_blocks_only_a_memory_restore() {
     assert_eq!(invariants::check_step(&before, &site.state()).len(), 1);
     assert_eq!(invariants::check(&site.state()), []);
     assert!(warnings(&site)[0].starts_with("snapshot mem of VM web: it refers to the missing security group www"));
-    assert_eq!(references::dangling_of_vm(&site.state(), vm).len(), 1);
+    assert_eq!(references::vm_dangling_references(&site.state(), vm).len(), 1);
 
     let resume = StorageCommand::SnapshotRestore { vm, snapshot, preview: false, memory: true };
     assert_rejected(&mut site, resume, "needs the missing security group www");
@@ -119,11 +119,11 @@ fn an_existing_dangling_reference_warns_and_blocks_only_a_memory_restore() {
 fn a_local_disk_keeps_its_vm_and_its_host_in_one_cluster() {
     let mut site = Site::new();
     let (host, name) = (site.cluster.host(0), "ssd".to_owned());
-    let place = DomainPlace::Local { host, path: "/srv/ssd".to_owned() };
+    let location = DomainPlace::Local { host, path: "/srv/ssd".to_owned() };
     site.cluster
-        .root(StorageCommand::DomainAdd { domain: LOCAL, name, place, secret: None, generation: 1 }.into())
+        .root(StorageCommand::DomainAdd { domain: LOCAL, name, location, secret: None, generation: 1 }.into())
         .unwrap();
-    site.set_up(StorageCommand::DomainStock { domain: LOCAL, items: Vec::new() }.into());
+    site.set_up(StorageCommand::DomainImportRecords { domain: LOCAL, items: Vec::new() }.into());
     site.set_up(blank_disk("fast", MIB, LOCAL));
     let (payroll, disk) = (site.cluster.vm("payroll"), site.state().find_disk("payroll").unwrap());
     assert_rejected(&mut site, change(payroll, plug("fast", false)), "outside the VM's cluster");
@@ -196,7 +196,7 @@ fn a_deleted_host_leaves_an_affinity_group_that_has_another() {
     let (id, group) = state.affinity_groups.to_entries().remove(0);
     assert_eq!((group.hosts, invariants::check(&state)), (vec![kept], Vec::new()));
     state.affinity_groups.update(&id, |group| group.hosts.push(host));
-    assert!(invariants::check(&state)[0].what.contains("refers to the missing Host"));
+    assert!(invariants::check(&state)[0].description.contains("refers to the missing Host"));
 }
 
 #[test]

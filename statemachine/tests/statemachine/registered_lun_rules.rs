@@ -36,8 +36,8 @@ fn registered(site: &Site) -> RegisteredLun {
 }
 
 fn add_domain(lun: &str) -> Command {
-    let place = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi: None };
-    StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), place, secret: None, generation: 1 }.into()
+    let location = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi: None };
+    StorageCommand::DomainAdd { domain: SAN, name: "san".to_owned(), location, secret: None, generation: 1 }.into()
 }
 
 #[test]
@@ -131,11 +131,11 @@ fn a_lun_shares_a_target_and_portal_only_with_the_same_chap_user() {
     let lun =
         |portal: &str| create(OTHER_ID, RegisteredLun { iscsi: Some(anonymous(portal)), secret: None, ..other() });
     let domain = |portal: &str| {
-        let place = DomainPlace::Block { luns: vec!["1".to_owned()], iscsi: Some(anonymous(portal)) };
+        let location = DomainPlace::Block { luns: vec!["1".to_owned()], iscsi: Some(anonymous(portal)) };
         Command::from(StorageCommand::DomainAdd {
             domain: SAN,
             name: "san".to_owned(),
-            place,
+            location,
             secret: None,
             generation: 1,
         })

@@ -59,7 +59,7 @@ impl Scenario {
     }
 
     fn running(&self) -> &VmSpec {
-        self.state().held_spec(&self.vm, self.known()).unwrap()
+        self.state().active_or_suspended_spec(&self.vm, self.known()).unwrap()
     }
 
     fn usage(&self, host: usize) -> (u32, u64) {
@@ -95,14 +95,14 @@ impl Scenario {
         self.report(permit.host, |report, vm| Command::ReportVmStatus { report, vm, epoch: permit.epoch, status });
     }
 
-    fn report_resize(&mut self, id: &str, word: DeviceReport) {
+    fn report_resize(&mut self, id: &str, device_report: DeviceReport) {
         let (permit, device) = (self.site.permit("web"), id.to_owned());
         self.report(permit.host, |report, vm| Command::ReportVmDevice {
             report,
             vm,
             epoch: permit.epoch,
             device,
-            word,
+            device_report,
         });
     }
 }
@@ -164,7 +164,7 @@ fn run_once_keeps_its_settings_and_a_deferred_change_adds_nothing() {
     let mut web = Scenario::new(spec());
     web.site.exit("web", ExitReason::GuestPoweredOff);
     let settings = RunOnce { boot_order: Some(vec!["root".to_owned()]), cdroms: None };
-    web.run(Command::VmRunOnce { vm: web.vm, host: None, settings, objections: Vec::new() });
+    web.run(Command::VmRunOnce { vm: web.vm, host: None, settings, preflight_failures: Vec::new() });
     let mut deferred = size(2, 512);
     deferred.defer_resize();
     web.set(deferred, &[reasons::RESIZE_POSSIBLE]);
@@ -200,8 +200,11 @@ fn some_settings_of_the_running_guest_rule_out_hot_plug() {
         (VmSpec { pages: MemoryPages::Mib2, ..spec() }, [reasons::RESIZE_HUGE_PAGES, possible]),
         (VmSpec { pci_devices: vec![gpu], ..spec() }, [reasons::RESIZE_PCI_DEVICES, possible]),
     ] {
-        let vm =
-            Vm { spec: size(2, 1024).over(&spec()).into(), granted_spec: Some(running.into()), ..web.known().clone() };
+        let vm = Vm {
+            spec: size(2, 1024).applied_to(&spec()).into(),
+            granted_spec: Some(running.into()),
+            ..web.known().clone()
+        };
         assert_eq!(Vec::from_iter(resize::pending_reasons(web.state(), web.vm, &vm).into_values()), expected);
     }
 }
@@ -312,7 +315,7 @@ fn a_refused_resize_allows_a_suspend_and_can_be_cancelled_after_it() {
     web.report_resize("2vCPU-512MiB", refusal);
     web.set(size(1, 512), &[reasons::RESIZE_CANCELLING]);
     web.report_resize("1vCPU-512MiB", DeviceReport::Plugged);
-    assert_eq!((web.usage(0), web.state().plugs.get(&vm)), ((1, 512), None));
+    assert_eq!((web.usage(0), web.state().hotplugs.get(&vm)), ((1, 512), None));
 }
 
 #[test]
@@ -332,7 +335,7 @@ fn a_usb_device_added_during_a_suspension_is_pending_until_the_change_is_repeate
     web.report_up();
     assert_eq!(web.reasons(), [reasons::RESIZE_POSSIBLE]);
     web.set(usb, &[]);
-    assert_eq!(web.state().device_bookings_of(vm).len(), 1);
+    assert_eq!(web.state().device_assignments_of(vm).len(), 1);
 }
 
 #[test]

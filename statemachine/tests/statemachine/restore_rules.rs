@@ -2,7 +2,7 @@
 
 use statemachine::backup::{Claim, ObservedClaims, RecoveryPoint, StandbyChange};
 use statemachine::command::{
-    BackupCommand, CloneSource, Command, RestoreOrder, RestoreTarget, SavedDisk, SavedVm, StandbyCommand,
+    BackupCommand, CloneSource, Command, RestoreParams, RestoreTarget, SavedDisk, SavedVm, StandbyCommand,
     StorageCommand, VmSpecChange,
 };
 use statemachine::ids::{DiskId, SiteId, VmId, VolumeId};
@@ -10,7 +10,7 @@ use statemachine::rejection::Rejection;
 use statemachine::settings::DiskSetting;
 use statemachine::state::{Disk, RunStrategy, VmSpec};
 use statemachine::storage::{
-    Allocation, Description, DomainPhase, DomainPlace, DomainRecord, JobStep, MIB, Source, own_disks_of,
+    Allocation, DomainMetadata, DomainPhase, DomainPlace, DomainRecord, JobStep, MIB, Source, exclusive_disks_of,
 };
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ fn spec(site: &Site, vm: &str) -> VmSpec {
 }
 
 fn root(site: &Site, vm: &str) -> DiskId {
-    own_disks_of(&spec(site, vm)).next().unwrap()
+    exclusive_disks_of(&spec(site, vm)).next().unwrap()
 }
 
 fn disk(site: &Site, name: &str) -> DiskId {
@@ -43,7 +43,7 @@ fn chain(site: &Site, disk: DiskId) -> Vec<VolumeId> {
 
 pub(crate) fn saved(spec: VmSpec) -> SavedVm {
     let disk = SavedDisk { bytes: MIB, allocation: Allocation::Thin, ..SavedDisk::default() };
-    let disks = own_disks_of(&spec).map(|id| (id, disk.clone())).collect();
+    let disks = exclusive_disks_of(&spec).map(|id| (id, disk.clone())).collect();
     SavedVm {
         replica: Default::default(),
         cluster: "Default".to_owned(),
@@ -56,7 +56,7 @@ pub(crate) fn saved(spec: VmSpec) -> SavedVm {
 }
 
 fn restore_backup(site: &mut Site, spec: VmSpec, target: RestoreTarget) {
-    let order = RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm: saved(spec), target };
+    let order = RestoreParams { repository: "vault".to_owned(), backup: stored(1).id, vm: saved(spec), target };
     site.set_up(BackupCommand::Restore(Box::new(order)).into());
 }
 
@@ -72,7 +72,7 @@ fn site_with_san() -> Site {
 }
 
 fn records_of_san(site: &Site) -> Vec<DomainRecord> {
-    Description::of(&site.state(), SAN).unwrap().items
+    DomainMetadata::from_state(&site.state(), SAN).unwrap().items
 }
 
 fn remove_san(site: &mut Site) {
@@ -89,13 +89,13 @@ fn lose_san_and_restore_mail(site: &mut Site) -> Vec<DomainRecord> {
 
 /// The volumes arrive in an earlier command than their disks, as on a large domain.
 fn import_san(site: &mut Site, items: Vec<DomainRecord>) -> Result<(), Rejection> {
-    let (name, place) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
-    site.cluster.root(StorageCommand::DomainAdd { domain: SAN, name, place, secret: None, generation: 2 }.into())?;
+    let (name, location) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
+    site.cluster.root(StorageCommand::DomainAdd { domain: SAN, name, location, secret: None, generation: 2 }.into())?;
     let (volumes, others): (Vec<_>, Vec<_>) = items.into_iter().partition(|it| matches!(it, DomainRecord::Volume(..)));
     for items in [volumes, others] {
-        site.cluster.root(StorageCommand::DomainStock { domain: SAN, items }.into())?;
+        site.cluster.root(StorageCommand::DomainImportRecords { domain: SAN, items }.into())?;
     }
-    site.root(StorageCommand::DomainStock { domain: SAN, items: Vec::new() }.into()).map(drop)
+    site.root(StorageCommand::DomainImportRecords { domain: SAN, items: Vec::new() }.into()).map(drop)
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn the_original_of_a_restored_disk_returns_as_a_detached_disk_with_its_snapshots
         assert_eq!((spec(&site, "mail"), chain(&site, id)), restored);
         assert_eq!(chain(&site, root(&site, "wiki")), wiki);
         assert_eq!(chain(&site, returned), original, "only the checkpoint's overlay is merged");
-        assert_eq!(state.vms_with(returned).count(), 0);
+        assert_eq!(state.vms_using_disk(returned).count(), 0);
         assert!(state.split_disks().is_empty() && state.disk_clusters.get(&returned) == Some(&DEFAULT));
         assert_eq!(state.snapshots_of(mail).iter().map(|(_, it)| it.name.as_str()).collect::<Vec<_>>(), ["early"]);
         items = records_of_san(&site);
@@ -177,10 +177,10 @@ fn only_a_vm_that_is_restored_as_itself_keeps_its_instance_id() {
     }
     let itself = site.cluster.vm("itself");
     site.set_up(clone_vm("clone", CloneSource::Vm(itself), Default::default()));
-    assert_eq!(spec(&site, "itself").instance_id_of(itself), instance_id);
+    assert_eq!(spec(&site, "itself").effective_instance_id(itself), instance_id);
     for name in ["db", "copy", "clone"] {
         let vm = site.cluster.vm(name);
-        assert_eq!(spec(&site, name).instance_id_of(vm), vm, "{name}");
+        assert_eq!(spec(&site, name).effective_instance_id(vm), vm, "{name}");
     }
 }
 
@@ -201,16 +201,16 @@ fn site_with_standby() -> Site {
 fn update(site: &mut Site, number: u64, disks: &[DiskId]) -> Result<Vec<DiskId>, Rejection> {
     let devices = ["root", "extra"].into_iter().zip(disks).map(|(id, disk)| Disk::raw(id, &disk.path())).collect();
     let saved = Box::new(saved(VmSpec { disks: devices, ..Cluster::spec(1, 64) }));
-    let claim = site.state().replicas.get(&STANDBY).unwrap().claim.number;
-    let point = RecoveryPoint { backup: stored(number).id, claim, at_ms: number, was_running: false };
+    let claim_number = site.state().replicas.get(&STANDBY).unwrap().claim.number;
+    let point = RecoveryPoint { backup: stored(number).id, claim_number, at_ms: number, was_running: false };
     site.cluster.duty(StandbyCommand::Update { vm: STANDBY, name: "remote".to_owned(), point, saved }.into())?;
     let state = site.state();
     let job = state.jobs.values().find(|job| job.vm == Some(STANDBY)).expect("the job of the update");
-    let JobStep::Make { volumes, .. } = &job.steps[0] else { panic!("{job:?}") };
+    let JobStep::CreateVolumes { volumes, .. } = &job.steps[0] else { panic!("{job:?}") };
     // Any command lets the jobs run.
     site.set_up(set_phase(NAS, DomainPhase::Active));
     assert!(site.state().replicas.get(&STANDBY).unwrap().has_applied(&stored(number).id));
-    assert_eq!(own_disks_of(&spec(site, "remote")).collect::<Vec<_>>(), disks);
+    assert_eq!(exclusive_disks_of(&spec(site, "remote")).collect::<Vec<_>>(), disks);
     Ok(volumes.iter().filter(|new| matches!(new.source, Source::Backup(_))).map(|new| new.disk).collect())
 }
 

@@ -39,7 +39,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     };
     let device = FenceDevice { name: text(), agent: text(), options: [].into(), secrets: [].into(), order: 1 };
     let device = Box::new(device);
-    let considered = |placing| Command::Considered { placing, objections: Vec::new() };
+    let considered = |placement| Command::PlaceWithPreflight { placement, preflight_failures: Vec::new() };
     vec![
         Cluster::init_command(),
         Command::SiteRecover { generation: 1, ca },
@@ -49,7 +49,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::SiteUpgrade { hosts: [].into(), reboot: false },
         Command::SiteUpgradeStop,
         Command::HostUpgrade { host },
-        Command::ReportUpgrade { host, order: Seq(1), failure: None },
+        Command::ReportUpgrade { host, request_seq: Seq(1), failure: None },
         Command::ClusterMigrationPolicy { cluster: ClusterId(1), policy: MigrationPolicy::default() },
         Command::TokenCreate { purpose: TokenPurpose::Admin, secret_hash, ttl_ms: 1, note: text() },
         Command::TokenRevoke { token: TokenId(1) },
@@ -78,12 +78,12 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::CertificateIssue { host, serial: text(), fingerprint, not_after_ms: 1 },
         Command::HostMaintenance { host },
         Command::HostActivate { host },
-        Command::HostCallBack { host },
-        Command::VmUnwell { vm, epoch: Epoch(1), detail: text() },
+        Command::HostFailBack { host },
+        Command::VmProbeFailed { vm, epoch: Epoch(1), detail: text() },
         Command::HostRemove { host },
         Command::HostChange { host, change: HostChange::default() },
         Command::HostRename { host, name: text() },
-        Command::HostMove { host, address: text() },
+        Command::HostSetAddress { host, address: text() },
         Command::HostSuspect { host },
         Command::HostLost { host },
         Command::HostRecover { host },
@@ -96,11 +96,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportService { host, boot, is_stopped: true },
         Command::ReportWatchdog { host, disarmed_at: Seq(1), is_suspended: true },
         Command::FailoverProfileSet { profile: statemachine::state::FailoverProfile::Fast },
-        Command::ReportFailoverTerms { host, boot, setting: Seq(1), watchdog_timeout_ms: None },
+        Command::ReportFailoverTimers { host, boot, setting_seq: Seq(1), watchdog_timeout_ms: None },
         Command::FenceDeviceCheck { host, device, power: PowerAction::On },
         Command::FenceDeviceRemove { host, name: text() },
-        Command::HostPower { host, action: PowerAction::On, by: None },
-        Command::ReportPower { by: host, host, order: Seq(1), outcome: PowerOutcome::Done },
+        Command::HostPower { host, action: PowerAction::On, proxy_host: None },
+        Command::ReportPower { proxy_host: host, host, request_seq: Seq(1), outcome: PowerOutcome::Done },
         Command::ClusterSchedule { cluster: ClusterId(1), change: ClusterSchedulingChange::default() },
         Command::AffinityGroupCreate { name: text(), cluster: None, change: AffinityGroupChange::default() },
         Command::AffinityGroupChange { group: AffinityGroupId(1), change: AffinityGroupChange::default() },
@@ -112,7 +112,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         },
         Command::ReportLoad { report, busy: true },
         Command::ReportHost { report, facts },
-        Command::ReportProcessor { report, processor },
+        Command::ReportCpu { report, processor },
         Command::ReportMachine { report, machine: Box::default() },
         Command::LeaderChange { host },
         Command::WebhookSet {
@@ -136,14 +136,14 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             vm,
             host: None,
             settings: RunOnce { boot_order: None, cdroms: Some(vec![text()]) },
-            objections: Vec::new(),
+            preflight_failures: Vec::new(),
         },
         Command::VmRunOnceInitialize {
             vm,
             host: None,
             settings: RunOnce::default(),
             initialization: Box::default(),
-            objections: Vec::new(),
+            preflight_failures: Vec::new(),
         },
         Command::Atomic {
             parts: vec![statemachine::command::AtomicPart::VmMetadata { vm, change: Default::default() }],
@@ -180,7 +180,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::VmShutdown { vm, reboot: false, timeout_s: 600 },
         Command::ReportVmShutdownTimeout { report, vm, epoch, desired_at: statemachine::Seq(1), timeout_ms: 60_000 },
         Command::ReportVmDiskFault { report, vm, epoch, fault: None },
-        Command::ReportVmDevice { report, vm, epoch, device: text(), word: DeviceReport::Plugged },
+        Command::ReportVmDevice { report, vm, epoch, device: text(), device_report: DeviceReport::Plugged },
         Command::ReportMigrationProgress { report, vm, migration, progress: MigrationProgress::default() },
         Command::ReportMigrationLoaded { report, vm, migration },
         Command::ReportMigrationFailed { report, vm, migration, detail: text() },
@@ -216,9 +216,9 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             subnet: None,
         }
         .into(),
-        HostNetworkCommand::ReportChecked { host, order: Seq(1) }.into(),
+        HostNetworkCommand::ReportChecked { host, request_seq: Seq(1) }.into(),
         HostNetworkCommand::Report { host, status: Default::default(), outcome: None }.into(),
-        HostNetworkCommand::ReportBypass { host, vm, why: text() }.into(),
+        HostNetworkCommand::ReportMigrationBypass { host, vm, why: text() }.into(),
         HostNetworkCommand::ChangeWithOptions {
             host,
             change: crate::host_network_rules::change(),
@@ -234,11 +234,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             outcome: None,
         }
         .into(),
-        InboundCommand::ForwardCreate { port: tcp(80), to: NicChoice { vm, nic: None }, target_port: 80 }.into(),
+        InboundCommand::ForwardCreate { port: tcp(80), to: NicSelector { vm, nic: None }, target_port: 80 }.into(),
         InboundCommand::ForwardRemove { port: tcp(80) }.into(),
         InboundCommand::RangeSet { network: text(), range: Some(range()) }.into(),
         InboundCommand::FloatingCreate { network: None, ip: None, to: None }.into(),
-        InboundCommand::FloatingAttach { ip: range().first, to: Some(NicChoice { vm, nic: Some(text()) }) }.into(),
+        InboundCommand::FloatingAttach { ip: range().first, to: Some(NicSelector { vm, nic: Some(text()) }) }.into(),
         InboundCommand::FloatingRemove { ip: range().first }.into(),
         InboundCommand::ApiSet { address: None }.into(),
         InboundCommand::ApiAssign { host }.into(),
@@ -325,8 +325,12 @@ fn with_credentials(action: AccountAction) -> Command {
     AuthCommand::WithCredentials { proof: AuthProof::Password(Sealed::default()), code: None, action }.into()
 }
 
-fn variant(value: &impl Debug) -> String {
-    format!("{value:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
+/// The name that serde gives the variant, which stays when the Rust name changes.
+fn variant(value: &impl serde::Serialize) -> String {
+    match serde_json::to_value(value).unwrap() {
+        serde_json::Value::String(name) => name,
+        object => object.as_object().unwrap().keys().next().unwrap().clone(),
+    }
 }
 
 /// The variant names of `T`, parsed from serde's error for an unknown variant.
@@ -346,7 +350,7 @@ fn may(cluster: &Cluster, actor: &Actor, origin: HostId, command: &Command) -> b
 
 /// Creates a user with this role, and returns an actor that uses their API token.
 fn user(cluster: &mut Cluster, name: &str, role: UserRole, scope: Scope) -> Actor {
-    let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
+    let (user, secret_hash) = (account(name), Fingerprint::compute(name.as_bytes()).0);
     for command in [
         Command::UserSet {
             user: user.clone(),
@@ -380,10 +384,10 @@ fn permissions_match_the_golden_table() {
         ("operator", operator, leader),
         ("viewer", viewer, leader),
         ("join", join, leader),
-        ("duty", Actor::Duty(leader), leader),
+        ("duty", Actor::LeaderTask(leader), leader),
         ("itself", Actor::Host(host), host),
         ("other", Actor::Host(leader), leader),
-        ("joiner", Actor::Joiner, leader),
+        ("joiner", Actor::JoiningHost, leader),
         ("site", user(&mut cluster, "ann", UserRole::Admin, Scope::Site), leader),
         ("cluster", user(&mut cluster, "bob", UserRole::Admin, Scope::Cluster(ClusterId(1))), leader),
         ("vm", user(&mut cluster, "cem", UserRole::Admin, web), leader),
@@ -414,7 +418,7 @@ fn permissions_match_the_golden_table() {
     table += &line("", actors.iter().map(|(name, ..)| *name).collect());
     for command in &samples {
         let name = match command {
-            Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
+            Command::PlaceWithPreflight { placement, .. } => format!("Considered {}", variant(placement)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
             Command::Backup(command) => match &**command {
                 BackupCommand::Site(command) => format!("SiteBackup {}", variant(command)),
@@ -438,7 +442,7 @@ fn permissions_match_the_golden_table() {
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };
         table += &line(&name, actors.iter().map(cell).collect());
-        for forged in [Actor::Root(host), Actor::Host(host), Actor::Duty(host)] {
+        for forged in [Actor::Root(host), Actor::Host(host), Actor::LeaderTask(host)] {
             assert!(!may(&cluster, &forged, leader, command), "{name} by {forged:?} through another host");
         }
     }
@@ -462,10 +466,10 @@ fn a_witness_only_reports_on_itself_leaves_and_recovers() {
         Actor::TokenFrom(token, std::net::Ipv4Addr::LOCALHOST.into()),
         user(&mut cluster, "ann", UserRole::Admin, Scope::Site),
         Actor::User { name: account("ann"), token: None, address: None },
-        Actor::Joiner,
+        Actor::JoiningHost,
         Actor::Root(other),
         Actor::Host(other),
-        Actor::Duty(other),
+        Actor::LeaderTask(other),
     ];
     let (about_itself, about_other) = (samples(&mut cluster, witness), samples(&mut cluster, other));
     let allowed = |actor: &Actor, commands: &[Command]| {
@@ -475,7 +479,7 @@ fn a_witness_only_reports_on_itself_leaves_and_recovers() {
         names.into_iter().collect::<Vec<_>>().join(" ")
     };
     assert_eq!(allowed(&Actor::Root(witness), &about_itself), "HostMaintenance HostRemove");
-    assert_eq!(allowed(&Actor::Duty(witness), &about_itself), "SiteRecover");
+    assert_eq!(allowed(&Actor::LeaderTask(witness), &about_itself), "SiteRecover");
     assert_eq!(
         allowed(&Actor::Host(witness), &about_itself),
         "HostNetwork HostShutDown ReportAudit ReportHost ReportLoad ReportMachine ReportProcessor ReportService \

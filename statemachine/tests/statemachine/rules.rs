@@ -30,13 +30,13 @@ fn a_join_token_admits_one_host_and_allows_its_retry() {
     let mut cluster = Cluster::of(1);
     let hash = cluster.token(TokenPurpose::Join, 60_000);
     let join = |number| Command::HostJoin { secret_hash: hash, candidate: Cluster::candidate(number) };
-    let response = cluster.submit(Actor::Joiner, HostId(1), join(2)).expect("a fresh token admits");
+    let response = cluster.submit(Actor::JoiningHost, HostId(1), join(2)).expect("a fresh token admits");
     let head = cluster.fold.head.seq;
     assert_eq!(response.created, Some(Created::Host(HostId(head.0))), "the id of a host is the seq of its join");
     // The response was lost, so the same key pair retries.
-    let again = cluster.submit(Actor::Joiner, HostId(1), join(2)).expect("the same machine");
+    let again = cluster.submit(Actor::JoiningHost, HostId(1), join(2)).expect("the same machine");
     assert_eq!((again.created, cluster.fold.head.seq), (response.created, head));
-    let other = cluster.submit(Actor::Joiner, HostId(1), join(3));
+    let other = cluster.submit(Actor::JoiningHost, HostId(1), join(3));
     assert_eq!(other, Err(Rejection::TokenRefused { fault: TokenFault::Used }));
 }
 
@@ -67,8 +67,8 @@ fn actors_keep_their_numbers() {
         Actor::Root(HostId(1)),
         Actor::Token(TokenId(2)),
         Actor::Host(HostId(3)),
-        Actor::Duty(HostId(4)),
-        Actor::Joiner,
+        Actor::LeaderTask(HostId(4)),
+        Actor::JoiningHost,
         Actor::TokenFrom(TokenId(5), address),
     ];
     let bytes: Vec<Vec<u8>> = actors.iter().map(statemachine::codec::encode).collect();
@@ -85,9 +85,9 @@ fn a_token_ends_in_time_although_the_clock_was_ahead_by_years() {
     cluster.clock_ms -= TEN_YEARS_MS;
     let [good, late] = [(); 2].map(|()| cluster.token(TokenPurpose::Join, 60_000));
     let join = |secret_hash, number| Command::HostJoin { secret_hash, candidate: Cluster::candidate(number) };
-    cluster.submit(Actor::Joiner, HostId(1), join(good, 2)).expect("a fresh token admits");
+    cluster.submit(Actor::JoiningHost, HostId(1), join(good, 2)).expect("a fresh token admits");
     cluster.clock_ms += 60_000;
-    let rejected = cluster.submit(Actor::Joiner, HostId(1), join(late, 3));
+    let rejected = cluster.submit(Actor::JoiningHost, HostId(1), join(late, 3));
     assert_eq!(rejected, Err(Rejection::TokenRefused { fault: TokenFault::Expired }));
 }
 
@@ -99,16 +99,16 @@ fn expired_revoked_unknown_and_foreign_tokens_are_distinguished() {
 
     let short = cluster.token(TokenPurpose::Join, 1_000);
     cluster.clock_ms += 1_001;
-    assert_eq!(cluster.submit(Actor::Joiner, HostId(1), join(short)), rejected(TokenFault::Expired));
+    assert_eq!(cluster.submit(Actor::JoiningHost, HostId(1), join(short)), rejected(TokenFault::Expired));
 
     let revoked = cluster.token(TokenPurpose::Join, 60_000);
     let id = cluster.fold.state.token_by_hash(&revoked).expect("just made").0;
     cluster.root(Command::TokenRevoke { token: id }).expect("an administrator revokes");
-    assert_eq!(cluster.submit(Actor::Joiner, HostId(1), join(revoked)), rejected(TokenFault::Revoked));
+    assert_eq!(cluster.submit(Actor::JoiningHost, HostId(1), join(revoked)), rejected(TokenFault::Revoked));
 
     let admin = cluster.token(TokenPurpose::Admin, 60_000);
-    assert_eq!(cluster.submit(Actor::Joiner, HostId(1), join(admin)), rejected(TokenFault::WrongPurpose));
-    assert_eq!(cluster.submit(Actor::Joiner, HostId(1), join([42; 32])), rejected(TokenFault::Unknown));
+    assert_eq!(cluster.submit(Actor::JoiningHost, HostId(1), join(admin)), rejected(TokenFault::WrongPurpose));
+    assert_eq!(cluster.submit(Actor::JoiningHost, HostId(1), join([42; 32])), rejected(TokenFault::Unknown));
 }
 
 #[test]
@@ -143,9 +143,9 @@ fn a_host_forwards_in_its_own_name_alone() {
     let from = |actor| {
         cluster.request(actor, first, Command::TokenRevoke { token: statemachine::TokenId(1) }).may_come_from(first)
     };
-    assert!(from(Actor::Root(first)) && from(Actor::Joiner));
+    assert!(from(Actor::Root(first)) && from(Actor::JoiningHost));
     assert!(!from(Actor::Host(second)), "another host's report about its guests (R1)");
-    assert!(!from(Actor::Duty(second)) && !from(Actor::Root(second)));
+    assert!(!from(Actor::LeaderTask(second)) && !from(Actor::Root(second)));
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn the_stored_explanation_is_reproducible_from_the_previous_state() {
     cluster.start("web1").expect("capacity");
     let vm = cluster.fold.state.vms.get(&cluster.vm("web1")).expect("defined");
     let stored = vm.placement.as_deref().expect("placed");
-    assert_eq!(stored.decided_on, before.head.seq);
+    assert_eq!(stored.state_seq, before.head.seq);
     let known = before.state.vms.get(&cluster.vm("web1")).expect("defined");
     assert_eq!(scheduler::place(&before.state, known, None, before.head.seq).as_ref(), Ok(stored));
 }
@@ -431,7 +431,7 @@ fn the_spm_is_sticky_and_prefers_the_leader_then_priority() {
     cluster.run_duties();
     let second = spm(&cluster).expect("granted again");
     assert_eq!(second.host, other);
-    assert!(second.token > first.token, "S1: tokens rise");
+    assert!(second.fencing_token > first.fencing_token, "S1: tokens rise");
 }
 
 #[test]
@@ -522,7 +522,7 @@ fn an_unreachable_host_does_not_block_a_level_and_stops_at_it_later() {
     let any = cluster.request(Actor::Root(HostId(1)), HostId(1), Command::VoterCount { voters: 5 });
     let Decision::Batch { batch, .. } = fold.decide(&any, cluster.clock_ms) else { panic!("a change is a batch") };
     let batch = Batch { events: vec![FeatureLevelActivated { level: FEATURE_LEVEL + 1 }.into()], ..batch };
-    let rejected = fold.apply_sealed(&batch.seal());
+    let rejected = fold.apply_encoded(&batch.encode());
     assert_eq!(rejected, Err(ApplyError::LevelTooHigh { seq: fold.head.seq.next(), level: FEATURE_LEVEL + 1 }));
     assert_eq!(fold, cluster.fold, "it stops before it");
 }
@@ -538,7 +538,7 @@ fn a_recovery_takes_the_other_hosts_out_with_all_that_they_held() {
         site.feature_level = 1;
     }
     let recover = |generation, ca| Command::SiteRecover { generation, ca: Fingerprint([ca; 32]) };
-    let by = |cluster: &mut Cluster, command| cluster.submit(Actor::Duty(survivor), survivor, command);
+    let by = |cluster: &mut Cluster, command| cluster.submit(Actor::LeaderTask(survivor), survivor, command);
     let wrong = by(&mut cluster, recover(2, 8));
     assert!(matches!(wrong, Err(Rejection::Invalid { .. })), "{wrong:?}");
     let recovered = by(&mut cluster, recover(1, 8)).expect("the next generation");
@@ -579,7 +579,9 @@ fn a_recovery_of_a_large_site_takes_several_batches_and_no_newcomer() {
         cluster.duty(Command::VmPlace { vm }).expect("it fits");
     }
     let command = Command::SiteRecover { generation: 1, ca: Fingerprint([8; 32]) };
-    let by = |cluster: &mut Cluster| cluster.submit(Actor::Duty(survivor), survivor, command.clone()).expect("a batch");
+    let by = |cluster: &mut Cluster| {
+        cluster.submit(Actor::LeaderTask(survivor), survivor, command.clone()).expect("a batch")
+    };
     let first = by(&mut cluster);
     assert!(cluster.fold.state.hosts.contains(&gone), "it still holds permits");
     let newcomer = cluster.join(7);

@@ -1,7 +1,7 @@
 //! Run once: settings that last for one run and never enter the definition.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, Level8Change, MachineChange, NewDisk, StorageCommand, VmSpecChange,
+    Actor, Command, DiskOrigin, MachineChange, NewDisk, PlatformChange, StorageCommand, VmSpecChange,
 };
 use statemachine::ids::VmId;
 use statemachine::state::{
@@ -22,7 +22,7 @@ fn strings(list: &[&str]) -> Vec<String> {
 fn run_once(vm: VmId, boot_order: &[&str], cdroms: &[&str]) -> Command {
     let given = |list: &[&str]| (!list.is_empty()).then(|| strings(list));
     let settings = RunOnce { boot_order: given(boot_order), cdroms: given(cdroms) };
-    Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() }
+    Command::VmRunOnce { vm, host: None, settings, preflight_failures: Vec::new() }
 }
 
 fn rescue(vm: VmId) -> Command {
@@ -30,8 +30,8 @@ fn rescue(vm: VmId) -> Command {
 }
 
 fn set_media(images: &[&str]) -> VmSpecChange {
-    let later = Level8Change { cdroms: Some(strings(images)), ..Level8Change::default() };
-    VmSpecChange { machine: MachineChange::of(later), ..VmSpecChange::default() }
+    let later = PlatformChange { cdroms: Some(strings(images)), ..PlatformChange::default() };
+    VmSpecChange { machine: MachineChange::from_platform(later), ..VmSpecChange::default() }
 }
 
 fn bios(cdroms: &[&str]) -> VmSpec {
@@ -58,7 +58,7 @@ fn with_vm(spec: VmSpec) -> (Cluster, VmId) {
 fn assert_guest(cluster: &Cluster, boot_order: &[&str], cdroms: &[&str], runs_once: bool) {
     let state = &cluster.fold.state;
     let (id, vm) = state.vm_by_name("web").unwrap();
-    let held = state.held_spec(&id, vm).expect("it is running or suspended");
+    let held = state.active_or_suspended_spec(&id, vm).expect("it is running or suspended");
     assert_eq!((&held.boot_order, &held.cdroms), (&strings(boot_order), &strings(cdroms)));
     assert_eq!(state.run_once.contains(&id), runs_once);
     assert!(invariants::check(state).is_empty());
@@ -123,7 +123,7 @@ fn the_settings_survive_migration_and_suspend_but_not_discarded_memory() {
     let migration = cluster.root(Command::VmMigrate { vm, host: None }).unwrap().seq.into();
     cluster.root(change(vm, VmSpecChange { memory_mib: Some(128), ..VmSpecChange::default() })).unwrap();
     assert_rejected(cluster.root(change(vm, set_media(&[""]))), "it is migrating");
-    let target = cluster.fold.state.moving(vm).unwrap().to;
+    let target = cluster.fold.state.active_migration(vm).unwrap().to;
     let report = cluster.report(target);
     cluster.submit(Actor::Host(target), target, Command::ReportMigrationLoaded { report, vm, migration }).unwrap();
     assert_eq!(cluster.permit("web").host, target);
@@ -238,7 +238,7 @@ const ONE_TIME_DATA: &str = "#cloud-config\nssh_authorized_keys: [one-time-key]\
 fn initialize_with(vm: VmId, cdroms: &[&str], initialization: RunInitialization) -> Command {
     let settings = RunOnce { boot_order: None, cdroms: (!cdroms.is_empty()).then(|| strings(cdroms)) };
     let initialization = Box::new(initialization);
-    Command::VmRunOnceInitialize { vm, host: None, settings, initialization, objections: Vec::new() }
+    Command::VmRunOnceInitialize { vm, host: None, settings, initialization, preflight_failures: Vec::new() }
 }
 
 fn initialize(vm: VmId, cdroms: &[&str]) -> Command {

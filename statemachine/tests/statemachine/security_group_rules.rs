@@ -51,7 +51,7 @@ impl Cluster {
             Ok(ip) => Endpoint { ip: Some(ip), ..Endpoint::default() },
             Err(_) => Endpoint { vm: Some(self.vm(text)), ..Endpoint::default() },
         };
-        let explanation = self.fold.state.explain((&end(from), &end(to)), IpProtocol::Tcp, Some(22)).unwrap();
+        let explanation = self.fold.state.explain_traffic((&end(from), &end(to)), IpProtocol::Tcp, Some(22)).unwrap();
         let step = explanation.steps.into_iter().find(|step| step.verdict == explanation.verdict).unwrap();
         (step.verdict, step.text)
     }

@@ -28,7 +28,7 @@ fn token(cluster: &Cluster, id: TokenId) -> &Token {
 }
 
 fn is_valid(cluster: &Cluster, id: TokenId) -> bool {
-    cluster.fold.state.tokens.get(&id).is_some_and(|token| token.fault(cluster.clock_ms).is_none())
+    cluster.fold.state.tokens.get(&id).is_some_and(|token| token.unusable_reason(cluster.clock_ms).is_none())
 }
 
 #[test]
@@ -125,6 +125,6 @@ fn a_recovery_ends_the_root_sessions_of_the_hosts_that_it_removes() {
     cluster.submit(Actor::Root(lost), lost, Command::SignIn { secret_hash }).unwrap();
     let ended = cluster.fold.state.token_by_hash(&secret_hash).unwrap().0;
     let recover = Command::SiteRecover { generation: 1, ca: Fingerprint([8; 32]) };
-    cluster.submit(Actor::Duty(survivor), survivor, recover).unwrap();
+    cluster.submit(Actor::LeaderTask(survivor), survivor, recover).unwrap();
     assert_eq!([kept, ended].map(|session| is_valid(&cluster, session)), [true, false]);
 }

@@ -2,7 +2,7 @@
 
 use statemachine::command::{Actor, Command, InventoryCommand, VmChange, VmSchedulingChange, VmSubject};
 use statemachine::event::{VmShutdownConfigured, VmShutdownTimedOut};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::rejection::Rejection;
 use statemachine::state::{
     Eviction, ExitReason, FailedShutdown, GuestStatus, RunStrategy, ShutdownOptions, ShutdownPurpose, StopMode, Vm,
@@ -50,7 +50,7 @@ fn outcome(cluster: &Cluster) -> (VmStatus, RunStrategy) {
     (cluster.status("web"), web(cluster).run_strategy)
 }
 
-fn report_timeout(cluster: &mut Cluster, desired_at: Seq) -> Result<Answer, Rejection> {
+fn report_timeout(cluster: &mut Cluster, desired_at: Seq) -> Result<CommandResponse, Rejection> {
     let (vm, permit) = (cluster.vm("web"), cluster.permit("web"));
     let (report, epoch) = (cluster.report(permit.host), permit.epoch);
     let command = Command::ReportVmShutdownTimeout { report, vm, epoch, desired_at, timeout_ms: HOST_TIMEOUT_MS };
@@ -93,7 +93,7 @@ fn a_failed_shutdown_restores_the_run_strategy_and_still_completes_late() {
         assert_eq!(outcome(&cluster), (VmStatus::Up, before), "{:?}", request(vm));
         cluster.exit("web", ExitReason::GuestPoweredOff);
         assert_eq!(outcome(&cluster), late, "{:?}", request(vm));
-        assert!(cluster.fold.state.setbacks.is_empty(), "a late shutdown is no crash");
+        assert!(cluster.fold.state.restart_backoffs.is_empty(), "a late shutdown is no crash");
     }
 }
 
@@ -145,10 +145,10 @@ fn no_reset_or_pause_interrupts_a_slow_shutdown() {
     cluster.root(Command::VmPause { vm, paused: true }).unwrap();
     fail(&mut cluster, stop(vm));
     assert_eq!(web(&cluster).reset_at, None);
-    assert!(!cluster.fold.state.pauses.get(&vm).is_some_and(|pause| pause.wanted));
+    assert!(!cluster.fold.state.pauses.get(&vm).is_some_and(|pause| pause.is_requested));
 
     let permit = cluster.permit("web");
-    let probe_failure = Command::VmUnwell { vm, epoch: permit.epoch, detail: "no response".to_owned() };
+    let probe_failure = Command::VmProbeFailed { vm, epoch: permit.epoch, detail: "no response".to_owned() };
     let result = cluster.submit(Actor::Host(permit.host), permit.host, probe_failure.clone());
     assert_eq!(result, Err(Rejection::StaleReport));
     cluster.clock_ms += FailedShutdown::LATE_COMPLETION_MS;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use statemachine::command::{Actor, Command, VmChange, VmSpecChange};
-use statemachine::fencing::protection::Protection;
+use statemachine::fencing::protection::HaProtection;
 use statemachine::ids::{HostId, VmId};
-use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::simulation::{PlacementSimulation, PredictedOutcome};
 use statemachine::state::{Capacity, FenceDevice, PowerAction, PowerOutcome, ReleaseClass, RunStrategy, VmSpec};
 use statemachine::{fencing, planner};
 
@@ -124,31 +124,34 @@ fn fail_hosts(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
     }
     cluster.root(Cluster::define("bystander", 1, 64, RunStrategy::Manual)).expect("an unrelated request");
     for host in lost {
-        if let Some((action, by)) = fencing::power_due(&cluster.fold.state, *host) {
-            let order = cluster.duty(Command::HostPower { host: *host, action, by: Some(by) }).expect("it is due").seq;
+        if let Some((action, proxy_host)) = fencing::next_power_action(&cluster.fold.state, *host) {
+            let request_seq = cluster
+                .duty(Command::HostPower { host: *host, action, proxy_host: Some(proxy_host) })
+                .expect("it is due")
+                .seq;
             let fails =
                 site.hosts.iter().enumerate().any(|(index, it)| cluster.host(index) == *host && it.device_fails());
             let outcome = if fails { PowerOutcome::Failed("timeout".to_owned()) } else { PowerOutcome::Done };
-            let report = Command::ReportPower { by, host: *host, order, outcome };
-            cluster.submit(Actor::Host(by), by, report).expect("the proxy reports");
+            let report = Command::ReportPower { proxy_host, host: *host, request_seq, outcome };
+            cluster.submit(Actor::Host(proxy_host), proxy_host, report).expect("the proxy reports");
         }
-        while let Some((loss, evidence)) = fencing::wanted(&cluster.fold.state, *host) {
+        while let Some((loss, evidence)) = fencing::pending_fencing(&cluster.fold.state, *host) {
             let fence = Command::HostFence { host: *host, lost_at: loss.at, evidence };
             cluster.duty(fence).expect("it is proven");
         }
     }
-    for command in planner::due(&cluster.fold.state, cluster.host(0)) {
+    for command in planner::pending_commands(&cluster.fold.state, cluster.host(0)) {
         // A VM that fits on no host keeps waiting.
         let _ = cluster.duty(command);
     }
 }
 
 fn simulate(cluster: &Cluster, lost: &[HostId]) -> BTreeMap<VmId, PredictedOutcome> {
-    let mut simulation = Rehearsal::host_loss(&cluster.fold, 0, lost).expect("a host is left");
-    while let Some(command) = simulation.upcoming() {
-        simulation.give(command);
+    let mut simulation = PlacementSimulation::host_loss(&cluster.fold, 0, lost).expect("a host is left");
+    while let Some(command) = simulation.next_command() {
+        simulation.execute(command);
     }
-    simulation.fates()
+    simulation.outcomes()
 }
 
 proptest! {
@@ -169,12 +172,12 @@ proptest! {
             let Some(home) = home else { continue };
             let now = cluster.fold.state.vms.get(vm).and_then(|vm| vm.permit).map(|permit| permit.host);
             // A protected VM may still wait for free capacity.
-            let is_restarted = cluster.fold.state.vms.get(vm).is_some_and(|vm| vm.waits() || now.is_some_and(|now| now != home));
-            let gaps = Protection::new(&before.state, &[]).gaps(known);
+            let is_restarted = cluster.fold.state.vms.get(vm).is_some_and(|vm| vm.awaits_placement() || now.is_some_and(|now| now != home));
+            let gaps = HaProtection::new(&before.state, &[]).gaps(known);
             prop_assert!(lost.len() > 1 || gaps.is_empty() == is_restarted, "{}: {:?}", known.name, gaps);
             match &predicted[vm] {
                 PredictedOutcome::Starts(to) => prop_assert_eq!(now, Some(*to), "{}", known.name),
-                PredictedOutcome::Moves(to) => prop_assert!(false, "{} moves from a lost host to {}", known.name, to),
+                PredictedOutcome::Migrates(to) => prop_assert!(false, "{} moves from a lost host to {}", known.name, to),
                 PredictedOutcome::Waits(_) => prop_assert!(now.is_none_or(|now| now == home), "{} runs on {:?}", known.name, now),
             }
         }

@@ -19,7 +19,7 @@ pub(crate) fn restore(cluster: &Cluster, later: impl FnOnce(&mut State)) -> Stat
     later(&mut newest);
     let (host, repository) = (Cluster::candidate(9), ("vault".to_owned(), repository("/backup")));
     let now_ms = cluster.clock_ms;
-    SiteRestore { newest: &newest, host, ca: Fingerprint([1; 32]), repository, now_ms }.apply(&mut fold).unwrap();
+    SiteRestore { newest_state: &newest, host, ca: Fingerprint([1; 32]), repository, now_ms }.apply(&mut fold).unwrap();
     let violations = invariants::check(&fold.state);
     assert!(violations.is_empty(), "{violations:?}");
     fold.state

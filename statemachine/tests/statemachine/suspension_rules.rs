@@ -1,6 +1,6 @@
 //! Tests of suspend to disk: a suspended guest has no permit, and no guest resumes twice from one file (R1, R2, S2).
 
-use statemachine::command::{Actor, Command, Level8Change, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, Command, MachineChange, PlatformChange, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, MigrationId, VmId};
 use statemachine::invariants;
 use statemachine::rejection::Rejection;
@@ -72,8 +72,10 @@ impl Scenario {
     }
 
     fn change_cdrom(&mut self, image: &str) -> Result<(), Rejection> {
-        let machine =
-            MachineChange::of(Level8Change { cdroms: Some(vec![image.to_owned()]), ..Level8Change::default() });
+        let machine = MachineChange::from_platform(PlatformChange {
+            cdroms: Some(vec![image.to_owned()]),
+            ..PlatformChange::default()
+        });
         let spec = VmSpecChange { machine, ..VmSpecChange::default() };
         let change = VmChange { spec, ..VmChange::default() };
         self.cluster.root(Command::VmChange { vm: self.vm, change }).map(|_| ())

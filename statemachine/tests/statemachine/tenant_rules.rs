@@ -29,7 +29,7 @@ pub(crate) fn add_network(site: &mut Site, name: &str, subnet: &str) -> Scope {
     let settings =
         NetworkSettings { subnet: Some(subnet.parse().unwrap()), mtu: Some(1400), ..NetworkSettings::default() };
     site.set_up(Command::NetworkCreate { name: name.to_owned(), settings });
-    Scope::Network(NetworkKey::of(name))
+    Scope::Network(NetworkKey::from_name(name))
 }
 
 /// `ann` is the admin of the isolated cluster that has `payroll`.
@@ -99,7 +99,12 @@ fn a_tenant_needs_a_role_on_each_network_domain_and_template() {
         ),
         (join, UserRole::Admin, network, "admin on the network"),
         (blank_disk("data", MIB, NAS), UserRole::Operator, Scope::Domain(NAS), "operator on the storage domain"),
-        (from_template, UserRole::Operator, Scope::Template(TemplateKey::of("base")), "operator on the template"),
+        (
+            from_template,
+            UserRole::Operator,
+            Scope::Template(TemplateKey::from_name("base")),
+            "operator on the template",
+        ),
     ] {
         grant(&mut site, if role == UserRole::Admin { UserRole::Operator } else { UserRole::Viewer }, scope);
         assert_rejected(&mut site, &actor, command.clone(), expected);

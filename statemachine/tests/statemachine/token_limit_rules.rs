@@ -41,7 +41,7 @@ fn set_role(cluster: &mut Cluster, scope: Scope, role: Option<UserRole>) {
 }
 
 fn issue(cluster: &mut Cluster, by: &Actor, command: impl FnOnce([u8; 32]) -> Command) -> Result<TokenId, Rejection> {
-    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    let secret_hash = Fingerprint::compute(&cluster.fold.head.seq.0.to_be_bytes()).0;
     cluster.submit(by.clone(), HostId(1), command(secret_hash)).map(|answer| TokenId(answer.seq.0))
 }
 
@@ -147,9 +147,9 @@ fn a_join_token_needs_a_creator_who_is_still_a_site_admin() {
     let id = issue(&mut cluster, &ann, create(TokenPurpose::Join)).unwrap();
     let secret_hash = cluster.fold.state.tokens.get(&id).unwrap().secret_hash;
     let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(2) };
-    assert!(may(&cluster, &Actor::Joiner, join.clone()));
+    assert!(may(&cluster, &Actor::JoiningHost, join.clone()));
     set_role(&mut cluster, Scope::Site, Some(UserRole::Operator));
-    assert!(!may(&cluster, &Actor::Joiner, join));
+    assert!(!may(&cluster, &Actor::JoiningHost, join));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_token_from_before_level_12_follows_its_recovered_creator() {
             let was_issuer_removed = was_replaced && !issuers.is_empty();
             let (token, issuers) = (created.token().unwrap(), issuers.iter().map(|name| account(name)).collect());
             let command = Command::TokenIssuersRecover { token, issuers, was_issuer_removed };
-            cluster.submit(Actor::Duty(HostId(1)), HostId(1), command).unwrap();
+            cluster.submit(Actor::LeaderTask(HostId(1)), HostId(1), command).unwrap();
         }
         for derived in [&first, &second, &browser] {
             assert_eq!(

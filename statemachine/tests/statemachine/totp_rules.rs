@@ -36,13 +36,13 @@ fn with_credentials(code: Option<CodeCheck>, action: AccountAction) -> Command {
 
 /// The new session. `None` if the attempt was only counted.
 fn sign_in(cluster: &mut Cluster, code: Option<CodeCheck>) -> Result<Option<TokenId>, String> {
-    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    let secret_hash = Fingerprint::compute(&cluster.fold.head.seq.0.to_be_bytes()).0;
     submit(cluster, None, with_credentials(code, AccountAction::SignIn { secret_hash }))?;
     Ok(cluster.fold.state.token_by_hash(&secret_hash).map(|(id, _)| id))
 }
 
 fn is_valid(cluster: &Cluster, token: TokenId) -> bool {
-    cluster.fold.state.tokens.get(&token).is_some_and(|token| token.fault(cluster.clock_ms).is_none())
+    cluster.fold.state.tokens.get(&token).is_some_and(|token| token.unusable_reason(cluster.clock_ms).is_none())
 }
 
 fn add_ann(cluster: &mut Cluster) {

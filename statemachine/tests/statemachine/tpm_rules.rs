@@ -2,10 +2,10 @@
 
 use statemachine::Command;
 use statemachine::command::{
-    CloneSource, DiskOrigin, RestoreOrder, RestoreTarget, SavedDisk, SavedVm, StorageCommand, VmCopy,
+    CloneSource, DiskOrigin, RestoreParams, RestoreTarget, SavedDisk, SavedVm, StorageCommand, VmCopy,
 };
 use statemachine::state::{Disk, MachineType, RunStrategy, StopMode, VmSpec};
-use statemachine::storage::{Allocation, MIB, VmPool, own_disks_of};
+use statemachine::storage::{Allocation, MIB, VmPool, exclusive_disks_of};
 
 use crate::cluster::Cluster;
 use crate::escalation::site::{Site, new_disk, restore, snapshot};
@@ -64,7 +64,7 @@ fn clones_templates_and_pools_reset_the_tpm_unless_it_is_kept() {
 
 /// Takes and stops the only VM of a stateless pool.
 fn resets_after_use(site: &mut Site, pool: &str) -> usize {
-    site.set_up(StorageCommand::PoolTake { name: pool.to_owned() }.into());
+    site.set_up(StorageCommand::PoolAllocateVm { name: pool.to_owned() }.into());
     let vm = site.cluster.vm(&format!("{pool}-1"));
     resets(site, Command::VmStop { vm, mode: StopMode::Shutdown })
 }
@@ -93,7 +93,7 @@ fn a_restore_resets_the_tpm_only_of_a_copy() {
             let id = site.cluster.vm("win");
             let spec = VmSpec::clone(&site.state().vms.get(&id).unwrap().spec);
             let disk = SavedDisk { bytes: 2 * MIB, allocation: Allocation::Sparse, ..SavedDisk::default() };
-            let disks = own_disks_of(&spec).map(|id| (id, disk.clone())).collect();
+            let disks = exclusive_disks_of(&spec).map(|id| (id, disk.clone())).collect();
             let vm = SavedVm {
                 cluster: "Default".to_owned(),
                 run_strategy: RunStrategy::Manual,
@@ -107,7 +107,7 @@ fn a_restore_resets_the_tpm_only_of_a_copy() {
                 Some(is_copy) => RestoreTarget::NewVm { name: "back".to_owned(), is_copy, cluster: None, domain: None },
                 None => RestoreTarget::Disks { vm: id, devices: Vec::new() },
             };
-            let order = Box::new(RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target });
+            let order = Box::new(RestoreParams { repository: "vault".to_owned(), backup: stored(1).id, vm, target });
             site.cluster.root(VmCopy::Restore { order, is_live }.into_command(keep_tpm)).unwrap();
             assert_eq!(site.state().tpm_resets.len(), expected, "{is_live} {is_copy:?} {keep_tpm}");
         }

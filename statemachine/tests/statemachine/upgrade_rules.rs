@@ -14,7 +14,7 @@ fn upgrade() -> Command {
 
 /// Starts the upgrade of the next host, if one is due, and returns that host.
 fn next(cluster: &mut Cluster) -> Option<HostId> {
-    let due = planner::due(&cluster.fold.state, cluster.host(0));
+    let due = planner::pending_commands(&cluster.fold.state, cluster.host(0));
     let (host, command) = due.into_iter().find_map(|command| match command {
         Command::HostUpgrade { host } => Some((host, command)),
         _ => None,
@@ -24,12 +24,12 @@ fn next(cluster: &mut Cluster) -> Option<HostId> {
 }
 
 fn report_result(cluster: &mut Cluster, host: HostId, failure: Option<&str>) -> Result<(), Rejection> {
-    let order = match cluster.fold.state.upgrades.get(&host).map(|upgrade| upgrade.step.clone()) {
-        Some(UpgradeStep::UnderWay { order, .. }) => order,
+    let request_seq = match cluster.fold.state.upgrades.get(&host).map(|upgrade| upgrade.step.clone()) {
+        Some(UpgradeStep::InProgress { started_seq: request_seq, .. }) => request_seq,
         other => panic!("the host is not upgrading: {other:?}"),
     };
     let failure = failure.map(str::to_owned);
-    cluster.submit(Actor::Host(host), host, Command::ReportUpgrade { host, order, failure }).map(drop)
+    cluster.submit(Actor::Host(host), host, Command::ReportUpgrade { host, request_seq, failure }).map(drop)
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn grant(cluster: &mut Cluster, principal: Principal, scope: Scope, role: UserRo
 }
 
 fn sign_in(cluster: &mut Cluster, user: &str, proof: AuthProof) -> Result<Actor, String> {
-    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    let secret_hash = Fingerprint::compute(&cluster.fold.head.seq.0.to_be_bytes()).0;
     let actor = |token| Actor::User { name: account(user), token, address: None };
     submit(cluster, &actor(None), Command::UserSignIn { secret_hash, proof })?;
     Ok(actor(Some(TokenId(cluster.fold.head.seq.0))))
@@ -51,11 +51,16 @@ fn submit(cluster: &mut Cluster, actor: &Actor, command: Command) -> Result<(), 
 }
 
 fn role(cluster: &Cluster, actor: &Actor, scope: Scope) -> Option<UserRole> {
-    cluster.fold.state.roles_of(actor.token().unwrap()).on(&cluster.fold.state, scope)
+    cluster.fold.state.roles_of(actor.token().unwrap()).role_on(&cluster.fold.state, scope)
 }
 
 fn is_signed_in(cluster: &Cluster, actor: &Actor) -> bool {
-    cluster.fold.state.tokens.get(&actor.token().unwrap()).is_some_and(|token| token.fault(cluster.clock_ms).is_none())
+    cluster
+        .fold
+        .state
+        .tokens
+        .get(&actor.token().unwrap())
+        .is_some_and(|token| token.unusable_reason(cluster.clock_ms).is_none())
 }
 
 #[test]
@@ -184,7 +189,7 @@ fn site_with_bob() -> (Cluster, Actor) {
 
 /// Sends a command that creates a token, and returns the bearer of that token.
 fn issue(cluster: &mut Cluster, actor: &Actor, command: fn([u8; 32]) -> Command) -> Actor {
-    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    let secret_hash = Fingerprint::compute(&cluster.fold.head.seq.0.to_be_bytes()).0;
     submit(cluster, actor, command(secret_hash)).unwrap();
     Actor::Token(TokenId(cluster.fold.head.seq.0))
 }
@@ -200,7 +205,7 @@ fn sync_bob(subject: &str, status: DirectoryStatus) -> Command {
 #[test]
 fn tokens_are_revoked_with_the_user_who_created_them_directly_or_not() {
     let disable = UserChange { disabled: Some(true), ..UserChange::default() };
-    let (root, leader) = (Actor::Root(HostId(1)), Actor::Duty(HostId(1)));
+    let (root, leader) = (Actor::Root(HostId(1)), Actor::LeaderTask(HostId(1)));
     for (actor, end) in [
         (&root, Command::UserSet { user: account("bob@corp"), change: disable }),
         (&root, Command::UserRemove { user: account("bob@corp") }),

@@ -111,7 +111,7 @@ fn a_held_vm_neither_starts_nor_gets_other_content() {
         let settings = RunOnce { boot_order: None, cdroms: Some(vec!["/srv/rescue.iso".to_owned()]) };
         for command in [
             start(VM),
-            Command::VmRunOnce { vm: VM, host: None, settings, objections: Vec::new() },
+            Command::VmRunOnce { vm: VM, host: None, settings, preflight_failures: Vec::new() },
             Command::VmChange { vm: VM, change: always },
             snapshot(VM, "half"),
             StorageCommand::TemplateCreate { name, note, from, domain: None, seal: false }.into(),
@@ -191,7 +191,10 @@ fn schedules_skip_a_held_vm() {
         let mut site = site_in(phase);
         let hourly = Some(SnapshotSchedule { every_minutes: 60, keep: 2 });
         site.cluster.root(StorageCommand::SnapshotSchedule { vm: VM, schedule: hourly }.into()).unwrap();
-        let due = format!("{:?}", statemachine::storage::background_tasks::due(&site.state(), site.cluster.clock_ms));
+        let due = format!(
+            "{:?}",
+            statemachine::storage::background_tasks::pending_commands(&site.state(), site.cluster.clock_ms)
+        );
         assert_eq!(due.contains("SnapshotCreate"), is_due, "{due}");
         set_schedule(&mut site, schedule(BackupTiming::Every { minutes: 60 }));
         assert_eq!(site.state().backup_schedules_of(VM).count(), usize::from(is_due));

@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 fn join(cluster: &mut Cluster, secret_hash: [u8; 32], number: u16, capacity: Capacity) -> Result<HostId, Rejection> {
     let mut candidate = Cluster::candidate(number);
     candidate.facts.capacity = capacity;
-    cluster.submit(Actor::Joiner, HostId(1), Command::HostJoin { secret_hash, candidate })?;
+    cluster.submit(Actor::JoiningHost, HostId(1), Command::HostJoin { secret_hash, candidate })?;
     Ok(cluster.fold.state.host_by_name(&format!("host{number}")).expect("it joined").0)
 }
 
@@ -40,8 +40,9 @@ fn a_witness_gets_no_guest_no_spm_role_and_no_fence_credentials() {
     let error = cluster.root(start).expect_err("it is a witness").to_string();
     assert!(error.contains("is a witness"), "{error}");
     cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host: witness }).expect_err("it is a witness");
-    let outlook =
-        |voter| statemachine::fencing::protection::Protection::new(&cluster.fold.state, &[voter]).outlook(witness);
+    let outlook = |voter| {
+        statemachine::fencing::protection::HaProtection::new(&cluster.fold.state, &[voter]).failover_summary(witness)
+    };
     let (as_voter, as_learner) = (outlook(witness), outlook(cluster.host(0)));
     assert!(as_voter.contains("it votes") && as_learner.contains("it does not vote"), "{as_voter}; {as_learner}");
     assert_eq!(fencing::proxies(&cluster.fold.state, cluster.host(1)).collect::<Vec<_>>(), [cluster.host(0)]);
@@ -73,9 +74,9 @@ fn only_a_recovery_changes_the_role_of_a_member() {
 
     let generation = cluster.fold.state.site.as_ref().expect("a site").generation + 1;
     let recover = Command::SiteRecover { generation, ca: Fingerprint([1; 32]) };
-    cluster.submit(Actor::Duty(witness), witness, recover).expect("the others are off");
+    cluster.submit(Actor::LeaderTask(witness), witness, recover).expect("the others are off");
     report(&mut cluster, witness, SOME_CAPACITY).expect("it is the only host");
-    assert!(cluster.fold.state.takes_guests(witness));
+    assert!(cluster.fold.state.accepts_guests(witness));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::record::Record;
+use crate::record::ImportRecord;
 use crate::{Error, Result, Target};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ static PROCESS_SCOPE: LazyLock<String> = LazyLock::new(|| {
     }
 });
 
-fn own_holder_name() -> String {
+fn local_holder_name() -> String {
     format!("{}{}", *PROCESS_SCOPE, std::process::id())
 }
 
@@ -33,11 +33,11 @@ fn has_exited(holder: &str) -> bool {
     holder.strip_prefix(&*PROCESS_SCOPE).is_some_and(|pid| !Path::new("/proc").join(pid).exists())
 }
 
-pub(crate) async fn wait_until_free(target: &Target, record: Record) -> Result<Record> {
+pub(crate) async fn wait_until_free(target: &Target, record: ImportRecord) -> Result<ImportRecord> {
     let start = Instant::now();
     while record.progress.holder.as_deref().is_some_and(|it| !has_exited(it)) && start.elapsed() < CLAIM_EXPIRY {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        if Record::load(target, record.vm).await?.is_none_or(|stored| stored.revision != record.revision) {
+        if ImportRecord::load(target, record.vm).await?.is_none_or(|stored| stored.revision != record.revision) {
             return Err(Error::Superseded);
         }
     }
@@ -48,26 +48,27 @@ pub(crate) struct Claim<'a> {
     target: &'a Target,
     pub(crate) vm: Uuid,
     pub(crate) name: String,
-    record: RefCell<Record>,
-    saving: tokio::sync::Mutex<()>,
+    record: RefCell<ImportRecord>,
+    save_lock: tokio::sync::Mutex<()>,
 }
 
 impl<'a> Claim<'a> {
-    pub(crate) async fn take(target: &'a Target, vm: Uuid) -> Result<Claim<'a>> {
-        let mut record = wait_until_free(target, Record::load(target, vm).await?.ok_or(Error::Superseded)?).await?;
-        record.progress.holder = Some(own_holder_name());
+    pub(crate) async fn acquire(target: &'a Target, vm: Uuid) -> Result<Claim<'a>> {
+        let mut record =
+            wait_until_free(target, ImportRecord::load(target, vm).await?.ok_or(Error::Superseded)?).await?;
+        record.progress.holder = Some(local_holder_name());
         record.save(target).await.map_err(|error| if error.status() == 409 { Error::Superseded } else { error })?;
-        Ok(Claim { target, vm, name: record.name.clone(), record: record.into(), saving: Default::default() })
+        Ok(Claim { target, vm, name: record.name.clone(), record: record.into(), save_lock: Default::default() })
     }
 
     /// As last saved.
-    pub(crate) fn record(&self) -> Record {
+    pub(crate) fn record(&self) -> ImportRecord {
         self.record.borrow().clone()
     }
 
     /// Also proves that the claim is still held, so it precedes each change of the source.
-    pub(crate) async fn update(&self, change: impl Fn(&mut Record)) -> Result {
-        let _guard = self.saving.lock().await;
+    pub(crate) async fn update(&self, change: impl Fn(&mut ImportRecord)) -> Result {
+        let _guard = self.save_lock.lock().await;
         loop {
             let mut record = self.record();
             change(&mut record);
@@ -80,8 +81,8 @@ impl<'a> Claim<'a> {
                 Err(error) => return Err(error),
             };
             // An earlier update may have taken effect without its response.
-            match Record::load(self.target, self.vm).await? {
-                Some(stored) if stored.progress.holder != Some(own_holder_name()) => return Err(Error::Superseded),
+            match ImportRecord::load(self.target, self.vm).await? {
+                Some(stored) if stored.progress.holder != Some(local_holder_name()) => return Err(Error::Superseded),
                 Some(stored) if stored.revision != record.revision => drop(self.record.replace(stored)),
                 Some(_) => return Err(error),
                 None => return Err(Error::failed("the VM or its import record was deleted; run `apply` again")),

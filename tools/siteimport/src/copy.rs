@@ -13,7 +13,7 @@ use statemachine::storage::JobKind;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::ranges::{self, Piece};
+use crate::ranges::{self, TransferRange};
 use crate::record::DiskProgress;
 use crate::source::DiskReader;
 use crate::throttle::Throttle;
@@ -39,7 +39,7 @@ pub(crate) struct DiskCopy<'a> {
     pub(crate) disk: Uuid,
     pub(crate) disk_name: &'a str,
     pub(crate) progress: DiskProgress,
-    pub(crate) compares_all: bool,
+    pub(crate) verify_all: bool,
 }
 
 /// What a copy has written, to be read back.
@@ -81,7 +81,7 @@ impl WrittenRanges {
         let extents = target.client.extents(disk, &ContentQuery::default()).await?.extents;
         let holes: Vec<_> = extents.iter().filter(|it| it.zero).map(|it| it.start..it.start + it.length).collect();
         let block = vec![0; DATA_MAX_BYTES];
-        for ranges in ranges::without(&self.zeros, &holes).chunks(MAX_BATCH_FRAMES) {
+        for ranges in ranges::subtract(&self.zeros, &holes).chunks(MAX_BATCH_FRAMES) {
             let mut digest = Context::new(&SHA256);
             let parts = ranges.iter().flat_map(|it| ranges::split(it.clone(), block.len() as u64));
             parts.for_each(|part| digest.update(&block[..(part.end - part.start) as usize]));
@@ -116,15 +116,16 @@ impl DiskCopy<'_> {
         let is_covered = changes.last().is_some_and(|last| last.range.end <= progress.copied_bytes);
         let content = if is_covered { Vec::new() } else { reader.extents(false).await?.unwrap_or_default() };
         let bytes = content.last().or(changes.last()).map_or(0, |last| last.range.end);
-        let pieces = ranges::pieces_to_transfer(&changes, &content, progress.copied_bytes, !progress.is_written);
+        let transfer_ranges =
+            ranges::ranges_to_transfer(&changes, &content, progress.copied_bytes, !progress.is_written);
         self.grow(bytes).await?;
         progress.is_written = true;
         if progress != self.progress {
             save(progress).await?;
         }
-        let (read_bytes, written) = self.transfer(reader, &pieces, progress, &save).await?;
-        let compares_all = self.compares_all || !progress.is_compared;
-        if !self.verify(reader, bytes, &written, compares_all).await? {
+        let (read_bytes, written) = self.transfer(reader, &transfer_ranges, progress, &save).await?;
+        let verify_all = self.verify_all || !progress.is_compared;
+        if !self.verify(reader, bytes, &written, verify_all).await? {
             save(DiskProgress { is_written: true, ..Default::default() }).await?;
             return Err(Error::failed(format!(
                 "the copy of disk {} differs from the source; check both storages, and repeat the command, which \
@@ -146,7 +147,7 @@ impl DiskCopy<'_> {
         if disk.bytes < bytes {
             let response =
                 self.target.client.call(routes::disks_resize(&self.disk.to_string(), &DiskResize { bytes })).await?;
-            self.target.finish_job(response.seq.0).await?;
+            self.target.wait_for_job_success(response.seq.0).await?;
         }
         Ok(())
     }
@@ -154,12 +155,12 @@ impl DiskCopy<'_> {
     async fn transfer(
         &self,
         reader: &impl DiskReader,
-        pieces: &[Piece],
+        transfer_ranges: &[TransferRange],
         mut progress: DiskProgress,
         save: &impl AsyncFn(DiskProgress) -> Result,
     ) -> Result<(u64, WrittenRanges)> {
         let (client, disk, mut written) = (&self.target.client, self.disk.to_string(), WrittenRanges::default());
-        if pieces.is_empty() {
+        if transfer_ranges.is_empty() {
             return Ok((0, written));
         }
         let overwrite = OverwriteCreate { in_place: true, format: None, bytes: None };
@@ -180,23 +181,26 @@ impl DiskCopy<'_> {
             }
             Ok(())
         };
-        let (read_bytes, ()) = futures::try_join!(self.read(reader, pieces, sender), write)?;
+        let (read_bytes, ()) = futures::try_join!(self.read(reader, transfer_ranges, sender), write)?;
         client.call(routes::jobs_commit(&job.to_string())).await?;
-        self.target.finish_job(job).await.map(|()| (read_bytes, written))
+        self.target.wait_for_job_success(job).await.map(|()| (read_bytes, written))
     }
 
     async fn read(
         &self,
         reader: &impl DiskReader,
-        pieces: &[Piece],
+        transfer_ranges: &[TransferRange],
         mut batches: futures::channel::mpsc::Sender<Vec<Frame>>,
     ) -> Result<u64> {
-        let total = pieces.iter().map(|it| if let Piece::Data(range) = it { range.end - range.start } else { 0 }).sum();
+        let total = transfer_ranges
+            .iter()
+            .map(|it| if let TransferRange::Data(range) = it { range.end - range.start } else { 0 })
+            .sum();
         let request_bytes = self.throttle.request_bytes(DATA_MAX_BYTES as u64);
-        let requests = pieces.iter().flat_map(|piece| {
+        let requests = transfer_ranges.iter().flat_map(|piece| {
             let (range, max_bytes, is_data) = match piece {
-                Piece::Data(range) => (range, request_bytes, true),
-                Piece::Zeros(range) => (range, MAX_ZERO_FRAME_BYTES, false),
+                TransferRange::Data(range) => (range, request_bytes, true),
+                TransferRange::Zeros(range) => (range, MAX_ZERO_FRAME_BYTES, false),
             };
             ranges::split(range.clone(), max_bytes).map(move |range| (range, is_data))
         });
@@ -207,7 +211,7 @@ impl DiskCopy<'_> {
                     vec![Frame::Zeros(range.start..range.end.next_multiple_of(SECTOR_BYTES as u64))],
                 ));
             }
-            self.throttle.admit(range.end - range.start).await;
+            self.throttle.acquire(range.end - range.start).await;
             let mut data = reader.read(range.clone()).await?;
             if !data.len().is_multiple_of(SECTOR_BYTES) {
                 data = [&data[..], &[0; SECTOR_BYTES][data.len() % SECTOR_BYTES..]].concat().into();
@@ -220,7 +224,7 @@ impl DiskCopy<'_> {
         let writer_stopped = |_| Error::failed("the writer has stopped");
         while let Some((bytes, frames)) = fetched.try_next().await? {
             done_bytes += bytes;
-            self.reporter.activity(self.name, &activity, done_bytes, total);
+            self.reporter.report_activity(self.name, &activity, done_bytes, total);
             batch_bytes += frames.iter().map(data_bytes).sum::<u64>();
             let has_long_frame = frames.iter().any(|it| it.range().end - it.range().start >= MAX_ZERO_FRAME_BYTES);
             batch.extend(frames);
@@ -245,11 +249,11 @@ impl DiskCopy<'_> {
         reader: &impl DiskReader,
         bytes: u64,
         written: &WrittenRanges,
-        compares_all: bool,
+        verify_all: bool,
     ) -> Result<bool> {
         let disk = self.disk.to_string();
-        self.reporter.activity(self.name, &format!("verifying disk {}", self.disk_name), 0, 0);
-        if compares_all {
+        self.reporter.report_activity(self.name, &format!("verifying disk {}", self.disk_name), 0, 0);
+        if verify_all {
             let target_checksum =
                 async { Ok(self.target.client.block_checksum(&disk, "sha256", CHECKSUM_BLOCK_BYTES, bytes).await?) };
             if let (Some(expected), actual) =
@@ -279,8 +283,8 @@ pub(crate) async fn copy_unused_disk(
 ) -> Result<u64> {
     cancel_overwrite(target, disk).await?;
     let (throttle, progress) = (&Throttle::new(None), DiskProgress { is_written: true, ..Default::default() });
-    let copy = DiskCopy { target, reporter, throttle, name, disk, disk_name: name, progress, compares_all: true };
-    let copy_result = copy.run(source.open(source_disk, None).await?, async |_| Ok(())).await;
+    let copy = DiskCopy { target, reporter, throttle, name, disk, disk_name: name, progress, verify_all: true };
+    let copy_result = copy.run(source.open_disk(source_disk, None).await?, async |_| Ok(())).await;
     if copy_result.is_err() {
         let _ = cancel_overwrite(target, disk).await;
     }

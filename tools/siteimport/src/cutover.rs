@@ -15,8 +15,8 @@ use uuid::Uuid;
 
 use crate::claim::Claim;
 use crate::record::Cutover;
-use crate::source::{Connections, Power, PowerAction, SourceVm, Tracking};
-use crate::steps::{Run, VmResult};
+use crate::source::{ChangeTracking, Connections, PowerAction, PowerState, SourceVm};
+use crate::steps::{ImportRun, VmResult};
 use crate::target::POLL_INTERVAL;
 use crate::throttle::Throttle;
 use crate::{Error, Result, Source};
@@ -25,8 +25,8 @@ pub(crate) const POWER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const POWER_OFF_TIMEOUT: Duration = Duration::from_secs(120);
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) fn unexpected_power_error(power: &Power) -> Error {
-    let status = if let Power::Other(status) = power { status } else { "suspended" };
+pub(crate) fn unexpected_power_error(power: &PowerState) -> Error {
+    let status = if let PowerState::Other(status) = power { status } else { "suspended" };
     Error::failed(format!("it is {status} on the source; repeat the command when it is up or down"))
 }
 
@@ -38,7 +38,7 @@ async fn update_cutover(claim: &Claim<'_>, change: impl Fn(&mut Cutover)) -> Res
     claim.update(|record| record.progress.cutover.iter_mut().for_each(&change)).await
 }
 
-impl<S: Source> Run<'_, S> {
+impl<S: Source> ImportRun<'_, S> {
     pub(crate) async fn cut_over(&self, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
         let in_phase = |phase| group.iter().filter(move |it| it.record().phase == phase);
         if in_phase(VmImportPhase::RollingBack).next().is_some() {
@@ -49,12 +49,12 @@ impl<S: Source> Run<'_, S> {
             self.source.check_cutover(claim.vm).await?;
             self.copy_while_running(claim, false).await?;
         }
-        try_join_all(in_phase(VmImportPhase::Copying).map(|claim| self.begin(claim))).await?;
+        try_join_all(in_phase(VmImportPhase::Copying).map(|claim| self.begin_cutover(claim))).await?;
         let cutting_over: Vec<_> = in_phase(VmImportPhase::CuttingOver).collect();
         // A VM that is already here may have written the disks that it shares.
         let mut copied_disks: BTreeSet<Uuid> =
             in_phase(VmImportPhase::Moved).flat_map(|it| it.record().progress.disks.into_keys()).collect();
-        self.take_from_source(&cutting_over, &mut copied_disks).await.map_err(|error| match error {
+        self.stop_copy_and_disconnect(&cutting_over, &mut copied_disks).await.map_err(|error| match error {
             Error::Superseded => error,
             _ => Error::failed(format!("{error}; the cutover is incomplete, so repeat `cutover` or run `rollback`")),
         })?;
@@ -67,13 +67,13 @@ impl<S: Source> Run<'_, S> {
         Ok(futures::future::join_all(group.iter().map(|claim| self.start_on_target(claim))).await)
     }
 
-    async fn begin(&self, claim: &Claim<'_>) -> Result {
+    async fn begin_cutover(&self, claim: &Claim<'_>) -> Result {
         let vm = self.unchanged_source_vm(claim).await?;
-        if !matches!(vm.power, Power::Running | Power::Down) {
+        if !matches!(vm.power, PowerState::Running | PowerState::Down) {
             return Err(unexpected_power_error(&vm.power));
         }
         self.source.check_cutover(claim.vm).await?;
-        let was_running = vm.power == Power::Running;
+        let was_running = vm.power == PowerState::Running;
         if was_running {
             self.check_placement(claim).await?;
         }
@@ -81,7 +81,7 @@ impl<S: Source> Run<'_, S> {
             connections: vm.connections,
             was_running,
             down_since: None,
-            copied_run: None,
+            copied_run_marker: None,
             is_complete: false,
         };
         let update = claim.update(|record| {
@@ -93,25 +93,25 @@ impl<S: Source> Run<'_, S> {
 
     /// A VM that no host could start must keep running on the source.
     async fn check_placement(&self, claim: &Claim<'_>) -> Result {
-        let mut simulated = self.target.client.rehearse(&Scenario::Start(claim.vm.to_string())).await?;
+        let mut simulated = self.target.client.simulate(&Scenario::Start(claim.vm.to_string())).await?;
         match simulated.vms.pop().and_then(|it| it.why) {
             None => Ok(()),
             Some(why) => Err(Error::failed(format!("it was not stopped, because it could not start here: {why}"))),
         }
     }
 
-    async fn take_from_source(&self, group: &[&Claim<'_>], copied_disks: &mut BTreeSet<Uuid>) -> Result {
+    async fn stop_copy_and_disconnect(&self, group: &[&Claim<'_>], copied_disks: &mut BTreeSet<Uuid>) -> Result {
         let stopped_vms = try_join_all(group.iter().map(|claim| self.shut_down(claim))).await?;
         let mut is_copied = true;
         for (claim, vm) in group.iter().zip(&stopped_vms) {
-            is_copied &= cutover_of(claim)?.copied_run.as_ref() == Some(&vm.last_run);
+            is_copied &= cutover_of(claim)?.copied_run_marker.as_ref() == Some(&vm.last_run_marker);
         }
         if !is_copied {
             for (claim, vm) in group.iter().zip(&stopped_vms) {
                 self.copy_last_changes(claim, vm, copied_disks).await?;
             }
             for (claim, vm) in group.iter().zip(&stopped_vms) {
-                update_cutover(claim, |cutover| cutover.copied_run = Some(vm.last_run.clone())).await?;
+                update_cutover(claim, |cutover| cutover.copied_run_marker = Some(vm.last_run_marker.clone())).await?;
             }
         }
         for claim in group {
@@ -122,22 +122,22 @@ impl<S: Source> Run<'_, S> {
 
     async fn shut_down(&self, claim: &Claim<'_>) -> Result<SourceVm> {
         let (mut deadline, mut requested) = (Instant::now() + self.options.shutdown_timeout, None);
-        self.reporter.activity(&claim.name, "shutting down on the source", 0, 0);
+        self.reporter.report_activity(&claim.name, "shutting down on the source", 0, 0);
         loop {
-            let (vm, is_late) = (self.unchanged_source_vm(claim).await?, Instant::now() >= deadline);
+            let (vm, is_past_deadline) = (self.unchanged_source_vm(claim).await?, Instant::now() >= deadline);
             let action = match (&vm.power, requested) {
-                (Power::Down, _) => {
+                (PowerState::Down, _) => {
                     let now = Timestamp::now();
                     update_cutover(claim, |cutover| cutover.down_since = cutover.down_since.or(Some(now))).await?;
                     return Ok(vm);
                 }
-                (Power::Suspended, _) => return Err(unexpected_power_error(&vm.power)),
+                (PowerState::Suspended, _) => return Err(unexpected_power_error(&vm.power)),
                 (_, None) => Some(PowerAction::Shutdown),
-                (_, Some(PowerAction::Shutdown)) if is_late && self.options.power_off => {
+                (_, Some(PowerAction::Shutdown)) if is_past_deadline && self.options.power_off => {
                     deadline = Instant::now() + POWER_OFF_TIMEOUT;
                     Some(PowerAction::PowerOff)
                 }
-                _ if is_late => {
+                _ if is_past_deadline => {
                     return Err(Error::failed(
                         "its guest has not shut down in time; stop it on the source, or add --power-off",
                     ));
@@ -145,7 +145,7 @@ impl<S: Source> Run<'_, S> {
                 _ => None,
             };
             if let Some(action) = action {
-                update_cutover(claim, |cutover| (cutover.down_since, cutover.copied_run) = (None, None)).await?;
+                update_cutover(claim, |cutover| (cutover.down_since, cutover.copied_run_marker) = (None, None)).await?;
                 self.source.set_power(claim.vm, action).await?;
                 requested = Some(action);
             } else {
@@ -161,37 +161,38 @@ impl<S: Source> Run<'_, S> {
         copied_disks: &mut BTreeSet<Uuid>,
     ) -> Result {
         self.confirm_overwrite(claim).await?;
-        update_cutover(claim, |cutover| cutover.copied_run = None).await?;
+        update_cutover(claim, |cutover| cutover.copied_run_marker = None).await?;
         // An interrupted cutover may have deactivated disks, which a backup would then omit.
         let connections = Connections { disks: cutover_of(claim)?.connections.disks, ..stopped_vm.connections.clone() };
         self.source.set_connections(stopped_vm, &connections).await?;
         let (vm, no_throttle) = (self.unchanged_source_vm(claim).await?, Throttle::new(None));
         self.copy_tracked(claim, &vm, &no_throttle, self.options.verify_all).await?;
-        for disk in vm.disks.iter().filter(|it| it.tracking != Tracking::On && copied_disks.insert(it.id)) {
+        for disk in vm.disks.iter().filter(|it| it.tracking != ChangeTracking::On && copied_disks.insert(it.id)) {
             self.copy_disk(claim, disk, None, &no_throttle, true).await?;
         }
         Ok(())
     }
 
     async fn disconnect_on_source(&self, claim: &Claim<'_>) -> Result {
-        self.reporter.activity(&claim.name, "disconnecting it on the source", 0, 0);
+        self.reporter.report_activity(&claim.name, "disconnecting it on the source", 0, 0);
         // Deactivating a disk under a running guest would damage it.
-        let vm = self.stopped_since_copy(claim).await?;
+        let vm = self.ensure_stopped_since_copy(claim).await?;
         claim.update(|_| {}).await?;
         self.source.set_connections(&vm, &Connections::default()).await?;
         self.check_disconnected(claim).await
     }
 
-    async fn stopped_since_copy(&self, claim: &Claim<'_>) -> Result<SourceVm> {
+    async fn ensure_stopped_since_copy(&self, claim: &Claim<'_>) -> Result<SourceVm> {
         let vm = self.unchanged_source_vm(claim).await?;
-        match vm.power == Power::Down && cutover_of(claim)?.copied_run.as_ref() == Some(&vm.last_run) {
+        match vm.power == PowerState::Down && cutover_of(claim)?.copied_run_marker.as_ref() == Some(&vm.last_run_marker)
+        {
             true => Ok(vm),
             false => Err(Error::failed("it was started on the source after its last changes were copied")),
         }
     }
 
     async fn check_disconnected(&self, claim: &Claim<'_>) -> Result {
-        match self.stopped_since_copy(claim).await?.connections == Connections::default() {
+        match self.ensure_stopped_since_copy(claim).await?.connections == Connections::default() {
             true => Ok(()),
             false => Err(Error::failed("it has active disks, plugged NICs or high availability on the source")),
         }
@@ -219,7 +220,7 @@ impl<S: Source> Run<'_, S> {
         };
         match start_result.await {
             Ok((text, downtime_ms)) => VmResult { text: Ok(text), downtime_ms },
-            Err(error) => VmResult::of(Err(Error::failed(format!(
+            Err(error) => VmResult::without_downtime(Err(Error::failed(format!(
                 "it was moved, but not started: {error}; repeat `cutover` or run `rollback`"
             )))),
         }
@@ -227,7 +228,7 @@ impl<S: Source> Run<'_, S> {
 
     /// Returns the name of the host.
     async fn start(&self, claim: &Claim<'_>) -> Result<String> {
-        self.reporter.activity(&claim.name, "starting on this site", 0, 0);
+        self.reporter.report_activity(&claim.name, "starting on this site", 0, 0);
         if self.target.vm(claim.vm).await?.host.is_none() {
             // The release may be from an earlier run, since which an operator can have reconnected the source.
             self.check_disconnected(claim).await?;

@@ -13,11 +13,11 @@ pub struct Inventory {
     /// By their paths in oVirt's API, such as `vms/ID/nics`. Every scalar is text.
     pub(crate) collections: BTreeMap<String, Vec<Value>>,
     /// Why the source has not listed a collection, by a path such as `vms/*/nics`.
-    pub(crate) unread: BTreeMap<String, String>,
-    /// The [`crate::source::SourceVm::definition`] of each VM as it was read.
-    pub(crate) definitions: BTreeMap<String, String>,
+    pub(crate) read_errors: BTreeMap<String, String>,
+    /// The [`crate::source::SourceVm::definition_digest`] of each VM as it was read.
+    pub(crate) definition_digests: BTreeMap<String, String>,
     /// How many VMs have each disk.
-    pub(crate) disk_users: BTreeMap<String, usize>,
+    pub(crate) attachment_counts: BTreeMap<String, usize>,
 }
 
 impl Inventory {
@@ -29,7 +29,7 @@ impl Inventory {
         self.collections.contains_key(path)
     }
 
-    pub(crate) fn below(&self, collection: &str, id: &str, name: &str) -> &[Value] {
+    pub(crate) fn subcollection(&self, collection: &str, id: &str, name: &str) -> &[Value] {
         self.list(&format!("{collection}/{id}/{name}"))
     }
 
@@ -44,7 +44,7 @@ impl Inventory {
             items.sort_by(|a, b| a.id().cmp(b.id()));
         }
         if path.starts_with("vms/") && path.ends_with("/diskattachments") {
-            items.iter().for_each(|it| *self.disk_users.entry(it.id().to_owned()).or_default() += 1);
+            items.iter().for_each(|it| *self.attachment_counts.entry(it.id().to_owned()).or_default() += 1);
         }
         self.collections.insert(path, items);
     }
@@ -57,7 +57,7 @@ pub(crate) fn items(list: Value) -> Vec<Value> {
     elements.filter(|it| !it.id().is_empty()).collect()
 }
 
-pub(crate) fn number(tree: &Value, path: &str) -> Option<u64> {
+pub(crate) fn number_at(tree: &Value, path: &str) -> Option<u64> {
     tree.text(path).trim().parse().ok()
 }
 

@@ -5,30 +5,32 @@ use std::ops::Range;
 use crate::source::Extent;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum TransferRange {
     Data(Range<u64>),
     Zeros(Range<u64>),
 }
 
-fn pieces(extents: &[Extent], bounds: Range<u64>) -> impl Iterator<Item = Piece> {
+fn changed_ranges(extents: &[Extent], bounds: Range<u64>) -> impl Iterator<Item = TransferRange> {
     extents.iter().filter(|it| it.is_changed).filter_map(move |it| {
         let range = it.range.start.max(bounds.start)..it.range.end.min(bounds.end);
-        (!range.is_empty()).then_some(if it.is_zero { Piece::Zeros(range) } else { Piece::Data(range) })
+        (!range.is_empty()).then_some(if it.is_zero { TransferRange::Zeros(range) } else { TransferRange::Data(range) })
     })
 }
 
 /// In ascending order: the changes below `copied_bytes`, and everything from there on. A blank copy needs no zeros.
-pub(crate) fn pieces_to_transfer(
+pub(crate) fn ranges_to_transfer(
     changes: &[Extent],
     content: &[Extent],
     copied_bytes: u64,
     is_blank: bool,
-) -> Vec<Piece> {
-    let uncopied = pieces(content, copied_bytes..u64::MAX).filter(|it| !is_blank || matches!(it, Piece::Data(_)));
-    let mut merged: Vec<Piece> = Vec::new();
-    for piece in pieces(changes, 0..copied_bytes).chain(uncopied) {
+) -> Vec<TransferRange> {
+    let uncopied =
+        changed_ranges(content, copied_bytes..u64::MAX).filter(|it| !is_blank || matches!(it, TransferRange::Data(_)));
+    let mut merged: Vec<TransferRange> = Vec::new();
+    for piece in changed_ranges(changes, 0..copied_bytes).chain(uncopied) {
         match (merged.last_mut(), piece) {
-            (Some(Piece::Data(last)), Piece::Data(next)) | (Some(Piece::Zeros(last)), Piece::Zeros(next))
+            (Some(TransferRange::Data(last)), TransferRange::Data(next))
+            | (Some(TransferRange::Zeros(last)), TransferRange::Zeros(next))
                 if last.end == next.start =>
             {
                 last.end = next.end;
@@ -44,7 +46,7 @@ pub(crate) fn split(range: Range<u64>, max_bytes: u64) -> impl Iterator<Item = R
 }
 
 /// The parts of `ranges` that `removed` does not cover. Both are ascending and disjoint.
-pub(crate) fn without(ranges: &[Range<u64>], removed: &[Range<u64>]) -> Vec<Range<u64>> {
+pub(crate) fn subtract(ranges: &[Range<u64>], removed: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut remaining = Vec::new();
     for range in ranges {
         let mut start = range.start;
@@ -82,11 +84,11 @@ mod tests {
             for copied in 0..=BLOCKS {
                 let is_current = |at| at < copied && !bit(changed, at);
                 let mut copy: Vec<u8> = (0..BLOCKS).map(|at| if is_current(at) { source[at] } else { 9 }).collect();
-                for piece in pieces_to_transfer(&changes, &content, copied as u64, false) {
-                    let (Piece::Data(range) | Piece::Zeros(range)) = piece.clone();
+                for piece in ranges_to_transfer(&changes, &content, copied as u64, false) {
+                    let (TransferRange::Data(range) | TransferRange::Zeros(range)) = piece.clone();
                     for at in range.map(|at| at as usize) {
                         assert!(!is_current(at), "an unchanged block is transferred");
-                        copy[at] = if matches!(piece, Piece::Data(_)) { source[at] } else { 0 };
+                        copy[at] = if matches!(piece, TransferRange::Data(_)) { source[at] } else { 0 };
                     }
                 }
                 assert_eq!(copy, source);
@@ -97,11 +99,11 @@ mod tests {
     #[test]
     fn a_blank_copy_gets_only_the_data() {
         let content = extents(&[1, 1, 0, 1], |_| true);
-        assert_eq!(pieces_to_transfer(&[], &content, 0, true), [Piece::Data(0..2), Piece::Data(3..4)]);
+        assert_eq!(ranges_to_transfer(&[], &content, 0, true), [TransferRange::Data(0..2), TransferRange::Data(3..4)]);
     }
 
     #[test]
     fn covered_parts_are_removed_from_ranges() {
-        assert_eq!(without(&[0..10, 20..30, 40..50], &[2..4, 8..22, 30..60]), [0..2, 4..8, 22..30]);
+        assert_eq!(subtract(&[0..10, 20..30, 40..50], &[2..4, 8..22, 30..60]), [0..2, 4..8, 22..30]);
     }
 }

@@ -13,7 +13,7 @@ use crate::source::Connections;
 use crate::{Error, Result, Source, Target};
 
 #[derive(Debug, Clone)]
-pub(crate) struct Record {
+pub(crate) struct ImportRecord {
     pub(crate) vm: Uuid,
     pub(crate) name: String,
     pub(crate) source: String,
@@ -29,13 +29,15 @@ pub(crate) struct Progress {
     /// The importer that is working on the VM.
     pub(crate) holder: Option<String>,
     /// The source's definition when `apply` last copied it.
-    pub(crate) definition: String,
+    #[serde(rename = "definition")]
+    pub(crate) definition_digest: String,
     /// Whether the plan lists turning on change tracking.
     pub(crate) may_enable_tracking: bool,
     /// The capture that may be open on the source.
     pub(crate) capture: Option<Uuid>,
     /// The reader that may be open there.
-    pub(crate) reader: Option<String>,
+    #[serde(rename = "reader")]
+    pub(crate) reader_handle: Option<String>,
     pub(crate) checkpoint: Option<String>,
     pub(crate) disks: BTreeMap<Uuid, DiskProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -72,7 +74,8 @@ pub(crate) struct Cutover {
     /// When the importer first saw the source down.
     pub(crate) down_since: Option<jiff::Timestamp>,
     /// The disks here are complete for this last run of the source.
-    pub(crate) copied_run: Option<String>,
+    #[serde(rename = "copied_run")]
+    pub(crate) copied_run_marker: Option<String>,
     /// The cutover has ended, so a repeated one must not start a VM that was stopped since.
     pub(crate) is_complete: bool,
 }
@@ -82,34 +85,34 @@ impl Progress {
         let Some(json) = text.strip_prefix(VmImportRecord::RESTORED_PREFIX) else { return serde_json::from_str(text) };
         // The VM may have moved, and run here, after the site backup that had this record.
         let mut progress = Progress { has_diverged: true, ..serde_json::from_str::<Progress>(json)? };
-        progress.forget_copies();
+        progress.reset_copy_progress();
         Ok(progress)
     }
 
     /// Makes the next pass copy everything.
-    pub(crate) fn forget_copies(&mut self) {
+    pub(crate) fn reset_copy_progress(&mut self) {
         self.checkpoint = None;
         self.disks.values_mut().for_each(|disk| *disk = DiskProgress { is_written: true, ..Default::default() });
     }
 }
 
-impl Record {
-    fn of(view: VmImportView) -> Result<Record> {
+impl ImportRecord {
+    fn from_view(view: VmImportView) -> Result<ImportRecord> {
         let VmImportView { vm, name, source, phase, revision, progress, summary, .. } = view;
         let progress = Progress::parse(&progress).map_err(|error| {
             Error::failed(format!("cannot read the import record of VM {name}: {error}; use a newer `quorate`"))
         })?;
-        Ok(Record { vm, name, source, phase, summary, progress, revision })
+        Ok(ImportRecord { vm, name, source, phase, summary, progress, revision })
     }
 
-    pub(crate) async fn load(target: &Target, vm: Uuid) -> Result<Option<Record>> {
+    pub(crate) async fn load(target: &Target, vm: Uuid) -> Result<Option<ImportRecord>> {
         let response = if_found(target.read(routes::vm_imports_show(&vm.to_string())).await)?;
-        response.map(|it| Record::of(it.item)).transpose()
+        response.map(|it| ImportRecord::from_view(it.item)).transpose()
     }
 
     /// Of all sources.
-    pub(crate) async fn all(target: &Target) -> Result<Vec<Record>> {
-        target.read(routes::vm_imports_list()).await?.items.into_iter().map(Record::of).collect()
+    pub(crate) async fn load_all(target: &Target) -> Result<Vec<ImportRecord>> {
+        target.read(routes::vm_imports_list()).await?.items.into_iter().map(ImportRecord::from_view).collect()
     }
 
     /// Fails with 409 if the record has changed since it was read.
@@ -130,7 +133,7 @@ impl Record {
 
 /// Holds the VM before `apply` creates or changes it. Fails for a VM that another source or no import has created, that
 /// is past its cutover, or that another importer is copying. `missing` are those of its `disks` that are to be created.
-pub(crate) async fn begin(
+pub(crate) async fn begin_creation(
     source: &impl Source,
     target: &Target,
     vm: Uuid,
@@ -141,15 +144,17 @@ pub(crate) async fn begin(
 ) -> Result {
     let (name, source, phase) = (name.to_owned(), source.name().to_owned(), VmImportPhase::Creating);
     let summary = "being created; run `apply` again if that was interrupted".to_owned();
-    let mut record = match Record::load(target, vm).await? {
-        None => Record { vm, name, source, phase, summary, progress: Progress::default(), revision: 0 },
+    let mut record = match ImportRecord::load(target, vm).await? {
+        None => ImportRecord { vm, name, source, phase, summary, progress: Progress::default(), revision: 0 },
         Some(stored_record) if stored_record.source != source => {
             return Err(Error::failed(format!(
                 "VM {name} is being imported from {}; use that URL",
                 stored_record.source
             )));
         }
-        Some(stored_record) => Record { phase, summary, ..crate::claim::wait_until_free(target, stored_record).await? },
+        Some(stored_record) => {
+            ImportRecord { phase, summary, ..crate::claim::wait_until_free(target, stored_record).await? }
+        }
     };
     (record.progress.holder, record.progress.luns) = (None, luns);
     for disk in disks {
@@ -163,18 +168,18 @@ pub(crate) async fn begin(
 }
 
 /// Lets `sync` copy the VM, after `apply` has created all its devices. `definition` is the one that `apply` has read.
-pub(crate) async fn complete(
+pub(crate) async fn complete_creation(
     target: &Target,
     vm: Uuid,
-    definition: &str,
+    definition_digest: &str,
     disks: &[Uuid],
     may_enable_tracking: bool,
 ) -> Result {
-    let record = Record::load(target, vm).await?.filter(|it| it.phase == VmImportPhase::Creating);
+    let record = ImportRecord::load(target, vm).await?.filter(|it| it.phase == VmImportPhase::Creating);
     let mut record = record.ok_or(Error::Superseded)?;
     let progress = &mut record.progress;
     progress.disks.retain(|id, _| disks.contains(id));
-    (progress.definition, progress.may_enable_tracking) = (definition.to_owned(), may_enable_tracking);
+    (progress.definition_digest, progress.may_enable_tracking) = (definition_digest.to_owned(), may_enable_tracking);
     (record.phase, record.summary) = (VmImportPhase::Copying, "created; `sync` copies its disks".to_owned());
     record.save(target).await
 }

@@ -7,30 +7,35 @@ use hostd_api::site_import::{ImportActivity, ImportMessage, ImportOutcome};
 use crate::Result;
 
 pub struct Reporter {
-    show: Box<dyn Fn(ImportMessage)>,
-    failures: Cell<usize>,
+    on_message: Box<dyn Fn(ImportMessage)>,
+    failure_count: Cell<usize>,
 }
 
 impl Reporter {
-    pub fn new(show: impl Fn(ImportMessage) + 'static) -> Reporter {
-        Reporter { show: Box::new(show), failures: Cell::new(0) }
+    pub fn new(on_message: impl Fn(ImportMessage) + 'static) -> Reporter {
+        Reporter { on_message: Box::new(on_message), failure_count: Cell::new(0) }
     }
 
     /// The number of objects for which the step has failed. A step continues with the other objects.
-    pub fn failures(&self) -> usize {
-        self.failures.get()
+    pub fn failure_count(&self) -> usize {
+        self.failure_count.get()
     }
 
     /// `total` is 0 if the amount is unknown.
-    pub(crate) fn activity(&self, name: &str, text: &str, done: u64, total: u64) {
-        (self.show)(ImportMessage::Activity(ImportActivity { name: name.into(), text: text.into(), done, total }));
+    pub(crate) fn report_activity(&self, name: &str, text: &str, done: u64, total: u64) {
+        (self.on_message)(ImportMessage::Activity(ImportActivity {
+            name: name.into(),
+            text: text.into(),
+            done,
+            total,
+        }));
     }
 
-    pub(crate) fn outcome(&self, kind: &str, name: &str, result: &Result<String>) {
-        self.outcome_with_downtime(kind, name, result, None);
+    pub(crate) fn report_outcome(&self, kind: &str, name: &str, result: &Result<String>) {
+        self.report_outcome_with_downtime(kind, name, result, None);
     }
 
-    pub(crate) fn outcome_with_downtime(
+    pub(crate) fn report_outcome_with_downtime(
         &self,
         kind: &str,
         name: &str,
@@ -38,8 +43,8 @@ impl Reporter {
         downtime_ms: Option<u64>,
     ) {
         let (failed, text) = (result.is_err(), result.as_ref().map_or_else(ToString::to_string, Clone::clone));
-        self.failures.set(self.failures.get() + usize::from(failed));
-        (self.show)(ImportMessage::Outcome(ImportOutcome {
+        self.failure_count.set(self.failure_count.get() + usize::from(failed));
+        (self.on_message)(ImportMessage::Outcome(ImportOutcome {
             kind: kind.into(),
             name: name.into(),
             failed,

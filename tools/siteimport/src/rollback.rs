@@ -12,11 +12,11 @@ use crate::claim::Claim;
 use crate::cutover::{POWER_OFF_TIMEOUT, POWER_POLL_INTERVAL, cutover_of};
 use crate::error::if_found;
 use crate::record::ImportedLun;
-use crate::source::{Power, PowerAction, SourceVm};
-use crate::steps::{Run, VmResult};
+use crate::source::{PowerAction, PowerState, SourceVm};
+use crate::steps::{ImportRun, VmResult};
 use crate::{Error, Result, Source};
 
-impl<S: Source> Run<'_, S> {
+impl<S: Source> ImportRun<'_, S> {
     pub(crate) async fn roll_back(&self, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
         for claim in group.iter().filter(|it| it.record().phase != VmImportPhase::Copying) {
             // A VM must keep running here if the source no longer has all of it.
@@ -42,7 +42,7 @@ impl<S: Source> Run<'_, S> {
         try_join_all(group.iter().map(|claim| self.begin_rollback(claim))).await?;
         let mut results = Vec::new();
         for claim in group {
-            results.push(VmResult::of(self.reconnect(claim, group).await));
+            results.push(VmResult::without_downtime(self.reconnect(claim, group).await));
         }
         Ok(results)
     }
@@ -86,14 +86,14 @@ impl<S: Source> Run<'_, S> {
             record.progress.has_diverged |= has_run;
             // While it was released, anything may have written its disks here.
             if was_moved {
-                record.progress.forget_copies();
+                record.progress.reset_copy_progress();
             }
         });
         update.await
     }
 
     async fn stop_on_target(&self, claim: &Claim<'_>) -> Result {
-        self.reporter.activity(&claim.name, "shutting down on this site", 0, 0);
+        self.reporter.report_activity(&claim.name, "shutting down on this site", 0, 0);
         let power_off_step = self.options.power_off.then_some((StopMode::PowerOff, POWER_OFF_TIMEOUT));
         for (mode, timeout) in [(StopMode::Shutdown, self.options.shutdown_timeout)].into_iter().chain(power_off_step) {
             let timeout_s = u32::try_from(timeout.as_secs()).ok().filter(|_| mode == StopMode::Shutdown);
@@ -117,23 +117,23 @@ impl<S: Source> Run<'_, S> {
         if claim.record().phase != VmImportPhase::RollingBack {
             return Ok("is on the source".to_owned());
         }
-        self.reporter.activity(&claim.name, "reconnecting it on the source", 0, 0);
+        self.reporter.report_activity(&claim.name, "reconnecting it on the source", 0, 0);
         let (cutover, vm) = (cutover_of(claim)?, self.source.vm(claim.vm).await?);
         // The shutdown here can take minutes, in which either site may have changed.
         self.check_reconnect(claim, &vm, group).await?;
         // What an operator has connected since stays connected.
         let mut connections = cutover.connections;
-        connections.restarts |= vm.connections.restarts;
+        connections.is_highly_available |= vm.connections.is_highly_available;
         connections.disks.extend(&vm.connections.disks);
         connections.nics.extend(&vm.connections.nics);
         claim.update(|_| {}).await?;
         self.source.set_connections(&vm, &connections).await?;
         let text = match (&vm.power, cutover.was_running) {
-            (Power::Down, true) => {
+            (PowerState::Down, true) => {
                 self.source.set_power(claim.vm, PowerAction::Start).await?;
                 "returned to the source, and started there"
             }
-            (Power::Down, false) => "returned to the source, and stopped as before",
+            (PowerState::Down, false) => "returned to the source, and stopped as before",
             _ if vm.connections.disks != connections.disks => {
                 "returned to the source, where it was started without its disks; reset it there"
             }

@@ -8,7 +8,7 @@ use hostd_api::search::SearchQuery;
 use hostd_api::site_import::VmImportPhase;
 use uuid::Uuid;
 
-use crate::record::Record;
+use crate::record::ImportRecord;
 use crate::{Error, Result, Target};
 
 #[derive(Debug, Clone)]
@@ -28,9 +28,9 @@ pub(crate) struct MoveConstraint {
 }
 
 /// The records of `source`, in the order of their names.
-pub(crate) async fn records(target: &Target, source: &str) -> Result<Vec<Record>> {
+pub(crate) async fn load_records(target: &Target, source: &str) -> Result<Vec<ImportRecord>> {
     let (mut source_records, foreign_records): (Vec<_>, Vec<_>) =
-        Record::all(target).await?.into_iter().partition(|it| it.source == source);
+        ImportRecord::load_all(target).await?.into_iter().partition(|it| it.source == source);
     source_records.sort_by(|a, b| a.name.cmp(&b.name));
     match (source_records.is_empty(), foreign_records.first()) {
         (false, _) => Ok(source_records),
@@ -44,7 +44,7 @@ pub(crate) async fn records(target: &Target, source: &str) -> Result<Vec<Record>
 /// A VM that is named is selected in any phase, so that the step can explain why it does not apply.
 pub(crate) async fn select(
     target: &Target,
-    records: &[Record],
+    records: &[ImportRecord],
     selection: &Selection,
     phases: &[VmImportPhase],
 ) -> Result<BTreeSet<Uuid>> {
@@ -74,7 +74,7 @@ pub(crate) async fn select(
 }
 
 /// A disk or direct LUN must have its writers on one side.
-pub(crate) fn shared_disks(records: &[Record]) -> Vec<MoveConstraint> {
+pub(crate) fn shared_disk_constraints(records: &[ImportRecord]) -> Vec<MoveConstraint> {
     let mut users: BTreeMap<String, BTreeSet<Uuid>> = BTreeMap::new();
     for record in records {
         let disks = record.progress.disks.keys().map(|id| format!("disk {id}"));
@@ -87,7 +87,7 @@ pub(crate) fn shared_disks(records: &[Record]) -> Vec<MoveConstraint> {
 }
 
 /// Only among the VMs that are still on the source.
-pub(crate) async fn affinity_groups(target: &Target, records: &[Record]) -> Result<Vec<MoveConstraint>> {
+pub(crate) async fn affinity_constraints(target: &Target, records: &[ImportRecord]) -> Result<Vec<MoveConstraint>> {
     let unmoved = records.iter().filter(|it| it.phase != VmImportPhase::Moved);
     let ids: BTreeMap<&str, Uuid> = unmoved.map(|it| (it.name.as_str(), it.vm)).collect();
     let groups = target.client.call(routes::affinity_groups_list()).await?.items;
@@ -100,8 +100,8 @@ pub(crate) async fn affinity_groups(target: &Target, records: &[Record]) -> Resu
 }
 
 /// Fails if a bond reaches a VM that is not selected, because the step must not stop a VM that the operator has not named.
-pub(crate) fn groups(
-    records: &[Record],
+pub(crate) fn group_by_constraints(
+    records: &[ImportRecord],
     selected: &BTreeSet<Uuid>,
     constraints: &[MoveConstraint],
 ) -> Result<Vec<Vec<Uuid>>> {
@@ -134,9 +134,9 @@ mod tests {
     use super::*;
     use crate::record::{DiskProgress, ImportedLun, Progress};
 
-    fn record(number: u128, disks: &[u128]) -> Record {
+    fn record(number: u128, disks: &[u128]) -> ImportRecord {
         let disks = disks.iter().map(|disk| (Uuid::from_u128(*disk), DiskProgress::default())).collect();
-        Record {
+        ImportRecord {
             vm: Uuid::from_u128(number),
             name: format!("vm{number}"),
             source: String::new(),
@@ -150,9 +150,10 @@ mod tests {
     #[test]
     fn vms_that_share_disks_move_together_and_only_if_all_are_named() {
         let records = [record(1, &[10]), record(2, &[20]), record(3, &[11]), record(4, &[10, 11])];
-        let (bonds, ids) =
-            (shared_disks(&records), |all: &[u128]| Vec::from_iter(all.iter().map(|it| Uuid::from_u128(*it))));
-        let grouped = |named: &[u128]| groups(&records, &ids(named).into_iter().collect(), &bonds);
+        let (bonds, ids) = (shared_disk_constraints(&records), |all: &[u128]| {
+            Vec::from_iter(all.iter().map(|it| Uuid::from_u128(*it)))
+        });
+        let grouped = |named: &[u128]| group_by_constraints(&records, &ids(named).into_iter().collect(), &bonds);
         assert_eq!(grouped(&[1, 2, 3, 4]).unwrap(), [ids(&[1, 4, 3]), ids(&[2])]);
         assert_eq!(grouped(&[2]).unwrap(), [ids(&[2])]);
         assert!(grouped(&[1, 4]).unwrap_err().to_string().starts_with("the VMs vm3, vm4 move together"));
@@ -164,7 +165,9 @@ mod tests {
         for (record, wwid) in records.iter_mut().zip(["3600a", "3600b", "3600a"]) {
             record.progress.luns.push(ImportedLun { wwid: wwid.to_owned(), is_shareable: true });
         }
-        let error = groups(&records, &[records[0].vm].into(), &shared_disks(&records)).unwrap_err().to_string();
+        let error = group_by_constraints(&records, &[records[0].vm].into(), &shared_disk_constraints(&records))
+            .unwrap_err()
+            .to_string();
         assert!(error.starts_with("the VMs vm1, vm3 move together, because they share LUN 3600a"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::claim::Claim;
 use crate::selection::{self, Selection};
-use crate::source::Tracking;
+use crate::source::ChangeTracking;
 use crate::throttle::Throttle;
 use crate::{Error, Reporter, Result, Source, Target};
 
@@ -41,7 +41,7 @@ pub struct Options {
     pub interrupted: watch::Receiver<bool>,
 }
 
-pub(crate) struct Run<'a, S> {
+pub(crate) struct ImportRun<'a, S> {
     pub(crate) source: &'a S,
     pub(crate) target: &'a Target,
     pub(crate) options: &'a Options,
@@ -55,7 +55,7 @@ pub(crate) struct VmResult {
 }
 
 impl VmResult {
-    pub(crate) fn of(text: Result<String>) -> VmResult {
+    pub(crate) fn without_downtime(text: Result<String>) -> VmResult {
         VmResult { text, downtime_ms: None }
     }
 }
@@ -69,33 +69,33 @@ enum Step {
 
 /// Copies the disks of VMs that keep running on the source.
 pub async fn sync(source: &impl Source, target: &Target, options: &Options, reporter: &Reporter) -> Result {
-    Run::new(source, target, options, reporter).step(Step::Sync).await
+    ImportRun::new(source, target, options, reporter).run_step(Step::Sync).await
 }
 
 /// Stops VMs on the source, copies their last changes, and starts them here.
 pub async fn cutover(source: &impl Source, target: &Target, options: &Options, reporter: &Reporter) -> Result {
-    Run::new(source, target, options, reporter).step(Step::Cutover).await
+    ImportRun::new(source, target, options, reporter).run_step(Step::Cutover).await
 }
 
 /// Stops VMs here, and starts them on the source as they were at their cutover.
 pub async fn rollback(source: &impl Source, target: &Target, options: &Options, reporter: &Reporter) -> Result {
-    Run::new(source, target, options, reporter).step(Step::Rollback).await
+    ImportRun::new(source, target, options, reporter).run_step(Step::Rollback).await
 }
 
 /// Forgets the import of VMs that have moved, which ends the way back. With `force` also that of other VMs, which the
 /// site then starts with whatever their disks hold. It needs only the name of the source, which may be gone.
 pub async fn finish(source: &str, target: &Target, selection: &Selection, force: bool, reporter: &Reporter) -> Result {
-    let records = selection::records(target, source).await?;
+    let records = selection::load_records(target, source).await?;
     let selected = selection::select(target, &records, selection, &[Moved]).await?;
     for record in records.iter().filter(|it| selected.contains(&it.vm)) {
         if record.phase != Moved && !force && crate::error::if_found(target.vm(record.vm).await)?.is_some() {
             let why = "it has not moved; run `cutover`, delete it here, or if the source is gone, add --force";
-            reporter.outcome("vm", &record.name, &Err(Error::failed(why)));
+            reporter.report_outcome("vm", &record.name, &Err(Error::failed(why)));
             continue;
         }
         let deleted =
             target.client.call(routes::vm_imports_remove(&record.vm.to_string(), &VmImportRemove { force })).await;
-        reporter.outcome(
+        reporter.report_outcome(
             "vm",
             &record.name,
             &deleted.map(|_| "the import is finished".to_owned()).map_err(Error::from),
@@ -104,20 +104,20 @@ pub async fn finish(source: &str, target: &Target, selection: &Selection, force:
     Ok(())
 }
 
-impl<'a, S: Source> Run<'a, S> {
-    fn new(source: &'a S, target: &'a Target, options: &'a Options, reporter: &'a Reporter) -> Run<'a, S> {
-        Run { source, target, options, reporter, throttle: Throttle::new(options.bytes_per_second) }
+impl<'a, S: Source> ImportRun<'a, S> {
+    fn new(source: &'a S, target: &'a Target, options: &'a Options, reporter: &'a Reporter) -> ImportRun<'a, S> {
+        ImportRun { source, target, options, reporter, throttle: Throttle::new(options.bytes_per_second) }
     }
 
-    async fn step(&self, step: Step) -> Result {
-        let records = selection::records(self.target, self.source.name()).await?;
+    async fn run_step(&self, step: Step) -> Result {
+        let records = selection::load_records(self.target, self.source.name()).await?;
         let (phases, mut constraints): (&[_], _) = match step {
             Step::Sync => (&[Creating, Copying], Vec::new()),
-            Step::Cutover => (&[Creating, Copying, CuttingOver, Moved], selection::shared_disks(&records)),
-            Step::Rollback => (&[CuttingOver, Moved, RollingBack], selection::shared_disks(&records)),
+            Step::Cutover => (&[Creating, Copying, CuttingOver, Moved], selection::shared_disk_constraints(&records)),
+            Step::Rollback => (&[CuttingOver, Moved, RollingBack], selection::shared_disk_constraints(&records)),
         };
         if matches!(step, Step::Cutover) && !self.options.split_groups {
-            constraints.extend(selection::affinity_groups(self.target, &records).await?);
+            constraints.extend(selection::affinity_constraints(self.target, &records).await?);
         }
         let selected = selection::select(self.target, &records, &self.options.selection, phases).await?;
         let names: std::collections::BTreeMap<_, _> = records.iter().map(|it| (it.vm, &it.name)).collect();
@@ -125,25 +125,28 @@ impl<'a, S: Source> Run<'a, S> {
         let run_group = |group: Vec<Uuid>| async move {
             let results = self.with_claims(step, &group).await.unwrap_or_else(|error| {
                 let group_note = if group.len() > 1 { " (it moves together with other VMs)" } else { "" };
-                group.iter().map(|_| VmResult::of(Err(Error::failed(format!("{error}{group_note}"))))).collect()
+                group
+                    .iter()
+                    .map(|_| VmResult::without_downtime(Err(Error::failed(format!("{error}{group_note}")))))
+                    .collect()
             });
             for (vm, result) in group.iter().zip(results) {
-                self.reporter.outcome_with_downtime("vm", names[vm], &result.text, result.downtime_ms);
+                self.reporter.report_outcome_with_downtime("vm", names[vm], &result.text, result.downtime_ms);
             }
         };
-        let groups = futures::stream::iter(selection::groups(&records, &selected, &constraints)?);
+        let groups = futures::stream::iter(selection::group_by_constraints(&records, &selected, &constraints)?);
         let groups = groups.take_while(|_| std::future::ready(!*self.options.interrupted.borrow()));
         groups.for_each_concurrent(self.options.parallel.get(), run_group).await;
         if *self.options.interrupted.borrow() { Err(interrupted_error()) } else { Ok(()) }
     }
 
     async fn with_claims(&self, step: Step, group: &[Uuid]) -> Result<Vec<VmResult>> {
-        let claims = try_join_all(group.iter().map(|vm| Claim::take(self.target, *vm))).await?;
+        let claims = try_join_all(group.iter().map(|vm| Claim::acquire(self.target, *vm))).await?;
         let renewals = select_all(claims.iter().map(|claim| Box::pin(claim.renew())));
         let mut interrupted = self.options.interrupted.clone();
         let work = async {
             let result = tokio::select! {
-                result = self.work(step, &claims) => result,
+                result = self.execute_step(step, &claims) => result,
                 Ok(_) = interrupted.wait_for(|is_set| *is_set) => Err(interrupted_error()),
             };
             if result.as_ref().is_ok_and(|results| results.iter().all(|it| it.text.is_ok())) {
@@ -170,7 +173,7 @@ impl<'a, S: Source> Run<'a, S> {
         result
     }
 
-    async fn work(&self, step: Step, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
+    async fn execute_step(&self, step: Step, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
         for claim in group {
             match claim.record().phase {
                 Creating => return Err(Error::failed("`apply` has not finished creating it; run `apply` again")),
@@ -179,13 +182,13 @@ impl<'a, S: Source> Run<'a, S> {
                 Copying | CuttingOver | RollingBack => {
                     self.clean_up(claim).await?;
                     if self.options.full {
-                        claim.update(|record| record.progress.forget_copies()).await?;
+                        claim.update(|record| record.progress.reset_copy_progress()).await?;
                     }
                 }
             }
         }
         match step {
-            Step::Sync => Ok(vec![VmResult::of(self.sync(&group[0]).await)]),
+            Step::Sync => Ok(vec![VmResult::without_downtime(self.sync(&group[0]).await)]),
             Step::Cutover => self.cut_over(group).await,
             Step::Rollback => self.roll_back(group).await,
         }
@@ -199,7 +202,7 @@ impl<'a, S: Source> Run<'a, S> {
         }
         let (bytes, vm) = self.copy_while_running(claim, self.options.verify_all).await?;
         let untracked_disks: Vec<_> =
-            vm.disks.iter().filter(|it| it.tracking != Tracking::On).map(|it| &*it.name).collect();
+            vm.disks.iter().filter(|it| it.tracking != ChangeTracking::On).map(|it| &*it.name).collect();
         let mut text = format!("copied and verified {}", format_size(bytes));
         if !untracked_disks.is_empty() {
             text += &format!(

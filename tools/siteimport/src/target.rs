@@ -37,12 +37,12 @@ impl Target {
     pub(crate) fn site(&self) -> Arc<Site> {
         let (site, host, now) = (self.site, self.host, jiff::Timestamp::now());
         let backend = Box::new(RemoteBackend(self.client.without_project()));
-        Site::new(backend, Environment { site, host, now, is_current: true, vnc: None })
+        Site::new(backend, Environment { site, host, now, is_state_current: true, vnc_endpoint: None })
     }
 
     /// A request to oVirt's API of this site, with `path` below the API's root. `body` is `null` if there is none. The
     /// response has the same form as the source's.
-    pub(crate) async fn ovirt(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+    pub(crate) async fn ovirt_request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let request = ovirt::Request {
             method: method.to_owned(),
             target: format!("{}/{path}", ovirt::ROOT),
@@ -51,7 +51,7 @@ impl Target {
         };
         let reply = ovirt::handle(self.site(), request).await;
         let target_error = |fault: Fault| Error::Target { status: fault.status, detail: fault.detail };
-        let remaining_parts = futures::stream::iter(reply.rest).flatten();
+        let remaining_parts = futures::stream::iter(reply.remaining_chunks).flatten();
         let text = remaining_parts
             .try_fold(reply.body, |text, part| async move { Ok(text + &part) })
             .await
@@ -95,7 +95,7 @@ impl Target {
         }
     }
 
-    pub(crate) async fn finish_job(&self, id: u64) -> Result {
+    pub(crate) async fn wait_for_job_success(&self, id: u64) -> Result {
         self.wait_for_job_end(id).await?.map_or(Ok(()), |why| Err(Error::Failed(why)))
     }
 }

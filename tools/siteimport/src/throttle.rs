@@ -11,12 +11,12 @@ const TARGET_REQUESTS_PER_SECOND: u64 = 4;
 pub(crate) struct Throttle {
     bytes_per_second: Option<NonZeroU64>,
     /// When the bytes that were granted so far have passed.
-    free_at: Cell<Instant>,
+    next_request_at: Cell<Instant>,
 }
 
 impl Throttle {
     pub(crate) fn new(bytes_per_second: Option<NonZeroU64>) -> Throttle {
-        Throttle { bytes_per_second, free_at: Cell::new(Instant::now()) }
+        Throttle { bytes_per_second, next_request_at: Cell::new(Instant::now()) }
     }
 
     /// The size of a request. A low limit gets small ones, so that the source does not see an idle transfer.
@@ -28,10 +28,10 @@ impl Throttle {
         })
     }
 
-    pub(crate) async fn admit(&self, bytes: u64) {
+    pub(crate) async fn acquire(&self, bytes: u64) {
         let Some(rate) = self.bytes_per_second else { return };
-        let start = self.free_at.get().max(Instant::now());
-        self.free_at.set(start + Duration::from_secs_f64(bytes as f64 / rate.get() as f64));
+        let start = self.next_request_at.get().max(Instant::now());
+        self.next_request_at.set(start + Duration::from_secs_f64(bytes as f64 / rate.get() as f64));
         tokio::time::sleep_until(start).await;
     }
 }
@@ -45,7 +45,7 @@ mod tests {
         let throttle = Throttle::new(NonZeroU64::new(1000));
         tokio::time::sleep(Duration::from_secs(60)).await;
         let start = Instant::now();
-        futures::future::join_all((0..11).map(|_| throttle.admit(500))).await;
+        futures::future::join_all((0..11).map(|_| throttle.acquire(500))).await;
         assert_eq!(start.elapsed().as_secs(), 5);
     }
 }

@@ -12,13 +12,13 @@ use crate::sample::Sample;
 pub(crate) struct Skipped(pub String);
 
 /// One implementation under the load of a case.
-pub(crate) struct Side {
+pub(crate) struct Contender {
     name: &'static str,
     /// Sets up a new device, loads it for about the given time, and verifies the result.
     measure: Box<dyn Fn(Duration) -> Result<Sample>>,
 }
 
-impl Side {
+impl Contender {
     pub(crate) fn new(name: &'static str, measure: impl Fn(Duration) -> Result<Sample> + 'static) -> Self {
         Self { name, measure: Box::new(measure) }
     }
@@ -26,8 +26,8 @@ impl Side {
 
 pub(crate) struct Case {
     pub name: String,
-    pub vmm: Side,
-    pub peers: Vec<Side>,
+    pub vmm: Contender,
+    pub peers: Vec<Contender>,
 }
 
 /// One sample per round, or the reason why the side was skipped.
@@ -41,28 +41,29 @@ pub(crate) struct CaseResult {
 
 impl Case {
     pub(crate) fn run(&self, rounds: u32, duration: Duration) -> Result<CaseResult> {
-        let all_sides = std::iter::once(&self.vmm).chain(&self.peers);
-        let mut sides: Vec<(&Side, Rounds)> = all_sides.map(|side| (side, Ok(Vec::new()))).collect();
+        let all_contenders = std::iter::once(&self.vmm).chain(&self.peers);
+        let mut contenders: Vec<(&Contender, Rounds)> =
+            all_contenders.map(|contender| (contender, Ok(Vec::new()))).collect();
         for round in 1..=rounds {
             // The order alternates, so that drift and the after-effects of a run affect each side equally.
-            let mut run_order: Vec<_> = sides.iter_mut().collect();
+            let mut run_order: Vec<_> = contenders.iter_mut().collect();
             if round % 2 == 0 {
                 run_order.reverse();
             }
-            for (side, result) in run_order {
+            for (contender, result) in run_order {
                 let Ok(samples) = result else { continue };
-                match (side.measure)(duration).map_err(anyhow::Error::downcast::<Skipped>) {
+                match (contender.measure)(duration).map_err(anyhow::Error::downcast::<Skipped>) {
                     Ok(sample) => {
-                        eprintln!("{} {round}/{rounds} {}: {sample}", self.name, side.name);
+                        eprintln!("{} {round}/{rounds} {}: {sample}", self.name, contender.name);
                         samples.push(sample);
                     }
                     Err(Ok(Skipped(reason))) => *result = Err(reason),
-                    Err(Err(error)) => return Err(error).context(side.name),
+                    Err(Err(error)) => return Err(error).context(contender.name),
                 }
             }
         }
-        let (_, vmm) = sides.remove(0);
-        let peers = sides.into_iter().map(|(side, result)| (side.name, result)).collect();
+        let (_, vmm) = contenders.remove(0);
+        let peers = contenders.into_iter().map(|(contender, result)| (contender.name, result)).collect();
         Ok(CaseResult { name: self.name.clone(), vmm, peers })
     }
 }

@@ -13,14 +13,14 @@ use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 use vmm::machine::layout::Layout;
 use vmm::memory::{GuestMemory, GuestRegion, allocate};
 use vmm::saved::channel::tls::{Identity, TlsStream};
-use vmm::saved::channel::{Channel, ChannelError, Outgoing, Senders, receive};
+use vmm::saved::channel::{Channel, ChannelError, OutgoingChannels, Senders, receive};
 use vmm::saved::memory::{put_pages, send_all};
 use vmm::saved::payload::{Payload, PayloadKind};
-use vmm::saved::round::Round;
-use vmm::saved::stream::{GuestReader, GuestWriter, Item};
+use vmm::saved::round::CopyRound;
+use vmm::saved::stream::{Item, SaveStreamReader, SaveStreamWriter};
 use vmm_control::channel::Compression;
 
-use crate::case::{Case, Side};
+use crate::case::{Case, Contender};
 use crate::sample::{DeviceThreads, Recorder, Sample};
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -50,7 +50,7 @@ enum Transport {
 }
 
 /// The source memory of the running case. It is kept between runs, because filling it takes longer than a run.
-type Source = Rc<RefCell<Option<(Content, GuestMemory)>>>;
+type SourceCache = Rc<RefCell<Option<(Content, GuestMemory)>>>;
 
 pub(crate) fn cases(bytes: u64) -> Vec<Case> {
     use Transport::{Direct, Relay, Tls};
@@ -61,23 +61,27 @@ pub(crate) fn cases(bytes: u64) -> Vec<Case> {
         ("migration-sparse", Content::Sparse, one_channel, &[("tls", Tls)]),
         ("migration-zstd", Content::Code, Direct(1, Compression::Zstd), &[("tls", Tls)]),
     ];
-    let source = Source::default();
+    let source = SourceCache::default();
     let case = |(name, content, vmm, peers): (&str, Content, Transport, &[(&'static str, Transport)])| {
         let bytes = if content == Content::Code { bytes / 8 } else { bytes };
-        let side = |(name, transport)| {
+        let contender = |(name, transport)| {
             let source = Rc::clone(&source);
-            Side::new(name, move |_| measure(&source_memory(&source, content, bytes)?, bytes, transport))
+            Contender::new(name, move |_| measure(&source_memory(&source, content, bytes)?, bytes, transport))
         };
-        Case { name: name.to_owned(), vmm: side(("vmm", vmm)), peers: peers.iter().copied().map(side).collect() }
+        Case {
+            name: name.to_owned(),
+            vmm: contender(("vmm", vmm)),
+            peers: peers.iter().copied().map(contender).collect(),
+        }
     };
     cases.into_iter().map(case).collect()
 }
 
-fn source_memory(source: &Source, content: Content, bytes: u64) -> Result<GuestMemory> {
+fn source_memory(source: &SourceCache, content: Content, bytes: u64) -> Result<GuestMemory> {
     let mut source = source.borrow_mut();
     let memory = match source.take().filter(|(cached_content, _)| *cached_content == content) {
         Some((_, memory)) => memory,
-        None => fill(content, bytes)?,
+        None => allocate_filled(content, bytes)?,
     };
     if content == Content::Sparse {
         unmap_zero_pages(&memory)?;
@@ -85,7 +89,7 @@ fn source_memory(source: &Source, content: Content, bytes: u64) -> Result<GuestM
     Ok(source.insert((content, memory)).1.clone())
 }
 
-fn fill(content: Content, bytes: u64) -> Result<GuestMemory> {
+fn allocate_filled(content: Content, bytes: u64) -> Result<GuestMemory> {
     let memory = allocate(&Layout::new(bytes, bytes), None)?;
     let binary = std::fs::read("/proc/self/exe").context("cannot read this binary")?;
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -143,10 +147,10 @@ fn measure(source: &GuestMemory, bytes: u64, transport: Transport) -> Result<Sam
     let mut recorder = Recorder::start(DeviceThreads::Process(nix::unistd::getpid()))?;
     match transport {
         Transport::Direct(_, compression) => {
-            direct(source, &target, Outgoing { channels: source_end, compression }, target_end)
+            transfer_direct(source, &target, OutgoingChannels { channels: source_end, compression }, target_end)
         }
-        Transport::Relay => relay(source, &target, bytes, handshake(source_end, target_end)?),
-        Transport::Tls => tls(source, &target, handshake(source_end, target_end)?),
+        Transport::Relay => transfer_relayed(source, &target, bytes, handshake(source_end, target_end)?),
+        Transport::Tls => transfer_tls(source, &target, handshake(source_end, target_end)?),
     }?;
     (0..bytes >> 20).for_each(|_| recorder.record(None));
     let sample = recorder.finish()?;
@@ -184,11 +188,16 @@ fn handshake(mut source_end: Vec<Channel>, mut target_end: Vec<Channel>) -> Resu
     run_concurrently(|| Ok(TlsStream::accept(source_end.remove(0))?), || Ok(TlsStream::connect(target_end.remove(0))?))
 }
 
-fn direct(source: &GuestMemory, target: &GuestMemory, outgoing: Outgoing, target_end: Vec<Channel>) -> Result<()> {
+fn transfer_direct(
+    source: &GuestMemory,
+    target: &GuestMemory,
+    outgoing: OutgoingChannels,
+    target_end: Vec<Channel>,
+) -> Result<()> {
     let is_compressed = outgoing.compression != Compression::None;
     let send = || {
         let mut senders = Senders::start(outgoing, None)?;
-        senders.send(&Arc::new(Round::all(source)), |_, _| Ok::<_, ChannelError>(()))?;
+        senders.send(&Arc::new(CopyRound::all(source)), |_, _| Ok::<_, ChannelError>(()))?;
         senders.end(|| Ok::<_, ChannelError>(()))?;
         Ok(senders.sent())
     };
@@ -199,7 +208,7 @@ fn direct(source: &GuestMemory, target: &GuestMemory, outgoing: Outgoing, target
     Ok(())
 }
 
-fn tls(
+fn transfer_tls(
     source: &GuestMemory,
     target: &GuestMemory,
     (mut source_end, mut target_end): (TlsStream, TlsStream),
@@ -218,7 +227,7 @@ fn tls(
     run_concurrently(send, receive).map(drop)
 }
 
-fn relay(
+fn transfer_relayed(
     source: &GuestMemory,
     target: &GuestMemory,
     bytes: u64,
@@ -227,16 +236,16 @@ fn relay(
     let ((source_vmm, source_hostd), (target_hostd, target_vmm)) = (UnixStream::pair()?, UnixStream::pair()?);
     let save = move || {
         let out = BufWriter::with_capacity(64 << 10, source_vmm);
-        let mut writer = GuestWriter::start(out, &GuestReader::start(SAVED_STATE_FIXTURE)?.0)?;
+        let mut writer = SaveStreamWriter::start(out, &SaveStreamReader::start(SAVED_STATE_FIXTURE)?.0)?;
         send_all(source, &mut writer, |_, _| true)?;
         writer.state(&Payload::new(PayloadKind::Pit, 0, &0)?)?;
         Ok(writer.end()?)
     };
     let load = move || {
-        let (_, mut reader) = GuestReader::start(BufReader::new(target_vmm))?;
+        let (_, mut reader) = SaveStreamReader::start(BufReader::new(target_vmm))?;
         reader.accept(&Layout::new(bytes, bytes));
         loop {
-            match reader.item()? {
+            match reader.next_item()? {
                 Item::Pages { address, data } => put_pages(target, address, data)?,
                 Item::End => return Ok(()),
                 Item::Zeros { .. } | Item::State(_) => {}

@@ -18,7 +18,7 @@ pub(crate) struct Ram {
     memory: GuestMemory,
     file: Arc<File>,
     base: *mut u8,
-    allocated: Cell<u64>,
+    next_free_address: Cell<u64>,
 }
 
 impl Ram {
@@ -28,7 +28,12 @@ impl Ram {
         let backing = FileOffset::from_arc(Arc::clone(&file), 0);
         let region = GuestRegion::from_range(GuestAddress(0), RAM_BYTES as usize, Some(backing))?;
         let base = region.as_ptr();
-        Ok(Self { memory: GuestMemory::from_regions(vec![region])?, file, base, allocated: Cell::new(PAGE_BYTES) })
+        Ok(Self {
+            memory: GuestMemory::from_regions(vec![region])?,
+            file,
+            base,
+            next_free_address: Cell::new(PAGE_BYTES),
+        })
     }
 
     pub(crate) fn memory(&self) -> &GuestMemory {
@@ -41,8 +46,8 @@ impl Ram {
 
     /// Returns the guest address of new zeroed pages. They are already faulted in, so that no run pays for that.
     pub(crate) fn allocate(&self, bytes: u64) -> u64 {
-        let address = self.allocated.get();
-        self.allocated.set(address + bytes.next_multiple_of(PAGE_BYTES));
+        let address = self.next_free_address.get();
+        self.next_free_address.set(address + bytes.next_multiple_of(PAGE_BYTES));
         self.write_bytes(address, &vec![0; bytes as usize]);
         address
     }
@@ -74,7 +79,7 @@ impl Ram {
     }
 
     /// A ring index, which the driver and the device access concurrently.
-    pub(crate) fn index(&self, address: u64) -> &AtomicU16 {
+    pub(crate) fn atomic_u16(&self, address: u64) -> &AtomicU16 {
         assert!(address.is_multiple_of(2));
         // SAFETY: the address is aligned, and mapped for as long as `self` lives.
         unsafe { AtomicU16::from_ptr(self.pointer(address, 2).cast()) }

@@ -67,12 +67,12 @@ pub struct BalloonCounters {
 /// An invalid balloon target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BalloonTargetError {
-    #[error("balloon target of {asked} bytes exceeds the guest's memory of {memory_bytes} bytes")]
-    TooLarge { asked: u64, memory_bytes: u64 },
-    #[error("balloon target of {asked} bytes is below the minimum of {least} bytes")]
-    TooSmall { asked: u64, least: u64 },
+    #[error("balloon target of {requested_bytes} bytes exceeds the guest's memory of {memory_bytes} bytes")]
+    TooLarge { requested_bytes: u64, memory_bytes: u64 },
+    #[error("balloon target of {requested_bytes} bytes is below the minimum of {min_bytes} bytes")]
+    TooSmall { requested_bytes: u64, min_bytes: u64 },
     #[error("cannot inflate the balloon: guest memory is backed by huge pages, which stay reserved for the guest")]
-    Reserved,
+    HugePages,
 }
 
 /// Validates a balloon target of `requested` bytes. A guest that is smaller than the minimum keeps all its memory.
@@ -83,11 +83,11 @@ pub fn check_target(
 ) -> Result<(), BalloonTargetError> {
     let minimum = MIN_BALLOON_TARGET_BYTES.min(memory_bytes);
     if requested > memory_bytes {
-        Err(BalloonTargetError::TooLarge { asked: requested, memory_bytes })
+        Err(BalloonTargetError::TooLarge { requested_bytes: requested, memory_bytes })
     } else if requested < minimum {
-        Err(BalloonTargetError::TooSmall { asked: requested, least: minimum })
+        Err(BalloonTargetError::TooSmall { requested_bytes: requested, min_bytes: minimum })
     } else if requested < memory_bytes && huge_pages.is_some() {
-        Err(BalloonTargetError::Reserved)
+        Err(BalloonTargetError::HugePages)
     } else {
         Ok(())
     }
@@ -114,7 +114,7 @@ mod tests {
         }
         let huge = |requested| check_target(requested, 256 * MIB, Some(HugePages::Mib2));
         assert_eq!(huge(256 * MIB), Ok(()));
-        assert_eq!(huge(128 * MIB), Err(BalloonTargetError::Reserved));
+        assert_eq!(huge(128 * MIB), Err(BalloonTargetError::HugePages));
     }
 
     #[test]

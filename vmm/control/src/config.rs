@@ -164,7 +164,8 @@ pub struct FirmwareConfig {
     pub variables: Option<DiskConfig>,
     /// Initial variables, as shipped by the distribution. An incoming guest brings its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_variables: Option<PathBuf>,
+    #[serde(rename = "first_variables")]
+    pub variables_template: Option<PathBuf>,
     /// UEFI only: the TPM emulator binary. The TPM state is saved in the variable store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tpm: Option<PathBuf>,
@@ -320,7 +321,7 @@ pub(crate) fn invalid(field: impl Into<String>, why: impl Into<String>) -> Confi
 impl VmmConfig {
     /// The queue pairs of each virtio NIC, or `None` if the machine type's NICs have one pair and no control queue.
     pub fn nic_queue_pairs(&self) -> Option<u16> {
-        self.machine.is_version_2().then(|| self.vcpus.clamp(1, MAX_NIC_QUEUE_PAIRS))
+        self.machine.is_at_least_version_2().then(|| self.vcpus.clamp(1, MAX_NIC_QUEUE_PAIRS))
     }
 
     /// The number of tap queues for a NIC of this guest.
@@ -376,7 +377,7 @@ impl VmmConfig {
 
     /// The CPU model and topology.
     pub fn cpu(&self) -> CpuConfig {
-        self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.max_vcpus()))
+        self.cpu.unwrap_or_else(|| CpuConfig::single_socket(CpuModel::Host, self.max_vcpus()))
     }
 
     /// The UEFI variable store, if any.
@@ -395,7 +396,7 @@ impl VmmConfig {
     }
 
     /// The disks and the UEFI variable store.
-    pub fn storage(&self) -> impl Iterator<Item = &DiskConfig> {
+    pub fn disks_and_variables(&self) -> impl Iterator<Item = &DiskConfig> {
         self.disks.iter().chain(self.variables())
     }
 
@@ -449,7 +450,7 @@ impl VmmConfig {
         self.check_nics()?;
         self.check_cdroms()?;
         self.check_pci_devices()?;
-        crate::slots::check(self.devices(), self.machine.slots())?;
+        crate::slots::check(self.devices(), self.machine.slot_count())?;
         if self.firmware.is_some() != self.machine.has_firmware() {
             return Err(invalid("firmware", format!("does not match machine type {}", self.machine.as_str())));
         }
@@ -468,13 +469,13 @@ impl VmmConfig {
         if self.clock_offset_minutes.unsigned_abs() > VmSpec::MAX_CLOCK_OFFSET_MINUTES.unsigned_abs() {
             return Err(invalid("clock_offset_minutes", "exceeds one day"));
         }
-        if self.variables().is_some() != self.machine.has_variables() {
+        if self.variables().is_some() != self.machine.has_uefi_variables() {
             return Err(invalid("firmware.variables", "required for UEFI and not allowed otherwise"));
         }
         if self.tpm().is_some() && self.variables().is_none() {
             return Err(invalid("firmware.tpm", "requires UEFI"));
         }
-        if self.secure_boot() && !self.machine.has_variables() {
+        if self.secure_boot() && !self.machine.has_uefi_variables() {
             return Err(invalid("firmware.secure_boot", "requires UEFI"));
         }
         if self.secure_boot() && self.memory_bytes < MIN_SECURE_BOOT_BYTES {
@@ -545,11 +546,11 @@ impl VmmConfig {
     }
 
     fn check_disks(&self) -> Result<(), ConfigError> {
-        if self.disks.len() > self.machine.slots().into() {
-            return Err(invalid("disks", format!("more than {}", self.machine.slots())));
+        if self.disks.len() > self.machine.slot_count().into() {
+            return Err(invalid("disks", format!("more than {}", self.machine.slot_count())));
         }
         let mut ids = BTreeSet::new();
-        for (index, disk) in self.storage().enumerate() {
+        for (index, disk) in self.disks_and_variables().enumerate() {
             let field = |name: &str| match index == self.disks.len() {
                 true => format!("firmware.variables.{name}"),
                 false => format!("disks[{index}].{name}"),
@@ -580,7 +581,7 @@ impl VmmConfig {
         if self.nics.len() > MAX_NICS {
             return Err(invalid("nics", format!("more than {MAX_NICS}")));
         }
-        let (total, slots) = (self.disks.len() + self.nics.len(), self.machine.slots());
+        let (total, slots) = (self.disks.len() + self.nics.len(), self.machine.slot_count());
         if total > slots.into() {
             let why = format!("{total} disks and NICs exceed the {slots} slots that they share");
             return Err(invalid("nics", why));

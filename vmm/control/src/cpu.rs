@@ -101,7 +101,7 @@ impl CpuModel {
     }
 
     /// The level of a named model, and its version.
-    pub fn level(self) -> Option<(u8, u8)> {
+    pub fn level_and_revision(self) -> Option<(u8, u8)> {
         match self {
             Self::Host | Self::HostNested => None,
             Self::X86_64V2 => Some((2, 1)),
@@ -143,7 +143,7 @@ pub struct CpuConfig {
 
 impl CpuConfig {
     /// One socket with one core per vCPU.
-    pub fn of(model: CpuModel, vcpus: u16) -> Self {
+    pub fn single_socket(model: CpuModel, vcpus: u16) -> Self {
         Self { model, sockets: 1, cores: vcpus, threads: 1 }
     }
 
@@ -205,7 +205,7 @@ mod tests {
     fn models_have_the_names_of_the_psabi() {
         for model in [CpuModel::Host, CpuModel::HostNested].into_iter().chain(CpuModel::NAMED) {
             assert_eq!(serde_json::to_value(model).unwrap(), model.as_str());
-            let name = match model.level() {
+            let name = match model.level_and_revision() {
                 None => continue,
                 Some((4, 5)) => "x86-64-v4".to_owned(),
                 Some((level, 1)) => format!("x86-64-v{level}"),
@@ -213,13 +213,13 @@ mod tests {
             };
             assert_eq!(model.as_str(), name);
         }
-        assert!(CpuModel::NAMED.is_sorted() && CpuModel::NAMED.is_sorted_by_key(|model| model.level()));
+        assert!(CpuModel::NAMED.is_sorted() && CpuModel::NAMED.is_sorted_by_key(|model| model.level_and_revision()));
     }
 
     #[test]
     fn non_power_of_two_counts_leave_apic_id_gaps() {
         let ids = |cpu: CpuConfig, vcpus: u16| (0..vcpus).map(|vcpu| cpu.apic_id(vcpu)).collect::<Vec<_>>();
-        assert_eq!(ids(CpuConfig::of(CpuModel::Host, 5), 5), [0, 1, 2, 3, 4]);
+        assert_eq!(ids(CpuConfig::single_socket(CpuModel::Host, 5), 5), [0, 1, 2, 3, 4]);
         assert_eq!(ids(topology(2, 3, 1), 6), [0, 1, 2, 4, 5, 6]);
         assert_eq!(ids(topology(2, 1, 3), 6), [0, 1, 2, 4, 5, 6]);
         assert_eq!(ids(topology(2, 3, 2), 12), [0, 1, 2, 3, 4, 5, 8, 9, 10, 11, 12, 13]);

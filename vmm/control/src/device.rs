@@ -17,7 +17,7 @@ pub enum DeviceKind {
 
 impl DeviceKind {
     /// Name of the configuration list for this kind.
-    pub fn list(self) -> &'static str {
+    pub fn config_key(self) -> &'static str {
         match self {
             Self::Disk => "disks",
             Self::Nic => "nics",
@@ -88,7 +88,7 @@ impl VmmConfig {
     }
 
     /// Returns the configuration with `device` added.
-    pub fn with(mut self, device: DeviceConfig) -> Self {
+    pub fn with_device(mut self, device: DeviceConfig) -> Self {
         match device {
             DeviceConfig::Disk(disk) => self.disks.push(disk),
             DeviceConfig::Nic(nic) => self.nics.push(nic),

@@ -131,7 +131,7 @@ fn check_rate(
     if !(min..=max).contains(&rate) {
         return Err(invalid(field(name), format!("must be {min} to {max}")));
     }
-    let smallest_burst = (rate / RateLimit::MIN_BURST_OF_RATE).max(1);
+    let smallest_burst = (rate / RateLimit::MIN_BURST_DIVISOR).max(1);
     if burst.is_some_and(|burst| !(smallest_burst..=max).contains(&burst)) {
         return Err(invalid(field(burst_name), format!("must be {smallest_burst} to {max} for this {name}")));
     }

@@ -43,15 +43,17 @@ pub struct HostProcessor {
     /// The frequency of the time stamp counter, as KVM measured it at boot.
     pub tsc_khz: u32,
     /// Whether KVM supports TSC scaling.
-    pub scales_tsc: bool,
+    #[serde(rename = "scales_tsc")]
+    pub has_tsc_scaling: bool,
     /// For each model that is not in `models`, the names of the features that this KVM lacks.
-    pub missing: BTreeMap<CpuModel, Vec<String>>,
+    #[serde(rename = "missing")]
+    pub missing_features: BTreeMap<CpuModel, Vec<String>>,
     /// Free huge pages, for each size that the kernel supports.
     pub huge_pages: BTreeMap<HugePages, u64>,
 }
 
 /// Whether a guest with TSC frequency `guest_khz` can run on a host with `here_khz`.
-pub fn tsc_fits(guest_khz: u32, host_khz: u32, has_tsc_scaling: bool) -> bool {
+pub fn is_tsc_compatible(guest_khz: u32, host_khz: u32, has_tsc_scaling: bool) -> bool {
     let difference = u64::from(guest_khz.abs_diff(host_khz));
     has_tsc_scaling || difference * 1_000_000 <= u64::from(host_khz) * TSC_TOLERANCE_PPM
 }
@@ -68,8 +70,8 @@ mod tests {
             models: models.to_vec(),
             fingerprint: "aa".into(),
             tsc_khz: 2_000_000,
-            scales_tsc: false,
-            missing: BTreeMap::from([(X86_64V3, vec!["avx2".into()])]),
+            has_tsc_scaling: false,
+            missing_features: BTreeMap::from([(X86_64V3, vec!["avx2".into()])]),
             huge_pages: BTreeMap::from([(HugePages::Mib2, 7)]),
         }
     }
@@ -79,7 +81,7 @@ mod tests {
         for (here_khz, scales, fits) in
             [(2_000_500, false, true), (2_000_600, false, false), (2_000_600, true, true), (0, false, false)]
         {
-            assert_eq!(tsc_fits(2_000_000, here_khz, scales), fits, "{here_khz}");
+            assert_eq!(is_tsc_compatible(2_000_000, here_khz, scales), fits, "{here_khz}");
         }
     }
 

@@ -27,7 +27,7 @@ impl VmmConfig {
         if !self.machine.is_version_3() {
             return Err(invalid("pci_devices", "requires machine type q-bios-3 or q-uefi-3"));
         }
-        let slots = self.machine.slots();
+        let slots = self.machine.slot_count();
         let limit = MAX_PCI_DEVICES.min(usize::from(slots).saturating_sub(self.devices().count()));
         if self.pci_devices.len() > limit {
             return Err(invalid("pci_devices", format!("at most {limit} fit beside the disks and NICs")));

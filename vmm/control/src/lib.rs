@@ -44,8 +44,9 @@ pub use guest::MigrationPolicy;
 pub use host::{HostProcessor, HugePages};
 pub use host_device::{PciDeviceConfig, UsbDeviceStatus};
 pub use protocol::{
-    Call, DiskFault, ErrorCode, Fault, Hello, IncomingState, IncomingStatus, LiveLimits, Message, Notice, PanicKind,
-    PauseReason, ProtocolError, Reply, Request, RunState, SaveState, SaveStatus, Status, SwitchState, SwitchStatus,
+    Call, DiskFault, DiskSwitchState, DiskSwitchStatus, ErrorCode, Fault, Hello, IncomingState, IncomingStatus,
+    LiveMigrationLimits, Message, Notice, PanicKind, PauseReason, ProtocolError, Reply, Request, RunState, SaveState,
+    SaveStatus, Status,
 };
 
 /// Maximum lease duration: 12 s from the send time of the host's heartbeat, plus half a second for hostd's rounding. A

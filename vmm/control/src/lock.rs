@@ -23,7 +23,7 @@ use rustix::fs::{OFlags, fstatfs, major, minor};
 
 /// The access that a guest needs to a file, and the access that it allows others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub enum LockMode {
     /// Read access; no process may write.
     Read,
     /// Exclusive write access; no other process may write or rely on the contents.
@@ -41,8 +41,8 @@ const PERM_RESIZE: i64 = 3;
 /// Not in QEMU: allows other writers and does not rely on the contents.
 const PERM_SHARE: i64 = 40;
 
-impl Claim {
-    fn used(self) -> &'static [i64] {
+impl LockMode {
+    fn used_permissions(self) -> &'static [i64] {
         match self {
             Self::Read => &[PERM_READ],
             Self::Write => &[PERM_READ, PERM_WRITE],
@@ -51,7 +51,7 @@ impl Claim {
         }
     }
 
-    fn denied(self) -> &'static [i64] {
+    fn denied_permissions(self) -> &'static [i64] {
         match self {
             Self::Read => &[PERM_WRITE, PERM_RESIZE],
             Self::Write => &[PERM_WRITE, PERM_RESIZE, PERM_SHARE],
@@ -61,15 +61,15 @@ impl Claim {
 }
 
 /// Opens a file for a guest. Fails if another process on this host has it open with a conflicting claim.
-pub fn open(path: &Path, write: bool, claim: Claim) -> io::Result<File> {
+pub fn open(path: &Path, write: bool, lock_mode: LockMode) -> io::Result<File> {
     let options = || OpenOptions::new().read(true).write(write).clone();
     let mut file = options().open(path)?;
-    if let Some(node) = kernel_node(&file)? {
+    if let Some(node) = canonical_device_node(&file)? {
         file = options().open(node)?;
     }
     let is_free = match is_on_shared_file_system(&file) {
-        true => matches!(claim, Claim::Share { .. }) || writer(&file)?.is_none(),
-        false => lock(&file, claim)?,
+        true => matches!(lock_mode, LockMode::Share { .. }) || find_writer(&file)?.is_none(),
+        false => try_lock(&file, lock_mode)?,
     };
     if is_free {
         return Ok(file);
@@ -84,7 +84,7 @@ pub fn open(path: &Path, write: bool, claim: Claim) -> io::Result<File> {
 }
 
 /// The kernel's node in /dev for a block device. Other nodes may refer to the same device, and each has separate locks.
-fn kernel_node(file: &File) -> io::Result<Option<PathBuf>> {
+fn canonical_device_node(file: &File) -> io::Result<Option<PathBuf>> {
     let metadata = file.metadata()?;
     if !metadata.file_type().is_block_device() {
         return Ok(None);
@@ -98,9 +98,12 @@ fn kernel_node(file: &File) -> io::Result<Option<PathBuf>> {
 
 /// Returns false if another process's locks conflict with `claim`. In a race both callers may fail, but they never both
 /// succeed.
-fn lock(file: &File, claim: Claim) -> io::Result<bool> {
-    let bytes =
-        claim.used().iter().map(|it| USED_LOCK_BASE + it).chain(claim.denied().iter().map(|it| DENIED_LOCK_BASE + it));
+fn try_lock(file: &File, lock_mode: LockMode) -> io::Result<bool> {
+    let bytes = lock_mode
+        .used_permissions()
+        .iter()
+        .map(|it| USED_LOCK_BASE + it)
+        .chain(lock_mode.denied_permissions().iter().map(|it| DENIED_LOCK_BASE + it));
     for byte in bytes {
         match fcntl(file, FcntlArg::F_OFD_SETLK(&one_byte_lock(libc::F_RDLCK, byte))) {
             Ok(_) => {}
@@ -110,8 +113,11 @@ fn lock(file: &File, claim: Claim) -> io::Result<bool> {
             Err(errno) => return Err(errno.into()),
         }
     }
-    let conflicts =
-        claim.used().iter().map(|it| DENIED_LOCK_BASE + it).chain(claim.denied().iter().map(|it| USED_LOCK_BASE + it));
+    let conflicts = lock_mode
+        .used_permissions()
+        .iter()
+        .map(|it| DENIED_LOCK_BASE + it)
+        .chain(lock_mode.denied_permissions().iter().map(|it| USED_LOCK_BASE + it));
     for byte in conflicts {
         let mut conflicting_lock = one_byte_lock(libc::F_WRLCK, byte);
         fcntl(file, FcntlArg::F_OFD_GETLK(&mut conflicting_lock))?;
@@ -146,7 +152,7 @@ pub fn is_on_shared_file_system(file: &File) -> bool {
 /// A process that has a file open.
 struct Holder {
     pid: u32,
-    writes: bool,
+    is_writer: bool,
 }
 
 impl Holder {
@@ -167,8 +173,8 @@ impl Holder {
     }
 }
 
-fn writer(file: &File) -> io::Result<Option<Holder>> {
-    Ok(holders(file)?.into_iter().find(|holder| holder.writes))
+fn find_writer(file: &File) -> io::Result<Option<Holder>> {
+    Ok(holders(file)?.into_iter().find(|holder| holder.is_writer))
 }
 
 /// Other holders of the file, as far as they are visible to this process.
@@ -189,7 +195,8 @@ fn holders(file: &File) -> io::Result<Vec<Holder>> {
             let is_own_descriptor = pid == std::process::id() && descriptor.file_name() == *own_descriptor;
             if is_same_file && !is_own_descriptor {
                 let fdinfo_path = process.path().join("fdinfo").join(descriptor.file_name());
-                holders.push(Holder { pid, writes: is_writable(&fs::read_to_string(fdinfo_path).unwrap_or_default()) });
+                holders
+                    .push(Holder { pid, is_writer: is_writable(&fs::read_to_string(fdinfo_path).unwrap_or_default()) });
             }
         }
     }
@@ -217,11 +224,11 @@ mod tests {
         fs::hard_link(path("one.raw"), path("hard")).unwrap();
         symlink("one.raw", path("soft")).unwrap();
         let names = [path("one.raw"), path(".//one.raw"), path("hard"), path("soft")];
-        let first = open(&names[0], true, Claim::Write).unwrap();
+        let first = open(&names[0], true, LockMode::Write).unwrap();
         for name in &names {
-            let shares = [true, false].map(|write| (write, Claim::Share { write }));
-            for (write, claim) in [(true, Claim::Write), (false, Claim::Read)].into_iter().chain(shares) {
-                let error = open(name, write, claim).unwrap_err();
+            let shares = [true, false].map(|write| (write, LockMode::Share { write }));
+            for (write, lock_mode) in [(true, LockMode::Write), (false, LockMode::Read)].into_iter().chain(shares) {
+                let error = open(name, write, lock_mode).unwrap_err();
                 assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
                 assert!(error.to_string().contains(&format!("process {}", std::process::id())), "{error}");
             }
@@ -229,9 +236,9 @@ mod tests {
         // Simulate passing the descriptor to a VMM, after which hostd closes its copy.
         let sent = first.try_clone().unwrap();
         drop(first);
-        assert!(open(&names[2], true, Claim::Write).is_err());
+        assert!(open(&names[2], true, LockMode::Write).is_err());
         drop(sent);
-        open(&names[2], true, Claim::Write).unwrap();
+        open(&names[2], true, LockMode::Write).unwrap();
     }
 
     #[test]
@@ -239,13 +246,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk");
         fs::write(&path, "data").unwrap();
-        let readers = [(); 2].map(|()| open(&path, false, Claim::Read).unwrap());
-        assert!(open(&path, true, Claim::Write).is_err());
-        assert!(open(&path, true, Claim::Share { write: true }).is_err());
+        let readers = [(); 2].map(|()| open(&path, false, LockMode::Read).unwrap());
+        assert!(open(&path, true, LockMode::Write).is_err());
+        assert!(open(&path, true, LockMode::Share { write: true }).is_err());
         drop(readers);
-        let _sharers = [true, true, false].map(|write| open(&path, write, Claim::Share { write }).unwrap());
-        assert!(open(&path, true, Claim::Write).is_err());
-        assert!(open(&path, false, Claim::Read).is_err());
+        let _sharers = [true, true, false].map(|write| open(&path, write, LockMode::Share { write }).unwrap());
+        assert!(open(&path, true, LockMode::Write).is_err());
+        assert!(open(&path, false, LockMode::Read).is_err());
     }
 
     #[test]
@@ -254,10 +261,10 @@ mod tests {
         let path = dir.path().join("disk");
         fs::write(&path, "data").unwrap();
         let reader = File::open(&path).unwrap();
-        assert!(writer(&reader).unwrap().is_none());
+        assert!(find_writer(&reader).unwrap().is_none());
         let other = OpenOptions::new().write(true).open(&path).unwrap();
-        assert_eq!(writer(&reader).unwrap().unwrap().pid, std::process::id());
-        assert!(writer(&other).unwrap().is_none(), "itself");
+        assert_eq!(find_writer(&reader).unwrap().unwrap().pid, std::process::id());
+        assert!(find_writer(&other).unwrap().is_none(), "itself");
     }
 
     #[test]
@@ -270,7 +277,7 @@ mod tests {
             let tool = std::process::Command::new("qemu-img").args(args).arg(&path).arg("8192").output();
             tool.expect("qemu-img (Debian package qemu-utils) is required; run `make setup`").status.success()
         };
-        let guest = open(&path, true, Claim::Write).unwrap();
+        let guest = open(&path, true, LockMode::Write).unwrap();
         assert!(!resize());
         drop(guest);
         assert!(resize());

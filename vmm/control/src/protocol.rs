@@ -112,11 +112,12 @@ pub enum Call {
     Pause,
     /// Resumes a guest that was paused by a request, an I/O error (the failed requests are retried), or a completed or
     /// failed save. Rejected with `not_now` during a save: its connection must close first. A guest that is paused for
-    /// a migration stays paused, because the destination may already run it; only [`Call::GoOn`] rules that out.
+    /// a migration stays paused, because the destination may already run it; only [`Call::ResumeAfterAbort`] rules that out.
     Resume,
     /// The migration for which the guest is paused was aborted: resume the guest unless it has another pause reason. No
     /// effect if the guest is not paused for this migration.
-    GoOn {
+    #[serde(rename = "go_on")]
+    ResumeAfterAbort {
         migration: u64,
     },
     /// Presses the ACPI power button.
@@ -135,12 +136,15 @@ pub enum Call {
     /// Switches this connection to the guest's serial console.
     ConsoleAttach,
     /// Switches this connection to the guest's VNC console: RFB 3.8, without a password.
-    ScreenAttach,
+    #[serde(rename = "screen_attach")]
+    VncAttach,
     /// Continues a VNC session after migration: the client completed the handshake with the source VMM and has received
     /// updates.
-    ScreenGoesOn,
+    #[serde(rename = "screen_goes_on")]
+    VncResume,
     /// Sends a PNG screenshot and closes the connection.
-    PictureAttach,
+    #[serde(rename = "picture_attach")]
+    ScreenshotAttach,
     /// Switches this connection to the guest agent port. Rejected with `taken` while another client is attached.
     AgentAttach,
     /// Switches this connection to the outgoing guest state stream. The guest is paused immediately or, with `live`, at
@@ -151,7 +155,7 @@ pub enum Call {
         migration: Option<u64>,
         /// Copies memory while the guest runs. If omitted, the guest is paused immediately.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        live: Option<LiveLimits>,
+        live: Option<LiveMigrationLimits>,
     },
     /// Switches this connection to the incoming guest state stream. Allowed once, and only with `--incoming`.
     RestoreAttach,
@@ -173,14 +177,14 @@ pub enum Call {
     PlugDisk {
         config: Box<DiskConfig>,
     },
-    /// Passes the open files of a disk in [`Status::files_wanted`]: the top file, then the backing chain, nearest
+    /// Passes the open files of a disk in [`Status::disks_needing_files`]: the top file, then the backing chain, nearest
     /// first.
     DiskFiles {
         epoch: u64,
         disk: String,
     },
     /// Suspends I/O on all disks at one instant and closes the files of the listed disks; the guest keeps running.
-    /// [`Status::switch`] reports completion or failure. In both cases I/O stays suspended until `open_disks`.
+    /// [`Status::disk_switch`] reports completion or failure. In both cases I/O stays suspended until `open_disks`.
     CloseDisks {
         disks: Vec<String>,
     },
@@ -189,7 +193,7 @@ pub enum Call {
     StageDisk {
         config: Box<DiskConfig>,
     },
-    /// Opens the staged files and resumes disk I/O, which clears [`Status::switch`].
+    /// Opens the staged files and resumes disk I/O, which clears [`Status::disk_switch`].
     OpenDisks,
     /// Inserts an ISO image, whose open file is passed with the request, into a CD-ROM drive, or ejects the medium. If
     /// the guest has locked the drive, it gets an eject request, and the call is rejected with `not_now` until it opens
@@ -259,7 +263,7 @@ pub enum Call {
     /// order of their channel numbers. Closing this connection cancels the transfer on all of them.
     SaveOverChannels {
         migration: u64,
-        live: LiveLimits,
+        live: LiveMigrationLimits,
         /// The key of the destination VMM.
         peer_key: ChannelKey,
         compression: Compression,
@@ -308,7 +312,7 @@ impl Call {
 /// Limits for a live migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LiveLimits {
+pub struct LiveMigrationLimits {
     /// Target downtime for the final round, estimated from the measured bandwidth.
     pub downtime_ms: u64,
     /// Bandwidth limit while the guest runs; the final round is unlimited. At least [`MIN_COPY_BYTES_PER_SECOND`].
@@ -320,13 +324,13 @@ pub struct LiveLimits {
     pub timeout_ms: Option<u64>,
 }
 
-impl Default for LiveLimits {
+impl Default for LiveMigrationLimits {
     fn default() -> Self {
         Self { downtime_ms: 300, bytes_per_second: None, timeout_ms: None }
     }
 }
 
-impl LiveLimits {
+impl LiveMigrationLimits {
     fn check(&self) -> Result<(), String> {
         match self {
             Self { downtime_ms: 0, .. } => Err("downtime_ms must be greater than 0".to_owned()),
@@ -349,11 +353,11 @@ pub struct Request {
 pub enum ProtocolError {
     #[error("the line is longer than {MAX_LINE_BYTES} bytes")]
     TooLong,
-    #[error("the line is not a request: {what}")]
+    #[error("the line is not a request: {reason}")]
     NotARequest {
         /// The request id, if it could be parsed, for the error reply.
         id: Option<u64>,
-        what: String,
+        reason: String,
     },
 }
 
@@ -380,13 +384,13 @@ impl Request {
             return Err(ProtocolError::TooLong);
         }
         let raw: RawRequest =
-            serde_json::from_slice(line).map_err(|e| ProtocolError::NotARequest { id: None, what: e.to_string() })?;
+            serde_json::from_slice(line).map_err(|e| ProtocolError::NotARequest { id: None, reason: e.to_string() })?;
         let no_params = match &raw.params {
             Value::Null => true,
             Value::Object(fields) => fields.is_empty(),
             _ => false,
         };
-        let not_a_request = |what| ProtocolError::NotARequest { id: Some(raw.id), what };
+        let not_a_request = |reason| ProtocolError::NotARequest { id: Some(raw.id), reason };
         let parse_with_params = |params| serde_json::from_value(json!({ "method": raw.method, "params": params }));
         let call: Result<Call, _> = match no_params {
             // The method has either no parameters or only optional ones.
@@ -410,9 +414,11 @@ pub enum ErrorCode {
     /// The guest's release class has no lease.
     NoLease,
     /// The guest is shutting down or restarting.
-    NotNow,
+    #[serde(rename = "not_now")]
+    InvalidState,
     /// Another client holds an exclusive resource, or another device has the slot or id.
-    Taken,
+    #[serde(rename = "taken")]
+    InUse,
     /// No device has the id.
     NotFound,
     Failed,
@@ -475,11 +481,13 @@ pub enum Notice {
         id: String,
     },
     /// The guest declined an unplug request.
-    Kept {
+    #[serde(rename = "kept")]
+    UnplugRejected {
         id: String,
     },
     /// The VMM needs a disk's files to open it.
-    FilesWanted {
+    #[serde(rename = "files_wanted")]
+    FilesRequested {
         disk: String,
     },
 }
@@ -515,7 +523,7 @@ impl Message {
         if line.len() > MAX_LINE_BYTES {
             return Err(ProtocolError::TooLong);
         }
-        serde_json::from_slice(line).map_err(|e| ProtocolError::NotARequest { id: None, what: e.to_string() })
+        serde_json::from_slice(line).map_err(|e| ProtocolError::NotARequest { id: None, reason: e.to_string() })
     }
 }
 
@@ -650,7 +658,8 @@ pub struct DiskFault {
     /// The disk's id.
     pub disk: String,
     /// Description of the request and the error.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
     /// The storage is full. This is the usual cause, and adding space fixes it.
     pub no_space: bool,
 }
@@ -707,7 +716,8 @@ pub struct Status {
     pub devices: Vec<DeviceStatus>,
     /// Disks that are waiting for `disk_files`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub files_wanted: Vec<String>,
+    #[serde(rename = "files_wanted")]
+    pub disks_needing_files: Vec<String>,
     /// The medium last inserted into each CD-ROM drive, by drive id. The guest may have ejected it since.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub media: BTreeMap<String, Option<String>>,
@@ -716,11 +726,13 @@ pub struct Status {
     pub ejected: BTreeSet<String>,
     /// Present from `close_disks` until they are open again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub switch: Option<SwitchStatus>,
+    #[serde(rename = "switch")]
+    pub disk_switch: Option<DiskSwitchStatus>,
     /// Highest offset written or attempted in each qcow2 image since it was opened. Used to extend images on block
     /// devices in time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub written: BTreeMap<String, u64>,
+    #[serde(rename = "written")]
+    pub written_end_offsets: BTreeMap<String, u64>,
     /// Guest RAM, including hot-plugged memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
@@ -730,8 +742,8 @@ pub struct Status {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SwitchStatus {
-    pub state: SwitchState,
+pub struct DiskSwitchStatus {
+    pub state: DiskSwitchState,
     /// Disks that need files.
     pub disks: Vec<String>,
     /// Error of the last close or open.
@@ -740,7 +752,7 @@ pub struct SwitchStatus {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SwitchState {
+pub enum DiskSwitchState {
     Closing,
     Closed,
     Opening,

@@ -18,7 +18,7 @@ pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>, last_slot: u8) 
     let (mut used_slots, mut counts) = (BTreeMap::new(), BTreeMap::new());
     for device in devices {
         let index: &mut usize = counts.entry(device.kind()).or_default();
-        let field = format!("{}[{index}].slot", device.kind().list());
+        let field = format!("{}[{index}].slot", device.kind().config_key());
         *index += 1;
         let Some(slot) = device.slot() else {
             continue;

@@ -46,7 +46,7 @@ const TRAILER_BYTES: usize = 24;
 const VOLUME_LENGTH_OFFSET: usize = 0x20;
 pub(crate) const VOLUME_SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
 /// Size of the variable store in 2 MiB builds.
-const OLD_VOLUME_BYTES: u64 = 0x2_0000;
+const OVMF_2M_VOLUME_BYTES: u64 = 0x2_0000;
 pub(crate) const QCOW2_MAGIC: &[u8] = b"QFI\xfb";
 
 #[derive(Debug, thiserror::Error)]
@@ -54,12 +54,12 @@ pub enum VariablesError {
     #[error("cannot read or write the UEFI variables")]
     Io(#[from] io::Error),
     #[error("it does not contain UEFI variables; specify another path")]
-    NotThey,
+    NotVariableStore,
     #[error(
         "it does not contain UEFI variables; if its data is no longer needed, clear the device with `blkdiscard -z` \
          or `dd if=/dev/zero bs=1M count=2`, and start the guest again"
     )]
-    NotTheyOnDevice,
+    DeviceNotVariableStore,
     #[error("it is a qcow2 image, but UEFI variables must be raw; convert it with `qemu-img convert -O raw`")]
     Qcow2,
     #[error(
@@ -92,47 +92,47 @@ pub struct VariableFile {
 }
 
 /// One of the two images, as read from the file.
-enum Copy {
+enum SlotContent {
     Valid((u64, Vec<u8>)),
     /// The trailer does not match the image.
     Damaged,
     /// The image has no trailer.
-    Other(Vec<u8>),
+    NoTrailer(Vec<u8>),
 }
 
-impl Copy {
-    fn read(file: &File, slot_index: u64) -> io::Result<Copy> {
+impl SlotContent {
+    fn read(file: &File, slot_index: u64) -> io::Result<SlotContent> {
         let mut image = vec![0; IMAGE_BYTES + TRAILER_BYTES];
         let read = read_at(file, slot_index * SLOT_BYTES, &mut image)?;
         let trailer = image.split_off(IMAGE_BYTES);
         if !trailer.starts_with(TRAILER_MAGIC) {
             image.truncate(read);
-            return Ok(Copy::Other(image));
+            return Ok(SlotContent::NoTrailer(image));
         }
         let field_at = |offset: usize| u64::from_le_bytes(std::array::from_fn(|byte| trailer[offset + byte]));
         let generation = field_at(TRAILER_GENERATION_OFFSET);
         // The next generation must not overflow.
-        let is_valid = field_at(TRAILER_CHECKSUM_OFFSET) == sum(&image, generation)
+        let is_valid = field_at(TRAILER_CHECKSUM_OFFSET) == checksum(&image, generation)
             && generation % 2 == slot_index
             && generation < u64::MAX;
-        Ok(if is_valid { Copy::Valid((generation, image)) } else { Copy::Damaged })
+        Ok(if is_valid { SlotContent::Valid((generation, image)) } else { SlotContent::Damaged })
     }
 }
 
 /// The checksum stored in a trailer.
-pub fn sum(image: &[u8], generation: u64) -> u64 {
+pub fn checksum(image: &[u8], generation: u64) -> u64 {
     let mut hasher = Xxh64::new(0);
     hasher.update(image);
     hasher.update(&generation.to_le_bytes());
     hasher.digest()
 }
 
-fn slot_of(generation: u64) -> u64 {
+fn slot_offset(generation: u64) -> u64 {
     generation % 2 * SLOT_BYTES
 }
 
 /// Size of a block device or regular file.
-fn length(mut file: &File) -> io::Result<u64> {
+fn file_length(mut file: &File) -> io::Result<u64> {
     file.seek(SeekFrom::End(0))
 }
 
@@ -151,70 +151,72 @@ fn read_at(file: &File, mut offset: u64, bytes: &mut [u8]) -> io::Result<usize> 
 }
 
 /// Checks that `start` is the beginning of a supported variable store.
-pub(crate) fn check(header: &[u8]) -> Result<(), VariablesError> {
+pub(crate) fn check_volume_header(header: &[u8]) -> Result<(), VariablesError> {
     let (offset, signature) = VOLUME_SIGNATURE;
     let field = |offset: usize, len: usize| header.get(offset..offset + len).unwrap_or_default();
     if field(0, QCOW2_MAGIC.len()) == QCOW2_MAGIC {
         return Err(VariablesError::Qcow2);
     }
     if field(offset, signature.len()) != signature {
-        return Err(VariablesError::NotThey);
+        return Err(VariablesError::NotVariableStore);
     }
     match <[u8; 8]>::try_from(field(VOLUME_LENGTH_OFFSET, 8)).map(u64::from_le_bytes) {
         Ok(length) if length == IMAGE_BYTES as u64 => Ok(()),
-        Ok(OLD_VOLUME_BYTES) => Err(VariablesError::OldFirmware),
-        _ => Err(VariablesError::NotThey),
+        Ok(OVMF_2M_VOLUME_BYTES) => Err(VariablesError::OldFirmware),
+        _ => Err(VariablesError::NotVariableStore),
     }
 }
 
 impl VariableFile {
     /// Loads the newest intact image. Returns `None` for it if there are no variables yet.
     pub fn open(file: File) -> Result<(Self, Option<Vec<u8>>), VariablesError> {
-        let bytes = length(&file)?;
+        let bytes = file_length(&file)?;
         let is_device = !file.metadata()?.is_file();
         if is_device && bytes < FILE_BYTES {
             return Err(VariablesError::TooSmall { bytes, needed: FILE_BYTES });
         }
-        let newest_copy = Self::newest(&file).map_err(|error| match error {
-            VariablesError::NotThey if is_device => VariablesError::NotTheyOnDevice,
+        let newest_copy = Self::read_newest(&file).map_err(|error| match error {
+            VariablesError::NotVariableStore if is_device => VariablesError::DeviceNotVariableStore,
             error => error,
         })?;
         let (generation, image) = newest_copy.unzip();
         Ok((Self { file, generation: generation.unwrap_or(0), tpm_generation: None }, image))
     }
 
-    fn newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
-        let first = Copy::read(file, 0)?;
-        let (newest, is_damaged) = match (first, Copy::read(file, 1)?) {
-            (Copy::Valid(first), Copy::Valid(second)) => (Some(if first.0 > second.0 { first } else { second }), false),
-            (Copy::Valid(valid), _) | (_, Copy::Valid(valid)) => (Some(valid), false),
+    fn read_newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
+        let first = SlotContent::read(file, 0)?;
+        let (newest, is_damaged) = match (first, SlotContent::read(file, 1)?) {
+            (SlotContent::Valid(first), SlotContent::Valid(second)) => {
+                (Some(if first.0 > second.0 { first } else { second }), false)
+            }
+            (SlotContent::Valid(valid), _) | (_, SlotContent::Valid(valid)) => (Some(valid), false),
             // A write of the second image may have been interrupted.
-            (Copy::Other(image), second_copy) => match image.iter().all(|byte| *byte == 0) {
+            (SlotContent::NoTrailer(image), second_copy) => match image.iter().all(|byte| *byte == 0) {
                 true => return Ok(None),
                 false => {
-                    check(&image)?;
+                    check_volume_header(&image)?;
                     (
                         Some((0, image)).filter(|(_, image)| image.len() == IMAGE_BYTES),
-                        matches!(second_copy, Copy::Damaged),
+                        matches!(second_copy, SlotContent::Damaged),
                     )
                 }
             },
-            (Copy::Damaged, _) => (None, true),
+            (SlotContent::Damaged, _) => (None, true),
         };
-        let rejection = if is_damaged { VariablesError::Damaged } else { VariablesError::NotThey };
+        let rejection = if is_damaged { VariablesError::Damaged } else { VariablesError::NotVariableStore };
         newest.ok_or(rejection).map(Some)
     }
 
     /// Generation of the next [`write`](Self::write). Generations alternate between the two slots.
-    pub fn next(&self) -> u64 {
+    pub fn next_generation(&self) -> u64 {
         self.generation + 1
     }
 
     /// Overwrites the older image, given the blocks that differ from two generations ago and the checksum of the whole
     /// image. The image is durable on return.
     pub fn write(&mut self, blocks: &[(usize, Vec<u8>)], checksum: u64) -> io::Result<()> {
-        let generation = self.next();
-        let slot = slot_of(generation);
+        let generation = self.next_generation();
+        let slot = slot_offset(generation);
         for (number, block) in blocks {
             self.file.write_all_at(block, slot + (number * BLOCK_BYTES) as u64)?;
         }
@@ -230,7 +232,7 @@ impl VariableFile {
 
     /// Reads the TPM state. Returns `None` if none has been written.
     pub fn read_tpm(&mut self) -> Result<Option<Vec<u8>>, VariablesError> {
-        let (generation, secrets) = tpm::newest(&self.file)?.unzip();
+        let (generation, secrets) = tpm::read_newest(&self.file)?.unzip();
         self.tpm_generation = Some(generation.unwrap_or(0));
         Ok(secrets)
     }
@@ -248,7 +250,7 @@ impl VariableFile {
 }
 
 /// Creates the file if it does not exist. Never modifies an existing file, so a delayed call is safe.
-pub fn provide(path: &Path) -> io::Result<()> {
+pub fn create_if_missing(path: &Path) -> io::Result<()> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
@@ -296,7 +298,7 @@ mod tests {
             let (mut file, _) = self.open().unwrap();
             let image = image(mark);
             let blocks: Vec<_> = image.chunks(BLOCK_BYTES).map(<[u8]>::to_vec).enumerate().collect();
-            file.write(&blocks, sum(&image, file.next())).unwrap();
+            file.write(&blocks, checksum(&image, file.next_generation())).unwrap();
         }
     }
 
@@ -305,7 +307,7 @@ mod tests {
         // A new file, a file from another hypervisor, and a zeroed device.
         for (content, found) in [(vec![], None), (image(0), Some(image(0))), (vec![0; FILE_BYTES as usize], None)] {
             let store = TestStore::new(&content);
-            provide(&store.path()).unwrap();
+            create_if_missing(&store.path()).unwrap();
             assert!(store.open().unwrap().1 == found, "existing contents are preserved");
             for mark in 1..5 {
                 store.write(mark);
@@ -315,7 +317,7 @@ mod tests {
         }
         let store = TestStore::new(&[]);
         fs::remove_file(store.path()).unwrap();
-        provide(&store.path()).unwrap();
+        create_if_missing(&store.path()).unwrap();
         assert!(store.open().unwrap().1.is_none());
     }
 
@@ -349,8 +351,8 @@ mod tests {
         assert!(rejection(b"QFI\xfb and more").contains("qemu-img convert"));
         assert!(rejection(&image(0)[..9000]).contains("does not contain UEFI variables"), "truncated image");
         let mut old = image(0);
-        old.truncate(OLD_VOLUME_BYTES as usize);
-        old[VOLUME_LENGTH_OFFSET..][..8].copy_from_slice(&OLD_VOLUME_BYTES.to_le_bytes());
+        old.truncate(OVMF_2M_VOLUME_BYTES as usize);
+        old[VOLUME_LENGTH_OFFSET..][..8].copy_from_slice(&OVMF_2M_VOLUME_BYTES.to_le_bytes());
         assert!(rejection(&old).contains("2 MiB"));
         let mut damaged = vec![0xff; FILE_BYTES as usize];
         for slot in [0, SLOT_BYTES as usize] {
@@ -359,7 +361,8 @@ mod tests {
         assert!(rejection(&damaged).contains("damaged"));
         // The maximum generation has no successor.
         let image = image(0);
-        let last = [&image[..], TRAILER_MAGIC, &u64::MAX.to_le_bytes(), &sum(&image, u64::MAX).to_le_bytes()].concat();
+        let last =
+            [&image[..], TRAILER_MAGIC, &u64::MAX.to_le_bytes(), &checksum(&image, u64::MAX).to_le_bytes()].concat();
         let second = [&vec![0; SLOT_BYTES as usize][..], &last].concat();
         assert!(TestStore::new(&second).open().unwrap().1.is_none());
     }

@@ -17,6 +17,12 @@ use crate::machine::layout::{
 };
 use crate::pci::intx;
 
+const DSDT_REVISION: u8 = 6;
+const FIRST_PORT_AFTER_PCI_CONFIG: u16 = 0xd00;
+const PM_PORT_COUNT: u8 = 0x80;
+const PCI_DEVICES_PER_BUS: u8 = 32;
+const ALL_FUNCTIONS: u32 = 0xffff;
+
 const ISA_BRIDGE_ADDRESS: u32 = 0x001f_0000;
 const STATUS_PRESENT: u8 = 0x0f;
 const NOTIFY_STATUS_CHANGE: u8 = 0x80;
@@ -31,14 +37,14 @@ const OSC_PCI_UUID: &str = "33db4d5b-1ff7-401c-9657-7441c03dd766";
 const OSC_UNRECOGNIZED: u8 = 4;
 
 pub(super) fn build(machine: &Machine, version: Version, slots: Option<HotplugSlots>) -> Vec<u8> {
-    let mut table = Sdt::new(*b"DSDT", SDT_HEADER_BYTES, 6, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"DSDT", SDT_HEADER_BYTES, DSDT_REVISION, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let has_fixed_processors = version == Version::Two && slots.is_none();
     let processors = if has_fixed_processors { version_2::processors(machine.vcpus) } else { Vec::new() };
     table.append_slice(&system_bus(machine, version, processors));
     if let Some(slots) = slots {
         table.append_slice(&slots.aml(machine.cpu));
     }
-    table.append_slice(&generation(machine.generation, version));
+    table.append_slice(&vm_generation_device(machine.generation_id_address, version));
     table.append_slice(&soft_off());
     table.as_slice().to_vec()
 }
@@ -49,8 +55,8 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
 
     let buses = AddressSpace::<u16>::new_bus_number(0, u16::from(machine.last_bus));
     let (config_ports, low_ports) =
-        (IO::new(PCI_CONFIG_PORT, PCI_CONFIG_PORT, 1, 8), AddressSpace::<u16>::new_io(0, 0xcf7, None));
-    let high_ports = AddressSpace::<u16>::new_io(0xd00, 0xffff, None);
+        (IO::new(PCI_CONFIG_PORT, PCI_CONFIG_PORT, 1, 8), AddressSpace::<u16>::new_io(0, PCI_CONFIG_PORT - 1, None));
+    let high_ports = AddressSpace::<u16>::new_io(FIRST_PORT_AFTER_PCI_CONFIG, u16::MAX, None);
     let memory = machine.windows.iter().map(|window| -> Box<dyn Aml> {
         let (first, last) = (window.base, window.end() - 1);
         match window.end() <= FOUR_GIB {
@@ -99,7 +105,7 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
     ));
     let (ports, interrupt) = (IO::new(RTC_PORT, RTC_PORT, 0, 2), Interrupt::new(true, true, false, false, GSI_CLOCK));
     let mut resources: Vec<&dyn Aml> = vec![&ports];
-    if machine.has_screen {
+    if machine.has_display {
         resources.push(&interrupt);
     }
     let rtc = bytes_of(&Device::new(
@@ -114,10 +120,10 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
             &Name::new("_CRS".into(), &ResourceTemplate::new(vec![&IO::new(PORT_PVPANIC, PORT_PVPANIC, 1, 1)])),
         ],
     ));
-    let (address, keyboard) = (Name::new("_ADR".into(), &ISA_BRIDGE_ADDRESS), Raw(keyboard_and_mouse()));
-    let (serial, rtc, pvpanic) = (Raw(serial), Raw(rtc), Raw(pvpanic));
+    let (address, keyboard) = (Name::new("_ADR".into(), &ISA_BRIDGE_ADDRESS), RawAml(keyboard_and_mouse()));
+    let (serial, rtc, pvpanic) = (RawAml(serial), RawAml(rtc), RawAml(pvpanic));
     let mut devices: Vec<&dyn Aml> = vec![&address, &serial, &rtc, &pvpanic];
-    if machine.has_screen {
+    if machine.has_display {
         devices.push(&keyboard);
     }
     let isa_bridge = bytes_of(&Device::new("ISA_".into(), devices));
@@ -132,14 +138,14 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
             &Name::new(
                 "_CRS".into(),
                 &ResourceTemplate::new(vec![
-                    &Memory32Fixed::new(true, machine.ecam as u32, ECAM_SIZE as u32),
-                    &IO::new(PORT_PM_BASE, PORT_PM_BASE, 0, 0x80),
+                    &Memory32Fixed::new(true, machine.ecam_base as u32, ECAM_SIZE as u32),
+                    &IO::new(PORT_PM_BASE, PORT_PM_BASE, 0, PM_PORT_COUNT),
                 ]),
             ),
         ],
     ));
 
-    let routes = Raw(if machine.has_lines { pci_routing_table() } else { Vec::new() });
+    let routes = RawAml(if machine.has_intx { pci_routing_table() } else { Vec::new() });
     let host_bridge = bytes_of(&Device::new(
         "PCI0".into(),
         vec![
@@ -149,36 +155,36 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
             &Name::new("_SEG".into(), &ZERO),
             &Name::new("_BBN".into(), &ZERO),
             &Name::new("_CCA".into(), &acpi_tables::aml::ONE),
-            &Name::new("_CRS".into(), &Raw(windows)),
+            &Name::new("_CRS".into(), &RawAml(windows)),
             &routes,
-            &Raw(osc),
-            &Raw(isa_bridge),
-            &Raw(fw_cfg),
+            &RawAml(osc),
+            &RawAml(isa_bridge),
+            &RawAml(fw_cfg),
         ],
     ));
 
-    let tpm = Raw(if machine.has_tpm { tpm(version) } else { Vec::new() });
-    bytes_of(&Scope::new("_SB_".into(), vec![&Raw(host_bridge), &Raw(board), &tpm, &Raw(processors)]))
+    let tpm = RawAml(if machine.has_tpm { tpm_device(version) } else { Vec::new() });
+    bytes_of(&Scope::new("_SB_".into(), vec![&RawAml(host_bridge), &RawAml(board), &tpm, &RawAml(processors)]))
 }
 
 /// Routes pin A of every function on bus 0. A device behind a root port uses the port's pin.
 fn pci_routing_table() -> Vec<u8> {
     const PIN_A: u8 = 0;
-    let routes = (0..32u8).map(|device| {
-        let (address, line) = (u32::from(device) << 16 | 0xffff, intx::gsi_of(device));
-        Raw(bytes_of(&Package::new(vec![&address, &PIN_A, &ZERO, &line])))
+    let routes = (0..PCI_DEVICES_PER_BUS).map(|device| {
+        let (address, line) = (u32::from(device) << 16 | ALL_FUNCTIONS, intx::gsi_of(device));
+        RawAml(bytes_of(&Package::new(vec![&address, &PIN_A, &ZERO, &line])))
     });
-    let routes: Vec<Raw> = routes.collect();
+    let routes: Vec<RawAml> = routes.collect();
     bytes_of(&Name::new("_PRT".into(), &Package::new(routes.iter().map(|route| route as &dyn Aml).collect())))
 }
 
-fn tpm(version: Version) -> Vec<u8> {
+fn tpm_device(version: Version) -> Vec<u8> {
     // `_STR` is optional, and must be a buffer. Version 1 has a string.
-    let description = Raw(match version {
+    let description = RawAml(match version {
         Version::One => bytes_of(&Name::new("_STR".into(), &"TPM 2.0 Device")),
         Version::Two => Vec::new(),
     });
-    let memory = Memory32Fixed::new(true, tpm::BASE as u32, tpm::BYTES as u32);
+    let memory = Memory32Fixed::new(true, tpm::BASE as u32, tpm::MMIO_BYTES as u32);
     bytes_of(&Device::new(
         "TPM_".into(),
         vec![
@@ -207,7 +213,7 @@ fn keyboard_and_mouse() -> Vec<u8> {
 
 /// The VM generation ID device and its change event (Microsoft, "Virtual Machine Generation ID"). Guests match the
 /// device by its compatible ID.
-fn generation(page: u64, version: Version) -> Vec<u8> {
+fn vm_generation_device(page: u64, version: Version) -> Vec<u8> {
     // QEMU's ID is not a valid ACPI ID, which ends in four hexadecimal digits.
     let hid = if version == Version::One { "QEMUVGID" } else { "QUOR0001" };
     let device = bytes_of(&Device::new(
@@ -226,8 +232,8 @@ fn generation(page: u64, version: Version) -> Vec<u8> {
         false,
         vec![&Notify::new(&Path::new("\\_SB_.VGEN"), &NOTIFY_STATUS_CHANGE)],
     ));
-    let mut aml = bytes_of(&Scope::new("_SB_".into(), vec![&Raw(device)]));
-    aml.extend(bytes_of(&Scope::new("_GPE".into(), vec![&Raw(event)])));
+    let mut aml = bytes_of(&Scope::new("_SB_".into(), vec![&RawAml(device)]));
+    aml.extend(bytes_of(&Scope::new("_GPE".into(), vec![&RawAml(event)])));
     aml
 }
 
@@ -236,9 +242,9 @@ fn soft_off() -> Vec<u8> {
 }
 
 /// AML that is already encoded.
-pub(super) struct Raw(pub Vec<u8>);
+pub(super) struct RawAml(pub Vec<u8>);
 
-impl acpi_tables::Aml for Raw {
+impl acpi_tables::Aml for RawAml {
     fn to_aml_bytes(&self, sink: &mut dyn acpi_tables::AmlSink) {
         sink.vec(&self.0);
     }

@@ -12,10 +12,10 @@ use acpi_tables::aml::{
 use vmm_control::config::{DIMM_GRANULE_BYTES, DIMM_SLOTS};
 use vmm_control::{CpuConfig, VmmConfig};
 
-use super::dsdt::Raw;
+use super::dsdt::RawAml;
 use super::{bytes_of, tables};
-use crate::devices::legacy::hotplug::{GPE_MEMORY, GPE_VCPUS, PORT, PORTS};
-use crate::machine::layout::{Layout, Window};
+use crate::devices::legacy::hotplug::{GPE_MEMORY, GPE_VCPUS, PORT, PORT_COUNT};
+use crate::machine::layout::{AddressRange, Layout};
 
 const QWORD_MIN_OFFSET: u8 = 14;
 const QWORD_MAX_OFFSET: u8 = 22;
@@ -30,29 +30,30 @@ const DEVICE_CHECK: u8 = 1;
 /// The vCPUs and memory that a guest can get.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HotplugSlots {
-    start_vcpus: u16,
+    boot_vcpus: u16,
     pub max_vcpus: u16,
-    pub area: Option<Window>,
+    pub memory_area: Option<AddressRange>,
 }
 
 impl HotplugSlots {
     /// `None` if the guest cannot grow.
-    pub(crate) fn of(config: &VmmConfig, layout: &Layout) -> Option<Self> {
-        let slots = Self { start_vcpus: config.vcpus, max_vcpus: config.max_vcpus(), area: layout.hotplug_area() };
-        (slots.max_vcpus > slots.start_vcpus || slots.area.is_some()).then_some(slots)
+    pub(crate) fn from_config(config: &VmmConfig, layout: &Layout) -> Option<Self> {
+        let slots =
+            Self { boot_vcpus: config.vcpus, max_vcpus: config.max_vcpus(), memory_area: layout.hotplug_area() };
+        (slots.max_vcpus > slots.boot_vcpus || slots.memory_area.is_some()).then_some(slots)
     }
 
     /// All processor and memory devices, and their event handlers.
     pub(super) fn aml(&self, cpu: CpuConfig) -> Vec<u8> {
         let mut devices = [registers(), self.processors(cpu)].concat();
-        let vcpus = (self.start_vcpus..self.max_vcpus).map(|vcpu| format!("\\_SB_.CPUS.C{vcpu:03X}"));
+        let vcpus = (self.boot_vcpus..self.max_vcpus).map(|vcpu| format!("\\_SB_.CPUS.C{vcpu:03X}"));
         let mut handlers = event_handler(GPE_VCPUS, VCPU_COUNT_PATH, vcpus);
-        if let Some(area) = self.area {
+        if let Some(area) = self.memory_area {
             devices.extend(dimms(area));
             let slots = (0..DIMM_SLOTS).map(|slot| format!("\\_SB_.DIMS.M{slot:03X}"));
             handlers.extend(event_handler(GPE_MEMORY, DIMM_COUNT_PATH, slots));
         }
-        let scope = |name: &str, body| bytes_of(&Scope::new(name.into(), vec![&Raw(body)]));
+        let scope = |name: &str, body| bytes_of(&Scope::new(name.into(), vec![&RawAml(body)]));
         [scope("_SB_", devices), scope("_GPE", handlers)].concat()
     }
 
@@ -61,9 +62,9 @@ impl HotplugSlots {
         for vcpu in 0..self.max_vcpus {
             let entry = BufferData::new(tables::local_apic(vcpu, cpu, true));
             let mut objects = vec![name("_HID", &"ACPI0007"), name("_UID", &vcpu), name("_MAT", &entry)];
-            objects.extend(vcpu.checked_sub(self.start_vcpus).map(|number| status(number, VCPU_COUNT_PATH)));
+            objects.extend(vcpu.checked_sub(self.boot_vcpus).map(|number| status_method(number, VCPU_COUNT_PATH)));
             // Only a guest with the area has an SRAT.
-            objects.extend(self.area.map(|_| name("_PXM", &ZERO)));
+            objects.extend(self.memory_area.map(|_| name("_PXM", &ZERO)));
             body.extend(device(&format!("C{vcpu:03X}"), objects.concat()));
         }
         device("CPUS", body)
@@ -75,7 +76,7 @@ fn name(name: &str, value: &dyn Aml) -> Vec<u8> {
 }
 
 fn device(name: &str, body: Vec<u8>) -> Vec<u8> {
-    bytes_of(&Device::new(name.into(), vec![&Raw(body)]))
+    bytes_of(&Device::new(name.into(), vec![&RawAml(body)]))
 }
 
 fn method(name: &str, arguments: u8, body: Vec<&dyn Aml>) -> Vec<u8> {
@@ -89,31 +90,31 @@ fn end_field(slot: u8) -> [u8; 4] {
 
 /// The fields, and a motherboard device that reserves their ports.
 fn registers() -> Vec<u8> {
-    let region = bytes_of(&OpRegion::new("HPIO".into(), OpRegionSpace::SystemIO, &PORT, &PORTS));
+    let region = bytes_of(&OpRegion::new("HPIO".into(), OpRegionSpace::SystemIO, &PORT, &PORT_COUNT));
     let names = [*b"NCPU", *b"NDIM"].into_iter().chain((0..DIMM_SLOTS).map(end_field));
     let entries = names.map(|name| FieldEntry::Named(name, 32)).collect();
     let fields =
         Field::new("HPIO".into(), FieldAccessType::DWord, FieldLockRule::NoLock, FieldUpdateRule::Preserve, entries);
-    let ports = name("_CRS", &ResourceTemplate::new(vec![&IO::new(PORT, PORT, 1, PORTS)]));
+    let ports = name("_CRS", &ResourceTemplate::new(vec![&IO::new(PORT, PORT, 1, PORT_COUNT)]));
     let owner = device("HPRS", [name("_HID", &EISAName::new("PNP0C02")), name("_UID", &ONE), ports].concat());
     [region, bytes_of(&fields), owner].concat()
 }
 
-fn status(number: u16, count: &str) -> Vec<u8> {
+fn status_method(number: u16, count: &str) -> Vec<u8> {
     let (count, present) = (Path::new(count), Return::new(&STATUS_PRESENT));
     method("_STA", 0, vec![&If::new(&LessThan::new(&number, &count), vec![&present]), &Return::new(&ZERO)])
 }
 
-fn dimms(area: Window) -> Vec<u8> {
+fn dimms(area: AddressRange) -> Vec<u8> {
     let mut body = [name("_HID", &EISAName::new("PNP0A06")), name("_UID", &ZERO), dimm_resources(area)].concat();
     for slot in 0..DIMM_SLOTS {
-        let start = Raw(slot.checked_sub(1).map_or(bytes_of(&ZERO), |previous| end_field(previous).to_vec()));
-        let end = Raw(end_field(slot).to_vec());
+        let start = RawAml(slot.checked_sub(1).map_or(bytes_of(&ZERO), |previous| end_field(previous).to_vec()));
+        let end = RawAml(end_field(slot).to_vec());
         let objects = [
             name("_HID", &EISAName::new("PNP0C80")),
             name("_UID", &slot),
             name("_PXM", &ZERO),
-            status(slot.into(), DIMM_COUNT_PATH),
+            status_method(slot.into(), DIMM_COUNT_PATH),
             method("_CRS", 0, vec![&Return::new(&MethodCall::new("MCRS".into(), vec![&start, &end]))]),
         ];
         body.extend(device(&format!("M{slot:03X}"), objects.concat()));
@@ -122,7 +123,7 @@ fn dimms(area: Window) -> Vec<u8> {
 }
 
 /// `MCRS(start, end)` returns the descriptor of a range of granules (ACPI 6.5, 6.4.3.5.1).
-fn dimm_resources(area: Window) -> Vec<u8> {
+fn dimm_resources(area: AddressRange) -> Vec<u8> {
     let area_range =
         AddressSpace::<u64>::new_memory(AddressSpaceCacheable::Cacheable, true, area.base, area.end() - 1, None);
     let [buffer, first, last, length] = ["MBUF", "MMIN", "MMAX", "MLEN"].map(Path::new);
@@ -155,7 +156,7 @@ fn event_handler(gpe: u8, count: &str, devices: impl Iterator<Item = String>) ->
             vec![&Notify::new(&Path::new(&device), &DEVICE_CHECK)],
         ))
     };
-    let notifications = Raw((0..).zip(devices).flat_map(notify).collect());
+    let notifications = RawAml((0..).zip(devices).flat_map(notify).collect());
     let handler = method(
         &format!("_E{gpe:02X}"),
         0,
@@ -189,9 +190,9 @@ mod tests {
     fn added_vcpus_and_dimms_are_reported_with_acpica() {
         const GIB: u64 = 1 << 30;
         let (config, directory) = (config(), tempfile::tempdir().unwrap());
-        let (layout, directory) = (Layout::of(config.machine, GIB, 9 * GIB), directory.path());
-        let machine = Machine::direct(&layout, 2, config.cpu(), 24);
-        let slots = HotplugSlots::of(&config, &layout);
+        let (layout, directory) = (Layout::for_machine(config.machine, GIB, 9 * GIB), directory.path());
+        let machine = Machine::for_direct_boot(&layout, 2, config.cpu(), 24);
+        let slots = HotplugSlots::from_config(&config, &layout);
         let machine = Machine { numa_ranges: layout.with_numa_nodes(1).numa_ranges(), ..machine };
         compile(directory, Tables::with_hotplug(&machine, Version::Two, slots));
         let [madt, srat] = ["APIC.dsl", "SRAT.dsl"].map(|file| std::fs::read_to_string(directory.join(file)).unwrap());
@@ -203,7 +204,7 @@ mod tests {
         assert_eq!(values(&srat, "Hot Pluggable : "), [0, 1]);
 
         // acpiexec backs regions with memory, so a method can fill ours with what the device returns.
-        let mut bytes = vec![0xff; PORTS.into()];
+        let mut bytes = vec![0xff; PORT_COUNT.into()];
         let mut registers = HotplugRegisters(|| Hotplugged { vcpus: 2, dimms: vec![GIB / 8, 5 * GIB] });
         (0..).step_by(4).zip(bytes.chunks_mut(4)).for_each(|(offset, data)| registers.read(offset, data));
         let bytes = bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(",");

@@ -20,7 +20,7 @@ use vm_memory::{Bytes, GuestAddress};
 use vmm_control::CpuConfig;
 
 use self::hotplug::HotplugSlots;
-use crate::machine::layout::{ECAM_BASE, Layout, TABLES_START, VM_GENERATION_ID, Window};
+use crate::machine::layout::{AddressRange, ECAM_BASE, Layout, TABLES_START, VM_GENERATION_ID};
 use crate::memory::GuestMemory;
 
 const SDT_HEADER_BYTES: u32 = 36;
@@ -60,35 +60,35 @@ pub struct Machine {
     /// The highest PCI bus, behind the last root port. Linux probes every device on every bus up to this one: declaring
     /// all 256 costs 8000 exits, which was a third of the measured boot time.
     pub last_bus: u8,
-    pub ecam: u64,
+    pub ecam_base: u64,
     /// Memory windows for PCI devices.
-    pub windows: Vec<Window>,
+    pub windows: Vec<AddressRange>,
     /// Address of the VM generation ID page.
-    pub generation: u64,
+    pub generation_id_address: u64,
     /// The machine has a keyboard, a mouse, VGA and an RTC interrupt.
-    pub has_screen: bool,
+    pub has_display: bool,
     pub has_tpm: bool,
     /// PCI functions use INTx lines.
-    pub has_lines: bool,
+    pub has_intx: bool,
     /// The RAM of each NUMA node, in ascending order. Empty if the guest has no NUMA topology.
-    pub numa_ranges: Vec<(u16, Window)>,
+    pub numa_ranges: Vec<(u16, AddressRange)>,
 }
 
 impl Machine {
     /// The machine for direct kernel boot, with the machine type's fixed PCI layout.
-    pub fn direct(layout: &Layout, vcpus: u16, cpu: CpuConfig, last_bus: u8) -> Self {
+    pub fn for_direct_boot(layout: &Layout, vcpus: u16, cpu: CpuConfig, last_bus: u8) -> Self {
         let windows = vec![layout.mmio32(), layout.mmio64()];
-        let (ecam, generation) = (ECAM_BASE, layout.generation());
+        let (ecam_base, generation_id_address) = (ECAM_BASE, layout.generation_id_address());
         Self {
             vcpus,
             cpu,
             last_bus,
-            ecam,
+            ecam_base,
             windows,
-            generation,
-            has_screen: false,
+            generation_id_address,
+            has_display: false,
             has_tpm: false,
-            has_lines: false,
+            has_intx: false,
             numa_ranges: layout.numa_ranges(),
         }
     }
@@ -97,9 +97,9 @@ impl Machine {
 /// A pointer to another table, located by its offset in [`Tables::bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pointer {
-    pub at: usize,
+    pub offset: usize,
     /// 4 or 8.
-    pub bytes: u8,
+    pub size_bytes: u8,
 }
 
 /// All tables except the RSDP, concatenated.
@@ -108,43 +108,43 @@ pub struct Tables {
     pub bytes: Vec<u8>,
     pub pointers: Vec<Pointer>,
     /// Ranges of the tables that have a checksum. The checksum fields are zero until relocation.
-    pub summed: Vec<Range<usize>>,
-    pub xsdt: u64,
+    pub checksum_ranges: Vec<Range<usize>>,
+    pub xsdt_offset: u64,
     /// Offsets of the tables that the XSDT lists.
     xsdt_entries: Vec<u64>,
 }
 
 /// Offset of the checksum in a table header.
-pub const CHECKSUM: usize = 9;
+pub const CHECKSUM_OFFSET: usize = 9;
 /// The RSDP's pointers, and the offset and covered length of its two checksums.
-pub const RSDP_RSDT: Pointer = Pointer { at: 16, bytes: 4 };
-pub const RSDP_XSDT: Pointer = Pointer { at: 24, bytes: 8 };
+pub const RSDP_RSDT: Pointer = Pointer { offset: 16, size_bytes: 4 };
+pub const RSDP_XSDT: Pointer = Pointer { offset: 24, size_bytes: 8 };
 pub const RSDP_CHECKSUMS: [(usize, usize); 2] = [(8, 20), (32, 36)];
 
 impl Tables {
     /// The tables of a version 1 machine type.
     pub fn new(machine: &Machine) -> Self {
-        Self::of_version(machine, Version::One)
+        Self::with_version(machine, Version::One)
     }
 
-    pub(crate) fn of_version(machine: &Machine, version: Version) -> Self {
+    pub(crate) fn with_version(machine: &Machine, version: Version) -> Self {
         Self::with_hotplug(machine, version, None)
     }
 
     pub(crate) fn with_hotplug(machine: &Machine, version: Version, slots: Option<HotplugSlots>) -> Self {
         let max_vcpus = slots.map_or(machine.vcpus, |slots| slots.max_vcpus);
         let mut tables = Self::default();
-        let facs = tables.place(&tables::facs());
+        let facs = tables.append_aligned(&tables::facs());
         let dsdt = tables.add(&dsdt::build(machine, version, slots), &[]);
         let mut xsdt = XSDT::new(OEM_ID, OEM_TABLE_ID, OEM_REVISION);
         let base_tables = [
-            (tables::fadt(facs, dsdt, machine.has_screen), tables::FADT_POINTERS.as_slice()),
+            (tables::fadt(facs, dsdt, machine.has_display), tables::FADT_POINTERS.as_slice()),
             (tables::madt(machine.vcpus, max_vcpus, machine.cpu), &[]),
-            (tables::mcfg(machine.ecam, machine.last_bus), &[]),
+            (tables::mcfg(machine.ecam_base, machine.last_bus), &[]),
         ];
         let tpm = machine.has_tpm.then(|| (tables::tpm2(version), [].as_slice()));
         let waet = (version == Version::Two).then(|| (version_2::waet(), [].as_slice()));
-        let numa = numa::tables(machine, max_vcpus, slots.and_then(|slots| slots.area));
+        let numa = numa::tables(machine, max_vcpus, slots.and_then(|slots| slots.memory_area));
         let numa = numa.into_iter().map(|table| (table, [].as_slice()));
         for (table, pointers) in base_tables.into_iter().chain(tpm).chain(waet).chain(numa) {
             let offset = tables.add(&table, pointers);
@@ -152,9 +152,11 @@ impl Tables {
             tables.xsdt_entries.push(offset);
         }
         let xsdt = bytes_of(&xsdt);
-        let entries: Vec<Pointer> =
-            (36..xsdt.len()).step_by(8).map(|offset| Pointer { at: offset, bytes: 8 }).collect();
-        tables.xsdt = tables.add(&xsdt, &entries);
+        let entries: Vec<Pointer> = (SDT_HEADER_BYTES as usize..xsdt.len())
+            .step_by(8)
+            .map(|offset| Pointer { offset, size_bytes: 8 })
+            .collect();
+        tables.xsdt_offset = tables.add(&xsdt, &entries);
         tables
     }
 
@@ -162,12 +164,13 @@ impl Tables {
     pub fn add_rsdt(&mut self) -> u64 {
         let mut table = Sdt::new(*b"RSDT", SDT_HEADER_BYTES, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
         self.xsdt_entries.iter().for_each(|offset| table.append_slice(&(*offset as u32).to_le_bytes()));
-        let entries: Vec<Pointer> =
-            (0..self.xsdt_entries.len()).map(|entry| Pointer { at: 36 + 4 * entry, bytes: 4 }).collect();
+        let entries: Vec<Pointer> = (0..self.xsdt_entries.len())
+            .map(|entry| Pointer { offset: SDT_HEADER_BYTES as usize + size_of::<u32>() * entry, size_bytes: 4 })
+            .collect();
         self.add(table.as_slice(), &entries)
     }
 
-    fn place(&mut self, table: &[u8]) -> u64 {
+    fn append_aligned(&mut self, table: &[u8]) -> u64 {
         self.bytes.resize(self.bytes.len().next_multiple_of(TABLE_ALIGNMENT), 0);
         let offset = self.bytes.len();
         self.bytes.extend(table);
@@ -175,26 +178,26 @@ impl Tables {
     }
 
     fn add(&mut self, table: &[u8], pointers: &[Pointer]) -> u64 {
-        let offset = self.place(table);
+        let offset = self.append_aligned(table);
         let start = offset as usize;
-        self.bytes[start + CHECKSUM] = 0;
-        self.summed.push(start..start + table.len());
-        self.pointers.extend(pointers.iter().map(|pointer| Pointer { at: start + pointer.at, ..*pointer }));
+        self.bytes[start + CHECKSUM_OFFSET] = 0;
+        self.checksum_ranges.push(start..start + table.len());
+        self.pointers.extend(pointers.iter().map(|pointer| Pointer { offset: start + pointer.offset, ..*pointer }));
         offset
     }
 
     /// Relocates the tables to `address` and computes their checksums.
-    fn at(mut self, address: u64) -> Vec<u8> {
-        for Pointer { at: offset, bytes } in self.pointers {
-            let field = &mut self.bytes[offset..offset + usize::from(bytes)];
+    fn relocate(mut self, address: u64) -> Vec<u8> {
+        for Pointer { offset, size_bytes } in self.pointers {
+            let field = &mut self.bytes[offset..offset + usize::from(size_bytes)];
             let mut value = [0; 8];
             value[..field.len()].copy_from_slice(field);
             let relocated = u64::from_le_bytes(value) + address;
             field.copy_from_slice(&relocated.to_le_bytes()[..field.len()]);
         }
-        for table in self.summed {
+        for table in self.checksum_ranges {
             let table = &mut self.bytes[table];
-            table[CHECKSUM] = table.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte)).wrapping_neg();
+            table[CHECKSUM_OFFSET] = table.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte)).wrapping_neg();
         }
         self.bytes
     }
@@ -212,9 +215,9 @@ pub fn write(memory: &GuestMemory, machine: &Machine) -> Result<u64, AcpiError> 
     if start + tables.bytes.len() as u64 > VM_GENERATION_ID {
         return Err(AcpiError::TooLarge);
     }
-    let rsdp_bytes = rsdp(start + tables.xsdt);
+    let rsdp_bytes = rsdp(start + tables.xsdt_offset);
     memory
-        .write_slice(&tables.at(start), GuestAddress(start))
+        .write_slice(&tables.relocate(start), GuestAddress(start))
         .and_then(|()| memory.write_slice(&rsdp_bytes, GuestAddress(TABLES_START)))
         .map_err(AcpiError::Memory)?;
     Ok(TABLES_START)
@@ -253,8 +256,8 @@ mod tests {
     fn the_tables_of_a_machine_type_never_change() {
         let layout = Layout::new(3 << 30, 64 << 30);
         let memory = crate::memory::allocate(&layout, None).unwrap();
-        let cpu = CpuConfig::of(CpuModel::Host, 3);
-        write(&memory, &Machine::direct(&layout, 3, cpu, 24)).unwrap();
+        let cpu = CpuConfig::single_socket(CpuModel::Host, 3);
+        write(&memory, &Machine::for_direct_boot(&layout, 3, cpu, 24)).unwrap();
         let bytes = read(&memory, TABLES_START, (VM_GENERATION_ID - TABLES_START) as usize);
         let sum = bytes.iter().fold(0u64, |sum, byte| sum.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte));
         assert_eq!(sum, 6_262_176_062_565_004_474);
@@ -265,8 +268,8 @@ mod tests {
     fn every_table_is_reached_from_the_rsdp_and_sums_to_zero() {
         let layout = Layout::new(1 << 30, 1 << 30);
         let memory = crate::memory::allocate(&layout, None).unwrap();
-        let cpu = CpuConfig::of(CpuModel::Host, 254);
-        let rsdp = write(&memory, &Machine::direct(&layout, 254, cpu, 24)).unwrap();
+        let cpu = CpuConfig::single_socket(CpuModel::Host, 254);
+        let rsdp = write(&memory, &Machine::for_direct_boot(&layout, 254, cpu, 24)).unwrap();
         let root = read(&memory, rsdp, 36);
         assert_eq!(&root[..8], b"RSD PTR ");
         let xsdt = table(&memory, u64_at(&root, 24));

@@ -4,7 +4,10 @@
 use acpi_tables::sdt::Sdt;
 
 use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
+
+const SRAT_REVISION: u8 = 3;
+const SLIT_REVISION: u8 = 1;
 
 const APIC_AFFINITY_BYTES: u8 = 16;
 const MEMORY_AFFINITY_BYTES: u8 = 40;
@@ -20,14 +23,14 @@ const LOCAL_DISTANCE: u8 = 10;
 const REMOTE_DISTANCE: u8 = 20;
 
 /// The SRAT and the SLIT, or nothing for a guest without NUMA nodes.
-pub(super) fn tables(machine: &Machine, max_vcpus: u16, hotplug_area: Option<Window>) -> Vec<Vec<u8>> {
+pub(super) fn tables(machine: &Machine, max_vcpus: u16, hotplug_area: Option<AddressRange>) -> Vec<Vec<u8>> {
     match machine.numa_ranges.last() {
         Some((last_node, _)) => vec![srat(machine, last_node + 1, max_vcpus, hotplug_area), slit(last_node + 1)],
         None => Vec::new(),
     }
 }
 
-fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<Window>) -> Vec<u8> {
+fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<AddressRange>) -> Vec<u8> {
     // Reserved fields, of which the first must be 1.
     let mut body = [1u32, 0, 0].map(u32::to_le_bytes).concat();
     for vcpu in 0..max_vcpus {
@@ -50,7 +53,7 @@ fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<Wind
         body.extend(flags.to_le_bytes());
         body.extend([0; 8]);
     }
-    table(*b"SRAT", 3, &body)
+    table(*b"SRAT", SRAT_REVISION, &body)
 }
 
 fn slit(nodes: u16) -> Vec<u8> {
@@ -58,7 +61,7 @@ fn slit(nodes: u16) -> Vec<u8> {
     for from in 0..nodes {
         body.extend((0..nodes).map(|to| if to == from { LOCAL_DISTANCE } else { REMOTE_DISTANCE }));
     }
-    table(*b"SLIT", 1, &body)
+    table(*b"SLIT", SLIT_REVISION, &body)
 }
 
 fn table(signature: [u8; 4], revision: u8, body: &[u8]) -> Vec<u8> {
@@ -82,8 +85,8 @@ mod tests {
     fn the_tables_assign_sockets_and_ram_to_nodes_with_acpica() {
         let layout = Layout::new(6 * GIB, 6 * GIB).with_numa_nodes(2);
         let cpu = CpuConfig { model: CpuModel::Host, sockets: 2, cores: 3, threads: 1 };
-        let tables = Tables::new(&Machine::direct(&layout, 6, cpu, 24));
-        let (ranges, bytes) = (tables.summed.clone(), tables.at(0x1000));
+        let tables = Tables::new(&Machine::for_direct_boot(&layout, 6, cpu, 24));
+        let (ranges, bytes) = (tables.checksum_ranges.clone(), tables.relocate(0x1000));
         let directory = tempfile::tempdir().unwrap();
         let disassemble = |name: &str| {
             let table = ranges.iter().map(|range| &bytes[range.clone()]).find(|it| it.starts_with(name.as_bytes()));

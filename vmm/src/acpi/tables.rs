@@ -13,6 +13,14 @@ use crate::devices::legacy::reset::RESET_VALUE;
 use crate::devices::tpm;
 use crate::machine::layout::{GSI_SCI, IOAPIC_BASE, LAPIC_BASE, PORT_PM_BASE, PORT_RESET};
 
+const FADT_FIRMWARE_CTRL_OFFSET: usize = 36;
+const FADT_DSDT_OFFSET: usize = 40;
+const FADT_X_DSDT_OFFSET: usize = 140;
+const MADT_REVISION: u8 = 5;
+const TPM2_REVISION: u8 = 4;
+const PIT_IRQ: u8 = 0;
+const PIT_GSI: u32 = 2;
+
 const IO_APIC_ENTRY_BYTES: u8 = 12;
 const OVERRIDE_ENTRY_BYTES: u8 = 10;
 const LOCAL_NMI_ENTRY_BYTES: u8 = 6;
@@ -37,10 +45,13 @@ fn io_block(port: u16, bytes: u8, access: AccessSize) -> GAS {
 }
 
 /// Pointers to the FACS and to the DSDT (32-bit and 64-bit).
-pub(super) const FADT_POINTERS: [Pointer; 3] =
-    [Pointer { at: 36, bytes: 4 }, Pointer { at: 40, bytes: 4 }, Pointer { at: 140, bytes: 8 }];
+pub(super) const FADT_POINTERS: [Pointer; 3] = [
+    Pointer { offset: FADT_FIRMWARE_CTRL_OFFSET, size_bytes: 4 },
+    Pointer { offset: FADT_DSDT_OFFSET, size_bytes: 4 },
+    Pointer { offset: FADT_X_DSDT_OFFSET, size_bytes: 8 },
+];
 
-pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
+pub(super) fn fadt(facs: u64, dsdt: u64, has_display: bool) -> Vec<u8> {
     let event = PORT_PM_BASE + pm::PM1_EVENT;
     let control = PORT_PM_BASE + pm::PM1_CONTROL;
     let timer = PORT_PM_BASE + pm::PM_TIMER;
@@ -76,7 +87,7 @@ pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
     table.p_lvl2_lat = C_STATE_UNSUPPORTED.into();
     table.p_lvl3_lat = C_STATE_UNSUPPORTED.into();
     table.century = crate::devices::legacy::rtc::CENTURY;
-    let console_flags = if has_screen { BOOT_ARCH_8042 } else { BOOT_ARCH_NO_VGA };
+    let console_flags = if has_display { BOOT_ARCH_8042 } else { BOOT_ARCH_NO_VGA };
     table.iapc_boot_arch = (BOOT_ARCH_LEGACY_DEVICES | console_flags | BOOT_ARCH_NO_ASPM).into();
     table.reset_reg = io_block(PORT_RESET, 1, AccessSize::ByteAccess);
     table.reset_value = RESET_VALUE;
@@ -98,7 +109,7 @@ const ALL_CPUS: u8 = 0xff;
 
 /// CPUs, the I/O APIC, and two ISA overrides: the timer is on pin 2, and the SCI is level-triggered.
 pub(super) fn madt(vcpus: u16, max_vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
-    let mut table = Sdt::new(*b"APIC", SDT_HEADER_BYTES, 5, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"APIC", SDT_HEADER_BYTES, MADT_REVISION, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let mut body = Vec::new();
     body.extend((LAPIC_BASE as u32).to_le_bytes());
     body.extend(MADT_PCAT_COMPAT.to_le_bytes());
@@ -106,7 +117,7 @@ pub(super) fn madt(vcpus: u16, max_vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
     body.extend([TYPE_IO_APIC, IO_APIC_ENTRY_BYTES, 0, 0]);
     body.extend((IOAPIC_BASE as u32).to_le_bytes());
     body.extend(0u32.to_le_bytes());
-    for (source, gsi, flags) in [(0u8, 2u32, CONFORMS_TO_BUS), (GSI_SCI as u8, GSI_SCI, LEVEL_HIGH)] {
+    for (source, gsi, flags) in [(PIT_IRQ, PIT_GSI, CONFORMS_TO_BUS), (GSI_SCI as u8, GSI_SCI, LEVEL_HIGH)] {
         body.extend([TYPE_OVERRIDE, OVERRIDE_ENTRY_BYTES, 0, source]);
         body.extend(gsi.to_le_bytes());
         body.extend(flags.to_le_bytes());
@@ -130,15 +141,15 @@ pub(super) fn mcfg(ecam: u64, last_bus: u8) -> Vec<u8> {
 }
 
 /// Start method "Command Response Buffer", which has no parameters.
-const TPM_START_BY_CRB: u32 = 7;
+const TPM_START_METHOD_CRB: u32 = 7;
 
 /// The TPM2 table (TCG ACPI Specification, 8.3).
 pub(super) fn tpm2(version: Version) -> Vec<u8> {
-    let mut table = Sdt::new(*b"TPM2", SDT_HEADER_BYTES, 4, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"TPM2", SDT_HEADER_BYTES, TPM2_REVISION, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     // Platform class (client) and a reserved field.
     table.append_slice(&[0; 4]);
     table.append_slice(&tpm::CONTROL_AREA.to_le_bytes());
-    table.append_slice(&TPM_START_BY_CRB.to_le_bytes());
+    table.append_slice(&TPM_START_METHOD_CRB.to_le_bytes());
     table.append_slice(&[0; 12]);
     if version == Version::Two {
         // The length and address of an event log, which iasl requires. UEFI passes its log by another way.

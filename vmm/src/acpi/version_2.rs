@@ -60,9 +60,9 @@ pub(super) mod tests {
     use crate::machine::layout::Layout;
 
     fn tables(version: Version, vcpus: u16) -> Tables {
-        let layout = Layout::of(MachineType::QUefi1, 1 << 30, 1 << 30);
-        let direct = Machine::direct(&layout, vcpus, CpuConfig::of(CpuModel::Host, vcpus), 72);
-        Tables::of_version(&Machine { has_screen: true, has_tpm: true, has_lines: true, ..direct }, version)
+        let layout = Layout::for_machine(MachineType::QUefi1, 1 << 30, 1 << 30);
+        let direct = Machine::for_direct_boot(&layout, vcpus, CpuConfig::single_socket(CpuModel::Host, vcpus), 72);
+        Tables::with_version(&Machine { has_display: true, has_tpm: true, has_intx: true, ..direct }, version)
     }
 
     pub(crate) fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
@@ -74,7 +74,7 @@ pub(super) mod tests {
 
     /// Disassembles and recompiles each table, and returns their names.
     pub(crate) fn compile(directory: &Path, tables: Tables) -> Vec<String> {
-        let (ranges, bytes) = (tables.summed.clone(), tables.at(0x1000));
+        let (ranges, bytes) = (tables.checksum_ranges.clone(), tables.relocate(0x1000));
         let mut names = Vec::new();
         for table in ranges.into_iter().map(|range| &bytes[range]) {
             let name = String::from_utf8_lossy(&table[..4]).into_owned();

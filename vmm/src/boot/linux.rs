@@ -10,6 +10,10 @@ use super::{BootError, BootFile, CMDLINE, Initrd, ZERO_PAGE, read_into, write_ob
 use crate::machine::layout::{HIGH_MEMORY_START, Layout};
 use crate::memory::GuestMemory;
 
+const DEFAULT_SETUP_SECTORS: u64 = 4;
+const SECTOR_BYTES: u64 = 512;
+const MIN_KERNEL_ALIGNMENT: u32 = 4096;
+
 const HEADER_OFFSET: u64 = 0x1f1;
 const HEADER_MAGIC: u32 = 0x5372_6448;
 /// Protocol 2.12 (Linux 3.8) added `xloadflags`, which indicates a 64-bit entry point.
@@ -27,7 +31,7 @@ pub(super) struct BzImage {
     /// End of the memory that the kernel uses before it has read the memory map.
     pub end: u64,
     /// Last address that an initrd may use.
-    pub initrd_max: u64,
+    pub initrd_max_address: u64,
     pub header: setup_header,
 }
 
@@ -45,10 +49,10 @@ pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootF
         return Err(reject("it has no 64-bit entry point"));
     }
     let setup_sectors = match header.setup_sects {
-        0 => 4,
+        0 => DEFAULT_SETUP_SECTORS,
         sectors => u64::from(sectors),
     };
-    let setup_bytes = (setup_sectors + 1) * 512;
+    let setup_bytes = (setup_sectors + 1) * SECTOR_BYTES;
     let image_bytes = kernel
         .bytes
         .checked_sub(setup_bytes)
@@ -60,7 +64,7 @@ pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootF
     Ok(BzImage {
         entry: address + ENTRY_64_OFFSET,
         end: address + needed_bytes,
-        initrd_max: u64::from(header.initrd_addr_max),
+        initrd_max_address: u64::from(header.initrd_addr_max),
         header,
     })
 }
@@ -68,19 +72,23 @@ pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootF
 /// The preferred address spares the kernel a relocation. A small guest falls back to the lowest aligned address from 1
 /// MiB.
 fn choose_address(layout: &Layout, header: &setup_header, needed_bytes: u64) -> Result<u64, BootError> {
-    let limit = layout.low_ram_end();
+    let limit_bytes = layout.low_ram_end();
     let fits = |address: u64| {
-        address >= HIGH_MEMORY_START && address.checked_add(needed_bytes).is_some_and(|end| end <= limit)
+        address >= HIGH_MEMORY_START && address.checked_add(needed_bytes).is_some_and(|end| end <= limit_bytes)
     };
     let preferred = header.pref_address;
-    let alignment = u64::from(header.kernel_alignment.max(4096));
+    let alignment = u64::from(header.kernel_alignment.max(MIN_KERNEL_ALIGNMENT));
     let lowest = HIGH_MEMORY_START.next_multiple_of(alignment);
     if fits(preferred) {
         Ok(preferred)
     } else if header.relocatable_kernel != 0 && fits(lowest) {
         Ok(lowest)
     } else {
-        Err(BootError::TooLittleMemory { what: "the kernel", needed: needed_bytes.saturating_add(lowest), limit })
+        Err(BootError::TooLittleMemory {
+            component: "the kernel",
+            needed_bytes: needed_bytes.saturating_add(lowest),
+            limit_bytes,
+        })
     }
 }
 
@@ -167,7 +175,7 @@ mod tests {
         initrd.write_all(&[7; 5000]).unwrap();
         let (entry, memory) = boot(&bzimage(|_| {}), 64 * MIB, Some(&initrd)).unwrap();
         let rip = 16 * MIB + 0x200;
-        assert_eq!(entry, Entry::Long { rip, zero_page: ZERO_PAGE.0 });
+        assert_eq!(entry, Entry::LongMode { rip, zero_page: ZERO_PAGE.0 });
         assert_eq!(memory.read_obj::<u8>(GuestAddress(rip)).unwrap(), 0xab);
 
         let page: boot_params = memory.read_obj(ZERO_PAGE).unwrap();
@@ -184,7 +192,7 @@ mod tests {
     #[test]
     fn small_guest_loads_relocatable_kernel_at_lowest_address() {
         let (entry, _) = boot(&bzimage(|_| {}), 16 * MIB, None).unwrap();
-        assert_eq!(entry, Entry::Long { rip: 2 * MIB + 0x200, zero_page: ZERO_PAGE.0 });
+        assert_eq!(entry, Entry::LongMode { rip: 2 * MIB + 0x200, zero_page: ZERO_PAGE.0 });
         let fixed = bzimage(|h| h.relocatable_kernel = 0);
         assert!(matches!(boot(&fixed, 16 * MIB, None), Err(BootError::TooLittleMemory { .. })));
     }

@@ -38,22 +38,22 @@ const PAGE_BYTES: u64 = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    #[error("cannot open the {what} {path}")]
+    #[error("cannot open the {component} {path}")]
     Open {
-        what: &'static str,
+        component: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("cannot read the {what} {path}")]
+    #[error("cannot read the {component} {path}")]
     Read {
-        what: &'static str,
+        component: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the {what} {path} is {bytes} bytes; it must be a file of 1 to {limit} bytes")]
-    Size { what: &'static str, path: PathBuf, bytes: u64, limit: u64 },
+    #[error("the {component} {path} is {bytes} bytes; it must be a file of 1 to {limit_bytes} bytes")]
+    Size { component: &'static str, path: PathBuf, bytes: u64, limit_bytes: u64 },
     #[error("the kernel {path} cannot be booted: {why}")]
     NotAKernel { path: PathBuf, why: String },
     #[error("cannot load the kernel {path}")]
@@ -62,13 +62,13 @@ pub enum BootError {
         #[source]
         source: linux_loader::loader::Error,
     },
-    #[error("the guest's memory is too small for {what}: {needed} bytes below {limit:#x} are needed")]
-    TooLittleMemory { what: &'static str, needed: u64, limit: u64 },
+    #[error("the guest's memory is too small for {component}: {needed_bytes} bytes below {limit_bytes:#x} are needed")]
+    TooLittleMemory { component: &'static str, needed_bytes: u64, limit_bytes: u64 },
     #[error(transparent)]
     Firmware(#[from] FirmwareError),
-    #[error("cannot write {what} into guest memory")]
+    #[error("cannot write {component} into guest memory")]
     Memory {
-        what: &'static str,
+        component: &'static str,
         #[source]
         source: vm_memory::GuestMemoryError,
     },
@@ -78,7 +78,7 @@ pub enum BootError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
     /// 64-bit mode, RSI = zero page.
-    Long { rip: u64, zero_page: u64 },
+    LongMode { rip: u64, zero_page: u64 },
     /// 32-bit protected mode without paging, EBX = start info.
     Pvh { rip: u64, start_info: u64 },
 }
@@ -109,26 +109,26 @@ pub struct BootFiles {
 
 #[derive(Debug)]
 struct BootFile {
-    what: &'static str,
+    component: &'static str,
     path: PathBuf,
     file: File,
     bytes: u64,
 }
 
 impl BootFile {
-    fn open(what: &'static str, path: &Path, limit: u64) -> Result<Self, BootError> {
-        let open_error = |source| BootError::Open { what, path: path.to_owned(), source };
+    fn open(component: &'static str, path: &Path, limit_bytes: u64) -> Result<Self, BootError> {
+        let open_error = |source| BootError::Open { component, path: path.to_owned(), source };
         let file = File::open(path).map_err(open_error)?;
         let metadata = file.metadata().map_err(open_error)?;
         let bytes = metadata.len();
-        if !metadata.is_file() || bytes == 0 || bytes > limit {
-            return Err(BootError::Size { what, path: path.to_owned(), bytes, limit });
+        if !metadata.is_file() || bytes == 0 || bytes > limit_bytes {
+            return Err(BootError::Size { component, path: path.to_owned(), bytes, limit_bytes });
         }
-        Ok(Self { what, path: path.to_owned(), file, bytes })
+        Ok(Self { component, path: path.to_owned(), file, bytes })
     }
 
     fn read_error(&self) -> impl Fn(io::Error) -> BootError + '_ {
-        |source| BootError::Read { what: self.what, path: self.path.clone(), source }
+        |source| BootError::Read { component: self.component, path: self.path.clone(), source }
     }
 }
 
@@ -158,9 +158,9 @@ pub fn load(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64)
         load_elf(memory, layout, files, rsdp)
     } else {
         let image = linux::load_bzimage(memory, layout, &files.kernel)?;
-        let initrd = load_initrd(memory, layout, files, image.end, image.initrd_max)?;
+        let initrd = load_initrd(memory, layout, files, image.end, image.initrd_max_address)?;
         linux::write_zero_page(memory, layout, image.header, initrd, &files.cmdline, rsdp)?;
-        Ok(Entry::Long { rip: image.entry, zero_page: ZERO_PAGE.raw_value() })
+        Ok(Entry::LongMode { rip: image.entry, zero_page: ZERO_PAGE.raw_value() })
     }
 }
 
@@ -179,7 +179,7 @@ fn load_elf(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64)
         PvhBootCapability::PvhEntryNotPresent | PvhBootCapability::PvhEntryIgnored => {
             let header = linux::header_for_elf();
             linux::write_zero_page(memory, layout, header, initrd, &files.cmdline, rsdp)?;
-            Ok(Entry::Long { rip: loaded.kernel_load.raw_value(), zero_page: ZERO_PAGE.raw_value() })
+            Ok(Entry::LongMode { rip: loaded.kernel_load.raw_value(), zero_page: ZERO_PAGE.raw_value() })
         }
     }
 }
@@ -219,14 +219,15 @@ fn load_initrd(
     let Some(initrd) = &files.initrd else {
         return Ok(Initrd::default());
     };
-    let limit = layout.low_ram_end().min(max_address.saturating_add(1));
-    let address = limit.checked_sub(initrd.bytes).map(|a| a & !(PAGE_BYTES - 1)).filter(|a| *a >= kernel_end).ok_or(
-        BootError::TooLittleMemory {
-            what: "the kernel and the initrd",
-            needed: kernel_end.saturating_add(initrd.bytes),
-            limit,
-        },
-    )?;
+    let limit_bytes = layout.low_ram_end().min(max_address.saturating_add(1));
+    let address =
+        limit_bytes.checked_sub(initrd.bytes).map(|a| a & !(PAGE_BYTES - 1)).filter(|a| *a >= kernel_end).ok_or(
+            BootError::TooLittleMemory {
+                component: "the kernel and the initrd",
+                needed_bytes: kernel_end.saturating_add(initrd.bytes),
+                limit_bytes,
+            },
+        )?;
     read_into(memory, initrd, 0, GuestAddress(address), initrd.bytes)?;
     Ok(Initrd { address, bytes: initrd.bytes })
 }
@@ -243,20 +244,20 @@ fn read_into(
     file.seek(SeekFrom::Start(offset)).map_err(boot_file.read_error())?;
     memory
         .read_exact_volatile_from(address, &mut file, bytes as usize)
-        .map_err(|source| BootError::Memory { what: boot_file.what, source })
+        .map_err(|source| BootError::Memory { component: boot_file.component, source })
 }
 
 fn write_cmdline(memory: &GuestMemory, cmdline: &str) -> Result<(), BootError> {
     let mut bytes = cmdline.as_bytes().to_vec();
     bytes.push(0);
-    memory.write_slice(&bytes, CMDLINE).map_err(|source| BootError::Memory { what: "the command line", source })
+    memory.write_slice(&bytes, CMDLINE).map_err(|source| BootError::Memory { component: "the command line", source })
 }
 
 fn write_object<T: ByteValued>(
     memory: &GuestMemory,
-    what: &'static str,
+    component: &'static str,
     address: GuestAddress,
     object: T,
 ) -> Result<(), BootError> {
-    memory.write_obj(object, address).map_err(|source| BootError::Memory { what, source })
+    memory.write_obj(object, address).map_err(|source| BootError::Memory { component, source })
 }

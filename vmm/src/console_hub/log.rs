@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 
 use super::{ConsoleError, LOG_ROTATE_BYTES, Shared};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 pub(super) struct LogThread {
@@ -18,7 +18,7 @@ pub(super) struct LogThread {
 impl LogThread {
     pub(super) fn start(path: &Path, shared: Arc<Shared>) -> Result<Self, ConsoleError> {
         let mut file = LogFile::open(path).map_err(|source| ConsoleError::OpenLog { path: path.to_owned(), source })?;
-        let thread = Role::ConsoleLog
+        let thread = ThreadRole::ConsoleLog
             .spawn("", move || {
                 while let Some((bytes, lost_bytes)) = next_log_batch(&shared) {
                     if let Err(error) = file.append(&bytes, lost_bytes) {
@@ -43,9 +43,9 @@ impl LogThread {
 fn next_log_batch(shared: &Shared) -> Option<(VecDeque<u8>, u64)> {
     let mut log = locked(&shared.log);
     loop {
-        log.writing = !log.bytes.is_empty() || log.lost > 0;
+        log.writing = !log.bytes.is_empty() || log.lost_bytes > 0;
         if log.writing {
-            return Some((std::mem::take(&mut log.bytes), std::mem::take(&mut log.lost)));
+            return Some((std::mem::take(&mut log.bytes), std::mem::take(&mut log.lost_bytes)));
         }
         shared.log_idle.notify_all();
         if log.closing {

@@ -15,7 +15,7 @@ fn read_all(client: &ConsoleClient) -> Vec<u8> {
 #[test]
 fn late_client_gets_scrollback_then_new_output() {
     let hub = ConsoleHub::new();
-    let serial = hub.device().unwrap();
+    let serial = hub.add_device().unwrap();
     for line in 0..20_000 {
         serial.write(format!("line {line}\n").as_bytes());
     }
@@ -29,7 +29,7 @@ fn late_client_gets_scrollback_then_new_output() {
 #[test]
 fn slow_client_gets_a_drop_count_and_resumes_at_a_line_start() {
     let hub = ConsoleHub::new();
-    let serial = hub.device().unwrap();
+    let serial = hub.add_device().unwrap();
     let slow = hub.attach().unwrap();
     let fast = hub.attach().unwrap();
     let line = |number: usize| format!("line {number:05}\n");
@@ -38,12 +38,12 @@ fn slow_client_gets_a_drop_count_and_resumes_at_a_line_start() {
         serial.write(line(number).as_bytes());
         assert_eq!(read_all(&fast), line(number).as_bytes());
     }
-    let ClientRead::LeftOut(missed) = slow.read(&mut [0; 10]) else { panic!("expected dropped output") };
+    let ClientRead::Dropped(missed) = slow.read(&mut [0; 10]) else { panic!("expected dropped output") };
     let remaining = read_all(&slow);
     assert_eq!(missed as usize + remaining.len(), lines * line(0).len());
     assert!(remaining.len() > SCROLLBACK_BYTES - line(0).len(), "the newest output is kept");
     assert!(remaining.starts_with(line(lines - remaining.len() / line(0).len()).as_bytes()));
-    assert_eq!(hub.counters().1, missed);
+    assert_eq!(hub.output_and_dropped_bytes().1, missed);
 
     serial.write(b"after\n");
     assert_eq!(read_all(&slow), b"after\n");
@@ -52,12 +52,12 @@ fn slow_client_gets_a_drop_count_and_resumes_at_a_line_start() {
 #[test]
 fn stalled_client_recovers_under_continuous_output() {
     let hub = ConsoleHub::new();
-    let serial = hub.device().unwrap();
+    let serial = hub.add_device().unwrap();
     let client = hub.attach().unwrap();
     let (mut near, far) = UnixStream::pair().unwrap();
     let server = std::thread::spawn(move || serve_client(&client, far));
     // Write until the socket and the client buffer overflow.
-    while hub.counters().1 == 0 {
+    while hub.output_and_dropped_bytes().1 == 0 {
         serial.write(&[b'x'; 1000]);
     }
     serial.write(b"\nlogin: ");
@@ -68,7 +68,7 @@ fn stalled_client_recovers_under_continuous_output() {
         assert!(n > 0, "the console was closed");
         seen.extend_from_slice(&buffer[..n]);
     }
-    let notice = format!("[{} bytes of console output left out: slow reader]", hub.counters().1);
+    let notice = format!("[{} bytes of console output left out: slow reader]", hub.output_and_dropped_bytes().1);
     assert!(seen.windows(notice.len()).any(|part| part == notice.as_bytes()), "{notice}");
     drop(near);
     server.join().unwrap().unwrap();
@@ -77,19 +77,19 @@ fn stalled_client_recovers_under_continuous_output() {
 #[test]
 fn input_reaches_the_device_in_focus_and_is_bounded() {
     let hub = ConsoleHub::new();
-    let (serial, virtio) = (hub.device().unwrap(), hub.device().unwrap());
+    let (serial, virtio) = (hub.add_device().unwrap(), hub.add_device().unwrap());
     let client = hub.attach().unwrap();
     let mut buffer = [0; 8];
     assert_eq!(client.send_input(b"ls\n"), 3);
     assert_eq!(serial.read(&mut buffer), 3);
     assert_eq!(&buffer[..3], b"ls\n");
 
-    hub.focus(&virtio);
+    hub.route_input_to(&virtio);
     assert_eq!(client.send_input(&vec![b'y'; 2 * INPUT_QUEUE_BYTES]), INPUT_QUEUE_BYTES);
     assert_eq!(client.send_input(b"z"), 0);
     assert_eq!(serial.read(&mut buffer), 0);
     assert_eq!(virtio.read(&mut buffer), 8);
-    assert!(virtio.ready().clear());
+    assert!(virtio.notifier().clear());
 
     drop(virtio);
     assert_eq!(client.send_input(b"z"), 1);
@@ -105,7 +105,7 @@ fn last_console_argument_selects_the_input_device() {
         ("console=hvc0 console=ttyS0", false),
         ("noconsole=hvc0", false),
     ] {
-        assert_eq!(keyboard_is_virtio(cmdline), is_virtio, "{cmdline}");
+        assert_eq!(is_primary_console_virtio(cmdline), is_virtio, "{cmdline}");
     }
 }
 
@@ -123,7 +123,7 @@ fn the_log_holds_everything_and_rotates() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("console.log");
     let hub = ConsoleHub::with_log(&path).unwrap();
-    let serial = hub.device().unwrap();
+    let serial = hub.add_device().unwrap();
     let chunk = vec![b'.'; LOG_BUFFER_BYTES / 2];
     let mut written = 0;
     while written <= LOG_ROTATE_BYTES {
@@ -150,7 +150,7 @@ fn flushing_waits_for_a_slow_log_and_times_out_on_a_hung_one() {
     let hub = ConsoleHub::with_log(&path).unwrap();
     // More than the pipe holds, so the log thread blocks until the test reads.
     let output = vec![b'.'; LOG_BUFFER_BYTES];
-    hub.device().unwrap().write(&output);
+    hub.add_device().unwrap().write(&output);
     let flushed_while_hung = hub.flush_log(Duration::from_millis(20));
     let mut logged = vec![0; output.len()];
     pipe.read_exact(&mut logged).unwrap();
@@ -162,7 +162,7 @@ fn flushing_waits_for_a_slow_log_and_times_out_on_a_hung_one() {
 #[test]
 fn a_socket_client_talks_both_ways_and_hangs_up() {
     let hub = ConsoleHub::new();
-    let serial = hub.device().unwrap();
+    let serial = hub.add_device().unwrap();
     serial.write(b"login: ");
     let client = hub.attach().unwrap();
     let (mut near, far) = UnixStream::pair().unwrap();
@@ -174,7 +174,7 @@ fn a_socket_client_talks_both_ways_and_hangs_up() {
     near.write_all(b"root\n").unwrap();
     let mut typed = Vec::new();
     while typed.len() < 5 {
-        serial.ready().wait(None);
+        serial.notifier().wait(None);
         let mut buffer = [0; 8];
         let n = serial.read(&mut buffer);
         typed.extend_from_slice(&buffer[..n]);

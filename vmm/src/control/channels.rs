@@ -44,7 +44,10 @@ impl ChannelKeys {
             return Err((ErrorCode::BadRequest, message));
         }
         let Some(identity) = self.identity(migration) else {
-            return Err((ErrorCode::NotNow, format!("migration {migration} has no key; request channel_key first")));
+            return Err((
+                ErrorCode::InvalidState,
+                format!("migration {migration} has no key; request channel_key first"),
+            ));
         };
         let channel = |socket: OwnedFd| Channel { socket: socket.into(), identity: identity.clone(), peer_key };
         Ok(sockets.into_iter().map(channel).collect())
@@ -58,5 +61,5 @@ pub(super) fn add(incoming: Option<&Incoming>, number: u16, channels: Vec<Channe
     };
     let added =
         incoming.ok_or(IncomingRejection::NotIncoming).and_then(|incoming| incoming.add_channel(number, channel));
-    added.map_err(|rejection| (ErrorCode::NotNow, rejection.to_string()))
+    added.map_err(|rejection| (ErrorCode::InvalidState, rejection.to_string()))
 }

@@ -35,9 +35,9 @@ pub(super) enum ClientError {
     #[error("closed by the peer")]
     HungUp,
     #[error("sent a line longer than {MAX_LINE_BYTES} bytes")]
-    LongLine,
+    LineTooLong,
     #[error("sent more file descriptors than a request can use")]
-    Descriptors,
+    TooManyDescriptors,
     #[error("does not read its responses")]
     TooSlow,
     #[error(transparent)]
@@ -76,7 +76,7 @@ impl Client {
         });
         let attached: Vec<OwnedFd> = attached.flatten().collect();
         if attached.len() > MAX_DESCRIPTORS || received.flags.contains(ReturnFlags::CTRUNC) {
-            return Err(ClientError::Descriptors);
+            return Err(ClientError::TooManyDescriptors);
         }
         if received.bytes == 0 {
             return Err(ClientError::HungUp);
@@ -84,7 +84,7 @@ impl Client {
         self.received.extend_from_slice(&buffer[..received.bytes]);
         if !attached.is_empty() {
             if self.descriptors.len() == MAX_PENDING_FD_MESSAGES {
-                return Err(ClientError::Descriptors);
+                return Err(ClientError::TooManyDescriptors);
             }
             self.descriptors.push_back((self.received.len() - 1, attached));
         }
@@ -101,7 +101,7 @@ impl Client {
                 let attached = self.descriptors.pop_front_if(|(offset, _)| *offset <= end);
                 let descriptors = attached.map(|(_, descriptors)| descriptors).unwrap_or_default();
                 if self.descriptors.front().is_some_and(|(offset, _)| *offset <= end) {
-                    return Err(ClientError::Descriptors);
+                    return Err(ClientError::TooManyDescriptors);
                 }
                 for (offset, _) in &mut self.descriptors {
                     *offset -= end + 1;
@@ -109,7 +109,7 @@ impl Client {
                 Ok(Some((line, descriptors)))
             }
             None if self.received.len() <= MAX_LINE_BYTES => Ok(None),
-            _ => Err(ClientError::LongLine),
+            _ => Err(ClientError::LineTooLong),
         }
     }
 
@@ -235,7 +235,7 @@ mod tests {
         }
         near.write_all(b"\n").unwrap();
         client.receive().unwrap();
-        assert!(matches!(client.next_line(), Err(ClientError::Descriptors)));
+        assert!(matches!(client.next_line(), Err(ClientError::TooManyDescriptors)));
 
         let (near, far) = UnixStream::pair().unwrap();
         let mut client_of_many = Client::new(far).unwrap();
@@ -245,7 +245,7 @@ mod tests {
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         assert!(ancillary.push(SendAncillaryMessage::ScmRights(&many)));
         sendmsg(&near, &[IoSlice::new(b"{}\n")], &mut ancillary, SendFlags::empty()).unwrap();
-        assert!(matches!(client_of_many.receive(), Err(ClientError::Descriptors)));
+        assert!(matches!(client_of_many.receive(), Err(ClientError::TooManyDescriptors)));
         drop((writer, client, client_of_many));
         assert!(is_closed(&mut reader));
     }
@@ -263,7 +263,7 @@ mod tests {
                 Err(end) => break end,
             }
         };
-        assert!(matches!(end, ClientError::Descriptors));
+        assert!(matches!(end, ClientError::TooManyDescriptors));
         assert_eq!(held, MAX_PENDING_FD_MESSAGES);
     }
 
@@ -280,7 +280,7 @@ mod tests {
                 break end;
             }
         };
-        assert!(matches!(end, ClientError::LongLine));
+        assert!(matches!(end, ClientError::LineTooLong));
 
         let line = [b'y'; 4096];
         let end = loop {

@@ -9,26 +9,26 @@ use vmm_control::{ErrorCode, Notice, PauseReason};
 use super::Control;
 use crate::error::chain;
 use crate::saved::dump::{DumpError, DumpSession};
-use crate::saved::parts::Parts;
+use crate::saved::parts::MachineComponents;
 
 /// An accepted dump request, which a stream thread serves.
 pub(super) struct DumpStream {
     session: DumpSession,
-    parts: Arc<Parts>,
+    parts: Arc<MachineComponents>,
     control: Arc<Control>,
 }
 
 impl DumpStream {
     pub(crate) fn begin(control: &Arc<Control>) -> Result<Self, (ErrorCode, String)> {
-        let not_now = |message: &str| (ErrorCode::NotNow, message.to_owned());
-        let running = control.running.get().ok_or_else(|| not_now("the VMM is still starting"))?;
-        control.check_devices_mutable(running).map_err(|_| not_now(&DumpError::Aborted.to_string()))?;
+        let invalid_state = |message: &str| (ErrorCode::InvalidState, message.to_owned());
+        let running = control.running.get().ok_or_else(|| invalid_state("the VMM is still starting"))?;
+        control.check_devices_mutable(running).map_err(|_| invalid_state(&DumpError::Aborted.to_string()))?;
         let was_running = running.gate.is_open();
         let session = running.saves.dumps().begin().map_err(|error| match error {
-            DumpError::Taken => (ErrorCode::Taken, error.to_string()),
-            _ => not_now(&error.to_string()),
+            DumpError::InProgress => (ErrorCode::InUse, error.to_string()),
+            _ => invalid_state(&error.to_string()),
         })?;
-        let machine = control.machine().ok_or_else(|| not_now("the guest is starting or shutting down"))?;
+        let machine = control.machine().ok_or_else(|| invalid_state("the guest is starting or shutting down"))?;
         if was_running {
             control.notify(Notice::Paused { reason: PauseReason::Requested, quiesced: false });
         }

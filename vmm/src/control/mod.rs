@@ -26,8 +26,8 @@ use serde_json::{Value, json};
 use vmm_control::balloon::check_target;
 use vmm_control::protocol::PROTOCOL_VERSION;
 use vmm_control::{
-    Call, ErrorCode, Hello, HugePages, LiveLimits, Notice, PauseReason, ReleaseClass, Reply, Request, RunState, Status,
-    VmmConfig,
+    Call, ErrorCode, Hello, HugePages, LiveMigrationLimits, Notice, PauseReason, ReleaseClass, Reply, Request,
+    RunState, Status, VmmConfig,
 };
 
 use self::channels::ChannelKeys;
@@ -40,16 +40,16 @@ use crate::devices::legacy::pm::PowerManagement;
 use crate::devices::legacy::serial::SerialPort;
 use crate::event_notifier::EventNotifier;
 use crate::incident::Incidents;
-use crate::io_stop::IoStop;
-use crate::lease::{self, ConfirmError, GrantError, Lease, LeaseChange, Phase};
+use crate::io_stop::IoErrorPause;
+use crate::lease::{self, GrantError, Lease, LeaseChange, Phase, RenewError};
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::size::GuestSize;
-use crate::machine::{EndReason, EndSender, FixedHandles, Machine};
+use crate::machine::{BuiltInDeviceHandles, EndReason, EndReasonSender, Machine};
 use crate::metrics::{self, ExitCounters};
-use crate::saved::channel::Outgoing;
-use crate::saved::incoming::{Incoming, IncomingRejection, RunOrder};
-use crate::saved::parts::Parts;
+use crate::saved::channel::OutgoingChannels;
+use crate::saved::incoming::{Incoming, IncomingRejection, RunPermit};
+use crate::saved::parts::MachineComponents;
 use crate::saved::session::{SaveManager, Session};
 use crate::sync::locked;
 use crate::vnc::{ConnectionOrigin, Screen};
@@ -62,7 +62,7 @@ const MAX_NOTICES: usize = 64;
 /// Maximum age of the cached resident memory figure.
 const OVERHEAD_MAX_AGE: Duration = Duration::from_secs(30);
 
-const STILL_INCOMING: &str = "the incoming guest is not running on this host yet";
+const STILL_INCOMING_MESSAGE: &str = "the incoming guest is not running on this host yet";
 
 /// State that the control thread shares with the other threads.
 pub struct Control {
@@ -71,31 +71,31 @@ pub struct Control {
     release: ReleaseClass,
     console: Arc<ConsoleHub>,
     agent: Arc<AgentChannel>,
-    endings: Arc<EndSender>,
-    running: OnceLock<Running>,
+    end_sender: Arc<EndReasonSender>,
+    running: OnceLock<RuntimeHandles>,
     machine: Mutex<Option<MachineHandle>>,
     notices: Mutex<VecDeque<Notice>>,
     /// Wakes the control thread.
     wake: EventNotifier,
-    ending: AtomicBool,
-    by_signal: AtomicBool,
+    is_shutting_down: AtomicBool,
+    is_signaled: AtomicBool,
     /// Whether any machine has run in this process.
-    ran: AtomicBool,
+    has_run: AtomicBool,
     resets: AtomicU64,
     last_reset_id: Mutex<Option<u64>>,
     huge_pages: Option<HugePages>,
     /// The requested guest memory size, in bytes.
     balloon_target: Mutex<Option<u64>>,
-    overhead: Mutex<Option<(Instant, u64)>>,
+    overhead_bytes: Mutex<Option<(Instant, u64)>>,
     channel_keys: ChannelKeys,
 }
 
 /// Components that live as long as the process.
-pub struct Running {
+pub struct RuntimeHandles {
     pub lease: Arc<Lease>,
     pub gate: Arc<RunGate>,
-    pub io_stop: Arc<IoStop>,
-    pub incidents: Arc<Incidents>,
+    pub io_stop: Arc<IoErrorPause>,
+    pub guest_incidents: Arc<Incidents>,
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
     pub saves: Arc<SaveManager>,
@@ -104,17 +104,17 @@ pub struct Running {
     pub devices: Arc<DeviceManager>,
     pub cdroms: Arc<Cdroms>,
     /// Set if the machine boots firmware.
-    pub screen: Option<Arc<Screen>>,
+    pub display: Option<Arc<Screen>>,
 }
 
 /// Handles to the current machine, which a reset replaces.
 #[derive(Clone)]
 struct MachineHandle {
-    parts: Arc<Parts>,
+    parts: Arc<MachineComponents>,
     pm: Arc<Mutex<PowerManagement>>,
     serial: Arc<Mutex<SerialPort>>,
-    ram: Vec<(u64, u64)>,
-    fixed: FixedHandles,
+    ram_ranges: Vec<(u64, u64)>,
+    fixed_devices: BuiltInDeviceHandles,
 }
 
 /// The response to a request, and its effect on the connection.
@@ -129,10 +129,10 @@ pub(crate) enum Response {
 pub(crate) enum Stream {
     Console,
     Agent,
-    Save { migration: Option<u64>, live: Option<LiveLimits>, channels: Option<Outgoing> },
+    Save { migration: Option<u64>, live: Option<LiveMigrationLimits>, channels: Option<OutgoingChannels> },
     Restore,
-    Screen(ConnectionOrigin),
-    Picture,
+    Vnc(ConnectionOrigin),
+    Screenshot,
     Dump,
 }
 
@@ -143,8 +143,8 @@ impl Stream {
             Self::Agent => "agent",
             Self::Save { .. } => "save",
             Self::Restore => "restore",
-            Self::Screen(_) => "screen",
-            Self::Picture => "screenshot",
+            Self::Vnc(_) => "screen",
+            Self::Screenshot => "screenshot",
             Self::Dump => "dump",
         }
     }
@@ -155,7 +155,7 @@ impl Control {
         config: &VmmConfig,
         console: Arc<ConsoleHub>,
         agent: Arc<AgentChannel>,
-        endings: Arc<EndSender>,
+        end_sender: Arc<EndReasonSender>,
     ) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             hello: Hello {
@@ -169,32 +169,32 @@ impl Control {
             release: config.release,
             console,
             agent,
-            endings,
+            end_sender,
             running: OnceLock::new(),
             machine: Mutex::new(None),
             notices: Mutex::default(),
             wake: EventNotifier::new()?,
-            ending: AtomicBool::new(false),
-            by_signal: AtomicBool::new(false),
-            ran: AtomicBool::new(false),
+            is_shutting_down: AtomicBool::new(false),
+            is_signaled: AtomicBool::new(false),
+            has_run: AtomicBool::new(false),
             resets: AtomicU64::new(0),
             last_reset_id: Mutex::new(None),
             huge_pages: config.huge_pages,
             balloon_target: Mutex::new(None),
-            overhead: Mutex::new(None),
+            overhead_bytes: Mutex::new(None),
             channel_keys: ChannelKeys::default(),
         }))
     }
 
     /// Called once, after the other components are initialized.
-    pub fn connect(&self, running: Running) {
+    pub fn set_running(&self, running: RuntimeHandles) {
         let _ = self.running.set(running);
     }
 
     /// Queues a notice for all clients. Callable from any thread; does not block.
     pub fn notify(&self, notice: Notice) {
         if matches!(notice, Notice::ShuttingDown { .. }) {
-            self.ending.store(true, Ordering::SeqCst);
+            self.is_shutting_down.store(true, Ordering::SeqCst);
         }
         let mut notices = locked(&self.notices);
         if notices.len() == MAX_NOTICES {
@@ -209,16 +209,16 @@ impl Control {
         self.notify(crate::process::lease_notice(change));
     }
 
-    pub fn machine_is(&self, machine: &Machine) {
+    pub fn set_machine(&self, machine: &Machine) {
         *locked(&self.machine) = Some(MachineHandle {
             parts: machine.parts(),
             pm: machine.pm(),
             serial: machine.serial(),
-            ram: machine.host_address_ranges(),
-            fixed: machine.fixed(),
+            ram_ranges: machine.host_address_ranges(),
+            fixed_devices: machine.built_in_devices(),
         });
         self.resizes.set_present(machine.hotplugged());
-        let balloon = machine.fixed().balloon;
+        let balloon = machine.built_in_devices().balloon;
         // An incoming guest keeps the balloon target that was set on the source.
         let mut target = locked(&self.balloon_target);
         balloon.set_target(*target.get_or_insert_with(|| balloon.counters().target_bytes));
@@ -228,7 +228,7 @@ impl Control {
 
     /// Called when the machine's vCPUs have started.
     pub fn mark_machine_running(&self) {
-        let is_first = !self.ran.swap(true, Ordering::SeqCst);
+        let is_first = !self.has_run.swap(true, Ordering::SeqCst);
         // For an incoming guest, the notice is sent when it resumes.
         let is_incoming = self.running.get().is_some_and(|running| running.incoming.is_some());
         if is_first && !is_incoming {
@@ -253,17 +253,17 @@ impl Control {
     }
 
     /// Powers the guest off in response to a signal.
-    pub(crate) fn end_by_signal(&self) {
-        self.by_signal.store(true, Ordering::SeqCst);
+    pub(crate) fn terminate_on_signal(&self) {
+        self.is_signaled.store(true, Ordering::SeqCst);
         self.terminate();
     }
 
-    pub(crate) fn got_signal(&self) -> bool {
-        self.by_signal.load(Ordering::SeqCst)
+    pub(crate) fn was_signaled(&self) -> bool {
+        self.is_signaled.load(Ordering::SeqCst)
     }
 
     fn terminate(&self) {
-        self.endings.post(EndReason::PoweredOff);
+        self.end_sender.post(EndReason::PoweredOff);
         if let Some(incoming) = self.running.get().and_then(|running| running.incoming.as_ref()) {
             incoming.end();
         }
@@ -273,7 +273,7 @@ impl Control {
     pub(crate) fn handle_request(&self, request: Request, descriptors: Vec<OwnedFd>) -> Response {
         let id = request.id;
         let Some(running) = self.running.get() else {
-            let reply = Reply::error(id, ErrorCode::NotNow, "the VMM is still starting");
+            let reply = Reply::error(id, ErrorCode::InvalidState, "the VMM is still starting");
             return Response::Reply(reply);
         };
         if let Some(reason) = running.devices.passthrough.get().and_then(|it| passthrough::rejection(it, &request.call))
@@ -283,41 +283,41 @@ impl Control {
         let reply = match request.call {
             Call::Hello => Reply::ok(id, Hello { epoch: running.lease.epoch(), ..self.hello.clone() }),
             Call::Status => Reply::ok(id, self.status(running)),
-            Call::Confirm { epoch, deadline_ns } => match running.lease.confirm(epoch, deadline_ns) {
+            Call::Confirm { epoch, deadline_ns } => match running.lease.renew(epoch, deadline_ns) {
                 Ok(deadline_ns) => Reply::ok(id, json!({ "deadline_ns": deadline_ns })),
-                Err(error) => Reply::error(id, confirm_error_code(error), error.to_string()),
+                Err(error) => Reply::error(id, renew_error_code(error), error.to_string()),
             },
             Call::ArmLease { epoch, deadline_ns } => match self.arm_lease(running, epoch, deadline_ns) {
                 Ok(deadline_ns) => Reply::ok(id, json!({ "deadline_ns": deadline_ns })),
                 Err((code, message)) => Reply::error(id, code, message),
             },
             Call::Pause => {
-                running.gate.shut(StopReason::Requested);
+                running.gate.close(StopReason::Requested);
                 self.notify(Notice::Paused { reason: PauseReason::Requested, quiesced: false });
                 Reply::ok(id, json!({}))
             }
             Call::Resume => {
                 if let Err(rejection) = running.saves.resume(None) {
-                    return Response::Reply(Reply::error(id, ErrorCode::NotNow, rejection.to_string()));
+                    return Response::Reply(Reply::error(id, ErrorCode::InvalidState, rejection.to_string()));
                 }
                 running.gate.open(StopReason::Requested);
-                if running.gate.holds(StopReason::IoError) {
+                if running.gate.is_closed_for(StopReason::IoError) {
                     running.io_stop.resume(&running.devices.disks());
                 }
-                running.incidents.resume();
+                running.guest_incidents.resume();
                 if running.gate.is_open() {
                     self.notify(Notice::Resumed);
                 }
                 Reply::ok(id, json!({}))
             }
-            Call::GoOn { migration } => match running.saves.resume(Some(migration)) {
+            Call::ResumeAfterAbort { migration } => match running.saves.resume(Some(migration)) {
                 Ok(resumed) => {
                     if resumed && running.gate.is_open() {
                         self.notify(Notice::Resumed);
                     }
                     Reply::ok(id, json!({}))
                 }
-                Err(rejection) => Reply::error(id, ErrorCode::NotNow, rejection.to_string()),
+                Err(rejection) => Reply::error(id, ErrorCode::InvalidState, rejection.to_string()),
             },
             Call::PowerButton => match self.machine() {
                 Some(machine) => {
@@ -326,14 +326,14 @@ impl Control {
                     locked(&machine.pm).press_power_button();
                     Reply::ok(id, json!({}))
                 }
-                None => Reply::error(id, ErrorCode::NotNow, "the guest is restarting or shutting down"),
+                None => Reply::error(id, ErrorCode::InvalidState, "the guest is restarting or shutting down"),
             },
             Call::PowerOff => {
                 self.terminate();
                 Reply::ok(id, json!({}))
             }
             Call::Reset { .. } if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) => {
-                Reply::error(id, ErrorCode::NotNow, STILL_INCOMING)
+                Reply::error(id, ErrorCode::InvalidState, STILL_INCOMING_MESSAGE)
             }
             Call::Reset { id: reset_id } => {
                 self.reset_once(reset_id);
@@ -341,17 +341,17 @@ impl Control {
             }
             Call::BalloonSet { bytes } => match self.check_devices_mutable(running) {
                 Ok(()) => self.set_balloon(id, bytes),
-                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
+                Err(error_text) => Reply::error(id, ErrorCode::InvalidState, error_text),
             },
             Call::ConsoleAttach => return Response::Stream(Stream::Console, Reply::ok(id, json!({}))),
             Call::AgentAttach => return Response::Stream(Stream::Agent, Reply::ok(id, json!({}))),
-            Call::ScreenAttach => {
-                return Response::Stream(Stream::Screen(ConnectionOrigin::Now), Reply::ok(id, json!({})));
+            Call::VncAttach => {
+                return Response::Stream(Stream::Vnc(ConnectionOrigin::New), Reply::ok(id, json!({})));
             }
-            Call::ScreenGoesOn => {
-                return Response::Stream(Stream::Screen(ConnectionOrigin::Before), Reply::ok(id, json!({})));
+            Call::VncResume => {
+                return Response::Stream(Stream::Vnc(ConnectionOrigin::Migrated), Reply::ok(id, json!({})));
             }
-            Call::PictureAttach => return Response::Stream(Stream::Picture, Reply::ok(id, json!({}))),
+            Call::ScreenshotAttach => return Response::Stream(Stream::Screenshot, Reply::ok(id, json!({}))),
             Call::SaveAttach { migration, live } => {
                 return Response::Stream(Stream::Save { migration, live, channels: None }, Reply::ok(id, json!({})));
             }
@@ -371,7 +371,7 @@ impl Control {
             Call::SaveOverChannels { migration, live, peer_key, compression } => {
                 match self.channel_keys.channels(migration, peer_key, descriptors) {
                     Ok(channels) => {
-                        let channels = Some(Outgoing { channels, compression });
+                        let channels = Some(OutgoingChannels { channels, compression });
                         let stream = Stream::Save { migration: Some(migration), live: Some(live), channels };
                         return Response::Stream(stream, Reply::ok(id, json!({})));
                     }
@@ -380,7 +380,7 @@ impl Control {
             }
             Call::RestoreAttach => return Response::Stream(Stream::Restore, Reply::ok(id, json!({}))),
             Call::Run { epoch, deadline_ns, started_marker } => {
-                match self.run_order(running, RunOrder { epoch, deadline_ns, started_marker }) {
+                match self.handle_run(running, RunPermit { epoch, deadline_ns, started_marker }) {
                     Ok(()) => Reply::ok(id, json!({})),
                     Err((code, error_text)) => Reply::error(id, code, error_text),
                 }
@@ -390,11 +390,11 @@ impl Control {
                 Ok(()) => {
                     devices::change_medium(&running.cdroms, id, &drive, name.map(|name| (name, bytes)), descriptors)
                 }
-                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
+                Err(error_text) => Reply::error(id, ErrorCode::InvalidState, error_text),
             },
             Call::DiskFiles { epoch, .. } if epoch != running.lease.epoch() => {
-                let epoch_error = ConfirmError::WrongEpoch { mine: running.lease.epoch(), asked: epoch };
-                Reply::error(id, confirm_error_code(epoch_error), epoch_error.to_string())
+                let epoch_error = RenewError::WrongEpoch { current: running.lease.epoch(), requested: epoch };
+                Reply::error(id, renew_error_code(epoch_error), epoch_error.to_string())
             }
             Call::StartDirtyLog { disk, session } => devices::with_dirty_log(&running.devices, id, &disk, |log| {
                 log.start(session);
@@ -416,7 +416,7 @@ impl Control {
             | Call::SetLink { .. }
             | Call::CloseDisks { .. }) => match self.check_devices_mutable(running) {
                 Ok(()) => devices::handle_request(&running.devices, id, call, descriptors),
-                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
+                Err(error_text) => Reply::error(id, ErrorCode::InvalidState, error_text),
             },
             Call::Resize { vcpus, memory_bytes } => match self.resize(running, GuestSize { vcpus, memory_bytes }) {
                 Ok(()) => Reply::ok(id, json!({})),
@@ -430,67 +430,67 @@ impl Control {
         Response::Reply(reply)
     }
 
-    fn arm_lease(&self, running: &Running, epoch: u64, deadline_ns: u64) -> Result<u64, (ErrorCode, String)> {
-        self.check_devices_mutable(running).map_err(|message| (ErrorCode::NotNow, message.to_owned()))?;
+    fn arm_lease(&self, running: &RuntimeHandles, epoch: u64, deadline_ns: u64) -> Result<u64, (ErrorCode, String)> {
+        self.check_devices_mutable(running).map_err(|message| (ErrorCode::InvalidState, message.to_owned()))?;
         running.lease.arm(epoch, deadline_ns).map_err(|error| match error {
-            GrantError::Deadline(error) => (confirm_error_code(error), error.to_string()),
+            GrantError::Deadline(error) => (renew_error_code(error), error.to_string()),
             GrantError::Timer(error) => (ErrorCode::Failed, format!("cannot arm the lease timers: {error}")),
         })
     }
 
-    fn run_order(&self, running: &Running, run_order: RunOrder) -> Result<(), (ErrorCode, String)> {
-        match (self.release, run_order.deadline_ns) {
+    fn handle_run(&self, running: &RuntimeHandles, permit: RunPermit) -> Result<(), (ErrorCode, String)> {
+        match (self.release, permit.deadline_ns) {
             (ReleaseClass::Lease, Some(deadline_ns)) => {
-                lease::check_deadline(deadline_ns).map_err(|error| (confirm_error_code(error), error.to_string()))?;
+                lease::check_deadline(deadline_ns).map_err(|error| (renew_error_code(error), error.to_string()))?;
             }
             (ReleaseClass::Lease, None) => {
                 let error_text = "a guest of release class lease requires an initial lease deadline";
                 return Err((ErrorCode::BadDeadline, error_text.to_owned()));
             }
-            (_, Some(_)) => return Err((ErrorCode::NoLease, ConfirmError::NoLease.to_string())),
+            (_, Some(_)) => return Err((ErrorCode::NoLease, RenewError::NoLease.to_string())),
             (_, None) => {}
         }
         let incoming = running.incoming.as_ref().ok_or(IncomingRejection::NotIncoming);
         incoming
-            .and_then(|incoming| incoming.order(run_order))
-            .map_err(|rejection| (ErrorCode::NotNow, rejection.to_string()))
+            .and_then(|incoming| incoming.set_permit(permit))
+            .map_err(|rejection| (ErrorCode::InvalidState, rejection.to_string()))
     }
 
-    pub(crate) fn screen(&self) -> Result<&Arc<Screen>, (ErrorCode, String)> {
-        let running = self.running.get().ok_or((ErrorCode::NotNow, "the VMM is still starting".to_owned()))?;
+    pub(crate) fn display(&self) -> Result<&Arc<Screen>, (ErrorCode, String)> {
+        let running = self.running.get().ok_or((ErrorCode::InvalidState, "the VMM is still starting".to_owned()))?;
         let no_console = || {
             (
                 ErrorCode::NotFound,
                 "a machine without firmware has no graphical console; use the serial console".to_owned(),
             )
         };
-        running.screen.as_ref().ok_or_else(no_console)
+        running.display.as_ref().ok_or_else(no_console)
     }
 
     /// Starts a save on the requesting connection. The guest is paused at once or, with `live`, after pre-copy.
     pub(crate) fn begin_save(
         &self,
         migration: Option<u64>,
-        live: Option<LiveLimits>,
-    ) -> Result<(Session, Arc<Parts>), (ErrorCode, String)> {
-        let not_now = |error_text: &str| (ErrorCode::NotNow, error_text.to_owned());
-        let running = self.running.get().ok_or_else(|| not_now("the VMM is still starting"))?;
+        live: Option<LiveMigrationLimits>,
+    ) -> Result<(Session, Arc<MachineComponents>), (ErrorCode, String)> {
+        let invalid_state = |error_text: &str| (ErrorCode::InvalidState, error_text.to_owned());
+        let running = self.running.get().ok_or_else(|| invalid_state("the VMM is still starting"))?;
         if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) {
-            return Err(not_now(STILL_INCOMING));
+            return Err(invalid_state(STILL_INCOMING_MESSAGE));
         }
         if migration.is_some() && running.devices.switch_status().is_some() {
-            return Err(not_now("the guest's disks are being switched to other files"));
+            return Err(invalid_state("the guest's disks are being switched to other files"));
         }
         if let Some(ports) = running.devices.usb() {
-            ports.check_savable().map_err(|reason| not_now(&reason))?;
+            ports.check_savable().map_err(|reason| invalid_state(&reason))?;
         }
         if self.resizes.planned().is_some() {
-            return Err(not_now(resize::RESIZE_IN_PROGRESS));
+            return Err(invalid_state(resize::RESIZE_IN_PROGRESS));
         }
-        running.devices.check_settled().map_err(|rejection| not_now(&rejection.to_string()))?;
-        let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or shutting down"))?;
+        running.devices.check_no_plug_in_progress().map_err(|rejection| invalid_state(&rejection.to_string()))?;
+        let machine = self.machine().ok_or_else(|| invalid_state("the guest is restarting or shutting down"))?;
         let session =
-            running.saves.begin(migration, live).map_err(|rejection| (ErrorCode::Taken, rejection.to_string()))?;
+            running.saves.begin(migration, live).map_err(|rejection| (ErrorCode::InUse, rejection.to_string()))?;
         if live.is_none() {
             self.notify_paused_for_save();
         }
@@ -506,7 +506,8 @@ impl Control {
     pub(crate) fn reserve_incoming(&self) -> Result<Arc<Incoming>, (ErrorCode, String)> {
         let incoming = self.running.get().and_then(|running| running.incoming.clone());
         let to_fault = |rejection: IncomingRejection| {
-            let code = if rejection == IncomingRejection::Taken { ErrorCode::Taken } else { ErrorCode::NotNow };
+            let code =
+                if rejection == IncomingRejection::InProgress { ErrorCode::InUse } else { ErrorCode::InvalidState };
             (code, rejection.to_string())
         };
         let incoming = incoming.ok_or_else(|| to_fault(IncomingRejection::NotIncoming))?;
@@ -515,9 +516,9 @@ impl Control {
     }
 
     /// Checks that devices may change. They must not while the guest is saved, being saved or incoming.
-    fn check_devices_mutable(&self, running: &Running) -> Result<(), &'static str> {
+    fn check_devices_mutable(&self, running: &RuntimeHandles) -> Result<(), &'static str> {
         if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) {
-            return Err(STILL_INCOMING);
+            return Err(STILL_INCOMING_MESSAGE);
         }
         match running.saves.status() {
             None => Ok(()),
@@ -535,7 +536,7 @@ impl Control {
         let mut target = locked(&self.balloon_target);
         *target = Some(bytes);
         if let Some(machine) = self.machine() {
-            machine.fixed.balloon.set_target(bytes);
+            machine.fixed_devices.balloon.set_target(bytes);
         }
         Reply::ok(id, json!({ "target_bytes": bytes }))
     }
@@ -544,28 +545,28 @@ impl Control {
         let mut last = locked(&self.last_reset_id);
         if *last != Some(reset_id) {
             *last = Some(reset_id);
-            self.endings.post(EndReason::Reset);
+            self.end_sender.post(EndReason::Reset);
         }
     }
 
-    fn status(&self, running: &Running) -> Status {
+    fn status(&self, running: &RuntimeHandles) -> Status {
         let phase = running.lease.phase();
         let paused = |reason| RunState::Paused { reason };
         let incoming = running.incoming.as_ref().and_then(|incoming| incoming.status());
         let io_error = running.io_stop.fault();
-        let run = if self.ending.load(Ordering::SeqCst) {
+        let run = if self.is_shutting_down.load(Ordering::SeqCst) {
             RunState::ShuttingDown
         } else if phase != Phase::Valid {
             paused(PauseReason::LeaseExpired)
         } else if io_error.is_some() {
             paused(PauseReason::IoError)
-        } else if running.gate.holds(StopReason::Saved) {
+        } else if running.gate.is_closed_for(StopReason::Saved) {
             paused(PauseReason::Saved)
         } else if incoming.is_some() {
             paused(PauseReason::Incoming)
-        } else if let Some(reason) = running.incidents.paused() {
+        } else if let Some(reason) = running.guest_incidents.pause_reason() {
             paused(reason)
-        } else if running.gate.holds(StopReason::Requested) || running.saves.dumps().is_active() {
+        } else if running.gate.is_closed_for(StopReason::Requested) || running.saves.dumps().is_active() {
             // With `Saved`, hostd would keep probing the guest, and reset it during a long dump.
             paused(PauseReason::Requested)
         } else {
@@ -578,30 +579,30 @@ impl Control {
             deadline_ns: running.lease.deadline_ns(),
             vcpus: size.vcpus,
             boot_time_us: running.boot_time.microseconds(),
-            overhead_bytes: self.overhead(),
+            overhead_bytes: self.overhead_bytes(),
             resets: self.resets.load(Ordering::Relaxed),
-            starting: !self.ran.load(Ordering::SeqCst),
-            agent_open: self.agent.guest_open(),
+            starting: !self.has_run.load(Ordering::SeqCst),
+            agent_open: self.agent.is_guest_open(),
             io_error,
             saving: running.saves.status(),
             incoming,
-            panic: running.incidents.panic(),
-            panics: running.incidents.panics(),
-            watchdog_expired: running.incidents.watchdog_expired(),
+            panic: running.guest_incidents.panic(),
+            panics: running.guest_incidents.panics(),
+            watchdog_expired: running.guest_incidents.watchdog_expired(),
             devices: running.devices.status(),
-            switch: running.devices.switch_status(),
-            written: running.devices.written(),
+            disk_switch: running.devices.switch_status(),
+            written_end_offsets: running.devices.written_ends(),
             usb_devices: running.devices.usb().map(|ports| ports.status()).unwrap_or_default(),
             memory_bytes: Some(size.memory_bytes),
-            files_wanted: running.devices.files_wanted(),
+            disks_needing_files: running.devices.disks_needing_files(),
             media: running.cdroms.media(),
             ejected: running.cdroms.ejected(),
         }
     }
 
-    fn overhead(&self) -> Option<u64> {
-        let ram = self.machine()?.ram;
-        let mut cached = locked(&self.overhead);
+    fn overhead_bytes(&self) -> Option<u64> {
+        let ram = self.machine()?.ram_ranges;
+        let mut cached = locked(&self.overhead_bytes);
         if let Some((measured_at, bytes)) = *cached
             && measured_at.elapsed() < OVERHEAD_MAX_AGE
         {
@@ -612,43 +613,43 @@ impl Control {
         Some(bytes)
     }
 
-    fn metrics(&self, running: &Running) -> Value {
+    fn metrics(&self, running: &RuntimeHandles) -> Value {
         let exits = &running.exits;
         let lease = running.lease.counters();
-        let (console_bytes, console_bytes_left_out) = self.console.counters();
+        let (console_bytes, console_bytes_dropped) = self.console.output_and_dropped_bytes();
         json!({
             "exits_port": exits.port.get(),
             "exits_memory": exits.memory.get(),
             "exits_interrupted": exits.interrupted.get(),
             "guest_faults": exits.faults.get(),
             "resets": self.resets.load(Ordering::Relaxed),
-            "guest_panics": running.incidents.panics(),
-            "watchdog_expired": running.incidents.watchdog_expired(),
-            "lease_confirmed": lease.confirmed.get(),
-            "lease_refused": lease.refused.get(),
+            "guest_panics": running.guest_incidents.panics(),
+            "watchdog_expired": running.guest_incidents.watchdog_expired(),
+            "lease_confirmed": lease.renewed.get(),
+            "lease_refused": lease.rejected.get(),
             "lease_expired": lease.expired.get(),
             "lease_resumed": lease.resumed.get(),
             "drain_failures": lease.drain_failures.get(),
             "console_bytes": console_bytes,
-            "console_bytes_left_out": console_bytes_left_out,
+            "console_bytes_left_out": console_bytes_dropped,
             "agent": self.agent.counters(),
             "log_lines_lost": crate::log::lost_lines(),
             "boot_time_us": running.boot_time.microseconds(),
-            "overhead_bytes": self.overhead(),
+            "overhead_bytes": self.overhead_bytes(),
             "disks": devices::disk_counters(&running.devices),
             "nics": devices::nic_counters(&running.devices),
             "pci_devices": running.devices.passthrough.get().map_or_else(|| json!({}), |it| it.metrics()),
             "cdroms": devices::cdrom_counters(&running.cdroms),
-            "balloon": self.machine().map(|machine| machine.fixed.balloon.counters()),
-            "rng": self.machine().map(|machine| json!(*machine.fixed.rng)),
+            "balloon": self.machine().map(|machine| machine.fixed_devices.balloon.counters()),
+            "rng": self.machine().map(|machine| json!(*machine.fixed_devices.rng)),
         })
     }
 }
 
-fn confirm_error_code(error: ConfirmError) -> ErrorCode {
+fn renew_error_code(error: RenewError) -> ErrorCode {
     match error {
-        ConfirmError::NoLease => ErrorCode::NoLease,
-        ConfirmError::WrongEpoch { .. } => ErrorCode::WrongEpoch,
-        ConfirmError::TooFar { .. } | ConfirmError::Passed { .. } => ErrorCode::BadDeadline,
+        RenewError::NoLease => ErrorCode::NoLease,
+        RenewError::WrongEpoch { .. } => ErrorCode::WrongEpoch,
+        RenewError::DeadlineTooFar { .. } | RenewError::DeadlinePassed { .. } => ErrorCode::BadDeadline,
     }
 }

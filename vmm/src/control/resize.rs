@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vmm_control::{ErrorCode, VmmConfig};
 
-use super::{Control, Running};
+use super::{Control, RuntimeHandles};
 use crate::machine::Machine;
 use crate::machine::resize::ResizeError;
 use crate::machine::size::{GuestSize, Hotplugged, SizeLimits};
@@ -34,7 +34,7 @@ struct State {
 
 impl ResizeRequests {
     pub(crate) fn new(config: &VmmConfig) -> Self {
-        Self { limits: SizeLimits::of(config), state: Mutex::default(), finished: Condvar::new() }
+        Self { limits: SizeLimits::from_config(config), state: Mutex::default(), finished: Condvar::new() }
     }
 
     pub(crate) fn size(&self) -> GuestSize {
@@ -51,7 +51,7 @@ impl ResizeRequests {
 
     /// Succeeds only if the guest has the requested size.
     fn submit(&self, requested: GuestSize, wake_main_thread: impl FnOnce()) -> ResizeResult {
-        let in_progress = || Err((ErrorCode::NotNow, RESIZE_IN_PROGRESS.to_owned()));
+        let in_progress = || Err((ErrorCode::InvalidState, RESIZE_IN_PROGRESS.to_owned()));
         let mut state = locked(&self.state);
         if state.planned.is_some() {
             return in_progress();
@@ -73,7 +73,8 @@ impl ResizeRequests {
 
     fn finish(&self, result: Result<(), ResizeError>) {
         let error = result.err().map(|error| {
-            let code = if matches!(error, ResizeError::GuestNotReady) { ErrorCode::NotNow } else { ErrorCode::Failed };
+            let code =
+                if matches!(error, ResizeError::GuestNotReady) { ErrorCode::InvalidState } else { ErrorCode::Failed };
             (code, crate::error::chain(&error))
         });
         let mut state = locked(&self.state);
@@ -83,18 +84,18 @@ impl ResizeRequests {
 }
 
 impl Control {
-    pub(super) fn resize(&self, running: &Running, requested: GuestSize) -> ResizeResult {
-        self.check_devices_mutable(running).map_err(|message| (ErrorCode::NotNow, message.to_owned()))?;
-        self.resizes.submit(requested, || self.endings.wake_owner())
+    pub(super) fn resize(&self, running: &RuntimeHandles, requested: GuestSize) -> ResizeResult {
+        self.check_devices_mutable(running).map_err(|message| (ErrorCode::InvalidState, message.to_owned()))?;
+        self.resizes.submit(requested, || self.end_sender.wake_owner())
     }
 
     /// Applies the pending request, if any. Called by the main thread.
     pub(crate) fn apply_resize(&self, machine: &mut Machine) {
         let Some(planned) = self.resizes.planned() else { return };
         let result = machine.grow(&planned);
-        // The balloon keeps its size, so the target grows with the memory. `machine_is` reads it back.
+        // The balloon keeps its size, so the target grows with the memory. `set_machine` reads it back.
         *locked(&self.balloon_target) = None;
-        self.machine_is(machine);
+        self.set_machine(machine);
         self.resizes.finish(result);
     }
 }
@@ -109,8 +110,8 @@ mod tests {
         let requests = ResizeRequests::new(&config());
         let retry = |to| requests.submit(to, || panic!("nothing new to apply")).map_err(|(code, _)| code);
         assert_eq!(retry(size(5, 512)), Err(ErrorCode::BadRequest));
-        assert_eq!(requests.submit(size(2, 1024), || ()).unwrap_err().0, ErrorCode::NotNow);
-        assert_eq!(retry(size(2, 1024)), Err(ErrorCode::NotNow));
+        assert_eq!(requests.submit(size(2, 1024), || ()).unwrap_err().0, ErrorCode::InvalidState);
+        assert_eq!(retry(size(2, 1024)), Err(ErrorCode::InvalidState));
         assert_eq!(requests.planned(), Some(Hotplugged { vcpus: 1, dimms: vec![512 << 20] }));
         assert_eq!(requests.size(), size(1, 512));
 

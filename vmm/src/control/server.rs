@@ -24,15 +24,15 @@ use crate::agent_channel::{self, AgentChannelError, AgentClient};
 use crate::console_hub::{self, ConsoleClient, ConsoleSource};
 use crate::event_notifier::readable;
 use crate::program_pages;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::saved::incoming::{Incoming, Source};
-use crate::saved::parts::Parts;
+use crate::saved::parts::MachineComponents;
 use crate::saved::session::Session;
 use crate::sync::locked;
 use crate::vnc::{self, Screen, Viewer};
 
 /// Timeout for sending the last line-protocol bytes before a connection becomes a stream.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
+const STREAM_UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
@@ -62,7 +62,7 @@ fn signals() -> SigSet {
 /// The control thread.
 pub struct ControlServer {
     control: Arc<Control>,
-    finish: Arc<AtomicBool>,
+    shutdown: Arc<AtomicBool>,
     thread: JoinHandle<()>,
     path: PathBuf,
 }
@@ -73,23 +73,23 @@ impl ControlServer {
         let listener = listen(path).map_err(|source| ServerError::Listen { path: path.to_owned(), source })?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let signals = SignalFd::with_flags(&signals(), flags).map_err(|e| ServerError::Signals(e.into()))?;
-        let finish = Arc::new(AtomicBool::new(false));
-        let mut server = Loop {
+        let shutdown = Arc::new(AtomicBool::new(false));
+        let mut server = EventLoop {
             control: Arc::clone(&control),
-            finish: Arc::clone(&finish),
+            shutdown: Arc::clone(&shutdown),
             listener,
             signals,
             clients: Vec::new(),
-            streams: Arc::new(AtomicUsize::new(0)),
+            stream_count: Arc::new(AtomicUsize::new(0)),
             served_client: false,
         };
-        let thread = Role::Control.spawn("", move || server.run()).map_err(ServerError::Thread)?;
-        Ok(Self { control, finish, thread, path: path.to_owned() })
+        let thread = ThreadRole::Control.spawn("", move || server.run()).map_err(ServerError::Thread)?;
+        Ok(Self { control, shutdown, thread, path: path.to_owned() })
     }
 
     /// Sends the last notices, closes all connections, removes the socket.
-    pub fn finish(self) {
-        self.finish.store(true, Ordering::SeqCst);
+    pub fn shutdown(self) {
+        self.shutdown.store(true, Ordering::SeqCst);
         self.control.wake.notify();
         if self.thread.join().is_err() {
             tracing::error!("the control thread panicked");
@@ -113,26 +113,26 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-struct Loop {
+struct EventLoop {
     control: Arc<Control>,
-    finish: Arc<AtomicBool>,
+    shutdown: Arc<AtomicBool>,
     listener: UnixListener,
     signals: SignalFd,
     clients: Vec<Client>,
     /// Number of connections upgraded to byte streams. Each has a thread.
-    streams: Arc<AtomicUsize>,
+    stream_count: Arc<AtomicUsize>,
     /// Whether a client was served since the last poll.
     served_client: bool,
 }
 
 /// The guest's end of a connection that became a stream.
-enum GuestEnd {
+enum StreamEndpoint {
     Console(ConsoleClient),
     Agent(AgentClient),
-    Save(Session, Arc<Parts>, Arc<Control>),
+    Save(Session, Arc<MachineComponents>, Arc<Control>),
     Restore(IncomingSlot),
-    Screen(Box<Viewer>),
-    Picture(Arc<Screen>),
+    Vnc(Box<Viewer>),
+    Screenshot(Arc<Screen>),
     Dump(DumpStream),
 }
 
@@ -156,22 +156,22 @@ impl Drop for IncomingSlot {
 }
 
 /// Idle time after the last response, after which the pages used for requests are released.
-const IDLE_DELAY_MS: u8 = 100;
+const PAGE_RELEASE_IDLE_MS: u8 = 100;
 
 /// The result of a poll.
 #[derive(Default)]
 struct PollResult {
     listener: bool,
     signals: bool,
-    input: bool,
+    serial_input: bool,
     clients: Vec<PollFlags>,
 }
 
-impl Loop {
+impl EventLoop {
     fn run(&mut self) {
         loop {
             // Read before sending, so that all notices queued before `finish` was set are sent.
-            let finish = self.finish.load(Ordering::SeqCst);
+            let finish = self.shutdown.load(Ordering::SeqCst);
             self.send_notices();
             if finish {
                 return;
@@ -187,10 +187,10 @@ impl Loop {
             if ready.signals {
                 self.handle_signals();
             }
-            if ready.input
+            if ready.serial_input
                 && let Some(machine) = self.control.machine()
             {
-                locked(&machine.serial).take_input();
+                locked(&machine.serial).fill_rx_fifo();
             }
             self.serve_clients(&ready.clients);
             if ready.listener {
@@ -201,7 +201,7 @@ impl Loop {
 
     fn wait(&self, served_client: bool) -> io::Result<PollResult> {
         let machine = self.control.machine();
-        let input = machine.as_ref().map(|m| locked(&m.serial).input_ready());
+        let input = machine.as_ref().map(|m| locked(&m.serial).console_device());
         let listener_interest = if self.clients.len() < MAX_CLIENTS { PollFlags::POLLIN } else { PollFlags::empty() };
         let mut fds = vec![
             PollFd::new(self.listener.as_fd(), listener_interest),
@@ -214,9 +214,9 @@ impl Loop {
             fds.push(PollFd::new(client.stream().as_fd(), interest));
         }
         if let Some(console) = &input {
-            fds.push(readable(console.ready()));
+            fds.push(readable(console.notifier()));
         }
-        let mut polled = poll(&mut fds, if served_client { IDLE_DELAY_MS.into() } else { PollTimeout::NONE });
+        let mut polled = poll(&mut fds, if served_client { PAGE_RELEASE_IDLE_MS.into() } else { PollTimeout::NONE });
         if polled == Ok(0) {
             // Handling a request touches code all over the binary, and the kernel maps 64 KiB around each fault.
             // Release those pages now that the thread is idle, along with those used during boot, including the
@@ -233,20 +233,20 @@ impl Loop {
             Err(error) => return Err(error.into()),
         }
         let polled = |index: usize| fds[index].revents().unwrap_or(PollFlags::empty());
-        let first_client = 3;
+        let (listener_index, signals_index, wake_index, first_client) = (0, 1, 2, 3);
         let after_clients = first_client + self.clients.len();
-        if !polled(2).is_empty() {
+        if !polled(wake_index).is_empty() {
             self.control.wake.clear();
         }
         let input_ready = input.is_some() && !polled(after_clients).is_empty();
         if input_ready && let Some(console) = &input {
             // Clear before reading the input, so that later input notifies again.
-            console.ready().clear();
+            console.notifier().clear();
         }
         Ok(PollResult {
-            listener: !polled(0).is_empty(),
-            signals: !polled(1).is_empty(),
-            input: input_ready,
+            listener: !polled(listener_index).is_empty(),
+            signals: !polled(signals_index).is_empty(),
+            serial_input: input_ready,
             clients: (first_client..after_clients).map(polled).collect(),
         })
     }
@@ -254,7 +254,7 @@ impl Loop {
     fn handle_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
             tracing::info!(signal = signal.ssi_signo, "powering off the guest on signal");
-            self.control.end_by_signal();
+            self.control.terminate_on_signal();
         }
     }
 
@@ -324,8 +324,8 @@ impl Loop {
 
     fn upgrade_to_stream(&mut self, mut client: Client, stream: Stream, reply: Reply) {
         let name = stream.name();
-        let guest_end = match self.attach(stream) {
-            Ok(guest_end) => guest_end,
+        let endpoint = match self.attach(stream) {
+            Ok(endpoint) => endpoint,
             Err((code, message)) => {
                 let rejection = Reply::error(reply.id, code, message);
                 if client.send(&Message::Reply(rejection).encode()).is_ok() {
@@ -334,10 +334,10 @@ impl Loop {
                 return;
             }
         };
-        let streams = Arc::clone(&self.streams);
+        let streams = Arc::clone(&self.stream_count);
         streams.fetch_add(1, Ordering::SeqCst);
         let count_guard = StreamCountGuard(streams);
-        let spawned = Role::Stream.spawn("", move || {
+        let spawned = ThreadRole::Stream.spawn("", move || {
             let _counted = count_guard;
             let (socket, received, mut unsent) = client.into_stream();
             unsent.extend(Message::Reply(reply).encode());
@@ -345,7 +345,7 @@ impl Loop {
                 tracing::debug!(stream = name, %error, "cannot send the reply to a stream client");
                 return;
             }
-            match guest_end.serve(socket, received) {
+            match endpoint.serve(socket, received) {
                 Ok(end) => tracing::debug!(stream = name, end, "stream closed"),
                 Err(error) => tracing::debug!(stream = name, %error, "stream failed"),
             }
@@ -355,69 +355,71 @@ impl Loop {
         }
     }
 
-    fn attach(&self, stream: Stream) -> Result<GuestEnd, (ErrorCode, String)> {
-        let is_console_stream = matches!(stream, Stream::Console | Stream::Screen(_) | Stream::Picture);
-        if is_console_stream && self.streams.load(Ordering::SeqCst) >= MAX_STREAMS {
+    fn attach(&self, stream: Stream) -> Result<StreamEndpoint, (ErrorCode, String)> {
+        let is_console_stream = matches!(stream, Stream::Console | Stream::Vnc(_) | Stream::Screenshot);
+        if is_console_stream && self.stream_count.load(Ordering::SeqCst) >= MAX_STREAMS {
             return Err((
-                ErrorCode::Taken,
+                ErrorCode::InUse,
                 format!("the guest already has the maximum of {MAX_STREAMS} console connections; close one"),
             ));
         }
         match stream {
             Stream::Console => {
                 let console = self.control.console.attach();
-                console.map(GuestEnd::Console).map_err(|error| (ErrorCode::Failed, error.to_string()))
+                console.map(StreamEndpoint::Console).map_err(|error| (ErrorCode::Failed, error.to_string()))
             }
-            Stream::Agent => self.control.agent.attach().map(GuestEnd::Agent).map_err(|error| {
+            Stream::Agent => self.control.agent.attach().map(StreamEndpoint::Agent).map_err(|error| {
                 let code = match error {
-                    AgentChannelError::Taken => ErrorCode::Taken,
+                    AgentChannelError::AlreadyAttached => ErrorCode::InUse,
                     AgentChannelError::EventFd(_) => ErrorCode::Failed,
                 };
                 (code, error.to_string())
             }),
-            Stream::Screen(origin) => {
-                let viewer = self.control.screen()?.attach(origin);
-                viewer.map(Box::new).map(GuestEnd::Screen).map_err(|error| (ErrorCode::Taken, error.to_string()))
+            Stream::Vnc(origin) => {
+                let viewer = self.control.display()?.attach(origin);
+                viewer.map(Box::new).map(StreamEndpoint::Vnc).map_err(|error| (ErrorCode::InUse, error.to_string()))
             }
-            Stream::Picture => self.control.screen().map(Arc::clone).map(GuestEnd::Picture),
-            Stream::Dump => DumpStream::begin(&self.control).map(GuestEnd::Dump),
+            Stream::Screenshot => self.control.display().map(Arc::clone).map(StreamEndpoint::Screenshot),
+            Stream::Dump => DumpStream::begin(&self.control).map(StreamEndpoint::Dump),
             Stream::Save { migration, live, channels } => {
                 let (mut session, parts) = self.control.begin_save(migration, live)?;
                 session.set_channels(channels);
-                Ok(GuestEnd::Save(session, parts, Arc::clone(&self.control)))
+                Ok(StreamEndpoint::Save(session, parts, Arc::clone(&self.control)))
             }
             Stream::Restore => {
-                self.control.reserve_incoming().map(|incoming| GuestEnd::Restore(IncomingSlot(Some(incoming))))
+                self.control.reserve_incoming().map(|incoming| StreamEndpoint::Restore(IncomingSlot(Some(incoming))))
             }
         }
     }
 }
 
-impl GuestEnd {
+impl StreamEndpoint {
     /// Copies bytes until one end closes, and returns the reason. `received` was read together with the request.
     fn serve(self, socket: UnixStream, received: Vec<u8>) -> io::Result<String> {
         match self {
-            GuestEnd::Console(console) => {
+            StreamEndpoint::Console(console) => {
                 console.send_input(&received);
                 console_hub::serve_client(&console, socket).map(|()| "client disconnected".to_owned())
             }
-            GuestEnd::Agent(agent) => {
+            StreamEndpoint::Agent(agent) => {
                 agent_channel::serve_client(&agent, socket, received).map(|end| format!("{end:?}"))
             }
-            GuestEnd::Screen(viewer) => {
+            StreamEndpoint::Vnc(viewer) => {
                 let served = vnc::serve_viewer(*viewer, socket, &received);
                 served.map(|()| "client disconnected".to_owned()).map_err(io::Error::other)
             }
-            GuestEnd::Picture(screen) => (&socket).write_all(&screen.picture()).map(|()| "screenshot sent".to_owned()),
-            GuestEnd::Dump(dump) => dump.serve(&socket),
+            StreamEndpoint::Screenshot(screen) => {
+                (&socket).write_all(&screen.screenshot()).map(|()| "screenshot sent".to_owned())
+            }
+            StreamEndpoint::Dump(dump) => dump.serve(&socket),
             // A save stream carries only guest state, so `received` is ignored.
-            GuestEnd::Save(session, parts, control) => {
+            StreamEndpoint::Save(session, parts, control) => {
                 match session.run(&parts, &socket, || control.notify_paused_for_save()) {
                     Ok(()) => Ok("guest saved".to_owned()),
                     Err(error) => Err(io::Error::other(error)),
                 }
             }
-            GuestEnd::Restore(slot) => {
+            StreamEndpoint::Restore(slot) => {
                 slot.deliver(socket, received);
                 Ok("receiving guest state".to_owned())
             }
@@ -428,7 +430,7 @@ impl GuestEnd {
 /// Sends the remaining line-protocol bytes before the first raw byte.
 fn finish_line_protocol(mut stream: &UnixStream, unsent: &[u8]) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_write_timeout(Some(UPGRADE_TIMEOUT))?;
+    stream.set_write_timeout(Some(STREAM_UPGRADE_TIMEOUT))?;
     io::Write::write_all(&mut stream, unsent)
 }
 

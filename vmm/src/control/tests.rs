@@ -9,13 +9,13 @@ use crate::devices::block::DiskFaults;
 use crate::incident::{PanicSink, WatchdogSink};
 use crate::lease::quiesce::DiskGate;
 use crate::machine::device_manager::OpenFiles;
-use crate::machine::open_device::Host;
+use crate::machine::open_device::DeviceOpener;
 use crate::sync::locked;
 
 struct Fixture {
     control: Arc<Control>,
     gate: Arc<RunGate>,
-    io_stop: Arc<IoStop>,
+    io_stop: Arc<IoErrorPause>,
     incidents: Arc<Incidents>,
     _dir: tempfile::TempDir,
 }
@@ -43,7 +43,7 @@ fn control_with(configure: impl FnOnce(&mut VmmConfig)) -> Fixture {
     configure(&mut config);
     let console = ConsoleHub::with_log(&dir.path().join("console.log")).unwrap();
     let gate = RunGate::new();
-    let (endings, _) = EndSender::new(Arc::clone(&gate));
+    let (endings, _) = EndReasonSender::new(Arc::clone(&gate));
     let agent = crate::agent_channel::AgentChannel::new().unwrap();
     let control = Control::new(&config, console, agent, Arc::clone(&endings)).unwrap();
     let incidents = {
@@ -54,30 +54,30 @@ fn control_with(configure: impl FnOnce(&mut VmmConfig)) -> Fixture {
     let io_stop = {
         let control = Arc::clone(&control);
         let listener = move || control.notify(Notice::Paused { reason: PauseReason::IoError, quiesced: false });
-        IoStop::new(Arc::clone(&gate), Box::new(listener))
+        IoErrorPause::new(Arc::clone(&gate), Box::new(listener))
     };
     let lease = Lease::new(41, None, Arc::clone(&gate), DiskGate::new(), Box::new(|_| {})).unwrap();
-    let host = Host {
+    let host = DeviceOpener {
         gate: Arc::clone(&gate),
         lease: Arc::clone(&lease),
-        disks: Host::disk_opener(DiskGate::new(), Arc::clone(&io_stop) as _),
+        open_block_device: DeviceOpener::disk_opener(DiskGate::new(), Arc::clone(&io_stop) as _),
         opens_paths: true,
         variables: None,
         notify: Arc::new(|_| {}),
     };
     let devices = DeviceManager::new(&config, Vec::new(), OpenFiles::new(), host).unwrap();
-    control.connect(Running {
+    control.set_running(RuntimeHandles {
         lease,
         gate: Arc::clone(&gate),
         io_stop: Arc::clone(&io_stop),
-        incidents: Arc::clone(&incidents),
+        guest_incidents: Arc::clone(&incidents),
         boot_time: BootTime::new(Instant::now()),
         exits: Arc::default(),
         saves: SaveManager::new(Arc::clone(&gate), DiskGate::new()),
         incoming: None,
         devices,
         cdroms: Arc::default(),
-        screen: None,
+        display: None,
     });
     Fixture { control, gate, io_stop, incidents, _dir: dir }
 }
@@ -115,7 +115,7 @@ fn a_usb_device_prevents_a_save_and_is_detached_when_the_lease_expires() {
         config.firmware = serde_json::from_value(json!({"code": "/bios.bin"})).unwrap();
     });
     assert_eq!(fixture.error_code(attach()), ErrorCode::BadRequest);
-    let Running { devices, lease, .. } = fixture.control.running.get().unwrap();
+    let RuntimeHandles { devices, lease, .. } = fixture.control.running.get().unwrap();
     devices.usb().unwrap().attach(1, "stick", &mut Some(FakeDevice::new(Speed::High)), || true).unwrap();
     assert_eq!(fixture.status().usb_devices[0].name, "stick");
     assert!(fixture.control.begin_save(None, None).err().unwrap().1.contains("USB device stick"));
@@ -130,7 +130,7 @@ fn a_usb_device_prevents_a_save_and_is_detached_when_the_lease_expires() {
         }
         std::thread::yield_now();
     }
-    assert_eq!((fixture.status().usb_devices, fixture.error_code(attach())), (vec![], ErrorCode::NotNow));
+    assert_eq!((fixture.status().usb_devices, fixture.error_code(attach())), (vec![], ErrorCode::InvalidState));
     lease.end();
 }
 
@@ -143,9 +143,9 @@ fn a_guest_is_not_resumed_while_it_is_being_saved() {
     let status = stopped.status();
     assert_eq!(status.run, RunState::Paused { reason: PauseReason::Saved });
     assert_eq!(status.saving.unwrap().state, SaveState::Saving);
-    assert_eq!(stopped.error_code(Call::Resume), ErrorCode::NotNow);
+    assert_eq!(stopped.error_code(Call::Resume), ErrorCode::InvalidState);
     assert!(
-        stopped.gate.holds(StopReason::Saved) && stopped.gate.holds(StopReason::Requested),
+        stopped.gate.is_closed_for(StopReason::Saved) && stopped.gate.is_closed_for(StopReason::Requested),
         "a rejected request changes nothing"
     );
 
@@ -160,19 +160,19 @@ fn a_guest_is_not_resumed_while_it_is_being_saved() {
 fn non_incoming_process_rejects_incoming_guest() {
     let stopped = control();
     let run = |deadline_ns| Call::Run { epoch: 42, deadline_ns, started_marker: "/started/42".into() };
-    assert_eq!(stopped.error_code(run(None)), ErrorCode::NotNow);
+    assert_eq!(stopped.error_code(run(None)), ErrorCode::InvalidState);
     assert_eq!(stopped.error_code(run(Some(u64::MAX))), ErrorCode::NoLease);
-    assert_eq!(stopped.control.reserve_incoming().err().unwrap().0, ErrorCode::NotNow);
+    assert_eq!(stopped.control.reserve_incoming().err().unwrap().0, ErrorCode::InvalidState);
     // Without a machine there is nothing to save.
-    assert_eq!(stopped.control.begin_save(None, None).err().unwrap().0, ErrorCode::NotNow);
+    assert_eq!(stopped.control.begin_save(None, None).err().unwrap().0, ErrorCode::InvalidState);
     assert!(stopped.gate.is_open());
 }
 
 #[test]
 fn io_error_is_reported_until_resume() {
     let stopped = control();
-    let fault = DiskFault { disk: "root".into(), what: "write: no space".into(), no_space: true };
-    stopped.io_stop.stopped(fault.clone());
+    let fault = DiskFault { disk: "root".into(), message: "write: no space".into(), no_space: true };
+    stopped.io_stop.report_stop(fault.clone());
     stopped.request(Call::Pause);
     let status = stopped.status();
     assert_eq!(status.run, RunState::Paused { reason: PauseReason::IoError });
@@ -180,9 +180,9 @@ fn io_error_is_reported_until_resume() {
     let notices: Vec<_> = locked(&stopped.control.notices).drain(..).collect();
     assert!(notices.contains(&Notice::Paused { reason: PauseReason::IoError, quiesced: false }));
 
-    stopped.gate.shut(StopReason::Lease);
+    stopped.gate.close(StopReason::Lease);
     stopped.request(Call::Resume);
-    assert!(stopped.gate.holds(StopReason::Lease) && !stopped.gate.holds(StopReason::IoError));
+    assert!(stopped.gate.is_closed_for(StopReason::Lease) && !stopped.gate.is_closed_for(StopReason::IoError));
     assert!(locked(&stopped.control.notices).is_empty(), "the expired lease still pauses the guest");
     assert_eq!(stopped.status().io_error, None);
     stopped.gate.open(StopReason::Lease);
@@ -218,7 +218,7 @@ fn panic_is_reported_and_resume_ends_its_pause() {
 #[test]
 fn a_guest_with_a_host_device_is_not_saved_or_ballooned() {
     let fixture = control();
-    let passthrough = crate::devices::vfio::testing::Bench::new().passthrough;
+    let passthrough = crate::devices::vfio::testing::VfioFixture::new().passthrough;
     fixture.control.running.get().unwrap().devices.passthrough.get_or_init(|| passthrough);
     for call in [
         Call::SaveAttach { migration: None, live: None },
@@ -288,12 +288,12 @@ fn devices_stay_as_they_are_while_a_guest_is_saved() {
     ];
     let session = stopped.control.running.get().unwrap().saves.begin(None, None).unwrap();
     for call in &calls {
-        assert_eq!(stopped.error_code(call.clone()), ErrorCode::NotNow, "{call:?}");
+        assert_eq!(stopped.error_code(call.clone()), ErrorCode::InvalidState, "{call:?}");
     }
     // Devices must keep matching the saved state until a resume discards it.
     drop(session);
     for call in &calls {
-        assert_eq!(stopped.error_code(call.clone()), ErrorCode::NotNow, "{call:?}");
+        assert_eq!(stopped.error_code(call.clone()), ErrorCode::InvalidState, "{call:?}");
     }
     stopped.request(Call::Resume);
     assert_eq!(stopped.error_code(calls[1].clone()), ErrorCode::NotFound);
@@ -308,7 +308,7 @@ fn save_is_rejected_during_hotplug() {
     // The hot plug stays pending, because no machine exists yet.
     stopped.request(Call::PlugDisk { config });
     let (code, message) = stopped.control.begin_save(None, None).err().unwrap();
-    assert_eq!((code, message.contains("data is being plugged")), (ErrorCode::NotNow, true), "{message}");
+    assert_eq!((code, message.contains("data is being plugged")), (ErrorCode::InvalidState, true), "{message}");
     assert!(stopped.gate.is_open(), "a rejected request changes nothing");
     stopped.request(Call::Unplug { id: "data".into(), force: false });
     let (_, message) = stopped.control.begin_save(None, None).err().unwrap();

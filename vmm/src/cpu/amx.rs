@@ -9,18 +9,26 @@ use std::sync::Once;
 use super::leaves::Register::{self, Eax, Edx};
 use super::leaves::{Leaf, Leaves};
 
+const LEAF_EXTENDED_FEATURES: u32 = 0x7;
+const FIRST_COMPONENT_SUBLEAF: u32 = 2;
+const AMX_BF16: u32 = 1 << 22;
+const AMX_TILE: u32 = 1 << 24;
+const AMX_INT8: u32 = 1 << 25;
+const AMX_FP16: u32 = 1 << 21;
+const AMX_COMPLEX: u32 = 1 << 8;
+
 /// From Linux's `asm/prctl.h`.
 const ARCH_REQ_XCOMP_GUEST_PERM: libc::c_ulong = 0x1025;
 
-const EXTENDED_STATE: u32 = 0xd;
+const LEAF_EXTENDED_STATE: u32 = 0xd;
 const TILECFG: u32 = 17;
 const TILEDATA: u32 = 18;
 const AMX_COMPONENTS: u32 = 1 << TILECFG | 1 << TILEDATA;
 /// The leaves that describe the tile palettes and the multiplier.
 const TILE_LEAVES: [u32; 2] = [0x1d, 0x1e];
 /// Subleaf, register and mask in leaf 7: AMX-BF16, AMX-TILE and AMX-INT8; AMX-FP16; AMX-COMPLEX.
-const FEATURES: [(u32, Register, u32); 3] =
-    [(0, Edx, 1 << 22 | 1 << 24 | 1 << 25), (1, Eax, 1 << 21), (1, Edx, 1 << 8)];
+const AMX_FEATURE_MASKS: [(u32, Register, u32); 3] =
+    [(0, Edx, AMX_BF16 | AMX_TILE | AMX_INT8), (1, Eax, AMX_FP16), (1, Edx, AMX_COMPLEX)];
 
 /// Requests AMX for this process's guests. Only the first call has an effect. It must precede the first vCPU, which
 /// locks the permissions, and the sandbox, which denies `arch_prctl`.
@@ -40,15 +48,15 @@ pub(super) fn request_permission() {
 
 /// Removes AMX from a guest's CPUID unless both of its XSAVE components are available.
 pub(super) fn hide_if_incomplete(guest_cpuid: &mut Leaves) {
-    let available = guest_cpuid.value(EXTENDED_STATE, 0, Eax) & AMX_COMPONENTS;
+    let available = guest_cpuid.value(LEAF_EXTENDED_STATE, 0, Eax) & AMX_COMPONENTS;
     if available == AMX_COMPONENTS {
         return;
     }
-    guest_cpuid.0.retain(|leaf| !(leaf.function == EXTENDED_STATE && matches!(leaf.index, TILECFG | TILEDATA)));
+    guest_cpuid.0.retain(|leaf| !(leaf.function == LEAF_EXTENDED_STATE && matches!(leaf.index, TILECFG | TILEDATA)));
     for leaf in &mut guest_cpuid.0 {
-        for (index, register, mask) in FEATURES {
-            if (leaf.function, leaf.index) == (0x7, index) {
-                *register.of_mut(leaf) &= !mask;
+        for (index, register, mask) in AMX_FEATURE_MASKS {
+            if (leaf.function, leaf.index) == (LEAF_EXTENDED_FEATURES, index) {
+                *register.get_mut(leaf) &= !mask;
             }
         }
         if TILE_LEAVES.contains(&leaf.function) {
@@ -57,9 +65,9 @@ pub(super) fn hide_if_incomplete(guest_cpuid: &mut Leaves) {
     }
     if available != 0 {
         // A component's leaf holds its size and offset. KVM keeps the sizes in EBX of subleaves 0 and 1 current.
-        let is_component = |leaf: &&Leaf| leaf.function == EXTENDED_STATE && leaf.index >= 2;
+        let is_component = |leaf: &&Leaf| leaf.function == LEAF_EXTENDED_STATE && leaf.index >= FIRST_COMPONENT_SUBLEAF;
         let xsave_end = guest_cpuid.0.iter().filter(is_component).map(|leaf| leaf.ebx.saturating_add(leaf.eax)).max();
-        let state = guest_cpuid.entry(EXTENDED_STATE, 0);
+        let state = guest_cpuid.entry(LEAF_EXTENDED_STATE, 0);
         state.eax &= !AMX_COMPONENTS;
         state.ecx = xsave_end.unwrap_or(state.ecx);
     }

@@ -26,7 +26,7 @@ fn three_vcpus_are_three_cores_of_one_socket() {
             .map(|(function, index)| Leaf { eax: 0x1f, ..Leaf::zero(function, index) })
             .to_vec(),
     );
-    let vcpu_leaves = for_vcpu(&given, CpuConfig::of(CpuModel::Host, 3), 2);
+    let vcpu_leaves = for_vcpu(&given, CpuConfig::single_socket(CpuModel::Host, 3), 2);
     let features = vcpu_leaves.get(0x1, 0).unwrap();
     assert_eq!((features.ebx >> 24, (features.ebx >> 16) & 0xff), (2, 4));
     assert_ne!(features.ecx & 1 << 31, 0, "hypervisor bit");
@@ -44,10 +44,10 @@ fn three_vcpus_are_three_cores_of_one_socket() {
 #[test]
 fn topology_leaves_are_omitted_above_max_leaf() {
     let old = Leaves(vec![Leaf { eax: 0xa, ..Leaf::zero(0, 0) }, Leaf::zero(0x1, 0)]);
-    let vcpu_leaves = for_vcpu(&old, CpuConfig::of(CpuModel::Host, 1), 0);
+    let vcpu_leaves = for_vcpu(&old, CpuConfig::single_socket(CpuModel::Host, 1), 0);
     assert!(vcpu_leaves.get(0xb, 0).is_none());
     assert_eq!(vcpu_leaves.get(0x1, 0).unwrap().edx & 1 << 28, 0, "HTT is clear for one vCPU");
-    let many = for_vcpu(&old, CpuConfig::of(CpuModel::Host, 2), 0);
+    let many = for_vcpu(&old, CpuConfig::single_socket(CpuModel::Host, 2), 0);
     assert_ne!(many.get(0x1, 0).unwrap().edx & 1 << 28, 0);
 }
 
@@ -98,11 +98,11 @@ fn all_topology_leaves_agree() {
 #[test]
 fn the_host_model_has_the_brand_string_of_the_hardware() {
     let mut leaves = Leaves::default();
-    super::cpuid::add_descriptions(&mut leaves, |function| match function {
+    super::cpuid::copy_brand_and_cache_leaves(&mut leaves, |function| match function {
         0x8000_0000 => [0x8000_0004, 0, 0, 0],
         0x8000_0002 => [*b"AMD ", *b"EPYC", *b" 912", *b"4\0\0\0"].map(u32::from_le_bytes),
         _ => [0; 4],
     });
-    assert_eq!(crate::saved::cpu_model::Model::of(&leaves).brand, "AMD EPYC 9124");
+    assert_eq!(crate::saved::cpu_model::CpuIdentity::from_cpuid(&leaves).brand, "AMD EPYC 9124");
     assert!(leaves.get(0x8000_0005, 0).is_none(), "the hardware lacks this leaf");
 }

@@ -15,7 +15,7 @@ pub(super) const EXTENDED_STATE: u32 = 0xd;
 /// Stands for subleaf 1 of [`EXTENDED_STATE`] in a [`Feature`]. All other features are in subleaf 0.
 const XSAVE_INSTRUCTIONS: u32 = 0x1_000d;
 pub(super) const KVM_FEATURES: u32 = 0x4000_0001;
-pub(super) const SIZES: u32 = 0x8000_0008;
+pub(super) const LEAF_ADDRESS_SIZES: u32 = 0x8000_0008;
 
 /// A CPUID bit and its name as shown in Linux's /proc/cpuinfo.
 pub(super) type Feature = (&'static str, u32, Register, u8);
@@ -116,19 +116,24 @@ const ERMS: Feature = ("erms", LEAF_EXTENDED_FEATURES, Ebx, 9);
 const SHA: Feature = ("sha_ni", LEAF_EXTENDED_FEATURES, Ebx, 29);
 
 /// Features added to all models of at least this level and version, except that version 5 lacks those of version 4.
-struct Addition {
+struct ModelFeatureSet {
     level: u8,
-    version: u8,
+    revision: u8,
     /// `None` applies to all vendors.
     cpu_vendor: Option<CpuVendor>,
     features: &'static [Feature],
 }
 
-const fn added_in(level: u8, version: u8, cpu_vendor: Option<CpuVendor>, features: &'static [Feature]) -> Addition {
-    Addition { level, version, cpu_vendor, features }
+const fn added_in(
+    level: u8,
+    revision: u8,
+    cpu_vendor: Option<CpuVendor>,
+    features: &'static [Feature],
+) -> ModelFeatureSet {
+    ModelFeatureSet { level, revision, cpu_vendor, features }
 }
 
-const ADDITIONS: &[Addition] = &[
+const MODEL_FEATURE_SETS: &[ModelFeatureSet] = &[
     added_in(2, 1, None, BASE),
     added_in(2, 1, None, V2),
     added_in(3, 1, None, V3),
@@ -149,7 +154,12 @@ const ADDITIONS: &[Addition] = &[
             ("ssbd", LEAF_EXTENDED_FEATURES, Edx, 31),
         ],
     ),
-    added_in(2, 3, Some(CpuVendor::Amd), &[("ibpb", SIZES, Ebx, 12), ("virt_ssbd", SIZES, Ebx, 25)]),
+    added_in(
+        2,
+        3,
+        Some(CpuVendor::Amd),
+        &[("ibpb", LEAF_ADDRESS_SIZES, Ebx, 12), ("virt_ssbd", LEAF_ADDRESS_SIZES, Ebx, 25)],
+    ),
     // Cascade Lake and Zen 3: not affected by Meltdown, L1TF or MDS, and with branch predictors isolated in hardware.
     added_in(
         2,
@@ -170,9 +180,9 @@ const ADDITIONS: &[Addition] = &[
         &[
             ("pcid", LEAF_FEATURES, Ecx, 17),
             ("invpcid", LEAF_EXTENDED_FEATURES, Ebx, 10),
-            ("ibrs", SIZES, Ebx, 14),
-            ("amd_stibp", SIZES, Ebx, 15),
-            ("amd_ssbd", SIZES, Ebx, 24),
+            ("ibrs", LEAF_ADDRESS_SIZES, Ebx, 14),
+            ("amd_stibp", LEAF_ADDRESS_SIZES, Ebx, 15),
+            ("amd_ssbd", LEAF_ADDRESS_SIZES, Ebx, 24),
         ],
     ),
     added_in(3, 4, None, &[("smap", LEAF_EXTENDED_FEATURES, Ebx, 20)]),
@@ -216,14 +226,15 @@ const ADDITIONS: &[Addition] = &[
 
 /// The features of a named model for this vendor, each once.
 pub(super) fn features(model: CpuModel, cpu_vendor: CpuVendor) -> impl Iterator<Item = &'static Feature> {
-    let (level, version) = model.level().unwrap_or_default();
-    let applies = |it: &&Addition| {
+    let (level, revision) = model.level_and_revision().unwrap_or_default();
+    let applies = |it: &&ModelFeatureSet| {
         // Version 5 is for the CPUs that cannot run version 4.
-        let in_version = it.version <= version && (it.version, version) != (4, 5);
-        it.level <= level && in_version && it.cpu_vendor.is_none_or(|vendor| vendor == cpu_vendor)
+        let is_skipped_revision = (it.revision, revision) == (4, 5);
+        let in_revision = it.revision <= revision && !is_skipped_revision;
+        it.level <= level && in_revision && it.cpu_vendor.is_none_or(|vendor| vendor == cpu_vendor)
     };
     let mut unique: Vec<&'static Feature> = Vec::new();
-    for feature in ADDITIONS.iter().filter(applies).flat_map(|addition| addition.features) {
+    for feature in MODEL_FEATURE_SETS.iter().filter(applies).flat_map(|addition| addition.features) {
         if !unique.contains(&feature) {
             unique.push(feature);
         }
@@ -232,17 +243,17 @@ pub(super) fn features(model: CpuModel, cpu_vendor: CpuVendor) -> impl Iterator<
 }
 
 /// The leaf and subleaf that the function of a [`Feature`] stands for.
-fn locate(function: u32) -> (u32, u32) {
+fn leaf_and_subleaf(function: u32) -> (u32, u32) {
     if function == XSAVE_INSTRUCTIONS { (EXTENDED_STATE, 1) } else { (function, 0) }
 }
 
-pub(super) fn offers(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
-    let (function, index) = locate(*function);
+pub(super) fn has_feature(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
+    let (function, index) = leaf_and_subleaf(*function);
     supported.value(function, index, *register) >> bit & 1 == 1
 }
 
 pub(super) fn set_feature(leaves: &mut Leaves, (_, function, register, bit): &Feature, is_present: bool) {
-    let (function, index) = locate(*function);
-    let value = register.of_mut(leaves.entry(function, index));
+    let (function, index) = leaf_and_subleaf(*function);
+    let value = register.get_mut(leaves.entry(function, index));
     *value = (*value & !(1 << bit)) | (u32::from(is_present) << bit);
 }

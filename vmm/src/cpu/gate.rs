@@ -62,14 +62,14 @@ pub enum GateDecision {
     Enter,
     End,
     /// The gate is closed and work is queued for the parked threads.
-    Errand,
+    RunQueuedWork,
 }
 
 #[derive(Debug, Default)]
 pub struct RunGate {
-    reasons: AtomicU32,
+    stop_reasons: AtomicU32,
     /// Number of device threads currently accessing guest memory.
-    inside: AtomicUsize,
+    active_accesses: AtomicUsize,
     threads: Mutex<Threads>,
     changed: Condvar,
 }
@@ -88,7 +88,7 @@ struct Threads {
 /// Measures the total time that the gate has been open.
 #[derive(Debug, Default)]
 struct RunClock {
-    before: Duration,
+    accumulated: Duration,
     open_since: Option<Instant>,
 }
 
@@ -97,21 +97,21 @@ impl RunClock {
         match self.open_since {
             None if open => self.open_since = Some(Instant::now()),
             Some(since) if !open => {
-                self.before += since.elapsed();
+                self.accumulated += since.elapsed();
                 self.open_since = None;
             }
             _ => {}
         }
     }
 
-    fn read(&self) -> Duration {
-        self.before + self.open_since.map(|since| since.elapsed()).unwrap_or_default()
+    fn elapsed(&self) -> Duration {
+        self.accumulated + self.open_since.map(|since| since.elapsed()).unwrap_or_default()
     }
 }
 
 /// A vCPU thread's registration at the gate, removed on drop.
 #[derive(Debug)]
-pub struct Ticket<'a> {
+pub struct VcpuRegistration<'a> {
     gate: &'a RunGate,
     thread: ThreadId,
     /// The last work generation that this thread has seen.
@@ -140,11 +140,16 @@ impl RunGate {
     }
 
     /// Registers the calling thread as a vCPU thread.
-    pub fn enlist(&self) -> Ticket<'_> {
+    pub fn register_vcpu(&self) -> VcpuRegistration<'_> {
         let thread = ThreadId::current();
         let mut threads = self.threads();
         threads.running.push(thread);
-        Ticket { gate: self, thread, work_generation: Cell::new(threads.work_generation), was_paused: Cell::new(false) }
+        VcpuRegistration {
+            gate: self,
+            thread,
+            work_generation: Cell::new(threads.work_generation),
+            was_paused: Cell::new(false),
+        }
     }
 
     /// Makes each thread that is parked, or that arrives while the gate is closed, run its queued work once.
@@ -154,8 +159,8 @@ impl RunGate {
     }
 
     /// Sets a stop reason and kicks the vCPUs. Does not block.
-    pub fn shut(&self, reason: StopReason) {
-        self.reasons.fetch_or(reason.bit(), Ordering::SeqCst);
+    pub fn close(&self, reason: StopReason) {
+        self.stop_reasons.fetch_or(reason.bit(), Ordering::SeqCst);
         let mut threads = self.threads();
         threads.clock.set_open(self.is_open());
         for thread in &threads.running {
@@ -166,7 +171,7 @@ impl RunGate {
 
     /// Clears a stop reason.
     pub fn open(&self, reason: StopReason) {
-        self.reasons.fetch_and(!reason.bit(), Ordering::SeqCst);
+        self.stop_reasons.fetch_and(!reason.bit(), Ordering::SeqCst);
         // Under the lock, so that a vCPU that is about to park sees the change or the wake-up.
         let mut threads = self.threads();
         threads.clock.set_open(self.is_open());
@@ -178,7 +183,7 @@ impl RunGate {
     /// until notified.
     pub fn try_enter(&self) -> Option<MemoryAccessGuard<'_>> {
         // Increment before checking: either this thread sees the closed gate, or the closing thread sees the count.
-        self.inside.fetch_add(1, Ordering::SeqCst);
+        self.active_accesses.fetch_add(1, Ordering::SeqCst);
         let guard = MemoryAccessGuard { gate: self };
         self.is_open().then_some(guard)
     }
@@ -190,27 +195,27 @@ impl RunGate {
 
     /// Total time that the gate has allowed the guest to run; the clock for timers that count guest time. It stops
     /// while the gate is closed and while the host is suspended.
-    pub fn ran_for(&self) -> Duration {
-        self.threads().clock.read()
+    pub fn run_time(&self) -> Duration {
+        self.threads().clock.elapsed()
     }
 
-    pub fn holds(&self, reason: StopReason) -> bool {
-        self.reasons.load(Ordering::SeqCst) & reason.bit() != 0
+    pub fn is_closed_for(&self, reason: StopReason) -> bool {
+        self.stop_reasons.load(Ordering::SeqCst) & reason.bit() != 0
     }
 
     pub fn is_open(&self) -> bool {
-        self.reasons.load(Ordering::SeqCst) & !StopReason::Throttled.bit() == 0
+        self.stop_reasons.load(Ordering::SeqCst) & !StopReason::Throttled.bit() == 0
     }
 
-    fn lets_vcpus_pass(&self) -> bool {
-        self.reasons.load(Ordering::SeqCst) == 0
+    fn can_vcpus_run(&self) -> bool {
+        self.stop_reasons.load(Ordering::SeqCst) == 0
     }
 
     /// Waits until all vCPUs are parked and no device thread accesses guest memory, which then holds while the gate
     /// stays closed. Returns false if `until` passes first.
     pub fn wait_parked(&self, deadline: Instant) -> bool {
         let mut threads = self.threads();
-        while threads.parked < threads.running.len() || self.inside.load(Ordering::SeqCst) > 0 {
+        while threads.parked < threads.running.len() || self.active_accesses.load(Ordering::SeqCst) > 0 {
             let Some(remaining) = deadline.checked_duration_since(Instant::now()) else {
                 return false;
             };
@@ -220,10 +225,10 @@ impl RunGate {
     }
 }
 
-impl Ticket<'_> {
+impl VcpuRegistration<'_> {
     /// Blocks until the vCPU may enter the guest, has queued work, or must exit.
-    pub fn pass(&self) -> GateDecision {
-        if self.gate.lets_vcpus_pass() {
+    pub fn wait_at_gate(&self) -> GateDecision {
+        if self.gate.can_vcpus_run() {
             return GateDecision::Enter;
         }
         let mut threads = self.gate.threads();
@@ -232,14 +237,14 @@ impl Ticket<'_> {
         let decision = loop {
             // Throttling is not a pause: guest time keeps running.
             self.was_paused.set(self.was_paused.get() || !self.gate.is_open());
-            if self.gate.holds(StopReason::End) {
+            if self.gate.is_closed_for(StopReason::End) {
                 break GateDecision::End;
             }
-            if self.gate.lets_vcpus_pass() {
+            if self.gate.can_vcpus_run() {
                 break GateDecision::Enter;
             }
             if self.work_generation.replace(threads.work_generation) != threads.work_generation {
-                break GateDecision::Errand;
+                break GateDecision::RunQueuedWork;
             }
             threads = self.gate.changed.wait(threads).unwrap_or_else(PoisonError::into_inner);
         };
@@ -253,7 +258,7 @@ impl Ticket<'_> {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for VcpuRegistration<'_> {
     fn drop(&mut self) {
         let mut threads = self.gate.threads();
         if let Some(index) = threads.running.iter().position(|t| *t == self.thread) {
@@ -265,7 +270,7 @@ impl Drop for Ticket<'_> {
 
 impl Drop for MemoryAccessGuard<'_> {
     fn drop(&mut self) {
-        self.gate.inside.fetch_sub(1, Ordering::SeqCst);
+        self.gate.active_accesses.fetch_sub(1, Ordering::SeqCst);
         if !self.gate.is_open() {
             // Notify under the lock, so that a waiter sees either the count or the wake-up.
             let _threads = self.gate.threads();
@@ -283,16 +288,16 @@ mod tests {
     #[test]
     fn a_vcpu_passes_only_when_every_reason_is_gone() {
         let gate = RunGate::new();
-        gate.shut(StopReason::Lease);
-        gate.shut(StopReason::Requested);
+        gate.close(StopReason::Lease);
+        gate.close(StopReason::Requested);
         let (passed, has_passed) = std::sync::mpsc::channel();
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
             move || {
-                let ticket = gate.enlist();
-                passed.send(ticket.pass()).unwrap();
+                let ticket = gate.register_vcpu();
+                passed.send(ticket.wait_at_gate()).unwrap();
                 // Exits on `StopReason::End`.
-                while ticket.pass() == GateDecision::Enter {
+                while ticket.wait_at_gate() == GateDecision::Enter {
                     std::thread::yield_now();
                 }
             }
@@ -306,7 +311,7 @@ mod tests {
         assert!(has_passed.try_recv().is_err());
         gate.open(StopReason::Lease);
         assert_eq!(has_passed.recv().unwrap(), GateDecision::Enter);
-        gate.shut(StopReason::End);
+        gate.close(StopReason::End);
         vcpu.join().unwrap();
         assert!(gate.wait_parked(soon()), "no thread is registered");
     }
@@ -314,14 +319,14 @@ mod tests {
     #[test]
     fn parked_thread_runs_each_work_item_once() {
         let gate = RunGate::new();
-        gate.shut(StopReason::Saved);
+        gate.close(StopReason::Saved);
         let (passage_tx, passage_rx) = std::sync::mpsc::channel();
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
             move || {
-                let ticket = gate.enlist();
+                let ticket = gate.register_vcpu();
                 loop {
-                    let passage = ticket.pass();
+                    let passage = ticket.wait_at_gate();
                     passage_tx.send(passage).unwrap();
                     if passage == GateDecision::End {
                         return;
@@ -334,11 +339,11 @@ mod tests {
         }
         for _ in 0..3 {
             gate.wake_for_work();
-            assert_eq!(passage_rx.recv().unwrap(), GateDecision::Errand);
+            assert_eq!(passage_rx.recv().unwrap(), GateDecision::RunQueuedWork);
             assert!(gate.wait_parked(Instant::now() + Duration::from_secs(20)));
             assert!(passage_rx.try_recv().is_err());
         }
-        gate.shut(StopReason::End);
+        gate.close(StopReason::End);
         assert_eq!(passage_rx.recv().unwrap(), GateDecision::End);
         vcpu.join().unwrap();
     }
@@ -346,11 +351,11 @@ mod tests {
     #[test]
     fn a_throttled_vcpu_waits_and_device_threads_do_not() {
         let gate = RunGate::new();
-        gate.shut(StopReason::Throttled);
+        gate.close(StopReason::Throttled);
         assert!(gate.is_open() && gate.try_enter().is_some());
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
-            move || gate.enlist().pass()
+            move || gate.register_vcpu().wait_at_gate()
         });
         while gate.threads().parked == 0 {
             std::thread::yield_now();
@@ -366,12 +371,12 @@ mod tests {
             [(StopReason::Lease, true), (StopReason::Requested, true), (StopReason::Throttled, false)]
         {
             let gate = RunGate::new();
-            gate.shut(reason);
+            gate.close(reason);
             let vcpu = std::thread::spawn({
                 let gate = gate.clone();
                 move || {
-                    let ticket = gate.enlist();
-                    assert_eq!(ticket.pass(), GateDecision::Enter);
+                    let ticket = gate.register_vcpu();
+                    assert_eq!(ticket.wait_at_gate(), GateDecision::Enter);
                     (ticket.take_pause_flag(), ticket.take_pause_flag())
                 }
             });
@@ -387,7 +392,7 @@ mod tests {
     fn a_device_thread_is_waited_for_and_kept_out() {
         let gate = RunGate::new();
         let inside = gate.try_enter().expect("a new gate is open");
-        gate.shut(StopReason::Requested);
+        gate.close(StopReason::Requested);
         assert!(gate.try_enter().is_none());
         assert!(!gate.wait_parked(Instant::now()));
         let waiter = std::thread::spawn({
@@ -401,21 +406,21 @@ mod tests {
     #[test]
     fn run_clock_stops_while_any_reason_is_set() {
         let gate = RunGate::new();
-        let first = gate.ran_for();
-        while gate.ran_for() == first {}
-        gate.shut(StopReason::Requested);
-        let at_pause = gate.ran_for();
+        let first = gate.run_time();
+        while gate.run_time() == first {}
+        gate.close(StopReason::Requested);
+        let at_pause = gate.run_time();
         assert!(at_pause > first);
-        gate.shut(StopReason::Lease);
+        gate.close(StopReason::Lease);
         gate.open(StopReason::Requested);
         let until = Instant::now() + Duration::from_millis(20);
         while Instant::now() < until {
-            assert_eq!(gate.ran_for(), at_pause);
+            assert_eq!(gate.run_time(), at_pause);
         }
         let resumed = Instant::now();
         gate.open(StopReason::Lease);
-        while gate.ran_for() == at_pause {}
-        assert!(gate.ran_for() - at_pause <= resumed.elapsed(), "the pause was counted");
+        while gate.run_time() == at_pause {}
+        assert!(gate.run_time() - at_pause <= resumed.elapsed(), "the pause was counted");
     }
 
     #[test]
@@ -423,8 +428,8 @@ mod tests {
         let gate = RunGate::new();
         let event = Arc::new(EventNotifier::new().unwrap());
         gate.notify_when_open(&event);
-        gate.shut(StopReason::Requested);
-        gate.shut(StopReason::Lease);
+        gate.close(StopReason::Requested);
+        gate.close(StopReason::Lease);
         gate.open(StopReason::Lease);
         assert!(gate.try_enter().is_none());
         gate.open(StopReason::Requested);

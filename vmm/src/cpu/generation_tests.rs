@@ -10,7 +10,7 @@ use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
 use super::leaves::{Leaf, Leaves};
 use super::model::leaves;
 use super::model_tests::host;
-use crate::saved::cpu_model::{self, Model};
+use crate::saved::cpu_model::{self, CpuIdentity};
 
 const INTEL: &str = "GenuineIntel";
 const AMD: &str = "AuthenticAMD";
@@ -59,7 +59,7 @@ fn generation(vendor: &str, base: CpuModel, lists: &[&'static str]) -> Leaves {
     let mut supported = leaves(base, &host(vendor), 39).unwrap();
     for name in names(lists) {
         let (_, function, index, register, bit) = BITS.into_iter().find(|row| row.0 == name).unwrap();
-        *register.of_mut(supported.entry(function, index)) |= 1 << bit;
+        *register.get_mut(supported.entry(function, index)) |= 1 << bit;
     }
     if lists.contains(&AVX512) {
         supported.entry(0xd, 0).eax |= 0xe0;
@@ -131,7 +131,7 @@ fn amd_models_that_need_zen_3_report_its_family() {
     let zen_3 = [X86_64V3R6, X86_64V3R7, X86_64V4, X86_64V4R6, X86_64V4R7].map(|model| (model, 0x19));
     for (model, family) in zen_1.into_iter().chain(zen_3) {
         let guest = leaves(model, &host(AMD), 39).unwrap();
-        assert_eq!(Model::of(&guest).family, family, "{model}");
+        assert_eq!(CpuIdentity::from_cpuid(&guest).family, family, "{model}");
         assert_eq!(guest.value(0x8000_0001, 0, Eax), guest.value(0x1, 0, Eax), "{model}");
     }
 }
@@ -141,7 +141,7 @@ fn level_4_requires_the_xsave_layout_of_its_vendor() {
     for (vendor, area_bytes, family_and_model) in [(INTEL, 0xa80, (0x6, 0x55)), (AMD, 0x980, (0x19, 0x1))] {
         let guest = leaves(X86_64V4, &host(vendor), 39).unwrap();
         assert_eq!((guest.value(0xd, 0, Eax), guest.value(0xd, 0, Ecx)), (0xe7, area_bytes), "{vendor}");
-        assert_eq!((Model::of(&guest).family, Model::of(&guest).model), family_and_model);
+        assert_eq!((CpuIdentity::from_cpuid(&guest).family, CpuIdentity::from_cpuid(&guest).model), family_and_model);
     }
     // An AMD CPU behind a hypervisor that reports Intel's offset.
     let mut supported = host(AMD);

@@ -5,7 +5,7 @@
 //! second. Windows expects the leaves at 0x4000_0000, where other guests find KVM's leaves. KVM's leaves then move up
 //! by 0x100, where Linux also finds them.
 //!
-//! Like all CPUID, the enlightenments are fixed when the guest starts. [`missing`] lists those that another host's KVM
+//! Like all CPUID, the enlightenments are fixed when the guest starts. [`missing_features`] lists those that another host's KVM
 //! lacks.
 
 use std::ops::RangeInclusive;
@@ -19,12 +19,24 @@ use vmm_sys_util::ioctl::ioctl_with_mut_ptr;
 use vmm_sys_util::ioctl_iowr_nr;
 
 use super::features::Feature;
-use super::leaves::{HYPERV, Leaf, Leaves, Register};
+use super::leaves::{HYPERV_PSEUDO_LEAF_BASE, Leaf, Leaves, Register};
 use super::msr;
 use crate::machine::kvm::{KvmError, ioctl_failed};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 
 use Register::{Eax, Edx};
+
+const HYPERV_MAJOR_VERSION: u32 = 10;
+const LEAF_NUMBER_MASK: u32 = 0xff;
+const PAGE_OFFSET_MASK: u64 = 0xfff;
+const GUEST_OS_ID_MSR: u32 = 0x4000_0000;
+const VP_INDEX_MSR: u32 = 0x4000_0002;
+const VP_RUNTIME_MSR: u32 = 0x4000_0010;
+const VP_ASSIST_PAGE_MSR: u32 = 0x4000_0073;
+const SYNIC_CONTROL_MSRS: RangeInclusive<u32> = 0x4000_0080..=0x4000_0083;
+const SINT_MSRS: RangeInclusive<u32> = 0x4000_0090..=0x4000_009f;
+const CRASH_P0_MSR: u32 = 0x4000_0100;
+const REENLIGHTENMENT_MSRS: RangeInclusive<u32> = 0x4000_0106..=0x4000_0108;
 
 const HYPERV_BUILD_NUMBER: u32 = 14393;
 
@@ -91,11 +103,13 @@ pub fn supported(kvm: &Kvm) -> Result<Vec<Leaf>, KvmError> {
         return Ok(Vec::new());
     }
     let leaves = Leaves::from(&cpuid).0.into_iter().filter(|leaf| leaf.function <= LAST_LEAF);
-    Ok(leaves.map(|leaf| Leaf { function: HYPERV | leaf.function & 0xff, ..leaf }).collect())
+    Ok(leaves
+        .map(|leaf| Leaf { function: HYPERV_PSEUDO_LEAF_BASE | leaf.function & LEAF_NUMBER_MASK, ..leaf })
+        .collect())
 }
 
 fn is_supported(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
-    supported.value(HYPERV | function & 0xff, 0, *register) >> bit & 1 == 1
+    supported.value(HYPERV_PSEUDO_LEAF_BASE | function & LEAF_NUMBER_MASK, 0, *register) >> bit & 1 == 1
 }
 
 fn advertises(guest_cpuid: &Leaves, (_, function, register, bit): &Feature) -> bool {
@@ -132,9 +146,10 @@ pub fn expose(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     };
     leaves.entry(INTERFACE_LEAF, 0).eax = HV1_SIGNATURE;
     // 10.0.14393: Windows Server 2016, whose interface KVM implements.
-    *leaves.entry(VERSION_LEAF, 0) = Leaf { eax: HYPERV_BUILD_NUMBER, ebx: 10 << 16, ..Leaf::zero(VERSION_LEAF, 0) };
+    *leaves.entry(VERSION_LEAF, 0) =
+        Leaf { eax: HYPERV_BUILD_NUMBER, ebx: HYPERV_MAJOR_VERSION << 16, ..Leaf::zero(VERSION_LEAF, 0) };
     for (_, function, register, bit) in features {
-        *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
+        *register.get_mut(leaves.entry(*function, 0)) |= 1 << bit;
     }
     leaves.entry(RECOMMENDATIONS_LEAF, 0).ebx = SPINLOCK_RETRIES;
     leaves
@@ -145,7 +160,7 @@ pub(crate) fn expose_for_nesting(guest_cpuid: &mut Leaves, supported: &Leaves) {
     for (feature, prerequisite) in [(DIRECT_TIMERS, SYNTHETIC_TIMERS), (DEPRECATE_AUTO_EOI, SYNIC)] {
         if is_supported(supported, &feature) && advertises(guest_cpuid, &prerequisite) {
             let (_, function, register, bit) = feature;
-            *register.of_mut(guest_cpuid.entry(function, 0)) |= 1 << bit;
+            *register.get_mut(guest_cpuid.entry(function, 0)) |= 1 << bit;
         }
     }
 }
@@ -159,7 +174,7 @@ pub(crate) fn expose_vcpu_hotplug(guest_cpuid: &mut Leaves) {
 }
 
 /// Removes the Hyper-V leaves from a guest's CPUID and moves KVM's leaves back to their default base.
-pub fn without(guest_cpuid: &Leaves) -> Leaves {
+pub fn strip_leaves(guest_cpuid: &Leaves) -> Leaves {
     if !is_exposed(guest_cpuid) {
         return guest_cpuid.clone();
     }
@@ -174,7 +189,7 @@ pub fn without(guest_cpuid: &Leaves) -> Leaves {
 }
 
 /// Names the guest's enlightenments that this host's KVM does not support.
-pub fn missing(guest_cpuid: &Leaves, supported: &Leaves) -> Vec<&'static str> {
+pub fn missing_features(guest_cpuid: &Leaves, supported: &Leaves) -> Vec<&'static str> {
     ENLIGHTENMENTS
         .iter()
         .chain([&DIRECT_TIMERS])
@@ -188,7 +203,7 @@ const CRASH_CONTROL: u32 = 0x4000_0105;
 const CRASH_NOTIFY: u64 = 1 << 63;
 
 /// Enables the advertised features that KVM leaves off by default.
-pub fn turn_on(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
+pub fn enable(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
     if advertises(guest_cpuid, &SYNIC) {
         let synic = kvm_enable_cap { cap: KVM_CAP_HYPERV_SYNIC2, ..Default::default() };
         vcpu.enable_cap(&synic).map_err(ioctl_failed("enable the Hyper-V SynIC"))?;
@@ -203,20 +218,20 @@ pub fn turn_on(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
 /// again: EOI, IPI, reset.
 const STATE_MSRS: [RangeInclusive<u32>; 9] = [
     // Guest OS ID, hypercall page, VP index.
-    0x4000_0000..=0x4000_0002,
+    GUEST_OS_ID_MSR..=VP_INDEX_MSR,
     // VP runtime.
-    0x4000_0010..=0x4000_0010,
+    VP_RUNTIME_MSR..=VP_RUNTIME_MSR,
     REFERENCE_TSC..=REFERENCE_TSC,
     // VP assist page, used for EOI.
-    0x4000_0073..=0x4000_0073,
+    VP_ASSIST_PAGE_MSR..=VP_ASSIST_PAGE_MSR,
     // SynIC: its pages and its sixteen interrupt sources.
-    0x4000_0080..=0x4000_0083,
-    0x4000_0090..=0x4000_009f,
+    SYNIC_CONTROL_MSRS,
+    SINT_MSRS,
     TIMER_MSRS,
     // Crash parameters and control.
-    0x4000_0100..=CRASH_CONTROL,
+    CRASH_P0_MSR..=CRASH_CONTROL,
     // Reenlightenment notifications after a migration.
-    0x4000_0106..=0x4000_0108,
+    REENLIGHTENMENT_MSRS,
 ];
 
 /// The reference TSC page, from which a guest reads the time.
@@ -224,25 +239,25 @@ const REFERENCE_TSC: u32 = 0x4000_0021;
 /// Four synthetic timers, each with a configuration MSR followed by a count MSR.
 const TIMER_MSRS: RangeInclusive<u32> = 0x4000_00b0..=0x4000_00b7;
 /// The whole Hyper-V MSR range.
-pub const REGISTERS: RangeInclusive<u32> = 0x4000_0000..=0x4000_01ff;
+pub const MSR_RANGE: RangeInclusive<u32> = 0x4000_0000..=0x4000_01ff;
 
 /// All state MSRs. KVM's own list has only one entry for all interrupt sources and one for all timers.
-pub fn state() -> impl Iterator<Item = u32> {
+pub fn state_msrs() -> impl Iterator<Item = u32> {
     STATE_MSRS.into_iter().flatten()
 }
 
-pub fn is_state(register: u32) -> bool {
+pub fn is_state_msr(register: u32) -> bool {
     STATE_MSRS.iter().any(|registers| registers.contains(&register))
 }
 
 /// Whether the MSR depends on the guest's clock, which must be restored first.
-pub fn follows_clock(register: u32) -> bool {
+pub fn depends_on_clock(register: u32) -> bool {
     register == REFERENCE_TSC || TIMER_MSRS.contains(&register)
 }
 
 /// Sort key for restoring MSRs. A timer's count precedes its configuration, because older KVM versions treat a new
 /// count as a guest write and start the timer.
-pub fn order(register: u32) -> u32 {
+pub fn restore_order(register: u32) -> u32 {
     if TIMER_MSRS.contains(&register) { register ^ 1 } else { register }
 }
 
@@ -250,20 +265,21 @@ pub fn order(register: u32) -> u32 {
 const INVALID_HYPERCALL_CODE: u64 = 2;
 
 /// Whether the guest has enabled a SynIC message or event page inside `memory`.
-pub fn writes_to(exit: &kvm_hyperv_exit, memory: Window) -> bool {
+pub fn has_synic_page_in(exit: &kvm_hyperv_exit, memory: AddressRange) -> bool {
     const ENABLED: u64 = 1;
     if exit.type_ != KVM_EXIT_HYPERV_SYNIC {
         return false;
     }
     // SAFETY: `type_` was checked above, so `synic` is the active union member.
     let synic = unsafe { exit.u.synic };
-    let is_inside = |page: u64| page & ENABLED != 0 && (memory.base..memory.end()).contains(&(page & !0xfff));
+    let is_inside =
+        |page: u64| page & ENABLED != 0 && (memory.base..memory.end()).contains(&(page & !PAGE_OFFSET_MASK));
     is_inside(synic.msg_page) || is_inside(synic.evt_page)
 }
 
 /// Handles a Hyper-V exit. The hypercalls that KVM forwards are messages to devices that guests do not have, so they
 /// fail. SynIC exits are only notifications.
-pub fn answer(exit: &mut kvm_hyperv_exit) {
+pub fn reject_hypercall(exit: &mut kvm_hyperv_exit) {
     if exit.type_ == KVM_EXIT_HYPERV_HCALL {
         exit.u.hcall.result = INVALID_HYPERCALL_CODE;
     }

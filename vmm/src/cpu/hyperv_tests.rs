@@ -5,13 +5,14 @@ use vmm_control::{CpuConfig, CpuModel};
 use kvm_bindings::{KVM_EXIT_HYPERV_HCALL, KVM_EXIT_HYPERV_SYNIC, kvm_hyperv_exit};
 
 use super::hyperv::{
-    expose, expose_for_nesting, follows_clock, is_exposed, is_state, missing, order, state, without, writes_to,
+    depends_on_clock, expose, expose_for_nesting, has_synic_page_in, is_exposed, is_state_msr, missing_features,
+    restore_order, state_msrs, strip_leaves,
 };
-use super::leaves::{HYPERV, Leaf, Leaves, Register};
+use super::leaves::{HYPERV_PSEUDO_LEAF_BASE, Leaf, Leaves, Register};
 use super::model_tests::host;
 use super::{cpuid, model, msr};
-use crate::machine::layout::Window;
-use crate::saved::cpu_model::{self, ProcessorError};
+use crate::machine::layout::AddressRange;
+use crate::saved::cpu_model::{self, CpuCompatibilityError};
 
 /// The leaves as `kvm_vcpu_ioctl_get_hv_cpuid` of Linux 5.10 returns them, keyed by the low byte of the function.
 const KVM_LEAVES: [(u32, [u32; 4]); 6] = [
@@ -26,7 +27,13 @@ const KVM_LEAVES: [(u32, [u32; 4]); 6] = [
 /// An Intel host whose KVM supports Hyper-V.
 fn supported() -> Leaves {
     let mut leaves = host("GenuineIntel");
-    let leaf = |(at, [eax, ebx, ecx, edx]): (u32, [u32; 4])| Leaf { eax, ebx, ecx, edx, ..Leaf::zero(HYPERV | at, 0) };
+    let leaf = |(at, [eax, ebx, ecx, edx]): (u32, [u32; 4])| Leaf {
+        eax,
+        ebx,
+        ecx,
+        edx,
+        ..Leaf::zero(HYPERV_PSEUDO_LEAF_BASE | at, 0)
+    };
     leaves.0.extend(KVM_LEAVES.map(leaf));
     leaves
 }
@@ -69,20 +76,22 @@ fn windows_gets_the_expected_leaves() {
     assert_eq!(text(0x4000_0100, &[Ebx, Ecx, Edx]), "KVMKVMKVM\0\0\0");
     assert_eq!(guest_cpuid.value(0x4000_0101, 0, Eax), plain().value(0x4000_0001, 0, Eax));
     // Every vCPU advertises Hyper-V, and no pseudo-leaves are passed to KVM.
-    let cpu = CpuConfig::of(CpuModel::X86_64V3, 2);
+    let cpu = CpuConfig::single_socket(CpuModel::X86_64V3, 2);
     for vcpu in 0..2 {
         let vcpu_leaves = cpuid::for_vcpu(&guest_cpuid, cpu, vcpu);
         assert!(is_exposed(&vcpu_leaves));
-        assert!(Leaves::from(&vcpu_leaves.to_kvm().unwrap()).0.iter().all(|leaf| leaf.function < HYPERV));
+        assert!(
+            Leaves::from(&vcpu_leaves.to_kvm().unwrap()).0.iter().all(|leaf| leaf.function < HYPERV_PSEUDO_LEAF_BASE)
+        );
     }
 }
 
 #[test]
 fn other_guests_get_only_kvm_leaves() {
-    assert!(!is_exposed(&plain()) && state().all(|register| !msr::is_exposed(register, &plain())));
+    assert!(!is_exposed(&plain()) && state_msrs().all(|register| !msr::is_exposed(register, &plain())));
     let host_model = model::leaves(CpuModel::Host, &supported(), 39).unwrap();
     let given = Leaves::from(&host_model.to_kvm().unwrap());
-    assert!(!is_exposed(&given) && given.0.iter().all(|leaf| leaf.function < HYPERV));
+    assert!(!is_exposed(&given) && given.0.iter().all(|leaf| leaf.function < HYPERV_PSEUDO_LEAF_BASE));
 }
 
 #[test]
@@ -94,23 +103,23 @@ fn nothing_is_advertised_without_host_support() {
 #[test]
 fn guest_migrates_only_to_hosts_with_its_enlightenments() {
     let (guest_cpuid, here) = (windows(), supported());
-    assert_eq!(without(&guest_cpuid), plain());
+    assert_eq!(strip_leaves(&guest_cpuid), plain());
     cpu_model::check(&guest_cpuid, &here).unwrap();
     // A guest can migrate to a host with more enlightenments.
     let mut less = here.clone();
-    less.entry(HYPERV | 4, 0).eax &= !(1 << 10);
+    less.entry(HYPERV_PSEUDO_LEAF_BASE | 4, 0).eax &= !(1 << 10);
     cpu_model::check(&expose(plain(), &less), &here).unwrap();
-    assert_eq!(missing(&guest_cpuid, &less), ["hv_cluster_ipi"]);
+    assert_eq!(missing_features(&guest_cpuid, &less), ["hv_cluster_ipi"]);
     let error = cpu_model::check(&guest_cpuid, &less).unwrap_err();
-    assert_eq!(error, ProcessorError::HyperV { missing: vec!["hv_cluster_ipi"] });
+    assert_eq!(error, CpuCompatibilityError::HyperV { missing: vec!["hv_cluster_ipi"] });
     assert!(error.to_string().contains("CONFIG_KVM_HYPERV"), "{error}");
-    assert!(matches!(cpu_model::check(&guest_cpuid, &host("GenuineIntel")), Err(ProcessorError::HyperV { .. })));
+    assert!(matches!(cpu_model::check(&guest_cpuid, &host("GenuineIntel")), Err(CpuCompatibilityError::HyperV { .. })));
     // KVM's features are compared as for other guests.
     let mut other = here.clone();
     other.entry(0x4000_0001, 0).eax = 0;
     assert!(matches!(
         cpu_model::check(&guest_cpuid, &other),
-        Err(ProcessorError::Features { function: 0x4000_0001, .. })
+        Err(CpuCompatibilityError::Features { function: 0x4000_0001, .. })
     ));
     // Hyper-V support does not affect the host's CPU fingerprint.
     assert_eq!(cpu_model::fingerprint(&here), cpu_model::fingerprint(&host("GenuineIntel")));
@@ -143,28 +152,28 @@ fn state_msrs_are_saved_and_command_msrs_are_not() {
         (0x4000_0108, true, "TSC emulation status"),
         (0x4000_0109, false, "nothing"),
     ] {
-        assert_eq!((saved(register), is_state(register)), (is_saved, is_saved), "{register:#x}: {what}");
+        assert_eq!((saved(register), is_state_msr(register)), (is_saved, is_saved), "{register:#x}: {what}");
     }
 }
 
 #[test]
 fn msrs_are_restored_in_dependency_order() {
-    let mut all: Vec<u32> = state().collect();
-    all.sort_by_key(|register| order(*register));
+    let mut all: Vec<u32> = state_msrs().collect();
+    all.sort_by_key(|register| restore_order(*register));
     let at = |register| all.iter().position(|other| *other == register).unwrap();
     assert!(at(0x4000_0000) < at(0x4000_0001), "hypercalls require the guest OS ID");
     assert!((0x4000_00b0..0x4000_00b8).step_by(2).all(|timer| at(timer + 1) < at(timer)), "the count comes first");
-    let late: Vec<u32> = all.into_iter().filter(|register| follows_clock(*register)).collect();
+    let late: Vec<u32> = all.into_iter().filter(|register| depends_on_clock(*register)).collect();
     assert_eq!((late.len(), late[0]), (9, 0x4000_0021));
 }
 
 #[test]
 fn synic_pages_in_firmware_memory_are_detected() {
-    let firmware = Window { base: 0x7ee0_0000, size: 16 << 20 };
+    let firmware = AddressRange { base: 0x7ee0_0000, size: 16 << 20 };
     let targets_firmware = |type_, msg_page, evt_page| {
         let mut exit = kvm_hyperv_exit { type_, ..Default::default() };
         (exit.u.synic.msg_page, exit.u.synic.evt_page) = (msg_page, evt_page);
-        writes_to(&exit, firmware)
+        has_synic_page_in(&exit, firmware)
     };
     let synic = KVM_EXIT_HYPERV_SYNIC;
     assert!(targets_firmware(synic, 0x7ee0_0001, 0) && targets_firmware(synic, 0, 0x7fdf_f001));
@@ -176,8 +185,8 @@ fn synic_pages_in_firmware_memory_are_detected() {
 #[test]
 fn nesting_adds_direct_timers_which_a_migration_target_must_support() {
     let (linux_5_10, mut newer, mut older) = (supported(), supported(), supported());
-    newer.entry(HYPERV | 4, 0).eax |= 1 << 9;
-    older.entry(HYPERV | 3, 0).edx &= !(1 << 19);
+    newer.entry(HYPERV_PSEUDO_LEAF_BASE | 4, 0).eax |= 1 << 9;
+    older.entry(HYPERV_PSEUDO_LEAF_BASE | 3, 0).edx &= !(1 << 19);
     let nested = |mut guest_cpuid: Leaves, host: &Leaves| {
         expose_for_nesting(&mut guest_cpuid, host);
         guest_cpuid
@@ -189,6 +198,6 @@ fn nesting_adds_direct_timers_which_a_migration_target_must_support() {
     };
     assert_eq!([added(&newer), added(&linux_5_10), added(&older)], [[1 << 19, 1 << 9], [1 << 19, 0], [0, 0]]);
     assert_eq!(nested(plain(), &newer), plain());
-    assert_eq!(missing(&nested(windows(), &newer), &linux_5_10), [""; 0]);
-    assert_eq!(missing(&nested(windows(), &newer), &older), ["hv_direct_synthetic_timers"]);
+    assert_eq!(missing_features(&nested(windows(), &newer), &linux_5_10), [""; 0]);
+    assert_eq!(missing_features(&nested(windows(), &newer), &older), ["hv_direct_synthetic_timers"]);
 }

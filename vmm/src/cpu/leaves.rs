@@ -4,18 +4,26 @@
 use kvm_bindings::{CpuId, KVM_CPUID_FLAG_SIGNIFCANT_INDEX, kvm_cpuid_entry2};
 use serde::{Deserialize, Serialize};
 
+const LEAF_CACHES: u32 = 0x4;
+const LEAF_EXTENDED_FEATURES: u32 = 0x7;
+const LEAF_TOPOLOGY: u32 = 0xb;
+const LEAF_XSAVE: u32 = 0xd;
+const LEAF_TOPOLOGY_V2: u32 = 0x1f;
+const LEAF_AMD_CACHES: u32 = 0x8000_001d;
+
 /// The functions, among those that the VMM builds, that have subleaves selected by ECX.
-const INDEXED_FUNCTIONS: [u32; 6] = [0x4, 0x7, 0xb, 0xd, 0x1f, 0x8000_001d];
+const INDEXED_FUNCTIONS: [u32; 6] =
+    [LEAF_CACHES, LEAF_EXTENDED_FEATURES, LEAF_TOPOLOGY, LEAF_XSAVE, LEAF_TOPOLOGY_V2, LEAF_AMD_CACHES];
 
 /// Start of the pseudo-leaf range, which no CPU uses. It holds feature data that is not passed to KVM as CPUID.
 const PSEUDO_LEAF_BASE: u32 = 0xfffe_0000;
 /// Base of the Hyper-V leaves that KVM supports ([`super::hyperv`]). Their real base, 0x4000_0000, collides with KVM's
 /// leaves.
-pub const HYPERV: u32 = PSEUDO_LEAF_BASE;
+pub const HYPERV_PSEUDO_LEAF_BASE: u32 = PSEUDO_LEAF_BASE;
 /// IA32_ARCH_CAPABILITIES: the low half in EAX, the high half in EDX.
 pub const ARCH_CAPABILITIES: u32 = 0xffff_010a;
 /// The bits of leaf 7 that KVM supports although the host's CPU lacks them. Only EDX is filled in.
-pub(crate) const EMULATED_FEATURES: u32 = 0xffff_0007;
+pub(crate) const EMULATED_FEATURES_PSEUDO_LEAF: u32 = 0xffff_0007;
 
 /// One CPUID leaf. Mirrors KVM's struct field by field, so that saved state is human-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,13 +73,13 @@ impl From<&CpuId> for Leaves {
 
 impl Leaves {
     /// The real CPUID leaves, without pseudo-leaves.
-    pub fn of_cpuid(&self) -> impl Iterator<Item = &Leaf> {
+    pub fn real_leaves(&self) -> impl Iterator<Item = &Leaf> {
         self.0.iter().filter(|leaf| leaf.function < PSEUDO_LEAF_BASE)
     }
 
     /// Converts to KVM's format. Returns `None` if there are more leaves than KVM accepts.
     pub fn to_kvm(&self) -> Option<CpuId> {
-        let entries: Vec<_> = self.of_cpuid().map(kvm_cpuid_entry2::from).collect();
+        let entries: Vec<_> = self.real_leaves().map(kvm_cpuid_entry2::from).collect();
         CpuId::from_entries(&entries).ok().filter(|_| entries.len() <= kvm_bindings::KVM_MAX_CPUID_ENTRIES)
     }
 
@@ -81,7 +89,7 @@ impl Leaves {
 
     /// Returns one register of a leaf, or zero if the leaf is absent.
     pub fn value(&self, function: u32, index: u32, register: Register) -> u32 {
-        self.get(function, index).map_or(0, |leaf| register.of(leaf))
+        self.get(function, index).map_or(0, |leaf| register.get(leaf))
     }
 
     /// IA32_ARCH_CAPABILITIES, or 0 if absent.
@@ -116,7 +124,7 @@ pub enum Register {
 }
 
 impl Register {
-    pub fn of(self, leaf: &Leaf) -> u32 {
+    pub fn get(self, leaf: &Leaf) -> u32 {
         match self {
             Self::Eax => leaf.eax,
             Self::Ebx => leaf.ebx,
@@ -125,7 +133,7 @@ impl Register {
         }
     }
 
-    pub fn of_mut(self, leaf: &mut Leaf) -> &mut u32 {
+    pub fn get_mut(self, leaf: &mut Leaf) -> &mut u32 {
         match self {
             Self::Eax => &mut leaf.eax,
             Self::Ebx => &mut leaf.ebx,

@@ -12,10 +12,27 @@
 use vmm_control::CpuModel;
 
 use super::amx;
-use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, SIZES, features, offers, set_feature};
+use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, LEAF_ADDRESS_SIZES, features, has_feature, set_feature};
 use super::leaves::Register::{self, Eax, Ecx, Edx};
-use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves};
-use crate::saved::cpu_model::Model;
+use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES_PSEUDO_LEAF, Leaf, Leaves};
+use crate::saved::cpu_model::CpuIdentity;
+
+const PHYSICAL_BITS_MASK: u32 = 0xff;
+const LINEAR_BITS_MASK: u32 = 0xff00;
+const INTEL_OPMASK_OFFSET: u32 = 1088;
+const AMD_OPMASK_OFFSET: u32 = 832;
+const CACHE_LINE_BYTES: u32 = 64;
+const EBX_CLFLUSH_64_BYTES: u32 = 8 << 8;
+const DATA_CACHE: u32 = 1;
+const INSTRUCTION_CACHE: u32 = 2;
+const UNIFIED_CACHE: u32 = 3;
+const CACHE_LEVEL_SHIFT: u32 = 5;
+const CACHE_WAYS_SHIFT: u32 = 22;
+const DESCRIPTOR_USE_LEAF_4: u32 = 0xff01;
+const AMD_ONE_LINE_PER_TAG: u32 = 1 << 8;
+const AMD_L1_32_KIB_8_WAY: u32 = 32 << 24 | 8 << 16;
+const AMD_L2_512_KIB_8_WAY: u32 = 512 << 16 | 6 << 12;
+const AMD_L3_16_MIB_16_WAY: u32 = 32 << 18 | 8 << 12;
 
 const SIGNATURE_MILAN: u32 = 0x00a0_0f11;
 const SIGNATURE_NAPLES: u32 = 0x0080_0f12;
@@ -41,22 +58,22 @@ const LINEAR_ADDRESS_BITS: u32 = 48;
 /// Size of the XSAVE header and legacy region, which is the whole area until the guest enables AVX.
 const XSAVE_MIN_BYTES: u32 = 576;
 
-const HYPERVISOR: (u32, Register, u32) = (0x1, Register::Ecx, 31);
+const HYPERVISOR_PRESENT_BIT: (u32, Register, u32) = (LEAF_FEATURES, Register::Ecx, 31);
 /// TOPOEXT: advertises leaves 0x8000_001d and 0x8000_001e, which the VMM synthesizes regardless of the host.
-const AMD_TOPOLOGY_LEAVES: (u32, Register, u32) = (0x8000_0001, Register::Ecx, 22);
+const AMD_TOPOEXT_BIT: (u32, Register, u32) = (LEAF_AMD_FEATURES, Register::Ecx, 22);
 /// The bit of leaf 7 that advertises IA32_ARCH_CAPABILITIES.
 const EDX_ARCH_CAPABILITIES: u32 = 1 << 29;
 /// Bits of leaf 1 that AMD CPUs mirror in leaf 0x8000_0001.
-const AMD_ALIASES: u32 = 0x0183_f3ff;
+const AMD_MIRRORED_EDX_BITS: u32 = 0x0183_f3ff;
 
 /// Nested virtualization: VMX, SVM and the SVM feature leaf. Without them KVM denies the guest CR4.VMXE, EFER.SVME and
 /// the related MSRs. Linux 6.12 and later sets those bits when its KVM module loads, and a guest that has set them
 /// cannot be saved.
-const VMX: Feature = ("vmx", 0x1, Ecx, 5);
-const SVM: Feature = ("svm", 0x8000_0001, Ecx, 2);
-const SVM_FEATURES: u32 = 0x8000_000a;
+const VMX: Feature = ("vmx", LEAF_FEATURES, Ecx, 5);
+const SVM: Feature = ("svm", LEAF_AMD_FEATURES, Ecx, 2);
+const LEAF_SVM_FEATURES: u32 = 0x8000_000a;
 
-const KVM_SIGNATURE: u32 = 0x4000_0000;
+const LEAF_KVM_SIGNATURE: u32 = 0x4000_0000;
 
 /// The host lacks features that the guest's CPU model requires.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -76,7 +93,7 @@ pub struct ModelError {
 pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<Leaves, ModelError> {
     match model {
         CpuModel::Host => return Ok(without_nested(passthrough(supported))),
-        CpuModel::HostNested if [VMX, SVM].iter().any(|feature| offers(supported, feature)) => {
+        CpuModel::HostNested if [VMX, SVM].iter().any(|feature| has_feature(supported, feature)) => {
             return Ok(passthrough(supported));
         }
         CpuModel::HostNested => {
@@ -86,7 +103,7 @@ pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<
         _ => {}
     }
     let address_bits = address_bits.max(MIN_ADDRESS_BITS);
-    let missing = missing(model, supported, address_bits);
+    let missing = missing_features(model, supported, address_bits);
     if !missing.is_empty() {
         return Err(ModelError { model, missing });
     }
@@ -94,9 +111,9 @@ pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<
 }
 
 /// Caps the physical address width in a guest's CPUID at `bits`, but not below [`MIN_ADDRESS_BITS`].
-pub fn limit_addresses(guest_cpuid: &mut Leaves, bits: u32) {
-    for leaf in guest_cpuid.0.iter_mut().filter(|leaf| leaf.function == SIZES) {
-        leaf.eax = leaf.eax & 0xff00 | (leaf.eax & 0xff).min(bits.max(MIN_ADDRESS_BITS));
+pub fn limit_address_bits(guest_cpuid: &mut Leaves, bits: u32) {
+    for leaf in guest_cpuid.0.iter_mut().filter(|leaf| leaf.function == LEAF_ADDRESS_SIZES) {
+        leaf.eax = leaf.eax & LINEAR_BITS_MASK | (leaf.eax & PHYSICAL_BITS_MASK).min(bits.max(MIN_ADDRESS_BITS));
     }
 }
 
@@ -107,7 +124,7 @@ fn passthrough(supported: &Leaves) -> Leaves {
     amx::hide_if_incomplete(&mut guest_cpuid);
     // KVM emulates IA32_ARCH_CAPABILITIES on every CPU, but some builds of Windows crash if an AMD CPU advertises it.
     // QEMU hides it too (commit d3a24134e3).
-    if supported.value(EMULATED_FEATURES, 0, Edx) & EDX_ARCH_CAPABILITIES != 0 {
+    if supported.value(EMULATED_FEATURES_PSEUDO_LEAF, 0, Edx) & EDX_ARCH_CAPABILITIES != 0 {
         guest_cpuid.entry(LEAF_EXTENDED_FEATURES, 0).edx &= !EDX_ARCH_CAPABILITIES;
         guest_cpuid.0.retain(|leaf| leaf.function != ARCH_CAPABILITIES);
     }
@@ -118,26 +135,26 @@ fn without_nested(mut guest_cpuid: Leaves) -> Leaves {
     for leaf in &mut guest_cpuid.0 {
         for (_, function, register, bit) in [VMX, SVM] {
             if leaf.function == function {
-                *register.of_mut(leaf) &= !(1 << bit);
+                *register.get_mut(leaf) &= !(1 << bit);
             }
         }
-        if leaf.function == SVM_FEATURES {
+        if leaf.function == LEAF_SVM_FEATURES {
             (leaf.eax, leaf.ebx, leaf.ecx, leaf.edx) = (0, 0, 0, 0);
         }
     }
     guest_cpuid
 }
 
-fn missing(model: CpuModel, supported: &Leaves, address_bits: u32) -> Vec<String> {
-    let is_unsupported = |feature: &&Feature| !offers(supported, feature);
-    let required = features(model, CpuVendor::of(supported));
+fn missing_features(model: CpuModel, supported: &Leaves, address_bits: u32) -> Vec<String> {
+    let is_unsupported = |feature: &&Feature| !has_feature(supported, feature);
+    let required = features(model, CpuVendor::from_leaves(supported));
     let mut missing: Vec<String> = required.filter(is_unsupported).map(|(name, ..)| (*name).to_owned()).collect();
-    for XsaveComponent { name, index, offset, bytes } in xsave_components(model, CpuVendor::of(supported)) {
+    for XsaveComponent { name, index, offset, bytes } in xsave_components(model, CpuVendor::from_leaves(supported)) {
         if supported.get(EXTENDED_STATE, index).is_none_or(|leaf| (leaf.ebx, leaf.eax) != (offset, bytes)) {
             missing.push(format!("{name} state of {bytes} bytes at offset {offset}"));
         }
     }
-    if supported.value(SIZES, 0, Eax) & 0xff < address_bits {
+    if supported.value(LEAF_ADDRESS_SIZES, 0, Eax) & PHYSICAL_BITS_MASK < address_bits {
         missing.push(format!("{address_bits} physical address bits"));
     }
     missing
@@ -162,8 +179,8 @@ fn xsave_components(model: CpuModel, cpu_vendor: CpuVendor) -> Vec<XsaveComponen
     if model >= CpuModel::X86_64V4 {
         // Intel leaves a gap for MPX after the AVX state, and AMD does not.
         let opmask = match cpu_vendor {
-            CpuVendor::Intel => 1088,
-            CpuVendor::Amd => 832,
+            CpuVendor::Intel => INTEL_OPMASK_OFFSET,
+            CpuVendor::Amd => AMD_OPMASK_OFFSET,
         };
         components.extend([
             component("opmask", 5, opmask, 64),
@@ -182,8 +199,8 @@ pub(super) enum CpuVendor {
 }
 
 impl CpuVendor {
-    pub(super) fn of(supported: &Leaves) -> Self {
-        match Model::of(supported).vendor.as_str() {
+    pub(super) fn from_leaves(supported: &Leaves) -> Self {
+        match CpuIdentity::from_cpuid(supported).vendor.as_str() {
             "AuthenticAMD" | "HygonGenuine" => Self::Amd,
             _ => Self::Intel,
         }
@@ -204,28 +221,29 @@ impl CpuVendor {
 }
 
 fn build(model: CpuModel, supported: &Leaves, address_bits: u32) -> Leaves {
-    let cpu_vendor = CpuVendor::of(supported);
+    let cpu_vendor = CpuVendor::from_leaves(supported);
     let signature = cpu_vendor.signature(model);
     let mut leaves = Leaves::default();
     // The highest leaf, and the vendor.
     let Leaf { ebx, ecx, edx, .. } = supported.get(0, 0).copied().unwrap_or(Leaf::zero(0, 0));
     *leaves.entry(0, 0) = Leaf { eax: EXTENDED_STATE, ebx, ecx, edx, ..Leaf::zero(0, 0) };
     // CLFLUSH line size: 64 bytes, in units of 8.
-    *leaves.entry(LEAF_FEATURES, 0) = Leaf { eax: signature, ebx: 8 << 8, ..Leaf::zero(LEAF_FEATURES, 0) };
+    *leaves.entry(LEAF_FEATURES, 0) =
+        Leaf { eax: signature, ebx: EBX_CLFLUSH_64_BYTES, ..Leaf::zero(LEAF_FEATURES, 0) };
     // KVM's signature and its highest leaf.
     let dword = |text: &[u8; 4]| u32::from_le_bytes(*text);
-    *leaves.entry(KVM_SIGNATURE, 0) = Leaf {
+    *leaves.entry(LEAF_KVM_SIGNATURE, 0) = Leaf {
         eax: KVM_FEATURES,
         ebx: dword(b"KVMK"),
         ecx: dword(b"VMKV"),
         edx: dword(b"M\0\0\0"),
-        ..Leaf::zero(KVM_SIGNATURE, 0)
+        ..Leaf::zero(LEAF_KVM_SIGNATURE, 0)
     };
     for feature in features(model, cpu_vendor) {
         set_feature(&mut leaves, feature, true);
     }
-    let (function, register, bit) = HYPERVISOR;
-    *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
+    let (function, register, bit) = HYPERVISOR_PRESENT_BIT;
+    *register.get_mut(leaves.entry(function, 0)) |= 1 << bit;
     for XsaveComponent { index, offset, bytes, .. } in xsave_components(model, cpu_vendor) {
         *leaves.entry(EXTENDED_STATE, index) = Leaf { eax: bytes, ebx: offset, ..Leaf::zero(EXTENDED_STATE, index) };
         // The area ends with its last component. KVM updates EBX to match the features that the guest has enabled.
@@ -234,7 +252,7 @@ fn build(model: CpuModel, supported: &Leaves, address_bits: u32) -> Leaves {
     }
     add_brand_string(&mut leaves, model);
     // The address width comes from the guest's memory map, never from the host.
-    leaves.entry(SIZES, 0).eax = LINEAR_ADDRESS_BITS << 8 | address_bits;
+    leaves.entry(LEAF_ADDRESS_SIZES, 0).eax = LINEAR_ADDRESS_BITS << 8 | address_bits;
     match cpu_vendor {
         CpuVendor::Intel => add_intel(&mut leaves),
         CpuVendor::Amd => add_amd(&mut leaves, signature),
@@ -269,19 +287,19 @@ struct Cache {
 /// Fixed caches, independent of the host. They cannot be omitted: a libc that finds no caches bypasses the real ones
 /// when copying.
 const CACHES: [Cache; 4] = [
-    Cache { level: 1, kind: 1, kib: 32, ways: 8 },
-    Cache { level: 1, kind: 2, kib: 32, ways: 8 },
-    Cache { level: 2, kind: 3, kib: 512, ways: 8 },
-    Cache { level: 3, kind: 3, kib: 16 << 10, ways: 16 },
+    Cache { level: 1, kind: DATA_CACHE, kib: 32, ways: 8 },
+    Cache { level: 1, kind: INSTRUCTION_CACHE, kib: 32, ways: 8 },
+    Cache { level: 2, kind: UNIFIED_CACHE, kib: 512, ways: 8 },
+    Cache { level: 3, kind: UNIFIED_CACHE, kib: 16 << 10, ways: 16 },
 ];
 
 fn add_caches(leaves: &mut Leaves, function: u32) {
     const SELF_INITIALIZING: u32 = 1 << 8;
     for (index, Cache { level, kind, kib, ways }) in (0..).zip(CACHES) {
         *leaves.entry(function, index) = Leaf {
-            eax: kind | level << 5 | SELF_INITIALIZING,
-            ebx: 63 | (ways - 1) << 22,
-            ecx: kib * 1024 / 64 / ways - 1,
+            eax: kind | level << CACHE_LEVEL_SHIFT | SELF_INITIALIZING,
+            ebx: (CACHE_LINE_BYTES - 1) | (ways - 1) << CACHE_WAYS_SHIFT,
+            ecx: kib * 1024 / CACHE_LINE_BYTES / ways - 1,
             ..Leaf::zero(function, index)
         };
     }
@@ -290,9 +308,9 @@ fn add_caches(leaves: &mut Leaves, function: u32) {
 }
 
 fn add_intel(leaves: &mut Leaves) {
-    leaves.entry(LEAF_MAX_EXTENDED, 0).eax = SIZES;
+    leaves.entry(LEAF_MAX_EXTENDED, 0).eax = LEAF_ADDRESS_SIZES;
     // One iteration and one descriptor, which refers to leaf 4 for the caches.
-    leaves.entry(LEAF_CACHE_DESCRIPTORS, 0).eax = 0xff01;
+    leaves.entry(LEAF_CACHE_DESCRIPTORS, 0).eax = DESCRIPTOR_USE_LEAF_4;
     add_caches(leaves, LEAF_CACHES);
 }
 
@@ -301,14 +319,17 @@ fn add_amd(leaves: &mut Leaves, signature: u32) {
     *leaves.entry(LEAF_MAX_EXTENDED, 0) =
         Leaf { eax: LEAF_AMD_TOPOLOGY, ebx, ecx, edx, ..Leaf::zero(LEAF_MAX_EXTENDED, 0) };
     leaves.entry(LEAF_AMD_FEATURES, 0).eax = signature;
-    leaves.entry(LEAF_AMD_FEATURES, 0).edx |= leaves.value(LEAF_FEATURES, 0, Edx) & AMD_ALIASES;
-    let (function, register, bit) = AMD_TOPOLOGY_LEAVES;
-    *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
+    leaves.entry(LEAF_AMD_FEATURES, 0).edx |= leaves.value(LEAF_FEATURES, 0, Edx) & AMD_MIRRORED_EDX_BITS;
+    let (function, register, bit) = AMD_TOPOEXT_BIT;
+    *register.get_mut(leaves.entry(function, 0)) |= 1 << bit;
     // The same caches in the legacy format: KiB, ways, lines per tag, bytes per line.
-    let l1_cache = 32 << 24 | 8 << 16 | 1 << 8 | 64;
+    let l1_cache = AMD_L1_32_KIB_8_WAY | AMD_ONE_LINE_PER_TAG | CACHE_LINE_BYTES;
     *leaves.entry(LEAF_AMD_L1_CACHE, 0) = Leaf { ecx: l1_cache, edx: l1_cache, ..Leaf::zero(LEAF_AMD_L1_CACHE, 0) };
     // Associativity is encoded here (6 for 8 ways, 8 for 16), and the L3 size is in units of 512 KiB.
-    let (l2_cache, l3_cache) = (512 << 16 | 6 << 12 | 1 << 8 | 64, 32 << 18 | 8 << 12 | 1 << 8 | 64);
+    let (l2_cache, l3_cache) = (
+        AMD_L2_512_KIB_8_WAY | AMD_ONE_LINE_PER_TAG | CACHE_LINE_BYTES,
+        AMD_L3_16_MIB_16_WAY | AMD_ONE_LINE_PER_TAG | CACHE_LINE_BYTES,
+    );
     *leaves.entry(LEAF_AMD_L2_L3_CACHE, 0) =
         Leaf { ecx: l2_cache, edx: l3_cache, ..Leaf::zero(LEAF_AMD_L2_L3_CACHE, 0) };
     add_caches(leaves, LEAF_AMD_CACHES);

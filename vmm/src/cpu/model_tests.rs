@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use vmm_control::{CpuConfig, CpuModel};
 
 use super::cpuid;
-use super::features::{features, offers, set_feature};
+use super::features::{features, has_feature, set_feature};
 use super::leaves::{Leaf, Leaves, Register};
 use super::model::*;
-use crate::saved::cpu_model::{self, Model};
+use crate::saved::cpu_model::{self, CpuIdentity};
 
 const V2: CpuModel = CpuModel::X86_64V2;
 const V3: CpuModel = CpuModel::X86_64V3;
@@ -21,7 +21,7 @@ pub(crate) fn host(vendor: &str) -> Leaves {
     let mut leaves = Leaves::default();
     let dwords: Vec<u32> = vendor.as_bytes().as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
     *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: dwords[0], edx: dwords[1], ecx: dwords[2], ..Leaf::zero(0, 0) };
-    for feature in features(HIGHEST, CpuVendor::of(&leaves)) {
+    for feature in features(HIGHEST, CpuVendor::from_leaves(&leaves)) {
         set_feature(&mut leaves, feature, true);
     }
     leaves.entry(0x1, 0).eax = 0x000c_06f2;
@@ -90,7 +90,10 @@ fn any_model() -> impl Strategy<Value = CpuModel> {
 
 /// Names of the features set in `leaves`.
 fn names(leaves: &Leaves) -> BTreeSet<&'static str> {
-    features(HIGHEST, CpuVendor::of(leaves)).filter(|feature| offers(leaves, feature)).map(|(name, ..)| *name).collect()
+    features(HIGHEST, CpuVendor::from_leaves(leaves))
+        .filter(|feature| has_feature(leaves, feature))
+        .map(|(name, ..)| *name)
+        .collect()
 }
 
 fn functions(leaves: &Leaves) -> BTreeSet<(u32, u32)> {
@@ -170,7 +173,7 @@ fn named_models_are_stable() {
     assert_eq!(value(0x8000_0008, 0, Eax), 0x3027);
     assert_eq!(value(0x4000_0001, 0, Eax), 0x0100_7efb);
     assert_eq!(value(0x8000_0007, 0, Edx), 0, "no invariant TSC: the guest uses kvmclock");
-    let name = Model::of(&v3);
+    let name = CpuIdentity::from_cpuid(&v3);
     assert_eq!(name.to_string(), "GenuineIntel family 0x6 model 0x3c stepping 3 (Quorate x86-64-v3 processor)");
 
     let mitigated = leaves(CpuModel::X86_64V3R4, &host, 39).unwrap();
@@ -182,14 +185,14 @@ fn named_models_are_stable() {
     assert_eq!(v2.value(0x1, 0, Ecx), 1 | 1 << 9 | 1 << 13 | 1 << 19 | 1 << 20 | 1 << 21 | 1 << 23 | 1 << 24 | 1 << 31);
     assert!(v2.get(0xd, 0).is_none() && v2.get(0x7, 0).is_none(), "no extended state, no newer features");
     assert_eq!(v2.value(0x8000_0008, 0, Eax), 0x302d);
-    assert_eq!(Model::of(&v2).brand, "Quorate x86-64-v2 processor");
+    assert_eq!(CpuIdentity::from_cpuid(&v2).brand, "Quorate x86-64-v2 processor");
 }
 
 #[test]
 fn error_lists_exactly_the_missing_features() {
     for (name, function, register, bit) in features(V3, CpuVendor::Intel) {
         let mut less = host("GenuineIntel");
-        *register.of_mut(less.entry(*function, 0)) &= !(1 << bit);
+        *register.get_mut(less.entry(*function, 0)) &= !(1 << bit);
         let error = leaves(V3, &less, 39).unwrap_err();
         assert_eq!(error.missing, [*name]);
         assert_eq!(
@@ -223,7 +226,7 @@ fn vendors_differ_in_their_own_leaves() {
         let differs = intel.get(*function, *index) != amd.get(*function, *index);
         assert_eq!(differs, vendor_specific.contains(function), "{function:#x}.{index}");
     }
-    assert_eq!(Model::of(&amd).family, 0x17);
+    assert_eq!(CpuIdentity::from_cpuid(&amd).family, 0x17);
     assert_eq!(amd.value(0x8000_0001, 0, Register::Edx), 0x2010_0800 | 0x0183_f3ff & 0x078b_fbfd);
     let hygon = leaves(V3, &host("HygonGenuine"), 39).unwrap();
     assert_eq!(functions(&hygon), functions(&amd));

@@ -11,6 +11,14 @@ use super::hyperv;
 use super::leaves::{Leaves, Register};
 use crate::machine::kvm::{KvmError, ioctl_failed};
 
+const VMX_CAPABILITY_MSRS: RangeInclusive<u32> = 0x480..=0x493;
+const AMD_TSC_RATIO: u32 = 0xc000_0104;
+const PERF_CAPABILITIES: u32 = 0x345;
+const MTRR_PHYS_BASE_0: u32 = 0x200;
+const CPUID_ARCH_CAPABILITIES: CpuidBit = (0x7, Register::Edx, 29);
+const CPUID_VMX: CpuidBit = (0x1, Register::Ecx, 5);
+const CPUID_SVM: CpuidBit = (0x8000_0001, Register::Ecx, 2);
+
 pub const ARCH_CAPABILITIES: u32 = 0x10a;
 const IA32_MISC_ENABLE: u32 = 0x1a0;
 const MISC_ENABLE_FAST_STRINGS: u64 = 1;
@@ -34,7 +42,7 @@ const MTRRS: [u32; 28] = {
     }
     let mut variable = 0;
     while variable < 16 {
-        mtrrs[12 + variable as usize] = 0x200 + variable;
+        mtrrs[12 + variable as usize] = MTRR_PHYS_BASE_0 + variable;
         variable += 1;
     }
     mtrrs
@@ -45,7 +53,7 @@ pub enum MsrError {
     #[error(transparent)]
     Kvm(#[from] KvmError),
     #[error("KVM rejected value {value:#x} for MSR {index:#x}")]
-    Refused { index: u32, value: u64 },
+    Rejected { index: u32, value: u64 },
 }
 
 /// Sets the MSRs that firmware would set before starting a kernel.
@@ -82,15 +90,15 @@ pub fn set_capabilities(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmEr
 /// Sets one MSR, skipping it if this CPU lacks it.
 pub(crate) fn set(vcpu: &VcpuFd, index: u32, data: u64) -> Result<(), KvmError> {
     let entry = kvm_msr_entry { index, data, ..Default::default() };
-    if vcpu.set_msrs(&list(&[entry])?).map_err(ioctl_failed("set an MSR"))? == 0 {
+    if vcpu.set_msrs(&to_msrs(&[entry])?).map_err(ioctl_failed("set an MSR"))? == 0 {
         tracing::debug!(index = format!("{index:#x}"), "skipping an MSR that KVM does not support");
     }
     Ok(())
 }
 
 /// The host's IA32_ARCH_CAPABILITIES, limited to the bits that KVM exposes to guests.
-pub fn arch_capabilities_of_host(kvm: &Kvm) -> Result<Option<u64>, KvmError> {
-    let mut msrs = list(&[kvm_msr_entry { index: ARCH_CAPABILITIES, ..Default::default() }])?;
+pub fn host_arch_capabilities(kvm: &Kvm) -> Result<Option<u64>, KvmError> {
+    let mut msrs = to_msrs(&[kvm_msr_entry { index: ARCH_CAPABILITIES, ..Default::default() }])?;
     // A KVM that lacks this MSR fails the call or reads zero entries.
     Ok(match kvm.get_msrs(&mut msrs) {
         Ok(1) => Some(msrs.as_slice()[0].data),
@@ -98,7 +106,7 @@ pub fn arch_capabilities_of_host(kvm: &Kvm) -> Result<Option<u64>, KvmError> {
     })
 }
 
-fn list(entries: &[kvm_msr_entry]) -> Result<Msrs, KvmError> {
+fn to_msrs(entries: &[kvm_msr_entry]) -> Result<Msrs, KvmError> {
     Msrs::from_entries(entries).map_err(|_| KvmError::Missing("MSR lists"))
 }
 
@@ -108,12 +116,12 @@ type CpuidBit = (u32, Register, u8);
 /// MSRs that KVM lists but that are guest state only if the guest has the feature. Otherwise they hold host-specific
 /// values, which another host's KVM rejects. `None` means that the feature is never exposed.
 const FEATURE_GATED_MSRS: &[(RangeInclusive<u32>, Option<CpuidBit>)] = &[
-    (ARCH_CAPABILITIES..=ARCH_CAPABILITIES, Some((0x7, Register::Edx, 29))),
+    (ARCH_CAPABILITIES..=ARCH_CAPABILITIES, Some(CPUID_ARCH_CAPABILITIES)),
     // VMX capabilities, and the SVM TSC ratio.
-    (0x480..=0x493, Some((0x1, Register::Ecx, 5))),
-    (0xc000_0104..=0xc000_0104, Some((0x8000_0001, Register::Ecx, 2))),
+    (VMX_CAPABILITY_MSRS, Some(CPUID_VMX)),
+    (AMD_TSC_RATIO..=AMD_TSC_RATIO, Some(CPUID_SVM)),
     // IA32_PERF_CAPABILITIES. The guest has no PMU (`cpuid`) and can never write it.
-    (0x345..=0x345, None),
+    (PERF_CAPABILITIES..=PERF_CAPABILITIES, None),
 ];
 
 /// A software KVM keeps this MSR without listing it.
@@ -121,8 +129,8 @@ const TSC_AUX: u32 = 0xc000_0103;
 
 /// Whether an MSR is part of the state of a guest with this CPUID.
 pub fn is_exposed(index: u32, guest_cpuid: &Leaves) -> bool {
-    if hyperv::REGISTERS.contains(&index) {
-        return hyperv::is_exposed(guest_cpuid) && hyperv::is_state(index);
+    if hyperv::MSR_RANGE.contains(&index) {
+        return hyperv::is_exposed(guest_cpuid) && hyperv::is_state_msr(index);
     }
     let gate = FEATURE_GATED_MSRS.iter().find(|(indices, _)| indices.contains(&index));
     gate.is_none_or(|(_, feature)| {
@@ -132,9 +140,9 @@ pub fn is_exposed(index: u32, guest_cpuid: &Leaves) -> bool {
 
 /// The MSRs that can hold guest state on this KVM: all that it lists, so that those of newer versions are included, and
 /// the known unlisted ones.
-pub fn to_save(kvm: &Kvm) -> Result<Vec<u32>, KvmError> {
+pub fn indices_to_save(kvm: &Kvm) -> Result<Vec<u32>, KvmError> {
     let listed = kvm.get_msr_index_list().map_err(ioctl_failed("list MSRs"))?;
-    let unlisted = KVM_PV_MSRS.chain(MTRRS).chain([TSC_AUX]).chain(hyperv::state());
+    let unlisted = KVM_PV_MSRS.chain(MTRRS).chain([TSC_AUX]).chain(hyperv::state_msrs());
     let mut indices: Vec<u32> = listed.as_slice().iter().copied().chain(unlisted).collect();
     indices.sort_unstable();
     indices.dedup();
@@ -148,7 +156,7 @@ pub fn read(vcpu: &VcpuFd, indices: &[u32]) -> Result<BTreeMap<u32, u64>, MsrErr
     while !remaining.is_empty() {
         let chunk = &remaining[..remaining.len().min(MSRS_PER_CALL)];
         let entries: Vec<_> = chunk.iter().map(|index| kvm_msr_entry { index: *index, ..Default::default() }).collect();
-        let mut msrs = list(&entries)?;
+        let mut msrs = to_msrs(&entries)?;
         let count = vcpu.get_msrs(&mut msrs).map_err(ioctl_failed("read MSRs"))?.min(chunk.len());
         values.extend(msrs.as_slice()[..count].iter().map(|entry| (entry.index, entry.data)));
         // KVM stops at the first that the vCPU does not have.
@@ -163,14 +171,14 @@ pub fn write(vcpu: &VcpuFd, entries: &[kvm_msr_entry]) -> Result<(), MsrError> {
     let mut remaining = entries;
     while !remaining.is_empty() {
         let chunk = &remaining[..remaining.len().min(MSRS_PER_CALL)];
-        let count = vcpu.set_msrs(&list(chunk)?).map_err(ioctl_failed("set MSRs"))?.min(chunk.len());
+        let count = vcpu.set_msrs(&to_msrs(chunk)?).map_err(ioctl_failed("set MSRs"))?.min(chunk.len());
         remaining = &remaining[count..];
         if count < chunk.len() {
             let kvm_msr_entry { index, data: value, .. } = chunk[count];
             // Read-only MSRs can be read back; an MSR that the vCPU lacks counts as 0.
             let current = read(vcpu, &[index])?.get(&index).copied();
             if current.unwrap_or(0) != value {
-                return Err(MsrError::Refused { index, value });
+                return Err(MsrError::Rejected { index, value });
             }
             remaining = &remaining[1..];
         }

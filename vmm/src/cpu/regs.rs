@@ -9,6 +9,12 @@ use crate::boot::Entry;
 use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::memory::GuestMemory;
 
+const ACCESS_PRESENT: u64 = 1 << 7;
+const ACCESS_SHIFT: u32 = 40;
+const LIMIT_HIGH_SHIFT: u32 = 48;
+const FLAGS_SHIFT: u32 = 52;
+const PAGE_TABLE_BYTES: u64 = 0x1000;
+
 const TSS_LIMIT: u32 = 0x67;
 
 /// Addresses of the initial descriptor tables, stack and page tables, below the memory that `boot` uses.
@@ -52,34 +58,35 @@ pub enum RegsError {
 struct Segment {
     selector: u16,
     kind: u8,
-    code_64: bool,
-    default_32: bool,
-    system: bool,
+    is_long_mode: bool,
+    is_32_bit: bool,
+    is_system: bool,
 }
 
 impl Segment {
-    fn kvm(self) -> kvm_segment {
+    fn to_kvm(self) -> kvm_segment {
         kvm_segment {
             base: 0,
-            limit: if self.system { TSS_LIMIT } else { 0xffff_ffff },
+            limit: if self.is_system { TSS_LIMIT } else { 0xffff_ffff },
             selector: self.selector,
             type_: self.kind,
             present: 1,
             dpl: 0,
-            db: u8::from(self.default_32),
-            s: u8::from(!self.system),
-            l: u8::from(self.code_64),
-            g: u8::from(!self.system),
+            db: u8::from(self.is_32_bit),
+            s: u8::from(!self.is_system),
+            l: u8::from(self.is_long_mode),
+            g: u8::from(!self.is_system),
             ..Default::default()
         }
     }
 
     /// Encodes the segment as a GDT entry.
     fn descriptor(self) -> u64 {
-        let limit: u64 = if self.system { u64::from(TSS_LIMIT) } else { 0xf_ffff };
-        let flags = u64::from(!self.system) << 3 | u64::from(self.default_32) << 2 | u64::from(self.code_64) << 1;
-        let access = 1 << 7 | u64::from(!self.system) << 4 | u64::from(self.kind);
-        (limit & 0xffff) | (access << 40) | ((limit >> 16) << 48) | (flags << 52)
+        let limit: u64 = if self.is_system { u64::from(TSS_LIMIT) } else { 0xf_ffff };
+        let flags =
+            u64::from(!self.is_system) << 3 | u64::from(self.is_32_bit) << 2 | u64::from(self.is_long_mode) << 1;
+        let access = ACCESS_PRESENT | u64::from(!self.is_system) << 4 | u64::from(self.kind);
+        (limit & 0xffff) | (access << ACCESS_SHIFT) | ((limit >> 16) << LIMIT_HIGH_SHIFT) | (flags << FLAGS_SHIFT)
     }
 }
 
@@ -88,26 +95,23 @@ const TYPE_DATA: u8 = 0x3;
 const TYPE_TASK: u8 = 0xb;
 
 fn segments(is_long_mode: bool) -> [Segment; 3] {
-    let code = Segment {
-        selector: CODE_SELECTOR,
-        kind: TYPE_CODE,
-        code_64: is_long_mode,
-        default_32: !is_long_mode,
-        system: false,
-    };
-    let data = Segment { selector: DATA_SELECTOR, kind: TYPE_DATA, code_64: false, default_32: true, system: false };
-    let task = Segment { selector: TASK_SELECTOR, kind: TYPE_TASK, code_64: false, default_32: false, system: true };
+    let code =
+        Segment { selector: CODE_SELECTOR, kind: TYPE_CODE, is_long_mode, is_32_bit: !is_long_mode, is_system: false };
+    let data =
+        Segment { selector: DATA_SELECTOR, kind: TYPE_DATA, is_long_mode: false, is_32_bit: true, is_system: false };
+    let task =
+        Segment { selector: TASK_SELECTOR, kind: TYPE_TASK, is_long_mode: false, is_32_bit: false, is_system: true };
     [code, data, task]
 }
 
 /// Writes the boot tables and sets the bootstrap vCPU's registers.
 pub fn set_entry(vcpu: &VcpuFd, memory: &GuestMemory, entry: Entry) -> Result<(), RegsError> {
-    let is_long_mode = matches!(entry, Entry::Long { .. });
+    let is_long_mode = matches!(entry, Entry::LongMode { .. });
     let mut sregs = vcpu.get_sregs().map_err(ioctl_failed("read registers"))?;
     set_segments(memory, &mut sregs, is_long_mode)?;
     sregs.cr0 = CR0_PE | CR0_ET;
     let regs = match entry {
-        Entry::Long { rip, zero_page } => {
+        Entry::LongMode { rip, zero_page } => {
             write_page_tables(memory)?;
             sregs.cr3 = PML4;
             sregs.cr4 = CR4_PAE;
@@ -138,11 +142,11 @@ fn set_segments(memory: &GuestMemory, sregs: &mut kvm_sregs, is_long_mode: bool)
     sregs.gdt.limit = (8 * table.len() - 1) as u16;
     sregs.idt.base = IDT;
     sregs.idt.limit = 7;
-    sregs.cs = code.kvm();
+    sregs.cs = code.to_kvm();
     for segment in [&mut sregs.ds, &mut sregs.es, &mut sregs.fs, &mut sregs.gs, &mut sregs.ss] {
-        *segment = data.kvm();
+        *segment = data.to_kvm();
     }
-    sregs.tr = task.kvm();
+    sregs.tr = task.to_kvm();
     Ok(())
 }
 
@@ -150,7 +154,7 @@ fn set_segments(memory: &GuestMemory, sregs: &mut kvm_sregs, is_long_mode: bool)
 fn write_page_tables(memory: &GuestMemory) -> Result<(), RegsError> {
     memory.write_obj(PDPT | PRESENT_WRITABLE, GuestAddress(PML4))?;
     for gib in 0..4u64 {
-        let directory = PAGE_DIRECTORIES + gib * 0x1000;
+        let directory = PAGE_DIRECTORIES + gib * PAGE_TABLE_BYTES;
         memory.write_obj(directory | PRESENT_WRITABLE, GuestAddress(PDPT + 8 * gib))?;
         for index in 0..512u64 {
             let page = (gib << 30) | (index << 21) | PRESENT_WRITABLE | LARGE_PAGE;
@@ -161,7 +165,7 @@ fn write_page_tables(memory: &GuestMemory) -> Result<(), RegsError> {
 }
 
 /// Configures the local APIC pins as the MADT and a BIOS do: LINT0 for the PIC, LINT1 for NMIs.
-pub fn set_local_pins(vcpu: &VcpuFd) -> Result<(), KvmError> {
+pub fn set_lapic_lint_pins(vcpu: &VcpuFd) -> Result<(), KvmError> {
     let mut lapic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state"))?;
     set_delivery(&mut lapic, LAPIC_LINT0, DELIVERY_EXTINT);
     set_delivery(&mut lapic, LAPIC_LINT1, DELIVERY_NMI);

@@ -7,7 +7,7 @@
 use vmm_control::{CpuConfig, CpuModel};
 
 use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
-use super::leaves::{EMULATED_FEATURES, Leaf, Leaves};
+use super::leaves::{EMULATED_FEATURES_PSEUDO_LEAF, Leaf, Leaves};
 use super::{cpuid, model, msr};
 use crate::saved::cpu_model;
 
@@ -101,7 +101,7 @@ fn genoa() -> Leaves {
         (0x8000_0001, 0, [0x00a1_0f11, 0x4000_0000, 0x00c0_03f7, 0x2fd3_fbff]),
         (0x8000_0008, 0, [0x3934, 0x1302_d205, 0x7000, 0]),
         (0x8000_0021, 0, [0x265, 0, 0, 0]),
-        (EMULATED_FEATURES, 0, [0, 0, 0, ARCH_CAPABILITIES]),
+        (EMULATED_FEATURES_PSEUDO_LEAF, 0, [0, 0, 0, ARCH_CAPABILITIES]),
     ])
     .with_arch_capabilities(0x69)
 }
@@ -122,7 +122,7 @@ fn models() -> impl Iterator<Item = CpuModel> {
 
 /// The CPUID of a guest that boots on this host.
 fn boot(model: CpuModel, supported: &Leaves) -> Leaves {
-    cpuid::for_vcpu(&model::leaves(model, supported, 39).unwrap(), CpuConfig::of(model, 1), 0)
+    cpuid::for_vcpu(&model::leaves(model, supported, 39).unwrap(), CpuConfig::single_socket(model, 1), 0)
 }
 
 /// Lists the violations of the Intel SDM's rules for XSAVE (volume 1, chapter 13).
@@ -218,10 +218,10 @@ fn guests_of_earlier_releases_are_still_accepted() {
     for (saved, here) in
         [(genoa(), genoa()), (sapphire_rapids(0), permitted.clone()), (sapphire_rapids(TILECFG), permitted)]
     {
-        let saved = cpuid::for_vcpu(&saved, CpuConfig::of(CpuModel::Host, 1), 0);
+        let saved = cpuid::for_vcpu(&saved, CpuConfig::single_socket(CpuModel::Host, 1), 0);
         assert_eq!(cpu_model::check(&saved, &here), Ok(()));
     }
     let mut earlier = genoa();
-    earlier.0.retain(|leaf| leaf.function != EMULATED_FEATURES);
+    earlier.0.retain(|leaf| leaf.function != EMULATED_FEATURES_PSEUDO_LEAF);
     assert_eq!(cpu_model::fingerprint(&earlier), cpu_model::fingerprint(&genoa()));
 }

@@ -13,9 +13,12 @@ use super::leaves::{Leaves, Register};
 ioctl_iow_nr!(KVM_GET_ONE_REG, KVMIO, 0xab, kvm_one_reg);
 ioctl_iow_nr!(KVM_SET_ONE_REG, KVMIO, 0xac, kvm_one_reg);
 
+const LEAF_EXTENDED_FEATURES: u32 = 0x7;
+const ECX_CET_SS_BIT: u32 = 7;
+
 /// Whether the guest's CPUID advertises shadow stacks (CET_SS).
 pub fn is_exposed(guest_cpuid: &Leaves) -> bool {
-    guest_cpuid.value(0x7, 0, Register::Ecx) >> 7 & 1 == 1
+    guest_cpuid.value(LEAF_EXTENDED_FEATURES, 0, Register::Ecx) >> ECX_CET_SS_BIT & 1 == 1
 }
 
 pub fn pointer(vcpu: &VcpuFd) -> io::Result<u64> {

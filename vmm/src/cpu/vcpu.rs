@@ -18,7 +18,7 @@ use super::work::WorkQueue;
 use crate::bus::{MmioBus, PioBus};
 use crate::incident::PanicSink;
 use crate::lease::Lease;
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 use crate::metrics::ExitCounters;
 use crate::sys::ImmediateExit;
 
@@ -44,24 +44,24 @@ pub struct Shared {
     /// The bus that a vCPU in system management mode (SMM) tries before `mmio`.
     pub smm_mmio: Option<Arc<MmioBus>>,
     /// Memory that is visible only in SMM.
-    pub smram: Option<Window>,
+    pub smram: Option<AddressRange>,
     pub gate: Arc<RunGate>,
     pub lease: Arc<Lease>,
     pub events: Arc<dyn VcpuEvents>,
     pub panics: Arc<dyn PanicSink>,
     pub exits: Arc<ExitCounters>,
-    pub errands: WorkQueue,
+    pub work_queue: WorkQueue,
 }
 
 impl Shared {
-    fn load(&self, in_smm: bool, address: u64, data: &mut [u8]) {
+    fn mmio_read(&self, in_smm: bool, address: u64, data: &mut [u8]) {
         let smm_bus = self.smm_mmio.as_ref().filter(|_| in_smm);
         if !smm_bus.is_some_and(|bus| bus.read(address, data)) {
             self.mmio.read(address, data);
         }
     }
 
-    fn store(&self, in_smm: bool, address: u64, data: &[u8]) {
+    fn mmio_write(&self, in_smm: bool, address: u64, data: &[u8]) {
         let smm_bus = self.smm_mmio.as_ref().filter(|_| in_smm);
         if !smm_bus.is_some_and(|bus| bus.write(address, data)) {
             self.mmio.write(address, data);
@@ -80,7 +80,7 @@ pub struct Vcpu {
 /// What to do after an exit.
 enum ExitAction {
     /// KVM has a pending access to complete.
-    Enter,
+    Reenter,
     /// The guest is at an instruction boundary.
     Idle,
     Report(VcpuEvent),
@@ -113,41 +113,41 @@ impl Vcpu {
     }
 
     /// Runs the vCPU until `StopReason::End` is set. `ready` is called once the thread can be stopped.
-    pub fn run(mut self, ready: impl FnOnce()) {
+    pub fn run(mut self, on_ready: impl FnOnce()) {
         let gate = Arc::clone(&self.shared.gate);
         let flag: *mut u8 = &mut self.fd.get_kvm_run().immediate_exit;
         // SAFETY: the byte is in the vCPU's mapping, which `self.fd` keeps alive until this function returns, and only
         // this thread runs the vCPU.
         let immediate = unsafe { ImmediateExit::install(flag) };
-        let ticket = gate.enlist();
-        let timer = match self.shared.lease.watch_this_thread() {
+        let registration = gate.register_vcpu();
+        let timer = match self.shared.lease.register_vcpu_timer() {
             Ok(timer) => timer,
             Err(error) => {
                 // Without its timer the vCPU must not run: nothing would stop it at the deadline.
                 let message = format!("vCPU {}: cannot arm the lease timer: {error}", self.index);
                 self.shared.events.report(VcpuEvent::Fault(message));
-                ready();
+                on_ready();
                 return;
             }
         };
-        ready();
+        on_ready();
         loop {
             immediate.clear();
             // From here on a kick makes KVM_RUN return at once.
-            match ticket.pass() {
+            match registration.wait_at_gate() {
                 GateDecision::End => break,
-                GateDecision::Enter if ticket.take_pause_flag() => {
+                GateDecision::Enter if registration.take_pause_flag() => {
                     // Notify the guest that it was paused, or its watchdog treats the elapsed time as a lockup. Fails
                     // harmlessly if the guest does not use kvmclock.
                     let _ = self.fd.kvmclock_ctrl();
                 }
                 GateDecision::Enter => {}
-                GateDecision::Errand => {
+                GateDecision::RunQueuedWork => {
                     self.run_queued_work(&immediate);
                     continue;
                 }
             }
-            if self.shared.lease.is_over() {
+            if self.shared.lease.is_past_deadline() {
                 self.shared.lease.expire();
                 continue;
             }
@@ -161,20 +161,20 @@ impl Vcpu {
         if let ExitAction::Report(event) = action {
             self.shared.events.report(event);
             // Keep this vCPU out of the guest until the owner tears the machine down.
-            self.shared.gate.shut(super::gate::StopReason::End);
+            self.shared.gate.close(super::gate::StopReason::End);
         }
     }
 
     /// Lets KVM complete any pending I/O access without running the guest, then runs the queued work. The result of a
     /// device read is in the vCPU state only after that.
     fn run_queued_work(&mut self, immediate: &ImmediateExit) {
-        let Some(work) = self.shared.errands.take(self.index) else {
+        let Some(work) = self.shared.work_queue.take(self.index) else {
             return;
         };
         for _ in 0..MAX_PENDING_IO_EXITS {
             immediate.set();
             match self.enter() {
-                ExitAction::Enter => {}
+                ExitAction::Reenter => {}
                 ExitAction::Idle => break,
                 event @ ExitAction::Report(_) => return self.report(event),
             }
@@ -194,7 +194,7 @@ impl Vcpu {
                 for element in data.chunks(usize::from(size.max(1))) {
                     self.shared.pio.write(port, element);
                 }
-                return ExitAction::Enter;
+                return ExitAction::Reenter;
             }
             Ok(VcpuExit::IoIn(port, data)) => {
                 exits.port.add(1);
@@ -203,21 +203,21 @@ impl Vcpu {
                 for element in data.chunks_mut(usize::from(size.max(1))) {
                     self.shared.pio.read(port, element);
                 }
-                return ExitAction::Enter;
+                return ExitAction::Reenter;
             }
             Ok(VcpuExit::MmioRead(address, data)) => {
                 exits.memory.add(1);
                 // SAFETY: the mapping lives as long as `self.fd`.
                 let in_smm = u32::from(unsafe { (*run).flags }) & KVM_RUN_X86_SMM != 0;
-                self.shared.load(in_smm, address, data);
-                return ExitAction::Enter;
+                self.shared.mmio_read(in_smm, address, data);
+                return ExitAction::Reenter;
             }
             Ok(VcpuExit::MmioWrite(address, data)) => {
                 exits.memory.add(1);
                 // SAFETY: as above.
                 let in_smm = u32::from(unsafe { (*run).flags }) & KVM_RUN_X86_SMM != 0;
-                self.shared.store(in_smm, address, data);
-                return ExitAction::Enter;
+                self.shared.mmio_write(in_smm, address, data);
+                return ExitAction::Reenter;
             }
             Ok(VcpuExit::Intr | VcpuExit::IrqWindowOpen | VcpuExit::Hlt) => {
                 exits.interrupted.add(1);
@@ -232,7 +232,7 @@ impl Vcpu {
                 // Windows has written its bug check code to the Hyper-V crash MSRs.
                 kvm_bindings::KVM_SYSTEM_EVENT_CRASH => {
                     self.shared.panics.panicked(PanicKind::Panicked);
-                    return ExitAction::Enter;
+                    return ExitAction::Reenter;
                 }
                 other => format!("unexpected KVM system event {other}"),
             },
@@ -240,10 +240,10 @@ impl Vcpu {
                 // SAFETY: this is a Hyper-V exit, so `hyperv` is the live member.
                 let exit = unsafe { &mut (*run).__bindgen_anon_1.hyperv };
                 // KVM writes SynIC messages in the vCPU's current mode, which may be the firmware's SMM.
-                let reaches_firmware = self.shared.smram.is_some_and(|memory| hyperv::writes_to(exit, memory));
+                let reaches_firmware = self.shared.smram.is_some_and(|memory| hyperv::has_synic_page_in(exit, memory));
                 if !reaches_firmware {
-                    hyperv::answer(exit);
-                    return ExitAction::Enter;
+                    hyperv::reject_hypercall(exit);
+                    return ExitAction::Reenter;
                 }
                 "the guest placed a Hyper-V SynIC page in the firmware's SMRAM".to_owned()
             }
@@ -270,11 +270,11 @@ impl Vcpu {
             },
         };
         exits.faults.add(1);
-        ExitAction::Report(VcpuEvent::Fault(self.describe(&fault)))
+        ExitAction::Report(VcpuEvent::Fault(self.describe_fault(&fault)))
     }
 
     /// The fault with this vCPU's registers, for the log and the exit report.
-    fn describe(&self, fault: &str) -> String {
+    fn describe_fault(&self, fault: &str) -> String {
         let mut text = format!("vCPU {}: {fault}", self.index);
         match (self.fd.get_regs(), self.fd.get_sregs()) {
             (Ok(r), Ok(s)) => {

@@ -8,7 +8,7 @@
 use vmm_control::{DeviceConfig, DiskBus, VmmConfig};
 
 use super::fw_cfg::FwCfg;
-use crate::pci::profile::Profile;
+use crate::pci::profile::PciProfile;
 use crate::pci::topology::CDROM_DEVICE;
 
 pub(super) const FILE: &str = "bootorder";
@@ -21,7 +21,7 @@ pub(super) enum BootDevice {
 }
 
 impl BootDevice {
-    pub(super) fn path(self, profile: Profile) -> String {
+    pub(super) fn path(self, profile: PciProfile) -> String {
         let root_port = |slot: u8| {
             let address = profile.port_address(slot);
             match (address.device(), address.function()) {
@@ -72,7 +72,7 @@ pub(crate) fn add_explicit(fw_cfg: &mut FwCfg, config: &VmmConfig, attached_devi
         return;
     }
     let devices = config.boot_order.iter().filter_map(|id| find_boot_device(id, config, attached_devices));
-    let paths = devices.map(|device| device.path(Profile::of(config)));
+    let paths = devices.map(|device| device.path(PciProfile::from_config(config)));
     let content = encode(paths.chain(["HALT".to_owned()]));
     fw_cfg.add_file(FILE, Box::new(move || content.clone()));
 }

@@ -18,7 +18,7 @@ const VMX_OUTSIDE_SMX: u64 = 1 << 2;
 /// Adds the file for a guest of a version 2 machine type that has VMX.
 pub(crate) fn add(fw_cfg: &mut FwCfg, config: &VmmConfig, kvm: &Kvm) -> Result<(), KvmError> {
     // Only this model passes the host's VMX bit to the guest.
-    if config.machine.is_version_2()
+    if config.machine.is_at_least_version_2()
         && config.cpu().model == CpuModel::HostNested
         && let Some(content) = content(&cpuid::supported(kvm)?)
     {

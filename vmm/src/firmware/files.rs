@@ -12,13 +12,13 @@ use super::DeviceRoms;
 use super::boot_order::{self, BootDevice};
 use super::fw_cfg::{Content, FwCfg};
 use crate::acpi::hotplug::HotplugSlots;
-use crate::acpi::{self, CHECKSUM, Machine, RSDP_CHECKSUMS, RSDP_RSDT, RSDP_XSDT, Tables, Version};
+use crate::acpi::{self, CHECKSUM_OFFSET, Machine, RSDP_CHECKSUMS, RSDP_RSDT, RSDP_XSDT, Tables, Version};
 use crate::machine::layout::{
-    ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, MMIO64_SIZE, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind, Window,
+    AddressRange, ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, MMIO64_SIZE, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind,
 };
 use crate::memory::GuestMemory;
 use crate::pci::PciBus;
-use crate::pci::profile::Profile;
+use crate::pci::profile::PciProfile;
 use crate::saved::frame::PAGE_BYTES;
 use crate::smbios::{self, Board};
 
@@ -29,10 +29,10 @@ const LOADER_ADD_CHECKSUM: u32 = 3;
 mod key {
     //! Numbered fw_cfg items (QEMU's `include/standard-headers/linux/qemu_fw_cfg.h`). Other keys read as zeros.
     pub(crate) const SIGNATURE: u16 = 0x00;
-    pub(crate) const ID: u16 = 0x01;
+    pub(crate) const TRADITIONAL_AND_DMA_INTERFACES: u16 = 0x01;
     pub(crate) const UUID: u16 = 0x02;
-    pub(crate) const PROCESSORS: u16 = 0x05;
-    pub(crate) const PROCESSORS_MAX: u16 = 0x0f;
+    pub(crate) const CPU_COUNT: u16 = 0x05;
+    pub(crate) const MAX_CPUS: u16 = 0x0f;
     pub(crate) const IRQ0_OVERRIDE: u16 = 0x8002;
 }
 
@@ -77,37 +77,37 @@ pub(crate) fn fw_cfg(
     let max_apic_id = (0..config.max_vcpus()).map(|vcpu| config.cpu().apic_id(vcpu)).max().unwrap_or_default();
     let numbered_items = vec![
         (key::SIGNATURE, b"QEMU".to_vec()),
-        (key::ID, ID.to_le_bytes().to_vec()),
+        (key::TRADITIONAL_AND_DMA_INTERFACES, ID.to_le_bytes().to_vec()),
         (key::UUID, board.uuid.as_bytes().to_vec()),
-        (key::PROCESSORS_MAX, (max_apic_id as u16 + 1).to_le_bytes().to_vec()),
+        (key::MAX_CPUS, (max_apic_id as u16 + 1).to_le_bytes().to_vec()),
         (key::IRQ0_OVERRIDE, vec![1]),
     ];
     let constant_content = |bytes: Vec<u8>| -> Content { Box::new(move || bytes.clone()) };
-    let (profile, system) = (Profile::of(config), &config.identity.system);
+    let (profile, system) = (PciProfile::from_config(config), &config.identity.system);
     let (version, (anchor, smbios)) = match profile.is_version_2 {
         true => (Version::Two, smbios::version_2::files(board, system, config.cpu(), &layout.ram())),
         false => (Version::One, smbios::files(board, system)),
     };
     let tables = {
         let (bus, layout, vcpus, cpu) = (Arc::clone(bus), *layout, vcpus.clone(), config.cpu());
-        let slots = HotplugSlots::of(config, &layout);
+        let slots = HotplugSlots::from_config(config, &layout);
         // The SRAT declares the hot plug area, and must then assign all other RAM to a node too.
         let layout = if layout.hotplug_area().is_some() { layout.with_numa_nodes(1) } else { layout };
-        let (has_tpm, has_lines) = (config.tpm().is_some(), profile.has_intx());
+        let (has_tpm, has_intx) = (config.tpm().is_some(), profile.has_intx());
         move || {
             let last_bus = last_bus.max(bus.last_bus());
-            let ecam = bus.ecam().unwrap_or(ECAM_BASE);
-            let (windows, generation) = (windows(&bus, &layout, ecam), layout.generation());
+            let ecam_base = bus.ecam().unwrap_or(ECAM_BASE);
+            let (windows, generation_id_address) = (windows(&bus, &layout, ecam_base), layout.generation_id_address());
             let machine = Machine {
                 vcpus: vcpus(),
                 cpu,
                 last_bus,
-                ecam,
+                ecam_base,
                 windows,
-                generation,
-                has_screen: true,
+                generation_id_address,
+                has_display: true,
                 has_tpm,
-                has_lines,
+                has_intx,
                 numa_ranges: layout.numa_ranges(),
             };
             let mut tables = Tables::with_hotplug(&machine, version, slots);
@@ -124,7 +124,7 @@ pub(crate) fn fw_cfg(
         ("etc/smbios/smbios-tables", constant_content(smbios)),
         // Table offsets in the blob never change, so the loader script and the RSDP are constant.
         ("etc/table-loader", constant_content(loader(&initial_tables))),
-        (RSDP_FILE, constant_content(rsdp(initial_tables.xsdt, rsdt))),
+        (RSDP_FILE, constant_content(rsdp(initial_tables.xsdt_offset, rsdt))),
         (TABLES_FILE, Box::new(move || tables().0.bytes)),
     ];
     if layout.hotplug_area().is_some() {
@@ -132,7 +132,7 @@ pub(crate) fn fw_cfg(
         files.push(("etc/reserved-memory-end", constant_content(layout.reserved_memory_end().to_le_bytes().to_vec())));
     }
     // By default, UEFI stores its own boot order, which the guest can change.
-    if !config.machine.has_variables() {
+    if !config.machine.has_uefi_variables() {
         if config.boot_order.is_empty() {
             files.push((boot_order::FILE, constant_content(default_boot_order(devices, profile))));
         }
@@ -144,16 +144,16 @@ pub(crate) fn fw_cfg(
     }
     let network_image = roms.network.filter(|_| !devices.nics.is_empty());
     let network_rom = if config.virtio_transitional { TRANSITIONAL_NETWORK_ROM } else { NETWORK_ROM };
-    for (name, image) in [(VGA_ROM, roms.screen), (network_rom, network_image)] {
+    for (name, image) in [(VGA_ROM, roms.vga), (network_rom, network_image)] {
         files.extend(image.map(|image| -> (&str, Content) { (name, Box::new(move || image.to_vec())) }));
     }
     let mut device = FwCfg::new(memory.clone(), numbered_items, files);
-    device.add_item(key::PROCESSORS, Box::new(move || vcpus().to_le_bytes().to_vec()));
+    device.add_item(key::CPU_COUNT, Box::new(move || vcpus().to_le_bytes().to_vec()));
     device
 }
 
 /// Disks, then CD-ROM drives, then NICs. Disks come first so that a finished installation boots from disk.
-fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices, profile: Profile) -> Vec<u8> {
+fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices, profile: PciProfile) -> Vec<u8> {
     let disks = disks.iter().map(|&(slot, bus)| BootDevice::Disk { slot, bus });
     let cdroms = (0..*cdroms).map(|port| BootDevice::Cdrom { port });
     let nics = nics.iter().map(|&slot| BootDevice::Nic { slot });
@@ -161,7 +161,7 @@ fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices, profile
 }
 
 fn memory_map(layout: &Layout) -> Vec<u8> {
-    let entry = |(window, kind): (Window, RangeKind)| {
+    let entry = |(window, kind): (AddressRange, RangeKind)| {
         [&window.base.to_le_bytes()[..], &window.size.to_le_bytes(), &kind.e820().to_le_bytes()].concat()
     };
     layout.memory_map().into_iter().flat_map(entry).collect()
@@ -169,9 +169,9 @@ fn memory_map(layout: &Layout) -> Vec<u8> {
 
 /// The PCI windows: below 4 GiB, the space around ECAM that is not RAM; above, the range that the firmware has
 /// programmed. Their number is the same for every guest.
-fn windows(bus: &PciBus, layout: &Layout, ecam: u64) -> Vec<Window> {
+fn windows(bus: &PciBus, layout: &Layout, ecam: u64) -> Vec<AddressRange> {
     // ACPI cannot express an empty window, so use at least one page.
-    let window_between = |base: u64, end: u64| Window { base, size: end.saturating_sub(base).max(PAGE_BYTES) };
+    let window_between = |base: u64, end: u64| AddressRange { base, size: end.saturating_sub(base).max(PAGE_BYTES) };
     vec![
         window_between(RAM_BELOW_4G_MAX, ecam),
         window_between(ecam + ECAM_SIZE, IOAPIC_BASE),
@@ -181,7 +181,7 @@ fn windows(bus: &PciBus, layout: &Layout, ecam: u64) -> Vec<Window> {
 
 fn rsdp(xsdt: u64, rsdt: u64) -> Vec<u8> {
     let mut rsdp = acpi::rsdp(xsdt);
-    rsdp[RSDP_RSDT.at..][..4].copy_from_slice(&(rsdt as u32).to_le_bytes());
+    rsdp[RSDP_RSDT.offset..][..4].copy_from_slice(&(rsdt as u32).to_le_bytes());
     for (checksum_offset, _) in RSDP_CHECKSUMS {
         rsdp[checksum_offset] = 0;
     }
@@ -226,13 +226,13 @@ fn loader(tables: &Tables) -> Vec<u8> {
     loader.allocate(RSDP_FILE, 16, ZONE_FSEG);
     loader.allocate(TABLES_FILE, 64, ZONE_HIGH);
     for pointer in &tables.pointers {
-        loader.add_pointer(TABLES_FILE, TABLES_FILE, pointer.at, pointer.bytes);
+        loader.add_pointer(TABLES_FILE, TABLES_FILE, pointer.offset, pointer.size_bytes);
     }
-    for table in &tables.summed {
-        loader.add_checksum(TABLES_FILE, table.start + CHECKSUM, table.start, table.len());
+    for table in &tables.checksum_ranges {
+        loader.add_checksum(TABLES_FILE, table.start + CHECKSUM_OFFSET, table.start, table.len());
     }
     for pointer in [RSDP_RSDT, RSDP_XSDT] {
-        loader.add_pointer(RSDP_FILE, TABLES_FILE, pointer.at, pointer.bytes);
+        loader.add_pointer(RSDP_FILE, TABLES_FILE, pointer.offset, pointer.size_bytes);
     }
     for (offset, len) in RSDP_CHECKSUMS {
         loader.add_checksum(RSDP_FILE, offset, 0, len);
@@ -253,11 +253,14 @@ mod tests {
     /// Executes the loader script as firmware does.
     #[test]
     fn tables_are_valid_after_the_loader_script() {
-        let layout = Layout::of(vmm_control::MachineType::QBios1, 1 << 30, 1 << 30);
-        let machine = Machine { has_tpm: true, ..Machine::direct(&layout, 3, CpuConfig::of(CpuModel::Host, 3), 24) };
+        let layout = Layout::for_machine(vmm_control::MachineType::QBios1, 1 << 30, 1 << 30);
+        let machine = Machine {
+            has_tpm: true,
+            ..Machine::for_direct_boot(&layout, 3, CpuConfig::single_socket(CpuModel::Host, 3), 24)
+        };
         let mut tables = Tables::new(&machine);
         let rsdt = tables.add_rsdt();
-        let (mut blob, mut root) = (tables.bytes.clone(), rsdp(tables.xsdt, rsdt));
+        let (mut blob, mut root) = (tables.bytes.clone(), rsdp(tables.xsdt_offset, rsdt));
         const AT: usize = 0x3fe0_0000;
         for command in loader(&tables).chunks(COMMAND_BYTES) {
             let name = |offset: usize| {
@@ -302,7 +305,7 @@ mod tests {
     #[test]
     fn disks_are_tried_in_their_order_then_media_and_then_the_network() {
         let devices = BootDevices { disks: vec![(1, DiskBus::Virtio), (5, DiskBus::Scsi)], cdroms: 1, nics: vec![23] };
-        let order = String::from_utf8(default_boot_order(&devices, Profile::default())).unwrap();
+        let order = String::from_utf8(default_boot_order(&devices, PciProfile::default())).unwrap();
         let disks = "/pci@i0cf8/pci-bridge@4/scsi@0/disk@0,0\n/pci@i0cf8/pci-bridge@8/scsi@0/channel@0/disk@0,0";
         let rest = "/pci@i0cf8/pci8086,2922@1e/drive@0/disk@0\n/pci@i0cf8/pci-bridge@1a/ethernet@0/ethernet-phy@0\0";
         assert_eq!(order, format!("{disks}\n{rest}"));
@@ -311,7 +314,7 @@ mod tests {
     #[test]
     fn version_2_paths_name_the_function_of_the_root_port() {
         let disks = vec![(8, DiskBus::Virtio), (71, DiskBus::Virtio)];
-        let profile = Profile { is_version_2: true, ..Profile::default() };
+        let profile = PciProfile { is_version_2: true, ..PciProfile::default() };
         let order = default_boot_order(&BootDevices { disks, cdroms: 0, nics: Vec::new() }, profile);
         let expected = "/pci@i0cf8/pci-bridge@4/scsi@0/disk@0,0\n/pci@i0cf8/pci-bridge@b,7/scsi@0/disk@0,0\0";
         assert_eq!(String::from_utf8(order).unwrap(), expected);

@@ -1,5 +1,5 @@
 //! The subset of the Intel flash command set that UEFI firmware uses: program byte, erase block and read status. This
-//! is a pure state machine: the owner of the contents applies the [`Effect`] that [`Commands::write`] returns.
+//! is a pure state machine: the owner of the contents applies the [`Effect`] that [`FlashCommandState::write`] returns.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,8 @@ const CONFIRM_ERASE: u8 = 0xd0;
 #[serde(rename_all = "snake_case")]
 enum Mode {
     #[default]
-    Content,
+    #[serde(rename = "content")]
+    ReadArray,
     Status,
     Program,
     Erase,
@@ -26,7 +27,7 @@ enum Mode {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Commands {
+pub struct FlashCommandState {
     mode: Mode,
     status: u8,
 }
@@ -39,13 +40,13 @@ pub enum Effect {
     /// Set all bits of the addressed block.
     Erase,
     /// Back in read mode: a sequence of changes is complete.
-    Done,
+    SequenceEnded,
 }
 
-impl Commands {
+impl FlashCommandState {
     /// The status that reads return, or `None` if they return the contents.
     pub fn status(&self) -> Option<u8> {
-        (self.mode != Mode::Content).then_some(self.status)
+        (self.mode != Mode::ReadArray).then_some(self.status)
     }
 
     pub fn write(&mut self, value: u8) -> Effect {
@@ -65,8 +66,8 @@ impl Commands {
             (_, CLEAR_STATUS) => *self = Self::default(),
             // 0xff (read array), and any unsupported command.
             _ => {
-                self.mode = Mode::Content;
-                return Effect::Done;
+                self.mode = Mode::ReadArray;
+                return Effect::SequenceEnded;
             }
         }
         Effect::None
@@ -81,15 +82,15 @@ mod tests {
     fn firmware_finds_a_flash_chip() {
         // edk2's `QemuFlashDetected` distinguishes flash from RAM, which keeps the written value, and from ROM, which
         // ignores it.
-        let mut commands = Commands::default();
+        let mut commands = FlashCommandState::default();
         assert_eq!((commands.write(0x50), commands.status()), (Effect::None, None));
         assert_eq!((commands.write(0x70), commands.status()), (Effect::None, Some(0)));
-        assert_eq!((commands.write(0xff), commands.status()), (Effect::Done, None));
+        assert_eq!((commands.write(0xff), commands.status()), (Effect::SequenceEnded, None));
     }
 
     #[test]
     fn what_follows_a_command_is_data() {
-        let mut commands = Commands::default();
+        let mut commands = FlashCommandState::default();
         for value in [0xff, 0x20, 0x10] {
             assert_eq!(commands.write(0x10), Effect::None);
             assert_eq!(commands.write(value), Effect::Program);
@@ -98,7 +99,7 @@ mod tests {
         assert_eq!((commands.write(0x20), commands.write(0xd0)), (Effect::None, Effect::Erase));
         assert_eq!(
             (commands.write(0x20), commands.write(0xff)),
-            (Effect::None, Effect::Done),
+            (Effect::None, Effect::SequenceEnded),
             "the erase was canceled"
         );
     }

@@ -43,14 +43,14 @@ pub struct SavedFwCfg {
 }
 
 /// Receives the complete contents of a file that the guest has written.
-pub type Receiver = Box<dyn Fn(&[u8]) + Send>;
+pub type WriteCallback = Box<dyn Fn(&[u8]) + Send>;
 
 pub struct FwCfg {
     memory: GuestMemory,
     contents: BTreeMap<u16, Content>,
     /// Names and lengths, in the order of their keys.
     files: Vec<(String, usize)>,
-    receivers: BTreeMap<u16, Receiver>,
+    write_callbacks: BTreeMap<u16, WriteCallback>,
     state: SavedFwCfg,
     selected: Vec<u8>,
 }
@@ -66,7 +66,7 @@ impl FwCfg {
             memory,
             contents,
             files: Vec::new(),
-            receivers: BTreeMap::new(),
+            write_callbacks: BTreeMap::new(),
             state: SavedFwCfg::default(),
             selected: Vec::new(),
         };
@@ -106,10 +106,10 @@ impl FwCfg {
     }
 
     /// Makes an existing file writable by the guest.
-    pub fn make_writable(&mut self, name: &str, receiver: Receiver) {
+    pub fn make_writable(&mut self, name: &str, receiver: WriteCallback) {
         let keys = (FIRST_FILE..).zip(&self.files);
         if let Some((key, _)) = keys.into_iter().find(|(_, (file_name, _))| file_name == name) {
-            self.receivers.insert(key, receiver);
+            self.write_callbacks.insert(key, receiver);
         }
     }
 
@@ -123,12 +123,12 @@ impl FwCfg {
     pub(super) fn restore_files(&mut self, saved: Vec<(String, Option<Vec<u8>>)>) {
         let mut local_files = BTreeMap::new();
         for (key, (name, _)) in (FIRST_FILE..).zip(std::mem::take(&mut self.files)) {
-            local_files.insert(name, (self.contents.remove(&key), self.receivers.remove(&key)));
+            local_files.insert(name, (self.contents.remove(&key), self.write_callbacks.remove(&key)));
         }
         self.contents.remove(&DIRECTORY);
         for (key, (name, rom)) in (FIRST_FILE..).zip(saved) {
             let (generated, receiver) = local_files.remove(&name).unwrap_or_default();
-            self.receivers.extend(receiver.map(|receiver| (key, receiver)));
+            self.write_callbacks.extend(receiver.map(|receiver| (key, receiver)));
             let content: Content = match (rom, generated) {
                 (None, Some(generated)) => generated,
                 (rom, _) => Box::new(move || rom.clone().unwrap_or_default()),
@@ -153,7 +153,7 @@ impl FwCfg {
     }
 
     /// Reads from the selected content; bytes past the end are zero.
-    fn take(&mut self, data: &mut [u8]) {
+    fn read_selected(&mut self, data: &mut [u8]) {
         read_registers(&self.selected, self.state.offset, data);
         self.skip(data.len() as u64);
     }
@@ -173,10 +173,12 @@ impl FwCfg {
         }
     }
 
-    fn execute_dma(&mut self, at: u64) -> Result<bool, GuestMemoryError> {
+    fn execute_dma(&mut self, offset: u64) -> Result<bool, GuestMemoryError> {
         let mut request = [0; 16];
-        self.memory.read_slice(&mut request, GuestAddress(at))?;
-        let field = |at: usize| u32::from_be_bytes([request[at], request[at + 1], request[at + 2], request[at + 3]]);
+        self.memory.read_slice(&mut request, GuestAddress(offset))?;
+        let field = |offset: usize| {
+            u32::from_be_bytes([request[offset], request[offset + 1], request[offset + 2], request[offset + 3]])
+        };
         let (control, len) = (field(0), field(4));
         let buffer_address = u64::from(field(8)) << 32 | u64::from(field(12));
         if control & DMA_SELECT != 0 {
@@ -186,11 +188,11 @@ impl FwCfg {
             return Ok(false);
         }
         if control & DMA_WRITE != 0 {
-            return self.receive(buffer_address, len as usize);
+            return self.execute_dma_write(buffer_address, len as usize);
         }
         if control & DMA_READ != 0 {
             let mut data = vec![0; len as usize];
-            self.take(&mut data);
+            self.read_selected(&mut data);
             self.memory.write_slice(&data, GuestAddress(buffer_address))?;
         } else if control & DMA_SKIP != 0 {
             self.skip(len.into());
@@ -199,8 +201,8 @@ impl FwCfg {
     }
 
     /// Only whole-file writes are supported.
-    fn receive(&mut self, source_address: u64, len: usize) -> Result<bool, GuestMemoryError> {
-        let receiver = self.receivers.get(&self.state.key);
+    fn execute_dma_write(&mut self, source_address: u64, len: usize) -> Result<bool, GuestMemoryError> {
+        let receiver = self.write_callbacks.get(&self.state.key);
         let Some(receiver) = receiver.filter(|_| self.state.offset == 0 && len == self.selected.len()) else {
             return Ok(false);
         };
@@ -215,7 +217,7 @@ impl FwCfg {
 impl PioDevice for FwCfg {
     fn read(&mut self, port_offset: u16, data: &mut [u8]) {
         match port_offset {
-            DATA => self.take(data),
+            DATA => self.read_selected(data),
             DMA_HIGH.. => read_registers(SIGNATURE, (port_offset - DMA_HIGH).into(), data),
             _ => data.fill(0),
         }

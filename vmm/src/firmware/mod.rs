@@ -42,8 +42,8 @@ pub enum FirmwareError {
         #[source]
         source: io::Error,
     },
-    #[error("{path} is not a valid firmware image: {why}")]
-    NoFirmware { path: PathBuf, why: &'static str },
+    #[error("{path} is not a valid firmware image: {reason}")]
+    InvalidImage { path: PathBuf, reason: &'static str },
     #[error("the guest has no UEFI variables, and its configuration specifies no initial ones")]
     NoVariables,
     #[error("cannot map the firmware {path}")]
@@ -70,14 +70,14 @@ pub struct Firmware {
     /// The network boot ROM for e1000e NICs.
     e1000e_rom: Option<Arc<[u8]>>,
     /// Template for a guest that has no UEFI variables yet.
-    first_variables: Option<(PathBuf, File)>,
+    initial_variables: Option<(PathBuf, File)>,
 }
 
 /// Option ROMs for the BIOS.
 #[derive(Debug, Clone, Default)]
 pub struct DeviceRoms {
     /// The VGA BIOS.
-    pub screen: Option<Arc<[u8]>>,
+    pub vga: Option<Arc<[u8]>>,
     /// The network boot ROM.
     pub network: Option<Arc<[u8]>>,
 }
@@ -90,33 +90,33 @@ impl Firmware {
         let bytes = file.metadata().map_err(read_error)?.len();
         let mut header = Vec::new();
         (&file).take(64).read_to_end(&mut header).map_err(read_error)?;
-        if let Err(why) = check_code(&header, bytes as usize, config.variables.is_some()) {
-            return Err(FirmwareError::NoFirmware { path, why });
+        if let Err(reason) = check_code(&header, bytes as usize, config.variables.is_some()) {
+            return Err(FirmwareError::InvalidImage { path, reason });
         }
         // The reset vector is 16 bytes before the end and must hold a jump.
         let mut reset_vector = [0; 16];
         file.read_exact_at(&mut reset_vector, bytes - 16).map_err(read_error)?;
         if reset_vector == [0; 16] || reset_vector == [0xff; 16] {
-            return Err(FirmwareError::NoFirmware { path, why: "the reset vector is empty" });
+            return Err(FirmwareError::InvalidImage { path, reason: "the reset vector is empty" });
         }
         let open = |path: &PathBuf| match File::open(path) {
             Ok(file) => Ok((path.clone(), file)),
             Err(source) => Err(FirmwareError::Read { path: path.clone(), source }),
         };
-        let first_variables = config.first_variables.as_ref().map(open).transpose()?;
+        let initial_variables = config.variables_template.as_ref().map(open).transpose()?;
         let is_bios = config.variables.is_none();
         let load_rom = |path: &Option<PathBuf>| path.as_deref().map(read_device_rom).transpose();
-        let roms = DeviceRoms { screen: load_rom(&config.vga_bios)?, network: load_rom(&config.network_boot)? };
+        let roms = DeviceRoms { vga: load_rom(&config.vga_bios)?, network: load_rom(&config.network_boot)? };
         let e1000e_rom = load_rom(&config.network_boot.as_deref().and_then(e1000e_rom))?;
-        Ok(Self { file: Arc::new(file), path, bytes: bytes as usize, is_bios, roms, e1000e_rom, first_variables })
+        Ok(Self { file: Arc::new(file), path, bytes: bytes as usize, is_bios, roms, e1000e_rom, initial_variables })
     }
 
     pub fn roms(&self) -> DeviceRoms {
         self.roms.clone()
     }
 
-    pub fn first_variables(&self) -> Result<Vec<u8>, FirmwareError> {
-        let (path, file) = self.first_variables.as_ref().ok_or(FirmwareError::NoVariables)?;
+    pub fn initial_variables(&self) -> Result<Vec<u8>, FirmwareError> {
+        let (path, file) = self.initial_variables.as_ref().ok_or(FirmwareError::NoVariables)?;
         let mut image = vec![0; IMAGE_BYTES];
         file.read_exact_at(&mut image, 0)
             .map_err(|source| FirmwareError::Read { path: path.clone(), source })
@@ -135,7 +135,7 @@ impl Firmware {
     }
 
     /// Copies the end of a BIOS below 1 MiB, where the reset vector jumps.
-    pub fn copy(&self, memory: &GuestMemory) -> Result<(), FirmwareError> {
+    pub fn copy_low_bios(&self, memory: &GuestMemory) -> Result<(), FirmwareError> {
         if !self.is_bios {
             return Ok(());
         }
@@ -153,7 +153,7 @@ fn read_device_rom(path: &Path) -> Result<Arc<[u8]>, FirmwareError> {
     File::open(path)
         .and_then(|file| file.take(MAX_ROM_BYTES as u64 + 1).read_to_end(&mut image))
         .map_err(read_error)?;
-    check_option_rom(&image).map_err(|why| FirmwareError::NoFirmware { path: path.to_owned(), why })?;
+    check_option_rom(&image).map_err(|reason| FirmwareError::InvalidImage { path: path.to_owned(), reason })?;
     Ok(image.into())
 }
 

@@ -16,7 +16,7 @@ use vmm_control::firmware::{MAX_CODE_BYTES, MAX_ROM_BYTES, check_code};
 use xxhash_rust::xxh64::xxh64;
 
 use super::fw_cfg::FwCfg;
-use crate::machine::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
+use crate::machine::saved_framebuffer::{COMPRESSION_CHUNK_BYTES, CompressedChunks, SavedChunks};
 use crate::saved::payload::{PayloadError, PayloadKind};
 use crate::sync::locked;
 
@@ -34,15 +34,15 @@ type PciState = BTreeMap<String, Value>;
 struct SavedImage {
     bytes: usize,
     xxh64: u64,
-    pieces: SavedPicture,
+    pieces: SavedChunks,
 }
 
 impl SavedImage {
     fn compress(mut image: Vec<u8>) -> Self {
         let (bytes, checksum) = (image.len(), xxh64(&image, 0));
-        image.resize(bytes.next_multiple_of(PIECE_BYTES), 0);
-        let mut pieces = CompressedPieces::default();
-        image.chunks(PIECE_BYTES).enumerate().for_each(|(number, piece)| pieces.look(number, piece));
+        image.resize(bytes.next_multiple_of(COMPRESSION_CHUNK_BYTES), 0);
+        let mut pieces = CompressedChunks::default();
+        image.chunks(COMPRESSION_CHUNK_BYTES).enumerate().for_each(|(number, piece)| pieces.update(number, piece));
         Self { bytes, xxh64: checksum, pieces: pieces.into_saved() }
     }
 
@@ -54,10 +54,10 @@ impl SavedImage {
         if self.bytes > max_bytes {
             return Err(cannot_restore(format!("an image is larger than {max_bytes} bytes")));
         }
-        let mut image = vec![0; self.bytes.next_multiple_of(PIECE_BYTES)];
-        for piece in self.pieces.pieces(image.len() / PIECE_BYTES) {
+        let mut image = vec![0; self.bytes.next_multiple_of(COMPRESSION_CHUNK_BYTES)];
+        for piece in self.pieces.decompressed_chunks(image.len() / COMPRESSION_CHUNK_BYTES) {
             let (index, piece) = piece.ok_or_else(|| cannot_restore("an image is corrupt"))?;
-            image[index * PIECE_BYTES..][..PIECE_BYTES].copy_from_slice(&piece);
+            image[index * COMPRESSION_CHUNK_BYTES..][..COMPRESSION_CHUNK_BYTES].copy_from_slice(&piece);
         }
         image.truncate(self.bytes);
         if self.matches(&image) { Ok(image) } else { Err(cannot_restore("an image has a wrong checksum")) }

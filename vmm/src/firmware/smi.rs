@@ -24,7 +24,7 @@ const APMC_ENABLE: u32 = 1 << 5;
 
 /// Feature bit: an SMI is broadcast to all vCPUs with an enabled local APIC, so that none can modify data while
 /// firmware reads it. This VMM always broadcasts.
-const BROADCAST: u64 = 1;
+const FEATURE_BROADCAST_SMI: u64 = 1;
 
 /// Raises an SMI on all vCPUs. Must not block.
 pub trait SmiSink: Send + Sync {
@@ -54,7 +54,7 @@ impl Smi {
         Self { state: SavedSmi::default(), is_locked: false, has_failed: false, sink }
     }
 
-    pub fn lock(&mut self, is_locked: bool) {
+    pub fn set_locked(&mut self, is_locked: bool) {
         self.is_locked = is_locked;
     }
 
@@ -66,12 +66,12 @@ impl Smi {
         self.state = SavedSmi { enable: saved.enable & (GLOBAL_ENABLE | APMC_ENABLE), ..saved };
     }
 
-    fn enable(&mut self, value: u32) {
+    fn write_enable(&mut self, value: u32) {
         let locked_bits = if self.is_locked { GLOBAL_ENABLE } else { 0 };
         self.state.enable = (self.state.enable & locked_bits) | (value & (GLOBAL_ENABLE | APMC_ENABLE) & !locked_bits);
     }
 
-    fn command(&mut self) {
+    fn raise_if_enabled(&mut self) {
         if self.state.enable != GLOBAL_ENABLE | APMC_ENABLE {
             return;
         }
@@ -97,7 +97,7 @@ impl PioDevice for CommandPorts {
             *port = *value;
         }
         if port_offset == 0 {
-            smi.command();
+            smi.raise_if_enabled();
         }
     }
 }
@@ -116,7 +116,7 @@ impl PioDevice for EnablePorts {
         for (byte, value) in enable.iter_mut().skip(port_offset.into()).zip(data) {
             *byte = *value;
         }
-        smi.enable(u32::from_le_bytes(enable));
+        smi.write_enable(u32::from_le_bytes(enable));
     }
 }
 
@@ -127,11 +127,11 @@ pub fn add_fw_cfg_files(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
         let smi = Arc::clone(smi);
         Box::new(move || content(&locked(&smi).state))
     };
-    fw_cfg.add_file("etc/smi/supported-features", Box::new(|| BROADCAST.to_le_bytes().to_vec()));
+    fw_cfg.add_file("etc/smi/supported-features", Box::new(|| FEATURE_BROADCAST_SMI.to_le_bytes().to_vec()));
     fw_cfg.add_file(REQUESTED_FEATURES, state_file(|state| state.requested_features.to_le_bytes().to_vec()));
     fw_cfg.add_file(
         "etc/smi/features-ok",
-        state_file(|state| vec![u8::from(state.requested_features & !BROADCAST == 0)]),
+        state_file(|state| vec![u8::from(state.requested_features & !FEATURE_BROADCAST_SMI == 0)]),
     );
     let smi = Arc::clone(smi);
     let on_write = move |data: &[u8]| {
@@ -197,7 +197,7 @@ mod tests {
         machine.command.read(0, &mut data);
         assert_eq!(data, [1, 0x55]);
         // edk2's `SmmControl2Dxe` tests the lock this way.
-        locked(&machine.smi).lock(true);
+        locked(&machine.smi).set_locked(true);
         machine.enable.write(0, &0x20u32.to_le_bytes());
         assert_eq!((machine.enabled(), machine.call()), (0x21, 1));
         machine.enable.write(3, &[0xff, 0xff]);

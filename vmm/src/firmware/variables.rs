@@ -1,7 +1,7 @@
 //! The flash device in which UEFI firmware stores its variables.
 //!
 //! The guest reads it as memory, except for the first block: KVM cannot switch a memory slot between readable and
-//! trapping, and the firmware reads the chip status only in that block. Writes trap and are decoded by [`Commands`].
+//! trapping, and the firmware reads the chip status only in that block. Writes trap and are decoded by [`FlashCommandState`].
 //! After a sequence of changes, a thread writes the image to its file ([`vmm_control::variables`]). Like a disk, that
 //! file is closed when the lease expires and reopened later. The image survives a reset. The file also holds the TPM
 //! state.
@@ -15,18 +15,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use vm_memory::{MmapRegion, VolatileMemory};
-use vmm_control::variables::{BLOCK_BYTES, BLOCKS, IMAGE_BYTES, VariableFile, sum};
+use vmm_control::variables::{BLOCK_BYTES, BLOCKS, IMAGE_BYTES, VariableFile, checksum};
 use vmm_control::{DiskConfig, DiskFault};
 
 use super::FirmwareError;
-use super::flash::{Commands, Effect};
+use super::flash::{Effect, FlashCommandState};
 use crate::bus::MmioDevice;
 use crate::devices::block::{DiskFaults, DiskFiles};
 use crate::lease::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
 use crate::machine::kvm::{KvmError, KvmVm};
 use crate::machine::layout::{FOUR_GIB, UEFI_BYTES};
 use crate::machine::open_device::Storage;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::state::Version;
 use crate::sync::locked;
 
@@ -50,13 +50,13 @@ pub enum FlashError {
         source: AnyError,
     },
     #[error(transparent)]
-    First(#[from] FirmwareError),
+    InitialImage(#[from] FirmwareError),
     #[error("cannot allocate memory for the UEFI variables")]
     Memory(#[source] vm_memory::mmap::MmapRegionError),
     #[error("cannot start the UEFI variables thread")]
     Thread(#[source] io::Error),
     #[error("the saved state of the UEFI variables is invalid: {0}")]
-    Saved(&'static str),
+    InvalidSavedState(&'static str),
 }
 
 /// Saved state of [`Variables`]. Erased blocks (all bits set) are omitted.
@@ -64,11 +64,11 @@ pub enum FlashError {
 #[serde(deny_unknown_fields)]
 pub struct SavedVariables {
     version: Version<1>,
-    commands: Commands,
+    commands: FlashCommandState,
     blocks: BTreeMap<usize, String>,
 }
 
-pub struct Variables {
+pub struct UefiVariableStore {
     config: DiskConfig,
     files: Arc<DiskFiles>,
     gate: Arc<DiskGate>,
@@ -79,12 +79,12 @@ pub struct Variables {
 }
 
 struct VariableStoreState {
-    commands: Commands,
+    commands: FlashCommandState,
     /// The dirty blocks of each of the file's two images.
-    unwritten: [BTreeSet<usize>; 2],
-    /// `is_changed`: modified since the last write started. `is_due`: the sequence of changes is complete.
+    dirty_blocks: [BTreeSet<usize>; 2],
+    /// `is_changed`: modified since the last write started. `is_write_due`: the sequence of changes is complete.
     is_changed: bool,
-    is_due: bool,
+    is_write_due: bool,
     tpm: TpmState,
     /// `None` while the thread writes to it, and when it is closed.
     file: Option<VariableFile>,
@@ -93,7 +93,7 @@ struct VariableStoreState {
 
 impl VariableStoreState {
     fn has_work(&self) -> bool {
-        self.is_due || self.tpm.is_due()
+        self.is_write_due || self.tpm.is_due()
     }
 }
 
@@ -104,24 +104,24 @@ struct TpmState {
     is_present: bool,
     newest: Arc<Vec<u8>>,
     /// Sequence numbers of the latest submitted and the latest persisted state.
-    submitted: u64,
-    persisted: u64,
+    submitted_seq: u64,
+    persisted_seq: u64,
 }
 
 impl TpmState {
     fn is_due(&self) -> bool {
-        self.persisted < self.submitted
+        self.persisted_seq < self.submitted_seq
     }
 }
 
 /// One write to the file.
 struct PendingWrite {
-    image: usize,
+    image_index: usize,
     blocks: Vec<(usize, Vec<u8>)>,
-    sum: u64,
+    checksum: u64,
 }
 
-impl Variables {
+impl UefiVariableStore {
     /// Opens the variables of a guest that starts on this host. `first` supplies the initial image if the file has
     /// none.
     pub fn open(
@@ -131,17 +131,17 @@ impl Variables {
         faults: Arc<dyn DiskFaults>,
         initial_image: impl FnOnce() -> Result<Vec<u8>, FirmwareError>,
     ) -> Result<Arc<Self>, FlashError> {
-        let variables = Self::closed(config, files, gate, faults)?;
+        let variables = Self::new_closed(config, files, gate, faults)?;
         let (file, image) = variables.open_file().map_err(|source| variables.cannot_open(source))?;
         let image = image.map_or_else(initial_image, Ok)?;
-        variables.put(0, &image);
+        variables.write_image(0, &image);
         locked(&variables.state).file = Some(file);
         Ok(variables)
     }
 
     /// Creates the variables of an incoming guest, whose state includes them. The file is opened once the source no
     /// longer writes it.
-    pub fn closed(
+    pub fn new_closed(
         config: DiskConfig,
         files: Arc<DiskFiles>,
         gate: Arc<DiskGate>,
@@ -150,10 +150,10 @@ impl Variables {
         let memory = Arc::new(MmapRegion::new(IMAGE_BYTES).map_err(FlashError::Memory)?);
         let all_blocks = || (0..BLOCKS).collect::<BTreeSet<_>>();
         let state = VariableStoreState {
-            commands: Commands::default(),
-            unwritten: [all_blocks(), all_blocks()],
+            commands: FlashCommandState::default(),
+            dirty_blocks: [all_blocks(), all_blocks()],
             is_changed: false,
-            is_due: false,
+            is_write_due: false,
             tpm: TpmState::default(),
             file: None,
             is_writing: false,
@@ -161,7 +161,7 @@ impl Variables {
         let variables =
             Arc::new(Self { config, files, gate, faults, memory, state: Mutex::new(state), changed: Condvar::new() });
         let worker = Arc::clone(&variables);
-        Role::Variables.spawn("", move || worker.serve()).map_err(FlashError::Thread)?;
+        ThreadRole::Variables.spawn("", move || worker.serve()).map_err(FlashError::Thread)?;
         Ok(variables)
     }
 
@@ -184,7 +184,7 @@ impl Variables {
     /// delete the keys to enroll its own.
     pub(crate) fn warn_of_key_mismatch(&self, secure_boot: bool) {
         let mut image = vec![0; IMAGE_BYTES];
-        self.get(0, &mut image);
+        self.read_image(0, &mut image);
         match (secure_boot, vmm_control::variables::enables_secure_boot(&image)) {
             (true, false) => tracing::warn!(
                 "Secure Boot is not enforced, because the guest's UEFI variables have no keys or disable it; enroll \
@@ -199,19 +199,19 @@ impl Variables {
 
     /// Maps the flash into a new machine and resets the chip to its power-on state.
     pub fn map(&self, vm: &KvmVm) -> Result<(), KvmError> {
-        locked(&self.state).commands = Commands::default();
+        locked(&self.state).commands = FlashCommandState::default();
         vm.map_flash(BASE + BLOCK_BYTES as u64, Arc::clone(&self.memory), BLOCK_BYTES)
     }
 
     // Callers have checked that the offsets are in range.
 
-    fn put(&self, offset: usize, bytes: &[u8]) {
+    fn write_image(&self, offset: usize, bytes: &[u8]) {
         if let Ok(slice) = self.memory.get_slice(offset, bytes.len()) {
             slice.copy_from(bytes);
         }
     }
 
-    fn get(&self, offset: usize, bytes: &mut [u8]) {
+    fn read_image(&self, offset: usize, bytes: &mut [u8]) {
         if let Ok(slice) = self.memory.get_slice(offset, bytes.len()) {
             slice.copy_to(bytes);
         }
@@ -219,7 +219,7 @@ impl Variables {
 
     fn block(&self, number: usize) -> Vec<u8> {
         let mut block = vec![0; BLOCK_BYTES];
-        self.get(number * BLOCK_BYTES, &mut block);
+        self.read_image(number * BLOCK_BYTES, &mut block);
         block
     }
 
@@ -227,17 +227,17 @@ impl Variables {
         let block = offset / BLOCK_BYTES;
         match state.commands.write(value) {
             Effect::None => return,
-            Effect::Program => self.put(offset, &[value]),
-            Effect::Erase => self.put(block * BLOCK_BYTES, &[0xff; BLOCK_BYTES]),
-            Effect::Done => {
-                if state.is_changed && !std::mem::replace(&mut state.is_due, true) {
+            Effect::Program => self.write_image(offset, &[value]),
+            Effect::Erase => self.write_image(block * BLOCK_BYTES, &[0xff; BLOCK_BYTES]),
+            Effect::SequenceEnded => {
+                if state.is_changed && !std::mem::replace(&mut state.is_write_due, true) {
                     self.changed.notify_all();
                 }
                 return;
             }
         }
         state.is_changed = true;
-        for image in &mut state.unwritten {
+        for image in &mut state.dirty_blocks {
             image.insert(block);
         }
     }
@@ -267,13 +267,13 @@ impl Variables {
                 continue;
             };
             let Some(mut file) = state.file.take() else { continue };
-            let pending_write = state.is_due.then(|| self.take_pending_write(&mut state, file.next()));
-            let tpm_state = state.tpm.is_due().then(|| (state.tpm.submitted, Arc::clone(&state.tpm.newest)));
+            let pending_write = state.is_write_due.then(|| self.take_pending_write(&mut state, file.next_generation()));
+            let tpm_state = state.tpm.is_due().then(|| (state.tpm.submitted_seq, Arc::clone(&state.tpm.newest)));
             state.is_writing = true;
             drop(state);
             let write_result = pending_write
                 .as_ref()
-                .map_or(Ok(()), |pending_write| file.write(&pending_write.blocks, pending_write.sum));
+                .map_or(Ok(()), |pending_write| file.write(&pending_write.blocks, pending_write.checksum));
             let persisted =
                 tpm_state.map_or(Ok(0), |(submitted, tpm_state)| file.write_tpm(&tpm_state).map(|()| submitted));
             state = locked(&self.state);
@@ -281,11 +281,12 @@ impl Variables {
             (state.file, state.is_writing) = (Some(file), false);
             drop(gate_guard);
             if let (Err(_), Some(pending_write)) = (&write_result, &pending_write) {
-                state.unwritten[pending_write.image].extend(pending_write.blocks.iter().map(|(number, _)| *number));
-                (state.is_changed, state.is_due) = (true, true);
+                state.dirty_blocks[pending_write.image_index]
+                    .extend(pending_write.blocks.iter().map(|(number, _)| *number));
+                (state.is_changed, state.is_write_due) = (true, true);
             }
             if let Ok(persisted) = persisted {
-                state.tpm.persisted = state.tpm.persisted.max(persisted);
+                state.tpm.persisted_seq = state.tpm.persisted_seq.max(persisted);
             }
             if let Err(error) = write_result.and(persisted.map(drop)) {
                 self.report_write_error(&error);
@@ -299,28 +300,28 @@ impl Variables {
     }
 
     fn take_pending_write(&self, state: &mut VariableStoreState, generation: u64) -> PendingWrite {
-        let image = (generation % 2) as usize;
+        let image_index = (generation % 2) as usize;
         let mut full_image = vec![0; IMAGE_BYTES];
-        self.get(0, &mut full_image);
-        let block_numbers = std::mem::take(&mut state.unwritten[image]);
+        self.read_image(0, &mut full_image);
+        let block_numbers = std::mem::take(&mut state.dirty_blocks[image_index]);
         let blocks = block_numbers
             .into_iter()
             .map(|number| (number, full_image[number * BLOCK_BYTES..][..BLOCK_BYTES].to_vec()));
-        (state.is_changed, state.is_due) = (false, false);
-        PendingWrite { image, blocks: blocks.collect(), sum: sum(&full_image, generation) }
+        (state.is_changed, state.is_write_due) = (false, false);
+        PendingWrite { image_index, blocks: blocks.collect(), checksum: checksum(&full_image, generation) }
     }
 
     /// Pauses the guest, as a disk error does.
     fn report_write_error(&self, error: &io::Error) {
         let no_space = matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
-        let what = format!("write of UEFI variables: {error}");
-        self.faults.stopped(DiskFault { disk: self.name().to_owned(), what, no_space });
+        let message = format!("write of UEFI variables: {error}");
+        self.faults.report_stop(DiskFault { disk: self.name().to_owned(), message, no_space });
     }
 
     /// Waits for pending writes of a stopped guest, while the disk gate is open.
     pub fn flush(&self, deadline: Instant) {
         let mut state = locked(&self.state);
-        state.is_due |= state.is_changed;
+        state.is_write_due |= state.is_changed;
         self.changed.notify_all();
         while (state.has_work() || state.is_writing) && self.gate.is_open() {
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -349,15 +350,15 @@ impl Variables {
     pub fn queue_tpm_write(&self, tpm_state: Vec<u8>) -> u64 {
         let mut state = locked(&self.state);
         state.tpm.newest = Arc::new(tpm_state);
-        state.tpm.submitted += 1;
+        state.tpm.submitted_seq += 1;
         self.changed.notify_all();
-        state.tpm.submitted
+        state.tpm.submitted_seq
     }
 
     /// Blocks until that state is durable, however long the disk gate stays closed.
     pub fn wait_for_tpm(&self, submitted: u64) {
         let mut state = locked(&self.state);
-        while state.tpm.persisted < submitted {
+        while state.tpm.persisted_seq < submitted {
             state = self.wait(state, None);
         }
     }
@@ -375,21 +376,23 @@ impl Variables {
     pub fn restore(&self, saved: &SavedVariables) -> Result<(), FlashError> {
         let mut image = vec![0xff; IMAGE_BYTES];
         for (number, text) in &saved.blocks {
-            let slice =
-                image.chunks_mut(BLOCK_BYTES).nth(*number).ok_or(FlashError::Saved("it has too many blocks"))?;
+            let slice = image
+                .chunks_mut(BLOCK_BYTES)
+                .nth(*number)
+                .ok_or(FlashError::InvalidSavedState("it has too many blocks"))?;
             let block = BASE64.decode(text).ok().filter(|block| block.len() == BLOCK_BYTES);
-            slice.copy_from_slice(&block.ok_or(FlashError::Saved("a block is damaged"))?);
+            slice.copy_from_slice(&block.ok_or(FlashError::InvalidSavedState("a block is damaged"))?);
         }
-        self.put(0, &image);
+        self.write_image(0, &image);
         let mut state = locked(&self.state);
         state.commands = saved.commands;
         // The source may have had unwritten changes.
-        (state.is_changed, state.is_due) = (true, true);
+        (state.is_changed, state.is_write_due) = (true, true);
         Ok(())
     }
 }
 
-impl Storage for Variables {
+impl Storage for UefiVariableStore {
     fn name(&self) -> &str {
         &self.config.id
     }
@@ -399,7 +402,7 @@ impl Storage for Variables {
     }
 }
 
-impl Quiesce for Variables {
+impl Quiesce for UefiVariableStore {
     fn cancel_and_drain(&self, deadline: Instant) -> Result<DrainResult, QuiesceError> {
         // A write holds its gate pass until it completes.
         while self.gate.submitters() > 0 {
@@ -421,8 +424,8 @@ impl Quiesce for Variables {
         state.file.is_some() || state.is_writing || self.files.are_available()
     }
 
-    fn want_file(&self) {
-        self.files.want();
+    fn request_file(&self) {
+        self.files.request();
     }
 
     fn reopen(&self) -> Result<(), QuiesceError> {
@@ -436,7 +439,7 @@ impl Quiesce for Variables {
             source: io::Error::other(source),
         })?;
         let mut state = locked(&self.state);
-        state.unwritten = std::array::from_fn(|_| (0..BLOCKS).collect());
+        state.dirty_blocks = std::array::from_fn(|_| (0..BLOCKS).collect());
         state.file = Some(file);
         self.changed.notify_all();
         Ok(())
@@ -444,13 +447,13 @@ impl Quiesce for Variables {
 }
 
 /// The guest's MMIO window to the flash.
-pub struct FlashWindow(pub Arc<Variables>);
+pub struct WritableFlash(pub Arc<UefiVariableStore>);
 
-impl MmioDevice for FlashWindow {
+impl MmioDevice for WritableFlash {
     fn read(&mut self, offset: u64, data: &mut [u8]) {
         match locked(&self.0.state).commands.status() {
             Some(status) => data.fill(status),
-            None => self.0.get(offset as usize, data),
+            None => self.0.read_image(offset as usize, data),
         }
     }
 
@@ -463,11 +466,11 @@ impl MmioDevice for FlashWindow {
 }
 
 /// The flash as the guest OS sees it when only firmware in system management mode may write.
-pub struct ReadOnlyFlash(pub Arc<Variables>);
+pub struct ReadOnlyFlash(pub Arc<UefiVariableStore>);
 
 impl MmioDevice for ReadOnlyFlash {
     fn read(&mut self, offset: u64, data: &mut [u8]) {
-        self.0.get(offset as usize, data);
+        self.0.read_image(offset as usize, data);
     }
 
     fn write(&mut self, _offset: u64, _data: &[u8]) {}
@@ -483,7 +486,7 @@ mod tests {
     struct FaultRecorder(Mutex<Sender<DiskFault>>);
 
     impl DiskFaults for FaultRecorder {
-        fn stopped(&self, fault: DiskFault) {
+        fn report_stop(&self, fault: DiskFault) {
             let _ = locked(&self.0).send(fault);
         }
     }
@@ -491,8 +494,8 @@ mod tests {
     struct Guest {
         dir: tempfile::TempDir,
         gate: Arc<DiskGate>,
-        variables: Arc<Variables>,
-        window: FlashWindow,
+        variables: Arc<UefiVariableStore>,
+        window: WritableFlash,
     }
 
     const FIRST: u8 = 0xaa;
@@ -512,8 +515,9 @@ mod tests {
         fn of(dir: tempfile::TempDir) -> Self {
             let (gate, faults) = (DiskGate::new(), Arc::new(FaultRecorder(Mutex::new(channel().0))));
             let first = || Ok(vec![FIRST; IMAGE_BYTES]);
-            let variables = Variables::open(config(&dir), DiskFiles::by_path(), gate.clone(), faults, first).unwrap();
-            Self { dir, gate, window: FlashWindow(variables.clone()), variables }
+            let variables =
+                UefiVariableStore::open(config(&dir), DiskFiles::by_path(), gate.clone(), faults, first).unwrap();
+            Self { dir, gate, window: WritableFlash(variables.clone()), variables }
         }
 
         /// Erases a block and programs some bytes, as OVMF does.
@@ -622,7 +626,8 @@ mod tests {
         assert_eq!(saved.blocks.len(), BLOCKS, "the template's blocks are not blank");
         let dir = source.end();
         let faults = Arc::new(FaultRecorder(Mutex::new(channel().0)));
-        let target = Variables::closed(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults).unwrap();
+        let target =
+            UefiVariableStore::new_closed(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults).unwrap();
         target.restore(&saved).unwrap();
         fs::write(dir.path().join("vars"), []).unwrap();
         target.reopen().unwrap();
@@ -641,16 +646,17 @@ mod tests {
         fs::write(dir.path().join("vars"), []).unwrap();
         let (sender, received) = channel();
         let faults = Arc::new(FaultRecorder(Mutex::new(sender)));
-        let variables =
-            Variables::open(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults, || Ok(vec![0; IMAGE_BYTES]));
+        let variables = UefiVariableStore::open(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults, || {
+            Ok(vec![0; IMAGE_BYTES])
+        });
         let variables = variables.unwrap();
         let (broken, _) = VariableFile::open(fs::File::open(dir.path().join("vars")).unwrap()).unwrap();
         let whole = locked(&variables.state).file.replace(broken);
-        FlashWindow(variables.clone()).write(0, &[0x10]);
-        FlashWindow(variables.clone()).write(0, &[7]);
-        FlashWindow(variables.clone()).write(0, &[0xff]);
+        WritableFlash(variables.clone()).write(0, &[0x10]);
+        WritableFlash(variables.clone()).write(0, &[7]);
+        WritableFlash(variables.clone()).write(0, &[0xff]);
         let fault = received.recv_timeout(TIMEOUT).unwrap();
-        assert!(fault.disk == "EFIVARS" && fault.what.contains("UEFI variables"), "{fault:?}");
+        assert!(fault.disk == "EFIVARS" && fault.message.contains("UEFI variables"), "{fault:?}");
         locked(&variables.state).file = whole;
         variables.flush(Instant::now() + TIMEOUT);
         let stored = VariableFile::open(fs::File::open(dir.path().join("vars")).unwrap()).unwrap().1.unwrap();

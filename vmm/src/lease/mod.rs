@@ -3,9 +3,9 @@
 //!
 //! Three kinds of thread take part, and none waits for another:
 //! - Each vCPU thread checks the deadline before it enters the guest, and a per-thread timer forces an exit at the
-//!   deadline ([`Lease::watch_this_thread`], [`Lease::is_over`], [`Lease::expire`]).
+//!   deadline ([`Lease::register_vcpu_timer`], [`Lease::is_past_deadline`], [`Lease::expire`]).
 //! - The lease thread ([`thread`]) quiesces and reopens the disks.
-//! - The control thread extends the deadline ([`Lease::confirm`]).
+//! - The control thread extends the deadline ([`Lease::renew`]).
 //!
 //! Every guest has the thread and the timers, so that a guest without a deadline can get one while it runs
 //! (`Lease::arm`).
@@ -48,29 +48,29 @@ use crate::sys::{KickTimer, ThreadId, boottime_ns};
 const NO_DEADLINE: u64 = u64::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ConfirmError {
+pub enum RenewError {
     #[error("this guest has no lease: its release class is not `lease`")]
     NoLease,
-    #[error("the VMM runs under epoch {mine}, not {asked}")]
-    WrongEpoch { mine: u64, asked: u64 },
+    #[error("the VMM runs under epoch {current}, not {requested}")]
+    WrongEpoch { current: u64, requested: u64 },
     #[error(
         "the deadline is {ahead_ms} ms ahead, but the maximum lease is {} ms; it may have been computed before a \
          reboot",
         MAX_LEASE_NS / 1_000_000
     )]
-    TooFar { ahead_ms: u64 },
+    DeadlineTooFar { ahead_ms: u64 },
     #[error("the deadline passed {late_ms} ms ago")]
-    Passed { late_ms: u64 },
+    DeadlinePassed { late_ms: u64 },
 }
 
 /// Checks that a deadline is in the future and within the maximum lease duration.
-pub fn check_deadline(deadline_ns: u64) -> Result<(), ConfirmError> {
+pub fn check_deadline(deadline_ns: u64) -> Result<(), RenewError> {
     let now = boottime_ns();
     if deadline_ns <= now {
-        return Err(ConfirmError::Passed { late_ms: (now - deadline_ns) / 1_000_000 });
+        return Err(RenewError::DeadlinePassed { late_ms: (now - deadline_ns) / 1_000_000 });
     }
     if deadline_ns - now > MAX_LEASE_NS {
-        return Err(ConfirmError::TooFar { ahead_ms: (deadline_ns - now) / 1_000_000 });
+        return Err(RenewError::DeadlineTooFar { ahead_ms: (deadline_ns - now) / 1_000_000 });
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ pub fn check_deadline(deadline_ns: u64) -> Result<(), ConfirmError> {
 #[derive(Debug, thiserror::Error)]
 pub enum GrantError {
     #[error(transparent)]
-    Deadline(#[from] ConfirmError),
+    Deadline(#[from] RenewError),
     #[error("cannot arm the lease timer")]
     Timer(#[from] io::Error),
 }
@@ -93,7 +93,7 @@ pub enum Phase {
     /// No I/O of this guest can reach a shared disk.
     Quiesced,
     /// Renewed; the disks are being reopened or are waiting for their files.
-    Reviving,
+    Resuming,
 }
 
 /// A transition reported to the listener.
@@ -128,7 +128,7 @@ struct LeaseState {
     /// The disks that other hosts can open.
     disks: Vec<Arc<dyn Quiesce>>,
     /// Incremented when `disks` is replaced, so that a drain of the old set does not count for the new one.
-    generation: u64,
+    disks_generation: u64,
     timers: Vec<Weak<KickTimer>>,
 }
 
@@ -150,7 +150,7 @@ impl Lease {
                 phase: Phase::Valid,
                 ended: false,
                 disks: Vec::new(),
-                generation: 0,
+                disks_generation: 0,
                 timers: Vec::new(),
             }),
             gate,
@@ -187,8 +187,8 @@ impl Lease {
 
     /// Gives a running guest a lease, or extends the one that it has. Returns the deadline. Control thread only.
     pub(crate) fn arm(&self, epoch: u64, deadline_ns: u64) -> Result<u64, GrantError> {
-        match self.try_confirm(epoch, deadline_ns) {
-            Err(ConfirmError::NoLease) => self.set_first_deadline(deadline_ns).map(|()| deadline_ns),
+        match self.try_renew(epoch, deadline_ns) {
+            Err(RenewError::NoLease) => self.set_first_deadline(deadline_ns).map(|()| deadline_ns),
             confirm_result => confirm_result.map_err(GrantError::from),
         }
     }
@@ -239,7 +239,7 @@ impl Lease {
 
     /// Gives the calling vCPU thread its timer, to be kept while it runs. Never `None`: without a deadline, the timer
     /// stays disarmed until the guest gets one.
-    pub fn watch_this_thread(&self) -> io::Result<Option<Arc<KickTimer>>> {
+    pub fn register_vcpu_timer(&self) -> io::Result<Option<Arc<KickTimer>>> {
         // Hold the lock, so that a concurrent extension either rearms this timer or is seen here.
         let mut state = self.state();
         let deadline_ns = self.deadline();
@@ -253,7 +253,7 @@ impl Lease {
     }
 
     /// Whether the deadline has passed. Checked before each guest entry.
-    pub fn is_over(&self) -> bool {
+    pub fn is_past_deadline(&self) -> bool {
         let deadline_ns = self.deadline();
         deadline_ns != NO_DEADLINE && boottime_ns() >= deadline_ns
     }
@@ -263,12 +263,12 @@ impl Lease {
         {
             let mut state = self.state();
             // The lease may have been extended meanwhile.
-            if !self.is_over() || state.phase != Phase::Valid {
+            if !self.is_past_deadline() || state.phase != Phase::Valid {
                 return;
             }
             state.phase = Phase::Expired;
             self.disk_gate.close();
-            self.gate.shut(StopReason::Lease);
+            self.gate.close(StopReason::Lease);
         }
         self.wake.notify();
         self.counters.expired.add(1);
@@ -276,23 +276,23 @@ impl Lease {
     }
 
     /// Extends the lease. A guest paused by expiry resumes once its disks are reopened.
-    pub fn confirm(&self, epoch: u64, deadline_ns: u64) -> Result<u64, ConfirmError> {
-        let result = self.try_confirm(epoch, deadline_ns);
+    pub fn renew(&self, epoch: u64, deadline_ns: u64) -> Result<u64, RenewError> {
+        let result = self.try_renew(epoch, deadline_ns);
         match &result {
-            Ok(_) => self.counters.confirmed.add(1),
-            Err(_) => self.counters.refused.add(1),
+            Ok(_) => self.counters.renewed.add(1),
+            Err(_) => self.counters.rejected.add(1),
         }
         result
     }
 
-    fn try_confirm(&self, epoch: u64, deadline_ns: u64) -> Result<u64, ConfirmError> {
+    fn try_renew(&self, epoch: u64, deadline_ns: u64) -> Result<u64, RenewError> {
         let current_epoch = self.epoch();
         if epoch != current_epoch {
-            return Err(ConfirmError::WrongEpoch { mine: current_epoch, asked: epoch });
+            return Err(RenewError::WrongEpoch { current: current_epoch, requested: epoch });
         }
         let mut state = self.state();
         if self.deadline() == NO_DEADLINE {
-            return Err(ConfirmError::NoLease);
+            return Err(RenewError::NoLease);
         }
         check_deadline(deadline_ns)?;
         // Heartbeat responses may arrive out of order; never shorten the lease.
@@ -300,7 +300,7 @@ impl Lease {
         self.deadline_ns.store(deadline_ns, Ordering::SeqCst);
         self.rearm(&mut state, deadline_ns);
         if matches!(state.phase, Phase::Expired | Phase::Quiesced) {
-            state.phase = Phase::Reviving;
+            state.phase = Phase::Resuming;
             self.wake.notify();
         }
         Ok(deadline_ns)
@@ -319,17 +319,17 @@ impl Lease {
     /// Sets the shared disks of the machine being built. If the lease has expired they may have been opened since, so
     /// quiescing restarts. If a disk has no files, the guest stays paused until they arrive, even if the lease was
     /// renewed meanwhile.
-    pub fn guard_disks(&self, disks: Vec<Arc<dyn Quiesce>>) {
+    pub fn set_guarded_disks(&self, disks: Vec<Arc<dyn Quiesce>>) {
         let mut state = self.state();
         state.disks = disks;
-        state.generation += 1;
+        state.disks_generation += 1;
         let needs_files = self.deadline() != NO_DEADLINE && state.disks.iter().any(|disk| !disk.has_file());
         match state.phase {
             Phase::Quiesced => state.phase = Phase::Expired,
             Phase::Valid if needs_files => {
-                state.phase = Phase::Reviving;
+                state.phase = Phase::Resuming;
                 self.disk_gate.close();
-                self.gate.shut(StopReason::Lease);
+                self.gate.close(StopReason::Lease);
             }
             _ => return,
         }
@@ -337,7 +337,7 @@ impl Lease {
     }
 
     /// Makes an expiry stop the DMA of these devices, and the next renewal reset the guest through `power`.
-    pub(crate) fn guard_dma(&self, passthrough: Arc<Passthrough>, power: Arc<dyn PowerControl>) {
+    pub(crate) fn set_guarded_dma(&self, passthrough: Arc<Passthrough>, power: Arc<dyn PowerControl>) {
         self.dma.get_or_init(|| (passthrough, power));
     }
 

@@ -2,7 +2,7 @@
 //! close the file. After that, no write of this process can reach a shared disk (docs/design/hazards.md, *late write*).
 //!
 //! The lease thread follows a fixed order: [`DiskGate::close`], [`Quiesce::drain_at_expiry`], [`Quiesce::close`]. To
-//! resume: [`Quiesce::want_file`], [`Quiesce::reopen`], [`DiskGate::open`].
+//! resume: [`Quiesce::request_file`], [`Quiesce::reopen`], [`DiskGate::open`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ pub enum QuiesceError {
     StillInFlight { disk: String, in_flight: u64 },
     /// The thread that owns the disk's ring does not respond; it may be hung in the kernel.
     #[error("disk {disk}: the I/O thread does not respond")]
-    NoAnswer { disk: String },
+    NoResponse { disk: String },
     /// The disk's file could not be reopened.
     #[error("disk {disk}: cannot reopen {path}")]
     Reopen {
@@ -36,8 +36,8 @@ pub enum QuiesceError {
         source: std::io::Error,
     },
     /// The file at the path is no longer the guest's disk: its size or type has changed.
-    #[error("disk {disk}: {path} is not the disk that was closed: {what}")]
-    Changed { disk: String, path: String, what: String },
+    #[error("disk {disk}: {path} is not the disk that was closed: {difference}")]
+    Changed { disk: String, path: String, difference: String },
 }
 
 /// A disk that can be quiesced. Called only from the lease thread, never from a vCPU or the event loop, so it may block
@@ -60,7 +60,7 @@ pub trait Quiesce: Send + Sync {
     fn has_file(&self) -> bool;
 
     /// Requests the file from hostd. Does not block.
-    fn want_file(&self);
+    fn request_file(&self);
 
     /// Reopens the file if it was closed. Canceled and queued requests are submitted once the gate opens.
     fn reopen(&self) -> Result<(), QuiesceError>;
@@ -69,10 +69,10 @@ pub trait Quiesce: Send + Sync {
 /// Each of the top bits closes the gate for one reason. The remaining bits count the threads inside a submission.
 const CLOSED: u64 = 1 << 63;
 /// The guest is being saved; queued requests are part of the saved state.
-const HELD: u64 = 1 << 62;
+const HELD_FOR_SAVE: u64 = 1 << 62;
 /// Disks are being switched to other files.
-const SWITCHING: u64 = 1 << 61;
-const CLOSED_FLAGS_MASK: u64 = CLOSED | HELD | SWITCHING;
+const SWITCHING_FILES: u64 = 1 << 61;
+const CLOSED_FLAGS_MASK: u64 = CLOSED | HELD_FOR_SAVE | SWITCHING_FILES;
 
 /// The gate that every I/O submission passes. All disks of a guest share one.
 ///
@@ -118,21 +118,21 @@ impl DiskGate {
     }
 
     /// Blocks new submissions for a save. Independent of [`close`](Self::close), so a lease renewal does not undo it.
-    pub fn hold(&self) {
-        self.state.fetch_or(HELD, Ordering::SeqCst);
+    pub fn hold_for_save(&self) {
+        self.state.fetch_or(HELD_FOR_SAVE, Ordering::SeqCst);
     }
 
-    pub fn release(&self) {
-        self.state.fetch_and(!HELD, Ordering::SeqCst);
+    pub fn release_save_hold(&self) {
+        self.state.fetch_and(!HELD_FOR_SAVE, Ordering::SeqCst);
     }
 
     /// Blocks new submissions for a file switch, independently of the lease and of a save.
-    pub fn begin_switch(&self) {
-        self.state.fetch_or(SWITCHING, Ordering::SeqCst);
+    pub fn begin_file_switch(&self) {
+        self.state.fetch_or(SWITCHING_FILES, Ordering::SeqCst);
     }
 
-    pub fn end_switch(&self) {
-        self.state.fetch_and(!SWITCHING, Ordering::SeqCst);
+    pub fn end_file_switch(&self) {
+        self.state.fetch_and(!SWITCHING_FILES, Ordering::SeqCst);
     }
 
     pub fn is_open(&self) -> bool {
@@ -171,12 +171,12 @@ mod tests {
     #[test]
     fn the_lease_and_a_save_both_have_to_let_requests_through() {
         let gate = DiskGate::new();
-        gate.hold();
+        gate.hold_for_save();
         gate.close();
         gate.open();
         assert!(gate.try_enter().is_none() && !gate.is_open());
         gate.close();
-        gate.release();
+        gate.release_save_hold();
         assert!(gate.try_enter().is_none());
         assert_eq!(gate.submitters(), 0);
         gate.open();

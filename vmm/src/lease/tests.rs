@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
-use super::{ConfirmError, GrantError, Lease, LeaseChange, Phase, check_deadline, thread};
+use super::{GrantError, Lease, LeaseChange, Phase, RenewError, check_deadline, thread};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::sys::boottime_ns;
 
@@ -64,14 +64,14 @@ impl Quiesce for FakeDisk {
         self.is_open() || !self.is_handed.load(Ordering::SeqCst)
     }
 
-    fn want_file(&self) {
+    fn request_file(&self) {
         self.wants.fetch_add(1, Ordering::SeqCst);
     }
 
     fn reopen(&self) -> Result<(), QuiesceError> {
         assert!(self.has_file());
         if self.does_not_open.load(Ordering::SeqCst) {
-            return Err(QuiesceError::NoAnswer { disk: "fake".into() });
+            return Err(QuiesceError::NoResponse { disk: "fake".into() });
         }
         self.open.store(true, Ordering::SeqCst);
         Ok(())
@@ -100,7 +100,7 @@ impl Guest {
         for disk in disks {
             *disk.gate.lock().unwrap() = Some(disk_gate.clone());
         }
-        lease.guard_disks(disks.iter().map(|d| d.clone() as Arc<dyn Quiesce>).collect());
+        lease.set_guarded_disks(disks.iter().map(|d| d.clone() as Arc<dyn Quiesce>).collect());
         let thread = Some(thread::start(lease.clone()).unwrap());
         Self { lease, gate, disk_gate, changes, thread }
     }
@@ -114,8 +114,8 @@ impl Guest {
         wait_until("a deadline to be accepted", || self.lease.arm(EPOCH, boottime_ns() + SOON_NS).is_ok());
     }
 
-    fn confirm(&self, ahead_ns: u64) -> Result<u64, ConfirmError> {
-        self.lease.confirm(EPOCH, boottime_ns() + ahead_ns)
+    fn confirm(&self, ahead_ns: u64) -> Result<u64, RenewError> {
+        self.lease.renew(EPOCH, boottime_ns() + ahead_ns)
     }
 }
 
@@ -141,7 +141,7 @@ fn at_the_deadline_the_guest_stops_its_disks_are_drained_and_closed() {
     let disk = FakeDisk::opened();
     let guest = Guest::new(Some(SOON_NS), std::slice::from_ref(&disk));
     assert_eq!(guest.next(), LeaseChange::Expired);
-    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
+    assert!(guest.gate.is_closed_for(StopReason::Lease) && !guest.disk_gate.is_open());
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert_eq!(guest.lease.phase(), Phase::Quiesced);
     assert!(!disk.is_open());
@@ -200,7 +200,7 @@ fn a_guest_whose_disk_does_not_open_stays_stopped_until_it_does() {
     guest.confirm(5 * SECOND_NS).unwrap();
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert!(!other.is_open(), "a disk that reopened is closed again");
-    assert!(guest.gate.holds(StopReason::Lease));
+    assert!(guest.gate.is_closed_for(StopReason::Lease));
     disk.does_not_open.store(false, Ordering::SeqCst);
     guest.confirm(6 * SECOND_NS).unwrap();
     assert_eq!(guest.next(), LeaseChange::Resumed);
@@ -215,13 +215,13 @@ fn a_guest_waits_for_the_files_of_its_disks_and_for_no_longer_than_its_lease() {
     guest.expire_soon();
     // The files do not arrive before the deadline.
     assert_eq!(guest.next(), LeaseChange::Quiesced);
-    assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.holds(StopReason::Lease) && !disk.is_open());
+    assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.is_closed_for(StopReason::Lease) && !disk.is_open());
 
     let wants = disk.wants.load(Ordering::SeqCst);
     guest.confirm(10 * SECOND_NS).unwrap();
     wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > wants);
-    assert_eq!(guest.lease.phase(), Phase::Reviving);
-    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
+    assert_eq!(guest.lease.phase(), Phase::Resuming);
+    assert!(guest.gate.is_closed_for(StopReason::Lease) && !guest.disk_gate.is_open());
     disk.is_handed.store(false, Ordering::SeqCst);
     guest.lease.notify_files_received();
     assert_eq!(guest.next(), LeaseChange::Resumed);
@@ -234,8 +234,8 @@ fn a_machine_without_its_files_does_not_run_though_its_lease_is_valid() {
     let guest = Guest::new(Some(10 * SECOND_NS), &[]);
     let disk = Arc::new(FakeDisk::default());
     disk.is_handed.store(true, Ordering::SeqCst);
-    guest.lease.guard_disks(vec![disk.clone()]);
-    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
+    guest.lease.set_guarded_disks(vec![disk.clone()]);
+    assert!(guest.gate.is_closed_for(StopReason::Lease) && !guest.disk_gate.is_open());
     wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > 0);
     disk.is_handed.store(false, Ordering::SeqCst);
     guest.lease.notify_files_received();
@@ -250,7 +250,7 @@ fn disks_that_a_reset_opened_while_the_lease_is_over_are_closed() {
     let disk = FakeDisk::opened();
     guest.lease.open_disks_if_valid();
     assert!(!guest.disk_gate.is_open());
-    guest.lease.guard_disks(vec![disk.clone()]);
+    guest.lease.set_guarded_disks(vec![disk.clone()]);
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert!(!disk.is_open());
 }
@@ -259,13 +259,13 @@ fn disks_that_a_reset_opened_while_the_lease_is_over_are_closed() {
 fn confirmations_keep_a_lease_alive_and_bad_ones_change_nothing() {
     let guest = Guest::new(Some(10 * SECOND_NS), &[]);
     let first = guest.lease.deadline_ns().unwrap();
-    let wrong = guest.lease.confirm(EPOCH + 1, first + SECOND_NS);
-    assert_eq!(wrong, Err(ConfirmError::WrongEpoch { mine: EPOCH, asked: EPOCH + 1 }));
-    assert!(matches!(guest.confirm(60 * SECOND_NS), Err(ConfirmError::TooFar { .. })));
+    let wrong = guest.lease.renew(EPOCH + 1, first + SECOND_NS);
+    assert_eq!(wrong, Err(RenewError::WrongEpoch { current: EPOCH, requested: EPOCH + 1 }));
+    assert!(matches!(guest.confirm(60 * SECOND_NS), Err(RenewError::DeadlineTooFar { .. })));
     // A deadline just beyond the limit becomes valid if this thread is preempted.
     wait_until("a lease of 13 s to be rejected", || check_deadline(boottime_ns() + 13 * SECOND_NS).is_err());
-    let past = guest.lease.confirm(EPOCH, boottime_ns() - SECOND_NS);
-    assert!(matches!(past, Err(ConfirmError::Passed { .. })));
+    let past = guest.lease.renew(EPOCH, boottime_ns() - SECOND_NS);
+    assert!(matches!(past, Err(RenewError::DeadlinePassed { .. })));
     assert_eq!(guest.lease.deadline_ns(), Some(first));
     // A reordered, older response does not shorten the lease.
     assert_eq!(guest.confirm(2 * SECOND_NS), Ok(first));
@@ -277,10 +277,10 @@ fn confirmations_keep_a_lease_alive_and_bad_ones_change_nothing() {
 #[test]
 fn a_guest_of_another_class_never_stops() {
     let guest = Guest::new(None, &[]);
-    assert!(!guest.lease.is_over());
+    assert!(!guest.lease.is_past_deadline());
     guest.lease.expire();
     assert_eq!(guest.lease.phase(), Phase::Valid);
-    assert_eq!(guest.confirm(SECOND_NS), Err(ConfirmError::NoLease));
+    assert_eq!(guest.confirm(SECOND_NS), Err(RenewError::NoLease));
 }
 
 #[test]
@@ -288,9 +288,9 @@ fn a_lease_that_is_armed_later_expires_and_closes_the_disks() {
     let disk = FakeDisk::opened();
     let guest = Guest::new(None, std::slice::from_ref(&disk));
     let wrong = guest.lease.arm(EPOCH + 1, boottime_ns() + 10 * SECOND_NS);
-    assert!(matches!(wrong, Err(GrantError::Deadline(ConfirmError::WrongEpoch { .. }))), "{wrong:?}");
+    assert!(matches!(wrong, Err(GrantError::Deadline(RenewError::WrongEpoch { .. }))), "{wrong:?}");
     let past = guest.lease.arm(EPOCH, 1);
-    assert!(matches!(past, Err(GrantError::Deadline(ConfirmError::Passed { .. }))), "{past:?}");
+    assert!(matches!(past, Err(GrantError::Deadline(RenewError::DeadlinePassed { .. }))), "{past:?}");
     assert_eq!(guest.lease.deadline_ns(), None);
 
     guest.expire_soon();

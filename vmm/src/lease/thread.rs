@@ -14,7 +14,7 @@ use super::{Lease, LeaseChange, Phase};
 use crate::cpu::gate::StopReason;
 use crate::devices::legacy::PowerRequest;
 use crate::event_notifier::readable;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sys::raise_priority;
 
 /// hostd allows 5 s from the deadline; the first attempt leaves a margin of 1 s.
@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Starts the thread. It exits after [`Lease::end`].
 pub fn start(lease: Arc<Lease>) -> std::io::Result<JoinHandle<()>> {
-    Role::Lease.spawn("", move || {
+    ThreadRole::Lease.spawn("", move || {
         if let Err(error) = raise_priority() {
             tracing::debug!(%error, "cannot give the lease thread real-time priority");
         }
@@ -47,22 +47,22 @@ fn run(lease: &Lease) {
             return;
         }
         match phase {
-            Phase::Valid if lease.is_over() => {
+            Phase::Valid if lease.is_past_deadline() => {
                 attempts = 0;
                 lease.expire();
             }
             Phase::Valid | Phase::Quiesced => wait(lease, PollTimeout::NONE),
             Phase::Expired => {
                 let drain_timeout = if attempts == 0 { FIRST_DRAIN_TIMEOUT } else { RETRY_DRAIN_TIMEOUT };
-                if !lease.quiesce(Instant::now() + drain_timeout, attempts == 0) {
+                if !lease.try_quiesce(Instant::now() + drain_timeout, attempts == 0) {
                     attempts += 1;
                     let retry_timeout = PollTimeout::try_from(RETRY_DELAY).unwrap_or(PollTimeout::MAX);
                     wait(lease, retry_timeout);
                 }
             }
-            Phase::Reviving => {
+            Phase::Resuming => {
                 attempts = 0;
-                if !lease.revive() {
+                if !lease.try_resume() {
                     wait(lease, PollTimeout::NONE);
                 }
             }
@@ -82,10 +82,10 @@ fn wait(lease: &Lease, timeout: PollTimeout) {
 
 impl Lease {
     /// Makes one attempt to quiesce the disks. Returns false if it must be retried.
-    fn quiesce(&self, deadline: Instant, is_first_attempt: bool) -> bool {
+    fn try_quiesce(&self, deadline: Instant, is_first_attempt: bool) -> bool {
         let (disks, generation) = {
             let state = self.state();
-            (state.disks.clone(), state.generation)
+            (state.disks.clone(), state.disks_generation)
         };
         if let Err(why) = self.drain(&disks, deadline) {
             self.counters.drain_failures.add(1);
@@ -99,7 +99,7 @@ impl Lease {
         }
         {
             let mut state = self.state();
-            if state.phase != Phase::Expired || state.generation != generation {
+            if state.phase != Phase::Expired || state.disks_generation != generation {
                 // The lease was renewed or the machine was replaced meanwhile; let the loop recheck.
                 return true;
             }
@@ -143,23 +143,23 @@ impl Lease {
 
     /// Reopens the disks and resumes the guest. If a disk fails to open, all are closed again and the next renewal
     /// retries. Returns false if it must wait for files or for the lease to expire.
-    fn revive(&self) -> bool {
+    fn try_resume(&self) -> bool {
         let disks = self.state().disks.clone();
         let disks_without_files: Vec<_> = disks.iter().filter(|disk| !disk.has_file()).collect();
         if !disks_without_files.is_empty() {
-            disks_without_files.iter().for_each(|disk| disk.want_file());
+            disks_without_files.iter().for_each(|disk| disk.request_file());
             let mut state = self.state();
-            let is_over = self.is_over() && state.phase == Phase::Reviving;
-            if is_over {
+            let has_expired_again = self.is_past_deadline() && state.phase == Phase::Resuming;
+            if has_expired_again {
                 state.phase = Phase::Expired;
             }
-            return is_over;
+            return has_expired_again;
         }
         for disk in &disks {
             if let Err(error) = disk.reopen() {
                 tracing::error!(%error, "lease renewed, but a disk cannot be reopened; the guest stays paused");
                 let mut state = self.state();
-                if state.phase == Phase::Reviving {
+                if state.phase == Phase::Resuming {
                     // The next quiesce attempt closes the disks that did open.
                     state.phase = Phase::Expired;
                 }
@@ -168,10 +168,10 @@ impl Lease {
         }
         {
             let mut state = self.state();
-            if state.phase != Phase::Reviving {
+            if state.phase != Phase::Resuming {
                 return true;
             }
-            if self.is_over() {
+            if self.is_past_deadline() {
                 state.phase = Phase::Expired;
                 return true;
             }

@@ -17,7 +17,7 @@ use vmm_control::{CpuConfig, OsKind, VmmConfig};
 
 use super::cdroms::Cdroms;
 use super::device_manager::DeviceManager;
-use super::fixed::{self, FixedHandles};
+use super::fixed::{self, BuiltInDeviceHandles};
 use super::graphics::Graphics;
 use super::kvm::{self, KvmError, KvmVm};
 use super::layout::{
@@ -25,10 +25,10 @@ use super::layout::{
     PORT_PM_BASE, PORT_PVPANIC, PORT_RESET,
 };
 use super::msi::KvmMsi;
-use super::open_device::{Connections, Frontend, PlugError};
+use super::open_device::{DeviceWiring, Frontend, PlugError};
 use super::size::{Hotplugged, SizeLimits};
 use super::smm::Smm;
-use super::{EndSender, Machine};
+use super::{EndReasonSender, Machine};
 use crate::acpi::hotplug::HotplugSlots;
 use crate::acpi::{self, AcpiError};
 use crate::agent_channel::AgentChannel;
@@ -55,29 +55,29 @@ use crate::devices::legacy::serial::{self, SerialPort};
 use crate::devices::legacy::vmgenid::{VmGeneration, VmGenerationError};
 use crate::devices::ps2;
 use crate::devices::rng::RngError;
-use crate::devices::tpm::{self, Tpm, TpmError, TpmWindow};
+use crate::devices::tpm::{self, Tpm, TpmError, TpmMmio};
 use crate::devices::vga::VgaError;
 use crate::devices::watchdog::WatchdogError;
 use crate::devices::xhci::XhciError;
 use crate::firmware::files::fw_cfg;
-use crate::firmware::variables::{self, FlashWindow, ReadOnlyFlash, Variables};
+use crate::firmware::variables::{self, ReadOnlyFlash, UefiVariableStore, WritableFlash};
 use crate::firmware::{self, smi};
 use crate::incident::Incidents;
 use crate::interrupt::InterruptError;
-use crate::io_stop::IoStop;
+use crate::io_stop::IoErrorPause;
 use crate::lease::Lease;
 use crate::lease::quiesce::DiskGate;
 use crate::memory::hotplug::HotplugArea;
-use crate::memory::huge_pages::Reserved;
+use crate::memory::huge_pages::HugePageReservation;
 use crate::memory::{self, GuestMemory, MemoryError};
 use crate::metrics::ExitCounters;
-use crate::pci::intx::Lines;
-use crate::pci::profile::Profile;
+use crate::pci::intx::IntxLines;
+use crate::pci::profile::PciProfile;
 use crate::pci::topology::MAX_SLOTS;
 use crate::pci::{PciBus, PciError, PciMap, Topology};
 use crate::saved::cpu_model::Leaves;
-use crate::saved::header::{Shape, non_default_cpu};
-use crate::saved::parts::{GuestCpu, LegacyParts, Parts};
+use crate::saved::header::{MachineHardware, non_default_cpu};
+use crate::saved::parts::{GuestCpu, LegacyDevices, MachineComponents};
 use crate::saved::session::SaveManager;
 use crate::saved::vcpu::VcpuCapabilities;
 use crate::smbios::{self, Board, SmbiosError};
@@ -126,7 +126,7 @@ pub enum MachineError {
     #[error(transparent)]
     Cdroms(#[from] AhciError),
     #[error(transparent)]
-    Screen(#[from] VgaError),
+    Vga(#[from] VgaError),
     #[error("cannot allocate memory for system management mode")]
     Smram(#[source] vm_memory::mmap::MmapRegionError),
     #[error(transparent)]
@@ -137,22 +137,22 @@ pub enum MachineError {
     Tpm(#[from] TpmError),
     #[error(transparent)]
     Model(#[from] ModelError),
-    #[error("this host's KVM supports at most {limit} vCPUs per guest, but {asked} are configured")]
-    TooManyVcpus { asked: u16, limit: usize },
+    #[error("this host's KVM supports at most {limit} vCPUs per guest, but {requested} are configured")]
+    TooManyVcpus { requested: u16, limit: usize },
 }
 
 /// State that outlives a machine and is shared by all machines of this process.
-pub struct Context {
+pub struct MachineContext {
     pub config: VmmConfig,
     pub kvm: Kvm,
     pub boot: Boot,
     /// The UEFI variable store.
-    pub variables: Option<Arc<Variables>>,
+    pub variables: Option<Arc<UefiVariableStore>>,
     pub tpm: Option<Arc<Tpm>>,
     /// The RTC is battery-backed, so the time that the guest set survives a reset.
     pub clock: Arc<Mutex<RealTimeClock>>,
     /// The guest's memory, if it is backed by huge pages.
-    pub reserved: Option<Reserved>,
+    pub huge_pages: Option<HugePageReservation>,
     pub cdroms: Arc<Cdroms>,
     /// The graphical console.
     pub screen: Arc<Screen>,
@@ -162,17 +162,17 @@ pub struct Context {
     pub agent: Arc<AgentChannel>,
     pub gate: Arc<RunGate>,
     pub disk_gate: Arc<DiskGate>,
-    pub io_stop: Arc<IoStop>,
+    pub io_stop: Arc<IoErrorPause>,
     pub incidents: Arc<Incidents>,
     /// Set after a watchdog reset until the guest acknowledges it.
     pub watchdog_has_fired: Arc<AtomicBool>,
     pub lease: Arc<Lease>,
-    pub endings: Arc<EndSender>,
+    pub end_sender: Arc<EndReasonSender>,
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
     pub saves: Arc<SaveManager>,
     /// The per-vCPU CPUID of an incoming guest, which it keeps across resets.
-    pub given_cpuid: OnceLock<Vec<CpuId>>,
+    pub saved_cpuid: OnceLock<Vec<CpuId>>,
 }
 
 /// How a machine starts.
@@ -185,27 +185,27 @@ pub enum StartMode {
 }
 
 /// Builds a machine without starting it.
-pub fn build(context: &Context, start_mode: StartMode) -> Result<Machine, MachineError> {
+pub fn build(context: &MachineContext, start_mode: StartMode) -> Result<Machine, MachineError> {
     build_with(context, start_mode, &Hotplugged::default())
 }
 
 /// Builds a machine with the resources that were added before a reset.
 pub(crate) fn build_with(
-    context: &Context,
+    context: &MachineContext,
     start_mode: StartMode,
     hotplugged: &Hotplugged,
 ) -> Result<Machine, MachineError> {
     let config = &context.config;
-    let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
+    let layout = Layout::for_machine(config.machine, config.memory_bytes, config.max_memory_bytes());
     let layout = layout.with_smm(config.secure_boot()).with_numa_nodes(config.numa_nodes);
     let layout = layout.with_high_bars(context.devices.passthrough.get().map_or(0, |it| it.high_bar_bytes()));
-    let mut memory = memory::allocate(&layout, context.reserved.as_ref())?;
-    memory::numa::place(&memory, &layout, &config.host_nodes)?;
+    let mut memory = memory::allocate(&layout, context.huge_pages.as_ref())?;
+    memory::numa::bind_to_host_nodes(&memory, &layout, &config.host_nodes)?;
     // KSM would replace pages that the IOMMU still maps.
     if config.mergeable_memory && config.pci_devices.is_empty() {
         memory::mark_mergeable(&memory);
     }
-    let vm = KvmVm::with(&context.kvm, &memory, layout.holes(), config.secure_boot())?;
+    let vm = KvmVm::with_layout(&context.kvm, &memory, layout.holes(), config.secure_boot())?;
     let pio = PioBus::new();
     let mmio = MmioBus::new();
     let add_area = |window| HotplugArea::add(&mut memory, window, config.mergeable_memory);
@@ -213,9 +213,9 @@ pub(crate) fn build_with(
     vm.set_hotplugged_vcpus(hotplugged.vcpus);
 
     let mut legacy = add_legacy_devices(context, &layout, &vm, &memory, &pio, start_mode)?;
-    let events = || Arc::clone(&context.endings) as _;
+    let events = || Arc::clone(&context.end_sender) as _;
     let smm = layout.tseg().map(|tseg| Smm::add(&vm, tseg, &pio, &context.clock, events())).transpose()?;
-    let PciHierarchy { bus, connections, fixed, graphics } =
+    let PciHierarchy { bus, connections, fixed: built_in_devices, graphics } =
         add_pci(context, &layout, &vm, &memory, smm.as_ref(), (&pio, &mmio), start_mode)?;
     let entry = match (&context.boot, start_mode) {
         (Boot::Kernel(files), StartMode::Boot) => Some(load_guest(context, files, &memory, &layout)?),
@@ -223,7 +223,7 @@ pub(crate) fn build_with(
         (Boot::Firmware(firmware), start_mode) => {
             firmware.map(&vm).map_err(BootError::from)?;
             if start_mode == StartMode::Boot {
-                firmware.copy(&memory).map_err(BootError::from)?;
+                firmware.copy_low_bios(&memory).map_err(BootError::from)?;
             }
             if let Some(variables) = &context.variables {
                 variables.map(&vm)?;
@@ -232,14 +232,14 @@ pub(crate) fn build_with(
                     mmio.insert(variables::BASE, IMAGE_BYTES as u64, window)?;
                 }
                 let flash_write_bus = smm.as_ref().map_or(&mmio, |smm| &smm.mmio);
-                let window = Arc::new(Mutex::new(FlashWindow(Arc::clone(variables))));
+                let window = Arc::new(Mutex::new(WritableFlash(Arc::clone(variables))));
                 flash_write_bus.insert(variables::BASE, IMAGE_BYTES as u64, window)?;
             }
             if let Some(tpm) = &context.tpm {
                 if start_mode == StartMode::Boot {
-                    tpm.turn_on()?;
+                    tpm.power_on()?;
                 }
-                mmio.insert(tpm::BASE, tpm::BYTES, Arc::new(Mutex::new(TpmWindow(Arc::clone(tpm)))))?;
+                mmio.insert(tpm::BASE, tpm::MMIO_BYTES, Arc::new(Mutex::new(TpmMmio(Arc::clone(tpm)))))?;
             }
             let attached_devices = context.devices.present_devices();
             let config = &firmware::boot_order::prune(config, &attached_devices);
@@ -268,21 +268,21 @@ pub(crate) fn build_with(
         smram: layout.tseg(),
         gate: Arc::clone(&context.gate),
         lease: Arc::clone(&context.lease),
-        events: Arc::clone(&context.endings) as _,
+        events: Arc::clone(&context.end_sender) as _,
         panics: Arc::clone(&legacy.pvpanic) as _,
         exits: Arc::clone(&context.exits),
-        errands: WorkQueue::default(),
+        work_queue: WorkQueue::default(),
     });
     let supported_cpuid = cpuid::supported(&context.kvm)?;
     let mut guest_cpuid = model::leaves(config.cpu().model, &supported_cpuid, layout.address_bits())?;
     if config.machine.has_firmware() {
         // Firmware places devices by the address width, so limit it to keep them reachable and at the same addresses on
         // every host.
-        model::limit_addresses(&mut guest_cpuid, layout.address_bits());
+        model::limit_address_bits(&mut guest_cpuid, layout.address_bits());
     }
     if config.os == OsKind::Windows {
         guest_cpuid = hyperv::expose(guest_cpuid, &supported_cpuid);
-        if config.machine.is_version_2() && config.cpu().model == vmm_control::CpuModel::HostNested {
+        if config.machine.is_at_least_version_2() && config.cpu().model == vmm_control::CpuModel::HostNested {
             hyperv::expose_for_nesting(&mut guest_cpuid, &supported_cpuid);
         }
         if config.max_vcpus() > config.vcpus {
@@ -297,7 +297,7 @@ pub(crate) fn build_with(
     }
     // An incoming guest that can grow gets its vCPUs when its TSC frequency is known (`Machine::grow_to_saved`).
     let defers_vcpus = start_mode == StartMode::Incoming && config.max_vcpus() > config.vcpus;
-    let (processor, vcpus) = match vm.default_tsc_khz().filter(|_| defers_vcpus) {
+    let (guest_cpu, vcpus) = match vm.default_tsc_khz().filter(|_| defers_vcpus) {
         Some(tsc_khz) => (GuestCpu { cpuid: guest_cpuid, tsc_khz }, Vec::new()),
         None => {
             let vcpus = create_vcpus(context, &guest_cpuid, &vm, &memory, entry, &shared)?;
@@ -305,7 +305,7 @@ pub(crate) fn build_with(
         }
     };
     let nmi = Arc::clone(&vm);
-    let parts = Parts {
+    let parts = MachineComponents {
         memory,
         pci: Arc::clone(&bus),
         legacy,
@@ -317,9 +317,9 @@ pub(crate) fn build_with(
         graphics,
         smm,
         disk_gate: Arc::clone(&context.disk_gate),
-        supported: supported_cpuid,
-        abilities: VcpuCapabilities::of(&context.kvm, vm.fd())?,
-        processor: Mutex::new(processor),
+        supported_cpuid,
+        vcpu_capabilities: VcpuCapabilities::probe(&context.kvm, vm.fd())?,
+        guest_cpu: Mutex::new(guest_cpu),
         vm,
     };
     let machine = Machine {
@@ -327,10 +327,10 @@ pub(crate) fn build_with(
         vcpus,
         threads: Vec::new(),
         saves: Arc::clone(&context.saves),
-        fixed,
+        built_in_devices,
         nmi,
         screen: Arc::clone(&context.screen),
-        limits: SizeLimits::of(config),
+        limits: SizeLimits::from_config(config),
         hotplug_area,
         can_synchronize_tsc: true,
     };
@@ -340,15 +340,15 @@ pub(crate) fn build_with(
 }
 
 /// The guest-visible configuration, without hot-pluggable devices.
-fn shape(config: &VmmConfig) -> Shape {
-    Shape {
+fn shape(config: &VmmConfig) -> MachineHardware {
+    MachineHardware {
         vm: config.vm,
         machine: config.machine,
         vcpus: config.vcpus,
         cpu: non_default_cpu(config.cpu(), config.vcpus),
         memory_bytes: config.memory_bytes,
         max_memory_bytes: config.max_memory_bytes(),
-        virtio_keyboard: console_hub::keyboard_is_virtio(&config.cmdline),
+        virtio_keyboard: console_hub::is_primary_console_virtio(&config.cmdline),
         watchdog: config.watchdog.is_some(),
         tablet: false,
         secure_boot: config.secure_boot(),
@@ -369,8 +369,8 @@ fn guest_cpu_from_vcpus(vcpus: &[Vcpu], guest_cpuid: &Leaves) -> Result<GuestCpu
 /// The PCI bus, the resources for connecting hot-plugged devices, and the fixed functions.
 struct PciHierarchy {
     bus: Arc<PciBus>,
-    connections: Connections,
-    fixed: FixedHandles,
+    connections: DeviceWiring,
+    fixed: BuiltInDeviceHandles,
     graphics: Option<Arc<Graphics>>,
 }
 
@@ -386,7 +386,7 @@ const LAST_BUS: u8 = MAX_SLOTS;
 /// enumeration time in the guest. In exchange any slot supports hot plug at any time, and bus numbers do not depend on
 /// the number of devices.
 fn add_pci(
-    context: &Context,
+    context: &MachineContext,
     layout: &Layout,
     vm: &Arc<KvmVm>,
     memory: &GuestMemory,
@@ -394,7 +394,7 @@ fn add_pci(
     (pio, mmio): (&PioBus, &MmioBus),
     start_mode: StartMode,
 ) -> Result<PciHierarchy, MachineError> {
-    let [low_window, high_window] = layout.pci();
+    let [low_window, high_window] = layout.pci_windows();
     let map = PciMap {
         ecam_base: ECAM_BASE,
         ecam_buses: ECAM_BUSES,
@@ -402,10 +402,10 @@ fn add_pci(
         mmio64: high_window.base..high_window.end(),
     };
     let msi = KvmMsi::new(Arc::clone(vm))?;
-    let profile = Profile::of(&context.config);
-    let intx_lines = profile.has_intx().then(|| Arc::new(Lines::new(|gsi| vm.level_line(gsi))));
+    let profile = PciProfile::from_config(&context.config);
+    let intx_lines = profile.has_intx().then(|| Arc::new(IntxLines::new(|gsi| vm.level_line(gsi))));
     let connections =
-        Connections { memory: memory.clone(), msi: msi.clone(), io_events: vm.clone(), lines: intx_lines };
+        DeviceWiring { memory: memory.clone(), msi: msi.clone(), io_events: vm.clone(), lines: intx_lines };
     let mut topology = Topology::new(map, msi)?;
     let devices = context.devices.open_frontends(start_mode)?;
     if let Some(intx_lines) = connections.lines.as_ref().filter(|_| profile.is_version_2) {
@@ -426,9 +426,9 @@ fn add_pci(
         topology.offer_smm(&(Arc::clone(smm) as _));
     }
     topology.set_slot_events(context.devices.slot_events());
-    let console_device = Arc::new(context.console.device()?);
-    if console_hub::keyboard_is_virtio(&context.config.cmdline) {
-        context.console.focus(&console_device);
+    let console_device = Arc::new(context.console.add_device()?);
+    if console_hub::is_primary_console_virtio(&context.config.cmdline) {
+        context.console.route_input_to(&console_device);
     }
     let (agent, vdagent) = (Arc::clone(&context.agent), context.screen.vdagent());
     let console = Console::with_vdagent(console_device, agent, vdagent, Arc::clone(&context.gate))?;
@@ -442,7 +442,7 @@ fn add_pci(
     let fixed = fixed::add(&mut topology, context, layout, &connections)?;
     let graphics = match context.boot {
         Boot::Firmware(_) => {
-            let (power, tablet) = (Arc::clone(&context.endings) as _, fixed.tablet.clone());
+            let (power, tablet) = (Arc::clone(&context.end_sender) as _, fixed.tablet.clone());
             Some(Graphics::add(&mut topology, vm, (pio, mmio), power, tablet)?)
         }
         Boot::Kernel(_) => None,
@@ -456,16 +456,16 @@ fn add_pci(
 }
 
 fn add_legacy_devices(
-    context: &Context,
+    context: &MachineContext,
     layout: &Layout,
     vm: &Arc<KvmVm>,
     memory: &GuestMemory,
     pio: &PioBus,
     start_mode: StartMode,
-) -> Result<LegacyParts, MachineError> {
-    let power = Arc::clone(&context.endings);
+) -> Result<LegacyDevices, MachineError> {
+    let power = Arc::clone(&context.end_sender);
     let insert = |port: u16, count: u64, device: Arc<Mutex<dyn PioDevice>>| pio.insert(u64::from(port), count, device);
-    let console = Arc::new(context.console.device()?);
+    let console = Arc::new(context.console.add_device()?);
     let line = vm.edge_line(GSI_COM1).map_err(MachineError::Line)?;
     let serial = Arc::new(Mutex::new(SerialPort::new(line, console)));
     insert(PORT_COM1, serial::PORTS, serial.clone())?;
@@ -491,16 +491,20 @@ fn add_legacy_devices(
     insert(PORT_DEBUG, 1, debug)?;
     let pvpanic = Arc::new(Mutex::new(PvPanic::new(Arc::clone(&context.incidents) as _)));
     insert(PORT_PVPANIC, 1, pvpanic.clone())?;
-    if HotplugSlots::of(&context.config, layout).is_some() {
+    if HotplugSlots::from_config(&context.config, layout).is_some() {
         let vm = Arc::clone(vm);
-        insert(hotplug::PORT, hotplug::PORTS.into(), Arc::new(Mutex::new(HotplugRegisters(move || vm.hotplugged()))))?;
+        insert(
+            hotplug::PORT,
+            hotplug::PORT_COUNT.into(),
+            Arc::new(Mutex::new(HotplugRegisters(move || vm.hotplugged()))),
+        )?;
     }
     let generation =
-        VmGeneration::new(memory.clone(), layout.generation(), Arc::clone(&pm), context.config.generation());
+        VmGeneration::new(memory.clone(), layout.generation_id_address(), Arc::clone(&pm), context.config.generation());
     if start_mode == StartMode::Boot {
-        generation.place()?;
+        generation.write_to_guest()?;
     }
-    Ok(LegacyParts { pm, clock, serial, reset, pvpanic, generation: Arc::new(generation), fw_cfg: None })
+    Ok(LegacyDevices { pm, clock, serial, reset, pvpanic, generation: Arc::new(generation), fw_cfg: None })
 }
 
 fn board(config: &VmmConfig) -> Board<'_> {
@@ -510,7 +514,7 @@ fn board(config: &VmmConfig) -> Board<'_> {
         // upgrade.
         version: if config.machine.is_version_3() {
             "3"
-        } else if config.machine.is_version_2() {
+        } else if config.machine.is_at_least_version_2() {
             "2"
         } else {
             "1"
@@ -521,20 +525,20 @@ fn board(config: &VmmConfig) -> Board<'_> {
 }
 
 fn load_guest(
-    context: &Context,
+    context: &MachineContext,
     files: &BootFiles,
     memory: &GuestMemory,
     layout: &Layout,
 ) -> Result<boot::Entry, MachineError> {
     let config = &context.config;
-    let rsdp = acpi::write(memory, &acpi::Machine::direct(layout, config.vcpus, config.cpu(), LAST_BUS))?;
+    let rsdp = acpi::write(memory, &acpi::Machine::for_direct_boot(layout, config.vcpus, config.cpu(), LAST_BUS))?;
     smbios::write(memory, &board(config), &config.identity.system)?;
     Ok(boot::load(memory, layout, files, rsdp)?)
 }
 
 /// Creates the vCPUs. Without `entry` they keep KVM's reset state.
 fn create_vcpus(
-    context: &Context,
+    context: &MachineContext,
     guest_cpuid: &Leaves,
     vm: &Arc<KvmVm>,
     memory: &GuestMemory,
@@ -544,19 +548,19 @@ fn create_vcpus(
     let (count, cpu) = (context.config.vcpus + vm.hotplugged().vcpus, context.config.cpu());
     let max_vcpus = context.kvm.get_max_vcpus();
     if usize::from(count) > max_vcpus {
-        return Err(MachineError::TooManyVcpus { asked: count, limit: max_vcpus });
+        return Err(MachineError::TooManyVcpus { requested: count, limit: max_vcpus });
     }
     let is_direct_boot = matches!(context.boot, Boot::Kernel(_));
     let mut vcpus = Vec::with_capacity(usize::from(count));
     for index in 0..count {
-        let saved_cpuid = |index: u16| context.given_cpuid.get()?.get(usize::from(index)).map(Leaves::from);
+        let saved_cpuid = |index: u16| context.saved_cpuid.get()?.get(usize::from(index)).map(Leaves::from);
         // A vCPU that was added after a migration has the features of the first.
         let leaves = saved_cpuid(index)
             .unwrap_or_else(|| cpuid::for_vcpu(saved_cpuid(0).as_ref().unwrap_or(guest_cpuid), cpu, index));
         let vcpu = new_vcpu(vm, shared, cpu, index, &leaves)?;
         msr::initialize(vcpu.fd(), guest_cpuid, is_direct_boot)?;
         if is_direct_boot {
-            regs::set_local_pins(vcpu.fd())?;
+            regs::set_lapic_lint_pins(vcpu.fd())?;
         }
         if let (0, Some(entry)) = (index, entry) {
             regs::set_entry(vcpu.fd(), memory, entry)?;
@@ -577,7 +581,7 @@ pub(super) fn new_vcpu(
     let cpuid = leaves.to_kvm().ok_or(KvmError::Missing("support for this many CPUID leaves"))?;
     let fd = vm.create_vcpu(cpu.apic_id(index))?;
     fd.set_cpuid2(&cpuid).map_err(kvm::ioctl_failed("set CPUID"))?;
-    hyperv::turn_on(&fd, leaves)?;
+    hyperv::enable(&fd, leaves)?;
     Ok(Vcpu::new(index, fd, cpuid, Arc::clone(shared)))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;
 
-use vmm_control::lock::{self, Claim};
+use vmm_control::lock::{self, LockMode};
 use vmm_control::{CdromConfig, ErrorCode, Fault};
 
 use crate::devices::ahci::{Drive, Drives, Ejection, Medium};
@@ -25,7 +25,7 @@ pub type Media = BTreeMap<String, File>;
 pub fn open_media(cdroms: &[CdromConfig]) -> Result<Media, MediumOpenError> {
     let loaded_drives = cdroms.iter().filter_map(|cdrom| Some((cdrom, cdrom.medium.as_ref()?)));
     let open = |(cdrom, medium): (&CdromConfig, &vmm_control::MediumConfig)| {
-        let opened = lock::open(&medium.path, false, Claim::Read);
+        let opened = lock::open(&medium.path, false, LockMode::Read);
         let path = medium.path.display().to_string();
         let open_error = |source| MediumOpenError { drive: cdrom.id.clone(), path, source };
         opened.map(|file| (cdrom.id.clone(), file)).map_err(open_error)
@@ -67,7 +67,7 @@ impl Cdroms {
 
     /// The drives whose medium the guest has ejected.
     pub fn ejected(&self) -> BTreeSet<String> {
-        let ejected = self.drives.iter().filter(|drive| drive.last_medium().is_some() && drive.content().is_none());
+        let ejected = self.drives.iter().filter(|drive| drive.last_medium().is_some() && drive.medium_info().is_none());
         ejected.map(|drive| drive.id().to_owned()).collect()
     }
 
@@ -79,14 +79,16 @@ impl Cdroms {
         let target_drive =
             target_drive.ok_or_else(|| fault(ErrorCode::NotFound, format!("drive {drive} does not exist")))?;
         // Validate the new medium before ejecting the old one.
-        let medium = medium.map(|(name, file, bytes)| Medium::of(name, file, bytes)).transpose();
+        let medium = medium.map(|(name, file, bytes)| Medium::with_size(name, file, bytes)).transpose();
         let medium = medium.map_err(|error| fault(ErrorCode::BadRequest, error.to_string()))?;
-        if target_drive.eject() == Ejection::Asked {
+        if target_drive.eject() == Ejection::Requested {
             let why = format!("the guest has locked drive {drive}; an eject request was sent");
-            return Err(fault(ErrorCode::NotNow, why));
+            return Err(fault(ErrorCode::InvalidState, why));
         }
         match medium {
-            Some(medium) => target_drive.insert(medium).map_err(|error| fault(ErrorCode::NotNow, error.to_string())),
+            Some(medium) => {
+                target_drive.insert(medium).map_err(|error| fault(ErrorCode::InvalidState, error.to_string()))
+            }
             None => Ok(()),
         }
     }

@@ -25,10 +25,11 @@ use pnet_base::MacAddr;
 use vmm_control::{DeviceConfig, DeviceStatus, DiskConfig, NicConfig, Notice, VmmConfig};
 
 use super::build::StartMode;
-use super::inventory::{DeviceRejection, Inventory, Plug, SlotAssignment, Unplug};
+use super::inventory::{DeviceRejection, Inventory, PlugAction, SlotAssignment, UnplugAction};
 pub use super::open_device::OpenFiles;
 use super::open_device::{
-    Backend, Connections, Frontend, Handle, Host, NicHardware, OpenDevice, PlugError, Storage, close_with_retry,
+    Backend, DeviceHandle, DeviceOpener, DeviceWiring, Frontend, NicHardware, OpenDevice, PlugError, Storage,
+    close_with_retry,
 };
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
@@ -39,37 +40,37 @@ use crate::lease::Phase;
 use crate::lease::quiesce::Quiesce;
 use crate::pci::topology::slot_address;
 use crate::pci::{PciBus, PciError, SharedFunction, SlotEvents};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 /// The current machine.
 #[derive(Clone)]
 struct CurrentMachine {
     bus: Arc<PciBus>,
-    connections: Connections,
+    connections: DeviceWiring,
 }
 
 /// An event for the `plug` thread.
 enum Event {
     RequestRemoval(u8),
     ForceRemoval(u8),
-    Ejected { machine: u64, slot: u8, device: SharedFunction },
-    Kept { machine: u64, slot: u8 },
+    Ejected { machine_generation: u64, slot: u8, device: SharedFunction },
+    RemovalDeclined { machine_generation: u64, slot: u8 },
 }
 
 #[derive(Default)]
 struct DeviceManagerState {
-    live: Option<CurrentMachine>,
+    current_machine: Option<CurrentMachine>,
     /// Machine generation, used to ignore slot events from earlier machines.
-    machine: u64,
+    machine_generation: u64,
     /// Handles of the machine's devices, including those being unplugged.
-    handles: BTreeMap<SlotAssignment, Handle>,
+    handles: BTreeMap<SlotAssignment, DeviceHandle>,
     /// Backends of the devices for the next machine.
     backends: BTreeMap<SlotAssignment, Backend>,
 }
 
 pub struct DeviceManager {
-    host: Host,
+    opener: DeviceOpener,
     nics: NicHardware,
     /// Set before the first machine is built, if the guest has PCI devices of the host.
     pub(crate) passthrough: OnceLock<Arc<Passthrough>>,
@@ -79,10 +80,10 @@ pub struct DeviceManager {
     machine_attached: Condvar,
     files_received: Condvar,
     /// Held while connecting or removing a device, and while detaching the machine.
-    connecting: Mutex<()>,
+    connect_lock: Mutex<()>,
     /// Held while updating the lease's list of guarded disks, so that an older list cannot replace a newer one.
-    guarding: Mutex<()>,
-    switch: Mutex<Option<switch::Switch>>,
+    guarded_disks_lock: Mutex<()>,
+    file_switch: Mutex<Option<switch::DiskFileSwitch>>,
     events: Sender<Event>,
 }
 
@@ -93,19 +94,19 @@ impl DeviceManager {
         config: &VmmConfig,
         taps: Vec<KernelTap>,
         mut files: OpenFiles,
-        host: Host,
+        opener: DeviceOpener,
     ) -> Result<Arc<Self>, Box<dyn std::error::Error>> {
         let inventory = Inventory::new(config)?;
         let mut taps = config.nics.iter().map(|nic| nic.id.clone()).zip(taps).collect();
         let mut state = DeviceManagerState::default();
         for (assignment, device) in inventory.present() {
-            if let Some(backend) = host.backend(&device, &mut taps, &mut files)? {
+            if let Some(backend) = opener.backend(&device, &mut taps, &mut files)? {
                 state.backends.insert(assignment, backend);
             }
         }
         let (events, event_receiver) = channel();
         let manager = Arc::new(Self {
-            host,
+            opener,
             nics: NicHardware { queue_pairs: config.nic_queue_pairs(), is_version_3: config.machine.is_version_3() },
             passthrough: OnceLock::new(),
             usb: (config.tablet && config.machine.is_version_3()).then(Arc::default),
@@ -113,17 +114,17 @@ impl DeviceManager {
             state: Mutex::new(state),
             machine_attached: Condvar::new(),
             files_received: Condvar::new(),
-            connecting: Mutex::new(()),
-            guarding: Mutex::new(()),
-            switch: Mutex::new(None),
+            connect_lock: Mutex::new(()),
+            guarded_disks_lock: Mutex::new(()),
+            file_switch: Mutex::new(None),
             events,
         });
         if let Some(ports) = &manager.usb {
             // hostd can attach a device before the first machine is built.
-            manager.host.lease.guard_disks(vec![Arc::clone(ports) as _]);
+            manager.opener.lease.set_guarded_disks(vec![Arc::clone(ports) as _]);
         }
         let weak = Arc::downgrade(&manager);
-        Role::Plug.spawn("", move || serve(&weak, &event_receiver))?;
+        ThreadRole::Plug.spawn("", move || serve(&weak, &event_receiver))?;
         Ok(manager)
     }
 
@@ -136,7 +137,7 @@ impl DeviceManager {
 
     /// Reserves a slot for a disk and opens it in the background. Returns before the disk is attached.
     pub fn plug_disk(self: &Arc<Self>, disk: DiskConfig, files: Vec<OwnedFd>) -> Result<DeviceStatus, DeviceRejection> {
-        let files = self.host.disk_files(&disk, files)?;
+        let files = self.opener.disk_files(&disk, files)?;
         self.plug(DeviceConfig::Disk(disk), Some(Backend::Files(files)))
     }
 
@@ -151,8 +152,8 @@ impl DeviceManager {
     }
 
     fn plug(self: &Arc<Self>, device: DeviceConfig, backend: Option<Backend>) -> Result<DeviceStatus, DeviceRejection> {
-        if self.host.lease.phase() != Phase::Valid {
-            return Err(DeviceRejection::LeaseOver);
+        if self.opener.lease.phase() != Phase::Valid {
+            return Err(DeviceRejection::LeaseExpired);
         }
         let id = device.id().to_owned();
         // Read the status under the same lock, or a disk that fails immediately would be missing from the response.
@@ -160,15 +161,15 @@ impl DeviceManager {
             let mut inventory = locked(&self.inventory);
             (inventory.plug(device.clone())?, inventory.device(&id)?)
         };
-        if let Plug::Open(assignment) = plug_action {
+        if let PlugAction::Open(assignment) = plug_action {
             let Some(backend) = backend else {
-                locked(&self.inventory).gone(assignment);
+                locked(&self.inventory).remove(assignment);
                 return Err(DeviceRejection::NoTap);
             };
             let manager = Arc::clone(self);
             let task = move || manager.open_and_connect(assignment, &device, backend);
-            if let Err(source) = Role::PlugOpen.spawn("", task) {
-                locked(&self.inventory).gone(assignment);
+            if let Err(source) = ThreadRole::PlugOpen.spawn("", task) {
+                locked(&self.inventory).remove(assignment);
                 return Err(DeviceRejection::Thread { id, source });
             }
         }
@@ -199,25 +200,26 @@ impl DeviceManager {
     }
 
     /// Passes open files to a disk that is waiting for them.
-    pub fn hand_files(&self, disk: &str, files: Vec<OwnedFd>) -> Result<(), DeviceRejection> {
+    pub fn provide_files(&self, disk: &str, files: Vec<OwnedFd>) -> Result<(), DeviceRejection> {
         let handle = self.storage().into_iter().find(|handle| handle.name() == disk);
-        handle.ok_or_else(|| DeviceRejection::NotFound { id: disk.to_owned() })?.files().hand(files)?;
-        self.host.lease.notify_files_received();
+        handle.ok_or_else(|| DeviceRejection::NotFound { id: disk.to_owned() })?.files().provide(files)?;
+        self.opener.lease.notify_files_received();
         let _state_guard = locked(&self.state);
         self.files_received.notify_all();
         Ok(())
     }
 
     /// The disks that are waiting for their files.
-    pub fn files_wanted(&self) -> Vec<String> {
-        let disks_needing_files = self.storage().into_iter().filter(|disk| disk.files().is_wanted());
+    pub fn disks_needing_files(&self) -> Vec<String> {
+        let disks_needing_files = self.storage().into_iter().filter(|disk| disk.files().is_requested());
         disks_needing_files.map(|disk| disk.name().to_owned()).collect()
     }
 
     /// The highest written offset of each disk image.
-    pub fn written(&self) -> BTreeMap<String, u64> {
-        let written_end =
-            |disk: &Arc<BlockHandle>| Some((disk.name().to_owned(), disk.files().written()?.load(Ordering::Relaxed)));
+    pub fn written_ends(&self) -> BTreeMap<String, u64> {
+        let written_end = |disk: &Arc<BlockHandle>| {
+            Some((disk.name().to_owned(), disk.files().written_end()?.load(Ordering::Relaxed)))
+        };
         self.disks().iter().filter_map(written_end).filter(|(_, end)| *end > 0).collect()
     }
 
@@ -225,11 +227,11 @@ impl DeviceManager {
         locked(&self.inventory).status()
     }
 
-    fn queue_unplug(&self, action: Unplug) {
+    fn queue_unplug(&self, action: UnplugAction) {
         let event = match action {
-            Unplug::Ask(slot) => Event::RequestRemoval(slot),
-            Unplug::Pull(slot) => Event::ForceRemoval(slot),
-            Unplug::Wait => return,
+            UnplugAction::RequestRemoval(slot) => Event::RequestRemoval(slot),
+            UnplugAction::ForceRemoval(slot) => Event::ForceRemoval(slot),
+            UnplugAction::Wait => return,
         };
         // The receiver lives as long as the manager.
         let _ = self.events.send(event);
@@ -237,7 +239,7 @@ impl DeviceManager {
 
     // -- Calls from the machine
 
-    fn handles(&self) -> Vec<(SlotAssignment, Handle)> {
+    fn handles(&self) -> Vec<(SlotAssignment, DeviceHandle)> {
         locked(&self.state).handles.iter().map(|(assignment, handle)| (*assignment, handle.clone())).collect()
     }
 
@@ -269,7 +271,7 @@ impl DeviceManager {
     /// Everything that holds storage files open.
     pub fn storage(&self) -> Vec<Arc<dyn Storage>> {
         let disks = self.disks().into_iter().map(|disk| disk as Arc<dyn Storage>);
-        disks.chain(self.host.variables.clone().map(|variables| variables as Arc<dyn Storage>)).collect()
+        disks.chain(self.opener.variables.clone().map(|variables| variables as Arc<dyn Storage>)).collect()
     }
 
     /// The MAC address and tap of each NIC.
@@ -288,7 +290,7 @@ impl DeviceManager {
         let mut devices = Vec::with_capacity(present.len());
         for (assignment, device) in present {
             let backend = locked(&self.state).backends.remove(&assignment);
-            let opened = self.host.open(&device, backend, start_mode, self.nics)?;
+            let opened = self.opener.open(&device, backend, start_mode, self.nics)?;
             self.publish_handle(assignment, opened.handle);
             devices.push((assignment.slot, opened.device));
         }
@@ -297,25 +299,25 @@ impl DeviceManager {
 
     /// The event sink for the slots of the machine being built.
     pub fn slot_events(&self) -> Arc<dyn SlotEvents> {
-        let machine_generation = locked(&self.state).machine + 1;
-        Arc::new(SlotEventSender { machine: machine_generation, events: self.events.clone() })
+        let machine_generation = locked(&self.state).machine_generation + 1;
+        Arc::new(SlotEventSender { machine_generation, events: self.events.clone() })
     }
 
     /// Attaches a newly built machine, which enables hot plug.
-    pub fn attach(&self, bus: Arc<PciBus>, connections: Connections) {
+    pub fn attach(&self, bus: Arc<PciBus>, connections: DeviceWiring) {
         {
             let mut state = locked(&self.state);
-            state.machine += 1;
-            state.live = Some(CurrentMachine { bus, connections });
+            state.machine_generation += 1;
+            state.current_machine = Some(CurrentMachine { bus, connections });
             self.machine_attached.notify_all();
         }
         self.update_guarded_disks();
-        self.follow_guest();
+        self.sync_with_guest();
     }
 
     /// Synchronizes the inventory with the machine's device state, for example after a restore.
-    pub fn follow_guest(&self) {
-        let Some(CurrentMachine { bus, .. }) = locked(&self.state).live.clone() else {
+    pub fn sync_with_guest(&self) {
+        let Some(CurrentMachine { bus, .. }) = locked(&self.state).current_machine.clone() else {
             return;
         };
         // The saved state may predate a request to set a link down.
@@ -330,30 +332,30 @@ impl DeviceManager {
         }
         // A removal that was requested before the save is still in progress.
         let requested_slots: Vec<u8> =
-            bus.requested_removals().into_iter().filter(|slot| inventory.leaves(*slot).is_some()).collect();
+            bus.requested_removals().into_iter().filter(|slot| inventory.mark_unplugging(*slot).is_some()).collect();
         // Issue the unplug requests that arrived while the machine was being built.
         let pending_unplugs = inventory
-            .leaving()
+            .pending_unplugs()
             .into_iter()
-            .filter(|action| !requested_slots.iter().any(|slot| *action == Unplug::Ask(*slot)));
+            .filter(|action| !requested_slots.iter().any(|slot| *action == UnplugAction::RequestRemoval(*slot)));
         pending_unplugs.for_each(|action| self.queue_unplug(action));
     }
 
     /// Returns a guard that blocks connecting and removing devices.
-    pub fn hold(&self) -> MutexGuard<'_, ()> {
-        locked(&self.connecting)
+    pub fn lock_connections(&self) -> MutexGuard<'_, ()> {
+        locked(&self.connect_lock)
     }
 
     /// Detaches the machine before teardown, so that nothing more is connected to it. The device handles remain for
     /// stopping the devices.
     pub fn detach(&self) {
-        let _connect_guard = self.hold();
-        locked(&self.state).live = None;
+        let _connect_guard = self.lock_connections();
+        locked(&self.state).current_machine = None;
     }
 
     /// Releases the devices of a stopped machine. Pending unplugs complete, because the guest no longer uses them.
     /// `drained` is false if I/O is still in the kernel; the process then exits and sends no further notices.
-    pub fn forget(&self, drained: bool) {
+    pub fn release_handles(&self, drained: bool) {
         let mut handles = std::mem::take(&mut locked(&self.state).handles);
         if drained {
             for (assignment, id) in locked(&self.inventory).remove_unplugging() {
@@ -372,14 +374,14 @@ impl DeviceManager {
     }
 
     /// Publishes a device's handle, for stopping it, reading its metrics and setting its link state.
-    fn publish_handle(&self, assignment: SlotAssignment, handle: Handle) {
+    fn publish_handle(&self, assignment: SlotAssignment, handle: DeviceHandle) {
         locked(&self.state).handles.insert(assignment, handle.clone());
         // Check after publishing, so that a concurrent request either finds the NIC or is seen here.
         self.apply_requested_link_state(assignment, &handle);
     }
 
     /// Sets the link of a new or restored NIC down, if that was requested.
-    fn apply_requested_link_state(&self, assignment: SlotAssignment, handle: &Handle) {
+    fn apply_requested_link_state(&self, assignment: SlotAssignment, handle: &DeviceHandle) {
         if let Some(nic) = handle.nic()
             && nic.is_link_up()
             && !locked(&self.inventory).link_is_up(assignment.slot)
@@ -391,12 +393,12 @@ impl DeviceManager {
 
     /// Updates the lease's list of disks that other hosts can also open.
     fn update_guarded_disks(&self) {
-        let _guarding_lock = locked(&self.guarding);
-        let disks = self.handles().into_iter().filter_map(|(_, handle)| handle.guarded());
-        let variables = self.host.variables.clone().map(|variables| variables as Arc<dyn Quiesce>);
+        let _guarding_lock = locked(&self.guarded_disks_lock);
+        let disks = self.handles().into_iter().filter_map(|(_, handle)| handle.lease_guarded_disk());
+        let variables = self.opener.variables.clone().map(|variables| variables as Arc<dyn Quiesce>);
         // First, so that a hung disk does not keep the USB devices connected.
         let usb = self.usb.clone().map(|ports| ports as Arc<dyn Quiesce>);
-        self.host.lease.guard_disks(usb.into_iter().chain(disks).chain(variables).collect());
+        self.opener.lease.set_guarded_disks(usb.into_iter().chain(disks).chain(variables).collect());
     }
 
     // -- Hot plug
@@ -404,23 +406,23 @@ impl DeviceManager {
     /// Body of the thread that hot-plugs one device.
     fn open_and_connect(&self, assignment: SlotAssignment, device: &DeviceConfig, backend: Backend) {
         let id = device.id().to_owned();
-        let opened = self.host.open(device, Some(backend), StartMode::Boot, self.nics);
+        let opened = self.opener.open(device, Some(backend), StartMode::Boot, self.nics);
         let connected = opened.and_then(|opened| self.connect(assignment, opened));
         let is_still_requested = locked(&self.inventory).is_wanted(assignment);
         match connected {
             Ok(true) => {
                 let address = slot_address(assignment.slot).map(|address| address.to_string()).unwrap_or_default();
                 tracing::info!(device = id, slot = assignment.slot, "device hot-plugged");
-                (self.host.notify)(Notice::Plugged { id, slot: assignment.slot, address });
+                (self.opener.notify)(Notice::Plugged { id, slot: assignment.slot, address });
             }
             Err(error) if is_still_requested => {
                 let message = crate::error::chain(&error);
                 tracing::warn!(device = id, message, "device hot plug failed");
-                locked(&self.inventory).gone(assignment);
-                (self.host.notify)(Notice::PlugFailed { id, message });
+                locked(&self.inventory).remove(assignment);
+                (self.opener.notify)(Notice::PlugFailed { id, message });
             }
             Ok(false) | Err(_) => {
-                locked(&self.inventory).gone(assignment);
+                locked(&self.inventory).remove(assignment);
                 self.notify_unplugged(id);
             }
         }
@@ -430,14 +432,14 @@ impl DeviceManager {
     fn connect(&self, assignment: SlotAssignment, opened: OpenDevice) -> Result<bool, PlugError> {
         let OpenDevice { device, handle } = opened;
         let connected = {
-            let _connect_guard = self.hold();
-            let live = self.wait_for_machine();
-            if locked(&self.inventory).opened(assignment) {
+            let _connect_guard = self.lock_connections();
+            let machine = self.wait_for_machine();
+            if locked(&self.inventory).mark_opened(assignment) {
                 // Put the disk under the lease before the guest can write to it.
                 self.publish_handle(assignment, handle.clone());
                 self.update_guarded_disks();
-                let function = device.connect(&live.connections, live.bus.profile(), assignment.slot);
-                function.and_then(|function| Ok(live.bus.insert(assignment.slot, function)?)).map(|()| true)
+                let function = device.connect(&machine.connections, machine.bus.profile(), assignment.slot);
+                function.and_then(|function| Ok(machine.bus.insert(assignment.slot, function)?)).map(|()| true)
             } else {
                 Ok(false)
             }
@@ -454,8 +456,8 @@ impl DeviceManager {
     fn wait_for_machine(&self) -> CurrentMachine {
         let mut state = locked(&self.state);
         loop {
-            if let Some(live) = &state.live {
-                return live.clone();
+            if let Some(machine) = &state.current_machine {
+                return machine.clone();
             }
             state = self.machine_attached.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
@@ -465,14 +467,14 @@ impl DeviceManager {
 
     fn handle_event(self: &Arc<Self>, event: Event) {
         // Wait for any device being connected, so that a request made meanwhile finds it in its slot.
-        let _connect_guard = self.hold();
-        let current_machine = locked(&self.state).live.clone();
-        let is_current = |machine: u64| locked(&self.state).machine == machine;
+        let _connect_guard = self.lock_connections();
+        let current_machine = locked(&self.state).current_machine.clone();
+        let is_current = |machine_generation: u64| locked(&self.state).machine_generation == machine_generation;
         let result = match (event, current_machine) {
             // No machine exists. The next one is built without the device, or gets the request then.
             (Event::RequestRemoval(_) | Event::ForceRemoval(_), None) => Ok(()),
             (Event::RequestRemoval(slot), Some(current_machine)) => current_machine.bus.request_removal(slot),
-            (Event::ForceRemoval(slot), Some(current_machine)) => match current_machine.bus.take_out(slot) {
+            (Event::ForceRemoval(slot), Some(current_machine)) => match current_machine.bus.force_remove(slot) {
                 Ok(device) => {
                     self.begin_device_removal(slot, device);
                     Ok(())
@@ -481,18 +483,18 @@ impl DeviceManager {
                 Err(PciError::SlotEmpty { .. }) => Ok(()),
                 Err(error) => Err(error),
             },
-            (Event::Ejected { machine, slot, device }, _) if is_current(machine) => {
+            (Event::Ejected { machine_generation, slot, device }, _) if is_current(machine_generation) => {
                 self.begin_device_removal(slot, device);
                 Ok(())
             }
-            (Event::Kept { machine, slot }, _) if is_current(machine) => {
-                if let Some(id) = locked(&self.inventory).kept(slot) {
+            (Event::RemovalDeclined { machine_generation, slot }, _) if is_current(machine_generation) => {
+                if let Some(id) = locked(&self.inventory).cancel_unplug(slot) {
                     tracing::info!(device = id, slot, "the guest declined to release a device");
-                    (self.host.notify)(Notice::Kept { id });
+                    (self.opener.notify)(Notice::UnplugRejected { id });
                 }
                 Ok(())
             }
-            (Event::Ejected { .. } | Event::Kept { .. }, _) => Ok(()),
+            (Event::Ejected { .. } | Event::RemovalDeclined { .. }, _) => Ok(()),
         };
         if let Err(error) = result {
             tracing::error!(%error, "hot unplug request failed");
@@ -503,12 +505,12 @@ impl DeviceManager {
     fn begin_device_removal(self: &Arc<Self>, slot: u8, device: SharedFunction) {
         // Release the doorbells and interrupt vectors.
         drop(device);
-        let Some(assignment) = locked(&self.inventory).leaves(slot) else {
+        let Some(assignment) = locked(&self.inventory).mark_unplugging(slot) else {
             return;
         };
         let manager = Arc::clone(self);
         let task = move || manager.close_unplugged_device(assignment);
-        if let Err(error) = Role::Unplug.spawn("", task) {
+        if let Err(error) = ThreadRole::Unplug.spawn("", task) {
             tracing::error!(%error, slot, "cannot start the unplug thread; the device stays open until the machine stops");
         }
     }
@@ -525,7 +527,7 @@ impl DeviceManager {
             return;
         }
         self.update_guarded_disks();
-        let id = locked(&self.inventory).gone(assignment);
+        let id = locked(&self.inventory).remove(assignment);
         if let Some(id) = id {
             tracing::info!(device = id, slot = assignment.slot, "device hot-unplugged");
             self.notify_unplugged(id);
@@ -533,7 +535,7 @@ impl DeviceManager {
     }
 
     fn notify_unplugged(&self, id: String) {
-        (self.host.notify)(Notice::Unplugged { id });
+        (self.opener.notify)(Notice::Unplugged { id });
     }
 }
 
@@ -549,17 +551,17 @@ fn serve(manager: &Weak<DeviceManager>, event_receiver: &Receiver<Event>) {
 
 /// Forwards one machine's slot events to the `plug` thread.
 struct SlotEventSender {
-    machine: u64,
+    machine_generation: u64,
     events: Sender<Event>,
 }
 
 impl SlotEvents for SlotEventSender {
     fn ejected(&self, slot: u8, device: SharedFunction) {
         // A send error means that the process is exiting, which closes the device.
-        let _ = self.events.send(Event::Ejected { machine: self.machine, slot, device });
+        let _ = self.events.send(Event::Ejected { machine_generation: self.machine_generation, slot, device });
     }
 
-    fn kept(&self, slot: u8) {
-        let _ = self.events.send(Event::Kept { machine: self.machine, slot });
+    fn removal_declined(&self, slot: u8) {
+        let _ = self.events.send(Event::RemovalDeclined { machine_generation: self.machine_generation, slot });
     }
 }

@@ -3,22 +3,22 @@
 
 use std::sync::{Arc, Weak};
 
-use super::build::{Context, MachineError};
+use super::build::{MachineContext, MachineError};
 use super::layout::Layout;
-use super::open_device::Connections;
+use super::open_device::DeviceWiring;
 use crate::devices::ahci::{Ahci, AhciHandle};
-use crate::devices::balloon::{Balloon, BalloonHandle, Ram};
+use crate::devices::balloon::{Balloon, BalloonHandle, ReclaimableRam};
 use crate::devices::rng::{Rng, RngMetrics};
 use crate::devices::watchdog::{Watchdog, WatchdogHandle};
 use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
-use crate::pci::profile::Profile;
+use crate::pci::profile::PciProfile;
 use crate::pci::topology::{BALLOON_DEVICE, CDROM_DEVICE, RNG_DEVICE, USB_DEVICE, WATCHDOG_DEVICE};
 use crate::virtio::{PciAttachment, VirtioDevice};
 
 /// Control and metrics handles of the fixed devices. None of them keeps guest memory alive.
 #[derive(Clone)]
-pub struct FixedHandles {
+pub struct BuiltInDeviceHandles {
     pub rng: Arc<RngMetrics>,
     pub balloon: Arc<BalloonHandle>,
     /// Set if the guest has a watchdog.
@@ -28,7 +28,7 @@ pub struct FixedHandles {
     pub tablet: Weak<Xhci>,
 }
 
-impl FixedHandles {
+impl BuiltInDeviceHandles {
     /// Stops the devices that could still affect this machine or the next.
     pub fn stop(&self) {
         if let Some(watchdog) = &self.watchdog {
@@ -45,13 +45,13 @@ impl FixedHandles {
 
 pub(super) fn add(
     topology: &mut Topology,
-    context: &Context,
+    context: &MachineContext,
     layout: &Layout,
-    connections: &Connections,
-) -> Result<FixedHandles, MachineError> {
+    connections: &DeviceWiring,
+) -> Result<BuiltInDeviceHandles, MachineError> {
     let integrated_function = |device_number: u8, device: Arc<dyn VirtioDevice>| {
         let attachment = PciAttachment { is_integrated: true, pin: connections.pin(device_number) };
-        connections.create_function(Profile::of(&context.config), attachment, device)
+        connections.create_function(PciProfile::from_config(&context.config), attachment, device)
     };
     let mut watchdog = None;
     if context.config.watchdog.is_some() {
@@ -65,12 +65,16 @@ pub(super) fn add(
     let rng = Rng::open(Arc::clone(&context.gate))?;
     let rng_metrics = rng.metrics();
     topology.add_fixed(RNG_DEVICE, integrated_function(RNG_DEVICE, rng)?)?;
-    let ram = if context.config.pci_devices.is_empty() { Ram::of(layout) } else { Ram::pinned() };
+    let ram = if context.config.pci_devices.is_empty() {
+        ReclaimableRam::from_layout(layout)
+    } else {
+        ReclaimableRam::pinned()
+    };
     let (device, balloon) = Balloon::open(ram, context.config.memory_bytes, Arc::clone(&context.gate))?;
     topology.add_fixed(BALLOON_DEVICE, integrated_function(BALLOON_DEVICE, device)?)?;
     let mut cdroms = None;
     if let Some(drives) = context.cdroms.by_port() {
-        let Connections { memory, msi, .. } = connections;
+        let DeviceWiring { memory, msi, .. } = connections;
         let pin = connections.pin(CDROM_DEVICE);
         let controller = Ahci::open(drives, memory.clone(), &**msi, Arc::clone(&context.disk_gate), pin)?;
         cdroms = Some(controller.handle());
@@ -78,16 +82,16 @@ pub(super) fn add(
     }
     let mut tablet = Weak::new();
     if context.config.tablet {
-        let Connections { memory, msi, .. } = connections;
+        let DeviceWiring { memory, msi, .. } = connections;
         let controller = Xhci::open(memory.clone(), &**msi, Arc::clone(&context.gate))?;
-        if let Some(pin) = connections.pin(USB_DEVICE).filter(|_| context.config.machine.is_version_2()) {
+        if let Some(pin) = connections.pin(USB_DEVICE).filter(|_| context.config.machine.is_at_least_version_2()) {
             controller.add_pin(pin);
         }
         if let Some(ports) = context.devices.usb() {
-            controller.add_host_ports(ports)?;
+            controller.add_passthrough_ports(ports)?;
         }
         tablet = Arc::downgrade(&controller);
         topology.add_fixed(USB_DEVICE, controller)?;
     }
-    Ok(FixedHandles { rng: rng_metrics, balloon, watchdog, cdroms, tablet })
+    Ok(BuiltInDeviceHandles { rng: rng_metrics, balloon, watchdog, cdroms, tablet })
 }

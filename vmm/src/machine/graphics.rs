@@ -12,7 +12,7 @@ use super::build::MachineError;
 use super::input::GuestInput;
 use super::kvm::KvmVm;
 use super::layout::{GSI_KEYBOARD, GSI_MOUSE};
-use super::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
+use super::saved_framebuffer::{COMPRESSION_CHUNK_BYTES, CompressedChunks, SavedChunks};
 use crate::bus::{MmioBus, PioBus, PioDevice};
 use crate::devices::legacy::PowerControl;
 use crate::devices::ps2::{self, Ps2, SavedPs2};
@@ -23,12 +23,12 @@ use crate::pci::Topology;
 use crate::pci::topology::GRAPHICS_DEVICE;
 use crate::state::Version;
 use crate::sync::locked;
-use crate::vnc::{Damage, DisplayHandles, Pages};
+use crate::vnc::{DamageTracker, DisplayHandles, PageBitmap};
 
 #[derive(Debug, thiserror::Error)]
 pub enum GraphicsError {
     #[error("the saved framebuffer is corrupt")]
-    Picture,
+    InvalidFramebuffer,
     #[error(transparent)]
     Keyboard(#[from] ps2::InvalidPs2State),
 }
@@ -39,7 +39,8 @@ pub enum GraphicsError {
 pub struct SavedGraphics {
     version: Version<1>,
     keyboard: SavedPs2,
-    picture: SavedPicture,
+    #[serde(rename = "picture")]
+    framebuffer: SavedChunks,
     /// Only on version 3 machine types, after a viewer has requested a size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     monitor_size: Option<MonitorSize>,
@@ -60,12 +61,12 @@ impl Graphics {
         power: Arc<dyn PowerControl>,
         tablet: Weak<Xhci>,
     ) -> Result<Arc<Self>, MachineError> {
-        let memory = Vga::memory()?;
+        let memory = Vga::allocate_framebuffer()?;
         let framebuffer = Arc::new(Framebuffer {
             vm: Arc::clone(vm),
             memory: Arc::clone(&memory),
             slot: Mutex::default(),
-            packed: Mutex::default(),
+            compressed: Mutex::default(),
         });
         let vga = Vga::new(memory, Arc::clone(&framebuffer) as _)?;
         topology.add_fixed(GRAPHICS_DEVICE, vga.clone())?;
@@ -74,7 +75,7 @@ impl Graphics {
         let insert = |(port, count): (u16, u16), device: Arc<Mutex<dyn PioDevice>>| {
             pio.insert(u64::from(port), u64::from(count), device)
         };
-        insert(vga::MODE_PORTS, Arc::new(Mutex::new(vga.mode_ports())))?;
+        insert(vga::VBE_PORTS, Arc::new(Mutex::new(vga.vbe_ports())))?;
         insert(vga::VGA_PORTS, Arc::new(Mutex::new(vga.vga_ports())))?;
         mmio.insert(vga::LEGACY_WINDOW.0, vga::LEGACY_WINDOW.1, Arc::new(Mutex::new(vga.legacy_window())))?;
         insert((ps2::DATA_PORT, 1), Arc::new(Mutex::new(ps2.data_port())))?;
@@ -84,34 +85,34 @@ impl Graphics {
     }
 
     /// The display and input handles for VNC clients.
-    pub fn shown(&self) -> DisplayHandles {
+    pub fn display_handles(&self) -> DisplayHandles {
         let input = Arc::clone(&self.input) as _;
         DisplayHandles { display: self.vga.display(), input, damage: Arc::clone(&self.framebuffer) as _ }
     }
 
     /// The framebuffer's host address range, which counts as guest memory and not as VMM overhead.
-    pub fn memory(&self) -> (u64, u64) {
+    pub fn host_address_range(&self) -> (u64, u64) {
         let start = self.framebuffer.memory.as_ptr() as u64;
         (start, start + FRAMEBUFFER_BYTES as u64)
     }
 
     /// Compresses the framebuffer ahead of a save, to shorten the pause.
     pub fn prepare_save(&self) {
-        let mut compressed = locked(&self.framebuffer.packed);
-        let mut piece = vec![0; PIECE_BYTES];
-        for number in 0..PIECE_COUNT {
-            self.framebuffer.read(number * PIECE_BYTES, &mut piece);
-            compressed.look(number, &piece);
+        let mut compressed = locked(&self.framebuffer.compressed);
+        let mut piece = vec![0; COMPRESSION_CHUNK_BYTES];
+        for number in 0..CHUNK_COUNT {
+            self.framebuffer.read(number * COMPRESSION_CHUNK_BYTES, &mut piece);
+            compressed.update(number, &piece);
         }
     }
 
     pub fn save(&self) -> SavedGraphics {
         self.prepare_save();
-        let picture = std::mem::take(&mut *locked(&self.framebuffer.packed)).into_saved();
+        let framebuffer = std::mem::take(&mut *locked(&self.framebuffer.compressed)).into_saved();
         SavedGraphics {
             version: Version,
             keyboard: self.ps2.save(),
-            picture,
+            framebuffer,
             monitor_size: self.vga.display().monitor_size(),
         }
     }
@@ -119,10 +120,11 @@ impl Graphics {
     pub fn restore(&self, saved: SavedGraphics) -> Result<(), GraphicsError> {
         self.ps2.restore(saved.keyboard)?;
         self.vga.display().set_monitor_size(saved.monitor_size);
-        for piece in saved.picture.pieces(PIECE_COUNT) {
-            let (number, piece) = piece.ok_or(GraphicsError::Picture)?;
-            let destination = self.framebuffer.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES);
-            destination.map_err(|_| GraphicsError::Picture)?.copy_from(&piece);
+        for piece in saved.framebuffer.decompressed_chunks(CHUNK_COUNT) {
+            let (number, piece) = piece.ok_or(GraphicsError::InvalidFramebuffer)?;
+            let destination =
+                self.framebuffer.memory.get_slice(number * COMPRESSION_CHUNK_BYTES, COMPRESSION_CHUNK_BYTES);
+            destination.map_err(|_| GraphicsError::InvalidFramebuffer)?.copy_from(&piece);
         }
         Ok(())
     }
@@ -133,22 +135,22 @@ struct Framebuffer {
     memory: Arc<MmapRegion>,
     slot: Mutex<Slot>,
     /// The compressed framebuffer, while a save is in progress.
-    packed: Mutex<CompressedPieces>,
+    compressed: Mutex<CompressedChunks>,
 }
 
 #[derive(Default)]
 struct Slot {
     base: Option<u64>,
-    is_watched: bool,
+    logs_dirty_pages: bool,
     /// Set when the slot is remapped: KVM's dirty log covers only later writes.
-    is_new: bool,
+    needs_full_redraw: bool,
 }
 
-const PIECE_COUNT: usize = FRAMEBUFFER_BYTES / PIECE_BYTES;
+const CHUNK_COUNT: usize = FRAMEBUFFER_BYTES / COMPRESSION_CHUNK_BYTES;
 
 impl Framebuffer {
     fn map(&self, slot: &Slot) {
-        if let Err(error) = self.vm.map_screen(slot.base, &self.memory, slot.is_watched) {
+        if let Err(error) = self.vm.map_framebuffer(slot.base, &self.memory, slot.logs_dirty_pages) {
             // The guest can still access the framebuffer, with a VM exit each time.
             tracing::error!(%error, "cannot map the framebuffer; guest graphics will be slow");
         }
@@ -162,28 +164,28 @@ impl Framebuffer {
 }
 
 impl FramebufferSlot for Framebuffer {
-    fn place(&self, base: Option<u64>) {
+    fn set_base(&self, base: Option<u64>) {
         let mut slot = locked(&self.slot);
-        (slot.base, slot.is_new) = (base, true);
+        (slot.base, slot.needs_full_redraw) = (base, true);
         self.map(&slot);
     }
 }
 
-impl Damage for Framebuffer {
-    fn watch(&self, is_watched: bool) {
+impl DamageTracker for Framebuffer {
+    fn set_tracking(&self, is_watched: bool) {
         let mut slot = locked(&self.slot);
-        (slot.is_watched, slot.is_new) = (is_watched, true);
+        (slot.logs_dirty_pages, slot.needs_full_redraw) = (is_watched, true);
         self.map(&slot);
     }
 
-    fn take(&self, pages: &mut Pages) {
+    fn take(&self, pages: &mut PageBitmap) {
         let mut slot = locked(&self.slot);
-        let dirty_bitmap = slot.base.and_then(|_| self.vm.take_screen_writes(FRAMEBUFFER_BYTES).ok());
+        let dirty_bitmap = slot.base.and_then(|_| self.vm.take_framebuffer_dirty_pages(FRAMEBUFFER_BYTES).ok());
         match dirty_bitmap {
-            Some(dirty_bitmap) if !std::mem::take(&mut slot.is_new) => {
+            Some(dirty_bitmap) if !std::mem::take(&mut slot.needs_full_redraw) => {
                 pages.0.iter_mut().zip(dirty_bitmap).for_each(|(pages, dirty_word)| *pages |= dirty_word);
             }
-            Some(_) => *pages = Pages::ALL,
+            Some(_) => *pages = PageBitmap::ALL,
             None => {}
         }
     }

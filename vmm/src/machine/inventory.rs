@@ -30,26 +30,26 @@ pub enum DeviceRejection {
     Config(#[from] ConfigError),
     #[error("no free slot for {id}")]
     NoSlot { id: String },
-    #[error("slot {slot} is used by {other}")]
-    SlotTaken { slot: u8, other: String },
+    #[error("slot {slot} is used by {occupant}")]
+    SlotTaken { slot: u8, occupant: String },
     #[error("another device has the id {id}")]
     IdTaken { id: String },
     #[error("{id} is being unplugged; retry when that has finished")]
-    Leaving { id: String },
+    Unplugging { id: String },
     #[error("no device has the id {id}")]
     NotFound { id: String },
     #[error("the id {id} matches both a disk and a NIC")]
     Ambiguous { id: String },
     #[error("{id} is not a NIC")]
-    NoNic { id: String },
+    NotANic { id: String },
     #[error("{MAX_CONCURRENT_PLUGS} devices are already being opened; check that their storage responds")]
     Busy,
     #[error("{id} is being plugged; save the guest when that has finished")]
-    Coming { id: String },
+    Plugging { id: String },
     #[error("{id} is being forcibly unplugged; save the guest when that has finished")]
-    TakenAway { id: String },
+    ForcedUnplugPending { id: String },
     #[error("the guest's lease has expired")]
-    LeaseOver,
+    LeaseExpired,
     #[error("the guest's disks are being switched to other files")]
     Switching,
     #[error("the guest has no closed disks")]
@@ -69,14 +69,16 @@ pub enum DeviceRejection {
 impl DeviceRejection {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Config(_) | Self::Ambiguous { .. } | Self::NoNic { .. } | Self::NoTap => ErrorCode::BadRequest,
-            Self::Files(FilesRejection::NotWanted { .. }) => ErrorCode::NotNow,
+            Self::Config(_) | Self::Ambiguous { .. } | Self::NotANic { .. } | Self::NoTap => ErrorCode::BadRequest,
+            Self::Files(FilesRejection::NotRequested { .. }) => ErrorCode::InvalidState,
             Self::Files(_) => ErrorCode::BadRequest,
-            Self::NoSlot { .. } | Self::SlotTaken { .. } | Self::IdTaken { .. } => ErrorCode::Taken,
-            Self::Leaving { .. } | Self::Coming { .. } | Self::TakenAway { .. } | Self::Busy | Self::LeaseOver => {
-                ErrorCode::NotNow
-            }
-            Self::Switching | Self::NotClosed => ErrorCode::NotNow,
+            Self::NoSlot { .. } | Self::SlotTaken { .. } | Self::IdTaken { .. } => ErrorCode::InUse,
+            Self::Unplugging { .. }
+            | Self::Plugging { .. }
+            | Self::ForcedUnplugPending { .. }
+            | Self::Busy
+            | Self::LeaseExpired => ErrorCode::InvalidState,
+            Self::Switching | Self::NotClosed => ErrorCode::InvalidState,
             Self::NotFound { .. } => ErrorCode::NotFound,
             Self::Thread { .. } => ErrorCode::Failed,
         }
@@ -93,26 +95,26 @@ impl DeviceRejection {
 }
 
 /// Distinguishes successive uses of the same slot.
-pub type Ticket = u64;
+pub type PlugId = u64;
 
 /// Identifies one use of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SlotAssignment {
     pub slot: u8,
-    pub ticket: Ticket,
+    pub plug_id: PlugId,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PlugState {
-    Opening { abandoned: bool },
+    Opening { is_canceled: bool },
     Present,
-    Leaving { pressed: Option<Instant>, forced: bool },
+    Unplugging { button_pressed_at: Option<Instant>, forced: bool },
 }
 
 #[derive(Debug)]
 struct Entry {
     config: DeviceConfig,
-    ticket: Ticket,
+    plug_id: PlugId,
     state: PlugState,
     /// A NIC's link state.
     link_up: bool,
@@ -120,19 +122,19 @@ struct Entry {
 
 /// The action needed for a hot plug request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Plug {
+pub enum PlugAction {
     Open(SlotAssignment),
     /// The request repeats an earlier one.
-    Known,
+    AlreadyPlugged,
 }
 
 /// The action needed for a hot unplug request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unplug {
+pub enum UnplugAction {
     /// Press the attention button.
-    Ask(u8),
+    RequestRemoval(u8),
     /// Remove the device without the guest's cooperation.
-    Pull(u8),
+    ForceRemoval(u8),
     /// Do nothing: the button was just pressed, or the device is still being opened and is dropped afterwards.
     Wait,
 }
@@ -141,9 +143,9 @@ pub enum Unplug {
 #[derive(Debug)]
 pub struct Inventory {
     /// The configuration without devices, against which new devices are validated.
-    bare: VmmConfig,
+    base_config: VmmConfig,
     entries: BTreeMap<u8, Entry>,
-    tickets: Ticket,
+    last_plug_id: PlugId,
 }
 
 impl Inventory {
@@ -151,7 +153,7 @@ impl Inventory {
     pub fn new(config: &VmmConfig) -> Result<Self, DeviceRejection> {
         config.check_guest()?;
         let (with_slot, without_slot): (Vec<_>, Vec<_>) = config.devices().partition(|device| device.slot().is_some());
-        let mut inventory = Self { bare: config.without_devices(), entries: BTreeMap::new(), tickets: 0 };
+        let mut inventory = Self { base_config: config.without_devices(), entries: BTreeMap::new(), last_plug_id: 0 };
         for device in with_slot.into_iter().chain(without_slot) {
             let slot = inventory.find_slot(&device)?;
             inventory.insert_entry(slot, device, PlugState::Present);
@@ -160,27 +162,28 @@ impl Inventory {
     }
 
     fn insert_entry(&mut self, slot: u8, config: DeviceConfig, state: PlugState) -> SlotAssignment {
-        self.tickets += 1;
-        let ticket = self.tickets;
+        self.last_plug_id += 1;
+        let plug_id = self.last_plug_id;
         let link_up = !matches!(&config, DeviceConfig::Nic(nic) if nic.link_down);
-        self.entries.insert(slot, Entry { config, ticket, state, link_up });
-        SlotAssignment { slot, ticket }
+        self.entries.insert(slot, Entry { config, plug_id, state, link_up });
+        SlotAssignment { slot, plug_id }
     }
 
     fn find_slot(&self, device: &DeviceConfig) -> Result<u8, DeviceRejection> {
         let Some(slot) = device.slot() else {
-            let free_slot = device.kind().slots_of(self.bare.machine).find(|slot| self.occupant(*slot).is_none());
+            let free_slot =
+                device.kind().slots_of(self.base_config.machine).find(|slot| self.occupant(*slot).is_none());
             return free_slot.ok_or_else(|| DeviceRejection::NoSlot { id: device.id().to_owned() });
         };
         match self.occupant(slot) {
             None => Ok(slot),
-            Some(occupant_id) => Err(DeviceRejection::SlotTaken { slot, other: occupant_id.to_owned() }),
+            Some(occupant_id) => Err(DeviceRejection::SlotTaken { slot, occupant: occupant_id.to_owned() }),
         }
     }
 
     /// The ID of the device in a slot, which may be a host device.
     fn occupant(&self, slot: u8) -> Option<&str> {
-        let host_device = self.bare.pci_devices.iter().find(|device| device.slot == slot);
+        let host_device = self.base_config.pci_devices.iter().find(|device| device.slot == slot);
         self.entries.get(&slot).map(|entry| entry.config.id()).or(host_device.map(|device| &*device.id))
     }
 
@@ -194,12 +197,12 @@ impl Inventory {
         }
     }
 
-    fn at(&mut self, assignment: SlotAssignment) -> Option<&mut Entry> {
-        self.entries.get_mut(&assignment.slot).filter(|entry| entry.ticket == assignment.ticket)
+    fn entry_mut(&mut self, assignment: SlotAssignment) -> Option<&mut Entry> {
+        self.entries.get_mut(&assignment.slot).filter(|entry| entry.plug_id == assignment.plug_id)
     }
 
-    /// Registers a hot plug request. Idempotent: a repeated request returns [`Plug::Known`].
-    pub fn plug(&mut self, device: DeviceConfig) -> Result<Plug, DeviceRejection> {
+    /// Registers a hot plug request. Idempotent: a repeated request returns [`PlugAction::AlreadyPlugged`].
+    pub fn plug(&mut self, device: DeviceConfig) -> Result<PlugAction, DeviceRejection> {
         match self.find(device.id()) {
             Err(DeviceRejection::NotFound { .. }) => {}
             Err(other) => return Err(other),
@@ -211,19 +214,20 @@ impl Inventory {
                 return match self.entries.get(&slot) {
                     Some(entry) if !same_slot || !same_device(entry) => Err(DeviceRejection::IdTaken { id: id() }),
                     Some(Entry {
-                        state: PlugState::Leaving { .. } | PlugState::Opening { abandoned: true }, ..
-                    }) => Err(DeviceRejection::Leaving { id: id() }),
-                    _ => Ok(Plug::Known),
+                        state: PlugState::Unplugging { .. } | PlugState::Opening { is_canceled: true },
+                        ..
+                    }) => Err(DeviceRejection::Unplugging { id: id() }),
+                    _ => Ok(PlugAction::AlreadyPlugged),
                 };
             }
         }
         let slot = self.find_slot(&device)?;
-        self.with(&device).check_guest()?;
+        self.config_with(&device).check_guest()?;
         let opening = self.entries.values().filter(|entry| matches!(entry.state, PlugState::Opening { .. }));
         if opening.count() >= MAX_CONCURRENT_PLUGS {
             return Err(DeviceRejection::Busy);
         }
-        Ok(Plug::Open(self.insert_entry(slot, device, PlugState::Opening { abandoned: false })))
+        Ok(PlugAction::Open(self.insert_entry(slot, device, PlugState::Opening { is_canceled: false })))
     }
 
     /// Records a disk's new files, so that the next machine opens them.
@@ -239,15 +243,15 @@ impl Inventory {
     }
 
     /// The configuration with `device` added.
-    fn with(&self, device: &DeviceConfig) -> VmmConfig {
+    fn config_with(&self, device: &DeviceConfig) -> VmmConfig {
         let present = self.entries.values().map(|entry| &entry.config);
-        present.chain([device]).cloned().fold(self.bare.clone(), VmmConfig::with)
+        present.chain([device]).cloned().fold(self.base_config.clone(), VmmConfig::with_device)
     }
 
     /// Marks a device as opened and ready to connect. Returns false if the hot plug was canceled.
-    pub fn opened(&mut self, assignment: SlotAssignment) -> bool {
+    pub fn mark_opened(&mut self, assignment: SlotAssignment) -> bool {
         let is_requested = self.is_wanted(assignment);
-        if let Some(entry) = self.at(assignment).filter(|_| is_requested) {
+        if let Some(entry) = self.entry_mut(assignment).filter(|_| is_requested) {
             entry.state = PlugState::Present;
         }
         is_requested
@@ -255,58 +259,59 @@ impl Inventory {
 
     /// Whether no unplug has been requested since the hot plug.
     pub fn is_wanted(&self, assignment: SlotAssignment) -> bool {
-        let entry = self.entries.get(&assignment.slot).filter(|entry| entry.ticket == assignment.ticket);
-        entry.is_some_and(|entry| matches!(entry.state, PlugState::Opening { abandoned: false } | PlugState::Present))
+        let entry = self.entries.get(&assignment.slot).filter(|entry| entry.plug_id == assignment.plug_id);
+        entry.is_some_and(|entry| matches!(entry.state, PlugState::Opening { is_canceled: false } | PlugState::Present))
     }
 
     /// Registers a hot unplug request.
-    pub fn unplug(&mut self, id: &str, force: bool, now: Instant) -> Result<Unplug, DeviceRejection> {
+    pub fn unplug(&mut self, id: &str, force: bool, now: Instant) -> Result<UnplugAction, DeviceRejection> {
         let slot = self.find(id)?;
         let Some(entry) = self.entries.get_mut(&slot) else {
             return Err(DeviceRejection::NotFound { id: id.to_owned() });
         };
-        let (pressed, forced) = match entry.state {
+        let (button_pressed_at, forced) = match entry.state {
             PlugState::Opening { .. } => {
-                entry.state = PlugState::Opening { abandoned: true };
-                return Ok(Unplug::Wait);
+                entry.state = PlugState::Opening { is_canceled: true };
+                return Ok(UnplugAction::Wait);
             }
             PlugState::Present => (None, force),
-            PlugState::Leaving { pressed, forced } => (pressed, forced || force),
+            PlugState::Unplugging { button_pressed_at, forced } => (button_pressed_at, forced || force),
         };
-        let was_recently_pressed =
-            pressed.is_some_and(|pressed| now.saturating_duration_since(pressed) < MIN_BUTTON_PRESS_INTERVAL);
-        let (action, pressed) = match (force, was_recently_pressed) {
-            (true, _) => (Unplug::Pull(slot), pressed),
-            (false, true) => (Unplug::Wait, pressed),
-            (false, false) => (Unplug::Ask(slot), Some(now)),
+        let was_recently_pressed = button_pressed_at.is_some_and(|button_pressed_at| {
+            now.saturating_duration_since(button_pressed_at) < MIN_BUTTON_PRESS_INTERVAL
+        });
+        let (action, button_pressed_at) = match (force, was_recently_pressed) {
+            (true, _) => (UnplugAction::ForceRemoval(slot), button_pressed_at),
+            (false, true) => (UnplugAction::Wait, button_pressed_at),
+            (false, false) => (UnplugAction::RequestRemoval(slot), Some(now)),
         };
-        entry.state = PlugState::Leaving { pressed, forced };
+        entry.state = PlugState::Unplugging { button_pressed_at, forced };
         Ok(action)
     }
 
     /// Marks a device as leaving, because the restored state has a pending removal or the guest ejected it.
-    pub fn leaves(&mut self, slot: u8) -> Option<SlotAssignment> {
+    pub fn mark_unplugging(&mut self, slot: u8) -> Option<SlotAssignment> {
         let entry = self.entries.get_mut(&slot)?;
         if entry.state == PlugState::Present {
-            entry.state = PlugState::Leaving { pressed: None, forced: false };
+            entry.state = PlugState::Unplugging { button_pressed_at: None, forced: false };
         }
-        matches!(entry.state, PlugState::Leaving { .. }).then_some(SlotAssignment { slot, ticket: entry.ticket })
+        matches!(entry.state, PlugState::Unplugging { .. }).then_some(SlotAssignment { slot, plug_id: entry.plug_id })
     }
 
     /// The pending unplug actions, to issue when a machine starts with these devices.
-    pub fn leaving(&self) -> Vec<Unplug> {
+    pub fn pending_unplugs(&self) -> Vec<UnplugAction> {
         let leaving = |(slot, entry): (&u8, &Entry)| match entry.state {
-            PlugState::Leaving { forced: true, .. } => Some(Unplug::Pull(*slot)),
-            PlugState::Leaving { forced: false, .. } => Some(Unplug::Ask(*slot)),
+            PlugState::Unplugging { forced: true, .. } => Some(UnplugAction::ForceRemoval(*slot)),
+            PlugState::Unplugging { forced: false, .. } => Some(UnplugAction::RequestRemoval(*slot)),
             PlugState::Opening { .. } | PlugState::Present => None,
         };
         self.entries.iter().filter_map(leaving).collect()
     }
 
     /// Records that the guest declined to release a device, and returns its id.
-    pub fn kept(&mut self, slot: u8) -> Option<String> {
+    pub fn cancel_unplug(&mut self, slot: u8) -> Option<String> {
         let entry = self.entries.get_mut(&slot)?;
-        if !matches!(entry.state, PlugState::Leaving { .. }) {
+        if !matches!(entry.state, PlugState::Unplugging { .. }) {
             return None;
         }
         entry.state = PlugState::Present;
@@ -314,30 +319,32 @@ impl Inventory {
     }
 
     /// Removes a device and returns its id, unless the slot has been reused.
-    pub fn gone(&mut self, assignment: SlotAssignment) -> Option<String> {
-        self.at(assignment)?;
+    pub fn remove(&mut self, assignment: SlotAssignment) -> Option<String> {
+        self.entry_mut(assignment)?;
         self.entries.remove(&assignment.slot).map(|entry| entry.config.id().to_owned())
     }
 
     /// Removes and returns the devices being unplugged. Called on reset, after which the guest no longer uses them.
     pub fn remove_unplugging(&mut self) -> Vec<(SlotAssignment, String)> {
-        let leaving = self.entries.iter().filter(|(_, entry)| matches!(entry.state, PlugState::Leaving { .. }));
+        let leaving = self.entries.iter().filter(|(_, entry)| matches!(entry.state, PlugState::Unplugging { .. }));
         let assignments: Vec<_> =
-            leaving.map(|(slot, entry)| SlotAssignment { slot: *slot, ticket: entry.ticket }).collect();
-        assignments.into_iter().filter_map(|assignment| Some((assignment, self.gone(assignment)?))).collect()
+            leaving.map(|(slot, entry)| SlotAssignment { slot: *slot, plug_id: entry.plug_id }).collect();
+        assignments.into_iter().filter_map(|assignment| Some((assignment, self.remove(assignment)?))).collect()
     }
 
     /// Checks that no hot plug or forced unplug is in progress.
-    pub fn check_settled(&self) -> Result<(), DeviceRejection> {
+    pub fn check_no_plug_in_progress(&self) -> Result<(), DeviceRejection> {
         for entry in self.entries.values() {
             let id = || entry.config.id().to_owned();
             match entry.state {
-                PlugState::Opening { abandoned: false } => return Err(DeviceRejection::Coming { id: id() }),
-                PlugState::Leaving { forced: true, .. } => return Err(DeviceRejection::TakenAway { id: id() }),
+                PlugState::Opening { is_canceled: false } => return Err(DeviceRejection::Plugging { id: id() }),
+                PlugState::Unplugging { forced: true, .. } => {
+                    return Err(DeviceRejection::ForcedUnplugPending { id: id() });
+                }
                 // A canceled hot plug never reaches the guest.
-                PlugState::Opening { abandoned: true }
+                PlugState::Opening { is_canceled: true }
                 | PlugState::Present
-                | PlugState::Leaving { forced: false, .. } => {}
+                | PlugState::Unplugging { forced: false, .. } => {}
             }
         }
         Ok(())
@@ -347,7 +354,7 @@ impl Inventory {
     pub fn present(&self) -> Vec<(SlotAssignment, DeviceConfig)> {
         let present = self.entries.iter().filter(|(_, entry)| !matches!(entry.state, PlugState::Opening { .. }));
         present
-            .map(|(slot, entry)| (SlotAssignment { slot: *slot, ticket: entry.ticket }, entry.config.clone()))
+            .map(|(slot, entry)| (SlotAssignment { slot: *slot, plug_id: entry.plug_id }, entry.config.clone()))
             .collect()
     }
 
@@ -357,7 +364,7 @@ impl Inventory {
         let Some((slot, entry)) = self.entries.iter_mut().find(|(_, entry)| is_this_nic(entry)) else {
             let id = nic.to_owned();
             let is_disk = self.entries.values().any(|entry| entry.config.id() == nic);
-            return Err(if is_disk { DeviceRejection::NoNic { id } } else { DeviceRejection::NotFound { id } });
+            return Err(if is_disk { DeviceRejection::NotANic { id } } else { DeviceRejection::NotFound { id } });
         };
         entry.link_up = up;
         Ok(*slot)
@@ -381,9 +388,9 @@ impl Inventory {
                 slot: *slot,
                 address: slot_address(*slot)?.to_string(),
                 state: match entry.state {
-                    PlugState::Opening { abandoned: false } => DeviceState::Plugging,
+                    PlugState::Opening { is_canceled: false } => DeviceState::Plugging,
                     PlugState::Present => DeviceState::Present,
-                    PlugState::Leaving { .. } | PlugState::Opening { abandoned: true } => DeviceState::Unplugging,
+                    PlugState::Unplugging { .. } | PlugState::Opening { is_canceled: true } => DeviceState::Unplugging,
                 },
                 link_up: (entry.config.kind() == DeviceKind::Nic).then_some(entry.link_up),
             })

@@ -56,10 +56,10 @@ fn slots(inventory: &Inventory) -> Vec<(String, u8)> {
     inventory.status().into_iter().map(|device| (device.id, device.slot)).collect()
 }
 
-fn place(plug: Result<Plug, DeviceRejection>) -> SlotAssignment {
+fn place(plug: Result<PlugAction, DeviceRejection>) -> SlotAssignment {
     match plug.unwrap() {
-        Plug::Open(place) => place,
-        Plug::Known => panic!("expected a new device"),
+        PlugAction::Open(place) => place,
+        PlugAction::AlreadyPlugged => panic!("expected a new device"),
     }
 }
 
@@ -135,10 +135,14 @@ fn a_plug_takes_the_first_free_slot_and_is_known_when_repeated() {
     let mut inventory = Inventory::new(&config(&[disk("a", None), disk("b", Some(3))], &[])).unwrap();
     let new = place(inventory.plug(a_disk("c")));
     assert_eq!((new.slot, state(&inventory, "c")), (2, Some(DeviceState::Plugging)));
-    assert_eq!(inventory.plug(a_disk("c")).unwrap(), Plug::Known);
-    assert!(inventory.opened(new));
-    assert_eq!(inventory.plug(a_disk("c")).unwrap(), Plug::Known);
-    assert_eq!(inventory.plug(DeviceConfig::Disk(disk("c", Some(2)))).unwrap(), Plug::Known, "with the assigned slot");
+    assert_eq!(inventory.plug(a_disk("c")).unwrap(), PlugAction::AlreadyPlugged);
+    assert!(inventory.mark_opened(new));
+    assert_eq!(inventory.plug(a_disk("c")).unwrap(), PlugAction::AlreadyPlugged);
+    assert_eq!(
+        inventory.plug(DeviceConfig::Disk(disk("c", Some(2)))).unwrap(),
+        PlugAction::AlreadyPlugged,
+        "with the assigned slot"
+    );
     assert_eq!(place(inventory.plug(a_disk("d"))).slot, 4);
     assert_eq!(place(inventory.plug(DeviceConfig::Nic(nic("lan", 1, None)))).slot, LAST_SLOT);
 }
@@ -149,10 +153,10 @@ fn invalid_plug_is_rejected_with_a_message() {
     let mut inventory = Inventory::new(&config(&[disk("a", None)], &nics)).unwrap();
     let other_path = DiskConfig { path: "/other".into(), ..disk("a", None) };
     for (device, code, expected_text) in [
-        (DeviceConfig::Disk(other_path), ErrorCode::Taken, "another device has the id a"),
-        (DeviceConfig::Disk(disk("a", Some(9))), ErrorCode::Taken, "another device has the id a"),
-        (a_disk("lan"), ErrorCode::Taken, "another device has the id lan"),
-        (DeviceConfig::Disk(disk("b", Some(1))), ErrorCode::Taken, "slot 1 is used by a"),
+        (DeviceConfig::Disk(other_path), ErrorCode::InUse, "another device has the id a"),
+        (DeviceConfig::Disk(disk("a", Some(9))), ErrorCode::InUse, "another device has the id a"),
+        (a_disk("lan"), ErrorCode::InUse, "another device has the id lan"),
+        (DeviceConfig::Disk(disk("b", Some(1))), ErrorCode::InUse, "slot 1 is used by a"),
         (DeviceConfig::Disk(disk("b", Some(0))), ErrorCode::BadRequest, "must be 1 to"),
         (DeviceConfig::Disk(disk("b", Some(LAST_SLOT + 1))), ErrorCode::BadRequest, "must be 1 to"),
         (a_disk(""), ErrorCode::BadRequest, "empty"),
@@ -174,8 +178,8 @@ fn concurrent_opens_are_limited() {
         place(inventory.plug(a_disk(&format!("d{i}"))));
     }
     assert!(matches!(inventory.plug(a_disk("more")), Err(DeviceRejection::Busy)));
-    assert_eq!(inventory.plug(a_disk("d0")).unwrap(), Plug::Known);
-    assert!(inventory.opened(first));
+    assert_eq!(inventory.plug(a_disk("d0")).unwrap(), PlugAction::AlreadyPlugged);
+    assert!(inventory.mark_opened(first));
     place(inventory.plug(a_disk("more")));
 }
 
@@ -184,15 +188,23 @@ fn an_unplug_presses_the_button_once_in_six_seconds() {
     let mut inventory = Inventory::new(&config(&[disk("a", None)], &[])).unwrap();
     let start = Instant::now();
     let later = |seconds| start + Duration::from_secs(seconds);
-    assert_eq!(inventory.unplug("a", false, start).unwrap(), Unplug::Ask(1));
+    assert_eq!(inventory.unplug("a", false, start).unwrap(), UnplugAction::RequestRemoval(1));
     assert_eq!(state(&inventory, "a"), Some(DeviceState::Unplugging));
-    assert_eq!(inventory.unplug("a", false, later(5)).unwrap(), Unplug::Wait, "a second press would cancel the first");
-    assert_eq!(inventory.unplug("a", false, later(6)).unwrap(), Unplug::Ask(1));
-    assert_eq!(inventory.unplug("a", true, later(6)).unwrap(), Unplug::Pull(1));
-    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Leaving { .. })));
-    assert_eq!(inventory.kept(1), Some("a".to_owned()));
-    assert_eq!((inventory.kept(1), state(&inventory, "a")), (None, Some(DeviceState::Present)));
-    assert_eq!(inventory.unplug("a", false, later(7)).unwrap(), Unplug::Ask(1), "a new request presses again");
+    assert_eq!(
+        inventory.unplug("a", false, later(5)).unwrap(),
+        UnplugAction::Wait,
+        "a second press would cancel the first"
+    );
+    assert_eq!(inventory.unplug("a", false, later(6)).unwrap(), UnplugAction::RequestRemoval(1));
+    assert_eq!(inventory.unplug("a", true, later(6)).unwrap(), UnplugAction::ForceRemoval(1));
+    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Unplugging { .. })));
+    assert_eq!(inventory.cancel_unplug(1), Some("a".to_owned()));
+    assert_eq!((inventory.cancel_unplug(1), state(&inventory, "a")), (None, Some(DeviceState::Present)));
+    assert_eq!(
+        inventory.unplug("a", false, later(7)).unwrap(),
+        UnplugAction::RequestRemoval(1),
+        "a new request presses again"
+    );
 }
 
 #[test]
@@ -200,12 +212,12 @@ fn unplug_during_open_cancels_the_plug() {
     let mut inventory = Inventory::new(&config(&[], &[])).unwrap();
     let place = place(inventory.plug(a_disk("a")));
     for force in [false, true] {
-        assert_eq!(inventory.unplug("a", force, Instant::now()).unwrap(), Unplug::Wait);
+        assert_eq!(inventory.unplug("a", force, Instant::now()).unwrap(), UnplugAction::Wait);
     }
     assert_eq!(state(&inventory, "a"), Some(DeviceState::Unplugging));
-    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Leaving { .. })));
-    assert!(!inventory.opened(place) && inventory.present().is_empty());
-    assert_eq!(inventory.gone(place), Some("a".to_owned()));
+    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Unplugging { .. })));
+    assert!(!inventory.mark_opened(place) && inventory.present().is_empty());
+    assert_eq!(inventory.remove(place), Some("a".to_owned()));
     assert!(matches!(inventory.unplug("a", false, Instant::now()), Err(DeviceRejection::NotFound { .. })));
 }
 
@@ -213,11 +225,11 @@ fn unplug_during_open_cancels_the_plug() {
 fn stale_ticket_does_not_affect_a_reused_slot() {
     let mut inventory = Inventory::new(&config(&[], &[])).unwrap();
     let first = place(inventory.plug(a_disk("a")));
-    inventory.gone(first);
+    inventory.remove(first);
     let second = place(inventory.plug(a_disk("b")));
     assert_eq!(first.slot, second.slot);
-    assert_eq!(inventory.gone(first), None);
-    assert!(!inventory.opened(first) && inventory.opened(second));
+    assert_eq!(inventory.remove(first), None);
+    assert!(!inventory.mark_opened(first) && inventory.mark_opened(second));
 }
 
 #[test]
@@ -229,7 +241,7 @@ fn reset_completes_pending_unplugs() {
     assert_eq!(gone, ["a"]);
     let built: Vec<_> = inventory.present().into_iter().map(|(place, device)| (place.slot, device)).collect();
     assert_eq!(built, [(2, a_disk("b"))], "keeps its slot, and excludes the device being opened");
-    assert!(inventory.opened(opening));
+    assert!(inventory.mark_opened(opening));
 }
 
 #[test]
@@ -239,7 +251,7 @@ fn disk_and_nic_with_same_id_are_distinguished_where_possible() {
     assert_eq!(inventory.set_link("x", false).unwrap(), LAST_SLOT);
     assert!(!inventory.link_is_up(LAST_SLOT) && inventory.link_is_up(1));
     let mut inventory = Inventory::new(&config(&[disk("x", None)], &[])).unwrap();
-    assert!(matches!(inventory.set_link("x", false), Err(DeviceRejection::NoNic { .. })));
+    assert!(matches!(inventory.set_link("x", false), Err(DeviceRejection::NotANic { .. })));
     assert!(matches!(inventory.set_link("y", false), Err(DeviceRejection::NotFound { .. })));
 }
 
@@ -280,24 +292,24 @@ proptest! {
             let before = inventory.status();
             match step {
                 InventoryAction::PlugDisk(id, slot) => {
-                    if let Ok(Plug::Open(place)) = inventory.plug(DeviceConfig::Disk(disk(&format!("d{id}"), slot))) {
+                    if let Ok(PlugAction::Open(place)) = inventory.plug(DeviceConfig::Disk(disk(&format!("d{id}"), slot))) {
                         prop_assert!(slot.is_none_or(|slot| slot == place.slot));
                         places.push(place);
                     }
                 }
                 InventoryAction::PlugNic(id, slot) => {
-                    if let Ok(Plug::Open(place)) = inventory.plug(DeviceConfig::Nic(nic(&format!("n{id}"), id, slot))) {
+                    if let Ok(PlugAction::Open(place)) = inventory.plug(DeviceConfig::Nic(nic(&format!("n{id}"), id, slot))) {
                         places.push(place);
                     }
                 }
                 InventoryAction::Unplug(id, force) => drop(inventory.unplug(&format!("d{id}"), force, Instant::now())),
                 InventoryAction::Opened(at) => if let Some(place) = places.get(at) {
-                    inventory.opened(*place);
+                    inventory.mark_opened(*place);
                 },
                 InventoryAction::Gone(at) => if let Some(place) = places.get(at) {
-                    inventory.gone(*place);
+                    inventory.remove(*place);
                 },
-                InventoryAction::Kept(slot) => drop(inventory.kept(slot)),
+                InventoryAction::Kept(slot) => drop(inventory.cancel_unplug(slot)),
                 InventoryAction::Reset => drop(inventory.remove_unplugging()),
             }
             let after = inventory.status();
@@ -319,25 +331,28 @@ proptest! {
 fn plug_and_forced_unplug_block_a_save() {
     let mut inventory = Inventory::new(&config(&[disk("root", None), disk("old", None)], &[])).unwrap();
     let now = Instant::now();
-    inventory.check_settled().unwrap();
+    inventory.check_no_plug_in_progress().unwrap();
     inventory.unplug("old", false, now).unwrap();
-    inventory.check_settled().unwrap();
+    inventory.check_no_plug_in_progress().unwrap();
     let opening = place(inventory.plug(a_disk("data")));
-    let fault = inventory.check_settled().unwrap_err().fault();
-    assert_eq!((fault.code, fault.message.contains("data is being plugged")), (ErrorCode::NotNow, true));
+    let fault = inventory.check_no_plug_in_progress().unwrap_err().fault();
+    assert_eq!((fault.code, fault.message.contains("data is being plugged")), (ErrorCode::InvalidState, true));
     // A canceled hot plug does not block a save; the opening thread learns of the cancellation.
     inventory.unplug("data", false, now).unwrap();
-    inventory.check_settled().unwrap();
-    assert!(!inventory.opened(opening));
-    inventory.gone(opening);
+    inventory.check_no_plug_in_progress().unwrap();
+    assert!(!inventory.mark_opened(opening));
+    inventory.remove(opening);
     let opening = place(inventory.plug(a_disk("data")));
-    assert!(inventory.opened(opening));
-    inventory.check_settled().unwrap();
+    assert!(inventory.mark_opened(opening));
+    inventory.check_no_plug_in_progress().unwrap();
     inventory.unplug("old", true, now).unwrap();
-    let fault = inventory.check_settled().unwrap_err().fault();
-    assert_eq!((fault.code, fault.message.contains("old is being forcibly unplugged")), (ErrorCode::NotNow, true));
+    let fault = inventory.check_no_plug_in_progress().unwrap_err().fault();
+    assert_eq!(
+        (fault.code, fault.message.contains("old is being forcibly unplugged")),
+        (ErrorCode::InvalidState, true)
+    );
     inventory.remove_unplugging();
-    inventory.check_settled().unwrap();
+    inventory.check_no_plug_in_progress().unwrap();
 }
 
 #[test]

@@ -16,7 +16,7 @@ use rustix::mm::{Advice, madvise};
 use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::layout::{FOUR_GIB, KVM_IDENTITY_MAP, KVM_TSS, LAPIC_BASE, VGA_HOLE, Window};
+use super::layout::{AddressRange, FOUR_GIB, KVM_IDENTITY_MAP, KVM_TSS, LAPIC_BASE, VGA_HOLE};
 use super::size::Hotplugged;
 use crate::firmware::saved::SystemRom;
 use crate::firmware::smi::SmiSink;
@@ -24,6 +24,10 @@ use crate::incident::NmiSink;
 use crate::interrupt::{DoorbellAccess, IoEvents, IrqLine, LevelLine};
 use crate::memory::{GuestMemory, GuestRegion};
 use crate::saved::frame::PAGE_BYTES;
+
+const MSI_BROADCAST_DESTINATION: u32 = 0xff << 12;
+const MSI_DELIVERY_NMI: u32 = 0b100 << 8;
+const MSI_DELIVERY_SMI: u32 = 0b010 << 8;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KvmError {
@@ -36,9 +40,9 @@ pub enum KvmError {
     ApiVersion(i32),
     #[error("KVM lacks {0}; Linux 5.10 or later is required")]
     Missing(&'static str),
-    #[error("KVM failed to {what}")]
-    Refused {
-        what: &'static str,
+    #[error("KVM failed to {operation}")]
+    Ioctl {
+        operation: &'static str,
         #[source]
         source: kvm_ioctls::Error,
     },
@@ -55,7 +59,7 @@ pub enum KvmError {
 
 /// For `map_err`: names the operation.
 pub(crate) fn ioctl_failed(operation: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> KvmError {
-    move |source| KvmError::Refused { what: operation, source }
+    move |source| KvmError::Ioctl { operation, source }
 }
 
 /// Opens /dev/kvm and checks the capabilities that every guest needs.
@@ -90,19 +94,19 @@ pub fn open() -> Result<Kvm, KvmError> {
 pub struct KvmVm {
     fd: VmFd,
     /// Ranges of the first RAM region that are not mapped into the guest, sorted by address.
-    holes: Vec<Window>,
+    holes: Vec<AddressRange>,
     /// The number of RAM regions at the start. A region after them is the hot plug area.
     boot_regions: usize,
     hotplugged: Mutex<Hotplugged>,
     /// KVM address spaces. The second one, if present, is for system management mode (SMM).
-    spaces: &'static [u32],
+    address_spaces: &'static [u32],
     /// Whether reading and clearing the [`dirty_log`] are separate steps.
     has_manual_protection: bool,
     /// Mappings other than RAM: firmware, UEFI variables, framebuffer and SMRAM.
     rom: OnceLock<SystemRom>,
     restored_rom: OnceLock<SystemRom>,
     flash: OnceLock<Arc<MmapRegion>>,
-    screen: OnceLock<Arc<MmapRegion>>,
+    framebuffer: OnceLock<Arc<MmapRegion>>,
     smram: OnceLock<Arc<MmapRegion>>,
 }
 
@@ -136,11 +140,16 @@ pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, kvm_ioctls::Error> {
 impl KvmVm {
     /// Creates a VM with RAM, interrupt controllers and a PIT, but no vCPUs.
     pub fn new(kvm: &Kvm, memory: &GuestMemory) -> Result<Arc<Self>, KvmError> {
-        Self::with(kvm, memory, Vec::new(), false)
+        Self::with_layout(kvm, memory, Vec::new(), false)
     }
 
     /// Like [`new`](Self::new), with `holes` left unmapped in the first RAM region and optional SMM.
-    pub fn with(kvm: &Kvm, memory: &GuestMemory, holes: Vec<Window>, has_smm: bool) -> Result<Arc<Self>, KvmError> {
+    pub fn with_layout(
+        kvm: &Kvm,
+        memory: &GuestMemory,
+        holes: Vec<AddressRange>,
+        has_smm: bool,
+    ) -> Result<Arc<Self>, KvmError> {
         let fd = create_vm(kvm).map_err(ioctl_failed("create a VM"))?;
         fd.set_identity_map_address(KVM_IDENTITY_MAP).map_err(ioctl_failed("place the identity map"))?;
         fd.set_tss_address(KVM_TSS as usize).map_err(ioctl_failed("place the TSS"))?;
@@ -157,11 +166,11 @@ impl KvmVm {
             holes,
             boot_regions: memory.num_regions(),
             hotplugged: Mutex::default(),
-            spaces: if has_smm { &[0, SMM_SPACE] } else { &[0] },
+            address_spaces: if has_smm { &[0, SMM_SPACE] } else { &[0] },
             rom: OnceLock::new(),
             restored_rom: OnceLock::new(),
             flash: OnceLock::new(),
-            screen: OnceLock::new(),
+            framebuffer: OnceLock::new(),
             smram: OnceLock::new(),
         };
         vm.map(memory, 0, "map guest memory")?;
@@ -196,8 +205,13 @@ impl KvmVm {
     }
 
     /// Maps the framebuffer at `base`, or unmaps it if `None`. `log` enables dirty page logging.
-    pub fn map_screen(&self, base: Option<u64>, region: &Arc<MmapRegion>, log_dirty: bool) -> Result<(), KvmError> {
-        let region = self.screen.get_or_init(|| Arc::clone(region));
+    pub fn map_framebuffer(
+        &self,
+        base: Option<u64>,
+        region: &Arc<MmapRegion>,
+        log_dirty: bool,
+    ) -> Result<(), KvmError> {
+        let region = self.framebuffer.get_or_init(|| Arc::clone(region));
         let slot_region = |base, bytes| kvm_userspace_memory_region {
             slot: FRAMEBUFFER_SLOT,
             flags: if log_dirty { KVM_MEM_LOG_DIRTY_PAGES } else { 0 },
@@ -217,7 +231,7 @@ impl KvmVm {
     }
 
     fn map_read_only(&self, slot: u32, base: u64, region: &MmapRegion, start_offset: usize) -> Result<(), KvmError> {
-        for space in self.spaces {
+        for space in self.address_spaces {
             let slot = kvm_userspace_memory_region {
                 slot: slot | space,
                 flags: KVM_MEM_READONLY,
@@ -304,7 +318,7 @@ impl KvmVm {
         flags: u32,
         operation: &'static str,
     ) -> Result<(), KvmError> {
-        for space in self.spaces {
+        for space in self.address_spaces {
             let slot = kvm_userspace_memory_region {
                 slot: slot | space,
                 flags,
@@ -369,9 +383,9 @@ impl LevelLine for KvmLevelLine {
 /// An MSI with delivery mode NMI to all local APICs (Intel SDM 3A, 11.11). Unlike the vCPU ioctl KVM_NMI, it does not
 /// wait for a vCPU to exit the guest.
 const NMI_TO_ALL: kvm_msi = kvm_msi {
-    address_lo: LAPIC_BASE as u32 | 0xff << 12,
+    address_lo: LAPIC_BASE as u32 | MSI_BROADCAST_DESTINATION,
     address_hi: 0,
-    data: 0b100 << 8,
+    data: MSI_DELIVERY_NMI,
     flags: 0,
     devid: 0,
     pad: [0; 12],
@@ -384,7 +398,7 @@ impl NmiSink for KvmVm {
 }
 
 /// An MSI with delivery mode SMI to all local APICs.
-const SMI_TO_ALL: kvm_msi = kvm_msi { data: 0b010 << 8, ..NMI_TO_ALL };
+const SMI_TO_ALL: kvm_msi = kvm_msi { data: MSI_DELIVERY_SMI, ..NMI_TO_ALL };
 
 impl SmiSink for KvmVm {
     fn interrupt(&self) -> io::Result<()> {

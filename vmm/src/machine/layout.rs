@@ -33,7 +33,7 @@ pub const VM_GENERATION_ID: u64 = 0xe_f000;
 pub const SMBIOS_START: u64 = 0xf_0000;
 pub const HIGH_MEMORY_START: u64 = 0x10_0000;
 /// The legacy VGA window. Only device DMA reaches the RAM behind it, so that RAM stays empty.
-pub const VGA_HOLE: Window = Window { base: LEGACY_WINDOW.0, size: LEGACY_WINDOW.1 };
+pub const VGA_HOLE: AddressRange = AddressRange { base: LEGACY_WINDOW.0, size: LEGACY_WINDOW.1 };
 /// A constant, 1 GiB aligned split: huge pages fit, and the 32-bit map does not depend on the guest's size.
 pub const RAM_BELOW_4G_MAX: u64 = 0x8000_0000;
 
@@ -80,12 +80,12 @@ pub const IOAPIC_PINS: u32 = 24;
 
 /// An address range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
+pub struct AddressRange {
     pub base: u64,
     pub size: u64,
 }
 
-impl Window {
+impl AddressRange {
     pub fn end(self) -> u64 {
         self.base + self.size
     }
@@ -122,10 +122,10 @@ pub struct Layout {
 impl Layout {
     /// The `q-direct-1` layout for the given current and maximum RAM, both validated by `VmmConfig::check`.
     pub fn new(memory_bytes: u64, max_memory_bytes: u64) -> Self {
-        Self::of(MachineType::QDirect1, memory_bytes, max_memory_bytes)
+        Self::for_machine(MachineType::QDirect1, memory_bytes, max_memory_bytes)
     }
 
-    pub fn of(machine: MachineType, memory_bytes: u64, max_memory_bytes: u64) -> Self {
+    pub fn for_machine(machine: MachineType, memory_bytes: u64, max_memory_bytes: u64) -> Self {
         Self {
             machine,
             memory_bytes,
@@ -152,7 +152,7 @@ impl Layout {
     }
 
     /// The RAM of each NUMA node, in ascending order. A node that spans the gap below 4 GiB has two ranges.
-    pub(crate) fn numa_ranges(&self) -> Vec<(u16, Window)> {
+    pub(crate) fn numa_ranges(&self) -> Vec<(u16, AddressRange)> {
         let node_bytes = self.memory_bytes / u64::from(self.numa_nodes.max(1));
         let mut ranges = Vec::new();
         let mut offset = 0;
@@ -161,7 +161,7 @@ impl Layout {
                 let start = (u64::from(node) * node_bytes).max(offset);
                 let end = (u64::from(node + 1) * node_bytes).min(offset + window.size);
                 if start < end {
-                    ranges.push((node, Window { base: window.base + start - offset, size: end - start }));
+                    ranges.push((node, AddressRange { base: window.base + start - offset, size: end - start }));
                 }
             }
             offset += window.size;
@@ -170,32 +170,32 @@ impl Layout {
     }
 
     /// The SMRAM range. Firmware expects it at the end of the reported RAM below 4 GiB, on a MiB boundary.
-    pub fn tseg(&self) -> Option<Window> {
+    pub fn tseg(&self) -> Option<AddressRange> {
         let end = self.low_ram_end() - RESERVED_AFTER_TSEG;
-        self.has_smm.then(|| Window { base: end - TSEG_BYTES, size: TSEG_BYTES })
+        self.has_smm.then(|| AddressRange { base: end - TSEG_BYTES, size: TSEG_BYTES })
     }
 
     /// Ranges of RAM below 4 GiB that devices can reach but vCPUs cannot, sorted by address.
-    pub fn holes(&self) -> Vec<Window> {
+    pub fn holes(&self) -> Vec<AddressRange> {
         self.machine.has_firmware().then_some(VGA_HOLE).into_iter().chain(self.tseg()).collect()
     }
 
     /// RAM, as mapped: the legacy hole below 1 MiB is backed too, because the tables live there.
-    pub fn ram(&self) -> Vec<Window> {
+    pub fn ram(&self) -> Vec<AddressRange> {
         let low_bytes = self.memory_bytes.min(RAM_BELOW_4G_MAX);
-        let mut ram = vec![Window { base: 0, size: low_bytes }];
+        let mut ram = vec![AddressRange { base: 0, size: low_bytes }];
         if self.memory_bytes > low_bytes {
-            ram.push(Window { base: FOUR_GIB, size: self.memory_bytes - low_bytes });
+            ram.push(AddressRange { base: FOUR_GIB, size: self.memory_bytes - low_bytes });
         }
         ram
     }
 
     /// The range for DIMMs, if the guest can get any. A gap separates it from other RAM, so that no buffer spans two
     /// host mappings.
-    pub(crate) fn hotplug_area(&self) -> Option<Window> {
+    pub(crate) fn hotplug_area(&self) -> Option<AddressRange> {
         let size = (self.max_memory_bytes - self.memory_bytes) / DIMM_GRANULE_BYTES * DIMM_GRANULE_BYTES;
         let base = self.ram().get(1).map_or(FOUR_GIB, |high| (high.end() + 1).next_multiple_of(HOTPLUG_ALIGN));
-        (self.machine.is_version_3() && size > 0).then_some(Window { base, size })
+        (self.machine.is_version_3() && size > 0).then_some(AddressRange { base, size })
     }
 
     /// The end of the addresses that can ever be RAM, and at least 4 GiB.
@@ -213,12 +213,12 @@ impl Layout {
 
     /// Address of the page dedicated to the VM generation ID. Firmware owns the memory below 1 MiB, so with firmware it
     /// is the last RAM page below 4 GiB.
-    pub fn generation(&self) -> u64 {
+    pub fn generation_id_address(&self) -> u64 {
         if self.machine.has_firmware() { self.low_ram_end() - PAGE_BYTES } else { VM_GENERATION_ID }
     }
 
     /// The PCI MMIO windows below and above 4 GiB.
-    pub fn pci(&self) -> [Window; 2] {
+    pub fn pci_windows(&self) -> [AddressRange; 2] {
         if !self.machine.has_firmware() {
             return [self.mmio32(), self.mmio64()];
         }
@@ -226,19 +226,19 @@ impl Layout {
         // UEFI places devices at the top of the physical address space.
         let end = 1 << self.address_bits().max(MIN_ADDRESS_BITS);
         [
-            Window { base: RAM_BELOW_4G_MAX, size: IOAPIC_BASE - RAM_BELOW_4G_MAX },
-            Window { base: high_base, size: end - high_base },
+            AddressRange { base: RAM_BELOW_4G_MAX, size: IOAPIC_BASE - RAM_BELOW_4G_MAX },
+            AddressRange { base: high_base, size: end - high_base },
         ]
     }
 
-    pub fn mmio32(&self) -> Window {
-        Window { base: MMIO32_BASE, size: MMIO32_SIZE }
+    pub fn mmio32(&self) -> AddressRange {
+        AddressRange { base: MMIO32_BASE, size: MMIO32_SIZE }
     }
 
     /// The 64-bit PCI window. It depends on the guest's maximum memory, never on the host's address width, so a guest
     /// has the same map on every host.
-    pub fn mmio64(&self) -> Window {
-        Window { base: self.reserved_memory_end().next_multiple_of(self.mmio64_bytes), size: self.mmio64_bytes }
+    pub fn mmio64(&self) -> AddressRange {
+        AddressRange { base: self.reserved_memory_end().next_multiple_of(self.mmio64_bytes), size: self.mmio64_bytes }
     }
 
     /// The physical address width that the map needs.
@@ -247,12 +247,12 @@ impl Layout {
     }
 
     /// The memory map passed to the guest's kernel or firmware (E820 or PVH), sorted by address.
-    pub fn memory_map(&self) -> Vec<(Window, RangeKind)> {
-        let range = |base, end| Window { base, size: end - base };
+    pub fn memory_map(&self) -> Vec<(AddressRange, RangeKind)> {
+        let range = |base, end| AddressRange { base, size: end - base };
         let high_ram = self.ram().into_iter().skip(1).map(|w| (w, RangeKind::Ram));
         if self.machine.has_firmware() {
             // The firmware adds the remaining entries.
-            let end = self.tseg().map_or(self.generation(), Window::end);
+            let end = self.tseg().map_or(self.generation_id_address(), AddressRange::end);
             let low_ranges = [
                 (range(0, end), RangeKind::Ram),
                 (range(end, self.low_ram_end()), RangeKind::Reserved),
@@ -262,7 +262,7 @@ impl Layout {
         }
         let mut map = vec![
             (range(0, LOW_RAM_END), RangeKind::Ram),
-            (range(LOW_RAM_END, 0xa_0000), RangeKind::Reserved),
+            (range(LOW_RAM_END, VGA_HOLE.base), RangeKind::Reserved),
             (range(TABLES_START, HIGH_MEMORY_START), RangeKind::Reserved),
             (range(HIGH_MEMORY_START, self.low_ram_end()), RangeKind::Ram),
             // Linux uses ECAM early only when it is reserved here.
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn generation_id_page_is_reserved() {
-        let page = Window { base: VM_GENERATION_ID, size: 4096 };
+        let page = AddressRange { base: VM_GENERATION_ID, size: 4096 };
         assert!(page.base.is_multiple_of(4096) && page.end() <= SMBIOS_START);
         for (range, kind) in Layout::new(GIB, GIB).memory_map() {
             let disjoint = range.end() <= page.base || range.base >= page.end();
@@ -302,12 +302,12 @@ mod tests {
     #[test]
     fn firmware_gets_all_ram_except_the_generation_id_page() {
         for memory in [64 << 20, 5 * GIB] {
-            let layout = Layout::of(MachineType::QBios1, memory, 8 * GIB);
+            let layout = Layout::for_machine(MachineType::QBios1, memory, 8 * GIB);
             let map = layout.memory_map();
-            assert_eq!(map[0], (Window { base: 0, size: layout.generation() }, RangeKind::Ram));
+            assert_eq!(map[0], (AddressRange { base: 0, size: layout.generation_id_address() }, RangeKind::Ram));
             let ram: u64 = map.iter().filter(|(_, kind)| *kind == RangeKind::Ram).map(|(w, _)| w.size).sum();
             assert_eq!(ram, memory - PAGE_BYTES);
-            let [low, high] = layout.pci();
+            let [low, high] = layout.pci_windows();
             assert!(low.base >= layout.low_ram_end() && high.base >= FOUR_GIB + 6 * GIB && high.end() == 512 * GIB);
         }
     }
@@ -315,10 +315,10 @@ mod tests {
     #[test]
     fn tseg_is_at_the_end_of_reported_low_ram() {
         for memory in [64 << 20, 5 * GIB] {
-            let layout = Layout::of(MachineType::QUefi1, memory, memory).with_smm(true);
+            let layout = Layout::for_machine(MachineType::QUefi1, memory, memory).with_smm(true);
             let (tseg, map) = (layout.tseg().unwrap(), layout.memory_map());
-            assert_eq!(map[0], (Window { base: 0, size: tseg.end() }, RangeKind::Ram));
-            assert!(tseg.end().is_multiple_of(1 << 20) && tseg.end() < layout.generation());
+            assert_eq!(map[0], (AddressRange { base: 0, size: tseg.end() }, RangeKind::Ram));
+            assert!(tseg.end().is_multiple_of(1 << 20) && tseg.end() < layout.generation_id_address());
             assert_eq!((map[1].0.end(), map[1].1), (layout.low_ram_end(), RangeKind::Reserved));
             assert_eq!(layout.holes(), [VGA_HOLE, tseg]);
             assert_eq!(layout.with_smm(false).holes(), [VGA_HOLE]);
@@ -340,19 +340,19 @@ mod tests {
         #[test]
         fn the_hotplug_area_is_between_ram_and_the_pci_windows(memory in 8u64..40_000, dimms in 1u64..2048) {
             let (memory, added) = (memory << 21, dimms << 27);
-            let layout = Layout::of(MachineType::QBios3, memory, memory + added);
+            let layout = Layout::for_machine(MachineType::QBios3, memory, memory + added);
             let area = layout.hotplug_area().unwrap();
             prop_assert_eq!((area.base % (2 * GIB), area.size), (0, added));
             prop_assert!(layout.ram().iter().all(|ram| ram.end() < area.base));
-            prop_assert!(area.end() <= layout.pci()[1].base.min(layout.mmio64().base));
-            prop_assert_eq!(Layout::of(MachineType::QBios2, memory, memory + added).hotplug_area(), None);
+            prop_assert!(area.end() <= layout.pci_windows()[1].base.min(layout.mmio64().base));
+            prop_assert_eq!(Layout::for_machine(MachineType::QBios2, memory, memory + added).hotplug_area(), None);
         }
 
         #[test]
         fn nothing_overlaps(memory in 8u64..2048, more in 0u64..2048) {
             let granule = 2 << 20;
             let layout = Layout::new(memory * granule, (memory + more) * granule);
-            let mut ranges: Vec<Window> = layout.memory_map().into_iter().map(|(w, _)| w).collect();
+            let mut ranges: Vec<AddressRange> = layout.memory_map().into_iter().map(|(w, _)| w).collect();
             ranges.extend([layout.mmio32(), layout.mmio64()]);
             ranges.sort_by_key(|w| w.base);
             for pair in ranges.windows(2) {

@@ -3,7 +3,7 @@
 //! state can leak into it.
 //!
 //! [`layout`] is the memory map, [`kvm`] and [`msi`] wrap the kernel interfaces, and [`build`] assembles the machine.
-//! [`fixed`] has the PCI functions of every guest, [`cdroms`] the CD-ROM drives, and [`smm`] the support for Secure
+//! [`built_in_devices`] has the PCI functions of every guest, [`cdroms`] the CD-ROM drives, and [`smm`] the support for Secure
 //! Boot. Disks and NICs are hot-pluggable: [`inventory`] tracks them, and [`device_manager`] opens and closes them.
 
 pub mod build;
@@ -44,15 +44,15 @@ use crate::devices::legacy::{PowerControl, PowerRequest};
 use crate::incident::NmiSink;
 use crate::lease::quiesce::QuiesceError;
 use crate::memory::hotplug::HotplugArea;
-use crate::sandbox::Role;
-use crate::saved::parts::{Parts, PartsError};
+use crate::sandbox::ThreadRole;
+use crate::saved::parts::{MachineComponents, MachineStateError};
 use crate::saved::payload::Payloads;
 use crate::saved::session::SaveManager;
 use crate::sync::locked;
 use crate::vnc::Screen;
 
-pub use build::{Context, MachineError, StartMode, build};
-pub use fixed::FixedHandles;
+pub use build::{MachineContext, MachineError, StartMode, build};
+pub use fixed::BuiltInDeviceHandles;
 
 /// Timeout for draining disk I/O when a machine is torn down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,21 +74,21 @@ pub enum EndReason {
 }
 
 /// The channel through which vCPUs, devices and the control thread request the end of the machine. Never blocks.
-pub struct EndSender {
+pub struct EndReasonSender {
     /// `None` only wakes the owner.
     sender: SyncSender<Option<EndReason>>,
     gate: Arc<RunGate>,
 }
 
-impl EndSender {
-    pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndReceiver) {
+impl EndReasonSender {
+    pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndReasonReceiver) {
         let (sender, receiver) = sync_channel(END_REASON_QUEUE_LEN);
-        (Arc::new(Self { sender, gate }), EndReceiver(receiver))
+        (Arc::new(Self { sender, gate }), EndReasonReceiver(receiver))
     }
 
     /// Stops the vCPUs before their next instruction and notifies the owner.
     pub fn post(&self, reason: EndReason) {
-        self.gate.shut(StopReason::End);
+        self.gate.close(StopReason::End);
         // If the queue is full, the machine is already stopping.
         let _ = self.sender.try_send(Some(reason));
     }
@@ -100,7 +100,7 @@ impl EndSender {
     }
 }
 
-impl PowerControl for EndSender {
+impl PowerControl for EndReasonSender {
     fn request(&self, request: PowerRequest) {
         self.post(match request {
             PowerRequest::Reset => EndReason::Reset,
@@ -109,7 +109,7 @@ impl PowerControl for EndSender {
     }
 }
 
-impl VcpuEvents for EndSender {
+impl VcpuEvents for EndReasonSender {
     fn report(&self, event: VcpuEvent) {
         self.post(match event {
             VcpuEvent::Reset => EndReason::Reset,
@@ -120,14 +120,14 @@ impl VcpuEvents for EndSender {
 }
 
 /// The receiving end, held by the machine's owner.
-pub struct EndReceiver(Receiver<Option<EndReason>>);
+pub struct EndReasonReceiver(Receiver<Option<EndReason>>);
 
-impl EndReceiver {
+impl EndReasonReceiver {
     pub fn wait(&self) -> Result<EndReason, RecvError> {
         self.wait_with(|| ())
     }
 
-    /// Waits for an ending. Runs `work` first, and again after each [`EndSender::wake_owner`].
+    /// Waits for an ending. Runs `work` first, and again after each [`EndReasonSender::wake_owner`].
     pub(crate) fn wait_with(&self, mut work: impl FnMut()) -> Result<EndReason, RecvError> {
         loop {
             work();
@@ -152,11 +152,11 @@ impl EndReceiver {
 /// A fully built machine. Its vCPUs run after [`start`](Self::start).
 pub struct Machine {
     /// Memory, the KVM VM and the devices, shared with save sessions.
-    parts: Arc<Parts>,
+    parts: Arc<MachineComponents>,
     vcpus: Vec<Vcpu>,
     threads: Vec<JoinHandle<()>>,
     saves: Arc<SaveManager>,
-    fixed: FixedHandles,
+    built_in_devices: BuiltInDeviceHandles,
     nmi: Arc<dyn NmiSink>,
     /// The graphical console, used if the machine boots firmware.
     screen: Arc<Screen>,
@@ -176,8 +176,8 @@ impl Machine {
     }
 
     /// Handles to the fixed PCI functions.
-    pub fn fixed(&self) -> FixedHandles {
-        self.fixed.clone()
+    pub fn built_in_devices(&self) -> BuiltInDeviceHandles {
+        self.built_in_devices.clone()
     }
 
     /// The panic that the guest kernel has reported, including one reported before a migration.
@@ -193,7 +193,7 @@ impl Machine {
     /// Host address ranges of the guest's memory, including the framebuffer and SMRAM.
     pub fn host_address_ranges(&self) -> Vec<(u64, u64)> {
         let memory = &self.parts.memory;
-        let screen = self.parts.graphics.as_ref().map(|graphics| graphics.memory());
+        let screen = self.parts.graphics.as_ref().map(|graphics| graphics.host_address_range());
         let ram = self.parts.ram().into_iter().filter_map(|range| {
             let start = memory.get_host_address(GuestAddress(range.base)).ok()? as u64;
             Some((start, start + range.size))
@@ -203,12 +203,12 @@ impl Machine {
     }
 
     /// The components that a save needs.
-    pub fn parts(&self) -> Arc<Parts> {
+    pub fn parts(&self) -> Arc<MachineComponents> {
         Arc::clone(&self.parts)
     }
 
     /// Restores the vCPU and device state of an incoming guest, whose memory must already be loaded.
-    pub fn restore(&mut self, payloads: Payloads) -> Result<Vec<CpuId>, PartsError> {
+    pub fn restore(&mut self, payloads: Payloads) -> Result<Vec<CpuId>, MachineStateError> {
         self.parts.restore(&mut self.vcpus, payloads)
     }
 
@@ -219,13 +219,13 @@ impl Machine {
 
     /// Starts the vCPU threads, and returns when each of them can be stopped.
     pub fn start(&mut self) -> Result<(), MachineError> {
-        self.screen.show(self.parts.graphics.as_ref().map(|graphics| graphics.shown()));
+        self.screen.set_display(self.parts.graphics.as_ref().map(|graphics| graphics.display_handles()));
         let (ready_sender, ready_receiver) = sync_channel(self.vcpus.len());
         self.parts.shared.gate.open(StopReason::End);
         let count = self.vcpus.len();
         for (index, vcpu) in self.vcpus.drain(..).enumerate() {
             let ready_sender = ready_sender.clone();
-            let thread = Role::Vcpu
+            let thread = ThreadRole::Vcpu
                 .spawn(&index.to_string(), move || {
                     vcpu.run(|| {
                         // The receiver lives until all threads have reported.
@@ -246,11 +246,11 @@ impl Machine {
 
     /// Stops the vCPUs and drains all I/O. Returns true if no request is left in the kernel, and false if storage does
     /// not respond. The guest's memory stays mapped until the last request completes.
-    pub fn stop(&mut self) -> bool {
-        self.parts.shared.gate.shut(StopReason::End);
+    pub fn stop_and_drain(&mut self) -> bool {
+        self.parts.shared.gate.close(StopReason::End);
         // Abort any save first, because it uses the vCPUs and the disks.
-        self.saves.give_up();
-        self.screen.show(None);
+        self.saves.abort();
+        self.screen.set_display(None);
         self.parts.devices.detach();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -264,7 +264,7 @@ impl Machine {
             variables.flush(Instant::now() + DRAIN_TIMEOUT);
         }
         self.parts.disk_gate.close();
-        self.fixed.stop();
+        self.built_in_devices.stop();
         for nic in self.parts.devices.nics() {
             if let Err(error) = nic.stop() {
                 tracing::error!(nic = nic.name(), %error, "cannot stop a NIC during machine teardown");

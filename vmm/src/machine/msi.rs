@@ -109,7 +109,7 @@ impl MsiSink for KvmMsi {
             .collect();
         if free_gsis.len() < usize::from(vectors) {
             return Err(InterruptError::NoVectors {
-                wanted: vectors,
+                requested: vectors,
                 used: table.routes.len(),
                 limit: MAX_VECTORS as usize,
             });

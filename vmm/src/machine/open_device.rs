@@ -1,7 +1,7 @@
 //! Opens a hot-pluggable device and links its host backend (files or tap) to its guest slot.
 //!
 //! All code that the [`device_manager`](super::device_manager) needs per device kind is here. A new kind adds a variant
-//! of [`Handle`], a variant of [`Backend`] if it needs a new host resource, and an arm in each function.
+//! of [`DeviceHandle`], a variant of [`Backend`] if it needs a new host resource, and an arm in each function.
 
 mod e1000e;
 mod sata;
@@ -21,15 +21,15 @@ use crate::devices::block::files::{FileRequestCallback, FilesRejection};
 use crate::devices::block::profile::DiskProfile;
 use crate::devices::block::{Block, BlockConfig, BlockError, BlockHandle, DiskFaults, DiskFiles};
 use crate::devices::net::{KernelTap, Net, NetConfig, NetError, NetHandle, TapError};
-use crate::firmware::variables::Variables;
+use crate::firmware::variables::UefiVariableStore;
 use crate::interrupt::{IoEvents, MsiSink};
 use crate::lease::Lease;
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::memory::GuestMemory;
-use crate::pci::intx::{Lines, Pin};
-use crate::pci::profile::Profile;
+use crate::pci::intx::{IntxLines, Pin};
+use crate::pci::profile::PciProfile;
 use crate::pci::{PciError, SharedFunction};
-use crate::saved::header::{DeviceShape, DiskShape, NicShape};
+use crate::saved::header::{DeviceHardware, DiskHardware, SavedNicHardware};
 use crate::virtio::pci::TransportError;
 use crate::virtio::{PciAttachment, VirtioDevice, VirtioPci};
 
@@ -93,25 +93,25 @@ impl Storage for BlockHandle {
 }
 
 /// What all devices of a guest share, for the life of the process.
-pub struct Host {
+pub struct DeviceOpener {
     pub gate: Arc<RunGate>,
     pub lease: Arc<Lease>,
-    pub disks: DiskOpener,
+    pub open_block_device: DiskOpener,
     /// The UEFI variable store, which has no slot and is not hot-pluggable.
-    pub variables: Option<Arc<Variables>>,
+    pub variables: Option<Arc<UefiVariableStore>>,
     /// Whether a disk without passed descriptors is opened by path.
     pub opens_paths: bool,
     /// Sends a notice to hostd. Must not block.
     pub notify: Arc<dyn Fn(Notice) + Send + Sync>,
 }
 
-impl Host {
+impl DeviceOpener {
     /// Returns an opener for disks whose requests pass `gate` and whose errors are reported to `faults`.
     pub fn disk_opener(gate: Arc<DiskGate>, faults: Arc<dyn DiskFaults>) -> DiskOpener {
         Self::disk_opener_for(DiskProfile::VERSION_1, gate, faults)
     }
 
-    /// Like [`Host::disk_opener`], for the disks of any machine type.
+    /// Like [`DeviceOpener::disk_opener`], for the disks of any machine type.
     pub(crate) fn disk_opener_for(
         profile: DiskProfile,
         gate: Arc<DiskGate>,
@@ -133,13 +133,13 @@ impl Host {
         if passed_fds.is_empty() && self.opens_paths {
             return Ok(DiskFiles::by_path());
         }
-        DiskFiles::handed(disk, passed_fds, Self::file_requester(&self.notify))
+        DiskFiles::passed(disk, passed_fds, Self::file_requester(&self.notify))
     }
 
     /// Returns a callback that notifies hostd when a disk needs its files.
     pub fn file_requester(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> FileRequestCallback {
         let notify = Arc::clone(notify);
-        Arc::new(move |disk| notify(Notice::FilesWanted { disk: disk.to_owned() }))
+        Arc::new(move |disk| notify(Notice::FilesRequested { disk: disk.to_owned() }))
     }
 
     /// Takes a configured device's backend from the resources that the process was started with.
@@ -172,7 +172,7 @@ impl Host {
             (DeviceConfig::Nic(nic), Some(Backend::NewTap(tap))) => {
                 self.open_nic(nic, Arc::new(KernelTap::adopt_queues(&nic.id, tap)?), nics)
             }
-            (DeviceConfig::Nic(nic), _) => Err(TapError::NotHandedOver { nic: nic.id.clone() }.into()),
+            (DeviceConfig::Nic(nic), _) => Err(TapError::MissingDescriptor { nic: nic.id.clone() }.into()),
         }
     }
 
@@ -184,12 +184,12 @@ impl Host {
     ) -> Result<OpenDevice, PlugError> {
         let (device, handle) = match disk.bus {
             DiskBus::Virtio | DiskBus::Scsi => {
-                let (device, handle) = (self.disks)(disk, files, start_mode)?;
+                let (device, handle) = (self.open_block_device)(disk, files, start_mode)?;
                 (Frontend::Virtio(device), handle)
             }
             DiskBus::Sata => sata::open(self, disk, files, start_mode)?,
         };
-        Ok(OpenDevice { device, handle: Handle::Disk { disk: handle, shared: disk.shared } })
+        Ok(OpenDevice { device, handle: DeviceHandle::Disk { disk: handle, shared: disk.shared } })
     }
 
     fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>, hardware: NicHardware) -> Result<OpenDevice, PlugError> {
@@ -202,21 +202,21 @@ impl Host {
             let (device, handle) = Net::open_on_tap(config, hardware.queue_pairs, &tap, Arc::clone(&self.gate))?;
             (Frontend::Virtio(device), handle)
         };
-        Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })
+        Ok(OpenDevice { device, handle: DeviceHandle::Nic { nic: handle, mac: nic.mac, tap } })
     }
 }
 
 /// The machine resources that a device is connected to.
 #[derive(Clone)]
-pub struct Connections {
+pub struct DeviceWiring {
     pub memory: GuestMemory,
     pub msi: Arc<dyn MsiSink>,
     pub io_events: Arc<dyn IoEvents>,
     /// INTx lines, if the machine has any.
-    pub lines: Option<Arc<Lines>>,
+    pub lines: Option<Arc<IntxLines>>,
 }
 
-impl Connections {
+impl DeviceWiring {
     /// Wraps a device as a PCI function for a slot.
     pub fn connect(&self, slot: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
         let profile = self.version_1_profile();
@@ -236,8 +236,8 @@ impl Connections {
         )
     }
 
-    fn version_1_profile(&self) -> Profile {
-        Profile { is_version_2: false, is_transitional: self.lines.is_some() }
+    fn version_1_profile(&self) -> PciProfile {
+        PciProfile { is_version_2: false, is_transitional: self.lines.is_some() }
     }
 
     /// The INTx pin of the function with this device number on bus 0.
@@ -245,13 +245,13 @@ impl Connections {
         self.lines.as_ref().map(|lines| lines.pin(device_number))
     }
 
-    fn slot_pin(&self, profile: Profile, slot: u8) -> Option<Pin> {
+    fn slot_pin(&self, profile: PciProfile, slot: u8) -> Option<Pin> {
         self.pin(profile.port_address(slot).device())
     }
 
     pub(super) fn create_function(
         &self,
-        profile: Profile,
+        profile: PciProfile,
         attachment: PciAttachment,
         device: Arc<dyn VirtioDevice>,
     ) -> Result<Arc<VirtioPci>, TransportError> {
@@ -267,7 +267,7 @@ impl Connections {
 }
 
 /// Creates the PCI function of an emulated device, with the pin of its slot.
-type FunctionBuilder = Box<dyn FnOnce(&Connections, Option<Pin>) -> Result<SharedFunction, PlugError> + Send>;
+type FunctionBuilder = Box<dyn FnOnce(&DeviceWiring, Option<Pin>) -> Result<SharedFunction, PlugError> + Send>;
 
 /// The guest-facing half of an open device.
 pub(super) enum Frontend {
@@ -280,8 +280,8 @@ impl Frontend {
     /// Connects the device to a machine, as the PCI function of `slot`.
     pub(super) fn connect(
         self,
-        connections: &Connections,
-        profile: Profile,
+        connections: &DeviceWiring,
+        profile: PciProfile,
         slot: u8,
     ) -> Result<SharedFunction, PlugError> {
         let pin = connections.slot_pin(profile, slot);
@@ -297,12 +297,12 @@ impl Frontend {
 /// A device that was opened, before it is connected.
 pub(super) struct OpenDevice {
     pub(super) device: Frontend,
-    pub(super) handle: Handle,
+    pub(super) handle: DeviceHandle,
 }
 
 /// The management handle of a device.
 #[derive(Clone)]
-pub(super) enum Handle {
+pub(super) enum DeviceHandle {
     Disk {
         disk: Arc<BlockHandle>,
         shared: bool,
@@ -315,7 +315,7 @@ pub(super) enum Handle {
     },
 }
 
-impl Handle {
+impl DeviceHandle {
     pub(super) fn backend(&self) -> Backend {
         match self {
             Self::Disk { disk, .. } => Backend::Files(Arc::clone(disk.files())),
@@ -346,7 +346,7 @@ impl Handle {
     }
 
     /// Returns the disk if other hosts can also open it, so that the lease must guard it.
-    pub(super) fn guarded(&self) -> Option<Arc<dyn Quiesce>> {
+    pub(super) fn lease_guarded_disk(&self) -> Option<Arc<dyn Quiesce>> {
         match self {
             Self::Disk { disk, shared: true } => Some(Arc::clone(disk) as Arc<dyn Quiesce>),
             Self::Disk { .. } | Self::Nic { .. } => None,
@@ -354,16 +354,16 @@ impl Handle {
     }
 
     /// The guest-visible properties of the device.
-    pub(super) fn shape(&self, config: DeviceConfig) -> Option<DeviceShape> {
+    pub(super) fn shape(&self, config: DeviceConfig) -> Option<DeviceHardware> {
         match (self, config) {
-            (Self::Disk { disk, .. }, DeviceConfig::Disk(config)) => Some(DeviceShape::Disk(DiskShape {
-                bytes: disk.facts().bytes,
+            (Self::Disk { disk, .. }, DeviceConfig::Disk(config)) => Some(DeviceHardware::Disk(DiskHardware {
+                bytes: disk.file_info().bytes,
                 serial: config.serial,
                 read_only: config.read_only,
                 bus: config.bus,
             })),
             (Self::Nic { .. }, DeviceConfig::Nic(config)) => {
-                Some(DeviceShape::Nic(NicShape { mac: config.mac, mtu: config.mtu }))
+                Some(DeviceHardware::Nic(SavedNicHardware { mac: config.mac, mtu: config.mtu }))
             }
             _ => None,
         }
@@ -378,7 +378,7 @@ impl Handle {
                     return false;
                 }
                 disk.close();
-                disk.end()
+                disk.shut_down()
             }
             Self::Nic { nic, .. } => match nic.stop() {
                 Ok(()) => true,
@@ -392,7 +392,7 @@ impl Handle {
 }
 
 /// Retries until the device is closed or `is_awaited` returns false. Hung storage blocks only the calling thread.
-pub(super) fn close_with_retry(handle: &Handle, should_retry: impl Fn() -> bool) {
+pub(super) fn close_with_retry(handle: &DeviceHandle, should_retry: impl Fn() -> bool) {
     let mut is_first_attempt = true;
     while should_retry() && !handle.try_close() {
         if std::mem::take(&mut is_first_attempt) {

@@ -12,9 +12,9 @@ use vmm_control::{DeviceState, DeviceStatus, DiskConfig, DiskFault, ErrorCode, N
 use super::build::StartMode;
 use super::device_manager::{DeviceManager, OpenFiles};
 use super::inventory_tests::{config, disk};
-use super::open_device::{Connections, DiskOpener, Host};
+use super::open_device::{DeviceOpener, DeviceWiring, DiskOpener};
 use crate::cpu::gate::RunGate;
-use crate::devices::block::disk::FileFacts;
+use crate::devices::block::disk::FileInfo;
 use crate::devices::block::hung_disk_tests::{Remote, hanging};
 use crate::devices::block::{Block, BlockConfig, DiskFaults};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
@@ -24,7 +24,7 @@ use crate::memory::GuestMemory;
 use crate::pci::slot::bits::*;
 use crate::pci::topology::{FIRST_SLOT_DEVICE, MAX_SLOTS, slot_address};
 use crate::pci::{PciAddress, PciBus, PciMap, Topology};
-use crate::saved::header::DeviceShape;
+use crate::saved::header::DeviceHardware;
 use crate::sync::locked;
 use crate::sys::boottime_ns;
 use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, guest_memory};
@@ -38,7 +38,7 @@ const STATUS: u16 = 0x5a;
 struct NoFaults;
 
 impl DiskFaults for NoFaults {
-    fn stopped(&self, fault: DiskFault) {
+    fn report_stop(&self, fault: DiskFault) {
         panic!("unexpected disk fault: {fault:?}");
     }
 }
@@ -71,10 +71,10 @@ fn bench_with(boot: &[&str], setting: Options) -> Fixture {
     let lease = Lease::new(41, None, Arc::clone(&gate), Arc::clone(&disk_gate), Box::new(|_| {})).unwrap();
     let (notice_tx, notices) = channel();
     let notice_tx: Mutex<Sender<Notice>> = Mutex::new(notice_tx);
-    let host = Host {
+    let host = DeviceOpener {
         gate,
         lease: Arc::clone(&lease),
-        disks: disks.unwrap_or_else(|| Host::disk_opener(disk_gate, Arc::new(NoFaults))),
+        open_block_device: disks.unwrap_or_else(|| DeviceOpener::disk_opener(disk_gate, Arc::new(NoFaults))),
         opens_paths: true,
         variables: None,
         notify: Arc::new(move |notice| drop(locked(&notice_tx).send(notice))),
@@ -91,8 +91,8 @@ fn bench(boot: &[&str]) -> Fixture {
     bench_with(boot, setting())
 }
 
-fn connections(memory: &GuestMemory, msi: &Arc<FakeMsi>, io_events: &Arc<FakeIoEvents>) -> Connections {
-    Connections { memory: memory.clone(), msi: msi.clone(), io_events: io_events.clone(), lines: None }
+fn connections(memory: &GuestMemory, msi: &Arc<FakeMsi>, io_events: &Arc<FakeIoEvents>) -> DeviceWiring {
+    DeviceWiring { memory: memory.clone(), msi: msi.clone(), io_events: io_events.clone(), lines: None }
 }
 
 /// Builds the PCI part of a machine, which is all that these tests need.
@@ -216,7 +216,7 @@ impl Fixture {
         let ports: Vec<_> = self.bus.root_functions().filter_map(|(_, function)| function.bridge()).collect();
         let function = ports[usize::from(slot)].child().unwrap();
         let vectors = (0..).map_while(|nth| self.msi.function(nth)).last().unwrap();
-        let mut driver = FakeDriver::of(function, self.memory.clone(), vectors, &[256]);
+        let mut driver = FakeDriver::new(function, self.memory.clone(), vectors, &[256]);
         driver.start();
         driver
     }
@@ -234,7 +234,7 @@ impl Fixture {
         for disk in self.manager.disks() {
             disk.cancel_and_drain(Instant::now() + TEST_TIMEOUT).unwrap();
         }
-        self.manager.forget(true);
+        self.manager.release_handles(true);
     }
 }
 
@@ -314,7 +314,7 @@ fn guest_can_decline_unplug_unless_forced() {
     bench.manager.unplug("root", false).unwrap();
     bench.acknowledge_button(1);
     bench.set_register(1, CONTROL, ATTENTION_OFF | INDICATOR_ON);
-    assert_eq!(bench.next_notice(), Notice::Kept { id: "root".into() });
+    assert_eq!(bench.next_notice(), Notice::UnplugRejected { id: "root".into() });
     assert_eq!(bench.state("root"), Some(DeviceState::Present));
 
     // An unresponsive guest: two requests, then a forced unplug.
@@ -330,7 +330,7 @@ fn guest_can_decline_unplug_unless_forced() {
 fn hung_open_blocks_no_other_device() {
     let (open, may_open) = channel::<()>();
     let may_open = Mutex::new(may_open);
-    let usual = Host::disk_opener(DiskGate::new(), Arc::new(NoFaults));
+    let usual = DeviceOpener::disk_opener(DiskGate::new(), Arc::new(NoFaults));
     let disks: DiskOpener = Box::new(move |disk, files, beginning| {
         if disk.id.starts_with("slow") {
             let _ = locked(&may_open).recv();
@@ -363,14 +363,14 @@ fn hung_open_blocks_no_other_device() {
 fn hanging_data() -> (DiskOpener, Remote) {
     let (backend, remote) = hanging();
     let backend = Mutex::new(Some(backend));
-    let usual = Host::disk_opener(DiskGate::new(), Arc::new(NoFaults));
+    let usual = DeviceOpener::disk_opener(DiskGate::new(), Arc::new(NoFaults));
     let disks: DiskOpener = Box::new(move |disk, files, beginning| {
         let Some(backend) = locked(&backend).take_if(|_| disk.id == "data") else {
             return usual(disk, files, beginning);
         };
-        let facts = FileFacts::plain(DISK_BYTES);
+        let facts = FileInfo::plain(DISK_BYTES);
         let (device, handle) =
-            Block::on_backend(BlockConfig::from(disk), facts, DiskGate::new(), backend, Arc::new(NoFaults));
+            Block::with_backend(BlockConfig::from(disk), facts, DiskGate::new(), backend, Arc::new(NoFaults));
         Ok((device, handle))
     });
     (disks, remote)
@@ -397,7 +397,7 @@ fn unplug_of_hung_disk_waits_for_its_last_request() {
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "other".into() });
     assert_eq!(bench.state("data"), Some(DeviceState::Unplugging));
     let again = bench.manager.plug_disk(bench.image("data"), Vec::new()).unwrap_err().fault();
-    assert_eq!(again.code, ErrorCode::NotNow);
+    assert_eq!(again.code, ErrorCode::InvalidState);
 
     remote.finish();
     remote.wait_flush();
@@ -449,7 +449,7 @@ fn unplug_during_build_applies_to_the_new_machine() {
 fn disk_opened_during_reset_joins_the_next_machine() {
     let (open, may_open) = channel::<()>();
     let may_open = Mutex::new(may_open);
-    let usual = Host::disk_opener(DiskGate::new(), Arc::new(NoFaults));
+    let usual = DeviceOpener::disk_opener(DiskGate::new(), Arc::new(NoFaults));
     let disks: DiskOpener = Box::new(move |disk, files, beginning| {
         let _ = locked(&may_open).recv();
         usual(disk, files, beginning)
@@ -514,7 +514,7 @@ fn saved_shape_lists_the_occupied_slots() {
     let slots = || bench.manager.shapes(&bench.bus).into_keys().collect::<Vec<_>>();
     assert_eq!(slots(), [1]);
     bench.plug(DiskConfig { serial: "s".into(), ..bench.image("data") });
-    let DeviceShape::Disk(data) = bench.manager.shapes(&bench.bus).remove(&2).unwrap() else {
+    let DeviceHardware::Disk(data) = bench.manager.shapes(&bench.bus).remove(&2).unwrap() else {
         panic!("expected a disk");
     };
     assert_eq!((data.bytes, data.serial.as_str(), data.read_only), (DISK_BYTES, "s", false));
@@ -527,7 +527,7 @@ fn saved_shape_lists_the_occupied_slots() {
     bench.manager.unplug("data", false).unwrap();
     bench.acknowledge_button(2);
     assert_eq!(slots(), [1, 2], "the guest still has it");
-    bench.manager.check_settled().unwrap();
+    bench.manager.check_no_plug_in_progress().unwrap();
     bench.power_off(2);
     // The guest has released the disk, but its storage does not respond.
     assert_eq!((slots(), bench.state("data")), (vec![1], Some(DeviceState::Unplugging)));
@@ -543,7 +543,7 @@ fn pending_unplug_is_signaled_before_a_save() {
     let bench = bench(&["root"]);
     {
         // Hold the lock as a starting save does.
-        let _held = bench.manager.hold();
+        let _held = bench.manager.lock_connections();
         bench.manager.unplug("root", false).unwrap();
         assert!(bench.bus.requested_removals().is_empty(), "the plug thread is blocked");
         bench.manager.request_pending_removals(&bench.bus).unwrap();
@@ -571,8 +571,8 @@ fn a_disk_that_was_plugged_is_closed_when_the_lease_ends() {
     wait_until("lease expiry", || bench.lease.phase() == Phase::Quiesced);
     assert!(!is_open(&bench.path("data")));
     let fault = bench.manager.plug_disk(bench.image("more"), Vec::new()).unwrap_err().fault();
-    assert_eq!(fault.code, ErrorCode::NotNow);
-    bench.lease.confirm(41, boottime_ns() + 10_000_000_000).unwrap();
+    assert_eq!(fault.code, ErrorCode::InvalidState);
+    bench.lease.renew(41, boottime_ns() + 10_000_000_000).unwrap();
     wait_until("lease renewal", || bench.lease.phase() == Phase::Valid);
     assert!(is_open(&bench.path("data")) && !is_open(&bench.path("gone")));
     bench.lease.end();
@@ -588,7 +588,7 @@ fn every_slot_of_the_guest_can_be_filled_and_emptied() {
     }
     assert!(most < usize::from(MAX_SLOTS));
     let full = bench.manager.plug_disk(bench.image("more"), Vec::new()).unwrap_err().fault();
-    assert_eq!(full.code, ErrorCode::Taken, "{full}");
+    assert_eq!(full.code, ErrorCode::InUse, "{full}");
     for i in (0..most).rev() {
         bench.manager.unplug(&format!("d{i}"), true).unwrap();
         assert_eq!(bench.next_notice(), Notice::Unplugged { id: format!("d{i}") });

@@ -13,10 +13,10 @@ use crate::cpu::vcpu::Vcpu;
 use crate::cpu::{cpuid, msr};
 use crate::devices::legacy::hotplug::{GPE_MEMORY, GPE_VCPUS};
 use crate::firmware::feature_control;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::saved::header::{Header, HeaderError};
 use crate::saved::incoming::LoadError;
-use crate::saved::parts::PartsError;
+use crate::saved::parts::MachineStateError;
 use crate::sync::locked;
 
 #[derive(Debug, thiserror::Error)]
@@ -70,18 +70,18 @@ impl Machine {
         let added = &header.shape.hotplugged;
         self.limits.check(added).map_err(|error| {
             let total = self.limits.total(added);
-            HeaderError::Differs {
-                what: "size".to_owned(),
+            HeaderError::Mismatch {
+                setting: "size".to_owned(),
                 saved: format!("{} vCPUs and {} bytes", total.vcpus, total.memory_bytes),
-                here: format!("invalid: {error}"),
+                local: format!("invalid: {error}"),
             }
         })?;
-        Ok(self.add_saved_resources(added, header.tsc_khz).map_err(PartsError::from)?)
+        Ok(self.add_saved_resources(added, header.tsc_khz).map_err(MachineStateError::from)?)
     }
 
     fn add_saved_resources(&mut self, added: &Hotplugged, tsc_khz: u32) -> Result<(), KvmError> {
         // KVM synchronizes a new vCPU's TSC with the others only if it is created with their frequency.
-        if self.parts.abilities.scales_tsc && tsc_khz != locked(&self.parts.processor).tsc_khz {
+        if self.parts.vcpu_capabilities.scales_tsc && tsc_khz != locked(&self.parts.guest_cpu).tsc_khz {
             match self.vcpus.is_empty() {
                 true => self.parts.vm.set_default_tsc_khz(tsc_khz)?,
                 false => self.can_synchronize_tsc = false,
@@ -99,13 +99,13 @@ impl Machine {
         self.parts.vm.add_dimm(area.region(), bytes)?;
         let added = self.hotplugged();
         area.advise_dimms(added.memory_bytes());
-        self.fixed.balloon.set_memory_bytes(self.limits.total(&added).memory_bytes);
+        self.built_in_devices.balloon.set_memory_bytes(self.limits.total(&added).memory_bytes);
         Ok(())
     }
 
     /// Creates a vCPU with the first one's features, which may be those of an earlier host.
     fn create_vcpu(&self, index: u16) -> Result<Vcpu, KvmError> {
-        let (base_cpuid, cpu) = (locked(&self.parts.processor).cpuid.clone(), self.parts.shape.cpu());
+        let (base_cpuid, cpu) = (locked(&self.parts.guest_cpu).cpuid.clone(), self.parts.shape.cpu());
         let leaves = cpuid::for_vcpu(&base_cpuid, cpu, index);
         let vcpu = new_vcpu(&self.parts.vm, &self.parts.shared, cpu, index, &leaves)?;
         msr::initialize(vcpu.fd(), &base_cpuid, false)?;
@@ -124,7 +124,7 @@ impl Machine {
                 vcpu.run(|| drop(ready_sender));
             }
         };
-        let thread = Role::Vcpu.spawn(&index.to_string(), run).map_err(ResizeError::Thread)?;
+        let thread = ThreadRole::Vcpu.spawn(&index.to_string(), run).map_err(ResizeError::Thread)?;
         let vcpu = self.create_vcpu(index)?;
         // KVM rebuilds its map of APIC IDs before it lists a new vCPU, so no IPI would arrive. This rebuilds it again.
         let apic = vcpu.fd().get_lapic().map_err(ioctl_failed("read the local APIC state"))?;

@@ -12,31 +12,31 @@ use flate2::write::ZlibEncoder;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh64::xxh64;
 
-pub(crate) const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const COMPRESSION_CHUNK_BYTES: usize = 64 << 10;
 
 /// Compressed pieces, by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SavedPicture(BTreeMap<usize, String>);
+pub(crate) struct SavedChunks(BTreeMap<usize, String>);
 
-impl SavedPicture {
+impl SavedChunks {
     /// Decompresses each piece. Yields `None` for one that is corrupt or whose index is not below `pieces`.
-    pub(crate) fn pieces(&self, pieces: usize) -> impl Iterator<Item = Option<(usize, Vec<u8>)>> {
+    pub(crate) fn decompressed_chunks(&self, pieces: usize) -> impl Iterator<Item = Option<(usize, Vec<u8>)>> {
         self.0.iter().map(move |(index, text)| {
             let compressed = BASE64.decode(text).ok().filter(|_| *index < pieces)?;
             let mut piece = Vec::new();
-            ZlibDecoder::new(&compressed[..]).take(PIECE_BYTES as u64 + 1).read_to_end(&mut piece).ok()?;
-            (piece.len() == PIECE_BYTES).then_some((*index, piece))
+            ZlibDecoder::new(&compressed[..]).take(COMPRESSION_CHUNK_BYTES as u64 + 1).read_to_end(&mut piece).ok()?;
+            (piece.len() == COMPRESSION_CHUNK_BYTES).then_some((*index, piece))
         })
     }
 }
 
 /// The pieces compressed so far, each with the checksum of its input.
 #[derive(Default)]
-pub(crate) struct CompressedPieces(BTreeMap<usize, (u64, String)>);
+pub(crate) struct CompressedChunks(BTreeMap<usize, (u64, String)>);
 
-impl CompressedPieces {
+impl CompressedChunks {
     /// Updates a piece, compressing it only if it has changed.
-    pub(crate) fn look(&mut self, index: usize, piece: &[u8]) {
+    pub(crate) fn update(&mut self, index: usize, piece: &[u8]) {
         if piece.iter().all(|byte| *byte == 0) {
             self.0.remove(&index);
             return;
@@ -51,8 +51,8 @@ impl CompressedPieces {
         self.0.insert(index, (checksum, BASE64.encode(encoder.finish().unwrap_or_default())));
     }
 
-    pub(crate) fn into_saved(self) -> SavedPicture {
-        SavedPicture(self.0.into_iter().map(|(number, (_, text))| (number, text)).collect())
+    pub(crate) fn into_saved(self) -> SavedChunks {
+        SavedChunks(self.0.into_iter().map(|(number, (_, text))| (number, text)).collect())
     }
 }
 
@@ -64,8 +64,8 @@ mod tests {
 
     const PIECES: usize = 4;
 
-    fn update_piece(packed: &mut CompressedPieces, picture: &[u8]) {
-        picture.chunks(PIECE_BYTES).enumerate().for_each(|(number, piece)| packed.look(number, piece));
+    fn update_piece(packed: &mut CompressedChunks, picture: &[u8]) {
+        picture.chunks(COMPRESSION_CHUNK_BYTES).enumerate().for_each(|(number, piece)| packed.update(number, piece));
     }
 
     proptest! {
@@ -73,9 +73,9 @@ mod tests {
 
         /// The data round-trips, whatever is written or cleared after the first pass.
         #[test]
-        fn framebuffer_round_trips(drawn in prop::collection::vec((0..PIECES * PIECE_BYTES, any::<u8>()), 0..20), late in 0usize..20) {
-            let mut picture = vec![0; PIECES * PIECE_BYTES];
-            let mut packed = CompressedPieces::default();
+        fn framebuffer_round_trips(drawn in prop::collection::vec((0..PIECES * COMPRESSION_CHUNK_BYTES, any::<u8>()), 0..20), late in 0usize..20) {
+            let mut picture = vec![0; PIECES * COMPRESSION_CHUNK_BYTES];
+            let mut packed = CompressedChunks::default();
             for (number, (at, value)) in drawn.iter().enumerate() {
                 if number == late {
                     update_piece(&mut packed, &picture);
@@ -83,10 +83,10 @@ mod tests {
                 picture[*at] = *value;
             }
             update_piece(&mut packed, &picture);
-            let mut restored = vec![0; PIECES * PIECE_BYTES];
-            for piece in packed.into_saved().pieces(PIECES) {
+            let mut restored = vec![0; PIECES * COMPRESSION_CHUNK_BYTES];
+            for piece in packed.into_saved().decompressed_chunks(PIECES) {
                 let (number, piece) = piece.expect("a saved piece is valid");
-                restored[number * PIECE_BYTES..][..PIECE_BYTES].copy_from_slice(&piece);
+                restored[number * COMPRESSION_CHUNK_BYTES..][..COMPRESSION_CHUNK_BYTES].copy_from_slice(&piece);
             }
             prop_assert!(restored == picture);
         }
@@ -94,13 +94,13 @@ mod tests {
 
     #[test]
     fn invalid_pieces_are_rejected() {
-        let mut packed = CompressedPieces::default();
-        packed.look(1, &[7; PIECE_BYTES]);
+        let mut packed = CompressedChunks::default();
+        packed.update(1, &[7; COMPRESSION_CHUNK_BYTES]);
         let saved = packed.into_saved();
-        assert!(saved.pieces(2).all(|piece| piece.is_some()));
-        assert!(saved.pieces(1).all(|piece| piece.is_none()), "index out of range");
-        let mut short = CompressedPieces::default();
-        short.look(0, &[7; 99]);
-        assert!(short.into_saved().pieces(1).all(|piece| piece.is_none()));
+        assert!(saved.decompressed_chunks(2).all(|piece| piece.is_some()));
+        assert!(saved.decompressed_chunks(1).all(|piece| piece.is_none()), "index out of range");
+        let mut short = CompressedChunks::default();
+        short.update(0, &[7; 99]);
+        assert!(short.into_saved().decompressed_chunks(1).all(|piece| piece.is_none()));
     }
 }

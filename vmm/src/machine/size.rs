@@ -58,7 +58,7 @@ pub(crate) struct SizeLimits {
 }
 
 impl SizeLimits {
-    pub(crate) fn of(config: &VmmConfig) -> Self {
+    pub(crate) fn from_config(config: &VmmConfig) -> Self {
         Self {
             start: GuestSize { vcpus: config.vcpus, memory_bytes: config.memory_bytes },
             max: GuestSize { vcpus: config.max_vcpus(), memory_bytes: config.max_memory_bytes() },
@@ -136,7 +136,7 @@ pub(crate) mod tests {
 
     #[test]
     fn requests_are_totals_and_never_remove_anything() {
-        let (limits, mut added) = (SizeLimits::of(&config()), Hotplugged::default());
+        let (limits, mut added) = (SizeLimits::from_config(&config()), Hotplugged::default());
         for requested in [size(2, 1024), size(2, 1024), size(1, 512), size(4, 0), size(0, 4096)] {
             added = limits.plan(&added, requested).unwrap();
         }
@@ -146,7 +146,7 @@ pub(crate) mod tests {
 
     #[test]
     fn resources_beyond_the_limits_are_rejected() {
-        let limits = SizeLimits::of(&config());
+        let limits = SizeLimits::from_config(&config());
         limits.check(&Hotplugged { vcpus: 3, dimms: vec![128 * MIB; 16] }).unwrap();
         for (vcpus, dimms, expected) in [
             (4, vec![], "5 vCPUs exceed the guest's maximum of 4"),
@@ -175,7 +175,8 @@ pub(crate) mod tests {
             (VmmConfig { pci_devices: vec![device], ..config() }, "PCI devices", [false, true]),
         ] {
             assert!(config.check().unwrap_err().to_string().contains(setting), "{setting}");
-            let plans = [size(2, 512), size(1, 640)].map(|to| SizeLimits::of(&config).plan(&Hotplugged::default(), to));
+            let plans = [size(2, 512), size(1, 640)]
+                .map(|to| SizeLimits::from_config(&config).plan(&Hotplugged::default(), to));
             assert_eq!(plans.map(|plan| plan.is_err_and(|error| error.to_string().contains(setting))), is_rejected);
         }
     }

@@ -10,26 +10,26 @@ use vmm_control::VmmConfig;
 
 use super::build::MachineError;
 use super::kvm::{KvmError, KvmVm};
-use super::layout::{PORT_PM_BASE, Window};
-use super::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
+use super::layout::{AddressRange, PORT_PM_BASE};
+use super::saved_framebuffer::{COMPRESSION_CHUNK_BYTES, CompressedChunks, SavedChunks};
 use crate::bus::{MmioBus, PioBus};
 use crate::cpu::vcpu::{VcpuEvent, VcpuEvents};
 use crate::devices::legacy::rtc::RealTimeClock;
 use crate::error::chain;
 use crate::firmware::smi::{self, CommandPorts, EnablePorts, SavedSmi, Smi};
-use crate::pci::SmmSwitches;
+use crate::pci::SmmControl;
 use crate::pci::smram::TSEG_BYTES;
 use crate::state::Version;
 use crate::sync::locked;
 
-const PIECE_COUNT: usize = TSEG_BYTES as usize / PIECE_BYTES;
+const CHUNK_COUNT: usize = TSEG_BYTES as usize / COMPRESSION_CHUNK_BYTES;
 
 /// Limits beyond which the firmware runs out of SMRAM.
 const MAX_MEMORY_BYTES: u64 = 1 << 40;
 const MAX_VCPUS: u16 = 64;
 
 /// Checks that the guest is within the size limits for SMM.
-pub fn fits(config: &VmmConfig) -> Result<(), KvmError> {
+pub fn check_guest_size(config: &VmmConfig) -> Result<(), KvmError> {
     match config.max_memory_bytes() <= MAX_MEMORY_BYTES && config.vcpus <= MAX_VCPUS {
         true => Ok(()),
         false => Err(KvmError::TooLargeForSmm),
@@ -37,7 +37,7 @@ pub fn fits(config: &VmmConfig) -> Result<(), KvmError> {
 }
 
 /// Checks that this host's KVM supports SMM.
-pub fn check(kvm: &Kvm) -> Result<(), KvmError> {
+pub fn check_kvm_support(kvm: &Kvm) -> Result<(), KvmError> {
     match kvm.check_extension(Cap::X86Smm) {
         true => Ok(()),
         false => Err(KvmError::NoSmm),
@@ -54,7 +54,7 @@ pub struct InvalidSmramState;
 pub struct SavedSmm {
     version: Version<1>,
     smi: SavedSmi,
-    memory: SavedPicture,
+    memory: SavedChunks,
 }
 
 pub struct Smm {
@@ -67,13 +67,13 @@ pub struct Smm {
     /// Devices that a vCPU can reach only in SMM.
     pub mmio: Arc<MmioBus>,
     /// The compressed SMRAM, while a save is in progress.
-    packed: Mutex<CompressedPieces>,
+    compressed: Mutex<CompressedChunks>,
 }
 
 impl Smm {
     pub fn add(
         vm: &Arc<KvmVm>,
-        tseg: Window,
+        tseg: AddressRange,
         pio: &PioBus,
         clock: &Mutex<RealTimeClock>,
         events: Arc<dyn VcpuEvents>,
@@ -85,8 +85,8 @@ impl Smm {
         pio.insert(smi::PORT.into(), smi::PORTS, Arc::new(Mutex::new(CommandPorts(Arc::clone(&smi)))))?;
         let enable = Arc::new(Mutex::new(EnablePorts(Arc::clone(&smi))));
         pio.insert((PORT_PM_BASE + smi::ENABLE).into(), smi::ENABLE_PORTS, enable)?;
-        let (vm, mmio, packed) = (Arc::clone(vm), MmioBus::new(), Mutex::default());
-        Ok(Arc::new(Self { vm, events, base: tseg.base, memory, smi, mmio, packed }))
+        let (vm, mmio, compressed) = (Arc::clone(vm), MmioBus::new(), Mutex::default());
+        Ok(Arc::new(Self { vm, events, base: tseg.base, memory, smi, mmio, compressed }))
     }
 
     /// The host address range of SMRAM.
@@ -97,34 +97,37 @@ impl Smm {
 
     /// Compresses SMRAM ahead of a save, to shorten the pause.
     pub fn prepare_save(&self) {
-        let mut compressed = locked(&self.packed);
-        let mut piece = vec![0; PIECE_BYTES];
-        for number in 0..PIECE_COUNT {
-            if let Ok(memory) = self.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES) {
+        let mut compressed = locked(&self.compressed);
+        let mut piece = vec![0; COMPRESSION_CHUNK_BYTES];
+        for number in 0..CHUNK_COUNT {
+            if let Ok(memory) = self.memory.get_slice(number * COMPRESSION_CHUNK_BYTES, COMPRESSION_CHUNK_BYTES) {
                 memory.copy_to(&mut piece);
-                compressed.look(number, &piece);
+                compressed.update(number, &piece);
             }
         }
     }
 
     pub fn save(&self) -> SavedSmm {
         self.prepare_save();
-        let memory = std::mem::take(&mut *locked(&self.packed)).into_saved();
+        let memory = std::mem::take(&mut *locked(&self.compressed)).into_saved();
         SavedSmm { version: Version, smi: locked(&self.smi).save(), memory }
     }
 
     pub fn restore(&self, saved: &SavedSmm) -> Result<(), InvalidSmramState> {
         locked(&self.smi).restore(saved.smi);
-        for piece in saved.memory.pieces(PIECE_COUNT) {
+        for piece in saved.memory.decompressed_chunks(CHUNK_COUNT) {
             let (number, piece) = piece.ok_or(InvalidSmramState)?;
-            self.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES).map_err(|_| InvalidSmramState)?.copy_from(&piece);
+            self.memory
+                .get_slice(number * COMPRESSION_CHUNK_BYTES, COMPRESSION_CHUNK_BYTES)
+                .map_err(|_| InvalidSmramState)?
+                .copy_from(&piece);
         }
         Ok(())
     }
 }
 
-impl SmmSwitches for Smm {
-    fn smram_is_open(&self, is_open: bool) {
+impl SmmControl for Smm {
+    fn set_smram_open(&self, is_open: bool) {
         if let Err(error) = self.vm.map_smram(self.base, &self.memory, is_open) {
             // Stop the guest, which would otherwise rely on a Secure Boot that is not enforced.
             let message = format!("cannot open or close the firmware's SMRAM: {}", chain(&error));
@@ -132,8 +135,8 @@ impl SmmSwitches for Smm {
         }
     }
 
-    fn smi_is_locked(&self, is_locked: bool) {
-        locked(&self.smi).lock(is_locked);
+    fn set_smi_locked(&self, is_locked: bool) {
+        locked(&self.smi).set_locked(is_locked);
     }
 }
 
@@ -155,10 +158,10 @@ mod tests {
 
     fn guest() -> Guest {
         let kvm = kvm::open().unwrap();
-        check(&kvm).unwrap();
-        let layout = Layout::of(MachineType::QUefi1, 64 << 20, 64 << 20).with_smm(true);
+        check_kvm_support(&kvm).unwrap();
+        let layout = Layout::for_machine(MachineType::QUefi1, 64 << 20, 64 << 20).with_smm(true);
         let memory = allocate(&layout, None).unwrap();
-        let vm = KvmVm::with(&kvm, &memory, layout.holes(), true).unwrap();
+        let vm = KvmVm::with_layout(&kvm, &memory, layout.holes(), true).unwrap();
         let clock = Mutex::new(RealTimeClock::default());
         let smm = Smm::add(&vm, layout.tseg().unwrap(), &PioBus::new(), &clock, Arc::new(NoFaults)).unwrap();
         Guest { smm, vm, _memory: memory }

@@ -33,17 +33,17 @@ pub(super) fn map(base: GuestAddress, size: usize) -> Result<GuestRegion, FromRa
             return Ok(region);
         }
         drop(region);
-        spacers.push(Spacer::new(start + size - misalignment, misalignment));
+        spacers.push(PaddingMapping::new(start + size - misalignment, misalignment));
     }
 }
 
 /// Occupies address space, but no memory, until it is dropped.
-struct Spacer {
+struct PaddingMapping {
     start: *mut c_void,
     bytes: usize,
 }
 
-impl Spacer {
+impl PaddingMapping {
     fn new(hint: usize, bytes: usize) -> Option<Self> {
         // SAFETY: without MAP_FIXED the address is only a hint, so no existing mapping is replaced.
         let start = unsafe { mmap_anonymous(hint as *mut c_void, bytes, ProtFlags::empty(), MapFlags::PRIVATE) };
@@ -51,7 +51,7 @@ impl Spacer {
     }
 }
 
-impl Drop for Spacer {
+impl Drop for PaddingMapping {
     fn drop(&mut self) {
         // SAFETY: the range is this spacer's own mapping, and nothing refers to it.
         let _ = unsafe { munmap(self.start, self.bytes) };

@@ -9,7 +9,7 @@ use vm_memory::bitmap::AtomicBitmap;
 use vm_memory::{GuestAddress, MmapRegion};
 
 use super::{GuestMemory, GuestRegion, MemoryError, aligned};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 
 const PAGE_BYTES: usize = 4096;
 
@@ -20,7 +20,7 @@ pub(crate) struct HotplugArea {
 
 impl HotplugArea {
     /// Maps the area, and appends it to `memory`.
-    pub(crate) fn add(memory: &mut GuestMemory, window: Window, is_mergeable: bool) -> Result<Self, MemoryError> {
+    pub(crate) fn add(memory: &mut GuestMemory, window: AddressRange, is_mergeable: bool) -> Result<Self, MemoryError> {
         let map_error = |source| MemoryError::Map { bytes: window.size, source };
         let mut region = aligned::map(GuestAddress(window.base), window.size as usize).map_err(map_error)?;
         release_bitmap(&mut region);
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn the_dirty_bitmap_is_not_resident_until_a_device_writes() {
         let mut memory = crate::memory::allocate(&Layout::new(16 << 20, 16 << 20), None).unwrap();
-        let area = HotplugArea::add(&mut memory, Window { base: 4 << 30, size: 32 << 30 }, false).unwrap();
+        let area = HotplugArea::add(&mut memory, AddressRange { base: 4 << 30, size: 32 << 30 }, false).unwrap();
         let pages = bitmap_pages(area.region()).unwrap();
         assert!(pages.len() >= (1 << 20) - PAGE_BYTES);
         let resident = || {

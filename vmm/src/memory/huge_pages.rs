@@ -32,7 +32,7 @@ pub enum HugePagesError {
     },
     #[error(
         "the guest needs {needed} huge pages of {size} and the host has {} free; increase nr_hugepages in {}, or \
-         start the guest without huge pages", format_count(*.free), pool(*.pages).display()
+         start the guest without huge pages", format_count(*.free), pool_path(*.pages).display()
     )]
     TooFew {
         pages: HugePages,
@@ -59,39 +59,40 @@ fn size_label(pages: HugePages) -> &'static str {
     }
 }
 
-fn pool(pages: HugePages) -> PathBuf {
+fn pool_path(pages: HugePages) -> PathBuf {
     Path::new(POOLS_DIR).join(format!("hugepages-{}kB", pages.bytes() / 1024))
 }
 
-fn count(pages: HugePages, name: &str) -> Option<u64> {
-    std::fs::read_to_string(pool(pages).join(name)).ok()?.trim().parse().ok()
+fn read_pool_counter(pages: HugePages, name: &str) -> Option<u64> {
+    std::fs::read_to_string(pool_path(pages).join(name)).ok()?.trim().parse().ok()
 }
 
 /// Number of pages of this size that are neither used nor reserved. `None` if the kernel lacks the size.
-pub fn free(pages: HugePages) -> Option<u64> {
-    Some(count(pages, "free_hugepages")?.saturating_sub(count(pages, "resv_hugepages")?))
+pub fn free_pages(pages: HugePages) -> Option<u64> {
+    Some(read_pool_counter(pages, "free_hugepages")?.saturating_sub(read_pool_counter(pages, "resv_hugepages")?))
 }
 
 /// The free pages plus the surplus pages that the kernel may still allocate on demand.
-fn available(pages: HugePages) -> Option<u64> {
-    let overcommit_pages = count(pages, "nr_overcommit_hugepages")?.saturating_sub(count(pages, "surplus_hugepages")?);
-    Some(free(pages)?.saturating_add(overcommit_pages))
+fn available_pages(pages: HugePages) -> Option<u64> {
+    let overcommit_pages = read_pool_counter(pages, "nr_overcommit_hugepages")?
+        .saturating_sub(read_pool_counter(pages, "surplus_hugepages")?);
+    Some(free_pages(pages)?.saturating_add(overcommit_pages))
 }
 
 /// One guest's huge pages, kept across resets. They return to the host when this and the last machine are dropped.
-pub struct Reserved {
+pub struct HugePageReservation {
     file: Arc<File>,
     used: AtomicBool,
 }
 
 /// The huge pages as passed to one machine.
-pub(super) struct Pages {
+pub(super) struct ReservedPages {
     pub file: Arc<File>,
     /// Whether they hold data of an earlier machine.
     pub were_used: bool,
 }
 
-impl Reserved {
+impl HugePageReservation {
     /// Allocates `bytes` of zeroed huge pages.
     pub fn take_from_host(pages: HugePages, bytes: u64) -> Result<Self, HugePagesError> {
         Self::take_from_nodes(pages, bytes, &[])
@@ -104,11 +105,11 @@ impl Reserved {
 
     /// Returns the pages for the next machine. Waits until the old machine's device threads have released them, because
     /// a late write would corrupt the new machine's memory.
-    pub(super) fn take(&self) -> Result<Pages, HugePagesError> {
+    pub(super) fn take(&self) -> Result<ReservedPages, HugePagesError> {
         for _ in 0..RELEASE_POLL_ATTEMPTS {
             if Arc::strong_count(&self.file) == 1 {
                 let were_used = self.used.swap(true, Ordering::Relaxed);
-                return Ok(Pages { file: Arc::clone(&self.file), were_used });
+                return Ok(ReservedPages { file: Arc::clone(&self.file), were_used });
             }
             std::thread::sleep(RELEASE_POLL_INTERVAL);
         }
@@ -183,11 +184,11 @@ fn reserve(pages: HugePages, bytes: u64, host_nodes: &[u16]) -> Result<File, Hug
         pages,
         size: size_label(pages),
         needed: needed_pages,
-        free: free(pages),
+        free: free_pages(pages),
         source: error.into(),
     };
     // Fail early: a doomed attempt would temporarily take the last free pages from other guests.
-    if available(pages).is_some_and(|obtainable| obtainable < needed_pages) {
+    if available_pages(pages).is_some_and(|obtainable| obtainable < needed_pages) {
         return Err(too_few_error(rustix::io::Errno::NOSPC));
     }
     let file = File::from(fd);
@@ -206,14 +207,16 @@ mod tests {
 
     use super::*;
     use crate::machine::layout::Layout;
-    use crate::memory::{allocate, is_reserved};
+    use crate::memory::{allocate, has_reserved_huge_pages};
 
     const GIB: u64 = 1 << 30;
 
     #[test]
     fn too_many_pages_are_rejected_with_hugetlb() {
         // More than any host has.
-        let Err(error) = Reserved::take_from_host(HugePages::Mib2, 16 << 40) else { panic!("16 TiB of huge pages") };
+        let Err(error) = HugePageReservation::take_from_host(HugePages::Mib2, 16 << 40) else {
+            panic!("16 TiB of huge pages")
+        };
         let message = error.to_string();
         match error {
             HugePagesError::TooFew { needed, .. } => {
@@ -229,13 +232,13 @@ mod tests {
     fn pages_are_preallocated_and_zeroed_for_each_machine_with_huge_pages() {
         let pages = 8;
         let bytes = pages * HugePages::Mib2.bytes();
-        let reserved = Reserved::take_from_host(HugePages::Mib2, bytes).unwrap();
+        let reserved = HugePageReservation::take_from_host(HugePages::Mib2, bytes).unwrap();
         let blocks_of_512 = rustix::fs::fstat(&*reserved.file).unwrap().st_blocks as u64;
         assert_eq!(blocks_of_512 * 512, bytes, "all pages are preallocated");
         let layout = Layout::new(bytes, bytes);
         for _ in 0..2 {
             let memory = allocate(&layout, Some(&reserved)).unwrap();
-            assert!(is_reserved(&memory));
+            assert!(has_reserved_huge_pages(&memory));
             let last = GuestAddress(bytes - 1);
             assert_eq!(memory.read_obj::<u8>(last).unwrap(), 0, "the memory is zeroed for each machine");
             memory.write_obj(7u8, last).unwrap();
@@ -244,6 +247,6 @@ mod tests {
 
     #[test]
     fn plain_memory_is_not_reserved() {
-        assert!(!is_reserved(&allocate(&Layout::new(GIB, GIB), None).unwrap()));
+        assert!(!has_reserved_huge_pages(&allocate(&Layout::new(GIB, GIB), None).unwrap()));
     }
 }

@@ -12,7 +12,7 @@ use crate::machine::layout::Layout;
 
 /// Sets the policy of each node's RAM. It applies to pages that are faulted in later, also after the balloon has freed
 /// them. Does nothing without `host_nodes`.
-pub(crate) fn place(memory: &GuestMemory, layout: &Layout, host_nodes: &[u16]) -> Result<(), MemoryError> {
+pub(crate) fn bind_to_host_nodes(memory: &GuestMemory, layout: &Layout, host_nodes: &[u16]) -> Result<(), MemoryError> {
     for (node, range) in layout.numa_ranges() {
         let Some(&host_node) = host_nodes.get(usize::from(node)) else { continue };
         let start = memory.get_host_address(GuestAddress(range.base)).map_err(io::Error::other);
@@ -60,7 +60,7 @@ mod tests {
         let layout = Layout::new(6 << 30, 6 << 30).with_numa_nodes(2);
         let memory = allocate(&layout, None).unwrap();
         // No host has node 1023, so only the two ranges of the first guest node get a policy.
-        let error = place(&memory, &layout, &[0, 1023]).unwrap_err().to_string();
+        let error = bind_to_host_nodes(&memory, &layout, &[0, 1023]).unwrap_err().to_string();
         assert!(error.contains("guest NUMA node 1 on host node 1023"), "{error}");
         let maps = std::fs::read_to_string("/proc/self/numa_maps").unwrap();
         let policies = [0, 4 << 30, 5 << 30].map(|address| {

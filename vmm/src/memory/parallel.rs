@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use rustix::thread::{Pid, gettid, sched_getaffinity};
 
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 
 /// More threads would only compete for memory bandwidth.
 const MAX_THREADS: u32 = 16;
@@ -22,7 +22,7 @@ pub(super) fn for_each_range(
     let bytes_per_thread = bytes.div_ceil(threads.into()).next_multiple_of(granule).max(granule);
     let spawn = |start: u64| {
         let job = job.clone();
-        Role::Prefault.spawn("", move || (gettid(), job(start..bytes.min(start + bytes_per_thread))))
+        ThreadRole::Prefault.spawn("", move || (gettid(), job(start..bytes.min(start + bytes_per_thread))))
     };
     let spawned: Vec<_> = (0..bytes).step_by(bytes_per_thread as usize).map(spawn).collect();
     let (mut thread_ids, mut result) = (Vec::new(), Ok(()));

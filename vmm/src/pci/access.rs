@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::root_port::PORTS;
+use super::root_port::IO_PORT_RANGE;
 use super::{PciAddress, PciBus, PciError};
 use crate::bus::{MmioBus, MmioDevice, PioBus, PioDevice};
 
@@ -79,11 +79,11 @@ struct PortWindow(Arc<PciBus>);
 
 impl PioDevice for PortWindow {
     fn read(&mut self, port_offset: u16, data: &mut [u8]) {
-        self.0.port_read(PORTS.start as u16 + port_offset, data);
+        self.0.port_read(IO_PORT_RANGE.start as u16 + port_offset, data);
     }
 
     fn write(&mut self, port_offset: u16, data: &[u8]) {
-        self.0.port_write(PORTS.start as u16 + port_offset, data);
+        self.0.port_write(IO_PORT_RANGE.start as u16 + port_offset, data);
     }
 }
 
@@ -94,7 +94,7 @@ impl PciBus {
         pio.insert(u64::from(CONFIG_PORT), u64::from(CONFIG_PORTS), Arc::new(Mutex::new(ports)))?;
         if self.forwards_io_ports() {
             let window = Arc::new(Mutex::new(PortWindow(Arc::clone(self))));
-            pio.insert(PORTS.start, PORTS.end - PORTS.start, window)?;
+            pio.insert(IO_PORT_RANGE.start, IO_PORT_RANGE.end - IO_PORT_RANGE.start, window)?;
         }
         let map = self.map();
         let ecam = match map.serves_firmware() {

@@ -4,6 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+const CONFIG_PORT_ENABLE: u32 = 0x8000_0000;
+const CONFIG_PORT_REGISTER_MASK: u32 = 0xfc;
+const ECAM_REGISTER_MASK: u64 = 0xfff;
+
 /// The address of a function in the guest's only PCI segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PciAddress {
@@ -42,10 +46,10 @@ impl PciAddress {
 
     /// From the value latched at port 0xCF8: (address, register), `None` while the enable bit is clear.
     pub fn from_config_port(latched: u32) -> Option<(Self, u16)> {
-        let enabled = latched & 0x8000_0000 != 0;
+        let enabled = latched & CONFIG_PORT_ENABLE != 0;
         enabled.then_some((
             Self { bus: (latched >> 16) as u8, device: (latched >> 11) as u8 & 31, function: (latched >> 8) as u8 & 7 },
-            (latched & 0xfc) as u16,
+            (latched & CONFIG_PORT_REGISTER_MASK) as u16,
         ))
     }
 
@@ -53,7 +57,7 @@ impl PciAddress {
     pub fn from_ecam_offset(offset: u64) -> (Self, u16) {
         (
             Self { bus: (offset >> 20) as u8, device: (offset >> 15) as u8 & 31, function: (offset >> 12) as u8 & 7 },
-            (offset & 0xfff) as u16,
+            (offset & ECAM_REGISTER_MASK) as u16,
         )
     }
 }

@@ -11,6 +11,12 @@ use super::bar::{Bar, BarKind, BarRange};
 use crate::bus::read_registers;
 use crate::state::Version;
 
+const ID_REGISTERS: Range<usize> = 0..0x04;
+const REVISION_AND_CLASS: Range<usize> = 0x08..0x0c;
+const BARS_AND_SUBSYSTEM: Range<usize> = 0x10..0x30;
+const HEADER_TYPE_ENDPOINT: u8 = 0;
+const HEADER_TYPE_BRIDGE: u8 = 1;
+
 const BAR_ADDRESS_MASK: u32 = !0xf;
 
 /// Conventional configuration space. Extended space (to 4 KiB) reads as zero.
@@ -52,7 +58,7 @@ const FIRST_CAPABILITY: usize = 0x40;
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ConfigError {
     #[error("configuration space is too small for capability {id:#04x} of {len} bytes")]
-    NoRoom { id: u8, len: usize },
+    NoCapabilitySpace { id: u8, len: usize },
     #[error("saved configuration space is {found} bytes, not {CONFIG_BYTES}")]
     Length { found: usize },
     #[error(
@@ -92,7 +98,7 @@ pub struct ConfigSpace {
 /// Registers that become read-only once a lock bit is set.
 #[derive(Debug, Clone)]
 struct Lock {
-    at: usize,
+    offset: usize,
     bit: u8,
     registers: Range<usize>,
 }
@@ -111,12 +117,12 @@ fn put(registers: &mut [u8; CONFIG_BYTES], offset: u16, value: &[u8]) {
 impl ConfigSpace {
     /// A type 0 header.
     pub fn endpoint(identity: Identity) -> Self {
-        Self::new(identity, 0)
+        Self::new(identity, HEADER_TYPE_ENDPOINT)
     }
 
     /// A type 1 header, whose windows and bus numbers its owner declares.
     pub fn bridge(identity: Identity) -> Self {
-        Self::new(identity, 1)
+        Self::new(identity, HEADER_TYPE_BRIDGE)
     }
 
     fn new(identity: Identity, header_type: u8) -> Self {
@@ -142,8 +148,8 @@ impl ConfigSpace {
             space.init_u16(register::SUBSYSTEM_VENDOR, vendor);
             space.init_u16(register::SUBSYSTEM_ID, id);
         }
-        space.allow_u16(register::COMMAND, command::WRITABLE);
-        space.allow_u16(register::INTERRUPT_LINE, 0x00ff);
+        space.set_writable_u16(register::COMMAND, command::WRITABLE);
+        space.set_writable_u16(register::INTERRUPT_LINE, 0x00ff);
         space
     }
 
@@ -166,11 +172,11 @@ impl ConfigSpace {
     }
 
     /// Lets the guest change the bits of `mask`.
-    pub fn allow_u16(&mut self, offset: u16, mask: u16) {
+    pub fn set_writable_u16(&mut self, offset: u16, mask: u16) {
         put(&mut self.writable, offset, &mask.to_le_bytes());
     }
 
-    pub fn allow_u32(&mut self, offset: u16, mask: u32) {
+    pub fn set_writable_u32(&mut self, offset: u16, mask: u32) {
         put(&mut self.writable, offset, &mask.to_le_bytes());
     }
 
@@ -180,13 +186,13 @@ impl ConfigSpace {
     }
 
     /// Once the guest has set this bit, it can change none of these registers until the next reset.
-    pub fn lock_by(&mut self, offset: u16, bit: u8, registers: Range<u16>) {
+    pub fn add_lock_bit(&mut self, offset: u16, bit: u8, registers: Range<u16>) {
         let registers = registers.start.into()..registers.end.into();
-        self.locks.push(Lock { at: offset.into(), bit, registers });
+        self.locks.push(Lock { offset: offset.into(), bit, registers });
     }
 
     fn is_locked(&self, index: usize) -> bool {
-        self.locks.iter().any(|lock| lock.registers.contains(&index) && self.bytes[lock.at] & lock.bit != 0)
+        self.locks.iter().any(|lock| lock.registers.contains(&index) && self.bytes[lock.offset] & lock.bit != 0)
     }
 
     /// Changes a register from the device's side, until the next reset.
@@ -207,7 +213,7 @@ impl ConfigSpace {
     /// Keeps the interrupt line register of a NIC at 0. INTx reaches only the I/O APIC, and a PXE boot loader that finds
     /// a line there waits for the PIC instead of polling.
     pub(crate) fn hide_interrupt_line(&mut self) {
-        self.allow_u16(register::INTERRUPT_LINE, 0);
+        self.set_writable_u16(register::INTERRUPT_LINE, 0);
     }
 
     pub fn u8(&self, offset: u16) -> u8 {
@@ -228,7 +234,7 @@ impl ConfigSpace {
         let offset = self.next_free;
         let end = offset + 2 + body.len();
         if end > CONFIG_BYTES {
-            return Err(ConfigError::NoRoom { id, len: body.len() + 2 });
+            return Err(ConfigError::NoCapabilitySpace { id, len: body.len() + 2 });
         }
         self.init_u8(self.last_link as u16, offset as u8);
         self.init_u8(offset as u16, id);
@@ -248,23 +254,23 @@ impl ConfigSpace {
         let offset = bar.register();
         let mask = !(bar.size - 1);
         self.init_u32(offset, bar.kind.flag_bits());
-        self.allow_u32(offset, mask as u32 & BAR_ADDRESS_MASK);
+        self.set_writable_u32(offset, mask as u32 & BAR_ADDRESS_MASK);
         if bar.kind == BarKind::Prefetchable64 {
-            self.allow_u32(offset + 4, (mask >> 32) as u32);
+            self.set_writable_u32(offset + 4, (mask >> 32) as u32);
         }
         if bar.kind == BarKind::Ports {
-            self.allow_u16(register::COMMAND, command::WRITABLE | command::IO);
+            self.set_writable_u16(register::COMMAND, command::WRITABLE | command::IO);
         }
         self.bars.push(bar);
     }
 
     /// Memory ranges that the function currently decodes; none while memory decoding is off.
-    pub fn decoded(&self) -> Vec<BarRange> {
+    pub fn decoded_bars(&self) -> Vec<BarRange> {
         self.ranges(command::MEMORY, |kind| kind != BarKind::Ports)
     }
 
     /// Memory ranges of the BARs that have an address, also while memory decoding is off.
-    pub(crate) fn assigned(&self) -> Vec<BarRange> {
+    pub(crate) fn assigned_bars(&self) -> Vec<BarRange> {
         self.assigned_ranges(|kind| kind != BarKind::Ports)
     }
 
@@ -331,7 +337,10 @@ impl ConfigSpace {
         let bytes: [u8; CONFIG_BYTES] =
             saved.bytes.as_slice().try_into().map_err(|_| ConfigError::Length { found: saved.bytes.len() })?;
         // The identity, the shape of the header and the chain of capabilities.
-        let read_only_offsets = (0..0x04).chain(0x08..0x0c).chain([0x0e, 0x34]).chain(self.capability_headers());
+        let read_only_offsets = ID_REGISTERS
+            .chain(REVISION_AND_CLASS)
+            .chain([register::HEADER_TYPE, register::CAPABILITIES].map(usize::from))
+            .chain(self.capability_headers());
         for offset in read_only_offsets {
             if bytes[offset] != self.bytes[offset] {
                 return Err(ConfigError::OtherDevice { offset });
@@ -340,7 +349,7 @@ impl ConfigSpace {
         self.bytes = bytes;
         for index in 0..CONFIG_BYTES {
             // BAR flags and hard-wired zeros come from the device, not from the saved state.
-            if (0x10..0x30).contains(&index) {
+            if BARS_AND_SUBSYSTEM.contains(&index) {
                 let mask = self.writable[index];
                 self.bytes[index] = (self.reset[index] & !mask) | (self.bytes[index] & mask);
             }
@@ -403,11 +412,11 @@ mod tests {
     fn a_function_decodes_only_while_memory_is_enabled() {
         let mut space = function();
         space.write(0x10, &0x40_0000_0000u64.to_le_bytes());
-        assert_eq!(space.decoded(), []);
+        assert_eq!(space.decoded_bars(), []);
         space.write(0x04, &command::MEMORY.to_le_bytes());
-        assert_eq!(space.decoded(), [BarRange { bar: 0, base: 0x40_0000_0000, size: 0x8000 }]);
+        assert_eq!(space.decoded_bars(), [BarRange { bar: 0, base: 0x40_0000_0000, size: 0x8000 }]);
         space.reset();
-        assert_eq!(space.decoded(), []);
+        assert_eq!(space.decoded_bars(), []);
     }
 
     #[test]
@@ -424,7 +433,7 @@ mod tests {
     fn oversized_capability_is_rejected() {
         let mut space = function();
         let error = space.add_capability(9, &[0; 250]).unwrap_err();
-        assert_eq!(error, ConfigError::NoRoom { id: 9, len: 252 });
+        assert_eq!(error, ConfigError::NoCapabilitySpace { id: 9, len: 252 });
     }
 
     #[test]
@@ -451,7 +460,7 @@ mod tests {
                 let frozen = !(space.writable[at] | space.clear_on_one[at]);
                 prop_assert_eq!(space.bytes[at] & frozen, fresh.bytes[at] & frozen, "offset {:#x}", at);
             }
-            for range in space.decoded() {
+            for range in space.decoded_bars() {
                 prop_assert_eq!(range.base % range.size, 0);
             }
             let mut restored = function();

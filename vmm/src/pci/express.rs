@@ -2,6 +2,10 @@
 
 use super::config_space::{ConfigError, ConfigSpace};
 
+const ROOT_CONTROL_WRITABLE: u16 = 0x000f;
+const SUPPORTS_2_5_GT_PER_SECOND: u32 = 1 << 1;
+const TARGET_2_5_GT_PER_SECOND: u16 = 1;
+
 pub const CAPABILITY_ID: u8 = 0x10;
 /// Bytes after (id, next).
 const BODY_BYTES: usize = 0x3a;
@@ -77,20 +81,20 @@ pub fn add_root_port(space: &mut ConfigSpace, port_number: u8) -> Result<u16, Co
         u32::from(LINK_SPEED_AND_WIDTH) | LINK_ACTIVE_REPORTING | u32::from(port_number) << 24,
     );
     // System error enables and the PME interrupt: writable, but without effect.
-    space.allow_u16(capability + offset::ROOT_CONTROL, 0x000f);
+    space.set_writable_u16(capability + offset::ROOT_CONTROL, ROOT_CONTROL_WRITABLE);
     add_device_control(space, capability);
     add_link(space, capability);
     Ok(capability)
 }
 
 fn add_device_control(space: &mut ConfigSpace, capability: u16) {
-    space.allow_u16(capability + offset::DEVICE_CONTROL, DEVICE_CONTROL_WRITABLE);
+    space.set_writable_u16(capability + offset::DEVICE_CONTROL, DEVICE_CONTROL_WRITABLE);
     space.clear_on_one_u16(capability + offset::DEVICE_STATUS, DEVICE_STATUS_CLEARABLE);
 }
 
 fn add_link(space: &mut ConfigSpace, capability: u16) {
-    space.allow_u16(capability + offset::LINK_CONTROL, LINK_CONTROL_WRITABLE);
+    space.set_writable_u16(capability + offset::LINK_CONTROL, LINK_CONTROL_WRITABLE);
     // Supported speeds: 2.5 GT/s. Target speed: the same.
-    space.init_u32(capability + offset::LINK_CAPABILITIES_2, 1 << 1);
-    space.init_u16(capability + offset::LINK_CONTROL_2, 1);
+    space.init_u32(capability + offset::LINK_CAPABILITIES_2, SUPPORTS_2_5_GT_PER_SECOND);
+    space.init_u16(capability + offset::LINK_CONTROL_2, TARGET_2_5_GT_PER_SECOND);
 }

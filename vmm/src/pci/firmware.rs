@@ -23,12 +23,12 @@ const MIB: u64 = 1 << 20;
 const BAR_COUNT: u8 = 6;
 
 /// A bump allocator for naturally aligned ranges.
-struct Window {
+struct BarAllocator {
     next: u64,
     end: u64,
 }
 
-impl Window {
+impl BarAllocator {
     fn take(&mut self, size: u64) -> Option<u64> {
         let base = self.next.checked_next_multiple_of(size)?;
         let end = base.checked_add(size).filter(|end| *end <= self.end)?;
@@ -52,7 +52,7 @@ impl PciBus {
     /// Programs every port and the device behind it, and the fixed functions. For the start of a guest and after its reset.
     pub fn program(&self) -> Result<(), PciError> {
         if self.profile().is_version_2 {
-            return Err(PciError::Refused("only firmware can program the PCI bus of this machine type".to_owned()));
+            return Err(PciError::Rejected("only firmware can program the PCI bus of this machine type".to_owned()));
         }
         let ports: Vec<PciAddress> = self
             .root_functions()
@@ -98,7 +98,12 @@ impl PciBus {
     }
 
     /// Assigns a function's BARs and enables memory decoding.
-    fn program_function(&self, function: PciAddress, low: &mut Window, high: &mut Window) -> Result<(), PciError> {
+    fn program_function(
+        &self,
+        function: PciAddress,
+        low: &mut BarAllocator,
+        high: &mut BarAllocator,
+    ) -> Result<(), PciError> {
         let mut bars = self.size_bars(function);
         // Largest first leaves no holes.
         bars.sort_by_key(|bar| std::cmp::Reverse(bar.size));
@@ -121,13 +126,16 @@ impl PciBus {
     }
 
     /// The two windows of a slot or a fixed device: its shares of the machine's.
-    fn windows_for_device(&self, device: u8) -> (Window, Window) {
+    fn windows_for_device(&self, device: u8) -> (BarAllocator, BarAllocator) {
         let map = self.map();
         let share_index = u64::from(device - FIRST_SLOT_DEVICE);
         let low = map.mmio32.start + share_index * SHARE_OF_WINDOW_32;
         let high_share_bytes = (map.mmio64.end - map.mmio64.start) / u64::from(WINDOW_SHARE_COUNT) / MIB * MIB;
         let high = map.mmio64.start + share_index * high_share_bytes;
-        (Window { next: low, end: low + SHARE_OF_WINDOW_32 }, Window { next: high, end: high + high_share_bytes })
+        (
+            BarAllocator { next: low, end: low + SHARE_OF_WINDOW_32 },
+            BarAllocator { next: high, end: high + high_share_bytes },
+        )
     }
 
     fn size_bars(&self, address: PciAddress) -> Vec<ProbedBar> {

@@ -8,6 +8,11 @@ use super::config_space::{ConfigSpace, Identity, command, register};
 use super::{PciFunction, smram};
 use crate::sync::locked;
 
+const VENDOR_INTEL: u16 = 0x8086;
+const DEVICE_Q35_MCH: u16 = 0x29c0;
+const DEVICE_ICH9_LPC: u16 = 0x2918;
+const PCIEXBAR_NON_ADDRESS_BITS: u64 = 0x3ff_ffff;
+
 const PIRQ_ROUTES_DISABLED: u32 = 0x8080_8080;
 
 /// ACPI I/O block of the LPC bridge. The PM timer is at +8.
@@ -33,12 +38,12 @@ const SMI_LOCKED: u8 = 1 << 4;
 
 /// Receives the firmware's system management mode settings. Called on vCPU threads with the configuration space lock
 /// held: must not block or call back into the bus.
-pub trait SmmSwitches: Send + Sync {
+pub trait SmmControl: Send + Sync {
     /// Whether SMRAM is visible outside system management mode.
-    fn smram_is_open(&self, is_open: bool);
+    fn set_smram_open(&self, is_open: bool);
 
     /// Whether SMIs can no longer be disabled.
-    fn smi_is_locked(&self, is_locked: bool);
+    fn set_smi_locked(&self, is_locked: bool);
 }
 
 type ChangeCallback = Box<dyn Fn(&ConfigSpace) + Send + Sync>;
@@ -55,8 +60,8 @@ impl FixedFunction {
     /// Firmware may move the window; in `q-direct-1` it is fixed before the guest starts.
     pub fn host_bridge(ecam_base: u64, ecam_buses: u16, is_ecam_movable: bool) -> Self {
         let mut space = ConfigSpace::endpoint(Identity {
-            vendor: 0x8086,
-            device: 0x29c0,
+            vendor: VENDOR_INTEL,
+            device: DEVICE_Q35_MCH,
             revision: 0,
             class: [0x06, 0x00, 0x00],
             subsystem: Some(SUBSYSTEM),
@@ -70,8 +75,8 @@ impl FixedFunction {
         space.init_u32(PCIEXBAR, value as u32);
         space.init_u32(PCIEXBAR + 4, (value >> 32) as u32);
         if is_ecam_movable {
-            space.allow_u32(PCIEXBAR, PCIEXBAR_BASE as u32 | PCIEXBAR_ENABLE as u32);
-            space.allow_u32(PCIEXBAR + 4, (PCIEXBAR_BASE >> 32) as u32);
+            space.set_writable_u32(PCIEXBAR, PCIEXBAR_BASE as u32 | PCIEXBAR_ENABLE as u32);
+            space.set_writable_u32(PCIEXBAR + 4, (PCIEXBAR_BASE >> 32) as u32);
         }
         Self { space: Mutex::new(space), on_change: None }
     }
@@ -79,8 +84,8 @@ impl FixedFunction {
     /// 00:1f.0. UEFI detects the serial port only if the bridge forwards I/O ports, as real hardware always does.
     pub fn lpc_bridge(forwards_ports: bool) -> Self {
         let mut space = ConfigSpace::endpoint(Identity {
-            vendor: 0x8086,
-            device: 0x2918,
+            vendor: VENDOR_INTEL,
+            device: DEVICE_ICH9_LPC,
             revision: 2,
             class: [0x06, 0x01, 0x00],
             subsystem: Some(SUBSYSTEM),
@@ -98,20 +103,20 @@ impl FixedFunction {
     }
 
     /// The host bridge with registers for system management RAM.
-    pub fn with_smram(self, switches: Arc<dyn SmmSwitches>) -> Self {
+    pub fn with_smram(self, switches: Arc<dyn SmmControl>) -> Self {
         smram::declare(&mut locked(&self.space));
-        let on_change = move |space: &ConfigSpace| switches.smram_is_open(smram::is_open(space));
+        let on_change = move |space: &ConfigSpace| switches.set_smram_open(smram::is_open(space));
         Self { on_change: Some(Box::new(on_change)), ..self }
     }
 
     /// The LPC bridge with the register that locks system management interrupts.
-    pub fn with_smi_lock(self, switches: Arc<dyn SmmSwitches>) -> Self {
+    pub fn with_smi_lock(self, switches: Arc<dyn SmmControl>) -> Self {
         {
             let mut space = locked(&self.space);
-            space.allow_u16(LPC_POWER, SMI_LOCKED.into());
-            space.lock_by(LPC_POWER, SMI_LOCKED, LPC_POWER..LPC_POWER + 1);
+            space.set_writable_u16(LPC_POWER, SMI_LOCKED.into());
+            space.add_lock_bit(LPC_POWER, SMI_LOCKED, LPC_POWER..LPC_POWER + 1);
         }
-        let on_change = move |space: &ConfigSpace| switches.smi_is_locked(space.u8(LPC_POWER) & SMI_LOCKED != 0);
+        let on_change = move |space: &ConfigSpace| switches.set_smi_locked(space.u8(LPC_POWER) & SMI_LOCKED != 0);
         Self { on_change: Some(Box::new(on_change)), ..self }
     }
 
@@ -128,7 +133,7 @@ pub fn ecam(host_bridge: &dyn PciFunction) -> Option<u64> {
     host_bridge.config_read(PCIEXBAR, &mut register);
     let register = u64::from_le_bytes(register);
     // The mask keeps the extra base bits of smaller windows, which are never moved.
-    (register & PCIEXBAR_ENABLE != 0).then_some(register & !0x3ff_ffff)
+    (register & PCIEXBAR_ENABLE != 0).then_some(register & !PCIEXBAR_NON_ADDRESS_BITS)
 }
 
 impl PciFunction for FixedFunction {

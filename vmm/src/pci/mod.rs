@@ -66,7 +66,7 @@ mod version_2_tests;
 
 pub use address::PciAddress;
 pub use bar::{Bar, BarKind, BarRange};
-pub use host_bridge::SmmSwitches;
+pub use host_bridge::SmmControl;
 pub use topology::{PciBus, PciMap, Topology};
 
 use config_space::ConfigError;
@@ -86,8 +86,8 @@ pub enum PciError {
     NotAFixedDevice { device: u8 },
     #[error("device {device:#04x} on bus 0 is used by another fixed function")]
     FixedDeviceTaken { device: u8 },
-    #[error("invalid PCI map: {why} (ECAM {ecam_base:#x}, 32-bit window {mmio32:x?}, 64-bit window {mmio64:x?})")]
-    BadMap { why: &'static str, ecam_base: u64, mmio32: std::ops::Range<u64>, mmio64: std::ops::Range<u64> },
+    #[error("invalid PCI map: {reason} (ECAM {ecam_base:#x}, 32-bit window {mmio32:x?}, 64-bit window {mmio64:x?})")]
+    BadMap { reason: &'static str, ecam_base: u64, mmio32: std::ops::Range<u64>, mmio64: std::ops::Range<u64> },
     #[error("BAR {bar} of {address} ({size:#x} bytes) does not fit into the window of its port")]
     NoWindow { address: PciAddress, bar: u8, size: u64 },
     #[error("cannot lay out configuration space")]
@@ -99,12 +99,12 @@ pub enum PciError {
     #[error("cannot place the PCI bus in the guest's address map")]
     Bus(#[from] crate::bus::BusError),
     #[error("the occupied PCI slots in the saved state differ from this machine's")]
-    SlotDiffers,
+    TopologyMismatch,
     #[error("cannot restore the saved state of a device: {0}")]
     Device(String),
     /// The guest uses a feature that the device lacks on this host. The message is user-facing.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     #[error("cannot read or write the saved state of a PCI function")]
     Encoding(#[from] serde_json::Error),
 }
@@ -114,17 +114,17 @@ pub trait PciFunction: Send + Sync {
     /// Reads configuration space. `register` is below 4096; unimplemented registers read as zero.
     fn config_read(&self, register: u16, data: &mut [u8]);
 
-    /// Writes configuration space. The bus then calls [`decoded`](Self::decoded) again.
+    /// Writes configuration space. The bus then calls [`decoded_bars`](Self::decoded) again.
     fn config_write(&self, register: u16, data: &[u8]);
 
     /// Memory ranges that the function currently decodes. Not all of them belong to a BAR.
-    fn decoded(&self) -> Vec<BarRange> {
+    fn decoded_bars(&self) -> Vec<BarRange> {
         Vec::new()
     }
 
     /// Memory ranges of the function's BARs, also while decoding is off. Only a 64-bit BAR needs an override.
-    fn assigned(&self) -> Vec<BarRange> {
-        self.decoded()
+    fn assigned_bars(&self) -> Vec<BarRange> {
+        self.decoded_bars()
     }
 
     /// I/O ports that the function currently decodes.
@@ -139,7 +139,7 @@ pub trait PciFunction: Send + Sync {
     fn bar_write(&self, _bar: u8, _offset: u64, _data: &[u8]) {}
 
     /// Called when a BAR is mapped at `base` or unmapped (`None`), to register or unregister doorbells.
-    fn routed(&self, _bar: u8, _base: Option<u64>) {}
+    fn on_bar_routed(&self, _bar: u8, _base: Option<u64>) {}
 
     /// Resets to the power-on state. Must not wait for I/O.
     fn reset(&self);
@@ -152,11 +152,11 @@ pub trait PciFunction: Send + Sync {
     /// Hides the function for this machine's lifetime, because the incoming guest was saved without it. Fails if the
     /// function cannot be hidden.
     fn hide(&self) -> Result<(), PciError> {
-        Err(PciError::SlotDiffers)
+        Err(PciError::TopologyMismatch)
     }
 
     /// False if the function is hidden.
-    fn is_there(&self) -> bool {
+    fn is_present(&self) -> bool {
         true
     }
 
@@ -175,7 +175,7 @@ pub trait SlotEvents: Send + Sync {
     fn ejected(&self, slot: u8, device: SharedFunction);
 
     /// The guest declined to release the device.
-    fn kept(&self, slot: u8);
+    fn removal_declined(&self, slot: u8);
 }
 
 /// Ignores slot events, for a hierarchy without hot unplug.
@@ -183,5 +183,5 @@ pub struct NoSlotEvents;
 
 impl SlotEvents for NoSlotEvents {
     fn ejected(&self, _slot: u8, _device: SharedFunction) {}
-    fn kept(&self, _slot: u8) {}
+    fn removal_declined(&self, _slot: u8) {}
 }

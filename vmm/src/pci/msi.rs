@@ -21,7 +21,7 @@ pub struct Msi {
     name: &'static str,
     vectors: Arc<dyn MsiVectors>,
     capability: u16,
-    known: Message,
+    message: Message,
 }
 
 /// The MSI message as programmed by the guest.
@@ -45,36 +45,36 @@ impl Msi {
     pub fn new(space: &mut ConfigSpace, sink: &dyn MsiSink, name: &'static str) -> Result<Self, MsiError> {
         let capability = space.add_capability(CAPABILITY_ID, &[0; BODY_BYTES])?;
         space.init_u16(capability + CONTROL, ADDRESS_HAS_64_BITS);
-        space.allow_u16(capability + CONTROL, ENABLE);
-        space.allow_u32(capability + ADDRESS, !3);
-        space.allow_u32(capability + ADDRESS_HIGH, u32::MAX);
-        space.allow_u16(capability + DATA, u16::MAX);
-        Ok(Self { name, vectors: sink.allocate(1)?, capability, known: Message::default() })
+        space.set_writable_u16(capability + CONTROL, ENABLE);
+        space.set_writable_u32(capability + ADDRESS, !3);
+        space.set_writable_u32(capability + ADDRESS_HIGH, u32::MAX);
+        space.set_writable_u16(capability + DATA, u16::MAX);
+        Ok(Self { name, vectors: sink.allocate(1)?, capability, message: Message::default() })
     }
 
     /// Updates the interrupt route after a configuration space write.
-    pub fn follow(&mut self, space: &ConfigSpace) {
+    pub fn sync_with_config(&mut self, space: &ConfigSpace) {
         let register = |offset: u16| space.u32(self.capability + offset);
         let message = Message {
             address: u64::from(register(ADDRESS)) | u64::from(register(ADDRESS_HIGH)) << 32,
             data: u32::from(space.u16(self.capability + DATA)),
             is_enabled: space.u16(self.capability + CONTROL) & ENABLE != 0,
         };
-        if message == self.known {
+        if message == self.message {
             return;
         }
-        self.known = message;
+        self.message = message;
         if let Err(error) = self.vectors.configure(0, message.address, message.data, !message.is_enabled) {
             tracing::warn!(device = self.name, %error, "cannot route an MSI vector");
         }
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.known.is_enabled
+        self.message.is_enabled
     }
 
     pub fn trigger(&self) {
-        if self.known.is_enabled
+        if self.message.is_enabled
             && let Err(error) = self.vectors.trigger(0)
         {
             tracing::warn!(device = self.name, %error, "cannot deliver an MSI interrupt");

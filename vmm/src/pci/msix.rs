@@ -23,8 +23,8 @@ pub const MAX_VECTORS: u16 = 64;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum MsixError {
-    #[error("saved MSI-X state has {found} vectors, the function has {known}")]
-    Vectors { found: usize, known: usize },
+    #[error("saved MSI-X state has {found} vectors, the function has {expected}")]
+    VectorCount { found: usize, expected: usize },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl Msix {
         body.extend((table_offset & !7 | u32::from(bar)).to_le_bytes());
         body.extend((pending_offset & !7 | u32::from(bar)).to_le_bytes());
         let capability = space.add_capability(CAPABILITY_ID, &body)?;
-        space.allow_u16(capability + CONTROL, CONTROL_ENABLE | CONTROL_MASK_ALL);
+        space.set_writable_u16(capability + CONTROL, CONTROL_ENABLE | CONTROL_MASK_ALL);
         Ok(capability)
     }
 
@@ -163,7 +163,7 @@ impl Msix {
     /// Restores a saved state, updates the routes and delivers pending interrupts.
     pub fn restore(&mut self, saved: &SavedMsix) -> Result<(), MsixError> {
         if saved.entries.len() != self.state.entries.len() {
-            return Err(MsixError::Vectors { found: saved.entries.len(), known: self.state.entries.len() });
+            return Err(MsixError::VectorCount { found: saved.entries.len(), expected: self.state.entries.len() });
         }
         self.state.clone_from(saved);
         self.apply_all();

@@ -25,7 +25,7 @@ impl SlotEvents for RecordedEvents {
     fn ejected(&self, slot: u8, device: SharedFunction) {
         locked(&self.ejected).push((slot, device));
     }
-    fn kept(&self, slot: u8) {
+    fn removal_declined(&self, slot: u8) {
         locked(&self.kept).push(slot);
     }
 }
@@ -225,13 +225,13 @@ fn forced_removal_is_immediate() {
     let machine = machine(&[(2, disk.clone())]);
     let mut driver = Pciehp::probe(&machine, 2);
     driver.interrupts();
-    machine.bus.take_out(2).unwrap();
+    machine.bus.force_remove(2).unwrap();
     assert_eq!((*locked(&disk.resets), *locked(&disk.routed), driver.device_id()), (1, None, u32::MAX));
     assert_eq!(driver.interrupts(), 1);
     assert_eq!(driver.status(EVENTS) & (EVENTS | PRESENT), PRESENCE_CHANGED | LINK_CHANGED);
     assert!(locked(&machine.events.ejected).is_empty(), "forced removal raises no slot event");
-    assert!(matches!(machine.bus.take_out(2), Err(PciError::SlotEmpty { slot: 2 })));
-    assert!(matches!(machine.bus.take_out(MAX_SLOTS), Err(PciError::NoSuchSlot { .. })));
+    assert!(matches!(machine.bus.force_remove(2), Err(PciError::SlotEmpty { slot: 2 })));
+    assert!(matches!(machine.bus.force_remove(MAX_SLOTS), Err(PciError::NoSuchSlot { .. })));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn only_the_first_pending_event_interrupts() {
     let mut driver = Pciehp::probe(&machine, 2);
     driver.interrupts();
     machine.bus.request_removal(2).unwrap();
-    machine.bus.take_out(2).unwrap();
+    machine.bus.force_remove(2).unwrap();
     assert_eq!(driver.interrupts(), 1, "the driver has not read the status yet");
     driver.status(BUTTON_PRESSED);
     assert_eq!(driver.interrupts(), 0, "others are pending");
@@ -297,8 +297,8 @@ fn a_plugged_device_is_saved_with_its_slot() {
     let bar = map().mmio64.start + (8 << 30);
     old.bus.config_write(driver.port, bridge_register::PREFETCH_BASE_HIGH, &((bar >> 32) as u32).to_le_bytes());
     let saved = old.bus.save().unwrap();
-    assert!(matches!(machine(&[]).bus.restore(saved.clone()), Err(PciError::SlotDiffers)));
-    assert!(matches!(machine(&[(8, FakeDevice::new())]).bus.restore(saved.clone()), Err(PciError::SlotDiffers)));
+    assert!(matches!(machine(&[]).bus.restore(saved.clone()), Err(PciError::TopologyMismatch)));
+    assert!(matches!(machine(&[(8, FakeDevice::new())]).bus.restore(saved.clone()), Err(PciError::TopologyMismatch)));
     let new = machine(&[(7, FakeDevice::new())]);
     new.bus.restore(saved).unwrap();
     let driver = Pciehp { bus: &new.bus, ..driver };
@@ -395,7 +395,7 @@ proptest! {
                 HotPlugAction::RequestRemoval(slot) => machine.bus.request_removal(slot).unwrap(),
                 HotPlugAction::TakeOut(slot) => {
                     let was = inside[usize::from(slot)].take();
-                    prop_assert_eq!(machine.bus.take_out(slot).is_ok(), was.is_some());
+                    prop_assert_eq!(machine.bus.force_remove(slot).is_ok(), was.is_some());
                     if let Some(was) = was {
                         prop_assert_eq!(*locked(&was.routed), None);
                     }

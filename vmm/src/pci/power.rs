@@ -17,6 +17,6 @@ pub(crate) fn add_capability(space: &mut ConfigSpace) -> Result<(), ConfigError>
     let capability = space.add_capability(CAPABILITY_ID, &[0; BODY_BYTES])?;
     space.init_u16(capability + CAPABILITIES, VERSION_1_2);
     space.init_u16(capability + CONTROL, NO_SOFT_RESET);
-    space.allow_u16(capability + CONTROL, POWER_STATE);
+    space.set_writable_u16(capability + CONTROL, POWER_STATE);
     Ok(())
 }

@@ -13,16 +13,16 @@ const MAX_DEVICES_WITH_FEW_PORTS: usize = 15;
 const FUNCTIONS_PER_DEVICE: u8 = 8;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Profile {
+pub(crate) struct PciProfile {
     /// All functions have INTx, virtio functions have power management, and root ports are multi-function devices.
     pub is_version_2: bool,
     /// Virtio functions also have the legacy interface.
     pub is_transitional: bool,
 }
 
-impl Profile {
-    pub(crate) fn of(config: &VmmConfig) -> Self {
-        Self { is_version_2: config.machine.is_version_2(), is_transitional: config.virtio_transitional }
+impl PciProfile {
+    pub(crate) fn from_config(config: &VmmConfig) -> Self {
+        Self { is_version_2: config.machine.is_at_least_version_2(), is_transitional: config.virtio_transitional }
     }
 
     pub(crate) fn has_intx(self) -> bool {

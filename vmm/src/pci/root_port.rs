@@ -20,9 +20,20 @@ use crate::interrupt::MsiVectors;
 use crate::state::Version;
 use crate::sync::locked;
 
+const VENDOR_RED_HAT: u16 = 0x1b36;
+const DEVICE_QEMU_ROOT_PORT: u16 = 0x000c;
+const IO_WINDOW_WRITABLE: u16 = 0xf0f0;
+const MEMORY_LIMIT_LOW_BITS: u64 = 0xf_ffff;
+const IO_LIMIT_LOW_BITS: u64 = 0xfff;
+
 /// The IDs of QEMU's generic root port, so that guests need no additional driver.
-const IDENTITY: Identity =
-    Identity { vendor: 0x1b36, device: 0x000c, revision: 0, class: [0x06, 0x04, 0x00], subsystem: None };
+const IDENTITY: Identity = Identity {
+    vendor: VENDOR_RED_HAT,
+    device: DEVICE_QEMU_ROOT_PORT,
+    revision: 0,
+    class: [0x06, 0x04, 0x00],
+    subsystem: None,
+};
 
 pub mod bridge_register {
     //! Registers of the type 1 header.
@@ -77,8 +88,8 @@ pub struct RootPort {
 
 struct Inner {
     space: ConfigSpace,
-    express: u16,
-    msi: u16,
+    express_offset: u16,
+    msi_offset: u16,
     vectors: Arc<dyn MsiVectors>,
     slot: Slot,
     child: Option<SharedFunction>,
@@ -102,7 +113,7 @@ struct SavedRootPort {
 }
 
 /// I/O ports available to PCI functions. Lower ports belong to the board.
-pub const PORTS: Range<u64> = 0x1000..0x1_0000;
+pub const IO_PORT_RANGE: Range<u64> = 0x1000..0x1_0000;
 
 /// An inclusive address range that a root port forwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,7 +123,7 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn holds(&self, range: &BarRange) -> bool {
+    pub fn contains(&self, range: &BarRange) -> bool {
         range.base >= self.base && range.last() <= self.last
     }
 }
@@ -122,51 +133,60 @@ impl RootPort {
     /// `has_ports`, the device may use I/O ports.
     pub fn new(
         slot: u8,
-        has_ports: bool,
+        has_io_ports: bool,
         child: Option<SharedFunction>,
         vectors: Arc<dyn MsiVectors>,
         events: Arc<dyn SlotEvents>,
     ) -> Result<Self, ConfigError> {
         let mut space = ConfigSpace::bridge(IDENTITY);
-        space.allow_u16(PRIMARY_BUS, 0xffff);
-        space.allow_u16(SUBORDINATE_BUS, 0x00ff);
-        space.allow_u16(MEMORY_BASE, MEMORY_WINDOW_MASK);
-        space.allow_u16(MEMORY_LIMIT, MEMORY_WINDOW_MASK);
-        if has_ports {
-            space.allow_u16(register::COMMAND, command::WRITABLE | command::IO);
-            space.allow_u16(PORTS_BASE, 0xf0f0);
+        space.set_writable_u16(PRIMARY_BUS, 0xffff);
+        space.set_writable_u16(SUBORDINATE_BUS, 0x00ff);
+        space.set_writable_u16(MEMORY_BASE, MEMORY_WINDOW_MASK);
+        space.set_writable_u16(MEMORY_LIMIT, MEMORY_WINDOW_MASK);
+        if has_io_ports {
+            space.set_writable_u16(register::COMMAND, command::WRITABLE | command::IO);
+            space.set_writable_u16(PORTS_BASE, IO_WINDOW_WRITABLE);
         }
         for window in [PREFETCH_BASE, PREFETCH_LIMIT] {
             space.init_u16(window, PREFETCH_64_BIT);
-            space.allow_u16(window, MEMORY_WINDOW_MASK);
+            space.set_writable_u16(window, MEMORY_WINDOW_MASK);
         }
-        space.allow_u32(PREFETCH_BASE_HIGH, u32::MAX);
-        space.allow_u32(PREFETCH_LIMIT_HIGH, u32::MAX);
-        space.allow_u16(BRIDGE_CONTROL, BRIDGE_CONTROL_WRITABLE);
+        space.set_writable_u32(PREFETCH_BASE_HIGH, u32::MAX);
+        space.set_writable_u32(PREFETCH_LIMIT_HIGH, u32::MAX);
+        space.set_writable_u16(BRIDGE_CONTROL, BRIDGE_CONTROL_WRITABLE);
 
         // Physical slot numbers start at 1, because Linux treats 0 as "none".
         let slot_number = slot + 1;
-        let express = express::add_root_port(&mut space, slot_number)?;
+        let express_offset = express::add_root_port(&mut space, slot_number)?;
         let capabilities = bits::ATTENTION_BUTTON
             | bits::POWER_CONTROLLER
             | bits::ATTENTION_INDICATOR
             | bits::POWER_INDICATOR
             | bits::HOT_PLUG
             | u32::from(slot_number) << bits::NUMBER_SHIFT;
-        space.init_u32(express + express_offset::SLOT_CAPABILITIES, capabilities);
-        space.allow_u16(express + express_offset::SLOT_CONTROL, bits::CONTROL_WRITABLE);
-        space.clear_on_one_u16(express + express_offset::SLOT_STATUS, bits::STATUS_CLEARABLE);
+        space.init_u32(express_offset + express_offset::SLOT_CAPABILITIES, capabilities);
+        space.set_writable_u16(express_offset + express_offset::SLOT_CONTROL, bits::CONTROL_WRITABLE);
+        space.clear_on_one_u16(express_offset + express_offset::SLOT_STATUS, bits::STATUS_CLEARABLE);
 
-        let msi = space.add_capability(msi::CAPABILITY_ID, &[0; msi::BODY_BYTES])?;
-        space.init_u16(msi + msi::CONTROL, msi::IS_64_BIT | msi::MASKABLE);
-        space.allow_u16(msi + msi::CONTROL, msi::ENABLE);
-        space.allow_u32(msi + msi::ADDRESS, !3);
-        space.allow_u32(msi + msi::ADDRESS_HIGH, u32::MAX);
-        space.allow_u16(msi + msi::DATA, u16::MAX);
-        space.allow_u32(msi + msi::MASK, 1);
+        let msi_offset = space.add_capability(msi::CAPABILITY_ID, &[0; msi::BODY_BYTES])?;
+        space.init_u16(msi_offset + msi::CONTROL, msi::IS_64_BIT | msi::MASKABLE);
+        space.set_writable_u16(msi_offset + msi::CONTROL, msi::ENABLE);
+        space.set_writable_u32(msi_offset + msi::ADDRESS, !3);
+        space.set_writable_u32(msi_offset + msi::ADDRESS_HIGH, u32::MAX);
+        space.set_writable_u16(msi_offset + msi::DATA, u16::MAX);
+        space.set_writable_u32(msi_offset + msi::MASK, 1);
         let (state, registers) = Slot::power_on(child.is_some());
-        let mut inner =
-            Inner { space, express, msi, vectors, slot: state, child, asserted: false, pin: None, is_hidden: false };
+        let mut inner = Inner {
+            space,
+            express_offset,
+            msi_offset,
+            vectors,
+            slot: state,
+            child,
+            asserted: false,
+            pin: None,
+            is_hidden: false,
+        };
         inner.set_registers(registers);
         Ok(Self { slot, events, inner: Mutex::new(inner) })
     }
@@ -217,14 +237,14 @@ impl RootPort {
             return Err(device);
         }
         inner.child = Some(device);
-        inner.change(Slot::insert);
+        inner.update_slot(Slot::insert);
         Ok(())
     }
 
     /// Requests removal from the guest. An unpowered device is ejected immediately.
     pub(super) fn request_removal(&self) {
         let mut inner = locked(&self.inner);
-        let effect = inner.change(Slot::request_removal);
+        let effect = inner.update_slot(Slot::request_removal);
         self.apply_effect(effect, inner);
     }
 
@@ -232,7 +252,7 @@ impl RootPort {
     pub(super) fn force_remove(&self) -> Option<SharedFunction> {
         let mut inner = locked(&self.inner);
         let child = inner.child.take()?;
-        inner.change(Slot::take_out);
+        inner.update_slot(Slot::remove_device);
         drop(inner);
         child.reset();
         Some(child)
@@ -258,9 +278,9 @@ impl RootPort {
                     self.events.ejected(self.slot, child);
                 }
             }
-            Effect::Kept => {
+            Effect::RemovalDeclined => {
                 drop(inner);
-                self.events.kept(self.slot);
+                self.events.removal_declined(self.slot);
             }
         }
     }
@@ -274,23 +294,23 @@ impl RootPort {
         }
         let low = |offset: u16| u64::from(space.u16(offset) & MEMORY_WINDOW_MASK) << 16;
         let high = |offset: u16| u64::from(space.u32(offset)) << 32;
-        let memory = Window { base: low(MEMORY_BASE), last: low(MEMORY_LIMIT) | 0xf_ffff };
+        let memory = Window { base: low(MEMORY_BASE), last: low(MEMORY_LIMIT) | MEMORY_LIMIT_LOW_BITS };
         let prefetch = Window {
             base: high(PREFETCH_BASE_HIGH) | low(PREFETCH_BASE),
-            last: high(PREFETCH_LIMIT_HIGH) | low(PREFETCH_LIMIT) | 0xf_ffff,
+            last: high(PREFETCH_LIMIT_HIGH) | low(PREFETCH_LIMIT) | MEMORY_LIMIT_LOW_BITS,
         };
         // A base above its limit is how a guest closes a window.
         [memory, prefetch].into_iter().filter(|w| w.base <= w.last).collect()
     }
 
     /// The I/O port window that the root port forwards, if any.
-    pub fn ports(&self) -> Option<Window> {
+    pub fn io_window(&self) -> Option<Window> {
         let inner = locked(&self.inner);
         let space = &inner.space;
         let page = |offset: u16| u64::from(space.u8(offset) & 0xf0) << 8;
-        let window = Window { base: page(PORTS_BASE), last: page(PORTS_LIMIT) | 0xfff };
-        // No device is below `PORTS`, so an unprogrammed window forwards nothing.
-        let is_open = space.u16(register::COMMAND) & command::IO != 0 && PORTS.contains(&window.base);
+        let window = Window { base: page(PORTS_BASE), last: page(PORTS_LIMIT) | IO_LIMIT_LOW_BITS };
+        // No device is below `IO_PORT_RANGE`, so an unprogrammed window forwards nothing.
+        let is_open = space.u16(register::COMMAND) & command::IO != 0 && IO_PORT_RANGE.contains(&window.base);
         Some(window).filter(|window| is_open && window.base <= window.last)
     }
 }
@@ -298,21 +318,21 @@ impl RootPort {
 impl Inner {
     fn registers(&self) -> Registers {
         Registers {
-            control: self.space.u16(self.express + express_offset::SLOT_CONTROL),
-            status: self.space.u16(self.express + express_offset::SLOT_STATUS),
+            control: self.space.u16(self.express_offset + express_offset::SLOT_CONTROL),
+            status: self.space.u16(self.express_offset + express_offset::SLOT_STATUS),
         }
     }
 
     /// Writes the slot registers and the derived link status to configuration space.
     fn set_registers(&mut self, registers: Registers) {
-        self.space.set_u16(self.express + express_offset::SLOT_CONTROL, registers.control);
-        self.space.set_u16(self.express + express_offset::SLOT_STATUS, registers.status);
+        self.space.set_u16(self.express_offset + express_offset::SLOT_CONTROL, registers.control);
+        self.space.set_u16(self.express_offset + express_offset::SLOT_STATUS, registers.status);
         let active = if self.slot.link_is_active(registers) { LINK_ACTIVE } else { 0 };
-        self.space.set_u16(self.express + express_offset::LINK_STATUS, express::LINK_SPEED_AND_WIDTH | active);
+        self.space.set_u16(self.express_offset + express_offset::LINK_STATUS, express::LINK_SPEED_AND_WIDTH | active);
     }
 
     /// Applies one slot transition and raises the interrupt if needed.
-    fn change<T>(&mut self, transition: impl FnOnce(&mut Slot, &mut Registers) -> T) -> T {
+    fn update_slot<T>(&mut self, transition: impl FnOnce(&mut Slot, &mut Registers) -> T) -> T {
         let mut registers = self.registers();
         let result = transition(&mut self.slot, &mut registers);
         self.set_registers(registers);
@@ -327,19 +347,19 @@ impl Inner {
 
     fn update_pin(&mut self) {
         if let Some(pin) = &self.pin {
-            let uses_msi = self.space.u16(self.msi + msi::CONTROL) & msi::ENABLE != 0;
+            let uses_msi = self.space.u16(self.msi_offset + msi::CONTROL) & msi::ENABLE != 0;
             let is_disabled = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
             self.space.set_interrupt_status(self.asserted && !uses_msi);
-            pin.hold(self.asserted && !uses_msi && !is_disabled);
+            pin.set_asserted(self.asserted && !uses_msi && !is_disabled);
         }
     }
 
     fn interrupt(&mut self) {
-        if self.space.u16(self.msi + msi::CONTROL) & msi::ENABLE == 0 {
+        if self.space.u16(self.msi_offset + msi::CONTROL) & msi::ENABLE == 0 {
             return;
         }
-        if self.space.u32(self.msi + msi::MASK) & 1 != 0 {
-            self.space.set_u32(self.msi + msi::PENDING, 1);
+        if self.space.u32(self.msi_offset + msi::MASK) & 1 != 0 {
+            self.space.set_u32(self.msi_offset + msi::PENDING, 1);
         } else if let Err(error) = self.vectors.trigger(0) {
             tracing::warn!(%error, "cannot deliver a hot plug interrupt");
         }
@@ -347,16 +367,16 @@ impl Inner {
 
     fn apply_msi(&mut self) {
         let space = &self.space;
-        let enabled = space.u16(self.msi + msi::CONTROL) & msi::ENABLE != 0;
-        let masked = space.u32(self.msi + msi::MASK) & 1 != 0;
-        let address =
-            u64::from(space.u32(self.msi + msi::ADDRESS)) | u64::from(space.u32(self.msi + msi::ADDRESS_HIGH)) << 32;
-        let data = u32::from(space.u16(self.msi + msi::DATA));
+        let enabled = space.u16(self.msi_offset + msi::CONTROL) & msi::ENABLE != 0;
+        let masked = space.u32(self.msi_offset + msi::MASK) & 1 != 0;
+        let address = u64::from(space.u32(self.msi_offset + msi::ADDRESS))
+            | u64::from(space.u32(self.msi_offset + msi::ADDRESS_HIGH)) << 32;
+        let data = u32::from(space.u16(self.msi_offset + msi::DATA));
         if let Err(error) = self.vectors.configure(0, address, data, !enabled || masked) {
             tracing::warn!(%error, "cannot route a root port's interrupt");
         }
-        if enabled && !masked && self.space.u32(self.msi + msi::PENDING) & 1 != 0 {
-            self.space.set_u32(self.msi + msi::PENDING, 0);
+        if enabled && !masked && self.space.u32(self.msi_offset + msi::PENDING) & 1 != 0 {
+            self.space.set_u32(self.msi_offset + msi::PENDING, 0);
             if let Err(error) = self.vectors.trigger(0) {
                 tracing::warn!(%error, "cannot deliver a hot plug interrupt");
             }
@@ -365,7 +385,7 @@ impl Inner {
 
     fn msi_registers(&self) -> [u8; msi::BODY_BYTES] {
         let mut registers = [0; msi::BODY_BYTES];
-        self.space.read(self.msi + 2, &mut registers);
+        self.space.read(self.msi_offset + 2, &mut registers);
         registers
     }
 }
@@ -397,12 +417,12 @@ impl PciFunction for RootPort {
         if inner.msi_registers() != old_msi {
             inner.apply_msi();
         }
-        let control = inner.express + express_offset::SLOT_CONTROL;
+        let control = inner.express_offset + express_offset::SLOT_CONTROL;
         let wrote_control = overlaps_register(register, data.len(), control);
         let wrote_status = overlaps_register(register, data.len(), control + 2);
         let mut effect = Effect::Nothing;
         if wrote_control || wrote_status {
-            effect = inner.change(|slot, registers| slot.written(old_registers, registers, wrote_control));
+            effect = inner.update_slot(|slot, registers| slot.handle_write(old_registers, registers, wrote_control));
         }
         inner.update_pin();
         if effect == Effect::Nothing && inner.space.u16(BRIDGE_CONTROL) & SECONDARY_BUS_RESET != 0 {
@@ -431,13 +451,13 @@ impl PciFunction for RootPort {
     fn hide(&self) -> Result<(), super::PciError> {
         let mut inner = locked(&self.inner);
         if self.slot < MAX_SLOTS || inner.child.is_some() {
-            return Err(super::PciError::SlotDiffers);
+            return Err(super::PciError::TopologyMismatch);
         }
         inner.is_hidden = true;
         Ok(())
     }
 
-    fn is_there(&self) -> bool {
+    fn is_present(&self) -> bool {
         !locked(&self.inner).is_hidden
     }
 
@@ -454,7 +474,7 @@ impl PciFunction for RootPort {
         let saved: SavedRootPort = serde_json::from_value(saved)?;
         let mut inner = locked(&self.inner);
         if inner.child.is_some() != saved.child.is_some() {
-            return Err(super::PciError::SlotDiffers);
+            return Err(super::PciError::TopologyMismatch);
         }
         inner.space.restore(&saved.config)?;
         inner.apply_msi();
@@ -463,7 +483,7 @@ impl PciFunction for RootPort {
         inner.set_registers(registers);
         // An interrupt that was in flight during the save is lost, so send it again.
         inner.asserted = false;
-        inner.change(|_, _| ());
+        inner.update_slot(|_, _| ());
         inner.pin.iter().for_each(Pin::resync);
         let child = inner.child.clone();
         drop(inner);

@@ -78,11 +78,14 @@ impl Registers {
 #[serde(rename_all = "snake_case")]
 pub enum Removal {
     #[default]
-    NotAsked,
+    #[serde(rename = "not_asked")]
+    NotRequested,
     /// The button was pressed.
-    Asked,
+    #[serde(rename = "asked")]
+    Requested,
     /// The guest acknowledged the request by blinking the power indicator.
-    Heard,
+    #[serde(rename = "heard")]
+    Acknowledged,
 }
 
 /// The result of a guest write or a removal request.
@@ -94,7 +97,7 @@ pub enum Effect {
     /// The device was removed from the slot.
     Ejected,
     /// The guest declined the removal request.
-    Kept,
+    RemovalDeclined,
 }
 
 /// Occupancy and removal state of a slot. The remaining state is in [`Registers`].
@@ -112,7 +115,7 @@ impl Slot {
         } else {
             Registers { control: ATTENTION_OFF | INDICATOR_OFF | POWERED_OFF, status: 0 }
         };
-        (Self { occupied, removal: Removal::NotAsked }, registers)
+        (Self { occupied, removal: Removal::NotRequested }, registers)
     }
 
     /// Restores a saved slot. Presence comes from `occupied`, not from the saved registers.
@@ -122,7 +125,7 @@ impl Slot {
         if occupied {
             registers.status |= PRESENT;
         }
-        Self { occupied, removal: if occupied { removal } else { Removal::NotAsked } }
+        Self { occupied, removal: if occupied { removal } else { Removal::NotRequested } }
     }
 
     pub fn is_occupied(&self) -> bool {
@@ -140,7 +143,7 @@ impl Slot {
     /// Inserts a device. The slot must be empty.
     pub fn insert(&mut self, registers: &mut Registers) {
         self.occupied = true;
-        self.removal = Removal::NotAsked;
+        self.removal = Removal::NotRequested;
         registers.status |= PRESENT | PRESENCE_CHANGED | BUTTON_PRESSED;
         if registers.is_powered() {
             registers.status |= LINK_CHANGED;
@@ -155,30 +158,30 @@ impl Slot {
             return Effect::Nothing;
         }
         if !registers.is_powered() {
-            self.take_out(registers);
+            self.remove_device(registers);
             return Effect::Ejected;
         }
-        let in_progress = self.removal == Removal::Heard && registers.indicator() == INDICATOR_BLINK;
+        let in_progress = self.removal == Removal::Acknowledged && registers.indicator() == INDICATOR_BLINK;
         if !in_progress {
-            self.removal = Removal::Asked;
+            self.removal = Removal::Requested;
             registers.status |= BUTTON_PRESSED;
         }
         Effect::Nothing
     }
 
     /// Removes the device, with or without the guest's consent.
-    pub fn take_out(&mut self, registers: &mut Registers) {
+    pub fn remove_device(&mut self, registers: &mut Registers) {
         if self.link_is_active(*registers) {
             registers.status |= LINK_CHANGED;
         }
         registers.status = registers.status & !PRESENT | PRESENCE_CHANGED;
         self.occupied = false;
-        self.removal = Removal::NotAsked;
+        self.removal = Removal::NotRequested;
     }
 
     /// Handles a guest write. `before` holds the previous registers, and `command` is true if slot control was written.
     /// Such a write is a command even if it changes nothing (6.7.3.2); commands complete immediately.
-    pub fn written(&mut self, old_registers: Registers, registers: &mut Registers, wrote_control: bool) -> Effect {
+    pub fn handle_write(&mut self, old_registers: Registers, registers: &mut Registers, wrote_control: bool) -> Effect {
         if wrote_control {
             registers.status |= COMMAND_COMPLETED;
         }
@@ -187,10 +190,10 @@ impl Slot {
         }
         if old_registers.is_powered() && !registers.is_powered() {
             registers.status |= LINK_CHANGED;
-            if self.removal == Removal::NotAsked {
+            if self.removal == Removal::NotRequested {
                 return Effect::PoweredOff;
             }
-            self.take_out(registers);
+            self.remove_device(registers);
             return Effect::Ejected;
         }
         if !old_registers.is_powered() && registers.is_powered() {
@@ -199,12 +202,14 @@ impl Slot {
         let (old_indicator, new_indicator) = (old_registers.indicator(), registers.indicator());
         let acknowledged = registers.status & BUTTON_PRESSED == 0;
         match self.removal {
-            Removal::Asked if acknowledged && old_indicator != INDICATOR_BLINK && new_indicator == INDICATOR_BLINK => {
-                self.removal = Removal::Heard;
+            Removal::Requested
+                if acknowledged && old_indicator != INDICATOR_BLINK && new_indicator == INDICATOR_BLINK =>
+            {
+                self.removal = Removal::Acknowledged;
             }
-            Removal::Heard if old_indicator == INDICATOR_BLINK && new_indicator == INDICATOR_ON => {
-                self.removal = Removal::NotAsked;
-                return Effect::Kept;
+            Removal::Acknowledged if old_indicator == INDICATOR_BLINK && new_indicator == INDICATOR_ON => {
+                self.removal = Removal::NotRequested;
+                return Effect::RemovalDeclined;
             }
             _ => {}
         }
@@ -234,13 +239,13 @@ mod tests {
             let before = self.registers;
             self.registers.control = control & CONTROL_WRITABLE;
             self.registers.status &= !(clear & STATUS_CLEARABLE);
-            self.slot.written(before, &mut self.registers, true)
+            self.slot.handle_write(before, &mut self.registers, true)
         }
 
         fn acknowledge(&mut self) {
             let before = self.registers;
             self.registers.status &= !STATUS_CLEARABLE;
-            assert_eq!(self.slot.written(before, &mut self.registers, false), Effect::Nothing);
+            assert_eq!(self.slot.handle_write(before, &mut self.registers, false), Effect::Nothing);
         }
 
         fn indicate(&mut self, indicator: u16) -> Effect {
@@ -254,8 +259,8 @@ mod tests {
         assert_eq!(driver.slot.request_removal(&mut driver.registers), Effect::Nothing);
         driver.acknowledge();
         assert_eq!(driver.indicate(INDICATOR_BLINK), Effect::Nothing);
-        assert_eq!(driver.slot.removal(), Removal::Heard);
-        assert_eq!(driver.indicate(INDICATOR_ON), Effect::Kept);
+        assert_eq!(driver.slot.removal(), Removal::Acknowledged);
+        assert_eq!(driver.indicate(INDICATOR_ON), Effect::RemovalDeclined);
         // A second request succeeds.
         driver.slot.request_removal(&mut driver.registers);
         driver.acknowledge();
@@ -274,7 +279,7 @@ mod tests {
         driver.acknowledge();
         // The indicator turns on because of the plug; the guest has not handled the button press yet.
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Nothing);
-        assert_eq!(driver.slot.removal(), Removal::Asked);
+        assert_eq!(driver.slot.removal(), Removal::Requested);
         driver.indicate(INDICATOR_BLINK);
         assert_eq!(driver.write(driver.registers.control | POWERED_OFF, 0), Effect::Ejected);
     }
@@ -288,7 +293,7 @@ mod tests {
         driver.slot.request_removal(&mut driver.registers);
         driver.write(ATTENTION_OFF | INDICATOR_BLINK, 0);
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Nothing);
-        assert_eq!(driver.slot.removal(), Removal::Asked);
+        assert_eq!(driver.slot.removal(), Removal::Requested);
     }
 
     #[test]
@@ -326,7 +331,7 @@ mod tests {
         assert_ne!(driver.registers.status & COMMAND_COMPLETED, 0);
         let before = driver.registers;
         driver.registers.status &= !COMMAND_COMPLETED;
-        driver.slot.written(before, &mut driver.registers, false);
+        driver.slot.handle_write(before, &mut driver.registers, false);
         assert_eq!(driver.registers.status & COMMAND_COMPLETED, 0, "a status write is not a command");
     }
 
@@ -349,7 +354,7 @@ mod tests {
     }
 
     fn steps() -> impl Strategy<Value = Vec<SlotAction>> {
-        let removal = prop_oneof![Just(Removal::NotAsked), Just(Removal::Asked), Just(Removal::Heard)];
+        let removal = prop_oneof![Just(Removal::NotRequested), Just(Removal::Requested), Just(Removal::Acknowledged)];
         let step = prop_oneof![
             4 => any::<(u16, u16)>().prop_map(|(control, clear)| SlotAction::Write(control, clear)),
             1 => Just(SlotAction::Insert),
@@ -368,12 +373,12 @@ mod tests {
             let mut driver = Driver::new(occupied);
             let mut inside = occupied;
             for step in steps {
-                let was_requested = driver.slot.removal() != Removal::NotAsked;
+                let was_requested = driver.slot.removal() != Removal::NotRequested;
                 let effect = match step {
                     SlotAction::Write(control, clear) => {
                         let effect = driver.write(control, clear);
                         prop_assert!(effect != Effect::Ejected || was_requested);
-                        prop_assert!(effect != Effect::Kept || was_requested);
+                        prop_assert!(effect != Effect::RemovalDeclined || was_requested);
                         effect
                     }
                     SlotAction::Insert if !inside => {
@@ -384,7 +389,7 @@ mod tests {
                     SlotAction::Insert => Effect::Nothing,
                     SlotAction::RequestRemoval => driver.slot.request_removal(&mut driver.registers),
                     SlotAction::TakeOut => {
-                        driver.slot.take_out(&mut driver.registers);
+                        driver.slot.remove_device(&mut driver.registers);
                         inside = false;
                         Effect::Nothing
                     }
@@ -399,7 +404,7 @@ mod tests {
                 }
                 prop_assert_eq!(driver.slot.is_occupied(), inside);
                 prop_assert_eq!(driver.registers.status & PRESENT != 0, inside);
-                prop_assert!(inside || driver.slot.removal() == Removal::NotAsked);
+                prop_assert!(inside || driver.slot.removal() == Removal::NotRequested);
                 prop_assert_eq!(driver.registers.control & !CONTROL_WRITABLE, 0);
             }
         }

@@ -29,9 +29,9 @@ const TSEG_BASE_MASK: u32 = 0xfff0_0000;
 pub(super) fn declare(space: &mut ConfigSpace) {
     space.init_u16(EXTENDED_TSEG_SIZE, (TSEG_BYTES >> 20) as u16);
     space.init_u8(ESMRAMC, CACHED | TSEG_EXTENDED);
-    space.allow_u16(SMRAM, u16::from_le_bytes([SMRAM_ENABLED | SMRAM_LOCKED, TSEG_CLOSED]));
-    space.allow_u32(TSEG_BASE, TSEG_BASE_MASK);
-    space.lock_by(SMRAM, SMRAM_LOCKED, SMRAM..TSEG_BASE + 4);
+    space.set_writable_u16(SMRAM, u16::from_le_bytes([SMRAM_ENABLED | SMRAM_LOCKED, TSEG_CLOSED]));
+    space.set_writable_u32(TSEG_BASE, TSEG_BASE_MASK);
+    space.add_lock_bit(SMRAM, SMRAM_LOCKED, SMRAM..TSEG_BASE + 4);
 }
 
 /// Whether TSEG is visible outside system management mode.

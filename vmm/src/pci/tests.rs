@@ -52,8 +52,8 @@ impl PciFunction for FakeDevice {
     fn config_write(&self, register: u16, data: &[u8]) {
         locked(&self.space).write(register, data);
     }
-    fn decoded(&self) -> Vec<BarRange> {
-        locked(&self.space).decoded()
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        locked(&self.space).decoded_bars()
     }
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
         let at = offset as usize;
@@ -63,7 +63,7 @@ impl PciFunction for FakeDevice {
         let at = offset as usize;
         locked(&self.memory)[at..at + data.len()].copy_from_slice(data);
     }
-    fn routed(&self, _bar: u8, base: Option<u64>) {
+    fn on_bar_routed(&self, _bar: u8, base: Option<u64>) {
         *locked(&self.routed) = base;
     }
     fn reset(&self) {
@@ -361,7 +361,7 @@ fn saved_settings_of_the_guest_come_back_with_their_routes() {
     assert_eq!(*locked(&new.disk.routed), Some(moved));
 
     let empty = Topology::new(map(), FakeMsi::new()).unwrap().build();
-    assert!(matches!(empty.restore(saved), Err(PciError::SlotDiffers)));
+    assert!(matches!(empty.restore(saved), Err(PciError::TopologyMismatch)));
 }
 
 #[test]

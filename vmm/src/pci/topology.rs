@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::bar::BarRange;
-use super::host_bridge::{self, FixedFunction, SmmSwitches};
-use super::intx::Lines;
-use super::profile::{MAX_SLOTS_VERSION_2, Profile};
-use super::root_port::{self, PORTS, RootPort};
+use super::host_bridge::{self, FixedFunction, SmmControl};
+use super::intx::IntxLines;
+use super::profile::{MAX_SLOTS_VERSION_2, PciProfile};
+use super::root_port::{self, IO_PORT_RANGE, RootPort};
 use super::slot::Removal;
 use super::{NoSlotEvents, PciAddress, PciError, PciFunction, SharedFunction, SlotEvents};
 use crate::interrupt::MsiSink;
-use crate::machine::layout::{FOUR_GIB, Window};
+use crate::machine::layout::{AddressRange, FOUR_GIB};
 use crate::sync::locked;
 
 /// The root ports that every machine has: one per device number between the reserved devices and the fixed functions.
@@ -59,7 +59,7 @@ impl PciMap {
 
     fn check(&self) -> Result<(), PciError> {
         let shares = u64::from(WINDOW_SHARE_COUNT);
-        let why = if !matches!(self.ecam_buses, 64 | 128 | 256) {
+        let reason = if !matches!(self.ecam_buses, 64 | 128 | 256) {
             "ECAM must cover 64, 128 or 256 buses"
         } else if !self.ecam_base.is_multiple_of(self.ecam_bytes())
             || self.ecam_base.checked_add(self.ecam_bytes()).is_none()
@@ -77,7 +77,7 @@ impl PciMap {
             return Ok(());
         };
         Err(PciError::BadMap {
-            why,
+            reason,
             ecam_base: self.ecam_base,
             mmio32: self.mmio32.clone(),
             mmio64: self.mmio64.clone(),
@@ -89,7 +89,7 @@ impl PciMap {
         self.mmio32.contains(&self.ecam_base)
     }
 
-    fn holds(&self, range: &BarRange) -> bool {
+    fn contains(&self, range: &BarRange) -> bool {
         [&self.mmio32, &self.mmio64].iter().any(|window| range.base >= window.start && range.last() < window.end)
     }
 }
@@ -102,7 +102,7 @@ pub struct Topology {
     /// The number of root ports.
     slots: u8,
     /// The INTx lines of a version 2 machine's root ports.
-    port_lines: Option<Arc<Lines>>,
+    port_lines: Option<Arc<IntxLines>>,
     events: Arc<dyn SlotEvents>,
     forwards_io_ports: bool,
     /// The slots that forward I/O ports even if the others do not.
@@ -130,12 +130,12 @@ impl Topology {
     }
 
     /// Selects the root ports of a version 2 machine, which only firmware can program. Call it before adding slots.
-    pub(crate) fn use_version_2(&mut self, slots: u8, lines: Arc<Lines>) {
+    pub(crate) fn use_version_2(&mut self, slots: u8, lines: Arc<IntxLines>) {
         (self.slots, self.port_lines) = (slots.min(MAX_SLOTS_VERSION_2), Some(lines));
     }
 
-    pub(crate) fn profile(&self) -> Profile {
-        Profile { is_version_2: self.port_lines.is_some(), is_transitional: self.forwards_io_ports }
+    pub(crate) fn profile(&self) -> PciProfile {
+        PciProfile { is_version_2: self.port_lines.is_some(), is_transitional: self.forwards_io_ports }
     }
 
     /// Enables I/O port forwarding for the slots that are added after this call.
@@ -149,7 +149,7 @@ impl Topology {
     }
 
     /// Adds the system management mode registers to both bridges.
-    pub fn offer_smm(&mut self, switches: &Arc<dyn SmmSwitches>) {
+    pub fn offer_smm(&mut self, switches: &Arc<dyn SmmControl>) {
         let host = host_bridge(&self.map).with_smram(Arc::clone(switches));
         let lpc = FixedFunction::lpc_bridge(self.map.serves_firmware()).with_smi_lock(Arc::clone(switches));
         self.root.insert(HOST_BRIDGE, Arc::new(host));
@@ -220,9 +220,9 @@ impl Topology {
             has_io_slots: !self.io_slots.is_empty(),
             map: self.map,
             root: self.root,
-            config: Mutex::new(()),
+            config_lock: Mutex::new(()),
             routes: RwLock::new(Vec::new()),
-            ports: RwLock::new(Vec::new()),
+            io_routes: RwLock::new(Vec::new()),
         })
     }
 }
@@ -248,11 +248,11 @@ pub struct PciBus {
     ecam: AtomicU64,
     root: BTreeMap<PciAddress, Arc<dyn PciFunction>>,
     /// One configuration access at a time, as on hardware; routes are recomputed under it.
-    config: Mutex<()>,
+    config_lock: Mutex<()>,
     routes: RwLock<Vec<Route>>,
     /// Routes for I/O ports.
-    ports: RwLock<Vec<Route>>,
-    profile: Profile,
+    io_routes: RwLock<Vec<Route>>,
+    profile: PciProfile,
     has_io_slots: bool,
 }
 
@@ -263,7 +263,7 @@ struct Route {
 }
 
 impl Route {
-    fn same(&self, other: &Route) -> bool {
+    fn is_same(&self, other: &Route) -> bool {
         self.range == other.range && Arc::ptr_eq(&self.function, &other.function)
     }
 }
@@ -285,18 +285,18 @@ impl PciBus {
 
     /// The smallest range above 4 GiB that covers all root port windows and BARs. UEFI leaves decoding off for a
     /// device without a driver, such as the balloon, so a BAR counts as soon as it has an address.
-    pub fn assigned_range_above_4g(&self) -> Option<Window> {
-        let _guard = locked(&self.config);
+    pub fn assigned_range_above_4g(&self) -> Option<AddressRange> {
+        let _guard = locked(&self.config_lock);
         let windows = self.root.values().filter_map(|function| function.bridge()).flat_map(|port| port.windows());
         let root_bars =
-            self.root.values().flat_map(|function| function.assigned()).map(|range| (range.base, range.last()));
+            self.root.values().flat_map(|function| function.assigned_bars()).map(|range| (range.base, range.last()));
         let ranges: Vec<(u64, u64)> = windows
             .map(|window| (window.base, window.last))
             .chain(root_bars)
             .filter(|(base, _)| *base >= FOUR_GIB)
             .collect();
         let (base, last) = (ranges.iter().map(|range| range.0).min()?, ranges.iter().map(|range| range.1).max()?);
-        Some(Window { base, size: last - base + 1 })
+        Some(AddressRange { base, size: last - base + 1 })
     }
 
     /// Functions on bus 0, in address order.
@@ -306,27 +306,27 @@ impl PciBus {
 
     /// Whether a function with this device number on bus 0 is visible to the guest.
     pub fn has_device(&self, device: u8) -> bool {
-        self.root.get(&PciAddress::on_root_bus(device)).is_some_and(|function| function.is_there())
+        self.root.get(&PciAddress::on_root_bus(device)).is_some_and(|function| function.is_present())
     }
 
-    pub(crate) fn profile(&self) -> Profile {
+    pub(crate) fn profile(&self) -> PciProfile {
         self.profile
     }
 
     /// The bus behind the last root port.
     pub(crate) fn last_bus(&self) -> u8 {
         let ports = self.root.values().filter_map(|function| function.bridge());
-        ports.filter(|port| port.is_there()).map(|port| port.slot() + 1).max().unwrap_or_default()
+        ports.filter(|port| port.is_present()).map(|port| port.slot() + 1).max().unwrap_or_default()
     }
 
     fn port(&self, slot: u8) -> Result<&RootPort, PciError> {
         let port = self.root.get(&self.profile.port_address(slot)).and_then(|function| function.bridge());
-        port.filter(|port| port.slot() == slot && port.is_there()).ok_or_else(|| {
+        port.filter(|port| port.slot() == slot && port.is_present()).ok_or_else(|| {
             if !(MAX_SLOTS..self.profile.max_ports()).contains(&slot) {
                 return PciError::NoSuchSlot { slot };
             }
             let last_slot = MAX_SLOTS - 1;
-            PciError::Refused(format!(
+            PciError::Rejected(format!(
                 "cannot use slot {slot}: the guest started with slots 1 to {last_slot} only; restart the VM with the \
                  device to get more slots"
             ))
@@ -335,7 +335,7 @@ impl PciBus {
 
     /// Hot-plugs a device into an empty slot and notifies the guest.
     pub fn insert(&self, slot: u8, device: SharedFunction) -> Result<(), PciError> {
-        let _guard = locked(&self.config);
+        let _guard = locked(&self.config_lock);
         self.port(slot)?.insert(device).map_err(|_| PciError::SlotTaken { slot })?;
         self.reroute();
         Ok(())
@@ -344,15 +344,15 @@ impl PciBus {
     /// Requests that the guest release a slot's device. [`SlotEvents`] receives the response, if the guest ever
     /// responds.
     pub fn request_removal(&self, slot: u8) -> Result<(), PciError> {
-        let _guard = locked(&self.config);
+        let _guard = locked(&self.config_lock);
         self.port(slot)?.request_removal();
         self.reroute();
         Ok(())
     }
 
     /// Removes a slot's device without the guest's cooperation. The returned device is reset and unmapped.
-    pub fn take_out(&self, slot: u8) -> Result<SharedFunction, PciError> {
-        let _guard = locked(&self.config);
+    pub fn force_remove(&self, slot: u8) -> Result<SharedFunction, PciError> {
+        let _guard = locked(&self.config_lock);
         let device = self.port(slot)?.force_remove().ok_or(PciError::SlotEmpty { slot })?;
         self.reroute();
         Ok(device)
@@ -366,11 +366,11 @@ impl PciBus {
     /// Slots with a pending removal request.
     pub fn requested_removals(&self) -> Vec<u8> {
         let ports = self.root.values().filter_map(|function| function.bridge());
-        ports.filter(|port| port.removal() != Removal::NotAsked).map(RootPort::slot).collect()
+        ports.filter(|port| port.removal() != Removal::NotRequested).map(RootPort::slot).collect()
     }
 
     pub fn config_read(&self, address: PciAddress, register: u16, data: &mut [u8]) {
-        let _guard = locked(&self.config);
+        let _guard = locked(&self.config_lock);
         match self.function(address) {
             Some(function) => function.config_read(register, data),
             None => data.fill(0xff),
@@ -378,7 +378,7 @@ impl PciBus {
     }
 
     pub fn config_write(&self, address: PciAddress, register: u16, data: &[u8]) {
-        let _guard = locked(&self.config);
+        let _guard = locked(&self.config_lock);
         if let Some(function) = self.function(address) {
             function.config_write(register, data);
             self.reroute();
@@ -411,14 +411,14 @@ impl PciBus {
     }
 
     pub fn port_read(&self, port: u16, data: &mut [u8]) {
-        match route(&self.ports, port.into(), data.len()) {
+        match route(&self.io_routes, port.into(), data.len()) {
             Some((function, bar, offset)) => function.bar_read(bar, offset, data),
             None => data.fill(0xff),
         }
     }
 
     pub fn port_write(&self, port: u16, data: &[u8]) {
-        if let Some((function, bar, offset)) = route(&self.ports, port.into(), data.len()) {
+        if let Some((function, bar, offset)) = route(&self.io_routes, port.into(), data.len()) {
             function.bar_write(bar, offset, data);
         }
     }
@@ -426,7 +426,7 @@ impl PciBus {
     /// Resets every function and reassigns resources.
     pub fn reset(&self) -> Result<(), PciError> {
         {
-            let _guard = locked(&self.config);
+            let _guard = locked(&self.config_lock);
             for function in self.root.values() {
                 function.reset();
             }
@@ -437,13 +437,13 @@ impl PciBus {
 
     /// The state of every function, by its address on bus 0.
     pub fn save(&self) -> Result<BTreeMap<String, serde_json::Value>, PciError> {
-        let _guard = locked(&self.config);
-        let present_functions = self.root_functions().filter(|(_, function)| function.is_there());
+        let _guard = locked(&self.config_lock);
+        let present_functions = self.root_functions().filter(|(_, function)| function.is_present());
         present_functions.map(|(address, function)| Ok((address.to_string(), function.save()?))).collect()
     }
 
     pub fn restore(&self, mut saved: BTreeMap<String, serde_json::Value>) -> Result<(), PciError> {
-        let _guard = locked(&self.config);
+        let _guard = locked(&self.config_lock);
         for (address, function) in self.root_functions() {
             match saved.remove(&address.to_string()) {
                 Some(state) => function.restore(state)?,
@@ -451,7 +451,7 @@ impl PciBus {
             }
         }
         if !saved.is_empty() {
-            return Err(PciError::SlotDiffers);
+            return Err(PciError::TopologyMismatch);
         }
         self.reroute();
         Ok(())
@@ -459,7 +459,7 @@ impl PciBus {
 
     fn function(&self, address: PciAddress) -> Option<SharedFunction> {
         if address.bus() == 0 {
-            return self.root.get(&address).filter(|function| function.is_there()).cloned();
+            return self.root.get(&address).filter(|function| function.is_present()).cloned();
         }
         if (address.device(), address.function()) != (0, 0) {
             return None;
@@ -473,17 +473,18 @@ impl PciBus {
         let ecam = self.root.get(&HOST_BRIDGE).and_then(|host| host_bridge::ecam(&**host));
         let is_valid_ecam_base = |base: &u64| {
             let range = BarRange { bar: 0, base: *base, size: self.map.ecam_bytes() };
-            *base == self.map.ecam_base || self.map.serves_firmware() && self.map.holds(&range)
+            *base == self.map.ecam_base || self.map.serves_firmware() && self.map.contains(&range)
         };
         self.ecam.store(ecam.filter(is_valid_ecam_base).unwrap_or_default(), Ordering::SeqCst);
-        let memory_routes = self.collect_routes(PciFunction::decoded, RootPort::windows, |range| self.map.holds(range));
+        let memory_routes =
+            self.collect_routes(PciFunction::decoded_bars, RootPort::windows, |range| self.map.contains(range));
         replace_routes(&self.routes, memory_routes);
         if self.forwards_io_ports() {
-            let io_windows = |port: &RootPort| port.ports().into_iter().collect();
+            let io_windows = |port: &RootPort| port.io_window().into_iter().collect();
             let port_routes = self.collect_routes(PciFunction::decoded_ports, io_windows, |range| {
-                PORTS.contains(&range.base) && PORTS.contains(&range.last())
+                IO_PORT_RANGE.contains(&range.base) && IO_PORT_RANGE.contains(&range.last())
             });
-            replace_routes(&self.ports, port_routes);
+            replace_routes(&self.io_routes, port_routes);
         }
     }
 
@@ -514,7 +515,7 @@ impl PciBus {
                 continue;
             };
             for range in ranges(&*child) {
-                if windows.iter().any(|window| window.holds(&range)) {
+                if windows.iter().any(|window| window.contains(&range)) {
                     add_route(range, &child);
                 }
             }
@@ -530,11 +531,11 @@ fn replace_routes(routes: &RwLock<Vec<Route>>, new_routes: Vec<Route>) {
         let mut routes = routes.write().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *routes, new_routes.clone())
     };
-    for removed in old_routes.iter().filter(|o| !new_routes.iter().any(|n| n.same(o))) {
-        removed.function.routed(removed.range.bar, None);
+    for removed in old_routes.iter().filter(|o| !new_routes.iter().any(|n| n.is_same(o))) {
+        removed.function.on_bar_routed(removed.range.bar, None);
     }
-    for added in new_routes.iter().filter(|n| !old_routes.iter().any(|o| o.same(n))) {
-        added.function.routed(added.range.bar, Some(added.range.base));
+    for added in new_routes.iter().filter(|n| !old_routes.iter().any(|o| o.is_same(n))) {
+        added.function.on_bar_routed(added.range.bar, Some(added.range.base));
     }
 }
 

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use super::config_space::{command, register};
-use super::intx::Lines;
-use super::profile::Profile;
+use super::intx::IntxLines;
+use super::profile::PciProfile;
 use super::root_port::bridge_register::PRIMARY_BUS;
 use super::slot::bits::{ENABLE_HOT_PLUG, PRESENCE_CHANGED};
 use super::tests::{FakeDevice, map};
 use super::*;
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 
-const PROFILE: Profile = Profile { is_version_2: true, is_transitional: false };
+const PROFILE: PciProfile = PciProfile { is_version_2: true, is_transitional: false };
 
 fn machine(ports: u8, slots: &[u8], line: &Arc<FakeLine>) -> Arc<PciBus> {
-    let lines = Lines::new(|gsi| if gsi == 20 { line.clone() } else { Arc::<FakeLine>::default() });
+    let lines = IntxLines::new(|gsi| if gsi == 20 { line.clone() } else { Arc::<FakeLine>::default() });
     let mut topology = Topology::new(map(), FakeMsi::new()).unwrap();
     topology.use_version_2(ports, Arc::new(lines));
     for slot in slots {
@@ -61,7 +61,7 @@ fn only_guests_with_many_devices_or_high_slots_get_all_ports() {
     let first = |count: u8| (1..=count).collect::<Vec<_>>();
     let ports = [first(15), vec![23], first(16), vec![24]].map(|slots| PROFILE.ports_for(&slots));
     assert_eq!(ports, [24, 24, 72, 72]);
-    assert_eq!(Profile::default().ports_for(&first(23)), 24);
+    assert_eq!(PciProfile::default().ports_for(&first(23)), 24);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_migrated_guest_keeps_its_number_of_ports() {
         }
     }
     let without_port = machine(24, &[], &line).save().unwrap();
-    assert!(matches!(machine(72, &[30], &line).restore(without_port), Err(PciError::SlotDiffers)));
+    assert!(matches!(machine(72, &[30], &line).restore(without_port), Err(PciError::TopologyMismatch)));
 }
 
 #[test]

@@ -4,38 +4,38 @@ use std::sync::Arc;
 
 use vmm_control::{ExitReason, Notice, PauseReason};
 
-use super::{Outcome, Prepared, write_start_marker};
+use super::{ExitOutcome, Prepared, write_start_marker};
 use crate::cpu::gate::StopReason;
 use crate::devices::net::announce;
 use crate::machine::{self, Machine, MachineError, StartMode};
-use crate::saved::incoming::{Incoming, RunOrder};
+use crate::saved::incoming::{Incoming, RunPermit};
 
 /// Returns the machine with the guest loaded, the permit granted, the disks open and the epoch consumed. The guest
 /// stays paused until its vCPUs have started and the incoming stop reason is cleared.
-pub(super) fn receive(prepared: &Prepared, incoming: &Arc<Incoming>) -> Result<Machine, Outcome> {
+pub(super) fn receive(prepared: &Prepared, incoming: &Arc<Incoming>) -> Result<Machine, ExitOutcome> {
     let context = &prepared.context;
     let mut machine = machine::build(context, StartMode::Incoming).map_err(start_failed)?;
-    let source = match incoming.wait_source() {
+    let source = match incoming.wait_for_source() {
         Ok(Some(source)) => source,
         Ok(None) => return Err(canceled()),
-        Err(error) => return Err(Outcome::not_started(ExitReason::Internal, &error)),
+        Err(error) => return Err(ExitOutcome::not_started(ExitReason::Internal, &error)),
     };
     let saved_cpuid = match incoming.load(source, &mut machine) {
         Ok(saved_cpuid) => saved_cpuid,
         // The connection was closed because the process was powered off.
         Err(_) if incoming.has_ended() => return Err(canceled()),
-        Err(error) => return Err(Outcome::not_started(ExitReason::RestoreFailed, &error)),
+        Err(error) => return Err(ExitOutcome::not_started(ExitReason::RestoreFailed, &error)),
     };
     // This is the only place that sets it.
-    let _ = context.given_cpuid.set(saved_cpuid);
+    let _ = context.saved_cpuid.set(saved_cpuid);
     tracing::info!("guest state loaded; waiting for the permit");
     incoming.mark_loaded();
     // The guest is paused on both hosts now, so hostd must not learn this from its next poll.
     prepared.control.notify(Notice::Paused { reason: PauseReason::Incoming, quiesced: false });
-    let Some(run_order) = incoming.wait_order() else {
+    let Some(permit) = incoming.wait_for_permit() else {
         return Err(canceled());
     };
-    apply_permit(prepared, incoming, &machine, &run_order)?;
+    apply_permit(prepared, incoming, &machine, &permit)?;
     Ok(machine)
 }
 
@@ -45,7 +45,7 @@ pub(super) fn resume_incoming(prepared: &Prepared) {
         return;
     };
     if incoming.mark_running() {
-        context.disk_gate.release();
+        context.disk_gate.release_save_hold();
         context.gate.open(StopReason::Incoming);
         announce::start(context.devices.macs_and_taps());
         tracing::info!(epoch = context.lease.epoch(), "incoming guest resumed");
@@ -58,23 +58,29 @@ fn apply_permit(
     prepared: &Prepared,
     incoming: &Incoming,
     machine: &Machine,
-    run_order: &RunOrder,
-) -> Result<(), Outcome> {
+    permit: &RunPermit,
+) -> Result<(), ExitOutcome> {
     let lease = &prepared.context.lease;
     let start_failure =
-        |error: &(dyn std::error::Error + 'static)| Outcome::not_started(ExitReason::StartFailed, error);
-    lease.grant(run_order.epoch, run_order.deadline_ns).map_err(|error| start_failure(&error))?;
+        |error: &(dyn std::error::Error + 'static)| ExitOutcome::not_started(ExitReason::StartFailed, error);
+    lease.grant(permit.epoch, permit.deadline_ns).map_err(|error| start_failure(&error))?;
     if !prepared.context.devices.wait_for_files(|| incoming.has_ended()) {
         return Err(canceled());
     }
     machine.open_disks().map_err(|error| start_failure(&error))?;
-    write_start_marker(&run_order.started_marker, run_order.epoch)
+    write_start_marker(&permit.started_marker, permit.epoch)
 }
 
-fn start_failed(error: MachineError) -> Outcome {
-    Outcome::not_started(ExitReason::StartFailed, &error)
+fn start_failed(error: MachineError) -> ExitOutcome {
+    ExitOutcome::not_started(ExitReason::StartFailed, &error)
 }
 
-fn canceled() -> Outcome {
-    Outcome { reason: ExitReason::PoweredOff, detail: String::new(), ran: false, drained: true, panics: 0 }
+fn canceled() -> ExitOutcome {
+    ExitOutcome {
+        reason: ExitReason::PoweredOff,
+        detail: String::new(),
+        has_guest_run: false,
+        drained: true,
+        panics: 0,
+    }
 }

@@ -27,9 +27,9 @@ pub enum ConfineError {
     Threads(usize),
     #[error("cannot list this process's threads; check that /proc is mounted")]
     Proc(#[source] io::Error),
-    #[error("cannot drop {what}")]
-    GiveUp {
-        what: &'static str,
+    #[error("cannot drop {privilege}")]
+    DropPrivilege {
+        privilege: &'static str,
         #[source]
         source: io::Error,
     },
@@ -46,7 +46,7 @@ pub struct AllowedPaths {
 
 impl AllowedPaths {
     /// The directories that this configuration needs.
-    pub fn of(config: &VmmConfig, control: &Path) -> Self {
+    pub fn from_config(config: &VmmConfig, control: &Path) -> Self {
         let parent = |path: &Path| path.parent().unwrap_or(Path::new("/")).to_owned();
         Self { directories: [config.run_dir.clone(), parent(&config.started_marker), parent(control)].into() }
     }
@@ -58,7 +58,8 @@ pub(super) fn enter(allowed_paths: &AllowedPaths, user: Option<UserId>) -> Resul
     if threads != 1 {
         return Err(ConfineError::Threads(threads));
     }
-    let drop_error = |what| move |errno: rustix::io::Errno| ConfineError::GiveUp { what, source: errno.into() };
+    let drop_error =
+        |privilege| move |errno: rustix::io::Errno| ConfineError::DropPrivilege { privilege, source: errno.into() };
     rustix::thread::set_no_new_privs(true).map_err(drop_error("the right to gain new privileges"))?;
     allow_realtime_priority();
     unshare_network()?;
@@ -95,7 +96,9 @@ fn unshare_network() -> Result<(), ConfineError> {
             );
             Ok(())
         }
-        Err(errno) => Err(ConfineError::GiveUp { what: "access to the host's network", source: errno.into() }),
+        Err(errno) => {
+            Err(ConfineError::DropPrivilege { privilege: "access to the host's network", source: errno.into() })
+        }
     }
 }
 
@@ -120,10 +123,10 @@ fn restrict_files(allowed_paths: &AllowedPaths) -> Result<(), ConfineError> {
     if apply_landlock(paths).map_err(ConfineError::Landlock)? == RulesetStatus::NotEnforced {
         // Seccomp allows `openat`, so the process could otherwise open every file that any user may.
         let directories: Vec<&Path> = allowed_paths.directories.iter().map(PathBuf::as_path).collect();
-        let what = "access to the host's files, which needs Landlock or a mount namespace";
+        let privilege = "access to the host's files, which needs Landlock or a mount namespace";
         PrivateRoot::new(&[], &directories)
             .and_then(|root| root.enter())
-            .map_err(|source| ConfineError::GiveUp { what, source })?;
+            .map_err(|source| ConfineError::DropPrivilege { privilege, source })?;
         tracing::info!("this kernel has no Landlock; a mount namespace restricts the sandbox's files");
     }
     Ok(())

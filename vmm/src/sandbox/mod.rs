@@ -43,7 +43,7 @@ pub(crate) use filter::allow_passthrough;
 
 #[cfg(test)]
 pub(crate) use filter::filter_this_thread;
-pub use role::Role;
+pub use role::ThreadRole;
 pub use rule::Rule;
 pub use rustix::process::RawUid as UserId;
 
@@ -64,7 +64,7 @@ pub fn enter(allowed_paths: &AllowedPaths, user: Option<UserId>) -> Result<(), S
     filter_calls()
 }
 
-/// Installs only the seccomp filters, for this thread and every thread later spawned with a [`Role`].
+/// Installs only the seccomp filters, for this thread and every thread later spawned with a [`ThreadRole`].
 pub fn filter_calls() -> Result<(), SandboxError> {
     sys::prepare();
     // Print no backtrace, which would need files that the sandbox blocks.

@@ -10,7 +10,7 @@ use std::thread::{Builder, JoinHandle};
 use super::filter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Role {
+pub enum ThreadRole {
     /// Builds machines, boots or restores the guest, and waits for it to stop.
     Main,
     Log,
@@ -60,10 +60,10 @@ const MAX_NAME_BYTES: usize = 15;
 
 thread_local! {
     /// The thread's role, for the violation message. It has no destructor, so a signal handler may read it.
-    static ROLE: Cell<Role> = const { Cell::new(Role::Main) };
+    static ROLE: Cell<ThreadRole> = const { Cell::new(ThreadRole::Main) };
 }
 
-impl Role {
+impl ThreadRole {
     pub const ALL: [Self; 24] = [
         Self::Main,
         Self::Log,
@@ -123,7 +123,7 @@ impl Role {
     }
 
     /// The roles that this role spawns.
-    pub const fn starts(self) -> &'static [Self] {
+    pub const fn spawned_roles(self) -> &'static [Self] {
         match self {
             Self::Main => &Self::ALL,
             Self::Control => &[Self::Stream, Self::PlugOpen],
@@ -175,14 +175,16 @@ mod tests {
 
     #[test]
     fn every_role_is_listed_once_in_its_order() {
-        assert!(Role::ALL.is_sorted_by(|a, b| a < b));
+        assert!(ThreadRole::ALL.is_sorted_by(|a, b| a < b));
     }
 
     #[test]
     fn a_thread_has_the_name_and_the_role_that_it_was_started_with() {
-        let started = Role::Vcpu.spawn("3", || (std::thread::current().name().map(str::to_owned), Role::current()));
-        assert_eq!(started.unwrap().join().unwrap(), (Some("vcpu-3".to_owned()), Role::Vcpu));
-        let long = Role::Disk.spawn("of-a-long-näme", || std::thread::current().name().map(str::to_owned)).unwrap();
+        let started =
+            ThreadRole::Vcpu.spawn("3", || (std::thread::current().name().map(str::to_owned), ThreadRole::current()));
+        assert_eq!(started.unwrap().join().unwrap(), (Some("vcpu-3".to_owned()), ThreadRole::Vcpu));
+        let long =
+            ThreadRole::Disk.spawn("of-a-long-näme", || std::thread::current().name().map(str::to_owned)).unwrap();
         assert_eq!(long.join().unwrap().as_deref(), Some("disk-of-a-long-"));
     }
 }

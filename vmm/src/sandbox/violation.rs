@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Write};
 use std::mem::MaybeUninit;
 use std::ptr;
 
-use super::role::Role;
+use super::role::ThreadRole;
 
 const MAX_MESSAGE_BYTES: usize = 512;
 
@@ -34,7 +34,7 @@ extern "C" fn on_violation(_signal: libc::c_int, _info: *mut libc::siginfo_t, co
         message,
         "vmm: killed by the sandbox: a {:?} thread made system call {} ({:#x}, {:#x}, {:#x}, {:#x}), which no rule \
          allows",
-        Role::current(),
+        ThreadRole::current(),
         register(libc::REG_RAX),
         register(libc::REG_RDI),
         register(libc::REG_RSI),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::precopy::{AbortReason, Limits, MAX_THROTTLE_PERCENT, Precopy, Round, RoundDecision, SAMPLE_INTERVAL};
+use super::precopy::{AbortReason, Limits, MAX_THROTTLE_PERCENT, Precopy, RoundDecision, RoundStats, SAMPLE_INTERVAL};
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -93,32 +93,34 @@ fn migrate(scenario: Scenario) -> Outcome {
     let mut guest = Guest { scenario, dirty: vec![true; PAGES as usize], dirty_pages: PAGES, due: 0.0, cursor: 0 };
     let (mut pages, mut elapsed, mut throttle_percent, mut throttled_in_round) = (PAGES, Duration::ZERO, 0, None);
     for round in 1.. {
-        let (mut took, mut sampled_at) = (Duration::ZERO, Duration::ZERO);
+        let (mut duration, mut sampled_at) = (Duration::ZERO, Duration::ZERO);
         let to_send: Vec<usize> = (0..PAGES as usize).filter(|page| guest.dirty[*page]).collect();
         for (page, done) in to_send.into_iter().zip(1..) {
             // A page is cleared in the dirty log just before it is sent.
             guest.dirty[page] = false;
             guest.dirty_pages -= 1;
             guest.run(throttle_percent);
-            took += page_time;
+            duration += page_time;
             if throttle_percent > 0 {
                 throttled_in_round.get_or_insert(round);
             }
-            if took - sampled_at >= SAMPLE_INTERVAL {
-                sampled_at = took;
-                throttle_percent = precopy.during(done * page_bytes, (guest.dirty_pages - (pages - done)) * page_bytes);
+            if duration - sampled_at >= SAMPLE_INTERVAL {
+                sampled_at = duration;
+                throttle_percent =
+                    precopy.record_sample(done * page_bytes, (guest.dirty_pages - (pages - done)) * page_bytes);
             }
         }
-        elapsed += took;
-        let measured = Round { sent_bytes: pages * page_bytes, took, dirty_bytes: guest.dirty_pages * page_bytes };
+        elapsed += duration;
+        let measured =
+            RoundStats { sent_bytes: pages * page_bytes, duration, dirty_bytes: guest.dirty_pages * page_bytes };
         pages = guest.dirty_pages;
-        let pause = match precopy.after(measured) {
-            RoundDecision::Round { throttle_percent: next } => {
+        let pause = match precopy.finish_round(measured) {
+            RoundDecision::Continue { throttle_percent: next } => {
                 throttle_percent = next;
                 continue;
             }
             RoundDecision::Final => Ok(page_time * pages as u32),
-            RoundDecision::GiveUp(reason) => Err(reason),
+            RoundDecision::Abort(reason) => Err(reason),
         };
         return Outcome { pause, elapsed, throttle_percent, throttled_in_round };
     }

@@ -11,12 +11,26 @@ use serde::{Deserialize, Serialize};
 use crate::cpu::hyperv;
 pub use crate::cpu::leaves::{Leaf, Leaves, Register};
 
+const FEATURES_LEAF: u32 = 0x1;
+const EXTENDED_FEATURES_LEAF: u32 = 0x7;
+const SGX_LEAF: u32 = 0x12;
+const PROCESSOR_TRACE_LEAF: u32 = 0x14;
+const KEY_LOCKER_LEAF: u32 = 0x19;
+const AMX_LEAF: u32 = 0x1e;
+const AVX10_LEAF: u32 = 0x24;
+const KVM_FEATURES_LEAF: u32 = 0x4000_0001;
+const AMD_FEATURES_LEAF: u32 = 0x8000_0001;
+const POWER_MANAGEMENT_LEAF: u32 = 0x8000_0007;
+const SVM_LEAF: u32 = 0x8000_000a;
+const AMD_FEATURES_2_LEAF: u32 = 0x8000_0021;
+const FIRST_EXTENDED_COMPONENT: u32 = 2;
+
 const DEFAULT_ADDRESS_BITS: u32 = 36;
 
 /// A CPU's vendor and model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Model {
+pub struct CpuIdentity {
     pub vendor: String,
     pub family: u32,
     pub model: u32,
@@ -24,8 +38,8 @@ pub struct Model {
     pub brand: String,
 }
 
-impl Model {
-    pub fn of(leaves: &Leaves) -> Self {
+impl CpuIdentity {
+    pub fn from_cpuid(leaves: &Leaves) -> Self {
         let leaf = |function| leaves.get(function, 0).copied().unwrap_or(Leaf::zero(function, 0));
         let text = |words: &[u32]| {
             let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
@@ -50,7 +64,7 @@ impl Model {
     }
 }
 
-impl fmt::Display for Model {
+impl fmt::Display for CpuIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { vendor, family, model, stepping, brand } = self;
         write!(f, "{vendor} family {family:#x} model {model:#x} stepping {stepping}")?;
@@ -60,9 +74,9 @@ impl fmt::Display for Model {
 
 /// The reason why this host's CPU is incompatible with a guest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProcessorError {
-    #[error("the guest's CPU vendor is {saved}, but this host's is {here}")]
-    Vendor { saved: String, here: String },
+pub enum CpuCompatibilityError {
+    #[error("the guest's CPU vendor is {saved}, but this host's is {local}")]
+    Vendor { saved: String, local: String },
     #[error(
         "this host's KVM lacks features that the guest uses: CPUID {function:#x}.{index} {register:?} bits {missing:#010x}"
     )]
@@ -78,10 +92,10 @@ pub enum ProcessorError {
         .missing.join(", ")
     )]
     HyperV { missing: Vec<&'static str> },
-    #[error("the guest uses {saved} physical address bits, but this host's CPU has {here}")]
-    AddressBits { saved: u32, here: u32 },
-    #[error("XSAVE component {component} is at {here:?} on this host, but at {saved:?} in the guest (offset, bytes)")]
-    StateLayout { component: u32, saved: (u32, u32), here: Option<(u32, u32)> },
+    #[error("the guest uses {saved} physical address bits, but this host's CPU has {local}")]
+    AddressBits { saved: u32, local: u32 },
+    #[error("XSAVE component {component} is at {local:?} on this host, but at {saved:?} in the guest (offset, bytes)")]
+    StateLayout { component: u32, saved: (u32, u32), local: Option<(u32, u32)> },
     #[error("the guest has {count} CPUID leaves, more than KVM accepts")]
     TooManyLeaves { count: usize },
 }
@@ -104,94 +118,94 @@ const FEATURE_REGISTERS: &[(u32, u32, Register, u32)] = {
     const CMP_LEGACY: u32 = 1 << 1;
     const TOPOLOGY_LEAVES: u32 = 1 << 22;
     &[
-        (0x1, 0, Ecx, OSXSAVE | HYPERVISOR | MONITOR | TSC_DEADLINE),
-        (0x1, 0, Edx, LOCAL_APIC | HTT),
-        (0x7, 0, Ebx, 0),
-        (0x7, 0, Ecx, OSPKE),
-        (0x7, 0, Edx, 0),
-        (0x7, 1, Eax, 0),
-        (0x7, 1, Ebx, 0),
-        (0x7, 1, Ecx, 0),
-        (0x7, 1, Edx, 0),
-        (0x7, 2, Edx, 0),
+        (FEATURES_LEAF, 0, Ecx, OSXSAVE | HYPERVISOR | MONITOR | TSC_DEADLINE),
+        (FEATURES_LEAF, 0, Edx, LOCAL_APIC | HTT),
+        (EXTENDED_FEATURES_LEAF, 0, Ebx, 0),
+        (EXTENDED_FEATURES_LEAF, 0, Ecx, OSPKE),
+        (EXTENDED_FEATURES_LEAF, 0, Edx, 0),
+        (EXTENDED_FEATURES_LEAF, 1, Eax, 0),
+        (EXTENDED_FEATURES_LEAF, 1, Ebx, 0),
+        (EXTENDED_FEATURES_LEAF, 1, Ecx, 0),
+        (EXTENDED_FEATURES_LEAF, 1, Edx, 0),
+        (EXTENDED_FEATURES_LEAF, 2, Edx, 0),
         (EXTENDED_STATE_LEAF, 0, Eax, 0),
         (EXTENDED_STATE_LEAF, 0, Edx, 0),
         (EXTENDED_STATE_LEAF, 1, Eax, 0),
         (EXTENDED_STATE_LEAF, 1, Ecx, 0),
         (EXTENDED_STATE_LEAF, 1, Edx, 0),
-        (0x12, 0, Eax, 0),
-        (0x14, 0, Ebx, 0),
-        (0x14, 0, Ecx, 0),
-        (0x19, 0, Ebx, 0),
-        (0x1e, 1, Eax, 0),
-        (0x24, 0, Ebx, 0),
-        (0x4000_0001, 0, Eax, 0),
-        (0x8000_0001, 0, Ecx, CMP_LEGACY | TOPOLOGY_LEAVES),
-        (0x8000_0001, 0, Edx, LOCAL_APIC),
-        (0x8000_0007, 0, Edx, 0),
+        (SGX_LEAF, 0, Eax, 0),
+        (PROCESSOR_TRACE_LEAF, 0, Ebx, 0),
+        (PROCESSOR_TRACE_LEAF, 0, Ecx, 0),
+        (KEY_LOCKER_LEAF, 0, Ebx, 0),
+        (AMX_LEAF, 1, Eax, 0),
+        (AVX10_LEAF, 0, Ebx, 0),
+        (KVM_FEATURES_LEAF, 0, Eax, 0),
+        (AMD_FEATURES_LEAF, 0, Ecx, CMP_LEGACY | TOPOLOGY_LEAVES),
+        (AMD_FEATURES_LEAF, 0, Edx, LOCAL_APIC),
+        (POWER_MANAGEMENT_LEAF, 0, Edx, 0),
         (ADDRESS_SIZES_LEAF, 0, Ebx, 0),
-        (0x8000_000a, 0, Edx, 0),
-        (0x8000_0021, 0, Eax, 0),
+        (SVM_LEAF, 0, Edx, 0),
+        (AMD_FEATURES_2_LEAF, 0, Eax, 0),
     ]
 };
 
 /// Bits of IA32_ARCH_CAPABILITIES that spare the guest's kernel a mitigation: RDCL_NO, IBRS_ALL, SKIP_L1DFL_VMENTRY, SSB_NO, MDS_NO,
 /// PSCHANGE_MC_NO, TAA_NO, SBDR_SSDP_NO, FBSDP_NO, PSDP_NO, BHI_NO, PBRSB_NO, GDS_NO, RFDS_NO, ITS_NO.
-const NOT_VULNERABLE: u64 =
+const ARCH_CAPS_NOT_VULNERABLE: u64 =
     1 | 1 << 1 | 0b1111 << 3 | 1 << 8 | 0b111 << 13 | 1 << 20 | 1 << 24 | 1 << 26 | 1 << 27 | 1 << 62;
 /// Bits that advertise a microcode mitigation: FB_CLEAR, RFDS_CLEAR.
-const MICROCODE_MITIGATIONS: u64 = 1 << 17 | 1 << 28;
+const ARCH_CAPS_MICROCODE_MITIGATIONS: u64 = 1 << 17 | 1 << 28;
 
 /// Returns the bits that the guest relies on and this host lacks. An identical CPU has the same vulnerabilities even if
 /// an older kernel does not report them yet. AMD CPUs lack this MSR: KVM synthesizes it, and guest kernels identify
 /// them by model.
 fn missing_mitigations(saved: &Leaves, local: &Leaves) -> u64 {
-    let (saved_model, local_model) = (Model::of(saved), Model::of(local));
+    let (saved_model, local_model) = (CpuIdentity::from_cpuid(saved), CpuIdentity::from_cpuid(local));
     let required_bits = match saved_model.vendor.as_str() {
-        "GenuineIntel" if saved_model == local_model => MICROCODE_MITIGATIONS,
-        "GenuineIntel" => MICROCODE_MITIGATIONS | NOT_VULNERABLE,
+        "GenuineIntel" if saved_model == local_model => ARCH_CAPS_MICROCODE_MITIGATIONS,
+        "GenuineIntel" => ARCH_CAPS_MICROCODE_MITIGATIONS | ARCH_CAPS_NOT_VULNERABLE,
         _ => 0,
     };
     saved.arch_capabilities() & required_bits & !local.arch_capabilities()
 }
 
 /// Checks that a guest with CPUID `saved` can run on a host whose KVM supports `here`.
-pub fn check(saved: &Leaves, local: &Leaves) -> Result<(), ProcessorError> {
-    let (saved_value, local_model) = (Model::of(saved), Model::of(local));
+pub fn check(saved: &Leaves, local: &Leaves) -> Result<(), CpuCompatibilityError> {
+    let (saved_value, local_model) = (CpuIdentity::from_cpuid(saved), CpuIdentity::from_cpuid(local));
     if saved_value.vendor != local_model.vendor {
-        return Err(ProcessorError::Vendor { saved: saved_value.vendor, here: local_model.vendor });
+        return Err(CpuCompatibilityError::Vendor { saved: saved_value.vendor, local: local_model.vendor });
     }
-    let count = saved.of_cpuid().count();
+    let count = saved.real_leaves().count();
     if count > kvm_bindings::KVM_MAX_CPUID_ENTRIES {
-        return Err(ProcessorError::TooManyLeaves { count });
+        return Err(CpuCompatibilityError::TooManyLeaves { count });
     }
-    let missing = hyperv::missing(saved, local);
+    let missing = hyperv::missing_features(saved, local);
     if !missing.is_empty() {
-        return Err(ProcessorError::HyperV { missing });
+        return Err(CpuCompatibilityError::HyperV { missing });
     }
-    let saved = &hyperv::without(saved);
+    let saved = &hyperv::strip_leaves(saved);
     for (function, index, register, ignored_bits) in FEATURE_REGISTERS.iter().copied() {
         let missing = saved.value(function, index, register) & !local.value(function, index, register) & !ignored_bits;
         if missing != 0 {
-            return Err(ProcessorError::Features { function, index, register, missing });
+            return Err(CpuCompatibilityError::Features { function, index, register, missing });
         }
     }
     let missing = missing_mitigations(saved, local);
     if missing != 0 {
-        return Err(ProcessorError::Vulnerable { missing });
+        return Err(CpuCompatibilityError::Vulnerable { missing });
     }
     if address_bits(saved) > address_bits(local) {
-        return Err(ProcessorError::AddressBits { saved: address_bits(saved), here: address_bits(local) });
+        return Err(CpuCompatibilityError::AddressBits { saved: address_bits(saved), local: address_bits(local) });
     }
     // XSAVE areas are in guest memory too, so their layout cannot be translated.
-    for component in 2..=MAX_STATE_COMPONENTS {
+    for component in FIRST_EXTENDED_COMPONENT..=MAX_STATE_COMPONENTS {
         if let Some(saved_value) = xsave_component(saved, component).filter(|(_, bytes)| *bytes > 0)
             && xsave_component(local, component) != Some(saved_value)
         {
-            return Err(ProcessorError::StateLayout {
+            return Err(CpuCompatibilityError::StateLayout {
                 component,
                 saved: saved_value,
-                here: xsave_component(local, component),
+                local: xsave_component(local, component),
             });
         }
     }
@@ -211,12 +225,12 @@ fn xsave_component(leaves: &Leaves, component: u32) -> Option<(u32, u32)> {
 /// features.
 pub fn fingerprint(supported: &Leaves) -> String {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(Model::of(supported).vendor.as_bytes());
+    hasher.update(CpuIdentity::from_cpuid(supported).vendor.as_bytes());
     for (function, index, register, ignored_bits) in FEATURE_REGISTERS.iter().copied() {
         hasher.update(&(supported.value(function, index, register) & !ignored_bits).to_le_bytes());
     }
     hasher.update(&address_bits(supported).to_le_bytes());
-    for component in 2..=MAX_STATE_COMPONENTS {
+    for component in FIRST_EXTENDED_COMPONENT..=MAX_STATE_COMPONENTS {
         let (offset, bytes) = xsave_component(supported, component).unwrap_or_default();
         hasher.update(&offset.to_le_bytes()).update(&bytes.to_le_bytes());
     }
@@ -255,9 +269,9 @@ pub(super) mod tests {
 
     #[test]
     fn a_processor_has_a_name() {
-        let model = Model::of(&processor());
+        let model = CpuIdentity::from_cpuid(&processor());
         assert_eq!(model.to_string(), "GenuineIntel family 0x6 model 0x3a stepping 9 (Processor)");
-        assert_eq!(Model::of(&Leaves::default()).to_string(), " family 0x0 model 0x0 stepping 0");
+        assert_eq!(CpuIdentity::from_cpuid(&Leaves::default()).to_string(), " family 0x0 model 0x0 stepping 0");
     }
 
     #[test]
@@ -293,19 +307,22 @@ pub(super) mod tests {
         let here = processor();
         let saved = change(&here, 7, 0, |l| l.ebx |= 1 << 5);
         let error = check(&saved, &here).unwrap_err();
-        assert_eq!(error, ProcessorError::Features { function: 7, index: 0, register: Register::Ebx, missing: 1 << 5 });
+        assert_eq!(
+            error,
+            CpuCompatibilityError::Features { function: 7, index: 0, register: Register::Ebx, missing: 1 << 5 }
+        );
         let mut no_leaf = here.clone();
         no_leaf.0.retain(|l| l.function != 7);
-        assert!(matches!(check(&here, &no_leaf), Err(ProcessorError::Features { function: 7, .. })));
+        assert!(matches!(check(&here, &no_leaf), Err(CpuCompatibilityError::Features { function: 7, .. })));
 
         let amd = change(&here, 0, 0, |l| l.ebx = 0x6874_7541);
-        assert!(matches!(check(&amd, &here), Err(ProcessorError::Vendor { .. })));
+        assert!(matches!(check(&amd, &here), Err(CpuCompatibilityError::Vendor { .. })));
         let wide = change(&here, ADDRESS_SIZES_LEAF, 0, |l| l.eax = 52);
-        assert_eq!(check(&wide, &here), Err(ProcessorError::AddressBits { saved: 52, here: 39 }));
+        assert_eq!(check(&wide, &here), Err(CpuCompatibilityError::AddressBits { saved: 52, local: 39 }));
         let elsewhere = change(&here, EXTENDED_STATE_LEAF, 2, |l| l.ebx = 640);
-        assert!(matches!(check(&elsewhere, &here), Err(ProcessorError::StateLayout { component: 2, .. })));
+        assert!(matches!(check(&elsewhere, &here), Err(CpuCompatibilityError::StateLayout { component: 2, .. })));
         let many = Leaves(here.0.iter().cycle().take(1000).copied().collect());
-        assert_eq!(check(&many, &here), Err(ProcessorError::TooManyLeaves { count: 1000 }));
+        assert_eq!(check(&many, &here), Err(CpuCompatibilityError::TooManyLeaves { count: 1000 }));
         assert!(many.to_kvm().is_none());
     }
 
@@ -319,7 +336,7 @@ pub(super) mod tests {
         let with = |leaves: &Leaves, bits| leaves.clone().with_arch_capabilities(bits);
         assert_eq!(
             check(&with(&other, RDCL_NO | TSX_CTRL), &with(&intel, FB_CLEAR)),
-            Err(ProcessorError::Vulnerable { missing: RDCL_NO })
+            Err(CpuCompatibilityError::Vulnerable { missing: RDCL_NO })
         );
         check(&with(&other, RDCL_NO), &with(&intel, RDCL_NO | FB_CLEAR)).unwrap();
         check(&other, &with(&intel, 0)).unwrap();
@@ -327,7 +344,7 @@ pub(super) mod tests {
         check(&with(&intel, RDCL_NO), &intel).unwrap();
         assert_eq!(
             check(&with(&intel, RDCL_NO | FB_CLEAR), &intel),
-            Err(ProcessorError::Vulnerable { missing: FB_CLEAR })
+            Err(CpuCompatibilityError::Vulnerable { missing: FB_CLEAR })
         );
         let amd =
             |leaves: &Leaves| change(leaves, 0, 0, |l| (l.ebx, l.edx, l.ecx) = (0x6874_7541, 0x6974_6e65, 0x444d_4163));
@@ -344,7 +361,7 @@ pub(super) mod tests {
             let (function, index, register, ignored_bits) = FEATURE_REGISTERS[at];
             let one = processor();
             let mut other = one.clone();
-            let value = register.of_mut(other.entry(function, index));
+            let value = register.get_mut(other.entry(function, index));
             *value = if set { *value | 1 << bit } else { *value & !(1 << bit) };
             let required = |leaves: &Leaves| leaves.value(function, index, register) & !ignored_bits;
             prop_assert_eq!(fingerprint(&one) == fingerprint(&other), required(&one) == required(&other));

@@ -1,7 +1,7 @@
 //! Dirty page tracking for pre-copy. Combines KVM's log of guest writes with the bitmap of device writes, which KVM
 //! does not see.
 //!
-//! Collecting the log does not clear it. A [`Round`] clears its pages in batches, just before it reads them. If KVM
+//! Collecting the log does not clear it. A [`CopyRound`] clears its pages in batches, just before it reads them. If KVM
 //! can only read and clear in one step, its bits are moved to the device bitmap and wait there. A failed copy discards
 //! the log; the next one starts with all of memory.
 
@@ -10,7 +10,7 @@ use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 
 use super::frame::PAGE_BYTES;
 use super::memory::ZeroPages;
-use super::round::Round;
+use super::round::CopyRound;
 use crate::machine::kvm::{KvmError, KvmVm};
 use crate::memory::{GuestMemory, GuestRegion};
 
@@ -66,7 +66,7 @@ impl PageSet {
         count(&self.bits)
     }
 
-    fn has(&self, page: u64) -> bool {
+    fn contains(&self, page: u64) -> bool {
         self.bits[(page / PAGES_PER_WORD) as usize] >> (page % PAGES_PER_WORD) & 1 == 1
     }
 
@@ -87,7 +87,7 @@ impl PageSet {
     fn take_run(&mut self, page: u64, max_pages: u64) -> Option<(u64, u64)> {
         let first = self.next(page)?;
         let mut end = first;
-        while end < self.pages && end - first < max_pages && self.has(end) {
+        while end < self.pages && end - first < max_pages && self.contains(end) {
             self.bits[(end / PAGES_PER_WORD) as usize] &= !(1 << (end % PAGES_PER_WORD));
             end += 1;
         }
@@ -182,8 +182,8 @@ impl<'a> DirtyLog<'a> {
     }
 
     /// Turns the pending pages into a round. The log can be collected while that is sent.
-    pub(super) fn take_round(&mut self) -> Round {
-        Round::new(self.memory, self.take_pending(), ZeroPages::Send)
+    pub(super) fn take_round(&mut self) -> CopyRound {
+        CopyRound::new(self.memory, self.take_pending(), ZeroPages::Send)
     }
 
     fn take_pending(&mut self) -> Vec<PageSet> {

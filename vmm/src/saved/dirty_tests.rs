@@ -10,7 +10,7 @@ use vm_memory::{Bytes, GuestAddress};
 use super::dirty::DirtyLog;
 use super::frame::PAGE_BYTES;
 use super::memory::{MemoryCopyError, PageSink};
-use super::round::{Round, Share};
+use super::round::{ChannelShard, CopyRound};
 use crate::machine::kvm::{self, KvmVm};
 use crate::machine::layout::{Layout, VGA_HOLE};
 
@@ -61,13 +61,13 @@ impl PageSink for Addresses {
 }
 
 /// Sends a round, and calls `during` after the first batch was cleared and checked against the pagemap.
-fn send(round: &Round, during: impl FnOnce()) -> BTreeSet<u64> {
+fn send(round: &CopyRound, during: impl FnOnce()) -> BTreeSet<u64> {
     let (mut sent, mut during) = (Addresses::default(), Some(during));
     let step = |_, _: &Addresses| {
         during.take().into_iter().for_each(|during| during());
         true
     };
-    round.send(Share::ALL, &mut sent, step).unwrap();
+    round.send(ChannelShard::ALL, &mut sent, step).unwrap();
     // KVM may log a page that the vCPU only reads.
     sent.0.remove(&CODE_ADDRESS);
     sent.0
@@ -78,7 +78,7 @@ fn a_page_is_sent_again_only_if_it_is_written_after_its_batch_began_with_kvm() {
     for manual_protection in [true, false] {
         let memory = crate::memory::allocate(&Layout::new(64 << 20, 64 << 20), None).unwrap();
         memory.write_slice(&CODE, GuestAddress(CODE_ADDRESS)).unwrap();
-        let mut vm = KvmVm::with(&kvm::open().unwrap(), &memory, vec![VGA_HOLE], false).unwrap();
+        let mut vm = KvmVm::with_layout(&kvm::open().unwrap(), &memory, vec![VGA_HOLE], false).unwrap();
         assert!(vm.has_manual_protection(), "every supported kernel has it");
         if !manual_protection {
             Arc::get_mut(&mut vm).unwrap().disable_manual_protection();
@@ -89,7 +89,7 @@ fn a_page_is_sent_again_only_if_it_is_written_after_its_batch_began_with_kvm() {
         let (ahead, device_behind, device_ahead) = (48 << 20, 12 << 20, 52 << 20);
 
         let mut log = DirtyLog::start_all_dirty(&vm, &memory).unwrap();
-        let round = Round::all(&memory).with_dirty_log_clearing(&vm);
+        let round = CopyRound::all(&memory).with_dirty_log_clearing(&vm);
         let first = send(&round, || {
             behind.into_iter().chain([ahead]).for_each(|address| vcpu.write(address));
             [device_behind, device_ahead].into_iter().for_each(|at| memory.write_obj(1u8, GuestAddress(at)).unwrap());

@@ -52,7 +52,7 @@ pub enum FrameKind {
     /// The guest's requirements, as JSON.
     Header,
     /// A run of pages in format 1, without a separate checksum.
-    OldPages,
+    PagesV1,
     /// A run of pages with their contents.
     Pages,
     /// A run of zero pages.
@@ -66,7 +66,7 @@ pub enum FrameKind {
     /// Response: the destination has received and restored everything.
     Loaded,
     /// Response: the destination rejects the guest. The body is the error message.
-    Refused,
+    Rejected,
     /// The number of direct channels that carry the memory, as a u16. Sent only to a VMM that has accepted channels.
     Channels,
     /// The source has failed. The body is the error message. Sent only after [`Self::Channels`].
@@ -76,14 +76,14 @@ pub enum FrameKind {
 impl FrameKind {
     const ALL: [Self; 11] = [
         Self::Header,
-        Self::OldPages,
+        Self::PagesV1,
         Self::Zeros,
         Self::State,
         Self::End,
         Self::Pages,
         Self::Accepted,
         Self::Loaded,
-        Self::Refused,
+        Self::Rejected,
         Self::Channels,
         Self::Abort,
     ];
@@ -91,7 +91,7 @@ impl FrameKind {
     fn code(self) -> u32 {
         match self {
             Self::Header => 1,
-            Self::OldPages => 2,
+            Self::PagesV1 => 2,
             Self::Zeros => 3,
             Self::State => 4,
             Self::End => 5,
@@ -100,25 +100,25 @@ impl FrameKind {
             Self::Abort => 8,
             Self::Accepted => 16,
             Self::Loaded => 17,
-            Self::Refused => 18,
+            Self::Rejected => 18,
         }
     }
 
-    fn of(code: u32) -> Option<Self> {
+    fn from_code(code: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
     /// The maximum body length for this kind.
-    fn limit(self) -> u64 {
+    fn max_body_bytes(self) -> u64 {
         match self {
             Self::Header => MAX_HEADER_BYTES,
-            Self::OldPages => RUN_HEAD_BYTES as u64 + MAX_RUN_PAGES * PAGE_BYTES,
+            Self::PagesV1 => RUN_HEAD_BYTES as u64 + MAX_RUN_PAGES * PAGE_BYTES,
             Self::Pages => PAGES_HEAD_BYTES as u64 + MAX_RUN_PAGES * PAGE_BYTES,
             Self::Zeros | Self::End => RUN_HEAD_BYTES as u64,
             Self::State => MAX_STATE_BYTES,
             Self::Channels => 2,
             Self::Accepted | Self::Loaded => 0,
-            Self::Refused | Self::Abort => MAX_REJECTION_BYTES,
+            Self::Rejected | Self::Abort => MAX_REJECTION_BYTES,
         }
     }
 }
@@ -156,7 +156,7 @@ fn read_error(error: io::Error) -> FrameError {
     if error.kind() == io::ErrorKind::UnexpectedEof { FrameError::Truncated } else { FrameError::Read(error) }
 }
 
-fn word(bytes: &[u8], offset: usize) -> u32 {
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     let mut word = [0; 4];
     word.copy_from_slice(&bytes[offset..offset + 4]);
     u32::from_le_bytes(word)
@@ -175,7 +175,7 @@ pub struct FrameWriter<W> {
 
 impl<W: Write> FrameWriter<W> {
     /// Creates a writer without a preamble, for the destination's responses on an established connection.
-    pub fn answers(out: W) -> Self {
+    pub fn without_preamble(out: W) -> Self {
         Self { out, sequence: 0, bytes: 0 }
     }
 
@@ -186,7 +186,7 @@ impl<W: Write> FrameWriter<W> {
         preamble[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
         let checksum = crc32c::crc32c(&preamble[..CHECKSUM_OFFSET]);
         preamble[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
-        let mut writer = Self::answers(out);
+        let mut writer = Self::without_preamble(out);
         writer.put(&preamble)?;
         Ok(writer)
     }
@@ -210,8 +210,8 @@ impl<W: Write> FrameWriter<W> {
     /// Writes a frame. Its CRC covers `parts` but not the trailing data.
     fn frame(&mut self, kind: FrameKind, parts: &[&[u8]], trailer: &[u8]) -> Result<(), FrameError> {
         let length = parts.iter().map(|part| part.len() as u64).sum::<u64>() + trailer.len() as u64;
-        if length > kind.limit() {
-            return Err(FrameError::TooLong { sequence: self.sequence, kind, length, limit: kind.limit() });
+        if length > kind.max_body_bytes() {
+            return Err(FrameError::TooLong { sequence: self.sequence, kind, length, limit: kind.max_body_bytes() });
         }
         let mut head = [0; HEAD_BYTES];
         head[..4].copy_from_slice(&kind.code().to_le_bytes());
@@ -256,31 +256,31 @@ pub struct FrameReader<R> {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Creates a reader without a preamble, for the responses from [`FrameWriter::answers`].
-    pub fn answers(input: R) -> Self {
+    /// Creates a reader without a preamble, for the responses from [`FrameWriter::without_preamble`].
+    pub fn without_preamble(input: R) -> Self {
         Self { input, sequence: 0, body: Vec::new(), peeked: None, bytes: 0 }
     }
 
     /// Reads the preamble.
     pub fn new(input: R) -> Result<Self, FrameError> {
-        let mut reader = Self::answers(input);
+        let mut reader = Self::without_preamble(input);
         let mut preamble = [0; PREAMBLE_BYTES];
-        reader.take(&mut preamble)?;
+        reader.read_exact(&mut preamble)?;
         let mut magic = [0; 8];
         magic.copy_from_slice(&preamble[..8]);
         if magic != MAGIC {
             return Err(FrameError::Magic { found: magic });
         }
-        if crc32c::crc32c(&preamble[..CHECKSUM_OFFSET]) != word(&preamble, CHECKSUM_OFFSET) {
+        if crc32c::crc32c(&preamble[..CHECKSUM_OFFSET]) != u32_at(&preamble, CHECKSUM_OFFSET) {
             return Err(FrameError::DamagedPreamble);
         }
-        match word(&preamble, 8) {
+        match u32_at(&preamble, 8) {
             OLDEST_FORMAT..=FORMAT_VERSION => Ok(reader),
             found => Err(FrameError::Format { found }),
         }
     }
 
-    fn take(&mut self, bytes: &mut [u8]) -> Result<(), FrameError> {
+    fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), FrameError> {
         self.input.read_exact(bytes).map_err(read_error)?;
         self.bytes += bytes.len() as u64;
         Ok(())
@@ -299,14 +299,14 @@ impl<R: Read> FrameReader<R> {
             return Ok((kind, &self.body[..length]));
         }
         let mut head = [0; HEAD_BYTES];
-        self.take(&mut head)?;
+        self.read_exact(&mut head)?;
         let expected = self.sequence;
         let (code, sequence_number, length, checksum) =
-            (word(&head, 0), word(&head, 4), word(&head, 8), word(&head, CHECKSUM_OFFSET));
-        let Some(kind) = FrameKind::of(code) else {
+            (u32_at(&head, 0), u32_at(&head, 4), u32_at(&head, 8), u32_at(&head, CHECKSUM_OFFSET));
+        let Some(kind) = FrameKind::from_code(code) else {
             return Err(FrameError::Kind { sequence: expected, kind: code });
         };
-        let limit = kind.limit();
+        let limit = kind.max_body_bytes();
         if u64::from(length) > limit {
             return Err(FrameError::TooLong { sequence: expected, kind, length: length.into(), limit });
         }
@@ -342,7 +342,7 @@ impl<R: Read> FrameReader<R> {
                 body.resize(length.min((2 * filled).max(INITIAL_BUFFER_BYTES)), 0);
             }
             let end = length.min(body.len());
-            self.take(&mut body[filled..end])?;
+            self.read_exact(&mut body[filled..end])?;
             filled = end;
         }
         Ok(())
@@ -369,7 +369,7 @@ mod tests {
         let body = proptest::collection::vec(any::<u8>(), 0..64);
         let kinds: Vec<FrameKind> = FrameKind::ALL.into_iter().filter(|kind| *kind != FrameKind::Pages).collect();
         let frame = (proptest::sample::select(kinds), body).prop_map(|(kind, mut body)| {
-            body.truncate(kind.limit() as usize);
+            body.truncate(kind.max_body_bytes() as usize);
             (kind, body)
         });
         proptest::collection::vec(frame, 1..6)
@@ -417,7 +417,7 @@ mod tests {
         bytes[24..28].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(read(&bytes).1, FrameError::TooLong { kind: FrameKind::Header, .. }));
         let too_long = vec![0; MAX_REJECTION_BYTES as usize + 1];
-        let result = FrameWriter::answers(Vec::new()).write(FrameKind::Refused, &[&too_long]);
+        let result = FrameWriter::without_preamble(Vec::new()).write(FrameKind::Rejected, &[&too_long]);
         assert!(matches!(result, Err(FrameError::TooLong { .. })));
     }
 
@@ -435,11 +435,11 @@ mod tests {
 
     #[test]
     fn format_1_frames_are_read() {
-        let mut bytes = write(&[(FrameKind::OldPages, vec![7; 40])]);
+        let mut bytes = write(&[(FrameKind::PagesV1, vec![7; 40])]);
         bytes[8] = 1;
         let checksum = crc32c::crc32c(&bytes[..12]);
         bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-        assert_eq!(read(&bytes).0, [(FrameKind::OldPages, vec![7; 40])]);
+        assert_eq!(read(&bytes).0, [(FrameKind::PagesV1, vec![7; 40])]);
     }
 
     #[test]

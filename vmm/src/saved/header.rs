@@ -7,10 +7,10 @@ use std::fmt;
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-use vmm_control::host::tsc_fits;
+use vmm_control::host::is_tsc_compatible;
 use vmm_control::{CpuConfig, CpuModel, DiskBus, MachineType};
 
-use super::cpu_model::{self, Leaves, Model, ProcessorError};
+use super::cpu_model::{self, CpuCompatibilityError, CpuIdentity, Leaves};
 use super::payload::PayloadKind;
 pub use crate::machine::size::Hotplugged;
 
@@ -18,7 +18,7 @@ pub use crate::machine::size::Hotplugged;
 /// equal shape have the same memory map, PCI addresses and tables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Shape {
+pub struct MachineHardware {
     pub vm: Uuid,
     pub machine: MachineType,
     pub vcpus: u16,
@@ -49,7 +49,7 @@ pub struct Shape {
     #[serde(default, skip_serializing_if = "Hotplugged::is_empty")]
     pub hotplugged: Hotplugged,
     /// Devices by slot. Each guest-visible address must have the same device on every host.
-    pub slots: BTreeMap<u8, DeviceShape>,
+    pub slots: BTreeMap<u8, DeviceHardware>,
 }
 
 fn is_zero(count: &u16) -> bool {
@@ -59,15 +59,15 @@ fn is_zero(count: &u16) -> bool {
 /// The device in a slot. The console, which is always in slot 0, is not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DeviceShape {
-    Disk(DiskShape),
-    Nic(NicShape),
+pub enum DeviceHardware {
+    Disk(DiskHardware),
+    Nic(SavedNicHardware),
 }
 
-impl fmt::Display for DeviceShape {
+impl fmt::Display for DeviceHardware {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Disk(DiskShape { bytes, serial, read_only, bus }) => {
+            Self::Disk(DiskHardware { bytes, serial, read_only, bus }) => {
                 let kind = if *read_only { "a read-only disk" } else { "a disk" };
                 let bus = match bus {
                     DiskBus::Virtio => "",
@@ -76,7 +76,7 @@ impl fmt::Display for DeviceShape {
                 };
                 write!(f, "{kind}{bus} of {bytes} bytes with the serial {serial:?}")
             }
-            Self::Nic(NicShape { mac, mtu }) => write!(f, "a NIC {mac} with an MTU of {mtu}"),
+            Self::Nic(SavedNicHardware { mac, mtu }) => write!(f, "a NIC {mac} with an MTU of {mtu}"),
         }
     }
 }
@@ -84,7 +84,7 @@ impl fmt::Display for DeviceShape {
 /// The guest-visible properties of a disk. Its id and file are host-specific.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct DiskShape {
+pub struct DiskHardware {
     pub bytes: u64,
     pub serial: String,
     pub read_only: bool,
@@ -94,7 +94,7 @@ pub struct DiskShape {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NicShape {
+pub struct SavedNicHardware {
     pub mac: MacAddr,
     pub mtu: u16,
 }
@@ -102,17 +102,18 @@ pub struct NicShape {
 /// The host that a guest ran on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HostFacts {
+pub struct HostInfo {
     /// The kernel release from `uname`.
     pub kernel: String,
-    pub processor: Model,
+    #[serde(rename = "processor")]
+    pub cpu_model: CpuIdentity,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
-    pub shape: Shape,
-    pub host: HostFacts,
+    pub shape: MachineHardware,
+    pub host: HostInfo,
     /// The first vCPU's CPUID. Each vCPU state has a copy that differs in the topology fields.
     pub cpuid: Leaves,
     pub tsc_khz: u32,
@@ -123,8 +124,8 @@ pub struct Header {
 /// The destination's configuration and capabilities.
 #[derive(Debug, Clone)]
 pub struct Destination {
-    pub shape: Shape,
-    pub host: HostFacts,
+    pub shape: MachineHardware,
+    pub host: HostInfo,
     /// What KVM supports.
     pub cpuid: Leaves,
     pub tsc_khz: u32,
@@ -135,19 +136,19 @@ pub struct Destination {
 #[derive(Debug, thiserror::Error)]
 pub enum HeaderError {
     #[error("cannot parse the saved guest's header")]
-    Form(#[source] serde_json::Error),
-    #[error("the saved guest is VM {saved}, but this process is for VM {here}")]
-    OtherVm { saved: Uuid, here: Uuid },
-    #[error("the saved guest's {what} is {saved}, here it is {here}")]
-    Differs { what: String, saved: String, here: String },
+    InvalidJson(#[source] serde_json::Error),
+    #[error("the saved guest is VM {saved}, but this process is for VM {local}")]
+    OtherVm { saved: Uuid, local: Uuid },
+    #[error("the saved guest's {setting} is {saved}, here it is {local}")]
+    Mismatch { setting: String, saved: String, local: String },
     #[error(transparent)]
-    Processor(#[from] ProcessorError),
+    Cpu(#[from] CpuCompatibilityError),
     #[error(
-        "the guest's TSC runs at {saved} kHz and this host's at {here} kHz, and this host does not support TSC scaling"
+        "the guest's TSC runs at {saved} kHz and this host's at {local} kHz, and this host does not support TSC scaling"
     )]
-    Tsc { saved: u32, here: u32 },
-    #[error("the saved state of the {kind} has version {saved}; this VMM reads version {known:?}")]
-    Payload { kind: PayloadKind, saved: u32, known: Option<u32> },
+    Tsc { saved: u32, local: u32 },
+    #[error("the saved state of the {kind} has version {saved}; this VMM reads version {supported:?}")]
+    Payload { kind: PayloadKind, saved: u32, supported: Option<u32> },
 }
 
 impl Header {
@@ -157,21 +158,21 @@ impl Header {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
-        serde_json::from_slice(bytes).map_err(HeaderError::Form)
+        serde_json::from_slice(bytes).map_err(HeaderError::InvalidJson)
     }
 
     /// Checks that the guest can run on this host.
     pub fn check(&self, destination: &Destination) -> Result<(), HeaderError> {
         self.shape.check(&destination.shape)?;
         cpu_model::check(&self.cpuid, &destination.cpuid)?;
-        if !tsc_fits(self.tsc_khz, destination.tsc_khz, destination.scales_tsc) {
-            return Err(HeaderError::Tsc { saved: self.tsc_khz, here: destination.tsc_khz });
+        if !is_tsc_compatible(self.tsc_khz, destination.tsc_khz, destination.scales_tsc) {
+            return Err(HeaderError::Tsc { saved: self.tsc_khz, local: destination.tsc_khz });
         }
         let supported = PayloadKind::versions(|_| true);
         for (kind, saved) in &self.payloads {
             let supported = supported.get(kind).copied();
             if supported != Some(*saved) {
-                return Err(HeaderError::Payload { kind: *kind, saved: *saved, known: supported });
+                return Err(HeaderError::Payload { kind: *kind, saved: *saved, supported });
             }
         }
         if self.host != destination.host {
@@ -180,8 +181,8 @@ impl Header {
             tracing::warn!(
                 from_kernel = %self.host.kernel,
                 here_kernel = %destination.host.kernel,
-                from_processor = %self.host.processor,
-                here_processor = %destination.host.processor,
+                from_processor = %self.host.cpu_model,
+                here_processor = %destination.host.cpu_model,
                 "the source host has a different kernel or CPU"
             );
         }
@@ -189,27 +190,27 @@ impl Header {
     }
 }
 
-/// The CPU configuration as stored in a [`Shape`]: `None` for the default.
+/// The CPU configuration as stored in a [`MachineHardware`]: `None` for the default.
 pub fn non_default_cpu(cpu: CpuConfig, vcpus: u16) -> Option<CpuConfig> {
-    Some(cpu).filter(|cpu| *cpu != CpuConfig::of(CpuModel::Host, vcpus))
+    Some(cpu).filter(|cpu| *cpu != CpuConfig::single_socket(CpuModel::Host, vcpus))
 }
 
-impl Shape {
+impl MachineHardware {
     /// The guest's CPU model and topology.
     pub fn cpu(&self) -> CpuConfig {
-        self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.vcpus))
+        self.cpu.unwrap_or_else(|| CpuConfig::single_socket(CpuModel::Host, self.vcpus))
     }
 
-    fn check(&self, destination: &Shape) -> Result<(), HeaderError> {
+    fn check(&self, destination: &MachineHardware) -> Result<(), HeaderError> {
         if self.vm != destination.vm {
-            return Err(HeaderError::OtherVm { saved: self.vm, here: destination.vm });
+            return Err(HeaderError::OtherVm { saved: self.vm, local: destination.vm });
         }
-        let require_equal = |what: &str, saved: &dyn std::fmt::Debug, destination: &dyn std::fmt::Debug| {
+        let require_equal = |setting: &str, saved: &dyn std::fmt::Debug, destination: &dyn std::fmt::Debug| {
             let (saved, destination) = (format!("{saved:?}"), format!("{destination:?}"));
             if saved == destination {
                 Ok(())
             } else {
-                Err(HeaderError::Differs { what: what.to_owned(), saved, here: destination })
+                Err(HeaderError::Mismatch { setting: setting.to_owned(), saved, local: destination })
             }
         };
         require_equal("machine type", &self.machine, &destination.machine)?;
@@ -231,10 +232,11 @@ impl Shape {
         for slot in slots {
             let (saved, destination) = (self.slots.get(&slot), destination.slots.get(&slot));
             if saved != destination {
-                let describe =
-                    |device: Option<&DeviceShape>| device.map_or_else(|| "none".to_owned(), DeviceShape::to_string);
-                let what = format!("device in slot {slot}");
-                return Err(HeaderError::Differs { what, saved: describe(saved), here: describe(destination) });
+                let describe = |device: Option<&DeviceHardware>| {
+                    device.map_or_else(|| "none".to_owned(), DeviceHardware::to_string)
+                };
+                let setting = format!("device in slot {slot}");
+                return Err(HeaderError::Mismatch { setting, saved: describe(saved), local: describe(destination) });
             }
         }
         Ok(())
@@ -246,25 +248,25 @@ pub(super) mod tests {
     use super::super::cpu_model::tests::processor;
     use super::*;
 
-    fn disk(bytes: u64, serial: &str, read_only: bool) -> DeviceShape {
-        DeviceShape::Disk(DiskShape { bytes, serial: serial.into(), read_only, bus: DiskBus::Virtio })
+    fn disk(bytes: u64, serial: &str, read_only: bool) -> DeviceHardware {
+        DeviceHardware::Disk(DiskHardware { bytes, serial: serial.into(), read_only, bus: DiskBus::Virtio })
     }
 
-    fn on_bus(bus: DiskBus, device: DeviceShape) -> DeviceShape {
+    fn on_bus(bus: DiskBus, device: DeviceHardware) -> DeviceHardware {
         match device {
-            DeviceShape::Disk(disk) => DeviceShape::Disk(DiskShape { bus, ..disk }),
+            DeviceHardware::Disk(disk) => DeviceHardware::Disk(DiskHardware { bus, ..disk }),
             other => other,
         }
     }
 
-    fn nic(last: u8, mtu: u16) -> DeviceShape {
-        DeviceShape::Nic(NicShape { mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu })
+    fn nic(last: u8, mtu: u16) -> DeviceHardware {
+        DeviceHardware::Nic(SavedNicHardware { mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu })
     }
 
     pub(crate) fn here() -> Destination {
         let cpuid = processor();
         Destination {
-            shape: Shape {
+            shape: MachineHardware {
                 vm: Uuid::from_u128(7),
                 machine: MachineType::QDirect1,
                 vcpus: 2,
@@ -280,7 +282,7 @@ pub(super) mod tests {
                 hotplugged: Hotplugged::default(),
                 slots: BTreeMap::from([(1, disk(1 << 20, "d1", false)), (23, nic(1, 1500))]),
             },
-            host: HostFacts { kernel: "6.18.0".into(), processor: Model::of(&cpuid) },
+            host: HostInfo { kernel: "6.18.0".into(), cpu_model: CpuIdentity::from_cpuid(&cpuid) },
             cpuid,
             tsc_khz: 2_000_000,
             scales_tsc: false,
@@ -325,7 +327,7 @@ pub(super) mod tests {
         let v3 = crate::cpu::model_tests::host("GenuineIntel");
         let mut guest = header();
         guest.cpuid = crate::cpu::model::leaves(CpuModel::X86_64V3, &v3, 39).unwrap();
-        guest.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2));
+        guest.shape.cpu = Some(CpuConfig::single_socket(CpuModel::X86_64V3, 2));
         let here = |cpuid: Leaves| Destination { shape: guest.shape.clone(), cpuid, ..here() };
         guest.check(&here(v3.clone())).unwrap();
         // A destination with CLWB and another stepping; neither is part of the model.
@@ -334,10 +336,10 @@ pub(super) mod tests {
         superset.entry(0x1, 0).eax += 1;
         guest.check(&here(superset.clone())).unwrap();
         let host_model = Header { cpuid: superset, ..guest.clone() };
-        assert!(matches!(host_model.check(&here(v3.clone())), Err(HeaderError::Processor(_))));
+        assert!(matches!(host_model.check(&here(v3.clone())), Err(HeaderError::Cpu(_))));
         let mut subset = v3;
         subset.entry(0x7, 0).ebx &= !(1 << 5);
-        assert!(matches!(guest.check(&here(subset)), Err(HeaderError::Processor(_))));
+        assert!(matches!(guest.check(&here(subset)), Err(HeaderError::Cpu(_))));
     }
 
     #[test]
@@ -345,7 +347,10 @@ pub(super) mod tests {
         type Change = fn(&mut Header);
         let changes: [(Change, &str); 24] = [
             (|h| h.shape.vcpus = 3, "number of vCPUs is 3, here it is 2"),
-            (|h| h.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2)), "\"x86-64-v3\", here it is \"host\""),
+            (
+                |h| h.shape.cpu = Some(CpuConfig::single_socket(CpuModel::X86_64V3, 2)),
+                "\"x86-64-v3\", here it is \"host\"",
+            ),
             (|h| h.shape.cpu = Some(cpu(2, 1, 1)), "number of sockets is 2, here it is 1"),
             (|h| h.shape.cpu = Some(cpu(1, 1, 1)), "number of cores per socket is 1, here it is 2"),
             (|h| h.shape.cpu = Some(cpu(1, 2, 2)), "number of threads per core is 2, here it is 1"),
@@ -384,7 +389,7 @@ pub(super) mod tests {
     fn incompatible_cpu_tsc_or_format_is_rejected() {
         let mut foreign = header();
         foreign.cpuid.0[2].ebx = u32::MAX;
-        assert!(matches!(foreign.check(&here()), Err(HeaderError::Processor(_))));
+        assert!(matches!(foreign.check(&here()), Err(HeaderError::Cpu(_))));
 
         let mut drifted = header();
         drifted.tsc_khz += 500;
@@ -398,7 +403,7 @@ pub(super) mod tests {
         assert!(matches!(newer.check(&here()), Err(HeaderError::Payload { kind: PayloadKind::Vcpu, saved: 99, .. })));
         let mut strange: serde_json::Value = serde_json::from_slice(&header().encode()).unwrap();
         strange["payloads"]["tape_drive"] = 1.into();
-        assert!(matches!(Header::decode(strange.to_string().as_bytes()), Err(HeaderError::Form(_))));
-        assert!(matches!(Header::decode(b"{}"), Err(HeaderError::Form(_))));
+        assert!(matches!(Header::decode(strange.to_string().as_bytes()), Err(HeaderError::InvalidJson(_))));
+        assert!(matches!(Header::decode(b"{}"), Err(HeaderError::InvalidJson(_))));
     }
 }

@@ -26,9 +26,9 @@ use super::frame::{FrameKind, FrameWriter, message_body};
 use super::header::HeaderError;
 use super::live::hangs_up_within;
 use super::memory::{self, MemoryCopyError};
-use super::parts::PartsError;
+use super::parts::MachineStateError;
 use super::payload::{PayloadError, Payloads};
-use super::stream::{GuestReader, Item, StreamError};
+use super::stream::{Item, SaveStreamReader, StreamError};
 use crate::machine::Machine;
 use crate::memory::GuestMemory;
 use crate::sync::locked;
@@ -49,7 +49,7 @@ pub enum LoadError {
     #[error(transparent)]
     Memory(#[from] MemoryCopyError),
     #[error(transparent)]
-    Parts(#[from] PartsError),
+    Parts(#[from] MachineStateError),
     #[error(transparent)]
     Payload(#[from] PayloadError),
     #[error("cannot configure the restore connection")]
@@ -62,7 +62,7 @@ pub enum LoadError {
 
 /// The parameters of the `run` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunOrder {
+pub struct RunPermit {
     pub epoch: u64,
     pub deadline_ns: Option<u64>,
     pub started_marker: PathBuf,
@@ -74,7 +74,7 @@ pub enum IncomingRejection {
     #[error("this VMM is not waiting for an incoming guest")]
     NotIncoming,
     #[error("a guest is already being received on another connection")]
-    Taken,
+    InProgress,
     #[error("no guest is loaded yet")]
     NotLoaded,
 }
@@ -92,7 +92,7 @@ enum IncomingPhase {
     Arrived(Source),
     Loading(UnixStream),
     Loaded,
-    Ordered(RunOrder),
+    Permitted(RunPermit),
     Running,
     Ended,
 }
@@ -116,7 +116,7 @@ impl Incoming {
         locked(&self.state)
     }
 
-    fn change(&self, next_phase: IncomingPhase) {
+    fn set_phase(&self, next_phase: IncomingPhase) {
         let mut state = self.state();
         // `Ended` is final.
         if !matches!(*state, IncomingPhase::Ended) {
@@ -135,14 +135,14 @@ impl Incoming {
                 Ok(())
             }
             IncomingPhase::Running | IncomingPhase::Ended => Err(IncomingRejection::NotIncoming),
-            _ => Err(IncomingRejection::Taken),
+            _ => Err(IncomingRejection::InProgress),
         }
     }
 
     /// Delivers the reserved client's connection. `None` means that it was lost before any data, so another client may
     /// try.
     pub fn deliver(&self, source: Option<Source>) {
-        self.change(source.map_or(IncomingPhase::Waiting, IncomingPhase::Arrived));
+        self.set_phase(source.map_or(IncomingPhase::Waiting, IncomingPhase::Arrived));
     }
 
     /// Keeps a direct channel until the stream refers to it.
@@ -155,11 +155,11 @@ impl Incoming {
     }
 
     /// Allows the loaded guest to run.
-    pub fn order(&self, order: RunOrder) -> Result<(), IncomingRejection> {
+    pub fn set_permit(&self, order: RunPermit) -> Result<(), IncomingRejection> {
         let mut state = self.state();
         match *state {
-            IncomingPhase::Loaded => *state = IncomingPhase::Ordered(order),
-            IncomingPhase::Ordered(_) | IncomingPhase::Running | IncomingPhase::Ended => {
+            IncomingPhase::Loaded => *state = IncomingPhase::Permitted(order),
+            IncomingPhase::Permitted(_) | IncomingPhase::Running | IncomingPhase::Ended => {
                 return Err(IncomingRejection::NotIncoming);
             }
             _ => return Err(IncomingRejection::NotLoaded),
@@ -190,7 +190,7 @@ impl Incoming {
     }
 
     pub fn mark_loaded(&self) {
-        self.change(IncomingPhase::Loaded);
+        self.set_phase(IncomingPhase::Loaded);
     }
 
     pub fn has_ended(&self) -> bool {
@@ -201,14 +201,14 @@ impl Incoming {
         let state = match *self.state() {
             IncomingPhase::Waiting | IncomingPhase::Reserved => IncomingState::Waiting,
             IncomingPhase::Arrived(_) | IncomingPhase::Loading(_) => IncomingState::Loading,
-            IncomingPhase::Loaded | IncomingPhase::Ordered(_) => IncomingState::Loaded,
+            IncomingPhase::Loaded | IncomingPhase::Permitted(_) => IncomingState::Loaded,
             IncomingPhase::Running | IncomingPhase::Ended => return None,
         };
         Some(IncomingStatus { state, bytes_received: self.bytes.load(Ordering::Relaxed) })
     }
 
     /// Waits for a client to deliver a guest. Returns `None` if canceled.
-    pub fn wait_source(&self) -> io::Result<Option<Source>> {
+    pub fn wait_for_source(&self) -> io::Result<Option<Source>> {
         let mut state = self.state();
         loop {
             match &*state {
@@ -226,12 +226,12 @@ impl Incoming {
     }
 
     /// Waits for the `run` request. Returns `None` if canceled.
-    pub fn wait_order(&self) -> Option<RunOrder> {
+    pub fn wait_for_permit(&self) -> Option<RunPermit> {
         let mut state = self.state();
         loop {
             match &*state {
                 IncomingPhase::Ended => return None,
-                IncomingPhase::Ordered(order) => return Some(order.clone()),
+                IncomingPhase::Permitted(order) => return Some(order.clone()),
                 _ => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
             }
         }
@@ -243,13 +243,13 @@ impl Incoming {
         let socket = source.socket.try_clone().map_err(LoadError::Connection)?;
         socket.set_read_timeout(Some(READ_TIMEOUT)).map_err(LoadError::Connection)?;
         socket.set_write_timeout(Some(RESPONSE_TIMEOUT)).map_err(LoadError::Connection)?;
-        let mut responses = FrameWriter::answers(&socket);
+        let mut responses = FrameWriter::without_preamble(&socket);
         let input = Cursor::new(source.received).chain(BufReader::new(source.socket));
         let result = self.read_guest(input, &socket, &mut responses, machine);
         self.channels.clear();
         let send_result = match &result {
             Ok(_) => responses.write(FrameKind::Loaded, &[]),
-            Err(error) => responses.write(FrameKind::Refused, &[message_body(&crate::error::chain(error))]),
+            Err(error) => responses.write(FrameKind::Rejected, &[message_body(&crate::error::chain(error))]),
         };
         if let Err(error) = send_result {
             // The result is also available over the control socket.
@@ -266,8 +266,8 @@ impl Incoming {
         machine: &mut Machine,
     ) -> Result<Vec<CpuId>, LoadError> {
         let parts = machine.parts();
-        let (header, mut reader) = GuestReader::start(input)?;
-        header.check(&parts.here())?;
+        let (header, mut reader) = SaveStreamReader::start(input)?;
+        header.check(&parts.as_destination())?;
         machine.grow_to_saved(&header)?;
         reader.accept_ranges(parts.ram());
         if let Err(error) = responses.write(FrameKind::Accepted, &[]) {
@@ -282,7 +282,7 @@ impl Incoming {
         };
         let mut payloads = Payloads::default();
         loop {
-            match reader.item()? {
+            match reader.next_item()? {
                 Item::Pages { address, data } => memory::put_pages(&parts.memory, address, data)?,
                 Item::Zeros { address, pages } => memory::put_zeros(&parts.memory, address, pages)?,
                 Item::State(payload) => payloads.add(payload)?,
@@ -314,14 +314,18 @@ impl Incoming {
 
 /// Replaces the error of a connection that the source closed with the source's own, if the main stream delivers one.
 /// Both hosts report the failure, and the user sees only the first report.
-fn prefer_source_error(error: LoadError, reader: &mut GuestReader<impl io::Read>, socket: &UnixStream) -> LoadError {
+fn prefer_source_error(
+    error: LoadError,
+    reader: &mut SaveStreamReader<impl io::Read>,
+    socket: &UnixStream,
+) -> LoadError {
     let is_closed = match &error {
         LoadError::Channel(error) => error.is_closed_by_peer(),
         error => matches!(error, LoadError::Disconnected),
     };
     if is_closed
         && socket.set_read_timeout(Some(ABORT_FRAME_TIMEOUT)).is_ok()
-        && let Err(aborted @ StreamError::Aborted(_)) = reader.item()
+        && let Err(aborted @ StreamError::Aborted(_)) = reader.next_item()
     {
         return aborted.into();
     }
@@ -334,8 +338,8 @@ mod tests {
 
     use super::*;
 
-    fn order(epoch: u64) -> RunOrder {
-        RunOrder { epoch, deadline_ns: None, started_marker: "/started".into() }
+    fn order(epoch: u64) -> RunPermit {
+        RunPermit { epoch, deadline_ns: None, started_marker: "/started".into() }
     }
 
     fn source() -> (Source, UnixStream) {
@@ -346,24 +350,24 @@ mod tests {
     #[test]
     fn a_guest_runs_only_after_it_was_loaded_and_once() {
         let incoming = Incoming::default();
-        assert_eq!(incoming.order(order(42)), Err(IncomingRejection::NotLoaded));
+        assert_eq!(incoming.set_permit(order(42)), Err(IncomingRejection::NotLoaded));
         incoming.reserve().unwrap();
-        assert_eq!(incoming.reserve(), Err(IncomingRejection::Taken));
+        assert_eq!(incoming.reserve(), Err(IncomingRejection::InProgress));
         // That client disconnected, so another may reserve.
         incoming.deliver(None);
         incoming.reserve().unwrap();
         let (near, _far) = source();
         incoming.deliver(Some(near));
-        let taken = incoming.wait_source().unwrap().unwrap();
+        let taken = incoming.wait_for_source().unwrap().unwrap();
         assert_eq!(taken.received, b"begun");
         assert_eq!(incoming.status().unwrap().state, IncomingState::Loading);
-        assert_eq!(incoming.reserve(), Err(IncomingRejection::Taken));
-        assert_eq!(incoming.order(order(42)), Err(IncomingRejection::NotLoaded));
+        assert_eq!(incoming.reserve(), Err(IncomingRejection::InProgress));
+        assert_eq!(incoming.set_permit(order(42)), Err(IncomingRejection::NotLoaded));
         incoming.mark_loaded();
         assert_eq!(incoming.status().unwrap().state, IncomingState::Loaded);
-        incoming.order(order(42)).unwrap();
-        assert_eq!(incoming.order(order(43)), Err(IncomingRejection::NotIncoming));
-        assert_eq!(incoming.wait_order(), Some(order(42)));
+        incoming.set_permit(order(42)).unwrap();
+        assert_eq!(incoming.set_permit(order(43)), Err(IncomingRejection::NotIncoming));
+        assert_eq!(incoming.wait_for_permit(), Some(order(42)));
         assert!(incoming.mark_running() && !incoming.mark_running());
         assert_eq!(incoming.status(), None);
         assert_eq!(incoming.reserve(), Err(IncomingRejection::NotIncoming));
@@ -374,11 +378,11 @@ mod tests {
         let incoming = Arc::new(Incoming::default());
         let waiter = std::thread::spawn({
             let incoming = Arc::clone(&incoming);
-            move || incoming.wait_source().unwrap().is_none()
+            move || incoming.wait_for_source().unwrap().is_none()
         });
         incoming.end();
         assert!(waiter.join().unwrap());
-        assert_eq!(incoming.wait_order(), None);
+        assert_eq!(incoming.wait_for_permit(), None);
         incoming.mark_loaded();
         assert!(incoming.has_ended(), "cancellation is final");
 
@@ -386,9 +390,9 @@ mod tests {
         incoming.reserve().unwrap();
         let (near, _far) = source();
         incoming.deliver(Some(near));
-        let mut taken = incoming.wait_source().unwrap().unwrap();
+        let mut taken = incoming.wait_for_source().unwrap().unwrap();
         incoming.end();
         assert_eq!(taken.socket.read(&mut [0]).unwrap(), 0);
-        assert_eq!(incoming.order(order(1)), Err(IncomingRejection::NotIncoming));
+        assert_eq!(incoming.set_permit(order(1)), Err(IncomingRejection::NotIncoming));
     }
 }

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use vmm_control::{LiveLimits, RateLimit};
+use vmm_control::{LiveMigrationLimits, RateLimit};
 
 use super::dirty::DirtyLog;
 use super::frame::PAGE_BYTES;
 use super::output::Output;
-use super::parts::Parts;
+use super::parts::MachineComponents;
 use super::precopy::{self, Limits, Precopy, RoundDecision, SAMPLE_INTERVAL};
-use super::round::Round;
+use super::round::CopyRound;
 use super::session::{SaveError, SaveManager};
 use super::throttle::Throttle;
 use crate::devices::block::limit::Limiter;
@@ -27,11 +27,11 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Copies memory until the guest can be paused. The remaining pages are in `log`, which must already be started. The
 /// returned throttle stays in effect until it is dropped; drop it after pausing the guest.
-pub(super) fn copy<W: Write>(
+pub(super) fn run_precopy<W: Write>(
     saves: &SaveManager,
-    parts: &Parts,
+    parts: &MachineComponents,
     socket: &UnixStream,
-    limits: LiveLimits,
+    limits: LiveMigrationLimits,
     (log, output): (&mut DirtyLog<'_>, &mut Output<W>),
 ) -> Result<Throttle, SaveError> {
     let memory_bytes = parts.pages() * PAGE_BYTES;
@@ -41,7 +41,7 @@ pub(super) fn copy<W: Write>(
     let rate = RateLimit { bytes_per_second: limits.bytes_per_second, ..RateLimit::default() };
     // The threads of direct channels apply the limit themselves.
     let (started, limiter) = (Instant::now(), Limiter::new(&rate).filter(|_| output.senders.is_none()));
-    let mut pace = Pacer { saves, socket, started, limiter, paid_bytes: output.sent().bytes };
+    let mut pacer = Pacer { saves, socket, started, limiter, charged_bytes: output.sent().bytes };
     let mut throttle = Throttle::new(Arc::clone(&parts.shared.gate));
     let progress = saves.progress();
     let mut set_throttle = |percent| {
@@ -51,7 +51,7 @@ pub(super) fn copy<W: Write>(
     loop {
         let round_number = progress.round.fetch_add(1, Ordering::Relaxed) + 1;
         let started = Instant::now();
-        let round = if round_number == 1 { Round::all_ram(&parts.vm, &parts.memory) } else { log.take_round() };
+        let round = if round_number == 1 { CopyRound::all_ram(&parts.vm, &parts.memory) } else { log.take_round() };
         let round = Arc::new(round.with_dirty_log_clearing(&parts.vm));
         let pages = round.pages();
         let mut sampled_at = started;
@@ -61,12 +61,12 @@ pub(super) fn copy<W: Write>(
             }
             progress.remaining_bytes.store((pages - pages_done) * PAGE_BYTES, Ordering::Relaxed);
             progress.record_totals(sent);
-            pace.wait_for_budget(&precopy, started, sent.bytes)?;
+            pacer.wait_for_budget(&precopy, started, sent.bytes)?;
             if sampled_at.elapsed() >= SAMPLE_INTERVAL {
                 let unsent_pages = round.uncleared_pages();
                 log.collect()?;
                 let next_round_pages = log.pages().saturating_sub(unsent_pages);
-                set_throttle(precopy.during(pages_done * PAGE_BYTES, next_round_pages * PAGE_BYTES))?;
+                set_throttle(precopy.record_sample(pages_done * PAGE_BYTES, next_round_pages * PAGE_BYTES))?;
                 sampled_at = Instant::now();
             }
             Ok(())
@@ -79,12 +79,12 @@ pub(super) fn copy<W: Write>(
         let dirty_bytes = log.pages() * PAGE_BYTES;
         progress.remaining_bytes.store(dirty_bytes, Ordering::Relaxed);
         progress.dirty_bytes_per_second.store(per_second(dirty_bytes, took), Ordering::Relaxed);
-        let next = precopy.after(precopy::Round { sent_bytes, took, dirty_bytes });
+        let next = precopy.finish_round(precopy::RoundStats { sent_bytes, duration: took, dirty_bytes });
         tracing::debug!(round = round_number, sent_bytes, ?took, dirty_bytes, ?next, "pre-copy round finished");
         match next {
-            RoundDecision::Round { throttle_percent } => set_throttle(throttle_percent)?,
+            RoundDecision::Continue { throttle_percent } => set_throttle(throttle_percent)?,
             RoundDecision::Final => return Ok(throttle),
-            RoundDecision::GiveUp(reason) => return Err(reason.into()),
+            RoundDecision::Abort(reason) => return Err(reason.into()),
         }
     }
 }
@@ -100,7 +100,7 @@ struct Pacer<'a> {
     socket: &'a UnixStream,
     started: Instant,
     limiter: Option<Limiter>,
-    paid_bytes: u64,
+    charged_bytes: u64,
 }
 
 impl Pacer<'_> {
@@ -111,17 +111,17 @@ impl Pacer<'_> {
         round_started: Instant,
         written_bytes: u64,
     ) -> Result<(), SaveError> {
-        let new_bytes = written_bytes - self.paid_bytes;
-        self.paid_bytes = written_bytes;
+        let new_bytes = written_bytes - self.charged_bytes;
+        self.charged_bytes = written_bytes;
         loop {
             if self.saves.is_aborted() {
-                return Err(SaveError::GivenUp);
+                return Err(SaveError::Aborted);
             }
             if let Some(reason) = precopy.check_timeout(round_started.elapsed()) {
                 return Err(reason.into());
             }
             let limit_result = match &mut self.limiter {
-                Some(limiter) => limiter.pay(self.started.elapsed(), new_bytes),
+                Some(limiter) => limiter.try_consume(self.started.elapsed(), new_bytes),
                 None => Ok(()),
             };
             let wait = limit_result.err().map_or(Duration::ZERO, |wait| wait.min(CANCEL_POLL_INTERVAL));
@@ -138,7 +138,7 @@ pub(super) fn check_cancellation(saves: &SaveManager, socket: &UnixStream, wait:
     let hung_up = hangs_up_within(socket, wait).map_err(SaveError::Connection)?;
     // Aborting a save also shuts its connection down.
     if saves.is_aborted() {
-        return Err(SaveError::GivenUp);
+        return Err(SaveError::Aborted);
     }
     if hung_up { Err(SaveError::ClientGone) } else { Ok(()) }
 }

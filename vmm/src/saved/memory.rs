@@ -12,8 +12,8 @@ use vm_memory::{
 
 use super::dirty::PageRun;
 use super::frame::{MAX_RUN_PAGES, PAGE_BYTES};
-use super::round::{Round, Share};
-use super::stream::{GuestWriter, StreamError};
+use super::round::{ChannelShard, CopyRound};
+use super::stream::{SaveStreamWriter, StreamError};
 use crate::machine::kvm::KvmError;
 use crate::memory::GuestMemory;
 
@@ -34,7 +34,7 @@ pub enum MemoryCopyError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     #[error("the save was aborted")]
-    GivenUp,
+    Aborted,
     #[error(transparent)]
     DirtyLog(#[from] KvmError),
 }
@@ -48,7 +48,7 @@ pub(super) trait PageSink {
     fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), Self::Error>;
 }
 
-impl<W: Write> PageSink for GuestWriter<W> {
+impl<W: Write> PageSink for SaveStreamWriter<W> {
     type Error = MemoryCopyError;
     const MAX_RUN_PAGES: u64 = MAX_RUN_PAGES;
 
@@ -166,25 +166,25 @@ pub(super) fn send_run<S: PageSink>(
 /// of pages scanned, and returns false to abort.
 pub fn send_all<W: Write>(
     memory: &GuestMemory,
-    writer: &mut GuestWriter<W>,
-    should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
+    writer: &mut SaveStreamWriter<W>,
+    should_continue: impl FnMut(u64, &SaveStreamWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
-    Round::all(memory).send(Share::ALL, writer, should_continue)
+    CopyRound::all(memory).send(ChannelShard::ALL, writer, should_continue)
 }
 
 /// Resends dirty pages, marking those that are now zero explicitly. Runs must have at most [`MAX_RUN_PAGES`] pages. The
 /// callback receives the number of pages scanned, and returns false to abort.
 pub fn resend_pages<W: Write>(
     memory: &GuestMemory,
-    writer: &mut GuestWriter<W>,
+    writer: &mut SaveStreamWriter<W>,
     pages: impl Iterator<Item = PageRun>,
-    mut should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
+    mut should_continue: impl FnMut(u64, &SaveStreamWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
     let mut scanned = 0;
     let mut buffer = vec![0; MAX_RUN_PAGES as usize * PAGE_LEN];
     for run in pages {
         if !should_continue(scanned, writer) {
-            return Err(MemoryCopyError::GivenUp);
+            return Err(MemoryCopyError::Aborted);
         }
         send_run(memory, run, ZeroPages::Send, writer, &mut buffer)?;
         scanned += run.pages;
@@ -216,7 +216,7 @@ mod tests {
 
     use super::super::header::tests::header;
     use super::super::payload::{Payload, PayloadKind};
-    use super::super::stream::{GuestReader, Item};
+    use super::super::stream::{Item, SaveStreamReader};
     use super::*;
     use crate::machine::layout::Layout;
 
@@ -236,10 +236,10 @@ mod tests {
     }
 
     fn receive(bytes: &[u8], memory: &GuestMemory, layout: &Layout) {
-        let (_, mut reader) = GuestReader::start(bytes).unwrap();
+        let (_, mut reader) = SaveStreamReader::start(bytes).unwrap();
         reader.accept(layout);
         loop {
-            match reader.item().unwrap() {
+            match reader.next_item().unwrap() {
                 Item::Pages { address, data } => put_pages(memory, address, data).unwrap(),
                 Item::Zeros { address, pages } => put_zeros(memory, address, pages).unwrap(),
                 Item::State(_) => {}
@@ -248,7 +248,7 @@ mod tests {
         }
     }
 
-    fn end(writer: &mut GuestWriter<Vec<u8>>) {
+    fn end(writer: &mut SaveStreamWriter<Vec<u8>>) {
         writer.state(&Payload::new(PayloadKind::Pit, 0, &0).unwrap()).unwrap();
         writer.end().unwrap();
     }
@@ -258,7 +258,7 @@ mod tests {
         let layout = Layout::new(16 << 20, 16 << 20);
         let source = memory(&layout);
         source.write_slice(b"here", GuestAddress(0x3ffe)).unwrap();
-        let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
+        let mut writer = SaveStreamWriter::start(Vec::new(), &header()).unwrap();
         let mut last = 0;
         send_all(&source, &mut writer, |pages, _| {
             last = pages;
@@ -271,8 +271,8 @@ mod tests {
         receive(&writer.into_inner(), &target, &layout);
         assert_eq!(contents(&target), contents(&source));
 
-        let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
-        assert!(matches!(send_all(&source, &mut writer, |pages, _| pages < 512), Err(MemoryCopyError::GivenUp)));
+        let mut writer = SaveStreamWriter::start(Vec::new(), &header()).unwrap();
+        assert!(matches!(send_all(&source, &mut writer, |pages, _| pages < 512), Err(MemoryCopyError::Aborted)));
     }
 
     #[test]
@@ -307,7 +307,7 @@ mod tests {
                 }
             };
             fill(&first);
-            let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
+            let mut writer = SaveStreamWriter::start(Vec::new(), &header()).unwrap();
             send_all(&source, &mut writer, |_, _| true).unwrap();
             fill(&second);
             let changed = second.iter().map(|(page, _)| PageRun { address: (page * PAGE_LEN) as u64, pages: 1 });

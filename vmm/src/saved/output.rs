@@ -4,17 +4,17 @@ use std::io::Write;
 use std::sync::Arc;
 
 use super::channel::{SendTotals, Senders};
-use super::round::{Round, Share};
+use super::round::{ChannelShard, CopyRound};
 use super::session::SaveError;
-use super::stream::GuestWriter;
+use super::stream::SaveStreamWriter;
 
 pub(super) struct Output<W> {
-    pub writer: GuestWriter<W>,
+    pub writer: SaveStreamWriter<W>,
     /// If set, the main stream carries no memory.
     pub senders: Option<Senders>,
 }
 
-pub(super) fn sent_by<W: Write>(writer: &GuestWriter<W>) -> SendTotals {
+pub(super) fn sent_by<W: Write>(writer: &SaveStreamWriter<W>) -> SendTotals {
     SendTotals { pages: writer.totals().pages, bytes: writer.bytes() }
 }
 
@@ -27,7 +27,7 @@ impl<W: Write> Output<W> {
     /// the save. Its error aborts the round.
     pub(crate) fn send(
         &mut self,
-        round: &Arc<Round>,
+        round: &Arc<CopyRound>,
         mut on_progress: impl FnMut(u64, SendTotals) -> Result<(), SaveError>,
     ) -> Result<(), SaveError> {
         if let Some(senders) = &mut self.senders {
@@ -35,7 +35,7 @@ impl<W: Write> Output<W> {
             return senders.send(round, |pages_done, sent| on_progress(pages_done, main_stream_totals + sent));
         }
         let mut progress_result = Ok(());
-        let copy_result = round.send(Share::ALL, &mut self.writer, |pages_done, writer| {
+        let copy_result = round.send(ChannelShard::ALL, &mut self.writer, |pages_done, writer| {
             progress_result = on_progress(pages_done, sent_by(writer));
             progress_result.is_ok()
         });

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use crate::machine::layout::Layout;
     use crate::saved::memory::send_all;
-    use crate::saved::stream::GuestWriter;
+    use crate::saved::stream::SaveStreamWriter;
 
     fn touched(region: &GuestRegion) -> Vec<usize> {
         let mut bits = vec![u64::MAX; (region.len() / PAGE_BYTES) as usize / PAGES_PER_WORD];
@@ -107,7 +107,7 @@ mod tests {
         }
         // SAFETY: the page is inside the region, and no reference to it exists.
         unsafe { madvise(region.as_ptr().add(700 << 12).cast(), 4096, Advice::LinuxDontNeed) }.unwrap();
-        let mut writer = GuestWriter::start(Vec::new(), &crate::saved::header::tests::header()).unwrap();
+        let mut writer = SaveStreamWriter::start(Vec::new(), &crate::saved::header::tests::header()).unwrap();
         send_all(&memory, &mut writer, |_, _| true).unwrap();
         assert_eq!(writer.totals().pages, 4);
         assert_eq!(touched(region), [1, 63, 64, 4095], "reading a page would have made it present");

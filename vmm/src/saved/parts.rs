@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use kvm_bindings::CpuId;
 use kvm_ioctls::VcpuFd;
 
-use super::cpu_model::{Leaves, Model};
+use super::cpu_model::{CpuIdentity, Leaves};
 use super::frame::PAGE_BYTES;
-use super::header::{Destination, Header, HostFacts, Shape};
+use super::header::{Destination, Header, HostInfo, MachineHardware};
 use super::payload::{Payload, PayloadError, PayloadKind, Payloads};
 use super::vcpu::{self, SavedVcpu, VcpuCapabilities, VcpuStateError};
 use super::vm::{SavedClock, SavedIrqchip, SavedPit};
@@ -30,12 +30,12 @@ use crate::devices::legacy::vmgenid::{VmGeneration, VmGenerationError};
 use crate::devices::tpm::{Tpm, TpmError};
 use crate::firmware::fw_cfg::FwCfg;
 use crate::firmware::saved::SystemRom;
-use crate::firmware::variables::{FlashError, Variables};
+use crate::firmware::variables::{FlashError, UefiVariableStore};
 use crate::lease::quiesce::{DiskGate, QuiesceError};
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::graphics::{Graphics, GraphicsError};
 use crate::machine::kvm::{KvmError, KvmVm};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 use crate::machine::smm::{InvalidSmramState, Smm};
 use crate::memory::GuestMemory;
 use crate::pci::topology::USB_DEVICE;
@@ -49,7 +49,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const SUBMITTER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, thiserror::Error)]
-pub enum PartsError {
+pub enum MachineStateError {
     #[error("timed out waiting for the guest to pause")]
     NotParked,
     #[error("vCPU {index} does not respond; its thread has exited or is hung in the kernel")]
@@ -86,7 +86,7 @@ pub enum PartsError {
 
 /// Devices that are not on the PCI bus.
 #[derive(Clone)]
-pub struct LegacyParts {
+pub struct LegacyDevices {
     pub pm: Arc<Mutex<PowerManagement>>,
     pub clock: Arc<Mutex<RealTimeClock>>,
     pub serial: Arc<Mutex<SerialPort>>,
@@ -97,26 +97,26 @@ pub struct LegacyParts {
     pub fw_cfg: Option<Arc<Mutex<FwCfg>>>,
 }
 
-pub struct Parts {
+pub struct MachineComponents {
     /// Includes the whole hot plug area, also where it has no DIMM.
     pub memory: GuestMemory,
     pub vm: Arc<KvmVm>,
     pub pci: Arc<PciBus>,
-    pub legacy: LegacyParts,
+    pub legacy: LegacyDevices,
     pub shared: Arc<Shared>,
     pub devices: Arc<DeviceManager>,
     /// The UEFI variable store.
-    pub variables: Option<Arc<Variables>>,
+    pub variables: Option<Arc<UefiVariableStore>>,
     pub tpm: Option<Arc<Tpm>>,
     pub graphics: Option<Arc<Graphics>>,
     pub smm: Option<Arc<Smm>>,
     pub disk_gate: Arc<DiskGate>,
     /// The static part of the shape. The slots and the tablet are read from the bus.
-    pub shape: Shape,
+    pub shape: MachineHardware,
     /// The CPUID leaves that this host's KVM supports.
-    pub supported: Leaves,
-    pub abilities: VcpuCapabilities,
-    pub processor: Mutex<GuestCpu>,
+    pub supported_cpuid: Leaves,
+    pub vcpu_capabilities: VcpuCapabilities,
+    pub guest_cpu: Mutex<GuestCpu>,
 }
 
 /// The CPU as the guest sees it, set at boot or by a restore.
@@ -127,19 +127,19 @@ pub struct GuestCpu {
     pub tsc_khz: u32,
 }
 
-impl Parts {
+impl MachineComponents {
     fn guest_cpu(&self) -> GuestCpu {
-        locked(&self.processor).clone()
+        locked(&self.guest_cpu).clone()
     }
 
-    fn host(&self) -> HostFacts {
+    fn host(&self) -> HostInfo {
         let kernel = rustix::system::uname().release().to_string_lossy().into_owned();
-        HostFacts { kernel, processor: Model::of(&self.supported) }
+        HostInfo { kernel, cpu_model: CpuIdentity::from_cpuid(&self.supported_cpuid) }
     }
 
     /// The shape including the current devices.
-    fn shape(&self) -> Shape {
-        Shape {
+    fn shape(&self) -> MachineHardware {
+        MachineHardware {
             slots: self.devices.shapes(&self.pci),
             tablet: self.pci.has_device(USB_DEVICE),
             hotplugged: self.vm.hotplugged(),
@@ -148,13 +148,13 @@ impl Parts {
     }
 
     /// This machine as a restore destination. Call before restoring.
-    pub fn here(&self) -> Destination {
+    pub fn as_destination(&self) -> Destination {
         Destination {
             shape: self.shape(),
             host: self.host(),
-            cpuid: self.supported.clone(),
+            cpuid: self.supported_cpuid.clone(),
             tsc_khz: self.guest_cpu().tsc_khz,
-            scales_tsc: self.abilities.scales_tsc,
+            scales_tsc: self.vcpu_capabilities.scales_tsc,
         }
     }
 
@@ -193,7 +193,7 @@ impl Parts {
     }
 
     /// The ranges of `memory` that are guest RAM now.
-    pub(crate) fn ram(&self) -> Vec<Window> {
+    pub(crate) fn ram(&self) -> Vec<AddressRange> {
         self.vm.ram(&self.memory).into_iter().filter(|range| range.size > 0).collect()
     }
 
@@ -206,7 +206,7 @@ impl Parts {
     pub(super) fn run_on_vcpus<T: Send + 'static>(
         &self,
         work: impl Fn(u16, &VcpuFd, &CpuId) -> T + Clone + Send + 'static,
-    ) -> Result<Vec<T>, PartsError> {
+    ) -> Result<Vec<T>, MachineStateError> {
         let deadline = Instant::now() + VCPU_TIMEOUT;
         let vcpu_count = self.shape.vcpus + self.vm.hotplugged().vcpus;
         let (result_sender, results) = channel();
@@ -216,7 +216,7 @@ impl Parts {
                 // A send error means that the caller has timed out.
                 let _ = result_sender.send((index, work(index, vcpu, cpuid)));
             };
-            self.shared.errands.put(index, Box::new(task));
+            self.shared.work_queue.put(index, Box::new(task));
         }
         drop(result_sender);
         self.shared.gate.wake_for_work();
@@ -227,22 +227,22 @@ impl Parts {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => break,
             }
         }
-        (0u16..).zip(vcpu_results).map(|(index, result)| result.ok_or(PartsError::NoVcpu { index })).collect()
+        (0u16..).zip(vcpu_results).map(|(index, result)| result.ok_or(MachineStateError::NoVcpu { index })).collect()
     }
 
-    pub(super) fn wait_parked(&self) -> Result<(), PartsError> {
-        self.shared.gate.wait_parked(Instant::now() + VCPU_TIMEOUT).ok_or(PartsError::NotParked)
+    pub(super) fn wait_parked(&self) -> Result<(), MachineStateError> {
+        self.shared.gate.wait_parked(Instant::now() + VCPU_TIMEOUT).ok_or(MachineStateError::NotParked)
     }
 
     /// Waits until all vCPUs are parked at an instruction boundary and no disk request is in the kernel. The run gate
     /// must be closed and `disk_gate` held.
-    pub fn settle(&self) -> Result<(), PartsError> {
+    pub fn quiesce(&self) -> Result<(), MachineStateError> {
         self.wait_parked()?;
         self.run_on_vcpus(|_, _, _| ())?;
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         while self.disk_gate.submitters() > 0 {
             if Instant::now() >= deadline {
-                return Err(PartsError::HangingSubmission);
+                return Err(MachineStateError::HangingSubmission);
             }
             std::thread::sleep(SUBMITTER_POLL_INTERVAL);
         }
@@ -254,13 +254,13 @@ impl Parts {
     }
 
     /// Signals pending unplug requests to the guest, so that they are part of the saved state.
-    pub fn request_pending_removals(&self) -> Result<(), PartsError> {
+    pub fn request_pending_removals(&self) -> Result<(), MachineStateError> {
         Ok(self.devices.request_pending_removals(&self.pci)?)
     }
 
-    /// Saves all state except memory; call after [`settle`](Self::settle). Devices may write to memory until this
+    /// Saves all state except memory; call after [`quiesce`](Self::settle). Devices may write to memory until this
     /// returns.
-    pub fn save(&self) -> Result<Vec<Payload>, PartsError> {
+    pub fn save(&self) -> Result<Vec<Payload>, MachineStateError> {
         use PayloadKind as Kind;
         let legacy = &self.legacy;
         let mut payloads = vec![
@@ -291,7 +291,7 @@ impl Parts {
         if let Some(smm) = &self.smm {
             payloads.push(Payload::new(Kind::Smm, 0, &smm.save())?);
         }
-        let capabilities = self.abilities.clone();
+        let capabilities = self.vcpu_capabilities.clone();
         let vcpus =
             self.run_on_vcpus(move |index, vcpu, cpuid| vcpu::save(index.into(), vcpu, cpuid, &capabilities))?;
         for (index, vcpu) in (0u32..).zip(vcpus) {
@@ -306,7 +306,7 @@ impl Parts {
 
     /// Restores all state except memory, which must already be loaded. `vcpus` belong to this machine and must not have
     /// run. Returns the CPUID of each. The machine is unusable after an error.
-    pub fn restore(&self, vcpus: &mut [Vcpu], mut payloads: Payloads) -> Result<Vec<CpuId>, PartsError> {
+    pub fn restore(&self, vcpus: &mut [Vcpu], mut payloads: Payloads) -> Result<Vec<CpuId>, MachineStateError> {
         use PayloadKind as Kind;
         let mut pci: BTreeMap<String, serde_json::Value> = payloads.take(Kind::Pci, 0)?;
         if let Some((local_rom, fw_cfg)) = self.firmware()
@@ -318,11 +318,11 @@ impl Parts {
         for vcpu in vcpus.iter_mut() {
             let index = u32::from(vcpu.index());
             let saved: SavedVcpu = payloads.take(Kind::Vcpu, index)?;
-            saved.restore(index, vcpu.fd(), &self.supported, &self.abilities)?;
+            saved.restore(index, vcpu.fd(), &self.supported_cpuid, &self.vcpu_capabilities)?;
             let cpuid = saved.cpuid(index)?;
             if index == 0 {
-                let processor = GuestCpu { cpuid: saved.guest_cpuid(), tsc_khz: saved.tsc_khz() };
-                *locked(&self.processor) = processor;
+                let guest_cpu = GuestCpu { cpuid: saved.guest_cpuid(), tsc_khz: saved.tsc_khz() };
+                *locked(&self.guest_cpu) = guest_cpu;
             }
             vcpu.set_cpuid(cpuid.clone());
             cpuids.push(cpuid);
@@ -362,7 +362,7 @@ impl Parts {
             smm.restore(&payloads.take(Kind::Smm, 0)?)?;
         }
         payloads.finish()?;
-        self.devices.follow_guest();
+        self.devices.sync_with_guest();
         Ok(cpuids)
     }
 }

@@ -120,14 +120,14 @@ pub enum PayloadError {
         #[source]
         source: serde_json::Error,
     },
-    #[error("the saved state of the {kind} has version {found}; this VMM reads version {known}")]
-    Version { kind: PayloadKind, found: u32, known: u32 },
+    #[error("the saved state of the {kind} has version {found}; this VMM reads version {supported}")]
+    Version { kind: PayloadKind, found: u32, supported: u32 },
     #[error("the saved guest has no state of the {kind} (number {instance})")]
     Missing { kind: PayloadKind, instance: u32 },
     #[error("the saved guest has two states of the {kind} (number {instance})")]
-    Twice { kind: PayloadKind, instance: u32 },
+    Duplicate { kind: PayloadKind, instance: u32 },
     #[error("the saved guest has a state of the {kind} (number {instance}), but this machine has no such device")]
-    Surplus { kind: PayloadKind, instance: u32 },
+    Unexpected { kind: PayloadKind, instance: u32 },
 }
 
 impl Payload {
@@ -139,7 +139,7 @@ impl Payload {
     fn decode<T: DeserializeOwned>(self) -> Result<T, PayloadError> {
         let Self { kind, instance, version, data } = self;
         if version != kind.version() {
-            return Err(PayloadError::Version { kind, found: version, known: kind.version() });
+            return Err(PayloadError::Version { kind, found: version, supported: kind.version() });
         }
         serde_json::from_value(data).map_err(|source| PayloadError::Decode { kind, instance, source })
     }
@@ -154,7 +154,7 @@ impl Payloads {
         let (kind, instance) = (payload.kind, payload.instance);
         match self.0.insert((kind, instance), payload) {
             None => Ok(()),
-            Some(_) => Err(PayloadError::Twice { kind, instance }),
+            Some(_) => Err(PayloadError::Duplicate { kind, instance }),
         }
     }
 
@@ -166,7 +166,7 @@ impl Payloads {
     pub fn finish(self) -> Result<(), PayloadError> {
         match self.0.into_keys().next() {
             None => Ok(()),
-            Some((kind, instance)) => Err(PayloadError::Surplus { kind, instance }),
+            Some((kind, instance)) => Err(PayloadError::Unexpected { kind, instance }),
         }
     }
 }
@@ -181,12 +181,12 @@ mod tests {
         payloads.add(Payload::new(PayloadKind::Vcpu, 1, &7u32).unwrap()).unwrap();
         payloads.add(Payload::new(PayloadKind::Pit, 0, &8u32).unwrap()).unwrap();
         let again = payloads.add(Payload::new(PayloadKind::Pit, 0, &9u32).unwrap());
-        assert!(matches!(again, Err(PayloadError::Twice { kind: PayloadKind::Pit, instance: 0 })));
+        assert!(matches!(again, Err(PayloadError::Duplicate { kind: PayloadKind::Pit, instance: 0 })));
         assert_eq!(payloads.take::<u32>(PayloadKind::Vcpu, 1).unwrap(), 7);
         let missing = payloads.take::<u32>(PayloadKind::Vcpu, 1);
         assert!(matches!(missing, Err(PayloadError::Missing { kind: PayloadKind::Vcpu, instance: 1 })));
         let surplus = payloads.finish();
-        assert!(matches!(surplus, Err(PayloadError::Surplus { kind: PayloadKind::Pit, instance: 0 })));
+        assert!(matches!(surplus, Err(PayloadError::Unexpected { kind: PayloadKind::Pit, instance: 0 })));
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         payloads.add(newer).unwrap();
         payloads.add(Payload::new(PayloadKind::Pit, 0, &"text").unwrap()).unwrap();
         let result = payloads.take::<u32>(PayloadKind::Clock, 0);
-        assert!(matches!(result, Err(PayloadError::Version { found: 2, known: 1, .. })));
+        assert!(matches!(result, Err(PayloadError::Version { found: 2, supported: 1, .. })));
         let result = payloads.take::<u32>(PayloadKind::Pit, 0);
         assert!(matches!(result, Err(PayloadError::Decode { kind: PayloadKind::Pit, .. })));
         payloads.finish().unwrap();

@@ -34,7 +34,7 @@ pub struct Limits {
     /// Maximum pause for sending the remaining memory.
     pub downtime: Duration,
     /// Maximum time from the first byte until the guest is paused.
-    pub total: Duration,
+    pub total_timeout: Duration,
 }
 
 impl Limits {
@@ -43,15 +43,15 @@ impl Limits {
         let default_timeout = (u128::from(memory_bytes) * u128::from(MigrationPolicy::DEFAULT_SECONDS_PER_GIB)) >> 30;
         let default_timeout =
             Duration::from_secs(u64::try_from(default_timeout).unwrap_or(u64::MAX)).max(MIN_TOTAL_TIMEOUT);
-        Self { downtime, total: total_timeout.unwrap_or(default_timeout) }
+        Self { downtime, total_timeout: total_timeout.unwrap_or(default_timeout) }
     }
 }
 
 /// The measurements of a finished round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Round {
+pub struct RoundStats {
     pub sent_bytes: u64,
-    pub took: Duration,
+    pub duration: Duration,
     /// Memory that is due for the next round.
     pub dirty_bytes: u64,
 }
@@ -60,12 +60,12 @@ pub struct Round {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoundDecision {
     /// Run another round, with the vCPUs stopped for this share of the time.
-    Round {
+    Continue {
         throttle_percent: u8,
     },
     /// Pause the guest and send the remainder.
     Final,
-    GiveUp(AbortReason),
+    Abort(AbortReason),
 }
 
 /// The reason why pre-copy was aborted.
@@ -89,7 +89,7 @@ struct CurrentRound {
     done_bytes: u64,
     dirty_bytes: u64,
     /// A sample has shown that the round does not shrink. Its end must not count that again.
-    is_counted: bool,
+    has_non_converging_sample: bool,
 }
 
 /// The convergence state of one copy.
@@ -100,12 +100,12 @@ pub struct Precopy {
     /// Dirty memory after the last round; initially all memory.
     dirty_bytes: u64,
     /// The smallest remainder since the throttle reached its maximum, and when it was reached.
-    least_bytes: u64,
-    least_at: Duration,
+    min_dirty_bytes: u64,
+    min_dirty_at: Duration,
     /// Extra rounds run although the guest could have been paused.
     shortening_rounds: u32,
     /// Rounds and samples in which the dirty set did not shrink.
-    non_shrinking: u32,
+    non_converging_samples: u32,
     throttle_percent: u8,
     current: CurrentRound,
 }
@@ -116,10 +116,10 @@ impl Precopy {
             limits,
             elapsed: Duration::ZERO,
             dirty_bytes: memory_bytes,
-            least_bytes: memory_bytes,
-            least_at: Duration::ZERO,
+            min_dirty_bytes: memory_bytes,
+            min_dirty_at: Duration::ZERO,
             shortening_rounds: 0,
-            non_shrinking: 0,
+            non_converging_samples: 0,
             throttle_percent: 0,
             current: CurrentRound::default(),
         }
@@ -127,27 +127,28 @@ impl Precopy {
 
     /// Returns the abort reason if the current round, after `in_round`, exceeds the total timeout.
     pub fn check_timeout(&self, round_elapsed: Duration) -> Option<AbortReason> {
-        let seconds = self.limits.total.as_secs();
-        (self.elapsed.saturating_add(round_elapsed) > self.limits.total).then_some(AbortReason::TooLong { seconds })
+        let seconds = self.limits.total_timeout.as_secs();
+        (self.elapsed.saturating_add(round_elapsed) > self.limits.total_timeout)
+            .then_some(AbortReason::TooLong { seconds })
     }
 
     /// Returns the throttle for a sample within a round. Since the round started, `done_bytes` of its memory were sent
     /// or skipped, and `dirty_bytes` became due for the next round.
-    pub(super) fn during(&mut self, done_bytes: u64, dirty_bytes: u64) -> u8 {
+    pub(super) fn record_sample(&mut self, done_bytes: u64, dirty_bytes: u64) -> u8 {
         let sent = done_bytes.saturating_sub(self.current.done_bytes);
         let dirtied = dirty_bytes.saturating_sub(self.current.dirty_bytes);
         (self.current.done_bytes, self.current.dirty_bytes) = (done_bytes, dirty_bytes);
         // A working set below half of the round lets the round shrink, however fast the guest rewrites it.
         if dirty_bytes > self.dirty_bytes / 2 && !is_converging(sent, dirtied) {
-            self.current.is_counted = true;
+            self.current.has_non_converging_sample = true;
             self.increase_throttle(sent, dirtied);
         }
         self.throttle_percent
     }
 
     /// Decides the next step after a round.
-    pub fn after(&mut self, round: Round) -> RoundDecision {
-        let Round { sent_bytes, took: duration, dirty_bytes } = round;
+    pub fn finish_round(&mut self, round: RoundStats) -> RoundDecision {
+        let RoundStats { sent_bytes, duration, dirty_bytes } = round;
         self.elapsed = self.elapsed.saturating_add(duration);
         let overtime = self.check_timeout(Duration::ZERO);
         if dirty_bytes < FINAL_ROUND_THRESHOLD_BYTES {
@@ -161,30 +162,30 @@ impl Precopy {
             self.shortening_rounds += 1;
         }
         if let Some(reason) = overtime {
-            return RoundDecision::GiveUp(reason);
+            return RoundDecision::Abort(reason);
         }
         // Only rounds that ran at full throttle from their start count towards the progress timeout.
-        if self.current.throttle_percent < MAX_THROTTLE_PERCENT || dirty_bytes < self.least_bytes {
-            (self.least_bytes, self.least_at) = (dirty_bytes, self.elapsed);
+        if self.current.throttle_percent < MAX_THROTTLE_PERCENT || dirty_bytes < self.min_dirty_bytes {
+            (self.min_dirty_bytes, self.min_dirty_at) = (dirty_bytes, self.elapsed);
         }
-        let stalled_for = self.elapsed.saturating_sub(self.least_at);
+        let stalled_for = self.elapsed.saturating_sub(self.min_dirty_at);
         if stalled_for >= PROGRESS_TIMEOUT {
             let (seconds, throttle_percent) = (stalled_for.as_secs(), self.throttle_percent);
-            return RoundDecision::GiveUp(AbortReason::NoProgress { seconds, throttle_percent });
+            return RoundDecision::Abort(AbortReason::NoProgress { seconds, throttle_percent });
         }
-        if !self.current.is_counted && !is_converging(self.dirty_bytes, dirty_bytes) {
+        if !self.current.has_non_converging_sample && !is_converging(self.dirty_bytes, dirty_bytes) {
             self.increase_throttle(self.dirty_bytes, dirty_bytes);
         }
         self.dirty_bytes = dirty_bytes;
         self.current = CurrentRound { throttle_percent: self.throttle_percent, ..CurrentRound::default() };
-        RoundDecision::Round { throttle_percent: self.throttle_percent }
+        RoundDecision::Continue { throttle_percent: self.throttle_percent }
     }
 
     /// Raises the throttle so that the guest dirties half as much as is sent, assuming that its writes are proportional
     /// to its running time. The arguments are measured over the same time, and do not [shrink](shrinks).
     fn increase_throttle(&mut self, sent_bytes: u64, dirtied_bytes: u64) {
-        self.non_shrinking = self.non_shrinking.saturating_add(1);
-        if self.non_shrinking <= MEASUREMENTS_BEFORE_THROTTLE {
+        self.non_converging_samples = self.non_converging_samples.saturating_add(1);
+        if self.non_converging_samples <= MEASUREMENTS_BEFORE_THROTTLE {
             return;
         }
         let running_percent = 100 - self.throttle_percent;
@@ -223,36 +224,40 @@ mod tests {
         Precopy::new(Limits::new(Duration::from_millis(300), None, MEMORY), MEMORY)
     }
 
-    fn round(sent_mib: u64, millis: u64, dirty_mib: u64) -> Round {
-        Round { sent_bytes: sent_mib * MIB, took: Duration::from_millis(millis), dirty_bytes: dirty_mib * MIB }
+    fn round(sent_mib: u64, millis: u64, dirty_mib: u64) -> RoundStats {
+        RoundStats { sent_bytes: sent_mib * MIB, duration: Duration::from_millis(millis), dirty_bytes: dirty_mib * MIB }
     }
 
     #[test]
     fn a_guest_that_hardly_writes_stops_after_the_first_round() {
-        assert_eq!(precopy().after(round(1024, 1000, 0)), RoundDecision::Final);
-        assert_eq!(precopy().after(round(1024, 1000, 310)), RoundDecision::Round { throttle_percent: 0 });
+        assert_eq!(precopy().finish_round(round(1024, 1000, 0)), RoundDecision::Final);
+        assert_eq!(precopy().finish_round(round(1024, 1000, 310)), RoundDecision::Continue { throttle_percent: 0 });
         // The bandwidth is unknown, but the remainder is negligible.
-        let little = Round { dirty_bytes: MIB - 1, ..round(0, 1000, 0) };
-        assert_eq!(precopy().after(little), RoundDecision::Final);
-        assert_eq!(precopy().after(round(0, 0, 2)), RoundDecision::Round { throttle_percent: 0 });
+        let little = RoundStats { dirty_bytes: MIB - 1, ..round(0, 1000, 0) };
+        assert_eq!(precopy().finish_round(little), RoundDecision::Final);
+        assert_eq!(precopy().finish_round(round(0, 0, 2)), RoundDecision::Continue { throttle_percent: 0 });
         // All memory is dirty again, but the measured bandwidth is unlimited.
-        assert_eq!(precopy().after(round(1, 0, 1024)), RoundDecision::Final);
+        assert_eq!(precopy().finish_round(round(1, 0, 1024)), RoundDecision::Final);
     }
 
     #[test]
     fn extra_rounds_run_while_they_halve_the_remainder() {
-        let on = RoundDecision::Round { throttle_percent: 0 };
+        let on = RoundDecision::Continue { throttle_percent: 0 };
         let mut halving = precopy();
-        assert_eq!(halving.after(round(1024, 1000, 300)), on);
-        assert_eq!(halving.after(round(300, 300, 150)), on);
-        assert_eq!(halving.after(round(150, 150, 75)), RoundDecision::Final, "extra rounds are limited");
+        assert_eq!(halving.finish_round(round(1024, 1000, 300)), on);
+        assert_eq!(halving.finish_round(round(300, 300, 150)), on);
+        assert_eq!(halving.finish_round(round(150, 150, 75)), RoundDecision::Final, "extra rounds are limited");
 
         let mut steady = precopy();
-        assert_eq!(steady.after(round(1024, 1000, 300)), on);
-        assert_eq!(steady.after(round(300, 300, 160)), RoundDecision::Final);
+        assert_eq!(steady.finish_round(round(1024, 1000, 300)), on);
+        assert_eq!(steady.finish_round(round(300, 300, 160)), RoundDecision::Final);
 
         let mut late = precopy();
-        assert_eq!(late.after(round(8192, 801_000, 2)), RoundDecision::Final, "a copy that can finish is not aborted");
+        assert_eq!(
+            late.finish_round(round(8192, 801_000, 2)),
+            RoundDecision::Final,
+            "a copy that can finish is not aborted"
+        );
     }
 
     #[test]
@@ -260,8 +265,8 @@ mod tests {
         let mut precopy = precopy();
         let mut throttle = Vec::new();
         for dirty_mib in [500, 500, 500, 400, 500, 500, 500, 500, 500, 500, 500, 500, 500] {
-            match precopy.after(round(100, 1000, dirty_mib)) {
-                RoundDecision::Round { throttle_percent } => throttle.push(throttle_percent),
+            match precopy.finish_round(round(100, 1000, dirty_mib)) {
+                RoundDecision::Continue { throttle_percent } => throttle.push(throttle_percent),
                 other => panic!("{other:?}"),
             }
         }
@@ -271,39 +276,43 @@ mod tests {
     #[test]
     fn a_burst_raises_the_throttle_by_a_bounded_step() {
         let mut precopy = precopy();
-        assert_eq!(precopy.during(MIB, 600 * MIB), 0);
-        assert_eq!(precopy.during(2 * MIB, 1000 * MIB), 75);
-        assert_eq!(precopy.during(500 * MIB, 1000 * MIB), 75);
-        assert_eq!(precopy.after(round(1024, 20_000, 1000)), RoundDecision::Round { throttle_percent: 75 });
+        assert_eq!(precopy.record_sample(MIB, 600 * MIB), 0);
+        assert_eq!(precopy.record_sample(2 * MIB, 1000 * MIB), 75);
+        assert_eq!(precopy.record_sample(500 * MIB, 1000 * MIB), 75);
+        assert_eq!(precopy.finish_round(round(1024, 20_000, 1000)), RoundDecision::Continue { throttle_percent: 75 });
     }
 
     #[test]
     fn copy_without_progress_is_aborted() {
         let mut precopy = Precopy::new(Limits::new(Duration::ZERO, Some(Duration::MAX), MEMORY), MEMORY);
         for throttle_percent in [0, 0, 50, 75, 88, 94, 97, 99, 99] {
-            assert_eq!(precopy.after(round(500, 100_000, 500)), RoundDecision::Round { throttle_percent });
+            assert_eq!(precopy.finish_round(round(500, 100_000, 500)), RoundDecision::Continue { throttle_percent });
         }
-        let given_up = RoundDecision::GiveUp(AbortReason::NoProgress { seconds: 150, throttle_percent: 99 });
-        assert_eq!(precopy.after(round(500, 50_000, 500)), given_up);
+        let given_up = RoundDecision::Abort(AbortReason::NoProgress { seconds: 150, throttle_percent: 99 });
+        assert_eq!(precopy.finish_round(round(500, 50_000, 500)), given_up);
 
         let mut gaining = self::precopy();
         for dirty_mib in (493..500).rev() {
-            assert!(matches!(gaining.after(round(500, 100_000, dirty_mib)), RoundDecision::Round { .. }));
+            assert!(matches!(gaining.finish_round(round(500, 100_000, dirty_mib)), RoundDecision::Continue { .. }));
         }
         assert_eq!(gaining.check_timeout(SECOND * 100), None);
         assert_eq!(gaining.check_timeout(SECOND * 101), Some(AbortReason::TooLong { seconds: 800 }));
-        let too_long = RoundDecision::GiveUp(AbortReason::TooLong { seconds: 800 });
-        assert_eq!(gaining.after(round(500, 101_000, 400)), too_long);
-        assert_eq!(gaining.after(round(500, 1, 0)), RoundDecision::Final, "a copy that can finish is not aborted");
+        let too_long = RoundDecision::Abort(AbortReason::TooLong { seconds: 800 });
+        assert_eq!(gaining.finish_round(round(500, 101_000, 400)), too_long);
+        assert_eq!(
+            gaining.finish_round(round(500, 1, 0)),
+            RoundDecision::Final,
+            "a copy that can finish is not aborted"
+        );
     }
 
     #[test]
     fn total_timeout_scales_with_memory() {
-        let total = |memory| Limits::new(SECOND, None, memory).total;
+        let total = |memory| Limits::new(SECOND, None, memory).total_timeout;
         assert_eq!(total(16 * MIB), SECOND * 150);
         assert_eq!(total(2 << 30), SECOND * 1600);
         assert!(total(u64::MAX) > SECOND);
-        assert_eq!(Limits::new(SECOND, Some(SECOND), MEMORY).total, SECOND);
+        assert_eq!(Limits::new(SECOND, Some(SECOND), MEMORY).total_timeout, SECOND);
     }
 
     proptest! {
@@ -321,10 +330,10 @@ mod tests {
             for (sent_bytes, micros, dirty_bytes) in rounds {
                 let took = Duration::from_micros(micros);
                 elapsed += took;
-                match precopy.after(Round { sent_bytes, took, dirty_bytes }) {
-                    RoundDecision::Round { throttle_percent } => {
+                match precopy.finish_round(RoundStats { sent_bytes, duration: took, dirty_bytes }) {
+                    RoundDecision::Continue { throttle_percent } => {
                         prop_assert!(throttle_percent >= before && throttle_percent <= MAX_THROTTLE_PERCENT);
-                        prop_assert!(elapsed <= limits.total);
+                        prop_assert!(elapsed <= limits.total_timeout);
                         before = throttle_percent;
                     }
                     RoundDecision::Final => {
@@ -332,11 +341,11 @@ mod tests {
                         prop_assert!(dirty_bytes < MIB || needs <= downtime.as_secs_f64() * 1.000_001);
                         break;
                     }
-                    RoundDecision::GiveUp(AbortReason::TooLong { .. }) => {
-                        prop_assert!(elapsed > limits.total);
+                    RoundDecision::Abort(AbortReason::TooLong { .. }) => {
+                        prop_assert!(elapsed > limits.total_timeout);
                         break;
                     }
-                    RoundDecision::GiveUp(AbortReason::NoProgress { .. }) => {
+                    RoundDecision::Abort(AbortReason::NoProgress { .. }) => {
                         prop_assert!(elapsed >= PROGRESS_TIMEOUT && before == MAX_THROTTLE_PERCENT);
                         break;
                     }
@@ -355,8 +364,8 @@ mod tests {
                 let took = Duration::from_secs_f64(sending as f64 / (mib_per_second * MIB) as f64);
                 let written = writes_mib as f64 * MIB as f64 * took.as_secs_f64() * f64::from(100 - throttle) / 100.0;
                 let dirty_bytes = (written as u64).min(MEMORY / 2);
-                match precopy.after(Round { sent_bytes: sending, took, dirty_bytes }) {
-                    RoundDecision::Round { throttle_percent } => (sending, throttle) = (dirty_bytes, throttle_percent),
+                match precopy.finish_round(RoundStats { sent_bytes: sending, duration: took, dirty_bytes }) {
+                    RoundDecision::Continue { throttle_percent } => (sending, throttle) = (dirty_bytes, throttle_percent),
                     other => {
                         end = Some(other);
                         break;

@@ -28,16 +28,16 @@ const MAX_BATCH_STRIPES: usize = 512;
 
 /// The stripes of one channel.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Share {
+pub(super) struct ChannelShard {
     pub channel: usize,
     pub channels: usize,
 }
 
-impl Share {
+impl ChannelShard {
     pub(crate) const ALL: Self = Self { channel: 0, channels: 1 };
 }
 
-pub struct Round {
+pub struct CopyRound {
     memory: GuestMemory,
     /// One set per region.
     sets: Vec<PageSet>,
@@ -47,7 +47,7 @@ pub struct Round {
     cleared_pages: AtomicU64,
 }
 
-impl Round {
+impl CopyRound {
     /// The first round: all memory, for a destination whose memory is still zero.
     pub fn all(memory: &GuestMemory) -> Self {
         Self::new(memory, memory.iter().map(PageSet::full).collect(), ZeroPages::Skip)
@@ -80,7 +80,7 @@ impl Round {
     /// abort.
     pub(super) fn send<S: PageSink>(
         &self,
-        share: Share,
+        share: ChannelShard,
         sink: &mut S,
         mut should_continue: impl FnMut(u64, &S) -> bool,
     ) -> Result<(), S::Error> {
@@ -100,7 +100,7 @@ impl Round {
                 let mut runs = batch.into_runs(S::MAX_RUN_PAGES);
                 loop {
                     if !should_continue(pages_done, sink) {
-                        return Err(MemoryCopyError::GivenUp.into());
+                        return Err(MemoryCopyError::Aborted.into());
                     }
                     let Some(run) = runs.next() else { break };
                     memory::send_run(&self.memory, run, self.zero_pages, sink, &mut buffer)?;
@@ -113,7 +113,7 @@ impl Round {
 }
 
 /// Splits a share of a region's set into batches, each with the page of the region at which its bitmap starts.
-fn batches(set: &PageSet, share: Share) -> impl Iterator<Item = (u64, PageSet)> {
+fn batches(set: &PageSet, share: ChannelShard) -> impl Iterator<Item = (u64, PageSet)> {
     let channel_stripes = set.bits.chunks(STRIPE_WORDS).enumerate().skip(share.channel).step_by(share.channels);
     let mut stripes = channel_stripes.filter(|(_, words)| words.iter().any(|word| *word != 0)).peekable();
     std::iter::from_fn(move || {
@@ -154,7 +154,7 @@ mod tests {
             marked.iter().for_each(|page| set.bits[*page as usize / 64] |= 1 << (page % 64));
             for channel in 0..channels {
                 let mut found = Vec::new();
-                for (first_page, batch) in batches(&set, Share { channel, channels }) {
+                for (first_page, batch) in batches(&set, ChannelShard { channel, channels }) {
                     prop_assert_eq!(batch.base, (1 << 32) + first_page * PAGE_BYTES);
                     prop_assert!(batch.count() < 4096 + 512 && batch.pages <= 1 << 18);
                     for run in batch.into_runs(64) {

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use vmm_control::{LiveLimits, SaveState, SaveStatus};
+use vmm_control::{LiveMigrationLimits, SaveState, SaveStatus};
 
-use super::channel::{ChannelError, Outgoing, SendTotals, Senders};
+use super::channel::{ChannelError, OutgoingChannels, SendTotals, Senders};
 use super::dirty::DirtyLog;
 use super::dump::DumpManager;
 use super::frame::PAGE_BYTES;
@@ -30,11 +30,11 @@ use super::header::Header;
 use super::live;
 use super::memory::MemoryCopyError;
 use super::output::{Output, sent_by};
-use super::parts::{Parts, PartsError};
+use super::parts::{MachineComponents, MachineStateError};
 use super::payload::Payload;
 use super::precopy::AbortReason;
-use super::round::{Round, Share};
-use super::stream::{GuestWriter, StreamError};
+use super::round::{ChannelShard, CopyRound};
+use super::stream::{SaveStreamWriter, StreamError};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::lease::quiesce::DiskGate;
 use crate::machine::kvm::KvmError;
@@ -49,7 +49,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     #[error(transparent)]
-    Parts(#[from] PartsError),
+    Parts(#[from] MachineStateError),
     #[error(transparent)]
     Stream(#[from] StreamError),
     #[error(transparent)]
@@ -57,11 +57,11 @@ pub enum SaveError {
     #[error("cannot use the save connection")]
     Connection(#[source] std::io::Error),
     #[error("the machine was reset or powered off")]
-    GivenUp,
+    Aborted,
     #[error("the receiver of the guest state disconnected")]
     ClientGone,
     #[error(transparent)]
-    TooBusy(#[from] AbortReason),
+    NotConverging(#[from] AbortReason),
     #[error(transparent)]
     Kvm(#[from] KvmError),
     #[error("cannot start the vCPU throttle thread")]
@@ -74,9 +74,9 @@ pub enum SaveError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SaveRejection {
     #[error("the guest is already being saved on another connection")]
-    Taken,
+    AlreadySaving,
     #[error("the guest is being saved; close the save connection first")]
-    UnderWay,
+    SaveInProgress,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +90,7 @@ enum Phase {
 struct SaveManagerState {
     phase: Phase,
     /// The migration that the current or last save belongs to.
-    migration: Option<u64>,
+    migration_id: Option<u64>,
     aborted: bool,
     /// When this or an earlier save paused the guest. `None` while it may run.
     paused_since: Option<Instant>,
@@ -109,17 +109,24 @@ pub(super) struct Progress {
     pub remaining_bytes: AtomicU64,
     pub dirty_bytes_per_second: AtomicU64,
     pub throttle_percent: AtomicU8,
-    pub settled_us: AtomicU64,
+    pub quiesce_and_save_us: AtomicU64,
     pub downtime_us: AtomicU64,
 }
 
 impl Progress {
     fn reset(&self) {
         let Self { pages_total, pages_done, pages_sent, bytes_sent, .. } = self;
-        let Self { round, remaining_bytes, dirty_bytes_per_second, throttle_percent, settled_us, downtime_us, .. } =
-            self;
+        let Self {
+            round,
+            remaining_bytes,
+            dirty_bytes_per_second,
+            throttle_percent,
+            quiesce_and_save_us,
+            downtime_us,
+            ..
+        } = self;
         let counters = [pages_total, pages_done, pages_sent, bytes_sent, round, remaining_bytes];
-        for counter in counters.into_iter().chain([dirty_bytes_per_second, settled_us, downtime_us]) {
+        for counter in counters.into_iter().chain([dirty_bytes_per_second, quiesce_and_save_us, downtime_us]) {
             counter.store(0, Ordering::Relaxed);
         }
         throttle_percent.store(0, Ordering::Relaxed);
@@ -144,14 +151,19 @@ pub struct SaveManager {
 /// One save. Dropping it before completion marks it as failed.
 pub struct Session {
     saves: Arc<SaveManager>,
-    live: Option<LiveLimits>,
-    channels: Option<Outgoing>,
+    live: Option<LiveMigrationLimits>,
+    channels: Option<OutgoingChannels>,
 }
 
 impl SaveManager {
     pub fn new(gate: Arc<RunGate>, disk_gate: Arc<DiskGate>) -> Arc<Self> {
-        let state =
-            SaveManagerState { phase: Phase::Idle, migration: None, aborted: false, paused_since: None, stream: None };
+        let state = SaveManagerState {
+            phase: Phase::Idle,
+            migration_id: None,
+            aborted: false,
+            paused_since: None,
+            stream: None,
+        };
         let (state, changed, progress) = (Mutex::new(state), Condvar::new(), Progress::default());
         Arc::new(Self { dumps: DumpManager::new(Arc::clone(&gate)), gate, disk_gate, state, changed, progress })
     }
@@ -165,13 +177,17 @@ impl SaveManager {
     }
 
     /// Starts a save, optionally for a migration. Unless it is live, pauses the guest without waiting for it to stop.
-    pub fn begin(self: &Arc<Self>, migration: Option<u64>, live: Option<LiveLimits>) -> Result<Session, SaveRejection> {
+    pub fn begin(
+        self: &Arc<Self>,
+        migration_id: Option<u64>,
+        live: Option<LiveMigrationLimits>,
+    ) -> Result<Session, SaveRejection> {
         let mut state = self.state();
         if state.phase == Phase::Saving {
-            return Err(SaveRejection::Taken);
+            return Err(SaveRejection::AlreadySaving);
         }
         let paused_since = state.paused_since;
-        *state = SaveManagerState { phase: Phase::Saving, migration, aborted: false, paused_since, stream: None };
+        *state = SaveManagerState { phase: Phase::Saving, migration_id, aborted: false, paused_since, stream: None };
         self.progress.reset();
         if live.is_none() {
             self.stop_guest(&mut state);
@@ -181,8 +197,8 @@ impl SaveManager {
 
     fn stop_guest(&self, state: &mut SaveManagerState) {
         state.paused_since = Some(Instant::now());
-        self.gate.shut(StopReason::Saved);
-        self.disk_gate.hold();
+        self.gate.close(StopReason::Saved);
+        self.disk_gate.hold_for_save();
     }
 
     /// Resumes the guest after a finished or failed save for `migration`. Returns true if there was such a save. Has no
@@ -190,14 +206,14 @@ impl SaveManager {
     pub fn resume(&self, migration: Option<u64>) -> Result<bool, SaveRejection> {
         let mut state = self.state();
         match state.phase {
-            Phase::Saving if state.paused_since.is_some() => Err(SaveRejection::UnderWay),
+            Phase::Saving if state.paused_since.is_some() => Err(SaveRejection::SaveInProgress),
             Phase::Saving | Phase::Idle => Ok(false),
             // The destination may already be running the guest.
-            _ if state.migration != migration => Ok(false),
+            _ if state.migration_id != migration => Ok(false),
             Phase::Saved | Phase::Failed(_) => {
                 state.phase = Phase::Idle;
                 if state.paused_since.take().is_some() {
-                    self.disk_gate.release();
+                    self.disk_gate.release_save_hold();
                     self.gate.open(StopReason::Saved);
                 }
                 Ok(true)
@@ -206,7 +222,7 @@ impl SaveManager {
     }
 
     /// Aborts any save or dump for machine teardown, and waits briefly for it to finish.
-    pub fn give_up(&self) {
+    pub fn abort(&self) {
         self.dumps.abort();
         let mut state = self.state();
         state.aborted = true;
@@ -232,7 +248,7 @@ impl SaveManager {
                 Phase::Saved => (SaveState::Saved, None),
                 Phase::Failed(message) => (SaveState::Failed, Some(message.clone())),
             };
-            (save_state, error, state.migration)
+            (save_state, error, state.migration_id)
         };
         let progress = &self.progress;
         Some(SaveStatus {
@@ -247,7 +263,7 @@ impl SaveManager {
             remaining_bytes: progress.remaining_bytes.load(Ordering::Relaxed),
             dirty_bytes_per_second: progress.dirty_bytes_per_second.load(Ordering::Relaxed),
             throttle_percent: progress.throttle_percent.load(Ordering::Relaxed),
-            settled_us: progress.settled_us.load(Ordering::Relaxed),
+            settled_us: progress.quiesce_and_save_us.load(Ordering::Relaxed),
             downtime_us: progress.downtime_us.load(Ordering::Relaxed),
         })
     }
@@ -277,12 +293,17 @@ impl SaveManager {
 
 impl Session {
     /// Makes a live save send its memory over direct channels.
-    pub(crate) fn set_channels(&mut self, channels: Option<Outgoing>) {
+    pub(crate) fn set_channels(&mut self, channels: Option<OutgoingChannels>) {
         self.channels = channels;
     }
 
     /// Sends the guest and records the result. For a live save, `stopped` is called when the guest is paused.
-    pub fn run(mut self, parts: &Parts, socket: &UnixStream, on_paused: impl FnOnce()) -> Result<(), SaveError> {
+    pub fn run(
+        mut self,
+        parts: &MachineComponents,
+        socket: &UnixStream,
+        on_paused: impl FnOnce(),
+    ) -> Result<(), SaveError> {
         // A migration may be evacuating the host, so it does not wait for a dump.
         self.saves.dumps.abort();
         let channels = self.channels.take();
@@ -303,9 +324,9 @@ impl Session {
 
     fn send(
         &self,
-        parts: &Parts,
+        parts: &MachineComponents,
         socket: &UnixStream,
-        channels: Option<Outgoing>,
+        channels: Option<OutgoingChannels>,
         on_paused: impl FnOnce(),
     ) -> Result<(), SaveError> {
         let (saves, progress) = (&self.saves, &self.saves.progress);
@@ -318,17 +339,21 @@ impl Session {
         }
         let new_writer = || BufWriter::with_capacity(BUFFER_BYTES, socket);
         let Some(limits) = self.live else {
-            let (saved_header, payloads) = settle_and_save(parts)?;
-            let mut writer = GuestWriter::start(new_writer(), &saved_header)?;
-            Round::all_ram(&parts.vm, &parts.memory).send(Share::ALL, &mut writer, |pages_done, writer| {
-                self.report_progress(pages_done, parts.pages(), sent_by(writer));
-                !saves.is_aborted()
-            })?;
+            let (saved_header, payloads) = quiesce_and_save(parts)?;
+            let mut writer = SaveStreamWriter::start(new_writer(), &saved_header)?;
+            CopyRound::all_ram(&parts.vm, &parts.memory).send(
+                ChannelShard::ALL,
+                &mut writer,
+                |pages_done, writer| {
+                    self.report_progress(pages_done, parts.pages(), sent_by(writer));
+                    !saves.is_aborted()
+                },
+            )?;
             return self.end(&payloads, Output { writer, senders: None }, socket);
         };
         // Dropped last: disabling dirty logging takes a while, and the destination has the guest by then.
         let mut log = DirtyLog::start_all_dirty(&parts.vm, &parts.memory)?;
-        let mut output = Output { writer: GuestWriter::start(new_writer(), &header(parts))?, senders: None };
+        let mut output = Output { writer: SaveStreamWriter::start(new_writer(), &header(parts))?, senders: None };
         let result = self.send_live_memory(parts, socket, (limits, channels), (&mut log, &mut output), on_paused);
         if has_channels
             && let Err(error) = &result
@@ -349,26 +374,26 @@ impl Session {
     /// Runs pre-copy, pauses the guest and sends its remaining memory. Returns the states that follow.
     fn send_live_memory<W: Write>(
         &self,
-        parts: &Parts,
+        parts: &MachineComponents,
         socket: &UnixStream,
-        (limits, channels): (LiveLimits, Option<Outgoing>),
+        (limits, channels): (LiveMigrationLimits, Option<OutgoingChannels>),
         (log, output): (&mut DirtyLog<'_>, &mut Output<W>),
         on_paused: impl FnOnce(),
     ) -> Result<Vec<Payload>, SaveError> {
         let (saves, progress) = (&self.saves, &self.saves.progress);
-        if let Some(Outgoing { channels, compression }) = &channels {
+        if let Some(OutgoingChannels { channels, compression }) = &channels {
             tracing::info!(channels = channels.len(), ?compression, "sending guest memory over direct channels");
             output.writer.channels(channels.len() as u16)?;
         }
         output.senders = channels.map(|channels| Senders::start(channels, limits.bytes_per_second)).transpose()?;
         parts.prepare_save();
-        let throttle = live::copy(saves, parts, socket, limits, (&mut *log, &mut *output))?;
+        let throttle = live::run_precopy(saves, parts, socket, limits, (&mut *log, &mut *output))?;
         parts.prepare_save();
         self.stop()?;
         drop(throttle);
         on_paused();
-        let (_, payloads) = settle_and_save(parts)?;
-        progress.settled_us.store(self.paused_us(), Ordering::Relaxed);
+        let (_, payloads) = quiesce_and_save(parts)?;
+        progress.quiesce_and_save_us.store(self.paused_us(), Ordering::Relaxed);
         log.collect()?;
         let dirty_pages = log.pages();
         let check_canceled = || live::check_cancellation(saves, socket, Duration::ZERO);
@@ -389,7 +414,7 @@ impl Session {
     fn stop(&self) -> Result<(), SaveError> {
         let mut state = self.saves.state();
         if state.aborted {
-            return Err(SaveError::GivenUp);
+            return Err(SaveError::Aborted);
         }
         self.saves.stop_guest(&mut state);
         Ok(())
@@ -413,7 +438,7 @@ impl Session {
             output.writer.state(payload)?;
         }
         if self.saves.is_aborted() {
-            return Err(SaveError::GivenUp);
+            return Err(SaveError::Aborted);
         }
         output.writer.end()?;
         let progress = &self.saves.progress;
@@ -425,18 +450,18 @@ impl Session {
 
 /// Waits for the guest to pause, and returns all its state except memory. Nothing writes to memory afterwards, so pages
 /// sent from here on are final.
-fn settle_and_save(parts: &Parts) -> Result<(Header, Vec<Payload>), PartsError> {
-    parts.settle()?;
+fn quiesce_and_save(parts: &MachineComponents) -> Result<(Header, Vec<Payload>), MachineStateError> {
+    parts.quiesce()?;
     // Block hot plug so that the header matches the states. Not during the drain, because machine teardown waits for
     // this lock.
-    let _hotplug_guard = parts.devices.hold();
+    let _hotplug_guard = parts.devices.lock_connections();
     parts.request_pending_removals()?;
     Ok((parts.header(), parts.save()?))
 }
 
 /// The header of a running guest. If it releases a device during pre-copy, the destination rejects it.
-fn header(parts: &Parts) -> Header {
-    let _hotplug_guard = parts.devices.hold();
+fn header(parts: &MachineComponents) -> Header {
+    let _hotplug_guard = parts.devices.lock_connections();
     parts.header()
 }
 
@@ -466,15 +491,15 @@ mod tests {
         let (saves, gate, disk_gate) = saves();
         assert_eq!(saves.resume(None), Ok(false));
         let session = saves.begin(None, None).unwrap();
-        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
-        assert_eq!(saves.begin(None, None).err(), Some(SaveRejection::Taken));
-        assert_eq!(saves.resume(None), Err(SaveRejection::UnderWay));
+        assert!(gate.is_closed_for(StopReason::Saved) && !disk_gate.is_open());
+        assert_eq!(saves.begin(None, None).err(), Some(SaveRejection::AlreadySaving));
+        assert_eq!(saves.resume(None), Err(SaveRejection::SaveInProgress));
         assert_eq!(state_of(&saves), Some(SaveState::Saving));
 
         saves.finish(Phase::Saved);
         drop(session);
         assert_eq!(state_of(&saves), Some(SaveState::Saved));
-        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open(), "the sent state stays current");
+        assert!(gate.is_closed_for(StopReason::Saved) && !disk_gate.is_open(), "the sent state stays current");
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
         assert_eq!(saves.status(), None);
@@ -488,7 +513,7 @@ mod tests {
         drop(session);
         for other in [None, Some(6)] {
             assert_eq!(saves.resume(other), Ok(false));
-            assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
+            assert!(gate.is_closed_for(StopReason::Saved) && !disk_gate.is_open());
             assert_eq!(saves.status().and_then(|status| status.migration), Some(7));
         }
         assert_eq!(saves.resume(Some(7)), Ok(true));
@@ -502,12 +527,12 @@ mod tests {
         let status = saves.status().unwrap();
         assert_eq!(status.state, SaveState::Failed);
         assert!(status.error.unwrap().contains("client disconnected"));
-        assert!(gate.holds(StopReason::Saved));
+        assert!(gate.is_closed_for(StopReason::Saved));
 
         let again = saves.begin(None, None).unwrap();
         assert_eq!(state_of(&saves), Some(SaveState::Saving));
         drop(again);
-        gate.shut(StopReason::Lease);
+        gate.close(StopReason::Lease);
         assert_eq!(saves.resume(None), Ok(true));
         assert!(!gate.is_open(), "the lease is a separate stop reason");
     }
@@ -515,10 +540,10 @@ mod tests {
     #[test]
     fn live_save_pauses_only_for_the_final_pass() {
         let (saves, gate, disk_gate) = saves();
-        let live = Some(LiveLimits::default());
+        let live = Some(LiveMigrationLimits::default());
         let session = saves.begin(Some(7), live).unwrap();
         assert!(gate.is_open() && disk_gate.is_open());
-        assert_eq!(saves.begin(None, live).err(), Some(SaveRejection::Taken));
+        assert_eq!(saves.begin(None, live).err(), Some(SaveRejection::AlreadySaving));
         assert_eq!(saves.resume(None), Ok(false), "a requested pause can be resumed during pre-copy");
         saves.progress.throttle_percent.store(30, Ordering::Relaxed);
         drop(session);
@@ -528,26 +553,26 @@ mod tests {
 
         let session = saves.begin(None, live).unwrap();
         session.stop().unwrap();
-        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
-        assert_eq!(saves.resume(None), Err(SaveRejection::UnderWay));
+        assert!(gate.is_closed_for(StopReason::Saved) && !disk_gate.is_open());
+        assert_eq!(saves.resume(None), Err(SaveRejection::SaveInProgress));
         drop(session);
-        assert!(gate.holds(StopReason::Saved), "the final pass may have arrived");
+        assert!(gate.is_closed_for(StopReason::Saved), "the final pass may have arrived");
         // The guest is already paused, so a failed live save leaves it paused.
         drop(saves.begin(None, live).unwrap());
-        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
+        assert!(gate.is_closed_for(StopReason::Saved) && !disk_gate.is_open());
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
 
         let session = saves.begin(None, live).unwrap();
         saves.state().aborted = true;
-        assert!(matches!(session.stop(), Err(SaveError::GivenUp)));
+        assert!(matches!(session.stop(), Err(SaveError::Aborted)));
         assert!(gate.is_open() && disk_gate.is_open());
     }
 
     #[test]
     fn machine_teardown_aborts_a_save() {
         let (saves, gate, _) = saves();
-        saves.give_up();
+        saves.abort();
         let session = saves.begin(None, None).unwrap();
         let (near, far) = UnixStream::pair().unwrap();
         saves.state().stream = Some(near.try_clone().unwrap());
@@ -558,11 +583,11 @@ mod tests {
             drop(session);
         });
         let before = Instant::now();
-        saves.give_up();
+        saves.abort();
         assert!(before.elapsed() < ABORT_TIMEOUT);
         saver.join().unwrap();
         assert_eq!(state_of(&saves), Some(SaveState::Failed));
-        assert!(gate.holds(StopReason::Saved));
+        assert!(gate.is_closed_for(StopReason::Saved));
         drop(far);
     }
 }

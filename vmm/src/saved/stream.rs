@@ -17,7 +17,7 @@ use super::frame::{
 };
 use super::header::{Header, HeaderError};
 use super::payload::Payload;
-use crate::machine::layout::{Layout, Window};
+use crate::machine::layout::{AddressRange, Layout};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
@@ -25,8 +25,8 @@ pub enum StreamError {
     Frame(#[from] FrameError),
     #[error(transparent)]
     Header(#[from] HeaderError),
-    #[error("unexpected {kind:?} frame {place}")]
-    OutOfPlace { kind: FrameKind, place: &'static str },
+    #[error("unexpected {kind:?} frame {section}")]
+    UnexpectedFrame { kind: FrameKind, section: &'static str },
     #[error("a {kind:?} frame has an invalid length of {length} bytes")]
     Length { kind: FrameKind, length: usize },
     #[error("{pages} pages at {address:#x} are not in guest memory")]
@@ -35,8 +35,8 @@ pub enum StreamError {
     TooMuchState { bytes: u64 },
     #[error("cannot encode or decode a device state")]
     State(#[source] serde_json::Error),
-    #[error("the end frame reports {said} {what}, but {found} were received")]
-    Totals { what: &'static str, said: u64, found: u64 },
+    #[error("the end frame reports {reported} {counter}, but {found} were received")]
+    Totals { counter: &'static str, reported: u64, found: u64 },
     #[error("unexpected data after the end of the saved guest")]
     Trailing,
     #[error("the stream announces {0} migration channels, but 1 to {MAX_CHANNELS} are allowed")]
@@ -67,13 +67,13 @@ fn two_u64s(body: &[u8]) -> Option<(u64, u64)> {
 }
 
 /// Writes a saved guest. The caller must keep the stream order.
-pub struct GuestWriter<W> {
+pub struct SaveStreamWriter<W> {
     frames: FrameWriter<W>,
     totals: Totals,
     state_bytes: u64,
 }
 
-impl<W: Write> GuestWriter<W> {
+impl<W: Write> SaveStreamWriter<W> {
     pub fn start(out: W, header: &Header) -> Result<Self, StreamError> {
         let mut frames = FrameWriter::new(out)?;
         frames.write(FrameKind::Header, &[&header.encode()])?;
@@ -169,25 +169,25 @@ impl Section {
 }
 
 /// Reads a saved guest, rejecting anything that is out of order or out of bounds.
-pub struct GuestReader<R> {
+pub struct SaveStreamReader<R> {
     frames: FrameReader<R>,
-    place: Section,
+    section: Section,
     /// Empty until the header was accepted.
-    ram: Vec<Window>,
+    ram: Vec<AddressRange>,
     totals: Totals,
     state_bytes: u64,
 }
 
-impl<R: Read> GuestReader<R> {
+impl<R: Read> SaveStreamReader<R> {
     /// Reads the header, which the caller has to check before anything else.
     pub fn start(input: R) -> Result<(Header, Self), StreamError> {
         let mut frames = FrameReader::new(input)?;
         let header = match frames.read()? {
             (FrameKind::Header, body) => Header::decode(body)?,
-            (kind, _) => return Err(StreamError::OutOfPlace { kind, place: "before the header" }),
+            (kind, _) => return Err(StreamError::UnexpectedFrame { kind, section: "before the header" }),
         };
         let (totals, state_bytes) = (Totals::default(), 0);
-        Ok((header, Self { frames, place: Section::Memory, ram: Vec::new(), totals, state_bytes }))
+        Ok((header, Self { frames, section: Section::Memory, ram: Vec::new(), totals, state_bytes }))
     }
 
     /// Accepts the header and sets the valid RAM ranges.
@@ -195,7 +195,7 @@ impl<R: Read> GuestReader<R> {
         self.accept_ranges(layout.ram());
     }
 
-    pub(super) fn accept_ranges(&mut self, ram: Vec<Window>) {
+    pub(super) fn accept_ranges(&mut self, ram: Vec<AddressRange>) {
         self.ram = ram;
     }
 
@@ -207,15 +207,15 @@ impl<R: Read> GuestReader<R> {
         }
         let (kind, body) = self.frames.read()?;
         let count = u16::from_le_bytes(body.try_into().or(Err(StreamError::Length { kind, length: body.len() }))?);
-        self.place = Section::Channels;
+        self.section = Section::Channels;
         if (1..=MAX_CHANNELS).contains(&count) { Ok(Some(count)) } else { Err(StreamError::Channels(count)) }
     }
 
-    pub fn item(&mut self) -> Result<Item<'_>, StreamError> {
-        let place = self.place;
+    pub fn next_item(&mut self) -> Result<Item<'_>, StreamError> {
+        let section = self.section;
         let (kind, body) = self.frames.read()?;
-        match (kind, place) {
-            (FrameKind::Pages | FrameKind::OldPages, Section::Memory) => {
+        match (kind, section) {
+            (FrameKind::Pages | FrameKind::PagesV1, Section::Memory) => {
                 let (address, pages) = two_u64s(body).ok_or(StreamError::Length { kind, length: body.len() })?;
                 let data = &body[if kind == FrameKind::Pages { PAGES_HEAD_BYTES } else { RUN_HEAD_BYTES }..];
                 if pages > MAX_RUN_PAGES || data.len() as u64 != pages * PAGE_BYTES {
@@ -233,7 +233,7 @@ impl<R: Read> GuestReader<R> {
                 Ok(Item::Zeros { address, pages })
             }
             (FrameKind::State, Section::Memory | Section::Channels | Section::States) => {
-                self.place = Section::States;
+                self.section = Section::States;
                 self.state_bytes += body.len() as u64;
                 if self.state_bytes > MAX_STATE_BYTES {
                     return Err(StreamError::TooMuchState { bytes: body.len() as u64 });
@@ -241,19 +241,19 @@ impl<R: Read> GuestReader<R> {
                 serde_json::from_slice(body).map(Item::State).map_err(StreamError::State)
             }
             (FrameKind::End, Section::States) => {
-                self.place = Section::Ended;
+                self.section = Section::Ended;
                 let (pages, zeros) = two_u64s(body).ok_or(StreamError::Length { kind, length: body.len() })?;
-                for (what, reported, found) in
+                for (counter, reported, found) in
                     [("pages", pages, self.totals.pages), ("zero pages", zeros, self.totals.zeros)]
                 {
                     if reported != found {
-                        return Err(StreamError::Totals { what, said: reported, found });
+                        return Err(StreamError::Totals { counter, reported, found });
                     }
                 }
                 Ok(Item::End)
             }
             (FrameKind::Abort, Section::Channels) => Err(StreamError::Aborted(String::from_utf8_lossy(body).into())),
-            (kind, place) => Err(StreamError::OutOfPlace { kind, place: place.description() }),
+            (kind, section) => Err(StreamError::UnexpectedFrame { kind, section: section.description() }),
         }
     }
 
@@ -281,7 +281,7 @@ impl<R: Read> GuestReader<R> {
 }
 
 /// Whether a run lies in one range of RAM, on page boundaries, and is not empty.
-fn check_run(ram: &[Window], address: u64, pages: u64) -> Result<(), StreamError> {
+fn check_run(ram: &[AddressRange], address: u64, pages: u64) -> Result<(), StreamError> {
     let bytes = pages.checked_mul(PAGE_BYTES).filter(|bytes| *bytes > 0);
     let end = bytes.and_then(|bytes| address.checked_add(bytes));
     let is_in_ram = end.is_some_and(|end| ram.iter().any(|window| address >= window.base && end <= window.end()));
@@ -306,8 +306,8 @@ mod tests {
         Layout::new(MEMORY, MEMORY)
     }
 
-    fn write(build: impl FnOnce(&mut GuestWriter<Vec<u8>>)) -> Vec<u8> {
-        let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
+    fn write(build: impl FnOnce(&mut SaveStreamWriter<Vec<u8>>)) -> Vec<u8> {
+        let mut writer = SaveStreamWriter::start(Vec::new(), &header()).unwrap();
         build(&mut writer);
         writer.into_inner()
     }
@@ -328,11 +328,11 @@ mod tests {
 
     /// Reads the whole stream and describes each item.
     fn read(bytes: &[u8]) -> Result<Vec<String>, StreamError> {
-        let (_, mut reader) = GuestReader::start(bytes)?;
+        let (_, mut reader) = SaveStreamReader::start(bytes)?;
         reader.accept(&layout());
         let mut items = Vec::new();
         loop {
-            match reader.item()? {
+            match reader.next_item()? {
                 Item::Pages { address, data } => items.push(format!("{address:#x}+{:#x} of {}", data.len(), data[0])),
                 Item::Zeros { address, pages } => items.push(format!("{address:#x}+{pages} zeros")),
                 Item::State(payload) => items.push(payload.kind.to_string()),
@@ -355,38 +355,38 @@ mod tests {
             w.state(&state()).unwrap();
             w.pages(0, &[0; 4096]).unwrap();
         });
-        assert!(matches!(read(&late), Err(StreamError::OutOfPlace { kind: FrameKind::Pages, .. })));
+        assert!(matches!(read(&late), Err(StreamError::UnexpectedFrame { kind: FrameKind::Pages, .. })));
         let no_state = write(|w| w.end().unwrap());
-        assert!(matches!(read(&no_state), Err(StreamError::OutOfPlace { kind: FrameKind::End, .. })));
+        assert!(matches!(read(&no_state), Err(StreamError::UnexpectedFrame { kind: FrameKind::End, .. })));
         let two_headers = write(|w| w.frames.write(FrameKind::Header, &[b"{}"]).unwrap());
-        assert!(matches!(read(&two_headers), Err(StreamError::OutOfPlace { kind: FrameKind::Header, .. })));
+        assert!(matches!(read(&two_headers), Err(StreamError::UnexpectedFrame { kind: FrameKind::Header, .. })));
         let mut more = whole();
         more.push(0);
         assert!(matches!(read(&more), Err(StreamError::Trailing)));
         let mut headless = FrameWriter::new(Vec::new()).unwrap();
         headless.write(FrameKind::End, &[]).unwrap();
         let headless = headless.into_inner();
-        assert!(matches!(read(&headless), Err(StreamError::OutOfPlace { kind: FrameKind::End, .. })));
+        assert!(matches!(read(&headless), Err(StreamError::UnexpectedFrame { kind: FrameKind::End, .. })));
     }
 
     #[test]
     fn channels_replace_the_memory_section() {
         let start = |bytes: &[u8]| {
-            let (_, mut reader) = GuestReader::start(io::Cursor::new(bytes.to_vec())).unwrap();
+            let (_, mut reader) = SaveStreamReader::start(io::Cursor::new(bytes.to_vec())).unwrap();
             reader.accept(&layout());
             (reader.channels(), reader)
         };
         let (count, mut reader) = start(&whole());
         assert_eq!(count.unwrap(), None);
-        assert_eq!(reader.item().unwrap(), Item::Pages { address: 0x1000, data: &[7; 8192] });
+        assert_eq!(reader.next_item().unwrap(), Item::Pages { address: 0x1000, data: &[7; 8192] });
         let mixed = write(|w| {
             w.channels(3).unwrap();
             w.pages(0, &[1; 4096]).unwrap();
         });
         let (count, mut reader) = start(&mixed);
         assert_eq!(count.unwrap(), Some(3));
-        assert!(matches!(reader.item(), Err(StreamError::OutOfPlace { kind: FrameKind::Pages, .. })));
-        assert!(matches!(read(&mixed), Err(StreamError::OutOfPlace { kind: FrameKind::Channels, .. })));
+        assert!(matches!(reader.next_item(), Err(StreamError::UnexpectedFrame { kind: FrameKind::Pages, .. })));
+        assert!(matches!(read(&mixed), Err(StreamError::UnexpectedFrame { kind: FrameKind::Channels, .. })));
         for count in [0, MAX_CHANNELS + 1] {
             assert!(matches!(start(&write(|w| w.channels(count).unwrap())).0, Err(StreamError::Channels(_))));
         }
@@ -404,15 +404,15 @@ mod tests {
         assert!(matches!(read(&bytes), Err(StreamError::NotMemory { .. })));
         // No address is valid before the header is accepted.
         let whole = whole();
-        let (_, mut reader) = GuestReader::start(&whole[..]).unwrap();
-        assert!(matches!(reader.item(), Err(StreamError::NotMemory { .. })));
+        let (_, mut reader) = SaveStreamReader::start(&whole[..]).unwrap();
+        assert!(matches!(reader.next_item(), Err(StreamError::NotMemory { .. })));
     }
 
     #[test]
     fn lengths_totals_and_sizes_are_checked() {
         let short = write(|w| w.frames.write_pages(run_head(0, 1), &[0; 4095]).unwrap());
         assert!(matches!(read(&short), Err(StreamError::Length { .. })));
-        let short = write(|w| w.frames.write(FrameKind::OldPages, &[&run_head(0, 1), &[0; 4095]]).unwrap());
+        let short = write(|w| w.frames.write(FrameKind::PagesV1, &[&run_head(0, 1), &[0; 4095]]).unwrap());
         assert!(matches!(read(&short), Err(StreamError::Length { .. })));
         let headless = write(|w| w.frames.write(FrameKind::Zeros, &[&[0; 15]]).unwrap());
         assert!(matches!(read(&headless), Err(StreamError::Length { .. })));
@@ -423,7 +423,7 @@ mod tests {
             w.totals.pages = 1;
             w.end().unwrap();
         });
-        assert!(matches!(read(&wrong_totals), Err(StreamError::Totals { what: "pages", said: 1, found: 0 })));
+        assert!(matches!(read(&wrong_totals), Err(StreamError::Totals { counter: "pages", reported: 1, found: 0 })));
         let no_json = write(|w| w.frames.write(FrameKind::State, &[b"{"]).unwrap());
         assert!(matches!(read(&no_json), Err(StreamError::State(_))));
     }
@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn states_are_bounded_together() {
         let half = Payload::new(PayloadKind::Pci, 0, &"x".repeat(MAX_STATE_BYTES as usize / 2)).unwrap();
-        let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
+        let mut writer = SaveStreamWriter::start(Vec::new(), &header()).unwrap();
         writer.state(&half).unwrap();
         assert!(matches!(writer.state(&half), Err(StreamError::TooMuchState { .. })));
         writer.state_bytes = 0;
@@ -465,9 +465,9 @@ mod tests {
             let bytes = write(|w| {
                 for (kind, address, pages, len) in frames {
                     use FrameKind::*;
-                    let kind = [Header, OldPages, Zeros, State, End, Pages][kind];
+                    let kind = [Header, PagesV1, Zeros, State, End, Pages][kind];
                     let head = run_head(address & (MEMORY | 0xfff_ffff), pages);
-                    let body = vec![0; if matches!(kind, Pages | OldPages | State) { len } else { 0 }];
+                    let body = vec![0; if matches!(kind, Pages | PagesV1 | State) { len } else { 0 }];
                     match kind {
                         Pages => w.frames.write_pages(head, &body).unwrap(),
                         _ => w.frames.write(kind, &[&head, &body]).unwrap(),

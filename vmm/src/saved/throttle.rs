@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::precopy::MAX_THROTTLE_PERCENT;
 use crate::cpu::gate::{RunGate, StopReason};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 const PERIOD: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ impl Throttle {
         self.shared.settings().percent = percent.min(MAX_THROTTLE_PERCENT);
         if percent > 0 && self.thread.is_none() {
             let (gate, shared) = (Arc::clone(&self.gate), Arc::clone(&self.shared));
-            self.thread = Some(Role::Throttle.spawn("", move || shared.run(&gate))?);
+            self.thread = Some(ThreadRole::Throttle.spawn("", move || shared.run(&gate))?);
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl Shared {
     fn run(&self, gate: &RunGate) {
         loop {
             let stopped_time = PERIOD * u32::from(self.settings().percent) / 100;
-            gate.shut(StopReason::Throttled);
+            gate.close(StopReason::Throttled);
             if self.ends_within(stopped_time) {
                 return;
             }
@@ -98,12 +98,12 @@ mod tests {
         assert!(throttle.thread.is_none(), "no thread starts at 0 %");
         throttle.set(50).unwrap();
         for is_throttled in [true, false, true, false, true] {
-            while gate.holds(StopReason::Throttled) != is_throttled {
+            while gate.is_closed_for(StopReason::Throttled) != is_throttled {
                 std::thread::yield_now();
             }
         }
         throttle.set(u8::MAX).unwrap();
         drop(throttle);
-        assert!(!gate.holds(StopReason::Throttled) && gate.is_open());
+        assert!(!gate.is_closed_for(StopReason::Throttled) && gate.is_open());
     }
 }

@@ -14,7 +14,7 @@ use kvm_ioctls::{Cap, Kvm, VcpuFd, VmFd};
 use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::cpu_model::{self, Leaves, ProcessorError};
+use super::cpu_model::{self, CpuCompatibilityError, Leaves};
 use crate::cpu::msr::{self, MsrError};
 use crate::cpu::sregs::{self, Pdptrs};
 use crate::cpu::{hyperv, shadow_stack};
@@ -46,10 +46,10 @@ pub enum VcpuStateError {
         source: MsrError,
     },
     #[error("vCPU {index}")]
-    Processor {
+    Cpu {
         index: u32,
         #[source]
-        source: ProcessorError,
+        source: CpuCompatibilityError,
     },
     #[error(
         "vCPU {index} has nested virtualization enabled, whose state cannot be saved; unload KVM in the guest \
@@ -69,8 +69,8 @@ pub enum VcpuStateError {
         #[source]
         source: std::io::Error,
     },
-    #[error("vCPU {index}: the saved XSAVE state has {found} bytes and does not fit this host's {here}")]
-    ExtendedState { index: u32, found: usize, here: usize },
+    #[error("vCPU {index}: the saved XSAVE state has {found} bytes and does not fit this host's {supported}")]
+    ExtendedState { index: u32, found: usize, supported: usize },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -114,11 +114,11 @@ pub struct VcpuCapabilities {
 }
 
 impl VcpuCapabilities {
-    pub fn of(kvm: &Kvm, vm: &VmFd) -> Result<Self, KvmError> {
+    pub fn probe(kvm: &Kvm, vm: &VmFd) -> Result<Self, KvmError> {
         let bytes = usize::try_from(vm.check_extension_int(Cap::Xsave2)).unwrap_or(0);
         Ok(Self {
             xsave_bytes: bytes.clamp(XSAVE_BYTES, MAX_XSAVE_BYTES),
-            msrs: msr::to_save(kvm)?,
+            msrs: msr::indices_to_save(kvm)?,
             has_sregs2: vm.check_extension_raw(KVM_CAP_SREGS2.into()) > 0,
             scales_tsc: scales_tsc(kvm),
         })
@@ -236,8 +236,8 @@ impl SavedVcpu {
     /// The CPUID to restore.
     pub fn cpuid(&self, index: u32) -> Result<CpuId, VcpuStateError> {
         let count = self.cpuid.0.len();
-        let too_many_leaves = ProcessorError::TooManyLeaves { count };
-        self.cpuid.to_kvm().ok_or(VcpuStateError::Processor { index, source: too_many_leaves })
+        let too_many_leaves = CpuCompatibilityError::TooManyLeaves { count };
+        self.cpuid.to_kvm().ok_or(VcpuStateError::Cpu { index, source: too_many_leaves })
     }
 
     /// The guest's CPUID, with IA32_ARCH_CAPABILITIES as a pseudo-leaf.
@@ -257,13 +257,12 @@ impl SavedVcpu {
         capabilities: &VcpuCapabilities,
     ) -> Result<(), VcpuStateError> {
         let kvm_error = |source| VcpuStateError::Kvm { index, source };
-        cpu_model::check(&self.guest_cpuid(), supported)
-            .map_err(|source| VcpuStateError::Processor { index, source })?;
+        cpu_model::check(&self.guest_cpuid(), supported).map_err(|source| VcpuStateError::Cpu { index, source })?;
         let size_error =
-            VcpuStateError::ExtendedState { index, found: self.xsave.len(), here: capabilities.xsave_bytes };
+            VcpuStateError::ExtendedState { index, found: self.xsave.len(), supported: capabilities.xsave_bytes };
         let xsave = fit_xsave(&self.xsave, capabilities.xsave_bytes).ok_or(size_error)?;
         vcpu.set_cpuid2(&self.cpuid(index)?).map_err(ioctl_failed("set CPUID")).map_err(kvm_error)?;
-        hyperv::turn_on(vcpu, &self.cpuid).map_err(kvm_error)?;
+        hyperv::enable(vcpu, &self.cpuid).map_err(kvm_error)?;
         if capabilities.scales_tsc {
             vcpu.set_tsc_khz(self.tsc_khz).map_err(ioctl_failed("set the TSC frequency")).map_err(kvm_error)?;
         }
@@ -282,7 +281,7 @@ impl SavedVcpu {
             .map_err(ioctl_failed("set the debug registers"))
             .map_err(kvm_error)?;
         vcpu.set_lapic(&self.local_apic.0).map_err(ioctl_failed("set the local APIC state")).map_err(kvm_error)?;
-        msr::write(vcpu, &self.entries(false)).map_err(|source| VcpuStateError::Msr { index, source })?;
+        msr::write(vcpu, &self.msr_entries(false)).map_err(|source| VcpuStateError::Msr { index, source })?;
         if self.shadow_stack != 0 {
             let result = shadow_stack::set_pointer(vcpu, self.shadow_stack);
             result.map_err(|source| VcpuStateError::ShadowStack { index, source })?;
@@ -293,15 +292,15 @@ impl SavedVcpu {
 
     /// Restores the Hyper-V reference TSC page and timers. Call after the guest's clock is set.
     pub fn restore_after_clock(&self, index: u32, vcpu: &VcpuFd) -> Result<(), VcpuStateError> {
-        msr::write(vcpu, &self.entries(true)).map_err(|source| VcpuStateError::Msr { index, source })
+        msr::write(vcpu, &self.msr_entries(true)).map_err(|source| VcpuStateError::Msr { index, source })
     }
 
     /// The MSRs in restore order. The TSC deadline is relative to the guest's TSC, so it comes last.
-    fn entries(&self, after_clock: bool) -> Vec<kvm_msr_entry> {
+    fn msr_entries(&self, after_clock: bool) -> Vec<kvm_msr_entry> {
         let entry = |(index, data): (&u32, &u64)| kvm_msr_entry { index: *index, data: *data, ..Default::default() };
-        let selected_msrs = self.msrs.iter().filter(|(index, _)| hyperv::follows_clock(**index) == after_clock);
+        let selected_msrs = self.msrs.iter().filter(|(index, _)| hyperv::depends_on_clock(**index) == after_clock);
         let mut entries: Vec<_> = selected_msrs.map(entry).collect();
-        entries.sort_by_key(|entry| (entry.index == MSR_TSC_DEADLINE, hyperv::order(entry.index)));
+        entries.sort_by_key(|entry| (entry.index == MSR_TSC_DEADLINE, hyperv::restore_order(entry.index)));
         entries
     }
 
@@ -344,11 +343,11 @@ mod tests {
         // The first vCPU locks the AMX permission, so request it first, as the VMM does.
         let supported = cpuid::supported(kvm).unwrap();
         let vcpu = vm.create_vcpu(0).unwrap();
-        let given = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0).to_kvm().unwrap();
+        let given = cpuid::for_vcpu(&supported, CpuConfig::single_socket(CpuModel::Host, 1), 0).to_kvm().unwrap();
         vcpu.set_cpuid2(&given).unwrap();
         msr::set_capabilities(&vcpu, &supported).unwrap();
         msr::set_firmware_defaults(&vcpu).unwrap();
-        let capabilities = VcpuCapabilities::of(kvm, vm.fd()).unwrap();
+        let capabilities = VcpuCapabilities::probe(kvm, vm.fd()).unwrap();
         TestVcpu { vcpu, given, supported, capabilities, _vm: vm, _memory: memory }
     }
 
@@ -460,7 +459,7 @@ mod tests {
     #[test]
     fn smm_state_round_trips_with_smm() {
         let (old, new) = two();
-        smm::check(&open().unwrap()).unwrap();
+        smm::check_kvm_support(&open().unwrap()).unwrap();
         const SMBASE: u32 = 0x9e;
         msr::write(&old.vcpu, &[kvm_msr_entry { index: SMBASE, data: 0x2f0_0000, ..Default::default() }]).unwrap();
         let mut events = old.vcpu.get_vcpu_events().unwrap();
@@ -478,7 +477,7 @@ mod tests {
         assert!(hyperv::is_exposed(&guest_cpuid), "this KVM has no Hyper-V support");
         old.given = guest_cpuid.to_kvm().unwrap();
         old.vcpu.set_cpuid2(&old.given).unwrap();
-        hyperv::turn_on(&old.vcpu, &guest_cpuid).unwrap();
+        hyperv::enable(&old.vcpu, &guest_cpuid).unwrap();
         // The pages are in guest memory. The timer has a distant count, set first, and is periodic and enabled on
         // source 2.
         let set = [
@@ -536,15 +535,15 @@ mod tests {
             s.msrs.insert(0x4b56_4d7f, 7);
         });
         let named =
-            matches!(msr, VcpuStateError::Msr { source: MsrError::Refused { index: 0x4b56_4d7f, value: 7 }, .. });
+            matches!(msr, VcpuStateError::Msr { source: MsrError::Rejected { index: 0x4b56_4d7f, value: 7 }, .. });
         assert!(named, "{msr}");
         let short = restore_error(&|s| s.xsave.truncate(100));
         assert!(matches!(short, VcpuStateError::ExtendedState { found: 100, .. }), "{short}");
         let feature =
             restore_error(&|s| s.cpuid.0.iter_mut().filter(|l| l.function == 7).for_each(|l| l.ebx = u32::MAX));
-        assert!(matches!(feature, VcpuStateError::Processor { .. }), "{feature}");
+        assert!(matches!(feature, VcpuStateError::Cpu { .. }), "{feature}");
         let no_leaves = restore_error(&|s| s.cpuid.0.clear());
-        assert!(matches!(no_leaves, VcpuStateError::Processor { .. }), "{no_leaves}");
+        assert!(matches!(no_leaves, VcpuStateError::Cpu { .. }), "{no_leaves}");
         // The failed attempts have left the vCPU usable.
         new.restore(&saved).unwrap();
 
@@ -582,7 +581,7 @@ mod tests {
     fn the_deadline_comes_after_the_counter_with_kvm() {
         let (old, _) = two();
         let saved = old.save();
-        let order: Vec<u32> = saved.entries(false).iter().map(|entry| entry.index).collect();
+        let order: Vec<u32> = saved.msr_entries(false).iter().map(|entry| entry.index).collect();
         assert_eq!(order.len(), saved.msrs.len());
         if saved.msrs.contains_key(&MSR_TSC_DEADLINE) {
             assert_eq!(order.last(), Some(&MSR_TSC_DEADLINE));

@@ -5,7 +5,13 @@
 use vmm_control::{CpuConfig, SystemStrings};
 
 use super::{Board, MANUFACTURER, Structure, chassis, end_of_table, system_information};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
+
+const BOOT_INFORMATION_HANDLE: u16 = 0x2000;
+const FIRST_PROCESSOR_HANDLE: u16 = 0x400;
+const MEMORY_DEVICE_HANDLE: u16 = 0x1100;
+const FIRST_MAPPED_ADDRESS_HANDLE: u16 = 0x1300;
+const BCD_REVISION_2_8: u8 = 0x28;
 
 const TYPE_PROCESSOR: u8 = 4;
 const TYPE_MEMORY_ARRAY: u8 = 16;
@@ -22,7 +28,7 @@ const OTHER: u8 = 1;
 const SPEED_MHZ: u16 = 2000;
 
 /// The entry point and the tables. The firmware places both, and then sets the address and the checksums.
-pub(crate) fn files(board: &Board, system: &SystemStrings, cpu: CpuConfig, ram: &[Window]) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn files(board: &Board, system: &SystemStrings, cpu: CpuConfig, ram: &[AddressRange]) -> (Vec<u8>, Vec<u8>) {
     let bytes = ram.iter().map(|range| range.size).sum();
     // The SKU number is the last field of a chassis since version 2.7.
     let mut structures = vec![system_information(board, system), chassis(board).string("").finish()];
@@ -30,7 +36,10 @@ pub(crate) fn files(board: &Board, system: &SystemStrings, cpu: CpuConfig, ram: 
     structures.extend([memory_array(bytes), memory_device(bytes)]);
     structures.extend((0..).zip(ram).map(|(index, range)| mapped_address(index, *range)));
     // Boot information: six reserved bytes, and the status "no errors".
-    structures.extend([Structure::new(TYPE_BOOT_INFORMATION, 0x2000).data(&[0; 7]).finish(), end_of_table()]);
+    structures.extend([
+        Structure::new(TYPE_BOOT_INFORMATION, BOOT_INFORMATION_HANDLE).data(&[0; 7]).finish(),
+        end_of_table(),
+    ]);
     (entry_point(&structures), structures.concat())
 }
 
@@ -45,7 +54,7 @@ fn entry_point(structures: &[Vec<u8>]) -> Vec<u8> {
     entry.extend(lengths().sum::<u16>().to_le_bytes());
     entry.extend([0; 4]);
     entry.extend((structures.len() as u16).to_le_bytes());
-    entry.push(0x28);
+    entry.push(BCD_REVISION_2_8);
     entry
 }
 
@@ -54,7 +63,7 @@ fn processor(board: &Board, cpu: CpuConfig, socket: u16) -> Vec<u8> {
     const POPULATED_AND_ENABLED: u8 = 0x41;
     const UNKNOWN_CHARACTERISTICS: u16 = 2;
     let (cores, threads) = (cpu.cores as u8, (cpu.cores * cpu.threads) as u8);
-    Structure::new(TYPE_PROCESSOR, 0x400 + socket)
+    Structure::new(TYPE_PROCESSOR, FIRST_PROCESSOR_HANDLE + socket)
         .string(&format!("CPU {socket}"))
         .data(&[CENTRAL_PROCESSOR, OTHER])
         .string(MANUFACTURER)
@@ -96,7 +105,7 @@ fn memory_device(ram_bytes: u64) -> Vec<u8> {
     const DETAIL_OTHER: u16 = 2;
     const USE_EXTENDED: u32 = 0x7fff;
     let mib = (ram_bytes >> 20) as u32;
-    Structure::new(TYPE_MEMORY_DEVICE, 0x1100)
+    Structure::new(TYPE_MEMORY_DEVICE, MEMORY_DEVICE_HANDLE)
         .data(&MEMORY_ARRAY_HANDLE.to_le_bytes())
         .data(&NO_ERROR_INFORMATION.to_le_bytes())
         // Total width and data width.
@@ -118,13 +127,13 @@ fn memory_device(ram_bytes: u64) -> Vec<u8> {
         .finish()
 }
 
-fn mapped_address(index: u16, range: Window) -> Vec<u8> {
+fn mapped_address(index: u16, range: AddressRange) -> Vec<u8> {
     let bounds = [range.base, range.end() - 1];
     let (kib, extended) = match bounds[1] >> 10 < u64::from(u32::MAX) {
         true => (bounds.map(|address| (address >> 10) as u32), [0; 2]),
         false => ([u32::MAX; 2], bounds),
     };
-    Structure::new(TYPE_MAPPED_ADDRESS, 0x1300 + index)
+    Structure::new(TYPE_MAPPED_ADDRESS, FIRST_MAPPED_ADDRESS_HANDLE + index)
         .data(&kib.map(u32::to_le_bytes).concat())
         .data(&MEMORY_ARRAY_HANDLE.to_le_bytes())
         // Partition width.

@@ -73,7 +73,7 @@ struct AgentConnection {
 /// Saved with the console, because the agent does not notice a migration.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Bridge {
+pub(crate) struct ClipboardBridge {
     connection: AgentConnection,
     /// Outlives the connection: the Linux agent does not announce itself when it reopens the port after an error.
     agent_capabilities: u32,
@@ -89,7 +89,7 @@ pub(crate) struct Bridge {
     errors: u64,
 }
 
-impl Bridge {
+impl ClipboardBridge {
     pub(crate) fn set_port_open(&mut self, is_open: bool) {
         if !is_open {
             self.connection = AgentConnection::default();
@@ -193,7 +193,7 @@ impl Bridge {
     /// copies, so that connecting does not overwrite its user's clipboard.
     pub(crate) fn attach_viewer(&mut self, origin: ConnectionOrigin) -> u64 {
         let had_viewers = std::mem::replace(&mut self.has_viewers, true);
-        if origin == ConnectionOrigin::Before {
+        if origin == ConnectionOrigin::Migrated {
             return self.seen_serial;
         }
         if !had_viewers && matches!(self.content, Content::GuestOffered) {

@@ -1,6 +1,6 @@
 //! Drives the clipboard with a hostile agent and a hostile viewer, for the fuzz target and a seeded test.
 
-use super::Bridge;
+use super::ClipboardBridge;
 use super::wire::{Decoder, encode};
 use crate::vnc::ConnectionOrigin;
 use crate::vnc::cut_text::{CutText, ViewerClipboard};
@@ -12,9 +12,9 @@ pub fn exercise_vdagent(data: &[u8]) {
 }
 
 fn run(mut data: &[u8], should_migrate: bool) -> Vec<u8> {
-    let (mut bridge, mut viewer, mut output) = (Bridge::default(), ViewerClipboard::default(), Vec::new());
+    let (mut bridge, mut viewer, mut output) = (ClipboardBridge::default(), ViewerClipboard::default(), Vec::new());
     let mut buffer = [0; 256];
-    let mut seen_serial = bridge.attach_viewer(ConnectionOrigin::Now);
+    let mut seen_serial = bridge.attach_viewer(ConnectionOrigin::New);
     restart_agent(&mut bridge);
     while let Some((&[operation, argument, len], rest)) = data.split_first_chunk() {
         let bytes;
@@ -50,7 +50,7 @@ fn run(mut data: &[u8], should_migrate: bool) -> Vec<u8> {
     output
 }
 
-fn restart_agent(bridge: &mut Bridge) {
+fn restart_agent(bridge: &mut ClipboardBridge) {
     bridge.set_port_open(false);
     bridge.set_port_open(true);
     bridge.receive(&encode(6, &[0, u32::MAX], &[]));

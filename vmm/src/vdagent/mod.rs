@@ -17,7 +17,7 @@ mod wire;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-pub(crate) use self::bridge::Bridge;
+pub(crate) use self::bridge::ClipboardBridge;
 use crate::console_hub::{ConsoleSink, ConsoleSource};
 use crate::event_notifier::EventNotifier;
 use crate::sync::locked;
@@ -46,9 +46,9 @@ pub(crate) fn decode_text(bytes: &[u8]) -> Result<Arc<str>, ClipboardError> {
     Ok(text.replace("\r\n", "\n").into())
 }
 
-/// Shares a [`Bridge`] between the console's thread and the viewers' threads. It persists across resets.
+/// Shares a [`ClipboardBridge`] between the console's thread and the viewers' threads. It persists across resets.
 pub(crate) struct VdagentChannel {
-    bridge: Mutex<Bridge>,
+    bridge: Mutex<ClipboardBridge>,
     device_notifier: Arc<EventNotifier>,
 }
 
@@ -58,12 +58,12 @@ impl VdagentChannel {
     }
 
     /// Accesses the bridge without waking the device.
-    pub(crate) fn with<R>(&self, access: impl FnOnce(&mut Bridge) -> R) -> R {
+    pub(crate) fn with<R>(&self, access: impl FnOnce(&mut ClipboardBridge) -> R) -> R {
         access(&mut locked(&self.bridge))
     }
 
     /// Changes the bridge and wakes the device, which sends the resulting messages.
-    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Bridge) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut ClipboardBridge) -> R) -> R {
         let result = self.with(change);
         self.wake_device();
         result
@@ -86,7 +86,7 @@ impl ConsoleSource for VdagentChannel {
         self.with(|bridge| bridge.read(buffer))
     }
 
-    fn ready(&self) -> &Arc<EventNotifier> {
+    fn notifier(&self) -> &Arc<EventNotifier> {
         &self.device_notifier
     }
 }

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Bridge, ClipboardError, MAX_TEXT_BYTES};
+use super::{ClipboardBridge, ClipboardError, MAX_TEXT_BYTES};
 use crate::vnc::ConnectionOrigin;
 
 pub(crate) const CLIPBOARD: u32 = 4;
@@ -33,7 +33,7 @@ pub(crate) fn message(kind: u32, body: &[u8]) -> Vec<u8> {
 }
 
 /// Reads all pending messages, with the checks of the real agents.
-pub(crate) fn drain(bridge: &mut Bridge) -> Vec<(u32, Vec<u8>)> {
+pub(crate) fn drain(bridge: &mut ClipboardBridge) -> Vec<(u32, Vec<u8>)> {
     let (mut stream, mut buffer) = (Vec::<u8>::new(), [0; 999]);
     while let count @ 1.. = bridge.read(&mut buffer) {
         stream.extend(&buffer[..count]);
@@ -55,7 +55,7 @@ pub(crate) fn drain(bridge: &mut Bridge) -> Vec<(u32, Vec<u8>)> {
 }
 
 /// Returns the messages that follow the bridge's capabilities.
-pub(crate) fn start_agent(bridge: &mut Bridge, capabilities: u32) -> Vec<(u32, Vec<u8>)> {
+pub(crate) fn start_agent(bridge: &mut ClipboardBridge, capabilities: u32) -> Vec<(u32, Vec<u8>)> {
     bridge.set_port_open(false);
     bridge.set_port_open(true);
     bridge.receive(&message(CAPABILITIES, &le(&[1, capabilities])));
@@ -64,26 +64,26 @@ pub(crate) fn start_agent(bridge: &mut Bridge, capabilities: u32) -> Vec<(u32, V
     messages
 }
 
-fn grab(bridge: &mut Bridge) {
+fn grab(bridge: &mut ClipboardBridge) {
     bridge.receive(&message(GRAB, &le(&[2, 1])));
     assert_eq!(drain(bridge), [(REQUEST, utf8(""))]);
 }
 
-pub(crate) fn copy(bridge: &mut Bridge, text: &str) {
+pub(crate) fn copy(bridge: &mut ClipboardBridge, text: &str) {
     grab(bridge);
     bridge.receive(&message(CLIPBOARD, &utf8(text)));
 }
 
-pub(crate) fn paste(bridge: &mut Bridge) -> Vec<u8> {
+pub(crate) fn paste(bridge: &mut ClipboardBridge) -> Vec<u8> {
     assert_eq!(drain(bridge), [(GRAB, utf8(""))]);
     bridge.receive(&message(REQUEST, &utf8("")));
     let [(CLIPBOARD, body)] = &drain(bridge)[..] else { panic!("expected one CLIPBOARD message") };
     body.clone()
 }
 
-fn connected(capabilities: u32) -> Bridge {
-    let mut bridge = Bridge::default();
-    bridge.attach_viewer(ConnectionOrigin::Now);
+fn connected(capabilities: u32) -> ClipboardBridge {
+    let mut bridge = ClipboardBridge::default();
+    bridge.attach_viewer(ConnectionOrigin::New);
     assert_eq!(start_agent(&mut bridge, capabilities), []);
     bridge
 }
@@ -136,8 +136,8 @@ fn viewer_text_outlives_the_agent_but_not_a_failed_copy() {
 
 #[test]
 fn a_copy_without_viewers_reaches_only_a_continued_viewer() {
-    for (origin, requests) in [(ConnectionOrigin::Now, 0), (ConnectionOrigin::Before, 1)] {
-        let mut bridge = Bridge::default();
+    for (origin, requests) in [(ConnectionOrigin::New, 0), (ConnectionOrigin::Migrated, 1)] {
+        let mut bridge = ClipboardBridge::default();
         start_agent(&mut bridge, LINUX);
         bridge.receive(&message(GRAB, &utf8("")));
         assert_eq!(drain(&mut bridge), []);

@@ -26,11 +26,11 @@ pub enum DeviceError {
     #[error("the {device} device's thread has exited")]
     ThreadGone { device: &'static str },
     #[error("the {device} device's thread does not respond")]
-    NoAnswer { device: &'static str },
+    NoResponse { device: &'static str },
     #[error("the {device} device has requests in flight; drain it before saving its state")]
     Busy { device: &'static str },
-    #[error("the saved state of the {device} device is incompatible: {what}")]
-    Unfit { device: &'static str, what: String },
+    #[error("the saved state of the {device} device is incompatible: {detail}")]
+    IncompatibleState { device: &'static str, detail: String },
     #[error("the saved state of the {device} device cannot be read or written")]
     Encoding {
         device: &'static str,

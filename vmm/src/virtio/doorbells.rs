@@ -17,7 +17,7 @@ pub(super) struct Doorbells {
 /// The guest addresses of a device's doorbells, while they are mapped.
 #[derive(Default)]
 pub(super) struct DoorbellAddresses {
-    place: Option<fn(u64, u16) -> DoorbellAccess>,
+    address_for: Option<fn(u64, u16) -> DoorbellAccess>,
     base: Option<u64>,
     /// The doorbells that are registered with KVM.
     registered: Vec<(usize, DoorbellAccess)>,
@@ -25,8 +25,8 @@ pub(super) struct DoorbellAddresses {
 
 impl DoorbellAddresses {
     /// `place` computes a queue's doorbell from the base address of the registers.
-    pub(crate) fn at(address_for: fn(u64, u16) -> DoorbellAccess) -> Self {
-        Self { place: Some(address_for), ..Self::default() }
+    pub(crate) fn new(address_for: fn(u64, u16) -> DoorbellAccess) -> Self {
+        Self { address_for: Some(address_for), ..Self::default() }
     }
 }
 
@@ -53,7 +53,7 @@ impl Doorbells {
     }
 
     /// Moves the doorbells to a new base address, or unregisters them.
-    pub(crate) fn follow(&self, addresses: &mut DoorbellAddresses, base: Option<u64>) {
+    pub(crate) fn relocate(&self, addresses: &mut DoorbellAddresses, base: Option<u64>) {
         if addresses.base == base {
             return;
         }
@@ -63,7 +63,7 @@ impl Doorbells {
                 tracing::warn!(%error, ?bell, "cannot unregister a doorbell ioeventfd");
             }
         }
-        let (Some(base), Some(address_for)) = (base, addresses.place) else { return };
+        let (Some(base), Some(address_for)) = (base, addresses.address_for) else { return };
         for (queue, event) in self.events.iter().enumerate() {
             let bell = address_for(base, queue as u16);
             // Without an ioeventfd, the write exits to the VMM, which signals the same eventfd: slower, but correct.

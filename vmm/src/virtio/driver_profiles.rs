@@ -109,7 +109,7 @@ impl Profile {
 
     /// Starts the device as the driver does. The error is the reason why the driver would leave the guest without it.
     pub(crate) fn attach(self, driver: &mut FakeDriver) -> Result<LargestRequest, String> {
-        let features = driver.offered() & self.features();
+        let features = driver.device_features() & self.features();
         let has_feature = |bit: u32| features & 1 << bit != 0;
         assert!(has_feature(VIRTIO_RING_F_INDIRECT_DESC), "the profiles do not model a device without indirect tables");
         let read_config = |offset: u64, len| driver.read(DEVICE_CONFIG + offset, len) as usize;

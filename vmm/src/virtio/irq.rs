@@ -73,7 +73,7 @@ impl Irq {
     }
 
     /// Changes the driver's settings and updates the INTx line.
-    pub(crate) fn set<T>(&self, change: impl FnOnce(&mut Vectors) -> T) -> T {
+    pub(crate) fn update_vectors<T>(&self, change: impl FnOnce(&mut Vectors) -> T) -> T {
         let mut vectors = self.vectors();
         let result = change(&mut vectors);
         self.update_line(&vectors);
@@ -90,7 +90,7 @@ impl Irq {
     /// Called with the vectors locked, so the last caller sees all updates.
     fn update_line(&self, vectors: &Vectors) {
         if let Some(pin) = &self.pin {
-            pin.hold(self.isr() != 0 && !vectors.msix.enabled() && !vectors.intx_disabled);
+            pin.set_asserted(self.isr() != 0 && !vectors.msix.enabled() && !vectors.intx_disabled);
         }
     }
 }
@@ -98,7 +98,7 @@ impl Irq {
 impl VirtioInterrupt for Irq {
     fn queue_used(&self, index: u16) {
         self.isr.fetch_or(ISR_QUEUE, Ordering::AcqRel);
-        self.set(|vectors| {
+        self.update_vectors(|vectors| {
             let vector = vectors.queues.get(usize::from(index)).copied();
             vectors.msix.trigger(vector.unwrap_or(NO_VECTOR));
         });
@@ -107,7 +107,7 @@ impl VirtioInterrupt for Irq {
     fn config_changed(&self) {
         self.config_changes.fetch_add(1, Ordering::AcqRel);
         self.isr.fetch_or(ISR_CONFIG, Ordering::AcqRel);
-        self.set(|vectors| vectors.msix.trigger(vectors.config));
+        self.update_vectors(|vectors| vectors.msix.trigger(vectors.config));
     }
 
     fn needs_reset(&self) {

@@ -27,14 +27,14 @@ use vm_memory::GuestAddress;
 use super::device::{Activation, ActiveQueue, DeviceError, DeviceKind, QueuePosition, VirtioDevice, VirtioInterrupt};
 use super::doorbells::{DoorbellAddresses, Doorbells};
 use super::irq::Irq;
-use super::registers::{Effect, PORTS, Registers, legacy_field, status};
+use super::registers::{Effect, LEGACY_BAR_BYTES, Registers, legacy_field, status};
 use crate::error::chain;
 use crate::interrupt::{DoorbellAccess, IoEvents, MsiSink};
 use crate::memory::GuestMemory;
 use crate::pci::config_space::{ConfigError, ConfigSpace, Identity, SavedConfigSpace, command, register};
 use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msix::{self, Msix, SavedMsix};
-use crate::pci::profile::Profile;
+use crate::pci::profile::PciProfile;
 use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction, express, power};
 use crate::state::Version;
 use crate::sync::locked;
@@ -108,7 +108,7 @@ pub enum TransportError {
 pub struct PciAttachment {
     /// On bus 0, part of the root complex, and not in the slot of a root port.
     pub is_integrated: bool,
-    /// The INTx pin. [`VirtioPci::at`] makes a function with a pin transitional.
+    /// The INTx pin. [`VirtioPci::with_attachment`] makes a function with a pin transitional.
     pub pin: Option<Pin>,
 }
 
@@ -119,7 +119,7 @@ pub struct VirtioPci {
     doorbells: Doorbells,
     /// The BAR that holds the virtio structures.
     bar: u8,
-    profile: Profile,
+    profile: PciProfile,
     irq: Arc<Irq>,
     inner: Mutex<Inner>,
 }
@@ -127,17 +127,17 @@ pub struct VirtioPci {
 struct Inner {
     space: ConfigSpace,
     registers: Registers,
-    msix_at: u16,
-    express_at: u16,
-    window_at: u16,
-    bells: DoorbellAddresses,
+    msix_offset: u16,
+    express_offset: u16,
+    window_offset: u16,
+    mmio_doorbells: DoorbellAddresses,
     /// Base of the legacy I/O ports, and their doorbell, which is an ioeventfd while the device is active.
-    ports: Option<u64>,
-    port_bells: DoorbellAddresses,
+    port_base: Option<u64>,
+    port_doorbells: DoorbellAddresses,
     /// The device was given queues since its last reset.
     active: bool,
     /// The status from before a reset that is still in progress.
-    resetting: Option<u8>,
+    status_before_reset: Option<u8>,
 }
 
 /// Saved state of [`VirtioPci`].
@@ -163,23 +163,23 @@ impl VirtioPci {
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
-        Self::at(PciAttachment::default(), device, memory, msi, io_events)
+        Self::with_attachment(PciAttachment::default(), device, memory, msi, io_events)
     }
 
-    pub fn at(
+    pub fn with_attachment(
         attachment: PciAttachment,
         device: Arc<dyn VirtioDevice>,
         memory: GuestMemory,
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
-        let profile = Profile { is_transitional: attachment.pin.is_some(), ..Profile::default() };
+        let profile = PciProfile { is_transitional: attachment.pin.is_some(), ..PciProfile::default() };
         Self::with_profile(profile, attachment, device, memory, msi, io_events)
     }
 
     /// `place` has a pin exactly if the profile has INTx.
     pub(crate) fn with_profile(
-        profile: Profile,
+        profile: PciProfile,
         attachment: PciAttachment,
         device: Arc<dyn VirtioDevice>,
         memory: GuestMemory,
@@ -202,21 +202,21 @@ impl VirtioPci {
         let registers = Registers::new(device.features(), sizes, vector_count);
         let bar = if profile.is_transitional { TRANSITIONAL_MEMORY_BAR } else { BAR };
         let inner = Self::config_space(kind, profile, bar, vector_count, sizes.len(), add_express)
-            .map(|(space, [msix_at, express_at, window_at])| Inner {
+            .map(|(space, [msix_offset, express_offset, window_offset])| Inner {
                 space,
                 registers,
-                msix_at,
-                express_at,
-                window_at,
-                bells: DoorbellAddresses::at(|base, queue| {
+                msix_offset,
+                express_offset,
+                window_offset,
+                mmio_doorbells: DoorbellAddresses::new(|base, queue| {
                     DoorbellAccess::Memory(base + NOTIFY + u64::from(queue) * u64::from(NOTIFY_MULTIPLIER))
                 }),
-                ports: None,
-                port_bells: DoorbellAddresses::at(|base, queue| {
+                port_base: None,
+                port_doorbells: DoorbellAddresses::new(|base, queue| {
                     DoorbellAccess::Port((base + legacy_field::NOTIFY) as u16, queue)
                 }),
                 active: false,
-                resetting: None,
+                status_before_reset: None,
             })
             .map_err(|source| TransportError::Config { device: kind.name, source })?;
         Ok(Arc::new(Self {
@@ -232,7 +232,7 @@ impl VirtioPci {
 
     fn config_space(
         kind: DeviceKind,
-        profile: Profile,
+        profile: PciProfile,
         bar: u8,
         vector_count: u16,
         queues: usize,
@@ -243,11 +243,11 @@ impl VirtioPci {
             space.init_u8(register::INTERRUPT_PIN, PIN_A);
         }
         if profile.is_transitional {
-            space.add_bar(Bar { index: PORTS_BAR, kind: BarKind::Ports, size: PORTS });
+            space.add_bar(Bar { index: PORTS_BAR, kind: BarKind::Ports, size: LEGACY_BAR_BYTES });
         }
         space.add_bar(Bar { index: bar, kind: BarKind::Prefetchable64, size: BAR_BYTES });
-        let msix_at = Msix::add_capability(&mut space, vector_count, bar, MSIX_TABLE as u32, MSIX_PENDING as u32)?;
-        let express_at = add_express(&mut space)?;
+        let msix_offset = Msix::add_capability(&mut space, vector_count, bar, MSIX_TABLE as u32, MSIX_PENDING as u32)?;
+        let express_offset = add_express(&mut space)?;
         let notify_bytes = queues as u32 * NOTIFY_MULTIPLIER;
         for (kind, offset, length, extra) in [
             (structure::COMMON, COMMON, super::registers::COMMON_BYTES as u32, None),
@@ -258,17 +258,17 @@ impl VirtioPci {
             space.add_capability(VENDOR_CAPABILITY, &vendor_capability(kind, bar, offset as u32, length, extra))?;
         }
         let access = vendor_capability(structure::PCI_ACCESS, bar, 0, 0, Some(0));
-        let window_at = space.add_capability(VENDOR_CAPABILITY, &access)?;
-        space.allow_u16(window_at + window::BAR, 0x00ff);
-        space.allow_u32(window_at + window::OFFSET, u32::MAX);
-        space.allow_u32(window_at + window::LENGTH, u32::MAX);
+        let window_offset = space.add_capability(VENDOR_CAPABILITY, &access)?;
+        space.set_writable_u16(window_offset + window::BAR, 0x00ff);
+        space.set_writable_u32(window_offset + window::OFFSET, u32::MAX);
+        space.set_writable_u32(window_offset + window::LENGTH, u32::MAX);
         if profile.is_version_2 {
             power::add_capability(&mut space)?;
             if kind.class[0] == CLASS_NETWORK {
                 space.hide_interrupt_line();
             }
         }
-        Ok((space, [msix_at, express_at, window_at]))
+        Ok((space, [msix_offset, express_offset, window_offset]))
     }
 
     /// The interrupts of the device, for parts of it that outlive an activation.
@@ -284,7 +284,8 @@ impl VirtioPci {
                 self.apply_device_events(inner);
                 inner.registers.read(region_offset, data);
                 // Byte 20 is the status. It must not read as zero until the device has stopped accessing guest memory.
-                if let (Some(old_status), Some(i)) = (inner.resetting, DEVICE_STATUS_OFFSET.checked_sub(region_offset))
+                if let (Some(old_status), Some(i)) =
+                    (inner.status_before_reset, DEVICE_STATUS_OFFSET.checked_sub(region_offset))
                     && let Some(byte) = data.get_mut(i as usize)
                 {
                     *byte = old_status.max(1);
@@ -318,7 +319,7 @@ impl VirtioPci {
 
     fn write_common(&self, inner: &mut Inner, region_offset: u64, data: &[u8]) {
         self.poll_reset(inner);
-        if inner.resetting.is_some() {
+        if inner.status_before_reset.is_some() {
             return;
         }
         self.apply_device_events(inner);
@@ -329,7 +330,7 @@ impl VirtioPci {
     fn apply_effect(&self, inner: &mut Inner, effect: Effect) {
         match effect {
             Effect::Nothing => {}
-            Effect::Vectors => self.apply_vectors(inner),
+            Effect::VectorsChanged => self.apply_vectors(inner),
             Effect::Activate => {
                 if let Err(error) = self.activate(inner, None) {
                     tracing::warn!(device = self.device.kind().name, %error, "cannot activate the device: the driver's queues are invalid");
@@ -380,7 +381,7 @@ impl VirtioPci {
         inner.active = true;
         // Process anything that the driver queued before activation.
         self.doorbells.ring_all();
-        self.doorbells.follow(&mut inner.port_bells, inner.ports);
+        self.doorbells.relocate(&mut inner.port_doorbells, inner.port_base);
         Ok(())
     }
 
@@ -390,17 +391,17 @@ impl VirtioPci {
         self.apply_vectors(inner);
         self.irq.reset();
         // A legacy driver's first notification activates the device, so it must exit to the VMM.
-        self.doorbells.follow(&mut inner.port_bells, None);
+        self.doorbells.relocate(&mut inner.port_doorbells, None);
         if std::mem::take(&mut inner.active) {
             self.device.begin_reset();
-            inner.resetting = Some(old_status);
+            inner.status_before_reset = Some(old_status);
             self.poll_reset(inner);
         }
     }
 
     fn poll_reset(&self, inner: &mut Inner) {
-        if inner.resetting.is_some() && self.device.is_reset() {
-            inner.resetting = None;
+        if inner.status_before_reset.is_some() && self.device.is_reset() {
+            inner.status_before_reset = None;
             // Discard interrupts that the old queues raised while stopping.
             self.irq.reset();
         }
@@ -427,13 +428,13 @@ impl VirtioPci {
     /// Applies the INTx disable bit of the command register.
     fn apply_intx_disable(&self, inner: &Inner) {
         let is_intx_disabled = inner.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
-        self.irq.set(|vectors| vectors.intx_disabled = is_intx_disabled);
+        self.irq.update_vectors(|vectors| vectors.intx_disabled = is_intx_disabled);
     }
 
     /// The BAR access that the guest has programmed into the PCI access capability (virtio 1.2, 4.1.4.9).
     fn window_target(&self, inner: &Inner) -> Option<(u64, usize)> {
         let space = &inner.space;
-        let capability = inner.window_at;
+        let capability = inner.window_offset;
         let offset = u64::from(space.u32(capability + window::OFFSET));
         let len = space.u32(capability + window::LENGTH) as usize;
         let is_valid = space.u8(capability + window::BAR) == self.bar
@@ -446,7 +447,7 @@ impl VirtioPci {
     fn function_reset(&self, inner: &mut Inner) {
         self.reset_device(inner);
         inner.space.reset();
-        self.irq.set(|vectors| {
+        self.irq.update_vectors(|vectors| {
             vectors.msix.reset();
             vectors.intx_disabled = false;
         });
@@ -486,7 +487,7 @@ fn overlaps(register: u16, len: usize, field: u16, field_len: u16) -> bool {
 impl PciFunction for VirtioPci {
     fn config_read(&self, register: u16, data: &mut [u8]) {
         let mut inner = locked(&self.inner);
-        let field = inner.window_at + window::DATA;
+        let field = inner.window_offset + window::DATA;
         if register == field
             && let Some((offset, len)) = self.window_target(&inner)
             && len == data.len()
@@ -502,7 +503,7 @@ impl PciFunction for VirtioPci {
 
     fn config_write(&self, register: u16, data: &[u8]) {
         let mut inner = locked(&self.inner);
-        if register == inner.window_at + window::DATA {
+        if register == inner.window_offset + window::DATA {
             if let Some((offset, len)) = self.window_target(&inner)
                 && len == data.len()
             {
@@ -511,16 +512,16 @@ impl PciFunction for VirtioPci {
             return;
         }
         inner.space.write(register, data);
-        let control = inner.msix_at + msix::CONTROL;
+        let control = inner.msix_offset + msix::CONTROL;
         if overlaps(register, data.len(), control, 2) {
             let value = inner.space.u16(control);
-            self.irq.set(|vectors| vectors.msix.set_control(value));
+            self.irq.update_vectors(|vectors| vectors.msix.set_control(value));
         }
         if overlaps(register, data.len(), register::COMMAND, 2) {
             self.apply_intx_disable(&inner);
         }
         // Initiate Function Level Reset is a command: it never reads back as one.
-        let device_control = inner.express_at + express::offset::DEVICE_CONTROL;
+        let device_control = inner.express_offset + express::offset::DEVICE_CONTROL;
         if overlaps(register, data.len(), device_control, 2) {
             let written_value = (0..2).fold(0u16, |value, i| {
                 let data_index = usize::from(device_control + i).checked_sub(usize::from(register));
@@ -533,12 +534,12 @@ impl PciFunction for VirtioPci {
         }
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        locked(&self.inner).space.decoded()
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        locked(&self.inner).space.decoded_bars()
     }
 
-    fn assigned(&self) -> Vec<BarRange> {
-        locked(&self.inner).space.assigned()
+    fn assigned_bars(&self) -> Vec<BarRange> {
+        locked(&self.inner).space.assigned_bars()
     }
 
     fn decoded_ports(&self) -> Vec<BarRange> {
@@ -558,21 +559,21 @@ impl PciFunction for VirtioPci {
         if bar == self.bar {
             return self.write_structures(&mut inner, offset, data);
         }
-        let was_resetting = inner.resetting.is_some();
+        let was_resetting = inner.status_before_reset.is_some();
         self.write_ports(&mut inner, offset, data);
         if !was_resetting {
             self.wait_for_reset(inner);
         }
     }
 
-    fn routed(&self, bar: u8, base: Option<u64>) {
+    fn on_bar_routed(&self, bar: u8, base: Option<u64>) {
         let mut inner = locked(&self.inner);
         if bar == self.bar {
-            return self.doorbells.follow(&mut inner.bells, base);
+            return self.doorbells.relocate(&mut inner.mmio_doorbells, base);
         }
-        inner.ports = base;
+        inner.port_base = base;
         let active_base = base.filter(|_| inner.active);
-        self.doorbells.follow(&mut inner.port_bells, active_base);
+        self.doorbells.relocate(&mut inner.port_doorbells, active_base);
     }
 
     fn reset(&self) {
@@ -608,7 +609,7 @@ impl PciFunction for VirtioPci {
         inner.registers = saved.registers;
         self.apply_vectors(&inner);
         self.device.restore(saved.device).map_err(|error| PciError::Device(chain(&error)))?;
-        self.irq.set(|vectors| vectors.msix.restore(&saved.msix))?;
+        self.irq.update_vectors(|vectors| vectors.msix.restore(&saved.msix))?;
         self.apply_intx_disable(&inner);
         self.irq.set_isr(saved.isr);
         self.irq.resync_intx();
@@ -633,7 +634,9 @@ impl PciFunction for VirtioPci {
 impl Drop for VirtioPci {
     fn drop(&mut self) {
         let mut inner = locked(&self.inner);
-        let Inner { bells, port_bells, .. } = &mut *inner;
-        [bells, port_bells].into_iter().for_each(|bells| self.doorbells.follow(bells, None));
+        let Inner { mmio_doorbells, port_doorbells, .. } = &mut *inner;
+        [mmio_doorbells, port_doorbells]
+            .into_iter()
+            .for_each(|mmio_doorbells| self.doorbells.relocate(mmio_doorbells, None));
     }
 }

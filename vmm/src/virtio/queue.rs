@@ -39,12 +39,12 @@ pub struct DeviceQueue {
     max_buffers: usize,
     outstanding: u16,
     /// The used index at the last notification check.
-    notified: Wrapping<u16>,
+    last_notified_used: Wrapping<u16>,
     /// The driver's available index when it was last read. The driver keeps writing to that cache line, so the index is
     /// read again only when these chains are popped.
     avail_index: u16,
     /// Reused to encode used elements.
-    elements: Vec<[u8; USED_ELEMENT_BYTES]>,
+    used_elements: Vec<[u8; USED_ELEMENT_BYTES]>,
 }
 
 /// Offsets in the rings (virtio 1.2, 2.7.6 and 2.7.8).
@@ -73,7 +73,7 @@ impl DeviceQueue {
         interrupt: Arc<dyn VirtioInterrupt>,
         max_buffers: usize,
     ) -> Self {
-        let (notified, avail_index) = (Wrapping(queue.next_used()), queue.next_avail());
+        let (last_notified_used, avail_index) = (Wrapping(queue.next_used()), queue.next_avail());
         Self {
             index,
             queue,
@@ -81,9 +81,9 @@ impl DeviceQueue {
             interrupt,
             max_buffers,
             outstanding: 0,
-            notified,
+            last_notified_used,
             avail_index,
-            elements: Vec::new(),
+            used_elements: Vec::new(),
         }
     }
 
@@ -177,10 +177,11 @@ impl DeviceQueue {
         if used.iter().any(|(head, _)| *head >= size) {
             return Err(virtio_queue::Error::InvalidDescriptorIndex);
         }
-        self.elements.clear();
-        self.elements.extend(used.iter().map(|(head, len)| (u64::from(*head) | u64::from(*len) << 32).to_le_bytes()));
+        self.used_elements.clear();
+        self.used_elements
+            .extend(used.iter().map(|(head, len)| (u64::from(*head) | u64::from(*len) << 32).to_le_bytes()));
         // One write up to the end of the ring and one from its start, because each write also marks its pages dirty.
-        let mut rest = &self.elements[..];
+        let mut rest = &self.used_elements[..];
         while !rest.is_empty() {
             let slot = next % size;
             let (chunk, remainder) = rest.split_at(rest.len().min(usize::from(size - slot)));
@@ -207,7 +208,7 @@ impl DeviceQueue {
     /// together.
     fn is_interrupt_wanted(&mut self) -> Result<bool, virtio_queue::Error> {
         let used = Wrapping(self.queue.next_used());
-        let last_notified = std::mem::replace(&mut self.notified, used);
+        let last_notified = std::mem::replace(&mut self.last_notified_used, used);
         // Completions must be visible before the driver's suppression state is read.
         fence(Ordering::SeqCst);
         let load = |offset| self.load_avail(offset, Ordering::Relaxed);
@@ -229,7 +230,7 @@ impl DeviceQueue {
     }
 
     /// Counts chains that were popped before the guest was saved as in flight.
-    pub fn adopt(&mut self, chains: u16) {
+    pub fn add_restored_chains(&mut self, chains: u16) {
         self.outstanding = self.outstanding.saturating_add(chains);
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
 use virtio_bindings::virtio_ring::{VIRTIO_RING_F_EVENT_IDX, VIRTIO_RING_F_INDIRECT_DESC};
 
-pub use legacy::{PORTS, field as legacy_field};
+pub use legacy::{LEGACY_BAR_BYTES, field as legacy_field};
 
 pub mod status {
     //! Bits of the device status.
@@ -54,7 +54,7 @@ mod field {
 pub enum Effect {
     Nothing,
     /// Vectors changed: interrupts go elsewhere from now on.
-    Vectors,
+    VectorsChanged,
     /// The driver is ready.
     Activate,
     /// The driver resets the device.
@@ -229,7 +229,7 @@ impl Registers {
             (field::DRIVER_FEATURE, 4) => self.write_features(value),
             (field::CONFIG_VECTOR, 2) => {
                 self.config_vector = self.checked_vector(value as u16);
-                return Effect::Vectors;
+                return Effect::VectorsChanged;
             }
             (field::STATUS, 1) => return self.write_status(value as u8),
             (field::QUEUE_SELECT, 2) => self.queue_select = value as u16,
@@ -237,7 +237,7 @@ impl Registers {
                 let vector = self.checked_vector(value as u16);
                 if let Some(queue) = self.queues.get_mut(usize::from(self.queue_select)) {
                     queue.vector = vector;
-                    return Effect::Vectors;
+                    return Effect::VectorsChanged;
                 }
             }
             _ => self.write_queue(offset, data.len(), value),

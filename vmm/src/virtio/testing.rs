@@ -16,6 +16,18 @@ use crate::pci::SharedFunction;
 use crate::sync::locked;
 use crate::virtio::VirtioDevice;
 
+const COMMON_QUEUE_SELECT: u64 = 22;
+const COMMON_STATUS: u64 = 20;
+const COMMON_DEVICE_FEATURE_SELECT: u64 = 0;
+const COMMON_DEVICE_FEATURE: u64 = 4;
+const COMMON_DRIVER_FEATURE_SELECT: u64 = 8;
+const COMMON_DRIVER_FEATURE: u64 = 12;
+const COMMON_QUEUE_VECTOR: u64 = 26;
+const COMMON_QUEUE_ENABLE: u64 = 28;
+const COMMON_CONFIG_VECTOR: u64 = 16;
+const NOTIFY_REGION: u64 = 0x3000;
+const MSIX_TABLE_REGION: u64 = 0x4000;
+
 pub const MEMORY_BYTES: usize = 8 << 20;
 /// Each queue's descriptors, avail ring and used ring.
 const RINGS_BASE: u64 = 0x10_0000;
@@ -93,7 +105,7 @@ pub fn attach(device: Arc<dyn VirtioDevice>) -> FakeDriver {
     let sizes = device.queue_sizes();
     let msi = FakeMsi::new();
     let function = VirtioPci::new(device, memory.clone(), &*msi, FakeIoEvents::new()).unwrap();
-    FakeDriver::of(function, memory, msi.function(0).unwrap(), sizes)
+    FakeDriver::new(function, memory, msi.function(0).unwrap(), sizes)
 }
 
 /// Captures the activation, for a test that serves the queues itself with its own clock.
@@ -146,7 +158,7 @@ pub fn activated(features: u64, queue_sizes: &'static [u16]) -> (FakeDriver, Act
 
 impl FakeDriver {
     /// A driver of a function that is in a machine already.
-    pub fn of(function: SharedFunction, memory: GuestMemory, vectors: Arc<FakeVectors>, sizes: &[u16]) -> Self {
+    pub fn new(function: SharedFunction, memory: GuestMemory, vectors: Arc<FakeVectors>, sizes: &[u16]) -> Self {
         let queue = |size: &u16| DriverQueue { size: *size, next_descriptor: 0, avail: 0, used: 0 };
         Self { function, memory, vectors, queues: sizes.iter().map(queue).collect(), next_buffer: BUFFERS_BASE }
     }
@@ -163,23 +175,23 @@ impl FakeDriver {
 
     /// Reads a queue's address register: 32 descriptors, 40 avail ring, 48 used ring.
     pub fn read_queue_address(&self, queue: u16, register: u64) -> u64 {
-        self.write(22, 2, u64::from(queue));
+        self.write(COMMON_QUEUE_SELECT, 2, u64::from(queue));
         self.read(register, 8)
     }
 
     pub fn status(&self) -> u8 {
-        self.read(20, 1) as u8
+        self.read(COMMON_STATUS, 1) as u8
     }
 
     pub fn set_status(&self, bits: u8) {
-        self.write(20, 1, u64::from(self.status() | bits));
+        self.write(COMMON_STATUS, 1, u64::from(self.status() | bits));
     }
 
-    pub fn offered(&self) -> u64 {
+    pub fn device_features(&self) -> u64 {
         let mut offered = 0;
         for select in [0, 1] {
-            self.write(0, 4, select);
-            offered |= self.read(4, 4) << (32 * select);
+            self.write(COMMON_DEVICE_FEATURE_SELECT, 4, select);
+            offered |= self.read(COMMON_DEVICE_FEATURE, 4) << (32 * select);
         }
         offered
     }
@@ -195,28 +207,28 @@ impl FakeDriver {
 
     /// Like [`start_with`](Self::start_with), but enables only these queues.
     pub fn start_queues(&mut self, requested_features: u64, queues: impl IntoIterator<Item = usize>) {
-        let features = self.offered() & requested_features;
+        let features = self.device_features() & requested_features;
         self.set_status(status::ACKNOWLEDGE);
         self.set_status(status::DRIVER);
         for select in [0u64, 1] {
-            self.write(8, 4, select);
-            self.write(12, 4, features >> (32 * select) & 0xffff_ffff);
+            self.write(COMMON_DRIVER_FEATURE_SELECT, 4, select);
+            self.write(COMMON_DRIVER_FEATURE, 4, features >> (32 * select) & 0xffff_ffff);
         }
         self.set_status(status::FEATURES_OK);
         assert_ne!(self.status() & status::FEATURES_OK, 0);
         self.enable_msix();
         for index in queues {
-            self.write(22, 2, index as u64);
-            self.write(26, 2, index as u64 + 1);
+            self.write(COMMON_QUEUE_SELECT, 2, index as u64);
+            self.write(COMMON_QUEUE_VECTOR, 2, index as u64 + 1);
             for (field, part) in [(32, 0), (40, AVAIL), (48, USED)] {
                 self.write(field, 8, ring(index) + part);
             }
-            self.write(28, 2, 1);
+            self.write(COMMON_QUEUE_ENABLE, 2, 1);
             let queue = &mut self.queues[index];
             (queue.next_descriptor, queue.avail, queue.used) = (0, 0, 0);
             self.memory.write_slice(&[0; RING_STRIDE as usize], GuestAddress(ring(index))).unwrap();
         }
-        self.write(16, 2, 0);
+        self.write(COMMON_CONFIG_VECTOR, 2, 0);
         self.set_status(status::DRIVER_OK);
     }
 
@@ -236,7 +248,7 @@ impl FakeDriver {
         assert_ne!(msix_offset, 0, "the function has MSI-X");
         self.function.config_write(u16::from(msix_offset) + 2, &0x8000u16.to_le_bytes());
         for vector in 0..=self.queues.len() as u64 {
-            let entry = 0x4000 + vector * 16;
+            let entry = MSIX_TABLE_REGION + vector * 16;
             self.write(entry, 8, 0xfee0_0000);
             self.write(entry + 8, 4, vector);
             self.write(entry + 12, 4, 0);
@@ -245,7 +257,7 @@ impl FakeDriver {
 
     /// Resets the device and waits for the reset to complete.
     pub fn reset(&mut self) {
-        self.write(20, 1, 0);
+        self.write(COMMON_STATUS, 1, 0);
         self.wait("the reset", |d| d.status() == 0);
     }
 
@@ -326,7 +338,7 @@ impl FakeDriver {
     }
 
     pub fn kick(&self, queue: usize) {
-        self.write(0x3000 + queue as u64 * 4, 2, queue as u64);
+        self.write(NOTIFY_REGION + queue as u64 * 4, 2, queue as u64);
     }
 
     /// Offers a well-formed chain. Returns its head.
@@ -448,7 +460,7 @@ pub mod hostile {
 
     impl Offer {
         /// Puts it into the ring and rings the doorbell.
-        pub fn make(&self, driver: &mut FakeDriver) {
+        pub fn submit(&self, driver: &mut FakeDriver) {
             let last = self.descriptors.len() - 1;
             for (index, (address, len, write)) in self.descriptors.iter().enumerate() {
                 let flags = if *write { WRITE } else { 0 } | if index < last { NEXT } else { 0 };

@@ -260,12 +260,12 @@ fn doorbells_follow_the_bar() {
     let io_events = crate::interrupt::fake::FakeIoEvents::new();
     let msi = crate::interrupt::fake::FakeMsi::new();
     let function = VirtioPci::new(device, testing::guest_memory(), &*msi, io_events.clone()).unwrap();
-    function.routed(0, Some(0x10_0000));
+    function.on_bar_routed(0, Some(0x10_0000));
     assert_eq!(io_events.doorbells()[0].0, DoorbellAccess::Memory(0x10_3000));
-    function.routed(0, Some(0x20_0000));
+    function.on_bar_routed(0, Some(0x20_0000));
     assert_eq!(io_events.doorbells().len(), 1);
     assert_eq!(io_events.doorbells()[0].0, DoorbellAccess::Memory(0x20_3000));
-    function.routed(0, None);
+    function.on_bar_routed(0, None);
     assert!(io_events.doorbells().is_empty());
 }
 

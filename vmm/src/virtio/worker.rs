@@ -15,7 +15,7 @@ use super::queue::QueueError;
 use crate::cpu::gate::RunGate;
 use crate::error::chain;
 use crate::event_notifier::{EventNotifier, poll_timeout, readable};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 /// Delay after a `poll` error, which only a broken descriptor table can cause.
@@ -29,16 +29,16 @@ pub enum PassOutcome {
     /// Nothing: there is more to do.
     More,
     /// A doorbell, or this time, whichever comes first.
-    At(Duration),
+    RetryAt(Duration),
 }
 
 impl PassOutcome {
     /// Combines the results of two parts of a device; the earlier wake-up wins.
-    pub fn and(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         match (self, other) {
             (Self::More, _) | (_, Self::More) => Self::More,
-            (Self::At(a), Self::At(b)) => Self::At(a.min(b)),
-            (Self::At(at), Self::Idle) | (Self::Idle, Self::At(at)) => Self::At(at),
+            (Self::RetryAt(a), Self::RetryAt(b)) => Self::RetryAt(a.min(b)),
+            (Self::RetryAt(at), Self::Idle) | (Self::Idle, Self::RetryAt(at)) => Self::RetryAt(at),
             (Self::Idle, Self::Idle) => Self::Idle,
         }
     }
@@ -54,7 +54,7 @@ pub enum WorkError {
 }
 
 /// A device's work on its thread. No method may block.
-pub trait Work: Send + 'static {
+pub trait DeviceEngine: Send + 'static {
     /// The events to wait for, including the driver's doorbells. Empty while the device is inactive.
     fn events(&self) -> Vec<Arc<EventNotifier>>;
 
@@ -66,7 +66,7 @@ pub trait Work: Send + 'static {
 }
 
 /// A device with its thread. Dropping it ends the thread.
-pub struct Worker<W: Work> {
+pub struct Worker<W: DeviceEngine> {
     shared: Arc<Shared<W>>,
 }
 
@@ -75,16 +75,16 @@ struct Shared<W> {
     work: Mutex<W>,
     gate: Arc<RunGate>,
     wake: Arc<EventNotifier>,
-    ending: AtomicBool,
+    must_exit: AtomicBool,
     started: Instant,
 }
 
-impl<W: Work> Worker<W> {
+impl<W: DeviceEngine> Worker<W> {
     /// `name` is used in logs and, prefixed with `virtio-`, as the thread name.
     pub fn start(name: &'static str, gate: Arc<RunGate>, work: W) -> io::Result<Self> {
         let worker = Self::without_thread(name, gate, work)?;
         let thread = Arc::clone(&worker.shared);
-        Role::Virtio.spawn(name, move || thread.run())?;
+        ThreadRole::Virtio.spawn(name, move || thread.run())?;
         Ok(worker)
     }
 
@@ -97,7 +97,7 @@ impl<W: Work> Worker<W> {
             work: Mutex::new(work),
             gate,
             wake,
-            ending: AtomicBool::new(false),
+            must_exit: AtomicBool::new(false),
             started: Instant::now(),
         });
         Ok(Self { shared })
@@ -105,47 +105,47 @@ impl<W: Work> Worker<W> {
 
     /// One pass, in the calling thread.
     pub fn run_pass_now(&self) {
-        self.shared.pass();
+        self.shared.run_pass();
     }
 
     /// Reads the device between two passes.
-    pub fn look<R>(&self, look: impl FnOnce(&W) -> R) -> R {
-        look(&locked(&self.shared.work))
+    pub fn inspect<R>(&self, read: impl FnOnce(&W) -> R) -> R {
+        read(&locked(&self.shared.work))
     }
 
     /// Changes the device between two passes without waking its thread.
-    pub fn change<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
+    pub fn update<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
         change(&mut locked(&self.shared.work))
     }
 
     /// Changes the device between two passes and wakes its thread.
-    pub fn with<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
+    pub fn update_and_wake<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
         let result = change(&mut locked(&self.shared.work));
         self.shared.wake.notify();
         result
     }
 }
 
-impl<W: Work> Drop for Worker<W> {
+impl<W: DeviceEngine> Drop for Worker<W> {
     fn drop(&mut self) {
         // Nothing of this device touches guest memory after this, though the thread may live on for a moment.
         locked(&self.shared.work).stop();
-        self.shared.ending.store(true, Ordering::Release);
+        self.shared.must_exit.store(true, Ordering::Release);
         self.shared.wake.notify();
     }
 }
 
-impl<W: Work> Shared<W> {
+impl<W: DeviceEngine> Shared<W> {
     fn run(&self) {
         // `None` while the guest is paused.
         let mut outcome = Some(PassOutcome::Idle);
-        while !self.ending.load(Ordering::Acquire) {
+        while !self.must_exit.load(Ordering::Acquire) {
             self.wait(outcome);
-            outcome = self.pass();
+            outcome = self.run_pass();
         }
     }
 
-    fn pass(&self) -> Option<PassOutcome> {
+    fn run_pass(&self) -> Option<PassOutcome> {
         let gate_guard = self.gate.try_enter()?;
         let mut work = locked(&self.work);
         match work.serve(self.started.elapsed()) {
@@ -166,7 +166,7 @@ impl<W: Work> Shared<W> {
     fn wait(&self, outcome: Option<PassOutcome>) {
         let timeout = match outcome {
             Some(PassOutcome::More) => PollTimeout::ZERO,
-            Some(PassOutcome::At(deadline)) => poll_timeout(deadline.saturating_sub(self.started.elapsed())),
+            Some(PassOutcome::RetryAt(deadline)) => poll_timeout(deadline.saturating_sub(self.started.elapsed())),
             Some(PassOutcome::Idle) | None => PollTimeout::NONE,
         };
         // The events are shared, because the driver may reset its queues while this thread sleeps. While the gate is
@@ -201,7 +201,7 @@ mod tests {
         prop_oneof![
             Just(PassOutcome::Idle),
             Just(PassOutcome::More),
-            any::<u32>().prop_map(|s| PassOutcome::At(Duration::from_secs(s.into())))
+            any::<u32>().prop_map(|s| PassOutcome::RetryAt(Duration::from_secs(s.into())))
         ]
     }
 
@@ -209,7 +209,7 @@ mod tests {
     fn time_of(pass: PassOutcome) -> Duration {
         match pass {
             PassOutcome::More => Duration::ZERO,
-            PassOutcome::At(at) => at,
+            PassOutcome::RetryAt(at) => at,
             PassOutcome::Idle => Duration::MAX,
         }
     }
@@ -217,7 +217,7 @@ mod tests {
     proptest! {
         #[test]
         fn earliest_wakeup_wins(a in pass(), b in pass()) {
-            prop_assert_eq!(time_of(a.and(b)), time_of(a).min(time_of(b)));
+            prop_assert_eq!(time_of(a.merge(b)), time_of(a).min(time_of(b)));
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
         next: PassOutcome,
     }
 
-    impl Work for PassRecorder {
+    impl DeviceEngine for PassRecorder {
         fn events(&self) -> Vec<Arc<EventNotifier>> {
             Vec::new()
         }
@@ -252,10 +252,10 @@ mod tests {
     fn pass_runs_at_its_deadline() {
         let (worker, _, observed) = worker();
         let in_a_moment = worker.shared.started.elapsed() + Duration::from_millis(30);
-        worker.with(|work| work.next = PassOutcome::At(in_a_moment));
+        worker.update_and_wake(|work| work.next = PassOutcome::RetryAt(in_a_moment));
         observed.recv().unwrap();
         assert!(observed.recv().unwrap() >= in_a_moment);
-        worker.with(|work| work.next = PassOutcome::More);
+        worker.update_and_wake(|work| work.next = PassOutcome::More);
         observed.recv().unwrap();
         observed.recv().unwrap();
         drop(worker);
@@ -266,8 +266,8 @@ mod tests {
     #[test]
     fn pass_is_deferred_during_a_pause() {
         let (worker, gate, observed) = worker();
-        gate.shut(crate::cpu::gate::StopReason::Requested);
-        worker.with(|work| work.next = PassOutcome::More);
+        gate.close(crate::cpu::gate::StopReason::Requested);
+        worker.update_and_wake(|work| work.next = PassOutcome::More);
         assert!(observed.recv_timeout(Duration::from_millis(50)).is_err());
         gate.open(crate::cpu::gate::StopReason::Requested);
         observed.recv().unwrap();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use flate2::Compression;
 use flate2::bufread::{ZlibDecoder, ZlibEncoder};
 
-use crate::vdagent::{Bridge, ClipboardError, MAX_TEXT_BYTES, decode_text};
+use crate::vdagent::{ClipboardBridge, ClipboardError, MAX_TEXT_BYTES, decode_text};
 
 /// Allows for the framing of incompressible text.
 pub(crate) const MAX_MESSAGE_BYTES: usize = MAX_TEXT_BYTES + 1024;
@@ -76,7 +76,7 @@ impl ViewerClipboard {
     }
 
     /// Exchanges new text with the bridge. `seen` is this viewer's serial. Returns whether the bridge got any.
-    pub(crate) fn synchronize(&mut self, bridge: &mut Bridge, seen_serial: &mut u64) -> bool {
+    pub(crate) fn synchronize(&mut self, bridge: &mut ClipboardBridge, seen_serial: &mut u64) -> bool {
         let has_received = self.received.is_some();
         if let Some(text) = self.received.take() {
             bridge.set_viewer_text(text);

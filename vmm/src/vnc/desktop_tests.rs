@@ -9,7 +9,7 @@ use super::protocol::encoding::{EXTENDED_CLIPBOARD, EXTENDED_DESKTOP_SIZE, RAW};
 use super::testing::{Guest, InMemoryConnection, TestViewer};
 use super::{ConnectionOrigin, Screen};
 use crate::pci::PciFunction;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::vdagent::tests::{LINUX, RELEASE, copy, drain, le, paste, start_agent, utf8};
 use crate::vdagent::{MAX_TEXT_BYTES, VdagentChannel};
 
@@ -23,7 +23,7 @@ const CAPS: [u8; 8] = [31, 0, 0, 1, 0, 0, 0, 0];
 fn guest() -> (Guest, Arc<VdagentChannel>) {
     let (mut guest, agent) = (Guest::new(256, 256), VdagentChannel::new().unwrap());
     guest.screen = Screen::with_features("guest", true, Some(agent.clone()));
-    guest.screen.show(Some(guest.machine()));
+    guest.screen.set_display(Some(guest.machine()));
     agent.with(|bridge| start_agent(bridge, LINUX));
     (guest, agent)
 }
@@ -90,7 +90,7 @@ fn guest_text_follows_the_current_update_and_survives_a_migration() {
 
     let (destination, next_agent) = guest();
     next_agent.with(|bridge| bridge.restore(agent.with(|saved| saved.clone())));
-    viewer.stream = destination.direct(ConnectionOrigin::Before);
+    viewer.stream = destination.direct(ConnectionOrigin::Migrated);
     viewer.set_encodings(&[EXTENDED_CLIPBOARD]);
     assert_eq!(exchange(&mut viewer, &[]), extended(3, &CAPS), "the text is not announced twice");
     assert_eq!(request(&mut viewer), sized("한글\r\n\0"));
@@ -109,7 +109,7 @@ fn zlib_fits_the_stack_of_a_viewer_thread() {
         exchange(&mut viewer, &[]);
         request(&mut viewer)
     };
-    assert_eq!(Role::Stream.spawn("", round_trip).unwrap().join().unwrap(), sized("out\0"));
+    assert_eq!(ThreadRole::Stream.spawn("", round_trip).unwrap().join().unwrap(), sized("out\0"));
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn a_resize_request_reaches_the_agent_and_the_edid_of_later_boots() {
     assert_eq!(agent.with(drain), [(2, le(&[1, 0, 901, 1496, 32, 0, 0]))]);
     assert_eq!(preferred_mode(&guest, || ()), [1496, 901]);
     let rebooted = Guest::new(64, 64);
-    guest.screen.show(None);
-    guest.screen.show(Some(rebooted.machine()));
+    guest.screen.set_display(None);
+    guest.screen.set_display(Some(rebooted.machine()));
     assert_eq!(preferred_mode(&rebooted, || ()), [1496, 901]);
 }
 

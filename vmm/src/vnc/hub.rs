@@ -12,14 +12,14 @@ use vmm_control::VmmConfig;
 use super::ConnectionOrigin;
 use super::input::{Buttons, Input, Key, PointerEvent};
 use super::protocol::RfbError;
-use super::scene::Scene;
+use super::scene::DisplaySnapshot;
 use super::screenshot;
 use super::session::{Event, Session};
-use super::tiles::Pages;
+use super::tiles::PageBitmap;
 use crate::devices::vga::Display;
 use crate::devices::vga::edid::MonitorSize;
 use crate::sync::locked;
-use crate::vdagent::{Bridge, VdagentChannel};
+use crate::vdagent::{ClipboardBridge, VdagentChannel};
 
 /// Maximum of concurrent viewers.
 pub const MAX_VIEWERS: usize = 8;
@@ -31,13 +31,13 @@ pub const SCAN_INTERVAL: Duration = Duration::from_millis(40);
 const MAX_PRESSED_KEYS: usize = 32;
 
 /// Tracks the framebuffer pages that the guest writes. Called under a lock that only viewers take.
-pub trait Damage: Send + Sync {
+pub trait DamageTracker: Send + Sync {
     /// Enables tracking while a viewer is connected. Writes made while it is disabled need not be recorded.
-    fn watch(&self, is_watched: bool);
+    fn set_tracking(&self, is_watched: bool);
 
     /// Adds the pages written since the last call, or all pages if that is unknown because the framebuffer was just
     /// remapped.
-    fn take(&self, pages: &mut Pages);
+    fn take(&self, pages: &mut PageBitmap);
 }
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct TooManyViewers;
 pub struct DisplayHandles {
     pub display: Display,
     pub input: Arc<dyn Input>,
-    pub damage: Arc<dyn Damage>,
+    pub damage: Arc<dyn DamageTracker>,
 }
 
 /// One guest's graphical console.
@@ -67,7 +67,7 @@ pub struct Screen {
 struct ViewerState {
     number: u64,
     /// Dirty pages that the viewer has not scanned yet.
-    unseen: Pages,
+    dirty_pages: PageBitmap,
     is_sending: bool,
 }
 
@@ -75,10 +75,10 @@ struct ViewerState {
 struct ScreenState {
     machine: Option<DisplayHandles>,
     /// Machine generation counter.
-    machines: u64,
+    machine_generation: u64,
     viewers: Vec<ViewerState>,
     /// Set when no further update may start.
-    is_over: bool,
+    has_ended: bool,
     next_viewer: u64,
     last_scan: Option<Instant>,
     /// Kept across resets, because most guests read the EDID only at boot.
@@ -86,9 +86,9 @@ struct ScreenState {
 }
 
 impl ScreenState {
-    fn watch(&self, is_watched: bool) {
+    fn set_tracking(&self, is_watched: bool) {
         if let Some(machine) = &self.machine {
-            machine.damage.watch(is_watched);
+            machine.damage.set_tracking(is_watched);
         }
     }
 }
@@ -127,11 +127,11 @@ impl Screen {
     }
 
     /// Switches to this machine, or to a blank display. Releases the previous machine and its memory.
-    pub fn show(&self, machine: Option<DisplayHandles>) {
+    pub fn set_display(&self, machine: Option<DisplayHandles>) {
         let mut state = locked(&self.state);
         let is_watched = !state.viewers.is_empty();
         if is_watched {
-            state.watch(false);
+            state.set_tracking(false);
         }
         if let Some(DisplayHandles { display, .. }) = &machine {
             // A restored machine has the size from its previous host.
@@ -139,27 +139,27 @@ impl Screen {
             display.set_monitor_size(state.monitor_size);
         }
         state.machine = machine;
-        state.machines += 1;
+        state.machine_generation += 1;
         if is_watched {
-            state.watch(true);
+            state.set_tracking(true);
         }
     }
 
     /// Prevents new updates, because the guest is stopping on this host.
     pub fn end(&self) {
-        locked(&self.state).is_over = true;
+        locked(&self.state).has_ended = true;
     }
 
     /// Waits for updates in progress to complete, so that a migration destination can continue each connection.
-    pub fn finish(&self, timeout: Duration) {
+    pub fn wait_for_viewers(&self, timeout: Duration) {
         let state = locked(&self.state);
         let is_sending = |state: &mut ScreenState| state.viewers.iter().any(|viewer| viewer.is_sending);
         drop(self.sent.wait_timeout_while(state, timeout, is_sending).unwrap_or_else(PoisonError::into_inner));
     }
 
     /// A screenshot as PNG.
-    pub fn picture(&self) -> Vec<u8> {
-        screenshot::png(&self.scene())
+    pub fn screenshot(&self) -> Vec<u8> {
+        screenshot::png(&self.display_snapshot())
     }
 
     /// Attaches a viewer. A new one starts with the RFB handshake; a continued one has done that with another VMM.
@@ -170,9 +170,9 @@ impl Screen {
         }
         let number = state.next_viewer;
         state.next_viewer += 1;
-        state.viewers.push(ViewerState { number, unseen: Pages::NONE, is_sending: false });
+        state.viewers.push(ViewerState { number, dirty_pages: PageBitmap::NONE, is_sending: false });
         if state.viewers.len() == 1 {
-            state.watch(true);
+            state.set_tracking(true);
         }
         let session = Session::with_features(origin, self.is_resizable, self.vdagent.is_some());
         let clipboard_serial =
@@ -180,22 +180,22 @@ impl Screen {
         Ok(Viewer {
             screen: Arc::clone(self),
             number,
-            since: origin,
+            origin,
             session,
             is_sending: false,
-            held: Vec::new(),
+            pressed_keys: Vec::new(),
             pressed: None,
             next_scan: None,
             clipboard_serial,
         })
     }
 
-    fn scene(&self) -> Scene {
+    fn display_snapshot(&self) -> DisplaySnapshot {
         let (machine, machine_generation) = {
             let state = locked(&self.state);
-            (state.machine.clone(), state.machines)
+            (state.machine.clone(), state.machine_generation)
         };
-        Scene::new(
+        DisplaySnapshot::new(
             Arc::clone(&self.name),
             machine_generation,
             machine.map(|machine| (machine.display, machine.input.leds())),
@@ -203,25 +203,26 @@ impl Screen {
     }
 
     /// The pages written since this viewer's last scan. The first viewer in each interval queries KVM for all.
-    fn written(&self, viewer: u64, now: Instant) -> Pages {
+    fn take_dirty_pages(&self, viewer: u64, now: Instant) -> PageBitmap {
         let mut state = locked(&self.state);
         if state.last_scan.is_none_or(|last| now.saturating_duration_since(last) >= SCAN_INTERVAL) {
             state.last_scan = Some(now);
-            let mut pages = Pages::NONE;
+            let mut pages = PageBitmap::NONE;
             if let Some(machine) = &state.machine {
                 machine.damage.take(&mut pages);
             }
-            state.viewers.iter_mut().for_each(|viewer| viewer.unseen.add(&pages));
+            state.viewers.iter_mut().for_each(|viewer| viewer.dirty_pages.add(&pages));
         }
         let viewer_state = state.viewers.iter_mut().find(|viewer_state| viewer_state.number == viewer);
-        viewer_state.map_or(Pages::NONE, |viewer_state| std::mem::replace(&mut viewer_state.unseen, Pages::NONE))
+        viewer_state
+            .map_or(PageBitmap::NONE, |viewer_state| std::mem::replace(&mut viewer_state.dirty_pages, PageBitmap::NONE))
     }
 
     /// Whether an update may start for this viewer; if so, marks it as sending. A continued viewer waits until the
     /// migrated guest runs.
     fn try_begin_sending(&self, viewer: u64, origin: ConnectionOrigin) -> bool {
         let mut state = locked(&self.state);
-        if state.is_over || origin == ConnectionOrigin::Before && state.machine.is_none() {
+        if state.has_ended || origin == ConnectionOrigin::Migrated && state.machine.is_none() {
             return false;
         }
         state
@@ -232,7 +233,7 @@ impl Screen {
         true
     }
 
-    fn is_sending(&self, viewer: u64, is_sending: bool) {
+    fn set_sending(&self, viewer: u64, is_sending: bool) {
         let mut state = locked(&self.state);
         state
             .viewers
@@ -251,11 +252,11 @@ impl Screen {
 pub struct Viewer {
     screen: Arc<Screen>,
     number: u64,
-    since: ConnectionOrigin,
+    origin: ConnectionOrigin,
     session: Session,
     /// The sending state last reported to the screen.
     is_sending: bool,
-    held: Vec<Key>,
+    pressed_keys: Vec<Key>,
     /// The last pointer event, while a button is pressed.
     pressed: Option<PointerEvent>,
     next_scan: Option<Instant>,
@@ -288,10 +289,10 @@ impl Viewer {
     }
 
     fn key(&mut self, key: Key, down: bool) {
-        let pressed = self.held.iter().position(|pressed| *pressed == key);
+        let pressed = self.pressed_keys.iter().position(|pressed| *pressed == key);
         match (pressed, down) {
-            (Some(index), false) => _ = self.held.swap_remove(index),
-            (None, true) if self.held.len() < MAX_PRESSED_KEYS => self.held.push(key),
+            (Some(index), false) => _ = self.pressed_keys.swap_remove(index),
+            (None, true) if self.pressed_keys.len() < MAX_PRESSED_KEYS => self.pressed_keys.push(key),
             (None, true) => return,
             _ => {}
         }
@@ -311,22 +312,22 @@ impl Viewer {
     /// request is pending and there is no clipboard to poll.
     pub fn advance(&mut self, now: Instant) -> Option<Duration> {
         self.synchronize_clipboard();
-        if self.session.can_send_clipboard() && self.screen.try_begin_sending(self.number, self.since) {
+        if self.session.can_send_clipboard() && self.screen.try_begin_sending(self.number, self.origin) {
             self.is_sending = true;
             self.session.send_clipboard();
         }
         let wants_update = self.session.wants_update();
         if wants_update
             && self.next_scan.is_none_or(|next| now >= next)
-            && self.screen.try_begin_sending(self.number, self.since)
+            && self.screen.try_begin_sending(self.number, self.origin)
         {
             self.is_sending = true;
             self.next_scan = Some(now + SCAN_INTERVAL);
             // Collect the dirty pages before reading pixels, so that a later write appears in the next scan.
-            let dirty_pages = self.screen.written(self.number, now);
-            self.session.look(&self.screen.scene(), &dirty_pages);
+            let dirty_pages = self.screen.take_dirty_pages(self.number, now);
+            self.session.start_update(&self.screen.display_snapshot(), &dirty_pages);
         }
-        self.session.advance(&self.screen.scene());
+        self.session.advance(&self.screen.display_snapshot());
         self.report_sending();
         // If no update may start now, poll again after the interval.
         (self.session.wants_update() || self.screen.vdagent.is_some()).then(|| match self.next_scan {
@@ -346,14 +347,14 @@ impl Viewer {
     }
 
     /// Consumes `bytes` of the output.
-    pub fn taken(&mut self, bytes: usize) {
-        self.session.taken(bytes);
+    pub fn consume_output(&mut self, bytes: usize) {
+        self.session.consume_output(bytes);
         self.report_sending();
     }
 
     fn report_sending(&mut self) {
         if std::mem::replace(&mut self.is_sending, self.session.is_sending()) != self.is_sending {
-            self.screen.is_sending(self.number, self.is_sending);
+            self.screen.set_sending(self.number, self.is_sending);
         }
     }
 
@@ -366,7 +367,7 @@ impl Viewer {
 impl Drop for Viewer {
     fn drop(&mut self) {
         if let Some(input) = self.screen.input() {
-            self.held.iter().for_each(|key| input.key(*key, false));
+            self.pressed_keys.iter().for_each(|key| input.key(*key, false));
             if let Some(last) = self.pressed {
                 input.pointer(PointerEvent { buttons: Buttons::default(), ..last });
             }
@@ -375,9 +376,9 @@ impl Drop for Viewer {
         state.viewers.retain(|viewer_state| viewer_state.number != self.number);
         self.screen.sent.notify_all();
         if state.viewers.is_empty() {
-            state.watch(false);
+            state.set_tracking(false);
             if let Some(vdagent) = &self.screen.vdagent {
-                vdagent.update(Bridge::detach_last_viewer);
+                vdagent.update(ClipboardBridge::detach_last_viewer);
             }
         }
     }

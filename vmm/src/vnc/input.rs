@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+const EXTENDED_KEY_BIT: u8 = 0x80;
+
 /// A physical key: a set 1 scan code, with the high bit standing for the 0xE0 prefix. The guest's keyboard layout
 /// interprets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -12,7 +14,7 @@ impl Scancode {
     pub fn from_viewer(code: u32) -> Option<Self> {
         match code {
             0x01..=0xff if code != 0x80 => Some(Self(code as u8)),
-            0xe001..=0xe07f => Some(Self(code as u8 | 0x80)),
+            0xe001..=0xe07f => Some(Self(code as u8 | EXTENDED_KEY_BIT)),
             _ => None,
         }
     }
@@ -21,7 +23,7 @@ impl Scancode {
 /// A key on a viewer's keyboard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
-    Place(Scancode),
+    Scancode(Scancode),
     /// An X11 keysym, from viewers that do not send scan codes.
     Keysym(u32),
 }

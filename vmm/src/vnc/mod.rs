@@ -42,11 +42,11 @@ mod zrle_tests;
 /// Whether a viewer's connection is new or continued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionOrigin {
-    Now,
+    New,
     /// The source VMM did the handshake and sent updates until the guest migrated.
-    Before,
+    Migrated,
 }
 
-pub use hub::{Damage, DisplayHandles, Screen, TooManyViewers, Viewer};
+pub use hub::{DamageTracker, DisplayHandles, Screen, TooManyViewers, Viewer};
 pub use serve::{ViewerError, serve_viewer};
-pub use tiles::Pages;
+pub use tiles::PageBitmap;

@@ -1,12 +1,14 @@
 //! Converts pixels to the format that a viewer requests.
 
+const COLOR_SHIFTS_OFFSET: usize = 10;
+
 /// An RFB true color pixel format of 8, 16 or 32 bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PixelLayout {
     bits: u8,
     big_endian: bool,
     /// The maximum and the shift of red, green and blue.
-    colors: [(u16, u8); 3],
+    max_and_shift: [(u16, u8); 3],
 }
 
 /// An unsupported pixel format.
@@ -23,7 +25,7 @@ pub enum UnusableLayout {
 /// The server's native format, which most viewers also use: little-endian 0x00RRGGBB.
 impl Default for PixelLayout {
     fn default() -> Self {
-        Self { bits: 32, big_endian: false, colors: [(255, 16), (255, 8), (255, 0)] }
+        Self { bits: 32, big_endian: false, max_and_shift: [(255, 16), (255, 8), (255, 0)] }
     }
 }
 
@@ -36,29 +38,31 @@ impl PixelLayout {
         if !matches!(bits, 8 | 16 | 32) {
             return Err(UnusableLayout::Bits(bits));
         }
-        let colors = [0, 1, 2].map(|n| (u16::from_be_bytes([bytes[4 + 2 * n], bytes[5 + 2 * n]]), bytes[10 + n]));
-        for (max, shift) in colors {
+        let max_and_shift = [0, 1, 2]
+            .map(|n| (u16::from_be_bytes([bytes[4 + 2 * n], bytes[5 + 2 * n]]), bytes[COLOR_SHIFTS_OFFSET + n]));
+        for (max, shift) in max_and_shift {
             if shift >= bits || u64::from(max) << shift >= 1 << bits {
                 return Err(UnusableLayout::Colour { max, shift, bits });
             }
         }
-        Ok(Self { bits, big_endian: big_endian != 0, colors })
+        Ok(Self { bits, big_endian: big_endian != 0, max_and_shift })
     }
 
     pub fn to_bytes(&self) -> [u8; 16] {
         let depth = if self.bits == 32 { 24 } else { self.bits };
         let mut bytes = [0; 16];
         bytes[..4].copy_from_slice(&[self.bits, depth, u8::from(self.big_endian), 1]);
-        for (n, (max, shift)) in self.colors.into_iter().enumerate() {
+        for (n, (max, shift)) in self.max_and_shift.into_iter().enumerate() {
             bytes[4 + 2 * n..][..2].copy_from_slice(&max.to_be_bytes());
-            bytes[10 + n] = shift;
+            bytes[COLOR_SHIFTS_OFFSET + n] = shift;
         }
         bytes
     }
 
     /// The byte range of a ZRLE compact pixel: three of four bytes if the colors fit in the lower or upper three.
-    fn compact(&self) -> (usize, usize) {
-        let used_bits = self.colors.iter().fold(0, |used_bits, (max, shift)| used_bits | u32::from(*max) << shift);
+    fn compact_byte_range(&self) -> (usize, usize) {
+        let used_bits =
+            self.max_and_shift.iter().fold(0, |used_bits, (max, shift)| used_bits | u32::from(*max) << shift);
         let (fits_low_bytes, fits_high_bytes) = (used_bits >> 24 == 0, used_bits & 0xff == 0);
         match (self.bits, self.big_endian) {
             (32, false) if fits_low_bytes => (0, 3),
@@ -73,20 +77,20 @@ impl PixelLayout {
 pub struct PixelWriter {
     layout: PixelLayout,
     colors: Box<[[u32; 256]; 3]>,
-    compact: (usize, usize),
+    cpixel_range: (usize, usize),
 }
 
 impl PixelWriter {
     pub fn new(layout: PixelLayout) -> Self {
         let mut colors = Box::new([[0; 256]; 3]);
-        for (table, (max, shift)) in colors.iter_mut().zip(layout.colors) {
+        for (table, (max, shift)) in colors.iter_mut().zip(layout.max_and_shift) {
             for (value, pixel) in table.iter_mut().enumerate() {
                 let scaled = ((value as u32 * u32::from(max) + 127) / 255) << shift;
                 // Pixels are written in little-endian order below.
                 *pixel = if layout.big_endian { scaled.swap_bytes() >> (32 - layout.bits) } else { scaled };
             }
         }
-        Self { compact: layout.compact(), layout, colors }
+        Self { cpixel_range: layout.compact_byte_range(), layout, colors }
     }
 
     fn pixel(&self, rgb: u32) -> [u8; 4] {
@@ -104,12 +108,14 @@ impl PixelWriter {
     /// Writes ZRLE compact pixels.
     pub fn write_compact(&self, pixels: &[u32], out: &mut Vec<u8>) {
         for rgb in pixels {
-            out.extend_from_slice(&self.pixel(*rgb)[self.compact.0..self.compact.1]);
+            let (start, end) = self.cpixel_range;
+            out.extend_from_slice(&self.pixel(*rgb)[start..end]);
         }
     }
 
     pub fn compact_bytes(&self) -> usize {
-        self.compact.1 - self.compact.0
+        let (start, end) = self.cpixel_range;
+        end - start
     }
 }
 
@@ -117,8 +123,8 @@ impl PixelWriter {
 mod tests {
     use super::*;
 
-    fn layout(bits: u8, big_endian: bool, colors: [(u16, u8); 3]) -> PixelLayout {
-        let layout = PixelLayout { bits, big_endian, colors };
+    fn layout(bits: u8, big_endian: bool, max_and_shift: [(u16, u8); 3]) -> PixelLayout {
+        let layout = PixelLayout { bits, big_endian, max_and_shift };
         assert_eq!(PixelLayout::parse(&layout.to_bytes()), Ok(layout.clone()));
         layout
     }

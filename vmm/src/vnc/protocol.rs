@@ -78,12 +78,12 @@ pub(super) enum Message {
 
 /// Accumulates a fixed-length header across reads.
 #[derive(Default)]
-pub struct Head {
+pub struct HeaderBuffer {
     bytes: [u8; MAX_HEADER_BYTES],
     len: usize,
 }
 
-impl Head {
+impl HeaderBuffer {
     /// Consumes `input` until `len` bytes are buffered, and returns them once complete.
     pub fn collect(&mut self, input: &mut &[u8], len: usize) -> Option<&[u8; MAX_HEADER_BYTES]> {
         let (taken, remaining) = input.split_at(len.saturating_sub(self.len).min(input.len()));
@@ -101,12 +101,12 @@ impl Head {
 /// Parses messages from a byte stream.
 #[derive(Default)]
 pub struct MessageReader {
-    head: Head,
+    head: HeaderBuffer,
     /// Remaining bytes of a message's body, which is skipped unless `cut_text` collects it.
     to_skip: u64,
     pub(super) accepts_cut_text: bool,
     cut_text: Option<CutText>,
-    encodings_to_come: u16,
+    remaining_encodings: u16,
 }
 
 fn u16_at(bytes: &[u8], offset: usize) -> u16 {
@@ -133,7 +133,7 @@ impl MessageReader {
             if let Some(text) = self.cut_text.take() {
                 return Ok(Some(Message::CutText(text)));
             }
-            let len = match self.encodings_to_come {
+            let len = match self.remaining_encodings {
                 0 => match self.head.collect(input, 1) {
                     Some(head) => header_len(head[0])?,
                     None => return Ok(None),
@@ -145,8 +145,8 @@ impl MessageReader {
             };
             let head = *head;
             self.head.clear();
-            if self.encodings_to_come > 0 {
-                self.encodings_to_come -= 1;
+            if self.remaining_encodings > 0 {
+                self.remaining_encodings -= 1;
                 return Ok(Some(Message::Encoding(u32_at(&head, 0) as i32)));
             }
             if let Some(message) = self.message(&head)? {
@@ -162,7 +162,7 @@ impl MessageReader {
                 Message::PixelFormat(PixelLayout::parse(layout)?)
             }
             kind::SET_ENCODINGS => {
-                self.encodings_to_come = u16_at(head, 2);
+                self.remaining_encodings = u16_at(head, 2);
                 Message::BeginEncodings
             }
             kind::UPDATE_REQUEST => {
@@ -188,7 +188,7 @@ impl MessageReader {
                 return Ok(Some(Message::SetDesktopSize(u16_at(head, 2), u16_at(head, 4))));
             }
             kind::QEMU if head[1] == kind::QEMU_KEY => {
-                let scancode = Scancode::from_viewer(u32_at(head, 8)).map(Key::Place);
+                let scancode = Scancode::from_viewer(u32_at(head, 8)).map(Key::Scancode);
                 Message::Key(scancode.unwrap_or(Key::Keysym(u32_at(head, 4))), u16_at(head, 2) != 0)
             }
             other => return Err(RfbError::Message(other)),

@@ -22,7 +22,7 @@ fn chunk<'a>(file: &mut &'a [u8]) -> (&'a [u8], &'a [u8]) {
 fn screenshot_matches_the_display() {
     let guest = Guest::new(300, 20);
     guest.draw(7, 3, &[0x12_3456, 0xff_0000, 0x00_00ff]);
-    let file = guest.screen.picture();
+    let file = guest.screen.screenshot();
     let mut remaining = file.strip_prefix(b"\x89PNG\r\n\x1a\n").unwrap();
     assert_eq!(chunk(&mut remaining), (&b"IHDR"[..], &[0, 0, 1, 44, 0, 0, 0, 20, 8, 2, 0, 0, 0][..]));
     let (kind, data) = chunk(&mut remaining);
@@ -35,12 +35,12 @@ fn screenshot_matches_the_display() {
         assert_eq!(line[0], 0);
         line[1..].chunks(3).map(|rgb| u32::from_be_bytes([0, rgb[0], rgb[1], rgb[2]]))
     });
-    assert!(pixels.eq(guest.picture()));
+    assert!(pixels.eq(guest.pixels()));
 }
 
 #[test]
 fn screenshot_without_a_machine_is_blank() {
     let guest = Guest::new(64, 64);
-    guest.screen.show(None);
-    assert_eq!(guest.screen.picture()[16..24], [0, 0, 2, 208, 0, 0, 1, 144]);
+    guest.screen.set_display(None);
+    assert_eq!(guest.screen.screenshot()[16..24], [0, 0, 2, 208, 0, 0, 1, 144]);
 }

@@ -41,7 +41,7 @@ pub fn serve_viewer(mut viewer: Viewer, mut stream: UnixStream, received: &[u8])
         let ready_events = fds[0].revents().unwrap_or(PollFlags::empty());
         if ready_events.contains(PollFlags::POLLOUT) {
             let sent = none_if_would_block(stream.write(viewer.output()))?;
-            viewer.taken(sent.unwrap_or(0));
+            viewer.consume_output(sent.unwrap_or(0));
         }
         if ready_events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
             match none_if_would_block(stream.read(&mut buffer))? {

@@ -9,9 +9,9 @@ use super::ConnectionOrigin;
 use super::cut_text::ViewerClipboard;
 use super::input::{Buttons, Key, Leds, PointerEvent};
 use super::pixels::{PixelLayout, PixelWriter};
-use super::protocol::{Head, Message, MessageReader, Region, RfbError, encoding};
-use super::scene::Scene;
-use super::tiles::{Pages, TILE_SIDE, Tiles};
+use super::protocol::{HeaderBuffer, Message, MessageReader, Region, RfbError, encoding};
+use super::scene::DisplaySnapshot;
+use super::tiles::{PageBitmap, TILE_SIDE, Tiles};
 use super::zrle::Zrle;
 use crate::devices::vga::edid::MonitorSize;
 
@@ -24,25 +24,25 @@ const UNKNOWN_RECTANGLE_COUNT: u16 = u16::MAX;
 /// ExtendedDesktopSize reason and statuses for a viewer's resize request. It never succeeds at once, because the
 /// guest controls the size.
 const REASON_CLIENT_REQUEST: u16 = 1;
-const PROHIBITED: u16 = 1;
-const INVALID_LAYOUT: u16 = 3;
-const FORWARDED: u16 = 4;
+const RESIZE_PROHIBITED: u16 = 1;
+const RESIZE_INVALID_LAYOUT: u16 = 3;
+const RESIZE_FORWARDED: u16 = 4;
 
 /// Minor protocol versions that differ in their handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
-    Three,
-    Seven,
-    Eight,
+    V3_3,
+    V3_7,
+    V3_8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Version,
     Security(Version),
-    Init,
+    ClientInit,
     /// The viewer is waiting for ServerInit.
-    Greeting,
+    ServerInit,
     Running,
 }
 
@@ -50,7 +50,7 @@ enum Phase {
 #[derive(Debug, Clone, Copy, Default)]
 struct Capabilities {
     /// The viewer's preferred pixel encoding among the supported ones.
-    pixels: Option<i32>,
+    pixel_encoding: Option<i32>,
     resize: bool,
     extended_resize: bool,
     last_rect: bool,
@@ -76,9 +76,9 @@ pub enum Event {
 }
 
 pub struct Session {
-    since: ConnectionOrigin,
+    origin: ConnectionOrigin,
     phase: Phase,
-    head: Head,
+    head: HeaderBuffer,
     reader: MessageReader,
     capabilities: Capabilities,
     announced: Announced,
@@ -95,9 +95,9 @@ pub struct Session {
     tiles: Tiles,
     /// The scene revision that `tiles` were last compared with.
     revision: (u64, u64),
-    /// The remaining tiles of the current update; `is_open` is set if it ends with LastRect.
+    /// The remaining tiles of the current update; `uses_last_rect` is set if it ends with LastRect.
     plan: VecDeque<u16>,
-    is_open: bool,
+    uses_last_rect: bool,
     /// Pixel buffer for one tile.
     pixels: Vec<u32>,
     output: Vec<u8>,
@@ -106,13 +106,13 @@ pub struct Session {
 impl Session {
     pub fn new(origin: ConnectionOrigin) -> Self {
         let (phase, greeting) = match origin {
-            ConnectionOrigin::Now => (Phase::Version, VERSION.to_vec()),
-            ConnectionOrigin::Before => (Phase::Running, Vec::new()),
+            ConnectionOrigin::New => (Phase::Version, VERSION.to_vec()),
+            ConnectionOrigin::Migrated => (Phase::Running, Vec::new()),
         };
         Self {
-            since: origin,
+            origin,
             phase,
-            head: Head::default(),
+            head: HeaderBuffer::default(),
             reader: MessageReader::default(),
             capabilities: Capabilities::default(),
             announced: Announced::default(),
@@ -126,7 +126,7 @@ impl Session {
             tiles: Tiles::new(0, 0),
             revision: (0, 0),
             plan: VecDeque::new(),
-            is_open: false,
+            uses_last_rect: false,
             pixels: Vec::with_capacity(TILE_SIDE * TILE_SIDE),
             output: greeting,
         }
@@ -141,7 +141,7 @@ impl Session {
     /// Consumes `input` up to the next event. Returns `None` when all input is consumed.
     pub fn receive(&mut self, input: &mut &[u8]) -> Result<Option<Event>, RfbError> {
         while !input.is_empty() {
-            if !matches!(self.phase, Phase::Greeting | Phase::Running) {
+            if !matches!(self.phase, Phase::ServerInit | Phase::Running) {
                 self.handshake(input)?;
                 continue;
             }
@@ -162,9 +162,9 @@ impl Session {
         self.head.clear();
         self.phase = match self.phase {
             Phase::Version => match version(&head[..len])? {
-                Version::Three => {
+                Version::V3_3 => {
                     self.output.extend(u32::from(SECURITY_NONE).to_be_bytes());
-                    Phase::Init
+                    Phase::ClientInit
                 }
                 version => {
                     self.output.extend([1, SECURITY_NONE]);
@@ -175,13 +175,13 @@ impl Session {
                 if head[0] != SECURITY_NONE {
                     return Err(RfbError::Security(head[0]));
                 }
-                if version == Version::Eight {
+                if version == Version::V3_8 {
                     self.output.extend([0; 4]);
                 }
-                Phase::Init
+                Phase::ClientInit
             }
             // The shared flag is ignored: the console is always shared.
-            _ => Phase::Greeting,
+            _ => Phase::ServerInit,
         };
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Session {
             Message::Encoding(encoding) => self.add_encoding(encoding),
             Message::UpdateRequest { incremental, region } => {
                 if !incremental {
-                    self.tiles.forget(region);
+                    self.tiles.invalidate(region);
                 }
                 self.request = Some(self.request.map_or(region, |earlier| bounding_box(earlier, region)));
             }
@@ -210,11 +210,11 @@ impl Session {
 
     fn request_size(&mut self, size: Option<MonitorSize>) {
         self.resize_status = Some(match size {
-            _ if !self.is_resizable => PROHIBITED,
-            None => INVALID_LAYOUT,
+            _ if !self.is_resizable => RESIZE_PROHIBITED,
+            None => RESIZE_INVALID_LAYOUT,
             Some(_) => {
                 self.requested_size = size;
-                FORWARDED
+                RESIZE_FORWARDED
             }
         });
     }
@@ -232,7 +232,7 @@ impl Session {
 
     fn add_encoding(&mut self, encoding: i32) {
         match encoding {
-            encoding::RAW | encoding::ZRLE => _ = self.capabilities.pixels.get_or_insert(encoding),
+            encoding::RAW | encoding::ZRLE => _ = self.capabilities.pixel_encoding.get_or_insert(encoding),
             encoding::DESKTOP_SIZE => self.capabilities.resize = true,
             encoding::EXTENDED_DESKTOP_SIZE => self.capabilities.extended_resize = true,
             encoding::LAST_RECT => self.capabilities.last_rect = true,
@@ -254,9 +254,9 @@ impl Session {
     }
 
     /// Starts an update if anything has changed. `written` holds the pages that the guest wrote since the last call.
-    pub fn look(&mut self, scene: &Scene, dirty_pages: &Pages) {
-        if std::mem::replace(&mut self.revision, scene.revision()) == scene.revision() {
-            self.tiles.touch(scene.mode(), dirty_pages);
+    pub fn start_update(&mut self, snapshot: &DisplaySnapshot, dirty_pages: &PageBitmap) {
+        if std::mem::replace(&mut self.revision, snapshot.revision()) == snapshot.revision() {
+            self.tiles.mark_pages_stale(snapshot.mode(), dirty_pages);
         } else {
             self.tiles.mark_all_stale();
         }
@@ -266,22 +266,22 @@ impl Session {
         let can_resize = self.capabilities.resize || self.capabilities.extended_resize;
         if self.announced.size == (0, 0) && !can_resize {
             // A continued viewer got the size from the source VMM, and migration does not change it.
-            self.announced.size = scene.size();
+            self.announced.size = snapshot.size();
             self.tiles = Tiles::new(self.announced.size.0, self.announced.size.1);
         }
         let mut rectangles = 0;
         let count_offset = self.begin_update();
-        let is_resized = self.announced.size != scene.size() && can_resize;
-        rectangles += self.send_size(scene, is_resized);
-        rectangles += self.send_keyboard_state(scene);
+        let is_resized = self.announced.size != snapshot.size() && can_resize;
+        rectangles += self.send_size(snapshot, is_resized);
+        rectangles += self.send_keyboard_state(snapshot);
         if is_resized {
             // Discard the old tiles. The new image is sent on the next request.
             self.tiles = Tiles::new(self.announced.size.0, self.announced.size.1);
         } else {
-            self.plan(scene, region);
+            self.plan(snapshot, region);
         }
-        self.is_open = self.capabilities.last_rect && !self.plan.is_empty();
-        let count = if self.is_open { UNKNOWN_RECTANGLE_COUNT } else { rectangles + self.plan.len() as u16 };
+        self.uses_last_rect = self.capabilities.last_rect && !self.plan.is_empty();
+        let count = if self.uses_last_rect { UNKNOWN_RECTANGLE_COUNT } else { rectangles + self.plan.len() as u16 };
         if count == 0 {
             return self.output.clear();
         }
@@ -301,10 +301,10 @@ impl Session {
     }
 
     /// Sends the display size if it has changed or a resize was requested. Returns the number of rectangles written.
-    fn send_size(&mut self, scene: &Scene, is_resized: bool) -> u16 {
+    fn send_size(&mut self, snapshot: &DisplaySnapshot, is_resized: bool) -> u16 {
         let response = self.resize_status.take();
         if is_resized {
-            self.announced.size = scene.size();
+            self.announced.size = snapshot.size();
         }
         let (width, height) = self.announced.size;
         if !self.capabilities.extended_resize {
@@ -315,9 +315,9 @@ impl Session {
         }
         let mut rectangles = 0;
         let is_first = !std::mem::replace(&mut self.announced.extended_resize, true);
-        for (why, status) in [(REASON_CLIENT_REQUEST, response), (0, (is_resized || is_first).then_some(0))] {
+        for (reason, status) in [(REASON_CLIENT_REQUEST, response), (0, (is_resized || is_first).then_some(0))] {
             if let Some(status) = status {
-                self.write_rectangle_header([why, status, width, height], encoding::EXTENDED_DESKTOP_SIZE);
+                self.write_rectangle_header([reason, status, width, height], encoding::EXTENDED_DESKTOP_SIZE);
                 // One screen with id 0 at the origin.
                 self.output.extend([1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
                 self.output.extend([width, height].into_iter().flat_map(u16::to_be_bytes));
@@ -329,14 +329,14 @@ impl Session {
     }
 
     /// Announces scan code support and sends LED changes. Returns the number of rectangles written.
-    fn send_keyboard_state(&mut self, scene: &Scene) -> u16 {
+    fn send_keyboard_state(&mut self, snapshot: &DisplaySnapshot) -> u16 {
         let mut rectangles = 0;
         if self.capabilities.scancodes && !std::mem::replace(&mut self.announced.scancodes, true) {
             self.write_rectangle_header([0; 4], encoding::QEMU_KEY_EVENT);
             rectangles += 1;
         }
-        if self.capabilities.leds && self.announced.leds.replace(scene.leds()) != Some(scene.leds()) {
-            let Leds { scroll, num, caps } = scene.leds();
+        if self.capabilities.leds && self.announced.leds.replace(snapshot.leds()) != Some(snapshot.leds()) {
+            let Leds { scroll, num, caps } = snapshot.leds();
             self.write_rectangle_header([0; 4], encoding::QEMU_LED_STATE);
             self.output.push(u8::from(scroll) | u8::from(num) << 1 | u8::from(caps) << 2);
             rectangles += 1;
@@ -346,46 +346,46 @@ impl Session {
 
     /// Selects the tiles to send. Without LastRect the count comes first, so all tiles are compared now; with it,
     /// finding the first changed one is enough.
-    fn plan(&mut self, scene: &Scene, region: Region) {
+    fn plan(&mut self, snapshot: &DisplaySnapshot, region: Region) {
         let mut stale = VecDeque::from(self.tiles.stale(region));
         if self.capabilities.last_rect {
-            while stale.front().is_some_and(|tile| !self.has_changed(scene, *tile)) {
+            while stale.front().is_some_and(|tile| !self.has_changed(snapshot, *tile)) {
                 stale.pop_front();
             }
         } else {
-            stale.retain(|tile| self.has_changed(scene, *tile));
+            stale.retain(|tile| self.has_changed(snapshot, *tile));
         }
         self.plan = stale;
     }
 
-    fn has_changed(&mut self, scene: &Scene, tile: u16) -> bool {
-        scene.read(self.tiles.area(tile), &mut self.pixels);
+    fn has_changed(&mut self, snapshot: &DisplaySnapshot, tile: u16) -> bool {
+        snapshot.read(self.tiles.area(tile), &mut self.pixels);
         self.tiles.update_stale(tile, &self.pixels)
     }
 
     /// Continues the handshake or the current update until the output buffer is full.
-    pub fn advance(&mut self, scene: &Scene) {
-        if self.phase == Phase::Greeting {
-            self.send_server_init(scene);
+    pub fn advance(&mut self, snapshot: &DisplaySnapshot) {
+        if self.phase == Phase::ServerInit {
+            self.send_server_init(snapshot);
         }
         while self.output.len() < OUTPUT_BUFFER_BYTES
             && let Some(tile) = self.plan.pop_front()
         {
-            if self.has_changed(scene, tile) || !self.is_open {
+            if self.has_changed(snapshot, tile) || !self.uses_last_rect {
                 self.send_tile(tile);
             }
-            if self.plan.is_empty() && self.is_open {
+            if self.plan.is_empty() && self.uses_last_rect {
                 self.write_rectangle_header([0; 4], encoding::LAST_RECT);
             }
         }
     }
 
-    fn send_server_init(&mut self, scene: &Scene) {
-        let (width, height) = scene.size();
+    fn send_server_init(&mut self, snapshot: &DisplaySnapshot) {
+        let (width, height) = snapshot.size();
         self.output.extend([width, height].into_iter().flat_map(u16::to_be_bytes));
         self.output.extend(PixelLayout::default().to_bytes());
-        self.output.extend((scene.name().len() as u32).to_be_bytes());
-        self.output.extend(scene.name().bytes());
+        self.output.extend((snapshot.name().len() as u32).to_be_bytes());
+        self.output.extend(snapshot.name().bytes());
         self.announced.size = (width, height);
         self.tiles = Tiles::new(width, height);
         self.phase = Phase::Running;
@@ -395,10 +395,10 @@ impl Session {
     fn send_tile(&mut self, tile: u16) {
         let area = self.tiles.area(tile);
         let bounds = [area.x, area.y, area.width, area.height].map(|value| value as u16);
-        self.tiles.sent(tile, &self.pixels);
-        if self.capabilities.pixels == Some(encoding::ZRLE) {
+        self.tiles.mark_sent(tile, &self.pixels);
+        if self.capabilities.pixel_encoding == Some(encoding::ZRLE) {
             self.write_rectangle_header(bounds, encoding::ZRLE);
-            let zrle = self.zrle.get_or_insert_with(|| Box::new(Zrle::new(self.since)));
+            let zrle = self.zrle.get_or_insert_with(|| Box::new(Zrle::new(self.origin)));
             zrle.encode(&self.pixels, area.width, &self.writer, &mut self.output);
         } else {
             self.write_rectangle_header(bounds, encoding::RAW);
@@ -412,7 +412,7 @@ impl Session {
     }
 
     /// Consumes `bytes` of the output.
-    pub fn taken(&mut self, bytes: usize) {
+    pub fn consume_output(&mut self, bytes: usize) {
         self.output.drain(..bytes);
     }
 
@@ -435,17 +435,17 @@ fn version(line: &[u8]) -> Result<Version, RfbError> {
     let minor = line.strip_prefix(b"RFB 003.").and_then(|tail| tail.strip_suffix(b"\n"));
     let minor = minor.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<u16>().ok());
     match minor.ok_or(RfbError::Version)? {
-        0..7 => Ok(Version::Three),
-        7 => Ok(Version::Seven),
-        8.. => Ok(Version::Eight),
+        0..7 => Ok(Version::V3_3),
+        7 => Ok(Version::V3_7),
+        8.. => Ok(Version::V3_8),
     }
 }
 
 /// The bounding box of two regions.
 fn bounding_box(a: Region, b: Region) -> Region {
-    let span_union = |a: (u16, u16), b: (u16, u16)| {
-        let start = a.0.min(b.0);
-        let end = a.0.saturating_add(a.1).max(b.0.saturating_add(b.1));
+    let span_union = |(a_start, a_len): (u16, u16), (b_start, b_len): (u16, u16)| {
+        let start = a_start.min(b_start);
+        let end = a_start.saturating_add(a_len).max(b_start.saturating_add(b_len));
         (start, end - start)
     };
     let (x, width) = span_union((a.x, a.width), (b.x, b.width));

@@ -8,10 +8,10 @@ use flate2::{Decompress, FlushDecompress};
 use vm_memory::VolatileMemory;
 
 use super::ConnectionOrigin;
-use super::hub::{Damage, DisplayHandles, SCAN_INTERVAL, Screen, Viewer};
+use super::hub::{DamageTracker, DisplayHandles, SCAN_INTERVAL, Screen, Viewer};
 use super::input::{Input, Key, Leds, PointerEvent};
 use super::protocol::encoding;
-use super::tiles::{PAGE_BYTES, Pages};
+use super::tiles::{PAGE_BYTES, PageBitmap};
 use crate::devices::vga::{FramebufferSlot, Source, Vga};
 use crate::pci::PciFunction;
 
@@ -19,13 +19,13 @@ use crate::pci::PciFunction;
 pub(crate) struct Guest {
     pub screen: Arc<Screen>,
     pub vga: Arc<Vga>,
-    pub world: Arc<FakeMachine>,
+    pub fake_machine: Arc<FakeMachine>,
     clock: Arc<Mutex<Instant>>,
 }
 
 /// Fakes for the input devices and KVM's dirty tracking.
 pub(crate) struct FakeMachine {
-    pub written: Mutex<Pages>,
+    pub written: Mutex<PageBitmap>,
     pub watched: Mutex<Vec<bool>>,
     pub keys: Mutex<Vec<(Key, bool)>>,
     pub pointer: Mutex<Vec<PointerEvent>>,
@@ -33,16 +33,16 @@ pub(crate) struct FakeMachine {
 }
 
 impl FramebufferSlot for FakeMachine {
-    fn place(&self, _base: Option<u64>) {}
+    fn set_base(&self, _base: Option<u64>) {}
 }
 
-impl Damage for FakeMachine {
-    fn watch(&self, is_watched: bool) {
+impl DamageTracker for FakeMachine {
+    fn set_tracking(&self, is_watched: bool) {
         self.watched.lock().unwrap().push(is_watched);
     }
 
-    fn take(&self, pages: &mut Pages) {
-        pages.add(&std::mem::replace(&mut *self.written.lock().unwrap(), Pages::NONE));
+    fn take(&self, pages: &mut PageBitmap) {
+        pages.add(&std::mem::replace(&mut *self.written.lock().unwrap(), PageBitmap::NONE));
     }
 }
 
@@ -63,23 +63,28 @@ impl Input for FakeMachine {
 impl Guest {
     /// A guest with a black display of this size.
     pub(crate) fn new(width: u16, height: u16) -> Self {
-        let world = Arc::new(FakeMachine {
-            written: Mutex::new(Pages::NONE),
+        let fake_machine = Arc::new(FakeMachine {
+            written: Mutex::new(PageBitmap::NONE),
             watched: Mutex::default(),
             keys: Mutex::default(),
             pointer: Mutex::default(),
             leds: Mutex::default(),
         });
-        let vga = Vga::new(Vga::memory().unwrap(), world.clone()).unwrap();
-        let guest = Self { screen: Screen::new("guest"), vga, world, clock: Arc::new(Mutex::new(Instant::now())) };
-        guest.screen.show(Some(guest.machine()));
+        let vga = Vga::new(Vga::allocate_framebuffer().unwrap(), fake_machine.clone()).unwrap();
+        let guest =
+            Self { screen: Screen::new("guest"), vga, fake_machine, clock: Arc::new(Mutex::new(Instant::now())) };
+        guest.screen.set_display(Some(guest.machine()));
         guest.vga.bar_write(2, 0x400, &[0x20]);
         guest.set_mode(width, height);
         guest
     }
 
     pub(crate) fn machine(&self) -> DisplayHandles {
-        DisplayHandles { display: self.vga.display(), input: self.world.clone(), damage: self.world.clone() }
+        DisplayHandles {
+            display: self.vga.display(),
+            input: self.fake_machine.clone(),
+            damage: self.fake_machine.clone(),
+        }
     }
 
     pub(crate) fn set_mode(&self, width: u16, height: u16) {
@@ -88,33 +93,33 @@ impl Guest {
         }
     }
 
-    fn place(&self, x: usize, y: usize) -> usize {
+    fn pixel_offset(&self, x: usize, y: usize) -> usize {
         match self.vga.display().mode().source {
-            Source::Linear(linear) => linear.place(x, y),
+            Source::Linear(linear) => linear.pixel_offset(x, y),
             other => panic!("the guest shows {other:?}"),
         }
     }
 
     /// Draws pixels (0x00RRGGBB) starting at the given position.
     pub(crate) fn draw(&self, x: usize, y: usize, pixels: &[u32]) {
-        let offset = self.place(x, y);
+        let offset = self.pixel_offset(x, y);
         let bytes: Vec<u8> = pixels.iter().flat_map(|pixel| pixel.to_le_bytes()).collect();
         self.vga.display().memory().get_slice(offset, bytes.len()).unwrap().copy_from(&bytes);
-        let mut written = self.world.written.lock().unwrap();
+        let mut written = self.fake_machine.written.lock().unwrap();
         (offset / PAGE_BYTES..=(offset + bytes.len() - 1) / PAGE_BYTES).for_each(|page| written.insert(page));
     }
 
     /// The whole display, read pixel by pixel.
-    pub(crate) fn picture(&self) -> Vec<u32> {
+    pub(crate) fn pixels(&self) -> Vec<u32> {
         let mode = self.vga.display().mode();
         let memory = self.vga.display().memory().clone();
-        let pixel = |x, y| memory.get_ref::<u32>(self.place(x, y)).unwrap().load() & 0xff_ffff;
+        let pixel = |x, y| memory.get_ref::<u32>(self.pixel_offset(x, y)).unwrap().load() & 0xff_ffff;
         let lines = 0..usize::from(mode.height);
         lines.flat_map(|y| (0..usize::from(mode.width)).map(move |x| (x, y))).map(|(x, y)| pixel(x, y)).collect()
     }
 
     pub(crate) fn connect(&self, encodings: &[i32]) -> TestViewer<InMemoryConnection> {
-        TestViewer::connect(self.direct(ConnectionOrigin::Now), encodings)
+        TestViewer::connect(self.direct(ConnectionOrigin::New), encodings)
     }
 
     pub(crate) fn direct(&self, origin: ConnectionOrigin) -> InMemoryConnection {
@@ -143,7 +148,7 @@ impl Read for InMemoryConnection {
         }
         let len = buffer.len().min(self.viewer.output().len());
         buffer[..len].copy_from_slice(&self.viewer.output()[..len]);
-        self.viewer.taken(len);
+        self.viewer.consume_output(len);
         Ok(len)
     }
 }
@@ -171,7 +176,7 @@ pub(crate) struct TestViewer<S> {
     pub pixels: Vec<u32>,
     pub layout: Layout,
     pub leds: Option<u8>,
-    pub knows_places: bool,
+    pub supports_scancodes: bool,
     /// Reason and status of each ExtendedDesktopSize received.
     pub sizes: Vec<(usize, usize)>,
 }
@@ -185,7 +190,7 @@ impl<S: Read + Write> TestViewer<S> {
             pixels: Vec::new(),
             layout: RGB,
             leds: None,
-            knows_places: false,
+            supports_scancodes: false,
             sizes: Vec::new(),
         };
         assert_eq!(&viewer.read::<12>(), b"RFB 003.008\n");
@@ -267,7 +272,7 @@ impl<S: Read + Write> TestViewer<S> {
                         self.resize(width, height);
                     }
                 }
-                encoding::QEMU_KEY_EVENT => self.knows_places = true,
+                encoding::QEMU_KEY_EVENT => self.supports_scancodes = true,
                 encoding::QEMU_LED_STATE => self.leds = Some(self.read::<1>()[0]),
                 encoding::RAW => {
                     let mut bytes = vec![0; width * height * usize::from(self.layout.0 / 8)];

@@ -15,7 +15,7 @@ use super::session::Session;
 use super::testing::{Guest, Layout, RGB, TestViewer};
 use crate::devices::vga::legacy_mode_tests::{Bios, TEXT};
 use crate::pci::PciFunction;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::virtio::testing::TEST_TIMEOUT;
 
 /// Memory of a flate2 compressor, rounded up: the 32 KiB window, its hash tables, and a pending block.
@@ -33,16 +33,16 @@ fn viewer_gets_updates_only_for_changes() {
     for encodings in [&[ZRLE, RAW][..], &[RAW], &[], &[ZRLE, LAST_RECT]] {
         let mut viewer = guest.connect(encodings);
         assert_eq!(viewer.update(false), 20);
-        assert_eq!(viewer.pixels, guest.picture());
+        assert_eq!(viewer.pixels, guest.pixels());
         viewer.request(true);
         assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no update");
         // Written, but not changed.
-        guest.draw(0, 0, &guest.picture()[..300]);
+        guest.draw(0, 0, &guest.pixels()[..300]);
         assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no update");
-        let color = guest.picture()[150] + 0x40;
+        let color = guest.pixels()[150] + 0x40;
         guest.draw(150, 0, &[color]);
         assert_eq!(viewer.receive(), 1, "one tile");
-        assert_eq!(viewer.pixels, guest.picture());
+        assert_eq!(viewer.pixels, guest.pixels());
         assert_eq!(viewer.update(false), 20, "a full update resends everything");
     }
 }
@@ -79,7 +79,7 @@ fn viewers_get_their_requested_pixel_format() {
         let mut viewer = guest.connect(&[encoding]);
         viewer.set_layout(layout);
         viewer.update(false);
-        let expected = guest.picture().into_iter().map(|rgb| {
+        let expected = guest.pixels().into_iter().map(|rgb| {
             let parts = [rgb >> 16, rgb >> 8 & 255, rgb & 255];
             let scaled = parts.into_iter().zip(layout.2).map(|(part, (max, shift))| {
                 let nearest = f64::from(part) * f64::from(max) / 255.0;
@@ -103,7 +103,7 @@ fn the_guest_decides_how_large_its_screen_is() {
         assert_eq!(viewer.update(true), 0, "first the size");
         assert_eq!(viewer.size, (800, 600));
         viewer.update(true);
-        assert_eq!(viewer.pixels, guest.picture());
+        assert_eq!(viewer.pixels, guest.pixels());
     }
     let mut viewer = guest.connect(&[EXTENDED_DESKTOP_SIZE]);
     viewer.update(false);
@@ -131,7 +131,7 @@ fn a_page_flip_is_seen_though_nothing_is_written() {
     assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "it is not shown yet");
     guest.vga.bar_write(2, 0x500 + 2 * 9, &128u16.to_le_bytes());
     assert_eq!(viewer.receive(), 4);
-    assert_eq!(viewer.pixels, guest.picture());
+    assert_eq!(viewer.pixels, guest.pixels());
 }
 
 #[test]
@@ -147,10 +147,10 @@ fn viewer_continues_after_migration() {
         viewer.request(true);
         assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "the destination sends the next update");
 
-        viewer.stream = there.direct(ConnectionOrigin::Before);
+        viewer.stream = there.direct(ConnectionOrigin::Migrated);
         viewer.set_encodings(encodings);
         while viewer.update(false) == 0 {}
-        assert_eq!(viewer.pixels, there.picture());
+        assert_eq!(viewer.pixels, there.pixels());
     }
 }
 
@@ -159,32 +159,32 @@ fn keys_and_leds_are_forwarded() {
     let guest = Guest::new(64, 64);
     let mut viewer = guest.connect(&[QEMU_KEY_EVENT, QEMU_LED_STATE]);
     viewer.update(false);
-    assert_eq!((viewer.knows_places, viewer.leds), (true, Some(0)));
-    *guest.world.leds.lock().unwrap() = Leds { caps: true, scroll: true, num: false };
+    assert_eq!((viewer.supports_scancodes, viewer.leds), (true, Some(0)));
+    *guest.fake_machine.leds.lock().unwrap() = Leds { caps: true, scroll: true, num: false };
     assert_eq!(viewer.update(true), 0);
     assert_eq!(viewer.leds, Some(0b101));
 
     viewer.send(&[255, 0, 0, 1, 0, 0, 0xff, 0xe4, 0, 0, 0, 0x9d]);
     viewer.send(&[4, 1, 0, 0, 0, 0, 0, b'a', 4, 0, 0, 0, 0, 0, 0, b'a']);
     viewer.send(&[5, 4, 0, 10, 0, 20]);
-    let (control, a) = (Key::Place(Scancode(0x9d)), Key::Keysym('a'.into()));
+    let (control, a) = (Key::Scancode(Scancode(0x9d)), Key::Keysym('a'.into()));
     drop(viewer);
-    assert_eq!(*guest.world.keys.lock().unwrap(), [(control, true), (a, true), (a, false), (control, false)]);
+    assert_eq!(*guest.fake_machine.keys.lock().unwrap(), [(control, true), (a, true), (a, false), (control, false)]);
     let event = PointerEvent { x: 10, y: 20, width: 64, height: 64, buttons: Buttons(Buttons::RIGHT) };
     let released = PointerEvent { buttons: Buttons::default(), ..event };
-    assert_eq!(*guest.world.pointer.lock().unwrap(), [event, released]);
+    assert_eq!(*guest.fake_machine.pointer.lock().unwrap(), [event, released]);
 }
 
 #[test]
 fn dirty_tracking_is_on_only_with_viewers() {
     let guest = Guest::new(64, 64);
-    let viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| guest.screen.attach(ConnectionOrigin::Now).unwrap()).collect();
-    assert!(guest.screen.attach(ConnectionOrigin::Now).is_err());
-    assert_eq!(*guest.world.watched.lock().unwrap(), [true]);
-    guest.screen.show(None);
-    guest.screen.show(Some(guest.machine()));
+    let viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| guest.screen.attach(ConnectionOrigin::New).unwrap()).collect();
+    assert!(guest.screen.attach(ConnectionOrigin::New).is_err());
+    assert_eq!(*guest.fake_machine.watched.lock().unwrap(), [true]);
+    guest.screen.set_display(None);
+    guest.screen.set_display(Some(guest.machine()));
     drop(viewers);
-    assert_eq!(*guest.world.watched.lock().unwrap(), [true, false, true, false]);
+    assert_eq!(*guest.fake_machine.watched.lock().unwrap(), [true, false, true, false]);
 }
 
 #[test]
@@ -193,16 +193,16 @@ fn viewers_stay_while_the_guest_starts_again() {
     guest.draw(0, 0, &noise(64));
     let mut viewer = guest.connect(&[ZRLE, DESKTOP_SIZE]);
     viewer.update(false);
-    guest.screen.show(None);
+    guest.screen.set_display(None);
     viewer.update(true);
     viewer.update(true);
     assert_eq!((viewer.size, viewer.pixels.iter().max()), ((720, 400), Some(&0)));
     let next = Guest::new(64, 64);
     next.draw(0, 0, &noise(32));
-    guest.screen.show(Some(next.machine()));
+    guest.screen.set_display(Some(next.machine()));
     viewer.update(true);
     viewer.update(true);
-    assert_eq!(viewer.pixels, next.picture());
+    assert_eq!(viewer.pixels, next.pixels());
 }
 
 #[test]
@@ -219,14 +219,14 @@ fn stalled_viewer_blocks_no_other_and_uses_little_memory() {
             assert!((60 << 10..100 << 10).contains(&waiting), "{waiting}");
             guest.draw(0, 0, &vec![color; 1280 * 30]);
             quick.update(true);
-            assert_eq!(quick.pixels, guest.picture());
+            assert_eq!(quick.pixels, guest.pixels());
         }
         let bytes = [&slow, &quick].map(|viewer| viewer.stream.viewer.session().buffer_bytes());
         assert!(bytes[0].max(bytes[1]) + COMPRESSOR_BYTES < 1 << 20, "{bytes:?}");
         // A late reader gets the current pixels.
         slow.receive();
         slow.receive();
-        assert_eq!(slow.pixels, guest.picture());
+        assert_eq!(slow.pixels, guest.pixels());
     }
 }
 
@@ -248,15 +248,15 @@ fn a_socket_carries_it_all() {
     guest.draw(0, 0, &noise(400 * 300));
     let (ours, theirs) = UnixStream::pair().unwrap();
     ours.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
-    let viewer = guest.screen.attach(ConnectionOrigin::Now).unwrap();
-    let thread = Role::Stream.spawn("", move || serve_viewer(viewer, theirs, &[])).unwrap();
+    let viewer = guest.screen.attach(ConnectionOrigin::New).unwrap();
+    let thread = ThreadRole::Stream.spawn("", move || serve_viewer(viewer, theirs, &[])).unwrap();
     let mut viewer = TestViewer::connect(ours, &[ZRLE]);
     viewer.update(false);
-    assert_eq!(viewer.pixels, guest.picture());
+    assert_eq!(viewer.pixels, guest.pixels());
     viewer.request(true);
     guest.draw(5, 5, &[1, 2, 3]);
     viewer.receive();
-    assert_eq!(viewer.pixels, guest.picture());
+    assert_eq!(viewer.pixels, guest.pixels());
     viewer.send(&[77]);
     let error = thread.join().unwrap().unwrap_err();
     assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "unsupported message type 77");
@@ -265,12 +265,12 @@ fn a_socket_carries_it_all() {
 #[test]
 fn old_protocol_versions_get_their_handshake() {
     for (version, response) in [(b"RFB 003.003\n", vec![0, 0, 0, 1]), (b"RFB 003.007\n", vec![1, 1])] {
-        let mut session = Session::new(ConnectionOrigin::Now);
-        session.taken(12);
+        let mut session = Session::new(ConnectionOrigin::New);
+        session.consume_output(12);
         assert_eq!(session.receive(&mut &version[..]), Ok(None));
         assert_eq!(session.output(), response);
     }
-    assert!(Session::new(ConnectionOrigin::Now).receive(&mut &b"GET / HTTP/1.1\r\n"[..]).is_err());
+    assert!(Session::new(ConnectionOrigin::New).receive(&mut &b"GET / HTTP/1.1\r\n"[..]).is_err());
 }
 
 /// Generates valid messages with arbitrary field values.
@@ -312,12 +312,12 @@ proptest! {
                 let pixels = noise(len).into_iter().map(|color| if colors == 0 { color } else { color % colors });
                 guest.draw(x, y, &pixels.collect::<Vec<u32>>());
             }
-            let is_new = viewer.pixels != guest.picture();
+            let is_new = viewer.pixels != guest.pixels();
             viewer.request(true);
             if is_new {
                 viewer.receive();
             }
-            prop_assert!(viewer.pixels == guest.picture());
+            prop_assert!(viewer.pixels == guest.pixels());
             prop_assert_eq!(viewer.stream.read(&mut [0; 1]).unwrap(), 0);
         }
     }
@@ -333,7 +333,7 @@ proptest! {
         let stream = [messages.concat(), garbage].concat();
         let (mut whole, mut parts) = (guest.connect(&[ZRLE]), guest.connect(&[ZRLE]));
         let of_whole = whole.stream.viewer.receive(&stream);
-        let keys = std::mem::take(&mut *guest.world.keys.lock().unwrap());
+        let keys = std::mem::take(&mut *guest.fake_machine.keys.lock().unwrap());
         let mut remaining = &stream[..];
         let mut of_parts = Ok(());
         for len in pieces.iter().cycle() {
@@ -345,7 +345,7 @@ proptest! {
             }
         }
         prop_assert_eq!(of_whole, of_parts);
-        prop_assert_eq!(&keys, &*guest.world.keys.lock().unwrap());
+        prop_assert_eq!(&keys, &*guest.fake_machine.keys.lock().unwrap());
         let mut sent = Vec::new();
         whole.stream.read_to_end(&mut sent).unwrap();
         prop_assert!(parts.stream.viewer.session().buffer_bytes() < 300 << 10);

@@ -19,9 +19,9 @@ const PLANE_PAGES: usize = WORDS * size_of::<u32>() / PAGE_BYTES;
 
 /// One bit per framebuffer page, least significant first, as KVM_GET_DIRTY_LOG returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pages(pub [u64; FRAMEBUFFER_PAGES / 64]);
+pub struct PageBitmap(pub [u64; FRAMEBUFFER_PAGES / 64]);
 
-impl Pages {
+impl PageBitmap {
     pub const NONE: Self = Self([0; FRAMEBUFFER_PAGES / 64]);
     pub const ALL: Self = Self([u64::MAX; FRAMEBUFFER_PAGES / 64]);
 
@@ -87,7 +87,7 @@ impl Tiles {
     }
 
     /// Marks the tiles that overlap the dirty `pages` as stale.
-    pub fn touch(&mut self, mode: &Mode, pages: &Pages) {
+    pub fn mark_pages_stale(&mut self, mode: &Mode, pages: &PageBitmap) {
         let Source::Linear(Linear { stride, offset, format }) = mode.source else {
             // Legacy modes are small and rarely written through the framebuffer, so mark everything.
             if pages.iter().any(|page| page < PLANE_PAGES) {
@@ -133,7 +133,7 @@ impl Tiles {
     }
 
     /// Marks a region as missing from the viewer.
-    pub fn forget(&mut self, region: Region) {
+    pub fn invalidate(&mut self, region: Region) {
         for tile in self.in_region(region) {
             self.tiles[usize::from(tile)] = Tile { checksum: 0, is_stale: true };
         }
@@ -152,7 +152,7 @@ impl Tiles {
     }
 
     /// Records that these pixels were sent.
-    pub fn sent(&mut self, tile: u16, pixels: &[u32]) {
+    pub fn mark_sent(&mut self, tile: u16, pixels: &[u32]) {
         self.tiles[usize::from(tile)] = Tile { checksum: checksum(pixels), is_stale: false };
     }
 
@@ -172,13 +172,19 @@ mod tests {
     const ALL: Region = Region { x: 0, y: 0, width: u16::MAX, height: u16::MAX };
 
     fn mode(width: u16, height: u16, stride: u32, offset: u32, format: PixelFormat) -> Mode {
-        Mode { generation: 1, is_lit: true, width, height, source: Source::Linear(Linear { stride, offset, format }) }
+        Mode {
+            generation: 1,
+            is_enabled: true,
+            width,
+            height,
+            source: Source::Linear(Linear { stride, offset, format }),
+        }
     }
 
     fn seen(mode: &Mode) -> Tiles {
         let mut tiles = Tiles::new(mode.width, mode.height);
         for tile in tiles.stale(ALL) {
-            tiles.sent(tile, &[1]);
+            tiles.mark_sent(tile, &[1]);
         }
         assert!(tiles.stale(ALL).is_empty());
         tiles
@@ -187,10 +193,10 @@ mod tests {
     #[test]
     fn a_page_touches_the_tiles_that_it_shows_and_no_others() {
         let mode = mode(1280, 800, 5120, 0, PixelFormat::Xrgb8888);
-        let mut pages = Pages::NONE;
+        let mut pages = PageBitmap::NONE;
         pages.insert(0);
         let mut tiles = seen(&mode);
-        tiles.touch(&mode, &pages);
+        tiles.mark_pages_stale(&mode, &pages);
         assert_eq!(tiles.stale(ALL), (0..16).collect::<Vec<u16>>(), "1024 of 1280 pixels");
         assert_eq!(tiles.stale(Region { x: 64, y: 0, width: 65, height: 1 }), [1, 2]);
         assert!(tiles.update_stale(1, &[2]) && !tiles.update_stale(2, &[1]));
@@ -223,9 +229,9 @@ mod tests {
             let byte = offset as usize + y * stride as usize + x * format.bytes();
             for byte in [byte, byte + format.bytes() - 1] {
                 let mut tiles = seen(&mode);
-                let mut pages = Pages::NONE;
+                let mut pages = PageBitmap::NONE;
                 pages.insert(byte / PAGE_BYTES);
-                tiles.touch(&mode, &pages);
+                tiles.mark_pages_stale(&mode, &pages);
                 let region = Region { x: x as u16, y: y as u16, width: 1, height: 1 };
                 prop_assert_eq!(tiles.stale(region).len(), 1);
             }

@@ -6,6 +6,9 @@ use flate2::{Compress, Compression, FlushCompress, Status};
 use super::ConnectionOrigin;
 use super::pixels::PixelWriter;
 
+const FIBONACCI_HASH_MULTIPLIER: u32 = 0x9e37_79b1;
+const HASH_SHIFT: u32 = 23;
+
 const RUN_FLAG: u8 = 0x80;
 
 /// The maximum size of a ZRLE palette.
@@ -40,7 +43,7 @@ impl Palette {
 
     /// The hash slot that holds the color, or would hold it.
     fn find_slot(&self, color: u32) -> usize {
-        let mut slot = (color.wrapping_mul(0x9e37_79b1) >> 23) as usize;
+        let mut slot = (color.wrapping_mul(FIBONACCI_HASH_MULTIPLIER) >> HASH_SHIFT) as usize;
         while self.slots[slot] != 0 && self.colors[usize::from(self.slots[slot]) - 1] != color {
             slot = (slot + 1) % HASH_SLOTS;
         }
@@ -56,7 +59,7 @@ impl Palette {
         }
     }
 
-    fn number(&self, color: u32) -> u8 {
+    fn index_of(&self, color: u32) -> u8 {
         self.slots[self.find_slot(color)].saturating_sub(1)
     }
 }
@@ -97,7 +100,7 @@ impl Zrle {
     /// the old.
     pub fn new(origin: ConnectionOrigin) -> Self {
         // Use the fastest level: the pixels are mostly run-length encoded already, and the vCPUs compete for the CPU.
-        let zlib = Compress::new(Compression::fast(), origin == ConnectionOrigin::Now);
+        let zlib = Compress::new(Compression::fast(), origin == ConnectionOrigin::New);
         Self { zlib, palette: Palette::new(), tile: Vec::new() }
     }
 
@@ -160,7 +163,7 @@ fn write_tile(pixels: &[u32], width: usize, writer: &PixelWriter, palette: &mut 
         out.push(form::RUNS + color_count as u8);
         writer.write_compact(&palette.colors, out);
         for (color, len) in runs(pixels) {
-            let palette_index = palette.number(color);
+            let palette_index = palette.index_of(color);
             if len == 1 {
                 out.push(palette_index);
             } else {
@@ -182,7 +185,7 @@ fn write_packed(pixels: &[u32], width: usize, palette: &Palette, out: &mut Vec<u
     let bits = packed_bits(palette.colors.len()).unwrap_or(8);
     for line in pixels.chunks(width) {
         for group in line.chunks(8 / bits) {
-            let byte = group.iter().fold(0, |byte, color| byte << bits | u32::from(palette.number(*color)));
+            let byte = group.iter().fold(0, |byte, color| byte << bits | u32::from(palette.index_of(*color)));
             out.push((byte << (8 - bits * group.len())) as u8);
         }
     }

@@ -110,7 +110,7 @@ proptest! {
     /// Several tiles in one stream each round-trip, and none is longer than its raw pixels.
     #[test]
     fn every_tile_round_trips(tiles in prop::collection::vec(tiles(), 1..4)) {
-        let (mut zrle, writer) = (Zrle::new(ConnectionOrigin::Now), PixelWriter::new(PixelLayout::default()));
+        let (mut zrle, writer) = (Zrle::new(ConnectionOrigin::New), PixelWriter::new(PixelLayout::default()));
         let mut zlib = flate2::Decompress::new(true);
         for (width, pixels) in tiles {
             let (mut sent, mut bytes) = (vec![7], Vec::with_capacity(64 << 10));
@@ -129,7 +129,7 @@ proptest! {
 #[test]
 fn each_form_is_used_where_it_is_the_shortest() {
     let form = |pixels: &[u32]| {
-        let (mut zrle, mut sent) = (Zrle::new(ConnectionOrigin::Now), Vec::new());
+        let (mut zrle, mut sent) = (Zrle::new(ConnectionOrigin::New), Vec::new());
         zrle.encode(pixels, 64, &PixelWriter::new(PixelLayout::default()), &mut sent);
         let mut bytes = Vec::with_capacity(64 << 10);
         flate2::Decompress::new(true).decompress_vec(&sent[4..], &mut bytes, flate2::FlushDecompress::Sync).unwrap();

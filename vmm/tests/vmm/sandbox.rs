@@ -7,11 +7,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use serde_json::json;
-use vmm::sandbox::{self, Role};
+use vmm::sandbox::{self, ThreadRole};
 use vmm::saved::channel::tls::Identity;
 use vmm::sys::boottime_ns;
 use vmm_control::channel::Compression;
-use vmm_control::{Call, DiskConfig, DiskFormat, ErrorCode, LiveLimits, Notice};
+use vmm_control::{Call, DiskConfig, DiskFormat, ErrorCode, LiveMigrationLimits, Notice};
 
 use crate::support::migration::{load, run_call, save, source, target};
 use crate::support::recorder::Recorder;
@@ -72,13 +72,13 @@ const VIOLATIONS: [(&str, i64, fn()); 9] = [
 fn break_a_rule() {
     let spec = std::env::var(VIOLATION_ENV).unwrap_or_default();
     let Some((role, violation)) = spec.split_once(' ') else { return };
-    let role = Role::ALL.into_iter().find(|known| format!("{known:?}") == role).unwrap();
+    let role = ThreadRole::ALL.into_iter().find(|known| format!("{known:?}") == role).unwrap();
     let invoke = VIOLATIONS.into_iter().find_map(|(name, _, invoke)| (name == violation).then_some(invoke));
     let generate_key: fn() = || drop(Identity::generate().unwrap());
     let invoke = invoke.or((violation == "generate-key").then_some(generate_key));
     let thread = std::thread::spawn(move || {
         sandbox::filter_calls().unwrap();
-        if role == Role::Main {
+        if role == ThreadRole::Main {
             return invoke.map_or((), |invoke| invoke());
         }
         role.spawn("0", move || invoke.map_or((), |invoke| invoke())).unwrap().join().unwrap();
@@ -86,7 +86,7 @@ fn break_a_rule() {
     thread.join().unwrap();
 }
 
-fn child(role: Role, violation: &str) -> std::process::Output {
+fn child(role: ThreadRole, violation: &str) -> std::process::Output {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "sandbox::break_a_rule", "--ignored", "--nocapture", "--test-threads=1"])
         .env(VIOLATION_ENV, format!("{role:?} {violation}"))
@@ -96,21 +96,21 @@ fn child(role: Role, violation: &str) -> std::process::Output {
 
 #[test]
 fn the_first_use_of_cryptography_makes_no_forbidden_call() {
-    let output = child(Role::Control, "generate-key");
+    let output = child(ThreadRole::Control, "generate-key");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
 fn forbidden_call_kills_the_process_and_is_logged() {
-    for role in Role::ALL {
+    for role in ThreadRole::ALL {
         assert!(child(role, "nothing").status.success(), "{role:?} without a forbidden call must succeed");
         for (violation, call, _) in VIOLATIONS {
             // "listen" shows that each thread adds a filter to the one inherited from the main thread. For most other
             // calls, one role is representative.
             let shows_something = match violation {
-                "listen" => role != Role::Main,
+                "listen" => role != ThreadRole::Main,
                 "socket" | "exec-memory" => true,
-                _ => role == Role::Vcpu,
+                _ => role == ThreadRole::Vcpu,
             };
             if !shows_something {
                 continue;
@@ -285,9 +285,9 @@ fn incoming_guest_has_no_writable_file_before_run_with_kvm() {
     assert!(client.request(run_call(&second, 42)).error.is_none());
     let status = wait_for("the disk to want its files", || {
         let status = client.status();
-        (!status.files_wanted.is_empty()).then_some(status)
+        (!status.disks_needing_files.is_empty()).then_some(status)
     });
-    assert_eq!(status.files_wanted, ["data"]);
+    assert_eq!(status.disks_needing_files, ["data"]);
     assert!(status.incoming.is_some(), "the guest waits for its files");
     let other = client.hand_files(41, &disk).error.unwrap();
     assert_eq!(other.code, ErrorCode::WrongEpoch, "files for an earlier permit are rejected");
@@ -300,7 +300,7 @@ fn incoming_guest_has_no_writable_file_before_run_with_kvm() {
     assert!(open_for_writing(&second) > 0);
     assert_eq!(
         again.hand_files_now(42, &disk).error.unwrap().code,
-        ErrorCode::NotNow,
+        ErrorCode::InvalidState,
         "the disk already has its files"
     );
     client.request(Call::PowerOff);
@@ -412,7 +412,7 @@ fn migration_scenario() {
     let config = serde_json::from_value(nic.clone()).unwrap();
     client.request_with_fd(Call::PlugNic { config: Box::new(config) }, tap().as_fd());
     client.wait_notice(|n| matches!(n, Notice::Plugged { .. }));
-    let live = LiveLimits { downtime_ms: 10, bytes_per_second: Some(4 << 20), timeout_ms: None };
+    let live = LiveMigrationLimits { downtime_ms: 10, bytes_per_second: Some(4 << 20), timeout_ms: None };
     assert!(client.request(Call::SaveAttach { migration: Some(9), live: Some(live) }).error.is_none());
     let mut saved = Vec::new();
     client.reader.read_to_end(&mut saved).unwrap();
@@ -440,7 +440,7 @@ fn channel_scenario() {
     let (mut first, mut second) = (sandboxed(source("m")), sandboxed(target("m")));
     first.start().wait_console("xyz");
     second.start();
-    let _link = channels::migrate(&first, &second, 2, Compression::Zstd, LiveLimits::default());
+    let _link = channels::migrate(&first, &second, 2, Compression::Zstd, LiveMigrationLimits::default());
     channels::wait_loaded(&second);
     for vm in [&mut first, &mut second] {
         vm.client().request(Call::PowerOff);

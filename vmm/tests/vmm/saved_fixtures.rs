@@ -22,9 +22,9 @@ use vmm::devices::legacy::vmgenid::SavedVmGeneration;
 use vmm::machine::layout::Layout;
 use vmm::pci::topology::{FIRST_SLOT_DEVICE, MAX_SLOTS};
 use vmm::saved::frame::{FrameKind, FrameReader};
-use vmm::saved::header::{DeviceShape, DiskShape, Header, NicShape};
+use vmm::saved::header::{DeviceHardware, DiskHardware, Header, SavedNicHardware};
 use vmm::saved::payload::{PayloadKind, Payloads};
-use vmm::saved::stream::{GuestReader, Item};
+use vmm::saved::stream::{Item, SaveStreamReader};
 use vmm::saved::vcpu::SavedVcpu;
 use vmm::saved::vm::{SavedClock, SavedIrqchip, SavedPit};
 use vmm_control::slots::LAST_SLOT;
@@ -47,11 +47,11 @@ fn fixtures() -> Vec<(PathBuf, Vec<u8>)> {
 
 /// Returns the header, the number of non-zero pages, and the states.
 fn read(saved: &[u8]) -> (Header, u64, Payloads) {
-    let (header, mut reader) = GuestReader::start(saved).unwrap();
+    let (header, mut reader) = SaveStreamReader::start(saved).unwrap();
     reader.accept(&Layout::new(header.shape.memory_bytes, header.shape.max_memory_bytes));
     let mut payloads = Payloads::default();
     loop {
-        match reader.item().unwrap() {
+        match reader.next_item().unwrap() {
             Item::Pages { .. } | Item::Zeros { .. } => {}
             Item::State(payload) => payloads.add(payload).unwrap(),
             Item::End => break,
@@ -96,20 +96,20 @@ fn every_state_of_every_fixture_can_be_read() {
 }
 
 /// Configures the same devices as the saved guest has. Returns the taps, which must be kept open.
-fn add_devices(vm: &mut TestVm, watchdog: bool, slots: &BTreeMap<u8, DeviceShape>) -> Vec<OwnedFd> {
+fn add_devices(vm: &mut TestVm, watchdog: bool, slots: &BTreeMap<u8, DeviceHardware>) -> Vec<OwnedFd> {
     let (mut disks, mut nics, mut taps) = (Vec::new(), Vec::new(), Vec::new());
     for (slot, device) in slots {
         let id = format!("slot-{slot}");
         match device {
-            DeviceShape::Disk(disk) => {
+            DeviceHardware::Disk(disk) => {
                 let path = vm.path(&id);
                 std::fs::File::create(&path).unwrap().set_len(disk.bytes).unwrap();
-                let DiskShape { serial, read_only, bus, .. } = disk;
+                let DiskHardware { serial, read_only, bus, .. } = disk;
                 disks.push(json!({
                     "id": id, "path": path, "serial": serial, "read_only": read_only, "slot": slot, "bus": bus
                 }));
             }
-            DeviceShape::Nic(nic) => {
+            DeviceHardware::Nic(nic) => {
                 let tap = tap();
                 vm.add_args(&["--tap-fd", &format!("{id}={}", tap.as_raw_fd())]);
                 nics.push(json!({"id": id, "mac": nic.mac, "mtu": nic.mtu, "slot": slot}));
@@ -138,7 +138,7 @@ fn every_fixture_runs_or_is_rejected_with_tun_with_kvm() {
         let mut client = vm.client();
         assert!(client.request(Call::RestoreAttach).error.is_none());
         let _ = client.reader.get_mut().write_all(&saved);
-        let mut responses = FrameReader::answers(&mut client.reader);
+        let mut responses = FrameReader::without_preamble(&mut client.reader);
         let (mut last, mut message) = (FrameKind::End, String::new());
         while let Ok((kind, body)) = responses.read() {
             (last, message) = (kind, String::from_utf8(body.to_vec()).unwrap());
@@ -151,7 +151,7 @@ fn every_fixture_runs_or_is_rejected_with_tun_with_kvm() {
         } else {
             // An incompatible CPU or KVM: the guest never ran, and the reason is reported.
             eprintln!("{} was rejected: {message}", path.display());
-            assert_eq!(last, FrameKind::Refused);
+            assert_eq!(last, FrameKind::Rejected);
             assert_eq!(vm.wait_exit().code(), Some(i32::from(ExitReason::RestoreFailed.exit_code())));
             assert_eq!((vm.report().unwrap().detail, vm.console()), (message, String::new()));
         }
@@ -164,9 +164,9 @@ fn write_a_fixture() {
     let name = std::env::var("QUORATE_WRITE_FIXTURE").expect("QUORATE_WRITE_FIXTURE must name the fixture");
     let mut vm = TestVm::new("m");
     let disk = |bytes, serial: &str| {
-        DeviceShape::Disk(DiskShape { bytes, serial: serial.into(), read_only: false, bus: DiskBus::Virtio })
+        DeviceHardware::Disk(DiskHardware { bytes, serial: serial.into(), read_only: false, bus: DiskBus::Virtio })
     };
-    let nic = DeviceShape::Nic(NicShape { mac: MacAddr::new(0x52, 0x54, 0, 0, 0, 1), mtu: 1500 });
+    let nic = DeviceHardware::Nic(SavedNicHardware { mac: MacAddr::new(0x52, 0x54, 0, 0, 0, 1), mtu: 1500 });
     let slots = BTreeMap::from([(1, disk(1 << 20, "first")), (LAST_SLOT, nic)]);
     let _taps = add_devices(&mut vm, true, &slots);
     vm.set("memory_bytes", json!(16u64 << 20)).start();

@@ -95,7 +95,7 @@ fn fields_of_devices_survive_in_a_spec_and_raise_its_level() {
     for (devices, level) in
         [(Devices { disks, ..Devices::default() }, 105), (Devices { nics, ..Devices::default() }, 106)]
     {
-        let spec = VmSpec::default().with(&devices);
+        let spec = VmSpec::default().with_devices(&devices);
         assert_eq!(decode::<VmSpec>(&encode(&spec)), spec);
         assert_eq!((spec.feature_level(), devices.tagged_fields_level()), (level, level));
     }

@@ -6,7 +6,7 @@ use seed::{Addresses, Interface, Seed, SeedError, User};
 
 fn longest_key() -> String {
     let short = key("");
-    let comment = "\"".repeat(Seed::MAX_SSH_KEY - short.len() - 1);
+    let comment = "\"".repeat(Seed::MAX_SSH_KEY_BYTES - short.len() - 1);
     format!("{short} {comment}")
 }
 
@@ -37,7 +37,7 @@ fn longest() -> Seed {
             sudo: true,
         }),
         network: (0..Seed::MAX_INTERFACES).map(nic).collect(),
-        user_data: Some(format!("#!{}", "x".repeat(Seed::MAX_USER_DATA - 2))),
+        user_data: Some(format!("#!{}", "x".repeat(Seed::MAX_USER_DATA_BYTES - 2))),
         ..Seed::default()
     }
 }
@@ -49,7 +49,7 @@ fn the_longest_seed_fits_its_disk_and_round_trips() {
     let image = image(&seed);
     assert_eq!(image.len(), Seed::IMAGE_BYTES);
     let files = files(&image);
-    assert_eq!(files["user-data"].len(), Seed::MAX_USER_DATA);
+    assert_eq!(files["user-data"].len(), Seed::MAX_USER_DATA_BYTES);
     let keys = &json(&files, "vendor-data")["users"][0]["ssh_authorized_keys"];
     assert_eq!(keys.as_array().map(Vec::len), Some(Seed::MAX_SSH_KEYS));
     assert_eq!(keys[15], longest_key().as_str());

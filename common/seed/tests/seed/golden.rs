@@ -3,7 +3,7 @@
 //! must then be kept for running guests.
 
 use crate::world::*;
-use seed::{Form, Seed};
+use seed::{Seed, SeedLayout};
 
 fn digest(seed: &Seed) -> String {
     blake3::hash(&image(seed)).to_hex().to_string()
@@ -24,7 +24,7 @@ fn the_bytes_of_a_seed_never_change() {
 
 #[test]
 fn the_bytes_of_a_seed_with_named_nics_never_change() {
-    let disk = full().image(Form::NamedCards).expect("a seed without fault");
+    let disk = full().image(SeedLayout::NamedNics).expect("a seed without fault");
     assert_eq!(
         blake3::hash(&disk).to_hex().as_str(),
         "e8b5c8ace592552b34bb8c785dec5199a4447e1b1c8f29b570f9d6dc1965b889"

@@ -3,7 +3,7 @@
 
 use crate::world::*;
 use proptest::prelude::*;
-use seed::{Form, Seed, SeedError, User};
+use seed::{Seed, SeedError, SeedLayout, User};
 use serde_json::{Value, json};
 
 fn with_key(key: &str) -> Seed {
@@ -61,7 +61,7 @@ proptest! {
     #[test]
     fn every_key_round_trips_or_is_rejected(comment in any::<String>()) {
         let key = key(&comment);
-        if let Ok(image) = with_key(&key).image(Form::First) {
+        if let Ok(image) = with_key(&key).image(SeedLayout::Original) {
             let expected = json!({"users": [{"name": "alice", "ssh_authorized_keys": [key]}]});
             prop_assert_eq!(yaml(&image, "vendor-data"), expected);
         }
@@ -79,7 +79,7 @@ proptest! {
     fn every_name_round_trips_or_is_rejected(host in name(), id in name(), user in name()) {
         let user = User { name: user, ssh_keys: vec![key("")], sudo: true };
         let seed = Seed { instance_id: id, host_name: host, user: Some(user), ..minimal() };
-        if let Ok(image) = seed.image(Form::First) {
+        if let Ok(image) = seed.image(SeedLayout::Original) {
             let expected = json!({"instance-id": seed.instance_id, "local-hostname": seed.host_name});
             prop_assert_eq!(yaml(&image, "meta-data"), expected);
         }
@@ -97,8 +97,8 @@ proptest! {
 
     #[test]
     fn user_data_with_an_unknown_first_line_is_rejected(text in "[^#MmCc{].{0,80}") {
-        use SeedError::{UserDataEmpty, UserDataFence, UserDataHeader, UserDataKind};
+        use SeedError::{UserDataEmpty, UserDataCodeFence, UserDataHeader, UserDataKind};
         let error = with_user_data(&text).check();
-        prop_assert!(matches!(error, Err(UserDataEmpty | UserDataFence | UserDataHeader | UserDataKind)), "{:?}", text);
+        prop_assert!(matches!(error, Err(UserDataEmpty | UserDataCodeFence | UserDataHeader | UserDataKind)), "{:?}", text);
     }
 }

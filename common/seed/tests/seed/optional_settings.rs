@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use seed::{Addresses, Form, Seed};
+use seed::{Addresses, Seed, SeedLayout};
 use serde_json::{Value, json};
 
 use crate::world::*;
@@ -14,7 +14,7 @@ fn with_password(hash: &str, seed: Seed) -> Seed {
 }
 
 fn built(seed: &Seed) -> Vec<u8> {
-    seed.image(Form::NamedCards).expect("valid settings")
+    seed.image(SeedLayout::NamedNics).expect("valid settings")
 }
 
 /// Runs `script` in a directory that has the image as `seed.raw`.

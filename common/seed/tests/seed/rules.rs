@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::world::*;
 use pnet_base::MacAddr;
-use seed::{Addresses, Form, Seed, SeedError, User};
+use seed::{Addresses, Seed, SeedError, SeedLayout, User};
 use serde_json::{Value, json};
 
 fn with_host_name(name: &str) -> Seed {
@@ -143,7 +143,7 @@ fn addresses_must_be_host_addresses() {
     }
     assert!(matches!(with_addresses(&[]).check(), Err(SeedError::NoAddress { .. })));
     let twice = with_addresses(&["10.0.0.1/24", "10.0.0.1/16"]).check();
-    assert!(matches!(twice, Err(SeedError::SameAddress { .. })));
+    assert!(matches!(twice, Err(SeedError::DuplicateAddress { .. })));
 }
 
 #[test]
@@ -153,13 +153,13 @@ fn a_gateway_is_one_that_the_guest_can_reach() {
     }
     for outside in ["10.77.8.1", "10.77.9.5", "fd01::1", "fd00::5"] {
         let error = with_gateway(outside).check();
-        assert!(matches!(error, Err(SeedError::GatewayOutside { .. })), "{outside}");
+        assert!(matches!(error, Err(SeedError::GatewayOutsideSubnet { .. })), "{outside}");
     }
     let without_v6 =
         with_nic(|nic| nic.addresses = Addresses::Static(vec!["10.77.9.5/24".parse().expect("a network")]));
-    assert!(matches!(without_v6.check(), Err(SeedError::GatewayOutside { .. })));
+    assert!(matches!(without_v6.check(), Err(SeedError::GatewayOutsideSubnet { .. })));
     let with_dhcp = with_nic(|nic| nic.addresses = Addresses::Dhcp);
-    assert!(matches!(with_dhcp.check(), Err(SeedError::GatewayOutside { .. })));
+    assert!(matches!(with_dhcp.check(), Err(SeedError::GatewayOutsideSubnet { .. })));
 }
 
 /// The gateways and default routes in the network configuration.
@@ -195,13 +195,13 @@ fn a_single_address_can_have_an_on_link_gateway() {
             nic.gateway4 = if let IpAddr::V4(v4) = gateway { Some(v4) } else { None };
             nic.gateway6 = if let IpAddr::V6(v6) = gateway { Some(v6) } else { None };
         });
-        assert!(matches!(seed.check(), Err(SeedError::GatewayOutside { .. })), "{addresses:?} {gateway}");
+        assert!(matches!(seed.check(), Err(SeedError::GatewayOutsideSubnet { .. })), "{addresses:?} {gateway}");
     }
 }
 
 #[test]
 fn a_nic_can_combine_dhcp_and_static_addresses() {
-    let both = Addresses::DhcpAnd(vec!["2001:db8::5/64".parse().expect("a network")]);
+    let both = Addresses::DhcpAndStatic(vec!["2001:db8::5/64".parse().expect("a network")]);
     let seed = with_nic(|nic| {
         nic.addresses = both;
         (nic.gateway4, nic.gateway6) = (None, None);
@@ -212,7 +212,7 @@ fn a_nic_can_combine_dhcp_and_static_addresses() {
 
 #[test]
 fn nics_are_named_only_in_the_later_form() {
-    let disk = full().image(Form::NamedCards).expect("a seed without fault");
+    let disk = full().image(SeedLayout::NamedNics).expect("a seed without fault");
     let nics = json(&files(&disk), "network-config")["ethernets"].clone();
     assert_eq!((&nics["nic0"]["set-name"], &nics["nic1"]["set-name"]), (&json!("nic0"), &json!("nic1")));
     let former = json(&files(&image(&full())), "network-config")["ethernets"].clone();
@@ -235,7 +235,7 @@ fn mac_addresses_must_be_unicast_and_unique() {
     }
     let mut seed = full();
     seed.network[1].mac = MAC;
-    assert!(matches!(seed.check(), Err(SeedError::SameMac { mac: MAC })));
+    assert!(matches!(seed.check(), Err(SeedError::DuplicateMac { mac: MAC })));
 }
 
 #[test]
@@ -299,6 +299,6 @@ fn editor_artifacts_are_removed_from_user_data() {
         format!("\n  \n{tidy}"),
         tidy.replace('\n', "\r"),
     ] {
-        assert_eq!(seed::tidied_user_data(&text), tidy, "{text:?}");
+        assert_eq!(seed::normalize_user_data(&text), tidy, "{text:?}");
     }
 }

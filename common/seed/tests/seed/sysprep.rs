@@ -39,7 +39,7 @@ fn settings(file: &str) -> Vec<String> {
 #[test]
 fn each_value_is_in_its_pass_and_component() {
     let (join, accounts) = ("specialize/UnattendedJoin/Identification", "oobeSystem/Shell-Setup/UserAccounts");
-    let found = settings(&values().generated());
+    let found = settings(&values().generate_answer_file());
     for expected in [
         "specialize/Shell-Setup/ComputerName=a-very-long-com".to_owned(),
         "specialize/Shell-Setup/ProductKey=AAAAA-BBBBB".to_owned(),
@@ -61,7 +61,7 @@ fn each_value_is_in_its_pass_and_component() {
 
 #[test]
 fn unset_values_leave_no_empty_element_and_no_account() {
-    let found = settings(&SysprepValues { computer_name: "*", ..SysprepValues::default() }.generated());
+    let found = settings(&SysprepValues { computer_name: "*", ..SysprepValues::default() }.generate_answer_file());
     let is_unexpected = |it: &String| it.ends_with('=') || it.contains("Account") || it.contains("Join");
     assert!(!found.iter().any(is_unexpected), "{found:#?}");
 }
@@ -73,7 +73,7 @@ fn a_value_stays_text_wherever_its_variable_is() {
     assert!(has_variables(file) && !has_variables("<a>$Other$</a>"));
     let expected =
         [format!("a={AWKWARD}"), format!("b=<!--{AWKWARD}]>"), format!("{AWKWARD}=join example.com $Other$")];
-    assert_eq!(settings(&values().substituted(file)), expected);
+    assert_eq!(settings(&values().substitute_variables(file)), expected);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn computer_names() {
 #[test]
 fn the_generated_file_never_changes() {
     assert_eq!(
-        blake3::hash(values().generated().as_bytes()).to_hex().as_str(),
+        blake3::hash(values().generate_answer_file().as_bytes()).to_hex().as_str(),
         "ff8376ed866f32011ad44b9f1f5b68b922094bc155f53544fb98e9882633ff0f"
     );
 }

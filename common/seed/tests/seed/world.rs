@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use fatfs::{FileSystem, FsOptions};
 use pnet_base::MacAddr;
-use seed::{Addresses, Form, Interface, Seed, User};
+use seed::{Addresses, Interface, Seed, SeedLayout, User};
 use serde_json::Value;
 
 pub(crate) const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
@@ -69,7 +69,7 @@ pub(crate) fn with_nic(change: impl FnOnce(&mut Interface)) -> Seed {
 }
 
 pub(crate) fn image(seed: &Seed) -> Vec<u8> {
-    seed.image(Form::First).expect("a seed without fault")
+    seed.image(SeedLayout::Original).expect("a seed without fault")
 }
 
 /// All files of the disk.

@@ -88,9 +88,9 @@ fn mapping_advice(device: &SourceHostDevice, options: &Options) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Converted, Selection, read};
+    use crate::{ConvertedVm, Selection, read};
 
-    fn convert(text: &str, chosen: &[(&str, &str)]) -> Result<Converted> {
+    fn convert(text: &str, chosen: &[(&str, &str)]) -> Result<ConvertedVm> {
         let mapping = |name: &str, bus, usb_id| SiteDeviceMapping { name: name.to_owned(), bus, usb_id };
         let options = Options {
             name: "a".to_owned(),

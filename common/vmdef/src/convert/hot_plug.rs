@@ -3,7 +3,7 @@
 use guest::VmSpec;
 
 /// Replaces the source's values in `spec` with valid ones, and reports what the guest loses.
-pub(super) fn fit(spec: &mut VmSpec, notices: &mut Vec<String>) {
+pub(super) fn fit_limits(spec: &mut VmSpec, notices: &mut Vec<String>) {
     let (wanted_vcpus, wanted_mib) = (spec.max_vcpus, spec.max_memory_mib);
     // Sources often allow terabytes, with which a small guest would not start on a host with 39 address bits.
     let is_portable = spec.memory_mib <= VmSpec::PORTABLE_MAX_MEMORY_MIB;

@@ -58,7 +58,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Clone)]
-pub struct Converted {
+pub struct ConvertedVm {
     /// The paths, formats and backing chains of the disks, and the path of the UEFI variables, are not set.
     pub spec: VmSpec,
     /// For each disk of `spec`: its image, followed by its backing chain.
@@ -75,14 +75,14 @@ pub struct Converted {
 
 /// What the conversions of the devices share.
 #[derive(Default)]
-struct Devices {
+struct DeviceConverter {
     ids: BTreeSet<String>,
     boot_order: Vec<(u32, String)>,
     notices: Vec<String>,
 }
 
 impl SourceVm {
-    pub fn convert(self, options: &Options) -> Result<Converted> {
+    pub fn convert(self, options: &Options) -> Result<ConvertedVm> {
         let SourceVm {
             name: _,
             vcpus,
@@ -121,21 +121,21 @@ impl SourceVm {
         let is_special = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && !"._+-".contains(c);
         let name = if options.name.contains(is_special) { "NAME" } else { &options.name };
         let options = &Options { name: name.to_owned(), ..options.clone() };
-        let mut devices = Devices::default();
+        let mut devices = DeviceConverter::default();
         let uefi = uefi && !options.force_bios;
         let machine = if uefi { MachineType::QUefi3 } else { MachineType::QBios3 };
         let nics = nics::convert(nics, machine, disks.len().min(machine.max_disks()), options, &mut devices)?;
-        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, machine, options).into_iter().unzip();
-        let cdroms = devices.cdroms(cdroms, &options.name);
+        let (disks, images): (Vec<Disk>, _) = devices.convert_disks(disks, machine, options).into_iter().unzip();
+        let cdroms = devices.convert_cdroms(cdroms, &options.name);
         host_devices.iter_mut().for_each(|device| device.id = devices.unique_id(&device.id));
         // A PCI device never gets the slot of the cloud-init seed.
-        let free_slots = usize::from(machine.slots()).saturating_sub(disks.len() + nics.attached.len() + 1);
+        let free_slots = usize::from(machine.slot_count()).saturating_sub(disks.len() + nics.attached.len() + 1);
         let [pci_devices, usb_devices] = map_host_devices(&host_devices, free_slots, options, &mut devices.notices)?;
-        let Devices { mut boot_order, mut notices, ids: _ } = devices;
+        let DeviceConverter { mut boot_order, mut notices, ids: _ } = devices;
         boot_order.sort_by_key(|(index, _)| *index);
 
         let uefi_variables = uefi_variables.filter(|_| uefi);
-        let fits_legacy_ports = disks.len() + nics.attached.len() <= VmSpec::MAX_TRANSITIONAL;
+        let fits_legacy_ports = disks.len() + nics.attached.len() <= VmSpec::MAX_TRANSITIONAL_DEVICES;
         if uefi {
             notices.extend(variables_notice(uefi_variables.is_some(), uefi_variables_may_be_2m, os));
         }
@@ -186,8 +186,8 @@ impl SourceVm {
             true => spec.memory_mib,
             false => fit_guaranteed_memory(guaranteed_memory_mib, spec.memory_mib, &mut notices),
         };
-        if let Err(why) = spec.check_numa() {
-            notices.push(format!("its {} NUMA nodes: {why}", std::mem::take(&mut spec.numa_nodes)));
+        if let Err(reason) = spec.check_numa() {
+            notices.push(format!("its {} NUMA nodes: {reason}", std::mem::take(&mut spec.numa_nodes)));
         }
         if spec.numa_nodes != 0 && spec.cpu_policy == CpuPolicy::Shared && spec.pages == MemoryPages::Any {
             notices.push(format!(
@@ -196,7 +196,7 @@ impl SourceVm {
                 options.name
             ));
         }
-        hot_plug::fit(&mut spec, &mut notices);
+        hot_plug::fit_limits(&mut spec, &mut notices);
         fit_identity(&mut spec, &mut notices);
         report_ovirt_storage(ovirt, &mut notices);
         notices.extend(
@@ -205,11 +205,11 @@ impl SourceVm {
         // The text comes from the file, and goes to a terminal.
         let notices = notices.iter().map(|notice| notice.replace(char::is_control, " ")).collect();
         let (omitted_nics, invalid_bridges) = (nics.omitted, nics.invalid_bridges);
-        Ok(Converted { spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices })
+        Ok(ConvertedVm { spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices })
     }
 }
 
-impl Devices {
+impl DeviceConverter {
     /// Returns a valid device ID that is close to `preferred` and not in use.
     fn unique_id(&mut self, preferred: &str) -> String {
         let sanitized = preferred.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
@@ -221,14 +221,19 @@ impl Devices {
         candidates.find(|id| self.ids.insert(id.clone())).unwrap_or_default()
     }
 
-    fn boot(&mut self, index: BootIndex, id: &str) {
+    fn add_boot_entry(&mut self, index: BootIndex, id: &str) {
         self.boot_order.extend(index.map(|index| (index, id.to_owned())));
     }
 
-    fn disks(&mut self, disks: Vec<SourceDisk>, machine: MachineType, options: &Options) -> Vec<(Disk, Vec<Image>)> {
+    fn convert_disks(
+        &mut self,
+        disks: Vec<SourceDisk>,
+        machine: MachineType,
+        options: &Options,
+    ) -> Vec<(Disk, Vec<Image>)> {
         let mut disks: Vec<_> = disks.into_iter().enumerate().collect();
         // The limit must not remove a boot disk.
-        disks.sort_by_key(|(_, disk)| disk.boot.unwrap_or(u32::MAX));
+        disks.sort_by_key(|(_, disk)| disk.boot_index.unwrap_or(u32::MAX));
         for (_, SourceDisk { id, image, .. }) in disks.split_off(disks.len().min(machine.max_disks())) {
             let (location, max) = (image.location, machine.max_disks());
             self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks"));
@@ -248,17 +253,17 @@ impl Devices {
                 },
             ));
         }
-        disks.into_iter().map(|(_, disk)| self.disk(disk, options)).collect()
+        disks.into_iter().map(|(_, disk)| self.convert_disk(disk, options)).collect()
     }
 
-    fn disk(&mut self, disk: SourceDisk, options: &Options) -> (Disk, Vec<Image>) {
+    fn convert_disk(&mut self, disk: SourceDisk, options: &Options) -> (Disk, Vec<Image>) {
         let SourceDisk {
             id,
             alias,
             image,
             backing,
             bus,
-            boot,
+            boot_index,
             serial,
             read_only,
             shareable,
@@ -269,7 +274,7 @@ impl Devices {
         } = disk;
         let id = self.unique_id(&id);
         let title = if alias.is_empty() { format!("disk {id}") } else { format!("disk {id} ({alias:?})") };
-        self.boot(boot, &id);
+        self.add_boot_entry(boot_index, &id);
         let (bus, change) = convert_bus(&bus, read_only, block_size, options);
         self.notices.extend(change.map(|change| format!("the controller of {title}: {change}")));
         let images: Vec<Image> = std::iter::once(image).chain(backing).collect();
@@ -291,14 +296,14 @@ impl Devices {
     }
 
     /// The drives are imported empty, because the hosts may not have their images.
-    fn cdroms(&mut self, drives: Vec<SourceCdrom>, vm: &str) -> Vec<String> {
+    fn convert_cdroms(&mut self, drives: Vec<SourceCdrom>, vm: &str) -> Vec<String> {
         let count = drives.len().min(VmSpec::MAX_CDROMS);
-        for (number, SourceCdrom { medium, boot }) in (1..).zip(drives) {
+        for (number, SourceCdrom { medium, boot_index }) in (1..).zip(drives) {
             self.notices.extend(medium.map(|image| {
                 format!("the image {image} in its CD-ROM drive: insert one with `quorate vm set {vm} --cdrom PATH`")
             }));
             match number <= count {
-                true => self.boot(boot, &format!("CD{number}")),
+                true => self.add_boot_entry(boot_index, &format!("CD{number}")),
                 false => self.notices.push(format!("CD-ROM drive {number} is left out: a VM has at most {count}")),
             }
         }

@@ -17,7 +17,7 @@ pub struct SiteNetwork {
 
 impl SiteNetwork {
     /// Whether the default profile does what this filter of oVirt or libvirt did.
-    pub(super) fn replaces(&self, filter: &str) -> bool {
+    pub(super) fn replaces_filter(&self, filter: &str) -> bool {
         let is_name_part = |character: char| character.is_ascii_alphanumeric() || character == '-';
         let mut words = filter.split(|character| !is_name_part(character));
         self.filters_macs && words.any(|word| ["vdsm-no-mac-spoofing", "no-mac-spoofing"].contains(&word))

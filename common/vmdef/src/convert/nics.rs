@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use guest::{MachineType, Nic, NicModel, NicPolicy, VmSpec};
 
-use super::{Devices, NETWORK_PREFIX, Options, networks};
+use super::{DeviceConverter, NETWORK_PREFIX, Options, networks};
 use crate::error::{Error, Result};
 use crate::model::{Restriction, SourceNic};
 
@@ -21,12 +21,12 @@ pub(super) fn convert(
     machine: MachineType,
     disk_count: usize,
     options: &Options,
-    devices: &mut Devices,
+    devices: &mut DeviceConverter,
 ) -> Result<Nics> {
     for nic in &mut source {
         let is_mapped =
             |name: &mut String| options.bridges.keys().any(|old| old == name || old.starts_with(&format!("{name}.")));
-        if let Some(name) = nic.managed_by.take_if(is_mapped) {
+        if let Some(name) = nic.alternative_network_name.take_if(is_mapped) {
             nic.network = name;
         }
     }
@@ -36,7 +36,7 @@ pub(super) fn convert(
         &options.bridges,
         source.iter().flat_map(|nic| [nic.network.clone(), nic.segment()]),
     )?;
-    let max_nics = VmSpec::MAX_NICS.min(usize::from(machine.slots()) - disk_count);
+    let max_nics = VmSpec::MAX_NICS.min(usize::from(machine.slot_count()) - disk_count);
     let mut nics = Nics::default();
     for nic in source {
         let explicit_target = options.nics.get(&nic.id);
@@ -53,12 +53,12 @@ pub(super) fn convert(
             emulated_model,
             is_vf,
             network,
-            managed_by: _,
+            alternative_network_name: _,
             restrictions,
             rates_kbps: [rate_in_kbps, rate_out_kbps],
             slot,
-            old_name,
-            boot,
+            guest_interface_name,
+            boot_index,
             notices,
         } = nic;
         let id = devices.unique_id(&id);
@@ -81,8 +81,9 @@ pub(super) fn convert(
                  set {vm} --nic id={id},network={network},profile=sriov{mac}` with a --nic for each other NIC"
             ));
         }
-        let is_free =
-            |slot: &u8| (1..=machine.slots()).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot));
+        let is_free = |slot: &u8| {
+            (1..=machine.slot_count()).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot))
+        };
         let (model, driver) = match emulated_model.is_none() || options.force_virtio {
             true => (NicModel::Virtio, "the driver (`virtio_net` on Linux, `NetKVM` on Windows)"),
             false => (NicModel::E1000e, "the driver for the Intel 82574L, which Linux and Windows include"),
@@ -113,7 +114,7 @@ pub(super) fn convert(
         let definition = options.networks.iter().find(|network| Some(network.name.as_str()) == site_network);
         let is_preserved = |it: &Restriction| match it {
             Restriction::Disconnected => link_down,
-            Restriction::Filter(filter) => definition.is_some_and(|network| network.replaces(filter)),
+            Restriction::Filter(filter) => definition.is_some_and(|network| network.replaces_filter(filter)),
             _ => false,
         };
         let remaining: Vec<String> =
@@ -129,7 +130,7 @@ pub(super) fn convert(
             None
         };
         if let Some(cause) = cause {
-            let boot_note = if boot.is_some() { ", also from the boot order" } else { "" };
+            let boot_note = if boot_index.is_some() { ", also from the boot order" } else { "" };
             let command = hotplug_command(&nic, &restrictions, options);
             let can_filter = nic.is_on_network() && restrictions.iter().any(|it| matches!(it, Restriction::Filter(_)));
             let filter = if can_filter {
@@ -150,8 +151,9 @@ pub(super) fn convert(
                 model.as_str()
             ));
         }
-        let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
-        if let Some(name) = old_name {
+        let guest_interface_name =
+            guest_interface_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
+        if let Some(name) = guest_interface_name {
             notice(format!(
                 "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address \
                  still apply"
@@ -173,7 +175,7 @@ pub(super) fn convert(
         if !is_valid {
             nics.invalid_bridges.insert(bridge);
         }
-        devices.boot(boot, &id);
+        devices.add_boot_entry(boot_index, &id);
         nics.attached.push(nic);
     }
     Ok(nics)

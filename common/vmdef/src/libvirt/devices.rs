@@ -20,19 +20,20 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
         )
     });
     for drive in drives {
-        let (kind, name) = (drive.text("@device").unwrap_or("disk"), drive.text("target/@dev").unwrap_or("disk"));
-        drive.label(format!("{kind} {name}"));
+        let (kind, name) =
+            (drive.take_text("@device").unwrap_or("disk"), drive.take_text("target/@dev").unwrap_or("disk"));
+        drive.set_label(format!("{kind} {name}"));
         match kind {
             "cdrom" => read_cdrom(drive, vm)?,
-            "disk" | "lun" => disk(drive, name, devices, vm)?,
-            _ => vm.notice(format!("its {kind} {name}: {}", drive.report())),
+            "disk" | "lun" => read_disk(drive, name, devices, vm)?,
+            _ => vm.add_notice(format!("its {kind} {name}: {}", drive.take_summary())),
         }
         if kind == "lun" {
-            vm.notice(format!("the SCSI passthrough of lun {name}: it becomes an ordinary disk"));
+            vm.add_notice(format!("the SCSI passthrough of lun {name}: it becomes an ordinary disk"));
         }
     }
     for (number, interface) in devices.children("interface").into_iter().enumerate() {
-        let mut nic = nic(interface, format!("net{number}"))?;
+        let mut nic = read_nic(interface, format!("net{number}"))?;
         // Only the XML of a running domain has the bridge and the VLAN that the network resolves to.
         if interface.peek("@type") == Some("network") && interface.peek("source/@bridge").is_none() {
             nic.notices.push(format!(
@@ -43,12 +44,12 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
         }
         vm.nics.push(nic);
     }
-    crate::host_devices::libvirt(devices, vm);
+    crate::host_devices::parse_libvirt(devices, vm);
     if let Some(tpm) = devices.peek_node("tpm")
         && tpm.peek("backend/@version") != Some("1.2")
         && tpm.peek("backend/@type").is_none_or(|kind| kind == "emulator")
     {
-        tpm.dismiss("the conversion reports that the TPM is new");
+        tpm.ignore("the conversion reports that the TPM is new");
         vm.tpm = true;
     }
     vm.on_watchdog = devices.take("watchdog/@action", values::watchdog_action).unwrap_or_default();
@@ -56,21 +57,21 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
 }
 
 fn read_cdrom(drive: &Node, vm: &mut SourceVm) -> Result<()> {
-    let medium = location(drive).map(|location| location.to_string());
-    vm.cdroms.push(SourceCdrom { medium, boot: drive.count("boot/@order")? });
-    drive.dismiss("the other settings belong to the medium, which is reported");
+    let medium = read_location(drive).map(|location| location.to_string());
+    vm.cdroms.push(SourceCdrom { medium, boot_index: drive.take_positive("boot/@order")? });
+    drive.ignore("the other settings belong to the medium, which is reported");
     Ok(())
 }
 
-fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<()> {
-    let Some(location) = location(drive) else {
-        vm.notice(format!("its disk {name}, which has no image that can be copied: {}", drive.report()));
+fn read_disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<()> {
+    let Some(location) = read_location(drive) else {
+        vm.add_notice(format!("its disk {name}, which has no image that can be copied: {}", drive.take_summary()));
         return Ok(());
     };
     let format_from_suffix = values::format_of_suffix(&location.to_string()).unwrap_or("raw");
-    let format = drive.text("driver/@type").unwrap_or_else(|| {
+    let format = drive.take_text("driver/@type").unwrap_or_else(|| {
         if format_from_suffix != "raw" {
-            vm.notice(format!(
+            vm.add_notice(format!(
                 "the format of disk {name} is not specified: it is taken as {format_from_suffix}, by the file name"
             ));
         }
@@ -80,9 +81,9 @@ fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<(
         id: name.to_owned(),
         image: Image { encrypted: is_encrypted(drive), ..Image::new(location, Some(format)) },
         backing: backing_chain(drive),
-        bus: bus(drive, name, devices),
-        boot: drive.count("boot/@order")?,
-        serial: drive.text("serial").map(str::to_owned),
+        bus: read_bus(drive, name, devices),
+        boot_index: drive.take_positive("boot/@order")?,
+        serial: drive.take_text("serial").map(str::to_owned),
         read_only: drive.child("readonly").is_some(),
         shareable: drive.child("shareable").is_some(),
         on_error: drive.take("driver/@error_policy", values::error_policy).unwrap_or_default(),
@@ -92,16 +93,18 @@ fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<(
         // A LUN has the identity of the host's device.
         match scsi_alias(drive).filter(|_| drive.peek("@device") != Some("lun")) {
             Some(alias) => disk.default_serial_to_drive_id(&alias),
-            None => vm.notice(format!("the /dev/disk/by-id name of disk {name}, which is not in the file: it changes")),
+            None => {
+                vm.add_notice(format!("the /dev/disk/by-id name of disk {name}, which is not in the file: it changes"))
+            }
         }
     }
     // QEMU ignores discard requests by default, which keeps a preallocated image allocated.
-    if drive.peek("driver/@discard").is_none() || drive.take_if("driver/@discard", "ignore") {
+    if drive.peek("driver/@discard").is_none() || drive.take_if_equal("driver/@discard", "ignore") {
         disk.discard = Discard::Ignore;
     }
-    if drive.take_if("blockio/@logical_block_size", "4096") {
+    if drive.take_if_equal("blockio/@logical_block_size", "4096") {
         disk.block_size = BlockSize::B4096;
-        drive.take_if("blockio/@physical_block_size", "4096");
+        drive.take_if_equal("blockio/@physical_block_size", "4096");
     }
     disk.rate_limit.iops = drive.take("iotune/total_iops_sec", values::iops);
     disk.rate_limit.bytes_per_second =
@@ -121,43 +124,46 @@ fn scsi_alias(drive: &Node) -> Option<String> {
 
 fn is_encrypted(drive: &Node) -> bool {
     let encryption = drive.peek_node("source/encryption").or_else(|| drive.peek_node("encryption"));
-    encryption.inspect(|it| it.dismiss("the conversion reports that the copy is decrypted")).is_some()
+    encryption.inspect(|it| it.ignore("the conversion reports that the copy is decrypted")).is_some()
 }
 
 /// An empty `<backingStore/>` ends the chain.
 fn backing_chain(drive: &Node) -> Vec<Image> {
     let stores = std::iter::successors(drive.child("backingStore"), |store| store.child("backingStore"));
     let image = |store: &Node| {
-        Some(Image { encrypted: is_encrypted(store), ..Image::new(location(store)?, store.text("format/@type")) })
+        Some(Image {
+            encrypted: is_encrypted(store),
+            ..Image::new(read_location(store)?, store.take_text("format/@type"))
+        })
     };
     stores.map_while(image).collect()
 }
 
-fn location(drive: &Node) -> Option<Location> {
+fn read_location(drive: &Node) -> Option<Location> {
     let source = drive.peek_node("source")?;
-    if let Some(path) = drive.text("source/@file").or_else(|| drive.text("source/@dev")) {
+    if let Some(path) = drive.take_text("source/@file").or_else(|| drive.take_text("source/@dev")) {
         // The ESX driver writes `[datastore] directory/file.vmdk`.
-        return Some(if path.starts_with('[') { Location::Other(path.to_owned()) } else { Location::of_path(path) });
+        return Some(if path.starts_with('[') { Location::Other(path.to_owned()) } else { Location::from_path(path) });
     }
     if let Some((pool, volume)) = source.peek("@pool").zip(source.peek("@volume")) {
-        source.text("@pool").and(source.text("@volume"));
+        source.take_text("@pool").and(source.take_text("@volume"));
         return Some(Location::LibvirtVolume { pool: pool.to_owned(), volume: volume.to_owned() });
     }
-    let (protocol, name) = (source.text("@protocol")?, source.text("@name").unwrap_or_default());
+    let (protocol, name) = (source.take_text("@protocol")?, source.take_text("@name").unwrap_or_default());
     let address = |host: &Node| {
-        let name = host.text("@name")?;
+        let name = host.take_text("@name")?;
         let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
-        Some(host.text("@port").map_or_else(|| name.clone(), |port| format!("{name}:{port}")))
+        Some(host.take_text("@port").map_or_else(|| name.clone(), |port| format!("{name}:{port}")))
     };
     if protocol == "rbd" {
         let monitors: Vec<_> = source.children("host").into_iter().filter_map(address).collect();
         let monitors = monitors.join("\\;").replace(':', "\\:");
-        let snapshot = source.text("snapshot/@name").map(|name| format!("@{name}")).unwrap_or_default();
+        let snapshot = source.take_text("snapshot/@name").map(|name| format!("@{name}")).unwrap_or_default();
         let option = if monitors.is_empty() { "" } else { ":mon_host=" };
         return Some(Location::Uri(format!("rbd:{name}{snapshot}{option}{monitors}")));
     }
     let name = name.trim_start_matches('/');
-    if let Some(socket) = source.text("host/@socket") {
+    if let Some(socket) = source.take_text("host/@socket") {
         return Some(Location::Uri(format!("{protocol}+unix:///{name}?socket={socket}")));
     }
     // libvirt's default is LUN 0, and QEMU has none.
@@ -167,7 +173,7 @@ fn location(drive: &Node) -> Option<Location> {
 }
 
 /// For a SCSI disk, the bus depends on the controller that its address refers to.
-fn bus(drive: &Node, name: &str, devices: &Node) -> SourceBus {
+fn read_bus(drive: &Node, name: &str, devices: &Node) -> SourceBus {
     let bus_from_name = match name.get(..2) {
         Some("vd") => "virtio",
         Some("sd") => "scsi",
@@ -178,7 +184,7 @@ fn bus(drive: &Node, name: &str, devices: &Node) -> SourceBus {
         |it: &&Node| it.peek("@type") == Some("scsi") && it.peek("@index").unwrap_or("0") == index;
     let model =
         devices.peek_all("controller").find(is_drive_controller).and_then(|controller| controller.peek("@model"));
-    match (drive.text("target/@bus").unwrap_or(bus_from_name), model) {
+    match (drive.take_text("target/@bus").unwrap_or(bus_from_name), model) {
         ("virtio", _) => SourceBus::Virtio,
         ("scsi", Some(model)) if model.starts_with("virtio") => SourceBus::VirtioScsi,
         ("scsi", Some(model)) => SourceBus::Emulated(format!("scsi ({model})")),
@@ -186,30 +192,30 @@ fn bus(drive: &Node, name: &str, devices: &Node) -> SourceBus {
     }
 }
 
-fn nic(interface: &Node, id: String) -> Result<SourceNic> {
-    interface.label(format!("NIC {id}"));
-    let model = interface.text("model/@type").unwrap_or("the hypervisor's default model");
+fn read_nic(interface: &Node, id: String) -> Result<SourceNic> {
+    interface.set_label(format!("NIC {id}"));
+    let model = interface.take_text("model/@type").unwrap_or("the hypervisor's default model");
     let mut nic = SourceNic {
         id,
         mac: interface.take("mac/@address", values::mac),
         emulated_model: (!model.starts_with("virtio")).then(|| model.to_owned()),
-        boot: interface.count("boot/@order")?,
+        boot_index: interface.take_positive("boot/@order")?,
         ..SourceNic::default()
     };
-    let kind = interface.text("@type").unwrap_or("unknown");
+    let kind = interface.take_text("@type").unwrap_or("unknown");
     nic.is_vf = kind == "hostdev";
-    let (bridge, network) = (interface.text("source/@bridge"), interface.text("source/@network"));
-    nic.managed_by = bridge.and(network).map(str::to_owned);
+    let (bridge, network) = (interface.take_text("source/@bridge"), interface.take_text("source/@network"));
+    nic.alternative_network_name = bridge.and(network).map(str::to_owned);
     match (kind, bridge.or(network)) {
         // vdsm's placeholder for a NIC without a network.
         (_, Some(";vdsmdummy;")) => nic.restrictions.push(Restriction::Disconnected),
         ("bridge" | "network", Some(name)) => nic.network = name.to_owned(),
         (_, name) => {
-            nic.network = name.or_else(|| interface.text("source/@dev")).unwrap_or(kind).to_owned();
+            nic.network = name.or_else(|| interface.take_text("source/@dev")).unwrap_or(kind).to_owned();
             nic.restrictions.push(Restriction::NotBridged(format!("type {kind}")));
         }
     }
-    nic.restrictions.extend(restrictions(interface)?);
+    nic.restrictions.extend(read_restrictions(interface)?);
     let rate = |path| interface.take(path, |text| values::rate_kbps(text, 1000)).unwrap_or(0);
     nic.rates_kbps = ["bandwidth/inbound/@average", "bandwidth/outbound/@average"].map(rate);
     let hex = |path| interface.peek(path).and_then(values::hex);
@@ -219,27 +225,28 @@ fn nic(interface: &Node, id: String) -> Result<SourceNic> {
     Ok(nic)
 }
 
-fn restrictions(interface: &Node) -> Result<Vec<Restriction>> {
+fn read_restrictions(interface: &Node) -> Result<Vec<Restriction>> {
     let mut restrictions = Vec::new();
     if let Some(vlan) = interface.child("vlan") {
-        let tags: Vec<_> = vlan.children("tag").iter().filter_map(|tag| tag.text("@id")).collect();
-        restrictions.push(match (vlan.flag("@trunk")?, &tags[..]) {
+        let tags: Vec<_> = vlan.children("tag").iter().filter_map(|tag| tag.take_text("@id")).collect();
+        restrictions.push(match (vlan.take_bool("@trunk")?, &tags[..]) {
             (None | Some(false), [tag]) => Restriction::Vlan((*tag).to_owned()),
             _ => Restriction::Trunk(tags.join(", ")),
         });
     }
-    restrictions.extend(interface.text("source/@portgroup").map(|name| Restriction::PortGroup(name.to_owned())));
+    restrictions.extend(interface.take_text("source/@portgroup").map(|name| Restriction::PortGroup(name.to_owned())));
     let is_down = |state: &str| ["up", "down"].contains(&state).then_some(state == "down");
-    if interface.strict("link/@state", "up or down", is_down)? == Some(true) {
+    if interface.take_strict("link/@state", "up or down", is_down)? == Some(true) {
         restrictions.push(Restriction::Disconnected);
     }
-    if interface.flag("port/@isolated")? == Some(true) {
+    if interface.take_bool("port/@isolated")? == Some(true) {
         restrictions.push(Restriction::Filter("port isolation".to_owned()));
     }
     // Open vSwitch, OVN and 802.1Qb* apply their own rules to a virtual port.
     for name in ["filterref", "virtualport"] {
-        restrictions
-            .extend(interface.peek_node(name).map(|node| Restriction::Filter(format!("{name} {}", node.report()))));
+        restrictions.extend(
+            interface.peek_node(name).map(|node| Restriction::Filter(format!("{name} {}", node.take_summary()))),
+        );
     }
     Ok(restrictions)
 }

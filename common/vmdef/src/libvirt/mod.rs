@@ -11,13 +11,13 @@ use crate::tree::Node;
 use crate::values;
 
 pub(crate) fn read(domain: &Node) -> Result<SourceVm> {
-    let name = domain.text("name").ok_or_else(|| Error::missing("a <name>"))?;
+    let name = domain.take_text("name").ok_or_else(|| Error::missing("a <name>"))?;
     let mut vm = SourceVm { name: name.to_owned(), ..SourceVm::default() };
     read_firmware(domain, &mut vm)?;
-    cpu(domain, &mut vm)?;
+    read_cpu(domain, &mut vm)?;
     read_memory(domain, &mut vm)?;
     read_smbios(domain, &mut vm);
-    clock(domain, &mut vm);
+    read_clock(domain, &mut vm);
     if is_windows(domain) {
         vm.os = OsKind::Windows;
     }
@@ -25,7 +25,7 @@ pub(crate) fn read(domain: &Node) -> Result<SourceVm> {
     if domain.peek_node("devices/panic").is_some() {
         vm.on_panic = domain.take("on_crash", panic_action).unwrap_or_default();
     } else if let Some(action) = domain.peek_node("on_crash") {
-        action.dismiss("no device reports a crash");
+        action.ignore("no device reports a crash");
     }
     if let Some(devices) = domain.child("devices") {
         vm.clipboard = shares_clipboard(devices);
@@ -34,9 +34,9 @@ pub(crate) fn read(domain: &Node) -> Result<SourceVm> {
     // libvirt rejects a domain that has both kinds of boot order. In that case the classes remain, and are reported.
     if !vm.has_boot_order() {
         let classes: Vec<_> = domain.children("os/boot").iter().filter_map(|it| it.take("@dev", boot_class)).collect();
-        vm.boot_by_class(&classes, 1);
+        vm.assign_boot_order(&classes, 1);
     }
-    vm.notices.extend(domain.unconsumed(&[irrelevant::SETTINGS]));
+    vm.notices.extend(domain.unconsumed_notices(&[irrelevant::SETTINGS]));
     Ok(vm)
 }
 
@@ -60,8 +60,8 @@ fn panic_action(action: &str) -> Option<OnPanic> {
 
 fn read_firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     let Some(os) = domain.child("os") else { return Ok(()) };
-    values::check_architecture(os.text("type/@arch"))?;
-    if let Some(kind) = os.text("type").filter(|kind| *kind != "hvm") {
+    values::check_architecture(os.take_text("type/@arch"))?;
+    if let Some(kind) = os.take_text("type").filter(|kind| *kind != "hvm") {
         return Err(Error::Unsupported(format!(
             "its OS type is {kind:?}: it is a container or a paravirtualized guest, and Quorate runs only full VMs \
              (hvm)"
@@ -73,28 +73,29 @@ fn read_firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     vm.virtio_transitional = os.take("type/@machine", parse_is_i440fx).unwrap_or(os.peek("type/@machine").is_none());
     let is_efi = |name: &str| ["bios", "efi"].contains(&name).then_some(name == "efi");
     let is_ovmf = |path: &str| ["ovmf", "edk2"].iter().any(|it| path.to_lowercase().contains(it)).then_some(());
-    let (declares_efi, ovmf_loader) = (os.strict("@firmware", "bios or efi", is_efi)?, os.take("loader", is_ovmf));
-    vm.uefi = os.take_if("loader/@type", "pflash") || declares_efi == Some(true) || ovmf_loader.is_some();
+    let (declares_efi, ovmf_loader) = (os.take_strict("@firmware", "bios or efi", is_efi)?, os.take("loader", is_ovmf));
+    vm.uefi = os.take_if_equal("loader/@type", "pflash") || declares_efi == Some(true) || ovmf_loader.is_some();
     let feature = |name: &str| {
         let node = os.peek_node("firmware")?.peek_all("feature").find(|it| it.peek("@name") == Some(name))?;
-        os.child("firmware").and(node.text("@name")).and(node.take("@enabled", values::boolean))
+        os.child("firmware").and(node.take_text("@name")).and(node.take("@enabled", values::boolean))
     };
     // `secure` only selects a firmware build that supports Secure Boot. Without keys, that build boots anything.
     let (is_secure_loader, is_secure_boot_enabled, has_keys) =
-        (os.flag("loader/@secure")?, feature("secure-boot"), feature("enrolled-keys"));
+        (os.take_bool("loader/@secure")?, feature("secure-boot"), feature("enrolled-keys"));
     vm.secure_boot = is_secure_boot_enabled.or(is_secure_loader).or(has_keys) == Some(true) && has_keys != Some(false);
     if vm.uefi
         && let Some(nvram) = os.child("nvram")
     {
-        let path = nvram.text("").or_else(|| nvram.text("source/@file")).or_else(|| nvram.text("source/@dev"));
-        let format = nvram.text("@format").unwrap_or("raw");
-        vm.uefi_variables = path.map(|path| Image::new(Location::of_path(path), Some(format)));
+        let path =
+            nvram.take_text("").or_else(|| nvram.take_text("source/@file")).or_else(|| nvram.take_text("source/@dev"));
+        let format = nvram.take_text("@format").unwrap_or("raw");
+        vm.uefi_variables = path.map(|path| Image::new(Location::from_path(path), Some(format)));
         // Only a name with `4M` is conclusive: OVMF_CODE.secboot.fd is a 2 MiB build on Debian, and 4 MiB on RHEL.
         let mut files = os.peek("loader").into_iter().chain(nvram.peek("@template"));
         vm.uefi_variables_may_be_2m = !files.any(|file| file.to_ascii_lowercase().contains("4m"));
     }
-    if let Some(kernel) = os.text("kernel") {
-        vm.notice(format!("its kernel {kernel}: use `quorate vm set NAME --firmware none --kernel PATH`"));
+    if let Some(kernel) = os.take_text("kernel") {
+        vm.add_notice(format!("its kernel {kernel}: use `quorate vm set NAME --firmware none --kernel PATH`"));
     }
     Ok(())
 }
@@ -109,19 +110,19 @@ fn shares_clipboard(devices: &Node) -> bool {
     })
 }
 
-fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
-    let max_vcpus = domain.count("vcpu")?.unwrap_or(1);
+fn read_cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let max_vcpus = domain.take_positive("vcpu")?.unwrap_or(1);
     let is_enabled = |vcpu: &&Node| vcpu.peek("@enabled") == Some("yes");
     let enabled =
         domain.peek_node("vcpus").map_or(0, |vcpus_node| vcpus_node.peek_all("vcpu").filter(is_enabled).count());
     let enabled = u32::try_from(enabled).ok().filter(|count| (1..=max_vcpus).contains(count));
-    vm.vcpus = domain.count("vcpu/@current")?.or(enabled).unwrap_or(max_vcpus);
+    vm.vcpus = domain.take_positive("vcpu/@current")?.or(enabled).unwrap_or(max_vcpus);
     if vm.vcpus < max_vcpus {
         vm.max_vcpus = max_vcpus;
     }
     let Some(cpu) = domain.child("cpu") else { return Ok(()) };
     if let Some(topology) = cpu.child("topology") {
-        let count_or_one = |name| topology.count(name).map(|count| count.unwrap_or(1));
+        let count_or_one = |name| topology.take_positive(name).map(|count| count.unwrap_or(1));
         let cores =
             count_or_one("@cores")?.saturating_mul(count_or_one("@dies")?).saturating_mul(count_or_one("@clusters")?);
         vm.cpu.topology =
@@ -131,7 +132,7 @@ fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         && let Some(vcpus) = vm.cpu.topology.and_then(|topology| topology.vcpus()).filter(|vcpus| *vcpus > 1)
     {
         vm.vcpus = vcpus;
-        vm.notice(format!("its <vcpu> is not specified: it is taken as the {vcpus} vCPUs of its topology"));
+        vm.add_notice(format!("its <vcpu> is not specified: it is taken as the {vcpus} vCPUs of its topology"));
     }
     let model = |mode: &str| match mode {
         "host-passthrough" | "maximum" => Some(CpuModel::Host),
@@ -139,19 +140,20 @@ fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         _ => None,
     };
     vm.cpu.model = cpu.take("@mode", model).unwrap_or_default();
-    if let Some(name) = cpu.text("model") {
+    if let Some(name) = cpu.take_text("model") {
         vm.notice_cpu_model(name);
     }
-    let flag = |it: &&Node| Some(format!("{} {}", it.text("@policy").unwrap_or("require"), it.text("@name")?));
+    let flag =
+        |it: &&Node| Some(format!("{} {}", it.take_text("@policy").unwrap_or("require"), it.take_text("@name")?));
     let flags: Vec<String> = cpu.children("feature").iter().filter_map(flag).collect();
     if !flags.is_empty() {
-        vm.notice(format!("its CPU features: {}", flags.join(", ")));
+        vm.add_notice(format!("its CPU features: {}", flags.join(", ")));
     }
     Ok(())
 }
 
 /// The size in bytes of a libvirt unit.
-fn unit(name: &str) -> Option<u64> {
+fn parse_size_unit(name: &str) -> Option<u64> {
     let name = name.to_ascii_lowercase();
     if ["b", "byte", "bytes"].contains(&name.as_str()) {
         return Some(1);
@@ -167,8 +169,8 @@ fn unit(name: &str) -> Option<u64> {
 
 /// The size at `path` of `node`, in bytes.
 fn size_bytes(node: &Node, path: &str) -> Result<Option<u64>> {
-    let unit = node.strict("@unit", "a unit of size", unit)?.unwrap_or(1 << 10);
-    node.strict(path, "a valid size", |amount| values::number::<u64>(amount)?.checked_mul(unit))
+    let unit = node.take_strict("@unit", "a unit of size", parse_size_unit)?.unwrap_or(1 << 10);
+    node.take_strict(path, "a valid size", |amount| values::number::<u64>(amount)?.checked_mul(unit))
 }
 
 fn read_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
@@ -178,10 +180,13 @@ fn read_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     };
     let (total, current) = (mib("memory")?, mib("currentMemory")?);
     vm.max_memory_mib = mib("maxMemory")?.unwrap_or(0);
-    let numa_total_mib = numa(domain, vm)?;
+    let numa_total_mib = read_numa(domain, vm)?;
     vm.memory_mib = total.or(numa_total_mib).or(current).ok_or_else(|| Error::missing("its <memory>"))?;
     if let Some(current) = current.filter(|current| *current < vm.memory_mib) {
-        vm.notice(format!("its balloon target (currentMemory) of {current} MiB: it gets all {} MiB", vm.memory_mib));
+        vm.add_notice(format!(
+            "its balloon target (currentMemory) of {current} MiB: it gets all {} MiB",
+            vm.memory_mib
+        ));
     }
     // Only the domains of oVirt have these.
     vm.guaranteed_memory_mib = domain.take("metadata/vm/minGuaranteedMemoryMb", values::number).unwrap_or(0);
@@ -190,14 +195,14 @@ fn read_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         let bytes = pages.child("page").map(|page| size_bytes(page, "@size")).transpose()?.flatten().unwrap_or(2 << 20);
         vm.pages = if bytes == 1 << 30 { MemoryPages::Gib1 } else { MemoryPages::Mib2 };
         if bytes != vm.pages.mib() << 20 {
-            vm.notice(format!("the size of its huge pages, {bytes} bytes: it gets pages of 2 MiB"));
+            vm.add_notice(format!("the size of its huge pages, {bytes} bytes: it gets pages of 2 MiB"));
         }
     }
     Ok(())
 }
 
 /// Reads the NUMA nodes and the CPU policy. Returns the total memory of the nodes in MiB, if there are any.
-fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
+fn read_numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
     let (mut sizes_mib, mut cpu_lists) = (Vec::new(), Vec::new());
     for cell in domain.peek_node("cpu/numa").into_iter().flat_map(|numa| numa.peek_all("cell")) {
         sizes_mib.push(size_bytes(cell, "@memory")?.unwrap_or(0).div_ceil(1 << 20));
@@ -208,9 +213,12 @@ fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
         vm.numa_nodes = sizes_mib.len().try_into().unwrap_or(u32::MAX);
     }
     if sizes_mib.windows(2).any(|pair| pair[0] != pair[1]) {
-        vm.notice("the different sizes of its NUMA nodes: vCPUs and memory are divided evenly");
+        vm.add_notice("the different sizes of its NUMA nodes: vCPUs and memory are divided evenly");
     } else if cpu_lists.len() > 1 && !are_divided_in_order(&cpu_lists, vm.vcpus) {
-        vm.notice(format!("the vCPUs of its NUMA nodes ({}): they are divided evenly, in order", cpu_lists.join("; ")));
+        vm.add_notice(format!(
+            "the vCPUs of its NUMA nodes ({}): they are divided evenly, in order",
+            cpu_lists.join("; ")
+        ));
     }
     // Only the domains of oVirt have a policy.
     let policy = |name: &str| match name {
@@ -221,7 +229,7 @@ fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
     };
     vm.cpu_policy = domain.take("metadata/vm/cpuPolicy", policy).unwrap_or_default();
     if vm.cpu_policy == CpuPolicy::Shared && domain.peek_node("cputune/vcpupin").is_some() {
-        vm.notice(
+        vm.add_notice(
             "the host CPUs of its vCPUs; for cores that the scheduler chooses, run `quorate vm set NAME --cpu-policy \
              dedicated`",
         );
@@ -254,10 +262,12 @@ fn read_smbios(domain: &Node, vm: &mut SourceVm) {
     let uuid = domain.take("uuid", values::uuid);
     vm.smbios.uuid = domain.take("hwuuid", values::uuid).or(uuid);
     // In the other modes the guest does not see <sysinfo>.
-    if !domain.take_if("os/smbios/@mode", "sysinfo") {
+    if !domain.take_if_equal("os/smbios/@mode", "sysinfo") {
         return;
     }
-    let Some(sysinfo) = domain.peek_all("sysinfo").find(|sysinfo| sysinfo.take_if("@type", "smbios")) else { return };
+    let Some(sysinfo) = domain.peek_all("sysinfo").find(|sysinfo| sysinfo.take_if_equal("@type", "smbios")) else {
+        return;
+    };
     for entry in sysinfo.child("system").into_iter().flat_map(|system| system.peek_all("entry")) {
         let field = match entry.peek("@name").unwrap_or_default() {
             "manufacturer" => &mut vm.smbios.manufacturer,
@@ -268,31 +278,31 @@ fn read_smbios(domain: &Node, vm: &mut SourceVm) {
             "family" => &mut vm.smbios.family,
             "uuid" => {
                 if let Some(uuid) = entry.take("", values::uuid) {
-                    vm.smbios.uuid = entry.text("@name").and(Some(uuid));
+                    vm.smbios.uuid = entry.take_text("@name").and(Some(uuid));
                 }
                 continue;
             }
             _ => continue,
         };
-        *field = entry.text("@name").and(entry.text("")).unwrap_or_default().to_owned();
+        *field = entry.take_text("@name").and(entry.take_text("")).unwrap_or_default().to_owned();
     }
 }
 
 /// Detects Windows by Hyper-V enlightenments or by libosinfo metadata, which `virt-install` writes.
 fn is_windows(domain: &Node) -> bool {
-    let os_id = domain.text("metadata/libosinfo/os/@id");
+    let os_id = domain.take_text("metadata/libosinfo/os/@id");
     domain.child("features/hyperv").is_some() || os_id.is_some_and(|id| id.contains("microsoft.com/win"))
 }
 
 /// Reads `<clock offset='variable' adjustment='3600' basis='utc'>`. The adjustment is in seconds and tracks the guest's
 /// changes.
-fn clock(domain: &Node, vm: &mut SourceVm) {
+fn read_clock(domain: &Node, vm: &mut SourceVm) {
     let Some(clock) = domain.child("clock") else { return };
-    if clock.take_if("@offset", "timezone") {
-        return vm.notice_time_zone(clock.text("@timezone").unwrap_or_default());
+    if clock.take_if_equal("@offset", "timezone") {
+        return vm.notice_time_zone(clock.take_text("@timezone").unwrap_or_default());
     }
-    vm.local_time = clock.take_if("@offset", "localtime")
-        || clock.take_if("@offset", "variable") && clock.take_if("@basis", "localtime");
+    vm.local_time = clock.take_if_equal("@offset", "localtime")
+        || clock.take_if_equal("@offset", "variable") && clock.take_if_equal("@basis", "localtime");
     let seconds = clock.take("@adjustment", values::number::<i32>).unwrap_or(0);
     vm.clock_offset_minutes = (f64::from(seconds) / 60.0).round() as i32;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::disks::{Catalog, unit};
+use super::disks::{Catalog, parse_size_unit};
 use super::{choose_system, normalize};
 use crate::Selection;
 use crate::error::Result;
@@ -23,7 +23,7 @@ pub struct DiskCapacity {
 
 impl DiskCapacity {
     /// Whether an intact disk can have this size.
-    pub fn allows(self, bytes: u64) -> bool {
+    pub fn matches_size(self, bytes: u64) -> bool {
         self.bytes.abs_diff(bytes) < if self.is_rounded { GIB } else { SECTOR_BYTES }
     }
 }
@@ -34,14 +34,14 @@ pub fn disk_capacities(text: &str, selection: &Selection) -> BTreeMap<String, Di
 }
 
 fn read(mut envelope: Node, selection: &Selection) -> Result<BTreeMap<String, DiskCapacity>> {
-    normalize::names(&mut envelope);
-    let envelope = envelope.within_limits("XML")?;
+    normalize::normalize_names(&mut envelope);
+    let envelope = envelope.enforce_limits("XML")?;
     let catalog = Catalog::new(&envelope, choose_system(&envelope, selection)?.0)?;
     let mut capacities = BTreeMap::new();
     for disk in catalog.disks.iter().copied().filter(|disk| disk.peek("@fileRef").is_some()) {
         let location = catalog.image(disk).map(|image| image.location);
-        if let (Ok(Location::File { name, .. }), Ok(bytes)) = (location, catalog.capacity(disk)) {
-            let is_in_gib = disk.peek("@capacityAllocationUnits").and_then(unit) == Some(GIB);
+        if let (Ok(Location::File { name, .. }), Ok(bytes)) = (location, catalog.capacity_bytes(disk)) {
+            let is_in_gib = disk.peek("@capacityAllocationUnits").and_then(parse_size_unit) == Some(GIB);
             let is_rounded = is_in_gib && disk.peek("@volume-format").is_some();
             capacities.insert(name, DiskCapacity { bytes, is_rounded });
         }

@@ -14,7 +14,7 @@ pub(super) struct Catalog<'a> {
 }
 
 /// The bytes in a programmatic unit (DSP0004), such as `byte * 2^20`, or in one of the older names.
-pub(super) fn unit(text: &str) -> Option<u64> {
+pub(super) fn parse_size_unit(text: &str) -> Option<u64> {
     let normalized: String = text.to_lowercase().split_whitespace().collect();
     let factor = |factor: &str| match factor {
         "byte" | "bytes" => Some(1),
@@ -48,17 +48,17 @@ impl<'a> Catalog<'a> {
     }
 
     /// Prepares one notice for each disk or file that no item refers to, unless another VM may use it.
-    pub(super) fn finish(&self, has_other_vms: bool) {
+    pub(super) fn mark_unused(&self, has_other_vms: bool) {
         for node in self.disks.iter().chain(&self.files).filter(|node| !node.is_entered()) {
             match has_other_vms {
-                true => node.dismiss("it belongs to another VM of the envelope"),
-                false => node.label(format!("a <{}> that no imported disk uses", node.name())),
+                true => node.ignore("it belongs to another VM of the envelope"),
+                false => node.set_label(format!("a <{}> that no imported disk uses", node.name())),
             }
         }
     }
 
     /// The disk that a `HostResource` such as `ovf:/disk/ID` refers to. oVirt writes the disk's file instead.
-    pub(super) fn disk(&self, resource: &str) -> Option<&'a Node> {
+    pub(super) fn find_disk(&self, resource: &str) -> Option<&'a Node> {
         let id = resource.split_once("disk/").map_or(resource, |(_, id)| id);
         let find_by_attribute = |path, value| self.disks.iter().copied().find(|disk| disk.peek(path) == Some(value));
         find_by_attribute("@diskId", id)
@@ -67,14 +67,14 @@ impl<'a> Catalog<'a> {
     }
 
     /// The file that a `fileRef`, or a `HostResource` such as `ovf:/file/ID`, refers to.
-    pub(super) fn file(&self, reference: &str) -> Result<Option<Location>> {
+    pub(super) fn find_file(&self, reference: &str) -> Result<Option<Location>> {
         let id = reference.split_once("/file/").map_or(reference, |(_, id)| id);
         let find_by_attribute = |path| self.files.iter().find(|file| file.peek(path) == Some(id));
         let Some(file) = find_by_attribute("@id").or_else(|| find_by_attribute("@href")) else { return Ok(None) };
-        let Some(name) = file.text("@id").and(file.text("@href")) else { return Ok(None) };
+        let Some(name) = file.take_text("@id").and(file.take_text("@href")) else { return Ok(None) };
         let is_gzip = |method: &str| ["", "identity", "gzip"].contains(&method).then_some(method == "gzip");
-        let gzip = file.strict("@compression", "gzip or identity", is_gzip)?.unwrap_or(false);
-        let chunked = file.text("@chunkSize").is_some();
+        let gzip = file.take_strict("@compression", "gzip or identity", is_gzip)?.unwrap_or(false);
+        let chunked = file.take_text("@chunkSize").is_some();
         Ok(Some(match name.contains("://") {
             true => Location::Other(name.to_owned()),
             false => Location::File { name: name.to_owned(), gzip, chunked },
@@ -82,28 +82,30 @@ impl<'a> Catalog<'a> {
     }
 
     /// The file of the base image, if the file of the disk `resource` holds only the changes to it.
-    pub(super) fn base_of(&self, resource: &str) -> Result<Option<Location>> {
-        let Some(disk) = self.disk(resource).filter(|disk| disk.peek("@fileRef").is_some()) else { return Ok(None) };
-        let parent = disk.peek("@parentRef").and_then(|parent| self.disk(parent));
+    pub(super) fn base_image_location(&self, resource: &str) -> Result<Option<Location>> {
+        let Some(disk) = self.find_disk(resource).filter(|disk| disk.peek("@fileRef").is_some()) else {
+            return Ok(None);
+        };
+        let parent = disk.peek("@parentRef").and_then(|parent| self.find_disk(parent));
         let Some(parent) = parent.filter(|parent| parent.peek("@fileRef").is_some()) else { return Ok(None) };
-        disk.text("@parentRef");
+        disk.take_text("@parentRef");
         Ok(Some(self.image(parent)?.location))
     }
 
     /// The data of a `<Disk>`. Without a file it is empty, or has the content of its parent.
     pub(super) fn image(&self, disk: &'a Node) -> Result<Image> {
-        let id = disk.text("@diskId").unwrap_or_default();
-        disk.label(format!("Disk {id}"));
-        let parent = disk.peek("@parentRef").and_then(|parent| self.disk(parent));
-        let (disk, reference) = match (disk.text("@fileRef"), parent) {
+        let id = disk.take_text("@diskId").unwrap_or_default();
+        disk.set_label(format!("Disk {id}"));
+        let parent = disk.peek("@parentRef").and_then(|parent| self.find_disk(parent));
+        let (disk, reference) = match (disk.take_text("@fileRef"), parent) {
             (Some(reference), _) => (disk, reference),
             (None, Some(parent)) if parent.peek("@fileRef").is_some() => {
-                disk.text("@parentRef").and(parent.text("@diskId"));
-                (parent, parent.text("@fileRef").unwrap_or_default())
+                disk.take_text("@parentRef").and(parent.take_text("@diskId"));
+                (parent, parent.take_text("@fileRef").unwrap_or_default())
             }
-            (None, _) => return Ok(Image::new(Location::Empty { bytes: self.capacity(disk)? }, None)),
+            (None, _) => return Ok(Image::new(Location::Empty { bytes: self.capacity_bytes(disk)? }, None)),
         };
-        let location = match self.file(reference)? {
+        let location = match self.find_file(reference)? {
             Some(location) => location,
             // oVirt puts the file name directly in `fileRef`.
             None if ["@disk-interface", "@vm_snapshot_id"].iter().any(|it| disk.peek_node(it).is_some()) => {
@@ -119,24 +121,25 @@ impl<'a> Catalog<'a> {
     }
 
     /// The capacity may be `${KEY}`, which refers to a property.
-    pub(super) fn capacity(&self, disk: &Node) -> Result<u64> {
+    pub(super) fn capacity_bytes(&self, disk: &Node) -> Result<u64> {
         let path =
             if disk.peek("@allocationUnits").is_some() { "@allocationUnits" } else { "@capacityAllocationUnits" };
-        let unit = disk.strict(path, "a unit of size", unit)?.unwrap_or(1);
-        let property = |key: &str| self.scopes.iter().find_map(|scope| property(scope, key));
+        let unit = disk.take_strict(path, "a unit of size", parse_size_unit)?.unwrap_or(1);
+        let property = |key: &str| self.scopes.iter().find_map(|scope| find_property(scope, key));
         let bytes = |text: &str| {
             let amount = text.strip_prefix("${").and_then(|key| property(key.strip_suffix('}')?)).unwrap_or(text);
             values::number::<u64>(amount)?.checked_mul(unit).filter(|bytes| (1..1 << 63).contains(bytes))
         };
-        disk.strict("@capacity", "a size", bytes)?.ok_or_else(|| Error::missing("the file or the capacity of a disk"))
+        disk.take_strict("@capacity", "a size", bytes)?
+            .ok_or_else(|| Error::missing("the file or the capacity of a disk"))
     }
 }
 
 /// The value of a property of `scope`, or of a collection in it.
-fn property<'a>(scope: &'a Node, key: &str) -> Option<&'a str> {
+fn find_property<'a>(scope: &'a Node, key: &str) -> Option<&'a str> {
     scope.peek_children().find_map(|node| match node.name() {
         "Property" if node.peek("@key") == Some(key) => node.peek("@value"),
-        "ProductSection" | "VirtualSystemCollection" => property(node, key),
+        "ProductSection" | "VirtualSystemCollection" => find_property(node, key),
         _ => None,
     })
 }

@@ -18,21 +18,23 @@ use crate::model::SourceVm;
 use crate::tree::Node;
 use crate::{Selection, values, vmware};
 
+const CIM_WINDOWS_OS_TYPES: [u32; 13] = [58, 67, 69, 70, 71, 72, 73, 74, 75, 76, 77, 103, 105];
+
 pub(crate) fn read(mut envelope: Node, selection: &Selection) -> Result<SourceVm> {
     let mut vm = SourceVm::default();
-    normalize::names(&mut envelope);
+    normalize::normalize_names(&mut envelope);
     // Some values have become names.
-    let mut envelope = envelope.within_limits("XML")?;
-    let configuration = configuration(&envelope, selection, &mut vm)?;
+    let mut envelope = envelope.enforce_limits("XML")?;
+    let configuration = select_configuration(&envelope, selection, &mut vm)?;
     normalize::apply_configuration(&mut envelope, configuration.as_deref());
     let (system, is_only_vm) = choose_system(&envelope, selection)?;
-    system.label("");
-    vm.name = name(system).ok_or_else(|| Error::missing("the name of its virtual system"))?.to_owned();
-    system.text("Name");
+    system.set_label("");
+    vm.name = system_name(system).ok_or_else(|| Error::missing("the name of its virtual system"))?.to_owned();
+    system.take_text("Name");
     let section = system.child("VirtualHardwareSection").ok_or_else(|| Error::missing("a VirtualHardwareSection"))?;
-    section.label("");
+    section.set_label("");
     read_operating_system(system, &mut vm)?;
-    let is_ovirt = ovirt::recognizes(&envelope, system);
+    let is_ovirt = ovirt::matches_format(&envelope, system);
     if is_ovirt {
         ovirt::read_settings(system, &mut vm);
     }
@@ -46,27 +48,29 @@ pub(crate) fn read(mut envelope: Node, selection: &Selection) -> Result<SourceVm
         virtualbox::read(machine, &catalog, &mut vm)?;
     }
     if let Some(section) = system.peek_node("DefinitionSection") {
-        section.dismiss("reported without its content, which may have passwords");
-        vm.notice("its other Quorate settings, UEFI variables and TPM state; --upload without --bios restores them");
+        section.ignore("reported without its content, which may have passwords");
+        vm.add_notice(
+            "its other Quorate settings, UEFI variables and TPM state; --upload without --bios restores them",
+        );
     }
     report_properties(&envelope, &mut vm);
-    catalog.finish(!is_only_vm);
-    vm.notices.extend(envelope.unconsumed(&[irrelevant::STANDARD, irrelevant::VIRTUALBOX, irrelevant::OVIRT]));
+    catalog.mark_unused(!is_only_vm);
+    vm.notices.extend(envelope.unconsumed_notices(&[irrelevant::STANDARD, irrelevant::VIRTUALBOX, irrelevant::OVIRT]));
     Ok(vm)
 }
 
-fn name(system: &Node) -> Option<&str> {
+fn system_name(system: &Node) -> Option<&str> {
     system.peek("Name").or_else(|| system.peek("@id"))
 }
 
 /// Chooses the deployment option.
-fn configuration(envelope: &Node, selection: &Selection, vm: &mut SourceVm) -> Result<Option<String>> {
+fn select_configuration(envelope: &Node, selection: &Selection, vm: &mut SourceVm) -> Result<Option<String>> {
     let options = envelope.children("DeploymentOptionSection/Configuration");
-    let ids: Vec<&str> = options.iter().map(|option| option.text("@id").unwrap_or_default()).collect();
+    let ids: Vec<&str> = options.iter().map(|option| option.take_text("@id").unwrap_or_default()).collect();
     let defaults: Vec<_> = options.iter().map(|option| option.take("@default", values::boolean)).collect();
     let chosen = selection.choose_configuration(&ids, defaults.iter().position(|it| *it == Some(true)).unwrap_or(0))?;
     if let Some(chosen) = chosen.filter(|_| ids.len() > 1 && selection.configuration.is_none()) {
-        vm.notice(format!(
+        vm.add_notice(format!(
             "its other deployment options: it gets {chosen:?} of {ids:?}; choose another with `--configuration ID`"
         ));
     }
@@ -89,9 +93,10 @@ fn choose_system<'a>(envelope: &'a Node, selection: &Selection) -> Result<(&'a N
     if systems.is_empty() {
         return Err(Error::missing("a VirtualSystem"));
     }
-    let names: Vec<_> = systems.iter().map(|it| [name(it), it.peek("@id")].map(Option::unwrap_or_default)).collect();
+    let names: Vec<_> =
+        systems.iter().map(|it| [system_name(it), it.peek("@id")].map(Option::unwrap_or_default)).collect();
     let system = systems.remove(selection.choose_vm(&names)?);
-    systems.iter().for_each(|other| other.dismiss("the user has chosen another VM"));
+    systems.iter().for_each(|other| other.ignore("the user has chosen another VM"));
     Ok((system, systems.is_empty()))
 }
 
@@ -99,8 +104,8 @@ fn choose_system<'a>(envelope: &'a Node, selection: &Selection) -> Result<(&'a N
 /// `<Description>windows_2022`.
 fn read_operating_system(system: &Node, vm: &mut SourceVm) -> Result<()> {
     let Some(section) = system.child("OperatingSystemSection") else { return Ok(()) };
-    let (guest_id, vbox_type) = (section.text("@osType"), section.text("OSType"));
-    let description = section.text("Description").unwrap_or_default().to_lowercase();
+    let (guest_id, vbox_type) = (section.take_text("@osType"), section.take_text("OSType"));
+    let description = section.take_text("Description").unwrap_or_default().to_lowercase();
     if guest_id.is_some_and(vmware::is_arm) || vbox_type.is_some_and(|it| it.contains("_arm")) {
         return Err(Error::Architecture("arm".to_owned()));
     }
@@ -108,7 +113,8 @@ fn read_operating_system(system: &Node, vm: &mut SourceVm) -> Result<()> {
         return Err(Error::Architecture(name.to_owned()));
     }
     // The Windows versions in CIM_OperatingSystem.OSType.
-    let is_windows_id = matches!(section.peek("@id").and_then(values::number), Some(58u32 | 67 | 69..=77 | 103 | 105));
+    let is_windows_id =
+        section.peek("@id").and_then(values::number::<u32>).is_some_and(|id| CIM_WINDOWS_OS_TYPES.contains(&id));
     let is_windows = match guest_id.or(vbox_type) {
         Some(id) => vmware::is_windows(id),
         None => description.contains("windows") || description.is_empty() && is_windows_id,
@@ -122,9 +128,9 @@ fn read_operating_system(system: &Node, vm: &mut SourceVm) -> Result<()> {
 
 fn read_vmware_settings(section: &Node, vm: &mut SourceVm) -> Result<()> {
     let is_efi = |name: &str| ["bios", "efi"].iter().position(|it| it.eq_ignore_ascii_case(name)).map(|it| it == 1);
-    vm.uefi |= section.strict("config:firmware", "bios or efi", is_efi)?.unwrap_or(false);
+    vm.uefi |= section.take_strict("config:firmware", "bios or efi", is_efi)?.unwrap_or(false);
     for key in ["config:bootOptions.efiSecureBootEnabled", "config:uefi.secureBoot.enabled"] {
-        vm.secure_boot |= section.flag(key)?.unwrap_or(false);
+        vm.secure_boot |= section.take_bool(key)?.unwrap_or(false);
     }
     if let Some(uuid) = section.take("config:uuid", values::uuid) {
         let types = section.peek("System/VirtualSystemType").unwrap_or_default().split([' ', ',']);
@@ -141,9 +147,9 @@ fn report_properties(parent: &Node, vm: &mut SourceVm) {
             "VirtualSystem" | "VirtualSystemCollection" => report_properties(node, vm),
             "ProductSection" => {
                 let keys: Vec<_> = node.peek_all("Property").map(|it| it.peek("@key").unwrap_or("?")).collect();
-                node.peek_all("Property").for_each(|property| property.dismiss("reported below"));
+                node.peek_all("Property").for_each(|property| property.ignore("reported below"));
                 if !keys.is_empty() {
-                    vm.notice(format!("its OVF properties, which the guest will not receive: {}", keys.join(", ")));
+                    vm.add_notice(format!("its OVF properties, which the guest will not receive: {}", keys.join(", ")));
                 }
             }
             _ => {}

@@ -7,7 +7,7 @@ use crate::tree::Node;
 
 /// Gives the elements of OVF 0.9, which oVirt still writes, and of OVF 2 their names from OVF 1, and turns VMware's
 /// `<Config key="K" value="V"/>` into a node `config:K` with the value `V`.
-pub(super) fn names(parent: &mut Node) {
+pub(super) fn normalize_names(parent: &mut Node) {
     for node in parent.children_mut() {
         match (node.name(), node.peek("@type"), node.peek("@key")) {
             ("Section" | "Content", Some(kind), _) => {
@@ -26,7 +26,7 @@ pub(super) fn names(parent: &mut Node) {
             }
             _ => {}
         }
-        names(node);
+        normalize_names(node);
     }
     // VMware repeats some settings of `Config` in `ExtraConfig`.
     let mut seen = BTreeSet::new();

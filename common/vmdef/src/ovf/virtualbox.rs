@@ -18,16 +18,16 @@ const ATTACHMENTS: [&str; 5] =
     ["BridgedInterface", "HostOnlyInterface", "HostOnlyNetwork", "InternalNetwork", "NATNetwork"];
 
 pub(super) fn read(machine: &Node, catalog: &Catalog<'_>, vm: &mut SourceVm) -> Result<()> {
-    machine.label("VirtualBox");
+    machine.set_label("VirtualBox");
     let Some(hardware) = machine.child("Hardware") else { return Ok(()) };
     let is_efi = |kind: &str| ["BIOS", "EFI", "EFI32", "EFI64", "EFIDUAL"].contains(&kind).then_some(kind != "BIOS");
-    vm.uefi |= hardware.strict("Firmware/@type", "BIOS or EFI", is_efi)?.unwrap_or(false);
+    vm.uefi |= hardware.take_strict("Firmware/@type", "BIOS or EFI", is_efi)?.unwrap_or(false);
     if hardware.peek("Firmware/@type") == Some("EFI32") {
-        vm.notice("its 32-bit UEFI firmware: it gets 64-bit firmware");
+        vm.add_notice("its 32-bit UEFI firmware: it gets 64-bit firmware");
     }
-    vm.tpm |= hardware.take_if("TrustedPlatformModule/@type", "v2_0");
+    vm.tpm |= hardware.take_if_equal("TrustedPlatformModule/@type", "v2_0");
     // VirtualBox omits the element at its default, which is local time for every system.
-    let clock = hardware.text("RTC/@localOrUTC").or_else(|| hardware.text("Platform/RTC/@localOrUTC"));
+    let clock = hardware.take_text("RTC/@localOrUTC").or_else(|| hardware.take_text("Platform/RTC/@localOrUTC"));
     vm.local_time = clock != Some("UTC");
     read_smbios_uuid(machine, hardware, vm)?;
     read_adapters(machine, hardware, vm)?;
@@ -41,7 +41,7 @@ pub(super) fn read(machine: &Node, catalog: &Catalog<'_>, vm: &mut SourceVm) -> 
             "None" | "Floppy" => Some(None),
             _ => None,
         };
-        boot_entries.extend(entry.count("@position")?.zip(entry.take("@device", class).flatten()));
+        boot_entries.extend(entry.take_positive("@position")?.zip(entry.take("@device", class).flatten()));
     }
     boot_entries.sort_by_key(|(position, _)| *position);
     let mut classes: Vec<_> = boot_entries.into_iter().map(|(_, class)| class).collect();
@@ -52,9 +52,11 @@ pub(super) fn read(machine: &Node, catalog: &Catalog<'_>, vm: &mut SourceVm) -> 
         classes = vec![BootClass::Cdrom, BootClass::Disk];
     }
     if let Some(id) = vm.disks.first().filter(|disk| unbootable.contains(&disk.image)).map(|disk| disk.id.clone()) {
-        vm.notice(format!("Bootable=false on the controller of disk {id}: no other disk is bootable, so it may boot"));
+        vm.add_notice(format!(
+            "Bootable=false on the controller of disk {id}: no other disk is bootable, so it may boot"
+        ));
     }
-    vm.boot_by_class(&classes, 1);
+    vm.assign_boot_order(&classes, 1);
     vm.restore_disk_order(&original_disk_ids);
     Ok(())
 }
@@ -79,14 +81,16 @@ fn unbootable_images(machine: &Node, hardware: &Node, catalog: &Catalog<'_>) -> 
 fn read_smbios_uuid(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
     let machine_uuid = machine.take("@uuid", values::uuid);
     let [bios_flag, firmware_flag] =
-        ["BIOS", "Firmware"].map(|parent| hardware.flag(&format!("{parent}/SmbiosUuidLittleEndian/@enabled")));
+        ["BIOS", "Firmware"].map(|parent| hardware.take_bool(&format!("{parent}/SmbiosUuidLittleEndian/@enabled")));
     let is_swapped = bios_flag?.or(firmware_flag?).unwrap_or(false) != (vm.os == OsKind::Windows);
     let uuid = hardware.take("@uuid", values::uuid).or(machine_uuid);
     vm.smbios.uuid = uuid.map(|uuid| if is_swapped { Uuid::from_bytes_le(uuid.into_bytes()) } else { uuid });
     if let Some((file_uuid, guest_uuid)) =
         uuid.zip(vm.smbios.uuid).filter(|(file_uuid, guest_uuid)| file_uuid != guest_uuid)
     {
-        vm.notice(format!("the byte order of its SMBIOS UUID {file_uuid}: it gets {guest_uuid}, as the guest read it"));
+        vm.add_notice(format!(
+            "the byte order of its SMBIOS UUID {file_uuid}: it gets {guest_uuid}, as the guest read it"
+        ));
     }
     Ok(())
 }
@@ -102,19 +106,19 @@ fn read_adapters(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<(
         minor_version.is_none_or(|minor_version| minor_version >= CABLE_CONNECTED_MINOR_VERSION);
     let (enabled, disabled): (Vec<&Node>, Vec<&Node>) =
         network.peek_all("Adapter").partition(|adapter| adapter.peek("@enabled") == Some("true"));
-    disabled.iter().for_each(|adapter| adapter.dismiss("the VM does not have the NIC"));
+    disabled.iter().for_each(|adapter| adapter.ignore("the VM does not have the NIC"));
     for (adapter, nic) in enabled.into_iter().zip(&mut vm.nics) {
-        adapter.label(format!("NIC {}", nic.id));
-        adapter.text("@enabled");
+        adapter.set_label(format!("NIC {}", nic.id));
+        adapter.take_text("@enabled");
         nic.mac = adapter.take("@MACAddress", values::mac).or(nic.mac);
-        if adapter.text("@type") == Some("virtio") {
+        if adapter.take_text("@type") == Some("virtio") {
             nic.emulated_model = None;
         }
         // The item has only the attachment type as its network.
-        if let Some(name) = ATTACHMENTS.into_iter().find_map(|kind| adapter.text(&format!("{kind}/@name"))) {
-            nic.managed_by = Some(std::mem::replace(&mut nic.network, name.to_owned()));
+        if let Some(name) = ATTACHMENTS.into_iter().find_map(|kind| adapter.take_text(&format!("{kind}/@name"))) {
+            nic.alternative_network_name = Some(std::mem::replace(&mut nic.network, name.to_owned()));
         }
-        if !adapter.flag("@cable")?.unwrap_or(is_connected_by_default) {
+        if !adapter.take_bool("@cable")?.unwrap_or(is_connected_by_default) {
             nic.restrictions.push(Restriction::Disconnected);
         }
     }

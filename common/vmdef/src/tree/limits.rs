@@ -26,7 +26,7 @@ fn limit_message(limit: usize, what: &str) -> String {
 
 impl Node {
     /// Every parser passes its root through this.
-    pub(crate) fn within_limits(self, format: &'static str) -> Result<Node> {
+    pub(crate) fn enforce_limits(self, format: &'static str) -> Result<Node> {
         self.check_limits(0, &mut 0).map_err(|cause| Error::Syntax { format, cause })?;
         Ok(self)
     }

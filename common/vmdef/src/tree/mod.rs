@@ -7,7 +7,7 @@
 //! - [`Node::child`] and [`Node::children`] consume the existence of a node, but not its value or its children;
 //! - [`Node::take`] and the methods built on it consume a value, and only if the reader understands that value.
 //!
-//! [`Node::unconsumed`] then describes everything else, except for the matches of a table of [`Irrelevant`] settings.
+//! [`Node::unconsumed_notices`] then describes everything else, except for the matches of a table of [`IgnoreRule`] settings.
 
 mod limits;
 mod parse;
@@ -19,7 +19,7 @@ use std::cell::{Cell, OnceCell};
 pub(crate) use limits::MAX_CHILDREN;
 use limits::MAX_VALUE_BYTES;
 pub(crate) use parse::{xml, yaml};
-pub(crate) use pattern::Irrelevant;
+pub(crate) use pattern::IgnoreRule;
 
 use crate::error::{Error, Result};
 use crate::values;
@@ -43,7 +43,7 @@ pub(crate) struct Node {
     children: Vec<Node>,
     state: Cell<VisitState>,
     /// Replaces the node's path in notices.
-    label: OnceCell<String>,
+    set_label: OnceCell<String>,
 }
 
 fn segments(path: &str) -> impl Iterator<Item = &str> {
@@ -56,7 +56,7 @@ impl Node {
     }
 
     /// The root of a key-value file. If a key repeats, the last value counts, and the others are left unconsumed.
-    pub(crate) fn of_settings(mut settings: Vec<Node>) -> Node {
+    pub(crate) fn from_settings(mut settings: Vec<Node>) -> Node {
         let mut seen = std::collections::BTreeSet::new();
         for setting in settings.iter_mut().rev().filter(|setting| !seen.insert(setting.name.clone())) {
             setting.name = format!("overridden {}", setting.name);
@@ -77,8 +77,8 @@ impl Node {
         &mut self.children
     }
 
-    pub(crate) fn label(&self, label: impl Into<String>) {
-        self.label.get_or_init(|| report::shorten(&label.into()));
+    pub(crate) fn set_label(&self, label: impl Into<String>) {
+        self.set_label.get_or_init(|| report::shorten(&label.into()));
     }
 
     fn mark(&self, state: VisitState) {
@@ -141,23 +141,23 @@ impl Node {
     }
 
     /// Consumes the value at `path` if it is `expected`.
-    pub(crate) fn take_if(&self, path: &str, expected: &str) -> bool {
+    pub(crate) fn take_if_equal(&self, path: &str, expected: &str) -> bool {
         self.take(path, |value| value.eq_ignore_ascii_case(expected).then_some(())).is_some()
     }
 
     /// Consumes any value at `path`, and returns it unless it is empty.
-    pub(crate) fn text(&self, path: &str) -> Option<&str> {
+    pub(crate) fn take_text(&self, path: &str) -> Option<&str> {
         self.take(path, Some).filter(|value| !value.is_empty())
     }
 
-    /// Like [`Node::text`], for a value of any length that is read only once.
-    pub(crate) fn long_text(&self, path: &str) -> Option<&str> {
+    /// Like [`Node::take_text`], for a value of any length that is read only once.
+    pub(crate) fn take_long_text(&self, path: &str) -> Option<&str> {
         self.child(path)?.mark(VisitState::ValueRead);
         self.peek_long(path)
     }
 
     /// Like [`Node::take`], for settings that are too important to skip: a value that `parse` rejects is an error.
-    pub(crate) fn strict<'a, T>(
+    pub(crate) fn take_strict<'a, T>(
         &'a self,
         path: &str,
         expected: &'static str,
@@ -165,23 +165,23 @@ impl Node {
     ) -> Result<Option<T>> {
         let Some(node) = self.peek_node(path) else { return Ok(None) };
         self.take(path, parse).map(Some).ok_or_else(|| {
-            let owner = self.label.get().unwrap_or(&self.name);
+            let owner = self.set_label.get().unwrap_or(&self.name);
             let setting = format!("{owner} {path}").trim().to_owned();
             Error::Invalid { setting, value: node.value.chars().take(MAX_QUOTED_CHARS).collect(), expected }
         })
     }
 
-    pub(crate) fn flag(&self, path: &str) -> Result<Option<bool>> {
-        self.strict(path, "a Boolean value", values::boolean)
+    pub(crate) fn take_bool(&self, path: &str) -> Result<Option<bool>> {
+        self.take_strict(path, "a Boolean value", values::boolean)
     }
 
-    pub(crate) fn count(&self, path: &str) -> Result<Option<u32>> {
-        self.strict(path, "a number above 0", values::positive)
+    pub(crate) fn take_positive(&self, path: &str) -> Result<Option<u32>> {
+        self.take_strict(path, "a number above 0", values::positive)
     }
 
     /// Accounts for a whole subtree whose relevance depends on other settings, which a table cannot express. The
     /// reason is for the reader of the code.
-    pub(crate) fn dismiss(&self, _reason: &'static str) {
+    pub(crate) fn ignore(&self, _reason: &'static str) {
         self.mark(VisitState::Finished);
     }
 }

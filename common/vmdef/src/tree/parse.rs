@@ -19,7 +19,7 @@ pub(crate) fn xml(text: &str) -> Result<Node> {
     let document =
         roxmltree::Document::parse_with_options(text, options).map_err(|error| syntax_error(error.to_string()))?;
     let root = convert_element(document.root_element(), 0);
-    root.ok_or_else(|| syntax_error(format!("it has more than {MAX_DEPTH} levels")))?.within_limits("XML")
+    root.ok_or_else(|| syntax_error(format!("it has more than {MAX_DEPTH} levels")))?.enforce_limits("XML")
 }
 
 fn convert_element(source: roxmltree::Node<'_, '_>, depth: usize) -> Option<Node> {
@@ -37,21 +37,25 @@ fn convert_element(source: roxmltree::Node<'_, '_>, depth: usize) -> Option<Node
 pub(crate) fn yaml(text: &str) -> Result<Vec<Node>> {
     let documents =
         crate::yaml::documents(text).map_err(|error| Error::Syntax { format: "YAML", cause: error.to_string() })?;
-    let documents = documents.iter().flat_map(|document| nodes("", document)).collect();
-    Ok(Node::new("", "", documents).within_limits("YAML")?.children)
+    let documents = documents.iter().flat_map(|document| convert_yaml_value("", document)).collect();
+    Ok(Node::new("", "", documents).enforce_limits("YAML")?.children)
 }
 
-fn nodes(name: &str, value: &Value) -> Vec<Node> {
+fn convert_yaml_value(name: &str, value: &Value) -> Vec<Node> {
     match value {
         // Kubernetes treats null like an absent key.
         Value::Null => Vec::new(),
         // The name is rejected later, and must not be copied for each item of a list first.
         _ if name.len() > MAX_NAME_BYTES => vec![Node::new(name, "", Vec::new())],
-        Value::Sequence(items) => items.iter().flat_map(|item| nodes(name, item)).collect(),
+        Value::Sequence(items) => items.iter().flat_map(|item| convert_yaml_value(name, item)).collect(),
         Value::Mapping(entries) => {
-            vec![Node::new(name, "", entries.iter().flat_map(|(key, value)| nodes(&scalar_text(key), value)).collect())]
+            vec![Node::new(
+                name,
+                "",
+                entries.iter().flat_map(|(key, value)| convert_yaml_value(&scalar_text(key), value)).collect(),
+            )]
         }
-        Value::Tagged(tagged) => nodes(name, &tagged.value),
+        Value::Tagged(tagged) => convert_yaml_value(name, &tagged.value),
         Value::Bool(_) | Value::Number(_) | Value::String(_) => vec![Node::new(name, &scalar_text(value), Vec::new())],
     }
 }

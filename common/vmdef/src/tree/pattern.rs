@@ -14,7 +14,7 @@ use super::Node;
 ///
 /// In names and values, `*` matches any text and `#` a number, and case is ignored. A pattern also accounts for the
 /// existence of the nodes that it passes through, but not for their other children.
-pub(crate) struct Irrelevant {
+pub(crate) struct IgnoreRule {
     /// Documents the entry. No message shows it.
     #[expect(dead_code)]
     pub(crate) reason: &'static str,
@@ -44,7 +44,7 @@ struct Pattern {
 pub(super) struct Patterns(Vec<Pattern>);
 
 impl Patterns {
-    pub(super) fn new(tables: &[&[Irrelevant]]) -> Patterns {
+    pub(super) fn new(tables: &[&[IgnoreRule]]) -> Patterns {
         let texts = tables.iter().copied().flatten().flat_map(|entry| entry.patterns.split_whitespace());
         let pattern = |text: &'static str| Pattern {
             is_anchored: !text.starts_with("**/"),

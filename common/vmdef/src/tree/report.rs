@@ -1,6 +1,6 @@
 //! Describes the nodes that no reader has consumed.
 
-use super::pattern::{Irrelevant, Match, Patterns};
+use super::pattern::{IgnoreRule, Match, Patterns};
 use super::{Node, VisitState};
 
 const MAX_DETAIL_CHARS: usize = 160;
@@ -20,8 +20,8 @@ const SECRET_WORDS: [&str; 10] = [
 
 impl Node {
     /// One notice for each unconsumed subtree or value that `irrelevant` does not list.
-    pub(crate) fn unconsumed(&self, irrelevant: &[&[Irrelevant]]) -> Vec<String> {
-        let mut walk = Walk { patterns: Patterns::new(irrelevant), path: Vec::new(), notices: Vec::new() };
+    pub(crate) fn unconsumed_notices(&self, irrelevant: &[&[IgnoreRule]]) -> Vec<String> {
+        let mut walk = NoticeCollector { patterns: Patterns::new(irrelevant), path: Vec::new(), notices: Vec::new() };
         if !self.value.is_empty() && self.state.get() < VisitState::ValueRead {
             walk.notices.push(format!("{}: {}", self.name, shorten(&self.value)));
         }
@@ -30,20 +30,21 @@ impl Node {
     }
 
     /// Consumes the subtree and returns its values, for a notice that the reader words itself.
-    pub(crate) fn report(&self) -> String {
-        let details = Walk { patterns: Patterns::new(&[]), path: vec![self], notices: Vec::new() }.details(self);
+    pub(crate) fn take_summary(&self) -> String {
+        let details =
+            NoticeCollector { patterns: Patterns::new(&[]), path: vec![self], notices: Vec::new() }.details(self);
         self.mark(VisitState::Finished);
         details
     }
 }
 
-struct Walk<'a> {
+struct NoticeCollector<'a> {
     patterns: Patterns,
     path: Vec<&'a Node>,
     notices: Vec<String>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> NoticeCollector<'a> {
     fn visit_children(&mut self, parent: &'a Node) {
         for node in parent.peek_children() {
             self.path.push(node);
@@ -59,7 +60,7 @@ impl<'a> Walk<'a> {
                 Match::Subtree => return,
                 Match::Value => VisitState::ValueRead,
                 // A reader labels a device that it does not import, to get one notice for all of it.
-                Match::Container if node.label.get().is_none() => state.max(VisitState::Entered),
+                Match::Container if node.set_label.get().is_none() => state.max(VisitState::Entered),
                 Match::Container | Match::None => state,
             },
         };
@@ -68,15 +69,15 @@ impl<'a> Walk<'a> {
             return self.add_notice(&details);
         }
         if state == VisitState::Entered && !node.value.is_empty() {
-            self.add_notice(&shorten(self.value(node)));
+            self.add_notice(&shorten(self.redacted_value(node)));
         }
         self.visit_children(node);
     }
 
     /// Names the current node by its path from the nearest labeled ancestor.
     fn add_notice(&mut self, details: &str) {
-        let labeled_index = self.path.iter().rposition(|node| node.label.get().is_some());
-        let label = labeled_index.and_then(|index| self.path[index].label.get()).map_or("", String::as_str);
+        let labeled_index = self.path.iter().rposition(|node| node.set_label.get().is_some());
+        let label = labeled_index.and_then(|index| self.path[index].set_label.get()).map_or("", String::as_str);
         let path_after_label = &self.path[labeled_index.map_or(0, |index| index + 1)..];
         let names: Vec<&str> = path_after_label.iter().map(|node| node.name.trim_start_matches('@')).collect();
         let subject = format!("{label} {}", shorten(&names.join("/")));
@@ -84,29 +85,29 @@ impl<'a> Walk<'a> {
         self.notices.push(format!("{}{separator}{details}", subject.trim()));
     }
 
-    fn value(&self, node: &'a Node) -> &'a str {
+    fn redacted_value(&self, node: &'a Node) -> &'a str {
         let is_secret = |node: &&Node| SECRET_WORDS.iter().any(|word| node.name.to_lowercase().contains(word));
         if self.path.iter().any(is_secret) && !node.value.is_empty() { "(hidden)" } else { &node.value }
     }
 
     /// The value of the current node, and those of its relevant descendants.
     fn details(&mut self, node: &'a Node) -> String {
-        let mut parts = vec![self.value(node).to_owned()];
-        self.collect(node, "", &mut parts);
+        let mut parts = vec![self.redacted_value(node).to_owned()];
+        self.collect_details(node, "", &mut parts);
         shorten(&parts.join(" "))
     }
 
-    fn collect(&mut self, parent: &'a Node, prefix: &str, parts: &mut Vec<String>) {
+    fn collect_details(&mut self, parent: &'a Node, prefix: &str, parts: &mut Vec<String>) {
         for node in parent.peek_children() {
             self.path.push(node);
             if self.patterns.classify(&self.path) != Match::Subtree {
                 let name = format!("{prefix}{}", node.name.trim_start_matches('@'));
-                match (self.value(node), node.children.is_empty()) {
+                match (self.redacted_value(node), node.children.is_empty()) {
                     ("", true) => parts.push(name.clone()),
                     ("", false) => {}
                     (value, _) => parts.push(format!("{name}={value}")),
                 }
-                self.collect(node, &format!("{name}."), parts);
+                self.collect_details(node, &format!("{name}."), parts);
             }
             self.path.pop();
         }

@@ -9,7 +9,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteResponse,
 };
 use serde::de::DeserializeOwned;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::codec;
 
 use super::*;
@@ -55,8 +55,8 @@ fn vote_request(leadership_transfer_from: Option<Vote>) -> VoteRequest<TypeConfi
 
 #[test]
 fn votes_keep_their_encoding() {
-    assert_encoding(VoteMessage::of(vote_request(None)), &[CANDIDATE, SOME, LOG_ID, &[0]]);
-    assert_encoding(VoteMessage::of(vote_request(Some(leader()))), &[CANDIDATE, SOME, LOG_ID, &[1]]);
+    assert_encoding(VoteMessage::from_request(vote_request(None)), &[CANDIDATE, SOME, LOG_ID, &[0]]);
+    assert_encoding(VoteMessage::from_request(vote_request(Some(leader()))), &[CANDIDATE, SOME, LOG_ID, &[1]]);
     let response = |last_log_id, is_granted| VoteResponse::<TypeConfig>::new(candidate(), last_log_id, is_granted);
     assert_encoding(response(Some(log_id()), false), &[CANDIDATE, &[0], SOME, LOG_ID]);
     assert_encoding(response(None, true), &[CANDIDATE, &[1], NONE]);
@@ -64,7 +64,8 @@ fn votes_keep_their_encoding() {
 
 #[test]
 fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
-    let received = |from, voter_vote| VoteMessage::of(vote_request(from)).into_request::<TokioRuntime>(voter_vote);
+    let received =
+        |from, voter_vote| VoteMessage::from_request(vote_request(from)).into_request::<TokioRuntime>(voter_vote);
     assert_eq!(received(Some(leader()), leader()), vote_request(Some(leader())));
     assert_eq!(received(None, leader()), vote_request(None));
     for other in [Vote::new_committed(2, 7), Vote::new_committed(4, 9), Vote::new(3, 9)] {
@@ -86,7 +87,7 @@ fn leadership_transfers_keep_their_encoding() {
 
 #[test]
 fn appends_keep_their_encoding() {
-    let proposal = Proposal::new(vec![SealedBatch::from_bytes(vec![5, 255])]);
+    let proposal = Proposal::new(vec![EncodedBatch::from_bytes(vec![5, 255])]);
     let payloads: [(Payload, &[&[u8]]); 3] = [
         (Payload::Blank, &[&[0]]),
         (Payload::Normal(proposal), &[&[1], &[1, 2, 5, 255]]),
@@ -98,7 +99,7 @@ fn appends_keep_their_encoding() {
         let request = AppendEntriesRequest::<TypeConfig> { vote: leader(), prev_log_id, entries, leader_commit: None };
         assert_encoding(request, &[LEADER, SOME, LOG_ID, &[1], &[3, 43], &payload_fields.concat(), NONE]);
     }
-    let response = AppendStreamResponse::of::<TokioRuntime>;
+    let response = AppendStreamResponse::from_result::<TokioRuntime>;
     assert_encoding(response(Ok(Some(log_id()))), &[&[0], SOME, LOG_ID]);
     let conflict = AppendError::Conflict { log_id: log_id(), hint: Some(ConflictHint::new(vec![log_id()])) };
     assert_encoding(response(Err(conflict)), &[&[1], LOG_ID]);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use statemachine::Seq;
-use statemachine::batch::{Head, MAX_BATCH_LEN, SealedBatch};
+use statemachine::batch::{EncodedBatch, Head, MAX_BATCH_LEN};
 use statemachine::codec::{self, CodecError, HEADER_LEN, RecordKind};
 
 use super::{SegmentError, StoredBatch};
@@ -56,7 +56,7 @@ struct Header {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Seal {
+struct Footer {
     first: Seq,
     last: Seq,
     head: Head,
@@ -73,11 +73,11 @@ pub struct SegmentFile {
     /// The file is opened for each read, because months of events would exceed the open file limit.
     disk: Arc<dyn Disk>,
     /// First byte after the batches.
-    end: u64,
+    batches_end: u64,
 }
 
 /// Index marks: (seq, offset) of batch starts.
-pub type Marks = Vec<(Seq, u64)>;
+pub type SparseIndex = Vec<(Seq, u64)>;
 
 /// Writes batches as one sealed segment; durable on return, name included.
 pub fn write(
@@ -85,30 +85,31 @@ pub fn write(
     dir: &Path,
     previous: Head,
     batches: &[StoredBatch],
-) -> Result<(SegmentFile, Marks), SegmentError> {
+) -> Result<(SegmentFile, SparseIndex), SegmentError> {
     let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
         return Err(SegmentError::Empty);
     };
-    let mut bytes = codec::seal_value(RecordKind::SegmentHeader, &Header { format: SEGMENT_FORMAT, previous });
-    let mut marks = Marks::new();
+    let mut bytes = codec::encode_record(RecordKind::SegmentHeader, &Header { format: SEGMENT_FORMAT, previous });
+    let mut marks = SparseIndex::new();
     for batch in batches {
-        mark(&mut marks, batch.seq, bytes.len() as u64);
-        bytes.extend_from_slice(batch.sealed.as_bytes());
+        add_index_mark(&mut marks, batch.seq, bytes.len() as u64);
+        bytes.extend_from_slice(batch.encoded.as_bytes());
     }
-    let end = bytes.len() as u64;
+    let batches_end = bytes.len() as u64;
     let hash = *blake3::hash(&bytes).as_bytes();
-    let head = Head { seq: last.seq, hash: last.sealed.hash() };
-    let seal = codec::seal_value(RecordKind::SegmentSeal, &Seal { first: first.seq, last: last.seq, head, hash });
-    bytes.extend_from_slice(&seal);
-    bytes.extend_from_slice(&(seal.len() as u32).to_le_bytes());
+    let head = Head { seq: last.seq, hash: last.encoded.hash() };
+    let footer =
+        codec::encode_record(RecordKind::SegmentSeal, &Footer { first: first.seq, last: last.seq, head, hash });
+    bytes.extend_from_slice(&footer);
+    bytes.extend_from_slice(&(footer.len() as u32).to_le_bytes());
 
     let id = SegmentId { first: first.seq, last: last.seq, bytes: bytes.len() as u64, hash };
     let path = dir.join(id.file_name());
     crate::store::disk::write_atomically(disk.as_ref(), &path, &bytes)?;
-    Ok((SegmentFile { id, head, path, disk: disk.clone(), end }, marks))
+    Ok((SegmentFile { id, head, path, disk: disk.clone(), batches_end }, marks))
 }
 
-fn mark(marks: &mut Marks, seq: Seq, offset: u64) {
+fn add_index_mark(marks: &mut SparseIndex, seq: Seq, offset: u64) {
     if marks.last().is_none_or(|(_, last_mark_offset)| offset - last_mark_offset >= MARK_INTERVAL_BYTES) {
         marks.push((seq, offset));
     }
@@ -122,33 +123,34 @@ pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<SegmentFile, SegmentErr
     if bytes < SEAL_LENGTH_BYTES {
         return Err(damaged("it has no seal".to_owned()));
     }
-    let mut seal_len = [0; 4];
-    file.read_at(bytes - SEAL_LENGTH_BYTES, &mut seal_len)?;
-    let seal_len = u64::from(u32::from_le_bytes(seal_len));
-    if seal_len > (MAX_RECORD_LEN + HEADER_LEN) as u64 || seal_len + SEAL_LENGTH_BYTES > bytes {
+    let mut footer_len = [0; 4];
+    file.read_at(bytes - SEAL_LENGTH_BYTES, &mut footer_len)?;
+    let footer_len = u64::from(u32::from_le_bytes(footer_len));
+    if footer_len > (MAX_RECORD_LEN + HEADER_LEN) as u64 || footer_len + SEAL_LENGTH_BYTES > bytes {
         return Err(damaged("it has no seal".to_owned()));
     }
-    let end = bytes - SEAL_LENGTH_BYTES - seal_len;
-    let mut record = vec![0; seal_len as usize];
-    file.read_at(end, &mut record)?;
-    let seal: Seal = codec::open_value(RecordKind::SegmentSeal, &record, MAX_RECORD_LEN)
+    let batches_end = bytes - SEAL_LENGTH_BYTES - footer_len;
+    let mut record = vec![0; footer_len as usize];
+    file.read_at(batches_end, &mut record)?;
+    let footer: Footer = codec::decode_record(RecordKind::SegmentSeal, &record, MAX_RECORD_LEN)
         .map_err(|error| damaged(format!("its seal is unreadable: {error}")))?;
-    if ![seal.first, seal.last].iter().all(|seq| VALID_SEQS.contains(&seq.0)) {
-        return Err(damaged(format!("its seal lists the impossible batches {} to {}", seal.first, seal.last)));
+    if ![footer.first, footer.last].iter().all(|seq| VALID_SEQS.contains(&seq.0)) {
+        return Err(damaged(format!("its seal lists the impossible batches {} to {}", footer.first, footer.last)));
     }
-    let id = SegmentId { first: seal.first, last: seal.last, bytes, hash: seal.hash };
-    Ok(SegmentFile { id, head: seal.head, path: path.to_owned(), disk: disk.clone(), end })
+    let id = SegmentId { first: footer.first, last: footer.last, bytes, hash: footer.hash };
+    Ok(SegmentFile { id, head: footer.head, path: path.to_owned(), disk: disk.clone(), batches_end })
 }
 
 /// Whether `bytes` are exactly the segment that `id` identifies.
 pub fn verify(bytes: &[u8], id: &SegmentId) -> bool {
-    let Some((rest, seal_len)) = bytes.split_last_chunk::<4>() else { return false };
-    let seal_len = u32::from_le_bytes(*seal_len) as usize;
-    let Some(end) = rest.len().checked_sub(seal_len) else { return false };
-    let (content, seal) = rest.split_at(end);
-    let seal: Result<Seal, CodecError> = codec::open_value(RecordKind::SegmentSeal, seal, MAX_RECORD_LEN);
-    let seal_matches = seal.is_ok_and(|seal| seal.first == id.first && seal.last == id.last && seal.hash == id.hash);
-    seal_matches && bytes.len() as u64 == id.bytes && *blake3::hash(content).as_bytes() == id.hash
+    let Some((rest, footer_len)) = bytes.split_last_chunk::<4>() else { return false };
+    let footer_len = u32::from_le_bytes(*footer_len) as usize;
+    let Some(end) = rest.len().checked_sub(footer_len) else { return false };
+    let (content, footer) = rest.split_at(end);
+    let footer: Result<Footer, CodecError> = codec::decode_record(RecordKind::SegmentSeal, footer, MAX_RECORD_LEN);
+    let footer_matches =
+        footer.is_ok_and(|footer| footer.first == id.first && footer.last == id.last && footer.hash == id.hash);
+    footer_matches && bytes.len() as u64 == id.bytes && *blake3::hash(content).as_bytes() == id.hash
 }
 
 impl SegmentFile {
@@ -156,15 +158,15 @@ impl SegmentFile {
         SegmentError::Damaged { path: self.path.clone(), why }
     }
 
-    fn file(&self) -> Result<Arc<dyn DiskFile>, SegmentError> {
+    fn open_file(&self) -> Result<Arc<dyn DiskFile>, SegmentError> {
         Ok(self.disk.open(&self.path)?)
     }
 
     /// First byte after the header record.
     fn batches_start(&self, file: &dyn DiskFile) -> Result<u64, SegmentError> {
-        let mut bytes = vec![0; self.end.min((MAX_RECORD_LEN + HEADER_LEN) as u64) as usize];
+        let mut bytes = vec![0; self.batches_end.min((MAX_RECORD_LEN + HEADER_LEN) as u64) as usize];
         file.read_at(0, &mut bytes)?;
-        let opened = codec::open_prefix(RecordKind::SegmentHeader, &bytes, MAX_RECORD_LEN)
+        let opened = codec::unframe_prefix(RecordKind::SegmentHeader, &bytes, MAX_RECORD_LEN)
             .and_then(|(payload, header_bytes)| codec::decode::<Header>(payload).map(|header| (header, header_bytes)));
         match opened {
             Ok((header, header_bytes)) if header.format == SEGMENT_FORMAT => Ok(header_bytes as u64),
@@ -177,13 +179,13 @@ impl SegmentFile {
     }
 
     /// Scans all batches and returns the index marks.
-    pub fn marks(&self) -> Result<Marks, SegmentError> {
-        let mut marks = Marks::new();
+    pub fn build_index_marks(&self) -> Result<SparseIndex, SegmentError> {
+        let mut marks = SparseIndex::new();
         let mut seq = self.id.first;
-        let file = self.file()?;
+        let file = self.open_file()?;
         let start = self.batches_start(file.as_ref())?;
         self.walk(file.as_ref(), start, |offset, _| {
-            mark(&mut marks, seq, offset);
+            add_index_mark(&mut marks, seq, offset);
             seq = seq.next();
             true
         })?;
@@ -205,7 +207,7 @@ impl SegmentFile {
         limit_batches: usize,
         limit_bytes: usize,
     ) -> Result<Option<Vec<StoredBatch>>, SegmentError> {
-        let file = self.file()?;
+        let file = self.open_file()?;
         let (mut seq, start) = match mark {
             Some(mark) => mark,
             None => (self.id.first, self.batches_start(file.as_ref())?),
@@ -219,13 +221,13 @@ impl SegmentFile {
                 if !batches.is_empty() && (batches.len() >= limit_batches || bytes > limit_bytes) {
                     return false;
                 }
-                let sealed = SealedBatch::from_bytes(record.to_vec());
+                let sealed = EncodedBatch::from_bytes(record.to_vec());
                 // Verifying the first batch verifies the mark; the following records are consecutive.
-                if batches.is_empty() && sealed.previous().map(|head| head.seq.next()) != Ok(seq) {
+                if batches.is_empty() && sealed.previous_head().map(|head| head.seq.next()) != Ok(seq) {
                     is_seq_valid = false;
                     return false;
                 }
-                batches.push(StoredBatch { seq, sealed: Arc::new(sealed) });
+                batches.push(StoredBatch { seq, encoded: Arc::new(sealed) });
             }
             seq = seq.next();
             true
@@ -244,17 +246,17 @@ impl SegmentFile {
         let mut window: Vec<u8> = Vec::new();
         let mut window_offset = start;
         let mut offset = start;
-        while offset < self.end {
+        while offset < self.batches_end {
             let buffered = &window[(offset - window_offset) as usize..];
-            match codec::open_prefix(RecordKind::Batch, buffered, limit) {
+            match codec::unframe_prefix(RecordKind::Batch, buffered, limit) {
                 Ok((_, record_bytes)) => {
                     if !visit(offset, &buffered[..record_bytes]) {
                         return Ok(());
                     }
                     offset += record_bytes as u64;
                 }
-                Err(CodecError::Truncated { need, .. }) if offset + need as u64 <= self.end => {
-                    let len = READ_BYTES.max(need as u64).min(self.end - offset);
+                Err(CodecError::Truncated { expected_len, .. }) if offset + expected_len as u64 <= self.batches_end => {
+                    let len = READ_BYTES.max(expected_len as u64).min(self.batches_end - offset);
                     window = vec![0; len as usize];
                     window_offset = offset;
                     file.read_at(offset, &mut window)?;
@@ -266,10 +268,10 @@ impl SegmentFile {
     }
 
     /// Bytes of the file, for a peer that pulls it.
-    pub fn chunk(&self, offset: u64, max: u64) -> Result<Vec<u8>, SegmentError> {
+    pub fn read_chunk(&self, offset: u64, max: u64) -> Result<Vec<u8>, SegmentError> {
         let len = self.id.bytes.saturating_sub(offset).min(max);
         let mut bytes = vec![0; len as usize];
-        self.file()?.read_at(offset, &mut bytes)?;
+        self.open_file()?.read_at(offset, &mut bytes)?;
         Ok(bytes)
     }
 }
@@ -283,10 +285,10 @@ mod tests {
     fn a_seal_with_an_impossible_range_is_damage() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         for (first, last, is_possible) in [(1, 1, true), (0, 1, false), (1, u64::MAX, false)] {
-            let seal = Seal { first: Seq(first), last: Seq(last), head: Head::default(), hash: [0; 32] };
-            let seal = codec::seal_value(RecordKind::SegmentSeal, &seal);
+            let footer = Footer { first: Seq(first), last: Seq(last), head: Head::default(), hash: [0; 32] };
+            let footer = codec::encode_record(RecordKind::SegmentSeal, &footer);
             let path = PathBuf::from(format!("/segments/{first}-{last}"));
-            let bytes = [&seal[..], &(seal.len() as u32).to_le_bytes()].concat();
+            let bytes = [&footer[..], &(footer.len() as u32).to_le_bytes()].concat();
             disk.create(&path).unwrap().write_at(0, &bytes).unwrap();
             assert_eq!(open(&disk, &path).is_ok(), is_possible, "{first} to {last}");
         }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use statemachine::Seq;
-use statemachine::batch::{ChainHash, Head, SealedBatch};
+use statemachine::batch::{ChainHash, EncodedBatch, Head};
 use statemachine::mutant::{self, Mutant};
 use thiserror::Error;
 
@@ -46,17 +46,17 @@ pub enum SegmentError {
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredBatch {
     pub seq: Seq,
-    pub sealed: Arc<SealedBatch>,
+    pub encoded: Arc<EncodedBatch>,
 }
 
 pub struct Segments {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     index: Arc<dyn EventIndex>,
-    seal_at_bytes: usize,
+    seal_threshold_bytes: usize,
     state: Mutex<SegmentsState>,
     /// Held while a segment is written, so that they are written one by one.
-    sealing: Mutex<()>,
+    seal_lock: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Segments {
         disk: Arc<dyn Disk>,
         dir: &Path,
         index: Arc<dyn EventIndex>,
-        seal_at_bytes: usize,
+        seal_threshold_bytes: usize,
         listed_segments: &[SegmentId],
     ) -> Result<Segments, SegmentError> {
         disk.create_dir_all(dir)?;
@@ -106,14 +106,14 @@ impl Segments {
                 return Err(SegmentError::Missing { first: id.first, last: id.last });
             }
         }
-        let (sealed, leftovers) = select(segments_on_disk, listed_segments);
+        let (sealed, leftovers) = select_contiguous(segments_on_disk, listed_segments);
         for leftover in leftovers {
             tracing::info!(segment = %leftover.path.display(), "removing a segment left by an interrupted snapshot");
             disk.remove(&leftover.path)?;
         }
         let state = SegmentsState { sealed, ..SegmentsState::default() };
         let dir = dir.to_owned();
-        Ok(Segments { disk, dir, index, seal_at_bytes, state: Mutex::new(state), sealing: Mutex::new(()) })
+        Ok(Segments { disk, dir, index, seal_threshold_bytes, state: Mutex::new(state), seal_lock: Mutex::new(()) })
     }
 
     fn state(&self) -> MutexGuard<'_, SegmentsState> {
@@ -121,7 +121,7 @@ impl Segments {
     }
 
     /// Adds an applied batch. Returns true, once, when [`Self::seal_up_to`] should be called.
-    pub fn push(&self, head: Head, sealed: &SealedBatch) -> Result<bool, SegmentError> {
+    pub fn push(&self, head: Head, sealed: &EncodedBatch) -> Result<bool, SegmentError> {
         let mut state = self.state();
         let sealed_head = state.sealed_head();
         if head.seq <= sealed_head.seq {
@@ -132,22 +132,22 @@ impl Segments {
             return Ok(false);
         }
         let len = sealed.as_bytes().len();
-        state.tail.push_back(StoredBatch { seq: head.seq, sealed: Arc::new(sealed.clone()) });
+        state.tail.push_back(StoredBatch { seq: head.seq, encoded: Arc::new(sealed.clone()) });
         state.tail_bytes += len;
         state.unsealed_bytes += len;
-        let should_seal = state.unsealed_bytes >= self.seal_at_bytes && !state.seal_requested;
+        let should_seal = state.unsealed_bytes >= self.seal_threshold_bytes && !state.seal_requested;
         state.seal_requested |= should_seal;
         Ok(should_seal)
     }
 
     /// Whether the unsealed batches far exceed one segment, so that the caller must seal synchronously.
     pub fn is_overfull(&self) -> bool {
-        self.state().unsealed_bytes >= self.seal_at_bytes.saturating_mul(OVERFULL_FACTOR)
+        self.state().unsealed_bytes >= self.seal_threshold_bytes.saturating_mul(OVERFULL_FACTOR)
     }
 
     /// Makes all batches up to `upto` durable in sealed segments. Blocks.
     pub fn seal_up_to(&self, upto: Seq) -> Result<(), SegmentError> {
-        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.seal_lock.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             let (previous, batches) = {
                 let mut state = self.state();
@@ -157,8 +157,8 @@ impl Segments {
                 let mut bytes = 0;
                 let batches: Vec<StoredBatch> = unsealed
                     .take_while(|batch| {
-                        let is_below_limit = bytes < self.seal_at_bytes;
-                        bytes += batch.sealed.as_bytes().len();
+                        let is_below_limit = bytes < self.seal_threshold_bytes;
+                        bytes += batch.encoded.as_bytes().len();
                         is_below_limit
                     })
                     .cloned()
@@ -171,7 +171,7 @@ impl Segments {
             let (segment, marks) = file::write(&self.disk, &self.dir, previous, &batches)?;
             self.index.add(&segment.id, &marks);
             let mut state = self.state();
-            let bytes: usize = batches.iter().map(|batch| batch.sealed.as_bytes().len()).sum();
+            let bytes: usize = batches.iter().map(|batch| batch.encoded.as_bytes().len()).sum();
             state.unsealed_bytes = state.unsealed_bytes.saturating_sub(bytes);
             insert_segment(&mut state.sealed, segment);
             self.trim_tail(&mut state);
@@ -181,15 +181,17 @@ impl Segments {
     /// Evicts sealed batches only above the size limit, because subscribers mostly read the end of the stream.
     fn trim_tail(&self, state: &mut SegmentsState) {
         let sealed = state.sealed_head().seq;
-        while state.tail_bytes > self.seal_at_bytes && state.tail.front().is_some_and(|batch| batch.seq <= sealed) {
+        while state.tail_bytes > self.seal_threshold_bytes
+            && state.tail.front().is_some_and(|batch| batch.seq <= sealed)
+        {
             if let Some(batch) = state.tail.pop_front() {
-                state.tail_bytes -= batch.sealed.as_bytes().len();
+                state.tail_bytes -= batch.encoded.as_bytes().len();
             }
         }
     }
 
     /// First seq that is served.
-    pub fn oldest(&self) -> Seq {
+    pub fn oldest_seq(&self) -> Seq {
         let state = self.state();
         let sealed = state.sealed.first().map(|segment| segment.id.first);
         sealed.or(state.tail.front().map(|batch| batch.seq)).unwrap_or(Seq(1))
@@ -222,7 +224,7 @@ impl Segments {
         let mut batches = Vec::new();
         let mut bytes = 0;
         for batch in state.tail.range(((after.0 + 1 - front.0) as usize).min(state.tail.len())..) {
-            bytes += batch.sealed.as_bytes().len();
+            bytes += batch.encoded.as_bytes().len();
             if batch.seq > upto || batches.len() >= limit_batches || (!batches.is_empty() && bytes > limit_bytes) {
                 break;
             }
@@ -248,7 +250,7 @@ impl Segments {
             return Ok(batches);
         }
         // The index lacks this segment or is wrong, so rebuild its marks from the segment.
-        self.index.add(&segment.id, &segment.marks()?);
+        self.index.add(&segment.id, &segment.build_index_marks()?);
         let batches = segment.read(None, after, limit_batches, limit_bytes)?;
         batches.ok_or_else(|| SegmentError::Damaged {
             path: segment.path.clone(),
@@ -257,21 +259,21 @@ impl Segments {
     }
 
     /// A chunk of a segment, for a peer that pulls it.
-    pub fn chunk(&self, id: &SegmentId, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SegmentError> {
+    pub fn read_chunk(&self, id: &SegmentId, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SegmentError> {
         let segment = self.state().sealed.iter().find(|segment| segment.id == *id).cloned();
-        segment.map(|segment| segment.chunk(offset, max)).transpose()
+        segment.map(|segment| segment.read_chunk(offset, max)).transpose()
     }
 
-    pub fn holds(&self, id: &SegmentId) -> bool {
+    pub fn contains(&self, id: &SegmentId) -> bool {
         self.state().sealed.iter().any(|segment| segment.id == *id)
     }
 
     /// Adopts segments whose verified, synced files were moved into the directory, and drops the tail up to `head`.
     /// Returns the segments that now lie before a gap, for [`Self::discard`] once no manifest lists them.
     pub fn install(&self, ids: &[SegmentId], head: Head) -> Result<Vec<SegmentFile>, SegmentError> {
-        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.seal_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut added = Vec::new();
-        for id in ids.iter().filter(|id| !self.holds(id)) {
+        for id in ids.iter().filter(|id| !self.contains(id)) {
             added.push(file::open(&self.disk, &self.dir.join(id.file_name()))?);
         }
         let mut state = self.state();
@@ -279,7 +281,7 @@ impl Segments {
             added.pop();
         }
         added.into_iter().for_each(|segment| insert_segment(&mut state.sealed, segment));
-        let before_gap = cut_before_gap(&mut state.sealed);
+        let before_gap = drain_before_gap(&mut state.sealed);
         if state.sealed_head().seq >= head.seq {
             state.tail.clear();
             state.tail_bytes = 0;
@@ -290,7 +292,7 @@ impl Segments {
 
     /// Removes the segments that have no batch after this seq.
     pub fn trim(&self, upto: Seq) -> Result<(), SegmentError> {
-        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.seal_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         // Keep the last segment, because the next one continues its chain.
         let trimmed =
@@ -298,7 +300,7 @@ impl Segments {
         let trimmed: Vec<SegmentFile> = state.sealed.drain(..trimmed).collect();
         while state.tail.front().is_some_and(|batch| batch.seq <= upto) {
             if let Some(batch) = state.tail.pop_front() {
-                state.tail_bytes -= batch.sealed.as_bytes().len();
+                state.tail_bytes -= batch.encoded.as_bytes().len();
             }
         }
         drop(state);
@@ -325,7 +327,7 @@ impl Segments {
 
 /// Splits segments into those to serve and those to remove at start: unlisted ones that do not continue the chain, and
 /// those before a gap.
-pub fn select(
+pub fn select_contiguous(
     mut segments_on_disk: Vec<SegmentFile>,
     listed_segments: &[SegmentId],
 ) -> (Vec<SegmentFile>, Vec<SegmentFile>) {
@@ -338,7 +340,7 @@ pub fn select(
             insert_segment(&mut sealed, segment.clone());
         }
     }
-    cut_before_gap(&mut sealed);
+    drain_before_gap(&mut sealed);
     let leftovers = segments_on_disk
         .into_iter()
         .filter(|segment| !sealed.iter().any(|selected| selected.id == segment.id))
@@ -355,7 +357,7 @@ fn insert_segment(sealed: &mut Vec<SegmentFile>, segment: SegmentFile) {
 
 /// Removes and returns the segments before the last gap. A gap arises if an installed snapshot was trimmed beyond the
 /// end of this host's events.
-fn cut_before_gap(sealed: &mut Vec<SegmentFile>) -> Vec<SegmentFile> {
+fn drain_before_gap(sealed: &mut Vec<SegmentFile>) -> Vec<SegmentFile> {
     let gap = sealed.windows(2).rposition(|pair| pair[1].id.first > pair[0].id.last.next());
     gap.map_or_else(Vec::new, |gap| sealed.drain(..=gap).collect())
 }

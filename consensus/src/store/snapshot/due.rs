@@ -19,34 +19,37 @@ pub struct AppliedSinceSnapshot {
 impl AppliedSinceSnapshot {
     /// A large state is rewritten once the log since the last snapshot is as large. So each logged byte costs at most
     /// one more in snapshots, and a start reads at most twice the state.
-    pub fn is_due(self, every_entries: u64, state_bytes: u64) -> bool {
+    pub fn is_due(self, interval_entries: u64, state_bytes: u64) -> bool {
         let is_cheap_enough = state_bytes <= SMALL_STATE_BYTES || self.bytes >= state_bytes;
-        let reached_interval = self.entries >= every_entries;
-        let reached_max_entries = self.entries >= every_entries.saturating_mul(MAX_ENTRIES_FACTOR);
+        let reached_interval = self.entries >= interval_entries;
+        let reached_max_entries = self.entries >= interval_entries.saturating_mul(MAX_ENTRIES_FACTOR);
         reached_interval && is_cheap_enough || reached_max_entries || self.bytes >= state_bytes.max(LONG_LOG_BYTES)
     }
 }
 
 /// The positions and sizes that determine a purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Log {
+pub struct LogRetention {
     /// The last entry in the newest snapshot, and the last purged entry.
-    pub snapshot: u64,
-    pub purged: u64,
+    pub snapshot_index: u64,
+    pub purged_index: u64,
     pub disk_bytes: u64,
     pub state_bytes: u64,
 }
 
-impl Log {
+impl LogRetention {
     /// The entry up to which the log may be purged. Keeps some entries before the snapshot, so that a briefly
     /// unreachable host needs no snapshot, unless they are larger than the snapshot. Advances in steps of a tenth of
     /// `every_entries`, because each purge is a write.
-    pub fn purge_upto(self, every_entries: u64, keep_behind: u64) -> Option<u64> {
+    pub fn purge_upto(self, interval_entries: u64, entries_to_retain: u64) -> Option<u64> {
         let is_long = self.disk_bytes > 2 * self.state_bytes.max(LONG_LOG_BYTES);
-        let (retained_entries, min_purge_entries) =
-            if is_long { (0, 1) } else { (keep_behind, every_entries.div_ceil(PURGES_PER_SNAPSHOT_INTERVAL).max(1)) };
-        let upto = self.snapshot.saturating_sub(retained_entries);
-        (upto >= self.purged + min_purge_entries).then_some(upto)
+        let (retained_entries, min_purge_entries) = if is_long {
+            (0, 1)
+        } else {
+            (entries_to_retain, interval_entries.div_ceil(PURGES_PER_SNAPSHOT_INTERVAL).max(1))
+        };
+        let upto = self.snapshot_index.saturating_sub(retained_entries);
+        (upto >= self.purged_index + min_purge_entries).then_some(upto)
     }
 }
 
@@ -78,12 +81,20 @@ mod tests {
 
     #[test]
     fn a_log_of_long_entries_is_cut_right_behind_the_snapshot() {
-        let log = Log { snapshot: 30_000, purged: 0, disk_bytes: 40 << 20, state_bytes: 1 << 20 };
+        let log = LogRetention { snapshot_index: 30_000, purged_index: 0, disk_bytes: 40 << 20, state_bytes: 1 << 20 };
         assert_eq!(log.purge_upto(20_000, 5_000), Some(25_000));
-        assert_eq!(Log { purged: 24_000, ..log }.purge_upto(20_000, 5_000), None, "too little to be worth a purge");
-        let few = Log { snapshot: 900, disk_bytes: 300 << 20, ..log };
+        assert_eq!(
+            LogRetention { purged_index: 24_000, ..log }.purge_upto(20_000, 5_000),
+            None,
+            "too little to be worth a purge"
+        );
+        let few = LogRetention { snapshot_index: 900, disk_bytes: 300 << 20, ..log };
         assert_eq!(few.purge_upto(20_000, 5_000), Some(900));
-        assert_eq!(Log { purged: 900, ..few }.purge_upto(20_000, 5_000), None);
-        assert_eq!(Log { state_bytes: 200 << 20, ..few }.purge_upto(20_000, 5_000), None, "no longer than the state");
+        assert_eq!(LogRetention { purged_index: 900, ..few }.purge_upto(20_000, 5_000), None);
+        assert_eq!(
+            LogRetention { state_bytes: 200 << 20, ..few }.purge_upto(20_000, 5_000),
+            None,
+            "no longer than the state"
+        );
     }
 }

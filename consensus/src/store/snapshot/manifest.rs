@@ -40,7 +40,7 @@ pub struct StateId {
 }
 
 impl Part {
-    pub fn bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         match self {
             Part::State(id) => id.bytes,
             Part::Segment(id) => id.bytes,
@@ -55,8 +55,8 @@ impl Part {
     }
 
     /// Whether a file contains this part. A state file is hashed in chunks; a segment is small enough to read at once.
-    pub(super) fn is_in(&self, file: &dyn DiskFile) -> Result<bool, DiskError> {
-        if file.len()? != self.bytes() {
+    pub(super) fn matches_file(&self, file: &dyn DiskFile) -> Result<bool, DiskError> {
+        if file.len()? != self.size_bytes() {
             return Ok(false);
         }
         match self {
@@ -125,11 +125,11 @@ pub struct Manifest {
 
 impl Manifest {
     pub fn encode(&self) -> Vec<u8> {
-        codec::seal_value(RecordKind::SnapshotManifest, self)
+        codec::encode_record(RecordKind::SnapshotManifest, self)
     }
 
     pub fn decode(bytes: &[u8], path: &Path) -> Result<Manifest, SnapshotError> {
-        let manifest: Manifest = codec::open_value(RecordKind::SnapshotManifest, bytes, MAX_PAYLOAD)
+        let manifest: Manifest = codec::decode_record(RecordKind::SnapshotManifest, bytes, MAX_PAYLOAD)
             .map_err(|source| SnapshotError::Unreadable { path: path.to_owned(), source })?;
         match manifest.format {
             MANIFEST_FORMAT | MANIFEST_FORMAT_ENTRIES => Ok(manifest),

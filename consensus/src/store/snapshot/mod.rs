@@ -25,11 +25,11 @@ use statemachine::digest::Digest;
 use statemachine::{Fold, Seq};
 use thiserror::Error;
 
-pub use self::due::{AppliedSinceSnapshot, Log};
+pub use self::due::{AppliedSinceSnapshot, LogRetention};
 pub use self::manifest::{MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, Manifest, Part, StateId};
 use self::past::RetainedSnapshots;
 pub use self::receiving::IncomingSnapshot;
-use self::state_file::{Staged, state_path};
+use self::state_file::{StagedStateFile, state_path};
 use crate::store::disk::{Disk, DiskError, write_atomically};
 use crate::store::segments::file::SegmentId;
 use crate::store::segments::{SegmentError, Segments};
@@ -63,7 +63,7 @@ pub enum SnapshotError {
     #[error("a received part of the snapshot ({part}) does not match its hash; it is fetched again")]
     PartDamaged { part: String },
     #[error("the chunk at offset {offset} of {part} does not continue the {have} bytes received so far")]
-    PieceMisplaced { part: String, offset: u64, have: u64 },
+    UnexpectedChunkOffset { part: String, offset: u64, have: u64 },
     #[error("{0} parts of the snapshot have not been received")]
     Incomplete(usize),
 }
@@ -77,7 +77,7 @@ pub struct AppliedState {
 }
 
 impl AppliedState {
-    fn of(manifest: &Manifest, fold: Fold) -> AppliedState {
+    fn from_manifest(manifest: &Manifest, fold: Fold) -> AppliedState {
         AppliedState { fold, last_applied: manifest.last_applied, membership: manifest.membership.clone() }
     }
 }
@@ -86,7 +86,7 @@ impl AppliedState {
 #[derive(Clone)]
 pub struct SnapshotHandle {
     pub manifest: Arc<Manifest>,
-    home: Arc<Snapshots>,
+    store: Arc<Snapshots>,
 }
 
 impl fmt::Debug for SnapshotHandle {
@@ -96,19 +96,19 @@ impl fmt::Debug for SnapshotHandle {
 }
 
 impl SnapshotHandle {
-    pub fn snapshot(self) -> Snapshot {
+    pub fn into_snapshot(self) -> Snapshot {
         Snapshot { meta: self.manifest.meta(), snapshot: self }
     }
 
     /// The same state and events at another log position: that of the host that pulled it, or none.
-    pub fn at(self, last_applied: Option<LogId>, membership: StoredMembership) -> SnapshotHandle {
+    pub fn with_log_position(self, last_applied: Option<LogId>, membership: StoredMembership) -> SnapshotHandle {
         let manifest = Manifest { last_applied, membership, ..(*self.manifest).clone() };
-        SnapshotHandle { manifest: Arc::new(manifest), home: self.home }
+        SnapshotHandle { manifest: Arc::new(manifest), store: self.store }
     }
 
     /// A chunk of a part, at most [`MAX_CHUNK_BYTES`], for a peer that pulls it.
-    pub fn chunk(&self, part: &Part, offset: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
-        self.home.chunk(part, offset, MAX_CHUNK_BYTES)
+    pub fn read_chunk(&self, part: &Part, offset: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
+        self.store.read_chunk(part, offset, MAX_CHUNK_BYTES)
     }
 }
 
@@ -116,12 +116,12 @@ impl SnapshotHandle {
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    incoming: PathBuf,
+    incoming_dir: PathBuf,
     segments: Arc<Segments>,
     current: Mutex<Option<Arc<Manifest>>>,
-    past: Mutex<RetainedSnapshots>,
+    retained: Mutex<RetainedSnapshots>,
     /// Held while a snapshot is built or installed.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 impl Snapshots {
@@ -136,7 +136,7 @@ impl Snapshots {
 
     /// Rewrites the state file of a manifest. The result must match the manifest's hash exactly.
     pub fn rewrite_state(disk: &dyn Disk, dir: &Path, manifest: &Manifest, fold: &Fold) -> Result<(), SnapshotError> {
-        let staged = Staged::write_as(disk, dir, fold, manifest.format)?;
+        let staged = StagedStateFile::write_as(disk, dir, fold, manifest.format)?;
         if staged.id != manifest.state {
             return Err(SnapshotError::Digest { expected: manifest.digest, found: fold.state.digest() });
         }
@@ -148,47 +148,47 @@ impl Snapshots {
         disk.create_dir_all(dir)?;
         let Some(manifest) = Self::read_manifest(disk, dir)? else { return Ok(None) };
         let fold = state_file::read(disk, dir, &manifest)?;
-        let applied = AppliedState::of(&manifest, fold);
+        let applied = AppliedState::from_manifest(&manifest, fold);
         Ok(Some((manifest, applied)))
     }
 
     pub fn new(
         disk: Arc<dyn Disk>,
         dir: &Path,
-        incoming: &Path,
+        incoming_dir: &Path,
         segments: Arc<Segments>,
         current: Option<Manifest>,
     ) -> Result<Arc<Snapshots>, SnapshotError> {
-        disk.create_dir_all(incoming)?;
+        disk.create_dir_all(incoming_dir)?;
         let current = Mutex::new(current.map(Arc::new));
-        let past = Mutex::new(RetainedSnapshots::open(disk.as_ref(), dir)?);
-        let (dir, incoming) = (dir.to_owned(), incoming.to_owned());
-        Ok(Arc::new(Snapshots { disk, dir, incoming, segments, current, past, writing: Mutex::new(()) }))
+        let retained = Mutex::new(RetainedSnapshots::open(disk.as_ref(), dir)?);
+        let (dir, incoming_dir) = (dir.to_owned(), incoming_dir.to_owned());
+        Ok(Arc::new(Snapshots { disk, dir, incoming_dir, segments, current, retained, write_lock: Mutex::new(()) }))
     }
 
     /// The newest durable snapshot. The Raft log may be purged up to its `last_applied`.
     pub fn current(self: &Arc<Self>) -> Option<SnapshotHandle> {
         let manifest = self.lock_current().clone()?;
-        Some(SnapshotHandle { manifest, home: self.clone() })
+        Some(SnapshotHandle { manifest, store: self.clone() })
     }
 
     /// The newest retained state at or before `seq`. Blocks.
     pub fn state_before(&self, seq: Seq) -> Result<Option<Fold>, SnapshotError> {
         // The lock prevents the file from being removed during the read.
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let current = self.lock_current().clone().filter(|manifest| manifest.head.seq <= seq);
-        let nearest = current.or_else(|| self.lock_past().nearest(seq).cloned());
+        let nearest = current.or_else(|| self.lock_retained().latest_at_or_before(seq).cloned());
         nearest.map(|manifest| state_file::read(self.disk.as_ref(), &self.dir, &manifest)).transpose()
     }
 
     /// The first seq whose state this host can reconstruct.
-    pub fn first_state(&self) -> Seq {
+    pub fn oldest_state_seq(&self) -> Seq {
         let current = || self.lock_current().as_ref().map(|manifest| manifest.head.seq);
-        self.lock_past().first(self.segments.oldest()).or_else(current).unwrap_or(Seq(1))
+        self.lock_retained().oldest_state_seq(self.segments.oldest_seq()).or_else(current).unwrap_or(Seq(1))
     }
 
-    fn lock_past(&self) -> MutexGuard<'_, RetainedSnapshots> {
-        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_retained(&self) -> MutexGuard<'_, RetainedSnapshots> {
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_current(&self) -> MutexGuard<'_, Option<Arc<Manifest>>> {
@@ -197,7 +197,7 @@ impl Snapshots {
 
     /// Writes a snapshot of what was applied; durable on return. Blocks.
     pub fn build(self: &Arc<Self>, applied: &AppliedState) -> Result<SnapshotHandle, SnapshotError> {
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let fold = &applied.fold;
         if let Some(current) = self.current() {
             // A newer snapshot may have been installed since this build was requested.
@@ -215,11 +215,11 @@ impl Snapshots {
             return Err(SnapshotError::Digest { expected: digest, found: recomputed_digest });
         }
         self.segments.seal_up_to(fold.head.seq)?;
-        let staged = Staged::write(self.disk.as_ref(), &self.dir, fold)?;
+        let staged = StagedStateFile::write(self.disk.as_ref(), &self.dir, fold)?;
         let (state, format) = (staged.id, staged.format);
         staged.publish(self.disk.as_ref(), &self.dir)?;
         let trimmed_upto = fold.state.site.as_ref().map_or(Seq::ZERO, |site| site.trimmed_upto);
-        let removable_upto = self.lock_past().removable_up_to(trimmed_upto, self.segments.oldest());
+        let removable_upto = self.lock_retained().removable_up_to(trimmed_upto, self.segments.oldest_seq());
         let kept = |id: &SegmentId| id.last > removable_upto;
         let handle = self.publish(Manifest {
             format,
@@ -240,10 +240,10 @@ impl Snapshots {
         write_atomically(self.disk.as_ref(), &self.dir.join(CURRENT_MANIFEST_FILE), &manifest.encode())?;
         let manifest = Arc::new(manifest);
         let previous = self.lock_current().replace(manifest.clone());
-        let mut past = self.lock_past();
-        past.update_retention(self.disk.as_ref(), &self.dir, &manifest, self.segments.oldest())?;
+        let mut retained_snapshots = self.lock_retained();
+        retained_snapshots.update_retention(self.disk.as_ref(), &self.dir, &manifest, self.segments.oldest_seq())?;
         // Keep the previous snapshot, because a peer may be pulling it.
-        let retained = [&manifest].into_iter().chain(&previous).chain(past.manifests());
+        let retained = [&manifest].into_iter().chain(&previous).chain(retained_snapshots.manifests());
         let retained: Vec<PathBuf> = retained.map(|retained| state_path(&self.dir, &retained.state)).collect();
         for name in self.disk.list(&self.dir)? {
             let path = self.dir.join(&name);
@@ -251,13 +251,13 @@ impl Snapshots {
                 self.disk.remove(&path)?;
             }
         }
-        Ok(SnapshotHandle { manifest, home: self.clone() })
+        Ok(SnapshotHandle { manifest, store: self.clone() })
     }
 
     /// A chunk of a part; `None` if this host no longer has it. Blocks.
-    pub fn chunk(&self, part: &Part, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
+    pub fn read_chunk(&self, part: &Part, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
         match part {
-            Part::Segment(id) => Ok(self.segments.chunk(id, offset, max)?),
+            Part::Segment(id) => Ok(self.segments.read_chunk(id, offset, max)?),
             Part::State(id) => {
                 let path = state_path(&self.dir, id);
                 if !self.disk.exists(&path)? {
@@ -272,21 +272,22 @@ impl Snapshots {
 
     /// Starts or resumes receiving a peer's snapshot.
     pub fn receive(self: &Arc<Self>, manifest: &[u8]) -> Result<IncomingSnapshot, SnapshotError> {
-        let manifest = Manifest::decode(manifest, &self.incoming.join("manifest"))?;
+        let manifest = Manifest::decode(manifest, &self.incoming_dir.join("manifest"))?;
         manifest.check()?;
         let local_head = self.segments.sealed_head().seq;
-        let missing_segments = manifest.segments.iter().filter(|id| id.last > local_head && !self.segments.holds(id));
+        let missing_segments =
+            manifest.segments.iter().filter(|id| id.last > local_head && !self.segments.contains(id));
         let parts = missing_segments.map(|id| Part::Segment(*id)).chain([Part::State(manifest.state)]).collect();
         Ok(IncomingSnapshot::new(self.clone(), manifest, parts))
     }
 
     /// Makes a received snapshot the current one. Blocks; the caller swaps its state for the one that is returned.
     pub fn install(self: &Arc<Self>, handle: SnapshotHandle) -> Result<AppliedState, SnapshotError> {
-        let handle = match Arc::ptr_eq(&handle.home, self) {
+        let handle = match Arc::ptr_eq(&handle.store, self) {
             true => handle,
             false => self.copy_from(handle)?,
         };
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let manifest = handle.manifest;
         let staged = self.done_path(&Part::State(manifest.state));
         if self.disk.exists(&staged)? {
@@ -310,31 +311,31 @@ impl Snapshots {
         self.publish(local_manifest)?;
         self.segments.discard(&before_gap)?;
         self.clear_incoming()?;
-        Ok(AppliedState::of(&manifest, fold))
+        Ok(AppliedState::from_manifest(&manifest, fold))
     }
 
     /// Removes received files that are no longer needed. Blocks.
     pub fn clear_incoming(&self) -> Result<(), SnapshotError> {
-        for name in self.disk.list(&self.incoming)? {
-            self.disk.remove(&self.incoming.join(name))?;
+        for name in self.disk.list(&self.incoming_dir)? {
+            self.disk.remove(&self.incoming_dir.join(name))?;
         }
         Ok(())
     }
 
     fn copy_from(self: &Arc<Self>, handle: SnapshotHandle) -> Result<SnapshotHandle, SnapshotError> {
         let incoming = self.receive(&handle.manifest.encode())?;
-        while let Some((part, offset)) = incoming.wants()? {
-            let chunk = handle.chunk(&part, offset)?;
+        while let Some((part, offset)) = incoming.next_missing_chunk()? {
+            let chunk = handle.read_chunk(&part, offset)?;
             incoming.write(&part, offset, &chunk.ok_or(SnapshotError::Incomplete(1))?)?;
         }
         incoming.finish()
     }
 
     fn part_path(&self, part: &Part) -> PathBuf {
-        self.incoming.join(format!("{}.part", HEXLOWER.encode(part.hash())))
+        self.incoming_dir.join(format!("{}.part", HEXLOWER.encode(part.hash())))
     }
 
     fn done_path(&self, part: &Part) -> PathBuf {
-        self.incoming.join(format!("{}.done", HEXLOWER.encode(part.hash())))
+        self.incoming_dir.join(format!("{}.done", HEXLOWER.encode(part.hash())))
     }
 }

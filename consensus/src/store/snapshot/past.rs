@@ -35,7 +35,7 @@ impl RetainedSnapshots {
 
     /// The seq up to which events may be removed, given that they are not needed up to `unwanted`.
     pub(crate) fn removable_up_to(&self, trimmed_upto: Seq, oldest: Seq) -> Seq {
-        match self.nearest(trimmed_upto) {
+        match self.latest_at_or_before(trimmed_upto) {
             Some(manifest) => manifest.head.seq,
             // Folding can still start from the empty state, which needs all events.
             None if oldest <= Seq(1) => Seq::ZERO,
@@ -43,12 +43,12 @@ impl RetainedSnapshots {
         }
     }
 
-    pub(crate) fn nearest(&self, seq: Seq) -> Option<&Arc<Manifest>> {
+    pub(crate) fn latest_at_or_before(&self, seq: Seq) -> Option<&Arc<Manifest>> {
         self.0.iter().rfind(|manifest| manifest.head.seq <= seq)
     }
 
     /// The first seq whose state can be reconstructed, if events are kept from `oldest`.
-    pub(crate) fn first(&self, oldest: Seq) -> Option<Seq> {
+    pub(crate) fn oldest_state_seq(&self, oldest: Seq) -> Option<Seq> {
         match oldest <= Seq(1) {
             true => Some(Seq(1)),
             false => self.0.iter().map(|manifest| manifest.head.seq).find(|seq| seq.next() >= oldest),

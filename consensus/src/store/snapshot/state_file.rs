@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::batch::Head;
 use statemachine::codec::{self, CodecError, MAX_PAYLOAD, RecordKind};
 use statemachine::decide::FEATURE_LEVEL;
-use statemachine::state::StateImage;
+use statemachine::state::LegacyStateSnapshot;
 use statemachine::{Fold, Stamp, State};
 
 use super::manifest::{MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, StateId};
@@ -34,7 +34,7 @@ const STAGED_FILE: &str = "state.tmp";
 struct SingleValueState {
     head: Head,
     stamp: Stamp,
-    image: StateImage,
+    image: LegacyStateSnapshot,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,25 +44,32 @@ struct StateHead {
 }
 
 /// A durable state file that still has its temporary name.
-pub(crate) struct Staged {
+pub(crate) struct StagedStateFile {
     pub id: StateId,
     /// The manifest format that corresponds to its layout.
     pub format: u16,
     path: PathBuf,
 }
 
-impl Staged {
+impl StagedStateFile {
     /// Writes the state in the given manifest format.
-    pub(crate) fn write_as(disk: &dyn Disk, dir: &Path, fold: &Fold, format: u16) -> Result<Staged, SnapshotError> {
+    pub(crate) fn write_as(
+        disk: &dyn Disk,
+        dir: &Path,
+        fold: &Fold,
+        format: u16,
+    ) -> Result<StagedStateFile, SnapshotError> {
         match format {
-            MANIFEST_FORMAT => Staged::write_single_value(disk, dir, fold)?.ok_or(SnapshotError::Format(format)),
-            _ => Staged::write(disk, dir, fold),
+            MANIFEST_FORMAT => {
+                StagedStateFile::write_single_value(disk, dir, fold)?.ok_or(SnapshotError::Format(format))
+            }
+            _ => StagedStateFile::write(disk, dir, fold),
         }
     }
 
-    fn write_single_value(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Option<Staged>, SnapshotError> {
+    fn write_single_value(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Option<StagedStateFile>, SnapshotError> {
         let single_value =
-            SingleValueState { head: fold.head, stamp: fold.stamp, image: StateImage::from(&fold.state) };
+            SingleValueState { head: fold.head, stamp: fold.stamp, image: LegacyStateSnapshot::from(&fold.state) };
         let content = codec::encode(&single_value);
         if content.len() > MAX_PAYLOAD {
             return Ok(None);
@@ -72,7 +79,7 @@ impl Staged {
         writer.finish(MANIFEST_FORMAT).map(Some)
     }
 
-    pub(crate) fn write(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Staged, SnapshotError> {
+    pub(crate) fn write(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<StagedStateFile, SnapshotError> {
         let mut writer = Writer::begin(disk, dir)?;
         writer.put(RecordKind::StateHead, &codec::encode(&StateHead { head: fold.head, stamp: fold.stamp }))?;
         for entry in fold.state.entries() {
@@ -96,46 +103,46 @@ struct Writer {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     hasher: blake3::Hasher,
-    waiting: Vec<u8>,
-    written: u64,
-    synced: u64,
+    buffer: Vec<u8>,
+    written_bytes: u64,
+    synced_bytes: u64,
 }
 
 impl Writer {
     fn begin(disk: &dyn Disk, dir: &Path) -> Result<Writer, DiskError> {
         let path = dir.join(STAGED_FILE);
         let file = disk.create(&path)?;
-        Ok(Writer { file, path, hasher: blake3::Hasher::new(), waiting: Vec::new(), written: 0, synced: 0 })
+        Ok(Writer { file, path, hasher: blake3::Hasher::new(), buffer: Vec::new(), written_bytes: 0, synced_bytes: 0 })
     }
 
     fn put(&mut self, kind: RecordKind, payload: &[u8]) -> Result<(), SnapshotError> {
         if payload.len() > MAX_PAYLOAD {
             return Err(SnapshotError::StateTooLarge { bytes: payload.len(), limit: MAX_PAYLOAD });
         }
-        self.waiting.extend_from_slice(&codec::seal(kind, payload));
-        if self.waiting.len() >= CHUNK_BYTES {
+        self.buffer.extend_from_slice(&codec::frame_record(kind, payload));
+        if self.buffer.len() >= CHUNK_BYTES {
             self.flush_buffer()?;
         }
         Ok(())
     }
 
     fn flush_buffer(&mut self) -> Result<(), DiskError> {
-        self.hasher.update(&self.waiting);
-        self.file.write_at(self.written, &self.waiting)?;
-        self.written += self.waiting.len() as u64;
-        self.waiting.clear();
-        if self.written - self.synced >= SYNC_INTERVAL_BYTES {
+        self.hasher.update(&self.buffer);
+        self.file.write_at(self.written_bytes, &self.buffer)?;
+        self.written_bytes += self.buffer.len() as u64;
+        self.buffer.clear();
+        if self.written_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES {
             self.file.sync_data()?;
-            self.synced = self.written;
+            self.synced_bytes = self.written_bytes;
         }
         Ok(())
     }
 
-    fn finish(mut self, format: u16) -> Result<Staged, SnapshotError> {
+    fn finish(mut self, format: u16) -> Result<StagedStateFile, SnapshotError> {
         self.flush_buffer()?;
         self.file.sync_data()?;
-        let id = StateId { bytes: self.written, hash: *self.hasher.finalize().as_bytes() };
-        Ok(Staged { id, format, path: self.path })
+        let id = StateId { bytes: self.written_bytes, hash: *self.hasher.finalize().as_bytes() };
+        Ok(StagedStateFile { id, format, path: self.path })
     }
 }
 
@@ -195,10 +202,10 @@ struct Reader {
     path: PathBuf,
     id: StateId,
     hasher: blake3::Hasher,
-    /// The read buffer. Its unconsumed part starts at `taken`.
-    window: Vec<u8>,
-    taken: usize,
-    read: u64,
+    /// The read buffer. Its unconsumed part starts at `consumed_bytes`.
+    buffer: Vec<u8>,
+    consumed_bytes: usize,
+    read_bytes: u64,
 }
 
 impl Reader {
@@ -207,23 +214,31 @@ impl Reader {
         if file.len()? != id.bytes {
             return Err(SnapshotError::Unreadable { path, source: CodecError::BadChecksum });
         }
-        Ok(Reader { file, path, id, hasher: blake3::Hasher::new(), window: Vec::new(), taken: 0, read: 0 })
+        Ok(Reader {
+            file,
+            path,
+            id,
+            hasher: blake3::Hasher::new(),
+            buffer: Vec::new(),
+            consumed_bytes: 0,
+            read_bytes: 0,
+        })
     }
 
     fn is_at_end(&self) -> bool {
-        self.taken == self.window.len() && self.read == self.id.bytes
+        self.consumed_bytes == self.buffer.len() && self.read_bytes == self.id.bytes
     }
 
     fn next_value<T: DeserializeOwned>(&mut self, kind: RecordKind) -> Result<T, SnapshotError> {
         loop {
-            match codec::open_prefix(kind, &self.window[self.taken..], MAX_PAYLOAD) {
+            match codec::unframe_prefix(kind, &self.buffer[self.consumed_bytes..], MAX_PAYLOAD) {
                 Ok((payload, record_bytes)) => {
                     let value = codec::decode(payload).map_err(|source| self.unreadable(source))?;
-                    self.taken += record_bytes;
+                    self.consumed_bytes += record_bytes;
                     return Ok(value);
                 }
-                Err(CodecError::Truncated { have, need }) if self.read < self.id.bytes => {
-                    self.fill_buffer(need - have)?
+                Err(CodecError::Truncated { actual_len, expected_len }) if self.read_bytes < self.id.bytes => {
+                    self.fill_buffer(expected_len - actual_len)?
                 }
                 Err(source) => return Err(self.unreadable(source)),
             }
@@ -231,20 +246,20 @@ impl Reader {
     }
 
     fn fill_buffer(&mut self, at_least: usize) -> Result<(), DiskError> {
-        self.window.drain(..self.taken);
-        self.taken = 0;
-        let buffered_bytes = self.window.len();
-        let len = (at_least.max(CHUNK_BYTES) as u64).min(self.id.bytes - self.read) as usize;
-        self.window.resize(buffered_bytes + len, 0);
-        self.file.read_at(self.read, &mut self.window[buffered_bytes..])?;
-        self.hasher.update(&self.window[buffered_bytes..]);
-        self.read += len as u64;
+        self.buffer.drain(..self.consumed_bytes);
+        self.consumed_bytes = 0;
+        let buffered_bytes = self.buffer.len();
+        let len = (at_least.max(CHUNK_BYTES) as u64).min(self.id.bytes - self.read_bytes) as usize;
+        self.buffer.resize(buffered_bytes + len, 0);
+        self.file.read_at(self.read_bytes, &mut self.buffer[buffered_bytes..])?;
+        self.hasher.update(&self.buffer[buffered_bytes..]);
+        self.read_bytes += len as u64;
         Ok(())
     }
 
     /// Checks that the whole file was consumed and matches the manifest's hash.
     fn finish(self) -> Result<(), SnapshotError> {
-        let unread_bytes = self.window.len() - self.taken + (self.id.bytes - self.read) as usize;
+        let unread_bytes = self.buffer.len() - self.consumed_bytes + (self.id.bytes - self.read_bytes) as usize;
         match *self.hasher.finalize().as_bytes() == self.id.hash && unread_bytes == 0 {
             true => Ok(()),
             false => Err(self.unreadable(CodecError::BadChecksum)),

@@ -13,14 +13,14 @@ use crate::types::Entry;
 /// The distance between marks.
 const MARK_INTERVAL_BYTES: u64 = 64 << 10;
 
-struct Run {
+struct EntryRun {
     segment: u64,
     file: Arc<dyn DiskFile>,
     /// Index of the first and the last entry.
-    first: u64,
-    last: u64,
+    first_index: u64,
+    last_index: u64,
     /// End of the last entry that was written into this run.
-    end: u64,
+    end_offset: u64,
     /// (index, offset), ascending. The first is the run's first entry.
     marks: Vec<(u64, u64)>,
 }
@@ -28,9 +28,9 @@ struct Run {
 /// All runs, oldest first, contiguous by index.
 #[derive(Default)]
 pub struct WalIndex {
-    runs: Vec<Run>,
+    runs: Vec<EntryRun>,
     /// The next entry starts a new run.
-    cut: bool,
+    was_truncated: bool,
 }
 
 /// The byte range to read for a range of entries. Created under the lock, and executed outside it.
@@ -38,47 +38,54 @@ pub struct WalIndex {
 pub struct ReadPlan {
     segment: u64,
     file: Arc<dyn DiskFile>,
-    from: u64,
-    upto: u64,
-    start: u64,
-    stop: u64,
+    first_index: u64,
+    last_index: u64,
+    start_offset: u64,
+    end_offset: u64,
 }
 
 impl WalIndex {
     /// Indexes an entry. The caller has checked that its index is consecutive.
     pub fn add(&mut self, segment: u64, file: &Arc<dyn DiskFile>, index: u64, offset: u64, len: u64) {
         match self.runs.last_mut() {
-            Some(run) if run.segment == segment && !self.cut => {
-                run.last = index;
-                run.end = offset + len;
+            Some(run) if run.segment == segment && !self.was_truncated => {
+                run.last_index = index;
+                run.end_offset = offset + len;
                 if run.marks.last().is_none_or(|(_, marked)| offset - marked >= MARK_INTERVAL_BYTES) {
                     run.marks.push((index, offset));
                 }
             }
             _ => {
                 let marks = vec![(index, offset)];
-                let end = offset + len;
-                self.runs.push(Run { segment, file: file.clone(), first: index, last: index, end, marks });
-                self.cut = false;
+                let end_offset = offset + len;
+                self.runs.push(EntryRun {
+                    segment,
+                    file: file.clone(),
+                    first_index: index,
+                    last_index: index,
+                    end_offset,
+                    marks,
+                });
+                self.was_truncated = false;
             }
         }
     }
 
     /// Removes the entries from `index` on.
     pub fn truncate_from(&mut self, index: u64) {
-        while self.runs.last().is_some_and(|run| run.first >= index) {
+        while self.runs.last().is_some_and(|run| run.first_index >= index) {
             self.runs.pop();
         }
         if let Some(run) = self.runs.last_mut() {
-            run.last = run.last.min(index.saturating_sub(1));
+            run.last_index = run.last_index.min(index.saturating_sub(1));
             run.marks.retain(|(marked, _)| *marked < index);
         }
-        self.cut = true;
+        self.was_truncated = true;
     }
 
     /// Removes the runs that end before `index`.
     pub fn purge_before(&mut self, index: u64) {
-        self.runs.retain(|run| run.last >= index);
+        self.runs.retain(|run| run.last_index >= index);
     }
 
     /// Oldest segment that holds an entry which is still needed.
@@ -87,43 +94,45 @@ impl WalIndex {
     }
 
     /// The part of one run that contains the first entries of `from..=upto`, not much longer than the limit.
-    pub fn plan(&self, from: u64, upto: u64, limit_bytes: usize) -> Option<ReadPlan> {
-        let run_index = self.runs.partition_point(|run| run.last < from);
-        let run = self.runs.get(run_index).filter(|run| run.first <= from)?;
-        let upto = upto.min(run.last);
-        let mark = run.marks.partition_point(|(index, _)| *index <= from).saturating_sub(1);
-        let start = run.marks[mark].1;
-        let is_past_range =
-            |(index, offset): &(u64, u64)| *index > upto || (*index > from && (offset - start) as usize >= limit_bytes);
-        let stop = run.marks[mark..].iter().copied().find(is_past_range).map_or(run.end, |(_, offset)| offset);
+    pub fn plan_read(&self, first_index: u64, last_index: u64, limit_bytes: usize) -> Option<ReadPlan> {
+        let run_index = self.runs.partition_point(|run| run.last_index < first_index);
+        let run = self.runs.get(run_index).filter(|run| run.first_index <= first_index)?;
+        let last_index = last_index.min(run.last_index);
+        let mark = run.marks.partition_point(|(index, _)| *index <= first_index).saturating_sub(1);
+        let start_offset = run.marks[mark].1;
+        let is_past_range = |(index, offset): &(u64, u64)| {
+            *index > last_index || (*index > first_index && (offset - start_offset) as usize >= limit_bytes)
+        };
+        let end_offset =
+            run.marks[mark..].iter().copied().find(is_past_range).map_or(run.end_offset, |(_, offset)| offset);
         let file = run.file.clone();
-        Some(ReadPlan { segment: run.segment, file, from, upto, start, stop })
+        Some(ReadPlan { segment: run.segment, file, first_index, last_index, start_offset, end_offset })
     }
 }
 
 impl ReadPlan {
     /// Reads the planned entries, at least one, stopping after about `limit_bytes`.
     pub fn read(&self, limit_bytes: usize) -> Result<Vec<Entry>, WalError> {
-        let mut bytes = vec![0; (self.stop - self.start) as usize];
-        self.file.read_at(self.start, &mut bytes)?;
+        let mut bytes = vec![0; (self.end_offset - self.start_offset) as usize];
+        self.file.read_at(self.start_offset, &mut bytes)?;
         let mut entries = Vec::new();
         let mut offset = 0;
         let mut taken_bytes = 0;
         while offset < bytes.len() {
             let damaged = |why: String| WalError::Damaged { segment: self.segment, why };
             let (_, record, record_bytes) = record::decode_prefix(&bytes[offset..]).map_err(|why| {
-                damaged(format!("the record at byte {} is unreadable: {why}", self.start + offset as u64))
+                damaged(format!("the record at byte {} is unreadable: {why}", self.start_offset + offset as u64))
             })?;
             offset += record_bytes;
             let WalRecord::Entry(entry) = record else { continue };
             let index = entry.log_id.index;
-            if index < self.from {
+            if index < self.first_index {
                 continue;
             }
-            if index > self.upto || (taken_bytes > 0 && taken_bytes + record_bytes > limit_bytes) {
+            if index > self.last_index || (taken_bytes > 0 && taken_bytes + record_bytes > limit_bytes) {
                 break;
             }
-            let expected = self.from + entries.len() as u64;
+            let expected = self.first_index + entries.len() as u64;
             if index != expected {
                 return Err(damaged(format!("entry {expected} is missing, entry {index} is in its place")));
             }
@@ -134,7 +143,7 @@ impl ReadPlan {
             false => Ok(entries),
             true => Err(WalError::Damaged {
                 segment: self.segment,
-                why: format!("entry {} is not where it was written", self.from),
+                why: format!("entry {} is not where it was written", self.first_index),
             }),
         }
     }

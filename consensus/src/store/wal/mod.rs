@@ -17,7 +17,7 @@ use statemachine::mutant::{self, Mutant};
 use thiserror::Error;
 
 use self::record::{RecordRef, SegmentHeader, WAL_FORMAT, WalRecord};
-use self::scan::Damage;
+use self::scan::WalCorruption;
 use crate::store::disk::{Disk, DiskError, DiskFile};
 use crate::types::{Entry, LogId};
 
@@ -41,7 +41,7 @@ pub enum WalError {
 /// Observes the log's records, in order, while the log is opened and written.
 pub trait WalObserver {
     /// Returns an error message for an entry that does not follow the previous one.
-    fn entry(
+    fn on_entry(
         &mut self,
         segment: u64,
         file: &Arc<dyn DiskFile>,
@@ -49,13 +49,13 @@ pub trait WalObserver {
         offset: u64,
         len: u64,
     ) -> Result<(), String>;
-    fn truncate(&mut self, last: Option<LogId>);
-    fn reset(&mut self, purged: LogId);
+    fn on_truncate(&mut self, last: Option<LogId>);
+    fn on_reset(&mut self, purged: LogId);
 }
 
 /// The next segment's file, preallocated while the current one fills.
 #[derive(Clone, Default)]
-struct Spare(Arc<std::sync::Mutex<SpareState>>);
+struct SpareSegment(Arc<std::sync::Mutex<SpareState>>);
 
 #[derive(Default)]
 enum SpareState {
@@ -65,7 +65,7 @@ enum SpareState {
     Ready(Arc<dyn DiskFile>),
 }
 
-impl Spare {
+impl SpareSegment {
     fn state(&self) -> std::sync::MutexGuard<'_, SpareState> {
         self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
@@ -91,15 +91,15 @@ pub struct Wal {
     segments: Vec<u64>,
     file: Arc<dyn DiskFile>,
     file_len: u64,
-    end: u64,
-    spare: Spare,
+    write_offset: u64,
+    spare: SpareSegment,
 }
 
 /// What opening found.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct OpenedWal {
     /// A tail that never became durable was cut.
-    pub torn_tail_cut: bool,
+    pub truncated_torn_tail: bool,
 }
 
 fn segment_path(dir: &Path, number: u64) -> PathBuf {
@@ -130,11 +130,11 @@ impl Wal {
         }
         segments.sort_unstable();
         let Some(last_number) = segments.last().copied() else {
-            let (file, end) = Self::create_segment(disk.as_ref(), dir, segment_bytes, 1, 0, None)?;
+            let (file, write_offset) = Self::create_segment(disk.as_ref(), dir, segment_bytes, 1, 0, None)?;
             let file_len = file.len()?;
-            let spare = Spare::default();
+            let spare = SpareSegment::default();
             let dir = dir.to_owned();
-            let wal = Wal { disk, dir, segment_bytes, segments: vec![1], file, file_len, end, spare };
+            let wal = Wal { disk, dir, segment_bytes, segments: vec![1], file, file_len, write_offset, spare };
             return Ok((wal, OpenedWal::default()));
         };
         let mut previous: Option<(u64, u64)> = None;
@@ -144,44 +144,46 @@ impl Wal {
             let path = segment_path(dir, number);
             let file = disk.open(&path)?;
             let bytes = disk.read(&path)?;
-            let (header, start) = scan::header(&bytes).map_err(|damage| damaged(damage.to_string()))?;
+            let (header, start) = scan::parse_header(&bytes).map_err(|damage| damaged(damage.to_string()))?;
             if header.number != number || previous.is_some_and(|(previous_number, _)| previous_number + 1 != number) {
                 return Err(damaged("a segment before it is missing or out of order".to_owned()));
             }
-            if let Some((previous_number, end)) = previous
-                && header.previous_end != end
+            if let Some((previous_number, write_offset)) = previous
+                && header.previous_end != write_offset
             {
-                let why =
-                    format!("it ends at byte {end}, but ended at byte {} when it was closed", header.previous_end);
+                let why = format!(
+                    "it ends at byte {write_offset}, but ended at byte {} when it was closed",
+                    header.previous_end
+                );
                 return Err(WalError::Damaged { segment: previous_number, why });
             }
-            let scanned = scan::records(&bytes, start, |offset, len, record| {
+            let scanned = scan::scan_records(&bytes, start, |offset, len, record| {
                 match record {
                     WalRecord::Entry(entry) => {
-                        observer.entry(number, &file, &entry, offset as u64, len as u64).map_err(damaged)?;
+                        observer.on_entry(number, &file, &entry, offset as u64, len as u64).map_err(damaged)?;
                     }
-                    WalRecord::Truncate(last_number) => observer.truncate(last_number),
-                    WalRecord::Reset(purged) => observer.reset(purged),
+                    WalRecord::Truncate(last_number) => observer.on_truncate(last_number),
+                    WalRecord::Reset(purged) => observer.on_reset(purged),
                 }
                 Ok::<(), WalError>(())
             })?;
-            let scanned = scanned.map_err(|damage: Damage| damaged(damage.to_string()))?;
-            if scanned.torn {
+            let scanned = scanned.map_err(|damage: WalCorruption| damaged(damage.to_string()))?;
+            if scanned.is_torn {
                 if number != last_number {
                     return Err(damaged(format!("the record at byte {} is unreadable", scanned.end)));
                 }
                 // Zero the rest of the file, so that no bytes of the torn write follow a later one.
                 file.write_at(scanned.end as u64, &vec![0; bytes.len() - scanned.end])?;
                 file.sync_data()?;
-                opened.torn_tail_cut = true;
+                opened.truncated_torn_tail = true;
             }
             previous = Some((number, scanned.end as u64));
         }
-        let end = previous.map_or(0, |(_, end)| end);
+        let write_offset = previous.map_or(0, |(_, write_offset)| write_offset);
         let file = disk.open(&segment_path(dir, last_number))?;
         let file_len = file.len()?;
-        let spare = Spare::default();
-        Ok((Wal { disk, dir: dir.to_owned(), segment_bytes, segments, file, file_len, end, spare }, opened))
+        let spare = SpareSegment::default();
+        Ok((Wal { disk, dir: dir.to_owned(), segment_bytes, segments, file, file_len, write_offset, spare }, opened))
     }
 
     /// Appends entries; durable on return. Returns how many bytes were written.
@@ -190,14 +192,14 @@ impl Wal {
         let mut placements: Vec<(usize, u64, u64)> = Vec::new();
         let mut written = 0;
         for (position, entry) in entries.iter().enumerate() {
-            let mut record = record::encode(self.end as u32, RecordRef::Entry(entry));
+            let mut record = record::encode(self.write_offset as u32, RecordRef::Entry(entry));
             if !self.fits(group.len() + record.len()) {
                 written += self.write_group(&mut group)?;
                 self.notify_observer(&mut placements, entries, observer)?;
                 self.roll_over(record.len())?;
-                record = record::encode(self.end as u32, RecordRef::Entry(entry));
+                record = record::encode(self.write_offset as u32, RecordRef::Entry(entry));
             }
-            placements.push((position, self.end + group.len() as u64, record.len() as u64));
+            placements.push((position, self.write_offset + group.len() as u64, record.len() as u64));
             group.extend_from_slice(&record);
         }
         written += self.write_group(&mut group)?;
@@ -208,20 +210,20 @@ impl Wal {
     /// Drops entries after `last`; durable on return.
     pub fn truncate(&mut self, last: Option<LogId>, observer: &mut dyn WalObserver) -> Result<(), WalError> {
         self.append_control_record(RecordRef::Truncate(last))?;
-        observer.truncate(last);
+        observer.on_truncate(last);
         Ok(())
     }
 
     /// Empties the log, which continues after `purged`; durable on return.
     pub fn reset(&mut self, purged: LogId, observer: &mut dyn WalObserver) -> Result<(), WalError> {
         self.append_control_record(RecordRef::Reset(purged))?;
-        observer.reset(purged);
+        observer.on_reset(purged);
         Ok(())
     }
 
     /// Unlinks segments before `oldest_needed`; never the one that is written.
     pub fn unlink_before(&mut self, oldest_needed: u64) -> Result<(), WalError> {
-        let current = self.number();
+        let current = self.current_segment();
         while let Some(oldest) = self.segments.first().copied().filter(|number| *number < oldest_needed.min(current)) {
             self.disk.remove(&segment_path(&self.dir, oldest))?;
             // One by one, so that after a power cut the remaining numbers have no gap.
@@ -232,7 +234,7 @@ impl Wal {
     }
 
     /// Number of the segment that is written.
-    pub fn number(&self) -> u64 {
+    pub fn current_segment(&self) -> u64 {
         self.segments.last().copied().unwrap_or(1)
     }
 
@@ -242,8 +244,8 @@ impl Wal {
     }
 
     /// A closure that preallocates the next segment, if this one is half full and no spare exists.
-    pub fn spare_work(&self) -> Option<impl FnOnce() -> Result<(), DiskError> + Send + 'static> {
-        if self.end * 2 < self.file_len {
+    pub fn spare_preallocation_task(&self) -> Option<impl FnOnce() -> Result<(), DiskError> + Send + 'static> {
+        if self.write_offset * 2 < self.file_len {
             return None;
         }
         let mut state = self.spare.state();
@@ -261,19 +263,19 @@ impl Wal {
     }
 
     fn fits(&self, len: usize) -> bool {
-        self.end + len as u64 <= self.file_len
+        self.write_offset + len as u64 <= self.file_len
     }
 
     fn write_group(&mut self, group: &mut Vec<u8>) -> Result<usize, WalError> {
         if group.is_empty() {
             return Ok(0);
         }
-        self.file.write_at(self.end, group)?;
+        self.file.write_at(self.write_offset, group)?;
         if !mutant::is_on(Mutant::AppendNotSynced) {
             self.file.sync_data()?;
         }
         let written = group.len();
-        self.end += written as u64;
+        self.write_offset += written as u64;
         group.clear();
         Ok(written)
     }
@@ -284,33 +286,33 @@ impl Wal {
         entries: &[Entry],
         observer: &mut dyn WalObserver,
     ) -> Result<(), WalError> {
-        let segment = self.number();
+        let segment = self.current_segment();
         for (position, offset, len) in placements.drain(..) {
-            let observed = observer.entry(segment, &self.file, &entries[position], offset, len);
+            let observed = observer.on_entry(segment, &self.file, &entries[position], offset, len);
             observed.map_err(|why| WalError::Damaged { segment, why })?;
         }
         Ok(())
     }
 
     fn append_control_record(&mut self, record: RecordRef<'_>) -> Result<(), WalError> {
-        let len = record::encode(self.end as u32, record).len();
+        let len = record::encode(self.write_offset as u32, record).len();
         if !self.fits(len) {
             self.roll_over(len)?;
         }
-        self.write_group(&mut record::encode(self.end as u32, record))?;
+        self.write_group(&mut record::encode(self.write_offset as u32, record))?;
         Ok(())
     }
 
     /// Rolls over to a new segment with space for at least `len` bytes of records.
     fn roll_over(&mut self, len: usize) -> Result<(), WalError> {
-        let number = self.number() + 1;
+        let number = self.current_segment() + 1;
         let needed_bytes = len as u64 + SEGMENT_HEADER_RESERVE_BYTES;
         let spare = if needed_bytes <= self.segment_bytes { self.spare.take() } else { None };
         let bytes = self.segment_bytes.max(needed_bytes);
-        let (file, end) = Self::create_segment(self.disk.as_ref(), &self.dir, bytes, number, self.end, spare)?;
+        let (file, end) = Self::create_segment(self.disk.as_ref(), &self.dir, bytes, number, self.write_offset, spare)?;
         self.file_len = file.len()?;
         self.file = file;
-        self.end = end;
+        self.write_offset = end;
         self.segments.push(number);
         Ok(())
     }
@@ -332,7 +334,7 @@ impl Wal {
             }
         };
         let header = SegmentHeader { format: WAL_FORMAT, number, previous_end };
-        let record = codec::seal_value(RecordKind::WalHeader, &header);
+        let record = codec::encode_record(RecordKind::WalHeader, &header);
         file.write_at(0, &record)?;
         file.sync_data()?;
         disk.rename(&staged, &segment_path(dir, number))?;

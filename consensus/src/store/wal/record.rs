@@ -63,7 +63,7 @@ pub fn encode(group_start: u32, record: RecordRef<'_>) -> Vec<u8> {
             payload.extend_from_slice(&codec::encode(&Control::Reset(purged)));
         }
     }
-    codec::seal(RecordKind::RaftEntry, &payload)
+    codec::frame_record(RecordKind::RaftEntry, &payload)
 }
 
 /// A record about to be written, borrowed.
@@ -76,9 +76,9 @@ pub enum RecordRef<'a> {
 
 /// Decodes the record at the start of `bytes`. Returns its group's start, the record and its length.
 pub fn decode_prefix(bytes: &[u8]) -> Result<(u32, WalRecord, usize), CodecError> {
-    let (payload, used) = codec::open_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD)?;
+    let (payload, used) = codec::unframe_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD)?;
     let Some((prefix, body)) = payload.split_first_chunk::<PREFIX_LEN>() else {
-        return Err(CodecError::Truncated { have: payload.len(), need: PREFIX_LEN });
+        return Err(CodecError::Truncated { actual_len: payload.len(), expected_len: PREFIX_LEN });
     };
     let group_start = u32::from_le_bytes([prefix[0], prefix[1], prefix[2], prefix[3]]);
     let record = match prefix[4] {
@@ -94,7 +94,7 @@ pub fn decode_prefix(bytes: &[u8]) -> Result<(u32, WalRecord, usize), CodecError
 
 /// The group start, if `bytes` start with an intact record of any type.
 pub fn group_start_of(bytes: &[u8]) -> Option<u32> {
-    let (payload, _) = codec::open_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD).ok()?;
+    let (payload, _) = codec::unframe_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD).ok()?;
     let prefix = payload.first_chunk::<4>()?;
     Some(u32::from_le_bytes(*prefix))
 }

@@ -24,12 +24,12 @@ const USAGE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The period in which a peer has rejected each connection because this host was removed. It logs a warning each time.
 #[derive(Clone, Copy)]
-struct RejectionPeriod {
+struct RemovalBackoff {
     first: Instant,
     last: Instant,
 }
 
-impl RejectionPeriod {
+impl RemovalBackoff {
     /// The delay doubles from zero, because a peer of release 0.3 can send the same rejection while it stops.
     fn next_dial(self) -> Instant {
         self.last + (self.last - self.first).min(MAX_REDIAL_DELAY)
@@ -39,7 +39,7 @@ impl RejectionPeriod {
 /// One connection per peer. A handshake runs in its own task, independent of its callers' timeouts. Otherwise a peer
 /// whose handshake takes longer than a heartbeat timeout would never be reached.
 pub(super) struct Dialer {
-    caller: Connector,
+    connector: Connector,
     links: Mutex<BTreeMap<HostId, Arc<Link>>>,
 }
 
@@ -56,7 +56,7 @@ struct Connector {
 pub(super) struct Endpoints(pub Endpoint, pub Option<Endpoint>);
 
 impl Endpoints {
-    fn to(&self, address: SocketAddr) -> Result<&Endpoint, String> {
+    fn for_address(&self, address: SocketAddr) -> Result<&Endpoint, String> {
         let is_same_family =
             self.0.local_addr().is_ok_and(|local_address| local_address.is_ipv4() == address.is_ipv4());
         let endpoint = if is_same_family { Some(&self.0) } else { self.1.as_ref() };
@@ -64,12 +64,12 @@ impl Endpoints {
     }
 }
 
-type Dialling = Shared<BoxFuture<'static, Result<Connection, String>>>;
+type PendingDial = Shared<BoxFuture<'static, Result<Connection, String>>>;
 
 #[derive(Default)]
 struct Link {
     state: Mutex<LinkState>,
-    rejections: Mutex<Option<RejectionPeriod>>,
+    removal_backoff: Mutex<Option<RemovalBackoff>>,
 }
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ enum LinkState {
     #[default]
     Down,
     /// The address that is dialled, and the handshake, which all callers wait for.
-    Dialling(String, Dialling),
+    Dialling(String, PendingDial),
     Up(String, Connection),
 }
 
@@ -87,21 +87,21 @@ impl Link {
     }
 
     /// Records a rejection that has closed the connection.
-    fn rejection_period(&self) -> Option<RejectionPeriod> {
+    fn current_removal_backoff(&self) -> Option<RemovalBackoff> {
         let mut state = self.state();
-        let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rejections = self.removal_backoff.lock().unwrap_or_else(PoisonError::into_inner);
         let reason = if let LinkState::Up(_, connection) = &*state { connection.close_reason() } else { None };
         if matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == super::serve::CLOSE_REMOVED)
         {
             let last = Instant::now();
             let first = rejections.map_or(last, |period| period.first);
-            (*state, *rejections) = (LinkState::Down, Some(RejectionPeriod { first, last }));
+            (*state, *rejections) = (LinkState::Down, Some(RemovalBackoff { first, last }));
         }
         *rejections
     }
 
     /// The connection or the handshake in progress for this address, or else a new handshake.
-    fn dial(self: &Arc<Self>, to: &Peer, caller: &Connector) -> Dialling {
+    fn dial(self: &Arc<Self>, to: &Peer, connector: &Connector) -> PendingDial {
         let mut state = self.state();
         match &*state {
             LinkState::Up(address, connection) if *address == to.address && connection.close_reason().is_none() => {
@@ -111,11 +111,11 @@ impl Link {
                 dialling.clone()
             }
             _ => {
-                let (link, to, caller) = (self.clone(), to.clone(), caller.clone());
+                let (link, to, connector) = (self.clone(), to.clone(), connector.clone());
                 let address = to.address.clone();
                 let task = tokio::spawn(async move {
-                    let dialled = caller.dial(&to).await;
-                    link.end_dialling(&to.address, dialled.as_ref().ok());
+                    let dialled = connector.dial(&to).await;
+                    link.complete_dial(&to.address, dialled.as_ref().ok());
                     if let Ok(connection) = &dialled {
                         tokio::spawn(release_when_unused(Arc::downgrade(&link), connection.stable_id()));
                     }
@@ -130,7 +130,7 @@ impl Link {
         }
     }
 
-    fn end_dialling(&self, address: &str, connection: Option<&Connection>) {
+    fn complete_dial(&self, address: &str, connection: Option<&Connection>) {
         let mut state = self.state();
         // A handshake to a newer address may have started, and takes precedence.
         if matches!(&*state, LinkState::Dialling(dialled, _) if dialled == address) {
@@ -173,7 +173,7 @@ async fn release_when_unused(link: Weak<Link>, connection_id: usize) {
 
 impl Dialer {
     pub(super) fn new(site: SiteId, endpoints: Endpoints, config: quinn::ClientConfig) -> Dialer {
-        Dialer { caller: Connector { site, endpoints, config }, links: Mutex::default() }
+        Dialer { connector: Connector { site, endpoints, config }, links: Mutex::default() }
     }
 
     fn link(&self, host: HostId) -> Arc<Link> {
@@ -186,7 +186,7 @@ impl Dialer {
 
     pub(super) fn removal_reporters(&self) -> Vec<HostId> {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        links.iter().filter(|(_, link)| link.rejection_period().is_some()).map(|(host, _)| *host).collect()
+        links.iter().filter(|(_, link)| link.current_removal_backoff().is_some()).map(|(host, _)| *host).collect()
     }
 
     pub(super) async fn call(
@@ -206,7 +206,7 @@ impl Dialer {
             host,
             why: "it closed the request without a response".to_owned(),
         })?;
-        *self.link(host).rejections.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.link(host).removal_backoff.lock().unwrap_or_else(PoisonError::into_inner) = None;
         frame::decode_response(host, response)
     }
 
@@ -235,16 +235,16 @@ impl Dialer {
 
     async fn connection(&self, to: &Peer) -> Result<Connection, TransportError> {
         let link = self.link(to.host);
-        if link.rejection_period().is_some_and(|period| Instant::now() < period.next_dial()) {
+        if link.current_removal_backoff().is_some_and(|period| Instant::now() < period.next_dial()) {
             let why = "this host was removed from the site".to_owned();
             return Err(TransportError::Unreachable { host: to.host, why });
         }
         let is_dial_in_progress = matches!(&*link.state(), LinkState::Dialling(..));
         let deadline = Instant::now() + Duration::from_millis(super::IDLE_TIMEOUT_MS.into());
-        let mut dialled = link.dial(to, &self.caller).await;
+        let mut dialled = link.dial(to, &self.connector).await;
         if is_dial_in_progress && dialled.is_err() {
             // That handshake may have sent its last packet before this request, while the peer was still starting.
-            dialled = tokio::time::timeout_at(deadline, link.dial(to, &self.caller)).await.unwrap_or(dialled);
+            dialled = tokio::time::timeout_at(deadline, link.dial(to, &self.connector)).await.unwrap_or(dialled);
         }
         dialled.map_err(|why| TransportError::Unreachable { host: to.host, why })
     }
@@ -256,7 +256,7 @@ impl Connector {
         // TLS verifies this name against the certificate, so only that host of this site is accepted.
         let name = pki::server_name(self.site, to.host);
         let describe_error = |error: &dyn std::error::Error| format!("{address}: {error}");
-        let endpoint = self.endpoints.to(address)?;
+        let endpoint = self.endpoints.for_address(address)?;
         let connecting =
             endpoint.connect_with(self.config.clone(), address, &name).map_err(|error| describe_error(&error))?;
         connecting.await.map_err(|error| describe_error(&error))
@@ -270,7 +270,7 @@ impl Connector {
             .await
             .map_err(|error| format!("{} does not resolve: {error}", to.address))?;
         addresses
-            .find(|address| self.endpoints.to(*address).is_ok())
+            .find(|address| self.endpoints.for_address(*address).is_ok())
             .ok_or_else(|| format!("{} has no address that this host can use", to.address))
     }
 }
@@ -280,7 +280,7 @@ mod tests {
     use super::super::QuicTransport;
     use super::super::keys::TransportKeys;
     use super::*;
-    use crate::pki::{ClusterCa, HostKey, Identity};
+    use crate::pki::{HostKey, Identity, SiteCa};
     use crate::platform::RealEntropy;
     use crate::transport::{Handler, RequestRejection, Transport};
 
@@ -309,7 +309,7 @@ mod tests {
 
     fn identities() -> [Identity; 2] {
         let now_ms = 1_763_000_000_000;
-        let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), now_ms).unwrap();
+        let ca = SiteCa::create(SiteId(uuid::Uuid::from_u128(7)), now_ms).unwrap();
         [HostId(1), HostId(2)].map(|host| {
             let key = HostKey::generate().unwrap();
             let issued = ca.sign_request(&key.signing_request().unwrap(), host, &[], now_ms).unwrap();
@@ -363,7 +363,7 @@ mod tests {
         let first = Instant::now();
         let delays = [0, 2, 86_400].map(|seconds| {
             let last = first + Duration::from_secs(seconds);
-            (RejectionPeriod { first, last }.next_dial() - last).as_secs()
+            (RemovalBackoff { first, last }.next_dial() - last).as_secs()
         });
         assert_eq!(delays, [0, 2, 600]);
     }

@@ -27,7 +27,7 @@ use thiserror::Error;
 use self::dial::{Dialer, Endpoints};
 use self::keys::TransportKeys;
 use super::{Channel, Handler, Peer, PeerStream, RecordSink, RecordSource, Transport, TransportError, frame};
-use crate::pki::{Clients, Identity, PkiError};
+use crate::pki::{ClientAuth, Identity, PkiError};
 use crate::tasks;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -75,7 +75,7 @@ impl QuicTransport {
         keys: &TransportKeys,
     ) -> Result<Arc<QuicTransport>, QuicError> {
         let transport = Arc::new(transport_config());
-        let tls = identity.server_config(Clients::Required, &[ALPN])?;
+        let tls = identity.server_config(ClientAuth::Required, &[ALPN])?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
         server.transport_config(transport.clone());
         server.max_incoming(MAX_INCOMING).incoming_buffer_size_total(INCOMING_BUFFER_BYTES);
@@ -94,7 +94,7 @@ impl QuicTransport {
         let (endpoints_by_family, bulk_endpoints) =
             (Endpoints(endpoint.clone(), other_family()), Endpoints(bulk_endpoint.clone(), other_family()));
         let handler = Arc::new(OnceLock::new());
-        tasks::spawn_job("quic-listener", serve::accept(endpoint.clone(), identity.site(), handler.clone()));
+        tasks::spawn_job("quic-listener", serve::accept_loop(endpoint.clone(), identity.site(), handler.clone()));
         Ok(Arc::new(QuicTransport {
             peers: Arc::new(Dialer::new(identity.site(), endpoints_by_family, client.clone())),
             bulk_peers: Arc::new(Dialer::new(identity.site(), bulk_endpoints, client)),
@@ -112,7 +112,7 @@ impl QuicTransport {
 }
 
 impl Transport for QuicTransport {
-    fn local(&self) -> HostId {
+    fn local_host(&self) -> HostId {
         self.identity.host()
     }
 

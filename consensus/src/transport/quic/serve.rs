@@ -27,7 +27,7 @@ const CLOSE_NOT_READY: VarInt = VarInt::from_u32(3);
 
 type SharedHandler = Arc<OnceLock<Arc<dyn Handler>>>;
 
-pub(super) async fn accept(endpoint: Endpoint, site: SiteId, handler: SharedHandler) {
+pub(super) async fn accept_loop(endpoint: Endpoint, site: SiteId, handler: SharedHandler) {
     let mut handshakes = Handshakes::default();
     while let Some(incoming) = endpoint.accept().await {
         if endpoint.open_connections() > ADDRESS_VALIDATION_THRESHOLD && !incoming.remote_address_validated() {
@@ -35,11 +35,11 @@ pub(super) async fn accept(endpoint: Endpoint, site: SiteId, handler: SharedHand
             continue;
         }
         let displaced = handshakes.begin(incoming.remote_address_validated().then(|| incoming.remote_address().ip()));
-        tokio::spawn(connection(incoming, displaced, site, handler.clone()));
+        tokio::spawn(serve_connection(incoming, displaced, site, handler.clone()));
     }
 }
 
-async fn connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: SiteId, handler: SharedHandler) {
+async fn serve_connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: SiteId, handler: SharedHandler) {
     let address = incoming.remote_address();
     let handshake = tokio::select! {
         handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
@@ -50,11 +50,11 @@ async fn connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: 
         Ok(Err(error)) => return tracing::debug!(%address, "a handshake failed: {error}"),
         Err(_) => return tracing::debug!(%address, "a handshake did not finish in time"),
     };
-    let from = match peer_of(&connection, site) {
+    let from = match authenticate_peer(&connection, site) {
         Ok(host) => host,
-        Err(why) => {
-            tracing::warn!(%address, "rejected a connection: {why}");
-            return connection.close(CLOSE_UNAUTHENTICATED, why.as_bytes());
+        Err(reason) => {
+            tracing::warn!(%address, "rejected a connection: {reason}");
+            return connection.close(CLOSE_UNAUTHENTICATED, reason.as_bytes());
         }
     };
     let Some(handler) = handler.get().cloned() else {
@@ -70,7 +70,7 @@ async fn connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: 
         }
         let handler = handler.clone();
         tokio::spawn(async move {
-            if let Err(error) = stream(from, handler, send, receive).await {
+            if let Err(error) = serve_stream(from, handler, send, receive).await {
                 tracing::debug!(host = %from, "a stream ended: {error}");
             }
         });
@@ -78,18 +78,18 @@ async fn connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: 
 }
 
 /// Reads the peer's identity from the chain that TLS has verified.
-fn peer_of(connection: &Connection, site: SiteId) -> Result<HostId, String> {
+fn authenticate_peer(connection: &Connection, site: SiteId) -> Result<HostId, String> {
     let identity = connection.peer_identity().ok_or("it presented no certificate")?;
     let chain = identity.downcast::<Vec<CertificateDer<'static>>>().map_err(|_| "it presented no certificate")?;
     let certificate = chain.first().ok_or("it presented no certificate")?;
-    let name = PeerName::of_certificate(certificate).map_err(|error| error.to_string())?;
+    let name = PeerName::from_certificate(certificate).map_err(|error| error.to_string())?;
     if name.site != site {
         return Err(format!("its certificate is for site {}", name.site));
     }
     Ok(name.host)
 }
 
-async fn stream(
+async fn serve_stream(
     from: HostId,
     handler: Arc<dyn Handler>,
     mut send: SendStream,

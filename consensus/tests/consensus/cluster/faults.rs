@@ -133,8 +133,8 @@ async fn without_a_majority_nothing_is_accepted_and_no_read_is_called_current() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_was_away_through_a_purge_gets_a_snapshot_and_the_whole_stream() {
     let mut site = Site::over_memory_with(|config| {
-        config.snapshot_every = 40;
-        config.keep_behind_snapshot = 5;
+        config.snapshot_interval_entries = 40;
+        config.retained_log_entries = 5;
     })
     .await
     .of_three()

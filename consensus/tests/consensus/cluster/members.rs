@@ -60,7 +60,7 @@ async fn a_removed_host_is_rejected_by_all_hosts() {
     for other in &others {
         site.node(*other).wait_applied(removed.seq, Duration::from_secs(20)).await.unwrap();
         let call = site.node(gone).peer_call(*other, PeerKind(1), Bytes::new(), Duration::from_secs(2)).await;
-        assert!(matches!(call, Err(TransportError::Refused { .. })), "{call:?}");
+        assert!(matches!(call, Err(TransportError::Rejected { .. })), "{call:?}");
     }
     site.until("one voter is left of two hosts", async || {
         for other in &others {
@@ -113,7 +113,7 @@ async fn a_removed_voter_may_be_powered_off_immediately() {
     site.stop(silent).await;
     let leader = site.leader().await;
     let lost = Command::HostLost { host: silent };
-    site.accept(Request { actor: Actor::Duty(leader), origin: leader, idempotency: None, command: lost }).await;
+    site.accept(Request { actor: Actor::LeaderTask(leader), origin: leader, idempotency: None, command: lost }).await;
     for voters in [2, 1] {
         let gone = site.nodes().map(|node| node.host()).find(|host| *host != leader).unwrap();
         site.accept(root(Command::HostMaintenance { host: gone })).await;
@@ -165,7 +165,7 @@ async fn the_layer_above_calls_its_peers_and_itself() {
         let response = site.node(FIRST).peer_call(*to, PeerKind(7), "hello".into(), limit).await.unwrap();
         assert_eq!(response, format!("1 to {to} on 7: hello"));
         let rejected = site.node(FIRST).peer_call(*to, PeerKind(13), Bytes::new(), limit).await.unwrap_err();
-        assert_eq!(rejected, TransportError::Refused { host: *to, why: "not 13".to_owned() });
+        assert_eq!(rejected, TransportError::Rejected { host: *to, why: "not 13".to_owned() });
     }
     let unknown = site.node(FIRST).peer_call(HostId(999), PeerKind(7), Bytes::new(), limit).await.unwrap_err();
     assert!(matches!(unknown, TransportError::Unreachable { .. }));

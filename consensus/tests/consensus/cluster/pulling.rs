@@ -1,14 +1,14 @@
 //! Tests of hosts outside the Raft group, which pull committed batches (ADR 13).
 
 use consensus::node::{NodeConfig, Role};
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::{HostId, Seq};
 
 use crate::cluster::world::{Site, keyed, root};
 
 /// The whole stream of a host, from its oldest batch to its head, checked for gaps.
-async fn stream(site: &Site, host: HostId) -> Vec<SealedBatch> {
+async fn stream(site: &Site, host: HostId) -> Vec<EncodedBatch> {
     let node = site.node(host);
     let mut batches = Vec::new();
     let mut after = Seq(node.events().oldest().0 - 1);
@@ -16,7 +16,7 @@ async fn stream(site: &Site, host: HostId) -> Vec<SealedBatch> {
         for batch in node.events().read(after, 64, 1 << 20).await.unwrap() {
             assert_eq!(batch.seq, after.next(), "gapless on host {host}");
             after = batch.seq;
-            batches.push((*batch.sealed).clone());
+            batches.push((*batch.encoded).clone());
         }
     }
     batches
@@ -25,7 +25,7 @@ async fn stream(site: &Site, host: HostId) -> Vec<SealedBatch> {
 async fn until_it_pulls(site: &Site, host: HostId) {
     site.until("the host pulls and knows the leader", async || {
         let status = site.node(host).status();
-        status.role == Role::Puller && status.leader.is_some() && status.voters.len() == 3
+        status.role == Role::NonMemberReplica && status.leader.is_some() && status.voters.len() == 3
     })
     .await;
 }
@@ -38,9 +38,9 @@ async fn accept_many(site: &Site, name: &str, count: usize) {
 
 /// Snapshots and purges after a few entries, and a puller takes one soon.
 fn short_log(config: &mut NodeConfig) {
-    config.snapshot_every = 20;
-    config.keep_behind_snapshot = 5;
-    config.snapshot_ahead = 40;
+    config.snapshot_interval_entries = 20;
+    config.retained_log_entries = 5;
+    config.snapshot_lag_threshold = 40;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,7 +146,7 @@ async fn a_learner_that_lost_its_slot_while_it_was_away_pulls_and_gets_another()
     let away = current.learners().next().unwrap();
     let eighth = site.hosts().into_iter().find(|host| !current.addresses.contains_key(host)).unwrap();
     site.stop(away).await;
-    let duty = Actor::Duty(leader);
+    let duty = Actor::LeaderTask(leader);
     let silent = [Command::HostSuspect { host: away }, Command::HostLost { host: away }];
     for command in silent {
         site.accept(Request { actor: duty.clone(), origin: leader, idempotency: None, command }).await;

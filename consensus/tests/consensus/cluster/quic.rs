@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::pki::{ClusterCa, Identity};
+use consensus::pki::{Identity, SiteCa};
 use consensus::platform::RealEntropy;
 use consensus::transport::quic::QuicTransport;
 use consensus::transport::quic::keys::TransportKeys;
@@ -44,7 +44,7 @@ async fn a_host_of_another_site_is_rejected() {
     let site = Site::over_quic().await;
     let target =
         Peer { host: FIRST, address: site.node(FIRST).fold().state.hosts.get(&FIRST).unwrap().address.clone() };
-    let foreign_ca = ClusterCa::create(site.ca().site(), now_ms()).unwrap();
+    let foreign_ca = SiteCa::create(site.ca().site(), now_ms()).unwrap();
     let stranger = listen(&foreign_ca, HostId(2));
     let call = stranger.call(target.clone(), Channel::Ping, Bytes::new(), Duration::from_secs(5)).await;
     assert!(matches!(call, Err(TransportError::Unreachable { .. })), "{call:?}");
@@ -52,8 +52,7 @@ async fn a_host_of_another_site_is_rejected() {
     // The same CA with another site in the name: the chain verifies, but the name does not.
     let ca = site.ca();
     let twin =
-        ClusterCa::from_pem(SiteId(Uuid::from_u128(8)), ca.certificate_pem().to_owned(), ca.key_pem().to_owned())
-            .unwrap();
+        SiteCa::from_pem(SiteId(Uuid::from_u128(8)), ca.certificate_pem().to_owned(), ca.key_pem().to_owned()).unwrap();
     let call = listen(&twin, HostId(2)).call(target.clone(), Channel::Ping, Bytes::new(), Duration::from_secs(5)).await;
     assert!(call.is_err(), "{call:?}");
 
@@ -73,7 +72,7 @@ async fn a_removed_host_is_cut_off_while_it_is_connected() {
     let gone = site.hosts().into_iter().find(|host| *host != leader && *host != FIRST).unwrap();
     let limit = Duration::from_secs(5);
     let served = site.node(gone).peer_call(leader, PeerKind(1), Bytes::new(), limit).await.unwrap_err();
-    assert_eq!(served, TransportError::Refused { host: leader, why: "this host is starting".to_owned() });
+    assert_eq!(served, TransportError::Rejected { host: leader, why: "this host is starting".to_owned() });
     site.accept(root(Command::HostMaintenance { host: gone })).await;
     site.accept(root(Command::HostRemove { host: gone })).await;
     site.until("the leader has closed the connection", async || {
@@ -88,7 +87,7 @@ async fn a_removed_host_is_cut_off_while_it_is_connected() {
 async fn hosts_connect_when_no_certificate_is_currently_valid() {
     const YEAR_MS: u64 = consensus::pki::HOST_LIFETIME_MS;
     for made_ms in [now_ms() - 30 * YEAR_MS, now_ms() + 30 * YEAR_MS] {
-        let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), made_ms).unwrap();
+        let ca = SiteCa::create(SiteId(Uuid::from_u128(7)), made_ms).unwrap();
         let peer = listen_as(identity_of(&ca, HostId(2), made_ms));
         peer.serve(Arc::new(Pong));
         let to = Peer { host: HostId(2), address: peer.local_address().unwrap().to_string() };
@@ -99,7 +98,7 @@ async fn hosts_connect_when_no_certificate_is_currently_valid() {
     }
 }
 
-fn listen(ca: &ClusterCa, host: HostId) -> Arc<QuicTransport> {
+fn listen(ca: &SiteCa, host: HostId) -> Arc<QuicTransport> {
     listen_as(identity(ca, host))
 }
 
@@ -111,7 +110,7 @@ fn listen_as(identity: Identity) -> Arc<QuicTransport> {
 /// Some sites have hosts of both address families.
 #[tokio::test]
 async fn hosts_of_ipv4_and_ipv6_reach_each_other_with_ipv6() {
-    let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
+    let ca = SiteCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
     let keys = TransportKeys::generate(&RealEntropy);
     let (four, six) = (serving(&ca, "127.0.0.1:0", &keys), serving(&ca, "[::1]:0", &keys));
     for (from, to) in [(&four, &six), (&six, &four)] {
@@ -124,7 +123,7 @@ async fn hosts_of_ipv4_and_ipv6_reach_each_other_with_ipv6() {
 /// so its peer does not wait for the idle timeout.
 #[test]
 fn a_killed_host_that_returns_is_reachable_at_once() {
-    let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
+    let ca = SiteCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
     let keys = TransportKeys::generate(&RealEntropy);
     let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let limit = Duration::from_secs(10);
@@ -155,7 +154,7 @@ fn a_killed_host_that_returns_is_reachable_at_once() {
 /// seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handshake_outlives_the_callers_that_gave_up_on_it() {
-    let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
+    let ca = SiteCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
     let peer = serving(&ca, "127.0.0.1:0", &TransportKeys::generate(&RealEntropy));
     let address = slow_handshakes(peer.local_address().unwrap(), Duration::from_millis(150)).await.to_string();
     let caller = listen(&ca, HostId(1));
@@ -205,7 +204,7 @@ async fn slow_handshakes(server: SocketAddr, delay: Duration) -> SocketAddr {
     address
 }
 
-fn serving(ca: &ClusterCa, address: &str, keys: &TransportKeys) -> Arc<QuicTransport> {
+fn serving(ca: &SiteCa, address: &str, keys: &TransportKeys) -> Arc<QuicTransport> {
     let transport = QuicTransport::listen(identity(ca, HostId(2)), address.parse().unwrap(), keys).unwrap();
     transport.serve(Arc::new(Pong));
     transport

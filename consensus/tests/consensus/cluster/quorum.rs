@@ -20,7 +20,7 @@ async fn assert_rejected(site: &Site, request: Request) {
     let why = outcome.expect_err("the command would end the quorum").to_string();
     assert!(why.contains("would have no quorum"), "{why}");
     // A host with a wrong recorded address still reaches itself.
-    for node in site.nodes().filter(|_| !matches!(request.command, Command::HostMove { .. })) {
+    for node in site.nodes().filter(|_| !matches!(request.command, Command::HostSetAddress { .. })) {
         let dry_run = async || node.check_quorum(&request.command).await.is_err_and(|it| it.to_string() == why);
         site.until("a dry run on any host has the same result", dry_run).await;
     }
@@ -35,11 +35,11 @@ async fn power_off(site: &Site, host: HostId) -> Request {
     site.accept(root(Command::FenceDeviceSet { host, device: device.clone() })).await;
     site.accept(by_leader(site.leader().await, Command::FenceDeviceCheck { host, device, power: PowerAction::On }))
         .await;
-    root(Command::HostPower { host, action: PowerAction::Off, by: None })
+    root(Command::HostPower { host, action: PowerAction::Off, proxy_host: None })
 }
 
 fn by_leader(leader: HostId, command: Command) -> Request {
-    Request { actor: Actor::Duty(leader), origin: leader, idempotency: None, command }
+    Request { actor: Actor::LeaderTask(leader), origin: leader, idempotency: None, command }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,11 +120,11 @@ async fn a_needed_voter_gets_only_an_address_at_which_it_responds() {
     let (leader, [first, second]) = site.roles().await;
     let silent = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
     let wrong = |index: usize| silent[index].local_addr().unwrap().to_string();
-    site.accept(root(Command::HostMove { host: first, address: wrong(0) })).await;
-    assert_rejected(&site, root(Command::HostMove { host: second, address: wrong(1) })).await;
+    site.accept(root(Command::HostSetAddress { host: first, address: wrong(0) })).await;
+    assert_rejected(&site, root(Command::HostSetAddress { host: second, address: wrong(1) })).await;
     // Another spelling of the same port.
     let address = site.node(leader).fold().state.hosts.get(&second).unwrap().address.replace(':', ":0");
-    site.accept(root(Command::HostMove { host: second, address })).await;
+    site.accept(root(Command::HostSetAddress { host: second, address })).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

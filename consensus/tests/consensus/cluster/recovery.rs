@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus::node::{Node, NodeConfig, NodeError, Role};
-use consensus::pki::{ClusterCa, Identity};
+use consensus::pki::{Identity, SiteCa};
 use consensus::platform::Platform;
 use consensus::recover::{self, RecoverError};
 use consensus::store::{Store, StoreError};
@@ -17,14 +17,14 @@ use crate::cluster::world::{FIRST, Site, genesis, identity, keyed, now_ms};
 async fn alone(site: &mut Site, host: HostId) {
     let platform = Platform { disk: Arc::new(site.disk(host)), ..Platform::real() };
     let store = Store::open(platform, "/data".as_ref()).await.unwrap();
-    let address = store.whole().await.unwrap().fold.state.hosts.get(&host).unwrap().address.clone();
+    let address = store.recoverable_state().await.unwrap().fold.state.hosts.get(&host).unwrap().address.clone();
     store.force_single_member(host, address).await.unwrap();
     site.start(host).await;
 }
 
 fn recovered(host: HostId) -> Request {
     let command = Command::SiteRecover { generation: 1, ca: Fingerprint([8; 32]) };
-    Request { actor: Actor::Duty(host), origin: host, idempotency: None, command }
+    Request { actor: Actor::LeaderTask(host), origin: host, idempotency: None, command }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +45,7 @@ async fn a_voter_recovers_alone_with_all_its_state() {
         }
     }
     alone(&mut site, survivor).await;
-    let by_another = Request { actor: Actor::Duty(FIRST), origin: FIRST, ..recovered(survivor) };
+    let by_another = Request { actor: Actor::LeaderTask(FIRST), origin: FIRST, ..recovered(survivor) };
     assert!(!by_another.may_come_from(FIRST), "a recovery cannot be forwarded by another host");
     site.accept(recovered(survivor)).await;
     let node = site.node(survivor);
@@ -64,12 +64,12 @@ async fn a_voter_recovers_alone_with_all_its_state() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_puller_can_recover_alone() {
     let small = |config: &mut NodeConfig| {
-        config.snapshot_every = 9;
+        config.snapshot_interval_entries = 9;
         config.store.event_segment_bytes = 600;
     };
     let mut site = Site::over_memory_with(small).await.of_three().await;
     let outside = site.join().await;
-    site.until("it pulls", async || site.node(outside).status().role == Role::Puller).await;
+    site.until("it pulls", async || site.node(outside).status().role == Role::NonMemberReplica).await;
     for number in 0..12 {
         site.accept(keyed(&format!("vm{number}"))).await;
     }
@@ -95,7 +95,7 @@ async fn a_puller_can_recover_alone() {
     while after < site.node(outside).events().head() {
         for batch in site.node(outside).events().read(after, 10, 1 << 20).await.unwrap() {
             assert_eq!(
-                fold.apply_sealed(&batch.sealed),
+                fold.apply_encoded(&batch.encoded),
                 Ok(Applied::Applied(after.next())),
                 "one chain, without a fork"
             );
@@ -110,7 +110,7 @@ async fn a_puller_can_recover_alone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_recovery_of_a_data_directory_may_be_repeated() {
     let root = tempfile::tempdir().unwrap();
-    let ca = ClusterCa::create(statemachine::SiteId(uuid::Uuid::from_u128(7)), now_ms()).unwrap();
+    let ca = SiteCa::create(statemachine::SiteId(uuid::Uuid::from_u128(7)), now_ms()).unwrap();
     let own = identity(&ca, FIRST);
     let missing = recover::preview(root.path()).await;
     assert!(matches!(missing, Err(RecoverError::Identity(_))), "{missing:?}");
@@ -124,14 +124,14 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     node.close().await;
 
     let seen = recover::preview(root.path()).await.unwrap();
-    assert_eq!((seen.generation, seen.host.as_str(), seen.leave.len()), (1, "host1", 0));
+    assert_eq!((seen.generation, seen.host.as_str(), seen.removed_hosts.len()), (1, "host1", 0));
     let done = recover::execute(root.path(), now_ms()).await.unwrap();
     assert_eq!(done, seen, "the recovery matches its preview");
     let now = Identity::load(&root.path().join("identity")).unwrap();
     assert_eq!(now.host(), FIRST);
     assert_ne!(now.ca_pem(), own.ca_pem(), "the CA is new, so no host of the old site has it");
     assert!(root.path().join("identity.generation-0/host.pem").exists());
-    let begun = recover::begun(&root.path().join("identity")).unwrap().unwrap();
+    let begun = recover::read_started_recovery(&root.path().join("identity")).unwrap().unwrap();
     assert_eq!(begun.generation, 1);
 
     // Power was lost before the identities were exchanged, and the command is repeated.
@@ -150,18 +150,18 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     let once_more = recover::execute(root.path(), now_ms()).await.unwrap();
     assert_eq!(once_more.generation, 1, "the log has no recovery yet");
     let again = Identity::load(&root.path().join("identity")).unwrap();
-    let begun = recover::begun(&root.path().join("identity")).unwrap().unwrap();
+    let begun = recover::read_started_recovery(&root.path().join("identity")).unwrap().unwrap();
 
     let node = Node::start(config(), again).await.unwrap();
     let result = node.initialise(genesis(socket.to_string())).await;
     assert!(matches!(result, Err(NodeError::AlreadyInitialised)), "{result:?}");
     let command = Command::SiteRecover { generation: begun.generation, ca: begun.ca };
-    let request = Request { actor: Actor::Duty(FIRST), origin: FIRST, idempotency: None, command };
+    let request = Request { actor: Actor::LeaderTask(FIRST), origin: FIRST, idempotency: None, command };
     let mut leads = node.leadership();
     leads.wait_for(|leadership| leadership.ready_session().is_some()).await.unwrap();
     node.propose(request).await.unwrap();
     assert_eq!(node.fold().state.site.as_ref().unwrap().generation, 1);
-    recover::finished(&root.path().join("identity")).unwrap();
-    assert_eq!(recover::begun(&root.path().join("identity")).unwrap(), None);
+    recover::mark_finished(&root.path().join("identity")).unwrap();
+    assert_eq!(recover::read_started_recovery(&root.path().join("identity")).unwrap(), None);
     node.close().await;
 }

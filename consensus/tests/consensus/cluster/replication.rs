@@ -37,7 +37,7 @@ async fn many_commands_at_once_get_gapless_seqs_and_the_stream_has_each_batch_on
             let batches = node.events().read(after, 64, 1 << 20).await.unwrap();
             for batch in &batches {
                 assert_eq!(batch.seq, after.next(), "gapless on host {}", node.host());
-                assert_eq!(batch.sealed.open().unwrap().seq(), batch.seq);
+                assert_eq!(batch.encoded.decode().unwrap().seq(), batch.seq);
                 after = batch.seq;
             }
         }

@@ -47,7 +47,7 @@ async fn the_leader_survives_a_reverted_follower_and_repairs_it() {
     for keep_behind_snapshot in [true, false] {
         let config: fn(&mut consensus::node::NodeConfig) = match keep_behind_snapshot {
             true => |_| (),
-            false => |config| (config.snapshot_every, config.keep_behind_snapshot) = (4, 0),
+            false => |config| (config.snapshot_interval_entries, config.retained_log_entries) = (4, 0),
         };
         let mut site = Site::over_memory_with(config).await.of_three().await;
         let (leader, [follower, _]) = site.roles().await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use consensus::decider::ProposeError;
 use consensus::node::{Node, NodeConfig, Timers};
-use consensus::pki::{ClusterCa, HostKey, Identity};
+use consensus::pki::{HostKey, Identity, SiteCa};
 use consensus::platform::{Exit, Platform};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::transport::memory::MemoryNetwork;
@@ -17,7 +17,7 @@ use consensus::transport::quic::keys::{KEYS_FILE, TransportKeys};
 use consensus::transport::{Peer, Transport};
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, IdempotencyKey, ReportId, Request};
 use statemachine::decide::FEATURE_LEVEL;
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::state::{Capacity, Created, Fingerprint, RunStrategy, TokenPurpose, VmSpec};
 use statemachine::{BootId, HostId, Seq, SiteId, TokenId};
 use uuid::Uuid;
@@ -56,7 +56,7 @@ struct Machine {
 
 enum Net {
     Memory(MemoryNetwork),
-    Quic(Box<ClusterCa>),
+    Quic(Box<SiteCa>),
 }
 
 pub(crate) struct Site {
@@ -77,7 +77,7 @@ impl Site {
     }
 
     pub(crate) async fn over_quic() -> Site {
-        let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
+        let ca = SiteCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
         Site::found(Net::Quic(Box::new(ca)), |_| ()).await
     }
 
@@ -118,7 +118,7 @@ impl Site {
         let facts = candidate.facts.clone();
         let join = Command::HostJoin { secret_hash, candidate };
         let joined =
-            self.accept(Request { actor: Actor::Joiner, origin: FIRST, idempotency: None, command: join }).await;
+            self.accept(Request { actor: Actor::JoiningHost, origin: FIRST, idempotency: None, command: join }).await;
         let Some(Created::Host(host)) = joined.created else {
             panic!("a join creates a host, not {:?}", joined.created);
         };
@@ -239,7 +239,7 @@ impl Site {
         }
     }
 
-    pub(crate) fn ca(&self) -> &ClusterCa {
+    pub(crate) fn ca(&self) -> &SiteCa {
         match &self.net {
             Net::Quic(ca) => ca,
             Net::Memory(_) => panic!("this site has no certificates"),
@@ -259,7 +259,7 @@ impl Site {
     }
 
     /// Proposes through any host until the command is accepted, as a client with a key does.
-    pub(crate) async fn accept(&self, request: Request) -> Answer {
+    pub(crate) async fn accept(&self, request: Request) -> CommandResponse {
         let mut answer = None;
         self.until("a command is accepted", async || {
             for node in self.nodes() {
@@ -277,7 +277,7 @@ impl Site {
     }
 
     /// Proposes through one host, and retries like a client while there is no leader.
-    pub(crate) async fn accept_at(&self, host: HostId, request: Request) -> Answer {
+    pub(crate) async fn accept_at(&self, host: HostId, request: Request) -> CommandResponse {
         let mut answer = None;
         self.until("a command is accepted by way of one host", async || {
             match self.node(host).propose(request.clone()).await {
@@ -333,12 +333,12 @@ impl Site {
     }
 }
 
-pub(crate) fn identity(ca: &ClusterCa, host: HostId) -> Identity {
+pub(crate) fn identity(ca: &SiteCa, host: HostId) -> Identity {
     identity_of(ca, host, now_ms())
 }
 
 /// An identity that was issued at `made_ms`.
-pub(crate) fn identity_of(ca: &ClusterCa, host: HostId, made_ms: u64) -> Identity {
+pub(crate) fn identity_of(ca: &SiteCa, host: HostId, made_ms: u64) -> Identity {
     let key = HostKey::generate().unwrap();
     let issued =
         ca.sign_request(&key.signing_request().unwrap(), host, &[Ipv4Addr::LOCALHOST.into()], made_ms).unwrap();

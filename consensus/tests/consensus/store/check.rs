@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus::platform::{Disk, Platform};
-use consensus::store::check::{Finding, Inspection, Part};
+use consensus::store::check::{Inspection, PartReport, StorePart};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::{Store, StoreError};
 
@@ -16,11 +16,11 @@ fn inspect(disk: &MemoryDisk) -> Inspection {
     Inspection::begin_on(Arc::new(disk.clone()), Path::new("/data")).expect("the directory is not locked")
 }
 
-fn check(disk: &MemoryDisk) -> Vec<Finding> {
+fn check(disk: &MemoryDisk) -> Vec<PartReport> {
     inspect(disk).check(&mut |_, _| {}).expect("readable")
 }
 
-fn damaged(findings: &[Finding]) -> Vec<Part> {
+fn damaged(findings: &[PartReport]) -> Vec<StorePart> {
     findings.iter().filter(|finding| finding.damage.is_some()).map(|finding| finding.part).collect()
 }
 
@@ -46,8 +46,8 @@ async fn an_intact_directory_passes_and_is_not_modified() {
     let before = contents(&world.disk);
     let found = check(&world.disk);
     assert_eq!(damaged(&found), [], "{found:#?}");
-    let events = found.iter().find(|finding| finding.part == Part::Events).expect("the events are checked");
-    assert_eq!(events.holds, "batches 1 to 58");
+    let events = found.iter().find(|finding| finding.part == StorePart::Events).expect("the events are checked");
+    assert_eq!(events.summary, "batches 1 to 58");
     assert_eq!(contents(&world.disk), before);
 }
 
@@ -71,12 +71,12 @@ async fn any_flipped_bit_of_a_segment_or_of_the_snapshot_is_reported() {
     let mut flips = 0;
     for (path, len) in kept {
         let part = match path.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
-            Some("segments") => Part::Events,
-            Some("snapshots") => Part::State,
+            Some("segments") => StorePart::Events,
+            Some("snapshots") => StorePart::State,
             _ => continue,
         };
         // The previous state is kept for peers that are pulling it, but no local manifest lists it.
-        let is_named = part == Part::Events || names_current(&world, &path);
+        let is_named = part == StorePart::Events || names_current(&world, &path);
         for byte in 0..len {
             let disk = world.disk.copy();
             assert!(disk.flip_bit(&path, byte as u64 * 8 + byte as u64 % 8));
@@ -94,7 +94,7 @@ fn names_current(world: &World, path: &Path) -> bool {
     disk.remove(path).expect("removed");
     // A missing manifest shows only as damage to the log, which was purged up to it.
     let found = damaged(&check(&disk));
-    found.contains(&Part::State) || found.contains(&Part::Log)
+    found.contains(&StorePart::State) || found.contains(&StorePart::Log)
 }
 
 #[tokio::test]
@@ -106,14 +106,14 @@ async fn a_lost_or_damaged_state_is_rebuilt_bit_for_bit() {
     let disk = world.disk.copy();
     assert!(disk.flip_bit(Path::new("/data/snapshots/current"), 999));
     assert!(matches!(inspect(&disk).rebuild(&mut |_, _| {}), Err(StoreError::CannotRebuild { .. })));
-    assert!(check(&disk).iter().all(|it| it.part != Part::State || !it.can_be_rebuilt));
+    assert!(check(&disk).iter().all(|it| it.part != StorePart::State || !it.can_be_rebuilt));
     for is_lost in [true, false] {
         let disk = world.disk.copy();
         match is_lost {
             true => disk.remove(&current).expect("removed"),
             false => assert!(disk.flip_bit(&current, 4321)),
         }
-        assert_eq!(damaged(&check(&disk)), [Part::State]);
+        assert_eq!(damaged(&check(&disk)), [StorePart::State]);
         let done = inspect(&disk).rebuild(&mut |_, _| {}).expect("rebuilt");
         assert_eq!(done.len(), 1, "{done:?}");
         assert_eq!(damaged(&check(&disk)), []);
@@ -130,7 +130,7 @@ async fn a_missing_part_fails_both_the_check_and_the_next_start() {
     for gone in ["/data/wal", "/data/snapshots"] {
         let disk = world.disk.copy();
         disk.remove_dir_all(Path::new(gone)).expect("removed");
-        assert_eq!(damaged(&check(&disk)), [Part::Log], "{gone}");
+        assert_eq!(damaged(&check(&disk)), [StorePart::Log], "{gone}");
         let opened = World { disk, ..world.clone() }.on_its_disk().open().await.map(|_| ());
         let lost = matches!(opened, Err(StoreError::CommittedLost { .. } | StoreError::SnapshotLost { .. }));
         assert!(lost, "{gone}: {opened:?}");
@@ -143,7 +143,7 @@ async fn votes_and_log_are_never_rebuilt() {
     let disk = world.disk.copy();
     disk.remove(Path::new("/data/meta.redb")).expect("removed");
     let found = check(&disk);
-    assert_eq!(damaged(&found), [Part::Votes]);
+    assert_eq!(damaged(&found), [StorePart::Votes]);
     assert!(found.iter().all(|it| it.damage.is_none() || !it.can_be_rebuilt));
     // Nothing can be rebuilt from a damaged segment.
     let disk = world.disk.copy();

@@ -1,7 +1,7 @@
 //! Invariant D1 on one host: the power is cut at every single disk change, and everything acknowledged before must
 //! survive.
 
-use consensus::platform::Blocking;
+use consensus::platform::BlockingMode;
 use consensus::store::Store;
 use consensus::types::{Entry, LogId};
 
@@ -100,7 +100,7 @@ fn changes_of_the_workload() -> u64 {
         close(store).await;
     });
     assert_eq!(world.fatal.reasons(), Vec::<String>::new());
-    world.disk.changes()
+    world.disk.change_count()
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_power_cut_at_any_change_loses_nothing_acknowledged() {
 #[test]
 fn a_closed_store_holds_no_file_and_writes_no_more() {
     let mut world = World::new();
-    world.platform.blocking = Blocking::Threads;
+    world.platform.blocking = BlockingMode::Threads;
     runtime().block_on(async {
         for round in 1..=40 {
             let mut store = world.open().await.unwrap_or_else(|error| panic!("round {round}: {error}"));

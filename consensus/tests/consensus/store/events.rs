@@ -56,7 +56,7 @@ async fn an_undecodable_batch_stops_the_host_before_it() {
     let mut bytes = chain.next().as_bytes().to_vec();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
-    let bad = statemachine::batch::SealedBatch::from_bytes(bytes);
+    let bad = statemachine::batch::EncodedBatch::from_bytes(bytes);
     let entry = Entry { log_id: log_id(1, 1), payload: Payload::Normal(Proposal::new(vec![good, bad])) };
     apply(&mut store, vec![entry]).await.expect_err("it cannot be understood");
     assert_eq!(store.fold.borrow().head.seq, Seq(0), "nothing of it was published");
@@ -70,7 +70,7 @@ async fn readers_are_woken_when_the_head_moves() {
     let mut head = store.events.watch_head();
     let entries = Chain::default().entries(1, 1..2);
     assert!(matches!(
-        statemachine::Fold::default().apply_sealed(match &entries[0].payload {
+        statemachine::Fold::default().apply_encoded(match &entries[0].payload {
             Payload::Normal(proposal) => &proposal.batches[0],
             _ => unreachable!("a chain has normal entries"),
         }),

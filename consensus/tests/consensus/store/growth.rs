@@ -10,7 +10,7 @@ use openraft::storage::RaftStateMachine;
 use statemachine::batch::Head;
 use statemachine::codec::{self, MAX_PAYLOAD, RecordKind};
 use statemachine::event::VmDefined;
-use statemachine::state::{FirstBoot, RunStrategy, StateImage, VmSpec};
+use statemachine::state::{FirstBoot, LegacyStateSnapshot, RunStrategy, VmSpec};
 use statemachine::{Fold, Stamp, VmId};
 use uuid::Uuid;
 
@@ -61,7 +61,7 @@ fn current(store: &Store) -> Arc<Manifest> {
 
 /// The state encoding of the first releases.
 fn as_one_value(fold: &Fold) -> Vec<u8> {
-    let file: (Head, Stamp, StateImage) = (fold.head, fold.stamp, StateImage::from(&fold.state));
+    let file: (Head, Stamp, LegacyStateSnapshot) = (fold.head, fold.stamp, LegacyStateSnapshot::from(&fold.state));
     codec::encode(&file)
 }
 
@@ -72,7 +72,7 @@ async fn a_state_file_of_the_first_release_is_repaired_in_its_format() {
     build_snapshot(&mut store).await.expect("built");
     assert_eq!(current(&store).format, MANIFEST_FORMAT_ENTRIES);
     let fold = store.fold.borrow().clone();
-    let file = codec::seal(RecordKind::SnapshotState, &as_one_value(&fold));
+    let file = codec::frame_record(RecordKind::SnapshotState, &as_one_value(&fold));
     let state = StateId { bytes: file.len() as u64, hash: *blake3::hash(&file).as_bytes() };
     let manifest = Manifest { format: MANIFEST_FORMAT, state, ..Manifest::clone(&current(&store)) };
     Snapshots::rewrite_state(&world.disk, &world.dir.join("snapshots"), &manifest, &fold).expect("the same hash");
@@ -88,7 +88,7 @@ async fn a_state_beyond_one_record_is_written_read_again_and_sent() {
     let fold = store.fold.borrow().clone();
 
     let mut other = newcomer.open().await.expect("opens");
-    let snapshot = store.snapshots.current().expect("a snapshot").snapshot();
+    let snapshot = store.snapshots.current().expect("a snapshot").into_snapshot();
     RaftStateMachine::<C>::install_snapshot(&mut other.state_machine, &snapshot.meta, snapshot.snapshot)
         .await
         .expect("installed");

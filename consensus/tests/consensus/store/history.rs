@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use consensus::platform::Blocking;
+use consensus::platform::BlockingMode;
 use consensus::store::Store;
-use consensus::store::history::{History, HistoryError};
+use consensus::store::history::{HistoryError, StateHistory};
 use futures::FutureExt;
 use openraft::storage::RaftStateMachine;
 use statemachine::{Fold, Seq};
 
 use crate::store::world::*;
 
-fn history(world: &World, store: &Store) -> History {
-    History::new(world.platform.clone(), store.snapshots.clone(), store.events.clone())
+fn history(world: &World, store: &Store) -> StateHistory {
+    StateHistory::new(world.platform.clone(), store.snapshots.clone(), store.events.clone())
 }
 
 /// Checks that every available past state is exact, and that earlier seqs fail with the first available seq.
@@ -26,9 +26,9 @@ fn check_all_states<'a>(
 ) -> Pin<Box<impl Future<Output = Seq> + 'a>> {
     Box::pin(async move {
         let history = history(world, store);
-        let first = store.snapshots.first_state();
+        let first = store.snapshots.oldest_state_seq();
         for (seq, state) in states {
-            match history.at(*seq).await {
+            match history.fold_at(*seq).await {
                 Ok(found) => assert!(found == *state && *seq >= first, "the state of seq {seq}"),
                 Err(HistoryError::TooOld { first: named }) => {
                     assert!(named == first && *seq < first, "{seq} of {first}")
@@ -76,13 +76,13 @@ async fn any_state_since_the_oldest_event_is_available() {
 
     // Two states can be read together, and a future seq is rejected.
     let history = history(&world, &store);
-    let (before, after) = history.both(first, head).await.expect("available");
+    let (before, after) = history.folds_at(first, head).await.expect("available");
     assert!(before == states[&first] && after == states[&head]);
-    assert!(matches!(history.at(head.next()).await, Err(HistoryError::Ahead { .. })));
+    assert!(matches!(history.fold_at(head.next()).await, Err(HistoryError::Ahead { .. })));
     drop((before, after));
 
     // A new host has the events, but states only since its own snapshot.
-    let offered = store.snapshots.current().expect("a snapshot").snapshot();
+    let offered = store.snapshots.current().expect("a snapshot").into_snapshot();
     let newcomer = World::new();
     let mut other = newcomer.open().await.expect("opens");
     RaftStateMachine::<C>::install_snapshot(&mut other.state_machine, &offered.meta, offered.snapshot)
@@ -105,11 +105,11 @@ async fn four_former_states_are_open_at_a_time() {
     let history = history(&world, &store);
     let mut open = Vec::new();
     for seq in 1..=4 {
-        open.push(history.at(Seq(seq)).await.expect("available"));
+        open.push(history.fold_at(Seq(seq)).await.expect("available"));
     }
-    assert!(matches!(history.at(Seq(5)).await, Err(HistoryError::Busy)));
+    assert!(matches!(history.fold_at(Seq(5)).await, Err(HistoryError::Busy)));
     open.pop();
-    history.at(Seq(5)).await.expect("one state was released");
+    history.fold_at(Seq(5)).await.expect("one state was released");
 }
 
 async fn store_with_three_batches(world: &World) -> Store {
@@ -129,8 +129,8 @@ async fn abandoned_reads_queue_only_one_job_on_the_blocking_pool() {
     let world = World::new();
     let store = store_with_three_batches(&world).await;
     let mut platform = world.platform.clone();
-    platform.blocking = Blocking::Threads;
-    let history = History::new(platform, store.snapshots.clone(), store.events.clone());
+    platform.blocking = BlockingMode::Threads;
+    let history = StateHistory::new(platform, store.snapshots.clone(), store.events.clone());
     // The only thread is occupied, so each job stays queued with its reference to the snapshots.
     let pool = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
     let (release, released) = std::sync::mpsc::channel::<()>();
@@ -138,11 +138,11 @@ async fn abandoned_reads_queue_only_one_job_on_the_blocking_pool() {
     let references = Arc::strong_count(&store.snapshots);
     for _ in 0..20 {
         let _context = pool.enter();
-        assert!(tokio::task::coop::unconstrained(history.at(Seq(3))).now_or_never().is_none());
+        assert!(tokio::task::coop::unconstrained(history.fold_at(Seq(3))).now_or_never().is_none());
     }
     let queued = Arc::strong_count(&store.snapshots) - references;
     drop(release);
-    let next = history.at(Seq(3)).await;
+    let next = history.fold_at(Seq(3)).await;
     pool.shutdown_background();
     assert_eq!((queued, next.expect("the lock is free again").head.seq), (1, Seq(3)));
 }

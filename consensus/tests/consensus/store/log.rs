@@ -104,7 +104,7 @@ async fn a_torn_tail_is_truncated_and_the_log_continues() {
 fn record_end(world: &World, path: &std::path::Path) -> u64 {
     let bytes = consensus::platform::Disk::read(&world.disk, path).expect("readable");
     let kind = statemachine::codec::RecordKind::WalHeader;
-    statemachine::codec::open_prefix(kind, &bytes, 64).expect("a header").1 as u64
+    statemachine::codec::unframe_prefix(kind, &bytes, 64).expect("a header").1 as u64
 }
 
 #[tokio::test]

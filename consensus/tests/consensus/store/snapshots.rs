@@ -6,10 +6,10 @@ use std::sync::Arc;
 use consensus::store::Store;
 use consensus::store::event_store::EventStoreError;
 use consensus::store::snapshot::{Manifest, SnapshotError};
-use consensus::store::state_machine::PulledEnd;
+use consensus::store::state_machine::PullOutcome;
 use openraft::storage::RaftStateMachine;
 use statemachine::Seq;
-use statemachine::batch::SealedBatch;
+use statemachine::batch::EncodedBatch;
 
 use crate::store::world::*;
 
@@ -66,15 +66,15 @@ async fn a_new_host_pulls_the_snapshot_in_chunks_and_resumes() {
     // The transfer is interrupted and resumed after each chunk.
     let handle = loop {
         let receiving = to.snapshots.receive(&manifest).expect("a valid manifest");
-        let Some((part, offset)) = receiving.wants().expect("readable") else {
+        let Some((part, offset)) = receiving.next_missing_chunk().expect("readable") else {
             break receiving.finish().expect("all here");
         };
-        let piece = from.snapshots.chunk(&part, offset, 300).expect("readable").expect("held");
+        let piece = from.snapshots.read_chunk(&part, offset, 300).expect("readable").expect("held");
         receiving.write(&part, offset, &piece).expect("fits");
         pieces += 1;
     };
     assert!(pieces > 20, "small pieces, {pieces} of them");
-    install(&mut to, handle.snapshot()).await.expect("installed");
+    install(&mut to, handle.into_snapshot()).await.expect("installed");
     assert_eq!(to.fold.borrow().head, from.fold.borrow().head);
     assert_eq!(to.fold.borrow().state.digest(), from.fold.borrow().state.digest());
     assert_eq!(all_seqs(&to).await, (1..=78).collect::<Vec<_>>());
@@ -91,10 +91,10 @@ async fn a_follower_pulls_only_the_segments_that_it_lacks() {
     apply(&mut to, Chain::default().entries(1, 1..30)).await.expect("applied");
     let offered = from.snapshots.current().expect("a snapshot");
     let receiving = to.snapshots.receive(&offered.manifest.encode()).expect("a valid manifest");
-    let (first, _) = receiving.wants().expect("readable").expect("something is lacking");
+    let (first, _) = receiving.next_missing_chunk().expect("readable").expect("something is lacking");
     let consensus::store::snapshot::Part::Segment(id) = first else { panic!("events come before the state") };
     assert!(id.last > Seq(40), "the follower's sealed segments are not requested again, but {first} was");
-    install(&mut to, offered.snapshot()).await.expect("installed");
+    install(&mut to, offered.into_snapshot()).await.expect("installed");
     assert_eq!(all_seqs(&to).await, (1..=78).collect::<Vec<_>>());
 }
 
@@ -105,12 +105,12 @@ async fn a_part_that_was_damaged_on_the_way_is_fetched_again() {
     let to = newcomer_world.open().await.expect("opens");
     let offered = from.snapshots.current().expect("a snapshot");
     let receiving = to.snapshots.receive(&offered.manifest.encode()).expect("a valid manifest");
-    let (part, offset) = receiving.wants().expect("readable").expect("something is lacking");
-    let mut piece = from.snapshots.chunk(&part, offset, 1 << 20).expect("readable").expect("held");
+    let (part, offset) = receiving.next_missing_chunk().expect("readable").expect("something is lacking");
+    let mut piece = from.snapshots.read_chunk(&part, offset, 1 << 20).expect("readable").expect("held");
     piece[40] ^= 1;
     let rejected = receiving.write(&part, offset, &piece);
     assert!(matches!(rejected, Err(SnapshotError::PartDamaged { .. })));
-    assert_eq!(receiving.wants().expect("readable"), Some((part, 0)), "it begins again");
+    assert_eq!(receiving.next_missing_chunk().expect("readable"), Some((part, 0)), "it begins again");
     assert!(matches!(receiving.finish(), Err(SnapshotError::Incomplete(_))));
 }
 
@@ -145,12 +145,12 @@ async fn an_invalid_batch_from_a_member_does_not_stop_a_puller() {
     let valid = chain.next();
     let mut rubbish = valid.as_bytes().to_vec();
     *rubbish.last_mut().expect("bytes") ^= 1;
-    let batches = vec![first, Arc::new(SealedBatch::from_bytes(rubbish))];
+    let batches = vec![first, Arc::new(EncodedBatch::from_bytes(rubbish))];
     let ended = store.state_machine.append_pulled(batches, 1000).await;
-    assert!(matches!(ended, Ok(PulledEnd::Unsound { .. })), "{ended:?}");
+    assert!(matches!(ended, Ok(PullOutcome::Invalid { .. })), "{ended:?}");
     assert_eq!(store.fold.borrow().head.seq, Seq(1), "what came before it counts");
     let ended = store.state_machine.append_pulled(vec![Arc::new(valid)], 1000).await;
-    assert_eq!(ended.expect("another member's"), PulledEnd::At(Seq(2)));
+    assert_eq!(ended.expect("another member's"), PullOutcome::AppliedUpTo(Seq(2)));
     assert_eq!(world.fatal.reasons(), Vec::<String>::new());
 }
 
@@ -172,7 +172,7 @@ fn a_power_cut_at_any_change_of_an_install_leaves_the_old_state_or_the_new() {
             apply(&mut to, entries).await.expect("applied");
             build_snapshot(&mut to).await.expect("built");
             world.disk.fail_after(at);
-            install(&mut to, offered.clone().snapshot()).await.is_ok()
+            install(&mut to, offered.clone().into_snapshot()).await.is_ok()
         });
         drop(first);
         world.disk.power_cut(at + 11);
@@ -195,7 +195,7 @@ fn a_power_cut_at_any_change_of_an_install_leaves_the_old_state_or_the_new() {
 }
 
 /// A batch that trims the event stream up to `upto`.
-fn trimming(chain: &mut Chain, upto: u64) -> statemachine::batch::SealedBatch {
+fn trimming(chain: &mut Chain, upto: u64) -> statemachine::batch::EncodedBatch {
     let events = vec![statemachine::event::EventsTrimmed { upto: Seq(upto) }.into()];
     chain.seal(events)
 }
@@ -232,7 +232,7 @@ async fn a_trim_takes_effect_with_the_next_snapshot_and_older_reads_fail() {
     let mut other = newcomer.open().await.expect("opens");
     let own = Chain::default().entries(1, 1..4);
     append(&mut other, own.clone()).await.expect("durable");
-    install(&mut other, offered.clone().snapshot()).await.expect("installed");
+    install(&mut other, offered.clone().into_snapshot()).await.expect("installed");
     assert_eq!(all_seqs(&other).await, seqs, "what it had before lies before a gap, and is gone");
     close(other).await;
     let other = newcomer.open().await.expect("opens");

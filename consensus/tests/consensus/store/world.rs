@@ -5,14 +5,14 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consensus::platform::{Blocking, Exit, Platform};
+use consensus::platform::{BlockingMode, Exit, Platform};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::{Store, StoreConfig, StoreError};
 use consensus::types::{Entry, LeaderId, LogId, Payload, Proposal, TokioRuntime, TypeConfig, Vote};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use statemachine::batch::{Head, SealedBatch};
+use statemachine::batch::{EncodedBatch, Head};
 use statemachine::command::{Actor, IdempotencyKey};
 use statemachine::decide::FEATURE_LEVEL;
 use statemachine::{Batch, HostId, Stamp};
@@ -53,7 +53,7 @@ impl World {
         let platform = Platform {
             disk: Arc::new(disk.clone()),
             exit: fatal.clone(),
-            blocking: Blocking::Inline,
+            blocking: BlockingMode::Inline,
             ..Platform::real()
         };
         let config = StoreConfig {
@@ -119,7 +119,7 @@ pub(crate) fn vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId::new(term, 1), committed: true }
 }
 
-pub(crate) fn entry(term: u64, index: u64, batches: Vec<SealedBatch>) -> Entry {
+pub(crate) fn entry(term: u64, index: u64, batches: Vec<EncodedBatch>) -> Entry {
     Entry { log_id: log_id(term, index), payload: Payload::Normal(Proposal::new(batches)) }
 }
 
@@ -134,23 +134,23 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    pub(crate) fn next(&mut self) -> SealedBatch {
+    pub(crate) fn next(&mut self) -> EncodedBatch {
         self.seal(Vec::new())
     }
 
     /// The first batch of a site.
-    pub(crate) fn site_init(&mut self) -> SealedBatch {
+    pub(crate) fn site_init(&mut self) -> EncodedBatch {
         self.site_init_at(FEATURE_LEVEL)
     }
 
     /// The first batch of a site at a given feature level.
-    pub(crate) fn site_init_at(&mut self, feature_level: u32) -> SealedBatch {
+    pub(crate) fn site_init_at(&mut self, feature_level: u32) -> EncodedBatch {
         let (site, ca) = (statemachine::SiteId(Default::default()), statemachine::state::Fingerprint([1; 32]));
         let event = statemachine::event::SiteInitialised { site, name: "site".to_owned(), ca, feature_level };
         self.seal(vec![event.into()])
     }
 
-    pub(crate) fn seal(&mut self, events: Vec<statemachine::Event>) -> SealedBatch {
+    pub(crate) fn seal(&mut self, events: Vec<statemachine::Event>) -> EncodedBatch {
         let seq = self.head.seq.next();
         let batch = Batch {
             previous: self.head,
@@ -162,7 +162,7 @@ impl Chain {
             created: None,
             events,
         };
-        let sealed = batch.seal();
+        let sealed = batch.encode();
         self.head = Head { seq, hash: sealed.hash() };
         sealed
     }
@@ -230,7 +230,11 @@ pub(crate) async fn all_seqs(store: &Store) -> Vec<u64> {
         let Some(last) = batches.last() else { return seqs };
         after = last.seq;
         for batch in batches {
-            assert_eq!(batch.sealed.previous().map(|head| head.seq.next()), Ok(batch.seq), "the batch matches its seq");
+            assert_eq!(
+                batch.encoded.previous_head().map(|head| head.seq.next()),
+                Ok(batch.seq),
+                "the batch matches its seq"
+            );
             seqs.push(batch.seq.0);
         }
     }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use hostd_api::rows::Message;
 use statemachine::state::{DiskFormat, MachineType, VmSpec};
 use vmm_control::DiskConfig;
-use vmm_control::open::shell_word;
+use vmm_control::open::shell_quote;
 
 use crate::reconcile::guest_files;
 
@@ -53,7 +53,7 @@ const CONTAINER_MAGICS: [(&[u8], &str); 9] = [
 pub fn warnings(name: &str, spec: &VmSpec, allowed_dirs: &[PathBuf], display_spec: &VmSpec) -> Vec<Message> {
     let images = spec.cdroms.iter().zip(&display_spec.cdroms).filter(|(image, _)| !image.is_empty());
     let is_not_iso = |image: &str| {
-        let head = guest_files::medium(image, allowed_dirs).ok().and_then(|medium| head_of_file(&medium.path));
+        let head = guest_files::medium_config(image, allowed_dirs).ok().and_then(|medium| read_file_head(&medium.path));
         head.is_some_and(|head| !is_iso(&head))
     };
     let mut messages: Vec<Message> =
@@ -64,13 +64,13 @@ pub fn warnings(name: &str, spec: &VmSpec, allowed_dirs: &[PathBuf], display_spe
         false => spec.boot_order.iter().position(|listed| listed == id),
     };
     let may_boot_iso =
-        spec.drives().any(|(id, image)| !image.is_empty() && boot_position(&id).is_some() && !is_not_iso(image));
+        spec.cdrom_drives().any(|(id, image)| !image.is_empty() && boot_position(&id).is_some() && !is_not_iso(image));
     if spec.machine.has_firmware() && !may_boot_iso {
         let mut disks: Vec<_> =
             spec.disks.iter().zip(&display_spec.disks).filter(|(disk, _)| boot_position(&disk.id).is_some()).collect();
         disks.sort_by_key(|(disk, _)| boot_position(&disk.id));
         let per_disk = disks.into_iter().map(|(disk, display_spec)| {
-            let head = head_of_disk(&guest_files::disk_config(disk, allowed_dirs).ok()?)?;
+            let head = read_disk_head(&guest_files::disk_config(disk, allowed_dirs).ok()?)?;
             disk_warning(name, spec.machine, &display_spec.path, &head)
         });
         // One bootable disk is enough. Otherwise warn about the first disk, which is the intended boot disk.
@@ -95,7 +95,7 @@ fn not_iso_warning(vm: &str, path: &str) -> Message {
 fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Option<Message> {
     let message_args = |name: &str| [("vm", vm.to_owned()), ("path", path.to_owned()), ("name", name.to_owned())];
     if let Some((_, format)) = CONTAINER_MAGICS.iter().find(|(magic, _)| head.starts_with(magic)) {
-        let quoted = shell_word(Path::new(path));
+        let quoted = shell_quote(Path::new(path));
         let text = format!(
             "{path} is a {format} file, which the firmware cannot boot; unpack an archive, or convert an image: \
              `qemu-img convert -O qcow2 {quoted} NEW.qcow2`"
@@ -136,15 +136,15 @@ fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Opti
 }
 
 /// The first bytes as the guest sees them, with each overlay applied over its backing image.
-fn head_of_disk(disk: &DiskConfig) -> Option<Vec<u8>> {
+fn read_disk_head(disk: &DiskConfig) -> Option<Vec<u8>> {
     let mut layers = disk.backing.iter().rev().map(|it| (&it.path, it.format)).chain([(&disk.path, disk.format)]);
     layers.try_fold(vec![0; HEAD_BYTES], |backing_head, (path, format)| match format {
-        DiskFormat::Raw => head_of_file(path),
-        DiskFormat::Qcow2 => qcow2::over(path, backing_head),
+        DiskFormat::Raw => read_file_head(path),
+        DiskFormat::Qcow2 => qcow2::read_over_backing(path, backing_head),
     })
 }
 
-fn head_of_file(path: &Path) -> Option<Vec<u8>> {
+fn read_file_head(path: &Path) -> Option<Vec<u8>> {
     let mut head = Vec::new();
     File::open(path).ok()?.take(HEAD_BYTES as u64).read_to_end(&mut head).ok()?;
     head.resize(HEAD_BYTES, 0);

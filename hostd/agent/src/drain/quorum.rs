@@ -28,10 +28,10 @@ pub(super) fn dependent_hosts(state: &State, voters: &[HostId], local_host: Host
         return Vec::new();
     }
     let other_hosts = || state.hosts.iter().filter(|(id, _)| **id != local_host);
-    let is_site_shutdown = other_hosts().any(|(id, _)| state.shutdowns.contains(id));
+    let is_site_shutdown = other_hosts().any(|(id, _)| state.host_shutdowns.contains(id));
     let is_dependent = |host: HostId| {
         let mut permits = state.permits_on(host).map(|(.., permit)| permit);
-        if state.shutdowns.contains(&host) {
+        if state.host_shutdowns.contains(&host) {
             return permits.next().is_some();
         }
         // A guest without a lease needs the quorum only to record that it stops with its host, and so restarts later.
@@ -71,7 +71,7 @@ mod tests {
     impl Scenario {
         fn new(hosts: usize, voters: usize, release: ReleaseClass) -> Scenario {
             let site = Site::with_hosts(hosts);
-            site.has_watchdog(site.hosts[0]);
+            site.report_watchdog(site.hosts[0]);
             let vm = site.define("db", spec(release));
             let guest = (vm, site.start(vm, site.hosts[0]));
             Scenario { site, voters, guest }
@@ -79,7 +79,8 @@ mod tests {
 
         fn shut_down(&self, indexes: &[usize]) {
             for host in indexes.iter().map(|index| self.site.hosts[*index]) {
-                self.site.must(Actor::Host(host), Command::HostShutDown { host, boot: self.site.boot_of(host) });
+                self.site
+                    .expect_accepted(Actor::Host(host), Command::HostShutDown { host, boot: self.site.boot_of(host) });
             }
         }
 
@@ -91,7 +92,7 @@ mod tests {
         fn stays(&self, index: usize, after: Duration) -> bool {
             let elapsed = Elapsed { since_drain_began: after, since_last_shutdown: after };
             let hosts = &self.site.hosts;
-            let names = dependent_hosts(&self.site.now().state, &hosts[..self.voters], hosts[index], elapsed);
+            let names = dependent_hosts(&self.site.current_fold().state, &hosts[..self.voters], hosts[index], elapsed);
             assert!(names.iter().all(|name| name == "h1"), "{names:?}");
             !names.is_empty()
         }
@@ -103,7 +104,7 @@ mod tests {
         scenario.shut_down(&[0, 1, 2, 3]);
         assert_eq!([0, 1, 2, 3].map(|host| scenario.stays(host, LATER)), [false, true, true, false]);
         assert!(!scenario.stays(1, HOLD_TIMEOUT), "a guest that never exits");
-        scenario.site.exited(scenario.guest.0, scenario.guest.1, scenario.site.hosts[0]);
+        scenario.site.report_exit(scenario.guest.0, scenario.guest.1, scenario.site.hosts[0]);
         assert!(!scenario.stays(1, AT_ONCE));
     }
 

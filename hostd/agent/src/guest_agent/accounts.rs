@@ -65,7 +65,7 @@ impl AccountRequest {
     /// Names on Windows may have spaces and any alphabet.
     fn new(user: &str, action: AccountAction) -> Result<Self, Problem> {
         let limit = GuestOperation::MAX_USER_BYTES;
-        if !(1..=limit).contains(&user.len()) || user.contains(|ch| ch == ':' || !GuestFacts::is_plain(ch)) {
+        if !(1..=limit).contains(&user.len()) || user.contains(|ch| ch == ':' || !GuestFacts::is_printable(ch)) {
             let message = format!("invalid user name: use 1 to {limit} bytes without colons or control characters");
             return Err(Problem::new(Code::BadRequest, message));
         }
@@ -75,7 +75,7 @@ impl AccountRequest {
 
 fn parse_keys(files: &[String]) -> Result<Vec<String>, Problem> {
     authorized_keys::parse(&files.join("\n"))
-        .map_err(|why| Problem::new(Code::BadRequest, format!("invalid SSH key: {why}")))
+        .map_err(|reason| Problem::new(Code::BadRequest, format!("invalid SSH key: {reason}")))
 }
 
 /// `guest-ssh-get-authorized-keys`.
@@ -86,18 +86,24 @@ struct RawKeys {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     /// Returns the user's keys after a request about keys, and otherwise none.
-    pub(super) async fn account(&mut self, request: &AccountRequest) -> Result<Vec<String>, AgentError> {
+    pub(super) async fn execute_account_request(
+        &mut self,
+        request: &AccountRequest,
+    ) -> Result<Vec<String>, AgentError> {
         let user = &request.user;
         let keys = match &request.action {
             AccountAction::SetPassword(password) => {
                 self.set_password(user, password.expose()).await?;
                 Vec::new()
             }
-            AccountAction::ListKeys => self.keys(user).await?,
+            AccountAction::ListKeys => self.list_ssh_keys(user).await?,
             AccountAction::AddKeys(keys) => self.change_keys(Command::AddSshKeys, user, keys).await?,
             AccountAction::RemoveKeys(keys) => self.remove_keys(user, keys).await?,
         };
-        Ok(keys.iter().filter_map(|key| responses::text(&key.replace('\t', " "), MAX_RESPONSE_BYTES)).collect())
+        Ok(keys
+            .iter()
+            .filter_map(|key| responses::sanitize_text(&key.replace('\t', " "), MAX_RESPONSE_BYTES))
+            .collect())
     }
 
     async fn set_password(&mut self, user: &str, password: &str) -> Result<(), AgentError> {
@@ -106,7 +112,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         let arguments = json!({ "username": user, "password": encoded, "crypted": false });
         let mut result =
             self.send_command::<IgnoredResponse>(Command::SetPassword, Some(arguments), ACCOUNT_TIMEOUT).await;
-        if let Err(AgentError::Refused { words: message, .. } | AgentError::Nonsense { why: message, .. }) = &mut result
+        if let Err(AgentError::Rejected { message, .. } | AgentError::InvalidResponse { why: message, .. }) =
+            &mut result
             && (contains_secret_fragment(message, password) || contains_secret_fragment(message, &encoded))
         {
             *message = "its message is withheld, because it resembles the password; check the user name and the \
@@ -116,13 +123,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         result.map(|_| ())
     }
 
-    async fn keys(&mut self, user: &str) -> Result<Vec<String>, AgentError> {
+    async fn list_ssh_keys(&mut self, user: &str) -> Result<Vec<String>, AgentError> {
         match self.send_command::<RawKeys>(Command::SshKeys, Some(json!({ "username": user })), ACCOUNT_TIMEOUT).await {
             // The agent returns the last line first.
             Ok(raw) => Ok(raw.keys.into_iter().rev().collect()),
             // Only the message distinguishes a user who has no `authorized_keys` file.
-            Err(AgentError::Refused { words, .. })
-                if words.starts_with("failed to read") && words.ends_with("No such file or directory") =>
+            Err(AgentError::Rejected { message, .. })
+                if message.starts_with("failed to read") && message.ends_with("No such file or directory") =>
             {
                 Ok(Vec::new())
             }
@@ -133,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     async fn change_keys(&mut self, command: Command, user: &str, keys: &[String]) -> Result<Vec<String>, AgentError> {
         let arguments = json!({ "username": user, "keys": keys });
         self.send_command::<IgnoredResponse>(command, Some(arguments), ACCOUNT_TIMEOUT).await?;
-        self.keys(user).await
+        self.list_ssh_keys(user).await
     }
 
     /// The agent removes only identical lines, and reports success even if it found none. A revoked key must not stay
@@ -142,7 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         let command = Command::RemoveSshKeys;
         let revoked_data: Vec<&str> = keys.iter().filter_map(|key| key_data(key)).collect();
         let is_revoked = |line: &String| key_data(line).is_some_and(|data| revoked_data.contains(&data));
-        let mut lines = self.keys(user).await?;
+        let mut lines = self.list_ssh_keys(user).await?;
         lines.retain(is_revoked);
         let authorized_data: Vec<&str> = lines.iter().filter_map(|line| key_data(line)).collect();
         if let Some(index) = revoked_data.iter().position(|data| !authorized_data.contains(data)) {
@@ -153,8 +160,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         let line_variants: Vec<String> = line_variants.collect();
         let remaining = self.change_keys(command, user, &line_variants).await?;
         if remaining.iter().any(is_revoked) {
-            let words = "a key is still authorized; edit `authorized_keys` in the guest".to_owned();
-            return Err(AgentError::Refused { command, words });
+            let message = "a key is still authorized; edit `authorized_keys` in the guest".to_owned();
+            return Err(AgentError::Rejected { command, message });
         }
         Ok(remaining)
     }

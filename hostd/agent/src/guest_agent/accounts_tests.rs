@@ -12,7 +12,7 @@ const LIST: &str = "guest-ssh-get-authorized-keys";
 async fn run(request: AccountRequest, script: impl AsyncFnOnce(&mut FakeGuest)) -> Result<Vec<String>, AgentError> {
     let (stream, mut guest) = pair();
     let mut agent = GuestAgent::new(stream);
-    tokio::join!(agent.account(&request), script(&mut guest)).0
+    tokio::join!(agent.execute_account_request(&request), script(&mut guest)).0
 }
 
 #[tokio::test]
@@ -21,9 +21,9 @@ async fn no_error_quotes_the_password() {
         let request = AccountRequest::set_password("ann", &SecretText::new("hunter2")).unwrap();
         assert!(!format!("{request:?}").contains("hunter2"));
         let result = run(request, async |guest| {
-            let arguments = guest.sync_then("guest-set-user-password").await;
+            let arguments = guest.sync_and_expect("guest-set-user-password").await;
             assert_eq!(arguments, json!({"username": "ann", "password": "aHVudGVyMg==", "crypted": false}));
-            guest.refuse(message).await;
+            guest.respond_with_error(message).await;
         });
         assert_eq!(result.await.unwrap_err().to_string().contains(message), is_shown, "{message}");
     }
@@ -43,16 +43,16 @@ async fn removal_ignores_options_and_comments_and_is_verified() {
     let line = format!("no-pty {KEY} old comment");
     for is_removed in [true, false] {
         let result = run(AccountRequest::remove_keys("ann", &[format!("{KEY} new")]).unwrap(), async |guest| {
-            guest.sync_then(LIST).await;
-            guest.answer(json!({"keys": ["other", line]})).await;
+            guest.sync_and_expect(LIST).await;
+            guest.respond(json!({"keys": ["other", line]})).await;
             let arguments = guest.expect("guest-ssh-remove-authorized-keys").await;
             let sent = arguments["keys"].as_array().unwrap();
             assert!(sent.contains(&json!(line)) && sent.contains(&json!(format!("{line}\r"))));
             assert!(!sent.contains(&json!("other")));
-            guest.answer(json!({})).await;
+            guest.respond(json!({})).await;
             guest.expect(LIST).await;
             let remaining = if is_removed { "other\x1b" } else { line.as_str() };
-            guest.answer(json!({"keys": [remaining]})).await;
+            guest.respond(json!({"keys": [remaining]})).await;
         });
         assert_eq!(result.await.ok(), is_removed.then(|| vec!["other".to_owned()]));
     }
@@ -61,8 +61,8 @@ async fn removal_ignores_options_and_comments_and_is_verified() {
 #[tokio::test]
 async fn a_user_without_a_key_file_has_no_key_to_remove() {
     let result = run(AccountRequest::remove_keys("ann", &[KEY.to_owned()]).unwrap(), async |guest| {
-        guest.sync_then(LIST).await;
-        guest.refuse("failed to read '/x': Failed to open file “/x”: No such file or directory").await;
+        guest.sync_and_expect(LIST).await;
+        guest.respond_with_error("failed to read '/x': Failed to open file “/x”: No such file or directory").await;
     });
     assert!(matches!(result.await, Err(AgentError::UnknownSshKey { number: 1 })));
 }

@@ -15,31 +15,31 @@ use super::task::{AgentView, GuestAgentHandle};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MachineStatus {
     pub is_running: bool,
-    pub resets: u64,
+    pub reset_count: u64,
     /// The agent has opened its port since the last reset, and closed it again.
     pub has_agent_closed: bool,
 }
 
 /// One guest's agent.
 #[derive(Debug, Clone)]
-pub struct Agent {
-    pub orders: GuestAgentHandle,
+pub struct GuestAgentProxy {
+    pub handle: GuestAgentHandle,
     pub view: watch::Receiver<AgentView>,
     pub machine: watch::Receiver<MachineStatus>,
-    frozen: Arc<Mutex<Option<FrozenGuard>>>,
+    frozen_guard: Arc<Mutex<Option<FrozenGuard>>>,
 }
 
-impl Agent {
-    /// Freezes the guest's file systems until [`Agent::thaw`], for at most `limit`. Returns their number.
+impl GuestAgentProxy {
+    /// Freezes the guest's file systems until [`GuestAgentProxy::thaw`], for at most `limit`. Returns their number.
     pub async fn freeze(&self, limit: Duration) -> Result<u64, AgentError> {
-        let guard = self.orders.freeze(limit).await?;
+        let guard = self.handle.freeze(limit).await?;
         let filesystems = guard.filesystems();
-        *lock(&self.frozen) = Some(guard);
+        *lock(&self.frozen_guard) = Some(guard);
         Ok(filesystems)
     }
 
     pub async fn thaw(&self) -> Result<(), AgentError> {
-        let guard = lock(&self.frozen).take();
+        let guard = lock(&self.frozen_guard).take();
         match guard {
             Some(guard) => guard.thaw().await,
             None => Err(AgentError::ThawedEarly),
@@ -49,37 +49,37 @@ impl Agent {
 
 /// Guest agents by VM. The epoch distinguishes a guest from its predecessor.
 #[derive(Debug, Clone, Default)]
-pub struct Agents(Arc<Mutex<BTreeMap<VmId, (Epoch, Agent)>>>);
+pub struct GuestAgentRegistry(Arc<Mutex<BTreeMap<VmId, (Epoch, GuestAgentProxy)>>>);
 
-impl Agents {
+impl GuestAgentRegistry {
     /// Registers an agent until the returned entry is dropped.
-    pub fn enter(
+    pub fn register(
         &self,
         vm: VmId,
         epoch: Epoch,
         handle: GuestAgentHandle,
         view: watch::Receiver<AgentView>,
         machine: watch::Receiver<MachineStatus>,
-    ) -> Entry {
-        let agent = Agent { orders: handle, view, machine, frozen: Arc::default() };
+    ) -> AgentRegistration {
+        let agent = GuestAgentProxy { handle, view, machine, frozen_guard: Arc::default() };
         lock(&self.0).insert(vm, (epoch, agent));
-        Entry { agents: self.clone(), vm, epoch }
+        AgentRegistration { agents: self.clone(), vm, epoch }
     }
 
-    pub fn of(&self, vm: VmId) -> Option<Agent> {
+    pub fn get(&self, vm: VmId) -> Option<GuestAgentProxy> {
         lock(&self.0).get(&vm).map(|(_, agent)| agent.clone())
     }
 }
 
 /// Unregisters an agent when dropped.
 #[derive(Debug)]
-pub struct Entry {
-    agents: Agents,
+pub struct AgentRegistration {
+    agents: GuestAgentRegistry,
     vm: VmId,
     epoch: Epoch,
 }
 
-impl Drop for Entry {
+impl Drop for AgentRegistration {
     fn drop(&mut self) {
         let mut agents = lock(&self.agents.0);
         if agents.get(&self.vm).is_some_and(|(epoch, _)| *epoch == self.epoch) {

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
 use super::commands::Command;
-use super::wire::{MARK, ReceiveBuffer, WireError};
+use super::wire::{ReceiveBuffer, SYNC_DELIMITER, WireError};
 use super::{AgentError, responses};
 
 /// Maximum response size. The largest legitimate response is the output of `guest-exec`.
@@ -29,8 +29,8 @@ pub struct GuestAgent<S> {
     stream: S,
     received: ReceiveBuffer,
     /// The next byte from the guest starts the response to the next request.
-    synced: bool,
-    next_sync: u64,
+    is_synced: bool,
+    next_sync_id: u64,
     /// The supported commands. Unknown before `guest-info`.
     supported: Option<BTreeSet<Command>>,
 }
@@ -59,8 +59,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     /// `stream` may still contain data from earlier exchanges.
     pub fn new(stream: S) -> GuestAgent<S> {
         // Start at a random id, so that the response to an earlier hostd's sync does not match.
-        let next_sync = rand::random::<u64>() & SYNC_ID_MASK;
-        GuestAgent { stream, received: ReceiveBuffer::default(), synced: false, next_sync, supported: None }
+        let next_sync_id = rand::random::<u64>() & SYNC_ID_MASK;
+        GuestAgent { stream, received: ReceiveBuffer::default(), is_synced: false, next_sync_id, supported: None }
     }
 
     pub fn supports(&self, command: Command) -> bool {
@@ -83,24 +83,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         }
         self.sync().await?;
         // The stream is out of sync until the response has been read.
-        self.synced = false;
+        self.is_synced = false;
         let exchange = async {
             self.send(command, arguments).await?;
             self.read_response(command).await
         };
         let line = timeout_at(Instant::now() + timeout, exchange).await;
-        let line = line.map_err(|_| AgentError::Silent { command, within: timeout })??;
-        let invalid = |why: String| AgentError::Nonsense { command, why };
+        let line = line.map_err(|_| AgentError::Timeout { command, timeout })??;
+        let invalid = |reason: String| AgentError::InvalidResponse { command, why: reason };
         let response: Response<T> = serde_json::from_slice(&line).map_err(|error| invalid(error.to_string()))?;
         match response {
             Response { error: Some(ErrorResponse { class, desc }), .. } => {
-                self.synced = true;
-                let message = responses::text(&desc, responses::MAX_ERROR_BYTES);
-                let message = message.or_else(|| responses::text(&class, responses::MAX_ERROR_BYTES));
-                Err(AgentError::Refused { command, words: message.unwrap_or_else(|| "no reason given".to_owned()) })
+                self.is_synced = true;
+                let message = responses::sanitize_text(&desc, responses::MAX_ERROR_BYTES);
+                let message = message.or_else(|| responses::sanitize_text(&class, responses::MAX_ERROR_BYTES));
+                Err(AgentError::Rejected { command, message: message.unwrap_or_else(|| "no reason given".to_owned()) })
             }
             Response { value: Some(value), error: None } => {
-                self.synced = true;
+                self.is_synced = true;
                 Ok(value)
             }
             Response { value: None, error: None } => Err(invalid("neither a result nor an error".to_owned())),
@@ -109,18 +109,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
 
     /// Resyncs if needed, which discards any pending responses to earlier requests.
     pub async fn sync(&mut self) -> Result<(), AgentError> {
-        if self.synced {
+        if self.is_synced {
             return Ok(());
         }
         let command = Command::Sync;
-        let id = self.next_sync;
-        self.next_sync = (id + 1) & SYNC_ID_MASK;
+        let id = self.next_sync_id;
+        self.next_sync_id = (id + 1) & SYNC_ID_MASK;
         let exchange = async {
             // The marker makes the agent drop a partial request. Its error response, if any, is skipped.
-            self.stream.write_all(&[MARK]).await.map_err(AgentError::Io)?;
+            self.stream.write_all(&[SYNC_DELIMITER]).await.map_err(AgentError::Io)?;
             self.send(command, Some(json!({ "id": id }))).await?;
             loop {
-                let line = self.received.marked_line(&mut self.stream, MAX_SYNC_BYTES).await;
+                let line = self.received.read_delimited_line(&mut self.stream, MAX_SYNC_BYTES).await;
                 let line = line.map_err(|error| wire_error(error, command, MAX_SYNC_BYTES))?;
                 // Another id belongs to an earlier sync, so keep reading.
                 if serde_json::from_slice::<Response<u64>>(&line).is_ok_and(|response| response.value == Some(id)) {
@@ -130,9 +130,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         };
         match timeout_at(Instant::now() + SYNC_TIMEOUT, exchange).await {
             Ok(result) => result?,
-            Err(_) => return Err(AgentError::Silent { command, within: SYNC_TIMEOUT }),
+            Err(_) => return Err(AgentError::Timeout { command, timeout: SYNC_TIMEOUT }),
         }
-        self.synced = true;
+        self.is_synced = true;
         Ok(())
     }
 
@@ -149,7 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
 
     async fn read_response(&mut self, command: Command) -> Result<Vec<u8>, AgentError> {
         loop {
-            let line = self.received.line(&mut self.stream, MAX_RESPONSE_BYTES).await;
+            let line = self.received.read_line(&mut self.stream, MAX_RESPONSE_BYTES).await;
             let line = line.map_err(|error| wire_error(error, command, MAX_RESPONSE_BYTES))?;
             if !line.trim_ascii().is_empty() {
                 return Ok(line);

@@ -26,10 +26,10 @@ macro_rules! together {
 async fn requests_need_only_one_sync() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
-        guest.answer(json!({"host-name": "web-1\u{1b}[2J"})).await;
+        guest.sync_and_expect("guest-get-host-name").await;
+        guest.respond(json!({"host-name": "web-1\u{1b}[2J"})).await;
         guest.expect("guest-ping").await;
-        guest.answer(json!({})).await;
+        guest.respond(json!({})).await;
     };
     let work = async {
         assert_eq!(agent.host_name().await.unwrap().as_deref(), Some("web-1[2J"));
@@ -52,10 +52,10 @@ async fn data_before_the_sync_is_skipped() {
         guest.write_raw(&[b'x'; 10_000]).await;
         let arguments = guest.expect("guest-sync-delimited").await;
         let earlier = json!({"id": arguments["id"].as_u64().unwrap() - 1});
-        guest.answer_sync(&earlier).await;
-        guest.answer_sync(&arguments).await;
+        guest.respond_to_sync(&earlier).await;
+        guest.respond_to_sync(&arguments).await;
         guest.expect("guest-ping").await;
-        guest.answer(json!({})).await;
+        guest.respond(json!({})).await;
     };
     let work = async { agent.ping().await.unwrap() };
     together!(work, script);
@@ -65,17 +65,17 @@ async fn data_before_the_sync_is_skipped() {
 async fn a_late_response_is_not_matched_to_the_next_request() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
+        guest.sync_and_expect("guest-get-host-name").await;
         // The client times out and resyncs before its next request.
         let arguments = guest.expect("guest-sync-delimited").await;
-        guest.answer(json!({"host-name": "late"})).await;
-        guest.answer_sync(&arguments).await;
+        guest.respond(json!({"host-name": "late"})).await;
+        guest.respond_to_sync(&arguments).await;
         guest.expect("guest-get-host-name").await;
-        guest.answer(json!({"host-name": "now"})).await;
+        guest.respond(json!({"host-name": "now"})).await;
     };
     let work = async {
         let timed_out = agent.host_name().await;
-        assert!(matches!(timed_out, Err(AgentError::Silent { command: Command::HostName, .. })), "{timed_out:?}");
+        assert!(matches!(timed_out, Err(AgentError::Timeout { command: Command::HostName, .. })), "{timed_out:?}");
         assert_eq!(agent.host_name().await.unwrap().as_deref(), Some("now"));
     };
     together!(work, script);
@@ -85,13 +85,13 @@ async fn a_late_response_is_not_matched_to_the_next_request() {
 async fn a_request_that_was_cancelled_leaves_nothing_behind() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
+        guest.sync_and_expect("guest-get-host-name").await;
         guest.write_raw(b"{\"return\": {\"host-na").await;
         let arguments = guest.expect("guest-sync-delimited").await;
         guest.write_raw(b"me\": \"late\"}}\n").await;
-        guest.answer_sync(&arguments).await;
+        guest.respond_to_sync(&arguments).await;
         guest.expect("guest-ping").await;
-        guest.answer(json!({})).await;
+        guest.respond(json!({})).await;
     };
     let work = async {
         let cancelled = tokio::time::timeout(std::time::Duration::from_secs(1), agent.host_name()).await;
@@ -105,7 +105,7 @@ async fn a_request_that_was_cancelled_leaves_nothing_behind() {
 async fn an_agent_that_hangs_costs_a_bounded_time() {
     let (mut agent, _guest) = agent();
     let timed_out = agent.ping().await.unwrap_err();
-    assert!(matches!(timed_out, AgentError::Silent { command: Command::Sync, .. }), "{timed_out}");
+    assert!(matches!(timed_out, AgentError::Timeout { command: Command::Sync, .. }), "{timed_out}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +119,7 @@ async fn endless_output_times_out() {
         }
     };
     tokio::select! {
-        result = agent.ping() => assert!(matches!(result, Err(AgentError::Silent { .. })), "{result:?}"),
+        result = agent.ping() => assert!(matches!(result, Err(AgentError::Timeout { .. })), "{result:?}"),
         () = script => panic!("the client still waits"),
     }
 }
@@ -128,7 +128,7 @@ async fn endless_output_times_out() {
 async fn a_fragmented_response_is_reassembled() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
+        guest.sync_and_expect("guest-get-host-name").await;
         for byte in b"\r\n{\"return\": {\"host-name\": \"web\"}}\r\n" {
             guest.write_raw(&[*byte]).await;
             tokio::task::yield_now().await;
@@ -142,12 +142,12 @@ async fn a_fragmented_response_is_reassembled() {
 async fn an_oversized_response_is_rejected_and_skipped() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
+        guest.sync_and_expect("guest-get-host-name").await;
         let huge = vec![b'x'; MAX_RESPONSE_BYTES + 100_000];
         guest.write_raw(&huge).await;
         guest.write_raw(b"\n{\"return\": {}}\n").await;
-        guest.sync_then("guest-ping").await;
-        guest.answer(json!({})).await;
+        guest.sync_and_expect("guest-ping").await;
+        guest.respond(json!({})).await;
     };
     let work = async {
         let long = agent.host_name().await.unwrap_err();
@@ -164,14 +164,14 @@ async fn an_invalid_response_is_an_error_and_causes_a_resync() {
     let bad = ["hello", "{}", "{\"return\": {\"host-name\": 5}}", "{\"return\": null}", "[]", "\u{0}", &deep];
     let script = async {
         for line in bad {
-            guest.sync_then("guest-get-host-name").await;
+            guest.sync_and_expect("guest-get-host-name").await;
             guest.write_raw(format!("{line}\n").as_bytes()).await;
         }
     };
     let work = async {
         for line in bad {
             let error = agent.host_name().await.unwrap_err();
-            assert!(matches!(error, AgentError::Nonsense { .. }), "{line}: {error}");
+            assert!(matches!(error, AgentError::InvalidResponse { .. }), "{line}: {error}");
         }
     };
     together!(work, script);
@@ -181,17 +181,17 @@ async fn an_invalid_response_is_an_error_and_causes_a_resync() {
 async fn an_error_response_keeps_its_message_and_needs_no_resync() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-get-host-name").await;
-        guest.refuse(&format!("no\u{7} name {}", "x".repeat(1000))).await;
+        guest.sync_and_expect("guest-get-host-name").await;
+        guest.respond_with_error(&format!("no\u{7} name {}", "x".repeat(1000))).await;
         guest.expect("guest-ping").await;
         guest.write_raw(b"{\"error\": {}}\n").await;
     };
     let work = async {
-        let AgentError::Refused { words: message, .. } = agent.host_name().await.unwrap_err() else {
+        let AgentError::Rejected { message, .. } = agent.host_name().await.unwrap_err() else {
             panic!("expected a rejection")
         };
         assert!(message.starts_with("no name xxx") && message.len() <= 256, "{message}");
-        assert!(matches!(agent.ping().await, Err(AgentError::Refused { .. })));
+        assert!(matches!(agent.ping().await, Err(AgentError::Rejected { .. })));
     };
     together!(work, script);
 }
@@ -200,7 +200,7 @@ async fn an_error_response_keeps_its_message_and_needs_no_resync() {
 async fn the_end_of_the_stream_closes_the_connection() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-ping").await;
+        guest.sync_and_expect("guest-ping").await;
         guest.write_raw(b"{\"return\"").await;
         drop(guest);
     };
@@ -213,16 +213,16 @@ async fn the_end_of_the_stream_closes_the_connection() {
 async fn only_supported_and_enabled_commands_are_sent() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-info").await;
+        guest.sync_and_expect("guest-info").await;
         let commands = json!([
             {"name": "guest-ping", "enabled": true, "success-response": true},
             {"name": "guest-exec", "enabled": false},
             {"name": "guest-get-host-name"},
             {"name": "guest-unheard-of", "enabled": true},
         ]);
-        guest.answer(json!({"version": "8.2.0", "supported_commands": commands})).await;
+        guest.respond(json!({"version": "8.2.0", "supported_commands": commands})).await;
         guest.expect("guest-ping").await;
-        guest.answer(json!({})).await;
+        guest.respond(json!({})).await;
     };
     let work = async {
         let info = agent.info().await.unwrap();
@@ -244,7 +244,7 @@ async fn a_successful_shutdown_has_no_response() {
     {
         let (mut agent, mut guest) = agent();
         let script = async {
-            assert_eq!(guest.sync_then("guest-shutdown").await, json!({"mode": wire_mode}));
+            assert_eq!(guest.sync_and_expect("guest-shutdown").await, json!({"mode": wire_mode}));
             // The second guest disconnects immediately, and the others while the client waits for an error.
             if mode == ShutdownMode::Reboot { None } else { Some(guest) }
         };
@@ -252,18 +252,18 @@ async fn a_successful_shutdown_has_no_response() {
     }
     let (mut agent, mut guest) = agent();
     let script = async {
-        guest.sync_then("guest-shutdown").await;
-        guest.refuse("not allowed").await;
+        guest.sync_and_expect("guest-shutdown").await;
+        guest.respond_with_error("not allowed").await;
     };
     let result = together!(agent.shutdown(ShutdownMode::PowerOff), script);
-    assert!(matches!(result, Err(AgentError::Refused { .. })), "{result:?}");
+    assert!(matches!(result, Err(AgentError::Rejected { .. })), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_fails_if_the_sync_times_out() {
     let (mut agent, _guest) = agent();
     let timed_out = agent.shutdown(ShutdownMode::PowerOff).await;
-    assert!(matches!(timed_out, Err(AgentError::Silent { command: Command::Sync, .. })), "{timed_out:?}");
+    assert!(matches!(timed_out, Err(AgentError::Timeout { command: Command::Sync, .. })), "{timed_out:?}");
 }
 
 #[tokio::test]
@@ -271,9 +271,9 @@ async fn the_clock_is_set_in_nanoseconds() {
     let (mut agent, mut guest) = agent();
     let now = std::time::UNIX_EPOCH + std::time::Duration::new(1_700_000_000, 5);
     let script = async {
-        let arguments = guest.sync_then("guest-set-time").await;
+        let arguments = guest.sync_and_expect("guest-set-time").await;
         assert_eq!(arguments, json!({"time": 1_700_000_000_000_000_005u64}));
-        guest.answer(json!({})).await;
+        guest.respond(json!({})).await;
     };
     together!(async { agent.set_time(now).await.unwrap() }, script);
 }
@@ -285,19 +285,19 @@ async fn a_program_runs_and_its_output_is_bounded() {
     let base64 = |bytes: &[u8]| base64::engine::general_purpose::STANDARD.encode(bytes);
     let long = vec![b'x'; MAX_OUTPUT_BYTES + 1];
     let script = async {
-        let arguments = guest.sync_then("guest-exec").await;
+        let arguments = guest.sync_and_expect("guest-exec").await;
         let expected = json!({
             "path": "/bin/sh", "arg": ["-c", "cat"], "env": ["A=b"], "input-data": base64(b"in"), "capture-output": true,
         });
         assert_eq!(arguments, expected);
-        guest.answer(json!({"pid": 77})).await;
+        guest.respond(json!({"pid": 77})).await;
         assert_eq!(guest.expect("guest-exec-status").await, json!({"pid": 77}));
-        guest.answer(json!({"exited": false})).await;
+        guest.respond(json!({"exited": false})).await;
         guest.expect("guest-exec-status").await;
         let output = json!({"exited": true, "exitcode": 3, "out-data": base64(&long), "err-data": base64(b"\xff\n"), "err-truncated": true});
-        guest.answer(output).await;
+        guest.respond(output).await;
         guest.expect("guest-exec-status").await;
-        guest.answer(json!({"exited": true, "signal": 9, "out-data": "not base64!"})).await;
+        guest.respond(json!({"exited": true, "signal": 9, "out-data": "not base64!"})).await;
     };
     let work = async {
         let request = ExecRequest {
@@ -311,10 +311,10 @@ async fn a_program_runs_and_its_output_is_bounded() {
         let ExecStatus::Exited(outcome) = agent.exec_status(pid).await.unwrap() else {
             panic!("the process should have exited")
         };
-        assert_eq!((outcome.code, outcome.signal), (Some(3), None));
-        assert_eq!((outcome.output.bytes.len(), outcome.output.cut), (MAX_OUTPUT_BYTES, true));
-        assert_eq!((&*outcome.errors.bytes, outcome.errors.cut), (&b"\xff\n"[..], true));
-        assert!(matches!(agent.exec_status(pid).await, Err(AgentError::Nonsense { .. })));
+        assert_eq!((outcome.exit_code, outcome.signal), (Some(3), None));
+        assert_eq!((outcome.stdout.bytes.len(), outcome.stdout.is_truncated), (MAX_OUTPUT_BYTES, true));
+        assert_eq!((&*outcome.stderr.bytes, outcome.stderr.is_truncated), (&b"\xff\n"[..], true));
+        assert!(matches!(agent.exec_status(pid).await, Err(AgentError::InvalidResponse { .. })));
     };
     together!(work, script);
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::AgentError;
 use super::client::{GuestAgent, IgnoredResponse};
-use super::responses::{self, FilesystemUse};
+use super::responses::{self, FilesystemUsage};
 
 const MAX_VERSION_BYTES: usize = 64;
 
@@ -133,23 +133,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         // These two just succeeded, even if they are not listed.
         supported.extend([Command::Sync, Command::Info]);
         self.set_supported(supported.clone());
-        Ok(AgentInfo { version: responses::text(&raw.version, MAX_VERSION_BYTES), supported })
+        Ok(AgentInfo { version: responses::sanitize_text(&raw.version, MAX_VERSION_BYTES), supported })
     }
 
     pub async fn host_name(&mut self) -> Result<Option<String>, AgentError> {
-        self.query(Command::HostName).await.map(responses::RawHostName::clean)
+        self.query(Command::HostName).await.map(responses::RawHostName::sanitize)
     }
 
     pub async fn os(&mut self) -> Result<GuestOs, AgentError> {
-        self.query(Command::OsInfo).await.map(responses::RawOs::clean)
+        self.query(Command::OsInfo).await.map(responses::RawOs::sanitize)
     }
 
     pub async fn interfaces(&mut self) -> Result<BTreeSet<GuestInterface>, AgentError> {
-        self.query(Command::Interfaces).await.map(responses::clean_interfaces)
+        self.query(Command::Interfaces).await.map(responses::sanitize_interfaces)
     }
 
-    pub async fn filesystems(&mut self) -> Result<(BTreeSet<GuestFilesystem>, Vec<FilesystemUse>), AgentError> {
-        self.query(Command::Filesystems).await.map(responses::clean_filesystems)
+    pub async fn filesystems(&mut self) -> Result<(BTreeSet<GuestFilesystem>, Vec<FilesystemUsage>), AgentError> {
+        self.query(Command::Filesystems).await.map(responses::sanitize_filesystems)
     }
 
     /// Requests a shutdown. Only the VMM's status shows whether it happens.
@@ -168,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             .await;
         match result {
             // On success the agent sends no response and may close the connection.
-            Ok(_) | Err(AgentError::Silent { command: Command::Shutdown, .. } | AgentError::Closed) => Ok(()),
+            Ok(_) | Err(AgentError::Timeout { command: Command::Shutdown, .. } | AgentError::Closed) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -179,7 +179,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         match &*status {
             "frozen" => Ok(true),
             "thawed" => Ok(false),
-            _ => Err(AgentError::Nonsense {
+            _ => Err(AgentError::InvalidResponse {
                 command: Command::FreezeStatus,
                 why: "neither frozen nor thawed".to_owned(),
             }),

@@ -40,10 +40,10 @@ pub enum ExecStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExecOutcome {
     /// `None` if a signal terminated the process.
-    pub code: Option<i64>,
+    pub exit_code: Option<i64>,
     pub signal: Option<i64>,
-    pub output: Output,
-    pub errors: Output,
+    pub stdout: Output,
+    pub stderr: Output,
 }
 
 /// The raw output of a process. It must be escaped before it is printed to a terminal.
@@ -51,7 +51,7 @@ pub struct ExecOutcome {
 pub struct Output {
     pub bytes: Vec<u8>,
     /// The output was truncated.
-    pub cut: bool,
+    pub is_truncated: bool,
 }
 
 impl ExecRequest {
@@ -103,11 +103,11 @@ struct RawStatus {
 }
 
 fn decode_output(encoded: &str, truncated: bool) -> Result<Output, AgentError> {
-    let invalid = |why: String| AgentError::Nonsense { command: Command::ExecStatus, why };
+    let invalid = |reason: String| AgentError::InvalidResponse { command: Command::ExecStatus, why: reason };
     let mut bytes = STANDARD.decode(encoded).map_err(|error| invalid(error.to_string()))?;
     let is_truncated = truncated || bytes.len() > MAX_OUTPUT_BYTES;
     bytes.truncate(MAX_OUTPUT_BYTES);
-    Ok(Output { bytes, cut: is_truncated })
+    Ok(Output { bytes, is_truncated })
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
@@ -125,10 +125,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             return Ok(ExecStatus::Running);
         }
         Ok(ExecStatus::Exited(ExecOutcome {
-            code: raw.exitcode,
+            exit_code: raw.exitcode,
             signal: raw.signal,
-            output: decode_output(&raw.out_data, raw.out_truncated)?,
-            errors: decode_output(&raw.err_data, raw.err_truncated)?,
+            stdout: decode_output(&raw.out_data, raw.out_truncated)?,
+            stderr: decode_output(&raw.err_data, raw.err_truncated)?,
         }))
     }
 }

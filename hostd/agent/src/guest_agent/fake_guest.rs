@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream};
 
-use super::wire::MARK;
+use super::wire::SYNC_DELIMITER;
 
 pub(crate) struct FakeGuest {
     stream: BufReader<DuplexStream>,
@@ -20,7 +20,7 @@ impl FakeGuest {
     pub(crate) async fn try_request(&mut self) -> Option<Value> {
         let mut line = Vec::new();
         self.stream.read_until(b'\n', &mut line).await.ok().filter(|count| *count > 0)?;
-        let request = line.rsplit(|byte| *byte == MARK).next().unwrap_or_default();
+        let request = line.rsplit(|byte| *byte == SYNC_DELIMITER).next().unwrap_or_default();
         Some(serde_json::from_slice(request).expect("a request is JSON"))
     }
 
@@ -41,28 +41,28 @@ impl FakeGuest {
         let _ = self.stream.flush().await;
     }
 
-    pub(crate) async fn answer(&mut self, value: Value) {
+    pub(crate) async fn respond(&mut self, value: Value) {
         self.write_raw(format!("{}\n", json!({ "return": value })).as_bytes()).await;
     }
 
-    pub(crate) async fn refuse(&mut self, message: &str) {
+    pub(crate) async fn respond_with_error(&mut self, message: &str) {
         let error = json!({ "error": { "class": "GenericError", "desc": message } });
         self.write_raw(format!("{error}\n").as_bytes()).await;
     }
 
-    pub(crate) async fn answer_sync(&mut self, arguments: &Value) {
-        let mut line = vec![MARK];
+    pub(crate) async fn respond_to_sync(&mut self, arguments: &Value) {
+        let mut line = vec![SYNC_DELIMITER];
         line.extend(format!("{}\n", json!({ "return": arguments["id"] })).as_bytes());
         self.write_raw(&line).await;
     }
 
     pub(crate) async fn sync(&mut self) {
         let arguments = self.expect("guest-sync-delimited").await;
-        self.answer_sync(&arguments).await;
+        self.respond_to_sync(&arguments).await;
     }
 
     /// Handles a sync and then expects `command`.
-    pub(crate) async fn sync_then(&mut self, command: &str) -> Value {
+    pub(crate) async fn sync_and_expect(&mut self, command: &str) -> Value {
         self.sync().await;
         self.expect(command).await
     }

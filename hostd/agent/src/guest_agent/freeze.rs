@@ -16,85 +16,88 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A time on the caller's monotonic clock.
-pub type At = Duration;
+pub type Elapsed = Duration;
 
 /// The freeze state of a guest's file systems.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Freeze {
+pub enum FreezeState {
     #[default]
     Thawed,
     /// A freeze was requested or is active, and must be thawed by `until`.
-    Held { until: At },
+    Frozen { until: Elapsed },
     /// A thaw is due at `from`, and is retried until it succeeds.
-    Thawing { from: At, failures: u32 },
+    Thawing { retry_at: Elapsed, failures: u32 },
 }
 
-impl Freeze {
+impl FreezeState {
     /// Call this before sending the freeze request, because the guest may freeze even if the response is lost. `within`
     /// is the request's timeout.
-    pub fn begins(&mut self, now: At, freeze_timeout: Duration, max_frozen: Duration) {
-        *self = Freeze::Held { until: now + freeze_timeout + max_frozen.min(MAX_FROZEN_DURATION) };
+    pub fn on_freeze_requested(&mut self, now: Elapsed, freeze_timeout: Duration, max_frozen: Duration) {
+        *self = FreezeState::Frozen { until: now + freeze_timeout + max_frozen.min(MAX_FROZEN_DURATION) };
     }
 
-    pub fn holds(&mut self, now: At, max_frozen: Duration) {
-        *self = Freeze::Held { until: now + max_frozen.min(MAX_FROZEN_DURATION) };
+    pub fn on_frozen(&mut self, now: Elapsed, max_frozen: Duration) {
+        *self = FreezeState::Frozen { until: now + max_frozen.min(MAX_FROZEN_DURATION) };
     }
 
     /// Schedules a thaw, because the freeze is no longer needed or its state is unknown.
-    pub fn ends(&mut self, now: At) {
-        *self = Freeze::Thawing { from: now, failures: self.failures() };
+    pub fn schedule_thaw(&mut self, now: Elapsed) {
+        *self = FreezeState::Thawing { retry_at: now, failures: self.failures() };
     }
 
     /// The agent reported that nothing is frozen.
-    pub fn thawed(&mut self) {
-        *self = Freeze::Thawed;
+    pub fn on_thawed(&mut self) {
+        *self = FreezeState::Thawed;
     }
 
-    pub fn thaw_failed(&mut self, now: At) {
+    pub fn on_thaw_failed(&mut self, now: Elapsed) {
         let failures = self.failures();
         let retry_delay = MIN_RETRY_DELAY * 2u32.saturating_pow(failures.min(MAX_BACKOFF_EXPONENT));
-        *self = Freeze::Thawing { from: now + retry_delay.min(MAX_RETRY_DELAY), failures: failures.saturating_add(1) };
+        *self = FreezeState::Thawing {
+            retry_at: now + retry_delay.min(MAX_RETRY_DELAY),
+            failures: failures.saturating_add(1),
+        };
     }
 
     fn failures(&self) -> u32 {
         match *self {
-            Freeze::Thawing { failures, .. } => failures,
-            Freeze::Thawed | Freeze::Held { .. } => 0,
+            FreezeState::Thawing { failures, .. } => failures,
+            FreezeState::Thawed | FreezeState::Frozen { .. } => 0,
         }
     }
 
     /// Records the state that a new connection found. No caller waits for a freeze from an earlier connection, so it is
     /// thawed.
-    pub fn found(&mut self, frozen: bool, now: At) {
+    pub fn on_status(&mut self, frozen: bool, now: Elapsed) {
         match frozen {
-            true => self.ends(now),
-            false => self.thawed(),
+            true => self.schedule_thaw(now),
+            false => self.on_thawed(),
         }
     }
 
     /// The connection closed, so the guard's holder can no longer rely on the freeze.
-    pub fn disconnected(&mut self, now: At) {
-        if *self != Freeze::Thawed {
-            self.ends(now);
+    pub fn on_disconnected(&mut self, now: Elapsed) {
+        if *self != FreezeState::Thawed {
+            self.schedule_thaw(now);
         }
     }
 
-    pub fn is_thaw_due(&self, now: At) -> bool {
-        self.next().is_some_and(|next| next <= now)
+    pub fn is_thaw_due(&self, now: Elapsed) -> bool {
+        self.next_thaw_at().is_some_and(|next| next <= now)
     }
 
     /// When a thaw is due.
-    pub fn next(&self) -> Option<At> {
+    pub fn next_thaw_at(&self) -> Option<Elapsed> {
         match *self {
-            Freeze::Thawed => None,
-            Freeze::Held { until } => Some(until),
-            Freeze::Thawing { from, .. } => Some(from),
+            FreezeState::Thawed => None,
+            FreezeState::Frozen { until } => Some(until),
+            FreezeState::Thawing { retry_at, .. } => Some(retry_at),
         }
     }
 
     /// While this is true, the agent accepts only a few commands.
     pub fn is_frozen(&self) -> bool {
-        *self != Freeze::Thawed
+        *self != FreezeState::Thawed
     }
 }
 
@@ -143,29 +146,29 @@ mod tests {
 
     #[test]
     fn a_freeze_is_held_and_ends() {
-        let mut freeze = Freeze::default();
-        freeze.begins(s(100), s(60), s(5));
+        let mut freeze = FreezeState::default();
+        freeze.on_freeze_requested(s(100), s(60), s(5));
         assert!(freeze.is_frozen() && !freeze.is_thaw_due(s(164)) && freeze.is_thaw_due(s(165)));
-        freeze.holds(s(101), s(5));
+        freeze.on_frozen(s(101), s(5));
         assert!(!freeze.is_thaw_due(s(105)) && freeze.is_thaw_due(s(106)));
-        freeze.thaw_failed(s(106));
+        freeze.on_thaw_failed(s(106));
         assert!(!freeze.is_thaw_due(s(106)) && freeze.is_thaw_due(s(107)));
-        freeze.ends(s(107));
-        freeze.thaw_failed(s(107));
+        freeze.schedule_thaw(s(107));
+        freeze.on_thaw_failed(s(107));
         assert!(!freeze.is_thaw_due(s(108)) && freeze.is_thaw_due(s(109)), "the retry delay grows");
-        freeze.thawed();
-        assert_eq!((freeze.is_frozen(), freeze.next()), (false, None));
+        freeze.on_thawed();
+        assert_eq!((freeze.is_frozen(), freeze.next_thaw_at()), (false, None));
     }
 
     #[test]
     fn what_a_new_connection_finds_frozen_is_thawed() {
-        let mut freeze = Freeze::default();
-        freeze.found(true, s(1));
+        let mut freeze = FreezeState::default();
+        freeze.on_status(true, s(1));
         assert!(freeze.is_thaw_due(s(1)));
-        freeze.found(false, s(2));
+        freeze.on_status(false, s(2));
         assert!(!freeze.is_frozen());
-        freeze.holds(s(3), s(60));
-        freeze.disconnected(s(4));
+        freeze.on_frozen(s(3), s(60));
+        freeze.on_disconnected(s(4));
         assert!(freeze.is_thaw_due(s(4)));
     }
 
@@ -174,14 +177,14 @@ mod tests {
         #[test]
         fn a_thaw_is_always_near(now in 0u64..1000, limit in 0u64..1_000_000, steps in prop::collection::vec(0u8..5, 0..20)) {
             let within = s(60);
-            let mut freeze = Freeze::default();
+            let mut freeze = FreezeState::default();
             for step in steps {
                 match step {
-                    0 => freeze.begins(s(now), within, s(limit)),
-                    1 => freeze.holds(s(now), s(limit)),
-                    2 => freeze.ends(s(now)),
-                    3 => freeze.thaw_failed(s(now)),
-                    _ => freeze.disconnected(s(now)),
+                    0 => freeze.on_freeze_requested(s(now), within, s(limit)),
+                    1 => freeze.on_frozen(s(now), s(limit)),
+                    2 => freeze.schedule_thaw(s(now)),
+                    3 => freeze.on_thaw_failed(s(now)),
+                    _ => freeze.on_disconnected(s(now)),
                 }
                 prop_assert!(!freeze.is_frozen() || freeze.is_thaw_due(s(now) + within + MAX_FROZEN_DURATION));
             }

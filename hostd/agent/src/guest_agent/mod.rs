@@ -48,23 +48,23 @@ use self::commands::Command;
 #[derive(Debug, Error)]
 pub enum AgentError {
     #[error("the guest agent is not connected; check that qemu-guest-agent is installed and running in the guest")]
-    Absent,
+    NotConnected,
     #[error("the connection to the guest agent closed; the guest may be restarting, so try again in a few seconds")]
     Closed,
     #[error("cannot read from or write to the guest agent; try again in a few seconds")]
     Io(#[source] io::Error),
-    #[error("the guest agent did not respond to {command} within {} s; check whether the guest is hung", within.as_secs())]
-    Silent { command: Command, within: Duration },
+    #[error("the guest agent did not respond to {command} within {} s; check whether the guest is hung", timeout.as_secs())]
+    Timeout { command: Command, timeout: Duration },
     #[error("the guest agent's response to {command} exceeds {limit} bytes and was discarded; request less output")]
     TooLong { command: Command, limit: usize },
     #[error(
         "invalid response from the guest agent to {command} ({why}); check which process serves the agent port in \
          the guest"
     )]
-    Nonsense { command: Command, why: String },
+    InvalidResponse { command: Command, why: String },
     /// With the guest's sanitized error message.
-    #[error("the guest agent rejected {command}: {words}")]
-    Refused { command: Command, words: String },
+    #[error("the guest agent rejected {command}: {message}")]
+    Rejected { command: Command, message: String },
     #[error("the guest agent does not support {command}; upgrade it, or allow the command in its configuration")]
     Unsupported { command: Command },
     #[error("the input is not base64; encode it")]
@@ -98,8 +98,8 @@ impl From<AgentError> for Problem {
             AgentError::BadArgument { .. } | AgentError::NotBase64 | AgentError::UnknownSshKey { .. } => {
                 Code::BadRequest
             }
-            AgentError::Absent | AgentError::Closed | AgentError::Io(_) => Code::NotRunning,
-            _ => Code::GuestRefused,
+            AgentError::NotConnected | AgentError::Closed | AgentError::Io(_) => Code::NotRunning,
+            _ => Code::GuestAgentFailed,
         };
         Problem::new(code, error.to_string())
     }

@@ -34,7 +34,7 @@ pub const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// A time on the caller's monotonic clock.
-pub type At = Duration;
+pub type Elapsed = Duration;
 
 /// A periodic query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +86,7 @@ pub enum QueryResponse {
 }
 
 impl QueryResponse {
-    fn to(&self) -> Query {
+    fn query(&self) -> Query {
         match self {
             QueryResponse::Info(_) => Query::Info,
             QueryResponse::Interfaces(_) => Query::Interfaces,
@@ -102,83 +102,83 @@ impl QueryResponse {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueryFailure {
     /// The agent returned an error or an invalid response, so it is alive.
-    Refused,
-    Silent,
+    Rejected,
+    Timeout,
 }
 
 #[derive(Debug)]
-pub struct Observer {
+pub struct QueryScheduler {
     /// When each query in [`Query::ALL`] is due. `None` while no agent is connected.
-    due: Option<[At; Query::ALL.len()]>,
+    due_times: Option<[Elapsed; Query::ALL.len()]>,
     supported: BTreeSet<Command>,
     /// The queries in [`Query::FACTS`] that are still outstanding since the agent connected.
-    missing: BTreeSet<Query>,
+    pending_queries: BTreeSet<Query>,
     facts: GuestFacts,
     reported: Option<GuestFacts>,
-    reported_at: Option<At>,
+    reported_at: Option<Elapsed>,
     /// Consecutive timeouts.
-    timeouts: u32,
+    consecutive_timeouts: u32,
 }
 
-impl Observer {
+impl QueryScheduler {
     /// `known` holds the facts that were last reported for this guest, by any process.
-    pub fn new(reported_facts: Option<GuestFacts>) -> Observer {
-        Observer {
-            due: None,
+    pub fn new(reported_facts: Option<GuestFacts>) -> QueryScheduler {
+        QueryScheduler {
+            due_times: None,
             supported: BTreeSet::new(),
-            missing: BTreeSet::new(),
+            pending_queries: BTreeSet::new(),
             facts: GuestFacts::default(),
             reported: reported_facts,
             reported_at: None,
-            timeouts: 0,
+            consecutive_timeouts: 0,
         }
     }
 
     /// Resets the state for a new connection, because the agent and the operating system may have changed.
-    pub fn connected(&mut self, now: At) {
-        self.due = Some([now; Query::ALL.len()]);
+    pub fn on_connected(&mut self, now: Elapsed) {
+        self.due_times = Some([now; Query::ALL.len()]);
         self.supported = BTreeSet::from([Command::Info]);
-        self.missing = BTreeSet::from(Query::FACTS);
+        self.pending_queries = BTreeSet::from(Query::FACTS);
         self.facts = GuestFacts::default();
-        self.timeouts = 0;
+        self.consecutive_timeouts = 0;
     }
 
-    pub fn disconnected(&mut self) {
-        self.due = None;
-        self.timeouts = 0;
+    pub fn on_disconnected(&mut self) {
+        self.due_times = None;
+        self.consecutive_timeouts = 0;
     }
 
     /// Pings an unresponsive agent at once, because its guest was paused.
-    pub fn resumed(&mut self, now: At) {
-        if self.timeouts > 0 {
+    pub fn on_resumed(&mut self, now: Elapsed) {
+        if self.consecutive_timeouts > 0 {
             self.postpone(Query::Ping, now);
         }
     }
 
     /// The query that is due now.
-    pub fn due_query(&self, now: At) -> Option<Query> {
+    pub fn due_query(&self, now: Elapsed) -> Option<Query> {
         self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)
     }
 
-    /// When [`due_query`](Self::due_query) or [`report`](Self::report) next returns something.
-    pub fn next(&self) -> Option<At> {
+    /// When [`due_query`](Self::due_query) or [`take_report`](Self::report) next returns something.
+    pub fn next_wakeup(&self) -> Option<Elapsed> {
         let report_at = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_INTERVAL));
         self.allowed_queries().map(|(_, due)| due).chain(report_at).min()
     }
 
     /// Whether the agent has timed out often enough to count as unresponsive.
-    pub fn is_silent(&self) -> bool {
-        self.timeouts > 1
+    pub fn is_unresponsive(&self) -> bool {
+        self.consecutive_timeouts > 1
     }
 
-    pub fn answered(&mut self, response: QueryResponse, now: At) {
-        let query = response.to();
+    pub fn on_response(&mut self, response: QueryResponse, now: Elapsed) {
+        let query = response.query();
         match response {
             QueryResponse::Info(supported) => {
                 self.supported = supported;
                 let supported = &self.supported;
                 // Do not wait for unsupported queries.
-                self.missing.retain(|query| supported.contains(&query.command()));
+                self.pending_queries.retain(|query| supported.contains(&query.command()));
             }
             QueryResponse::Interfaces(interfaces) => self.facts.interfaces = interfaces,
             QueryResponse::HostName(hostname) => self.facts.hostname = hostname,
@@ -190,23 +190,24 @@ impl Observer {
         self.mark_alive(now);
     }
 
-    pub fn failed(&mut self, query: Query, failure: QueryFailure, now: At) {
+    pub fn on_failure(&mut self, query: Query, failure: QueryFailure, now: Elapsed) {
         self.finish_query(query, now);
         match failure {
-            QueryFailure::Refused => self.mark_alive(now),
-            QueryFailure::Silent => {
+            QueryFailure::Rejected => self.mark_alive(now),
+            QueryFailure::Timeout => {
                 // No other query can be sent without the command list.
                 let delay = if query == Query::Info { PING_INTERVAL } else { RETRY_INTERVAL.min(query.interval()) };
                 self.postpone(query, now + delay);
-                self.timeouts = self.timeouts.saturating_add(1);
-                let ping_delay = PING_INTERVAL * 2u32.saturating_pow(self.timeouts.min(MAX_BACKOFF_EXPONENT) - 1);
+                self.consecutive_timeouts = self.consecutive_timeouts.saturating_add(1);
+                let ping_delay =
+                    PING_INTERVAL * 2u32.saturating_pow(self.consecutive_timeouts.min(MAX_BACKOFF_EXPONENT) - 1);
                 self.postpone(Query::Ping, now + ping_delay.min(PING_INTERVAL_MAX));
             }
         }
     }
 
     /// Returns the facts if a report is due, and records them as reported.
-    pub fn report(&mut self, now: At) -> Option<GuestFacts> {
+    pub fn take_report(&mut self, now: Elapsed) -> Option<GuestFacts> {
         let too_soon = self.reported_at.is_some_and(|at| now < at + REPORT_INTERVAL);
         if too_soon || !self.has_changes() {
             return None;
@@ -222,31 +223,31 @@ impl Observer {
 
     /// Whether the facts are complete and differ from the last report.
     fn has_changes(&self) -> bool {
-        self.due.is_some() && self.missing.is_empty() && self.reported.as_ref() != Some(&self.facts)
+        self.due_times.is_some() && self.pending_queries.is_empty() && self.reported.as_ref() != Some(&self.facts)
     }
 
     /// The allowed queries with their due times.
-    fn allowed_queries(&self) -> impl Iterator<Item = (Query, At)> {
-        let due = Query::ALL.into_iter().zip(self.due.into_iter().flatten());
-        due.filter(|(query, _)| match self.timeouts {
+    fn allowed_queries(&self) -> impl Iterator<Item = (Query, Elapsed)> {
+        let due = Query::ALL.into_iter().zip(self.due_times.into_iter().flatten());
+        due.filter(|(query, _)| match self.consecutive_timeouts {
             0 => self.supported.contains(&query.command()),
             // Every agent supports ping, and a hung one must not get more work.
             _ => *query == Query::Ping,
         })
     }
 
-    fn finish_query(&mut self, query: Query, now: At) {
-        self.missing.remove(&query);
+    fn finish_query(&mut self, query: Query, now: Elapsed) {
+        self.pending_queries.remove(&query);
         self.postpone(query, now + query.interval());
     }
 
-    fn mark_alive(&mut self, now: At) {
-        self.timeouts = 0;
+    fn mark_alive(&mut self, now: Elapsed) {
+        self.consecutive_timeouts = 0;
         self.postpone(Query::Ping, now + PING_INTERVAL);
     }
 
-    fn postpone(&mut self, query: Query, until: At) {
-        if let Some(due) = &mut self.due {
+    fn postpone(&mut self, query: Query, until: Elapsed) {
+        if let Some(due) = &mut self.due_times {
             due[query as usize] = until;
         }
     }

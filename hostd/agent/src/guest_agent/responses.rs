@@ -14,6 +14,9 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use statemachine::state::{GuestFacts, GuestFilesystem, GuestInterface, GuestOs, is_interface_address};
 
+/// The raw lists include entries that sanitizing drops.
+const RAW_LIMIT_FACTOR: usize = 4;
+
 /// Maximum length of a guest's error message.
 pub const MAX_ERROR_BYTES: usize = 256;
 /// Maximum number of commands read from `guest-info`. QEMU's agent has fewer than a hundred.
@@ -58,9 +61,9 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for TruncatedLis
 }
 
 /// Sanitizes a guest's text for display: no invisible characters, and at most `limit` bytes. `None` if nothing is left.
-pub fn text(raw: &str, limit: usize) -> Option<String> {
+pub fn sanitize_text(raw: &str, limit: usize) -> Option<String> {
     let mut sanitized = String::new();
-    for c in raw.trim().chars().filter(|c| GuestFacts::is_plain(*c)) {
+    for c in raw.trim().chars().filter(|c| GuestFacts::is_printable(*c)) {
         if sanitized.len() + c.len_utf8() > limit {
             break;
         }
@@ -72,8 +75,8 @@ pub fn text(raw: &str, limit: usize) -> Option<String> {
     (!sanitized.trim_start().is_empty()).then_some(sanitized)
 }
 
-fn optional_text(raw: Option<String>, limit: usize) -> Option<String> {
-    raw.and_then(|raw| text(&raw, limit))
+fn sanitize_optional_text(raw: Option<String>, limit: usize) -> Option<String> {
+    raw.and_then(|raw| sanitize_text(&raw, limit))
 }
 
 /// `guest-info`.
@@ -104,8 +107,8 @@ pub struct RawHostName {
 }
 
 impl RawHostName {
-    pub fn clean(self) -> Option<String> {
-        text(&self.host_name, GuestFacts::MAX_HOSTNAME_BYTES)
+    pub fn sanitize(self) -> Option<String> {
+        sanitize_text(&self.host_name, GuestFacts::MAX_HOSTNAME_BYTES)
     }
 }
 
@@ -120,8 +123,8 @@ pub struct RawOs {
 }
 
 impl RawOs {
-    pub fn clean(self) -> GuestOs {
-        let clean = |raw| optional_text(raw, GuestFacts::MAX_OS_TEXT_BYTES);
+    pub fn sanitize(self) -> GuestOs {
+        let clean = |raw| sanitize_optional_text(raw, GuestFacts::MAX_OS_TEXT_BYTES);
         GuestOs {
             id: clean(self.id),
             version_id: clean(self.version_id),
@@ -132,7 +135,7 @@ impl RawOs {
 }
 
 /// `guest-network-get-interfaces`. More are read than are kept, because some are filtered out.
-pub type RawInterfaces = TruncatedList<RawInterface, { 4 * GuestFacts::MAX_INTERFACES }>;
+pub type RawInterfaces = TruncatedList<RawInterface, { RAW_LIMIT_FACTOR * GuestFacts::MAX_INTERFACES }>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -140,7 +143,7 @@ pub struct RawInterface {
     name: String,
     hardware_address: Option<String>,
     #[serde(default)]
-    ip_addresses: TruncatedList<RawAddress, { 4 * GuestFacts::MAX_ADDRESSES }>,
+    ip_addresses: TruncatedList<RawAddress, { RAW_LIMIT_FACTOR * GuestFacts::MAX_ADDRESSES }>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -151,7 +154,7 @@ pub struct RawAddress {
 }
 
 impl RawAddress {
-    fn clean(&self) -> Option<IpNet> {
+    fn sanitize(&self) -> Option<IpNet> {
         let ip: IpAddr = self.ip_address.parse().ok()?;
         let address = IpNet::new(ip, u8::try_from(self.prefix).ok()?).ok()?;
         is_interface_address(&address).then_some(address)
@@ -159,12 +162,12 @@ impl RawAddress {
 }
 
 /// Keeps the first interfaces in the guest's order, in which NICs precede transient container bridges and veths.
-pub fn clean_interfaces(raw: RawInterfaces) -> BTreeSet<GuestInterface> {
+pub fn sanitize_interfaces(raw: RawInterfaces) -> BTreeSet<GuestInterface> {
     let mut names = BTreeSet::new();
     let interfaces = raw.0.into_iter().filter_map(|raw| {
-        let name = text(&raw.name, GuestFacts::MAX_INTERFACE_NAME_BYTES)?;
+        let name = sanitize_text(&raw.name, GuestFacts::MAX_INTERFACE_NAME_BYTES)?;
         let mac = raw.hardware_address.and_then(|mac| mac.parse::<MacAddr>().ok()).filter(|mac| !mac.is_zero());
-        let addresses = raw.ip_addresses.0.iter().filter_map(RawAddress::clean);
+        let addresses = raw.ip_addresses.0.iter().filter_map(RawAddress::sanitize);
         let addresses: BTreeSet<IpNet> = addresses.take(GuestFacts::MAX_ADDRESSES).collect();
         // The loopback has neither.
         let has_address = mac.is_some() || !addresses.is_empty();
@@ -174,7 +177,7 @@ pub fn clean_interfaces(raw: RawInterfaces) -> BTreeSet<GuestInterface> {
 }
 
 /// `guest-get-fsinfo`.
-pub type RawFilesystems = TruncatedList<RawFilesystem, { 4 * GuestFacts::MAX_FILESYSTEMS }>;
+pub type RawFilesystems = TruncatedList<RawFilesystem, { RAW_LIMIT_FACTOR * GuestFacts::MAX_FILESYSTEMS }>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -188,24 +191,24 @@ pub struct RawFilesystem {
 
 /// The usage of a file system. This is a sample and never enters the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FilesystemUse {
+pub struct FilesystemUsage {
     pub mountpoint: String,
     pub used_bytes: u64,
     pub total_bytes: u64,
 }
 
-pub fn clean_filesystems(raw: RawFilesystems) -> (BTreeSet<GuestFilesystem>, Vec<FilesystemUse>) {
+pub fn sanitize_filesystems(raw: RawFilesystems) -> (BTreeSet<GuestFilesystem>, Vec<FilesystemUsage>) {
     let mut mountpoints = BTreeSet::new();
     let (mut filesystems, mut usages) = (BTreeSet::new(), Vec::new());
     for raw in raw.0 {
-        let mountpoint = text(&raw.mountpoint, GuestFacts::MAX_MOUNTPOINT_BYTES);
-        let kind = text(&raw.kind, GuestFacts::MAX_FILESYSTEM_KIND_BYTES);
+        let mountpoint = sanitize_text(&raw.mountpoint, GuestFacts::MAX_MOUNTPOINT_BYTES);
+        let kind = sanitize_text(&raw.kind, GuestFacts::MAX_FILESYSTEM_KIND_BYTES);
         let (Some(mountpoint), Some(kind)) = (mountpoint, kind) else { continue };
         if filesystems.len() == GuestFacts::MAX_FILESYSTEMS || !mountpoints.insert(mountpoint.clone()) {
             continue;
         }
         if let (Some(used_bytes), Some(total_bytes)) = (raw.used_bytes, raw.total_bytes) {
-            usages.push(FilesystemUse { mountpoint: mountpoint.clone(), used_bytes, total_bytes });
+            usages.push(FilesystemUsage { mountpoint: mountpoint.clone(), used_bytes, total_bytes });
         }
         filesystems.insert(GuestFilesystem { mountpoint, kind, total_bytes: raw.total_bytes });
     }
@@ -221,11 +224,11 @@ mod tests {
 
     #[test]
     fn invisible_characters_are_removed() {
-        assert_eq!(text(" web-1\n", 100).as_deref(), Some("web-1"));
-        assert_eq!(text("\u{1b}[2Jweb\u{202e}1\0", 100).as_deref(), Some("[2Jweb1"));
-        assert_eq!(text("höhe", 2).as_deref(), Some("h"), "cut between characters");
-        assert_eq!(text("ab cd", 3).as_deref(), Some("ab"));
-        assert_eq!(text("\u{7}\n \u{200b}", 100), None);
+        assert_eq!(sanitize_text(" web-1\n", 100).as_deref(), Some("web-1"));
+        assert_eq!(sanitize_text("\u{1b}[2Jweb\u{202e}1\0", 100).as_deref(), Some("[2Jweb1"));
+        assert_eq!(sanitize_text("höhe", 2).as_deref(), Some("h"), "cut between characters");
+        assert_eq!(sanitize_text("ab cd", 3).as_deref(), Some("ab"));
+        assert_eq!(sanitize_text("\u{7}\n \u{200b}", 100), None);
     }
 
     #[test]
@@ -259,7 +262,7 @@ mod tests {
             {"name": "wg0", "hardware-address": "nonsense", "ip-addresses": [{"ip-address": "10.9.0.1", "prefix": 32}]},
             {"name": "\u{7}", "hardware-address": "52:54:00:01:02:05"},
         ]);
-        let interfaces = clean_interfaces(serde_json::from_value(raw).unwrap());
+        let interfaces = sanitize_interfaces(serde_json::from_value(raw).unwrap());
         let seen: Vec<_> =
             interfaces.iter().map(|i| (&*i.name, i.mac.map(|m| m.to_string()), i.addresses.len())).collect();
         assert_eq!(seen, [("eth0", Some("52:54:00:01:02:03".to_owned()), 2), ("wg0", None, 1)]);
@@ -273,10 +276,10 @@ mod tests {
             {"name": "sr0", "mountpoint": "/mnt", "type": "iso9660", "disk": [{"bus-type": "ide"}]},
             {"name": "bad", "mountpoint": "", "type": "ext4", "disk": []},
         ]);
-        let (filesystems, uses) = clean_filesystems(serde_json::from_value(raw).unwrap());
+        let (filesystems, uses) = sanitize_filesystems(serde_json::from_value(raw).unwrap());
         let seen: Vec<_> = filesystems.iter().map(|f| (&*f.mountpoint, &*f.kind, f.total_bytes)).collect();
         assert_eq!(seen, [("/", "ext4", Some(10)), ("/mnt", "iso9660", None)]);
-        assert_eq!(uses, [FilesystemUse { mountpoint: "/".into(), used_bytes: 5, total_bytes: 10 }]);
+        assert_eq!(uses, [FilesystemUsage { mountpoint: "/".into(), used_bytes: 5, total_bytes: 10 }]);
     }
 
     proptest! {
@@ -298,10 +301,10 @@ mod tests {
             let raw_name: RawHostName = serde_json::from_value(json!({"host-name": name})).unwrap();
             let raw_os: RawOs = serde_json::from_value(json!({"id": name, "pretty-name": name})).unwrap();
             let facts = GuestFacts {
-                hostname: raw_name.clean(),
-                os: Some(raw_os.clean()),
-                interfaces: clean_interfaces(serde_json::from_value(interfaces.into()).unwrap()),
-                filesystems: clean_filesystems(serde_json::from_value(filesystems.into()).unwrap()).0,
+                hostname: raw_name.sanitize(),
+                os: Some(raw_os.sanitize()),
+                interfaces: sanitize_interfaces(serde_json::from_value(interfaces.into()).unwrap()),
+                filesystems: sanitize_filesystems(serde_json::from_value(filesystems.into()).unwrap()).0,
             };
             prop_assert!(facts.check().is_ok(), "{:?}", facts.check());
         }

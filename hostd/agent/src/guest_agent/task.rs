@@ -15,9 +15,9 @@ use super::accounts::AccountRequest;
 use super::client::GuestAgent;
 use super::commands::{Command, FREEZE_TIMEOUT, ShutdownMode};
 use super::exec::{ExecRequest, ExecStatus, GuestPid};
-use super::freeze::{At, Freeze, FrozenGuard, ThawReply};
-use super::observer::{Observer, Query, QueryFailure, QueryResponse};
-use super::responses::FilesystemUse;
+use super::freeze::{Elapsed, FreezeState, FrozenGuard, ThawReply};
+use super::observer::{Query, QueryFailure, QueryResponse, QueryScheduler};
+use super::responses::FilesystemUsage;
 
 /// Capacity of a guest's order queue.
 const REQUEST_QUEUE_CAPACITY: usize = 16;
@@ -49,7 +49,7 @@ pub enum Health {
     Absent,
     Up,
     /// Connected but not responding.
-    Silent,
+    Unresponsive,
 }
 
 /// A read-only view of the guest agent. None of it is recorded in the log.
@@ -58,10 +58,10 @@ pub struct AgentView {
     pub health: Health,
     pub version: Option<String>,
     pub frozen: bool,
-    pub filesystems: Vec<FilesystemUse>,
+    pub filesystems: Vec<FilesystemUsage>,
 }
 
-/// Sends orders to one guest agent. Without a [`GuestAgentTask`], each fails with [`AgentError::Absent`].
+/// Sends orders to one guest agent. Without a [`GuestAgentTask`], each fails with [`AgentError::NotConnected`].
 #[derive(Debug, Clone)]
 pub struct GuestAgentHandle(mpsc::Sender<AgentRequest>);
 
@@ -91,7 +91,7 @@ impl GuestAgentHandle {
     }
 
     /// Returns the user's SSH keys after a request about keys.
-    pub async fn account(&self, request: AccountRequest) -> Result<Vec<String>, AgentError> {
+    pub async fn manage_account(&self, request: AccountRequest) -> Result<Vec<String>, AgentError> {
         self.send_request(|reply| AgentRequest::Account(request, reply)).await
     }
 
@@ -99,10 +99,10 @@ impl GuestAgentHandle {
         self.send_request(AgentRequest::Trim).await
     }
 
-    async fn send_request<T>(&self, order: impl FnOnce(ReplyTo<T>) -> AgentRequest) -> Result<T, AgentError> {
+    async fn send_request<T>(&self, make_request: impl FnOnce(ReplyTo<T>) -> AgentRequest) -> Result<T, AgentError> {
         let (reply, response) = oneshot::channel();
-        self.0.send(order(reply)).await.map_err(|_| AgentError::Absent)?;
-        response.await.unwrap_or(Err(AgentError::Absent))
+        self.0.send(make_request(reply)).await.map_err(|_| AgentError::NotConnected)?;
+        response.await.unwrap_or(Err(AgentError::NotConnected))
     }
 }
 
@@ -111,20 +111,20 @@ impl GuestAgentHandle {
 pub struct GuestAgentTask<C> {
     connect: C,
     /// Whether a process in the guest has the port open, from the VMM's status.
-    open: watch::Receiver<bool>,
+    port_open: watch::Receiver<bool>,
     facts: mpsc::Sender<GuestFacts>,
     view: watch::Sender<AgentView>,
-    orders: mpsc::Receiver<AgentRequest>,
-    observer: Observer,
-    freeze: Freeze,
-    released: Option<oneshot::Receiver<ThawReply>>,
+    requests: mpsc::Receiver<AgentRequest>,
+    query_scheduler: QueryScheduler,
+    freeze: FreezeState,
+    guard_released: Option<oneshot::Receiver<ThawReply>>,
     started: Instant,
 }
 
 /// The caller's ends of an attendant's channels.
 #[derive(Debug)]
 pub struct GuestAgentChannels {
-    pub orders: GuestAgentHandle,
+    pub handle: GuestAgentHandle,
     pub view: watch::Receiver<AgentView>,
     /// Facts to report: rare, and each differs from the one before.
     pub facts: mpsc::Receiver<GuestFacts>,
@@ -135,11 +135,11 @@ struct ChannelsClosed;
 
 /// An event that wakes the idle task.
 enum Wakeup {
-    Order(AgentRequest),
+    Request(AgentRequest),
     /// The guard was released, or dropped if there is no reply channel.
-    Released(Option<ThawReply>),
+    GuardReleased(Option<ThawReply>),
     PortChanged,
-    Time,
+    Timer,
 }
 
 impl<C, F, S, E> GuestAgentTask<C>
@@ -152,19 +152,29 @@ where
     /// `connect` opens a stream to the agent's port. `known` holds the facts that were last reported for this guest.
     pub fn new(
         connect: C,
-        open: watch::Receiver<bool>,
+        port_open: watch::Receiver<bool>,
         reported_facts: Option<GuestFacts>,
     ) -> (GuestAgentTask<C>, GuestAgentChannels) {
-        let (orders_sender, orders) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let (request_sender, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let (view, view_receiver) = watch::channel(AgentView::default());
         // One report may wait; the next comes half a minute later.
         let (facts, facts_receiver) = mpsc::channel(1);
-        let observer = Observer::new(reported_facts);
-        let (freeze, released, started) = (Freeze::default(), None, Instant::now());
-        let task = GuestAgentTask { connect, open, facts, view, orders, observer, freeze, released, started };
+        let query_scheduler = QueryScheduler::new(reported_facts);
+        let (freeze, guard_released, started) = (FreezeState::default(), None, Instant::now());
+        let task = GuestAgentTask {
+            connect,
+            port_open,
+            facts,
+            view,
+            requests,
+            query_scheduler,
+            freeze,
+            guard_released,
+            started,
+        };
         (
             task,
-            GuestAgentChannels { orders: GuestAgentHandle(orders_sender), view: view_receiver, facts: facts_receiver },
+            GuestAgentChannels { handle: GuestAgentHandle(request_sender), view: view_receiver, facts: facts_receiver },
         )
     }
 
@@ -175,12 +185,12 @@ where
 
     async fn connect_loop(&mut self) -> Result<(), ChannelsClosed> {
         loop {
-            self.reject_orders_until_open().await?;
+            self.reject_requests_until_open().await?;
             match (self.connect)().await {
                 Ok(stream) => {
                     let mut agent = GuestAgent::new(stream);
                     let close_reason = self.serve_connection(&mut agent).await;
-                    self.disconnected();
+                    self.on_disconnected();
                     let close_reason = close_reason?;
                     tracing::debug!("the guest agent connection closed: {close_reason}");
                 }
@@ -191,48 +201,48 @@ where
             loop {
                 tokio::select! {
                     () = &mut delay => break,
-                    order = self.orders.recv() => self.reject(order)?,
+                    order = self.requests.recv() => self.reject(order)?,
                 }
             }
         }
     }
 
-    async fn reject_orders_until_open(&mut self) -> Result<(), ChannelsClosed> {
-        while !*self.open.borrow_and_update() {
+    async fn reject_requests_until_open(&mut self) -> Result<(), ChannelsClosed> {
+        while !*self.port_open.borrow_and_update() {
             tokio::select! {
-                port_changed = self.open.changed() => port_changed.map_err(|_| ChannelsClosed)?,
-                order = self.orders.recv() => self.reject(order)?,
+                port_changed = self.port_open.changed() => port_changed.map_err(|_| ChannelsClosed)?,
+                order = self.requests.recv() => self.reject(order)?,
             }
         }
         Ok(())
     }
 
-    fn reject(&self, order: Option<AgentRequest>) -> Result<(), ChannelsClosed> {
+    fn reject(&self, request: Option<AgentRequest>) -> Result<(), ChannelsClosed> {
         // Dropping the reply channel fails the order with `Absent`.
-        order.map(drop).ok_or(ChannelsClosed)
+        request.map(drop).ok_or(ChannelsClosed)
     }
 
-    fn now(&self) -> At {
+    fn now(&self) -> Elapsed {
         self.started.elapsed()
     }
 
-    fn disconnected(&mut self) {
-        self.observer.disconnected();
-        self.freeze.disconnected(self.now());
+    fn on_disconnected(&mut self) {
+        self.query_scheduler.on_disconnected();
+        self.freeze.on_disconnected(self.now());
         // Invalidate the guard, so that its holder learns that the freeze is unreliable.
-        self.released = None;
+        self.guard_released = None;
         let frozen = self.freeze.is_frozen();
         self.view.send_modify(|view| *view = AgentView { frozen, ..AgentView::default() });
     }
 
     /// Serves the connection until it ends, and returns the cause.
     async fn serve_connection(&mut self, agent: &mut GuestAgent<S>) -> Result<AgentError, ChannelsClosed> {
-        self.observer.connected(self.now());
+        self.query_scheduler.on_connected(self.now());
         let mut freeze_checked = false;
         loop {
             let now = self.now();
             // A frozen agent rejects everything that might touch a disk, and a freeze is short.
-            let query = self.observer.due_query(now).filter(|_| !self.freeze.is_frozen());
+            let query = self.query_scheduler.due_query(now).filter(|_| !self.freeze.is_frozen());
             let step_result = if self.freeze.is_thaw_due(now) {
                 self.thaw(agent, None).await
             } else if let Some(query) = query {
@@ -246,10 +256,10 @@ where
             } else {
                 self.publish();
                 match self.wait().await? {
-                    Wakeup::Order(order) => self.execute(agent, order).await,
-                    Wakeup::Released(reply) => self.thaw(agent, reply).await,
-                    Wakeup::PortChanged if !*self.open.borrow() => return Ok(AgentError::Closed),
-                    Wakeup::PortChanged | Wakeup::Time => Ok(()),
+                    Wakeup::Request(request) => self.execute(agent, request).await,
+                    Wakeup::GuardReleased(reply) => self.thaw(agent, reply).await,
+                    Wakeup::PortChanged if !*self.port_open.borrow() => return Ok(AgentError::Closed),
+                    Wakeup::PortChanged | Wakeup::Timer => Ok(()),
                 }
             };
             match step_result {
@@ -261,7 +271,7 @@ where
 
     /// Publishes the view and any due report.
     fn publish(&mut self) {
-        let health = if self.observer.is_silent() { Health::Silent } else { Health::Up };
+        let health = if self.query_scheduler.is_unresponsive() { Health::Unresponsive } else { Health::Up };
         let frozen = self.freeze.is_frozen();
         self.view.send_if_modified(|view| {
             let changed = (view.health, view.frozen) != (health, frozen);
@@ -270,7 +280,7 @@ where
         });
         // If the receiver has not taken the last report, this one is sent later.
         if let Ok(permit) = self.facts.try_reserve()
-            && let Some(facts) = self.observer.report(self.started.elapsed())
+            && let Some(facts) = self.query_scheduler.take_report(self.started.elapsed())
         {
             permit.send(facts);
         }
@@ -278,26 +288,26 @@ where
 
     async fn wait(&mut self) -> Result<Wakeup, ChannelsClosed> {
         let now = self.now();
-        let next_query = self.observer.next().filter(|_| !self.freeze.is_frozen());
-        let wake_at = next_query.into_iter().chain(self.freeze.next()).min().unwrap_or(now + RECONNECT_DELAY);
+        let next_query = self.query_scheduler.next_wakeup().filter(|_| !self.freeze.is_frozen());
+        let wake_at = next_query.into_iter().chain(self.freeze.next_thaw_at()).min().unwrap_or(now + RECONNECT_DELAY);
         // Avoid a busy loop while a report is due but the channel is full.
         let min_delay = if self.facts.capacity() == 0 { REPORT_RETRY_DELAY } else { Duration::ZERO };
         let wake_at = wake_at.max(now + min_delay);
         let timer = tokio::time::sleep_until(self.started + wake_at);
         let released = async {
-            match &mut self.released {
+            match &mut self.guard_released {
                 Some(released) => released.await.ok(),
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            order = self.orders.recv() => order.map(Wakeup::Order).ok_or(ChannelsClosed),
+            order = self.requests.recv() => order.map(Wakeup::Request).ok_or(ChannelsClosed),
             reply = released => {
-                self.released = None;
-                Ok(Wakeup::Released(reply))
+                self.guard_released = None;
+                Ok(Wakeup::GuardReleased(reply))
             }
-            port_changed = self.open.changed() => port_changed.map(|()| Wakeup::PortChanged).map_err(|_| ChannelsClosed),
-            () = timer => Ok(Wakeup::Time),
+            port_changed = self.port_open.changed() => port_changed.map(|()| Wakeup::PortChanged).map_err(|_| ChannelsClosed),
+            () = timer => Ok(Wakeup::Timer),
         }
     }
 
@@ -321,12 +331,16 @@ where
         let now = self.now();
         match response {
             Ok(response) => {
-                self.observer.answered(response, now);
+                self.query_scheduler.on_response(response, now);
                 Ok(())
             }
             Err(error) => {
-                let is_timeout = matches!(error, AgentError::Silent { .. });
-                self.observer.failed(query, if is_timeout { QueryFailure::Silent } else { QueryFailure::Refused }, now);
+                let is_timeout = matches!(error, AgentError::Timeout { .. });
+                self.query_scheduler.on_failure(
+                    query,
+                    if is_timeout { QueryFailure::Timeout } else { QueryFailure::Rejected },
+                    now,
+                );
                 tracing::debug!("guest agent query failed: {error}");
                 Err(error)
             }
@@ -340,38 +354,38 @@ where
                 if frozen {
                     tracing::warn!("found a guest with frozen file systems; thawing them");
                 }
-                self.freeze.found(frozen, self.now());
+                self.freeze.on_status(frozen, self.now());
                 Ok(())
             }
             // An agent without freeze support cannot have frozen anything.
             Err(AgentError::Unsupported { .. }) => {
-                self.freeze.thawed();
+                self.freeze.on_thawed();
                 Ok(())
             }
             Err(error) => {
                 // The state is unknown, and an extra thaw is harmless.
-                self.freeze.ends(self.now());
+                self.freeze.schedule_thaw(self.now());
                 Err(error)
             }
         }
     }
 
-    async fn execute(&mut self, agent: &mut GuestAgent<S>, order: AgentRequest) -> Result<(), AgentError> {
+    async fn execute(&mut self, agent: &mut GuestAgent<S>, agent_request: AgentRequest) -> Result<(), AgentError> {
         if self.freeze.is_frozen() {
-            order.reject(AgentError::Frozen);
+            agent_request.reject(AgentError::Frozen);
             return Ok(());
         }
-        match order {
+        match agent_request {
             AgentRequest::Shutdown(mode, reply) => reply_with(reply, agent.shutdown(mode).await),
             AgentRequest::SetTime(reply) => {
                 // This order follows a pause, during which the pings timed out and backed off.
-                self.observer.resumed(self.now());
+                self.query_scheduler.on_resumed(self.now());
                 reply_with(reply, agent.set_time(SystemTime::now()).await)
             }
             AgentRequest::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
             AgentRequest::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
             AgentRequest::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
-            AgentRequest::Account(request, reply) => reply_with(reply, agent.account(&request).await),
+            AgentRequest::Account(request, reply) => reply_with(reply, agent.execute_account_request(&request).await),
             AgentRequest::Trim(reply) => reply_with(reply, self.trim(agent).await),
         }
     }
@@ -382,9 +396,9 @@ where
         loop {
             tokio::select! {
                 result = &mut trimming => return result,
-                order = self.orders.recv() => order.ok_or(AgentError::Closed)?.reject(AgentError::Trimming),
-                changed = self.open.changed() => {
-                    if changed.is_err() || !*self.open.borrow() {
+                order = self.requests.recv() => order.ok_or(AgentError::Closed)?.reject(AgentError::Trimming),
+                changed = self.port_open.changed() => {
+                    if changed.is_err() || !*self.port_open.borrow() {
                         return Err(AgentError::Closed);
                     }
                 }
@@ -403,21 +417,21 @@ where
             let _ = reply.send(Err(AgentError::Unsupported { command }));
             return Ok(());
         }
-        self.freeze.begins(self.now(), FREEZE_TIMEOUT, limit);
+        self.freeze.on_freeze_requested(self.now(), FREEZE_TIMEOUT, limit);
         // The guest's services stall long before the response, which liveness probes must know.
         self.publish();
         match agent.freeze().await {
             Ok(filesystems) => {
-                self.freeze.holds(self.now(), limit);
+                self.freeze.on_frozen(self.now(), limit);
                 let (guard, released) = FrozenGuard::new(filesystems);
-                self.released = Some(released);
+                self.guard_released = Some(released);
                 // If the caller has stopped waiting, the guard is dropped here, which triggers a thaw as usual.
                 let _ = reply.send(Ok(guard));
                 Ok(())
             }
             Err(error) => {
                 // Some of its file systems may be frozen.
-                self.freeze.ends(self.now());
+                self.freeze.schedule_thaw(self.now());
                 reply_with(reply, Err(error))
             }
         }
@@ -426,20 +440,20 @@ where
     /// Thaws, and then repeats all queries, because the frozen agent rejected most of them.
     async fn thaw(&mut self, agent: &mut GuestAgent<S>, reply: Option<ThawReply>) -> Result<(), AgentError> {
         // Any guard is invalid from here on.
-        self.released = None;
-        self.freeze.ends(self.now());
+        self.guard_released = None;
+        self.freeze.schedule_thaw(self.now());
         let thawed = agent.thaw().await;
         let now = self.now();
         match &thawed {
             Ok(_) => {
-                self.freeze.thawed();
-                self.observer.connected(now);
+                self.freeze.on_thawed();
+                self.query_scheduler.on_connected(now);
             }
             // An agent without thaw support was never sent a freeze.
-            Err(AgentError::Unsupported { .. }) => self.freeze.thawed(),
+            Err(AgentError::Unsupported { .. }) => self.freeze.on_thawed(),
             Err(error) => {
                 tracing::warn!("thaw failed, so the guest's file systems may still be frozen; retrying: {error}");
-                self.freeze.thaw_failed(now);
+                self.freeze.on_thaw_failed(now);
             }
         }
         match reply {

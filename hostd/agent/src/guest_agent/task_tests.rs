@@ -67,13 +67,13 @@ async fn serve(guest: Arc<Mutex<Guest>>, mut wire: FakeGuest, started: Instant) 
             continue;
         }
         if command == "guest-sync-delimited" {
-            wire.answer_sync(&request["arguments"]).await;
+            wire.respond_to_sync(&request["arguments"]).await;
             continue;
         }
         let response = guest.lock().unwrap().handle(&command, started.elapsed());
         match response {
-            Some(Ok(value)) => wire.answer(value).await,
-            Some(Err(message)) => wire.refuse(message).await,
+            Some(Ok(value)) => wire.respond(value).await,
+            Some(Err(message)) => wire.respond_with_error(message).await,
             None => {}
         }
     }
@@ -196,7 +196,7 @@ async fn nothing_is_sent_while_the_port_is_closed() {
     sleep(s(5)).await;
     assert_eq!(world.ends.view.borrow().health, Health::Absent);
     let received = world.guest().received.len();
-    assert!(matches!(world.ends.orders.set_time().await, Err(AgentError::Absent)));
+    assert!(matches!(world.ends.handle.set_time().await, Err(AgentError::NotConnected)));
     sleep(s(1000)).await;
     assert_eq!(world.guest().received.len(), received);
     world.open.send(true).unwrap();
@@ -222,9 +222,9 @@ async fn a_guest_that_hangs_is_seen_and_comes_back() {
     world.facts().await;
     world.guest().hangs = true;
     sleep(s(60)).await;
-    assert_eq!(world.ends.view.borrow().health, Health::Silent);
-    let silent = world.ends.orders.set_time().await;
-    assert!(matches!(silent, Err(AgentError::Silent { .. })), "{silent:?}");
+    assert_eq!(world.ends.view.borrow().health, Health::Unresponsive);
+    let silent = world.ends.handle.set_time().await;
+    assert!(matches!(silent, Err(AgentError::Timeout { .. })), "{silent:?}");
     world.guest().hangs = false;
     sleep(s(301)).await;
     assert_eq!(world.ends.view.borrow().health, Health::Up);
@@ -234,13 +234,13 @@ async fn a_guest_that_hangs_is_seen_and_comes_back() {
 async fn orders_reach_the_guest() {
     let mut world = World::new(None);
     world.facts().await;
-    let orders = world.ends.orders.clone();
+    let orders = world.ends.handle.clone();
     orders.set_time().await.unwrap();
     let pid = orders.exec(ExecRequest { path: "/bin/true".into(), ..ExecRequest::default() }).await.unwrap();
     let ExecStatus::Exited(outcome) = orders.exec_status(pid).await.unwrap() else {
         panic!("the process should have exited")
     };
-    assert_eq!(outcome.output.bytes, b"hi");
+    assert_eq!(outcome.stdout.bytes, b"hi");
     orders.shutdown(ShutdownMode::PowerOff).await.unwrap();
     assert_eq!([world.received("guest-set-time").len(), world.received("guest-shutdown").len()], [1, 1]);
 }
@@ -249,15 +249,15 @@ async fn orders_reach_the_guest() {
 async fn a_guest_is_frozen_while_the_guard_lives() {
     let mut world = World::new(None);
     world.facts().await;
-    let guard = world.ends.orders.freeze(s(20)).await.unwrap();
+    let guard = world.ends.handle.freeze(s(20)).await.unwrap();
     assert!(world.guest().frozen);
     assert_eq!(guard.filesystems(), 1);
-    assert!(matches!(world.ends.orders.set_time().await, Err(AgentError::Frozen)));
+    assert!(matches!(world.ends.handle.set_time().await, Err(AgentError::Frozen)));
     sleep(s(15)).await;
     assert!(world.ends.view.borrow().frozen && world.guest().frozen);
     guard.thaw().await.unwrap();
     assert!(!world.guest().frozen);
-    world.ends.orders.set_time().await.unwrap();
+    world.ends.handle.set_time().await.unwrap();
     sleep(s(100)).await;
     assert!(!world.ends.view.borrow().frozen);
     world.no_facts();
@@ -267,12 +267,12 @@ async fn a_guest_is_frozen_while_the_guard_lives() {
 async fn a_guard_that_is_dropped_thaws() {
     let mut world = World::new(None);
     world.facts().await;
-    drop(world.ends.orders.freeze(s(20)).await.unwrap());
+    drop(world.ends.handle.freeze(s(20)).await.unwrap());
     sleep(s(1)).await;
     assert!(!world.guest().frozen);
     assert_eq!(world.received("guest-fsfreeze-thaw").len(), 1);
     // The caller stops waiting for the guard.
-    let orders = world.ends.orders.clone();
+    let orders = world.ends.handle.clone();
     let result = tokio::time::timeout(Duration::ZERO, orders.freeze(s(20))).await;
     assert!(result.is_err());
     sleep(s(1)).await;
@@ -285,7 +285,7 @@ async fn a_guard_expires_and_the_guest_is_thawed() {
     let mut world = World::new(None);
     world.facts().await;
     world.guest().thaw_fails = 3;
-    let guard = world.ends.orders.freeze(s(10_000)).await.unwrap();
+    let guard = world.ends.handle.freeze(s(10_000)).await.unwrap();
     sleep(s(59)).await;
     assert!(world.guest().frozen);
     sleep(s(10)).await;
@@ -297,7 +297,7 @@ async fn a_guard_expires_and_the_guest_is_thawed() {
 async fn a_connection_that_ends_while_frozen_ends_in_a_thaw() {
     let mut world = World::new(None);
     world.facts().await;
-    let guard = world.ends.orders.freeze(s(60)).await.unwrap();
+    let guard = world.ends.handle.freeze(s(60)).await.unwrap();
     world.cut();
     // The next connection thaws the guest.
     sleep(s(70)).await;
@@ -318,14 +318,14 @@ async fn a_guest_left_frozen_by_an_earlier_hostd_is_thawed_and_queried() {
 async fn a_freeze_whose_response_is_lost_is_thawed() {
     let mut world = World::new(None);
     world.facts().await;
-    let orders = world.ends.orders.clone();
+    let orders = world.ends.handle.clone();
     world.guest().hangs = true;
     let freezing = tokio::spawn(async move { orders.freeze(s(20)).await.map(drop) });
     sleep(s(1)).await;
     // The guest froze, but its response was lost.
     world.guest().frozen = true;
     let result = freezing.await.unwrap();
-    assert!(matches!(result, Err(AgentError::Silent { .. })), "{result:?}");
+    assert!(matches!(result, Err(AgentError::Timeout { .. })), "{result:?}");
     world.guest().hangs = false;
     sleep(s(31)).await;
     assert!(!world.guest().frozen);
@@ -342,7 +342,7 @@ async fn the_task_ends_when_its_channels_close() {
 #[tokio::test(start_paused = true)]
 async fn a_long_trim_rejects_other_orders_and_fails_no_liveness_probe() {
     let world = World::new(None);
-    let orders = &world.ends.orders;
+    let orders = &world.ends.handle;
     let meanwhile = async {
         sleep(Duration::from_secs(600)).await;
         assert!(matches!(orders.shutdown(ShutdownMode::Reboot).await, Err(AgentError::Trimming)));
@@ -359,9 +359,9 @@ async fn an_agent_is_up_as_soon_as_its_guest_resumes_from_a_long_pause() {
     world.facts().await;
     world.guest().hangs = true;
     sleep(s(500)).await;
-    assert_eq!(world.ends.view.borrow().health, Health::Silent);
+    assert_eq!(world.ends.view.borrow().health, Health::Unresponsive);
     world.guest().hangs = false;
-    world.ends.orders.set_time().await.unwrap();
+    world.ends.handle.set_time().await.unwrap();
     let up = world.ends.view.wait_for(|view| view.health == Health::Up);
     assert!(tokio::time::timeout(s(10), up).await.is_ok(), "the next liveness probe passes");
 }
@@ -374,6 +374,6 @@ async fn a_guest_counts_as_frozen_while_its_freeze_is_in_progress() {
     tokio::select! {
         biased;
         _ = world.ends.view.wait_for(|view| view.frozen) => {}
-        result = world.ends.orders.freeze(s(10)) => panic!("the freeze ended first: {:?}", result.err()),
+        result = world.ends.handle.freeze(s(10)) => panic!("the freeze ended first: {:?}", result.err()),
     }
 }

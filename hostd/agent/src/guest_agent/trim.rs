@@ -35,9 +35,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub(super) async fn trim(&mut self) -> Result<Vec<TrimmedFilesystem>, AgentError> {
         let raw: RawTrim = self.send_command(Command::Trim, None, TRIM_TIMEOUT).await?;
         let clean = |raw: RawPath| TrimmedFilesystem {
-            mountpoint: responses::text(&raw.path, GuestFacts::MAX_MOUNTPOINT_BYTES).unwrap_or_default(),
+            mountpoint: responses::sanitize_text(&raw.path, GuestFacts::MAX_MOUNTPOINT_BYTES).unwrap_or_default(),
             trimmed_bytes: raw.trimmed.and_then(|bytes| bytes.try_into().ok()),
-            error: raw.error.map(|error| responses::text(&error, MAX_ERROR_BYTES).unwrap_or_default()),
+            error: raw.error.map(|error| responses::sanitize_text(&error, MAX_ERROR_BYTES).unwrap_or_default()),
         };
         Ok(raw.paths.0.into_iter().map(clean).collect())
     }

@@ -10,7 +10,7 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Never part of UTF-8.
-pub const MARK: u8 = 0xff;
+pub const SYNC_DELIMITER: u8 = 0xff;
 const CHUNK_BYTES: usize = 4096;
 
 #[derive(Debug, Error)]
@@ -29,15 +29,19 @@ pub enum WireError {
 pub struct ReceiveBuffer {
     bytes: Vec<u8>,
     /// The length of the prefix that is known to contain no newline.
-    searched: usize,
+    searched_bytes: usize,
 }
 
 impl ReceiveBuffer {
     /// The next line without its newline, at most `limit` bytes long.
-    pub async fn line(&mut self, reader: &mut (impl AsyncRead + Unpin), limit: usize) -> Result<Vec<u8>, WireError> {
+    pub async fn read_line(
+        &mut self,
+        reader: &mut (impl AsyncRead + Unpin),
+        limit: usize,
+    ) -> Result<Vec<u8>, WireError> {
         loop {
-            let newline_offset = self.bytes[self.searched..].iter().position(|byte| *byte == b'\n');
-            let end = newline_offset.map(|at| self.searched + at);
+            let newline_offset = self.bytes[self.searched_bytes..].iter().position(|byte| *byte == b'\n');
+            let end = newline_offset.map(|at| self.searched_bytes + at);
             if end.unwrap_or(self.bytes.len()) > limit {
                 self.consume(end.map_or(self.bytes.len(), |end| end + 1));
                 return Err(WireError::TooLong);
@@ -47,27 +51,27 @@ impl ReceiveBuffer {
                 self.consume(end + 1);
                 return Ok(line);
             }
-            self.searched = self.bytes.len();
+            self.searched_bytes = self.bytes.len();
             self.fill(reader).await?;
         }
     }
 
     /// The line after a marker, at most `limit` bytes long. Data before the marker is dropped, and so is a marker whose
     /// line is too long or contains another marker, because that response was interrupted.
-    pub async fn marked_line(
+    pub async fn read_delimited_line(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         limit: usize,
     ) -> Result<Vec<u8>, WireError> {
         loop {
-            let Some(mark) = self.bytes.iter().position(|byte| *byte == MARK) else {
+            let Some(delimiter_offset) = self.bytes.iter().position(|byte| *byte == SYNC_DELIMITER) else {
                 self.consume(self.bytes.len());
                 self.fill(reader).await?;
                 continue;
             };
-            self.consume(mark);
+            self.consume(delimiter_offset);
             let line = &self.bytes[1..];
-            match line.iter().position(|byte| matches!(*byte, b'\n' | MARK)) {
+            match line.iter().position(|byte| matches!(*byte, b'\n' | SYNC_DELIMITER)) {
                 Some(end) if line[end] == b'\n' && end <= limit => {
                     let line = line[..end].to_vec();
                     self.consume(1 + end + 1);
@@ -81,7 +85,7 @@ impl ReceiveBuffer {
 
     fn consume(&mut self, count: usize) {
         self.bytes.drain(..count);
-        self.searched = 0;
+        self.searched_bytes = 0;
         if self.bytes.is_empty() {
             // One large response must not pin its memory for the guest's lifetime.
             self.bytes.shrink_to(CHUNK_BYTES);

@@ -1,5 +1,5 @@
 //! This host's own network: it carries out the changes that the log requests, and reports the configuration on its disk
-//! (docs/design/host-networking.md). The crate `hostnet` does the work; [`change`] runs one change, and [`peers`] has
+//! (docs/design/host-networking.md). The crate `hostnet` does the work; [`apply_change`] runs one change, and [`peers`] has
 //! the requests between hosts. [`neighbors`] serves what the switches advertise.
 
 mod change;
@@ -49,24 +49,24 @@ impl HostNetwork {
     }
 
     pub fn task(self) -> Task {
-        let (local_host, folds) = (self.member.own(), self.member.node().watch_fold());
-        Task::new("host-network", STATUS_INTERVAL, self, |network| network.pass().boxed())
+        let (local_host, folds) = (self.member.local_host_id(), self.member.node().watch_fold());
+        Task::new("host-network", STATUS_INTERVAL, self, |network| network.reconcile().boxed())
             .on_change_of(folds, move |fold| fold.state.host_networks.get(&local_host).cloned())
             .backoff(RETRY_DELAY, 2 * RETRY_DELAY)
     }
 
-    async fn pass(&self) -> PassResult {
-        let local_host = self.member.own();
+    async fn reconcile(&self) -> PassResult {
+        let local_host = self.member.local_host_id();
         let (reported, reported_options) = {
-            let state = &self.member.fold().state;
+            let state = &self.member.current_fold().state;
             let reported = state.host_networks.get(&local_host).cloned().unwrap_or_default();
             (reported, state.network_options(local_host).current)
         };
         let outcome = match &reported.pending {
-            Some(pending) => self
-                .change(pending)
-                .await
-                .map(|failure| ChangeOutcome { order: pending.order, failure: failure.map(|why| text::detail(&why)) }),
+            Some(pending) => self.apply_change(pending).await.map(|failure| ChangeOutcome {
+                request_seq: pending.request_seq,
+                failure: failure.map(|reason| text::detail(&reason)),
+            }),
             None => None,
         };
         let read_result = read_status().await;
@@ -83,11 +83,12 @@ impl HostNetwork {
             };
             self.report(report).await?;
         }
-        read_result.map(|_| if is_due || reported.pending.is_some() { Pass::Again(RETRY_DELAY) } else { Pass::Done })
+        read_result
+            .map(|_| if is_due || reported.pending.is_some() { Pass::RunAgainAfter(RETRY_DELAY) } else { Pass::Done })
     }
 
     async fn report(&self, command: HostNetworkCommand) -> Result<(), String> {
-        let result = self.member.propose(Actor::Host(self.member.own()), None, command.into()).await;
+        let result = self.member.propose(Actor::Host(self.member.local_host_id()), None, command.into()).await;
         result.map(drop).map_err(|problem| format!("cannot record the host's network: {}", problem.detail))
     }
 }
@@ -98,9 +99,9 @@ async fn read_status() -> Result<Option<(HostNetworkStatus, HostNetworkOptions)>
 }
 
 fn truncate_edited_paths(status: HostNetworkStatus) -> HostNetworkStatus {
-    let edited = status.edited.iter().take(HostNetworkStatus::MAX_EDITED);
+    let edited = status.edited_files.iter().take(HostNetworkStatus::MAX_EDITED_FILES);
     HostNetworkStatus {
-        edited: edited.map(|path| text::one_line(path, HostNetworkStatus::MAX_PATH_BYTES)).collect(),
+        edited_files: edited.map(|path| text::one_line(path, HostNetworkStatus::MAX_PATH_BYTES)).collect(),
         ..status
     }
 }

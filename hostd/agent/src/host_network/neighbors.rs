@@ -37,20 +37,21 @@ impl LldpService {
     /// without `CAP_NET_RAW` never gets any.
     pub fn task(self) -> Task {
         Task::new("lldp", REFRESH_INTERVAL, self, |service| {
-            let refreshed = service.clone().with(|it| it.error = it.listener.refresh().err().map(|it| it.to_string()));
+            let refreshed =
+                service.clone().with_state(|it| it.error = it.listener.refresh().err().map(|it| it.to_string()));
             refreshed.map(|()| Ok(Pass::Done)).boxed()
         })
-        .real_time()
+        .without_time_scale()
     }
 
-    async fn with<T: Send + 'static>(self, work: impl FnOnce(&mut ListenerState) -> T + Send + 'static) -> T {
+    async fn with_state<T: Send + 'static>(self, work: impl FnOnce(&mut ListenerState) -> T + Send + 'static) -> T {
         blocking(move || work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))).await
     }
 }
 
 impl PeerHandler for LldpService {
     fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let neighbors = self.clone().with(|it| match &it.error {
+        let neighbors = self.clone().with_state(|it| match &it.error {
             Some(error) => Err(error.clone()),
             None => it.listener.neighbors().map_err(|error| error.to_string()),
         });

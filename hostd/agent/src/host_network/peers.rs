@@ -52,16 +52,19 @@ pub async fn check_on_host(
     call(member, host, &Request::PlanWithOptions(change.clone(), options.clone()), PLAN_TIMEOUT).await
 }
 
-async fn plan(
+async fn validate_change(
     member: &Member,
     change: HostNetworkChange,
     options: HostNetworkOptions,
     cluster_address: IpAddr,
 ) -> Result<(), String> {
-    let fold = member.fold();
+    let fold = member.current_fold();
     // In a site of two hosts, the vote moves only with the maintenance.
-    let is_active =
-        fold.state.hosts.get(&member.own()).is_some_and(|it| it.administrative == AdministrativeState::Active);
+    let is_active = fold
+        .state
+        .hosts
+        .get(&member.local_host_id())
+        .is_some_and(|it| it.administrative == AdministrativeState::Active);
     let quorum_check = if is_active { Ok(()) } else { check_quorum(member, &fold.state) };
     let vlans = super::guest_vlans(&fold.state);
     let planned = blocking(move || hostnet::prepare(&change, &options, cluster_address, &vlans).map(drop));
@@ -70,7 +73,7 @@ async fn plan(
 
 /// Whether the site can do without this host. A site whose other hosts are all down has nothing to lose.
 pub(super) fn check_quorum(member: &Member, state: &State) -> Result<(), String> {
-    let (local_host, voters) = (member.own(), member.raft().voters);
+    let (local_host, voters) = (member.local_host_id(), member.raft_view().voters);
     let is_other_up = |host: &HostId| *host != local_host && view::is_up(state, *host);
     let has_quorum = 2 * voters.iter().filter(|voter| is_other_up(voter)).count() > voters.len();
     match has_quorum || !state.hosts.iter().any(|(host, _)| is_other_up(host)) {
@@ -84,13 +87,14 @@ pub(super) fn check_quorum(member: &Member, state: &State) -> Result<(), String>
 /// Some of the other hosts that are up. Those that Quorate has configured come first, because a new subnet or a larger
 /// MTU can be tested only with them.
 pub(super) async fn query_peer_addresses(member: &Member, state: &State) -> Result<Vec<(Peer, HostId)>, String> {
-    let other_hosts = state.hosts.iter().filter(|(id, _)| **id != member.own() && view::is_up(state, **id));
+    let other_hosts = state.hosts.iter().filter(|(id, _)| **id != member.local_host_id() && view::is_up(state, **id));
     let mut other_hosts: Vec<_> = other_hosts.collect();
-    let last_change = |id: &HostId| state.host_networks.get(id).and_then(|it| Some(it.last.as_ref()?.order));
+    let last_change = |id: &HostId| state.host_networks.get(id).and_then(|it| Some(it.last.as_ref()?.request_seq));
     other_hosts.sort_by_key(|(id, _)| std::cmp::Reverse(last_change(id)));
     let results = join_all(other_hosts.into_iter().take(PEERS_MAX).map(async |(id, host)| {
         let addresses = call(member, *id, &Request::Addresses, CALL_TIMEOUT).await;
-        let addresses = addresses.map_err(|why| format!("cannot query the addresses of host {}: {why}", host.name))?;
+        let addresses =
+            addresses.map_err(|reason| format!("cannot query the addresses of host {}: {reason}", host.name))?;
         let cluster_address = host.address.parse::<SocketAddr>().map_err(|error| error.to_string())?.ip();
         Ok((Peer { name: host.name.clone(), cluster_address, addresses }, *id))
     }));
@@ -102,12 +106,12 @@ pub(super) async fn query_peer_addresses(member: &Member, state: &State) -> Resu
 }
 
 /// Succeeds if one of the hosts can connect to this one, or there is none.
-pub(super) async fn connect_back(member: &Member, hosts: &[HostId]) -> Result<(), String> {
+pub(super) async fn check_inbound_connectivity(member: &Member, hosts: &[HostId]) -> Result<(), String> {
     let calls = hosts.iter().map(|host| call::<()>(member, *host, &Request::ConnectBack, CALL_TIMEOUT));
     let results = join_all(calls).await;
     match results.first() {
-        Some(Err(why)) if results.iter().all(Result::is_err) => {
-            Err(format!("no other host can connect to the host: {why}"))
+        Some(Err(reason)) if results.iter().all(Result::is_err) => {
+            Err(format!("no other host can connect to the host: {reason}"))
         }
         _ => Ok(()),
     }
@@ -141,16 +145,16 @@ impl PeerHandler for HostNetworkHandler {
         let (member, cluster_address) = (self.member.upgrade(), self.cluster_address);
         async move {
             let member = member.ok_or_else(|| RequestRejection::new("this host is stopping"))?;
-            let fold = member.fold();
+            let fold = member.current_fold();
             Ok(Bytes::from(match codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))? {
-                Request::Plan(_) | Request::PlanWithOptions(..) if fold.state.is_vote_only(from) => {
+                Request::Plan(_) | Request::PlanWithOptions(..) if fold.state.is_restricted_witness(from) => {
                     codec::encode(&Err::<(), _>(statemachine::reasons::WITNESS_ONLY_VOTES))
                 }
-                Request::Plan(change) => {
-                    codec::encode(&plan(&member, change, HostNetworkOptions::default(), cluster_address).await)
-                }
+                Request::Plan(change) => codec::encode(
+                    &validate_change(&member, change, HostNetworkOptions::default(), cluster_address).await,
+                ),
                 Request::PlanWithOptions(change, options) => {
-                    codec::encode(&plan(&member, change, options, cluster_address).await)
+                    codec::encode(&validate_change(&member, change, options, cluster_address).await)
                 }
                 Request::Addresses => {
                     codec::encode(&blocking(hostnet::addresses).await.map_err(|error| error.to_string()))

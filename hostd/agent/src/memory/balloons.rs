@@ -37,22 +37,22 @@ pub struct HostMemory {
 
 impl HostMemory {
     /// How much available memory is missing to reach `percent` of the total.
-    pub(super) fn deficit(self, percent: u64) -> u64 {
+    pub(super) fn deficit_mib(self, percent: u64) -> u64 {
         (self.total_mib * percent / 100).saturating_sub(self.available_mib)
     }
 
     /// How much memory is available beyond `percent` of the total.
-    pub(super) fn surplus(self, percent: u64) -> u64 {
+    pub(super) fn surplus_mib(self, percent: u64) -> u64 {
         self.available_mib.saturating_sub(self.total_mib * percent / 100)
     }
 
     pub(super) fn is_below(self, percent: u64) -> bool {
-        self.deficit(percent) > 0
+        self.deficit_mib(percent) > 0
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Guest {
+pub(super) struct GuestMemory {
     /// The lowest target: the guaranteed memory, or the ceiling if that is lower.
     pub floor_mib: u64,
     /// The highest target: that of `quorate vm memory`, or else the guest's memory.
@@ -64,7 +64,7 @@ pub(super) struct Guest {
     pub used_mib: Option<u64>,
 }
 
-impl Guest {
+impl GuestMemory {
     /// The size at which the guest has no idle memory. `None` for a guest without statistics.
     fn desired_mib(&self) -> Option<u64> {
         let used = self.used_mib?;
@@ -84,22 +84,22 @@ impl Guest {
 }
 
 /// The new target of each guest, in the order of `guests`. With ballooning off, balloons only deflate.
-pub(super) fn targets(host: HostMemory, guests: &[Guest], is_enabled: bool) -> Vec<u64> {
-    let within_bounds = |guest: &Guest| guest.target_mib.clamp(guest.floor_mib, guest.ceiling_mib);
-    let mut planned: Vec<Guest> =
-        guests.iter().map(|guest| Guest { target_mib: within_bounds(guest), ..*guest }).collect();
+pub(super) fn balloon_targets(host: HostMemory, guests: &[GuestMemory], is_enabled: bool) -> Vec<u64> {
+    let within_bounds = |guest: &GuestMemory| guest.target_mib.clamp(guest.floor_mib, guest.ceiling_mib);
+    let mut planned: Vec<GuestMemory> =
+        guests.iter().map(|guest| GuestMemory { target_mib: within_bounds(guest), ..*guest }).collect();
     if is_enabled && host.is_below(LOW_PERCENT) {
-        reclaim_idle(&mut planned, host.deficit(RECLAIM_GOAL_PERCENT));
+        reclaim_idle(&mut planned, host.deficit_mib(RECLAIM_GOAL_PERCENT));
     }
     if is_enabled && host.is_below(CRITICAL_PERCENT) {
-        let deficit = host.deficit(CRITICAL_GOAL_PERCENT).saturating_sub(expected_idle_mib(host, guests));
+        let deficit = host.deficit_mib(CRITICAL_GOAL_PERCENT).saturating_sub(expected_idle_mib(host, guests));
         reclaim_used(&mut planned, deficit);
     }
-    deflate(&mut planned, host.surplus(SAFE_PERCENT), |guest| guest.desired_mib().unwrap_or(0));
-    let surplus_mib = host.surplus(if is_enabled { PLENTIFUL_PERCENT } else { SAFE_PERCENT });
+    deflate(&mut planned, host.surplus_mib(SAFE_PERCENT), |guest| guest.desired_mib().unwrap_or(0));
+    let surplus_mib = host.surplus_mib(if is_enabled { PLENTIFUL_PERCENT } else { SAFE_PERCENT });
     deflate(&mut planned, surplus_mib / DEFLATE_DIVISOR, |guest| guest.ceiling_mib);
 
-    let debounced = |(before, after): (&Guest, Guest)| {
+    let debounced = |(before, after): (&GuestMemory, GuestMemory)| {
         let is_at_bound = [after.floor_mib, after.ceiling_mib].contains(&after.target_mib);
         let is_small = before.target_mib.abs_diff(after.target_mib) < MIN_CHANGE_MIB;
         if is_small && !is_at_bound { within_bounds(before) } else { after.target_mib }
@@ -108,23 +108,24 @@ pub(super) fn targets(host: HostMemory, guests: &[Guest], is_enabled: bool) -> V
 }
 
 /// Whether the guests need more memory than the host has. Once true, it stays so until the host is safe again.
-pub(super) fn is_short(host: HostMemory, guests: &[Guest], is_enabled: bool, was_short: bool) -> bool {
+pub(super) fn has_memory_shortage(host: HostMemory, guests: &[GuestMemory], is_enabled: bool, was_short: bool) -> bool {
     let reclaimable_mib = if is_enabled { expected_idle_mib(host, guests) } else { 0 };
     let is_host_short = match was_short {
         true => host.is_below(SAFE_PERCENT),
-        false => host.is_below(CRITICAL_PERCENT) && host.deficit(CRITICAL_GOAL_PERCENT) > reclaimable_mib,
+        false => host.is_below(CRITICAL_PERCENT) && host.deficit_mib(CRITICAL_GOAL_PERCENT) > reclaimable_mib,
     };
     // A host can look healthy only because its guests swap behind their balloons.
-    is_host_short || guests.iter().map(Guest::shortfall_mib).sum::<u64>() > reclaimable_mib + host.surplus(SAFE_PERCENT)
+    is_host_short
+        || guests.iter().map(GuestMemory::shortfall_mib).sum::<u64>() > reclaimable_mib + host.surplus_mib(SAFE_PERCENT)
 }
 
-fn expected_idle_mib(host: HostMemory, guests: &[Guest]) -> u64 {
-    if host.is_below(EMERGENCY_PERCENT) { 0 } else { guests.iter().map(Guest::idle_mib).sum() }
+fn expected_idle_mib(host: HostMemory, guests: &[GuestMemory]) -> u64 {
+    if host.is_below(EMERGENCY_PERCENT) { 0 } else { guests.iter().map(GuestMemory::idle_mib).sum() }
 }
 
 /// Also stops guests from growing into memory that they do not need.
-fn reclaim_idle(guests: &mut [Guest], deficit_mib: u64) {
-    let shares = shares(deficit_mib, guests, Guest::idle_mib);
+fn reclaim_idle(guests: &mut [GuestMemory], deficit_mib: u64) {
+    let shares = proportional_shares(deficit_mib, guests, GuestMemory::idle_mib);
     for (guest, share) in guests.iter_mut().zip(shares) {
         if let Some(desired) = guest.desired_mib() {
             guest.target_mib = guest.target_mib.min(desired.max(guest.resident_mib - share));
@@ -133,24 +134,24 @@ fn reclaim_idle(guests: &mut [Guest], deficit_mib: u64) {
 }
 
 /// Includes guests without statistics: Windows has a balloon driver, but reports them only through a separate service.
-fn reclaim_used(guests: &mut [Guest], deficit_mib: u64) {
+fn reclaim_used(guests: &mut [GuestMemory], deficit_mib: u64) {
     if deficit_mib == 0 {
         return;
     }
-    let busy_mib = |guest: &Guest| guest.resident_mib - guest.idle_mib();
-    let shares = shares(deficit_mib, guests, |guest| busy_mib(guest).saturating_sub(guest.floor_mib));
+    let busy_mib = |guest: &GuestMemory| guest.resident_mib - guest.idle_mib();
+    let shares = proportional_shares(deficit_mib, guests, |guest| busy_mib(guest).saturating_sub(guest.floor_mib));
     for (guest, share) in guests.iter_mut().zip(shares) {
         guest.target_mib = guest.target_mib.min(guest.floor_mib.max(busy_mib(guest) - share));
     }
 }
 
-fn deflate(guests: &mut [Guest], budget_mib: u64, goal_mib: impl Fn(&Guest) -> u64) {
-    let shares = shares(budget_mib, guests, |guest| goal_mib(guest).saturating_sub(guest.target_mib));
+fn deflate(guests: &mut [GuestMemory], budget_mib: u64, goal_mib: impl Fn(&GuestMemory) -> u64) {
+    let shares = proportional_shares(budget_mib, guests, |guest| goal_mib(guest).saturating_sub(guest.target_mib));
     guests.iter_mut().zip(shares).for_each(|(guest, share)| guest.target_mib += share);
 }
 
 /// Divides `amount` among the guests in proportion to their limits. No share exceeds its limit.
-fn shares(amount_mib: u64, guests: &[Guest], limit: impl Fn(&Guest) -> u64) -> Vec<u64> {
+fn proportional_shares(amount_mib: u64, guests: &[GuestMemory], limit: impl Fn(&GuestMemory) -> u64) -> Vec<u64> {
     let total: u64 = guests.iter().map(&limit).sum();
     guests.iter().map(|guest| (limit(guest) * amount_mib.min(total)).div_ceil(total.max(1))).collect()
 }

@@ -12,56 +12,56 @@ fn host(available_mib: u64) -> HostMemory {
     HostMemory { total_mib: 10_000, available_mib }
 }
 
-fn guest(size_mib: u64, used_mib: Option<u64>) -> Guest {
-    Guest { floor_mib: 1000, ceiling_mib: 4000, target_mib: size_mib, resident_mib: size_mib, used_mib }
+fn guest(size_mib: u64, used_mib: Option<u64>) -> GuestMemory {
+    GuestMemory { floor_mib: 1000, ceiling_mib: 4000, target_mib: size_mib, resident_mib: size_mib, used_mib }
 }
 
 #[test]
 fn idle_memory_is_reclaimed_first_and_in_proportion() {
     let guests = [guest(4000, Some(800)), guest(4000, Some(2400)), guest(4000, Some(3900)), guest(4000, None)];
-    assert_eq!(targets(host(2000), &guests, true), [4000; 4]);
-    assert_eq!(targets(host(1800), &guests, true), [3700, 3900, 4000, 4000]);
-    assert_eq!(targets(host(600), &guests, true), [2800, 3600, 4000, 4000]);
-    assert!(!is_short(host(600), &guests, true, false));
+    assert_eq!(balloon_targets(host(2000), &guests, true), [4000; 4]);
+    assert_eq!(balloon_targets(host(1800), &guests, true), [3700, 3900, 4000, 4000]);
+    assert_eq!(balloon_targets(host(600), &guests, true), [2800, 3600, 4000, 4000]);
+    assert!(!has_memory_shortage(host(600), &guests, true, false));
 }
 
 #[test]
 fn used_memory_is_reclaimed_only_in_a_shortage_which_lasts_until_the_host_is_safe() {
     let guests = [guest(4000, Some(3900)), guest(2000, None), guest(1000, Some(900))];
-    assert_eq!(targets(host(1000), &guests, true), [4000, 2000, 1000]);
-    assert_eq!(targets(host(800), &guests, true), [3700, 1900, 1000]);
+    assert_eq!(balloon_targets(host(1000), &guests, true), [4000, 2000, 1000]);
+    assert_eq!(balloon_targets(host(800), &guests, true), [3700, 1900, 1000]);
     for (available_mib, was_short, expected) in
         [(1000, false, false), (999, false, true), (1499, true, true), (1500, true, false)]
     {
-        assert_eq!(is_short(host(available_mib), &guests, true, was_short), expected, "{available_mib}");
+        assert_eq!(has_memory_shortage(host(available_mib), &guests, true, was_short), expected, "{available_mib}");
     }
 }
 
 #[test]
 fn reported_idle_memory_that_never_arrives_does_not_hide_a_shortage() {
-    let guests = [Guest { target_mib: 1000, ..guest(4000, Some(0)) }, guest(4000, Some(3900))];
-    assert_eq!(targets(host(400), &guests, true), [1000, 3200]);
-    assert!(is_short(host(400), &guests, true, false));
+    let guests = [GuestMemory { target_mib: 1000, ..guest(4000, Some(0)) }, guest(4000, Some(3900))];
+    assert_eq!(balloon_targets(host(400), &guests, true), [1000, 3200]);
+    assert!(has_memory_shortage(host(400), &guests, true, false));
 }
 
 #[test]
 fn a_guest_that_lacks_memory_gets_it_from_the_others() {
     let guests = [guest(1600, Some(1600)), guest(4000, Some(800))];
-    assert_eq!(targets(host(1900), &guests, true), [2000, 3700]);
+    assert_eq!(balloon_targets(host(1900), &guests, true), [2000, 3700]);
 }
 
 #[test]
 fn with_ballooning_off_balloons_only_deflate_and_a_manual_target_stays() {
-    let guests = [guest(2000, Some(100)), Guest { floor_mib: 500, ceiling_mib: 500, ..guest(500, Some(500)) }];
-    assert_eq!(targets(host(100), &guests, false), [2000, 500]);
-    assert_eq!(targets(host(2300), &guests, false), [2200, 500]);
-    assert_eq!(targets(host(9900), &guests, false), [4000, 500]);
+    let guests = [guest(2000, Some(100)), GuestMemory { floor_mib: 500, ceiling_mib: 500, ..guest(500, Some(500)) }];
+    assert_eq!(balloon_targets(host(100), &guests, false), [2000, 500]);
+    assert_eq!(balloon_targets(host(2300), &guests, false), [2200, 500]);
+    assert_eq!(balloon_targets(host(9900), &guests, false), [4000, 500]);
 }
 
 #[test]
 fn a_target_outside_changed_bounds_is_corrected_at_once() {
-    let guests = [guest(998, None), Guest { ceiling_mib: 3000, ..guest(3002, None) }];
-    assert_eq!(targets(host(2100), &guests, true), [1000, 3000]);
+    let guests = [guest(998, None), GuestMemory { ceiling_mib: 3000, ..guest(3002, None) }];
+    assert_eq!(balloon_targets(host(2100), &guests, true), [1000, 3000]);
 }
 
 const TOTAL_MIB: u64 = 32 << 10;
@@ -114,11 +114,11 @@ impl SimulatedGuest {
         }
     }
 
-    fn poll(&mut self, now_ms: u64) -> Guest {
+    fn poll(&mut self, now_ms: u64) -> GuestMemory {
         let report =
             self.report.map(|(available_mib, at_ms)| BalloonStatistics { available_mib, age_ms: now_ms - at_ms });
         let reading = BalloonReading { memory_mib: self.memory_mib, actual_mib: self.actual_mib, report };
-        Guest {
+        GuestMemory {
             floor_mib: self.guaranteed_mib,
             ceiling_mib: self.memory_mib,
             target_mib: self.target_mib,
@@ -188,10 +188,10 @@ impl Simulation {
             let resident_mib = RESERVED_MIB + self.guests.iter().map(|guest| guest.resident_mib).sum::<u64>();
             outcome.host_out_of_memory |= resident_mib > TOTAL_MIB;
             let host = HostMemory { total_mib: TOTAL_MIB, available_mib: TOTAL_MIB.saturating_sub(resident_mib) };
-            let polled: Vec<Guest> = self.guests.iter_mut().map(|guest| guest.poll(self.now_ms)).collect();
-            self.is_short = is_short(host, &polled, is_enabled, self.is_short);
+            let polled: Vec<GuestMemory> = self.guests.iter_mut().map(|guest| guest.poll(self.now_ms)).collect();
+            self.is_short = has_memory_shortage(host, &polled, is_enabled, self.is_short);
             outcome.alarm |= self.is_short;
-            for (guest, target_mib) in self.guests.iter_mut().zip(targets(host, &polled, is_enabled)) {
+            for (guest, target_mib) in self.guests.iter_mut().zip(balloon_targets(host, &polled, is_enabled)) {
                 assert!((guest.guaranteed_mib..=guest.memory_mib).contains(&target_mib));
                 guest.target_mib = target_mib;
             }

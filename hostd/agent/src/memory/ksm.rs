@@ -51,7 +51,7 @@ impl Ksm {
         let is_running = self.read("run")? == KSM_RUN;
         if !is_enabled {
             // Unmerging allocates all the saved memory at once, which could invoke the OOM killer.
-            if saved_bytes >> 20 > host.surplus(PLENTIFUL_PERCENT) {
+            if saved_bytes >> 20 > host.surplus_mib(PLENTIFUL_PERCENT) {
                 self.write("run", KSM_STOP)?;
                 return Ok(saved_bytes);
             }

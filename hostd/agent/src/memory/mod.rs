@@ -26,7 +26,7 @@ use vmm_control::Call;
 use vmm_control::balloon::BalloonCounters;
 
 pub use self::balloons::HostMemory;
-use self::balloons::{Guest, PLENTIFUL_PERCENT};
+use self::balloons::{GuestMemory, PLENTIFUL_PERCENT};
 use self::ksm::Ksm;
 use self::usage::{BalloonReading, BalloonStatistics, UsageEstimator};
 use crate::background::{Pass, PassResult, Task, TaskDriver};
@@ -72,11 +72,12 @@ pub fn start(
     let (status, receiver) = watch::channel(MemoryStatus::default());
     let manager = Arc::new(MemoryManager { cluster, agent, meminfo, status });
     let state = (manager.clone(), BalloonHistory::default());
-    let task = Task::new("ballooning", BALLOON_INTERVAL, state, |(manager, history)| manager.balloon(history).boxed());
-    driver.spawn(task.wait_first());
+    let task =
+        Task::new("ballooning", BALLOON_INTERVAL, state, |(manager, history)| manager.run_ballooning(history).boxed());
+    driver.spawn(task.delay_first_pass());
     let state = (manager, Ksm { sysfs, marker: run_dir.join("ksm-managed") });
     let task = Task::new("ksm", KSM_INTERVAL, state, |(manager, ksm)| manager.adjust_ksm(ksm.clone()).boxed());
-    driver.spawn(task.wait_first());
+    driver.spawn(task.delay_first_pass());
     receiver
 }
 
@@ -101,7 +102,7 @@ struct PolledGuest {
     reading: BalloonReading,
     read_at_ms: u64,
     /// Without `used_mib`.
-    sizes: Guest,
+    sizes: GuestMemory,
 }
 
 #[derive(Deserialize)]
@@ -110,7 +111,7 @@ struct Counters {
 }
 
 impl MemoryManager {
-    async fn balloon(&self, history: &mut BalloonHistory) -> PassResult {
+    async fn run_ballooning(&self, history: &mut BalloonHistory) -> PassResult {
         let is_plentiful = self.host_memory().is_ok_and(|host| !host.is_below(PLENTIFUL_PERCENT));
         if !is_plentiful || now_ms() >= history.next_poll_ms {
             let is_settled = self.adjust_balloons(&mut history.usages).await?;
@@ -135,14 +136,15 @@ impl MemoryManager {
         usages.retain(|vm, _| running.iter().any(|guest| guest.vm == *vm));
         let with_usage = |guest: &PolledGuest| {
             let used_mib = usages.entry(guest.vm).or_default().update(guest.read_at_ms, guest.reading);
-            Guest { used_mib, ..guest.sizes }
+            GuestMemory { used_mib, ..guest.sizes }
         };
-        let guests: Vec<Guest> = polled.iter().map(with_usage).collect();
-        let targets = balloons::targets(host_memory, &guests, policy.ballooning);
+        let guests: Vec<GuestMemory> = polled.iter().map(with_usage).collect();
+        let targets = balloons::balloon_targets(host_memory, &guests, policy.ballooning);
         let is_overcommitted =
             state.hosts.get(&local_host).is_some_and(|it| it.usage.memory_mib > it.facts.capacity.memory_mib);
         self.status.send_modify(|status| {
-            let is_short = balloons::is_short(host_memory, &guests, policy.ballooning, status.shortage.is_some());
+            let is_short =
+                balloons::has_memory_shortage(host_memory, &guests, policy.ballooning, status.shortage.is_some());
             status.shortage = (is_overcommitted && is_short).then_some(host_memory);
             status.balloons = polled.iter().map(|guest| (guest.vm, guest.counters)).collect();
         });
@@ -158,7 +160,7 @@ impl MemoryManager {
         let spec = stored_vm.granted_spec.as_deref().filter(|spec| spec.pages == MemoryPages::Any)?;
         let has_permit = stored_vm.permit.is_some_and(|permit| permit.epoch == guest.epoch);
         let is_up = matches!(guest.phase, Phase::Alive { status: GuestStatus::Up, .. });
-        if !has_permit || !is_up || state.moving(vm).is_some() || state.is_resizing(vm) {
+        if !has_permit || !is_up || state.active_migration(vm).is_some() || state.is_resizing(vm) {
             return None;
         }
         let socket = self.agent.control_socket(vm)?;
@@ -174,7 +176,7 @@ impl MemoryManager {
         let reading = BalloonReading { memory_mib: spec.memory_mib, actual_mib: counters.actual_bytes >> 20, report };
         let ceiling_mib = state.memory_targets.get(&vm).copied().unwrap_or(spec.memory_mib);
         let guaranteed_mib = state.guaranteed_mib(self.cluster.host(), spec)?;
-        let sizes = Guest {
+        let sizes = GuestMemory {
             floor_mib: guaranteed_mib.max(VmSpec::MIN_MEMORY_TARGET_MIB).min(ceiling_mib),
             ceiling_mib,
             target_mib: counters.target_bytes >> 20,
@@ -208,8 +210,8 @@ impl MemoryManager {
 
 /// A failure needs no retry, because the next round reads the target from the VMM again.
 async fn set_target(mut guest: PolledGuest, target_mib: u64, host: HostMemory) {
-    let (vm, Guest { target_mib: previous_target_mib, ceiling_mib, .. }) = (guest.vm, guest.sizes);
-    let request = guest.client.order(Call::BalloonSet { bytes: target_mib << 20 });
+    let (vm, GuestMemory { target_mib: previous_target_mib, ceiling_mib, .. }) = (guest.vm, guest.sizes);
+    let request = guest.client.execute(Call::BalloonSet { bytes: target_mib << 20 });
     match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
         Ok(Ok(())) if previous_target_mib == ceiling_mib => {
             tracing::info!(%vm, target_mib, available_mib = host.available_mib, "host memory is low; inflating the balloon");

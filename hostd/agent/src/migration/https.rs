@@ -32,20 +32,32 @@ impl Dialer for HttpsDialer {
 
     fn dial_main_stream(
         &self,
-        Transfer { vm, migration, to, .. }: Transfer,
+        Transfer { vm, migration, target_host, .. }: Transfer,
     ) -> BoxFuture<'static, Result<Box<dyn Stream>, DialError>> {
         let member = self.member.clone();
         async move {
             let path = format!("/v1/vms/{vm}/migrations/{migration}?lane=0&of=1");
             let connected = member
                 .peers()
-                .upgraded_over(NetworkRole::Migration, &member.fold(), to, &path, MIGRATION_PROTOCOL)
+                .open_upgraded_via_role(
+                    NetworkRole::Migration,
+                    &member.current_fold(),
+                    target_host,
+                    &path,
+                    MIGRATION_PROTOCOL,
+                )
                 .await;
             let (stream, bypass_reason) = connected.map_err(|problem| dial_error(&problem))?;
-            if let Some(why) = bypass_reason {
-                let report = HostNetworkCommand::ReportBypass { host: member.own(), vm, why: text::detail(&why) };
+            if let Some(reason) = bypass_reason {
+                let report = HostNetworkCommand::ReportMigrationBypass {
+                    host: member.local_host_id(),
+                    vm,
+                    why: text::detail(&reason),
+                };
                 // The migration must not wait for the event, and the journal has the warning.
-                tokio::spawn(async move { drop(member.propose(Actor::Host(member.own()), None, report.into()).await) });
+                tokio::spawn(async move {
+                    drop(member.propose(Actor::Host(member.local_host_id()), None, report.into()).await)
+                });
             }
             Ok(Box::new(stream) as Box<dyn Stream>)
         }
@@ -58,19 +70,21 @@ impl Dialer for HttpsDialer {
 
     fn dial_direct(
         &self,
-        Transfer { vm, migration, to, .. }: Transfer,
+        Transfer { vm, migration, target_host, .. }: Transfer,
         number: u16,
         local_key: ChannelKey,
     ) -> BoxFuture<'static, Result<DirectChannel, DialError>> {
         let member = self.member.clone();
         async move {
             let path = format!("/v1/vms/{vm}/migrations/{migration}/channels/{number}");
-            let (peers, fold) = (member.peers(), member.fold());
-            let connected = peers.detachable_over(NetworkRole::Migration, &fold, to, &path, CHANNEL_PROTOCOL).await;
+            let (peers, fold) = (member.peers(), member.current_fold());
+            let connected = peers
+                .open_detachable_via_role(NetworkRole::Migration, &fold, target_host, &path, CHANNEL_PROTOCOL)
+                .await;
             // The main stream takes the same route, and reports a bypass of the migration network.
             let (upgraded, _) = connected.map_err(|problem| dial_error(&problem))?;
             let channel = direct::connect(upgraded, local_key).await;
-            channel.map_err(|error| DialError::NotYet(format!("cannot set up migration channel {number}: {error}")))
+            channel.map_err(|error| DialError::Transient(format!("cannot set up migration channel {number}: {error}")))
         }
         .boxed()
     }
@@ -79,7 +93,7 @@ impl Dialer for HttpsDialer {
 fn dial_error(problem: &Problem) -> DialError {
     let detail = problem.detail.clone();
     match [Code::Retry, Code::HostUnreachable].iter().any(|code| code.as_str() == problem.code()) {
-        true => DialError::NotYet(detail),
-        false => DialError::Never(detail),
+        true => DialError::Transient(detail),
+        false => DialError::Permanent(detail),
     }
 }

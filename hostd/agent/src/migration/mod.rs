@@ -29,8 +29,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialError {
     /// The target has not applied the migration yet, or its VMM is still starting.
-    NotYet(String),
-    Never(String),
+    Transient(String),
+    Permanent(String),
 }
 
 /// The query of the request for the main stream, which is always connection 0 of 1. A host of 0.4 requests several
@@ -40,7 +40,8 @@ pub enum DialError {
 pub struct Channel {
     #[serde(rename = "lane")]
     pub number: u16,
-    pub of: u16,
+    #[serde(rename = "of")]
+    pub total: u16,
 }
 
 /// Connects to the receiving VMM on another host.

@@ -11,7 +11,7 @@ use statemachine::ids::{HostId, MigrationId, VmId};
 use statemachine::state::{State, Vm};
 use thiserror::Error;
 use vmm_control::protocol::UnsupportedVmm;
-use vmm_control::{Call, LiveLimits, SaveState, SaveStatus};
+use vmm_control::{Call, LiveMigrationLimits, SaveState, SaveStatus};
 
 use super::direct::{DirectChannel, vmm_key};
 use super::{DialError, Dialer, Stream, main_stream};
@@ -41,7 +41,7 @@ pub enum TransferError {
 }
 
 impl From<DialError> for TransferError {
-    fn from((DialError::NotYet(message) | DialError::Never(message)): DialError) -> Self {
+    fn from((DialError::Transient(message) | DialError::Permanent(message)): DialError) -> Self {
         Self::NotReady(message)
     }
 }
@@ -51,18 +51,18 @@ impl From<DialError> for TransferError {
 pub struct Transfer {
     pub vm: VmId,
     pub migration: MigrationId,
-    pub to: HostId,
-    pub limits: LiveLimits,
+    pub target_host: HostId,
+    pub limits: LiveMigrationLimits,
 }
 
 /// The downtime, bandwidth and time limits from the migration policy of the VM or its cluster.
-pub fn limits(state: &State, vm: &Vm) -> LiveLimits {
+pub fn limits(state: &State, vm: &Vm) -> LiveMigrationLimits {
     let policy = state.migration_policy(vm);
     let memory_mib = vm.granted_spec.as_ref().unwrap_or(&vm.spec).memory_mib;
     let timeout_for =
         |seconds_per_gib: u32| (u64::from(seconds_per_gib) * 1000 * memory_mib / 1024).max(MIN_TIMEOUT_MS);
-    let defaults = LiveLimits::default();
-    LiveLimits {
+    let defaults = LiveMigrationLimits::default();
+    LiveMigrationLimits {
         downtime_ms: policy.downtime_ms.map_or(defaults.downtime_ms, u64::from),
         bytes_per_second: policy.mib_per_second.map(|mib| u64::from(mib) << 20),
         timeout_ms: policy.seconds_per_gib.map(timeout_for),
@@ -99,7 +99,7 @@ pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) ->
 /// Retries while the target is not ready.
 async fn retry<T>(dial: impl Fn() -> BoxFuture<'static, Result<T, DialError>>) -> Result<T, DialError> {
     let backoff = ConstantBuilder::default().with_delay(CONNECT_RETRY_DELAY).with_max_times(CONNECT_ATTEMPTS);
-    dial.retry(backoff).when(|error| matches!(error, DialError::NotYet(_))).await
+    dial.retry(backoff).when(|error| matches!(error, DialError::Transient(_))).await
 }
 
 /// The connections of a transfer, and the request that starts it.

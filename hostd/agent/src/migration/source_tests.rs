@@ -43,7 +43,7 @@ impl Dialer for Target {
         assert_eq!(key, SOURCE_KEY);
         let socket = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
         let channel = (number < self.accepts).then_some(DirectChannel { socket, peer_key: TARGET_KEY });
-        async { channel.ok_or(DialError::Never("the migration is over".to_owned())) }.boxed()
+        async { channel.ok_or(DialError::Permanent("the migration is over".to_owned())) }.boxed()
     }
 }
 
@@ -69,8 +69,8 @@ async fn negotiate(protocol: u32, accepts: u16) -> Result<Call, TransferError> {
         }
     };
     let target = Arc::new(Target { accepts, listener: TcpListener::bind("127.0.0.1:0").unwrap() });
-    let (vm, limits) = (VmId(uuid::Uuid::nil()), LiveLimits::default());
-    let transfer = Transfer { vm, migration: MigrationId(7), to: HostId(2), limits };
+    let (vm, limits) = (VmId(uuid::Uuid::nil()), LiveMigrationLimits::default());
+    let transfer = Transfer { vm, migration: MigrationId(7), target_host: HostId(2), limits };
     tokio::select! {
         (call, _) = vmm => Ok(call),
         sent = send(target, &socket, transfer) => Err(sent.unwrap_err()),
@@ -79,7 +79,7 @@ async fn negotiate(protocol: u32, accepts: u16) -> Result<Call, TransferError> {
 
 #[tokio::test]
 async fn a_transfer_needs_every_direct_channel() {
-    let live = LiveLimits::default();
+    let live = LiveMigrationLimits::default();
     let save = Call::SaveOverChannels { migration: 7, live, peer_key: TARGET_KEY, compression: Compression::Zstd };
     assert_eq!(negotiate(PROTOCOL_VERSION, 2).await.unwrap(), save);
     for accepts in [0, 1] {

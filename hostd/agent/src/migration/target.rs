@@ -33,7 +33,7 @@ pub fn accept((vm, migration): (VmId, MigrationId), upgrade: OnUpgrade, socket: 
 
 /// Rejects a main stream that is split over several connections.
 pub fn check_single_connection(channel: Channel) -> Result<(), Problem> {
-    if channel == (Channel { number: 0, of: 1 }) {
+    if channel == (Channel { number: 0, total: 1 }) {
         return Ok(());
     }
     let message = "the source has no direct channels, as with a VMM older than release 0.4; migrate the VM to a host \
@@ -53,7 +53,7 @@ pub fn check_sender(
         let message = "only another host may send a migration stream";
         return Err(Problem::new(Code::Forbidden, message).action(format!("`quorate vm migrate {vm}`")));
     };
-    let active_migration = fold.state.moving(vm);
+    let active_migration = fold.state.active_migration(vm);
     match active_migration
         .filter(|active_migration| active_migration.id == migration && active_migration.to == local_host)
     {
@@ -102,9 +102,9 @@ mod tests {
 
     #[test]
     fn a_split_main_stream_is_rejected_with_the_next_step() {
-        check_single_connection(Channel { number: 0, of: 1 }).unwrap();
-        for (number, of) in [(0, 2), (1, 2), (1, 1), (0, 0)] {
-            let problem = check_single_connection(Channel { number, of }).unwrap_err();
+        check_single_connection(Channel { number: 0, total: 1 }).unwrap();
+        for (number, total) in [(0, 2), (1, 2), (1, 1), (0, 0)] {
+            let problem = check_single_connection(Channel { number, total }).unwrap_err();
             // A host of 0.4 retries some other codes for a minute.
             assert_eq!(problem.code(), Code::BadRequest.as_str());
             assert!(problem.detail.contains("stop and start"), "{}", problem.detail);
@@ -144,13 +144,13 @@ mod tests {
         let [from, to, third] = site.hosts[..] else { panic!("three hosts") };
         let vm = site.define("web", spec(ReleaseClass::Operator));
         site.start(vm, from);
-        site.status(vm, from, GuestStatus::Up);
-        let before = site.now();
-        let migration: MigrationId = site.root(Command::VmMigrate { vm, host: Some(to) }).seq.into();
+        site.report_status(vm, from, GuestStatus::Up);
+        let before = site.current_fold();
+        let migration: MigrationId = site.run_as_root(Command::VmMigrate { vm, host: Some(to) }).seq.into();
         let code = |fold: &Fold, caller, own| {
             check_sender(fold, caller, own, vm, migration).map_err(|problem| problem.code().to_owned())
         };
-        let now = site.now();
+        let now = site.current_fold();
         assert_eq!(code(&now, Caller::Host(from), to), Ok(()));
         assert_eq!(code(&now, Caller::Host(third), to), Err(Code::Forbidden.as_str().to_owned()));
         assert_eq!(code(&now, Caller::Root, to), Err(Code::Forbidden.as_str().to_owned()));
@@ -160,7 +160,7 @@ mod tests {
             Err(Code::Retry.as_str().to_owned()),
             "the target has not applied the migration yet"
         );
-        site.root(Command::VmCancelMigration { vm });
-        assert_eq!(code(&site.now(), Caller::Host(from), to), Err(Code::NotRunning.as_str().to_owned()));
+        site.run_as_root(Command::VmCancelMigration { vm });
+        assert_eq!(code(&site.current_fold(), Caller::Host(from), to), Err(Code::NotRunning.as_str().to_owned()));
     }
 }

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::{HostId, Seq, codec};
 
-use super::networks::{Networks, Shared, blocking};
+use super::networks::{Networks, SharedOverlay, blocking};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 
@@ -68,7 +68,7 @@ pub(super) async fn call_host<T: DeserializeOwned>(
 
 /// Runs `work` on a state that is not older than the caller's.
 pub(super) async fn after_catching_up<T: Send + 'static>(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedOverlay>,
     seq: Seq,
     work: impl FnOnce(&mut Overlay) -> Result<T, overlay::Error> + Send + 'static,
 ) -> Result<T, String> {
@@ -86,14 +86,15 @@ pub struct CheckHandler(pub Networks);
 
 impl PeerHandler for CheckHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let shared = self.0.0.clone();
+        let Self(Networks(shared)) = self;
+        let shared = shared.clone();
         async move {
             let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let Request { network, seq, nonce } =
                 codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let probe = after_catching_up(&shared, seq, move |overlay| overlay.segment_probe(&network)).await;
             let report = match (probe, nonce) {
-                (Err(why), _) => Err(why),
+                (Err(reason), _) => Err(reason),
                 (Ok(_), None) => Ok(SegmentReport::default()),
                 (Ok(probe), Some(nonce)) => {
                     blocking(move || probe.run(nonce, PROBE_DURATION)).await.map_err(|error| error.to_string())

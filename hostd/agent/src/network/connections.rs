@@ -14,7 +14,7 @@ use statemachine::ids::MigrationId;
 use statemachine::{HostId, VmId, codec};
 use tokio::sync::Semaphore;
 
-use super::networks::{Networks, Shared, blocking};
+use super::networks::{Networks, SharedOverlay, blocking};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 
@@ -30,7 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTIONS_PER_CALL: usize = 1024;
 
 pub(super) async fn send_until_end(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedOverlay>,
     cluster: &dyn Cluster,
     vm: VmId,
     id: MigrationId,
@@ -44,7 +44,7 @@ pub(super) async fn send_until_end(
             tokio::time::sleep(if is_copied { COPY_INTERVAL } else { retry_delay }).await;
         };
         let migration_end =
-            fold.wait_for(|fold| fold.state.moving(vm).is_none_or(|migration| migration.id != id)).map(drop);
+            fold.wait_for(|fold| fold.state.active_migration(vm).is_none_or(|migration| migration.id != id)).map(drop);
         tokio::select! {
             () = copy => {}
             () = migration_end => break,
@@ -62,7 +62,7 @@ pub(super) async fn send_until_end(
 }
 
 async fn send(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedOverlay>,
     cluster: &dyn Cluster,
     vm: VmId,
     target_host: HostId,
@@ -86,7 +86,8 @@ pub struct ConnectionHandler(pub Networks);
 
 impl PeerHandler for ConnectionHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let shared = self.0.0.clone();
+        let Self(Networks(shared)) = self;
+        let shared = shared.clone();
         async move {
             let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let (vm, connections, is_final): (VmId, Vec<TrackedConnection>, bool) =

@@ -16,7 +16,7 @@ use statemachine::ids::MigrationId;
 use statemachine::{HostId, VmId, codec};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::networks::{Networks, Shared, blocking};
+use super::networks::{Networks, SharedOverlay, blocking};
 use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::peer::kind;
@@ -28,39 +28,45 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const FLOWS_PER_CALL: usize = 1024;
 
 /// Also copies the connections of security groups.
-pub(super) fn task(shared: Arc<Shared>, cluster: Arc<dyn Cluster>) -> Task {
+pub(super) fn task(shared: Arc<SharedOverlay>, cluster: Arc<dyn Cluster>) -> Task {
     let folds = shared.fold.clone();
-    let copier = FlowCopier { shared, cluster, known: BTreeSet::new(), copies: Vec::new() };
-    Task::new("network-flows", NO_PERIOD, copier, |copier| copier.pass().boxed()).on_change(folds)
+    let copier = FlowCopier { shared, cluster, outgoing_migrations: BTreeSet::new(), copy_tasks: Vec::new() };
+    Task::new("network-flows", NO_PERIOD, copier, |copier| copier.start_new_copies().boxed()).on_change(folds)
 }
 
 struct FlowCopier {
-    shared: Arc<Shared>,
+    shared: Arc<SharedOverlay>,
     cluster: Arc<dyn Cluster>,
-    known: BTreeSet<(VmId, MigrationId, HostId)>,
-    copies: Vec<AbortOnDropHandle<()>>,
+    outgoing_migrations: BTreeSet<(VmId, MigrationId, HostId)>,
+    copy_tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl FlowCopier {
-    async fn pass(&mut self) -> PassResult {
+    async fn start_new_copies(&mut self) -> PassResult {
         let state = &self.cluster.fold().state;
-        let outgoing = state.all_moving().filter(|(_, it)| it.from == self.shared.host && state.has_networks());
+        let outgoing = state.active_migrations().filter(|(_, it)| it.from == self.shared.host && state.has_networks());
         let outgoing: BTreeSet<_> = outgoing.map(|(vm, migration)| (vm, migration.id, migration.to)).collect();
-        self.copies.retain(|copy| !copy.is_finished());
-        for &(vm, id, to) in outgoing.difference(&self.known) {
+        self.copy_tasks.retain(|copy| !copy.is_finished());
+        for &(vm, id, to) in outgoing.difference(&self.outgoing_migrations) {
             let (shared, cluster) = (self.shared.clone(), self.cluster.clone());
-            self.copies.push(AbortOnDropHandle::new(tasks::spawn_job("network-flow-copy", async move {
+            self.copy_tasks.push(AbortOnDropHandle::new(tasks::spawn_job("network-flow-copy", async move {
                 let connections = super::connections::send_until_end(&shared, &*cluster, vm, id, to);
                 futures::future::join(send_until_end(&shared, &*cluster, vm, id, to), connections).await;
             })));
         }
-        self.known = outgoing;
+        self.outgoing_migrations = outgoing;
         Ok(Pass::Done)
     }
 }
 
 /// The last copy follows the end of the migration, for the flows that began just before the pause.
-async fn send_until_end(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, id: MigrationId, target_host: HostId) {
+async fn send_until_end(
+    shared: &Arc<SharedOverlay>,
+    cluster: &dyn Cluster,
+    vm: VmId,
+    id: MigrationId,
+    target_host: HostId,
+) {
     let (mut fold, mut has_ended, mut retry_delay) = (shared.fold.clone(), false, RETRY_DELAY);
     loop {
         let result = send(shared, cluster, vm, target_host).await;
@@ -71,12 +77,13 @@ async fn send_until_end(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, i
         }
         let delay = if result.is_ok() { COPY_INTERVAL } else { retry_delay };
         retry_delay = COPY_INTERVAL.min(2 * retry_delay);
-        let migration_end = fold.wait_for(|fold| fold.state.moving(vm).is_none_or(|migration| migration.id != id));
+        let migration_end =
+            fold.wait_for(|fold| fold.state.active_migration(vm).is_none_or(|migration| migration.id != id));
         has_ended = tokio::time::timeout(delay, migration_end.map(drop)).await.is_ok();
     }
 }
 
-async fn send(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, target_host: HostId) -> Result<(), String> {
+async fn send(shared: &Arc<SharedOverlay>, cluster: &dyn Cluster, vm: VmId, target_host: HostId) -> Result<(), String> {
     let Some(export) = shared.run(move |overlay| overlay.export_flows(vm)).await else { return Ok(()) };
     for flows in blocking(export).await.map_err(|error| error.to_string())?.chunks(FLOWS_PER_CALL) {
         let body = Bytes::from(codec::encode(&(vm, flows)));
@@ -90,13 +97,14 @@ pub struct FlowHandler(pub Networks);
 
 impl PeerHandler for FlowHandler {
     fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let shared = self.0.0.clone();
+        let Self(Networks(shared)) = self;
+        let shared = shared.clone();
         async move {
             let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let (vm, flows): (VmId, Vec<UdpFlow>) =
                 codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let fold = shared.fold.borrow().clone();
-            let source = fold.state.moving(vm).map(|migration| migration.from);
+            let source = fold.state.active_migration(vm).map(|migration| migration.from);
             if source.or_else(|| fold.state.former_gateways.get(&vm)?.first().copied()) != Some(from) {
                 return Err(RequestRejection::new("the VM does not migrate from the calling host"));
             }

@@ -20,7 +20,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 use vmm_control::config::MAX_MTU;
 
-use super::older_log::LastApplied;
+use super::older_log::LogRollbackDetector;
 use super::tap::Tap;
 use super::{NetworkError, tasks};
 use crate::background::Task;
@@ -32,12 +32,12 @@ use crate::text;
 
 /// The default has no networks, and attaches NICs only to bridges.
 #[derive(Clone, Default)]
-pub struct Networks(pub(super) Option<Arc<Shared>>);
+pub struct Networks(pub(super) Option<Arc<SharedOverlay>>);
 
-pub(super) struct Shared {
+pub(super) struct SharedOverlay {
     pub(super) host: HostId,
     pub(super) fold: watch::Receiver<Arc<Fold>>,
-    overlay: Mutex<(Overlay, LastApplied)>,
+    overlay: Mutex<(Overlay, LogRollbackDetector)>,
     events: OnceLock<Arc<EventStore>>,
     /// The seq that the log has lost, while that keeps the networks from being changed.
     lost_seq: Mutex<Option<Seq>>,
@@ -59,13 +59,13 @@ impl fmt::Debug for Networks {
 
 impl Networks {
     pub fn new(config: &Config, host: HostId, fold: watch::Receiver<Arc<Fold>>) -> Networks {
-        let netd = common::program::sibling("quorate-netd");
+        let netd = common::program::sibling_binary("quorate-netd");
         let overlay =
             Overlay::new(overlay::Config { host, listen: config.listen(), run_dir: config.run_dir.clone(), netd });
-        Networks(Some(Arc::new(Shared {
+        Networks(Some(Arc::new(SharedOverlay {
             host,
             fold,
-            overlay: Mutex::new((overlay, LastApplied::new(&config.run_dir))),
+            overlay: Mutex::new((overlay, LogRollbackDetector::new(&config.run_dir))),
             events: OnceLock::new(),
             lost_seq: Mutex::default(),
             grant: OnceLock::new(),
@@ -95,13 +95,13 @@ impl Networks {
     /// Creates the tap of a NIC on its bridge or network, and returns a descriptor per queue and the MTU. Blocking.
     pub(crate) fn create_tap(&self, vm: VmId, nic: &Nic, queues: u16) -> Result<(Vec<OwnedFd>, u16), NetworkError> {
         if !nic.is_on_network() {
-            let (tap, mut descriptors) = Tap::plug_with_queues(&nic.bridge, nic.mac_of(vm), queues)?;
+            let (tap, mut descriptors) = Tap::attach_with_queues(&nic.bridge, nic.effective_mac(vm), queues)?;
             descriptors.insert(0, tap.descriptor);
             return Ok((descriptors, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
         }
         let attached =
             self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic, queues)));
-        Ok(attached.ok_or_else(|| self.not_ready())??)
+        Ok(attached.ok_or_else(|| self.not_ready_error())??)
     }
 
     /// Whether the applied state is at least as new as the running guests.
@@ -110,7 +110,7 @@ impl Networks {
     }
 
     /// Whether the tap of a local NIC may not have reached its network yet.
-    pub(crate) async fn is_moving(&self, mac: MacAddr) -> bool {
+    pub(crate) async fn is_tap_move_pending(&self, mac: MacAddr) -> bool {
         let Some(shared) = &self.0 else { return false };
         shared.run(move |overlay| overlay.is_moving(mac)).await.unwrap_or(true)
     }
@@ -144,11 +144,11 @@ impl Networks {
         snap_length: u32,
         packets: u64,
     ) -> Result<Capture, overlay::Error> {
-        let shared = self.0.as_ref().ok_or_else(|| self.not_ready())?;
+        let shared = self.0.as_ref().ok_or_else(|| self.not_ready_error())?;
         shared
             .run(move |overlay| overlay.capture(vm, &nic, snap_length, packets))
             .await
-            .ok_or_else(|| self.not_ready())?
+            .ok_or_else(|| self.not_ready_error())?
     }
 
     /// The seq of an entry that this host has applied since its boot and that its log lacks, while it leaves the
@@ -157,7 +157,7 @@ impl Networks {
         *self.0.as_ref()?.lost_seq.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn not_ready(&self) -> overlay::Error {
+    pub(super) fn not_ready_error(&self) -> overlay::Error {
         overlay::Error::NotReady(match self.lost_seq() {
             Some(_) => "this host's log is older than its running guests; see `quorate status`".to_owned(),
             None => "this host has not caught up with the log yet; try again".to_owned(),
@@ -165,7 +165,7 @@ impl Networks {
     }
 
     /// Repairs the networks, and returns why some do not work with the host's interfaces, by name.
-    pub(crate) async fn failing(&self, cluster_address: IpAddr) -> BTreeMap<String, String> {
+    pub(crate) async fn failing_networks(&self, cluster_address: IpAddr) -> BTreeMap<String, String> {
         let Some(shared) = &self.0 else { return BTreeMap::new() };
         let fold = shared.fold.borrow().clone();
         let check = move |overlay: &mut Overlay| {
@@ -188,8 +188,8 @@ impl Networks {
     }
 
     /// The drop counters of the NICs with security groups, as they were last read.
-    pub fn drops(&self) -> BTreeMap<MacAddr, DropCount> {
-        let read = |shared: &Arc<Shared>| shared.drops.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    pub fn drop_counts(&self) -> BTreeMap<MacAddr, DropCount> {
+        let read = |shared: &Arc<SharedOverlay>| shared.drops.lock().unwrap_or_else(PoisonError::into_inner).clone();
         self.0.as_ref().map(read).unwrap_or_default()
     }
 
@@ -201,7 +201,7 @@ impl Networks {
     }
 
     /// Removes the networks if this host is no longer a member, which the stopped task may not have seen.
-    pub async fn remove_if_left(&self) {
+    pub async fn tear_down_if_removed(&self) {
         if let Some(shared) =
             self.0.as_ref().filter(|shared| shared.fold.borrow().state.removed_hosts.contains(&shared.host))
         {
@@ -210,7 +210,7 @@ impl Networks {
     }
 }
 
-impl Shared {
+impl SharedOverlay {
     /// After a restart the applied state can be older than the running guests, and programming it would disconnect
     /// them. A grant proves which state is current.
     pub(super) fn has_caught_up(&self) -> bool {
@@ -224,13 +224,13 @@ impl Shared {
         let (overlay, last_applied) = &mut *self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
         // The state is read under the lock, so that the overlay never goes back to an older one.
         let fold = self.has_caught_up().then(|| self.fold.borrow().clone())?;
-        let lost_seq = last_applied.lost(&fold, self.host, self.events.get().cloned());
+        let lost_seq = last_applied.check_lost_seq(&fold, self.host, self.events.get().cloned());
         *self.lost_seq.lock().unwrap_or_else(PoisonError::into_inner) = lost_seq;
         if lost_seq.is_some() {
             return None;
         }
         if let Some(end) = self.grant.get().and_then(|grant| lease_end(grant, &fold)) {
-            overlay.set_lease(end);
+            overlay.set_lease_expiry(end);
         }
         overlay.update(&fold.state);
         let result = work(overlay);
@@ -239,7 +239,8 @@ impl Shared {
         let has_overlay_error = errors.iter().any(|(name, _)| fold.state.tunnel_encryption(name).is_some());
         // A report has room for only some errors, and that of a required network takes the host out of service.
         errors.sort_by_key(|(name, _)| !fold.state.physical_networks.get(name).is_some_and(|network| network.required));
-        let shorten = |(name, why): (String, String)| (name, text::one_line(&why, OverlayStatus::MAX_ERROR_BYTES));
+        let shorten =
+            |(name, reason): (String, String)| (name, text::one_line(&reason, OverlayStatus::MAX_ERROR_BYTES));
         let errors = errors.into_iter().take(OverlayStatus::MAX_ERRORS).map(shorten);
         let reported = || fold.state.host_overlays.get(&self.host).map(|host_overlay| host_overlay.status.clone());
         self.status.send_if_modified(|status| {
@@ -247,13 +248,13 @@ impl Shared {
             let previous_status = status.clone().or_else(reported).unwrap_or_default();
             // An error can precede the adoption of a working tunnel, whose peers must not drop this host.
             let public_key = overlay.public_key().or(previous_status.public_key.filter(|_| has_overlay_error));
-            let no_link = overlay.networks_without_link().clone();
+            let networks_without_link = overlay.networks_without_link().clone();
             let inbound = overlay.inbound_errors().into_iter().take(OverlayStatus::MAX_ERRORS);
             let inbound_errors = inbound.map(shorten).collect();
             let new_status = Some(OverlayStatus {
                 public_key,
                 errors: errors.collect(),
-                no_link,
+                networks_without_link,
                 inbound_errors,
                 ..previous_status
             });
@@ -262,7 +263,7 @@ impl Shared {
         Some(result)
     }
 
-    /// [`Shared::with_overlay`] on the blocking pool.
+    /// [`SharedOverlay::with_overlay`] on the blocking pool.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Overlay) -> T + Send + 'static,

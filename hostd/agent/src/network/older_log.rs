@@ -11,7 +11,7 @@ use consensus::store::event_store::EventStore;
 use statemachine::batch::Head;
 use statemachine::{Fold, HostId, Seq, SiteId, codec};
 
-pub(super) struct LastApplied {
+pub(super) struct LogRollbackDetector {
     /// In the run directory, which is empty after a boot, like the networks.
     path: PathBuf,
     phase: Phase,
@@ -20,37 +20,38 @@ pub(super) struct LastApplied {
 #[derive(Clone, Copy)]
 enum Phase {
     Unchecked,
-    /// The log ended at `found` and lacks `lost`.
-    Older {
-        found: Seq,
-        lost: Seq,
+    /// The log ended at `local_seq` and lacks `lost`.
+    RolledBack {
+        local_seq: Seq,
+        lost_seq: Seq,
     },
     /// With the head that is recorded.
     Current(Option<Head>),
 }
 
-impl LastApplied {
-    pub(super) fn new(run_dir: &Path) -> LastApplied {
-        LastApplied { path: run_dir.join("networks-applied"), phase: Phase::Unchecked }
+impl LogRollbackDetector {
+    pub(super) fn new(run_dir: &Path) -> LogRollbackDetector {
+        LogRollbackDetector { path: run_dir.join("networks-applied"), phase: Phase::Unchecked }
     }
 
     /// Returns the lost seq while `fold` must not be programmed: until all guests on networks that ran at the detection
     /// have stopped. Blocking.
-    pub(super) fn lost(&mut self, fold: &Fold, host: HostId, events: Option<Arc<EventStore>>) -> Option<Seq> {
+    pub(super) fn check_lost_seq(&mut self, fold: &Fold, host: HostId, events: Option<Arc<EventStore>>) -> Option<Seq> {
         let site = fold.state.site.as_ref()?.id;
         if let Phase::Unchecked = self.phase {
             let recorded = fs::read(&self.path).ok().and_then(|bytes| codec::decode::<(SiteId, Head)>(&bytes).ok());
-            self.phase = match recorded.filter(|(recorded, head)| *recorded == site && !contains(fold, events, *head)) {
-                Some((_, head)) => Phase::Older { found: fold.head.seq, lost: head.seq },
-                None => Phase::Current(None),
-            };
+            self.phase =
+                match recorded.filter(|(recorded, head)| *recorded == site && !log_contains(fold, events, *head)) {
+                    Some((_, head)) => Phase::RolledBack { local_seq: fold.head.seq, lost_seq: head.seq },
+                    None => Phase::Current(None),
+                };
         }
-        if let Phase::Older { found: local_seq, lost } = self.phase {
+        if let Phase::RolledBack { local_seq, lost_seq } = self.phase {
             let mut guests = fold.state.permits_on(host).filter(|(_, _, permit)| permit.epoch.0 <= local_seq.0);
             if guests
                 .any(|(_, vm, _)| vm.granted_spec.iter().flat_map(|spec| &spec.nics).any(|nic| nic.is_on_network()))
             {
-                return Some(lost);
+                return Some(lost_seq);
             }
             self.phase = Phase::Current(None);
         }
@@ -67,10 +68,12 @@ impl LastApplied {
 }
 
 /// An older log can have grown beyond the recorded seq since, so the hash decides where the batch is still stored.
-fn contains(fold: &Fold, events: Option<Arc<EventStore>>, head: Head) -> bool {
+fn log_contains(fold: &Fold, events: Option<Arc<EventStore>>, head: Head) -> bool {
     if fold.head.seq <= head.seq {
         return fold.head == head;
     }
     let next_batches = events.and_then(|events| futures::executor::block_on(events.read(head.seq, 1, 1)).ok());
-    next_batches.and_then(|batches| batches.first()?.sealed.previous().ok()).is_none_or(|previous| previous == head)
+    next_batches
+        .and_then(|batches| batches.first()?.encoded.previous_head().ok())
+        .is_none_or(|previous| previous == head)
 }

@@ -16,7 +16,7 @@ use statemachine::network::PathResult;
 use statemachine::{HostId, Seq, codec};
 
 use super::check::{after_catching_up, call_host};
-use super::networks::{Networks, Shared, blocking};
+use super::networks::{Networks, SharedOverlay, blocking};
 use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::peer::kind;
@@ -24,14 +24,14 @@ use crate::text;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) fn task(shared: Arc<Shared>, cluster: Arc<dyn Cluster>) -> Task {
+pub(super) fn task(shared: Arc<SharedOverlay>, cluster: Arc<dyn Cluster>) -> Task {
     Task::new("network-paths", INTERVAL, (shared, cluster, None::<PathMonitor>), |(shared, cluster, monitor)| {
         measure(shared, &**cluster, monitor).boxed()
     })
-    .real_time()
+    .without_time_scale()
 }
 
-async fn measure(shared: &Arc<Shared>, cluster: &dyn Cluster, monitor: &mut Option<PathMonitor>) -> PassResult {
+async fn measure(shared: &Arc<SharedOverlay>, cluster: &dyn Cluster, monitor: &mut Option<PathMonitor>) -> PassResult {
     let (host, fold) = (shared.host, cluster.fold());
     let reported = fold.state.path_failures.get(&host).cloned().unwrap_or_default();
     let is_participant = fold.state.has_networks() && fold.state.host_overlays.contains(&host);
@@ -49,7 +49,7 @@ async fn measure(shared: &Arc<Shared>, cluster: &dyn Cluster, monitor: &mut Opti
         let Some(Ok(probe)) = shared.run(move |overlay| overlay.path_probe(&name, ProbeScope::Monitor)).await else {
             continue;
         };
-        match run(shared, network.clone(), probe).await {
+        match run_probe(shared, network.clone(), probe).await {
             Ok(results) => monitor.record(&network, &results),
             Err(error) => errors.push(error),
         }
@@ -62,7 +62,7 @@ async fn measure(shared: &Arc<Shared>, cluster: &dyn Cluster, monitor: &mut Opti
     errors.first().map_or(Ok(Pass::Done), |error| Err(format!("cannot probe a network: {error}")))
 }
 
-async fn run(shared: &Arc<Shared>, network: String, probe: PathProbe) -> Result<Vec<PathResult>, String> {
+async fn run_probe(shared: &Arc<SharedOverlay>, network: String, probe: PathProbe) -> Result<Vec<PathResult>, String> {
     let mut results = blocking(move || probe.run()).await.map_err(|error| error.to_string())?;
     // The names of other programs' chains are part of the details.
     results.iter_mut().for_each(|it| it.detail = text::one_line(&it.detail, PathResult::MAX_TEXT_BYTES));
@@ -108,7 +108,8 @@ pub struct PathCheckHandler(pub Networks);
 
 impl PeerHandler for PathCheckHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let shared = self.0.0.clone();
+        let Self(Networks(shared)) = self;
+        let shared = shared.clone();
         async move {
             let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let Request { network, seq, hosts, is_measured } =
@@ -119,7 +120,7 @@ impl PeerHandler for PathCheckHandler {
                 false => overlay.prepare_check(&name, hosts).map(|()| None),
             };
             let results = match after_catching_up(&shared, seq, prepare).await {
-                Ok(Some(probe)) => run(&shared, network, probe).await,
+                Ok(Some(probe)) => run_probe(&shared, network, probe).await,
                 other => other.map(|_| Vec::new()),
             };
             Ok(Bytes::from(codec::encode(&results)))

@@ -29,12 +29,12 @@ pub struct Tap {
 impl Tap {
     /// Creates a tap for the NIC with this MAC address, attaches it to `bridge` and brings it up. Blocks for a few
     /// netlink requests.
-    pub fn plug(bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
-        Self::plug_with_queues(bridge, mac, 1).map(|(tap, _)| tap)
+    pub fn attach_to_bridge(bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
+        Self::attach_with_queues(bridge, mac, 1).map(|(tap, _)| tap)
     }
 
-    /// Like [`plug`](Self::plug), with this many queues. Also returns the descriptors of all queues except the first.
-    pub(crate) fn plug_with_queues(
+    /// Like [`attach_to_bridge`](Self::plug), with this many queues. Also returns the descriptors of all queues except the first.
+    pub(crate) fn attach_with_queues(
         bridge: &str,
         mac: MacAddr,
         queues: u16,
@@ -44,7 +44,7 @@ impl Tap {
 }
 
 /// Checks that `bridge` exists and is a bridge. Blocks for one netlink request.
-pub fn find(bridge: &str) -> Result<(), NetworkError> {
+pub fn check_bridge(bridge: &str) -> Result<(), NetworkError> {
     with_netlink(async |handle| find_bridge(&handle, bridge).await.map(drop))
 }
 
@@ -68,14 +68,19 @@ async fn plug_into(
 ) -> Result<(Tap, Vec<OwnedFd>), NetworkError> {
     let (controller, mtu) = find_bridge(handle, bridge).await?;
     let (mut descriptors, name) = overlay::open_tap_queues(NAME_PATTERN, queues).map_err(NetworkError::Tap)?;
-    let link = find_link(handle, &name).await.map_err(|source| failed("find", &name, source))?;
+    let link = find_link(handle, &name).await.map_err(|source| link_error("find", &name, source))?;
     let link_settings = LinkUnspec::new_with_ifindex(link.header.index)
         .mtu(mtu)
         .address(host_side_mac(mac).octets().to_vec())
         .controller(controller)
         .up()
         .build();
-    handle.link().change(link_settings).execute().await.map_err(|source| failed("attach the tap", &name, source))?;
+    handle
+        .link()
+        .change(link_settings)
+        .execute()
+        .await
+        .map_err(|source| link_error("attach the tap", &name, source))?;
     Ok((Tap { descriptor: descriptors.remove(0), name, mtu }, descriptors))
 }
 
@@ -97,7 +102,7 @@ async fn find_bridge(handle: &Handle, bridge: &str) -> Result<(u32, u32), Networ
         Err(rtnetlink::Error::NetlinkError(response)) if response.code == -nix::libc::ENODEV => {
             return Err(NetworkError::NoBridge { bridge: bridge.to_owned() });
         }
-        Err(source) => return Err(failed("find", bridge, source)),
+        Err(source) => return Err(link_error("find", bridge, source)),
     };
     let is_bridge = link.attributes.iter().any(|attribute| match attribute {
         LinkAttribute::LinkInfo(infos) => infos.contains(&LinkInfo::Kind(InfoKind::Bridge)),
@@ -122,7 +127,7 @@ pub(super) async fn find_link(handle: &Handle, name: &str) -> Result<LinkMessage
     links.try_next().await?.ok_or(rtnetlink::Error::RequestFailed)
 }
 
-pub(super) fn failed(operation: &'static str, name: &str, source: rtnetlink::Error) -> NetworkError {
+pub(super) fn link_error(operation: &'static str, name: &str, source: rtnetlink::Error) -> NetworkError {
     NetworkError::Link { what: operation, name: name.to_owned(), source }
 }
 
@@ -170,7 +175,7 @@ pub(crate) mod with_tun {
     #[test]
     fn a_tap_is_a_bridge_port_until_its_last_descriptor_is_closed() {
         in_a_network(|| {
-            let tap = Tap::plug("br0", MAC).expect("plugged");
+            let tap = Tap::attach_to_bridge("br0", MAC).expect("plugged");
             assert_eq!(tap.mtu, 1400);
             let (seen, bridge) = (link(&tap.name).unwrap(), link("br0").unwrap());
             for expected in [
@@ -180,7 +185,7 @@ pub(crate) mod with_tun {
             ] {
                 assert!(seen.attributes.contains(&expected), "{expected:?} in {:?}", seen.attributes);
             }
-            let second = Tap::plug("br0", MAC).expect("a second NIC");
+            let second = Tap::attach_to_bridge("br0", MAC).expect("a second NIC");
             assert_ne!(second.name, tap.name);
             let copy = tap.descriptor.try_clone().unwrap();
             drop(tap.descriptor);
@@ -216,10 +221,10 @@ pub(crate) mod with_tun {
         in_a_network(|| {
             let up = LinkUnspec::new_with_ifindex(link("br0").unwrap().header.index).up().build();
             on_netlink(|handle| async move { handle.link().change(up).execute().await }).unwrap();
-            let peer = Tap::plug("br0", MAC).unwrap();
+            let peer = Tap::attach_to_bridge("br0", MAC).unwrap();
             let (probe, unicast, end) = (0, 1, 2);
             for mac in [0x02, 0xfa, 0xfe].map(|first| MacAddr(first, 1, 2, 3, 4, 5)) {
-                let guest = Tap::plug("br0", mac).unwrap();
+                let guest = Tap::attach_to_bridge("br0", mac).unwrap();
                 let is_forwarding = (0..600).any(|_| {
                     send(&peer, MacAddr::broadcast(), probe);
                     receive(&guest, 100).is_some()
@@ -236,9 +241,9 @@ pub(crate) mod with_tun {
     #[test]
     fn a_missing_bridge_or_another_link_type_is_rejected() {
         in_a_network(|| {
-            let missing = Tap::plug("br7", MAC).unwrap_err();
+            let missing = Tap::attach_to_bridge("br7", MAC).unwrap_err();
             assert!(matches!(missing, NetworkError::NoBridge { .. }), "{missing}");
-            let loopback = Tap::plug("lo", MAC).unwrap_err();
+            let loopback = Tap::attach_to_bridge("lo", MAC).unwrap_err();
             assert!(matches!(loopback, NetworkError::NotABridge { .. }), "{loopback}");
         });
     }

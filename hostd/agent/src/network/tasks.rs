@@ -16,7 +16,7 @@ use statemachine::network::Infrastructure;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::networks::{Shared, blocking};
+use super::networks::{SharedOverlay, blocking};
 use crate::background::{self, NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::lease::record::ConfirmedGrant;
@@ -34,7 +34,7 @@ const PARALLEL_LOOKUPS_MAX: usize = 16;
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) fn all(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedOverlay>,
     cluster: Arc<dyn Cluster>,
     grant: watch::Receiver<Option<ConfirmedGrant>>,
     boot: BootId,
@@ -56,19 +56,20 @@ pub(super) fn all(
                 repair(shared, &**cluster, *round).boxed()
             },
         )
-        .wait_first(),
+        .delay_first_pass(),
         Task::new("floating-addresses", FLOATING_INTERVAL, shared.clone(), |shared| hold_floating(shared).boxed())
             .on_change_of(shared.fold.clone(), |fold| fold.state.floating_attachments.is_empty())
-            .real_time(),
+            .without_time_scale(),
         Task::new(
             "network-probes",
             PROBE_INTERVAL,
             (shared.clone(), None::<Reachability>),
             |(shared, reachability)| probe(shared, reachability).boxed(),
         )
-        .wait_first()
-        .real_time(),
-        Task::new("network-drops", COUNT_INTERVAL, shared.clone(), |shared| count_drops(shared).boxed()).wait_first(),
+        .delay_first_pass()
+        .without_time_scale(),
+        Task::new("network-drops", COUNT_INTERVAL, shared.clone(), |shared| count_drops(shared).boxed())
+            .delay_first_pass(),
         Task::new("network-servers", REPAIR_INTERVAL, (shared.clone(), ResolvedAt::new()), |(shared, resolved_at)| {
             resolve_servers(shared, resolved_at).boxed()
         })
@@ -84,13 +85,13 @@ pub(super) fn all(
         .on_change(shared.fold.clone())
         .backoff(REPORT_RETRY_DELAY, REPAIR_INTERVAL),
         Task::new("host-addresses", ADDRESS_INTERVAL, cluster.clone(), |cluster| report_addresses(&**cluster).boxed())
-            .real_time(),
+            .without_time_scale(),
         super::paths::task(shared.clone(), cluster.clone()),
         super::flows::task(shared.clone(), cluster),
     ]
 }
 
-async fn apply_state(shared: &Arc<Shared>, had_networks: &mut bool) -> PassResult {
+async fn apply_state(shared: &Arc<SharedOverlay>, had_networks: &mut bool) -> PassResult {
     if !shared.has_caught_up() {
         return Ok(Pass::Skipped);
     }
@@ -101,13 +102,13 @@ async fn apply_state(shared: &Arc<Shared>, had_networks: &mut bool) -> PassResul
     Ok(Pass::Done)
 }
 
-async fn repair(shared: &Arc<Shared>, cluster: &dyn Cluster, round: u64) -> PassResult {
+async fn repair(shared: &Arc<SharedOverlay>, cluster: &dyn Cluster, round: u64) -> PassResult {
     let repair = move |overlay: &mut overlay::Overlay| {
         if round.is_multiple_of(REPAIRS_PER_FULL_REPAIR) {
             overlay.request_full_repair();
         }
         overlay.repair();
-        overlay.take_restored()
+        overlay.take_firewall_restored()
     };
     let Some(is_restored) = shared.run(repair).await else { return Ok(Pass::Skipped) };
     if !is_restored {
@@ -119,14 +120,14 @@ async fn repair(shared: &Arc<Shared>, cluster: &dyn Cluster, round: u64) -> Pass
     reported.await.map_err(|error| format!("cannot record a firewall repair: {error}"))?
 }
 
-async fn hold_floating(shared: &Arc<Shared>) -> PassResult {
+async fn hold_floating(shared: &Arc<SharedOverlay>) -> PassResult {
     if shared.fold.borrow().state.floating_attachments.is_empty() {
-        return Ok(Pass::Again(REPAIR_INTERVAL));
+        return Ok(Pass::RunAgainAfter(REPAIR_INTERVAL));
     }
-    Ok(shared.run(|overlay| overlay.hold_floating_addresses()).await.map_or(Pass::Skipped, |_| Pass::Done))
+    Ok(shared.run(|overlay| overlay.renew_floating_claims()).await.map_or(Pass::Skipped, |_| Pass::Done))
 }
 
-async fn probe(shared: &Arc<Shared>, reachability: &mut Option<Reachability>) -> PassResult {
+async fn probe(shared: &Arc<SharedOverlay>, reachability: &mut Option<Reachability>) -> PassResult {
     let Some(round) = shared.run(|overlay| overlay.probe_round()).await else { return Ok(Pass::Skipped) };
     let reported = || shared.status.borrow().as_ref().map(Reachability::from_report).unwrap_or_default();
     let reachability = reachability.get_or_insert_with(reported);
@@ -150,7 +151,7 @@ async fn probe(shared: &Arc<Shared>, reachability: &mut Option<Reachability>) ->
 }
 
 /// Reads the drop counters in the background, because that starts programs, and a scrape must not wait for them.
-async fn count_drops(shared: &Arc<Shared>) -> PassResult {
+async fn count_drops(shared: &Arc<SharedOverlay>) -> PassResult {
     let Some(count) = shared.run(|overlay| overlay.count_drops()).await else { return Ok(Pass::Skipped) };
     let counts = blocking(count).await;
     let counts = counts.map_err(|error| format!("cannot read the drop counters of security groups: {error}"))?;
@@ -162,7 +163,7 @@ async fn count_drops(shared: &Arc<Shared>) -> PassResult {
 type ResolvedAt = BTreeMap<String, Instant>;
 
 /// Resolves the names of the servers that guests may not reach. After a failure, the last known addresses stay denied.
-async fn resolve_servers(shared: &Arc<Shared>, resolved_at: &mut ResolvedAt) -> PassResult {
+async fn resolve_servers(shared: &Arc<SharedOverlay>, resolved_at: &mut ResolvedAt) -> PassResult {
     let all_names = shared.run(|overlay| (overlay.server_names(), overlay.dedicated_server_names())).await;
     let Some((mut names, dedicated)) = all_names else { return Ok(Pass::Skipped) };
     resolved_at.retain(|name, at| names.contains(name) && at.elapsed() < RESOLVE_INTERVAL);
@@ -196,7 +197,7 @@ async fn report_addresses(cluster: &dyn Cluster) -> PassResult {
     let state = &fold.state;
     let is_needed = !state.networks.is_empty() && state.hosts.get(&host).is_some_and(|host| !host.is_witness());
     if !is_needed {
-        return Ok(Pass::Again(REPAIR_INTERVAL));
+        return Ok(Pass::RunAgainAfter(REPAIR_INTERVAL));
     }
     let mut host_ips = blocking(overlay::host_addresses).await.map_err(|error| error.to_string())?;
     // It is denied in any case, and moves between hosts.
@@ -216,7 +217,7 @@ async fn report_addresses(cluster: &dyn Cluster) -> PassResult {
 }
 
 /// Reports the status if it differs from that in the log.
-async fn report(shared: &Shared, cluster: &dyn Cluster, boot: BootId) -> PassResult {
+async fn report(shared: &SharedOverlay, cluster: &dyn Cluster, boot: BootId) -> PassResult {
     let (host, fold, local_status) = (shared.host, cluster.fold(), shared.status.borrow().clone());
     let Some(local_status) = local_status else { return Ok(Pass::Skipped) };
     let (state, reported) = (&fold.state, fold.state.host_overlays.get(&host).map(|local_status| &local_status.status));
@@ -228,5 +229,5 @@ async fn report(shared: &Shared, cluster: &dyn Cluster, boot: BootId) -> PassRes
     background::report(cluster, "the status of the overlay", command).await?;
     // Limits the log entries of a flapping status. A gap between all passes would also delay the first report.
     sleep(REPORT_RETRY_DELAY).await;
-    Ok(Pass::Again(Duration::ZERO))
+    Ok(Pass::RunAgainAfter(Duration::ZERO))
 }

@@ -52,7 +52,9 @@ pub fn start(
     let (misplaced, receiver) = watch::channel(MisplacedVcpus::new());
     let marker = run_dir.join("cpus-managed");
     let pinner = ThreadPinner { cluster, agent, is_managed: marker.exists(), marker, misplaced };
-    driver.spawn(Task::new("cpu-pinning", AFFINITY_INTERVAL, pinner, |pinner| pinner.pass().boxed()).wait_first());
+    driver.spawn(
+        Task::new("cpu-pinning", AFFINITY_INTERVAL, pinner, |pinner| pinner.reconcile().boxed()).delay_first_pass(),
+    );
     receiver
 }
 
@@ -83,7 +85,7 @@ struct ThreadPinner {
 }
 
 impl ThreadPinner {
-    async fn pass(&mut self) -> PassResult {
+    async fn reconcile(&mut self) -> PassResult {
         let (host, fold) = (self.cluster.host(), self.cluster.fold());
         self.is_managed |= fold.state.pinnings_on(host).next().is_some();
         if !self.is_managed {
@@ -117,7 +119,7 @@ fn pin_guests(
         let vcpus =
             vcpus.map(|(pinning, spec)| affinity::vcpu_cpus(topology, &dedicated, pinning, spec.vcpus as usize));
         let vcpus: Vec<CpuSet> = vcpus.iter().flatten().map(affinity::cpu_set).collect();
-        for (vcpu, error) in affinity::apply(pid, &vcpus, &shared_set) {
+        for (vcpu, error) in affinity::apply_affinity(pid, &vcpus, &shared_set) {
             if !previously_misplaced.contains(&(vm, vcpu)) {
                 tracing::warn!(
                     %vm, vcpu,

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use statemachine::state::{HostNode, HostTopology};
 
-use crate::affinity::parse_list;
+use crate::affinity::parse_cpu_list;
 
 /// The topology of this host, limited to the CPUs and the memory that hostd, and so its VMMs, may use. Blocking.
 pub(super) fn of_this_host() -> HostTopology {
     let status = read(Path::new("/proc/self/status"));
-    let allowed_list = |key: &str| value_after(&status, key).map(parse_list);
+    let allowed_list = |key: &str| value_after(&status, key).map(parse_cpu_list);
     let cpus = allowed_list("Cpus_allowed_list:").unwrap_or_default();
     let sysfs_system = Path::new("/sys/devices/system");
     let topology = read_nodes(sysfs_system, &cpus, allowed_list("Mems_allowed_list:").as_ref());
@@ -31,13 +31,15 @@ fn read_nodes(
 ) -> HostTopology {
     let read_node = |id: u16| {
         let directory = sysfs_system.join(format!("node/node{id}"));
-        let cores = cores(sysfs_system, &(&parse_list(&read(&directory.join("cpulist"))) & allowed_cpus));
+        let cores = cores(sysfs_system, &(&parse_cpu_list(&read(&directory.join("cpulist"))) & allowed_cpus));
         match allowed_nodes.is_none_or(|nodes| nodes.contains(&id)) {
             true => node(id, cores, &read(&directory.join("meminfo")), &directory.join("hugepages")),
             false => HostNode { id, cores, ..HostNode::default() },
         }
     };
-    HostTopology { nodes: parse_list(&read(&sysfs_system.join("node/online"))).into_iter().map(read_node).collect() }
+    HostTopology {
+        nodes: parse_cpu_list(&read(&sysfs_system.join("node/online"))).into_iter().map(read_node).collect(),
+    }
 }
 
 fn node(id: u16, cores: Vec<Vec<u16>>, meminfo: &str, hugepage_dir: &Path) -> HostNode {
@@ -54,9 +56,9 @@ fn node(id: u16, cores: Vec<Vec<u16>>, meminfo: &str, hugepage_dir: &Path) -> Ho
 /// Groups the online CPUs among `cpus` by core.
 fn cores(sysfs_system: &Path, cpus: &BTreeSet<u16>) -> Vec<Vec<u16>> {
     let mut cores: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
-    for cpu in cpus & &parse_list(&read(&sysfs_system.join("cpu/online"))) {
+    for cpu in cpus & &parse_cpu_list(&read(&sysfs_system.join("cpu/online"))) {
         // Core IDs repeat across sockets and dies, so the lowest sibling identifies the core.
-        let siblings = parse_list(&read(&sysfs_system.join(format!("cpu/cpu{cpu}/topology/thread_siblings_list"))));
+        let siblings = parse_cpu_list(&read(&sysfs_system.join(format!("cpu/cpu{cpu}/topology/thread_siblings_list"))));
         cores.entry(siblings.first().copied().unwrap_or(cpu)).or_default().push(cpu);
     }
     cores.into_values().collect()
@@ -96,7 +98,7 @@ mod tests {
         write("node/node0/hugepages/hugepages-2048kB/nr_hugepages", "100");
         write("node/node0/hugepages/hugepages-1048576kB/nr_hugepages", "1");
 
-        let topology = read_nodes(sysfs_system.path(), &parse_list("0-1,3-8"), Some(&parse_list("0,9")));
+        let topology = read_nodes(sysfs_system.path(), &parse_cpu_list("0-1,3-8"), Some(&parse_cpu_list("0,9")));
         let bare = |id, cores| HostNode { id, cores, ..HostNode::default() };
         let expected = [
             HostNode { memory_mib: 2872, huge_2m_mib: 200, huge_1g_mib: 1024, ..bare(0, vec![vec![0, 4], vec![1]]) },

@@ -13,7 +13,7 @@ use crate::text;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunDirStatus {
     /// The VM never ran here, or its files were cleaned up.
-    Nothing,
+    Empty,
     /// The VMM is alive. Its identity is confirmed later over the control socket.
     Alive {
         epoch: Epoch,
@@ -21,26 +21,26 @@ pub enum RunDirStatus {
         /// The VMM is receiving this migration, or has received it and that is not recorded yet.
         incoming: Option<MigrationId>,
     },
-    Gone {
+    Exited {
         epoch: Epoch,
         release: ReleaseClass,
-        ended: GuestExit,
+        exit: GuestExit,
     },
     /// A configuration was written, but no guest ever ran with it.
     NeverRan {
         epoch: Epoch,
-        words: String,
+        last_log_line: String,
     },
     /// The state cannot be determined now.
-    Unclear(String),
+    Indeterminate(String),
 }
 
 /// Inspects a VM's run directory, lock, cgroup, exit report and mark.
 pub fn inspect(launcher: &Launcher, vm: VmId) -> RunDirStatus {
-    let run_dir = RunDir::of(&launcher.vms_dir, vm);
+    let run_dir = RunDir::for_vm(&launcher.vms_dir, vm);
     let is_locked = match run_dir.is_locked() {
         Ok(is_locked) => is_locked,
-        Err(error) => return RunDirStatus::Unclear(error.to_string()),
+        Err(error) => return RunDirStatus::Indeterminate(error.to_string()),
     };
     let config = run_dir.config();
     if is_locked {
@@ -50,34 +50,34 @@ pub fn inspect(launcher: &Launcher, vm: VmId) -> RunDirStatus {
                 release: config.release,
                 incoming: run_dir.incoming(),
             },
-            None => {
-                RunDirStatus::Unclear("a process holds the VM's lock, but its configuration cannot be read".to_owned())
-            }
+            None => RunDirStatus::Indeterminate(
+                "a process holds the VM's lock, but its configuration cannot be read".to_owned(),
+            ),
         };
     }
-    match launcher.groups.of(vm).is_empty() {
+    match launcher.cgroups.for_vm(vm).is_empty() {
         Ok(true) => {}
-        Ok(false) => return RunDirStatus::Unclear("the VM's cgroup still contains a process".to_owned()),
-        Err(error) => return RunDirStatus::Unclear(format!("cannot read the VM's cgroup: {error}")),
+        Ok(false) => return RunDirStatus::Indeterminate("the VM's cgroup still contains a process".to_owned()),
+        Err(error) => return RunDirStatus::Indeterminate(format!("cannot read the VM's cgroup: {error}")),
     }
-    let Some(config) = config else { return RunDirStatus::Nothing };
+    let Some(config) = config else { return RunDirStatus::Empty };
     let (epoch, release) = (Epoch(config.epoch), config.release);
-    let report = match ExitReport::read(&run_dir.of_process()) {
+    let report = match ExitReport::read(&run_dir.vmm_dir()) {
         Ok(report) => report.filter(|report| report.epoch == epoch.0),
-        Err(error) => return RunDirStatus::Gone { epoch, release, ended: lost(&error.to_string()) },
+        Err(error) => return RunDirStatus::Exited { epoch, release, exit: lost_exit(&error.to_string()) },
     };
     match report {
-        Some(report) => RunDirStatus::Gone { epoch, release, ended: exit_from_report(&report) },
+        Some(report) => RunDirStatus::Exited { epoch, release, exit: exit_from_report(&report) },
         None if launcher.marks.contains(vm, epoch) => {
             let output = run_dir.last_log_line();
-            RunDirStatus::Gone { epoch, release, ended: lost(&output) }
+            RunDirStatus::Exited { epoch, release, exit: lost_exit(&output) }
         }
-        None => RunDirStatus::NeverRan { epoch, words: run_dir.last_log_line() },
+        None => RunDirStatus::NeverRan { epoch, last_log_line: run_dir.last_log_line() },
     }
 }
 
 /// The exit of a guest whose VMM left no exit report.
-pub fn lost(output: &str) -> GuestExit {
+pub fn lost_exit(output: &str) -> GuestExit {
     let detail = match output.is_empty() {
         true => "the VMM exited without a report".to_owned(),
         false => format!("the VMM exited without a report; last output: {output}"),
@@ -85,7 +85,7 @@ pub fn lost(output: &str) -> GuestExit {
     GuestExit { reason: ExitReason::Lost, detail: text::detail(&detail) }
 }
 
-pub fn start_failed(output: &str) -> GuestExit {
+pub fn start_failed_exit(output: &str) -> GuestExit {
     GuestExit { reason: ExitReason::StartFailed, detail: text::detail(output) }
 }
 

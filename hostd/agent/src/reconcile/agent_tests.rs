@@ -42,11 +42,11 @@ impl Dialer for Unreachable {
     }
 
     fn dial_main_stream(&self, _: Transfer) -> BoxFuture<'static, Result<Box<dyn Stream>, DialError>> {
-        futures::future::ready(Err(DialError::Never("there is no other host".to_owned()))).boxed()
+        futures::future::ready(Err(DialError::Permanent("there is no other host".to_owned()))).boxed()
     }
 
     fn dial_direct(&self, _: Transfer, _: u16, _: ChannelKey) -> BoxFuture<'static, Result<DirectChannel, DialError>> {
-        futures::future::ready(Err(DialError::Never("there is no other host".to_owned()))).boxed()
+        futures::future::ready(Err(DialError::Permanent("there is no other host".to_owned()))).boxed()
     }
 }
 
@@ -71,9 +71,9 @@ impl Host {
         fake_vmm::install(dir.path());
         std::fs::write(dir.path().join("vmlinuz"), "kernel").unwrap();
         let site = Arc::new(Site::with_hosts(1));
-        let cluster = TestCluster::of(&site, site.hosts[0]);
-        cluster.lead(1);
-        let timers = Timers { round_every: Duration::from_millis(20), ..Timers::default() };
+        let cluster = TestCluster::new(&site, site.hosts[0]);
+        cluster.become_leader(1);
+        let timers = Timers { round_interval: Duration::from_millis(20), ..Timers::default() };
         let grants = Grants::spawn(timers, cluster.clone());
         let _ = cluster.lease_manager.set(grants.clone());
         let mut host = Host { dir, site, cluster, grants, hostd: None };
@@ -89,23 +89,25 @@ impl Host {
         let own: Arc<dyn Cluster> = self.cluster.clone();
         let (publish, guests) = guest_channel();
         let (sender, facts) = watch::channel(facts(boot(1)));
-        let (heartbeat, lease) = (Duration::from_millis(100), Duration::from_secs(12));
-        let lease = lease::spawn(LeaseConfig { facts: facts.clone(), heartbeat, lease }, own.clone(), guests);
+        let (heartbeat_interval, lease_duration) = (Duration::from_millis(100), Duration::from_secs(12));
+        let lease_duration =
+            lease::spawn(LeaseConfig { facts: facts.clone(), heartbeat_interval, lease_duration }, own.clone(), guests);
         let config = AgentConfig {
             vms_dir: self.dir.path().join("vm"),
             marks_dir: self.dir.path().join("marks"),
             suspended_dir: self.dir.path().join("asleep"),
             vmm: self.dir.path().join("vmm"),
-            stored: Default::default(),
+            resolver: Default::default(),
             networks: Default::default(),
             allowed_paths: vec![self.dir.path().to_owned()],
             firmware: Default::default(),
-            stop: StopTimers::default(),
+            stop_timers: StopTimers::default(),
         };
         let driver = TaskDriver::default();
-        let agent =
-            super::start(&driver, config, Arc::new(Unreachable), own, facts, lease.grant(), publish).await.unwrap();
-        self.hostd = Some(Hostd { agent: Arc::new(agent), lease, _facts: sender });
+        let agent = super::start(&driver, config, Arc::new(Unreachable), own, facts, lease_duration.grant(), publish)
+            .await
+            .unwrap();
+        self.hostd = Some(Hostd { agent: Arc::new(agent), lease: lease_duration, _facts: sender });
     }
 
     /// Stops hostd and leaves its guests running. Work on its blocking threads continues, much as after a kill.
@@ -128,7 +130,7 @@ impl Host {
         let mut fold = self.site.watch();
         let reached = tokio::time::timeout(TIMEOUT, fold.wait_for(|fold| condition(fold))).await.is_ok();
         let guests = self.hostd.as_ref().map(|hostd| hostd.agent.running());
-        let vms = self.site.now().state.vms;
+        let vms = self.site.current_fold().state.vms;
         assert!(reached, "{what} within {} s; guests: {guests:?}; vms: {vms:?}", TIMEOUT.as_secs());
     }
 
@@ -140,7 +142,7 @@ impl Host {
     async fn until_ended(&self, vm: VmId, epoch: Epoch) -> (ExitReason, String) {
         let ended = |known: &Vm| known.last_exit.as_ref().is_some_and(|exit| exit.epoch == epoch);
         self.until("the guest has ended", |fold| of(fold, vm).is_some_and(ended)).await;
-        let exit = of(&self.site.now(), vm).and_then(|vm| vm.last_exit.clone()).unwrap();
+        let exit = of(&self.site.current_fold(), vm).and_then(|vm| vm.last_exit.clone()).unwrap();
         (exit.reason, exit.detail)
     }
 
@@ -167,12 +169,12 @@ impl Drop for Host {
     /// Kills the guests, which would otherwise outlive the test.
     fn drop(&mut self) {
         self.grants.shutdown();
-        for (vm, _) in self.site.now().state.vms.iter() {
+        for (vm, _) in self.site.current_fold().state.vms.iter() {
             for (_, pid) in self.starts(*vm) {
                 kill(pid);
             }
             // A cgroup can be removed only shortly after its last process has exited.
-            let group = Groups::detect().of(*vm);
+            let group = Cgroups::detect().for_vm(*vm);
             let until = std::time::Instant::now() + Duration::from_secs(5);
             while !group.is_empty().unwrap_or(true) && std::time::Instant::now() < until {
                 std::thread::sleep(Duration::from_millis(10));
@@ -205,7 +207,7 @@ async fn a_permit_starts_a_guest_and_a_shutdown_releases_it() {
     assert_eq!(agent.control_socket(vm), Some(host.run_dir(vm).join("vmm/control.sock")));
     assert_eq!(agent.running().len(), 1);
     assert!(host.run_dir(vm).join("no-ignored-disk-errors").exists(), "quorate-watchdog reads this");
-    host.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
+    host.site.run_as_root(Command::VmStop { vm, mode: StopMode::Shutdown });
     assert_eq!(host.until_ended(vm, epoch).await.0, ExitReason::GuestPoweredOff);
     let mut guests = agent.watch();
     let none_left = tokio::time::timeout(TIMEOUT, guests.wait_for(|guests| guests.is_empty())).await;
@@ -222,7 +224,7 @@ async fn a_new_hostd_adopts_the_guest_and_reports_its_end() {
     let mut host = Host::new().await;
     let (vm, epoch) = host.start("web", ReleaseClass::Operator);
     host.until_up(vm, epoch).await;
-    let seq = host.site.now().head.seq;
+    let seq = host.site.current_fold().head.seq;
     host.stop_hostd().await;
     host.start_hostd().await;
     let mut guests = host.hostd.as_ref().unwrap().agent.watch();
@@ -230,7 +232,7 @@ async fn a_new_hostd_adopts_the_guest_and_reports_its_end() {
     tokio::time::timeout(TIMEOUT, guests.wait_for(alive)).await.expect("it is adopted").unwrap();
     let [(started, pid)] = host.starts(vm)[..] else { panic!("{:?}", host.journal(vm)) };
     assert_eq!((started, guests.borrow()[0].pid), (epoch.0, Some(pid)));
-    assert_eq!(host.site.now().head.seq, seq, "an adoption writes nothing to the log");
+    assert_eq!(host.site.current_fold().head.seq, seq, "an adoption writes nothing to the log");
     kill(pid);
     let (reason, detail) = host.until_ended(vm, epoch).await;
     assert_eq!(reason, ExitReason::Lost, "{detail}");
@@ -250,15 +252,16 @@ async fn a_guest_in_an_unsupported_vmm_keeps_its_permit_and_lease_until_it_is_st
         assert!(Instant::now() < deadline, "the new hostd renews the lease");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let permit = of(&host.site.now(), vm).and_then(|vm| vm.permit);
+    let permit = of(&host.site.current_fold(), vm).and_then(|vm| vm.permit);
     assert_eq!((permit.map(|permit| permit.epoch), host.starts(vm).len()), (Some(epoch), 1));
 
     let socket = host.run_dir(vm).join("vmm/control.sock");
     let unplug = vmm_control::Call::Unplug { id: "data".to_owned(), force: false };
-    let error = hotplug::ControlConnection::at(socket, vm, epoch).unwrap().execute(unplug, &[]).unwrap_err();
+    let error =
+        hotplug::ControlConnection::connect_to_socket(socket, vm, epoch).unwrap().execute(unplug, &[]).unwrap_err();
     assert!(error.to_string().contains("older than release 0.4"), "{error}");
 
-    host.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
+    host.site.run_as_root(Command::VmStop { vm, mode: StopMode::Shutdown });
     assert_eq!(host.until_ended(vm, epoch).await.0, ExitReason::GuestPoweredOff);
 }
 
@@ -289,7 +292,7 @@ async fn a_lease_guest_is_confirmed_by_each_grant_and_by_nothing_without_a_major
     };
     reach(3).await;
     host.cluster.has_majority.store(false, std::sync::atomic::Ordering::SeqCst);
-    let rejected = || host.hostd.as_ref().unwrap().lease.counters().refused.load(std::sync::atomic::Ordering::Relaxed);
+    let rejected = || host.hostd.as_ref().unwrap().lease.counters().rejected.load(std::sync::atomic::Ordering::Relaxed);
     while rejected() < 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -324,7 +327,7 @@ async fn the_files_of_a_deleted_vm_are_removed_even_if_hostd_was_down() {
     for vm in vms {
         let epoch = host.site.start(vm, host.id());
         host.until_up(vm, epoch).await;
-        host.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
+        host.site.run_as_root(Command::VmStop { vm, mode: StopMode::PowerOff });
         host.until_ended(vm, epoch).await;
     }
     let root = host.dir.path().to_owned();
@@ -334,7 +337,7 @@ async fn the_files_of_a_deleted_vm_are_removed_even_if_hostd_was_down() {
         if is_offline {
             host.stop_hostd().await;
         }
-        host.site.root(Command::VmDelete { vm });
+        host.site.run_as_root(Command::VmDelete { vm });
         if is_offline {
             host.start_hostd().await;
         }
@@ -355,9 +358,9 @@ async fn an_empty_marks_directory_is_removed_after_a_reboot() {
         ["interrupted", "finished", "next"].map(|name| host.site.define(name, host.spec(ReleaseClass::Operator)));
     host.stop_hostd().await;
     let dir = host.dir.path().join("marks");
-    let marks = super::marks::EpochMarks::at(&dir);
+    let marks = super::marks::EpochMarks::new(&dir);
     marks.prepare(interrupted).unwrap();
-    marks.burn(finished, Epoch(1)).unwrap();
+    marks.mark_used(finished, Epoch(1)).unwrap();
     host.start_hostd().await;
     let epoch = host.site.start(next, host.id());
     host.until_up(next, epoch).await;
@@ -376,7 +379,7 @@ async fn hostd_may_die_at_any_moment_of_a_start() {
         host.stop_hostd().await;
         host.start_hostd().await;
         host.until_up(vm, epoch).await;
-        host.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
+        host.site.run_as_root(Command::VmStop { vm, mode: StopMode::PowerOff });
         host.until_ended(vm, epoch).await;
     }
     let mut starts: BTreeMap<u64, usize> = BTreeMap::new();
@@ -399,9 +402,9 @@ async fn a_host_shutdown_stops_its_guests_and_keeps_their_desired_state() {
     assert_eq!(left.iter().map(|guest| guest.name.as_str()).collect::<Vec<_>>(), ["web"]);
     assert_eq!(host.until_ended(web, epoch).await.0, ExitReason::GuestPoweredOff);
     host.until("the permit is released", |fold| of(fold, web).is_some_and(|vm| vm.permit.is_none())).await;
-    let state = host.site.now().state;
+    let state = host.site.current_fold().state;
     assert_eq!(state.vms.get(&web).unwrap().desired, Desired::Running);
-    assert!(state.shutdowns.contains(&host.id()));
+    assert!(state.host_shutdowns.contains(&host.id()));
     let until = Instant::now() + TIMEOUT;
     while !drain.begin().await.guests.is_empty() {
         assert!(Instant::now() < until, "the drain reports no guests");
@@ -428,7 +431,7 @@ async fn a_drain_ends_without_a_quorum_to_release_the_permits() {
     until_drained(&Drain::new(host.cluster.clone(), agent.clone(), policy)).await;
     assert!(host.journal(web).contains(&"PowerButton".to_owned()));
     assert!(!agent.running().iter().any(GuestView::is_alive));
-    assert!(of(&host.site.now(), web).unwrap().permit.is_some());
+    assert!(of(&host.site.current_fold(), web).unwrap().permit.is_some());
 }
 
 #[tokio::test]
@@ -441,11 +444,11 @@ async fn a_drained_host_that_is_activated_runs_guests_and_drains_again() {
         host.until_up(web, epoch).await;
         until_drained(&drain).await;
         assert_eq!(host.until_ended(web, epoch).await.0, ExitReason::GuestPoweredOff);
-        host.site.root(Command::HostActivate { host: host.id() });
-        let mut going_down = agent.going_down.subscribe();
+        host.site.run_as_root(Command::HostActivate { host: host.id() });
+        let mut going_down = agent.vms_to_shut_down.subscribe();
         let canceled = tokio::time::timeout(TIMEOUT, going_down.wait_for(|guests| guests.is_empty())).await.is_ok();
         assert!(canceled, "the activation cancels the drain");
-        epoch = Epoch::from(host.site.duty(Command::VmPlace { vm: web }).seq);
+        epoch = Epoch::from(host.site.run_as_leader(Command::VmPlace { vm: web }).seq);
     }
     host.until_up(web, epoch).await;
 }

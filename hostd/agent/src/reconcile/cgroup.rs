@@ -97,7 +97,7 @@ impl ResourceLimits {
 
 /// The component that creates a guest's cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Manager {
+enum CgroupManager {
     /// `systemd-run --scope`.
     Systemd,
     /// hostd, which creates the cgroup directory itself.
@@ -106,42 +106,42 @@ enum Manager {
 
 /// The location of the guests' cgroups on this host.
 #[derive(Debug, Clone)]
-pub struct Groups {
+pub struct Cgroups {
     /// Mount point of cgroup v2.
     root: Option<PathBuf>,
-    manager: Manager,
+    manager: CgroupManager,
 }
 
-impl Groups {
-    pub fn detect() -> Groups {
+impl Cgroups {
+    pub fn detect() -> Cgroups {
         let has_systemd = Path::new("/run/systemd/system").is_dir();
         let root = hostd_node::capabilities::cgroup2_mount(Path::new("/"));
-        Groups { root, manager: if has_systemd { Manager::Systemd } else { Manager::Hostd } }
+        Cgroups { root, manager: if has_systemd { CgroupManager::Systemd } else { CgroupManager::Hostd } }
     }
 
-    pub fn of(&self, vm: VmId) -> Group {
+    pub fn for_vm(&self, vm: VmId) -> Cgroup {
         let unit = format!("quorate-vm-{vm}.scope");
         let dir = self.root.as_ref().map(|root| match self.manager {
-            Manager::Systemd => root.join("quorate.slice").join(&unit),
-            Manager::Hostd => root.join("quorate").join(vm.to_string()),
+            CgroupManager::Systemd => root.join("quorate.slice").join(&unit),
+            CgroupManager::Hostd => root.join("quorate").join(vm.to_string()),
         });
-        Group { dir, manager: self.manager, unit }
+        Cgroup { dir, manager: self.manager, unit }
     }
 }
 
 #[derive(Debug, Clone)]
-pub struct Group {
+pub struct Cgroup {
     dir: Option<PathBuf>,
-    manager: Manager,
+    manager: CgroupManager,
     unit: String,
 }
 
-impl Group {
+impl Cgroup {
     /// The arguments that precede the VMM's command line. `name` appears in the systemd unit's description.
     pub fn launch_prefix(&self, name: &str, limits: ResourceLimits) -> Vec<String> {
         match self.manager {
-            Manager::Hostd => Vec::new(),
-            Manager::Systemd => {
+            CgroupManager::Hostd => Vec::new(),
+            CgroupManager::Systemd => {
                 let unit = format!("--unit={}", self.unit);
                 let base_args = ["systemd-run", "--scope", "--collect", "--quiet", "--slice=quorate.slice"];
                 let mut prefix: Vec<String> = base_args.iter().map(|arg| (*arg).to_owned()).collect();
@@ -162,15 +162,15 @@ impl Group {
     /// Creates the cgroup if hostd manages it, and returns the `cgroup.procs` file that the new process writes itself
     /// into. If a controller is unavailable, logs a warning and the guest runs without that limit.
     pub fn prepare(&self, limits: ResourceLimits) -> io::Result<Option<PathBuf>> {
-        let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) else { return Ok(None) };
+        let (Some(dir), CgroupManager::Hostd) = (&self.dir, self.manager) else { return Ok(None) };
         fs::create_dir_all(dir)?;
-        let limit_results = [
+        let write_results = [
             self.enable_controllers(dir),
             write_cgroup_file(dir, "pids.max", &limits.tasks_max().to_string()),
             write_cgroup_file(dir, "memory.max", &limits.memory_max_bytes().to_string()),
             self.set_cpu_shares(limits.cpu),
         ];
-        for error in limit_results.into_iter().filter_map(Result::err) {
+        for error in write_results.into_iter().filter_map(Result::err) {
             tracing::warn!(group = %dir.display(), "cannot apply a cgroup limit; the guest starts without it: {error}");
         }
         Ok(Some(dir.join("cgroup.procs")))
@@ -179,7 +179,7 @@ impl Group {
     /// Applies the thread and memory limits to a running guest. Blocking.
     pub(super) fn resize(&self, limits: ResourceLimits) -> io::Result<()> {
         let (tasks, memory) = (limits.tasks_max().to_string(), limits.memory_max_bytes().to_string());
-        if self.manager == Manager::Systemd {
+        if self.manager == CgroupManager::Systemd {
             // systemd would revert a direct write at its next reload. Its D-Bus calls have a timeout.
             let properties = [format!("TasksMax={tasks}"), format!("MemoryMax={memory}")];
             let output =
@@ -211,7 +211,7 @@ impl Group {
     }
 
     fn set_cpu_shares(&self, shares: CpuShares) -> io::Result<()> {
-        let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) else { return Ok(()) };
+        let (Some(dir), CgroupManager::Hostd) = (&self.dir, self.manager) else { return Ok(()) };
         write_cgroup_file(dir, "cpu.weight", &shares.weight.to_string())?;
         write_cgroup_file(dir, "cpu.max", &shares.cpu_max())
     }
@@ -241,7 +241,7 @@ impl Group {
 
     /// Removes an empty cgroup that hostd created.
     pub fn remove(&self) {
-        if let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) {
+        if let (Some(dir), CgroupManager::Hostd) = (&self.dir, self.manager) {
             // Errors are ignored: the cgroup may not exist, and one that is not empty cannot be removed.
             let _ = fs::remove_dir(dir);
         }
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     /// A directory with the files that the kernel creates in a cgroup.
-    fn group(files: &[&str]) -> (tempfile::TempDir, Group) {
+    fn group(files: &[&str]) -> (tempfile::TempDir, Cgroup) {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("quorate").join("vm");
         fs::create_dir_all(&dir).unwrap();
@@ -270,7 +270,7 @@ mod tests {
         for file in files {
             fs::write(dir.join(file), "").unwrap();
         }
-        (root, Group { dir: Some(dir), manager: Manager::Hostd, unit: "quorate-vm.scope".to_owned() })
+        (root, Cgroup { dir: Some(dir), manager: CgroupManager::Hostd, unit: "quorate-vm.scope".to_owned() })
     }
 
     fn bounds(weight: u16, cap_percent: Option<u32>) -> ResourceLimits {
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn systemd_gets_the_same_limits() {
-        let group = Group { dir: None, manager: Manager::Systemd, unit: "quorate-vm.scope".to_owned() };
+        let group = Cgroup { dir: None, manager: CgroupManager::Systemd, unit: "quorate-vm.scope".to_owned() };
         let prefix = group.launch_prefix("web1", bounds(7, Some(50)));
         let memory = format!("--property=MemoryMax={}", (4096u64 + 128 + 512) << 20);
         let expected = ["--property=TasksMax=1052", "--property=CPUWeight=7", "--property=CPUQuota=50%", &memory];

@@ -10,17 +10,17 @@ use thiserror::Error;
 use crate::text;
 
 #[derive(Debug, Error)]
-pub(crate) enum ProcessorError {
+pub(crate) enum CpuDetectionError {
     #[error("cannot run `{program} processor`: {source}")]
     Run {
         program: String,
         #[source]
         source: io::Error,
     },
-    #[error("`{program} processor` failed with {status}: {words}")]
-    Failed { program: String, status: String, words: String },
+    #[error("`{program} processor` failed with {status}: {stderr}")]
+    Failed { program: String, status: String, stderr: String },
     #[error("cannot parse the output of `{program} processor`: {source}")]
-    Nonsense {
+    InvalidOutput {
         program: String,
         #[source]
         source: serde_json::Error,
@@ -28,16 +28,20 @@ pub(crate) enum ProcessorError {
 }
 
 /// Runs the VMM, which queries KVM. Blocking.
-pub(crate) fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
+pub(crate) fn detect(vmm: &Path) -> Result<HostProcessor, CpuDetectionError> {
     let program = || vmm.display().to_string();
     let output = Command::new(vmm).arg("processor").stdin(Stdio::null()).output();
-    let output = output.map_err(|source| ProcessorError::Run { program: program(), source })?;
+    let output = output.map_err(|source| CpuDetectionError::Run { program: program(), source })?;
     if !output.status.success() {
         let message = text::detail(&String::from_utf8_lossy(&output.stderr));
-        return Err(ProcessorError::Failed { program: program(), status: output.status.to_string(), words: message });
+        return Err(CpuDetectionError::Failed {
+            program: program(),
+            status: output.status.to_string(),
+            stderr: message,
+        });
     }
     let report = serde_json::from_slice(&output.stdout);
-    Ok(convert_report(report.map_err(|source| ProcessorError::Nonsense { program: program(), source })?))
+    Ok(convert_report(report.map_err(|source| CpuDetectionError::InvalidOutput { program: program(), source })?))
 }
 
 /// Converts a CPU model to the VMM's type. A cluster model that was unresolved when the guest got its permit becomes
@@ -66,15 +70,15 @@ pub(crate) fn to_vmm_model(model: CpuModel) -> vmm_control::CpuModel {
 
 /// Converts the VMM's report to the form that the log stores.
 fn convert_report(report: vmm_control::HostProcessor) -> HostProcessor {
-    let models = CpuModel::ALL.into_iter().filter(|model| model.is_reported());
-    let sanitize = |text: &str| text::one_line(text, HostProcessor::MAX_WORDS);
+    let models = CpuModel::ALL.into_iter().filter(|model| model.is_host_dependent());
+    let sanitize = |text: &str| text::one_line(text, HostProcessor::MAX_TEXT_BYTES);
     HostProcessor {
         vendor: sanitize(&report.vendor),
         model_name: sanitize(&report.model_name),
         models: models.filter(|model| report.models.contains(&to_vmm_model(*model))).collect(),
         fingerprint: sanitize(&report.fingerprint),
         tsc_khz: report.tsc_khz,
-        scales_tsc: report.scales_tsc,
+        scales_tsc: report.has_tsc_scaling,
     }
 }
 
@@ -97,7 +101,7 @@ mod tests {
         let report = r#"{"vendor":"AuthenticAMD","model_name":"A","models":["host","x86-64-v2"],"fingerprint":"ab",
             "tsc_khz":2000000,"scales_tsc":true,"missing":{"x86-64-v3":["avx2"]},"huge_pages":{"mib2":4}}"#;
         let (_dir, path) = vmm(&format!("[ \"$1\" = processor ] && cat <<'END'\n{report}\nEND"));
-        let processor = look(&path).unwrap();
+        let processor = detect(&path).unwrap();
         assert_eq!((processor.models.as_slice(), processor.tsc_khz), ([CpuModel::V2].as_slice(), 2_000_000));
     }
 
@@ -111,9 +115,9 @@ mod tests {
     #[test]
     fn a_failed_query_reports_its_cause() {
         let (_dir, path) = vmm("echo no KVM >&2; exit 3");
-        assert!(look(&path).unwrap_err().to_string().contains("no KVM"));
+        assert!(detect(&path).unwrap_err().to_string().contains("no KVM"));
         let (_dir, path) = vmm("echo nonsense");
-        assert!(matches!(look(&path), Err(ProcessorError::Nonsense { .. })));
-        assert!(matches!(look(Path::new("/nowhere/vmm")), Err(ProcessorError::Run { .. })));
+        assert!(matches!(detect(&path), Err(CpuDetectionError::InvalidOutput { .. })));
+        assert!(matches!(detect(Path::new("/nowhere/vmm")), Err(CpuDetectionError::Run { .. })));
     }
 }

@@ -15,6 +15,8 @@ use rustix::process::umask;
 
 use crate::config::Config;
 
+const PERMISSION_BITS: u32 = 0o7777;
+
 /// All users may traverse the directory; only the owner may list it.
 const TRAVERSE_MODE: u32 = 0o711;
 const OTHERS_TRAVERSE: u32 = 0o011;
@@ -24,7 +26,7 @@ const OWNER_MASK: u32 = 0o700;
 /// Must run before hostd creates any other file. From then on, new files are private to root by default.
 pub fn prepare(config: &Config) -> io::Result<()> {
     umask(Mode::RWXG | Mode::RWXO);
-    create_traversable_dir(&config.marks_dir())?;
+    create_traversable_dir(&config.start_markers_dir())?;
     make_traversable(&config.data_dir)?;
     let vms_dir = config.vms_run_dir();
     create_dirs(&vms_dir)?;
@@ -85,7 +87,7 @@ fn restrict_entries(dir: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             metadata => metadata.map_err(with_context("stat", &path))?,
         };
-        let mode = metadata.permissions().mode() & 0o7777;
+        let mode = metadata.permissions().mode() & PERMISSION_BITS;
         if metadata.is_symlink() || mode & OTHERS_READ_OR_WRITE == 0 {
             continue;
         }
@@ -105,7 +107,7 @@ fn restrict_entries(dir: &Path) -> io::Result<()> {
 
 /// Only logs an error, because hostd must not change directories above its own.
 fn check_parents(dir: &Path) {
-    let is_untraversable = |ancestor: &&Path| mode(ancestor).is_ok_and(|mode| mode & 0o001 == 0);
+    let is_untraversable = |ancestor: &&Path| mode(ancestor).is_ok_and(|mode| mode & libc::S_IXOTH == 0);
     if rustix::process::geteuid().is_root()
         && let Some(blocking_dir) = dir.ancestors().skip(1).find(is_untraversable)
     {
@@ -119,7 +121,7 @@ fn check_parents(dir: &Path) {
 }
 
 fn mode(path: &Path) -> io::Result<u32> {
-    Ok(fs::metadata(path).map_err(with_context("stat", path))?.permissions().mode() & 0o7777)
+    Ok(fs::metadata(path).map_err(with_context("stat", path))?.permissions().mode() & PERMISSION_BITS)
 }
 
 fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
@@ -173,11 +175,11 @@ mod tests {
         /// Creates a guest's directories and writes its files as its user.
         fn guest_writes(&self) {
             let vm = VmId(uuid::Uuid::from_u128(7));
-            let user = GuestUser::of(vm);
-            let run_dir = RunDir::of(&self.config.vms_run_dir(), vm);
+            let user = GuestUser::for_vm(vm);
+            let run_dir = RunDir::for_vm(&self.config.vms_run_dir(), vm);
             run_dir.create().unwrap();
-            run_dir.create_for(user).unwrap();
-            let marks = EpochMarks::at(self.config.marks_dir());
+            run_dir.create_vmm_dir(user).unwrap();
+            let marks = EpochMarks::new(self.config.start_markers_dir());
             marks.prepare_for(vm, user).unwrap();
             for file in [run_dir.control_socket(), marks.path(vm, Epoch(41))] {
                 assert!(self.guest(&["touch", file.to_str().unwrap()]), "cannot create {}", file.display());
@@ -187,7 +189,7 @@ mod tests {
         /// Whether the command succeeds as the guest's user.
         fn guest(&self, command: &[&str]) -> bool {
             let mut process = Command::new(command[0]);
-            if let Some(user) = GuestUser::of(VmId(uuid::Uuid::from_u128(7))) {
+            if let Some(user) = GuestUser::for_vm(VmId(uuid::Uuid::from_u128(7))) {
                 process.uid(user.id()).gid(user.id());
             }
             process.args(&command[1..]).output().unwrap().status.success()
@@ -201,7 +203,7 @@ mod tests {
         prepare(&host.config).unwrap();
         host.guest_writes();
         // A host that left its site has no marks any more.
-        fs::remove_dir_all(host.config.marks_dir()).unwrap();
+        fs::remove_dir_all(host.config.start_markers_dir()).unwrap();
         host.guest_writes();
     }
 

@@ -11,7 +11,7 @@ use super::run_dir::RunDir;
 
 /// The disk's serial in the guest and its id in the VMM. It cannot collide, because device ids in a definition have no
 /// capital letters.
-pub(crate) const DISK: &str = "CIDATA";
+pub(crate) const SEED_DISK_ID: &str = "CIDATA";
 
 #[derive(Debug, Error)]
 pub enum FirstBootError {
@@ -23,7 +23,7 @@ pub enum FirstBootError {
 }
 
 /// The seed disk image.
-pub(crate) fn image(
+pub(crate) fn seed_image(
     vm: VmId,
     spec: &VmSpec,
     first_boot: &FirstBoot,
@@ -33,12 +33,12 @@ pub(crate) fn image(
 }
 
 /// The VMM configuration of the seed disk.
-pub(crate) fn disk(run_dir: &RunDir) -> DiskConfig {
+pub(crate) fn seed_disk(run_dir: &RunDir) -> DiskConfig {
     DiskConfig {
-        id: DISK.to_owned(),
+        id: SEED_DISK_ID.to_owned(),
         path: run_dir.seed_file(),
         read_only: true,
-        serial: DISK.to_owned(),
+        serial: SEED_DISK_ID.to_owned(),
         slot: Some(FirstBoot::SLOT),
         ..DiskConfig::default()
     }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     fn image(vm: VmId, spec: &VmSpec, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
-        super::image(vm, spec, first_boot, &PlainSecrets::default())
+        super::seed_image(vm, spec, first_boot, &PlainSecrets::default())
     }
 
     fn build(vm: u128, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {

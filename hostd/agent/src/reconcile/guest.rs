@@ -17,18 +17,18 @@ use vmm_control::{Call, DeviceState, IncomingState, Notice, PauseReason, RunStat
 
 use super::adopt::{self, RunDirStatus};
 use super::launcher::Launcher;
-use super::lease_watch::LeaseWatch;
+use super::lease_watch::WatchdogCoverage;
 use super::passthrough::PassthroughTasks;
 use super::plan::{GuestExit, VmmCommand};
 use super::run_dir::RunDir;
 use super::vmm_client::{ClientError, VmmClient, raw_stream};
-use crate::guest_agent::agents::{Agents, Entry, MachineStatus};
+use crate::guest_agent::agents::{AgentRegistration, GuestAgentRegistry, MachineStatus};
 use crate::guest_agent::task::{GuestAgentHandle, GuestAgentTask};
 use crate::lease::clock::Boottime;
 use crate::text;
 
 /// Capacity of a guest's order queue.
-pub const ORDER_QUEUE_CAPACITY: usize = 16;
+pub const COMMAND_QUEUE_CAPACITY: usize = 16;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// While a guest is paused for the end of its transfer. After an abort, it resumes only once that end is seen.
 const SWITCHOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -47,40 +47,40 @@ pub struct MonitoredGuest {
 /// An event about a guest, sent to the agent's loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuestEvent {
-    Seen(ObservedStatus),
+    StatusObserved(ObservedStatus),
     /// Facts from the guest agent that changed enough to be logged.
     Facts(Arc<GuestFacts>),
     /// The incoming guest now runs under this permit, whose epoch identifies it from here on.
-    RunsAs(Epoch),
+    EpochAssigned(Epoch),
     /// The outgoing migration failed, with the error.
-    NotCarried(MigrationId, String),
+    MigrationFailed(MigrationId, String),
     /// The result of a suspend: the size of the state file in bytes, or the error.
-    Saved(MigrationId, Result<u64, String>),
+    SaveFinished(MigrationId, Result<u64, String>),
     /// The state file could not be sent to the VMM that resumes the guest.
-    NotFed(String),
+    RestoreFailed(String),
     /// A device id and its error.
-    Device(String, String),
+    DeviceFailed(String, String),
     /// The VMM responded to a hot plug request, with the error if it failed.
-    PlugAnswered(String, Option<String>),
+    PlugFinished(String, Option<String>),
     /// The files of a disk were passed to the VMM, with the error if that failed.
-    FilesHanded(String, Option<String>),
+    DiskFilesPassed(String, Option<String>),
     /// The result of a medium change. An empty `image` means that the drive was to be emptied.
-    MediumAnswered {
+    MediumChangeFinished {
         drive: String,
         image: String,
-        refusal: Option<String>,
+        rejection: Option<String>,
     },
     /// An order did not take effect; it may be planned again.
-    Undone(VmmCommand),
-    Gone {
-        ended: GuestExit,
+    CommandFailed(VmmCommand),
+    Exited {
+        exit: GuestExit,
         /// The VM's marked epochs, read after all of its processes had exited.
-        marked: Vec<Epoch>,
+        used_epochs: Vec<Epoch>,
     },
     /// The process was started without a lease and has one now, which must be extended from here on.
     LeaseArmed,
     /// quorate-watchdog enforces the lease of the guest, so its permit may have the class `lease`.
-    LeaseWatched,
+    WatchdogEnforcing,
 }
 
 /// A guest's status as its VMM reports it.
@@ -94,16 +94,16 @@ pub struct ObservedStatus {
     /// The disk error that has paused the guest.
     pub fault: Option<DiskFault>,
     /// For an incoming guest: whether its whole state has been loaded.
-    pub loaded: Option<bool>,
+    pub incoming_loaded: Option<bool>,
     /// The migration whose transfer has finished or failed. The guest may stay paused until the outcome is known.
-    pub stands_for: Option<MigrationId>,
+    pub paused_for_migration: Option<MigrationId>,
     /// Progress of the outgoing transfer.
     pub progress: Option<MigrationProgress>,
     pub devices: BTreeMap<String, DeviceState>,
     /// Whether the link of each NIC is up.
-    pub links: Arc<BTreeMap<String, bool>>,
+    pub link_up_by_nic: Arc<BTreeMap<String, bool>>,
     /// The disks whose files the VMM needs.
-    pub files_wanted: BTreeSet<String>,
+    pub disks_awaiting_files: BTreeSet<String>,
     /// The medium last inserted into each CD-ROM drive.
     pub media: BTreeMap<String, Option<String>>,
     /// The drives whose medium the guest has ejected.
@@ -113,7 +113,7 @@ pub struct ObservedStatus {
 }
 
 impl ObservedStatus {
-    fn of(status: &Status, pid: Option<i32>) -> ObservedStatus {
+    fn from_vmm_status(status: &Status, pid: Option<i32>) -> ObservedStatus {
         let guest_status = match status.run {
             // Opening its disks may still fail.
             RunState::Running if status.starting => GuestStatus::PoweringUp,
@@ -129,17 +129,17 @@ impl ObservedStatus {
         };
         let Status { quiesced, deadline_ns, overhead_bytes, .. } = *status;
         let fault = status.io_error.as_ref().filter(|_| guest_status == GuestStatus::PausedIo).map(disk_fault);
-        let loaded = status.incoming.map(|incoming| incoming.state == IncomingState::Loaded);
+        let incoming_loaded = status.incoming.map(|incoming| incoming.state == IncomingState::Loaded);
         let finished_save = status.saving.as_ref().filter(|saving| saving.state != SaveState::Saving);
         let paused_for = finished_save.and_then(|saving| saving.migration).map(MigrationId);
-        let progress = status.saving.as_ref().map(progress);
+        let progress = status.saving.as_ref().map(migration_progress);
         // The size counts as a device, so that a resize is confirmed and retried like any other hot plug.
         let size_device =
             status.memory_bytes.map(|bytes| (VmSpec::size_id(status.vcpus.into(), bytes >> 20), DeviceState::Present));
         let devices =
             status.devices.iter().map(|device| (device.id.clone(), device.state)).chain(size_device).collect();
         let links = status.devices.iter().filter_map(|device| Some((device.id.clone(), device.link_up?)));
-        let files_wanted = status.files_wanted.iter().cloned().collect();
+        let disks_awaiting_files = status.disks_needing_files.iter().cloned().collect();
         ObservedStatus {
             status: guest_status,
             quiesced,
@@ -147,12 +147,12 @@ impl ObservedStatus {
             pid,
             overhead_bytes,
             fault,
-            loaded,
-            stands_for: paused_for,
+            incoming_loaded,
+            paused_for_migration: paused_for,
             progress,
             devices,
-            links: Arc::new(links.collect()),
-            files_wanted,
+            link_up_by_nic: Arc::new(links.collect()),
+            disks_awaiting_files,
             media: status.media.clone(),
             ejected: status.ejected.clone(),
             is_paused_by_policy: matches!(
@@ -163,7 +163,7 @@ impl ObservedStatus {
     }
 }
 
-fn progress(saving: &SaveStatus) -> MigrationProgress {
+fn migration_progress(saving: &SaveStatus) -> MigrationProgress {
     MigrationProgress {
         round: u32::try_from(saving.round).unwrap_or(u32::MAX),
         sent_bytes: saving.bytes_sent,
@@ -176,8 +176,8 @@ fn progress(saving: &SaveStatus) -> MigrationProgress {
 
 /// Sanitizes a disk error for the log: bounded length, no control characters.
 fn disk_fault(fault: &vmm_control::DiskFault) -> DiskFault {
-    let description = text::one_line(&fault.what, DiskFault::MAX_WORDS);
-    DiskFault { disk: fault.disk.clone(), what: description, no_space: fault.no_space }
+    let description = text::one_line(&fault.message, DiskFault::MAX_MESSAGE_BYTES);
+    DiskFault { disk: fault.disk.clone(), message: description, no_space: fault.no_space }
 }
 
 pub struct GuestTask {
@@ -188,33 +188,33 @@ pub struct GuestTask {
     incoming: Option<MigrationId>,
     /// Its `config.json` has a different permit or release class from the one that it runs under.
     is_config_stale: bool,
-    lease_watch: LeaseWatch,
+    lease_watch: WatchdogCoverage,
     logged_unsupported_vmm: bool,
     /// Whether the last status had the guest paused for a transfer in progress.
     is_sending: bool,
     logged_transfer: Option<u64>,
     passthrough: PassthroughTasks,
     launcher: Launcher,
-    orders: mpsc::Receiver<VmmCommand>,
+    commands: mpsc::Receiver<VmmCommand>,
     events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
 }
 
 /// The agent's loop has stopped. The guest keeps running.
-struct AgentGone;
+struct ReconcilerStopped;
 
 /// The connection to the guest agent. A separate task serves it, from when the VMM reports the port as open until this
 /// value is dropped.
 struct GuestAgentLink {
     open: watch::Sender<bool>,
     facts: mpsc::Receiver<GuestFacts>,
-    orders: GuestAgentHandle,
+    handle: GuestAgentHandle,
     machine: watch::Sender<MachineStatus>,
     was_paused: bool,
-    _entry: Entry,
+    _registration: AgentRegistration,
 }
 
 impl GuestAgentLink {
-    fn open(vm: VmId, epoch: Epoch, socket: PathBuf, agents: &Agents) -> GuestAgentLink {
+    fn open(vm: VmId, epoch: Epoch, socket: PathBuf, agents: &GuestAgentRegistry) -> GuestAgentLink {
         let (open_tx, open_rx) = watch::channel(false);
         let connect = move || {
             let socket = socket.clone();
@@ -224,24 +224,24 @@ impl GuestAgentLink {
         // Not supervised: this task parses guest input, and a guest must not be able to end hostd.
         tokio::spawn(agent_task.run());
         let machine = watch::Sender::new(MachineStatus::default());
-        let entry = agents.enter(vm, epoch, channels.orders.clone(), channels.view, machine.subscribe());
+        let entry = agents.register(vm, epoch, channels.handle.clone(), channels.view, machine.subscribe());
         GuestAgentLink {
             open: open_tx,
             facts: channels.facts,
-            orders: channels.orders,
+            handle: channels.handle,
             machine,
             was_paused: false,
-            _entry: entry,
+            _registration: entry,
         }
     }
 
     fn update(&mut self, status: &Status) {
         let was_open = *self.open.borrow();
         self.machine.send_modify(|machine| {
-            let has_opened = machine.resets == status.resets && (was_open || machine.has_agent_closed);
+            let has_opened = machine.reset_count == status.resets && (was_open || machine.has_agent_closed);
             *machine = MachineStatus {
                 is_running: status.run == RunState::Running && !status.starting,
-                resets: status.resets,
+                reset_count: status.resets,
                 has_agent_closed: has_opened && !status.agent_open,
             };
         });
@@ -249,9 +249,9 @@ impl GuestAgentLink {
         let is_paused = matches!(status.run, RunState::Paused { .. });
         if self.was_paused && !is_paused && status.agent_open {
             // The guest's clock stopped during the pause.
-            let orders = self.orders.clone();
+            let handle = self.handle.clone();
             tokio::spawn(async move {
-                if let Err(error) = orders.set_time().await {
+                if let Err(error) = handle.set_time().await {
                     tracing::debug!("cannot set the guest's clock after a pause: {error}");
                 }
             });
@@ -274,7 +274,7 @@ impl GuestTask {
     pub fn new(
         identity: MonitoredGuest,
         launcher: Launcher,
-        orders: mpsc::Receiver<VmmCommand>,
+        commands: mpsc::Receiver<VmmCommand>,
         events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
     ) -> GuestTask {
         let MonitoredGuest { vm, epoch, release, incoming } = identity;
@@ -284,13 +284,13 @@ impl GuestTask {
             release,
             incoming,
             is_config_stale: incoming.is_some(),
-            lease_watch: LeaseWatch::default(),
+            lease_watch: WatchdogCoverage::default(),
             logged_unsupported_vmm: false,
             is_sending: false,
             logged_transfer: None,
             passthrough: PassthroughTasks::default(),
             launcher,
-            orders,
+            commands,
             events,
         }
     }
@@ -299,27 +299,27 @@ impl GuestTask {
         let _ = self.monitor().await;
     }
 
-    async fn monitor(&mut self) -> Result<(), AgentGone> {
-        let socket = RunDir::of(&self.launcher.vms_dir, self.vm).control_socket();
+    async fn monitor(&mut self) -> Result<(), ReconcilerStopped> {
+        let socket = RunDir::for_vm(&self.launcher.vms_dir, self.vm).control_socket();
         let mut process: Option<OwnedFd> = None;
         let mut agent_link = GuestAgentLink::open(self.vm, self.epoch, socket.clone(), &self.launcher.agents);
         loop {
             if let Ok(mut client) = VmmClient::connect(&socket).await {
                 process =
                     client.pid().and_then(Pid::from_raw).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
-                let ended = self.serve_connection(&mut client, process.as_ref(), &mut agent_link).await?;
+                let exit = self.serve_connection(&mut client, process.as_ref(), &mut agent_link).await?;
                 agent_link.disconnect();
-                match ended {
+                match exit {
                     // The VMM rejects calls while it is starting.
-                    ClientError::Closed | ClientError::Refused(_) => {}
+                    ClientError::Closed | ClientError::Rejected(_) => {}
                     error => {
                         tracing::warn!(vm = %self.vm, epoch = %self.epoch, "lost the connection to the VMM's control socket: {error}")
                     }
                 }
             }
             let is_exited = process.as_ref().is_none_or(has_exited);
-            if is_exited && let Some((ended, marked_epochs)) = self.check_exit().await {
-                self.send_event(GuestEvent::Gone { ended, marked: marked_epochs }).await?;
+            if is_exited && let Some((exit, marked_epochs)) = self.check_exit().await {
+                self.send_event(GuestEvent::Exited { exit, used_epochs: marked_epochs }).await?;
                 return Ok(());
             }
             self.wait_unconnected(process.as_ref()).await?;
@@ -332,7 +332,7 @@ impl GuestTask {
         client: &mut VmmClient,
         process: Option<&OwnedFd>,
         agent_link: &mut GuestAgentLink,
-    ) -> Result<ClientError, AgentGone> {
+    ) -> Result<ClientError, ReconcilerStopped> {
         if let Err(error) = self.verify_identity(client).await? {
             return Ok(error);
         }
@@ -340,12 +340,12 @@ impl GuestTask {
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let result = tokio::select! {
-                order = self.orders.recv() => match order {
+                order = self.commands.recv() => match order {
                     Some(order) => self.execute(client, order, process, agent_link).await?,
-                    None => return Err(AgentGone),
+                    None => return Err(ReconcilerStopped),
                 },
                 // Query the status after each notice, because it has the same information in full.
-                notice = client.notice() => match notice {
+                notice = client.next_notice() => match notice {
                     Ok(notice) => {
                         self.forward_notice(notice).await?;
                         self.poll_status(client, agent_link).await?
@@ -362,19 +362,19 @@ impl GuestTask {
                 }
             };
             match result {
-                Err(error) if !error.is_refusal() => return Ok(error),
+                Err(error) if !error.is_rejection() => return Ok(error),
                 _ => {}
             }
         }
     }
 
     /// Forwards the notices whose information is not in the status.
-    async fn forward_notice(&self, notice: Notice) -> Result<(), AgentGone> {
+    async fn forward_notice(&self, notice: Notice) -> Result<(), ReconcilerStopped> {
         match notice {
-            Notice::PlugFailed { id, message } => self.send_event(GuestEvent::Device(id, message)).await,
-            Notice::Kept { id } => {
+            Notice::PlugFailed { id, message } => self.send_event(GuestEvent::DeviceFailed(id, message)).await,
+            Notice::UnplugRejected { id } => {
                 let reason = "the guest does not release the device".to_owned();
-                self.send_event(GuestEvent::Device(id, reason)).await
+                self.send_event(GuestEvent::DeviceFailed(id, reason)).await
             }
             _ => Ok(()),
         }
@@ -382,7 +382,7 @@ impl GuestTask {
 
     /// Checks that this is the VMM that was started for this guest. One that received the guest may be running it under
     /// a new epoch by now.
-    async fn verify_identity(&mut self, client: &mut VmmClient) -> Result<Result<(), ClientError>, AgentGone> {
+    async fn verify_identity(&mut self, client: &mut VmmClient) -> Result<Result<(), ClientError>, ReconcilerStopped> {
         let hello = match client.hello().await {
             Ok(hello) => hello,
             Err(error) => return Ok(Err(error)),
@@ -390,7 +390,7 @@ impl GuestTask {
         let is_same_epoch = hello.epoch == self.epoch.0;
         if hello.vm != self.vm.0 || !is_same_epoch && self.incoming.is_none() {
             let identity = format!("it runs VM {} epoch {}", hello.vm, hello.epoch);
-            return Ok(Err(ClientError::Nonsense(identity)));
+            return Ok(Err(ClientError::InvalidResponse(identity)));
         }
         // Monitoring continues: the guest runs whatever its VMM's version, so it must keep its permit.
         if let Err(error) = hello.check_protocol()
@@ -400,7 +400,7 @@ impl GuestTask {
         }
         if !is_same_epoch {
             let running_epoch = Epoch(hello.epoch);
-            self.send_event(GuestEvent::RunsAs(running_epoch)).await?;
+            self.send_event(GuestEvent::EpochAssigned(running_epoch)).await?;
             self.epoch = running_epoch;
             self.incoming = None;
         }
@@ -411,7 +411,7 @@ impl GuestTask {
         &mut self,
         client: &mut VmmClient,
         agent_link: &mut GuestAgentLink,
-    ) -> Result<Result<(), ClientError>, AgentGone> {
+    ) -> Result<Result<(), ClientError>, ReconcilerStopped> {
         match client.status().await {
             Ok(status) => {
                 if self.incoming.is_some()
@@ -427,16 +427,18 @@ impl GuestTask {
                     self.send_event(GuestEvent::LeaseArmed).await?;
                 }
                 self.log_transfer(&status);
-                self.settle(&status).await;
+                self.update_stored_config(&status).await;
                 let recorded_deadline = status.deadline_ns.filter(|_| !self.is_config_stale).map(Boottime::from_ns);
-                if recorded_deadline.is_some_and(|deadline| self.lease_watch.becomes_watched(deadline, Boottime::now()))
+                if recorded_deadline
+                    .is_some_and(|deadline| self.lease_watch.becomes_enforced(deadline, Boottime::now()))
                 {
-                    self.send_event(GuestEvent::LeaseWatched).await?;
+                    self.send_event(GuestEvent::WatchdogEnforcing).await?;
                 }
                 agent_link.update(&status);
-                let run_dir = RunDir::of(&self.launcher.vms_dir, self.vm);
+                let run_dir = RunDir::for_vm(&self.launcher.vms_dir, self.vm);
                 self.passthrough.update(&self.launcher.cluster, &run_dir, self.vm, self.epoch);
-                self.send_event(GuestEvent::Seen(ObservedStatus::of(&status, client.pid()))).await?;
+                self.send_event(GuestEvent::StatusObserved(ObservedStatus::from_vmm_status(&status, client.pid())))
+                    .await?;
                 Ok(Ok(()))
             }
             Err(error) => Ok(Err(error)),
@@ -471,7 +473,7 @@ impl GuestTask {
         order: VmmCommand,
         process: Option<&OwnedFd>,
         agent_link: &mut GuestAgentLink,
-    ) -> Result<Result<(), ClientError>, AgentGone> {
+    ) -> Result<Result<(), ClientError>, ReconcilerStopped> {
         // The commit of a migration can come before the next poll, and its figures end with the VMM.
         if order == VmmCommand::PowerOff
             && self.is_sending
@@ -480,46 +482,46 @@ impl GuestTask {
             self.log_transfer(&status);
         }
         let call = match order {
-            VmmCommand::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
+            VmmCommand::RenewLease { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
             VmmCommand::ArmLease { deadline } => Call::ArmLease { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
             VmmCommand::PowerButton => Call::PowerButton,
             VmmCommand::PowerOff => Call::PowerOff,
             VmmCommand::Reset { id } => Call::Reset { id: id.0 },
             VmmCommand::Pause => Call::Pause,
             VmmCommand::Resume { .. } => Call::Resume,
-            VmmCommand::GoOn { migration } => Call::GoOn { migration: migration.0 },
+            VmmCommand::ResumeAfterAbort { migration } => Call::ResumeAfterAbort { migration: migration.0 },
             VmmCommand::Run { epoch, deadline } => Call::Run {
                 epoch: epoch.0,
                 deadline_ns: (self.release == ReleaseClass::Lease).then(|| deadline.as_ns()),
                 started_marker: self.launcher.marks.path(self.vm, epoch),
             },
-            VmmCommand::Memory { mib } => Call::BalloonSet { bytes: mib << 20 },
+            VmmCommand::SetBalloon { mib } => Call::BalloonSet { bytes: mib << 20 },
             VmmCommand::Kill => {
                 self.kill(process);
                 return Ok(Ok(()));
             }
         };
-        let result = client.order(call).await;
+        let result = client.execute(call).await;
         match &result {
             Ok(()) => tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "order executed"),
             // The VMM is exiting, and the exit is logged with its reason.
             Err(ClientError::Closed) => {
                 tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "the VMM closed the connection");
-                self.send_event(GuestEvent::Undone(order)).await?;
+                self.send_event(GuestEvent::CommandFailed(order)).await?;
             }
             Err(error) => {
                 tracing::warn!(vm = %self.vm, epoch = %self.epoch, ?order, "order failed: {error}");
-                self.send_event(GuestEvent::Undone(order)).await?;
+                self.send_event(GuestEvent::CommandFailed(order)).await?;
             }
         }
         if result.is_ok()
             && matches!(
                 order,
-                VmmCommand::Confirm { .. }
+                VmmCommand::RenewLease { .. }
                     | VmmCommand::ArmLease { .. }
                     | VmmCommand::Pause
                     | VmmCommand::Resume { .. }
-                    | VmmCommand::GoOn { .. }
+                    | VmmCommand::ResumeAfterAbort { .. }
             )
         {
             // These orders may change the run state.
@@ -530,13 +532,14 @@ impl GuestTask {
 
     /// Rewrites the configuration of a guest that migrated here, was resumed or got a lease, with its current permit
     /// and class.
-    async fn settle(&mut self, status: &Status) {
+    async fn update_stored_config(&mut self, status: &Status) {
         if !self.is_config_stale || self.incoming.is_some() {
             return;
         }
         let (launcher, vm, epoch) = (self.launcher.clone(), self.vm, self.epoch);
         let deadline = status.deadline_ns.map(Boottime::from_ns);
-        let update_result = tokio::task::spawn_blocking(move || launcher.settle(vm, epoch, deadline)).await;
+        let update_result =
+            tokio::task::spawn_blocking(move || launcher.update_stored_config(vm, epoch, deadline)).await;
         match update_result {
             Ok(Ok(())) => self.is_config_stale = false,
             Ok(Err(error)) => {
@@ -551,7 +554,7 @@ impl GuestTask {
     /// Kills the VMM. Its exit is then detected as usual.
     fn kill(&self, process: Option<&OwnedFd>) {
         tracing::warn!(vm = %self.vm, epoch = %self.epoch, "the VMM did not exit; killing its processes");
-        match self.launcher.groups.of(self.vm).kill() {
+        match self.launcher.cgroups.for_vm(self.vm).kill() {
             Ok(true) => return,
             Ok(false) => {}
             Err(error) => tracing::warn!(vm = %self.vm, "cannot kill the VM's cgroup: {error}"),
@@ -565,7 +568,7 @@ impl GuestTask {
     /// If the guest has exited, returns its exit and the VM's marked epochs.
     async fn check_exit(&self) -> Option<(GuestExit, Vec<Epoch>)> {
         let (launcher, vm) = (self.launcher.clone(), self.vm);
-        let inspect = move || (adopt::inspect(&launcher, vm), launcher.marks.of(vm));
+        let inspect = move || (adopt::inspect(&launcher, vm), launcher.marks.used_epochs(vm));
         let (run_dir_status, marked_epochs) = tokio::task::spawn_blocking(inspect).await.ok()?;
         let guest_exit = self.exit_from_status(run_dir_status)?;
         match marked_epochs {
@@ -580,34 +583,36 @@ impl GuestTask {
     fn exit_from_status(&self, run_dir_status: RunDirStatus) -> Option<GuestExit> {
         match run_dir_status {
             RunDirStatus::Alive { .. } => None,
-            RunDirStatus::Unclear(why) => {
+            RunDirStatus::Indeterminate(why) => {
                 tracing::debug!(vm = %self.vm, epoch = %self.epoch, "cannot determine the guest's exit yet: {why}");
                 None
             }
-            RunDirStatus::Gone { epoch, ended: guest_exit, .. } if epoch == self.epoch => Some(guest_exit),
-            RunDirStatus::NeverRan { epoch, words: reason } if epoch == self.epoch => {
+            RunDirStatus::Exited { epoch, exit: guest_exit, .. } if epoch == self.epoch => Some(guest_exit),
+            RunDirStatus::NeverRan { epoch, last_log_line: reason } if epoch == self.epoch => {
                 let reason = if reason.is_empty() { "the VMM exited before it ran the guest" } else { &reason };
-                Some(adopt::start_failed(reason))
+                Some(adopt::start_failed_exit(reason))
             }
-            RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => Some(adopt::lost("")),
+            RunDirStatus::Exited { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Empty => {
+                Some(adopt::lost_exit(""))
+            }
         }
     }
 
-    async fn wait_unconnected(&mut self, process: Option<&OwnedFd>) -> Result<(), AgentGone> {
+    async fn wait_unconnected(&mut self, process: Option<&OwnedFd>) -> Result<(), ReconcilerStopped> {
         let until = Instant::now() + RECONNECT_DELAY;
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(until) => return Ok(()),
-                order = self.orders.recv() => match order {
+                order = self.commands.recv() => match order {
                     Some(VmmCommand::Kill) => self.kill(process),
-                    Some(order) => self.send_event(GuestEvent::Undone(order)).await?,
-                    None => return Err(AgentGone),
+                    Some(order) => self.send_event(GuestEvent::CommandFailed(order)).await?,
+                    None => return Err(ReconcilerStopped),
                 },
             }
         }
     }
 
-    async fn send_event(&self, event: GuestEvent) -> Result<(), AgentGone> {
-        self.events.send((self.vm, self.epoch, event)).await.map_err(|_| AgentGone)
+    async fn send_event(&self, event: GuestEvent) -> Result<(), ReconcilerStopped> {
+        self.events.send((self.vm, self.epoch, event)).await.map_err(|_| ReconcilerStopped)
     }
 }

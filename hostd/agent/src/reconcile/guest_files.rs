@@ -24,21 +24,21 @@ use crate::lease::clock::Boottime;
 
 /// The VMM's disk id for the UEFI variables. It cannot collide, because device ids in a definition have no capital
 /// letters.
-pub const VARIABLES: &str = "EFIVARS";
+pub const VARIABLES_DISK_ID: &str = "EFIVARS";
 
 #[derive(Debug, Error)]
 pub enum GuestFilesError {
-    #[error("{}", cannot_open(.what, .path, .source))]
+    #[error("{}", open_failed_message(.description, .path, .source))]
     Missing {
-        what: String,
+        description: String,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("{}", not_allowed(.what, .path, .target, .allowed))]
-    NotAllowed { what: String, path: PathBuf, target: PathBuf, allowed: String },
-    #[error("{what} {path} is neither a regular file nor a block device")]
-    WrongKind { what: String, path: PathBuf },
+    #[error("{}", not_allowed_message(.description, .path, .target, .allowed))]
+    NotAllowed { description: String, path: PathBuf, target: PathBuf, allowed: String },
+    #[error("{description} {path} is neither a regular file nor a block device")]
+    WrongKind { description: String, path: PathBuf },
     #[error("this host has no {path}, which the guest needs; install the package {package}")]
     NoFirmware { path: &'static str, package: &'static str },
     #[error(
@@ -46,8 +46,8 @@ pub enum GuestFilesError {
          variables, which may lack the boot entries, run: touch {path}"
     )]
     NoVariables { path: PathBuf },
-    #[error("{}", reasons::disk_open_failed(.disk, .why))]
-    Stored { disk: String, why: String },
+    #[error("{}", reasons::disk_open_failed(.disk, .cause))]
+    DomainDisk { disk: String, cause: String },
     #[error("invalid VM definition: {0}")]
     Definition(#[from] vmm_control::ConfigError),
 }
@@ -62,13 +62,13 @@ impl GuestFilesError {
     }
 }
 
-fn cannot_open(description: &str, path: &Path, error: &io::Error) -> String {
+fn open_failed_message(description: &str, path: &Path, error: &io::Error) -> String {
     let file = format!("{description} {}", path.display());
     reasons::file_open_failed(&file, &error)
 }
 
 /// The list comes last, because the log truncates long details.
-fn not_allowed(description: &str, path: &Path, target: &Path, allowed: &str) -> String {
+fn not_allowed_message(description: &str, path: &Path, target: &Path, allowed: &str) -> String {
     let file = format!("{description} {}", path.display());
     let cause = match path == target {
         true => reasons::path_not_allowed(&file),
@@ -89,7 +89,7 @@ fn path_list(paths: &[PathBuf]) -> String {
 
 /// The parameters of one launch.
 #[derive(Debug, Clone)]
-pub struct GuestIdentity {
+pub struct LaunchParams {
     pub vm: VmId,
     pub name: String,
     pub epoch: Epoch,
@@ -100,7 +100,7 @@ pub struct GuestIdentity {
     pub incoming: Option<MigrationId>,
     /// The guest is restarted, resumed or migrated, so a missing ISO image must not block it. That drive starts empty,
     /// and [`media`](super::plan) reports the cause.
-    pub goes_on: bool,
+    pub is_continuation: bool,
     /// The guest has run before and may have UEFI variables.
     pub has_run: bool,
 }
@@ -109,12 +109,12 @@ pub struct GuestIdentity {
 #[derive(Debug, Clone)]
 pub struct GuestPaths {
     pub run_dir: PathBuf,
-    pub mark: PathBuf,
+    pub started_marker: PathBuf,
 }
 
 /// Builds and validates the configuration. Accesses the files in the definition, so it may block on their storage.
 pub fn vmm_config(
-    identity: &GuestIdentity,
+    identity: &LaunchParams,
     spec: &VmSpec,
     allowed: &[PathBuf],
     overrides: &FirmwareOverrides,
@@ -144,25 +144,25 @@ pub fn vmm_config(
         machine: spec.machine,
         // The saved state of an incoming guest carries what was hot-plugged.
         vcpus: resize::vcpu_count(spec.start_vcpus()),
-        memory_bytes: resize::bytes(spec.start_memory_mib()),
+        memory_bytes: resize::mib_to_bytes(spec.start_memory_mib()),
         max_memory_bytes: resize::max_memory_bytes(spec),
         kernel: match spec.machine.has_firmware() {
             true => PathBuf::new(),
             false => resolve("kernel", &spec.kernel, false)?,
         },
-        firmware: firmware(spec, allowed, overrides, identity)?,
+        firmware: firmware_config(spec, allowed, overrides, identity)?,
         initrd: spec.initrd.as_ref().map(|initrd| resolve("initrd", initrd, false)).transpose()?,
         cmdline: match spec.machine.has_firmware() {
             true => String::new(),
             false => format!("{} quorate.epoch={}", spec.cmdline, identity.epoch).trim_start().to_owned(),
         },
         disks,
-        cdroms: cdroms(identity, spec, allowed)?,
+        cdroms: cdrom_configs(identity, spec, allowed)?,
         nics: spec.nics.iter().map(|nic| nic_config(nic, identity.vm)).collect(),
         boot_order: spec.boot_order.clone(),
         identity: smbios_identity(&spec.smbios, identity.vm),
         release: identity.release,
-        started_marker: paths.mark,
+        started_marker: paths.started_marker,
         run_dir: paths.run_dir,
         lease: (identity.release == ReleaseClass::Lease && identity.incoming.is_none())
             .then(|| LeaseConfig { deadline_boottime_ns: identity.deadline.as_ns() }),
@@ -187,21 +187,25 @@ pub fn vmm_config(
         tablet: spec.machine.has_firmware(),
         virtio_transitional: spec.virtio_transitional,
     };
-    check(&config, identity.incoming)?;
+    validate_config(&config, identity.incoming)?;
     Ok(config)
 }
 
 fn smbios_identity(smbios: &Smbios, vm: VmId) -> Identity {
     let Smbios { uuid: _, serial: _, manufacturer, product, version, sku, family } = smbios.clone();
     let system = SystemStrings { manufacturer, product, version, sku, family };
-    Identity { uuid: smbios.uuid_of(vm), serial: smbios.serial_of(vm), system }
+    Identity { uuid: smbios.effective_uuid(vm), serial: smbios.effective_serial(vm), system }
 }
 
-fn cdroms(identity: &GuestIdentity, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Vec<CdromConfig>, GuestFilesError> {
+fn cdrom_configs(
+    identity: &LaunchParams,
+    spec: &VmSpec,
+    allowed: &[PathBuf],
+) -> Result<Vec<CdromConfig>, GuestFilesError> {
     let mut cdroms = Vec::with_capacity(spec.cdroms.len());
-    for (id, image) in spec.drives() {
-        let medium = match (!image.is_empty()).then(|| medium(image, allowed)).transpose() {
-            Err(error) if identity.goes_on => {
+    for (id, image) in spec.cdrom_drives() {
+        let medium = match (!image.is_empty()).then(|| medium_config(image, allowed)).transpose() {
+            Err(error) if identity.is_continuation => {
                 tracing::warn!(vm = identity.name, drive = id, "the guest runs without its CD-ROM medium: {error}");
                 None
             }
@@ -213,23 +217,23 @@ fn cdroms(identity: &GuestIdentity, spec: &VmSpec, allowed: &[PathBuf]) -> Resul
 }
 
 /// Resolves the path of an ISO image in a definition.
-pub fn medium(image: &str, allowed: &[PathBuf]) -> Result<MediumConfig, GuestFilesError> {
+pub fn medium_config(image: &str, allowed: &[PathBuf]) -> Result<MediumConfig, GuestFilesError> {
     let path = resolve("the ISO image", Path::new(image), allowed, true)?;
     Ok(MediumConfig { name: image.to_owned(), path })
 }
 
 /// Finds this host's firmware. An incoming guest needs it too, for its next reset.
-fn firmware(
+fn firmware_config(
     spec: &VmSpec,
     allowed: &[PathBuf],
     overrides: &FirmwareOverrides,
-    identity: &GuestIdentity,
+    identity: &LaunchParams,
 ) -> Result<Option<FirmwareConfig>, GuestFilesError> {
     if !spec.machine.has_firmware() {
         return Ok(None);
     }
-    let mut lookup = FirmwareLookup::of_host(overrides);
-    let config = match spec.machine.has_variables() {
+    let mut lookup = FirmwareLookup::for_host(overrides);
+    let config = match spec.machine.has_uefi_variables() {
         true => uefi_config(&mut lookup, spec, allowed, identity),
         false => bios_config(&mut lookup, spec, &identity.name),
     };
@@ -243,7 +247,7 @@ fn find_firmware(lookup: &mut FirmwareLookup, kind: FirmwareKind) -> Result<Firm
     lookup.find(kind).map_err(|LookupError { rejected, fix, .. }| match rejected {
         None => GuestFilesError::NoFirmware { path: kind.description(), package: kind.package_name() },
         Some(file) => GuestFilesError::Missing {
-            what: format!("the {}", kind.description()),
+            description: format!("the {}", kind.description()),
             path: file.path,
             source: io::Error::other(format!("{}; {fix}", file.cause)),
         },
@@ -264,8 +268,8 @@ fn bios_config(lookup: &mut FirmwareLookup, spec: &VmSpec, vm: &str) -> Result<F
     let vga_bios = option_rom(FirmwareKind::VgaBios, true);
     let boots_from_nic = spec.nics.iter().any(|nic| spec.boot_order.contains(&nic.id));
     let network_boot = option_rom(FirmwareKind::NetworkBoot, boots_from_nic);
-    let (variables, first_variables, tpm, secure_boot) = (None, None, None, false);
-    Ok(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
+    let (variables, variables_template, tpm, secure_boot) = (None, None, None, false);
+    Ok(FirmwareConfig { code, vga_bios, network_boot, variables, variables_template, tpm, secure_boot })
 }
 
 /// A guest that starts here may have no UEFI variables yet.
@@ -273,10 +277,10 @@ fn uefi_config(
     lookup: &mut FirmwareLookup,
     spec: &VmSpec,
     allowed: &[PathBuf],
-    identity: &GuestIdentity,
+    identity: &LaunchParams,
 ) -> Result<FirmwareConfig, GuestFilesError> {
     let kind = if spec.secure_boot { FirmwareKind::SecureBoot } else { FirmwareKind::Uefi };
-    let FirmwareFiles { code, variables: first_variables } = find_firmware(lookup, kind)?;
+    let FirmwareFiles { code, variables: variables_template } = find_firmware(lookup, kind)?;
     let path = Path::new(spec.uefi_variables.as_deref().unwrap_or_default());
     let path = if identity.incoming.is_some() {
         resolve(VARIABLES_DESCRIPTION, path, allowed, true)?
@@ -287,25 +291,25 @@ fn uefi_config(
         return Err(GuestFilesError::NoFirmware { path: SWTPM, package: "swtpm" });
     }
     let tpm = spec.tpm.then(|| PathBuf::from(SWTPM));
-    let (vga_bios, network_boot, variables, secure_boot) = (None, None, Some(variables(path)), spec.secure_boot);
-    Ok(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
+    let (vga_bios, network_boot, variables, secure_boot) = (None, None, Some(variables_disk(path)), spec.secure_boot);
+    Ok(FirmwareConfig { code, vga_bios, network_boot, variables, variables_template, tpm, secure_boot })
 }
 
 const VARIABLES_DESCRIPTION: &str = "the UEFI variables file";
 
 /// The disk configuration of the UEFI variables.
-fn variables(path: PathBuf) -> DiskConfig {
-    DiskConfig { id: VARIABLES.to_owned(), path, shared: true, ..DiskConfig::default() }
+fn variables_disk(path: PathBuf) -> DiskConfig {
+    DiskConfig { id: VARIABLES_DISK_ID.to_owned(), path, shared: true, ..DiskConfig::default() }
 }
 
 /// The UEFI variables of a guest that already has them.
-pub fn variables_of(spec: &VmSpec, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
+pub fn resolve_variables_disk(spec: &VmSpec, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
-    resolve(VARIABLES_DESCRIPTION, Path::new(path), allowed, true).map(variables)
+    resolve(VARIABLES_DESCRIPTION, Path::new(path), allowed, true).map(variables_disk)
 }
 
 /// Checks the same limits as the VMM.
-pub fn check(config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), GuestFilesError> {
+pub fn validate_config(config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), GuestFilesError> {
     match incoming {
         Some(_) => config.check_incoming()?,
         None => config.check()?,
@@ -325,7 +329,7 @@ fn cpu_config(spec: &VmSpec) -> CpuConfig {
 pub fn nic_config(nic: &Nic, vm: VmId) -> NicConfig {
     NicConfig {
         id: nic.id.clone(),
-        mac: nic.mac_of(vm),
+        mac: nic.effective_mac(vm),
         mtu: DEFAULT_MTU,
         slot: nic.slot,
         model: nic.model,
@@ -357,7 +361,7 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         shared: true,
         format: disk.format,
         backing,
-        on_error: on_error(disk.on_error),
+        on_error: vmm_error_policy(disk.on_error),
         rate_limit: disk.rate_limit,
         shareable: disk.shareable,
         discard: disk.discard,
@@ -370,7 +374,7 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
 
 /// Maps the policies that hostd enforces to `Stop`. The VMM only has to pause for them, and one of an older release
 /// does not know them.
-fn on_error(policy: OnError) -> OnError {
+fn vmm_error_policy(policy: OnError) -> OnError {
     match policy {
         OnError::LeavePaused | OnError::Kill => OnError::Stop,
         OnError::Stop | OnError::Report | OnError::Ignore | OnError::Enospc => policy,
@@ -423,24 +427,24 @@ pub(super) fn resolve(
 ) -> Result<PathBuf, GuestFilesError> {
     let target = resolve_in_allowed_paths(description, path, allowed)?;
     let missing_error =
-        |source| GuestFilesError::Missing { what: description.to_owned(), path: path.to_owned(), source };
+        |source| GuestFilesError::Missing { description: description.to_owned(), path: path.to_owned(), source };
     let kind = target.metadata().map_err(missing_error)?.file_type();
     let is_valid_kind = kind.is_file() || allows_block_device && kind.is_block_device();
     if !is_valid_kind {
-        return Err(GuestFilesError::WrongKind { what: description.to_owned(), path: path.to_owned() });
+        return Err(GuestFilesError::WrongKind { description: description.to_owned(), path: path.to_owned() });
     }
     Ok(target)
 }
 
 fn resolve_in_allowed_paths(description: &str, path: &Path, allowed: &[PathBuf]) -> Result<PathBuf, GuestFilesError> {
     let missing_error =
-        |source| GuestFilesError::Missing { what: description.to_owned(), path: path.to_owned(), source };
+        |source| GuestFilesError::Missing { description: description.to_owned(), path: path.to_owned(), source };
     let target = path.canonicalize().map_err(missing_error)?;
     let is_allowed = allowed.iter().filter_map(|root| root.canonicalize().ok()).any(|root| target.starts_with(root));
     if !is_allowed {
         let allowed = path_list(allowed);
         return Err(GuestFilesError::NotAllowed {
-            what: description.to_owned(),
+            description: description.to_owned(),
             path: path.to_owned(),
             target,
             allowed,
@@ -504,21 +508,22 @@ mod tests {
         assert_eq!(shape(&VmSpec { machine: MachineType::QBios2, ..spec }), (1, 2, None, None));
     }
 
-    fn identity(release: ReleaseClass) -> GuestIdentity {
-        GuestIdentity {
+    fn identity(release: ReleaseClass) -> LaunchParams {
+        LaunchParams {
             vm: VmId(Uuid::from_u128(7)),
             name: "web".to_owned(),
             epoch: Epoch(41),
             release,
             deadline: Boottime::from_ms(5),
             incoming: None,
-            goes_on: false,
+            is_continuation: false,
             has_run: false,
         }
     }
 
-    fn config_of(images: &Images, spec: &VmSpec, identity: GuestIdentity) -> Result<VmmConfig, GuestFilesError> {
-        let places = GuestPaths { run_dir: "/run/quorate/vm/7".into(), mark: "/var/lib/quorate/marks/7/41".into() };
+    fn config_of(images: &Images, spec: &VmSpec, identity: LaunchParams) -> Result<VmmConfig, GuestFilesError> {
+        let places =
+            GuestPaths { run_dir: "/run/quorate/vm/7".into(), started_marker: "/var/lib/quorate/marks/7/41".into() };
         vmm_config(&identity, spec, std::slice::from_ref(&images.allowed), &FirmwareOverrides::default(), places)
     }
 
@@ -582,7 +587,7 @@ mod tests {
         let iso = images.outside.join("vmlinuz").canonicalize().unwrap().display().to_string();
         let with_volume = ["/srv/iso".into(), "/srv/domain/vol/1".into()];
         assert_eq!(
-            medium(&iso, &with_volume).unwrap_err().with_configured_paths(&with_volume[..1]).to_string(),
+            medium_config(&iso, &with_volume).unwrap_err().with_configured_paths(&with_volume[..1]).to_string(),
             format!(
                 "the ISO image {iso} is not under an allowed path of this host; upload it with `quorate disk upload` \
                  and specify it as disk:NAME, or add its directory to allowed_paths in hostd.toml and restart hostd \
@@ -609,7 +614,7 @@ mod tests {
         let cdroms = vec![image("vmlinuz"), image("missing.iso"), images.outside.join("vmlinuz").display().to_string()];
         let spec = VmSpec { kernel: image("vmlinuz"), cdroms, ..crate::test_site::spec(ReleaseClass::Operator) };
         let first = identity(ReleaseClass::Operator);
-        let again = GuestIdentity { goes_on: true, ..first.clone() };
+        let again = LaunchParams { is_continuation: true, ..first.clone() };
         let error = config_of(&images, &spec, first).unwrap_err();
         assert!(matches!(error, GuestFilesError::Missing { .. }), "{error}");
         let drives = config_of(&images, &spec, again).unwrap().cdroms;

@@ -13,17 +13,17 @@ use statemachine::state::{HostMachine, HostNic};
 use crate::kernel;
 use crate::text::one_line;
 
-pub(crate) fn look() -> HostMachine {
+pub(crate) fn scan() -> HostMachine {
     let dmi = |name: &str| read_line(&format!("/sys/class/dmi/id/{name}"));
-    let (sockets, cores) = topology(Path::new("/sys/devices/system/cpu"));
-    let host = kernel::host();
+    let (sockets, cores) = count_sockets_and_cores(Path::new("/sys/devices/system/cpu"));
+    let host = kernel::host_sample();
     HostMachine {
         manufacturer: dmi("sys_vendor"),
         product: dmi("product_name"),
         product_version: dmi("product_version"),
         serial: dmi("product_serial"),
-        os: os(&distro::os_release()),
-        kernel: one_line(&rustix::system::uname().release().to_string_lossy(), HostMachine::MAX_WORDS),
+        os: os_name(&distro::os_release()),
+        kernel: one_line(&rustix::system::uname().release().to_string_lossy(), HostMachine::MAX_TEXT_BYTES),
         sockets,
         cores,
         memory_mib: host.memory_total_bytes >> 20,
@@ -33,16 +33,16 @@ pub(crate) fn look() -> HostMachine {
 }
 
 fn read_line(path: &str) -> String {
-    one_line(fs::read_to_string(path).unwrap_or_default().trim(), HostMachine::MAX_WORDS)
+    one_line(fs::read_to_string(path).unwrap_or_default().trim(), HostMachine::MAX_TEXT_BYTES)
 }
 
-fn os(release: &str) -> String {
+fn os_name(release: &str) -> String {
     let name = ["PRETTY_NAME", "NAME", "ID"].into_iter().find_map(|key| distro::os_release_value(release, key));
-    one_line(&name.unwrap_or_default(), HostMachine::MAX_WORDS)
+    one_line(&name.unwrap_or_default(), HostMachine::MAX_TEXT_BYTES)
 }
 
 /// The number of sockets and the total number of cores.
-fn topology(cpus: &Path) -> (u16, u16) {
+fn count_sockets_and_cores(cpus: &Path) -> (u16, u16) {
     let (mut sockets, mut cores) = (BTreeSet::new(), BTreeSet::new());
     for cpu in fs::read_dir(cpus).into_iter().flatten().flatten() {
         let number = |name: &str| -> Option<i64> {
@@ -58,7 +58,7 @@ fn topology(cpus: &Path) -> (u16, u16) {
 
 fn nics() -> BTreeSet<HostNic> {
     let addresses = addresses();
-    let nics = kernel::nics().into_iter().map(|(name, counters)| {
+    let nics = kernel::nic_samples().into_iter().map(|(name, counters)| {
         let path = format!("/sys/class/net/{name}");
         let master = fs::read_link(format!("{path}/master")).ok();
         HostNic {
@@ -109,14 +109,17 @@ mod tests {
             fs::write(topology.join("core_id"), format!("{}\n", cpu % 2)).unwrap();
         }
         fs::create_dir(cpus.path().join("cpufreq")).unwrap();
-        assert_eq!(topology(cpus.path()), (2, 4));
+        assert_eq!(count_sockets_and_cores(cpus.path()), (2, 4));
     }
 
     #[test]
     fn the_inventory_of_this_machine_is_collected() {
-        let machine = look();
+        let machine = scan();
         assert!(machine.sockets > 0 && machine.cores > 0 && !machine.kernel.is_empty(), "{machine:?}");
-        assert_eq!(os("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\n"), "Debian GNU/Linux 13 (trixie)");
-        assert_eq!(os("ID=ol\n"), "ol");
+        assert_eq!(
+            os_name("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\n"),
+            "Debian GNU/Linux 13 (trixie)"
+        );
+        assert_eq!(os_name("ID=ol\n"), "ol");
     }
 }

@@ -12,8 +12,8 @@ use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{Disk, Nic, VmSpec};
 use thiserror::Error;
 use vmm_control::descriptor::send_line;
-use vmm_control::lock::{self, Claim};
-use vmm_control::open::{Access, fill_last_block, open_files};
+use vmm_control::lock::{self, LockMode};
+use vmm_control::open::{Access, open_files, pad_last_block};
 use vmm_control::protocol::{MAX_LINE_BYTES, UnsupportedVmm};
 use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, OnError, Request, VmmConfig};
 
@@ -30,7 +30,7 @@ pub(crate) enum PlugError {
     #[error(transparent)]
     Files(#[from] GuestFilesError),
     #[error("{0}")]
-    OtherFile(String),
+    PathBinding(String),
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error("NIC {id}: {source}")]
@@ -46,7 +46,7 @@ pub(crate) enum PlugError {
         source: io::Error,
     },
     #[error("the VMM requested the files of {0}, which is not a disk of its guest")]
-    NotItsDisk(String),
+    UnknownDisk(String),
     #[error("cannot reach the VMM at {path}: {source}")]
     Socket {
         path: PathBuf,
@@ -54,13 +54,13 @@ pub(crate) enum PlugError {
         source: io::Error,
     },
     #[error("the VMM rejected the request: {0}")]
-    Refused(#[source] Fault),
+    Rejected(#[source] Fault),
     #[error(transparent)]
     Unsupported(#[from] UnsupportedVmm),
     #[error("the VM has stopped or runs in another VMM process")]
     Superseded,
     #[error("invalid response from the VMM: {0}")]
-    Nonsense(String),
+    InvalidResponse(String),
 }
 
 /// Hot-plugs a device. On return, the VMM is opening it or never will. There is no timeout, because an abandoned
@@ -70,26 +70,26 @@ pub(crate) fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device)
     match device {
         Device::Disk(disk) => {
             // Storage may hang indefinitely, so connect to the VMM and check its epoch only after the files are open.
-            launcher.stored.wait_for_records([disk]);
-            let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
+            launcher.resolver.wait_for_metadata([disk]);
+            let mut config = launcher.resolver.disk_config(disk, &launcher.allowed_paths)?;
             guest_files::disable_unsupported_discard(&mut config);
             let (cluster, allowed) = (&*launcher.cluster, &launcher.allowed_paths);
             let spec = VmSpec { disks: vec![Disk::clone(disk)], ..VmSpec::default() };
-            PathCheck::new(cluster, allowed, vm).before_open(&spec).map_err(PlugError::OtherFile)?;
+            PathCheck::new(cluster, allowed, vm).before_open(&spec).map_err(PlugError::PathBinding)?;
             let files = open(&config)?;
             path_binding::record(cluster, allowed, (vm, epoch), &spec)?;
-            let fill_result = fill_last_block(&config, &files);
+            let fill_result = pad_last_block(&config, &files);
             fill_result.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
-            let mut connection = ControlConnection::to(launcher, vm, epoch)?;
+            let mut connection = ControlConnection::connect(launcher, vm, epoch)?;
             if config.on_error == OnError::Ignore {
-                let recorded = RunDir::of(&launcher.vms_dir, vm).record_ignored_disk_errors();
+                let recorded = RunDir::for_vm(&launcher.vms_dir, vm).record_ignored_disk_errors();
                 recorded.map_err(|error| PlugError::Disk { id: disk.id.clone(), source: io::Error::other(error) })?;
             }
             connection.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
         Device::Nic(nic) => {
-            let connection = ControlConnection::to(launcher, vm, epoch)?;
-            let running_config = RunDir::of(&launcher.vms_dir, vm).config();
+            let connection = ControlConnection::connect(launcher, vm, epoch)?;
+            let running_config = RunDir::for_vm(&launcher.vms_dir, vm).config();
             plug_nic(&launcher.networks, connection, running_config.as_ref(), vm, nic)
         }
     }
@@ -113,11 +113,11 @@ fn plug_nic(
 }
 
 fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
-    open_files(disk, Access::Use).map_err(|source| PlugError::Disk { id: disk.id.clone(), source })
+    open_files(disk, Access::Locked).map_err(|source| PlugError::Disk { id: disk.id.clone(), source })
 }
 
 /// Passes the files of a disk to the VMM that requested them. A VMM that no longer needs them rejects them.
-pub(crate) fn hand_files(
+pub(crate) fn pass_disk_files(
     launcher: &Launcher,
     vm: VmId,
     epoch: Epoch,
@@ -126,22 +126,22 @@ pub(crate) fn hand_files(
 ) -> Result<(), PlugError> {
     let config = match spec.disks.iter().find(|spec_disk| spec_disk.id == disk_id) {
         Some(spec_disk) => {
-            launcher.stored.wait_for_local_record(&spec_disk.path);
-            launcher.stored.disk_config(spec_disk, &launcher.allowed_paths)?
+            launcher.resolver.wait_for_local_metadata(&spec_disk.path);
+            launcher.resolver.disk_config(spec_disk, &launcher.allowed_paths)?
         }
-        None if disk_id == first_boot::DISK && spec.first_boot.is_some() => {
-            first_boot::disk(&RunDir::of(&launcher.vms_dir, vm))
+        None if disk_id == first_boot::SEED_DISK_ID && spec.first_boot.is_some() => {
+            first_boot::seed_disk(&RunDir::for_vm(&launcher.vms_dir, vm))
         }
-        None if disk_id == guest_files::VARIABLES && spec.uefi_variables.is_some() => {
-            spec.uefi_variables.iter().for_each(|path| launcher.stored.wait_for_local_record(path));
-            let resolved = launcher.stored.resolve(spec, &launcher.allowed_paths)?;
-            guest_files::variables_of(&resolved.spec, &resolved.allowed)
+        None if disk_id == guest_files::VARIABLES_DISK_ID && spec.uefi_variables.is_some() => {
+            spec.uefi_variables.iter().for_each(|path| launcher.resolver.wait_for_local_metadata(path));
+            let resolved = launcher.resolver.resolve(spec, &launcher.allowed_paths)?;
+            guest_files::resolve_variables_disk(&resolved.spec, &resolved.allowed)
                 .map_err(|error| error.with_configured_paths(&launcher.allowed_paths))?
         }
-        None => return Err(PlugError::NotItsDisk(disk_id.to_owned())),
+        None => return Err(PlugError::UnknownDisk(disk_id.to_owned())),
     };
     let files = open(&config)?;
-    ControlConnection::to(launcher, vm, epoch)?
+    ControlConnection::connect(launcher, vm, epoch)?
         .execute(Call::DiskFiles { epoch: epoch.0, disk: disk_id.to_owned() }, &files)
 }
 
@@ -158,27 +158,28 @@ pub(crate) fn set_medium(
     let (name, bytes, files) = match image {
         "" => (None, 0, Vec::new()),
         image => {
-            let medium = launcher.stored.medium(image, &launcher.allowed_paths)?;
-            let mut file = lock::open(&medium.path, false, Claim::Read).map_err(disk_error)?;
+            let medium = launcher.resolver.medium(image, &launcher.allowed_paths)?;
+            let mut file = lock::open(&medium.path, false, LockMode::Read).map_err(disk_error)?;
             let bytes = file.seek(SeekFrom::End(0)).map_err(disk_error)?;
             (Some(medium.name), bytes, vec![OwnedFd::from(file)])
         }
     };
-    ControlConnection::to(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
+    ControlConnection::connect(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
 }
 
 pub(super) fn set_link(launcher: &Launcher, vm: VmId, epoch: Epoch, nic: String, is_up: bool) -> Result<(), PlugError> {
     if is_up && launcher.networks.links_held_down().is_some_and(|held_down| held_down.contains(&(vm, nic.clone()))) {
         return Ok(());
     }
-    ControlConnection::to(launcher, vm, epoch)?.execute(Call::SetLink { nic, up: is_up }, &[])
+    ControlConnection::connect(launcher, vm, epoch)?.execute(Call::SetLink { nic, up: is_up }, &[])
 }
 
 /// Requests that the guest release a device. Succeeds if the device is already gone.
 pub(crate) fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
-    match ControlConnection::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[])
+    match ControlConnection::connect(launcher, vm, epoch)?
+        .execute(Call::Unplug { id: device.to_owned(), force: false }, &[])
     {
-        Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
+        Err(PlugError::Rejected(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
         other => other,
     }
 }
@@ -192,11 +193,11 @@ pub(crate) struct ControlConnection {
 }
 
 impl ControlConnection {
-    fn to(launcher: &Launcher, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
-        ControlConnection::at(RunDir::of(&launcher.vms_dir, vm).control_socket(), vm, epoch)
+    fn connect(launcher: &Launcher, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
+        ControlConnection::connect_to_socket(RunDir::for_vm(&launcher.vms_dir, vm).control_socket(), vm, epoch)
     }
 
-    pub(crate) fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
+    pub(crate) fn connect_to_socket(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
         ControlConnection::with_timeout(path, vm, epoch, None)
     }
 
@@ -210,7 +211,7 @@ impl ControlConnection {
         let stream = UnixStream::connect(&path).and_then(|stream| stream.set_read_timeout(timeout).map(|()| stream));
         let stream = stream.map_err(|source| PlugError::Socket { path: path.clone(), source })?;
         let mut connection = ControlConnection { path, reader: BufReader::new(stream), unsupported: None };
-        let hello: Hello = connection.answer(Call::Hello)?;
+        let hello: Hello = connection.query(Call::Hello)?;
         connection.unsupported = hello.check_protocol().err();
         match hello.vm == vm.0 && hello.epoch == epoch.0 {
             true => Ok(connection),
@@ -222,9 +223,9 @@ impl ControlConnection {
         self.unsupported.map_or(Ok(()), Err)
     }
 
-    pub(crate) fn answer<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
+    pub(crate) fn query<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
         let response = self.call(call, &[])?.unwrap_or_default();
-        serde_json::from_value(response).map_err(|error| PlugError::Nonsense(error.to_string()))
+        serde_json::from_value(response).map_err(|error| PlugError::InvalidResponse(error.to_string()))
     }
 
     /// Makes a call that turns this connection into a raw byte stream.
@@ -244,9 +245,9 @@ impl ControlConnection {
         let reply = self.exchange(&Request { id: 1, call }.encode(), descriptors);
         let reply = reply.map_err(|source| PlugError::Socket { path: self.path.clone(), source })?;
         match Message::decode(&reply) {
-            Ok(Message::Reply(reply)) => reply.error.map_or(Ok(reply.result), |fault| Err(PlugError::Refused(fault))),
-            Ok(Message::Notice(_)) => Err(PlugError::Nonsense("too many notices and no response".to_owned())),
-            Err(error) => Err(PlugError::Nonsense(error.to_string())),
+            Ok(Message::Reply(reply)) => reply.error.map_or(Ok(reply.result), |fault| Err(PlugError::Rejected(fault))),
+            Ok(Message::Notice(_)) => Err(PlugError::InvalidResponse("too many notices and no response".to_owned())),
+            Err(error) => Err(PlugError::InvalidResponse(error.to_string())),
         }
     }
 
@@ -308,7 +309,8 @@ mod tests {
             let path = dir.path().join(name);
             let process = process(&path, vm, 42, PROTOCOL_VERSION);
             let unplug = Call::Unplug { id: "data".to_owned(), force: false };
-            let result = ControlConnection::at(path, vm, Epoch(epoch)).and_then(|mut line| line.execute(unplug, &[]));
+            let result = ControlConnection::connect_to_socket(path, vm, Epoch(epoch))
+                .and_then(|mut line| line.execute(unplug, &[]));
             (result, process.join().unwrap())
         };
         assert!(matches!(unplug_as(42, "same"), (Ok(()), 2)));
@@ -321,7 +323,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("control");
         let process = process(&path, vm, 42, MIN_PROTOCOL_VERSION - 1);
-        let mut connection = ControlConnection::at(path, vm, Epoch(42)).unwrap();
+        let mut connection = ControlConnection::connect_to_socket(path, vm, Epoch(42)).unwrap();
         connection.execute(Call::DiskFiles { epoch: 42, disk: "root".to_owned() }, &[]).unwrap();
         let unplugged = connection.execute(Call::Unplug { id: "data".to_owned(), force: false }, &[]);
         assert!(matches!(unplugged, Err(PlugError::Unsupported(_))), "{unplugged:?}");
@@ -381,7 +383,7 @@ mod with_tun {
             for (running, expected) in [(Some(&running), 4), (None, 1)] {
                 std::thread::scope(|scope| {
                     let vmm = scope.spawn(|| count_descriptors(&listener));
-                    let connection = ControlConnection::at(path.clone(), VM, Epoch(1)).unwrap();
+                    let connection = ControlConnection::connect_to_socket(path.clone(), VM, Epoch(1)).unwrap();
                     plug_nic(&Networks::default(), connection, running, VM, &nic).unwrap();
                     assert_eq!(vmm.join().unwrap(), expected);
                 });

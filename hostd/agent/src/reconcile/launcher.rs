@@ -19,20 +19,20 @@ use thiserror::Error;
 use vmm_control::firmware::FirmwareOverrides;
 use vmm_control::{LeaseConfig, VmmConfig};
 
-use super::cgroup::{CpuShares, CpuSharesError, Group, Groups, ResourceLimits};
+use super::cgroup::{Cgroup, Cgroups, CpuShares, CpuSharesError, ResourceLimits};
 use super::first_boot::{self, FirstBootError};
-use super::guest_files::{self, GuestFilesError, GuestIdentity, GuestPaths};
+use super::guest_files::{self, GuestFilesError, GuestPaths, LaunchParams};
 use super::host_devices;
 use super::marks::{EpochMarks, MarkError};
 use super::path_binding::{self, PathCheck, RecordError};
-use super::resolve::Resolver;
+use super::resolve::DiskResolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
 use super::serial_log::SerialLogs;
-use super::suspension::SuspendedGuests;
+use super::suspension::SavedStateStore;
 use super::user::GuestUser;
 use crate::affinity;
 use crate::cluster::Cluster;
-use crate::guest_agent::agents::Agents;
+use crate::guest_agent::agents::GuestAgentRegistry;
 use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
 use crate::network::{NetworkError, Networks};
@@ -41,9 +41,9 @@ use crate::network::{NetworkError, Networks};
 pub enum LaunchError {
     /// Nothing was started, because a process of this VM is alive. The caller should inspect it again.
     #[error("a process of this VM is still running")]
-    StillThere,
+    AlreadyRunning,
     #[error("this epoch was already used; the VM needs a new permit")]
-    Used,
+    EpochUsed,
     #[error(transparent)]
     Files(#[from] GuestFilesError),
     #[error(transparent)]
@@ -67,7 +67,7 @@ pub enum LaunchError {
         source: io::Error,
     },
     #[error("cannot create the guest's cgroup: {0}")]
-    Group(#[source] io::Error),
+    Cgroup(#[source] io::Error),
     #[error("cannot start {program}: {source}; check that it is installed and that `vmm` in hostd.toml is correct")]
     Spawn {
         program: String,
@@ -77,7 +77,7 @@ pub enum LaunchError {
     #[error("{0}")]
     HostDevice(String),
     #[error("{0}")]
-    OtherFile(String),
+    PathBinding(String),
     #[error(transparent)]
     Record(#[from] RecordError),
 }
@@ -99,7 +99,7 @@ fn create_taps(
     networks: &Networks,
     config: &mut VmmConfig,
     spec: &VmSpec,
-    identity: &GuestIdentity,
+    identity: &LaunchParams,
 ) -> Result<Vec<NicTap>, LaunchError> {
     config.nics.retain(|nic| config.pci_devices.iter().all(|device| device.id != nic.id));
     let mut taps = Vec::with_capacity(config.nics.len());
@@ -111,12 +111,12 @@ fn create_taps(
         config.nics[index].mtu = mtu;
         taps.extend(descriptors.into_iter().map(|descriptor| NicTap { nic: nic.id.clone(), descriptor }));
     }
-    guest_files::check(config, identity.incoming)?;
+    guest_files::validate_config(config, identity.incoming)?;
     Ok(taps)
 }
 
 /// The guest's resource limits.
-pub(super) fn bounds(spec: &VmSpec) -> Result<ResourceLimits, CpuSharesError> {
+pub(super) fn resource_limits(spec: &VmSpec) -> Result<ResourceLimits, CpuSharesError> {
     let weight = spec.cpu.weight.map_or(CpuShares::EQUAL_WEIGHT, |weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let cpu = CpuShares::new(weight, spec.cpu.cap_percent)?;
     // The fixed overhead covers the disks of a version 1 machine. Each further disk that a guest can hot-plug may need
@@ -132,16 +132,16 @@ pub struct Launcher {
     /// `<run_dir>/vm`.
     pub vms_dir: PathBuf,
     pub marks: EpochMarks,
-    pub(super) suspended: SuspendedGuests,
+    pub(super) suspended: SavedStateStore,
     pub(super) serial_logs: SerialLogs,
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
     pub(super) firmware: FirmwareOverrides,
-    pub stored: Resolver,
+    pub resolver: DiskResolver,
     pub(super) networks: Networks,
-    pub groups: Groups,
+    pub cgroups: Cgroups,
     /// The guest agents of the running guests.
-    pub agents: Agents,
+    pub agents: GuestAgentRegistry,
     /// Connects to other hosts for outgoing migrations.
     pub dialer: Arc<dyn Dialer>,
     /// For the CPUs and NUMA nodes that are booked on this host.
@@ -155,37 +155,37 @@ impl Launcher {
     /// no process of the VM is alive.
     pub(super) fn launch(
         &self,
-        identity: &GuestIdentity,
+        identity: &LaunchParams,
         spec: &VmSpec,
         secrets: &Result<PlainSecrets, String>,
     ) -> Result<(), LaunchError> {
-        let run_dir = RunDir::of(&self.vms_dir, identity.vm);
-        let group = self.groups.of(identity.vm);
-        let user = GuestUser::of(identity.vm);
+        let run_dir = RunDir::for_vm(&self.vms_dir, identity.vm);
+        let group = self.cgroups.for_vm(identity.vm);
+        let user = GuestUser::for_vm(identity.vm);
         run_dir.create()?;
-        run_dir.create_for(user)?;
-        let lock = run_dir.try_lock()?.ok_or(LaunchError::StillThere)?;
-        if !group.is_empty().map_err(LaunchError::Group)? {
-            return Err(LaunchError::StillThere);
+        run_dir.create_vmm_dir(user)?;
+        let lock = run_dir.try_lock()?.ok_or(LaunchError::AlreadyRunning)?;
+        if !group.is_empty().map_err(LaunchError::Cgroup)? {
+            return Err(LaunchError::AlreadyRunning);
         }
         if self.marks.contains(identity.vm, identity.epoch) {
-            return Err(LaunchError::Used);
+            return Err(LaunchError::EpochUsed);
         }
         let secrets = secrets.as_ref().map_err(|why| FirstBootError::Secrets(why.clone()))?;
         self.marks.prepare_for(identity.vm, user)?;
-        let mark = self.marks.path(identity.vm, identity.epoch);
-        let guest_paths = GuestPaths { run_dir: run_dir.of_process(), mark };
-        let resolved = self.stored.resolve(spec, &self.allowed_paths)?;
+        let started_marker = self.marks.path(identity.vm, identity.epoch);
+        let guest_paths = GuestPaths { run_dir: run_dir.vmm_dir(), started_marker };
+        let resolved = self.resolver.resolve(spec, &self.allowed_paths)?;
         let mut config =
             guest_files::vmm_config(identity, &resolved.spec, &resolved.allowed, &self.firmware, guest_paths)
                 .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
         let path_check = PathCheck::new(&*self.cluster, &self.allowed_paths, identity.vm);
         let check_result =
             if identity.incoming.is_some() { path_check.before_receive(spec) } else { path_check.before_open(spec) };
-        check_result.map_err(LaunchError::OtherFile)?;
-        config.generation = self.stored.generation(identity.vm);
+        check_result.map_err(LaunchError::PathBinding)?;
+        config.generation = self.resolver.generation(identity.vm);
         // KSM would merge pages across host nodes.
-        config.mergeable_memory = self.stored.allows_ksm(identity.vm) && spec.numa_nodes == 0;
+        config.mergeable_memory = self.resolver.allows_ksm(identity.vm) && spec.numa_nodes == 0;
         if let Some(pinning) = self.cluster.fold().state.pinnings.get(&(self.cluster.host(), identity.vm)) {
             config.host_nodes.clone_from(&pinning.host_nodes);
         }
@@ -198,15 +198,15 @@ impl Launcher {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));
         }
         if let Some(first_boot) = &spec.first_boot {
-            run_dir.write_seed(&lock, &first_boot::image(identity.vm, spec, first_boot, secrets)?)?;
-            config.disks.push(first_boot::disk(&run_dir));
+            run_dir.write_seed(&lock, &first_boot::seed_image(identity.vm, spec, first_boot, secrets)?)?;
+            config.disks.push(first_boot::seed_disk(&run_dir));
         }
         if let Some(text) = unattend_file(spec, secrets) {
             run_dir.write_unattend(&lock, &seed::unattend::image(&text))?;
             config.cdroms.push(first_boot::unattend_drive(&run_dir));
         }
         if let Some(variables) = config.variables().filter(|_| identity.incoming.is_none()) {
-            vmm_control::variables::provide(&variables.path)
+            vmm_control::variables::create_if_missing(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
         }
         // Devices and taps come last, so that an invalid definition does not change the host.
@@ -223,13 +223,13 @@ impl Launcher {
         if identity.incoming.is_none() {
             path_binding::record(&*self.cluster, &self.allowed_paths, (identity.vm, identity.epoch), spec)?;
         }
-        self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
+        self.spawn(identity, &run_dir, user, (&group, resource_limits(spec)?), &lock, &taps)
     }
 
     /// Updates the configuration of an incoming guest that now runs, or of one that got a lease while running, with its
     /// permit and lease.
-    pub fn settle(&self, vm: VmId, epoch: Epoch, deadline: Option<Boottime>) -> Result<(), RunDirError> {
-        let run_dir = RunDir::of(&self.vms_dir, vm);
+    pub fn update_stored_config(&self, vm: VmId, epoch: Epoch, deadline: Option<Boottime>) -> Result<(), RunDirError> {
+        let run_dir = RunDir::for_vm(&self.vms_dir, vm);
         let Some(mut config) = run_dir.config() else {
             let source = io::Error::other("the file is missing or invalid");
             return Err(RunDirError::Io { operation: "read", path: run_dir.config_file(), source });
@@ -241,15 +241,15 @@ impl Launcher {
         if deadline.is_some() {
             config.release = ReleaseClass::Lease;
         }
-        run_dir.settle(&config)
+        run_dir.commit_config(&config)
     }
 
     fn spawn(
         &self,
-        identity: &GuestIdentity,
+        identity: &LaunchParams,
         run_dir: &RunDir,
         user: Option<GuestUser>,
-        (group, limits): (&Group, ResourceLimits),
+        (group, limits): (&Cgroup, ResourceLimits),
         lock: &Lock,
         taps: &[NicTap],
     ) -> Result<(), LaunchError> {
@@ -289,7 +289,7 @@ impl Launcher {
             }
         };
         let group_file = group_file.map(|path| OpenOptions::new().write(true).open(path)).transpose();
-        let group_file = group_file.map_err(LaunchError::Group)?;
+        let group_file = group_file.map_err(LaunchError::Cgroup)?;
         let taps = taps.iter().map(|nic_tap| nic_tap.descriptor.as_raw_fd());
         let inherited_fds: Vec<i32> = std::iter::once(lock.file.as_raw_fd()).chain(taps).collect();
         let cpus = affinity::launch_cpus(&self.cluster.fold().state, self.cluster.host());

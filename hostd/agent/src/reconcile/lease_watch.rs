@@ -15,18 +15,18 @@ use crate::lease::clock::Boottime;
 const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
 
 #[derive(Debug, Default)]
-pub(super) struct LeaseWatch {
+pub(super) struct WatchdogCoverage {
     /// When `config.json` was first known to have the class `lease`.
     recorded_at: Option<Boottime>,
-    is_watched: bool,
+    is_enforced: bool,
 }
 
-impl LeaseWatch {
+impl WatchdogCoverage {
     /// `deadline` is the VMM's current deadline. Call this only while `config.json` has the class `lease`. Returns true
     /// once: for the first deadline whose heartbeat was sent after the watchdog's scan.
-    pub(super) fn becomes_watched(&mut self, deadline: Boottime, now: Boottime) -> bool {
+    pub(super) fn becomes_enforced(&mut self, deadline: Boottime, now: Boottime) -> bool {
         let scanned_ns = self.recorded_at.get_or_insert(now).as_ns() + SCAN_INTERVAL_NS;
-        deadline.as_ns() >= scanned_ns + MAX_LEASE_NS && !std::mem::replace(&mut self.is_watched, true)
+        deadline.as_ns() >= scanned_ns + MAX_LEASE_NS && !std::mem::replace(&mut self.is_enforced, true)
     }
 }
 
@@ -36,9 +36,9 @@ mod tests {
 
     #[test]
     fn a_lease_is_watched_from_the_first_grant_after_the_scan() {
-        let mut watch = LeaseWatch::default();
+        let mut watch = WatchdogCoverage::default();
         let mut see =
-            |deadline_ms, now_ms| watch.becomes_watched(Boottime::from_ms(deadline_ms), Boottime::from_ms(now_ms));
+            |deadline_ms, now_ms| watch.becomes_enforced(Boottime::from_ms(deadline_ms), Boottime::from_ms(now_ms));
         assert!(!see(112_000, 100_000));
         assert!(!see(112_000, 105_000), "time alone is not enough");
         assert!(!see(113_499, 105_000));

@@ -87,7 +87,7 @@ struct LinkResets {
     /// `None` until the file is read.
     records: Option<Records>,
     /// The links that are down, each with the attachment that it is down for and the end of that time.
-    down: BTreeMap<(VmId, String), (Attachment, Instant)>,
+    links_down: BTreeMap<(VmId, String), (Attachment, Instant)>,
 }
 
 pub(super) fn task(
@@ -98,18 +98,18 @@ pub(super) fn task(
     file: PathBuf,
 ) -> Task {
     let fold = cluster.watch_fold();
-    let resets = LinkResets { cluster, networks, guests, vms_dir, file, records: None, down: BTreeMap::new() };
-    Task::new("link-resets", NO_PERIOD, resets, |resets| resets.pass().boxed())
+    let resets = LinkResets { cluster, networks, guests, vms_dir, file, records: None, links_down: BTreeMap::new() };
+    Task::new("link-resets", NO_PERIOD, resets, |resets| resets.reconcile().boxed())
         .on_change_of(fold, |it| [it.state.vms.digest(), it.state.vm_addresses.digest(), it.state.suspensions.digest()])
         .backoff(POLL_INTERVAL, VMM_TIMEOUT)
-        .real_time()
+        .without_time_scale()
 }
 
 impl LinkResets {
-    async fn pass(&mut self) -> PassResult {
+    async fn reconcile(&mut self) -> PassResult {
         // An older state would look like a move back.
         if !self.networks.has_caught_up() {
-            return Ok(Pass::Again(POLL_INTERVAL));
+            return Ok(Pass::RunAgainAfter(POLL_INTERVAL));
         }
         let (fold, file) = (self.cluster.fold(), self.file.clone());
         let previous_records = match self.records.take() {
@@ -117,7 +117,7 @@ impl LinkResets {
             None => blocking(move || codec::decode(&std::fs::read(file).ok()?).ok()).await.unwrap_or_default(),
         };
         let mut records = current_records(&previous_records, &fold.state, self.cluster.host());
-        let (mut outcome, mut previously_down) = (Ok(Pass::Done), std::mem::take(&mut self.down));
+        let (mut outcome, mut previously_down) = (Ok(Pass::Done), std::mem::take(&mut self.links_down));
         for (&vm, record) in &mut records {
             let Some(epoch) = record.epoch else { continue };
             for (nic, attachment) in attachments(&fold.state, vm) {
@@ -127,10 +127,10 @@ impl LinkResets {
                 }
                 let down_until =
                     link_down.filter(|(target, _)| *target == attachment).map(|(_, down_until)| down_until);
-                match self.advance(&fold.state, (vm, epoch), &nic, &attachment, down_until).await {
+                match self.try_finish_reset(&fold.state, (vm, epoch), &nic, &attachment, down_until).await {
                     Ok(true) => drop(record.nics.insert(nic, attachment)),
-                    Ok(false) => outcome = outcome.and(Ok(Pass::Again(POLL_INTERVAL))),
-                    Err(PlugError::Refused(fault)) => {
+                    Ok(false) => outcome = outcome.and(Ok(Pass::RunAgainAfter(POLL_INTERVAL))),
+                    Err(PlugError::Rejected(fault)) => {
                         tracing::warn!(%vm, nic, "cannot reset the link of the moved NIC; renew its lease: {fault}");
                         record.nics.insert(nic, attachment);
                     }
@@ -139,7 +139,7 @@ impl LinkResets {
             }
         }
         if let Some(mut held_down) = self.networks.links_held_down() {
-            held_down.retain(|nic| self.down.contains_key(nic));
+            held_down.retain(|nic| self.links_down.contains_key(nic));
         }
         if records != previous_records {
             self.save(&records).await;
@@ -149,7 +149,7 @@ impl LinkResets {
     }
 
     /// Takes the next step for one moved NIC, whose link is down until `end`. Returns whether the reset is complete.
-    async fn advance(
+    async fn try_finish_reset(
         &mut self,
         state: &State,
         (vm, epoch): (VmId, Epoch),
@@ -166,7 +166,9 @@ impl LinkResets {
             let is_up = matches!(guest.phase, Phase::Alive { status: GuestStatus::Up | GuestStatus::PoweringUp, .. });
             (guest.vm, guest.epoch) == (vm, epoch) && is_up
         };
-        if !self.guests.borrow().iter().any(is_running) || state.moving(vm).is_some() || state.suspensions.contains(&vm)
+        if !self.guests.borrow().iter().any(is_running)
+            || state.active_migration(vm).is_some()
+            || state.suspensions.contains(&vm)
         {
             return Ok(false);
         }
@@ -175,7 +177,7 @@ impl LinkResets {
                 return self.set_link(vm, epoch, nic_id, true).await.map(|()| true);
             }
             Some(down_until) => down_until,
-            None if self.networks.is_moving(nic.mac_of(vm)).await => return Ok(false),
+            None if self.networks.is_tap_move_pending(nic.effective_mac(vm)).await => return Ok(false),
             None => {
                 if let Some(mut held_down) = self.networks.links_held_down() {
                     held_down.insert((vm, nic_id.to_owned()));
@@ -185,13 +187,14 @@ impl LinkResets {
                 Instant::now() + DOWN_TIME
             }
         };
-        self.down.insert((vm, nic_id.to_owned()), (attachment.clone(), down_until));
+        self.links_down.insert((vm, nic_id.to_owned()), (attachment.clone(), down_until));
         Ok(false)
     }
 
     /// The plan corrects a request that the VMM executes after the timeout.
     async fn set_link(&self, vm: VmId, epoch: Epoch, nic: &str, up: bool) -> Result<(), PlugError> {
-        let (socket, call) = (RunDir::of(&self.vms_dir, vm).control_socket(), Call::SetLink { nic: nic.into(), up });
+        let (socket, call) =
+            (RunDir::for_vm(&self.vms_dir, vm).control_socket(), Call::SetLink { nic: nic.into(), up });
         blocking(move || ControlConnection::with_timeout(socket, vm, epoch, Some(VMM_TIMEOUT))?.execute(call, &[]))
             .await
     }

@@ -39,7 +39,7 @@ pub struct EpochMarks {
 
 impl EpochMarks {
     /// `dir` is `<data_dir>/marks`.
-    pub fn at(dir: impl Into<PathBuf>) -> EpochMarks {
+    pub fn new(dir: impl Into<PathBuf>) -> EpochMarks {
         EpochMarks { dir: dir.into() }
     }
 
@@ -56,13 +56,13 @@ impl EpochMarks {
     pub fn load(&self) -> Result<BTreeSet<(VmId, Epoch)>, MarkError> {
         let mut marks = BTreeSet::new();
         for vm in parse_entry_names::<VmId>(&self.dir)? {
-            marks.extend(self.of(vm)?.into_iter().map(|epoch| (vm, epoch)));
+            marks.extend(self.used_epochs(vm)?.into_iter().map(|epoch| (vm, epoch)));
         }
         Ok(marks)
     }
 
     /// The epochs of one VM that were used here.
-    pub fn of(&self, vm: VmId) -> Result<Vec<Epoch>, MarkError> {
+    pub fn used_epochs(&self, vm: VmId) -> Result<Vec<Epoch>, MarkError> {
         parse_entry_names(&self.dir.join(vm.to_string()))
     }
 
@@ -89,7 +89,7 @@ impl EpochMarks {
     pub fn prepare_for(&self, vm: VmId, user: Option<GuestUser>) -> Result<(), MarkError> {
         self.prepare(vm)?;
         let dir = self.dir.join(vm.to_string());
-        user.map_or(Ok(()), |user| user.own(&dir)).map_err(mark_error("change the owner of", &dir))
+        user.map_or(Ok(()), |user| user.chown(&dir)).map_err(mark_error("change the owner of", &dir))
     }
 
     /// Removes the marks of a deleted VM. No grant can name its epochs again.
@@ -111,7 +111,7 @@ impl EpochMarks {
     }
 
     /// Marks an epoch as used. Durable when this returns.
-    pub fn burn(&self, vm: VmId, epoch: Epoch) -> Result<(), MarkError> {
+    pub fn mark_used(&self, vm: VmId, epoch: Epoch) -> Result<(), MarkError> {
         self.prepare(vm)?;
         let path = self.path(vm, epoch);
         match OpenOptions::new().create_new(true).write(true).open(&path) {
@@ -145,14 +145,14 @@ mod tests {
     #[test]
     fn a_burnt_epoch_is_found_again() {
         let dir = tempfile::tempdir().unwrap();
-        let marks = EpochMarks::at(dir.path().join("marks"));
+        let marks = EpochMarks::new(dir.path().join("marks"));
         let vm = VmId(Uuid::from_u128(1));
         assert_eq!(marks.load().unwrap(), BTreeSet::new());
-        marks.burn(vm, Epoch(41)).unwrap();
-        marks.burn(vm, Epoch(41)).unwrap();
+        marks.mark_used(vm, Epoch(41)).unwrap();
+        marks.mark_used(vm, Epoch(41)).unwrap();
         let elsewhere = dir.path().join("elsewhere");
         std::os::unix::fs::symlink(&elsewhere, marks.path(vm, Epoch(43))).unwrap();
-        marks.burn(vm, Epoch(43)).unwrap();
+        marks.mark_used(vm, Epoch(43)).unwrap();
         assert!(marks.contains(vm, Epoch(43)) && !elsewhere.exists(), "a symlink is not followed");
         std::fs::remove_file(marks.path(vm, Epoch(43))).unwrap();
         assert!(marks.contains(vm, Epoch(41)) && !marks.contains(vm, Epoch(42)));
@@ -162,10 +162,10 @@ mod tests {
     #[test]
     fn only_the_newest_marks_of_a_vm_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let marks = EpochMarks::at(dir.path());
+        let marks = EpochMarks::new(dir.path());
         let vm = VmId(Uuid::from_u128(1));
         for epoch in 95..=110 {
-            marks.burn(vm, Epoch(epoch)).unwrap();
+            marks.mark_used(vm, Epoch(epoch)).unwrap();
         }
         marks.prepare(vm).unwrap();
         let left: Vec<u64> = marks.load().unwrap().iter().map(|(_, epoch)| epoch.0).collect();

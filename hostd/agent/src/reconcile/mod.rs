@@ -12,7 +12,7 @@
 //! - [`path_binding`]: whether a disk path leads to the file that the guest has used on another host.
 //! - [`suspension`]: the state files of suspended guests.
 //! - [`probes`]: liveness probes, which reset unresponsive guests.
-//! - [`able`]: the preflight checks that this host runs before a placement.
+//! - [`preflight`]: the preflight checks that this host runs before a placement.
 //!
 //! Start reading at [`plan::plan`]. The entry point is [`start`].
 
@@ -68,21 +68,21 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use vmm_control::firmware::FirmwareOverrides;
 
-use self::cgroup::Groups;
-use self::event_loop::Reconciler;
+use self::cgroup::Cgroups;
+use self::event_loop::ReconcileContext;
 use self::launcher::Launcher;
 use self::marks::EpochMarks;
 use self::plan::StopTimers;
-use self::resolve::Resolver;
+use self::resolve::DiskResolver;
 use self::run_dir::RunDir;
 use self::serial_log::SerialLogs;
-use self::suspension::SuspendedGuests;
+use self::suspension::SavedStateStore;
 pub use self::work::AgentError;
-use self::work::Processes;
+use self::work::GuestDriver;
 use crate::background::TaskDriver;
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::guest_agent::agents::{Agent, Agents};
+use crate::guest_agent::agents::{GuestAgentProxy, GuestAgentRegistry};
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 pub use crate::lease::view::GuestView;
@@ -99,23 +99,23 @@ pub struct AgentConfig {
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
     pub firmware: FirmwareOverrides,
-    pub stored: Resolver,
+    pub resolver: DiskResolver,
     pub networks: Networks,
-    pub stop: StopTimers,
+    pub stop_timers: StopTimers,
 }
 
 impl From<&Config> for AgentConfig {
     fn from(config: &Config) -> Self {
         AgentConfig {
             vms_dir: config.vms_run_dir(),
-            marks_dir: config.marks_dir(),
+            marks_dir: config.start_markers_dir(),
             suspended_dir: config.suspended_dir(),
             vmm: config.vmm.clone(),
             allowed_paths: config.allowed_paths.clone(),
             firmware: config.firmware.clone(),
-            stored: Resolver::default(),
+            resolver: DiskResolver::default(),
             networks: Networks::default(),
-            stop: StopTimers { power_off_ms: config.timers.shutdown_ms, ..StopTimers::default() },
+            stop_timers: StopTimers { power_off_after_ms: config.timers.shutdown_ms, ..StopTimers::default() },
         }
     }
 }
@@ -123,14 +123,14 @@ impl From<&Config> for AgentConfig {
 /// The running agent.
 #[derive(Debug)]
 pub struct AgentHandle {
-    knows_all_guests: Arc<AtomicBool>,
+    is_guest_list_complete: Arc<AtomicBool>,
     vms_dir: PathBuf,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
-    agents: Agents,
+    agents: GuestAgentRegistry,
     serial_logs: Option<SerialLogs>,
     /// For the sizes of stored disks in usage samples.
-    pub(crate) stored: Resolver,
-    going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
+    pub(crate) resolver: DiskResolver,
+    vms_to_shut_down: watch::Sender<Arc<BTreeSet<VmId>>>,
     grant: watch::Receiver<Option<ConfirmedGrant>>,
     shutdown: CancellationToken,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
@@ -156,67 +156,68 @@ pub async fn start(
     let launcher = Launcher {
         serial_logs: serial_logs.clone(),
         vms_dir: config.vms_dir.clone(),
-        marks: EpochMarks::at(config.marks_dir),
-        suspended: SuspendedGuests::at(config.suspended_dir),
+        marks: EpochMarks::new(config.marks_dir),
+        suspended: SavedStateStore::new(config.suspended_dir),
         vmm: config.vmm,
         allowed_paths: config.allowed_paths,
         firmware: config.firmware,
-        stored: config.stored,
+        resolver: config.resolver,
         networks: config.networks.clone(),
-        groups: Groups::detect(),
-        agents: Agents::default(),
+        cgroups: Cgroups::detect(),
+        agents: GuestAgentRegistry::default(),
         dialer,
         cluster: cluster.clone(),
     };
-    let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
+    let (agents, resolver) = (launcher.agents.clone(), launcher.resolver.clone());
     let identify_files = path_binding::task(cluster.clone(), launcher.allowed_paths.clone());
     let handle =
-        spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster.clone(), facts, grant, publish).await?;
-    let going_down = handle.going_down.subscribe();
+        spawn_on(Arc::new(launcher), config.vms_dir, config.stop_timers, cluster.clone(), facts, grant, publish)
+            .await?;
+    let going_down = handle.vms_to_shut_down.subscribe();
     let probes = probes::task(cluster, agents.clone(), config.networks, handle.vms_dir.clone(), going_down);
-    driver.until(&handle.shutdown).spawn(probes);
-    driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
-    driver.until(&handle.shutdown).spawn(save_serial_logs);
-    driver.until(&handle.shutdown).spawn(reset_links);
-    driver.until(&handle.shutdown).spawn(identify_files);
-    Ok(AgentHandle { agents, stored, serial_logs: Some(serial_logs), ..handle })
+    driver.with_shutdown(&handle.shutdown).spawn(probes);
+    driver.with_shutdown(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
+    driver.with_shutdown(&handle.shutdown).spawn(save_serial_logs);
+    driver.with_shutdown(&handle.shutdown).spawn(reset_links);
+    driver.with_shutdown(&handle.shutdown).spawn(identify_files);
+    Ok(AgentHandle { agents, resolver, serial_logs: Some(serial_logs), ..handle })
 }
 
-/// Like [`start`], with a custom [`Processes`] implementation.
+/// Like [`start`], with a custom [`GuestDriver`] implementation.
 pub async fn spawn_on(
-    processes: Arc<dyn Processes>,
+    guest_driver: Arc<dyn GuestDriver>,
     vms_dir: PathBuf,
     stop_timers: StopTimers,
     cluster: Arc<dyn Cluster>,
     facts: watch::Receiver<HostFacts>,
     grant: watch::Receiver<Option<ConfirmedGrant>>,
-    publish: watch::Sender<Arc<Vec<GuestView>>>,
+    guest_views: watch::Sender<Arc<Vec<GuestView>>>,
 ) -> Result<AgentHandle, AgentError> {
-    let discovered = processes.look().await?;
+    let discovered = guest_driver.discover().await?;
     let shutdown = CancellationToken::new();
-    let guests = publish.subscribe();
-    let (going_down, going_down_rx) = watch::channel(Arc::default());
-    let knows_all_guests = Arc::new(AtomicBool::new(false));
-    let reconciler = Reconciler {
-        knows_all_guests: knows_all_guests.clone(),
+    let guests = guest_views.subscribe();
+    let (vms_to_shut_down, vms_to_shut_down_rx) = watch::channel(Arc::default());
+    let is_guest_list_complete = Arc::new(AtomicBool::new(false));
+    let reconciler = ReconcileContext {
+        is_guest_list_complete: is_guest_list_complete.clone(),
         cluster,
         facts,
-        processes,
+        guest_driver,
         stop_timers,
         grant: grant.clone(),
-        publish,
-        going_down: going_down_rx,
+        guest_views,
+        vms_to_shut_down: vms_to_shut_down_rx,
         shutdown: shutdown.clone(),
     };
     let task = tokio::sync::Mutex::new(Some(spawn_loop(reconciler, discovered)));
     Ok(AgentHandle {
         vms_dir,
         guests,
-        knows_all_guests,
-        agents: Agents::default(),
+        is_guest_list_complete,
+        agents: GuestAgentRegistry::default(),
         serial_logs: None,
-        stored: Default::default(),
-        going_down,
+        resolver: Default::default(),
+        vms_to_shut_down,
         grant,
         shutdown,
         task,
@@ -225,7 +226,7 @@ pub async fn spawn_on(
 
 /// Not inlined in an `async fn`, because each crate that awaits it would compile the loop again (ADR 97).
 #[inline(never)]
-fn spawn_loop(reconciler: Reconciler, discovered: work::Discovered) -> JoinHandle<()> {
+fn spawn_loop(reconciler: ReconcileContext, discovered: work::Discovered) -> JoinHandle<()> {
     tasks::spawn_graceful("agent", &reconciler.shutdown.clone(), reconciler.run(discovered))
 }
 
@@ -241,18 +242,18 @@ impl AgentHandle {
     /// The control socket of a guest that has a VMM on this host.
     pub fn control_socket(&self, vm: VmId) -> Option<PathBuf> {
         let is_alive = self.guests.borrow().iter().any(|guest| guest.vm == vm && guest.is_alive());
-        is_alive.then(|| RunDir::of(&self.vms_dir, vm).control_socket())
+        is_alive.then(|| RunDir::for_vm(&self.vms_dir, vm).control_socket())
     }
 
     /// The control socket of the VMM that receives this migration.
     pub fn incoming_socket(&self, vm: VmId, migration: MigrationId) -> Option<PathBuf> {
         let is_waiting = |guest: &GuestView| guest.vm == vm && guest.incoming == Some(migration) && guest.is_alive();
-        self.guests.borrow().iter().any(is_waiting).then(|| RunDir::of(&self.vms_dir, vm).control_socket())
+        self.guests.borrow().iter().any(is_waiting).then(|| RunDir::for_vm(&self.vms_dir, vm).control_socket())
     }
 
     /// The guest agent of a guest on this host.
-    pub fn guest_agent(&self, vm: VmId) -> Option<Agent> {
-        self.agents.of(vm)
+    pub fn guest_agent(&self, vm: VmId) -> Option<GuestAgentProxy> {
+        self.agents.get(vm)
     }
 
     /// The raw serial console output that this host has of a VM, by the seq of each segment.
@@ -267,7 +268,7 @@ impl AgentHandle {
 
     /// [`Self::running`], unless it may lack a guest that an earlier hostd started.
     pub(crate) fn all_guests(&self) -> Option<Guests> {
-        self.knows_all_guests.load(Ordering::Acquire).then(|| self.running())
+        self.is_guest_list_complete.load(Ordering::Acquire).then(|| self.running())
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Vec<GuestView>>> {
@@ -275,13 +276,13 @@ impl AgentHandle {
     }
 
     /// Shuts down exactly these guests with their power button, because the host is shutting down.
-    pub fn shut_down(&self, guests: BTreeSet<VmId>) {
-        self.going_down.send_replace(Arc::new(guests));
+    pub fn shut_down_guests(&self, guests: BTreeSet<VmId>) {
+        self.vms_to_shut_down.send_replace(Arc::new(guests));
     }
 
-    /// The guests last passed to [`AgentHandle::shut_down`].
-    pub fn going_down(&self) -> Arc<BTreeSet<VmId>> {
-        self.going_down.borrow().clone()
+    /// The guests last passed to [`AgentHandle::shut_down_guests`].
+    pub fn vms_to_shut_down(&self) -> Arc<BTreeSet<VmId>> {
+        self.vms_to_shut_down.borrow().clone()
     }
 
     /// The deadline of this host's last grant, which may have passed.

@@ -37,7 +37,7 @@ fn permitted_disks(state: &State, vm: VmId, epoch: Epoch) -> Vec<PassthroughDisk
     let stored_vm = state.vms.get(&vm).filter(|it| it.permit.is_some_and(|permit| permit.epoch == epoch));
     let disks = stored_vm.and_then(|it| it.granted_spec.as_ref()).into_iter().flat_map(|spec| &spec.disks);
     // The spec lists a disk from the request of its hot plug on, even if this host then rejects the LUN.
-    let is_plugged = |id: &String| state.plugs.get(&vm).is_none_or(|plugs| !plugs.coming.contains(id));
+    let is_plugged = |id: &String| state.hotplugs.get(&vm).is_none_or(|plugs| !plugs.plugging.contains(id));
     let luns = disks
         .filter(|disk| disk.passthrough && is_plugged(&disk.id))
         .filter_map(|disk| Some((disk, direct_lun_wwid(&disk.path)?)));
@@ -128,13 +128,15 @@ mod tests {
         let site = Site::with_hosts(1);
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let epoch = site.start(vm, site.hosts[0]);
-        let mut state = site.now().state;
+        let mut state = site.current_fold().state;
         let disks = vec![Disk { passthrough: true, ..Disk::raw("data", "lun:36001405aabbccdd") }];
         state.vms.update(&vm, |it| it.granted_spec = Some(Arc::new(VmSpec { disks, ..spec(ReleaseClass::Operator) })));
 
-        state.plugs.insert(vm, PendingHotplugs { coming: ["data".to_owned()].into(), ..PendingHotplugs::default() });
+        state
+            .hotplugs
+            .insert(vm, PendingHotplugs { plugging: ["data".to_owned()].into(), ..PendingHotplugs::default() });
         assert!(permitted_disks(&state, vm, epoch).is_empty());
-        state.plugs.remove(&vm);
+        state.hotplugs.remove(&vm);
         assert_eq!(permitted_disks(&state, vm, epoch).len(), 1);
     }
 }

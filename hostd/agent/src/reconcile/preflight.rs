@@ -17,10 +17,10 @@ use statemachine::storage::direct_lun_wwid;
 use vmm_control::firmware::FirmwareOverrides;
 
 use super::AgentConfig;
-use super::guest_files::{self, GuestIdentity, GuestPaths};
+use super::guest_files::{self, GuestPaths, LaunchParams};
 use super::path_binding::PathCheck;
 use super::preflight_slots::{self, StorageSet};
-use super::resolve::{ResolvedSpec, Resolver};
+use super::resolve::{DiskResolver, ResolvedSpec};
 use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::member::Member;
@@ -35,7 +35,7 @@ pub struct Preflight {
     vms_dir: PathBuf,
     allowed_paths: Vec<PathBuf>,
     firmware: FirmwareOverrides,
-    stored: Resolver,
+    resolver: DiskResolver,
 }
 
 impl From<&AgentConfig> for Preflight {
@@ -46,7 +46,7 @@ impl From<&AgentConfig> for Preflight {
             vms_dir: config.vms_dir.clone(),
             allowed_paths: config.allowed_paths.clone(),
             firmware: config.firmware.clone(),
-            stored: config.stored.clone(),
+            resolver: config.resolver.clone(),
         }
     }
 }
@@ -63,13 +63,13 @@ impl Preflight {
 
     /// The first failed preflight check, or `None` if the guest could start here now. Blocks on the storage of its
     /// files.
-    pub fn objection(&self, request: &PreflightRequest) -> Option<String> {
+    pub fn first_failure(&self, request: &PreflightRequest) -> Option<String> {
         self.host_preflight_failure()
             .or_else(|| self.check_files(request).err().map(|error| error.to_string()))
             .or_else(|| {
                 // Hosts report the problems of networks to the log, for the scheduler's filter `Network`.
                 let mut bridged = request.spec.nics.iter().filter(|nic| !nic.is_on_network());
-                bridged.find_map(|nic| tap::find(&nic.bridge).err()).map(|error| error.to_string())
+                bridged.find_map(|nic| tap::check_bridge(&nic.bridge).err()).map(|error| error.to_string())
             })
             .or_else(|| huge_page_shortage(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
     }
@@ -88,7 +88,7 @@ impl Preflight {
 
     /// Resolves stored disks to this host's files. Blocks on their storage.
     pub fn resolve(&self, spec: &VmSpec) -> Result<ResolvedSpec, guest_files::GuestFilesError> {
-        self.stored.resolve(spec, &self.allowed_paths)
+        self.resolver.resolve(spec, &self.allowed_paths)
     }
 
     fn storage_of(&self, spec: &VmSpec) -> StorageSet {
@@ -97,11 +97,11 @@ impl Preflight {
         };
         let roots = self.allowed_paths.iter().filter(contains_vm_file).map(|root| root.display().to_string());
         let luns = spec.disks.iter().filter_map(|disk| direct_lun_wwid(&disk.path)).map(str::to_owned);
-        roots.chain(luns).chain(self.stored.domain_ids(spec)).collect()
+        roots.chain(luns).chain(self.resolver.domain_ids(spec)).collect()
     }
 
     fn check_files(&self, request: &PreflightRequest) -> Result<(), guest_files::GuestFilesError> {
-        let identity = GuestIdentity {
+        let identity = LaunchParams {
             vm: request.vm,
             name: request.name.clone(),
             epoch: Epoch(1),
@@ -109,14 +109,14 @@ impl Preflight {
             deadline: Boottime::from_ms(1),
             incoming: request.incoming.then_some(MigrationId(1)),
             // The requester already omits the media that the guest can do without.
-            goes_on: false,
+            is_continuation: false,
             // Existing UEFI variables are checked by the start itself.
             has_run: false,
         };
-        let guest_paths = GuestPaths { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
-        let mut resolved = self.stored.look(&request.spec, &self.allowed_paths)?;
+        let guest_paths = GuestPaths { run_dir: self.vms_dir.clone(), started_marker: self.vms_dir.join("mark") };
+        let mut resolved = self.resolver.resolve_for_preflight(&request.spec, &self.allowed_paths)?;
         // The request omits UEFI variables that the migration will copy. Any file can stand in for them here.
-        if request.incoming && resolved.spec.machine.has_variables() && resolved.spec.uefi_variables.is_none() {
+        if request.incoming && resolved.spec.machine.has_uefi_variables() && resolved.spec.uefi_variables.is_none() {
             resolved.spec.uefi_variables = Some(self.vmm.display().to_string());
             resolved.allowed.push(self.vmm.clone());
         }
@@ -138,11 +138,11 @@ impl PeerHandler for PreflightHandler {
                 codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let storage = preflight.storage_of(&request.spec);
             let node = member.ok_or_else(|| RequestRejection::new("hostd is stopping"))?.node().clone();
-            let check = move || preflight.objection(&request).or_else(|| preflight.path_failure(&node, &request));
+            let check = move || preflight.first_failure(&request).or_else(|| preflight.path_failure(&node, &request));
             let failure = match preflight_slots::run(storage, check).await {
                 Ok(failure) => failure,
                 // A rejected request would make the caller skip this host for other VMs too.
-                Err(problem) if problem.is_transient() => Some(problem.sentence()),
+                Err(problem) if problem.is_transient() => Some(problem.detail_with_action()),
                 Err(_) => return Err(RequestRejection::new("hostd is stopping")),
             };
             Ok(Bytes::from(codec::encode(&failure)))
@@ -184,7 +184,7 @@ mod tests {
             vms_dir: dir.to_owned(),
             allowed_paths: vec![dir.to_owned()],
             firmware: FirmwareOverrides::default(),
-            stored: Resolver::default(),
+            resolver: DiskResolver::default(),
         }
     }
 
@@ -204,19 +204,19 @@ mod tests {
     fn a_preflight_check_fails_only_while_something_is_missing() {
         let dir = tempfile::tempdir().unwrap();
         let (path, host) = (dir.path(), host(dir.path()));
-        assert_eq!(host.objection(&request(path)), None);
+        assert_eq!(host.first_failure(&request(path)), None);
         let missing = with(request(path), |spec| spec.kernel = path.join("none").display().to_string());
-        assert!(host.objection(&missing).unwrap().contains("none"), "starts and migrations have the same checks");
-        assert!(host.objection(&PreflightRequest { incoming: true, ..missing.clone() }).is_some());
+        assert!(host.first_failure(&missing).unwrap().contains("none"), "starts and migrations have the same checks");
+        assert!(host.first_failure(&PreflightRequest { incoming: true, ..missing.clone() }).is_some());
         fs::write(path.join("none"), "k").unwrap();
-        assert_eq!(host.objection(&missing), None);
+        assert_eq!(host.first_failure(&missing), None);
 
         let bridge = Nic::new("lan", "qnobridge");
         let unplugged = with(request(path), |spec| spec.nics = vec![bridge]);
-        assert!(host.objection(&unplugged).unwrap().contains("qnobridge"));
+        assert!(host.first_failure(&unplugged).unwrap().contains("qnobridge"));
 
         fs::remove_file(path.join("kvm")).unwrap();
-        assert!(host.objection(&request(path)).unwrap().contains("kvm_amd"));
+        assert!(host.first_failure(&request(path)).unwrap().contains("kvm_amd"));
     }
 
     #[test]

@@ -10,6 +10,8 @@ use hostd_api::problem::Code;
 use hostd_node::work_limit::WorkLimit;
 use tokio::sync::Semaphore;
 
+const MAX_CONCURRENT_CHECKS: usize = 128;
+
 /// The domains and the allowed paths that hold a VM's files.
 pub(super) type StorageSet = BTreeSet<String>;
 
@@ -17,7 +19,7 @@ const MAX_CHECKS_PER_STORAGE_SET: usize = 8;
 /// Ends before the caller's timeout, after which the caller would skip this host for other VMs too.
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(1500);
 
-static CHECK_LIMIT: WorkLimit = WorkLimit::new("preflight checks", 128, Duration::ZERO);
+static CHECK_LIMIT: WorkLimit = WorkLimit::new("preflight checks", MAX_CONCURRENT_CHECKS, Duration::ZERO);
 static STORAGE_SEMAPHORES: Mutex<BTreeMap<StorageSet, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 
 fn semaphore_for(storage: StorageSet) -> Arc<Semaphore> {

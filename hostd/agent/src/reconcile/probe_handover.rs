@@ -23,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn send(cluster: &dyn Cluster, run_dir: &RunDir, transfer: &Transfer) {
     let Some(probes) = run_dir.passed_probes() else { return };
     let body = Bytes::from(codec::encode(&(transfer.vm, transfer.migration, probes)));
-    if let Err(error) = cluster.peer_call(transfer.to, kind::PASSED_PROBES, body, CALL_TIMEOUT).await {
+    if let Err(error) = cluster.peer_call(transfer.target_host, kind::PASSED_PROBES, body, CALL_TIMEOUT).await {
         tracing::info!(vm = %transfer.vm, "the guest must pass its liveness probes again on the target: {error}");
     }
 }
@@ -38,7 +38,7 @@ impl PeerHandler for PassedProbesHandler {
         async move {
             let (vm, migration, probes): (VmId, MigrationId, String) =
                 codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
-            let run_dir = RunDir::of(&vms_dir, vm);
+            let run_dir = RunDir::for_vm(&vms_dir, vm);
             let recorded = run_dir.create().and_then(|()| run_dir.record_incoming_probes(migration, &probes));
             recorded.map(|()| Bytes::new()).map_err(|error| RequestRejection::new(error.to_string()))
         }
@@ -55,7 +55,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_guest_of_the_same_migration_inherits_the_passed_probes() {
         let (dir, vm) = (tempfile::tempdir().unwrap(), VmId::default());
-        let [source, target] = ["source", "target"].map(|host| RunDir::of(&dir.path().join(host), vm));
+        let [source, target] = ["source", "target"].map(|host| RunDir::for_vm(&dir.path().join(host), vm));
         source.create().and_then(|()| source.record_passed_probes(&[Probe::Agent])).unwrap();
         let body = codec::encode(&(vm, MigrationId(7), source.passed_probes().unwrap()));
         let handler = PassedProbesHandler { vms_dir: dir.path().join("target") };

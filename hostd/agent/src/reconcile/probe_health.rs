@@ -21,7 +21,7 @@ pub(super) struct ProbeRound {
 
 /// The probe state of one guest.
 #[derive(Debug)]
-pub(super) struct Health {
+pub(super) struct LivenessTracker {
     /// The guest has passed all of its probes once. Failures count only after that.
     was_healthy: bool,
     failures: u32,
@@ -36,10 +36,10 @@ pub(super) struct Health {
     probed_at: Option<Duration>,
 }
 
-impl Health {
+impl LivenessTracker {
     /// A guest that `was_healthy` on another host or under an earlier hostd may be rebooting, so it gets a grace period.
-    pub(crate) fn new(was_healthy: bool) -> Health {
-        Health {
+    pub(crate) fn new(was_healthy: bool) -> LivenessTracker {
+        LivenessTracker {
             was_healthy,
             failures: 0,
             probe_resets: 0,
@@ -61,7 +61,7 @@ impl Health {
     }
 
     /// Returns whether to reset the guest.
-    pub(crate) fn record(&mut self, round: ProbeRound, now: Duration) -> bool {
+    pub(crate) fn record_and_check_reset(&mut self, round: ProbeRound, now: Duration) -> bool {
         let elapsed = self.probed_at.replace(now).map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.boot_grace_left = self.boot_grace_left.saturating_sub(elapsed);
         self.was_healthy |= round.passed;
@@ -114,7 +114,7 @@ mod tests {
     /// - `C` and `c`: they pass or fail while the agent's port is closed or the guest is frozen.
     /// - `R` and `r`: they pass or fail, and the machine was reset.
     /// - `p`: the guest is paused.
-    fn resets_of(mut health: Health, pattern: &str) -> Vec<usize> {
+    fn resets_of(mut health: LivenessTracker, pattern: &str) -> Vec<usize> {
         let mut machine_resets = 5;
         let is_reset = |(index, symbol): &(usize, char)| {
             if *symbol == 'p' {
@@ -124,13 +124,13 @@ mod tests {
             machine_resets += u64::from("Rr".contains(*symbol));
             let round =
                 ProbeRound { passed: "+CR".contains(*symbol), machine_resets, expects_outage: "Cc".contains(*symbol) };
-            health.record(round, Duration::from_secs(10) * *index as u32)
+            health.record_and_check_reset(round, Duration::from_secs(10) * *index as u32)
         };
         pattern.chars().enumerate().filter(is_reset).map(|(index, _)| index).collect()
     }
 
     fn resets(pattern: &str) -> Vec<usize> {
-        resets_of(Health::new(false), pattern)
+        resets_of(LivenessTracker::new(false), pattern)
     }
 
     fn silent(rounds: usize) -> String {
@@ -178,6 +178,6 @@ mod tests {
 
     #[test]
     fn a_new_hostd_gives_a_grace_period_and_then_resets_a_hung_guest() {
-        assert_eq!(resets_of(Health::new(true), &silent(15)), [14]);
+        assert_eq!(resets_of(LivenessTracker::new(true), &silent(15)), [14]);
     }
 }

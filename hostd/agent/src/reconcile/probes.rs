@@ -20,11 +20,11 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::probe_health::{Health, ProbeRound};
+use super::probe_health::{LivenessTracker, ProbeRound};
 use super::run_dir::RunDir;
 use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
-use crate::guest_agent::agents::Agents;
+use crate::guest_agent::agents::GuestAgentRegistry;
 use crate::guest_agent::task::Health as AgentHealth;
 use crate::network::Networks;
 use crate::text;
@@ -35,53 +35,62 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// `going_down` has the guests that shut down with this host.
 pub(super) fn task(
     cluster: Arc<dyn Cluster>,
-    agents: Agents,
+    agents: GuestAgentRegistry,
     networks: Networks,
     vms_dir: PathBuf,
-    going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
+    vms_to_shut_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
 ) -> Task {
-    let prober =
-        Prober { cluster, agents, networks, vms_dir, going_down, started: Instant::now(), healths: BTreeMap::new() };
-    Task::new("liveness-probes", PROBE_INTERVAL, prober, |prober| prober.pass().boxed()).fixed_rate().real_time()
+    let prober = Prober {
+        cluster,
+        agents,
+        networks,
+        vms_dir,
+        vms_to_shut_down,
+        started: Instant::now(),
+        trackers: BTreeMap::new(),
+    };
+    Task::new("liveness-probes", PROBE_INTERVAL, prober, |prober| prober.probe_all().boxed())
+        .fixed_rate()
+        .without_time_scale()
 }
 
 struct Prober {
     cluster: Arc<dyn Cluster>,
-    agents: Agents,
+    agents: GuestAgentRegistry,
     networks: Networks,
     vms_dir: PathBuf,
-    going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
+    vms_to_shut_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
     started: Instant,
     /// With the probes that the health refers to: a guest need not ever have passed a new probe.
-    healths: BTreeMap<(VmId, Epoch), (Vec<Probe>, Health)>,
+    trackers: BTreeMap<(VmId, Epoch), (Vec<Probe>, LivenessTracker)>,
 }
 
 impl Prober {
-    async fn pass(&mut self) -> PassResult {
+    async fn probe_all(&mut self) -> PassResult {
         let fold = self.cluster.fold();
         let guests = self.guests_with_probes(&fold);
-        self.healths.retain(|guest, (probes, _)| guests.get(guest).is_some_and(|current| **current == probes[..]));
+        self.trackers.retain(|guest, (probes, _)| guests.get(guest).is_some_and(|current| **current == probes[..]));
         let prober = &*self;
         let rounds = guests.iter().map(|((vm, _), probes)| prober.probe(*vm, probes));
         let rounds = join_all(rounds).await;
         let mut outcome = Ok(Pass::Done);
         for (((vm, epoch), probes), round) in guests.into_iter().zip(rounds) {
             let Some((round, failure)) = round else {
-                self.healths.entry((vm, epoch)).and_modify(|(_, health)| health.skip());
+                self.trackers.entry((vm, epoch)).and_modify(|(_, health)| health.skip());
                 continue;
             };
-            let run_dir = RunDir::of(&self.vms_dir, vm);
-            let restore = || (probes.to_vec(), Health::new(run_dir.has_passed_probes(probes)));
-            let (_, health) = self.healths.entry((vm, epoch)).or_insert_with(restore);
+            let run_dir = RunDir::for_vm(&self.vms_dir, vm);
+            let restore = || (probes.to_vec(), LivenessTracker::new(run_dir.has_passed_probes(probes)));
+            let (_, health) = self.trackers.entry((vm, epoch)).or_insert_with(restore);
             if round.passed
                 && !health.was_healthy()
                 && let Err(error) = run_dir.record_passed_probes(probes)
             {
                 tracing::warn!(%vm, "the next hostd will not know that the guest has passed its probes: {error}");
             }
-            if let (true, Some(why)) = (health.record(round, self.started.elapsed()), failure) {
-                tracing::warn!(%vm, "liveness probe failed; resetting the guest: {why}");
-                let command = Command::VmUnwell { vm, epoch, detail: text::detail(&why) };
+            if let (true, Some(cause)) = (health.record_and_check_reset(round, self.started.elapsed()), failure) {
+                tracing::warn!(%vm, "liveness probe failed; resetting the guest: {cause}");
+                let command = Command::VmProbeFailed { vm, epoch, detail: text::detail(&cause) };
                 let reported = background::report(self.cluster.as_ref(), "a failed liveness probe", command).await;
                 outcome = outcome.and(reported);
             }
@@ -101,9 +110,9 @@ impl Prober {
 
     /// Returns the round and its first failure, or `None` if the guest is not expected to respond.
     async fn probe(&self, vm: VmId, probes: &[Probe]) -> Option<(ProbeRound, Option<String>)> {
-        let agent = self.agents.of(vm)?;
+        let agent = self.agents.get(vm)?;
         // The log lacks a pause that began after the quorum was lost.
-        let must_respond = || agent.machine.borrow().is_running && self.is_meant_to_run(vm);
+        let must_respond = || agent.machine.borrow().is_running && self.should_be_running(vm);
         if !must_respond() {
             return None;
         }
@@ -111,47 +120,47 @@ impl Prober {
         // Read the state afterwards, because a probe takes seconds to time out.
         let machine = *agent.machine.borrow();
         let expects_outage = machine.has_agent_closed || agent.view.borrow().frozen;
-        let round = ProbeRound { passed: failure.is_none(), machine_resets: machine.resets, expects_outage };
+        let round = ProbeRound { passed: failure.is_none(), machine_resets: machine.reset_count, expects_outage };
         must_respond().then_some((round, failure))
     }
 
     /// Whether the guest is up, and neither migrating nor being stopped. A guest that stops for an evacuation, with its
     /// host or after a shutdown timeout has the desired state `Running`.
-    fn is_meant_to_run(&self, vm: VmId) -> bool {
+    fn should_be_running(&self, vm: VmId) -> bool {
         let fold = self.cluster.fold();
         let state = &fold.state;
         let Some(stored_vm) = state.vms.get(&vm) else { return false };
         let now_ms = self.cluster.platform().clock.wall_ms();
         let is_stopping = stored_vm.desired != Desired::Running
             || state.failed_shutdowns.get(&vm).is_some_and(|failed_shutdown| failed_shutdown.may_complete(now_ms))
-            || evacuation::is_evicted(state, vm, stored_vm)
-            || self.going_down.borrow().contains(&vm);
+            || evacuation::needs_evacuation_restart(state, vm, stored_vm)
+            || self.vms_to_shut_down.borrow().contains(&vm);
         let is_up = stored_vm.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
-        is_up && !is_stopping && state.moving(vm).is_none()
+        is_up && !is_stopping && state.active_migration(vm).is_none()
     }
 }
 
 /// The first failed probe and its error.
-async fn first_failure(agents: &Agents, networks: &Networks, vm: VmId, probes: &[Probe]) -> Option<String> {
+async fn first_failure(agents: &GuestAgentRegistry, networks: &Networks, vm: VmId, probes: &[Probe]) -> Option<String> {
     let check = async |probe: &Probe| {
         let result = tokio::time::timeout(PROBE_TIMEOUT, run_probe(agents, networks, vm, probe)).await;
-        let why = match result {
+        let cause = match result {
             Ok(Ok(())) => return None,
-            Ok(Err(why)) => why,
+            Ok(Err(cause)) => cause,
             Err(_) => format!("no response within {} s", PROBE_TIMEOUT.as_secs()),
         };
-        Some(format!("{probe}: {why}"))
+        Some(format!("{probe}: {cause}"))
     };
     join_all(probes.iter().map(check)).await.into_iter().flatten().next()
 }
 
-async fn run_probe(agents: &Agents, networks: &Networks, vm: VmId, probe: &Probe) -> Result<(), String> {
+async fn run_probe(agents: &GuestAgentRegistry, networks: &Networks, vm: VmId, probe: &Probe) -> Result<(), String> {
     let connect = async |address: &SocketAddr| networks.connect(vm, *address).await.map_err(|error| error.to_string());
     match probe {
         // The guest agent is pinged continuously, so use its current health.
-        Probe::Agent => match agents.of(vm).map(|agent| agent.view.borrow().health) {
+        Probe::Agent => match agents.get(vm).map(|agent| agent.view.borrow().health) {
             Some(AgentHealth::Up) => Ok(()),
-            Some(AgentHealth::Silent) => Err(reasons::PROBE_NOT_RESPONDING.to_owned()),
+            Some(AgentHealth::Unresponsive) => Err(reasons::PROBE_NOT_RESPONDING.to_owned()),
             Some(AgentHealth::Absent) | None => Err("not connected".to_owned()),
         },
         Probe::Tcp { address } => connect(address).await.map(drop),
@@ -180,7 +189,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::guest_agent::agents::{Entry, MachineStatus};
+    use crate::guest_agent::agents::{AgentRegistration, MachineStatus};
     use crate::guest_agent::task::GuestAgentTask;
     use crate::test_site::{Site, TestCluster, spec};
 
@@ -192,7 +201,7 @@ mod tests {
         machine: watch::Sender<MachineStatus>,
         going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
         prober: Prober,
-        _entry: Entry,
+        _entry: AgentRegistration,
         _dir: tempfile::TempDir,
     }
 
@@ -202,23 +211,23 @@ mod tests {
             let site = Arc::new(Site::with_hosts(1));
             let vm = site.define("web", spec(ReleaseClass::Operator));
             let epoch = site.start(vm, site.hosts[0]);
-            site.status(vm, site.hosts[0], GuestStatus::Up);
+            site.report_status(vm, site.hosts[0], GuestStatus::Up);
             let dir = tempfile::tempdir().unwrap();
-            RunDir::of(dir.path(), vm).create().unwrap();
+            RunDir::for_vm(dir.path(), vm).create().unwrap();
             let machine = watch::Sender::new(MachineStatus { is_running: true, ..MachineStatus::default() });
             let connect = || std::future::ready(Err::<TcpStream, _>("the guest has no agent"));
             let (_, channels) = GuestAgentTask::new(connect, watch::channel(false).1, None);
-            let agents = Agents::default();
-            let entry = agents.enter(vm, epoch, channels.orders, channels.view, machine.subscribe());
+            let agents = GuestAgentRegistry::default();
+            let entry = agents.register(vm, epoch, channels.handle, channels.view, machine.subscribe());
             let going_down = watch::Sender::new(Arc::default());
             let prober = Prober {
-                cluster: TestCluster::of(&site, site.hosts[0]),
+                cluster: TestCluster::new(&site, site.hosts[0]),
                 agents,
                 networks: Networks::default(),
                 vms_dir: dir.path().to_owned(),
-                going_down: going_down.subscribe(),
+                vms_to_shut_down: going_down.subscribe(),
                 started: Instant::now(),
-                healths: BTreeMap::new(),
+                trackers: BTreeMap::new(),
             };
             let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = service.local_addr().unwrap();
@@ -237,9 +246,9 @@ mod tests {
         async fn is_reset_within(&mut self, seconds: u64) -> bool {
             for _ in 0..seconds / PROBE_INTERVAL.as_secs() {
                 self.prober.started -= PROBE_INTERVAL;
-                self.prober.pass().await.unwrap();
+                self.prober.probe_all().await.unwrap();
             }
-            self.site.now().state.vms.get(&self.vm).unwrap().reset_at.is_some()
+            self.site.current_fold().state.vms.get(&self.vm).unwrap().reset_at.is_some()
         }
     }
 
@@ -248,7 +257,7 @@ mod tests {
         let mut scenario = Scenario::failing().await;
         scenario.machine.send_modify(|machine| machine.has_agent_closed = true);
         assert!(!scenario.is_reset_within(90).await, "it shuts down");
-        scenario.machine.send_replace(MachineStatus { is_running: true, resets: 1, has_agent_closed: false });
+        scenario.machine.send_replace(MachineStatus { is_running: true, reset_count: 1, has_agent_closed: false });
         assert!(!scenario.is_reset_within(120).await, "it boots");
         assert!(scenario.is_reset_within(40).await);
     }
@@ -268,7 +277,7 @@ mod tests {
     #[tokio::test]
     async fn a_new_hostd_resets_a_guest_that_hangs_during_its_reboot() {
         let mut scenario = Scenario::failing().await;
-        scenario.prober.healths.clear();
+        scenario.prober.trackers.clear();
         assert!(!scenario.is_reset_within(120).await);
         assert!(scenario.is_reset_within(40).await);
     }
@@ -286,8 +295,9 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let router = axum::Router::new().route("/well", axum::routing::get(|| async { "yes" }));
         tokio::spawn(async move { axum::serve(listener, router).await });
-        let check =
-            async |probe| first_failure(&Agents::default(), &Networks::default(), VmId::default(), &[probe]).await;
+        let check = async |probe| {
+            first_failure(&GuestAgentRegistry::default(), &Networks::default(), VmId::default(), &[probe]).await
+        };
         let http = |path: &str| Probe::Http { address, path: path.to_owned() };
         assert_eq!(check(http("/well")).await, None);
         assert_eq!(check(http("/ill")).await, Some(format!("http://{address}/ill: returned status 404")));

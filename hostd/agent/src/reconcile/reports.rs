@@ -23,7 +23,7 @@ const RETRY_MAX_MS: u64 = 5_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReportSubject {
     Host,
-    Processor,
+    Cpu,
     Machine,
     Load,
     Guest(VmId, GuestReportKind),
@@ -34,12 +34,12 @@ pub enum ReportSubject {
 pub struct PendingReport {
     pub vm: VmId,
     pub epoch: Epoch,
-    pub news: GuestReport,
+    pub report: GuestReport,
 }
 
 impl PendingReport {
     fn command(&self, report: ReportId) -> Command {
-        let PendingReport { vm, epoch, news: ref guest_report } = *self;
+        let PendingReport { vm, epoch, report: ref guest_report } = *self;
         match guest_report.clone() {
             GuestReport::Exited(GuestExit { reason, detail }) => {
                 Command::ReportVmExited { report, vm, epoch, reason, detail }
@@ -57,7 +57,7 @@ impl PendingReport {
             }
             GuestReport::Suspended(suspension, bytes) => Command::ReportVmSuspended { report, vm, suspension, bytes },
             GuestReport::Device(device, device_report) => {
-                Command::ReportVmDevice { report, vm, epoch, device, word: device_report }
+                Command::ReportVmDevice { report, vm, epoch, device, device_report }
             }
             GuestReport::DiskFault(fault) => Command::ReportVmDiskFault { report, vm, epoch, fault },
             GuestReport::Facts(facts) => Command::ReportVmGuest { report, vm, epoch, facts },
@@ -72,7 +72,7 @@ impl PendingReport {
 #[derive(Debug, Clone, Copy)]
 struct Backoff {
     /// After a commit: wait until the applied state has reached this seq.
-    seq: Option<Seq>,
+    awaited_seq: Option<Seq>,
     /// After a failure: wait until this time.
     until: Boottime,
     failures: u32,
@@ -80,38 +80,38 @@ struct Backoff {
 
 /// Decides which report may be sent next.
 #[derive(Debug)]
-pub struct Reports {
+pub struct ReportScheduler {
     host: HostId,
     boot: BootId,
-    held: BTreeMap<ReportSubject, Backoff>,
+    backoffs: BTreeMap<ReportSubject, Backoff>,
     in_flight: Option<ReportSubject>,
     counter: u64,
     /// This host's CPU capabilities, once queried.
-    pub processor: Option<HostProcessor>,
+    pub cpu: Option<HostProcessor>,
     /// This host's inventory, once collected.
     pub machine: Option<HostMachine>,
     /// Whether the host is under sustained CPU load, once known.
-    pub busy: Option<bool>,
+    pub is_busy: Option<bool>,
 }
 
 /// The result of a report.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReportResult {
-    Decided(Seq),
+    Accepted(Seq),
     Failed(String),
 }
 
-impl Reports {
-    pub fn new(host: HostId, boot: BootId) -> Reports {
-        Reports {
+impl ReportScheduler {
+    pub fn new(host: HostId, boot: BootId) -> ReportScheduler {
+        ReportScheduler {
             host,
             boot,
-            held: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             in_flight: None,
             counter: 0,
-            processor: None,
+            cpu: None,
             machine: None,
-            busy: None,
+            is_busy: None,
         }
     }
 
@@ -127,48 +127,48 @@ impl Reports {
         if self.in_flight.is_some() {
             return None;
         }
-        self.held.retain(|_, backoff| {
-            backoff.seq.is_some_and(|seq| fold.head.seq < seq) || backoff.until > now || backoff.failures > 0
+        self.backoffs.retain(|_, backoff| {
+            backoff.awaited_seq.is_some_and(|seq| fold.head.seq < seq) || backoff.until > now || backoff.failures > 0
         });
         let stored_host = fold.state.hosts.get(&self.host)?;
         let is_host_report_due = stored_host.facts != *facts || stored_host.liveness == Liveness::New;
         if is_host_report_due {
             let facts = facts.clone();
-            return self.take(ReportSubject::Host, fold, now, |report| Command::ReportHost { report, facts });
+            return self.begin_request(ReportSubject::Host, fold, now, |report| Command::ReportHost { report, facts });
         }
-        if let Some(processor) =
-            self.processor.clone().filter(|local| fold.state.processors.get(&self.host) != Some(local))
-        {
+        if let Some(processor) = self.cpu.clone().filter(|local| fold.state.processors.get(&self.host) != Some(local)) {
             let result =
-                self.take(ReportSubject::Processor, fold, now, |report| Command::ReportProcessor { report, processor });
+                self.begin_request(ReportSubject::Cpu, fold, now, |report| Command::ReportCpu { report, processor });
             if result.is_some() {
                 return result;
             }
         }
-        if let Some(machine) = self.machine.as_ref().filter(|local| fold.state.machines.get(&self.host) != Some(local))
+        if let Some(machine) =
+            self.machine.as_ref().filter(|local| fold.state.host_inventories.get(&self.host) != Some(local))
         {
             let machine = Box::new(machine.clone());
-            let result =
-                self.take(ReportSubject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
+            let result = self
+                .begin_request(ReportSubject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
             if result.is_some() {
                 return result;
             }
         }
-        if let Some(busy) = self.busy.filter(|busy| fold.state.busy_hosts.contains(&self.host) != *busy) {
-            let result = self.take(ReportSubject::Load, fold, now, |report| Command::ReportLoad { report, busy });
+        if let Some(busy) = self.is_busy.filter(|busy| fold.state.busy_hosts.contains(&self.host) != *busy) {
+            let result =
+                self.begin_request(ReportSubject::Load, fold, now, |report| Command::ReportLoad { report, busy });
             if result.is_some() {
                 return result;
             }
         }
         let mut pending: Vec<&PendingReport> = pending.iter().collect();
-        pending.sort_by_key(|pending| pending.news.kind());
+        pending.sort_by_key(|pending| pending.report.kind());
         pending.into_iter().find_map(|pending| {
-            let subject = ReportSubject::Guest(pending.vm, pending.news.kind());
-            self.take(subject, fold, now, |report| pending.command(report))
+            let subject = ReportSubject::Guest(pending.vm, pending.report.kind());
+            self.begin_request(subject, fold, now, |report| pending.command(report))
         })
     }
 
-    fn take(
+    fn begin_request(
         &mut self,
         subject: ReportSubject,
         fold: &Fold,
@@ -176,8 +176,8 @@ impl Reports {
         command: impl FnOnce(ReportId) -> Command,
     ) -> Option<(ReportSubject, Request)> {
         let is_backing_off =
-            |backoff: &Backoff| backoff.until > now || backoff.seq.is_some_and(|seq| fold.head.seq < seq);
-        if self.held.get(&subject).is_some_and(is_backing_off) {
+            |backoff: &Backoff| backoff.until > now || backoff.awaited_seq.is_some_and(|seq| fold.head.seq < seq);
+        if self.backoffs.get(&subject).is_some_and(is_backing_off) {
             return None;
         }
         self.in_flight = Some(subject);
@@ -188,16 +188,16 @@ impl Reports {
         Some((subject, Request { actor: Actor::Host(self.host), origin: self.host, idempotency: None, command }))
     }
 
-    pub fn settle(&mut self, subject: ReportSubject, result: &ReportResult, now: Boottime) {
+    pub fn record_result(&mut self, subject: ReportSubject, result: &ReportResult, now: Boottime) {
         self.in_flight = None;
         match result {
-            ReportResult::Decided(seq) => {
-                self.held.insert(subject, Backoff { seq: Some(*seq), until: now, failures: 0 });
+            ReportResult::Accepted(seq) => {
+                self.backoffs.insert(subject, Backoff { awaited_seq: Some(*seq), until: now, failures: 0 });
             }
             ReportResult::Failed(_) => {
-                let failures = self.held.get(&subject).map_or(0, |backoff| backoff.failures).saturating_add(1);
+                let failures = self.backoffs.get(&subject).map_or(0, |backoff| backoff.failures).saturating_add(1);
                 let wait_ms = (RETRY_MIN_MS << failures.min(MAX_RETRY_DOUBLINGS)).min(RETRY_MAX_MS);
-                self.held.insert(subject, Backoff { seq: None, until: now.plus_ms(wait_ms), failures });
+                self.backoffs.insert(subject, Backoff { awaited_seq: None, until: now.plus_ms(wait_ms), failures });
             }
         }
     }
@@ -206,7 +206,7 @@ impl Reports {
 /// Proposes a report.
 pub async fn propose(cluster: Arc<dyn Cluster>, request: Request) -> ReportResult {
     match cluster.propose(request).await {
-        Ok(response) => ReportResult::Decided(response.seq),
+        Ok(response) => ReportResult::Accepted(response.seq),
         Err(error @ (ProposeError::Rejected(_) | ProposeError::Retry { .. } | ProposeError::Busy { .. }))
         | Err(error @ (ProposeError::NoLeader | ProposeError::NotLeader { .. })) => {
             ReportResult::Failed(error.to_string())
@@ -226,22 +226,22 @@ mod tests {
         let host = site.hosts[0];
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let epoch = site.start(vm, host);
-        let owed = [PendingReport { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }];
+        let owed = [PendingReport { vm, epoch, report: GuestReport::Status(GuestStatus::Up) }];
         let now = Boottime::from_ms(1);
-        let mut reports = Reports::new(host, boot(9));
-        let (subject, request) = reports.next(&facts(boot(9)), &site.now(), &owed, now).unwrap();
+        let mut reports = ReportScheduler::new(host, boot(9));
+        let (subject, request) = reports.next(&facts(boot(9)), &site.current_fold(), &owed, now).unwrap();
         assert_eq!(subject, ReportSubject::Host);
-        assert_eq!(reports.next(&facts(boot(9)), &site.now(), &owed, now), None, "one is in flight");
-        let before = site.now();
+        assert_eq!(reports.next(&facts(boot(9)), &site.current_fold(), &owed, now), None, "one is in flight");
+        let before = site.current_fold();
         let seq = site.request(&request).unwrap().seq;
-        reports.settle(subject, &ReportResult::Decided(seq), now);
+        reports.record_result(subject, &ReportResult::Accepted(seq), now);
         assert_eq!(reports.next(&facts(boot(9)), &before, &owed, now), None, "waits until the host report is applied");
-        let mut reports = Reports::new(host, boot(1));
+        let mut reports = ReportScheduler::new(host, boot(1));
         let site = Site::with_hosts(1);
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let epoch = site.start(vm, host);
-        let owed = [PendingReport { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }];
-        let (subject, request) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
+        let owed = [PendingReport { vm, epoch, report: GuestReport::Status(GuestStatus::Up) }];
+        let (subject, request) = reports.next(&facts(boot(1)), &site.current_fold(), &owed, now).unwrap();
         assert_eq!(subject, ReportSubject::Guest(vm, GuestReportKind::Status));
         site.request(&request).unwrap();
     }
@@ -258,14 +258,14 @@ mod tests {
             scales_tsc: false,
         };
         let now = Boottime::from_ms(1);
-        let mut reports = Reports::new(site.hosts[0], boot(1));
-        assert_eq!(reports.next(&facts(boot(1)), &site.now(), &[], now), None);
-        reports.processor = Some(processor);
-        let (subject, request) = reports.next(&facts(boot(1)), &site.now(), &[], now).unwrap();
-        assert_eq!(subject, ReportSubject::Processor);
+        let mut reports = ReportScheduler::new(site.hosts[0], boot(1));
+        assert_eq!(reports.next(&facts(boot(1)), &site.current_fold(), &[], now), None);
+        reports.cpu = Some(processor);
+        let (subject, request) = reports.next(&facts(boot(1)), &site.current_fold(), &[], now).unwrap();
+        assert_eq!(subject, ReportSubject::Cpu);
         let seq = site.request(&request).unwrap().seq;
-        reports.settle(subject, &ReportResult::Decided(seq), now);
-        assert_eq!(reports.next(&facts(boot(1)), &site.now(), &[], now), None);
+        reports.record_result(subject, &ReportResult::Accepted(seq), now);
+        assert_eq!(reports.next(&facts(boot(1)), &site.current_fold(), &[], now), None);
     }
 
     #[test]
@@ -274,17 +274,17 @@ mod tests {
         let host = site.hosts[0];
         let status = |name| {
             let vm = site.define(name, spec(ReleaseClass::Operator));
-            PendingReport { vm, epoch: site.start(vm, host), news: GuestReport::Status(GuestStatus::Up) }
+            PendingReport { vm, epoch: site.start(vm, host), report: GuestReport::Status(GuestStatus::Up) }
         };
         let owed = [status("a"), status("b")];
         let now = Boottime::from_ms(1);
-        let mut reports = Reports::new(host, boot(1));
-        let (first, _) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
-        reports.settle(first, &ReportResult::Failed("no leader".to_owned()), now);
-        let (second, _) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
+        let mut reports = ReportScheduler::new(host, boot(1));
+        let (first, _) = reports.next(&facts(boot(1)), &site.current_fold(), &owed, now).unwrap();
+        reports.record_result(first, &ReportResult::Failed("no leader".to_owned()), now);
+        let (second, _) = reports.next(&facts(boot(1)), &site.current_fold(), &owed, now).unwrap();
         assert_ne!(first, second);
-        reports.settle(second, &ReportResult::Failed("no leader".to_owned()), now);
-        assert_eq!(reports.next(&facts(boot(1)), &site.now(), &owed, now), None);
-        assert!(reports.next(&facts(boot(1)), &site.now(), &owed, now.plus_ms(RETRY_MAX_MS)).is_some());
+        reports.record_result(second, &ReportResult::Failed("no leader".to_owned()), now);
+        assert_eq!(reports.next(&facts(boot(1)), &site.current_fold(), &owed, now), None);
+        assert!(reports.next(&facts(boot(1)), &site.current_fold(), &owed, now.plus_ms(RETRY_MAX_MS)).is_some());
     }
 }

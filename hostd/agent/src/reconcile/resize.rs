@@ -4,7 +4,7 @@ use statemachine::ids::{Epoch, VmId};
 use statemachine::state::VmSpec;
 use vmm_control::{Call, Status};
 
-use super::cgroup::Group;
+use super::cgroup::Cgroup;
 use super::hotplug::ControlConnection;
 use super::launcher::{self, Launcher};
 use super::run_dir::RunDir;
@@ -13,7 +13,7 @@ pub(super) fn vcpu_count(vcpus: u32) -> u16 {
     u16::try_from(vcpus).unwrap_or(u16::MAX)
 }
 
-pub(super) fn bytes(mib: u64) -> u64 {
+pub(super) fn mib_to_bytes(mib: u64) -> u64 {
     mib.saturating_mul(1 << 20)
 }
 
@@ -24,19 +24,19 @@ pub(super) fn max_vcpus(spec: &VmSpec) -> Option<u16> {
 
 /// `None` if no memory can be added.
 pub(super) fn max_memory_bytes(spec: &VmSpec) -> Option<u64> {
-    Some(spec.effective_max_memory_mib()).filter(|max| *max > spec.start_memory_mib()).map(bytes)
+    Some(spec.effective_max_memory_mib()).filter(|max| *max > spec.start_memory_mib()).map(mib_to_bytes)
 }
 
 /// Grows the guest to the size of `spec`. Blocking.
 pub(super) fn apply(launcher: &Launcher, vm: VmId, epoch: Epoch, spec: &VmSpec) -> Result<(), String> {
-    let socket = RunDir::of(&launcher.vms_dir, vm).control_socket();
-    let mut vmm = ControlConnection::at(socket, vm, epoch).map_err(|error| error.to_string())?;
-    grow(&mut vmm, &launcher.groups.of(vm), spec)
+    let socket = RunDir::for_vm(&launcher.vms_dir, vm).control_socket();
+    let mut vmm = ControlConnection::connect_to_socket(socket, vm, epoch).map_err(|error| error.to_string())?;
+    grow(&mut vmm, &launcher.cgroups.for_vm(vm), spec)
 }
 
-fn grow(vmm: &mut ControlConnection, group: &Group, spec: &VmSpec) -> Result<(), String> {
-    let (vcpus, memory_bytes) = (vcpu_count(spec.vcpus), bytes(spec.memory_mib));
-    let has_size = |vmm: &mut ControlConnection| match vmm.answer::<Status>(Call::Status) {
+fn grow(vmm: &mut ControlConnection, group: &Cgroup, spec: &VmSpec) -> Result<(), String> {
+    let (vcpus, memory_bytes) = (vcpu_count(spec.vcpus), mib_to_bytes(spec.memory_mib));
+    let has_size = |vmm: &mut ControlConnection| match vmm.query::<Status>(Call::Status) {
         Ok(status) => Ok(status.vcpus >= vcpus && status.memory_bytes >= Some(memory_bytes)),
         Err(error) => Err(error.to_string()),
     };
@@ -44,7 +44,7 @@ fn grow(vmm: &mut ControlConnection, group: &Group, spec: &VmSpec) -> Result<(),
     if has_size(vmm)? {
         return Ok(());
     }
-    let limits = launcher::bounds(spec).map_err(|error| error.to_string())?;
+    let limits = launcher::resource_limits(spec).map_err(|error| error.to_string())?;
     group.resize(limits).map_err(|error| format!("cannot raise the limits of the guest's cgroup: {error}"))?;
     vmm.execute(Call::Resize { vcpus, memory_bytes }, &[]).map_err(|error| error.to_string())?;
     match has_size(vmm)? {

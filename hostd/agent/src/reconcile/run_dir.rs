@@ -21,6 +21,8 @@ use vmm_control::{ExitReport, OnError, VmmConfig};
 use super::directories;
 use super::user::GuestUser;
 
+const LOG_TAIL_BYTES: usize = 1024;
+
 const RESERVATION_KEY_PREFIX: &str = "reservation-";
 
 #[derive(Debug, Error)]
@@ -51,7 +53,7 @@ pub struct RunDir {
 
 impl RunDir {
     /// `vms` is `<run_dir>/vm`.
-    pub fn of(vms_dir: &Path, vm: VmId) -> RunDir {
+    pub fn for_vm(vms_dir: &Path, vm: VmId) -> RunDir {
         RunDir { path: vms_dir.join(vm.to_string()) }
     }
 
@@ -71,12 +73,12 @@ impl RunDir {
     }
 
     /// The directory that the VMM writes to.
-    pub fn of_process(&self) -> PathBuf {
+    pub fn vmm_dir(&self) -> PathBuf {
         self.path.join("vmm")
     }
 
     pub fn control_socket(&self) -> PathBuf {
-        self.of_process().join("control.sock")
+        self.vmm_dir().join("control.sock")
     }
 
     pub fn config_file(&self) -> PathBuf {
@@ -110,7 +112,7 @@ impl RunDir {
     }
 
     fn exit_report(&self) -> PathBuf {
-        ExitReport::path(&self.of_process())
+        ExitReport::path(&self.vmm_dir())
     }
 
     fn lock_file(&self) -> PathBuf {
@@ -123,11 +125,11 @@ impl RunDir {
     }
 
     /// Creates the VMM's subdirectory, owned by `user`.
-    pub fn create_for(&self, user: Option<GuestUser>) -> Result<(), RunDirError> {
-        let path = self.of_process();
+    pub fn create_vmm_dir(&self, user: Option<GuestUser>) -> Result<(), RunDirError> {
+        let path = self.vmm_dir();
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&path).map_err(run_dir_error("create", &path))?;
-        user.map_or(Ok(()), |user| user.own(&path)).map_err(run_dir_error("change the owner of", &path))
+        user.map_or(Ok(()), |user| user.chown(&path)).map_err(run_dir_error("change the owner of", &path))
     }
 
     /// Takes the lock; `None` when a process holds it. The directory must exist.
@@ -250,7 +252,7 @@ impl RunDir {
     }
 
     /// Records that the incoming guest now runs under the permit in `config`.
-    pub fn settle(&self, config: &VmmConfig) -> Result<(), RunDirError> {
+    pub fn commit_config(&self, config: &VmmConfig) -> Result<(), RunDirError> {
         self.write_config(config)?;
         self.adopt_incoming_probes()?;
         remove(&self.migration_file())
@@ -284,7 +286,7 @@ impl RunDir {
     /// The last line of the VMM's log, for a process that exited without a report.
     pub fn last_log_line(&self) -> String {
         let text = fs::read(self.vmm_log()).unwrap_or_default();
-        let tail = &text[text.len().saturating_sub(1024)..];
+        let tail = &text[text.len().saturating_sub(LOG_TAIL_BYTES)..];
         let tail = String::from_utf8_lossy(tail);
         tail.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default().to_owned()
     }

@@ -48,7 +48,7 @@ impl SerialLogs {
         task.on_change_of(fold, |fold| fold.state.vms.len())
             .on_change_of(guests, |guests| guests.len())
             .min_gap(MIN_SAVE_GAP)
-            .real_time()
+            .without_time_scale()
     }
 
     /// Stores the output of the previous VMM, and assigns that of the next one to `epoch`. No VMM may be running.
@@ -100,13 +100,13 @@ impl SerialLogs {
         AtomicFile::new(&path, Fsync::Nothing).temporary(TemporaryName::Reused(&temporary)).write(&output)?;
         let stored = self.stored_segments(vm)?;
         let sizes = stored.values().map(|path| Ok(path.metadata()?.len() as usize)).collect::<io::Result<Vec<_>>>()?;
-        stored.values().take(SerialLog::excess(&sizes)).try_for_each(fs::remove_file)
+        stored.values().take(SerialLog::excess_segment_count(&sizes)).try_for_each(fs::remove_file)
     }
 
     fn remove(&self, vm: VmId, applied_seq: u64) -> io::Result<()> {
         // A state that is older than the output may only lack the VM because this host is catching up.
         let newest = self.stored_segments(vm)?.into_keys().fold(self.live_seq(vm), u64::max);
-        if applied_seq < newest || RunDir::of(&self.vms_dir, vm).config_file().exists() {
+        if applied_seq < newest || RunDir::for_vm(&self.vms_dir, vm).config_file().exists() {
             return Ok(());
         }
         ignore_not_found(fs::remove_dir_all(self.directory_of(vm)))?;
@@ -138,7 +138,7 @@ impl SerialLogs {
     }
 
     fn live_files(&self, vm: VmId) -> [PathBuf; 2] {
-        ["console.log", "console.log.1"].map(|name| RunDir::of(&self.vms_dir, vm).of_process().join(name))
+        ["console.log", "console.log.1"].map(|name| RunDir::for_vm(&self.vms_dir, vm).vmm_dir().join(name))
     }
 
     /// 0 if an earlier release started the VMM.
@@ -147,7 +147,7 @@ impl SerialLogs {
     }
 
     fn seq_file(&self, vm: VmId) -> PathBuf {
-        RunDir::of(&self.vms_dir, vm).path().join("serial-seq")
+        RunDir::for_vm(&self.vms_dir, vm).path().join("serial-seq")
     }
 
     fn directory_of(&self, vm: VmId) -> PathBuf {
@@ -189,7 +189,7 @@ mod tests {
     fn logs() -> (tempfile::TempDir, SerialLogs) {
         let dir = tempfile::tempdir().unwrap();
         let logs = SerialLogs::new(dir.path().join("run"), dir.path().join("serial"));
-        fs::create_dir_all(RunDir::of(&logs.vms_dir, VM).of_process()).unwrap();
+        fs::create_dir_all(RunDir::for_vm(&logs.vms_dir, VM).vmm_dir()).unwrap();
         (dir, logs)
     }
 

@@ -46,30 +46,30 @@ pub(crate) enum SuspendError {
     #[error(transparent)]
     Vmm(#[from] ClientError),
     #[error(transparent)]
-    NotHandedOver(#[from] TransferError),
+    Transfer(#[from] TransferError),
 }
 
 /// The directory of state files. Only root has access, because the files contain guest memory.
 #[derive(Debug, Clone)]
-pub(crate) struct SuspendedGuests {
+pub(crate) struct SavedStateStore {
     dir: PathBuf,
 }
 
-impl SuspendedGuests {
-    pub(crate) fn at(dir: PathBuf) -> SuspendedGuests {
-        SuspendedGuests { dir }
+impl SavedStateStore {
+    pub(crate) fn new(dir: PathBuf) -> SavedStateStore {
+        SavedStateStore { dir }
     }
 
     pub(crate) fn path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
         self.dir.join(format!("{vm}.{suspension}"))
     }
 
-    fn part(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
+    fn partial_path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
         self.dir.join(format!("{vm}.{suspension}.{PARTIAL_EXTENSION}"))
     }
 
     /// Lists the suspended guests and deletes partial files. Blocking.
-    pub(crate) fn look(&self) -> io::Result<BTreeSet<(VmId, MigrationId)>> {
+    pub(crate) fn scan(&self) -> io::Result<BTreeSet<(VmId, MigrationId)>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
             entries => entries?,
@@ -95,7 +95,7 @@ impl SuspendedGuests {
     /// Saves the guest behind this control socket and leaves it paused. Returns the file size in bytes.
     pub(crate) async fn save(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<u64, SuspendError> {
         let final_path = self.path(vm, suspension);
-        let partial_path = self.part(vm, suspension);
+        let partial_path = self.partial_path(vm, suspension);
         let saved = self.write(socket, suspension, &partial_path).await;
         let write_error = |source| SuspendError::Write { path: final_path.clone(), source };
         match saved {
@@ -113,14 +113,14 @@ impl SuspendedGuests {
     }
 
     /// Creates the directory and syncs its parent, so that it is as durable as its files.
-    pub(crate) fn make(&self) -> io::Result<()> {
+    pub(crate) fn create_dir(&self) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.dir.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
     }
 
     async fn write(&self, socket: &Path, suspension: MigrationId, partial_path: &Path) -> Result<u64, SuspendError> {
         let write_error = |source| SuspendError::Write { path: partial_path.to_owned(), source };
-        self.make().map_err(write_error)?;
+        self.create_dir().map_err(write_error)?;
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
@@ -157,7 +157,7 @@ impl SuspendedGuests {
     /// Deletes a state file, even one that is being written. The partial name goes first, so that a concurrent rename
     /// has either finished or fails. Blocking.
     pub(crate) fn discard(&self, vm: VmId, suspension: MigrationId) -> io::Result<()> {
-        for path in [self.part(vm, suspension), self.path(vm, suspension)] {
+        for path in [self.partial_path(vm, suspension), self.path(vm, suspension)] {
             match fs::remove_file(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed?,
@@ -180,16 +180,16 @@ mod tests {
     #[test]
     fn complete_files_are_listed_and_partial_ones_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let suspended = SuspendedGuests::at(dir.path().join("asleep"));
-        assert_eq!(suspended.look().unwrap(), BTreeSet::new(), "no guest has been suspended yet");
+        let suspended = SavedStateStore::new(dir.path().join("asleep"));
+        assert_eq!(suspended.scan().unwrap(), BTreeSet::new(), "no guest has been suspended yet");
         fs::create_dir(dir.path().join("asleep")).unwrap();
         let (vm, suspension) = (VmId::default(), MigrationId(17));
         let (whole, part) = (suspended.path(vm, suspension), dir.path().join(format!("asleep/{vm}.18.part")));
         fs::write(&whole, "a guest").unwrap();
         fs::write(&part, "half a gue").unwrap();
-        assert_eq!(suspended.look().unwrap(), BTreeSet::from([(vm, suspension)]));
+        assert_eq!(suspended.scan().unwrap(), BTreeSet::from([(vm, suspension)]));
         assert!(whole.exists() && !part.exists());
-        let being_written = suspended.part(vm, suspension);
+        let being_written = suspended.partial_path(vm, suspension);
         fs::write(&being_written, "half a gue").unwrap();
         suspended.discard(vm, suspension).unwrap();
         assert!(!whole.exists() && !being_written.exists());

@@ -12,21 +12,21 @@ use std::{fs, io};
 use statemachine::ids::VmId;
 
 const FIRST_UID: u32 = 0x7000_0000;
-const BITS: u32 = 27;
+const UID_HASH_BITS: u32 = 27;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuestUser(u32);
 
 impl GuestUser {
     /// `None` if hostd is not root and so cannot switch users.
-    pub fn of(vm: VmId) -> Option<GuestUser> {
+    pub fn for_vm(vm: VmId) -> Option<GuestUser> {
         rustix::process::geteuid().is_root().then(|| GuestUser::from_vm_id(vm))
     }
 
     fn from_vm_id(vm: VmId) -> GuestUser {
         let hash = blake3::hash(vm.0.as_bytes());
         let [a, b, c, d, ..] = *hash.as_bytes();
-        GuestUser(FIRST_UID + (u32::from_le_bytes([a, b, c, d]) >> (u32::BITS - BITS)))
+        GuestUser(FIRST_UID + (u32::from_le_bytes([a, b, c, d]) >> (u32::BITS - UID_HASH_BITS)))
     }
 
     pub fn id(self) -> u32 {
@@ -34,7 +34,7 @@ impl GuestUser {
     }
 
     /// Makes this user the owner of a directory, but not of its contents.
-    pub fn own(self, dir: &Path) -> io::Result<()> {
+    pub fn chown(self, dir: &Path) -> io::Result<()> {
         if fs::symlink_metadata(dir)?.uid() == self.0 {
             return Ok(());
         }

@@ -18,17 +18,18 @@ const HEAD_AND_TAIL_BYTES: u64 = 128 << 10;
 const GAP_NOTICE: &[u8] = b"\n[hostd removed lines here to limit the size of this log]\n";
 
 pub(super) fn task(vms_dir: PathBuf) -> Task {
-    Task::new("vmm-logs", CHECK_INTERVAL, vms_dir, |vms_dir| pass(vms_dir.clone()).boxed()).real_time()
+    Task::new("vmm-logs", CHECK_INTERVAL, vms_dir, |vms_dir| truncate_logs(vms_dir.clone()).boxed())
+        .without_time_scale()
 }
 
-async fn pass(vms_dir: PathBuf) -> PassResult {
+async fn truncate_logs(vms_dir: PathBuf) -> PassResult {
     tokio::task::spawn_blocking(move || shorten_all(&vms_dir)).await.map_err(|error| error.to_string())?
 }
 
 fn shorten_all(vms_dir: &Path) -> PassResult {
     let mut result = Ok(Pass::Done);
     for vm in RunDir::list(vms_dir).map_err(|error| error.to_string())? {
-        let path = RunDir::of(vms_dir, vm).vmm_log();
+        let path = RunDir::for_vm(vms_dir, vm).vmm_log();
         if let Err(error) = shorten(&path)
             && error.kind() != io::ErrorKind::NotFound
         {

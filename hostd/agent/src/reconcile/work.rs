@@ -1,7 +1,7 @@
 //! The agent's operations on files and processes. Each runs on a thread of the blocking pool, at most one per VM at a
 //! time.
 //!
-//! [`Processes`] is the agent's whole interface to the machine. [`Launcher`] is the production implementation.
+//! [`GuestDriver`] is the agent's whole interface to the machine. [`Launcher`] is the production implementation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::adopt::{self, RunDirStatus};
 use super::guest::{GuestEvent, GuestTask, MonitoredGuest};
-use super::guest_files::GuestIdentity;
+use super::guest_files::LaunchParams;
 use super::launcher::{LaunchError, Launcher};
 use super::marks::MarkError;
 use super::path_binding::PathCheck;
@@ -55,28 +55,28 @@ pub enum WorkResult {
     NotStarted {
         epoch: Epoch,
     },
-    Ended {
+    Exited {
         epoch: Epoch,
         release: ReleaseClass,
-        ended: GuestExit,
+        exit: GuestExit,
     },
     /// The VM's current state, which replaces the epoch that was to be started, if any.
-    Found {
-        instead_of: Option<Epoch>,
-        found: RunDirStatus,
+    Inspected {
+        replaced_epoch: Option<Epoch>,
+        status: RunDirStatus,
     },
-    Forgotten,
+    CleanedUp,
     /// The operation had no effect and will be planned again.
-    Again,
+    Retry,
 }
 
 /// What exists on a host when hostd starts: the used epochs and the state of each VM.
 #[derive(Debug, Default)]
 pub struct Discovered {
-    pub marked: BTreeSet<(VmId, Epoch)>,
+    pub used_epochs: BTreeSet<(VmId, Epoch)>,
     /// Guests that are suspended here.
-    pub suspended: BTreeSet<(VmId, MigrationId)>,
-    pub found: Vec<(VmId, RunDirStatus)>,
+    pub state_files: BTreeSet<(VmId, MigrationId)>,
+    pub run_dirs: Vec<(VmId, RunDirStatus)>,
 }
 
 /// The channel for guest events to the agent's loop.
@@ -84,11 +84,11 @@ pub type GuestEventSender = mpsc::Sender<(VmId, Epoch, GuestEvent)>;
 
 /// Manages guests as processes of this host. Every operation returns its result, and a failure is never mistaken for a
 /// guest's exit.
-pub trait Processes: Send + Sync + 'static {
-    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>>;
+pub trait GuestDriver: Send + Sync + 'static {
+    fn discover(&self) -> BoxFuture<'static, Result<Discovered, AgentError>>;
 
     /// This host's CPU capabilities, or `None` if they are unknown.
-    fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>>;
+    fn detect_cpu(&self) -> BoxFuture<'static, Option<HostProcessor>>;
 
     /// This host's cumulative CPU times, or `None` if they are unknown.
     fn cpu_times(&self) -> Option<CpuTimes> {
@@ -96,21 +96,21 @@ pub trait Processes: Send + Sync + 'static {
     }
 
     /// This host's inventory, or `None` if the implementation reports none.
-    fn machine(&self) -> Option<HostMachine> {
+    fn scan_machine(&self) -> Option<HostMachine> {
         None
     }
 
     /// Starts the process of a permit whose epoch was never used.
-    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
+    fn start(&self, identity: LaunchParams, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
 
     /// Starts a VMM that receives the guest of `identity.incoming` without running it.
-    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
+    fn start_incoming(&self, identity: LaunchParams, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
 
     /// Sends a guest to its migration target. Returns when the stream has ended.
-    fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>>;
+    fn send_migration(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>>;
 
     /// Saves a guest to a state file and leaves it paused. Returns the file size in bytes.
-    fn save(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>>;
+    fn save_state_file(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>>;
 
     /// Sends a state file to the VMM that waits for it. Returns when the VMM has read it or failed.
     fn feed(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>>;
@@ -153,23 +153,23 @@ pub trait Processes: Send + Sync + 'static {
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>>;
 
     /// Inspects a marked epoch for which this hostd knows no guest.
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
+    fn inspect_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
 
     /// Inspects a VM again after an inconclusive result.
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult>;
+    fn reinspect(&self, vm: VmId) -> BoxFuture<'static, WorkResult>;
 
     /// Marks an epoch that was never started as used.
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
+    fn release_unused_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
 
     /// Cleans up after a guest, once the log has its exit.
-    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult>;
+    fn clean_up(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult>;
 
     /// Marks the epoch of an exit as used before the exit is reported: once the log has released it, a restarted hostd must
     /// not find it unused and start it.
-    fn burn_before(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>>;
+    fn mark_epoch_before_report(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>>;
 
     /// Monitors a guest: sends it orders and reports its events.
-    fn attend(
+    fn monitor(
         &self,
         who: MonitoredGuest,
         orders: mpsc::Receiver<VmmCommand>,
@@ -177,31 +177,31 @@ pub trait Processes: Send + Sync + 'static {
     ) -> BoxFuture<'static, ()>;
 }
 
-impl Processes for Launcher {
-    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
+impl GuestDriver for Launcher {
+    fn discover(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
         let launcher = self.clone();
         let task = blocking(move || -> Result<Discovered, AgentError> {
             let marked_epochs = launcher.marks.load()?;
             let vms = RunDir::list(&launcher.vms_dir)?;
             launcher.marks.remove_empty(|vm| vms.contains(&vm))?;
             let run_dirs = vms.into_iter().map(|vm| (vm, adopt::inspect(&launcher, vm))).collect();
-            let suspended = launcher.suspended.look().map_err(AgentError::Suspended)?;
-            Ok(Discovered { marked: marked_epochs, suspended, found: run_dirs })
+            let state_files = launcher.suspended.scan().map_err(AgentError::Suspended)?;
+            Ok(Discovered { used_epochs: marked_epochs, state_files, run_dirs })
         });
         async move { task.await.unwrap_or(Err(AgentError::Stopping)) }.boxed()
     }
 
     fn cpu_times(&self) -> Option<CpuTimes> {
-        kernel::cpu()
+        kernel::read_cpu_times()
     }
 
-    fn machine(&self) -> Option<HostMachine> {
-        Some(host_inventory::look())
+    fn scan_machine(&self) -> Option<HostMachine> {
+        Some(host_inventory::scan())
     }
 
-    fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>> {
+    fn detect_cpu(&self) -> BoxFuture<'static, Option<HostProcessor>> {
         let vmm = self.vmm.clone();
-        let task = blocking(move || cpu_model::look(&vmm));
+        let task = blocking(move || cpu_model::detect(&vmm));
         let result = async move {
             match task.await? {
                 Ok(processor) => Some(processor),
@@ -217,20 +217,20 @@ impl Processes for Launcher {
         result.boxed()
     }
 
-    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
+    fn start(&self, identity: LaunchParams, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         start(self.clone(), identity, spec).boxed()
     }
 
-    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
+    fn start_incoming(&self, identity: LaunchParams, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         start(self.clone(), identity, spec).boxed()
     }
 
-    fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
-        let run_dir = RunDir::of(&self.vms_dir, transfer.vm);
+    fn send_migration(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
+        let run_dir = RunDir::for_vm(&self.vms_dir, transfer.vm);
         let (cluster, dialer) = (self.cluster.clone(), self.dialer.clone());
         let (check_cluster, allowed) = (cluster.clone(), self.allowed_paths.clone());
         let path_check =
-            blocking(move || PathCheck::new(&*check_cluster, &allowed, transfer.vm).before_send(transfer.to));
+            blocking(move || PathCheck::new(&*check_cluster, &allowed, transfer.vm).before_send(transfer.target_host));
         async move {
             path_check.await.unwrap_or_else(|| Err("hostd is stopping".to_owned()))?;
             probe_handover::send(cluster.as_ref(), &run_dir, &transfer).await;
@@ -239,8 +239,8 @@ impl Processes for Launcher {
         .boxed()
     }
 
-    fn save(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>> {
-        let run_dir = RunDir::of(&self.vms_dir, vm);
+    fn save_state_file(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>> {
+        let run_dir = RunDir::for_vm(&self.vms_dir, vm);
         if let Some(Err(error)) = run_dir.passed_probes().map(|it| run_dir.record_incoming_probes(suspension, &it)) {
             tracing::warn!(%vm, "the guest must pass its liveness probes again after it resumes: {error}");
         }
@@ -249,7 +249,7 @@ impl Processes for Launcher {
     }
 
     fn feed(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>> {
-        let (suspended, socket) = (self.suspended.clone(), RunDir::of(&self.vms_dir, vm).control_socket());
+        let (suspended, socket) = (self.suspended.clone(), RunDir::for_vm(&self.vms_dir, vm).control_socket());
         async move { suspended.resume(&socket, vm, suspension).await.map_err(|error| error.to_string()) }.boxed()
     }
 
@@ -274,10 +274,10 @@ impl Processes for Launcher {
         spec: Arc<VmSpec>,
     ) -> BoxFuture<'static, Result<(), String>> {
         let launcher = self.clone();
-        let handing = blocking(move || {
-            hotplug::hand_files(&launcher, vm, epoch, &disk, &spec).map_err(|error| error.to_string())
+        let passing = blocking(move || {
+            hotplug::pass_disk_files(&launcher, vm, epoch, &disk, &spec).map_err(|error| error.to_string())
         });
-        async move { handing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
+        async move { passing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn set_medium(
@@ -314,28 +314,28 @@ impl Processes for Launcher {
         async move { unplugging.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
-        look_into(self.clone(), vm, permit).boxed()
+    fn inspect_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
+        inspect_permit(self.clone(), vm, permit).boxed()
     }
 
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
-        look_again(self.clone(), vm).boxed()
+    fn reinspect(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
+        reinspect(self.clone(), vm).boxed()
     }
 
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
-        renounce(self.clone(), vm, permit).boxed()
+    fn release_unused_permit(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
+        release_unused_permit(self.clone(), vm, permit).boxed()
     }
 
-    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult> {
-        forget(self.clone(), vm, vm_exists).boxed()
+    fn clean_up(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult> {
+        clean_up(self.clone(), vm, vm_exists).boxed()
     }
 
-    fn burn_before(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>> {
+    fn mark_epoch_before_report(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>> {
         let Command::ReportVmExited { vm, epoch, .. } = request.command else { return async { Ok(()) }.boxed() };
         let marks = self.marks.clone();
-        let burning = blocking(move || if marks.contains(vm, epoch) { Ok(()) } else { marks.burn(vm, epoch) });
+        let marking = blocking(move || if marks.contains(vm, epoch) { Ok(()) } else { marks.mark_used(vm, epoch) });
         async move {
-            match burning.await {
+            match marking.await {
                 Some(result) => result,
                 // hostd is stopping. The exit must not be reported without a mark.
                 None => std::future::pending().await,
@@ -344,13 +344,13 @@ impl Processes for Launcher {
         .boxed()
     }
 
-    fn attend(
+    fn monitor(
         &self,
         guest: MonitoredGuest,
-        orders: mpsc::Receiver<VmmCommand>,
+        commands: mpsc::Receiver<VmmCommand>,
         events: GuestEventSender,
     ) -> BoxFuture<'static, ()> {
-        GuestTask::new(guest, self.clone(), orders, events).run().boxed()
+        GuestTask::new(guest, self.clone(), commands, events).run().boxed()
     }
 }
 
@@ -361,19 +361,19 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 async fn inspect(launcher: &Launcher, vm: VmId) -> RunDirStatus {
     let launcher = launcher.clone();
     let run_dir_status = blocking(move || adopt::inspect(&launcher, vm)).await;
-    run_dir_status.unwrap_or_else(|| RunDirStatus::Unclear("hostd is stopping".to_owned()))
+    run_dir_status.unwrap_or_else(|| RunDirStatus::Indeterminate("hostd is stopping".to_owned()))
 }
 
-async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -> WorkResult {
+async fn start(launcher: Launcher, identity: LaunchParams, spec: Arc<VmSpec>) -> WorkResult {
     let (vm, epoch, release) = (identity.vm, identity.epoch, identity.release);
-    let resolver = launcher.stored.clone();
-    if identity.incoming.is_none() && blocking(move || resolver.take_lease(vm, epoch)).await != Some(false) {
+    let resolver = launcher.resolver.clone();
+    if identity.incoming.is_none() && blocking(move || resolver.wait_needs_replan(vm, epoch)).await != Some(false) {
         return WorkResult::NotStarted { epoch };
     }
     let launched = {
         let launcher = launcher.clone();
         let cluster = launcher.cluster.clone();
-        let (spec, secrets) = match hostd_node::guest_documents::opened(&*cluster, VmSpec::clone(&spec)).await {
+        let (spec, secrets) = match hostd_node::guest_documents::decrypted_spec(&*cluster, VmSpec::clone(&spec)).await {
             Ok(decrypted_spec) => {
                 (Arc::new(decrypted_spec), hostd_node::guest_secrets::fetch(&*cluster, vm, &spec).await)
             }
@@ -384,12 +384,12 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
     match launched {
         None => WorkResult::NotStarted { epoch },
         Some(Ok(())) => WorkResult::Started { epoch },
-        Some(Err(LaunchError::StillThere | LaunchError::Used)) => {
+        Some(Err(LaunchError::AlreadyRunning | LaunchError::EpochUsed)) => {
             tracing::warn!(%vm, %epoch, "not starting the guest: the VM still has a process, or its epoch was used");
             tokio::time::sleep(RETRY_DELAY).await;
             match inspect(&launcher, vm).await {
-                RunDirStatus::Nothing | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
-                run_dir_status => WorkResult::Found { instead_of: Some(epoch), found: run_dir_status },
+                RunDirStatus::Empty | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
+                run_dir_status => WorkResult::Inspected { replaced_epoch: Some(epoch), status: run_dir_status },
             }
         }
         Some(Err(LaunchError::Record(error))) if error.is_transient() => {
@@ -399,68 +399,70 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
         }
         Some(Err(error)) => {
             tracing::error!(%vm, %epoch, "cannot start the guest: {error}");
-            WorkResult::Ended { epoch, release, ended: adopt::start_failed(&error.to_string()) }
+            WorkResult::Exited { epoch, release, exit: adopt::start_failed_exit(&error.to_string()) }
         }
     }
 }
 
-async fn look_into(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
+async fn inspect_permit(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
     match inspect(&launcher, vm).await {
-        run_dir_status @ RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found: run_dir_status },
-        RunDirStatus::Gone { epoch, release, ended } if epoch == permit.epoch => {
-            WorkResult::Ended { epoch, release, ended }
+        run_dir_status @ RunDirStatus::Alive { .. } => {
+            WorkResult::Inspected { replaced_epoch: None, status: run_dir_status }
         }
-        RunDirStatus::Unclear(why) => {
+        RunDirStatus::Exited { epoch, release, exit } if epoch == permit.epoch => {
+            WorkResult::Exited { epoch, release, exit }
+        }
+        RunDirStatus::Indeterminate(why) => {
             tracing::warn!(%vm, epoch = %permit.epoch, "cannot determine the state of this guest yet: {why}");
             tokio::time::sleep(RETRY_DELAY).await;
-            WorkResult::Again
+            WorkResult::Retry
         }
-        RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {
-            WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended: adopt::lost("") }
+        RunDirStatus::Exited { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Empty => {
+            WorkResult::Exited { epoch: permit.epoch, release: permit.release, exit: adopt::lost_exit("") }
         }
     }
 }
 
-async fn look_again(launcher: Launcher, vm: VmId) -> WorkResult {
+async fn reinspect(launcher: Launcher, vm: VmId) -> WorkResult {
     tokio::time::sleep(RETRY_DELAY).await;
-    WorkResult::Found { instead_of: None, found: inspect(&launcher, vm).await }
+    WorkResult::Inspected { replaced_epoch: None, status: inspect(&launcher, vm).await }
 }
 
-async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
-    let renounced = {
+async fn release_unused_permit(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
+    let released = {
         let launcher = launcher.clone();
         blocking(move || -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
-            let run_dir = RunDir::of(&launcher.vms_dir, vm);
+            let run_dir = RunDir::for_vm(&launcher.vms_dir, vm);
             run_dir.create()?;
             let Some(_lock) = run_dir.try_lock()? else { return Ok(false) };
-            launcher.marks.burn(vm, permit.epoch)?;
+            launcher.marks.mark_used(vm, permit.epoch)?;
             Ok(true)
         })
         .await
     };
-    match renounced {
+    match released {
         Some(Ok(true)) => {
             let detail = statemachine::state::Exit::NOT_STARTED.to_owned();
-            let ended = GuestExit { reason: ExitReason::PoweredOff, detail };
-            WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
+            let exit = GuestExit { reason: ExitReason::PoweredOff, detail };
+            WorkResult::Exited { epoch: permit.epoch, release: permit.release, exit }
         }
-        Some(Ok(false)) => WorkResult::Found { instead_of: None, found: inspect(&launcher, vm).await },
+        Some(Ok(false)) => WorkResult::Inspected { replaced_epoch: None, status: inspect(&launcher, vm).await },
         Some(Err(error)) => {
             tracing::error!(%vm, epoch = %permit.epoch, "cannot release an unneeded permit: {error}");
             tokio::time::sleep(RETRY_DELAY).await;
-            WorkResult::Again
+            WorkResult::Retry
         }
-        None => WorkResult::Again,
+        None => WorkResult::Retry,
     }
 }
 
-async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
+async fn clean_up(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
     let cleared = blocking(move || {
-        let run_dir = RunDir::of(&launcher.vms_dir, vm);
+        let run_dir = RunDir::for_vm(&launcher.vms_dir, vm);
         run_dir.create()?;
         let Some(lock) = run_dir.try_lock()? else { return Ok(false) };
         // Hold the lock, or this could remove the cgroup of a concurrent start.
-        launcher.groups.of(vm).remove();
+        launcher.cgroups.for_vm(vm).remove();
         if !vm_exists && let Err(error) = launcher.marks.remove(vm) {
             tracing::warn!(%vm, "cannot clean up after a deleted VM: {error}");
         }
@@ -468,16 +470,16 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
         Ok::<bool, super::run_dir::RunDirError>(true)
     });
     match cleared.await {
-        Some(Ok(true)) => WorkResult::Forgotten,
+        Some(Ok(true)) => WorkResult::CleanedUp,
         Some(Ok(false)) => {
             tokio::time::sleep(RETRY_DELAY).await;
-            WorkResult::Again
+            WorkResult::Retry
         }
         Some(Err(error)) => {
             tracing::warn!(%vm, "cannot clean up after a guest: {error}");
             tokio::time::sleep(RETRY_DELAY).await;
-            WorkResult::Again
+            WorkResult::Retry
         }
-        None => WorkResult::Again,
+        None => WorkResult::Retry,
     }
 }

@@ -2,16 +2,16 @@
 
 use hostd_api::chart::{Chart, ChartPoint};
 use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample};
-use hostd_api::usage::{Span, VmUsage};
+use hostd_api::usage::{SampleInterval, VmUsage};
 use statemachine::VmId;
 
 /// The chart of one guest, or of the host if `vm` is `None`. `samples` must be oldest first.
-pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
+pub fn build(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
     let step_ms = (u64::from(minutes) * 60_000 / Chart::POINTS).max(SAMPLE_PERIOD_MS);
-    let (mut points, mut mean) = (Vec::new(), Mean::default());
+    let (mut points, mut mean) = (Vec::new(), WeightedMean::default());
     let mut previous: Option<Sample> = None;
     for sample in samples {
-        if let Some(span) = previous.as_ref().and_then(|previous| Span::between(previous, &sample))
+        if let Some(span) = previous.as_ref().and_then(|previous| SampleInterval::between(previous, &sample))
             && let Some(point) = point(&span, vm)
         {
             let at = u64::try_from(sample.at.as_millisecond()).unwrap_or_default();
@@ -19,7 +19,7 @@ pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes
                 points.extend(mean.take());
                 mean.step = at / step_ms;
             }
-            mean.add(ChartPoint { at, ..point }, span.ms as f64);
+            mean.add(ChartPoint { at, ..point }, span.duration_ms as f64);
         }
         previous = Some(sample);
     }
@@ -27,7 +27,7 @@ pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes
     Chart { step_ms, points }
 }
 
-fn point(span: &Span<'_>, vm: Option<VmId>) -> Option<ChartPoint> {
+fn point(span: &SampleInterval<'_>, vm: Option<VmId>) -> Option<ChartPoint> {
     let Some(vm) = vm else {
         let (host, zero) = (span.host(), ChartPoint::default());
         let cpu_percent = host.cpu_user_percent + host.cpu_system_percent;
@@ -54,16 +54,16 @@ fn with_devices(mut sum: ChartPoint, usage: &VmUsage) -> ChartPoint {
 
 /// A time-weighted mean.
 #[derive(Default)]
-struct Mean {
+struct WeightedMean {
     step: u64,
-    at: u64,
+    at_ms: u64,
     /// For each metric: its weighted sum and the time for which it was known.
     sums: [(f64, f64); 6],
 }
 
-impl Mean {
+impl WeightedMean {
     fn add(&mut self, point: ChartPoint, ms: f64) {
-        self.at = point.at;
+        self.at_ms = point.at;
         let values = [
             Some(point.cpu_percent),
             point.memory_percent,
@@ -81,11 +81,11 @@ impl Mean {
     }
 
     fn take(&mut self) -> Option<ChartPoint> {
-        let Mean { at, sums, .. } = std::mem::take(self);
+        let WeightedMean { at_ms, sums, .. } = std::mem::take(self);
         let [cpu, memory_percent, read_bytes_per_s, written_bytes_per_s, received_bytes_per_s, sent_bytes_per_s] =
             sums.map(|(sum, ms)| (ms > 0.0).then(|| sum / ms));
         Some(ChartPoint {
-            at,
+            at: at_ms,
             cpu_percent: cpu?,
             memory_percent,
             read_bytes_per_s,
@@ -124,10 +124,10 @@ mod tests {
     #[test]
     fn a_line_has_the_means_of_its_steps_and_gaps_where_nothing_is_known() {
         let hour = (0..240).map(|index| sample(index * 15_000));
-        let chart = draw(hour, Some(vm()), 60);
+        let chart = build(hour, Some(vm()), 60);
         assert_eq!((chart.step_ms, chart.points.len()), (15_000, 239));
         let day = (0..5760).filter(|index| !(1000..2000).contains(index)).map(|index| sample(index * 15_000));
-        let chart = draw(day, Some(vm()), 1440);
+        let chart = build(day, Some(vm()), 1440);
         assert!(chart.step_ms == 360_000 && (195..=200).contains(&chart.points.len()), "{}", chart.points.len());
         let near = |value: f64, expected: f64| (value - expected).abs() < 1e-6 * expected;
         assert!(
@@ -139,9 +139,9 @@ mod tests {
     #[test]
     fn a_hosts_line_has_the_disks_of_its_guests_and_another_guest_has_none() {
         let samples = || (0..3).map(|index| sample(index * 15_000));
-        let host = draw(samples(), None, 60);
+        let host = build(samples(), None, 60);
         assert_eq!(host.points.len(), 2);
         assert!(host.points[0].read_bytes_per_s > Some(1e6) && host.points[0].memory_percent.is_some());
-        assert_eq!(draw(samples(), Some(VmId(uuid::Uuid::from_u128(2))), 60).points, []);
+        assert_eq!(build(samples(), Some(VmId(uuid::Uuid::from_u128(2))), 60).points, []);
     }
 }

@@ -12,7 +12,7 @@ use vmm_control::Call;
 use vmm_control::balloon::BalloonCounters;
 
 use super::kernel;
-use super::sizes::Sizes;
+use super::sizes::DiskSizeCache;
 use crate::reconcile::plan::Phase;
 use crate::reconcile::{AgentHandle, GuestView};
 use crate::vmm_client::VmmClient;
@@ -56,8 +56,8 @@ struct NicCounters {
     tx_dropped: u64,
 }
 
-pub async fn measure(guest: &GuestView, agent: &AgentHandle, spec: Option<&VmSpec>, sizes: &Sizes) -> VmSample {
-    let process = guest.pid.and_then(kernel::process).unwrap_or_default();
+pub async fn measure(guest: &GuestView, agent: &AgentHandle, spec: Option<&VmSpec>, sizes: &DiskSizeCache) -> VmSample {
+    let process = guest.pid.and_then(kernel::process_times).unwrap_or_default();
     let counters = match agent.control_socket(guest.vm) {
         Some(socket) => {
             tokio::time::timeout(RESPONSE_TIMEOUT, query_counters(&socket)).await.ok().flatten().unwrap_or_default()

@@ -25,8 +25,8 @@ use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample};
 use statemachine::{BootId, VmId};
 use tokio::sync::watch;
 
-use self::ring::{Ring, SampleRetention};
-use self::sizes::Sizes;
+use self::ring::{SampleRetention, SampleRing};
+use self::sizes::DiskSizeCache;
 use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
 pub use crate::kernel;
@@ -47,23 +47,23 @@ pub struct Sampler {
     pub directory: PathBuf,
     /// The directories that may hold VM disks.
     pub allowed_paths: Vec<PathBuf>,
-    pub keep: SampleRetention,
+    pub retention: SampleRetention,
 }
 
 struct SampleWriter {
     sampler: Sampler,
-    sizes: Sizes,
+    sizes: DiskSizeCache,
     /// Opened by the first pass.
-    ring: Option<Ring>,
+    ring: Option<SampleRing>,
     latest: watch::Sender<Option<Arc<Sample>>>,
 }
 
 impl SampleWriter {
-    async fn pass(&mut self) -> PassResult {
+    async fn write_sample(&mut self) -> PassResult {
         let mut sample = self.sampler.measure(&self.sizes, self.sampler.cluster.platform().clock.wall_ms()).await;
-        let (ring, directory, retention) = (self.ring.take(), self.sampler.directory.clone(), self.sampler.keep);
+        let (ring, directory, retention) = (self.ring.take(), self.sampler.directory.clone(), self.sampler.retention);
         let append = move || {
-            let mut ring = ring.unwrap_or_else(|| Ring::open(directory, retention));
+            let mut ring = ring.unwrap_or_else(|| SampleRing::open(directory, retention));
             (ring.append(&mut sample), ring, sample)
         };
         let (written, ring, sample) = blocking(append).await;
@@ -78,14 +78,14 @@ impl Sampler {
     /// Aligned to the wall clock, so that all hosts sample at the same times.
     pub fn task(self, latest: watch::Sender<Option<Arc<Sample>>>) -> Task {
         let clock = self.cluster.platform().clock.clone();
-        let writer = SampleWriter { sampler: self, sizes: Sizes::default(), ring: None, latest };
-        Task::new("sampler", Duration::from_millis(SAMPLE_PERIOD_MS), writer, |writer| writer.pass().boxed())
+        let writer = SampleWriter { sampler: self, sizes: DiskSizeCache::default(), ring: None, latest };
+        Task::new("sampler", Duration::from_millis(SAMPLE_PERIOD_MS), writer, |writer| writer.write_sample().boxed())
             .varying_period(move || Duration::from_millis(SAMPLE_PERIOD_MS - clock.wall_ms() % SAMPLE_PERIOD_MS))
-            .wait_first()
-            .real_time()
+            .delay_first_pass()
+            .without_time_scale()
     }
 
-    async fn measure(&self, sizes: &Sizes, now_ms: u64) -> Sample {
+    async fn measure(&self, sizes: &DiskSizeCache, now_ms: u64) -> Sample {
         let (fold, guests) = (self.cluster.fold(), self.agent.running());
         let running = guests.iter().filter(|guest| guest.is_under_permit());
         let queries: Vec<_> = running
@@ -96,14 +96,14 @@ impl Sampler {
             .collect();
         let vms: BTreeMap<VmId, _> =
             futures::stream::iter(queries).buffer_unordered(PARALLEL_QUERIES_MAX).collect().await;
-        sizes.look(&self.allowed_paths, &self.agent.stored);
+        sizes.scan_if_due(&self.allowed_paths, &self.agent.resolver);
         Sample {
             id: now_ms,
             at: hostd_api::time::of_ms(now_ms),
             boot: self.boot,
             uptime_ms: Boottime::now().as_ns() / 1_000_000,
-            host: kernel::host(),
-            nics: kernel::nics(),
+            host: kernel::host_sample(),
+            nics: kernel::nic_samples(),
             storage: sizes.storage(),
             vms,
         }

@@ -20,19 +20,20 @@ const SUFFIX: &str = ".jsonl.gz";
 const FILE_SPAN_MS: u64 = 600_000;
 
 /// The writer of the sample files.
-pub struct Ring {
+pub struct SampleRing {
     directory: PathBuf,
-    keep: SampleRetention,
+    retention: SampleRetention,
     last_id: u64,
     current: Option<(u64, File)>,
 }
 
-impl Ring {
+impl SampleRing {
     /// Continues after the last sample of an earlier hostd.
-    pub fn open(directory: PathBuf, retention: SampleRetention) -> Ring {
-        let newest = files(&directory).ok().and_then(|files| files.last().copied());
-        let last_sample_id = newest.and_then(|first_id| Some(samples(&path(&directory, first_id)).ok()?.last()?.id));
-        Ring { directory, keep: retention, last_id: last_sample_id.or(newest).unwrap_or(0), current: None }
+    pub fn open(directory: PathBuf, retention: SampleRetention) -> SampleRing {
+        let newest = list_first_ids(&directory).ok().and_then(|files| files.last().copied());
+        let last_sample_id =
+            newest.and_then(|first_id| Some(read_samples(&path(&directory, first_id)).ok()?.last()?.id));
+        SampleRing { directory, retention, last_id: last_sample_id.or(newest).unwrap_or(0), current: None }
     }
 
     /// Assigns the sample's id and writes it.
@@ -58,14 +59,14 @@ impl Ring {
     }
 
     fn trim(&self, now: u64) -> io::Result<()> {
-        let first_ids = files(&self.directory)?;
-        let cutoff_ms = now.saturating_sub(self.keep.hours * 3_600_000);
+        let first_ids = list_first_ids(&self.directory)?;
+        let cutoff_ms = now.saturating_sub(self.retention.max_hours * 3_600_000);
         let mut total_bytes = 0;
         for (index, first_id) in first_ids.iter().enumerate().rev() {
             let path = path(&self.directory, *first_id);
             total_bytes += fs::metadata(&path)?.len();
             let is_old = first_ids.get(index + 1).is_some_and(|next_first_id| *next_first_id <= cutoff_ms);
-            if is_old || total_bytes > self.keep.bytes {
+            if is_old || total_bytes > self.retention.max_bytes {
                 fs::remove_file(path)?;
             }
         }
@@ -75,12 +76,12 @@ impl Ring {
 
 /// The samples after `after`, oldest first: at most `limit` samples and roughly `bytes` bytes of JSON.
 pub fn read(directory: &Path, after: u64, limit: usize, max_bytes: usize) -> io::Result<Vec<Sample>> {
-    let files = files(directory)?;
+    let files = list_first_ids(directory)?;
     // The file that `after` is in, or would be.
     let start_index = files.iter().rposition(|first_id| *first_id <= after).unwrap_or(0);
     let (mut page, mut taken_bytes) = (Vec::new(), 0);
     for first_id in &files[start_index..] {
-        let lines = match lines(&path(directory, *first_id)) {
+        let lines = match read_lines(&path(directory, *first_id)) {
             // The file was trimmed meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             lines => lines?,
@@ -103,19 +104,19 @@ pub fn read(directory: &Path, after: u64, limit: usize, max_bytes: usize) -> io:
 /// Iterates over all samples after `after`, oldest first, because a day of samples of a full host is large. Unreadable
 /// data is skipped.
 pub fn since(directory: &Path, after: u64) -> io::Result<impl Iterator<Item = Sample> + use<>> {
-    let files = files(directory)?;
+    let files = list_first_ids(directory)?;
     let start_index = files.iter().rposition(|first_id| *first_id <= after).unwrap_or(0);
     let paths: Vec<PathBuf> = files[start_index..].iter().map(|first_id| path(directory, *first_id)).collect();
-    let samples = paths.into_iter().flat_map(|path| lines(&path).into_iter().flatten());
+    let samples = paths.into_iter().flat_map(|path| read_lines(&path).into_iter().flatten());
     Ok(samples.filter_map(|line| serde_json::from_str::<Sample>(&line).ok()).filter(move |sample| sample.id > after))
 }
 
-fn samples(path: &Path) -> io::Result<Vec<Sample>> {
-    Ok(lines(path)?.filter_map(|line| serde_json::from_str(&line).ok()).collect())
+fn read_samples(path: &Path) -> io::Result<Vec<Sample>> {
+    Ok(read_lines(path)?.filter_map(|line| serde_json::from_str(&line).ok()).collect())
 }
 
 /// The lines of a file up to the first corruption.
-fn lines(path: &Path) -> io::Result<impl Iterator<Item = String> + use<>> {
+fn read_lines(path: &Path) -> io::Result<impl Iterator<Item = String> + use<>> {
     let decoder = MultiGzDecoder::new(BufReader::new(File::open(path)?));
     Ok(BufReader::new(decoder).lines().map_while(Result::ok))
 }
@@ -125,7 +126,7 @@ fn path(directory: &Path, first_id: u64) -> PathBuf {
 }
 
 /// Ids of the first sample of each file, in order.
-fn files(directory: &Path) -> io::Result<Vec<u64>> {
+fn list_first_ids(directory: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
     use crate::test_site::sample;
 
-    const DAY: SampleRetention = SampleRetention { hours: 24, bytes: 1 << 30 };
+    const DAY: SampleRetention = SampleRetention { max_hours: 24, max_bytes: 1 << 30 };
 
     fn ids(directory: &Path, after: u64) -> Vec<u64> {
         read(directory, after, usize::MAX, usize::MAX).unwrap().iter().map(|sample| sample.id).collect()
@@ -160,11 +161,11 @@ mod tests {
             page in 1_usize..9,
         ) {
             let dir = tempfile::tempdir().unwrap();
-            let (mut ring, mut clock, mut written) = (Ring::open(dir.path().into(), DAY), 10_000_000_i64, Vec::new());
+            let (mut ring, mut clock, mut written) = (SampleRing::open(dir.path().into(), DAY), 10_000_000_i64, Vec::new());
             for (step, restarts) in steps {
                 clock += step;
                 if restarts {
-                    ring = Ring::open(dir.path().into(), DAY);
+                    ring = SampleRing::open(dir.path().into(), DAY);
                 }
                 let mut next = sample(clock.unsigned_abs());
                 ring.append(&mut next).unwrap();
@@ -185,14 +186,14 @@ mod tests {
     #[test]
     fn a_truncated_file_does_not_hide_later_files() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ring = Ring::open(dir.path().into(), DAY);
+        let mut ring = SampleRing::open(dir.path().into(), DAY);
         for at in [1000, 2000, 3000] {
             ring.append(&mut sample(at)).unwrap();
         }
         let file = path(dir.path(), 1000);
         let whole = fs::read(&file).unwrap();
         fs::write(&file, &whole[..whole.len() - 40]).unwrap();
-        let mut ring = Ring::open(dir.path().into(), DAY);
+        let mut ring = SampleRing::open(dir.path().into(), DAY);
         ring.append(&mut sample(4000)).unwrap();
         assert_eq!(ids(dir.path(), 0), [1000, 2000, 4000]);
         assert_eq!(ids(dir.path(), 2000), [4000]);
@@ -201,16 +202,16 @@ mod tests {
     #[test]
     fn retention_limits_apply_and_write_errors_are_returned() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ring = Ring::open(dir.path().into(), SampleRetention { hours: 1, bytes: 1 << 30 });
+        let mut ring = SampleRing::open(dir.path().into(), SampleRetention { max_hours: 1, max_bytes: 1 << 30 });
         for minute in 0..180 {
             ring.append(&mut sample(minute * 60_000 + 1)).unwrap();
         }
         let kept = ids(dir.path(), 0);
         assert!(kept[0] > 100 * 60_000 && kept[0] <= 120 * 60_000, "an hour and a file at least: {kept:?}");
-        let mut ring = Ring::open(dir.path().into(), SampleRetention { hours: 24, bytes: 1 });
+        let mut ring = SampleRing::open(dir.path().into(), SampleRetention { max_hours: 24, max_bytes: 1 });
         ring.append(&mut sample(200 * 60_000)).unwrap();
         assert_eq!(ids(dir.path(), 0), [200 * 60_000], "the newest file stays");
-        let mut ring = Ring::open(dir.path().join("200").with_file_name("12000000.jsonl.gz").join("x"), DAY);
+        let mut ring = SampleRing::open(dir.path().join("200").with_file_name("12000000.jsonl.gz").join("x"), DAY);
         assert!(ring.append(&mut sample(1)).is_err());
     }
 }

@@ -11,7 +11,7 @@ use hostd_api::sample::StorageSample;
 use rustix::fs::SeekFrom;
 use statemachine::storage::DiskId;
 
-use crate::reconcile::resolve::Resolver;
+use crate::reconcile::resolve::DiskResolver;
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -27,23 +27,23 @@ pub struct DiskSize {
 }
 
 #[derive(Default)]
-pub struct Sizes(Arc<Mutex<Cache>>);
+pub struct DiskSizeCache(Arc<Mutex<Cache>>);
 
 #[derive(Default)]
 struct Cache {
     /// The disks requested since the last scan.
-    wanted: BTreeSet<PathBuf>,
+    requested_paths: BTreeSet<PathBuf>,
     disks: BTreeMap<PathBuf, DiskSize>,
     storage: BTreeMap<String, StorageSample>,
     scanned_at: Option<Instant>,
     is_scanning: bool,
 }
 
-impl Sizes {
+impl DiskSizeCache {
     /// The size from the last scan. Requesting a disk adds it to the next scan.
     pub fn disk(&self, path: &str) -> Option<DiskSize> {
         let mut cache = lock(&self.0);
-        cache.wanted.insert(PathBuf::from(path));
+        cache.requested_paths.insert(PathBuf::from(path));
         cache.disks.get(Path::new(path)).copied().filter(|_| cache.is_fresh())
     }
 
@@ -53,26 +53,34 @@ impl Sizes {
     }
 
     /// Starts a scan if one is due and the last has finished.
-    pub fn look(&self, dirs: &[PathBuf], resolver: &Resolver) {
+    pub fn scan_if_due(&self, dirs: &[PathBuf], resolver: &DiskResolver) {
         let requested_paths = {
             let mut cache = lock(&self.0);
             if cache.is_scanning || cache.scanned_at.is_some_and(|scanned_at| scanned_at.elapsed() < SCAN_INTERVAL) {
                 return;
             }
             cache.is_scanning = true;
-            std::mem::take(&mut cache.wanted)
+            std::mem::take(&mut cache.requested_paths)
         };
         let (shared, dirs, resolver) = (self.0.clone(), dirs.to_owned(), resolver.clone());
         // Use a plain thread, because the runtime would wait for its own at shutdown.
         std::thread::spawn(move || {
-            let disks =
-                requested_paths.into_iter().filter_map(|path| Some((path.clone(), disk(&path, &resolver)?))).collect();
-            let storage =
-                dirs.iter().filter_map(|directory| Some((directory.display().to_string(), storage(directory)?)));
+            let disks = requested_paths
+                .into_iter()
+                .filter_map(|path| Some((path.clone(), measure_disk(&path, &resolver)?)))
+                .collect();
+            let storage = dirs
+                .iter()
+                .filter_map(|directory| Some((directory.display().to_string(), measure_storage(directory)?)));
             let storage = storage.collect();
             let mut cache = lock(&shared);
-            *cache =
-                Cache { disks, storage, scanned_at: Some(Instant::now()), wanted: BTreeSet::new(), is_scanning: false };
+            *cache = Cache {
+                disks,
+                storage,
+                scanned_at: Some(Instant::now()),
+                requested_paths: BTreeSet::new(),
+                is_scanning: false,
+            };
         });
     }
 }
@@ -83,12 +91,12 @@ impl Cache {
     }
 }
 
-fn disk(path: &Path, resolver: &Resolver) -> Option<DiskSize> {
-    if let Some(id) = path.to_str().and_then(DiskId::of_path) {
+fn measure_disk(path: &Path, resolver: &DiskResolver) -> Option<DiskSize> {
+    if let Some(id) = path.to_str().and_then(DiskId::from_path) {
         return resolver.size_and_allocation(id).map(|(bytes, allocated_bytes)| DiskSize { bytes, allocated_bytes });
     }
     if let Some(wwid) = path.to_str().and_then(statemachine::storage::direct_lun_wwid) {
-        return storage::direct_lun::bytes(wwid).map(|bytes| DiskSize { bytes, allocated_bytes: bytes });
+        return storage::direct_lun::size_bytes(wwid).map(|bytes| DiskSize { bytes, allocated_bytes: bytes });
     }
     let file = std::fs::File::open(path).ok()?;
     let metadata = file.metadata().ok()?;
@@ -98,7 +106,7 @@ fn disk(path: &Path, resolver: &Resolver) -> Option<DiskSize> {
     Some(DiskSize { bytes, allocated_bytes })
 }
 
-fn storage(directory: &Path) -> Option<StorageSample> {
+fn measure_storage(directory: &Path) -> Option<StorageSample> {
     let stats = rustix::fs::statvfs(directory).ok()?;
     let to_bytes = |blocks: u64| blocks * stats.f_frsize;
     Some(StorageSample { total_bytes: to_bytes(stats.f_blocks), available_bytes: to_bytes(stats.f_bavail) })
@@ -118,10 +126,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk.raw");
         std::fs::File::create(&path).unwrap().set_len(1 << 30).unwrap();
-        let sizes = Sizes::default();
+        let sizes = DiskSizeCache::default();
         let (name, dirs) = (path.to_str().unwrap(), [dir.path().to_owned()]);
         assert_eq!((sizes.disk(name), sizes.storage().len()), (None, 0), "there has been no scan yet");
-        sizes.look(&dirs, &Resolver::default());
+        sizes.scan_if_due(&dirs, &DiskResolver::default());
         let until = Instant::now() + Duration::from_secs(20);
         while sizes.disk(name).is_none() && Instant::now() < until {
             std::thread::yield_now();

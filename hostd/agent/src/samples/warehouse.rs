@@ -30,6 +30,8 @@ use tokio::net::UnixStream;
 use crate::member::Member;
 use crate::peer::kind;
 
+const MAX_CONCURRENT_QUERIES: usize = 8;
+
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Leaves `dwhd` the time to report its own timeout.
 const REPORT_TIMEOUT: Duration = ReportRequest::TIMEOUT.saturating_add(Duration::from_secs(2));
@@ -40,29 +42,32 @@ const OTHER_HOSTS_ROUND: usize = 3;
 const NO_DWHD_MESSAGE: &str = "the host or its dwhd does not respond; see `systemctl status dwhd` there";
 const NO_HOST_MESSAGE: &str = "the host is unreachable; start it, or remove it so that another host is elected";
 /// Limits concurrent queries, because `dwhd` handles them sequentially and they share the transport with heartbeats.
-static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", 8, Duration::ZERO);
+static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", MAX_CONCURRENT_QUERIES, Duration::ZERO);
 
 /// The id of the host that responded last.
 #[derive(Default)]
-pub struct Warehouse(AtomicU64);
+pub struct WarehouseClient {
+    last_used_host: AtomicU64,
+}
 
 /// What a report or a chart needs from a warehouse.
 #[derive(Clone, Copy)]
-struct Requirement {
+struct RequiredCoverage {
     min_seq: Seq,
     from_ms: i64,
     to_ms: i64,
 }
 
-impl Warehouse {
+impl WarehouseClient {
     pub async fn chart(&self, member: &Member, query: HistoryQuery) -> Result<Chart, Problem> {
         let _slot = QUERY_SLOTS.acquire().await?;
         let to_ms = member.now_ms() as i64;
-        let requirement = Requirement { min_seq: Seq(0), from_ms: to_ms - i64::from(query.minutes) * 60_000, to_ms };
+        let requirement =
+            RequiredCoverage { min_seq: Seq(0), from_ms: to_ms - i64::from(query.minutes) * 60_000, to_ms };
         let best_host = self.most_complete(member, requirement).await.map(|(host, _)| host);
         let query = Bytes::from(serde_json::json!(query).to_string());
         if let Some((host, chart)) = query_hosts(member, Vec::from_iter(best_host), query).next().await {
-            self.0.store(host.0, Ordering::Relaxed);
+            self.last_used_host.store(host.0, Ordering::Relaxed);
             return Ok(chart);
         }
         Err(unavailable(member, "hosts store only one day of samples, and no host has a responding data warehouse"))
@@ -70,12 +75,15 @@ impl Warehouse {
 
     /// The caller limits the number of concurrent reports.
     pub async fn report(&self, member: &Member, request: ReportRequest) -> Result<ReportView, Problem> {
-        let requirement =
-            Requirement { min_seq: member.fold().head.seq, from_ms: request.from_ms, to_ms: request.to_ms };
+        let requirement = RequiredCoverage {
+            min_seq: member.current_fold().head.seq,
+            from_ms: request.from_ms,
+            to_ms: request.to_ms,
+        };
         let (host, status) = self.most_complete(member, requirement).await.ok_or_else(|| {
             unavailable(member, "cannot create the report, because no host has a responding data warehouse")
         })?;
-        self.0.store(host.0, Ordering::Relaxed);
+        self.last_used_host.store(host.0, Ordering::Relaxed);
         let request = Bytes::from(serde_json::json!(WarehouseRequest::Report(request)).to_string());
         let response = member.node().peer_call(host, kind::HISTORY, request, REPORT_TIMEOUT).await;
         let result = response.ok().and_then(|json| serde_json::from_slice::<Result<ReportView, Problem>>(&json).ok());
@@ -87,10 +95,10 @@ impl Warehouse {
     /// The history hosts, and all other hosts whose warehouse responds.
     pub async fn list(&self, member: &Member) -> Result<Vec<WarehouseView>, Problem> {
         let _slot = QUERY_SLOTS.acquire().await?;
-        let (fold, now_ms) = (member.fold(), member.now_ms());
-        let requirement = Requirement { min_seq: fold.head.seq, from_ms: 0, to_ms: now_ms as i64 };
+        let (fold, now_ms) = (member.current_fold(), member.now_ms());
+        let requirement = RequiredCoverage { min_seq: fold.head.seq, from_ms: 0, to_ms: now_ms as i64 };
         let status_by_host: BTreeMap<HostId, WarehouseStatus> =
-            statuses(member, candidates(&fold.state, member.own()), requirement).collect().await;
+            statuses(member, candidates(&fold.state, member.local_host_id()), requirement).collect().await;
         let elected = history_hosts(&fold.state);
         let listed = fold.state.hosts.iter().filter(|(id, _)| elected.contains(id) || status_by_host.contains_key(*id));
         let views = listed.map(|(id, host)| {
@@ -111,16 +119,17 @@ impl Warehouse {
     pub async fn is_recording(&self, member: &Member) -> bool {
         let now_ms = member.now_ms();
         // An empty period, because gaps in the past do not matter.
-        let requirement = Requirement { min_seq: Seq(0), from_ms: now_ms as i64, to_ms: now_ms as i64 };
+        let requirement = RequiredCoverage { min_seq: Seq(0), from_ms: now_ms as i64, to_ms: now_ms as i64 };
         let Some((host, status)) = self.most_complete(member, requirement).await else { return false };
-        self.0.store(host.0, Ordering::Relaxed);
+        self.last_used_host.store(host.0, Ordering::Relaxed);
         status.lag(requirement.min_seq, now_ms).is_none_or(|lag| lag.statistics_until.is_none())
     }
 
     /// The first host whose warehouse has the whole period, or else the one that lacks least. All hosts are queried
     /// only as a last resort, because an administrator may have configured a `dwhd` on any of them.
-    async fn most_complete(&self, member: &Member, requirement: Requirement) -> Option<(HostId, WarehouseStatus)> {
-        let (fold, local_host, last_used_host) = (member.fold(), member.own(), HostId(self.0.load(Ordering::Relaxed)));
+    async fn most_complete(&self, member: &Member, requirement: RequiredCoverage) -> Option<(HostId, WarehouseStatus)> {
+        let (fold, local_host, last_used_host) =
+            (member.current_fold(), member.local_host_id(), HostId(self.last_used_host.load(Ordering::Relaxed)));
         let (elected, to_ms) = (history_hosts(&fold.state), requirement.to_ms.unsigned_abs());
         let mut rounds: [Vec<HostId>; OTHER_HOSTS_ROUND + 1] = Default::default();
         for host in candidates(&fold.state, local_host) {
@@ -147,7 +156,7 @@ impl Warehouse {
                 incomplete.push((host, status));
             }
         }
-        incomplete.into_iter().min_by_key(|(_, status)| status.shortfall(requirement.min_seq, to_ms))
+        incomplete.into_iter().min_by_key(|(_, status)| status.missing_data_rank(requirement.min_seq, to_ms))
     }
 }
 
@@ -158,8 +167,12 @@ fn candidates(state: &State, local_host: HostId) -> Vec<HostId> {
     usable.map(|(id, _)| *id).collect()
 }
 
-fn statuses(member: &Member, hosts: Vec<HostId>, requirement: Requirement) -> BoxStream<'_, (HostId, WarehouseStatus)> {
-    let (site, Requirement { min_seq, from_ms, to_ms }) = (member.fold().state.site_id(), requirement);
+fn statuses(
+    member: &Member,
+    hosts: Vec<HostId>,
+    requirement: RequiredCoverage,
+) -> BoxStream<'_, (HostId, WarehouseStatus)> {
+    let (site, RequiredCoverage { min_seq, from_ms, to_ms }) = (member.current_fold().state.site_id(), requirement);
     let request = serde_json::json!(WarehouseRequest::Status { min_seq, from_ms, to_ms }).to_string();
     // A host that has left another site may still have its database.
     query_hosts::<WarehouseStatus>(member, hosts, request.into())
@@ -183,7 +196,7 @@ where
 }
 
 fn unavailable(member: &Member, why: &str) -> Problem {
-    let hosts = WarehouseElection::of(&member.fold().state, member.own()).history_hosts.join(", ");
+    let hosts = WarehouseElection::of(&member.current_fold().state, member.local_host_id()).history_hosts.join(", ");
     Problem::new(Code::NoWarehouse, why).action(format!(
         "see `systemctl status dwhd` on the history hosts ({hosts}), or on the host that writes to PostgreSQL"
     ))

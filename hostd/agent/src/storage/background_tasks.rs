@@ -32,7 +32,7 @@ struct PlannerSpec {
     retry_delay: Duration,
     tracks_jobs: bool,
     is_needed: fn(&State) -> bool,
-    due: fn(&State, u64) -> Vec<Command>,
+    due_commands: fn(&State, u64) -> Vec<Command>,
 }
 
 const PLANNERS: [PlannerSpec; 2] = [
@@ -42,7 +42,7 @@ const PLANNERS: [PlannerSpec; 2] = [
         retry_delay: Duration::from_secs(30),
         tracks_jobs: true,
         is_needed: |state| !state.domains.is_empty(),
-        due: background_tasks::due,
+        due_commands: background_tasks::pending_commands,
     },
     PlannerSpec {
         name: "backup-planner",
@@ -51,7 +51,7 @@ const PLANNERS: [PlannerSpec; 2] = [
         tracks_jobs: false,
         // A site without repositories may still have checkpoints to delete.
         is_needed: |state| !state.repositories.is_empty() || !state.snapshots.is_empty(),
-        due: super::backup::planner::due,
+        due_commands: super::backup::planner::due,
     },
 ];
 
@@ -62,8 +62,8 @@ pub fn start_planners(driver: &TaskDriver, cluster: &Arc<dyn Cluster>) {
         let backoff = Backoff::between(spec.retry_delay, spec.retry_delay);
         let proposer = Proposer::new(cluster.clone(), Arc::default(), backoff);
         let planner = Planner { spec, proposer, not_before: Instant::now(), jobs: BTreeMap::new() };
-        let task = Task::new(spec.name, spec.period, planner, |planner| planner.pass().boxed());
-        driver.spawn(task.leader_only(cluster.leadership()).wait_first());
+        let task = Task::new(spec.name, spec.period, planner, |planner| planner.propose_due_commands().boxed());
+        driver.spawn(task.leader_only(cluster.leadership()).delay_first_pass());
     }
 }
 
@@ -82,7 +82,7 @@ struct LastJob {
 }
 
 impl Planner {
-    async fn pass(&mut self) -> PassResult {
+    async fn propose_due_commands(&mut self) -> PassResult {
         let (spec, fold, started) = (self.spec, self.proposer.cluster.fold(), Instant::now());
         if !(spec.is_needed)(&fold.state) {
             return Ok(Pass::Done);
@@ -92,15 +92,16 @@ impl Planner {
         }
         let platform = self.proposer.cluster.platform();
         let (planning_fold, now_ms) = (fold.clone(), platform.clock.wall_ms());
-        let plan = move || tasks::run_blocking(spec.name, || (spec.due)(&planning_fold.state, now_ms));
+        let plan = move || tasks::run_blocking(spec.name, || (spec.due_commands)(&planning_fold.state, now_ms));
         // Unlike `spawn_blocking`, this stays deterministic in the simulation.
-        let Some(mut due_commands) = platform.on_disk(plan).await else { return Ok(Pass::Skipped) };
+        let Some(mut due_commands) = platform.run_disk_io(plan).await else { return Ok(Pass::Skipped) };
         self.not_before = Instant::now() + started.elapsed() * IDLE_FACTOR;
         if spec.tracks_jobs {
             self.remove_delayed_jobs(&fold.state, &mut due_commands);
         }
         let count = due_commands.len();
-        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(&fold.state, &command)), command);
+        let with_delay =
+            |command: Command| (Duration::from_millis(planner::retry_delay_ms(&fold.state, &command)), command);
         let ready = self.proposer.select(due_commands.into_iter().map(with_delay).collect(), count);
         let mut outcome = Ok(if ready.len() == count { Pass::Done } else { Pass::Skipped });
         let proposals = self.proposer.propose(ready).await;
@@ -108,7 +109,7 @@ impl Planner {
             match result {
                 Ok(response) => {
                     // The same command also takes the next step of a backup, or creates the next VM of a pool.
-                    self.proposer.backoff.forget(&command);
+                    self.proposer.backoff.clear_retry(&command);
                     if spec.tracks_jobs {
                         let job = LastJob { at: started, id: Some(JobId(response.seq.0)) };
                         self.jobs.insert(codec::encode(&command), job);

@@ -25,11 +25,11 @@ pub(super) fn passphrase(storage: &Storage, domain: DomainId, may_create: bool) 
     let log = &storage.log;
     if may_create && !log.fold().state.domain_keys.contains(&domain) {
         let member = storage.member.get().ok_or(Error::Interrupted)?.clone();
-        let key = log.wait(async move { domain_keys::generate(&member, domain).await })?;
+        let key = log.block_on(async move { domain_keys::generate(&member, domain).await })?;
         log.report_blocking(StorageReport::KeyCreated { domain, key: key.map_err(|_| Error::Interrupted)? })?;
     }
     let cluster = log.cluster.clone();
-    log.wait(async move { domain_keys::fetch(&*cluster, domain).await })?.map_err(Error::Refused)
+    log.block_on(async move { domain_keys::fetch(&*cluster, domain).await })?.map_err(Error::Rejected)
 }
 
 pub(super) fn alarm(storage: &Storage, state: &State, domain: DomainId, name: &str) -> Option<Message> {

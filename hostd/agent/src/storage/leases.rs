@@ -7,21 +7,21 @@ use std::time::Instant;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use statemachine::storage::DomainId;
 use statemachine::{Fold, Seq, State};
-use storage::leases::Position;
+use storage::leases::LogPosition;
 use storage::medium::{self, Access};
 use storage::store::Store;
 use storage::{Error, Result, metadata};
 
 use super::Storage;
 use crate::reconcile::GuestView;
-use crate::reconcile::lease_grace::{LEASE_POLL_INTERVAL, SLOW_LEASE_POLL_INTERVAL, domains_of};
+use crate::reconcile::lease_grace::{LEASE_POLL_INTERVAL, SLOW_LEASE_POLL_INTERVAL, shared_domains_of};
 
 /// The domain leases that this host's guests hold, according to its applied state.
-pub(super) fn held(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView)> {
+pub(super) fn held_leases(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView)> {
     let mut held = Vec::new();
     for guest in storage.agent.running().iter().filter(|guest| guest.is_under_permit()) {
         let vm = state.vms.get(&guest.vm).filter(|vm| vm.permit.is_some_and(|permit| permit.epoch == guest.epoch));
-        held.extend(vm.into_iter().flat_map(|vm| domains_of(state, vm)).map(|domain| (domain, guest.clone())));
+        held.extend(vm.into_iter().flat_map(|vm| shared_domains_of(state, vm)).map(|domain| (domain, guest.clone())));
     }
     held
 }
@@ -29,12 +29,13 @@ pub(super) fn held(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView
 /// Polls the domain while any guest of this host uses it. Never waits for another host.
 pub(super) fn watch(storage: &Storage, domain: DomainId) {
     let mut last_read_at = Instant::now();
-    while storage.log.pause(LEASE_POLL_INTERVAL) {
+    while storage.log.sleep_unless_shutdown(LEASE_POLL_INTERVAL) {
         if storage.log.has_lease() && last_read_at.elapsed() < SLOW_LEASE_POLL_INTERVAL {
             continue;
         }
         let fold = storage.log.fold();
-        let domain_leases = held(storage, &fold.state).into_iter().filter(|(lease_domain, _)| *lease_domain == domain);
+        let domain_leases =
+            held_leases(storage, &fold.state).into_iter().filter(|(lease_domain, _)| *lease_domain == domain);
         let guests: Vec<_> = domain_leases.map(|(_, guest)| guest).collect();
         if guests.is_empty() {
             return;
@@ -46,19 +47,19 @@ pub(super) fn watch(storage: &Storage, domain: DomainId) {
 }
 
 fn enforce(storage: &Storage, fold: &Fold, id: DomainId, guests: &[GuestView]) -> Result {
-    let (domain, applied) = (fold.state.domains.get(&id).ok_or(Error::Interrupted)?, Position::of(fold));
-    let known_position = if storage.log.has_lease() { Position { seq: Seq(u64::MAX), ..applied } } else { applied };
+    let (domain, applied) = (fold.state.domains.get(&id).ok_or(Error::Interrupted)?, LogPosition::from_fold(fold));
+    let known_position = if storage.log.has_lease() { LogPosition { seq: Seq(u64::MAX), ..applied } } else { applied };
     // The monitor has no store for a domain that is not this site's, and none before the first grant.
     let medium = match storage.volumes.store(id) {
         // Connecting may rescan and create maps, which takes longer than the guest's grace period.
-        Ok(store) if domain.place.is_block() => store.medium.clone(),
-        _ => medium::connect(&domain.place, &|| Err(Error::Interrupted), &storage.mounts(), Access::Use)?,
+        Ok(store) if domain.location.is_block() => store.medium.clone(),
+        _ => medium::connect(&domain.location, &|| Err(Error::Interrupted), &storage.mounts_dir(), Access::ReadWrite)?,
     };
     let store = Store { id, medium, layout: domain.layout.clone() };
     let Some((site, leases)) = metadata::leases_after(&store, known_position)? else { return Ok(()) };
     let is_foreign = fold.state.site.as_ref().is_some_and(|local_site| local_site.id != site);
     let why = if is_foreign { "another site has imported it" } else { "this guest's permit has ended" };
-    for guest in guests.iter().filter(|guest| is_foreign || leases.revoke(guest.epoch, known_position)) {
+    for guest in guests.iter().filter(|guest| is_foreign || leases.is_revoked(guest.epoch, known_position)) {
         let (vm, epoch, name) = (guest.vm, guest.epoch, &domain.name);
         match kill(storage, guest) {
             Ok(()) => tracing::error!(%vm, %epoch, "killed the guest: storage domain {name} shows that {why}"),

@@ -21,14 +21,14 @@ const CATCH_UP_TIMEOUT: Duration = RETRY_DELAY.saturating_mul(4);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
-pub struct Log {
+pub struct ClusterClient {
     pub cluster: Arc<dyn Cluster>,
     pub grant: watch::Receiver<Option<ConfirmedGrant>>,
     pub runtime: Handle,
-    pub ending: CancellationToken,
+    pub shutdown: CancellationToken,
 }
 
-impl Log {
+impl ClusterClient {
     pub(super) fn host(&self) -> HostId {
         self.cluster.host()
     }
@@ -39,8 +39,8 @@ impl Log {
 
     /// Storage work runs under the same lease as guests, so it is fenced together with them.
     pub(super) fn has_lease(&self) -> bool {
-        let now = Boottime::of(self.cluster.platform().clock.as_ref());
-        !self.ending.is_cancelled() && self.grant.borrow().as_ref().is_some_and(|grant| now < grant.deadline)
+        let now = Boottime::from_clock(self.cluster.platform().clock.as_ref());
+        !self.shutdown.is_cancelled() && self.grant.borrow().as_ref().is_some_and(|grant| now < grant.deadline)
     }
 
     /// Whether this host has a lease and has applied the state that its grant was based on. Waits briefly for the
@@ -50,24 +50,24 @@ impl Log {
         let has_applied = self.fold().head.seq >= applied || {
             let mut fold = self.cluster.watch_fold();
             let caught_up = async move { fold.wait_for(|fold| fold.head.seq >= applied).await.is_ok() };
-            matches!(self.wait(async { tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await }), Ok(Ok(true)))
+            matches!(self.block_on(async { tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await }), Ok(Ok(true)))
         };
         has_applied && self.has_lease()
     }
 
-    /// Like [`Log::is_current`], without waiting.
-    pub(super) fn may_act(&self) -> bool {
+    /// Like [`ClusterClient::is_current`], without waiting.
+    pub(super) fn has_lease_and_caught_up(&self) -> bool {
         self.has_lease() && self.grant.borrow().as_ref().is_some_and(|grant| self.fold().head.seq >= grant.applied)
     }
 
     /// Sleeps, and returns false if hostd is stopping.
-    pub(super) fn pause(&self, duration: Duration) -> bool {
+    pub(super) fn sleep_unless_shutdown(&self, duration: Duration) -> bool {
         std::thread::sleep(duration);
-        !self.ending.is_cancelled()
+        !self.shutdown.is_cancelled()
     }
 
-    pub(super) fn wait<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
-        let task = self.runtime.spawn(self.ending.clone().run_until_cancelled_owned(work));
+    pub(super) fn block_on<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
+        let task = self.runtime.spawn(self.shutdown.clone().run_until_cancelled_owned(work));
         futures::executor::block_on(task).ok().flatten().ok_or(Error::Interrupted)
     }
 
@@ -78,7 +78,7 @@ impl Log {
         self.propose(command).await
     }
 
-    /// Like [`Log::report`], for any command that a host submits for itself.
+    /// Like [`ClusterClient::report`], for any command that a host submits for itself.
     pub(super) async fn propose(self, command: Command) -> Result<Seq> {
         let host = self.host();
         let seq = match self
@@ -88,7 +88,7 @@ impl Log {
         {
             Ok(response) => response.seq,
             Err(ProposeError::Rejected(why)) if *why != Rejection::StaleReport && !why.is_below_min_feature_level() => {
-                return Err(Error::Refused(why.to_string()));
+                return Err(Error::Rejected(why.to_string()));
             }
             Err(_) => return Err(Error::Interrupted),
         };
@@ -97,13 +97,13 @@ impl Log {
     }
 
     pub(super) fn report_blocking(&self, report: StorageReport) -> Result<Seq> {
-        self.wait(self.clone().report(report))?
+        self.block_on(self.clone().report(report))?
     }
 
     /// Reports the end of an attempt, retrying until this host has applied the result.
-    pub(super) fn end(&self, token: Seq, outcome: &Outcome) {
-        while self.report_blocking(StorageReport::Ended { token, outcome: outcome.clone() }).is_err()
-            && self.pause(RETRY_DELAY)
+    pub(super) fn report_attempt_end(&self, attempt_id: Seq, outcome: &Outcome) {
+        while self.report_blocking(StorageReport::Ended { attempt_id, outcome: outcome.clone() }).is_err()
+            && self.sleep_unless_shutdown(RETRY_DELAY)
         {}
     }
 }

@@ -10,18 +10,18 @@ use storage::direct_lun::login::{self, PasswordSource};
 use storage::medium::Access;
 use storage::{Error, Result};
 
-use super::log::Log;
+use super::log::ClusterClient;
 use super::monitor::PasswordCache;
-use super::{Storage, StorageSubject};
+use super::{Storage, WorkKey};
 use crate::background::{Pass, PassResult};
 use crate::power::secrets;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Does nothing for a LUN without a registered target.
-pub(super) fn ensure(storage: &Storage, state: &State, wwid: &str, access: Access) -> Result {
+pub(super) fn ensure_logged_in(storage: &Storage, state: &State, wwid: &str, access: Access) -> Result {
     match state.lun_with_wwid(wwid).and_then(|(id, lun)| Some((id, lun.iscsi.as_ref()?))) {
-        Some((id, target)) => login::ensure(wwid, target, password_of(&storage.log, id), access),
+        Some((id, target)) => login::ensure_logged_in(wwid, target, password_of(&storage.log, id), access),
         None => Ok(()),
     }
 }
@@ -41,12 +41,14 @@ pub(super) async fn maintain(storage: &Arc<Storage>) -> PassResult {
         };
         targets.push(target.clone());
         errors.extend(
-            login::start(target, password_of(&storage.log, *id)).err().map(|it| format!("LUN {}: {it}", lun.name)),
+            login::start_login(target, password_of(&storage.log, *id))
+                .err()
+                .map(|it| format!("LUN {}: {it}", lun.name)),
         );
     }
     targets.retain(|target| target.user.is_some());
     if !targets.is_empty() {
-        storage.start(vec![StorageSubject::LunSessions], move |storage| {
+        storage.spawn_exclusive(vec![WorkKey::LunSessions], move |storage| {
             let fold = storage.log.fold();
             targets.iter().for_each(|target| end_stale_sessions(storage, &fold.state, target, None));
         });
@@ -54,11 +56,11 @@ pub(super) async fn maintain(storage: &Arc<Storage>) -> PassResult {
     if errors.is_empty() { Ok(Pass::Done) } else { Err(errors.join("; ")) }
 }
 
-fn password_of(log: &Log, lun: DiskId) -> impl PasswordSource + use<> {
+fn password_of(log: &ClusterClient, lun: DiskId) -> impl PasswordSource + use<> {
     let log = log.clone();
     move || {
         let cluster = log.cluster.clone();
-        log.wait(async move { secrets::of_lun(&*cluster, lun).await })?.map_err(Error::Refused)
+        log.block_on(async move { secrets::fetch_lun_secret(&*cluster, lun).await })?.map_err(Error::Rejected)
     }
 }
 
@@ -91,7 +93,7 @@ fn session_users<'a>(state: &'a State, target: &Iscsi) -> Vec<SessionUser<'a>> {
     let shares_session = |other: &Iscsi| (&other.target, &other.user) == (&target.target, &target.user);
     let luns = state.luns.iter().filter(|(_, lun)| lun.iscsi.as_ref().is_some_and(shares_session));
     let domains = state.domains.iter().filter(
-        |(_, domain)| matches!(&domain.place, DomainPlace::Block { iscsi: Some(other), .. } if shares_session(other)),
+        |(_, domain)| matches!(&domain.location, DomainPlace::Block { iscsi: Some(other), .. } if shares_session(other)),
     );
     let domains = domains.map(|(id, domain)| SessionUser::Domain(*id, domain));
     luns.map(|(id, _)| SessionUser::Lun(*id)).chain(domains).collect()
@@ -120,7 +122,7 @@ mod tests {
         let domain = Domain {
             name: "san".to_owned(),
             data_center: "1".parse().unwrap(),
-            place: DomainPlace::Block { luns: vec!["1".to_owned()], iscsi: Some(iscsi("iqn.a")) },
+            location: DomainPlace::Block { luns: vec!["1".to_owned()], iscsi: Some(iscsi("iqn.a")) },
             secret: None,
             phase: DomainPhase::Active,
             layout: BlockLayout::default(),

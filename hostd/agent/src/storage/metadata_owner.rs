@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
 use statemachine::digest::Digest;
-use statemachine::storage::{Description, DomainId, DomainPhase, StoredVolume, VolumeId};
+use statemachine::storage::{DomainId, DomainMetadata, DomainPhase, StoredVolume, VolumeId};
 use statemachine::{Epoch, Seq, State};
 use storage::leases::Leases;
-use storage::metadata::{self, Head};
+use storage::metadata::{self, RecordVersion};
 use storage::{Error, Result};
 
 use super::{Storage, write_ahead};
@@ -21,23 +21,23 @@ const DELAY_FACTOR: u32 = 10;
 pub(super) struct MetadataOwner {
     domain: DomainId,
     term: Option<OwnershipTerm>,
-    next: Instant,
+    next_write: Instant,
     /// The next check for waiting guests. It visits every VM of the site, so it is rate-limited too.
     next_check: Instant,
 }
 
 struct OwnershipTerm {
     /// The header of the next metadata record.
-    head: Head,
+    head: RecordVersion,
     /// The digests of all inputs of the description, as of the last write.
     digests: Option<InputDigests>,
-    written: Option<Content>,
+    written: Option<MetadataContent>,
 }
 
 /// A change of any field requires a new metadata record.
 #[derive(PartialEq)]
-struct Content {
-    description: Description,
+struct MetadataContent {
+    description: DomainMetadata,
     detached: bool,
     guests: GuestVolumes,
 }
@@ -45,7 +45,7 @@ struct Content {
 /// The volumes on one domain in the backing chains of each permit's disks.
 type GuestVolumes = Vec<(Epoch, VolumeId, StoredVolume)>;
 
-fn guests(state: &State, domain: DomainId) -> GuestVolumes {
+fn guest_volumes(state: &State, domain: DomainId) -> GuestVolumes {
     let mut guests = GuestVolumes::new();
     for (permit, spec) in state.vms.values().filter_map(|vm| vm.permit.zip(vm.granted_spec.as_deref())) {
         let volumes = write_ahead::writable_disks(spec).filter_map(|disk| state.chain_of_disk(disk)).flatten();
@@ -74,52 +74,53 @@ fn digests(state: &State) -> InputDigests {
 }
 
 impl MetadataOwner {
-    pub(super) fn of(domain: DomainId) -> MetadataOwner {
-        MetadataOwner { domain, term: None, next: Instant::now(), next_check: Instant::now() }
+    pub(super) fn new(domain: DomainId) -> MetadataOwner {
+        MetadataOwner { domain, term: None, next_write: Instant::now(), next_check: Instant::now() }
     }
 
     /// Writes the metadata if needed, and returns the seq up to which this host has nothing to write. `None` if no
     /// check was due.
-    pub(super) fn record(&mut self, storage: &Storage) -> Option<Result<Seq>> {
+    pub(super) fn write_if_due(&mut self, storage: &Storage) -> Option<Result<Seq>> {
         let (started, fold) = (Instant::now(), storage.log.fold());
         // After a recovery the metadata may be newer than the log, so it is kept until an operator has decided.
         let in_maintenance =
             fold.state.domains.get(&self.domain).is_some_and(|it| it.phase == DomainPhase::Maintenance);
-        if fold.state.keeper(self.domain) != Some(storage.log.host()) || in_maintenance && self.term.is_none() {
+        if fold.state.metadata_owner(self.domain) != Some(storage.log.host()) || in_maintenance && self.term.is_none() {
             self.term = None;
             return Some(Ok(fold.head.seq));
         }
-        if started < self.next && !self.is_awaited(&fold.state) || !storage.log.may_act() {
+        if started < self.next_write && !self.has_waiting_guest(&fold.state) || !storage.log.has_lease_and_caught_up() {
             return None;
         }
         let recorded = self.write(storage);
-        self.next = Instant::now()
+        self.next_write = Instant::now()
             + if recorded.is_ok() { (started.elapsed() * DELAY_FACTOR).min(RETRY_DELAY) } else { RETRY_DELAY };
         Some(recorded)
     }
 
     /// Whether guests are waiting for a write. Always false after a failure, which clears `written`.
-    fn is_awaited(&mut self, state: &State) -> bool {
+    fn has_waiting_guest(&mut self, state: &State) -> bool {
         let started = Instant::now();
         let changed_term =
             self.term.as_ref().filter(|it| started >= self.next_check && it.digests != Some(digests(state)));
         let Some(written) = changed_term.and_then(|term| term.written.as_ref()) else { return false };
-        let is_awaited = written.guests != guests(state, self.domain);
+        let is_awaited = written.guests != guest_volumes(state, self.domain);
         self.next_check = Instant::now() + started.elapsed() * DELAY_FACTOR;
         is_awaited
     }
 
-    fn begin(&self, storage: &Storage) -> Result<OwnershipTerm> {
-        let seq = storage.log.report_blocking(StorageReport::Keep { domain: self.domain })?;
+    fn begin_term(&self, storage: &Storage) -> Result<OwnershipTerm> {
+        let seq = storage.log.report_blocking(StorageReport::RequestGeneration { domain: self.domain })?;
         let state = &storage.log.fold().state;
         let facts = state.facts_of_domain(self.domain);
         let site = state
             .site
             .as_ref()
-            .filter(|_| facts.keeper == Some((storage.log.host(), seq)))
+            .filter(|_| facts.metadata_owner == Some((storage.log.host(), seq)))
             .ok_or(Error::Interrupted)?
             .id;
-        let head = Head { domain: self.domain, site, generation: facts.generation, number: 0, detached: false };
+        let head =
+            RecordVersion { domain: self.domain, site, generation: facts.generation, number: 0, detached: false };
         // If the file system is not mounted, no metadata would identify the domain's owner, so probe first.
         storage.volumes.store(self.domain)?.probe(site)?;
         Ok(OwnershipTerm { head, digests: None, written: None })
@@ -129,7 +130,7 @@ impl MetadataOwner {
         let (domain, log) = (self.domain, &storage.log);
         let valid_term =
             self.term.take().filter(|it| it.head.generation == log.fold().state.facts_of_domain(domain).generation);
-        let active_term = valid_term.map_or_else(|| self.begin(storage), Ok)?;
+        let active_term = valid_term.map_or_else(|| self.begin_term(storage), Ok)?;
         let (term, fold) = (self.term.insert(active_term), log.fold());
         let (state, generation) = (&fold.state, term.head.generation);
         if term.digests == Some(digests(state)) {
@@ -139,23 +140,30 @@ impl MetadataOwner {
             .domains
             .get(&domain)
             .is_some_and(|it| matches!(it.phase, DomainPhase::Detaching | DomainPhase::Detached));
-        let guests = guests(state, domain);
-        let content =
-            Content { description: Description::of(state, domain).ok_or(Error::Interrupted)?, detached, guests };
+        let guests = guest_volumes(state, domain);
+        let content = MetadataContent {
+            description: DomainMetadata::from_state(state, domain).ok_or(Error::Interrupted)?,
+            detached,
+            guests,
+        };
         if term.written.as_ref() != Some(&content) {
             (term.written, term.digests) = (None, None);
-            let head = Head { detached, ..term.head };
-            let published =
-                metadata::publish(&*storage.volumes.store(domain)?, head, &content.description, &Leases::of(&fold));
+            let head = RecordVersion { detached, ..term.head };
+            let published = metadata::publish(
+                &*storage.volumes.store(domain)?,
+                head,
+                &content.description,
+                &Leases::from_fold(&fold),
+            );
             // After a failure, reuse the same slot, because the other holds the last complete record.
             term.head.number += if published.is_ok() { 1 } else { 2 };
             if let Err(why) = published {
                 if matches!(why, Error::Stale) {
                     tracing::warn!(%domain, generation, "a metadata write was rejected: {why}");
                     while matches!(
-                        log.report_blocking(StorageReport::Refused { domain, generation }),
+                        log.report_blocking(StorageReport::StaleWriteRejected { domain, generation }),
                         Err(Error::Interrupted)
-                    ) && log.pause(RETRY_DELAY)
+                    ) && log.sleep_unless_shutdown(RETRY_DELAY)
                     {}
                 }
                 self.term.take_if(|_| head.number == 0 || matches!(why, Error::Stale));

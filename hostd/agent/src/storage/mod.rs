@@ -6,7 +6,7 @@
 //! - [`monitor`], per domain: connects and probes it, and writes its metadata if this host is the metadata owner.
 //! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
 //! - [`reservation`], per block or Ceph domain: registers this host, and evicts unreachable ones.
-//! - [`worker`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
+//! - [`worker_host`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
 //! - [`growth`], per guest with stored disks: extends thin volumes ahead of its writes.
 //! - [`backup`], per backup task that is assigned to this host.
 //! - [`upload`], per upload request.
@@ -48,9 +48,9 @@ use storage::volumes::Volumes;
 use tokio::sync::watch;
 
 pub use self::background_tasks::start_planners;
-pub use self::log::Log;
+pub use self::log::ClusterClient;
 use self::monitor::DomainHealth;
-use self::resolve::Resolver;
+use self::resolve::DiskResolver;
 use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::config::Config;
 use crate::member::Member;
@@ -66,26 +66,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const JOBS_MAX: usize = 16;
 
 pub struct Storage {
-    log: Log,
+    log: ClusterClient,
     pub volumes: Arc<Volumes>,
-    resolver: Resolver,
+    resolver: DiskResolver,
     agent: Arc<AgentHandle>,
     pub config: Config,
     /// The number of threads that work on each subject.
-    claims: Mutex<BTreeMap<StorageSubject, usize>>,
+    claims: Mutex<BTreeMap<WorkKey, usize>>,
     health: Mutex<BTreeMap<DomainId, DomainHealth>>,
     /// Notified when a thread ends, because another may be due.
-    freed: watch::Sender<()>,
+    claim_released: watch::Sender<()>,
     /// A failure to start a thread, until the `storage` task has reported it.
     thread_error: Mutex<Option<String>>,
     /// Held while this host creates its built-in domain.
-    pub making_local: tokio::sync::Mutex<()>,
+    pub local_domain_lock: tokio::sync::Mutex<()>,
     /// For connections to other hosts.
     member: OnceLock<Arc<Member>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum StorageSubject {
+enum WorkKey {
     Domain(DomainId),
     LeasesOn(DomainId),
     ReservationOn(DomainId),
@@ -104,15 +104,15 @@ enum StorageSubject {
 }
 
 /// A thread's claim on its subjects, released on drop however the thread ends.
-struct Claim(Arc<Storage>, Vec<StorageSubject>);
+struct WorkGuard(Arc<Storage>, Vec<WorkKey>);
 
-impl Drop for Claim {
+impl Drop for WorkGuard {
     fn drop(&mut self) {
-        let Claim(storage, subjects) = &*self;
+        let WorkGuard(storage, subjects) = &*self;
         let mut claims = locked(&storage.claims);
         subjects.iter().for_each(|subject| *claims.entry(*subject).or_insert(1) -= 1);
         claims.retain(|_, threads| *threads > 0);
-        storage.freed.send_replace(());
+        storage.claim_released.send_replace(());
     }
 }
 
@@ -132,12 +132,12 @@ pub async fn run_on_thread<T: Send + 'static>(
 impl Storage {
     pub fn new(
         config: &Config,
-        log: Log,
+        log: ClusterClient,
         volumes: Arc<Volumes>,
-        resolver: Resolver,
+        resolver: DiskResolver,
         agent: Arc<AgentHandle>,
     ) -> Arc<Storage> {
-        let (claims, health, freed, thread_error, making_local, member) = Default::default();
+        let (claims, health, claim_released, thread_error, local_domain_lock, member) = Default::default();
         let config = config.clone();
         let storage = Arc::new(Storage {
             log,
@@ -147,36 +147,36 @@ impl Storage {
             config,
             claims,
             health,
-            freed,
+            claim_released,
             thread_error,
-            making_local,
+            local_domain_lock,
             member,
         });
         storage.resolver.storage.get_or_init(|| Arc::<Storage>::downgrade(&storage));
-        storage.volumes.unlock_with(Box::new(encryption::KeysFromLeader(Arc::downgrade(&storage))));
+        storage.volumes.set_key_source(Box::new(encryption::KeysFromLeader(Arc::downgrade(&storage))));
         storage
     }
 
     /// Lets this host fetch the disks of incoming guests.
-    pub fn connect_through(&self, member: Arc<Member>) {
+    pub fn set_member(&self, member: Arc<Member>) {
         self.member.get_or_init(|| member);
     }
 
-    pub fn mounts(&self) -> PathBuf {
+    pub fn mounts_dir(&self) -> PathBuf {
         self.config.run_dir.join("mounts")
     }
 
     /// Claims the subjects. With `alone`, returns `None` if another thread has claimed one of them.
-    fn claim(self: &Arc<Self>, subjects: Vec<StorageSubject>, is_exclusive: bool) -> Option<Claim> {
+    fn claim(self: &Arc<Self>, subjects: Vec<WorkKey>, is_exclusive: bool) -> Option<WorkGuard> {
         let mut claims = locked(&self.claims);
         if is_exclusive && subjects.iter().any(|subject| claims.contains_key(subject)) {
             return None;
         }
         subjects.iter().for_each(|subject| *claims.entry(*subject).or_default() += 1);
-        Some(Claim(self.clone(), subjects))
+        Some(WorkGuard(self.clone(), subjects))
     }
 
-    fn start(self: &Arc<Self>, subjects: Vec<StorageSubject>, body: impl FnOnce(&Arc<Storage>) + Send + 'static) {
+    fn spawn_exclusive(self: &Arc<Self>, subjects: Vec<WorkKey>, body: impl FnOnce(&Arc<Storage>) + Send + 'static) {
         let Some(claim) = self.claim(subjects, true) else { return };
         let body = move || {
             body(&claim.0);
@@ -189,19 +189,24 @@ impl Storage {
 
     pub fn start_tasks(self: &Arc<Self>, driver: &TaskDriver) {
         let threads = Task::new("storage", POLL_INTERVAL, self.clone(), |it| it.start_threads().boxed());
-        driver.spawn(threads.on_change(self.log.cluster.watch_fold()).on_change(self.freed.subscribe()).real_time());
+        driver.spawn(
+            threads
+                .on_change(self.log.cluster.watch_fold())
+                .on_change(self.claim_released.subscribe())
+                .without_time_scale(),
+        );
         let leases = Task::new("storage-leases", 4 * POLL_INTERVAL, self.clone(), |it| it.watch_leases().boxed());
-        driver.spawn(leases.real_time());
+        driver.spawn(leases.without_time_scale());
         driver.spawn(Task::new("storage-report", POLL_INTERVAL, self.clone(), |it| monitor::report(it).boxed()));
         let logins = Task::new("lun-logins", lun_logins::INTERVAL, self.clone(), |it| lun_logins::maintain(it).boxed());
-        driver.spawn(logins.real_time());
+        driver.spawn(logins.without_time_scale());
         start_planners(driver, &self.log.cluster);
     }
 
     /// Runs whether or not this host has a grant.
     async fn watch_leases(self: &Arc<Self>) -> PassResult {
-        for (domain, _) in leases::held(self, &self.log.fold().state) {
-            self.start(vec![StorageSubject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
+        for (domain, _) in leases::held_leases(self, &self.log.fold().state) {
+            self.spawn_exclusive(vec![WorkKey::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
         }
         Ok(Pass::Done)
     }
@@ -211,7 +216,7 @@ impl Storage {
         if state.domains.is_empty() && state.attempts.is_empty() && state.backup_tasks.is_empty() {
             return Ok(Pass::Done);
         }
-        if !self.log.may_act() {
+        if !self.log.has_lease_and_caught_up() {
             return Ok(Pass::Skipped);
         }
         self.start_due(state);
@@ -223,55 +228,55 @@ impl Storage {
         if state.is_witness(local_host) {
             return;
         }
-        for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(state, domain, local_host)) {
-            self.start(vec![StorageSubject::Domain(id)], move |storage| monitor::watch(storage, id));
+        for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::should_monitor(state, domain, local_host)) {
+            self.spawn_exclusive(vec![WorkKey::Domain(id)], move |storage| monitor::watch(storage, id));
         }
-        for (&id, _) in state.domains.iter().filter(|(id, _)| reservation::concerns(state, **id, local_host)) {
-            self.start(vec![StorageSubject::ReservationOn(id)], move |storage| reservation::watch(storage, id));
+        for (&id, _) in state.domains.iter().filter(|(id, _)| reservation::should_watch(state, **id, local_host)) {
+            self.spawn_exclusive(vec![WorkKey::ReservationOn(id)], move |storage| reservation::watch(storage, id));
         }
         // Release attempts without a thread: those of an earlier hostd, or those whose response was lost.
-        for (&token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == local_host) {
-            self.start(vec![StorageSubject::Job(attempt.job)], move |storage| worker::abandon_attempt(storage, token));
+        for (&attempt_id, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == local_host) {
+            self.spawn_exclusive(vec![WorkKey::Job(attempt.job)], move |storage| {
+                worker::report_interrupted_attempt(storage, attempt_id)
+            });
         }
         for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
             // The copies of live restores count separately, because they take hours and are retried without end.
             let is_same_kind = |id| state.jobs.get(&id).is_some_and(|it| it.is_fetching()) == job.is_fetching();
-            let running_jobs = locked(&self.claims)
-                .keys()
-                .filter(|it| matches!(it, StorageSubject::Job(id) if is_same_kind(*id)))
-                .count();
+            let running_jobs =
+                locked(&self.claims).keys().filter(|it| matches!(it, WorkKey::Job(id) if is_same_kind(*id))).count();
             // The checkpoints of a group wait for each other, so none may wait for a slot.
-            if running_jobs < JOBS_MAX || job.must_finish() || state.group_of_checkpoint_job(id).is_some() {
+            if running_jobs < JOBS_MAX || job.is_uncancelable() || state.group_of_checkpoint_job(id).is_some() {
                 // During the copy of a live restore, the guest may need its disks reopened on a new mount.
-                let disks = job.vm.filter(|_| !job.is_fetching()).map(StorageSubject::DisksOf);
+                let disks = job.vm.filter(|_| !job.is_fetching()).map(WorkKey::DisksOf);
                 let (subjects, is_fetching) =
-                    ([StorageSubject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
-                self.start(subjects, move |storage| worker::work(storage, id, is_fetching));
+                    ([WorkKey::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
+                self.spawn_exclusive(subjects, move |storage| worker::run_job(storage, id, is_fetching));
             }
         }
         for (&id, _) in state.backup_tasks.iter().filter(|(_, task)| backup::task::is_due(self, state, task)) {
-            self.start(vec![StorageSubject::BackupTask(id)], move |storage| backup::task::run(storage, id));
+            self.spawn_exclusive(vec![WorkKey::BackupTask(id)], move |storage| backup::task::run(storage, id));
         }
         backup::mounts::start_due(self, state);
         backup::drill::start_due(self, state);
         for guest in self.agent.running().iter().filter(|guest| guest.is_alive()) {
             let (vm, epoch) = (guest.vm, guest.epoch);
             if guest::spec(state, vm, epoch).is_some_and(|spec| disks_of(&spec).next().is_some()) {
-                self.start(vec![StorageSubject::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
+                self.spawn_exclusive(vec![WorkKey::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
             }
         }
     }
 
     /// Whether this host has determined if it can reach the domain.
-    fn has_tried(&self, state: &State, domain: DomainId) -> bool {
+    fn has_probed(&self, state: &State, domain: DomainId) -> bool {
         self.volumes.store(domain).is_ok() || state.domain_access_error(domain, self.log.host()).is_some()
     }
 
     /// Waits for a newly started hostd to connect these domains.
-    pub async fn connected(&self, domains: BTreeSet<DomainId>) {
+    pub async fn wait_until_connected(&self, domains: BTreeSet<DomainId>) {
         let is_connecting = |id: &DomainId| {
             let state = &self.log.fold().state;
-            state.domains.get(id).is_some_and(|domain| domain.is_attached()) && !self.has_tried(state, *id)
+            state.domains.get(id).is_some_and(|domain| domain.is_attached()) && !self.has_probed(state, *id)
         };
         let started = tokio::time::Instant::now();
         while domains.iter().any(is_connecting) && started.elapsed() < CONNECT_TIMEOUT {
@@ -293,7 +298,7 @@ impl Storage {
         let mut alarms = Vec::new();
         for (id, domain) in state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active) {
             let (name, storage_param) = (&domain.name, || ("storage", domain.name.clone()));
-            let errors: Vec<_> = state.domain_troubles.iter().filter(|((_, domain_id), _)| domain_id == id).collect();
+            let errors: Vec<_> = state.domain_errors.iter().filter(|((_, domain_id), _)| domain_id == id).collect();
             if let Some((_, why)) = errors.first() {
                 let text = format!(
                     "storage domain {name} is unreachable from {} of the hosts: {why}; see `quorate storage show \
@@ -318,14 +323,17 @@ impl Storage {
                 let params = [storage_param(), ("host", host), ("active", active), ("expected", expected)];
                 alarms.push(Message::new("storage-paths", params, text));
             }
-            if let Some(map) = locked(&self.health).get(id).and_then(|status| status.unlimited_queue.clone()) {
+            if let Some(map) = locked(&self.health).get(id).and_then(|status| status.unlimited_queue_map.clone()) {
                 let text = format!(
                     "multipath map {map} of storage domain {name} queues I/O forever on this host, which can corrupt a disk after a failover; set `no_path_retry 4` in /etc/multipath/conf.d"
                 );
                 alarms.push(Message::new("storage-queueing", [storage_param(), ("map", map)], text));
             }
-            if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
-                let (free, critical) = (format_size(space.free_bytes), format_size(domain.critical(space)));
+            if let Some(space) =
+                state.domain_space(*id).filter(|space| domain.space_level(*space) != SpaceLevel::Enough)
+            {
+                let (free, critical) =
+                    (format_size(space.free_bytes), format_size(domain.critical_threshold_bytes(space)));
                 let text = format!(
                     "storage domain {name} has {free} free, and rejects new allocations below {critical}; delete \
                      disks or snapshots, or add space"
@@ -336,7 +344,7 @@ impl Storage {
                     text,
                 ));
             }
-            if let Some(why) = locked(&self.health).get(id).and_then(|status| status.unrecorded.clone()) {
+            if let Some(why) = locked(&self.health).get(id).and_then(|status| status.metadata_error.clone()) {
                 let text = format!(
                     "the metadata of storage domain {name} is stale, so an import would miss recent changes: {why}"
                 );
@@ -385,10 +393,10 @@ impl Storage {
 
 /// The names of the hosts that jobs wait for, and that are neither reachable nor fenced.
 fn unreachable_workers(state: &State) -> BTreeSet<&str> {
-    let is_unfenced = |host: &HostId| state.losses.get(host).is_some_and(|loss| loss.evidence.is_none());
+    let is_unfenced = |host: &HostId| state.lost_hosts.get(host).is_some_and(|loss| loss.evidence.is_none());
     let workers = state.jobs.values().filter_map(|job| {
-        let attempt = job.attempt.and_then(|token| state.attempts.get(&token));
-        attempt.map(|attempt| attempt.host).or_else(|| state.worker(job))
+        let attempt = job.attempt.and_then(|attempt_id| state.attempts.get(&attempt_id));
+        attempt.map(|attempt| attempt.host).or_else(|| state.worker_host(job))
     });
     workers.filter(is_unfenced).filter_map(|host| Some(state.hosts.get(&host)?.name.as_str())).collect()
 }

@@ -35,23 +35,23 @@ const DEVICE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Debug, Clone, Default)]
 pub(super) struct DomainHealth {
     /// `None` until reachability is known. A single failed probe does not count.
-    reach: Option<std::result::Result<(), String>>,
+    probe_result: Option<std::result::Result<(), String>>,
     /// When the thread's current storage access started.
     busy_since: Option<Instant>,
-    took: Duration,
+    probe_duration: Duration,
     /// The domain's metadata is current up to this seq.
-    pub(super) recorded: Seq,
+    pub(super) metadata_seq: Seq,
     /// The error of the last metadata write.
-    pub(super) unrecorded: Option<String>,
+    pub(super) metadata_error: Option<String>,
     pub(super) paths: Option<PathCount>,
     /// A multipath map of the domain that queues I/O forever.
-    pub(super) unlimited_queue: Option<String>,
+    pub(super) unlimited_queue_map: Option<String>,
     /// The name of a host that this host has failed to evict, and the error.
     pub(super) eviction_error: Option<(String, String)>,
     /// Why this host has not registered again since its eviction.
-    pub(super) lockout: Option<String>,
+    pub(super) lockout_reason: Option<String>,
     /// The volumes that have no file.
-    pub(super) missing: BTreeSet<VolumeId>,
+    pub(super) missing_volumes: BTreeSet<VolumeId>,
 }
 
 impl DomainHealth {
@@ -59,34 +59,34 @@ impl DomainHealth {
         self.busy_since
             .map(|busy_since| busy_since.elapsed())
             .filter(|waited| *waited > PROBE_INTERVAL)
-            .unwrap_or(self.took)
+            .unwrap_or(self.probe_duration)
     }
 
-    fn verdict(&self) -> Option<Option<String>> {
-        match (&self.reach, self.latency() > IO_TIMEOUT) {
+    fn access_error(&self) -> Option<Option<String>> {
+        match (&self.probe_result, self.latency() > IO_TIMEOUT) {
             (None | Some(Ok(())), true) => Some(Some(format!("no response within {} s", IO_TIMEOUT.as_secs()))),
-            (reach, _) => reach.clone().map(std::result::Result::err),
+            (probe_result, _) => probe_result.clone().map(std::result::Result::err),
         }
     }
 }
 
-pub(super) fn concerns(state: &State, domain: &Domain, host: HostId) -> bool {
+pub(super) fn should_monitor(state: &State, domain: &Domain, host: HostId) -> bool {
     domain.is_attached()
-        && !state.is_outside(host, domain.data_center)
-        && domain.place.only_host().is_none_or(|only_host| only_host == host)
+        && !state.is_outside_data_center(host, domain.data_center)
+        && domain.location.local_host().is_none_or(|only_host| only_host == host)
 }
 
 /// Runs for as long as the domain applies to this host.
 pub(super) fn watch(storage: &Storage, id: DomainId) {
     let update = |change: &dyn Fn(&mut DomainHealth)| change(locked(&storage.health).entry(id).or_default());
-    let (mut owner, mut last_probe, mut failures) = (MetadataOwner::of(id), None::<(Domain, Instant)>, 0);
-    let (mut rollback, mut path_check) = (RollbackCheck::default(), lun::PathCheck::default());
+    let (mut owner, mut last_probe, mut failures) = (MetadataOwner::new(id), None::<(Domain, Instant)>, 0);
+    let (mut rollback, mut path_check) = (RollbackCheck::default(), lun::PathIdentityCheck::default());
     let (mut logged_errors, mut queueing_due) = (BTreeSet::new(), Instant::now());
     let password = PasswordCache::default();
     loop {
         let fold = storage.log.fold();
         let Some(domain) =
-            fold.state.domains.get(&id).filter(|domain| concerns(&fold.state, domain, storage.log.host()))
+            fold.state.domains.get(&id).filter(|domain| should_monitor(&fold.state, domain, storage.log.host()))
         else {
             break;
         };
@@ -101,7 +101,8 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
             failures = if probe_result.is_ok() { 0 } else { failures + 1 };
             if failures != 1 {
                 update(&|health| {
-                    (health.reach, health.took) = (Some(probe_result.clone().map(drop)), started.elapsed())
+                    (health.probe_result, health.probe_duration) =
+                        (Some(probe_result.clone().map(drop)), started.elapsed())
                 });
             }
             update_paths(storage, id, domain);
@@ -111,37 +112,37 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
                 report_padding(storage, &fold.state, id);
                 if let Ok(store) = storage.volumes.store(id) {
                     let missing = super::missing::scan(&fold.state, &store);
-                    update(&|health| health.missing.clone_from(&missing));
+                    update(&|health| health.missing_volumes.clone_from(&missing));
                 }
-                tidy(storage, &fold.state, id);
+                release_idle_devices(storage, &fold.state, id);
                 if started >= queueing_due {
                     // A multipathd that does not respond leaves the alarm as it is.
                     let maps = storage.volumes.store(id).and_then(|store| lun::maps_that_queue_forever(&store.medium));
-                    maps.iter().for_each(|maps| update(&|health| health.unlimited_queue = maps.first().cloned()));
+                    maps.iter().for_each(|maps| update(&|health| health.unlimited_queue_map = maps.first().cloned()));
                     queueing_due = started + QUEUEING_CHECK_INTERVAL;
                 }
             }
             last_probe =
                 Some((domain.clone(), Instant::now() + if failures == 1 { PROBE_RETRY_DELAY } else { PROBE_INTERVAL }));
         }
-        match (failures == 0).then(|| owner.record(storage)).flatten() {
-            Some(Ok(seq)) => update(&|health| (health.recorded, health.unrecorded) = (seq, None)),
-            Some(Err(why)) => update(&|health| health.unrecorded = Some(why.to_string())),
+        match (failures == 0).then(|| owner.write_if_due(storage)).flatten() {
+            Some(Ok(seq)) => update(&|health| (health.metadata_seq, health.metadata_error) = (seq, None)),
+            Some(Err(why)) => update(&|health| health.metadata_error = Some(why.to_string())),
             None => {}
         }
         update(&|health| health.busy_since = None);
         // A live job ends with its guest waiting for a metadata write.
         let is_urgent = fold.state.jobs.values().any(|job| job.live && job.domains.contains(&id));
-        if !storage.log.pause(if is_urgent { TICK_INTERVAL / 5 } else { TICK_INTERVAL }) {
+        if !storage.log.sleep_unless_shutdown(if is_urgent { TICK_INTERVAL / 5 } else { TICK_INTERVAL }) {
             // hostd is stopping. Leave the domain connected, because guests keep using it.
             return;
         }
     }
     locked(&storage.health).remove(&id);
-    storage.volumes.dismiss(id);
-    storage.volumes.tidy(&storage.log.fold().state, id, Duration::ZERO, &|_| false);
+    storage.volumes.unregister_store(id);
+    storage.volumes.release_idle(&storage.log.fold().state, id, Duration::ZERO, &|_| false);
     if let Some(Err(why)) =
-        last_probe.map(|(domain, _)| medium::disconnect(&domain.place, &storage.mounts(), Access::Use))
+        last_probe.map(|(domain, _)| medium::disconnect(&domain.location, &storage.mounts_dir(), Access::ReadWrite))
     {
         tracing::warn!(domain = %id, "cannot unmount a detached domain: {why}");
     }
@@ -158,8 +159,8 @@ impl PasswordCache {
             return Ok(password.clone());
         }
         let cluster = storage.log.cluster.clone();
-        let request = async move { secrets::of_domain(&*cluster, id).await };
-        let password = storage.log.wait(request)?.map_err(Error::Refused)?;
+        let request = async move { secrets::fetch_domain_secret(&*cluster, id).await };
+        let password = storage.log.block_on(request)?.map_err(Error::Rejected)?;
         self.0.replace(Some((domain.secret.clone(), password.clone())));
         Ok(password)
     }
@@ -172,21 +173,21 @@ fn probe(
     domain: &Domain,
     password: &PasswordCache,
     rollback: &mut RollbackCheck,
-    path_check: &mut lun::PathCheck,
+    path_check: &mut lun::PathIdentityCheck,
 ) -> Result<Option<Space>> {
-    if let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place {
+    if let DomainPlace::Block { iscsi: Some(target), .. } = &domain.location {
         lun_logins::end_stale_sessions(storage, state, target, Some((id, password)));
     }
-    let ceph = CephDomain::of(&domain.place, &storage.mounts(), Access::Use);
+    let ceph = CephDomain::new(&domain.location, &storage.mounts_dir(), Access::ReadWrite);
     // `state` may be older than the setting, and a client that is created without a grant could not be evicted.
     let secret = || match ceph.is_some() && storage.log.fold().state.domain_reservations.contains(&id) {
-        true => Err(Error::Refused(format!(
+        true => Err(Error::Rejected(format!(
             "this host has not registered a Ceph client yet; see `quorate storage reservations {}`",
             domain.name
         ))),
         false => password.get(storage, id, domain),
     };
-    let medium = medium::connect(&domain.place, &secret, &storage.mounts(), Access::Use)?;
+    let medium = medium::connect(&domain.location, &secret, &storage.mounts_dir(), Access::ReadWrite)?;
     let store = Store { id, medium, layout: domain.layout.clone() };
     path_check.run(&store)?;
     let probe_result = store
@@ -194,12 +195,12 @@ fn probe(
         .and_then(|space| rollback.check(&storage.log, state, &store).map(|()| space));
     match &probe_result {
         Ok(_) => {
-            storage.volumes.admit(store.clone());
-            let volumes = storage.volumes.retarget(state, id)?;
+            storage.volumes.register_store(store.clone());
+            let volumes = storage.volumes.retarget_mappings(state, id)?;
             if volumes > 0 {
                 tracing::info!(domain = domain.name, volumes, devices = ?store.medium, "moved volumes to new LUN devices");
             }
-            if let Some(Err(why)) = ceph.as_ref().map(CephDomain::remove_abandoned_clients) {
+            if let Some(Err(why)) = ceph.as_ref().map(CephDomain::remove_retired_clients) {
                 tracing::warn!(domain = domain.name, "cannot unmap the device of a blocklisted Ceph client: {why}");
             }
             // Check this after admitting the store, so that running guests keep their volumes even if this host cannot
@@ -207,14 +208,14 @@ fn probe(
             lun::require_sizes(&store)?;
         }
         // The storage is no longer the expected domain, so open nothing more there.
-        Err(Error::Refused(_)) => storage.volumes.dismiss(id),
+        Err(Error::Rejected(_)) => storage.volumes.unregister_store(id),
         Err(_) => {}
     }
     probe_result
 }
 
 fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
-    let paths = storage.volumes.store(id).ok().and_then(|store| lun::path_count(&domain.place, &store.medium));
+    let paths = storage.volumes.store(id).ok().and_then(|store| lun::path_count(&domain.location, &store.medium));
     let previous_paths = std::mem::replace(&mut locked(&storage.health).entry(id).or_default().paths, paths);
     let Some(current_paths @ PathCount { active, expected }) = paths.filter(|_| paths != previous_paths) else {
         return;
@@ -229,7 +230,7 @@ fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
 /// Logs each error once, until all logins succeed. This applies even with enough paths, because sessions of removed
 /// portals can hide a mistyped one.
 fn log_login_errors(domain: &Domain, logged: &mut BTreeSet<String>) {
-    let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place else { return };
+    let DomainPlace::Block { iscsi: Some(target), .. } = &domain.location else { return };
     let errors = storage::iscsi::login_errors(target);
     if errors.is_empty() && !storage::iscsi::is_logging_in(target) {
         return logged.clear();
@@ -242,10 +243,11 @@ fn log_login_errors(domain: &Domain, logged: &mut BTreeSet<String>) {
 /// The metadata owner reports the free space when it has changed by 1% or crossed a threshold.
 fn report_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain, space: Space) {
     let is_similar = |recorded_space: Space| {
-        domain.level(recorded_space) == domain.level(space)
+        domain.space_level(recorded_space) == domain.space_level(space)
             && recorded_space.free_bytes.abs_diff(space.free_bytes) <= space.total_bytes / 100
     };
-    if state.keeper(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_similar) {
+    if state.metadata_owner(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_similar)
+    {
         storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Space { domain: id, space }));
     }
 }
@@ -253,7 +255,7 @@ fn report_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain,
 /// The metadata owner reports raw disks that are larger than the log has them, so that downloads and backups include
 /// all that a guest can write. What fails is repeated after the next probe.
 fn report_padding(storage: &Storage, state: &State, id: DomainId) {
-    if state.keeper(id) != Some(storage.log.host()) {
+    if state.metadata_owner(id) != Some(storage.log.host()) {
         return;
     }
     let disks = state.disks.iter().filter(|(_, disk)| disk.domain == id);
@@ -261,13 +263,13 @@ fn report_padding(storage: &Storage, state: &State, id: DomainId) {
         if state.volumes.get(&volume).and_then(|stored_volume| storage.volumes.raw_bytes(volume, stored_volume).ok())
             == Some(bytes)
         {
-            storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Grow { volume, bytes }));
+            storage.log.runtime.spawn(storage.log.clone().report(StorageReport::RequestExtend { volume, bytes }));
         }
     }
 }
 
 /// Removes idle devices, except while a guest or an attempt of this host may be about to open one by its number.
-fn tidy(storage: &Storage, state: &State, id: DomainId) {
+fn release_idle_devices(storage: &Storage, state: &State, id: DomainId) {
     if state.attempts.values().any(|attempt| attempt.host == storage.log.host()) {
         return;
     }
@@ -278,19 +280,19 @@ fn tidy(storage: &Storage, state: &State, id: DomainId) {
     let backups = state.backup_tasks.values().filter_map(|task| task.attempt());
     open_volumes
         .extend(backups.filter(|attempt| attempt.host == storage.log.host()).flat_map(|attempt| &attempt.volumes));
-    storage.volumes.tidy(state, id, DEVICE_IDLE_TIMEOUT, &|volume| open_volumes.contains(&volume));
+    storage.volumes.release_idle(state, id, DEVICE_IDLE_TIMEOUT, &|volume| open_volumes.contains(&volume));
 }
 
 /// Reports each domain's reachability to the log, including domains whose thread hangs.
 pub(super) async fn report(storage: &Storage) -> PassResult {
     let verdicts: Vec<_> =
-        locked(&storage.health).iter().filter_map(|(id, health)| Some((*id, health.verdict()?))).collect();
+        locked(&storage.health).iter().filter_map(|(id, health)| Some((*id, health.access_error()?))).collect();
     let mut outcome = Ok(Pass::Done);
     for (domain, access_error) in verdicts {
-        let is_due =
-            storage.log.fold().state.domain_troubles.get(&(storage.log.host(), domain)) != access_error.as_ref();
+        let is_due = storage.log.fold().state.domain_errors.get(&(storage.log.host(), domain)) != access_error.as_ref();
         if is_due
-            && let Err(error) = storage.log.clone().report(StorageReport::Reach { domain, trouble: access_error }).await
+            && let Err(error) =
+                storage.log.clone().report(StorageReport::Reachability { domain, error: access_error }).await
         {
             outcome = Err(format!("cannot record whether storage domain {domain} is reachable: {error}"));
         }

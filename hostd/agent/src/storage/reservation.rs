@@ -36,17 +36,20 @@ const ABORT_WAIT: Duration = Duration::from_secs(30);
 
 /// The metadata owner also watches a domain without reservations, to clear one that is left. On Ceph every host
 /// does, to replace a blocklisted client.
-pub(super) fn concerns(state: &State, id: DomainId, host: HostId) -> bool {
-    let is_connected =
-        state.domains.get(&id).is_some_and(|it| it.place.supports_eviction() && monitor::concerns(state, it, host));
-    is_connected && (state.domain_reservations.contains(&id) || state.keeper(id) == Some(host) || state.is_on_ceph(id))
+pub(super) fn should_watch(state: &State, id: DomainId, host: HostId) -> bool {
+    let is_connected = state
+        .domains
+        .get(&id)
+        .is_some_and(|it| it.location.supports_storage_fencing() && monitor::should_monitor(state, it, host));
+    is_connected
+        && (state.domain_reservations.contains(&id) || state.metadata_owner(id) == Some(host) || state.is_on_ceph(id))
         || matches!(state.registrations.get(&(id, host)), Some(Registration::Granted(_)))
 }
 
 /// A change of any of these makes a check due.
 #[derive(PartialEq)]
 struct CheckInputs {
-    since: Option<Seq>,
+    enabled_at: Option<Seq>,
     registration: Option<Registration>,
     may_reserve: bool,
     is_reserved: bool,
@@ -57,12 +60,12 @@ struct CheckInputs {
 #[derive(Default)]
 struct GrantBackoff {
     grants: u32,
-    next: Option<Instant>,
+    not_before: Option<Instant>,
 }
 
 impl GrantBackoff {
     fn record_grant(&mut self) {
-        self.next = Some(Instant::now() + RETRY_DELAY * (1 << self.grants.min(MAX_GRANT_DELAY_DOUBLINGS)));
+        self.not_before = Some(Instant::now() + RETRY_DELAY * (1 << self.grants.min(MAX_GRANT_DELAY_DOUBLINGS)));
         self.grants += 1;
     }
 }
@@ -81,10 +84,10 @@ impl PendingEviction {
     }
 }
 
-struct DomainWatch<'a> {
+struct ReservationMonitor<'a> {
     storage: &'a Storage,
     id: DomainId,
-    checked: Option<(CheckInputs, Instant)>,
+    last_check: Option<(CheckInputs, Instant)>,
     backoff: GrantBackoff,
     /// By victim and outage.
     evictions: BTreeMap<(HostId, Seq), PendingEviction>,
@@ -92,22 +95,22 @@ struct DomainWatch<'a> {
 }
 
 pub(super) fn watch(storage: &Storage, id: DomainId) {
-    let mut watch = DomainWatch {
+    let mut watch = ReservationMonitor {
         storage,
         id,
-        checked: None,
+        last_check: None,
         backoff: GrantBackoff::default(),
         evictions: BTreeMap::new(),
         ceph: Default::default(),
     };
     let (mut checked_seq, mut checked_at) = (None, Instant::now());
-    while storage.log.pause(TICK) {
+    while storage.log.sleep_unless_shutdown(TICK) {
         let fold = storage.log.fold();
-        if !concerns(&fold.state, id, storage.log.host()) {
+        if !should_watch(&fold.state, id, storage.log.host()) {
             break;
         }
         let is_idle = checked_seq == Some(fold.head.seq) && checked_at.elapsed() < PATH_INTERVAL;
-        if is_idle || !storage.log.may_act() {
+        if is_idle || !storage.log.has_lease_and_caught_up() {
             continue;
         }
         (checked_seq, checked_at) = (Some(fold.head.seq), Instant::now());
@@ -117,7 +120,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
     watch.set_eviction_error(None);
 }
 
-impl DomainWatch<'_> {
+impl ReservationMonitor<'_> {
     fn report(&self, report: ReservationReport) -> Result<Seq> {
         self.storage.log.report_blocking(StorageReport::Reservation { domain: self.id, report })
     }
@@ -126,7 +129,7 @@ impl DomainWatch<'_> {
     fn connect(&self, state: &State) -> Result<(std::sync::Arc<Store>, DomainLuns)> {
         let store = self.storage.volumes.store(self.id)?;
         match state.domains.get(&self.id).is_some_and(|domain| domain.layout.luns.len() == store.layout.luns.len()) {
-            true => DomainLuns::of(&store.medium).map(|luns| (store, luns)),
+            true => DomainLuns::from_medium(&store.medium).map(|luns| (store, luns)),
             false => Err(Error::Interrupted),
         }
     }
@@ -136,21 +139,21 @@ impl DomainWatch<'_> {
         let registration = state.registrations.get(&(id, local_host)).cloned();
         // The grant of an earlier hostd, or one whose response was lost. Nothing acts on it.
         if let Some(Registration::Granted(grant)) = registration {
-            self.checked = None;
+            self.last_check = None;
             let _ = self.report(ReservationReport::Status { grant: Some(grant), status: None });
             return;
         }
         let Some(domain) = state.domains.get(&id) else { return };
-        if let Some(ceph) = CephDomain::of(&domain.place, &self.storage.mounts(), Access::Use) {
+        if let Some(ceph) = CephDomain::new(&domain.location, &self.storage.mounts_dir(), Access::ReadWrite) {
             return self.check_ceph_if_due(state, domain, &ceph);
         }
         let Ok((store, luns)) = self.connect(state) else { return };
-        let (since, is_reserved) = (state.domain_reservations.get(&id).copied(), state.is_reserved(id));
-        let may_reserve = since.is_some() && !is_reserved && state.unregistered_host(id).is_none();
-        let inputs = CheckInputs { since, registration, may_reserve, is_reserved, paths: luns.path_names() };
-        match &self.checked {
+        let (enabled_at, is_reserved) = (state.domain_reservations.get(&id).copied(), state.is_reserved(id));
+        let may_reserve = enabled_at.is_some() && !is_reserved && state.unregistered_host(id).is_none();
+        let inputs = CheckInputs { enabled_at, registration, may_reserve, is_reserved, paths: luns.path_names() };
+        match &self.last_check {
             Some((last_inputs, next_check)) if *last_inputs == inputs && Instant::now() < *next_check => return,
-            Some((last_inputs, _)) if (last_inputs.since, &last_inputs.paths) != (since, &inputs.paths) => {
+            Some((last_inputs, _)) if (last_inputs.enabled_at, &last_inputs.paths) != (enabled_at, &inputs.paths) => {
                 self.backoff = GrantBackoff::default()
             }
             _ => {}
@@ -161,7 +164,7 @@ impl DomainWatch<'_> {
         };
         let is_transient = matches!(result, Err(Error::Interrupted));
         self.set_lockout(result.err().filter(|_| inputs.registration == Some(Registration::Evicted)));
-        self.checked = Some((inputs, Instant::now() + if is_transient { RETRY_DELAY } else { CHECK_INTERVAL }));
+        self.last_check = Some((inputs, Instant::now() + if is_transient { RETRY_DELAY } else { CHECK_INTERVAL }));
     }
 
     fn set_lockout(&self, error: Option<Error>) {
@@ -172,7 +175,7 @@ impl DomainWatch<'_> {
         locked(&self.storage.health)
             .get_mut(&self.id)
             .into_iter()
-            .for_each(|health| health.lockout.clone_from(&lockout));
+            .for_each(|health| health.lockout_reason.clone_from(&lockout));
     }
 
     /// Runs `change` between a new grant and its report. Until that report, no eviction of this host counts, so it may
@@ -184,7 +187,7 @@ impl DomainWatch<'_> {
         writers: HostWriters,
         change: impl FnOnce() -> Option<RegistrationStatus>,
     ) -> Result {
-        if self.backoff.next.is_some_and(|next| Instant::now() < next) {
+        if self.backoff.not_before.is_some_and(|next| Instant::now() < next) {
             return Ok(());
         }
         // Another site may have imported the domain since the last probe. A new Ceph client changes nothing on it.
@@ -197,7 +200,7 @@ impl DomainWatch<'_> {
         self.report(ReservationReport::Status { grant: Some(grant), status: change() }).map(drop)
     }
 
-    fn guests(&self) -> Result<HostWriters> {
+    fn host_writers(&self) -> Result<HostWriters> {
         let guests = self.storage.agent.all_guests().ok_or(Error::Interrupted)?;
         let (running, incoming): (Vec<_>, Vec<_>) =
             guests.iter().filter(|guest| guest.is_alive()).partition(|guest| guest.is_under_permit());
@@ -213,7 +216,7 @@ impl DomainWatch<'_> {
             Err(why) => RegistrationStatus::Failed { why: text::detail(&why.to_string()) },
         };
         // Before the inspection, which then sees the last writes of every guest that is not listed.
-        let host_writers = self.guests()?;
+        let host_writers = self.host_writers()?;
         let inspection = match luns.check_support().and_then(|()| luns.inspect(key)) {
             // After a failure too, because the keys on the LUNs may be those of sessions that have ended.
             Ok(inspection) if !inspection.is_registered || !state.is_registered(self.id, self.storage.log.host()) => {
@@ -251,7 +254,8 @@ impl DomainWatch<'_> {
 
     fn evict_due(&mut self, state: &State) {
         let (id, local_host, now) = (self.id, self.storage.log.host(), Instant::now());
-        let lost_hosts = state.losses.iter().filter(|(host, _)| eviction::due(state, **host).contains(&id));
+        let lost_hosts =
+            state.lost_hosts.iter().filter(|(host, _)| eviction::domains_to_evict_from(state, **host).contains(&id));
         let due_evictions = lost_hosts.filter_map(|(host, loss)| {
             let rank = eviction::evictors(state, *host, id).position(|evictor| evictor == local_host)?;
             let new_eviction = PendingEviction { next_attempt: now + EVICTOR_DELAY * rank as u32, aborted_at: None };
@@ -278,7 +282,7 @@ impl DomainWatch<'_> {
     fn evict(&self, state: &State, host: HostId, lost_at: Seq, pending: &mut PendingEviction) -> Result {
         let since = *state.domain_reservations.get(&self.id).ok_or(Error::Interrupted)?;
         let domain = state.domains.get(&self.id).ok_or(Error::Interrupted)?;
-        match CephDomain::of(&domain.place, &self.storage.mounts(), Access::Use) {
+        match CephDomain::new(&domain.location, &self.storage.mounts_dir(), Access::ReadWrite) {
             Some(ceph) => self.blocklist(state, domain, &ceph, host)?,
             None if pending.may_report(self.preempt(state, host)?, Instant::now()) => {}
             None => return Err(Error::Interrupted),
@@ -291,7 +295,7 @@ impl DomainWatch<'_> {
         let ((_, luns), key_of) = (self.connect(state)?, |host: HostId| state.reservation_key(self.id, host));
         let surviving_keys: BTreeSet<u64> =
             state.hosts.iter().filter(|(id, _)| **id != host).filter_map(|(id, _)| key_of(*id)).collect();
-        luns.evict(key_of(self.storage.log.host()).ok_or(Error::Interrupted)?, &surviving_keys)
+        luns.preempt_other_keys(key_of(self.storage.log.host()).ok_or(Error::Interrupted)?, &surviving_keys)
     }
 
     fn set_eviction_error(&self, error: Option<(String, String)>) {
@@ -305,7 +309,7 @@ impl DomainWatch<'_> {
 }
 
 pub(super) fn alarms(storage: &Storage, state: &State, id: DomainId, name: &str) -> Vec<Message> {
-    let health = locked(&storage.health).get(&id).map(|it| (it.lockout.clone(), it.eviction_error.clone()));
+    let health = locked(&storage.health).get(&id).map(|it| (it.lockout_reason.clone(), it.eviction_error.clone()));
     let (lockout, error) = health.unwrap_or_default();
     let registration_alarm = state.registrations_on(id).find_map(|(host, registration)| {
         let why = match registration {

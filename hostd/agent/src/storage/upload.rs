@@ -11,12 +11,12 @@ use hostd_api::storage::frames::{Decoder, Frame, FrameError};
 use statemachine::Seq;
 use statemachine::command::StorageReport;
 use statemachine::storage::{JobId, MIB, Outcome, Progress};
-use storage::reserve::Reserve;
+use storage::reserve::SpaceReserve;
 use storage::staged::StagedWriter;
 use storage::{Error, Result};
 use tokio::sync::mpsc;
 
-use super::{Storage, StorageSubject, run_on_thread, worker};
+use super::{Storage, WorkKey, run_on_thread, worker};
 
 const BATCH_QUEUE_CAPACITY: usize = 4;
 
@@ -40,9 +40,9 @@ pub async fn receive(
     mut body: impl Stream<Item = Bytes> + Unpin,
 ) -> Result<u64> {
     let (batch_sender, batch_receiver) = mpsc::channel(BATCH_QUEUE_CAPACITY);
-    let claim = storage.claim(vec![StorageSubject::Job(job)], false).ok_or(Error::Interrupted)?;
+    let claim = storage.claim(vec![WorkKey::Job(job)], false).ok_or(Error::Interrupted)?;
     // The thread ends its attempt even if this request is dropped.
-    let writing = run_on_thread(move || attempt(&{ claim }.0, job, offset, batch_receiver));
+    let writing = run_on_thread(move || run_attempt(&{ claim }.0, job, offset, batch_receiver));
     let reading = async move {
         let (mut frames, mut idle_s) = (Vec::new(), 0);
         while idle_s < IDLE_TIMEOUT_S {
@@ -71,26 +71,26 @@ pub async fn receive(
     tokio::join!(writing, reading).0
 }
 
-fn attempt(storage: &Storage, job: JobId, offset: u64, batches: mpsc::Receiver<Batch>) -> Result<u64> {
-    let token = storage.log.report_blocking(StorageReport::Take { job })?;
-    let written = write(storage, token, offset, batches);
+fn run_attempt(storage: &Storage, job: JobId, offset: u64, batches: mpsc::Receiver<Batch>) -> Result<u64> {
+    let attempt_id = storage.log.report_blocking(StorageReport::RequestAttempt { job })?;
+    let written = write(storage, attempt_id, offset, batches);
     let is_complete = written.as_ref().is_ok_and(|it| it.done_bytes == it.total_bytes);
     // Received data is kept, even if the domain is full.
-    storage.log.end(
-        token,
+    storage.log.report_attempt_end(
+        attempt_id,
         &if is_complete { Outcome::Done { sizes: Default::default(), frozen: false } } else { Outcome::Interrupted },
     );
     written.map(|progress| progress.done_bytes)
 }
 
-fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver<Batch>) -> Result<Progress> {
+fn write(storage: &Storage, attempt_id: Seq, offset: u64, mut batches: mpsc::Receiver<Batch>) -> Result<Progress> {
     let fold = storage.log.fold();
     let (attempt, job) =
-        fold.state.current_attempt(token).filter(|(_, job)| job.waits_for_client()).ok_or(Error::Interrupted)?;
+        fold.state.current_attempt(attempt_id).filter(|(_, job)| job.waits_for_client()).ok_or(Error::Interrupted)?;
     let (id, volume) =
-        attempt.written().find_map(|id| Some((id, fold.state.volumes.get(&id)?))).ok_or(Error::Interrupted)?;
+        attempt.written_volumes().find_map(|id| Some((id, fold.state.volumes.get(&id)?))).ok_or(Error::Interrupted)?;
     if offset > job.progress.done_bytes {
-        return Err(Error::Refused(format!(
+        return Err(Error::Rejected(format!(
             "{0} bytes have been received so far; resume from that offset, for example with `curl -C {0}`",
             job.progress.done_bytes
         )));
@@ -99,17 +99,19 @@ fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver
         (volume.bytes, StagedWriter::open(&storage.volumes.layer(id, volume)?.path, volume.bytes)?);
     let commit = |done_bytes| {
         let progress = Progress { done_bytes, total_bytes };
-        file.sync().and_then(|()| storage.log.report_blocking(StorageReport::Progress { token, progress })).map(drop)
+        file.sync()
+            .and_then(|()| storage.log.report_blocking(StorageReport::Progress { attempt_id, progress }))
+            .map(drop)
     };
     let (mut done_bytes, mut unsynced_bytes) = (offset, 0);
     let mut write_frame = |frame: Frame| {
-        worker::check(storage, token)?;
+        worker::check_attempt_current(storage, attempt_id)?;
         let mut before_write = |bytes: u64| {
-            worker::check(storage, token)?;
+            worker::check_attempt_current(storage, attempt_id)?;
             unsynced_bytes += bytes;
             // On LUNs all space is allocated before the first byte.
             match volume.extents.is_empty() {
-                true => Reserve::of(&storage.volumes, &storage.log.fold().state, volume.domain)?.check(bytes),
+                true => SpaceReserve::measure(&storage.volumes, &storage.log.fold().state, volume.domain)?.check(bytes),
                 false => Ok(()),
             }
         };
@@ -125,11 +127,11 @@ fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver
         Ok(())
     };
     let written = std::iter::from_fn(|| batches.blocking_recv()).try_for_each(|batch| {
-        worker::check(storage, token)?;
-        let frames = batch.map_err(|frame_error| Error::Refused(format!("{frame_error}; resume the upload")))?;
+        worker::check_attempt_current(storage, attempt_id)?;
+        let frames = batch.map_err(|frame_error| Error::Rejected(format!("{frame_error}; resume the upload")))?;
         frames.into_iter().try_for_each(|frame| match frame {
             frame if frame.range().end > total_bytes => {
-                Err(Error::Refused(format!("the file is larger than the announced {total_bytes} bytes")))
+                Err(Error::Rejected(format!("the file is larger than the announced {total_bytes} bytes")))
             }
             Frame::Zeros(Range { start, end }) => {
                 (start..end).step_by(ZERO_STEP_BYTES as usize).try_for_each(|step_start| {

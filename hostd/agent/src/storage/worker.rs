@@ -12,14 +12,14 @@ use statemachine::storage::{
 };
 use statemachine::{Seq, State, VmId};
 use storage::volumes::Layer;
-use storage::work::{Permit, Work};
+use storage::work::{JobExecutor, JobPermit};
 use storage::{Error, PathContext, Result};
 
 use super::guest::Guest;
 use super::{Storage, backup, locked, mirror, write_ahead};
 use crate::reconcile::guest_files;
 use crate::reconcile::path_binding::PathCheck;
-use crate::reconcile::suspension::SuspendedGuests;
+use crate::reconcile::suspension::SavedStateStore;
 use crate::text;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const FETCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum amount of data copied while a guest's disks are closed.
-const HELD_BYTES_MAX: u64 = 32 * MIB;
+const CLOSED_DISK_COPY_MAX_BYTES: u64 = 32 * MIB;
 /// How long to wait for the metadata to show a volume as unused before it is deleted. On a full file system it cannot
 /// be written.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,47 +37,48 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
     job.attempt.is_none()
         && !job.waits_for_client()
-        && state.worker(job) == Some(storage.log.host())
-        && job.domains.iter().all(|id| storage.has_tried(state, *id))
+        && state.worker_host(job) == Some(storage.log.host())
+        && job.domains.iter().all(|id| storage.has_probed(state, *id))
         && !state.has_inactive_domain(job)
         && !state.is_queued(job)
 }
 
 /// Ends an attempt that has no thread.
-pub(super) fn abandon_attempt(storage: &Storage, token: Seq) {
-    storage.log.end(token, &Outcome::Interrupted);
+pub(super) fn report_interrupted_attempt(storage: &Storage, attempt_id: Seq) {
+    storage.log.report_attempt_end(attempt_id, &Outcome::Interrupted);
 }
 
 /// Returns when [`Job::is_fetching`] changes, because the thread then needs other claims.
-pub(super) fn work(storage: &Storage, id: JobId, is_fetching: bool) {
+pub(super) fn run_job(storage: &Storage, id: JobId, is_fetching: bool) {
     let (log, mut delay) = (&storage.log, RETRY_DELAY);
     loop {
         let fold = log.fold();
         let job = fold.state.jobs.get(&id).filter(|job| job.is_fetching() == is_fetching);
         let Some(job) = job.filter(|job| is_due(storage, &fold.state, job)) else { return };
-        let Ok(token) = log.report_blocking(StorageReport::Take { job: id }) else {
-            log.pause(RETRY_DELAY / 4);
+        let Ok(token) = log.report_blocking(StorageReport::RequestAttempt { job: id }) else {
+            log.sleep_unless_shutdown(RETRY_DELAY / 4);
             return;
         };
         let Some(attempt) = log.fold().state.attempts.get(&token).cloned() else { return };
         let guest = job.vm.zip(attempt.epoch).map(|(vm, epoch)| Guest::of(storage, vm, epoch));
-        let run = Run { storage, token, vm: job.vm, guest, reported_at: Cell::new(Instant::now()) };
-        let outcome = match run.all(&attempt) {
+        let run =
+            AttemptRunner { storage, attempt_id: token, vm: job.vm, guest, reported_at: Cell::new(Instant::now()) };
+        let outcome = match run.run_tasks(&attempt) {
             Ok(outcome) => outcome,
             Err(Error::Interrupted) => Outcome::Interrupted,
             Err(why) => {
                 tracing::warn!(job = %id, %token, subject = job.subject, "storage work failed: {why}");
                 // Name the host, because the user may be connected to another one.
-                let host = fold.state.hosts.get(&log.host()).filter(|_| !matches!(why, Error::Refused(_)));
+                let host = fold.state.hosts.get(&log.host()).filter(|_| !matches!(why, Error::Rejected(_)));
                 let host_message = host.map(|host| statemachine::reasons::failed_on_host(&host.name, &why));
                 Outcome::Failed(text::detail(&host_message.unwrap_or_else(|| why.to_string())))
             }
         };
-        log.end(token, &outcome);
+        log.report_attempt_end(token, &outcome);
         run.clean_up();
         if matches!(outcome, Outcome::Interrupted | Outcome::Failed(_))
             && log.fold().state.jobs.contains(&id)
-            && !log.pause(delay)
+            && !log.sleep_unless_shutdown(delay)
         {
             return;
         }
@@ -88,56 +89,56 @@ pub(super) fn work(storage: &Storage, id: JobId, is_fetching: bool) {
 }
 
 /// One attempt.
-pub(super) struct Run<'a> {
+pub(super) struct AttemptRunner<'a> {
     storage: &'a Storage,
-    token: Seq,
+    attempt_id: Seq,
     vm: Option<VmId>,
     guest: Option<Guest<'a>>,
     reported_at: Cell<Instant>,
 }
 
 /// Checks that the attempt with this token may write now.
-pub(super) fn check(storage: &Storage, token: Seq) -> Result {
-    let is_current = storage.log.is_current() && storage.log.fold().state.current_attempt(token).is_some();
+pub(super) fn check_attempt_current(storage: &Storage, attempt_id: Seq) -> Result {
+    let is_current = storage.log.is_current() && storage.log.fold().state.current_attempt(attempt_id).is_some();
     is_current.ok_or(Error::Interrupted)
 }
 
-impl Permit for Run<'_> {
+impl JobPermit for AttemptRunner<'_> {
     fn state(&self) -> State {
         self.storage.log.fold().state.clone()
     }
 
-    fn go_on(&self, progress: Progress) -> Result {
+    fn report_progress(&self, progress: Progress) -> Result {
         let log = &self.storage.log;
         if progress.total_bytes > 0 && self.reported_at.get().elapsed() >= PROGRESS_INTERVAL {
             self.reported_at.set(Instant::now());
             // Do not wait for the report, because this thread must stop its child process when the lease expires.
-            log.runtime.spawn(log.clone().report(StorageReport::Progress { token: self.token, progress }));
+            log.runtime.spawn(log.clone().report(StorageReport::Progress { attempt_id: self.attempt_id, progress }));
         }
-        check(self.storage, self.token)
+        check_attempt_current(self.storage, self.attempt_id)
     }
 
-    fn grow(&self, volume: VolumeId, bytes: u64) -> Result {
-        match self.state().volumes.get(&volume).is_some_and(|it| extents::bytes(&it.extents) >= bytes) {
+    fn grow_volume(&self, volume: VolumeId, bytes: u64) -> Result {
+        match self.state().volumes.get(&volume).is_some_and(|it| extents::total_bytes(&it.extents) >= bytes) {
             true => Ok(()),
             false => self
                 .storage
                 .log
-                .report_blocking(StorageReport::Grow { volume, bytes })
+                .report_blocking(StorageReport::RequestExtend { volume, bytes })
                 .and_then(|_| self.check_merge_allowed()),
         }
     }
 }
 
-impl Run<'_> {
-    fn all(&self, attempt: &Attempt) -> Result<Outcome> {
-        let work = Work { volumes: &self.storage.volumes, permit: self };
-        match self.state().current_attempt(self.token).map(|(_, job)| job.mirror().is_some()) {
+impl AttemptRunner<'_> {
+    fn run_tasks(&self, attempt: &Attempt) -> Result<Outcome> {
+        let work = JobExecutor { volumes: &self.storage.volumes, permit: self };
+        match self.state().current_attempt(self.attempt_id).map(|(_, job)| job.mirror().is_some()) {
             Some(true) => {
                 let done = Outcome::Done { sizes: BTreeMap::new(), frozen: false };
-                mirror::receive(self.storage, self.token)?;
+                mirror::receive(self.storage, self.attempt_id)?;
                 // The guest is paused now. The mirror has set each file's size and allocation, and checked each write.
-                return attempt.written().try_for_each(|volume| work.check_format(volume)).map(|()| done);
+                return attempt.written_volumes().try_for_each(|volume| work.check_format(volume)).map(|()| done);
             }
             Some(false) => {}
             None => return Ok(Outcome::Interrupted),
@@ -145,14 +146,14 @@ impl Run<'_> {
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
             guest.check_protocol()?;
             guest.wait_for_resume()?;
-            guest.release();
+            guest.reopen_and_thaw();
         }
         match attempt.tasks.last() {
             Some(Task::Delete(volume)) => self.wait_for_metadata(*volume)?,
             // These can take long, so they are done before a guest's disks are closed.
             Some(Task::Commit { child, parent }) => {
                 self.check_merge_allowed()?;
-                work.lengthen(*child, *parent)?;
+                work.extend_for_commit(*child, *parent)?;
                 work.restore_preallocation(*parent)?;
             }
             _ => {}
@@ -168,7 +169,7 @@ impl Run<'_> {
         }
         let (mut sizes, mut frozen) = (BTreeMap::new(), false);
         for task in &attempt.tasks {
-            check(self.storage, self.token)?;
+            check_attempt_current(self.storage, self.attempt_id)?;
             match task {
                 Task::Fill { volume, source } => {
                     sizes.extend(self.fill(&work, *volume, source)?.map(|bytes| (*volume, bytes)));
@@ -179,14 +180,16 @@ impl Run<'_> {
                 Task::Convert { from, image, to } => drop(sizes.insert(*to, work.convert(*from, image, *to)?)),
                 Task::Seal(volumes) => work.seal(volumes)?,
                 Task::CopyLayer { from, to } => work.copy_layer(*from, *to)?,
-                Task::Weigh(top) if work.used(*top)?.max(self.guest()?.written(*top)?) > HELD_BYTES_MAX => {
+                Task::CheckWrittenSize(top)
+                    if work.used_bytes(*top)?.max(self.guest()?.written_bytes(*top)?) > CLOSED_DISK_COPY_MAX_BYTES =>
+                {
                     return Ok(Outcome::TooLarge);
                 }
-                Task::Weigh(_) => {}
-                Task::Hold { disks, freeze } => {
-                    backup::group::synchronize(self.storage, self.token, BackupGroupStage::Ready)?;
-                    frozen = self.guest()?.hold(disks, *freeze)?;
-                    backup::group::synchronize(self.storage, self.token, BackupGroupStage::Held)?;
+                Task::CheckWrittenSize(_) => {}
+                Task::CloseDisks { disks, freeze } => {
+                    backup::group::synchronize(self.storage, self.attempt_id, BackupGroupStage::Ready)?;
+                    frozen = self.guest()?.close_disks(disks, *freeze)?;
+                    backup::group::synchronize(self.storage, self.attempt_id, BackupGroupStage::Held)?;
                     // The guest's next flush may go to another file.
                     disks
                         .iter()
@@ -203,8 +206,8 @@ impl Run<'_> {
             work.check_result(task, &sizes)?;
         }
         // A stopped VM has no disks to close. Its job keeps it from starting.
-        backup::group::synchronize(self.storage, self.token, BackupGroupStage::Ready)?;
-        backup::group::synchronize(self.storage, self.token, BackupGroupStage::Held)?;
+        backup::group::synchronize(self.storage, self.attempt_id, BackupGroupStage::Ready)?;
+        backup::group::synchronize(self.storage, self.attempt_id, BackupGroupStage::Held)?;
         Ok(Outcome::Done { sizes, frozen })
     }
 
@@ -213,26 +216,26 @@ impl Run<'_> {
     }
 
     /// Fills a volume, and returns its size if the log did not have it.
-    fn fill(&self, work: &Work<'_>, volume: VolumeId, source: &Source) -> Result<Option<u64>> {
+    fn fill(&self, work: &JobExecutor<'_>, volume: VolumeId, source: &Source) -> Result<Option<u64>> {
         match source {
-            Source::Zeros => work.empty(volume).map(|()| None),
-            Source::Over(parent) => {
+            Source::Zeros => work.create_empty(volume).map(|()| None),
+            Source::Overlay(parent) => {
                 // Also proves that the backup still exists, now that the log protects it, before any top is replaced.
                 self.state().backup_volumes.get(parent).map_or(Ok(()), |it| backup::mounts::mount(self.storage, it))?;
-                work.overlay(volume, *parent).map(Some)
+                work.create_overlay(volume, *parent).map(Some)
             }
-            Source::Unwritten | Source::Upload(_) | Source::Staged(_) => work.unwritten(volume).map(|_| None),
+            Source::Unwritten | Source::Upload(_) | Source::Staged(_) => work.create_unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Layer(from) => work.copy_overlay(*from, volume).map(|()| None),
             Source::Path(disk) => {
                 self.check_binding(disk)?;
                 match self.is_new_variables(volume, disk) {
-                    true => work.empty(volume).map(|()| None),
+                    true => work.create_empty(volume).map(|()| None),
                     false => self.adopt(work, disk, volume).map(Some),
                 }
             }
             Source::Changes(it) => backup::restore(self.storage, work, volume, &it.to, Some(&it.base)).map(|()| None),
-            Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
+            Source::Memory => self.guest()?.save(&work.create_unwritten(volume)?.path, self).map(Some),
             Source::Backup(source) => backup::restore(self.storage, work, volume, source, None).map(|()| None),
         }
     }
@@ -241,7 +244,7 @@ impl Run<'_> {
     fn check_binding(&self, disk: &Disk) -> Result {
         let (Some(vm), Storage { log, config, .. }) = (self.vm, self.storage) else { return Ok(()) };
         let (spec, _runtime) = (VmSpec { disks: vec![disk.clone()], ..VmSpec::default() }, log.runtime.enter());
-        PathCheck::new(&*log.cluster, &config.allowed_paths, vm).before_open(&spec).map_err(Error::Refused)
+        PathCheck::new(&*log.cluster, &config.allowed_paths, vm).before_open(&spec).map_err(Error::Rejected)
     }
 
     /// Whether these are the not yet created UEFI variables of a VM that has never run.
@@ -254,12 +257,12 @@ impl Run<'_> {
     }
 
     /// Imports a disk from a path. Only paths that a guest of this host may use are accepted.
-    fn adopt(&self, work: &Work<'_>, disk: &Disk, volume: VolumeId) -> Result<u64> {
+    fn adopt(&self, work: &JobExecutor<'_>, disk: &Disk, volume: VolumeId) -> Result<u64> {
         let config = guest_files::disk_config(disk, &self.storage.config.allowed_paths)
-            .map_err(|why| Error::Refused(why.to_string()))?;
-        vmm_control::image::validate_images(&config, true).map_err(|why| Error::Refused(why.to_string()))?;
-        let _read_lock =
-            vmm_control::lock::open(&config.path, false, vmm_control::lock::Claim::Read).at("open", &config.path)?;
+            .map_err(|why| Error::Rejected(why.to_string()))?;
+        vmm_control::image::validate_images(&config, true).map_err(|why| Error::Rejected(why.to_string()))?;
+        let _read_lock = vmm_control::lock::open(&config.path, false, vmm_control::lock::LockMode::Read)
+            .io_context("open", &config.path)?;
         let backing_layers = config.backing.into_iter().map(|image| Layer { path: image.path, format: image.format });
         work.adopt(
             &[Layer { path: config.path, format: config.format }].into_iter().chain(backing_layers).collect::<Vec<_>>(),
@@ -267,41 +270,47 @@ impl Run<'_> {
         )
     }
 
-    fn suspended_guests(&self) -> SuspendedGuests {
-        SuspendedGuests::at(self.storage.config.suspended_dir())
+    fn suspended_guests(&self) -> SavedStateStore {
+        SavedStateStore::new(self.storage.config.suspended_dir())
     }
 
-    fn load_memory(&self, work: &Work<'_>, volume: VolumeId) -> Result {
-        let path = self.suspended_guests().path(self.vm.ok_or(Error::Interrupted)?, self.token.into());
-        self.suspended_guests().make().at("create", &path)?;
-        work.copy_out(volume, &path)
+    fn load_memory(&self, work: &JobExecutor<'_>, volume: VolumeId) -> Result {
+        let path = self.suspended_guests().path(self.vm.ok_or(Error::Interrupted)?, self.attempt_id.into());
+        self.suspended_guests().create_dir().io_context("create", &path)?;
+        work.export_to_file(volume, &path)
     }
 
     /// If this attempt merges, waits until the metadata allows it and lists all current extents of the parent.
     fn check_merge_allowed(&self) -> Result {
         let state = self.state();
-        if let Some(Task::Commit { child, parent }) = state.attempts.get(&self.token).and_then(|it| it.tasks.last()) {
+        if let Some(Task::Commit { child, parent }) =
+            state.attempts.get(&self.attempt_id).and_then(|it| it.tasks.last())
+        {
             write_ahead::wait_for_merge_metadata(&self.storage.volumes, &state, *child, *parent)?;
         }
-        check(self.storage, self.token)
+        check_attempt_current(self.storage, self.attempt_id)
     }
 
     fn wait_for_metadata(&self, volume: VolumeId) -> Result {
         let (domain, is_file) =
             self.state().volumes.get(&volume).map(|it| (it.domain, it.extents.is_empty())).ok_or(Error::Interrupted)?;
-        let is_behind = || locked(&self.storage.health).get(&domain).is_none_or(|health| health.recorded < self.token);
+        let is_behind =
+            || locked(&self.storage.health).get(&domain).is_none_or(|health| health.metadata_seq < self.attempt_id);
         let started = Instant::now();
-        while is_behind() && started.elapsed() < METADATA_TIMEOUT && self.storage.log.pause(POLL_INTERVAL) {}
+        while is_behind()
+            && started.elapsed() < METADATA_TIMEOUT
+            && self.storage.log.sleep_unless_shutdown(POLL_INTERVAL)
+        {}
         (is_file || !is_behind()).ok_or(Error::Interrupted)
     }
 
     /// Cleans up after the log has recorded the outcome.
     fn clean_up(&self) {
-        self.guest.iter().for_each(Guest::release);
-        let is_unused = |vm: &VmId| self.state().suspensions.get(vm).is_none_or(|it| it.id != self.token.into());
-        if let Some(vm) = self.vm.filter(|vm| is_unused(vm) && !self.state().attempts.contains(&self.token)) {
+        self.guest.iter().for_each(Guest::reopen_and_thaw);
+        let is_unused = |vm: &VmId| self.state().suspensions.get(vm).is_none_or(|it| it.id != self.attempt_id.into());
+        if let Some(vm) = self.vm.filter(|vm| is_unused(vm) && !self.state().attempts.contains(&self.attempt_id)) {
             // This file exists only after a restore with memory that did not take effect.
-            let _ = std::fs::remove_file(self.suspended_guests().path(vm, self.token.into()));
+            let _ = std::fs::remove_file(self.suspended_guests().path(vm, self.attempt_id.into()));
         }
     }
 }

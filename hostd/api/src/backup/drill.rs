@@ -62,7 +62,7 @@ pub struct DrillScreenshot {
 impl DrillStatus {
     pub fn of(state: &State, vm: VmId) -> DrillStatus {
         let drill = state.drills.get(&vm);
-        let guest = drill.and_then(|drill| state.vms.get(&drill.guest?));
+        let guest = drill.and_then(|drill| state.vms.get(&drill.temporary_vm?));
         DrillStatus {
             phase: drill.map(|drill| match guest.and_then(|guest| guest.permit) {
                 _ if drill.has_ended => DrillPhase::Cleanup,
@@ -77,7 +77,7 @@ impl DrillStatus {
                 ordered: time::of_ms(last.ordered_ms),
                 duration_ms: last.duration_ms,
                 failure: last.failure,
-                has_screenshot: last.screenshot.is_some_and(|host| state.hosts.contains(&host)),
+                has_screenshot: last.screenshot_host.is_some_and(|host| state.hosts.contains(&host)),
             }),
         }
     }

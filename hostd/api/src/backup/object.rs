@@ -32,9 +32,9 @@ pub struct ObjectBackupStatus {
 impl ObjectBackupStatus {
     /// Those without a current backup come first.
     pub fn all(state: &State, now_ms: u64) -> Vec<ObjectBackupStatus> {
-        let (index, overdue) = (BackupObjectIndex::of(state), state.overdue_shareable_disks(now_ms));
+        let (index, overdue) = (BackupObjectIndex::new(state), state.overdue_shareable_disks(now_ms));
         let status = |object: BackupObject| Self::of(state, &index, object, overdue.contains(&object));
-        let mut statuses: Vec<_> = index.all().into_iter().map(status).collect();
+        let mut statuses: Vec<_> = index.all_objects().into_iter().map(status).collect();
         statuses.sort_by(|a, b| a.is_current.cmp(&b.is_current).then_with(|| natural::cmp(&a.name, &b.name)));
         statuses
     }
@@ -45,7 +45,7 @@ impl ObjectBackupStatus {
         let backups = backups.filter(|(repository, _)| !state.unreadable_repositories.contains(*repository));
         let last = backups.max_by_key(|(_, last)| (last.is_current, last.at_ms));
         let (is_current, is_lost) = (last.is_some_and(|(_, last)| last.is_current), state.is_object_lost(object));
-        let obstacle = if is_current && !is_lost { None } else { index.obstacle(object) };
+        let blocker = if is_current && !is_lost { None } else { index.backup_blocker(object) };
         let failure = protections().filter(|(_, it)| !it.is_current()).filter_map(|(_, it)| it.failure.clone()).max();
         let unreadable_error =
             || protections().find_map(|(repository, _)| super::status::unreadable_error(state, repository));
@@ -63,7 +63,7 @@ impl ObjectBackupStatus {
             }),
             is_current,
             is_overdue,
-            error: obstacle.or(failure.map(|(_, why)| why)).or_else(unreadable_error),
+            error: blocker.or(failure.map(|(_, why)| why)).or_else(unreadable_error),
         }
     }
 }

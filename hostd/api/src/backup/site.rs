@@ -34,13 +34,13 @@ impl SiteBackupStatus {
             let status = state.site_backups.get(name).cloned().unwrap_or_default();
             SiteBackupView {
                 repository: name.clone(),
-                seq: status.stored,
+                seq: status.stored_seq,
                 verified: status.stored_ms.map(time::of_ms),
-                is_pending: status.requested.is_some(),
+                is_pending: status.requested_seq.is_some(),
                 error: status.error.or_else(|| super::status::unreadable_error(state, name)),
             }
         };
         let repositories = state.site_backup_repositories().map(view).collect();
-        SiteBackupStatus { is_on_hold: state.is_on_hold(), repositories }
+        SiteBackupStatus { is_on_hold: state.is_paused_after_restore(), repositories }
     }
 }

@@ -127,9 +127,9 @@ impl StandbyView {
             },
             repository: settings.repository.clone(),
             holder: replica.claim.site,
-            is_published: replica.is_published,
-            has_ended: replica.has_ended,
-            has_copy: state.has_copy_of(id),
+            is_published: replica.is_claim_published,
+            has_ended: replica.has_replication_ended,
+            has_copy: state.has_complete_copy_of(id),
             recovery_point: applied.as_ref().map(|it| time::of_ms(it.at_ms)),
             backup: applied.as_ref().map(|it| it.backup.clone()),
             was_running: applied.as_ref().is_some_and(|it| it.was_running),
@@ -141,7 +141,7 @@ impl StandbyView {
                 .as_ref()
                 .or(state.claim_error(&settings.repository))
                 .cloned()
-                .or_else(|| state.replication_obstacle(id).filter(|_| !replica.is_following())),
+                .or_else(|| state.replication_blocker(id).filter(|_| !replica.is_standby_side())),
         }
     }
 
@@ -154,10 +154,14 @@ fn detail(state: &State, id: VmId, replica: &Replica) -> Option<&'static str> {
     let is_holder = replica.claim.site == state.site_id();
     let is_scheduled = || state.backup_schedules_of(id).any(|(_, it)| it.repository == replica.settings.repository);
     Some(match replica.role {
-        _ if !replica.is_published => reasons::CLAIM_UNPUBLISHED,
-        _ if replica.has_ended && replica.is_following() => "its site has ended the replication; delete this copy",
-        ReplicaRole::Standby if is_holder && !state.has_copy_of(id) => "restore its lost disks, and fail it over",
-        ReplicaRole::Primary if !state.claim_objections(id).is_empty() => reasons::CLAIMS_UNREAD,
+        _ if !replica.is_claim_published => reasons::CLAIM_UNPUBLISHED,
+        _ if replica.has_replication_ended && replica.is_standby_side() => {
+            "its site has ended the replication; delete this copy"
+        }
+        ReplicaRole::Standby if is_holder && !state.has_complete_copy_of(id) => {
+            "restore its lost disks, and fail it over"
+        }
+        ReplicaRole::Primary if !state.claim_preflight_failures(id).is_empty() => reasons::CLAIMS_UNREAD,
         ReplicaRole::Primary if !is_scheduled() => reasons::STANDBY_UNSCHEDULED,
         ReplicaRole::HandingOver { task: None, .. } => reasons::STANDBY_AWAITS_SHUTDOWN,
         ReplicaRole::HandingOver { .. } => reasons::STANDBY_MAKING_LAST_BACKUP,

@@ -121,7 +121,8 @@ impl VmBackupStatus {
         let failure = || state.protections_of(id).filter_map(|(_, it)| it.failure.clone()).max().map(|(_, why)| why);
         let repository_error =
             || state.protections_of(id).find_map(|(repository, _)| unreadable_error(state, repository));
-        let stored_disk_at = |path: &str| DiskId::of_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
+        let stored_disk_at =
+            |path: &str| DiskId::from_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
         let last = backups.max_by_key(|(_, last)| last.at_ms);
         let checkpoint = last.and_then(|(_, last)| state.snapshots.get(&(id, last.checkpoint)));
         let is_attached_since = |disk: DiskId| checkpoint.is_some_and(|it| !it.volumes.contains_key(&disk));
@@ -146,7 +147,7 @@ impl VmBackupStatus {
                 at: time::of_ms(last.at_ms),
                 consistency: last.consistency,
             }),
-            error: state.backup_obstacle(id).or_else(failure).or_else(repository_error),
+            error: state.backup_blocker(id).or_else(failure).or_else(repository_error),
             excluded_disks: excluded.collect(),
             drill: DrillStatus::of(state, id),
             live_restore: state.runs_from_backup(&vm.spec).then(|| match state.job_of_vm(id, vm) {

@@ -66,7 +66,7 @@ impl BackupTaskView {
             maintained: None,
         };
         if let Some(task) = state.backup_tasks.get(&id) {
-            let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Waiting);
+            let base = view(&task.repository, &task.work, task.requested_ms, JobStatus::Waiting);
             let waiting_view = |why: &str| BackupTaskView { detail: Some(why.to_owned()), ..base.clone() };
             return Some(match &task.phase {
                 BackupPhase::Waiting if state.backup_group_of(id).is_some() => waiting_view(reasons::TASK_AWAITS_GROUP),
@@ -83,7 +83,7 @@ impl BackupTaskView {
             });
         }
         let task = state.ended_backup_tasks.get(&id)?;
-        let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Done);
+        let base = view(&task.repository, &task.work, task.requested_ms, JobStatus::Done);
         Some(match task.outcome.clone() {
             BackupOutcome::Stored(stored) => BackupTaskView { stored: Some(stored), ..base },
             BackupOutcome::Failed(why) => BackupTaskView { status: JobStatus::Failed, detail: Some(why), ..base },
@@ -102,7 +102,7 @@ impl BackupTaskView {
         ids.filter_map(|id| BackupTaskView::of(state, id)).collect()
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self.status, JobStatus::Done | JobStatus::Failed)
     }
 

@@ -95,7 +95,9 @@ impl NameHistory {
     pub fn insert(&mut self, noun: &str, id: &str, seq: Seq, name: &str) {
         match noun {
             // Roles and owners refer to all three by the same hash of the name.
-            "template" | "pool" | "network" => self.insert("key", &TemplateKey::of(name).0.to_string(), seq, name),
+            "template" | "pool" | "network" => {
+                self.insert("key", &TemplateKey::from_name(name).0.to_string(), seq, name)
+            }
             // A cluster is also a built-in project.
             "cluster" => self.insert("project", id, seq, name),
             _ => {}

@@ -13,7 +13,7 @@ pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
         Event::HostOverlayChanged(event) => {
             let status = event.status;
             let network_errors = status.errors.iter().map(|(network, why)| format!("network {network} failed: {why}"));
-            let no_link = status.no_link.iter().map(|network| format!("network {network} has no link"));
+            let no_link = status.networks_without_link.iter().map(|network| format!("network {network} has no link"));
             let inbound_errors =
                 status.inbound_errors.iter().map(|(subject, why)| format!("{subject} is not served: {why}"));
             let unreachable_peers = status.unreachable_encrypted.union(&status.unreachable_plain).map(|id| {

@@ -6,16 +6,16 @@ use super::rows;
 
 /// Whether `requests.txt` has a row for an operation such as `POST /v1/vms/{vm}/start`.
 pub fn has_request_phrase(operation: &str) -> bool {
-    find(operation).is_some()
+    find_phrase(operation).is_some()
 }
 
 /// The template of an operation, and its fields.
 pub(super) fn phrase(operation: &str) -> (&'static str, Value) {
     let fallback = if operation.contains(" /ovirt-engine/") { "use the oVirt API" } else { "use the API" };
-    find(operation).unwrap_or((fallback, Value::Null))
+    find_phrase(operation).unwrap_or((fallback, Value::Null))
 }
 
-fn find(operation: &str) -> Option<(&'static str, Value)> {
+fn find_phrase(operation: &str) -> Option<(&'static str, Value)> {
     let (method, path) = operation.split_once(' ')?;
     let path = path.strip_prefix("/v1/").or_else(|| path.strip_prefix("/ovirt-engine/api/"))?;
     let segments: Vec<&str> = path.split('/').collect();

@@ -97,7 +97,7 @@ impl HostNetworkBody {
         HostNetworkChange {
             config: self.config.clone(),
             timeout_s,
-            discard: self.discard,
+            discard_unlisted: self.discard,
             skip_checks: self.skip_checks,
         }
     }
@@ -122,7 +122,7 @@ impl HostNetworkView {
         let management_address = state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
         let roles = NetworkRole::ALL.map(|role| (role.as_str(), state.role_address(host, role)));
         let roles = [("management", management_address.map(|address| address.ip()))].into_iter().chain(roles);
-        let nics = state.machines.get(&host).into_iter().flat_map(|machine| &machine.nics).map(|nic| {
+        let nics = state.host_inventories.get(&host).into_iter().flat_map(|machine| &machine.nics).map(|nic| {
             let nic_roles =
                 roles.clone().filter(|(_, address)| nic.addresses.iter().any(|it| Some(it.addr()) == *address));
             HostNicView { nic: nic.clone(), roles: nic_roles.map(|(role, _)| role.to_owned()).collect() }
@@ -134,7 +134,7 @@ impl HostNetworkView {
             nics: nics.collect(),
             pending: host_network.pending,
             last: host_network.last,
-            edited: host_network.status.edited,
+            edited: host_network.status.edited_files,
             is_restored: host_network.status.is_restored,
             options: options.current,
             pending_options: options.pending,
@@ -145,8 +145,10 @@ impl HostNetworkView {
 impl NetworkRoleView {
     pub fn all(state: &State) -> Vec<NetworkRoleView> {
         let views = state.network_roles.iter().map(|(&(cluster, role), &subnet)| {
-            let hosts_missing_role =
-                state.hosts.iter().filter(|(id, it)| it.cluster == cluster && state.missing_role(**id, role).is_some());
+            let hosts_missing_role = state
+                .hosts
+                .iter()
+                .filter(|(id, it)| it.cluster == cluster && state.missing_role_subnet(**id, role).is_some());
             let cluster_name = state.clusters.get(&cluster).map(|it| it.name.clone()).unwrap_or_default();
             let hosts_without_address = hosts_missing_role.map(|(_, host)| host.name.clone()).collect();
             NetworkRoleView { cluster, cluster_name, role, subnet, hosts_without_address }

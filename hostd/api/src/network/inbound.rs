@@ -156,7 +156,7 @@ pub enum ApiAddressStatus {
 impl PortForwardView {
     /// By port.
     pub fn all(state: &State) -> Vec<PortForwardView> {
-        let reporters = reporters(state);
+        let reporters = hosts_with_inbound_errors(state);
         let views = state.port_forwards.iter().map(|(&(vm, port), target)| {
             let (address, problem) = target_of(state, vm, &target.nic);
             let path_problems = super::paths::port_forward_problems(state, &port.to_string());
@@ -201,7 +201,7 @@ impl FloatingRangeView {
 
 impl FloatingIpView {
     pub fn all(state: &State) -> Vec<FloatingIpView> {
-        let reporters = reporters(state);
+        let reporters = hosts_with_inbound_errors(state);
         let views = state.floating_ips.iter().map(|(&ip, floating_ip)| {
             let (vm, nic) = (floating_ip.vm, floating_ip.vm.and_then(|vm| state.floating_attachments.get(&(vm, ip))));
             let (address, problem) = vm.zip(nic).map(|(vm, nic)| target_of(state, vm, nic)).unwrap_or_default();
@@ -256,11 +256,11 @@ fn target_of<'a>(state: &'a State, vm: VmId, nic: &str) -> (Option<&'a NicAddres
             state.networks.get(network).filter(|it| !it.nat).map(|_| reasons::network_without_nat(&network))
         }
     };
-    (address, problem.or_else(|| state.missing_route(vm, nic, None)))
+    (address, problem.or_else(|| state.missing_route_reason(vm, nic, None)))
 }
 
 /// The hosts that report an error of a port forward or a floating address.
-fn reporters(state: &State) -> Vec<HostId> {
+fn hosts_with_inbound_errors(state: &State) -> Vec<HostId> {
     state.host_overlays.iter().filter(|(_, it)| !it.status.inbound_errors.is_empty()).map(|(host, _)| *host).collect()
 }
 

@@ -203,7 +203,7 @@ impl NetworkView {
             subnet: network.subnet,
             gateway: network.gateway(),
             ipv6_subnet: network.ipv6_subnet,
-            domain: Network::domain(name),
+            domain: Network::dns_domain(name),
             nat: network.nat,
             encrypted: network.encrypted,
             allow: network.allow.clone(),
@@ -237,7 +237,7 @@ impl NetworkDetails {
                 further_addresses,
             });
         }
-        let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::find::shortened(name) };
+        let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::find::truncate_name(name) };
         let network = state.networks.get(name).ok_or_else(not_found)?;
         let assignments = state.addresses_in(network).filter_map(|(ip, id)| {
             let (vm, is_this_address) =
@@ -253,14 +253,14 @@ impl NetworkDetails {
         let addresses = assignments.iter().map(|&(ip, id, vm, nic, is_current)| AddressView {
             ip,
             ipv6: network.ipv6_address(ip),
-            mac: nic.mac_of(id).to_string(),
+            mac: nic.effective_mac(id).to_string(),
             vm: id,
             vm_name: vm.name.clone(),
             nic: nic.id.clone(),
             dns_name: names
                 .get(vm.name.as_str())
                 .filter(|_| is_current)
-                .map(|label| format!("{label}.{}", Network::domain(name))),
+                .map(|label| format!("{label}.{}", Network::dns_domain(name))),
             host_name: vm.permit.filter(|_| is_current).map(|permit| host_name(state, permit.host)),
         });
         let has_outbound_range = state.overlay_options_of(network).outbound_addresses.is_some();

@@ -121,7 +121,7 @@ impl MacPoolView {
                 cluster: *id,
                 cluster_name: cluster.name.clone(),
                 ranges: pool.map(|pool| pool.ranges.clone()).unwrap_or_default(),
-                used_addresses: pool.map_or(0, |pool| pool.used(state).len() as u64),
+                used_addresses: pool.map_or(0, |pool| pool.used_macs(state).len() as u64),
                 total_addresses: pool.map_or(0, |pool| pool.size()),
             }
         });
@@ -131,7 +131,7 @@ impl MacPoolView {
 
 pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> NetworkView {
     let problems = state.host_overlays.iter().filter_map(|(host, overlay)| {
-        let no_link_message = || overlay.status.no_link.contains(name).then(|| NO_LINK.to_owned());
+        let no_link_message = || overlay.status.networks_without_link.contains(name).then(|| NO_LINK.to_owned());
         let blocked_message = || Some(BlockedOverlay::of(state, *host, network.tunnel_encryption()?)?.message());
         let message = overlay.status.errors.get(name).cloned().or_else(no_link_message).or_else(blocked_message)?;
         Some(NetworkProblem { host_name: host_name(state, *host), message })
@@ -160,7 +160,7 @@ pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> Netw
 pub(super) fn nics(state: &State, network: &str) -> Vec<NicView> {
     let mut views = Vec::new();
     for (id, vm) in state.vms.iter() {
-        let active_nics = state.held_spec(id, vm).into_iter().flat_map(|spec| &spec.nics);
+        let active_nics = state.active_or_suspended_spec(id, vm).into_iter().flat_map(|spec| &spec.nics);
         let active_nics: Vec<_> = active_nics.filter(|nic| nic.network == network).collect();
         let pending_nics =
             vm.spec.nics.iter().filter(|nic| nic.network == network && active_nics.iter().all(|it| it.id != nic.id));
@@ -169,7 +169,7 @@ pub(super) fn nics(state: &State, network: &str) -> Vec<NicView> {
             vm: *id,
             vm_name: vm.name.clone(),
             nic: nic.id.clone(),
-            mac: nic.mac_of(*id).to_string(),
+            mac: nic.effective_mac(*id).to_string(),
             profile: nic.profile_name().to_owned(),
             link_up: !nic.link_down,
             host_name,

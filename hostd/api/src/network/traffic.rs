@@ -67,7 +67,7 @@ pub struct GroupMember {
 fn members(state: &State) -> BTreeMap<&str, BTreeSet<GroupMember>> {
     let mut members: BTreeMap<&str, BTreeSet<GroupMember>> = BTreeMap::new();
     for (id, vm) in state.vms.iter() {
-        for nic in state.held_spec(id, vm).into_iter().chain([&vm.spec]).flat_map(|spec| &spec.nics) {
+        for nic in state.active_or_suspended_spec(id, vm).into_iter().chain([&vm.spec]).flat_map(|spec| &spec.nics) {
             let member =
                 || GroupMember { vm_name: vm.name.clone(), vm: *id, nic: nic.id.clone(), network: nic.network.clone() };
             nic.security_groups.iter().for_each(|group| _ = members.entry(group).or_default().insert(member()));
@@ -103,7 +103,7 @@ impl SecurityGroupView {
 
 impl SecurityGroupDetails {
     pub fn of(state: &State, name: &str) -> Result<SecurityGroupDetails, Rejection> {
-        let not_found = || Rejection::NotFound { noun: EntityKind::SecurityGroup, name: find::shortened(name) };
+        let not_found = || Rejection::NotFound { noun: EntityKind::SecurityGroup, name: find::truncate_name(name) };
         let rules = state.security_groups.get(name).ok_or_else(not_found)?.rules.iter().cloned().collect();
         let nics: Vec<_> = members(state).remove(name).into_iter().flatten().collect();
         Ok(SecurityGroupDetails {
@@ -162,12 +162,12 @@ impl Default for CaptureBody {
 
 impl CaptureBody {
     pub const MEDIA_TYPE: &str = "application/x-pcapng";
-    pub const SECONDS: RangeInclusive<u32> = 1..=3600;
+    pub const DURATION_RANGE_S: RangeInclusive<u32> = 1..=3600;
     const SNAP_LENGTH_RANGE: RangeInclusive<u32> = 64..=262_144;
 
     pub fn check(&self) -> Result<(), Rejection> {
         let limits = [
-            ("duration", self.seconds, CaptureBody::SECONDS, " seconds"),
+            ("duration", self.seconds, CaptureBody::DURATION_RANGE_S, " seconds"),
             ("packet count", self.packets.unwrap_or(1), 1..=u32::MAX, ""),
             ("snapshot length", self.snap_length, CaptureBody::SNAP_LENGTH_RANGE, " bytes"),
         ];
@@ -213,19 +213,19 @@ impl ExplainQuery {
     pub fn explain(&self, state: &State, deny_list: Option<&DenyList>) -> Result<TrafficExplanation, Rejection> {
         let protocol = self.protocol.unwrap_or(if self.port.is_some() { IpProtocol::Tcp } else { IpProtocol::Icmp });
         let endpoints = (&parse_endpoint(state, &self.from)?, &parse_endpoint(state, &self.to)?);
-        state.explain_with(endpoints, protocol, self.port, deny_list)
+        state.explain_with_deny_list(endpoints, protocol, self.port, deny_list)
     }
 }
 
 fn parse_endpoint(state: &State, text: &str) -> Result<Endpoint, Rejection> {
     let text = text.trim();
     let parse_address = |text: &str| {
-        let why = || format!("{:?} is not a single IP address", find::shortened(text));
+        let why = || format!("{:?} is not a single IP address", find::truncate_name(text));
         text.parse().map(Some).map_err(|_| Rejection::Invalid { field: "address".to_owned(), why: why() })
     };
     let (name, ip) =
         text.split_once('@').map_or(Ok((text, None)), |(name, ip)| parse_address(ip).map(|ip| (name, ip)))?;
-    let (name, nic) = name.split_once('/').map_or((name, None), |(name, nic)| (name, Some(find::shortened(nic))));
+    let (name, nic) = name.split_once('/').map_or((name, None), |(name, nic)| (name, Some(find::truncate_name(nic))));
     match find::vm(state, name) {
         Ok(vm) => Ok(Endpoint { vm: Some(vm), nic, ip }),
         Err(_) if name.parse::<std::net::IpAddr>().is_ok() => {

@@ -17,27 +17,27 @@ const VMS_PER_CHUNK: usize = 256;
 
 impl Rows {
     /// All rows of the scene, in chunks.
-    pub fn whole(inputs: &RowInputs) -> impl Iterator<Item = Rows> + use<> {
+    pub fn snapshot_chunks(inputs: &RowInputs) -> impl Iterator<Item = Rows> + use<> {
         let state = inputs.state();
         let first_chunk = Rows {
             hosts: state.hosts.iter().filter_map(|(id, _)| inputs.host(*id)).collect(),
             clusters: state.clusters.iter().filter_map(|(id, _)| inputs.cluster(*id)).collect(),
-            alarms: Some(inputs.beside.alarms.clone()),
+            alarms: Some(inputs.local.alarms.clone()),
             site: inputs.site(),
-            ..Rows::of(inputs)
+            ..Rows::empty_at(inputs)
         };
         let vms: Vec<VmId> = state.vms.iter().map(|(id, _)| *id).collect();
         let (inputs, chunks) = (inputs.clone(), vms.len().div_ceil(VMS_PER_CHUNK));
         let chunks = (0..chunks).map(move |chunk_index| {
             let vms = vms.iter().skip(chunk_index * VMS_PER_CHUNK).take(VMS_PER_CHUNK);
-            Rows { vms: vms.filter_map(|id| inputs.vm(*id)).collect(), ..Rows::of(&inputs) }
+            Rows { vms: vms.filter_map(|id| inputs.vm(*id)).collect(), ..Rows::empty_at(&inputs) }
         });
         std::iter::once(first_chunk).chain(chunks)
     }
 
     /// The changes from `before` to `after`, or `None` if the rows are the same.
-    pub fn between(before: &RowInputs, after: &RowInputs) -> Option<Rows> {
-        let mut rows = Rows::of(after);
+    pub fn diff(before: &RowInputs, after: &RowInputs) -> Option<Rows> {
+        let mut rows = Rows::empty_at(after);
         for id in changed_vms(before, after) {
             match (before.vm(id), after.vm(id)) {
                 (Some(_), None) => rows.gone.vms.push(id),
@@ -59,14 +59,14 @@ impl Rows {
                 _ => {}
             }
         }
-        let alarms = &after.beside.alarms;
-        rows.alarms = (before.beside.alarms != *alarms).then(|| alarms.clone());
+        let alarms = &after.local.alarms;
+        rows.alarms = (before.local.alarms != *alarms).then(|| alarms.clone());
         rows.site = after.site().filter(|site| before.site().as_ref() != Some(site));
-        (rows != Rows::of(after)).then_some(rows)
+        (rows != Rows::empty_at(after)).then_some(rows)
     }
 
     /// Filters the rows for a client that may see only certain VMs, and no hosts or alarms. `None` if nothing remains.
-    pub fn narrowed(mut self, is_visible: impl Fn(VmId) -> bool) -> Option<Rows> {
+    pub fn filter_visible(mut self, is_visible: impl Fn(VmId) -> bool) -> Option<Rows> {
         self.vms.retain(|row| is_visible(row.id));
         self.gone.vms.retain(|id| is_visible(*id));
         let Rows { seq, at, vms, clusters, site, gone, hosts: _, alarms: _ } = self;
@@ -75,7 +75,7 @@ impl Rows {
         (rows != empty_rows).then_some(rows)
     }
 
-    fn of(inputs: &RowInputs) -> Rows {
+    fn empty_at(inputs: &RowInputs) -> Rows {
         Rows { seq: inputs.fold.head.seq, at: inputs.fold.stamp.at_ms, ..Rows::default() }
     }
 }
@@ -83,9 +83,9 @@ impl Rows {
 /// The VMs whose row may differ.
 fn changed_vms(before: &RowInputs, after: &RowInputs) -> BTreeSet<VmId> {
     let mut changed = vms_changed_by_log(before.state(), after.state());
-    changed.extend(before.beside.times.changed(&after.beside.times));
-    changed.extend(with_changed_notice(before.state(), after.state()));
-    let notices = (&before.beside.vm_notices, &after.beside.vm_notices);
+    changed.extend(before.local.status_change_times.changed(&after.local.status_change_times));
+    changed.extend(vms_with_changed_notice(before.state(), after.state()));
+    let notices = (&before.local.vm_notices, &after.local.vm_notices);
     if notices.0 != notices.1 {
         changed.extend(notices.0.keys().chain(notices.1.keys()));
     }
@@ -93,13 +93,13 @@ fn changed_vms(before: &RowInputs, after: &RowInputs) -> BTreeSet<VmId> {
 }
 
 /// The VMs whose notice may differ although their own entries are the same.
-fn with_changed_notice(before: &State, after: &State) -> Vec<VmId> {
+fn vms_with_changed_notice(before: &State, after: &State) -> Vec<VmId> {
     // The notice of a failed shutdown also ends with time.
     let failed_shutdowns = before.failed_shutdowns.iter().chain(after.failed_shutdowns.iter());
     let mut changed: Vec<VmId> = failed_shutdowns.map(|(id, _)| *id).collect();
     // Most changes of a job are progress, which must not cost a scan of the VMs.
-    let blocked = |state: &State, id: &JobId| state.jobs.get(id).map(|job| (job.is_fetching(), job.locks.clone()));
-    if before.jobs.changed(&after.jobs).any(|id| blocked(before, id) != blocked(after, id)) {
+    let job_locks = |state: &State, id: &JobId| state.jobs.get(id).map(|job| (job.is_fetching(), job.locks.clone()));
+    if before.jobs.changed(&after.jobs).any(|id| job_locks(before, id) != job_locks(after, id)) {
         let waiting = after.vms.iter().filter(|(_, vm)| vm.permit.is_none() && vm.desired == Desired::Running);
         changed.extend(waiting.map(|(id, _)| *id));
     }
@@ -115,7 +115,7 @@ pub(super) fn vms_changed_by_log(before: &State, after: &State) -> BTreeSet<VmId
     changed.extend(before.vm_scheduling.changed(&after.vm_scheduling));
     changed.extend(before.vm_metadata.changed(&after.vm_metadata));
     changed.extend(before.disk_faults.changed(&after.disk_faults));
-    changed.extend(before.setbacks.changed(&after.setbacks));
+    changed.extend(before.restart_backoffs.changed(&after.restart_backoffs));
     // When a host becomes unreachable or recovers, the rows of all its guests change although their entries do not.
     let visible_host_fields = |state: &State, id| state.hosts.get(&id).map(host_fields_in_vm_rows);
     let hosts: BTreeSet<HostId> = before
@@ -146,7 +146,7 @@ fn changed_hosts(before: &RowInputs, after: &RowInputs) -> BTreeSet<HostId> {
     changed.extend(old_state.busy_hosts.changed(&new_state.busy_hosts));
     let spm_changed = old_state.data_centers.changed(&new_state.data_centers).next().is_some();
     let clusters_changed = old_state.clusters.changed(&new_state.clusters).next().is_some();
-    let local_inputs = (&before.beside, &after.beside);
+    let local_inputs = (&before.local, &after.local);
     let leader_and_voters = |local_inputs: &super::LocalRowInputs| (local_inputs.leader, local_inputs.voters.clone());
     if spm_changed
         || clusters_changed

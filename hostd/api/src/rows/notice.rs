@@ -15,12 +15,12 @@ use crate::power_saving::{self, PhaseExplanation};
 const MAX_HOST_NOTICES: usize = 64;
 
 /// The notice of a host that power saving controls. In a failed phase it is also an alarm.
-pub fn of_power_saving(state: &State, host: HostId) -> Option<Message> {
-    let PhaseExplanation { code, why, text } = power_saving::explain(state, host)?;
-    Some(Message::new(code, [("host", state.hosts.get(&host)?.name.clone()), ("why", why)], text))
+pub fn power_saving_notice(state: &State, host: HostId) -> Option<Message> {
+    let PhaseExplanation { code, cause, text } = power_saving::explain(state, host)?;
+    Some(Message::new(code, [("host", state.hosts.get(&host)?.name.clone()), ("why", cause)], text))
 }
 
-pub(super) fn of_vm(inputs: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
+pub(super) fn vm_notice(inputs: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
     let state = inputs.state();
     let vm_param = || ("vm", vm.name.clone());
     match status {
@@ -30,7 +30,7 @@ pub(super) fn of_vm(inputs: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> 
                     format!("the VM starts when job {job} has finished with its disks; run `quorate job wait {job}`");
                 Message::new("vm-waits-for-job", [vm_param(), ("job", job.to_string())], text)
             });
-            job_notice.or_else(|| inputs.beside.vm_notices.get(&id).cloned()).or_else(|| backoff(inputs, id, vm))
+            job_notice.or_else(|| inputs.local.vm_notices.get(&id).cloned()).or_else(|| backoff_notice(inputs, id, vm))
         }
         VmStatus::Unknown => {
             let host = state.hosts.get(&vm.permit?.host)?.name.clone();
@@ -69,9 +69,9 @@ fn pause_notice(inputs: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
         GuestStatus::PausedIo => match inputs.state().disk_faults.get(&id) {
             Some(fault) => {
                 let text =
-                    format!("disk {} failed: {}; the guest resumes when the error is fixed", fault.disk, fault.what);
+                    format!("disk {} failed: {}; the guest resumes when the error is fixed", fault.disk, fault.message);
                 let code = if fault.no_space { "vm-disk-full" } else { "vm-disk-failed" };
-                Message::new(code, [vm_param, ("disk", fault.disk.clone()), ("why", fault.what.clone())], text)
+                Message::new(code, [vm_param, ("disk", fault.disk.clone()), ("why", fault.message.clone())], text)
             }
             None => {
                 Message::new("vm-disk-failed", [vm_param], "a disk failed; the guest resumes when the error is fixed")
@@ -83,15 +83,15 @@ fn pause_notice(inputs: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
 }
 
 /// The notice for a VM that exited unexpectedly and is in restart backoff.
-fn backoff(inputs: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
-    let backoff = inputs.state().setbacks.get(&id)?;
+fn backoff_notice(inputs: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
+    let backoff = inputs.state().restart_backoffs.get(&id)?;
     let why = vm.last_exit.as_ref().map(|exit| exit.detail.clone()).unwrap_or_default();
     let cause_suffix = if why.is_empty() { String::new() } else { format!(": {why}") };
     let count_text = match backoff.count {
         1 => "once".to_owned(),
         count => format!("{count} times in a row"),
     };
-    let wait_s = backoff.wait_ms() / 1000;
+    let wait_s = backoff.delay_ms() / 1000;
     let text =
         format!("the guest exited unexpectedly {count_text}{cause_suffix}; it restarts {wait_s} s after the last exit");
     let params =
@@ -101,22 +101,22 @@ fn backoff(inputs: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
 
 /// Notices for hosts that are unreachable, off to save power, or in maintenance with guests left. This scans all VMs,
 /// so call it only periodically.
-pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
+pub fn host_notices(state: &State) -> BTreeMap<HostId, Message> {
     let hosts_with_notice = state.hosts.iter().filter(|(id, host)| {
-        let is_lost = state.losses.contains(id) && !state.power_saving_hosts.contains(id);
+        let is_lost = state.lost_hosts.contains(id) && !state.power_saving_hosts.contains(id);
         is_lost || host.administrative == AdministrativeState::Maintenance && host.usage.vms > 0
     });
     let (lost, in_maintenance): (Vec<_>, Vec<_>) =
-        hosts_with_notice.take(MAX_HOST_NOTICES).partition(|(id, _)| state.losses.contains(id));
+        hosts_with_notice.take(MAX_HOST_NOTICES).partition(|(id, _)| state.lost_hosts.contains(id));
     let lost = lost.into_iter().map(|(id, host)| {
-        let outlook = fencing::outlook(state, *id);
-        let params = [("host", host.name.clone()), ("outlook", outlook.clone())];
-        (*id, Message::new("host-lost", params, outlook))
+        let failover_summary = fencing::failover_summary(state, *id);
+        let params = [("host", host.name.clone()), ("outlook", failover_summary.clone())];
+        (*id, Message::new("host-lost", params, failover_summary))
     });
     let in_maintenance =
         in_maintenance.into_iter().filter_map(|(id, host)| Some((*id, staying_guests_notice(state, *id, host)?)));
     let powered_off = state.power_saving_hosts.iter();
-    let powered_off = powered_off.filter_map(|(id, _)| Some((*id, of_power_saving(state, *id)?)));
+    let powered_off = powered_off.filter_map(|(id, _)| Some((*id, power_saving_notice(state, *id)?)));
     lost.chain(in_maintenance).chain(powered_off).collect()
 }
 
@@ -126,7 +126,7 @@ fn staying_guests_notice(state: &State, id: HostId, host: &Host) -> Option<Messa
     let LeavingGuest { vm, how, .. } = staying.first()?;
     let others = match staying.len() - 1 {
         0 => String::new(),
-        others => format!(", and {} more", fencing::guests(others)),
+        others => format!(", and {} more", fencing::format_guest_count(others)),
     };
     let params = [host_param, ("vm", vm.clone()), ("why", how.clone()), ("count", staying.len().to_string())];
     Some(Message::new("host-keeps-guests", params, format!("VM {vm} stays: {how}{others}")))

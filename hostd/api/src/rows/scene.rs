@@ -9,7 +9,7 @@ use statemachine::state::{Cluster, GuestFacts, Host, Migration, Vm, VmScheduling
 use statemachine::view::vm_status;
 use statemachine::{ClusterId, Fold, HostId, State, VmId};
 
-use super::times::{StatusChangeTimes, since};
+use super::times::{StatusChangeTimes, status_change_seq};
 use super::{AlarmRow, ClusterRow, HostRow, Message, Progress, SiteRow, VmRow, notice};
 use crate::host::status_in;
 
@@ -20,7 +20,7 @@ const ADDRESSES_MAX: usize = 8;
 #[derive(Debug, Clone, Default)]
 pub struct RowInputs {
     pub fold: Arc<Fold>,
-    pub beside: Arc<LocalRowInputs>,
+    pub local: Arc<LocalRowInputs>,
 }
 
 /// Row inputs that are not in the log: the serving host's local knowledge, and results that are slow to compute.
@@ -30,7 +30,7 @@ pub struct LocalRowInputs {
     pub can_write: bool,
     pub voters: BTreeSet<HostId>,
     pub alarms: Vec<AlarmRow>,
-    pub times: StatusChangeTimes,
+    pub status_change_times: StatusChangeTimes,
     /// Why VMs wait for a host.
     pub vm_notices: BTreeMap<VmId, Message>,
     pub host_notices: BTreeMap<HostId, Message>,
@@ -54,7 +54,7 @@ impl RowInputs {
     }
 
     pub fn site(&self) -> Option<SiteRow> {
-        let LocalRowInputs { leader, can_write, .. } = *self.beside;
+        let LocalRowInputs { leader, can_write, .. } = *self.local;
         self.state().site.as_ref().map(|site| SiteRow { id: site.id, name: site.name.clone(), leader, can_write })
     }
 }
@@ -75,15 +75,15 @@ impl VmRow {
             host: vm.permit.map(|permit| permit.host),
             vcpus: spec.vcpus,
             memory_mib: spec.memory_mib,
-            priority: (priority != VmScheduling::MEDIUM).then_some(priority),
+            priority: (priority != VmScheduling::MEDIUM_PRIORITY).then_some(priority),
             highly_available: vm.spec.highly_available,
             tags: state.vm_metadata.get(&id).iter().flat_map(|metadata| metadata.tags.iter().cloned()).collect(),
             addresses: addresses(state, id, guest),
             guest_host_name: guest.and_then(|guest| guest.hostname.clone()),
             guest_os: os.and_then(|os| os.pretty_name.clone().or_else(|| os.id.clone())),
-            since_ms: inputs.beside.times.of(id, since(state, id, vm, status)),
+            since_ms: inputs.local.status_change_times.changed_at_ms(id, status_change_seq(state, id, vm, status)),
             progress: state.migrations.get(&id).map(|migration| Progress::of(migration, spec.memory_mib)),
-            notice: notice::of_vm(inputs, id, vm, status),
+            notice: notice::vm_notice(inputs, id, vm, status),
         }
     }
 }
@@ -110,7 +110,7 @@ impl Progress {
     fn of(migration: &Migration, memory_mib: u64) -> Progress {
         let memory_bytes = (memory_mib << 20).max(1);
         let remaining_bytes = match migration.progress {
-            _ if !migration.is_moving() => 0,
+            _ if !migration.is_in_progress() => 0,
             Some(progress) => progress.remaining_bytes.min(memory_bytes),
             None => memory_bytes,
         };
@@ -121,7 +121,7 @@ impl Progress {
 
 impl HostRow {
     fn of(inputs: &RowInputs, id: HostId, host: &Host) -> HostRow {
-        let (state, local_inputs) = (inputs.state(), &inputs.beside);
+        let (state, local_inputs) = (inputs.state(), &inputs.local);
         let data_center = state.clusters.get(&host.cluster).map(|cluster| cluster.data_center);
         let spm = data_center.and_then(|center| state.data_centers.get(&center)?.spm);
         HostRow {

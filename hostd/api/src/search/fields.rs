@@ -41,7 +41,7 @@ pub(super) static VMS: Schema<VmId> = Schema {
         ("os", Text(guest_os)),
         ("hostname", Text(guest_hostname)),
         ("address", Text(vm_addresses)),
-        ("mac", Text(|state, id| nics(state, id).map(|nic| nic.mac_of(id).to_string()).collect())),
+        ("mac", Text(|state, id| nics(state, id).map(|nic| nic.effective_mac(id).to_string()).collect())),
         ("network", Text(|state, id| nics(state, id).map(network_or_bridge).collect())),
         ("vcpus", Count(|state, id| vcpus_and_memory(state, id).map(|(vcpus, _)| vcpus.into()))),
         ("memory", Mib(|state, id| vcpus_and_memory(state, id).map(|(_, memory_mib)| memory_mib))),
@@ -52,7 +52,7 @@ pub(super) static VMS: Schema<VmId> = Schema {
         ),
     ],
     any_text: |state, id| {
-        let fields: [super::Texts<VmId>; 7] =
+        let fields: [super::TextGetter<VmId>; 7] =
             [vm_name, vm_host, tags, description, guest_os, guest_hostname, vm_addresses];
         fields.iter().flat_map(|texts| texts(state, id)).collect()
     },

@@ -39,15 +39,15 @@ pub struct SearchQuery {
 }
 
 impl SearchQuery {
-    pub fn read(&self) -> ReadQuery {
+    pub fn read_query(&self) -> ReadQuery {
         ReadQuery { min_seq: self.min_seq, consistency: self.consistency, at: self.at }
     }
 
-    pub fn of_vms(&self) -> Result<Search<VmId>, Rejection> {
+    pub fn parse_for_vms(&self) -> Result<Search<VmId>, Rejection> {
         self.parse(&fields::VMS)
     }
 
-    pub fn of_hosts(&self) -> Result<Search<HostId>, Rejection> {
+    pub fn parse_for_hosts(&self) -> Result<Search<HostId>, Rejection> {
         self.parse(&fields::HOSTS)
     }
 
@@ -62,27 +62,27 @@ pub struct Search<T>(Condition<T>);
 
 impl<T: Copy> Search<T> {
     pub fn matches(&self, state: &State, id: T) -> bool {
-        self.0.holds(state, id)
+        self.0.evaluate(state, id)
     }
 }
 
-type Texts<T> = fn(&State, T) -> Vec<String>;
-type Number<T> = fn(&State, T) -> Option<u64>;
+type TextGetter<T> = fn(&State, T) -> Vec<String>;
+type NumberGetter<T> = fn(&State, T) -> Option<u64>;
 
 struct Schema<T: 'static> {
     /// The word with which oVirt's searches for these entities begin. It is accepted and has no effect.
     prefix: &'static str,
     fields: &'static [(&'static str, Field<T>)],
     /// The texts in which a word without a field is searched.
-    any_text: Texts<T>,
+    any_text: TextGetter<T>,
 }
 
 enum Field<T> {
-    Text(Texts<T>),
+    Text(TextGetter<T>),
     /// A value that is not in the list is an error, because it would silently match nothing.
-    Choice(&'static [&'static str], Texts<T>),
-    Count(Number<T>),
-    Mib(Number<T>),
+    Choice(&'static [&'static str], TextGetter<T>),
+    Count(NumberGetter<T>),
+    Mib(NumberGetter<T>),
 }
 
 enum Condition<T> {
@@ -90,17 +90,17 @@ enum Condition<T> {
     Any(Vec<Condition<T>>),
     Not(Box<Condition<T>>),
     /// One of the texts matches.
-    Matches(Texts<T>, Pattern),
+    Matches(TextGetter<T>, Pattern),
     /// The number compares to the constant in one of these ways.
-    Compares(Number<T>, &'static [Ordering], u64),
+    Compares(NumberGetter<T>, &'static [Ordering], u64),
 }
 
 impl<T: Copy> Condition<T> {
-    fn holds(&self, state: &State, id: T) -> bool {
+    fn evaluate(&self, state: &State, id: T) -> bool {
         match self {
-            Condition::All(parts) => parts.iter().all(|part| part.holds(state, id)),
-            Condition::Any(parts) => parts.iter().any(|part| part.holds(state, id)),
-            Condition::Not(part) => !part.holds(state, id),
+            Condition::All(parts) => parts.iter().all(|part| part.evaluate(state, id)),
+            Condition::Any(parts) => parts.iter().any(|part| part.evaluate(state, id)),
+            Condition::Not(part) => !part.evaluate(state, id),
             Condition::Matches(texts, pattern) => texts(state, id).into_iter().any(|text| pattern.matches(text)),
             Condition::Compares(number, accepted_orderings, constant) => {
                 number(state, id).is_some_and(|number| accepted_orderings.contains(&number.cmp(constant)))

@@ -11,7 +11,7 @@ use std::iter::Peekable;
 use std::vec::IntoIter;
 
 use super::{Condition, Field, Pattern, Schema};
-use crate::find::shortened;
+use crate::find::truncate_name;
 use statemachine::reasons;
 
 const QUERY_MAX_BYTES: usize = 2048;
@@ -45,7 +45,7 @@ pub(super) fn parse<T>(text: &str, schema: &'static Schema<T>) -> Result<Conditi
     }
     let (text, prefix_len) = (text.trim_start(), schema.prefix.len());
     let has_prefix = text.get(..prefix_len).is_some_and(|start| start.eq_ignore_ascii_case(schema.prefix));
-    let tokens = tokens(if has_prefix { &text[prefix_len..] } else { text }, schema)?;
+    let tokens = tokenize(if has_prefix { &text[prefix_len..] } else { text }, schema)?;
     if tokens.is_empty() {
         return Ok(Condition::All(Vec::new()));
     }
@@ -53,11 +53,11 @@ pub(super) fn parse<T>(text: &str, schema: &'static Schema<T>) -> Result<Conditi
         return Err(reasons::search_too_many_tokens(&TOKENS_MAX));
     }
     let mut parser = Parser { tokens: tokens.into_iter().peekable(), schema };
-    let condition = parser.any()?;
+    let condition = parser.parse_or()?;
     parser.tokens.next().map_or(Ok(condition), |_| Err(reasons::SEARCH_UNOPENED_PARENTHESIS.to_owned()))
 }
 
-fn tokens<'a, T>(text: &'a str, schema: &'static Schema<T>) -> Result<Vec<Token<'a>>, String> {
+fn tokenize<'a, T>(text: &'a str, schema: &'static Schema<T>) -> Result<Vec<Token<'a>>, String> {
     let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
     while let Some(first_char) = rest.chars().next() {
         let after_first = &rest[first_char.len_utf8()..];
@@ -113,29 +113,29 @@ fn is_foreign_syntax(token: &Token<'_>) -> bool {
 }
 
 impl<T> Parser<'_, T> {
-    fn skip(&mut self, keyword: &str) -> bool {
+    fn consume_keyword(&mut self, keyword: &str) -> bool {
         self.tokens.next_if(|token| is_keyword(token, keyword)).is_some()
     }
 
-    fn any(&mut self) -> Result<Condition<T>, String> {
-        let mut parts = vec![self.all()?];
-        while self.skip("or") {
-            parts.push(self.all()?);
+    fn parse_or(&mut self) -> Result<Condition<T>, String> {
+        let mut parts = vec![self.parse_and()?];
+        while self.consume_keyword("or") {
+            parts.push(self.parse_and()?);
         }
         Ok(Condition::Any(parts))
     }
 
-    fn all(&mut self) -> Result<Condition<T>, String> {
+    fn parse_and(&mut self) -> Result<Condition<T>, String> {
         let mut parts = vec![self.parse_term()?];
         while self.tokens.peek().is_some_and(|token| *token != Token::Close && !is_keyword(token, "or")) {
-            self.skip("and");
+            self.consume_keyword("and");
             parts.push(self.parse_term()?);
         }
         Ok(Condition::All(parts))
     }
 
     fn parse_term(&mut self) -> Result<Condition<T>, String> {
-        if self.skip("not") {
+        if self.consume_keyword("not") {
             return Ok(Condition::Not(Box::new(self.parse_term()?)));
         }
         // As text to search for, the syntax of other languages would silently match nothing.
@@ -145,7 +145,7 @@ impl<T> Parser<'_, T> {
         let is_conjunction = |token: &Token<'_>| is_keyword(token, "and") || is_keyword(token, "or");
         match self.tokens.next().filter(|token| !is_conjunction(token)) {
             Some(Token::Open) => {
-                let inner = self.any()?;
+                let inner = self.parse_or()?;
                 self.tokens.next().map(|_| inner).ok_or_else(|| reasons::SEARCH_UNCLOSED_PARENTHESIS.to_owned())
             }
             Some(Token::Word(word) | Token::Quoted(word)) => {
@@ -165,7 +165,7 @@ impl<T> Parser<'_, T> {
     ) -> Result<Condition<T>, String> {
         let Some(field) = self.schema.field(name) else {
             let names: Vec<&str> = self.schema.fields.iter().map(|(name, _)| *name).collect();
-            return Err(reasons::search_unknown_field(&format!("{:?}", shortened(name)), &names.join(", ")));
+            return Err(reasons::search_unknown_field(&format!("{:?}", truncate_name(name)), &names.join(", ")));
         };
         // In `tag= and status=up`, the value is missing.
         let value = match self.tokens.next().filter(|token| !["and", "or"].iter().any(|it| is_keyword(token, it))) {
@@ -173,7 +173,7 @@ impl<T> Parser<'_, T> {
             _ => return Err(reasons::search_missing_value(&name)),
         };
         let invalid =
-            |expected: &str| reasons::search_invalid_value(&format!("{:?}", shortened(value)), &name, &expected);
+            |expected: &str| reasons::search_invalid_value(&format!("{:?}", truncate_name(value)), &name, &expected);
         let condition = match field {
             Field::Count(number) => {
                 return Ok(Condition::Compares(

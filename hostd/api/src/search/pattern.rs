@@ -3,17 +3,19 @@
 use statemachine::names;
 
 /// The literal parts between the wildcards. There is at least one, which may be empty.
-pub(super) struct Pattern(Vec<String>);
+pub(super) struct Pattern {
+    literals: Vec<String>,
+}
 
 impl Pattern {
     pub(super) fn new(text: &str) -> Pattern {
-        Pattern(fold_case(text.to_owned()).split('*').map(str::to_owned).collect())
+        Pattern { literals: fold_case(text.to_owned()).split('*').map(str::to_owned).collect() }
     }
 
     /// Each part is taken at its first occurrence, so no pattern causes backtracking.
     pub(super) fn matches(&self, text: String) -> bool {
         let text = fold_case(text);
-        let [first, middle @ .., last] = self.0.as_slice() else { return self.0 == [text] };
+        let [first, middle @ .., last] = self.literals.as_slice() else { return self.literals == [text] };
         let rest = text.strip_prefix(first.as_str());
         let rest =
             rest.and_then(|rest| middle.iter().try_fold(rest, |rest, part| Some(rest.split_once(part.as_str())?.1)));
@@ -24,7 +26,7 @@ impl Pattern {
 /// Lower case in NFC, because a Korean syllable or an umlaut may be typed as one code point or as several.
 fn fold_case(mut text: String) -> String {
     if !text.is_ascii() {
-        return names::normal(&text.to_lowercase());
+        return names::to_nfc(&text.to_lowercase());
     }
     text.make_ascii_lowercase();
     text

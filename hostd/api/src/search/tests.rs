@@ -19,7 +19,7 @@ fn site() -> State {
         (3, "DB1", 8, 8192, "prod", "orders and stock"),
         (4, "büro", 1, 1024, "", "웹 서버"),
     ] {
-        let (vm, at) = (VmId(Uuid::from_u128(number)), evolve::At { seq: Seq(1), at_ms: 1 });
+        let (vm, at) = (VmId(Uuid::from_u128(number)), evolve::BatchPosition { seq: Seq(1), at_ms: 1 });
         let nics = vec![Nic { mac: format!("52:54:00:00:00:0{number}").parse().ok(), ..Nic::new("lan", "br0") }];
         let spec = Arc::new(VmSpec { vcpus, memory_mib, nics, highly_available: vcpus > 4, ..VmSpec::default() });
         let run_strategy = if number == 2 { RunStrategy::Always } else { RunStrategy::Manual };
@@ -33,7 +33,7 @@ fn site() -> State {
 
 fn find(state: &State, text: &str) -> Result<String, String> {
     let query = SearchQuery { search: Some(text.to_owned()), ..SearchQuery::default() };
-    let search = query.of_vms().map_err(|error| error.to_string())?;
+    let search = query.parse_for_vms().map_err(|error| error.to_string())?;
     let found = state.vms.iter().filter(|(id, _)| search.matches(state, **id));
     Ok(found.map(|(_, vm)| vm.name.as_str()).collect::<Vec<_>>().join(" "))
 }

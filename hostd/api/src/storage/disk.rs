@@ -234,7 +234,7 @@ impl DiskView {
         let template =
             if let DiskOwner::Template(template) = disk.owner { state.templates.get(&template) } else { None };
         let layers = chain.iter().map(|(id, volume)| {
-            let allocated_bytes = Some(extents::bytes(&volume.extents)).filter(|bytes| *bytes > 0);
+            let allocated_bytes = Some(extents::total_bytes(&volume.extents)).filter(|bytes| *bytes > 0);
             LayerView { id: *id, allocation: volume.allocation, allocated_bytes }
         });
         Some(DiskView {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use statemachine::State;
 use statemachine::storage::{
-    Description, DomainId, DomainPhase, DomainPlace, DomainRecord, DomainStatus, Space, SpaceLevel,
+    DomainId, DomainMetadata, DomainPhase, DomainPlace, DomainRecord, DomainStatus, Space, SpaceLevel,
 };
 use utoipa::ToSchema;
 
@@ -50,7 +50,7 @@ pub struct DomainFound {
 }
 
 impl DomainFound {
-    pub fn of(id: DomainId, description: &Description) -> DomainFound {
+    pub fn of(id: DomainId, description: &DomainMetadata) -> DomainFound {
         let mut found = DomainFound { id, name: description.name.clone(), ..DomainFound::default() };
         for item in &description.items {
             match item {
@@ -172,7 +172,7 @@ impl DomainView {
 
     fn with_disk_counts(state: &State, id: DomainId, counts: &BTreeMap<DomainId, usize>) -> Option<DomainView> {
         let (domain, facts, space) = (state.domains.get(&id)?, state.facts_of_domain(id), state.domain_space(id));
-        let (kind, location) = match &domain.place {
+        let (kind, location) = match &domain.location {
             DomainPlace::Local { host, path } => ("local", format!("{}:{path}", host_name(state, *host))),
             DomainPlace::Shared { path } => ("shared", path.clone()),
             DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
@@ -183,21 +183,21 @@ impl DomainView {
                 ("iscsi", format!("{} LUN {}", iscsi.target, luns.join(" ")))
             }
         };
-        let host_errors = state.domain_troubles.iter().filter(|((_, domain_id), _)| *domain_id == id);
+        let host_errors = state.domain_errors.iter().filter(|((_, domain_id), _)| *domain_id == id);
         Some(DomainView {
             id,
             name: domain.name.clone(),
             kind: kind.to_owned(),
             location,
-            place: domain.place.clone(),
+            place: domain.location.clone(),
             status: state.domain_status(id, domain),
             space,
-            space_level: space.map(|space| domain.level(space)),
+            space_level: space.map(|space| domain.space_level(space)),
             required: domain.required,
             warning_percent: domain.warning_percent,
-            critical_bytes: space.map(|space| domain.critical(space)),
+            critical_bytes: space.map(|space| domain.critical_threshold_bytes(space)),
             disks: counts.get(&id).copied().unwrap_or(0),
-            keeper: state.keeper(id).map(|host| host_name(state, host)),
+            keeper: state.metadata_owner(id).map(|host| host_name(state, host)),
             generation: facts.generation,
             stale_writes: facts.stale_writes,
             troubles: host_errors.map(|((host, _), why)| (host_name(state, *host), why.clone())).collect(),

@@ -135,18 +135,18 @@ pub struct Decoder {
     pool: BufferPool,
     /// Where the frame that is being read starts.
     offset: u64,
-    is_plain: bool,
+    is_unframed: bool,
     allows_gaps: bool,
     header: Vec<u8>,
     /// With the number of bytes that have arrived.
-    data: Option<(Buffer, usize)>,
+    partial_data: Option<(Buffer, usize)>,
     checksum: u32,
 }
 
 impl Decoder {
     pub fn new(offset: u64) -> Decoder {
         let (pool, header) = (BufferPool::default(), Vec::new());
-        Decoder { pool, offset, is_plain: false, allows_gaps: false, header, data: None, checksum: 0 }
+        Decoder { pool, offset, is_unframed: false, allows_gaps: false, header, partial_data: None, checksum: 0 }
     }
 
     /// For frames that ascend, but need not be consecutive.
@@ -160,19 +160,19 @@ impl Decoder {
     }
 
     /// For a body that is the content itself, without headers and checksums.
-    pub fn plain(offset: u64) -> Decoder {
-        Decoder { is_plain: true, ..Decoder::new(offset) }
+    pub fn unframed(offset: u64) -> Decoder {
+        Decoder { is_unframed: true, ..Decoder::new(offset) }
     }
 
     /// Appends the frames that `chunk` completes. Those before an error are valid.
     pub fn push(&mut self, mut chunk: &[u8], frames: &mut Vec<Frame>) -> Result<(), FrameError> {
         while !chunk.is_empty() {
-            let consumed_bytes = match &mut self.data {
+            let consumed_bytes = match &mut self.partial_data {
                 Some((buffer, filled)) => {
                     let len = chunk.len().min(buffer.range.len() - *filled);
                     buffer.as_mut()[*filled..*filled + len].copy_from_slice(&chunk[..len]);
                     *filled += len;
-                    if !self.is_plain {
+                    if !self.is_unframed {
                         self.checksum = crc32c::crc32c_append(self.checksum, &chunk[..len]);
                     }
                     if *filled == buffer.range.len() {
@@ -180,9 +180,9 @@ impl Decoder {
                     }
                     len
                 }
-                None if self.is_plain => {
+                None if self.is_unframed => {
                     // After an odd offset, the next frame is aligned again.
-                    self.data = Some((self.pool.take(DATA_MAX_BYTES - self.offset as usize % ALIGNMENT), 0));
+                    self.partial_data = Some((self.pool.take(DATA_MAX_BYTES - self.offset as usize % ALIGNMENT), 0));
                     0
                 }
                 None => {
@@ -201,25 +201,28 @@ impl Decoder {
 
     /// Appends what has arrived of a plain body. A part of a frame cannot be verified, and stays.
     pub fn flush(&mut self, frames: &mut Vec<Frame>) {
-        if let Some((buffer, filled)) = self.data.take_if(|_| self.is_plain) {
+        if let Some((buffer, filled)) = self.partial_data.take_if(|_| self.is_unframed) {
             frames.extend(Frame::split(self.offset, &buffer.freeze().slice(..filled)));
             self.offset += filled as u64;
         }
     }
 
-    fn field(&self, range: Range<usize>) -> u64 {
+    fn header_field(&self, range: Range<usize>) -> u64 {
         self.header[range].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
     }
 
     fn finish_header(&mut self, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
-        let (offset, len, kind) = (self.field(OFFSET_FIELD), self.field(LENGTH_FIELD), self.field(KIND_FIELD));
+        let (offset, len, kind) =
+            (self.header_field(OFFSET_FIELD), self.header_field(LENGTH_FIELD), self.header_field(KIND_FIELD));
         self.checksum = crc32c::crc32c(&self.header[..CHECKSUM_OFFSET]);
         if self.allows_gaps {
             self.offset = self.offset.max(offset);
         }
         match (kind, offset.checked_add(len).filter(|_| offset == self.offset && len > 0)) {
             (KIND_ZEROS, Some(end)) => frames.push(self.verify_frame(Frame::Zeros(offset..end))?),
-            (KIND_DATA, Some(_)) if len <= DATA_MAX_BYTES as u64 => self.data = Some((self.pool.take(len as usize), 0)),
+            (KIND_DATA, Some(_)) if len <= DATA_MAX_BYTES as u64 => {
+                self.partial_data = Some((self.pool.take(len as usize), 0))
+            }
             _ => return Err(FrameError::Header(self.offset)),
         }
         Ok(())
@@ -227,14 +230,14 @@ impl Decoder {
 
     fn finish_data(&mut self, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
         self.flush(frames);
-        if let Some((buffer, _)) = self.data.take() {
+        if let Some((buffer, _)) = self.partial_data.take() {
             frames.push(self.verify_frame(Frame::Data { offset: self.offset, data: buffer.freeze() })?);
         }
         Ok(())
     }
 
     fn verify_frame(&mut self, frame: Frame) -> Result<Frame, FrameError> {
-        if self.field(CHECKSUM_OFFSET..HEADER_BYTES) != u64::from(self.checksum) {
+        if self.header_field(CHECKSUM_OFFSET..HEADER_BYTES) != u64::from(self.checksum) {
             return Err(FrameError::Checksum(self.offset));
         }
         self.header.clear();
@@ -297,6 +300,6 @@ mod tests {
             Frame::Zeros(block as u64..3 * block as u64),
             Frame::Data { offset: 3 * block as u64, data: vec![2; 9].into() },
         ];
-        assert!(decode(Decoder::plain(0), &body, 1000) == (expected, Ok(())));
+        assert!(decode(Decoder::unframed(0), &body, 1000) == (expected, Ok(())));
     }
 }

@@ -86,8 +86,8 @@ impl ImageSourceView {
         });
         ImageSourceView {
             name: name.to_owned(),
-            url: settings.url.shown.clone(),
-            checksum_url: settings.checksum_url.as_ref().map(|url| url.shown.clone()),
+            url: settings.url.redacted.clone(),
+            checksum_url: settings.checksum_url.as_ref().map(|url| url.redacted.clone()),
             storage: state.domains.get(&settings.domain).map(|domain| domain.name.clone()).unwrap_or_default(),
             every_minutes: settings.schedule.every_minutes,
             keep: settings.schedule.keep,

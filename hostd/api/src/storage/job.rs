@@ -50,7 +50,7 @@ impl JobView {
         }
         let job = state.ended_jobs.get(&id)?.clone();
         let status = if job.failure.is_some() { JobStatus::Failed } else { JobStatus::Done };
-        let (ordered, progress) = (time::of_ms(job.ordered_ms), Progress::default());
+        let (ordered, progress) = (time::of_ms(job.created_ms), Progress::default());
         Some(JobView {
             id,
             kind: job.kind,
@@ -66,7 +66,7 @@ impl JobView {
 
     fn in_progress(state: &State, id: JobId, job: &Job) -> JobView {
         let running_on = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
-        let detail = match running_on.or_else(|| state.worker(job)) {
+        let detail = match running_on.or_else(|| state.worker_host(job)) {
             _ if job.is_draining() => state.attempts.values().find(|it| it.job == id).map(|it| {
                 let host = host_name(state, it.host);
                 format!("canceled, but host {host} may still write to the disk; if it has failed, restart or remove it")
@@ -79,14 +79,14 @@ impl JobView {
                 "host {0} is unreachable and may still be running the job; see `quorate host show {0}`",
                 host_name(state, host)
             )),
-            Some(_) => job.trouble.clone(),
+            Some(_) => job.last_error.clone(),
         };
         JobView {
             id,
             kind: job.kind,
             subject: job.subject.clone(),
             vm: job.vm,
-            ordered: time::of_ms(job.ordered_ms),
+            ordered: time::of_ms(job.created_ms),
             status: if running_on.is_some() { JobStatus::Running } else { JobStatus::Waiting },
             host: running_on.map(|host| host_name(state, host)),
             progress: job.progress,
@@ -94,7 +94,7 @@ impl JobView {
         }
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self.status, JobStatus::Done | JobStatus::Failed)
     }
 

@@ -39,7 +39,7 @@ pub struct HostRegistration {
 impl DomainReservations {
     pub fn of(state: &State, domain: DomainId) -> DomainReservations {
         let is_in_data_center =
-            |host| state.domains.get(&domain).is_some_and(|it| !state.is_outside(host, it.data_center));
+            |host| state.domains.get(&domain).is_some_and(|it| !state.is_outside_data_center(host, it.data_center));
         let hosts = state.hosts.iter().filter(|(id, host)| !host.is_witness() && is_in_data_center(**id));
         let hosts = hosts.filter_map(|(id, host)| {
             let key = state.reservation_key(domain, *id)?;

@@ -24,8 +24,9 @@ impl StorageRoleView {
     /// The roles on `only`, or on all storage domains, templates and pools.
     pub fn all(state: &State, scope_filter: Option<Scope>) -> Vec<StorageRoleView> {
         let templates: BTreeMap<_, _> =
-            state.templates.values().map(|it| (TemplateKey::of(&it.name), it.name.as_str())).collect();
-        let pools: BTreeMap<_, _> = state.pools.iter().map(|(name, _)| (PoolKey::of(name), name.as_str())).collect();
+            state.templates.values().map(|it| (TemplateKey::from_name(&it.name), it.name.as_str())).collect();
+        let pools: BTreeMap<_, _> =
+            state.pools.iter().map(|(name, _)| (PoolKey::from_name(name), name.as_str())).collect();
         let matching_roles =
             state.roles.iter().filter(|((_, scope), _)| scope_filter.is_none_or(|scope_filter| scope_filter == *scope));
         let views = matching_roles.filter_map(|((principal, scope), role)| {

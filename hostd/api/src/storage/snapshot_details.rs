@@ -34,7 +34,7 @@ impl SnapshotDetails {
     pub fn all(state: &State, vm: VmId) -> Vec<SnapshotDetails> {
         let disk = |(disk, top): (&DiskId, &VolumeId)| {
             state.disks.get(disk).filter(|it| it.content == DiskContent::Data)?;
-            let chain = state.chain(*top)?;
+            let chain = state.backing_chain(*top)?;
             let (_, volume) = chain.first()?;
             let layers = chain.iter().map(|(id, _)| *id).collect();
             Some(SnapshotDisk { disk: *disk, bytes: volume.bytes, allocation: volume.allocation, layers })

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use statemachine::State;
-use statemachine::storage::{TemplateId, own_disks_of};
+use statemachine::storage::{TemplateId, exclusive_disks_of};
 use utoipa::ToSchema;
 
 use crate::inventory::ChosenId;
@@ -104,8 +104,8 @@ impl TemplateView {
             note: it.note.clone(),
             vcpus: it.spec.vcpus,
             memory_mib: it.spec.memory_mib,
-            disks: own_disks_of(&it.spec).filter_map(|disk| Some(state.disks.get(&disk)?.name.clone())).collect(),
-            ready: own_disks_of(&it.spec)
+            disks: exclusive_disks_of(&it.spec).filter_map(|disk| Some(state.disks.get(&disk)?.name.clone())).collect(),
+            ready: exclusive_disks_of(&it.spec)
                 .all(|disk| state.chain_of_disk(disk).is_some() && state.job_of_disk(disk).is_none()),
         });
         let mut views: Vec<_> = views.collect();

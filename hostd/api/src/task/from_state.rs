@@ -15,7 +15,7 @@ pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
     let mut tasks = Vec::new();
     for job in JobView::all(state) {
         let active_job = state.jobs.get(&job.id);
-        let is_cancelable = active_job.is_some_and(|job| !job.must_finish());
+        let is_cancelable = active_job.is_some_and(|job| !job.is_uncancelable());
         // An upload or an overwrite accepts data even while no host runs an attempt.
         let status = if active_job.is_some_and(Job::waits_for_client) { JobStatus::Running } else { job.status };
         let task = TaskView::job(job.id.0, job.kind, &job.subject, active_job.map_or(job.vm, job_vm));
@@ -23,8 +23,8 @@ pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
         tasks.push(with_status(task, status, job.progress, job.detail));
     }
     for view in BackupTaskView::all(state) {
-        let task = backup(view.id, &view.repository, &view.work);
-        let task = TaskView { started: Some(view.ordered), is_cancelable: !view.is_over(), ..task };
+        let task = backup_task(view.id, &view.repository, &view.work);
+        let task = TaskView { started: Some(view.ordered), is_cancelable: !view.has_ended(), ..task };
         tasks.push(with_status(task, view.status, view.progress, view.detail));
     }
     for (vm, drill) in state.drills.iter().filter(|(_, drill)| !drill.has_ended) {
@@ -35,29 +35,32 @@ pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
     for (vm, migration) in state.migrations.iter() {
         let task = TaskView::migration(migration.id.0, *vm, migration.from, migration.to);
         let percent = migration_percent(state, *vm, migration);
-        tasks.push(TaskView { percent, is_cancelable: migration.is_moving(), ..task });
+        tasks.push(TaskView { percent, is_cancelable: migration.is_in_progress(), ..task });
     }
     for (vm, suspension) in state.suspensions.iter().filter(|(_, suspension)| suspension.is_saving()) {
         tasks.push(TaskView::on_vm(TaskKind::Suspend, suspension.id.0, *vm));
     }
-    if let Some(seq) = site_upgrade.filter(|_| upgrade::is_under_way(state)) {
+    if let Some(seq) = site_upgrade.filter(|_| upgrade::is_in_progress(state)) {
         let upgraded_count = state.upgrades.values().filter(|host| host.step == UpgradeStep::Done).count();
         let percent = percent(upgraded_count as u64, state.upgrades.len() as u64);
         tasks.push(TaskView { percent, is_cancelable: true, ..TaskView::running(TaskKind::SiteUpgrade, seq.0) });
     }
     for (host, upgrade) in state.upgrades.iter() {
-        if let UpgradeStep::UnderWay { order, .. } = upgrade.step {
-            tasks.push(TaskView::on_host(TaskKind::HostUpgrade, order, *host));
+        if let UpgradeStep::InProgress { started_seq, .. } = upgrade.step {
+            tasks.push(TaskView::on_host(TaskKind::HostUpgrade, started_seq, *host));
         }
     }
     for (host, network) in state.host_networks.iter() {
-        let task = |order: Seq| TaskView::on_host(TaskKind::HostNetwork, order, *host);
-        tasks.extend(network.pending.iter().map(|change| TaskView { is_cancelable: true, ..task(change.order) }));
-        tasks.extend(network.last.iter().map(|change| task(change.order).with_result(change.failure.as_deref())));
+        let task = |started_seq: Seq| TaskView::on_host(TaskKind::HostNetwork, started_seq, *host);
+        tasks.extend(network.pending.iter().map(|change| TaskView { is_cancelable: true, ..task(change.request_seq) }));
+        tasks.extend(network.last.iter().map(|change| task(change.request_seq).with_result(change.failure.as_deref())));
     }
-    for (host, order) in state.power_orders.iter() {
-        let task = TaskView { power_action: Some(order.action), ..TaskView::on_host(TaskKind::Power, order.at, *host) };
-        tasks.push(match &order.outcome {
+    for (host, started_seq) in state.power_orders.iter() {
+        let task = TaskView {
+            power_action: Some(started_seq.action),
+            ..TaskView::on_host(TaskKind::Power, started_seq.at, *host)
+        };
+        tasks.push(match &started_seq.outcome {
             Some(outcome) => task.with_result(power_failure(outcome)),
             None => task,
         });
@@ -84,7 +87,7 @@ fn with_status(task: TaskView, status: JobStatus, progress: Progress, detail: Op
 }
 
 fn migration_percent(state: &State, vm: VmId, migration: &Migration) -> Option<u8> {
-    if !migration.is_moving() {
+    if !migration.is_in_progress() {
         return Some(100);
     }
     let memory_bytes = state.vms.get(&vm)?.granted_spec.as_ref()?.memory_mib << 20;
@@ -96,21 +99,21 @@ fn migration_percent(state: &State, vm: VmId, migration: &Migration) -> Option<u
     }
 }
 
-pub(super) fn backup(seq: u64, repository: &str, work: &BackupWork) -> TaskView {
+pub(super) fn backup_task(seq: u64, repository: &str, work: &BackupWork) -> TaskView {
     match work {
-        BackupWork::ObjectBackup { name, .. } => object_backup(seq, name),
+        BackupWork::ObjectBackup { name, .. } => object_backup_task(seq, name),
         BackupWork::Backup { vm, vm_name, .. } => {
             TaskView { subject: Some(vm_name.clone()), ..TaskView::on_vm(TaskKind::Backup, seq, *vm) }
         }
-        BackupWork::Maintain(_) => maintenance(seq, repository),
+        BackupWork::Maintain(_) => maintenance_task(seq, repository),
     }
 }
 
-pub(super) fn object_backup(seq: u64, name: &str) -> TaskView {
+pub(super) fn object_backup_task(seq: u64, name: &str) -> TaskView {
     TaskView { subject: Some(name.to_owned()), ..TaskView::running(TaskKind::Backup, seq) }
 }
 
-pub(super) fn maintenance(seq: u64, repository: &str) -> TaskView {
+pub(super) fn maintenance_task(seq: u64, repository: &str) -> TaskView {
     TaskView { subject: Some(repository.to_owned()), ..TaskView::running(TaskKind::Maintenance, seq) }
 }
 

@@ -7,8 +7,8 @@ use statemachine::reasons;
 use statemachine::state::{AbortReason, GuestStatus, PowerAction};
 use statemachine::{Batch, Event, HostId, Seq, VmId};
 
-use super::from_state::{backup, ended_drill, job_vm, maintenance, object_backup, power_failure};
-use super::{TaskId, TaskKind, TaskState, TaskView, update};
+use super::from_state::{backup_task, ended_drill, job_vm, maintenance_task, object_backup_task, power_failure};
+use super::{TaskId, TaskKind, TaskState, TaskView, upsert_task};
 use crate::backup::BackupTaskView;
 use crate::event::actor_name;
 use crate::time;
@@ -55,7 +55,7 @@ impl TaskLog {
     }
 
     /// Drops the batches up to and including `seq`.
-    pub fn start_after(&mut self, seq: Seq) {
+    pub fn trim_through(&mut self, seq: Seq) {
         let expired_count = self.records.partition_point(|(record_seq, ..)| *record_seq <= seq);
         self.records.drain(..expired_count);
         self.head = self.head.max(seq);
@@ -96,16 +96,16 @@ impl TaskReplay {
     fn apply(&mut self, at: Timestamp, event: &TaskEvent) {
         let (ended_task, state, detail) = match event {
             TaskEvent::Changed(task) => {
-                update(&mut self.tasks, TaskView::clone(task));
+                upsert_task(&mut self.tasks, TaskView::clone(task));
                 (self.track_host_task(task), task.state, task.detail.as_deref())
             }
             TaskEvent::MigrationCommitted(vm, task) => {
-                update(&mut self.tasks, TaskView::clone(task));
+                upsert_task(&mut self.tasks, TaskView::clone(task));
                 self.committed_migrations.insert(*vm, task.id);
                 return;
             }
             TaskEvent::SiteUpgradeStarted(hosts, task) => {
-                update(&mut self.tasks, TaskView::clone(task));
+                upsert_task(&mut self.tasks, TaskView::clone(task));
                 (self.site_upgrade, self.hosts_to_upgrade) = (Some(task.id), hosts.clone());
                 return;
             }
@@ -175,18 +175,18 @@ fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
     Some(match event {
         Event::JobOrdered(e) => TaskView::job(e.job.0, e.definition.kind, &e.definition.subject, job_vm(&e.definition)),
         Event::JobEnded(e) => TaskView::job(e.job.0, e.kind, &e.subject, e.vm).with_result(e.failure.as_deref()),
-        Event::BackupTaskOrdered(e) => backup(e.task.0, &e.definition.repository, &e.definition.work),
+        Event::BackupTaskOrdered(e) => backup_task(e.task.0, &e.definition.repository, &e.definition.work),
         Event::BackupCompleted(e) => on_vm(Backup, e.task.0, e.vm).with_result(None),
         Event::BackupFailed(e) => {
-            let task = e.vm.map_or_else(|| maintenance(e.task.0, &e.repository), |vm| on_vm(Backup, e.task.0, vm));
+            let task = e.vm.map_or_else(|| maintenance_task(e.task.0, &e.repository), |vm| on_vm(Backup, e.task.0, vm));
             task.with_result(Some(e.why.as_str()))
         }
         Event::RepositoryMaintained(e) => {
-            maintenance(e.task.0, &e.repository).with_result(BackupTaskView::failure_of(&e.result).as_deref())
+            maintenance_task(e.task.0, &e.repository).with_result(BackupTaskView::failure_of(&e.result).as_deref())
         }
-        Event::ObjectBackupOrdered(e) => backup(e.task.0, &e.definition.repository, &e.definition.work),
-        Event::ObjectBackupCompleted(e) => object_backup(e.task.0, &e.name).with_result(None),
-        Event::ObjectBackupFailed(e) => object_backup(e.task.0, &e.name).with_result(Some(e.why.as_str())),
+        Event::ObjectBackupOrdered(e) => backup_task(e.task.0, &e.definition.repository, &e.definition.work),
+        Event::ObjectBackupCompleted(e) => object_backup_task(e.task.0, &e.name).with_result(None),
+        Event::ObjectBackupFailed(e) => object_backup_task(e.task.0, &e.name).with_result(Some(e.why.as_str())),
         Event::DrillOrdered(e) => on_vm(Drill, e.definition.id.0, e.vm),
         Event::DrillPassed(e) => ended_drill(e.vm, &e.result),
         Event::DrillFailed(e) => ended_drill(e.vm, &e.result),
@@ -214,7 +214,7 @@ fn aborted_task(task: TaskView, reason: AbortReason, detail: &str) -> TaskView {
 
 fn abort_text(reason: AbortReason) -> &'static str {
     match reason {
-        AbortReason::Cancelled => super::CANCEL_REASONS[0],
+        AbortReason::Cancelled => reasons::JOB_CANCELED,
         AbortReason::Failed => reasons::ABORT_FAILED,
         AbortReason::GuestEnded => reasons::ABORT_GUEST_EXITED,
         AbortReason::TargetLost => reasons::ABORT_TARGET_LOST,

@@ -178,13 +178,13 @@ pub struct TaskView {
 impl TaskView {
     /// The active tasks and then the finished ones, each newest first. `log` must end at the seq of `state`.
     pub fn all(state: &State, log: &TaskLog) -> Vec<TaskView> {
-        let mut tasks: Vec<TaskView> = merge(state, log, None).into_values().collect();
+        let mut tasks: Vec<TaskView> = merge_log_and_state(state, log, None).into_values().collect();
         tasks.sort_by_key(|task| Reverse((task.state.is_active(), task.id)));
         tasks
     }
 
     pub fn of(state: &State, log: &TaskLog, id: TaskId) -> Option<TaskView> {
-        merge(state, log, Some(id)).remove(&id)
+        merge_log_and_state(state, log, Some(id)).remove(&id)
     }
 
     /// The task that this job is a step of, if a task with that ID exists.
@@ -249,7 +249,7 @@ impl TaskView {
 }
 
 /// Replaces a task with a later view of it, and keeps the facts that only the earlier view has.
-fn update(tasks: &mut BTreeMap<TaskId, TaskView>, mut task: TaskView) {
+fn upsert_task(tasks: &mut BTreeMap<TaskId, TaskView>, mut task: TaskView) {
     if let Some(earlier) = tasks.remove(&task.id) {
         task.power_action = task.power_action.or(earlier.power_action);
         task.subject = task.subject.or(earlier.subject);
@@ -262,7 +262,7 @@ fn update(tasks: &mut BTreeMap<TaskId, TaskView>, mut task: TaskView) {
 }
 
 /// With `only`, the other tasks may be missing or incomplete.
-fn merge(state: &State, log: &TaskLog, task_filter: Option<TaskId>) -> BTreeMap<TaskId, TaskView> {
+fn merge_log_and_state(state: &State, log: &TaskLog, task_filter: Option<TaskId>) -> BTreeMap<TaskId, TaskView> {
     let (mut tasks, site_upgrade) = log.replay(task_filter);
     // Only the state proves that a task is still active.
     for task in tasks.values_mut().filter(|task| task.state.is_active()) {
@@ -271,7 +271,7 @@ fn merge(state: &State, log: &TaskLog, task_filter: Option<TaskId>) -> BTreeMap<
     for task in
         from_state::tasks(state, site_upgrade).into_iter().filter(|task| task_filter.is_none_or(|id| id == task.id))
     {
-        update(&mut tasks, task);
+        upsert_task(&mut tasks, task);
     }
     for task in tasks.values_mut().filter(|task| task.subject.is_none()) {
         task.subject = match task.vm {

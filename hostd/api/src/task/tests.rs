@@ -1,7 +1,7 @@
 use statemachine::batch::Head;
 use statemachine::command::Actor;
 use statemachine::ids::MigrationId;
-use statemachine::state::{AbortReason, GuestStatus, HostUpgrade, PowerOrder, ReleaseClass, UpgradeStep};
+use statemachine::state::{AbortReason, GuestStatus, HostUpgrade, PowerOperation, ReleaseClass, UpgradeStep};
 use statemachine::{Batch, BootId, Epoch, Event, Stamp, event};
 
 use super::*;
@@ -98,13 +98,20 @@ fn a_heartbeat_completes_only_a_power_on_that_was_not_superseded() {
 #[test]
 fn an_active_task_keeps_its_id_when_its_start_expires() {
     let (mut state, action) = (State::default(), PowerAction::Off);
-    let order = PowerOrder { at: Seq(2), action, by: SECOND, asked: true, failed_before: 0, outcome: None };
+    let order = PowerOperation {
+        at: Seq(2),
+        action,
+        proxy_host: SECOND,
+        is_requested: true,
+        previous_failures: 0,
+        outcome: None,
+    };
     state.power_orders.insert(FIRST, order);
     let mut log = log_of(vec![power(action), power(action)]);
     assert_eq!(summary(&state, &log), ["power-2 running", "power-1 unknown"]);
     let task = TaskView::all(&state, &log).remove(0);
     assert_eq!((task.actor.as_deref(), task.started), (Some("root@host/2"), Some(crate::time::of_ms(2000))));
-    log.start_after(Seq(2));
+    log.trim_through(Seq(2));
     assert_eq!(summary(&state, &log), ["power-2 running"]);
 }
 
@@ -119,7 +126,7 @@ fn a_rolling_upgrade_completes_only_if_every_host_does() {
 
     let mut state = State::default();
     state.upgrades.insert(FIRST, HostUpgrade { reboot: false, step: UpgradeStep::Done });
-    state.upgrades.insert(SECOND, HostUpgrade { reboot: false, step: UpgradeStep::Waits });
+    state.upgrades.insert(SECOND, HostUpgrade { reboot: false, step: UpgradeStep::Queued });
     let task = TaskView::all(&state, &log_of(vec![upgrade(&[FIRST, SECOND]), upgraded(FIRST, 2, None)])).remove(0);
     assert_eq!((task.kind, task.percent, task.is_cancelable), (TaskKind::SiteUpgrade, Some(50), true));
 }

@@ -23,11 +23,11 @@ pub const PROTECTION_HOLDER: &str = "protected";
 
 /// In place of a backup, the subject of the [`crate::Hold`] of a site whose backup or copy has run for hours. A prune
 /// would take its first packs for unused ones.
-pub const LONG_UPLOAD: &str = "upload";
+pub const UPLOAD_HOLD_SUBJECT: &str = "upload";
 
 /// The start of the name of an empty site file, which the time of the last maintenance outside the sites follows, in
 /// milliseconds since 1970.
-pub const MAINTAINED_PREFIX: &str = "maintained.";
+pub const LAST_MAINTENANCE_PREFIX: &str = "maintained.";
 
 /// The start of the name of an empty site file that has the recovery point of an unplanned failover.
 pub const FAILOVER_POINT_PREFIX: &str = "failover.";
@@ -63,23 +63,26 @@ pub enum BackupKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// The id of the history that has `seq`.
-    pub history: String,
+    #[serde(rename = "history")]
+    pub timeline_id: String,
     /// The number of restores and recoveries that the site had been through.
     pub generation: u32,
     /// The id of the backup task, or the token of its attempt for a template or a disk.
     pub seq: u64,
     /// The number of the site's failover claim on the VM, or 0 without one.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub failover_claim: u64,
     /// The VM was a standby, so its disks may have been stale.
     pub is_standby: bool,
     /// That of the schedule or of the copy job. Absent for a manual backup.
     pub retention: Option<Retention>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupLabel>,
-    /// The [`LedgerEntry::order_ms`] of the backups that the site's earlier histories had made of the VM. A clock may
+    /// The [`LedgerEntry::sort_time_ms`] of the backups that the site's earlier histories had made of the VM. A clock may
     /// have dated those after this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub follows_ms: Option<u64>,
+    #[serde(rename = "follows_ms")]
+    pub min_sort_time_ms: Option<u64>,
 }
 
 /// The backups of one site that have the same group and the same time are one consistent cut.
@@ -130,7 +133,8 @@ pub struct RetentionOrder {
     pub retention: Retention,
     /// The first seq and the id of each history of the site's log, in ascending order. The log knows nothing of a backup
     /// from outside these, so the retention under which that was made keeps it too.
-    pub histories: Vec<(u64, String)>,
+    #[serde(rename = "histories")]
+    pub timelines: Vec<(u64, String)>,
     /// Removes nothing, and does not look for damage.
     pub is_preview: bool,
 }
@@ -138,8 +142,8 @@ pub struct RetentionOrder {
 impl LedgerEntry {
     /// The history and the seq. Only the seqs of one history are comparable, because a site may keep running after a
     /// copy of it was restored.
-    pub fn position(&self) -> Option<(&str, u64)> {
-        self.provenance.as_ref().map(|it| (it.history.as_str(), it.seq))
+    pub fn log_position(&self) -> Option<(&str, u64)> {
+        self.provenance.as_ref().map(|it| (it.timeline_id.as_str(), it.seq))
     }
 
     pub fn group(&self) -> Option<GroupLabel> {
@@ -147,12 +151,12 @@ impl LedgerEntry {
     }
 
     /// The time by which the backups of different histories are compared.
-    pub fn order_ms(&self) -> u64 {
-        self.provenance.as_ref().and_then(|it| it.follows_ms).unwrap_or(0).max(self.info.label.at_ms)
+    pub fn sort_time_ms(&self) -> u64 {
+        self.provenance.as_ref().and_then(|it| it.min_sort_time_ms).unwrap_or(0).max(self.info.label.at_ms)
     }
 
     /// The same for a backup and all its copies.
-    pub fn identity(&self) -> &str {
+    pub fn original_id(&self) -> &str {
         self.original.as_deref().unwrap_or(&self.info.id)
     }
 
@@ -168,19 +172,20 @@ impl LedgerEntry {
 
 /// Sorts oldest first: by time, except that a VM's backups from one history follow their seqs. A copy precedes its
 /// original.
-pub fn in_history_order<T>(items: Vec<T>, entry_of: impl Fn(&T) -> &LedgerEntry) -> Vec<T> {
+pub fn in_timeline_order<T>(items: Vec<T>, entry_of: impl Fn(&T) -> &LedgerEntry) -> Vec<T> {
     let mut groups = BTreeMap::<_, Vec<T>>::new();
     for item in items {
-        let (label, history) = (&entry_of(&item).info.label, entry_of(&item).position().map(|it| it.0.to_owned()));
-        groups.entry((label.vm_id.clone(), label.site.clone(), history)).or_default().push(item);
+        let (label, timeline_id) =
+            (&entry_of(&item).info.label, entry_of(&item).log_position().map(|it| it.0.to_owned()));
+        groups.entry((label.vm_id.clone(), label.site.clone(), timeline_id)).or_default().push(item);
     }
     let mut items_with_time = Vec::new();
     for mut group in groups.into_values() {
-        let mut times: Vec<u64> = group.iter().map(|it| entry_of(it).order_ms()).collect();
+        let mut times: Vec<u64> = group.iter().map(|it| entry_of(it).sort_time_ms()).collect();
         times.sort_unstable();
         group.sort_by_cached_key(|it| {
             let it = entry_of(it);
-            (it.position().map(|it| it.1), it.info.label.at_ms, it.original.is_none(), it.info.id.clone())
+            (it.log_position().map(|it| it.1), it.info.label.at_ms, it.original.is_none(), it.info.id.clone())
         });
         items_with_time.extend(times.into_iter().zip(group));
     }

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 pub use self::ledger::*;
 
 /// The line with which hostd responds to [`Message::ReadComplete`] if the backup may be committed.
-pub const COMMIT: &str = "commit";
+pub const COMMIT_LINE: &str = "commit";
 
 /// The key in [`Manifest::definition`] under which a restored or recovered site records the id of its history.
-pub const HISTORY_KEY: &str = "history";
+pub const TIMELINE_KEY: &str = "history";
 
 /// The key in [`Manifest::definition`] with the id of the VM's project. The worker stores that text as a tag.
 pub const PROJECT_KEY: &str = "project_id";
@@ -153,7 +153,7 @@ pub enum Operation {
     /// Checks the structure of these backups and the sizes of their packs. Unlike [`Operation::Verify`], it reads
     /// only suspect packs, and writes nothing. Skips those that do not exist. Responds with [`Response::Verified`].
     Check { backups: Vec<String> },
-    /// Responds with [`Response::Ledger`], in the order of [`in_history_order`].
+    /// Responds with [`Response::Ledger`], in the order of [`in_timeline_order`].
     Ledger,
     /// Responds with [`Response::Backups`]: those that are [`Presence::Missing`].
     ListMissing,
@@ -191,7 +191,7 @@ pub enum Operation {
 
 /// The start of the name of a site file, which records that a read of the pack with the following id has failed.
 /// The next [`Operation::Verify`] reads that pack, whatever its slice is.
-pub const SUSPECT_PREFIX: &str = "suspect.";
+pub const SUSPECT_PACK_PREFIX: &str = "suspect.";
 
 /// An empty site file whose name records that `site` is reading `backup`, or runs a guest from it. See also
 /// [`PROTECTION_HOLDER`].
@@ -318,12 +318,12 @@ pub struct Label {
 impl Label {
     /// The kind and the name of what was backed up, such as `VM web` or `template debian@2`.
     pub fn subject(&self) -> String {
-        format!("{} {}", noun_of(&self.vm_id), self.vm_name)
+        format!("{} {}", subject_kind_name(&self.vm_id), self.vm_name)
     }
 }
 
 /// What a [`Label::vm_id`] refers to.
-pub fn noun_of(vm_id: &str) -> &'static str {
+pub fn subject_kind_name(vm_id: &str) -> &'static str {
     match vm_id.split_once(':') {
         Some(("disk", _)) => "disk",
         Some(("template", _)) => "template",
@@ -347,7 +347,7 @@ pub enum Message {
         done_bytes: u64,
         total_bytes: u64,
     },
-    /// All source data of a backup has been read. The worker waits for [`COMMIT`], because only hostd can check that
+    /// All source data of a backup has been read. The worker waits for [`COMMIT_LINE`], because only hostd can check that
     /// the volumes did not change meanwhile.
     ReadComplete,
     /// The images of [`Operation::Mount`] can be opened.
@@ -427,7 +427,7 @@ pub enum FailureKind {
     NotFound,
     /// The source of a backup cannot be read, or the target of a restore cannot be written.
     Disk,
-    /// hostd did not send [`COMMIT`].
+    /// hostd did not send [`COMMIT_LINE`].
     Aborted,
     Other,
 }

@@ -9,16 +9,16 @@ use rustic_core::{FileType, Id};
 use super::plan::Plan;
 use crate::catalog::Backup;
 use crate::check::{self, Checker};
-use crate::error::{Error, Result, split_damage};
-use crate::prune::KEEP_DELETE;
+use crate::error::{Error, Result, catch_damage};
+use crate::prune::DELETION_GRACE_PERIOD;
 use crate::repository::Repository;
 use crate::rustic_time::from_rustic;
 use crate::store::file_name;
 use crate::{index, repair, suspects};
 
 /// A prune may be about to remove a pack that was marked longer ago. The margin covers clock skew between hosts,
-/// and [`crate::prune::Periods::planning_margin`].
-const MAX_MARK_AGE: SignedDuration = SignedDuration::from_hours(KEEP_DELETE.as_hours() - 1);
+/// and [`crate::prune::GracePeriods::planning_margin`].
+const MAX_DELETION_MARK_AGE: SignedDuration = SignedDuration::from_hours(DELETION_GRACE_PERIOD.as_hours() - 1);
 
 pub(super) fn run(repository: &Repository, plan: &Plan, backup: &Backup, snapshot: Bytes) -> Result<()> {
     let index_files = repository.list(FileType::Index)?;
@@ -40,33 +40,33 @@ fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
     let lost_blobs = suspects::find_lost_blobs(repository)?;
     let open_checker = || {
         let mut checker = Checker::open(repository)?;
-        checker.lost.clone_from(&lost_blobs);
+        checker.lost_blobs.clone_from(&lost_blobs);
         Ok::<_, Error>(checker)
     };
     let mut checker = open_checker()?;
-    let mut result = split_damage(checker.check(root))?;
-    if !checker.missing.is_empty() {
-        let mut spare_packs = repair::find_spare_packs(repository, drop)?;
-        spare_packs.retain_containing(&checker.missing);
+    let mut result = catch_damage(checker.check(root))?;
+    if !checker.missing_blobs.is_empty() {
+        let mut spare_packs = repair::find_recoverable_packs(repository, drop)?;
+        spare_packs.retain_containing(&checker.missing_blobs);
         let now = Timestamp::now();
-        spare_packs.marked.retain(|pack| {
-            pack.time.is_some_and(|marked_at| now.duration_since(from_rustic(marked_at)) < MAX_MARK_AGE)
+        spare_packs.marked_for_deletion.retain(|pack| {
+            pack.time.is_some_and(|marked_at| now.duration_since(from_rustic(marked_at)) < MAX_DELETION_MARK_AGE)
         });
         // An unindexed pack is damaged, or a prune may have marked it at an unknown time.
         spare_packs.unindexed.clear();
-        spare_packs.recover(repository, &checker.missing)?;
+        spare_packs.recover(repository, &checker.missing_blobs)?;
         drop(checker);
         checker = open_checker()?;
-        result = split_damage(checker.check(root))?;
+        result = catch_damage(checker.check(root))?;
     }
     if result.is_err() {
         // The check may have stopped at a lost or truncated tree pack, so the needed packs are not all known.
         index::scan(repository, |_, file| {
-            checker.packs.extend(file.packs.iter().map(|pack| *pack.id));
+            checker.referenced_packs.extend(file.packs.iter().map(|pack| *pack.id));
             Ok(())
         })?;
     }
-    check_packs_complete(repository, &checker.packs)?;
+    check_packs_complete(repository, &checker.referenced_packs)?;
     let tree = result.map_err(|error| retryable_error(format!("the stored backup is incomplete: {error}")))?;
 
     for planned in &plan.disks {

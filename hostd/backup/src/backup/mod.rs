@@ -29,7 +29,7 @@ use crate::{DiskSource, Environment, index, ledger, reserve, tags};
 type OpenSource<'a> = &'a dyn Fn(&ManifestDisk, &DiskInput) -> io::Result<Box<dyn DiskSource>>;
 
 pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc<dyn Environment>) -> Result<Stored> {
-    let order = &succession::order_after_earlier_histories(repository, order)?;
+    let order = &succession::with_min_sort_time(repository, order)?;
     store(repository, order, &|disk, input| environment.open_source(input, disk.size_bytes), environment.clone())
 }
 

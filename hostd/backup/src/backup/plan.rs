@@ -81,7 +81,7 @@ impl Plan {
                 HashMap::new()
             });
             uses_parent |= !unchanged.is_empty();
-            let parts = overlapping_parts(source.data(), disk.size_bytes).into_iter();
+            let parts = overlapping_parts(source.data_ranges(), disk.size_bytes).into_iter();
             let parts =
                 parts.map(|number| PartPlan { number, parent_mtime: unchanged.get(&number).copied() }).collect();
             disks.push(DiskPlan { disk: disk.clone(), source, parts });
@@ -111,10 +111,10 @@ fn open_parent(repository: &Repository, reader: &BlobReader, name: &str) -> Pare
         let tree = BackupTree::read(reader, backup.tree)?;
         Ok((backup, tree))
     };
-    tolerate_bad_parent(open())
+    into_full_read_reason(open())
 }
 
-fn tolerate_bad_parent<T>(result: Result<T>) -> ParentResult<T> {
+fn into_full_read_reason<T>(result: Result<T>) -> ParentResult<T> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(error) if error.kind == FailureKind::NotFound => Ok(Err("the parent backup no longer exists".into())),
@@ -155,7 +155,7 @@ fn unchanged_parts(
         }
         Ok(unchanged)
     };
-    let unchanged = tolerate_bad_parent(collect_unchanged())?;
+    let unchanged = into_full_read_reason(collect_unchanged())?;
     Ok(find_difference(disk, source, &parts_to_recheck, environment)?.map_or(unchanged, |offset| {
         Err(format!("its data at offset {offset} changed without a write of the guest; check its storage domain"))
     }))

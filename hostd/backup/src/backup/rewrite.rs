@@ -38,7 +38,7 @@ pub(crate) fn run(
         let chunks = chunks.get(&disk.id).ok_or(io::ErrorKind::NotFound)?.clone();
         let base = parent_chunks.as_ref().and_then(|parent| parent.get(&disk.id));
         Ok(Box::new(ChunkSource {
-            data: chunks.iter().map(range).collect(),
+            data: chunks.iter().map(chunk_range).collect(),
             changed: base.map(|base| changed_ranges(base, &chunks)),
             chunks,
             reader: reader.clone(),
@@ -56,7 +56,7 @@ fn read_parent(repository: &Repository, name: &str) -> Result<DiskChunks> {
     data_chunks(&reader, &BackupTree::read(&reader, backup.tree)?)
 }
 
-fn range(chunk: &Chunk) -> Range<u64> {
+fn chunk_range(chunk: &Chunk) -> Range<u64> {
     chunk.offset..chunk.end()
 }
 
@@ -67,7 +67,7 @@ fn changed_ranges(old: &[Chunk], new: &[Chunk]) -> Vec<Range<u64>> {
     };
     let changed =
         old.iter().filter(|it| is_missing_from(new, it)).chain(new.iter().filter(|it| is_missing_from(old, it)));
-    let mut ranges: Vec<_> = changed.map(range).collect();
+    let mut ranges: Vec<_> = changed.map(chunk_range).collect();
     ranges.sort_unstable_by_key(|range| range.start);
     ranges.dedup_by_key(|range| range.start);
     ranges
@@ -82,7 +82,7 @@ struct ChunkSource {
 }
 
 impl DiskSource for ChunkSource {
-    fn data(&self) -> &[Range<u64>] {
+    fn data_ranges(&self) -> &[Range<u64>] {
         &self.data
     }
 

@@ -8,7 +8,7 @@ use quick_cache::{OptionsBuilder, UnitWeighter};
 use rustic_core::{FileType, Id};
 
 use crate::blobs::BlobReader;
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::parallel::lock;
 use crate::repository::Repository;
 use crate::suspects;
@@ -54,7 +54,7 @@ impl ChunkReader {
     pub(crate) fn read(&self, chunk: &Chunk) -> Result<Bytes> {
         self.cache.get_or_insert_with(&(chunk.id, chunk.size_bytes), || {
             let mut data = vec![0; chunk.size_bytes as usize];
-            if split_damage(self.blob_reader().read_live_chunk(chunk, &mut data))?.is_err() {
+            if catch_damage(self.blob_reader().read_live_chunk(chunk, &mut data))?.is_err() {
                 self.reload_if_stale()?;
                 let result = self.blob_reader().read_chunk(chunk, &mut data);
                 result.inspect_err(|error| suspects::record(&self.repository, error))?;

@@ -15,7 +15,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 type Read = Box<dyn FnOnce() -> Result<Vec<u8>> + Send>;
 type Completion = Box<dyn FnOnce(Result<Vec<u8>>) + Send>;
 
-pub(super) struct ReadPool(Arc<Shared>);
+pub(super) struct ReadPool {
+    shared: Arc<Shared>,
+}
 
 #[derive(Default)]
 struct Shared {
@@ -26,7 +28,7 @@ struct Shared {
 /// The maps are keyed by the sequence number of a read.
 #[derive(Default)]
 struct ReadPoolState {
-    next_number: u64,
+    next_read_id: u64,
     queued: BTreeMap<u64, Read>,
     /// The queued and the running reads, with the time of their submission.
     incomplete: BTreeMap<u64, (Instant, Completion)>,
@@ -39,25 +41,25 @@ impl ReadPool {
         for shared in std::iter::repeat_n(shared.clone(), READ_THREADS) {
             thread::spawn(move || shared.run_reads());
         }
-        let pool = Self(shared.clone());
+        let pool = Self { shared: shared.clone() };
         thread::spawn(move || shared.expire_reads(timeout));
         pool
     }
 
     pub(crate) fn submit(&self, read: Read, on_complete: Completion) {
-        let mut state = lock(&self.0.state);
-        let read_id = state.next_number;
-        state.next_number += 1;
+        let mut state = lock(&self.shared.state);
+        let read_id = state.next_read_id;
+        state.next_read_id += 1;
         state.queued.insert(read_id, read);
         state.incomplete.insert(read_id, (Instant::now(), on_complete));
-        self.0.has_work.notify_one();
+        self.shared.has_work.notify_one();
     }
 }
 
 impl Drop for ReadPool {
     fn drop(&mut self) {
-        lock(&self.0.state).is_closed = true;
-        self.0.has_work.notify_all();
+        lock(&self.shared.state).is_closed = true;
+        self.shared.has_work.notify_all();
     }
 }
 

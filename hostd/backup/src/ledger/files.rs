@@ -77,7 +77,7 @@ impl Records {
             let names = repository.store.named_files().list_names(Directory::Ledger)?;
             let mut ids: Vec<Id> = names.iter().filter_map(|name| name.parse().ok()).collect();
             if let Some(cache) = &repository.cache {
-                cache.retain(Directory::Ledger.name(), ids.iter().copied());
+                cache.evict_unlisted(Directory::Ledger.name(), ids.iter().copied());
             }
             ids.retain(|id| !self.files.contains(id) && !self.unreadable.contains(id));
             let results = parallel::map(REQUEST_THREADS, &ids, |id| match read(repository, id) {

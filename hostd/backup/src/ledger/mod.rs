@@ -8,7 +8,7 @@ mod files;
 
 use std::collections::{HashMap, HashSet};
 
-use backup_protocol::{FailureKind, Hold, LedgerEntry, PROTECTION_HOLDER, Presence, in_history_order};
+use backup_protocol::{FailureKind, Hold, LedgerEntry, PROTECTION_HOLDER, Presence, in_timeline_order};
 use jiff::Timestamp;
 use rustic_core::{FileType, Id};
 
@@ -22,7 +22,7 @@ use crate::site;
 /// The ledger is merged once a reader without a cache has to read this many files.
 const MERGE_THRESHOLD: usize = 64;
 /// The removals that a merge keeps.
-const MAX_REMOVALS: usize = 10_000;
+const MAX_REMOVAL_RECORDS: usize = 10_000;
 /// A recorded removal that has not happened after this time has failed.
 const REMOVAL_TIMEOUT_MS: u64 = 24 * 3_600_000;
 const REMOVED_BY_RENAME: &str = "a program that gave it a new id";
@@ -30,11 +30,11 @@ const REMOVED_BY_RENAME: &str = "a program that gave it a new id";
 pub(crate) struct Ledger {
     /// Includes the backups that no ledger file has.
     records: Records,
-    unrecorded: usize,
-    present: HashSet<Id>,
-    missing: HashSet<Id>,
+    unrecorded_count: usize,
+    present_ids: HashSet<Id>,
+    missing_ids: HashSet<Id>,
     /// The removals that only the existence of another backup shows, and the notes that this one inherits.
-    rewritten: Vec<Record>,
+    rewritten_records: Vec<Record>,
 }
 
 /// Ignores a failed write, because the backup is complete. The next merge records it.
@@ -46,7 +46,7 @@ pub(crate) fn record_backup(repository: &Repository, entry: &LedgerEntry) {
 pub(crate) fn delete(repository: &Repository, names: &[String], removed_by: &str) -> Result<()> {
     let ledger = Ledger::load(repository)?;
     let resolve = |name: &String| match name.parse() {
-        Ok(id) if ledger.missing.contains(&id) => Ok(id),
+        Ok(id) if ledger.missing_ids.contains(&id) => Ok(id),
         _ => catalog::find_removable(repository, name),
     };
     ledger.remove(repository, &names.iter().map(resolve).collect::<Result<Vec<_>>>()?, removed_by)
@@ -93,7 +93,7 @@ pub(crate) fn problems(repository: &Repository) -> Result<Vec<String>> {
 /// `restic tag` replaces a snapshot file with one that has another id, and the same identity.
 fn identity(record: &Record) -> Option<(&str, (&str, u64), Option<&str>)> {
     let entry = &record.entry;
-    Some((&entry.info.label.vm_id, entry.position()?, entry.salvaged_from.as_deref()))
+    Some((&entry.info.label.vm_id, entry.log_position()?, entry.salvaged_from.as_deref()))
 }
 
 fn now_ms() -> u64 {
@@ -117,14 +117,14 @@ impl Ledger {
         let unrecorded_ids: Vec<Id> =
             snapshot_ids.iter().copied().filter(|id| !records.by_backup.contains_key(id)).collect();
         let unrecorded_backups = catalog::load_by_ids(repository, &unrecorded_ids)?.backups;
-        let unrecorded = unrecorded_backups.len();
+        let unrecorded_count = unrecorded_backups.len();
         unrecorded_backups.into_iter().for_each(|backup| records.add(backup.entry.into()));
         let mut ledger = Self {
             records,
-            unrecorded,
-            present: snapshot_ids.into_iter().collect(),
-            missing: HashSet::new(),
-            rewritten: Vec::new(),
+            unrecorded_count,
+            present_ids: snapshot_ids.into_iter().collect(),
+            missing_ids: HashSet::new(),
+            rewritten_records: Vec::new(),
         };
         ledger.find_missing(repository)?;
         Ok(ledger)
@@ -134,33 +134,34 @@ impl Ledger {
     fn find_missing(&mut self, repository: &Repository) -> Result<()> {
         let is_expected = |record: &Record| record.entry.provenance.is_some() && record.entry.is_present();
         let absent_ids =
-            self.records.by_backup.iter().filter(|(id, it)| is_expected(it) && !self.present.contains(*id));
+            self.records.by_backup.iter().filter(|(id, it)| is_expected(it) && !self.present_ids.contains(*id));
         let mut absent_ids: Vec<Id> = absent_ids.map(|(id, _)| *id).collect();
         if absent_ids.is_empty() {
             return Ok(());
         }
         // A listing may lag behind, for example in an NFS client's cache.
         let Catalog { backups, unreadable } = catalog::load_by_ids(&repository.without_cache(), &absent_ids)?;
-        self.present.extend(backups.iter().map(|it| it.id).chain(unreadable.iter().map(|(id, _)| *id)));
+        self.present_ids.extend(backups.iter().map(|it| it.id).chain(unreadable.iter().map(|(id, _)| *id)));
         // The removal may have begun after the ledger was read.
         self.records.refresh(repository)?;
-        absent_ids.retain(|id| !self.present.contains(id) && self.records.by_backup.get(id).is_some_and(is_expected));
+        absent_ids
+            .retain(|id| !self.present_ids.contains(id) && self.records.by_backup.get(id).is_some_and(is_expected));
 
-        let present_records = self.present.iter().filter_map(|id| self.records.by_backup.get(id));
+        let present_records = self.present_ids.iter().filter_map(|id| self.records.by_backup.get(id));
         let records_by_identity: HashMap<_, _> =
             present_records.filter_map(|record| Some((identity(record)?, record))).collect();
         for (id, record) in absent_ids.into_iter().filter_map(|id| Some((id, self.records.by_backup.get(&id)?))) {
             let Some(successor) = identity(record).and_then(|it| records_by_identity.get(&it)) else {
-                self.missing.insert(id);
+                self.missing_ids.insert(id);
                 continue;
             };
-            self.rewritten.push(mark_removed(record.clone(), REMOVED_BY_RENAME));
+            self.rewritten_records.push(mark_removed(record.clone(), REMOVED_BY_RENAME));
             if record.note_revision > successor.note_revision {
                 let entry = LedgerEntry { note: record.entry.note.clone(), ..successor.entry.clone() };
-                self.rewritten.push(Record { entry, note_revision: record.note_revision });
+                self.rewritten_records.push(Record { entry, note_revision: record.note_revision });
             }
         }
-        self.rewritten.iter().for_each(|record| self.records.add(record.clone()));
+        self.rewritten_records.iter().for_each(|record| self.records.add(record.clone()));
         Ok(())
     }
 
@@ -170,7 +171,7 @@ impl Ledger {
         for record in self.records.by_backup.values().filter(|it| is_renamed(it)) {
             by_identity.entry(identity(record)).or_default().push(record.entry.info.id.clone());
         }
-        let present_records = self.present.iter().filter_map(|id| self.records.by_backup.get(id));
+        let present_records = self.present_ids.iter().filter_map(|id| self.records.by_backup.get(id));
         present_records
             .filter_map(|it| Some((it.entry.info.id.clone(), by_identity.get(&identity(it))?.clone())))
             .collect()
@@ -196,28 +197,28 @@ impl Ledger {
     pub(crate) fn entries(&self) -> Vec<LedgerEntry> {
         let entries = self.records.by_backup.iter().filter_map(|(id, Record { entry, .. })| {
             let presence = match &entry.presence {
-                _ if self.present.contains(id) => Presence::Present,
-                _ if self.missing.contains(id) => Presence::Missing,
+                _ if self.present_ids.contains(id) => Presence::Present,
+                _ if self.missing_ids.contains(id) => Presence::Missing,
                 Presence::Present if entry.provenance.is_none() => return None,
                 // This includes a backup that was made after the listing.
                 recorded => recorded.clone(),
             };
             Some(LedgerEntry { presence, ..entry.clone() })
         });
-        in_history_order(entries.collect(), |entry| entry)
+        in_timeline_order(entries.collect(), |entry| entry)
     }
 
     pub(crate) fn remove(&self, repository: &Repository, ids: &[Id], removed_by: &str) -> Result<()> {
         let records = ids.iter().filter_map(|id| self.records.by_backup.get(id));
         let records: Vec<_> =
-            records.map(|it| mark_removed(it.clone(), removed_by)).chain(self.rewritten.clone()).collect();
+            records.map(|it| mark_removed(it.clone(), removed_by)).chain(self.rewritten_records.clone()).collect();
         files::write_with_reserve(repository, &records)?;
         parallel::for_each(REQUEST_THREADS, ids.iter(), |id| repository.store.remove(FileType::Snapshot, id))
     }
 
     /// A full repository is left as it is, so that the removal of backups can proceed.
     pub(crate) fn merge_if_fragmented(&self, repository: &Repository) -> Result<()> {
-        if self.records.files.len() + self.unrecorded < MERGE_THRESHOLD {
+        if self.records.files.len() + self.unrecorded_count < MERGE_THRESHOLD {
             return Ok(());
         }
         match self.merge(repository) {
@@ -227,7 +228,7 @@ impl Ledger {
     }
 
     pub(crate) fn rebuild(mut self, repository: &Repository, removed_by: &str) -> Result<()> {
-        for id in std::mem::take(&mut self.missing) {
+        for id in std::mem::take(&mut self.missing_ids) {
             if let Some(record) = self.records.by_backup.remove(&id) {
                 self.records.add(mark_removed(record, removed_by));
             }
@@ -240,7 +241,7 @@ impl Ledger {
         let (now_ms, mut retained_records, mut removals) = (now_ms(), Vec::new(), Vec::new());
         for (id, record) in &self.records.by_backup {
             let mut record = record.clone();
-            match (record.removed_ms(), self.present.contains(id)) {
+            match (record.removed_ms(), self.present_ids.contains(id)) {
                 // The record of a failed removal would hide a later loss.
                 (Some(at_ms), true) if now_ms.abs_diff(at_ms) > REMOVAL_TIMEOUT_MS => {
                     record.entry.presence = Presence::Present;
@@ -257,7 +258,8 @@ impl Ledger {
         // The files that are merged may still record a recently removed backup as present.
         let is_recent =
             |record: &Record| record.removed_ms().is_some_and(|at| now_ms.abs_diff(at) <= REMOVAL_TIMEOUT_MS);
-        let removals = removals.into_iter().enumerate().filter(|(rank, it)| *rank < MAX_REMOVALS || is_recent(it));
+        let removals =
+            removals.into_iter().enumerate().filter(|(rank, it)| *rank < MAX_REMOVAL_RECORDS || is_recent(it));
         files::write(repository, &removals.map(|(_, record)| record).chain(retained_records).collect::<Vec<_>>())?;
         files::remove(repository, &self.records.files)
     }

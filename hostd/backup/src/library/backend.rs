@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bytes::Bytes;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
-use crate::error::{Error, Result, split_damage};
+use crate::error::{Error, Result, catch_damage};
 use crate::parallel::lock;
 use crate::store::cache::Cache;
 use crate::store::{self, Store, checksum, file_name};
@@ -19,10 +19,10 @@ pub(crate) struct Backend {
     cache: Option<Cache>,
     /// The types of file that are listed from memory and written to memory.
     memory_kinds: Vec<FileType>,
-    memory: Mutex<Vec<(FileType, Id, Bytes)>>,
-    listings: Vec<(FileType, Vec<(Id, u32)>)>,
+    memory_files: Mutex<Vec<(FileType, Id, Bytes)>>,
+    fixed_listings: Vec<(FileType, Vec<(Id, u32)>)>,
     /// Most recently used first. `None` stands for a damaged pack.
-    tree_packs: Mutex<VecDeque<(Id, Option<Bytes>)>>,
+    recent_tree_packs: Mutex<VecDeque<(Id, Option<Bytes>)>>,
     /// The packs whose copy in the cache has matched its id.
     verified_packs: Mutex<HashSet<Id>>,
     read_error: OnceLock<Error>,
@@ -32,14 +32,15 @@ pub(crate) struct Backend {
 
 impl Backend {
     pub(crate) fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
-        let (memory, tree_packs, verified_packs, read_error, write_error, written_packs) = Default::default();
+        let (memory_files, recent_tree_packs, verified_packs, read_error, write_error, written_packs) =
+            Default::default();
         Self {
             store,
             cache,
             memory_kinds: Vec::new(),
-            memory,
-            listings: Vec::new(),
-            tree_packs,
+            memory_files,
+            fixed_listings: Vec::new(),
+            recent_tree_packs,
             verified_packs,
             read_error,
             write_error,
@@ -60,18 +61,18 @@ impl Backend {
 
     /// Returns `data` for reads of one file. Listings, writes and removals still go to the store.
     pub(crate) fn with_content(self, kind: FileType, id: Id, data: Bytes) -> Self {
-        lock(&self.memory).push((kind, id, data));
+        lock(&self.memory_files).push((kind, id, data));
         self
     }
 
     /// Lists only the given files of one type.
     pub(crate) fn with_listing(mut self, kind: FileType, listing: Vec<(Id, u32)>) -> Self {
-        self.listings.push((kind, listing));
+        self.fixed_listings.push((kind, listing));
         self
     }
 
     pub(crate) fn memory_file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
-        lock(&self.memory)
+        lock(&self.memory_files)
             .iter()
             .find(|(file_kind, file_id, _)| *file_kind == kind && file_id == id)
             .map(|(.., data)| data.clone())
@@ -93,11 +94,11 @@ impl Backend {
     }
 
     pub(crate) fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        if let Some((_, listing)) = self.listings.iter().find(|(listed_kind, _)| *listed_kind == kind) {
+        if let Some((_, listing)) = self.fixed_listings.iter().find(|(listed_kind, _)| *listed_kind == kind) {
             return Ok(listing.clone());
         }
         if self.memory_kinds.contains(&kind) {
-            let memory = lock(&self.memory);
+            let memory = lock(&self.memory_files);
             return Ok(memory
                 .iter()
                 .filter(|(file_kind, ..)| *file_kind == kind)
@@ -110,7 +111,7 @@ impl Backend {
         }
         let listing = self.store.list(kind)?;
         if let Some(cache) = &self.cache {
-            cache.retain(kind.dirname(), listing.iter().map(|(id, _)| *id));
+            cache.evict_unlisted(kind.dirname(), listing.iter().map(|(id, _)| *id));
         }
         Ok(listing)
     }
@@ -137,15 +138,15 @@ impl Backend {
     /// Keeps recent packs in memory, because loading and hashing a whole pack for each tree is slow.
     fn read_tree_pack(&self, id: &Id) -> Result<Option<Bytes>> {
         let recent_pack =
-            lock(&self.tree_packs).iter().find(|(pack_id, _)| pack_id == id).map(|(_, data)| data.clone());
+            lock(&self.recent_tree_packs).iter().find(|(pack_id, _)| pack_id == id).map(|(_, data)| data.clone());
         let data = match recent_pack {
             Some(data) => {
                 self.store.record_cache_read();
                 data
             }
-            None => split_damage(self.read_file(FileType::Pack, id))?.ok(),
+            None => catch_damage(self.read_file(FileType::Pack, id))?.ok(),
         };
-        let mut packs = lock(&self.tree_packs);
+        let mut packs = lock(&self.recent_tree_packs);
         packs.retain(|(pack_id, _)| pack_id != id);
         packs.push_front((*id, data.clone()));
         packs.truncate(RECENT_TREE_PACKS);
@@ -213,7 +214,7 @@ impl ReadBackend for Backend {
 impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
         if self.memory_kinds.contains(&kind) {
-            lock(&self.memory).push((kind, *id, content.slice().concat().into()));
+            lock(&self.memory_files).push((kind, *id, content.slice().concat().into()));
             return Ok(());
         }
         // Queued packs would each wait for the store's timeout again.
@@ -228,7 +229,7 @@ impl WriteBackend for Backend {
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
         if self.memory_kinds.contains(&kind) {
-            lock(&self.memory).retain(|(file_kind, file_id, _)| (*file_kind, *file_id) != (kind, *id));
+            lock(&self.memory_files).retain(|(file_kind, file_id, _)| (*file_kind, *file_id) != (kind, *id));
             return Ok(());
         }
         self.store.remove(kind, id).map_err(to_rustic_error)

@@ -62,7 +62,7 @@ impl Cache {
     }
 
     /// Evicts the files that are not in the repository's listing.
-    pub(crate) fn retain(&self, kind: &str, listing: impl Iterator<Item = Id>) {
+    pub(crate) fn evict_unlisted(&self, kind: &str, listing: impl Iterator<Item = Id>) {
         let Ok(entries) = fs::read_dir(self.root.join(kind)) else { return };
         let existing_ids: HashSet<Id> = listing.collect();
         for entry in entries.flatten() {

@@ -84,7 +84,7 @@ impl DirectoryStore {
     }
 
     /// `is_lazy_directory` means that the file's directory is created on first use.
-    fn write_file(&self, name: &str, content: &[Bytes], is_lazy_directory: bool) -> Result<()> {
+    fn write_file(&self, name: &str, content: &[Bytes], syncs_parent_directory: bool) -> Result<()> {
         let path = self.root.join(name);
         let directory = parent(&path);
         if !directory.exists() {
@@ -97,7 +97,7 @@ impl DirectoryStore {
                 .write_with(|file| content.iter().try_for_each(|bytes| file.write_all(bytes)))?;
             sync_directory(directory)?;
             // Another process may have created the directory without having synced its parent yet.
-            if is_lazy_directory { sync_directory(parent(directory)) } else { Ok(()) }
+            if syncs_parent_directory { sync_directory(parent(directory)) } else { Ok(()) }
         };
         write().map_err(|error| io_error("write", name, &error))
     }
@@ -112,7 +112,7 @@ impl DirectoryStore {
     }
 
     /// An NFS client caches that a name does not exist, until opening its directory revalidates the cache.
-    fn revalidate(&self, directory: Directory) -> Result<()> {
+    fn refresh_nfs_cache(&self, directory: Directory) -> Result<()> {
         let open = |path: &Path| ignore_missing(File::open(path).map(drop));
         let result = open(&self.root).and_then(|()| open(&self.root.join(directory.name())));
         result.map_err(|error| io_error("open", directory.name(), &error))
@@ -128,7 +128,7 @@ impl Store for DirectoryStore {
         self
     }
 
-    fn probe(&self) -> Result<bool> {
+    fn probe_repository_exists(&self) -> Result<bool> {
         if self.has_config()? {
             return Ok(true);
         }
@@ -204,7 +204,7 @@ impl Store for DirectoryStore {
 
 impl NamedStore for DirectoryStore {
     fn list_names(&self, directory: Directory) -> Result<Vec<String>> {
-        self.revalidate(directory)?;
+        self.refresh_nfs_cache(directory)?;
         let mut names = Vec::new();
         self.visit_entries(directory.name(), |entry| {
             if !entry.file_type()?.is_dir() {
@@ -216,7 +216,7 @@ impl NamedStore for DirectoryStore {
     }
 
     fn read_named(&self, directory: Directory, name: &str) -> Result<Bytes> {
-        self.revalidate(directory)?;
+        self.refresh_nfs_cache(directory)?;
         let name = directory.file_name(name);
         let (file, size) = self.open(&name)?;
         read_exact(file, &name, 0, size)

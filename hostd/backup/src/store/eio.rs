@@ -72,8 +72,8 @@ impl Store for EioClassifier {
         self.store.named_files()
     }
 
-    fn probe(&self) -> Result<bool> {
-        self.store.probe()
+    fn probe_repository_exists(&self) -> Result<bool> {
+        self.store.probe_repository_exists()
     }
 
     fn create(&self) -> Result<()> {

@@ -52,7 +52,7 @@ pub(crate) trait Store: Send + Sync {
     fn location(&self) -> String;
 
     /// Returns whether there is a repository. Fails if there is none and the location is not empty and writable.
-    fn probe(&self) -> Result<bool>;
+    fn probe_repository_exists(&self) -> Result<bool>;
 
     /// Creates the directories of a repository.
     fn create(&self) -> Result<()>;
@@ -115,7 +115,7 @@ pub(crate) fn split_settings(location: &Location) -> (&Location, TransferSetting
 
 pub(crate) fn connect(
     location: &Location,
-    limits: s3::Limits,
+    limits: s3::RequestLimits,
     environment: &dyn Environment,
 ) -> Result<Arc<dyn Store>> {
     let (location, TransferSettings { proxy, bytes_per_second }) = split_settings(location);

@@ -28,7 +28,7 @@ const PROBE_OBJECT: &str = ".quorate-probe";
 const OBJECTS_PER_PAGE: u64 = 1000;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct RequestLimits {
     /// How long a request may transfer no data.
     pub inactivity_timeout: Duration,
     pub retries: usize,
@@ -39,7 +39,7 @@ pub(crate) struct Limits {
     pub is_rate_limited: bool,
 }
 
-impl Limits {
+impl RequestLimits {
     /// Allows the retry of a slow upload, and reports a stalled server before hostd's timeout of 15 minutes.
     pub(crate) const DEFAULT: Self = Self {
         inactivity_timeout: Duration::from_secs(60),
@@ -74,7 +74,12 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) fn new(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
+    pub(crate) fn new(
+        location: &S3Location,
+        limits: RequestLimits,
+        proxy: Option<&str>,
+        rate: RateLimit,
+    ) -> Result<Self> {
         // The URL is not quoted, because a malformed one may contain a password.
         let malformed_url_error =
             || Error::invalid("the S3 URL must have the form http[s]://HOST[:PORT]/BUCKET[/PREFIX]");
@@ -115,7 +120,12 @@ pub(crate) struct S3Store {
 }
 
 impl S3Store {
-    pub(crate) fn connect(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
+    pub(crate) fn connect(
+        location: &S3Location,
+        limits: RequestLimits,
+        proxy: Option<&str>,
+        rate: RateLimit,
+    ) -> Result<Self> {
         let Endpoint { url, bucket, prefix, region, transport, runtime } =
             Endpoint::new(location, limits, proxy, rate)?;
         let backoff =
@@ -200,7 +210,7 @@ impl Store for S3Store {
         self
     }
 
-    fn probe(&self) -> Result<bool> {
+    fn probe_repository_exists(&self) -> Result<bool> {
         if self.get("config")?.is_some() {
             return Ok(true);
         }

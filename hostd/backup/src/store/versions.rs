@@ -16,13 +16,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use roxmltree::{Document, Node};
 
 use super::rate::RateLimit;
-use super::s3::{Endpoint, Limits};
+use super::s3::{Endpoint, RequestLimits};
 use crate::error::{Error, Result};
 
 /// What Signature Version 4 encodes.
 const QUERY_RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const PATH_RESERVED: &AsciiSet = &QUERY_RESERVED.remove(b'/');
-const LIMITS: Limits = Limits::DEFAULT;
+const LIMITS: RequestLimits = RequestLimits::DEFAULT;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) struct VersionedBucket {
@@ -33,7 +33,7 @@ pub(crate) struct VersionedBucket {
 #[derive(Debug, Clone)]
 pub(crate) struct Version {
     pub id: String,
-    pub at: Timestamp,
+    pub modified_at: Timestamp,
     pub is_delete_marker: bool,
     pub size_bytes: u64,
     pub etag: String,
@@ -63,7 +63,7 @@ impl VersionedBucket {
             let markers = [("key-marker", key_marker.as_str()), ("version-id-marker", &version_marker)];
             query.extend(markers.into_iter().filter(|(_, marker)| !marker.is_empty()));
             let body = self.get_text("list the versions of", None, &query)?.ok_or_else(Error::no_repository)?;
-            let document = parse(&body)?;
+            let document = parse_xml(&body)?;
             let root = document.root_element();
             let decode = |key: &str| match child_text(root, "EncodingType") {
                 "url" => percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned(),
@@ -74,8 +74,10 @@ impl VersionedBucket {
                 let Some(name) = key.strip_prefix(&prefix).filter(|name| is_file_name(name)) else { continue };
                 let versions = files.entry(name.to_owned()).or_default();
                 // Some servers list the delete markers of a page after its versions.
-                versions
-                    .insert(if child_text(node, "IsLatest") == "true" { 0 } else { versions.len() }, version(node)?);
+                versions.insert(
+                    if child_text(node, "IsLatest") == "true" { 0 } else { versions.len() },
+                    parse_version(node)?,
+                );
             }
             on_page();
             if child_text(root, "IsTruncated") != "true" {
@@ -97,7 +99,7 @@ impl VersionedBucket {
             Err(error) if !error.is_unsupported => return Err(error),
             Ok(None) | Err(_) => return Ok(None),
         };
-        let document = parse(&body)?;
+        let document = parse_xml(&body)?;
         let root = document.root_element();
         if child_text(root, "ObjectLockEnabled") != "Enabled" {
             return Ok(None);
@@ -133,7 +135,7 @@ impl VersionedBucket {
         };
         let Err(error) = put(policy.mode) else { return Ok(()) };
         let Ok(Some(body)) = self.get_text("read the lock of", Some(name), &query) else { return Err(error) };
-        let document = parse(&body)?;
+        let document = parse_xml(&body)?;
         let current_retention = document.root_element();
         let current_end = child_text(current_retention, "RetainUntilDate").parse::<Timestamp>();
         match lock_mode(current_retention) {
@@ -225,7 +227,7 @@ fn invalid_response(cause: impl std::fmt::Display) -> Error {
         .next_step("check that the server supports versioning and Object Lock")
 }
 
-fn parse(body: &str) -> Result<Document<'_>> {
+fn parse_xml(body: &str) -> Result<Document<'_>> {
     Document::parse(body).map_err(invalid_response)
 }
 
@@ -238,11 +240,11 @@ fn lock_mode(node: Node<'_, '_>) -> Option<&'static str> {
     ["COMPLIANCE", "GOVERNANCE"].into_iter().find(|mode| *mode == child_text(node, "Mode"))
 }
 
-fn version(node: Node<'_, '_>) -> Result<Version> {
+fn parse_version(node: Node<'_, '_>) -> Result<Version> {
     let is_delete_marker = node.tag_name().name() == "DeleteMarker";
     Ok(Version {
         id: child_text(node, "VersionId").to_owned(),
-        at: child_text(node, "LastModified").parse().map_err(invalid_response)?,
+        modified_at: child_text(node, "LastModified").parse().map_err(invalid_response)?,
         is_delete_marker,
         size_bytes: if is_delete_marker { 0 } else { child_text(node, "Size").parse().map_err(invalid_response)? },
         etag: child_text(node, "ETag").to_owned(),

@@ -16,7 +16,7 @@ use rustic_core::{FileType, Id};
 use tempfile::TempDir;
 
 use crate::error::{Result, catch_panic};
-use crate::prune::Periods;
+use crate::prune::GracePeriods;
 use crate::repository::Repository;
 use crate::store::{self, NamedStore, Store, checksum, file_name};
 use crate::{DiskSource, DiskTarget, Environment, OverlayTarget, execute, index};
@@ -108,7 +108,7 @@ struct ModelSource {
 }
 
 impl DiskSource for ModelSource {
-    fn data(&self) -> &[Range<u64>] {
+    fn data_ranges(&self) -> &[Range<u64>] {
         &self.data
     }
 
@@ -252,7 +252,7 @@ impl Fixture {
     pub(crate) fn create(location: Location, directory: TempDir) -> Self {
         let access = Access { cache: Some(directory.path().join("cache")), ..access(location) };
         assert_eq!(request(&access, Operation::Create), Ok(Response::Empty));
-        let store = store::connect(&access.location, store::s3::Limits::DEFAULT, &Host::default()).unwrap();
+        let store = store::connect(&access.location, store::s3::RequestLimits::DEFAULT, &Host::default()).unwrap();
         let repository = Repository::open(store, &access.key, access.cache.as_deref()).unwrap();
         Self { directory: Arc::new(directory), access, repository }
     }
@@ -367,7 +367,10 @@ impl Fixture {
     /// Prunes as if all packs and the marks of earlier prunes were a day old. Returns the freed bytes.
     pub(crate) fn prune_a_day_later(&self) -> Result<u64, Failure> {
         let zero = jiff::SignedDuration::ZERO;
-        match crate::prune::run(&self.repository, Periods { keep_delete: zero, keep_pack: zero, ..Periods::DEFAULT }) {
+        match crate::prune::run(
+            &self.repository,
+            GracePeriods { before_deletion: zero, min_pack_age: zero, ..GracePeriods::DEFAULT },
+        ) {
             Ok(Response::Pruned { freed_bytes, .. }) => Ok(freed_bytes),
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error.into_failure("test")),
@@ -411,14 +414,14 @@ pub(crate) fn keep_last(last: u32) -> Retention {
 pub(crate) fn made_at(seq: u64, last: u32) -> Provenance {
     let retention = Some(keep_last(last));
     Provenance {
-        history: "first".into(),
+        timeline_id: "first".into(),
         generation: 0,
         seq,
-        claim: 0,
+        failover_claim: 0,
         is_standby: false,
         retention,
         group: None,
-        follows_ms: None,
+        min_sort_time_ms: None,
     }
 }
 
@@ -429,7 +432,7 @@ pub(crate) fn retention_order(last: u32) -> RetentionOrder {
         schedule: Some("nightly".into()),
         project: None,
         retention: keep_last(last),
-        histories: vec![(0, "first".into())],
+        timelines: vec![(0, "first".into())],
         is_preview: false,
     }
 }
@@ -479,8 +482,8 @@ impl Store for HookedStore {
         self.store.named_files()
     }
 
-    fn probe(&self) -> Result<bool> {
-        self.store.probe()
+    fn probe_repository_exists(&self) -> Result<bool> {
+        self.store.probe_repository_exists()
     }
 
     fn create(&self) -> Result<()> {

@@ -43,7 +43,7 @@ fn forge(fixture: &Fixture, format: u64, part_count: u64, parts: &[(&str, usize)
     let snapshot = tags::new_snapshot(&manifest, Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH);
     let mut options = BackupOptions::default();
     options.parent_opts.force = true;
-    let view = fixture.repository.view(fixture.repository.backend()).unwrap().to_indexed().unwrap();
+    let view = fixture.repository.open_with_backend(fixture.repository.backend()).unwrap().to_indexed().unwrap();
     view.archive(&options, &Files(files), snapshot, &["/".into()]).unwrap().id.to_hex().to_string()
 }
 

@@ -98,18 +98,18 @@ fn two_backups_of_one_checkpoint_count_as_one_and_expire_together() {
 #[test]
 fn the_backups_of_a_restored_site_follow_those_of_its_earlier_history_after_a_clock_was_set_back() {
     let fixture = Fixture::new();
-    let restored = |seq| Provenance { history: "second".into(), generation: 1, ..made_at(seq, 1) };
+    let restored = |seq| Provenance { timeline_id: "second".into(), generation: 1, ..made_at(seq, 1) };
     let earlier = fixture.backup_with(&[], 50, made_at(9, 1));
     let later = [(10, 3), (11, 4)].map(|(day, seq)| fixture.backup_with(&[], day, restored(seq)));
     assert_eq!(fixture.list(), [earlier.clone(), later[0].clone(), later[1].clone()]);
-    let histories = vec![(0, "first".to_owned()), (2, "second".to_owned())];
-    assert_eq!(expire(&fixture, RetentionOrder { histories, ..retention_order(1) }), [earlier, later[0].clone()]);
+    let timelines = vec![(0, "first".to_owned()), (2, "second".to_owned())];
+    assert_eq!(expire(&fixture, RetentionOrder { timelines, ..retention_order(1) }), [earlier, later[0].clone()]);
 }
 
 #[test]
 fn a_lost_or_damaged_ledger_is_rebuilt_from_the_snapshots() {
     let fixture = Fixture::new().without_cache();
-    let provenance = Provenance { claim: 7, is_standby: true, generation: 2, ..made_at(9, 3) };
+    let provenance = Provenance { failover_claim: 7, is_standby: true, generation: 2, ..made_at(9, 3) };
     let id = fixture.backup_with(&[], 1, provenance.clone());
     annotate(&fixture, &id, None, Some(true));
     let before = fixture.ledger();
@@ -159,16 +159,18 @@ fn a_restored_site_keeps_the_backups_of_its_lost_future_under_their_own_retentio
     let fixture = Fixture::new();
     let known = fixture.backup_with(&[], 1, made_at(10, 30));
     let lost = [20, 21].map(|seq| fixture.backup_with(&[], seq, made_at(seq, 2)));
-    let later = fixture.backup_with(&[], 30, Provenance { history: "second".into(), generation: 1, ..made_at(16, 1) });
-    let histories = vec![(0, "first".into()), (15, "second".into())];
-    assert_eq!(expire(&fixture, RetentionOrder { histories, ..retention_order(1) }), [known, lost[0].clone()]);
+    let later =
+        fixture.backup_with(&[], 30, Provenance { timeline_id: "second".into(), generation: 1, ..made_at(16, 1) });
+    let timelines = vec![(0, "first".into()), (15, "second".into())];
+    assert_eq!(expire(&fixture, RetentionOrder { timelines, ..retention_order(1) }), [known, lost[0].clone()]);
     assert_eq!(fixture.list(), [lost[1].clone(), later]);
 }
 
 #[test]
 fn the_backups_of_a_restored_copy_do_not_displace_the_later_ones_of_a_site_that_kept_running() {
     let fixture = Fixture::new();
-    let of_copy = fixture.backup_with(&[], 1, Provenance { history: "second".into(), generation: 1, ..made_at(90, 1) });
+    let of_copy =
+        fixture.backup_with(&[], 1, Provenance { timeline_id: "second".into(), generation: 1, ..made_at(90, 1) });
     fixture.backup_with(&[], 2, made_at(10, 1));
     let response = fixture.run(Operation::ApplyRecordedRetention, Host::default());
     assert_eq!(response, Ok(Response::Expired { backups: vec![of_copy] }));

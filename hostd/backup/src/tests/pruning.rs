@@ -9,7 +9,7 @@ use rustic_core::repofile::{BlobType, IndexFile, IndexPack};
 
 use super::fixture::*;
 use crate::error::Error;
-use crate::prune::Periods;
+use crate::prune::GracePeriods;
 
 /// A repository with the data of a disk, but without a backup that needs it.
 fn with_unused_data() -> (Fixture, Disk) {
@@ -21,7 +21,8 @@ fn with_unused_data() -> (Fixture, Disk) {
 
 /// Prunes as if all packs were a day old.
 fn prune(fixture: &Fixture) -> Response {
-    crate::prune::run(&fixture.repository, Periods { keep_pack: SignedDuration::ZERO, ..Periods::DEFAULT }).unwrap()
+    crate::prune::run(&fixture.repository, GracePeriods { min_pack_age: SignedDuration::ZERO, ..GracePeriods::DEFAULT })
+        .unwrap()
 }
 
 /// A view that runs an action once, before the first matching access to the store.
@@ -287,9 +288,9 @@ fn prune_does_not_mark_recent_packs() {
 #[test]
 fn slow_planning_does_not_remove_the_packs_of_a_backup_that_was_committed_meanwhile() {
     let (fixture, disk) = with_unused_data();
-    let periods = Periods {
-        keep_delete: SignedDuration::from_secs(2),
-        keep_pack: SignedDuration::ZERO,
+    let periods = GracePeriods {
+        before_deletion: SignedDuration::from_secs(2),
+        min_pack_age: SignedDuration::ZERO,
         planning_margin: SignedDuration::from_millis(100),
     };
     let (other, source) = (fixture.clone(), disk.clone());
@@ -305,7 +306,7 @@ fn slow_planning_does_not_remove_the_packs_of_a_backup_that_was_committed_meanwh
     let slow = before(&fixture, (Call::Read, FileType::Index), move |_| {
         commit.send(()).unwrap();
         running.lock().unwrap().take().unwrap().join().unwrap();
-        std::thread::sleep(periods.keep_delete.unsigned_abs());
+        std::thread::sleep(periods.before_deletion.unsigned_abs());
     });
     crate::prune::run(&slow.repository, periods).unwrap();
     assert!(fixture.without_cache().restore(&fixture.list()[0], "root").unwrap() == *disk.bytes);

@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
 
-use crate::retention::expired;
+use crate::retention::expired_positions;
 
 fn policy([last, daily, weekly, monthly, yearly]: [u32; 5]) -> Retention {
     Retention { last, daily, weekly, monthly, yearly, zone: String::new() }
@@ -17,7 +17,7 @@ fn berlin() -> TimeZone {
 }
 
 fn kept(times: &[Timestamp], counts: [u32; 5], now: Timestamp) -> Vec<Timestamp> {
-    let expired = expired(times, &policy(counts), &berlin(), now);
+    let expired = expired_positions(times, &policy(counts), &berlin(), now);
     (0..times.len()).filter(|position| !expired.contains(position)).map(|position| times[position]).collect()
 }
 

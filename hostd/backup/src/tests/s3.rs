@@ -16,7 +16,7 @@ use super::round_trip::random_series;
 use super::seaweedfs::SeaweedFs;
 use crate::progress::ProgressReporter;
 use crate::store::Store;
-use crate::store::s3::{Limits, S3Store};
+use crate::store::s3::{RequestLimits, S3Store};
 
 pub(crate) fn location(url: String) -> S3Location {
     let secret_access_key = Secret(KEY.into());
@@ -96,12 +96,17 @@ fn respond(stream: &mut (impl Read + Write), status: &str, body: &str) {
 }
 
 fn connect(location: &S3Location, inactivity_timeout: Duration) -> S3Store {
-    S3Store::connect(location, Limits { inactivity_timeout, retries: 1, ..Limits::DEFAULT }, None, Default::default())
-        .unwrap()
+    S3Store::connect(
+        location,
+        RequestLimits { inactivity_timeout, retries: 1, ..RequestLimits::DEFAULT },
+        None,
+        Default::default(),
+    )
+    .unwrap()
 }
 
 fn read_config(location: &S3Location) -> Result<bytes::Bytes, Failure> {
-    let store = connect(location, Limits::DEFAULT.inactivity_timeout);
+    let store = connect(location, RequestLimits::DEFAULT.inactivity_timeout);
     store.read(FileType::Config, &Id::default()).map_err(|error| error.into_failure("test"))
 }
 
@@ -163,7 +168,7 @@ fn each_page_of_a_long_listing_reports_progress() {
         let token = if page < 2 { "<NextContinuationToken>next</NextContinuationToken>" } else { "" };
         respond(&mut stream, "200 OK", &format!("<ListBucketResult>{objects}{token}</ListBucketResult>"));
     });
-    let store = Arc::new(connect(&local(port), Limits::DEFAULT.inactivity_timeout));
+    let store = Arc::new(connect(&local(port), RequestLimits::DEFAULT.inactivity_timeout));
     assert_eq!(ProgressReporter::new(Arc::new(host), store).list(FileType::Snapshot).unwrap().len(), 3000);
     assert_eq!(progress.lock().unwrap().len(), 4);
 }
@@ -247,7 +252,7 @@ fn interactive_operations_report_a_failing_server_before_hostd_times_out() {
 
 #[test]
 fn long_operations_retry_a_slow_upload_but_fail_before_hostd_times_out() {
-    let Limits { retry_timeout, inactivity_timeout, .. } = Limits::DEFAULT;
+    let RequestLimits { retry_timeout, inactivity_timeout, .. } = RequestLimits::DEFAULT;
     assert!(retry_timeout >= Duration::from_mins(10));
     assert!(retry_timeout + inactivity_timeout < Duration::from_mins(14));
 }
@@ -265,7 +270,7 @@ fn an_upload_has_the_checksum_that_object_lock_requires() {
         let status = if String::from_utf8_lossy(&request).contains(header) { "200 OK" } else { "400 Bad Request" };
         write!(stream, "HTTP/1.1 {status}\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n").unwrap();
     });
-    let store = connect(&local(port), Limits::DEFAULT.inactivity_timeout);
+    let store = connect(&local(port), RequestLimits::DEFAULT.inactivity_timeout);
     store.write(FileType::Pack, &Id::default(), vec!["abc".into()]).unwrap();
 }
 

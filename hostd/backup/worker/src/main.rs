@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use backup::{DiskSource, DiskTarget, Environment, OverlayTarget};
-use backup_protocol::{COMMIT, DiskInput, Failure, InputLayer, Message, Operation, Request, Response};
+use backup_protocol::{COMMIT_LINE, DiskInput, Failure, InputLayer, Message, Operation, Request, Response};
 use clap::{CommandFactory, Parser};
 use statemachine::state::DiskFormat;
 use storage::disk_io::{ChainReader, RawWriter};
@@ -62,24 +62,27 @@ fn serve() -> io::Result<()> {
         let _ = rustix::process::nice(NICENESS);
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     }
-    let host = Arc::new(Host::default());
-    let result = send(&execute(&request, host.clone()).map_or_else(Message::Failed, Message::Done));
-    if host.is_detached.load(Ordering::SeqCst) { Ok(()) } else { result }
+    let environment = Arc::new(WorkerEnvironment::default());
+    let result = send(&execute(&request, environment.clone()).map_or_else(Message::Failed, Message::Done));
+    if environment.is_detached.load(Ordering::SeqCst) { Ok(()) } else { result }
 }
 
-fn execute(request: &Request, host: Arc<Host>) -> Result<Response, Failure> {
+fn execute(request: &Request, environment: Arc<WorkerEnvironment>) -> Result<Response, Failure> {
     match &request.operation {
         Operation::Mount { backup, mountpoint } => {
-            mount::run(backup::open_images(request, backup, host.clone())?, mountpoint, || {
-                host.is_detached.store(true, Ordering::SeqCst);
+            mount::run(backup::open_images(request, backup, environment.clone())?, mountpoint, || {
+                environment.is_detached.store(true, Ordering::SeqCst);
                 send(&Message::Mounted)
             })
         }
-        Operation::ListFiles(source) => files::run(request, source, None, host),
-        Operation::Extract { source, target, max_bytes } => {
-            files::run(request, source, Some(files::Output { path: target.clone(), max_bytes: *max_bytes }), host)
-        }
-        _ => backup::execute(request, host),
+        Operation::ListFiles(source) => files::run(request, source, None, environment),
+        Operation::Extract { source, target, max_bytes } => files::run(
+            request,
+            source,
+            Some(files::Output { path: target.clone(), max_bytes: *max_bytes }),
+            environment,
+        ),
+        _ => backup::execute(request, environment),
     }
 }
 
@@ -93,13 +96,13 @@ fn send(message: &Message) -> io::Result<()> {
 }
 
 #[derive(Default)]
-struct Host {
-    reported_at: Mutex<Option<Instant>>,
+struct WorkerEnvironment {
+    progress_reported_at: Mutex<Option<Instant>>,
     /// Set once the standard output has no reader, where a write could block forever.
     is_detached: AtomicBool,
 }
 
-impl Environment for Host {
+impl Environment for WorkerEnvironment {
     fn open_source(&self, input: &DiskInput, size_bytes: u64) -> io::Result<Box<dyn DiskSource>> {
         let layer = |InputLayer { path, qcow2 }: &InputLayer| Layer {
             path: path.clone(),
@@ -108,11 +111,11 @@ impl Environment for Host {
         let chain: Vec<_> = input.chain.iter().map(layer).collect();
         let reader =
             ChainReader::open(&chain, size_bytes, input.changed_layers.unwrap_or(0)).map_err(io::Error::other)?;
-        Ok(Box::new(Source { reader, knows_changes: input.changed_layers.is_some() }))
+        Ok(Box::new(ChainSource { reader, has_changed_ranges: input.changed_layers.is_some() }))
     }
 
     fn open_target(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskTarget>> {
-        Ok(Box::new(Target(RawWriter::open(path, size_bytes).map_err(io::Error::other)?)))
+        Ok(Box::new(RawTarget(RawWriter::open(path, size_bytes).map_err(io::Error::other)?)))
     }
 
     fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
@@ -124,7 +127,7 @@ impl Environment for Host {
     }
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
-        let mut reported_at = self.reported_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported_at = self.progress_reported_at.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.is_detached.load(Ordering::SeqCst) && reported_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *reported_at = Some(Instant::now());
             // If hostd is gone, the kernel kills this process.
@@ -133,22 +136,22 @@ impl Environment for Host {
     }
 
     fn may_commit(&self) -> bool {
-        send(&Message::ReadComplete).and_then(|()| read_line()).is_ok_and(|line| line.trim_end() == COMMIT)
+        send(&Message::ReadComplete).and_then(|()| read_line()).is_ok_and(|line| line.trim_end() == COMMIT_LINE)
     }
 }
 
-struct Source {
+struct ChainSource {
     reader: ChainReader,
-    knows_changes: bool,
+    has_changed_ranges: bool,
 }
 
-impl DiskSource for Source {
-    fn data(&self) -> &[Range<u64>] {
-        &self.reader.data
+impl DiskSource for ChainSource {
+    fn data_ranges(&self) -> &[Range<u64>] {
+        &self.reader.data_ranges
     }
 
     fn changed(&self) -> Option<&[Range<u64>]> {
-        self.knows_changes.then_some(&self.reader.changed)
+        self.has_changed_ranges.then_some(&self.reader.changed_ranges)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -156,9 +159,9 @@ impl DiskSource for Source {
     }
 }
 
-struct Target(RawWriter);
+struct RawTarget(RawWriter);
 
-impl DiskTarget for Target {
+impl DiskTarget for RawTarget {
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.0.write_at(offset, data).map_err(io::Error::other)
     }

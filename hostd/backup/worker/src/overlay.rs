@@ -65,7 +65,7 @@ impl DiskTarget for Overlay {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.image.settle()
+        self.image.drain()
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::connect::Endpoint;
-use super::{BuildRequest, Client, ClientError, REQUEST_TIMEOUT, bounded_body, decode, with_retries};
+use super::{BuildRequest, Client, ClientError, REQUEST_TIMEOUT, decode, read_bounded_body, with_retries};
 
 /// A response body, and the endpoint that sent it.
 type FetchResult<'a> = Result<(&'a Endpoint, Vec<u8>), ClientError>;
@@ -18,7 +18,7 @@ type FetchResult<'a> = Result<(&'a Endpoint, Vec<u8>), ClientError>;
 enum Delivery {
     Retried,
     Once,
-    ReadOnly,
+    SideEffectFree,
     DryRun,
 }
 
@@ -29,14 +29,14 @@ impl Client {
     }
 
     /// Does not retry: for callers that poll anyway, and for writes that may not be idempotent. Only an unreachable or
-    /// busy host is skipped. A read ignores [`Client::reading_at`].
+    /// busy host is skipped. A read ignores [`Client::with_reads_at`].
     pub async fn call_once<R: DeserializeOwned, Q>(&self, request: Request<R, Q>) -> Result<R, ClientError> {
         parse(self.fetch(request.encode(), Delivery::Once).await)
     }
 
     /// Sends a POST without side effects, which is the same in a dry run.
     pub async fn call_read_only<R: DeserializeOwned, Q>(&self, request: Request<R, Q>) -> Result<R, ClientError> {
-        parse(self.fetch(request.encode(), Delivery::ReadOnly).await)
+        parse(self.fetch(request.encode(), Delivery::SideEffectFree).await)
     }
 
     /// Like [`Client::call_once`], for a response that is not JSON.
@@ -45,9 +45,9 @@ impl Client {
     }
 
     /// Sends a write as a dry run, whatever the mode of this client. `Ok` if the write would succeed.
-    pub async fn check<R, Q>(&self, request: Request<R, Q>) -> Result<(), ClientError> {
+    pub async fn validate_with_dry_run<R, Q>(&self, request: Request<R, Q>) -> Result<(), ClientError> {
         match self.fetch(request.encode(), Delivery::DryRun).await {
-            Ok(_) | Err(ClientError::Tried(_)) => Ok(()),
+            Ok(_) | Err(ClientError::DryRunResult(_)) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -55,7 +55,7 @@ impl Client {
     async fn fetch(&self, request: Result<EncodedRequest, String>, delivery: Delivery) -> FetchResult<'_> {
         let request = request.map_err(ClientError::InvalidRequest)?;
         let is_read = request.method == routes::Method::Get;
-        let timeout = timeout_of(&request);
+        let timeout = request_timeout(&request);
         let build = |endpoint: &Endpoint| endpoint.build(&request).timeout(timeout);
         match delivery {
             Delivery::Retried if is_read => self.fetch_with_retries(&|it| build(it).query(&self.read_options)).await,
@@ -64,11 +64,11 @@ impl Client {
                 self.fetch_with_retries(&|it| build(it).header(IDEMPOTENCY_KEY_HEADER, &key)).await
             }
             Delivery::Once if is_read || !self.dry_run => self.fetch_once(&build).await,
-            Delivery::ReadOnly => self.fetch_with_retries(&build).await,
+            Delivery::SideEffectFree => self.fetch_with_retries(&build).await,
             Delivery::Retried | Delivery::Once | Delivery::DryRun => {
                 let request = with_dry_run(request.clone(), true);
                 let response = parse(self.fetch_with_retries(&|it| it.build(&request).timeout(timeout)).await)?;
-                Err(ClientError::Tried(Box::new(response)))
+                Err(ClientError::DryRunResult(Box::new(response)))
             }
         }
     }
@@ -79,7 +79,7 @@ impl Client {
 
     pub(super) async fn fetch_once(&self, request: BuildRequest<'_>) -> FetchResult<'_> {
         let (endpoint, response) = self.send(request).await?;
-        Ok((endpoint, bounded_body(endpoint, response).await?))
+        Ok((endpoint, read_bounded_body(endpoint, response).await?))
     }
 }
 
@@ -124,7 +124,7 @@ impl Endpoint {
     }
 }
 
-fn timeout_of(request: &EncodedRequest) -> std::time::Duration {
+fn request_timeout(request: &EncodedRequest) -> std::time::Duration {
     request.timeout.or_else(|| routes::declared_timeout(&request.segments())).unwrap_or(REQUEST_TIMEOUT)
 }
 
@@ -136,7 +136,7 @@ mod tests {
     fn a_request_that_reads_a_repository_gets_the_long_timeout() {
         let rebuild = encode(routes::repositories_rebuild_ledger("vault")).unwrap();
         let show = encode(routes::repositories_backups_show_backup("vault", "1f")).unwrap();
-        assert_eq!([&rebuild, &show].map(timeout_of), [std::time::Duration::from_secs(1800); 2]);
-        assert_eq!(timeout_of(&encode(routes::repositories_list()).unwrap()), REQUEST_TIMEOUT);
+        assert_eq!([&rebuild, &show].map(request_timeout), [std::time::Duration::from_secs(1800); 2]);
+        assert_eq!(request_timeout(&encode(routes::repositories_list()).unwrap()), REQUEST_TIMEOUT);
     }
 }

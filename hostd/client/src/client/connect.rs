@@ -34,7 +34,7 @@ pub enum Options {
 #[derive(Clone)]
 pub struct Endpoint {
     http: reqwest::Client,
-    base: Url,
+    base_url: Url,
     token: Option<SecretText>,
     /// The socket's path or the server's URL, for messages.
     label: String,
@@ -54,7 +54,7 @@ impl fmt::Debug for Endpoint {
 
 impl Endpoint {
     pub fn request(&self, method: Method, path: &[&str]) -> RequestBuilder {
-        let mut url = self.base.clone();
+        let mut url = self.base_url.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.clear().extend(path);
         }
@@ -67,7 +67,7 @@ impl Endpoint {
 
     /// Builds a copy of `request` for this endpoint.
     pub fn forwarded_request(&self, request: &ForwardedRequest) -> RequestBuilder {
-        let mut url = self.base.clone();
+        let mut url = self.base_url.clone();
         url.set_path(&request.path);
         url.set_query(request.query.as_deref());
         let forwarded_request = self.http.request(request.method.clone(), url).headers(request.headers.clone());
@@ -80,40 +80,40 @@ impl Endpoint {
     }
 
     pub(super) fn select_project(&mut self, project: &str) {
-        self.base.query_pairs_mut().clear().append_pair(hostd_api::project::PROJECT_PARAMETER, project);
+        self.base_url.query_pairs_mut().clear().append_pair(hostd_api::project::PROJECT_PARAMETER, project);
     }
 
     pub(super) fn without_project(&self) -> Endpoint {
         let mut endpoint = self.clone();
-        endpoint.base.set_query(None);
+        endpoint.base_url.set_query(None);
         endpoint
     }
 
     pub(super) fn has_dns_name(&self) -> bool {
-        self.base.domain().is_some()
+        self.base_url.domain().is_some()
     }
 
     pub fn is_socket(&self) -> bool {
-        self.base.scheme() == "http"
+        self.base_url.scheme() == "http"
     }
 }
 
 pub fn endpoints(options: &Options) -> Result<Vec<Endpoint>, ClientError> {
     match options {
         Options::Socket(path) => Ok(vec![socket_endpoint(path)?]),
-        Options::Servers { urls, ca_file, token_file } => servers(urls, ca_file, token_file),
+        Options::Servers { urls, ca_file, token_file } => server_endpoints(urls, ca_file, token_file),
     }
 }
 
 fn socket_endpoint(path: &Path) -> Result<Endpoint, ClientError> {
     let http = http_client_builder().unix_socket(path).build().map_err(ClientError::Setup)?;
     // HTTP requires a host part, which is meaningless on a Unix socket.
-    let base = Url::parse("http://hostd/").expect("the constant URL is valid");
-    Ok(Endpoint { http, base, token: None, label: path.display().to_string() })
+    let base_url = Url::parse("http://hostd/").expect("the constant URL is valid");
+    Ok(Endpoint { http, base_url, token: None, label: path.display().to_string() })
 }
 
-fn servers(urls: &[String], ca_file: &Path, token_file: &Path) -> Result<Vec<Endpoint>, ClientError> {
-    let token = token_text::tidied(&read_text(token_file)?);
+fn server_endpoints(urls: &[String], ca_file: &Path, token_file: &Path) -> Result<Vec<Endpoint>, ClientError> {
+    let token = token_text::strip_quotes_and_blanks(&read_text(token_file)?);
     ApiToken::from_text(&token).map_err(|source| ClientError::Token { path: token_file.to_owned(), source })?;
     server_endpoints_with_token(urls, ca_file, Some(SecretText::new(token)))
 }
@@ -130,9 +130,9 @@ pub(super) fn server_endpoints_with_token(
     };
     let http = http_client_builder().https_only(true).tls_certs_only(ca).build().map_err(ClientError::Setup)?;
     let endpoint = |url: &String| {
-        let base = Url::parse(url).ok().filter(|base| base.scheme() == "https" && base.has_host());
-        let base = base.ok_or_else(|| ClientError::NotAServer { url: url.clone() })?;
-        Ok(Endpoint { http: http.clone(), base, token: token.clone(), label: url.clone() })
+        let base_url = Url::parse(url).ok().filter(|base_url| base_url.scheme() == "https" && base_url.has_host());
+        let base_url = base_url.ok_or_else(|| ClientError::InvalidServerUrl { url: url.clone() })?;
+        Ok(Endpoint { http: http.clone(), base_url, token: token.clone(), label: url.clone() })
     };
     urls.iter().map(endpoint).collect()
 }

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use common::certificate_time::WrongTime;
+use common::certificate_time::ValidityError;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::token_text::TokenTextError;
@@ -16,26 +16,26 @@ use super::connect::Endpoint;
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// The server returned an error response.
-    #[error("{}", .0.sentence())]
+    #[error("{}", .0.detail_with_action())]
     Problem(Box<Problem>),
     /// The result of a dry run: nothing was changed, and these events would follow.
     #[error("nothing was changed: this was a dry run")]
-    Tried(Box<WriteResponse>),
-    #[error("cannot reach hostd at {whom}: {why}; {next}")]
-    Unreachable { whom: String, why: String, next: &'static str },
+    DryRunResult(Box<WriteResponse>),
+    #[error("cannot reach hostd at {server}: {reason}; {next_step}")]
+    Unreachable { server: String, reason: String, next_step: &'static str },
     /// The connection was established, then closed or timed out. The outcome of the request is unknown.
-    #[error("incomplete response from {whom}: {why}; check the current state before you retry")]
-    Broken { whom: String, why: String },
-    #[error("{whom} returned HTTP status {status} without an error description; is it hostd?")]
-    NotOurs { whom: String, status: u16 },
-    #[error("cannot parse the response from {whom}; do the client and server versions differ? ({source})")]
-    NotUnderstood { whom: String, source: serde_json::Error },
-    #[error("the response from {whom} is larger than {limit} bytes; narrow the request")]
-    TooLarge { whom: String, limit: usize },
-    #[error("cannot parse the next events in the stream: {why}")]
-    Stream { why: String },
-    #[error("the stream from {whom} ended before the state was complete; start again with `--from state`")]
-    StateBrokenOff { whom: String },
+    #[error("incomplete response from {server}: {reason}; check the current state before you retry")]
+    ConnectionLost { server: String, reason: String },
+    #[error("{server} returned HTTP status {status} without an error description; is it hostd?")]
+    UnexpectedResponse { server: String, status: u16 },
+    #[error("cannot parse the response from {server}; do the client and server versions differ? ({source})")]
+    InvalidResponse { server: String, source: serde_json::Error },
+    #[error("the response from {server} is larger than {limit_bytes} bytes; narrow the request")]
+    ResponseTooLarge { server: String, limit_bytes: usize },
+    #[error("cannot parse the next events in the stream: {reason}")]
+    Stream { reason: String },
+    #[error("the stream from {server} ended before the state was complete; start again with `--from state`")]
+    StateStreamInterrupted { server: String },
     #[error("cannot read {path}: {source}")]
     File { path: PathBuf, source: io::Error },
     #[error("{path} holds no certificate in PEM form; use the site's CA, /var/lib/quorate/identity/ca.pem on any host")]
@@ -43,7 +43,7 @@ pub enum ClientError {
     #[error("the token in {path} is invalid: {source}")]
     Token { path: PathBuf, source: TokenTextError },
     #[error("{url:?} is not a server URL; use https://ADDRESS:7443")]
-    NotAServer { url: String },
+    InvalidServerUrl { url: String },
     #[error("no server is specified; use --server https://ADDRESS:7443")]
     NoServer,
     #[error("cannot encode the request: {0}")]
@@ -53,16 +53,17 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    pub(super) fn of_transport(endpoint: &Endpoint, error: reqwest::Error) -> ClientError {
+    pub(super) fn from_transport(endpoint: &Endpoint, error: reqwest::Error) -> ClientError {
         let server = endpoint.to_string();
         if !error.is_connect() {
-            let why = match error.is_timeout() {
+            let reason = match error.is_timeout() {
                 true => "the request timed out".to_owned(),
                 false => root_cause(&error),
             };
-            return ClientError::Broken { whom: server, why };
+            return ClientError::ConnectionLost { server, reason };
         }
-        let why = WrongTime::among(&error).map_or_else(|| root_cause(&error), |time_error| time_error.to_string());
+        let reason = ValidityError::find_in_chain(&error)
+            .map_or_else(|| root_cause(&error), |time_error| time_error.to_string());
         let next_step = match (endpoint.is_socket(), io_kind(&error)) {
             (true, Some(io::ErrorKind::PermissionDenied)) => {
                 "run it as root, or use --server with --ca and --token-file"
@@ -71,25 +72,25 @@ impl ClientError {
                 "start it with `systemctl start hostd` (on a new host: `quorate init` or `quorate join`), or name \
                  another host with --server"
             }
-            (false, _) if endpoint.has_dns_name() && why.contains("certificate") => {
+            (false, _) if endpoint.has_dns_name() && reason.contains("certificate") => {
                 "a DNS name needs a valid site certificate (`quorate site certificate show`), whose CA is in --ca or, \
                  without --ca, trusted by this machine; otherwise use a host's IP address and the site's CA"
             }
-            (false, _) if WrongTime::among(&error).is_some() => {
+            (false, _) if ValidityError::find_in_chain(&error).is_some() => {
                 "compare `date -u` here and on that host, and correct the wrong clock; hosts renew their \
                  certificates automatically"
             }
-            (false, _) if why.contains("not valid for name") => {
+            (false, _) if reason.contains("not valid for name") => {
                 "use the address in the host's hostd.toml, for which its certificate is issued"
             }
-            (false, _) if why.contains("certificate") => {
+            (false, _) if reason.contains("certificate") => {
                 "its certificate is not signed by the CA in --ca; check the server and the CA file"
             }
             (false, _) => {
                 "check the address and the network, or specify another host: any host of the site serves the API"
             }
         };
-        ClientError::Unreachable { whom: server, why, next: next_step }
+        ClientError::Unreachable { server, reason, next_step }
     }
 
     /// No connection was established, so no request was sent.
@@ -101,7 +102,7 @@ impl ClientError {
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Problem(problem) => problem.is_transient(),
-            ClientError::Broken { .. } => true,
+            ClientError::ConnectionLost { .. } => true,
             _ => false,
         }
     }
@@ -159,7 +160,7 @@ mod tests {
             (Code::NotFound, "no such token", false),
             (Code::BadRequest, "a copy needs a name", false),
         ] {
-            let message = with_upgrade_advice(Problem::new(code, detail)).sentence();
+            let message = with_upgrade_advice(Problem::new(code, detail)).detail_with_action();
             assert_eq!(message.contains("upgrade it"), needs_upgrade, "{message}");
         }
     }

@@ -35,16 +35,16 @@ pub struct EventStream<'a> {
     client: &'a Client,
     query: EventsQuery,
     response: Option<Response>,
-    whom: String,
+    server: String,
     parser: SseParser,
     /// Items that were received but not yet returned. Errors are queued in order, because the stream resumes after the
     /// last returned item, so earlier items must be returned first.
-    ready: VecDeque<Result<StreamItem, ClientError>>,
+    pending_items: VecDeque<Result<StreamItem, ClientError>>,
     /// Whether the host is to send the sentence of each event.
-    describe: bool,
+    with_descriptions: bool,
     /// The position after the last returned item.
     cursor: Option<Cursor>,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl Client {
@@ -58,17 +58,17 @@ impl Client {
         self.open_events(query, true).await
     }
 
-    async fn open_events(&self, query: EventsQuery, describe: bool) -> Result<EventStream<'_>, ClientError> {
+    async fn open_events(&self, query: EventsQuery, with_descriptions: bool) -> Result<EventStream<'_>, ClientError> {
         let mut stream = EventStream {
             client: self,
             query,
             response: None,
-            whom: String::new(),
+            server: String::new(),
             parser: SseParser::default(),
-            ready: VecDeque::new(),
-            describe,
+            pending_items: VecDeque::new(),
+            with_descriptions,
             cursor: None,
-            ended: false,
+            has_ended: false,
         };
         stream.connect().await?;
         Ok(stream)
@@ -84,10 +84,10 @@ impl EventStream<'_> {
     /// The next item; `None` after [`StreamItem::End`].
     pub async fn next(&mut self) -> Result<Option<StreamItem>, ClientError> {
         loop {
-            if self.ended {
+            if self.has_ended {
                 return Ok(None);
             }
-            match self.ready.pop_front() {
+            match self.pending_items.pop_front() {
                 Some(Ok(item)) => {
                     self.record_cursor(&item);
                     return Ok(Some(item));
@@ -96,7 +96,7 @@ impl EventStream<'_> {
                 Some(Err(error)) => return Err(error),
                 None => {
                     if let Err(error) = self.receive().await {
-                        self.ready.push_back(Err(error));
+                        self.pending_items.push_back(Err(error));
                     }
                 }
             }
@@ -110,27 +110,27 @@ impl EventStream<'_> {
             StreamItem::Synced(mark) | StreamItem::Bookmark(mark) => self.cursor = Some(mark.cursor),
             StreamItem::End(mark) => {
                 self.cursor = Some(mark.cursor);
-                self.ended = true;
+                self.has_ended = true;
             }
         }
     }
 
     async fn receive(&mut self) -> Result<(), ClientError> {
         let broken_stream_error =
-            |server: &str, why: &str| ClientError::Broken { whom: server.to_owned(), why: why.to_owned() };
+            |server: &str, why: &str| ClientError::ConnectionLost { server: server.to_owned(), reason: why.to_owned() };
         let Some(response) = &mut self.response else {
-            return Err(broken_stream_error(&self.whom, "the stream ended"));
+            return Err(broken_stream_error(&self.server, "the stream ended"));
         };
         let chunk = match tokio::time::timeout(IDLE_TIMEOUT, response.chunk()).await {
             Ok(Ok(Some(chunk))) => chunk,
-            Ok(Ok(None)) => return Err(broken_stream_error(&self.whom, "the stream ended")),
-            Ok(Err(error)) => return Err(broken_stream_error(&self.whom, &error.to_string())),
-            Err(_) => return Err(broken_stream_error(&self.whom, "the stream timed out")),
+            Ok(Ok(None)) => return Err(broken_stream_error(&self.server, "the stream ended")),
+            Ok(Err(error)) => return Err(broken_stream_error(&self.server, &error.to_string())),
+            Err(_) => return Err(broken_stream_error(&self.server, "the stream timed out")),
         };
         let mut events = Vec::new();
-        self.parser.push(&chunk, &mut events).map_err(|error| ClientError::Stream { why: error.to_string() })?;
+        self.parser.push(&chunk, &mut events).map_err(|error| ClientError::Stream { reason: error.to_string() })?;
         for event in &events {
-            self.ready.extend(item_of(event).transpose());
+            self.pending_items.extend(parse_stream_item(event).transpose());
         }
         Ok(())
     }
@@ -141,12 +141,12 @@ impl EventStream<'_> {
         if self.cursor.is_none() && !has_fixed_start {
             // Without a cursor, `from=now` would leave a gap and `from=state` would repeat everything.
             return Err(match self.query.from {
-                Some(StartFrom::State) => ClientError::StateBrokenOff { whom: self.whom.clone() },
+                Some(StartFrom::State) => ClientError::StateStreamInterrupted { server: self.server.clone() },
                 _ => disconnect_error,
             });
         }
         self.response = None;
-        self.ready.clear();
+        self.pending_items.clear();
         let deadline = Instant::now() + RECONNECT_TIMEOUT;
         loop {
             match self.connect().await {
@@ -163,7 +163,8 @@ impl EventStream<'_> {
             self.query.after = Some(cursor.to_string());
             self.query.from = None;
         }
-        let (request, describe) = (super::call::encode(routes::events_stream().query(&self.query))?, self.describe);
+        let (request, describe) =
+            (super::call::encode(routes::events_stream().query(&self.query))?, self.with_descriptions);
         let build = |endpoint: &super::connect::Endpoint| {
             let request = endpoint.build(&request);
             request.header(header::ACCEPT, "text/event-stream").header(DESCRIBE_HEADER, describe.to_string())
@@ -172,17 +173,20 @@ impl EventStream<'_> {
         let (endpoint, response) = match tokio::time::timeout(IDLE_TIMEOUT, pending_response).await {
             Ok(result) => result?,
             Err(_) => {
-                return Err(ClientError::Broken { whom: self.whom.clone(), why: "the request timed out".to_owned() });
+                return Err(ClientError::ConnectionLost {
+                    server: self.server.clone(),
+                    reason: "the request timed out".to_owned(),
+                });
             }
         };
-        self.whom = endpoint.to_string();
+        self.server = endpoint.to_string();
         self.response = Some(response);
         self.parser = SseParser::default();
         Ok(())
     }
 }
 
-fn item_of(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {
+fn parse_stream_item(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {
     Ok(match event.name.as_str() {
         event::SSE_EVENT => Some(StreamItem::Event(Box::new(parse_data(event)?))),
         event::SSE_STATE => Some(StreamItem::State(Box::new(parse_data(event)?))),
@@ -194,7 +198,10 @@ fn item_of(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {
             // After an overflow or a host shutdown, the stream can resume elsewhere after the last item.
             let is_resumable = problem.is(Code::Overflow) || problem.is_transient();
             return Err(match is_resumable {
-                true => ClientError::Broken { whom: "the stream".to_owned(), why: problem.sentence() },
+                true => ClientError::ConnectionLost {
+                    server: "the stream".to_owned(),
+                    reason: problem.detail_with_action(),
+                },
                 false => ClientError::Problem(Box::new(problem)),
             });
         }
@@ -205,5 +212,5 @@ fn item_of(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {
 
 fn parse_data<T: DeserializeOwned>(event: &SseEvent) -> Result<T, ClientError> {
     serde_json::from_str(&event.data)
-        .map_err(|error| ClientError::Stream { why: format!("{} item: {error}", event.name) })
+        .map_err(|error| ClientError::Stream { reason: format!("{} item: {error}", event.name) })
 }

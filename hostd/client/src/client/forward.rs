@@ -21,7 +21,7 @@ const NON_RETRYABLE_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Forwarder {
     endpoints: Vec<Endpoint>,
     /// Index of the endpoint that responded last.
-    current: AtomicUsize,
+    current_index: AtomicUsize,
 }
 
 /// A request as it was received.
@@ -43,25 +43,25 @@ impl ForwardedRequest {
     }
 }
 
-/// A response, with the index of its endpoint for [`Forwarder::lost`].
+/// A response, with the index of its endpoint for [`Forwarder::mark_endpoint_failed`].
 #[derive(Debug)]
 pub struct ForwardedResponse {
     pub response: Response,
-    pub by: usize,
+    pub endpoint_index: usize,
 }
 
 impl Forwarder {
     pub fn new(options: &Options) -> Result<Forwarder, ClientError> {
-        Ok(Forwarder::of(connect::endpoints(options)?))
+        Ok(Forwarder::from_endpoints(connect::endpoints(options)?))
     }
 
-    pub(super) fn of(endpoints: Vec<Endpoint>) -> Forwarder {
-        Forwarder { endpoints, current: AtomicUsize::new(0) }
+    pub(super) fn from_endpoints(endpoints: Vec<Endpoint>) -> Forwarder {
+        Forwarder { endpoints, current_index: AtomicUsize::new(0) }
     }
 
     /// Tries the host that responded last, then the others. Any response counts, including an error response.
     pub async fn send(&self, request: &ForwardedRequest) -> Result<ForwardedResponse, ClientError> {
-        let (first_index, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
+        let (first_index, count) = (self.current_index.load(Ordering::Relaxed), self.endpoints.len());
         let default_timeout = if request.is_retryable() { HEADERS_TIMEOUT } else { NON_RETRYABLE_TIMEOUT };
         let segments: Vec<&str> = request.path.split('/').skip(1).collect();
         let request_timeout = routes::declared_timeout(&segments).unwrap_or(default_timeout);
@@ -70,11 +70,14 @@ impl Forwarder {
             let endpoint = &self.endpoints[endpoint_index];
             last_error = match timeout(request_timeout, endpoint.forwarded_request(request).send()).await {
                 Ok(Ok(response)) => {
-                    self.current.store(endpoint_index, Ordering::Relaxed);
-                    return Ok(ForwardedResponse { response, by: endpoint_index });
+                    self.current_index.store(endpoint_index, Ordering::Relaxed);
+                    return Ok(ForwardedResponse { response, endpoint_index });
                 }
-                Ok(Err(error)) => ClientError::of_transport(endpoint, error),
-                Err(_) => ClientError::Broken { whom: endpoint.to_string(), why: "the request timed out".to_owned() },
+                Ok(Err(error)) => ClientError::from_transport(endpoint, error),
+                Err(_) => ClientError::ConnectionLost {
+                    server: endpoint.to_string(),
+                    reason: "the request timed out".to_owned(),
+                },
             };
             if !last_error.is_unreachable() && !request.is_retryable() {
                 break;
@@ -84,8 +87,8 @@ impl Forwarder {
     }
 
     /// Records that this host stalled in the middle of a response, so that the next request starts with another.
-    pub fn lost(&self, endpoint_index: usize) {
+    pub fn mark_endpoint_failed(&self, endpoint_index: usize) {
         let next = (endpoint_index + 1) % self.endpoints.len();
-        let _ = self.current.compare_exchange(endpoint_index, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.current_index.compare_exchange(endpoint_index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }

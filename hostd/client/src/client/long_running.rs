@@ -34,7 +34,7 @@ impl Client {
     }
 
     /// Simulates the effect of a scenario on guests.
-    pub async fn rehearse(&self, scenario: &Scenario) -> Result<RehearsalView, ClientError> {
+    pub async fn simulate(&self, scenario: &Scenario) -> Result<RehearsalView, ClientError> {
         self.call_read_only(routes::rehearsals_rehearse(scenario).timeout(SIMULATION_TIMEOUT)).await
     }
 

@@ -57,7 +57,7 @@ pub struct Client {
     endpoints: Vec<Endpoint>,
     dry_run: bool,
     read_options: ReadOptions,
-    /// Set by [`Client::up_to_date`]. Holds the applied seq of the first successful response.
+    /// Set by [`Client::with_consistent_reads`]. Holds the applied seq of the first successful response.
     min_seq: Option<Arc<OnceLock<u64>>>,
 }
 
@@ -93,8 +93,8 @@ impl Client {
         self.send(&|endpoint| endpoint.build(&request)).await.map(drop)
     }
 
-    /// Makes every write a dry run, which returns [`ClientError::Tried`] with the events that it would cause.
-    pub fn trying(self) -> Client {
+    /// Makes every write a dry run, which returns [`ClientError::DryRunResult`] with the events that it would cause.
+    pub fn with_dry_run(self) -> Client {
         Client { dry_run: true, ..self }
     }
 
@@ -114,7 +114,7 @@ impl Client {
 
     /// Makes every read, on any host, include the writes that were acknowledged before this client's first request, so
     /// that a lookup of a name is safe to write with. Only the first request needs a quorum for that.
-    pub fn up_to_date(self) -> Client {
+    pub fn with_consistent_reads(self) -> Client {
         Client { min_seq: Some(Arc::default()), ..self }
     }
 
@@ -135,7 +135,7 @@ impl Client {
     }
 
     /// Makes reads return the state as of `at`. Only resources with a history can be read.
-    pub fn reading_at(self, at: Option<At>) -> Client {
+    pub fn with_reads_at(self, at: Option<At>) -> Client {
         Client { read_options: ReadOptions { at }, ..self }
     }
 
@@ -165,7 +165,7 @@ impl Client {
         };
         let attempt = || async {
             let (endpoint, response) = self.send(&build).await?;
-            Ok((response.status().as_u16(), bounded_body(endpoint, response).await?))
+            Ok((response.status().as_u16(), read_bounded_body(endpoint, response).await?))
         };
         match with_retries(attempt).await {
             Err(ClientError::Problem(problem)) => Ok((problem.status, serde_json::json!(problem).to_string().into())),
@@ -194,7 +194,7 @@ impl Client {
                     last_error = Some(error);
                 }
                 Err(error) => {
-                    let error = ClientError::of_transport(endpoint, error);
+                    let error = ClientError::from_transport(endpoint, error);
                     if !error.is_unreachable() {
                         return Err(error);
                     }
@@ -230,14 +230,17 @@ async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
 }
 
 fn decode<T: DeserializeOwned>(endpoint: &Endpoint, body: &[u8]) -> Result<T, ClientError> {
-    serde_json::from_slice(body).map_err(|source| ClientError::NotUnderstood { whom: endpoint.to_string(), source })
+    serde_json::from_slice(body).map_err(|source| ClientError::InvalidResponse { server: endpoint.to_string(), source })
 }
 
-async fn bounded_body(endpoint: &Endpoint, mut response: Response) -> Result<Vec<u8>, ClientError> {
+async fn read_bounded_body(endpoint: &Endpoint, mut response: Response) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| ClientError::of_transport(endpoint, error))? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| ClientError::from_transport(endpoint, error))? {
         if bytes.len() + chunk.len() > RESPONSE_MAX_BYTES {
-            return Err(ClientError::TooLarge { whom: endpoint.to_string(), limit: RESPONSE_MAX_BYTES });
+            return Err(ClientError::ResponseTooLarge {
+                server: endpoint.to_string(),
+                limit_bytes: RESPONSE_MAX_BYTES,
+            });
         }
         bytes.extend_from_slice(&chunk);
     }
@@ -252,13 +255,13 @@ async fn error_from_response(endpoint: &Endpoint, response: Response) -> ClientE
         .get(header::CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
         .is_some_and(|value| value.starts_with(PROBLEM_MEDIA_TYPE));
-    let bytes = match bounded_body(endpoint, response).await {
+    let bytes = match read_bounded_body(endpoint, response).await {
         Ok(bytes) => bytes,
         Err(error) => return error,
     };
     match serde_json::from_slice::<Problem>(&bytes) {
         Ok(problem) if is_problem => ClientError::Problem(Box::new(error::with_upgrade_advice(problem))),
-        _ => ClientError::NotOurs { whom: endpoint.to_string(), status: status.as_u16() },
+        _ => ClientError::UnexpectedResponse { server: endpoint.to_string(), status: status.as_u16() },
     }
 }
 

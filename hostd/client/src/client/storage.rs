@@ -64,7 +64,7 @@ impl Client {
         let (endpoint, response) = self.send(&|it| it.build(&request)).await?;
         let is_archive = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == TAR);
         let bytes = response.content_length().unwrap_or(0);
-        Ok((bytes, is_archive, response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error))))
+        Ok((bytes, is_archive, response.bytes_stream().map_err(|error| ClientError::from_transport(endpoint, error))))
     }
 
     pub fn is_dry_run(&self) -> bool {
@@ -156,6 +156,6 @@ impl Client {
         let request = encode(request)?;
         let (endpoint, response) =
             self.send(&|it| it.build(&request).header(header::RANGE, &range).header(header::IF_MATCH, etag)).await?;
-        Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
+        Ok(response.bytes_stream().map_err(|error| ClientError::from_transport(endpoint, error)))
     }
 }

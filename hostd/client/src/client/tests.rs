@@ -107,11 +107,11 @@ async fn a_write_is_retried_with_the_same_key_until_a_leader_responds() {
 #[tokio::test]
 async fn a_dry_run_marks_every_write_and_leaves_other_requests_alone() {
     let hostd = FakeHostd::with_responses(vec![ok(r#"{"seq": 12, "id": null}"#); 5]);
-    let client = hostd.client().trying();
+    let client = hostd.client().with_dry_run();
     let start = routes::vms_start("web1", &VmStart { host: Some("a".to_owned()) });
-    assert!(matches!(client.call(start.clone()).await, Err(ClientError::Tried(_))));
-    assert!(matches!(client.call_once(start.clone()).await, Err(ClientError::Tried(_))));
-    assert!(matches!(client.call(routes::vms_delete("web1")).await, Err(ClientError::Tried(_))));
+    assert!(matches!(client.call(start.clone()).await, Err(ClientError::DryRunResult(_))));
+    assert!(matches!(client.call_once(start.clone()).await, Err(ClientError::DryRunResult(_))));
+    assert!(matches!(client.call(routes::vms_delete("web1")).await, Err(ClientError::DryRunResult(_))));
     client.call_read_only(start).await.unwrap();
     client.call(routes::status().decode_as::<Value>()).await.unwrap();
     let body = |request: &String| serde_json::from_str(request.split_once("\r\n\r\n").unwrap().1).unwrap_or_default();
@@ -157,7 +157,7 @@ async fn names_are_escaped_and_never_become_another_path() {
 async fn a_server_that_is_not_hostd_is_detected() {
     let hostd = FakeHostd::with_responses(vec![response(404, "text/html", "<h1>nginx</h1>")]);
     let error = hostd.client().call(routes::status()).await.unwrap_err();
-    assert!(matches!(error, ClientError::NotOurs { status: 404, .. }), "{error}");
+    assert!(matches!(error, ClientError::UnexpectedResponse { status: 404, .. }), "{error}");
 }
 
 #[tokio::test]
@@ -217,7 +217,7 @@ async fn a_trimmed_cursor_ends_the_stream_with_the_reason() {
 async fn a_console_is_a_stream_of_bytes_both_ways() {
     let switching = "HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: quorate-console\r\n\r\n";
     let hostd = FakeHostd::with_responses(vec![switching.to_owned()]);
-    let mut console = hostd.client().console("web1").await.unwrap();
+    let mut console = hostd.client().open_console("web1").await.unwrap();
     console.write_all(b"ls\n").await.unwrap();
     let mut echoed = [0; 3];
     console.read_exact(&mut echoed).await.unwrap();
@@ -226,7 +226,7 @@ async fn a_console_is_a_stream_of_bytes_both_ways() {
 
 fn forwarder(hosts: &[&FakeHostd]) -> Forwarder {
     let endpoints = hosts.iter().flat_map(|host| connect::endpoints(&Options::Socket(host.socket.clone())).unwrap());
-    Forwarder::of(endpoints.collect())
+    Forwarder::from_endpoints(endpoints.collect())
 }
 
 fn forwarded(method: Method, headers: &[(&'static str, &'static str)]) -> ForwardedRequest {
@@ -251,7 +251,7 @@ async fn forwarding_fails_over_to_the_next_host() {
     let forwarder = forwarder(&[&hosts[0], &hosts[1]]);
     let mut by = Vec::new();
     for _ in 0..3 {
-        by.push(forwarder.send(&forwarded(Method::GET, &[("accept", "text/plain")])).await.unwrap().by);
+        by.push(forwarder.send(&forwarded(Method::GET, &[("accept", "text/plain")])).await.unwrap().endpoint_index);
     }
     assert_eq!(by, [0, 1, 1]);
     let requests = hosts[1].requests();

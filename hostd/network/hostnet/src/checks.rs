@@ -10,14 +10,14 @@ use statemachine::network::{
     BondMode, BondingMode, ConfiguredRoute, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, InterfaceKind,
 };
 
-use crate::error::{Error, Result, list};
-use crate::kernel::{self, Kernel, Link};
+use crate::error::{Error, Result, format_list};
+use crate::kernel::{self, KernelNetworkState, Link};
 use crate::plan::{Backend, Generation};
-use crate::store::Record;
+use crate::store::NetworkRecord;
 use crate::{files, keyfiles, link_options, network_manager, networkd, ping, program};
 
 /// NetworkManager adds this to the metric of a default route while its connectivity check fails.
-const CONNECTIVITY_PENALTY: u32 = 20_000;
+const CONNECTIVITY_METRIC_PENALTY: u32 = 20_000;
 
 /// Another host of the site.
 #[derive(Debug, Clone)]
@@ -35,62 +35,64 @@ pub struct CheckTargets {
     /// Storage servers and fence devices.
     pub servers: BTreeSet<IpAddr>,
     /// The subnets of the cluster's roles, by role.
-    pub roles: BTreeMap<String, IpNet>,
+    pub role_subnets: BTreeMap<String, IpNet>,
 }
 
 pub struct Checks {
     change: HostNetworkChange,
     /// Only with the servers and roles that the host had before the change.
-    surroundings: CheckTargets,
+    targets: CheckTargets,
     /// The peers' cluster addresses that responded to pings before the change.
-    responded: BTreeSet<IpAddr>,
+    initial_responders: BTreeSet<IpAddr>,
     /// The peers' addresses in this host's subnets that did not.
-    ignored: BTreeSet<IpAddr>,
+    ping_ignoring_addresses: BTreeSet<IpAddr>,
     had_name_server: bool,
     /// The number of passed rounds. Each round makes another member of an active-backup bond the active one.
-    round: usize,
-    has_selected: bool,
+    member_round: usize,
+    has_selected_members: bool,
 }
 
 impl Checks {
     /// Records what works before the change.
     pub fn new(change: HostNetworkChange, mut check_targets: CheckTargets) -> Result<Checks> {
-        let kernel = Kernel::read()?;
+        let kernel = KernelNetworkState::read()?;
         let peers = check_targets.peers.iter().map(|peer| peer.cluster_address);
-        let local_net: Vec<IpNet> = kernel.links.iter().flat_map(Link::usable).collect();
+        let local_subnets: Vec<IpNet> = kernel.links.iter().flat_map(Link::usable_addresses).collect();
         let peer_addresses = check_targets.peers.iter().flat_map(|peer| &peer.addresses).map(|(address, _)| *address);
-        let mut ignored: BTreeSet<IpAddr> =
-            peer_addresses.filter(|it| local_net.iter().any(|local_net| local_net.contains(it))).collect();
+        let mut ping_ignoring_addresses: BTreeSet<IpAddr> =
+            peer_addresses.filter(|it| local_subnets.iter().any(|local_subnets| local_subnets.contains(it))).collect();
         let targets: BTreeSet<IpAddr> = peers.chain(check_targets.servers.iter().copied()).collect();
-        let probe = || ping::responders(&targets | &ignored);
-        let all = &probe()? | &probe()?;
-        let responded = &all & &targets;
-        ignored.retain(|address| !all.contains(address));
-        check_targets.servers.retain(|server| responded.contains(server) && kernel.holder(*server).is_none());
-        check_targets.roles.retain(|_, subnet| has_address_in(&kernel, *subnet));
+        let probe = || ping::responders(&targets | &ping_ignoring_addresses);
+        let responders = &probe()? | &probe()?;
+        let initial_responders = &responders & &targets;
+        ping_ignoring_addresses.retain(|address| !responders.contains(address));
+        check_targets
+            .servers
+            .retain(|server| initial_responders.contains(server) && kernel.link_with_address(*server).is_none());
+        check_targets.role_subnets.retain(|_, subnet| has_address_in(&kernel, *subnet));
         Ok(Checks {
             change,
-            surroundings: check_targets,
-            responded,
-            ignored,
+            targets: check_targets,
+            initial_responders,
+            ping_ignoring_addresses,
             had_name_server: has_name_server()?,
-            round: 0,
-            has_selected: false,
+            member_round: 0,
+            has_selected_members: false,
         })
     }
 
     /// Returns the hosts and gateways that respond, or the first failed check. Links and switches need time, so the
     /// caller repeats it until the trial's timeout.
     pub fn run(&mut self) -> Result<BTreeSet<IpAddr>> {
-        let (kernel, config) = (Kernel::read()?, self.change.config.clone());
-        let address = self.surroundings.cluster_address;
-        let Record { current, trial, .. } = Record::read()?;
+        let (kernel, config) = (KernelNetworkState::read()?, self.change.config.clone());
+        let address = self.targets.cluster_address;
+        let NetworkRecord { current, trial, .. } = NetworkRecord::read()?;
         let Generation { backend, options, .. } = trial.map_or(current, |journal| journal.to);
         check_interfaces(&config, &options, &kernel, backend).map_err(Error::Check)?;
         if backend == Backend::NetworkManager {
             check_profiles(&config)?;
         }
-        if kernel.holder(address).is_none() {
+        if kernel.link_with_address(address).is_none() {
             let advice = match config.interfaces.is_empty() {
                 true => "put it into the configuration of the former network manager first",
                 false => "make it static, or reserve it for the NIC's MAC address on the DHCP server",
@@ -107,14 +109,15 @@ impl Checks {
             self.check_settings(&kernel)?;
             self.check_each_member(&config, &options, &kernel)?;
         }
-        let peers = self.surroundings.peers.iter().map(|peer| peer.cluster_address);
+        let peers = self.targets.peers.iter().map(|peer| peer.cluster_address);
         // A gateway of another network would hide a dead management network.
-        let routes = kernel.routes.iter().filter(|it| kernel.holder(address).is_some_and(|link| link.name == it.dev));
+        let routes =
+            kernel.routes.iter().filter(|it| kernel.link_with_address(address).is_some_and(|link| link.name == it.dev));
         ping::responders(peers.chain(routes.filter_map(|route| route.gateway)))
     }
 
-    fn check_settings(&self, kernel: &Kernel) -> Result {
-        if let Some((role, subnet)) = self.surroundings.roles.iter().find(|(_, it)| !has_address_in(kernel, **it)) {
+    fn check_settings(&self, kernel: &KernelNetworkState) -> Result {
+        if let Some((role, subnet)) = self.targets.role_subnets.iter().find(|(_, it)| !has_address_in(kernel, **it)) {
             return Err(Error::Check(format!(
                 "the host no longer has an address in the {role} network {subnet}; if that is intended, add --skip-checks"
             )));
@@ -134,69 +137,72 @@ impl Checks {
         &mut self,
         config: &HostNetworkConfig,
         options: &HostNetworkOptions,
-        kernel: &Kernel,
+        kernel: &KernelNetworkState,
     ) -> Result {
-        let bonds = standby_members(config, options);
+        let bonds = active_backup_members(config, options);
         let rounds = bonds.iter().map(|(_, members)| members.len()).max().unwrap_or(1);
         loop {
             // The last round leaves the preferred members active.
-            let position = rounds.saturating_sub(self.round + 1);
+            let position = rounds.saturating_sub(self.member_round + 1);
             let active_members: Vec<_> = bonds
                 .iter()
                 .map(|(bond, bond_members)| (bond, bond_members.get(position).unwrap_or(&bond_members[0])))
                 .collect();
-            for (bond, member) in active_members.iter().filter(|_| !self.has_selected) {
+            for (bond, member) in active_members.iter().filter(|_| !self.has_selected_members) {
                 program::run(&["ip", "link", "set", "dev", bond, "type", "bond", "active_slave", member])?;
                 // A neighbor that responded through another member proves nothing.
                 program::run(&["ip", "neighbor", "flush", "all"])?;
             }
-            self.has_selected = true;
+            self.has_selected_members = true;
             let check_result = self.check_paths(config, kernel).and_then(|()| check_arp_targets(options, kernel));
             // The kernel selects another member after a change of a link.
-            let now = Kernel::read()?;
-            let active_member_of = |bond: &str| now.link(bond).and_then(|link| link.info.data["active_slave"].as_str());
+            let current = KernelNetworkState::read()?;
+            let active_member_of =
+                |bond: &str| current.link(bond).and_then(|link| link.info.data["active_slave"].as_str());
             if let Some((bond, member)) =
-                active_members.iter().find(|(bond, it)| active_member_of(bond).is_some_and(|now| now != *it))
+                active_members.iter().find(|(bond, it)| active_member_of(bond).is_some_and(|current| current != *it))
             {
-                self.has_selected = false;
+                self.has_selected_members = false;
                 return Err(Error::Check(format!("{member} does not stay the active member of {bond}")));
             }
             check_result.map_err(|error| match active_members.is_empty() {
                 true => error,
                 false => Error::Check(format!(
                     "with {} active, {error}",
-                    list(active_members.iter().map(|(_, member)| member))
+                    format_list(active_members.iter().map(|(_, member)| member))
                 )),
             })?;
             if position == 0 {
                 return Ok(());
             }
-            (self.round, self.has_selected) = (self.round + 1, false);
+            (self.member_round, self.has_selected_members) = (self.member_round + 1, false);
         }
     }
 
-    fn check_paths(&self, config: &HostNetworkConfig, kernel: &Kernel) -> Result {
-        let CheckTargets { peers, servers, .. } = &self.surroundings;
-        let is_released = config.interfaces.is_empty();
-        let links = kernel.links.iter().filter(|link| is_released || config.interfaces.contains_key(&link.name));
-        let subnets = links.flat_map(|link| link.usable().map(move |local_address| (link, local_address)));
+    fn check_paths(&self, config: &HostNetworkConfig, kernel: &KernelNetworkState) -> Result {
+        let CheckTargets { peers, servers, .. } = &self.targets;
+        let releases_all_interfaces = config.interfaces.is_empty();
+        let links =
+            kernel.links.iter().filter(|link| releases_all_interfaces || config.interfaces.contains_key(&link.name));
+        let subnets = links.flat_map(|link| link.usable_addresses().map(move |local_address| (link, local_address)));
         let subnets: Vec<Subnet<'_>> =
             subnets.map(|(link, local_address)| Subnet::new(kernel, link, local_address, peers)).collect();
         let mut next_hops: BTreeSet<IpAddr> =
             config.interfaces.values().flat_map(|interface| interface.next_hops()).collect();
         // A probe has no interface, which a link-local address needs.
         next_hops.retain(|hop| !matches!(hop, IpAddr::V6(hop) if hop.is_unicast_link_local()));
-        let small_probes = next_hops.iter().chain(&self.responded).map(|address| (*address, ping::SMALL_PACKET_BYTES));
+        let small_probes =
+            next_hops.iter().chain(&self.initial_responders).map(|address| (*address, ping::SMALL_PACKET_BYTES));
         let probes = small_probes.chain(subnets.iter().flat_map(Subnet::probes)).collect();
         let replies = Replies { pings: ping::send(&probes)?, neighbors: kernel::neighbors()? };
         let ignores_pings = |peer: &Peer, address: &IpAddr| {
-            !self.responded.contains(&peer.cluster_address) || self.ignored.contains(address)
+            !self.initial_responders.contains(&peer.cluster_address) || self.ping_ignoring_addresses.contains(address)
         };
         subnets.iter().try_for_each(|subnet| subnet.check(&replies, &ignores_pings)).map_err(Error::Check)?;
         let is_unresponsive = |address: &IpAddr| !replies.pings.contains(&(*address, ping::SMALL_PACKET_BYTES));
         let lost_peers = peers
             .iter()
-            .filter(|it| self.responded.contains(&it.cluster_address) && is_unresponsive(&it.cluster_address));
+            .filter(|it| self.initial_responders.contains(&it.cluster_address) && is_unresponsive(&it.cluster_address));
         let lost_peers = lost_peers.map(|peer| format!("host {}", peer.name));
         let gateways = next_hops.iter().filter(|hop| is_unresponsive(hop) && !replies.neighbors.contains(hop));
         let servers = servers
@@ -208,7 +214,7 @@ impl Checks {
         if unresponsive.is_empty() {
             Ok(())
         } else {
-            Err(Error::Check(format!("no response from {}", list(unresponsive))))
+            Err(Error::Check(format!("no response from {}", format_list(unresponsive))))
         }
     }
 }
@@ -227,12 +233,14 @@ struct Subnet<'a> {
 }
 
 impl<'a> Subnet<'a> {
-    fn new(kernel: &Kernel, link: &'a Link, local_net: IpNet, peers: &'a [Peer]) -> Subnet<'a> {
-        let all =
+    fn new(kernel: &KernelNetworkState, link: &'a Link, local_subnets: IpNet, peers: &'a [Peer]) -> Subnet<'a> {
+        let responders =
             peers.iter().flat_map(|peer| peer.addresses.iter().map(move |(ip, mtu)| (peer, *ip, link.mtu.min(*mtu))));
         // Every host can have the same address on a local bridge, such as that of Docker.
-        let peers = all.filter(|(_, ip, _)| local_net.contains(ip) && kernel.holder(*ip).is_none()).collect();
-        Subnet { link, subnet: local_net.trunc(), peers }
+        let peers = responders
+            .filter(|(_, ip, _)| local_subnets.contains(ip) && kernel.link_with_address(*ip).is_none())
+            .collect();
+        Subnet { link, subnet: local_subnets.trunc(), peers }
     }
 
     fn probes(&self) -> impl Iterator<Item = ping::Probe> {
@@ -252,7 +260,7 @@ impl<'a> Subnet<'a> {
                 || ignores_pings(peer, address) && replies.neighbors.contains(address)
         };
         if !peers.is_empty() && !peers.iter().any(is_reachable) {
-            let hosts = list(peers.iter().map(|(peer, address, _)| format!("{} at {address}", peer.name)));
+            let hosts = format_list(peers.iter().map(|(peer, address, _)| format!("{} at {address}", peer.name)));
             return Err(format!(
                 "no host responds in {subnet} on {name} (tried {hosts}); check the VLAN and the cabling"
             ));
@@ -271,10 +279,11 @@ impl<'a> Subnet<'a> {
 }
 
 /// A bond whose targets are all wrong works until its ARP monitor expires, which can be after the trial.
-fn check_arp_targets(options: &HostNetworkOptions, kernel: &Kernel) -> Result {
+fn check_arp_targets(options: &HostNetworkOptions, kernel: &KernelNetworkState) -> Result {
     for (name, interface) in options.interfaces.iter().filter(|(_, it)| !it.bond.arp_ip_target.is_empty()) {
         let targets = interface.bond.arp_ip_target.iter().map(|target| IpAddr::from(*target));
-        let remote_targets: BTreeSet<IpAddr> = targets.filter(|target| kernel.holder(*target).is_none()).collect();
+        let remote_targets: BTreeSet<IpAddr> =
+            targets.filter(|target| kernel.link_with_address(*target).is_none()).collect();
         if ping::responders(remote_targets.iter().copied())?.is_empty()
             && kernel::neighbors()?.is_disjoint(&remote_targets)
         {
@@ -285,10 +294,13 @@ fn check_arp_targets(options: &HostNetworkOptions, kernel: &Kernel) -> Result {
 }
 
 /// The members of each active-backup bond, with the preferred one first.
-fn standby_members<'a>(config: &'a HostNetworkConfig, options: &HostNetworkOptions) -> Vec<(&'a String, Vec<String>)> {
+fn active_backup_members<'a>(
+    config: &'a HostNetworkConfig,
+    options: &HostNetworkOptions,
+) -> Vec<(&'a String, Vec<String>)> {
     let bonds = config.interfaces.iter().filter_map(|(name, interface)| {
         let InterfaceKind::Bond { mode, members } = &interface.kind else { return None };
-        let (bond, mut members) = (options.of(name).bond, members.clone());
+        let (bond, mut members) = (options.for_interface(name).bond, members.clone());
         members.sort_by_key(|member| bond.primary.as_ref() != Some(member));
         (bond.mode(*mode) == BondingMode::ActiveBackup).then_some((name, members))
     });
@@ -297,8 +309,8 @@ fn standby_members<'a>(config: &'a HostNetworkConfig, options: &HostNetworkOptio
 
 /// Another profile can give the same result now, and a different one after its next edit.
 fn check_profiles(config: &HostNetworkConfig) -> Result {
-    let active_connections = network_manager::connections()?;
-    match config.names().into_iter().find(|name| active_connections.get(*name) != Some(&keyfiles::uuid(name))) {
+    let active_connections = network_manager::active_connections()?;
+    match config.names().into_iter().find(|name| active_connections.get(*name) != Some(&keyfiles::profile_uuid(name))) {
         None => Ok(()),
         Some(name) => Err(Error::Check(format!(
             "NetworkManager has not activated the profile quorate-{name}; check that its configuration does not list \
@@ -311,7 +323,7 @@ fn check_profiles(config: &HostNetworkConfig) -> Result {
 fn check_interfaces(
     config: &HostNetworkConfig,
     options: &HostNetworkOptions,
-    kernel: &Kernel,
+    kernel: &KernelNetworkState,
     backend: Backend,
 ) -> std::result::Result<(), String> {
     let fail_with_hint = |why: String| Err(format!("{why}; see `journalctl -u {}` on the host", backend.name()));
@@ -326,12 +338,13 @@ fn check_interfaces(
     for link in kernel.links.iter().filter(|link| config.names().contains(&link.name)) {
         let (name, mtu) = (&link.name, config.mtu(&link.name));
         let interface = config.interfaces.get(name).cloned().unwrap_or_default();
-        let has_lease = link.addresses.iter().any(|it| it.dynamic && it.global().is_some_and(|it| it.addr().is_ipv4()));
+        let has_lease =
+            link.addresses.iter().any(|it| it.dynamic && it.global_address().is_some_and(|it| it.addr().is_ipv4()));
         let has_route = |expected: &ConfiguredRoute| {
             let mut same_destination =
                 kernel.routes.iter().filter(|it| it.dev == *name && it.destination() == expected.to);
             let is_same_metric = |metric: u32, actual_metric: u32| {
-                [metric, metric.saturating_add(CONNECTIVITY_PENALTY)].contains(&actual_metric)
+                [metric, metric.saturating_add(CONNECTIVITY_METRIC_PENALTY)].contains(&actual_metric)
             };
             same_destination.any(|it| {
                 it.gateway == Some(expected.via)
@@ -345,7 +358,7 @@ fn check_interfaces(
         {
             return fail_with_hint(format!("{name} was not added to {controller}"));
         } else if let Some(address) =
-            interface.addresses.iter().find(|it| !link.usable().any(|expected| expected == **it))
+            interface.addresses.iter().find(|it| !link.usable_addresses().any(|expected| expected == **it))
         {
             return fail_with_hint(format!("{name} did not get the address {address}"));
         } else if interface.dhcp && !has_lease {
@@ -353,14 +366,14 @@ fn check_interfaces(
         } else if let Some(route) = options.routes(config, name).iter().find(|route| !has_route(route)) {
             let metric = route.metric.map(|metric| format!(" with the metric {metric}")).unwrap_or_default();
             return fail_with_hint(format!("the route via {}{metric} was not added to {name}", route.via));
-        } else if let Some(option) = link_options::first_unapplied_option(link, &options.of(name).bond) {
+        } else if let Some(option) = link_options::first_unapplied_option(link, &options.for_interface(name).bond) {
             return fail_with_hint(format!("{name} did not get the bond option `{option}`"));
         }
     }
     Ok(())
 }
 
-fn check_links(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Result<(), String> {
+fn check_links(config: &HostNetworkConfig, kernel: &KernelNetworkState) -> std::result::Result<(), String> {
     let links = || kernel.links.iter().filter(|link| config.names().contains(&link.name));
     if let Some(link) = links().find(|link| link.is_nic() && !link.has_carrier()) {
         return Err(format!("{} has no link; check its cable and its switch port", link.name));
@@ -391,8 +404,8 @@ fn is_distributing(member: &Link) -> bool {
     })
 }
 
-fn has_address_in(kernel: &Kernel, subnet: IpNet) -> bool {
-    kernel.links.iter().flat_map(Link::usable).any(|address| subnet.contains(&address.addr()))
+fn has_address_in(kernel: &KernelNetworkState, subnet: IpNet) -> bool {
+    kernel.links.iter().flat_map(Link::usable_addresses).any(|address| subnet.contains(&address.addr()))
 }
 
 /// With systemd-resolved, `/etc/resolv.conf` names only its local listener.
@@ -421,7 +434,7 @@ mod tests {
         let kind = InterfaceKind::Bond { mode: BondMode::Lacp, members: vec!["eth0".to_owned(), "eth1".to_owned()] };
         let mut config = HostNetworkConfig::default();
         config.interfaces.insert("bond0".to_owned(), HostInterface { kind, ..HostInterface::default() });
-        check_links(&config, &Kernel { links: serde_json::from_value(links).unwrap(), routes: Vec::new() })
+        check_links(&config, &KernelNetworkState { links: serde_json::from_value(links).unwrap(), routes: Vec::new() })
     }
 
     #[test]
@@ -444,7 +457,7 @@ mod tests {
     fn only_an_active_backup_bond_is_switched_and_it_ends_with_its_primary() {
         let members = |bond| {
             let (config, options) = bonded(json!({"bond": bond}));
-            standby_members(&config, &options)
+            active_backup_members(&config, &options)
                 .into_iter()
                 .flat_map(|(_, members)| members)
                 .collect::<Vec<_>>()
@@ -461,8 +474,10 @@ mod tests {
         let links =
             json!([member("eth0"), member("eth1"), {"ifname": "bond0", "mtu": 1500, "linkinfo": {"info_data": data}}]);
         let routes = json!([{"dst": "default", "gateway": "192.0.2.1", "dev": "bond0", "metric": 20_050}]);
-        let kernel =
-            Kernel { links: serde_json::from_value(links).unwrap(), routes: serde_json::from_value(routes).unwrap() };
+        let kernel = KernelNetworkState {
+            links: serde_json::from_value(links).unwrap(),
+            routes: serde_json::from_value(routes).unwrap(),
+        };
         for (options, expected) in [
             (json!({"metric": 50, "bond": {"arp_validate": "none", "arp_ip_target": ["192.0.2.1", "192.0.2.2"]}}), ""),
             (json!({"metric": 60}), "the route via 192.0.2.1 with the metric 60 was not added to bond0"),

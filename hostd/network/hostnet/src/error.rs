@@ -14,8 +14,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("`{command}` failed: {why}")]
-    Program { command: String, why: String },
+    #[error("`{command}` failed: {reason}")]
+    Program { command: String, reason: String },
     #[error(transparent)]
     Netlink(#[from] overlay::Error),
     /// The change does not fit this host, and nothing was touched.
@@ -26,17 +26,17 @@ pub enum Error {
 }
 
 pub(crate) trait OperationContext<T> {
-    fn during(self, operation: impl Into<String>) -> Result<T>;
+    fn with_operation(self, operation: impl Into<String>) -> Result<T>;
 }
 
 impl<T, E: Into<io::Error>> OperationContext<T> for std::result::Result<T, E> {
-    fn during(self, operation: impl Into<String>) -> Result<T> {
+    fn with_operation(self, operation: impl Into<String>) -> Result<T> {
         self.map_err(|source| Error::System { operation: operation.into(), source: source.into() })
     }
 }
 
 /// The first few items, for a message.
-pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn format_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     const MAX_SHOWN: usize = 6;
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     match items.len().saturating_sub(MAX_SHOWN) {

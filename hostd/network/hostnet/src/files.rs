@@ -15,7 +15,7 @@ use crate::error::{OperationContext, Result};
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).during(format!("read {}", path.display())),
+        read => read.map(Some).with_operation(format!("read {}", path.display())),
     }
 }
 
@@ -24,7 +24,10 @@ pub(crate) fn read_text(path: &Path) -> Result<Option<String>> {
 }
 
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    read(path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose().during(format!("parse {}", path.display()))
+    read(path)?
+        .map(|bytes| serde_json::from_slice(&bytes))
+        .transpose()
+        .with_operation(format!("parse {}", path.display()))
 }
 
 /// Keeps the mode of an existing file, and writes through a symbolic link.
@@ -48,7 +51,7 @@ pub(crate) fn write_with_mode(path: &Path, bytes: &[u8], mode: Option<u32>) -> R
             .temporary(TemporaryName::Exclusive(&temporary))
             .write_with(|file| file.set_permissions(mode).and_then(|()| file.write_all(bytes)))
     };
-    write().during(format!("write {}", path.display()))
+    write().with_operation(format!("write {}", path.display()))
 }
 
 /// Removes what an interrupted write of `path` has left, and returns its path. It starts with a dot, so that no network
@@ -60,7 +63,7 @@ fn remove_temporary(path: &Path) -> PathBuf {
 }
 
 pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> Result {
-    write(path, &serde_json::to_vec_pretty(value).during(format!("encode {}", path.display()))?)
+    write(path, &serde_json::to_vec_pretty(value).with_operation(format!("encode {}", path.display()))?)
 }
 
 pub(crate) fn remove(path: &Path) -> Result {
@@ -69,7 +72,7 @@ pub(crate) fn remove(path: &Path) -> Result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result
             .and_then(|()| path.parent().map_or(Ok(()), sync_directory))
-            .during(format!("delete {}", path.display())),
+            .with_operation(format!("delete {}", path.display())),
     }
 }
 
@@ -79,7 +82,7 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()),
     };
-    let mut paths = entries.during(format!("list {}", directory.display()))?;
+    let mut paths = entries.with_operation(format!("list {}", directory.display()))?;
     paths.sort();
     Ok(paths)
 }

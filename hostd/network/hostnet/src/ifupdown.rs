@@ -66,7 +66,7 @@ pub(crate) struct Stanza {
     /// The value of `pointopoint`, with which hosting providers reach a gateway outside the subnet.
     pub(crate) peer: Option<String>,
     /// The interfaces that it is stacked with.
-    related: Vec<String>,
+    related_interfaces: Vec<String>,
 }
 
 /// A logical line, which backslashes can spread over several physical ones.
@@ -103,7 +103,7 @@ impl InterfacesFile {
     }
 
     /// The content of the file without the stanzas of these interfaces.
-    pub(crate) fn without(&self, names: &BTreeSet<String>) -> Vec<u8> {
+    pub(crate) fn with_interfaces_disabled(&self, names: &BTreeSet<String>) -> Vec<u8> {
         let (mut text, mut is_in_stanza) = (String::new(), false);
         for line in self.lines() {
             let is_named = |word: &&str| names.contains(word.split('=').next().unwrap_or(word));
@@ -140,14 +140,14 @@ impl InterfacesFile {
                         name_servers: Vec::new(),
                         metric: None,
                         peer: None,
-                        related: parent.into_iter().collect(),
+                        related_interfaces: parent.into_iter().collect(),
                     });
                     is_in_stanza = true;
                 }
                 ([option, values @ ..], Some(stanza)) => {
                     let name = option.replace('_', "-");
                     if STACK_OPTIONS.contains(&name.as_str()) {
-                        stanza.related.extend(values.iter().map(|value| (*value).to_owned()));
+                        stanza.related_interfaces.extend(values.iter().map(|value| (*value).to_owned()));
                     }
                     if matches!(name.as_str(), "dns-nameserver" | "dns-nameservers") {
                         stanza.name_servers.extend(values.iter().map(|value| (*value).to_owned()));
@@ -187,7 +187,7 @@ impl InterfacesFile {
     }
 
     /// The files that this one includes.
-    fn sources(&self) -> Result<Vec<PathBuf>> {
+    fn included_files(&self) -> Result<Vec<PathBuf>> {
         let (base, mut found) = (self.path.parent().unwrap_or(Path::new("/")), Vec::new());
         for line in self.lines() {
             let [keyword @ ("source" | "source-directory" | "source-dir"), patterns @ ..] = &line.words[..] else {
@@ -247,17 +247,18 @@ fn read_from(main_file: &Path) -> Result<Vec<InterfacesFile>> {
         let is_new = visited_paths.insert(std::fs::canonicalize(&path).unwrap_or_else(|_| path.clone()));
         let Some(bytes) = files::read(&path)?.filter(|_| is_new) else { continue };
         let file = InterfacesFile::new(path, &bytes);
-        queue.extend(file.sources()?.into_iter().rev());
+        queue.extend(file.included_files()?.into_iter().rev());
         interfaces_files.push(file);
     }
     Ok(interfaces_files)
 }
 
 /// The stanzas of these interfaces, and those that would build on them at the next boot.
-pub(crate) fn affected(files: &[InterfacesFile], names: &BTreeSet<String>) -> Vec<Stanza> {
+pub(crate) fn affected_stanzas(files: &[InterfacesFile], names: &BTreeSet<String>) -> Vec<Stanza> {
     let (mut names, stanzas) = (names.clone(), files.iter().flat_map(InterfacesFile::stanzas).collect::<Vec<_>>());
     let depends_on_affected = |names: &BTreeSet<String>, stanza: &Stanza| {
-        !names.contains(&stanza.name) && stanza.related.iter().any(|related_name| names.contains(related_name))
+        !names.contains(&stanza.name)
+            && stanza.related_interfaces.iter().any(|related_name| names.contains(related_name))
     };
     while let Some(stanza) = stanzas.iter().find(|stanza| depends_on_affected(&names, stanza)) {
         names.insert(stanza.name.clone());
@@ -266,12 +267,12 @@ pub(crate) fn affected(files: &[InterfacesFile], names: &BTreeSet<String>) -> Ve
 }
 
 /// The interfaces that udev brings up when they appear.
-pub(crate) fn hotplugged() -> Result<Vec<String>> {
+pub(crate) fn hotplug_interfaces() -> Result<Vec<String>> {
     Ok(program::run(&["ifquery", "--list", "--allow=hotplug"])?.lines().map(str::to_owned).collect())
 }
 
 /// The interfaces that `ifup` has brought up.
-pub(crate) fn running() -> Result<Vec<String>> {
+pub(crate) fn running_interfaces() -> Result<Vec<String>> {
     let state = files::read_text(Path::new("/run/network/ifstate"))?.unwrap_or_default();
     Ok(state.lines().filter_map(|line| Some(line.split_once('=')?.0.to_owned())).collect())
 }

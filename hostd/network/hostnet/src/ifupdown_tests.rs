@@ -14,7 +14,7 @@ fn file(bytes: &[u8]) -> InterfacesFile {
 
 #[test]
 fn only_the_named_interfaces_are_disabled() {
-    let disabled = file(FILE).without(&names(&["eno1"]));
+    let disabled = file(FILE).with_interfaces_disabled(&names(&["eno1"]));
     let text = String::from_utf8_lossy(&disabled);
     let active: Vec<&str> =
         text.lines().filter(|line| !line.trim_start().starts_with('#') && !line.is_empty()).collect();
@@ -33,16 +33,16 @@ fn only_the_named_interfaces_are_disabled() {
 #[test]
 fn a_file_is_restored_byte_for_byte_and_keeps_later_additions() {
     for taken in [&["eno1"][..], &["eno1", "eno2"], &["lo", "eno1", "eno2", "br5"]] {
-        let disabled = file(FILE).without(&names(taken));
-        assert_eq!(file(&disabled).without(&names(taken)), disabled);
+        let disabled = file(FILE).with_interfaces_disabled(&names(taken));
+        assert_eq!(file(&disabled).with_interfaces_disabled(&names(taken)), disabled);
         let edited = [b"auto eno7\n", &disabled[..]].concat();
-        assert_eq!(file(&edited).without(&names(&[])), [b"auto eno7\n", FILE].concat());
+        assert_eq!(file(&edited).with_interfaces_disabled(&names(&[])), [b"auto eno7\n", FILE].concat());
     }
 }
 
 #[test]
 fn stanzas_that_build_on_an_interface_are_affected_and_hooks_are_named_without_values() {
-    let affected = affected(&[file(FILE)], &names(&["eno1"]));
+    let affected = affected_stanzas(&[file(FILE)], &names(&["eno1"]));
     let found: Vec<_> =
         affected.iter().map(|it| format!("{} {} {:?}", it.name, it.location, it.unknown_options)).collect();
     let expected = [

@@ -14,7 +14,7 @@ use crate::program;
 pub(crate) const GUEST_PORT_PREFIXES: [&str; 2] = ["qlan", "qnat"];
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Kernel {
+pub(crate) struct KernelNetworkState {
     pub(crate) links: Vec<Link>,
     pub(crate) routes: Vec<Route>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Link {
     pub(crate) master: Option<String>,
     #[serde(rename = "address")]
     pub(crate) mac: String,
-    /// `ip` prints it only if it differs from the current address, so [`Kernel::read`] replaces it.
+    /// `ip` prints it only if it differs from the current address, so [`KernelNetworkState::read`] replaces it.
     #[serde(rename = "permaddr")]
     pub(crate) permanent_mac: Option<String>,
     #[serde(rename = "addr_info")]
@@ -82,9 +82,9 @@ pub(crate) struct Route {
     nexthops: Vec<Route>,
 }
 
-impl Kernel {
-    pub(crate) fn read() -> Result<Kernel> {
-        let mut links: Vec<Link> = ip(&["-details", "address", "show"])?;
+impl KernelNetworkState {
+    pub(crate) fn read() -> Result<KernelNetworkState> {
+        let mut links: Vec<Link> = query_ip(&["-details", "address", "show"])?;
         links.retain(|link| !link.is_guest_port());
         let (macs, site_addresses) = (overlay::permanent_macs()?, overlay::site_addresses());
         links
@@ -93,25 +93,32 @@ impl Kernel {
         links.iter_mut().for_each(|link| link.permanent_mac = macs.get(&link.index).map(ToString::to_string));
         let mut routes = Vec::new();
         for (family, is_ipv6) in [("-4", false), ("-6", true)] {
-            routes.extend(ip::<Route>(&[family, "route", "show", "table", "all"])?.into_iter().flat_map(|route| {
-                let hops = if route.nexthops.is_empty() { vec![route.clone()] } else { route.nexthops.clone() };
-                hops.into_iter().map(move |hop| Route { gateway: hop.gateway, dev: hop.dev, is_ipv6, ..route.clone() })
-            }));
+            routes.extend(query_ip::<Route>(&[family, "route", "show", "table", "all"])?.into_iter().flat_map(
+                |route| {
+                    let hops = if route.nexthops.is_empty() { vec![route.clone()] } else { route.nexthops.clone() };
+                    hops.into_iter().map(move |hop| Route {
+                        gateway: hop.gateway,
+                        dev: hop.dev,
+                        is_ipv6,
+                        ..route.clone()
+                    })
+                },
+            ));
         }
         routes.retain(|route| route.protocol != "kernel");
-        Ok(Kernel { links, routes })
+        Ok(KernelNetworkState { links, routes })
     }
 
     pub(crate) fn link(&self, name: &str) -> Option<&Link> {
         self.links.iter().find(|link| link.name == name)
     }
 
-    pub(crate) fn holder(&self, address: IpAddr) -> Option<&Link> {
-        self.links.iter().find(|link| link.usable().any(|link_address| link_address.addr() == address))
+    pub(crate) fn link_with_address(&self, address: IpAddr) -> Option<&Link> {
+        self.links.iter().find(|link| link.usable_addresses().any(|link_address| link_address.addr() == address))
     }
 
     /// These names, and all interfaces that are stacked with one of them.
-    pub(crate) fn stack(&self, mut names: BTreeSet<String>) -> BTreeSet<String> {
+    pub(crate) fn stacked_link_names(&self, mut names: BTreeSet<String>) -> BTreeSet<String> {
         loop {
             let previous_count = names.len();
             for link in &self.links {
@@ -152,13 +159,13 @@ impl Link {
     }
 
     /// The global addresses that have passed duplicate address detection.
-    pub(crate) fn usable(&self) -> impl Iterator<Item = IpNet> {
-        self.addresses.iter().filter(|address| !address.tentative).filter_map(Address::global)
+    pub(crate) fn usable_addresses(&self) -> impl Iterator<Item = IpNet> {
+        self.addresses.iter().filter(|address| !address.tentative).filter_map(Address::global_address)
     }
 }
 
 impl Address {
-    pub(crate) fn global(&self) -> Option<IpNet> {
+    pub(crate) fn global_address(&self) -> Option<IpNet> {
         IpNet::new(self.local.filter(|_| self.scope == "global")?, self.prefixlen).ok()
     }
 }
@@ -175,15 +182,15 @@ impl Route {
     }
 }
 
-/// The links without their addresses, which is cheaper than [`Kernel::read`].
+/// The links without their addresses, which is cheaper than [`KernelNetworkState::read`].
 pub(crate) fn links() -> Result<Vec<Link>> {
-    Ok(ip::<Link>(&["-details", "link", "show"])?.into_iter().filter(|link| !link.is_guest_port()).collect())
+    Ok(query_ip::<Link>(&["-details", "link", "show"])?.into_iter().filter(|link| !link.is_guest_port()).collect())
 }
 
 /// The host's global addresses, each with the MTU of its interface.
 pub fn addresses() -> std::result::Result<Vec<(IpAddr, u32)>, crate::Error> {
-    let kernel = Kernel::read()?;
-    Ok(kernel.links.iter().flat_map(|link| link.usable().map(|address| (address.addr(), link.mtu))).collect())
+    let kernel = KernelNetworkState::read()?;
+    Ok(kernel.links.iter().flat_map(|link| link.usable_addresses().map(|address| (address.addr(), link.mtu))).collect())
 }
 
 /// The neighbors that have recently responded to ARP or neighbor discovery, which firewalls do not block.
@@ -195,13 +202,13 @@ pub(crate) fn neighbors() -> Result<BTreeSet<IpAddr>> {
         state: Vec<String>,
     }
     let is_confirmed = |state: &String| matches!(state.as_str(), "REACHABLE" | "PERMANENT");
-    let entries = ip::<Neighbor>(&["neighbor", "show"])?.into_iter();
+    let entries = query_ip::<Neighbor>(&["neighbor", "show"])?.into_iter();
     Ok(entries.filter(|neighbor| neighbor.state.iter().any(is_confirmed)).map(|neighbor| neighbor.dst).collect())
 }
 
-fn ip<T: DeserializeOwned>(arguments: &[&str]) -> Result<Vec<T>> {
+fn query_ip<T: DeserializeOwned>(arguments: &[&str]) -> Result<Vec<T>> {
     let output = program::run(&[&["ip", "-json"], arguments].concat())?;
-    serde_json::from_str(&output).during(format!("parse the output of `ip {}`", arguments.join(" ")))
+    serde_json::from_str(&output).with_operation(format!("parse the output of `ip {}`", arguments.join(" ")))
 }
 
 #[cfg(test)]

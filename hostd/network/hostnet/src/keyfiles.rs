@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::kernel::GUEST_PORT_PREFIXES;
 use crate::network_manager::{SERVICE, SETTINGS_FILE};
 use crate::networkd::HEADER;
-use crate::plan::{Generation, base_nic};
+use crate::plan::{Generation, lowest_nic};
 use crate::profile::Profile;
 
 pub(crate) const EXTENSION: &str = "nmconnection";
@@ -25,7 +25,7 @@ const GATEWAY_METRIC: u32 = 50;
 /// NetworkManager ignores a profile that has name servers for a disabled address family.
 pub(crate) fn check(config: &HostNetworkConfig) -> Result {
     for (name, interface) in &config.interfaces {
-        if let Some(server) = interface.dns.iter().find(|server| method(interface, server.is_ipv6()) == "disabled") {
+        if let Some(server) = interface.dns.iter().find(|server| ip_method(interface, server.is_ipv6()) == "disabled") {
             return Err(Error::Rejected(format!(
                 "{name} has no address of the family of its name server {server}, which NetworkManager requires; set \
                  the name server on an interface that has one"
@@ -35,10 +35,10 @@ pub(crate) fn check(config: &HostNetworkConfig) -> Result {
     Ok(())
 }
 
-pub(crate) fn files(generation: &Generation) -> BTreeMap<PathBuf, String> {
+pub(crate) fn config_files(generation: &Generation) -> BTreeMap<PathBuf, String> {
     let path = |name: &str| Path::new(DIRECTORY).join(format!("quorate-{name}.{EXTENSION}"));
     let profiles = generation.config.names().into_iter().map(|name| (path(name), keyfile(generation, name)));
-    let contents = profiles.chain([(PathBuf::from(SETTINGS_FILE), settings(generation))]);
+    let contents = profiles.chain([(PathBuf::from(SETTINGS_FILE), settings_file(generation))]);
     contents.map(|(path, text)| (path, format!("{HEADER}{text}"))).collect()
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn boot_file() -> String {
 }
 
 /// The UUID of an interface's profile: `q` and the name, which has at most 15 bytes.
-pub(crate) fn uuid(name: &str) -> String {
+pub(crate) fn profile_uuid(name: &str) -> String {
     let bytes = "q".bytes().chain(name.bytes()).chain(std::iter::repeat(0)).take(16);
     let hex = format!("{:032x}", bytes.fold(0_u128, |value, byte| (value << 8) | u128::from(byte)));
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
@@ -56,27 +56,27 @@ pub(crate) fn uuid(name: &str) -> String {
 
 /// `allowed-connections` displaces the former profiles without a change to their files, and `keep-configuration` those
 /// of the initramfs. The addresses stay without a carrier, so that hostd can bind to them.
-fn settings(generation: &Generation) -> String {
+fn settings_file(generation: &Generation) -> String {
     let names = generation.config.names();
     let device = |name: &String| match permanent_mac(generation, name) {
         Some(mac) => format!("mac:{mac}"),
         None => format!("interface-name:={name}"),
     };
     let mut unmanaged = GUEST_PORT_PREFIXES.map(|prefix| format!("interface-name:{prefix}*")).to_vec();
-    unmanaged.extend(generation.taken.keys().filter(|name| !names.contains(name)).map(device));
+    unmanaged.extend(generation.managed_nics.keys().filter(|name| !names.contains(name)).map(device));
     format!(
         "[keyfile]\nunmanaged-devices+={}\n\n[device-quorate]\nmatch-device={}\nmanaged=true\nignore-carrier=true\n\
          keep-configuration=false\nallowed-connections={}\n",
         unmanaged.join(";"),
         names.iter().copied().map(device).collect::<Vec<_>>().join(";"),
-        names.iter().map(|name| format!("uuid:{}", uuid(name))).collect::<Vec<_>>().join(";"),
+        names.iter().map(|name| format!("uuid:{}", profile_uuid(name))).collect::<Vec<_>>().join(";"),
     )
 }
 
 /// An upgrade of the kernel or of systemd can rename a NIC.
 fn permanent_mac<'a>(generation: &'a Generation, name: &str) -> Option<&'a String> {
     let is_nic = *generation.config.kind(name) == InterfaceKind::Nic;
-    generation.taken.get(name).filter(|nic| nic.is_permanent && is_nic).map(|nic| &nic.mac)
+    generation.managed_nics.get(name).filter(|nic| nic.is_permanent && is_nic).map(|nic| &nic.mac)
 }
 
 fn type_name(kind: &InterfaceKind) -> &'static str {
@@ -95,19 +95,18 @@ fn keyfile(generation: &Generation, name: &str) -> String {
     let (controller, permanent_mac) = (config.controller(name), permanent_mac(generation, name));
     let mut text = format!(
         "[connection]\nid=quorate-{name}\nuuid={}\ntype={}\nautoconnect-priority=999\nautoconnect-retries=0\n",
-        uuid(name),
+        profile_uuid(name),
         type_name(&interface.kind),
     );
     text.extend(permanent_mac.is_none().then(|| format!("interface-name={name}\n")));
     // Older versions lack the names `controller` and `port-type`.
-    text.extend(
-        controller.map(|(controller_name, kind)| {
-            format!("master={}\nslave-type={}\n", uuid(controller_name), type_name(kind))
-        }),
-    );
+    text.extend(controller.map(|(controller_name, kind)| {
+        format!("master={}\nslave-type={}\n", profile_uuid(controller_name), type_name(kind))
+    }));
     text.extend(former_profile.zone().map(|zone| format!("zone={}\n", zone.replace('\\', "\\\\"))));
 
-    let base_interface = base_nic(config, &generation.taken, name).filter(|_| interface.kind != InterfaceKind::Nic);
+    let base_interface =
+        lowest_nic(config, &generation.managed_nics, name).filter(|_| interface.kind != InterfaceKind::Nic);
     let mac = base_interface.map_or("preserve", |nic| nic.mac.as_str());
     let _ = writeln!(text, "\n[ethernet]\nmtu={}\ncloned-mac-address={mac}", config.mtu(name));
     text.extend(permanent_mac.map(|mac| format!("mac-address={mac}\n")));
@@ -115,12 +114,12 @@ fn keyfile(generation: &Generation, name: &str) -> String {
     text += &match &interface.kind {
         InterfaceKind::Nic => String::new(),
         InterfaceKind::Bond { mode, .. } => {
-            let settings = generation.options.of(name).bond.with_defaults(*mode).settings();
+            let settings = generation.options.for_interface(name).bond.with_defaults(*mode).settings();
             let lines: String = settings.iter().map(|(option, value)| format!("{option}={value}\n")).collect();
             format!("\n[bond]\n{lines}")
         }
         InterfaceKind::Bridge { .. } => "\n[bridge]\nstp=false\nmulticast-snooping=false\n".to_owned(),
-        InterfaceKind::Vlan { parent, id } => format!("\n[vlan]\nid={id}\nparent={}\n", uuid(parent)),
+        InterfaceKind::Vlan { parent, id } => format!("\n[vlan]\nid={id}\nparent={}\n", profile_uuid(parent)),
     };
     if controller.is_none() {
         text.extend([4, 6].map(|it| ip_section(generation, name, &interface, &former_profile, it)));
@@ -128,7 +127,7 @@ fn keyfile(generation: &Generation, name: &str) -> String {
     text
 }
 
-fn method(interface: &HostInterface, is_ipv6: bool) -> &'static str {
+fn ip_method(interface: &HostInterface, is_ipv6: bool) -> &'static str {
     let is_automatic = if is_ipv6 { interface.autoconf } else { interface.dhcp };
     match interface.addresses.iter().any(|address| address.addr().is_ipv6() == is_ipv6) {
         _ if is_automatic => "auto",
@@ -142,11 +141,11 @@ fn ip_section(
     name: &str,
     interface: &HostInterface,
     former_profile: &Profile,
-    version: u8,
+    ip_version: u8,
 ) -> String {
-    let is_ipv6 = version == 6;
-    let method = method(interface, is_ipv6);
-    let mut text = format!("\n[ipv{version}]\nmethod={method}\n");
+    let is_ipv6 = ip_version == 6;
+    let method = ip_method(interface, is_ipv6);
+    let mut text = format!("\n[ipv{ip_version}]\nmethod={method}\n");
     if method == "disabled" {
         return text;
     }
@@ -156,20 +155,20 @@ fn ip_section(
     if is_automatic {
         let keys = if is_ipv6 { "ra-timeout" } else { "dhcp-client-id=mac\ndhcp-timeout" };
         let _ = writeln!(text, "{keys}={NO_TIMEOUT}");
-        text.extend(generation.lease_metric(name, version).map(|metric| format!("route-metric={metric}\n")));
-        text.extend(former_profile.ignores_learned_dns(version).then_some("ignore-auto-dns=true\n"));
+        text.extend(generation.learned_route_metric(name, ip_version).map(|metric| format!("route-metric={metric}\n")));
+        text.extend(former_profile.ignores_learned_dns(ip_version).then_some("ignore-auto-dns=true\n"));
     }
     let is_in_family = |address: &IpAddr| address.is_ipv6() == is_ipv6;
     let addresses: Vec<_> = interface.addresses.iter().filter(|it| is_in_family(&it.addr())).collect();
     text.extend(addresses.iter().zip(1..).map(|(address, number)| format!("address{number}={address}\n")));
     text += &route_keys(generation, name, is_ipv6, is_automatic);
     let servers = match interface.dns.is_empty() {
-        true => former_profile.name_servers(version, is_automatic),
+        true => former_profile.name_servers(ip_version, is_automatic),
         false => interface.dns.iter().copied().filter(is_in_family).map(|server| server.to_string()).collect(),
     };
-    let domains = former_profile.search_domains(version, is_automatic);
+    let domains = former_profile.search_domains(ip_version, is_automatic);
     for (key, values) in
-        [("dns", servers), ("dns-search", domains), ("dns-options", former_profile.dns_options(version))]
+        [("dns", servers), ("dns-search", domains), ("dns-options", former_profile.dns_options(ip_version))]
     {
         let values: Vec<String> = values.iter().map(|it| it.replace('\\', "\\\\").replace(';', "\\;")).collect();
         text.extend((!values.is_empty()).then(|| format!("{key}={};\n", values.join(";"))));

@@ -48,4 +48,4 @@ pub use checks::{CheckTargets, Checks, Peer};
 pub use error::Error;
 pub use kernel::addresses;
 pub use lldp_listener::LldpListener;
-pub use trial::{Prepared, Progress, Trial, Verdict, prepare, status};
+pub use trial::{NetworkTrial, PreparedChange, TrialProgress, Verdict, prepare, status};

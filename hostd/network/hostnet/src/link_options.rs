@@ -29,7 +29,7 @@ const BOND_DEFAULTS: [(&str, &str); 17] = [
 
 /// The options that `link` has and that its definition lacks, for the list of losses. An option that the definition
 /// sets to another value is a requested change.
-pub(crate) fn losses(link: &Link, kind: &InterfaceKind, bond: &BondOptions) -> Vec<String> {
+pub(crate) fn dropped_options(link: &Link, kind: &InterfaceKind, bond: &BondOptions) -> Vec<String> {
     let (name, old_kind) = (&link.name, link.info.kind.as_deref().unwrap_or_default());
     let new_values = match (old_kind, kind) {
         ("bond", InterfaceKind::Bond { mode, .. }) => implied_bond_values(link, *mode, bond),
@@ -40,7 +40,7 @@ pub(crate) fn losses(link: &Link, kind: &InterfaceKind, bond: &BondOptions) -> V
         _ => Vec::new(),
     };
     let lost_options = new_values.into_iter().filter_map(|(option, new_value)| {
-        let value = current(link, option).filter(|value| *value != new_value)?;
+        let value = current_value(link, option).filter(|value| *value != new_value)?;
         Some(format!("the {old_kind} option `{option} {value}` of {name}"))
     });
     lost_options.collect()
@@ -50,7 +50,7 @@ pub(crate) fn losses(link: &Link, kind: &InterfaceKind, bond: &BondOptions) -> V
 fn implied_bond_values(link: &Link, base_mode: BondMode, bond: &BondOptions) -> Vec<(&'static str, String)> {
     let (new_mode, requested, effective) =
         (bond.mode(base_mode), bond.settings(), bond.with_defaults(base_mode).settings());
-    let old_mode_name = current(link, "mode").unwrap_or_default();
+    let old_mode_name = current_value(link, "mode").unwrap_or_default();
     let old_mode = BondingMode::ALL.iter().copied().find(|mode| mode.as_str() == old_mode_name).unwrap_or(new_mode);
     // Only a definition that names a mode can change the default one.
     let mode = (old_mode != BondingMode::ActiveBackup).then(|| ("mode", new_mode.as_str().to_owned()));
@@ -72,14 +72,14 @@ pub(crate) fn first_unapplied_option(link: &Link, bond: &BondOptions) -> Option<
     let to_set = |text: &str| text.split(',').map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
     let is_applied = |option: &str, value: &str| {
         let default = || BOND_DEFAULTS.iter().find(|(name, _)| *name == option).map(|(_, value)| (*value).to_owned());
-        current(link, option).or_else(default).is_some_and(|current| to_set(&current) == to_set(value))
+        current_value(link, option).or_else(default).is_some_and(|current| to_set(&current) == to_set(value))
     };
     let (option, value) = bond.settings().into_iter().find(|(option, value)| !is_applied(option, value))?;
     Some(format!("{option} {value}"))
 }
 
 /// The value of an option in the output of `ip -details link`, which has its own name for one.
-fn current(link: &Link, option: &str) -> Option<String> {
+fn current_value(link: &Link, option: &str) -> Option<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     match &link.info.data[if option == "lacp_rate" { "ad_lacp_rate" } else { option }] {
         Value::Null => None,
@@ -122,21 +122,21 @@ mod tests {
             ),
         ];
         for &mode in BondingMode::ALL {
-            let kind = InterfaceKind::Bond { mode: mode.base(), members: vec!["eno1".to_owned()] };
+            let kind = InterfaceKind::Bond { mode: mode.base_mode(), members: vec!["eno1".to_owned()] };
             let plain = BondOptions { mode: Some(mode), ..BondOptions::default() };
             for (option, group) in &groups {
                 let bond = BondOptions { mode: Some(mode), ..serde_json::from_value(group.clone()).unwrap() };
                 // The kernel stores a hash policy also in the modes that ignore it.
                 let is_accepted = mode.supports(option) || *option == "xmit_hash_policy";
-                assert_eq!(create(&bond.with_defaults(mode.base())), is_accepted, "{bond:?}");
+                assert_eq!(create(&bond.with_defaults(mode.base_mode())), is_accepted, "{bond:?}");
                 if mode.supports(option) {
                     let link = kernel::links().unwrap().into_iter().find(|link| link.name == "up0").unwrap();
                     assert_eq!(
-                        (first_unapplied_option(&link, &bond), losses(&link, &kind, &bond)),
+                        (first_unapplied_option(&link, &bond), dropped_options(&link, &kind, &bond)),
                         (None, Vec::new()),
                         "{bond:?}"
                     );
-                    assert!(losses(&link, &kind, &plain).concat().contains(option), "{bond:?}");
+                    assert!(dropped_options(&link, &kind, &plain).concat().contains(option), "{bond:?}");
                 }
             }
         }

@@ -47,11 +47,11 @@ impl LldpListener {
                 port.name = name;
                 continue;
             }
-            match open(index) {
+            match open_socket(index) {
                 // The NIC was removed since the list was read.
                 Err(error) if error.raw_os_error() == Some(libc::ENODEV) => {}
                 opened => {
-                    let socket = opened.during(format!("listen for LLDP on {name}"))?;
+                    let socket = opened.with_operation(format!("listen for LLDP on {name}"))?;
                     self.ports.insert(index, Port { name, socket, table: NeighborTable::default() });
                 }
             }
@@ -79,7 +79,7 @@ impl Port {
                 Err(Errno::AGAIN) => break,
                 // The socket reports this once when its NIC goes down, and works again when it is up.
                 Err(Errno::NETDOWN | Errno::INTR) => {}
-                Err(error) => return Err(error).during(format!("receive LLDP on {}", self.name)),
+                Err(error) => return Err(error).with_operation(format!("receive LLDP on {}", self.name)),
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ impl Port {
 }
 
 /// A socket on a member of a bond or a bridge also gets that member's LLDP frames.
-fn open(index: u32) -> io::Result<OwnedFd> {
+fn open_socket(index: u32) -> io::Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
     let check = |result: libc::c_int| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
@@ -133,7 +133,7 @@ mod tests {
     /// Advertises these switch ports until the listener has two neighbors, and returns each as `NIC PORT`.
     fn two_neighbors(listener: &mut LldpListener, ports: &[&str]) -> Vec<String> {
         let (links, deadline) = (kernel::links().unwrap(), Instant::now() + Duration::from_secs(20));
-        let socket = |name: &&str| open(links.iter().find(|link| link.name == *name).unwrap().index).unwrap();
+        let socket = |name: &&str| open_socket(links.iter().find(|link| link.name == *name).unwrap().index).unwrap();
         let sockets: Vec<OwnedFd> = ports.iter().map(socket).collect();
         loop {
             for (name, socket) in ports.iter().zip(&sockets) {

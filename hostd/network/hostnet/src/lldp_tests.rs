@@ -30,7 +30,7 @@ fn the_frame_of_a_switch_is_parsed() {
         vlan: Some(488),
     };
     assert_eq!(parse(SWITCH), Some((expected, Duration::from_secs(120))));
-    assert_eq!(identifier(b"\x04\x01\xc0\x00\x02\x02", 3).unwrap(), "192.0.2.2");
+    assert_eq!(parse_identifier(b"\x04\x01\xc0\x00\x02\x02", 3).unwrap(), "192.0.2.2");
     assert_eq!(parse(&frame(b"a", 1, &[(127, b"\x00\x80\xc2\x01\x00\x00")])).unwrap().0.vlan, None);
 }
 

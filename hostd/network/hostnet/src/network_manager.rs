@@ -14,7 +14,7 @@ use crate::{files, program};
 pub(crate) const SERVICE: &str = "NetworkManager.service";
 pub(crate) const SETTINGS_FILE: &str = "/etc/NetworkManager/conf.d/zz-quorate.conf";
 const DIRECTORY: &str = "/etc/NetworkManager";
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+const DEVICE_STATE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn is_installed() -> bool {
@@ -27,7 +27,10 @@ pub(crate) fn is_running() -> Result<bool> {
 
 /// The file that keeps NetworkManager away from these interfaces. It also needs one for those that it ignores only
 /// because ifupdown has them. Without a connection it would empty `resolv.conf`.
-pub(crate) fn file<'a>(names: &BTreeSet<String>, macs: impl Iterator<Item = &'a String>) -> (PathBuf, String) {
+pub(crate) fn unmanaged_devices_file<'a>(
+    names: &BTreeSet<String>,
+    macs: impl Iterator<Item = &'a String>,
+) -> (PathBuf, String) {
     let names = names.iter().map(|name| format!("interface-name:={name}"));
     let devices = names.chain(macs.map(|mac| format!("mac:{mac}"))).collect::<Vec<_>>().join(";");
     let text = format!("{HEADER}[main]\nrc-manager=unmanaged\n\n[keyfile]\nunmanaged-devices+={devices}\n");
@@ -35,7 +38,7 @@ pub(crate) fn file<'a>(names: &BTreeSet<String>, macs: impl Iterator<Item = &'a 
 }
 
 /// The UUID of the connection on each device that NetworkManager has configured itself.
-pub(crate) fn connections() -> Result<BTreeMap<String, String>> {
+pub(crate) fn active_connections() -> Result<BTreeMap<String, String>> {
     let is_connected_by_manager = |state: &str| state.starts_with("connect") && !state.contains("externally");
     Ok(devices()?
         .into_iter()
@@ -75,7 +78,7 @@ pub(crate) fn reload() -> Result {
 
 /// NetworkManager removes its addresses some time after the reload, and would also remove those of its successor.
 pub(crate) fn wait_until_unmanaged(names: &BTreeSet<String>) -> Result {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let deadline = Instant::now() + DEVICE_STATE_TIMEOUT;
     loop {
         match devices()?.into_iter().find(|[name, state, _]| names.contains(name) && state != "unmanaged") {
             None => return Ok(()),
@@ -96,12 +99,12 @@ pub(crate) fn disconnect(uuid: &str) -> Result {
 }
 
 fn is_active(uuid: &str) -> Result<bool> {
-    Ok(connections()?.values().any(|active_uuid| active_uuid == uuid))
+    Ok(active_connections()?.values().any(|active_uuid| active_uuid == uuid))
 }
 
 /// A profile that does not connect automatically needs this. A device is not available right after the reload.
 pub(crate) fn connect(uuid: &str) -> Result {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let deadline = Instant::now() + DEVICE_STATE_TIMEOUT;
     loop {
         if is_active(uuid)? {
             return Ok(());

@@ -11,7 +11,7 @@ use statemachine::network::{BondOptions, ConfiguredRoute, HostInterface, HostNet
 use crate::error::Result;
 use crate::files;
 use crate::kernel::Link;
-use crate::plan::{Generation, base_nic};
+use crate::plan::{Generation, lowest_nic};
 
 pub(crate) const SERVICE: &str = "systemd-networkd.service";
 pub(crate) const SOCKET: &str = "systemd-networkd.socket";
@@ -27,7 +27,7 @@ pub(crate) fn is_installed() -> bool {
 
 /// networkd uses the first file that matches an interface, so these shadow those of an administrator or of netplan.
 pub(crate) fn files(generation: &Generation) -> BTreeMap<PathBuf, String> {
-    let Generation { config, taken: managed_nics, .. } = generation;
+    let Generation { config, managed_nics, .. } = generation;
     let path = |name: String| Path::new(DIRECTORY).join(name);
     // networkd would delete the routes and rules of other programs, such as a VPN, when it starts.
     let settings = "[Network]\nManageForeignRoutingPolicyRules=no\nManageForeignRoutes=no\nManageForeignNextHops=no\n";
@@ -55,15 +55,17 @@ pub(crate) fn boot_file(config: &HostNetworkConfig, cluster_address: IpAddr) -> 
 }
 
 fn netdev_file(generation: &Generation, name: &str) -> Option<String> {
-    let Generation { config, options, taken: managed_nics, .. } = generation;
+    let Generation { config, options, managed_nics, .. } = generation;
     let (kind, section) = match config.kind(name) {
         InterfaceKind::Nic => return None,
-        InterfaceKind::Bond { mode, .. } => ("bond", bond_section(&options.of(name).bond.with_defaults(*mode))),
+        InterfaceKind::Bond { mode, .. } => {
+            ("bond", bond_section(&options.for_interface(name).bond.with_defaults(*mode)))
+        }
         // A snooping bridge without a querier can drop the multicast traffic of guests.
         InterfaceKind::Bridge { .. } => ("bridge", "[Bridge]\nSTP=no\nMulticastSnooping=no\n".to_owned()),
         InterfaceKind::Vlan { id, .. } => ("vlan", format!("[VLAN]\nId={id}\n")),
     };
-    let mac = base_nic(config, managed_nics, name).map(|nic| format!("MACAddress={}\n", nic.mac)).unwrap_or_default();
+    let mac = lowest_nic(config, managed_nics, name).map(|nic| format!("MACAddress={}\n", nic.mac)).unwrap_or_default();
     Some(format!("[NetDev]\nName={name}\nKind={kind}\nMTUBytes={}\n{mac}\n{section}", config.mtu(name)))
 }
 
@@ -99,7 +101,7 @@ fn route_section(ConfiguredRoute { to, via, metric, is_onlink }: &ConfiguredRout
 }
 
 fn network_file(generation: &Generation, name: &str) -> String {
-    let Generation { config, options, taken: managed_nics, .. } = generation;
+    let Generation { config, options, managed_nics, .. } = generation;
     let interface = config.interfaces.get(name).cloned().unwrap_or_default();
     let yes_no = |is_on: bool| if is_on { "yes" } else { "no" };
     // An upgrade of the kernel or of systemd can rename a NIC.
@@ -118,14 +120,16 @@ fn network_file(generation: &Generation, name: &str) -> String {
         if has_ipv6 { "ipv6" } else { "no" },
         yes_no(interface.autoconf),
     );
-    for (upper, kind) in config.upper(name) {
+    for (upper, kind) in config.upper_interfaces(name) {
         let key = match kind {
             InterfaceKind::Bond { .. } => "Bond",
             InterfaceKind::Bridge { .. } => "Bridge",
             InterfaceKind::Vlan { .. } | InterfaceKind::Nic => "VLAN",
         };
         let _ = writeln!(text, "{key}={upper}");
-        text.extend((options.of(upper).bond.primary.as_deref() == Some(name)).then_some("PrimarySlave=yes\n"));
+        text.extend(
+            (options.for_interface(upper).bond.primary.as_deref() == Some(name)).then_some("PrimarySlave=yes\n"),
+        );
     }
     text.extend(interface.addresses.iter().map(|address| format!("Address={address}\n")));
     let is_plain_gateway = |it: &ConfiguredRoute| it.to.is_none() && it.metric.is_none() && !it.is_onlink;
@@ -135,10 +139,12 @@ fn network_file(generation: &Generation, name: &str) -> String {
     if interface.dhcp {
         // The default identifier depends on the interface's name. The lease's MTU would override the configured one.
         text += "DHCP=ipv4\n\n[DHCPv4]\nClientIdentifier=mac\nUseMTU=no\nUseHostname=no\n";
-        text.extend(generation.lease_metric(name, 4).map(|metric| format!("RouteMetric={metric}\n")));
+        text.extend(generation.learned_route_metric(name, 4).map(|metric| format!("RouteMetric={metric}\n")));
     }
     if interface.autoconf {
-        text.extend(generation.lease_metric(name, 6).map(|metric| format!("\n[IPv6AcceptRA]\nRouteMetric={metric}\n")));
+        text.extend(
+            generation.learned_route_metric(name, 6).map(|metric| format!("\n[IPv6AcceptRA]\nRouteMetric={metric}\n")),
+        );
     }
     for gateway in generation.onlink_gateways(name) {
         let scope = if gateway.is_ipv4() { "Scope=link\n" } else { "" };

@@ -9,6 +9,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, 
 
 use crate::error::{OperationContext, Result};
 
+const ECHO_ID_AND_SEQUENCE_FIELD: std::ops::Range<usize> = 4..8;
+
 const IPV4_HEADER_BYTES: usize = 20;
 const IPV6_HEADER_BYTES: usize = 40;
 const ICMP_ECHO_REQUEST: u8 = 8;
@@ -24,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// Identifies the replies to one call. Those to an earlier one may have taken another path.
-static ROUND: AtomicU16 = AtomicU16::new(0);
+static NEXT_SEQUENCE: AtomicU16 = AtomicU16::new(0);
 
 /// An address, and the size of the IP packet.
 pub(crate) type Probe = (IpAddr, u32);
@@ -54,11 +56,11 @@ fn send_in_family(mut pending_probes: BTreeSet<Probe>, is_ipv4: bool) -> Result<
     };
     let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, Some(protocol));
     // `UdpSocket` only provides `sendto` and `recvfrom` for the raw socket.
-    let socket = UdpSocket::from(socket.during("open an ICMP socket")?);
+    let socket = UdpSocket::from(socket.with_operation("open an ICMP socket")?);
     // Only a container denies this, and its default size suffices for ordinary frames.
     let _ = sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES);
     let id_and_sequence =
-        [(std::process::id() as u16).to_be_bytes(), ROUND.fetch_add(1, Ordering::Relaxed).to_be_bytes()];
+        [(std::process::id() as u16).to_be_bytes(), NEXT_SEQUENCE.fetch_add(1, Ordering::Relaxed).to_be_bytes()];
     let sum = id_and_sequence.iter().chain(&[[request_type, 0]]).map(|word| u32::from(u16::from_be_bytes(*word))).sum();
     // The payload is zero, so it does not affect the checksum. The kernel computes that of ICMPv6.
     let checksum = (!fold_checksum(sum)).to_be_bytes();
@@ -73,7 +75,9 @@ fn send_in_family(mut pending_probes: BTreeSet<Probe>, is_ipv4: bool) -> Result<
         // Only an IPv4 socket returns the IP header.
         let icmp_offset = if is_ipv4 { usize::from(buffer[0] & IPV4_IHL_MASK) * 4 } else { 0 };
         let message = buffer.get(icmp_offset..length).unwrap_or_default();
-        if message.first() == Some(&reply_type) && message.get(4..8) == Some(id_and_sequence.as_flattened()) {
+        if message.first() == Some(&reply_type)
+            && message.get(ECHO_ID_AND_SEQUENCE_FIELD) == Some(id_and_sequence.as_flattened())
+        {
             replied.extend(pending_probes.take(&(sender.ip(), (message.len() + header_bytes) as u32)));
         }
     }

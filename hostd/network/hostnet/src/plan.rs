@@ -8,15 +8,15 @@ use distro::Package;
 use serde::{Deserialize, Serialize};
 use statemachine::network::{ConfiguredRoute, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, InterfaceKind};
 
-use crate::error::{Error, Result, list};
+use crate::error::{Error, Result, format_list};
 use crate::ifupdown::{self, InterfacesFile, Stanza};
-use crate::kernel::{Kernel, Link, Route};
+use crate::kernel::{KernelNetworkState, Link, Route};
 use crate::profile::{self, Profile};
 use crate::{keyfiles, link_options, network_manager, networkd};
 
 const DEFAULT_MTU: u32 = 1500;
 /// Below the metrics that NetworkManager, networkd and netplan give to a lease.
-const PREFERRED_LEASE_METRIC: u32 = 99;
+const PREFERRED_DHCP_METRIC: u32 = 99;
 
 /// A configuration with all that is needed to switch to it and away from it. The default manages nothing. It is
 /// stored, so a new field needs a default.
@@ -27,11 +27,13 @@ pub(crate) struct Generation {
     pub(crate) options: HostNetworkOptions,
     /// The NICs, and the bonds, bridges and VLANs of other network managers. They stay taken until the release, because
     /// the former configuration of one of them usually involves the others.
-    pub(crate) taken: BTreeMap<String, ManagedNic>,
+    #[serde(rename = "taken")]
+    pub(crate) managed_nics: BTreeMap<String, ManagedNic>,
     pub(crate) files: BTreeMap<PathBuf, String>,
     pub(crate) boot_file: Option<String>,
     /// The disabled stanzas of ifupdown, and those of them that were up, in the order of the files.
-    pub(crate) stanzas: BTreeSet<String>,
+    #[serde(rename = "stanzas")]
+    pub(crate) disabled_stanzas: BTreeSet<String>,
     pub(crate) stanzas_up: Vec<String>,
     /// The UUIDs of NetworkManager's displaced connections.
     pub(crate) connections: BTreeSet<String>,
@@ -77,11 +79,11 @@ pub(crate) struct ManagedNic {
 
 /// The host as it is.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Observed {
-    pub(crate) kernel: Kernel,
+pub(crate) struct ObservedHost {
+    pub(crate) kernel: KernelNetworkState,
     pub(crate) interfaces_files: Vec<InterfacesFile>,
     /// The interfaces that ifupdown has brought up, or brings up at boot. Empty if it is not installed.
-    pub(crate) ifupdown_up: BTreeSet<String>,
+    pub(crate) ifupdown_interfaces: BTreeSet<String>,
     pub(crate) has_network_manager: bool,
     pub(crate) runs_network_manager: bool,
     pub(crate) lacks_networkd: bool,
@@ -90,38 +92,38 @@ pub(crate) struct Observed {
     /// The settings that a takeover would drop from the active profiles of other devices than Quorate's.
     pub(crate) link_settings: BTreeMap<String, Vec<String>>,
     /// By device.
-    pub(crate) connections: BTreeMap<String, String>,
+    pub(crate) connection_uuids: BTreeMap<String, String>,
     /// The links of networkd. `None` if it does not run.
     pub(crate) networkd_links: Option<BTreeSet<String>>,
     pub(crate) foreign_networkd_files: Vec<PathBuf>,
     /// The files of the current generation that differ from it.
-    pub(crate) edited: Vec<PathBuf>,
+    pub(crate) edited_files: Vec<PathBuf>,
 }
 
 impl Generation {
-    pub(crate) fn uses(&self, backend: Backend) -> bool {
+    pub(crate) fn uses_backend(&self, backend: Backend) -> bool {
         self.backend == backend && !self.config.interfaces.is_empty()
     }
 
     /// All interfaces that other network managers must leave alone.
-    pub(crate) fn names(&self) -> BTreeSet<String> {
-        self.config.names().into_iter().chain(self.taken.keys()).cloned().collect()
+    pub(crate) fn interface_names(&self) -> BTreeSet<String> {
+        self.config.names().into_iter().chain(self.managed_nics.keys()).cloned().collect()
     }
 
     /// The entry of a link, also if it was renamed since.
-    pub(crate) fn taken(&self, link: &Link) -> Option<&ManagedNic> {
-        let is_same = |taken: &&ManagedNic| taken.is_permanent && link.permanent_mac.as_ref() == Some(&taken.mac);
-        self.taken.values().find(is_same).or_else(|| self.taken.get(&link.name))
+    pub(crate) fn managed_nics(&self, link: &Link) -> Option<&ManagedNic> {
+        let is_same = |nic: &&ManagedNic| nic.is_permanent && link.permanent_mac.as_ref() == Some(&nic.mac);
+        self.managed_nics.values().find(is_same).or_else(|| self.managed_nics.get(&link.name))
     }
 
     /// The metric for the learned routes of an interface, if it needs one. With the default of a bond or a bridge, the
     /// lease of another NIC would take the default route, and the trial would not notice.
-    pub(crate) fn lease_metric(&self, name: &str, version: u8) -> Option<u32> {
+    pub(crate) fn learned_route_metric(&self, name: &str, ip_version: u8) -> Option<u32> {
         let gateways = self.config.interfaces.get(name).into_iter().flat_map(|interface| &interface.gateways);
         // The interface's configured gateway takes precedence over its lease.
-        let offset = gateways.filter(|gateway| gateway.is_ipv6() == (version == 6)).count() as u32;
-        let inherited = self.default_routes.get(&version).filter(|it| *it == name).map(|_| PREFERRED_LEASE_METRIC);
-        self.options.of(name).metric.map(|metric| metric.saturating_add(offset)).or(inherited)
+        let offset = gateways.filter(|gateway| gateway.is_ipv6() == (ip_version == 6)).count() as u32;
+        let inherited = self.default_routes.get(&ip_version).filter(|it| *it == name).map(|_| PREFERRED_DHCP_METRIC);
+        self.options.for_interface(name).metric.map(|metric| metric.saturating_add(offset)).or(inherited)
     }
 
     /// The gateways of an interface that are outside its subnets. Each gets a route of its own, so that the trial's
@@ -130,80 +132,82 @@ impl Generation {
         self.options.routes(&self.config, name).iter().filter(|it| it.is_onlink).map(|it| it.via).collect()
     }
 
-    pub(crate) fn owns(&self, link: &Link) -> bool {
-        self.taken(link).is_some() || self.config.interfaces.contains_key(&link.name)
+    pub(crate) fn owns_link(&self, link: &Link) -> bool {
+        self.managed_nics(link).is_some() || self.config.interfaces.contains_key(&link.name)
     }
 }
 
 /// The NIC whose MAC address an interface gets. DHCP reservations and port security would not know a generated one.
-pub(crate) fn base_nic<'a>(
+pub(crate) fn lowest_nic<'a>(
     config: &HostNetworkConfig,
     managed_nics: &'a BTreeMap<String, ManagedNic>,
     name: &str,
 ) -> Option<&'a ManagedNic> {
-    match config.kind(name).lower().first() {
-        Some(lower) => base_nic(config, managed_nics, lower),
+    match config.kind(name).lower_interfaces().first() {
+        Some(lower) => lowest_nic(config, managed_nics, lower),
         None => managed_nics.get(name),
     }
 }
 
 pub(crate) fn plan(
     current: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
     change: &HostNetworkChange,
     options: &HostNetworkOptions,
     cluster_address: IpAddr,
 ) -> Result<Generation> {
     let (config, kernel) = (&change.config, &host.kernel);
-    let mut losses: Vec<String> = host.edited.iter().map(|path| format!("the edits in {}", path.display())).collect();
+    let mut dropped_settings: Vec<String> =
+        host.edited_files.iter().map(|path| format!("the edits in {}", path.display())).collect();
     let mut next = Generation::default();
     if !config.interfaces.is_empty() {
         check_names(config, kernel)?;
-        let owned_names = kernel.links.iter().filter(|link| current.owns(link)).map(|link| &link.name);
-        let stack = kernel.stack(config.names().into_iter().chain(owned_names).cloned().collect());
+        let owned_names = kernel.links.iter().filter(|link| current.owns_link(link)).map(|link| &link.name);
+        let stack = kernel.stacked_link_names(config.names().into_iter().chain(owned_names).cloned().collect());
         check_cluster_address(config, kernel, &stack, cluster_address)?;
         if !change.skip_checks {
             check_unmanaged_conflicts(config, options, kernel, &stack)?;
         }
         let new_links: Vec<&Link> =
-            kernel.links.iter().filter(|it| stack.contains(&it.name) && !current.owns(it)).collect();
+            kernel.links.iter().filter(|it| stack.contains(&it.name) && !current.owns_link(it)).collect();
         let backend = select_backend(current, host, &new_links, cluster_address)?;
         next = Generation { backend, options: options.clone(), ..take_over_links(current, host, config, &new_links)? };
-        let mut stanzas = ifupdown::affected(&host.interfaces_files, &next.names());
-        stanzas.retain(|stanza| !current.stanzas.contains(&stanza.name));
-        new_links.iter().try_for_each(|link| check_manager(host, &stanzas, link))?;
-        losses.extend(new_links.iter().flat_map(|link| losses_of_link(config, options, kernel, link)));
-        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(config, options, &stack, stanza)));
+        let mut stanzas = ifupdown::affected_stanzas(&host.interfaces_files, &next.interface_names());
+        stanzas.retain(|stanza| !current.disabled_stanzas.contains(&stanza.name));
+        new_links.iter().try_for_each(|link| check_address_is_managed(host, &stanzas, link))?;
+        dropped_settings.extend(new_links.iter().flat_map(|link| dropped_link_settings(config, options, kernel, link)));
+        dropped_settings
+            .extend(stanzas.iter().flat_map(|stanza| dropped_stanza_settings(config, options, &stack, stanza)));
         for Stanza { name, .. } in stanzas {
-            if next.stanzas.insert(name.clone()) && host.ifupdown_up.contains(&name) {
+            if next.disabled_stanzas.insert(name.clone()) && host.ifupdown_interfaces.contains(&name) {
                 next.stanzas_up.push(name);
             }
         }
-        next.default_routes = profile::default_route_successors(current, &next, host);
+        next.default_routes = profile::default_route_interfaces(current, &next, host);
         match backend {
             Backend::NetworkManager => {
                 keyfiles::check(config)?;
-                next.profiles = profile::inherited(current, &next, host);
-                next.files = keyfiles::files(&next);
+                next.profiles = profile::inherited_profiles(current, &next, host);
+                next.files = keyfiles::config_files(&next);
                 next.boot_file = Some(keyfiles::boot_file());
             }
             Backend::Networkd => {
                 next.files = networkd::files(&next);
                 if host.has_network_manager {
-                    let macs = next.taken.values().filter(|taken| taken.is_permanent).map(|taken| &taken.mac);
-                    next.files.extend([network_manager::file(&next.names(), macs)]);
+                    let macs = next.managed_nics.values().filter(|nic| nic.is_permanent).map(|nic| &nic.mac);
+                    next.files.extend([network_manager::unmanaged_devices_file(&next.interface_names(), macs)]);
                 }
                 next.boot_file = Some(networkd::boot_file(config, cluster_address));
             }
         }
-        losses.extend(profile::lost_zones(&next, host, &new_links));
-        losses.extend(profile::lost_settings(host, &new_links));
+        dropped_settings.extend(profile::lost_zones(&next, host, &new_links));
+        dropped_settings.extend(profile::lost_settings(host, &new_links));
     }
-    match losses.is_empty() || change.discard {
+    match dropped_settings.is_empty() || change.discard_unlisted {
         true => Ok(next),
         false => Err(Error::Rejected(format!(
             "the change would drop {}; add what you need to the configuration, and accept the rest with --discard",
-            list(losses)
+            format_list(dropped_settings)
         ))),
     }
 }
@@ -211,13 +215,16 @@ pub(crate) fn plan(
 /// The first change selects the backend, which stays until the release.
 fn select_backend(
     current: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
     new_links: &[&Link],
     cluster_address: IpAddr,
 ) -> Result<Backend> {
     let networkd_link =
         new_links.iter().find(|link| host.networkd_links.as_ref().is_some_and(|it| it.contains(&link.name)));
-    let has_profile = host.kernel.holder(cluster_address).is_some_and(|link| host.connections.contains_key(&link.name));
+    let has_profile = host
+        .kernel
+        .link_with_address(cluster_address)
+        .is_some_and(|link| host.connection_uuids.contains_key(&link.name));
     let is_first_change = current.config.interfaces.is_empty();
     let backend = match host.lacks_networkd || has_profile && networkd_link.is_none() {
         _ if !is_first_change => current.backend,
@@ -238,19 +245,19 @@ fn select_backend(
         ),
         (Backend::Networkd, _) if host.networkd_links.is_none() && !host.foreign_networkd_files.is_empty() => format!(
             "systemd-networkd does not run, and starting it would also apply {}; move these files away",
-            list(host.foreign_networkd_files.iter().map(|path| path.display()))
+            format_list(host.foreign_networkd_files.iter().map(|path| path.display()))
         ),
         _ => return Ok(backend),
     }))
 }
 
-fn check_names(config: &HostNetworkConfig, kernel: &Kernel) -> Result {
+fn check_names(config: &HostNetworkConfig, kernel: &KernelNetworkState) -> Result {
     for name in config.names() {
         let (is_nic, link) = (*config.kind(name) == InterfaceKind::Nic, kernel.link(name));
         let why = match link {
             None if is_nic => {
                 let nics = kernel.links.iter().filter(|link| link.is_nic()).map(|link| &link.name);
-                format!("the host has no NIC {name}; its NICs are {}", list(nics))
+                format!("the host has no NIC {name}; its NICs are {}", format_list(nics))
             }
             Some(link) if is_nic && link.is_virtual() => {
                 let kind = link.info.kind.as_deref().unwrap_or_default();
@@ -270,13 +277,15 @@ fn check_names(config: &HostNetworkConfig, kernel: &Kernel) -> Result {
 
 fn check_cluster_address(
     config: &HostNetworkConfig,
-    kernel: &Kernel,
+    kernel: &KernelNetworkState,
     stack: &BTreeSet<String>,
     address: IpAddr,
 ) -> Result {
-    let Some(holder) = kernel.holder(address).filter(|link| stack.contains(&link.name)) else { return Ok(()) };
+    let Some(holder) = kernel.link_with_address(address).filter(|link| stack.contains(&link.name)) else {
+        return Ok(());
+    };
     if config.addresses().any(|configured_address| configured_address.addr() == address)
-        || is_automatic(config, address.is_ipv6())
+        || has_dynamic_addressing(config, address.is_ipv6())
     {
         return Ok(());
     }
@@ -290,7 +299,7 @@ fn check_cluster_address(
 fn check_unmanaged_conflicts(
     config: &HostNetworkConfig,
     options: &HostNetworkOptions,
-    kernel: &Kernel,
+    kernel: &KernelNetworkState,
     stack: &BTreeSet<String>,
 ) -> Result {
     for link in kernel.links.iter().filter(|link| !stack.contains(&link.name)) {
@@ -301,7 +310,7 @@ fn check_unmanaged_conflicts(
         let mut default_routes =
             kernel.routes.iter().filter(|it| it.dev == link.name && it.table.is_none() && it.destination().is_none());
         let conflict = match link
-            .usable()
+            .usable_addresses()
             .find(|link_address| config.addresses().any(|own| own.trunc() == link_address.trunc()))
         {
             Some(address) => format!("an address in {}", address.trunc()),
@@ -318,13 +327,21 @@ fn check_unmanaged_conflicts(
 
 /// hostd would give the VLAN of the cluster address to a physical network during the trial, in a namespace where the
 /// rollback cannot take it back.
-pub(crate) fn check_freed_vlans(next: &Generation, kernel: &Kernel, address: IpAddr, guest_vlans: &[u16]) -> Result {
-    let Some(holder) = kernel.holder(address).filter(|link| next.owns(link)) else { return Ok(()) };
+pub(crate) fn check_freed_vlans(
+    next: &Generation,
+    kernel: &KernelNetworkState,
+    address: IpAddr,
+    guest_vlans: &[u16],
+) -> Result {
+    let Some(cluster_link) = kernel.link_with_address(address).filter(|link| next.owns_link(link)) else {
+        return Ok(());
+    };
     let is_kept = |id: u16| {
         next.config.interfaces.values().any(|it| matches!(it.kind, InterfaceKind::Vlan { id: kept, .. } if kept == id))
     };
-    let carriers = kernel.links.iter().filter(|it| it.name == holder.name || it.master.as_ref() == Some(&holder.name));
-    let mut vlans = carriers.filter_map(|link| u16::try_from(link.info.data["id"].as_u64()?).ok());
+    let cluster_links =
+        kernel.links.iter().filter(|it| it.name == cluster_link.name || it.master.as_ref() == Some(&cluster_link.name));
+    let mut vlans = cluster_links.filter_map(|link| u16::try_from(link.info.data["id"].as_u64()?).ok());
     match vlans.find(|id| guest_vlans.contains(id) && !is_kept(*id)) {
         None => Ok(()),
         Some(id) => Err(Error::Rejected(format!(
@@ -337,7 +354,7 @@ pub(crate) fn check_freed_vlans(next: &Generation, kernel: &Kernel, address: IpA
 /// The next generation, with the links that are new to Quorate.
 fn take_over_links(
     current: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
     config: &HostNetworkConfig,
     new_links: &[&Link],
 ) -> Result<Generation> {
@@ -352,33 +369,34 @@ fn take_over_links(
     // A known NIC can have been renamed or replaced.
     let nics = host.kernel.links.iter().filter(|link| link.is_nic() && config.names().contains(&link.name));
     for link in nics.chain(new_links.iter().copied()) {
-        let managed_nic = current.taken(link);
+        let managed_nic = current.managed_nics(link);
         let mac = link
             .permanent_mac
             .clone()
             .or(managed_nic.map(|managed_nic| managed_nic.mac.clone()))
             .unwrap_or_else(|| link.mac.clone());
         let is_permanent = link.permanent_mac.is_some();
-        next.taken.retain(|_, other| !(is_permanent && other.is_permanent && other.mac == mac));
+        next.managed_nics.retain(|_, other| !(is_permanent && other.is_permanent && other.mac == mac));
         // A bond gives its own address to its members.
         let is_member = link.master.as_ref().and_then(|it| host.kernel.link(it)?.info.kind.as_deref()) == Some("bond");
         let (mtu, former_mac) = match managed_nic.filter(|managed_nic| managed_nic.mac == mac) {
             Some(managed_nic) => (managed_nic.mtu, managed_nic.former_mac.clone()),
             None => (link.mtu, if is_member { mac.clone() } else { link.mac.clone() }),
         };
-        next.taken.insert(link.name.clone(), ManagedNic { mac, is_permanent, mtu, former_mac });
+        next.managed_nics.insert(link.name.clone(), ManagedNic { mac, is_permanent, mtu, former_mac });
     }
-    next.connections.extend(new_links.iter().filter_map(|link| host.connections.get(&link.name).cloned()));
+    next.connections.extend(new_links.iter().filter_map(|link| host.connection_uuids.get(&link.name).cloned()));
     Ok(next)
 }
 
 /// A rollback restores an interface by giving it back to its network manager, so it needs one.
-fn check_manager(host: &Observed, stanzas: &[Stanza], link: &Link) -> Result {
+fn check_address_is_managed(host: &ObservedHost, stanzas: &[Stanza], link: &Link) -> Result {
     let is_for_link = |stanza: &Stanza| stanza.name.split(':').next() == Some(&link.name);
-    let is_managed = stanzas.iter().any(|it| is_for_link(it) && !it.is_manual && host.ifupdown_up.contains(&it.name))
-        || host.connections.contains_key(&link.name)
-        || host.networkd_links.as_ref().is_some_and(|links| links.contains(&link.name));
-    match link.usable().next().filter(|_| !is_managed) {
+    let is_managed =
+        stanzas.iter().any(|it| is_for_link(it) && !it.is_manual && host.ifupdown_interfaces.contains(&it.name))
+            || host.connection_uuids.contains_key(&link.name)
+            || host.networkd_links.as_ref().is_some_and(|links| links.contains(&link.name));
+    match link.usable_addresses().next().filter(|_| !is_managed) {
         None => Ok(()),
         Some(address) => Err(Error::Rejected(format!(
             "{} has the address {address}, but not from ifupdown, NetworkManager or systemd-networkd, so a rollback \
@@ -388,33 +406,34 @@ fn check_manager(host: &Observed, stanzas: &[Stanza], link: &Link) -> Result {
     }
 }
 
-fn is_automatic(config: &HostNetworkConfig, is_ipv6: bool) -> bool {
+fn has_dynamic_addressing(config: &HostNetworkConfig, is_ipv6: bool) -> bool {
     config.interfaces.values().any(|interface| if is_ipv6 { interface.autoconf } else { interface.dhcp })
 }
 
 /// What a link has now, and the configuration lacks.
-fn losses_of_link(
+fn dropped_link_settings(
     config: &HostNetworkConfig,
     options: &HostNetworkOptions,
-    kernel: &Kernel,
+    kernel: &KernelNetworkState,
     link: &Link,
 ) -> Vec<String> {
-    let (name, mut losses) = (&link.name, Vec::new());
+    let (name, mut dropped_settings) = (&link.name, Vec::new());
     if !config.names().contains(name) {
-        losses.push(format!("the interface {name}"));
+        dropped_settings.push(format!("the interface {name}"));
     } else if link.mtu != DEFAULT_MTU && u32::from(config.mtu(name)) == DEFAULT_MTU {
-        losses.push(format!("the MTU {} of {name}", link.mtu));
+        dropped_settings.push(format!("the MTU {} of {name}", link.mtu));
     }
-    losses.extend(link_options::losses(link, config.kind(name), &options.of(name).bond));
+    dropped_settings.extend(link_options::dropped_options(link, config.kind(name), &options.for_interface(name).bond));
     for address in &link.addresses {
         let is_kept = |global: &ipnet::IpNet| {
             config.addresses().any(|configured_address| configured_address == *global)
-                || address.dynamic && is_automatic(config, global.addr().is_ipv6())
+                || address.dynamic && has_dynamic_addressing(config, global.addr().is_ipv6())
         };
-        losses.extend(address.global().filter(|it| !is_kept(it)).map(|it| format!("the address {it} of {name}")));
+        dropped_settings
+            .extend(address.global_address().filter(|it| !is_kept(it)).map(|it| format!("the address {it} of {name}")));
     }
     let configured_routes = options.all_routes(config);
-    losses.extend(kernel.routes.iter().filter(|route| route.dev == *name).filter_map(|route| {
+    dropped_settings.extend(kernel.routes.iter().filter(|route| route.dev == *name).filter_map(|route| {
         let via = route.gateway.map(|gateway| format!(" via {gateway}")).unwrap_or_default();
         let table = route.table.as_ref().map(|table| format!(" in table {table}")).unwrap_or_default();
         let text = match route.destination() {
@@ -427,16 +446,16 @@ fn losses_of_link(
             false => Some(text),
         }
     }));
-    losses
+    dropped_settings
 }
 
 /// The kernel's routes to the destination of `route`, including itself.
-fn routes_to_same_destination<'a>(kernel: &'a Kernel, route: &'a Route) -> impl Iterator<Item = &'a Route> {
+fn routes_to_same_destination<'a>(kernel: &'a KernelNetworkState, route: &'a Route) -> impl Iterator<Item = &'a Route> {
     kernel.routes.iter().filter(|it| (&it.dst, it.is_ipv6, &it.table) == (&route.dst, route.is_ipv6, &route.table))
 }
 
 /// NetworkManager gives every route a metric, which matters only if it orders several configured routes.
-fn loses_metric(configured: &[ConfiguredRoute], kernel: &Kernel, route: &Route) -> bool {
+fn loses_metric(configured: &[ConfiguredRoute], kernel: &KernelNetworkState, route: &Route) -> bool {
     let is_same = |configured_route: &&ConfiguredRoute| {
         configured_route.to == route.destination() && Some(configured_route.via) == route.gateway
     };
@@ -451,7 +470,7 @@ fn loses_metric(configured: &[ConfiguredRoute], kernel: &Kernel, route: &Route) 
 fn keeps_route(
     config: &HostNetworkConfig,
     configured: &[ConfiguredRoute],
-    kernel: &Kernel,
+    kernel: &KernelNetworkState,
     link: &Link,
     route: &Route,
 ) -> bool {
@@ -466,7 +485,7 @@ fn keeps_route(
     });
     match route.destination() {
         _ if route.table.is_some() => false,
-        _ if (is_learned || has_lease) && is_automatic(config, route.is_ipv6) => true,
+        _ if (is_learned || has_lease) && has_dynamic_addressing(config, route.is_ipv6) => true,
         None => is_replaced,
         // DHCP clients add routes to the subnet, the gateway and the name servers.
         Some(to) if is_learned && (route.gateway.is_none() || to.prefix_len() == to.max_prefix_len()) => true,
@@ -479,7 +498,7 @@ fn keeps_route(
     }
 }
 
-fn losses_of_stanza(
+fn dropped_stanza_settings(
     config: &HostNetworkConfig,
     options: &HostNetworkOptions,
     stack: &BTreeSet<String>,

@@ -18,7 +18,7 @@ fn virtual_link(name: &str, kind: &str, parent: Option<&str>, address: &str) -> 
 }
 
 /// A bond of networkd with a VLAN, and a spare NIC.
-pub(super) fn host() -> Observed {
+pub(super) fn host() -> ObservedHost {
     let links = json!([
         nic("eno1", 1, Some("bond0")),
         nic("eno2", 2, Some("bond0")),
@@ -30,14 +30,20 @@ pub(super) fn host() -> Observed {
         {"dst": "default", "gateway": "192.0.2.1", "dev": "bond0", "protocol": "static"},
         {"dst": "203.0.113.0/24", "gateway": "198.51.100.1", "dev": "bond0.30"},
     ]);
-    let kernel =
-        Kernel { links: serde_json::from_value(links).unwrap(), routes: serde_json::from_value(routes).unwrap() };
-    Observed { kernel, networkd_links: Some(["bond0".to_owned(), "bond0.30".to_owned()].into()), ..Observed::default() }
+    let kernel = KernelNetworkState {
+        links: serde_json::from_value(links).unwrap(),
+        routes: serde_json::from_value(routes).unwrap(),
+    };
+    ObservedHost {
+        kernel,
+        networkd_links: Some(["bond0".to_owned(), "bond0.30".to_owned()].into()),
+        ..ObservedHost::default()
+    }
 }
 
 fn planned(
     current: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
     interfaces: Value,
     discard: bool,
 ) -> std::result::Result<Generation, String> {
@@ -46,14 +52,14 @@ fn planned(
 
 pub(super) fn planned_with(
     current: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
     interfaces: Value,
     options: Value,
-    discard: bool,
+    discard_unlisted: bool,
 ) -> std::result::Result<Generation, String> {
     let options = serde_json::from_value(json!({"interfaces": options})).unwrap();
     let config = serde_json::from_value(json!({"interfaces": interfaces})).unwrap();
-    let change = HostNetworkChange { config, timeout_s: 90, discard, skip_checks: false };
+    let change = HostNetworkChange { config, timeout_s: 90, discard_unlisted, skip_checks: false };
     plan(current, host, &change, &options, "192.0.2.11".parse().unwrap()).map_err(|error| error.to_string())
 }
 
@@ -66,7 +72,7 @@ fn a_takeover_names_all_that_it_would_drop_from_the_whole_stack() {
          bond0.30, the address 198.51.100.11/24 of bond0.30, the route to 203.0.113.0/24 via 198.51.100.1"
     );
     let next = planned(&Generation::default(), &host(), only_eno1, true).unwrap();
-    assert_eq!(next.taken.keys().collect::<Vec<_>>(), ["bond0", "bond0.30", "eno1", "eno2"]);
+    assert_eq!(next.managed_nics.keys().collect::<Vec<_>>(), ["bond0", "bond0.30", "eno1", "eno2"]);
     assert!(next.files[&PathBuf::from("/etc/systemd/network/01-quorate-bond0.network")].contains("Unmanaged=yes"));
 }
 
@@ -74,7 +80,7 @@ fn a_takeover_names_all_that_it_would_drop_from_the_whole_stack() {
 fn a_spare_nic_is_configured_without_touching_the_others() {
     let next =
         planned(&Generation::default(), &host(), json!({"eno3": {"addresses": ["10.0.0.1/24"]}}), false).unwrap();
-    assert_eq!(next.names(), ["eno3".to_owned()].into());
+    assert_eq!(next.interface_names(), ["eno3".to_owned()].into());
     assert!(!next.boot_file.unwrap().contains("wait-online"), "a NIC without a link would delay hostd");
 }
 
@@ -85,8 +91,8 @@ fn mistakes_are_rejected_before_anything_is_touched() {
         .kernel
         .links
         .push(serde_json::from_value(virtual_link("mv0", "macvlan", Some("eno3"), "10.0.0.9/24")).unwrap());
-    let unmanaged = Observed { networkd_links: Some(BTreeSet::new()), ..host() };
-    let dormant = Observed { networkd_links: None, foreign_networkd_files: vec!["old.network".into()], ..host() };
+    let unmanaged = ObservedHost { networkd_links: Some(BTreeSet::new()), ..host() };
+    let dormant = ObservedHost { networkd_links: None, foreign_networkd_files: vec!["old.network".into()], ..host() };
     for (host, interfaces, expected) in [
         (host(), json!({"eno9": {}}), "no NIC eno9; its NICs are eno1, eno2, eno3"),
         (host(), json!({"bond0": {"addresses": [ADDRESS]}}), "bond0 is a bond"),
@@ -120,20 +126,20 @@ fn a_renamed_nic_is_recognized_and_a_replaced_one_gets_its_new_address() {
         let mut changed = host();
         changed.kernel.links[2] = serde_json::from_value(nic(name, last, None)).unwrap();
         let next = planned(&first, &changed, json!({name: {}}), false).unwrap();
-        assert_eq!(next.taken.keys().collect::<Vec<_>>(), [name]);
+        assert_eq!(next.managed_nics.keys().collect::<Vec<_>>(), [name]);
         let file = &next.files[&PathBuf::from(format!("/etc/systemd/network/00-quorate-{name}.network"))];
         assert!(file.contains(&format!("[Match]\nPermanentMACAddress=52:54:00:00:00:0{last}\n")), "{file}");
     }
 }
 
 /// Like [`host`], under NetworkManager. The bond has a lease with a name server.
-pub(super) fn network_manager_host() -> Observed {
+pub(super) fn network_manager_host() -> ObservedHost {
     let bond = "connection.zone:work\nipv4.dns:\nipv4.dns-search:a.example,b;c\nIP4.DNS[1]:192.0.2.53\n";
     let profiles = [("bond0", bond), ("bond0.30", "connection.zone:trusted\n")];
-    Observed {
+    ObservedHost {
         has_network_manager: true,
         runs_network_manager: true,
-        connections: ["eno1", "eno2", "bond0", "bond0.30"].map(|it| (it.to_owned(), format!("uuid-{it}"))).into(),
+        connection_uuids: ["eno1", "eno2", "bond0", "bond0.30"].map(|it| (it.to_owned(), format!("uuid-{it}"))).into(),
         profiles: profiles.map(|(name, text)| (name.to_owned(), Profile::parse(text))).into(),
         networkd_links: None,
         ..host()
@@ -146,15 +152,15 @@ pub(super) fn keyfile<'a>(generation: &'a Generation, name: &str) -> &'a str {
 
 #[test]
 fn the_first_change_selects_the_backend_and_a_released_record_means_networkd() {
-    let backend = |current: &Generation, host: Observed| {
+    let backend = |current: &Generation, host: ObservedHost| {
         planned(current, &host, json!({"eno3": {}}), false).map(|next| next.backend)
     };
     let none = Generation::default();
     assert_eq!(backend(&none, network_manager_host()), Ok(Backend::NetworkManager));
-    assert_eq!(backend(&none, Observed { runs_network_manager: true, ..host() }), Ok(Backend::Networkd));
+    assert_eq!(backend(&none, ObservedHost { runs_network_manager: true, ..host() }), Ok(Backend::Networkd));
     let released: Generation = serde_json::from_value(json!({"config": {"interfaces": {"eno3": {}}}})).unwrap();
     assert_eq!(backend(&released, network_manager_host()), Ok(Backend::Networkd));
-    let error = backend(&none, Observed { lacks_networkd: true, ..host() }).unwrap_err();
+    let error = backend(&none, ObservedHost { lacks_networkd: true, ..host() }).unwrap_err();
     assert!(error.contains("neither systemd-networkd nor NetworkManager"), "{error}");
     let error = backend(&Generation { backend: Backend::NetworkManager, ..released }, host()).unwrap_err();
     assert!(error.contains("NetworkManager does not run"), "{error}");
@@ -219,7 +225,7 @@ fn a_lease_that_moves_to_a_bridge_keeps_the_preferred_default_route() {
     for (mut host, metric) in [(network_manager_host(), "route-metric=99"), (host(), "RouteMetric=99")] {
         let other = json!({"dst": "default", "gateway": "10.0.0.1", "dev": "eno3", "protocol": "dhcp"});
         host.kernel.routes.push(serde_json::from_value(other).unwrap());
-        let preferred = |host: &Observed| {
+        let preferred = |host: &ObservedHost| {
             let bridge = json!({"kind": {"bridge": {"port": "eno1"}}, "dhcp": true});
             let next = planned(&Generation::default(), host, json!({"br0": bridge, "eno3": {"dhcp": true}}), true);
             let files = next.unwrap().files.into_iter().filter(|(_, text)| text.contains(metric));
@@ -242,11 +248,11 @@ pub(super) fn takeover_losses(kind: &str, data: Value, stanza: &str, mut definit
     link["linkinfo"]["info_data"] = data;
     let links = serde_json::from_value(json!([nic("eno1", 1, (kind != "vlan").then_some("up0")), link])).unwrap();
     let text = format!("iface up0 inet static\naddress {ADDRESS}\n{stanza}");
-    let host = Observed {
-        kernel: Kernel { links, routes: Vec::new() },
+    let host = ObservedHost {
+        kernel: KernelNetworkState { links, routes: Vec::new() },
         interfaces_files: vec![InterfacesFile::new("interfaces".into(), text.as_bytes())],
-        ifupdown_up: ["up0".to_owned()].into(),
-        ..Observed::default()
+        ifupdown_interfaces: ["up0".to_owned()].into(),
+        ..ObservedHost::default()
     };
     definition["addresses"] = json!([ADDRESS]);
     let (interfaces, options) = (json!({"up0": definition}), json!({"up0": options}));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::network::HostInterface;
 
 use crate::kernel::Link;
-use crate::plan::{Generation, Observed};
+use crate::plan::{Generation, ObservedHost};
 
 /// For `nmcli connection show`. Those in capitals have the values in effect, including those from DHCP.
 pub(crate) const FIELDS: &str = "connection.zone,ipv4.dns,ipv4.dns-search,ipv4.dns-options,ipv4.ignore-auto-dns,\
@@ -39,23 +39,26 @@ impl Profile {
     }
 
     /// Those of a lease become static together with the address. `version` is 4 or 6.
-    pub(crate) fn name_servers(&self, version: u8, is_automatic: bool) -> Vec<String> {
-        let fields = [format!("ipv{version}.dns"), format!("IP{version}.DNS")];
+    pub(crate) fn name_servers(&self, ip_version: u8, is_automatic: bool) -> Vec<String> {
+        let fields = [format!("ipv{ip_version}.dns"), format!("IP{ip_version}.DNS")];
         self.values(if is_automatic { &fields[..1] } else { &fields[..] })
     }
 
-    pub(crate) fn search_domains(&self, version: u8, is_automatic: bool) -> Vec<String> {
-        let fields =
-            [format!("ipv{version}.dns-search"), format!("IP{version}.SEARCHES"), format!("IP{version}.DOMAIN")];
+    pub(crate) fn search_domains(&self, ip_version: u8, is_automatic: bool) -> Vec<String> {
+        let fields = [
+            format!("ipv{ip_version}.dns-search"),
+            format!("IP{ip_version}.SEARCHES"),
+            format!("IP{ip_version}.DOMAIN"),
+        ];
         self.values(if is_automatic { &fields[..1] } else { &fields[..] })
     }
 
-    pub(crate) fn dns_options(&self, version: u8) -> Vec<String> {
-        self.values(&[format!("ipv{version}.dns-options")])
+    pub(crate) fn dns_options(&self, ip_version: u8) -> Vec<String> {
+        self.values(&[format!("ipv{ip_version}.dns-options")])
     }
 
-    pub(crate) fn ignores_learned_dns(&self, version: u8) -> bool {
-        self.values(&[format!("ipv{version}.ignore-auto-dns")]) == ["yes"]
+    pub(crate) fn ignores_learned_dns(&self, ip_version: u8) -> bool {
+        self.values(&[format!("ipv{ip_version}.ignore-auto-dns")]) == ["yes"]
     }
 
     /// In their order, without duplicates.
@@ -79,15 +82,15 @@ pub(crate) fn link_settings(output: &str) -> Vec<String> {
 
 /// For each interface with addresses, the links that it may replace, best first: by subnet, then by name. An interface
 /// with DHCP has no known subnet, and replaces a link that has no other successor.
-fn predecessors<'a>(
+fn former_links_by_interface<'a>(
     current: &Generation,
     next: &'a Generation,
-    host: &'a Observed,
+    host: &'a ObservedHost,
 ) -> Vec<(&'a String, Vec<&'a String>)> {
-    let links = || host.kernel.links.iter().filter(|link| next.owns(link) || current.owns(link));
+    let links = || host.kernel.links.iter().filter(|link| next.owns_link(link) || current.owns_link(link));
     let interfaces = || next.config.interfaces.iter().filter(|(_, interface)| interface.has_addresses());
     let shares_subnet = |link: &Link, interface: &HostInterface| {
-        link.usable()
+        link.usable_addresses()
             .any(|old_address| interface.addresses.iter().any(|new_address| new_address.contains(&old_address.addr())))
     };
     let has_successor = |link: &Link| interfaces().any(|(name, it)| *name == link.name || shares_subnet(link, it));
@@ -103,46 +106,51 @@ fn predecessors<'a>(
 }
 
 /// The replaced profile of each interface with addresses.
-pub(crate) fn inherited(current: &Generation, next: &Generation, host: &Observed) -> BTreeMap<String, Profile> {
-    let profiles_by_interface = predecessors(current, next, host).into_iter().filter_map(|(name, links)| {
-        // An interface that waits for its lease has no observed profile.
-        let profile = links.into_iter().find_map(|link| host.profiles.get(link).or(current.profiles.get(link)))?;
-        Some((name.clone(), profile.clone()))
-    });
+pub(crate) fn inherited_profiles(
+    current: &Generation,
+    next: &Generation,
+    host: &ObservedHost,
+) -> BTreeMap<String, Profile> {
+    let profiles_by_interface =
+        former_links_by_interface(current, next, host).into_iter().filter_map(|(name, links)| {
+            // An interface that waits for its lease has no observed profile.
+            let profile = links.into_iter().find_map(|link| host.profiles.get(link).or(current.profiles.get(link)))?;
+            Some((name.clone(), profile.clone()))
+        });
     profiles_by_interface.collect()
 }
 
 /// The successor of the link that has the preferred default route, by IP version.
-pub(crate) fn default_route_successors(
+pub(crate) fn default_route_interfaces(
     current: &Generation,
     next: &Generation,
-    host: &Observed,
+    host: &ObservedHost,
 ) -> BTreeMap<u8, String> {
-    let candidates = predecessors(current, next, host);
-    let successor = |version: u8| {
+    let candidates = former_links_by_interface(current, next, host);
+    let successor = |ip_version: u8| {
         // The kernel lists the routes to one destination in the order of their metrics.
-        let mut routes = host.kernel.routes.iter().filter(|it| it.is_ipv6 == (version == 6) && it.table.is_none());
+        let mut routes = host.kernel.routes.iter().filter(|it| it.is_ipv6 == (ip_version == 6) && it.table.is_none());
         let default_route = routes.find(|it| it.destination().is_none())?;
         let ranked = candidates
             .iter()
             .filter_map(|(name, links)| Some((links.iter().position(|link| **link == default_route.dev)?, *name)));
-        ranked.min().map(|(_, name)| (version, name.clone()))
+        ranked.min().map(|(_, name)| (ip_version, name.clone()))
     };
     [4, 6].into_iter().filter_map(successor).collect()
 }
 
 /// The [`link_settings`] of these links, for the list of losses.
-pub(crate) fn lost_settings(host: &Observed, links: &[&Link]) -> Vec<String> {
-    let mut losses = Vec::new();
+pub(crate) fn lost_settings(host: &ObservedHost, links: &[&Link]) -> Vec<String> {
+    let mut dropped_settings = Vec::new();
     for Link { name, .. } in links {
         let settings = host.link_settings.get(name).into_iter().flatten();
-        losses.extend(settings.map(|setting| format!("the setting {setting} of {name}")));
+        dropped_settings.extend(settings.map(|setting| format!("the setting {setting} of {name}")));
     }
-    losses
+    dropped_settings
 }
 
 /// The zones of these links that no interface inherits, for the list of losses.
-pub(crate) fn lost_zones(next: &Generation, host: &Observed, links: &[&Link]) -> Vec<String> {
+pub(crate) fn lost_zones(next: &Generation, host: &ObservedHost, links: &[&Link]) -> Vec<String> {
     let zones = links.iter().filter_map(|link| Some((&link.name, host.profiles.get(&link.name)?.zone()?)));
     let lost = zones.filter(|(_, zone)| next.profiles.values().all(|profile| profile.zone() != Some(*zone)));
     lost.map(|(name, zone)| format!("the firewalld zone {zone} of {name}")).collect()

@@ -22,15 +22,15 @@ pub(crate) fn run(argv: &[&str]) -> Result<String> {
     let mut child = Command::new("timeout");
     child.args(["--kill-after=5s", TIMEOUT]).args(argv).env_clear().env("PATH", SYSTEM_PATH).stdin(Stdio::null());
     // A DHCP client may outlive the program.
-    let Output { status, stdout, stderr } = run_daemonizing(&mut child).during(format!("run `{command}`"))?;
+    let Output { status, stdout, stderr } = run_daemonizing(&mut child).with_operation(format!("run `{command}`"))?;
     let [output, errors] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let why = match errors.lines().rfind(|line| !line.trim().is_empty()) {
+    let reason = match errors.lines().rfind(|line| !line.trim().is_empty()) {
         _ if status.success() => return Ok(output),
         _ if status.code() == Some(TIMEOUT_EXIT_CODE) => format!("it did not finish within {TIMEOUT}"),
         Some(line) => line.trim().to_owned(),
         None => status.to_string(),
     };
-    Err(Error::Program { command, why })
+    Err(Error::Program { command, reason })
 }
 
 /// Whether a unit runs, or is starting or stopping.

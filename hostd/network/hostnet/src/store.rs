@@ -29,11 +29,12 @@ pub(crate) const VERDICT_FILE: &str = "/run/quorate-network/verdict.json";
 /// A later version must read it, so a new field needs a default.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Record {
+pub(crate) struct NetworkRecord {
     pub(crate) current: Generation,
-    pub(crate) trial: Option<Journal>,
+    pub(crate) trial: Option<RollbackJournal>,
     /// The id of the last change that ended, and why it failed.
-    pub(crate) last: Option<(String, Option<String>)>,
+    #[serde(rename = "last")]
+    pub(crate) last_trial_result: Option<(String, Option<String>)>,
     /// Until `current` has worked after a boot.
     pub(crate) fallback: Option<Fallback>,
     /// Whether `current` is a fallback that was restored.
@@ -41,13 +42,13 @@ pub(crate) struct Record {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Journal {
+pub(crate) struct RollbackJournal {
     /// `None`: the host has begun the trial by itself.
     pub(crate) id: Option<String>,
     /// The current generation, with its files as they were on disk.
     pub(crate) from: Generation,
     pub(crate) to: Generation,
-    pub(crate) management: Option<Management>,
+    pub(crate) management: Option<ManagementAddress>,
     /// The former content, if the trial lets NetworkManager replace it. It may have been written by hand.
     #[serde(default)]
     pub(crate) resolv_conf: Option<Vec<u8>>,
@@ -55,7 +56,7 @@ pub(crate) struct Journal {
 
 /// How the cluster address was configured before a trial.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Management {
+pub(crate) struct ManagementAddress {
     pub(crate) address: IpNet,
     /// The interface, and then those below it.
     pub(crate) interfaces: Vec<String>,
@@ -69,8 +70,8 @@ pub(crate) struct Fallback {
     pub(crate) responders: BTreeSet<IpAddr>,
 }
 
-impl Record {
-    pub(crate) fn read() -> Result<Record> {
+impl NetworkRecord {
+    pub(crate) fn read() -> Result<NetworkRecord> {
         Ok(files::read_json(Path::new(RECORD_FILE))?.unwrap_or_default())
     }
 
@@ -82,7 +83,7 @@ impl Record {
 /// Waits until no other process changes the network. hostd never takes it, so a frozen hostd blocks nothing.
 pub(crate) fn lock() -> Result<File> {
     let file = files::create_parent(Path::new(LOCK_FILE)).and_then(|_| File::create(LOCK_FILE));
-    file.and_then(|file| file.lock().map(|()| file)).during(format!("lock {LOCK_FILE}"))
+    file.and_then(|file| file.lock().map(|()| file)).with_operation(format!("lock {LOCK_FILE}"))
 }
 
 pub(crate) fn reserve_space() -> Result {
@@ -90,10 +91,10 @@ pub(crate) fn reserve_space() -> Result {
     let mut bytes = vec![0; RESERVE_BYTES];
     let read_result =
         File::open("/dev/urandom").and_then(|mut source| std::io::Read::read_exact(&mut source, &mut bytes));
-    read_result.during("read /dev/urandom")?;
+    read_result.with_operation("read /dev/urandom")?;
     files::write(Path::new(RESERVE_FILE), &bytes)
 }
 
-pub(crate) fn free_space() -> Result {
+pub(crate) fn release_reserved_space() -> Result {
     files::remove(Path::new(RESERVE_FILE))
 }

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
-use crate::kernel::Kernel;
+use crate::kernel::KernelNetworkState;
 use crate::plan::{Backend, Generation};
 use crate::program::{self, run};
-use crate::store::Management;
+use crate::store::ManagementAddress;
 use crate::{files, ifupdown, keyfiles, network_manager, networkd};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -22,84 +22,86 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Collects errors, because a rollback has to do all that it can.
 #[derive(Default)]
-struct ErrorCollector(Option<Error>);
+struct ErrorCollector {
+    first_error: Option<Error>,
+}
 
 impl ErrorCollector {
-    fn note<T: Default>(&mut self, result: Result<T>) -> T {
+    fn record<T: Default>(&mut self, result: Result<T>) -> T {
         result.unwrap_or_else(|error| {
             eprintln!("{error}");
-            self.0.get_or_insert(error);
+            self.first_error.get_or_insert(error);
             T::default()
         })
     }
 
-    fn finish(self) -> Result {
-        self.0.map_or(Ok(()), Err)
+    fn into_result(self) -> Result {
+        self.first_error.map_or(Ok(()), Err)
     }
 }
 
 /// Switches the files and the running network. Returns the first error after all steps.
 pub(crate) fn switch(from: &Generation, to: &Generation) -> Result {
     let mut errors = ErrorCollector::default();
-    let [restarts_networkd, restarts_network_manager] =
-        [Backend::Networkd, Backend::NetworkManager].map(|backend| from.uses(backend) || to.uses(backend));
-    let resolv_conf = errors.note(name_servers());
+    let [restarts_networkd, restarts_network_manager] = [Backend::Networkd, Backend::NetworkManager]
+        .map(|backend| from.uses_backend(backend) || to.uses_backend(backend));
+    let resolv_conf = errors.record(read_resolv_conf());
     // `ifdown` needs the stanza, and stops the DHCP client. It fails if an interrupted switch has left either missing.
-    for name in to.stanzas_up.iter().rev().filter(|name| !from.stanzas.contains(*name)) {
-        ErrorCollector::default().note(run(&["ifdown", "--force", name]));
+    for name in to.stanzas_up.iter().rev().filter(|name| !from.disabled_stanzas.contains(*name)) {
+        ErrorCollector::default().record(run(&["ifdown", "--force", name]));
     }
     // A running NetworkManager would undo the reset. Its other wired interfaces keep their addresses.
     if restarts_network_manager {
-        errors.note(run(&["systemctl", "stop", network_manager::SERVICE]));
+        errors.record(run(&["systemctl", "stop", network_manager::SERVICE]));
     }
-    errors.note(write_files(from, to));
-    let reloads_network_manager = !restarts_network_manager && errors.note(network_manager::is_running());
-    let names = to.names();
-    if reloads_network_manager && !names.is_subset(&from.names()) {
-        errors.note(network_manager::reload().and_then(|()| network_manager::wait_until_unmanaged(&names)));
+    errors.record(write_files(from, to));
+    let reloads_network_manager = !restarts_network_manager && errors.record(network_manager::is_running());
+    let names = to.interface_names();
+    if reloads_network_manager && !names.is_subset(&from.interface_names()) {
+        errors.record(network_manager::reload().and_then(|()| network_manager::wait_until_unmanaged(&names)));
     }
     let returned_connections: Vec<&String> = from.connections.difference(&to.connections).collect();
     if reloads_network_manager {
-        returned_connections.iter().for_each(|uuid| errors.note(network_manager::disconnect(uuid)));
+        returned_connections.iter().for_each(|uuid| errors.record(network_manager::disconnect(uuid)));
     }
     if restarts_networkd {
-        errors.note(run(&["systemctl", "stop", networkd::SOCKET, networkd::SERVICE]));
+        errors.record(run(&["systemctl", "stop", networkd::SOCKET, networkd::SERVICE]));
     }
-    errors.note(reset_links(from, to));
-    errors.note(restore_resolv_conf(resolv_conf.as_deref()));
-    if to.uses(Backend::Networkd) || restarts_networkd && from.had_networkd {
-        errors.note(run(&["systemctl", "start", networkd::SERVICE]));
+    errors.record(reset_links(from, to));
+    errors.record(restore_resolv_conf(resolv_conf.as_deref()));
+    if to.uses_backend(Backend::Networkd) || restarts_networkd && from.had_networkd {
+        errors.record(run(&["systemctl", "start", networkd::SERVICE]));
     }
     // An interrupted `ifdown` leaves an interface marked as up. `--force` would configure a VLAN's parent twice.
-    let ifupdown_running = errors.note(ifupdown::running());
-    for name in from.stanzas_up.iter().filter(|name| !to.stanzas.contains(*name)) {
+    let ifupdown_running = errors.record(ifupdown::running_interfaces());
+    for name in from.stanzas_up.iter().filter(|name| !to.disabled_stanzas.contains(*name)) {
         let force: &[&str] = if ifupdown_running.contains(name) { &["--force"] } else { &[] };
         // In its own scope, a DHCP client outlives the unit that runs this.
-        errors.note(run(&[&["systemd-run", "--scope", "--quiet", "ifup", name], force].concat()));
+        errors.record(run(&[&["systemd-run", "--scope", "--quiet", "ifup", name], force].concat()));
     }
     if restarts_network_manager {
-        errors.note(network_manager::start());
+        errors.record(network_manager::start());
     } else if reloads_network_manager {
-        errors.note(network_manager::reload());
-        errors.note(restore_resolv_conf(resolv_conf.as_deref()));
+        errors.record(network_manager::reload());
+        errors.record(restore_resolv_conf(resolv_conf.as_deref()));
     }
     if restarts_network_manager || reloads_network_manager {
-        returned_connections.iter().for_each(|uuid| errors.note(network_manager::connect(uuid)));
+        returned_connections.iter().for_each(|uuid| errors.record(network_manager::connect(uuid)));
     }
-    errors.finish()
+    errors.into_result()
 }
 
 /// Switches only the files, which is all that a boot needs.
 pub(crate) fn write_files(from: &Generation, to: &Generation) -> Result {
     let mut errors = ErrorCollector::default();
-    from.files.keys().filter(|path| !to.files.contains_key(*path)).for_each(|path| errors.note(files::remove(path)));
-    to.files.iter().for_each(|(path, text)| errors.note(install(path, text.as_bytes())));
-    if !from.stanzas.is_empty() || !to.stanzas.is_empty() {
-        for file in errors.note(ifupdown::read()) {
-            errors.note(files::write(&file.path, &file.without(&to.stanzas)));
+    from.files.keys().filter(|path| !to.files.contains_key(*path)).for_each(|path| errors.record(files::remove(path)));
+    to.files.iter().for_each(|(path, text)| errors.record(install(path, text.as_bytes())));
+    if !from.disabled_stanzas.is_empty() || !to.disabled_stanzas.is_empty() {
+        for file in errors.record(ifupdown::read()) {
+            errors.record(files::write(&file.path, &file.with_interfaces_disabled(&to.disabled_stanzas)));
         }
     }
-    errors.finish()
+    errors.into_result()
 }
 
 /// Writes a file that a network manager or systemd reads.
@@ -110,15 +112,16 @@ fn install(path: &Path, bytes: &[u8]) -> Result {
     // A new file has the label of its directory, with which NetworkManager could not replace `resolv.conf`. A failure
     // is only logged, because it must not stop a rollback.
     if Path::new("/sys/fs/selinux/enforce").exists() && program::is_installed("restorecon") {
-        ErrorCollector::default().note(run(&["restorecon", &path.to_string_lossy()]));
+        ErrorCollector::default().record(run(&["restorecon", &path.to_string_lossy()]));
     }
     Ok(())
 }
 
 /// udev may have looked for these stanzas at this boot while they were still disabled.
 pub(crate) fn replay_hotplug(from: &Generation, to: &Generation) -> Result {
-    let restored_names: Vec<&String> = from.stanzas_up.iter().filter(|name| !to.stanzas.contains(*name)).collect();
-    let hotplugged = if restored_names.is_empty() { Vec::new() } else { ifupdown::hotplugged()? };
+    let restored_names: Vec<&String> =
+        from.stanzas_up.iter().filter(|name| !to.disabled_stanzas.contains(*name)).collect();
+    let hotplugged = if restored_names.is_empty() { Vec::new() } else { ifupdown::hotplug_interfaces()? };
     restored_names.into_iter().filter(|name| hotplugged.contains(name)).try_for_each(|name| {
         run(&["systemctl", "start", "--no-block", &format!("ifup@{}.service", name.replace('-', "\\x2d"))]).map(drop)
     })
@@ -132,28 +135,31 @@ pub(crate) fn write_boot_file(generation: &Generation) -> Result {
 }
 
 /// The files that differ from the generation.
-pub(crate) fn edited(generation: &Generation) -> Result<Vec<PathBuf>> {
+pub(crate) fn edited_files(generation: &Generation) -> Result<Vec<PathBuf>> {
     let mut edited = Vec::new();
     let boot_file = generation.boot_file.as_ref().map(|text| (Path::new(networkd::BOOT_FILE), text));
     for (path, text) in generation.files.iter().map(|(path, text)| (path.as_path(), text)).chain(boot_file) {
         edited.extend((files::read(path)?.as_deref() != Some(text.as_bytes())).then(|| path.to_owned()));
     }
-    for file in if generation.stanzas.is_empty() { Vec::new() } else { ifupdown::read()? } {
-        edited.extend((files::read(&file.path)? != Some(file.without(&generation.stanzas))).then_some(file.path));
+    for file in if generation.disabled_stanzas.is_empty() { Vec::new() } else { ifupdown::read()? } {
+        edited.extend(
+            (files::read(&file.path)? != Some(file.with_interfaces_disabled(&generation.disabled_stanzas)))
+                .then_some(file.path),
+        );
     }
     Ok(edited)
 }
 
 /// The last resort of a rollback, for a former configuration that does not provide the address and gateway: one that
 /// was edited but never applied, or that was completed by hand.
-pub(crate) fn ensure_address(Management { address, interfaces, gateway }: &Management) -> Result {
+pub(crate) fn ensure_address(ManagementAddress { address, interfaces, gateway }: &ManagementAddress) -> Result {
     let deadline = Instant::now() + ADDRESS_TIMEOUT;
-    let has_gateway = |kernel: &Kernel| {
+    let has_gateway = |kernel: &KernelNetworkState| {
         gateway.is_none() || kernel.routes.iter().any(|it| it.destination().is_none() && it.gateway == *gateway)
     };
     let kernel = loop {
-        match Kernel::read()? {
-            kernel if kernel.holder(address.addr()).is_some() && has_gateway(&kernel) => return Ok(()),
+        match KernelNetworkState::read()? {
+            kernel if kernel.link_with_address(address.addr()).is_some() && has_gateway(&kernel) => return Ok(()),
             kernel if Instant::now() > deadline => break kernel,
             _ => std::thread::sleep(POLL_INTERVAL),
         }
@@ -173,7 +179,7 @@ pub(crate) fn ensure_address(Management { address, interfaces, gateway }: &Manag
 }
 
 /// The content of `resolv.conf`, if it is a file of its own with a name server.
-pub(crate) fn name_servers() -> Result<Option<Vec<u8>>> {
+pub(crate) fn read_resolv_conf() -> Result<Option<Vec<u8>>> {
     let path = Path::new(RESOLV_CONF);
     let has_server = |bytes: &Vec<u8>| bytes.split(|byte| *byte == b'\n').any(|line| line.starts_with(b"nameserver"));
     Ok(if path.is_symlink() { None } else { files::read(path)?.filter(has_server) })
@@ -185,35 +191,45 @@ pub(crate) fn restore_resolv_conf(resolv_conf: Option<&[u8]>) -> Result {
 }
 
 fn reset_links(from: &Generation, to: &Generation) -> Result {
-    let (kernel, mut errors) = (Kernel::read()?, ErrorCollector::default());
-    let links: Vec<_> = kernel.links.iter().filter(|link| from.owns(link) || to.owns(link)).collect();
+    let (kernel, mut errors) = (KernelNetworkState::read()?, ErrorCollector::default());
+    let links: Vec<_> = kernel.links.iter().filter(|link| from.owns_link(link) || to.owns_link(link)).collect();
     let virtual_names: BTreeSet<&String> =
         links.iter().filter(|link| link.is_virtual()).map(|link| &link.name).collect();
     // The kernel deletes a VLAN interface with its parent.
     for link in
         links.iter().filter(|it| it.is_virtual() && it.parent().is_none_or(|parent| !virtual_names.contains(parent)))
     {
-        errors.note(run(&["ip", "link", "delete", "dev", &link.name]));
+        errors.record(run(&["ip", "link", "delete", "dev", &link.name]));
     }
     for link in links.iter().filter(|link| link.is_nic()) {
-        let Some(managed_nic) = from.taken(link).or(to.taken(link)) else { continue };
+        let Some(managed_nic) = from.managed_nics(link).or(to.managed_nics(link)) else { continue };
         let name = link.name.as_str();
-        errors.note(run(&["ip", "link", "set", "dev", name, "nomaster", "down", "mtu", &managed_nic.mtu.to_string()]));
-        errors.note(run(&["ip", "address", "flush", "dev", name]));
-        let mac = if to.owns(link) {
+        errors.record(run(&[
+            "ip",
+            "link",
+            "set",
+            "dev",
+            name,
+            "nomaster",
+            "down",
+            "mtu",
+            &managed_nic.mtu.to_string(),
+        ]));
+        errors.record(run(&["ip", "address", "flush", "dev", name]));
+        let mac = if to.owns_link(link) {
             link.permanent_mac.as_ref().unwrap_or(&managed_nic.mac)
         } else {
             &managed_nic.former_mac
         };
         if *mac != link.mac {
-            errors.note(run(&["ip", "link", "set", "dev", name, "address", mac]));
+            errors.record(run(&["ip", "link", "set", "dev", name, "address", mac]));
         }
         reset_ipv6(name);
-        if from.uses(Backend::NetworkManager) || to.uses(Backend::NetworkManager) {
-            errors.note(network_manager::remove_state(link));
+        if from.uses_backend(Backend::NetworkManager) || to.uses_backend(Backend::NetworkManager) {
+            errors.record(network_manager::remove_state(link));
         }
     }
-    errors.finish()
+    errors.into_result()
 }
 
 /// networkd and NetworkManager turn the kernel's IPv6 configuration off, and ifupdown relies on it. This restores the

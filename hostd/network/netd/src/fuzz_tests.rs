@@ -8,7 +8,7 @@ use proptest::test_runner::RngSeed;
 use crate::dhcp::tests::request;
 use crate::dns::tests::{query, with_edns};
 use crate::dns::{Decision, Transport};
-use crate::index::{dual_stack_example, example};
+use crate::index::{dual_stack_example, example_index};
 use crate::ipv6::tests::{CLIENT_ID, SERVER_ID, dhcp_frame, ia, option, solicitation};
 use crate::{dhcp, dns, ipv6};
 
@@ -59,7 +59,7 @@ proptest! {
 
     #[test]
     fn any_dhcp_reply_goes_to_the_nic_or_is_broadcast(bytes in damaged(dhcp_request())) {
-        if let Some(reply) = dhcp::respond(&bytes, &example(|_| {})) {
+        if let Some(reply) = dhcp::respond(&bytes, &example_index(|_| {})) {
             prop_assert!([[10, 1, 16, bytes[33]], [255; 4]].contains(&reply.destination.ip().octets()));
         }
     }

@@ -4,10 +4,10 @@ use std::net::SocketAddrV4;
 use std::sync::LazyLock;
 
 use crate::dns::{Decision, Transport, decide};
-use crate::index::{Index, dual_stack_example, example};
+use crate::index::{Index, dual_stack_example, example_index};
 
 static DUAL_STACK: LazyLock<Index> = LazyLock::new(dual_stack_example);
-static WITHOUT_NAT: LazyLock<Index> = LazyLock::new(|| example(|table| table.has_nat = false));
+static WITHOUT_NAT: LazyLock<Index> = LazyLock::new(|| example_index(|table| table.has_nat = false));
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum DnsOutcome {

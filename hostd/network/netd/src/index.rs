@@ -25,34 +25,34 @@ pub(crate) struct Index {
     by_ip: BTreeMap<Ipv4Addr, usize>,
     /// Empty non-terminals, such as `b` if only `a.b` has a record, are present without addresses.
     by_name: HashMap<String, Vec<Ipv4Addr>>,
-    projects: BTreeMap<Ipv4Addr, u64>,
+    project_by_ip: BTreeMap<Ipv4Addr, u64>,
     /// Split-horizon DNS: the records of each project, and those without one. Empty if no address has a project.
-    views: BTreeMap<Option<u64>, Index>,
+    project_views: BTreeMap<Option<u64>, Index>,
 }
 
 impl Index {
     pub(crate) fn parse(json: &[u8]) -> Result<Self> {
-        let TableFile { table, projects, dhcp } = serde_json::from_slice(json)?;
-        if projects.is_empty() {
+        let TableFile { table, projects: project_by_ip, dhcp } = serde_json::from_slice(json)?;
+        if project_by_ip.is_empty() {
             return Ok(Self { dhcp, ..Self::new(table)? });
         }
         let empty_table = Table { records: Vec::new(), ..table.clone() };
         let mut tables = BTreeMap::from([(None, empty_table.clone())]);
         for record in &table.records {
-            let project = projects.get(&record.ip).copied();
+            let project = project_by_ip.get(&record.ip).copied();
             tables.entry(project).or_insert_with(|| empty_table.clone()).records.push(record.clone());
         }
         let views = tables.into_iter().map(|(project, table)| Ok((project, Self::new(table)?)));
-        Ok(Self { projects, dhcp, views: views.collect::<Result<_>>()?, ..Self::new(table)? })
+        Ok(Self { project_by_ip, dhcp, project_views: views.collect::<Result<_>>()?, ..Self::new(table)? })
     }
 
     /// The names that `client` may resolve. The filter of its tap keeps a guest from using another source address.
-    pub(crate) fn view_of(&self, client: IpAddr) -> &Index {
+    pub(crate) fn view_for_client(&self, client: IpAddr) -> &Index {
         let project = match client.to_canonical() {
-            IpAddr::V4(ip) => self.projects.get(&ip).copied(),
+            IpAddr::V4(ip) => self.project_by_ip.get(&ip).copied(),
             IpAddr::V6(_) => None,
         };
-        self.views.get(&project).unwrap_or(self)
+        self.project_views.get(&project).unwrap_or(self)
     }
 
     pub(crate) fn new(mut table: Table) -> Result<Self> {
@@ -71,8 +71,8 @@ impl Index {
                 by_name.entry(name[dot + 1..].to_owned()).or_default();
             }
         }
-        let (dhcp, projects, views) = Default::default();
-        Ok(Self { table, domain, dhcp, by_mac, by_ip, by_name, projects, views })
+        let (dhcp, project_by_ip, project_views) = Default::default();
+        Ok(Self { table, domain, dhcp, by_mac, by_ip, by_name, project_by_ip, project_views })
     }
 
     pub(crate) fn record(&self, mac: MacAddr) -> Option<&Record> {
@@ -114,7 +114,7 @@ fn is_encodable(name: &str, domain: &str) -> bool {
 
 /// The network of the unit tests. The NIC with the MAC address 52:54:00:00:00:N has the address 10.1.16.N.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
+pub(crate) fn example_index(change: impl FnOnce(&mut Table)) -> Index {
     let names = [(2, Some("web")), (3, Some("web")), (4, Some("db.prod")), (5, None), (6, Some("bad..name"))];
     let record = |(n, name): (u8, Option<&str>)| Record {
         mac: MacAddr(0x52, 0x54, 0, 0, 0, n),
@@ -135,8 +135,8 @@ pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
     Index::new(table).unwrap()
 }
 
-/// The network of [`example`] with IPv6. The NIC N has the address fd00:1:2:3::a01:100N.
+/// The network of [`example_index`] with IPv6. The NIC N has the address fd00:1:2:3::a01:100N.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn dual_stack_example() -> Index {
-    example(|table| table.ipv6_subnet = Some("fd00:1:2:3::/64".parse().unwrap()))
+    example_index(|table| table.ipv6_subnet = Some("fd00:1:2:3::/64".parse().unwrap()))
 }

@@ -21,21 +21,21 @@ struct LoadedFile<T> {
     value: Rc<T>,
     /// The file that was last read, valid or not. It stays open so that a replacement cannot reuse its inode number:
     /// timestamps are too coarse to distinguish two quick replacements.
-    last_read: Option<(Version, File)>,
+    last_read: Option<(FileVersion, File)>,
     /// The version whose error was logged, so that requests cannot repeat the message.
-    last_logged: Option<Version>,
+    last_logged: Option<FileVersion>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Version {
+struct FileVersion {
     inode: (u64, u64),
     modified: (i64, i64),
-    size: u64,
+    size_bytes: u64,
 }
 
-impl Version {
-    fn of(file: &Metadata) -> Self {
-        Self { inode: (file.dev(), file.ino()), modified: (file.mtime(), file.mtime_nsec()), size: file.size() }
+impl FileVersion {
+    fn from_metadata(file: &Metadata) -> Self {
+        Self { inode: (file.dev(), file.ino()), modified: (file.mtime(), file.mtime_nsec()), size_bytes: file.size() }
     }
 }
 
@@ -60,7 +60,7 @@ impl<T> WatchedFile<T> {
     /// Returns the current content, or the last valid content if the file is missing, unreadable or invalid.
     pub(crate) fn current(&self) -> Rc<T> {
         let mut state = self.state.borrow_mut();
-        if let Ok(version) = self.path.metadata().map(|metadata| Version::of(&metadata))
+        if let Ok(version) = self.path.metadata().map(|metadata| FileVersion::from_metadata(&metadata))
             && state.last_read.as_ref().is_none_or(|(last_version, _)| *last_version != version)
             && let Err(error) = self.reload(&mut state)
             && state.last_logged.replace(version) != Some(version)
@@ -80,9 +80,9 @@ impl<T> WatchedFile<T> {
     }
 }
 
-fn read(path: &std::path::Path) -> io::Result<(Version, File, Vec<u8>)> {
+fn read(path: &std::path::Path) -> io::Result<(FileVersion, File, Vec<u8>)> {
     let mut file = File::open(path)?;
-    let version = Version::of(&file.metadata()?);
+    let version = FileVersion::from_metadata(&file.metadata()?);
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     Ok((version, file, bytes))

@@ -18,9 +18,10 @@ const CLAIM_PROTOCOL: AddressProtocol = AddressProtocol::Other(0x71);
 const CLAIM_METRIC: u32 = 7443;
 
 impl Links {
-    /// All addresses, each with the index of its interface and with whether [`Links::claim`] has added it.
+    /// All addresses, each with the index of its interface and with whether [`Links::add_claimed_address`] has added it.
     pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpNet, bool)>> {
-        let responses = self.0.dump(Message::GetAddress(AddressMessage::default())).during("list the addresses")?;
+        let responses =
+            self.0.dump(Message::GetAddress(AddressMessage::default())).with_operation("list the addresses")?;
         let parse = |response| {
             let Message::NewAddress(AddressMessage { header, attributes, .. }) = response else { return None };
             let ip = attributes.iter().find_map(|it| if let Attribute::Address(ip) = it { Some(*ip) } else { None })?;
@@ -37,21 +38,21 @@ impl Links {
 
     /// Adds an address that the kernel removes after `seconds`, or renews it. An IPv6 address is deprecated, so that the
     /// host's own connections do not use it.
-    pub(crate) fn claim(&mut self, device: u32, address: IpNet, lifetime_s: u32) -> Result {
+    pub(crate) fn add_claimed_address(&mut self, device: u32, address: IpNet, lifetime_s: u32) -> Result {
         let (mut message, mut lifetimes, is_ipv4) =
-            (message(device, address), AddressCacheInfo::default(), address.addr().is_ipv4());
+            (address_message(device, address), AddressCacheInfo::default(), address.addr().is_ipv4());
         (lifetimes.ifa_valid, lifetimes.ifa_preferred) = (lifetime_s, if is_ipv4 { lifetime_s } else { 0 });
         message.attributes.extend(claim_markers().into_iter().chain([Attribute::CacheInfo(lifetimes)]));
         message
             .attributes
             .extend((!is_ipv4).then_some(Attribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute)));
         let result = self.0.request(Message::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE);
-        result.map(drop).during(format!("add address {address}"))
+        result.map(drop).with_operation(format!("add address {address}"))
     }
 
     pub(crate) fn delete_address(&mut self, device: u32, address: IpNet) -> Result {
-        let result = self.0.request(Message::DelAddress(message(device, address)), 0).map(drop);
-        ignore_errnos(&[libc::EADDRNOTAVAIL, libc::ENODEV], result).during(format!("delete address {address}"))
+        let result = self.0.request(Message::DelAddress(address_message(device, address)), 0).map(drop);
+        ignore_errnos(&[libc::EADDRNOTAVAIL, libc::ENODEV], result).with_operation(format!("delete address {address}"))
     }
 }
 
@@ -59,7 +60,7 @@ fn claim_markers() -> [Attribute; 2] {
     [Attribute::Protocol(CLAIM_PROTOCOL), Attribute::RoutePriority(CLAIM_METRIC)]
 }
 
-fn message(device: u32, address: IpNet) -> AddressMessage {
+fn address_message(device: u32, address: IpNet) -> AddressMessage {
     let (mut message, ip) = (AddressMessage::default(), address.addr());
     message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     (message.header.index, message.header.prefix_len) = (device, address.prefix_len());

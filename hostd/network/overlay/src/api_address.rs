@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use crate::claim::{AddressLocation, Claim, ClaimStatus, Lifetime};
+use crate::claim::{AddressClaim, AddressLocation, ClaimStatus, Lifetime};
 use crate::error::{Error, Result};
 use crate::host::HostNetwork;
 use crate::links::Links;
@@ -12,12 +12,14 @@ use statemachine::reasons;
 
 /// Dropping it leaves the address until its lifetime ends.
 #[derive(Default)]
-pub struct SiteAddress(Option<Claim>);
+pub struct SiteAddress {
+    claim: Option<AddressClaim>,
+}
 
 impl SiteAddress {
     /// Takes the next step towards having `ip` until `end`, and returns whether the host has it. The first step after a
     /// handover needs no probe. Call it several times a second.
-    pub fn hold(&mut self, ip: IpAddr, expires_at: Instant, is_handed_over: bool) -> Result<bool> {
+    pub fn claim_or_renew(&mut self, ip: IpAddr, expires_at: Instant, skips_probe: bool) -> Result<bool> {
         let mut links = Links::open()?;
         let location = find_location(&mut links, ip);
         let desired_address = location.as_ref().ok().map(|location| (location.device, location.address));
@@ -27,18 +29,19 @@ impl SiteAddress {
             links.delete_address(device, address)?;
         }
         let identity = |location: &AddressLocation| (location.device, location.address, location.mac);
-        let (previous_claim, location) = (self.0.take(), location?);
-        let claim = previous_claim.filter(|claim| identity(&claim.place) == identity(&location)).unwrap_or_else(|| {
-            let mut claim = Claim::new(location);
-            claim.is_handed_over = is_handed_over;
-            claim
-        });
-        Ok(self.0.insert(claim).hold(&mut links, Lifetime::Until(expires_at))? != ClaimStatus::NotYet)
+        let (previous_claim, location) = (self.claim.take(), location?);
+        let claim =
+            previous_claim.filter(|claim| identity(&claim.location) == identity(&location)).unwrap_or_else(|| {
+                let mut claim = AddressClaim::new(location);
+                claim.skips_probe = skips_probe;
+                claim
+            });
+        Ok(self.claim.insert(claim).claim_or_renew(&mut links, Lifetime::Until(expires_at))? != ClaimStatus::Pending)
     }
 
     /// Also removes an address that an earlier process has added.
     pub fn release(&mut self) -> Result {
-        self.0 = None;
+        self.claim = None;
         let mut links = Links::open()?;
         links.claimed_addresses()?.into_iter().try_for_each(|(device, address)| links.delete_address(device, address))
     }
@@ -48,8 +51,8 @@ impl SiteAddress {
 pub fn check_unused(ip: IpAddr) -> Result {
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let Ok(location) = find_location(&mut Links::open()?, ip) else { return Ok(()) };
-    let mut claim = Claim::new(location);
-    while !claim.is_free()? {
+    let mut claim = AddressClaim::new(location);
+    while !claim.poll_is_free()? {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())

@@ -15,6 +15,10 @@ use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::{packet, tap};
 
+const VERSION_1_0: u32 = 1;
+const UNKNOWN_SECTION_LENGTH: u32 = u32::MAX;
+const INTERFACE_ID: u32 = 0;
+
 const FLAG_INBOUND: u32 = 1;
 const FLAG_OUTBOUND: u32 = 2;
 const BLOCK_OVERHEAD_BYTES: u32 = 12;
@@ -22,7 +26,7 @@ const BLOCK_OVERHEAD_BYTES: u32 = 12;
 const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 /// A call returns after this much, so that it does not hold its thread.
 const BATCH_BYTES: usize = 256 << 10;
-const MAC_ADDRESS_BYTES: usize = 12;
+const VLAN_TAG_OFFSET: usize = 12;
 
 // The block types and options of draft-ietf-opsawg-pcapng.
 const SECTION_HEADER: u32 = 0x0a0d_0d0a;
@@ -41,9 +45,9 @@ pub struct Capture {
     socket: OwnedFd,
     frame: Vec<u8>,
     /// The packets that may still be captured.
-    remaining: u64,
+    remaining_packets: u64,
     /// The frames that did not fit the socket's buffer.
-    dropped: u64,
+    dropped_packets: u64,
     is_tap_gone: bool,
 }
 
@@ -62,26 +66,38 @@ impl Capture {
             sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES)?;
             packet::bind(&socket, device).map(|()| socket)
         };
-        let socket = namespace.run(|| open().during(format!("open a packet socket on tap {}", tap::name(mac))))?;
-        Ok(Capture { socket, frame: vec![0; snap_length as usize], remaining: packets, dropped: 0, is_tap_gone: false })
+        let socket =
+            namespace.run(|| open().with_operation(format!("open a packet socket on tap {}", tap::name(mac))))?;
+        Ok(Capture {
+            socket,
+            frame: vec![0; snap_length as usize],
+            remaining_packets: packets,
+            dropped_packets: 0,
+            is_tap_gone: false,
+        })
     }
 
     /// The blocks that start the file. `name` describes the interface.
     pub fn header(&self, name: &str) -> Vec<u8> {
         // Version 1.0, and an unknown section length.
-        let section = block(SECTION_HEADER, &[BYTE_ORDER_MAGIC, 1, u32::MAX, u32::MAX], &[], &[]);
+        let section = pcapng_block(
+            SECTION_HEADER,
+            &[BYTE_ORDER_MAGIC, VERSION_1_0, UNKNOWN_SECTION_LENGTH, UNKNOWN_SECTION_LENGTH],
+            &[],
+            &[],
+        );
         let (fields, name) = ([LINK_TYPE_ETHERNET, self.frame.len() as u32], (OPTION_INTERFACE_NAME, name.as_bytes()));
-        [section, block(INTERFACE_DESCRIPTION, &fields, &[], &[name])].concat()
+        [section, pcapng_block(INTERFACE_DESCRIPTION, &fields, &[], &[name])].concat()
     }
 
     /// The blocks of the frames that have arrived, and of the statistics if frames were dropped. Never waits.
     pub fn read(&mut self) -> Vec<u8> {
         let mut blocks = Vec::new();
-        while blocks.len() < BATCH_BYTES && self.remaining > 0 {
+        while blocks.len() < BATCH_BYTES && self.remaining_packets > 0 {
             match self.receive() {
                 Ok(packet) => {
                     blocks.extend(packet);
-                    self.remaining -= 1;
+                    self.remaining_packets -= 1;
                 }
                 Err(Errno::EAGAIN | Errno::EINTR) => break,
                 // The kernel reports this once, ahead of the frames that are still queued.
@@ -90,13 +106,13 @@ impl Capture {
             }
         }
         let dropped = self.take_drops();
-        self.dropped += dropped;
-        blocks.extend((dropped > 0).then(|| self.statistics(&[])).into_iter().flatten());
+        self.dropped_packets += dropped;
+        blocks.extend((dropped > 0).then(|| self.statistics_block(&[])).into_iter().flatten());
         blocks
     }
 
     pub fn is_complete(&self) -> bool {
-        self.remaining == 0
+        self.remaining_packets == 0
     }
 
     pub fn is_tap_gone(&self) -> bool {
@@ -107,12 +123,17 @@ impl Capture {
     pub fn trailer(&self, comment: &str) -> Vec<u8> {
         let time = timestamp_now().map(u32::to_le_bytes).concat();
         let options = [(OPTION_END_TIME, &time[..]), (OPTION_COMMENT, comment.as_bytes())];
-        self.statistics(&options[..if comment.is_empty() { 1 } else { 2 }])
+        self.statistics_block(&options[..if comment.is_empty() { 1 } else { 2 }])
     }
 
-    fn statistics(&self, options: &[(u16, &[u8])]) -> Vec<u8> {
-        let ([high, low], dropped) = (timestamp_now(), self.dropped.to_le_bytes());
-        block(INTERFACE_STATISTICS, &[0, high, low], &[], &[&[(OPTION_DROPPED_BY_OS, &dropped[..])], options].concat())
+    fn statistics_block(&self, options: &[(u16, &[u8])]) -> Vec<u8> {
+        let ([high, low], dropped) = (timestamp_now(), self.dropped_packets.to_le_bytes());
+        pcapng_block(
+            INTERFACE_STATISTICS,
+            &[INTERFACE_ID, high, low],
+            &[],
+            &[&[(OPTION_DROPPED_BY_OS, &dropped[..])], options].concat(),
+        )
     }
 
     fn receive(&mut self) -> nix::Result<Vec<u8>> {
@@ -138,14 +159,14 @@ impl Capture {
             FLAG_OUTBOUND
         };
         let mut data = self.frame[..length.min(self.frame.len())].to_vec();
-        if let Some(vlan_tag) = vlan_tag.filter(|_| data.len() >= MAC_ADDRESS_BYTES) {
-            data.splice(MAC_ADDRESS_BYTES..MAC_ADDRESS_BYTES, vlan_tag.into_iter().flat_map(u16::to_be_bytes));
+        if let Some(vlan_tag) = vlan_tag.filter(|_| data.len() >= VLAN_TAG_OFFSET) {
+            data.splice(VLAN_TAG_OFFSET..VLAN_TAG_OFFSET, vlan_tag.into_iter().flat_map(u16::to_be_bytes));
             data.truncate(self.frame.len());
             length += size_of_val(&vlan_tag);
         }
         let [high, low] = timestamp(time);
-        let fields = [0, high, low, data.len() as u32, length as u32];
-        Ok(block(ENHANCED_PACKET, &fields, &data, &[(OPTION_PACKET_FLAGS, &flags.to_le_bytes())]))
+        let fields = [INTERFACE_ID, high, low, data.len() as u32, length as u32];
+        Ok(pcapng_block(ENHANCED_PACKET, &fields, &data, &[(OPTION_PACKET_FLAGS, &flags.to_le_bytes())]))
     }
 
     /// The frames that the kernel has dropped since the last call.
@@ -177,7 +198,7 @@ fn timestamp(since_epoch: Duration) -> [u32; 2] {
 }
 
 /// A little-endian block.
-fn block(kind: u32, fields: &[u32], data: &[u8], options: &[(u16, &[u8])]) -> Vec<u8> {
+fn pcapng_block(kind: u32, fields: &[u32], data: &[u8], options: &[(u16, &[u8])]) -> Vec<u8> {
     let mut body: Vec<u8> = fields.iter().flat_map(|field| field.to_le_bytes()).collect();
     let mut append = |bytes: &[u8]| {
         body.extend_from_slice(bytes);

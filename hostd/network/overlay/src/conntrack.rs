@@ -10,32 +10,34 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use statemachine::network::IpProtocol;
 
 use crate::error::{OperationContext, Result, ignore_errnos};
-use crate::netlink::{Adapter, Netlink};
+use crate::netlink::{LegacyCodecAdapter, Netlink};
 
 /// A TCP connection or a UDP flow over IPv4.
 pub(crate) struct Flow {
     pub(crate) protocol: IpProtocol,
     /// Its destination, before and after the translation.
-    pub(crate) requested: SocketAddrV4,
-    pub(crate) actual: SocketAddrV4,
+    pub(crate) original_destination: SocketAddrV4,
+    pub(crate) translated_destination: SocketAddrV4,
     /// Its source address, before and after the translation.
     pub(crate) client: Ipv4Addr,
-    pub(crate) seen_as: Ipv4Addr,
+    pub(crate) translated_source: Ipv4Addr,
 }
 
 /// Acts on the calling thread's namespace.
 pub(crate) fn delete(is_stale: impl Fn(&Flow) -> bool) -> Result {
-    let message = |inner| Adapter(NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0), inner));
-    let mut netlink = Netlink::open(libc::NETLINK_NETFILTER).during("open a netlink socket")?;
-    for Adapter(entry) in
-        netlink.dump(message(ConntrackMessage::Get(Vec::new()))).during("list the tracked connections")?
+    let message = |inner| {
+        LegacyCodecAdapter(NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0), inner))
+    };
+    let mut netlink = Netlink::open(libc::NETLINK_NETFILTER).with_operation("open a netlink socket")?;
+    for LegacyCodecAdapter(entry) in
+        netlink.dump(message(ConntrackMessage::Get(Vec::new()))).with_operation("list the tracked connections")?
     {
         let NetfilterMessageInner::Conntrack(ConntrackMessage::New(mut attributes)) = entry.inner else { continue };
         if parse(&attributes).is_some_and(|flow| is_stale(&flow)) {
             // The tuple must remain: a request without one flushes the table.
             attributes.retain(|attribute| matches!(attribute, Attribute::CtaTupleOrig(_)));
             let result = netlink.request(message(ConntrackMessage::Delete(attributes)), 0).map(drop);
-            ignore_errnos(&[libc::ENOENT], result).during("delete a tracked connection")?;
+            ignore_errnos(&[libc::ENOENT], result).with_operation("delete a tracked connection")?;
         }
     }
     Ok(())
@@ -50,8 +52,15 @@ fn parse(attributes: &[Attribute]) -> Option<Flow> {
             _ => {}
         }
     }
-    let ((protocol, [client, requested]), (_, [actual, seen_as])) = (original?, reply?);
-    Some(Flow { protocol, requested, actual, client: *client.ip(), seen_as: *seen_as.ip() })
+    let ((protocol, [client, original_destination]), (_, [translated_destination, translated_source])) =
+        (original?, reply?);
+    Some(Flow {
+        protocol,
+        original_destination,
+        translated_destination,
+        client: *client.ip(),
+        translated_source: *translated_source.ip(),
+    })
 }
 
 /// The protocol, the source and the destination.

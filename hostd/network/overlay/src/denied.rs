@@ -29,7 +29,7 @@ impl ServerAddresses {
     }
 
     /// Returns whether the addresses have changed.
-    fn set(&mut self, name: String, addresses: BTreeSet<IpAddr>) -> bool {
+    fn set_if_changed(&mut self, name: String, addresses: BTreeSet<IpAddr>) -> bool {
         if self.by_name.insert(name, addresses.clone()) == Some(addresses) {
             return false;
         }
@@ -47,8 +47,8 @@ impl Overlay {
     /// What this host denies its guests.
     pub fn deny_list(&self) -> DenyList {
         let state = self.state();
-        let mut list = DenyList::new(state, &infrastructure(state), &self.servers.by_name);
-        list.ipv4.extend(self.host.denied());
+        let mut list = DenyList::new(state, &infrastructure(state), &self.server_addresses.by_name);
+        list.ipv4.extend(self.host.denied_ranges());
         if state.networks.values().any(|network| state.has_outbound_ipv6(network)) {
             list.ipv6.extend(ipv6_gateway::host_subnets());
         }
@@ -68,7 +68,7 @@ impl Overlay {
 
     /// Records the addresses of one of the [`Overlay::server_names`], and updates the filters.
     pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<impl Into<IpAddr>>) {
-        if self.servers.set(name, addresses.into_iter().map(Into::into).collect()) {
+        if self.server_addresses.set_if_changed(name, addresses.into_iter().map(Into::into).collect()) {
             self.repair();
         }
     }
@@ -76,9 +76,9 @@ impl Overlay {
 
 /// The site's infrastructure, and the servers that only this host knows: those of its mounts and of its warehouse.
 fn infrastructure(state: &State) -> Infrastructure {
-    let mut infrastructure = Infrastructure::of(state);
+    let mut infrastructure = Infrastructure::from_state(state);
     let mounts = String::from_utf8_lossy(&fs::read("/proc/self/mounts").unwrap_or_default()).into_owned();
-    file_servers(&mounts).into_iter().for_each(|server| infrastructure.add(server));
+    file_servers(&mounts).into_iter().for_each(|server| infrastructure.add_server(server));
     if let Some(url) = warehouse::service_database().and_then(|database| warehouse::server_url(&database)) {
         infrastructure.add_service(&url);
     }

@@ -14,12 +14,12 @@ pub enum Error {
         source: io::Error,
     },
     #[error("the kernel has no module `{0}`; install a kernel that has it, or reboot if the kernel was upgraded")]
-    Module(&'static str),
+    MissingModule(&'static str),
     #[error(
         "the kernel has no module `wireguard`; install a kernel that has it, reboot if the kernel was upgraded, or use \
          a network with `--encrypt off`"
     )]
-    WireGuard,
+    MissingWireGuard,
     #[error("UDP port {0} is in use; stop the program that uses it (`ss -ulpn` shows it)")]
     PortInUse(u16),
     #[error("the program nft is not installed; {}", Package::Nftables.install_hint())]
@@ -44,11 +44,11 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
 pub(crate) trait OperationContext<T> {
     /// Names the failed operation, as the rest of the sentence "cannot ...".
-    fn during(self, operation: impl Into<String>) -> Result<T>;
+    fn with_operation(self, operation: impl Into<String>) -> Result<T>;
 }
 
 impl<T, E: Into<io::Error>> OperationContext<T> for std::result::Result<T, E> {
-    fn during(self, operation: impl Into<String>) -> Result<T> {
+    fn with_operation(self, operation: impl Into<String>) -> Result<T> {
         self.map_err(|error| Error::System { operation: operation.into(), source: error.into() })
     }
 }

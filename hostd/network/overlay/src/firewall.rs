@@ -15,8 +15,8 @@ use statemachine::network::HostPort;
 use crate::conntrack::{self, Flow};
 use crate::error::{OperationContext, Result};
 use crate::host::{HostNetwork, UPLINK_PREFIX};
-use crate::namespace::{is_enabled, set_sysctl};
-use crate::network::{TRANSIT, transit_addresses};
+use crate::namespace::{is_sysctl_enabled, set_sysctl};
+use crate::network::{TRANSIT_SUBNET, transit_addresses};
 use crate::{firewalld, nft, routing_guard, rules};
 
 const TABLE: &str = "table inet quorate";
@@ -24,22 +24,22 @@ const TABLE: &str = "table inet quorate";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// The allowed destinations of each network that has an uplink on this host, by VNI.
-    pub(crate) uplinks: BTreeMap<u32, Vec<Ipv4Net>>,
+    pub(crate) allowed_ranges_by_vni: BTreeMap<u32, Vec<Ipv4Net>>,
     /// The source address of each network that does not use the host's. `None`: its range has none for this host.
-    pub(crate) sources: BTreeMap<u32, Option<Ipv4Addr>>,
+    pub(crate) snat_sources: BTreeMap<u32, Option<Ipv4Addr>>,
     /// The port of plain VXLAN, and the hosts that may send to it.
-    pub(crate) plain: Option<(u16, BTreeSet<IpAddr>)>,
+    pub(crate) unencrypted_tunnel: Option<(u16, BTreeSet<IpAddr>)>,
     /// The forwarded ports, each with the transit address of its network.
-    pub(crate) forwards: BTreeMap<HostPort, Ipv4Addr>,
+    pub(crate) port_forwards: BTreeMap<HostPort, Ipv4Addr>,
 }
 
 pub(crate) struct Firewall {
     /// Lists the interfaces on which Quorate has enabled forwarding. It exists as long as the table does.
-    record: PathBuf,
+    forwarding_record_path: PathBuf,
     monitor: Option<nft::Monitor>,
     /// The rules as they were loaded, and as nft listed them then.
     loaded: Option<(String, String)>,
-    /// The [`Settings::sources`] that connection tracking is known to agree with.
+    /// The [`Settings::snat_sources`] that connection tracking is known to agree with.
     tracked_sources: BTreeMap<u32, Option<Ipv4Addr>>,
     /// Foreign chains that drop forwarded packets by default and have no rule for the uplinks.
     pub(crate) blocking_chains: Vec<String>,
@@ -47,9 +47,9 @@ pub(crate) struct Firewall {
 }
 
 impl Firewall {
-    pub(crate) fn new(record: PathBuf) -> Firewall {
+    pub(crate) fn new(forwarding_record_path: PathBuf) -> Firewall {
         Firewall {
-            record,
+            forwarding_record_path,
             monitor: None,
             loaded: None,
             tracked_sources: BTreeMap::new(),
@@ -60,10 +60,10 @@ impl Firewall {
 
     /// Starts no program unless the settings or the ruleset have changed.
     pub(crate) fn apply(&mut self, settings: &Settings, host: &HostNetwork) -> Result {
-        let stored_record = fs::read_to_string(&self.record).ok();
+        let stored_record = fs::read_to_string(&self.forwarding_record_path).ok();
         let mut enabled_interfaces: BTreeSet<&str> = stored_record.iter().flat_map(|text| text.lines()).collect();
-        let forwards_everything = is_enabled("ipv4/ip_forward");
-        if settings.uplinks.is_empty() && !enabled_interfaces.is_empty() {
+        let forwards_everything = is_sysctl_enabled("ipv4/ip_forward");
+        if settings.allowed_ranges_by_vni.is_empty() && !enabled_interfaces.is_empty() {
             for name in enabled_interfaces.iter().filter(|_| !forwards_everything) {
                 set_sysctl(&forwarding_sysctl(name), false)?;
             }
@@ -74,13 +74,15 @@ impl Firewall {
         }
         // Linux forwards a packet only if the flag is set on the interface that received it, so responses need it on
         // the host's NICs.
-        let nics = host.addresses.iter().map(|(name, _)| name.as_str()).filter(|name| is_plain_name(name));
-        let disabled_interfaces: Vec<&str> =
-            nics.filter(|name| !settings.uplinks.is_empty() && !is_enabled(&forwarding_sysctl(name))).collect();
+        let nics = host.addresses.iter().map(|(name, _)| name.as_str()).filter(|name| is_safe_interface_name(name));
+        let disabled_interfaces: Vec<&str> = nics
+            .filter(|name| !settings.allowed_ranges_by_vni.is_empty() && !is_sysctl_enabled(&forwarding_sysctl(name)))
+            .collect();
         enabled_interfaces.extend(&disabled_interfaces);
         let record: String = enabled_interfaces.iter().map(|name| format!("{name}\n")).collect();
         if stored_record.as_ref() != Some(&record) {
-            fs::write(&self.record, record).during(format!("write {}", self.record.display()))?;
+            fs::write(&self.forwarding_record_path, record)
+                .with_operation(format!("write {}", self.forwarding_record_path.display()))?;
         }
         let guard_result = match forwards_everything {
             _ if enabled_interfaces.is_empty() => Ok(()),
@@ -88,7 +90,7 @@ impl Firewall {
             false => routing_guard::add(&enabled_interfaces),
         };
         // The failure of one safeguard must not delay the other.
-        self.load(table(settings, enabled_interfaces.into_iter().filter(|_| !forwards_everything)))
+        self.load(render_table(settings, enabled_interfaces.into_iter().filter(|_| !forwards_everything)))
             .and(guard_result)?;
         self.delete_stale_flows(settings);
         disabled_interfaces.into_iter().try_for_each(|name| set_sysctl(&forwarding_sysctl(name), true))
@@ -96,13 +98,17 @@ impl Firewall {
 
     /// A flow keeps its source address when the rules change.
     fn delete_stale_flows(&mut self, settings: &Settings) {
-        let previous_sources = std::mem::replace(&mut self.tracked_sources, settings.sources.clone());
-        let changed_vnis = settings.uplinks.keys().filter(|vni| previous_sources.get(vni) != settings.sources.get(vni));
+        let previous_sources = std::mem::replace(&mut self.tracked_sources, settings.snat_sources.clone());
+        let changed_vnis = settings
+            .allowed_ranges_by_vni
+            .keys()
+            .filter(|vni| previous_sources.get(vni) != settings.snat_sources.get(vni));
         let sources_by_client: BTreeMap<Ipv4Addr, Option<Ipv4Addr>> = changed_vnis
-            .map(|vni| (transit_addresses(*vni)[1], settings.sources.get(vni).copied().flatten()))
+            .map(|vni| (transit_addresses(*vni)[1], settings.snat_sources.get(vni).copied().flatten()))
             .collect();
-        let is_stale =
-            |flow: &Flow| sources_by_client.get(&flow.client).is_some_and(|source| *source != Some(flow.seen_as));
+        let is_stale = |flow: &Flow| {
+            sources_by_client.get(&flow.client).is_some_and(|source| *source != Some(flow.translated_source))
+        };
         if !sources_by_client.is_empty()
             && let Err(error) = conntrack::delete(is_stale)
         {
@@ -115,7 +121,7 @@ impl Firewall {
             Some(monitor) => monitor,
             empty_slot => empty_slot.insert(nft::Monitor::open()?),
         };
-        let has_changed = monitor.has_changed();
+        let has_changed = monitor.take_changed();
         if let Some((loaded_rules, listed_table)) =
             self.loaded.take().filter(|(loaded_rules, _)| *loaded_rules == rules)
         {
@@ -127,7 +133,7 @@ impl Firewall {
             self.was_restored = true;
         }
         nft::load(&rules)?;
-        monitor.has_changed();
+        monitor.take_changed();
         let listed_table = inspect_ruleset(&mut self.blocking_chains)?;
         self.loaded = (!listed_table.is_empty()).then_some((rules, listed_table));
         Ok(())
@@ -136,7 +142,8 @@ impl Firewall {
     fn remove(&mut self) -> Result {
         (self.monitor, self.loaded, self.blocking_chains) = (None, None, Vec::new());
         nft::load(&format!("add {TABLE}\ndelete {TABLE}"))?;
-        fs::remove_file(&self.record).during(format!("delete {}", self.record.display()))
+        fs::remove_file(&self.forwarding_record_path)
+            .with_operation(format!("delete {}", self.forwarding_record_path.display()))
     }
 }
 
@@ -145,7 +152,7 @@ fn forwarding_sysctl(interface: &str) -> String {
 }
 
 /// Whether the name needs no escaping in a rule.
-fn is_plain_name(name: &str) -> bool {
+fn is_safe_interface_name(name: &str) -> bool {
     name.chars().all(|character| character.is_ascii_alphanumeric() || "._-@+".contains(character))
 }
 
@@ -178,12 +185,12 @@ fn blocking_chains_of(table: &str) -> Vec<String> {
 
 /// `guarded` are the interfaces that forward only because of Quorate. They must not make the host a router between its
 /// networks.
-fn table<'a>(settings: &Settings, guarded_interfaces: impl Iterator<Item = &'a str>) -> String {
+fn render_table<'a>(settings: &Settings, guarded_interfaces: impl Iterator<Item = &'a str>) -> String {
     let uplinks = format!("\"{UPLINK_PREFIX}*\"");
     let (mut input, mut forward, mut notrack_rules) = (String::new(), String::new(), String::new());
-    if let Some((port, hosts)) = &settings.plain {
+    if let Some((port, hosts)) = &settings.unencrypted_tunnel {
         for (family, is_ipv4) in [("ip", true), ("ip6", false)] {
-            let host_list = rules::list(hosts.iter().filter(|host| host.is_ipv4() == is_ipv4));
+            let host_list = rules::comma_separated(hosts.iter().filter(|host| host.is_ipv4() == is_ipv4));
             let unknown_source_match = match host_list.is_empty() {
                 true => format!("meta nfproto {}", if is_ipv4 { "ipv4" } else { "ipv6" }),
                 false => format!("{family} saddr != {{ {host_list} }}"),
@@ -196,22 +203,23 @@ fn table<'a>(settings: &Settings, guarded_interfaces: impl Iterator<Item = &'a s
         }
     }
     let (mut source_nat, mut outbound) = (String::new(), String::new());
-    for (vni, source) in &settings.sources {
+    for (vni, source) in &settings.snat_sources {
         let uplink = format!("iifname \"{UPLINK_PREFIX}{vni}\"");
         match source {
             Some(ip) => {
-                let _ = writeln!(source_nat, "{uplink} ip saddr {TRANSIT} oifname != {uplinks} snat ip to {ip}");
+                let _ = writeln!(source_nat, "{uplink} ip saddr {TRANSIT_SUBNET} oifname != {uplinks} snat ip to {ip}");
                 let _ = writeln!(input, "ip daddr {ip} drop");
                 let _ = writeln!(outbound, "ct direction original ct original ip daddr {ip} drop");
             }
             None => _ = writeln!(outbound, "{uplink} ct direction original drop"),
         }
     }
-    for (vni, allowed) in &settings.uplinks {
+    for (vni, allowed) in &settings.allowed_ranges_by_vni {
         input.extend(allowed.iter().map(|range| format!("iifname \"{UPLINK_PREFIX}{vni}\" ip daddr {range} accept\n")));
     }
-    let forwards = settings.forwards.iter().map(|(it, target)| format!("{} . {} : {target}", it.protocol, it.port));
-    let forwarding = match rules::list(forwards) {
+    let forwards =
+        settings.port_forwards.iter().map(|(it, target)| format!("{} . {} : {target}", it.protocol, it.port));
+    let forwarding = match rules::comma_separated(forwards) {
         elements if elements.is_empty() => String::new(),
         elements => port_forward_chains(&uplinks, &elements),
     };
@@ -247,7 +255,7 @@ fn table<'a>(settings: &Settings, guarded_interfaces: impl Iterator<Item = &'a s
     chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
         {source_nat}
-        iifname {uplinks} ip saddr {TRANSIT} oifname != {uplinks} masquerade
+        iifname {uplinks} ip saddr {TRANSIT_SUBNET} oifname != {uplinks} masquerade
         iifname {uplinks} meta nfproto ipv6 oifname != {uplinks} masquerade
     }}
 {forwarding}}}

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use crate::error::{Error, Result};
 use crate::host::{UPLINK_PREFIX, interface_and_prefix};
-use crate::network::TRANSIT;
+use crate::network::TRANSIT_SUBNET;
 use crate::nft;
 
 /// The chain of a [`Warning::Firewall`](crate::Warning::Firewall) that firewalld causes.
@@ -57,7 +57,9 @@ enum Verdict {
 }
 
 /// The rules of firewalld's table, by chain. A set is one word, with commas.
-pub(crate) struct Rules<'a>(BTreeMap<&'a str, Vec<String>>);
+pub(crate) struct Rules<'a> {
+    by_chain: BTreeMap<&'a str, Vec<String>>,
+}
 
 impl<'a> Rules<'a> {
     pub(crate) fn parse(ruleset: &'a str) -> Option<Rules<'a>> {
@@ -67,7 +69,7 @@ impl<'a> Rules<'a> {
             let lines = body.lines().filter(|line| !line.contains(" hook "));
             lines.map(|line| line.replace(", ", ",").replace(['{', '}', '"'], "")).collect()
         };
-        Some(Rules(chains.map(|(name, body)| (name, rules(body))).collect()))
+        Some(Rules { by_chain: chains.map(|(name, body)| (name, rules(body))).collect() })
     }
 
     /// The chains that reject traffic which the host needs.
@@ -78,12 +80,12 @@ impl<'a> Rules<'a> {
 
     /// With `StrictForwardPorts=yes`, this jump precedes all zones and policies, and its target ends in a reject.
     fn blocks_port_forwards(&self) -> bool {
-        self.0.get("filter_FORWARD").into_iter().flatten().any(|rule| rule.contains("jump filter_FORWARD_dnat"))
+        self.by_chain.get("filter_FORWARD").into_iter().flatten().any(|rule| rule.contains("jump filter_FORWARD_dnat"))
     }
 
     fn blocks_guests(&self) -> bool {
         let interface = format!("{UPLINK_PREFIX}1");
-        let packet = Packet { interface: &interface, source: TRANSIT.into(), protocol: "tcp", port: 443 };
+        let packet = Packet { interface: &interface, source: TRANSIT_SUBNET.into(), protocol: "tcp", port: 443 };
         self.verdict("filter_FORWARD", &packet) == Verdict::Reject
     }
 
@@ -111,7 +113,7 @@ impl<'a> Rules<'a> {
     /// The recursion ends, because the kernel rejects loops between chains.
     fn verdict(&self, chain: &str, packet: &Packet<'_>) -> Verdict {
         let mut most_permissive = Verdict::Reject;
-        for rule in self.0.get(chain).into_iter().flatten() {
+        for rule in self.by_chain.get(chain).into_iter().flatten() {
             let words: Vec<&str> = rule.split_whitespace().collect();
             let is_action = |word: &&str| matches!(*word, "accept" | "drop" | "reject" | "return" | "jump" | "goto");
             let Some(position) = words.iter().position(is_action) else { continue };
@@ -148,7 +150,7 @@ impl Packet<'_> {
         let (is_match, rest) = match conditions {
             [] => return Some(true),
             ["iifname", names, rest @ ..] => (names.split(',').any(is_interface), rest),
-            ["ip" | "ip6", "saddr", sources, rest @ ..] => match self.comes_from(sources) {
+            ["ip" | "ip6", "saddr", sources, rest @ ..] => match self.matches_source(sources) {
                 Some(is_match) => (is_match, rest),
                 None => return self.matches(rest).filter(|is_match| !is_match),
             },
@@ -164,7 +166,7 @@ impl Packet<'_> {
     }
 
     /// `None` if only some senders match, or if `sources` is no list of addresses and subnets.
-    fn comes_from(&self, sources: &str) -> Option<bool> {
+    fn matches_source(&self, sources: &str) -> Option<bool> {
         let parse = |text: &str| text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
         let nets: Vec<IpNet> = sources.split(',').map(parse).collect::<Option<_>>()?;
         if nets.iter().any(|net| net.contains(&self.source.addr())) {

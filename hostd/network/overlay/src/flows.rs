@@ -10,6 +10,9 @@ use serde_json::Value;
 use crate::error::Result;
 use crate::{nft, rules};
 
+const GUEST_KEY_INDEX: usize = 0;
+const PEER_KEY_INDEX: usize = 2;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UdpFlow {
     guest: SocketAddrV4,
@@ -32,7 +35,11 @@ fn parse(element: &Value) -> Option<UdpFlow> {
         let (ip, port) = (key["concat"][index].as_str()?, key["concat"][index + 1].as_u64()?);
         Some(SocketAddrV4::new(ip.parse().ok()?, port.try_into().ok()?))
     };
-    Some(UdpFlow { guest: endpoint_at(0)?, peer: endpoint_at(2)?, gateway: element[1].as_str()?.parse().ok()? })
+    Some(UdpFlow {
+        guest: endpoint_at(GUEST_KEY_INDEX)?,
+        peer: endpoint_at(PEER_KEY_INDEX)?,
+        gateway: element[1].as_str()?.parse().ok()?,
+    })
 }
 
 /// Adds those of `flows` that belong to `guest` and are new to the calling thread's namespace.
@@ -46,7 +53,7 @@ pub(crate) fn add(guest: Ipv4Addr, flows: &[UdpFlow]) -> Result {
     let element = |UdpFlow { guest, peer, gateway }: &UdpFlow| {
         format!("{} . {} . {} . {} : {gateway}", guest.ip(), guest.port(), peer.ip(), peer.port())
     };
-    match rules::list(new_flows.into_iter().map(element)) {
+    match rules::comma_separated(new_flows.into_iter().map(element)) {
         elements if elements.is_empty() => Ok(()),
         elements => nft::load(&format!("add element bridge quorate udp_flows {{ {elements} }}")),
     }

@@ -17,7 +17,7 @@ use crate::links::Links;
 
 /// `device` is an interface index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Forward {
+pub(crate) enum ForwardingEntry {
     /// A VXLAN device sends frames for `mac` to `remote`. The zero address and multicast addresses can have several.
     Tunnel {
         device: u32,
@@ -37,20 +37,24 @@ pub(crate) enum Forward {
 }
 
 /// Adds before it removes, so that an entry that changes is replaced without a gap.
-pub(crate) fn apply(links: &mut Links, added: &BTreeSet<Forward>, removed: &BTreeSet<Forward>) -> Result {
-    let new_entries: Vec<&Forward> = added.difference(removed).collect();
+pub(crate) fn apply(
+    links: &mut Links,
+    added: &BTreeSet<ForwardingEntry>,
+    removed: &BTreeSet<ForwardingEntry>,
+) -> Result {
+    let new_entries: Vec<&ForwardingEntry> = added.difference(removed).collect();
     for entry in &new_entries {
         let allows_several_remotes =
-            matches!(entry, Forward::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast());
+            matches!(entry, ForwardingEntry::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast());
         let flags = NLM_F_CREATE | if allows_several_remotes { NLM_F_APPEND } else { NLM_F_REPLACE };
         // A tap disappears with its VMM, at any time.
         let result = links.0.request(Message::NewNeighbour(entry.message()), flags).map(drop);
-        ignore_errnos(&[libc::ENODEV], result).during(format!("add {entry:?}"))?;
+        ignore_errnos(&[libc::ENODEV], result).with_operation(format!("add {entry:?}"))?;
     }
-    let replaced_keys: BTreeSet<Forward> = new_entries.iter().filter_map(|entry| entry.key()).collect();
+    let replaced_keys: BTreeSet<ForwardingEntry> = new_entries.iter().filter_map(|entry| entry.key()).collect();
     for entry in removed.difference(added).filter(|entry| entry.key().is_none_or(|key| !replaced_keys.contains(&key))) {
         let result = links.0.request(Message::DelNeighbour(entry.message()), 0).map(drop);
-        ignore_errnos(&[libc::ENODEV, libc::ENOENT], result).during(format!("delete {entry:?}"))?;
+        ignore_errnos(&[libc::ENODEV, libc::ENOENT], result).with_operation(format!("delete {entry:?}"))?;
     }
     Ok(())
 }
@@ -59,48 +63,52 @@ pub(crate) fn apply(links: &mut Links, added: &BTreeSet<Forward>, removed: &BTre
 /// kernel omits from entries that use it.
 pub(crate) fn synchronize(
     links: &mut Links,
-    desired_entries: &BTreeSet<Forward>,
-    ports: &BTreeMap<u32, u16>,
+    desired_entries: &BTreeSet<ForwardingEntry>,
+    udp_port_by_device: &BTreeMap<u32, u16>,
 ) -> Result {
-    let current_entries = dump(links, ports).during("read the forwarding entries")?;
+    let current_entries = dump(links, udp_port_by_device).with_operation("read the forwarding entries")?;
     apply(links, desired_entries, &current_entries)
 }
 
-fn dump(links: &mut Links, ports: &BTreeMap<u32, u16>) -> io::Result<BTreeSet<Forward>> {
+fn dump(links: &mut Links, udp_port_by_device: &BTreeMap<u32, u16>) -> io::Result<BTreeSet<ForwardingEntry>> {
     let mut entries = BTreeSet::new();
     for family in [AddressFamily::Bridge, AddressFamily::Inet] {
         let mut request = NeighbourMessage::default();
         request.header.family = family;
         for response in links.0.dump(Message::GetNeighbour(request))? {
             if let Message::NewNeighbour(message) = response {
-                entries.extend(Forward::parse(message, ports));
+                entries.extend(ForwardingEntry::parse(message, udp_port_by_device));
             }
         }
     }
     Ok(entries)
 }
 
-impl Forward {
+impl ForwardingEntry {
     /// The part that identifies the entry in the kernel. `None` if several entries can share it.
-    fn key(&self) -> Option<Forward> {
+    fn key(&self) -> Option<ForwardingEntry> {
         match *self {
-            Forward::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast() => None,
-            Forward::Tunnel { device, mac, .. } => Some(Forward::Tunnel { device, mac, remote: ([0; 4], 0).into() }),
-            Forward::Port { mac, .. } => Some(Forward::Port { device: 0, mac }),
-            Forward::Neighbor { device, ip, .. } => Some(Forward::Neighbor { device, ip, mac: MacAddr::zero() }),
+            ForwardingEntry::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast() => None,
+            ForwardingEntry::Tunnel { device, mac, .. } => {
+                Some(ForwardingEntry::Tunnel { device, mac, remote: ([0; 4], 0).into() })
+            }
+            ForwardingEntry::Port { mac, .. } => Some(ForwardingEntry::Port { device: 0, mac }),
+            ForwardingEntry::Neighbor { device, ip, .. } => {
+                Some(ForwardingEntry::Neighbor { device, ip, mac: MacAddr::zero() })
+            }
         }
     }
 
     fn message(&self) -> NeighbourMessage {
         let mut message = NeighbourMessage::default();
-        let (Forward::Tunnel { device, mac, .. }
-        | Forward::Port { device, mac }
-        | Forward::Neighbor { device, mac, .. }) = *self;
+        let (ForwardingEntry::Tunnel { device, mac, .. }
+        | ForwardingEntry::Port { device, mac }
+        | ForwardingEntry::Neighbor { device, mac, .. }) = *self;
         message.header.ifindex = device;
         message.attributes.push(Attribute::LinkLayerAddress(mac.octets().to_vec()));
         let header = &mut message.header;
         (header.family, header.state, header.flags) = match *self {
-            Forward::Tunnel { remote, .. } => {
+            ForwardingEntry::Tunnel { remote, .. } => {
                 let address = match remote.ip() {
                     IpAddr::V4(ip) => Address::Inet(ip),
                     IpAddr::V6(ip) => Address::Inet6(ip),
@@ -109,8 +117,8 @@ impl Forward {
                 (AddressFamily::Bridge, NeighbourState::Permanent, Flags::Own)
             }
             // For a bridge, `NoArp` means static, and `Permanent` an address of the bridge itself.
-            Forward::Port { .. } => (AddressFamily::Bridge, NeighbourState::NoArp, Flags::Controller),
-            Forward::Neighbor { ip, .. } => {
+            ForwardingEntry::Port { .. } => (AddressFamily::Bridge, NeighbourState::NoArp, Flags::Controller),
+            ForwardingEntry::Neighbor { ip, .. } => {
                 message.attributes.push(Attribute::Destination(Address::Inet(ip)));
                 (AddressFamily::Inet, NeighbourState::Permanent, Flags::empty())
             }
@@ -119,9 +127,9 @@ impl Forward {
     }
 
     /// `None` for the entries that the kernel manages.
-    fn parse(message: NeighbourMessage, ports: &BTreeMap<u32, u16>) -> Option<Forward> {
+    fn parse(message: NeighbourMessage, udp_port_by_device: &BTreeMap<u32, u16>) -> Option<ForwardingEntry> {
         let (header, device) = (&message.header, message.header.ifindex);
-        let (mut mac, mut ip, mut port) = (None, None, ports.get(&device).copied());
+        let (mut mac, mut ip, mut port) = (None, None, udp_port_by_device.get(&device).copied());
         for attribute in &message.attributes {
             match attribute {
                 Attribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(&bytes[..]).ok().map(MacAddr::from),
@@ -133,12 +141,12 @@ impl Forward {
         }
         match (header.family, header.state, ip) {
             (AddressFamily::Inet, NeighbourState::Permanent, Some(IpAddr::V4(ip))) => {
-                Some(Forward::Neighbor { device, ip, mac: mac? })
+                Some(ForwardingEntry::Neighbor { device, ip, mac: mac? })
             }
             (AddressFamily::Bridge, _, Some(ip)) => {
-                Some(Forward::Tunnel { device, mac: mac?, remote: (ip, port?).into() })
+                Some(ForwardingEntry::Tunnel { device, mac: mac?, remote: (ip, port?).into() })
             }
-            (AddressFamily::Bridge, NeighbourState::NoArp, None) => Some(Forward::Port { device, mac: mac? }),
+            (AddressFamily::Bridge, NeighbourState::NoArp, None) => Some(ForwardingEntry::Port { device, mac: mac? }),
             _ => None,
         }
     }

@@ -17,6 +17,8 @@ use crate::namespace::on_new_thread;
 use crate::underlay::VXLAN_OVERHEAD_BYTES;
 use crate::{nft, rules};
 
+const DEFAULT_ROUTE_MAX_PREFIX_LEN: u8 = 1;
+
 const DEFAULT_MTU: u16 = 1500;
 
 /// The host's ends of the veth pairs to the networks are named this plus the VNI.
@@ -33,7 +35,7 @@ pub struct HostNetwork {
     /// The destinations of the main routing table, except for default routes.
     pub routes: Vec<Ipv4Net>,
     /// The interfaces that have a default route or the cluster address.
-    outbound: BTreeSet<String>,
+    outbound_interfaces: BTreeSet<String>,
     cluster_interface: Option<String>,
     /// The metric, the gateway and the interface of each default route.
     default_routes: BTreeSet<(u32, Option<Ipv4Addr>, String)>,
@@ -42,11 +44,11 @@ pub struct HostNetwork {
 impl HostNetwork {
     pub fn read(cluster_address: IpAddr) -> Result<HostNetwork> {
         let mut host = HostNetwork::default();
-        for interface in nix::ifaddrs::getifaddrs().during("list the host's addresses")? {
+        for interface in nix::ifaddrs::getifaddrs().with_operation("list the host's addresses")? {
             // An address can have a label, such as `eth0:1`.
             let name = interface.interface_name.split(':').next().unwrap_or_default().to_owned();
-            if interface.address.as_ref().and_then(ip_of) == Some(cluster_address) {
-                host.outbound.insert(name.clone());
+            if interface.address.as_ref().and_then(sockaddr_ip) == Some(cluster_address) {
+                host.outbound_interfaces.insert(name.clone());
                 host.cluster_interface = Some(name.clone());
             }
             let [ip, mask] = [interface.address, interface.netmask].map(|it| Some(it?.as_sockaddr_in()?.ip()));
@@ -56,22 +58,28 @@ impl HostNetwork {
                 .extend(address.filter(|address| !is_internal(address)).map(|address| (name.clone(), address)));
         }
         let request = Message::GetRoute(RouteMessageBuilder::<Ipv4Addr>::new().build());
-        for response in Links::open()?.0.dump(request).during("list the host's routes")? {
+        for response in Links::open()?.0.dump(request).with_operation("list the host's routes")? {
             let Message::NewRoute(route) = response else { continue };
             if route.header.table != RouteHeader::RT_TABLE_MAIN || route.header.kind != RouteType::Unicast {
                 continue;
             }
             // VPN clients replace the default route with 0.0.0.0/1 and 128.0.0.0/1.
             let prefix_len = route.header.destination_prefix_length;
-            host.default_routes.extend(default_route(&route.attributes).filter(|_| prefix_len <= 1));
+            host.default_routes
+                .extend(default_route(&route.attributes).filter(|_| prefix_len <= DEFAULT_ROUTE_MAX_PREFIX_LEN));
             for attribute in route.attributes {
                 match attribute {
-                    RouteAttribute::Destination(RouteAddress::Inet(ip)) if prefix_len > 1 && !ip.is_link_local() => {
+                    RouteAttribute::Destination(RouteAddress::Inet(ip))
+                        if prefix_len > DEFAULT_ROUTE_MAX_PREFIX_LEN && !ip.is_link_local() =>
+                    {
                         host.routes.extend(Ipv4Net::new(ip, prefix_len));
                     }
-                    RouteAttribute::Oif(index) if prefix_len <= 1 => host.outbound.extend(interface_name(index)),
-                    RouteAttribute::MultiPath(hops) if prefix_len <= 1 => {
-                        host.outbound.extend(hops.iter().filter_map(|hop| interface_name(hop.interface_index)));
+                    RouteAttribute::Oif(index) if prefix_len <= DEFAULT_ROUTE_MAX_PREFIX_LEN => {
+                        host.outbound_interfaces.extend(interface_name(index))
+                    }
+                    RouteAttribute::MultiPath(hops) if prefix_len <= DEFAULT_ROUTE_MAX_PREFIX_LEN => {
+                        host.outbound_interfaces
+                            .extend(hops.iter().filter_map(|hop| interface_name(hop.interface_index)));
                     }
                     _ => {}
                 }
@@ -95,8 +103,8 @@ impl HostNetwork {
 
     /// The host's addresses with their broadcast addresses, and the whole subnets of its other interfaces: those are
     /// for storage, migration or BMCs, and have devices that the site does not know.
-    pub(crate) fn denied(&self) -> impl Iterator<Item = Ipv4Net> {
-        self.addresses.iter().flat_map(|(name, address)| match self.outbound.contains(name) {
+    pub(crate) fn denied_ranges(&self) -> impl Iterator<Item = Ipv4Net> {
+        self.addresses.iter().flat_map(|(name, address)| match self.outbound_interfaces.contains(name) {
             true => vec![address.addr().into(), address.broadcast().into()],
             false => vec![address.trunc()],
         })
@@ -119,13 +127,13 @@ fn default_route(attributes: &[RouteAttribute]) -> Option<(u32, Option<Ipv4Addr>
 
 /// The IPv4 addresses on all interfaces, except those that guests are denied in any case.
 pub fn host_addresses() -> Result<BTreeSet<Ipv4Addr>> {
-    let addresses = nix::ifaddrs::getifaddrs().during("list the host's addresses")?;
+    let addresses = nix::ifaddrs::getifaddrs().with_operation("list the host's addresses")?;
     let addresses = addresses.filter(|interface| !interface.interface_name.starts_with(UPLINK_PREFIX));
     let addresses = addresses.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     Ok(addresses.filter(|ip| !ip.is_loopback() && !ip.is_link_local()).collect())
 }
 
-fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
+fn sockaddr_ip(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
     let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
     ipv4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
 }
@@ -140,9 +148,13 @@ pub(crate) fn interface_with_address(address: IpAddr) -> Option<String> {
 
 /// The interface that has this address, and the address with its prefix length.
 pub(crate) fn interface_and_prefix(address: IpAddr) -> Option<(String, ipnet::IpNet)> {
-    let interface = nix::ifaddrs::getifaddrs().ok()?.find(|it| it.address.as_ref().and_then(ip_of) == Some(address))?;
-    let net =
-        interface.netmask.as_ref().and_then(ip_of).and_then(|mask| ipnet::IpNet::with_netmask(address, mask).ok());
+    let interface =
+        nix::ifaddrs::getifaddrs().ok()?.find(|it| it.address.as_ref().and_then(sockaddr_ip) == Some(address))?;
+    let net = interface
+        .netmask
+        .as_ref()
+        .and_then(sockaddr_ip)
+        .and_then(|mask| ipnet::IpNet::with_netmask(address, mask).ok());
     Some((interface.interface_name.split(':').next()?.to_owned(), net.unwrap_or(address.into())))
 }
 
@@ -184,7 +196,7 @@ pub fn largest_mtu(cluster_address: IpAddr, encrypted: bool) -> u16 {
 /// Creates the devices and rules of a network in a temporary namespace, to find what this host lacks.
 pub fn check_support(encrypted: bool) -> Result {
     on_new_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNET).during("create a network namespace; hostd must run as root")?;
+        unshare(CloneFlags::CLONE_NEWNET).with_operation("create a network namespace; hostd must run as root")?;
         let mut links = Links::open()?;
         if encrypted {
             links.create("wireguard", LinkWireguard::new("tunnel").build())?;
@@ -192,7 +204,7 @@ pub fn check_support(encrypted: bool) -> Result {
         links.create("bridge", LinkBridge::new(rules::BRIDGE).up().build())?;
         links.create("vxlan", LinkVxlan::new("overlay", 1).build())?;
         links.create("veth", LinkVeth::new("one", "other").build())?;
-        nft::load(&rules::tables(&rules::Settings::default(), false))
+        nft::load(&rules::render_tables(&rules::Settings::default(), false))
     })
 }
 
@@ -209,7 +221,7 @@ mod tests {
             admin@.fs=/ /mnt/d ceph rw,mon_addr=192.0.2.5:6789/192.0.2.6:6789 0 0\n\
             gluster1:vms /mnt/e fuse.glusterfs rw 0 0\n";
         let mut found = statemachine::network::Infrastructure::default();
-        file_servers(mounts).into_iter().for_each(|server| found.add(server));
+        file_servers(mounts).into_iter().for_each(|server| found.add_server(server));
         assert_eq!(found.addresses, (1..=6).map(|last| Ipv4Addr::new(192, 0, 2, last)).collect());
         assert_eq!(found.names, ["gluster1".to_owned()].into());
     }

@@ -13,8 +13,8 @@ use statemachine::reasons;
 use crate::error::Result;
 use crate::host::UPLINK_PREFIX;
 use crate::links::Links;
-use crate::namespace::{Namespace, is_enabled, set_sysctl};
-use crate::rules::{BRIDGE, CONNECTION_LIMIT, UPLINK, fill};
+use crate::namespace::{Namespace, is_sysctl_enabled, set_sysctl};
+use crate::rules::{BRIDGE, CONNECTION_LIMIT, UPLINK, fill_set_commands};
 
 /// The router address in the advertisements of `quorate-netd`, and the host's address on the uplink.
 const ROUTER_ADDRESS: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1), 64);
@@ -27,14 +27,14 @@ const NEIGHBOR_MESSAGES_PER_SECOND: u32 = 10;
 
 /// Replaces the table `ip6 quorate`. Guests reach only global addresses, except for Teredo and 6to4, which embed IPv4.
 /// The kernel responds to some packets before the forward hook, so `raw_in` drops those whose source the guest can choose.
-pub(crate) fn table(subnet: Ipv6Net, denied: Option<&DenyList>, keep_counts: bool) -> String {
+pub(crate) fn render_table(subnet: Ipv6Net, denied: Option<&DenyList>, keep_counts: bool) -> String {
     let verb = if keep_counts && denied.is_some() { "flush" } else { "delete" };
     let reset_commands = format!("add table ip6 quorate\n{verb} table ip6 quorate\n");
     let Some(denied) = denied else { return reset_commands };
     let reject = "reject with icmpv6 type admin-prohibited";
     let ports = denied.ports.iter().filter(|it| it.is_ipv6()).map(|it| format!("{} . {}", it.ip(), it.port()));
-    let elements = fill("ip6 quorate denied", Ipv6Net::aggregate(&denied.ipv6.iter().copied().collect()))
-        + &fill("ip6 quorate denied_ports", ports);
+    let elements = fill_set_commands("ip6 quorate denied", Ipv6Net::aggregate(&denied.ipv6.iter().copied().collect()))
+        + &fill_set_commands("ip6 quorate denied_ports", ports);
     format!(
         r#"{reset_commands}table ip6 quorate {{
     set denied {{ type ipv6_addr; flags interval; }}
@@ -126,16 +126,16 @@ fn host_routes() -> Vec<(Ipv6Net, bool)> {
 
 /// The global subnets that this host is attached to, which include its own addresses.
 pub(crate) fn host_subnets() -> impl Iterator<Item = Ipv6Net> {
-    let on_link_routes = host_routes()
-        .into_iter()
-        .filter(|(subnet, has_hop)| !has_hop && subnet.prefix_len() > 3 && GLOBAL_UNICAST.contains(subnet));
+    let on_link_routes = host_routes().into_iter().filter(|(subnet, has_hop)| {
+        !has_hop && subnet.prefix_len() > GLOBAL_UNICAST.prefix_len() && GLOBAL_UNICAST.contains(subnet)
+    });
     on_link_routes.map(|(subnet, _)| Ipv6Net::new_assert(subnet.addr(), subnet.prefix_len().min(64)).trunc())
 }
 
 /// No probe takes this path, so the result is at best untested.
 pub(crate) fn path_result() -> PathResult {
-    let has_route = host_routes().iter().any(|(subnet, _)| subnet.prefix_len() <= 3);
-    let (status, detail) = match (is_enabled("ipv6/conf/all/forwarding"), has_route) {
+    let has_route = host_routes().iter().any(|(subnet, _)| subnet.prefix_len() <= GLOBAL_UNICAST.prefix_len());
+    let (status, detail) = match (is_sysctl_enabled("ipv6/conf/all/forwarding"), has_route) {
         (false, _) => (PathStatus::Failed, reasons::IPV6_FORWARDING_OFF),
         (true, false) => (PathStatus::Failed, reasons::IPV6_WITHOUT_ROUTE),
         (true, true) => (PathStatus::Untested, reasons::PROBES_ONLY_IPV4),

@@ -82,7 +82,7 @@ pub use host::{HostNetwork, UPLINK_PREFIX, check_support, host_addresses, larges
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use policy::{DropCount, DropLogEntry, TrackedConnection};
-pub use probe::{ProbeResult, ProbeRound};
+pub use probe::{ProbeRound, RespondedByTarget};
 pub use reachability::Reachability;
 pub use reconcile::{Config, Overlay, Warning};
 pub use tap::{open as open_tap, open_queues as open_tap_queues};

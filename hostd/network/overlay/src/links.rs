@@ -45,7 +45,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    fn of(message: Message) -> Option<Link> {
+    fn from_message(message: Message) -> Option<Link> {
         let Message::NewLink(LinkMessage { header, attributes, .. }) = message else { return None };
         let mut link = Link {
             index: header.index,
@@ -65,14 +65,14 @@ impl Link {
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
                 LinkAttribute::Controller(index) => link.controller = Some(index),
                 LinkAttribute::Link(index) => link.parent = Some(index),
-                LinkAttribute::LinkInfo(infos) => infos.into_iter().for_each(|info| link.add(info)),
+                LinkAttribute::LinkInfo(infos) => infos.into_iter().for_each(|info| link.apply_info(info)),
                 _ => {}
             }
         }
         Some(link)
     }
 
-    fn add(&mut self, info: LinkInfo) {
+    fn apply_info(&mut self, info: LinkInfo) {
         match info {
             LinkInfo::Kind(kind) => self.kind = Some(kind),
             LinkInfo::PortData(InfoPortData::BridgePort(options)) => {
@@ -96,36 +96,49 @@ impl Link {
 impl Links {
     /// For the namespace of the calling thread.
     pub(crate) fn open() -> Result<Links> {
-        Netlink::open(libc::NETLINK_ROUTE).map(Links).during("open a netlink socket")
+        Netlink::open(libc::NETLINK_ROUTE).map(Links).with_operation("open a netlink socket")
     }
 
     pub(crate) fn find(&mut self, name: &str) -> Result<Option<Link>> {
-        self.get(LinkUnspec::new_with_name(name).build()).during(format!("look up interface {name}"))
+        self.get(LinkUnspec::new_with_name(name).build()).with_operation(format!("look up interface {name}"))
     }
 
     pub(crate) fn find_index(&mut self, index: u32) -> Result<Option<Link>> {
-        self.get(LinkUnspec::new_with_ifindex(index).build()).during(format!("look up interface {index}"))
+        self.get(LinkUnspec::new_with_ifindex(index).build()).with_operation(format!("look up interface {index}"))
     }
 
     fn get(&mut self, link: LinkMessage) -> io::Result<Option<Link>> {
         match self.0.request(Message::GetLink(link), 0) {
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(None),
-            result => Ok(result?.into_iter().find_map(Link::of)),
+            result => Ok(result?.into_iter().find_map(Link::from_message)),
         }
     }
 
     pub(crate) fn ports(&mut self, bridge: u32) -> Result<Vec<Link>> {
         let request = Message::GetLink(LinkUnspec::new_with_ifindex(0).controller(bridge).build());
-        Ok(self.0.dump(request).during("list the ports of a bridge")?.into_iter().filter_map(Link::of).collect())
+        Ok(self
+            .0
+            .dump(request)
+            .with_operation("list the ports of a bridge")?
+            .into_iter()
+            .filter_map(Link::from_message)
+            .collect())
     }
 
     pub(crate) fn all(&mut self) -> Result<Vec<Link>> {
         let request = Message::GetLink(LinkMessage::default());
-        Ok(self.0.dump(request).during("list the interfaces")?.into_iter().filter_map(Link::of).collect())
+        Ok(self
+            .0
+            .dump(request)
+            .with_operation("list the interfaces")?
+            .into_iter()
+            .filter_map(Link::from_message)
+            .collect())
     }
 
     pub(crate) fn require(&mut self, name: &str) -> Result<Link> {
-        let not_found = || Err(io::Error::from_raw_os_error(libc::ENODEV)).during(format!("look up interface {name}"));
+        let not_found =
+            || Err(io::Error::from_raw_os_error(libc::ENODEV)).with_operation(format!("look up interface {name}"));
         self.find(name)?.map_or_else(not_found, Ok)
     }
 
@@ -144,7 +157,10 @@ impl Links {
 
     /// Allows these VLANs, tagged, on a port of a VLAN-aware bridge.
     pub(crate) fn add_vlans(&mut self, port: u32, range: VlanRange) -> Result {
-        self.0.request(Message::SetLink(vlan_message(port, range)), 0).map(drop).during("add VLANs to a bridge port")
+        self.0
+            .request(Message::SetLink(vlan_message(port, range)), 0)
+            .map(drop)
+            .with_operation("add VLANs to a bridge port")
     }
 
     /// The kernel ignores those that the port does not have.
@@ -152,12 +168,12 @@ impl Links {
         self.0
             .request(Message::DelLink(vlan_message(port, range)), 0)
             .map(drop)
-            .during("delete VLANs from a bridge port")
+            .with_operation("delete VLANs from a bridge port")
     }
 
-    /// The index of the link, if [`Links::finish`] has completed it with these settings. Any other link of that name is
+    /// The index of the link, if [`Links::set_alias`] has completed it with these settings. Any other link of that name is
     /// outdated or half created, and is deleted.
-    pub(crate) fn adopt(&mut self, name: &str, settings: &str) -> Result<Option<u32>> {
+    pub(crate) fn adopt_or_delete(&mut self, name: &str, settings: &str) -> Result<Option<u32>> {
         match self.find(name)? {
             Some(link) if link.alias == settings => Ok(Some(link.index)),
             Some(_) => self.delete(name).map(|()| None),
@@ -165,8 +181,8 @@ impl Links {
         }
     }
 
-    /// Stores the settings of a completely configured link as its alias, for [`Links::adopt`].
-    pub(crate) fn finish(&mut self, index: u32, settings: &str) -> Result {
+    /// Stores the settings of a completely configured link as its alias, for [`Links::adopt_or_delete`].
+    pub(crate) fn set_alias(&mut self, index: u32, settings: &str) -> Result {
         self.change(LinkUnspec::new_with_ifindex(index).alias(settings))
     }
 
@@ -174,18 +190,18 @@ impl Links {
     pub(crate) fn create(&mut self, module: &'static str, link: LinkMessage) -> Result {
         match self.0.request(Message::NewLink(link), NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-                Err(if module == "wireguard" { Error::WireGuard } else { Error::Module(module) })
+                Err(if module == "wireguard" { Error::MissingWireGuard } else { Error::MissingModule(module) })
             }
-            result => result.map(drop).during(format!("create a {module} interface")),
+            result => result.map(drop).with_operation(format!("create a {module} interface")),
         }
     }
 
     pub(crate) fn change<T>(&mut self, link: LinkMessageBuilder<T>) -> Result {
-        self.0.request(Message::NewLink(link.build()), 0).map(drop).during("configure an interface")
+        self.0.request(Message::NewLink(link.build()), 0).map(drop).with_operation("configure an interface")
     }
 
     /// Brings up a tunnel, which binds its UDP socket only then.
-    pub(crate) fn listen(&mut self, index: u32, port: u16) -> Result {
+    pub(crate) fn bring_up_tunnel(&mut self, index: u32, port: u16) -> Result {
         match self.change(LinkUnspec::new_with_ifindex(index).up()) {
             Err(Error::System { source, .. }) if source.kind() == io::ErrorKind::AddrInUse => {
                 Err(Error::PortInUse(port))
@@ -196,7 +212,7 @@ impl Links {
 
     pub(crate) fn delete(&mut self, name: &str) -> Result {
         let result = self.0.request(Message::DelLink(LinkUnspec::new_with_name(name).build()), 0).map(drop);
-        ignore_errnos(&[libc::ENODEV], result).during(format!("delete interface {name}"))
+        ignore_errnos(&[libc::ENODEV], result).with_operation(format!("delete interface {name}"))
     }
 
     pub(crate) fn add_address(&mut self, index: u32, address: Ipv4Net) -> Result {
@@ -206,7 +222,7 @@ impl Links {
         message.attributes = vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip)];
         // A replacement would notify every network manager on the host at each repair.
         let result = self.0.request(Message::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL).map(drop);
-        ignore_errnos(&[libc::EEXIST], result).during(format!("add address {address}"))
+        ignore_errnos(&[libc::EEXIST], result).with_operation(format!("add address {address}"))
     }
 
     /// The address is usable at once, without duplicate address detection.
@@ -215,7 +231,7 @@ impl Links {
         let mut message = builder.address(address.addr(), address.prefix_len()).build();
         message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
         let result = self.0.request(Message::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL).map(drop);
-        ignore_errnos(&[libc::EEXIST], result).during(format!("add address {address}"))
+        ignore_errnos(&[libc::EEXIST], result).with_operation(format!("add address {address}"))
     }
 
     pub(crate) fn set_ipv6_route(&mut self, index: u32, subnet: Ipv6Net, gateway: Option<Ipv6Addr>) -> Result {
@@ -240,7 +256,10 @@ impl Links {
     }
 
     fn set_route<T>(&mut self, route: RouteMessageBuilder<T>) -> Result {
-        self.0.request(Message::NewRoute(route.build()), NLM_F_CREATE | NLM_F_REPLACE).map(drop).during("add a route")
+        self.0
+            .request(Message::NewRoute(route.build()), NLM_F_CREATE | NLM_F_REPLACE)
+            .map(drop)
+            .with_operation("add a route")
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Namespace {
 
 impl Namespace {
     /// Opens the namespace that is pinned at `path`, or creates one there.
-    pub(crate) fn pin(path: &Path) -> Result<Namespace> {
+    pub(crate) fn open_or_create(path: &Path) -> Result<Namespace> {
         if let Some(namespace) = Namespace::open(path) {
             return Ok(namespace);
         }
@@ -32,15 +32,15 @@ impl Namespace {
             mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
             File::open(path)
         };
-        let file = on_new_thread(create).during(format!("create network namespace {}", path.display()))?;
+        let file = on_new_thread(create).with_operation(format!("create network namespace {}", path.display()))?;
         Ok(Namespace { file, path: path.to_owned() })
     }
 
     /// A new namespace that ends when it is dropped and its sockets are closed.
-    pub(crate) fn unpinned() -> Result<Namespace> {
+    pub(crate) fn anonymous() -> Result<Namespace> {
         let path = PathBuf::from("/proc/thread-self/ns/net");
         let create = || unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| File::open(&path));
-        Ok(Namespace { file: on_new_thread(create).during("create a network namespace")?, path })
+        Ok(Namespace { file: on_new_thread(create).with_operation("create a network namespace")?, path })
     }
 
     pub(crate) fn open(path: &Path) -> Option<Namespace> {
@@ -52,7 +52,7 @@ impl Namespace {
     /// Runs `work` on a thread in this namespace. The sockets that it opens and the programs that it starts stay there.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         on_new_thread(|| {
-            setns(&self.file, CloneFlags::CLONE_NEWNET).during(format!("enter {}", self.path.display()))?;
+            setns(&self.file, CloneFlags::CLONE_NEWNET).with_operation(format!("enter {}", self.path.display()))?;
             work()
         })
     }
@@ -66,11 +66,11 @@ impl Namespace {
     }
 
     /// Removes the pin at `path`. The kernel frees the namespace when its last socket is closed.
-    pub(crate) fn unpin(path: &Path) -> Result {
+    pub(crate) fn remove(path: &Path) -> Result {
         let unmount_result =
             ignore_errnos(&[libc::EINVAL], umount2(path, MntFlags::MNT_DETACH).map_err(io::Error::from));
         ignore_errnos(&[libc::ENOENT], unmount_result.and_then(|()| fs::remove_file(path)))
-            .during(format!("remove {}", path.display()))
+            .with_operation(format!("remove {}", path.display()))
     }
 }
 
@@ -80,20 +80,20 @@ pub(crate) fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// Reads `/proc/sys/net/NAME` of the calling thread's namespace.
-pub(crate) fn is_enabled(name: &str) -> bool {
+pub(crate) fn is_sysctl_enabled(name: &str) -> bool {
     fs::read_to_string(format!("/proc/sys/net/{name}")).is_ok_and(|value| value.trim() != "0")
 }
 
 /// Sets `/proc/sys/net/NAME` in the calling thread's namespace, if the kernel has that setting.
 pub(crate) fn set_sysctl(name: &str, is_on: bool) -> Result {
     let result = fs::write(format!("/proc/sys/net/{name}"), if is_on { "1" } else { "0" });
-    ignore_errnos(&[libc::ENOENT], result).during(format!("set net.{}", name.replace('/', ".")))
+    ignore_errnos(&[libc::ENOENT], result).with_operation(format!("set net.{}", name.replace('/', ".")))
 }
 
 /// Docker loads `br_netfilter`, which would pass the frames between guests through the IP layer and its rules.
 pub(crate) fn disable_bridge_netfilter() -> Result {
     const FLAGS: [&str; 2] = ["bridge/bridge-nf-call-iptables", "bridge/bridge-nf-call-ip6tables"];
-    FLAGS.into_iter().filter(|flag| is_enabled(flag)).try_for_each(|flag| set_sysctl(flag, false))
+    FLAGS.into_iter().filter(|flag| is_sysctl_enabled(flag)).try_for_each(|flag| set_sysctl(flag, false))
 }
 
 /// Overrides the settings that a new namespace inherits from the host.

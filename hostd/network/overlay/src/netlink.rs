@@ -14,7 +14,7 @@ const HEADER_BYTES: usize = 16;
 pub(crate) struct Netlink {
     socket: Socket,
     /// The number of requests so far, which is also the sequence number of the last.
-    pub(crate) requests: u32,
+    pub(crate) request_count: u32,
 }
 
 impl Netlink {
@@ -22,7 +22,7 @@ impl Netlink {
         let socket = Socket::new(protocol)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
-        Ok(Netlink { socket, requests: 0 })
+        Ok(Netlink { socket, request_count: 0 })
     }
 
     /// Returns the responses that precede the acknowledgement.
@@ -41,9 +41,9 @@ impl Netlink {
     where
         T: NetlinkMessagePayload + NetlinkDeserializable,
     {
-        self.requests = self.requests.wrapping_add(1);
+        self.request_count = self.request_count.wrapping_add(1);
         let mut request = NetlinkMessage::new(Default::default(), NetlinkPayload::InnerMessage(message));
-        (request.header.flags, request.header.sequence_number) = (NLM_F_REQUEST | flags, self.requests);
+        (request.header.flags, request.header.sequence_number) = (NLM_F_REQUEST | flags, self.request_count);
         let mut bytes = Vec::new();
         request.emit(&mut bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.to_string()))?;
         self.socket.send(&bytes, 0)?;
@@ -52,7 +52,7 @@ impl Netlink {
             let (datagram, _) = self.socket.recv_from_full()?;
             for bytes in split_messages(&datagram) {
                 match NetlinkMessage::<T>::deserialize(bytes) {
-                    Ok(response) if response.header.sequence_number != self.requests => {}
+                    Ok(response) if response.header.sequence_number != self.request_count => {}
                     Ok(response) => match response.payload {
                         NetlinkPayload::InnerMessage(inner) => responses.push(inner),
                         NetlinkPayload::Error(error) if !error.is_ack() => return Err(error.to_io()),
@@ -73,9 +73,9 @@ impl Netlink {
 }
 
 /// A message of the WireGuard or netfilter packet crates, which implement the traits of netlink-packet-core 0.9.
-pub(crate) struct Adapter<T>(pub(crate) T);
+pub(crate) struct LegacyCodecAdapter<T>(pub(crate) T);
 
-impl<T: core_0_9::NetlinkSerializable> Emitable for Adapter<T> {
+impl<T: core_0_9::NetlinkSerializable> Emitable for LegacyCodecAdapter<T> {
     fn emit_value(&self, out: &mut EmitWriter<'_>) -> Result<(), EncodeError> {
         let mut bytes = vec![0; self.0.buffer_len()];
         self.0.serialize(&mut bytes);
@@ -84,18 +84,18 @@ impl<T: core_0_9::NetlinkSerializable> Emitable for Adapter<T> {
     }
 }
 
-impl<T: core_0_9::NetlinkSerializable> NetlinkMessagePayload for Adapter<T> {
+impl<T: core_0_9::NetlinkSerializable> NetlinkMessagePayload for LegacyCodecAdapter<T> {
     fn message_type(&self) -> u16 {
         self.0.message_type()
     }
 }
 
-impl<T: core_0_9::NetlinkDeserializable> NetlinkDeserializable for Adapter<T> {
+impl<T: core_0_9::NetlinkDeserializable> NetlinkDeserializable for LegacyCodecAdapter<T> {
     fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
         // The packet crates read no other field of the header.
         let mut converted = core_0_9::NetlinkHeader::default();
         converted.message_type = header.message_type;
-        T::deserialize(&converted, payload).map(Adapter).map_err(|error| error.to_string().into())
+        T::deserialize(&converted, payload).map(LegacyCodecAdapter).map_err(|error| error.to_string().into())
     }
 }
 

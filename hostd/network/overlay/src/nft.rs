@@ -10,7 +10,7 @@ use crate::error::{Error, OperationContext, Result};
 use crate::program;
 
 /// `NFNLGRP_NFTABLES` in linux/netfilter/nfnetlink.h.
-const NOTIFICATION_GROUP: u32 = 7;
+const NFNLGRP_NFTABLES: u32 = 7;
 
 /// Runs the commands as one transaction.
 pub(crate) fn load(commands: &str) -> Result {
@@ -54,19 +54,19 @@ impl Monitor {
         let open = || -> io::Result<Socket> {
             let socket = Socket::new(libc::NETLINK_NETFILTER)?;
             socket.bind_auto()?;
-            socket.add_membership(NOTIFICATION_GROUP)?;
+            socket.add_membership(NFNLGRP_NFTABLES)?;
             socket.set_nonblocking(true).map(|()| socket)
         };
         match open() {
-            Err(error) if error.raw_os_error() == Some(libc::EPROTONOSUPPORT) => Err(Error::Module("nf_tables")),
-            result => {
-                result.map(|socket| Monitor { socket, is_pending: AtomicBool::new(false) }).during("monitor nftables")
-            }
+            Err(error) if error.raw_os_error() == Some(libc::EPROTONOSUPPORT) => Err(Error::MissingModule("nf_tables")),
+            result => result
+                .map(|socket| Monitor { socket, is_pending: AtomicBool::new(false) })
+                .with_operation("monitor nftables"),
         }
     }
 
     /// Whether any program has changed the ruleset since the last call.
-    pub(crate) fn has_changed(&self) -> bool {
+    pub(crate) fn take_changed(&self) -> bool {
         self.is_pending.swap(false, Ordering::Relaxed) | self.drain()
     }
 
@@ -81,7 +81,7 @@ impl Monitor {
 
     /// Runs `change`, whose own changes are not reported.
     pub(crate) fn ignoring_own_changes<T>(&self, change: impl FnOnce() -> T) -> T {
-        let had_changed = self.has_changed();
+        let had_changed = self.take_changed();
         let result = change();
         self.drain();
         self.is_pending.store(had_changed, Ordering::Relaxed);

@@ -16,7 +16,7 @@ use statemachine::network::{Change, Entry};
 use crate::error::{Error, OperationContext, Result};
 use crate::links::{Link, Links};
 use crate::namespace::{Namespace, reset_sysctls};
-use crate::physical::PHYSICAL_PIN_PREFIX;
+use crate::physical::PHYSICAL_NAMESPACE_PREFIX;
 use crate::reconcile::Overlay;
 use crate::tap;
 
@@ -26,9 +26,9 @@ const DETACHED_NAMESPACE: &str = "detached";
 #[derive(Default)]
 pub(crate) struct NicMoves {
     /// Whether each tap is known to be either connected to its network or detached.
-    is_scanned: bool,
+    are_taps_reconciled: bool,
     /// The names of the taps that wait for their network.
-    waiting: BTreeSet<String>,
+    waiting_taps: BTreeSet<String>,
 }
 
 /// The NICs of the local guests by the names of their taps, each with the numbers of its networks. A NIC that is being
@@ -36,15 +36,15 @@ pub(crate) struct NicMoves {
 type LocalNics = BTreeMap<String, (MacAddr, Vec<u32>)>;
 
 impl NicMoves {
-    pub(crate) fn note(&mut self, changes: &[Change]) {
+    pub(crate) fn record_changes(&mut self, changes: &[Change]) {
         let taps = |is_added: bool| {
             changes.iter().filter(move |it| it.is_added == is_added).filter_map(|change| match change.entry {
-                Entry::Filter { mac, .. } | Entry::Port { mac, .. } => Some((mac, change.vni)),
+                Entry::SpoofFilter { mac, .. } | Entry::Port { mac, .. } => Some((mac, change.vni)),
                 _ => None,
             })
         };
         let added: BTreeMap<MacAddr, u32> = taps(true).collect();
-        self.is_scanned &=
+        self.are_taps_reconciled &=
             !taps(false).any(|(mac, old_vni)| added.get(&mac).is_some_and(|new_vni| *new_vni != old_vni));
     }
 }
@@ -52,59 +52,62 @@ impl NicMoves {
 impl Overlay {
     /// Whether the tap of a local NIC may not have reached its network yet.
     pub fn is_moving(&self, mac: MacAddr) -> bool {
-        !self.moves.is_scanned || self.moves.waiting.contains(&tap::name(mac))
+        !self.nic_moves.are_taps_reconciled || self.nic_moves.waiting_taps.contains(&tap::name(mac))
     }
 
     /// Takes the taps out of the networks that their NICs have left.
     pub(crate) fn detach_moved_taps(&mut self) {
-        if self.moves.is_scanned {
+        if self.nic_moves.are_taps_reconciled {
             return;
         }
         let nics = self.local_nics();
-        self.moves.is_scanned = true;
-        for pin in fs::read_dir(self.config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
-            if let Err(error) = self.detach_from(&pin, &nics) {
-                tracing::warn!("cannot move the taps out of {}; retrying: {error}", pin.display());
-                self.moves.is_scanned = false;
+        self.nic_moves.are_taps_reconciled = true;
+        for namespace_file in
+            fs::read_dir(self.config.namespace_directory()).into_iter().flatten().flatten().map(|entry| entry.path())
+        {
+            if let Err(error) = self.detach_from(&namespace_file, &nics) {
+                tracing::warn!("cannot move the taps out of {}; retrying: {error}", namespace_file.display());
+                self.nic_moves.are_taps_reconciled = false;
             }
         }
     }
 
     /// Connects the waiting taps whose networks are ready.
     pub(crate) fn connect_moved_taps(&mut self) {
-        if self.detached_pin().exists()
+        if self.detached_namespace_path().exists()
             && let Err(error) = self.connect_waiting_taps()
         {
             tracing::warn!("cannot connect a NIC to its new network; retrying: {error}");
-            self.moves.is_scanned = false;
+            self.nic_moves.are_taps_reconciled = false;
         }
     }
 
-    fn detached_pin(&self) -> PathBuf {
-        self.config.namespaces().join(DETACHED_NAMESPACE)
+    fn detached_namespace_path(&self) -> PathBuf {
+        self.config.namespace_directory().join(DETACHED_NAMESPACE)
     }
 
     fn local_nics(&self) -> LocalNics {
         let (state, mut nics) = (self.state(), LocalNics::new());
         for (id, vm, _) in state.permits_on(self.config.host) {
             for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
-                let (Some(number), mac) = (state.network_number(&nic.network), nic.mac_of(id)) else { continue };
+                let (Some(number), mac) = (state.network_vni(&nic.network), nic.effective_mac(id)) else { continue };
                 nics.entry(tap::name(mac)).or_insert((mac, Vec::new())).1.push(number);
             }
         }
         nics
     }
 
-    fn detach_from(&self, pin: &Path, nics: &LocalNics) -> Result {
-        let number =
-            pin.extension().and_then(|it| it.to_str()?.trim_start_matches(PHYSICAL_PIN_PREFIX).parse::<u32>().ok());
-        let Some((number, namespace)) = number.zip(Namespace::open(pin)) else { return Ok(()) };
+    fn detach_from(&self, namespace_file: &Path, nics: &LocalNics) -> Result {
+        let number = namespace_file
+            .extension()
+            .and_then(|it| it.to_str()?.trim_start_matches(PHYSICAL_NAMESPACE_PREFIX).parse::<u32>().ok());
+        let Some((number, namespace)) = number.zip(Namespace::open(namespace_file)) else { return Ok(()) };
         let mut links = namespace.run(Links::open)?;
         // A tap comes up last, so one that is down is the remainder of an interrupted move.
         let is_misplaced =
             |tap: &Link| nics.get(&tap.name).is_some_and(|(_, networks)| !networks.contains(&number) || !tap.is_up);
         for tap in taps(&mut links)?.into_iter().filter(is_misplaced) {
-            let detached = Namespace::pin(&self.detached_pin())?;
+            let detached = Namespace::open_or_create(&self.detached_namespace_path())?;
             detached.run(reset_sysctls)?;
             links.change(LinkUnspec::new_with_ifindex(tap.index).setns_by_fd(detached.descriptor()))?;
         }
@@ -112,27 +115,30 @@ impl Overlay {
     }
 
     fn connect_waiting_taps(&mut self) -> Result {
-        let (pin, nics) = (self.detached_pin(), self.local_nics());
-        let mut links = Namespace::pin(&pin)?.run(Links::open)?;
+        let (namespace_file, nics) = (self.detached_namespace_path(), self.local_nics());
+        let mut links = Namespace::open_or_create(&namespace_file)?.run(Links::open)?;
         let mut result = Ok(());
-        self.moves.waiting.clear();
+        self.nic_moves.waiting_taps.clear();
         for tap in taps(&mut links)? {
             // The tap of a guest without a permit ends with the namespace.
             let Some((mac, networks)) = nics.get(&tap.name) else { continue };
-            let connect_result = self.connect_tap(&mut links, &tap, *mac, networks[0]);
-            self.moves.waiting.extend((!matches!(connect_result, Ok(true))).then_some(tap.name));
+            let connect_result = self.try_connect_tap(&mut links, &tap, *mac, networks[0]);
+            self.nic_moves.waiting_taps.extend((!matches!(connect_result, Ok(true))).then_some(tap.name));
             result = result.and(connect_result.map(drop));
         }
-        result.and_then(|()| if self.moves.waiting.is_empty() { Namespace::unpin(&pin) } else { Ok(()) })
+        result.and_then(|()| {
+            if self.nic_moves.waiting_taps.is_empty() { Namespace::remove(&namespace_file) } else { Ok(()) }
+        })
     }
 
     /// Returns false while the network does not have the NIC's filter.
-    fn connect_tap(&mut self, detached: &mut Links, tap: &Link, mac: MacAddr, number: u32) -> Result<bool> {
+    fn try_connect_tap(&mut self, detached: &mut Links, tap: &Link, mac: MacAddr, number: u32) -> Result<bool> {
         let mut move_to = |namespace: &Namespace| -> Result {
             // The kernel removes the qdisc, but keeps the alias that records its rate limit.
-            detached.finish(tap.index, "")?;
+            detached.set_alias(tap.index, "")?;
             detached.change(LinkUnspec::new_with_ifindex(tap.index).setns_by_fd(namespace.descriptor()))?;
-            namespace.run(|| tap::disable_default_qdisc(&tap.name).during(format!("set the qdisc of {}", tap.name)))
+            namespace
+                .run(|| tap::disable_default_qdisc(&tap.name).with_operation(format!("set the qdisc of {}", tap.name)))
         };
         if let Some(network) = self.networks.get_mut(&number) {
             if !network.is_intact() {
@@ -144,7 +150,7 @@ impl Overlay {
         let Some(segment) = self.physical.networks.get_mut(&number).filter(|it| it.has_filters()) else {
             return Ok(false);
         };
-        let network = self.plan.state().physical_networks.values().find(|network| network.number == number);
+        let network = self.plan.state().physical_networks.values().find(|network| network.vni == number);
         let network = network.ok_or_else(|| Error::NotReady("its network has been deleted".to_owned()))?;
         move_to(segment.parts().namespace)?;
         segment.connect_tap(&self.plan, network, mac).map(|()| true)

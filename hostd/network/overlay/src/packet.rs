@@ -6,11 +6,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 /// The classic BPF operations of socket filters.
-pub(crate) const LOAD_WORD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
-pub(crate) const IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
-pub(crate) const ACCEPT: u32 = libc::BPF_RET | libc::BPF_K;
+pub(crate) const BPF_LOAD_WORD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
+pub(crate) const BPF_JUMP_IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
+pub(crate) const BPF_RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 
-pub(crate) fn instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+pub(crate) fn bpf_instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code: code as u16, jt, jf, k }
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn attach_filter<const N: usize>(socket: &OwnedFd, mut filter: [libc:
     set_option(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)
 }
 
-pub(crate) fn address(device: u32, protocol: u16) -> libc::sockaddr_ll {
+pub(crate) fn link_layer_address(device: u32, protocol: u16) -> libc::sockaddr_ll {
     libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
         sll_protocol: protocol.to_be(),
@@ -44,7 +44,7 @@ pub(crate) fn open(device: u32, protocol: u16) -> io::Result<OwnedFd> {
 }
 
 fn bind_protocol(socket: &OwnedFd, device: u32, protocol: u16) -> io::Result<()> {
-    let address = address(device, protocol);
+    let address = link_layer_address(device, protocol);
     // SAFETY: the pointer and the length describe `address`, which outlives the call.
     let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
     Ok(nix::errno::Errno::result(result).map(drop)?)

@@ -9,7 +9,9 @@ use statemachine::reasons;
 
 use crate::conntrack::{self, Flow};
 use crate::host::HostNetwork;
-use crate::network::{TRANSIT, transit_addresses};
+use crate::network::{TRANSIT_SUBNET, transit_addresses};
+
+const HEX_DIGITS_PER_WORD: usize = 8;
 
 /// The states `TCP_LISTEN`, and `TCP_CLOSE` for an unconnected UDP socket, as /proc/net prints them.
 const LISTENING_STATES: [(IpProtocol, &str); 2] = [(IpProtocol::Tcp, "0A"), (IpProtocol::Udp, "07")];
@@ -18,9 +20,9 @@ const LISTENING_STATES: [(IpProtocol, &str); 2] = [(IpProtocol::Tcp, "0A"), (IpP
 pub(crate) struct ForwardedPorts {
     /// Each with the transit address of its network.
     pub(crate) targets: BTreeMap<HostPort, Ipv4Addr>,
-    busy: BTreeSet<HostPort>,
+    used_by_host: BTreeSet<HostPort>,
     /// The targets that connection tracking is known to agree with.
-    tracked: Option<BTreeMap<HostPort, Ipv4Addr>>,
+    conntrack_targets: Option<BTreeMap<HostPort, Ipv4Addr>>,
 }
 
 impl ForwardedPorts {
@@ -29,38 +31,43 @@ impl ForwardedPorts {
             vnis.flat_map(|vni| plan.port_forwards(vni).map(move |(port, _)| (port, transit_addresses(vni)[1])));
         self.targets = forward_targets.collect();
         let listening_ports = if self.targets.is_empty() { BTreeSet::new() } else { server_ports() };
-        self.busy = listening_ports.into_iter().filter(|port| self.targets.remove(port).is_some()).collect();
+        self.used_by_host = listening_ports.into_iter().filter(|port| self.targets.remove(port).is_some()).collect();
     }
 
     /// Ends the connections of former forwards, and the UDP flows that began before their forward. Call it after the
     /// rules are loaded.
     pub(crate) fn delete_stale_flows(&mut self, host: &HostNetwork) {
         let is_stale = |flow: &Flow| {
-            let target = self.targets.get(&HostPort { protocol: flow.protocol, port: flow.requested.port() });
-            let is_to_host =
-                || host.addresses.iter().any(|(_, host_address)| host_address.addr() == *flow.requested.ip());
-            match flow.actual != flow.requested {
-                true => TRANSIT.contains(flow.actual.ip()) && target != Some(flow.actual.ip()),
+            let target =
+                self.targets.get(&HostPort { protocol: flow.protocol, port: flow.original_destination.port() });
+            let is_to_host = || {
+                host.addresses.iter().any(|(_, host_address)| host_address.addr() == *flow.original_destination.ip())
+            };
+            match flow.translated_destination != flow.original_destination {
+                true => {
+                    TRANSIT_SUBNET.contains(flow.translated_destination.ip())
+                        && target != Some(flow.translated_destination.ip())
+                }
                 false => flow.protocol == IpProtocol::Udp && target.is_some() && is_to_host(),
             }
         };
-        if self.tracked.as_ref() != Some(&self.targets) {
+        if self.conntrack_targets.as_ref() != Some(&self.targets) {
             delete_flows(is_stale);
-            self.tracked = Some(self.targets.clone());
+            self.conntrack_targets = Some(self.targets.clone());
         }
     }
 
     pub(crate) fn errors(&self) -> impl Iterator<Item = (String, String)> {
         let why = reasons::PORT_USED_BY_HOST;
-        self.busy.iter().map(|port| (port.to_string(), why.to_owned()))
+        self.used_by_host.iter().map(|port| (port.to_string(), why.to_owned()))
     }
 }
 
 /// In the namespace of a network: ends the forwarded connections that lead elsewhere than `targets`.
 pub(crate) fn delete_stale_guest_flows(targets: &BTreeMap<HostPort, SocketAddrV4>) {
     delete_flows(|flow| {
-        let target = targets.get(&HostPort { protocol: flow.protocol, port: flow.requested.port() });
-        flow.actual != flow.requested && target != Some(&flow.actual)
+        let target = targets.get(&HostPort { protocol: flow.protocol, port: flow.original_destination.port() });
+        flow.translated_destination != flow.original_destination && target != Some(&flow.translated_destination)
     });
 }
 
@@ -87,8 +94,9 @@ fn server_ports() -> BTreeSet<HostPort> {
 fn parse_listening_port(line: &str, server_state: &str) -> Option<u16> {
     let mut fields = line.split_whitespace().skip(1);
     let ((address, port), state) = (fields.next()?.split_once(':')?, fields.nth(1)?);
-    let words =
-        (0..address.len()).step_by(8).map(|offset| u32::from_str_radix(address.get(offset..offset + 8)?, 16).ok());
+    let words = (0..address.len())
+        .step_by(HEX_DIGITS_PER_WORD)
+        .map(|offset| u32::from_str_radix(address.get(offset..offset + HEX_DIGITS_PER_WORD)?, 16).ok());
     let bytes: Vec<u8> = words.collect::<Option<Vec<_>>>()?.into_iter().flat_map(u32::to_ne_bytes).collect();
     let ip = match <[u8; 16]>::try_from(&bytes[..]).map(Ipv6Addr::from) {
         Ok(Ipv6Addr::UNSPECIFIED) => Ipv4Addr::UNSPECIFIED,

@@ -18,8 +18,8 @@ const MIN_BUFFERED_TARGETS: usize = 64;
 
 /// The probes in a row without a response that make a peer unreachable.
 pub(crate) const FAILURE_THRESHOLD: u8 = 3;
-/// For each attempt of [`ProbeRound::unreachable`].
-const PLAIN_TIMEOUT: Duration = Duration::from_millis(800);
+/// For each attempt of [`ProbeRound::find_unreachable_hosts`].
+const UNENCRYPTED_TIMEOUT: Duration = Duration::from_millis(800);
 /// If two hosts start a WireGuard handshake at the same time, both fail, and retry after up to 5.4 s.
 const ENCRYPTED_TIMEOUT: Duration = Duration::from_millis(2200);
 /// Type 8, code 0, the checksum, identifier 0 and sequence number 0. Padding with zeros keeps the checksum.
@@ -30,32 +30,32 @@ const IPV4_HEADER_BYTES: u16 = 20;
 const BUFFER_BYTES_PER_TARGET: usize = 32 << 10;
 
 /// A host, and whether the probe goes through WireGuard.
-pub(crate) type Target = (HostId, bool);
+pub(crate) type TunnelTarget = (HostId, bool);
 
 /// Whether each target responded.
-pub type ProbeResult = BTreeMap<Target, bool>;
+pub type RespondedByTarget = BTreeMap<TunnelTarget, bool>;
 
 /// One request to each peer. It holds no lock while it waits.
 #[derive(Clone)]
 pub struct ProbeRound {
-    pub(crate) own: HostId,
+    pub(crate) local_host: HostId,
     pub(crate) namespace: Arc<Namespace>,
     /// Each with the largest MTU of the networks that the probe stands for.
-    pub(crate) targets: BTreeMap<Ipv4Addr, (Target, u16)>,
+    pub(crate) targets: BTreeMap<Ipv4Addr, (TunnelTarget, u16)>,
 }
 
 impl ProbeRound {
     /// Returns when all peers have responded, or after `timeout`.
-    pub fn run(mut self, timeout: Duration) -> Result<ProbeResult> {
+    pub fn run(mut self, timeout: Duration) -> Result<RespondedByTarget> {
         let open = || socket_with(AddressFamily::INET, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::ICMP));
         // `UdpSocket` only provides `sendto` and `recvfrom` for the raw socket.
-        let socket = UdpSocket::from(self.namespace.run(|| open().during("open a socket for overlay probes"))?);
+        let socket = UdpSocket::from(self.namespace.run(|| open().with_operation("open a socket for overlay probes"))?);
         // The socket also receives the requests of the peers.
         let buffer_bytes = self.targets.len().max(MIN_BUFFERED_TARGETS) * BUFFER_BYTES_PER_TARGET;
         sockopt::set_socket_recv_buffer_size_force(&socket, buffer_bytes)
             .and_then(|()| sockopt::set_socket_send_buffer_size_force(&socket, buffer_bytes))
-            .during("size the probe socket")?;
-        let mut result: ProbeResult = self.targets.values().map(|(target, _)| (*target, false)).collect();
+            .with_operation("size the probe socket")?;
+        let mut result: RespondedByTarget = self.targets.values().map(|(target, _)| (*target, false)).collect();
         // A peer that cannot be sent to does not respond.
         self.targets.retain(|address, ((_, encrypted), mtu)| {
             socket.send_to(&echo_request(*mtu, *encrypted), (*address, 0)).is_ok()
@@ -72,9 +72,9 @@ impl ProbeRound {
     }
 
     /// The peers that miss [`FAILURE_THRESHOLD`] probes in a row. Blocks for several seconds if there is one.
-    pub(crate) fn unreachable(mut self) -> Result<Vec<HostId>> {
+    pub(crate) fn find_unreachable_hosts(mut self) -> Result<Vec<HostId>> {
         let is_encrypted = self.targets.values().any(|((_, encrypted), _)| *encrypted);
-        let timeout = if is_encrypted { ENCRYPTED_TIMEOUT } else { PLAIN_TIMEOUT };
+        let timeout = if is_encrypted { ENCRYPTED_TIMEOUT } else { UNENCRYPTED_TIMEOUT };
         for _ in 0..FAILURE_THRESHOLD {
             let result = self.clone().run(timeout)?;
             self.targets.retain(|_, (target, _)| !result[&*target]);

@@ -7,11 +7,12 @@ use crate::error::{Error, OperationContext, Result};
 
 /// `None` if the program is not installed.
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str) -> Result<Option<Output>> {
-    let input = common::program::input(input.as_bytes()).during(format!("write the commands for {program}"))?;
+    let input = common::program::stdin_from_bytes(input.as_bytes())
+        .with_operation(format!("write the commands for {program}"))?;
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_else(|_| "/usr/bin".to_owned()));
     match Command::new(program).args(arguments).env("PATH", path).stdin(input).output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        output => output.map(Some).during(format!("run {program}")),
+        output => output.map(Some).with_operation(format!("run {program}")),
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use statemachine::HostId;
 use statemachine::network::OverlayStatus;
 
-use crate::probe::{FAILURE_THRESHOLD, ProbeResult, ProbeRound, Target};
+use crate::probe::{FAILURE_THRESHOLD, ProbeRound, RespondedByTarget, TunnelTarget};
 
 /// In each direction, so that two neighbors probe each other over one session.
 const RING_NEIGHBORS: usize = 3;
@@ -43,9 +43,9 @@ impl Rotation {
 /// Counts the failures of each peer, so that one lost packet or a slow handshake raises no alarm.
 #[derive(Debug, Default)]
 pub struct Reachability {
-    failures: BTreeMap<Target, u8>,
+    failures: BTreeMap<TunnelTarget, u8>,
     /// The peers that [`Reachability::sample`] has left out of the current round.
-    skipped: BTreeSet<Target>,
+    skipped: BTreeSet<TunnelTarget>,
     /// For plain VXLAN and for WireGuard: among the peers that are not neighbors, and among the unreachable ones.
     rotations: [(Rotation, Rotation); 2],
 }
@@ -63,11 +63,11 @@ impl Reachability {
 
     /// Limits a round to the neighbors, the peers whose turn it is, and those that have failed.
     pub fn sample(&mut self, round: &mut ProbeRound) {
-        let chosen = self.choose(round.own, round.targets.values().map(|(target, _)| *target).collect());
+        let chosen = self.choose(round.local_host, round.targets.values().map(|(target, _)| *target).collect());
         round.targets.retain(|_, (target, _)| chosen.contains(target));
     }
 
-    fn choose(&mut self, local_host: HostId, targets: BTreeSet<Target>) -> BTreeSet<Target> {
+    fn choose(&mut self, local_host: HostId, targets: BTreeSet<TunnelTarget>) -> BTreeSet<TunnelTarget> {
         let mut chosen = BTreeSet::new();
         for (encrypted, (rotation, retries)) in [false, true].into_iter().zip(&mut self.rotations) {
             let mut ring: Vec<HostId> =
@@ -93,7 +93,7 @@ impl Reachability {
     }
 
     /// Peers that are neither in the round nor skipped are forgotten.
-    pub fn record(&mut self, round: &ProbeResult) {
+    pub fn record(&mut self, round: &RespondedByTarget) {
         let (previous_failures, skipped) = (std::mem::take(&mut self.failures), std::mem::take(&mut self.skipped));
         let failed = round.iter().filter(|(_, has_responded)| !**has_responded);
         self.failures

@@ -22,7 +22,7 @@ impl Prober {
         let all = self.peers.iter().flat_map(|host| [(*host, false), (*host, true)]).collect();
         let chosen = self.reachability.choose(self.own, all);
         self.reachability.record(&chosen.iter().map(|it| (*it, !(it.1 && is_blocked(it.0)))).collect());
-        let (encrypted, plain): (Vec<Target>, Vec<Target>) = chosen.into_iter().partition(|it| it.1);
+        let (encrypted, plain): (Vec<TunnelTarget>, Vec<TunnelTarget>) = chosen.into_iter().partition(|it| it.1);
         assert_eq!(plain.len(), self.peers.len().min(8));
         assert!(encrypted.len() <= 82, "{}", encrypted.len());
         encrypted.into_iter().map(|it| it.0).collect()

@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::firewall::Firewall;
 use crate::firewalld;
 use crate::floating::{self, FloatingIps};
-use crate::health::Checks;
+use crate::health::ActiveChecks;
 use crate::host::HostNetwork;
 use crate::namespace::Namespace;
 use crate::network::LocalNetwork;
@@ -28,8 +28,8 @@ use crate::nic_move::NicMoves;
 use crate::physical::{self, PhysicalNetworks, SegmentProbe};
 use crate::ports::ForwardedPorts;
 use crate::probe::ProbeRound;
-use crate::setup::{Depth, overlay_names};
-use crate::traffic::NetworkParts;
+use crate::setup::{ReconcileDepth, overlay_names};
+use crate::traffic::NetworkHandles;
 use crate::underlay::{Endpoint, Underlay, inner_address};
 
 const MIN_OVERLAP_PREFIX_LEN: u8 = 16;
@@ -48,11 +48,11 @@ pub struct Config {
 }
 
 impl Config {
-    pub(crate) fn namespaces(&self) -> PathBuf {
+    pub(crate) fn namespace_directory(&self) -> PathBuf {
         self.run_dir.join("netns")
     }
 
-    pub(crate) fn servers(&self) -> PathBuf {
+    pub(crate) fn netd_directory(&self) -> PathBuf {
         self.run_dir.join("netd")
     }
 }
@@ -65,7 +65,7 @@ pub enum Warning {
     /// The guests of a network cannot reach the destination of a route of this host.
     Overlap { network: String, subnet: Ipv4Net, route: Ipv4Net },
     /// The rate limits or mirror ports of a network are not in effect.
-    Unlimited { network: String, why: String },
+    RateLimitFailed { network: String, reason: String },
 }
 
 /// The networks of one host. Dropping it leaves them running, and a new one adopts them.
@@ -73,18 +73,18 @@ pub struct Overlay {
     pub(crate) config: Config,
     pub(crate) plan: HostPlan,
     /// Whether the networks of an earlier process have been compared with a state.
-    has_adopted: bool,
+    has_initial_state: bool,
     pub(crate) underlay: Option<Underlay>,
     /// By VNI.
     pub(crate) networks: BTreeMap<u32, LocalNetwork>,
-    pub(crate) checks: Checks,
+    pub(crate) checks: ActiveChecks,
     pub(crate) physical: PhysicalNetworks,
-    pub(crate) moves: NicMoves,
+    pub(crate) nic_moves: NicMoves,
     floating: FloatingIps,
     pub(crate) ports: ForwardedPorts,
     pub(crate) firewall: Firewall,
     pub(crate) host: HostNetwork,
-    pub(crate) servers: ServerAddresses,
+    pub(crate) server_addresses: ServerAddresses,
     /// By network name.
     pub(crate) errors: BTreeMap<String, String>,
     pub(crate) needs_full_repair: bool,
@@ -96,17 +96,17 @@ impl Overlay {
     pub fn new(config: Config) -> Overlay {
         Overlay {
             plan: HostPlan::new(config.host),
-            has_adopted: false,
+            has_initial_state: false,
             underlay: None,
             networks: BTreeMap::new(),
-            checks: Checks::default(),
+            checks: ActiveChecks::default(),
             physical: PhysicalNetworks::default(),
-            moves: NicMoves::default(),
+            nic_moves: NicMoves::default(),
             floating: FloatingIps::default(),
             ports: ForwardedPorts::default(),
             firewall: Firewall::new(config.run_dir.join("forwarding")),
             host: HostNetwork::default(),
-            servers: ServerAddresses::load(&config.run_dir),
+            server_addresses: ServerAddresses::load(&config.run_dir),
             errors: BTreeMap::new(),
             needs_full_repair: false,
             is_supported: false,
@@ -123,14 +123,14 @@ impl Overlay {
         changes.iter().for_each(|change| by_vni.entry(change.vni).or_default().push(change));
         // A migrated guest waits for its floating address.
         if changes.iter().any(|change| matches!(change.entry, Entry::FloatingHeld { .. })) {
-            self.floating.hold(&self.plan);
+            self.floating.renew_claims(&self.plan);
         }
-        self.moves.note(&changes);
-        let has_new_nics = !self.has_adopted || !changes.is_empty();
+        self.nic_moves.record_changes(&changes);
+        let has_new_nics = !self.has_initial_state || !changes.is_empty();
         if has_new_nics {
             self.detach_moved_taps();
         }
-        let mut needs_repair = self.apply(&by_vni);
+        let mut needs_repair = self.apply_changes(&by_vni);
         // No entry has the project of a VM, which decides who resolves its name.
         let is_moved_vm = |object: &OwnedObject| matches!(object, OwnedObject::Vm(vm) if before.vm_addresses.contains(vm) && state.vm_addresses.contains(vm));
         // Nor has one the default route, which depends on the VM's NICs on other networks.
@@ -154,13 +154,13 @@ impl Overlay {
             || !has_same_physical && (has_layer2(&before) || has_layer2(state))
             || before.owners.changed(&state.owners).any(|object| matches!(object, OwnedObject::Network(_)))
             || before.dhcp_options.digest() != state.dhcp_options.digest();
-        if !std::mem::replace(&mut self.has_adopted, true)
+        if !std::mem::replace(&mut self.has_initial_state, true)
             || is_redefined
             || has_overlays && Infrastructure::has_changed(&before, state)
         {
             // A layer 2 overlay must be set up after its tunnel and its source filter, and be removed before them.
             self.physical.remove_outdated(&self.config, &self.plan);
-            return self.reconcile_all(Depth::Full);
+            return self.reconcile_all(ReconcileDepth::Full);
         }
         let is_member = |state: &State| state.hosts.contains(&self.config.host);
         let has_same_groups = crate::policy::has_same_rules(&before, state);
@@ -168,12 +168,12 @@ impl Overlay {
             && has_same_physical
             && before.profile_options.digest() == state.profile_options.digest()
             && is_member(&before) == is_member(state);
-        let (physical, environment) = self.physical_networks(Depth::Quick);
+        let (physical, environment) = self.physical_networks(ReconcileDepth::Quick);
         match is_config_unchanged {
             true => physical.update(environment, |number| by_vni.contains_key(&number)),
             false => physical.reconcile(environment),
         }
-        if needs_repair || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
+        if needs_repair || !has_same_groups || changes.iter().any(|change| change.entry == Entry::NetworkNeeded) {
             return self.repair();
         }
         if has_new_nics {
@@ -188,20 +188,20 @@ impl Overlay {
 
     /// Restores rules, flags and servers, and retries what has failed. Call it every few seconds.
     pub fn repair(&mut self) {
-        if self.has_adopted {
+        if self.has_initial_state {
             self.detach_moved_taps();
-            self.reconcile_all(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
+            self.reconcile_all(if self.needs_full_repair { ReconcileDepth::Full } else { ReconcileDepth::Quick });
         }
     }
 
     /// Sets the end of the host's lease, which must come from a grant that the next state is not older than.
-    pub fn set_lease(&mut self, end: Instant) {
-        self.floating.lease = Some(end);
+    pub fn set_lease_expiry(&mut self, end: Instant) {
+        self.floating.lease_expires_at = Some(end);
     }
 
     /// Probes for, renews and announces the floating addresses. Call it several times a second.
-    pub fn hold_floating_addresses(&mut self) {
-        self.floating.hold(&self.plan);
+    pub fn renew_floating_claims(&mut self) {
+        self.floating.renew_claims(&self.plan);
     }
 
     /// Why forwarded ports and floating addresses are not served, by their names.
@@ -221,8 +221,9 @@ impl Overlay {
             if self.errors.contains_key(&nic.network) {
                 self.repair();
             }
-            let (physical, environment) = self.physical_networks(Depth::Quick);
-            let no_endpoint = (network.is_layer2_overlay() && environment.own.is_none()).then_some(NO_ENDPOINT);
+            let (physical, environment) = self.physical_networks(ReconcileDepth::Quick);
+            let no_endpoint =
+                (network.is_layer2_overlay() && environment.local_endpoint.is_none()).then_some(NO_ENDPOINT);
             if let Some(why) = environment.errors.get(&nic.network).map(String::as_str).or(no_endpoint) {
                 return Err(Error::unavailable(&nic.network, why));
             }
@@ -232,13 +233,13 @@ impl Overlay {
         if !network.is_some_and(LocalNetwork::is_intact) || self.errors.contains_key(&nic.network) {
             self.repair();
         }
-        let (state, mac, name) = (self.plan.state(), nic.mac_of(vm), &nic.network);
+        let (state, mac, name) = (self.plan.state(), nic.effective_mac(vm), &nic.network);
         let unavailable = |why: &str| Error::unavailable(name, why);
         if let Some(why) = self.errors.get(name) {
             return Err(unavailable(why));
         }
         let (vni, ip) = (state.networks.get(name).map(|it| it.vni), state.address_of(vm, nic).map(|it| it.ip));
-        let has_filter = |(vni, ip): &(u32, Ipv4Addr)| self.plan.contains(*vni, Entry::Filter { mac, ip: *ip });
+        let has_filter = |(vni, ip): &(u32, Ipv4Addr)| self.plan.contains(*vni, Entry::SpoofFilter { mac, ip: *ip });
         let (vni, _) =
             vni.zip(ip).filter(has_filter).ok_or_else(|| unavailable("the NIC has no address or no permit here"))?;
         let network = self.networks.get_mut(&vni).filter(|network| network.is_synchronized);
@@ -262,12 +263,12 @@ impl Overlay {
 
     /// The physical networks whose uplink has no link.
     pub fn networks_without_link(&self) -> &BTreeSet<String> {
-        &self.physical.no_link
+        &self.physical.networks_without_link
     }
 
     /// This host's part of a check of a physical network.
     pub fn segment_probe(&mut self, name: &str) -> Result<SegmentProbe> {
-        let (physical, environment) = self.physical_networks(Depth::Quick);
+        let (physical, environment) = self.physical_networks(ReconcileDepth::Quick);
         physical.probe(environment, name)
     }
 
@@ -276,7 +277,7 @@ impl Overlay {
         // The rules for forwarded ports cannot be measured from this host.
         let has_forwards = nat_networks().any(|it| self.plan.port_forwards(it.definition.vni).next().is_some());
         let may_block = |chain: &&String| {
-            has_forwards || nat_networks().any(|it| !it.is_outbound_open || *chain == firewalld::DNAT_CHAIN)
+            has_forwards || nat_networks().any(|it| !it.outbound_probe_passed || *chain == firewalld::DNAT_CHAIN)
         };
         let chains = self.firewall.blocking_chains.iter().filter(may_block);
         let overlap_warnings =
@@ -292,8 +293,8 @@ impl Overlay {
         let names =
             state.networks.iter().map(|(name, _)| name).chain(state.physical_networks.iter().map(|(name, _)| name));
         let rate_limit_warnings = names.filter_map(|name| {
-            let why = self.parts(state.network_number(name)?)?.policies.warning.clone()?;
-            Some(Warning::Unlimited { network: name.clone(), why })
+            let reason = self.parts(state.network_vni(name)?)?.policies.warning.clone()?;
+            Some(Warning::RateLimitFailed { network: name.clone(), reason })
         });
         chains
             .map(|chain| Warning::Firewall { chain: chain.clone() })
@@ -303,7 +304,7 @@ impl Overlay {
     }
 
     /// Whether the host's rules were restored since the last call.
-    pub fn take_restored(&mut self) -> bool {
+    pub fn take_firewall_restored(&mut self) -> bool {
         std::mem::take(&mut self.firewall.was_restored)
     }
 
@@ -327,12 +328,16 @@ impl Overlay {
                 }
             }
         }
-        Some(ProbeRound { own: local_endpoint.host, namespace: self.underlay.as_ref()?.namespace.clone(), targets })
+        Some(ProbeRound {
+            local_host: local_endpoint.host,
+            namespace: self.underlay.as_ref()?.namespace.clone(),
+            targets,
+        })
     }
 
     /// The netlink requests that this process has sent to the namespaces of the current networks.
     pub fn netlink_requests(&self) -> u64 {
-        self.networks.values().map(|network| u64::from(network.links.0.requests)).sum()
+        self.networks.values().map(|network| u64::from(network.links.0.request_count)).sum()
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -340,29 +345,33 @@ impl Overlay {
     }
 
     /// Of the network with this VNI or number.
-    pub(crate) fn parts(&self, number: u32) -> Option<NetworkParts<'_>> {
+    pub(crate) fn parts(&self, number: u32) -> Option<NetworkHandles<'_>> {
         self.networks
             .get(&number)
             .map(LocalNetwork::parts)
             .or_else(|| Some(self.physical.networks.get(&number)?.parts()))
     }
 
-    pub(crate) fn all_parts(&self) -> impl Iterator<Item = NetworkParts<'_>> {
+    pub(crate) fn all_parts(&self) -> impl Iterator<Item = NetworkHandles<'_>> {
         self.networks.keys().chain(self.physical.networks.keys()).filter_map(|number| self.parts(*number))
     }
 
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         let Config { host, listen, .. } = self.config;
-        let index = self.plan.state().host_overlays.get(&host)?.index;
+        let host_index = self.plan.state().host_overlays.get(&host)?.index;
         // `[::]` accepts both address families for the cluster, but a VXLAN device has only one.
         let is_ipv4 = self.plan.state().overlay_address(host, false).is_some_and(|address| address.is_ipv4());
         let ip = if listen.ip().is_unspecified() && is_ipv4 { Ipv4Addr::UNSPECIFIED.into() } else { listen.ip() };
-        Some(Endpoint { host, index, plain: SocketAddr::new(ip, overlay_port(listen.port(), false)) })
+        Some(Endpoint {
+            host,
+            host_index,
+            unencrypted_address: SocketAddr::new(ip, overlay_port(listen.port(), false)),
+        })
     }
 
     /// Applies changes to the networks that matched the previous plan. Returns whether one needs to be synchronized.
-    fn apply(&mut self, changes: &BTreeMap<u32, Vec<&Change>>) -> bool {
-        let (local_endpoint, mut has_failed) = (self.endpoint(), false);
+    fn apply_changes(&mut self, changes: &BTreeMap<u32, Vec<&Change>>) -> bool {
+        let (local_endpoint, mut needs_repair) = (self.endpoint(), false);
         for is_first_pass in [true, false] {
             for (vni, changes) in changes {
                 let Some(network) = self.networks.get_mut(vni) else { continue };
@@ -382,35 +391,28 @@ impl Overlay {
                     network.invalidate();
                 }
                 // These entries are part of the rules, and the forwards decide which gateways have forwarding entries.
-                let is_in_rules =
-                    |it: &Entry| matches!(it, Entry::PortForward { .. } | Entry::Further { .. } | Entry::Shared { .. });
+                let is_in_rules = |it: &Entry| {
+                    matches!(it, Entry::PortForward { .. } | Entry::AdditionalRange { .. } | Entry::SharedRange { .. })
+                };
                 if !is_first_pass && changes.iter().any(|change| is_in_rules(&change.entry)) {
                     network.invalidate();
                 }
-                has_failed |= !network.is_synchronized;
+                needs_repair |= !network.is_synchronized;
             }
         }
-        has_failed
+        needs_repair
     }
 
-    fn physical_networks(&mut self, depth: Depth) -> (&mut PhysicalNetworks, physical::Environment<'_>) {
+    fn physical_networks(&mut self, depth: ReconcileDepth) -> (&mut PhysicalNetworks, physical::Environment<'_>) {
         let local_endpoint = self.endpoint();
         let Overlay { config, plan, underlay, errors, checks, physical, .. } = self;
         (
             physical,
-            physical::Environment {
-                config,
-                plan,
-                own: local_endpoint,
-                underlay: underlay.as_ref(),
-                errors,
-                checks,
-                depth,
-            },
+            physical::Environment { config, plan, local_endpoint, underlay: underlay.as_ref(), errors, checks, depth },
         )
     }
 
-    fn reconcile_all(&mut self, depth: Depth) {
+    fn reconcile_all(&mut self, depth: ReconcileDepth) {
         self.reconcile(depth);
         let (physical, environment) = self.physical_networks(depth);
         physical.reconcile(environment);

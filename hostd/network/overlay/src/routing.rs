@@ -42,8 +42,8 @@ fn connect(local: &mut LocalNetwork, peer: &mut LocalNetwork) -> Result {
         (local.definition.mtu.min(peer.definition.mtu), [&peer, &local].map(|it| it.definition.subnet));
     let names = [&peer, &local].map(|it| link_name(it.definition.vni));
     let settings = subnets.map(|subnet| format!("{subnet}, MTU {mtu}"));
-    let is_complete = local.links.adopt(&names[0], &settings[0])?.is_some();
-    if peer.links.adopt(&names[1], &settings[1])?.is_none() || !is_complete {
+    let is_complete = local.links.adopt_or_delete(&names[0], &settings[0])?.is_some();
+    if peer.links.adopt_or_delete(&names[1], &settings[1])?.is_none() || !is_complete {
         local.links.delete(&names[0]).and_then(|()| peer.links.delete(&names[1]))?;
         local
             .links
@@ -54,7 +54,7 @@ fn connect(local: &mut LocalNetwork, peer: &mut LocalNetwork) -> Result {
         if link.alias != settings[side] || !link.is_up {
             let change = LinkUnspec::new_with_ifindex(link.index).address(LINK_MAC.to_vec()).arp(false);
             network.links.change(change.mtu(mtu.into()).up())?;
-            network.links.finish(link.index, &settings[side])?;
+            network.links.set_alias(link.index, &settings[side])?;
         }
         network.links.set_subnet_route(link.index, subnets[side])?;
     }

@@ -20,7 +20,7 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
 
 use crate::error::{OperationContext, Result, ignore_errnos};
 use crate::links::Links;
-use crate::network::TRANSIT;
+use crate::network::TRANSIT_SUBNET;
 
 const LOCAL_PRIORITY: u32 = 32763;
 const TRANSIT_PRIORITY: u32 = 32764;
@@ -35,7 +35,8 @@ pub(crate) fn add(interfaces: &BTreeSet<&str>) -> Result {
     let mut links = Links::open()?;
     exception_rules().into_iter().chain(interfaces.iter().copied().map(blackhole_rule)).try_for_each(|rule| {
         let result = links.0.request(Message::NewRule(rule), NLM_F_CREATE | NLM_F_EXCL).map(drop);
-        ignore_errnos(&UNSUPPORTED_ERRNOS, ignore_errnos(&[libc::EEXIST], result)).during("add a routing policy rule")
+        ignore_errnos(&UNSUPPORTED_ERRNOS, ignore_errnos(&[libc::EEXIST], result))
+            .with_operation("add a routing policy rule")
     })
 }
 
@@ -45,15 +46,15 @@ pub(crate) fn remove(interfaces: &BTreeSet<&str>) -> Result {
     interfaces.iter().copied().map(blackhole_rule).chain(exception_rules()).try_for_each(|rule| {
         let result = links.0.request(Message::DelRule(rule), 0).map(drop);
         ignore_errnos(&UNSUPPORTED_ERRNOS, ignore_errnos(&[libc::ENOENT], result))
-            .during("delete a routing policy rule")
+            .with_operation("delete a routing policy rule")
     })
 }
 
 fn exception_rules() -> [RuleMessage; 2] {
     let [mut local, mut transit] = [LOCAL_PRIORITY, TRANSIT_PRIORITY].map(|it| rule(it, RuleAction::ToTable));
     local.header.table = LOCAL_TABLE;
-    (transit.header.table, transit.header.dst_len) = (RouteHeader::RT_TABLE_MAIN, TRANSIT.prefix_len());
-    transit.attributes.push(RuleAttribute::Destination(TRANSIT.network().into()));
+    (transit.header.table, transit.header.dst_len) = (RouteHeader::RT_TABLE_MAIN, TRANSIT_SUBNET.prefix_len());
+    transit.attributes.push(RuleAttribute::Destination(TRANSIT_SUBNET.network().into()));
     [local, transit]
 }
 

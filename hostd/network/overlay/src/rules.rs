@@ -12,7 +12,7 @@ use pnet_base::MacAddr;
 use statemachine::network::{DenyList, Entry, HostPort, IpProtocol, floating_mac, gateway_mac};
 
 use crate::floating::PORT_PREFIX;
-use crate::health::guest::{EXEMPT_ADDRESSES, PORT as SYNTHETIC_PORT, SYNTHETIC_MAC_MATCH};
+use crate::health::guest::{DENY_EXEMPT_ADDRESSES, PORT as SYNTHETIC_PORT, SYNTHETIC_MAC_MATCH};
 use crate::routing::LINK_PREFIX;
 use crate::{ipv6_gateway, tap};
 
@@ -22,13 +22,13 @@ const IPV6_TCP_HEADER_BYTES: u16 = 60;
 pub(crate) const BRIDGE: &str = "br0";
 pub(crate) const VXLAN: &str = "qvxlan";
 pub(crate) const UPLINK: &str = "quplink";
-/// A next hop whose neighbor entry has [`FORMER_GATEWAYS`].
+/// A next hop whose neighbor entry has [`FORMER_GATEWAYS_MAC`].
 pub(crate) const FORMER_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 1);
 /// The multicast address at which the VXLAN device sends a copy to each former gateway of the local guests.
-pub(crate) const FORMER_GATEWAYS: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 0);
-/// Like [`FORMER_GATEWAYS_HOP`] and [`FORMER_GATEWAYS`], for the gateways of all hosts on a network with port forwards.
+pub(crate) const FORMER_GATEWAYS_MAC: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 0);
+/// Like [`FORMER_GATEWAYS_HOP`] and [`FORMER_GATEWAYS_MAC`], for the gateways of all hosts on a network with port forwards.
 pub(crate) const ALL_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 2);
-pub(crate) const ALL_GATEWAYS: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 1);
+pub(crate) const ALL_GATEWAYS_MAC: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 1);
 /// For each NIC's outbound connections, and for each forwarded port on a host. They take entries in the host's
 /// connection tracking table, which the cluster's own traffic needs.
 pub(crate) const CONNECTION_LIMIT: u32 = 8192;
@@ -45,29 +45,29 @@ pub(crate) const IS_MULTICAST: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// The host's index, for the MAC address of its gateway.
-    pub(crate) index: u16,
+    pub(crate) host_index: u16,
     pub(crate) subnet: Ipv4Net,
     pub(crate) mtu: u16,
     pub(crate) denied: DenyList,
     pub(crate) allowed: Vec<Ipv4Net>,
     /// The UDP ports of plain VXLAN, which accepts every packet from a host's address.
     pub(crate) tunnel_ports: BTreeSet<u16>,
-    pub(crate) forwards: BTreeMap<HostPort, SocketAddrV4>,
+    pub(crate) port_forwards: BTreeMap<HostPort, SocketAddrV4>,
     pub(crate) ipv6_subnet: Option<Ipv6Net>,
     /// The outbound address on this host, if it is not the host's own.
-    pub(crate) source: Option<Ipv4Addr>,
+    pub(crate) snat_source: Option<Ipv4Addr>,
     pub(crate) has_outbound_ipv6: bool,
     /// The further addresses of local and incoming NICs.
-    pub(crate) further: Vec<(MacAddr, Ipv4Net)>,
+    pub(crate) allowed_address_pairs: Vec<(MacAddr, Ipv4Net)>,
     /// The further addresses within the subnet of all running guests.
-    pub(crate) shared: Vec<Ipv4Net>,
+    pub(crate) shared_ranges: Vec<Ipv4Net>,
     /// The subnets of the other networks of this one's router.
-    pub(crate) routed: Vec<Ipv4Net>,
+    pub(crate) routed_subnets: Vec<Ipv4Net>,
 }
 
 /// One transaction that replaces all rules and empties the sets for [`elements`]. With `keep_flows`, it keeps what the
 /// kernel has learned, and fails if another version has declared the sets differently.
-pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
+pub(crate) fn render_tables(settings: &Settings, keep_flows: bool) -> String {
     let mut text = String::new();
     for family in ["bridge", "ip"] {
         let verb = if keep_flows { "flush" } else { "delete" };
@@ -76,50 +76,54 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
     text += &bridge_table(settings);
     text += &ip_table(settings);
     let ipv6_denied = settings.has_outbound_ipv6.then_some(&settings.denied);
-    text.extend(settings.ipv6_subnet.map(|it| ipv6_gateway::table(it, ipv6_denied, keep_flows)));
+    text.extend(settings.ipv6_subnet.map(|it| ipv6_gateway::render_table(it, ipv6_denied, keep_flows)));
     for set in PLAN_SETS {
         let _ = writeln!(text, "flush set bridge quorate {set}");
     }
     text += "flush map bridge quorate floating\nflush map ip quorate forwards\nflush set ip quorate running\n";
-    for (HostPort { protocol, port }, target) in &settings.forwards {
+    for (HostPort { protocol, port }, target) in &settings.port_forwards {
         let (ip, target_port) = (target.ip(), target.port());
         let _ = writeln!(text, "add element ip quorate forwards {{ {protocol} . {port} : {ip} . {target_port} }}");
     }
     for (protocol, set) in
         [(IpProtocol::Udp, "bridge quorate udp_targets"), (IpProtocol::Tcp, "ip quorate tcp_targets")]
     {
-        let targets = settings.forwards.iter().filter(|(port, _)| port.protocol == protocol);
-        text += &fill(set, targets.map(|(_, it)| format!("{} . {}", it.ip(), it.port())).collect::<BTreeSet<_>>());
+        let targets = settings.port_forwards.iter().filter(|(port, _)| port.protocol == protocol);
+        text += &fill_set_commands(
+            set,
+            targets.map(|(_, it)| format!("{} . {}", it.ip(), it.port())).collect::<BTreeSet<_>>(),
+        );
     }
     for (set, is_in_subnet) in [("bridge quorate further", true), ("bridge quorate foreign", false)] {
-        let ranges = settings.further.iter().filter(|(_, range)| settings.subnet.contains(range) == is_in_subnet);
-        text += &fill(set, further_elements(ranges.copied()));
+        let ranges =
+            settings.allowed_address_pairs.iter().filter(|(_, range)| settings.subnet.contains(range) == is_in_subnet);
+        text += &fill_set_commands(set, address_pair_elements(ranges.copied()));
     }
     for family in ["bridge", "ip"] {
-        text += &fill(&format!("{family} quorate shared"), Ipv4Net::aggregate(&settings.shared));
-        text += &fill(&format!("{family} quorate routed"), Ipv4Net::aggregate(&settings.routed));
+        text += &fill_set_commands(&format!("{family} quorate shared"), Ipv4Net::aggregate(&settings.shared_ranges));
+        text += &fill_set_commands(&format!("{family} quorate routed"), Ipv4Net::aggregate(&settings.routed_subnets));
     }
-    text += &fill_denied(&settings.denied);
-    text += &fill("ip quorate allowed", &settings.allowed);
-    text + &fill("ip quorate tunnel_ports", &settings.tunnel_ports)
+    text += &fill_denied_sets(&settings.denied);
+    text += &fill_set_commands("ip quorate allowed", &settings.allowed);
+    text + &fill_set_commands("ip quorate tunnel_ports", &settings.tunnel_ports)
 }
 
 /// The commands that add or delete the set elements of plan entries. `verb` is `add` or `delete`.
 ///
 /// A routed network lists its running guests, because each packet for an unused address would take a neighbor entry.
-pub(crate) fn elements<'a>(verb: &str, is_routed: bool, entries: impl Iterator<Item = &'a Entry>) -> String {
+pub(crate) fn element_commands<'a>(verb: &str, is_routed: bool, entries: impl Iterator<Item = &'a Entry>) -> String {
     let mut text = String::new();
     for entry in entries {
         let mut command = |set, element| text += &format!("{verb} element bridge quorate {set} {{ {element} }}\n");
         match entry {
-            Entry::Filter { mac, ip } => {
+            Entry::SpoofFilter { mac, ip } => {
                 let tap = tap::name(*mac);
                 command("senders", format!("\"{tap}\" . {mac} . {ip}"));
                 command("ipv6_senders", format!("\"{tap}\" . {:#x}", ip.to_bits()));
                 command("taps", format!("\"{tap}\" . {mac}"));
                 command("dhcp_clients", format!("\"{tap}\" . 0x{}", &tap[1..]));
             }
-            Entry::Departed { mac } => command("departed", mac.to_string()),
+            Entry::DepartedGuest { mac } => command("departed", mac.to_string()),
             Entry::Floating { ip, mac, .. } => command("floating", format!("{mac} : {}", floating_mac(*ip))),
             Entry::Neighbor { ip, .. } if is_routed => {
                 text += &format!("{verb} element ip quorate running {{ {ip} }}\n")
@@ -132,7 +136,7 @@ pub(crate) fn elements<'a>(verb: &str, is_routed: bool, entries: impl Iterator<I
 
 /// The elements of an interval set of `ether_addr . ipv4_addr`, which must not overlap. A NIC that is being unplugged can
 /// share its MAC address with a new one.
-pub(crate) fn further_elements(ranges: impl Iterator<Item = (MacAddr, Ipv4Net)>) -> Vec<String> {
+pub(crate) fn address_pair_elements(ranges: impl Iterator<Item = (MacAddr, Ipv4Net)>) -> Vec<String> {
     let mut by_mac: BTreeMap<MacAddr, Vec<Ipv4Net>> = BTreeMap::new();
     ranges.for_each(|(mac, range)| by_mac.entry(mac).or_default().push(range));
     let elements = |(mac, ranges): (MacAddr, Vec<Ipv4Net>)| {
@@ -142,20 +146,20 @@ pub(crate) fn further_elements(ranges: impl Iterator<Item = (MacAddr, Ipv4Net)>)
 }
 
 /// Replaces the elements of a set.
-pub(crate) fn fill(set: &str, elements: impl IntoIterator<Item = impl Display>) -> String {
-    match list(elements) {
+pub(crate) fn fill_set_commands(set: &str, elements: impl IntoIterator<Item = impl Display>) -> String {
+    match comma_separated(elements) {
         elements if elements.is_empty() => format!("flush set {set}\n"),
         elements => format!("flush set {set}\nadd element {set} {{ {elements} }}\n"),
     }
 }
 
 /// Replaces the elements of the sets `denied` and `denied_ports` of the `ip` table.
-pub(crate) fn fill_denied(denied: &DenyList) -> String {
+pub(crate) fn fill_denied_sets(denied: &DenyList) -> String {
     let ports = denied.ports.iter().filter(|it| it.is_ipv4()).map(|it| format!("{} . {}", it.ip(), it.port()));
-    fill("ip quorate denied", &denied.ipv4) + &fill("ip quorate denied_ports", ports)
+    fill_set_commands("ip quorate denied", &denied.ipv4) + &fill_set_commands("ip quorate denied_ports", ports)
 }
 
-pub(crate) fn list(elements: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn comma_separated(elements: impl IntoIterator<Item = impl Display>) -> String {
     elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -178,7 +182,7 @@ pub(crate) fn flood_limit() -> String {
 /// may have come from any host. Further addresses outside the subnet are `foreign`, and only reach other guests.
 fn bridge_table(settings: &Settings) -> String {
     let (shared_gateway_mac, local_gateway_mac, subnet) =
-        (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
+        (gateway_mac(0), gateway_mac(settings.host_index), settings.subnet);
     let (flood_limit, mtu) = (flood_limit(), settings.mtu);
     let gateway = Ipv4Addr::from_bits(subnet.network().to_bits() | 1);
     let [ipv4_mss, ipv6_mss] =
@@ -188,7 +192,7 @@ fn bridge_table(settings: &Settings) -> String {
     let ipv6 = settings.ipv6_subnet.map(|subnet| ipv6_chains(subnet, has_ipv6_gateway));
     let ipv6 = ipv6.unwrap_or_else(|| "chain from_ipv6 { drop; }".to_owned());
     let to_ipv6_gateway = if has_ipv6_gateway { format!("iifname != \"{VXLAN}\" accept") } else { String::new() };
-    let (gateway_change, is_copy) = (gateway_change(), format!("& ff:ff:ff:ff:ff:fe == {FORMER_GATEWAYS}"));
+    let (gateway_change, is_copy) = (gateway_change_rules(), format!("& ff:ff:ff:ff:ff:fe == {FORMER_GATEWAYS_MAC}"));
     let flow_map_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service : ether_addr; flags dynamic,timeout; timeout 2m; size 262144";
     format!(
         r#"table bridge quorate {{
@@ -254,7 +258,7 @@ fn bridge_table(settings: &Settings) -> String {
         accept
     }}
     chain from_overlay {{
-        ether daddr {{ {local_gateway_mac}, {FORMER_GATEWAYS}, {ALL_GATEWAYS} }} ether daddr set {shared_gateway_mac} meta pkttype set host meta mark set 1 accept
+        ether daddr {{ {local_gateway_mac}, {FORMER_GATEWAYS_MAC}, {ALL_GATEWAYS_MAC} }} ether daddr set {shared_gateway_mac} meta pkttype set host meta mark set 1 accept
         ether saddr {is_gateway} goto from_gateway
         arp operation reply arp saddr ip @shared meta pkttype set host
         accept
@@ -339,7 +343,7 @@ fn bridge_table(settings: &Settings) -> String {
 
 /// The rules for a packet from a gateway to a guest. An update never changes the value of a flow map, so they delete the
 /// entry if the client may have changed to another host's forwarded port: at a SYN, and for UDP every two seconds.
-fn gateway_change() -> String {
+fn gateway_change_rules() -> String {
     let [tcp, udp] = ["tcp", "udp"].map(|name| format!("ip daddr . {name} dport . ip saddr . {name} sport"));
     let flow_and_gateway = format!("{udp} . ether saddr");
     format!(
@@ -453,7 +457,7 @@ fn ip_table(settings: &Settings) -> String {
         ip daddr @routed drop
         ip daddr @denied udp dport @tunnel_ports {reject}
         ct status dnat accept
-        ip saddr {EXEMPT_ADDRESSES} accept
+        ip saddr {DENY_EXEMPT_ADDRESSES} accept
         ip daddr @allowed goto admit
         ip daddr @denied {reject}
         meta l4proto {{ tcp, udp }} ip daddr . th dport @denied_ports {reject}

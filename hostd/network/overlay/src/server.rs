@@ -35,7 +35,7 @@ const FIRST_UID: u32 = 0x7800_0000;
 const STARTUP_PERIOD: Duration = Duration::from_secs(2);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Server {
+pub(crate) struct NetdProcess {
     directory: PathBuf,
     uid: u32,
     /// The process, if this hostd started it.
@@ -44,9 +44,9 @@ pub(crate) struct Server {
     failure: Option<(String, Instant)>,
 }
 
-impl Server {
-    pub(crate) fn new(servers: &Path, vni: u32) -> Server {
-        Server { directory: servers.join(vni.to_string()), uid: FIRST_UID + vni, child: None, failure: None }
+impl NetdProcess {
+    pub(crate) fn new(servers: &Path, vni: u32) -> NetdProcess {
+        NetdProcess { directory: servers.join(vni.to_string()), uid: FIRST_UID + vni, child: None, failure: None }
     }
 
     pub(crate) fn write_table<'a>(
@@ -58,7 +58,7 @@ impl Server {
     ) -> Result {
         let records: Vec<_> = entries
             .filter_map(|entry| match entry {
-                Entry::Record { ip, mac, vm_name } => Some((*ip, *mac, vm_name.as_str())),
+                Entry::DnsRecord { ip, mac, vm_name } => Some((*ip, *mac, vm_name.as_str())),
                 _ => None,
             })
             .collect();
@@ -73,7 +73,7 @@ impl Server {
         }
         let names: BTreeMap<_, _> = by_project.into_values().flat_map(|vms| dns_names(vms.into_iter())).collect();
         let table = netd::Table {
-            domain: Network::domain(name),
+            domain: Network::dns_domain(name),
             subnet: network.subnet,
             gateway: network.gateway(),
             mtu: network.mtu,
@@ -121,7 +121,7 @@ impl Server {
                 file.write_all(&bytes)
             })
         };
-        write().during(format!("write {}", path.display()))
+        write().with_operation(format!("write {}", path.display()))
     }
 
     /// The modes are set explicitly, because the server must reach its table under any umask.
@@ -170,11 +170,12 @@ impl Server {
         {
             self.stop()?;
         }
-        let Some(lock) = self.try_lock().during("lock the directory of the DHCP and DNS server")? else {
+        let Some(lock) = self.try_lock().with_operation("lock the directory of the DHCP and DNS server")? else {
             return Ok(());
         };
-        let sockets = namespace.run(|| sockets(gateway).during("open the DHCP and DNS sockets"))?;
-        let child = self.spawn(program, name, &sockets, &lock).during(format!("start {}", program.display()))?;
+        let sockets = namespace.run(|| open_sockets(gateway).with_operation("open the DHCP and DNS sockets"))?;
+        let child =
+            self.spawn(program, name, &sockets, &lock).with_operation(format!("start {}", program.display()))?;
         self.child = Some(child);
         Ok(())
     }
@@ -240,10 +241,10 @@ impl Server {
 
     fn stop(&mut self) -> Result {
         if let Some(mut child) = self.child.take() {
-            child.kill().and_then(|()| child.wait()).during("stop the DHCP and DNS server")?;
+            child.kill().and_then(|()| child.wait()).with_operation("stop the DHCP and DNS server")?;
         } else if let Some(pid) = self.pid() {
             ignore_errnos(&[libc::ESRCH], kill_process(pid, Signal::KILL).map_err(Into::into))
-                .during("stop the DHCP and DNS server")?;
+                .with_operation("stop the DHCP and DNS server")?;
         }
         let deadline = Instant::now() + EXIT_TIMEOUT;
         while self.is_running() && Instant::now() < deadline {
@@ -255,12 +256,12 @@ impl Server {
     pub(crate) fn remove(&mut self) -> Result {
         self.stop()?;
         ignore_errnos(&[libc::ENOENT], fs::remove_dir_all(&self.directory))
-            .during(format!("delete {}", self.directory.display()))
+            .with_operation(format!("delete {}", self.directory.display()))
     }
 }
 
 /// DHCP, DNS by UDP, DNS by TCP, and the IPv6 frames of the bridge.
-fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 4]> {
+fn open_sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 4]> {
     let dhcp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, DHCP_SERVER_PORT))?;
     dhcp.set_broadcast(true)?;
     setsockopt(&dhcp, sockopt::BindToDevice, &BRIDGE.into())?;

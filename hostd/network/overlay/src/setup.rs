@@ -22,7 +22,7 @@ const UNDERLAY_NAMESPACE: &str = "underlay";
 
 /// How much of the kernel's state is compared with the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Depth {
+pub(crate) enum ReconcileDepth {
     /// What other software or a crash can change, and what has failed before.
     Quick,
     /// Also every device and forwarding entry, which takes longer on a larger site.
@@ -35,14 +35,14 @@ pub(crate) fn overlay_names(state: &State) -> impl Iterator<Item = &String> {
 }
 
 impl Overlay {
-    pub(crate) fn reconcile(&mut self, depth: Depth) {
+    pub(crate) fn reconcile(&mut self, depth: ReconcileDepth) {
         let state = self.plan.state().clone();
         let is_member = state.hosts.get(&self.config.host).is_some_and(|host| !host.is_witness());
         let mut errors = BTreeMap::new();
         self.needs_full_repair = false;
         let result = match is_member && overlay_names(&state).next().is_some() {
             true => self.set_up(&state, depth, &mut errors),
-            false if depth == Depth::Full => self.tear_down(),
+            false if depth == ReconcileDepth::Full => self.tear_down(),
             false => Ok(()),
         };
         if let Err(error) = result {
@@ -59,19 +59,21 @@ impl Overlay {
     }
 
     /// An error of one network or one type of tunnel goes to `errors`, and does not affect the others.
-    fn set_up(&mut self, state: &State, depth: Depth, errors: &mut BTreeMap<String, String>) -> Result {
+    fn set_up(&mut self, state: &State, depth: ReconcileDepth, errors: &mut BTreeMap<String, String>) -> Result {
         let (mut host_links, endpoint) = (Links::open()?, self.endpoint());
         let cluster_address =
             state.overlay_address(self.config.host, true).map_or(self.config.listen.ip(), |it| it.ip());
         self.host = HostNetwork::read(cluster_address)?;
         let is_needed = |(_, network): &(&String, &Network)| {
             endpoint.is_some()
-                && (self.plan.contains(network.vni, Entry::Needed) || self.checks.hosts(network.vni).is_some())
+                && (self.plan.contains(network.vni, Entry::NetworkNeeded) || self.checks.hosts(network.vni).is_some())
         };
         let needed_networks: BTreeMap<u32, _> =
             state.networks.iter().filter(is_needed).map(|it| (it.1.vni, it)).collect();
         self.remove_networks(|vni, network| {
-            needed_networks.get(&vni).is_some_and(|(_, it)| network.is_none_or(|network| network.can_become(it)))
+            needed_networks
+                .get(&vni)
+                .is_some_and(|(_, it)| network.is_none_or(|network| network.can_update_in_place(it)))
         })?;
         let mut record_error = |is_affected: &dyn Fn(&String) -> bool, error: Error| {
             for name in overlay_names(state).filter(|name| is_affected(name)) {
@@ -83,8 +85,9 @@ impl Overlay {
             self.is_supported = check_support(false).map_err(|error| record_error(&|_| true, error)).is_ok();
         }
         let uses_tunnel = |encrypted| state.tunneled_networks(encrypted).next().is_some();
-        let is_plain = |name: &String| state.tunnel_encryption(name) == Some(false);
-        if let Some(underlay) = self.underlay.as_mut().filter(|_| depth == Depth::Full && !uses_tunnel(false)) {
+        let is_unencrypted = |name: &String| state.tunnel_encryption(name) == Some(false);
+        if let Some(underlay) = self.underlay.as_mut().filter(|_| depth == ReconcileDepth::Full && !uses_tunnel(false))
+        {
             // The source filter is about to be removed.
             underlay.remove_probe()?;
         }
@@ -95,36 +98,38 @@ impl Overlay {
         let source_of =
             |it: &Network| state.outbound_address(it, self.config.host).filter(|ip| !self.host.is_default_gateway(*ip));
         let settings = firewall::Settings {
-            forwards: self.ports.targets.clone(),
-            uplinks: needed_networks
+            port_forwards: self.ports.targets.clone(),
+            allowed_ranges_by_vni: needed_networks
                 .iter()
                 .filter(|(_, (_, it))| it.nat)
                 .map(|(vni, (_, it))| (*vni, it.allow.clone()))
                 .collect(),
-            sources: needed_networks
+            snat_sources: needed_networks
                 .iter()
                 .filter(|(_, (_, it))| it.nat && state.overlay_options_of(it).outbound_addresses.is_some())
                 .map(|(vni, (_, it))| (*vni, source_of(it)))
                 .collect(),
-            plain: endpoint.filter(|_| uses_tunnel(false)).map(|endpoint| {
-                (endpoint.plain.port(), hosts.iter().map(SocketAddr::ip).collect::<BTreeSet<IpAddr>>())
+            unencrypted_tunnel: endpoint.filter(|_| uses_tunnel(false)).map(|endpoint| {
+                (endpoint.unencrypted_address.port(), hosts.iter().map(SocketAddr::ip).collect::<BTreeSet<IpAddr>>())
             }),
         };
         let firewall = self.firewall.apply(&settings, &self.host);
-        let firewall_sources = settings.sources;
+        let firewall_sources = settings.snat_sources;
         // Plain VXLAN must not listen without its source filter.
         let may_listen = firewall.is_ok();
         if firewall.is_ok() {
             self.ports.delete_stale_flows(&self.host);
         }
         let has_nat = |name: &String| state.networks.get(name).is_some_and(|network| network.nat);
-        firewall.unwrap_or_else(|error| record_error(&|name| has_nat(name) || is_plain(name), error));
+        firewall.unwrap_or_else(|error| record_error(&|name| has_nat(name) || is_unencrypted(name), error));
         let denied = self.deny_list();
         let underlay = match &mut self.underlay {
             Some(underlay) => underlay,
-            empty_slot => empty_slot.insert(Underlay::open(&self.config.namespaces().join(UNDERLAY_NAMESPACE))?),
+            empty_slot => {
+                empty_slot.insert(Underlay::open(&self.config.namespace_directory().join(UNDERLAY_NAMESPACE))?)
+            }
         };
-        if depth == Depth::Full {
+        if depth == ReconcileDepth::Full {
             let port = overlay_port(self.config.listen.port(), true);
             let tunnel_result = match uses_tunnel(true) {
                 true => {
@@ -138,29 +143,34 @@ impl Overlay {
                 None => underlay.remove_probe(),
             };
             self.needs_full_repair = tunnel_result.is_err() || probe_result.is_err() || !may_listen;
-            tunnel_result.unwrap_or_else(|error| record_error(&|name| !is_plain(name), error));
-            probe_result.unwrap_or_else(|error| record_error(&is_plain, error));
+            tunnel_result.unwrap_or_else(|error| record_error(&|name| !is_unencrypted(name), error));
+            probe_result.unwrap_or_else(|error| record_error(&is_unencrypted, error));
         }
         let Some(endpoint) = endpoint else { return Ok(()) };
-        let mut environment =
-            Environment { config: &self.config, plan: &self.plan, own: endpoint, host: &mut host_links, underlay };
+        let mut environment = Environment {
+            config: &self.config,
+            plan: &self.plan,
+            local_endpoint: endpoint,
+            host_links: &mut host_links,
+            underlay,
+        };
         let tunnel_ports: BTreeSet<u16> = hosts.iter().map(SocketAddr::port).collect();
         for (vni, (name, definition)) in needed_networks {
             let (subnet, allowed) = (definition.subnet, definition.allow.clone());
             let settings = rules::Settings {
-                index: endpoint.index,
+                host_index: endpoint.host_index,
                 subnet,
                 mtu: definition.mtu,
                 denied: denied.clone(),
                 allowed,
                 tunnel_ports: tunnel_ports.clone(),
-                forwards: self.plan.port_forwards(vni).collect(),
+                port_forwards: self.plan.port_forwards(vni).collect(),
                 ipv6_subnet: definition.ipv6_subnet,
-                further: self.plan.further_addresses(vni).collect(),
-                shared: self.plan.shared_addresses(vni).collect(),
+                allowed_address_pairs: self.plan.additional_addresses(vni).collect(),
+                shared_ranges: self.plan.shared_addresses(vni).collect(),
                 has_outbound_ipv6: state.has_outbound_ipv6(definition),
-                source: firewall_sources.get(&vni).copied().flatten(),
-                routed: state.routed_peers(name).iter().map(|(_, peer)| peer.subnet).collect(),
+                snat_source: firewall_sources.get(&vni).copied().flatten(),
+                routed_subnets: state.routed_peers(name).iter().map(|(_, peer)| peer.subnet).collect(),
             };
             let mut set_up = || {
                 let network = match self.networks.entry(vni) {
@@ -171,20 +181,20 @@ impl Overlay {
                     }
                 };
                 network.definition = definition.clone();
-                if depth == Depth::Full || !network.is_synchronized {
+                if depth == ReconcileDepth::Full || !network.is_synchronized {
                     return network.synchronize(&mut environment, &settings);
                 }
                 let rules = network.load_rules(&self.plan, &settings).and(network.apply_policies(&self.plan));
-                let repair_result = rules.and_then(|()| network.ensure_server(&self.config));
+                let repair_result = rules.and_then(|()| network.ensure_netd(&self.config));
                 network.is_synchronized = repair_result.is_ok();
                 repair_result.and_then(|()| network::enable_uplink(vni))
             };
-            set_up().unwrap_or_else(|error| record_error(&|name| state.network_number(name) == Some(vni), error));
+            set_up().unwrap_or_else(|error| record_error(&|name| state.network_vni(name) == Some(vni), error));
         }
-        let may_have_links = |vni: &u32| depth == Depth::Full || state.overlay_options.contains(vni);
+        let may_have_links = |vni: &u32| depth == ReconcileDepth::Full || state.overlay_options.contains(vni);
         for vni in self.networks.keys().copied().filter(may_have_links).collect::<Vec<_>>() {
             let result = routing::reconcile(&mut self.networks, state, vni);
-            result.unwrap_or_else(|error| record_error(&|name| state.network_number(name) == Some(vni), error));
+            result.unwrap_or_else(|error| record_error(&|name| state.network_vni(name) == Some(vni), error));
         }
         Ok(())
     }
@@ -193,8 +203,8 @@ impl Overlay {
     fn remove_networks(&mut self, should_keep: impl Fn(u32, Option<&LocalNetwork>) -> bool) -> Result {
         let removed: Vec<_> = self.networks.extract_if(.., |vni, network| !should_keep(*vni, Some(network))).collect();
         removed.into_iter().try_for_each(|(_, network)| network.remove(&self.config))?;
-        for pin in fs::read_dir(self.config.namespaces()).into_iter().flatten() {
-            let path = pin.during("list the network namespaces")?.path();
+        for namespace_file in fs::read_dir(self.config.namespace_directory()).into_iter().flatten() {
+            let path = namespace_file.with_operation("list the network namespaces")?.path();
             let Some(vni) = path.extension().and_then(|vni| vni.to_str()?.parse().ok()) else { continue };
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
             // A host that has joined another site may have the same VNI under another name.
@@ -208,12 +218,12 @@ impl Overlay {
 
     fn tear_down(&mut self) -> Result {
         self.remove_networks(|_, _| false)?;
-        let path = self.config.namespaces().join(UNDERLAY_NAMESPACE);
+        let path = self.config.namespace_directory().join(UNDERLAY_NAMESPACE);
         (self.underlay, self.ports) = (None, ForwardedPorts::default());
         if path.exists() {
             let mut underlay = Underlay::open(&path)?;
             underlay.remove_tunnel().and_then(|()| underlay.remove_probe())?;
-            Namespace::unpin(&path)?;
+            Namespace::remove(&path)?;
         }
         self.firewall.apply(&firewall::Settings::default(), &self.host)
     }

@@ -16,7 +16,7 @@ use crate::policy::{self, DropCount, DropLogEntry, Policies, TrackedConnection};
 use crate::reconcile::Overlay;
 
 /// The parts that a network of either kind has on this host.
-pub(crate) struct NetworkParts<'a> {
+pub(crate) struct NetworkHandles<'a> {
     pub(crate) namespace: &'a Arc<Namespace>,
     pub(crate) monitor: &'a nft::Monitor,
     pub(crate) policies: &'a Policies,
@@ -25,10 +25,10 @@ pub(crate) struct NetworkParts<'a> {
 
 impl Overlay {
     /// The NICs of a running guest whose networks are set up on this host.
-    fn guest_nics(&self, vm: VmId) -> impl Iterator<Item = (&Nic, MacAddr, NetworkParts<'_>)> {
+    fn guest_nics(&self, vm: VmId) -> impl Iterator<Item = (&Nic, MacAddr, NetworkHandles<'_>)> {
         let state = self.state();
         let nics = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()).into_iter().flat_map(|spec| &spec.nics);
-        nics.filter_map(move |nic| Some((nic, nic.mac_of(vm), self.parts(state.network_number(&nic.network)?)?)))
+        nics.filter_map(move |nic| Some((nic, nic.effective_mac(vm), self.parts(state.network_vni(&nic.network)?)?)))
     }
 
     /// A call that lists the UDP flows of a local guest. It starts a program, so it runs without the `Overlay`.
@@ -69,7 +69,7 @@ impl Overlay {
     /// Adds the connections of a guest that migrates to this host. `is_final` is for the copy after the commit.
     pub fn import_connections(&mut self, vm: VmId, connections: &[TrackedConnection], is_final: bool) -> Result {
         // A copy that was overtaken would shorten the timeouts of the final one.
-        if !is_final && self.state().moving(vm).is_none() {
+        if !is_final && self.state().active_migration(vm).is_none() {
             return Err(Error::NotReady("the VM does not migrate".to_owned()));
         }
         for (nic, mac, parts) in self.guest_nics(vm).filter(|(nic, ..)| !nic.security_groups.is_empty()) {

@@ -12,7 +12,7 @@ use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVxlan, LinkWireguard};
 use statemachine::{HostId, State};
 
 use crate::error::Result;
-use crate::forwarding::{self, Forward};
+use crate::forwarding::{self, ForwardingEntry};
 use crate::links::Links;
 use crate::namespace::{Namespace, reset_sysctls};
 use crate::wireguard::{Key, Peer, WireGuard};
@@ -43,7 +43,7 @@ fn probe_mac(index: u16) -> MacAddr {
 }
 
 /// Where a VXLAN device sends the frames for `host`.
-pub(crate) fn remote(state: &State, host: HostId, encrypted: bool) -> Option<SocketAddr> {
+pub(crate) fn remote_endpoint(state: &State, host: HostId, encrypted: bool) -> Option<SocketAddr> {
     let index = state.host_overlays.get(&host)?.index;
     match encrypted {
         true => Some((inner_address(index, true), INNER_PORT).into()),
@@ -55,19 +55,19 @@ pub(crate) fn remote(state: &State, host: HostId, encrypted: bool) -> Option<Soc
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Endpoint {
     pub(crate) host: HostId,
-    pub(crate) index: u16,
+    pub(crate) host_index: u16,
     /// The local address and port of plain VXLAN. The address may be unspecified.
-    pub(crate) plain: SocketAddr,
+    pub(crate) unencrypted_address: SocketAddr,
 }
 
 impl Endpoint {
-    pub(crate) fn local(&self, encrypted: bool) -> SocketAddr {
-        if encrypted { (inner_address(self.index, true), INNER_PORT).into() } else { self.plain }
+    pub(crate) fn local_address(&self, encrypted: bool) -> SocketAddr {
+        if encrypted { (inner_address(self.host_index, true), INNER_PORT).into() } else { self.unencrypted_address }
     }
 
     /// Whether a device on this host can send to `remote`. Plain VXLAN has one address family.
     pub(crate) fn can_reach(&self, remote: SocketAddr, encrypted: bool) -> bool {
-        remote.is_ipv4() == self.local(encrypted).is_ipv4()
+        remote.is_ipv4() == self.local_address(encrypted).is_ipv4()
     }
 }
 
@@ -79,11 +79,16 @@ pub(crate) fn create_vxlan(
     vni: u32,
     local: SocketAddr,
 ) -> Result {
-    creating_links.create("vxlan", vxlan(namespace, name, vni, local).learning(false).build())
+    creating_links.create("vxlan", vxlan_builder(namespace, name, vni, local).learning(false).build())
 }
 
 /// The request for a VXLAN device in `namespace`.
-pub(crate) fn vxlan(namespace: &Namespace, name: &str, vni: u32, local: SocketAddr) -> LinkMessageBuilder<LinkVxlan> {
+pub(crate) fn vxlan_builder(
+    namespace: &Namespace,
+    name: &str,
+    vni: u32,
+    local: SocketAddr,
+) -> LinkMessageBuilder<LinkVxlan> {
     let device = LinkVxlan::new(name, vni).port(local.port()).setns_by_fd(namespace.descriptor());
     match local.ip() {
         IpAddr::V4(ip) => device.local(ip),
@@ -101,7 +106,7 @@ pub(crate) struct Underlay {
 
 impl Underlay {
     pub(crate) fn open(path: &Path) -> Result<Underlay> {
-        let namespace = Arc::new(Namespace::pin(path)?);
+        let namespace = Arc::new(Namespace::open_or_create(path)?);
         let links = namespace.run(|| reset_sysctls().and_then(|()| Links::open()))?;
         Ok(Underlay { namespace, links, public_key: None, peers: BTreeMap::new() })
     }
@@ -119,7 +124,7 @@ impl Underlay {
         let index = state.host_overlays.get(&local_host).map(|overlay| overlay.index);
         // The key belongs to one membership, so a host that has left and joined again gets a new one.
         let settings = format!("host {local_host} of {}", state.site.as_ref().map(|site| site.id).unwrap_or_default());
-        let adopted = self.links.adopt(TUNNEL_DEVICE, &settings)?;
+        let adopted = self.links.adopt_or_delete(TUNNEL_DEVICE, &settings)?;
         if adopted.is_none() {
             // The UDP socket stays in the namespace that the request comes from.
             host.create(
@@ -132,7 +137,7 @@ impl Underlay {
             (self.links.index(TUNNEL_DEVICE)?, self.namespace.run(|| WireGuard::open(TUNNEL_DEVICE))?);
         if adopted.is_none() {
             wireguard.generate_key()?;
-            self.links.finish(device, &settings)?;
+            self.links.set_alias(device, &settings)?;
         }
         let (public_key, current_peer_keys) = wireguard.keys()?;
         self.public_key = public_key;
@@ -146,7 +151,7 @@ impl Underlay {
         });
         self.links
             .change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(DEFAULT_WIREGUARD_MTU).into()))?;
-        self.links.listen(device, port)?;
+        self.links.bring_up_tunnel(device, port)?;
         if let Some(index) = index {
             self.links.add_address(device, Ipv4Net::new_assert(inner_address(index, true), INNER_PREFIX_LEN))?;
         }
@@ -174,29 +179,35 @@ impl Underlay {
     }
 
     pub(crate) fn set_up_probe(&mut self, host: &mut Links, state: &State, endpoint: Endpoint) -> Result {
-        let settings = format!("host {} at {}", endpoint.index, endpoint.plain);
-        if self.links.adopt(PROBE_DEVICE, &settings)?.is_none() {
-            create_vxlan(host, &self.namespace, PROBE_DEVICE, PROBE_VNI, endpoint.plain)?;
+        let settings = format!("host {} at {}", endpoint.host_index, endpoint.unencrypted_address);
+        if self.links.adopt_or_delete(PROBE_DEVICE, &settings)?.is_none() {
+            create_vxlan(host, &self.namespace, PROBE_DEVICE, PROBE_VNI, endpoint.unencrypted_address)?;
             let device = self.links.index(PROBE_DEVICE)?;
-            self.links
-                .change(LinkUnspec::new_with_ifindex(device).address(probe_mac(endpoint.index).octets().to_vec()))?;
-            self.links.finish(device, &settings)?;
+            self.links.change(
+                LinkUnspec::new_with_ifindex(device).address(probe_mac(endpoint.host_index).octets().to_vec()),
+            )?;
+            self.links.set_alias(device, &settings)?;
         }
         let device = self.links.index(PROBE_DEVICE)?;
         // With a smaller MTU, a probe would be fragmented, and pass where the frames of guests do not.
         let mtus = state.tunneled_networks(false).map(|(_, mtu)| mtu);
         self.links
             .change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(DEFAULT_ETHERNET_MTU).into()))?;
-        self.links.listen(device, endpoint.plain.port())?;
-        self.links.add_address(device, Ipv4Net::new_assert(inner_address(endpoint.index, false), INNER_PREFIX_LEN))?;
-        let mut desired_forwards = BTreeSet::new();
+        self.links.bring_up_tunnel(device, endpoint.unencrypted_address.port())?;
+        self.links
+            .add_address(device, Ipv4Net::new_assert(inner_address(endpoint.host_index, false), INNER_PREFIX_LEN))?;
+        let mut desired_entries = BTreeSet::new();
         for (peer, overlay) in state.host_overlays.iter().filter(|(peer, _)| **peer != endpoint.host) {
             let (ip, mac) = (inner_address(overlay.index, false), probe_mac(overlay.index));
-            let remote = remote(state, *peer, false).filter(|remote| endpoint.can_reach(*remote, false));
-            desired_forwards.extend(remote.map(|remote| Forward::Tunnel { device, mac, remote }));
-            desired_forwards.insert(Forward::Neighbor { device, ip, mac });
+            let remote = remote_endpoint(state, *peer, false).filter(|remote| endpoint.can_reach(*remote, false));
+            desired_entries.extend(remote.map(|remote| ForwardingEntry::Tunnel { device, mac, remote }));
+            desired_entries.insert(ForwardingEntry::Neighbor { device, ip, mac });
         }
-        forwarding::synchronize(&mut self.links, &desired_forwards, &[(device, endpoint.plain.port())].into())
+        forwarding::synchronize(
+            &mut self.links,
+            &desired_entries,
+            &[(device, endpoint.unencrypted_address.port())].into(),
+        )
     }
 
     pub(crate) fn remove_probe(&mut self) -> Result {

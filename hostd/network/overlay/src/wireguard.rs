@@ -13,7 +13,7 @@ use netlink_packet_wireguard::{
 };
 
 use crate::error::{Error, OperationContext, Result};
-use crate::netlink::{Adapter, Netlink};
+use crate::netlink::{LegacyCodecAdapter, Netlink};
 
 pub(crate) type Key = [u8; 32];
 
@@ -33,36 +33,37 @@ pub(crate) struct WireGuard {
 impl WireGuard {
     /// For a device in the calling thread's namespace.
     pub(crate) fn open(device: &'static str) -> Result<WireGuard> {
-        let mut netlink = Netlink::open(libc::NETLINK_GENERIC).during("open a netlink socket")?;
+        let mut netlink = Netlink::open(libc::NETLINK_GENERIC).with_operation("open a netlink socket")?;
         let nlas = vec![GenlCtrlAttrs::FamilyName("wireguard".to_owned())];
         let request = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas });
         let responses =
-            netlink.request(finalized(request), 0).during("look up the WireGuard interface of the kernel")?;
+            netlink.request(finalized(request), 0).with_operation("look up the WireGuard interface of the kernel")?;
         let family = responses.iter().flat_map(|it| &it.0.payload.nlas).find_map(|attribute| match attribute {
             GenlCtrlAttrs::FamilyId(id) => Some(*id),
             _ => None,
         });
-        Ok(WireGuard { netlink, family: family.ok_or(Error::WireGuard)?, device })
+        Ok(WireGuard { netlink, family: family.ok_or(Error::MissingWireGuard)?, device })
     }
 
     /// The kernel clamps the random bytes to a valid Curve25519 key.
     pub(crate) fn generate_key(&mut self) -> Result {
         let mut key = Key::default();
-        rustix::rand::getrandom(&mut key, rustix::rand::GetRandomFlags::empty()).during("generate a WireGuard key")?;
-        self.set(Attribute::PrivateKey(key)).during("set the WireGuard key")
+        rustix::rand::getrandom(&mut key, rustix::rand::GetRandomFlags::empty())
+            .with_operation("generate a WireGuard key")?;
+        self.set(Attribute::PrivateKey(key)).with_operation("set the WireGuard key")
     }
 
     pub(crate) fn listen(&mut self, port: u16) -> Result {
         match self.set(Attribute::ListenPort(port)) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(Error::PortInUse(port)),
-            other => other.during("set the WireGuard port"),
+            other => other.with_operation("set the WireGuard port"),
         }
     }
 
     /// The device's public key, and those of its peers.
     pub(crate) fn keys(&mut self) -> Result<(Option<Key>, Vec<Key>)> {
         let request = self.message(WireguardCmd::GetDevice, None);
-        let responses = self.netlink.dump(request).during("read the WireGuard configuration")?;
+        let responses = self.netlink.dump(request).with_operation("read the WireGuard configuration")?;
         let (mut public_key, mut peer_keys) = (None, Vec::new());
         for attribute in responses.into_iter().flat_map(|response| response.0.payload.attributes) {
             match attribute {
@@ -97,7 +98,7 @@ impl WireGuard {
 
     fn set_peer(&mut self, key: Key, mut attributes: Vec<PeerAttribute>) -> Result {
         attributes.insert(0, PeerAttribute::PublicKey(key));
-        self.set(Attribute::Peers(vec![WireguardPeer(attributes)])).during("configure a WireGuard peer")
+        self.set(Attribute::Peers(vec![WireguardPeer(attributes)])).with_operation("configure a WireGuard peer")
     }
 
     fn set(&mut self, attribute: Attribute) -> io::Result<()> {
@@ -105,7 +106,11 @@ impl WireGuard {
         self.netlink.request(request, 0).map(drop)
     }
 
-    fn message(&self, cmd: WireguardCmd, attribute: Option<Attribute>) -> Adapter<GenlMessage<WireguardMessage>> {
+    fn message(
+        &self,
+        cmd: WireguardCmd,
+        attribute: Option<Attribute>,
+    ) -> LegacyCodecAdapter<GenlMessage<WireguardMessage>> {
         let attributes = [Attribute::IfName(self.device.to_owned())].into_iter().chain(attribute).collect();
         let mut message = GenlMessage::from_payload(WireguardMessage { cmd, attributes });
         message.set_resolved_family_id(self.family);
@@ -115,7 +120,7 @@ impl WireGuard {
 
 fn finalized<T: netlink_packet_generic::GenlFamily + std::fmt::Debug>(
     mut message: GenlMessage<T>,
-) -> Adapter<GenlMessage<T>> {
+) -> LegacyCodecAdapter<GenlMessage<T>> {
     message.finalize();
-    Adapter(message)
+    LegacyCodecAdapter(message)
 }

@@ -18,20 +18,22 @@ const RESPONSES_MAX_BYTES: u64 = 1 << 30;
 
 /// A token bucket for each caller, stored as the time at which it is full again.
 #[derive(Default)]
-struct TokenBuckets(BTreeMap<String, Instant>);
+struct TokenBuckets {
+    full_at_by_caller: BTreeMap<String, Instant>,
+}
 
 impl TokenBuckets {
     fn refill_time(&self, caller: &str, now: Instant) -> Duration {
-        self.0.get(caller).map_or(Duration::ZERO, |full_at| full_at.saturating_duration_since(now))
+        self.full_at_by_caller.get(caller).map_or(Duration::ZERO, |full_at| full_at.saturating_duration_since(now))
     }
 
     /// May overdraw the bucket.
     fn charge(&mut self, caller: &str, cost: Duration, now: Instant) {
-        if !self.0.contains_key(caller) {
-            self.0.retain(|_, full_at| *full_at > now);
+        if !self.full_at_by_caller.contains_key(caller) {
+            self.full_at_by_caller.retain(|_, full_at| *full_at > now);
         }
         let full_at = now + self.refill_time(caller, now) + cost;
-        self.0.insert(caller.to_owned(), full_at);
+        self.full_at_by_caller.insert(caller.to_owned(), full_at);
     }
 }
 
@@ -43,7 +45,7 @@ pub(super) struct WriteRates {
 
 impl WriteRates {
     /// The unit of the limit that allows `caller` no further write, if any.
-    pub(super) fn exhausted_unit(&self, caller: &str, per_second: u32, now: Instant) -> Option<&'static str> {
+    pub(super) fn exhausted_limit_name(&self, caller: &str, per_second: u32, now: Instant) -> Option<&'static str> {
         if self.log_bytes.refill_time(caller, now) > LOG_BURST {
             return Some("KiB of events");
         }
@@ -62,13 +64,15 @@ impl WriteRates {
 
 /// The caller and the bytes of each request that has large responses in memory.
 #[derive(Default)]
-pub(super) struct ResponseMemory(BTreeMap<EntryId, (String, u64)>);
+pub(super) struct ResponseMemory {
+    by_request: BTreeMap<EntryId, (String, u64)>,
+}
 
 impl ResponseMemory {
     /// Only other requests count, so a response of any size succeeds once those have ended.
-    pub(super) fn hold(&mut self, request: EntryId, caller: &str, bytes: u64) -> bool {
+    pub(super) fn try_reserve(&mut self, request: EntryId, caller: &str, bytes: u64) -> bool {
         let (mut total_bytes, mut caller_bytes) = (0_u64, 0_u64);
-        for (_, (holder, held_bytes)) in self.0.iter().filter(|(id, _)| **id != request) {
+        for (_, (holder, held_bytes)) in self.by_request.iter().filter(|(id, _)| **id != request) {
             total_bytes += *held_bytes;
             if holder == caller {
                 caller_bytes += *held_bytes;
@@ -77,19 +81,19 @@ impl ResponseMemory {
         if total_bytes >= RESPONSES_MAX_BYTES || caller_bytes >= CALLER_RESPONSES_MAX_BYTES {
             return false;
         }
-        self.0.entry(request).or_insert_with(|| (caller.to_owned(), 0)).1 += bytes;
+        self.by_request.entry(request).or_insert_with(|| (caller.to_owned(), 0)).1 += bytes;
         true
     }
 
     pub(super) fn release(&mut self, request: EntryId) {
-        self.0.remove(&request);
+        self.by_request.remove(&request);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::ledger::Ledger;
+    use crate::admission::ledger::QuotaTracker;
     use crate::config::Limits;
 
     #[test]
@@ -97,7 +101,7 @@ mod tests {
         let (mut rates, now) = (WriteRates::default(), Instant::now());
         let mut admitted = |caller: &str, at: Instant| {
             let mut count = 0;
-            while count < 1000 && rates.exhausted_unit(caller, 10, at).is_none() {
+            while count < 1000 && rates.exhausted_limit_name(caller, 10, at).is_none() {
                 rates.charge_write(caller, 10, at);
                 count += 1;
             }
@@ -107,30 +111,30 @@ mod tests {
         assert_eq!(admitted("bob", now), 300);
         assert_eq!(admitted("ann", now + Duration::from_secs(2)), 20);
         assert_eq!(admitted("eve", now + 2 * WRITE_BURST), 300);
-        assert_eq!(rates.writes.0.len(), 1, "idle callers are dropped");
+        assert_eq!(rates.writes.full_at_by_caller.len(), 1, "idle callers are dropped");
     }
 
     #[test]
     fn logged_bytes_beyond_the_burst_block_their_caller_until_repaid() {
         let (mut rates, now) = (WriteRates::default(), Instant::now());
         rates.charge_batch("ann", 3000 << 10, 10, now);
-        assert_eq!(rates.exhausted_unit("ann", 10, now), None);
+        assert_eq!(rates.exhausted_limit_name("ann", 10, now), None);
         rates.charge_batch("ann", 100 << 10, 10, now);
-        assert_eq!(rates.exhausted_unit("bob", 10, now), None);
-        assert_eq!(rates.exhausted_unit("ann", 10, now + Duration::from_secs(9)), Some("KiB of events"));
-        assert_eq!(rates.exhausted_unit("ann", 10, now + Duration::from_secs(10)), None);
+        assert_eq!(rates.exhausted_limit_name("bob", 10, now), None);
+        assert_eq!(rates.exhausted_limit_name("ann", 10, now + Duration::from_secs(9)), Some("KiB of events"));
+        assert_eq!(rates.exhausted_limit_name("ann", 10, now + Duration::from_secs(10)), None);
     }
 
     #[test]
     fn unread_responses_block_their_caller_before_others() {
-        let (mut memory, mut ledger) = (ResponseMemory::default(), Ledger::new(Limits::default()));
+        let (mut memory, mut ledger) = (ResponseMemory::default(), QuotaTracker::new(Limits::default()));
         let [first, second, third] = [(); 3].map(|()| ledger.open_local().unwrap());
-        assert!(memory.hold(first, "ann", CALLER_RESPONSES_MAX_BYTES));
-        assert!(memory.hold(first, "ann", 1), "a request does not block itself");
-        assert!(!memory.hold(second, "ann", 1));
-        assert!(memory.hold(second, "bob", RESPONSES_MAX_BYTES));
-        assert!(!memory.hold(third, "eve", 1));
+        assert!(memory.try_reserve(first, "ann", CALLER_RESPONSES_MAX_BYTES));
+        assert!(memory.try_reserve(first, "ann", 1), "a request does not block itself");
+        assert!(!memory.try_reserve(second, "ann", 1));
+        assert!(memory.try_reserve(second, "bob", RESPONSES_MAX_BYTES));
+        assert!(!memory.try_reserve(third, "eve", 1));
         memory.release(second);
-        assert!(memory.hold(third, "eve", 1));
+        assert!(memory.try_reserve(third, "eve", 1));
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::EntryId;
-use super::{Admission, AdmittedRequest, Tables, network};
+use super::{Admission, AdmittedRequest, Tables, client_network};
 
 /// A host's connection may be idle for this multiple of the usual time, so that periodic reads can reuse it.
 const HOST_IDLE_FACTOR: u32 = 3;
@@ -42,7 +42,7 @@ impl Connection {
     pub(super) fn remote(admission: &Arc<Admission>, address: IpAddr, idle_timeout: Duration) -> Arc<Connection> {
         let is_proxy = admission.trusted_proxies.contains(&address.to_canonical());
         let mut tables = admission.tables();
-        let (id, evicted) = tables.ledger.open_remote(network(address), is_proxy);
+        let (id, evicted) = tables.quotas.open_remote(client_network(address), is_proxy);
         if let Some((evicted, reason)) = evicted {
             tables.count_rejection(reason);
             if let Some(state) = tables.connections.get(&evicted) {
@@ -54,8 +54,10 @@ impl Connection {
 
     pub(super) fn local(admission: &Arc<Admission>, idle_timeout: Duration) -> Option<Arc<Connection>> {
         let mut tables = admission.tables();
-        let result = tables.ledger.open_local();
-        let id = result.inspect_err(|full_quota| tables.count_rejection(full_quota.limit(&admission.limits).0)).ok()?;
+        let result = tables.quotas.open_local();
+        let id = result
+            .inspect_err(|full_quota| tables.count_rejection(full_quota.setting_and_limit(&admission.limits).0))
+            .ok()?;
         Some(Connection::register(admission, &mut tables, id, true, idle_timeout))
     }
 
@@ -85,13 +87,15 @@ impl Connection {
     }
 
     /// Moves the connection to the reserved capacity of `host`, if it has any. Returns false if that is used up.
-    pub fn authenticate_host(&self, host: HostId) -> bool {
+    pub fn try_use_host_quota(&self, host: HostId) -> bool {
         let mut tables = self.admission.tables();
-        if !(tables.has_reserve)(host) {
+        if !(tables.has_reserved_quota)(host) {
             return true;
         }
-        let result = tables.ledger.authenticate_host(self.id, host);
-        result.inspect_err(|full_quota| tables.count_rejection(full_quota.limit(&self.admission.limits).0)).is_ok()
+        let result = tables.quotas.authenticate_host(self.id, host);
+        result
+            .inspect_err(|full_quota| tables.count_rejection(full_quota.setting_and_limit(&self.admission.limits).0))
+            .is_ok()
     }
 
     /// Lengthens the idle timeout of a connection from another host, and returns the new one.
@@ -132,7 +136,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let mut tables = self.admission.tables();
-        tables.ledger.close(self.id);
+        tables.quotas.close(self.id);
         tables.connections.remove(&self.id);
     }
 }

@@ -20,33 +20,33 @@ pub(super) const ANONYMOUS_REQUESTS_MAX: u32 = 1024;
 pub(super) struct EntryId(u64);
 
 #[derive(Debug, Clone, Copy)]
-struct Remote {
+struct RemoteClient {
     network: IpAddr,
     is_proxy: bool,
     host: Option<HostId>,
 }
 
-pub(super) struct Ledger {
+pub(super) struct QuotaTracker {
     limits: Limits,
     last_id: u64,
     /// The TCP connections, and the requests on them.
-    remotes: BTreeMap<EntryId, Remote>,
+    remotes: BTreeMap<EntryId, RemoteClient>,
     anonymous_connections: EvictionQueue,
     anonymous_requests: EvictionQueue,
-    held: BTreeMap<EntryId, Vec<Quota>>,
-    used: BTreeMap<Quota, u32>,
+    quotas_by_entry: BTreeMap<EntryId, Vec<Quota>>,
+    usage_by_quota: BTreeMap<Quota, u32>,
 }
 
-impl Ledger {
-    pub(super) fn new(limits: Limits) -> Ledger {
-        Ledger {
+impl QuotaTracker {
+    pub(super) fn new(limits: Limits) -> QuotaTracker {
+        QuotaTracker {
             limits,
             last_id: 0,
             remotes: BTreeMap::new(),
             anonymous_connections: EvictionQueue::default(),
             anonymous_requests: EvictionQueue::default(),
-            held: BTreeMap::new(),
-            used: BTreeMap::new(),
+            quotas_by_entry: BTreeMap::new(),
+            usage_by_quota: BTreeMap::new(),
         }
     }
 
@@ -57,7 +57,7 @@ impl Ledger {
 
     pub(super) fn open_local(&mut self) -> Result<EntryId, Quota> {
         let id = self.next_id();
-        self.hold(id, vec![Quota::LocalConnections]).map(|()| id)
+        self.acquire_quotas(id, vec![Quota::LocalConnections]).map(|()| id)
     }
 
     /// Also returns the connection that must be closed, with the reason.
@@ -67,7 +67,7 @@ impl Ledger {
         is_proxy: bool,
     ) -> (EntryId, Option<(EntryId, &'static str)>) {
         let id = self.next_id();
-        self.remotes.insert(id, Remote { network, is_proxy, host: None });
+        self.remotes.insert(id, RemoteClient { network, is_proxy, host: None });
         let queue = &mut self.anonymous_connections;
         queue.insert(id, network);
         if !is_proxy && let Some(evicted) = queue.evict_from(network, self.limits.anonymous_connections_per_address) {
@@ -77,7 +77,7 @@ impl Ledger {
     }
 
     pub(super) fn authenticate_host(&mut self, connection: EntryId, host: HostId) -> Result<(), Quota> {
-        self.hold(connection, vec![Quota::HostConnections(host)])?;
+        self.acquire_quotas(connection, vec![Quota::HostConnections(host)])?;
         self.remotes.entry(connection).and_modify(|remote| remote.host = Some(host));
         Ok(())
     }
@@ -100,22 +100,22 @@ impl Ledger {
         caller: &str,
         kind: RequestKind,
     ) -> Result<(), Quota> {
-        if !self.held.contains_key(&connection)
-            && let Some(&Remote { network, is_proxy, .. }) = self.remotes.get(&connection)
+        if !self.quotas_by_entry.contains_key(&connection)
+            && let Some(&RemoteClient { network, is_proxy, .. }) = self.remotes.get(&connection)
         {
             let mut quotas = vec![Quota::CallerConnections(caller.to_owned()), Quota::Connections];
             quotas.extend((!is_proxy).then_some(Quota::AddressConnections(network)));
-            self.hold(connection, quotas)?;
+            self.acquire_quotas(connection, quotas)?;
         }
         let mut quotas = match (self.remotes.get(&request), kind) {
             (None, _) => Vec::new(),
-            (Some(Remote { host: Some(host), .. }), RequestKind::Plain) => vec![Quota::HostRequests(*host)],
-            (Some(Remote { host: Some(_), .. }), _) => vec![Quota::ForwardedStreams],
+            (Some(RemoteClient { host: Some(host), .. }), RequestKind::Plain) => vec![Quota::HostRequests(*host)],
+            (Some(RemoteClient { host: Some(_), .. }), _) => vec![Quota::ForwardedStreams],
             (Some(_), RequestKind::Plain) => vec![Quota::CallerRequests(caller.to_owned()), Quota::Requests],
             (Some(_), _) => vec![Quota::CallerStreams(caller.to_owned()), Quota::Streams],
         };
         quotas.extend((kind == RequestKind::Transfer).then_some(Quota::Transfers));
-        self.hold(request, quotas)
+        self.acquire_quotas(request, quotas)
     }
 
     pub(super) fn close(&mut self, id: EntryId) {
@@ -128,8 +128,8 @@ impl Ledger {
         let labels = ["connections", "host_connections", "local_connections", "requests", "streams", "transfers"];
         let mut usage = BTreeMap::from(labels.map(|label| (label, 0_usize)));
         usage.insert("anonymous_connections", self.anonymous_connections.count());
-        for (quota, used) in &self.used {
-            if let Some(label) = quota.gauge() {
+        for (quota, used) in &self.usage_by_quota {
+            if let Some(label) = quota.gauge_label() {
                 *usage.entry(label).or_default() += *used as usize;
             }
         }
@@ -137,25 +137,27 @@ impl Ledger {
     }
 
     /// Replaces what `id` holds with all of `quotas`, or returns the first that is full and changes nothing.
-    fn hold(&mut self, id: EntryId, quotas: Vec<Quota>) -> Result<(), Quota> {
-        let is_full = |quota: &&Quota| self.used.get(*quota).is_some_and(|used| *used >= quota.limit(&self.limits).1);
+    fn acquire_quotas(&mut self, id: EntryId, quotas: Vec<Quota>) -> Result<(), Quota> {
+        let is_full = |quota: &&Quota| {
+            self.usage_by_quota.get(*quota).is_some_and(|used| *used >= quota.setting_and_limit(&self.limits).1)
+        };
         if let Some(full_quota) = quotas.iter().find(is_full) {
             return Err(full_quota.clone());
         }
         self.release(id);
         for quota in &quotas {
-            *self.used.entry(quota.clone()).or_default() += 1;
+            *self.usage_by_quota.entry(quota.clone()).or_default() += 1;
         }
-        self.held.insert(id, quotas);
+        self.quotas_by_entry.insert(id, quotas);
         Ok(())
     }
 
     fn release(&mut self, id: EntryId) {
         self.anonymous_connections.remove(id);
         self.anonymous_requests.remove(id);
-        for quota in self.held.remove(&id).unwrap_or_default() {
-            if let Some(used @ 2..) = self.used.remove(&quota) {
-                self.used.insert(quota, used - 1);
+        for quota in self.quotas_by_entry.remove(&id).unwrap_or_default() {
+            if let Some(used @ 2..) = self.usage_by_quota.remove(&quota) {
+                self.usage_by_quota.insert(quota, used - 1);
             }
         }
     }
@@ -163,6 +165,7 @@ impl Ledger {
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         let queues = [&self.anonymous_connections, &self.anonymous_requests];
-        self.remotes.len() + self.held.len() + self.used.len() == 0 && queues == [&EvictionQueue::default(); 2]
+        self.remotes.len() + self.quotas_by_entry.len() + self.usage_by_quota.len() == 0
+            && queues == [&EvictionQueue::default(); 2]
     }
 }

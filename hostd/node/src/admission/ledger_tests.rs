@@ -2,8 +2,8 @@ use std::net::IpAddr;
 
 use statemachine::HostId;
 
-use super::ledger::{ANONYMOUS_REQUESTS_MAX, EntryId, Ledger};
-use super::network;
+use super::client_network;
+use super::ledger::{ANONYMOUS_REQUESTS_MAX, EntryId, QuotaTracker};
 use super::quota::{Quota, RequestKind};
 use crate::config::Limits;
 
@@ -11,14 +11,14 @@ fn address(number: usize) -> IpAddr {
     IpAddr::from([192, 0, 2, number as u8])
 }
 
-fn request(ledger: &mut Ledger, connection: EntryId, caller: &str, kind: RequestKind) -> Result<EntryId, Quota> {
+fn request(ledger: &mut QuotaTracker, connection: EntryId, caller: &str, kind: RequestKind) -> Result<EntryId, Quota> {
     let (id, _) = ledger.begin_request(connection);
     ledger.authenticate_request(connection, id, caller, kind).map(|()| id).inspect_err(|_| ledger.close(id))
 }
 
 #[test]
 fn a_machine_has_one_key_in_each_address_family() {
-    let key = |text: &str| network(text.parse().unwrap());
+    let key = |text: &str| client_network(text.parse().unwrap());
     assert_eq!([key("::ffff:192.0.2.1"), key("2001:db8::1")], [key("192.0.2.1"), key("2001:db8::f:2")]);
     assert_ne!(key("::ffff:192.0.2.1"), key("::ffff:192.0.2.2"));
     assert_ne!(key("2001:db8::1"), key("2001:db8:0:1::1"));
@@ -26,7 +26,7 @@ fn a_machine_has_one_key_in_each_address_family() {
 
 #[test]
 fn a_flood_evicts_only_its_own_connections_and_requests() {
-    let mut ledger = Ledger::new(Limits::default());
+    let mut ledger = QuotaTracker::new(Limits::default());
     let (user, _) = ledger.open_remote(address(200), false);
     let (sign_in, _) = ledger.begin_request(user);
     for number in 1..3000 {
@@ -41,7 +41,7 @@ fn a_flood_evicts_only_its_own_connections_and_requests() {
 
 #[test]
 fn hosts_and_the_local_socket_have_capacity_when_clients_have_none() {
-    let mut ledger = Ledger::new(Limits { connections: 1, requests: 1, streams: 1, ..Limits::default() });
+    let mut ledger = QuotaTracker::new(Limits { connections: 1, requests: 1, streams: 1, ..Limits::default() });
     let [first, second, host] = [1, 2, 3].map(|number| ledger.open_remote(address(number), false).0);
     let local = ledger.open_local().unwrap();
     for (kind, quota) in [(RequestKind::Plain, Quota::Requests), (RequestKind::Tunnel, Quota::Streams)] {
@@ -59,7 +59,7 @@ fn hosts_and_the_local_socket_have_capacity_when_clients_have_none() {
 fn a_trusted_proxy_has_no_quota_for_its_address() {
     let limits = Limits { connections_per_address: 1, anonymous_connections_per_address: 1, ..Limits::default() };
     for is_proxy in [true, false] {
-        let mut ledger = Ledger::new(limits);
+        let mut ledger = QuotaTracker::new(limits);
         let (first, _) = ledger.open_remote(address(1), is_proxy);
         request(&mut ledger, first, "ann", RequestKind::Plain).unwrap();
         let (second, _) = ledger.open_remote(address(1), is_proxy);
@@ -91,7 +91,7 @@ fn random_histories_match_a_naive_model_and_leak_nothing() {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % below
         };
-        let (mut ledger, mut anonymous, mut streams) = (Ledger::new(limits), Model::new(), Model::new());
+        let (mut ledger, mut anonymous, mut streams) = (QuotaTracker::new(limits), Model::new(), Model::new());
         let mut open: Vec<EntryId> = Vec::new();
         for _ in 0..200 {
             let owner = random(4);

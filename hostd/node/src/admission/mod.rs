@@ -33,7 +33,7 @@ pub(crate) use self::budgets::LOG_BYTES_PER_WRITE;
 use self::budgets::{ResponseMemory, WriteRates};
 pub use self::connection::Connection;
 use self::connection::ConnectionState;
-use self::ledger::{EntryId, Ledger};
+use self::ledger::{EntryId, QuotaTracker};
 pub use self::quota::RequestKind;
 use self::request::RequestState;
 pub use self::request::{AccessCheck, AdmittedRequest};
@@ -51,7 +51,7 @@ pub struct Admission {
 }
 
 struct Tables {
-    ledger: Ledger,
+    quotas: QuotaTracker,
     write_rates: WriteRates,
     response_memory: ResponseMemory,
     connections: BTreeMap<EntryId, ConnectionState>,
@@ -61,7 +61,7 @@ struct Tables {
     /// The most connections and requests that were open together since memory was last released.
     peak_load: usize,
     metrics: Weak<Metrics>,
-    has_reserve: Box<dyn Fn(HostId) -> bool + Send>,
+    has_reserved_quota: Box<dyn Fn(HostId) -> bool + Send>,
 }
 
 impl Tables {
@@ -81,7 +81,7 @@ impl Tables {
 impl Admission {
     pub fn new(limits: Limits, trusted_proxies: &[IpAddr], shutdown: CancellationToken) -> Arc<Admission> {
         let tables = Mutex::new(Tables {
-            ledger: Ledger::new(limits),
+            quotas: QuotaTracker::new(limits),
             write_rates: WriteRates::default(),
             response_memory: ResponseMemory::default(),
             connections: BTreeMap::new(),
@@ -89,7 +89,7 @@ impl Admission {
             rejections: BTreeMap::new(),
             peak_load: 0,
             metrics: Weak::new(),
-            has_reserve: Box::new(|_| true),
+            has_reserved_quota: Box::new(|_| true),
         });
         let trusted_proxies = trusted_proxies.iter().map(IpAddr::to_canonical).collect();
         Arc::new(Admission { limits, trusted_proxies, shutdown, sweep_started: Once::new(), tables })
@@ -99,11 +99,11 @@ impl Admission {
         &self.limits
     }
 
-    /// Called for each membership, because the layer outlives it. `has_reserve` selects the hosts with reserved capacity.
-    pub fn attach(&self, metrics: &Arc<Metrics>, has_reserve: impl Fn(HostId) -> bool + Send + 'static) {
+    /// Called for each membership, because the layer outlives it. `has_reserved_quota` selects the hosts with reserved capacity.
+    pub fn attach(&self, metrics: &Arc<Metrics>, has_reserved_quota: impl Fn(HostId) -> bool + Send + 'static) {
         let mut tables = self.tables();
         tables.metrics = Arc::downgrade(metrics);
-        tables.has_reserve = Box::new(has_reserve);
+        tables.has_reserved_quota = Box::new(has_reserved_quota);
     }
 
     pub(crate) fn charge_batch(&self, caller: &str, bytes: usize) {
@@ -116,7 +116,7 @@ impl Admission {
 }
 
 /// The key of an address in quotas and rate limits: a machine has one IPv4 address, but a /64 of IPv6.
-pub fn network(address: IpAddr) -> IpAddr {
+pub fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
         address @ IpAddr::V4(_) => address,

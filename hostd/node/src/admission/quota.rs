@@ -42,7 +42,7 @@ pub(super) enum Quota {
 
 impl Quota {
     /// The reason of a rejection, and the size.
-    pub(super) fn limit(&self, limits: &Limits) -> (&'static str, u32) {
+    pub(super) fn setting_and_limit(&self, limits: &Limits) -> (&'static str, u32) {
         match self {
             Quota::Connections => ("connections", limits.connections),
             Quota::AddressConnections(_) => ("connections_per_address", limits.connections_per_address),
@@ -60,7 +60,7 @@ impl Quota {
     }
 
     /// The label in `quorate_admission_open`. `None` for a share of another quota.
-    pub(super) fn gauge(&self) -> Option<&'static str> {
+    pub(super) fn gauge_label(&self) -> Option<&'static str> {
         match self {
             Quota::Connections => Some("connections"),
             Quota::HostConnections(_) => Some("host_connections"),

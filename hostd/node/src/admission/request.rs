@@ -39,14 +39,14 @@ pub(super) struct RequestState {
     abort: CancellationToken,
     revocation: Revocation,
     /// Locked before the [`Admission`]'s tables, if both are needed.
-    progress: Mutex<Progress>,
+    status: Mutex<RequestStatus>,
 }
 
 #[derive(Default)]
-struct Progress {
+struct RequestStatus {
     kind: RequestKind,
     /// `None` while the request is anonymous.
-    check: Option<AccessCheck>,
+    access_check: Option<AccessCheck>,
     revoked_at: Option<Instant>,
     has_written: bool,
     /// Since when the response waits for the client.
@@ -64,24 +64,24 @@ impl RequestState {
         if self.abort.is_cancelled() {
             return None;
         }
-        let mut progress = locked(&self.progress);
-        let is_stream = progress.kind != RequestKind::Plain;
+        let mut status = locked(&self.status);
+        let is_stream = status.kind != RequestKind::Plain;
         let (setting, timeout) = client_timeout(limits, is_stream);
-        if progress.unread_since.is_some_and(|since| now.duration_since(since) >= timeout) {
+        if status.unread_since.is_some_and(|since| now.duration_since(since) >= timeout) {
             self.abort.cancel();
             return Some(setting);
         }
         // A write that has its body runs to its end: it may be the sign-out itself.
         let must_end = is_stream || !self.is_write;
-        if let Some(revoked_at) = progress.revoked_at {
+        if let Some(revoked_at) = status.revoked_at {
             if must_end && now.duration_since(revoked_at) >= REVOCATION_GRACE {
                 self.abort.cancel();
             }
             return None;
         }
-        let check = progress.check.as_ref()?;
+        let check = status.access_check.as_ref()?;
         self.revocation.revoke(check().err()?);
-        progress.revoked_at = Some(now);
+        status.revoked_at = Some(now);
         must_end.then_some("revoked")
     }
 }
@@ -89,9 +89,9 @@ impl RequestState {
 impl AdmittedRequest {
     pub(super) fn begin(connection: &Connection, is_write: bool, abort: CancellationToken) -> Arc<AdmittedRequest> {
         let state =
-            Arc::new(RequestState { is_write, abort, revocation: Revocation::default(), progress: Mutex::default() });
+            Arc::new(RequestState { is_write, abort, revocation: Revocation::default(), status: Mutex::default() });
         let mut tables = connection.admission.tables();
-        let (id, evicted) = tables.ledger.begin_request(connection.id);
+        let (id, evicted) = tables.quotas.begin_request(connection.id);
         if let Some(evicted) = evicted.and_then(|id| tables.requests.get(&id).cloned()) {
             evicted.abort.cancel();
             tables.count_rejection("anonymous_requests");
@@ -116,13 +116,13 @@ impl AdmittedRequest {
     /// Charges the request to `caller`. A request to oVirt's API is authenticated again by each `/v1` request that it
     /// causes, which has an effect only if that turns it into a stream.
     pub fn authenticate(&self, caller: &str, kind: RequestKind, check: AccessCheck) -> Result<(), Problem> {
-        let mut progress = locked(&self.state.progress);
-        if progress.check.is_some() && (kind == RequestKind::Plain || progress.kind != RequestKind::Plain) {
+        let mut status = locked(&self.state.status);
+        if status.access_check.is_some() && (kind == RequestKind::Plain || status.kind != RequestKind::Plain) {
             return Ok(());
         }
         let (mut tables, limits) = (self.admission.tables(), &self.admission.limits);
-        if let Err(full_quota) = tables.ledger.authenticate_request(self.connection, self.id, caller, kind) {
-            tables.count_rejection(full_quota.limit(limits).0);
+        if let Err(full_quota) = tables.quotas.authenticate_request(self.connection, self.id, caller, kind) {
+            tables.count_rejection(full_quota.setting_and_limit(limits).0);
             return Err(busy_problem(&full_quota, limits));
         }
         // The end of a paused stream waits in the connection's buffers after its request has ended.
@@ -132,16 +132,16 @@ impl AdmittedRequest {
             connection.abort_timeout = connection.abort_timeout.max(limits.stall_timeout());
         }
         self.caller.get_or_init(|| caller.to_owned());
-        progress.kind = kind;
-        progress.check = Some(check);
+        status.kind = kind;
+        status.access_check = Some(check);
         Ok(())
     }
 
     /// Also revokes the request once `further` fails. Call it after the last [`AdmittedRequest::authenticate`].
     pub fn add_check(&self, extra_check: AccessCheck) {
-        let mut progress = locked(&self.state.progress);
-        if let Some(existing_check) = progress.check.take() {
-            progress.check = Some(Box::new(move || existing_check().and_then(|()| extra_check())));
+        let mut status = locked(&self.state.status);
+        if let Some(existing_check) = status.access_check.take() {
+            status.access_check = Some(Box::new(move || existing_check().and_then(|()| extra_check())));
         }
     }
 
@@ -152,11 +152,12 @@ impl AdmittedRequest {
     /// Counts one write against the rate of `caller`. Only a request's first write can be rejected, so that a change
     /// through oVirt's API is not left half done. Its further writes delay the caller's next request.
     pub fn charge_write(&self, caller: &str) -> Result<(), Problem> {
-        let (mut progress, now) = (locked(&self.state.progress), Instant::now());
+        let (mut status, now) = (locked(&self.state.status), Instant::now());
         let (mut tables, rate) = (self.admission.tables(), self.admission.limits.writes_per_second);
-        let Some(unit) = tables.write_rates.exhausted_unit(caller, rate, now).filter(|_| !progress.has_written) else {
+        let Some(unit) = tables.write_rates.exhausted_limit_name(caller, rate, now).filter(|_| !status.has_written)
+        else {
             tables.write_rates.charge_write(caller, rate, now);
-            progress.has_written = true;
+            status.has_written = true;
             return Ok(());
         };
         tables.count_rejection("writes_per_second");
@@ -169,7 +170,7 @@ impl AdmittedRequest {
         let is_charged = bytes > LARGE_RESPONSE_BYTES && !self.is_local;
         let Some(caller) = self.caller.get().filter(|_| is_charged) else { return Ok(()) };
         let mut tables = self.admission.tables();
-        if tables.response_memory.hold(self.id, caller, bytes) {
+        if tables.response_memory.try_reserve(self.id, caller, bytes) {
             return Ok(());
         }
         tables.count_rejection("response_memory");
@@ -178,7 +179,7 @@ impl AdmittedRequest {
     }
 
     pub fn kind(&self) -> RequestKind {
-        locked(&self.state.progress).kind
+        locked(&self.state.status).kind
     }
 
     pub fn revocation(&self) -> &Revocation {
@@ -192,7 +193,10 @@ impl AdmittedRequest {
 
     /// Whether the request may read more of its body, of which it has `received_bytes`.
     pub fn check_body(&self, received_bytes: usize) -> Result<(), Problem> {
-        if received_bytes > ANONYMOUS_BODY_MAX_BYTES && !self.is_local && locked(&self.state.progress).check.is_none() {
+        if received_bytes > ANONYMOUS_BODY_MAX_BYTES
+            && !self.is_local
+            && locked(&self.state.status).access_check.is_none()
+        {
             let why = format!("the body has more than {ANONYMOUS_BODY_MAX_BYTES} bytes");
             return Err(Problem::new(Code::BodyTooLarge, why));
         }
@@ -221,16 +225,16 @@ impl AdmittedRequest {
 
     /// Starts or stops the time in which the client must take the next part of the response.
     pub fn set_waiting_for_client(&self, is_waiting: bool) {
-        locked(&self.state.progress).unread_since = is_waiting.then(Instant::now);
+        locked(&self.state.status).unread_since = is_waiting.then(Instant::now);
     }
 }
 
 impl Drop for AdmittedRequest {
     fn drop(&mut self) {
         // A sweep that is under way must not abort the connection's next request.
-        *locked(&self.state.progress) = Progress::default();
+        *locked(&self.state.status) = RequestStatus::default();
         let mut tables = self.admission.tables();
-        tables.ledger.close(self.id);
+        tables.quotas.close(self.id);
         tables.response_memory.release(self.id);
         tables.requests.remove(&self.id);
         if let Some(connection) = tables.connections.get_mut(&self.connection) {
@@ -241,7 +245,7 @@ impl Drop for AdmittedRequest {
 }
 
 fn busy_problem(full_quota: &Quota, limits: &Limits) -> Problem {
-    let (reason, size) = full_quota.limit(limits);
+    let (reason, size) = full_quota.setting_and_limit(limits);
     let setting = if matches!(full_quota, Quota::CallerConnections(_)) { "requests_per_caller" } else { reason };
     let why = format!(
         "this host's limit on {} is reached (at most {size}; see `limits.{setting}`)",

@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The default is never revoked.
 #[derive(Clone, Default)]
-pub struct Revocation(Arc<Notice>);
+pub struct Revocation(Arc<RevocationState>);
 
 #[derive(Default)]
-struct Notice {
+struct RevocationState {
     problem: OnceLock<Problem>,
     revoked: CancellationToken,
     linked: OnceLock<CancellationToken>,

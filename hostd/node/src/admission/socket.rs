@@ -30,7 +30,7 @@ pub struct Listener<L> {
 impl<L: AsFd> Listener<L> {
     pub fn new(socket: L, admission: &Arc<Admission>) -> Listener<L> {
         admission.sweep_started.call_once(|| {
-            TaskDriver::default().until(&admission.shutdown).spawn(sweep::task(admission.clone()));
+            TaskDriver::default().with_shutdown(&admission.shutdown).spawn(sweep::task(admission.clone()));
         });
         // On failure the socket keeps its smaller backlog.
         let _ = rustix::net::listen(&socket, BACKLOG);

@@ -19,8 +19,9 @@ const TRIM_LOAD_MIN: usize = 64;
 const TRIM_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) fn task(admission: Arc<Admission>) -> Task {
-    let sweep = Sweep { admission, unlogged: BTreeMap::new(), next_log: Instant::now(), next_trim: None };
-    Task::new("admission", SWEEP_INTERVAL, sweep, |sweep| std::future::ready(sweep.pass()).boxed()).real_time()
+    let sweep =
+        Sweep { admission, unlogged_rejections: BTreeMap::new(), next_log_at: Instant::now(), next_trim_at: None };
+    Task::new("admission", SWEEP_INTERVAL, sweep, |sweep| std::future::ready(sweep.pass()).boxed()).without_time_scale()
 }
 
 pub(super) fn enforce(admission: &Admission, now: Instant) {
@@ -41,9 +42,9 @@ pub(super) fn enforce(admission: &Admission, now: Instant) {
 
 struct Sweep {
     admission: Arc<Admission>,
-    unlogged: BTreeMap<&'static str, u64>,
-    next_log: Instant,
-    next_trim: Option<Instant>,
+    unlogged_rejections: BTreeMap<&'static str, u64>,
+    next_log_at: Instant,
+    next_trim_at: Option<Instant>,
 }
 
 impl Sweep {
@@ -58,7 +59,7 @@ impl Sweep {
     fn report(&mut self, now: Instant) {
         let mut tables = self.admission.tables();
         let rejections = std::mem::take(&mut tables.rejections);
-        let (usage, metrics) = (tables.ledger.usage(), tables.metrics.upgrade());
+        let (usage, metrics) = (tables.quotas.usage(), tables.metrics.upgrade());
         drop(tables);
         if let Some(metrics) = metrics {
             for (kind, open_count) in usage {
@@ -69,29 +70,29 @@ impl Sweep {
             }
         }
         for (reason, count) in rejections {
-            *self.unlogged.entry(reason).or_default() += count;
+            *self.unlogged_rejections.entry(reason).or_default() += count;
         }
-        if !self.unlogged.is_empty() && now >= self.next_log {
-            let mut reasons = std::mem::take(&mut self.unlogged);
+        if !self.unlogged_rejections.is_empty() && now >= self.next_log_at {
+            let mut reasons = std::mem::take(&mut self.unlogged_rejections);
             if let Some(count) = reasons.remove("revoked") {
                 tracing::info!(count, "ended requests whose callers lost access");
             }
             if !reasons.is_empty() {
                 tracing::warn!(?reasons, "clients were rejected or disconnected; see `[limits]` in hostd.toml");
             }
-            self.next_log = now + LOG_INTERVAL;
+            self.next_log_at = now + LOG_INTERVAL;
         }
     }
 
     fn release_memory(&mut self, now: Instant) {
-        if self.next_trim.take_if(|due| now >= *due).is_some() {
+        if self.next_trim_at.take_if(|due| now >= *due).is_some() {
             tokio::task::spawn_blocking(trim_heap);
         }
         let mut tables = self.admission.tables();
         let load = tables.load();
         if tables.peak_load >= load + TRIM_LOAD_MIN.max(load / 2) {
             tables.peak_load = load;
-            self.next_trim = Some(now + TRIM_DELAY);
+            self.next_trim_at = Some(now + TRIM_DELAY);
         }
     }
 }

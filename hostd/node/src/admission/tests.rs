@@ -52,7 +52,7 @@ async fn an_upgraded_socket_holds_its_quota_and_fails_after_a_revocation() {
     assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionAborted);
     next.authenticate("ann", RequestKind::Tunnel, allowed()).unwrap();
     drop(next);
-    assert!(admission.tables().ledger.is_empty());
+    assert!(admission.tables().quotas.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -120,7 +120,7 @@ async fn a_socket_that_is_passed_to_the_vmm_survives_every_later_sweep() {
     sweep_after(&admission, 100_000);
     assert!(connection.abort.is_cancelled());
     drop(connection);
-    assert!(admission.tables().ledger.is_empty());
+    assert!(admission.tables().quotas.is_empty());
 
     source.write_u8(1).await.unwrap();
     assert_eq!(vmm.read_u8().await.unwrap(), 1);

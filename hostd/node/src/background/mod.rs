@@ -31,7 +31,7 @@ pub enum Pass {
     /// The work is done, or none was due.
     Done,
     /// Like `Done`, with this delay in place of the next period.
-    Again(Duration),
+    RunAgainAfter(Duration),
     /// The pass could not check its work yet, so an earlier failure stands.
     Skipped,
 }
@@ -46,7 +46,7 @@ pub struct TaskStatus {
     pub successes: u64,
     pub failures: u64,
     /// The time spent in finished passes.
-    pub busy: Duration,
+    pub busy_time: Duration,
     /// The start of the pass that is running now.
     pub running_since: Option<Instant>,
     /// The last error, if the task keeps failing.
@@ -72,7 +72,7 @@ impl TaskDriver {
     }
 
     /// The same driver, for tasks that end with another token.
-    pub fn until(&self, shutdown: &CancellationToken) -> TaskDriver {
+    pub fn with_shutdown(&self, shutdown: &CancellationToken) -> TaskDriver {
         TaskDriver { shutdown: shutdown.clone(), ..self.clone() }
     }
 

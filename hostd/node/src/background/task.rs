@@ -60,8 +60,8 @@ struct Options {
     /// The first and the longest delay.
     backoff: Option<(Duration, Duration)>,
     is_fixed_rate: bool,
-    waits_first: bool,
-    is_real_time: bool,
+    delays_first_pass: bool,
+    ignores_time_scale: bool,
 }
 
 impl Task {
@@ -87,7 +87,7 @@ impl Task {
     }
 
     /// Distinguishes tasks of one name, such as those of each repository.
-    pub fn subject(self, subject: &str) -> Task {
+    pub fn with_subject(self, subject: &str) -> Task {
         locked(&self.status).name = format!("{}/{subject}", self.name);
         self
     }
@@ -120,7 +120,7 @@ impl Task {
         key: impl Fn(&T) -> K + Send + 'static,
         is_due: fn(&K, &K) -> bool,
     ) -> Task {
-        self.options.triggers.push(Box::new(KeyTrigger { receiver, key: Box::new(key), is_due, seen: None }));
+        self.options.triggers.push(Box::new(KeyTrigger { receiver, key: Box::new(key), is_due, last_key: None }));
         self
     }
 
@@ -149,14 +149,14 @@ impl Task {
     }
 
     /// Waits for the period or a trigger before the first pass too.
-    pub fn wait_first(mut self) -> Task {
-        self.options.waits_first = true;
+    pub fn delay_first_pass(mut self) -> Task {
+        self.options.delays_first_pass = true;
         self
     }
 
     /// Exempts the task from the time scale: for safety timers, configured periods, and where speed gains nothing.
-    pub fn real_time(mut self) -> Task {
-        self.options.is_real_time = true;
+    pub fn without_time_scale(mut self) -> Task {
+        self.options.ignores_time_scale = true;
         self
     }
 
@@ -166,8 +166,8 @@ impl Task {
     }
 
     pub(super) fn run_scaled(self, time_scale: u32) -> BoxFuture<'static, ()> {
-        let time_scale = if self.options.is_real_time { 1 } else { time_scale };
-        TaskLoop { task: self, time_scale, ticker: None, session: None, failures: None }.run().boxed()
+        let time_scale = if self.options.ignores_time_scale { 1 } else { time_scale };
+        TaskLoop { task: self, time_scale, ticker: None, leader_session: None, failures: None }.run().boxed()
     }
 }
 
@@ -176,7 +176,7 @@ struct TaskLoop {
     time_scale: u32,
     ticker: Option<Interval>,
     /// The leadership in which the last pass ran.
-    session: Option<u64>,
+    leader_session: Option<u64>,
     /// The number of consecutive failures, and the time of the first.
     failures: Option<(u32, Instant)>,
 }
@@ -189,10 +189,10 @@ impl TaskLoop {
             ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
             self.ticker = Some(ticker);
         }
-        let mut waits_first = self.task.options.waits_first;
+        let mut waits_first = self.task.options.delays_first_pass;
         loop {
             self.task.options.triggers.iter_mut().for_each(|trigger| trigger.mark_seen());
-            let is_due = !std::mem::take(&mut waits_first) && self.check_leadership();
+            let is_due = !std::mem::take(&mut waits_first) && self.may_run_on_this_host();
             let result = if is_due { self.pass().await } else { Ok(Pass::Skipped) };
             let (gap, delay) = self.delays_after(&result);
             pause(gap).await;
@@ -201,10 +201,10 @@ impl TaskLoop {
     }
 
     /// Returns whether a pass may run. The state and the failures of a leader-only task end with the leadership.
-    fn check_leadership(&mut self) -> bool {
+    fn may_run_on_this_host(&mut self) -> bool {
         let Some(leadership) = &self.task.options.leadership else { return true };
         let session = leadership.borrow().ready_session();
-        let previous = std::mem::replace(&mut self.session, session);
+        let previous = std::mem::replace(&mut self.leader_session, session);
         if session.is_none() || (previous.is_some() && previous != session) {
             self.task.work.reset();
             self.failures = None;
@@ -224,10 +224,10 @@ impl TaskLoop {
     fn record(&mut self, result: &PassResult, duration: Duration) {
         let mut status = locked(&self.task.status);
         status.running_since = None;
-        status.busy += duration;
+        status.busy_time += duration;
         match result {
             Ok(Pass::Skipped) => {}
-            Ok(Pass::Done | Pass::Again(_)) => {
+            Ok(Pass::Done | Pass::RunAgainAfter(_)) => {
                 status.successes += 1;
                 status.persistent_error = None;
                 if self.failures.take().is_some() {
@@ -254,7 +254,7 @@ impl TaskLoop {
     fn delays_after(&self, result: &PassResult) -> (Duration, Duration) {
         let min_gap = self.task.options.min_gap;
         match (result, self.task.options.backoff, self.failures) {
-            (Ok(Pass::Again(delay)), ..) => (min_gap, scaled(*delay, self.time_scale)),
+            (Ok(Pass::RunAgainAfter(delay)), ..) => (min_gap, scaled(*delay, self.time_scale)),
             (Err(_), Some((initial, max)), Some((count, _))) => {
                 let gap = min_gap.max(scaled(initial, self.time_scale));
                 let delay = initial.saturating_mul(2_u32.saturating_pow(count - 1)).min(max);

@@ -63,9 +63,9 @@ fn failure() -> PassResult {
 async fn the_options_and_the_result_determine_the_next_pass() {
     let plain = Fixture::start(1, SECOND, |task| task);
     let fixed = Fixture::start(1, SECOND, Task::fixed_rate);
-    let waiting = Fixture::start(1, SECOND, |task| task.wait_first().varying_period(|| 9 * SECOND));
+    let waiting = Fixture::start(1, SECOND, |task| task.delay_first_pass().varying_period(|| 9 * SECOND));
     let repeating = Fixture::start(1, SECOND, |task| task);
-    repeating.set_result(Ok(Pass::Again(7 * SECOND)));
+    repeating.set_result(Ok(Pass::RunAgainAfter(7 * SECOND)));
     assert_eq!(plain.passes_until(23_500).await, [0, 11_000, 22_000]);
     assert_eq!(fixed.passes_until(23_500).await, [0, 10_000, 20_000]);
     assert_eq!(waiting.passes_until(23_500).await, [9_000, 19_000]);
@@ -111,7 +111,7 @@ async fn the_backoff_doubles_rate_limits_triggers_and_ends_with_a_success() {
 
 #[tokio::test(start_paused = true)]
 async fn a_persistent_failure_stands_until_a_pass_succeeds() {
-    let fixture = Fixture::start(1, Duration::ZERO, |task| task.subject("one"));
+    let fixture = Fixture::start(1, Duration::ZERO, |task| task.with_subject("one"));
     fixture.set_result(failure());
     assert_eq!(fixture.status_at(25_000).await.persistent_error, None, "three failures, but within 20 s");
     assert_eq!(fixture.status_at(35_000).await.persistent_error.as_deref(), Some("disk full"));
@@ -143,7 +143,7 @@ async fn the_state_and_failures_of_a_leader_task_end_with_its_leadership() {
 async fn the_time_scale_has_a_floor_and_spares_real_time_tasks() {
     let fastest = Fixture::start(1000, Duration::ZERO, |task| task);
     let fast = Fixture::start(4, Duration::ZERO, |task| task);
-    let real = Fixture::start(4, Duration::ZERO, Task::real_time);
+    let real = Fixture::start(4, Duration::ZERO, Task::without_time_scale);
     assert_eq!(fastest.passes_until(600).await, [0, 250, 500]);
     assert_eq!(fast.passes_until(6_000).await, [0, 2_500, 5_000]);
     assert_eq!(real.passes_until(11_000).await, [0, 10_000]);
@@ -156,7 +156,7 @@ async fn the_time_scale_has_a_floor_and_spares_real_time_tasks() {
 #[tokio::test(start_paused = true)]
 async fn a_stopped_task_has_no_passes_and_no_status() {
     let fixture = Fixture::start(1, SECOND, |task| task);
-    assert_eq!(fixture.status_at(5_000).await.busy, SECOND);
+    assert_eq!(fixture.status_at(5_000).await.busy_time, SECOND);
     fixture.driver.shutdown.cancel();
     assert_eq!(fixture.passes_until(60_000).await, [0]);
     assert!(fixture.driver.statuses().is_empty());

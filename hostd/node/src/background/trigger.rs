@@ -34,7 +34,7 @@ pub(super) struct KeyTrigger<T, K> {
     pub(super) receiver: watch::Receiver<T>,
     pub(super) key: Box<dyn Fn(&T) -> K + Send>,
     pub(super) is_due: fn(&K, &K) -> bool,
-    pub(super) seen: Option<K>,
+    pub(super) last_key: Option<K>,
 }
 
 impl<T: Clone, K> KeyTrigger<T, K> {
@@ -46,13 +46,13 @@ impl<T: Clone, K> KeyTrigger<T, K> {
 
     fn has_fired(&mut self) -> bool {
         let current = self.current_key();
-        self.seen.as_ref().is_none_or(|seen| (self.is_due)(seen, &current))
+        self.last_key.as_ref().is_none_or(|seen| (self.is_due)(seen, &current))
     }
 }
 
 impl<T: Clone + Send + Sync, K: Send> Trigger for KeyTrigger<T, K> {
     fn mark_seen(&mut self) {
-        self.seen = Some(self.current_key());
+        self.last_key = Some(self.current_key());
     }
 
     fn fired(&mut self, min_gap: Duration) -> BoxFuture<'_, ()> {

@@ -5,6 +5,9 @@ use std::net::SocketAddrV4;
 use rustix::io::{Errno, Result};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, netlink, socket_with};
 
+const GENL_CTRL_VERSION: u8 = 1;
+const NO_COOKIE_BYTE: u8 = 0xff;
+
 const ATTRIBUTE_HEADER_BYTES: u16 = 4;
 const MESSAGE_TYPE_FIELD: std::ops::Range<usize> = 4..6;
 const INET_DIAG_REQUEST_BYTES: usize = 56;
@@ -19,7 +22,7 @@ const SOCK_DESTROY: u16 = 21;
 /// Looks up a family of generic netlink, for which the kernel loads its module.
 pub(super) fn find_family(name: &str) -> Result<()> {
     // A `genlmsghdr` of version 1, and an `nlattr` with a terminated string.
-    let mut payload = vec![libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
+    let mut payload = vec![libc::CTRL_CMD_GETFAMILY as u8, GENL_CTRL_VERSION, 0, 0];
     payload.extend((ATTRIBUTE_HEADER_BYTES + name.len() as u16 + 1).to_ne_bytes());
     payload.extend((libc::CTRL_ATTR_FAMILY_NAME as u16).to_ne_bytes());
     payload.extend(name.bytes());
@@ -34,7 +37,7 @@ pub(super) fn destroy_listener(address: SocketAddrV4) -> Result<()> {
     payload[..2].copy_from_slice(&[libc::AF_INET as u8, libc::IPPROTO_TCP as u8]);
     payload[SOURCE_PORT_FIELD].copy_from_slice(&address.port().to_be_bytes());
     payload[SOURCE_IP_FIELD].copy_from_slice(&address.ip().octets());
-    payload[COOKIE_OFFSET..].fill(0xff);
+    payload[COOKIE_OFFSET..].fill(NO_COOKIE_BYTE);
     request(netlink::SOCK_DIAG, SOCK_DESTROY, &payload)
 }
 

@@ -34,14 +34,14 @@ pub async fn probe() -> io::Result<Vec<HostCapability>> {
 
 fn probe_all(root: &Path) -> Vec<HostCapability> {
     let findings = [
-        (LANDLOCK, landlock()),
-        (SELINUX, selinux(root)),
-        (IOMMU, iommu(root)),
-        (WIREGUARD, wireguard()),
-        (SOCKET_ABORT, socket_abort()),
-        (CGROUP_V2, cgroup(root)),
-        (PRESSURE, pressure(root)),
-        (IO_URING, io_uring()),
+        (LANDLOCK, probe_landlock()),
+        (SELINUX, probe_selinux(root)),
+        (IOMMU, probe_iommu(root)),
+        (WIREGUARD, probe_wireguard()),
+        (SOCKET_ABORT, probe_socket_abort()),
+        (CGROUP_V2, probe_cgroup(root)),
+        (PRESSURE, probe_pressure(root)),
+        (IO_URING, probe_io_uring()),
     ];
     Vec::from(findings.map(|(name, finding)| {
         let (status, detail) = finding.unwrap_or_else(|error| (Unknown, format!("the probe failed: {error}")));
@@ -65,7 +65,7 @@ fn missing_on_errno(error: impl Into<io::Error>, causes: &[(Errno, &str)]) -> Fi
 const NOT_BUILT: &str = "not in this kernel";
 const DISABLED: &str = "disabled at boot";
 
-fn io_uring() -> Finding {
+fn probe_io_uring() -> Finding {
     /// The newest feature that the VMM's rings need.
     const IORING_SETUP_R_DISABLED: u32 = 1 << 6;
     // An `io_uring_params`, whose third field has the flags.
@@ -91,7 +91,7 @@ fn io_uring() -> Finding {
     }
 }
 
-fn landlock() -> Finding {
+fn probe_landlock() -> Finding {
     const LANDLOCK_CREATE_RULESET_VERSION: usize = 1;
     // SAFETY: with this flag, the call accesses no memory and creates no descriptor.
     let abi =
@@ -103,7 +103,7 @@ fn landlock() -> Finding {
     Ok((Available, format!("ABI {abi}")))
 }
 
-pub(super) fn selinux(root: &Path) -> Finding {
+pub(super) fn probe_selinux(root: &Path) -> Finding {
     // Here and below: an absent file proves nothing if its file system is not mounted.
     fs::metadata(root.join("sys/fs"))?;
     match fs::read_to_string(root.join("sys/fs/selinux/enforce")) {
@@ -112,7 +112,7 @@ pub(super) fn selinux(root: &Path) -> Finding {
     }
 }
 
-pub(super) fn iommu(root: &Path) -> Finding {
+pub(super) fn probe_iommu(root: &Path) -> Finding {
     fs::metadata(root.join("sys/class"))?;
     // IOMMU groups are no evidence, because mediated devices have them too.
     match fs::read_dir(root.join("sys/class/iommu")).map(Iterator::count) {
@@ -122,14 +122,14 @@ pub(super) fn iommu(root: &Path) -> Finding {
     }
 }
 
-fn wireguard() -> Finding {
+fn probe_wireguard() -> Finding {
     match netlink::find_family("wireguard") {
         Ok(()) => make_finding(Available, "loaded"),
         Err(error) => missing_on_errno(error, &[(Errno::NOENT, "the kernel module cannot be loaded")]),
     }
 }
 
-pub(super) fn socket_abort() -> Finding {
+pub(super) fn probe_socket_abort() -> Finding {
     // The watchdog aborts connections with this program.
     if let Err(error) = Command::new("ss").arg("--version").output() {
         return make_finding(Missing, &format!("cannot run `ss`: {error}"));
@@ -151,7 +151,7 @@ pub fn cgroup2_mount(root: &Path) -> Option<PathBuf> {
     mounts.into_iter().find(|mount| mount.join("cgroup.procs").exists() && mount.join("cgroup.controllers").exists())
 }
 
-pub(super) fn cgroup(root: &Path) -> Finding {
+pub(super) fn probe_cgroup(root: &Path) -> Finding {
     fs::metadata(root.join("sys/fs"))?;
     match cgroup2_mount(root) {
         Some(mount) if mount.ends_with("unified") => make_finding(Available, "hybrid of versions 1 and 2"),
@@ -161,7 +161,7 @@ pub(super) fn cgroup(root: &Path) -> Finding {
     }
 }
 
-pub(super) fn pressure(root: &Path) -> Finding {
+pub(super) fn probe_pressure(root: &Path) -> Finding {
     fs::metadata(root.join("proc/self"))?;
     match fs::read(root.join("proc/pressure/cpu")) {
         Ok(_) => make_finding(Available, "enabled"),

@@ -32,7 +32,7 @@ async fn grants_need_a_quorum_even_for_the_leader_itself() {
     let site = Arc::new(Site::with_hosts(2));
     let [h1, h2] = site.hosts[..] else { panic!() };
     let epochs = [h1, h2].map(|host| site.start(site.define(&format!("vm{host}"), spec(ReleaseClass::Lease)), host));
-    let cluster = TestCluster::of(&site, h1);
+    let cluster = TestCluster::new(&site, h1);
     let grants = Grants::spawn(Timers::default(), cluster.clone());
     assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(GrantRejection::NotLeader));
     cluster.set_leadership(Leadership::Leading { session: 1, ready: false });
@@ -41,7 +41,7 @@ async fn grants_need_a_quorum_even_for_the_leader_itself() {
         tokio::task::yield_now().await;
     }
     assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(GrantRejection::NotReady));
-    cluster.lead(1);
+    cluster.become_leader(1);
     while !grants.leases().iter().any(|lease| lease.may_be_granted) {
         tokio::task::yield_now().await;
     }
@@ -56,8 +56,8 @@ async fn grants_need_a_quorum_even_for_the_leader_itself() {
 #[tokio::test]
 async fn a_spoofed_or_malformed_heartbeat_is_rejected() {
     let site = Arc::new(Site::with_hosts(2));
-    let cluster = TestCluster::of(&site, site.hosts[0]);
-    cluster.lead(1);
+    let cluster = TestCluster::new(&site, site.hosts[0]);
+    cluster.become_leader(1);
     let grants = Grants::spawn(Timers::default(), cluster);
     let stolen = beat(site.hosts[0], boot(1));
     assert_eq!(request_grant(&grants, site.hosts[1], &stolen).await, Err(GrantRejection::WrongSender));
@@ -70,10 +70,10 @@ async fn a_spoofed_or_malformed_heartbeat_is_rejected() {
 async fn a_heartbeat_timeout_is_logged_and_a_heartbeat_recovers_the_host() {
     let site = Arc::new(Site::with_hosts(2));
     let [h1, h2] = site.hosts[..] else { panic!() };
-    let cluster = TestCluster::of(&site, h1);
-    cluster.lead(1);
+    let cluster = TestCluster::new(&site, h1);
+    cluster.become_leader(1);
     let ms = Duration::from_millis;
-    let timers = Timers { suspect: ms(200), lost: ms(600), round_every: ms(10) };
+    let timers = Timers { suspect_timeout: ms(200), lost_timeout: ms(600), round_interval: ms(10) };
     let grants = Grants::spawn(timers, cluster);
     let reaches = async |host: HostId, liveness: Liveness| {
         let mut fold = site.watch();

@@ -24,7 +24,7 @@ use statemachine::fencing::{self, profile};
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, Seq};
 use statemachine::mutant::{self, Mutant};
-use statemachine::state::{FailoverProfile, FailoverTerms, Liveness, MigrationPhase};
+use statemachine::state::{FailoverProfile, FailoverTimers, Liveness, MigrationPhase};
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 
 use super::clock_lag::ClockLagEvidence;
@@ -35,11 +35,11 @@ const CLOCK_MEDIAN_MIN_HOSTS: usize = 3;
 /// A time on this host's monotonic clock, counted from the start of the process.
 pub type MonotonicTime = Duration;
 
-const DEFAULT_TERMS: FailoverTerms = FailoverProfile::Default.terms();
+const DEFAULT_TERMS: FailoverTimers = FailoverProfile::Default.timers();
 // VMMs and the watchdog enforce the default terms without a message from the leader.
 const _: () = assert!(
-    (DEFAULT_TERMS.lease_ms + DEFAULT_TERMS.slack_ms) as u64 * 1_000_000 == MAX_LEASE_NS
-        && DEFAULT_TERMS.drain_ms as u64 * 1_000_000 == QUIESCE_TIMEOUT_NS
+    (DEFAULT_TERMS.lease_ms + DEFAULT_TERMS.unreported_deadline_grace_ms) as u64 * 1_000_000 == MAX_LEASE_NS
+        && DEFAULT_TERMS.io_drain_ms as u64 * 1_000_000 == QUIESCE_TIMEOUT_NS
 );
 /// Delay after a failed proposal about a host.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -53,34 +53,34 @@ const CLOCK_ERROR_MAX_MS: i64 = 2_000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timers {
-    pub suspect: Duration,
-    pub lost: Duration,
+    pub suspect_timeout: Duration,
+    pub lost_timeout: Duration,
     /// Minimum interval between rounds. One round serves all waiting heartbeats.
-    pub round_every: Duration,
+    pub round_interval: Duration,
 }
 
 impl Default for Timers {
     fn default() -> Self {
         Timers {
-            suspect: Duration::from_secs(5),
-            lost: Duration::from_secs(10),
-            round_every: Duration::from_millis(250),
+            suspect_timeout: Duration::from_secs(5),
+            lost_timeout: Duration::from_secs(10),
+            round_interval: Duration::from_millis(250),
         }
     }
 }
 
 /// Identifies a waiting heartbeat, so that the task can route its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct HeartbeatTicket(pub u64);
 
 /// Identifies a ReadIndex round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Round(pub u64);
+pub struct GrantRound(pub u64);
 
 /// The response to a heartbeat, ready to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
-    pub ticket: Ticket,
+pub struct GrantVerdict {
+    pub ticket: HeartbeatTicket,
     pub outcome: Result<Grant, GrantRejection>,
 }
 
@@ -110,17 +110,17 @@ impl LivenessChange {
 
 /// The result of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ProposalOutcome {
     /// Decided, and applied here up to this seq.
-    Settled(Seq),
+    Applied(Seq),
     /// Rejected, lost or unknown. If it did commit, it is in the log before the next proposal is decided, because a new
     /// decider session starts with a barrier.
-    Unsettled,
+    Unconfirmed,
 }
 
 #[derive(Debug, Clone)]
 struct PendingHeartbeat {
-    ticket: Ticket,
+    ticket: HeartbeatTicket,
     heartbeat: Heartbeat,
 }
 
@@ -129,22 +129,22 @@ struct PendingHeartbeat {
 struct HostState {
     last_heartbeat: Option<MonotonicTime>,
     /// When the host was last seen without a report. Its first report can overtake its first heartbeat.
-    last_seen_new: Option<MonotonicTime>,
-    granted: Option<MonotonicTime>,
+    last_unreported_at: Option<MonotonicTime>,
+    last_granted_at: Option<MonotonicTime>,
     /// `HostLost` was proposed in this session, and no recovery has been applied since.
-    condemned: bool,
+    is_declared_lost: bool,
     in_flight: Option<LivenessChange>,
     not_before: MonotonicTime,
     /// The host's wall clock minus the leader's, at the last heartbeat. The heartbeat's delay lowers it.
     clock_offset_ms: i64,
     clock_lag: ClockLagEvidence,
     /// The latest epoch for which a round started early.
-    hurried: Option<Epoch>,
+    expedited_epoch: Option<Epoch>,
 }
 
 impl HostState {
-    fn silent_for(&self, elected_at: MonotonicTime, now: MonotonicTime) -> Duration {
-        now.saturating_sub(self.last_heartbeat.or(self.last_seen_new).unwrap_or(elected_at))
+    fn time_since_heartbeat(&self, elected_at: MonotonicTime, now: MonotonicTime) -> Duration {
+        now.saturating_sub(self.last_heartbeat.or(self.last_unreported_at).unwrap_or(elected_at))
     }
 
     fn clock_appears_behind(&self) -> bool {
@@ -155,24 +155,24 @@ impl HostState {
 #[derive(Debug, Clone)]
 struct Session {
     number: u64,
-    ready: bool,
-    since: MonotonicTime,
+    is_ready: bool,
+    started_at: MonotonicTime,
     hosts: BTreeMap<HostId, HostState>,
     /// At most one per host, so bounded by the hosts that hold a certificate.
-    waiting: BTreeMap<HostId, PendingHeartbeat>,
+    pending_heartbeats: BTreeMap<HostId, PendingHeartbeat>,
     /// The round in progress and the heartbeats that it serves.
-    round: Option<(Round, BTreeMap<HostId, PendingHeartbeat>)>,
-    last_round: Option<MonotonicTime>,
+    round: Option<(GrantRound, BTreeMap<HostId, PendingHeartbeat>)>,
+    last_round_at: Option<MonotonicTime>,
     /// The next round does not wait for the interval.
-    is_hurried: bool,
+    is_expedited: bool,
 }
 
 #[derive(Debug, Clone)]
 pub struct LeaseManager {
     timers: Timers,
     session: Option<Session>,
-    tickets: u64,
-    rounds: u64,
+    last_ticket: u64,
+    last_round: u64,
 }
 
 /// The leader's view of a host's lease, for metrics and status.
@@ -180,9 +180,9 @@ pub struct LeaseManager {
 pub struct HostLease {
     pub host: HostId,
     /// Time since the last heartbeat, or since the election.
-    pub silent: Duration,
+    pub since_heartbeat: Duration,
     /// Time since the last grant, or since the election, before which another leader may have issued one.
-    pub last_possible_grant: Duration,
+    pub since_last_possible_grant: Duration,
     pub may_be_granted: bool,
 }
 
@@ -196,49 +196,54 @@ pub(crate) fn switchovers(fold: &Fold) -> impl Iterator<Item = (HostId, Epoch)> 
 
 impl LeaseManager {
     pub fn new(timers: Timers) -> LeaseManager {
-        LeaseManager { timers, session: None, tickets: 0, rounds: 0 }
+        LeaseManager { timers, session: None, last_ticket: 0, last_round: 0 }
     }
 
     /// Notes that this host is the leader in session `number`. A new session starts with empty state. Returns
     /// rejections for the heartbeats of the previous session.
-    pub fn lead(&mut self, number: u64, ready: bool, now: MonotonicTime) -> Vec<Verdict> {
+    pub fn become_leader(&mut self, number: u64, is_ready: bool, now: MonotonicTime) -> Vec<GrantVerdict> {
         if let Some(session) = self.session.as_mut().filter(|session| session.number == number) {
-            session.ready = ready;
+            session.is_ready = is_ready;
             return Vec::new();
         }
-        let rejections = self.follow();
+        let rejections = self.become_follower();
         self.session = Some(Session {
             number,
-            ready,
-            since: now,
+            is_ready,
+            started_at: now,
             hosts: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            pending_heartbeats: BTreeMap::new(),
             round: None,
-            last_round: None,
-            is_hurried: false,
+            last_round_at: None,
+            is_expedited: false,
         });
         rejections
     }
 
     /// Notes that this host is not the leader. Returns rejections for the waiting heartbeats.
-    pub fn follow(&mut self) -> Vec<Verdict> {
+    pub fn become_follower(&mut self) -> Vec<GrantVerdict> {
         let Some(session) = self.session.take() else { return Vec::new() };
         let in_round = session.round.into_iter().flat_map(|(_, round_heartbeats)| round_heartbeats.into_values());
         in_round
-            .chain(session.waiting.into_values())
+            .chain(session.pending_heartbeats.into_values())
             .map(|pending| reject(&pending, GrantRejection::NotLeader))
             .collect()
     }
 
-    pub fn leads(&self) -> Option<u64> {
+    pub fn leader_session(&self) -> Option<u64> {
         self.session.as_ref().map(|session| session.number)
     }
 
     /// Queues a heartbeat that arrived at `now`, at `wall_ms` on the leader's wall clock. Returns the immediate
     /// rejections; a grant comes from a later [`Self::end_round`].
-    pub fn heartbeat(&mut self, heartbeat: Heartbeat, now: MonotonicTime, wall_ms: u64) -> (Ticket, Vec<Verdict>) {
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
+    pub fn receive_heartbeat(
+        &mut self,
+        heartbeat: Heartbeat,
+        now: MonotonicTime,
+        wall_ms: u64,
+    ) -> (HeartbeatTicket, Vec<GrantVerdict>) {
+        self.last_ticket += 1;
+        let ticket = HeartbeatTicket(self.last_ticket);
         let pending = PendingHeartbeat { ticket, heartbeat };
         let Some(session) = &mut self.session else {
             return (ticket, vec![reject(&pending, GrantRejection::NotLeader)]);
@@ -249,10 +254,10 @@ impl LeaseManager {
         if !host_state.clock_appears_behind() {
             host_state.clock_lag.clear();
         }
-        if !session.ready {
+        if !session.is_ready {
             return (ticket, vec![reject(&pending, GrantRejection::NotReady)]);
         }
-        let replaced = session.waiting.insert(pending.heartbeat.host, pending);
+        let replaced = session.pending_heartbeats.insert(pending.heartbeat.host, pending);
         (ticket, replaced.iter().map(|older| reject(older, GrantRejection::Superseded)).collect())
     }
 
@@ -260,34 +265,34 @@ impl LeaseManager {
     /// That happens once for each migration.
     pub(crate) fn expedite_switchovers(&mut self, fold: &Fold) {
         let Some(session) = &mut self.session else { return };
-        for (host, epoch) in switchovers(fold).filter(|(host, _)| session.waiting.contains_key(host)) {
+        for (host, epoch) in switchovers(fold).filter(|(host, _)| session.pending_heartbeats.contains_key(host)) {
             let host_state = session.hosts.entry(host).or_default();
-            if host_state.hurried < Some(epoch) {
-                (host_state.hurried, session.is_hurried) = (Some(epoch), true);
+            if host_state.expedited_epoch < Some(epoch) {
+                (host_state.expedited_epoch, session.is_expedited) = (Some(epoch), true);
             }
         }
     }
 
     /// When the next round may start. `None` while no heartbeat is waiting or a round is in progress.
     pub fn next_round_at(&self) -> Option<MonotonicTime> {
-        let session = self.session.as_ref().filter(|session| session.ready)?;
-        if session.waiting.is_empty() || session.round.is_some() {
+        let session = self.session.as_ref().filter(|session| session.is_ready)?;
+        if session.pending_heartbeats.is_empty() || session.round.is_some() {
             return None;
         }
-        let last_round_at = session.last_round.filter(|_| !session.is_hurried);
-        Some(last_round_at.map_or(MonotonicTime::ZERO, |last_round_at| last_round_at + self.timers.round_every))
+        let last_round_at = session.last_round_at.filter(|_| !session.is_expedited);
+        Some(last_round_at.map_or(MonotonicTime::ZERO, |last_round_at| last_round_at + self.timers.round_interval))
     }
 
     /// Starts a round for all waiting heartbeats, if one is due. The caller starts the ReadIndex *after* this call.
-    pub fn begin_round(&mut self, now: MonotonicTime) -> Option<(Round, u64)> {
+    pub fn begin_round(&mut self, now: MonotonicTime) -> Option<(GrantRound, u64)> {
         if self.next_round_at().is_none_or(|at| now < at) {
             return None;
         }
         let session = self.session.as_mut()?;
-        self.rounds += 1;
-        let round = Round(self.rounds);
-        session.round = Some((round, std::mem::take(&mut session.waiting)));
-        (session.last_round, session.is_hurried) = (Some(now), false);
+        self.last_round += 1;
+        let round = GrantRound(self.last_round);
+        session.round = Some((round, std::mem::take(&mut session.pending_heartbeats)));
+        (session.last_round_at, session.is_expedited) = (Some(now), false);
         Some((round, session.number))
     }
 
@@ -295,18 +300,20 @@ impl LeaseManager {
     /// applied state, read after the round ended.
     pub fn end_round(
         &mut self,
-        round: Round,
+        round: GrantRound,
         read_index: Option<Seq>,
         fold: &Fold,
         now: MonotonicTime,
-    ) -> Vec<Verdict> {
+    ) -> Vec<GrantVerdict> {
         let Some(session) = &mut self.session else { return Vec::new() };
         let Some((_, round_heartbeats)) = session.round.take_if(|(current, _)| *current == round) else {
             return Vec::new();
         };
-        let is_lead_confirmed = session.ready && read_index.is_some_and(|read_index| fold.head.seq >= read_index);
+        let is_leadership_confirmed =
+            session.is_ready && read_index.is_some_and(|read_index| fold.head.seq >= read_index);
         // A prompt round trip to a majority shows that neither this process nor the network delays messages.
-        if is_lead_confirmed && session.last_round.is_some_and(|started| now.saturating_sub(started) < STALL_THRESHOLD)
+        if is_leadership_confirmed
+            && session.last_round_at.is_some_and(|started| now.saturating_sub(started) < STALL_THRESHOLD)
         {
             session.record_clock_lag(round_heartbeats.keys(), now);
         } else {
@@ -314,31 +321,31 @@ impl LeaseManager {
         }
         round_heartbeats
             .into_values()
-            .map(|pending| session.grant_or_reject(&pending, is_lead_confirmed, fold, now))
+            .map(|pending| session.grant_or_reject(&pending, is_leadership_confirmed, fold, now))
             .collect()
     }
 
     /// Forgets the hosts that are no longer in the applied state.
-    pub fn observe(&mut self, fold: &Fold) {
+    pub fn prune_removed_hosts(&mut self, fold: &Fold) {
         let Some(session) = &mut self.session else { return };
         session.hosts.retain(|host, host_state| host_state.in_flight.is_some() || fold.state.hosts.contains(host));
     }
 
     /// Notes that this process was paused or starved for `gap`. Heartbeats may be queued unread, so that time does not
     /// count toward their timeouts.
-    pub fn stalled(&mut self, gap: Duration) {
+    pub fn discount_stall(&mut self, gap: Duration) {
         self.discount_delay(gap, MonotonicTime::MAX);
     }
 
-    /// [`Self::stalled`] for a check at `now` that is late by `delay`. Short delays count too, because a starved leader
+    /// [`Self::discount_stall`] for a check at `now` that is late by `delay`. Short delays count too, because a starved leader
     /// has many. An election or a heartbeat that was handled after the delay moves no further than `now`.
     pub(crate) fn discount_delay(&mut self, delay: Duration, now: MonotonicTime) {
         let Some(session) = self.session.as_mut().filter(|_| delay >= JITTER_MAX) else { return };
         let hosts = session
             .hosts
             .values_mut()
-            .flat_map(|host_state| [&mut host_state.last_heartbeat, &mut host_state.last_seen_new]);
-        for time in hosts.flatten().chain([&mut session.since]) {
+            .flat_map(|host_state| [&mut host_state.last_heartbeat, &mut host_state.last_unreported_at]);
+        for time in hosts.flatten().chain([&mut session.started_at]) {
             *time = now.min(*time + delay);
         }
         if delay >= STALL_THRESHOLD {
@@ -346,25 +353,25 @@ impl LeaseManager {
         }
     }
 
-    /// Returns the liveness changes that are due. Each stays in flight until [`Self::settle`].
-    pub fn due(&mut self, fold: &Fold, now: MonotonicTime) -> Vec<(HostId, LivenessChange)> {
+    /// Returns the liveness changes that are due. Each stays in flight until [`Self::record_proposal_outcome`].
+    pub fn due_liveness_changes(&mut self, fold: &Fold, now: MonotonicTime) -> Vec<(HostId, LivenessChange)> {
         let timers = self.timers;
-        let Some(session) = self.session.as_mut().filter(|session| session.ready) else { return Vec::new() };
+        let Some(session) = self.session.as_mut().filter(|session| session.is_ready) else { return Vec::new() };
         let mut due_changes = Vec::new();
         for (host, stored_host) in fold.state.hosts.iter() {
             let host_state = session.hosts.entry(*host).or_default();
             if stored_host.liveness == Liveness::New {
-                host_state.last_seen_new = Some(now);
+                host_state.last_unreported_at = Some(now);
             }
             if host_state.in_flight.is_some() || now < host_state.not_before {
                 continue;
             }
-            let silence = host_state.silent_for(session.since, now);
-            let since_last_grant = now.saturating_sub(host_state.granted.unwrap_or(session.since));
-            let change = change(stored_host.liveness, host_state, silence, &timers);
-            let Some(change) = change.or_else(|| fence(fold, *host, since_last_grant)) else { continue };
+            let since_heartbeat = host_state.time_since_heartbeat(session.started_at, now);
+            let since_last_grant = now.saturating_sub(host_state.last_granted_at.unwrap_or(session.started_at));
+            let change = liveness_change(stored_host.liveness, host_state, since_heartbeat, &timers);
+            let Some(change) = change.or_else(|| due_fence(fold, *host, since_last_grant)) else { continue };
             // Stop grants before proposing, whatever the proposal's outcome.
-            host_state.condemned |= change == LivenessChange::Lost;
+            host_state.is_declared_lost |= change == LivenessChange::Lost;
             host_state.in_flight = Some(change);
             due_changes.push((*host, change));
         }
@@ -372,30 +379,37 @@ impl LeaseManager {
     }
 
     /// Completes an in-flight proposal. `fold` is the applied state, read after the outcome arrived.
-    pub fn settle(&mut self, host: HostId, change: LivenessChange, outcome: Outcome, fold: &Fold, now: MonotonicTime) {
+    pub fn record_proposal_outcome(
+        &mut self,
+        host: HostId,
+        change: LivenessChange,
+        outcome: ProposalOutcome,
+        fold: &Fold,
+        now: MonotonicTime,
+    ) {
         let Some(session) = &mut self.session else { return };
         let Some(host_state) = session.hosts.get_mut(&host).filter(|host_state| host_state.in_flight == Some(change))
         else {
             return;
         };
         host_state.in_flight = None;
-        let Outcome::Settled(seq) = outcome else {
+        let ProposalOutcome::Applied(seq) = outcome else {
             host_state.not_before = now + RETRY_DELAY;
             return;
         };
         // Only one proposal per host is in flight, so no `HostLost` can commit after this recovery.
         let alive = fold.state.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive);
         if change == LivenessChange::Recover && fold.head.seq >= seq && alive {
-            host_state.condemned = false;
+            host_state.is_declared_lost = false;
         }
     }
 
     /// Whether every heartbeat of the host is rejected.
-    pub fn in_no_grant(&self, host: HostId, fold: &Fold) -> bool {
-        self.session.as_ref().is_none_or(|session| session.in_no_grant(host, fold))
+    pub fn is_grant_withheld(&self, host: HostId, fold: &Fold) -> bool {
+        self.session.as_ref().is_none_or(|session| session.is_grant_withheld(host, fold))
     }
 
-    pub fn has_heard(&self, host: HostId) -> bool {
+    pub fn has_received_heartbeat(&self, host: HostId) -> bool {
         let session = self.session.as_ref();
         session
             .and_then(|session| session.hosts.get(&host))
@@ -408,9 +422,9 @@ impl LeaseManager {
             let host_state = session.hosts.get(host).copied().unwrap_or_default();
             HostLease {
                 host: *host,
-                silent: host_state.silent_for(session.since, now),
-                last_possible_grant: now.saturating_sub(host_state.granted.unwrap_or(session.since)),
-                may_be_granted: session.ready && !session.in_no_grant(*host, fold),
+                since_heartbeat: host_state.time_since_heartbeat(session.started_at, now),
+                since_last_possible_grant: now.saturating_sub(host_state.last_granted_at.unwrap_or(session.started_at)),
+                may_be_granted: session.is_ready && !session.is_grant_withheld(*host, fold),
             }
         };
         fold.state.hosts.iter().map(|(host, _)| lease(host)).collect()
@@ -459,7 +473,7 @@ impl LeaseManager {
     }
 
     fn hosts_with_recent_heartbeat(&self, now: MonotonicTime) -> impl Iterator<Item = (&HostId, &HostState)> {
-        let is_recent = move |at: MonotonicTime| now.saturating_sub(at) < self.timers.suspect;
+        let is_recent = move |at: MonotonicTime| now.saturating_sub(at) < self.timers.suspect_timeout;
         let hosts = self.session.iter().flat_map(|session| &session.hosts);
         hosts.filter(move |(_, host_state)| host_state.last_heartbeat.is_some_and(is_recent))
     }
@@ -478,74 +492,79 @@ impl Session {
         self.hosts.values_mut().for_each(|host_state| host_state.clock_lag.clear());
     }
 
-    fn in_no_grant(&self, host: HostId, fold: &Fold) -> bool {
+    fn is_grant_withheld(&self, host: HostId, fold: &Fold) -> bool {
         if mutant::is_on(Mutant::GrantWhileFencing) {
             return false;
         }
-        let condemned = self.hosts.get(&host).is_some_and(|host_state| host_state.condemned);
-        condemned || fold.state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
+        let is_declared_lost = self.hosts.get(&host).is_some_and(|host_state| host_state.is_declared_lost);
+        is_declared_lost || fold.state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
     }
 
     fn grant_or_reject(
         &mut self,
         pending: &PendingHeartbeat,
-        is_lead_confirmed: bool,
+        is_leadership_confirmed: bool,
         fold: &Fold,
         now: MonotonicTime,
-    ) -> Verdict {
+    ) -> GrantVerdict {
         let Heartbeat { host, boot, nonce, .. } = pending.heartbeat;
         if fold.state.removed_hosts.contains(&host) {
             return reject(pending, GrantRejection::Removed);
         }
-        if !is_lead_confirmed {
+        if !is_leadership_confirmed {
             return reject(pending, GrantRejection::NoMajority);
         }
         if !fold.state.hosts.contains(&host) {
             return reject(pending, GrantRejection::Unknown);
         }
-        if self.in_no_grant(host, fold) {
+        if self.is_grant_withheld(host, fold) {
             return reject(pending, GrantRejection::NoGrant);
         }
-        self.hosts.entry(host).or_default().granted = Some(now);
+        self.hosts.entry(host).or_default().last_granted_at = Some(now);
         let permits = fold.state.permits_on(host).filter(|(_, _, permit)| permit.boot == boot);
         let epochs = permits.map(|(_, _, permit)| permit.epoch).collect();
         let grant = Grant { host, boot, nonce, epochs, applied: fold.head.seq, session: self.number };
-        Verdict { ticket: pending.ticket, outcome: Ok(grant) }
+        GrantVerdict { ticket: pending.ticket, outcome: Ok(grant) }
     }
 }
 
-fn reject(pending: &PendingHeartbeat, why: GrantRejection) -> Verdict {
-    Verdict { ticket: pending.ticket, outcome: Err(why) }
+fn reject(pending: &PendingHeartbeat, why: GrantRejection) -> GrantVerdict {
+    GrantVerdict { ticket: pending.ticket, outcome: Err(why) }
 }
 
 /// The liveness change, if any, that the time since the last heartbeat requires.
-fn change(liveness: Liveness, host_state: &HostState, silence: Duration, timers: &Timers) -> Option<LivenessChange> {
-    let is_suspect = silence >= timers.suspect;
-    let is_lost = silence >= timers.lost;
+fn liveness_change(
+    liveness: Liveness,
+    host_state: &HostState,
+    since_heartbeat: Duration,
+    timers: &Timers,
+) -> Option<LivenessChange> {
+    let is_suspect = since_heartbeat >= timers.suspect_timeout;
+    let is_lost = since_heartbeat >= timers.lost_timeout;
     match liveness {
         // The host has never reported, so it runs no guests and nothing depends on it.
         Liveness::New => None,
         Liveness::Alive if is_lost => Some(LivenessChange::Lost),
         Liveness::Alive if is_suspect => Some(LivenessChange::Suspect),
-        Liveness::Alive => host_state.condemned.then_some(LivenessChange::Recover),
+        Liveness::Alive => host_state.is_declared_lost.then_some(LivenessChange::Recover),
         Liveness::Suspected if is_lost => Some(LivenessChange::Lost),
         Liveness::Suspected if is_suspect => None,
         Liveness::Unreachable if is_suspect => None,
-        // Require an actual heartbeat, because `silence` is also short right after an election.
+        // Require an actual heartbeat, because `since_heartbeat` is also short right after an election.
         Liveness::Suspected | Liveness::Unreachable => host_state.last_heartbeat.map(|_| LivenessChange::Recover),
     }
 }
 
 /// The fence proposal, if any, for a host that has had no grant for `ungranted`. Evidence that is already in the log
 /// needs no further wait.
-fn fence(fold: &Fold, id: HostId, since_last_grant: Duration) -> Option<LivenessChange> {
-    let (loss, evidence) = fencing::wanted(&fold.state, id)?;
+fn due_fence(fold: &Fold, id: HostId, since_last_grant: Duration) -> Option<LivenessChange> {
+    let (loss, evidence) = fencing::pending_fencing(&fold.state, id)?;
     // A fence device may report a false power-off, so wait until at least the vCPUs have stopped.
     let required_wait = match evidence {
         ReleaseEvidence::Power => profile::power_wait(&fold.state, id),
         _ => profile::lease_wait(&fold.state, id),
     };
-    let skips_wait = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
+    let skips_wait = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceTrustedWithinLease);
     let has_wait_elapsed = since_last_grant >= required_wait || skips_wait || mutant::is_on(Mutant::FencedWithinLease);
     (loss.evidence == Some(evidence) || has_wait_elapsed)
         .then_some(LivenessChange::Fence { lost_at: loss.at, evidence })

@@ -29,7 +29,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use self::lease_manager::{
-    HostLease, LeaseManager, LivenessChange, MonotonicTime, Outcome, Round, STALL_THRESHOLD, Ticket, Timers, Verdict,
+    GrantRound, GrantVerdict, HeartbeatTicket, HostLease, LeaseManager, LivenessChange, MonotonicTime, ProposalOutcome,
+    STALL_THRESHOLD, Timers,
 };
 use self::wire::{GrantRejection, GrantResponse, GrantTerms, Heartbeat};
 use crate::cluster::Cluster;
@@ -45,14 +46,18 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl From<&Config> for Timers {
     fn from(config: &Config) -> Self {
-        Timers { suspect: config.timers.suspect(), lost: config.timers.lost(), ..Timers::default() }
+        Timers {
+            suspect_timeout: config.timers.suspect_timeout(),
+            lost_timeout: config.timers.lost_timeout(),
+            ..Timers::default()
+        }
     }
 }
 
 #[derive(Debug, Default)]
 pub struct GrantCounters {
     pub granted: AtomicU64,
-    pub refused: AtomicU64,
+    pub rejected: AtomicU64,
     pub rounds: AtomicU64,
     pub rounds_failed: AtomicU64,
     /// Hosts that this leader declared fenced, suspected, unreachable and recovered.
@@ -62,14 +67,14 @@ pub struct GrantCounters {
     pub recovered: AtomicU64,
 }
 
-struct Arrival {
+struct HeartbeatRequest {
     heartbeat: Heartbeat,
     respond: oneshot::Sender<GrantResponse>,
 }
 
 /// Handle to this host's lease manager.
 pub struct Grants {
-    arrivals: mpsc::Sender<Arrival>,
+    heartbeat_requests: mpsc::Sender<HeartbeatRequest>,
     counters: Arc<GrantCounters>,
     manager: Arc<Mutex<LeaseManager>>,
     cluster: Arc<dyn Cluster>,
@@ -79,26 +84,26 @@ pub struct Grants {
 
 impl Grants {
     pub fn spawn(timers: Timers, cluster: Arc<dyn Cluster>) -> Arc<Grants> {
-        let (arrivals, inbox) = mpsc::channel(HEARTBEAT_QUEUE_MAX);
+        let (heartbeat_requests, inbox) = mpsc::channel(HEARTBEAT_QUEUE_MAX);
         let (rounds, round_results) = mpsc::channel(ROUND_QUEUE_MAX);
         let (proposals, proposal_results) = mpsc::channel(PROPOSAL_QUEUE_MAX);
         let counters = Arc::new(GrantCounters::default());
         let manager = Arc::new(Mutex::new(LeaseManager::new(timers)));
         let shutdown = CancellationToken::new();
         let started = Instant::now();
-        let task = Task {
+        let task = GrantTask {
             cluster: cluster.clone(),
             manager: manager.clone(),
             counters: counters.clone(),
             started,
-            waiting: HashMap::new(),
+            responders: HashMap::new(),
             rounds,
             proposals,
             clock_checked_at: started,
             checked_at: MonotonicTime::ZERO,
         };
         tasks::spawn("grants-and-fencing", &shutdown, task.run(inbox, round_results, proposal_results));
-        Arc::new(Grants { arrivals, counters, manager, cluster, started, shutdown })
+        Arc::new(Grants { heartbeat_requests, counters, manager, cluster, started, shutdown })
     }
 
     /// Handles the body of one [`wire::HEARTBEAT`] call. `from` is authenticated by the caller's certificate.
@@ -112,14 +117,14 @@ impl Grants {
             }
         };
         let is_rejected = matches!(response, GrantResponse::Refused(_));
-        let counter = if is_rejected { &self.counters.refused } else { &self.counters.granted };
+        let counter = if is_rejected { &self.counters.rejected } else { &self.counters.granted };
         counter.fetch_add(1, Ordering::Relaxed);
         response.encode()
     }
 
     async fn request_grant(&self, heartbeat: Heartbeat) -> GrantResponse {
         let (respond, response) = oneshot::channel();
-        if self.arrivals.try_send(Arrival { heartbeat, respond }).is_err() {
+        if self.heartbeat_requests.try_send(HeartbeatRequest { heartbeat, respond }).is_err() {
             return GrantResponse::Refused(GrantRejection::Busy);
         }
         response.await.unwrap_or(GrantResponse::Refused(GrantRejection::NotLeader))
@@ -136,8 +141,8 @@ impl Grants {
     }
 
     /// Whether this leader has received a heartbeat from the host.
-    pub fn has_heard(&self, host: HostId) -> bool {
-        lock(&self.manager).has_heard(host)
+    pub fn has_received_heartbeat(&self, host: HostId) -> bool {
+        lock(&self.manager).has_received_heartbeat(host)
     }
 
     /// The offset of this leader's clock from the median of all hosts. `None` if fewer than three hosts send
@@ -165,25 +170,25 @@ fn lock(manager: &Mutex<LeaseManager>) -> std::sync::MutexGuard<'_, LeaseManager
     manager.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-type ProposalResult = (HostId, LivenessChange, Outcome);
+type ProposalResult = (HostId, LivenessChange, ProposalOutcome);
 
-struct Task {
+struct GrantTask {
     cluster: Arc<dyn Cluster>,
     manager: Arc<Mutex<LeaseManager>>,
     counters: Arc<GrantCounters>,
     started: Instant,
-    waiting: HashMap<Ticket, oneshot::Sender<GrantResponse>>,
-    rounds: mpsc::Sender<(Round, Option<Seq>)>,
+    responders: HashMap<HeartbeatTicket, oneshot::Sender<GrantResponse>>,
+    rounds: mpsc::Sender<(GrantRound, Option<Seq>)>,
     proposals: mpsc::Sender<ProposalResult>,
     clock_checked_at: Instant,
     checked_at: MonotonicTime,
 }
 
-impl Task {
+impl GrantTask {
     async fn run(
         mut self,
-        mut inbox: mpsc::Receiver<Arrival>,
-        mut rounds: mpsc::Receiver<(Round, Option<Seq>)>,
+        mut inbox: mpsc::Receiver<HeartbeatRequest>,
+        mut rounds: mpsc::Receiver<(GrantRound, Option<Seq>)>,
         mut proposals: mpsc::Receiver<ProposalResult>,
     ) {
         let mut leadership = self.cluster.leadership();
@@ -207,7 +212,7 @@ impl Task {
                 _ = ticker.tick() => self.check_hosts(),
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some((round, read)) = rounds.recv() => self.end_round(round, read),
-                Some((host, change, outcome)) = proposals.recv() => self.settle(host, change, outcome),
+                Some((host, change, outcome)) = proposals.recv() => self.record_proposal_outcome(host, change, outcome),
                 () = sleep_until(next_round) => {}
                 // A heartbeat that waits for its round may be that of a migration's target.
                 Ok(()) = fold.changed(), if is_migrating && next_round.is_some() => {}
@@ -227,20 +232,20 @@ impl Task {
         let verdicts = match leadership {
             Leadership::Leading { session, ready } => {
                 let mut manager = lock(&self.manager);
-                if manager.leads() != Some(session) {
+                if manager.leader_session() != Some(session) {
                     tracing::info!(session, "this host now issues the grants");
                 }
-                manager.lead(session, ready, self.now())
+                manager.become_leader(session, ready, self.now())
             }
-            Leadership::Following { .. } => lock(&self.manager).follow(),
+            Leadership::Following { .. } => lock(&self.manager).become_follower(),
         };
         self.respond(verdicts, None);
     }
 
-    fn handle_heartbeat(&mut self, arrival: Arrival) {
+    fn handle_heartbeat(&mut self, request: HeartbeatRequest) {
         let wall_ms = self.cluster.platform().clock.wall_ms();
-        let (ticket, verdicts) = lock(&self.manager).heartbeat(arrival.heartbeat, self.now(), wall_ms);
-        self.waiting.insert(ticket, arrival.respond);
+        let (ticket, verdicts) = lock(&self.manager).receive_heartbeat(request.heartbeat, self.now(), wall_ms);
+        self.responders.insert(ticket, request.respond);
         self.respond(verdicts, None);
     }
 
@@ -251,7 +256,7 @@ impl Task {
         self.counters.rounds.fetch_add(1, Ordering::Relaxed);
         let (cluster, rounds) = (self.cluster.clone(), self.rounds.clone());
         tasks::spawn_job("grant-round", async move {
-            let read_index = cluster.confirm_lead(session).await;
+            let read_index = cluster.confirm_leadership(session).await;
             if let Err(error) = &read_index {
                 tracing::debug!(session, "ReadIndex round for grants failed: {error}");
             }
@@ -259,19 +264,19 @@ impl Task {
         });
     }
 
-    fn end_round(&mut self, round: Round, read_index: Option<Seq>) {
+    fn end_round(&mut self, round: GrantRound, read_index: Option<Seq>) {
         if read_index.is_none() {
             self.counters.rounds_failed.fetch_add(1, Ordering::Relaxed);
         }
         let fold = self.cluster.fold();
         let verdicts = lock(&self.manager).end_round(round, read_index, &fold, self.now());
         // From the same state as the grants, which is at least as new as the round.
-        self.respond(verdicts, GrantTerms::of(&fold.state));
+        self.respond(verdicts, GrantTerms::from_state(&fold.state));
     }
 
-    fn respond(&mut self, verdicts: Vec<Verdict>, terms: Option<GrantTerms>) {
+    fn respond(&mut self, verdicts: Vec<GrantVerdict>, terms: Option<GrantTerms>) {
         for verdict in verdicts {
-            if let Some(respond) = self.waiting.remove(&verdict.ticket) {
+            if let Some(respond) = self.responders.remove(&verdict.ticket) {
                 let response = match (verdict.outcome, terms) {
                     (Ok(grant), None) => GrantResponse::Granted(grant),
                     (Ok(grant), Some(terms)) => GrantResponse::GrantedWithTerms(grant, terms),
@@ -296,8 +301,8 @@ impl Task {
                 );
             }
             manager.discount_delay(delay, now);
-            manager.observe(&fold);
-            manager.due(&fold, now)
+            manager.prune_removed_hosts(&fold);
+            manager.due_liveness_changes(&fold, now)
         };
         for (host, change) in due_changes {
             self.propose(host, change, &fold);
@@ -327,23 +332,23 @@ impl Task {
         counter.fetch_add(1, Ordering::Relaxed);
         let local_host = self.cluster.host();
         let command = change.command(host);
-        let request = Request { actor: Actor::Duty(local_host), origin: local_host, idempotency: None, command };
+        let request = Request { actor: Actor::LeaderTask(local_host), origin: local_host, idempotency: None, command };
         let (cluster, proposals) = (self.cluster.clone(), self.proposals.clone());
         tasks::spawn_job("fencing-proposal", async move {
             let outcome = match cluster.propose(request).await {
-                Ok(response) => Outcome::Settled(response.seq),
+                Ok(response) => ProposalOutcome::Applied(response.seq),
                 Err(error) => {
                     tracing::debug!(%host, ?change, "liveness proposal failed: {error}");
-                    Outcome::Unsettled
+                    ProposalOutcome::Unconfirmed
                 }
             };
             let _ = proposals.send((host, change, outcome)).await;
         });
     }
 
-    fn settle(&mut self, host: HostId, change: LivenessChange, outcome: Outcome) {
+    fn record_proposal_outcome(&mut self, host: HostId, change: LivenessChange, outcome: ProposalOutcome) {
         let fold = self.cluster.fold();
-        lock(&self.manager).settle(host, change, outcome, &fold, self.now());
+        lock(&self.manager).record_proposal_outcome(host, change, outcome, &fold, self.now());
     }
 
     fn check_clock(&self) {

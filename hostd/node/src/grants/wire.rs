@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::codec::{self, CodecError};
 use statemachine::fencing::profile;
 use statemachine::ids::{BootId, Epoch, HostId, Seq};
-use statemachine::state::{FailoverTerms, State};
+use statemachine::state::{FailoverTimers, State};
 use thiserror::Error;
 
 /// The kind of peer call that carries heartbeats.
@@ -53,13 +53,15 @@ pub struct Grant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantTerms {
     /// The seq at which the profile was set.
-    pub setting: Seq,
-    pub terms: FailoverTerms,
+    #[serde(rename = "setting")]
+    pub profile_seq: Seq,
+    pub terms: FailoverTimers,
 }
 
 impl GrantTerms {
-    pub(crate) fn of(state: &State) -> Option<GrantTerms> {
-        profile::setting(state).map(|setting| GrantTerms { setting: setting.since, terms: setting.profile.terms() })
+    pub(crate) fn from_state(state: &State) -> Option<GrantTerms> {
+        profile::setting(state)
+            .map(|setting| GrantTerms { profile_seq: setting.since, terms: setting.profile.timers() })
     }
 }
 

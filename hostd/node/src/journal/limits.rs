@@ -17,16 +17,18 @@ const WINDOW_LINES_MAX: u64 = 1000;
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// The start of each call site's window, and its lines since then.
-pub(super) struct RateLimiter(BTreeMap<&'static str, (Instant, u64)>);
+pub(super) struct RateLimiter {
+    windows_by_call_site: BTreeMap<&'static str, (Instant, u64)>,
+}
 
 impl RateLimiter {
     pub(super) const fn new() -> RateLimiter {
-        RateLimiter(BTreeMap::new())
+        RateLimiter { windows_by_call_site: BTreeMap::new() }
     }
 
     /// The line to write, if any. The lines before and after a gap each get a field that shows it.
     pub(super) fn admit(&mut self, call_site: &'static str, line: String, now: Instant) -> Option<String> {
-        let (window_start, line_count) = self.0.entry(call_site).or_insert((now, 0));
+        let (window_start, line_count) = self.windows_by_call_site.entry(call_site).or_insert((now, 0));
         let mut suppressed = 0;
         if now.duration_since(*window_start) >= WINDOW {
             *window_start = now;

@@ -15,25 +15,28 @@ const STARVATION_LIMIT: Duration = Duration::from_secs(600);
 /// The key of a command: its encoding and its initial delay. Another failure lengthens that delay, which makes a new
 /// key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Duty(Vec<u8>, Duration);
+pub struct CommandKey {
+    encoded: Vec<u8>,
+    initial_delay: Duration,
+}
 
-impl Duty {
-    pub fn of(command: &Command, initial_delay: Duration) -> Duty {
-        Duty(codec::encode(command), initial_delay)
+impl CommandKey {
+    pub fn new(command: &Command, initial_delay: Duration) -> CommandKey {
+        CommandKey { encoded: codec::encode(command), initial_delay }
     }
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Retry {
     not_before: Duration,
-    wait: Duration,
+    delay: Duration,
 }
 
 /// The state of a command since it first became due.
 #[derive(Debug, Clone, Copy)]
 struct Pending {
     /// End of the initial delay, which a reset does not shorten.
-    held: Duration,
+    not_before: Duration,
     /// Time of the last attempt, or the end of the initial delay if there was none.
     last_attempt: Duration,
 }
@@ -43,8 +46,8 @@ struct Pending {
 pub struct Backoff {
     min_delay: Duration,
     max_delay: Duration,
-    tried: HashMap<Duty, Retry>,
-    known: HashMap<Duty, Pending>,
+    retries: HashMap<CommandKey, Retry>,
+    pending: HashMap<CommandKey, Pending>,
 }
 
 impl Default for Backoff {
@@ -55,18 +58,18 @@ impl Default for Backoff {
 
 impl Backoff {
     pub fn between(min_delay: Duration, max_delay: Duration) -> Backoff {
-        Backoff { min_delay, max_delay, tried: HashMap::new(), known: HashMap::new() }
+        Backoff { min_delay, max_delay, retries: HashMap::new(), pending: HashMap::new() }
     }
 
     /// Returns up to `most` commands that may be tried now, and forgets those that are no longer due. `due` pairs each
     /// command with its initial delay. The order is preserved, except that commands starved for [`STARVATION_LIMIT`]
     /// come first.
-    pub fn take(&mut self, due: Vec<(Duration, Command)>, now: Duration, limit: usize) -> Vec<Command> {
+    pub fn take_ready(&mut self, due: Vec<(Duration, Command)>, now: Duration, limit: usize) -> Vec<Command> {
         let mut slots = 0..limit;
         self.take_admitted(due, now, |_| slots.next().is_some())
     }
 
-    /// Like [`Self::take`], with the commands that `admits` accepts in turn. The others do not count as tried.
+    /// Like [`Self::take_ready`], with the commands that `admits` accepts in turn. The others do not count as tried.
     pub(super) fn take_admitted(
         &mut self,
         due: Vec<(Duration, Command)>,
@@ -75,40 +78,40 @@ impl Backoff {
     ) -> Vec<Command> {
         let mut keyed_commands: Vec<_> = due
             .into_iter()
-            .map(|(initial_delay, command)| (Duty::of(&command, initial_delay), initial_delay, command))
+            .map(|(initial_delay, command)| (CommandKey::new(&command, initial_delay), initial_delay, command))
             .collect();
-        let due_keys: HashSet<&Duty> = keyed_commands.iter().map(|(key, ..)| key).collect();
-        self.tried.retain(|key, _| due_keys.contains(key));
-        self.known.retain(|key, _| due_keys.contains(key));
+        let due_keys: HashSet<&CommandKey> = keyed_commands.iter().map(|(key, ..)| key).collect();
+        self.retries.retain(|key, _| due_keys.contains(key));
+        self.pending.retain(|key, _| due_keys.contains(key));
         for (key, initial_delay, _) in &keyed_commands {
-            self.known
+            self.pending
                 .entry(key.clone())
-                .or_insert(Pending { held: now + *initial_delay, last_attempt: now + *initial_delay });
+                .or_insert(Pending { not_before: now + *initial_delay, last_attempt: now + *initial_delay });
         }
-        keyed_commands.sort_by_key(|(key, ..)| now < self.known[key].last_attempt + STARVATION_LIMIT);
+        keyed_commands.sort_by_key(|(key, ..)| now < self.pending[key].last_attempt + STARVATION_LIMIT);
         let mut ready = Vec::new();
         for (key, _, command) in keyed_commands {
-            let retry = self.tried.get(&key);
-            let must_wait = now < self.known[&key].held || retry.is_some_and(|retry| now < retry.not_before);
+            let retry = self.retries.get(&key);
+            let must_wait = now < self.pending[&key].not_before || retry.is_some_and(|retry| now < retry.not_before);
             if must_wait || !admits(&command) {
                 continue;
             }
-            let wait = retry.map_or(self.min_delay, |retry| (retry.wait * 2).min(self.max_delay));
-            self.known.entry(key.clone()).and_modify(|pending| pending.last_attempt = now);
-            self.tried.insert(key, Retry { not_before: now + wait, wait });
+            let delay = retry.map_or(self.min_delay, |retry| (retry.delay * 2).min(self.max_delay));
+            self.pending.entry(key.clone()).and_modify(|pending| pending.last_attempt = now);
+            self.retries.insert(key, Retry { not_before: now + delay, delay });
             ready.push(command);
         }
         ready
     }
 
     /// Clears the retry delay of one command without an initial delay.
-    pub fn forget(&mut self, command: &Command) {
-        self.tried.remove(&Duty::of(command, Duration::ZERO));
+    pub fn clear_retry(&mut self, command: &Command) {
+        self.retries.remove(&CommandKey::new(command, Duration::ZERO));
     }
 
     /// Clears the retry delays after a change that may let the commands succeed.
     pub fn reset(&mut self) {
-        self.tried.clear();
+        self.retries.clear();
     }
 }
 
@@ -131,7 +134,7 @@ mod tests {
         let mut backoff = Backoff::default();
         let mut tries = Vec::new();
         for second in 0..100 {
-            if !backoff.take(vec![place(1)], Duration::from_secs(second), 64).is_empty() {
+            if !backoff.take_ready(vec![place(1)], Duration::from_secs(second), 64).is_empty() {
                 tries.push(second);
             }
         }
@@ -142,12 +145,12 @@ mod tests {
     fn backoff_is_per_command_and_resets_when_no_longer_due() {
         let mut backoff = Backoff::default();
         let at = Duration::from_secs;
-        assert_eq!(backoff.take(vec![place(1)], at(0), 64), [command(1)]);
-        assert_eq!(backoff.take(vec![place(1), place(2)], at(0), 64), [command(2)]);
-        backoff.take(vec![place(2)], at(0), 64);
-        assert_eq!(backoff.take(vec![place(1)], at(0), 64), [command(1)], "it was not due in between");
+        assert_eq!(backoff.take_ready(vec![place(1)], at(0), 64), [command(1)]);
+        assert_eq!(backoff.take_ready(vec![place(1), place(2)], at(0), 64), [command(2)]);
+        backoff.take_ready(vec![place(2)], at(0), 64);
+        assert_eq!(backoff.take_ready(vec![place(1)], at(0), 64), [command(1)], "it was not due in between");
         backoff.reset();
-        assert_eq!(backoff.take(vec![place(1)], at(0), 64), [command(1)]);
+        assert_eq!(backoff.take_ready(vec![place(1)], at(0), 64), [command(1)]);
     }
 
     #[test]
@@ -155,11 +158,14 @@ mod tests {
         let mut backoff = Backoff::default();
         let at = Duration::from_secs;
         let failed = || vec![(at(8), command(1))];
-        assert!(backoff.take(failed(), at(10), 64).is_empty());
+        assert!(backoff.take_ready(failed(), at(10), 64).is_empty());
         backoff.reset();
-        assert!(backoff.take(failed(), at(17), 64).is_empty(), "freed capacity does not shorten the initial delay");
-        assert_eq!(backoff.take(failed(), at(18), 64), [command(1)]);
-        assert!(backoff.take(failed(), at(18), 64).is_empty());
+        assert!(
+            backoff.take_ready(failed(), at(17), 64).is_empty(),
+            "freed capacity does not shorten the initial delay"
+        );
+        assert_eq!(backoff.take_ready(failed(), at(18), 64), [command(1)]);
+        assert!(backoff.take_ready(failed(), at(18), 64).is_empty());
     }
 
     #[test]
@@ -170,7 +176,7 @@ mod tests {
             // Capacity keeps changing, and two VMs that do not fit come first.
             backoff.reset();
             let due = vec![place(1), place(2), place(3)];
-            if backoff.take(due, Duration::from_secs(second), 2).contains(&command(3)) {
+            if backoff.take_ready(due, Duration::from_secs(second), 2).contains(&command(3)) {
                 turns.push(second);
             }
         }

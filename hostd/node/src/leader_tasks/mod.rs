@@ -51,27 +51,27 @@ const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(300);
 const MAX_COMMANDS_PER_PASS: usize = 64;
 
 #[derive(Debug, Default)]
-pub struct DutyCounters {
+pub struct LeaderTaskCounters {
     pub issued: AtomicU64,
     pub accepted: AtomicU64,
     pub membership_steps: AtomicU64,
 }
 
 #[derive(Debug)]
-pub struct DutiesHandle {
-    counters: Arc<DutyCounters>,
+pub struct LeaderTasksHandle {
+    counters: Arc<LeaderTaskCounters>,
     placement_errors: Arc<PlacementErrors>,
     shutdown: CancellationToken,
 }
 
-impl DutiesHandle {
-    pub fn counters(&self) -> &DutyCounters {
+impl LeaderTasksHandle {
+    pub fn counters(&self) -> &LeaderTaskCounters {
         &self.counters
     }
 
     /// On the leader: the names of VMs that wait for placement, and why no host can run them.
-    pub fn waiting(&self, fold: &Fold) -> Vec<(String, String)> {
-        self.placement_errors.waiting(fold)
+    pub fn unplaced_vms(&self, fold: &Fold) -> Vec<(String, String)> {
+        self.placement_errors.unplaced_vms(fold)
     }
 
     pub fn shutdown(&self) {
@@ -84,10 +84,10 @@ pub fn start(
     cluster: Arc<dyn Cluster>,
     grants: Arc<Grants>,
     retention: Retention,
-) -> DutiesHandle {
-    let (counters, placement_errors) = (Arc::new(DutyCounters::default()), Arc::new(PlacementErrors::default()));
+) -> LeaderTasksHandle {
+    let (counters, placement_errors) = (Arc::new(LeaderTaskCounters::default()), Arc::new(PlacementErrors::default()));
     let shutdown = CancellationToken::new();
-    let driver = driver.until(&shutdown);
+    let driver = driver.with_shutdown(&shutdown);
     let spawn_on_leader = |task: Task| driver.spawn(task.leader_only(cluster.leadership()));
     let on_any_change = |task: Task| task.on_change(cluster.watch_fold()).on_change(cluster.leadership());
     let proposer = || {
@@ -122,7 +122,7 @@ pub fn start(
     spawn_on_leader(task.fixed_rate().on_change_of(cluster.watch_fold(), |fold| host_ids(fold)));
 
     let task = Task::new("spm-release", POLL_INTERVAL, cluster.clone(), |cluster| release_spm(&**cluster).boxed());
-    driver.spawn(on_any_change(task).backoff(POLL_INTERVAL, 2 * POLL_INTERVAL).real_time());
+    driver.spawn(on_any_change(task).backoff(POLL_INTERVAL, 2 * POLL_INTERVAL).without_time_scale());
 
     let state = (proposer(), BTreeMap::<VmId, Instant>::new());
     let task =
@@ -134,13 +134,13 @@ pub fn start(
     if let Some(events) = cluster.events() {
         let task = Task::new(
             "event-retention",
-            retention.look_every,
+            retention.check_interval,
             (proposer(), events, retention),
             |(proposer, events, retention)| trim_events(proposer, events, retention).boxed(),
         );
         spawn_on_leader(task.fixed_rate());
     }
-    DutiesHandle { counters, placement_errors, shutdown }
+    LeaderTasksHandle { counters, placement_errors, shutdown }
 }
 
 /// Proposes the commands that need no preflight check, so that a power order never waits for a placement.
@@ -153,7 +153,7 @@ struct Planner {
 impl Planner {
     async fn pass(&mut self) -> PassResult {
         let Some(ready) = self.ready_commands() else { return Ok(Pass::Skipped) };
-        require_decided(&self.proposer.propose(ready).await)
+        fail_on_commit_error(&self.proposer.propose(ready).await)
     }
 
     /// `None` if commands are due, but all wait for their backoff.
@@ -168,17 +168,17 @@ impl Planner {
         }
         let mut due = planner::site_commands(state, cluster.host());
         if Duration::from_nanos(cluster.platform().clock.boottime_ns()) < BOOT_GRACE_PERIOD {
-            due.retain(|command| !matches!(command, Command::HostPower { host, .. } if !self.grants.has_heard(*host)));
+            due.retain(|command| !matches!(command, Command::HostPower { host, .. } if !self.grants.has_received_heartbeat(*host)));
         }
         let is_idle = due.is_empty();
-        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(state, &command)), command);
+        let with_delay = |command: Command| (Duration::from_millis(planner::retry_delay_ms(state, &command)), command);
         let ready = self.proposer.select(due.into_iter().map(with_delay).collect(), MAX_COMMANDS_PER_PASS);
         (is_idle || !ready.is_empty()).then_some(ready)
     }
 }
 
 /// A rejection is routine for these tasks, as when a VM fits on no host.
-fn require_decided(proposals: &[Proposal]) -> PassResult {
+fn fail_on_commit_error(proposals: &[Proposal]) -> PassResult {
     let mut errors = proposals.iter().filter_map(|proposal| proposal.result.as_ref().err());
     match errors.find(|error| !matches!(error, ProposeError::Rejected(_))) {
         Some(error) => Err(format!("cannot commit a command: {error}")),
@@ -193,14 +193,17 @@ async fn balance(proposer: &Proposer, cooldowns: &mut BTreeMap<VmId, Instant>) -
     for _ in 0..Migration::MAX_IN_CLUSTER {
         let fold = proposer.cluster.fold();
         let migrations: Vec<Command> =
-            planner::improvements(&fold.state, fold.head.seq, |vm| !cooldowns.contains_key(&vm)).collect();
+            planner::rebalancing_migrations(&fold.state, fold.head.seq, |vm| !cooldowns.contains_key(&vm)).collect();
         if migrations.is_empty() || proposer.cluster.leadership().borrow().ready_session().is_none() {
             break;
         }
         cooldowns.extend(
-            migrations.iter().filter_map(PlacementCommand::of).map(|placement| (placement.vm(), Instant::now())),
+            migrations
+                .iter()
+                .filter_map(PlacementCommand::from_command)
+                .map(|placement| (placement.vm(), Instant::now())),
         );
-        require_decided(&proposer.propose(migrations).await)?;
+        fail_on_commit_error(&proposer.propose(migrations).await)?;
     }
     Ok(Pass::Done)
 }
@@ -210,10 +213,10 @@ fn host_ids(fold: &Fold) -> Vec<HostId> {
 }
 
 /// Takes several steps in a row, because a joining host becomes a learner first and then a voter.
-async fn reconcile_membership(cluster: &dyn Cluster, counters: &DutyCounters) -> PassResult {
+async fn reconcile_membership(cluster: &dyn Cluster, counters: &LeaderTaskCounters) -> PassResult {
     while let Some(step) = cluster.reconcile_membership().await.map_err(|error| error.to_string())? {
         counters.membership_steps.fetch_add(1, Ordering::Relaxed);
-        tracing::info!("membership: {}", step.what);
+        tracing::info!("membership: {}", step.description);
         if !step.is_done {
             break;
         }
@@ -223,10 +226,10 @@ async fn reconcile_membership(cluster: &dyn Cluster, counters: &DutyCounters) ->
 
 /// Trims the events that exceed the retention limits.
 async fn trim_events(proposer: &Proposer, events: &EventStore, retention: &Retention) -> PassResult {
-    let trim_seq = retention.look(events, proposer.cluster.platform().clock.wall_ms()).await;
+    let trim_seq = retention.find_trim_seq(events, proposer.cluster.platform().clock.wall_ms()).await;
     let trim_seq = trim_seq.map_err(|error| format!("cannot trim the event stream: {error}"))?;
     let Some(trim_seq) = trim_seq else { return Ok(Pass::Done) };
-    require_decided(&proposer.propose(vec![Command::EventsTrim { upto: trim_seq }]).await)
+    fail_on_commit_error(&proposer.propose(vec![Command::EventsTrim { upto: trim_seq }]).await)
 }
 
 /// Releases the SPM permit when this host enters maintenance or lacks a domain that other hosts have. No other host may
@@ -237,7 +240,10 @@ async fn release_spm(cluster: &dyn Cluster) -> PassResult {
     let in_maintenance =
         state.hosts.get(&local_host).is_some_and(|host| host.administrative == AdministrativeState::Maintenance);
     let mut outcome = Ok(Pass::Done);
-    if in_maintenance || state.shutdowns.contains(&local_host) || state.required_storage_problem(local_host).is_some() {
+    if in_maintenance
+        || state.host_shutdowns.contains(&local_host)
+        || state.required_storage_problem(local_host).is_some()
+    {
         for (&data_center, stored_data_center) in state.data_centers.iter() {
             if stored_data_center.spm.is_some_and(|spm| spm.host == local_host) {
                 let command = Command::SpmRelease { data_center };

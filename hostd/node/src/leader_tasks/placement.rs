@@ -13,8 +13,8 @@ use statemachine::migration_slots::MigrationSlots;
 use statemachine::planner;
 use statemachine::state::{AdministrativeState, HostUsage, Liveness, State};
 
+use super::fail_on_commit_error;
 use super::proposer::{Proposal, Proposer};
-use super::require_decided;
 use crate::background::{Pass, PassResult};
 
 /// Maximum number of placements in one pass. The others follow in the next.
@@ -22,7 +22,7 @@ const MAX_PLACEMENTS_PER_PASS: usize = 512;
 
 #[derive(Debug)]
 struct PlacementError {
-    why: String,
+    reason: String,
     check_timed_out: bool,
 }
 
@@ -35,21 +35,24 @@ impl PlacementErrors {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn waiting(&self, fold: &Fold) -> Vec<(String, String)> {
-        let waiting_vm = |id: &VmId| fold.state.vms.get(id).filter(|vm| vm.waits());
-        self.lock().iter().filter_map(|(id, error)| Some((waiting_vm(id)?.name.clone(), error.why.clone()))).collect()
+    pub(super) fn unplaced_vms(&self, fold: &Fold) -> Vec<(String, String)> {
+        let waiting_vm = |id: &VmId| fold.state.vms.get(id).filter(|vm| vm.awaits_placement());
+        self.lock()
+            .iter()
+            .filter_map(|(id, error)| Some((waiting_vm(id)?.name.clone(), error.reason.clone())))
+            .collect()
     }
 
     /// The next placement of a VM that has run or stopped since is a first attempt again.
     fn retain_waiting_vms(&self, state: &State) {
-        self.lock().retain(|id, _| state.vms.get(id).is_some_and(|vm| vm.waits()));
+        self.lock().retain(|id, _| state.vms.get(id).is_some_and(|vm| vm.awaits_placement()));
     }
 
     fn record(&self, proposal: &Proposal) {
         let Command::VmPlace { vm } = proposal.command else { return };
         match &proposal.result {
             Err(ProposeError::Rejected(why)) => {
-                let error = PlacementError { why: why.to_string(), check_timed_out: proposal.check_timed_out };
+                let error = PlacementError { reason: why.to_string(), check_timed_out: proposal.check_timed_out };
                 self.lock().insert(vm, error);
             }
             _ => drop(self.lock().remove(&vm)),
@@ -57,7 +60,7 @@ impl PlacementErrors {
     }
 
     /// The due placements, in the order of priority, whose last preflight checks have or have not timed out.
-    fn due(&self, state: &State, check_timed_out: bool) -> Vec<Command> {
+    fn due_placements(&self, state: &State, check_timed_out: bool) -> Vec<Command> {
         if check_timed_out && !self.lock().values().any(|error| error.check_timed_out) {
             return Vec::new();
         }
@@ -75,7 +78,7 @@ struct HostResources(BTreeMap<HostId, (Liveness, AdministrativeState, HostUsage)
 
 impl HostResources {
     /// Returns whether a VM that fit on no host may fit now. Placing other VMs does not have that effect.
-    fn update(&mut self, state: &State) -> bool {
+    fn update_and_check_freed(&mut self, state: &State) -> bool {
         let current = state.hosts.iter().map(|(id, host)| (*id, (host.liveness, host.administrative, host.usage)));
         let previous = std::mem::replace(&mut self.0, current.collect());
         self.0.iter().any(|(id, (liveness, administrative, usage))| {
@@ -111,14 +114,15 @@ impl Placer {
     pub(super) async fn pass(&mut self) -> PassResult {
         let ready = {
             let state = &self.proposer.cluster.fold().state;
-            if self.resources.update(state) {
+            if self.resources.update_and_check_freed(state) {
                 self.proposer.backoff.reset();
             }
             self.errors.retain_waiting_vms(state);
-            let due = self.errors.due(state, self.retries_timeouts);
+            let due = self.errors.due_placements(state, self.retries_timeouts);
             let is_idle = due.is_empty();
             // A retry has already waited for the restart backoff.
-            let delay = |command: &Command| if self.retries_timeouts { 0 } else { planner::wait_ms(state, command) };
+            let delay =
+                |command: &Command| if self.retries_timeouts { 0 } else { planner::retry_delay_ms(state, command) };
             let due = due.into_iter().map(|command| (Duration::from_millis(delay(&command)), command)).collect();
             let ready = self.proposer.select(due, MAX_PLACEMENTS_PER_PASS);
             if ready.is_empty() && !is_idle {
@@ -128,7 +132,7 @@ impl Placer {
         };
         let proposals = self.proposer.propose_batch(ready).await;
         proposals.iter().for_each(|proposal| self.errors.record(proposal));
-        require_decided(&proposals)
+        fail_on_commit_error(&proposals)
     }
 }
 
@@ -137,12 +141,12 @@ impl Placer {
 pub(super) async fn migrate(proposer: &mut Proposer) -> PassResult {
     let ready = {
         let state = &proposer.cluster.fold().state;
-        let due = planner::evacuations(state).chain(planner::returns(state));
+        let due = planner::evacuations(state).chain(planner::failback_migrations(state));
         let due: Vec<_> = due.map(|command| (Duration::ZERO, command)).collect();
-        let (is_idle, mut slots) = (due.is_empty(), MigrationSlots::of(state));
+        let (is_idle, mut slots) = (due.is_empty(), MigrationSlots::from_state(state));
         let ready = proposer.select_admitted(due, |command| match command {
-            Command::VmMigrate { vm, .. } if state.moving(*vm).is_none() => {
-                state.vms.get(vm).and_then(|vm| vm.permit).is_some_and(|permit| slots.take(permit.host).is_ok())
+            Command::VmMigrate { vm, .. } if state.active_migration(*vm).is_none() => {
+                state.vms.get(vm).and_then(|vm| vm.permit).is_some_and(|permit| slots.try_acquire(permit.host).is_ok())
             }
             // The command has no effect on a guest that is migrating, and delays the retry if that fails.
             _ => true,
@@ -152,5 +156,5 @@ pub(super) async fn migrate(proposer: &mut Proposer) -> PassResult {
         }
         ready
     };
-    require_decided(&proposer.propose_batch(ready).await)
+    fail_on_commit_error(&proposer.propose_batch(ready).await)
 }

@@ -13,17 +13,17 @@ const LATENCY: Duration = Duration::from_millis(10);
 
 fn site(hosts: usize) -> (Arc<Site>, Arc<TestCluster>) {
     let site = Arc::new(Site::with_hosts(hosts));
-    let cluster = TestCluster::of(&site, site.hosts[0]);
+    let cluster = TestCluster::new(&site, site.hosts[0]);
     *cluster.latency.lock().unwrap() = LATENCY;
     (site, cluster)
 }
 
 fn waiting_vm(site: &Site, memory_mib: u64, priority: u8) -> VmId {
-    let name = format!("vm{}", site.now().state.vms.len());
+    let name = format!("vm{}", site.current_fold().state.vms.len());
     let vm = site.define(&name, VmSpec { memory_mib, ..spec(ReleaseClass::Operator) });
     let change = Box::new(VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() });
     let scheduling = VmSchedulingChange { priority: Some(priority), ..VmSchedulingChange::default() };
-    site.root(Command::VmSchedule { subject: VmSubject::Change { vm, change }, scheduling });
+    site.run_as_root(Command::VmSchedule { subject: VmSubject::Change { vm, change }, scheduling });
     vm
 }
 
@@ -32,17 +32,17 @@ fn proposer(cluster: &Arc<TestCluster>) -> Proposer {
 }
 
 fn placements(site: &Site) -> Vec<Command> {
-    planner::placements(&site.now().state).collect()
+    planner::placements(&site.current_fold().state).collect()
 }
 
 fn hosts_of_vms(site: &Site) -> BTreeMap<VmId, Option<HostId>> {
-    site.now().state.vms.iter().map(|(id, vm)| (*id, vm.permit.map(|permit| permit.host))).collect()
+    site.current_fold().state.vms.iter().map(|(id, vm)| (*id, vm.permit.map(|permit| permit.host))).collect()
 }
 
 /// Without heartbeats the lease manager would suspect every host, so it runs on a host that does not lead.
-fn lead(cluster: &Arc<TestCluster>, site: &Arc<Site>) -> DutiesHandle {
-    cluster.lead(1);
-    let grants = Grants::spawn(Timers::default(), TestCluster::of(site, site.hosts[0]));
+fn lead(cluster: &Arc<TestCluster>, site: &Arc<Site>) -> LeaderTasksHandle {
+    cluster.become_leader(1);
+    let grants = Grants::spawn(Timers::default(), TestCluster::new(site, site.hosts[0]));
     start(&TaskDriver::default(), cluster.clone(), grants, Retention::default())
 }
 
@@ -70,9 +70,9 @@ async fn a_batch_places_each_vm_where_single_placements_would() {
             cluster.without_files.lock().unwrap().extend(lacking.map(|host| (vm, *host)));
         }
         let broken = site.hosts.iter().filter(|_| random.random_bool(0.2));
-        cluster.objections.lock().unwrap().extend(broken.map(|host| (*host, "no KVM".to_owned())));
+        cluster.preflight_failures.lock().unwrap().extend(broken.map(|host| (*host, "no KVM".to_owned())));
 
-        let before = site.now();
+        let before = site.current_fold();
         proposer(&cluster).propose(placements(&site)).await;
         let expected = hosts_of_vms(&site);
         *site.fold.lock().unwrap() = before;
@@ -93,12 +93,12 @@ async fn a_batch_places_each_vm_where_single_placements_would() {
 async fn unrelated_vms_do_not_fill_the_host_of_a_hard_affinity_group() {
     let (site, cluster) = site(2);
     // Each host has room for four.
-    let memory_mib = site.now().state.hosts.values().next().unwrap().facts.capacity.memory_mib * 2 / 9;
+    let memory_mib = site.current_fold().state.hosts.values().next().unwrap().facts.capacity.memory_mib * 2 / 9;
     let vms: Vec<_> = (0..8).map(|_| waiting_vm(&site, memory_mib, 50)).collect();
     let order: Vec<_> = hosts_of_vms(&site).into_keys().collect();
     let add_vms = vec![order[0], order[5], order[6], order[7]];
     let change = AffinityGroupChange { among_vms: Some(Affinity::Together), add_vms, ..AffinityGroupChange::default() };
-    site.root(Command::AffinityGroupCreate { name: "shop".to_owned(), cluster: None, change });
+    site.run_as_root(Command::AffinityGroupCreate { name: "shop".to_owned(), cluster: None, change });
     proposer(&cluster).propose_batch(placements(&site)).await;
     assert_eq!(hosts_of_vms(&site).values().flatten().count(), vms.len());
 }
@@ -108,7 +108,11 @@ async fn a_batch_shares_its_round_trips_also_with_a_broken_host() {
     for (broken, round_trips_max) in [(0, 15), (1, 50)] {
         let (site, cluster) = site(20);
         let vms: Vec<_> = (0..120).map(|_| waiting_vm(&site, 256, 50)).collect();
-        cluster.objections.lock().unwrap().extend(site.hosts[..broken].iter().map(|it| (*it, "no KVM".to_owned())));
+        cluster
+            .preflight_failures
+            .lock()
+            .unwrap()
+            .extend(site.hosts[..broken].iter().map(|it| (*it, "no KVM".to_owned())));
         let started = Instant::now();
         proposer(&cluster).propose_batch(placements(&site)).await;
         assert_eq!(hosts_of_vms(&site).values().flatten().count(), vms.len());
@@ -147,9 +151,9 @@ async fn vms_that_fit_nowhere_are_not_retried_after_each_placement() {
 
     // By now their backoff is at its maximum, and freed capacity ends it.
     tokio::time::sleep(Duration::from_secs(100)).await;
-    let permit = site.now().state.vms.get(&occupants[0]).unwrap().permit.unwrap();
-    site.root(Command::VmStop { vm: occupants[0], mode: statemachine::state::StopMode::PowerOff });
-    site.exited(occupants[0], permit.epoch, permit.host);
+    let permit = site.current_fold().state.vms.get(&occupants[0]).unwrap().permit.unwrap();
+    site.run_as_root(Command::VmStop { vm: occupants[0], mode: statemachine::state::StopMode::PowerOff });
+    site.report_exit(occupants[0], permit.epoch, permit.host);
     let is_one_placed =
         |state: &statemachine::state::State| too_large.iter().any(|vm| state.vms.get(vm).unwrap().permit.is_some());
     assert!(time_until(&site, is_one_placed).await < 20 * LATENCY);
@@ -169,7 +173,7 @@ async fn vms_on_hung_storage_delay_others_only_once() {
         assert!(time_until_placed(&site, waiting_vm(&site, 64, 1)).await < 20 * LATENCY);
         tokio::time::sleep(Duration::from_millis(700)).await;
     }
-    assert_eq!(tasks.waiting(&site.now()).len(), hung.len());
+    assert_eq!(tasks.unplaced_vms(&site.current_fold()).len(), hung.len());
     cluster.on_hung_storage.lock().unwrap().clear();
     time_until(&site, |state| state.vms.values().all(|vm| vm.permit.is_some())).await;
     tasks.shutdown();
@@ -178,19 +182,22 @@ async fn vms_on_hung_storage_delay_others_only_once() {
 #[tokio::test(start_paused = true)]
 async fn a_power_order_does_not_wait_for_a_preflight_check() {
     let site = Arc::new(Site::with_hosts(3));
-    let cluster = TestCluster::on(super::tests::booted(BOOT_GRACE_PERIOD), &site, site.hosts[0]);
+    let cluster = TestCluster::with_platform(super::tests::booted(BOOT_GRACE_PERIOD), &site, site.hosts[0]);
     let (leader, failing) = (site.hosts[0], site.hosts[2]);
     let (name, agent) = ("bmc".to_owned(), "fence_ipmilan".to_owned());
     let device = Box::new(FenceDevice { name, agent, options: [].into(), secrets: [].into(), order: 1 });
-    site.root(Command::FenceDeviceSet { host: failing, device: device.clone() });
-    site.must(Actor::Duty(leader), Command::FenceDeviceCheck { host: failing, device, power: PowerAction::On });
+    site.run_as_root(Command::FenceDeviceSet { host: failing, device: device.clone() });
+    site.expect_accepted(
+        Actor::LeaderTask(leader),
+        Command::FenceDeviceCheck { host: failing, device, power: PowerAction::On },
+    );
     site.start(site.define("db", VmSpec { highly_available: true, ..spec(ReleaseClass::Lease) }), failing);
     cluster.on_hung_storage.lock().unwrap().insert(waiting_vm(&site, 64, 100));
     let tasks = lead(&cluster, &site);
     while cluster.checks.lock().unwrap().is_empty() {
         tokio::time::sleep(LATENCY).await;
     }
-    site.duty(Command::HostLost { host: failing });
+    site.run_as_leader(Command::HostLost { host: failing });
     assert!(time_until(&site, |state| state.power_orders.contains(&failing)).await < 20 * LATENCY);
     tasks.shutdown();
 }
@@ -201,19 +208,19 @@ async fn hosts_in_maintenance_use_all_migration_slots_at_once() {
     for (number, host) in site.hosts[1..9].iter().flat_map(|host| [*host; 4]).enumerate() {
         let vm = site.define(&format!("vm{number}"), spec(ReleaseClass::Operator));
         site.start(vm, host);
-        site.status(vm, host, GuestStatus::Up);
+        site.report_status(vm, host, GuestStatus::Up);
     }
     for host in &site.hosts[1..9] {
-        site.root(Command::HostMaintenance { host: *host });
+        site.run_as_root(Command::HostMaintenance { host: *host });
     }
     let tasks = lead(&cluster, &site);
-    assert!(time_until(&site, |state| state.all_moving().count() == 16).await < 20 * LATENCY);
+    assert!(time_until(&site, |state| state.active_migrations().count() == 16).await < 20 * LATENCY);
 
     // A guest that waits for a slot has no backoff when one becomes free.
     tokio::time::sleep(Duration::from_secs(100)).await;
-    let vm = site.now().state.all_moving().next().unwrap().0;
-    site.root(Command::VmCancelMigration { vm });
-    assert!(time_until(&site, |state| state.all_moving().count() == 16).await < 20 * LATENCY);
-    assert!(site.now().state.moving(vm).is_none(), "the canceled migration has a backoff");
+    let vm = site.current_fold().state.active_migrations().next().unwrap().0;
+    site.run_as_root(Command::VmCancelMigration { vm });
+    assert!(time_until(&site, |state| state.active_migrations().count() == 16).await < 20 * LATENCY);
+    assert!(site.current_fold().state.active_migration(vm).is_none(), "the canceled migration has a backoff");
     tasks.shutdown();
 }

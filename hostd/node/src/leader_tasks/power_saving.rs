@@ -7,7 +7,7 @@ use futures::FutureExt;
 use statemachine::power_saving;
 
 use super::proposer::Proposer;
-use super::{MAX_COMMANDS_PER_PASS, require_decided};
+use super::{MAX_COMMANDS_PER_PASS, fail_on_commit_error};
 use crate::background::{PassResult, Task, TaskDriver};
 
 /// Short against the boot of a host. A pass runs the scheduler, so it does not follow every change of the state.
@@ -28,9 +28,13 @@ pub(super) fn task(proposer: Proposer, driver: &TaskDriver) -> Task {
 impl PowerSaver {
     async fn pass(&mut self) -> PassResult {
         let cluster = self.proposer.cluster.clone();
-        let due = power_saving::due(&cluster.fold().state, &cluster.voters(), cluster.platform().clock.wall_ms());
+        let due = power_saving::pending_commands(
+            &cluster.fold().state,
+            &cluster.voters(),
+            cluster.platform().clock.wall_ms(),
+        );
         let due = due.into_iter().map(|(delay, command)| (self.driver.scaled(delay), command)).collect();
         let ready = self.proposer.select(due, MAX_COMMANDS_PER_PASS);
-        require_decided(&self.proposer.propose(ready).await)
+        fail_on_commit_error(&self.proposer.propose(ready).await)
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use consensus::decider::ProposeError;
 use futures::future::maybe_done;
 use statemachine::command::{Actor, Command, PlacementCommand, Request};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use tokio::time::Instant;
 
-use super::DutyCounters;
+use super::LeaderTaskCounters;
 use super::backoff::Backoff;
 use crate::cluster::Cluster;
 use crate::preflight::batch::PreflightBatch;
@@ -21,25 +21,25 @@ const IN_FLIGHT_MAX: usize = 32;
 
 pub struct Proposal {
     pub command: Command,
-    pub result: Result<Answer, ProposeError>,
+    pub result: Result<CommandResponse, ProposeError>,
     pub(super) check_timed_out: bool,
 }
 
 pub struct Proposer {
     pub cluster: Arc<dyn Cluster>,
     pub backoff: Backoff,
-    counters: Arc<DutyCounters>,
+    counters: Arc<LeaderTaskCounters>,
     started: Instant,
 }
 
 impl Proposer {
-    pub fn new(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>, backoff: Backoff) -> Proposer {
+    pub fn new(cluster: Arc<dyn Cluster>, counters: Arc<LeaderTaskCounters>, backoff: Backoff) -> Proposer {
         Proposer { cluster, backoff, counters, started: Instant::now() }
     }
 
     /// Returns up to `limit` commands whose backoff has expired. `due` pairs each command with its initial delay.
     pub fn select(&mut self, due: Vec<(Duration, Command)>, limit: usize) -> Vec<Command> {
-        self.backoff.take(due, self.started.elapsed(), limit)
+        self.backoff.take_ready(due, self.started.elapsed(), limit)
     }
 
     /// Like [`Self::select`], with the commands that `admits` accepts in turn.
@@ -56,7 +56,8 @@ impl Proposer {
         let (mut unresponsive_hosts, mut proposals) = (UnresponsiveHosts::new(), Vec::new());
         for command in commands {
             let checked_command =
-                preflight::considered(self.cluster.as_ref(), command.clone(), &mut unresponsive_hosts).await;
+                preflight::with_preflight_results(self.cluster.as_ref(), command.clone(), &mut unresponsive_hosts)
+                    .await;
             proposals.push(self.submit(command, checked_command, false).await);
         }
         proposals
@@ -74,7 +75,8 @@ impl Proposer {
             for chunk in ready.chunks(IN_FLIGHT_MAX) {
                 let mut in_flight = Vec::new();
                 for (command, checked_command) in chunk.iter().cloned() {
-                    let timed_out = PlacementCommand::of(&command).is_some_and(|it| batch.has_timed_out(it.vm()));
+                    let timed_out =
+                        PlacementCommand::from_command(&command).is_some_and(|it| batch.has_timed_out(it.vm()));
                     let mut proposal = Box::pin(maybe_done(self.submit(command, checked_command, timed_out)));
                     // The first poll queues the command, so the leader decides in this order.
                     let _ = futures::poll!(proposal.as_mut());
@@ -84,7 +86,7 @@ impl Proposer {
                     proposal.as_mut().await;
                     proposals.extend(proposal.as_mut().take_output());
                 }
-                if super::require_decided(&proposals).is_err() {
+                if super::fail_on_commit_error(&proposals).is_err() {
                     return proposals;
                 }
             }
@@ -94,8 +96,12 @@ impl Proposer {
     async fn submit(&self, command: Command, checked_command: Command, check_timed_out: bool) -> Proposal {
         let local_host = self.cluster.host();
         self.counters.issued.fetch_add(1, Ordering::Relaxed);
-        let request =
-            Request { actor: Actor::Duty(local_host), origin: local_host, idempotency: None, command: checked_command };
+        let request = Request {
+            actor: Actor::LeaderTask(local_host),
+            origin: local_host,
+            idempotency: None,
+            command: checked_command,
+        };
         let result = self.cluster.propose(request).await;
         match &result {
             Ok(response) => {

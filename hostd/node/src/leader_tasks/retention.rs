@@ -5,7 +5,7 @@
 
 use std::future::Future;
 
-use consensus::store::event_store::{EventStore, EventStoreError, first_since};
+use consensus::store::event_store::{EventStore, EventStoreError, first_seq_since};
 use statemachine::ids::Seq;
 
 pub use crate::config::Retention;
@@ -27,21 +27,21 @@ impl Retention {
     where
         F: Future<Output = Result<u64, E>>,
     {
-        let excess_seq = head.0.saturating_sub(self.keep_batches);
+        let excess_seq = head.0.saturating_sub(self.max_batches);
         let (first, last) = (oldest.0.max(1), head.0.max(1));
         if last <= first {
             return Ok(None);
         }
         let span_limit_ms = stamp_ms(Seq(first)).await?.saturating_add(MAX_TRIM_SPAN_MS);
-        let cutoff_ms = now_ms.saturating_sub(self.keep_for.as_millis() as u64).min(span_limit_ms);
+        let cutoff_ms = now_ms.saturating_sub(self.max_age.as_millis() as u64).min(span_limit_ms);
         // The head is never trimmed.
-        let first_retained = first_since(Seq(first), Seq(last), cutoff_ms, stamp_ms).await?;
+        let first_retained = first_seq_since(Seq(first), Seq(last), cutoff_ms, stamp_ms).await?;
         let upto = excess_seq.max(first_retained.0 - 1).min(head.0.saturating_sub(1));
         Ok((upto >= oldest.0).then_some(Seq(upto)))
     }
 
     /// The seq up to which this host's event stream may be trimmed now.
-    pub async fn look(&self, events: &EventStore, now_ms: u64) -> Result<Option<Seq>, EventStoreError> {
+    pub async fn find_trim_seq(&self, events: &EventStore, now_ms: u64) -> Result<Option<Seq>, EventStoreError> {
         self.trim_upto(events.oldest(), events.head(), now_ms, |seq| events.stamp_ms(seq)).await
     }
 }
@@ -53,8 +53,8 @@ mod tests {
     use super::*;
 
     /// A stream with a batch each second.
-    async fn trimmed(oldest: u64, head: u64, now_s: u64, keep_s: u64, keep_batches: u64) -> Option<u64> {
-        let retention = Retention { keep_for: Duration::from_secs(keep_s), keep_batches, ..Retention::default() };
+    async fn trimmed(oldest: u64, head: u64, now_s: u64, keep_s: u64, max_batches: u64) -> Option<u64> {
+        let retention = Retention { max_age: Duration::from_secs(keep_s), max_batches, ..Retention::default() };
         let stamp = |seq: Seq| async move {
             assert!((oldest..=head).contains(&seq.0), "{seq} is outside the stream");
             Ok::<u64, ()>(seq.0 * 1000)

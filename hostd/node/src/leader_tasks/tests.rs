@@ -11,10 +11,10 @@ use crate::test_site::{Site, TestCluster, spec};
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_is_requested_once_per_poll() {
     let site = Arc::new(Site::with_hosts(1));
-    let cluster = TestCluster::of(&site, site.hosts[0]);
-    let what = "TransferLeader".to_owned();
-    *cluster.membership_step.lock().unwrap() = Some(MembershipStep { what, is_done: false });
-    cluster.lead(1);
+    let cluster = TestCluster::new(&site, site.hosts[0]);
+    let description = "TransferLeader".to_owned();
+    *cluster.membership_step.lock().unwrap() = Some(MembershipStep { description, is_done: false });
+    cluster.become_leader(1);
     let tasks = start(
         &TaskDriver::default(),
         cluster.clone(),
@@ -23,19 +23,19 @@ async fn a_leadership_transfer_is_requested_once_per_poll() {
     );
     tokio::time::sleep(5 * POLL_INTERVAL).await;
     tasks.shutdown();
-    let checks = cluster.membership_looks.load(Ordering::SeqCst);
+    let checks = cluster.membership_checks.load(Ordering::SeqCst);
     assert!((4..8).contains(&checks), "{checks} checks in five seconds");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unplaceable_vm_is_reported_until_it_is_placed() {
     let site = Arc::new(Site::with_hosts(1));
-    let cluster = TestCluster::of(&site, site.hosts[0]);
-    cluster.objections.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
+    let cluster = TestCluster::new(&site, site.hosts[0]);
+    cluster.preflight_failures.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
     let vm = site.define("web", spec(ReleaseClass::Operator));
     let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
-    site.root(Command::VmChange { vm, change });
-    cluster.lead(1);
+    site.run_as_root(Command::VmChange { vm, change });
+    cluster.become_leader(1);
     let tasks = start(
         &TaskDriver::default(),
         cluster.clone(),
@@ -43,17 +43,17 @@ async fn an_unplaceable_vm_is_reported_until_it_is_placed() {
         Retention::default(),
     );
     tokio::time::sleep(3 * POLL_INTERVAL).await;
-    let waiting = tasks.waiting(&site.now());
+    let waiting = tasks.unplaced_vms(&site.current_fold());
     let is_expected = |name: &str, why: &str| name == "web" && why.contains("no bridge br0") && why.contains("VM web");
     assert!(matches!(&waiting[..], [(name, why)] if is_expected(name, why)), "{waiting:?}");
 
-    cluster.objections.lock().unwrap().clear();
+    cluster.preflight_failures.lock().unwrap().clear();
     let deadline = Instant::now() + Duration::from_secs(3600);
-    while site.now().state.vms.get(&vm).unwrap().permit.is_none() {
+    while site.current_fold().state.vms.get(&vm).unwrap().permit.is_none() {
         assert!(Instant::now() < deadline, "the placement is not retried");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    assert_eq!(tasks.waiting(&site.now()), []);
+    assert_eq!(tasks.unplaced_vms(&site.current_fold()), []);
     tasks.shutdown();
 }
 
@@ -87,24 +87,24 @@ async fn a_host_that_may_still_be_booting_is_not_powered_off() {
         secrets: [].into(),
         order: 1,
     };
-    site.root(Command::FenceDeviceSet { host: slow, device: Box::new(device.clone()) });
+    site.run_as_root(Command::FenceDeviceSet { host: slow, device: Box::new(device.clone()) });
     let verified = Command::FenceDeviceCheck { host: slow, device: Box::new(device), power: PowerAction::On };
-    site.must(Actor::Duty(leader), verified);
+    site.expect_accepted(Actor::LeaderTask(leader), verified);
     let mut spec = spec(ReleaseClass::Lease);
     spec.highly_available = true;
     let vm = site.define("db", spec);
     site.start(vm, slow);
-    site.must(Actor::Duty(leader), Command::HostLost { host: slow });
+    site.expect_accepted(Actor::LeaderTask(leader), Command::HostLost { host: slow });
     let orders = async |ago: Duration| {
-        let cluster = TestCluster::on(booted(ago), &site, leader);
+        let cluster = TestCluster::with_platform(booted(ago), &site, leader);
         let grants = Grants::spawn(Timers::default(), cluster.clone());
         let tasks = start(&TaskDriver::default(), cluster.clone(), grants.clone(), Retention::default());
-        cluster.lead(1);
+        cluster.become_leader(1);
         // Shorter than the time after which the leader suspects hosts that send no heartbeats.
         tokio::time::sleep(3 * POLL_INTERVAL).await;
         tasks.shutdown();
         grants.shutdown();
-        site.now().state.power_orders.contains(&slow)
+        site.current_fold().state.power_orders.contains(&slow)
     };
     assert!(!orders(Duration::from_secs(20)).await, "the other host may still be booting");
     assert!(orders(BOOT_GRACE_PERIOD).await, "the grace period is over");

@@ -12,7 +12,7 @@ pub struct Boottime(u64);
 
 impl Boottime {
     /// Reads a real or simulated clock.
-    pub fn of(clock: &dyn Clock) -> Boottime {
+    pub fn from_clock(clock: &dyn Clock) -> Boottime {
         Boottime(clock.boottime_ns())
     }
 

@@ -37,13 +37,17 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone)]
 pub struct LeaseConfig {
     pub facts: watch::Receiver<HostFacts>,
-    pub heartbeat: Duration,
-    pub lease: Duration,
+    pub heartbeat_interval: Duration,
+    pub lease_duration: Duration,
 }
 
 impl LeaseConfig {
     pub fn new(config: &Config, facts: watch::Receiver<HostFacts>) -> LeaseConfig {
-        LeaseConfig { facts, heartbeat: config.timers.host_heartbeat(), lease: config.timers.lease() }
+        LeaseConfig {
+            facts,
+            heartbeat_interval: config.timers.host_heartbeat_interval(),
+            lease_duration: config.timers.lease_duration(),
+        }
     }
 
     fn boot(&self) -> BootId {
@@ -57,7 +61,7 @@ pub struct LeaseCounters {
     pub sent: AtomicU64,
     pub granted: AtomicU64,
     /// Rejected by the leader.
-    pub refused: AtomicU64,
+    pub rejected: AtomicU64,
     /// Timed out, or the response was unusable.
     pub failed: AtomicU64,
 }
@@ -67,7 +71,7 @@ pub struct LeaseCounters {
 pub struct LeaseStatus {
     /// Milliseconds until the deadline; negative after it. `None` before the first grant.
     pub remaining_ms: Option<i64>,
-    pub epochs: usize,
+    pub epoch_count: usize,
 }
 
 /// The failover terms of the last grant.
@@ -110,10 +114,10 @@ impl LeaseHandle {
     pub fn status(&self) -> LeaseStatus {
         let grant = self.grant.borrow();
         let Some(grant) = grant.as_ref() else { return LeaseStatus::default() };
-        let (now, deadline) = (Boottime::of(self.clock.as_ref()), grant.deadline);
+        let (now, deadline) = (Boottime::from_clock(self.clock.as_ref()), grant.deadline);
         let until_deadline_ms = deadline.ms_since(now) as i64;
         let remaining_ms = if now < deadline { until_deadline_ms } else { -(now.ms_since(deadline) as i64) };
-        LeaseStatus { remaining_ms: Some(remaining_ms), epochs: grant.epochs.len() }
+        LeaseStatus { remaining_ms: Some(remaining_ms), epoch_count: grant.epochs.len() }
     }
 
     pub fn shutdown(&self) {
@@ -127,39 +131,39 @@ pub fn spawn(
     cluster: Arc<dyn Cluster>,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
 ) -> LeaseHandle {
-    let (publish, grant) = watch::channel(None);
-    let (publish_address_grant, address_grant) = watch::channel(None);
-    let (publish_terms, terms) = watch::channel(None);
+    let (grant_sender, grant) = watch::channel(None);
+    let (address_grant_sender, address_grant) = watch::channel(None);
+    let (terms_sender, terms) = watch::channel(None);
     let counters = Arc::new(LeaseCounters::default());
     let shutdown = CancellationToken::new();
-    let record = LeaseRecord::new(cluster.host(), config.boot(), config.lease.as_millis() as u64);
+    let record = LeaseRecord::new(cluster.host(), config.boot(), config.lease_duration.as_millis() as u64);
     let clock = cluster.platform().clock.clone();
-    let sender = Sender {
+    let sender = HeartbeatSender {
         config,
         cluster,
         guests,
         record,
-        publish,
-        publish_address_grant,
-        publish_terms,
+        grant_sender,
+        address_grant_sender,
+        terms_sender,
         counters: counters.clone(),
     };
     tasks::spawn("lease", &shutdown, sender.run());
     LeaseHandle { clock, grant, address_grant, terms, counters, shutdown }
 }
 
-struct Sender {
+struct HeartbeatSender {
     config: LeaseConfig,
     cluster: Arc<dyn Cluster>,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
     record: LeaseRecord,
-    publish: watch::Sender<Option<ConfirmedGrant>>,
-    publish_address_grant: watch::Sender<Option<ConfirmedGrant>>,
-    publish_terms: watch::Sender<Option<GrantedTerms>>,
+    grant_sender: watch::Sender<Option<ConfirmedGrant>>,
+    address_grant_sender: watch::Sender<Option<ConfirmedGrant>>,
+    terms_sender: watch::Sender<Option<GrantedTerms>>,
     counters: Arc<LeaseCounters>,
 }
 
-impl Sender {
+impl HeartbeatSender {
     async fn run(mut self) {
         let mut leadership = self.cluster.leadership();
         let local_host = self.cluster.host();
@@ -167,11 +171,11 @@ impl Sender {
         loop {
             let started = Instant::now();
             let leader = leader(*leadership.borrow_and_update(), local_host);
-            let granted = match leader {
+            let is_granted = match leader {
                 None => false,
                 Some(leader) => tokio::select! {
                     biased;
-                    granted = self.send_heartbeat(leader) => granted,
+                    is_granted = self.send_heartbeat(leader) => is_granted,
                     // Stop waiting for the response of a former leader.
                     changed = wait_for_leader_change(&mut leadership, leader, local_host) => {
                         if !changed { return }
@@ -179,30 +183,30 @@ impl Sender {
                     }
                 },
             };
-            let wait = if granted { self.heartbeat_interval() } else { RETRY_DELAY };
+            let wait = if is_granted { self.heartbeat_interval() } else { RETRY_DELAY };
             let early_heartbeat = async {
-                let is_running = self.early_heartbeat_due(&mut leadership).await;
+                let is_channel_open = self.wait_for_early_heartbeat(&mut leadership).await;
                 // Send early, but rate-limited.
                 tokio::time::sleep_until(started + RETRY_DELAY.min(wait)).await;
-                is_running
+                is_channel_open
             };
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(started + wait) => {}
                 Some(epoch) = self.switchover_after(expedited_epoch) => expedited_epoch = Some(epoch),
-                is_running = early_heartbeat => if !is_running { return },
+                is_channel_open = early_heartbeat => if !is_channel_open { return },
             }
         }
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        let terms = self.publish_terms.borrow().and_then(|granted| granted.terms);
+        let terms = self.terms_sender.borrow().and_then(|granted| granted.terms);
         let granted = terms.map(|granted| Duration::from_millis(granted.terms.heartbeat_ms.into()));
-        granted.map_or(self.config.heartbeat, |interval| interval.min(self.config.heartbeat))
+        granted.map_or(self.config.heartbeat_interval, |interval| interval.min(self.config.heartbeat_interval))
     }
 
     /// Returns the epoch of a migrated guest that is paused until this host has a grant for it. Each epoch skips the
-    /// rate limit once, so only those after `hurried` count.
+    /// rate limit once, so only those after `expedited_epoch` count.
     async fn switchover_after(&self, expedited_epoch: Option<Epoch>) -> Option<Epoch> {
         let mut fold = self.cluster.watch_fold();
         loop {
@@ -223,11 +227,11 @@ impl Sender {
 
     /// Returns when a heartbeat should be sent early: the leader has changed, or this host has a permit that its grant
     /// does not list yet. Returns false if a channel has closed.
-    async fn early_heartbeat_due(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
+    async fn wait_for_early_heartbeat(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
         let mut fold = self.cluster.watch_fold();
         loop {
             let current_fold = fold.borrow_and_update().clone();
-            if self.waits_for_a_grant(&current_fold) {
+            if self.has_ungranted_permit(&current_fold) {
                 return true;
             }
             tokio::select! {
@@ -238,7 +242,7 @@ impl Sender {
         }
     }
 
-    fn waits_for_a_grant(&self, fold: &Fold) -> bool {
+    fn has_ungranted_permit(&self, fold: &Fold) -> bool {
         let mut permits = fold.state.permits_on(self.cluster.host());
         permits.any(|(_, _, permit)| permit.boot == self.config.boot() && !self.is_granted(permit.epoch))
     }
@@ -263,10 +267,10 @@ impl Sender {
             running,
         };
         // Record the time before sending, so that the deadline may be early but never late.
-        self.record.send(nonce, Boottime::of(clock.as_ref()));
+        self.record.record_sent(nonce, Boottime::from_clock(clock.as_ref()));
         self.counters.sent.fetch_add(1, Ordering::Relaxed);
         // One lost response must not use up a short lease, whatever interval is configured.
-        let timeout = self.config.heartbeat.min(2 * self.heartbeat_interval());
+        let timeout = self.config.heartbeat_interval.min(2 * self.heartbeat_interval());
         let response = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), timeout).await;
         let response = match response {
             Ok(body) => GrantResponse::decode(&body),
@@ -280,7 +284,7 @@ impl Sender {
             Ok(GrantResponse::Granted(grant)) => self.accept(leader, &grant, None),
             Ok(GrantResponse::GrantedWithTerms(grant, terms)) => self.accept(leader, &grant, Some(terms)),
             Ok(GrantResponse::Refused(why)) => {
-                self.counters.refused.fetch_add(1, Ordering::Relaxed);
+                self.counters.rejected.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(%leader, "the leader rejected a heartbeat: {why}");
                 false
             }
@@ -294,8 +298,8 @@ impl Sender {
 
     /// Publishes a valid grant, and returns whether it was one.
     fn accept(&mut self, leader: HostId, grant: &Grant, terms: Option<GrantTerms>) -> bool {
-        let now = Boottime::of(self.cluster.platform().clock.as_ref());
-        let confirmed = match self.record.accept_with(grant, terms, now) {
+        let now = Boottime::from_clock(self.cluster.platform().clock.as_ref());
+        let confirmed = match self.record.accept_with_terms(grant, terms, now) {
             Ok(confirmed) => confirmed.clone(),
             Err(fault) => return self.reject_invalid_grant(leader, fault),
         };
@@ -303,10 +307,10 @@ impl Sender {
         let ConfirmedGrant { deadline, applied, .. } = confirmed;
         let excess = Duration::from_millis(self.record.lease_ms(terms)).saturating_sub(ApiAddress::LIFETIME);
         let address_deadline = Boottime::from_ns(deadline.as_ns().saturating_sub(excess.as_nanos() as u64));
-        self.publish_address_grant
+        self.address_grant_sender
             .send_replace(Some(ConfirmedGrant { deadline: address_deadline, ..confirmed.clone() }));
-        self.publish_terms.send_replace(Some(GrantedTerms { deadline, applied, terms }));
-        self.publish.send_replace(Some(confirmed));
+        self.terms_sender.send_replace(Some(GrantedTerms { deadline, applied, terms }));
+        self.grant_sender.send_replace(Some(confirmed));
         true
     }
 

@@ -51,7 +51,7 @@ pub enum GrantFault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SentHeartbeat {
     nonce: Nonce,
-    at: Boottime,
+    sent_at: Boottime,
 }
 
 #[derive(Debug, Clone)]
@@ -70,16 +70,16 @@ impl LeaseRecord {
     }
 
     /// Records a heartbeat. Call this before sending, so that the recorded time is never too late.
-    pub fn send(&mut self, nonce: Nonce, now: Boottime) {
+    pub fn record_sent(&mut self, nonce: Nonce, now: Boottime) {
         if self.sent.len() == SENT_HEARTBEATS_MAX {
             self.sent.pop_front();
         }
-        self.sent.push_back(SentHeartbeat { nonce, at: now });
+        self.sent.push_back(SentHeartbeat { nonce, sent_at: now });
     }
 
     /// Accepts a grant. Earlier outstanding heartbeats are dropped, because their responses would be stale.
     pub fn accept(&mut self, grant: &Grant, now: Boottime) -> Result<&ConfirmedGrant, GrantFault> {
-        self.accept_with(grant, None, now)
+        self.accept_with_terms(grant, None, now)
     }
 
     /// The duration of a lease with these terms.
@@ -87,7 +87,7 @@ impl LeaseRecord {
         terms.map_or(self.lease_ms, |granted| self.lease_ms.min(granted.terms.lease_ms.into()))
     }
 
-    pub(crate) fn accept_with(
+    pub(crate) fn accept_with_terms(
         &mut self,
         grant: &Grant,
         terms: Option<GrantTerms>,
@@ -102,7 +102,7 @@ impl LeaseRecord {
         let sent_index = self.sent.iter().position(|sent| sent.nonce == grant.nonce).ok_or(GrantFault::UnknownNonce)?;
         let sent = self.sent[sent_index];
         self.sent.drain(..=sent_index);
-        let lease_start = if mutant::is_on(Mutant::LeaseFromReceive) { now } else { sent.at };
+        let lease_start = if mutant::is_on(Mutant::LeaseFromReceive) { now } else { sent.sent_at };
         let deadline = lease_start.plus_ms(self.lease_ms(terms));
         if now >= deadline {
             return Err(GrantFault::TooLate);
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_deadline_counts_from_the_hosts_own_send_time() {
         let mut record = record();
-        record.send(Nonce(1), Boottime::from_ms(1_000));
+        record.record_sent(Nonce(1), Boottime::from_ms(1_000));
         let deadline = record.accept(&grant(1), Boottime::from_ms(4_000)).unwrap().deadline;
         assert_eq!(deadline, Boottime::from_ms(13_000));
     }
@@ -154,11 +154,11 @@ mod tests {
     #[test]
     fn the_terms_of_a_grant_can_only_shorten_its_lease() {
         for (lease_ms, deadline_ms) in [(5_000, 6_000), (u32::MAX, 13_000)] {
-            let mut terms = statemachine::state::FailoverProfile::Fast.terms();
+            let mut terms = statemachine::state::FailoverProfile::Fast.timers();
             terms.lease_ms = lease_ms;
-            let (mut record, terms) = (record(), Some(GrantTerms { setting: Seq(3), terms }));
-            record.send(Nonce(1), Boottime::from_ms(1_000));
-            let deadline = record.accept_with(&grant(1), terms, Boottime::from_ms(4_000)).unwrap().deadline;
+            let (mut record, terms) = (record(), Some(GrantTerms { profile_seq: Seq(3), terms }));
+            record.record_sent(Nonce(1), Boottime::from_ms(1_000));
+            let deadline = record.accept_with_terms(&grant(1), terms, Boottime::from_ms(4_000)).unwrap().deadline;
             assert_eq!(deadline, Boottime::from_ms(deadline_ms));
         }
     }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_grant_for_another_boot_host_or_nonce_is_rejected() {
         let mut record = record();
-        record.send(Nonce(1), Boottime::from_ms(1_000));
+        record.record_sent(Nonce(1), Boottime::from_ms(1_000));
         let now = Boottime::from_ms(1_100);
         assert_eq!(record.accept(&Grant { boot: boot(2), ..grant(1) }, now), Err(GrantFault::OtherBoot));
         assert_eq!(record.accept(&Grant { host: HostId(6), ..grant(1) }, now), Err(GrantFault::OtherHost(HostId(6))));
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn duplicate_and_reordered_grants_are_rejected() {
         let mut record = record();
-        record.send(Nonce(1), Boottime::from_ms(1_000));
-        record.send(Nonce(2), Boottime::from_ms(2_000));
+        record.record_sent(Nonce(1), Boottime::from_ms(1_000));
+        record.record_sent(Nonce(2), Boottime::from_ms(2_000));
         let now = Boottime::from_ms(2_100);
         record.accept(&Grant { epochs: vec![], ..grant(2) }, now).unwrap();
         assert_eq!(record.accept(&grant(2), now), Err(GrantFault::UnknownNonce));
@@ -189,14 +189,14 @@ mod tests {
     #[test]
     fn an_expired_grant_is_rejected() {
         let mut record = record();
-        record.send(Nonce(1), Boottime::from_ms(1_000));
+        record.record_sent(Nonce(1), Boottime::from_ms(1_000));
         assert_eq!(record.accept(&grant(1), Boottime::from_ms(13_000)), Err(GrantFault::TooLate));
     }
 
     #[test]
     fn nothing_is_allowed_before_the_log_of_the_grant_is_applied() {
         let mut record = record();
-        record.send(Nonce(1), Boottime::from_ms(1_000));
+        record.record_sent(Nonce(1), Boottime::from_ms(1_000));
         let now = Boottime::from_ms(1_100);
         let grant = record.accept(&grant(1), now).unwrap();
         assert!(!grant.allows(Epoch(7), Seq(8), now));
@@ -235,7 +235,7 @@ mod tests {
                 now = now.plus_ms(gap);
                 match step {
                     LeaseInput::Send => {
-                        record.send(Nonce(sends.len() as u64), now);
+                        record.record_sent(Nonce(sends.len() as u64), now);
                         sends.push(now);
                     }
                     LeaseInput::Response { nonce, boot: boot_number, host } => {

@@ -28,7 +28,7 @@ pub enum Phase {
         quiesced: bool,
     },
     /// The VMM's lock is free and its cgroup is empty.
-    Gone(GuestExit),
+    Exited(GuestExit),
 }
 
 /// A read-only view of a guest on this host.
@@ -50,7 +50,7 @@ pub struct GuestView {
 impl GuestView {
     /// Whether the VMM process exists, running or paused.
     pub fn is_alive(&self) -> bool {
-        !matches!(self.phase, Phase::Gone(_))
+        !matches!(self.phase, Phase::Exited(_))
     }
 
     /// Whether a VMM process is acting on a permit for this host.

@@ -180,7 +180,7 @@ impl Metrics {
     }
 
     /// The text of `/metrics`: all registered series and the process metrics, sorted by name.
-    pub fn text(&self) -> Result<String, prometheus::Error> {
+    pub fn render_text(&self) -> Result<String, prometheus::Error> {
         let mut families = self.registry.gather();
         families.extend(process_families());
         families.sort_by(|a, b| a.name().cmp(b.name()));
@@ -220,7 +220,7 @@ mod tests {
     fn every_series_of_a_scrape_is_on_the_golden_list() {
         let metrics = Metrics::new().unwrap();
         metrics.raft_proposals.with_label_values(&["ok"]).inc();
-        let text = metrics.text().unwrap();
+        let text = metrics.render_text().unwrap();
         assert!(text.contains("quorate_raft_proposals_total{outcome=\"ok\"} 1"));
         let golden = include_str!("golden.txt");
         for line in text.lines().filter(|line| line.starts_with("# TYPE quorate_")) {
@@ -235,7 +235,7 @@ mod tests {
     fn names_follow_the_prometheus_naming_rules() {
         let metrics = Metrics::new().unwrap();
         metrics.hosts.with_label_values(&["Up"]).set(1);
-        let text = metrics.text().unwrap();
+        let text = metrics.render_text().unwrap();
         assert!(text.contains("quorate_hosts{status=\"Up\"} 1"));
         for line in text.lines().filter(|line| line.starts_with("# TYPE ")) {
             let [.., name, kind] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };

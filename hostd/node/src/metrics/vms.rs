@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use hostd_api::sample::{NicSample, Sample, VmSample};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
-use statemachine::fencing::protection::Protection;
+use statemachine::fencing::protection::HaProtection;
 use statemachine::view::{VmStatus, is_up, vm_status};
 use statemachine::{HostId, State};
 
@@ -13,7 +13,7 @@ use crate::lease::clock::Boottime;
 use crate::lease::view::GuestView;
 
 /// The text of a scrape. Counters come from `sample`.
-pub fn text(
+pub fn render_vm_metrics(
     state: &State,
     local_host: HostId,
     guests: &[GuestView],
@@ -24,12 +24,12 @@ pub fn text(
         let id = vm_id.to_string();
         let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
         let mut series = LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
-        series.status(vm_status(state, vm_id, vm))?;
+        series.record_status(vm_status(state, vm_id, vm))?;
         series.gauge("quorate_vm_epoch", "Fencing token of the VM's run permit.", permit.epoch.0 as f64)?;
         series.gauge("quorate_vm_vcpus", "vCPUs that the VM runs with.", f64::from(spec.vcpus))?;
         series.gauge("quorate_vm_memory_mib", "Memory that the VM runs with.", spec.memory_mib as f64)?;
         if let Some(sample) = sample.and_then(|sample| sample.vms.get(&vm_id)) {
-            series.usage(sample)?;
+            series.record_usage(sample)?;
         }
     }
     // No live host has a permit for these VMs. One host exports them, so that each raises one alert.
@@ -38,7 +38,8 @@ pub fn text(
             let status = vm_status(state, *vm_id, vm);
             if status == VmStatus::Unknown || status == VmStatus::WaitForLaunch && vm.permit.is_none() {
                 let id = vm_id.to_string();
-                LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] }.status(status)?;
+                LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] }
+                    .record_status(status)?;
             }
         }
     }
@@ -60,10 +61,10 @@ pub fn text(
 }
 
 /// The text of `quorate_vm_ha_protected`, for the highly available VMs of this host.
-pub fn protection_text_of(
+pub fn render_ha_protection_metrics(
     state: &State,
     local_host: HostId,
-    protection: &Protection<'_>,
+    protection: &HaProtection<'_>,
 ) -> Result<String, prometheus::Error> {
     let mut scrape = Scrape::default();
     for (vm_id, vm, _) in state.permits_on(local_host).filter(|(_, vm, _)| vm.spec.highly_available) {
@@ -91,12 +92,12 @@ struct LabeledSeries<'a> {
 }
 
 impl LabeledSeries<'_> {
-    fn status(&mut self, status: VmStatus) -> Result<(), prometheus::Error> {
+    fn record_status(&mut self, status: VmStatus) -> Result<(), prometheus::Error> {
         let help = "Status of the VM; the series of its status is 1.";
-        self.with("status", &status.to_string()).gauge("quorate_vm_status", help, 1.0)
+        self.with_label("status", &status.to_string()).gauge("quorate_vm_status", help, 1.0)
     }
 
-    fn with<'b>(&'b mut self, label: &'static str, value: &'b str) -> LabeledSeries<'b> {
+    fn with_label<'b>(&'b mut self, label: &'static str, value: &'b str) -> LabeledSeries<'b> {
         let mut labels: Vec<(&'static str, &'b str)> = self.labels.clone();
         labels.push((label, value));
         LabeledSeries { scrape: self.scrape, labels }
@@ -113,7 +114,7 @@ impl LabeledSeries<'_> {
         Ok(())
     }
 
-    fn count(&mut self, name: &'static str, help: &str, value: f64) -> Result<(), prometheus::Error> {
+    fn counter(&mut self, name: &'static str, help: &str, value: f64) -> Result<(), prometheus::Error> {
         let (names, values): (Vec<_>, Vec<_>) = self.labels.iter().copied().unzip();
         if !self.scrape.counters.contains_key(name) {
             let counter = CounterVec::new(Opts::new(name, help), &names)?;
@@ -124,16 +125,16 @@ impl LabeledSeries<'_> {
         Ok(())
     }
 
-    fn usage(&mut self, vm: &VmSample) -> Result<(), prometheus::Error> {
+    fn record_usage(&mut self, vm: &VmSample) -> Result<(), prometheus::Error> {
         let seconds = |ms: u64| ms as f64 / 1e3;
         let help = "CPU time of the VMM process since it started, for vCPUs and device emulation.";
-        self.with("mode", "user").count("quorate_vm_cpu_seconds_total", help, seconds(vm.user_ms))?;
-        self.with("mode", "system").count("quorate_vm_cpu_seconds_total", help, seconds(vm.system_ms))?;
+        self.with_label("mode", "user").counter("quorate_vm_cpu_seconds_total", help, seconds(vm.user_ms))?;
+        self.with_label("mode", "system").counter("quorate_vm_cpu_seconds_total", help, seconds(vm.system_ms))?;
         let wait_ms = vm.vcpus.iter().map(|vcpu| vcpu.wait_ms).sum();
         let help = "Time that vCPUs were runnable but waiting for a host CPU.";
         // A zero would look like a counter reset.
         if !vm.is_halted() {
-            self.count("quorate_vm_cpu_wait_seconds_total", help, seconds(wait_ms))?;
+            self.counter("quorate_vm_cpu_wait_seconds_total", help, seconds(wait_ms))?;
         }
         let help = "Resident host memory of the VMM process.";
         self.gauge("quorate_vm_memory_resident_bytes", help, vm.memory_resident_bytes as f64)?;
@@ -144,17 +145,17 @@ impl LabeledSeries<'_> {
             self.gauge("quorate_vm_memory_total_bytes", help, memory.total_bytes as f64)?;
         }
         for (id, disk) in &vm.disks {
-            let mut series = self.with("disk", id);
-            series.count("quorate_vm_disk_reads_total", "Reads that succeeded.", disk.reads as f64)?;
-            series.count("quorate_vm_disk_writes_total", "Writes that succeeded.", disk.writes as f64)?;
-            series.count("quorate_vm_disk_flushes_total", "Flushes that succeeded.", disk.flushes as f64)?;
-            series.count("quorate_vm_disk_read_bytes_total", "Bytes read.", disk.read_bytes as f64)?;
-            series.count("quorate_vm_disk_written_bytes_total", "Bytes written.", disk.written_bytes as f64)?;
-            series.count("quorate_vm_disk_errors_total", "Requests that ended with an error.", disk.errors as f64)?;
+            let mut series = self.with_label("disk", id);
+            series.counter("quorate_vm_disk_reads_total", "Reads that succeeded.", disk.reads as f64)?;
+            series.counter("quorate_vm_disk_writes_total", "Writes that succeeded.", disk.writes as f64)?;
+            series.counter("quorate_vm_disk_flushes_total", "Flushes that succeeded.", disk.flushes as f64)?;
+            series.counter("quorate_vm_disk_read_bytes_total", "Bytes read.", disk.read_bytes as f64)?;
+            series.counter("quorate_vm_disk_written_bytes_total", "Bytes written.", disk.written_bytes as f64)?;
+            series.counter("quorate_vm_disk_errors_total", "Requests that ended with an error.", disk.errors as f64)?;
             for (operation, us) in [("read", disk.read_us), ("write", disk.write_us), ("flush", disk.flush_us)] {
                 let help = "Time spent on disk requests, from submission by the guest to completion.";
                 let spent_s = us.unwrap_or(0) as f64 / 1e6;
-                series.with("operation", operation).count("quorate_vm_disk_seconds_total", help, spent_s)?;
+                series.with_label("operation", operation).counter("quorate_vm_disk_seconds_total", help, spent_s)?;
             }
             let sizes = [
                 ("quorate_vm_disk_size_bytes", "Size of the disk.", disk.size_bytes),
@@ -169,10 +170,10 @@ impl LabeledSeries<'_> {
             }
         }
         for (id, nic) in &vm.nics {
-            self.with("nic", id).nic(nic)?;
+            self.with_label("nic", id).record_nic(nic)?;
         }
         for (mountpoint, filesystem) in &vm.filesystems {
-            let mut series = self.with("mountpoint", mountpoint);
+            let mut series = self.with_label("mountpoint", mountpoint);
             let help = "Used bytes of a guest file system, as reported by the guest agent.";
             series.gauge("quorate_vm_filesystem_used_bytes", help, filesystem.used_bytes as f64)?;
             let help = "Size of a guest file system, as reported by the guest agent.";
@@ -181,15 +182,19 @@ impl LabeledSeries<'_> {
         Ok(())
     }
 
-    fn nic(&mut self, nic: &NicSample) -> Result<(), prometheus::Error> {
-        self.count("quorate_vm_nic_received_bytes_total", "Bytes received by the guest.", nic.received_bytes as f64)?;
-        self.count("quorate_vm_nic_sent_bytes_total", "Bytes sent by the guest.", nic.sent_bytes as f64)?;
+    fn record_nic(&mut self, nic: &NicSample) -> Result<(), prometheus::Error> {
+        self.counter("quorate_vm_nic_received_bytes_total", "Bytes received by the guest.", nic.received_bytes as f64)?;
+        self.counter("quorate_vm_nic_sent_bytes_total", "Bytes sent by the guest.", nic.sent_bytes as f64)?;
         let packets_help = "Packets received by the guest.";
-        self.count("quorate_vm_nic_received_packets_total", packets_help, nic.received_packets as f64)?;
-        self.count("quorate_vm_nic_sent_packets_total", "Packets sent by the guest.", nic.sent_packets as f64)?;
+        self.counter("quorate_vm_nic_received_packets_total", packets_help, nic.received_packets as f64)?;
+        self.counter("quorate_vm_nic_sent_packets_total", "Packets sent by the guest.", nic.sent_packets as f64)?;
         let dropped_help = "Inbound packets that were dropped.";
-        self.count("quorate_vm_nic_received_dropped_total", dropped_help, nic.received_dropped as f64)?;
-        self.count("quorate_vm_nic_sent_dropped_total", "Outbound packets that were dropped.", nic.sent_dropped as f64)
+        self.counter("quorate_vm_nic_received_dropped_total", dropped_help, nic.received_dropped as f64)?;
+        self.counter(
+            "quorate_vm_nic_sent_dropped_total",
+            "Outbound packets that were dropped.",
+            nic.sent_dropped as f64,
+        )
     }
 }
 
@@ -234,7 +239,7 @@ mod tests {
             overhead_bytes: Some(2),
             incoming: None,
         };
-        let text = text(&site.now().state, site.hosts[0], &[guest], Some(&sample)).unwrap();
+        let text = render_vm_metrics(&site.current_fold().state, site.hosts[0], &[guest], Some(&sample)).unwrap();
         let names =
             text.lines().filter(|line| !line.starts_with("# HELP")).map(|line| match line.strip_prefix("# TYPE ") {
                 Some(family) => family.to_owned(),

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::pki::server_name;
 use hostd_api::Problem;
 use hyper::upgrade::Upgraded;
@@ -25,8 +25,8 @@ use crate::admission::AdmittedSocket;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl PeerClients {
-    /// Like [`PeerClients::upgraded_over`], for a connection that [`into_socket`] accepts.
-    pub async fn detachable_over(
+    /// Like [`PeerClients::open_upgraded_via_role`], for a connection that [`into_socket`] accepts.
+    pub async fn open_detachable_via_role(
         &self,
         role: NetworkRole,
         fold: &Fold,
@@ -34,13 +34,25 @@ impl PeerClients {
         path: &str,
         protocol: &str,
     ) -> Result<(Upgraded, Option<String>), Problem> {
-        self.over(role, fold, host, |peers| async move { peers.detachable(fold, host, path, protocol).await }).await
+        self.open_via_role(
+            role,
+            fold,
+            host,
+            |peers| async move { peers.open_detachable(fold, host, path, protocol).await },
+        )
+        .await
     }
 
-    async fn detachable(&self, fold: &Fold, host: HostId, path: &str, protocol: &str) -> Result<Upgraded, Problem> {
+    async fn open_detachable(
+        &self,
+        fold: &Fold,
+        host: HostId,
+        path: &str,
+        protocol: &str,
+    ) -> Result<Upgraded, Problem> {
         let (address, tls) = self.endpoint(fold, host)?;
         let name = server_name(self.identity.site(), host);
-        let to_problem = |error: io::Error| unreachable_with_cause(fold, host, in_full(&error));
+        let to_problem = |error: io::Error| unreachable_with_cause(fold, host, error_chain(&error));
         let timed_out = |phase: &str| unreachable_with_cause(fold, host, format!("the {phase} timed out"));
         let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let socket = socket.map_err(|_| timed_out("connection attempt"))?.map_err(to_problem)?;

@@ -60,33 +60,33 @@ impl Device {
 pub(super) struct PlugStatus {
     pub power: PowerAction,
     /// The plugs that are off, if the device has plugs.
-    pub off: Vec<String>,
+    pub off_plugs: Vec<String>,
 }
 
 /// Locates and runs the installed fence agents.
 #[derive(Debug, Clone)]
-pub struct Agents {
+pub struct FenceAgents {
     pub(super) directories: Vec<PathBuf>,
     /// How long the device may take to report the new power state after a command.
     confirm_timeout: Duration,
 }
 
-impl Default for Agents {
-    fn default() -> Agents {
+impl Default for FenceAgents {
+    fn default() -> FenceAgents {
         let directories = ["/usr/local/sbin", "/usr/sbin", "/usr/bin", "/sbin"].map(PathBuf::from).into();
-        Agents { directories, confirm_timeout: Duration::from_secs(20) }
+        FenceAgents { directories, confirm_timeout: Duration::from_secs(20) }
     }
 }
 
-impl Agents {
+impl FenceAgents {
     /// Powers a host on or off. Devices with the same `order` form a level and run in parallel; levels are tried until
     /// one succeeds.
-    pub async fn switch(&self, devices: &[Device], action: PowerAction) -> Result<(), String> {
-        self.switch_levels(action, || std::future::ready(Ok(devices.to_vec()))).await
+    pub async fn set_power(&self, devices: &[Device], action: PowerAction) -> Result<(), String> {
+        self.set_power_by_level(action, || std::future::ready(Ok(devices.to_vec()))).await
     }
 
-    /// As [`Agents::switch`], with the devices fetched again before each level.
-    pub(super) async fn switch_levels<F>(
+    /// As [`FenceAgents::set_power`], with the devices fetched again before each level.
+    pub(super) async fn set_power_by_level<F>(
         &self,
         action: PowerAction,
         fetch_devices: impl Fn() -> F,
@@ -104,7 +104,7 @@ impl Agents {
             };
             let following_level = devices.iter().map(|device| device.order).filter(|order| *order > level).min();
             devices.retain(|device| device.order == level);
-            let results = join_all(devices.iter().map(|device| self.switch_device(device, action))).await;
+            let results = join_all(devices.iter().map(|device| self.set_device_power(device, action))).await;
             if results.iter().all(Result::is_ok) {
                 return Ok(());
             }
@@ -115,7 +115,7 @@ impl Agents {
     }
 
     /// Never uses the `reboot` action, which would not confirm the current power state.
-    async fn switch_device(&self, device: &Device, action: PowerAction) -> Result<(), String> {
+    async fn set_device_power(&self, device: &Device, action: PowerAction) -> Result<(), String> {
         let with_device_name = |why: String| format!("{}: {why}", device.name);
         if self.status(device).await == Ok(action) {
             return Ok(());
@@ -153,7 +153,7 @@ impl Agents {
     /// if any plug is, which would hide a wrong outlet.
     pub(super) async fn status_of_each_plug(&self, device: &Device) -> Result<PlugStatus, String> {
         let Some((key, list)) = PLUG_OPTIONS.iter().find_map(|key| device.options.get_key_value(*key)) else {
-            return Ok(PlugStatus { power: self.status(device).await?, off: Vec::new() });
+            return Ok(PlugStatus { power: self.status(device).await?, off_plugs: Vec::new() });
         };
         let separator = SEPARATOR_OPTIONS.iter().find_map(|key| device.options.get(*key));
         let separator = separator.filter(|it| !it.is_empty()).map_or(",", String::as_str);
@@ -167,9 +167,9 @@ impl Agents {
         // A plug that is off disqualifies the device even if another one did not respond.
         let off_plugs: Vec<String> = statuses.iter().flatten().flatten().cloned().collect();
         match statuses.into_iter().find_map(Result::err) {
-            _ if !off_plugs.is_empty() => Ok(PlugStatus { power: PowerAction::Off, off: off_plugs }),
+            _ if !off_plugs.is_empty() => Ok(PlugStatus { power: PowerAction::Off, off_plugs }),
             Some(why) => Err(why),
-            None => Ok(PlugStatus { power: PowerAction::On, off: off_plugs }),
+            None => Ok(PlugStatus { power: PowerAction::On, off_plugs }),
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     /// A mock agent whose devices are files that contain `on` or `off`.
-    fn agents(directory: &Path, script: &str) -> Agents {
+    fn agents(directory: &Path, script: &str) -> FenceAgents {
         let path = directory.join("fence_file");
         std::fs::write(
             &path,
@@ -260,7 +260,7 @@ mod tests {
         )
         .unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-        Agents { directories: vec![directory.to_owned()], confirm_timeout: Duration::from_secs(1) }
+        FenceAgents { directories: vec![directory.to_owned()], confirm_timeout: Duration::from_secs(1) }
     }
 
     const WORKING_AGENT: &str = "[ \"$password\" = s3cret ] || { echo \"wrong: $password\" >&2; exit 1; }\n\
@@ -285,13 +285,13 @@ mod tests {
         let reads = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap().trim().to_owned();
         let mut devices = [("ipmi", 1, "guess"), ("left", 2, "s3cret"), ("right", 2, "s3cret")]
             .map(|(name, order, password)| device(directory.path(), name, order, password));
-        agents.switch(&devices, PowerAction::Off).await.unwrap();
+        agents.set_power(&devices, PowerAction::Off).await.unwrap();
         assert_eq!(["ipmi", "left", "right"].map(reads), ["on", "off", "off"]);
-        agents.switch(&devices, PowerAction::On).await.unwrap();
+        agents.set_power(&devices, PowerAction::On).await.unwrap();
         assert_eq!(reads("left"), "on");
 
         devices[2].secrets.insert("password".to_owned(), "hunter2".to_owned());
-        let why = agents.switch(&devices, PowerAction::Off).await.unwrap_err();
+        let why = agents.set_power(&devices, PowerAction::Off).await.unwrap_err();
         assert_eq!(why, "ipmi: wrong: ***; right: wrong: ***");
     }
 
@@ -307,7 +307,7 @@ mod tests {
     async fn a_power_action_fails_if_the_status_does_not_confirm_it() {
         let directory = tempfile::tempdir().unwrap();
         let agents = agents(directory.path(), "exit 0\n");
-        let why = agents.switch(&[device(directory.path(), "ipmi", 1, "")], PowerAction::Off).await.unwrap_err();
+        let why = agents.set_power(&[device(directory.path(), "ipmi", 1, "")], PowerAction::Off).await.unwrap_err();
         assert_eq!(why, "ipmi: sent power off, but the power state did not change");
     }
 
@@ -317,7 +317,7 @@ mod tests {
         let bmc = device(directory.path(), "ipmi", 1, "");
         let failing = agents(directory.path(), "echo 'ERROR: Failed: cannot read the key' >&2; exit 2\n");
         assert_eq!(failing.status(&bmc).await, Err("ERROR: Failed: cannot read the key".to_owned()));
-        assert!(failing.switch(std::slice::from_ref(&bmc), PowerAction::Off).await.is_err());
+        assert!(failing.set_power(std::slice::from_ref(&bmc), PowerAction::Off).await.is_err());
         let warning = agents(directory.path(), "echo 'WARNING: unknown option' >&2; echo 'Status: OFF'; exit 2\n");
         assert_eq!(warning.status(&bmc).await, Ok(PowerAction::Off));
     }
@@ -338,15 +338,19 @@ mod tests {
         ] {
             let mut pdu = device(directory.path(), "pdu", 1, "");
             pdu.options.extend(options.iter().map(|(key, value)| (key.to_string(), value.to_string())));
-            let off = if expected == PowerAction::Off { vec!["9".to_owned()] } else { Vec::new() };
-            assert_eq!(agents.status_of_each_plug(&pdu).await, Ok(PlugStatus { power: expected, off }), "{options:?}");
+            let off_plugs = if expected == PowerAction::Off { vec!["9".to_owned()] } else { Vec::new() };
+            assert_eq!(
+                agents.status_of_each_plug(&pdu).await,
+                Ok(PlugStatus { power: expected, off_plugs }),
+                "{options:?}"
+            );
         }
     }
 
     #[tokio::test]
     async fn an_agent_that_is_missing_is_named_with_what_to_install() {
         let directory = tempfile::tempdir().unwrap();
-        let agents = Agents { directories: vec![directory.path().to_owned()], ..Agents::default() };
+        let agents = FenceAgents { directories: vec![directory.path().to_owned()], ..FenceAgents::default() };
         let why = agents.status(&device(directory.path(), "ipmi", 1, "")).await.unwrap_err();
         assert!(why.contains("fence_file is not installed") && why.contains("install fence-agents"), "{why}");
     }

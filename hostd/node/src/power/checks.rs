@@ -20,7 +20,7 @@ use statemachine::ids::{BootId, HostId};
 use statemachine::state::{FenceDevice, Liveness, PowerAction, State};
 use tokio::time::Instant;
 
-use super::agents::{Agents, Device, PlugStatus};
+use super::agents::{Device, FenceAgents, PlugStatus};
 use super::secrets;
 use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
@@ -43,13 +43,13 @@ const INCONCLUSIVE_REASON: &str = "it reports the host as off, and the host is l
     check; repeat the test in a few seconds";
 
 /// The status in a result, unless the log already has it or cannot accept it.
-fn status_to_record(device_result: &FenceDeviceTestResult, logged_power: Option<PowerAction>) -> Option<PowerAction> {
-    device_result.power.filter(|power| fencing::changes_record(logged_power, *power))
+fn status_to_record(device_result: &FenceDeviceTestResult, recorded_power: Option<PowerAction>) -> Option<PowerAction> {
+    device_result.power.filter(|power| fencing::replaces_check_result(recorded_power, *power))
 }
 
 /// The last check of one host's devices.
-struct Check {
-    at: Instant,
+struct FenceDeviceCheck {
+    checked_at: Instant,
     /// The definitions that were checked.
     devices: Vec<FenceDevice>,
     device_results: Vec<FenceDeviceTestResult>,
@@ -59,17 +59,17 @@ struct Check {
     host_was_running: bool,
 }
 
-impl Check {
+impl FenceDeviceCheck {
     /// How long until the next check.
     fn interval(&self, state: &State, host: HostId) -> Duration {
-        let logged_power =
+        let recorded_power =
             |device_result: &FenceDeviceTestResult| fencing::reported_power(state, host, &device_result.device);
         let is_unrecorded = |device_result: &FenceDeviceTestResult| {
-            status_to_record(device_result, logged_power(device_result)).is_some()
+            status_to_record(device_result, recorded_power(device_result)).is_some()
         };
         // Only `fence_kdump` returns neither a status nor an error.
         let is_unverified = |device_result: &FenceDeviceTestResult| {
-            device_result.power.is_some() && logged_power(device_result) != Some(PowerAction::On)
+            device_result.power.is_some() && recorded_power(device_result) != Some(PowerAction::On)
         };
         if is_alive(state, host) && self.device_results.iter().any(is_unrecorded) {
             RETRY_DELAY
@@ -125,12 +125,14 @@ fn is_alive(state: &State, host: HostId) -> bool {
 
 /// The last check of each host, while this host is the leader.
 #[derive(Default)]
-pub struct Checks(Mutex<BTreeMap<HostId, Check>>);
+pub struct FenceDeviceChecks {
+    by_host: Mutex<BTreeMap<HostId, FenceDeviceCheck>>,
+}
 
-impl Checks {
+impl FenceDeviceChecks {
     /// Queries the devices of a host and records the results. Runs on the leader, which can decrypt their passwords.
     pub async fn check_devices(&self, member: &Member, host: HostId) -> Vec<FenceDeviceTestResult> {
-        let (started_at, fold) = (Instant::now(), member.fold());
+        let (started_at, fold) = (Instant::now(), member.current_fold());
         let Some(devices) = fold.state.fence_devices.get(&host).cloned() else { return Vec::new() };
         // The log lists a host as alive for seconds after it lost power. Relying on that would disqualify a correct
         // device just when it is needed, so the host itself must respond on both sides of the query.
@@ -142,38 +144,39 @@ impl Checks {
                 continue;
             };
             device_results.push(device_result(&device.name, status.clone().map(|status| status.power)));
-            off_plugs.extend(status.ok().map(|status| (device.name.clone(), status.off)));
+            off_plugs.extend(status.ok().map(|status| (device.name.clone(), status.off_plugs)));
         }
         let host_was_running = boot.is_some() && probe_boot_id(member, &fold, host).await == boot;
-        let mut check = Check { at: started_at, devices, device_results, off_plugs, host_was_running };
+        let mut check =
+            FenceDeviceCheck { checked_at: started_at, devices, device_results, off_plugs, host_was_running };
         if host_was_running {
-            record(member, host, &mut check).await;
+            record_results(member, host, &mut check).await;
         }
-        let results = check.results(&member.fold().state, host);
+        let results = check.results(&member.current_fold().state, host);
         self.store(host, check);
         results
     }
 
-    fn store(&self, host: HostId, check: Check) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, check);
+    fn store(&self, host: HostId, check: FenceDeviceCheck) {
+        self.by_host.lock().unwrap_or_else(PoisonError::into_inner).insert(host, check);
     }
 
     /// The host whose check is due and oldest. An unreachable host is left to the power orders.
-    fn due(&self, state: &State, now: Instant) -> Option<HostId> {
-        let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn next_due_host(&self, state: &State, now: Instant) -> Option<HostId> {
+        let checks = self.by_host.lock().unwrap_or_else(PoisonError::into_inner);
         let is_fresh = |host: &HostId, devices: &[FenceDevice]| {
             let check = checks.get(host);
-            check.is_some_and(|check| check.devices == devices && now < check.at + check.interval(state, *host))
+            check.is_some_and(|check| check.devices == devices && now < check.checked_at + check.interval(state, *host))
         };
         let due = state.fence_devices.iter().filter(|(host, devices)| !is_fresh(host, devices));
-        let due = due.filter(|(host, _)| !state.losses.contains(host)).map(|(host, _)| *host);
-        due.min_by_key(|host| checks.get(host).map(|check| check.at))
+        let due = due.filter(|(host, _)| !state.lost_hosts.contains(host)).map(|(host, _)| *host);
+        due.min_by_key(|host| checks.get(host).map(|check| check.checked_at))
     }
 
     /// Devices that would not fence their host. Every host reports those that the log disqualifies or lists as failing;
     /// the leader adds the errors of its own checks.
     pub fn alarms(&self, state: &State) -> Vec<Message> {
-        let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let checks = self.by_host.lock().unwrap_or_else(PoisonError::into_inner);
         let mut alarms = Vec::new();
         for (host, devices) in state.fence_devices.iter() {
             let Some(stored_host) = state.hosts.get(host) else { continue };
@@ -190,7 +193,7 @@ impl Checks {
     }
 
     fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.by_host.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
@@ -209,7 +212,7 @@ async fn probe_boot_id(member: &Member, fold: &Fold, host: HostId) -> Option<Boo
     struct Status {
         boot: BootId,
     }
-    if host == member.own() {
+    if host == member.local_host_id() {
         return fold.state.hosts.get(&host).map(|local_host| local_host.facts.boot);
     }
     let status = tokio::time::timeout(PROBE_TIMEOUT, member.peers().get_json::<Status>(fold, host, "/v1/status")).await;
@@ -224,7 +227,7 @@ async fn query_devices(
 ) -> Vec<Result<Option<PlugStatus>, String>> {
     match secrets::decrypt(member, host, devices) {
         Ok(decrypted) => {
-            let agents = Agents::default();
+            let agents = FenceAgents::default();
             let status = async |device: &Device| match device.agent == kdump::AGENT {
                 true => agents.installed_path(&device.agent).map(|_| None),
                 false => agents.status_of_each_plug(device).await.map(Some),
@@ -236,31 +239,32 @@ async fn query_devices(
 }
 
 /// Writes the statuses that differ from the log. A failed write fails the check of that device.
-async fn record(member: &Member, host: HostId, check: &mut Check) {
+async fn record_results(member: &Member, host: HostId, check: &mut FenceDeviceCheck) {
     for (device, device_result) in check.devices.iter().zip(&mut check.device_results) {
-        let fold = member.fold();
-        let logged_power = fencing::reported_power(&fold.state, host, &device.name);
+        let fold = member.current_fold();
+        let recorded_power = fencing::reported_power(&fold.state, host, &device.name);
         let is_failing = device_result.error.is_some();
         let has_changed = fencing::is_failing(&fold.state, host, &device.name) != is_failing;
         // A leader that cannot decrypt the credentials has learned nothing about the device.
-        if has_changed && logged_power == Some(PowerAction::On) && member.authority().has_key() {
+        if has_changed && recorded_power == Some(PowerAction::On) && member.ca_key_store().has_key() {
             let command = Command::FenceDeviceHealth { host, device: Box::new(device.clone()), is_failing };
-            if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
+            if let Err(problem) = member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await {
                 device_result
                     .error
-                    .get_or_insert(format!("cannot record its status in the log: {}", problem.sentence()));
+                    .get_or_insert(format!("cannot record its status in the log: {}", problem.detail_with_action()));
             }
         }
-        let Some(power) = status_to_record(device_result, logged_power) else { continue };
+        let Some(power) = status_to_record(device_result, recorded_power) else { continue };
         let command = Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power };
-        if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
-            device_result.error = Some(format!("cannot record its status in the log: {}", problem.sentence()));
+        if let Err(problem) = member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await {
+            device_result.error =
+                Some(format!("cannot record its status in the log: {}", problem.detail_with_action()));
         }
     }
 }
 
 /// Runs the checks that are due. A failing device has its own alarm.
-pub fn task(member: Arc<Member>, checks: Arc<Checks>) -> Task {
+pub fn task(member: Arc<Member>, checks: Arc<FenceDeviceChecks>) -> Task {
     let leadership = member.node().leadership();
     Task::with_reset(
         "fence-device-checks",
@@ -270,17 +274,17 @@ pub fn task(member: Arc<Member>, checks: Arc<Checks>) -> Task {
         |(_, checks)| checks.clear(),
     )
     .leader_only(leadership)
-    .wait_first()
+    .delay_first_pass()
 }
 
-async fn check_next(member: &Member, checks: &Checks) -> PassResult {
-    if !member.authority().has_key() {
+async fn check_next(member: &Member, checks: &FenceDeviceChecks) -> PassResult {
+    if !member.ca_key_store().has_key() {
         checks.clear();
         return Ok(Pass::Skipped);
     }
-    let Some(host) = checks.due(&member.fold().state, Instant::now()) else { return Ok(Pass::Done) };
+    let Some(host) = checks.next_due_host(&member.current_fold().state, Instant::now()) else { return Ok(Pass::Done) };
     checks.check_devices(member, host).await;
-    Ok(Pass::Again(Duration::ZERO))
+    Ok(Pass::RunAgainAfter(Duration::ZERO))
 }
 
 fn device_result(device: &str, status: Result<PowerAction, String>) -> FenceDeviceTestResult {
@@ -298,42 +302,51 @@ mod tests {
         let options = BTreeMap::from([("ip".to_owned(), address.to_owned())]);
         let (name, agent) = ("ipmi".to_owned(), "fence_ipmilan".to_owned());
         let device = FenceDevice { name, agent, options, secrets: BTreeMap::new(), order: 1 };
-        site.root(Command::FenceDeviceSet { host: HOST, device: Box::new(device.clone()) });
+        site.run_as_root(Command::FenceDeviceSet { host: HOST, device: Box::new(device.clone()) });
         device
     }
 
     fn log_status(site: &Site, device: &FenceDevice, power: PowerAction) {
-        site.must(Actor::Duty(HOST), Command::FenceDeviceCheck { host: HOST, device: Box::new(device.clone()), power });
+        site.expect_accepted(
+            Actor::LeaderTask(HOST),
+            Command::FenceDeviceCheck { host: HOST, device: Box::new(device.clone()), power },
+        );
     }
 
-    fn check(at: Instant, device: &FenceDevice, status: Result<PowerAction, &str>) -> Check {
+    fn check(checked_at: Instant, device: &FenceDevice, status: Result<PowerAction, &str>) -> FenceDeviceCheck {
         let device_results = vec![device_result(&device.name, status.map_err(str::to_owned))];
-        Check { at, devices: vec![device.clone()], device_results, off_plugs: BTreeMap::new(), host_was_running: true }
+        FenceDeviceCheck {
+            checked_at,
+            devices: vec![device.clone()],
+            device_results,
+            off_plugs: BTreeMap::new(),
+            host_was_running: true,
+        }
     }
 
-    fn alarm_causes(checks: &Checks, site: &Site) -> Vec<String> {
-        checks.alarms(&site.now().state).into_iter().map(|alarm| alarm.params["why"].clone()).collect()
+    fn alarm_causes(checks: &FenceDeviceChecks, site: &Site) -> Vec<String> {
+        checks.alarms(&site.current_fold().state).into_iter().map(|alarm| alarm.params["why"].clone()).collect()
     }
 
     #[test]
     fn a_verified_device_is_checked_once_an_hour_and_again_when_it_is_changed() {
-        let (site, checks, now) = (Site::with_hosts(3), Checks::default(), Instant::now());
-        assert_eq!(checks.due(&site.now().state, now), None, "no host has a device");
+        let (site, checks, now) = (Site::with_hosts(3), FenceDeviceChecks::default(), Instant::now());
+        assert_eq!(checks.next_due_host(&site.current_fold().state, now), None, "no host has a device");
         let device = set_device(&site, "192.0.2.1");
-        assert_eq!(checks.due(&site.now().state, now), Some(HOST));
+        assert_eq!(checks.next_due_host(&site.current_fold().state, now), Some(HOST));
         log_status(&site, &device, PowerAction::On);
         checks.store(HOST, check(now, &device, Ok(PowerAction::On)));
-        assert_eq!(checks.due(&site.now().state, now + CHECK_INTERVAL / 2), None);
-        assert_eq!(checks.due(&site.now().state, now + CHECK_INTERVAL), Some(HOST));
+        assert_eq!(checks.next_due_host(&site.current_fold().state, now + CHECK_INTERVAL / 2), None);
+        assert_eq!(checks.next_due_host(&site.current_fold().state, now + CHECK_INTERVAL), Some(HOST));
         set_device(&site, "192.0.2.2");
-        assert_eq!(checks.due(&site.now().state, now), Some(HOST), "another address");
+        assert_eq!(checks.next_due_host(&site.current_fold().state, now), Some(HOST), "another address");
     }
 
     #[test]
     fn an_unverified_device_is_checked_again_sooner() {
         let (site, now) = (Site::with_hosts(3), Instant::now());
         let device = set_device(&site, "192.0.2.1");
-        let interval = |status| check(now, &device, status).interval(&site.now().state, HOST);
+        let interval = |status| check(now, &device, status).interval(&site.current_fold().state, HOST);
         assert_eq!(interval(Ok(PowerAction::On)), RETRY_DELAY, "the status is not in the log, as after an upgrade");
         assert_eq!(interval(Err("wrong password")), UNVERIFIED_INTERVAL);
         log_status(&site, &device, PowerAction::Off);
@@ -342,25 +355,25 @@ mod tests {
 
     #[test]
     fn a_device_that_does_not_respond_is_an_alarm_until_it_does_or_is_changed() {
-        let (site, checks, now) = (Site::with_hosts(3), Checks::default(), Instant::now());
+        let (site, checks, now) = (Site::with_hosts(3), FenceDeviceChecks::default(), Instant::now());
         let device = set_device(&site, "192.0.2.1");
         checks.store(HOST, check(now, &device, Err("wrong password")));
         assert_eq!(alarm_causes(&checks, &site), ["wrong password"]);
         checks.store(HOST, check(now, &device, Ok(PowerAction::On)));
-        assert_eq!(checks.alarms(&site.now().state), []);
+        assert_eq!(checks.alarms(&site.current_fold().state), []);
         checks.store(HOST, check(now, &device, Err("wrong password")));
         set_device(&site, "192.0.2.2");
-        assert_eq!(checks.alarms(&site.now().state), [], "the check was of the old definition");
+        assert_eq!(checks.alarms(&site.current_fold().state), [], "the check was of the old definition");
     }
 
     #[test]
     fn a_disqualified_device_is_an_alarm_on_a_host_that_never_checked_it() {
-        let (site, checks) = (Site::with_hosts(3), Checks::default());
+        let (site, checks) = (Site::with_hosts(3), FenceDeviceChecks::default());
         let device = set_device(&site, "192.0.2.1");
         log_status(&site, &device, PowerAction::Off);
         assert_eq!(alarm_causes(&checks, &site), [REPORTS_OFF_REASON]);
         set_device(&site, "192.0.2.2");
-        assert_eq!(checks.alarms(&site.now().state), []);
+        assert_eq!(checks.alarms(&site.current_fold().state), []);
     }
 
     #[test]
@@ -368,14 +381,14 @@ mod tests {
         let site = Site::with_hosts(3);
         let device = set_device(&site, "192.0.2.1");
         let error = |host_was_running| {
-            let check = Check { host_was_running, ..check(Instant::now(), &device, Ok(PowerAction::Off)) };
-            check.results(&site.now().state, HOST).remove(0).error
+            let check = FenceDeviceCheck { host_was_running, ..check(Instant::now(), &device, Ok(PowerAction::Off)) };
+            check.results(&site.current_fold().state, HOST).remove(0).error
         };
         assert_eq!(error(true).as_deref(), Some(REPORTS_OFF_REASON));
         assert_eq!(error(false).as_deref(), Some(NOT_VERIFIED_REASON));
         log_status(&site, &device, PowerAction::On);
         assert_eq!(error(false).as_deref(), Some(INCONCLUSIVE_REASON));
-        site.must(Actor::Duty(site.hosts[1]), Command::HostLost { host: HOST });
+        site.expect_accepted(Actor::LeaderTask(site.hosts[1]), Command::HostLost { host: HOST });
         assert_eq!(error(false), None);
     }
 }

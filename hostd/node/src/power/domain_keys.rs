@@ -2,7 +2,7 @@
 
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use common::causes::in_full;
+use common::causes::error_chain;
 use data_encoding::HEXLOWER;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
@@ -25,22 +25,23 @@ fn fingerprint_of(passphrase: &str) -> String {
 
 /// The key is derived from the sealing key, so that a host or a site backup whose log lags can still recover it.
 pub async fn generate(member: &Member, domain: DomainId) -> Result<DomainKey, Problem> {
-    let keys = member.authority().sealing_keys().map_err(|error| Problem::new(Code::Internal, in_full(&error)))?;
+    let keys =
+        member.ca_key_store().sealing_keys().map_err(|error| Problem::new(Code::Internal, error_chain(&error)))?;
     let key = match keys.and_then(|keys| keys.domain_keys(domain).next()) {
         Some(derived) => derived,
         // Voters of release 0.4 do not serve the sealing keys.
-        None if member.fold().state.feature_level() < KEY_COPIES_LEVEL => rand::random::<[u8; KEY_BYTES]>(),
+        None if member.current_fold().state.feature_level() < KEY_COPIES_LEVEL => rand::random::<[u8; KEY_BYTES]>(),
         None => {
             let why = "cannot generate the key of the storage domain: this host does not have the sealing keys yet";
             return Err(Problem::new(Code::Retry, why));
         }
     };
-    seal(member, domain, &HEXLOWER.encode(&key)).await
+    encrypt_passphrase(member, domain, &HEXLOWER.encode(&key)).await
 }
 
 /// The key that this site has generated for the domain, if the log has only its fingerprint, from an import.
 fn derive_passphrase(member: &Member, domain: DomainId) -> Option<String> {
-    let (keys, fold) = (member.authority().sealing_keys().ok()??, member.fold());
+    let (keys, fold) = (member.ca_key_store().sealing_keys().ok()??, member.current_fold());
     let fingerprint = &fold.state.domain_keys.get(&domain)?.fingerprint;
     keys.domain_keys(domain)
         .map(|key| HEXLOWER.encode(&key))
@@ -48,13 +49,17 @@ fn derive_passphrase(member: &Member, domain: DomainId) -> Option<String> {
 }
 
 /// Accepts a key as people copy it: in either case, and with spaces.
-pub async fn seal(member: &Member, domain: DomainId, entered_passphrase: &str) -> Result<DomainKey, Problem> {
+pub async fn encrypt_passphrase(
+    member: &Member,
+    domain: DomainId,
+    entered_passphrase: &str,
+) -> Result<DomainKey, Problem> {
     let passphrase = entered_passphrase.split_whitespace().collect::<String>().to_ascii_lowercase();
     if passphrase.len() != 2 * KEY_BYTES || !passphrase.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(Problem::new(Code::BadRequest, reasons::DOMAIN_KEY_INVALID).with_reason_code());
     }
     let fingerprint = fingerprint_of(&passphrase);
-    let secret = secrets::seal_named(member, SECRET_KIND, &domain.to_string(), passphrase).await?;
+    let secret = secrets::encrypt_named(member, SECRET_KIND, &domain.to_string(), passphrase).await?;
     Ok(DomainKey { fingerprint, secret: Some(secret) })
 }
 
@@ -75,7 +80,7 @@ pub async fn fetch(cluster: &dyn Cluster, domain: DomainId) -> Result<String, St
 
 /// Whether the domain has a key that this site cannot use. Only a voter notices one that a recovery has lost.
 pub fn is_missing(member: &Member, domain: DomainId) -> bool {
-    let has_secret = member.fold().state.domain_keys.get(&domain).map(|key| key.secret.is_some());
+    let has_secret = member.current_fold().state.domain_keys.get(&domain).map(|key| key.secret.is_some());
     match has_secret {
         Some(true) => decrypt(member, domain) == Ok(None),
         Some(false) => derive_passphrase(member, domain).is_none(),
@@ -85,9 +90,9 @@ pub fn is_missing(member: &Member, domain: DomainId) -> bool {
 
 /// `None` if the site never had the key, or a recovery has lost the means to decrypt it.
 pub(super) fn decrypt(member: &Member, domain: DomainId) -> Result<Option<String>, String> {
-    let (keys, fold) = (secrets::load_keys(member)?, member.fold());
+    let (keys, fold) = (secrets::load_keys(member)?, member.current_fold());
     let sealed = fold.state.domain_keys.get(&domain).and_then(|key| key.secret.as_ref());
     Ok(sealed
-        .and_then(|sealed| keys.open_named(SECRET_KIND, &domain.to_string(), sealed))
+        .and_then(|sealed| keys.decrypt_named(SECRET_KIND, &domain.to_string(), sealed))
         .or_else(|| derive_passphrase(member, domain)))
 }

@@ -14,15 +14,15 @@ use crate::cluster::Cluster;
 use crate::member::Member;
 
 /// Validates and encrypts the documents of a request. `known` is the definition that they replace.
-pub async fn seal_request(
+pub async fn encrypt_request_documents(
     member: &Member,
     documents: Vec<(GuestDocument, &mut String)>,
     stored_spec: Option<&VmSpec>,
 ) -> Result<(), Problem> {
     for (document, text) in documents {
         let stored = stored_spec.and_then(|stored_spec| stored_spec.document(document));
-        match CheckedDocument::of(document, text) {
-            Ok(checked) => seal(member, document, checked, stored_spec, text).await?,
+        match CheckedDocument::parse(document, text) {
+            Ok(checked) => encrypt_document(member, document, checked, stored_spec, text).await?,
             // Both keep the stored value, which an earlier release may have accepted by other rules.
             Err(_) if text.as_str() == GuestSecret::MASK || stored == Some(text.as_str()) => {}
             Err(rejection) => return Err(Problem::from(&rejection)),
@@ -33,16 +33,16 @@ pub async fn seal_request(
 
 /// Encrypts the documents of a definition from a backup. The state machine judges those that are not valid.
 /// Returns those that are lost, because the backup has only a ciphertext and `known` has no replacement.
-pub async fn seal_saved(
+pub async fn encrypt_saved_documents(
     member: &Member,
     spec: &mut VmSpec,
     stored_spec: Option<&VmSpec>,
 ) -> Result<Vec<GuestDocument>, Problem> {
     let mut lost_documents = Vec::new();
     for (document, text) in spec.documents_mut() {
-        if let Ok(checked) = CheckedDocument::of(document, text) {
-            seal(member, document, checked, stored_spec, text).await?;
-        } else if let Some(sealed) = SealedDocument::parse(&statemachine::first_boot::tidied_document(text)) {
+        if let Ok(checked) = CheckedDocument::parse(document, text) {
+            encrypt_document(member, document, checked, stored_spec, text).await?;
+        } else if let Some(sealed) = SealedDocument::parse(&statemachine::first_boot::normalized_user_data(text)) {
             // The backup's site could not decrypt it, and a restore must not be a way to have ciphertexts decrypted.
             if let Some(stored) = stored_spec.and_then(|stored_spec| stored_spec.document(document)) {
                 stored.clone_into(text);
@@ -55,7 +55,7 @@ pub async fn seal_saved(
     Ok(lost_documents)
 }
 
-async fn seal(
+async fn encrypt_document(
     member: &Member,
     document: GuestDocument,
     checked: CheckedDocument,
@@ -74,18 +74,20 @@ async fn seal(
     }
     // Another ciphertext of the same text would be a pending change of the VM.
     if let Some(stored) = stored.filter(|stored| SealedDocument::parse(stored).is_some())
-        && open(member.node(), document, stored, Duration::ZERO).await.ok().flatten().as_ref() == Some(&checked.text)
+        && decrypt_via_leader(member.node(), document, stored, Duration::ZERO).await.ok().flatten().as_ref()
+            == Some(&checked.text)
     {
         stored.clone_into(text);
         return Ok(());
     }
-    let ciphertext = BASE64_NOPAD.encode(&secrets::seal_named(member, KIND, document.field(), checked.text).await?.0);
+    let ciphertext =
+        BASE64_NOPAD.encode(&secrets::encrypt_named(member, KIND, document.field_name(), checked.text).await?.0);
     *text = SealedDocument { ciphertext: &ciphertext, outline: checked.outline }.to_string();
     Ok(())
 }
 
 /// The plain text of a stored document. `None` if this site does not have its key.
-async fn open(
+async fn decrypt_via_leader(
     cluster: &dyn Cluster,
     document: GuestDocument,
     stored: &str,
@@ -93,19 +95,19 @@ async fn open(
 ) -> Result<Option<String>, String> {
     let Some(sealed) = SealedDocument::parse(stored) else { return Ok(Some(stored.to_owned())) };
     let request = SecretsRequest::GuestDocument { document, ciphertext: sealed.ciphertext.to_owned() };
-    call_leader(cluster, &request, retry_limit)
-        .await
-        .map_err(|error| format!("the leader has not decrypted the VM's {} ({error}); try again", document.field()))
+    call_leader(cluster, &request, retry_limit).await.map_err(|error| {
+        format!("the leader has not decrypted the VM's {} ({error}); try again", document.field_name())
+    })
 }
 
 /// `spec` with its documents in plain text, for its guest or an export.
-pub async fn opened(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
+pub async fn decrypted_spec(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
     for (document, text) in spec.documents_mut() {
-        let Some(plain) = open(cluster, document, text, RETRY_TIMEOUT).await? else {
+        let Some(plain) = decrypt_via_leader(cluster, document, text, RETRY_TIMEOUT).await? else {
             return Err(format!(
                 "the VM's {} cannot be decrypted, because another site encrypted it or a recovery lost its key; set it \
                  again or remove it with `quorate vm set`",
-                document.field()
+                document.field_name()
             ));
         };
         *text = plain;
@@ -113,40 +115,40 @@ pub async fn opened(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, S
     Ok(spec)
 }
 
-/// Like [`opened`], but a document without a key stays sealed, so that the VM's disks are still backed up.
-pub async fn opened_for_backup(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
+/// Like [`decrypted_spec`], but a document without a key stays sealed, so that the VM's disks are still backed up.
+pub async fn decrypted_spec_for_backup(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
     for (document, text) in spec.documents_mut() {
-        if let Some(plain) = open(cluster, document, text, RETRY_TIMEOUT).await? {
+        if let Some(plain) = decrypt_via_leader(cluster, document, text, RETRY_TIMEOUT).await? {
             *text = plain;
         }
     }
     Ok(spec)
 }
 
-/// Like [`opened`], but masks what cannot be decrypted at once, because reads work without a leader.
-pub async fn opened_for_response(cluster: &dyn Cluster, mut spec: VmSpec) -> VmSpec {
+/// Like [`decrypted_spec`], but masks what cannot be decrypted at once, because reads work without a leader.
+pub async fn decrypted_spec_for_response(cluster: &dyn Cluster, mut spec: VmSpec) -> VmSpec {
     for (document, text) in spec.documents_mut() {
-        let plain = open(cluster, document, text, Duration::ZERO).await.ok().flatten();
+        let plain = decrypt_via_leader(cluster, document, text, Duration::ZERO).await.ok().flatten();
         *text = plain.unwrap_or_else(|| GuestSecret::MASK.to_owned());
     }
     spec
 }
 
 /// The documents of `spec` whose key this site does not have.
-pub async fn undecryptable(cluster: &dyn Cluster, spec: &VmSpec) -> Result<Vec<GuestDocument>, String> {
+pub async fn undecryptable_documents(cluster: &dyn Cluster, spec: &VmSpec) -> Result<Vec<GuestDocument>, String> {
     let mut documents = Vec::new();
     for document in GuestDocument::ALL {
         let Some(stored) = spec.document(document) else { continue };
-        if open(cluster, document, stored, Duration::ZERO).await?.is_none() {
+        if decrypt_via_leader(cluster, document, stored, Duration::ZERO).await?.is_none() {
             documents.push(document);
         }
     }
     Ok(documents)
 }
 
-/// The leader's side of [`open`]. The name of the field is part of the encryption, so this decrypts no password.
+/// The leader's side of [`decrypt_via_leader`]. The name of the field is part of the encryption, so this decrypts no password.
 pub(crate) fn decrypt(member: &Member, document: GuestDocument, ciphertext: &str) -> Result<Option<String>, String> {
     let keys = secrets::load_keys(member)?;
     let sealed = BASE64_NOPAD.decode(ciphertext.as_bytes()).ok().map(Sealed);
-    Ok(sealed.and_then(|sealed| keys.open_named(KIND, document.field(), &sealed)))
+    Ok(sealed.and_then(|sealed| keys.decrypt_named(KIND, document.field_name(), &sealed)))
 }

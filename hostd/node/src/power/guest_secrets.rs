@@ -25,8 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Has the leader encrypt a value. `field` is one of [`VmSpec::SECRET_FIELDS`].
-pub async fn seal(member: &Member, field: &str, text: &str) -> Result<GuestSecret, Problem> {
-    Ok(GuestSecret::from_ciphertext(secrets::seal_named(member, KIND, field, text.to_owned()).await?.0))
+pub async fn encrypt(member: &Member, field: &str, text: &str) -> Result<GuestSecret, Problem> {
+    Ok(GuestSecret::from_ciphertext(secrets::encrypt_named(member, KIND, field, text.to_owned()).await?.0))
 }
 
 /// Has the leader decrypt the secrets of `spec`. Every start and migration needs a leader anyway, for its permit.
@@ -35,14 +35,14 @@ pub async fn fetch(cluster: &dyn Cluster, vm: VmId, spec: &VmSpec) -> Result<Pla
         return Ok(PlainSecrets::default());
     }
     let request = SecretsRequest::Guest { vm, ciphertexts: ciphertexts(spec) };
-    let response: Decrypted = call_leader(cluster, &request, RETRY_TIMEOUT)
+    let response: DecryptedSecrets = call_leader(cluster, &request, RETRY_TIMEOUT)
         .await
         .map_err(|error| format!("the leader has not decrypted the guest's secrets ({error}); start the VM again"))?;
     let [password, product_key, domain_password] = response?;
     let password_hash = match password.is_empty() || sha_crypt::is_hash(&password) {
         true => password.clone(),
         // The ciphertext starts with a random nonce, and is the same for a migration's target.
-        false => sha_crypt::hash(&password, &sha_crypt::salt_of(spec.password.ciphertext())),
+        false => sha_crypt::hash(&password, &sha_crypt::derive_salt(spec.password.ciphertext())),
     };
     Ok(PlainSecrets { password, password_hash, product_key, domain_password })
 }
@@ -70,24 +70,29 @@ pub(super) async fn call_leader<T: DeserializeOwned>(
 }
 
 /// The values in the order of [`VmSpec::SECRET_FIELDS`], or a failure that a retry cannot change.
-type Decrypted = Result<[String; 3], String>;
+type DecryptedSecrets = Result<[String; 3], String>;
 
 fn ciphertexts(spec: &VmSpec) -> [Vec<u8>; 3] {
     spec.secrets().map(|secret| secret.ciphertext().to_vec())
 }
 
 /// Whether `host` runs or receives the guest of `vm`, and these are that guest's secrets.
-fn may_read(state: &State, host: HostId, vm: VmId, requested: &[Vec<u8>; 3]) -> bool {
+fn is_read_allowed(state: &State, host: HostId, vm: VmId, requested: &[Vec<u8>; 3]) -> bool {
     state.vms.get(&vm).is_some_and(|stored_vm| {
         let is_target = state.migrations.get(&vm).is_some_and(|migration| migration.to == host);
         (is_target || stored_vm.permit.is_some_and(|permit| permit.host == host))
-            && state.held_spec(&vm, stored_vm).is_some_and(|spec| ciphertexts(spec) == *requested)
+            && state.active_or_suspended_spec(&vm, stored_vm).is_some_and(|spec| ciphertexts(spec) == *requested)
     })
 }
 
 /// The leader's side of [`fetch`].
-pub(crate) fn decrypt(member: &Member, from: HostId, vm: VmId, requested: [Vec<u8>; 3]) -> Result<Decrypted, String> {
-    if !may_read(&member.fold().state, from, vm, &requested) {
+pub(crate) fn decrypt(
+    member: &Member,
+    from: HostId,
+    vm: VmId,
+    requested: [Vec<u8>; 3],
+) -> Result<DecryptedSecrets, String> {
+    if !is_read_allowed(&member.current_fold().state, from, vm, &requested) {
         return Err(format!("host {from} neither runs nor receives this guest"));
     }
     let (keys, mut texts) = (secrets::load_keys(member)?, <[String; 3]>::default());
@@ -95,7 +100,7 @@ pub(crate) fn decrypt(member: &Member, from: HostId, vm: VmId, requested: [Vec<u
         if ciphertext.is_empty() {
             continue;
         }
-        let Some(plain) = keys.open_named(KIND, field, &Sealed(ciphertext)) else {
+        let Some(plain) = keys.decrypt_named(KIND, field, &Sealed(ciphertext)) else {
             return Ok(Err(format!(
                 "the VM's {field} cannot be decrypted, because a recovery lost its key; set it again or remove it with \
                  `quorate vm set`"
@@ -116,13 +121,13 @@ mod tests {
     #[test]
     fn a_host_gets_only_the_secrets_of_its_own_guests() {
         let site = Site::with_hosts(2);
-        let hosts: Vec<HostId> = site.now().state.hosts.iter().map(|(id, _)| *id).collect();
+        let hosts: Vec<HostId> = site.current_fold().state.hosts.iter().map(|(id, _)| *id).collect();
         let with = |byte| {
             let password = GuestSecret::from_ciphertext(vec![byte; 40]);
             VmSpec { password, ..test_site::spec(ReleaseClass::Operator) }
         };
         let vm = site.define("web", with(1));
-        let may = |host, byte| may_read(&site.now().state, host, vm, &ciphertexts(&with(byte)));
+        let may = |host, byte| is_read_allowed(&site.current_fold().state, host, vm, &ciphertexts(&with(byte)));
         assert!(!may(hosts[0], 1));
         site.start(vm, hosts[0]);
         assert_eq!([may(hosts[0], 1), may(hosts[0], 2), may(hosts[1], 1)], [true, false, false]);

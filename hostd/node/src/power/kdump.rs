@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use statemachine::fencing::kdump::{self, Timeouts};
 use statemachine::ids::HostId;
-use statemachine::state::{FenceDevice, PowerOrder, State};
+use statemachine::state::{FenceDevice, PowerOperation, State};
 
-use super::agents::{Agents, Device};
+use super::agents::{Device, FenceAgents};
 
 /// Limits how often the agent is started, however fast the messages come.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
@@ -19,22 +19,24 @@ const AGENT_MARGIN: Duration = Duration::from_secs(10);
 const TIMEOUT_OUTPUT: &str = "timeout after";
 
 #[derive(Debug, PartialEq, Eq)]
-enum DumpWait {
+enum DumpWaitOutcome {
     NoMessage,
     MessagesStopped,
     TimedOut,
 }
 
 /// Returns when the order may be executed. A listener that fails does not prevent fencing.
-pub(super) async fn wait_for_dump(agents: &Agents, state: &State, host: HostId, order: &PowerOrder) {
+pub(super) async fn wait_for_dump(agents: &FenceAgents, state: &State, host: HostId, order: &PowerOperation) {
     let (Some(device), Some(stored_host)) = (kdump::delaying_device(state, host, order), state.hosts.get(&host)) else {
         return;
     };
     let name = stored_host.name.as_str();
     match wait(agents, device, name, &stored_host.address).await {
-        Ok(DumpWait::NoMessage) => tracing::info!("host {name} sent no kdump message; powering it off"),
-        Ok(DumpWait::MessagesStopped) => tracing::info!("the kdump messages of host {name} stopped; powering it off"),
-        Ok(DumpWait::TimedOut) => {
+        Ok(DumpWaitOutcome::NoMessage) => tracing::info!("host {name} sent no kdump message; powering it off"),
+        Ok(DumpWaitOutcome::MessagesStopped) => {
+            tracing::info!("the kdump messages of host {name} stopped; powering it off")
+        }
+        Ok(DumpWaitOutcome::TimedOut) => {
             tracing::warn!("the crash dump of host {name} exceeded dump_timeout; powering it off");
         }
         Err(why) => tracing::warn!(
@@ -44,21 +46,26 @@ pub(super) async fn wait_for_dump(agents: &Agents, state: &State, host: HostId, 
     }
 }
 
-async fn wait(agents: &Agents, device: &FenceDevice, name: &str, address: &str) -> Result<DumpWait, String> {
-    let timeouts = Timeouts::of(device)?;
-    let listener = listener(device, address, timeouts);
+async fn wait(
+    agents: &FenceAgents,
+    device: &FenceDevice,
+    name: &str,
+    address: &str,
+) -> Result<DumpWaitOutcome, String> {
+    let timeouts = Timeouts::from_device(device)?;
+    let listener = listener_device(device, address, timeouts);
     if !receive_message(agents, &listener, timeouts).await? {
-        return Ok(DumpWait::NoMessage);
+        return Ok(DumpWaitOutcome::NoMessage);
     }
     tracing::warn!("host {name} is writing a crash dump; its power-off waits for up to {} s", timeouts.dump_s);
     let dump = wait_until_messages_stop(agents, &listener, timeouts);
     match tokio::time::timeout(Duration::from_secs(timeouts.dump_s), dump).await {
-        Ok(result) => result.map(|()| DumpWait::MessagesStopped),
-        Err(_) => Ok(DumpWait::TimedOut),
+        Ok(result) => result.map(|()| DumpWaitOutcome::MessagesStopped),
+        Err(_) => Ok(DumpWaitOutcome::TimedOut),
     }
 }
 
-async fn wait_until_messages_stop(agents: &Agents, listener: &Device, timeouts: Timeouts) -> Result<(), String> {
+async fn wait_until_messages_stop(agents: &FenceAgents, listener: &Device, timeouts: Timeouts) -> Result<(), String> {
     while receive_message(agents, listener, timeouts).await? {
         tokio::time::sleep(RESTART_DELAY).await;
     }
@@ -66,7 +73,7 @@ async fn wait_until_messages_stop(agents: &Agents, listener: &Device, timeouts: 
 }
 
 /// Whether a message arrived within the message timeout.
-async fn receive_message(agents: &Agents, listener: &Device, timeouts: Timeouts) -> Result<bool, String> {
+async fn receive_message(agents: &FenceAgents, listener: &Device, timeouts: Timeouts) -> Result<bool, String> {
     let (code, output) =
         agents.run_with_timeout(listener, "off", Duration::from_secs(timeouts.message_s) + AGENT_MARGIN).await?;
     match code {
@@ -77,7 +84,7 @@ async fn receive_message(agents: &Agents, listener: &Device, timeouts: Timeouts)
 }
 
 /// The agent accepts messages only from `nodename`, which is the host's address unless the device names another.
-fn listener(device: &FenceDevice, address: &str, timeouts: Timeouts) -> Device {
+fn listener_device(device: &FenceDevice, address: &str, timeouts: Timeouts) -> Device {
     let mut options = device.options.clone();
     options.remove(kdump::DUMP_TIMEOUT_OPTION);
     options.insert(kdump::MESSAGE_TIMEOUT_OPTION.to_owned(), timeouts.message_s.to_string());
@@ -99,7 +106,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_messages_of_the_lost_host_delay_the_power_off_and_only_up_to_the_limit() {
-        let agents = Agents::default();
+        let agents = FenceAgents::default();
         if agents.path(kdump::AGENT).is_none() || !Path::new(SENDER).exists() {
             eprintln!("skipped: fence_kdump or fence_kdump_send is not installed; `apt install fence-agents`");
             return;
@@ -122,7 +129,7 @@ mod tests {
 
         let mut sender = tokio::process::Command::new(SENDER);
         let _sender = sender.args(["-i", "1", "-p", port.as_str(), "127.0.0.1"]).kill_on_drop(true).spawn().unwrap();
-        assert_eq!(wait(&agents, &device("2"), "n3", "127.0.0.3:7443").await, Ok(DumpWait::NoMessage));
-        assert_eq!(wait(&agents, &device("60"), "n2", "127.0.0.1:7443").await, Ok(DumpWait::TimedOut));
+        assert_eq!(wait(&agents, &device("2"), "n3", "127.0.0.3:7443").await, Ok(DumpWaitOutcome::NoMessage));
+        assert_eq!(wait(&agents, &device("60"), "n2", "127.0.0.1:7443").await, Ok(DumpWaitOutcome::TimedOut));
     }
 }

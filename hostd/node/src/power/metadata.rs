@@ -11,7 +11,7 @@ use statemachine::reasons;
 use statemachine::state::FenceDevice;
 use tokio::process::Command;
 
-use super::agents::Agents;
+use super::agents::FenceAgents;
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// The edit distance up to which a name counts as a typo of another.
@@ -19,7 +19,7 @@ const MAX_TYPO_DISTANCE: usize = 2;
 /// The values that the agents' library accepts for a flag.
 const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
 
-impl Agents {
+impl FenceAgents {
     /// Passes a device whose agent is not installed here or has no metadata; its verification reports what is wrong.
     /// The caller must have validated the agent's name, because it names the binary to run.
     pub async fn check_definition(&self, device: &FenceDevice) -> Result<(), String> {

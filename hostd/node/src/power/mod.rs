@@ -34,9 +34,9 @@ use statemachine::command::{Actor, Command, Request};
 use statemachine::fold::Fold;
 use statemachine::ids::{HostId, Seq};
 use statemachine::rejection::Rejection;
-use statemachine::state::{PowerOrder, PowerOutcome};
+use statemachine::state::{PowerOperation, PowerOutcome};
 
-use self::agents::Agents;
+use self::agents::FenceAgents;
 use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::text;
@@ -47,25 +47,25 @@ const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Power control of a host, through fence agents or a simulation.
 pub trait PowerControl: Send + Sync + 'static {
     /// Executes the order if it is still current.
-    fn switch<'a>(
+    fn set_power<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
         host: HostId,
-        order: &'a PowerOrder,
+        order: &'a PowerOperation,
     ) -> BoxFuture<'a, Result<(), String>>;
 }
 
-impl PowerControl for Agents {
-    fn switch<'a>(
+impl PowerControl for FenceAgents {
+    fn set_power<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
         host: HostId,
-        order: &'a PowerOrder,
+        order: &'a PowerOperation,
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
             kdump::wait_for_dump(self, &cluster.fold().state, host, order).await;
             // Each fetch confirms that the order still stands. The previous level may have taken minutes.
-            self.switch_levels(order.action, || secrets::fetch(cluster, host, order.at)).await
+            self.set_power_by_level(order.action, || secrets::fetch_fence_devices(cluster, host, order.at)).await
         }
         .boxed()
     }
@@ -74,22 +74,25 @@ impl PowerControl for Agents {
 /// Executes each power order assigned to this host once.
 pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) -> Task {
     let folds = cluster.watch_fold();
-    let executor = OrderExecutor { cluster, devices, started: BTreeSet::new() };
+    let executor = OrderExecutor { cluster, devices, started_orders: BTreeSet::new() };
     Task::new("power-fencing", NO_PERIOD, executor, |executor| executor.pass().boxed()).on_change(folds)
 }
 
 struct OrderExecutor {
     cluster: Arc<dyn Cluster>,
     devices: Arc<dyn PowerControl>,
-    started: BTreeSet<Seq>,
+    started_orders: BTreeSet<Seq>,
 }
 
 impl OrderExecutor {
     async fn pass(&mut self) -> PassResult {
         let fold = self.cluster.fold();
-        self.started.retain(|at| fold.state.power_orders.values().any(|order| order.at == *at));
+        self.started_orders.retain(|at| fold.state.power_orders.values().any(|order| order.at == *at));
         for (host, order) in fold.state.power_orders.iter() {
-            if order.by == self.cluster.host() && order.outcome.is_none() && self.started.insert(order.at) {
+            if order.proxy_host == self.cluster.host()
+                && order.outcome.is_none()
+                && self.started_orders.insert(order.at)
+            {
                 let attempt = execute(self.cluster.clone(), self.devices.clone(), *host, order.clone());
                 tasks::spawn_job("power-fencing-attempt", attempt);
             }
@@ -98,11 +101,11 @@ impl OrderExecutor {
     }
 }
 
-async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>, host: HostId, order: PowerOrder) {
+async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>, host: HostId, order: PowerOperation) {
     let name = cluster.fold().state.hosts.get(&host).map(|host| host.name.clone()).unwrap_or_default();
     tracing::warn!(%host, name, action = ?order.action, "executing a power order for another host");
     let switch_result = tokio::select! {
-        switch_result = devices.switch(cluster.as_ref(), host, &order) => switch_result,
+        switch_result = devices.set_power(cluster.as_ref(), host, &order) => switch_result,
         () = wait_until_stale(cluster.as_ref(), host, order.at) => {
             tracing::warn!(%host, name, "power order canceled: the host recovered, or a newer order replaced it");
             return;
@@ -123,9 +126,9 @@ async fn wait_until_stale(cluster: &dyn Cluster, host: HostId, order: Seq) {
     let _ = cluster.watch_fold().wait_for(|fold| !is_current(fold)).await;
 }
 
-async fn report_outcome(cluster: &dyn Cluster, host: HostId, order: Seq, outcome: PowerOutcome) {
+async fn report_outcome(cluster: &dyn Cluster, host: HostId, request_seq: Seq, outcome: PowerOutcome) {
     let local_host = cluster.host();
-    let command = Command::ReportPower { by: local_host, host, order, outcome };
+    let command = Command::ReportPower { proxy_host: local_host, host, request_seq, outcome };
     let request = Request { actor: Actor::Host(local_host), origin: local_host, idempotency: None, command };
     loop {
         match cluster.propose(request.clone()).await {

@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_ATTEMPTS: u32 = 5;
 
 /// The associated data of a secret, so that its ciphertext cannot be reused for another purpose.
-fn context(host: HostId, device: &str, option: &str) -> String {
+fn associated_data(host: HostId, device: &str, option: &str) -> String {
     format!("{host}/{device}/{option}")
 }
 
@@ -46,7 +46,7 @@ pub struct SecretKeys {
 }
 
 impl SecretKeys {
-    pub fn of_authority(key_pem: &str) -> SecretKeys {
+    pub fn from_ca_key(key_pem: &str) -> SecretKeys {
         let cipher = |key: [u8; 32]| match UnboundKey::new(&CHACHA20_POLY1305, &key) {
             Ok(key) => LessSafeKey::new(key),
             Err(_) => unreachable!("a derived key has the cipher's key length"),
@@ -67,7 +67,7 @@ impl SecretKeys {
         }
     }
 
-    fn open(&self, context: &str, sealed: &Sealed) -> Option<String> {
+    fn decrypt(&self, context: &str, sealed: &Sealed) -> Option<String> {
         let (nonce, text) = sealed.0.split_first_chunk::<NONCE_LEN>()?;
         std::iter::once(&self.current).chain(&self.former).find_map(|key| {
             let mut text = text.to_vec();
@@ -77,21 +77,21 @@ impl SecretKeys {
         })
     }
 
-    /// Like [`seal_named`], for a site that is not running.
-    pub fn named(&self, kind: &str, name: &str, secret: &str) -> Sealed {
-        self.encrypt(&context(NO_HOST, kind, name), secret)
+    /// Like [`encrypt_named`], for a site that is not running.
+    pub fn encrypt_named(&self, kind: &str, name: &str, secret: &str) -> Sealed {
+        self.encrypt(&associated_data(NO_HOST, kind, name), secret)
     }
 
-    pub(crate) fn open_named(&self, kind: &str, name: &str, sealed: &Sealed) -> Option<String> {
-        self.open(&context(NO_HOST, kind, name), sealed)
+    pub(crate) fn decrypt_named(&self, kind: &str, name: &str, sealed: &Sealed) -> Option<String> {
+        self.decrypt(&associated_data(NO_HOST, kind, name), sealed)
     }
 
     /// Decrypts the secrets of a host's fence devices.
-    pub fn open_all(&self, host: HostId, devices: &[FenceDevice]) -> Result<Vec<Device>, String> {
+    pub fn decrypt_devices(&self, host: HostId, devices: &[FenceDevice]) -> Result<Vec<Device>, String> {
         let open = |device: &FenceDevice| {
             let mut secrets = BTreeMap::new();
             for (option, sealed) in &device.secrets {
-                let secret = self.open(&context(host, &device.name, option), sealed).ok_or_else(|| {
+                let secret = self.decrypt(&associated_data(host, &device.name, option), sealed).ok_or_else(|| {
                     format!(
                         "the {option} of fence device {} cannot be decrypted, because a recovery lost its key; set it again",
                         device.name
@@ -110,9 +110,11 @@ impl SecretKeys {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SecretsRequest {
     /// Encrypt the secrets that a user supplied.
-    Seal { host: HostId, device: String, secrets: BTreeMap<String, String> },
+    #[serde(rename = "Seal")]
+    Encrypt { host: HostId, device: String, secrets: BTreeMap<String, String> },
     /// Decrypt the devices for a power order that is assigned to the caller.
-    Open { host: HostId, order: Seq },
+    #[serde(rename = "Open")]
+    FenceDevices { host: HostId, order: Seq },
     /// Decrypt the CHAP password of a storage domain, to which every host logs in.
     Domain(DomainId),
     /// Decrypt the private key of the site certificate, which every host presents.
@@ -130,19 +132,19 @@ pub(crate) enum SecretsRequest {
 }
 
 pub(crate) fn load_keys(member: &Member) -> Result<SecretKeys, String> {
-    let ca = member.authority().load().map_err(|error| error.to_string())?;
-    ca.map(|ca| SecretKeys::of_authority(ca.key_pem())).ok_or_else(|| "this host does not have the CA key".to_owned())
+    let ca = member.ca_key_store().load().map_err(|error| error.to_string())?;
+    ca.map(|ca| SecretKeys::from_ca_key(ca.key_pem())).ok_or_else(|| "this host does not have the CA key".to_owned())
 }
 
 /// The decrypted fence devices of a host. Works only on a voter.
-pub fn devices(member: &Member, host: HostId) -> Result<Vec<Device>, String> {
-    let fold = member.fold();
+pub fn decrypted_devices(member: &Member, host: HostId) -> Result<Vec<Device>, String> {
+    let fold = member.current_fold();
     let devices = fold.state.fence_devices.get(&host).map(Vec::as_slice).unwrap_or_default();
     decrypt(member, host, devices)
 }
 
 pub(super) fn decrypt(member: &Member, host: HostId, devices: &[FenceDevice]) -> Result<Vec<Device>, String> {
-    load_keys(member)?.open_all(host, devices)
+    load_keys(member)?.decrypt_devices(host, devices)
 }
 
 /// Webhooks and directories have no host.
@@ -158,21 +160,21 @@ pub const REPOSITORY_KEY: &str = "repository-key";
 pub const REPOSITORY_CREDENTIALS: &str = "repository-credentials";
 
 /// Has the leader encrypt the secret of a named object. `kind` is a constant such as [`WEBHOOK`].
-pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
+pub async fn encrypt_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
     let secrets = BTreeMap::from([(name.to_owned(), secret)]);
-    let sealed = seal(member, NO_HOST, kind, secrets).await?;
+    let sealed = encrypt_via_leader(member, NO_HOST, kind, secrets).await?;
     sealed.into_values().next().ok_or_else(|| Problem::new(Code::Internal, "the leader returned no encrypted secret"))
 }
 
-/// Decrypts a secret from [`seal_named`]. Works only on a voter.
-pub fn open_named(member: &Member, kind: &str, name: &str, sealed: &Sealed) -> Result<String, String> {
+/// Decrypts a secret from [`encrypt_named`]. Works only on a voter.
+pub fn decrypt_named(member: &Member, kind: &str, name: &str, sealed: &Sealed) -> Result<String, String> {
     load_keys(member)?
-        .open_named(kind, name, sealed)
+        .decrypt_named(kind, name, sealed)
         .ok_or_else(|| "its secret cannot be decrypted, because a recovery lost its key; set it again".to_owned())
 }
 
 /// Has the leader encrypt the secrets of a device.
-pub async fn seal(
+pub async fn encrypt_via_leader(
     member: &Member,
     host: HostId,
     device: &str,
@@ -181,9 +183,9 @@ pub async fn seal(
     if secrets.is_empty() {
         return Ok(BTreeMap::new());
     }
-    crate::auth::deny_witness(&member.fold().state, member.own())?;
-    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
-    let request = SecretsRequest::Seal { host, device: device.to_owned(), secrets };
+    crate::auth::deny_witness(&member.current_fold().state, member.local_host_id())?;
+    let leader = member.raft_view().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    let request = SecretsRequest::Encrypt { host, device: device.to_owned(), secrets };
     let body = serde_json::to_vec(&request).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let call_result = member.node().peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
     let response = call_result
@@ -195,8 +197,8 @@ pub async fn seal(
 
 /// Fetches the decrypted devices for a power order assigned to this host. Any voter can provide them, so the hosts that
 /// are up are tried in turn.
-pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Vec<Device>, String> {
-    let body = serde_json::to_vec(&SecretsRequest::Open { host, order }).map_err(|error| error.to_string())?;
+pub async fn fetch_fence_devices(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Vec<Device>, String> {
+    let body = serde_json::to_vec(&SecretsRequest::FenceDevices { host, order }).map_err(|error| error.to_string())?;
     let mut why = "no host is up".to_owned();
     // Retry, because the other host may not have applied the order yet.
     for _ in 0..MAX_ATTEMPTS {
@@ -214,12 +216,12 @@ pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Ve
 }
 
 /// The CHAP password or Ceph key of a storage domain, from the leader.
-pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
+pub async fn fetch_domain_secret(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
     fetch_storage_secret(cluster, SecretsRequest::Domain(domain)).await
 }
 
 /// The CHAP password of a registered LUN, from the leader.
-pub async fn of_lun(cluster: &dyn Cluster, lun: DiskId) -> Result<String, String> {
+pub async fn fetch_lun_secret(cluster: &dyn Cluster, lun: DiskId) -> Result<String, String> {
     fetch_storage_secret(cluster, SecretsRequest::Lun(lun)).await
 }
 
@@ -232,7 +234,7 @@ async fn fetch_storage_secret(cluster: &dyn Cluster, request: SecretsRequest) ->
 }
 
 /// The recovery key of a backup repository and its secret access key, from the leader.
-pub async fn of_repository(cluster: &dyn Cluster, name: &str) -> Result<(String, Option<String>), String> {
+pub async fn fetch_repository_secrets(cluster: &dyn Cluster, name: &str) -> Result<(String, Option<String>), String> {
     let leader = lease::leader(*cluster.leadership().borrow(), cluster.host()).ok_or("no leader is known")?;
     let body = serde_json::to_vec(&SecretsRequest::Repository(name.to_owned())).map_err(|error| error.to_string())?;
     let response = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
@@ -240,15 +242,15 @@ pub async fn of_repository(cluster: &dyn Cluster, name: &str) -> Result<(String,
 }
 
 /// The private key of the site certificate. Any voter can decrypt it, so the portal's name works without a quorum.
-pub async fn of_site_certificate(member: &Member, fingerprint: &str) -> Result<String, String> {
-    let mut why = match open_site_certificate(member, fingerprint) {
+pub async fn fetch_site_certificate_key(member: &Member, fingerprint: &str) -> Result<String, String> {
+    let mut why = match decrypt_site_certificate_key(member, fingerprint) {
         Ok(key) => return Ok(key),
         Err(why) => why,
     };
     let request = SecretsRequest::SiteCertificate { fingerprint: fingerprint.to_owned() };
     let body = Bytes::from(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
-    let mut voters = member.raft().voters;
-    voters.retain(|id| *id != member.own() && !member.fold().state.is_witness(*id));
+    let mut voters = member.raft_view().voters;
+    voters.retain(|id| *id != member.local_host_id() && !member.current_fold().state.is_witness(*id));
     for voter in voters {
         match member.node().peer_call(voter, kind::SECRETS, body.clone(), REQUEST_TIMEOUT).await {
             Ok(response) => return serde_json::from_slice(&response).map_err(|_| "malformed response".to_owned()),
@@ -258,10 +260,10 @@ pub async fn of_site_certificate(member: &Member, fingerprint: &str) -> Result<S
     Err(why)
 }
 
-fn open_site_certificate(member: &Member, fingerprint: &str) -> Result<String, String> {
-    let fold = member.fold();
+fn decrypt_site_certificate_key(member: &Member, fingerprint: &str) -> Result<String, String> {
+    let fold = member.current_fold();
     let certificate = fold.state.site_certificate().filter(|certificate| certificate.fingerprint == fingerprint);
-    open_named(member, CERTIFICATE, fingerprint, &certificate.ok_or("the certificate is not the current one")?.key)
+    decrypt_named(member, CERTIFICATE, fingerprint, &certificate.ok_or("the certificate is not the current one")?.key)
 }
 
 /// Handles secret requests on a voter, from other hosts and from itself.
@@ -274,27 +276,27 @@ impl PeerHandler for SecretsHandler {
             let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let request =
                 serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed secrets request"))?;
-            response(&member, from, request).await.map(Bytes::from).map_err(RequestRejection::new)
+            handle_request(&member, from, request).await.map(Bytes::from).map_err(RequestRejection::new)
         }
         .boxed()
     }
 }
 
-async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Result<Vec<u8>, String> {
+async fn handle_request(member: &Member, from: HostId, request: SecretsRequest) -> Result<Vec<u8>, String> {
     let json = match request {
-        SecretsRequest::Seal { host, device, secrets } => {
+        SecretsRequest::Encrypt { host, device, secrets } => {
             let keys = load_keys(member)?;
             let encrypt = |(option, secret): (&String, &String)| {
-                (option.clone(), keys.encrypt(&context(host, &device, option), secret).0)
+                (option.clone(), keys.encrypt(&associated_data(host, &device, option), secret).0)
             };
             serde_json::to_vec(&secrets.iter().map(encrypt).collect::<BTreeMap<_, _>>())
         }
         // The node rejects a witness, but only after this host has applied its join.
-        _ if member.fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) => {
+        _ if member.current_fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) => {
             return Err(format!("host {from} is a witness or unknown"));
         }
         SecretsRequest::SiteCertificate { fingerprint } => {
-            serde_json::to_vec(&open_site_certificate(member, &fingerprint)?)
+            serde_json::to_vec(&decrypt_site_certificate_key(member, &fingerprint)?)
         }
         SecretsRequest::Guest { vm, ciphertexts } => {
             serde_json::to_vec(&crate::guest_secrets::decrypt(member, from, vm, ciphertexts)?)
@@ -303,17 +305,17 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
             serde_json::to_vec(&super::guest_documents::decrypt(member, document, &ciphertext)?)
         }
         SecretsRequest::Repository(name) => {
-            let fold = member.fold();
+            let fold = member.current_fold();
             let repository = fold.state.repositories.get(&name).ok_or("the repository was removed")?;
             let credentials = repository.secret_access_key.as_ref();
             serde_json::to_vec(&(
-                open_named(member, REPOSITORY_KEY, &name, &repository.key)?,
-                credentials.map(|sealed| open_named(member, REPOSITORY_CREDENTIALS, &name, sealed)).transpose()?,
+                decrypt_named(member, REPOSITORY_KEY, &name, &repository.key)?,
+                credentials.map(|sealed| decrypt_named(member, REPOSITORY_CREDENTIALS, &name, sealed)).transpose()?,
             ))
         }
         SecretsRequest::Domain(id) => {
-            let sealed = member.fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());
-            serde_json::to_vec(&open_named(
+            let sealed = member.current_fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());
+            serde_json::to_vec(&decrypt_named(
                 member,
                 DOMAIN,
                 &id.to_string(),
@@ -322,33 +324,34 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
         }
         SecretsRequest::DomainKey(id) => serde_json::to_vec(&super::domain_keys::decrypt(member, id)?),
         SecretsRequest::Lun(id) => {
-            let sealed = member.fold().state.luns.get(&id).and_then(|lun| lun.secret.clone());
-            serde_json::to_vec(&open_named(
+            let sealed = member.current_fold().state.luns.get(&id).and_then(|lun| lun.secret.clone());
+            serde_json::to_vec(&decrypt_named(
                 member,
                 LUN,
                 &id.to_string(),
                 &sealed.ok_or("the LUN has no CHAP password")?,
             )?)
         }
-        SecretsRequest::Open { host, order } => {
+        SecretsRequest::FenceDevices { host, order } => {
             // A host that was disconnected may send itself a request for an order that ended long ago, so read
             // linearizably.
-            let fold = member.read_linearizable().await.map_err(|problem| problem.sentence())?;
+            let fold = member.read_linearizable().await.map_err(|problem| problem.detail_with_action())?;
             let power_order = fold.state.power_orders.get(&host);
             let Some(power_order) = power_order.filter(|power_order| {
-                power_order.at == order && power_order.by == from && power_order.outcome.is_none()
+                power_order.at == order && power_order.proxy_host == from && power_order.outcome.is_none()
             }) else {
                 return Err(format!("host {from} has no such order as of seq {}", fold.head.seq));
             };
             // An order can wait for a crash dump for many minutes. The leader repeats it after `site fencing arm`.
-            let is_automatic_off = power_order.action == statemachine::state::PowerAction::Off && !power_order.asked;
+            let is_automatic_off =
+                power_order.action == statemachine::state::PowerAction::Off && !power_order.is_requested;
             if is_automatic_off && !fold.state.disarmed.is_empty() {
                 return Err(
                     "fencing was disarmed after the power-off was ordered; run `quorate site fencing arm`".to_owned()
                 );
             }
             // The proxy gets only the devices that the order may use, so an unverified one cannot report success.
-            let usable_devices = fencing::devices_for(&fold.state, host, power_order.action, power_order.asked);
+            let usable_devices = fencing::devices_for(&fold.state, host, power_order.action, power_order.is_requested);
             serde_json::to_vec(&decrypt(member, host, &usable_devices.into_iter().cloned().collect::<Vec<_>>())?)
         }
     };
@@ -361,14 +364,14 @@ mod tests {
 
     #[test]
     fn a_secret_decrypts_only_with_its_key_and_context() {
-        let (seal, other) = (SecretKeys::of_authority("key"), SecretKeys::of_authority("another key"));
-        let here = context(HostId(3), "ipmi", "password");
+        let (seal, other) = (SecretKeys::from_ca_key("key"), SecretKeys::from_ca_key("another key"));
+        let here = associated_data(HostId(3), "ipmi", "password");
         let sealed = seal.encrypt(&here, "s3cret");
         assert!(!sealed.0.windows(6).any(|bytes| bytes == b"s3cret"));
         assert_ne!(sealed, seal.encrypt(&here, "s3cret"), "equal secrets have different ciphertexts");
-        assert_eq!(seal.open(&here, &sealed).as_deref(), Some("s3cret"));
-        assert_eq!(seal.open(&context(HostId(4), "ipmi", "password"), &sealed), None);
-        assert_eq!(other.open(&here, &sealed), None);
-        assert_eq!(seal.open(&here, &Sealed(vec![1, 2])), None);
+        assert_eq!(seal.decrypt(&here, &sealed).as_deref(), Some("s3cret"));
+        assert_eq!(seal.decrypt(&associated_data(HostId(4), "ipmi", "password"), &sealed), None);
+        assert_eq!(other.decrypt(&here, &sealed), None);
+        assert_eq!(seal.decrypt(&here, &Sealed(vec![1, 2])), None);
     }
 }

@@ -40,7 +40,7 @@ async fn withdraw_stop_notice(cluster: &dyn Cluster, boot: BootId) -> PassResult
         return Ok(Pass::Done);
     }
     report(cluster, boot, false).await?;
-    Ok(Pass::Again(RETRY_DELAY))
+    Ok(Pass::RunAgainAfter(RETRY_DELAY))
 }
 
 async fn report(cluster: &dyn Cluster, boot: BootId, is_stopped: bool) -> PassResult {

@@ -40,7 +40,7 @@ pub(crate) struct PreflightBatch<'a> {
 }
 
 /// A command whose checks were assumed, and the state on which it would be decided.
-struct Unchecked {
+struct UncheckedCommand {
     fold: Fold,
     command: Command,
     requests: BTreeSet<Bytes>,
@@ -66,7 +66,7 @@ impl<'a> PreflightBatch<'a> {
             if !ready.is_empty() {
                 return self.commands.drain(..ready.len()).zip(ready).collect();
             }
-            self.rounds += u32::from(self.check(unchecked).await);
+            self.rounds += u32::from(self.check_round(unchecked).await);
         }
         let Some(command) = self.commands.pop_front() else { return Vec::new() };
         let checked = with_failures(&self.checks, &self.checks.remote.cluster.fold(), command.clone()).await;
@@ -74,24 +74,30 @@ impl<'a> PreflightBatch<'a> {
     }
 
     /// Returns either the leading commands that need no further check, or all that need one.
-    async fn predict(&self) -> (Vec<Command>, Vec<Unchecked>) {
+    async fn predict(&self) -> (Vec<Command>, Vec<UncheckedCommand>) {
         let cluster = self.checks.remote.cluster;
         let (local_host, mut fold) = (cluster.host(), Fold::clone(&cluster.fold()));
         let (mut ready, mut unchecked) = (Vec::new(), Vec::new());
         for command in &self.commands {
-            let assumed_checks = AssumedChecks { known: &self.checks, requests: Mutex::default() };
+            let assumed_checks = AssumedChecks { cache: &self.checks, requests: Mutex::default() };
             let checked = with_failures(&assumed_checks, &fold, command.clone()).await;
             let requests = std::mem::take(&mut *lock(&assumed_checks.requests));
             match (requests.is_empty(), ready.is_empty()) {
                 (true, _) if unchecked.is_empty() => ready.push(checked.clone()),
                 (true, _) => {}
-                (false, true) => unchecked.push(Unchecked { fold: fold.clone(), command: command.clone(), requests }),
+                (false, true) => {
+                    unchecked.push(UncheckedCommand { fold: fold.clone(), command: command.clone(), requests })
+                }
                 (false, false) => break,
             }
-            let request =
-                Request { actor: Actor::Duty(local_host), origin: local_host, idempotency: None, command: checked };
-            if let Decision::Batch { batch, sealed, .. } = fold.decide(&request, fold.stamp.wall_ms) {
-                fold.append(&batch, &sealed);
+            let request = Request {
+                actor: Actor::LeaderTask(local_host),
+                origin: local_host,
+                idempotency: None,
+                command: checked,
+            };
+            if let Decision::Batch { batch, encoded, .. } = fold.decide(&request, fold.stamp.wall_ms) {
+                fold.append(&batch, &encoded);
             }
             // Ranking the hosts for hundreds of VMs must not hold up the thread's other tasks.
             tokio::task::yield_now().await;
@@ -100,9 +106,9 @@ impl<'a> PreflightBatch<'a> {
     }
 
     /// Returns whether there was time to check all.
-    async fn check(&self, unchecked: Vec<Unchecked>) -> bool {
+    async fn check_round(&self, unchecked: Vec<UncheckedCommand>) -> bool {
         let (checks, count, deadline) = (&self.checks, unchecked.len(), Instant::now() + ROUND_TIMEOUT);
-        let check_vm = |(index, it): (usize, Unchecked)| {
+        let check_vm = |(index, it): (usize, UncheckedCommand)| {
             async move {
                 if index >= PARALLEL_VMS_MAX && Instant::now() >= deadline {
                     return None;
@@ -135,9 +141,9 @@ struct CachedChecks<'a> {
 }
 
 impl CachedChecks<'_> {
-    fn known(&self, host: HostId, request: &Bytes) -> Option<PreflightResult> {
+    fn cached_result(&self, host: HostId, request: &Bytes) -> Option<PreflightResult> {
         let cached = lock(&self.results).get(&(host, request.clone())).cloned();
-        cached.or_else(|| self.remote.unresponsive(host).inspect(|_| self.record_timeout(request)))
+        cached.or_else(|| self.remote.unresponsive_result(host).inspect(|_| self.record_timeout(request)))
     }
 
     fn record_timeout(&self, request: &Bytes) {
@@ -159,13 +165,13 @@ impl CachedChecks<'_> {
 impl HostChecks for CachedChecks<'_> {
     fn check(&self, host: HostId, request: Bytes) -> BoxFuture<'_, PreflightResult> {
         Box::pin(async move {
-            if let Some(cached) = self.known(host, &request) {
+            if let Some(cached) = self.cached_result(host, &request) {
                 return cached;
             }
             let started = Instant::now();
             let result = self.remote.check(host, request.clone()).await;
             let is_slow = result != PreflightResult::Passed && started.elapsed() >= SLOW_FAILURE_THRESHOLD;
-            if is_slow || matches!(result, PreflightResult::Silent(_)) {
+            if is_slow || matches!(result, PreflightResult::Unresponsive(_)) {
                 self.record_timeout(&request);
             }
             lock(&self.results).insert((host, request), result.clone());
@@ -176,13 +182,13 @@ impl HostChecks for CachedChecks<'_> {
 
 /// Sends nothing, and notes the requests that it has assumed to pass.
 struct AssumedChecks<'a> {
-    known: &'a CachedChecks<'a>,
+    cache: &'a CachedChecks<'a>,
     requests: Mutex<BTreeSet<Bytes>>,
 }
 
 impl HostChecks for AssumedChecks<'_> {
     fn check(&self, host: HostId, request: Bytes) -> BoxFuture<'_, PreflightResult> {
-        let result = self.known.known(host, &request).unwrap_or_else(|| {
+        let result = self.cache.cached_result(host, &request).unwrap_or_else(|| {
             lock(&self.requests).insert(request);
             PreflightResult::Passed
         });

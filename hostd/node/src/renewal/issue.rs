@@ -16,7 +16,7 @@ use statemachine::HostId;
 use statemachine::command::{Actor, Command};
 use x509_parser::extensions::GeneralName;
 
-use super::{DAY_MS, internal};
+use super::{DAY_MS, internal_error};
 use crate::admit;
 use crate::grants::Grants;
 use crate::member::Member;
@@ -41,7 +41,7 @@ pub struct RenewalResponse {
 }
 
 /// Handles a request from `host`, which its connection has authenticated.
-pub async fn answer(
+pub async fn handle_request(
     member: &Arc<Member>,
     grants: &Grants,
     host: HostId,
@@ -66,12 +66,12 @@ async fn issue_certificate(
         return Err(Problem::new(Code::Retry, "the leader's clock differs from most hosts' by more than a day")
             .action("correct it (`timedatectl set-ntp true`)"));
     }
-    let fold = member.fold();
+    let fold = member.current_fold();
     let stored_host = fold.state.hosts.get(&host);
     let stored_host =
         stored_host.ok_or_else(|| Problem::new(Code::Retry, format!("host {host} is not known here yet")))?;
     // The log is authoritative for the host's key.
-    if request_fingerprint(csr).map_err(internal)? != stored_host.public_key {
+    if request_fingerprint(csr).map_err(internal_error)? != stored_host.public_key {
         let message =
             format!("the certificate signing request does not match the key that {} joined with", stored_host.name);
         return Err(Problem::new(Code::Forbidden, message));
@@ -80,20 +80,21 @@ async fn issue_certificate(
     let has_newest =
         stored_host.certificate.as_ref().is_some_and(|newest| fingerprint(current_pem) == Some(newest.fingerprint));
     // A host whose certificate is older than the one in the log missed the previous response, so it gets another.
-    if has_newest && !is_due(current_pem, &addresses, now_ms).map_err(internal)? {
+    if has_newest && !is_renewal_due(current_pem, &addresses, now_ms).map_err(internal_error)? {
         return Err(Problem::new(
             Code::Forbidden,
             format!("the certificate of {} is not due for renewal", stored_host.name),
         ));
     }
-    let issued = admit::authority(member).await?.sign_request(csr, host, &addresses, now_ms).map_err(internal)?;
+    let issued =
+        admit::load_or_fetch_ca(member).await?.sign_request(csr, host, &addresses, now_ms).map_err(internal_error)?;
     let command = Command::CertificateIssue {
         host,
         serial: issued.serial,
         fingerprint: issued.fingerprint,
         not_after_ms: issued.not_after_ms,
     };
-    member.propose(Actor::Duty(member.own()), None, command).await?;
+    member.propose(Actor::LeaderTask(member.local_host_id()), None, command).await?;
     Ok(issued.certificate_pem)
 }
 
@@ -104,9 +105,9 @@ pub(super) fn is_local_clock_skewed(grants: &Grants) -> bool {
 
 /// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks one
 /// of the addresses.
-pub(super) fn is_due(pem: &str, addresses: &[IpAddr], now_ms: u64) -> Result<bool, PkiError> {
+pub(super) fn is_renewal_due(pem: &str, addresses: &[IpAddr], now_ms: u64) -> Result<bool, PkiError> {
     let covers_addresses = addresses.iter().all(|address| has_ip_san(pem, *address));
-    Ok(!covers_addresses || Validity::of_pem(pem)?.is_renewal_due(HOST_LIFETIME_MS, now_ms))
+    Ok(!covers_addresses || Validity::from_pem(pem)?.is_renewal_due(HOST_LIFETIME_MS, now_ms))
 }
 
 fn has_ip_san(pem: &str, address: IpAddr) -> bool {
@@ -138,8 +139,8 @@ impl PeerHandler for RenewalHandler {
             let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let request: RenewalRequest =
                 serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed renewal request"))?;
-            let response = match member.raft().leader == Some(member.own()) {
-                true => answer(&member, &grants, from, request).await,
+            let response = match member.raft_view().leader == Some(member.local_host_id()) {
+                true => handle_request(&member, &grants, from, request).await,
                 false => Err(Problem::new(Code::Retry, "the leader has changed")),
             };
             serde_json::to_vec(&response).map(Bytes::from).map_err(RequestRejection::new)

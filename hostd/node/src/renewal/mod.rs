@@ -22,14 +22,14 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use statemachine::HostId;
 
-use self::clock::Clocks;
+use self::clock::ClockSkew;
 use self::issue::{RenewalRequest, RenewalResponse};
 use crate::background::{Pass, PassResult, Task};
 pub use crate::certificates::clock;
 use crate::grants::Grants;
 use crate::member::Member;
 use crate::peer::kind;
-use common::causes::in_full;
+use common::causes::error_chain;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,66 +43,67 @@ pub fn task(member: Arc<Member>, grants: Arc<Grants>) -> Task {
 }
 
 async fn pass(member: &Arc<Member>, grants: &Grants) -> PassResult {
-    match look(member, grants).await {
+    match renew_if_due(member, grants).await {
         Ok(()) => Ok(Pass::Done),
         // Every start begins without a leader, and a lasting absence has its own alarm.
-        Err(_) if member.raft().leader.is_none() => Ok(Pass::Skipped),
-        Err(problem) => Err(problem.sentence()),
+        Err(_) if member.raft_view().leader.is_none() => Ok(Pass::Skipped),
+        Err(problem) => Err(problem.detail_with_action()),
     }
 }
 
 /// One renewal check: clock skew, the CA certificate and this host's certificate.
-pub async fn look(member: &Arc<Member>, grants: &Grants) -> Result<(), Problem> {
-    let _renewal_guard = member.certificates().turn.lock().await;
+pub async fn renew_if_due(member: &Arc<Member>, grants: &Grants) -> Result<(), Problem> {
+    let _renewal_guard = member.certificates().renewal_lock.lock().await;
     let result = check_and_renew(member, grants).await;
-    member.certificates().record_renewal_error(result.as_ref().err().map(Problem::sentence));
+    member.certificates().record_renewal_error(result.as_ref().err().map(Problem::detail_with_action));
     result
 }
 
 async fn check_and_renew(member: &Arc<Member>, grants: &Grants) -> Result<(), Problem> {
     let certificates = member.certificates();
-    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
-    if leader == member.own() {
+    let leader = member.raft_view().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    if leader == member.local_host_id() {
         renew_ca(member, grants)?;
     }
     let identity = certificates.identity();
     let request = RenewalRequest { certificate: identity.certificate_pem().to_owned(), csr: None };
     let response = call_leader(member, grants, leader, request.clone()).await?;
-    let clocks_agree = compare_clocks(member, leader, response.now_ms);
-    certificates.install_renewed_ca(&response.ca_certificate).map_err(internal)?;
+    let clocks_agree = check_clocks_agree(member, leader, response.now_ms);
+    certificates.install_renewed_ca(&response.ca_certificate).map_err(internal_error)?;
 
-    let addresses = crate::admit::certificate_addresses(&member.fold(), member.own());
-    if !issue::is_due(identity.certificate_pem(), &addresses, response.now_ms).map_err(internal)? {
+    let addresses = crate::admit::certificate_addresses(&member.current_fold(), member.local_host_id());
+    if !issue::is_renewal_due(identity.certificate_pem(), &addresses, response.now_ms).map_err(internal_error)? {
         return Ok(());
     }
     if !clocks_agree {
         let message = "the clocks of this host and the leader differ by more than a day, so neither is trusted";
         return Err(Problem::new(Code::Retry, message).action("correct the wrong clock"));
     }
-    let request = RenewalRequest { csr: Some(identity.signing_request().map_err(internal)?), ..request };
+    let request = RenewalRequest { csr: Some(identity.signing_request().map_err(internal_error)?), ..request };
     let response = call_leader(member, grants, leader, request).await?;
     let certificate =
         response.certificate.ok_or_else(|| Problem::new(Code::Internal, "the leader returned no certificate"))?;
-    certificates.take(certificates.identity().ca_pem(), &certificate).map_err(internal)?;
-    let expires_ms = Validity::of_pem(&certificate).map_err(internal)?.not_after_ms;
+    certificates.install(certificates.identity().ca_pem(), &certificate).map_err(internal_error)?;
+    let expires_ms = Validity::from_pem(&certificate).map_err(internal_error)?.not_after_ms;
     tracing::info!(until = %hostd_api::time::of_ms(expires_ms), "renewed this host's certificate with the same key");
     Ok(())
 }
 
 /// Logs once when clock skew appears and once when it ends. Returns whether the clocks agree well enough to issue a
 /// certificate.
-fn compare_clocks(member: &Member, leader: HostId, leader_ms: u64) -> bool {
+fn check_clocks_agree(member: &Member, leader: HostId, leader_ms: u64) -> bool {
     let local_ms = member.now_ms();
-    let name = member.fold().state.hosts.get(&leader).map_or_else(|| leader.to_string(), |host| host.name.clone());
-    let clocks = (leader != member.own()).then(|| Clocks::new(name, local_ms, leader_ms));
-    let alarm = |clocks: &Option<Clocks>| clocks.as_ref().and_then(|clocks| clocks.alarm(local_ms));
-    let previous_clocks = member.certificates().replace_clocks(clocks.clone());
-    match (alarm(&previous_clocks), alarm(&clocks)) {
+    let name =
+        member.current_fold().state.hosts.get(&leader).map_or_else(|| leader.to_string(), |host| host.name.clone());
+    let clock_skew = (leader != member.local_host_id()).then(|| ClockSkew::new(name, local_ms, leader_ms));
+    let alarm = |clock_skew: &Option<ClockSkew>| clock_skew.as_ref().and_then(|clock_skew| clock_skew.alarm(local_ms));
+    let previous_skew = member.certificates().replace_clock_skew(clock_skew.clone());
+    match (alarm(&previous_skew), alarm(&clock_skew)) {
         (None, Some(alarm)) => tracing::warn!("{}", alarm.text),
         (Some(_), None) => tracing::info!("the clocks of this host and the leader agree again"),
         _ => {}
     }
-    clocks.is_none_or(|clocks| clocks.skew_ms() <= DAY_MS)
+    clock_skew.is_none_or(|clock_skew| clock_skew.skew_ms() <= DAY_MS)
 }
 
 /// On the leader: renews the CA certificate in the last third of its lifetime, or if it is not valid at the leader's
@@ -110,12 +111,14 @@ fn compare_clocks(member: &Member, leader: HostId, leader_ms: u64) -> bool {
 fn renew_ca(member: &Member, grants: &Grants) -> Result<(), Problem> {
     let now_ms = member.now_ms();
     let certificates = member.certificates();
-    let validity = Validity::of_pem(certificates.identity().ca_pem()).map_err(internal)?;
+    let validity = Validity::from_pem(certificates.identity().ca_pem()).map_err(internal_error)?;
     if !validity.is_renewal_due(CA_LIFETIME_MS, now_ms) || issue::is_local_clock_skewed(grants) {
         return Ok(());
     }
-    let Some(ca) = member.authority().load().map_err(internal)? else { return Ok(()) };
-    certificates.install_renewed_ca(ca.renewed(now_ms).map_err(internal)?.certificate_pem()).map_err(internal)
+    let Some(ca) = member.ca_key_store().load().map_err(internal_error)? else { return Ok(()) };
+    certificates
+        .install_renewed_ca(ca.renewed(now_ms).map_err(internal_error)?.certificate_pem())
+        .map_err(internal_error)
 }
 
 async fn call_leader(
@@ -124,16 +127,16 @@ async fn call_leader(
     leader: HostId,
     request: RenewalRequest,
 ) -> Result<RenewalResponse, Problem> {
-    if leader == member.own() {
-        return issue::answer(member, grants, leader, request).await;
+    if leader == member.local_host_id() {
+        return issue::handle_request(member, grants, leader, request).await;
     }
-    let body = serde_json::to_vec(&request).map_err(internal)?;
+    let body = serde_json::to_vec(&request).map_err(internal_error)?;
     let call_result = member.node().peer_call(leader, kind::RENEWAL, Bytes::from(body), REQUEST_TIMEOUT).await;
     let response =
         call_result.map_err(|error| Problem::new(Code::Retry, format!("the leader did not respond: {error}")))?;
-    serde_json::from_slice::<Result<RenewalResponse, Problem>>(&response).map_err(internal)?
+    serde_json::from_slice::<Result<RenewalResponse, Problem>>(&response).map_err(internal_error)?
 }
 
-fn internal(error: impl std::error::Error) -> Problem {
-    Problem::new(Code::Internal, in_full(&error))
+fn internal_error(error: impl std::error::Error) -> Problem {
+    Problem::new(Code::Internal, error_chain(&error))
 }

@@ -33,7 +33,7 @@ enum SuspensionAction {
     RecordResumption(Seq),
 }
 
-fn next_step(state: &State, host: HostId, is_supported: bool) -> SuspensionAction {
+fn next_action(state: &State, host: HostId, is_supported: bool) -> SuspensionAction {
     let recorded = state.suspended_watchdogs.get(&host).copied();
     match (fencing::watchdog_suspension(state), recorded) {
         (Some(_), _) if !is_supported => SuspensionAction::Enforce,
@@ -51,11 +51,11 @@ pub fn task(
     suspension: Suspension,
 ) -> Task {
     let (local_host, folds) = (cluster.host(), cluster.watch_fold());
-    let marker = MarkerSync { cluster, grants: grants.clone(), suspension, granted: None, step: None };
+    let marker = MarkerSync { cluster, grants: grants.clone(), suspension, first_grant_seq: None, step: None };
     Task::new("watchdog-suspension", RETRY_DELAY, marker, |marker| marker.pass().boxed())
-        .on_change_of(folds, move |fold| next_step(&fold.state, local_host, true))
+        .on_change_of(folds, move |fold| next_action(&fold.state, local_host, true))
         .on_change_of(grants, |grant| grant.is_some())
-        .real_time()
+        .without_time_scale()
 }
 
 struct MarkerSync {
@@ -63,7 +63,7 @@ struct MarkerSync {
     grants: watch::Receiver<Option<ConfirmedGrant>>,
     suspension: Suspension,
     /// The seq on which the first grant to this process was based.
-    granted: Option<Seq>,
+    first_grant_seq: Option<Seq>,
     /// The current step, and since when the marker has matched it.
     step: Option<(SuspensionAction, Instant)>,
 }
@@ -73,11 +73,11 @@ impl MarkerSync {
         let (host, fold) = (self.cluster.host(), self.cluster.fold());
         // A restarted hostd replays old switches. The marker stays as it is until the state is as new as a grant to
         // this process, and thus at least as new as any state on which an earlier process acted.
-        self.granted = self.granted.or(self.grants.borrow().as_ref().map(|grant| grant.applied));
-        if self.granted.is_none_or(|granted| fold.head.seq < granted) {
+        self.first_grant_seq = self.first_grant_seq.or(self.grants.borrow().as_ref().map(|grant| grant.applied));
+        if self.first_grant_seq.is_none_or(|granted| fold.head.seq < granted) {
             return Ok(Pass::Skipped);
         }
-        let step = next_step(&fold.state, host, self.suspension.is_supported());
+        let step = next_action(&fold.state, host, self.suspension.is_supported());
         let unchanged_step = self.step.take().filter(|(previous, _)| *previous == step);
         let update_result =
             if step == SuspensionAction::Suspend { self.suspension.activate() } else { self.suspension.deactivate() };
@@ -114,7 +114,7 @@ mod tests {
     impl Fixture {
         fn start() -> Fixture {
             let (site, run_dir) = (Arc::new(Site::with_hosts(1)), tempfile::tempdir().unwrap());
-            let (cluster, suspension) = (TestCluster::of(&site, site.hosts[0]), Suspension::new(run_dir.path()));
+            let (cluster, suspension) = (TestCluster::new(&site, site.hosts[0]), Suspension::new(run_dir.path()));
             let (grants, granted) = watch::channel(None);
             tokio::spawn(task(cluster.clone(), granted, suspension.clone()).run());
             Fixture { cluster, suspension, grants, _run_dir: run_dir }
@@ -123,13 +123,13 @@ mod tests {
         /// A grant from a leader that is `ahead` batches ahead of this host.
         fn grant(&self, ahead: u64) {
             let applied = Seq(self.cluster.fold().head.seq.0 + ahead);
-            let deadline = Boottime::of(self.cluster.platform().clock.as_ref());
+            let deadline = Boottime::from_clock(self.cluster.platform().clock.as_ref());
             let grant = ConfirmedGrant { deadline, applied, epochs: [].into(), session: 1 };
             self.grants.send_replace(Some(grant));
         }
 
         fn switch(&self, armed: bool) {
-            self.cluster.site.root(Command::FencingSwitch { armed });
+            self.cluster.site.run_as_root(Command::FencingSwitch { armed });
         }
 
         /// Whether the marker exists, and whether the log records a suspension.

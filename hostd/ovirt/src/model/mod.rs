@@ -7,7 +7,7 @@ mod value_type;
 
 use serde_json::{Value, json};
 
-pub(crate) use self::table::{ObjectType, Row, Treatment};
+pub(crate) use self::table::{ElementHandling, ObjectType, Row};
 pub(crate) use self::value_type::ValueType;
 use crate::input::LINKS;
 use crate::resources::is_valid_annotation;
@@ -55,15 +55,18 @@ pub fn classify(type_name: &str, object: &Value) -> Classified {
 /// Whether the element is writable, and its finding.
 fn classify_element(row: &Row, value: &Value) -> (bool, Option<FindingKind>) {
     let unsupported = (false, Some(FindingKind::Rejected("Quorate does not support this value")));
-    match &row.treatment {
-        Treatment::Applied(Some(value_type)) if value_type.normalize(value).is_err() => unsupported,
-        Treatment::Applied(_) | Treatment::Part(_) => (true, None),
-        Treatment::Reported | Treatment::Link => (false, None),
-        Treatment::Rejected(reason) => (false, (!row.is_neutral(value)).then_some(FindingKind::Rejected(reason))),
-        Treatment::Stored(value_type) => match value_type.encode(value) {
-            Ok(text) if is_valid_annotation(&text) => {
-                (true, (!text.is_empty() && value_type.decode(&text) != row.default()).then_some(FindingKind::Stored))
-            }
+    match &row.handling {
+        ElementHandling::Applied(Some(value_type)) if value_type.normalize(value).is_err() => unsupported,
+        ElementHandling::Applied(_) | ElementHandling::Nested(_) => (true, None),
+        ElementHandling::ReadOnly | ElementHandling::Link => (false, None),
+        ElementHandling::Rejected(reason) => {
+            (false, (!row.is_empty_or_default(value)).then_some(FindingKind::Rejected(reason)))
+        }
+        ElementHandling::Stored(value_type) => match value_type.encode(value) {
+            Ok(text) if is_valid_annotation(&text) => (
+                true,
+                (!text.is_empty() && value_type.decode(&text) != row.default_value()).then_some(FindingKind::Stored),
+            ),
             _ => unsupported,
         },
     }

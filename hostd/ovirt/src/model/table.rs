@@ -21,12 +21,12 @@ static TYPES: LazyLock<BTreeMap<&str, ObjectType>> =
     LazyLock::new(|| parse().unwrap_or_else(|line| panic!("the table of oVirt's model has an invalid row: {line}")));
 
 #[derive(Debug)]
-pub(crate) enum Treatment {
+pub(crate) enum ElementHandling {
     /// With the supported values, if there are others.
     Applied(Option<ValueType>),
     /// An object of the named type.
-    Part(&'static str),
-    Reported,
+    Nested(&'static str),
+    ReadOnly,
     Link,
     Stored(ValueType),
     Rejected(&'static str),
@@ -34,9 +34,9 @@ pub(crate) enum Treatment {
 
 #[derive(Debug)]
 pub(crate) struct Row {
-    pub(crate) treatment: Treatment,
+    pub(crate) handling: ElementHandling,
     /// The default of a stored element, or the accepted values of a rejected one.
-    values: Option<&'static str>,
+    default_values: Option<&'static str>,
 }
 
 #[derive(Debug)]
@@ -55,21 +55,22 @@ pub(crate) struct Element<'a> {
 }
 
 fn parse_row(kind: &str, element: &'static str, reason: Option<&'static str>) -> Option<(&'static str, Row)> {
-    let (element, values) = element.split_once('=').map_or((element, None), |(element, it)| (element, Some(it)));
+    let (element, default_values) =
+        element.split_once('=').map_or((element, None), |(element, it)| (element, Some(it)));
     let (path, value_type) = match element.split_once(':') {
         Some((path, text)) => (path, Some(ValueType::parse(text)?)),
         None => (element, None),
     };
-    let (path, treatment) = match (kind, path.split_once('>')) {
-        ("applied", Some((path, part))) => (path, Treatment::Part(part)),
-        ("applied", None) => (path, Treatment::Applied(value_type)),
-        ("reported", None) => (path, Treatment::Reported),
-        ("link", None) => (path, Treatment::Link),
-        ("stored", None) => (path, Treatment::Stored(value_type.unwrap_or(ValueType::Text))),
-        ("rejected", None) => (path, Treatment::Rejected(reason?)),
+    let (path, handling) = match (kind, path.split_once('>')) {
+        ("applied", Some((path, part))) => (path, ElementHandling::Nested(part)),
+        ("applied", None) => (path, ElementHandling::Applied(value_type)),
+        ("reported", None) => (path, ElementHandling::ReadOnly),
+        ("link", None) => (path, ElementHandling::Link),
+        ("stored", None) => (path, ElementHandling::Stored(value_type.unwrap_or(ValueType::Text))),
+        ("rejected", None) => (path, ElementHandling::Rejected(reason?)),
         _ => return None,
     };
-    Some((path, Row { treatment, values }))
+    Some((path, Row { handling, default_values }))
 }
 
 /// The error is the invalid line.
@@ -98,10 +99,10 @@ fn parse() -> Result<BTreeMap<&'static str, ObjectType>, &'static str> {
 
 impl Row {
     /// What an object shows if it has no value of its own.
-    pub(crate) fn default(&self) -> Option<Value> {
-        let text = self.values?;
-        Some(match &self.treatment {
-            Treatment::Stored(value_type) => value_type.decode(text).unwrap_or(text.into()),
+    pub(crate) fn default_value(&self) -> Option<Value> {
+        let text = self.default_values?;
+        Some(match &self.handling {
+            ElementHandling::Stored(value_type) => value_type.decode(text).unwrap_or(text.into()),
             _ => {
                 let first = text.split('|').next()?;
                 first.parse::<bool>().map_or(first.into(), Value::from)
@@ -110,9 +111,10 @@ impl Row {
     }
 
     /// Whether `value` of a rejected element requests nothing.
-    pub(crate) fn is_neutral(&self, value: &Value) -> bool {
-        let is_listed =
-            |text: String| self.values.unwrap_or("false").split('|').any(|it| it.eq_ignore_ascii_case(text.trim()));
+    pub(crate) fn is_empty_or_default(&self, value: &Value) -> bool {
+        let is_listed = |text: String| {
+            self.default_values.unwrap_or("false").split('|').any(|it| it.eq_ignore_ascii_case(text.trim()))
+        };
         is_empty(value) || value.scalar().is_some_and(is_listed)
     }
 }
@@ -123,9 +125,9 @@ impl ObjectType {
     }
 
     /// The stored elements, by their paths.
-    pub(crate) fn stored(&self) -> impl Iterator<Item = (&'static str, &ValueType)> {
-        self.rows.iter().filter_map(|(path, row)| match &row.treatment {
-            Treatment::Stored(value_type) => Some((*path, value_type)),
+    pub(crate) fn stored_elements(&self) -> impl Iterator<Item = (&'static str, &ValueType)> {
+        self.rows.iter().filter_map(|(path, row)| match &row.handling {
+            ElementHandling::Stored(value_type) => Some((*path, value_type)),
             _ => None,
         })
     }
@@ -136,42 +138,42 @@ impl ObjectType {
         paths.find_map(|path| self.rows.get(path))
     }
 
-    fn has_rows_below(&self, path: &str) -> bool {
+    fn has_nested_rows(&self, path: &str) -> bool {
         self.rows.keys().any(|row_path| row_path.strip_prefix(path).is_some_and(|rest| rest.starts_with('/')))
     }
 
     /// `object` with the elements that `keep` accepts, and without its links.
     pub(crate) fn filter(&'static self, object: &Value, keep: &mut dyn FnMut(Element<'_>) -> bool) -> Value {
-        self.filter_below("", "", object, keep)
+        self.filter_subtree("", "", object, keep)
     }
 
     /// `outer` is the prefix of `tree` in the outermost object, and `inner` that in the object of this type.
-    fn filter_below(
+    fn filter_subtree(
         &'static self,
         path_prefix: &str,
         row_prefix: &str,
         tree: &Value,
         keep: &mut dyn FnMut(Element<'_>) -> bool,
     ) -> Value {
-        static GROUP: Row = Row { treatment: Treatment::Applied(None), values: None };
+        static GROUP: Row = Row { handling: ElementHandling::Applied(None), default_values: None };
         let mut filtered = Map::new();
         let members = tree.as_object().into_iter().flatten();
         for (name, value) in members.filter(|(name, value)| !value.is_null() && !LINKS.contains(&name.as_str())) {
             let (path, row_path) = (format!("{path_prefix}{name}"), format!("{row_prefix}{name}"));
             // JSON allows a slash in a name.
             let is_name = !name.contains('/');
-            let (row, is_group) = (self.row(&row_path).filter(|_| is_name), is_name && self.has_rows_below(&row_path));
-            let part = match row.map(|row| &row.treatment) {
-                Some(Treatment::Part(name)) => ObjectType::find(name).map(|part| (part, String::new())),
+            let (row, is_group) = (self.row(&row_path).filter(|_| is_name), is_name && self.has_nested_rows(&row_path));
+            let part = match row.map(|row| &row.handling) {
+                Some(ElementHandling::Nested(name)) => ObjectType::find(name).map(|part| (part, String::new())),
                 _ => is_group.then(|| (self, format!("{row_path}/"))),
             };
-            let value =
-                match part.filter(|_| value.is_object()) {
-                    Some((part, row_prefix)) => Some(part.filter_below(&format!("{path}/"), &row_prefix, value, keep))
-                        .filter(|it| *it != json!({})),
-                    None => keep(Element { path: &path, value, row: row.or(is_group.then_some(&GROUP)) })
-                        .then(|| value.clone()),
-                };
+            let value = match part.filter(|_| value.is_object()) {
+                Some((part, row_prefix)) => Some(part.filter_subtree(&format!("{path}/"), &row_prefix, value, keep))
+                    .filter(|it| *it != json!({})),
+                None => {
+                    keep(Element { path: &path, value, row: row.or(is_group.then_some(&GROUP)) }).then(|| value.clone())
+                }
+            };
             filtered.extend(value.map(|value| (name.clone(), value)));
         }
         filtered.into()

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{FindingKind, ObjectType, Treatment, ValueType, classify};
+use super::{ElementHandling, FindingKind, ObjectType, ValueType, classify};
 use crate::collection::COLLECTIONS;
 use crate::input::Input;
 use crate::wire;
@@ -12,9 +12,9 @@ fn the_table_has_the_type_of_every_collection() {
     for collection in COLLECTIONS.iter() {
         let object_type = ObjectType::find(collection.singular).expect(collection.singular);
         for (path, row) in &object_type.rows {
-            match (&row.treatment, row.default()) {
-                (Treatment::Part(part), _) => assert!(ObjectType::find(part).is_some(), "{path}"),
-                (Treatment::Stored(it), Some(default)) => assert!(it.normalize(&default).is_ok(), "{path}"),
+            match (&row.handling, row.default_value()) {
+                (ElementHandling::Nested(part), _) => assert!(ObjectType::find(part).is_some(), "{path}"),
+                (ElementHandling::Stored(it), Some(default)) => assert!(it.normalize(&default).is_ok(), "{path}"),
                 _ => {}
             }
         }
@@ -46,7 +46,8 @@ fn an_engines_vm_is_split_into_a_request_and_findings() {
 #[test]
 fn an_unread_element_is_judged_by_its_row() {
     let current = json!({"memory": 1, "placement_policy": {"hosts": {"host": [{"id": "a"}]}}});
-    let fault = |body: Value| Input::of_type("vm", body).finish(&current).err().map(|it| it.detail).unwrap_or_default();
+    let fault =
+        |body: Value| Input::for_type("vm", body).reject_unread(&current).err().map(|it| it.detail).unwrap_or_default();
     let as_read = json!({"nic": {"href": "/nics/1", "id": "1"}});
     assert_eq!(fault(json!({"status": "up", "usb": {"enabled": true}, "stateless": "False", "nics": as_read})), "");
     for (body, expected) in [

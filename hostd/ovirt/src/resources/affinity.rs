@@ -7,21 +7,21 @@ use hostd_api::affinity::AffinityGroupView;
 use serde_json::{Value, json};
 use statemachine::state::Affinity;
 
-use super::labels::{self, KINDS};
-use super::memberships::{self, Membership};
+use super::labels::{self, MEMBER_KINDS};
+use super::memberships::{self, AnnotationSet};
 use super::vm::placement::GROUP_PREFIX;
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::input::Input;
-use crate::site::{encoded, id_of};
+use crate::site::{percent_encoded, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 const PATH: &str = "clusters/*/affinitygroups";
-/// In the order of [`KINDS`], and named like their elements.
-pub(super) const LABELS: [Membership; 2] = [Membership("vm_labels"), Membership("host_labels")];
+/// In the order of [`MEMBER_KINDS`], and named like their elements.
+pub(super) const LABEL_MEMBERSHIPS: [AnnotationSet; 2] = [AnnotationSet("vm_labels"), AnnotationSet("host_labels")];
 /// The ids of the VMs and hosts that are members only through a label.
-const INDIRECT: Membership = Membership("indirect");
+const MEMBERS_VIA_LABELS: AnnotationSet = AnnotationSet("indirect");
 /// By whether the rule is positive, and whether it is enforcing.
 const RULES: [((bool, bool), Affinity); 4] = [
     ((true, true), Affinity::Together),
@@ -36,11 +36,11 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_update(update)
         .on_remove(|call: Call| async move { call.delete(&path(&call.item)).await });
     let mut collections = vec![groups];
-    for (index, (kind, singular)) in KINDS.into_iter().enumerate() {
+    for (kind_index, (kind, singular)) in MEMBER_KINDS.into_iter().enumerate() {
         let list_direct_members = move |call: Call| async move {
             let members = call.parent[kind][singular].elements();
             match kind {
-                "hosts" => call.all_where(kind, |host| members.iter().any(|it| it.id() == host.id())).await,
+                "hosts" => call.items_where(kind, |host| members.iter().any(|it| it.id() == host.id())).await,
                 _ => Ok(members.to_vec()),
             }
         };
@@ -48,22 +48,23 @@ pub(super) fn collections() -> Vec<Collection> {
             .on_add(move |call: Call| async move {
                 let member = call.body_as_reference(kind).await?;
                 let add = |it: &mut Members| drop(it.direct.insert(member.id().to_owned(), member.key().to_owned()));
-                edit_members(&call, index, add).await.map(|()| member.id().to_owned())
+                edit_members(&call, kind_index, add).await.map(|()| member.id().to_owned())
             })
             .on_remove(move |call: Call| async move {
-                edit_members(&call, index, |it| drop(it.direct.remove(call.item.id()))).await
+                edit_members(&call, kind_index, |it| drop(it.direct.remove(call.item.id()))).await
             });
-        let list_labels =
-            move |call: Call| async move { labels::render(&call, Members::of(&call.parent, index).labels).await };
+        let list_labels = move |call: Call| async move {
+            labels::render(&call, Members::from_group(&call.parent, kind_index).labels).await
+        };
         let labels = Collection::new(&format!("{PATH}/*/{singular}labels"), "affinity_label", list_labels)
             .on_add(move |call: Call| async move {
                 let label = call.body_as_reference("affinitylabels").await?;
-                edit_members(&call, index, |it| it.labels.extend([label.key().to_owned()]))
+                edit_members(&call, kind_index, |it| it.labels.extend([label.key().to_owned()]))
                     .await
                     .map(|()| label.id().to_owned())
             })
             .on_remove(move |call: Call| async move {
-                edit_members(&call, index, |it| it.labels.retain(|key| key != call.item.key())).await
+                edit_members(&call, kind_index, |it| it.labels.retain(|key| key != call.item.key())).await
             });
         collections.extend([members, labels]);
     }
@@ -71,14 +72,14 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 fn path(group: &Value) -> String {
-    format!("affinity-groups/{}", encoded(group.key()))
+    format!("affinity-groups/{}", percent_encoded(group.key()))
 }
 
 fn group_id(number: impl std::fmt::Display) -> String {
-    id_of(format!("affinity_group/{number}"))
+    uuid_from_name(format!("affinity_group/{number}"))
 }
 
-fn rule(affinity: Affinity) -> Value {
+fn render_rule(affinity: Affinity) -> Value {
     let (positive, enforcing) = RULES.iter().find(|(_, it)| *it == affinity).map_or((true, false), |(flags, _)| *flags);
     json!({"enabled": affinity != Affinity::None, "positive": positive, "enforcing": enforcing})
 }
@@ -89,11 +90,12 @@ fn native_priority(priority: f64) -> u8 {
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let (views, hosts) = (call.read_list::<AffinityGroupView>("affinity-groups").await?, call.all("hosts").await?);
+    let (views, hosts) =
+        (call.read_list::<AffinityGroupView>("affinity-groups").await?, call.items_by_id("hosts").await?);
     let (annotations, mut groups) = (call.site_annotations().await?, Vec::new());
     // A VM's `placement_policy` shows its own group.
     for it in views.iter().filter(|it| it.cluster_name == call.parent.key() && !it.name.starts_with(GROUP_PREFIX)) {
-        let (id, vms_rule) = (group_id(it.id), rule(it.among_vms));
+        let (id, vms_rule) = (group_id(it.id), render_rule(it.among_vms));
         let exact_priority = annotations.get(&annotation_key(&id, "exact_priority")).and_then(|text| text.parse().ok());
         let exact_priority =
             exact_priority.filter(|exact_priority: &f64| native_priority(*exact_priority) == it.priority);
@@ -101,23 +103,23 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             "id": id, "name": it.name, "_key": it.name, "broken": !it.broken.is_empty(),
             "priority": exact_priority.map_or(json!(it.priority), Value::from),
             "positive": (it.among_vms != Affinity::None).then_some(&vms_rule["positive"]),
-            "enforcing": vms_rule["enforcing"], "vms_rule": vms_rule, "hosts_rule": rule(it.with_hosts),
+            "enforcing": vms_rule["enforcing"], "vms_rule": vms_rule, "hosts_rule": render_rule(it.with_hosts),
             // Ansible reads the inline hosts, which a link replaces in some versions of the Python SDK.
             "_without_link": "hosts", "cluster": reference("clusters", call.parent.id()),
         });
         let mut vms = Vec::new();
         for name in &it.vms {
-            let vm: Value = call.read_item(&format!("vms/{}", encoded(name))).await?;
+            let vm: Value = call.read_item(&format!("vms/{}", percent_encoded(name))).await?;
             vms.push(reference("vms", vm.id()).merged(json!({"name": name})));
         }
         let hosts = hosts.values().filter(|host| it.hosts.iter().any(|name| name == host.key()));
         let hosts: Vec<_> = hosts.map(|it| reference("hosts", it.id()).merged(json!({"_key": it.key()}))).collect();
-        let indirect = INDIRECT.of(&annotations, &id);
-        for (((kind, singular), set), members) in KINDS.into_iter().zip(LABELS).zip([vms, hosts]) {
+        let indirect = MEMBERS_VIA_LABELS.members_of(&annotations, &id);
+        for (((kind, singular), set), members) in MEMBER_KINDS.into_iter().zip(LABEL_MEMBERSHIPS).zip([vms, hosts]) {
             // Go's client reads only the inline lists.
             let direct: Vec<_> = members.iter().filter(|it| !indirect.contains(it.id())).cloned().collect();
             group[kind] = json!({singular: direct});
-            group[set.0] = json!({"affinity_label": labels::render(&call, set.of(&annotations, &id)).await?});
+            group[set.0] = json!({"affinity_label": labels::render(&call, set.members_of(&annotations, &id)).await?});
             group["_members"][kind] = members.into();
         }
         groups.push(group);
@@ -137,29 +139,31 @@ fn keys_by_id(items: &[Value]) -> BTreeMap<String, String> {
 }
 
 impl Members {
-    fn of(group: &Value, index: usize) -> Members {
-        let ((kind, singular), labels) = (KINDS[index], group[LABELS[index].0]["affinity_label"].elements());
+    fn from_group(group: &Value, kind_index: usize) -> Members {
+        let ((kind, singular), labels) =
+            (MEMBER_KINDS[kind_index], group[LABEL_MEMBERSHIPS[kind_index].0]["affinity_label"].elements());
         Members {
             direct: keys_by_id(group[kind][singular].elements()),
             labels: keys_by_id(labels).into_values().collect(),
         }
     }
 
-    fn vms_and_hosts_of(group: &Value) -> [Members; 2] {
-        [0, 1].map(|index| Members::of(group, index))
+    fn vms_and_hosts(group: &Value) -> [Members; 2] {
+        [0, 1].map(|kind_index| Members::from_group(group, kind_index))
     }
 
     /// Those of `call.item`, with the lists that the request replaces.
     async fn read(call: &Call) -> Result<[Members; 2]> {
-        let mut members_by_kind = Members::vms_and_hosts_of(&call.item);
-        for (index, (kind, singular)) in KINDS.into_iter().enumerate() {
+        let mut members_by_kind = Members::vms_and_hosts(&call.item);
+        for (kind_index, (kind, singular)) in MEMBER_KINDS.into_iter().enumerate() {
             if let Some(items) = memberships::read_list(call, kind, singular, kind).await? {
-                members_by_kind[index].direct = keys_by_id(&items);
+                members_by_kind[kind_index].direct = keys_by_id(&items);
             }
             if let Some(items) =
-                memberships::read_list(call, LABELS[index].0, "affinity_label", "affinitylabels").await?
+                memberships::read_list(call, LABEL_MEMBERSHIPS[kind_index].0, "affinity_label", "affinitylabels")
+                    .await?
             {
-                members_by_kind[index].labels = keys_by_id(&items).into_values().collect();
+                members_by_kind[kind_index].labels = keys_by_id(&items).into_values().collect();
             }
         }
         Ok(members_by_kind)
@@ -170,7 +174,7 @@ impl Members {
 async fn apply(call: &Call, group: &Value, desired: [Members; 2], mut change: Value) -> Result {
     let (annotations, mut indirect) = (call.site_annotations().await?, BTreeSet::new());
     let mut sets = Vec::new();
-    for (((kind, _), set), Members { direct, labels }) in KINDS.into_iter().zip(LABELS).zip(desired) {
+    for (((kind, _), set), Members { direct, labels }) in MEMBER_KINDS.into_iter().zip(LABEL_MEMBERSHIPS).zip(desired) {
         let mut desired_members = direct.clone();
         for key in &labels {
             let mut members = labels::members(call, kind, key).await?;
@@ -186,20 +190,21 @@ async fn apply(call: &Call, group: &Value, desired: [Members; 2], mut change: Va
         }
         sets.push((set, labels));
     }
-    sets.push((INDIRECT, indirect));
+    sets.push((MEMBERS_VIA_LABELS, indirect));
     let mut annotation_changes = json!({});
     for (set, desired) in sets {
-        for member in desired.symmetric_difference(&set.of(&annotations, group.id())) {
-            annotation_changes = annotation_changes.merged(set.change(group.id(), member, desired.contains(member)));
+        for member in desired.symmetric_difference(&set.members_of(&annotations, group.id())) {
+            annotation_changes =
+                annotation_changes.merged(set.annotation_patch(group.id(), member, desired.contains(member)));
         }
     }
     call.patch(&path(group), change).await?;
     call.annotate_site(annotation_changes).await
 }
 
-async fn edit_members(call: &Call, index: usize, change: impl FnOnce(&mut Members)) -> Result {
-    let mut members_by_kind = Members::vms_and_hosts_of(&call.parent);
-    change(&mut members_by_kind[index]);
+async fn edit_members(call: &Call, kind_index: usize, change: impl FnOnce(&mut Members)) -> Result {
+    let mut members_by_kind = Members::vms_and_hosts(&call.parent);
+    change(&mut members_by_kind[kind_index]);
     // The unchanged priority makes a request that changes nothing need the same role.
     apply(
         call,
@@ -211,16 +216,17 @@ async fn edit_members(call: &Call, index: usize, change: impl FnOnce(&mut Member
 }
 
 /// Updates the groups that refer to a label, after its members have changed.
-pub(super) async fn follow_label(call: &Call, key: &str) -> Result {
+pub(super) async fn reapply_groups_with_label(call: &Call, key: &str) -> Result {
     let annotations = call.site_annotations().await?;
-    let ids: BTreeSet<_> = LABELS.iter().flat_map(|set| set.holders(&annotations, key)).collect();
+    let ids: BTreeSet<_> =
+        LABEL_MEMBERSHIPS.iter().flat_map(|set| set.objects_with_member(&annotations, key)).collect();
     if ids.is_empty() {
         return Ok(());
     }
-    for cluster in call.all("clusters").await?.values() {
+    for cluster in call.items_by_id("clusters").await?.values() {
         for group in Call::new(call, PATH, Arc::new(cluster.clone()))?.items().await? {
             if ids.contains(group.id()) {
-                apply(call, &group, Members::vms_and_hosts_of(&group), json!({})).await?;
+                apply(call, &group, Members::vms_and_hosts(&group), json!({})).await?;
             }
         }
     }
@@ -260,7 +266,7 @@ struct Settings {
 
 impl Settings {
     async fn read(call: &Call) -> Result<Settings> {
-        if call.referenced("cluster", "clusters").await?.is_some_and(|it| it.id() != call.parent.id()) {
+        if call.optional_reference("cluster", "clusters").await?.is_some_and(|it| it.id() != call.parent.id()) {
             return Err(call.input.invalid("cluster", "must be the cluster in the request's path"));
         }
         let name = call.input.peek("name");
@@ -285,7 +291,7 @@ async fn add(call: Call) -> Result<String> {
     let mut settings = Settings::read(&call).await?;
     let (name, existing_groups) =
         (call.input.required("name")?, call.read_list::<AffinityGroupView>("affinity-groups").await?);
-    let key = memberships::free_label(&name.to_lowercase().replace(GROUP_PREFIX, "hosts-"), |key| {
+    let key = memberships::unique_dns_label(&name.to_lowercase().replace(GROUP_PREFIX, "hosts-"), |key| {
         existing_groups.iter().any(|it| it.name == key)
     });
     // Quorate creates no group without a rule. This one has no effect while the group is empty.

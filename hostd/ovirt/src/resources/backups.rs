@@ -11,7 +11,7 @@ use super::transfers::Source;
 use super::vm::{self, Vm};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::site::{encoded, if_visible};
+use crate::site::{if_visible, percent_encoded};
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
 
@@ -23,7 +23,8 @@ const CHECKPOINTS_MAX: usize = 8;
 /// An annotation of the VM.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
-    from: Option<uuid::Uuid>,
+    #[serde(rename = "from")]
+    from_checkpoint: Option<uuid::Uuid>,
     disks: Vec<String>,
     is_open: bool,
 }
@@ -45,7 +46,7 @@ pub(super) fn collections() -> Vec<Collection> {
 
 /// Whether the snapshot belongs to a backup of this API or of Quorate. Clients do not see those as snapshots.
 pub(super) fn is_checkpoint(snapshot: &SnapshotView) -> bool {
-    snapshot.kind == SnapshotKind::Checkpoint || id_of_snapshot(snapshot).is_some()
+    snapshot.kind == SnapshotKind::Checkpoint || backup_id(snapshot).is_some()
 }
 
 pub(super) async fn require_finalized(site: &Site, vm: &str) -> Result {
@@ -55,7 +56,7 @@ pub(super) async fn require_finalized(site: &Site, vm: &str) -> Result {
     }
 }
 
-fn id_of_snapshot(snapshot: &SnapshotView) -> Option<&str> {
+fn backup_id(snapshot: &SnapshotView) -> Option<&str> {
     snapshot.name.strip_prefix(SNAPSHOT_PREFIX)
 }
 
@@ -63,7 +64,7 @@ fn id_of_snapshot(snapshot: &SnapshotView) -> Option<&str> {
 async fn load(site: &Site, vm: &str) -> Result<Vec<Backup>> {
     let annotations = site.annotations(&format!("vm/{vm}")).await?;
     let backups = snapshots::views(site, vm).await?.into_iter().filter_map(|snapshot| {
-        let id = id_of_snapshot(&snapshot)?.to_owned();
+        let id = backup_id(&snapshot)?.to_owned();
         let record = annotations.get(&format!("{KEY_PREFIX}{id}")).and_then(|text| serde_json::from_str(text).ok());
         Some(Backup { id, snapshot, record: record.unwrap_or_default() })
     });
@@ -92,13 +93,16 @@ impl Backup {
     /// A disk needs a full backup if the earlier one lacks it, or if it was restored or overwritten since.
     async fn source(&self, site: &Site, vm: &str, disk: &str) -> Result<Source> {
         let backups = load(site, vm).await?;
-        let base_backup = backups.iter().find(|it| Some(it.snapshot.id.0) == self.record.from);
+        let base_backup = backups.iter().find(|it| Some(it.snapshot.id.0) == self.record.from_checkpoint);
         let since = base_backup.filter(|it| it.record.disks.iter().any(|id| id == disk)).map(|it| it.snapshot.id.0);
         let source = Source { snapshot: Some(self.snapshot.id.0), since };
         if since.is_none() {
             return Ok(source);
         }
-        match site.send("GET", &format!("disks/{}/extents?{}", encoded(disk), source.query(true)), None).await {
+        match site
+            .send("GET", &format!("disks/{}/extents?{}", percent_encoded(disk), source.query_string(true)), None)
+            .await
+        {
             Err(fault) if fault.status == 409 => Ok(Source { since: None, ..source }),
             result => result.map(|_| source),
         }
@@ -106,7 +110,7 @@ impl Backup {
 }
 
 /// What a transfer of `disk` in the backup `id` reads.
-pub(super) async fn source(call: &Call, id: &str, disk: &Value) -> Result<Source> {
+pub(super) async fn transfer_source(call: &Call, id: &str, disk: &Value) -> Result<Source> {
     let not_included = || Fault::conflict("the backup is finalized, or does not include the disk");
     let [Value::String(name)] = disk["_vms"].elements() else { return Err(not_included()) };
     let vm = Vm::load(call, name).await?.id.to_string();
@@ -121,7 +125,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let render = |it: &Backup| {
         it.render(call.parent.id()).merged(json!({
             "id": it.id, "phase": it.phase(),
-            "from_checkpoint_id": it.record.from, "to_checkpoint_id": it.snapshot.id,
+            "from_checkpoint_id": it.record.from_checkpoint, "to_checkpoint_id": it.snapshot.id,
             "host": call.host_reference(call.environment.host),
         }))
     };
@@ -152,22 +156,28 @@ async fn disks(call: Call) -> Result<Vec<Value>> {
 async fn add(call: Call) -> Result<String> {
     let (input, vm_id) = (&call.input, call.parent.id());
     let (vm, mut existing_backups) = (Vm::load(&call, vm_id).await?, load(&call, vm_id).await?);
-    let (id, from) = (input.uuid("id")?.unwrap_or_else(|| call.backend.new_id()), input.uuid("from_checkpoint_id")?);
-    let disks: Vec<_> = input.each("disks/disk").iter().map(|path| input.take(path).id().to_lowercase()).collect();
-    if disks.is_empty() || !disks.iter().all(|id| vm.own_disks().any(|vm_disk| vm_disk == id)) {
+    let (id, from_checkpoint) =
+        (input.uuid("id")?.unwrap_or_else(|| call.backend.new_id()), input.uuid("from_checkpoint_id")?);
+    let disks: Vec<_> =
+        input.element_paths("disks/disk").iter().map(|path| input.take(path).id().to_lowercase()).collect();
+    if disks.is_empty() || !disks.iter().all(|id| vm.exclusive_disk_ids().any(|vm_disk| vm_disk == id)) {
         return Err(input.invalid("disks", "must have the ids of active, writable and unshared disks of the VM"));
     }
-    if from.is_some_and(|from| existing_backups.iter().all(|it| it.snapshot.id.0 != from || it.phase() == "failed")) {
+    if from_checkpoint.is_some_and(|from_checkpoint| {
+        existing_backups.iter().all(|it| it.snapshot.id.0 != from_checkpoint || it.phase() == "failed")
+    }) {
         return Err(input.invalid("from_checkpoint_id", "is not a checkpoint of the VM; make a full backup"));
     }
     // As in oVirt, the option concerns only the freeze of a running guest, not how a stopped one has ended.
     let requires_consistency = input.is_set("?require_consistency")? && vm.status != VmStatus::Down;
-    input.accept_hints(&["?use_active"]);
+    input.ignore_elements(&["?use_active"]);
     let body = json!({"name": format!("{SNAPSHOT_PREFIX}{id}"), "note": input.text("description")?});
     // A client that has lost the response repeats the request with its id.
     if let Some(duplicate) = existing_backups.iter().find(|it| it.id == id.to_string()) {
         match duplicate.phase() {
-            "ready" if (duplicate.record.from, &duplicate.record.disks) == (from, &disks) => return Ok(id.to_string()),
+            "ready" if (duplicate.record.from_checkpoint, &duplicate.record.disks) == (from_checkpoint, &disks) => {
+                return Ok(id.to_string());
+            }
             "failed" => {}
             _ => return Err(Fault::conflict(format!("the VM has another backup with the id {id}; choose a new id"))),
         }
@@ -178,12 +188,16 @@ async fn add(call: Call) -> Result<String> {
         snapshots::delete(&call, vm_id, &failed.snapshot.id.to_string()).await?;
     }
     let surplus = (existing_backups.len() + 1).saturating_sub(CHECKPOINTS_MAX);
-    let expired: Vec<_> =
-        existing_backups.iter().map(|it| it.snapshot.id.0).filter(|id| Some(*id) != from).take(surplus).collect();
+    let expired: Vec<_> = existing_backups
+        .iter()
+        .map(|it| it.snapshot.id.0)
+        .filter(|id| Some(*id) != from_checkpoint)
+        .take(surplus)
+        .collect();
     for checkpoint in expired {
         snapshots::delete(&call, vm_id, &checkpoint.to_string()).await?;
     }
-    let snapshot = snapshots::take(&call, vm_id, body).await?;
+    let snapshot = snapshots::create_snapshot(&call, vm_id, body).await?;
     if requires_consistency && snapshot.consistency == Consistency::Crash {
         snapshots::delete(&call, vm_id, &snapshot.id.to_string()).await?;
         return Err(Fault::conflict("the guest agent did not freeze the file systems; omit `require_consistency`"));
@@ -192,7 +206,7 @@ async fn add(call: Call) -> Result<String> {
     let stale_records =
         with_prefix(&vm.annotations, KEY_PREFIX).filter(|(id, _)| remaining_backups.iter().all(|it| it.id != *id));
     let mut values: Value = stale_records.map(|(id, _)| (format!("{KEY_PREFIX}{id}"), "")).collect();
-    values[format!("{KEY_PREFIX}{id}")] = json!(Record { from, disks, is_open: true }).to_string().into();
+    values[format!("{KEY_PREFIX}{id}")] = json!(Record { from_checkpoint, disks, is_open: true }).to_string().into();
     vm::annotate(&call, vm_id, values).await.map(|()| id.to_string())
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{annotation, records};
+use super::{read_annotation_value, records};
 use crate::Result;
 use crate::call::Call;
 use crate::collection::Collection;
@@ -20,8 +20,8 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 async fn write(call: Call) -> Result<String> {
-    let value = annotation(&call.input, "value")?.or(call.item["value"].scalar());
+    let value = read_annotation_value(&call.input, "value")?.or(call.item["value"].scalar());
     let value = value.ok_or_else(|| call.input.missing("value"))?;
-    let (id, name) = (records::id(&call), records::name(&call).await?);
+    let (id, name) = (records::existing_or_new_id(&call), records::read_unique_name(&call).await?);
     records::write(&call, KIND, &id, &json!({"name": name, "value": value})).await.map(|()| id)
 }

@@ -7,11 +7,11 @@ use super::permits::{self, Permits};
 const ALL_SCOPES: &[ScopeKind] = &[Site, DataCenter, Cluster, Vm, Pool, Storage, Template, Network];
 const SCOPES_ABOVE_VM: &[ScopeKind] = &[Site, DataCenter, Cluster];
 /// In place of one of Quorate's built-in roles: a custom role with the permissions that the permits add up to.
-const CUSTOM: &str = "";
+const NEEDS_CUSTOM_ROLE: &str = "";
 
 /// oVirt's name, Quorate's role, and the objects on which the two correspond. On a wider object the role would grant
 /// much more than its name implies. An assignment shows as the first entry that fits.
-const MAPPINGS: &[(&str, &str, &[ScopeKind])] = &[
+const NATIVE_ROLE_MAPPINGS: &[(&str, &str, &[ScopeKind])] = &[
     ("DataCenterAdmin", "admin", &[DataCenter]),
     ("ClusterAdmin", "admin", &[Cluster]),
     ("UserVmManager", "admin", &[Vm]),
@@ -29,15 +29,15 @@ const MAPPINGS: &[(&str, &str, &[ScopeKind])] = &[
     ("ReadOnlyAdmin", "viewer", ALL_SCOPES),
     // None of its permits applies to these objects.
     ("GlusterAdmin", "viewer", &[Vm, Pool, Storage, Template, Network]),
-    ("PowerUserRole", CUSTOM, &[Site, DataCenter, Cluster, Vm]),
-    ("VmCreator", CUSTOM, SCOPES_ABOVE_VM),
-    ("UserVmManager", CUSTOM, SCOPES_ABOVE_VM),
-    ("UserVmRunTimeManager", CUSTOM, &[Site, DataCenter, Cluster, Vm]),
-    ("UserInstanceManager", CUSTOM, &[Site, DataCenter, Cluster, Vm]),
-    ("DataCenterAdmin", CUSTOM, &[Site]),
-    ("ClusterAdmin", CUSTOM, &[Site, DataCenter]),
-    ("HostAdmin", CUSTOM, &[Site]),
-    ("TemplateAdmin", CUSTOM, &[Site]),
+    ("PowerUserRole", NEEDS_CUSTOM_ROLE, &[Site, DataCenter, Cluster, Vm]),
+    ("VmCreator", NEEDS_CUSTOM_ROLE, SCOPES_ABOVE_VM),
+    ("UserVmManager", NEEDS_CUSTOM_ROLE, SCOPES_ABOVE_VM),
+    ("UserVmRunTimeManager", NEEDS_CUSTOM_ROLE, &[Site, DataCenter, Cluster, Vm]),
+    ("UserInstanceManager", NEEDS_CUSTOM_ROLE, &[Site, DataCenter, Cluster, Vm]),
+    ("DataCenterAdmin", NEEDS_CUSTOM_ROLE, &[Site]),
+    ("ClusterAdmin", NEEDS_CUSTOM_ROLE, &[Site, DataCenter]),
+    ("HostAdmin", NEEDS_CUSTOM_ROLE, &[Site]),
+    ("TemplateAdmin", NEEDS_CUSTOM_ROLE, &[Site]),
 ];
 
 /// The id, whether the role is administrative, the name, and the ids of the permits.
@@ -107,31 +107,40 @@ impl BuiltInRole {
 
     /// Those that stand for one of Quorate's roles on an object, the closest first.
     pub(super) fn equivalents_of(role: &str, scope: ScopeKind) -> Vec<BuiltInRole> {
-        let mappings = MAPPINGS.iter().filter(|(name, native, scopes)| {
-            scopes.contains(&scope) && if *native == CUSTOM { name.eq_ignore_ascii_case(role) } else { *native == role }
+        let mappings = NATIVE_ROLE_MAPPINGS.iter().filter(|(name, native, scopes)| {
+            scopes.contains(&scope)
+                && if *native == NEEDS_CUSTOM_ROLE { name.eq_ignore_ascii_case(role) } else { *native == role }
         });
         mappings.filter_map(|(name, ..)| BuiltInRole::named(name)).collect()
     }
 
     pub(super) fn permits(self) -> Permits {
-        permits::parse(self.permits)
+        permits::parse_id_ranges(self.permits)
     }
 
     /// Quorate's role on an object. A custom one has this role's name in lower case.
     pub(super) fn native_role(self, scope: ScopeKind) -> Option<String> {
-        let (_, native, _) = MAPPINGS.iter().find(|(name, _, scopes)| *name == self.name && scopes.contains(&scope))?;
-        Some(if *native == CUSTOM { self.name.to_lowercase() } else { (*native).to_owned() })
+        let (_, native, _) =
+            NATIVE_ROLE_MAPPINGS.iter().find(|(name, _, scopes)| *name == self.name && scopes.contains(&scope))?;
+        Some(if *native == NEEDS_CUSTOM_ROLE { self.name.to_lowercase() } else { (*native).to_owned() })
     }
 
     pub(super) fn description(self) -> String {
         let describe = |(_, native, scopes): &(&str, &str, &[ScopeKind])| {
-            let permissions: Vec<_> = permits::permissions(&self.permits()).iter().map(ToString::to_string).collect();
-            let role = if *native == CUSTOM { permissions.join(", ") } else { (*native).to_owned() };
+            let permissions: Vec<_> =
+                permits::to_permissions(&self.permits()).iter().map(ToString::to_string).collect();
+            let role = if *native == NEEDS_CUSTOM_ROLE { permissions.join(", ") } else { (*native).to_owned() };
             let scopes: Vec<_> =
                 scopes.iter().filter_map(|it| Some(serde_json::json!(it).as_str()?.to_owned())).collect();
             format!("{role} on {}", scopes.join(", "))
         };
-        match MAPPINGS.iter().filter(|(name, ..)| *name == self.name).map(describe).collect::<Vec<_>>().join("; ") {
+        match NATIVE_ROLE_MAPPINGS
+            .iter()
+            .filter(|(name, ..)| *name == self.name)
+            .map(describe)
+            .collect::<Vec<_>>()
+            .join("; ")
+        {
             text if text.is_empty() => "Quorate has no equivalent, so it cannot be granted".to_owned(),
             text => format!("In Quorate: {text}"),
         }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::wire::{Tree, reference};
 
 const SCHEDULING_POLICIES: &str = "none evenly_distributed power_saving vm_evenly_distributed cluster_maintenance";
@@ -31,7 +31,8 @@ const EMPTY_COLLECTIONS: &[(&str, &str)] = &[
 pub(super) fn collections() -> Vec<Collection> {
     let names = |path: &'static str, singular, names: &'static str| {
         let root_collection = path.rsplit('/').next().unwrap_or(path);
-        let item = move |name| named(root_collection, name).merged(json!({"name": name, "description": name}));
+        let item =
+            move |name| reference_by_name(root_collection, name).merged(json!({"name": name, "description": name}));
         Collection::new(path, singular, move |_| async move { Ok(names.split(' ').map(item).collect()) })
     };
     let mut collections = vec![
@@ -47,10 +48,10 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 /// A reference to an item whose id is derived from its name.
-pub(super) fn named(collection: &str, name: &str) -> Value {
-    reference(collection, id_of(format!("{collection}/{name}")))
+pub(super) fn reference_by_name(collection: &str, name: &str) -> Value {
+    reference(collection, uuid_from_name(format!("{collection}/{name}")))
 }
 
 pub(super) fn scheduling_policy(name: &str) -> Value {
-    named("schedulingpolicies", name)
+    reference_by_name("schedulingpolicies", name)
 }

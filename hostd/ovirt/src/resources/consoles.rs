@@ -12,7 +12,7 @@ use crate::{Fault, Result};
 /// The protocols with their ids, which are their names in hexadecimal, as in oVirt.
 const PROTOCOL_IDS: [(&str, &str); 2] = [("vnc", "766e63"), ("spice", "7370696365")];
 /// The annotation of a VM whose consoles a client has changed: the protocols, separated by commas, or `none`.
-pub(super) const PROTOCOLS: &str = "ovirt/consoles";
+pub(super) const PROTOCOLS_KEY: &str = "ovirt/consoles";
 const DEFAULT_EXPIRY_S: u64 = 120;
 const EXPIRY_MAX_S: u64 = 7200;
 
@@ -22,12 +22,12 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_add(add)
         .on_remove(|call: Call| async move { set_protocol_enabled(&call, call.item.text("protocol"), false).await })
         .action_with_result("remoteviewerconnectionfile", file)
-        .action_with_result("ticket", |call: Call| async move { ticket(&call, &call.parent) });
+        .action_with_result("ticket", |call: Call| async move { issue_ticket(&call, &call.parent) });
     vec![consoles]
 }
 
-fn protocols(vm: &Value) -> Vec<&'static str> {
-    let stored_protocols = vm["_annotations"][PROTOCOLS].as_str();
+fn enabled_protocols_of(vm: &Value) -> Vec<&'static str> {
+    let stored_protocols = vm["_annotations"][PROTOCOLS_KEY].as_str();
     let is_enabled = |name: &&str| {
         stored_protocols
             .map_or(*name == "vnc" || vm.text("display/type") == *name, |it| it.split(',').any(|it| it == *name))
@@ -36,7 +36,7 @@ fn protocols(vm: &Value) -> Vec<&'static str> {
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let enabled_protocols = protocols(&call.parent);
+    let enabled_protocols = enabled_protocols_of(&call.parent);
     let consoles = PROTOCOL_IDS.into_iter().filter(|(name, _)| enabled_protocols.contains(name)).map(|(name, id)| {
         // A SPICE client could not use the port.
         let display = if name == "vnc" { &call.parent["display"] } else { &Value::Null };
@@ -49,10 +49,10 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 async fn set_protocol_enabled(call: &Call, protocol: &str, is_present: bool) -> Result {
-    let other_protocols = protocols(&call.parent).into_iter().filter(|name| *name != protocol);
+    let other_protocols = enabled_protocols_of(&call.parent).into_iter().filter(|name| *name != protocol);
     let enabled_protocols: Vec<_> = other_protocols.chain(is_present.then_some(protocol)).collect();
     let text = if enabled_protocols.is_empty() { "none".to_owned() } else { enabled_protocols.join(",") };
-    super::vm::annotate(call, call.parent.id(), json!({PROTOCOLS: text})).await
+    super::vm::annotate(call, call.parent.id(), json!({PROTOCOLS_KEY: text})).await
 }
 
 async fn add(call: Call) -> Result<String> {
@@ -65,18 +65,18 @@ async fn add(call: Call) -> Result<String> {
     set_protocol_enabled(&call, protocol, true).await.map(|()| id.to_owned())
 }
 
-pub(super) fn ticket(call: &Call, vm: &Value) -> Result<Value> {
+pub(super) fn issue_ticket(call: &Call, vm: &Value) -> Result<Value> {
     let expiry = call.input.number("ticket/expiry")?.unwrap_or(DEFAULT_EXPIRY_S);
     if !(1..=EXPIRY_MAX_S).contains(&expiry) {
         return Err(call.input.invalid("ticket/expiry", &format!("must be 1 to {EXPIRY_MAX_S} seconds")));
     }
-    call.finish_input()?;
-    if call.environment.vnc.is_none() {
+    call.reject_unread_input()?;
+    if call.environment.vnc_endpoint.is_none() {
         return Err(Fault::conflict(
             "console tickets are off on this host; set `vnc_port` under `[ovirt]` in hostd.toml",
         ));
     }
-    if vm["display"]["port"].is_null() || protocols(vm).is_empty() {
+    if vm["display"]["port"].is_null() || enabled_protocols_of(vm).is_empty() {
         return Err(Fault::conflict("the VM is not running, or has no graphical console"));
     }
     let value = call.backend.console_ticket(vm.id(), Duration::from_secs(expiry))?;
@@ -85,7 +85,7 @@ pub(super) fn ticket(call: &Call, vm: &Value) -> Result<Value> {
 
 /// A `.vv` file for remote-viewer.
 pub(crate) fn viewer_file(call: &Call) -> Result<String> {
-    let (vm, ticket) = (&call.parent, ticket(call, &call.parent)?);
+    let (vm, ticket) = (&call.parent, issue_ticket(call, &call.parent)?);
     let (host, port, password) = (vm.text("display/address"), vm.at("display/port"), ticket.text("ticket/value"));
     let title = vm.text("name");
     Ok(format!(

@@ -8,7 +8,7 @@ use super::{mac_pools, qos, records};
 use crate::call::Call;
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Text};
-use crate::site::encoded;
+use crate::site::percent_encoded;
 use crate::wire::Tree;
 use crate::{Result, Site};
 
@@ -16,12 +16,12 @@ const STATUSES: &str = "up uninitialized maintenance not_operational problematic
 
 pub(super) fn collections() -> Vec<Collection> {
     let data_centers = Collection::new("datacenters", "data_center", list)
-        .searched_by(&[
+        .with_search_fields(&[
             ("cluster", Text("_clusters")),
             ("storage", Text("_storage")),
             ("status", Choice("status", STATUSES)),
         ])
-        .constants(json!({"supported_versions": {"version": [version()]}}))
+        .constants(json!({"supported_versions": {"version": [compatibility_version()]}}))
         .on_add(add)
         .on_update(update)
         .on_remove(remove);
@@ -29,7 +29,7 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 /// The compatibility version of oVirt 4.5.
-pub(super) fn version() -> Value {
+pub(super) fn compatibility_version() -> Value {
     json!({"major": 4, "minor": 7})
 }
 
@@ -37,12 +37,12 @@ pub(super) async fn views(site: &Site) -> Result<std::sync::Arc<Vec<DataCenterVi
     site.read_list("data-centers").await
 }
 
-pub(super) async fn of_cluster(site: &Site, cluster: &str) -> Result<Option<DataCenterView>> {
+pub(super) async fn find_by_cluster(site: &Site, cluster: &str) -> Result<Option<DataCenterView>> {
     Ok(views(site).await?.iter().find(|it| it.clusters.iter().any(|name| name == cluster)).cloned())
 }
 
 fn path(call: &Call) -> String {
-    format!("data-centers/{}", encoded(call.item.key()))
+    format!("data-centers/{}", percent_encoded(call.item.key()))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
@@ -64,9 +64,9 @@ async fn update(call: Call) -> Result {
     // The element is also stored, so it must stay in the input.
     let pool = call.input.peek("mac_pool");
     let pool = if pool.id().is_empty() { None } else { Some(call.lookup("macpools", pool.id()).await?) };
-    call.patch(&path(&call), json!({"name": call.input.word("name")?})).await?;
+    call.patch(&path(&call), json!({"name": call.input.trimmed_text("name")?})).await?;
     let Some(pool) = pool else { return Ok(()) };
-    for cluster in call.all_where("clusters", |it| it["data_center"].id() == call.item.id()).await? {
+    for cluster in call.items_where("clusters", |it| it["data_center"].id() == call.item.id()).await? {
         mac_pools::assign(&call, cluster.id(), &pool).await?;
     }
     Ok(())
@@ -74,10 +74,10 @@ async fn update(call: Call) -> Result {
 
 async fn remove(call: Call) -> Result {
     // A data center with clusters or storage domains is never removed.
-    call.input.accept_hints(&["?force"]);
+    call.input.ignore_elements(&["?force"]);
     call.delete(&path(&call)).await?;
     // One that a vNIC profile has stays, because the profile belongs to the whole site.
-    let profiles = call.all("vnicprofiles").await?;
+    let profiles = call.items_by_id("vnicprofiles").await?;
     let is_unused = |qos: &&Value| profiles.values().all(|it| it["qos"].id() != qos.id());
     for qos in qos::all(&call).await?.iter().filter(|it| it["_data_center"] == call.item.id()).filter(is_unused) {
         records::remove(&call, qos::KIND, qos.id()).await?;

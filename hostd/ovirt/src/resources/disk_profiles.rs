@@ -15,12 +15,13 @@ use crate::{Fault, Result};
 
 const KIND: &str = "disk_profile";
 /// The annotation of a disk with the id of its profile, unless that is the default one.
-pub(super) const PROFILE: &str = "ovirt/profile";
-const DIRECTED_LIMITS: [&str; 4] = ["max_read_iops", "max_write_iops", "max_read_throughput", "max_write_throughput"];
+pub(super) const PROFILE_KEY: &str = "ovirt/profile";
+const PER_DIRECTION_LIMITS: [&str; 4] =
+    ["max_read_iops", "max_write_iops", "max_read_throughput", "max_write_throughput"];
 
 pub(super) fn collections() -> Vec<Collection> {
     let list_in_domain = |call: Call| async move {
-        call.all_where("diskprofiles", |it| it["storage_domain"].id() == call.parent.id()).await
+        call.items_where("diskprofiles", |it| it["storage_domain"].id() == call.parent.id()).await
     };
     let profiles = Collection::new("diskprofiles", KIND, list).on_update(update);
     [profiles, Collection::new("storagedomains/*/diskprofiles", KIND, list_in_domain)]
@@ -30,16 +31,16 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 /// The profiles that clients have added, for any caller, because they limit the disks of all users.
-async fn added(call: &Call) -> Result<Vec<Value>> {
-    Ok(records::among(&*call.object_annotations().await?, KIND))
+async fn custom_profiles(call: &Call) -> Result<Vec<Value>> {
+    Ok(records::from_annotations(&*call.unfiltered_site_annotations().await?, KIND))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let (added, qos_entries, mut profiles) = (added(&call).await?, qos::all(&call).await?, Vec::new());
-    for domain in call.all("storagedomains").await?.values().filter(|it| !is_export(it)) {
+    let (custom, qos_entries, mut profiles) = (custom_profiles(&call).await?, qos::all(&call).await?, Vec::new());
+    for domain in call.items_by_id("storagedomains").await?.values().filter(|it| !is_export(it)) {
         let owner = json!({"storage_domain": reference("storagedomains", domain.id())});
         profiles.push(owner.clone().merged(json!({"id": domain.id(), "name": domain["name"]})));
-        profiles.extend(added.iter().filter(|it| it["_domain"] == domain.id()).map(|it| {
+        profiles.extend(custom.iter().filter(|it| it["_domain"] == domain.id()).map(|it| {
             let qos = qos_entries.iter().find(|qos| it["_qos"] == qos.id()).map(qos::reference_to);
             owner.clone().merged(json!({"id": it.id(), "name": it["name"], "qos": qos}))
         }));
@@ -48,19 +49,23 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 /// The reference that a disk with these annotations shows.
-pub(super) async fn of_disk(call: &Call, annotations: &Annotations, domain: Option<String>) -> Result<Option<Value>> {
-    let disk_profile = match annotations.get(PROFILE) {
-        Some(id) if added(call).await?.iter().any(|it| it.id() == id) => Some(id.clone()),
+pub(super) async fn reference_for_disk(
+    call: &Call,
+    annotations: &Annotations,
+    domain: Option<String>,
+) -> Result<Option<Value>> {
+    let disk_profile = match annotations.get(PROFILE_KEY) {
+        Some(id) if custom_profiles(call).await?.iter().any(|it| it.id() == id) => Some(id.clone()),
         _ => None,
     };
     Ok(disk_profile.or(domain).map(|id| reference("diskprofiles", id)))
 }
 
-/// Consumes the `disk_profile` of a disk on `domain`. Returns the new value of [`PROFILE`], if it changes.
-pub(super) async fn read(call: &Call, domain: Option<&str>) -> Result<Option<String>> {
-    let Some(profile) = call.referenced(KIND, "diskprofiles").await? else { return Ok(None) };
-    let (added, current) = (added(call).await?, call.item[KIND].id());
-    let [old, new] = [current, profile.id()].map(|id| added.iter().find(|it| it.id() == id).map_or("", Tree::id));
+/// Consumes the `disk_profile` of a disk on `domain`. Returns the new value of [`PROFILE_KEY`], if it changes.
+pub(super) async fn read_profile_change(call: &Call, domain: Option<&str>) -> Result<Option<String>> {
+    let Some(profile) = call.optional_reference(KIND, "diskprofiles").await? else { return Ok(None) };
+    let (custom, current) = (custom_profiles(call).await?, call.item[KIND].id());
+    let [old, new] = [current, profile.id()].map(|id| custom.iter().find(|it| it.id() == id).map_or("", Tree::id));
     if old == new {
         return Ok(None);
     }
@@ -73,17 +78,17 @@ pub(super) async fn read(call: &Call, domain: Option<&str>) -> Result<Option<Str
 
 /// The limit for a new attachment of a disk, if its profile has a QoS.
 pub(super) async fn rate_limit(call: &Call, disk: &str) -> Result<Option<RateLimit>> {
-    let (annotations, added) = (call.annotations(&format!("disk/{disk}")).await?, added(call).await?);
-    let Some(profile) = annotations.get(PROFILE).and_then(|id| added.iter().find(|it| it.id() == id)) else {
+    let (annotations, custom) = (call.annotations(&format!("disk/{disk}")).await?, custom_profiles(call).await?);
+    let Some(profile) = annotations.get(PROFILE_KEY).and_then(|id| custom.iter().find(|it| it.id() == id)) else {
         return Ok(None);
     };
-    qos::all(call).await?.iter().find(|it| profile["_qos"] == it.id()).map_or(Ok(None), limit_of)
+    qos::all(call).await?.iter().find(|it| profile["_qos"] == it.id()).map_or(Ok(None), rate_limit_of_qos)
 }
 
 /// 0 is unlimited, and throughput is in MiB/s.
-fn limit_of(qos: &Value) -> Result<Option<RateLimit>> {
+fn rate_limit_of_qos(qos: &Value) -> Result<Option<RateLimit>> {
     let value = |name: &str| qos[name].as_u64().filter(|it| *it > 0);
-    if let Some(name) = DIRECTED_LIMITS.into_iter().find(|name| value(name).is_some()) {
+    if let Some(name) = PER_DIRECTION_LIMITS.into_iter().find(|name| value(name).is_some()) {
         return Err(Fault::bad_request(format!(
             "the QoS {} has `{name}`, but reads and writes share one limit; use `max_iops` and `max_throughput`",
             qos.text("name")
@@ -105,17 +110,17 @@ fn require_detached<'a>(disks: impl IntoIterator<Item = &'a Value>) -> Result {
 }
 
 async fn disks_with_profile(call: &Call, profile: &Value) -> Result<Vec<Value>> {
-    call.all_where("disks", |it| it[KIND].id() == profile.id()).await
+    call.items_where("disks", |it| it[KIND].id() == profile.id()).await
 }
 
-pub(super) async fn with_qos(call: &Call, qos: &str) -> Result<Vec<Value>> {
-    call.all_where("diskprofiles", |it| it["qos"]["id"] == qos).await
+pub(super) async fn profiles_with_qos(call: &Call, qos: &str) -> Result<Vec<Value>> {
+    call.items_where("diskprofiles", |it| it["qos"]["id"] == qos).await
 }
 
 /// Checks that the profiles with the QoS `call.item` can follow its change to `changed`.
 pub(super) async fn check_qos_change(call: &Call, changed: &Value) -> Result {
-    for profile in with_qos(call, call.item.id()).await? {
-        if limit_of(changed)? != limit_of(&call.item)? {
+    for profile in profiles_with_qos(call, call.item.id()).await? {
+        if rate_limit_of_qos(changed)? != rate_limit_of_qos(&call.item)? {
             require_detached(&disks_with_profile(call, &profile).await?)?;
         }
     }
@@ -130,25 +135,25 @@ fn require_custom_profile(profile: &Value) -> Result {
 }
 
 async fn write(call: &Call, domain: &str) -> Result<String> {
-    let (name, current) = (records::name(call).await?, call.item["qos"].id());
-    let qos = qos::chosen(call, "qos", "storage").await?;
-    qos.iter().try_for_each(|qos| limit_of(qos).map(drop))?;
+    let (name, current) = (records::read_unique_name(call).await?, call.item["qos"].id());
+    let qos = qos::read_reference(call, "qos", "storage").await?;
+    qos.iter().try_for_each(|qos| rate_limit_of_qos(qos).map(drop))?;
     let qos = qos.as_ref().map_or(current, Tree::id);
     if !call.item.is_null() && qos != current {
         require_detached(&disks_with_profile(call, &call.item).await?)?;
     }
-    let id = records::id(call);
+    let id = records::existing_or_new_id(call);
     records::write(call, KIND, &id, &json!({"name": name, "_domain": domain, "_qos": qos})).await.map(|()| id)
 }
 
 async fn add(call: Call) -> Result<String> {
-    let referenced_domain = call.referenced("storage_domain", "storagedomains").await?;
+    let referenced_domain = call.optional_reference("storage_domain", "storagedomains").await?;
     let domain = Some(&*call.parent).filter(|it| !it.is_null()).or(referenced_domain.as_ref());
     let domain = domain.ok_or_else(|| call.input.missing("storage_domain"))?;
     if referenced_domain.as_ref().is_some_and(|it| it.id() != domain.id()) {
         return Err(call.input.invalid("storage_domain", "must be the domain in the URL"));
     }
-    write(&call, &storage_domains::require_data(&call.input, "storage_domain", domain)?).await
+    write(&call, &storage_domains::require_data_domain(&call.input, "storage_domain", domain)?).await
 }
 
 async fn update(call: Call) -> Result {

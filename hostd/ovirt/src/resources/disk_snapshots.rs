@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use super::{backups, disks, snapshots};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::{encoded, if_visible};
+use crate::site::{if_visible, percent_encoded};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result, Site};
 
 pub(super) fn collections() -> Vec<Collection> {
     let list_for_disk = |call: Call| async move { list_for_disks(&call, std::slice::from_ref(&*call.parent)).await };
     let list_in_domain = |call: Call| async move {
-        let disks = call.all_where("disks", |it| it["_storage"] == call.parent["name"]).await?;
+        let disks = call.items_where("disks", |it| it["_storage"] == call.parent["name"]).await?;
         list_for_disks(&call, &disks).await
     };
     let get = |call: Call| async move {
@@ -35,14 +35,14 @@ pub(super) fn collections() -> Vec<Collection> {
                 let Some(vm) = call.item["_vm"].as_str() else {
                     return Err(Fault::conflict("the disk snapshot is the active layer; delete the disk instead"));
                 };
-                remove(&call, &encoded(vm), call.item["snapshot"].id(), call.item["disk"].id()).await
+                remove(&call, &percent_encoded(vm), call.item["snapshot"].id(), call.item["disk"].id()).await
             },
         ),
     ]
 }
 
-pub(super) async fn details(site: &Site, vm: &str) -> Result<Arc<Vec<SnapshotDetails>>> {
-    site.read_list(&format!("vms/{}/snapshot-details", encoded(vm))).await
+pub(super) async fn load_snapshot_details(site: &Site, vm: &str) -> Result<Arc<Vec<SnapshotDetails>>> {
+    site.read_list(&format!("vms/{}/snapshot-details", percent_encoded(vm))).await
 }
 
 /// The elements of a disk that a snapshot has recorded.
@@ -55,8 +55,8 @@ fn snapshot_elements(disk: &Value, snapshot: &SnapshotDetails, snapshot_disk: &S
 }
 
 /// The disks of a snapshot as they were. Those that the caller cannot see are left out.
-pub(super) async fn disks_of(call: &Call, snapshot: &SnapshotDetails) -> Result<Vec<Value>> {
-    let disks_by_id = call.all("disks").await?;
+pub(super) async fn disks_in_snapshot(call: &Call, snapshot: &SnapshotDetails) -> Result<Vec<Value>> {
+    let disks_by_id = call.items_by_id("disks").await?;
     let render = |snapshot_disk: &SnapshotDisk| {
         let disk = disks_by_id.get(&snapshot_disk.disk.to_string())?;
         Some(disk.clone().merged(snapshot_elements(disk, snapshot, snapshot_disk)))
@@ -65,24 +65,24 @@ pub(super) async fn disks_of(call: &Call, snapshot: &SnapshotDetails) -> Result<
 }
 
 async fn list_snapshot_disks(call: Call) -> Result<Vec<Value>> {
-    let snapshot_details = details(&call, call.parent.text("_vm")).await?;
+    let snapshot_details = load_snapshot_details(&call, call.parent.text("_vm")).await?;
     match snapshot_details.iter().find(|it| it.id.to_string() == call.parent.id()) {
-        Some(snapshot) => disks_of(&call, snapshot).await,
+        Some(snapshot) => disks_in_snapshot(&call, snapshot).await,
         // The active snapshot is the VM itself.
         None => {
             let is_of_vm = |it: &Value| it["_vms"].elements().contains(&call.parent["_vm_name"]);
-            call.all_where("disks", |it| is_of_vm(it) && !super::luns::is_lun(it)).await
+            call.items_where("disks", |it| is_of_vm(it) && !super::luns::is_lun(it)).await
         }
     }
 }
 
 /// The states of a disk, oldest first. The last one is the active layer.
-pub(super) async fn of_disk(call: &Call, disk: &Value) -> Result<Vec<Value>> {
+pub(super) async fn snapshots_of_disk(call: &Call, disk: &Value) -> Result<Vec<Value>> {
     let mut disk_states = Vec::new();
     // Only a disk of one VM can be in snapshots.
     if let [Value::String(vm)] = disk["_all_vms"].elements() {
-        let views = if_visible(snapshots::views(call, &encoded(vm)).await)?.unwrap_or_default();
-        for snapshot in if_visible(details(call, vm).await)?.unwrap_or_default().iter() {
+        let views = if_visible(snapshots::views(call, &percent_encoded(vm)).await)?.unwrap_or_default();
+        for snapshot in if_visible(load_snapshot_details(call, vm).await)?.unwrap_or_default().iter() {
             let is_shown = views.iter().any(|it| it.id == snapshot.id && !backups::is_checkpoint(it));
             let snapshot_disk = snapshot.disks.iter().find(|it| is_shown && it.disk.to_string() == disk.id());
             disk_states.extend(
@@ -116,18 +116,19 @@ async fn list_for_disks(call: &Call, disks: &[Value]) -> Result<Vec<Value>> {
     for disk in disks {
         let active_layer_flag = if disk["_template"].is_null() { "include_active" } else { "include_template" };
         let includes_active = call.query.flags.contains(&active_layer_flag);
-        disk_snapshots
-            .extend(of_disk(call, disk).await?.into_iter().filter(|it| includes_active || !it["snapshot"].is_null()));
+        disk_snapshots.extend(
+            snapshots_of_disk(call, disk).await?.into_iter().filter(|it| includes_active || !it["snapshot"].is_null()),
+        );
     }
     Ok(disk_snapshots)
 }
 
 pub(super) async fn find(call: &Call, id: &str) -> Result<Value> {
-    let mut disks = call.all_where("disks", |it| !super::luns::is_lun(it)).await?;
+    let mut disks = call.items_where("disks", |it| !super::luns::is_lun(it)).await?;
     // The layer of a snapshot on another branch is in no disk's chain, so the other disks are searched too.
     disks.sort_by_key(|disk| disk["_layers"].elements().iter().all(|layer| layer != id));
     for disk in &disks {
-        if let Some(disk_snapshot) = of_disk(call, disk).await?.into_iter().find(|it| it.id() == id) {
+        if let Some(disk_snapshot) = snapshots_of_disk(call, disk).await?.into_iter().find(|it| it.id() == id) {
             return Ok(disk_snapshot);
         }
     }

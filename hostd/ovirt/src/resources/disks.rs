@@ -10,32 +10,32 @@ use statemachine::state::Annotations;
 use statemachine::storage::{Allocation, DiskContent};
 use statemachine::view::VmStatus;
 
-use super::disk_profiles::PROFILE;
+use super::disk_profiles::PROFILE_KEY;
 use super::vm::Vm;
-use super::{MIB, ZERO_ID, annotation, data_centers, disk_profiles, luns, storage_domains};
+use super::{MIB, ZERO_ID, data_centers, disk_profiles, luns, read_annotation_value, storage_domains};
 use crate::call::{Call, is_blank, with_prefix};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
-use crate::site::{encoded, if_visible};
+use crate::site::{if_visible, percent_encoded};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
-/// oVirt's alias, which need not be unique. It applies while the disk has the name in [`ALIAS_OF`].
-pub(super) const ALIAS: &str = "ovirt/alias";
-pub(super) const ALIAS_OF: &str = "ovirt/alias_of";
-pub(super) const DESCRIPTION: &str = "ovirt/description";
+/// oVirt's alias, which need not be unique. It applies while the disk has the name in [`ALIASED_NAME_KEY`].
+pub(super) const ALIAS_KEY: &str = "ovirt/alias";
+pub(super) const ALIASED_NAME_KEY: &str = "ovirt/alias_of";
+pub(super) const DESCRIPTION_KEY: &str = "ovirt/description";
 /// The requested size. It applies while it rounds up to the disk's, or Terraform would replace the disk.
-const SIZE: &str = "ovirt/size";
+const REQUESTED_SIZE_KEY: &str = "ovirt/size";
 /// Set for a preallocated disk that was requested as `cow`. Quorate preallocates only raw files.
-const PREALLOCATED_COW: &str = "ovirt/preallocated_cow";
+const PREALLOCATED_COW_KEY: &str = "ovirt/preallocated_cow";
 /// Followed by the id of a VM to which the disk has an inactive attachment.
-pub(super) const INACTIVE_IN: &str = "ovirt/inactive_in/";
-pub(super) const FORMATS: &[(&str, bool)] = &[("cow", true), ("raw", false)];
+pub(super) const INACTIVE_IN_VM_PREFIX: &str = "ovirt/inactive_in/";
+pub(super) const IS_COW_BY_FORMAT: &[(&str, bool)] = &[("cow", true), ("raw", false)];
 
 pub(super) fn collections() -> Vec<Collection> {
     let disks = Collection::new("disks", "disk", list)
         .on_get(get)
-        .searched_by(&[
+        .with_search_fields(&[
             ("alias", Text("alias")),
             ("storage", Text("_storage")),
             ("datacenter", Text("_data_center")),
@@ -48,7 +48,7 @@ pub(super) fn collections() -> Vec<Collection> {
             ("format", Choice("format", "cow raw")),
             ("shareable", Choice("shareable", "true false")),
         ])
-        .constants(constants())
+        .constants(constant_elements())
         .on_add(add)
         .on_update(update)
         .on_remove(remove)
@@ -69,25 +69,28 @@ pub(super) fn collections() -> Vec<Collection> {
 /// `quorate storage import` registers all disks that it finds.
 async fn list_in_domain(call: Call) -> Result<Vec<Value>> {
     let is_listed = !call.query.flags.contains(&"unregistered");
-    call.all_where("disks", |it| is_listed && it["_storage"] == call.parent["name"]).await
+    call.items_where("disks", |it| is_listed && it["_storage"] == call.parent["name"]).await
 }
 
 pub(super) fn format_elements(allocation: Allocation) -> Value {
-    let format = super::name_in(FORMATS, allocation == Allocation::Thin);
+    let format = super::option_name(IS_COW_BY_FORMAT, allocation == Allocation::Thin);
     json!({"format": format, "sparse": allocation != Allocation::Preallocated})
 }
 
-pub(super) fn constants() -> Value {
+pub(super) fn constant_elements() -> Value {
     json!({"storage_type": "image", "propagate_errors": false})
 }
 
 async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Result<Value> {
-    let name = annotations.get(ALIAS).filter(|_| annotations.get(ALIAS_OF) == Some(&disk.name)).unwrap_or(&disk.name);
+    let name = annotations
+        .get(ALIAS_KEY)
+        .filter(|_| annotations.get(ALIASED_NAME_KEY) == Some(&disk.name))
+        .unwrap_or(&disk.name);
     // The items of `storagedomains` would cost a list of all disks.
     let (domains, owners) = (call.read_list::<DomainView>("storage").await?, data_centers::views(call).await?);
     let domain = domains.iter().find(|it| it.name == disk.storage);
     let mut format = format_elements(disk.layers.first().map_or(Allocation::Thin, |top| top.allocation));
-    if format["sparse"] == false && annotations.contains_key(PREALLOCATED_COW) {
+    if format["sparse"] == false && annotations.contains_key(PREALLOCATED_COW_KEY) {
         format["format"] = "cow".into();
     }
     let status = match disk.status {
@@ -97,16 +100,16 @@ async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Resu
     };
     // The log has the allocation only on LUNs. Clients require the element, and size their targets by it.
     let allocated = disk.layers.iter().map(|it| it.allocated_bytes).sum::<Option<u64>>().unwrap_or(disk.bytes);
-    let requested = annotations.get(SIZE).and_then(|text| text.parse::<u64>().ok());
+    let requested = annotations.get(REQUESTED_SIZE_KEY).and_then(|text| text.parse::<u64>().ok());
     let size = requested.filter(|bytes| disk.bytes.checked_sub(*bytes).is_some_and(|padding| padding < MIB));
-    let profile = disk_profiles::of_disk(call, annotations, domain.map(|it| it.id.to_string())).await?;
+    let profile = disk_profiles::reference_for_disk(call, annotations, domain.map(|it| it.id.to_string())).await?;
     let mut all_vms = disk.vms.clone();
-    for (vm, _) in with_prefix(annotations, INACTIVE_IN).collect::<Vec<_>>() {
+    for (vm, _) in with_prefix(annotations, INACTIVE_IN_VM_PREFIX).collect::<Vec<_>>() {
         all_vms.extend(if_visible(Vm::load(call, vm).await)?.map(|vm| vm.name.clone()));
     }
     Ok(format.merged(json!({
         "id": disk.id, "name": name, "alias": name, "_name": disk.name, "status": status, "content_type": disk.content,
-        "description": annotations.get(DESCRIPTION).map_or("", String::as_str),
+        "description": annotations.get(DESCRIPTION_KEY).map_or("", String::as_str),
         "comment": Some(&disk.settings.comment).filter(|comment| !comment.is_empty()),
         "_delete_protected": disk.settings.delete_protected,
         "provisioned_size": size.unwrap_or(disk.bytes), "actual_size": allocated, "total_size": allocated,
@@ -114,7 +117,7 @@ async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Resu
         "shareable": disk.shareable, "wipe_after_delete": disk.wipe, "image_id": disk.layers.first().map(|top| top.id),
         "storage_domains": {"storage_domain": domain.map(|it| [reference("storagedomains", it.id)])},
         "disk_profile": profile, "_storage": disk.storage,
-        "quota": super::quotas::of(call, ProjectObjectKind::Disk, &disk.id.to_string()).await?,
+        "quota": super::quotas::reference_for_object(call, ProjectObjectKind::Disk, &disk.id.to_string()).await?,
         "_data_center": owners.iter().find(|it| it.storage.contains(&disk.storage)).map(|it| &it.name),
         "_layers": disk.layers.iter().map(|it| it.id).collect::<Vec<_>>(),
         "_vms": disk.vms, "_all_vms": all_vms, "_vm_count": all_vms.len(),
@@ -138,7 +141,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 async fn get(call: Call) -> Result<Value> {
-    let disk: DiskView = match call.read_item(&format!("disks/{}", encoded(call.item.id()))).await {
+    let disk: DiskView = match call.read_item(&format!("disks/{}", percent_encoded(call.item.id()))).await {
         Err(fault @ Fault { status: 403 | 404, .. }) => return luns::find(&call, call.item.id()).await?.ok_or(fault),
         result => result?,
     };
@@ -150,17 +153,22 @@ async fn get(call: Call) -> Result<Value> {
 
 /// Consumes the alias. Returns a free name for the disk, and the annotations that keep the alias if it differs.
 async fn read_name(call: &Call, default: Option<&str>) -> Result<(Option<String>, Value)> {
-    let candidates = [annotation(&call.input, "alias")?, annotation(&call.input, "name")?, default.map(str::to_owned)];
+    let candidates = [
+        read_annotation_value(&call.input, "alias")?,
+        read_annotation_value(&call.input, "name")?,
+        default.map(str::to_owned),
+    ];
     let Some(alias) = candidates.into_iter().flatten().find(|it| !it.is_empty()) else { return Ok((None, json!({}))) };
-    let find_existing_disk = || async { if_visible(call.read::<Value>(&format!("disks/{}", encoded(&alias))).await) };
-    if statemachine::names::vm(&alias).is_ok()
+    let find_existing_disk =
+        || async { if_visible(call.read::<Value>(&format!("disks/{}", percent_encoded(&alias))).await) };
+    if statemachine::names::normalize_vm(&alias).is_ok()
         && alias.parse::<uuid::Uuid>().is_err()
         && find_existing_disk().await?.is_none()
     {
         return Ok((Some(alias), json!({})));
     }
     let name = format!("{:.50}_{:.8}", super::dns_label(&alias), call.backend.new_id().to_string());
-    Ok((Some(name.clone()), json!({ALIAS: alias, ALIAS_OF: name})))
+    Ok((Some(name.clone()), json!({ALIAS_KEY: alias, ALIASED_NAME_KEY: name})))
 }
 
 async fn annotate(call: &Call, id: &str, values: Value) -> Result {
@@ -168,16 +176,16 @@ async fn annotate(call: &Call, id: &str, values: Value) -> Result {
 }
 
 /// Consumes `storage_domains`, of which a disk has one.
-pub(super) async fn read_domain(call: &Call, disk: &str) -> Result<Option<String>> {
-    let path = match &call.input.each(&format!("{disk}storage_domains/storage_domain"))[..] {
+pub(super) async fn read_domain(call: &Call, path_prefix: &str) -> Result<Option<String>> {
+    let path = match &call.input.element_paths(&format!("{path_prefix}storage_domains/storage_domain"))[..] {
         [first, ..] => first.clone(),
-        [] => format!("{disk}storage_domain"),
+        [] => format!("{path_prefix}storage_domain"),
     };
-    let domain = call.referenced(&path, "storagedomains").await?;
-    domain.map(|domain| storage_domains::require_data(&call.input, &path, &domain)).transpose()
+    let domain = call.optional_reference(&path, "storagedomains").await?;
+    domain.map(|domain| storage_domains::require_data_domain(&call.input, &path, &domain)).transpose()
 }
 
-async fn read_target(call: &Call) -> Result<String> {
+async fn read_target_domain(call: &Call) -> Result<String> {
     if luns::is_lun(&call.item) {
         return Err(Fault::bad_request("a direct LUN cannot be copied or moved; copy its data in a guest"));
     }
@@ -190,7 +198,7 @@ pub(super) async fn add(call: Call) -> Result<String> {
         return luns::add(call).await;
     }
     let is_iso = input.choice("content_type", &[("data", false), ("iso", true)])?.unwrap_or(false);
-    let is_cow = input.choice("format", FORMATS)?;
+    let is_cow = input.choice("format", IS_COW_BY_FORMAT)?;
     let allocation = match (is_cow, input.flag("sparse")?) {
         (_, Some(false)) => Some(Allocation::Preallocated),
         (Some(true), _) => Some(Allocation::Thin),
@@ -199,16 +207,17 @@ pub(super) async fn add(call: Call) -> Result<String> {
     };
     let default_name = call.parent["name"].as_str().map_or("disk".to_owned(), |vm| format!("{vm}_Disk"));
     let ((name, annotations), domain) = (read_name(&call, Some(&default_name)).await?, read_domain(&call, "").await?);
-    let description = annotation(input, "description")?.filter(|text| !text.is_empty());
+    let description = read_annotation_value(input, "description")?.filter(|text| !text.is_empty());
     let bytes = input.number::<u64>("provisioned_size")?.ok_or_else(|| input.missing("provisioned_size"))?;
     let quota = super::quotas::read(&call, "quota").await?;
-    let profile = disk_profiles::read(&call, domain.as_deref()).await?;
+    let profile = disk_profiles::read_profile_change(&call, domain.as_deref()).await?;
     let size = (!bytes.is_multiple_of(MIB)).then(|| bytes.to_string());
     let body = json!({
         "id": input.uuid("id")?, "name": name, "storage": domain, "allocation": allocation,
         "bytes": bytes, "shareable": input.flag("shareable")?, "wipe": input.flag("wipe_after_delete")?,
     });
-    let annotations = annotations.merged(json!({DESCRIPTION: description, SIZE: size, PROFILE: profile}));
+    let annotations =
+        annotations.merged(json!({DESCRIPTION_KEY: description, REQUESTED_SIZE_KEY: size, PROFILE_KEY: profile}));
     // The operator of a domain may create a disk, but neither annotate nor delete it.
     if !is_blank(&annotations)
         && let Err(Fault { status: 403, detail }) =
@@ -218,14 +227,14 @@ pub(super) async fn add(call: Call) -> Result<String> {
             "a description, a disk profile, an alias that is not a free name, or a size that is not whole MiB";
         return Err(Fault::new(403, format!("cannot store {unstorable_values}: {detail}")));
     }
-    let project = super::quotas::parameter(&call, quota.as_ref()).await?;
+    let project = super::quotas::prepare_project_query(&call, quota.as_ref()).await?;
     let id = call.start_job(&format!("{}{project}", if is_iso { "iso-images" } else { "disks" }), body).await?;
     if let Err(fault) = annotate(&call, &id, annotations).await {
         return Err(call.undo_creation(&format!("disks/{id}"), fault).await);
     }
     if is_cow == Some(true) && allocation == Some(Allocation::Preallocated) {
         // Without the right to annotate, the disk shows its real format.
-        if_visible(annotate(&call, &id, json!({PREALLOCATED_COW: "true"})).await)?;
+        if_visible(annotate(&call, &id, json!({PREALLOCATED_COW_KEY: "true"})).await)?;
     }
     Ok(id)
 }
@@ -236,11 +245,11 @@ pub(super) async fn update(call: Call) -> Result {
     }
     let (input, path) = (&call.input, format!("disks/{}", call.item.id()));
     // Ansible sends its defaults for these with every change, and then moves the disk with a separate request.
-    input.accept_hints(&["format", "sparse", "storage_domains"]);
+    input.ignore_elements(&["format", "sparse", "storage_domains"]);
     let (name, annotations) = read_name(&call, None).await?;
-    let mut annotations = annotations.merged(json!({DESCRIPTION: annotation(input, "description")?}));
+    let mut annotations = annotations.merged(json!({DESCRIPTION_KEY: read_annotation_value(input, "description")?}));
     // Ansible names the profile of the target domain before it moves the disk.
-    annotations[PROFILE] = disk_profiles::read(&call, None).await?.into();
+    annotations[PROFILE_KEY] = disk_profiles::read_profile_change(&call, None).await?.into();
     let change = json!({"name": name, "wipe": input.flag("wipe_after_delete")?});
     let (quota, bytes) = (super::quotas::read(&call, "quota").await?, input.number::<u64>("provisioned_size")?);
     if let Some(quota) = quota {
@@ -248,7 +257,7 @@ pub(super) async fn update(call: Call) -> Result {
     }
     if let Some(bytes) = bytes {
         call.run_job("POST", &format!("{path}/resize"), json!({"bytes": bytes})).await?;
-        annotations[SIZE] = bytes.to_string().into();
+        annotations[REQUESTED_SIZE_KEY] = bytes.to_string().into();
     }
     call.patch(&path, change).await?;
     annotate(&call, call.item.id(), annotations).await
@@ -268,7 +277,7 @@ async fn remove(call: Call) -> Result {
     let id = call.item.id();
     if let [Value::String(name)] = call.item["_vms"].elements() {
         let vm = Vm::load(&call, name).await?;
-        if vm.status == VmStatus::Down && (vm.device_of(id).is_some() || luns::is_lun(&call.item)) {
+        if vm.status == VmStatus::Down && (vm.find_disk_device(id).is_some() || luns::is_lun(&call.item)) {
             return super::vm::attachments::delete_disk(&call, &vm, id).await;
         }
     }
@@ -299,17 +308,17 @@ async fn copy(call: Call) -> Result {
             "a template's disk is on one domain; name the other domain when you create a VM",
         ));
     }
-    let domain = read_target(&call).await?;
-    call.input.accept_hints(&["disk_profile", "quota"]);
-    let (name, annotations) = read_name(&call.part("disk", json!({})), Some(call.item.text("name"))).await?;
+    let domain = read_target_domain(&call).await?;
+    call.input.ignore_elements(&["disk_profile", "quota"]);
+    let (name, annotations) = read_name(&call.for_element("disk", json!({})), Some(call.item.text("name"))).await?;
     let id = call.start_job("disks", json!({"name": name, "copy_of": call.item.id(), "storage": domain})).await?;
     crate::stored::copy(&call, "disk", call.item.id(), &id).await?;
     annotate(&call, &id, annotations).await
 }
 
 async fn move_disk(call: Call) -> Result {
-    let domain = read_target(&call).await?;
-    call.input.accept_hints(&["disk_profile", "quota"]);
+    let domain = read_target_domain(&call).await?;
+    call.input.ignore_elements(&["disk_profile", "quota"]);
     call.start_job(&format!("disks/{}/move", call.item.id()), json!({"storage": domain})).await.map(drop)
 }
 

@@ -9,7 +9,7 @@ use statemachine::{HostId, Seq};
 use super::{external_events, users};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::search::Field::{Level, Number, Text, Time};
+use crate::search::Field::{Number, OrderedChoice, Text, Time};
 use crate::site::{decode, if_visible};
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
@@ -21,11 +21,11 @@ const WINDOW_GROWTH_FACTOR: u64 = 8;
 const INDEXES_PER_BATCH: u64 = 65_536;
 const DEFAULT_PAGE_SIZE: usize = 1000;
 /// How many batches before the newest one a request reads at most.
-const WINDOW_MAX: u64 = 1 << 17;
+const HISTORY_BATCHES_MAX: u64 = 1 << 17;
 
 /// Kind, a condition on the event's data as `member=value`, code, severity, text. The first match applies. An external
 /// event has its own code, severity and text.
-const CODES: &[(&str, &str, u16, &str, &str)] = &[
+const EVENT_MAPPINGS: &[(&str, &str, u16, &str, &str)] = &[
     ("VmDefined", "", 34, "normal", "VM {vm} was created."),
     ("VmSpecChanged", "", 35, "normal", "The configuration of VM {vm} was updated."),
     ("VmMetadataChanged", "", 35, "normal", "The configuration of VM {vm} was updated."),
@@ -63,27 +63,28 @@ const CODES: &[(&str, &str, u16, &str, &str)] = &[
 ];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let events = Collection::new("events", "event", list).on_get(get).on_add(external_events::add).searched_by(&[
-        ("type", Number("code")),
-        ("severity", Level("severity", "normal warning error alert")),
-        ("time", Time("time")),
-        ("message", Text("description")),
-        ("vm", Text("vm/name")),
-        ("vm.id", Text("vm/id")),
-        ("host", Text("host/name")),
-        ("host.id", Text("host/id")),
-        ("correlation_id", Text("correlation_id")),
-        ("origin", Text("origin")),
-        ("custom_event_id", Number("custom_id")),
-        ("event_vm", Text("vm/name")),
-        ("event_host", Text("host/name")),
-        ("usrname", Text("_user_names")),
-    ]);
+    let events =
+        Collection::new("events", "event", list).on_get(get).on_add(external_events::add).with_search_fields(&[
+            ("type", Number("code")),
+            ("severity", OrderedChoice("severity", "normal warning error alert")),
+            ("time", Time("time")),
+            ("message", Text("description")),
+            ("vm", Text("vm/name")),
+            ("vm.id", Text("vm/id")),
+            ("host", Text("host/name")),
+            ("host.id", Text("host/id")),
+            ("correlation_id", Text("correlation_id")),
+            ("origin", Text("origin")),
+            ("custom_event_id", Number("custom_id")),
+            ("event_vm", Text("vm/name")),
+            ("event_host", Text("host/name")),
+            ("usrname", Text("_user_names")),
+        ]);
     vec![events]
 }
 
 /// The events of these comma-separated kinds after the batch `after`, oldest first.
-pub(super) async fn read(site: &Site, kinds: &str, after: u64) -> Result<Vec<EventView>> {
+pub(super) async fn read_events_after(site: &Site, kinds: &str, after: u64) -> Result<Vec<EventView>> {
     let stream = site.send("GET", &format!("events?follow=false&after_seq={after}&kind={kinds}"), None).await?;
     let (mut events, mut frame) = (Vec::new(), "");
     let stream = String::from_utf8_lossy(&stream);
@@ -123,16 +124,17 @@ async fn newest_seq(site: &Site) -> Result<u64> {
 }
 
 async fn mapped_events_after(site: &Site, seq: u64) -> Result<Vec<EventView>> {
-    let mut kinds: Vec<_> = CODES.iter().map(|(kind, ..)| *kind).collect();
+    let mut kinds: Vec<_> = EVENT_MAPPINGS.iter().map(|(kind, ..)| *kind).collect();
     kinds.dedup();
-    read(site, &kinds.join(","), seq).await
+    read_events_after(site, &kinds.join(","), seq).await
 }
 
 async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
     let data = &event.data;
     let matches_condition =
         |it: &str| it.split_once('=').is_none_or(|(path, value)| data.at(path).scalar().unwrap_or_default() == value);
-    let mapping = CODES.iter().find(|(kind, condition, ..)| *kind == event.kind && matches_condition(condition));
+    let mapping =
+        EVENT_MAPPINGS.iter().find(|(kind, condition, ..)| *kind == event.kind && matches_condition(condition));
     let Some((_, _, code, severity, text)) = mapping else { return Ok(None) };
     let (mut vm, mut host) = (Value::Null, Value::Null);
     if let Some(id) = data["vm"].as_str() {
@@ -143,7 +145,7 @@ async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
     }
     if let Some(number) = data["host"].as_u64().or(data["to"].as_u64()) {
         host = call.host_reference(HostId(number));
-        host["name"] = call.all("hosts").await?.get(host.id()).map_or(&host["id"], |it| &it["name"]).clone();
+        host["name"] = call.items_by_id("hosts").await?.get(host.id()).map_or(&host["id"], |it| &it["name"]).clone();
     }
     let text = text.replace("{vm}", vm.text("name")).replace("{host}", host.text("name"));
     let (user, detail) = (event.actor.strip_prefix("user/"), data["detail"].as_str().or(data["failure"].as_str()));
@@ -151,7 +153,7 @@ async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
         "id": index(event).to_string(), "index": index(event), "code": code, "severity": severity, "origin": "oVirt",
         "description": format!("{text} {}", detail.unwrap_or_default()).trim(), "time": time(event.at),
         "vm": vm, "host": host, "correlation_id": correlation_id(event),
-        "user": user.map(|name| reference("users", users::user_id(name))), "_user_names": user.map(users::spellings),
+        "user": user.map(|name| reference("users", users::user_id(name))), "_user_names": user.map(users::user_name_variants),
     });
     Ok(Some(if event.kind == external_events::KIND { item.merged(external_events::render(call, event)) } else { item }))
 }
@@ -160,8 +162,8 @@ async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let (query, last_seq) = (&call.query, newest_seq(&call).await?);
     let from = query.from.unwrap_or(0);
-    let oldest_seq = (from / INDEXES_PER_BATCH).saturating_sub(1).max(last_seq.saturating_sub(WINDOW_MAX));
-    let is_newest_first = matches!(query.search.order, None | Some((Time("time"), true)));
+    let oldest_seq = (from / INDEXES_PER_BATCH).saturating_sub(1).max(last_seq.saturating_sub(HISTORY_BATCHES_MAX));
+    let is_newest_first = matches!(query.search.sort_by, None | Some((Time("time"), true)));
     let page_size = query.max.or(query.from.is_none().then_some(DEFAULT_PAGE_SIZE)).filter(|_| is_newest_first);
     let limit = page_size.unwrap_or(usize::MAX).saturating_mul(query.search.page.unwrap_or(1));
     let (mut items, mut window, mut before) = (Vec::new(), FIRST_WINDOW_BATCHES, u64::MAX);
@@ -179,7 +181,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 async fn get(call: Call) -> Result<Value> {
-    let (id, oldest_seq) = (call.item.id(), newest_seq(&call).await?.saturating_sub(WINDOW_MAX));
+    let (id, oldest_seq) = (call.item.id(), newest_seq(&call).await?.saturating_sub(HISTORY_BATCHES_MAX));
     let missing = || Fault::not_found("event", id);
     let event_index =
         id.parse::<u64>().ok().filter(|index| index / INDEXES_PER_BATCH > oldest_seq).ok_or_else(missing)?;

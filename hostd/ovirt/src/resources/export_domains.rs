@@ -9,7 +9,7 @@ use statemachine::storage::DomainPlace;
 
 use super::{data_centers, storage_domains};
 use crate::call::{Call, with_prefix};
-use crate::site::{encoded, id_of, if_visible};
+use crate::site::{if_visible, percent_encoded, uuid_from_name};
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
@@ -29,14 +29,14 @@ pub(super) fn is_export(domain: &Value) -> bool {
 
 /// The path of the repository of an export domain in `/v1`.
 pub(super) fn path(domain: &Value) -> String {
-    format!("repositories/{}", encoded(domain.text("name")))
+    format!("repositories/{}", percent_encoded(domain.text("name")))
 }
 
 fn id(name: &str) -> String {
-    id_of(format!("export_domain/{name}"))
+    uuid_from_name(format!("export_domain/{name}"))
 }
 
-fn place(location: &RepositoryLocation) -> Option<DomainPlace> {
+fn to_domain_place(location: &RepositoryLocation) -> Option<DomainPlace> {
     match location.clone() {
         RepositoryLocation::Directory { path } => Some(DomainPlace::Shared { path }),
         RepositoryLocation::Nfs { export, version } => Some(DomainPlace::Nfs { export, version }),
@@ -64,7 +64,7 @@ pub(super) async fn list(call: &Call) -> Result<Vec<Value>> {
         let is_healthy = repository.error.is_none() && repository.damaged_backups == 0;
         Some(json!({
             "id": id(name), "name": name, "type": "export", "status": status, "storage_format": "v1",
-            "storage": storage_domains::storage(&place(&repository.location)?), "used": repository.stored_bytes,
+            "storage": storage_domains::render_storage(&to_domain_place(&repository.location)?), "used": repository.stored_bytes,
             "external_status": if is_healthy { "ok" } else { "error" },
             "data_centers": {"data_center": owner.map(|it| [call.data_center_reference(it.id)])},
             "_data_center": owner.map(|it| &it.name),
@@ -73,7 +73,7 @@ pub(super) async fn list(call: &Call) -> Result<Vec<Value>> {
     Ok(records.into_iter().filter_map(render).collect())
 }
 
-async fn save(call: &Call, name: &str, attachment: Attachment) -> Result {
+async fn save_attachment(call: &Call, name: &str, attachment: Attachment) -> Result {
     call.annotate_site(json!({format!("{KEY_PREFIX}{name}"): json!(attachment).to_string()})).await
 }
 
@@ -84,20 +84,20 @@ pub(super) async fn add(call: &Call, name: &str, requested_place: DomainPlace) -
         DomainPlace::Nfs { export, version } => json!({"nfs": {"export": export, "version": version}}),
         _ => return Err(call.input.invalid("storage/type", "must be `nfs` or `posixfs` for an export domain")),
     };
-    let name = statemachine::names::normal(name);
+    let name = statemachine::names::to_nfc(name);
     match call.read_list::<RepositoryView>("repositories").await?.iter().find(|it| it.name == name) {
-        Some(existing) if place(&existing.location) == Some(requested_place) => {}
+        Some(existing) if to_domain_place(&existing.location) == Some(requested_place) => {}
         Some(_) => return Err(Fault::conflict(format!("the backup repository {name} exists; choose another name"))),
         None => {
             call.post("repositories", location.merged(json!({"name": name}))).await?;
             // An export domain moves between sites, so it must not get the secrets of this one.
-            let path = format!("repositories/{}", encoded(&name));
+            let path = format!("repositories/{}", percent_encoded(&name));
             if let Err(fault) = call.patch(&path, json!({"site_backup": false})).await {
                 return Err(call.undo_creation(&path, fault).await);
             }
         }
     }
-    save(call, &name, Attachment::default()).await.map(|()| id(&name))
+    save_attachment(call, &name, Attachment::default()).await.map(|()| id(&name))
 }
 
 /// The recovery key leaves the site with the repository, so the exports would be lost unless someone has a copy.
@@ -125,5 +125,5 @@ pub(super) async fn set_phase(call: &Call, phase: &str) -> Result {
     let owner = data_centers::views(call).await?.iter().find(|it| it.name == call.parent.key()).map(|it| it.id);
     let attachment =
         Attachment { data_center: owner.filter(|_| phase != "detached"), is_in_maintenance: phase == "maintenance" };
-    save(call, call.item.text("name"), attachment).await
+    save_attachment(call, call.item.text("name"), attachment).await
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::export_domains::{is_export, path};
 use super::vm::{self, Vm};
 use super::{ZERO_ID, backups, snapshots};
-use crate::call::{Call, LONG_WAIT, SHORT_WAIT};
+use crate::call::{Call, JOB_FINISH_TIMEOUT, JOB_START_TIMEOUT};
 use crate::collection::Collection;
 use crate::site::if_visible;
 use crate::wire::{Tree, time};
@@ -31,7 +31,7 @@ fn object_id(entry: &LedgerEntryView) -> &str {
 }
 
 /// Oldest first. The backups of a schedule are not exports, so that no client deletes them.
-async fn exports(call: &Call, domain: &Value, kind: BackupKind) -> Result<Vec<LedgerEntryView>> {
+async fn load_exports(call: &Call, domain: &Value, kind: BackupKind) -> Result<Vec<LedgerEntryView>> {
     let ledger = call.read_list::<LedgerEntryView>(&format!("{}/ledger", path(domain))).await?;
     let is_export =
         |it: &&LedgerEntryView| it.kind == kind && it.backup.schedule.is_none() && it.salvaged_from.is_none();
@@ -48,7 +48,7 @@ async fn list(call: Call, kind: BackupKind) -> Result<Vec<Value>> {
         };
     }
     let mut items: Vec<Value> = Vec::new();
-    for entry in exports(&call, &call.parent, kind).await? {
+    for entry in load_exports(&call, &call.parent, kind).await? {
         let backup = &entry.backup;
         let (name, version) =
             backup.vm.split_once('@').map_or((&*backup.vm, None), |(name, version)| (name, Some(version)));
@@ -69,13 +69,13 @@ async fn list(call: Call, kind: BackupKind) -> Result<Vec<Value>> {
 
 /// Those with a disk on the data domain.
 async fn list_registered(call: &Call, kind: BackupKind) -> Result<Vec<Value>> {
-    let disks = call.all_where("disks", |it| it["_storage"] == call.parent["name"]).await?;
+    let disks = call.items_where("disks", |it| it["_storage"] == call.parent["name"]).await?;
     if kind == BackupKind::Template {
         let has_disk = |it: &Value| {
             let name = format!("{}@{}", it.text("name"), it.at("version/version_number"));
             disks.iter().any(|disk| disk["_template"] == name)
         };
-        return call.all_where("templates", has_disk).await;
+        return call.items_where("templates", has_disk).await;
     }
     let data_disks = disks.iter().filter(|it| it["content_type"] == "data");
     let names: std::collections::BTreeSet<_> =
@@ -101,10 +101,10 @@ fn require_active_export(domain: &Value) -> Result {
 }
 
 async fn exports_of_item(call: &Call, domain: &Value, kind: BackupKind) -> Result<Vec<LedgerEntryView>> {
-    Ok(exports(call, domain, kind).await?.into_iter().filter(|it| object_id(it) == call.item.id()).collect())
+    Ok(load_exports(call, domain, kind).await?.into_iter().filter(|it| object_id(it) == call.item.id()).collect())
 }
 
-async fn delete(call: &Call, domain: &Value, entries: Vec<LedgerEntryView>) -> Result {
+async fn delete_exports(call: &Call, domain: &Value, entries: Vec<LedgerEntryView>) -> Result {
     for entry in entries {
         call.delete(&format!("{}/backups/{}", path(domain), entry.backup.id)).await?;
     }
@@ -113,7 +113,7 @@ async fn delete(call: &Call, domain: &Value, entries: Vec<LedgerEntryView>) -> R
 
 async fn remove(call: Call, kind: BackupKind) -> Result {
     require_active_export(&call.parent)?;
-    delete(&call, &call.parent, exports_of_item(&call, &call.parent, kind).await?).await
+    delete_exports(&call, &call.parent, exports_of_item(&call, &call.parent, kind).await?).await
 }
 
 pub(super) async fn export_vm(call: Call) -> Result {
@@ -150,7 +150,7 @@ async fn export(call: &Call, kind: BackupKind, collection: &str) -> Result {
     }
     let body = json!({"repository": domain["name"]});
     let task = call.write("POST", &format!("{collection}/{}/backups", call.item.id()), body).await?.seq;
-    let mut remaining_wait = LONG_WAIT;
+    let mut remaining_wait = JOB_FINISH_TIMEOUT;
     let new_backup = loop {
         let view: BackupTaskView = call.read_item(&format!("backup-tasks/{task}?min_seq={task}")).await?;
         match view.status {
@@ -158,26 +158,26 @@ async fn export(call: &Call, kind: BackupKind, collection: &str) -> Result {
             JobStatus::Failed => {
                 return Err(Fault::conflict(format!("the export failed: {}", view.detail.unwrap_or_default())));
             }
-            _ if call.wait(&mut remaining_wait).await => {}
+            _ if call.sleep_if_time_remains(&mut remaining_wait).await => {}
             _ => return Err(Fault::new(504, format!("backup task {task} is still running; see `quorate task list`"))),
         }
     };
     previous_exports.retain(|old| !old.protected && new_backup.as_ref().is_some_and(|new| new.id != old.backup.id));
-    delete(call, &domain, previous_exports).await
+    delete_exports(call, &domain, previous_exports).await
 }
 
 /// Consumes `vnic_profile_mappings`. Returns the replacements of the networks that the export uses.
-async fn read_networks(call: &Call, backup: &str) -> Result<Value> {
+async fn read_network_mappings(call: &Call, backup: &str) -> Result<Value> {
     let mut networks = json!({});
-    for mapping in call.input.each("vnic_profile_mappings/vnic_profile_mapping") {
+    for mapping in call.input.element_paths("vnic_profile_mappings/vnic_profile_mapping") {
         let element = |name| format!("{mapping}/{name}");
         let source = super::dns_label(&call.input.required(&element("source_network_name"))?);
         let target = call.required_reference(&element("target_vnic_profile"), "vnicprofiles").await?;
         call.input.take(&element("source_network_profile_name"));
         // A restore gives a NIC that changes its network the default profile.
         if target["_profile"] != statemachine::state::Nic::DEFAULT_PROFILE {
-            let why = "must be the default profile of its network; change the NIC after the import";
-            return Err(call.input.invalid(&element("target_vnic_profile"), why));
+            let reason = "must be the default profile of its network; change the NIC after the import";
+            return Err(call.input.invalid(&element("target_vnic_profile"), reason));
         }
         if call.read_item::<BackupDetails>(backup).await?.networks.contains(&source) {
             networks[source] = target["_network"].clone();
@@ -190,14 +190,14 @@ async fn import(call: Call, kind: BackupKind) -> Result {
     require_active_export(&call.parent)?;
     let (input, element) = (&call.input, if kind == BackupKind::Vm { "vm" } else { "template" });
     let backup = format!("{}/backups/{}", path(&call.parent), call.item.text("_backup"));
-    let storage = match call.referenced("storage_domain", "storagedomains").await? {
-        Some(domain) => Some(super::storage_domains::require_data(input, "storage_domain", &domain)?),
+    let storage = match call.optional_reference("storage_domain", "storagedomains").await? {
+        Some(domain) => Some(super::storage_domains::require_data_domain(input, "storage_domain", &domain)?),
         None => None,
     };
-    let (cluster, is_copy) = (call.referenced("cluster", "clusters").await?, input.is_set("clone")?);
+    let (cluster, is_copy) = (call.optional_reference("cluster", "clusters").await?, input.is_set("clone")?);
     // An export has no snapshots, and its id is in the path.
-    input.accept_hints(&["collapse_snapshots", "allow_partial_import", &format!("{element}/id")]);
-    let name = input.word(&format!("{element}/name"))?;
+    input.ignore_elements(&["collapse_snapshots", "allow_partial_import", &format!("{element}/id")]);
+    let name = input.trimmed_text(&format!("{element}/name"))?;
     let restore = format!("{backup}/restore");
     if kind == BackupKind::Template {
         let name = name.filter(|name| is_copy || call.item["name"] != *name);
@@ -208,7 +208,7 @@ async fn import(call: Call, kind: BackupKind) -> Result {
     }
     let name = name.unwrap_or_else(|| call.item.text("name").to_owned());
     vm::require_distinct_name(&call, &name, "").await?;
-    let (networks, replaces_macs) = (read_networks(&call, &backup).await?, input.is_set("reassign_bad_macs")?);
+    let (networks, replaces_macs) = (read_network_mappings(&call, &backup).await?, input.is_set("reassign_bad_macs")?);
     let exists = if_visible(Vm::load(&call, call.item.id()).await)?.is_some();
     if exists && !is_copy && !replaces_macs {
         return Err(Fault::conflict("the exported VM still exists; set `clone` to import a copy"));
@@ -223,5 +223,5 @@ async fn import(call: Call, kind: BackupKind) -> Result {
         }
         written => written?,
     };
-    call.wait_for_job(written.seq, SHORT_WAIT).await.map(drop)
+    call.wait_for_job(written.seq, JOB_START_TIMEOUT).await.map(drop)
 }

@@ -11,14 +11,14 @@ use crate::wire::{Tree, reference};
 
 pub(super) const KIND: &str = "ExternalEventRecorded";
 /// Of the events that this API writes itself.
-const OWN_ORIGIN: &str = "oVirt API";
+const INTERNAL_ORIGIN: &str = "oVirt API";
 const UPGRADE_CHECKED: (&str, u16) = ("Check for available updates on host", 885);
 const VM_IMPORTED: (&str, u16) = ("An OVA was imported as VM", 1152);
 /// With oVirt's code.
-const SEVERITIES: [(&str, u16); 4] = [("normal", 9801), ("warning", 9802), ("error", 9803), ("alert", 9804)];
-const STATUSES: [&str; 5] = ["ok", "info", "warning", "error", "failure"];
+const SEVERITY_CODES: [(&str, u16); 4] = [("normal", 9801), ("warning", 9802), ("error", 9803), ("alert", 9804)];
+const EXTERNAL_STATUSES: [&str; 5] = ["ok", "info", "warning", "error", "failure"];
 /// The element, its collection, and the field of `/v1`.
-const OBJECTS: [(&str, &str, &str); 6] = [
+const SUBJECT_TYPES: [(&str, &str, &str); 6] = [
     ("vm", "vms", "vm"),
     ("host", "hosts", "host"),
     ("cluster", "clusters", "cluster"),
@@ -30,11 +30,11 @@ const OBJECTS: [(&str, &str, &str); 6] = [
 /// What an external event has besides its VM, its host and its time.
 pub(super) fn render(call: &Call, EventView { data, .. }: &EventView) -> Value {
     let is_internal_event = |(message_prefix, _): &(&str, u16)| {
-        data["origin"] == OWN_ORIGIN && data.text("message").starts_with(message_prefix)
+        data["origin"] == INTERNAL_ORIGIN && data.text("message").starts_with(message_prefix)
     };
     let code = match [UPGRADE_CHECKED, VM_IMPORTED].into_iter().find(is_internal_event) {
         Some((_, code)) => Some(code),
-        None => SEVERITIES.iter().find(|(name, _)| data["severity"] == *name).map(|(_, code)| *code),
+        None => SEVERITY_CODES.iter().find(|(name, _)| data["severity"] == *name).map(|(_, code)| *code),
     };
     json!({
         "code": code,
@@ -50,10 +50,10 @@ pub(super) fn render(call: &Call, EventView { data, .. }: &EventView) -> Value {
 pub(super) async fn add(call: Call) -> Result<String> {
     let input = &call.input;
     let origin = input.required("origin")?;
-    if ["oVirt", OWN_ORIGIN].iter().any(|it| origin.eq_ignore_ascii_case(it)) {
+    if ["oVirt", INTERNAL_ORIGIN].iter().any(|it| origin.eq_ignore_ascii_case(it)) {
         return Err(input.invalid("origin", "cannot be oVirt, which marks the site's own events; name your program"));
     }
-    let severity = input.choice("severity", &SEVERITIES.map(|(name, _)| (name, name)))?;
+    let severity = input.choice("severity", &SEVERITY_CODES.map(|(name, _)| (name, name)))?;
     let mut body = json!({
         "origin": origin, "severity": severity.ok_or_else(|| input.missing("severity"))?,
         "custom_id": input.number::<i32>("custom_id")?.ok_or_else(|| input.missing("custom_id"))?,
@@ -61,14 +61,14 @@ pub(super) async fn add(call: Call) -> Result<String> {
         "message": input.required("description")?.replace(['\r', '\n', '\t'], " "),
     });
     let mut statuses = json!({});
-    for (element, collection, field) in OBJECTS {
+    for (element, collection, field) in SUBJECT_TYPES {
         let status = match element {
             "host" | "storage_domain" => {
-                input.choice(&format!("{element}/external_status"), &STATUSES.map(|it| (it, it)))?
+                input.choice(&format!("{element}/external_status"), &EXTERNAL_STATUSES.map(|it| (it, it)))?
             }
             _ => None,
         };
-        match call.referenced(element, collection).await? {
+        match call.optional_reference(element, collection).await? {
             // Blank is no template in Quorate.
             Some(object) if object.id() == ZERO_ID => {}
             Some(object) => {
@@ -84,18 +84,18 @@ pub(super) async fn add(call: Call) -> Result<String> {
 }
 
 /// Logs that a request has less effect than in oVirt.
-pub(super) async fn warn(call: &Call, message: String) -> Result {
-    call.post("external-events", json!({"origin": OWN_ORIGIN, "severity": "warning", "message": message})).await
+pub(super) async fn record_warning(call: &Call, message: String) -> Result {
+    call.post("external-events", json!({"origin": INTERNAL_ORIGIN, "severity": "warning", "message": message})).await
 }
 
 /// Ansible waits for this event after an import.
-pub(super) async fn vm_imported(call: &Call, vm: &str, name: &str) -> Result {
+pub(super) async fn record_vm_import(call: &Call, vm: &str, name: &str) -> Result {
     let message = format!("{} {name}.", VM_IMPORTED.0);
-    call.post("external-events", json!({"origin": OWN_ORIGIN, "message": message, "vm": vm})).await
+    call.post("external-events", json!({"origin": INTERNAL_ORIGIN, "message": message, "vm": vm})).await
 }
 
 /// Clients wait for this event after the action `upgradecheck`.
-pub(super) async fn upgrade_checked(call: &Call, host: &Value) -> Result {
+pub(super) async fn record_upgrade_check(call: &Call, host: &Value) -> Result {
     let message = format!("{} {} was completed.", UPGRADE_CHECKED.0, host.text("name"));
-    call.post("external-events", json!({"origin": OWN_ORIGIN, "message": message, "host": host.key()})).await
+    call.post("external-events", json!({"origin": INTERNAL_ORIGIN, "message": message, "host": host.key()})).await
 }

@@ -10,7 +10,7 @@ use crate::{Fault, Result};
 /// Followed by `JOB` or `JOB/STEP`.
 const KEY_PREFIX: &str = "ovirt/job/";
 /// Of all keys and values. They share the site's annotations with every stored element.
-const BYTES_MAX: usize = 64 << 10;
+const STORED_BYTES_MAX: usize = 64 << 10;
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 const STEP_TYPES: [(&str, &str); 6] = [
     ("unknown", "unknown"),
@@ -21,14 +21,14 @@ const STEP_TYPES: [(&str, &str); 6] = [
     ("removing_bricks", "removing_bricks"),
 ];
 
-pub(super) fn with_writes(jobs: Collection) -> Vec<Collection> {
+pub(super) fn with_external_job_handlers(jobs: Collection) -> Vec<Collection> {
     let jobs = jobs.on_add(add_job).action("end", end).action("clear", clear);
-    let steps = |call: Call| async move { items(&call, &format!("{}/", call.parent.id())).await };
+    let steps = |call: Call| async move { list_items(&call, &format!("{}/", call.parent.id())).await };
     vec![jobs, Collection::new("jobs/*/steps", "step", steps).on_add(add_step).action("end", end)]
 }
 
 /// The records below a prefix, oldest first, with the rest of their keys.
-async fn records(call: &Call, prefix: &str) -> Result<Vec<(String, Value)>> {
+async fn load_records(call: &Call, prefix: &str) -> Result<Vec<(String, Value)>> {
     let (annotations, prefix) = (call.site_annotations().await?, format!("{KEY_PREFIX}{prefix}"));
     let parsed = with_prefix(&annotations, &prefix)
         .filter_map(|(key, it)| Some((key.to_owned(), serde_json::from_str(it).ok()?)));
@@ -38,9 +38,9 @@ async fn records(call: &Call, prefix: &str) -> Result<Vec<(String, Value)>> {
 }
 
 /// The jobs, or with the prefix `JOB/` its steps.
-pub(super) async fn items(call: &Call, prefix: &str) -> Result<Vec<Value>> {
+pub(super) async fn list_items(call: &Call, prefix: &str) -> Result<Vec<Value>> {
     let format_time = |ms: &Value| jiff::Timestamp::from_millisecond(ms.as_i64()?).ok().map(time);
-    let records = records(call, prefix).await?;
+    let records = load_records(call, prefix).await?;
     let items = records.iter().filter(|(id, _)| !id.contains('/')).map(|(id, it)| {
         let specific_elements = match prefix.strip_suffix('/') {
             None => json!({
@@ -67,7 +67,7 @@ fn new_record(call: &Call) -> Result<Value> {
             .invalid("description", &format!("must be one line of at most {DESCRIPTION_BYTES_MAX} bytes")));
     }
     // A new job or step is always started and external.
-    call.input.accept_hints(&["status", "external"]);
+    call.input.ignore_elements(&["status", "external"]);
     Ok(json!({"description": description, "status": "started", "start": call.environment.now.as_millisecond()}))
 }
 
@@ -77,15 +77,15 @@ fn records_of_job<'a>(records: &'a [(String, Value)], job: &'a str) -> impl Iter
 }
 
 /// Makes room by dropping the oldest ended jobs.
-async fn insert(call: &Call, key: &str, record: Value) -> Result {
+async fn insert_record(call: &Call, key: &str, record: Value) -> Result {
     let size = |key: &str, record: &Value| KEY_PREFIX.len() + key.len() + record.to_string().len();
-    let stored_records = records(call, "").await?;
+    let stored_records = load_records(call, "").await?;
     let mut bytes = size(key, &record) + stored_records.iter().map(|(key, it)| size(key, it)).sum::<usize>();
     let mut changes = json!({format!("{KEY_PREFIX}{key}"): record.to_string()});
     let mut ended_jobs = stored_records.iter().filter(|(key, it)| !key.contains('/') && it["status"] != "started");
-    while bytes > BYTES_MAX {
+    while bytes > STORED_BYTES_MAX {
         let limit_error =
-            || Fault::conflict(format!("the running external jobs exceed {BYTES_MAX} bytes; end some of them"));
+            || Fault::conflict(format!("the running external jobs exceed {STORED_BYTES_MAX} bytes; end some of them"));
         for (key, record) in records_of_job(&stored_records, &ended_jobs.next().ok_or_else(limit_error)?.0) {
             bytes -= size(key, record);
             changes[format!("{KEY_PREFIX}{key}")] = "".into();
@@ -100,7 +100,7 @@ async fn add_job(call: Call) -> Result<String> {
     if call.items().await?.iter().any(|it| it.id() == id) {
         return Err(Fault::conflict(format!("job {id} exists; omit the id")));
     }
-    insert(&call, &id, record).await.map(|()| id)
+    insert_record(&call, &id, record).await.map(|()| id)
 }
 
 fn require_running(item: &Value) -> Result {
@@ -120,7 +120,7 @@ async fn add_step(call: Call) -> Result<String> {
     let kind = call.input.choice("type", &STEP_TYPES)?.unwrap_or("unknown");
     let record = new_record(&call)?.merged(json!({"type": kind, "number": steps.len(), "parent": parent}));
     let id = call.backend.new_id().to_string();
-    insert(&call, &format!("{}/{id}", call.parent.id()), record).await.map(|()| id)
+    insert_record(&call, &format!("{}/{id}", call.parent.id()), record).await.map(|()| id)
 }
 
 /// A job ends its running steps too.
@@ -132,7 +132,7 @@ async fn end(call: Call) -> Result {
         _ => "finished",
     };
     let change = json!({"status": status, "end": call.environment.now.as_millisecond()});
-    let mut running = items(&call, &format!("{}/", call.item.key())).await?;
+    let mut running = list_items(&call, &format!("{}/", call.item.key())).await?;
     running.retain(|it| it["status"] == "started");
     running.push(Value::clone(&call.item));
     let to_ended_annotation =
@@ -144,7 +144,7 @@ async fn clear(call: Call) -> Result {
     if call.item["external"] != true || call.item["status"] == "started" {
         return Err(Fault::conflict("only an external job that has ended can be cleared; end it first"));
     }
-    let stored_records = records(&call, "").await?;
+    let stored_records = load_records(&call, "").await?;
     call.annotate_site(
         records_of_job(&stored_records, call.item.id()).map(|(key, _)| (format!("{KEY_PREFIX}{key}"), "")).collect(),
     )

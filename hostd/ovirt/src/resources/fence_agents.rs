@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{dns_label, hosts};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::{decode, encoded, id_of};
+use crate::site::{decode, percent_encoded, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -23,11 +23,11 @@ fn devices_path(call: &Call) -> String {
 }
 
 fn path(call: &Call) -> String {
-    format!("{}/{}", devices_path(call), encoded(call.item.key()))
+    format!("{}/{}", devices_path(call), percent_encoded(call.item.key()))
 }
 
 fn agent_id(call: &Call, name: &str) -> String {
-    id_of(format!("{}/fence/{name}", call.parent.id()))
+    uuid_from_name(format!("{}/fence/{name}", call.parent.id()))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
@@ -48,7 +48,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 /// The definition for `/v1`, without its name. What an update omits is as in `call.item`.
 fn read_definition(call: &Call) -> Result<Value> {
     let (input, current) = (&call.input, &call.item);
-    let input_or_current = |name| Ok::<_, Fault>(input.word(name)?.or(current[name].scalar()));
+    let input_or_current = |name| Ok::<_, Fault>(input.trimmed_text(name)?.or(current[name].scalar()));
     let kind = input_or_current("type")?.ok_or_else(|| input.missing("type"))?;
     let mut options = json!({"ip": input_or_current("address")?, "username": input_or_current("username")?, "ipport": input_or_current("port")?});
     if options["ip"].is_null() && current.is_null() {
@@ -57,10 +57,10 @@ fn read_definition(call: &Call) -> Result<Value> {
     for option in current.at("options/option").elements().iter().filter(|_| !input.has("options")) {
         options[option.text("name")] = option["value"].clone();
     }
-    for option in input.each("options/option").iter().map(|path| input.part(path)) {
+    for option in input.element_paths("options/option").iter().map(|path| input.part(path)) {
         options[option.required("name")?] = option.text("value")?.unwrap_or_default().into();
     }
-    input.part("options").finish(&Value::Null)?;
+    input.part("options").reject_unread(&Value::Null)?;
     input.take("options");
     Ok(json!({
         "agent": format!("fence_{kind}"), "options": options, "secrets": {"password": input.text("password")?},
@@ -89,10 +89,10 @@ async fn update(call: Call) -> Result {
         || body.at("options/ip").scalar() != call.item["address"].scalar()
         || body.at("options/ipport").scalar() != call.item["port"].scalar();
     if has_new_endpoint || body.at("secrets/password").is_string() {
-        let why = format!(
+        let message = format!(
             "the agent's secret {omitted_secret} cannot be kept with a new type, address, port or password; send it too"
         );
-        return Err(Fault::bad_request(why));
+        return Err(Fault::bad_request(message));
     }
     call.write("PATCH", &path(&call), json!({"options": body["options"], "order": body["order"]})).await.map(drop)
 }

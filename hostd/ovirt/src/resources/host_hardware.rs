@@ -12,15 +12,15 @@ use super::{data_centers, hosts};
 use crate::Result;
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::{decode, id_of};
+use crate::site::{decode, uuid_from_name};
 use crate::wire::{Tree, reference};
 
 const ISCSI_PORT: u16 = 3260;
 
 pub(super) fn collections() -> Vec<Collection> {
     vec![
-        Collection::new("hosts/*/numanodes", "host_numa_node", numa_nodes),
-        Collection::new("hosts/*/storage", "host_storage", luns),
+        Collection::new("hosts/*/numanodes", "host_numa_node", list_numa_nodes),
+        Collection::new("hosts/*/storage", "host_storage", list_luns),
     ]
 }
 
@@ -33,12 +33,12 @@ fn parse_cpu_list(list: &str) -> impl Iterator<Item = u16> {
     list.split(',').filter_map(range).flatten()
 }
 
-async fn numa_nodes(call: Call) -> Result<Vec<Value>> {
+async fn list_numa_nodes(call: Call) -> Result<Vec<Value>> {
     let host: HostView = call.read_item(&hosts::path(&call.parent)).await?;
     let render = |node: &NumaNodeView| {
         let cores: Vec<_> = parse_cpu_list(&node.cpus).map(|index| json!({"index": index})).collect();
         json!({
-            "id": id_of(format!("{}/numa/{}", call.parent.id(), node.id)), "index": node.id,
+            "id": uuid_from_name(format!("{}/numa/{}", call.parent.id(), node.id)), "index": node.id,
             "memory": node.memory.iter().map(|it| it.total_mib).sum::<u64>(), "cpu": {"cores": {"core": cores}},
             "host": reference("hosts", call.parent.id()),
         })
@@ -47,8 +47,8 @@ async fn numa_nodes(call: Call) -> Result<Vec<Value>> {
 }
 
 /// Hosts do not report unused LUNs, so these are the LUNs of the data center's storage domains.
-async fn luns(call: Call) -> Result<Vec<Value>> {
-    let data_center = data_centers::of_cluster(&call, call.parent.text("_cluster")).await?;
+async fn list_luns(call: Call) -> Result<Vec<Value>> {
+    let data_center = data_centers::find_by_cluster(&call, call.parent.text("_cluster")).await?;
     let (mut items, domain_names) = (Vec::new(), data_center.map(|it| it.storage).unwrap_or_default());
     for domain in call.read_list::<DomainView>("storage").await?.iter().filter(|it| domain_names.contains(&it.name)) {
         let DomainPlace::Block { luns, iscsi } = &domain.place else { continue };
@@ -59,7 +59,7 @@ async fn luns(call: Call) -> Result<Vec<Value>> {
                 "port": portal.map(|it| it.port()), "target": iscsi.as_ref().map(|it| &it.target),
             });
             json!({
-                "id": id_of(format!("{}/lun/{lun}", domain.id)), "type": if iscsi.is_some() { "iscsi" } else { "fcp" },
+                "id": uuid_from_name(format!("{}/lun/{lun}", domain.id)), "type": if iscsi.is_some() { "iscsi" } else { "fcp" },
                 "logical_units": {"logical_unit": [unit]}, "host": reference("hosts", call.parent.id()),
             })
         }));

@@ -12,7 +12,7 @@ use statemachine::network::{
     InterfaceKind, PhysicalNetwork,
 };
 
-use super::host_nics::{Attachment, HostNetworkState, NUMBERED_OPTIONS, state_of_parent};
+use super::host_nics::{Attachment, ENUMERATED_BOND_OPTIONS, HostNetworkState, load_parent_host_state};
 use super::{hosts, network_usages, networks};
 use crate::call::Call;
 use crate::input::Input;
@@ -20,9 +20,9 @@ use crate::wire::Tree;
 use crate::{Fault, Result};
 
 /// The trial's timeout, and time for its rollback.
-const TRIAL_WAIT: Duration = Duration::from_secs(2 * HostNetworkChange::DEFAULT_TIMEOUT_S as u64);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(2 * HostNetworkChange::DEFAULT_TIMEOUT_S as u64);
 /// Of an interface's name.
-const NAME_BYTES_MAX: usize = 15;
+const INTERFACE_NAME_BYTES_MAX: usize = 15;
 
 /// The host's network as a request wants it.
 struct NetworkSetup<'a> {
@@ -33,13 +33,13 @@ struct NetworkSetup<'a> {
     uplinks: Vec<(Value, String)>,
 }
 
-fn bond_options(bond: &Input) -> Result<BondOptions> {
+fn read_bond_options(bond: &Input) -> Result<BondOptions> {
     let mut options = json!({"mode": BondingMode::Lacp});
-    for option in bond.each("bonding/options/option").iter().map(|path| bond.part(path)) {
-        option.accept_hints(&["type"]);
+    for option in bond.element_paths("bonding/options/option").iter().map(|path| bond.part(path)) {
+        option.ignore_elements(&["type"]);
         let (name, text) = (option.required("name")?, option.required("value")?);
         let (values, number) =
-            (NUMBERED_OPTIONS.iter().find(|(option_name, _)| *option_name == name), text.parse::<usize>().ok());
+            (ENUMERATED_BOND_OPTIONS.iter().find(|(option_name, _)| *option_name == name), text.parse::<usize>().ok());
         options[&name] = match (values, number) {
             (Some((_, values)), Some(number)) => values.get(number).copied().unwrap_or(&text).into(),
             _ if name == "arp_ip_target" => text.split(',').collect(),
@@ -63,10 +63,10 @@ fn assign_address(interface: &mut HostInterface, assignment: &Input) -> Result {
     let address = |path| {
         let parse =
             |text: String| text.parse::<IpAddr>().map_err(|_| assignment.invalid(path, "must be an IP address"));
-        assignment.word(path)?.map(parse).transpose()
+        assignment.trimmed_text(path)?.map(parse).transpose()
     };
     let (ip, gateway) = (address("ip/address")?, address("ip/gateway")?);
-    let netmask = assignment.word("ip/netmask")?.unwrap_or_default();
+    let netmask = assignment.trimmed_text("ip/netmask")?.unwrap_or_default();
     let version = assignment.choice("ip/version", &[("v4", true), ("v6", false)])?;
     let is_ipv4 = ip.map(|it| it.is_ipv4()).or(version).unwrap_or(method != "autoconf");
     interface.addresses.retain(|it| it.addr().is_ipv4() != is_ipv4);
@@ -125,11 +125,11 @@ impl<'a> NetworkSetup<'a> {
         };
         let attachment = self.state.attachments.iter().find(is_requested);
         let attachment = attachment.ok_or_else(|| input.invalid(path, "must refer to a network of the host"))?;
-        if self.state.management().is_some_and(|it| it.nic.name == attachment.interface) {
+        if self.state.management_nic().is_some_and(|it| it.nic.name == attachment.interface) {
             return Err(input.invalid(path, "has the host's cluster address, so it cannot be removed"));
         }
         self.take_addresses(attachment);
-        self.uplinks.push((attachment.network.clone(), networks::detached_uplink(attachment.network.id())));
+        self.uplinks.push((attachment.network.clone(), networks::placeholder_uplink(attachment.network.id())));
         Ok(())
     }
 
@@ -155,18 +155,18 @@ impl<'a> NetworkSetup<'a> {
 
     fn set_bond(&mut self, bond: &Input) -> Result {
         let name = bond.required("name")?;
-        let members = bond.each("bonding/slaves/host_nic");
+        let members = bond.element_paths("bonding/slaves/host_nic");
         let members = members.iter().map(|path| self.interface_name(bond, path)).collect::<Result<_>>()?;
-        let options = bond_options(bond)?;
-        bond.accept_hints(&["id"]);
-        let mode = options.mode.unwrap_or(BondingMode::Lacp).base();
+        let options = read_bond_options(bond)?;
+        bond.ignore_elements(&["id"]);
+        let mode = options.mode.unwrap_or(BondingMode::Lacp).base_mode();
         self.config.interfaces.entry(name.clone()).or_default().kind = InterfaceKind::Bond { mode, members };
         self.options.interfaces.entry(name).or_default().bond = options;
         Ok(())
     }
 
     /// The bridge on a NIC or bond, or else that interface.
-    fn uplink_on(&self, nic: &str) -> String {
+    fn uplink_for_nic(&self, nic: &str) -> String {
         let bridge = self.config.controller(nic).filter(|(_, kind)| matches!(kind, InterfaceKind::Bridge { .. }));
         bridge.map_or(nic, |(name, _)| name).to_owned()
     }
@@ -204,7 +204,7 @@ impl<'a> NetworkSetup<'a> {
             Some(current_attachment) => current_attachment.nic.clone(),
             None => self.interface_name(input, "host_nic")?,
         };
-        let assignments = input.each("ip_address_assignments/ip_address_assignment");
+        let assignments = input.element_paths("ip_address_assignments/ip_address_assignment");
         let is_moved = current_attachment.is_some_and(|it| it.nic != nic);
         // Quorate cannot detect how another manager has configured an address.
         let is_unmanaged = current_attachment.is_some_and(|it| {
@@ -218,13 +218,13 @@ impl<'a> NetworkSetup<'a> {
         let mut interface = current_attachment.map(|it| self.take_addresses(it)).unwrap_or_default();
         assignments.iter().try_for_each(|path| assign_address(&mut interface, &input.part(path)))?;
         let (mut uplink, vlan) =
-            (self.uplink_on(&nic), network.at("vlan/id").as_u64().and_then(|it| u16::try_from(it).ok()));
+            (self.uplink_for_nic(&nic), network.at("vlan/id").as_u64().and_then(|it| u16::try_from(it).ok()));
         let mtu = network["_mtu"]
             .as_u64()
             .and_then(|it| u16::try_from(it).ok())
             .filter(|it| *it > PhysicalNetwork::DEFAULT_MTU);
         if interface.has_addresses() || (is_unmanaged && !assignments.is_empty()) {
-            if vlan.is_some() && uplink == nic && networks::is_for_vms(&network) {
+            if vlan.is_some() && uplink == nic && networks::is_vm_network(&network) {
                 uplink = self.add_bridge(&nic);
             }
             let name = match (vlan, former_interface) {
@@ -232,7 +232,7 @@ impl<'a> NetworkSetup<'a> {
                 (Some(_), Some(name)) if !is_moved => name,
                 (Some(vlan), _) => {
                     let suffix = format!(".{vlan}");
-                    format!("{uplink:.length$}{suffix}", length = NAME_BYTES_MAX - suffix.len())
+                    format!("{uplink:.length$}{suffix}", length = INTERFACE_NAME_BYTES_MAX - suffix.len())
                 }
             };
             let uplink_interface = self.config.interfaces.get(&uplink).cloned().unwrap_or_default();
@@ -252,9 +252,9 @@ impl<'a> NetworkSetup<'a> {
 
     /// oVirt rejects this too, because the guests would lose their connections.
     async fn check_no_guests_are_moved(&self, call: &Call) -> Result {
-        for (network, uplink) in self.uplinks.iter().filter(|(it, _)| networks::is_for_vms(it)) {
+        for (network, uplink) in self.uplinks.iter().filter(|(it, _)| networks::is_vm_network(it)) {
             let current_attachment = self.state.attachments.iter().find(|it| it.network == *network);
-            if current_attachment.is_none_or(|it| self.uplink_on(&it.nic) == *uplink) {
+            if current_attachment.is_none_or(|it| self.uplink_for_nic(&it.nic) == *uplink) {
                 continue;
             }
             let details: NetworkDetails = call.read_item(&format!("networks/{}", network.key())).await?;
@@ -268,24 +268,24 @@ impl<'a> NetworkSetup<'a> {
         Ok(())
     }
 
-    async fn run_trial(&self, call: &Call) -> Result {
+    async fn apply_host_config(&self, call: &Call) -> Result {
         let (host, current) = (&self.state.host, &self.state.details);
         let body = json!({
             "config": self.config, "options": self.options,
             "expected": current.config, "expected_options": current.options,
         });
         // `Call::write` would omit the empty maps, which are values here.
-        call.finish_input()?;
+        call.reject_unread_input()?;
         let response = call.send("PUT", &(hosts::path(host) + "/network"), Some(body)).await?;
         let (change_seq, name) =
             (crate::site::decode::<hostd_api::write::WriteResponse>(&response)?.seq, host.text("name"));
-        let mut remaining = TRIAL_WAIT;
-        while call.wait(&mut remaining).await {
+        let mut remaining = CHANGE_TIMEOUT;
+        while call.sleep_if_time_remains(&mut remaining).await {
             let state = HostNetworkState::load(call, host).await?;
             let view = &state.details;
-            if let Some(outcome) = view.last.as_ref().filter(|it| it.order == change_seq) {
+            if let Some(outcome) = view.last.as_ref().filter(|it| it.request_seq == change_seq) {
                 let rollback_error =
-                    |why| Err(Fault::conflict(format!("host {name} has kept its former network: {why}")));
+                    |reason| Err(Fault::conflict(format!("host {name} has kept its former network: {reason}")));
                 return outcome.failure.as_ref().map_or(Ok(()), rollback_error);
             }
             if view.pending.as_ref().is_some_and(|it| it.step == ChangeStep::AwaitsConfirmation) {
@@ -301,7 +301,7 @@ impl<'a> NetworkSetup<'a> {
         ))
     }
 
-    async fn write(mut self, call: &Call) -> Result {
+    async fn apply(mut self, call: &Call) -> Result {
         let (host, current) = (&self.state.host, &self.state.details);
         // A member of a bond cannot have a definition.
         let config = self.config.clone();
@@ -311,50 +311,55 @@ impl<'a> NetworkSetup<'a> {
         self.options = self.options.normalized();
         self.check_no_guests_are_moved(call).await?;
         if (&self.config, &self.options) != (&current.config, &current.options) {
-            self.run_trial(call).await?;
+            self.apply_host_config(call).await?;
         }
         let cluster_ip = host.text("address").parse::<IpAddr>().ok();
         let cluster_interface =
             self.config.interfaces.iter().find(|(_, it)| it.addresses.iter().any(|it| Some(it.addr()) == cluster_ip));
-        let management = cluster_interface.map(|(name, _)| name).or(self.state.management().map(|it| &it.nic.name));
+        let management = cluster_interface.map(|(name, _)| name).or(self.state.management_nic().map(|it| &it.nic.name));
         for (network, uplink) in &self.uplinks {
             let is_default = network["_uplink"] == *uplink || (network["_uplink"] == "" && management == Some(uplink));
             networks::set_uplink(call, network, host, if is_default { "" } else { uplink }).await?;
-            network_usages::apply(call, host["cluster"].id(), network.id()).await?;
+            network_usages::apply_stored_roles(call, host["cluster"].id(), network.id()).await?;
         }
         Ok(())
     }
 }
 
-pub(super) async fn setup(call: Call) -> Result {
+pub(super) async fn setup_networks(call: Call) -> Result {
     let (state, input) = (HostNetworkState::load(&call, &call.item).await?, &call.input);
     // A trial always has its checks, and persists if they pass.
-    input.accept_hints(&["check_connectivity", "connectivity_timeout", "commit_on_success"]);
+    input.ignore_elements(&["check_connectivity", "connectivity_timeout", "commit_on_success"]);
     let mut setup = NetworkSetup::new(&state);
-    input.each("removed_network_attachments/network_attachment").iter().try_for_each(|it| setup.detach(input, it))?;
-    input.each("modified_bonds/host_nic").iter().try_for_each(|path| setup.set_bond(&input.part(path)))?;
-    for path in input.each("modified_network_attachments/network_attachment") {
-        let (attachment, network) = (input.part(&path), call.referenced(&format!("{path}/network"), "networks").await?);
-        let id = attachment.word("id")?;
+    input
+        .element_paths("removed_network_attachments/network_attachment")
+        .iter()
+        .try_for_each(|it| setup.detach(input, it))?;
+    input.element_paths("modified_bonds/host_nic").iter().try_for_each(|path| setup.set_bond(&input.part(path)))?;
+    for path in input.element_paths("modified_network_attachments/network_attachment") {
+        let (attachment, network) =
+            (input.part(&path), call.optional_reference(&format!("{path}/network"), "networks").await?);
+        let id = attachment.trimmed_text("id")?;
         let attached_network =
             state.attachments.iter().find(|it| Some(&it.id) == id.as_ref()).map(|it| it.network.clone());
-        attachment.accept_hints(&["host", "in_sync"]);
+        attachment.ignore_elements(&["host", "in_sync"]);
         setup.attach(network.or(attached_network).ok_or_else(|| attachment.missing("network"))?, &attachment)?;
     }
-    input.each("removed_bonds/host_nic").iter().try_for_each(|path| setup.remove_bond(input, path))?;
-    setup.write(&call).await
+    input.element_paths("removed_bonds/host_nic").iter().try_for_each(|path| setup.remove_bond(input, path))?;
+    setup.apply(&call).await
 }
 
 pub(super) async fn update_attachment(call: Call) -> Result {
     call.require_unchanged("network", "networks").await?;
-    let (state, network) = (state_of_parent(&call).await?, call.lookup("networks", call.item["network"].id()).await?);
+    let (state, network) =
+        (load_parent_host_state(&call).await?, call.lookup("networks", call.item["network"].id()).await?);
     let mut setup = NetworkSetup::new(&state);
     setup.attach(network, &call.input)?;
-    setup.write(&call).await
+    setup.apply(&call).await
 }
 
 /// A change persists by itself, unless no other host could check it.
-pub(super) async fn commit(call: Call) -> Result {
+pub(super) async fn commit_net_config(call: Call) -> Result {
     let state = HostNetworkState::load(&call, &call.item).await?;
     match state.details.pending {
         Some(_) => call.post(&(hosts::path(&call.item) + "/network/confirm"), json!({})).await,
@@ -416,8 +421,13 @@ mod tests {
         }});
         assert_eq!(setup.config, serde_json::from_value::<HostNetworkConfig>(expected).unwrap());
         assert!(setup.uplinks.iter().all(|(_, uplink)| uplink == "br-bond0"));
-        let settings =
-            setup.options.of("bond0").bond.settings().into_iter().map(|(name, value)| format!("{name}={value}"));
+        let settings = setup
+            .options
+            .for_interface("bond0")
+            .bond
+            .settings()
+            .into_iter()
+            .map(|(name, value)| format!("{name}={value}"));
         assert_eq!(settings.collect::<Vec<_>>(), ["mode=balance-xor", "miimon=100", "xmit_hash_policy=layer2+3"]);
     }
 }

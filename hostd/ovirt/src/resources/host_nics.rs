@@ -12,11 +12,11 @@ use super::{host_network_setup, hosts, statistics};
 use crate::Result;
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::wire::{Tree, reference};
 
 /// The kernel's values of bond options that clients send as their numbers.
-pub(super) const NUMBERED_OPTIONS: [(&str, &[&str]); 3] = [
+pub(super) const ENUMERATED_BOND_OPTIONS: [(&str, &[&str]); 3] = [
     ("mode", &["balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb", "balance-alb"]),
     ("xmit_hash_policy", &["layer2", "layer3+4", "layer2+3", "encap2+3", "encap3+4"]),
     ("lacp_rate", &["slow", "fast"]),
@@ -24,10 +24,10 @@ pub(super) const NUMBERED_OPTIONS: [(&str, &[&str]); 3] = [
 
 pub(super) fn collections() -> Vec<Collection> {
     let attachments = |path| {
-        Collection::new(path, "network_attachment", attachments).on_update(host_network_setup::update_attachment)
+        Collection::new(path, "network_attachment", list_attachments).on_update(host_network_setup::update_attachment)
     };
     vec![
-        Collection::new("hosts/*/nics", "host_nic", nics),
+        Collection::new("hosts/*/nics", "host_nic", list_nics),
         attachments("hosts/*/networkattachments"),
         attachments("hosts/*/nics/*/networkattachments"),
     ]
@@ -53,7 +53,7 @@ impl HostNetworkState {
     pub(super) async fn load(call: &Call, host: &Value) -> Result<HostNetworkState> {
         let path = hosts::path(host) + "/network";
         let details = call.cached(&path, call.read_item(&path)).await?;
-        Ok(HostNetworkState::new(host.clone(), details, call.all("networks").await?.values()))
+        Ok(HostNetworkState::new(host.clone(), details, call.items_by_id("networks").await?.values()))
     }
 
     pub(super) fn new<'a>(
@@ -62,25 +62,25 @@ impl HostNetworkState {
         networks: impl Iterator<Item = &'a Value>,
     ) -> HostNetworkState {
         let mut state = HostNetworkState { host, details, attachments: Vec::new() };
-        state.attachments = networks.filter_map(|network| state.attachment(network)).collect();
+        state.attachments = networks.filter_map(|network| state.find_attachment(network)).collect();
         state
     }
 
-    fn attachment(&self, network: &Value) -> Option<Attachment> {
+    fn find_attachment(&self, network: &Value) -> Option<Attachment> {
         let (host_uplinks, config) = (&network["_host_uplinks"], &self.details.config);
         let uplink = host_uplinks[self.host.key()]
             .as_str()
             .or(host_uplinks[self.host.id()].as_str())
             .or(network["_uplink"].as_str())?;
-        let uplink = &if uplink.is_empty() { self.management()? } else { self.nic(uplink)? }.nic.name;
+        let uplink = &if uplink.is_empty() { self.management_nic()? } else { self.nic(uplink)? }.nic.name;
         let nic = if let InterfaceKind::Bridge { port } = config.kind(uplink) { port } else { uplink };
         let interface = network.at("vlan/id").as_u64().map_or(uplink.clone(), |vlan| {
             let is_same_vlan =
                 |kind: &InterfaceKind| matches!(kind, InterfaceKind::Vlan { id, .. } if u64::from(*id) == vlan);
-            let vlan_interface = config.upper(uplink).find(|(_, kind)| is_same_vlan(kind));
+            let vlan_interface = config.upper_interfaces(uplink).find(|(_, kind)| is_same_vlan(kind));
             vlan_interface.map_or(format!("{uplink}.{vlan}"), |(name, _)| name.clone())
         });
-        let id = id_of(format!("{}/attachment/{}", self.host.id(), network.id()));
+        let id = uuid_from_name(format!("{}/attachment/{}", self.host.id(), network.id()));
         Some(Attachment { id, network: network.clone(), nic: nic.clone(), interface })
     }
 
@@ -89,31 +89,31 @@ impl HostNetworkState {
     }
 
     /// The interface with the host's cluster address.
-    pub(super) fn management(&self) -> Option<&HostNicView> {
+    pub(super) fn management_nic(&self) -> Option<&HostNicView> {
         self.details.nics.iter().find(|it| it.roles.iter().any(|role| role == "management"))
     }
 
     pub(super) fn nic_id(&self, name: &str) -> String {
-        id_of(format!("host/{}/nic/{name}", self.host["_number"]))
+        uuid_from_name(format!("host/{}/nic/{name}", self.host["_number"]))
     }
 
     fn nic_reference(&self, name: &str) -> Value {
         reference(&format!("hosts/{}/nics", self.host.id()), self.nic_id(name))
     }
 
-    fn definition(&self, name: &str) -> Option<&HostInterface> {
+    fn configured_interface(&self, name: &str) -> Option<&HostInterface> {
         self.details.config.interfaces.get(name)
     }
 
     /// The configured addresses come first, because the host reports a change later than it applies it.
     pub(super) fn addresses(&self, name: &str) -> impl Iterator<Item = IpNet> {
-        let configured = self.definition(name).into_iter().flat_map(|it| &it.addresses);
+        let configured = self.configured_interface(name).into_iter().flat_map(|it| &it.addresses);
         configured.chain(self.nic(name).into_iter().flat_map(|it| &it.nic.addresses)).copied()
     }
 
     /// The boot protocol and the address of one family.
-    fn assignment(&self, name: &str, is_ipv4: bool) -> (&'static str, Value) {
-        let (definition, is_in_family) = (self.definition(name), |ip: IpAddr| ip.is_ipv4() == is_ipv4);
+    fn method_and_ip(&self, name: &str, is_ipv4: bool) -> (&'static str, Value) {
+        let (definition, is_in_family) = (self.configured_interface(name), |ip: IpAddr| ip.is_ipv4() == is_ipv4);
         let address = self.addresses(name).find(|it| is_in_family(it.addr()));
         let method = match definition {
             Some(it) if is_ipv4 && it.dhcp => "dhcp",
@@ -129,9 +129,9 @@ impl HostNetworkState {
         (method, ip)
     }
 
-    fn bonding(&self, name: &str) -> Option<Value> {
+    fn render_bonding(&self, name: &str) -> Option<Value> {
         let InterfaceKind::Bond { mode, members } = self.details.config.kind(name) else { return None };
-        let mut options = self.details.options.of(name).bond;
+        let mut options = self.details.options.for_interface(name).bond;
         let mode = *options.mode.insert(options.mode(*mode));
         // Ansible compares these texts.
         let title = match mode {
@@ -141,8 +141,10 @@ impl HostNetworkState {
             _ => None,
         };
         let render = |(name, value): (&str, String)| {
-            let values =
-                NUMBERED_OPTIONS.iter().find(|(option_name, _)| *option_name == name).map_or(&[][..], |(_, it)| it);
+            let values = ENUMERATED_BOND_OPTIONS
+                .iter()
+                .find(|(option_name, _)| *option_name == name)
+                .map_or(&[][..], |(_, it)| it);
             let value = values.iter().position(|it| *it == value).map_or(value, |number| number.to_string());
             json!({"name": name, "value": value, "type": title.filter(|_| name == "mode")})
         };
@@ -152,13 +154,13 @@ impl HostNetworkState {
     }
 }
 
-async fn nics(call: Call) -> Result<Vec<Value>> {
+async fn list_nics(call: Call) -> Result<Vec<Value>> {
     let state = HostNetworkState::load(&call, &call.parent).await?;
     let kernel = statistics::kernel_status(&call, &call.parent).await?;
     let render = |HostNicView { nic, .. }: &HostNicView| {
         let (link, network) =
             (kernel.links.get(&nic.name), state.attachments.iter().find(|it| it.interface == nic.name));
-        let [(protocol, ip), (ipv6_protocol, ipv6)] = [true, false].map(|it| state.assignment(&nic.name, it));
+        let [(protocol, ip), (ipv6_protocol, ipv6)] = [true, false].map(|it| state.method_and_ip(&nic.name, it));
         let (parent, vlan) = match state.details.config.kind(&nic.name) {
             InterfaceKind::Vlan { parent, id } => (Some(parent), Some(json!({"id": id}))),
             _ => (None, None),
@@ -166,7 +168,7 @@ async fn nics(call: Call) -> Result<Vec<Value>> {
         json!({
             "id": state.nic_id(&nic.name), "name": nic.name, "mac": {"address": nic.mac}, "_host": call.parent.key(),
             "speed": nic.speed_mbps.map(|mbps| u64::from(mbps) * 1_000_000), "mtu": link.and_then(|it| it.mtu),
-            "status": link.map(|it| if it.is_up { "up" } else { "down" }), "bonding": state.bonding(&nic.name),
+            "status": link.map(|it| if it.is_up { "up" } else { "down" }), "bonding": state.render_bonding(&nic.name),
             "boot_protocol": protocol, "ip": ip["address"].is_string().then_some(&ip),
             "ipv6_boot_protocol": ipv6_protocol, "ipv6": ipv6["address"].is_string().then_some(&ipv6),
             "base_interface": parent, "vlan": vlan, "host": reference("hosts", call.parent.id()),
@@ -177,17 +179,19 @@ async fn nics(call: Call) -> Result<Vec<Value>> {
 }
 
 /// The state of the host that `call.parent` is, or that it is a NIC of.
-pub(super) async fn state_of_parent(call: &Call) -> Result<HostNetworkState> {
+pub(super) async fn load_parent_host_state(call: &Call) -> Result<HostNetworkState> {
     match call.parent["host"]["id"].as_str() {
-        Some(id) => HostNetworkState::load(call, call.all("hosts").await?.get(id).unwrap_or(&Value::Null)).await,
+        Some(id) => {
+            HostNetworkState::load(call, call.items_by_id("hosts").await?.get(id).unwrap_or(&Value::Null)).await
+        }
         None => HostNetworkState::load(call, &call.parent).await,
     }
 }
 
-async fn attachments(call: Call) -> Result<Vec<Value>> {
-    let state = state_of_parent(&call).await?;
+async fn list_attachments(call: Call) -> Result<Vec<Value>> {
+    let state = load_parent_host_state(&call).await?;
     let render = |it: &Attachment| {
-        let assignments = [true, false].map(|is_ipv4| state.assignment(&it.interface, is_ipv4));
+        let assignments = [true, false].map(|is_ipv4| state.method_and_ip(&it.interface, is_ipv4));
         let assignments = assignments.map(|(method, ip)| json!({"assignment_method": method, "ip": ip}));
         json!({
             "id": it.id, "host": reference("hosts", state.host.id()), "host_nic": state.nic_reference(&it.nic),

@@ -13,25 +13,25 @@ use super::{MIB, data_centers, fence_agents, host_hardware, host_network_setup, 
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
-use crate::site::{encoded, if_visible};
+use crate::site::{if_visible, percent_encoded};
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
 const STATUSES: &str = "up down initializing preparing_for_maintenance maintenance connecting non_responsive \
                         non_operational error installing install_failed reboot unassigned";
 /// The annotation with the version that the host had at its last `upgradecheck`.
-const CHECKED_VERSION: &str = "upgrade_check";
+const CHECKED_VERSION_KEY: &str = "upgrade_check";
 /// The annotation of a host that this API has upgraded, and not activated since.
-const UPGRADE_ORDERED: &str = "upgrade_ordered";
+const UPGRADE_REQUESTED_KEY: &str = "upgrade_ordered";
 /// The annotation of a host that a client has added.
-const ADOPTED: &str = "adopted";
+const ADOPTED_KEY: &str = "adopted";
 /// Clients repeat these parameters of an installation, which a host that has joined does not need.
 const INSTALLATION_ELEMENTS: [&str; 3] = ["root_password", "ssh", "override_iptables"];
 
 pub(super) fn collections() -> Vec<Collection> {
     let hosts = Collection::new("hosts", "host", list)
         .on_get(get)
-        .searched_by(&[
+        .with_search_fields(&[
             ("status", Choice("status", STATUSES)),
             ("cluster", Text("_cluster")),
             ("datacenter", Text("_data_center")),
@@ -54,32 +54,32 @@ pub(super) fn collections() -> Vec<Collection> {
         .action_with_result("discoveriscsi", host_hardware::discover_targets)
         // Every host logs in when the domain is added, whose request repeats the target.
         .action("iscsilogin", |call: Call| async move {
-            call.input.accept_hints(&["iscsi"]);
+            call.input.ignore_elements(&["iscsi"]);
             Ok(())
         })
         // Hosts report each change by themselves.
         .action("refresh", |_| async { Ok(()) })
-        .action("setupnetworks", host_network_setup::setup)
-        .action("commitnetconfig", host_network_setup::commit)
+        .action("setupnetworks", host_network_setup::setup_networks)
+        .action("commitnetconfig", host_network_setup::commit_net_config)
         .action("upgradecheck", check_upgrade)
         .action("upgrade", upgrade);
     vec![hosts]
 }
 
 pub(super) fn path(host: &Value) -> String {
-    format!("hosts/{}", encoded(host.key()))
+    format!("hosts/{}", percent_encoded(host.key()))
 }
 
 /// Consumes a reference to a host. The operator of a VM may choose a host, but not list the hosts.
-pub(super) async fn chosen(call: &Call, path: &str) -> Result<Option<String>> {
+pub(super) async fn read_host_key(call: &Call, path: &str) -> Result<Option<String>> {
     let host_reference = call.input.peek(path);
-    match call.referenced(path, "hosts").await {
+    match call.optional_reference(path, "hosts").await {
         Err(fault) if fault.status == 403 => {
             let number = host_reference
                 .id()
                 .parse()
                 .ok()
-                .and_then(|id| uuids::seq(call.environment.site, SeqEntityKind::Host, id));
+                .and_then(|id| uuids::to_seq(call.environment.site, SeqEntityKind::Host, id));
             number.map(|number| number.to_string()).or(host_reference["name"].scalar()).map(Some).ok_or(fault)
         }
         result => Ok(result?.map(|host| host.key().to_owned())),
@@ -87,16 +87,17 @@ pub(super) async fn chosen(call: &Call, path: &str) -> Result<Option<String>> {
 }
 
 /// Clients wait for an upgrade by the status, so `is_ordered` also shows its failure there.
-fn status(host: &HostView, is_upgrade_ordered: bool) -> &'static str {
-    let order = host.power_order.as_ref();
-    let is_off = order.is_some_and(|it| it.action == PowerAction::Off && it.outcome == Some(PowerOutcome::Done));
+fn status(host: &HostView, is_upgrade_requested: bool) -> &'static str {
+    let power_request = host.power_order.as_ref();
+    let is_off =
+        power_request.is_some_and(|it| it.action == PowerAction::Off && it.outcome == Some(PowerOutcome::Done));
     let is_unresponsive = matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive);
     match (host.status, &host.upgrade) {
         (HostStatus::Maintenance | HostStatus::Connecting | HostStatus::NonResponsive, _) if is_off => "down",
-        (_, Some(UpgradeStep::UnderWay { .. })) if is_unresponsive => "reboot",
-        (_, Some(UpgradeStep::UnderWay { .. })) => "installing",
-        (_, Some(UpgradeStep::Waits)) if is_upgrade_ordered && !is_unresponsive => "installing",
-        (_, Some(UpgradeStep::Failed(_))) if is_upgrade_ordered && !is_unresponsive => "install_failed",
+        (_, Some(UpgradeStep::InProgress { .. })) if is_unresponsive => "reboot",
+        (_, Some(UpgradeStep::InProgress { .. })) => "installing",
+        (_, Some(UpgradeStep::Queued)) if is_upgrade_requested && !is_unresponsive => "installing",
+        (_, Some(UpgradeStep::Failed(_))) if is_upgrade_requested && !is_unresponsive => "install_failed",
         (HostStatus::Initializing, _) => "initializing",
         (HostStatus::Up, _) => "up",
         (HostStatus::PreparingForMaintenance, _) => "preparing_for_maintenance",
@@ -115,7 +116,7 @@ fn version_numbers(version: &str) -> Vec<u32> {
 /// The source and the target of each migration. There are at most a few in each cluster.
 async fn migrating_hosts(call: &Call) -> Result<Vec<String>> {
     let mut hosts = Vec::new();
-    for id in vm::ids(call, "status=MigratingFrom or status=MigratingTo").await? {
+    for id in vm::search_ids(call, "status=MigratingFrom or status=MigratingTo").await? {
         let vm = if_visible(call.read_item::<VmView>(&format!("vms/{id}")).await)?;
         hosts.extend(vm.and_then(|it| it.migration).into_iter().flat_map(|it| [it.from, it.to]));
     }
@@ -130,16 +131,16 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         let (address, machine) = (host.address.parse::<SocketAddr>().ok(), host.machine.clone().unwrap_or_default());
         let (sockets, cores) = (machine.sockets.max(1), machine.cores.max(1));
         let threads = (host.capacity.cpu_threads / u32::from(cores)).max(1);
-        let data_center = data_centers::of_cluster(&call, &host.cluster_name).await?.map(|it| it.name);
+        let data_center = data_centers::find_by_cluster(&call, &host.cluster_name).await?.map(|it| it.name);
         let has_kdump = host.fence_devices.iter().any(|device| device.agent == "fence_kdump");
         let (host_reference, version) = (call.host_reference(host.id), version_numbers(&host.version));
         let stored_annotation = |name| annotations.get(&annotation_key(host_reference.id(), name));
-        let failure = if let Some(UpgradeStep::Failed(why)) = &host.upgrade { Some(why) } else { None };
-        let detail = host.power_saving.as_ref().map(|it| &it.message).or(failure);
+        let upgrade_failure = if let Some(UpgradeStep::Failed(reason)) = &host.upgrade { Some(reason) } else { None };
+        let status_detail = host.power_saving.as_ref().map(|it| &it.message).or(upgrade_failure);
         let is_saving_power = host.power_saving.as_ref().is_some_and(|it| !it.phase.is_failure());
         let elements = json!({
             "name": host.name, "_key": host.name, "_number": host.id, "_labels": host.labels,
-            "status": status(host, stored_annotation(UPGRADE_ORDERED).is_some()), "status_detail": detail,
+            "status": status(host, stored_annotation(UPGRADE_REQUESTED_KEY).is_some()), "status_detail": status_detail,
             "_responds": !matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive) && !is_saving_power,
             "address": address.map(|it| it.ip()), "port": address.map(|it| it.port()),
             "cluster": call.cluster_reference(host.cluster), "_cluster": host.cluster_name, "_data_center": data_center,
@@ -152,7 +153,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
                 "full_version": host.version, "major": version.first(), "minor": version.get(1),
                 "build": version.get(2),
             },
-            "update_available": version < newest_version || failure.is_some() || stored_annotation(CHECKED_VERSION) == Some(&host.version),
+            "update_available": version < newest_version || upgrade_failure.is_some() || stored_annotation(CHECKED_VERSION_KEY) == Some(&host.version),
             "hardware_information": {
                 "manufacturer": machine.manufacturer, "product_name": machine.product, "serial_number": machine.serial,
                 "version": machine.product_version,
@@ -180,10 +181,10 @@ async fn get(call: Call) -> Result<Value> {
 }
 
 /// Applies the name, the cluster and the SPM priority.
-async fn change(call: &Call, name: Option<String>) -> Result {
-    call.input.accept_hints(&INSTALLATION_ELEMENTS);
+async fn apply_changes(call: &Call, name: Option<String>) -> Result {
+    call.input.ignore_elements(&INSTALLATION_ELEMENTS);
     let change = json!({"name": name, "spm_priority": call.input.number::<i8>("spm/priority")?});
-    let cluster = call.referenced("cluster", "clusters").await?;
+    let cluster = call.optional_reference("cluster", "clusters").await?;
     if let Some(cluster) = cluster.filter(|it| it.id() != call.item["cluster"].id()) {
         call.write("PUT", &(path(&call.item) + "/cluster"), json!({"cluster": cluster.key()})).await?;
     }
@@ -193,56 +194,58 @@ async fn change(call: &Call, name: Option<String>) -> Result {
 async fn update(call: Call) -> Result {
     // Clients repeat the DNS name with which they have added the host.
     if call.input.peek("address").as_str().is_some_and(|it| it.parse::<std::net::IpAddr>().is_err()) {
-        call.input.accept_hints(&["address"]);
+        call.input.ignore_elements(&["address"]);
     }
     let (path, is_enabled) = ("power_management/enabled", call.item.at("power_management/enabled") == true);
     if call.input.flag(path)?.is_some_and(|it| it != is_enabled) {
         return Err(call.input.invalid(path, "is true while the host has a fence agent; add or remove the agents"));
     }
-    change(&call, call.input.word("name")?).await
+    apply_changes(&call, call.input.trimmed_text("name")?).await
 }
 
 /// Quorate installs no hosts, so this takes the host that has joined with this name or address.
 async fn adopt(call: Call) -> Result<String> {
-    let (name, address) = (call.input.required("name")?, call.input.word("address")?.unwrap_or_default());
+    let (name, address) = (call.input.required("name")?, call.input.trimmed_text("address")?.unwrap_or_default());
     let (hosts, short_address) = (call.items().await?, address.split('.').next().unwrap_or_default());
     let is_at_address = |it: &&Value| it["address"] == address || it["name"] == address || it["name"] == short_address;
     let Some(host) = hosts.iter().find(|it| it["name"] == name).or_else(|| hosts.iter().find(is_at_address)) else {
-        let why = "is of no host of this site, and neither is the address; run `quorate join` on the host first";
-        return Err(call.input.invalid("name", why));
+        let reason = "is of no host of this site, and neither is the address; run `quorate join` on the host first";
+        return Err(call.input.invalid("name", reason));
     };
-    let (key, is_renamed) = (annotation_key(host.id(), ADOPTED), host["name"] != name);
+    let (key, is_renamed) = (annotation_key(host.id(), ADOPTED_KEY), host["name"] != name);
     if is_renamed && call.site_annotations().await?.contains_key(&key) {
         return Err(Fault::conflict(format!("host {} has this address; use another address", host.text("name"))));
     }
     // Power management follows from the fence agents, which are added later.
-    call.input.accept_hints(&["?reboot", "?activate", "power_management/enabled"]);
+    call.input.ignore_elements(&["?reboot", "?activate", "power_management/enabled"]);
     let call = call.with_item(host.clone());
-    change(&call, is_renamed.then_some(name)).await?;
+    apply_changes(&call, is_renamed.then_some(name)).await?;
     call.annotate_site(json!({key: "true"})).await.map(|()| host.id().to_owned())
 }
 
 async fn activate(call: Call) -> Result {
     call.post(&(path(&call.item) + "/activate"), json!({})).await?;
     let is_failed = call.item["status"] == "install_failed";
-    call.annotate_site(json!({annotation_key(call.item.id(), UPGRADE_ORDERED): is_failed.then_some("")})).await
+    call.annotate_site(json!({annotation_key(call.item.id(), UPGRADE_REQUESTED_KEY): is_failed.then_some("")})).await
 }
 
 async fn deactivate(call: Call) -> Result {
-    call.input.accept_hints(&["reason"]);
+    call.input.ignore_elements(&["reason"]);
     call.post(&(path(&call.item) + "/maintenance"), json!({})).await
 }
 
 /// Only running a host's upgrade command shows whether it finds packages, so a check marks the host as due for one.
 async fn check_upgrade(call: Call) -> Result {
-    call.annotate_site(json!({annotation_key(call.item.id(), CHECKED_VERSION): call.item.at("version/full_version")}))
-        .await?;
-    super::external_events::upgrade_checked(&call, &call.item).await
+    call.annotate_site(
+        json!({annotation_key(call.item.id(), CHECKED_VERSION_KEY): call.item.at("version/full_version")}),
+    )
+    .await?;
+    super::external_events::record_upgrade_check(&call, &call.item).await
 }
 
 async fn upgrade(call: Call) -> Result {
-    call.input.accept_hints(&["timeout"]);
+    call.input.ignore_elements(&["timeout"]);
     let (reboot, key) = (call.input.flag("reboot")?.unwrap_or(true), |name| annotation_key(call.item.id(), name));
     call.post("site/upgrade", json!({"hosts": [call.item.key()], "reboot": reboot})).await?;
-    call.annotate_site(json!({key(CHECKED_VERSION): "", key(UPGRADE_ORDERED): "true"})).await
+    call.annotate_site(json!({key(CHECKED_VERSION_KEY): "", key(UPGRADE_REQUESTED_KEY): "true"})).await
 }

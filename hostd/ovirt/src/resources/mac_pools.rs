@@ -15,12 +15,12 @@ use crate::{Fault, Result};
 
 const KIND: &str = "mac_pool";
 /// The annotation with the id of the pool that new clusters get.
-const DEFAULT_KEY: &str = "ovirt/default_mac_pool";
+const DEFAULT_POOL_KEY: &str = "ovirt/default_mac_pool";
 
 pub(super) fn collections() -> Vec<Collection> {
     let pools = Collection::new("macpools", KIND, list)
-        .on_add(write)
-        .on_update(|call: Call| async move { write(call).await.map(drop) })
+        .on_add(create_or_update)
+        .on_update(|call: Call| async move { create_or_update(call).await.map(drop) })
         .on_remove(remove);
     vec![pools]
 }
@@ -49,23 +49,23 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     for pool in &mut pools {
         let ranges = pool["_ranges"].elements().iter().map(|it| json!({"from": it["first"], "to": it["last"]}));
         pool["ranges"] = json!({"range": ranges.collect::<Vec<_>>()});
-        pool["default_pool"] = annotations.get(DEFAULT_KEY).is_some_and(|id| id == pool.id()).into();
+        pool["default_pool"] = annotations.get(DEFAULT_POOL_KEY).is_some_and(|id| id == pool.id()).into();
     }
     Ok(pools)
 }
 
 /// The id of the cluster's pool. A caller who cannot read pools sees that of the implicit one.
-pub(super) async fn of_cluster(call: &Call, cluster: &str) -> Result<String> {
+pub(super) async fn pool_id_of_cluster(call: &Call, cluster: &str) -> Result<String> {
     if !call.site_annotations().await?.contains_key(&assignment_key(cluster)) {
         return Ok(cluster.to_owned());
     }
-    let pools = if_visible(call.all("macpools").await)?.unwrap_or_default();
+    let pools = if_visible(call.items_by_id("macpools").await)?.unwrap_or_default();
     let pool = pools.values().find(|it| it["_clusters"].elements().iter().any(|it| it == cluster));
     Ok(pool.map_or(cluster, Tree::id).to_owned())
 }
 
 pub(super) async fn default_pool(call: &Call) -> Result<Option<Value>> {
-    match call.site_annotations().await?.get(DEFAULT_KEY) {
+    match call.site_annotations().await?.get(DEFAULT_POOL_KEY) {
         Some(id) => if_visible(call.lookup("macpools", id).await),
         None => Ok(None),
     }
@@ -84,7 +84,7 @@ pub(super) async fn assign(call: &Call, cluster: &str, pool: &Value) -> Result {
 
 fn read_ranges(call: &Call) -> Result<Option<Value>> {
     let mut ranges = Vec::new();
-    for range in call.input.each("ranges/range").iter().map(|path| call.input.part(path)) {
+    for range in call.input.element_paths("ranges/range").iter().map(|path| call.input.part(path)) {
         let address = |name| range.parsed(name, "a MAC address")?.ok_or_else(|| range.missing(name));
         ranges.push(MacRange { first: address("from")?, last: address("to")? });
     }
@@ -92,20 +92,20 @@ fn read_ranges(call: &Call) -> Result<Option<Value>> {
     ranges.sort();
     let is_given = call.input.has("ranges");
     if ranges.is_empty() {
-        call.input.part("ranges").finish(&Value::Null)?;
+        call.input.part("ranges").reject_unread(&Value::Null)?;
         call.input.take("ranges");
     }
     Ok(is_given.then(|| json!(ranges)))
 }
 
-async fn write(call: Call) -> Result<String> {
-    let (id, is_implicit) = (records::id(&call), call.item["_is_implicit"] == true);
-    let name = if is_implicit { String::new() } else { records::name(&call).await? };
+async fn create_or_update(call: Call) -> Result<String> {
+    let (id, is_implicit) = (records::existing_or_new_id(&call), call.item["_is_implicit"] == true);
+    let name = if is_implicit { String::new() } else { records::read_unique_name(&call).await? };
     let (requested_ranges, is_default) = (read_ranges(&call)?, call.input.flag("default_pool")?);
     let ranges = requested_ranges.clone().unwrap_or_else(|| call.item["_ranges"].elements().into());
     if requested_ranges.is_some() {
         // The rules for ranges are those of `/v1`, also for a pool that no cluster has yet.
-        let any_cluster = call.all("clusters").await?.keys().next().cloned().unwrap_or_default();
+        let any_cluster = call.items_by_id("clusters").await?.keys().next().cloned().unwrap_or_default();
         set_ranges(&call, &any_cluster, json!({"ranges": ranges, "dry_run": true})).await?;
         for cluster in call.item["_clusters"].elements() {
             set_ranges(&call, cluster.as_str().unwrap_or_default(), json!({"ranges": ranges})).await?;
@@ -115,7 +115,7 @@ async fn write(call: Call) -> Result<String> {
         records::write(&call, KIND, &id, &json!({"name": name, "_ranges": ranges})).await?;
     }
     let new_is_default = is_default.filter(|it| *it != (call.item["default_pool"] == true));
-    call.annotate_site(json!({DEFAULT_KEY: new_is_default.map(|it| if it { id.as_str() } else { "" })})).await?;
+    call.annotate_site(json!({DEFAULT_POOL_KEY: new_is_default.map(|it| if it { id.as_str() } else { "" })})).await?;
     Ok(id)
 }
 
@@ -126,6 +126,6 @@ async fn remove(call: Call) -> Result {
         return Err(Fault::conflict(format!("cluster {cluster} uses the MAC pool {pool}; give it another pool first")));
     }
     let default = (call.item["default_pool"] == true).then_some("");
-    call.annotate_site(json!({DEFAULT_KEY: default})).await?;
+    call.annotate_site(json!({DEFAULT_POOL_KEY: default})).await?;
     records::remove(&call, KIND, call.item.id()).await
 }

@@ -60,7 +60,7 @@ use crate::Result;
 use crate::collection::Collection;
 use crate::input::Input;
 
-const DNS_LABEL_CHARS_MAX: usize = 60;
+const DERIVED_NAME_CHARS_MAX: usize = 60;
 
 /// The id of the template `Blank`, of the root tag, and of a VM's CD-ROM drive.
 pub(crate) const ZERO_ID: &str = "00000000-0000-0000-0000-000000000000";
@@ -125,7 +125,7 @@ pub(crate) fn check_annotation(input: &Input, path: &str, value: &str) -> Result
 }
 
 /// Consumes an element that becomes an annotation of a VM or disk.
-fn annotation(input: &Input, path: &str) -> Result<Option<String>> {
+fn read_annotation_value(input: &Input, path: &str) -> Result<Option<String>> {
     let value = input.text(path)?;
     value.iter().try_for_each(|value| check_annotation(input, path, value)).map(|()| value)
 }
@@ -133,11 +133,11 @@ fn annotation(input: &Input, path: &str) -> Result<Option<String>> {
 /// The closest name that Quorate accepts for a network, profile or NIC. oVirt's name is kept as an annotation.
 fn dns_label(name: &str) -> String {
     let replaced: String =
-        name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' }).take(DNS_LABEL_CHARS_MAX).collect();
+        name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' }).take(DERIVED_NAME_CHARS_MAX).collect();
     replaced.trim_matches('-').to_ascii_lowercase()
 }
 
 /// The name of a value in a table for [`Input::choice`].
-fn name_in<T: PartialEq>(options: &[(&'static str, T)], value: T) -> Option<&'static str> {
+fn option_name<T: PartialEq>(options: &[(&'static str, T)], value: T) -> Option<&'static str> {
     options.iter().find(|(_, option_value)| *option_value == value).map(|(name, _)| *name)
 }

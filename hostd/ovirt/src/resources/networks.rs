@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use statemachine::network::{NicFilter, PhysicalNetwork};
 use statemachine::state::Nic;
 
-use super::catalogs::named;
+use super::catalogs::reference_by_name;
 use super::{data_centers, dns_label, network_usages, records};
 use crate::call::{Call, annotation_key, with_prefix};
 use crate::collection::Collection;
@@ -16,6 +16,7 @@ use crate::search::Fields;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const UNTAGGED_VLAN: u16 = 0;
 const LABEL_BYTES_MAX: usize = 50;
 
 const KIND: &str = "network";
@@ -23,44 +24,44 @@ pub(super) const MANAGEMENT_NAME: &str = "ovirtmgmt";
 /// As in `/v1`.
 const MTU_MIN: u16 = 576;
 /// The annotation that shows the default MTU as oVirt's 0.
-const DEFAULT_MTU: &str = "has_default_mtu";
-const DATA_CENTER: &str = "data_center";
-const LABEL: &str = "label";
+const HAS_DEFAULT_MTU_KEY: &str = "has_default_mtu";
+const DATA_CENTER_KEY: &str = "data_center";
+const LABEL_KEY: &str = "label";
 /// With a host's id, the annotation with the interface of a network that is a record.
-const HOST_UPLINK: &str = "uplink/";
+const HOST_UPLINK_PREFIX: &str = "uplink/";
 
 pub(super) fn collections() -> Vec<Collection> {
     let fields: Fields =
         &[("datacenter", Text("_data_centers")), ("vlanid", Number("vlan/id")), ("mtu", Number("mtu"))];
     let networks = |path| {
-        let collection = Collection::new(path, KIND, list).searched_by(fields).always_read(&["data_center"]);
+        let collection = Collection::new(path, KIND, list).with_search_fields(fields).always_read(&["data_center"]);
         collection.on_add(add).on_update(update).on_remove(remove)
     };
     let cluster_networks = Collection::new("clusters/*/networks", KIND, network_usages::list)
-        .searched_by(fields)
+        .with_search_fields(fields)
         .always_read(&["data_center"])
-        .on_add(assign)
+        .on_add(assign_to_cluster)
         .on_update(|call: Call| async move {
-            let usages = network_usages::read(&call, &call.item)?;
+            let usages = network_usages::read_changes(&call, &call.item)?;
             update(call.clone()).await?;
-            network_usages::write(&call, &call.item, &usages).await
+            network_usages::write_changes(&call, &call.item, &usages).await
         });
-    let labels = Collection::new("networks/*/networklabels", "network_label", labels)
+    let labels = Collection::new("networks/*/networklabels", "network_label", list_labels)
         .on_add(add_label)
         .on_remove(|call: Call| async move { set_label(&call, "").await });
     vec![networks("networks"), networks("datacenters/*/networks"), cluster_networks, labels]
 }
 
 pub(super) fn profile_reference(network: &str, profile: &str) -> Value {
-    named("vnicprofiles", &format!("{network}/{profile}"))
+    reference_by_name("vnicprofiles", &format!("{network}/{profile}"))
 }
 
 /// An uplink that no host has. It differs for each network, because two networks cannot share a segment.
-pub(super) fn detached_uplink(id: &str) -> String {
+pub(super) fn placeholder_uplink(id: &str) -> String {
     format!("none-{id:.8}")
 }
 
-pub(super) fn is_for_vms(network: &Value) -> bool {
+pub(super) fn is_vm_network(network: &Value) -> bool {
     !network["_profiles"].is_null()
 }
 
@@ -74,7 +75,7 @@ fn render(view: &NetworkView) -> Value {
     let is_isolated = |name: &String| view.profile_options.get(name).is_some_and(|it| it.isolated);
     // An empty uplink is the interface with each host's cluster address.
     let lan = view.physical();
-    named("networks", &view.name).merged(json!({
+    reference_by_name("networks", &view.name).merged(json!({
         "_key": view.name, "mtu": view.mtu, "_profiles": profiles, "usages": {"usage": ["vm"]},
         "vlan": physical.and_then(|it| it.vlan).map(|id| json!({"id": id})),
         "required": physical.is_some_and(|it| it.required),
@@ -87,12 +88,12 @@ fn render(view: &NetworkView) -> Value {
 }
 
 pub(super) async fn list(call: Call) -> Result<Vec<Value>> {
-    let (data_centers, annotations) = (data_centers::views(&call).await?, call.object_annotations().await?);
+    let (data_centers, annotations) = (data_centers::views(&call).await?, call.unfiltered_site_annotations().await?);
     let mut networks: Vec<_> = call.read_list("networks").await?.iter().map(render).collect();
     let mut records = records::list(&call, KIND).await?;
     records.retain(|record| networks.iter().all(|it| it.id() != record.id()));
     networks.extend(records.into_iter().map(|record| {
-        let prefix = annotation_key(record.id(), HOST_UPLINK);
+        let prefix = annotation_key(record.id(), HOST_UPLINK_PREFIX);
         let uplinks: Value = with_prefix(&annotations, &prefix).collect();
         record.merged(json!({"usages": {}, "port_isolation": false, "_host_uplinks": uplinks}))
     }));
@@ -103,10 +104,11 @@ pub(super) async fn list(call: Call) -> Result<Vec<Value>> {
         let stored_annotation = |name| annotations.get(&annotation_key(network.id(), name)).map(String::as_str);
         let stored_data_center = data_centers
             .iter()
-            .find(|it| Some(call.data_center_reference(it.id).id()) == stored_annotation(DATA_CENTER));
-        let is_default = network["mtu"] == PhysicalNetwork::DEFAULT_MTU && stored_annotation(DEFAULT_MTU).is_some();
+            .find(|it| Some(call.data_center_reference(it.id).id()) == stored_annotation(DATA_CENTER_KEY));
+        let is_default =
+            network["mtu"] == PhysicalNetwork::DEFAULT_MTU && stored_annotation(HAS_DEFAULT_MTU_KEY).is_some();
         let extra_elements = json!({
-            "name": network.key(), "vdsm_name": network.key(), "_data_centers": names, "_label": stored_annotation(LABEL),
+            "name": network.key(), "vdsm_name": network.key(), "_data_centers": names, "_label": stored_annotation(LABEL_KEY),
             "data_center": parent_data_center.or(stored_data_center).or(data_centers.first()).map(|it| call.data_center_reference(it.id)),
             "_mtu": network["mtu"], "mtu": if is_default { json!(0) } else { network["mtu"].clone() },
         });
@@ -122,7 +124,7 @@ struct NetworkSettings {
     /// 0 is the default.
     mtu: Option<u16>,
     required: Option<bool>,
-    is_for_vms: Option<bool>,
+    is_vm_network: Option<bool>,
     is_isolated: Option<bool>,
 }
 
@@ -132,18 +134,18 @@ impl NetworkSettings {
         let has_vlan = input.has("vlan");
         let vlan = input.number::<u16>("vlan/id")?;
         if vlan.is_none() {
-            input.part("vlan").finish(&Value::Null)?;
+            input.part("vlan").reject_unread(&Value::Null)?;
             input.take("vlan");
         }
-        let usages = network_usages::given(input)?;
+        let usages = network_usages::read_usages(input)?;
         if usages.iter().flatten().any(|it| *it != "vm") {
             return Err(input.invalid("usages", "can only have `vm` here; set the others on a cluster's network"));
         }
         let settings = NetworkSettings {
-            vlan: vlan.or(has_vlan.then_some(0)),
+            vlan: vlan.or(has_vlan.then_some(UNTAGGED_VLAN)),
             mtu: input.number("mtu")?,
             required: input.flag("required")?,
-            is_for_vms: usages.map(|it| !it.is_empty()),
+            is_vm_network: usages.map(|it| !it.is_empty()),
             is_isolated: input.flag("port_isolation")?,
         };
         // `/v1` does not see the settings of a record.
@@ -158,14 +160,14 @@ impl NetworkSettings {
     }
 
     /// The members of a request to `/v1`.
-    fn body(&self) -> Value {
+    fn request_body(&self) -> Value {
         let mtu = self.mtu.map(|mtu| if mtu == 0 { PhysicalNetwork::DEFAULT_MTU } else { mtu });
         json!({"vlan": self.vlan, "mtu": mtu, "required": self.required})
     }
 
     /// Creates the network or writes its record. `before` has the settings that the request omits.
     async fn define(&self, call: &Call, key: &str, current: &Value) -> Result {
-        let (id, requested) = (named("networks", key).id().to_owned(), self.body());
+        let (id, requested) = (reference_by_name("networks", key).id().to_owned(), self.request_body());
         let requested_or = |name: &str, old: &Value, default: Value| {
             [&requested[name], old].into_iter().find(|it| !it.is_null()).cloned().unwrap_or(default)
         };
@@ -175,9 +177,9 @@ impl NetworkSettings {
         );
         let mtu = requested_or("mtu", &current["_mtu"], json!(PhysicalNetwork::DEFAULT_MTU));
         let is_management = key == MANAGEMENT_NAME || (current["_uplink"] == "" && current["vlan"].is_null());
-        if self.is_for_vms.unwrap_or(current.is_null()) {
+        if self.is_vm_network.unwrap_or(current.is_null()) {
             // Without an uplink, an untagged network would put guests on the hosts' own segment at once.
-            let uplink = (vlan == 0 && !is_management).then(|| detached_uplink(&id));
+            let uplink = (vlan == 0 && !is_management).then(|| placeholder_uplink(&id));
             let body = json!({"name": key, "vlan": vlan, "mtu": mtu, "required": required, "uplink": uplink});
             return call.post("networks", body).await;
         }
@@ -186,13 +188,13 @@ impl NetworkSettings {
         }
         let record = json!({
             "_key": key, "vlan": (vlan != 0).then(|| json!({"id": vlan})), "mtu": mtu, "required": required,
-            "_uplink": if is_management { String::new() } else { detached_uplink(&id) },
+            "_uplink": if is_management { String::new() } else { placeholder_uplink(&id) },
         });
         records::write(call, KIND, &id, &record).await
     }
 
     /// Writes what is not part of the network's definition.
-    async fn complete(&self, call: &Call, id: &str) -> Result {
+    async fn apply_isolation_and_mtu_flag(&self, call: &Call, id: &str) -> Result {
         let network = call.lookup("networks", id).await?;
         if let Some(isolated) = self.is_isolated.filter(|it| network["port_isolation"] != *it) {
             for (profile, _) in network["_profiles"].as_object().into_iter().flatten() {
@@ -201,62 +203,65 @@ impl NetworkSettings {
             }
         }
         let is_default = self.mtu.map(|it| it == 0).filter(|it| *it != (network["mtu"] == 0));
-        call.annotate_site(json!({annotation_key(id, DEFAULT_MTU): is_default.map(|it| if it { "true" } else { "" })}))
-            .await
+        call.annotate_site(
+            json!({annotation_key(id, HAS_DEFAULT_MTU_KEY): is_default.map(|it| if it { "true" } else { "" })}),
+        )
+        .await
     }
 }
 
 async fn add(call: Call) -> Result<String> {
-    let data_center = call.referenced("data_center", "datacenters").await?;
+    let data_center = call.optional_reference("data_center", "datacenters").await?;
     let (key, settings) = (dns_label(&call.input.required("name")?), NetworkSettings::read(&call)?);
-    statemachine::names::network(&key).map_err(|why| call.input.invalid("name", &why))?;
-    let id = named("networks", &key).id().to_owned();
-    if let Some(existing) = call.all("networks").await?.get(&id) {
+    statemachine::names::check_network(&key).map_err(|reason| call.input.invalid("name", &reason))?;
+    let id = reference_by_name("networks", &key).id().to_owned();
+    if let Some(existing) = call.items_by_id("networks").await?.get(&id) {
         let existing = existing.text("name");
-        let why = format!(
+        let reason = format!(
             "the network {existing} has this name, and all data centers share their networks; use another name"
         );
-        return Err(Fault::conflict(why));
+        return Err(Fault::conflict(reason));
     }
     settings.define(&call, &key, &Value::Null).await?;
-    if let Err(fault) = settings.complete(&call, &id).await {
+    if let Err(fault) = settings.apply_isolation_and_mtu_flag(&call, &id).await {
         return Err(call.undo_creation(&format!("networks/{key}"), fault).await);
     }
     let owner = data_center.as_ref().unwrap_or(&call.parent)["id"].clone();
-    call.annotate_site(json!({annotation_key(&id, DATA_CENTER): owner})).await.map(|()| id)
+    call.annotate_site(json!({annotation_key(&id, DATA_CENTER_KEY): owner})).await.map(|()| id)
 }
 
 async fn update(call: Call) -> Result {
     let (settings, network) = (NetworkSettings::read(&call)?, &*call.item);
-    let (mut change, path) = (settings.body(), format!("networks/{}", network.key()));
+    let (mut change, path) = (settings.request_body(), format!("networks/{}", network.key()));
     let is_for_one_data_center =
-        call.referenced("data_center", "datacenters").await?.is_some() || !call.parent.is_null();
+        call.optional_reference("data_center", "datacenters").await?.is_some() || !call.parent.is_null();
     let changes_mtu = change["mtu"].is_u64() && change["mtu"] != network["_mtu"];
     if is_for_one_data_center
         && network["_data_centers"].elements().len() > 1
-        && (settings.vlan > Some(0) || changes_mtu)
+        && (settings.vlan > Some(UNTAGGED_VLAN) || changes_mtu)
     {
-        let why = "all data centers share this network; use another name, or change it for all without `data_center`";
-        return Err(Fault::conflict(why));
+        let message =
+            "all data centers share this network; use another name, or change it for all without `data_center`";
+        return Err(Fault::conflict(message));
     }
-    if settings.vlan == Some(0) {
+    if settings.vlan == Some(UNTAGGED_VLAN) {
         if !network["vlan"].is_null() {
             return Err(call.input.invalid("vlan", "cannot be removed here; create another network"));
         }
         change["vlan"].take();
     }
     let has_hosts = network["_host_uplinks"].as_object().is_some_and(|it| !it.is_empty());
-    match (is_for_vms(network), settings.is_for_vms.unwrap_or(is_for_vms(network))) {
+    match (is_vm_network(network), settings.is_vm_network.unwrap_or(is_vm_network(network))) {
         (true, true) => call.patch(&path, change).await?,
         (true, false) if network["_uplink"].is_null() => {
             return Err(call.input.invalid("usages", "must have `vm`, because an overlay is only for guests"));
         }
         (was_for_vms, becomes_for_vms)
-            if has_hosts && (was_for_vms != becomes_for_vms || settings.vlan > Some(0) || changes_mtu) =>
+            if has_hosts && (was_for_vms != becomes_for_vms || settings.vlan > Some(UNTAGGED_VLAN) || changes_mtu) =>
         {
-            let why =
+            let message =
                 format!("the network {} is on NICs of hosts; detach it with `setupnetworks` first", network.key());
-            return Err(Fault::conflict(why));
+            return Err(Fault::conflict(message));
         }
         (true, false) => {
             // It fails while NICs use the network.
@@ -271,49 +276,50 @@ async fn update(call: Call) -> Result {
             }
         }
     }
-    settings.complete(&call, network.id()).await
+    settings.apply_isolation_and_mtu_flag(&call, network.id()).await
 }
 
 async fn remove(call: Call) -> Result {
-    if is_for_vms(&call.item) {
+    if is_vm_network(&call.item) {
         call.delete(&format!("networks/{}", call.item.key())).await?;
     }
     records::remove(&call, KIND, call.item.id()).await?;
-    network_usages::forget(&call, call.item.id()).await
+    network_usages::clear_usages(&call, call.item.id()).await
 }
 
-async fn assign(call: Call) -> Result<String> {
+async fn assign_to_cluster(call: Call) -> Result<String> {
     let network = call.find_item(call.body_as_reference("networks").await?.id()).await?;
     let call = call.with_item(network);
-    let (usages, required) = (network_usages::read(&call, &call.item)?, call.input.flag("required")?);
-    call.referenced("data_center", "datacenters").await?;
-    if is_for_vms(&call.item) {
+    let (usages, required) = (network_usages::read_changes(&call, &call.item)?, call.input.flag("required")?);
+    call.optional_reference("data_center", "datacenters").await?;
+    if is_vm_network(&call.item) {
         call.patch(&format!("networks/{}", call.item.key()), json!({"required": required})).await?;
     } else {
-        let settings = NetworkSettings { vlan: None, mtu: None, required, is_for_vms: None, is_isolated: None };
+        let settings = NetworkSettings { vlan: None, mtu: None, required, is_vm_network: None, is_isolated: None };
         settings.define(&call, call.item.key(), &call.item).await?;
     }
-    network_usages::write(&call, &call.item, &usages).await?;
+    network_usages::write_changes(&call, &call.item, &usages).await?;
     Ok(call.item.id().to_owned())
 }
 
 /// Sets the interface that carries the network on a host. An empty name selects the network's own uplink.
 pub(super) async fn set_uplink(call: &Call, network: &Value, host: &Value, interface: &str) -> Result {
-    if is_for_vms(network) {
+    if is_vm_network(network) {
         return call
             .patch(&format!("networks/{}", network.key()), json!({"host_uplinks": {host.key(): interface}}))
             .await;
     }
-    call.annotate_site(json!({annotation_key(network.id(), &format!("{HOST_UPLINK}{}", host.id())): interface})).await
+    call.annotate_site(json!({annotation_key(network.id(), &format!("{HOST_UPLINK_PREFIX}{}", host.id())): interface}))
+        .await
 }
 
-async fn labels(call: Call) -> Result<Vec<Value>> {
+async fn list_labels(call: Call) -> Result<Vec<Value>> {
     let render = |label: &Value| json!({"id": label, "network": reference("networks", call.parent.id())});
     Ok(call.parent["_label"].elements().iter().map(render).collect())
 }
 
 async fn set_label(call: &Call, label: &str) -> Result {
-    call.annotate_site(json!({annotation_key(call.parent.id(), LABEL): label})).await
+    call.annotate_site(json!({annotation_key(call.parent.id(), LABEL_KEY): label})).await
 }
 
 async fn add_label(call: Call) -> Result<String> {

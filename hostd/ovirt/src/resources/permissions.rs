@@ -7,16 +7,16 @@ use hostd_api::role::ScopeKind::{self, Cluster, DataCenter, Network, Pool, Site,
 use serde_json::{Value, json};
 
 use super::built_in_roles::{BuiltInRole, rank};
-use super::catalogs::named;
+use super::catalogs::reference_by_name;
 use super::{external_events, permits, roles, users};
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
-use crate::site::{encoded, id_of, if_visible};
+use crate::site::{if_visible, percent_encoded, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// The collection and the element of each kind of object.
-pub(super) const OBJECTS: [(ScopeKind, &str, &str); 7] = [
+pub(super) const SCOPED_OBJECTS: [(ScopeKind, &str, &str); 7] = [
     (DataCenter, "datacenters", "data_center"),
     (Cluster, "clusters", "cluster"),
     (Vm, "vms", "vm"),
@@ -26,7 +26,7 @@ pub(super) const OBJECTS: [(ScopeKind, &str, &str); 7] = [
     (Network, "networks", "network"),
 ];
 /// The objects on which Quorate has no roles: their collection, their element, and the next step.
-pub(super) const WITHOUT_ROLES: [(&str, &str, &str); 3] = [
+pub(super) const OBJECTS_WITHOUT_ROLES: [(&str, &str, &str); 3] = [
     ("hosts", "host", "grant HostAdmin on the system"),
     ("disks", "disk", "grant a role on its VM or its storage domain"),
     ("datacenters/*/quotas", "quota", "grant a role on its project with `quorate role grant --project`"),
@@ -34,13 +34,14 @@ pub(super) const WITHOUT_ROLES: [(&str, &str, &str); 3] = [
 
 pub(super) fn collections() -> Vec<Collection> {
     let on_object = |path: &str, scope| {
-        let list = move |call: Call| async move { on_object(&call, scope, &call.parent).await };
+        let list = move |call: Call| async move { list_on_object(&call, scope, &call.parent).await };
         let add = move |call: Call| async move { add(&call, scope, &call.parent, None).await };
         Collection::new(path, "permission", list).on_add(add).on_remove(remove)
     };
     let mut collections = vec![on_object("permissions", Site)];
-    collections.extend(OBJECTS.map(|(scope, collection, _)| on_object(&format!("{collection}/*/permissions"), scope)));
-    collections.extend(WITHOUT_ROLES.map(|(collection, ..)| {
+    collections
+        .extend(SCOPED_OBJECTS.map(|(scope, collection, _)| on_object(&format!("{collection}/*/permissions"), scope)));
+    collections.extend(OBJECTS_WITHOUT_ROLES.map(|(collection, ..)| {
         Collection::new(&format!("{collection}/*/permissions"), "permission", |_| async { Ok(Vec::new()) })
     }));
     collections.push(
@@ -75,13 +76,13 @@ fn object_name(object: &Value) -> Option<&str> {
 }
 
 fn permission_id(object: &Value, assignment: &RoleAssignment) -> String {
-    id_of(json!(["permission", object.id(), assignment.user, assignment.group, assignment.role]).to_string())
+    uuid_from_name(json!(["permission", object.id(), assignment.user, assignment.group, assignment.role]).to_string())
 }
 
-async fn render(call: &Call, object: &Value, it: &RoleAssignment) -> Result<Value> {
-    let (id, role) = (permission_id(object, it), it.role.as_deref().unwrap_or_default());
+async fn render(call: &Call, object: &Value, assignment: &RoleAssignment) -> Result<Value> {
+    let (id, role) = (permission_id(object, assignment), assignment.role.as_deref().unwrap_or_default());
     let equivalent_roles = match rank(role).is_some() || roles::is_built_in(call, role).await? {
-        true => Some(BuiltInRole::equivalents_of(role, it.scope)).filter(|it| !it.is_empty()),
+        true => Some(BuiltInRole::equivalents_of(role, assignment.scope)).filter(|assignment| !assignment.is_empty()),
         false => Some(Vec::new()),
     };
     // `quorate role grant` can use a predefined role's custom role on any object.
@@ -90,20 +91,20 @@ async fn render(call: &Call, object: &Value, it: &RoleAssignment) -> Result<Valu
     let stored_role_name = annotations.get(&annotation_key(&id, "role"));
     let shown_role = equivalent_roles
         .iter()
-        .find(|it| stored_role_name.is_some_and(|name| name == it.name))
+        .find(|assignment| stored_role_name.is_some_and(|name| name == assignment.name))
         .or(equivalent_roles.first());
     let mut permission = json!({
-        "id": id, "role": shown_role.map_or(named("roles", role), |it| reference("roles", it.id)), "_assignment": it,
-        "user": it.user.as_ref().map(|name| reference("users", users::user_id(name))),
-        "group": it.group.as_ref().map(|name| reference("groups", users::group_id(name))),
+        "id": id, "role": shown_role.map_or(reference_by_name("roles", role), |assignment| reference("roles", assignment.id)), "_assignment": assignment,
+        "user": assignment.user.as_ref().map(|name| reference("users", users::user_id(name))),
+        "group": assignment.group.as_ref().map(|name| reference("groups", users::group_id(name))),
     });
-    if let Some((_, collection, element)) = OBJECTS.iter().find(|(kind, ..)| *kind == it.scope) {
+    if let Some((_, collection, element)) = SCOPED_OBJECTS.iter().find(|(kind, ..)| *kind == assignment.scope) {
         permission[element] = reference(collection, object.id());
     }
     Ok(permission)
 }
 
-async fn on_object(call: &Call, scope: ScopeKind, object: &Value) -> Result<Vec<Value>> {
+async fn list_on_object(call: &Call, scope: ScopeKind, object: &Value) -> Result<Vec<Value>> {
     let mut permissions = Vec::new();
     for assignment in assignments(call).await?.iter() {
         if assignment.scope == scope && assignment.object.as_deref() == object_name(object) {
@@ -116,11 +117,11 @@ async fn on_object(call: &Call, scope: ScopeKind, object: &Value) -> Result<Vec<
 /// `None` for a project, which is no object of oVirt.
 async fn object_of(call: &Call, it: &RoleAssignment) -> Result<Option<Value>> {
     let Some(name) = &it.object else { return Ok(Some(Value::Null)) };
-    match OBJECTS.iter().find(|(scope, ..)| *scope == it.scope) {
-        Some((Vm, ..)) => if_visible(call.read_item(&format!("vms/{}", encoded(name))).await),
+    match SCOPED_OBJECTS.iter().find(|(scope, ..)| *scope == it.scope) {
+        Some((Vm, ..)) => if_visible(call.read_item(&format!("vms/{}", percent_encoded(name))).await),
         Some((_, collection, _)) => {
             let is_named = |it: &Value| object_name(it) == Some(name) && it["_is_later_version"] != true;
-            Ok(call.all_where(collection, is_named).await?.pop())
+            Ok(call.items_where(collection, is_named).await?.pop())
         }
         None => Ok(None),
     }
@@ -142,7 +143,7 @@ async fn list_of_principal(call: &Call, kind: &str) -> Result<Vec<Value>> {
 async fn system_roles(call: Call, kind: &str) -> Result<Vec<Value>> {
     let mut system_permissions = list_of_principal(&call, kind).await?;
     system_permissions.retain(|it| it["_assignment"]["object"].is_null());
-    call.all_where("roles", |role| system_permissions.iter().any(|it| it["role"].id() == role.id())).await
+    call.items_where("roles", |role| system_permissions.iter().any(|it| it["role"].id() == role.id())).await
 }
 
 /// The operator of a network may use its default profile, and no other.
@@ -155,7 +156,7 @@ async fn network_of_default_profile(call: &Call) -> Result<Option<Value>> {
 
 async fn list_on_profile(call: Call) -> Result<Vec<Value>> {
     let Some(network) = network_of_default_profile(&call).await? else { return Ok(Vec::new()) };
-    let mut permissions = on_object(&call, Network, &network).await?;
+    let mut permissions = list_on_object(&call, Network, &network).await?;
     permissions.retain(|it| it["_assignment"]["role"] == "operator");
     Ok(permissions)
 }
@@ -173,13 +174,13 @@ async fn add_on_profile(call: Call) -> Result<String> {
 }
 
 async fn add_to_principal(call: Call, kind: &'static str) -> Result<String> {
-    if let Some((_, element, hint)) = WITHOUT_ROLES.iter().find(|(_, element, _)| call.input.has(element)) {
+    if let Some((_, element, hint)) = OBJECTS_WITHOUT_ROLES.iter().find(|(_, element, _)| call.input.has(element)) {
         return Err(Fault::bad_request(no_roles_message(element, hint)));
     }
     // oVirt has no default either. A forgotten object must not become the whole system.
     let missing = || Fault::bad_request("the permission names no object; add one, or use the system's `permissions`");
     let (scope, collection, element) =
-        OBJECTS.iter().find(|(.., element)| call.input.has(element)).ok_or_else(missing)?;
+        SCOPED_OBJECTS.iter().find(|(.., element)| call.input.has(element)).ok_or_else(missing)?;
     let mut object = call.required_reference(element, collection).await?;
     if object["_is_later_version"] == true {
         object = call.lookup(collection, object.at("version/base_template").id()).await?;
@@ -188,24 +189,31 @@ async fn add_to_principal(call: Call, kind: &'static str) -> Result<String> {
 }
 
 /// `owner` is `user` or `group` if the request's path names the principal.
-async fn read_assignment(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>) -> Result<RoleAssignment> {
-    if let Some((_, collection, element)) = OBJECTS.iter().find(|(kind, ..)| *kind == scope)
-        && call.referenced(element, collection).await?.is_some_and(|it| it.id() != object.id())
+async fn read_assignment(
+    call: &Call,
+    scope: ScopeKind,
+    object: &Value,
+    principal_kind: Option<&str>,
+) -> Result<RoleAssignment> {
+    if let Some((_, collection, element)) = SCOPED_OBJECTS.iter().find(|(kind, ..)| *kind == scope)
+        && call.optional_reference(element, collection).await?.is_some_and(|it| it.id() != object.id())
     {
         return Err(call.input.invalid(element, "must be the object in the request's path"));
     }
-    let mut accounts = [None, None];
-    for (account, kind) in accounts.iter_mut().zip(["user", "group"]) {
-        *account = call.referenced(kind, &format!("{kind}s")).await?.map(|it| it.key().to_owned());
-        if owner == Some(kind) && account.get_or_insert(call.parent.key().to_owned()) != call.parent.key() {
+    let mut principals = [None, None];
+    for (principal_name, kind) in principals.iter_mut().zip(["user", "group"]) {
+        *principal_name = call.optional_reference(kind, &format!("{kind}s")).await?.map(|it| it.key().to_owned());
+        if principal_kind == Some(kind)
+            && principal_name.get_or_insert(call.parent.key().to_owned()) != call.parent.key()
+        {
             return Err(call.input.invalid(kind, "must be the one in the request's path"));
         }
     }
-    let [user, group] = accounts;
+    let [user, group] = principals;
     Ok(RoleAssignment { role: None, user, group, scope, object: object_name(object).map(Into::into) })
 }
 
-async fn add(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>) -> Result<String> {
+async fn add(call: &Call, scope: ScopeKind, object: &Value, principal_kind: Option<&str>) -> Result<String> {
     let (role, allows_partial) = (call.required_reference("role", "roles").await?, call.input.is_set("?partial")?);
     let built_in = BuiltInRole::with_id(role.id());
     let native_role = match built_in {
@@ -220,13 +228,15 @@ async fn add(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>)
     let ineffective_permits =
         permits::describe_ineffective(&roles::permits_of(&role), scope).filter(|_| rank(&native_role).is_none());
     if let Some(ineffective_permits) = ineffective_permits.as_ref().filter(|_| built_in.is_none() && !allows_partial) {
-        let why = format!(
+        let reason = format!(
             "has permits without an effect here: {ineffective_permits}; change the role, or add the parameter partial=true"
         );
-        return Err(call.input.invalid("role", &why));
+        return Err(call.input.invalid("role", &reason));
     }
-    let assignment =
-        RoleAssignment { role: Some(native_role.clone()), ..read_assignment(call, scope, object, owner).await? };
+    let assignment = RoleAssignment {
+        role: Some(native_role.clone()),
+        ..read_assignment(call, scope, object, principal_kind).await?
+    };
     let existing_assignments = assignments(call).await?;
     // A second built-in role would replace the first.
     let has_other_role = |role: &&str| {
@@ -236,20 +246,20 @@ async fn add(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>)
     if let Some(other_role) =
         ["admin", "operator", "viewer"].into_iter().find(has_other_role).filter(|_| rank(&native_role).is_some())
     {
-        let why = format!(
+        let reason = format!(
             "the user or group is {other_role} on this object, and can have one built-in role; remove it first"
         );
-        return Err(Fault::conflict(why));
+        return Err(Fault::conflict(reason));
     }
     if let Some(built_in) = built_in.filter(|_| rank(&native_role).is_none()) {
         roles::define_built_in(call, built_in).await?;
     }
     call.post("role-assignments", json!(assignment)).await?;
     if let Some(ineffective_permits) = ineffective_permits.filter(|_| !existing_assignments.contains(&assignment)) {
-        let account = assignment.user.as_ref().or(assignment.group.as_ref()).map_or("", String::as_str);
-        external_events::warn(
+        let principal = assignment.user.as_ref().or(assignment.group.as_ref()).map_or("", String::as_str);
+        external_events::record_warning(
             call,
-            format!("{account} got role {} without these permits: {ineffective_permits}", role.text("name")),
+            format!("{principal} got role {} without these permits: {ineffective_permits}", role.text("name")),
         )
         .await?;
     }

@@ -7,24 +7,24 @@ use hostd_api::vm::VmView;
 use serde_json::{Value, json};
 
 use super::ZERO_ID;
-use super::catalogs::named;
-use crate::call::{Call, SHORT_WAIT};
+use super::catalogs::reference_by_name;
+use crate::call::{Call, JOB_START_TIMEOUT};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
-use crate::site::{encoded, if_visible};
-use crate::stored::own_key;
+use crate::site::{if_visible, percent_encoded};
+use crate::stored::site_object_key;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 const TYPE: &str = "vm_pool";
 /// Marks a manual pool that oVirt calls stateless, although its VMs keep their data until an admin returns them.
-const KEEPS_DATA_UNTIL_RETURN: &str = "is_manual_stateless";
+const IS_MANUAL_STATELESS_KEY: &str = "is_manual_stateless";
 /// How long a VM of a removed pool gets to stop, or to end its job.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn collections() -> Vec<Collection> {
     let pools = Collection::new("vmpools", "vm_pool", list)
-        .searched_by(&[
+        .with_search_fields(&[
             ("cluster", Text("_cluster")),
             ("datacenter", Text("_data_center")),
             ("type", Choice("type", "automatic manual")),
@@ -41,7 +41,7 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 fn path(name: &str) -> String {
-    format!("pools/{}", encoded(name))
+    format!("pools/{}", percent_encoded(name))
 }
 
 async fn template_of(call: &Call, pool: &PoolView) -> Result<Option<Value>> {
@@ -51,23 +51,24 @@ async fn template_of(call: &Call, pool: &PoolView) -> Result<Option<Value>> {
 }
 
 /// The reference to the pool of a VM. `_template` is the id of the pool's template.
-pub(super) async fn of_vm(call: &Call, name: &str) -> Result<Option<Value>> {
+pub(super) async fn pool_of_vm(call: &Call, name: &str) -> Result<Option<Value>> {
     let pools = call.read_list::<PoolView>("pools").await?;
     let Some(pool) = pools.iter().find(|it| it.vms.contains_key(name)) else { return Ok(None) };
     let template = template_of(call, pool).await?.map(|it| it["id"].clone());
-    Ok(Some(named("vmpools", &pool.name).merged(json!({"_template": template}))))
+    Ok(Some(reference_by_name("vmpools", &pool.name).merged(json!({"_template": template}))))
 }
 
 /// A pool belongs to a project, and each cluster is also one.
 async fn cluster_of(call: &Call, pool: &PoolView) -> Result<Value> {
-    let clusters = call.all("clusters").await?;
+    let clusters = call.items_by_id("clusters").await?;
     if let Some(name) = pool.vms.keys().next()
-        && let Some(vm) = if_visible(call.read_item::<VmView>(&format!("vms/{}", encoded(name))).await)?
+        && let Some(vm) = if_visible(call.read_item::<VmView>(&format!("vms/{}", percent_encoded(name))).await)?
     {
         return Ok(clusters.get(call.cluster_reference(vm.cluster).id()).cloned().unwrap_or_default());
     }
     for cluster in clusters.values() {
-        let pools = if_visible(call.read_list::<PoolView>(&format!("pools?project={}", encoded(cluster.key()))).await)?;
+        let pools =
+            if_visible(call.read_list::<PoolView>(&format!("pools?project={}", percent_encoded(cluster.key()))).await)?;
         if pools.is_some_and(|pools| pools.iter().any(|it| it.name == pool.name)) {
             return Ok(cluster.clone());
         }
@@ -78,9 +79,9 @@ async fn cluster_of(call: &Call, pool: &PoolView) -> Result<Value> {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let (annotations, mut pools) = (call.site_annotations().await?, Vec::new());
     for it in call.read_list::<PoolView>("pools").await?.iter() {
-        let (pool_reference, cluster) = (named("vmpools", &it.name), cluster_of(&call, it).await?);
-        let is_stateful =
-            !it.stateless && !annotations.contains_key(&own_key(TYPE, pool_reference.id(), KEEPS_DATA_UNTIL_RETURN));
+        let (pool_reference, cluster) = (reference_by_name("vmpools", &it.name), cluster_of(&call, it).await?);
+        let is_stateful = !it.stateless
+            && !annotations.contains_key(&site_object_key(TYPE, pool_reference.id(), IS_MANUAL_STATELESS_KEY));
         pools.push(pool_reference.merged(json!({
             "name": it.name, "_key": it.name, "size": it.size, "prestarted_vms": it.prestarted, "max_user_vms": 1,
             "stateful": is_stateful, "template": template_of(&call, it).await?,
@@ -91,18 +92,18 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     Ok(pools)
 }
 
-async fn members(call: &Call, name: &str) -> Result<Vec<String>> {
+async fn member_vm_names(call: &Call, name: &str) -> Result<Vec<String>> {
     let pools = call.read_list::<PoolView>("pools").await?;
     Ok(pools.iter().filter(|it| it.name == name).flat_map(|it| it.vms.keys().cloned()).collect())
 }
 
 /// `parameter` selects the cluster of a new pool.
-async fn write_pool(call: &Call, name: &str, parameter: &str, size: Option<u32>) -> Result<String> {
-    let (input, id) = (&call.input, named("vmpools", name).id().to_owned());
+async fn write_pool(call: &Call, name: &str, query_string: &str, size: Option<u32>) -> Result<String> {
+    let (input, id) = (&call.input, reference_by_name("vmpools", name).id().to_owned());
     if input.number::<u32>("max_user_vms")?.is_some_and(|it| it != 1) {
         return Err(input.invalid("max_user_vms", "must be 1, because a pool gives each user one VM"));
     }
-    let template = call.referenced("template", "templates").await?;
+    let template = call.optional_reference("template", "templates").await?;
     if template.as_ref().map_or(call.item.is_null(), |it| it.id() == ZERO_ID) {
         return Err(input.invalid("template", "must name a template other than Blank"));
     }
@@ -113,27 +114,30 @@ async fn write_pool(call: &Call, name: &str, parameter: &str, size: Option<u32>)
         "template": template.as_ref().map(Tree::id), "size": size, "prestarted": input.number::<u32>("prestarted_vms")?,
         "stateless": !is_stateful && !is_manual,
     });
-    call.write("PUT", &format!("{}{parameter}", path(name)), body).await?;
-    let mark = if is_manual && !is_stateful { "true" } else { "" };
+    call.write("PUT", &format!("{}{query_string}", path(name)), body).await?;
+    let flag_value = if is_manual && !is_stateful { "true" } else { "" };
     // The admin of a project may change its pools, but not annotate the site.
-    if_visible(call.annotate_site(json!({own_key(TYPE, &id, KEEPS_DATA_UNTIL_RETURN): mark})).await)?;
+    if_visible(call.annotate_site(json!({site_object_key(TYPE, &id, IS_MANUAL_STATELESS_KEY): flag_value})).await)?;
     // Clients expect the VMs when the request returns, but the leader creates one after the other.
-    let mut remaining_wait = SHORT_WAIT;
-    while members(call, name).await?.len() < size.unwrap_or(0) as usize && call.wait(&mut remaining_wait).await {}
+    let mut remaining_wait = JOB_START_TIMEOUT;
+    while member_vm_names(call, name).await?.len() < size.unwrap_or(0) as usize
+        && call.sleep_if_time_remains(&mut remaining_wait).await
+    {}
     Ok(id)
 }
 
 async fn add(call: Call) -> Result<String> {
-    let name =
-        statemachine::names::vm(&call.input.required("name")?).map_err(|why| call.input.invalid("name", &why))?;
+    let name = statemachine::names::normalize_vm(&call.input.required("name")?)
+        .map_err(|reason| call.input.invalid("name", &reason))?;
     if call.read_list::<PoolView>("pools").await?.iter().any(|it| it.name.to_lowercase() == name.to_lowercase()) {
         return Err(Fault::conflict(format!("pool {name} exists; choose another name")));
     }
-    let (cluster, clusters) = (call.required_reference("cluster", "clusters").await?, call.all("clusters").await?);
+    let (cluster, clusters) =
+        (call.required_reference("cluster", "clusters").await?, call.items_by_id("clusters").await?);
     // The oldest cluster is the default.
     let is_default = clusters.values().all(|it| it["_number"].as_u64() >= cluster["_number"].as_u64());
-    let parameter = if is_default { String::new() } else { format!("?project={}", encoded(cluster.key())) };
-    write_pool(&call, &name, &parameter, Some(call.input.number("size")?.unwrap_or(1))).await
+    let query_string = if is_default { String::new() } else { format!("?project={}", percent_encoded(cluster.key())) };
+    write_pool(&call, &name, &query_string, Some(call.input.number("size")?.unwrap_or(1))).await
 }
 
 async fn update(call: Call) -> Result {
@@ -144,20 +148,20 @@ async fn update(call: Call) -> Result {
 /// As in oVirt, the pool's VMs are stopped and deleted. The pool goes last, so that a failed request can be repeated.
 async fn remove(call: Call) -> Result {
     let name = call.item.key();
-    for vm in members(&call, name).await? {
-        if call.read_item::<VmView>(&format!("vms/{}", encoded(&vm))).await?.metadata.delete_protected {
+    for vm in member_vm_names(&call, name).await? {
+        if call.read_item::<VmView>(&format!("vms/{}", percent_encoded(&vm))).await?.metadata.delete_protected {
             return Err(Fault::conflict(format!("VM {vm} of the pool is delete-protected; turn that off first")));
         }
     }
     call.write("PUT", &path(name), json!({"size": 0, "prestarted": 0})).await?;
-    for vm in members(&call, name).await? {
+    for vm in member_vm_names(&call, name).await? {
         let (vm, mut remaining_wait) =
-            (call.read_item::<VmView>(&format!("vms/{}", encoded(&vm))).await?, STOP_TIMEOUT);
+            (call.read_item::<VmView>(&format!("vms/{}", percent_encoded(&vm))).await?, STOP_TIMEOUT);
         let path = format!("vms/{}", vm.id);
         call.post(&format!("{path}/stop"), json!({"mode": "power_off"})).await?;
         // A stateless VM is reset after it has stopped, and cannot be deleted meanwhile.
         while let Err(fault) = if_visible(call.delete(&path).await) {
-            if fault.status != 409 || !call.wait(&mut remaining_wait).await {
+            if fault.status != 409 || !call.sleep_if_time_remains(&mut remaining_wait).await {
                 return Err(fault);
             }
         }

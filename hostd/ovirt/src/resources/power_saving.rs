@@ -8,29 +8,32 @@ use crate::Result;
 use crate::call::Call;
 use crate::wire::Tree;
 
-const PROPERTIES: &str = "custom_scheduling_policy_properties";
-const PROPERTY: &str = "custom_scheduling_policy_properties/property";
-const ENABLED: &str = "EnableAutomaticHostPowerManagement";
-const RESERVE: &str = "HostsInReserve";
+const PROPERTIES_ELEMENT: &str = "custom_scheduling_policy_properties";
+const PROPERTY_PATH: &str = "custom_scheduling_policy_properties/property";
+const POWER_MANAGEMENT_PROPERTY: &str = "EnableAutomaticHostPowerManagement";
+const HOSTS_IN_RESERVE_PROPERTY: &str = "HostsInReserve";
 
 fn settings_of(cluster: &Value) -> PowerSavingSettings {
     serde_json::from_value(cluster["_power_saving"].clone()).unwrap_or_default()
 }
 
 /// The settings that a request changes. Its list replaces the cluster's, so an omitted property gets its default.
-pub(super) fn read(call: &Call) -> Result<PowerSavingPatch> {
+pub(super) fn read_patch(call: &Call) -> Result<PowerSavingPatch> {
     let input = &call.input;
-    if !input.has(PROPERTIES) {
+    if !input.has(PROPERTIES_ELEMENT) {
         return Ok(PowerSavingPatch::default());
     }
     let (current, mut requested) = (settings_of(&call.item), PowerSavingSettings::default());
-    let invalid = |name: &str, expected: &str| input.invalid(PROPERTIES, &format!("needs {expected} for {name}"));
-    for property in input.peek(PROPERTY).elements() {
+    let invalid =
+        |name: &str, expected: &str| input.invalid(PROPERTIES_ELEMENT, &format!("needs {expected} for {name}"));
+    for property in input.peek(PROPERTY_PATH).elements() {
         let value = property["value"].scalar().unwrap_or_default().to_lowercase();
-        if property.text("name") == ENABLED {
-            requested.power_off_idle_hosts = value.parse().map_err(|_| invalid(ENABLED, "true or false"))?;
-        } else if property.text("name") == RESERVE {
-            requested.hosts_in_reserve = value.parse().map_err(|_| invalid(RESERVE, "a number of hosts"))?;
+        if property.text("name") == POWER_MANAGEMENT_PROPERTY {
+            requested.power_off_idle_hosts =
+                value.parse().map_err(|_| invalid(POWER_MANAGEMENT_PROPERTY, "true or false"))?;
+        } else if property.text("name") == HOSTS_IN_RESERVE_PROPERTY {
+            requested.hosts_in_reserve =
+                value.parse().map_err(|_| invalid(HOSTS_IN_RESERVE_PROPERTY, "a number of hosts"))?;
         }
     }
     Ok(PowerSavingPatch {
@@ -41,12 +44,16 @@ pub(super) fn read(call: &Call) -> Result<PowerSavingPatch> {
 
 /// Puts the actual settings into the stored list, because `/v1` can change them too. Ansible compares whole lists, so
 /// a default is not added.
-pub(crate) fn show(cluster: &mut Value) {
+pub(crate) fn add_policy_properties(cluster: &mut Value) {
     let (actual, default) = (settings_of(cluster), PowerSavingSettings::default());
-    let mut properties = cluster.at(PROPERTY).elements().to_vec();
+    let mut properties = cluster.at(PROPERTY_PATH).elements().to_vec();
     let values = [
-        (ENABLED, actual.power_off_idle_hosts.to_string(), actual.power_off_idle_hosts),
-        (RESERVE, actual.hosts_in_reserve.to_string(), actual.hosts_in_reserve != default.hosts_in_reserve),
+        (POWER_MANAGEMENT_PROPERTY, actual.power_off_idle_hosts.to_string(), actual.power_off_idle_hosts),
+        (
+            HOSTS_IN_RESERVE_PROPERTY,
+            actual.hosts_in_reserve.to_string(),
+            actual.hosts_in_reserve != default.hosts_in_reserve,
+        ),
     ];
     for (name, value, is_set) in values {
         match properties.iter().position(|property| property.text("name") == name) {
@@ -56,6 +63,6 @@ pub(crate) fn show(cluster: &mut Value) {
         }
     }
     if !properties.is_empty() {
-        cluster[PROPERTIES] = json!({"property": properties});
+        cluster[PROPERTIES_ELEMENT] = json!({"property": properties});
     }
 }

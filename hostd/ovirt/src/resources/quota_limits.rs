@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 use super::quotas;
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
-use crate::site::encoded;
+use crate::site::percent_encoded;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const UNLIMITED: f64 = -1.0;
+const LIMIT_EXCLUSIVE_MAX: f64 = 1e9;
 const MIB_PER_GIB: f64 = 1024.0;
 const GIB: f64 = 1024.0 * 1024.0 * 1024.0;
 
@@ -19,17 +21,17 @@ pub(super) struct LimitKind {
     pub(super) element: &'static str,
     pub(super) collection: &'static str,
     /// The field of a project with the objects that it may use.
-    pub(super) grants: &'static str,
+    pub(super) grants_field: &'static str,
     /// The elements of the limit and of the usage, the field of `/v1`, and how many of its units are one of oVirt's.
     pub(super) resources: &'static [(&'static str, &'static str, &'static str, f64)],
 }
 
-pub(super) const KINDS: [&LimitKind; 2] = [
+pub(super) const LIMIT_KINDS: [&LimitKind; 2] = [
     &LimitKind {
         singular: "quota_cluster_limit",
         element: "cluster",
         collection: "clusters",
-        grants: "clusters",
+        grants_field: "clusters",
         resources: &[
             ("vcpu_limit", "vcpu_usage", "vcpus", 1.0),
             ("memory_limit", "memory_usage", "memory_mib", MIB_PER_GIB),
@@ -39,13 +41,13 @@ pub(super) const KINDS: [&LimitKind; 2] = [
         singular: "quota_storage_limit",
         element: "storage_domain",
         collection: "storagedomains",
-        grants: "domains",
+        grants_field: "domains",
         resources: &[("limit", "usage", "storage_bytes", GIB)],
     },
 ];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let limits = KINDS.map(|kind| {
+    let limits = LIMIT_KINDS.map(|kind| {
         let path = format!("{}/*/{}s", quotas::PATH, kind.singular.replace('_', ""));
         Collection::new(&path, kind.singular, move |call| list(call, kind))
             .on_add(move |call| add(call, kind))
@@ -60,17 +62,17 @@ impl LimitKind {
         annotation_key(quota.id(), &format!("{}_mode", self.singular))
     }
 
-    pub(super) async fn has_named_limits(&self, call: &Call, quota: &Value) -> Result<bool> {
+    pub(super) async fn has_per_object_limits(&self, call: &Call, quota: &Value) -> Result<bool> {
         Ok(call.site_annotations().await?.get(&self.mode_key(quota)).is_some_and(|it| it == "named"))
     }
 
-    fn is_finite(&self, limits: &Value) -> bool {
+    fn has_finite_limit(&self, limits: &Value) -> bool {
         self.resources.iter().any(|(_, _, field, _)| !limits[field].is_null())
     }
 
-    async fn granted(&self, call: &Call, quota: &Value) -> Result<Vec<Value>> {
-        call.all_where(self.collection, |it| {
-            quota["_project"][self.grants].elements().contains(&quotas::native_name(it))
+    async fn granted_objects(&self, call: &Call, quota: &Value) -> Result<Vec<Value>> {
+        call.items_where(self.collection, |it| {
+            quota["_project"][self.grants_field].elements().contains(&quotas::native_name(it))
         })
         .await
     }
@@ -82,7 +84,7 @@ impl LimitKind {
         for (element, usage, field, unit) in self.resources {
             let [maximum, used] = ["_limits", "_usage"].map(|it| quota[it][field].as_f64().map(|value| value / unit));
             limit[element] = if *field == "memory_mib" {
-                maximum.unwrap_or(-1.0).into()
+                maximum.unwrap_or(UNLIMITED).into()
             } else {
                 maximum.map_or(-1, |it| it as i64).into()
             };
@@ -97,23 +99,23 @@ async fn list(call: Call, kind: &LimitKind) -> Result<Vec<Value>> {
     if let Some(cluster) = quota["_cluster"].as_str() {
         return Ok(vec![kind.render(quota, quota.id(), (kind.element == "cluster").then_some(cluster))]);
     }
-    if kind.has_named_limits(&call, quota).await? {
+    if kind.has_per_object_limits(&call, quota).await? {
         return Ok(kind
-            .granted(&call, quota)
+            .granted_objects(&call, quota)
             .await?
             .iter()
             .map(|it| kind.render(quota, it.id(), Some(it.id())))
             .collect());
     }
     let exists =
-        kind.is_finite(&quota["_limits"]) || call.site_annotations().await?.contains_key(&kind.mode_key(quota));
+        kind.has_finite_limit(&quota["_limits"]) || call.site_annotations().await?.contains_key(&kind.mode_key(quota));
     Ok(exists.then(|| kind.render(quota, quota.id(), None)).into_iter().collect())
 }
 
 fn read_limits(call: &Call, kind: &LimitKind) -> Result<Value> {
     let read = |(element, _, field, unit): &(&str, &str, &str, f64)| match call.input.number::<f64>(element)? {
-        None | Some(-1.0) => Ok((field.to_string(), Value::Null)),
-        Some(limit @ 0.0..1e9) => Ok((field.to_string(), Value::from((limit * unit) as u64))),
+        None | Some(UNLIMITED) => Ok((field.to_string(), Value::Null)),
+        Some(limit @ 0.0..LIMIT_EXCLUSIVE_MAX) => Ok((field.to_string(), Value::from((limit * unit) as u64))),
         Some(_) => Err(call.input.invalid(element, "is out of range; use -1 for no limit")),
     };
     kind.resources.iter().map(read).collect()
@@ -121,9 +123,9 @@ fn read_limits(call: &Call, kind: &LimitKind) -> Result<Value> {
 
 async fn add(call: Call, kind: &LimitKind) -> Result<String> {
     // The id of a limit is that of its object or its quota.
-    call.input.accept_hints(&["id"]);
+    call.input.ignore_elements(&["id"]);
     let (quota, limits) = (&call.parent, read_limits(&call, kind)?);
-    let object = call.referenced(kind.element, kind.collection).await?;
+    let object = call.optional_reference(kind.element, kind.collection).await?;
     if !quota["_cluster"].is_null() {
         if object.is_some_and(|it| quota["_cluster"] != it.id()) {
             return Err(call.input.invalid(
@@ -137,7 +139,9 @@ async fn add(call: Call, kind: &LimitKind) -> Result<String> {
     let mut other_limits = call.items().await?;
     other_limits.retain(|it| it.id() != id);
     let is_global = object.is_none() || other_limits.iter().any(|it| it.id() == quota.id());
-    if !other_limits.is_empty() && (is_global || kind.is_finite(&limits) || kind.is_finite(&quota["_limits"])) {
+    if !other_limits.is_empty()
+        && (is_global || kind.has_finite_limit(&limits) || kind.has_finite_limit(&quota["_limits"]))
+    {
         let noun = kind.element.replace('_', " ");
         return Err(Fault::conflict(format!(
             "the quota has another {noun} limit, and Quorate enforces only one; use one limit for all, or a quota for each {noun}"
@@ -162,7 +166,7 @@ async fn remove(call: Call, kind: &LimitKind) -> Result {
 }
 
 async fn set_on_cluster(call: &Call, change: Value) -> Result {
-    let path = format!("clusters/{}/quota", encoded(call.parent.key()));
+    let path = format!("clusters/{}/quota", percent_encoded(call.parent.key()));
     call.write("PUT", &path, call.parent["_limits"].clone().merged(change)).await.map(drop)
 }
 
@@ -177,19 +181,19 @@ async fn set_on_project(
     let quota = &call.parent;
     let mut body = json!({"limits": limits});
     let names = match &object_ids {
-        Some(ids) => call.all_where(kind.collection, |it| ids.iter().any(|id| id == it.id())).await?,
-        None => quotas::usable(call, quota, kind).await?,
+        Some(ids) => call.items_where(kind.collection, |it| ids.iter().any(|id| id == it.id())).await?,
+        None => quotas::usable_objects(call, quota, kind).await?,
     };
     let names: Vec<_> = names.iter().map(quotas::native_name).collect();
     if quota["_is_managed"] == true {
-        body[kind.grants] = names.into();
-    } else if object_ids.is_some() && names != quota["_project"][kind.grants].elements() {
+        body[kind.grants_field] = names.into();
+    } else if object_ids.is_some() && names != quota["_project"][kind.grants_field].elements() {
         return Err(call
             .input
             .invalid(kind.element, "would change what the project may use; omit it, or run `quorate project set`"));
     }
     // A null removes a limit, and `Call::write` would leave it out.
-    call.finish_input()?;
+    call.reject_unread_input()?;
     call.send("PATCH", &quotas::project_path(quota), Some(body)).await?;
     call.annotate_site(json!({kind.mode_key(quota): if object_ids.is_some() { "named" } else { mode }})).await
 }

@@ -7,16 +7,16 @@ use hostd_api::inventory::QuotaView;
 use hostd_api::project::{ProjectObjectKind, ProjectView};
 use serde_json::{Value, json};
 
-use super::quota_limits::{KINDS, LimitKind};
+use super::quota_limits::{LIMIT_KINDS, LimitKind};
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
-use crate::site::{encoded, id_of};
+use crate::site::{percent_encoded, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 pub(super) const PATH: &str = "datacenters/*/quotas";
 /// The annotation with the data center of a project that this API has created.
-const HOME_DATA_CENTER: &str = "home_data_center";
+const HOME_DATA_CENTER_KEY: &str = "home_data_center";
 
 pub(super) fn collections() -> Vec<Collection> {
     let list = |call: Call| async move {
@@ -27,21 +27,21 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 pub(super) fn id_of_cluster(cluster: &str) -> String {
-    id_of(format!("quota/{cluster}"))
+    uuid_from_name(format!("quota/{cluster}"))
 }
 
 fn id_of_project(number: u64) -> String {
-    id_of(format!("quota/project/{number}"))
+    uuid_from_name(format!("quota/project/{number}"))
 }
 
 pub(super) fn project_path(quota: &Value) -> String {
-    format!("projects/{}", encoded(quota.key()))
+    format!("projects/{}", percent_encoded(quota.key()))
 }
 
 /// The quotas of all data centers.
 pub(crate) async fn all(call: &Call) -> Result<Arc<Vec<Value>>> {
     let load = async {
-        let (views, clusters) = (call.read_list::<QuotaView>("quotas").await?, call.all("clusters").await?);
+        let (views, clusters) = (call.read_list::<QuotaView>("quotas").await?, call.items_by_id("clusters").await?);
         let cluster_quotas = clusters.values().map(|cluster| {
             let quota = views.iter().find(|it| it.cluster_name == cluster.key());
             json!({
@@ -51,11 +51,11 @@ pub(crate) async fn all(call: &Call) -> Result<Arc<Vec<Value>>> {
             })
         });
         let projects = call.read_list::<ProjectView>("projects?objects=false").await?;
-        let (annotations, data_centers) = (call.site_annotations().await?, call.all("datacenters").await?);
+        let (annotations, data_centers) = (call.site_annotations().await?, call.items_by_id("datacenters").await?);
         let project_quotas = projects.iter().map(|it| {
             let id = id_of_project(it.id);
             let home_data_center =
-                annotations.get(&annotation_key(&id, HOME_DATA_CENTER)).filter(|id| data_centers.contains_key(*id));
+                annotations.get(&annotation_key(&id, HOME_DATA_CENTER_KEY)).filter(|id| data_centers.contains_key(*id));
             let cluster = clusters.values().find(|cluster| it.clusters.iter().any(|name| name == cluster.key()));
             let data_center = home_data_center.map(String::as_str).or(cluster.map(|it| it["data_center"].id()));
             let data_center = data_center.or(data_centers.keys().next().map(String::as_str));
@@ -78,14 +78,14 @@ pub(super) fn native_name(object: &Value) -> Value {
 }
 
 /// The clusters or storage domains of the quota's data center.
-pub(super) async fn usable(call: &Call, quota: &Value, kind: &LimitKind) -> Result<Vec<Value>> {
-    let data_centers = call.all("datacenters").await?;
+pub(super) async fn usable_objects(call: &Call, quota: &Value, kind: &LimitKind) -> Result<Vec<Value>> {
+    let data_centers = call.items_by_id("datacenters").await?;
     let name = data_centers.get(quota["data_center"].id()).map_or("", Tree::key);
-    call.all_where(kind.collection, |it| it["_data_center"] == name && it["type"] != "export").await
+    call.items_where(kind.collection, |it| it["_data_center"] == name && it["type"] != "export").await
 }
 
 /// A quota of oVirt restricts no networks, and covers clusters and domains that are added later. A project lists them.
-async fn update_grants(call: &Call, quota: &Value) -> Result {
+async fn sync_allowed_resources(call: &Call, quota: &Value) -> Result {
     if quota["_is_managed"] != true {
         return Ok(());
     }
@@ -93,13 +93,13 @@ async fn update_grants(call: &Call, quota: &Value) -> Result {
     let project_networks =
         projects.iter().flat_map(|it| &it.objects).filter(|it| it.kind == ProjectObjectKind::Network);
     let project_networks: BTreeSet<_> = project_networks.map(|it| it.name.as_str()).collect();
-    let networks = call.all("networks").await?;
+    let networks = call.items_by_id("networks").await?;
     let networks: BTreeSet<_> =
         networks.values().map(Tree::key).filter(|name| !project_networks.contains(name)).collect();
     let mut body = json!({"networks": networks});
-    for kind in KINDS {
-        if !kind.has_named_limits(call, quota).await? {
-            body[kind.grants] = usable(call, quota, kind).await?.iter().map(native_name).collect();
+    for kind in LIMIT_KINDS {
+        if !kind.has_per_object_limits(call, quota).await? {
+            body[kind.grants_field] = usable_objects(call, quota, kind).await?.iter().map(native_name).collect();
         }
     }
     call.patch(&project_path(quota), body).await
@@ -110,8 +110,8 @@ async fn add(call: Call) -> Result<String> {
     let id = id_of_project(call.write("POST", "projects", json!({"name": name})).await?.seq.0);
     let quota = json!({"id": id, "_key": name, "data_center": {"id": call.parent.id()}, "_is_managed": true});
     let completed = async {
-        update_grants(&call, &quota).await?;
-        call.annotate_site(json!({annotation_key(&id, HOME_DATA_CENTER): call.parent.id()})).await
+        sync_allowed_resources(&call, &quota).await?;
+        call.annotate_site(json!({annotation_key(&id, HOME_DATA_CENTER_KEY): call.parent.id()})).await
     };
     match completed.await {
         Ok(()) => Ok(id),
@@ -121,8 +121,8 @@ async fn add(call: Call) -> Result<String> {
 
 async fn update(call: Call) -> Result {
     match call.item["_cluster"].is_null() {
-        true => call.patch(&project_path(&call.item), json!({"name": call.input.word("name")?})).await,
-        false => call.finish_input(),
+        true => call.patch(&project_path(&call.item), json!({"name": call.input.trimmed_text("name")?})).await,
+        false => call.reject_unread_input(),
     }
 }
 
@@ -134,7 +134,7 @@ async fn remove(call: Call) -> Result {
 }
 
 /// The id and the name of the project that owns a VM or a disk.
-async fn owner(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<(u64, String)>> {
+async fn owning_project(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<(u64, String)>> {
     let load = async {
         let projects = call.read_list::<ProjectView>("projects").await?;
         let project_objects = projects.iter().flat_map(|project| project.objects.iter().map(move |it| (project, it)));
@@ -146,8 +146,8 @@ async fn owner(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<
 }
 
 /// The reference to the quota of a VM or a disk, unless that is the quota of a cluster.
-pub(super) async fn of(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<Value>> {
-    Ok(owner(call, kind, id).await?.map(|(project, _)| json!({"id": id_of_project(project)})))
+pub(super) async fn reference_for_object(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<Value>> {
+    Ok(owning_project(call, kind, id).await?.map(|(project, _)| json!({"id": id_of_project(project)})))
 }
 
 /// A quota that a request names.
@@ -167,9 +167,11 @@ pub(super) async fn read(call: &Call, path: &str) -> Result<Option<Quota>> {
 }
 
 /// The query of a request to `/v1` that creates an object within the quota.
-pub(super) async fn parameter(call: &Call, quota: Option<&Quota>) -> Result<String> {
+pub(super) async fn prepare_project_query(call: &Call, quota: Option<&Quota>) -> Result<String> {
     match quota.filter(|it| it.0["_cluster"].is_null()) {
-        Some(Quota(quota)) => update_grants(call, quota).await.map(|()| format!("?project={}", encoded(quota.key()))),
+        Some(Quota(quota)) => {
+            sync_allowed_resources(call, quota).await.map(|()| format!("?project={}", percent_encoded(quota.key())))
+        }
         None => Ok(String::new()),
     }
 }
@@ -177,13 +179,15 @@ pub(super) async fn parameter(call: &Call, quota: Option<&Quota>) -> Result<Stri
 /// Moves a VM with its disks, or a disk.
 pub(super) async fn assign(call: &Call, kind: ProjectObjectKind, id: &str, Quota(quota): &Quota) -> Result {
     let body = json!({"kind": kind, "name": id});
-    match (owner(call, kind, id).await?, quota["_cluster"].is_null()) {
+    match (owning_project(call, kind, id).await?, quota["_cluster"].is_null()) {
         (Some((project, _)), true) if id_of_project(project) == quota.id() => Ok(()),
         (_, true) => {
-            update_grants(call, quota).await?;
+            sync_allowed_resources(call, quota).await?;
             call.post(&format!("{}/objects", project_path(quota)), body).await
         }
-        (Some((_, name)), false) => call.post(&format!("projects/{}/objects/release", encoded(&name)), body).await,
+        (Some((_, name)), false) => {
+            call.post(&format!("projects/{}/objects/release", percent_encoded(&name)), body).await
+        }
         (None, false) => Ok(()),
     }
 }

@@ -19,10 +19,10 @@ pub(crate) async fn describe(site: &Arc<Site>) -> Result<Value> {
         [json!({"href": format!("{ROOT}/{path}"), "rel": path}), search]
     });
     let links: Vec<_> = links.collect();
-    let (active, total) = (vm::ids(site, "status=up").await?.len(), vm::ids(site, "").await?.len());
+    let (active, total) = (vm::search_ids(site, "status=up").await?.len(), vm::search_ids(site, "").await?.len());
     let mut summary = json!({"vms": {"active": active, "total": total}});
     for (name, status) in [("hosts", "up"), ("storage_domains", "active"), ("users", "enabled")] {
-        if let Some(objects) = if_visible(call.all(&name.replace('_', "")).await)? {
+        if let Some(objects) = if_visible(call.items_by_id(&name.replace('_', "")).await)? {
             let active = objects.values().filter(|it| it["status"] == status || it["_status"] == status).count();
             summary[name] = json!({"active": active, "total": objects.len()});
         }

@@ -8,12 +8,12 @@ use super::backups;
 use super::vm::{self, Vm};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
 
 /// The id of the previewed snapshot. It applies while the snapshot `before-preview` exists.
-const PREVIEWED: &str = "ovirt/previewed";
+const PREVIEWED_SNAPSHOT_KEY: &str = "ovirt/previewed";
 
 pub(super) fn collections() -> Vec<Collection> {
     vec![Collection::new("vms/*/snapshots", "snapshot", list).on_add(add).on_remove(remove).action("restore", restore)]
@@ -27,11 +27,12 @@ pub(super) async fn views(site: &Site, vm: &str) -> Result<Vec<SnapshotView>> {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = call.parent.id();
     let (views, annotations) = (views(&call, vm).await?, call.annotations(&format!("vm/{vm}")).await?);
-    let previewed =
-        annotations.get(PREVIEWED).filter(|_| views.iter().any(|it| it.kind == SnapshotKind::BeforePreview));
+    let previewed = annotations
+        .get(PREVIEWED_SNAPSHOT_KEY)
+        .filter(|_| views.iter().any(|it| it.kind == SnapshotKind::BeforePreview));
     // Ansible's `keep_days_old` deletes every snapshot that has the element `vm`.
     let active = json!({
-        "id": id_of(format!("vm/{vm}/snapshot/active")), "description": "Active VM", "snapshot_type": "active",
+        "id": uuid_from_name(format!("vm/{vm}/snapshot/active")), "description": "Active VM", "snapshot_type": "active",
         "snapshot_status": "ok", "date": call.parent["creation_time"], "persist_memorystate": false,
         "_vm": vm, "_vm_name": call.parent["name"],
     });
@@ -49,14 +50,14 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 /// A snapshot gets its id only when its job ends.
-pub(super) async fn take(call: &Call, vm: &str, mut body: Value) -> Result<SnapshotView> {
+pub(super) async fn create_snapshot(call: &Call, vm: &str, mut body: Value) -> Result<SnapshotView> {
     let name = body["name"].clone();
     // oVirt leaves direct LUNs out, whereas Quorate needs the other disks named.
     if body["disks"].is_null() && body["memory"] != true {
         let loaded_vm = super::vm::Vm::load(call, vm).await?;
         let is_lun = |path: &str| statemachine::storage::direct_lun_wwid(path).is_some();
         if loaded_vm.spec.disks.iter().any(|disk| is_lun(&disk.path) && !disk.read_only && !disk.shareable) {
-            body["disks"] = loaded_vm.own_disks().collect();
+            body["disks"] = loaded_vm.exclusive_disk_ids().collect();
         }
     }
     call.run_job("POST", &format!("vms/{vm}/snapshots"), body).await?;
@@ -73,14 +74,17 @@ fn read_disks(call: &Call, vm: &Vm) -> Result<Option<Vec<String>>> {
     let is_list = attachments.as_object().is_some_and(|it| it.keys().all(|name| name == "disk_attachment"));
     let is_empty = attachments.as_str().is_some_and(|text| text.trim().is_empty());
     if !(attachments.is_null() || is_list || is_empty)
-        || requested_ids.iter().any(|disk_id| vm.device_of(disk_id).is_none())
+        || requested_ids.iter().any(|disk_id| vm.find_disk_device(disk_id).is_none())
     {
         return Err(call.input.invalid("disk_attachments", "must have the ids of active disks of the VM"));
     }
     // Read-only and shareable disks are in no snapshot.
-    let selected_disks: Vec<_> =
-        vm.own_disks().filter(|disk_id| requested_ids.iter().any(|it| it == disk_id)).map(str::to_owned).collect();
-    Ok((!attachments.is_null() && selected_disks.len() < vm.own_disks().count()).then_some(selected_disks))
+    let selected_disks: Vec<_> = vm
+        .exclusive_disk_ids()
+        .filter(|disk_id| requested_ids.iter().any(|it| it == disk_id))
+        .map(str::to_owned)
+        .collect();
+    Ok((!attachments.is_null() && selected_disks.len() < vm.exclusive_disk_ids().count()).then_some(selected_disks))
 }
 
 async fn add(call: Call) -> Result<String> {
@@ -91,7 +95,7 @@ async fn add(call: Call) -> Result<String> {
     let memory = memory && vm.host.is_some();
     let name = format!("snapshot-{:.8}", call.backend.new_id().to_string());
     let body = json!({"name": name, "note": input.required("description")?, "memory": memory, "disks": disks});
-    Ok(take(&call, call.parent.id(), body).await?.id.to_string())
+    Ok(create_snapshot(&call, call.parent.id(), body).await?.id.to_string())
 }
 
 /// Deleting `before-preview` would commit the preview.
@@ -124,7 +128,7 @@ pub(super) async fn preview(call: Call) -> Result {
     let snapshot_reference = call.input.take("snapshot");
     let snapshot = call.child(call.item.clone(), "snapshots")?.find_item(snapshot_reference.id()).await?;
     revert(&call, call.item.id(), require_regular(&snapshot)?, true).await?;
-    vm::annotate(&call, call.item.id(), json!({PREVIEWED: snapshot.id()})).await
+    vm::annotate(&call, call.item.id(), json!({PREVIEWED_SNAPSHOT_KEY: snapshot.id()})).await
 }
 
 pub(super) async fn end_preview(call: Call, is_committed: bool) -> Result {
@@ -136,5 +140,5 @@ pub(super) async fn end_preview(call: Call, is_committed: bool) -> Result {
         true => delete(&call, vm, Snapshot::BEFORE_PREVIEW).await?,
         false => revert(&call, vm, Snapshot::BEFORE_PREVIEW, false).await?,
     }
-    vm::annotate(&call, vm, json!({PREVIEWED: ""})).await
+    vm::annotate(&call, vm, json!({PREVIEWED_SNAPSHOT_KEY: ""})).await
 }

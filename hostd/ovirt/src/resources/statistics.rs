@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hostd_api::chart::Chart;
 use hostd_api::kernel_status::KernelStatus;
 use hostd_api::sample::{FilesystemSample, NicSample, Sample, SamplePage, VmSample};
-use hostd_api::usage::{HostUsage, NicUsage, Span, VmUsage};
+use hostd_api::usage::{HostUsage, NicUsage, SampleInterval, VmUsage};
 use serde_json::{Value, json};
 use statemachine::VmId;
 
@@ -15,11 +15,11 @@ use super::vm::Vm;
 use crate::Result;
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::{encoded, id_of, if_visible};
+use crate::site::{if_visible, percent_encoded, uuid_from_name};
 use crate::wire::Tree;
 
 /// Long enough for two samples.
-const WINDOW_MS: i64 = 35_000;
+const SAMPLE_WINDOW_MS: i64 = 35_000;
 const RATE_UNIT: &str = "bytes_per_second";
 
 pub(super) fn collections() -> Vec<Collection> {
@@ -34,23 +34,31 @@ pub(super) fn collections() -> Vec<Collection> {
 
 #[derive(Default)]
 struct Measurements {
-    last: Option<Sample>,
+    last_sample: Option<Sample>,
     host: Option<HostUsage>,
     nics: BTreeMap<String, NicUsage>,
     vms: BTreeMap<VmId, VmUsage>,
 }
 
 /// Empty if the host does not respond, or if the caller may not read hosts.
-async fn measurements(call: &Call, host: &str) -> Result<Arc<Measurements>> {
-    let path = format!("hosts/{}/samples?after={}", encoded(host), call.environment.now.as_millisecond() - WINDOW_MS);
+async fn load_measurements(call: &Call, host: &str) -> Result<Arc<Measurements>> {
+    let path = format!(
+        "hosts/{}/samples?after={}",
+        percent_encoded(host),
+        call.environment.now.as_millisecond() - SAMPLE_WINDOW_MS
+    );
     let load = async {
         let samples = call.read::<SamplePage>(&path).await.unwrap_or_default().samples;
-        let span = samples.last_chunk().and_then(|[before, after]| Span::between(before, after));
+        let last_interval = samples.last_chunk().and_then(|[before, after]| SampleInterval::between(before, after));
         Ok(Measurements {
-            host: span.as_ref().map(Span::host),
-            nics: span.iter().flat_map(Span::nics).map(|(name, usage)| (name.to_owned(), usage)).collect(),
-            vms: span.iter().flat_map(Span::vms).collect(),
-            last: samples.last().cloned(),
+            host: last_interval.as_ref().map(SampleInterval::host),
+            nics: last_interval
+                .iter()
+                .flat_map(SampleInterval::nics)
+                .map(|(name, usage)| (name.to_owned(), usage))
+                .collect(),
+            vms: last_interval.iter().flat_map(SampleInterval::vms).collect(),
+            last_sample: samples.last().cloned(),
         })
     };
     if host.is_empty() { Ok(Arc::default()) } else { call.cached(&path, load).await }
@@ -72,7 +80,7 @@ fn render(entries: &[(&str, &str, Option<f64>)]) -> Vec<Value> {
         let (kind, datum) =
             if *unit == "bytes" || is_counter { ("integer", json!(value as u64)) } else { ("decimal", json!(value)) };
         json!({
-            "id": id_of(format!("statistic/{name}")), "name": name, "description": name, "type": kind, "unit": unit,
+            "id": uuid_from_name(format!("statistic/{name}")), "name": name, "description": name, "type": kind, "unit": unit,
             "kind": if is_counter { "counter" } else { "gauge" },
             "values": {"value": [{"datum": datum}]},
         })
@@ -81,8 +89,8 @@ fn render(entries: &[(&str, &str, Option<f64>)]) -> Vec<Value> {
 }
 
 async fn host_statistics(call: Call) -> Result<Vec<Value>> {
-    let measured = measurements(&call, call.parent.key()).await?;
-    let (Some(last_sample), usage) = (&measured.last, measured.host.as_ref()) else { return Ok(Vec::new()) };
+    let measured = load_measurements(&call, call.parent.key()).await?;
+    let (Some(last_sample), usage) = (&measured.last_sample, measured.host.as_ref()) else { return Ok(Vec::new()) };
     let (host, bytes) = (&last_sample.host, |name, value: u64| (name, "bytes", Some(value as f64)));
     let (kernel, to_f64) = (kernel_status(&call, &call.parent).await?, |it: Option<u64>| it.map(|it| it as f64));
     Ok(render(&[
@@ -119,29 +127,29 @@ fn nic_statistics(total: Option<&NicSample>, rate: Option<&NicUsage>) -> Vec<Val
 }
 
 async fn host_nic_statistics(call: Call) -> Result<Vec<Value>> {
-    let (measured, name) = (measurements(&call, call.parent.text("_host")).await?, call.parent.text("name"));
-    Ok(nic_statistics(measured.last.as_ref().and_then(|last| last.nics.get(name)), measured.nics.get(name)))
+    let (measured, name) = (load_measurements(&call, call.parent.text("_host")).await?, call.parent.text("name"));
+    Ok(nic_statistics(measured.last_sample.as_ref().and_then(|last| last.nics.get(name)), measured.nics.get(name)))
 }
 
 async fn vm_nic_statistics(call: Call) -> Result<Vec<Value>> {
-    let (measured, name) = (measurements(&call, call.parent.text("_host")).await?, call.parent.key());
+    let (measured, name) = (load_measurements(&call, call.parent.text("_host")).await?, call.parent.key());
     let vm = call.parent["vm"].id().parse().unwrap_or_default();
-    let total = measured.last.as_ref().and_then(|last| last.vms.get(&vm)?.nics.get(name));
+    let total = measured.last_sample.as_ref().and_then(|last| last.vms.get(&vm)?.nics.get(name));
     Ok(nic_statistics(total, measured.vms.get(&vm).and_then(|usage| usage.nics.get(name))))
 }
 
 async fn vm_statistics(call: Call) -> Result<Vec<Value>> {
     let (vm, host) = (&call.parent, call.parent.text("_host"));
-    let measured = measurements(&call, host).await?;
+    let measured = load_measurements(&call, host).await?;
     let usage = measured.vms.get(&vm.id().parse().unwrap_or_default());
     let (mut guest_cpu, mut memory) = (usage.map(|it| it.cpu_percent), usage.and_then(|it| it.memory_percent));
     // A role on the VM alone gives only its chart.
-    if measured.last.is_none() && !host.is_empty() && vm["status"] != "unknown" {
+    if measured.last_sample.is_none() && !host.is_empty() && vm["status"] != "unknown" {
         let chart: Chart = call.read(&format!("vms/{}/usage?minutes=1", vm.id())).await.unwrap_or_default();
         (guest_cpu, memory) =
             (chart.points.last().map(|it| it.cpu_percent), chart.points.last().and_then(|it| it.memory_percent));
     }
-    let sample = measured.last.as_ref().and_then(|last| last.vms.get(&vm.id().parse().ok()?));
+    let sample = measured.last_sample.as_ref().and_then(|last| last.vms.get(&vm.id().parse().ok()?));
     let configured_vcpus =
         ["sockets", "cores", "threads"].iter().filter_map(|it| vm.at("cpu/topology")[it].as_f64()).product();
     // In oVirt, 100 percent is one vCPU.
@@ -181,7 +189,7 @@ fn filesystem_usage(sample: &VmSample) -> Value {
     };
     let (name, usage) = ("disks.usage", sample.filesystems.iter().map(describe).collect::<Value>());
     json!({
-        "id": id_of(format!("statistic/{name}")), "name": name, "description": name, "type": "string", "unit": "none",
+        "id": uuid_from_name(format!("statistic/{name}")), "name": name, "description": name, "type": "string", "unit": "none",
         "kind": "gauge", "values": {"value": [{"detail": usage.to_string()}]},
     })
 }
@@ -189,8 +197,9 @@ fn filesystem_usage(sample: &VmSample) -> Value {
 async fn disk_statistics(call: Call) -> Result<Vec<Value>> {
     let [Value::String(name)] = call.parent["_vms"].elements() else { return Ok(Vec::new()) };
     let Some(vm) = if_visible(Vm::load(&call, name).await)? else { return Ok(Vec::new()) };
-    let measured = measurements(&call, vm.host_name.as_deref().unwrap_or_default()).await?;
-    let usage = vm.device_of(call.parent.id()).and_then(|device| measured.vms.get(&vm.id)?.disks.get(&device.id));
+    let measured = load_measurements(&call, vm.host_name.as_deref().unwrap_or_default()).await?;
+    let usage =
+        vm.find_disk_device(call.parent.id()).and_then(|device| measured.vms.get(&vm.id)?.disks.get(&device.id));
     Ok(render(&[
         ("data.current.read", RATE_UNIT, usage.map(|it| it.read_bytes_per_s)),
         ("data.current.write", RATE_UNIT, usage.map(|it| it.written_bytes_per_s)),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
@@ -28,7 +28,7 @@ pub(super) fn collections() -> Vec<Collection> {
 
 fn iscsi_connection(portal: SocketAddr, target: &str) -> Value {
     json!({
-        "id": id_of(format!("storage_connection/{portal}/{target}")), "type": "iscsi", "address": portal.ip(),
+        "id": uuid_from_name(format!("storage_connection/{portal}/{target}")), "type": "iscsi", "address": portal.ip(),
         "port": portal.port(), "target": target, "_portal": portal,
     })
 }
@@ -52,7 +52,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         Some(iscsi_connection(portal.parse().ok()?, target))
     });
     let unused: Vec<_> = unused.collect();
-    for connection in call.all("storagedomains").await?.values().flat_map(connections_of_domain).chain(unused) {
+    for connection in call.items_by_id("storagedomains").await?.values().flat_map(connections_of_domain).chain(unused) {
         if connections.iter().all(|it| it.id() != connection.id()) {
             connections.push(connection);
         }
@@ -78,7 +78,7 @@ async fn add(call: Call) -> Result<String> {
 }
 
 async fn remove(call: Call) -> Result {
-    call.input.accept_hints(&["?host"]);
+    call.input.ignore_elements(&["?host"]);
     if let Some(domain) = call.item["_domain"].as_str() {
         return Err(Fault::conflict(format!("the storage domain {domain} uses the connection; remove it there first")));
     }

@@ -11,7 +11,7 @@ use statemachine::storage::{DomainPlace, DomainStatus};
 
 use super::export_domains::{self, is_export};
 use super::{data_centers, hosts};
-use crate::call::{Call, SHORT_WAIT, annotation_key};
+use crate::call::{Call, JOB_START_TIMEOUT, annotation_key};
 use crate::collection::Collection;
 use crate::input::Input;
 use crate::search::Field::{Choice, Text};
@@ -23,9 +23,9 @@ const ISCSI_PORT: u16 = 3260;
 
 const GIB: u64 = 1 << 30;
 /// A host must mount or log in to a new domain first.
-const INITIALIZATION_WAIT: Duration = Duration::from_secs(120);
+const INITIALIZATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The annotation of a data domain that was created as an ISO domain.
-const IS_ISO: &str = "is_iso";
+const IS_ISO_KEY: &str = "is_iso";
 const STATUSES: &str = "active inactive locked maintenance detaching unattached unknown";
 const NFS_VERSIONS: &[(&str, Option<&str>)] = &[
     ("auto", None),
@@ -38,7 +38,7 @@ const NFS_VERSIONS: &[(&str, Option<&str>)] = &[
 
 pub(super) fn collections() -> Vec<Collection> {
     let domains = Collection::new("storagedomains", "storage_domain", list)
-        .searched_by(&[
+        .with_search_fields(&[
             ("datacenter", Text("_data_center")),
             ("status", Choice("status", STATUSES)),
             ("type", Choice("storage/type", "nfs iscsi fcp localfs posixfs glusterfs")),
@@ -47,7 +47,7 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_add(add)
         .on_update(update)
         .on_remove(remove);
-    let attached = Collection::new("datacenters/*/storagedomains", "storage_domain", attached)
+    let attached = Collection::new("datacenters/*/storagedomains", "storage_domain", list_attached)
         .on_add(attach)
         .on_remove(|call| set_phase(call, "detached"))
         .action("activate", |call| set_phase(call, "active"))
@@ -56,20 +56,20 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 /// The id of a domain that the element `path` names as the place of a disk.
-pub(super) fn require_data(input: &Input, path: &str, domain: &Value) -> Result<String> {
+pub(super) fn require_data_domain(input: &Input, path: &str, domain: &Value) -> Result<String> {
     match is_export(domain) {
         true => Err(input.invalid(path, "is an export domain; choose a data domain")),
         false => Ok(domain.id().to_owned()),
     }
 }
 
-pub(super) fn storage(place: &DomainPlace) -> Value {
+pub(super) fn render_storage(place: &DomainPlace) -> Value {
     match place {
         DomainPlace::Local { path, .. } => json!({"type": "localfs", "path": path}),
         DomainPlace::Shared { path } => json!({"type": "posixfs", "path": path}),
         DomainPlace::Nfs { export, version } => {
             let (address, path) = export.split_once(":/").unwrap_or_default();
-            let version = super::name_in(NFS_VERSIONS, version.as_deref());
+            let version = super::option_name(NFS_VERSIONS, version.as_deref());
             json!({"type": "nfs", "address": address, "path": format!("/{path}"), "nfs_version": version})
         }
         DomainPlace::Cephfs { ceph, file_system, path } => json!({
@@ -110,8 +110,8 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         };
         let owner = data_centers.iter().find(|owner| owner.storage.contains(&it.name) && status != "unattached");
         json!({
-            "id": it.id, "name": it.name, "status": status, "storage": storage(&it.place),
-            "type": if annotations.contains_key(&annotation_key(&it.id.to_string(), IS_ISO)) { "iso" } else { "data" },
+            "id": it.id, "name": it.name, "status": status, "storage": render_storage(&it.place),
+            "type": if annotations.contains_key(&annotation_key(&it.id.to_string(), IS_ISO_KEY)) { "iso" } else { "data" },
             "committed": committed.get(&it.name).unwrap_or(&0),
             // The Prometheus exporter reads only this status.
             "external_status": if it.status == DomainStatus::Inactive { "error" } else { "ok" },
@@ -127,11 +127,11 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     Ok(call.read_list("storage").await?.iter().map(render).chain(exports).collect())
 }
 
-async fn attached(call: Call) -> Result<Vec<Value>> {
-    call.all_where("storagedomains", |it| it["_data_center"] == call.parent["name"]).await
+async fn list_attached(call: Call) -> Result<Vec<Value>> {
+    call.items_where("storagedomains", |it| it["_data_center"] == call.parent["name"]).await
 }
 
-fn thresholds(input: &Input) -> Result<Value> {
+fn read_thresholds(input: &Input) -> Result<Value> {
     Ok(json!({
         "warning_percent": input.number::<u8>("warning_low_space_indicator")?,
         "critical_bytes": input.number::<u32>("critical_space_action_blocker")?.map(|gib| u64::from(gib) * GIB),
@@ -139,18 +139,19 @@ fn thresholds(input: &Input) -> Result<Value> {
 }
 
 /// oVirt repeats a LUN for each portal. Returns `place` and `password`.
-pub(super) fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
+pub(super) fn read_block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
     let (mut luns, mut portals, mut logins) = (Vec::new(), Vec::new(), Vec::new());
-    let units = ["logical_units/logical_unit", "volume_group/logical_units/logical_unit"].map(|it| storage.each(it));
+    let units =
+        ["logical_units/logical_unit", "volume_group/logical_units/logical_unit"].map(|it| storage.element_paths(it));
     // A LUN that is in use is rejected all the same.
-    storage.accept_hints(&["override_luns"]);
+    storage.ignore_elements(&["override_luns"]);
     for unit in units.iter().flatten().map(|path| storage.part(path)) {
         luns.extend(Some(unit.required("id")?).filter(|lun| !luns.contains(lun)));
         let port = unit.number("port")?.unwrap_or(ISCSI_PORT);
         if is_iscsi {
             let address: IpAddr = unit.parsed("address", "an IP address")?.ok_or_else(|| unit.missing("address"))?;
             portals.extend(Some(SocketAddr::new(address, port).to_string()).filter(|it| !portals.contains(it)));
-            logins.push((unit.required("target")?, unit.word("username")?, unit.text("password")?));
+            logins.push((unit.required("target")?, unit.trimmed_text("username")?, unit.text("password")?));
         }
     }
     logins.dedup();
@@ -165,7 +166,7 @@ pub(super) fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
 }
 
 async fn add(call: Call) -> Result<String> {
-    let data_center = call.referenced("data_center", "datacenters").await?;
+    let data_center = call.optional_reference("data_center", "datacenters").await?;
     // oVirt requires a host, so none of its clients waits for a domain without one. It attaches a local one itself.
     let is_unattached = call.input.has("host") && call.input.peek("storage/type") != "localfs";
     let id = create(&call, is_unattached || data_center.is_some()).await?;
@@ -180,7 +181,7 @@ async fn add(call: Call) -> Result<String> {
 }
 
 async fn create(call: &Call, is_unattached: bool) -> Result<String> {
-    let (storage, host) = (call.input.part("storage"), call.referenced("host", "hosts").await?);
+    let (storage, host) = (call.input.part("storage"), call.optional_reference("host", "hosts").await?);
     let types = ["nfs", "posixfs", "localfs", "iscsi", "fcp"].map(|name| (name, name));
     let body = match storage.choice("type", &types)?.ok_or_else(|| storage.missing("type"))? {
         "nfs" => {
@@ -188,39 +189,39 @@ async fn create(call: &Call, is_unattached: bool) -> Result<String> {
             json!({"place": {"nfs": {"export": export, "version": storage.choice("nfs_version", NFS_VERSIONS)?}}})
         }
         "posixfs" => {
-            storage.accept_hints(&["vfs_type"]);
+            storage.ignore_elements(&["vfs_type"]);
             json!({"place": {"shared": {"path": storage.required("path")?}}})
         }
         "localfs" => {
             let host: HostView = call.read_item(&hosts::path(&host.ok_or_else(|| call.input.missing("host"))?)).await?;
             json!({"place": {"local": {"host": host.id, "path": storage.required("path")?}}})
         }
-        block => block_storage(&storage, block == "iscsi")?,
+        block => read_block_storage(&storage, block == "iscsi")?,
     };
     let kind = call.input.choice("type", &["data", "iso", "export"].map(|name| (name, name)))?;
     let name = call.input.required("name")?;
     // Disks name their domain, so an export domain cannot share a name with another one.
-    if !call.all_where("storagedomains", |it| it["name"] == name).await?.is_empty() {
+    if !call.items_where("storagedomains", |it| it["name"] == name).await?.is_empty() {
         return Err(Fault::conflict(format!("the storage domain {name} exists; choose another name")));
     }
     if kind == Some("export") {
         return export_domains::add(call, &name, decode(body["place"].to_string().as_bytes())?).await;
     }
-    let thresholds = thresholds(&call.input)?;
+    let thresholds = read_thresholds(&call.input)?;
     call.post("storage", body.merged(json!({"name": name}))).await?;
-    let path = format!("storage/{}", crate::site::encoded(&name));
+    let path = format!("storage/{}", crate::site::percent_encoded(&name));
     call.patch(&path, thresholds).await?;
     let id = call.read_item::<DomainView>(&path).await?.id.to_string();
     if kind == Some("iso") {
-        call.annotate_site(json!({annotation_key(&id, IS_ISO): "true"})).await?;
+        call.annotate_site(json!({annotation_key(&id, IS_ISO_KEY): "true"})).await?;
     }
     if is_unattached || kind == Some("iso") {
-        let mut remaining_wait = INITIALIZATION_WAIT;
+        let mut remaining_wait = INITIALIZATION_TIMEOUT;
         while call.read_item::<DomainView>(&path).await?.status == DomainStatus::Uninitialized {
-            if !call.wait(&mut remaining_wait).await {
-                let why =
+            if !call.sleep_if_time_remains(&mut remaining_wait).await {
+                let message =
                     format!("the domain was added, but no host has initialized it; see `quorate storage show {name}`");
-                return Err(Fault::new(504, why));
+                return Err(Fault::new(504, message));
             }
         }
         set_phase(call.with_item(json!({"id": id})), "detached").await?;
@@ -229,9 +230,9 @@ async fn create(call: &Call, is_unattached: bool) -> Result<String> {
 }
 
 async fn update(call: Call) -> Result {
-    call.input.accept_hints(&["host", "storage/vfs_type"]);
+    call.input.ignore_elements(&["host", "storage/vfs_type"]);
     if is_export(&call.item) {
-        return call.finish_input();
+        return call.reject_unread_input();
     }
     // Ansible repeats the LUNs in the form of a new domain.
     let lun_ids =
@@ -240,12 +241,12 @@ async fn update(call: Call) -> Result {
     {
         call.input.take("storage/logical_units");
     }
-    let change = thresholds(&call.input)?.merged(json!({"name": call.input.word("name")?}));
+    let change = read_thresholds(&call.input)?.merged(json!({"name": call.input.trimmed_text("name")?}));
     call.patch(&format!("storage/{}", call.item.id()), change).await
 }
 
 async fn remove(call: Call) -> Result {
-    call.input.accept_hints(&["?host"]);
+    call.input.ignore_elements(&["?host"]);
     if is_export(&call.item) {
         return export_domains::remove(&call).await;
     }
@@ -257,10 +258,10 @@ async fn set_phase(call: Call, phase: &str) -> Result {
     if is_export(&call.item) {
         return export_domains::set_phase(&call, phase).await;
     }
-    let (path, mut remaining_wait) = (format!("storage/{}", call.item.id()), SHORT_WAIT);
+    let (path, mut remaining_wait) = (format!("storage/{}", call.item.id()), JOB_START_TIMEOUT);
     call.patch(&path, json!({"phase": phase})).await?;
     while call.read_item::<DomainView>(&path).await?.status == DomainStatus::Detaching
-        && call.wait(&mut remaining_wait).await
+        && call.sleep_if_time_remains(&mut remaining_wait).await
     {}
     Ok(())
 }

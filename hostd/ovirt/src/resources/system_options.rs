@@ -6,12 +6,14 @@ use statemachine::state::CpuModel;
 use crate::collection::Collection;
 
 /// Versions have no effect, so all of these support the same.
-const LEVELS: [&str; 6] = ["4.2", "4.3", "4.4", "4.5", "4.6", "4.7"];
+const CLUSTER_LEVELS: [&str; 6] = ["4.2", "4.3", "4.4", "4.5", "4.6", "4.7"];
 
 pub(super) fn collections() -> Vec<Collection> {
     vec![
         Collection::new("options", "system_option", |_| async { Ok(options()) }),
-        Collection::new("clusterlevels", "cluster_level", |_| async { Ok(LEVELS.map(level).into()) }),
+        Collection::new("clusterlevels", "cluster_level", |_| async {
+            Ok(CLUSTER_LEVELS.map(render_cluster_level).into())
+        }),
     ]
 }
 
@@ -20,11 +22,11 @@ pub(super) fn cpu_models() -> impl Iterator<Item = CpuModel> {
     CpuModel::ALL.into_iter().filter(|model| model.name().starts_with("x86-64"))
 }
 
-fn level(id: &str) -> Value {
+fn render_cluster_level(id: &str) -> Value {
     let describe =
         |(index, model): (usize, CpuModel)| json!({"name": model.name(), "level": index + 1, "architecture": "x86_64"});
     let types: Vec<_> = cpu_models().enumerate().map(describe).collect();
-    json!({"id": id, "cpu_types": {"cpu_type": types}, "permits": {"permit": super::permits::all()}})
+    json!({"id": id, "cpu_types": {"cpu_type": types}, "permits": {"permit": super::permits::render_all()}})
 }
 
 fn options() -> Vec<Value> {
@@ -38,7 +40,7 @@ fn options() -> Vec<Value> {
         json!({"id": name.to_lowercase(), "name": name, "values": {"system_option_value": values}})
     };
     vec![
-        option("ServerCPUList", &LEVELS, &cpus),
+        option("ServerCPUList", &CLUSTER_LEVELS, &cpus),
         option("ApplicationMode", &["general"], "VirtOnly"),
         option("DefaultManagementNetwork", &["general"], super::networks::MANAGEMENT_NAME),
     ]

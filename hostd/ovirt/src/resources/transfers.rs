@@ -7,7 +7,7 @@ use statemachine::state::Annotations;
 use uuid::Uuid;
 
 use super::{backups, disk_snapshots, disks};
-use crate::call::{Call, SHORT_WAIT, with_prefix};
+use crate::call::{Call, JOB_START_TIMEOUT, with_prefix};
 use crate::collection::Collection;
 use crate::site::if_visible;
 use crate::wire::{Tree, reference};
@@ -15,7 +15,7 @@ use crate::{Fault, Result, Site};
 
 const KEY_PREFIX: &str = "ovirt/transfer/";
 /// Clients poll for the last phase, so this many ended transfers are kept.
-const ENDED_MAX: usize = 128;
+const ENDED_TRANSFERS_MAX: usize = 128;
 /// Downloads that are never finalized must not fill the site's annotations.
 const DOWNLOADS_MAX: usize = 512;
 /// When an abandoned transfer is forgotten. Its job is canceled at the same age.
@@ -28,7 +28,8 @@ pub(crate) struct Transfer {
     pub(crate) direction: Direction,
     backup: Option<Uuid>,
     request: Request,
-    changed_s: i64,
+    #[serde(rename = "changed_s")]
+    updated_at_s: i64,
     #[serde(default)]
     pub(crate) options: Options,
 }
@@ -92,7 +93,7 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 impl Source {
-    pub(crate) fn query(self, with_since: bool) -> String {
+    pub(crate) fn query_string(self, with_since: bool) -> String {
         let pairs = [("snapshot", self.snapshot), ("since", self.since.filter(|_| with_since))];
         pairs.iter().filter_map(|(name, id)| Some(format!("{name}={}", (*id)?))).collect::<Vec<_>>().join("&")
     }
@@ -139,7 +140,7 @@ impl Transfer {
         let Options { is_cow, is_shallow, disk_snapshot, inactivity_timeout_s, timeout_policy } = &self.options;
         Ok(json!({
             "id": id, "phase": phase, "transfer_url": url, "proxy_url": url, "shallow": is_shallow,
-            "format": super::name_in(disks::FORMATS, *is_cow), "snapshot": disk_snapshot.map(|id| json!({"id": id})),
+            "format": super::option_name(disks::IS_COW_BY_FORMAT, *is_cow), "snapshot": disk_snapshot.map(|id| json!({"id": id})),
             "inactivity_timeout": inactivity_timeout_s, "timeout_policy": timeout_policy.as_deref().unwrap_or("legacy"),
             "direction": if matches!(self.direction, Direction::Upload { .. }) { "upload" } else { "download" },
             "disk": reference("disks", self.disk), "image": {"id": self.disk},
@@ -153,17 +154,17 @@ impl Transfer {
 
     /// Also forgets old transfers.
     async fn save(mut self, call: &Call, id: &str) -> Result {
-        self.changed_s = call.environment.now.as_second();
+        self.updated_at_s = call.environment.now.as_second();
         let (mut transfers, mut values) = (Transfer::all(call).await?, json!({}));
-        let (mut ended_budget, mut download_budget) = (0..ENDED_MAX, 0..DOWNLOADS_MAX);
-        transfers.sort_by_key(|(_, it)| std::cmp::Reverse(it.changed_s));
+        let (mut ended_budget, mut download_budget) = (0..ENDED_TRANSFERS_MAX, 0..DOWNLOADS_MAX);
+        transfers.sort_by_key(|(_, it)| std::cmp::Reverse(it.updated_at_s));
         for (id, transfer) in transfers {
             let is_surplus = match transfer.direction {
                 _ if transfer.has_ended() => ended_budget.next().is_none(),
                 Direction::Download { .. } => download_budget.next().is_none(),
                 Direction::Upload { .. } => false,
             };
-            if is_surplus || self.changed_s.saturating_sub(transfer.changed_s) > TRANSFER_LIFETIME_S {
+            if is_surplus || self.updated_at_s.saturating_sub(transfer.updated_at_s) > TRANSFER_LIFETIME_S {
                 values[format!("{KEY_PREFIX}{id}")] = "".into();
             }
         }
@@ -181,14 +182,14 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 /// Consumes the reference to what is transferred. Returns the disk, and the disk snapshot if one is named.
-async fn read_subject(call: &Call) -> Result<(Value, Option<Value>)> {
+async fn read_disk_and_snapshot(call: &Call) -> Result<(Value, Option<Value>)> {
     let (input, snapshot) = (&call.input, call.input.uuid("snapshot/id")?);
-    let disk = call.referenced(if input.has("disk") { "disk" } else { "image" }, "disks").await?;
+    let disk = call.optional_reference(if input.has("disk") { "disk" } else { "image" }, "disks").await?;
     let Some(id) = snapshot else {
         // An unsupported element explains more than the missing disk.
         return match disk {
             Some(disk) => Ok((disk, None)),
-            None => call.finish_input().and(Err(input.missing("disk"))),
+            None => call.reject_unread_input().and(Err(input.missing("disk"))),
         };
     };
     input.take("snapshot");
@@ -201,9 +202,9 @@ async fn read_subject(call: &Call) -> Result<(Value, Option<Value>)> {
 }
 
 /// What a download outside a backup reads.
-async fn source_of(call: &Call, disk: &Value, disk_snapshot: Option<Value>, is_shallow: bool) -> Result<Source> {
+async fn download_source(call: &Call, disk: &Value, disk_snapshot: Option<Value>, is_shallow: bool) -> Result<Source> {
     let disk_snapshot = match disk_snapshot {
-        None if is_shallow => disk_snapshots::of_disk(call, disk).await?.pop().unwrap_or_default(),
+        None if is_shallow => disk_snapshots::snapshots_of_disk(call, disk).await?.pop().unwrap_or_default(),
         disk_snapshot => disk_snapshot.unwrap_or_default(),
     };
     let since = disk_snapshot.text("_parent_snapshot").parse().ok().filter(|_| is_shallow);
@@ -212,7 +213,7 @@ async fn source_of(call: &Call, disk: &Value, disk_snapshot: Option<Value>, is_s
 
 /// The size of the data, and its etag.
 async fn size_and_etag(call: &Call, disk: &Value, source: Source, is_cow: bool) -> Result<(u64, String)> {
-    let path = |resource| format!("disks/{}/{resource}?{}", disk.id(), source.query(false));
+    let path = |resource| format!("disks/{}/{resource}?{}", disk.id(), source.query_string(false));
     let measured = match is_cow {
         true => call.read(&path("qcow2-info")).await.map(|it: Qcow2Info| (it.bytes, it.etag)),
         false => call
@@ -230,16 +231,16 @@ async fn size_and_etag(call: &Call, disk: &Value, source: Source, is_cow: bool) 
 
 async fn add(call: Call) -> Result<String> {
     let input = &call.input;
-    input.accept_hints(&["host"]);
+    input.ignore_elements(&["host"]);
     let is_upload = input.choice("direction", &[("upload", true), ("download", false)])?.unwrap_or(true);
-    let (is_cow, backup) = (input.choice("format", disks::FORMATS)?, input.uuid("backup/id")?);
+    let (is_cow, backup) = (input.choice("format", disks::IS_COW_BY_FORMAT)?, input.uuid("backup/id")?);
     if backup.is_some() {
         input.take("backup");
     }
     let policy = input.choice("timeout_policy", &["legacy", "pause", "cancel"].map(|name| (name, name)))?;
     let (inactivity_timeout_s, is_shallow) = (input.number("inactivity_timeout")?, input.is_set("shallow")?);
-    let (disk, disk_snapshot) = read_subject(&call).await?;
-    call.finish_input()?;
+    let (disk, disk_snapshot) = read_disk_and_snapshot(&call).await?;
+    call.reject_unread_input()?;
     let options = Options {
         // Without a format, oVirt transfers the file of the volume as it is.
         is_cow: is_cow.unwrap_or(backup.is_none() && disk_snapshot.as_ref().unwrap_or(&disk)["format"] == "cow"),
@@ -262,16 +263,16 @@ async fn add(call: Call) -> Result<String> {
         (Direction::Upload { job }, bytes, Some(job))
     } else {
         let source = match backup {
-            Some(backup) => backups::source(&call, &backup.to_string(), &disk).await?,
-            None => source_of(&call, &disk, disk_snapshot, options.is_shallow).await?,
+            Some(backup) => backups::transfer_source(&call, &backup.to_string(), &disk).await?,
+            None => download_source(&call, &disk, disk_snapshot, options.is_shallow).await?,
         };
         let (bytes, etag) = size_and_etag(&call, &disk, source, options.is_cow).await?;
         (Direction::Download { source, etag }, bytes, None)
     };
     let (id, disk) = (call.backend.new_id().to_string(), disk.id().parse().unwrap_or_default());
-    let transfer = Transfer { disk, bytes, direction, backup, request: Request::Transfer, changed_s: 0, options };
-    let mut remaining_wait = SHORT_WAIT;
-    while transfer.phase(&call).await? == "initializing" && call.wait(&mut remaining_wait).await {}
+    let transfer = Transfer { disk, bytes, direction, backup, request: Request::Transfer, updated_at_s: 0, options };
+    let mut remaining_wait = JOB_START_TIMEOUT;
+    while transfer.phase(&call).await? == "initializing" && call.sleep_if_time_remains(&mut remaining_wait).await {}
     if let Some(job) = job {
         call.wait_for_job(statemachine::Seq(job), Default::default()).await?;
     }
@@ -302,7 +303,7 @@ async fn apply_request(call: Call, request: Request) -> Result {
     Transfer { request, ..transfer }.save(&call, call.item.id()).await?;
     // The last step copies the disk, which can take longer than clients poll.
     match job.filter(|_| request == Request::Finalize) {
-        Some(job) => call.finish_job(statemachine::Seq(job)).await,
+        Some(job) => call.await_job_completion(statemachine::Seq(job)).await,
         None => Ok(()),
     }
 }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::site::id_of;
-use crate::stored::own_key;
+use crate::site::uuid_from_name;
+use crate::stored::site_object_key;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -24,7 +24,7 @@ pub(super) fn collections() -> Vec<Collection> {
 }
 
 fn key(call: &Call, name: &str) -> String {
-    own_key(TYPE, call.parent.id(), &format!("{}/{name}", call.collection.singular))
+    site_object_key(TYPE, call.parent.id(), &format!("{}/{name}", call.collection.singular))
 }
 
 fn is_option(call: &Call) -> bool {
@@ -35,7 +35,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let (annotations, prefix) = (call.site_annotations().await?, key(&call, ""));
     let items = with_prefix(&annotations, &prefix).map(|(name, content)| {
         json!({
-            "id": id_of(key(&call, name)), "_key": name, "name": is_option(&call).then_some(name), "content": content,
+            "id": uuid_from_name(key(&call, name)), "_key": name, "name": is_option(&call).then_some(name), "content": content,
             "user": reference("users", call.parent.id()),
         })
     });
@@ -63,12 +63,12 @@ async fn add(call: Call) -> Result<String> {
     if existing.len() >= ITEMS_MAX {
         return Err(Fault::conflict(format!("a user can have {ITEMS_MAX} keys and as many options; remove one first")));
     }
-    store(&call, &name, content).await.map(|()| id_of(key(&call, &name)))
+    store(&call, &name, content).await.map(|()| uuid_from_name(key(&call, &name)))
 }
 
 async fn update(call: Call) -> Result {
-    match call.input.word("content")? {
+    match call.input.trimmed_text("content")? {
         Some(content) => store(&call, call.item.key(), content).await,
-        None => call.finish_input(),
+        None => call.reject_unread_input(),
     }
 }

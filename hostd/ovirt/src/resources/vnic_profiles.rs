@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use statemachine::network::NicFilter;
 use statemachine::state::{DeviceSelector, Nic};
 
-use super::catalogs::{MAC_FILTER, named};
-use super::networks::{is_for_vms, profile_reference};
+use super::catalogs::{MAC_FILTER, reference_by_name};
+use super::networks::{is_vm_network, profile_reference};
 use super::{dns_label, qos};
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
@@ -31,9 +31,9 @@ pub(super) fn collections() -> Vec<Collection> {
 
 async fn list(call: Call) -> Result<Vec<Value>> {
     let (mut profiles, annotations, qos_entries) =
-        (Vec::new(), call.object_annotations().await?, qos::all(&call).await?);
+        (Vec::new(), call.unfiltered_site_annotations().await?, qos::all(&call).await?);
     let mappings = if_visible(call.read_list::<DeviceMappingView>("device-mappings").await)?.unwrap_or_default();
-    for network in call.all_where("networks", |it| call.parent.is_null() || it.id() == call.parent.id()).await? {
+    for network in call.items_where("networks", |it| call.parent.is_null() || it.id() == call.parent.id()).await? {
         for (key, profile) in network["_profiles"].as_object().into_iter().flatten() {
             let (profile_item, path) = (profile_reference(network.key(), key), format!("{}/{key}", network.key()));
             let is_vf = mappings.iter().any(|it| it.profiles.contains(&path));
@@ -42,10 +42,10 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             let elements = json!({
                 // oVirt names the first profile after its network.
                 "name": if key == Nic::DEFAULT_PROFILE { network.text("name") } else { key },
-                "_profile": key, "_network": network.key(), "network": named("networks", network.key()),
+                "_profile": key, "_network": network.key(), "network": reference_by_name("networks", network.key()),
                 "pass_through": {"mode": if is_vf { "enabled" } else { "disabled" }}, "migratable": !is_vf,
-                "network_filter": (profile["filter"] == "mac" && !is_vf).then(|| named("networkfilters", MAC_FILTER)),
-                "qos": qos.map(qos::reference_to), "_rates": qos.map_or([0, 0], qos::rates_kbps),
+                "network_filter": (profile["filter"] == "mac" && !is_vf).then(|| reference_by_name("networkfilters", MAC_FILTER)),
+                "qos": qos.map(qos::reference_to), "_rates": qos.map_or([0, 0], qos::in_out_rates_kbps),
                 "port_mirroring": stored_annotation(MIRRORING).is_some(),
             });
             profiles.push(profile_item.merged(elements));
@@ -61,7 +61,7 @@ fn path_of(profile: &Value) -> String {
 /// Gives a NIC the rates and the mirroring of `profile`, before it moves there. A setting that its former profile has
 /// in common with that one is kept, because `/v1` may have set it.
 pub(super) async fn apply_policy(call: &Call, profile: &Value, nic: &mut Nic) -> Result {
-    let profiles = call.all("vnicprofiles").await?;
+    let profiles = call.items_by_id("vnicprofiles").await?;
     let former_profile = profiles.get(profile_reference(&nic.network, nic.profile_name()).id()).unwrap_or(&Value::Null);
     let rates = |it: &Value| serde_json::from_value::<[u32; 2]>(it["_rates"].clone()).unwrap_or_default();
     if rates(profile) != rates(former_profile) {
@@ -83,7 +83,7 @@ async fn change_nics(call: &Call, profile: &Value, change: Value) -> Result {
     Ok(())
 }
 
-pub(super) async fn limit_nics(call: &Call, profile: &Value, [inbound, outbound]: [u32; 2]) -> Result {
+pub(super) async fn set_nic_rate_limits(call: &Call, profile: &Value, [inbound, outbound]: [u32; 2]) -> Result {
     match profile["_rates"] == json!([inbound, outbound]) {
         true => Ok(()),
         false => change_nics(call, profile, json!({"rate_in_kbps": inbound, "rate_out_kbps": outbound})).await,
@@ -100,7 +100,7 @@ struct ProfilePolicy {
 impl ProfilePolicy {
     async fn read(call: &Call, is_vf: bool) -> Result<ProfilePolicy> {
         let policy = ProfilePolicy {
-            qos: qos::chosen(call, QOS, "network").await?.filter(|it| it.id() != call.item[QOS].id()),
+            qos: qos::read_reference(call, QOS, "network").await?.filter(|it| it.id() != call.item[QOS].id()),
             is_mirroring: call.input.flag(MIRRORING)?.filter(|it| *it != (call.item[MIRRORING] == true)),
         };
         let has_qos = !policy.qos.as_ref().unwrap_or(&call.item[QOS]).is_null();
@@ -113,7 +113,7 @@ impl ProfilePolicy {
     /// The annotations are written last, so that a repeated request completes a failed one.
     async fn write(&self, call: &Call, id: &str) -> Result {
         if let Some(qos) = self.qos.as_ref().filter(|_| !call.item.is_null()) {
-            limit_nics(call, &call.item, qos::rates_kbps(qos)).await?;
+            set_nic_rate_limits(call, &call.item, qos::in_out_rates_kbps(qos)).await?;
         }
         if let Some(mirror) = self.is_mirroring.filter(|_| !call.item.is_null()) {
             change_nics(call, &call.item, json!({"mirror": mirror})).await?;
@@ -127,13 +127,13 @@ impl ProfilePolicy {
 }
 
 /// An empty element requests no filter.
-async fn filter(call: &Call) -> Result<Option<NicFilter>> {
+async fn read_filter(call: &Call) -> Result<Option<NicFilter>> {
     let is_given = call.input.has("network_filter");
-    let has_filter = call.referenced("network_filter", "networkfilters").await?.is_some();
+    let has_filter = call.optional_reference("network_filter", "networkfilters").await?.is_some();
     Ok(is_given.then_some(if has_filter { NicFilter::Mac } else { NicFilter::Vlan }))
 }
 
-fn read_pass_through(call: &Call) -> Result<Option<bool>> {
+fn read_pass_through_enabled(call: &Call) -> Result<Option<bool>> {
     call.input.choice("pass_through/mode", &[("enabled", true), ("disabled", false)])
 }
 
@@ -143,12 +143,12 @@ async fn enable_pass_through(call: &Call, network: &str, profile: &str) -> Resul
     if call.input.is_set("migratable")? {
         return Err(call.input.invalid("migratable", "must be false, because a guest with a VF cannot migrate"));
     }
-    if call.lookup("networks", named("networks", network).id()).await?["port_isolation"] == true {
+    if call.lookup("networks", reference_by_name("networks", network).id()).await?["port_isolation"] == true {
         return Err(call
             .input
             .invalid("pass_through", "would bypass the network's `port_isolation`; use another network"));
     }
-    if filter(call).await? == Some(NicFilter::Mac) {
+    if read_filter(call).await? == Some(NicFilter::Mac) {
         return Err(call.input.invalid("network_filter", "does not apply to a VF; omit it"));
     }
     let mappings = call.read_list::<DeviceMappingView>("device-mappings").await?;
@@ -156,38 +156,38 @@ async fn enable_pass_through(call: &Call, network: &str, profile: &str) -> Resul
     let mapping_name =
         [profile, network].into_iter().find(|name| mappings.iter().any(|it| it.name == *name && has_vfs(it)));
     let Some(mapping) = mapping_name else {
-        let why = format!(
+        let reason = format!(
             "needs a device mapping of VFs with the name of the profile or network; run `quorate device-mapping \
              create {profile} --device HOST,vfs=ADDRESS`"
         );
-        return Err(call.input.invalid("pass_through", &why));
+        return Err(call.input.invalid("pass_through", &reason));
     };
     let path = format!("networks/{network}/profiles/{profile}/vf-mapping");
     call.write("PUT", &path, json!({"mapping": mapping})).await.map(drop)
 }
 
 async fn add(call: Call) -> Result<String> {
-    let network = call.referenced("network", "networks").await?.unwrap_or_else(|| Value::clone(&call.parent));
+    let network = call.optional_reference("network", "networks").await?.unwrap_or_else(|| Value::clone(&call.parent));
     let name = call.input.required("name")?;
     let key = dns_label(&name);
     if network.is_null() {
         return Err(call.input.missing("network"));
     }
-    if !is_for_vms(&network) {
-        let why = format!("the network {} is not for VMs; give it the usage `vm` first", network.text("name"));
-        return Err(Fault::conflict(why));
+    if !is_vm_network(&network) {
+        let reason = format!("the network {} is not for VMs; give it the usage `vm` first", network.text("name"));
+        return Err(Fault::conflict(reason));
     }
     if network["_profiles"].get(&key).is_some() || network["name"] == name {
         return Err(Fault::conflict(format!("the network already has the profile {key}; choose another name")));
     }
-    let (is_vf, is_isolated) = (read_pass_through(&call)? == Some(true), network["port_isolation"] == true);
+    let (is_vf, is_isolated) = (read_pass_through_enabled(&call)? == Some(true), network["port_isolation"] == true);
     let (policy, path) =
         (ProfilePolicy::read(&call, is_vf).await?, format!("networks/{}/profiles/{key}", network.key()));
     if is_vf {
         enable_pass_through(&call, network.key(), &key).await?;
     } else {
-        call.input.accept_hints(&["migratable"]);
-        let body = json!({"filter": filter(&call).await?, "isolated": is_isolated.then_some(true)});
+        call.input.ignore_elements(&["migratable"]);
+        let body = json!({"filter": read_filter(&call).await?, "isolated": is_isolated.then_some(true)});
         call.write("PUT", &path, body).await?;
     }
     let id = profile_reference(network.key(), &key).id().to_owned();
@@ -200,15 +200,15 @@ async fn add(call: Call) -> Result<String> {
 async fn update(call: Call) -> Result {
     call.require_unchanged("network", "networks").await?;
     let was_vf = call.item.text("pass_through/mode") == "enabled";
-    let is_vf = read_pass_through(&call)?.unwrap_or(was_vf);
+    let is_vf = read_pass_through_enabled(&call)?.unwrap_or(was_vf);
     let policy = ProfilePolicy::read(&call, is_vf).await?;
     match (was_vf, is_vf) {
         (false, true) => enable_pass_through(&call, call.item.text("_network"), call.item.text("_profile")).await?,
         (true, false) => return Err(call.input.invalid("pass_through", "cannot be disabled; create another profile")),
         (true, true) => {}
         (false, false) => {
-            call.input.accept_hints(&["migratable"]);
-            if let Some(filter) = filter(&call).await? {
+            call.input.ignore_elements(&["migratable"]);
+            if let Some(filter) = read_filter(&call).await? {
                 call.write("PUT", &path_of(&call.item), json!({"filter": filter})).await?;
             }
         }

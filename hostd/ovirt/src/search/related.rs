@@ -48,17 +48,17 @@ pub(super) fn fields(collection: &str) -> Fields {
 }
 
 /// Adds to an item what the search of the request needs.
-pub(crate) async fn complete(call: &Call, mut item: Value) -> Result<Value> {
+pub(crate) async fn add_related_fields(call: &Call, mut item: Value) -> Result<Value> {
     for path in call.query.search.paths() {
         if let Some(name) = path.strip_prefix(PREFIX).filter(|_| item.at(path).is_null()) {
-            let values = values(call, &item, name).await?;
+            let values = related_values(call, &item, name).await?;
             item.set(path, values);
         }
     }
     Ok(item)
 }
 
-async fn values(call: &Call, item: &Value, name: &str) -> Result<Vec<Value>> {
+async fn related_values(call: &Call, item: &Value, name: &str) -> Result<Vec<Value>> {
     Ok(match name {
         "macs" => column(child_items(call, item, "nics").await?, "mac/address"),
         "networks" => {
@@ -85,16 +85,16 @@ async fn values(call: &Call, item: &Value, name: &str) -> Result<Vec<Value>> {
             )
         }
         "domains" => {
-            let clusters = call.all("clusters").await?;
+            let clusters = call.items_by_id("clusters").await?;
             let data_center = &clusters.get(item["cluster"].id()).unwrap_or(item)["_data_center"];
-            column(call.all_where("storagedomains", |it| it["_data_center"] == *data_center).await?, "name")
+            column(call.items_where("storagedomains", |it| it["_data_center"] == *data_center).await?, "name")
         }
         "pool" => column(resolve_references(call, "vmpools", vec![item["vm_pool"].clone()]).await?, "name"),
         "quota" => column(
             quotas::all(call).await?.iter().filter(|it| it.id() == item["quota"].id()).cloned().collect(),
             "name",
         ),
-        _ => tags::keys_of(call, item).await?.into_iter().map(Value::from).collect(),
+        _ => tags::tag_keys_of(call, item).await?.into_iter().map(Value::from).collect(),
     })
 }
 
@@ -107,6 +107,6 @@ fn column(items: Vec<Value>, path: &str) -> Vec<Value> {
 }
 
 async fn resolve_references(call: &Call, collection: &str, references: Vec<Value>) -> Result<Vec<Value>> {
-    let items_by_id = call.all(collection).await?;
+    let items_by_id = call.items_by_id(collection).await?;
     Ok(references.iter().flat_map(Tree::elements).filter_map(|it| items_by_id.get(it.id()).cloned()).collect())
 }

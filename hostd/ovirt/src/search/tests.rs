@@ -31,10 +31,13 @@ fn and_binds_tighter_than_or_and_adjacency_is_weakest() {
             let is_found = search.matches(&item, false);
             assert_eq!(is_found, oracle(a == 1, b == 1, c == 1), "{text} {item}");
             // A list is narrowed by these, so they must hold for every result.
-            assert!(!is_found || search.required().all(|(field, value)| item[field] == value), "{text} {item}");
+            assert!(
+                !is_found || search.required_equalities().all(|(field, value)| item[field] == value),
+                "{text} {item}"
+            );
         }
     }
-    assert_eq!(parse("vms", "name=a and id=b comment=c").unwrap().required().count(), 3);
+    assert_eq!(parse("vms", "name=a and id=b comment=c").unwrap().required_equalities().count(), 3);
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub use self::read::parse_response;
 pub(crate) use self::write::escape;
 use crate::ROOT;
 
-const TIME: &str = "_time";
+const TIME_MS_KEY: &str = "_time";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -23,7 +23,7 @@ pub enum Format {
 
 impl Format {
     /// The first of the two formats that an `Accept` header names. The default is XML.
-    pub fn accepted(header: &str) -> Format {
+    pub fn from_accept_header(header: &str) -> Format {
         let position = |name| header.to_ascii_lowercase().find(name).unwrap_or(usize::MAX);
         if position("application/json") < position("application/xml") { Format::Json } else { Format::Xml }
     }
@@ -38,7 +38,7 @@ impl Format {
 
 /// Times differ between the formats: text in XML, and milliseconds in JSON.
 pub(crate) fn time(at: jiff::Timestamp) -> Value {
-    json!({TIME: at.as_millisecond()})
+    json!({TIME_MS_KEY: at.as_millisecond()})
 }
 
 pub(crate) fn reference(collection: &str, id: impl ToString) -> Value {
@@ -72,7 +72,7 @@ pub trait Tree {
     }
 
     fn time_ms(&self) -> Option<i64> {
-        self.at(TIME).as_i64()
+        self.at(TIME_MS_KEY).as_i64()
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
 
 /// The content of the root element of an engine's XML response, which can be much larger than a request.
 pub fn parse_response(body: &[u8]) -> Result<Value> {
-    let invalid = |why: String| Fault::new(502, format!("the response is not valid XML: {}", shortened(&why)));
+    let invalid = |reason: String| Fault::new(502, format!("the response is not valid XML: {}", shortened(&reason)));
     let text = textfile::decode(body).map_err(|error| invalid(error.to_string()))?;
     if text.trim().is_empty() {
         return Ok(Map::new().into());
@@ -61,9 +61,9 @@ fn add_ids(tree: &mut Value) {
     }
 }
 
-fn invalid(why: impl ToString) -> Fault {
-    let why: String = why.to_string().chars().take(CAUSE_CHARS_MAX).collect();
-    Fault::bad_request(format!("cannot read the request body: {why}"))
+fn invalid(reason: impl ToString) -> Fault {
+    let reason: String = reason.to_string().chars().take(CAUSE_CHARS_MAX).collect();
+    Fault::bad_request(format!("cannot read the request body: {reason}"))
 }
 
 fn parse_xml(text: &str, root: &str) -> Result<Value> {

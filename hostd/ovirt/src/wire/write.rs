@@ -15,25 +15,25 @@ impl Format {
                 out.push_str(DECLARATION);
                 write_xml(&mut out, name, tree, 0);
             }
-            Format::Json => json(&mut out, tree),
+            Format::Json => write_json(&mut out, tree),
         }
         out
     }
 
     /// What precedes and what follows the items of a list.
-    pub(crate) fn list_frame(self, plural: &str, singular: &str) -> (String, String) {
+    pub(crate) fn list_delimiters(self, plural: &str, singular: &str) -> (String, String) {
         match self {
             Format::Xml => (format!("{DECLARATION}<{plural}>\n"), format!("</{plural}>\n")),
             Format::Json => (format!("{{\"{singular}\":["), "]}".to_owned()),
         }
     }
 
-    pub(crate) fn list_item(self, out: &mut String, name: &str, item: &Value, is_first: bool) {
+    pub(crate) fn write_list_item(self, out: &mut String, name: &str, item: &Value, is_first: bool) {
         match self {
             Format::Xml => write_xml(out, name, item, 1),
             Format::Json => {
                 out.extend((!is_first).then_some(','));
-                json(out, item);
+                write_json(out, item);
             }
         }
     }
@@ -92,18 +92,18 @@ pub(crate) fn escape(out: &mut String, text: &str) {
 }
 
 /// As in oVirt, numbers and booleans are strings, except for times and the values of statistics.
-fn json(out: &mut String, tree: &Value) {
+fn write_json(out: &mut String, tree: &Value) {
     if let Some(value) = tree.scalar().map(Value::from).or_else(|| tree.time_ms().map(Value::from)) {
         out.push_str(&value.to_string());
     } else if let Value::Array(items) = tree {
         out.push('[');
-        items.iter().enumerate().for_each(|(index, item)| Format::Json.list_item(out, "", item, index == 0));
+        items.iter().enumerate().for_each(|(index, item)| Format::Json.write_list_item(out, "", item, index == 0));
         out.push(']');
     } else {
         out.push('{');
         for (index, (name, value)) in public_members(tree).enumerate() {
             out.extend([if index == 0 { "\"" } else { ",\"" }, name, "\":"]);
-            if name == "datum" { out.push_str(&value.to_string()) } else { json(out, value) }
+            if name == "datum" { out.push_str(&value.to_string()) } else { write_json(out, value) }
         }
         out.push('}');
     }

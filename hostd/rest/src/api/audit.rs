@@ -11,9 +11,9 @@ use hostd_api::Problem;
 use hostd_node::admission::RequestKind;
 
 use super::Api;
-use super::extract::{DryRun, client_address, site_requester};
+use super::extract::{DryRunFlag, client_address, site_requester};
 use crate::operations::Requester;
-use crate::operations::audit::{FailedRequest, request_failed};
+use crate::operations::audit::{FailedRequest, record_request_failure};
 
 pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
@@ -22,7 +22,7 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
         return next.run(request).await;
     }
     let (mut parts, body) = request.into_parts();
-    let dry_run = DryRun::default();
+    let dry_run = DryRunFlag::default();
     parts.extensions.insert(dry_run.clone());
     let mut response = next.run(Request::from_parts(parts.clone(), body)).await;
     let status = response.extensions().get::<Problem>().map(|problem| problem.status);
@@ -44,10 +44,10 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
         requester: site_requester(&parts, &api).ok(),
         address,
         operation: format!("{} {route}", parts.method),
-        with_arguments: format!("{} {path}", parts.method),
+        operation_with_arguments: format!("{} {path}", parts.method),
         vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
     };
-    request_failed(&host, failed, &problem);
+    record_request_failure(&host, failed, &problem);
     response
 }
 

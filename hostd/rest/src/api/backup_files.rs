@@ -48,5 +48,5 @@ async fn download_file(
     // A browser must never render a guest's file under the portal's origin.
     let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, "attachment")];
     let body = Body::from_stream(ReaderStream::with_capacity(file.content, READ_BUFFER_BYTES));
-    Ok((headers, [(CONTENT_LENGTH, file.bytes)], body).into_response())
+    Ok((headers, [(CONTENT_LENGTH, file.size_bytes)], body).into_response())
 }

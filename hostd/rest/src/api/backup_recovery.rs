@@ -59,5 +59,5 @@ routes! {
     /// Where each standby VM would start after an unplanned failover. Changes nothing.
     [Read]
     standbys_rehearsal_rehearse_failover(reader)
-        => standbys::rehearse(&reader).await?;
+        => standbys::simulate_failover(&reader).await?;
 }

@@ -75,7 +75,7 @@ routes! {
     /// The backups that the schedule's retention, or another one, would remove now. This reads the repository.
     [ProjectRead] { path_first: true }
     backup_schedules_expired_list_expired(reader, schedule: Path("The name"), query: Query)
-        => ledger::preview(&reader, &schedule, &query).await?;
+        => ledger::preview_retention(&reader, &schedule, &query).await?;
 
     /// Deletes a backup schedule. Its backups stay, and no longer expire.
     [ProjectWrite]

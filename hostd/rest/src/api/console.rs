@@ -17,7 +17,7 @@ use super::extract::revocation;
 use super::failure::Failure;
 use super::route::routes;
 use super::websocket;
-use crate::operations::console::{self, CONSOLE, ConsoleKind, Ending, PICTURE, SCREEN};
+use crate::operations::console::{self, CloseReason, ConsoleKind, GRAPHICAL_CONSOLE, SCREENSHOT, SERIAL_CONSOLE};
 use crate::operations::{Requester, serial_log};
 
 const WEBSOCKET: &str = "websocket";
@@ -34,7 +34,7 @@ routes! {
     /// error its code is 4000 plus the HTTP status.
     [CheckedByOperation, VmConsole]
     vms_console_open(requester, vm: Path, request: Request) -> Upgrade("Raw bytes in both directions follow")
-        => open_connection(requester, vm, request, CONSOLE, false).await?;
+        => open_connection(requester, vm, request, SERIAL_CONSOLE, false).await?;
 
     /// The graphical (VNC) console of a running VM with firmware.
     ///
@@ -44,14 +44,14 @@ routes! {
     [CheckedByOperation, VmConsole]
     vms_screen(requester, vm: Path, query: ServerQuery<ResumeQuery>, request: Request)
         -> Upgrade("RFB in both directions follows")
-        => open_connection(requester, vm, request, SCREEN, query.goes_on).await?;
+        => open_connection(requester, vm, request, GRAPHICAL_CONSOLE, query.is_resuming).await?;
 
     /// A screenshot of a running VM.
     ///
     /// Send `Connection: Upgrade` and `Upgrade: quorate-picture`; a PNG file follows the 101.
     [CheckedByOperation, VmConsole]
     vms_picture(requester, vm: Path, request: Request) -> Upgrade("A PNG file follows")
-        => open_connection(requester, vm, request, PICTURE, false).await?;
+        => open_connection(requester, vm, request, SCREENSHOT, false).await?;
 
     /// The stored output of the serial console, from every host that ran the VM.
     [CheckedByOperation, VmConsole]
@@ -75,7 +75,8 @@ fn upgrade_headers(console_kind: ConsoleKind) -> [(&'static str, &'static str); 
 pub(crate) struct ResumeQuery {
     /// Resume a VNC session that was established before the guest migrated. Used between hosts.
     #[serde(default)]
-    goes_on: bool,
+    #[serde(rename = "goes_on")]
+    is_resuming: bool,
 }
 
 async fn open_connection(
@@ -89,16 +90,17 @@ async fn open_connection(
     let requested_protocol =
         request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if requested_protocol.eq_ignore_ascii_case(WEBSOCKET) && console_kind.survives_migration() {
-        let upgrade = websocket::accepted(request).await?;
+        let upgrade = websocket::accept_upgrade(request).await?;
         return Ok(match console::connect(requester, name, console_kind, is_resuming).await {
             Ok(connection) => upgrade.on_upgrade(move |socket| {
-                websocket::carry(socket, move |client| async move {
-                    revocation.guard(connection.serve(client)).await.unwrap_or_else(Ending::Refused)
+                websocket::relay(socket, move |client| async move {
+                    revocation.guard(connection.serve(client)).await.unwrap_or_else(CloseReason::Rejected)
                 })
             }),
             Err(problem) => {
                 let audit_extension = axum::Extension(problem.clone());
-                (audit_extension, upgrade.on_upgrade(|socket| websocket::refuse(socket, problem))).into_response()
+                (audit_extension, upgrade.on_upgrade(|socket| websocket::close_with_error(socket, problem)))
+                    .into_response()
             }
         });
     }

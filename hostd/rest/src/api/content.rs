@@ -28,7 +28,7 @@ routes! {
     /// is unchanged.
     [CheckedByOperation]
     disks_content_download(requester, disk: Path, query: Query, request: Request) -> Content("application/octet-stream")
-        => send(requester, disk, query, request, false).await?;
+        => send_content(requester, disk, query, request, false).await?;
 
     /// Uploads the file of a disk that was created with `upload`.
     ///
@@ -44,7 +44,7 @@ routes! {
     [CheckedByOperation]
     disks_frames_download_frames(requester, disk: Path, query: Query, request: Request)
         -> Content("application/octet-stream")
-        => send(requester, disk, query, request, true).await?;
+        => send_content(requester, disk, query, request, true).await?;
 
     /// Like `PUT /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Content-Range` is \
     /// the range of the file.
@@ -121,13 +121,13 @@ pub(super) fn upload_body(request: Request) -> Result<(u64, impl Stream<Item = B
 }
 
 /// `bytes=FIRST-LAST`, `bytes=FIRST-`.
-fn range(requested: &str, bytes: u64) -> Option<Range<u64>> {
+fn parse_range(requested: &str, size_bytes: u64) -> Option<Range<u64>> {
     let (first, last) = requested.strip_prefix("bytes=")?.split_once('-')?;
-    let end = if last.is_empty() { bytes } else { last.parse::<u64>().ok()?.saturating_add(1).min(bytes) };
+    let end = if last.is_empty() { size_bytes } else { last.parse::<u64>().ok()?.saturating_add(1).min(size_bytes) };
     Some(first.parse().ok()?..end).filter(|range| !range.is_empty())
 }
 
-async fn send(
+async fn send_content(
     requester: Requester,
     name: String,
     query: ContentQuery,
@@ -139,12 +139,12 @@ async fn send(
         DiskLocation::Remote(remote) => return forward(remote, request).await,
     };
     let download = disk.download(query.snapshot)?;
-    let selection = Selection::of(&request, download.size_bytes(), download.etag())?;
+    let selection = RangeSelection::from_request(&request, download.size_bytes(), download.etag())?;
     if as_frames {
-        let frames = download.read_frames(selection.wanted()).await?;
+        let frames = download.read_frames(selection.byte_range()).await?;
         return Ok((selection.headers(), Body::from_stream(frames)).into_response());
     }
-    Ok(selection.respond(Body::from_stream(download.read(selection.wanted()).await?)))
+    Ok(selection.respond(Body::from_stream(download.read(selection.byte_range()).await?)))
 }
 
 async fn send_qcow2(
@@ -158,8 +158,8 @@ async fn send_qcow2(
         DiskLocation::Remote(remote) => return forward(remote, request).await,
     };
     let Qcow2Info { bytes, etag } = download.info();
-    let selection = Selection::of(&request, bytes, &etag)?;
-    Ok(selection.respond(Body::from_stream(download.read(selection.wanted()).await?)))
+    let selection = RangeSelection::from_request(&request, bytes, &etag)?;
+    Ok(selection.respond(Body::from_stream(download.read(selection.byte_range()).await?)))
 }
 
 async fn qcow2_info(
@@ -177,16 +177,16 @@ async fn qcow2_info(
 }
 
 /// The part of a download that a request selects with `Range` and `If-Match`.
-struct Selection {
-    size: u64,
+struct RangeSelection {
+    size_bytes: u64,
     etag: String,
-    part: Option<Range<u64>>,
+    requested_range: Option<Range<u64>>,
 }
 
-impl Selection {
-    fn of(request: &Request, size: u64, etag: &str) -> Result<Selection, Failure> {
+impl RangeSelection {
+    fn from_request(request: &Request, size_bytes: u64, etag: &str) -> Result<RangeSelection, Failure> {
         let failure_with_status =
-            |status, why: String| Failure::from(Problem { status, ..Problem::new(Code::BadRequest, why) });
+            |status, detail: String| Failure::from(Problem { status, ..Problem::new(Code::BadRequest, detail) });
         if header_text(request, header::IF_MATCH).is_some_and(|expected| expected != etag) {
             return Err(failure_with_status(
                 412,
@@ -196,15 +196,16 @@ impl Selection {
         let range_error = || {
             failure_with_status(
                 416,
-                format!("Range must have the form `bytes=FIRST-LAST` and lie within the disk's {size} bytes"),
+                format!("Range must have the form `bytes=FIRST-LAST` and lie within the disk's {size_bytes} bytes"),
             )
         };
-        let part = header_text(request, header::RANGE).map(|requested| range(requested, size).ok_or_else(range_error));
-        Ok(Selection { size, etag: etag.to_owned(), part: part.transpose()? })
+        let part = header_text(request, header::RANGE)
+            .map(|requested| parse_range(requested, size_bytes).ok_or_else(range_error));
+        Ok(RangeSelection { size_bytes, etag: etag.to_owned(), requested_range: part.transpose()? })
     }
 
-    fn wanted(&self) -> Range<u64> {
-        self.part.clone().unwrap_or(0..self.size)
+    fn byte_range(&self) -> Range<u64> {
+        self.requested_range.clone().unwrap_or(0..self.size_bytes)
     }
 
     fn headers(&self) -> [(header::HeaderName, String); 4] {
@@ -217,11 +218,14 @@ impl Selection {
     }
 
     fn respond(&self, body: Body) -> Response {
-        let (Range { start, end }, size) = (self.wanted(), self.size);
+        let (Range { start, end }, size) = (self.byte_range(), self.size_bytes);
         let length = [(header::CONTENT_LENGTH, (end - start).to_string())];
-        let part = self.part.as_ref().map(|_| [(header::CONTENT_RANGE, format!("bytes {start}-{}/{size}", end - 1))]);
-        let status = if part.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
-        (status, self.headers(), length, part, body).into_response()
+        let content_range_header = self
+            .requested_range
+            .as_ref()
+            .map(|_| [(header::CONTENT_RANGE, format!("bytes {start}-{}/{size}", end - 1))]);
+        let status = if content_range_header.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+        (status, self.headers(), length, content_range_header, body).into_response()
     }
 }
 

@@ -22,15 +22,15 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestOrigin {
     /// Not a browser, or a browser that sends a token explicitly.
-    Program,
-    OwnPage,
+    ApiClient,
+    SameOrigin,
     /// Another page, the address bar, or a browser that does not send its origin.
-    Elsewhere,
+    CrossOrigin,
 }
 
 pub(super) fn guard(request: &mut Request) -> Result<(), Problem> {
-    let source = classify(request)?;
-    request.extensions_mut().insert(source);
+    let request_origin = classify(request)?;
+    request.extensions_mut().insert(request_origin);
     Ok(())
 }
 
@@ -43,16 +43,16 @@ fn classify(request: &Request) -> Result<RequestOrigin, Problem> {
         || session_cookie(headers).is_some()
         || is_local && headers.contains_key(header::ACCEPT_LANGUAGE);
     if !is_browser {
-        return Ok(RequestOrigin::Program);
+        return Ok(RequestOrigin::ApiClient);
     }
-    let source = match () {
-        () if !is_local && headers.contains_key(header::AUTHORIZATION) => RequestOrigin::Program,
-        () if is_same_origin(request, is_local) => RequestOrigin::OwnPage,
-        () => RequestOrigin::Elsewhere,
+    let request_origin = match () {
+        () if !is_local && headers.contains_key(header::AUTHORIZATION) => RequestOrigin::ApiClient,
+        () if is_same_origin(request, is_local) => RequestOrigin::SameOrigin,
+        () => RequestOrigin::CrossOrigin,
     };
     let is_read_only = [Method::GET, Method::HEAD].contains(request.method()) && !headers.contains_key(header::UPGRADE);
-    if source == RequestOrigin::Elsewhere && !is_read_only {
-        return Err(AuthError::Elsewhere.into());
+    if request_origin == RequestOrigin::CrossOrigin && !is_read_only {
+        return Err(AuthError::CrossSiteRequest.into());
     }
     // A cross-site form can send neither JSON nor a file by PUT.
     let is_file = request.method() == Method::PUT && has_content_type(headers, "application/octet-stream");
@@ -60,7 +60,7 @@ fn classify(request: &Request) -> Result<RequestOrigin, Problem> {
         let problem = Problem::new(Code::NotJson, "the body's content type is not JSON");
         return Err(problem.action("send `Content-Type: application/json`"));
     }
-    Ok(source)
+    Ok(request_origin)
 }
 
 fn is_same_origin(request: &Request<Body>, is_local: bool) -> bool {

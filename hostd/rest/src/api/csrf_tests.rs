@@ -37,11 +37,11 @@ fn api_clients_are_unaffected() {
     for is_local in [true, false] {
         // As curl sends it.
         let form = [("content-type", "application/x-www-form-urlencoded"), ("user-agent", "curl/7.88.1")];
-        assert_eq!(verdict(is_local, Method::POST, &form, "{}"), Ok(RequestOrigin::Program));
-        assert_eq!(verdict(is_local, Method::GET, &[("host", "hostd")], ""), Ok(RequestOrigin::Program));
+        assert_eq!(verdict(is_local, Method::POST, &form, "{}"), Ok(RequestOrigin::ApiClient));
+        assert_eq!(verdict(is_local, Method::GET, &[("host", "hostd")], ""), Ok(RequestOrigin::ApiClient));
     }
     let bearer = [("authorization", "Bearer x"), ("origin", "https://grafana.example"), JSON];
-    assert_eq!(verdict(false, Method::POST, &bearer, "{}"), Ok(RequestOrigin::Program), "a token is sent on purpose");
+    assert_eq!(verdict(false, Method::POST, &bearer, "{}"), Ok(RequestOrigin::ApiClient), "a token is sent on purpose");
 }
 
 #[test]
@@ -54,12 +54,12 @@ fn cross_site_writes_are_rejected() {
                 assert_eq!(verdict(is_local, method.clone(), &headers, "{}"), Err("cross-site".to_owned()), "{site}");
             }
             assert_eq!(verdict(is_local, method.clone(), &[COOKIE, JSON], "{}"), Err("cross-site".to_owned()));
-            assert_eq!(verdict(is_local, method.clone(), &[COOKIE, OWN, JSON], "{}"), Ok(RequestOrigin::OwnPage));
-            assert_eq!(verdict(is_local, method, &[OWN], ""), Ok(RequestOrigin::OwnPage), "without a body, no type");
+            assert_eq!(verdict(is_local, method.clone(), &[COOKIE, OWN, JSON], "{}"), Ok(RequestOrigin::SameOrigin));
+            assert_eq!(verdict(is_local, method, &[OWN], ""), Ok(RequestOrigin::SameOrigin), "without a body, no type");
         }
         assert_eq!(
             verdict(is_local, Method::GET, &[COOKIE], ""),
-            Ok(RequestOrigin::Elsewhere),
+            Ok(RequestOrigin::CrossOrigin),
             "it gets no permissions"
         );
     }
@@ -83,26 +83,26 @@ fn a_browser_sends_json_or_nothing() {
 #[test]
 fn a_dns_rebinding_name_is_not_same_origin() {
     for (host, expected) in [
-        ("localhost:8080", RequestOrigin::OwnPage),
-        ("127.0.0.1", RequestOrigin::OwnPage),
-        ("[::1]:8080", RequestOrigin::OwnPage),
-        ("evil.example:8080", RequestOrigin::Elsewhere),
-        ("localhost.evil.example", RequestOrigin::Elsewhere),
-        ("127.0.0.1.evil.example:8080", RequestOrigin::Elsewhere),
+        ("localhost:8080", RequestOrigin::SameOrigin),
+        ("127.0.0.1", RequestOrigin::SameOrigin),
+        ("[::1]:8080", RequestOrigin::SameOrigin),
+        ("evil.example:8080", RequestOrigin::CrossOrigin),
+        ("localhost.evil.example", RequestOrigin::CrossOrigin),
+        ("127.0.0.1.evil.example:8080", RequestOrigin::CrossOrigin),
     ] {
         assert_eq!(verdict(true, Method::GET, &[("host", host), OWN], ""), Ok(expected), "{host}");
     }
     // Over plain HTTP such a page sends no origin headers.
     let quiet = [("host", "evil.example:8080"), ("accept-language", "en")];
-    assert_eq!(verdict(true, Method::GET, &quiet, ""), Ok(RequestOrigin::Elsewhere));
+    assert_eq!(verdict(true, Method::GET, &quiet, ""), Ok(RequestOrigin::CrossOrigin));
 }
 
 #[test]
 fn a_websocket_must_be_same_origin() {
     let upgrade =
         |is_local, origin| verdict(is_local, Method::GET, &[COOKIE, ("upgrade", "websocket"), ("origin", origin)], "");
-    assert_eq!(upgrade(false, "https://h1.example:7443"), Ok(RequestOrigin::OwnPage));
-    assert_eq!(upgrade(true, "http://localhost:8080"), Ok(RequestOrigin::OwnPage));
+    assert_eq!(upgrade(false, "https://h1.example:7443"), Ok(RequestOrigin::SameOrigin));
+    assert_eq!(upgrade(true, "http://localhost:8080"), Ok(RequestOrigin::SameOrigin));
     for origin in
         ["http://h1.example:7443", "https://h1.example", "https://h1.example:9090", "null", "https://evil.example"]
     {

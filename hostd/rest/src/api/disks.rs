@@ -29,7 +29,7 @@ routes! {
     /// Whether the disk and its snapshots are encrypted.
     [FilteredRead, VmCreate, VmEdit, DiskManage] { path_first: true }
     disks_encryption(reader, disk: Path, query: Query)
-        => crate::operations::encryption::of_disk(&reader, &disk, &query).await?;
+        => crate::operations::encryption::show_disk(&reader, &disk, &query).await?;
 
     /// Renames a disk, or changes its settings.
     [Create, DiskManage]

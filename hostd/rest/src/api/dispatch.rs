@@ -15,12 +15,12 @@ use hostd_api::vm::EmptyBody;
 use hostd_node::admission::{RequestKind, Revocation};
 use serde::de::DeserializeOwned;
 
-use super::extract::{self, NamedPermissions, SelectedProject, WriteCheck};
+use super::extract::{self, RoutePermissions, SelectedProject, WriteCheck};
 use super::failure::Failure;
 use super::paging::{self, Paging};
 use super::paging_fields::Pageable;
 use super::route::{Access, Input, OperationFuture, Route};
-use super::sessions::Attempt;
+use super::sessions::SignInAttempt;
 use super::{Api, projects};
 use crate::operations::access::WriteAccess;
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
@@ -36,10 +36,10 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
     // axum also routes HEAD to a GET row, which needs a built-in role.
     if parts.method == route.method && !route.permissions.is_empty() {
-        parts.extensions.insert(NamedPermissions(route.permissions));
+        parts.extensions.insert(RoutePermissions(route.permissions));
     }
     parts.extensions.insert(route.kind());
-    let admitted = extract::admitted(&parts.extensions).cloned();
+    let admitted = extract::admitted_request(&parts.extensions).cloned();
     let arguments = Arguments { route, api, parts, body, path: BTreeMap::new(), json: Bytes::new() };
     let response = execute(arguments).await.into_response();
     // A write has taken effect by now, so its response is always sent. A stream's length is not memory.
@@ -58,7 +58,9 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
 
 async fn execute(mut arguments: Arguments) -> Result<Response, ErrorResponse> {
     extract::catch_up(arguments.route.freshness(), &mut arguments.parts, &arguments.api).await?;
-    if let Some(project) = projects::take_selected(arguments.route, &mut arguments.parts, &arguments.api).await? {
+    if let Some(project) =
+        projects::take_project_parameter(arguments.route, &mut arguments.parts, &arguments.api).await?
+    {
         arguments.parts.extensions.insert(SelectedProject(project));
     }
     let operation = authorize_and_parse(arguments).await?;
@@ -73,10 +75,10 @@ async fn authorize_and_parse(mut arguments: Arguments) -> Result<OperationFuture
     let (parts, api) = (&mut arguments.parts, &arguments.api);
     let parsed = match arguments.route.access {
         Access::Public(handler) => handler(api.clone(), arguments.read().await?),
-        Access::SignIn(handler) => handler(Attempt::begin(parts, api)?, arguments.read().await?),
+        Access::SignIn(handler) => handler(SignInAttempt::begin(parts, api)?, arguments.read().await?),
         Access::Reauthenticate(handler) => {
             let reader = FilteredReader::from_request_parts(parts, api).await?;
-            handler((reader, Attempt::begin(parts, api)?), arguments.read().await?)
+            handler((reader, SignInAttempt::begin(parts, api)?), arguments.read().await?)
         }
         Access::LocalRoot(handler) => {
             extract::require_local_root(parts, api)?;
@@ -97,19 +99,19 @@ async fn authorize_and_parse(mut arguments: Arguments) -> Result<OperationFuture
             handler(Requester::from_request_parts(parts, api).await?, arguments.read().await?)
         }
         Access::Operate(handler) => {
-            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Operate)).await?, arguments)
+            handler(arguments.authorize_write(|it| it.authorize_write(WriteAccess::Operate)).await?, arguments)
         }
         Access::Administer(handler) => {
-            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Administer)).await?, arguments)
+            handler(arguments.authorize_write(|it| it.authorize_write(WriteAccess::Administer)).await?, arguments)
         }
         Access::Create(handler) => {
-            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Create)).await?, arguments)
+            handler(arguments.authorize_write(|it| it.authorize_write(WriteAccess::Create)).await?, arguments)
         }
         Access::Take(handler) => {
-            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Take)).await?, arguments)
+            handler(arguments.authorize_write(|it| it.authorize_write(WriteAccess::Take)).await?, arguments)
         }
         Access::ProjectWrite(handler) => {
-            handler(arguments.authorize_write(Requester::into_project_write_permit).await?, arguments)
+            handler(arguments.authorize_write(Requester::authorize_project_write).await?, arguments)
         }
         Access::ProjectRead(handler) => {
             let reader =

@@ -65,7 +65,7 @@ routes! {
     /// Whether the domain encrypts new disks, and which of its disks are encrypted.
     [Read]
     storage_encryption(reader, domain: Path, query: Query)
-        => encryption::of_domain(&reader, &domain, &query).await?;
+        => encryption::show_domain(&reader, &domain, &query).await?;
 
     /// Sets whether the disks that are created on the domain or moved to it are encrypted.
     [Administer]

@@ -21,7 +21,7 @@ routes! {
     [ProjectRead]
     events_stream(reader, api: Api, query: Query, headers: Headers, revocation: Revocation)
         -> Content("text/event-stream")
-        => subscribe(reader, query, headers, revocation.or_shutdown(&api.process.cancel())).await?;
+        => subscribe(reader, query, headers, revocation.or_shutdown(&api.process.shutdown_token())).await?;
 
     /// Writes a message of another program to the event log.
     [Administer]
@@ -35,12 +35,12 @@ async fn subscribe(
     headers: HeaderMap,
     cancel: CancellationToken,
 ) -> Result<Response, Failure> {
-    let filter = EventFilter::of(&query).map_err(|error| Problem::new(Code::BadRequest, error.to_string()))?;
+    let filter = EventFilter::from_query(&query).map_err(|error| Problem::new(Code::BadRequest, error.to_string()))?;
     let last_event_id = match headers.get(LAST_EVENT_ID).map(|value| value.to_str()) {
         None => None,
         Some(Ok(text)) => Some(text),
         Some(Err(_)) => return Err(Failure::new(Code::BadRequest, "the header Last-Event-ID is not a cursor")),
     };
     let describe = extract::wants_descriptions(&headers);
-    Ok(sse::answer(subscriptions::events(reader, describe, &query, filter, last_event_id, cancel).await?))
+    Ok(sse::response(subscriptions::events(reader, describe, &query, filter, last_event_id, cancel).await?))
 }

@@ -23,13 +23,13 @@ use super::Api;
 use super::csrf::{RequestOrigin, is_signing_out, session_cookie};
 use super::failure::Failure;
 use crate::auth::{self, Peer, PresentedCredentials};
-use crate::operations::access::{self, RequestScope, WritePermit};
+use crate::operations::access::{self, RequestScope, WriteAuthorization};
 use crate::operations::freshness::{CaughtUp, Freshness};
 use crate::operations::{FilteredReader, Reader, Requester, Writer, admission};
 
 /// A request extension with the permissions that open its route to a custom role.
 #[derive(Clone, Copy)]
-pub(super) struct NamedPermissions(pub(super) &'static [Permission]);
+pub(super) struct RoutePermissions(pub(super) &'static [Permission]);
 
 /// A request extension with the project that the query parameter `project` names.
 #[derive(Clone, Copy)]
@@ -45,12 +45,13 @@ impl FromRequestParts<Api> for Requester {
         let scope = RequestScope {
             vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
-            permissions: parts.extensions.get::<NamedPermissions>().map_or(&[], |named| named.0),
+            permissions: parts.extensions.get::<RoutePermissions>().map_or(&[], |named| named.0),
             caught_up: parts.extensions.get().copied(),
             project: parts.extensions.get::<SelectedProject>().map(|selected| selected.0),
         };
-        let requester = Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?;
-        if let Some(request) = admitted(&parts.extensions) {
+        let requester =
+            Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.process_uid(), scope)?;
+        if let Some(request) = admitted_request(&parts.extensions) {
             let kind = parts.extensions.get::<RequestKind>().copied().unwrap_or_default();
             admission::admit(&requester, request, kind, scope.vm)?;
             if kind == RequestKind::Plain && !parts.method.is_safe() {
@@ -62,17 +63,17 @@ impl FromRequestParts<Api> for Requester {
 }
 
 /// `None` only for a request that no listener has received, as in tests of the router.
-pub(super) fn admitted(extensions: &Extensions) -> Option<&Arc<AdmittedRequest>> {
+pub(super) fn admitted_request(extensions: &Extensions) -> Option<&Arc<AdmittedRequest>> {
     extensions.get()
 }
 
 pub(super) fn revocation(extensions: &Extensions) -> Revocation {
-    admitted(extensions).map(|request| request.revocation().clone()).unwrap_or_default()
+    admitted_request(extensions).map(|request| request.revocation().clone()).unwrap_or_default()
 }
 
 /// The caller, whatever the request is about.
 pub(super) fn site_requester(parts: &Parts, api: &Api) -> Result<Requester, Failure> {
-    let (host, own_uid) = (api.host()?, api.process.own_uid());
+    let (host, own_uid) = (api.host()?, api.process.process_uid());
     let scope = RequestScope { caught_up: parts.extensions.get().copied(), ..RequestScope::default() };
     Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, own_uid, scope)?)
 }
@@ -106,7 +107,7 @@ pub(super) async fn catch_up(route_freshness: Freshness, parts: &mut Parts, api:
 
 /// A request extension that is set when the body requests a dry run. Middleware does not see the body.
 #[derive(Clone, Default)]
-pub(super) struct DryRun(pub(super) Arc<AtomicBool>);
+pub(super) struct DryRunFlag(pub(super) Arc<AtomicBool>);
 
 impl FromRequestParts<Api> for Reader {
     type Rejection = Failure;
@@ -125,7 +126,7 @@ impl FromRequestParts<Api> for FilteredReader {
 }
 
 pub(super) fn require_local_root(parts: &Parts, api: &Api) -> Result<(), Failure> {
-    Ok(access::require_local_root(peer(parts)?, api.process.own_uid())?)
+    Ok(access::require_local_root(peer(parts)?, api.process.process_uid())?)
 }
 
 /// `None` for the Unix socket.
@@ -141,7 +142,7 @@ fn peer(parts: &Parts) -> Result<Peer, Failure> {
     let peer = parts.extensions.get::<Peer>().copied();
     let peer = peer.ok_or_else(|| Failure::new(Code::Internal, "the connection has no peer"))?;
     match (peer, request_origin(parts)?) {
-        (Peer::Local { .. }, RequestOrigin::Elsewhere) => Err(auth::AuthError::Elsewhere.into()),
+        (Peer::Local { .. }, RequestOrigin::CrossOrigin) => Err(auth::AuthError::CrossSiteRequest.into()),
         _ => Ok(peer),
     }
 }
@@ -158,11 +159,13 @@ fn credentials(parts: &Parts) -> Result<PresentedCredentials<'_>, Failure> {
     let is_sign_out = parts.method == Method::DELETE && parts.uri.path() == "/v1/session";
     match (session_cookie(&parts.headers), request_origin(parts)?) {
         (None, _) => Ok(PresentedCredentials::Nothing),
-        (Some(_), RequestOrigin::OwnPage) if is_signing_out(&parts.headers) && !is_sign_out => {
-            Err(auth::AuthError::SignedOut { why: "it was signed out" }.into())
+        (Some(_), RequestOrigin::SameOrigin) if is_signing_out(&parts.headers) && !is_sign_out => {
+            Err(auth::AuthError::SignedOut { reason: "it was signed out" }.into())
         }
-        (Some(text), RequestOrigin::OwnPage) => Ok(PresentedCredentials::Cookie(text)),
-        (Some(_), RequestOrigin::Program | RequestOrigin::Elsewhere) => Err(auth::AuthError::Elsewhere.into()),
+        (Some(text), RequestOrigin::SameOrigin) => Ok(PresentedCredentials::Cookie(text)),
+        (Some(_), RequestOrigin::ApiClient | RequestOrigin::CrossOrigin) => {
+            Err(auth::AuthError::CrossSiteRequest.into())
+        }
     }
 }
 
@@ -191,12 +194,12 @@ pub(super) fn without_parameters(uri: &Uri, names: &[&str]) -> Result<Uri, Failu
 }
 
 fn invalid_query(rejection: QueryRejection) -> Failure {
-    let why = rejection.body_text();
-    let code = if why.contains("unknown field") { Code::UnknownParameter } else { Code::BadRequest };
-    Failure::new(code, why.trim_start_matches("Failed to deserialize query string: "))
+    let detail = rejection.body_text();
+    let code = if detail.contains("unknown field") { Code::UnknownParameter } else { Code::BadRequest };
+    Failure::new(code, detail.trim_start_matches("Failed to deserialize query string: "))
 }
 
-pub(super) type WriteCheck = fn(Requester) -> Result<WritePermit, hostd_api::Problem>;
+pub(super) type WriteCheck = fn(Requester) -> Result<WriteAuthorization, hostd_api::Problem>;
 
 pub(super) async fn writer_and_body(
     check: WriteCheck,
@@ -215,7 +218,7 @@ pub(super) async fn writer_and_body(
     let mut hasher = blake3::Hasher::new();
     hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes());
     hasher.update(parts.uri.query().unwrap_or_default().as_bytes()).update(b"\n");
-    let dry_run_flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
+    let dry_run_flag = parts.extensions.get::<DryRunFlag>().cloned().unwrap_or_default();
     let json = read_json(body, max_bytes).await?;
     let body_hash = *hasher.update(&json).finalize().as_bytes();
     // The flag is a field of the body, so that a host that does not support it rejects the write instead of
@@ -223,7 +226,7 @@ pub(super) async fn writer_and_body(
     let (dry_run, json) = take_flag(DRY_RUN, json);
     dry_run_flag.0.store(dry_run, Ordering::Relaxed);
     let mut writer = permit.into_writer(address, idempotency_key, body_hash, dry_run);
-    writer.describe = dry_run && wants_descriptions(&parts.headers);
+    writer.wants_descriptions = dry_run && wants_descriptions(&parts.headers);
     if let Some(names) = text_header(&parts.headers, EXPECTED_NAMES_HEADER)? {
         Box::pin(writer.check_expected_names(names)).await?;
     }

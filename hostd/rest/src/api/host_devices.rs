@@ -9,7 +9,7 @@ routes! {
     /// A host's PCI functions, mediated device types and USB devices, with the VMs that have them.
     [Read]
     hosts_devices_show(reader, host: Path, query: Query)
-        => host_devices::of_host(&reader, &host, &query).await?;
+        => host_devices::list_host_devices(&reader, &host, &query).await?;
 
     /// Sets the number of VFs of a physical function, while no VM has one of them.
     [Administer]

@@ -39,7 +39,7 @@ routes! {
     /// Evacuates a host. It gets no new guests, and is in maintenance when the last one has left.
     [Administer, HostMaintenance]
     hosts_maintenance(writer, host: Path, _: EmptyBody)
-        => hosts::maintenance(&writer, &host).await?;
+        => hosts::enter_maintenance(&writer, &host).await?;
 
     /// Activates a host, so that it accepts guests again.
     [Administer, HostMaintenance]
@@ -49,7 +49,7 @@ routes! {
     /// Activates a host and fails back the guests that were evacuated for its maintenance.
     [Administer, HostMaintenance]
     hosts_call_back(writer, host: Path, _: EmptyBody)
-        => hosts::call_back(&writer, &host).await?;
+        => hosts::fail_back(&writer, &host).await?;
 
     /// Confirms that an unreachable host is powered off, so that its guests may start elsewhere.
     [Administer]

@@ -9,10 +9,10 @@ use std::path::Path;
 
 /// Source text that means a command, a permission check, or direct access to the state.
 const FORBIDDEN: [&str; 10] =
-    ["Command", "Caller", "Right::", ".require(", ".caller", "find::", ".member", ".fold()", "writer.", ".state"];
+    ["Command", "Caller", "Right::", ".require(", ".caller", "find::", ".member", "fold()", "writer.", ".state"];
 
 /// The middleware in `mod.rs` reports the applied seq and counts requests. `extract.rs` builds the `Writer`.
-const ALLOWED: [(&str, &str); 3] = [("mod.rs", ".member"), ("mod.rs", ".fold()"), ("extract.rs", "writer.")];
+const ALLOWED: [(&str, &str); 3] = [("mod.rs", ".member"), ("mod.rs", "fold()"), ("extract.rs", "writer.")];
 
 #[test]
 fn handlers_contain_no_commands_permission_checks_or_state_access() {
@@ -26,7 +26,8 @@ fn handlers_contain_no_commands_permission_checks_or_state_access() {
         }
         let source = fs::read_to_string(&path).unwrap();
         for (line, number) in source.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with("//")) {
-            let found = FORBIDDEN.iter().filter(|text| line.contains(**text) && !ALLOWED.contains(&(file, text)));
+            let code = line.replace("CommandResponse", "");
+            let found = FORBIDDEN.iter().filter(|text| code.contains(**text) && !ALLOWED.contains(&(file, text)));
             violations.extend(found.map(|text| format!("{file}:{number}: {text}")));
         }
     }

@@ -19,7 +19,7 @@ use super::paging_fields::Pageable;
 /// A page builds the view of every item. Few slots leave the other CPUs to commits and guests.
 static PAGE_READS: WorkLimit = WorkLimit::new("reads of list pages", 2, Duration::from_secs(20));
 /// The size of one chunk.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 impl<T: Pageable> Paging<T> {
     pub(super) async fn respond(self, list: List<T>) -> Result<Response, Problem> {
@@ -65,7 +65,7 @@ fn json_chunks<T: Serialize>(
             return None;
         }
         let mut chunk = std::mem::take(&mut json_prefix).into_bytes();
-        while chunk.len() < PIECE_BYTES {
+        while chunk.len() < CHUNK_BYTES {
             let Some(item) = items.next() else {
                 chunk.extend_from_slice(b"]}");
                 is_finished = true;

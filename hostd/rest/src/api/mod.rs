@@ -95,7 +95,7 @@ use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use hostd_api::problem::Code;
 use hostd_api::{APPLIED_SEQ_HEADER, Problem, SecretText};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use tokio_util::sync::CancellationToken;
 
 use self::failure::Failure;
@@ -110,7 +110,7 @@ pub trait Process: Send + Sync + 'static {
     fn host(&self) -> Option<Arc<Host>>;
 
     /// The error for requests that need a host, when there is none.
-    fn no_host(&self) -> Problem;
+    fn not_joined_problem(&self) -> Problem;
 
     /// Makes this machine the first host of a new site.
     fn init(self: Arc<Self>, name: String) -> BoxFuture<'static, Result<Arc<Host>, Problem>>;
@@ -121,13 +121,13 @@ pub trait Process: Send + Sync + 'static {
     fn join_as_witness(self: Arc<Self>, token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>>;
 
     /// Leaves the site. The local state is moved aside, not deleted.
-    fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<Answer, Problem>>;
+    fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<CommandResponse, Problem>>;
 
     /// Canceled when the process stops serving.
-    fn cancel(&self) -> CancellationToken;
+    fn shutdown_token(&self) -> CancellationToken;
 
     /// The user who counts as root on its Unix socket.
-    fn own_uid(&self) -> u32;
+    fn process_uid(&self) -> u32;
 
     /// A file of the web portal, by its path in the bundle.
     fn portal_file(&self, name: &str) -> Option<Cow<'static, [u8]>>;
@@ -146,7 +146,7 @@ impl Api {
 
     /// The running host, or an error if this machine is not a member of a site yet.
     pub fn host(&self) -> Result<Arc<Host>, Failure> {
-        self.process.host().ok_or_else(|| self.process.no_host().into())
+        self.process.host().ok_or_else(|| self.process.not_joined_problem().into())
     }
 }
 
@@ -230,7 +230,7 @@ pub fn router(api: Api) -> Router {
 
 /// Serves the portal to browsers for any page path, and 404 to other clients.
 async fn unknown_path(State(api): State<Api>, request: Request) -> Response {
-    portal::answer(&*api.process, &request).unwrap_or_else(|| {
+    portal::serve_file(&*api.process, &request).unwrap_or_else(|| {
         let problem = Problem::new(Code::NotFound, "the API has no such path");
         Failure::from(problem.action("`GET /v1/openapi.json` lists them all")).into_response()
     })
@@ -259,7 +259,7 @@ async fn record_request_metrics(State(api): State<Api>, request: Request, next: 
     response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     let Some(host) = api.process.host() else { return response };
     let member = &host.member;
-    response.headers_mut().insert(APPLIED_SEQ_HEADER, HeaderValue::from(member.fold().head.seq.0));
+    response.headers_mut().insert(APPLIED_SEQ_HEADER, HeaderValue::from(member.current_fold().head.seq.0));
     let route = route.as_ref().map_or("other", MatchedPath::as_str);
     member.metrics.record_http_request(method.as_str(), route, response.status().as_str(), started.elapsed());
     response

@@ -15,12 +15,12 @@ routes! {
     /// This host's metrics, in the Prometheus text format.
     [Read]
     metrics(reader, _query: ServerQuery<ScrapeQuery>) -> Content("text/plain")
-        => text(monitoring::host_metrics(&reader)?);
+        => metrics_response(monitoring::host_metrics(&reader)?);
 
     /// The metrics of the guests that this host has permits for.
     [Read]
     metrics_vms(reader, _query: ServerQuery<ScrapeQuery>) -> Content("text/plain")
-        => text(monitoring::vm_metrics(&reader)?);
+        => metrics_response(monitoring::vm_metrics(&reader)?);
 
     /// Returns 200 while this host belongs to a site and knows a leader, so that it can serve writes.
     ///
@@ -42,6 +42,6 @@ pub(crate) struct ScrapeQuery {
     old_names: Option<bool>,
 }
 
-fn text(text: String) -> impl IntoResponse {
+fn metrics_response(text: String) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text)
 }

@@ -38,11 +38,11 @@ static DOCUMENT_TEXT: LazyLock<String> = LazyLock::new(|| document().to_string()
     ),
     components(schemas(EventView, StateItem, StreamPosition, Rows, Synced, RowsMark))
 )]
-pub struct Description;
+pub struct OpenApiRoot;
 
 /// The OpenAPI document of the routes, post-processed for code generators and validators.
 pub fn document() -> Value {
-    let mut document = serde_json::to_value(Description::openapi()).expect("a description is JSON");
+    let mut document = serde_json::to_value(OpenApiRoot::openapi()).expect("a description is JSON");
     document["paths"] = route_docs::paths(all_routes(), &mut document["components"]["schemas"]);
     lift_annotations(&mut document);
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());

@@ -29,7 +29,7 @@ pub(super) struct Paging<T> {
     order: Vec<SortField<T>>,
     conditions: Vec<Condition<T>>,
     /// In lower case.
-    words: Vec<String>,
+    search_terms: Vec<String>,
 }
 
 struct SortField<T> {
@@ -48,7 +48,7 @@ impl<T: Pageable> Paging<T> {
     /// Ignores the parameters that are not in [`PARAMETERS`].
     pub(super) fn parse(query: &[(String, String)]) -> Result<Paging<T>, Problem> {
         let (mut limit, mut offset) = (None, None);
-        let (mut order, mut conditions, mut words) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut order, mut conditions, mut search_terms) = (Vec::new(), Vec::new(), Vec::new());
         for (name, value) in query {
             match name.as_str() {
                 "limit" => set_number(&mut limit, name, value, LIMIT_MAX)?,
@@ -64,18 +64,18 @@ impl<T: Pageable> Paging<T> {
                         conditions.push(Condition::<T>::parse(term)?);
                     }
                 }
-                "q" => words.extend(value.split_whitespace().map(str::to_lowercase)),
+                "q" => search_terms.extend(value.split_whitespace().map(str::to_lowercase)),
                 _ => {}
             }
         }
-        if order.len() + words.len() + conditions.iter().map(|it| it.values.len()).sum::<usize>() > TERMS_MAX {
+        if order.len() + search_terms.len() + conditions.iter().map(|it| it.values.len()).sum::<usize>() > TERMS_MAX {
             return Err(invalid(format!("sort, filter and q have more than {TERMS_MAX} terms together")));
         }
         if !order.is_empty() {
             order.push(SortField { get: T::FIELDS[0].1, is_descending: false });
         }
         let is_requested = query.iter().any(|(name, _)| PARAMETERS.contains(&name.as_str()));
-        Ok(Paging { is_requested, limit, offset, order, conditions, words })
+        Ok(Paging { is_requested, limit, offset, order, conditions, search_terms })
     }
 
     /// The items of the page, and the number of matches on all pages.
@@ -99,7 +99,7 @@ impl<T: Pageable> Paging<T> {
 
     fn matches(&self, item: &T) -> bool {
         self.conditions.iter().all(|condition| condition.matches(item))
-            && self.words.iter().all(|word| T::FIELDS.iter().any(|(_, get)| contains_word(&get(item), word)))
+            && self.search_terms.iter().all(|word| T::FIELDS.iter().any(|(_, get)| contains_word(&get(item), word)))
     }
 
     fn compare_keys(&self, left: &[Value], right: &[Value]) -> Ordering {
@@ -134,8 +134,8 @@ impl<T: Pageable> Condition<T> {
     }
 }
 
-fn invalid(why: String) -> Problem {
-    Problem::new(Code::BadRequest, why)
+fn invalid(detail: String) -> Problem {
+    Problem::new(Code::BadRequest, detail)
 }
 
 fn set_number(number: &mut Option<usize>, name: &str, text: &str, max: usize) -> Result<(), Problem> {

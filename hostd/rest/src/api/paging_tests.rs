@@ -45,5 +45,5 @@ fn invalid_parameters_are_rejected() {
     for query in ["limit=1001", "limit=1&limit=2", "offset=-1", "sort=", "filter=name", "filter=size:1", &long] {
         assert_eq!(page(query).unwrap_err().status, 400, "{query}");
     }
-    assert!(page("sort=size").unwrap_err().sentence().contains("name, id, bytes"));
+    assert!(page("sort=size").unwrap_err().detail_with_action().contains("name, id, bytes"));
 }

@@ -13,7 +13,7 @@ const PORTAL_PAGE: &str = "index.html";
 /// The serial and graphical consoles are separate documents, selected by the first path segment, so that the CSP
 /// exceptions for their libraries apply only there.
 const CONSOLE_PAGE: &str = "console.html";
-const SCREEN_PAGE: &str = "screen.html";
+const GRAPHICAL_CONSOLE_PAGE: &str = "screen.html";
 /// Files below this path have content-hashed names.
 const ASSETS_PREFIX: &str = "assets/";
 /// Suffix of a file's Brotli-compressed copy, which every browser accepts over TLS and from localhost.
@@ -32,11 +32,11 @@ const SECURITY_HEADERS: [(HeaderName, &str); 5] = [
 ];
 
 /// The Content Security Policy: no external or inline resources, and no framing.
-fn policy(name: &str) -> String {
+fn content_security_policy(name: &str) -> String {
     // xterm.js injects styles into its page, and noVNC draws the mouse pointer as a data URL.
     let (styles, images) = match name {
         CONSOLE_PAGE => (" 'unsafe-inline'", ""),
-        SCREEN_PAGE => ("", " data:"),
+        GRAPHICAL_CONSOLE_PAGE => ("", " data:"),
         _ => ("", ""),
     };
     format!(
@@ -46,7 +46,7 @@ fn policy(name: &str) -> String {
 }
 
 /// The response with a portal file. `None` if the request is not for the portal.
-pub(crate) fn answer(process: &dyn Process, request: &Request) -> Option<Response> {
+pub(crate) fn serve_file(process: &dyn Process, request: &Request) -> Option<Response> {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
     }
@@ -58,9 +58,9 @@ pub(crate) fn answer(process: &dyn Process, request: &Request) -> Option<Respons
     Some(response)
 }
 
-type Data = Cow<'static, [u8]>;
+type FileContent = Cow<'static, [u8]>;
 
-fn file_response(load_file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) -> Option<Response> {
+fn file_response(load_file: &dyn Fn(&str) -> Option<FileContent>, path: &str, headers: &HeaderMap) -> Option<Response> {
     let requested = path.trim_start_matches('/');
     // Browser navigation accepts HTML and gets the portal. Other clients get a 404.
     let is_page = path == "/"
@@ -72,7 +72,7 @@ fn file_response(load_file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: 
         None if is_page => {
             let page = match requested.split('/').next() {
                 Some("console") => CONSOLE_PAGE,
-                Some("screen") => SCREEN_PAGE,
+                Some("screen") => GRAPHICAL_CONSOLE_PAGE,
                 _ => PORTAL_PAGE,
             };
             match load_file(page) {
@@ -94,7 +94,9 @@ fn file_response(load_file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: 
         .chain(encoding)
         .map(|(name, value)| (name, HeaderValue::from_static(value)))
         .collect();
-    headers.extend(HeaderValue::try_from(policy(name)).map(|policy| (header::CONTENT_SECURITY_POLICY, policy)));
+    headers.extend(
+        HeaderValue::try_from(content_security_policy(name)).map(|policy| (header::CONTENT_SECURITY_POLICY, policy)),
+    );
     Some((headers, Body::from(compressed.unwrap_or(data))).into_response())
 }
 
@@ -124,7 +126,7 @@ fn content_type(name: &str) -> &'static str {
 mod tests {
     use super::*;
 
-    fn built(name: &str) -> Option<Data> {
+    fn built(name: &str) -> Option<FileContent> {
         let files = [
             ("index.html", "<p>"),
             ("console.html", "<p>"),

@@ -31,5 +31,5 @@ routes! {
     /// Powers a host off or on through its fence devices. The host's `power_order` shows the outcome.
     [Administer, HostPower]
     hosts_power_switch(writer, host: Path, body: Body)
-        => power::switch(&writer, &host, body).await?;
+        => power::switch_power(&writer, &host, body).await?;
 }

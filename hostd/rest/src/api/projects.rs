@@ -55,7 +55,11 @@ routes! {
 }
 
 /// Removes `project` from the query, because handlers reject unknown parameters, and resolves it.
-pub(super) async fn take_selected(route: &Route, parts: &mut Parts, api: &Api) -> Result<Option<ProjectId>, Failure> {
+pub(super) async fn take_project_parameter(
+    route: &Route,
+    parts: &mut Parts,
+    api: &Api,
+) -> Result<Option<ProjectId>, Failure> {
     let is_project = |pair: &&str| pair.split('=').next() == Some(PROJECT_PARAMETER);
     let query = parts.uri.query().unwrap_or_default();
     if !query.split('&').any(|pair| is_project(&pair)) {

@@ -26,7 +26,7 @@ routes! {
         response_note: "The header `quorate-report-lag` has a warning if the data warehouse is not up to date.",
     }
     reports_csv(reader, report: Path(REPORT_NAMES), query: Query) -> Content("text/csv")
-        => download(&report, reports::show(&reader, &report, query).await?);
+        => csv_response(&report, reports::show(&reader, &report, query).await?);
 
     /// The hosts that keep the history, with the state of each data warehouse. Queries every host.
     [Read]
@@ -39,7 +39,7 @@ routes! {
         => reports::election(&reader);
 }
 
-fn download(name: &str, report: ReportView) -> Response {
+fn csv_response(name: &str, report: ReportView) -> Response {
     let file = format!("{name}-{}-{}.csv", report.from.strftime("%Y%m%d"), report.to.strftime("%Y%m%d"));
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),

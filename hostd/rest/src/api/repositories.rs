@@ -68,7 +68,7 @@ routes! {
     /// The recovery key, for an admin of the site, until it is confirmed.
     [CheckedByOperation] { path_first: true }
     repositories_key(requester, repository: Path("The name"))
-        => repositories::key(&requester, &repository).await?;
+        => repositories::show_recovery_key(&requester, &repository).await?;
 
     /// Reads and checks all data of a repository. The response's `seq` is the id of the backup task.
     [Administer]
@@ -83,7 +83,7 @@ routes! {
     /// The backups in a repository, oldest first. This reads the repository.
     [ProjectRead] { path_first: true }
     repositories_backups_list_backups(reader, repository: Path("The name"), query: Query, paging: Paging) -> Untyped
-        => paging.respond(ledger::list_whole(&reader, &repository, &query).await?).await?;
+        => paging.respond(ledger::list_whole_vm_backups(&reader, &repository, &query).await?).await?;
 
     /// The backup with the last state of a VM, a template or a disk, as a list of at most one.
     ///
@@ -105,7 +105,7 @@ routes! {
     repositories_backups_gaps_list_gaps(
         reader, repository: Path("The name"), backup: Path("The id, or a unique prefix of it"),
     )
-        => restore::gaps(&reader, &repository, &backup).await?;
+        => restore::list_gaps(&reader, &repository, &backup).await?;
 
     /// Changes the note or the protection of a backup.
     [Administer]
@@ -122,14 +122,14 @@ routes! {
     repositories_backups_verify_verify_backup(
         writer, repository: Path("The name"), backup: Path("The id, or a unique prefix of it"),
     )
-        => ledger::read_back(&writer, &repository, &backup, false).await?;
+        => ledger::verify_or_salvage(&writer, &repository, &backup, false).await?;
 
     /// Stores the readable data of a damaged backup as a new backup. The response's `seq` is the id of the backup task.
     [Administer]
     repositories_backups_salvage_salvage_backup(
         writer, repository: Path("The name"), backup: Path("The id, or a unique prefix of it"),
     )
-        => ledger::read_back(&writer, &repository, &backup, true).await?;
+        => ledger::verify_or_salvage(&writer, &repository, &backup, true).await?;
 
     /// Deletes a backup. Later prunes free its space.
     [Administer]

@@ -15,7 +15,7 @@ use super::Api;
 use super::dispatch::Arguments;
 use super::failure::Failure;
 use super::route_docs::{BodySchema, QueryParameters, Schema};
-use super::sessions::Attempt;
+use super::sessions::SignInAttempt;
 use crate::operations::freshness::Freshness;
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
 
@@ -88,9 +88,9 @@ pub(super) enum Access {
     /// Needs no credentials.
     Public(Handler<Api>),
     /// Needs no credentials, and counts against the sign-in rate limit of the client's address.
-    SignIn(Handler<Attempt>),
+    SignIn(Handler<SignInAttempt>),
     /// `FilteredRead` and then `SignIn`, for an operation that verifies the user's password or second factor.
-    Reauthenticate(Handler<(FilteredReader, Attempt)>),
+    Reauthenticate(Handler<(FilteredReader, SignInAttempt)>),
     /// root on the Unix socket of this machine, whether it belongs to a site or not.
     LocalRoot(Handler<Api>),
     /// Read access to the site, or to the `{vm}` of the path.

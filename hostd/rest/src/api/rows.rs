@@ -17,7 +17,7 @@ routes! {
     [FilteredRead]
     rows_stream(reader, query: ServerQuery<RowsQuery>, headers: Headers, revocation: Revocation)
         -> Content("text/event-stream")
-        => sse::compressed(&headers, subscriptions::rows(reader, query.at, revocation).await?);
+        => sse::compressed_response(&headers, subscriptions::rows(reader, query.at, revocation).await?);
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]

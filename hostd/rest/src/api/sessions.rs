@@ -91,29 +91,29 @@ routes! {
         => {
             let host = api.host()?;
             crate::operations::access::deny_on_witness(&host)?;
-            sessions::link(&host)
+            sessions::create_sign_in_link(&host)
         };
 }
 
 /// A sign-in attempt from an address that is within its rate limit.
-pub(super) struct Attempt {
+pub(super) struct SignInAttempt {
     host: Arc<Host>,
     pub(super) address: IpAddr,
 }
 
-impl Attempt {
-    pub(super) fn begin(parts: &Parts, api: &Api) -> Result<Attempt, Response> {
+impl SignInAttempt {
+    pub(super) fn begin(parts: &Parts, api: &Api) -> Result<SignInAttempt, Response> {
         let host = api.host().map_err(Failure::into_response)?;
         let Some(address) = client_address(parts, api).map_err(Failure::into_response)? else {
             let message = "connections on the Unix socket are already root and need no sign-in";
             return Err(Failure::new(Code::BadRequest, message).into_response());
         };
-        if let Err((problem, seconds)) = sessions::count_attempt(&host, address) {
-            audit::sign_in_failed(&host, address, None, &problem);
+        if let Err((problem, seconds)) = sessions::record_sign_in_attempt(&host, address) {
+            audit::record_sign_in_failure(&host, address, None, &problem);
             let failure = Failure::from(problem);
             return Err(([(header::RETRY_AFTER, seconds.to_string())], failure).into_response());
         }
-        Ok(Attempt { host, address })
+        Ok(SignInAttempt { host, address })
     }
 
     /// `user` is the existing user that the attempt names. The typed name is not logged: it is sometimes a password.
@@ -122,7 +122,7 @@ impl Attempt {
         if !problem.is(Code::CodeRequired) {
             let name = user.as_ref().map(Account::as_str);
             tracing::warn!(address = %self.address, user = name, why = problem.detail, "a sign-in was rejected");
-            audit::sign_in_failed(&self.host, self.address, user, problem);
+            audit::record_sign_in_failure(&self.host, self.address, user, problem);
         }
     }
 

@@ -16,12 +16,12 @@ routes! {
     /// The summary covers all projects. It is cached for 2 s, and for about 30 s on the largest sites.
     [Read]
     health_summary(reader)
-        => health::of_site(&reader).await?;
+        => health::site_health(&reader).await?;
 
     /// The alarms and load of this host.
     [Read]
     health_local(reader)
-        => health::of_this_host(&reader).await;
+        => health::local_host_health(&reader).await;
 
     /// Changes a site setting.
     [Administer]

@@ -14,13 +14,16 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::portal::accepts;
 
-pub(crate) fn answer(frames: mpsc::Receiver<Bytes>) -> Response {
+pub(crate) fn response(frames: mpsc::Receiver<Bytes>) -> Response {
     respond_with(ReceiverStream::new(frames))
 }
 
 /// Compresses with gzip if the client accepts it, because rows are repetitive. Each frame is flushed so that it can be
 /// read immediately.
-pub(crate) fn compressed(request_headers: &HeaderMap, frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+pub(crate) fn compressed_response(
+    request_headers: &HeaderMap,
+    frames: impl Stream<Item = Bytes> + Send + 'static,
+) -> Response {
     if !accepts(request_headers, header::ACCEPT_ENCODING, "gzip") {
         return respond_with(frames);
     }

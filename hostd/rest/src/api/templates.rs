@@ -56,7 +56,7 @@ routes! {
     /// The response's `id` is that of the VM. A user with only a role on the pool becomes the VM's operator.
     [Take]
     pools_take(writer, pool: Path("Its name"), _: EmptyBody)
-        => templates::take(&writer, &pool).await?;
+        => templates::take_pool_vm(&writer, &pool).await?;
 
     /// The disks and NICs of a template.
     [FilteredRead, VmCreate]

@@ -24,7 +24,7 @@ routes! {
     /// The envelope and the list of files for the OVA of a VM. The client downloads the disks from a snapshot.
     [CheckedByOperation]
     vms_ovf_export_ovf(requester, vm: Path("The name or the ID"))
-        => transfer::package(&requester, &vm).await?;
+        => transfer::ovf_package(&requester, &vm).await?;
 }
 
 async fn preview_import(requester: Requester, body: Body) -> Result<ImportPreview, Failure> {

@@ -14,15 +14,15 @@ routes! {
         response_note: "May also have `pending_reasons`, as `GET /v1/vms/{vm}` does.",
     }
     vms_update(writer, vm: Path, body: Body) -> Untyped
-        => Json(updates::vm(&writer, &vm, body).await?);
+        => Json(updates::update_vm(&writer, &vm, body).await?);
 
     /// Changes the settings and cluster of a host, all or nothing.
     [Administer] { tag: "hosts" }
     hosts_update(writer, host: Path, body: Body)
-        => updates::host(&writer, &host, body).await?;
+        => updates::update_host(&writer, &host, body).await?;
 
     /// Changes the policies and settings of a cluster, all or nothing.
     [Administer]
     clusters_update(writer, cluster: Path, body: Body)
-        => updates::cluster(&writer, &cluster, body).await?;
+        => updates::update_cluster(&writer, &cluster, body).await?;
 }

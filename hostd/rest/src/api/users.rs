@@ -35,7 +35,7 @@ routes! {
     /// Creates an API token that acts as the user. Its text is returned only in this response.
     [Administer]
     users_tokens_create(writer, user: Path(""), body: Body)
-        => tokens::create_for(&writer, users::user(&user)?, body).await?;
+        => tokens::create_for_user(&writer, users::parse_user(&user)?, body).await?;
 
     /// The roles on the site, on clusters and on VMs. Those on pools, storage domains and templates are at \
     /// `/v1/storage-roles`.

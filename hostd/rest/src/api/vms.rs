@@ -45,7 +45,7 @@ routes! {
         response_note: "May also have `pending_reasons`, as `GET /v1/vms/{vm}` does.",
     }
     vms_change(writer, vm: Path, body: Body) -> Untyped
-        => Json(updates::vm(&writer, &vm, body.into()).await?);
+        => Json(updates::update_vm(&writer, &vm, body.into()).await?);
 
     /// Deletes a VM that is not running.
     [Administer, VmDelete]
@@ -100,7 +100,7 @@ routes! {
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     [Administer, VmEdit]
     vms_memory(writer, vm: Path, body: Body)
-        => vms::memory(&writer, &vm, body).await?;
+        => vms::set_memory(&writer, &vm, body).await?;
 
     /// Pauses a running VM's vCPUs. Its memory and disks are unchanged.
     [Operate, VmPower]
@@ -115,7 +115,7 @@ routes! {
     /// Explains a VM's placement, with the reasons that the scheduler stored.
     [Read]
     vms_why(reader, vm: Path, query: Query)
-        => vms::why(&reader, &vm, &query).await?;
+        => vms::explain_placement(&reader, &vm, &query).await?;
 
     /// The ids of the VMs that `GET /v1/vms` would return, for clients that already have their rows.
     [FilteredRead]

@@ -59,7 +59,7 @@ async fn bytes_are_relayed_and_the_close_frame_has_the_reason() {
         let mut seen = [0; 7];
         client.read_exact(&mut seen).await.unwrap();
         client.write_all(&seen).await.unwrap();
-        Ending::GuestEnded
+        CloseReason::GuestStopped
     };
     let page = async {
         assert_eq!(received.next().await, Some(Message::Binary(Vec::new().into())), "it is connected");
@@ -70,7 +70,7 @@ async fn bytes_are_relayed_and_the_close_frame_has_the_reason() {
         assert_eq!(reason(received.next().await), (1000, "the guest has stopped".to_owned()));
         drop(sent);
     };
-    tokio::join!(carry(socket, echo), page);
+    tokio::join!(relay(socket, echo), page);
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,9 +88,9 @@ async fn an_idle_guest_gets_keepalives() {
     let silent = |client: DuplexStream| async move {
         std::future::pending::<()>().await;
         drop(client);
-        Ending::GuestEnded
+        CloseReason::GuestStopped
     };
-    tokio::join!(carry(socket, silent), page);
+    tokio::join!(relay(socket, silent), page);
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,10 +101,10 @@ async fn a_stalled_browser_applies_backpressure_and_does_not_block_the_close() {
         while timeout(KEEPALIVE_INTERVAL, client.write_all(&[b'x'; 1024])).await.is_ok() {
             taken += 1024;
         }
-        Ending::Refused(Problem::new(Code::Forbidden, "no more"))
+        CloseReason::Rejected(Problem::new(Code::Forbidden, "no more"))
     };
-    timeout(KEEPALIVE_INTERVAL * 3, carry(socket, guest)).await.expect("it ends");
-    assert!(taken <= 4 * PIECE_BYTES, "{taken} bytes are buffered");
+    timeout(KEEPALIVE_INTERVAL * 3, relay(socket, guest)).await.expect("it ends");
+    assert!(taken <= 4 * BUFFER_BYTES, "{taken} bytes are buffered");
     drop(received);
 }
 
@@ -115,12 +115,12 @@ async fn a_rejection_sends_only_a_close_frame() {
         assert_eq!(reason(received.next().await), (4409, "VM web1 is not running".to_owned()));
         drop(sent);
     };
-    tokio::join!(refuse(socket, Problem::new(Code::NotRunning, "VM web1 is not running")), page);
+    tokio::join!(close_with_error(socket, Problem::new(Code::NotRunning, "VM web1 is not running")), page);
 }
 
 #[test]
 fn a_reason_is_truncated_at_a_character_boundary() {
-    let rejected = |detail: &str| close_frame(&Ending::Refused(Problem::new(Code::Forbidden, detail)));
+    let rejected = |detail: &str| close_frame(&CloseReason::Rejected(Problem::new(Code::Forbidden, detail)));
     assert_eq!(rejected("it was revoked").reason, "it was revoked");
     let long = rejected(&"가상".repeat(60));
     assert_eq!((long.code, long.reason.len()), (4403, 123));

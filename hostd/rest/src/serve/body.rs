@@ -12,7 +12,7 @@ use hostd_node::admission::{AdmittedRequest, RequestKind};
 use hyper::body::{Frame, Incoming, SizeHint};
 
 /// hyper takes a frame of any size at once, so only pieces show whether the client is reading.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 type NextFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
 
@@ -32,7 +32,7 @@ impl RequestBody {
     }
 
     fn fail(&mut self, problem: Problem) -> NextFrame {
-        let error = axum::Error::new(problem.sentence());
+        let error = axum::Error::new(problem.detail_with_action());
         self.request.fail_body(problem);
         self.has_failed = true;
         Poll::Ready(Some(Err(error)))
@@ -82,7 +82,7 @@ impl HttpBody for RequestBody {
 pub(super) struct ResponseBody {
     body: Body,
     /// The unsent part of the last frame of `body`.
-    rest: Bytes,
+    unsent: Bytes,
     request: Arc<AdmittedRequest>,
     kind: RequestKind,
 }
@@ -92,7 +92,7 @@ impl ResponseBody {
         request.set_waiting_for_client(true);
         // The response that reports a revocation must reach the client.
         let kind = if request.body_failure().is_some() { RequestKind::Plain } else { request.kind() };
-        ResponseBody { body, rest: Bytes::new(), request, kind }
+        ResponseBody { body, unsent: Bytes::new(), request, kind }
     }
 
     fn poll_chunk(&mut self, context: &mut Context<'_>) -> NextFrame {
@@ -101,16 +101,16 @@ impl ResponseBody {
                 return Pin::new(&mut self.body).poll_frame(context);
             };
             self.request.abort();
-            return Poll::Ready(Some(Err(axum::Error::new(problem.sentence()))));
+            return Poll::Ready(Some(Err(axum::Error::new(problem.detail_with_action()))));
         }
-        if self.rest.is_empty() {
+        if self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
-                Some(Ok(frame)) if frame.is_data() => self.rest = frame.into_data().unwrap_or_default(),
+                Some(Ok(frame)) if frame.is_data() => self.unsent = frame.into_data().unwrap_or_default(),
                 other => return Poll::Ready(other),
             }
         }
-        let length = self.rest.len().min(PIECE_BYTES);
-        let mut chunk = self.rest.split_to(length);
+        let length = self.unsent.len().min(CHUNK_BYTES);
+        let mut chunk = self.unsent.split_to(length);
         // An unread slice would keep the whole response allocated after its request has ended.
         if self.kind == RequestKind::Plain && self.request.has_caller() {
             chunk = Bytes::copy_from_slice(&chunk);
@@ -131,12 +131,12 @@ impl HttpBody for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        self.unsent.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         let exact = self.body.size_hint().exact();
-        exact.map(|bytes| SizeHint::with_exact(bytes + self.rest.len() as u64)).unwrap_or_default()
+        exact.map(|bytes| SizeHint::with_exact(bytes + self.unsent.len() as u64)).unwrap_or_default()
     }
 }
 

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::auth::Peer;
 
-const FOREIGN_LOG_INTERVAL: Duration = Duration::from_secs(10);
+const UNTRUSTED_CERTIFICATE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Any client can demand signatures. On the main runtime, a thousand of them would queue before a Raft heartbeat.
 static HANDSHAKE_RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
@@ -31,13 +31,18 @@ pub(super) struct Handshaker {
     acceptor: TlsAcceptor,
     site: SiteId,
     runtime: Handle,
-    foreign_log: ForeignCertificateLog,
+    untrusted_certificate_log: UntrustedCertificateLog,
 }
 
 impl Handshaker {
     pub(super) fn new(config: Arc<rustls::ServerConfig>, site: SiteId) -> Handshaker {
         let runtime = HANDSHAKE_RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone());
-        Handshaker { acceptor: TlsAcceptor::from(config), site, runtime, foreign_log: ForeignCertificateLog::default() }
+        Handshaker {
+            acceptor: TlsAcceptor::from(config),
+            site,
+            runtime,
+            untrusted_certificate_log: UntrustedCertificateLog::default(),
+        }
     }
 
     /// Logs or counts a failure.
@@ -49,7 +54,7 @@ impl Handshaker {
         let connection = socket.connection();
         match tokio::time::timeout(connection.header_timeout(), self.identify(socket, address)).await {
             Ok(Ok(established)) => return Some(established),
-            Ok(Err(error)) if is_foreign_certificate(&error) => self.foreign_log.log(address),
+            Ok(Err(error)) if is_untrusted_certificate(&error) => self.untrusted_certificate_log.log(address),
             Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
             Err(_) => connection.count_header_timeout(),
         }
@@ -63,13 +68,13 @@ impl Handshaker {
         let stream = handshake.await.map_err(io::Error::other)??;
         let (socket, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(|chain| chain.first());
-        let host = match certificate.map(|certificate| PeerName::of_certificate(certificate)) {
+        let host = match certificate.map(|certificate| PeerName::from_certificate(certificate)) {
             None => None,
             Some(Ok(name)) if name.site == self.site => Some(name.host),
             Some(Ok(name)) => return Err(io::Error::other(format!("the certificate is of site {}", name.site))),
             Some(Err(error)) => return Err(io::Error::other(error)),
         };
-        if host.is_some_and(|host| !socket.connection().authenticate_host(host)) {
+        if host.is_some_and(|host| !socket.connection().try_use_host_quota(host)) {
             return Err(io::Error::other("the host has too many connections"));
         }
         Ok((stream, Peer::Remote { address, host }))
@@ -77,7 +82,7 @@ impl Handshaker {
 }
 
 /// Whether the client presented a certificate that this site's CA did not sign.
-fn is_foreign_certificate(error: &io::Error) -> bool {
+fn is_untrusted_certificate(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
         tls,
@@ -87,14 +92,14 @@ fn is_foreign_certificate(error: &io::Error) -> bool {
 
 /// Logs connections from hosts of other clusters. It is rate-limited, because any client can create a certificate.
 #[derive(Default)]
-struct ForeignCertificateLog {
+struct UntrustedCertificateLog {
     last_logged: Mutex<Option<Instant>>,
 }
 
-impl ForeignCertificateLog {
+impl UntrustedCertificateLog {
     fn log(&self, address: SocketAddr) {
         let mut last = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| last.elapsed() < FOREIGN_LOG_INTERVAL) {
+        if last.is_some_and(|last| last.elapsed() < UNTRUSTED_CERTIFICATE_LOG_INTERVAL) {
             return;
         }
         *last = Some(Instant::now());

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and HTTP/2 on an admitted connection. Both pass each request through the service [`Client`].
+//! HTTP/1.1 and HTTP/2 on an admitted connection. Both pass each request through the service [`ConnectionService`].
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -48,20 +48,20 @@ where
 
 /// The other end of one connection.
 #[derive(Clone)]
-pub(super) struct Client {
+pub(super) struct ConnectionService {
     pub(super) connection: Arc<Connection>,
     pub(super) peer: Peer,
     pub(super) router: Router,
     pub(super) idle_timeout: Duration,
 }
 
-impl hyper::service::Service<Request<Incoming>> for Client {
+impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response<ResponseBody>, Infallible>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        let Client { connection, peer, router, .. } = self.clone();
+        let ConnectionService { connection, peer, router, .. } = self.clone();
         Box::pin(async move {
             let abort = STREAM_ABORT.try_with(CancellationToken::clone).ok();
             let admitted = connection.begin_request(!request.method().is_safe(), abort);
@@ -77,7 +77,7 @@ impl hyper::service::Service<Request<Incoming>> for Client {
     }
 }
 
-impl Client {
+impl ConnectionService {
     /// Returns when the connection is closed or upgraded.
     pub(super) async fn serve_http1<I>(self, stream: I, cancel: CancellationToken)
     where
@@ -97,7 +97,7 @@ impl Client {
                 serving.await
             }
         };
-        self.report(result);
+        self.log_connection_error(result);
     }
 
     pub(super) async fn serve_http2<I>(self, stream: I, cancel: CancellationToken)
@@ -126,10 +126,10 @@ impl Client {
                 }
             }
         };
-        self.report(result);
+        self.log_connection_error(result);
     }
 
-    fn report(&self, result: hyper::Result<()>) {
+    fn log_connection_error(&self, result: hyper::Result<()>) {
         let Err(error) = result else { return };
         if error.is_timeout() {
             self.connection.count_header_timeout();

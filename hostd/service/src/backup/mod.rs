@@ -60,16 +60,20 @@ struct RepositoryTasks {
 
 impl RepositoryTasks {
     async fn pass(&mut self) -> PassResult {
-        let (member, fold) = (&self.member, self.member.fold());
-        let may_run = !fold.state.is_witness(member.own());
+        let (member, fold) = (&self.member, self.member.current_fold());
+        let may_run = !fold.state.is_witness(member.local_host_id());
         self.running.retain(|name, _| may_run && fold.state.repositories.contains(name));
         for (name, _) in fold.state.repositories.iter().filter(|_| may_run) {
             self.running.entry(name.clone()).or_insert_with(|| {
-                let stop = member.cancel().child_token();
-                let link = RepositoryLink { member: member.clone(), storage: self.storage.clone(), name: name.clone() };
+                let stop = member.cancel_token().child_token();
+                let link =
+                    RepositoryClient { member: member.clone(), storage: self.storage.clone(), name: name.clone() };
                 for task in [site::task, claims::task, holds::task, updates::task, suspects::task].map(|it| it(&link)) {
                     // A pass starts worker processes, so only the tests that need it shorten the interval.
-                    member.tasks().until(&stop).spawn(task.subject(name).min_gap(MIN_PASS_GAP).real_time());
+                    member
+                        .tasks()
+                        .with_shutdown(&stop)
+                        .spawn(task.with_subject(name).min_gap(MIN_PASS_GAP).without_time_scale());
                 }
                 stop.drop_guard()
             });
@@ -83,14 +87,14 @@ fn sync_interval() -> Duration {
     test_override.and_then(|ms| ms.parse().ok()).map_or(SYNC_INTERVAL, Duration::from_millis)
 }
 
-pub(crate) fn staging(data_dir: &std::path::Path) -> Result<TempDir> {
+pub(crate) fn create_staging_dir(data_dir: &std::path::Path) -> Result<TempDir> {
     let parent = data_dir.join(STAGING_DIRECTORY);
     let created = std::fs::create_dir_all(&parent).and_then(|()| tempfile::tempdir_in(&parent));
     created.map_err(|error| format!("cannot create a directory in {}: {error}", parent.display()))
 }
 
 pub(crate) fn staging_with_empty_files(data_dir: &std::path::Path, names: &[String]) -> Result<TempDir> {
-    let staging = staging(data_dir)?;
+    let staging = create_staging_dir(data_dir)?;
     let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
     staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
     Ok(staging)
@@ -98,16 +102,16 @@ pub(crate) fn staging_with_empty_files(data_dir: &std::path::Path, names: &[Stri
 
 /// This host's access to the log and to one repository.
 #[derive(Clone)]
-pub(crate) struct RepositoryLink {
+pub(crate) struct RepositoryClient {
     pub member: Arc<Member>,
     pub storage: Arc<Storage>,
     pub name: String,
 }
 
-impl RepositoryLink {
+impl RepositoryClient {
     async fn access(&self) -> Result<Access> {
-        let secrets = secrets::of_repository(self.member.node(), &self.name).await?;
-        let access = self.storage.access_by_name(&self.member.fold().state, &self.name, secrets);
+        let secrets = secrets::fetch_repository_secrets(self.member.node(), &self.name).await?;
+        let access = self.storage.access_by_name(&self.member.current_fold().state, &self.name, secrets);
         access.ok_or_else(|| "the repository was removed".to_owned())
     }
 
@@ -129,23 +133,30 @@ impl RepositoryLink {
         self.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await
     }
 
-    fn staging(&self) -> Result<TempDir> {
-        staging(self.member.data_dir())
+    fn create_staging_dir(&self) -> Result<TempDir> {
+        create_staging_dir(self.member.data_dir())
     }
 
     /// Returns whether the command has changed anything.
-    async fn propose(&self, command: impl Into<Command>) -> Result<bool> {
-        let origin = self.member.own();
+    async fn propose_if_changed(&self, command: impl Into<Command>) -> Result<bool> {
+        let origin = self.member.local_host_id();
         let request =
-            command::Request { actor: Actor::Duty(origin), origin, idempotency: None, command: command.into() };
-        if let Decision::Settled(_) = self.member.fold().decide(&request, self.member.now_ms()) {
+            command::Request { actor: Actor::LeaderTask(origin), origin, idempotency: None, command: command.into() };
+        if let Decision::NoChange(_) = self.member.current_fold().decide(&request, self.member.now_ms()) {
             return Ok(false);
         }
-        self.member.propose(request.actor, None, request.command).await.map(|_| true).map_err(|it| it.sentence())
+        self.member
+            .propose(request.actor, None, request.command)
+            .await
+            .map(|_| true)
+            .map_err(|it| it.detail_with_action())
     }
 
     /// An error as the log records it.
-    fn detail(&self, why: &str) -> String {
-        crate::text::detail(&statemachine::reasons::failed_on_host(&self.member.configured().0, &why))
+    fn failure_detail(&self, cause: &str) -> String {
+        crate::text::detail(&statemachine::reasons::failed_on_host(
+            &self.member.configured_name_and_address().0,
+            &cause,
+        ))
     }
 }

@@ -10,26 +10,27 @@ const MAX_NAMES_SHOWN: usize = 5;
 
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     let mut alarms = Vec::new();
-    if state.is_on_hold() {
+    if state.is_paused_after_restore() {
         let text = "the site was restored from a backup, and its schedules, pools, webhooks and backups are on hold; when \
                     its storage is back, run `quorate site resume`";
         alarms.push(Message::new("site-on-hold", [], text.to_owned()));
     }
     for (name, _) in state.repositories.iter() {
-        let mut raise = |code, why: &String, text| {
-            alarms.push(Message::new(code, [("repository", name.clone()), ("why", why.clone())], text));
+        let mut raise = |code, cause: &String, text| {
+            alarms.push(Message::new(code, [("repository", name.clone()), ("why", cause.clone())], text));
         };
-        if let Some(why) = state.site_backups.get(name).and_then(|it| it.error.as_ref()) {
-            let text =
-                format!("the site cannot be backed up to repository {name}: {why}; `quorate site backup` tries again");
-            raise("site-backup-failed", why, text);
+        if let Some(cause) = state.site_backups.get(name).and_then(|it| it.error.as_ref()) {
+            let text = format!(
+                "the site cannot be backed up to repository {name}: {cause}; `quorate site backup` tries again"
+            );
+            raise("site-backup-failed", cause, text);
         }
-        if let Some(why) = state.claim_error(name) {
+        if let Some(cause) = state.claim_error(name) {
             let text = format!(
                 "the failover claims in repository {name} cannot be exchanged, so this site would not notice a \
-                 failover: {why}; see `quorate standby list`"
+                 failover: {cause}; see `quorate standby list`"
             );
-            raise("claims-failed", why, text);
+            raise("claims-failed", cause, text);
         }
     }
     let standbys = StandbyView::all(state, now_ms).into_iter();
@@ -47,7 +48,8 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
 pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
     [&metrics.site_backup_failing, &metrics.standby_claims_failing].iter().for_each(|it| it.reset());
     for (name, _) in state.repositories.iter() {
-        let is_failing = state.is_on_hold() || state.site_backups.get(name).is_some_and(|it| it.error.is_some());
+        let is_failing =
+            state.is_paused_after_restore() || state.site_backups.get(name).is_some_and(|it| it.error.is_some());
         metrics.site_backup_failing.with_label_values(&[name]).set(is_failing.into());
         metrics.standby_claims_failing.with_label_values(&[name]).set(state.claim_error(name).is_some().into());
     }

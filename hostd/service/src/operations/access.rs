@@ -71,12 +71,12 @@ pub enum WriteAccess {
 }
 
 /// A caller who has passed a [`WriteAccess`] check.
-pub struct WritePermit(Requester);
+pub struct WriteAuthorization(Requester);
 
 /// Accepts only root, or the user that hostd runs as, on the Unix socket.
-pub fn require_local_root(peer: Peer, own_uid: u32) -> Result<(), Problem> {
+pub fn require_local_root(peer: Peer, process_uid: u32) -> Result<(), Problem> {
     match peer {
-        Peer::Local { uid } if uid == 0 || uid == own_uid => Ok(()),
+        Peer::Local { uid } if uid == 0 || uid == process_uid => Ok(()),
         Peer::Local { uid } => Err(AuthError::NotRoot { uid }.into()),
         Peer::Remote { .. } => {
             let problem = Problem::new(Code::Forbidden, "only root on the host itself may make this request");
@@ -87,7 +87,7 @@ pub fn require_local_root(peer: Peer, own_uid: u32) -> Result<(), Problem> {
 
 /// Denies an operation that a witness does not offer. This only gives a clear error: the other hosts enforce the rule.
 pub fn deny_on_witness(host: &Host) -> Result<(), Problem> {
-    auth::deny_witness(&host.member.fold().state, host.member.own())
+    auth::deny_witness(&host.member.current_fold().state, host.member.local_host_id())
 }
 
 impl Requester {
@@ -95,62 +95,62 @@ impl Requester {
         host: Arc<Host>,
         peer: Peer,
         credentials: PresentedCredentials<'_>,
-        own_uid: u32,
+        process_uid: u32,
         scope: RequestScope<'_>,
     ) -> Result<Requester, Problem> {
-        let fold = host.member.fold();
+        let fold = host.member.current_fold();
         if let Peer::Remote { host: Some(peer_host), .. } = peer {
             auth::deny_witness(&fold.state, peer_host)?;
         }
-        let mut caller = auth::identify(peer, credentials, &fold.state, host.member.now_ms(), own_uid)?;
+        let mut caller = auth::identify(peer, credentials, &fold.state, host.member.now_ms(), process_uid)?;
         if let Caller::User { .. } = caller {
             caller = caller.for_permissions(&fold.state, scope.permissions);
             // A role on one VM gives no access to its history, which may be that of a previous owner.
             if scope.is_historical {
-                caller.require(Right::Look)?;
+                caller.require(Right::Read)?;
             }
             if let Some(name) = scope.vm {
-                caller = caller.on_vm(&fold.state, name)?;
+                caller = caller.with_vm_scope(&fold.state, name)?;
             }
         }
         Ok(Requester { host, caller, project: scope.project, caught_up: scope.caught_up })
     }
 
     pub fn into_reader(self) -> Result<Reader, Problem> {
-        self.require(Right::Look)?;
+        self.require(Right::Read)?;
         Ok(Reader { host: self.host, caller: self.caller, project: self.project })
     }
 
     /// Also accepts the member of a project, so the result must only be passed to an operation that filters by owner.
     pub fn into_project_reader(self) -> Result<Reader, Problem> {
-        project_access::require_or_membership(self.caller, &self.host.member.fold().state, Right::Look)?;
+        project_access::require_or_membership(self.caller, &self.host.member.current_fold().state, Right::Read)?;
         Ok(Reader { host: self.host, caller: self.caller, project: self.project })
     }
 
     /// Like [`WriteAccess::Administer`], and leaves the admin of a project to the state machine.
-    pub fn into_project_write_permit(self) -> Result<WritePermit, Problem> {
-        project_access::require_or_membership(self.caller, &self.host.member.fold().state, Right::Administer)?;
-        Ok(WritePermit(self))
+    pub fn authorize_project_write(self) -> Result<WriteAuthorization, Problem> {
+        project_access::require_or_membership(self.caller, &self.host.member.current_fold().state, Right::Administer)?;
+        Ok(WriteAuthorization(self))
     }
 
     fn require(&self, right: Right) -> Result<(), Problem> {
-        project_access::require(self.caller, &self.host.member.fold().state, right)
+        project_access::require(self.caller, &self.host.member.current_fold().state, right)
     }
 
     pub fn into_filtered_reader(self) -> Result<FilteredReader, Problem> {
         if !matches!(self.caller, Caller::User { .. }) {
-            self.caller.require(Right::Look)?;
+            self.caller.require(Right::Read)?;
         }
         Ok(FilteredReader { host: self.host, caller: self.caller, project: self.project })
     }
 
-    pub fn into_write_permit(self, access: WriteAccess) -> Result<WritePermit, Problem> {
+    pub fn authorize_write(self, access: WriteAccess) -> Result<WriteAuthorization, Problem> {
         match (access, self.caller) {
             (WriteAccess::Create | WriteAccess::Take, Caller::User { .. }) => {}
             (WriteAccess::Create | WriteAccess::Administer, _) => self.require(Right::Administer)?,
             (WriteAccess::Operate | WriteAccess::Take, _) => self.require(Right::Operate)?,
         }
-        Ok(WritePermit(self))
+        Ok(WriteAuthorization(self))
     }
 
     /// Another host forwards this request. It must not be forwarded again, or it could loop.
@@ -160,29 +160,30 @@ impl Requester {
 
     /// Requires `right`, except of a forwarding host, which has authorized its own caller.
     pub(super) fn require_unless_forwarded(&self, right: Right) -> Result<(), Problem> {
-        self.require_for_diagnostics(right)?;
+        self.require_unless_site_host(right)?;
         deny_on_witness(&self.host)
     }
 
     /// [`Requester::require_unless_forwarded`] for the host's own log and configuration, which a witness also serves.
-    pub(super) fn require_for_diagnostics(&self, right: Right) -> Result<(), AuthError> {
+    pub(super) fn require_unless_site_host(&self, right: Right) -> Result<(), AuthError> {
         // A host whose join is not applied here yet may be a witness.
-        let is_trusted = matches!(self.caller, Caller::Host(id) if self.host.member.fold().state.hosts.contains(&id));
-        self.caller.require(if is_trusted { Right::Look } else { right })
+        let is_trusted =
+            matches!(self.caller, Caller::Host(id) if self.host.member.current_fold().state.hosts.contains(&id));
+        self.caller.require(if is_trusted { Right::Read } else { right })
     }
 }
 
-impl WritePermit {
+impl WriteAuthorization {
     /// The arguments are the fields of [`Writer`] with the same names.
     pub fn into_writer(
         self,
         address: Option<IpAddr>,
-        key: Option<String>,
+        idempotency_key: Option<String>,
         body_hash: [u8; 32],
         dry_run: bool,
     ) -> Writer {
         let Requester { host, caller, project, caught_up } = self.0;
-        Writer { key, body_hash, dry_run, project, caught_up, ..Writer::new(host, caller, address) }
+        Writer { idempotency_key, body_hash, dry_run, project, caught_up, ..Writer::new(host, caller, address) }
     }
 }
 
@@ -206,9 +207,9 @@ impl Reader {
     }
 
     /// Evaluates commands in the name of this caller without proposing them.
-    pub(super) fn possibilities<'a>(&self, fold: &'a Fold) -> AvailableActions<'a> {
+    pub(super) fn available_actions<'a>(&self, fold: &'a Fold) -> AvailableActions<'a> {
         let member = &self.host.member;
-        let (origin, now_ms) = (member.own(), member.now_ms());
-        AvailableActions { fold, actor: self.caller.actor_in(&fold.state, origin, None), origin, now_ms }
+        let (origin, now_ms) = (member.local_host_id(), member.now_ms());
+        AvailableActions { fold, actor: self.caller.audit_actor(&fold.state, origin, None), origin, now_ms }
     }
 }

@@ -14,7 +14,7 @@ const SHOWN_NAME_CHARS_MAX: usize = 64;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<AddressSetView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    Ok(List { applied_seq: fold.head.seq, items: visible(reader, &fold.state, |_| true)? })
+    Ok(List { applied_seq: fold.head.seq, items: visible_sets(reader, &fold.state, |_| true)? })
 }
 
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<AddressSetView>, Problem> {
@@ -25,18 +25,18 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
             reasons::address_set_unknown(&String::from_iter(name.escape_debug().take(SHOWN_NAME_CHARS_MAX))),
         )
     };
-    let item = visible(reader, &fold.state, |it| it == name)?.pop().ok_or_else(missing)?;
+    let item = visible_sets(reader, &fold.state, |it| it == name)?.pop().ok_or_else(missing)?;
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-fn visible(
+fn visible_sets(
     reader: &FilteredReader,
     state: &State,
     is_selected: impl Fn(&str) -> bool,
 ) -> Result<Vec<AddressSetView>, Problem> {
     let names = state.address_sets.iter().map(|(name, _)| name).filter(|name| is_selected(name));
     let mut sets: Vec<AddressSetView> = names.filter_map(|name| AddressSetView::of(state, name)).collect();
-    if let Some(roles) = reader.caller.narrow_roles(state) {
+    if let Some(roles) = reader.caller.scoped_roles(state) {
         let groups = security_groups::readable_groups(state, &roles);
         for set in &mut sets {
             set.groups.retain(|group| groups.contains(group));

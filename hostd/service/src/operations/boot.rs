@@ -23,22 +23,22 @@ static CHECK_SLOTS: WorkLimit = WorkLimit::new("boot checks", 4, Duration::MAX);
 pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<List<Message>, Problem> {
     let Reader { host, caller, .. } = reader;
     let fold = host.member.read(query).await?;
-    let ((id, vm), applied_seq) = (caller.vm(&fold.state, name)?, fold.head.seq);
+    let ((id, vm), applied_seq) = (caller.authorized_vm(&fold.state, name)?, fold.head.seq);
     // The warnings about a run-once guest describe what it boots now.
     let spec = vm.granted_spec.as_ref().filter(|_| fold.state.run_once.contains(&id)).unwrap_or(&vm.spec);
-    let (name, spec, preflight) = (vm.name.clone(), spec.clone(), host.able.clone());
-    let local_host = host.member.own();
+    let (name, spec, preflight) = (vm.name.clone(), spec.clone(), host.preflight.clone());
+    let local_host = host.member.local_host_id();
     let mut config_warnings = protection::warnings(&host.member, &fold.state, vm);
     config_warnings.extend(missing_labels_warning(&fold.state, id, vm));
-    config_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
-    config_warnings.extend(network_alarms::limited_nics(&fold.state, id, vm));
-    config_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
-    let dangling = statemachine::references::dangling_of_vm(&fold.state, id);
+    config_warnings.extend(network_alarms::nic_address_warnings(&fold.state, id, vm));
+    config_warnings.extend(network_alarms::limited_nic_warnings(&fold.state, id, vm));
+    config_warnings.extend(network_alarms::blocked_probe_warnings(&fold.state, id, vm));
+    let dangling = statemachine::references::vm_dangling_references(&fold.state, id);
     config_warnings.extend(dangling.into_iter().map(crate::alarms::dangling_reference));
     let is_unreachable = |domain| fold.state.domain_access_error(domain, local_host).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)
-            || fold.state.domains_under(disks_of(&spec)).into_iter().any(is_unreachable))
+            || fold.state.domains_of_disks(disks_of(&spec)).into_iter().any(is_unreachable))
     {
         return Ok(List { applied_seq, items: config_warnings });
     }

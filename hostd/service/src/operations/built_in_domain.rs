@@ -22,15 +22,16 @@ use crate::auth::Caller;
 use crate::host::Host;
 use crate::peer::kind;
 
+const FIRST_GENERATION: u64 = 1;
 const HOST_NAME_CHARS_MAX: usize = 58;
 
 const MESSAGE_BYTES_MAX: usize = 2048;
 
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// `own` supplies the data directory, which only a dry run takes from another host than `host`.
+/// `local_host_id` supplies the data directory, which only a dry run takes from another host than `host`.
 fn definition(local_host: &Host, host: HostId) -> DomainAdd {
-    let fold = local_host.member.fold();
+    let fold = local_host.member.current_fold();
     let name: String = fold
         .state
         .hosts
@@ -42,7 +43,7 @@ fn definition(local_host: &Host, host: HostId) -> DomainAdd {
 }
 
 fn has_local_domain(state: &State, host: HostId) -> bool {
-    state.domains.values().any(|domain| domain.place.only_host() == Some(host))
+    state.domains.values().any(|domain| domain.location.local_host() == Some(host))
 }
 
 impl Writer {
@@ -53,16 +54,17 @@ impl Writer {
         name: Option<&str>,
         command: impl FnOnce(Option<DomainId>) -> C,
     ) -> Result<WriteResponse, Problem> {
-        let (command, host): (Command, _) = (command(self.domain_if_named(name).await?).into(), self.host.member.own());
+        let (command, host): (Command, _) =
+            (command(self.resolve_optional_domain(name).await?).into(), self.host.member.local_host_id());
         let has_shared_domain = {
-            let state = &self.host.member.fold().state;
+            let state = &self.host.member.current_fold().state;
             // A cluster admin's disks go to the data center of their cluster, whichever host gets the request.
             let is_any_usable = self.require_site_admin().is_err();
-            let mut shared_domains = state.domains.values().filter(|domain| domain.place.only_host().is_none());
-            shared_domains.any(|domain| is_any_usable || !state.is_outside(host, domain.data_center))
+            let mut shared_domains = state.domains.values().filter(|domain| domain.location.local_host().is_none());
+            shared_domains.any(|domain| is_any_usable || !state.is_outside_data_center(host, domain.data_center))
         };
         if name.is_none() && !has_shared_domain {
-            let lacks_domain = !has_local_domain(&self.host.member.fold().state, host);
+            let lacks_domain = !has_local_domain(&self.host.member.current_fold().state, host);
             let is_site_admin = self.require_site_admin().is_ok();
             let creator = if is_site_admin { self.actor() } else { Actor::Root(host) };
             if lacks_domain && self.dry_run {
@@ -71,7 +73,7 @@ impl Writer {
             if lacks_domain && !is_site_admin {
                 // A cluster admin may create disks but no domain. The dry run checks the permission for the command.
                 self.dry_run_with_built_in_domain(host, creator, command.clone()).await?;
-                let root = Writer { caller: Caller::Root, address: None, key: None, ..self.clone() };
+                let root = Writer { caller: Caller::Root, address: None, idempotency_key: None, ..self.clone() };
                 root.create_built_in_domain().await?;
             }
             self.create_built_in_domain().await?;
@@ -81,12 +83,14 @@ impl Writer {
 
     /// Does nothing if this host already has a local domain.
     async fn create_built_in_domain(&self) -> Result<(), Problem> {
-        let (_creation_guard, host) = (self.host.storage.making_local.lock().await, self.host.member.own());
-        if has_local_domain(&self.host.member.fold().state, host) {
+        let (_creation_guard, host) =
+            (self.host.storage.local_domain_lock.lock().await, self.host.member.local_host_id());
+        if has_local_domain(&self.host.member.current_fold().state, host) {
             return Ok(());
         }
         let path = self.host.storage.config.data_dir.join("storage");
-        storage::PathContext::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(domains::problem)?;
+        storage::PathContext::io_context(tokio::fs::create_dir_all(&path).await, "create", &path)
+            .map_err(domains::storage_problem)?;
         domains::add(self.clone(), definition(&self.host, host)).await.map(drop)
     }
 
@@ -100,22 +104,31 @@ impl Writer {
         let request = |actor, origin, command| Request { actor, origin, idempotency: None, command };
         let domain = DomainId::default();
         let requests = vec![
-            request(creator.clone(), host, domains::adding(domain, &definition(&self.host, host), None, 1).into()),
-            request(creator, host, StorageCommand::DomainStock { domain, items: Vec::new() }.into()),
-            request(self.actor(), self.host.member.own(), command),
+            request(
+                creator.clone(),
+                host,
+                domains::add_command(domain, &definition(&self.host, host), None, FIRST_GENERATION).into(),
+            ),
+            request(creator, host, StorageCommand::DomainImportRecords { domain, items: Vec::new() }.into()),
+            request(self.actor(), self.host.member.local_host_id(), command),
         ];
         let response = self.host.member.dry_run(requests).await?;
-        Ok(self.described(response).await)
+        Ok(self.add_event_descriptions(response).await)
     }
 }
 
 /// If `rejection` of a migration is only due to the lack of a local domain: the host that would take the VM with one.
-pub(super) fn missing_target(fold: &Fold, vm: VmId, pinned: Option<HostId>, rejection: &Problem) -> Option<HostId> {
+pub(super) fn target_without_domain(
+    fold: &Fold,
+    vm: VmId,
+    pinned: Option<HostId>,
+    rejection: &Problem,
+) -> Option<HostId> {
     let (state, vm_record) = (&fold.state, fold.state.vms.get(&vm).filter(|_| rejection.code() == "no-host-fits")?);
     let (diskless_placement, mut preflight_failures) = state.placement_with_mirror(vm, vm_record)?;
     // A host whose local domain is inactive gets no second one.
     preflight_failures.retain(|PreflightFailure { host, .. }| has_local_domain(state, *host));
-    let (_, ranked) = scheduler::rank_among(state, &diskless_placement, pinned, &preflight_failures, fold.head.seq);
+    let (_, ranked) = scheduler::rank_hosts(state, &diskless_placement, pinned, &preflight_failures, fold.head.seq);
     ranked.into_iter().map(|ranked| ranked.host).find(|host| !has_local_domain(state, *host))
 }
 
@@ -128,18 +141,18 @@ pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -
         result => return result,
     };
     let member = &writer.host.member;
-    let fold = member.fold();
-    let Some(target) = missing_target(&fold, vm, pinned, &rejection) else { return Err(rejection) };
+    let fold = member.current_fold();
+    let Some(target) = target_without_domain(&fold, vm, pinned, &rejection) else { return Err(rejection) };
     if writer.dry_run {
         return writer.dry_run_with_built_in_domain(target, Actor::Root(target), command()).await;
     }
     if let Err(error) = member.node().peer_call(target, kind::BUILT_IN_DOMAIN, Bytes::new(), CREATE_TIMEOUT).await {
         let host = fold.state.hosts.get(&target).map(|host| host.name.as_str()).unwrap_or_default();
-        let why = format!(
+        let message = format!(
             "cannot create a local storage domain for the VM's disks on host {host}: {error}; on that host, run \
              `quorate storage create NAME --path DIRECTORY`"
         );
-        return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&why, MESSAGE_BYTES_MAX)));
+        return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&message, MESSAGE_BYTES_MAX)));
     }
     // The preflight checks of the second try run on this host's state.
     member.read_linearizable().await?;
@@ -147,8 +160,8 @@ pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -
 }
 
 /// Lets other hosts request this host's built-in domain.
-pub fn serve(host: &Arc<Host>) {
-    host.serve_peers(kind::BUILT_IN_DOMAIN, Arc::new(BuiltInDomainHandler(Arc::downgrade(host))));
+pub fn register_peer_handler(host: &Arc<Host>) {
+    host.add_peer_route(kind::BUILT_IN_DOMAIN, Arc::new(BuiltInDomainHandler(Arc::downgrade(host))));
 }
 
 struct BuiltInDomainHandler(Weak<Host>);

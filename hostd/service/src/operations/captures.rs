@@ -28,7 +28,8 @@ static CAPTURE_SLOTS: Semaphore = Semaphore::const_new(MAX_CAPTURES);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The comment of the last block, if the capture ends before its limits.
-const TAP_IS_GONE: &str = "the NIC has left its host, because the VM has stopped or migrated, or the NIC was unplugged";
+const TAP_GONE_MESSAGE: &str =
+    "the NIC has left its host, because the VM has stopped or migrated, or the NIC was unplugged";
 
 /// A pcapng file, which grows until the capture ends.
 type CaptureFile = BoxStream<'static, io::Result<Bytes>>;
@@ -43,14 +44,14 @@ pub async fn start(
     requester.require_unless_forwarded(Right::Administer)?;
     limits.check()?;
     let member = &requester.host.member;
-    let vm = requester.caller.vm(&member.fold().state, name)?.0;
+    let vm = requester.caller.authorized_vm(&member.current_fold().state, name)?.0;
     if !requester.is_forwarded() {
-        let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
+        let permit = requester.clone().authorize_write(WriteAccess::Administer)?;
         let command = TrafficCommand::Capture { vm, nic: nic.clone() };
         permit.into_writer(address, None, [0; 32], false).write(command.into()).await?;
     }
     let body = match running_host_and_name(&requester, vm).await? {
-        (host, name) if host == member.own() => capture(&requester, (vm, &name), nic, limits).await?,
+        (host, name) if host == member.local_host_id() => capture(&requester, (vm, &name), nic, limits).await?,
         (_, name) if requester.is_forwarded() => {
             return Err(
                 Problem::new(Code::Retry, format!("VM {name} no longer runs on this host")).action("retry the request")
@@ -59,11 +60,11 @@ pub async fn start(
         (host, _) => {
             let path = format!("/v1/vms/{vm}/nics/{nic}/capture");
             // The missing trailer shows the client that the capture is incomplete. A transport error would blame this host.
-            let remote = member.peers().post_streamed(&member.fold(), host, &path, &limits).await?;
+            let remote = member.peers().post_streamed(&member.current_fold(), host, &path, &limits).await?;
             remote.take_while(|bytes| std::future::ready(bytes.is_ok())).boxed()
         }
     };
-    Ok(body.take_until(member.cancel().clone().cancelled_owned()).boxed())
+    Ok(body.take_until(member.cancel_token().clone().cancelled_owned()).boxed())
 }
 
 /// The guest's host, and the VM's name.
@@ -106,7 +107,7 @@ async fn send(mut capture: Capture, deadline: Instant, client: mpsc::Sender<Vec<
         let blocks = capture.read();
         let is_cut_short = blocks.is_empty() && capture.is_tap_gone();
         if is_cut_short || capture.is_complete() || deadline <= Instant::now() {
-            let trailer = capture.trailer(if is_cut_short { TAP_IS_GONE } else { "" });
+            let trailer = capture.trailer(if is_cut_short { TAP_GONE_MESSAGE } else { "" });
             return drop(client.send([blocks, trailer].concat()).await);
         }
         match blocks.is_empty() {

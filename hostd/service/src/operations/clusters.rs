@@ -17,21 +17,23 @@ use super::{FilteredReader, Writer};
 use crate::auth::Caller;
 
 /// A user without a role on the site sees the clusters that they have a role on, and those of their projects.
-fn visible(caller: Caller, state: &State) -> impl Iterator<Item = ClusterId> + use<'_> {
+fn visible_clusters(caller: Caller, state: &State) -> impl Iterator<Item = ClusterId> + use<'_> {
     // In a request about a VM, the caller comes with their role on that VM.
-    let roles = caller.on(state, Scope::Site).narrow_roles(state);
-    let is_visible = move |id: &ClusterId| roles.as_ref().is_none_or(|it| it.sees_cluster(state, *id));
+    let roles = caller.with_scope(state, Scope::Site).scoped_roles(state);
+    let is_visible = move |id: &ClusterId| roles.as_ref().is_none_or(|it| it.can_view_cluster(state, *id));
     state.clusters.iter().map(|(id, _)| *id).filter(is_visible)
 }
 
 impl Writer {
     /// A cluster that the caller cannot see gets the same error as one that does not exist.
-    pub(super) async fn cluster(&self, name: &str) -> Result<ClusterId, Problem> {
+    pub(super) async fn resolve_cluster(&self, name: &str) -> Result<ClusterId, Problem> {
         let find = |state: &State| {
             let cluster_id = find::cluster(state, name)?;
-            visible(self.caller, state).find(|id| *id == cluster_id).ok_or_else(|| find::no_cluster(name))
+            visible_clusters(self.caller, state)
+                .find(|id| *id == cluster_id)
+                .ok_or_else(|| find::cluster_not_found(name))
         };
-        self.named(find).await
+        self.resolve(find).await
     }
 }
 
@@ -41,12 +43,13 @@ pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteResponse,
     let settings = ClusterSettings { description, cpu_model, isolated: body.isolated.unwrap_or_default() };
     let data_center_name = body.data_center.as_deref();
     let data_center =
-        writer.named(|state| data_center_name.map(|name| find::data_center(state, name)).transpose()).await?;
+        writer.resolve(|state| data_center_name.map(|name| find::data_center(state, name)).transpose()).await?;
     writer.write(InventoryCommand::ClusterCreate { name, settings, data_center }.into()).await
 }
 
 pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteResponse, Problem> {
-    super::updates::cluster(writer, name, ClusterUpdate { settings: Some(body), ..ClusterUpdate::default() }).await
+    super::updates::update_cluster(writer, name, ClusterUpdate { settings: Some(body), ..ClusterUpdate::default() })
+        .await
 }
 
 pub async fn change_memory_policy(
@@ -54,7 +57,7 @@ pub async fn change_memory_policy(
     name: &str,
     patch: MemoryPolicyPatch,
 ) -> Result<WriteResponse, Problem> {
-    let (cluster, MemoryPolicyPatch { ballooning, ksm }) = (writer.cluster(name).await?, patch);
+    let (cluster, MemoryPolicyPatch { ballooning, ksm }) = (writer.resolve_cluster(name).await?, patch);
     writer.write(InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()).await
 }
 
@@ -63,37 +66,43 @@ pub async fn change_power_saving(
     name: &str,
     patch: PowerSavingPatch,
 ) -> Result<WriteResponse, Problem> {
-    super::updates::cluster(writer, name, ClusterUpdate { power_saving: Some(patch), ..ClusterUpdate::default() }).await
+    super::updates::update_cluster(
+        writer,
+        name,
+        ClusterUpdate { power_saving: Some(patch), ..ClusterUpdate::default() },
+    )
+    .await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let cluster = writer.cluster(name).await?;
+    let cluster = writer.resolve_cluster(name).await?;
     writer.write(InventoryCommand::ClusterRemove { cluster }.into()).await
 }
 
 pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<WriteResponse, Problem> {
-    let cluster = writer.cluster(name).await?;
+    let cluster = writer.resolve_cluster(name).await?;
     writer.write(InventoryCommand::QuotaSet { cluster, quota }.into()).await
 }
 
 pub async fn change_quota(writer: &Writer, name: &str, change: QuotaChange) -> Result<WriteResponse, Problem> {
-    let cluster = writer.cluster(name).await?;
+    let cluster = writer.resolve_cluster(name).await?;
     writer.write(InventoryCommand::QuotaChange { cluster, change }.into()).await
 }
 
 pub async fn move_host(writer: &Writer, name: &str, cluster: &str) -> Result<WriteResponse, Problem> {
-    let (host, cluster) = (writer.host(name).await?, writer.cluster(cluster).await?);
+    let (host, cluster) = (writer.host(name).await?, writer.resolve_cluster(cluster).await?);
     writer.write(InventoryCommand::HostClusterSet { host, cluster }.into()).await
 }
 
 pub async fn move_vm(writer: &Writer, name: &str, cluster: &str) -> Result<WriteResponse, Problem> {
-    let (vm, cluster) = (writer.vm(name).await?, writer.cluster(cluster).await?);
+    let (vm, cluster) = (writer.resolve_vm(name).await?, writer.resolve_cluster(cluster).await?);
     writer.write(InventoryCommand::VmClusterSet { vm, cluster }.into()).await
 }
 
 /// Fields that the patch omits are unchanged.
 pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteResponse, Problem> {
-    super::updates::cluster(writer, name, ClusterUpdate { policies: Some(patch), ..ClusterUpdate::default() }).await
+    super::updates::update_cluster(writer, name, ClusterUpdate { policies: Some(patch), ..ClusterUpdate::default() })
+        .await
 }
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<ClusterView>, Problem> {
@@ -103,14 +112,17 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Clu
     let is_usable = |id: &ClusterId| reader.project.is_none_or(|project| state.project_may_use_cluster(project, *id));
     Ok(List {
         applied_seq: fold.head.seq,
-        items: visible(reader.caller, state).filter(is_usable).filter_map(view).collect(),
+        items: visible_clusters(reader.caller, state).filter(is_usable).filter_map(view).collect(),
     })
 }
 
 pub async fn quotas(reader: &FilteredReader, query: &ReadQuery) -> Result<List<QuotaView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
+    let (state, roles) = (&fold.state, reader.caller.scoped_roles(&fold.state));
     // A project that runs its VMs on a cluster has no part in the cluster's own quota.
-    let has_role = |id: &ClusterId| roles.as_ref().is_none_or(|it| it.on(state, Scope::Cluster(*id)).is_some());
-    Ok(List { applied_seq: fold.head.seq, items: QuotaView::of(state, visible(reader.caller, state).filter(has_role)) })
+    let has_role = |id: &ClusterId| roles.as_ref().is_none_or(|it| it.role_on(state, Scope::Cluster(*id)).is_some());
+    Ok(List {
+        applied_seq: fold.head.seq,
+        items: QuotaView::of(state, visible_clusters(reader.caller, state).filter(has_role)),
+    })
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hostd_api::problem::Code;
 use hostd_api::rdp::RdpFile;
-use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, Problem, SCREEN_PROTOCOL};
+use hostd_api::{CONSOLE_PROTOCOL, Problem, SCREENSHOT_PROTOCOL, VNC_PROTOCOL};
 use statemachine::ids::{HostId, VmId};
 use statemachine::network::NetworkRole;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use vmm_control::protocol::Call;
 
 use super::Requester;
-use super::viewer::Viewer;
+use super::viewer::RfbClientState;
 use crate::auth::Right;
 use crate::host::Host;
 use crate::reconcile::vmm_client::raw_stream;
@@ -33,30 +33,34 @@ pub struct ConsoleKind {
     /// The name in messages, and the last segment of the path.
     pub name: &'static str,
     pub protocol: &'static str,
-    call: fn() -> Call,
+    attach_call: fn() -> Call,
     /// The VMM call that resumes the connection after a migration.
     resume_call: Option<fn() -> Call>,
 }
 
-pub const CONSOLE: ConsoleKind = ConsoleKind {
+pub const SERIAL_CONSOLE: ConsoleKind = ConsoleKind {
     name: "console",
     protocol: CONSOLE_PROTOCOL,
-    call: || Call::ConsoleAttach,
+    attach_call: || Call::ConsoleAttach,
     resume_call: Some(|| Call::ConsoleAttach),
 };
 
-pub const SCREEN: ConsoleKind = ConsoleKind {
+pub const GRAPHICAL_CONSOLE: ConsoleKind = ConsoleKind {
     name: "screen",
-    protocol: SCREEN_PROTOCOL,
-    call: || Call::ScreenAttach,
-    resume_call: Some(|| Call::ScreenGoesOn),
+    protocol: VNC_PROTOCOL,
+    attach_call: || Call::VncAttach,
+    resume_call: Some(|| Call::VncResume),
 };
-pub const PICTURE: ConsoleKind =
-    ConsoleKind { name: "picture", protocol: PICTURE_PROTOCOL, call: || Call::PictureAttach, resume_call: None };
+pub const SCREENSHOT: ConsoleKind = ConsoleKind {
+    name: "picture",
+    protocol: SCREENSHOT_PROTOCOL,
+    attach_call: || Call::ScreenshotAttach,
+    resume_call: None,
+};
 
 impl ConsoleKind {
-    fn is_screen(self) -> bool {
-        self.protocol == SCREEN_PROTOCOL
+    fn is_graphical(self) -> bool {
+        self.protocol == VNC_PROTOCOL
     }
 
     /// Whether a connection continues on the next host after a live migration.
@@ -72,9 +76,9 @@ pub fn authorize(requester: &Requester) -> Result<(), Problem> {
 
 pub fn rdp_file(requester: &Requester, name: &str) -> Result<RdpFile, Problem> {
     authorize(requester)?;
-    let fold = requester.host.member.fold();
-    let (vm, vm_record) = requester.caller.vm(&fold.state, name)?;
-    RdpFile::of(&fold.state, vm, requester.host.member.own()).ok_or_else(|| {
+    let fold = requester.host.member.current_fold();
+    let (vm, vm_record) = requester.caller.authorized_vm(&fold.state, name)?;
+    RdpFile::of(&fold.state, vm, requester.host.member.local_host_id()).ok_or_else(|| {
         Problem::new(Code::BadRequest, format!("VM {} has no known IP address", vm_record.name))
             .action("start it with a NIC, and install qemu-guest-agent in the guest")
     })
@@ -83,14 +87,14 @@ pub fn rdp_file(requester: &Requester, name: &str) -> Result<RdpFile, Problem> {
 /// An open connection to a guest.
 pub struct Connection {
     session: Session,
-    at: HostId,
-    end: GuestStream,
+    guest_host: HostId,
+    guest_stream: GuestStream,
 }
 
 impl Connection {
     /// Relays bytes between `client` and the guest until either ends. Run it under the request's `Revocation`.
-    pub async fn serve(self, client: impl AsyncRead + AsyncWrite + Unpin) -> Ending {
-        self.session.serve(client, self.at, self.end).await
+    pub async fn serve(self, client: impl AsyncRead + AsyncWrite + Unpin) -> CloseReason {
+        self.session.serve(client, self.guest_host, self.guest_stream).await
     }
 }
 
@@ -103,32 +107,36 @@ pub async fn connect(
     is_resumed: bool,
 ) -> Result<Connection, Problem> {
     authorize(&requester)?;
-    let is_host = requester.is_forwarded();
+    let is_forwarded = requester.is_forwarded();
     let Requester { host, caller, .. } = requester;
     let member = host.member.clone();
-    let fold = member.fold();
-    let (vm, vm_record) = caller.vm(&fold.state, &name)?;
+    let fold = member.current_fold();
+    let (vm, vm_record) = caller.authorized_vm(&fold.state, &name)?;
     let permit = vm_record.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))
     })?;
-    if is_host && permit.host != member.own() {
+    if is_forwarded && permit.host != member.local_host_id() {
         // The VM has migrated since the other host forwarded this request. Forwarding it again could loop.
         let message = format!("VM {name} no longer runs on this host");
         return Err(Problem::new(Code::Retry, message).action("retry the request"));
     }
-    let call = if is_resumed { console_kind.resume_call.unwrap_or(console_kind.call) } else { console_kind.call };
-    let guest = Guest { host, vm, line: console_kind };
+    let call = if is_resumed {
+        console_kind.resume_call.unwrap_or(console_kind.attach_call)
+    } else {
+        console_kind.attach_call
+    };
+    let guest = Guest { host, vm, console_kind };
     let guest_stream = guest.open_stream(permit.host, call, is_resumed).await?;
-    tracing::info!(vm = vm_record.name, who = member.who(caller), "a {} was opened", console_kind.name);
-    let session = Session { guest, follows: console_kind.survives_migration() && !is_host };
-    Ok(Connection { session, at: permit.host, end: guest_stream })
+    tracing::info!(vm = vm_record.name, who = member.caller_name(caller), "a {} was opened", console_kind.name);
+    let session = Session { guest, follows_migration: console_kind.survives_migration() && !is_forwarded };
+    Ok(Connection { session, guest_host: permit.host, guest_stream })
 }
 
 /// A console of a guest, on whichever host runs it.
 struct Guest {
     host: Arc<Host>,
     vm: VmId,
-    line: ConsoleKind,
+    console_kind: ConsoleKind,
 }
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -142,9 +150,9 @@ impl Guest {
         call: fn() -> Call,
         is_resumed: bool,
     ) -> Result<GuestStream, Problem> {
-        let Self { host, vm, line: console_kind } = self;
+        let Self { host, vm, console_kind } = self;
         let member = &host.member;
-        if target_host == member.own() {
+        if target_host == member.local_host_id() {
             let socket = host.agent.control_socket(*vm);
             let socket = socket.ok_or_else(|| unreachable_problem("its VMM is not running".to_owned()))?;
             return Ok(Box::new(attach(&socket, call).await?));
@@ -152,29 +160,37 @@ impl Guest {
         let path = format!("/v1/vms/{vm}/{}{}", console_kind.name, if is_resumed { "?goes_on=true" } else { "" });
         let (stream, _) = member
             .peers()
-            .upgraded_over(NetworkRole::Display, &member.fold(), target_host, &path, console_kind.protocol)
+            .open_upgraded_via_role(
+                NetworkRole::Display,
+                &member.current_fold(),
+                target_host,
+                &path,
+                console_kind.protocol,
+            )
             .await?;
         Ok(Box::new(stream))
     }
 
     /// Why the guest side of the connection was closed.
-    fn ending(&self) -> Ending {
-        let fold = self.host.member.fold();
+    fn close_reason(&self) -> CloseReason {
+        let fold = self.host.member.current_fold();
         let is_running = fold.state.vms.get(&self.vm).is_some_and(|vm| vm.permit.is_some());
-        if is_running { Ending::Interrupted } else { Ending::GuestEnded }
+        if is_running { CloseReason::Interrupted } else { CloseReason::GuestStopped }
     }
 
     /// Reconnects to the guest on its new host. `None` if it no longer runs.
     async fn reconnect(&self, previous_host: HostId) -> Option<(HostId, GuestStream)> {
         let started = Instant::now();
         while started.elapsed() < RECONNECT_TIMEOUT {
-            let permit = self.host.member.fold().state.vms.get(&self.vm)?.permit?;
+            let permit = self.host.member.current_fold().state.vms.get(&self.vm)?.permit?;
             // Still on the same host: either only the connection was lost, or the source VMM is about to exit.
             let is_due = permit.host != previous_host || Instant::now() > started + RECONNECT_ATTEMPT_TIMEOUT;
             if is_due
-                && let Ok(Ok(guest_stream)) =
-                    timeout(RECONNECT_ATTEMPT_TIMEOUT, self.open_stream(permit.host, self.line.resume_call?, true))
-                        .await
+                && let Ok(Ok(guest_stream)) = timeout(
+                    RECONNECT_ATTEMPT_TIMEOUT,
+                    self.open_stream(permit.host, self.console_kind.resume_call?, true),
+                )
+                .await
             {
                 return Some((permit.host, guest_stream));
             }
@@ -189,8 +205,8 @@ async fn attach(socket: &Path, call: fn() -> Call) -> Result<BufReader<UnixStrea
     raw_stream(socket, call()).await.map_err(|error| unreachable_problem(error.to_string()))
 }
 
-fn unreachable_problem(why: String) -> Problem {
-    let problem = Problem::new(Code::NotRunning, format!("the guest cannot be reached: {why}"));
+fn unreachable_problem(cause: String) -> Problem {
+    let problem = Problem::new(Code::NotRunning, format!("the guest cannot be reached: {cause}"));
     problem.action("the VM may be starting or stopping; try again in a second")
 }
 
@@ -198,19 +214,19 @@ fn unreachable_problem(why: String) -> Problem {
 struct Session {
     guest: Guest,
     /// Reconnect after a migration. For a forwarded request, the forwarding host does that.
-    follows: bool,
+    follows_migration: bool,
 }
 
 /// Why a console connection ended.
 #[derive(Debug)]
-pub enum Ending {
-    PersonLeft,
-    GuestEnded,
+pub enum CloseReason {
+    ClientClosed,
+    GuestStopped,
     /// The guest still runs, and the client has to reconnect.
     Interrupted,
     /// The caller has lost access.
-    Refused(Problem),
-    HostStops,
+    Rejected(Problem),
+    HostStopping,
 }
 
 impl Session {
@@ -218,21 +234,21 @@ impl Session {
     async fn serve(
         self,
         mut client: impl AsyncRead + AsyncWrite + Unpin,
-        at: HostId,
+        guest_host: HostId,
         guest_stream: GuestStream,
-    ) -> Ending {
+    ) -> CloseReason {
         let member = Arc::clone(&self.guest.host.member);
         tokio::select! {
-            relayed = self.relay(&mut client, at, guest_stream) => {
-                let ending = relayed.unwrap_or_else(|error| {
+            relayed = self.relay(&mut client, guest_host, guest_stream) => {
+                let close_reason = relayed.unwrap_or_else(|error| {
                     tracing::debug!(%error, "a console ended");
-                    Ending::Interrupted
+                    CloseReason::Interrupted
                 });
                 // Flush the last output of the guest.
                 let _ = client.shutdown().await;
-                ending
+                close_reason
             }
-            () = member.cancel().cancelled() => Ending::HostStops,
+            () = member.cancel_token().cancelled() => CloseReason::HostStopping,
         }
     }
 
@@ -241,16 +257,21 @@ impl Session {
         client: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut current_host: HostId,
         mut guest_stream: GuestStream,
-    ) -> io::Result<Ending> {
-        let mut viewer = Viewer::default();
-        while !relay_until_disconnect(client, &mut guest_stream, &mut viewer).await? {
-            let handshake = if self.guest.line.is_screen() { viewer.resume_messages() } else { Some(Vec::new()) };
-            let Some(handshake) = handshake.filter(|_| self.follows) else { return Ok(self.guest.ending()) };
-            let Some(reconnected) = self.guest.reconnect(current_host).await else { return Ok(self.guest.ending()) };
+    ) -> io::Result<CloseReason> {
+        let mut viewer = RfbClientState::default();
+        while !relay_and_detect_client_close(client, &mut guest_stream, &mut viewer).await? {
+            let handshake =
+                if self.guest.console_kind.is_graphical() { viewer.resume_messages() } else { Some(Vec::new()) };
+            let Some(handshake) = handshake.filter(|_| self.follows_migration) else {
+                return Ok(self.guest.close_reason());
+            };
+            let Some(reconnected) = self.guest.reconnect(current_host).await else {
+                return Ok(self.guest.close_reason());
+            };
             (current_host, guest_stream) = reconnected;
             send(&mut guest_stream, &handshake).await?;
         }
-        Ok(Ending::PersonLeft)
+        Ok(CloseReason::ClientClosed)
     }
 }
 
@@ -261,10 +282,10 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Resul
 }
 
 /// Returns whether the client ended the connection. A client that closes its write half still receives output.
-async fn relay_until_disconnect(
+async fn relay_and_detect_client_close(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     guest: &mut GuestStream,
-    viewer: &mut Viewer,
+    viewer: &mut RfbClientState,
 ) -> io::Result<bool> {
     // Neither half holds the lock across an await.
     let viewer = Mutex::new(viewer);
@@ -278,7 +299,7 @@ async fn relay_until_disconnect(
             if length == 0 {
                 return to_guest.shutdown().await.map(|()| true);
             }
-            viewer().client_sent(&buffer[..length]);
+            viewer().on_client_data(&buffer[..length]);
             if send(&mut to_guest, &buffer[..length]).await.is_err() {
                 return Ok(false);
             }
@@ -291,7 +312,7 @@ async fn relay_until_disconnect(
             if length == 0 {
                 return Ok(false);
             }
-            viewer().server_sent();
+            viewer().on_server_data();
             if send(&mut to_client, &buffer[..length]).await.is_err() {
                 return Ok(true);
             }
@@ -341,7 +362,7 @@ mod tests {
         response.extend(Message::Reply(Reply::ok(1, ())).encode());
         response.extend(b"login: ");
         let (_directory, path) = vmm(response);
-        let mut console = attach(&path, CONSOLE.call).await.unwrap();
+        let mut console = attach(&path, SERIAL_CONSOLE.attach_call).await.unwrap();
         console.write_all(b"root\n").await.unwrap();
         let mut seen = [0; 12];
         console.read_exact(&mut seen).await.unwrap();
@@ -353,8 +374,8 @@ mod tests {
         for client_ends in [true, false] {
             let (mut client, mut remote) = tokio::io::duplex(64);
             let (near, mut far) = tokio::io::duplex(64);
-            let (mut guest, mut viewer): (GuestStream, _) = (Box::new(near), Viewer::default());
-            let relayed = relay_until_disconnect(&mut client, &mut guest, &mut viewer);
+            let (mut guest, mut viewer): (GuestStream, _) = (Box::new(near), RfbClientState::default());
+            let relayed = relay_and_detect_client_close(&mut client, &mut guest, &mut viewer);
             let ends = async {
                 let mut seen = [0; 2];
                 remote.write_all(b"in").await.unwrap();
@@ -376,13 +397,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_unavailable_console_returns_a_descriptive_problem() {
-        let error = Message::Reply(Reply::error(1, ErrorCode::NotNow, "the guest is ending")).encode();
+        let error = Message::Reply(Reply::error(1, ErrorCode::InvalidState, "the guest is ending")).encode();
         for (response, message) in [(error, "the guest is ending"), (b"nonsense\n".to_vec(), "request")] {
             let (_directory, path) = vmm(response);
-            let problem = attach(&path, CONSOLE.call).await.unwrap_err();
+            let problem = attach(&path, SERIAL_CONSOLE.attach_call).await.unwrap_err();
             assert!(problem.is(Code::NotRunning) && problem.detail.contains(message), "{problem:?}");
         }
-        let problem = attach(Path::new("/nonexistent/control.sock"), CONSOLE.call).await.unwrap_err();
+        let problem = attach(Path::new("/nonexistent/control.sock"), SERIAL_CONSOLE.attach_call).await.unwrap_err();
         assert!(problem.is(Code::NotRunning) && problem.action.is_some());
     }
 }

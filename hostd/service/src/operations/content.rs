@@ -27,7 +27,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub use self::qcow2::Qcow2Download;
 use super::Requester;
-use super::domains::problem;
+use super::domains::storage_problem;
 use super::project_access::{memberships, require_or_membership};
 use crate::auth::Right;
 use crate::host::Host;
@@ -73,27 +73,27 @@ impl RemoteDisk {
 /// Authorizes access to the content of a disk, and finds the host that can serve it.
 pub async fn locate(requester: &Requester, name: &str) -> Result<DiskLocation, Problem> {
     let (host, caller) = (requester.host.clone(), requester.caller);
-    let reads_all_disks = requester.require_for_diagnostics(Right::Administer).is_ok();
+    let reads_all_disks = requester.require_unless_site_host(Right::Administer).is_ok();
     if !reads_all_disks {
-        require_or_membership(caller, &host.member.fold().state, Right::Administer)?;
+        require_or_membership(caller, &host.member.current_fold().state, Right::Administer)?;
     }
     super::access::deny_on_witness(&host)?;
-    let (fold, local_host) = (requester.current_fold().await?, host.member.own());
+    let (fold, local_host) = (requester.current_fold().await?, host.member.local_host_id());
     let disk = find::disk(&fold.state, name)?;
     let owner = fold.state.recorded_owner(&OwnedObject::Disk(disk));
     if !reads_all_disks && owner.is_none_or(|it| !memberships(caller, &fold.state, UserRole::Admin).contains(&it)) {
-        if caller.narrow_roles(&fold.state).is_none_or(|roles| roles.sees_project_disk(&fold.state, disk)) {
-            let why = format!("the content of disk {name} requires the role admin on the site or on its project");
-            return Err(Problem::new(Code::Forbidden, why));
+        if caller.scoped_roles(&fold.state).is_none_or(|roles| roles.can_view_project_disk(&fold.state, disk)) {
+            let message = format!("the content of disk {name} requires the role admin on the site or on its project");
+            return Err(Problem::new(Code::Forbidden, message));
         }
-        return Err(find::missing(EntityKind::Disk, name).into());
+        return Err(find::not_found(EntityKind::Disk, name).into());
     }
-    let domains = fold.state.domains_under([disk].into_iter());
-    host.storage.connected(domains.clone()).await;
+    let domains = fold.state.domains_of_disks([disk].into_iter());
+    host.storage.wait_until_connected(domains.clone()).await;
     let unreachable_domain = domains.into_iter().find(|id| {
         host.storage.volumes.store(*id).is_err() || fold.state.domain_access_error(*id, local_host).is_some()
     });
-    let owner = unreachable_domain.and_then(|id| fold.state.keeper(id));
+    let owner = unreachable_domain.and_then(|id| fold.state.metadata_owner(id));
     Ok(match owner.filter(|owner| *owner != local_host && !requester.is_forwarded()) {
         Some(owner) => DiskLocation::Remote(RemoteDisk { host: owner, fold, disk, member: host.member.clone() }),
         None => DiskLocation::Local(LocalDisk { host, fold, disk }),
@@ -107,7 +107,7 @@ impl LocalDisk {
         offset: u64,
         body: impl Stream<Item = Bytes> + Send + Unpin,
     ) -> Result<UploadView, Problem> {
-        self.receive(offset, Decoder::plain(offset), body).await
+        self.receive(offset, Decoder::unframed(offset), body).await
     }
 
     /// Like [`LocalDisk::upload`], for a body of frames.
@@ -134,13 +134,14 @@ impl LocalDisk {
                 "no host has allocated space for the file yet; see `quorate job list`",
             ));
         }
-        let fold = host.member.fold();
+        let fold = host.member.current_fold();
         let upload_job = fold.state.job_of_disk(disk).filter(|(_, job)| job.waits_for_client());
         let upload_job = upload_job.and_then(|(id, job)| Some((id, job.image()?.clone())));
         let (job, image) = upload_job.ok_or_else(|| {
             rejection(&fold.state, disk, "it has no upload in progress; see `quorate job list --all`")
         })?;
-        let received_bytes = uploads::receive(&host.storage, job, offset, decoder, body).await.map_err(problem)?;
+        let received_bytes =
+            uploads::receive(&host.storage, job, offset, decoder, body).await.map_err(storage_problem)?;
         Ok(UploadView { image, received_bytes })
     }
 
@@ -152,7 +153,7 @@ impl LocalDisk {
         body: impl Stream<Item = Bytes> + Send + Unpin + 'static,
     ) -> Result<(), Problem> {
         let job = self.overwrite_job(job)?;
-        crate::storage::overwrite::write(&self.host.storage, job, range, body).await.map_err(problem)
+        crate::storage::overwrite::write(&self.host.storage, job, range, body).await.map_err(storage_problem)
     }
 
     /// Like [`LocalDisk::overwrite`], for a body of frames.
@@ -162,7 +163,7 @@ impl LocalDisk {
         body: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<(), Problem> {
         let job = self.overwrite_job(job)?;
-        crate::storage::overwrite::write_frames(&self.host.storage, job, body).await.map_err(problem)
+        crate::storage::overwrite::write_frames(&self.host.storage, job, body).await.map_err(storage_problem)
     }
 
     fn overwrite_job(&self, job: &str) -> Result<JobId, Problem> {
@@ -182,28 +183,29 @@ impl LocalDisk {
         })?;
         let end = start.checked_add(length).filter(|end| *end <= received_bytes && length <= UploadRange::MAX_BYTES);
         let end = end.ok_or_else(|| {
-            let why = format!("request at most 1 GiB of the {received_bytes} bytes that the upload has received");
-            Problem::new(Code::BadRequest, why)
+            let message = format!("request at most 1 GiB of the {received_bytes} bytes that the upload has received");
+            Problem::new(Code::BadRequest, message)
         })?;
         let read =
             move || staged::sha256(&host.storage.volumes.chain(&fold.state, top)?[0].path, start..end, &|_| Ok(()));
-        Ok(UploadChecksum { sha256: run_on_thread(read).await.map_err(problem)? })
+        Ok(UploadChecksum { sha256: run_on_thread(read).await.map_err(storage_problem)? })
     }
 
     /// Selects the content to download: that of a snapshot, or of a disk that nothing writes to.
     pub fn download(self, snapshot: Option<String>) -> Result<Download, Problem> {
-        let frozen = Frozen::of(&self.fold.state, self.disk, snapshot.as_deref())?;
-        Ok(Download { source: self, snapshot, frozen })
+        let version = DiskVersion::resolve(&self.fold.state, self.disk, snapshot.as_deref())?;
+        Ok(Download { source: self, snapshot, version })
     }
 
     /// The allocated extents, marked as dirty where they changed after the snapshot `query.since`.
     pub async fn extents(self, query: &ContentQuery) -> Result<DiskExtents, Problem> {
         let LocalDisk { host, fold, disk } = self;
         let resolve_versions = |state: &State| {
-            let since = query.since.as_deref().map(|since| Frozen::of(state, disk, Some(since))).transpose()?;
-            Ok::<_, Rejection>((Frozen::of(state, disk, query.snapshot.as_deref())?, since))
+            let since =
+                query.since.as_deref().map(|since| DiskVersion::resolve(state, disk, Some(since))).transpose()?;
+            Ok::<_, Rejection>((DiskVersion::resolve(state, disk, query.snapshot.as_deref())?, since))
         };
-        let (frozen, since) = resolve_versions(&fold.state)?;
+        let (version, since) = resolve_versions(&fold.state)?;
         let not_descendant_error = || {
             rejection(
                 &fold.state,
@@ -216,14 +218,14 @@ impl LocalDisk {
         let newer_layer_count = since
             .as_ref()
             .filter(|_| has_layers)
-            .map(|since| frozen.chain.iter().position(|id| *id == since.chain[0]).ok_or_else(not_descendant_error))
+            .map(|since| version.chain.iter().position(|id| *id == since.chain[0]).ok_or_else(not_descendant_error))
             .transpose()?;
-        let (volumes, top, bytes) = (host.storage.volumes.clone(), frozen.chain[0], frozen.bytes);
+        let (volumes, top, bytes) = (host.storage.volumes.clone(), version.chain[0], version.size_bytes);
         let disk_extents = run_on_thread(move || {
             content::extents(&volumes.chain(&fold.state, top)?, bytes, newer_layer_count.unwrap_or(0))
         })
         .await;
-        if resolve_versions(&host.member.read_linearizable().await?.state)? != (frozen.clone(), since) {
+        if resolve_versions(&host.member.read_linearizable().await?.state)? != (version.clone(), since) {
             return Err(Problem::new(Code::Retry, "the disk's layers were merged during the request"));
         }
         let view = |it: content::Extent| ExtentView {
@@ -232,24 +234,27 @@ impl LocalDisk {
             zero: it.zero,
             dirty: it.dirty || newer_layer_count.is_none(),
         };
-        Ok(DiskExtents { etag: frozen.etag, extents: disk_extents.map_err(problem)?.into_iter().map(view).collect() })
+        Ok(DiskExtents {
+            etag: version.etag,
+            extents: disk_extents.map_err(storage_problem)?.into_iter().map(view).collect(),
+        })
     }
 }
 
 pub struct Download {
     source: LocalDisk,
     snapshot: Option<String>,
-    frozen: Frozen,
+    version: DiskVersion,
 }
 
 impl Download {
     pub fn size_bytes(&self) -> u64 {
-        self.frozen.bytes
+        self.version.size_bytes
     }
 
     /// Changes whenever the content does.
     pub fn etag(&self) -> &str {
-        &self.frozen.etag
+        &self.version.etag
     }
 
     /// The stream ends with an error if the backing chain changes while it is read.
@@ -278,7 +283,7 @@ impl Download {
         self,
         read: impl FnOnce(&[Layer], &mut dyn FnMut(T) -> storage::Result) -> storage::Result + Send + 'static,
     ) -> Result<impl Stream<Item = io::Result<T>> + Send, Problem> {
-        let Download { source: LocalDisk { host, fold, disk }, snapshot, frozen } = self;
+        let Download { source: LocalDisk { host, fold, disk }, snapshot, version } = self;
         let (sender, mut receiver) = tokio::sync::mpsc::channel(QUEUED_CHUNKS_MAX);
         let runtime = tokio::runtime::Handle::current();
         tokio::spawn(run_on_thread(move || {
@@ -288,15 +293,15 @@ impl Download {
                 let current_fold =
                     runtime.block_on(host.member.read_linearizable()).map_err(|_| storage::Error::Interrupted)?;
                 let is_unchanged = std::mem::replace(&mut checked_seq, current_fold.head.seq) == current_fold.head.seq
-                    || Frozen::of(&current_fold.state, disk, snapshot.as_deref()).as_ref() == Ok(&frozen);
+                    || DiskVersion::resolve(&current_fold.state, disk, snapshot.as_deref()).as_ref() == Ok(&version);
                 (is_unchanged && sender.blocking_send(Ok(chunk)).is_ok()).ok_or(storage::Error::Interrupted)
             };
             let read =
-                host.storage.volumes.chain(&fold.state, frozen.chain[0]).and_then(|chain| read(&chain, &mut emit));
-            Ok(read.map_err(|why| sender.blocking_send(Err(why)).is_ok()))
+                host.storage.volumes.chain(&fold.state, version.chain[0]).and_then(|chain| read(&chain, &mut emit));
+            Ok(read.map_err(|error| sender.blocking_send(Err(error)).is_ok()))
         }));
         // An immediate failure becomes an error response instead of a truncated body.
-        let first_chunk = receiver.recv().await.transpose().map_err(problem)?;
+        let first_chunk = receiver.recv().await.transpose().map_err(storage_problem)?;
         let body = futures::stream::iter(first_chunk.map(Ok))
             .chain(ReceiverStream::new(receiver))
             .map(|chunk| chunk.map_err(io::Error::other));
@@ -311,18 +316,18 @@ fn rejection(state: &State, disk: DiskId, why: &str) -> Rejection {
 
 /// The backing chain that is read. The data is valid while the state still yields the same value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Frozen {
+struct DiskVersion {
     chain: Vec<VolumeId>,
-    bytes: u64,
+    size_bytes: u64,
     /// Unchanged when layers are merged.
     etag: String,
 }
 
-impl Frozen {
-    fn of(state: &State, disk: DiskId, snapshot: Option<&str>) -> Result<Frozen, Rejection> {
+impl DiskVersion {
+    fn resolve(state: &State, disk: DiskId, snapshot: Option<&str>) -> Result<DiskVersion, Rejection> {
         let (top, version) = match snapshot {
             Some(name) => {
-                let missing = || find::missing(EntityKind::Snapshot, name);
+                let missing = || find::not_found(EntityKind::Snapshot, name);
                 let ((vm, _), _) =
                     state.snapshots.iter().find(|(_, it)| it.volumes.contains_key(&disk)).ok_or_else(missing)?;
                 let id = find::snapshot(state, *vm, name)?;
@@ -347,7 +352,7 @@ impl Frozen {
                     spec.volumes().any(|it| !it.read_only && it.path == disk.path())
                 };
                 let vms: Vec<_> =
-                    state.vms_with(disk).filter(|(id, vm)| state.specs_of(id, vm).any(writes_disk)).collect();
+                    state.vms_using_disk(disk).filter(|(id, vm)| state.specs_of(id, vm).any(writes_disk)).collect();
                 if state.job_of_disk(disk).is_some() || vms.iter().any(|(_, vm)| vm.permit.is_some()) {
                     return Err(rejection(
                         state,
@@ -363,9 +368,9 @@ impl Frozen {
             }
         };
         let chain = top
-            .and_then(|top| state.chain(top))
+            .and_then(|top| state.backing_chain(top))
             .ok_or_else(|| rejection(state, disk, "a part of it is not in this site"))?;
         let etag = format!("\"{}\"", &blake3::hash(&version).to_hex()[..ETAG_HEX_DIGITS]);
-        Ok(Frozen { bytes: chain[0].1.bytes, chain: chain.into_iter().map(|(id, _)| id).collect(), etag })
+        Ok(DiskVersion { size_bytes: chain[0].1.bytes, chain: chain.into_iter().map(|(id, _)| id).collect(), etag })
     }
 }

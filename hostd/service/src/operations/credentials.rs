@@ -10,10 +10,10 @@ use hostd_api::problem::Code;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
 use statemachine::command::{AccountAction, Actor, AuthCommand, AuthProof, CodeCheck};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::state::Account;
 
-use super::sessions::{NewSession, admitted};
+use super::sessions::{NewSession, complete_sign_in};
 use super::tokens::new_secret;
 use super::{FilteredReader, Writer};
 use crate::host::Host;
@@ -41,9 +41,9 @@ async fn create_session(
     let result = submit(host, actor, &name, proof, body.code.as_ref(), action(secret.hash())).await;
     // The request for a code is the first step of a sign-in, not a wrong guess.
     if result.as_ref().is_err_and(|problem| problem.is(Code::CodeRequired)) {
-        host.sign_ins.refund(address);
+        host.sign_ins.refund_attempt(address);
     }
-    admitted(host, result?, secret, address).await
+    complete_sign_in(host, result?, secret, address).await
 }
 
 async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Account, AuthProof), Problem> {
@@ -55,11 +55,11 @@ async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Ac
         let identified = users::identify(&host.member, Credentials::Password(credentials)).await;
         // During an outage of the directory, retries from behind one proxy must not lock local users out.
         if identified.as_ref().is_err_and(|problem| problem.status >= 500) {
-            host.sign_ins.refund(address);
+            host.sign_ins.refund_attempt(address);
         }
         return identified;
     }
-    let name = Account::user(&(credentials.user + &directory_suffix)).map_err(|_| password::wrong())?;
+    let name = Account::user(&(credentials.user + &directory_suffix)).map_err(|_| password::wrong_password())?;
     let proof = check_password(host, &name, &credentials.password).await?;
     Ok((name, proof))
 }
@@ -78,33 +78,35 @@ async fn submit(
     proof: AuthProof,
     code: Option<&SecretText>,
     action: AccountAction,
-) -> Result<Answer, Problem> {
+) -> Result<CommandResponse, Problem> {
     let member = &host.member;
-    let second_factor = member.fold().state.totp.get(name).cloned();
+    let second_factor = member.current_fold().state.totp.get(name).cloned();
     let code = match (second_factor, code.map(|code| code.expose().trim()).filter(|code| !code.is_empty())) {
         (None, _) => None,
         (Some(second_factor), Some(code)) => Some(totp::check(member, name, &second_factor, code).await?),
         (Some(_), None) => {
             let problem = Problem::new(Code::CodeRequired, format!("{name} has enabled two-factor authentication"));
-            return Err(problem.action("enter the code from the authenticator app, or a recovery code").about("code"));
+            return Err(problem
+                .action("enter the code from the authenticator app, or a recovery code")
+                .with_field("code"));
         }
     };
     let is_wrong = code == Some(CodeCheck::Wrong);
     let command = AuthCommand::WithCredentials { proof, code, action }.into();
-    let answer = member.propose(actor, None, command).await?;
-    if is_wrong { Err(totp::wrong_code()) } else { Ok(answer) }
+    let response = member.propose(actor, None, command).await?;
+    if is_wrong { Err(totp::wrong_code()) } else { Ok(response) }
 }
 
 /// Operations on the caller's own credentials.
 impl FilteredReader {
     fn local_user(&self, address: Option<IpAddr>) -> Result<(Actor, Account), Problem> {
         let member = &self.host.member;
-        let actor = self.caller.actor_in(&member.fold().state, member.own(), address);
+        let actor = self.caller.audit_actor(&member.current_fold().state, member.local_host_id(), address);
         match &actor {
             Actor::User { name, .. } if name.is_local() => Ok((actor.clone(), name.clone())),
             Actor::User { name, .. } => {
-                let why = format!("the credentials of {name} are managed by its directory");
-                Err(Problem::new(Code::BadRequest, why).action("change them there"))
+                let message = format!("the credentials of {name} are managed by its directory");
+                Err(Problem::new(Code::BadRequest, message).action("change them there"))
             }
             _ => Err(Problem::new(Code::BadRequest, "only users have passwords and two-factor authentication")
                 .action("sign in as a local user, in the portal or with `quorate login --user NAME`")),
@@ -122,7 +124,7 @@ impl FilteredReader {
         let (actor, name) = self.local_user(Some(address))?;
         let proof = check_password(&self.host, &name, password).await?;
         submit(&self.host, actor, &name, proof, code, action.await?).await?;
-        self.host.sign_ins.refund(address);
+        self.host.sign_ins.refund_attempt(address);
         Ok(())
     }
 
@@ -135,7 +137,7 @@ impl FilteredReader {
     pub fn totp_status(&self) -> Result<TotpStatus, Problem> {
         let (_, name) = self.local_user(None)?;
         let remaining_codes =
-            self.host.member.fold().state.totp.get(&name).map(|totp| totp.recovery_codes.len() as u32);
+            self.host.member.current_fold().state.totp.get(&name).map(|totp| totp.recovery_codes.len() as u32);
         Ok(TotpStatus { enabled: remaining_codes.is_some(), recovery_codes_left: remaining_codes.unwrap_or(0) })
     }
 
@@ -150,7 +152,7 @@ impl FilteredReader {
 
     pub fn new_totp_secret(&self) -> Result<TotpSecret, Problem> {
         self.require_totp_disabled()?;
-        let ((_, name), fold) = (self.local_user(None)?, self.host.member.fold());
+        let ((_, name), fold) = (self.local_user(None)?, self.host.member.current_fold());
         Ok(totp::new_secret(fold.state.site.as_ref().map_or("", |site| &site.name), &name))
     }
 
@@ -159,7 +161,7 @@ impl FilteredReader {
         let (_, name) = self.local_user(None)?;
         let (recovery_codes, hashes) = totp::new_recovery_codes(&name);
         let action = async {
-            let (secret, step) = totp::confirm(&self.host.member, &name, &body.secret, &body.code).await?;
+            let (secret, step) = totp::confirm_enrollment(&self.host.member, &name, &body.secret, &body.code).await?;
             Ok(AccountAction::TotpEnable { secret, step, recovery_codes: hashes })
         };
         self.submit_with_password(address, &body.password, None, action).await?;
@@ -185,5 +187,5 @@ impl FilteredReader {
 }
 
 pub async fn reset_totp(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.write(AuthCommand::TotpReset { user: super::users::user(name)? }.into()).await
+    writer.write(AuthCommand::TotpReset { user: super::users::parse_user(name)? }.into()).await
 }

@@ -13,8 +13,8 @@ use super::{FilteredReader, Writer};
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<DataCenterView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let mut items = DataCenterView::all(&fold.state);
-    if let Some(roles) = reader.caller.narrow_roles(&fold.state) {
-        items.retain(|view| roles.on(&fold.state, Scope::DataCenter(view.id)).is_some());
+    if let Some(roles) = reader.caller.scoped_roles(&fold.state) {
+        items.retain(|view| roles.role_on(&fold.state, Scope::DataCenter(view.id)).is_some());
     }
     Ok(List { applied_seq: fold.head.seq, items })
 }
@@ -24,17 +24,17 @@ pub async fn create(writer: &Writer, name: String) -> Result<WriteResponse, Prob
 }
 
 pub async fn rename(writer: &Writer, current: &str, name: String) -> Result<WriteResponse, Problem> {
-    let data_center = writer.named(|state| find::data_center(state, current)).await?;
+    let data_center = writer.resolve(|state| find::data_center(state, current)).await?;
     writer.write(InventoryCommand::DataCenterRename { data_center, name }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let data_center = writer.named(|state| find::data_center(state, name)).await?;
+    let data_center = writer.resolve(|state| find::data_center(state, name)).await?;
     writer.write(InventoryCommand::DataCenterRemove { data_center }.into()).await
 }
 
 pub async fn move_domain(writer: &Writer, domain: &str, target: &str) -> Result<WriteResponse, Problem> {
     let (domain, data_center) =
-        (writer.domain(domain).await?, writer.named(|state| find::data_center(state, target)).await?);
+        (writer.resolve_domain(domain).await?, writer.resolve(|state| find::data_center(state, target)).await?);
     writer.write(InventoryCommand::DomainDataCenterSet { domain, data_center }.into()).await
 }

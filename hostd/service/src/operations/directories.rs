@@ -18,7 +18,7 @@ pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) ->
     let command = Command::DirectoryFiltersSet { name: name.clone(), filters: filters.clone() };
     if filters != LdapFilters::default() {
         // The dry run checks the permission and the size before any server is contacted.
-        member.rehearse(writer.actor(), command.clone()).await?;
+        member.dry_run_command(writer.actor(), command.clone()).await?;
         users::try_filters(member, &name, filters).await?;
     }
     writer.write(command).await
@@ -31,7 +31,7 @@ pub async fn test_user(requester: &Requester, name: &str, user: &str) -> Result<
 }
 
 /// A group of the same directory that has a role, and whose name `is_same` accepts.
-fn other_spelling<'a>(state: &'a State, group: &Account, is_same: fn(&str, &str) -> bool) -> Option<&'a Account> {
+fn find_group_variant<'a>(state: &'a State, group: &Account, is_same: fn(&str, &str) -> bool) -> Option<&'a Account> {
     state.roles.iter().find_map(|((principal, _), _)| match principal {
         Principal::Group(other) if other.directory() == group.directory() && is_same(other.name(), group.name()) => {
             Some(other)
@@ -63,7 +63,7 @@ fn missing_directory_warning(state: &State, group: &Account) -> Option<String> {
 /// the grant is not rejected.
 pub(super) async fn unknown_user_warning(writer: &Writer, user: &Account) -> Option<String> {
     let member = &writer.host.member;
-    let fold = member.fold();
+    let fold = member.current_fold();
     if !fold.state.is_ldap(user.directory()) || fold.state.users.get(user).is_some() {
         return None;
     }
@@ -73,7 +73,7 @@ pub(super) async fn unknown_user_warning(writer: &Writer, user: &Account) -> Opt
 
 /// The stored name of the group whose role is set, and a warning for the caller. Every grant to an LDAP group
 /// checks that the group exists. An outage of the directory does not prevent a grant.
-pub(super) async fn role_group(
+pub(super) async fn resolve_role_group(
     writer: &Writer,
     group_text: &str,
     is_grant: bool,
@@ -91,14 +91,14 @@ pub(super) async fn role_group(
         return Ok((group, None));
     }
     if !fold.state.is_ldap(&directory) {
-        let other = other_spelling(&fold.state, &group, |one, other| one.to_lowercase() == other.to_lowercase());
+        let other = find_group_variant(&fold.state, &group, |one, other| one.to_lowercase() == other.to_lowercase());
         let warning =
             other.map(|other| format!("group names are case-sensitive: the roles of group {other} are unchanged"));
         return Ok((group, warning));
     }
     if !is_grant {
         // A grant stores the server's spelling of a DN, which may differ from the typed one in spaces and escapes.
-        return Ok((other_spelling(&fold.state, &group, users::is_same_dn).cloned().unwrap_or(group), None));
+        return Ok((find_group_variant(&fold.state, &group, users::is_same_dn).cloned().unwrap_or(group), None));
     }
     let name = group_text.trim().rsplit_once('@').map_or(group_text, |(name, _)| name);
     match users::find_group(member, &directory, name).await {

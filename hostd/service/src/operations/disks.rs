@@ -19,7 +19,7 @@ use statemachine::state::{Roles, UserRole};
 use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, OverwriteMode, StoredDisk};
 use statemachine::{Seq, State};
 
-use super::domains::problem;
+use super::domains::storage_problem;
 use super::project_access::{is_selected, is_selected_or_shared};
 use super::vms::inspect_files;
 use super::{FilteredReader, Writer};
@@ -37,32 +37,32 @@ pub(super) struct DiskFilter {
 
 impl DiskFilter {
     /// `None` for a reader who sees all disks.
-    pub(super) fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
-        Some(DiskFilter::for_roles(reader.caller.narrow_roles(state)?, state))
+    pub(super) fn for_reader(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
+        Some(DiskFilter::for_roles(reader.caller.scoped_roles(state)?, state))
     }
 
     fn for_roles(roles: Roles, state: &State) -> DiskFilter {
-        let domains = state.domains.iter().map(|(id, _)| *id).filter(|id| roles.sees_domain(state, *id)).collect();
+        let domains = state.domains.iter().map(|(id, _)| *id).filter(|id| roles.can_view_domain(state, *id)).collect();
         DiskFilter { managed: roles.managed_disks(state), domains, roles }
     }
 
-    pub(super) fn shows(&self, state: &State, id: DiskId) -> bool {
+    pub(super) fn is_visible(&self, state: &State, id: DiskId) -> bool {
         let is_usable_iso = |disk: &StoredDisk| disk.content == DiskContent::Iso && self.domains.contains(&disk.domain);
         state.disks.get(&id).is_some_and(is_usable_iso) && !self.roles.is_foreign(state, &OwnedObject::Disk(id))
-            || self.roles.sees_project_disk(state, id)
+            || self.roles.can_view_project_disk(state, id)
             || self.managed.contains(&id)
-            || self.roles.on_domain_of(state, id).is_some()
+            || self.roles.role_on_disk_domain(state, id).is_some()
     }
 
     fn apply(filter: Option<&DiskFilter>, state: &State, mut disk: DiskView) -> Option<DiskView> {
         let Some(filter @ DiskFilter { roles, .. }) = filter else { return Some(disk) };
-        if !filter.shows(state, disk.id) {
+        if !filter.is_visible(state, disk.id) {
             return None;
         }
         let attached_count = disk.vms.len();
-        disk.vms.retain(|name| state.vm_by_name(name).is_some_and(|(vm, _)| roles.sees(state, vm)));
+        disk.vms.retain(|name| state.vm_by_name(name).is_some_and(|(vm, _)| roles.can_view_vm(state, vm)));
         // Without a placeholder the disk would look unused. No VM can have this name.
-        if disk.vms.len() < attached_count && roles.on_domain_of(state, disk.id).is_some() {
+        if disk.vms.len() < attached_count && roles.role_on_disk_domain(state, disk.id).is_some() {
             disk.vms.insert("(hidden VM)".to_owned());
         }
         Some(disk)
@@ -70,23 +70,25 @@ impl DiskFilter {
 }
 
 impl Writer {
-    pub(super) async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
-        let sees = |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).shows(state, id);
-        self.visible(|state| find::disk(state, name), sees, || find::missing(EntityKind::Disk, name)).await
+    pub(super) async fn resolve_disk(&self, name: &str) -> Result<DiskId, Problem> {
+        let is_visible =
+            |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).is_visible(state, id);
+        self.resolve_visible(|state| find::disk(state, name), is_visible, || find::not_found(EntityKind::Disk, name))
+            .await
     }
 
     /// Runs a write whose definition has these `paths`. If it is denied, a disk among them that the caller does not
     /// see is reported as missing. A check in advance would reject the disks that a VM already has.
-    pub(super) async fn hiding_disks<T>(
+    pub(super) async fn mask_hidden_disk_errors<T>(
         &self,
         paths: Vec<String>,
         write: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
         let result = write.await;
-        let fold = self.host.member.fold();
+        let fold = self.host.member.current_fold();
         if result.as_ref().is_err_and(|problem| problem.status == 403) && self.tenant_roles(&fold.state).is_some() {
             for name in paths.iter().filter_map(|path| path.strip_prefix(DISK_PREFIX)) {
-                self.disk(name).await?;
+                self.resolve_disk(name).await?;
             }
         }
         result
@@ -100,7 +102,7 @@ pub async fn list(
 ) -> Result<(Seq, impl Iterator<Item = DiskView> + Send + use<>), Problem> {
     let fold = reader.host.member.read(query).await?;
     let (seq, jobs, mut attachments_by_disk) = (fold.head.seq, locking_jobs(&fold.state), None);
-    let filter = DiskFilter::of(reader, &fold.state);
+    let filter = DiskFilter::for_reader(reader, &fold.state);
     let is_listed = |id: &DiskId| match fold.state.disks.get(id).map(|disk| disk.content) {
         Some(DiskContent::Iso) => is_selected_or_shared(reader.project, &fold.state, &OwnedObject::Disk(*id)),
         _ => is_selected(reader.project, &fold.state, &OwnedObject::Disk(*id)),
@@ -126,10 +128,10 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     let fold = reader.host.member.read(query).await?;
     let state = &fold.state;
     let id = find::disk(state, name)?;
-    let vms = state.vms_with(id).map(|(_, vm)| vm.name.clone()).collect();
-    let filter = DiskFilter::of(reader, state);
+    let vms = state.vms_using_disk(id).map(|(_, vm)| vm.name.clone()).collect();
+    let filter = DiskFilter::for_reader(reader, state);
     let disk = DiskView::of(state, id, vms).and_then(|disk| DiskFilter::apply(filter.as_ref(), state, disk));
-    let disk = disk.ok_or_else(|| find::missing(EntityKind::Disk, name))?;
+    let disk = disk.ok_or_else(|| find::not_found(EntityKind::Disk, name))?;
     let disk = with_file_status(disk, &reader.host.storage.incomplete_disks(state));
     let domains = state.split_disks().remove(&id).unwrap_or_default();
     let mut split_over: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
@@ -152,9 +154,9 @@ pub async fn create_iso(writer: &Writer, body: DiskCreate) -> Result<WriteRespon
 /// `blank` is the origin of a disk that is neither uploaded nor copied.
 async fn create_from(writer: &Writer, body: DiskCreate, blank_origin: DiskOrigin) -> Result<WriteResponse, Problem> {
     if body.upload.is_some() || body.copy_of.is_some() {
-        writer.reject_without_admin_cluster()?;
+        writer.require_vm_creation_role()?;
     }
-    writer.reject_without_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    writer.require_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let DiskCreate {
         id,
         name,
@@ -163,7 +165,7 @@ async fn create_from(writer: &Writer, body: DiskCreate, blank_origin: DiskOrigin
         allocation,
         shareable,
         wipe,
-        with_vm,
+        with_vm: delete_with_vm,
         upload,
         copy_of,
         snapshot,
@@ -179,9 +181,9 @@ async fn create_from(writer: &Writer, body: DiskCreate, blank_origin: DiskOrigin
         (None, Some(original)) => copy_origin(writer, &original, snapshot.as_deref(), overlay).await?,
         (Some(_), Some(_)) => return Err(Problem::new(Code::BadRequest, "a disk is uploaded or copied, not both")),
     };
-    let is_copy = origin.original().is_some();
+    let is_copy = origin.source_disk().is_some();
     let create = |domain| {
-        let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
+        let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, delete_with_vm };
         let command = match id {
             Some(ChosenId(id)) => {
                 Command::from(InventoryCommand::CreateWithId { id, object: NewObject::Disk { disk, from: origin } })
@@ -191,7 +193,7 @@ async fn create_from(writer: &Writer, body: DiskCreate, blank_origin: DiskOrigin
         command.encrypted_if(encrypted)
     };
     match is_copy {
-        true => writer.write(create(writer.domain_if_named(storage.as_deref()).await?)).await,
+        true => writer.write(create(writer.resolve_optional_domain(storage.as_deref()).await?)).await,
         false => writer.write_on_domain(storage.as_deref(), create).await,
     }
 }
@@ -202,22 +204,23 @@ async fn copy_origin(
     snapshot: Option<&str>,
     overlay: bool,
 ) -> Result<DiskOrigin, Problem> {
-    let disk = writer.disk(disk).await?;
+    let disk = writer.resolve_disk(disk).await?;
     let Some(name) = snapshot else { return Ok(DiskOrigin::Copy(disk)) };
     let origin = |state: &State| {
         // Only the snapshots of one VM can include a disk.
         let snapshot_with_disk = state.snapshots.iter().find(|(_, it)| it.volumes.contains_key(&disk));
-        let vm = snapshot_with_disk.map(|((vm, _), _)| *vm).ok_or_else(|| find::missing(EntityKind::Snapshot, name))?;
+        let vm =
+            snapshot_with_disk.map(|((vm, _), _)| *vm).ok_or_else(|| find::not_found(EntityKind::Snapshot, name))?;
         Ok(DiskOrigin::Snapshot { vm, snapshot: find::snapshot(state, vm, name)?, disk, overlay })
     };
-    writer.named(origin).await
+    writer.resolve(origin).await
 }
 
 pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteResponse, Problem> {
     if body.settings.is_empty() {
-        writer.require_project_admin()?;
+        writer.require_any_project_admin()?;
     }
-    let disk = writer.disk(name).await?;
+    let disk = writer.resolve_disk(name).await?;
     let DiskPatch { name, wipe, settings } = body;
     let command = match settings.is_empty() {
         true => StorageCommand::DiskChange { disk, name, wipe },
@@ -227,7 +230,7 @@ pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<Writ
 }
 
 pub async fn overwrite(writer: &Writer, name: &str, body: OverwriteCreate) -> Result<WriteResponse, Problem> {
-    let disk = writer.disk(name).await?;
+    let disk = writer.resolve_disk(name).await?;
     let command = match (body.in_place, body.format, body.bytes) {
         (false, None, None) => StorageCommand::DiskOverwrite { disk },
         (true, None, None) => StorageCommand::DiskOverwriteWith { disk, mode: OverwriteMode::InPlace },
@@ -240,55 +243,55 @@ pub async fn overwrite(writer: &Writer, name: &str, body: OverwriteCreate) -> Re
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteResponse, Problem> {
-    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let disk = writer.disk(name).await?;
+    writer.require_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    let disk = writer.resolve_disk(name).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
 pub async fn sparsify(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let disk = writer.disk(name).await?;
+    writer.require_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    let disk = writer.resolve_disk(name).await?;
     writer.write(StorageCommand::DiskSparsify { disk }.into()).await
 }
 
 pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteResponse, Problem> {
-    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let disk = writer.disk(name).await?;
-    let domain = writer.domain(&body.storage).await?;
+    writer.require_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    let disk = writer.resolve_disk(name).await?;
+    let domain = writer.resolve_domain(&body.storage).await?;
     writer.write(StorageCommand::DiskMove { disk, domain }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let disk = writer.disk(name).await?;
+    writer.require_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    let disk = writer.resolve_disk(name).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
 }
 
 pub async fn remove_with_snapshots(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let disk = writer.disk(name).await?;
+    let disk = writer.resolve_disk(name).await?;
     writer.write(StorageCommand::DiskRemoveWithSnapshots { disk }.into()).await
 }
 
 /// Links the volumes of a disk on this host and returns their paths.
 pub async fn paths(writer: &Writer, name: &str) -> Result<DiskPaths, Problem> {
     writer.require_site_admin()?;
-    let disk = writer.disk(name).await?;
+    let disk = writer.resolve_disk(name).await?;
     let (fold, volumes) = (writer.current_fold().await?, writer.host.storage.volumes.clone());
     let top =
-        fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(EntityKind::Disk, name))?;
-    writer.host.storage.connected(fold.state.domains_under([disk].into_iter())).await;
-    let layers = run_on_thread(move || volumes.linked_chain(&fold.state, top)).await.map_err(problem)?;
+        fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::not_found(EntityKind::Disk, name))?;
+    writer.host.storage.wait_until_connected(fold.state.domains_of_disks([disk].into_iter())).await;
+    let layers = run_on_thread(move || volumes.linked_chain(&fold.state, top)).await.map_err(storage_problem)?;
     Ok(DiskPaths { paths: layers.iter().map(|layer| layer.path.display().to_string()).collect() })
 }
 
 /// Converts the image files of a VM to disks on a domain.
 pub async fn adopt(writer: &Writer, name: &str, body: DiskAdopt) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     let command = |domain| StorageCommand::DiskAdopt { vm, domain };
     let response = writer.write_on_domain(body.storage.as_deref(), command).await?;
     if writer.dry_run {
-        let (node, preflight) = (writer.host.member.node().clone(), writer.host.able.clone());
+        let (node, preflight) = (writer.host.member.node().clone(), writer.host.preflight.clone());
         inspect_files(name, move || path_binding::check_adoption(&node, preflight.allowed_paths(), vm)).await?;
     }
     Ok(response)

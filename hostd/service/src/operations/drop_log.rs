@@ -28,11 +28,11 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(20);
 pub async fn read(requester: &Requester, name: &str) -> Result<List<DroppedPackets>, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
     let member = &requester.host.member;
-    let fold = member.fold();
-    let (id, vm) = requester.caller.vm(&fold.state, name)?;
+    let fold = member.current_fold();
+    let (id, vm) = requester.caller.authorized_vm(&fold.state, name)?;
     if !requester.is_forwarded() {
         let scope = fold.state.owner_scope(&OwnedObject::Vm(id));
-        requester.caller.on(&fold.state, scope).require(Right::Administer)?;
+        requester.caller.with_scope(&fold.state, scope).require(Right::Administer)?;
     }
     let name = &vm.name;
     let Some(vm_host) = vm.permit.map(|permit| permit.host) else {
@@ -40,7 +40,7 @@ pub async fn read(requester: &Requester, name: &str) -> Result<List<DroppedPacke
             Problem::new(Code::NotRunning, format!("VM {name} is not running, so it has no log of dropped packets"));
         return Err(problem.action("start it, and retry the request"));
     };
-    if vm_host != member.own() {
+    if vm_host != member.local_host_id() {
         if requester.is_forwarded() {
             let problem = Problem::new(Code::Retry, format!("VM {name} no longer runs on this host"));
             return Err(problem.action("retry the request"));

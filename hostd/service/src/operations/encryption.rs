@@ -10,7 +10,7 @@ use statemachine::command::{Actor, StorageCommand, StorageReport};
 use super::{FilteredReader, Reader, Writer, disks};
 use crate::power::domain_keys;
 
-pub async fn of_domain(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DomainEncryption>, Problem> {
+pub async fn show_domain(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DomainEncryption>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let domain = find::domain(&fold.state, name)?;
     let mut item = DomainEncryption::of(&fold.state, domain);
@@ -18,7 +18,11 @@ pub async fn of_domain(reader: &Reader, name: &str, query: &ReadQuery) -> Result
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-pub async fn of_disk(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<DiskEncryption>, Problem> {
+pub async fn show_disk(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<DiskEncryption>, Problem> {
     let disk_id = disks::show(reader, name, query).await?.item.disk.id;
     let fold = reader.host.member.read(query).await?;
     let item = DiskEncryption { status: fold.state.encryption_statuses().remove(&disk_id) };
@@ -26,14 +30,14 @@ pub async fn of_disk(reader: &FilteredReader, name: &str, query: &ReadQuery) -> 
 }
 
 pub async fn set_default(writer: &Writer, name: &str, by_default: bool) -> Result<WriteResponse, Problem> {
-    let domain = writer.domain(name).await?;
+    let domain = writer.resolve_domain(name).await?;
     writer.write(StorageCommand::DomainSetEncryption { domain, by_default }.into()).await
 }
 
 pub async fn import_key(writer: &Writer, name: &str, body: DomainPassphrase) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let domain = writer.domain(name).await?;
-    let key = domain_keys::seal(&writer.host.member, domain, body.key.expose()).await?;
+    let domain = writer.resolve_domain(name).await?;
+    let key = domain_keys::encrypt_passphrase(&writer.host.member, domain, body.key.expose()).await?;
     writer.write(StorageCommand::DomainSetKey { domain, key }.into()).await
 }
 
@@ -44,10 +48,10 @@ pub async fn export_key(writer: &Writer, name: &str) -> Result<DomainPassphrase,
     if writer.dry_run {
         return Err(Problem::new(Code::BadRequest, "the export of a key has no dry run"));
     }
-    let (domain, member) = (writer.domain(name).await?, &writer.host.member);
+    let (domain, member) = (writer.resolve_domain(name).await?, &writer.host.member);
     if !writer.current_fold().await?.state.domain_keys.contains(&domain) {
         // `DomainSetKey` would count as a confirmation, but the caller has not saved the key yet.
-        let (host, key) = (member.own(), domain_keys::generate(member, domain).await?);
+        let (host, key) = (member.local_host_id(), domain_keys::generate(member, domain).await?);
         let report = StorageCommand::Report { host, report: StorageReport::KeyCreated { domain, key } };
         member.propose(Actor::Host(host), None, report.into()).await?;
     }

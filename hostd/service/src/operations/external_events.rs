@@ -8,7 +8,7 @@ use statemachine::command::{ExternalEvent, InventoryCommand};
 use super::Writer;
 
 pub async fn record(writer: &Writer, body: ExternalEventBody) -> Result<WriteResponse, Problem> {
-    let event = writer.named(|state| {
+    let event = writer.resolve(|state| {
         Ok(ExternalEvent {
             origin: body.origin.clone(),
             custom_id: body.custom_id,

@@ -9,7 +9,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use percent_encoding::percent_decode_str;
 use statemachine::project::OwnedObject;
-use statemachine::state::{RememberedKey, Scope};
+use statemachine::state::{IdempotencyCacheKey, Scope};
 use statemachine::storage::{DiskId, DomainId};
 use statemachine::{AffinityGroupId, ClusterId, DataCenterId, Fold, HostId, ProjectId, Seq, State, VmId};
 
@@ -48,7 +48,7 @@ impl Requester {
         }
         let member = &self.host.member;
         // A name may have the form of an ID, and takes precedence.
-        let is_id = |text: &str| text.parse::<VmId>().is_ok() && member.fold().state.vm_by_name(text).is_none();
+        let is_id = |text: &str| text.parse::<VmId>().is_ok() && member.current_fold().state.vm_by_name(text).is_none();
         match freshness {
             Freshness::Local => Ok(None),
             Freshness::AtLeast(seq) => member.catch_up(seq).await.map(|_| None),
@@ -83,7 +83,7 @@ impl Requester {
 
 async fn current_fold(host: &Host, caught_up: Option<CaughtUp>) -> Result<Arc<Fold>, Problem> {
     match caught_up {
-        Some(CaughtUp) => Ok(host.member.fold()),
+        Some(CaughtUp) => Ok(host.member.current_fold()),
         None => host.member.read_linearizable().await,
     }
 }
@@ -95,8 +95,10 @@ impl Writer {
     }
 
     /// Whether an earlier attempt of this request has been committed.
-    pub(super) fn is_retry(&self, state: &State) -> bool {
-        self.key.as_ref().is_some_and(|key| state.remembered.contains(&RememberedKey::of(&self.actor(), key)))
+    pub(super) fn is_idempotent_retry(&self, state: &State) -> bool {
+        self.idempotency_key
+            .as_ref()
+            .is_some_and(|key| state.idempotency_cache.contains(&IdempotencyCacheKey::new(&self.actor(), key)))
     }
 
     /// Rejects a write by ID if the client has taken the ID from an outdated name. `header` is the value of
@@ -105,23 +107,24 @@ impl Writer {
         let fold = self.current_fold().await?;
         let state = &fold.state;
         // The first attempt of this request may have renamed the object.
-        if self.is_retry(state) {
+        if self.is_idempotent_retry(state) {
             return Ok(());
         }
         for entry in header.split(',') {
             let parsed = entry.trim().split_once('=').and_then(|(object, name)| Some((object.split_once('/')?, name)));
             let Some(((collection, id), expected)) = parsed else {
-                let why = format!("the header {} is not a list of `vms/ID=NAME`", hostd_api::EXPECTED_NAMES_HEADER);
-                return Err(Problem::new(Code::BadRequest, why));
+                let message = format!("the header {} is not a list of `vms/ID=NAME`", hostd_api::EXPECTED_NAMES_HEADER);
+                return Err(Problem::new(Code::BadRequest, message));
             };
             let expected = percent_decode_str(expected).decode_utf8_lossy();
             // The operation reports an object that is gone, or that the caller may not see.
-            let is_visible = |(_, scope): &(&str, Scope)| self.caller.on(state, *scope).require(Right::Look).is_ok();
+            let is_visible =
+                |(_, scope): &(&str, Scope)| self.caller.with_scope(state, *scope).require(Right::Read).is_ok();
             if let Some((name, _)) = name_and_scope(state, collection, id).filter(is_visible)
                 && name != expected
             {
-                let why = format!("nothing was changed, because {expected} has been renamed to {name}");
-                let mut problem = Problem::new(Code::Renamed, why).action("reload, and select the object again");
+                let message = format!("nothing was changed, because {expected} has been renamed to {name}");
+                let mut problem = Problem::new(Code::Renamed, message).action("reload, and select the object again");
                 problem.params.insert("expected".to_owned(), expected.into_owned());
                 problem.params.insert("name".to_owned(), name.to_owned());
                 return Err(problem);

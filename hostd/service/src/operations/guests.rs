@@ -23,7 +23,7 @@ use super::access::WriteAccess;
 use crate::auth::Right;
 use crate::guest_agent::AgentError;
 use crate::guest_agent::accounts::AccountRequest;
-use crate::guest_agent::agents::Agent;
+use crate::guest_agent::agents::GuestAgentProxy;
 use crate::guest_agent::commands::ShutdownMode;
 use crate::guest_agent::exec::{ExecRequest, ExecStatus};
 use crate::guest_agent::freeze::MAX_FROZEN_DURATION;
@@ -33,18 +33,18 @@ use crate::guest_agent::task::Health;
 const EXEC_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The length to which the path of an executable is truncated in the log.
 const MAX_LOGGED_PATH_BYTES: usize = 256;
-const DEFAULT_FROZEN_S: u32 = 10;
+const DEFAULT_FREEZE_S: u32 = 10;
 /// Added to the timeout of a request that is forwarded to another host.
 const FORWARD_MARGIN: Duration = Duration::from_secs(10);
 /// The timeout of every command but `exec`. Freezing takes the longest.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(70);
 
 pub async fn show(requester: &Requester, name: &str) -> Result<AgentView, Problem> {
-    requester.caller.require(Right::Look)?;
+    requester.caller.require(Right::Read)?;
     match locate_agent(requester, name)? {
-        AgentLocation::Here(agent) => Ok(view(&agent)),
-        AgentLocation::There { host, path } => {
-            requester.host.member.peers().get_json(&requester.host.member.fold(), host, &path).await
+        AgentLocation::Local(agent) => Ok(view(&agent)),
+        AgentLocation::Remote { host, path } => {
+            requester.host.member.peers().get_json(&requester.host.member.current_fold(), host, &path).await
         }
     }
 }
@@ -55,15 +55,15 @@ pub async fn exec(requester: &Requester, name: &str, request: Exec) -> Result<Ex
     requester.require_unless_forwarded(Right::Administer)?;
     tracing::info!(
         vm = name,
-        who = requester.host.member.who(requester.caller),
+        who = requester.host.member.caller_name(requester.caller),
         program = &request.path[..request.path.floor_char_boundary(MAX_LOGGED_PATH_BYTES)],
         "running a command in a guest"
     );
-    call_agent(requester, name, "exec", &request, wait, async |agent| run(&agent, &request, wait).await).await
+    call_agent(requester, name, "exec", &request, wait, async |agent| exec_and_wait(&agent, &request, wait).await).await
 }
 
 pub async fn freeze(requester: &Requester, name: &str, request: Freeze) -> Result<Frozen, Problem> {
-    let seconds = request.seconds.unwrap_or(DEFAULT_FROZEN_S);
+    let seconds = request.seconds.unwrap_or(DEFAULT_FREEZE_S);
     if seconds == 0 || u64::from(seconds) > MAX_FROZEN_DURATION.as_secs() {
         let message =
             format!("a guest can be frozen for 1 to {} seconds, not {seconds}", MAX_FROZEN_DURATION.as_secs());
@@ -86,7 +86,7 @@ pub async fn thaw(requester: &Requester, name: &str) -> Result<EmptyResponse, Pr
 
 pub async fn set_time(requester: &Requester, name: &str) -> Result<EmptyResponse, Problem> {
     call_agent(requester, name, "set-time", &EmptyBody {}, COMMAND_TIMEOUT, async |agent| {
-        agent.orders.set_time().await?;
+        agent.handle.set_time().await?;
         Ok(EmptyResponse {})
     })
     .await
@@ -96,7 +96,7 @@ pub async fn reboot(requester: &Requester, name: &str) -> Result<EmptyResponse, 
     // An operator may also reset the VM, which is harsher.
     requester.require_unless_forwarded(Right::Operate)?;
     call_agent_authorized(requester, name, "reboot", &EmptyBody {}, COMMAND_TIMEOUT, async |agent| {
-        agent.orders.shutdown(ShutdownMode::Reboot).await?;
+        agent.handle.shutdown(ShutdownMode::Reboot).await?;
         Ok(EmptyResponse {})
     })
     .await
@@ -111,14 +111,14 @@ pub async fn set_password(
     let request = AccountRequest::set_password(&body.user, &body.password)?;
     record_access(requester, address, name, GuestOperation::SetPassword, Some(&body.user)).await?;
     call_agent(requester, name, "set-password", &body, COMMAND_TIMEOUT, async |agent| {
-        agent.orders.account(request).await?;
+        agent.handle.manage_account(request).await?;
         Ok(EmptyResponse {})
     })
     .await
 }
 
 pub async fn list_ssh_keys(requester: &Requester, name: &str, body: GuestUserBody) -> Result<GuestSshKeys, Problem> {
-    ssh_keys(requester, name, "list-ssh-keys", &body, AccountRequest::list_keys(&body.user)?).await
+    request_ssh_keys(requester, name, "list-ssh-keys", &body, AccountRequest::list_keys(&body.user)?).await
 }
 
 pub async fn add_ssh_keys(
@@ -129,7 +129,7 @@ pub async fn add_ssh_keys(
 ) -> Result<GuestSshKeys, Problem> {
     let request = AccountRequest::add_keys(&body.user, &body.keys)?;
     record_access(requester, address, name, GuestOperation::AddSshKeys, Some(&body.user)).await?;
-    ssh_keys(requester, name, "add-ssh-keys", &body, request).await
+    request_ssh_keys(requester, name, "add-ssh-keys", &body, request).await
 }
 
 pub async fn remove_ssh_keys(
@@ -140,10 +140,10 @@ pub async fn remove_ssh_keys(
 ) -> Result<GuestSshKeys, Problem> {
     let request = AccountRequest::remove_keys(&body.user, &body.keys)?;
     record_access(requester, address, name, GuestOperation::RemoveSshKeys, Some(&body.user)).await?;
-    ssh_keys(requester, name, "remove-ssh-keys", &body, request).await
+    request_ssh_keys(requester, name, "remove-ssh-keys", &body, request).await
 }
 
-async fn ssh_keys(
+async fn request_ssh_keys(
     requester: &Requester,
     name: &str,
     verb: &str,
@@ -151,7 +151,7 @@ async fn ssh_keys(
     request: AccountRequest,
 ) -> Result<GuestSshKeys, Problem> {
     call_agent(requester, name, verb, body, COMMAND_TIMEOUT, async |agent| {
-        Ok(GuestSshKeys { keys: agent.orders.account(request).await? })
+        Ok(GuestSshKeys { keys: agent.handle.manage_account(request).await? })
     })
     .await
 }
@@ -160,7 +160,7 @@ pub async fn trim(requester: &Requester, address: Option<IpAddr>, name: &str) ->
     record_access(requester, address, name, GuestOperation::Trim, None).await?;
     let wait = Duration::from_secs(TRIM_WAIT_S);
     call_agent(requester, name, "trim", &EmptyBody {}, wait, async |agent| {
-        let result = tokio::time::timeout(wait, agent.orders.trim()).await;
+        let result = tokio::time::timeout(wait, agent.handle.trim()).await;
         Ok(TrimResponse { filesystems: result.unwrap_or(Err(AgentError::Trimming))? })
     })
     .await
@@ -179,7 +179,7 @@ pub(super) async fn record_access(
     let (vm, host) = locate_guest(requester, name)?;
     if !requester.is_forwarded() {
         let command = InventoryCommand::GuestAccess { vm, operation, guest_user: guest_user.map(str::to_owned) };
-        let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
+        let permit = requester.clone().authorize_write(WriteAccess::Administer)?;
         permit.into_writer(address, None, [0; 32], false).write(command.into()).await?;
     }
     Ok((vm, host))
@@ -187,8 +187,8 @@ pub(super) async fn record_access(
 
 /// The host on which the guest agent is reached.
 enum AgentLocation {
-    Here(Agent),
-    There { host: HostId, path: String },
+    Local(GuestAgentProxy),
+    Remote { host: HostId, path: String },
 }
 
 /// Runs `here` on the host that runs the guest. Requires an administrator.
@@ -198,7 +198,7 @@ async fn call_agent<B: Serialize, T: Serialize + DeserializeOwned>(
     verb: &str,
     body: &B,
     timeout: Duration,
-    run_locally: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
+    run_locally: impl AsyncFnOnce(GuestAgentProxy) -> Result<T, AgentError>,
 ) -> Result<T, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
     call_agent_authorized(requester, name, verb, body, timeout, run_locally).await
@@ -210,24 +210,24 @@ async fn call_agent_authorized<B: Serialize, T: Serialize + DeserializeOwned>(
     verb: &str,
     body: &B,
     timeout: Duration,
-    run_locally: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
+    run_locally: impl AsyncFnOnce(GuestAgentProxy) -> Result<T, AgentError>,
 ) -> Result<T, Problem> {
     match locate_agent(requester, name)? {
-        AgentLocation::Here(agent) => Ok(run_locally(agent).await?),
-        AgentLocation::There { host, path } => {
-            let (fold, path) = (requester.host.member.fold(), format!("{path}/{verb}"));
+        AgentLocation::Local(agent) => Ok(run_locally(agent).await?),
+        AgentLocation::Remote { host, path } => {
+            let (fold, path) = (requester.host.member.current_fold(), format!("{path}/{verb}"));
             requester.host.member.peers().post_json(&fold, host, &path, body, timeout + FORWARD_MARGIN).await
         }
     }
 }
 
 fn locate_guest(requester: &Requester, name: &str) -> Result<(VmId, HostId), Problem> {
-    let fold = requester.host.member.fold();
-    let (vm, vm_record) = requester.caller.vm(&fold.state, name)?;
+    let fold = requester.host.member.current_fold();
+    let (vm, vm_record) = requester.caller.authorized_vm(&fold.state, name)?;
     let permit = vm_record.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))
     })?;
-    if requester.is_forwarded() && permit.host != requester.host.member.own() {
+    if requester.is_forwarded() && permit.host != requester.host.member.local_host_id() {
         // The VM has migrated since the other host forwarded this request. Forwarding it again could loop.
         let message = format!("VM {name} no longer runs on this host");
         return Err(Problem::new(Code::NotRunning, message).action("try again in a second"));
@@ -237,20 +237,20 @@ fn locate_guest(requester: &Requester, name: &str) -> Result<(VmId, HostId), Pro
 
 fn locate_agent(requester: &Requester, name: &str) -> Result<AgentLocation, Problem> {
     let (vm, host) = locate_guest(requester, name)?;
-    if host != requester.host.member.own() {
-        return Ok(AgentLocation::There { host, path: format!("/v1/vms/{vm}/agent") });
+    if host != requester.host.member.local_host_id() {
+        return Ok(AgentLocation::Remote { host, path: format!("/v1/vms/{vm}/agent") });
     }
-    requester.host.agent.guest_agent(vm).map(AgentLocation::Here).ok_or_else(|| no_vmm(name))
+    requester.host.agent.guest_agent(vm).map(AgentLocation::Local).ok_or_else(|| vmm_not_running(name))
 }
 
-pub(super) fn no_vmm(name: &str) -> Problem {
+pub(super) fn vmm_not_running(name: &str) -> Problem {
     Problem::new(Code::NotRunning, format!("the VMM of VM {name} is not running"))
         .action("it may be starting or stopping; try again in a second")
 }
 
-fn view(agent: &Agent) -> AgentView {
+fn view(agent: &GuestAgentProxy) -> AgentView {
     let agent_state = agent.view.borrow().clone();
-    let filesystem = |filesystem: &crate::guest_agent::responses::FilesystemUse| FilesystemView {
+    let filesystem = |filesystem: &crate::guest_agent::responses::FilesystemUsage| FilesystemView {
         mountpoint: filesystem.mountpoint.clone(),
         used_bytes: Some(filesystem.used_bytes),
         total_bytes: Some(filesystem.total_bytes),
@@ -259,7 +259,7 @@ fn view(agent: &Agent) -> AgentView {
         health: match agent_state.health {
             Health::Absent => AgentHealth::Absent,
             Health::Up => AgentHealth::Up,
-            Health::Silent => AgentHealth::Silent,
+            Health::Unresponsive => AgentHealth::Silent,
         },
         version: agent_state.version,
         frozen: agent_state.frozen,
@@ -267,7 +267,7 @@ fn view(agent: &Agent) -> AgentView {
     }
 }
 
-async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecResponse, AgentError> {
+async fn exec_and_wait(agent: &GuestAgentProxy, body: &Exec, wait: Duration) -> Result<ExecResponse, AgentError> {
     let input = STANDARD.decode(&body.input).map_err(|_| AgentError::NotBase64)?;
     let request = ExecRequest {
         path: body.path.clone(),
@@ -276,17 +276,17 @@ async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecResponse,
         input,
     };
     let deadline = Instant::now() + wait;
-    let program = agent.orders.exec(request).await?;
+    let program = agent.handle.exec(request).await?;
     loop {
-        match agent.orders.exec_status(program).await? {
+        match agent.handle.exec_status(program).await? {
             ExecStatus::Exited(outcome) => {
                 return Ok(ExecResponse {
                     ended: true,
-                    code: outcome.code,
+                    code: outcome.exit_code,
                     signal: outcome.signal,
-                    cut: outcome.output.cut || outcome.errors.cut,
-                    output: STANDARD.encode(&outcome.output.bytes),
-                    errors: STANDARD.encode(&outcome.errors.bytes),
+                    cut: outcome.stdout.is_truncated || outcome.stderr.is_truncated,
+                    output: STANDARD.encode(&outcome.stdout.bytes),
+                    errors: STANDARD.encode(&outcome.stderr.bytes),
                 });
             }
             ExecStatus::Running if Instant::now() >= deadline => {

@@ -23,21 +23,21 @@ const HOSTS_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_CONCURRENT_HOSTS: usize = 32;
 static SUMMARIES: WorkLimit = WorkLimit::new("health summaries", 2, Duration::from_secs(20));
 
-pub async fn of_site(reader: &Reader) -> Result<SiteHealth, Problem> {
-    let mut cached = reader.host.health.lock().await;
+pub async fn site_health(reader: &Reader) -> Result<SiteHealth, Problem> {
+    let mut cached = reader.host.cached_health.lock().await;
     if let Some((_, health)) = cached.as_ref().filter(|(expiry, _)| Instant::now() < *expiry) {
         return Ok(health.clone());
     }
     let member = reader.host.member.clone();
     let mut health = SUMMARIES.run_blocking(move || summarize_state(&member)).await?;
-    add_hosts(reader, &mut health).await;
-    *cached = Some((Instant::now() + cache_lifetime(&reader.host.member.fold().state), health.clone()));
+    add_host_health(reader, &mut health).await;
+    *cached = Some((Instant::now() + cache_lifetime(&reader.host.member.current_fold().state), health.clone()));
     Ok(health)
 }
 
-pub async fn of_this_host(reader: &Reader) -> HostHealth {
-    let load = samples::own_load(reader).await;
-    HostHealth { alarms: alarms::with_times(&reader.host), load }
+pub async fn local_host_health(reader: &Reader) -> HostHealth {
+    let load = samples::local_load(reader).await;
+    HostHealth { alarms: alarms::active_alarms(&reader.host), load }
 }
 
 /// Grows with the cost of a summary: from 2 s to 32 s for 500 hosts and 20,000 VMs.
@@ -47,13 +47,13 @@ fn cache_lifetime(state: &State) -> Duration {
     )
 }
 
-async fn add_hosts(reader: &Reader, health: &mut SiteHealth) {
-    let fold = reader.host.member.fold();
+async fn add_host_health(reader: &Reader, health: &mut SiteHealth) {
+    let fold = reader.host.member.current_fold();
     // A witness serves no API requests. Other hosts raise the alarms for its loss and its failing tasks.
     let hosts: Vec<HostId> = fold.state.hosts.iter().filter(|(_, it)| !it.is_witness()).map(|(id, _)| *id).collect();
     let deadline = Instant::now() + HOSTS_TIMEOUT;
-    let requests =
-        stream::iter(hosts).map(|host| async move { (host, timeout_at(deadline, of_host(reader, host)).await) });
+    let requests = stream::iter(hosts)
+        .map(|host| async move { (host, timeout_at(deadline, query_host_health(reader, host)).await) });
     let (mut responses, mut alarms) = (requests.buffer_unordered(MAX_CONCURRENT_HOSTS), Vec::new());
     while let Some((host, response)) = responses.next().await {
         if let Ok(Some(host_health)) = response {
@@ -68,10 +68,10 @@ async fn add_hosts(reader: &Reader, health: &mut SiteHealth) {
     health.unchecked_hosts.sort();
 }
 
-async fn of_host(reader: &Reader, host: HostId) -> Option<HostHealth> {
-    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
-    if host == member.own() {
-        return Some(of_this_host(reader).await);
+async fn query_host_health(reader: &Reader, host: HostId) -> Option<HostHealth> {
+    let (fold, member) = (reader.host.member.current_fold(), &reader.host.member);
+    if host == member.local_host_id() {
+        return Some(local_host_health(reader).await);
     }
     if !view::is_up(&fold.state, host) {
         return None;
@@ -80,14 +80,14 @@ async fn of_host(reader: &Reader, host: HostId) -> Option<HostHealth> {
 }
 
 fn summarize_state(member: &Member) -> SiteHealth {
-    let (fold, at) = (member.fold(), member.now_ms());
+    let (fold, at) = (member.current_fold(), member.now_ms());
     let state = &fold.state;
     let active = state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active);
     let domains = active.map(|(id, domain)| {
         let space = state.domain_space(*id);
         DomainFreeSpace {
             name: domain.name.clone(),
-            shared: domain.place.only_host().is_none(),
+            shared: domain.location.local_host().is_none(),
             total_bytes: space.map(|space| space.total_bytes),
             free_bytes: space.map(|space| space.free_bytes),
         }
@@ -103,10 +103,11 @@ fn summarize_state(member: &Member) -> SiteHealth {
 }
 
 fn ha_counts(member: &Member, state: &State) -> HaCounts {
-    let voters = member.raft().voters;
-    let protection = protection::current(member, state, &voters);
-    let shortages = state.clusters.iter().filter_map(|(id, _)| scheduler::shortage(state, *id));
-    let mut counts = HaCounts { without_capacity: shortages.map(|it| u64::from(it.all)).sum(), ..HaCounts::default() };
+    let voters = member.raft_view().voters;
+    let protection = protection::current_protection(member, state, &voters);
+    let shortages = state.clusters.iter().filter_map(|(id, _)| scheduler::failover_shortage(state, *id));
+    let mut counts =
+        HaCounts { without_capacity: shortages.map(|it| u64::from(it.total_unplaced)).sum(), ..HaCounts::default() };
     for vm in state.vms.values().filter(|vm| vm.spec.highly_available) {
         let Some(permit) = vm.permit else { continue };
         counts.vms += 1;

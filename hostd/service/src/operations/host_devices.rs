@@ -11,7 +11,11 @@ use statemachine::{ProjectId, State};
 use super::project_access::find_project;
 use super::{FilteredReader, Reader, Writer};
 
-pub async fn of_host(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item<HostDevicesView>, Problem> {
+pub async fn list_host_devices(
+    reader: &Reader,
+    host: &str,
+    query: &ReadQuery,
+) -> Result<Item<HostDevicesView>, Problem> {
     reader.item(query, |state| Ok(HostDevicesView::of(state, find::host(state, host)?))).await
 }
 
@@ -23,7 +27,7 @@ pub async fn set_vf_count(writer: &Writer, host: &str, body: VfCountBody) -> Res
 
 pub async fn mappings(reader: &FilteredReader, query: &ReadQuery) -> Result<List<DeviceMappingView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let roles = reader.caller.narrow_roles(&fold.state);
+    let roles = reader.caller.scoped_roles(&fold.state);
     Ok(List { applied_seq: fold.head.seq, items: usable_mappings(&fold.state, roles.as_ref(), reader.project) })
 }
 
@@ -34,7 +38,7 @@ pub(super) fn usable_mappings(
     project: Option<ProjectId>,
 ) -> Vec<DeviceMappingView> {
     let member_projects =
-        roles.map(|roles| Vec::from_iter(state.project_ids().filter(|it| roles.on_project(state, *it).is_some())));
+        roles.map(|roles| Vec::from_iter(state.project_ids().filter(|it| roles.role_on_project(state, *it).is_some())));
     let views = state.device_mappings.iter().filter_map(|(name, mapping)| {
         let may_use = |project| state.project_may_use_mapping(project, name);
         let is_usable = project.is_none_or(may_use)
@@ -46,16 +50,16 @@ pub(super) fn usable_mappings(
 }
 
 pub async fn create_mapping(writer: &Writer, name: String, body: DeviceMappingBody) -> Result<WriteResponse, Problem> {
-    let change = resolve(writer, body).await?;
+    let change = resolve_mapping_change(writer, body).await?;
     writer.write(HostDeviceCommand::CreateMapping { name, change }.into()).await
 }
 
 pub async fn change_mapping(writer: &Writer, name: String, body: DeviceMappingBody) -> Result<WriteResponse, Problem> {
-    let change = resolve(writer, body).await?;
+    let change = resolve_mapping_change(writer, body).await?;
     writer.write(HostDeviceCommand::ChangeMapping { name, change }.into()).await
 }
 
-async fn resolve(writer: &Writer, body: DeviceMappingBody) -> Result<DeviceMappingChange, Problem> {
+async fn resolve_mapping_change(writer: &Writer, body: DeviceMappingBody) -> Result<DeviceMappingChange, Problem> {
     writer.require_site_admin()?;
     let mut change = DeviceMappingChange { description: body.description, ..Default::default() };
     for (entries, resolved) in [(body.add_devices, &mut change.add), (body.remove_devices, &mut change.remove)] {
@@ -65,7 +69,7 @@ async fn resolve(writer: &Writer, body: DeviceMappingBody) -> Result<DeviceMappi
     }
     for (names, resolved) in [(body.grant, &mut change.grant), (body.revoke, &mut change.revoke)] {
         for name in names {
-            resolved.insert(writer.named(|state| find_project(writer.caller, state, &name)).await?);
+            resolved.insert(writer.resolve(|state| find_project(writer.caller, state, &name)).await?);
         }
     }
     Ok(change)

@@ -20,7 +20,7 @@ pub async fn show(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item
 pub async fn neighbors(reader: &Reader, host: &str) -> Result<List<LldpNeighbor>, Problem> {
     let find = |state: &State| {
         let id = find::host(state, host)?;
-        Ok((id, host_name(state, id), state.is_vote_only(id)))
+        Ok((id, host_name(state, id), state.is_restricted_witness(id)))
     };
     let Item { applied_seq, item: (id, name, is_witness) } = reader.item(&ReadQuery::default(), find).await?;
     if is_witness {
@@ -40,16 +40,16 @@ pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Resul
     let command = Command::from(body.command(host));
     let check = async || {
         let checked = check_on_host(member, host, &change, &options).await;
-        checked.map_err(|why| Rejection::HostState { name: host_name(&member.fold().state, host), why })
+        checked.map_err(|why| Rejection::HostState { name: host_name(&member.current_fold().state, host), why })
     };
     // The write reports a rejection, unless it is the retry of a request that was accepted.
-    match member.rehearse(writer.actor(), command.clone()).await {
-        Err(_) if writer.key.is_some() && member.fold().state.network_change(host).is_some() => {}
+    match member.dry_run_command(writer.actor(), command.clone()).await {
+        Err(_) if writer.idempotency_key.is_some() && member.current_fold().state.network_change(host).is_some() => {}
         Err(problem) => {
             // The definitions are valid, and their other mistakes should show before the host is evacuated.
             let is_host_state_error =
                 problem.code() == Rejection::HostState { name: String::new(), why: String::new() }.code();
-            let state = member.fold().state.clone();
+            let state = member.current_fold().state.clone();
             if is_host_state_error && view::is_up(&state, host) && state.network_change(host).is_none() {
                 check().await?;
             }
@@ -85,6 +85,6 @@ pub async fn set_role(
     let unknown_role =
         || Rejection::Invalid { field: "role".to_owned(), why: "use migration, display or storage".to_owned() };
     let role = NetworkRole::ALL.into_iter().find(|candidate| candidate.as_str() == role).ok_or_else(unknown_role)?;
-    let cluster = writer.named(|state| find::cluster(state, cluster)).await?;
+    let cluster = writer.resolve(|state| find::cluster(state, cluster)).await?;
     writer.write(HostNetworkCommand::RoleSet { cluster, role, subnet: body.map(|body| body.subnet) }.into()).await
 }

@@ -18,13 +18,13 @@ use crate::admit;
 use crate::host::Host;
 
 pub async fn change(writer: &Writer, name: &str, patch: HostPatch) -> Result<WriteResponse, Problem> {
-    super::updates::host(writer, name, HostUpdate { settings: Some(patch), cluster: None }).await
+    super::updates::update_host(writer, name, HostUpdate { settings: Some(patch), cluster: None }).await
 }
 
 pub fn actions(reader: &Reader, name: &str) -> Result<Item<HostActions>, Problem> {
-    let fold = reader.host.member.fold();
+    let fold = reader.host.member.current_fold();
     let id = find::host(&fold.state, name)?;
-    Ok(Item { applied_seq: fold.head.seq, item: reader.possibilities(&fold).of_host(id) })
+    Ok(Item { applied_seq: fold.head.seq, item: reader.available_actions(&fold).for_host(id) })
 }
 
 pub async fn capabilities(
@@ -36,15 +36,15 @@ pub async fn capabilities(
 }
 
 pub async fn list(reader: &Reader, query: &SearchQuery) -> Result<List<HostView>, Problem> {
-    let (search, query) = (query.of_hosts()?, &query.read());
+    let (search, query) = (query.parse_for_hosts()?, &query.read_query());
     let voters = voters(reader, query);
     reader
         .list(query, |state| {
-            let protection = crate::protection::current(&reader.host.member, state, &voters);
+            let protection = crate::protection::current_protection(&reader.host.member, state, &voters);
             let hosts = state.hosts.iter().filter(|(id, _)| search.matches(state, **id));
             hosts
                 .map(|(id, host)| HostView {
-                    fencing: protection.outlook(*id) + &address_warning(reader, query, state, *id),
+                    fencing: protection.failover_summary(*id) + &address_warning(reader, query, state, *id),
                     ..HostView::of(state, *id, host)
                 })
                 .collect()
@@ -59,9 +59,10 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
             let id = find::host(state, name)?;
             let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host no longer exists"))?;
             Ok(HostView {
-                fencing: crate::protection::current(&reader.host.member, state, &voters).outlook(id)
+                fencing: crate::protection::current_protection(&reader.host.member, state, &voters)
+                    .failover_summary(id)
                     + &address_warning(reader, query, state, id)
-                    + &crate::fence_results::last_tests(state, id),
+                    + &crate::fence_results::describe_last_tests(state, id),
                 ..HostView::of(state, id, host)
             })
         })
@@ -76,14 +77,14 @@ fn address_warning(reader: &Reader, query: &ReadQuery, state: &statemachine::Sta
 
 /// The membership of a past state is not known.
 fn voters(reader: &Reader, query: &ReadQuery) -> Vec<HostId> {
-    if query.at.is_some() { Vec::new() } else { reader.host.member.raft().voters }
+    if query.at.is_some() { Vec::new() } else { reader.host.member.raft_view().voters }
 }
 
 pub async fn spm(reader: &Reader, query: &ReadQuery) -> Result<List<SpmView>, Problem> {
     reader.list(query, SpmView::all).await
 }
 
-pub async fn maintenance(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+pub async fn enter_maintenance(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     writer.write(Command::HostMaintenance { host }).await
 }
@@ -93,9 +94,9 @@ pub async fn activate(writer: &Writer, name: &str) -> Result<WriteResponse, Prob
     writer.write(Command::HostActivate { host }).await
 }
 
-pub async fn call_back(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+pub async fn fail_back(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
-    writer.write(Command::HostCallBack { host }).await
+    writer.write(Command::HostFailBack { host }).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -25,7 +25,7 @@ pub(crate) async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a D
         return Ok(());
     }
     let disks: Vec<(Disk, bool)> = disks.map(|body| (body.clone().into(), body.format_is_said)).collect();
-    let preflight = writer.host.able.clone();
+    let preflight = writer.host.preflight.clone();
     let find_error = move || {
         disks.iter().find_map(|(disk, is_format_explicit)| {
             // A path that is missing or disallowed here may be valid on the host that runs the VM.
@@ -45,7 +45,7 @@ pub(crate) async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a D
         })
     };
     match tokio::time::timeout(CHECK_TIMEOUT, CHECKS.run_blocking(find_error)).await {
-        Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why).about("disks")),
+        Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why).with_field("disks")),
         _ => Ok(()),
     }
 }

@@ -8,12 +8,12 @@ use hostd_node::guest_documents;
 use hostd_node::member::Member;
 use statemachine::State;
 use statemachine::state::VmSpec;
-use statemachine::storage::{Description, DiskId, DomainRecord};
+use statemachine::storage::{DiskId, DomainMetadata, DomainRecord};
 
 /// Adds the notes, and corrects the number of snapshots.
-pub(super) fn complete(response: &mut DomainFound, before: &State, after: &State, description: &Description) {
+pub(super) fn add_notes(response: &mut DomainFound, before: &State, after: &State, domain_metadata: &DomainMetadata) {
     let vm_name = |vm| after.vms.get(vm).map_or("", |vm| vm.name.as_str());
-    for item in &description.items {
+    for item in &domain_metadata.items {
         match item {
             DomainRecord::Vm { id, spec, .. } => {
                 let Some(vm) = after.vms.get(id) else { continue };
@@ -28,12 +28,12 @@ pub(super) fn complete(response: &mut DomainFound, before: &State, after: &State
                     }));
                     continue;
                 }
-                let (old, new) = (spec.smbios.uuid_of(*id), vm.spec.smbios.uuid_of(*id));
+                let (old, new) = (spec.smbios.effective_uuid(*id), vm.spec.smbios.effective_uuid(*id));
                 if old != new {
                     response.notes.push(format!("VM {name}: the SMBIOS UUID {old} is in use, so it gets {new}"));
                 }
                 for (nic, original) in vm.spec.nics.iter().zip(&spec.nics) {
-                    let (old, new) = (original.mac_of(*id), nic.mac_of(*id));
+                    let (old, new) = (original.effective_mac(*id), nic.effective_mac(*id));
                     if old != new {
                         let nic = &nic.id;
                         response
@@ -83,10 +83,10 @@ pub(super) async fn undecryptable_documents(
     member: &Member,
     before: &State,
     after: &State,
-    description: &Description,
+    domain_metadata: &DomainMetadata,
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    for item in &description.items {
+    for item in &domain_metadata.items {
         let (subject, spec) = match item {
             DomainRecord::Vm { id, .. } if !before.vms.contains(id) => {
                 let Some(vm) = after.vms.get(id) else { continue };
@@ -99,12 +99,12 @@ pub(super) async fn undecryptable_documents(
             _ => continue,
         };
         // Without a leader, each further call would only wait for its timeout.
-        let Ok(documents) = guest_documents::undecryptable(member.node(), spec).await else { break };
+        let Ok(documents) = guest_documents::undecryptable_documents(member.node(), spec).await else { break };
         for document in documents {
             notes.push(format!(
                 "{subject} cannot start, because this site cannot decrypt its {}; set it again or remove it with \
                  `quorate vm set`",
-                document.field()
+                document.field_name()
             ));
         }
     }
@@ -116,7 +116,7 @@ fn missing_disks<'a>(state: &'a State, spec: &'a VmSpec) -> impl Iterator<Item =
     let disks = spec.disks.iter().map(|disk| (format!("disk {}", disk.id), &disk.path));
     let variables = spec.uefi_variables.iter().map(|path| ("disk of UEFI variables".to_owned(), path));
     let missing =
-        disks.chain(variables).filter(|(_, path)| DiskId::of_path(path).is_some_and(|id| !state.disks.contains(&id)));
+        disks.chain(variables).filter(|(_, path)| DiskId::from_path(path).is_some_and(|id| !state.disks.contains(&id)));
     missing.map(|(disk, _)| format!("{disk}, which is on another storage domain"))
 }
 
@@ -131,8 +131,8 @@ fn differences(local: &VmSpec, on_domain: &VmSpec) -> impl Iterator<Item = Strin
     fields.into_iter().filter_map(move |field| {
         let (local, on_domain) = (&local[&field], &on_domain[&field]);
         // Nested values are omitted: they are long, and cloud-init settings can contain secrets.
-        let is_plain = [local, on_domain].iter().all(|value| value.is_number() || value.is_boolean());
-        (local != on_domain).then(|| match is_plain {
+        let is_scalar = [local, on_domain].iter().all(|value| value.is_number() || value.is_boolean());
+        (local != on_domain).then(|| match is_scalar {
             true => format!("{field} is {local} here and {on_domain} on the domain"),
             false => format!("{field} is different on the domain"),
         })

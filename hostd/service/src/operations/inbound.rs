@@ -10,7 +10,7 @@ use hostd_api::network::{
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
-use statemachine::command::{Command, InboundCommand, NicChoice};
+use statemachine::command::{Command, InboundCommand, NicSelector};
 use statemachine::network::{FloatingRange, HostPort, PortRange};
 use statemachine::project::OwnedObject;
 use statemachine::{Rejection, State};
@@ -22,7 +22,7 @@ pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortFor
     let to_owned_object = |it: &PortForwardView| OwnedObject::Vm(it.vm);
     reader
         .list(query, |state| {
-            OwnerFilter::of(reader.caller, reader.project, state).retain(PortForwardView::all(state), to_owned_object)
+            OwnerFilter::new(reader.caller, reader.project, state).retain(PortForwardView::all(state), to_owned_object)
         })
         .await
 }
@@ -59,10 +59,10 @@ pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Resu
 
 pub async fn ranges(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingRangeView>, Problem> {
     let view = |state: &State| {
-        let filter = OwnerFilter::of(reader.caller, reader.project, state);
+        let filter = OwnerFilter::new(reader.caller, reader.project, state);
         FloatingRangeView::all(state)
             .into_iter()
-            .filter(|range| filter.shows_network(&range.network))
+            .filter(|range| filter.is_network_visible(&range.network))
             .collect::<Vec<_>>()
     };
     reader.list(query, view).await
@@ -80,7 +80,7 @@ pub async fn floating_ips(reader: &Reader, query: &ReadQuery) -> Result<List<Flo
     let to_owned_object = |it: &FloatingIpView| OwnedObject::FloatingIp(it.ip);
     reader
         .list(query, |state| {
-            OwnerFilter::of(reader.caller, reader.project, state).retain(FloatingIpView::all(state), to_owned_object)
+            OwnerFilter::new(reader.caller, reader.project, state).retain(FloatingIpView::all(state), to_owned_object)
         })
         .await
 }
@@ -99,7 +99,7 @@ pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<
 
 /// Without a body, it detaches the address.
 pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>) -> Result<WriteResponse, Problem> {
-    let ip = floating_ip(writer, ip).await?;
+    let ip = resolve_floating_ip(writer, ip).await?;
     let target_nic = match body {
         Some(FloatingAttachment { vm, nic }) => Some(resolve_nic(writer, &vm, nic).await?),
         None => None,
@@ -108,7 +108,7 @@ pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>)
 }
 
 pub async fn remove_floating(writer: &Writer, ip: &str) -> Result<WriteResponse, Problem> {
-    let ip = floating_ip(writer, ip).await?;
+    let ip = resolve_floating_ip(writer, ip).await?;
     writer.write(InboundCommand::FloatingRemove { ip }.into()).await
 }
 
@@ -118,15 +118,20 @@ pub async fn api_address(reader: &Reader, query: &ReadQuery) -> Result<Item<Opti
 
 /// Without a body, it deletes the address.
 pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> Result<WriteResponse, Problem> {
-    let local_port =
-        writer.host.member.configured().1.parse().map_or(0, |local_address: SocketAddr| local_address.port());
+    let local_port = writer
+        .host
+        .member
+        .configured_name_and_address()
+        .1
+        .parse()
+        .map_or(0, |local_address: SocketAddr| local_address.port());
     let address = body.map(|body| SocketAddr::new(body.ip.to_canonical(), body.port.unwrap_or(local_port)));
     let (member, command) = (&writer.host.member, Command::from(InboundCommand::ApiSet { address }));
     writer.require_site_admin()?;
     let current = writer.current_fold().await?.state.api_address().map(|api| api.address.ip());
     // The holder probes too, but by then the site has given up its working address.
     if let Some(ip) = address.map(|address| address.ip()).filter(|ip| Some(*ip) != current) {
-        member.rehearse(writer.actor(), command.clone()).await?;
+        member.dry_run_command(writer.actor(), command.clone()).await?;
         let checked = tokio::task::spawn_blocking(move || overlay::check_unused(ip)).await;
         let checked = checked.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
         checked.map_err(|error| Rejection::Invalid { field: "API address".to_owned(), why: error.to_string() })?;
@@ -135,15 +140,15 @@ pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> R
 }
 
 /// The permission is checked first, because the error would show which VMs exist.
-async fn resolve_nic(writer: &Writer, vm: &str, nic: Option<String>) -> Result<NicChoice, Problem> {
+async fn resolve_nic(writer: &Writer, vm: &str, nic: Option<String>) -> Result<NicSelector, Problem> {
     writer.require_site_or_project_admin()?;
-    Ok(NicChoice { vm: writer.vm(vm).await?, nic })
+    Ok(NicSelector { vm: writer.resolve_vm(vm).await?, nic })
 }
 
-async fn floating_ip(writer: &Writer, text: &str) -> Result<Ipv4Addr, Problem> {
+async fn resolve_floating_ip(writer: &Writer, text: &str) -> Result<Ipv4Addr, Problem> {
     writer.require_site_or_project_admin()?;
     let ip = text.parse().map_err(|_| invalid("floating address", "192.0.2.100"))?;
-    writer.hide_foreign(OwnedObject::FloatingIp(ip), text).await.map(|()| ip)
+    writer.reject_other_projects_object(OwnedObject::FloatingIp(ip), text).await.map(|()| ip)
 }
 
 fn invalid(field: &str, example: &str) -> Rejection {

@@ -19,9 +19,9 @@ use super::{FilteredReader, Writer};
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A user without a role on the site sees the jobs that they requested, and those of the VMs and disks that they see.
-pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
-    let fold = reader.host.member.fold();
-    let roles = reader.caller.narrow_roles(&fold.state);
+pub(super) fn visibility_filter(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
+    let fold = reader.host.member.current_fold();
+    let roles = reader.caller.scoped_roles(&fold.state);
     let managed_disks = roles.as_ref().map(|roles| roles.managed_disks(&fold.state)).unwrap_or_default();
     let user = reader.caller.actor(HostId::default()).token().and_then(|it| fold.state.token_users.get(&it).cloned());
     move |job| {
@@ -29,20 +29,23 @@ pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
         if user.is_some() && state.job_owners.get(&job.id) == user.as_ref() {
             return true;
         }
-        if state.recorded_owner(&OwnedObject::Job(job.id)).is_some_and(|it| roles.on_project(state, it).is_some()) {
+        if state.recorded_owner(&OwnedObject::Job(job.id)).is_some_and(|it| roles.role_on_project(state, it).is_some())
+        {
             return true;
         }
         // A job records only the name of its disk or clone, which a tenant may reuse once the job has ended.
         let has_ended = matches!(job.status, JobStatus::Done | JobStatus::Failed);
         match (job.vm, job.kind) {
             // The VM may have moved here from the project that ordered the job.
-            _ if roles.highest_on_projects().is_some() && roles.is_foreign(state, &OwnedObject::Job(job.id)) => false,
-            (Some(vm), _) if roles.sees(state, vm) => true,
+            _ if roles.highest_project_role().is_some() && roles.is_foreign(state, &OwnedObject::Job(job.id)) => false,
+            (Some(vm), _) if roles.can_view_vm(state, vm) => true,
             _ if has_ended && roles.is_tenant(state) => false,
             (_, JobKind::Create | JobKind::Resize | JobKind::Move | JobKind::Sparsify) => state
                 .find_disk(&job.subject)
-                .is_some_and(|disk| managed_disks.contains(&disk) || roles.on_domain_of(state, disk).is_some()),
-            (None, JobKind::Clone) => state.vm_by_name(&job.subject).is_some_and(|(vm, _)| roles.sees(state, vm)),
+                .is_some_and(|disk| managed_disks.contains(&disk) || roles.role_on_disk_domain(state, disk).is_some()),
+            (None, JobKind::Clone) => {
+                state.vm_by_name(&job.subject).is_some_and(|(vm, _)| roles.can_view_vm(state, vm))
+            }
             _ => false,
         }
     }
@@ -52,18 +55,18 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Job
     let fold = reader.host.member.read(query).await?;
     let is_selected =
         |job: &JobView| is_task_selected(reader.project, &fold.state, Some(OwnedObject::Job(job.id)), job.vm);
-    let items = JobView::all(&fold.state).filter(is_selected).filter(is_visible(reader)).collect();
+    let items = JobView::all(&fold.state).filter(is_selected).filter(visibility_filter(reader)).collect();
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<JobView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let item = name.parse().ok().and_then(|id| JobView::of(&fold.state, id)).filter(is_visible(reader));
-    Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find::missing(EntityKind::Job, name))? })
+    let item = name.parse().ok().and_then(|id| JobView::of(&fold.state, id)).filter(visibility_filter(reader));
+    Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find::not_found(EntityKind::Job, name))? })
 }
 
 pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let job = name.parse().map_err(|_| find::missing(EntityKind::Job, name))?;
+    let job = name.parse().map_err(|_| find::not_found(EntityKind::Job, name))?;
     let response = writer.write(StorageCommand::JobCancel { job }.into()).await?;
     if !writer.dry_run {
         // The client may order the next job on the disk right after the response.
@@ -77,6 +80,6 @@ pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
 }
 
 pub async fn commit_overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let job = name.parse().map_err(|_| find::missing(EntityKind::Job, name))?;
+    let job = name.parse().map_err(|_| find::not_found(EntityKind::Job, name))?;
     writer.write(StorageCommand::DiskOverwriteCommit { job }.into()).await
 }

@@ -17,20 +17,20 @@ use crate::power::secrets;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<LunView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    Ok(List { applied_seq: fold.head.seq, items: with_sizes(visible(reader, &fold.state)).await? })
+    Ok(List { applied_seq: fold.head.seq, items: with_sizes(visible_luns(reader, &fold.state)).await? })
 }
 
 pub async fn show(reader: &FilteredReader, lun: &str, query: &ReadQuery) -> Result<Item<LunView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let lun_view = find(visible(reader, &fold.state), lun).map_err(|rejection| Problem::from(&rejection))?;
+    let lun_view = find(visible_luns(reader, &fold.state), lun).map_err(|rejection| Problem::from(&rejection))?;
     Ok(Item { applied_seq: fold.head.seq, item: with_sizes(vec![lun_view]).await?.remove(0) })
 }
 
 /// A caller without a role on the site sees only the LUNs of its VMs, and not how hosts reach them.
-fn visible(reader: &FilteredReader, state: &State) -> Vec<LunView> {
-    let roles = reader.caller.narrow_roles(state).filter(|roles| roles.on(state, Scope::Site).is_none());
+fn visible_luns(reader: &FilteredReader, state: &State) -> Vec<LunView> {
+    let roles = reader.caller.scoped_roles(state).filter(|roles| roles.role_on(state, Scope::Site).is_none());
     let Some(roles) = roles else { return LunView::all(state, |_| true) };
-    let luns = LunView::all(state, |vm| roles.on(state, Scope::Vm(vm)).is_some());
+    let luns = LunView::all(state, |vm| roles.role_on(state, Scope::Vm(vm)).is_some());
     luns.into_iter().filter(|lun| !lun.vms.is_empty()).map(|lun| LunView { iscsi: None, ..lun }).collect()
 }
 
@@ -45,7 +45,7 @@ async fn with_sizes(mut luns: Vec<LunView>) -> Result<Vec<LunView>, Problem> {
 
 /// An ID or a WWID precedes a name, so that no name can redirect the requests for another LUN.
 fn find(mut luns: Vec<LunView>, key: &str) -> Result<LunView, Rejection> {
-    let (id, name) = (key.parse::<DiskId>().ok(), names::normal(key));
+    let (id, name) = (key.parse::<DiskId>().ok(), names::to_nfc(key));
     let index = luns.iter().position(|lun| Some(lun.id) == id || lun.wwid.eq_ignore_ascii_case(key));
     match index.or_else(|| luns.iter().position(|lun| lun.name == name)) {
         Some(index) => Ok(luns.swap_remove(index)),
@@ -55,7 +55,7 @@ fn find(mut luns: Vec<LunView>, key: &str) -> Result<LunView, Rejection> {
 
 async fn registered_id(writer: &Writer, key: &str) -> Result<DiskId, Problem> {
     writer.require_site_admin()?;
-    let lun = writer.named(|state| find(LunView::all(state, |_| true), key)).await?;
+    let lun = writer.resolve(|state| find(LunView::all(state, |_| true), key)).await?;
     lun.is_registered
         .then_some(lun.id)
         .ok_or_else(|| Problem::new(Code::NotFound, reasons::lun_unregistered(&lun.wwid)))
@@ -64,7 +64,7 @@ async fn registered_id(writer: &Writer, key: &str) -> Result<DiskId, Problem> {
 async fn encrypt(writer: &Writer, lun: DiskId, password: Option<SecretText>) -> Result<Option<Sealed>, Problem> {
     let Some(password) = password else { return Ok(None) };
     let member = &writer.host.member;
-    secrets::seal_named(member, secrets::LUN, &lun.to_string(), password.expose().to_owned()).await.map(Some)
+    secrets::encrypt_named(member, secrets::LUN, &lun.to_string(), password.expose().to_owned()).await.map(Some)
 }
 
 pub async fn create(writer: &Writer, body: LunCreate) -> Result<WriteResponse, Problem> {

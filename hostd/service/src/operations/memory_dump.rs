@@ -41,15 +41,16 @@ pub struct MemoryDump {
 pub async fn start(requester: &Requester, address: Option<IpAddr>, name: &str) -> Result<MemoryDump, Problem> {
     let (vm, host) = guests::record_access(requester, address, name, GuestOperation::MemoryDump, None).await?;
     let member = &requester.host.member;
-    let dump = if host == member.own() {
-        from_vmm(&requester.host.agent.control_socket(vm).ok_or_else(|| guests::no_vmm(name))?).await
+    let dump = if host == member.local_host_id() {
+        from_vmm(&requester.host.agent.control_socket(vm).ok_or_else(|| guests::vmm_not_running(name))?).await
     } else {
-        let remote = member.peers().get_streamed(&member.fold(), host, &format!("/v1/vms/{vm}/memory-dump")).await?;
+        let remote =
+            member.peers().get_streamed(&member.current_fold(), host, &format!("/v1/vms/{vm}/memory-dump")).await?;
         from_stream(StreamReader::new(remote)).await
     };
     let dump =
         dump.map_err(|error| Problem::new(Code::NotRunning, format!("cannot dump the memory of VM {name}: {error}")))?;
-    Ok(MemoryDump { content: dump.content.take_until(member.cancel().clone().cancelled_owned()).boxed(), ..dump })
+    Ok(MemoryDump { content: dump.content.take_until(member.cancel_token().clone().cancelled_owned()).boxed(), ..dump })
 }
 
 async fn from_vmm(socket: &Path) -> io::Result<MemoryDump> {

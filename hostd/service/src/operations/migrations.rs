@@ -19,11 +19,11 @@ pub async fn accept_channel(
     upgrade: hyper::upgrade::OnUpgrade,
 ) -> Result<(), Problem> {
     let member = &host.member;
-    check_sender(&member.fold(), caller, member.own(), vm, migration)?;
+    check_sender(&member.current_fold(), caller, member.local_host_id(), vm, migration)?;
     target::check_single_connection(channel)?;
     let socket = host.agent.incoming_socket(vm, migration).ok_or_else(|| not_ready(vm, "no VMM is waiting for it"))?;
     VmmClient::connect(&socket).await.map_err(|error| not_ready(vm, &error.to_string()))?;
-    target::accept((vm, migration), upgrade, socket, member.cancel().clone());
+    target::accept((vm, migration), upgrade, socket, member.cancel_token().clone());
     Ok(())
 }
 
@@ -36,17 +36,17 @@ pub async fn accept_direct_channel(
     upgrade: hyper::upgrade::OnUpgrade,
 ) -> Result<(), Problem> {
     let member = &host.member;
-    check_sender(&member.fold(), caller, member.own(), vm, migration)?;
+    check_sender(&member.current_fold(), caller, member.local_host_id(), vm, migration)?;
     if number >= MAX_CHANNELS {
         let message = format!("invalid channel {number}: channels are numbered from 0 to {}", MAX_CHANNELS - 1);
         return Err(Problem::new(Code::BadRequest, message));
     }
     let socket = host.agent.incoming_socket(vm, migration).ok_or_else(|| not_ready(vm, "no VMM is waiting for it"))?;
-    let key = direct::vmm_key(&socket, migration).await.map_err(|error| match error.is_refusal() {
+    let key = direct::vmm_key(&socket, migration).await.map_err(|error| match error.is_rejection() {
         true => Problem::new(Code::BadRequest, format!("cannot open a direct channel for VM {vm}: {error}")),
         false => not_ready(vm, &error.to_string()),
     })?;
-    direct::accept((vm, migration), number, upgrade, (socket, key), member.cancel().clone());
+    direct::accept((vm, migration), number, upgrade, (socket, key), member.cancel_token().clone());
     Ok(())
 }
 

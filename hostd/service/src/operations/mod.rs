@@ -11,7 +11,7 @@
 //! | [`Writer`] | passed an early check; the state machine authorizes each command |
 //! | [`Requester`] | is authenticated, possibly as anonymous; the operation checks the permission |
 //!
-//! Most writes are one command: [`Writer::vm`] or [`Writer::host`], then [`Writer::write`].
+//! Most writes are one command: [`Writer::resolve_vm`] or [`Writer::host`], then [`Writer::flush`].
 
 pub mod access;
 pub mod actions;
@@ -95,7 +95,7 @@ use hostd_api::problem::Code;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Actor, Command, IdempotencyKey};
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::reasons;
 use statemachine::state::{Roles, Scope, UserRole};
 use statemachine::{HostId, ProjectId, Rejection, State, VmId};
@@ -106,17 +106,17 @@ use crate::auth::{Caller, Right};
 use crate::host::Host;
 
 /// Whether the user is admin of a cluster or of a project.
-fn may_create_vms(roles: &Roles, state: &State) -> bool {
-    roles.first_admin_cluster(state).is_some() || roles.highest_on_projects() == Some(UserRole::Admin)
+fn can_create_vms(roles: &Roles, state: &State) -> bool {
+    roles.first_admin_cluster(state).is_some() || roles.highest_project_role() == Some(UserRole::Admin)
 }
 
 /// A member of a project is pointed to its role admin, which replaces `role` on `object`.
 fn missing_role(roles: &Roles, role: UserRole, object: &str) -> Problem {
-    if roles.highest_on_projects().is_some() {
-        return project_access::denial(reasons::PROJECT_ADMIN_REQUIRED);
+    if roles.highest_project_role().is_some() {
+        return project_access::permission_denied(reasons::PROJECT_ADMIN_REQUIRED);
     }
-    let why = format!("the request is not permitted: {}", reasons::role_required(&role, &object));
-    Problem::new(Code::Forbidden, why).action("request that role from an administrator")
+    let message = format!("the request is not permitted: {}", reasons::role_required(&role, &object));
+    Problem::new(Code::Forbidden, message).action("request that role from an administrator")
 }
 
 /// The caller and context of one write request.
@@ -127,13 +127,13 @@ pub struct Writer {
     /// The client's address. `None` for a local caller.
     pub address: Option<IpAddr>,
     /// The idempotency key, with which a retried request is applied only once.
-    pub key: Option<String>,
+    pub idempotency_key: Option<String>,
     /// Identifies a retry as the same request.
     pub body_hash: [u8; 32],
     /// Only report what would happen.
     pub dry_run: bool,
     /// The events of a dry run get their sentences.
-    pub describe: bool,
+    pub wants_descriptions: bool,
     /// See [`access::RequestScope::project`].
     project: Option<ProjectId>,
     caught_up: Option<CaughtUp>,
@@ -146,52 +146,52 @@ impl Writer {
             host,
             caller,
             address,
-            key: None,
+            idempotency_key: None,
             body_hash: [0; 32],
             dry_run: false,
-            describe: false,
+            wants_descriptions: false,
             project: None,
             caught_up: None,
         }
     }
 
-    pub async fn vm(&self, name: &str) -> Result<VmId, Problem> {
-        self.visible(|state| find::vm(state, name), Roles::sees, || find::no_vm(name)).await
+    pub async fn resolve_vm(&self, name: &str) -> Result<VmId, Problem> {
+        self.resolve_visible(|state| find::vm(state, name), Roles::can_view_vm, || find::vm_not_found(name)).await
     }
 
     /// The roles of a user of an isolated cluster who has no role on the site.
     fn tenant_roles(&self, state: &State) -> Option<Roles> {
         // On a route of one VM, the caller has the role on that VM.
-        self.caller.on(state, Scope::Site).narrow_roles(state).filter(|roles| roles.is_tenant(state))
+        self.caller.with_scope(state, Scope::Site).scoped_roles(state).filter(|roles| roles.is_tenant(state))
     }
 
-    /// Like [`Writer::named`], but to a user of an isolated cluster an object that they do not see is `missing`. The
+    /// Like [`Writer::resolve`], but to a user of an isolated cluster an object that they do not see is `missing`. The
     /// state machine would deny the command, and that denial would confirm the name or ID.
-    async fn visible<T: Copy>(
+    async fn resolve_visible<T: Copy>(
         &self,
         find: impl Fn(&State) -> Result<T, Rejection>,
-        sees: impl Fn(&Roles, &State, T) -> bool,
-        missing: impl Fn() -> Rejection,
+        is_visible: impl Fn(&Roles, &State, T) -> bool,
+        not_found: impl Fn() -> Rejection,
     ) -> Result<T, Problem> {
         let find_visible = |state: &State| {
             let Some(roles) = self.tenant_roles(state) else { return find(state) };
-            find(state).ok().filter(|object| sees(&roles, state, *object)).ok_or_else(&missing)
+            find(state).ok().filter(|object| is_visible(&roles, state, *object)).ok_or_else(&not_found)
         };
-        self.named(find_visible).await
+        self.resolve(find_visible).await
     }
 
     pub async fn host(&self, name: &str) -> Result<HostId, Problem> {
-        self.named(|state| find::host(state, name)).await
+        self.resolve(|state| find::host(state, name)).await
     }
 
     /// Resolves a name in a state that is no older than the request.
-    pub async fn named<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
+    pub async fn resolve<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
         let fold = self.current_fold().await?;
         find(&fold.state).map_err(|rejection| Problem::from(&rejection))
     }
 
     /// Adds the public part of a secret field to the request hash, so that another value does not pass for a retry.
-    fn distinguished_by(&self, public_part: &str) -> Writer {
+    fn with_hash_input(&self, public_part: &str) -> Writer {
         Writer { body_hash: *blake3::keyed_hash(&self.body_hash, public_part.as_bytes()).as_bytes(), ..self.clone() }
     }
 
@@ -199,15 +199,15 @@ impl Writer {
     pub async fn write(&self, command: Command) -> Result<WriteResponse, Problem> {
         if self.dry_run {
             // Boxed, so that other writes do not copy this large future.
-            return Box::pin(self.rehearse(command)).await;
+            return Box::pin(self.simulate(command)).await;
         }
-        self.propose(self.key.clone(), command).await.map(WriteResponse::from)
+        self.propose(self.idempotency_key.clone(), command).await.map(WriteResponse::from)
     }
 
-    /// Reports what [`Writer::write`] would do, also if the request is no dry run.
-    async fn rehearse(&self, command: Command) -> Result<WriteResponse, Problem> {
-        let response = self.host.member.rehearse(self.actor(), self.in_selected_project(command)).await?;
-        Ok(self.described(response).await)
+    /// Reports what [`Writer::flush`] would do, also if the request is no dry run.
+    async fn simulate(&self, command: Command) -> Result<WriteResponse, Problem> {
+        let response = self.host.member.dry_run_command(self.actor(), self.in_selected_project(command)).await?;
+        Ok(self.add_event_descriptions(response).await)
     }
 
     /// Proposes one of several commands of a request. Its key is derived from the request's key, so each part is
@@ -219,11 +219,11 @@ impl Writer {
             return Err(Problem::new(Code::BadRequest, message));
         }
         let key = |key: &String| blake3::hash(format!("{part} {key}").as_bytes()).to_hex().to_string();
-        self.propose(self.key.as_ref().map(key), command).await.map(drop)
+        self.propose(self.idempotency_key.as_ref().map(key), command).await.map(drop)
     }
 
-    async fn propose(&self, key: Option<String>, command: Command) -> Result<Answer, Problem> {
-        let body_hash = self.project.map_or(self.body_hash, |it| self.distinguished_by(&it.to_string()).body_hash);
+    async fn propose(&self, key: Option<String>, command: Command) -> Result<CommandResponse, Problem> {
+        let body_hash = self.project.map_or(self.body_hash, |it| self.with_hash_input(&it.to_string()).body_hash);
         let idempotency = key.map(|key| IdempotencyKey { key, body_hash });
         self.host.member.propose(self.actor(), idempotency, self.in_selected_project(command)).await
     }
@@ -238,44 +238,44 @@ impl Writer {
     /// For operations that reach the files or the network of a host, which no command would authorize. A custom role is
     /// never enough.
     fn require_site_admin(&self) -> Result<(), Problem> {
-        let state = &self.host.member.fold().state;
+        let state = &self.host.member.current_fold().state;
         project_access::require(
-            self.caller.for_permissions(state, &[]).on(state, Scope::Site),
+            self.caller.for_permissions(state, &[]).with_scope(state, Scope::Site),
             state,
             Right::Administer,
         )
     }
 
     /// Rejects a user who administers no project, before the lookup of a name reveals whether its object exists.
-    fn require_project_admin(&self) -> Result<(), Problem> {
-        let state = &self.host.member.fold().state;
+    fn require_any_project_admin(&self) -> Result<(), Problem> {
+        let state = &self.host.member.current_fold().state;
         project_access::require_or_membership(self.caller.for_permissions(state, &[]), state, Right::Administer)
     }
 
     /// Rejects a user who has no role on the site and is admin of no cluster or project. It precedes the lookup of names, whose
     /// errors would reveal which objects exist.
-    fn reject_without_admin_cluster(&self) -> Result<(), Problem> {
-        let fold = self.host.member.fold();
-        let roles = self.caller.narrow_roles(&fold.state);
-        if let Some(roles) = roles.filter(|roles| !may_create_vms(roles, &fold.state)) {
+    fn require_vm_creation_role(&self) -> Result<(), Problem> {
+        let fold = self.host.member.current_fold();
+        let roles = self.caller.scoped_roles(&fold.state);
+        if let Some(roles) = roles.filter(|roles| !can_create_vms(roles, &fold.state)) {
             return Err(missing_role(&roles, UserRole::Admin, reasons::SCOPE_CLUSTER));
         }
         Ok(())
     }
 
-    /// Like [`Writer::reject_without_admin_cluster`], but also accepts a user who has the role `needed` on any `object`
+    /// Like [`Writer::require_vm_creation_role`], but also accepts a user who has the role `needed` on any `object`
     /// of one type. `highest` returns the user's highest role on that type.
-    fn reject_without_role(
+    fn require_role(
         &self,
         required_role: UserRole,
         object: &str,
         highest_role: fn(&Roles, &State) -> Option<UserRole>,
     ) -> Result<(), Problem> {
-        let fold = self.host.member.fold();
+        let fold = self.host.member.current_fold();
         let state = &fold.state;
         let is_sufficient =
-            |roles: &Roles| may_create_vms(roles, state) || highest_role(roles, state) >= Some(required_role);
-        match self.caller.narrow_roles(state) {
+            |roles: &Roles| can_create_vms(roles, state) || highest_role(roles, state) >= Some(required_role);
+        match self.caller.scoped_roles(state) {
             Some(roles) if !is_sufficient(&roles) => Err(missing_role(&roles, required_role, object)),
             _ => Ok(()),
         }
@@ -283,6 +283,6 @@ impl Writer {
 
     fn actor(&self) -> Actor {
         let member = &self.host.member;
-        self.caller.actor_in(&member.fold().state, member.own(), self.address)
+        self.caller.audit_actor(&member.current_fold().state, member.local_host_id(), self.address)
     }
 }

@@ -31,15 +31,13 @@ pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheck, Problem>
     for (host, result) in check_paths(writer.host.member.node(), name, fold.head.seq, hosts).await {
         match result {
             Ok(path_results) => drop(measurements.insert(host_name(state, host), (host, path_results))),
-            Err(why) => drop(results.insert(host, (0, Some(why)))),
+            Err(cause) => drop(results.insert(host, (0, Some(cause)))),
         }
     }
     let encrypted = state.tunnel_encryption(name);
-    results.extend(
-        measurements
-            .iter()
-            .map(|(name_of_host, (host, _))| (*host, summarize(state, &measurements, name_of_host, encrypted))),
-    );
+    results.extend(measurements.iter().map(|(name_of_host, (host, _))| {
+        (*host, reachable_peers_and_problem(state, &measurements, name_of_host, encrypted))
+    }));
     let named_results = measurements
         .into_iter()
         .flat_map(|(name, (_, path_results))| path_results.into_iter().map(move |it| (name.clone(), it)));
@@ -55,7 +53,7 @@ type Measurements = BTreeMap<String, (HostId, Vec<PathResult>)>;
 
 /// A host that is cut off fails the probes of its peers too, and only that host has the problem. `encrypted` is that of
 /// an overlay, whose tunnel probes cover the peers that this check has not sampled.
-fn summarize(
+fn reachable_peers_and_problem(
     state: &State,
     measurements: &Measurements,
     subject_host: &str,
@@ -69,9 +67,9 @@ fn summarize(
             .filter(|it| it.path == NetworkPath::Guests)
     };
     let has_failed = |result: &&PathResult| result.status == PathStatus::Failed;
-    let is_cut_off = |host: &str| guest_paths(host).all(|result| has_failed(&result));
+    let is_isolated = |host: &str| guest_paths(host).all(|result| has_failed(&result));
     let is_subject_fault = |result: &&PathResult| match result.path {
-        NetworkPath::Guests => is_cut_off(subject_host) || !is_cut_off(&result.target),
+        NetworkPath::Guests => is_isolated(subject_host) || !is_isolated(&result.target),
         path => path != NetworkPath::Forward,
     };
     let (id, results) = &measurements[subject_host];
@@ -92,20 +90,26 @@ fn summarize(
     let problem = failures
         .first()
         .map(|it| it.problem())
-        .or_else(|| blocked.iter().find(|it| !is_cut_off(it)).map(probes_lost_message));
+        .or_else(|| blocked.iter().find(|it| !is_isolated(it)).map(probes_lost_message));
     let unreached = guest_paths(subject_host).filter(has_failed).count() + blocked.len();
-    (if is_cut_off(subject_host) { 0 } else { measurements.len().saturating_sub(1 + unreached) }, problem)
+    (if is_isolated(subject_host) { 0 } else { measurements.len().saturating_sub(1 + unreached) }, problem)
 }
 
 /// For each host, the number of hosts that it reaches, and its problem.
-type Results = BTreeMap<HostId, (usize, Option<String>)>;
+type PeerCountsAndProblems = BTreeMap<HostId, (usize, Option<String>)>;
 
-async fn probe(writer: &Writer, fold: &Fold, name: &str, network: &PhysicalNetwork, hosts: Vec<HostId>) -> Results {
-    let (mut reports, mut results) = (BTreeMap::new(), Results::new());
+async fn probe(
+    writer: &Writer,
+    fold: &Fold,
+    name: &str,
+    network: &PhysicalNetwork,
+    hosts: Vec<HostId>,
+) -> PeerCountsAndProblems {
+    let (mut reports, mut results) = (BTreeMap::new(), PeerCountsAndProblems::new());
     for (host, report) in probe_hosts(writer.host.member.node(), name, fold.head.seq, hosts).await {
         match report {
             Ok(report) => drop(reports.insert(host, report)),
-            Err(why) => drop(results.insert(host, (0, Some(why)))),
+            Err(cause) => drop(results.insert(host, (0, Some(cause)))),
         }
     }
     results.extend(overlay::diagnose(network, &reports, &|host| host_name(&fold.state, host)));
@@ -113,7 +117,7 @@ async fn probe(writer: &Writer, fold: &Fold, name: &str, network: &PhysicalNetwo
 }
 
 /// The last reports of the tunnel probes.
-fn results_from_state(state: &State, name: &str, hosts: &[HostId]) -> Result<Results, Rejection> {
+fn results_from_state(state: &State, name: &str, hosts: &[HostId]) -> Result<PeerCountsAndProblems, Rejection> {
     let network = NetworkDetails::of(state, name)?.network;
     let encrypted = state.tunnel_encryption(name) == Some(true);
     let is_working =

@@ -24,9 +24,9 @@ const SHOWN_NAME_BYTES_MAX: usize = 64;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (state, filter) = (&fold.state, OwnerFilter::of(reader.caller, reader.project, &fold.state));
+    let (state, filter) = (&fold.state, OwnerFilter::new(reader.caller, reader.project, &fold.state));
     let mut items = NetworkView::all(state);
-    items.retain(|network| filter.shows_network(&network.name));
+    items.retain(|network| filter.is_network_visible(&network.name));
     if let Some(roles) = &filter.roles {
         deny_empty_list(state, roles, &items)?;
         // A problem names the hosts of all clusters.
@@ -39,29 +39,29 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Net
 
 /// For the lists that NICs refer to. Cluster admins and members of projects may read them even if they are empty.
 pub(super) fn deny_empty_list<T>(state: &State, roles: &Roles, items: &[T]) -> Result<(), Problem> {
-    if items.is_empty() && roles.first_admin_cluster(state).is_none() && roles.highest_on_projects().is_none() {
-        let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
-        return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+    if items.is_empty() && roles.first_admin_cluster(state).is_none() && roles.highest_project_role().is_none() {
+        let message = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
+        return Err(Problem::new(Code::Forbidden, message).action("request that role from an administrator"));
     }
     Ok(())
 }
 
 fn require_visible(state: &State, filter: &OwnerFilter<'_>, name: &str) -> Result<(), Rejection> {
-    let is_visible = state.has_network(name) && filter.shows_network(name);
-    is_visible.then_some(()).ok_or_else(|| hostd_api::storage::find::missing(EntityKind::Network, name))
+    let is_visible = state.has_network(name) && filter.is_network_visible(name);
+    is_visible.then_some(()).ok_or_else(|| hostd_api::storage::find::not_found(EntityKind::Network, name))
 }
 
 /// A tenant sees only their own addresses and NICs.
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
     let reader = network_reader(reader, name)?;
     let view = |state: &State| -> Result<_, Problem> {
-        let filter = OwnerFilter::of(reader.caller, reader.project, state);
+        let filter = OwnerFilter::new(reader.caller, reader.project, state);
         require_visible(state, &filter, name)?;
         let mut details = NetworkDetails::of(state, name)?;
-        details.addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
-        details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
-        details.further_addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
-        details.routed_networks.retain(|it| filter.shows_network(it));
+        details.addresses.retain(|it| filter.is_visible(&OwnedObject::Vm(it.vm)));
+        details.nics.retain(|it| filter.is_visible(&OwnedObject::Vm(it.vm)));
+        details.further_addresses.retain(|it| filter.is_visible(&OwnedObject::Vm(it.vm)));
+        details.routed_networks.retain(|it| filter.is_network_visible(it));
         // These name the hosts of all clusters.
         details.network.problems.retain(|_| filter.roles.is_none());
         details.host_outbound_addresses.retain(|_, _| filter.roles.is_none());
@@ -72,10 +72,10 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
 
 /// Admits the tenants who list the network, besides the viewers of the site and the members of projects.
 fn network_reader(reader: &FilteredReader, name: &str) -> Result<Reader, Problem> {
-    let (caller, fold) = (reader.caller, reader.host.member.fold());
+    let (caller, fold) = (reader.caller, reader.host.member.current_fold());
     let state = &fold.state;
-    if !caller.narrow_roles(state).is_some_and(|roles| roles.is_tenant(state) && roles.sees_network(state, name)) {
-        project_access::require_or_membership(caller, state, Right::Look)?;
+    if !caller.scoped_roles(state).is_some_and(|roles| roles.is_tenant(state) && roles.can_view_network(state, name)) {
+        project_access::require_or_membership(caller, state, Right::Read)?;
     }
     Ok(Reader { host: reader.host.clone(), caller, project: reader.project })
 }
@@ -87,7 +87,7 @@ pub async fn required_group(
 ) -> Result<Item<RequiredGroup>, Problem> {
     let reader = network_reader(reader, name)?;
     let view = |state: &State| -> Result<_, Problem> {
-        require_visible(state, &OwnerFilter::of(reader.caller, reader.project, state), name)?;
+        require_visible(state, &OwnerFilter::new(reader.caller, reader.project, state), name)?;
         Ok(RequiredGroup { group: state.required_groups.get(name).cloned() })
     };
     reader.item(query, view).await
@@ -104,7 +104,7 @@ pub async fn dhcp_options(
 ) -> Result<Item<DhcpOptions>, Problem> {
     let reader = network_reader(reader, name)?;
     let view = |state: &State| -> Result<_, Problem> {
-        require_visible(state, &OwnerFilter::of(reader.caller, reader.project, state), name)?;
+        require_visible(state, &OwnerFilter::new(reader.caller, reader.project, state), name)?;
         let why = statemachine::reasons::SETTING_NEEDS_OVERLAY.to_owned();
         let network = state.networks.get(name).ok_or(Rejection::NetworkState { name: name.to_owned(), why })?;
         Ok(state.dhcp_options_of(network))
@@ -165,7 +165,7 @@ pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<
     let find = |state: &State| {
         state.has_network(name).then(|| state.physical_networks.get(name).cloned()).ok_or_else(not_found)
     };
-    let physical = writer.named(find).await?;
+    let physical = writer.resolve(find).await?;
     if let Some(current) = physical.as_ref().filter(|it| it.is_layer2_overlay()) {
         return layer2_overlays::change(writer, name, current, &patch).await;
     }
@@ -176,7 +176,7 @@ pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<
     }
     let enables_encryption = patch.encrypted == Some(true);
     if let Some(current) =
-        writer.host.member.fold().state.networks.get(name).filter(|_| enables_encryption || patch.mtu.is_some())
+        writer.host.member.current_fold().state.networks.get(name).filter(|_| enables_encryption || patch.mtu.is_some())
     {
         check_mtu(writer, patch.mtu.unwrap_or(current.mtu), patch.encrypted.unwrap_or(current.encrypted))?;
     }
@@ -189,7 +189,7 @@ pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<
 async fn check_outbound_addresses(writer: &Writer, name: &str, options: &OverlayOptionsChange) -> Result<(), Problem> {
     const MAX_ADDRESSES: usize = 1024;
     let Some(Some(range)) = options.outbound_addresses else { return Ok(()) };
-    let site_addresses = Infrastructure::of(&writer.current_fold().await?.state).addresses;
+    let site_addresses = Infrastructure::from_state(&writer.current_fold().await?.state).addresses;
     let new_addresses: Vec<Ipv4Addr> =
         range.addresses().take(MAX_ADDRESSES).filter(|ip| !site_addresses.contains(ip)).collect();
     let checked = run_overlay_check(name, move || Ok(overlay::check_outbound_unused(&new_addresses))).await?;
@@ -202,14 +202,20 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
 }
 
 pub(super) fn cluster_address(writer: &Writer) -> IpAddr {
-    writer.host.member.configured().1.parse().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |it: SocketAddr| it.ip())
+    writer
+        .host
+        .member
+        .configured_name_and_address()
+        .1
+        .parse()
+        .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |it: SocketAddr| it.ip())
 }
 
 /// With a larger MTU, small packets would pass between hosts and full-size ones would not. A witness may be on another
 /// LAN than the hosts.
 pub(super) fn check_mtu(writer: &Writer, mtu: u16, encrypted: bool) -> Result<(), Rejection> {
     let (member, max_mtu) = (&writer.host.member, overlay::largest_mtu(cluster_address(writer), encrypted));
-    if mtu <= max_mtu || member.fold().state.is_witness(member.own()) {
+    if mtu <= max_mtu || member.current_fold().state.is_witness(member.local_host_id()) {
         return Ok(());
     }
     let why = format!(
@@ -227,11 +233,11 @@ pub(super) async fn write_if_supported(
     command: Command,
 ) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
-    if !member.fold().state.is_witness(member.own())
+    if !member.current_fold().state.is_witness(member.local_host_id())
         && let Err(unsupported) = run_overlay_check(name, move || overlay::check_support(encrypted)).await
     {
         // A mistake in the request is the more useful error.
-        writer.rehearse(command).await?;
+        writer.simulate(command).await?;
         return Err(unsupported);
     }
     writer.write(command).await

@@ -14,7 +14,7 @@ pub async fn further_addresses(
     query: &ReadQuery,
 ) -> Result<List<FurtherAddressesView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (id, _) = reader.caller.vm(&fold.state, vm)?;
+    let (id, _) = reader.caller.authorized_vm(&fold.state, vm)?;
     Ok(List { applied_seq: fold.head.seq, items: FurtherAddressesView::matching(&fold.state, |vm, _| vm == id) })
 }
 
@@ -24,7 +24,7 @@ pub async fn set_addresses(
     nic: String,
     body: NicAddressesBody,
 ) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(vm).await?;
+    let vm = writer.resolve_vm(vm).await?;
     writer.write(TrafficCommand::NicAddressesSet { vm, nic, ranges: body.addresses }.into()).await
 }
 
@@ -34,6 +34,6 @@ pub async fn set_network(
     nic: String,
     body: NicNetworkBody,
 ) -> Result<WriteResponse, Problem> {
-    let (vm, NicNetworkBody { network, profile, ip }) = (writer.vm(vm).await?, body);
+    let (vm, NicNetworkBody { network, profile, ip }) = (writer.resolve_vm(vm).await?, body);
     writer.write(TrafficCommand::NicMove { vm, nic, to: NicDestination { network, profile, ip } }.into()).await
 }

@@ -50,10 +50,10 @@ pub async fn export(writer: &Writer, vm: &str, directory: &str, filename: &str) 
     let (pinned, private_mode) = (parent.path.clone(), fs::Permissions::from_mode(0o700));
     let create =
         move || tempfile::Builder::new().prefix(".quorate-export-").permissions(private_mode).tempdir_in(pinned);
-    let staging = blocking(create).await?.map_err(&cannot_write)?;
+    let staging = run_blocking(create).await?.map_err(&cannot_write)?;
     let file = staging.path().join(LINK_NAME);
     let result = run_cli(writer, ["vm", "export", "--", vm].map(OsString::from).into(), &file, &display_path).await;
-    let warnings = blocking(move || {
+    let warnings = run_blocking(move || {
         let published = result.and_then(|it| publish(&file, &parent.path, &name).map(|()| it).map_err(cannot_write));
         // Its path is valid only while the parent is open.
         drop(staging);
@@ -130,8 +130,8 @@ impl PinnedPath {
 async fn open_allowed(writer: &Writer, path: &str) -> Result<PinnedPath, Problem> {
     writer.require_site_admin()?;
     access::deny_on_witness(&writer.host)?;
-    let (preflight, path) = (writer.host.able.clone(), PathBuf::from(path));
-    blocking(move || PinnedPath::open(&path, preflight.allowed_paths())).await?
+    let (preflight, path) = (writer.host.preflight.clone(), PathBuf::from(path));
+    run_blocking(move || PinnedPath::open(&path, preflight.allowed_paths())).await?
 }
 
 async fn open_destination(writer: &Writer, directory: &str, filename: &str) -> Result<PinnedPath, Problem> {
@@ -140,7 +140,7 @@ async fn open_destination(writer: &Writer, directory: &str, filename: &str) -> R
         return Err(bad_request(format!("{filename:?} is not a file name; specify one without a directory")));
     }
     let (target, display_path) = (parent.path.join(filename), Path::new(directory).join(filename));
-    match blocking(move || target.symlink_metadata()).await? {
+    match run_blocking(move || target.symlink_metadata()).await? {
         Ok(_) => Err(already_exists(&display_path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(parent),
         Err(error) => {
@@ -184,19 +184,22 @@ async fn run_cli(
     let (site, token) = site_imports::connect_as_caller(writer, "OVA export or import".to_owned()).await?;
     arguments.insert(0, "--output=json".into());
     arguments.push(file.into());
-    let result = match Invocation::of_command(&host.import_runs.directory, &site, arguments) {
-        Ok(it) => process::run_without_output(&common::program::sibling("quorate"), it, host.member.cancel()).await,
+    let result = match Invocation::for_command(&host.import_runs.directory, &site, arguments) {
+        Ok(it) => {
+            process::run_without_output(&common::program::sibling_binary("quorate"), it, host.member.cancel_token())
+                .await
+        }
         Err(error) => Err(format!("cannot write to {}: {error}", host.import_runs.directory.display())),
     };
-    site_imports::revoke(host, token).await;
+    site_imports::revoke_run_token(host, token).await;
     let with_display_path = |text: &str| text.replace(&*file.to_string_lossy(), &display_path.to_string_lossy());
     result
         .map(|warnings| with_display_path(&warnings))
-        .map_err(|stderr| conflict(with_display_path(&process::error_in(&stderr))))
+        .map_err(|stderr| conflict(with_display_path(&process::extract_error(&stderr))))
 }
 
 /// The directory may be on a network file system that hangs.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))
 }
 

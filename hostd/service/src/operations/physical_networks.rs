@@ -54,7 +54,7 @@ pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<W
     let member = &writer.host.member;
     let command = |mtu| Command::BridgeAdopt { bridge: bridge.clone(), network: network.clone(), mtu };
     // A mistake in the request is the more useful error, and the kernel accepts only valid names.
-    member.rehearse(writer.actor(), command(PhysicalNetwork::DEFAULT_MTU)).await?;
+    member.dry_run_command(writer.actor(), command(PhysicalNetwork::DEFAULT_MTU)).await?;
     let name = bridge.clone();
     let mtu = tokio::task::spawn_blocking(move || overlay::bridge_mtu(&name)).await;
     let mtu = mtu.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
@@ -68,7 +68,7 @@ pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<W
 }
 
 pub async fn set_link(writer: &Writer, vm: &str, nic: String, is_up: bool) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(vm).await?;
+    let vm = writer.resolve_vm(vm).await?;
     writer.write(Command::VmLink { vm, nic, is_up }).await
 }
 
@@ -79,6 +79,6 @@ pub async fn mac_pools(reader: &Reader, query: &ReadQuery) -> Result<List<MacPoo
 
 pub async fn set_mac_pool(writer: &Writer, cluster: &str, body: MacPoolBody) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let cluster = writer.named(|state| find::cluster(state, cluster)).await?;
+    let cluster = writer.resolve(|state| find::cluster(state, cluster)).await?;
     writer.write(Command::MacPoolSet { cluster, ranges: body.ranges }).await
 }

@@ -14,7 +14,7 @@ use statemachine::{HostId, Rejection};
 
 use super::{Requester, Writer};
 use crate::auth::Right;
-use crate::power::agents::Agents;
+use crate::power::agents::FenceAgents;
 use crate::power::secrets;
 
 /// Options that select the machine that a device controls.
@@ -27,12 +27,12 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
     let FenceDeviceBody { name, agent, mut options, secrets, order } = body;
     if let Some(option) = secrets.keys().find(|option| options.contains_key(*option)) {
         return Err(Problem::new(Code::BadRequest, format!("{option} is both an option and a secret; give it once"))
-            .about("options"));
+            .with_field("options"));
     }
     if let Some(option) = secrets.keys().find(|option| DEVICE_SELECTOR_OPTIONS.contains(&option.as_str())) {
         let why =
             format!("{option} cannot be a secret, because it shows whether two hosts share a device; use --option");
-        return Err(Problem::new(Code::BadRequest, why).about("options"));
+        return Err(Problem::new(Code::BadRequest, why).with_field("options"));
     }
     let mut plaintext_secrets: BTreeMap<_, _> =
         options.extract_if(.., |key, _| FenceDevice::is_credential(key)).collect();
@@ -40,7 +40,7 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
     for (option, secret) in &plaintext_secrets {
         check_secret(option, secret)?;
     }
-    let secrets = secrets::seal(member, host, &name, plaintext_secrets).await?;
+    let secrets = secrets::encrypt_via_leader(member, host, &name, plaintext_secrets).await?;
     write_device(writer, host, FenceDevice { name, agent, options, secrets, order }).await
 }
 
@@ -74,9 +74,9 @@ pub async fn change_device(
 async fn write_device(writer: &Writer, host: HostId, device: FenceDevice) -> Result<WriteResponse, Problem> {
     let command = Command::FenceDeviceSet { host, device: Box::new(device.clone()) };
     // The rules authorize the caller and validate the agent's name before the agent runs.
-    writer.host.member.rehearse(writer.actor(), command.clone()).await?;
+    writer.host.member.dry_run_command(writer.actor(), command.clone()).await?;
     let invalid = |why| Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why });
-    Agents::default().check_definition(&device).await.map_err(invalid)?;
+    FenceAgents::default().check_definition(&device).await.map_err(invalid)?;
     writer.write(command).await
 }
 
@@ -88,7 +88,7 @@ fn check_secret(option: &str, secret: &str) -> Result<(), Problem> {
         _ if secret.chars().any(char::is_control) => "has a line break or another control character in it",
         _ => return Ok(()),
     };
-    Err(Problem::new(Code::BadRequest, format!("the secret {option} {why}")).about(&format!("secret {option}")))
+    Err(Problem::new(Code::BadRequest, format!("the secret {option} {why}")).with_field(&format!("secret {option}")))
 }
 
 pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<WriteResponse, Problem> {
@@ -96,9 +96,9 @@ pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<
     writer.write(Command::FenceDeviceRemove { host, name }).await
 }
 
-pub async fn switch(writer: &Writer, host: &str, body: PowerRequest) -> Result<WriteResponse, Problem> {
+pub async fn switch_power(writer: &Writer, host: &str, body: PowerRequest) -> Result<WriteResponse, Problem> {
     let host = writer.host(host).await?;
-    writer.write(Command::HostPower { host, action: body.action, by: None }).await
+    writer.write(Command::HostPower { host, action: body.action, proxy_host: None }).await
 }
 
 /// Longer than the timeout of a fence agent plus the two probes of its host.
@@ -108,10 +108,12 @@ const DEVICE_TEST_TIMEOUT: Duration = Duration::from_secs(75);
 pub async fn test_devices(requester: &Requester, name: &str) -> Result<Vec<FenceDeviceTestResult>, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
     let member = &requester.host.member;
-    let fold = member.fold();
+    let fold = member.current_fold();
     let host = find::host(&fold.state, name)?;
-    match member.raft().leader {
-        Some(leader) if leader == member.own() => Ok(requester.host.checks.check_devices(member, host).await),
+    match member.raft_view().leader {
+        Some(leader) if leader == member.local_host_id() => {
+            Ok(requester.host.fence_device_checks.check_devices(member, host).await)
+        }
         Some(leader) if !requester.is_forwarded() => {
             let path = format!("/v1/hosts/{host}/fence-devices/test");
             member.peers().post_json(&fold, leader, &path, &EmptyBody {}, DEVICE_TEST_TIMEOUT).await

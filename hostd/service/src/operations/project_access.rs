@@ -16,7 +16,7 @@ use crate::auth::{AuthError, Caller, Right};
 /// Resolves the project that a request names.
 pub async fn resolve(requester: Requester, name: &str) -> Result<ProjectId, Problem> {
     let FilteredReader { host, caller, .. } = requester.clone().into_filtered_reader()?;
-    if let Ok(project) = find_project(caller, &host.member.fold().state, name) {
+    if let Ok(project) = find_project(caller, &host.member.current_fold().state, name) {
         return Ok(project);
     }
     let fold = requester.current_fold().await?;
@@ -26,12 +26,12 @@ pub async fn resolve(requester: Requester, name: &str) -> Result<ProjectId, Prob
 /// A project that the caller cannot see gets the same error as one that does not exist.
 pub(super) fn find_project(caller: Caller, state: &State, name: &str) -> Result<ProjectId, Rejection> {
     let by_id = || name.parse::<ProjectId>().ok().filter(|id| state.project_name(*id).is_some());
-    let is_visible = |id: &ProjectId| caller.on(state, state.project_scope(*id)).require(Right::Look).is_ok();
+    let is_visible = |id: &ProjectId| caller.with_scope(state, state.project_scope(*id)).require(Right::Read).is_ok();
     state
         .project_by_name(name)
         .or_else(by_id)
         .filter(is_visible)
-        .ok_or_else(|| find::missing(EntityKind::Project, name))
+        .ok_or_else(|| find::not_found(EntityKind::Project, name))
 }
 
 /// The created projects on which the caller has at least `role` as a member.
@@ -46,20 +46,20 @@ pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(),
     let Err(error) = caller.require(right) else { return Ok(()) };
     let is_limited = match (caller, &error) {
         (Caller::Token { id, .. }, _) => !state.limiting_issuers(id).is_empty(),
-        (Caller::User { token, permissions, .. }, AuthError::Role { needed: required_role, scope }) => {
+        (Caller::User { token, permissions, .. }, AuthError::MissingRole { needed: required_role, scope }) => {
             state.is_limited_by_issuers(token, permissions, *scope, *required_role)
         }
         _ => false,
     };
     if is_limited {
-        return Err(denial(reasons::TOKEN_EXCEEDS_CREATOR));
+        return Err(permission_denied(reasons::TOKEN_EXCEEDS_CREATOR));
     }
-    let tenant = caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
-    let (AuthError::Role { needed: required_role, scope: Scope::Site }, Some(roles)) = (&error, tenant) else {
+    let tenant = caller.scoped_roles(state).filter(|roles| roles.is_tenant(state));
+    let (AuthError::MissingRole { needed: required_role, scope: Scope::Site }, Some(roles)) = (&error, tenant) else {
         return Err(error.into());
     };
     let why = format!("permission denied: this needs the role {required_role} on the site, which covers all projects");
-    Err(Problem::new(Code::Forbidden, why).action(match roles.highest_on_projects() {
+    Err(Problem::new(Code::Forbidden, why).action(match roles.highest_project_role() {
         Some(_) => "ask a site admin to do it",
         None => {
             "ask an administrator to do it, or for a project in which you manage your own images, rules and backups"
@@ -69,53 +69,53 @@ pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(),
 
 /// Requires `right`, or the equal role on any project. The operation must then check the owner of each object.
 pub(super) fn require_or_membership(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
-    let role = if right == Right::Look { UserRole::Viewer } else { UserRole::Admin };
+    let role = if right == Right::Read { UserRole::Viewer } else { UserRole::Admin };
     if !memberships(caller, state, role).is_empty() {
         return Ok(());
     }
     require(caller, state, right).map_err(|problem| match memberships(caller, state, UserRole::Viewer).is_empty() {
         true => problem,
-        false => denial(reasons::PROJECT_ADMIN_REQUIRED),
+        false => permission_denied(reasons::PROJECT_ADMIN_REQUIRED),
     })
 }
 
-pub(super) fn denial(why: &str) -> Problem {
+pub(super) fn permission_denied(why: &str) -> Problem {
     Problem { params: reasons::params(why), ..Problem::new(Code::Forbidden, format!("permission denied: {why}")) }
 }
 
 /// Filters a read by the caller's roles on the owners of objects, and by the selected project.
 pub(super) struct OwnerFilter<'a> {
     state: &'a State,
-    selected: Option<ProjectId>,
+    selected_project: Option<ProjectId>,
     /// `None` for a caller who sees everything.
     pub(super) roles: Option<Roles>,
 }
 
 impl<'a> OwnerFilter<'a> {
-    pub(super) fn of(caller: Caller, selected: Option<ProjectId>, state: &'a State) -> OwnerFilter<'a> {
-        OwnerFilter { state, selected, roles: caller.narrow_roles(state) }
+    pub(super) fn new(caller: Caller, selected_project: Option<ProjectId>, state: &'a State) -> OwnerFilter<'a> {
+        OwnerFilter { state, selected_project, roles: caller.scoped_roles(state) }
     }
 
-    pub(super) fn shows(&self, object: &OwnedObject) -> bool {
-        is_selected(self.selected, self.state, object)
-            && self.roles.as_ref().is_none_or(|it| it.on_owner(self.state, object).is_some())
+    pub(super) fn is_visible(&self, object: &OwnedObject) -> bool {
+        is_selected(self.selected_project, self.state, object)
+            && self.roles.as_ref().is_none_or(|it| it.role_on_owner(self.state, object).is_some())
     }
 
     pub(super) fn retain<T>(&self, mut items: Vec<T>, object: impl Fn(&T) -> OwnedObject) -> Vec<T> {
-        items.retain(|item| self.shows(&object(item)));
+        items.retain(|item| self.is_visible(&object(item)));
         items
     }
 
-    pub(super) fn shows_network(&self, name: &str) -> bool {
-        self.selected.is_none_or(|project| self.state.project_may_use_network(project, name))
-            && self.roles.as_ref().is_none_or(|roles| roles.sees_network(self.state, name))
+    pub(super) fn is_network_visible(&self, name: &str) -> bool {
+        self.selected_project.is_none_or(|project| self.state.project_may_use_network(project, name))
+            && self.roles.as_ref().is_none_or(|roles| roles.can_view_network(self.state, name))
     }
 
     /// A site admin may back up a project's VM to any repository, so the selection does not apply to them.
-    pub(super) fn shows_repository(&self, name: &str) -> bool {
+    pub(super) fn is_repository_visible(&self, name: &str) -> bool {
         self.roles.as_ref().is_none_or(|roles| {
-            roles.sees_repository(self.state, name)
-                && self.selected.is_none_or(|project| self.state.project_may_use_repository(project, name))
+            roles.can_view_repository(self.state, name)
+                && self.selected_project.is_none_or(|project| self.state.project_may_use_repository(project, name))
         })
     }
 }
@@ -144,22 +144,26 @@ pub(super) fn is_selected_or_shared(selected: Option<ProjectId>, state: &State, 
 impl Writer {
     /// For operations whose command the state machine authorizes for the admin of the object's project.
     pub(super) fn require_site_or_project_admin(&self) -> Result<(), Problem> {
-        let state = &self.host.member.fold().state;
-        require_or_membership(self.caller.for_permissions(state, &[]).on(state, Scope::Site), state, Right::Administer)
+        let state = &self.host.member.current_fold().state;
+        require_or_membership(
+            self.caller.for_permissions(state, &[]).with_scope(state, Scope::Site),
+            state,
+            Right::Administer,
+        )
     }
 
     /// To a member, the object of another project is missing. The denial of the command would confirm its name.
-    pub(super) async fn hide_foreign(&self, object: OwnedObject, name: &str) -> Result<(), Problem> {
+    pub(super) async fn reject_other_projects_object(&self, object: OwnedObject, name: &str) -> Result<(), Problem> {
         let check = |state: &State| {
-            let member_roles = self.tenant_roles(state).filter(|roles| roles.highest_on_projects().is_some());
-            let has_own_role = |roles: &Roles| matches!(&object, OwnedObject::Pool(key) if roles.on(state, Scope::Pool(*key)).is_some());
+            let member_roles = self.tenant_roles(state).filter(|roles| roles.highest_project_role().is_some());
+            let has_own_role = |roles: &Roles| matches!(&object, OwnedObject::Pool(key) if roles.role_on(state, Scope::Pool(*key)).is_some());
             match member_roles
                 .is_some_and(|roles| roles.is_foreign(state, &object) && !has_own_role(&roles) || !object.exists(state))
             {
-                true => Err(find::missing(object.kind(), name)),
+                true => Err(find::not_found(object.kind(), name)),
                 false => Ok(()),
             }
         };
-        self.named(check).await
+        self.resolve(check).await
     }
 }

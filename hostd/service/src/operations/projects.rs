@@ -47,17 +47,20 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     // `views` checks the caller's current role, which a past state does not have.
     let id = find_project(Caller::Root, &fold.state, name)?;
     let item = views(reader, &fold.state, vec![id], true).pop();
-    Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find_stored::missing(EntityKind::Project, name))? })
+    Ok(Item {
+        applied_seq: fold.head.seq,
+        item: item.ok_or_else(|| find_stored::not_found(EntityKind::Project, name))?,
+    })
 }
 
 fn views(reader: &FilteredReader, state: &State, mut ids: Vec<ProjectId>, with_objects: bool) -> Vec<ProjectView> {
-    let current_fold = reader.host.member.fold();
+    let current_fold = reader.host.member.current_fold();
     let role_on = |id: ProjectId| {
-        let caller = reader.caller.on(&current_fold.state, state.project_scope(id));
+        let caller = reader.caller.with_scope(&current_fold.state, state.project_scope(id));
         let roles = [
             (Right::Administer, UserRole::Admin),
             (Right::Operate, UserRole::Operator),
-            (Right::Look, UserRole::Viewer),
+            (Right::Read, UserRole::Viewer),
         ];
         roles.into_iter().find(|(right, _)| caller.require(*right).is_ok()).map(|(_, role)| role)
     };
@@ -118,31 +121,31 @@ fn find_all<T: Ord>(
     names.map(|names| names.iter().map(|name| find(name)).collect()).transpose()
 }
 
-fn change_of(state: &State, body: &ProjectBody) -> Result<ProjectChange, Rejection> {
+fn resolve_change(state: &State, body: &ProjectBody) -> Result<ProjectChange, Rejection> {
     Ok(ProjectChange {
         description: body.description.clone(),
         quota: body.limits.unwrap_or_default().into(),
         clusters: find_all(body.clusters.as_deref(), |name| find::cluster(state, name))?,
         domains: find_all(body.domains.as_deref(), |name| find_stored::domain(state, name))?,
         networks: body.networks.clone().map(BTreeSet::from_iter),
-        repositories: find_all(body.repositories.as_deref(), |name| Ok(names::normal(name)))?,
+        repositories: find_all(body.repositories.as_deref(), |name| Ok(names::to_nfc(name)))?,
     })
 }
 
 pub async fn create(writer: &Writer, body: ProjectBody) -> Result<WriteResponse, Problem> {
-    let change = writer.named(|state| change_of(state, &body)).await?;
+    let change = writer.resolve(|state| resolve_change(state, &body)).await?;
     let name = body.name.ok_or_else(|| Problem::new(Code::BadRequest, "a new project needs a name"))?;
     writer.write(ProjectCommand::Create { name, change }.into()).await
 }
 
 pub async fn change(writer: &Writer, name: &str, body: ProjectBody) -> Result<WriteResponse, Problem> {
-    let project = writer.named(|state| find_project(writer.caller, state, name)).await?;
-    let change = writer.named(|state| change_of(state, &body)).await?;
+    let project = writer.resolve(|state| find_project(writer.caller, state, name)).await?;
+    let change = writer.resolve(|state| resolve_change(state, &body)).await?;
     writer.write(ProjectCommand::Change { project, name: body.name, change }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let project = writer.named(|state| find_project(writer.caller, state, name)).await?;
+    let project = writer.resolve(|state| find_project(writer.caller, state, name)).await?;
     writer.write(ProjectCommand::Remove { project }.into()).await
 }
 
@@ -150,16 +153,16 @@ fn find_object(state: &State, kind: ProjectObjectKind, name: &str) -> Result<Own
     let object = match kind {
         ProjectObjectKind::Vm => OwnedObject::Vm(find::vm(state, name)?),
         ProjectObjectKind::Disk => OwnedObject::Disk(find_stored::disk(state, name)?),
-        ProjectObjectKind::Template => OwnedObject::template(&names::normal(name)),
-        ProjectObjectKind::Pool => OwnedObject::pool(&names::normal(name)),
+        ProjectObjectKind::Template => OwnedObject::template(&names::to_nfc(name)),
+        ProjectObjectKind::Pool => OwnedObject::pool(&names::to_nfc(name)),
         ProjectObjectKind::Network => OwnedObject::network(name),
         ProjectObjectKind::SecurityGroup => OwnedObject::security_group(name),
         ProjectObjectKind::FloatingIp => {
-            OwnedObject::FloatingIp(name.parse().map_err(|_| find_stored::missing(EntityKind::FloatingIp, name))?)
+            OwnedObject::FloatingIp(name.parse().map_err(|_| find_stored::not_found(EntityKind::FloatingIp, name))?)
         }
-        ProjectObjectKind::BackupSchedule => OwnedObject::BackupSchedule(names::normal(name)),
+        ProjectObjectKind::BackupSchedule => OwnedObject::BackupSchedule(names::to_nfc(name)),
     };
-    if object.exists(state) { Ok(object) } else { Err(find_stored::missing(object.kind(), name)) }
+    if object.exists(state) { Ok(object) } else { Err(find_stored::not_found(object.kind(), name)) }
 }
 
 fn find_objects(state: &State, body: &ProjectAssign) -> Result<Vec<OwnedObject>, Rejection> {
@@ -168,8 +171,8 @@ fn find_objects(state: &State, body: &ProjectAssign) -> Result<Vec<OwnedObject>,
 }
 
 pub async fn assign(writer: &Writer, name: &str, body: ProjectAssign) -> Result<WriteResponse, Problem> {
-    let project = Some(writer.named(|state| find_project(writer.caller, state, name)).await?);
-    let objects = writer.named(|state| find_objects(state, &body)).await?;
+    let project = Some(writer.resolve(|state| find_project(writer.caller, state, name)).await?);
+    let objects = writer.resolve(|state| find_objects(state, &body)).await?;
     writer.write(ProjectCommand::Assign { objects, project }.into()).await
 }
 

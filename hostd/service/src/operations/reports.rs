@@ -26,7 +26,7 @@ static PROJECT_REPORTS: WorkLimit = WorkLimit::new("reports of projects", 3, QUE
 
 pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<ReportView, Problem> {
     deny_on_witness(&reader.host)?;
-    let kind = ReportKind::named(name).ok_or_else(|| {
+    let kind = ReportKind::from_name(name).ok_or_else(|| {
         let names: Vec<_> = ReportKind::ALL.iter().map(|(_, name, _)| *name).collect();
         Problem::new(Code::NotFound, format!("report {name:?} does not exist"))
             .action(format!("use one of {}", names.join(", ")))
@@ -55,13 +55,13 @@ pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<Rep
 pub async fn warehouses(reader: &Reader) -> Result<List<WarehouseView>, Problem> {
     deny_on_witness(&reader.host)?;
     let member = &reader.host.member;
-    let applied_seq = member.fold().head.seq;
+    let applied_seq = member.current_fold().head.seq;
     Ok(List { applied_seq, items: reader.host.warehouse.list(member).await? })
 }
 
 pub fn election(reader: &Reader) -> WarehouseElection {
     let member = &reader.host.member;
-    WarehouseElection::of(&member.fold().state, member.own())
+    WarehouseElection::of(&member.current_fold().state, member.local_host_id())
 }
 
 /// One slot for the reports of the same projects, so that one tenant cannot take all of [`PROJECT_REPORTS`].
@@ -75,8 +75,8 @@ fn tenant_limit(projects: &[ProjectId]) -> Arc<WorkLimit> {
 
 /// `None` for the whole site.
 fn covered_projects(reader: &Reader, kind: ReportKind) -> Result<Option<Vec<ProjectId>>, Problem> {
-    let fold = reader.host.member.fold();
-    let site_access = require(reader.caller, &fold.state, Right::Look);
+    let fold = reader.host.member.current_fold();
+    let site_access = require(reader.caller, &fold.state, Right::Read);
     if !kind.supports_projects() {
         return site_access.map(|()| None);
     }

@@ -13,7 +13,7 @@ use statemachine::{Rejection, State};
 
 use super::project_access::find_project;
 use super::storage_roles::RoleObject;
-use super::users::{find_pool, principal};
+use super::users::{find_pool, resolve_principal};
 use super::{Reader, Writer};
 use crate::auth::Caller;
 
@@ -31,23 +31,24 @@ fn find_scope(state: &State, kind: ScopeKind, object: Option<&str>) -> Result<Sc
         ScopeKind::Cluster => find::cluster(state, name()?).map(Scope::Cluster),
         ScopeKind::Project => find_project(Caller::Root, state, name()?).map(|id| state.project_scope(id)),
         ScopeKind::Vm => find::vm(state, name()?).map(Scope::Vm),
-        ScopeKind::Pool => find_pool(state, name()?).map(|name| Scope::Pool(PoolKey::of(&name))),
+        ScopeKind::Pool => find_pool(state, name()?).map(|name| Scope::Pool(PoolKey::from_name(&name))),
         ScopeKind::Storage => RoleObject::Domain(name()?).scope(state),
         ScopeKind::Template => RoleObject::Template(name()?).scope(state),
         ScopeKind::Network => {
-            let (name, key) = (name()?, NetworkKey::of(name()?));
+            let (name, key) = (name()?, NetworkKey::from_name(name()?));
             state
                 .network_name(key)
                 .map(|_| Scope::Network(key))
-                .ok_or_else(|| hostd_api::storage::find::missing(EntityKind::Network, name))
+                .ok_or_else(|| hostd_api::storage::find::not_found(EntityKind::Network, name))
         }
     }
 }
 
 /// Granting a built-in role replaces the previous built-in role on that object.
 pub async fn assign(writer: &Writer, body: RoleAssignment, is_granted: bool) -> Result<RoleResponse, Problem> {
-    let (principal, warning) = principal(writer, body.user.as_deref(), body.group.as_deref(), is_granted).await?;
-    let scope = writer.named(|state| find_scope(state, body.scope, body.object.as_deref())).await?;
+    let (principal, warning) =
+        resolve_principal(writer, body.user.as_deref(), body.group.as_deref(), is_granted).await?;
+    let scope = writer.resolve(|state| find_scope(state, body.scope, body.object.as_deref())).await?;
     let is_named =
         |role: &UserRole| body.role.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(&role.to_string()));
     let built_in = [UserRole::Viewer, UserRole::Operator, UserRole::Admin].into_iter().find(is_named);

@@ -31,14 +31,14 @@ static CHART_READS: WorkLimit = WorkLimit::new("reads of usage charts", 4, Durat
 static PAGE_READS: WorkLimit = WorkLimit::new("reads of samples", 8, Duration::from_secs(20));
 
 pub async fn list(reader: &Reader, name: &str, query: SamplesQuery) -> Result<SamplePage, Problem> {
-    let host = find::host(&reader.host.member.fold().state, name)?;
-    samples_of(reader, host, query).await
+    let host = find::host(&reader.host.member.current_fold().state, name)?;
+    host_samples(reader, host, query).await
 }
 
 pub async fn kernel_status(reader: &Reader, name: &str) -> Result<KernelStatus, Problem> {
-    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
+    let (fold, member) = (reader.host.member.current_fold(), &reader.host.member);
     let host = find::host(&fold.state, name)?;
-    if host == member.own() {
+    if host == member.local_host_id() {
         return PAGE_READS.run_blocking(hostd_agent::kernel::status).await;
     }
     let path = format!("/v1/hosts/{host}/kernel-status");
@@ -49,12 +49,12 @@ pub async fn kernel_status(reader: &Reader, name: &str) -> Result<KernelStatus, 
 
 /// Omits a host that fails or is slow, so that it does not hide the others.
 pub async fn top(reader: &Reader) -> TopView {
-    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
+    let (fold, member) = (reader.host.member.current_fold(), &reader.host.member);
     let query = SamplesQuery { after: Some(member.now_ms().saturating_sub(TOP_WINDOW_MS)), limit: None };
     let hosts = fold.state.hosts.iter().map(|(id, _)| *id);
     let up_hosts: Vec<HostId> = hosts.filter(|id| view::is_up(&fold.state, *id)).collect();
     let requests = stream::iter(up_hosts).map(|host| async move {
-        (host, tokio::time::timeout(TOP_HOST_TIMEOUT, samples_of(reader, host, query)).await)
+        (host, tokio::time::timeout(TOP_HOST_TIMEOUT, host_samples(reader, host, query)).await)
     });
     let (mut responses, mut top) = (requests.buffer_unordered(TOP_CONCURRENT_HOSTS), TopView::default());
     while let Some((host, response)) = responses.next().await {
@@ -66,19 +66,19 @@ pub async fn top(reader: &Reader) -> TopView {
     top
 }
 
-pub(super) async fn own_load(reader: &Reader) -> Option<HostLoad> {
+pub(super) async fn local_load(reader: &Reader) -> Option<HostLoad> {
     let member = &reader.host.member;
     let query = SamplesQuery { after: Some(member.now_ms().saturating_sub(TOP_WINDOW_MS)), limit: None };
-    let page = own(reader.host.clone(), query).await.ok()?;
+    let page = local_samples(reader.host.clone(), query).await.ok()?;
     let mut top = TopView::default();
-    top.add(member.own(), &page.samples);
+    top.add(member.local_host_id(), &page.samples);
     top.hosts.pop()
 }
 
-async fn samples_of(reader: &Reader, host: HostId, query: SamplesQuery) -> Result<SamplePage, Problem> {
-    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
-    if host == member.own() {
-        return own(reader.host.clone(), query).await;
+async fn host_samples(reader: &Reader, host: HostId, query: SamplesQuery) -> Result<SamplePage, Problem> {
+    let (fold, member) = (reader.host.member.current_fold(), &reader.host.member);
+    if host == member.local_host_id() {
+        return local_samples(reader.host.clone(), query).await;
     }
     let limit = query.limit.map(|limit| format!("&limit={limit}")).unwrap_or_default();
     let path = format!("/v1/hosts/{host}/samples?after={}{limit}", query.after.unwrap_or(0));
@@ -86,23 +86,23 @@ async fn samples_of(reader: &Reader, host: HostId, query: SamplesQuery) -> Resul
 }
 
 pub async fn host_usage(reader: &Reader, name: &str, query: ChartQuery) -> Result<Chart, Problem> {
-    let fold = reader.host.member.fold();
+    let fold = reader.host.member.current_fold();
     let host = find::host(&fold.state, name)?;
-    usage(reader, ChartSubject::Host(host), Some(host), query).await
+    usage_chart(reader, ChartSubject::Host(host), Some(host), query).await
 }
 
 pub async fn vm_usage(reader: &Reader, name: &str, query: ChartQuery) -> Result<Chart, Problem> {
-    let fold = reader.host.member.fold();
-    let (id, vm) = reader.caller.vm(&fold.state, name)?;
+    let fold = reader.host.member.current_fold();
+    let (id, vm) = reader.caller.authorized_vm(&fold.state, name)?;
     let host = vm.permit.map(|permit| permit.host).or_else(|| vm.last_exit.as_ref().map(|exit| exit.host));
-    usage(reader, ChartSubject::Vm(id), host, query).await
+    usage_chart(reader, ChartSubject::Vm(id), host, query).await
 }
 
-async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem> {
+async fn local_samples(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem> {
     let (after, limit) =
         (query.after.unwrap_or(0), query.limit.unwrap_or(MAX_SAMPLES_PER_PAGE).min(MAX_SAMPLES_PER_PAGE) as usize);
     // A polling client is usually up to date, which needs no file access.
-    let newest = host.samples.borrow().clone();
+    let newest = host.latest_sample.borrow().clone();
     if newest.is_some_and(|newest| newest.id <= after) {
         return Ok(SamplePage::default());
     }
@@ -112,7 +112,7 @@ async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem
 }
 
 /// `at`: the host that has its samples.
-async fn usage(
+async fn usage_chart(
     reader: &Reader,
     subject: ChartSubject,
     sampling_host: Option<HostId>,
@@ -134,12 +134,12 @@ async fn usage(
         ChartSubject::Vm(vm) => (Some(vm), format!("vms/{vm}")),
     };
     // A request from another host is not forwarded again, even if the VM has migrated since.
-    if sampling_host != member.own() && !matches!(caller, Caller::Host(_)) {
+    if sampling_host != member.local_host_id() && !matches!(caller, Caller::Host(_)) {
         let path = format!("/v1/{resource}/usage?minutes={minutes}");
-        return member.peers().get_json(&member.fold(), sampling_host, &path).await;
+        return member.peers().get_json(&member.current_fold(), sampling_host, &path).await;
     }
     let after = member.now_ms().saturating_sub(u64::from(minutes) * 60_000);
-    read_samples(host, &CHART_READS, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes)))
+    read_samples(host, &CHART_READS, move |directory| Ok(chart::build(ring::since(directory, after)?, vm, minutes)))
         .await
 }
 

@@ -20,15 +20,16 @@ const MAX_CONCURRENT_HOSTS: usize = 32;
 
 pub async fn read(requester: &Requester, name: &str) -> Result<SerialLog, Problem> {
     console::authorize(requester)?;
-    let fold = requester.host.member.fold();
+    let fold = requester.host.member.current_fold();
     let state = &fold.state;
-    let (vm, _) = requester.caller.vm(state, name)?;
+    let (vm, _) = requester.caller.authorized_vm(state, name)?;
     if requester.is_forwarded() {
         return local_log(&requester.host, vm).await;
     }
     let hosts: Vec<HostId> = state.hosts.iter().map(|(id, _)| *id).filter(|id| !state.is_witness(*id)).collect();
-    let mut host_logs =
-        stream::iter(hosts).map(|id| log_of(&requester.host, &fold, id, vm)).buffer_unordered(MAX_CONCURRENT_HOSTS);
+    let mut host_logs = stream::iter(hosts)
+        .map(|id| fetch_host_log(&requester.host, &fold, id, vm))
+        .buffer_unordered(MAX_CONCURRENT_HOSTS);
     let mut log = SerialLog::default();
     while let Some(host_log) = host_logs.next().await {
         match host_log {
@@ -43,16 +44,16 @@ pub async fn read(requester: &Requester, name: &str) -> Result<SerialLog, Proble
 
 /// Earlier output belongs to a former project, or to the previous user of a stateless pool VM.
 fn first_visible_seq(state: &State, caller: Caller, vm: VmId) -> u64 {
-    if caller.on(state, Scope::Site).require(Right::Operate).is_ok() {
+    if caller.with_scope(state, Scope::Site).require(Right::Operate).is_ok() {
         return 0;
     }
     let owned_since = state.owners.get(&OwnedObject::Vm(vm)).map_or(0, |ownership| ownership.since.0);
-    owned_since.max(state.pool_members.get(&vm).map_or(0, |member| member.fresh_at.0))
+    owned_since.max(state.pool_members.get(&vm).map_or(0, |member| member.reset_at.0))
 }
 
-async fn log_of(host: &Host, fold: &Fold, id: HostId, vm: VmId) -> Option<SerialLog> {
+async fn fetch_host_log(host: &Host, fold: &Fold, id: HostId, vm: VmId) -> Option<SerialLog> {
     let read = async {
-        if id == host.member.own() {
+        if id == host.member.local_host_id() {
             return local_log(host, vm).await;
         }
         host.member.peers().get_json(fold, id, &format!("/v1/vms/{vm}/serial-log")).await
@@ -64,7 +65,7 @@ async fn log_of(host: &Host, fold: &Fold, id: HostId, vm: VmId) -> Option<Serial
 async fn local_log(host: &Host, vm: VmId) -> Result<SerialLog, Problem> {
     let read_error = |error| Problem::new(Code::Internal, format!("cannot read the serial log of VM {vm}: {error}"));
     let stored = host.agent.serial_log(vm).await.map_err(read_error)?;
-    let name = host_name(&host.member.fold().state, host.member.own());
+    let name = host_name(&host.member.current_fold().state, host.member.local_host_id());
     let segments = stored.into_iter().map(|(seq, output)| SerialLogSegment {
         seq,
         host_name: name.clone(),

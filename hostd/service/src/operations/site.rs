@@ -29,13 +29,13 @@ pub fn status(config: &Config, reader: Option<&Reader>) -> Result<Status, Proble
 
 fn member_status(host: &Host) -> MemberStatus {
     let member = &host.member;
-    let fold = member.fold();
-    let raft = member.raft();
+    let fold = member.current_fold();
+    let raft = member.raft_view();
     let site = fold.state.site.as_ref();
     MemberStatus {
         site: member.site(),
         site_name: site.map(|site| site.name.clone()).unwrap_or_default(),
-        host: member.own(),
+        host: member.local_host_id(),
         role: raft.role,
         leader: raft.leader,
         leader_name: raft.leader.and_then(|leader| fold.state.hosts.get(&leader)).map(|host| host.name.clone()),
@@ -44,19 +44,19 @@ fn member_status(host: &Host) -> MemberStatus {
         applied_seq: fold.head.seq,
         feature_level: site.map_or(0, |site| site.feature_level),
         counts: Counts::of(&fold.state),
-        alarms: alarms::of(host),
+        alarms: alarms::texts(host),
     }
 }
 
 /// The result of `init` and `join`.
 pub fn membership(host: &Host) -> Membership {
     let member = &host.member;
-    let fold = member.fold();
-    let host = fold.state.hosts.get(&member.own());
+    let fold = member.current_fold();
+    let host = fold.state.hosts.get(&member.local_host_id());
     Membership {
         site: member.site(),
         site_name: fold.state.site.as_ref().map(|site| site.name.clone()).unwrap_or_default(),
-        host: member.own(),
+        host: member.local_host_id(),
         host_name: host.map(|host| host.name.clone()).unwrap_or_default(),
     }
 }

@@ -17,7 +17,7 @@ pub async fn show(reader: &Reader, query: &ReadQuery) -> Result<Item<Option<Site
 pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
     let (mut certificate, key) = validate(&body, member.now_ms())?;
-    certificate.key = secrets::seal_named(member, secrets::CERTIFICATE, &certificate.fingerprint, key).await?;
+    certificate.key = secrets::encrypt_named(member, secrets::CERTIFICATE, &certificate.fingerprint, key).await?;
     // The hash of the request omits secrets, which are all of its fields, so another certificate would pass for a retry.
     let writer = Writer { body_hash: *blake3::hash(certificate.chain.as_bytes()).as_bytes(), ..writer.clone() };
     writer.write(AuthCommand::CertificateSet { certificate }.into()).await

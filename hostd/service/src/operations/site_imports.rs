@@ -31,7 +31,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<VmImportVie
 pub async fn show(reader: &Reader, id: &str, query: &ReadQuery) -> Result<Item<VmImportView>, Problem> {
     reader.caller.require(Right::Administer)?;
     let vm = vm_id(id)?;
-    reader.item(query, |state| VmImportView::of(state, vm).ok_or_else(|| no_record(vm))).await
+    reader.item(query, |state| VmImportView::of(state, vm).ok_or_else(|| record_not_found(vm))).await
 }
 
 pub async fn set(writer: &Writer, id: &str, change: VmImportChange) -> Result<WriteResponse, Problem> {
@@ -42,7 +42,7 @@ pub async fn set(writer: &Writer, id: &str, change: VmImportChange) -> Result<Wr
 pub async fn remove(writer: &Writer, id: &str, body: VmImportRemove) -> Result<WriteResponse, Problem> {
     let vm = vm_id(id)?;
     if !writer.current_fold().await?.state.vm_imports.contains(&vm) {
-        return Err(no_record(vm));
+        return Err(record_not_found(vm));
     }
     writer.write(VmImportCommand::Remove { vm, force: body.force }.into()).await
 }
@@ -52,18 +52,18 @@ fn vm_id(id: &str) -> Result<VmId, Problem> {
     id.parse().map(VmId).map_err(invalid)
 }
 
-fn no_record(vm: VmId) -> Problem {
+fn record_not_found(vm: VmId) -> Problem {
     Problem::new(Code::NotFound, format!("VM {vm} has no import record"))
 }
 
 pub fn list_runs(reader: &Reader) -> Result<List<SiteImportRunView>, Problem> {
     reader.caller.require(Right::Administer)?;
-    Ok(List { applied_seq: reader.host.member.fold().head.seq, items: reader.host.import_runs.list() })
+    Ok(List { applied_seq: reader.host.member.current_fold().head.seq, items: reader.host.import_runs.list() })
 }
 
 pub fn show_run(reader: &Reader, id: &str) -> Result<Item<SiteImportRunView>, Problem> {
     reader.caller.require(Right::Administer)?;
-    Ok(Item { applied_seq: reader.host.member.fold().head.seq, item: find_run(&reader.host, id)? })
+    Ok(Item { applied_seq: reader.host.member.current_fold().head.seq, item: find_run(&reader.host, id)? })
 }
 
 pub fn cancel_run(writer: &Writer, id: &str) -> Result<SiteImportRunView, Problem> {
@@ -92,19 +92,19 @@ pub async fn start_run(writer: &Writer, request: SiteImportRunCreate) -> Result<
     check_run_request(writer)?;
     access::deny_on_witness(host)?;
     arguments::validate(&request)?;
-    let slot = host.import_runs.reserve()?;
+    let slot = host.import_runs.reserve_slot()?;
     let (source, source_user, step) = (request.url.clone(), request.user.clone(), request.step.name().to_owned());
     let audit = VmImportCommand::AuditRun { source, source_user, step };
-    let id = writer.propose(writer.key.clone(), audit.into()).await?.seq.0;
-    let view = SiteImportRunView::started(id, &request, host.member.who(writer.caller), now(host));
-    let cancel = host.member.cancel().child_token();
-    if host.import_runs.insert(view, cancel.clone()) {
+    let id = writer.propose(writer.idempotency_key.clone(), audit.into()).await?.seq.0;
+    let view = SiteImportRunView::started(id, &request, host.member.caller_name(writer.caller), now(host));
+    let cancel = host.member.cancel_token().child_token();
+    if host.import_runs.insert_if_absent(view, cancel.clone()) {
         // The idempotency key belongs to the audit record.
-        let writer = Writer { key: None, ..writer.clone() };
+        let writer = Writer { idempotency_key: None, ..writer.clone() };
         tokio::spawn(async move {
             let result = execute(&writer, id, request, &cancel).await;
             drop(slot);
-            writer.host.import_runs.end(id, result, now(&writer.host));
+            writer.host.import_runs.record_result(id, result, now(&writer.host));
         });
     }
     find_run(host, &id.to_string())
@@ -130,18 +130,18 @@ async fn execute(
     }
     drop((site, request));
     let result = match invocation {
-        Ok(it) => process::run(&common::program::sibling("quorate"), it, cancel, |it| runs.record(id, it)).await,
+        Ok(it) => process::run(&common::program::sibling_binary("quorate"), it, cancel, |it| runs.record(id, it)).await,
         Err(error) => Err(format!("cannot write to {}: {error}", runs.directory.display())),
     };
-    revoke(host, token).await;
+    revoke_run_token(host, token).await;
     result
 }
 
 /// Revokes the token of [`connect_as_caller`] as root, because the caller's session may have ended by now.
-pub(super) async fn revoke(host: &Host, token: Option<TokenId>) {
+pub(super) async fn revoke_run_token(host: &Host, token: Option<TokenId>) {
     if let Some(token) = token
         && let Err(problem) =
-            host.member.propose(Actor::Root(host.member.own()), None, Command::TokenRevoke { token }).await
+            host.member.propose(Actor::Root(host.member.local_host_id()), None, Command::TokenRevoke { token }).await
     {
         tracing::warn!(%token, why = problem.detail, "cannot revoke the token of an import run");
     }
@@ -153,12 +153,13 @@ pub(super) async fn connect_as_caller(
     note: String,
 ) -> Result<(SiteConnection, Option<TokenId>), Problem> {
     let (member, config) = (&writer.host.member, &writer.host.storage.config);
-    let address = member.fold().state.hosts.get(&member.own()).map(|local_host| local_host.address.clone());
+    let address =
+        member.current_fold().state.hosts.get(&member.local_host_id()).map(|local_host| local_host.address.clone());
     let address = address.ok_or_else(|| Problem::new(Code::Internal, "this host is not in the site"))?;
     let ttl_ms = RUN_TOKEN_TTL_MS;
     let created = match writer.actor() {
         Actor::Root(_) => return Ok((SiteConnection::Socket(config.socket_path()), None)),
-        Actor::User { name, .. } => tokens::create_for(writer, name, UserTokenCreate { ttl_ms, note }).await?,
+        Actor::User { name, .. } => tokens::create_for_user(writer, name, UserTokenCreate { ttl_ms, note }).await?,
         _ => tokens::create(writer, TokenCreate { purpose: TokenPurpose::Admin, ttl_ms, note }).await?,
     };
     let (url, ca_file) = (format!("https://{address}"), config.identity_dir().join(consensus::pki::identity::CA_FILE));

@@ -14,7 +14,7 @@ use super::{Reader, Writer};
 
 impl Writer {
     /// A disk of the VM or of its snapshots. A role on the VM is enough to name those.
-    async fn disk_of_vm(&self, vm: VmId, name: &str) -> Result<DiskId, Problem> {
+    async fn resolve_vm_disk(&self, vm: VmId, name: &str) -> Result<DiskId, Problem> {
         let find = |state: &State| {
             let belongs_to_vm = |disk: &DiskId| {
                 state.vms.get(&vm).is_some_and(|vm| disks_of(&vm.spec).any(|vm_disk| vm_disk == *disk))
@@ -25,13 +25,13 @@ impl Writer {
                 why: reasons::snapshot_disk_not_own(&name),
             })
         };
-        self.named(find).await
+        self.resolve(find).await
     }
 
-    pub(super) async fn snapshot(&self, vm: VmId, name: &str) -> Result<SnapshotId, Problem> {
-        self.named(|state| find::snapshot(state, vm, name)).await.map_err(|mut problem| {
+    pub(super) async fn resolve_snapshot(&self, vm: VmId, name: &str) -> Result<SnapshotId, Problem> {
+        self.resolve(|state| find::snapshot(state, vm, name)).await.map_err(|mut problem| {
             // The rejection does not know the VM, so its hint has a placeholder.
-            if let Some(vm) = self.host.member.fold().state.vms.get(&vm) {
+            if let Some(vm) = self.host.member.current_fold().state.vms.get(&vm) {
                 problem.detail = problem.detail.replace("snapshot list VM`", &format!("snapshot list {}`", vm.name));
             }
             problem
@@ -40,48 +40,48 @@ impl Writer {
 }
 
 pub async fn list(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<VmSnapshots>, Problem> {
-    reader.item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| VmSnapshots::of(state, vm))).await
+    reader.item(query, |state| reader.caller.authorized_vm(state, name).map(|(vm, _)| VmSnapshots::of(state, vm))).await
 }
 
 pub async fn create(writer: &Writer, name: &str, body: SnapshotCreate) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     let SnapshotCreate { name, note, memory, disks } = body;
     let Some(names) = disks else {
         return writer.write(StorageCommand::SnapshotCreate { vm, name, note, memory }.into()).await;
     };
     let mut disks = BTreeSet::new();
     for name in &names {
-        disks.insert(writer.disk_of_vm(vm, name).await?);
+        disks.insert(writer.resolve_vm_disk(vm, name).await?);
     }
     writer.write(StorageCommand::SnapshotCreatePartial { vm, name, note, memory, disks }.into()).await
 }
 
 pub async fn remove_disk(writer: &Writer, name: &str, snapshot: &str, disk: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
-    let (snapshot, disk) = (writer.snapshot(vm, snapshot).await?, writer.disk_of_vm(vm, disk).await?);
+    let vm = writer.resolve_vm(name).await?;
+    let (snapshot, disk) = (writer.resolve_snapshot(vm, snapshot).await?, writer.resolve_vm_disk(vm, disk).await?);
     writer.write(StorageCommand::SnapshotRemoveDisk { vm, snapshot, disk }.into()).await
 }
 
 pub async fn details(reader: &Reader, name: &str, query: &ReadQuery) -> Result<List<SnapshotDetails>, Problem> {
     let Item { applied_seq, item } = reader
-        .item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| SnapshotDetails::all(state, vm)))
+        .item(query, |state| reader.caller.authorized_vm(state, name).map(|(vm, _)| SnapshotDetails::all(state, vm)))
         .await?;
     Ok(List { applied_seq, items: item })
 }
 
 pub async fn schedule(writer: &Writer, name: &str, body: SnapshotSchedule) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(StorageCommand::SnapshotSchedule { vm, schedule: Some(body) }.into()).await
 }
 
 pub async fn unschedule(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(StorageCommand::SnapshotSchedule { vm, schedule: None }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str, snapshot: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
-    let snapshot = writer.snapshot(vm, snapshot).await?;
+    let vm = writer.resolve_vm(name).await?;
+    let snapshot = writer.resolve_snapshot(vm, snapshot).await?;
     writer.write(StorageCommand::SnapshotRemove { vm, snapshot }.into()).await
 }
 
@@ -91,8 +91,8 @@ pub async fn restore(
     snapshot: &str,
     body: SnapshotRestore,
 ) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
-    let snapshot = writer.snapshot(vm, snapshot).await?;
+    let vm = writer.resolve_vm(name).await?;
+    let snapshot = writer.resolve_snapshot(vm, snapshot).await?;
     let (preview, memory) = (body.preview, !body.without_memory);
     writer.write(StorageCommand::SnapshotRestore { vm, snapshot, preview, memory }.into()).await
 }

@@ -21,22 +21,22 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The state digest and seq of every reachable host.
 pub async fn digests(reader: &Reader, query: &DigestQuery) -> StateDigest {
     let member = &reader.host.member;
-    let fold = member.fold();
-    let queried = fold.state.hosts.iter().filter(|(id, _)| !query.local || **id == member.own());
+    let fold = member.current_fold();
+    let queried = fold.state.hosts.iter().filter(|(id, _)| !query.local || **id == member.local_host_id());
     let hosts = future::join_all(queried.map(|(id, host)| host_digest(member.clone(), *id, host.name.clone()))).await;
     StateDigest { hosts }
 }
 
 async fn host_digest(member: Arc<Member>, host: HostId, name: String) -> HostDigest {
-    if host == member.own() {
-        return HostDigest { host, name, digest: Some(DigestAt::of(&member.fold())), unreachable: None };
+    if host == member.local_host_id() {
+        return HostDigest { host, name, digest: Some(DigestAt::of(&member.current_fold())), unreachable: None };
     }
-    let fold = member.fold();
+    let fold = member.current_fold();
     let request = member.peers().get_json::<StateDigest>(&fold, host, "/v1/state/digest?local=true");
     let response = tokio::time::timeout(DIGEST_TIMEOUT, request).await;
     let (digest, unreachable) = match response {
         Ok(Ok(digests)) => (digests.hosts.into_iter().find(|it| it.host == host).and_then(|it| it.digest), None),
-        Ok(Err(problem)) => (None, Some(problem.sentence())),
+        Ok(Err(problem)) => (None, Some(problem.detail_with_action())),
         Err(_) => (None, Some(format!("it did not respond within {} s", DIGEST_TIMEOUT.as_secs()))),
     };
     HostDigest { host, name, digest, unreachable }
@@ -48,6 +48,6 @@ pub async fn snapshot(reader: &Reader, query: &ReadQuery) -> Result<StateSnapsho
 }
 
 pub async fn diff(reader: &Reader, query: DiffQuery) -> Result<DiffView, Problem> {
-    let (before, after) = past::both(reader.host.member.node(), query.from, query.to).await?;
+    let (before, after) = past::folds_at(reader.host.member.node(), query.from, query.to).await?;
     Ok(DiffView::of(&before, &after))
 }

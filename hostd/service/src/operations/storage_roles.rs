@@ -9,7 +9,7 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{Scope, TemplateKey};
 use statemachine::{Rejection, State, names};
 
-use super::users::principal;
+use super::users::resolve_principal;
 use super::{Reader, Writer};
 
 /// The object of a role, as the request names it.
@@ -29,10 +29,10 @@ impl RoleObject<'_> {
                 why: "a role applies to all versions of a template; give its name without `@VERSION`".to_owned(),
             }),
             RoleObject::Template(text) => {
-                let name = names::normal(text);
+                let name = names::to_nfc(text);
                 match state.versions_of(&name).is_empty() {
-                    true => Err(find::missing(EntityKind::Template, text)),
-                    false => Ok(Scope::Template(TemplateKey::of(&name))),
+                    true => Err(find::not_found(EntityKind::Template, text)),
+                    false => Ok(Scope::Template(TemplateKey::from_name(&name))),
                 }
             }
         }
@@ -52,8 +52,8 @@ pub async fn list(
 
 pub async fn set(writer: &Writer, object: RoleObject<'_>, body: RoleBody) -> Result<RoleResponse, Problem> {
     let (principal, warning) =
-        principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
-    let scope = writer.named(|state| object.scope(state)).await?;
+        resolve_principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
+    let scope = writer.resolve(|state| object.scope(state)).await?;
     let write = writer.write(Command::RoleSet { principal, scope, role: body.role }).await?;
     Ok(RoleResponse { write, warning })
 }

@@ -23,11 +23,11 @@ use crate::auth::{Caller, Right};
 use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::past;
-use crate::rows::RowSubscription;
-use crate::rows::stream::{self, Stream};
+use crate::rows::SharedRowFeed;
+use crate::rows::stream::{self, RowStream};
 use crate::stream::outlet::{self, StreamTimeouts};
 use crate::stream::project_filter::ProjectFilter;
-use crate::stream::pump::Pump;
+use crate::stream::pump::EventPump;
 use crate::stream::{reader, start};
 
 /// Frames queued for one subscriber. The first ones are large; a slow subscriber later gets one combined difference.
@@ -37,7 +37,7 @@ const MAX_QUEUED_FRAMES: usize = 4;
 /// With `describe`, each event has its sentence.
 pub async fn events(
     Reader { host, caller, project: selected }: Reader,
-    describe: bool,
+    with_descriptions: bool,
     query: &EventsQuery,
     filter: EventFilter,
     last_event_id: Option<&str>,
@@ -47,9 +47,9 @@ pub async fn events(
     let follow = query.follow.unwrap_or(true);
     let start_position = start::resolve(query, last_event_id, member.site(), &source).await?;
 
-    let slot = Slot::take(&member.metrics, &member.metrics.events_subscribers)?;
-    let roles = caller.narrow_roles(&member.fold().state);
-    let user_slot = roles.is_some().then(|| acquire_user_slot(member.who(caller))).transpose()?;
+    let slot = SubscriberSlot::acquire(&member.metrics, &member.metrics.events_subscribers)?;
+    let roles = caller.scoped_roles(&member.current_fold().state);
+    let user_slot = roles.is_some().then(|| acquire_user_slot(member.caller_name(caller))).transpose()?;
     let projects = match &roles {
         Some(roles) => {
             Some(roles.memberships().map(|(id, _)| id).filter(|id| selected.is_none_or(|it| it == *id)).collect())
@@ -58,26 +58,26 @@ pub async fn events(
     };
     let projects = projects.map(|projects| ProjectFilter { projects, fold: member.node().watch_fold() });
     let check_access = {
-        let (member, is_member) = (member.clone(), roles.is_some());
+        let (member, has_scoped_roles) = (member.clone(), roles.is_some());
         let has_same_roles = roles_unchanged_check(member.clone(), caller, roles);
-        move || if is_member { has_same_roles() } else { member.recheck_access(caller, Right::Look) }
+        move || if has_scoped_roles { has_same_roles() } else { member.recheck_access(caller, Right::Read) }
     };
-    let (sender, receiver) = outlet::buffer();
-    let snapshot = start_position.with_state.then(|| member.fold());
+    let (sender, receiver) = outlet::channel();
+    let snapshot = start_position.with_state.then(|| member.current_fold());
     let after = match &snapshot {
         Some(fold) => source.cursor_after(fold.head.seq),
         None => start_position.after,
     };
-    let names = if describe { Some(source.names.read(&member).await) } else { None };
-    let pump = Pump {
-        reader: reader::Reader::new(after, filter).limited_to(projects).describing(names),
+    let names = if with_descriptions { Some(source.names.read(&member).await) } else { None };
+    let pump = EventPump {
+        reader: reader::Reader::new(after, filter).with_project_filter(projects).with_names(names),
         source,
         snapshot,
         follow,
-        patience: StreamTimeouts::default(),
+        timeouts: StreamTimeouts::default(),
         cancel,
         metrics: member.metrics.clone(),
-        allowed: Box::new(check_access),
+        check_access: Box::new(check_access),
     };
     tokio::spawn(async move {
         pump.run(sender).await;
@@ -90,30 +90,31 @@ pub async fn events(
 /// The last frame is sent as soon as the request is revoked.
 pub async fn rows(
     FilteredReader { host, caller, .. }: FilteredReader,
-    at: Option<At>,
+    point_in_time: Option<At>,
     revocation: Revocation,
 ) -> Result<BoxStream<'static, Bytes>, Problem> {
     let member = host.member.clone();
-    let roles = caller.narrow_roles(&member.fold().state);
-    if let Some(at) = at {
-        let fold = past::at(member.node(), at).await?;
-        let local_inputs = LocalRowInputs { host_notices: notice::of_hosts(&fold.state), ..LocalRowInputs::default() };
-        let row_inputs = RowInputs { fold, beside: Arc::new(local_inputs) };
-        let frames = stream::whole(&row_inputs, &member.configured().0, roles);
+    let roles = caller.scoped_roles(&member.current_fold().state);
+    if let Some(point_in_time) = point_in_time {
+        let fold = past::fold_at(member.node(), point_in_time).await?;
+        let local_inputs =
+            LocalRowInputs { host_notices: notice::host_notices(&fold.state), ..LocalRowInputs::default() };
+        let row_inputs = RowInputs { fold, local: Arc::new(local_inputs) };
+        let frames = stream::snapshot_frames(&row_inputs, &member.configured_name_and_address().0, roles);
         return Ok(futures::stream::iter(frames).boxed());
     }
-    let user_slot = roles.is_some().then(|| acquire_user_slot(member.who(caller))).transpose()?;
-    let slot = Slot::take(&member.metrics, &member.metrics.rows_subscribers)?;
-    let (sender, receiver) = outlet::buffer_of(MAX_QUEUED_FRAMES);
+    let user_slot = roles.is_some().then(|| acquire_user_slot(member.caller_name(caller))).transpose()?;
+    let slot = SubscriberSlot::acquire(&member.metrics, &member.metrics.rows_subscribers)?;
+    let (sender, receiver) = outlet::channel_with_capacity(MAX_QUEUED_FRAMES);
     let clock = member.clone();
-    let stream = Stream {
-        latest: RowSubscription::subscribe(&host).await,
-        host: member.configured().0.clone(),
-        patience: StreamTimeouts::default(),
-        cancel: revocation.or_shutdown(member.cancel()),
+    let stream = RowStream {
+        latest: SharedRowFeed::subscribe(&host).await,
+        host_name: member.configured_name_and_address().0.clone(),
+        timeouts: StreamTimeouts::default(),
+        cancel: revocation.or_shutdown(member.cancel_token()),
         metrics: member.metrics.clone(),
         now_ms: Box::new(move || clock.now_ms()),
-        allowed: Box::new(roles_unchanged_check(member, caller, roles.clone())),
+        check_access: Box::new(roles_unchanged_check(member, caller, roles.clone())),
         roles,
     };
     tokio::spawn(async move {
@@ -130,8 +131,8 @@ fn roles_unchanged_check(
     roles: Option<Roles>,
 ) -> impl Fn() -> Result<(), Problem> {
     move || {
-        let state = &member.fold().state;
-        match caller.again(state, member.now_ms())? == caller && caller.narrow_roles(state) == roles {
+        let state = &member.current_fold().state;
+        match caller.revalidate(state, member.now_ms())? == caller && caller.scoped_roles(state) == roles {
             true => Ok(()),
             false => Err(Problem::new(Code::RolesChanged, "your roles have changed").action("connect again")),
         }
@@ -142,21 +143,21 @@ fn roles_unchanged_check(
 const SUBSCRIBERS_MAX: i64 = 1500;
 
 /// One of the [`SUBSCRIBERS_MAX`] streams, released on drop.
-struct Slot(IntGauge);
+struct SubscriberSlot(IntGauge);
 
-impl Slot {
+impl SubscriberSlot {
     /// `kind`: the gauge that counts it.
-    fn take(metrics: &Metrics, kind: &IntGauge) -> Result<Slot, Problem> {
+    fn acquire(metrics: &Metrics, subscriber_gauge: &IntGauge) -> Result<SubscriberSlot, Problem> {
         if metrics.events_subscribers.get() + metrics.rows_subscribers.get() >= SUBSCRIBERS_MAX {
             let problem = Problem::new(Code::Busy, format!("{SUBSCRIBERS_MAX} streams are open on this host"));
             return Err(problem.action("read from another host"));
         }
-        kind.inc();
-        Ok(Slot(kind.clone()))
+        subscriber_gauge.inc();
+        Ok(SubscriberSlot(subscriber_gauge.clone()))
     }
 }
 
-impl Drop for Slot {
+impl Drop for SubscriberSlot {
     fn drop(&mut self) {
         self.0.dec();
     }

@@ -33,9 +33,9 @@ const EVENT_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 const JOB_PERMISSIONS: &[Permission] = &[Permission::VmCreate, Permission::VmEdit, Permission::DiskManage];
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TaskView>, Problem> {
-    let (fold, mut tasks) = read(&reader.host, query, TaskView::all).await?;
+    let (fold, mut tasks) = read_tasks(&reader.host, query, TaskView::all).await?;
     tasks.retain(|task| is_task_selected(reader.project, &fold.state, owned_object(task.id), task.vm));
-    Ok(List { applied_seq: fold.head.seq, items: limit_listing(visible(reader, &fold.state, tasks)) })
+    Ok(List { applied_seq: fold.head.seq, items: limit_listing(visible_tasks(reader, &fold.state, tasks)) })
 }
 
 fn owned_object(id: TaskId) -> Option<OwnedObject> {
@@ -56,13 +56,13 @@ fn limit_listing(items: Vec<TaskView>) -> Vec<TaskView> {
 
 pub async fn show(reader: &FilteredReader, id: &str, query: &ReadQuery) -> Result<Item<TaskView>, Problem> {
     let id = id.parse::<TaskId>().map_err(|why| Problem::new(Code::NotFound, why))?;
-    if query.at.is_none() && id.seq > reader.host.member.fold().head.seq {
+    if query.at.is_none() && id.seq > reader.host.member.current_fold().head.seq {
         // The task may have just been started through another host.
         reader.host.member.read_linearizable().await?;
     }
     let view = move |state: &State, log: &TaskLog| Vec::from_iter(TaskView::of(state, log, id));
-    let (fold, tasks) = read(&reader.host, query, view).await?;
-    let item = visible(reader, &fold.state, tasks).pop().ok_or_else(|| {
+    let (fold, tasks) = read_tasks(&reader.host, query, view).await?;
+    let item = visible_tasks(reader, &fold.state, tasks).pop().ok_or_else(|| {
         Problem::new(Code::NotFound, format!("task {id} does not exist, or its record has expired"))
             .action("see `quorate task list --all`")
     })?;
@@ -111,9 +111,9 @@ fn require_cancel_access(writer: &Writer, task: &TaskView) -> Result<(), Problem
     match (task.kind, task.vm) {
         (TaskKind::Job, _) if matches!(writer.caller, Caller::User { .. }) => Ok(()),
         (TaskKind::Migration, Some(vm)) => {
-            let fold = writer.host.member.fold();
+            let fold = writer.host.member.current_fold();
             let caller = writer.caller.for_permissions(&fold.state, &[Permission::VmMigrate]);
-            Ok(caller.on(&fold.state, Scope::Vm(vm)).require(Right::Operate)?)
+            Ok(caller.with_scope(&fold.state, Scope::Vm(vm)).require(Right::Operate)?)
         }
         (TaskKind::Backup, _) => writer.require_site_or_project_admin(),
         _ => writer.require_site_admin(),
@@ -121,16 +121,16 @@ fn require_cancel_access(writer: &Writer, task: &TaskView) -> Result<(), Problem
 }
 
 /// A user without a role on the site sees what `/v1/jobs`, `/v1/drills` and `/v1/vms` show them.
-fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> Vec<TaskView> {
-    let Some(roles) = reader.caller.narrow_roles(state) else { return tasks };
+fn visible_tasks(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> Vec<TaskView> {
+    let Some(roles) = reader.caller.scoped_roles(state) else { return tasks };
     let caller = reader.caller.for_permissions(state, JOB_PERMISSIONS);
     let job_reader = FilteredReader { host: reader.host.clone(), caller, project: reader.project };
-    let sees_job = jobs::is_visible(&job_reader);
-    let caller_name = actor_name(&caller.actor_in(state, HostId::default(), None));
+    let sees_job = jobs::visibility_filter(&job_reader);
+    let caller_name = actor_name(&caller.audit_actor(state, HostId::default(), None));
     tasks.retain_mut(|task| {
         let (seq, is_active) = (task.id.seq, task.state.is_active());
         task.actor = task.actor.take().filter(|actor| *actor == caller_name);
-        match (task.kind, task.vm.filter(|vm| roles.on(state, Scope::Vm(*vm)).is_some())) {
+        match (task.kind, task.vm.filter(|vm| roles.role_on(state, Scope::Vm(*vm)).is_some())) {
             (TaskKind::Job, _) => JobView::of(state, JobId(seq.0)).is_some_and(|job| sees_job(&job)),
             (TaskKind::Backup, _) => {
                 let owner = state.recorded_owner(&OwnedObject::BackupTask(seq));
@@ -150,7 +150,7 @@ fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> 
 }
 
 /// Like [`read_log`], with the names of deleted VMs and hosts, and what drills wait for.
-async fn read(
+async fn read_tasks(
     host: &Host,
     query: &ReadQuery,
     view: impl FnOnce(&State, &TaskLog) -> Vec<TaskView>,
@@ -172,8 +172,10 @@ async fn read(
 /// Refers to `vm why` for the cause, because finding it queries the hosts, and clients poll the tasks.
 fn drill_detail(state: &State, task: &TaskView) -> Option<String> {
     let vm = task.vm.filter(|_| task.kind == TaskKind::Drill && task.state.is_active())?;
-    let guest = state.vms.get(&state.drills.get(&vm)?.guest?)?;
-    guest.waits().then(|| format!("its temporary VM is waiting for a host; see `quorate vm why {}`", guest.name))
+    let guest = state.vms.get(&state.drills.get(&vm)?.temporary_vm?)?;
+    guest
+        .awaits_placement()
+        .then(|| format!("its temporary VM is waiting for a host; see `quorate vm why {}`", guest.name))
 }
 
 /// Applies `view` to a state and to the log that ends at the same seq.
@@ -191,7 +193,7 @@ async fn read_log(
     }
     let mut log = host.task_log.lock().await;
     // Another request may have advanced the log beyond the first fold.
-    let fold = host.member.fold();
+    let fold = host.member.current_fold();
     advance_log(host, &mut log, fold.head.seq).await?;
     let tasks = view(&fold.state, &log);
     Ok((fold, tasks))
@@ -202,7 +204,7 @@ async fn advance_log(host: &Host, log: &mut TaskLog, head: Seq) -> Result<(), Pr
     let mut stored_head = source.watch_head();
     // After a timeout, the read below is empty.
     let _ = tokio::time::timeout(EVENT_STORE_TIMEOUT, stored_head.wait_for(|seq| *seq >= head)).await;
-    log.start_after(Seq(head.0.saturating_sub(TaskLog::WINDOW_BATCHES).max(source.oldest().0.saturating_sub(1))));
+    log.trim_through(Seq(head.0.saturating_sub(TaskLog::WINDOW_BATCHES).max(source.oldest().0.saturating_sub(1))));
     while log.head() < head {
         let limit = (head.0 - log.head().0).min(BATCHES_PER_READ) as usize;
         match source.read(log.head(), limit).await {
@@ -278,7 +280,7 @@ mod tests {
         let site = Site::with_hosts(1);
         let guest = site.define("drill-7-web", spec(ReleaseClass::Operator));
         let detail = |id: &str| {
-            let (task, mut state) = (task(id, "running"), State::clone(&site.now().state));
+            let (task, mut state) = (task(id, "running"), State::clone(&site.current_fold().state));
             let drill = json!({
                 "id": 7, "repository": "vault", "backup": "", "check": {}, "ordered_ms": 0, "reader": 1,
                 "guest": guest, "has_ended": false,
@@ -288,7 +290,7 @@ mod tests {
         };
         assert_eq!(detail("drill-7"), None);
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
-        site.root(Command::VmChange { vm: guest, change });
+        site.run_as_root(Command::VmChange { vm: guest, change });
         assert!(detail("drill-7").unwrap().contains("`quorate vm why drill-7-web`"));
         assert_eq!(detail("backup-8"), None);
     }

@@ -19,7 +19,7 @@ pub async fn create(writer: &Writer, body: TokenCreate) -> Result<TokenCreated, 
     issue(writer, |secret_hash| Command::TokenCreate { purpose, secret_hash, ttl_ms, note }).await
 }
 
-pub async fn create_for(writer: &Writer, user: Account, body: UserTokenCreate) -> Result<TokenCreated, Problem> {
+pub async fn create_for_user(writer: &Writer, user: Account, body: UserTokenCreate) -> Result<TokenCreated, Problem> {
     let UserTokenCreate { ttl_ms, note } = body;
     issue(writer, |secret_hash| Command::UserTokenCreate { user, secret_hash, ttl_ms, note }).await
 }
@@ -29,10 +29,10 @@ async fn issue(writer: &Writer, command: impl FnOnce([u8; 32]) -> Command) -> Re
         return Err(Problem::new(Code::BadRequest, "token creation does not support a dry run"));
     }
     let secret = new_secret();
-    let result = writer.propose(writer.key.clone(), command(secret.hash())).await?;
+    let result = writer.propose(writer.idempotency_key.clone(), command(secret.hash())).await?;
     let member = &writer.host.member;
     member.catch_up(result.seq).await?;
-    let fold = member.fold();
+    let fold = member.current_fold();
     let Some(Created::Token(id)) = result.created else {
         return Err(Problem::new(Code::Internal, "the command created no token"));
     };
@@ -45,7 +45,7 @@ async fn issue(writer: &Writer, command: impl FnOnce([u8; 32]) -> Command) -> Re
             .action(format!("if it was lost, run `quorate token delete {id}` and retry with a new idempotency key")));
     };
     let expires = time::of_ms(token.expires_ms);
-    let text = text_of(&fold, member.own(), token.purpose, secret)?;
+    let text = token_text(&fold, member.local_host_id(), token.purpose, secret)?;
     Ok(TokenCreated { seq: result.seq, id, token: text, expires })
 }
 
@@ -55,11 +55,11 @@ pub(super) fn new_secret() -> Secret {
     Secret::from_bytes(bytes)
 }
 
-fn text_of(fold: &Fold, local_host: HostId, purpose: TokenPurpose, secret: Secret) -> Result<SecretText, Problem> {
+fn token_text(fold: &Fold, local_host: HostId, purpose: TokenPurpose, secret: Secret) -> Result<SecretText, Problem> {
     let site = fold.state.site.as_ref().ok_or_else(|| Problem::new(Code::Internal, "the site has no name yet"))?;
     Ok(match purpose {
         TokenPurpose::Join => {
-            JoinToken { site: site.id, ca: site.ca, secret, addresses: addresses(fold, local_host) }.to_text()
+            JoinToken { site: site.id, ca: site.ca, secret, addresses: join_addresses(fold, local_host) }.to_text()
         }
         TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer | TokenPurpose::User => {
             ApiToken { site: site.id, secret }.to_text()
@@ -68,8 +68,8 @@ fn text_of(fold: &Fold, local_host: HostId, purpose: TokenPurpose, secret: Secre
 }
 
 /// The addresses for a join token: this host first, then hosts that are up. A witness must not see the token.
-fn addresses(fold: &Fold, local_host: HostId) -> Vec<String> {
-    let mut hosts: Vec<_> = fold.state.hosts.iter().filter(|(id, _)| !fold.state.is_vote_only(**id)).collect();
+fn join_addresses(fold: &Fold, local_host: HostId) -> Vec<String> {
+    let mut hosts: Vec<_> = fold.state.hosts.iter().filter(|(id, _)| !fold.state.is_restricted_witness(**id)).collect();
     hosts.sort_by_key(|(id, host)| (**id != local_host, host_status(host) != HostStatus::Up));
     hosts.into_iter().take(JoinToken::ADDRESSES_MAX).map(|(_, host)| host.address.clone()).collect()
 }

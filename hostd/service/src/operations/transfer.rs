@@ -22,7 +22,7 @@ use statemachine::storage::StoredDisk;
 use statemachine::{Rejection, State};
 use tokio::sync::Semaphore;
 use vmdef::{Image, Location, Selection};
-use vmtransfer::export::{Contents, DiskSizes, ExportedDisk};
+use vmtransfer::export::{DiskSizes, ExportedDisk, OvaContents};
 use vmtransfer::import::{self, ImportOptions, site};
 
 use super::Requester;
@@ -36,19 +36,21 @@ const SECTOR_BYTES: u64 = 512;
 static CONVERSION_SLOTS: Semaphore = Semaphore::const_new(2);
 
 /// A caller who may import VMs. An API gets one before it reads the large body of the request.
-pub struct Importer(Requester);
+pub struct Importer {
+    requester: Requester,
+}
 
 impl Importer {
     pub fn authorize(requester: Requester) -> Result<Importer, Problem> {
-        require_or_membership(requester.caller, &requester.host.member.fold().state, Right::Administer)?;
-        Ok(Importer(requester))
+        require_or_membership(requester.caller, &requester.host.member.current_fold().state, Right::Administer)?;
+        Ok(Importer { requester })
     }
 
     /// Converts a definition without changing anything.
     pub async fn preview(&self, body: ImportPreviewBody) -> Result<ImportPreview, Problem> {
-        let project = self.0.project;
-        let fold = self.0.current_fold().await?;
-        let roles = self.0.caller.narrow_roles(&fold.state);
+        let project = self.requester.project;
+        let fold = self.requester.current_fold().await?;
+        let roles = self.requester.caller.scoped_roles(&fold.state);
         let permit = CONVERSION_SLOTS.acquire().await;
         let conversion = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -73,7 +75,7 @@ fn convert(
         return Err(format!("it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition"));
     }
     let mut networks = NetworkView::all(state);
-    networks.retain(|network| roles.is_none_or(|roles| roles.sees_network(state, &network.name)));
+    networks.retain(|network| roles.is_none_or(|roles| roles.can_view_network(state, &network.name)));
     let conversion = vmdef::Options {
         bridges: body.networks,
         networks: site::physical_networks(&networks),
@@ -87,7 +89,7 @@ fn convert(
     };
     let options = ImportOptions { name: body.name, upload: true, conversion, ..ImportOptions::default() };
     let stem = Path::new(&body.file_name).file_stem().unwrap_or_default().to_string_lossy();
-    let mut imported = import::read_keeping(
+    let mut imported = import::read_with_kept_settings(
         bytes,
         &stem,
         &Selection { vm: body.vm, configuration: body.configuration },
@@ -98,17 +100,20 @@ fn convert(
         site::make_unique(&mut imported);
     }
     let uuid = imported.definition.spec.smbios.as_ref().and_then(|smbios| smbios.uuid);
-    let uuid_owners = state.vms.iter().filter(|(id, vm)| Some(vm.spec.smbios.uuid_of(**id)) == uuid);
-    let uuid_owners = uuid_owners.filter(|(id, _)| roles.is_none_or(|roles| roles.sees(state, **id)));
+    let uuid_owners = state.vms.iter().filter(|(id, vm)| Some(vm.spec.smbios.effective_uuid(**id)) == uuid);
+    let uuid_owners = uuid_owners.filter(|(id, _)| roles.is_none_or(|roles| roles.can_view_vm(state, **id)));
     let uuid_owners: Vec<_> = uuid_owners.map(|(id, vm)| VmView::of(state, *id, vm)).collect();
     site::remove_used_uuid(&mut imported, &uuid_owners);
     let mut definition = imported.definition;
     definition.spec.uefi_variables.take_if(|_| imported.uefi_variables.is_none());
-    let disk = |(index, image)| ImportImage { has_backing: imported.overlays.contains(&index), ..describe(image) };
+    let disk = |(index, image)| ImportImage {
+        has_backing: imported.disks_with_backing.contains(&index),
+        ..describe_image(image)
+    };
     Ok(ImportPreview {
         definition,
         disks: imported.images.iter().enumerate().map(disk).collect(),
-        uefi_variables: imported.uefi_variables.as_ref().map(describe),
+        uefi_variables: imported.uefi_variables.as_ref().map(describe_image),
         source_networks: imported.source_networks,
         invalid_networks: imported.invalid_bridges,
         notices: imported.not_imported.iter().map(|notice| printable(notice)).collect(),
@@ -116,7 +121,7 @@ fn convert(
     })
 }
 
-fn describe(image: &Image) -> ImportImage {
+fn describe_image(image: &Image) -> ImportImage {
     let (location, format) = (printable(&image.location.to_string()), image.format.clone());
     let base = ImportImage { location, format, encrypted: image.encrypted, ..ImportImage::default() };
     match image.location.clone() {
@@ -127,22 +132,26 @@ fn describe(image: &Image) -> ImportImage {
     }
 }
 
-pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Problem> {
-    let local_fold = requester.host.member.fold();
-    require_or_membership(requester.caller.on(&local_fold.state, Scope::Site), &local_fold.state, Right::Administer)?;
+pub async fn ovf_package(requester: &Requester, name: &str) -> Result<OvfPackage, Problem> {
+    let local_fold = requester.host.member.current_fold();
+    require_or_membership(
+        requester.caller.with_scope(&local_fold.state, Scope::Site),
+        &local_fold.state,
+        Right::Administer,
+    )?;
     let fold = requester.host.member.read_linearizable().await?;
     let state = &fold.state;
-    let (id, vm) = requester.caller.vm(state, name)?;
+    let (id, vm) = requester.caller.authorized_vm(state, name)?;
     // A role on the VM or on its cluster does not allow downloading its disks.
     let scope = state.project_of_vm(id).filter(|it| state.projects.contains(it)).map_or(Scope::Site, Scope::Project);
-    require(requester.caller.on(state, scope), state, Right::Administer)?;
+    require(requester.caller.with_scope(state, scope), state, Right::Administer)?;
     let spec = decrypted_spec(requester, &vm.name, &vm.spec).await?;
     let vm = VmView { spec: spec.into(), ..VmView::of(state, id, vm) };
-    let contents = Contents::of(&vm);
+    let contents = OvaContents::new(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {
         let view = DiskView::of(state, disk.id, BTreeSet::new());
-        let view = view.ok_or_else(|| find::missing(EntityKind::Disk, &disk.id.to_string()))?;
-        Ok(DiskSizes { capacity: view.bytes, file: None })
+        let view = view.ok_or_else(|| find::not_found(EntityKind::Disk, &disk.id.to_string()))?;
+        Ok(DiskSizes { capacity_bytes: view.bytes, file_bytes: None })
     };
     let sizes: Vec<_> = contents.disks.iter().map(sizes_of).collect::<Result<_, Problem>>()?;
     let describe_error = |error| Problem::new(Code::Internal, format!("cannot describe VM {}: {error}", vm.name));
@@ -151,7 +160,7 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
     Ok(OvfPackage {
         envelope: contents.envelope(&sizes).map_err(describe_error)?,
         disks: contents.disks.iter().map(|disk| OvfDisk { disk: disk.id, file: disk.file.clone() }).collect(),
-        uefi_variables: contents.variables.zip(contents.variables_file()).map(variables),
+        uefi_variables: contents.uefi_variables.zip(contents.variables_file()).map(variables),
         omitted: contents.omitted().into_iter().map(str::to_owned).collect(),
     })
 }
@@ -159,11 +168,12 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
 /// Clients may retry if the leader did not respond, but not if the site lacks the key.
 async fn decrypted_spec(requester: &Requester, name: &str, spec: &VmSpec) -> Result<VmSpec, Problem> {
     let node = requester.host.member.node();
-    let why = match guest_documents::opened(node, spec.clone()).await {
+    let why = match guest_documents::decrypted_spec(node, spec.clone()).await {
         Ok(spec) => return Ok(spec),
         Err(why) => why,
     };
-    let lacks_key = guest_documents::undecryptable(node, spec).await.is_ok_and(|documents| !documents.is_empty());
+    let lacks_key =
+        guest_documents::undecryptable_documents(node, spec).await.is_ok_and(|documents| !documents.is_empty());
     Err(match lacks_key {
         true => Rejection::VmState { name: name.to_owned(), why }.into(),
         false => Problem::new(Code::Retry, format!("cannot export VM {name}: {why}")),

@@ -12,25 +12,26 @@ use hostd_api::write::WriteResponse;
 use statemachine::command::{AtomicPart, Command, HostChange};
 use statemachine::state::Vm;
 
-use super::guest_secrets::{self, SealedSecrets};
+use super::guest_secrets::{self, EncryptedGuestSecrets};
 use super::{Writer, image_check, vms};
 
-pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdateResponse, Problem> {
-    let vm = writer.vm(name).await?;
+pub async fn update_vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdateResponse, Problem> {
+    let vm = writer.resolve_vm(name).await?;
     let secret_texts = update.definition.as_ref().and_then(|patch| patch.spec.as_ref()).map(|spec| spec.secrets());
-    let (writer, secrets) = SealedSecrets::of(writer, secret_texts.unwrap_or_default(), &(vm, &update)).await?;
+    let (writer, secrets) =
+        EncryptedGuestSecrets::encrypt(writer, secret_texts.unwrap_or_default(), &(vm, &update)).await?;
     let (writer, mut parts, mut paths) = (&writer, Vec::new(), Vec::new());
     let plugged = update.definition.as_ref().map(plugged_ids).unwrap_or_default();
     if let Some(mut patch) = update.definition {
         let mut disks = patch.spec.as_ref().and_then(|spec| spec.disks.clone()).unwrap_or_default();
-        paths.extend(patch.spec.iter().flat_map(vms::paths_of));
+        paths.extend(patch.spec.iter().flat_map(vms::disk_paths));
         if let Some(plug) = &patch.plug {
             paths.extend(plug.disks.iter().map(|disk| disk.path.clone()));
             disks.extend_from_slice(&plug.disks);
         }
         image_check::check(writer, disks.iter()).await?;
         if let Some(spec) = &mut patch.spec {
-            guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, Some(vm)).await?;
+            guest_secrets::encrypt_documents(writer, &mut spec.first_boot, &mut spec.unattend, Some(vm)).await?;
         }
         let scheduling = patch.scheduling.take().map(|body| Box::new(body.into()));
         let mut change = Box::new(patch.into_change());
@@ -46,10 +47,10 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdat
         parts.insert(index, AtomicPart::VmMetadata { vm, change: patch.into() });
     }
     if let Some(cluster) = update.cluster {
-        parts.push(AtomicPart::VmCluster { vm, cluster: writer.cluster(&cluster).await? });
+        parts.push(AtomicPart::VmCluster { vm, cluster: writer.resolve_cluster(&cluster).await? });
     }
-    let result = writer.hiding_disks(paths, write(writer, parts)).await;
-    let fold = writer.host.member.fold();
+    let result = writer.mask_hidden_disk_errors(paths, write_atomically(writer, parts)).await;
+    let fold = writer.host.member.current_fold();
     let vm_record = fold.state.vms.get(&vm);
     let response = result.map_err(|problem| match vm_record {
         Some(vm_record) => with_plug_advice(problem, vm_record, &plugged),
@@ -81,10 +82,10 @@ fn with_plug_advice(mut problem: Problem, vm: &Vm, plugged: &[String]) -> Proble
     problem
 }
 
-pub async fn host(writer: &Writer, name: &str, update: HostUpdate) -> Result<WriteResponse, Problem> {
+pub async fn update_host(writer: &Writer, name: &str, update: HostUpdate) -> Result<WriteResponse, Problem> {
     let (host, mut parts) = (writer.host(name).await?, Vec::new());
     if let Some(cluster) = update.cluster {
-        parts.push(AtomicPart::HostCluster { host, cluster: writer.cluster(&cluster).await? });
+        parts.push(AtomicPart::HostCluster { host, cluster: writer.resolve_cluster(&cluster).await? });
     }
     if let Some(HostPatch { spm_priority, failure_domain, name, address, labels }) = update.settings {
         parts.extend(address.map(|address| AtomicPart::HostAddress { host, address }));
@@ -95,16 +96,16 @@ pub async fn host(writer: &Writer, name: &str, update: HostUpdate) -> Result<Wri
             parts.push(AtomicPart::HostSettings { host, change });
         }
     }
-    write(writer, parts).await
+    write_atomically(writer, parts).await
 }
 
-pub async fn cluster(writer: &Writer, name: &str, update: ClusterUpdate) -> Result<WriteResponse, Problem> {
-    let (cluster, mut parts) = (writer.cluster(name).await?, Vec::new());
+pub async fn update_cluster(writer: &Writer, name: &str, update: ClusterUpdate) -> Result<WriteResponse, Problem> {
+    let (cluster, mut parts) = (writer.resolve_cluster(name).await?, Vec::new());
     let ClusterPatch { migration, scheduling } = update.policies.unwrap_or_default();
     parts.extend(scheduling.map(|body| AtomicPart::ClusterScheduling { cluster, change: body.into() }));
     if let Some(migration) = migration {
         let current_policy =
-            writer.host.member.fold().state.migration_policies.get(&cluster).copied().unwrap_or_default();
+            writer.host.member.current_fold().state.migration_policies.get(&cluster).copied().unwrap_or_default();
         parts.push(AtomicPart::ClusterMigration { cluster, policy: migration.or(current_policy) });
     }
     if let Some(MemoryPolicyPatch { ballooning, ksm }) = update.memory {
@@ -120,10 +121,10 @@ pub async fn cluster(writer: &Writer, name: &str, update: ClusterUpdate) -> Resu
         }
         parts.push(AtomicPart::ClusterSettings { cluster, name, description, cpu_model, isolated });
     }
-    write(writer, parts).await
+    write_atomically(writer, parts).await
 }
 
-async fn write(writer: &Writer, mut parts: Vec<AtomicPart>) -> Result<WriteResponse, Problem> {
+async fn write_atomically(writer: &Writer, mut parts: Vec<AtomicPart>) -> Result<WriteResponse, Problem> {
     let command = match parts.len() {
         0 => return Err(Problem::new(Code::BadRequest, "the request body specifies nothing to change")),
         1 => parts.remove(0).into(),

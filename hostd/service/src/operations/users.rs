@@ -15,22 +15,22 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
 use statemachine::{Rejection, State, names};
 
-use super::directories::{role_group, unknown_user_warning};
+use super::directories::{resolve_role_group, unknown_user_warning};
 use super::{Reader, Writer};
 use crate::power::secrets;
 use crate::users::{self, password};
 
-pub fn user(text: &str) -> Result<Account, Problem> {
+pub fn parse_user(text: &str) -> Result<Account, Problem> {
     Account::user(text).map_err(|why| Problem::from(&Rejection::Invalid { field: "user name".to_owned(), why }))
 }
 
-fn group(text: &str) -> Result<Account, Problem> {
+fn parse_group(text: &str) -> Result<Account, Problem> {
     Account::group(text).map_err(|why| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why }))
 }
 
 async fn user_change(patch: UserPatch) -> Result<UserChange, Problem> {
     let UserPatch { full_name, groups, disabled, password } = patch;
-    let groups = groups.map(|groups| groups.iter().map(|name| group(name)).collect()).transpose()?;
+    let groups = groups.map(|groups| groups.iter().map(|name| parse_group(name)).collect()).transpose()?;
     let mut change = UserChange { full_name, groups, disabled, password: None };
     if let Some(password) = password {
         change.password = Some(password::hash(&password).await?);
@@ -39,13 +39,13 @@ async fn user_change(patch: UserPatch) -> Result<UserChange, Problem> {
 }
 
 pub async fn add_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteResponse, Problem> {
-    let user = user(name)?;
+    let user = parse_user(name)?;
     let change = user_change(patch).await?;
     writer.write(Command::UserAdd { user, change }).await
 }
 
 pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteResponse, Problem> {
-    let user = user(name)?;
+    let user = parse_user(name)?;
     let change = user_change(patch).await?;
     if change.password.is_none() {
         check_not_mistyped(&writer.current_fold().await?.state, name, &user, &change)?;
@@ -56,7 +56,7 @@ pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<W
 /// A change creates its user, so a mistyped name with `--enabled false` would succeed and leave the intended user
 /// enabled.
 fn check_not_mistyped(state: &State, text: &str, user: &Account, change: &UserChange) -> Result<(), Problem> {
-    let has_role = || !Roles::of(state, user, &User::default()).is_empty();
+    let has_role = || !Roles::for_user(state, user, &User::default()).is_empty();
     if state.users.get(user).is_some() || has_role() {
         return Ok(());
     }
@@ -76,7 +76,7 @@ fn check_not_mistyped(state: &State, text: &str, user: &Account, change: &UserCh
 }
 
 /// The holder of a role, and a warning for the caller.
-pub(super) async fn principal(
+pub(super) async fn resolve_principal(
     writer: &Writer,
     user_name: Option<&str>,
     group_name: Option<&str>,
@@ -84,12 +84,12 @@ pub(super) async fn principal(
 ) -> Result<(Principal, Option<String>), Problem> {
     match (user_name, group_name) {
         (Some(name), None) => {
-            let user = user(name)?;
+            let user = parse_user(name)?;
             let warning = if is_grant { unknown_user_warning(writer, &user).await } else { None };
             Ok((Principal::User(user), warning))
         }
         (None, Some(name)) => {
-            let (group, warning) = role_group(writer, name, is_grant).await?;
+            let (group, warning) = resolve_role_group(writer, name, is_grant).await?;
             Ok((Principal::Group(group), warning))
         }
         _ => Err(Problem::new(Code::BadRequest, "specify exactly one of `user` and `group`")),
@@ -98,17 +98,17 @@ pub(super) async fn principal(
 
 /// The pool's name as it is stored.
 pub(super) fn find_pool(state: &State, text: &str) -> Result<String, Rejection> {
-    let name = names::normal(text);
+    let name = names::to_nfc(text);
     match state.pools.get(&name) {
         Some(_) => Ok(name),
-        None => Err(hostd_api::storage::find::missing(EntityKind::Pool, text)),
+        None => Err(hostd_api::storage::find::not_found(EntityKind::Pool, text)),
     }
 }
 
 pub async fn set_pool_role(writer: &Writer, pool: &str, body: RoleBody) -> Result<RoleResponse, Problem> {
     let (principal, warning) =
-        principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
-    let key = writer.named(|state| find_pool(state, pool).map(|name| PoolKey::of(&name))).await?;
+        resolve_principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
+    let key = writer.resolve(|state| find_pool(state, pool).map(|name| PoolKey::from_name(&name))).await?;
     let write = writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await?;
     Ok(RoleResponse { write, warning })
 }
@@ -121,11 +121,11 @@ pub async fn pool_roles(reader: &Reader, pool: &str, query: &ReadQuery) -> Resul
 
 pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<RoleResponse, Problem> {
     let (principal, warning) =
-        principal(writer, binding.user.as_deref(), binding.group.as_deref(), binding.role.is_some()).await?;
+        resolve_principal(writer, binding.user.as_deref(), binding.group.as_deref(), binding.role.is_some()).await?;
     let scope = match (&binding.cluster, &binding.vm) {
         (None, None) => Scope::Site,
-        (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
-        (None, Some(name)) => Scope::Vm(writer.vm(name).await?),
+        (Some(name), None) => Scope::Cluster(writer.resolve(|state| find::cluster(state, name)).await?),
+        (None, Some(name)) => Scope::Vm(writer.resolve_vm(name).await?),
         _ => return Err(Problem::new(Code::BadRequest, "specify at most one of `cluster` and `vm`")),
     };
     let write = writer.write(Command::RoleSet { principal, scope, role: binding.role }).await?;
@@ -138,18 +138,18 @@ pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -
         |directory: &Directory| Command::DirectorySet { name: name.clone(), directory: directory.clone().into() };
     let mut directory = Directory { protocol: body.protocol.clone(), ca: body.ca.clone(), secret: None };
     // Validate first, which is fast and works with a leader of any release.
-    member.rehearse(writer.actor(), command(&directory)).await?;
+    member.dry_run_command(writer.actor(), command(&directory)).await?;
     if let Some(secret) = &body.secret {
         directory.secret =
-            Some(secrets::seal_named(member, secrets::DIRECTORY, &name, secret.expose().to_owned()).await?);
+            Some(secrets::encrypt_named(member, secrets::DIRECTORY, &name, secret.expose().to_owned()).await?);
     }
     directory.protocol = users::test_configuration(member, &name, body).await?;
-    check_issuer_is_kept(&member.read_linearizable().await?.state, &name, &directory.protocol)?;
+    check_issuer_unchanged(&member.read_linearizable().await?.state, &name, &directory.protocol)?;
     writer.write(command(&directory)).await
 }
 
 /// A subject is unique only within its issuer (OpenID Connect Core 5.7), so another issuer's user could take over an account.
-fn check_issuer_is_kept(state: &State, name: &str, new_protocol: &DirectoryProtocol) -> Result<(), Problem> {
+fn check_issuer_unchanged(state: &State, name: &str, new_protocol: &DirectoryProtocol) -> Result<(), Problem> {
     let issuer = |protocol: &DirectoryProtocol| match protocol {
         DirectoryProtocol::Oidc(provider) => Some(provider.issuer.clone()),
         DirectoryProtocol::Ldap(_) => None,
@@ -180,14 +180,14 @@ pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<Dire
 /// The role bindings on the site, on clusters and on VMs, or those that apply to one VM.
 pub async fn roles(reader: &Reader, query: RolesQuery) -> Result<List<RoleBinding>, Problem> {
     let fold = reader.host.member.read(&ReadQuery { at: query.at, ..ReadQuery::default() }).await?;
-    let vm = query.vm.map(|name| reader.caller.vm(&fold.state, &name)).transpose()?;
+    let vm = query.vm.map(|name| reader.caller.authorized_vm(&fold.state, &name)).transpose()?;
     let scopes = vm.map(|(id, _)| [Scope::Site, fold.state.owner_scope(&OwnedObject::Vm(id)), Scope::Vm(id)]);
     let items = RoleBinding::all(&fold.state, |scope| scopes.is_none_or(|scopes| scopes.contains(&scope)));
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub async fn remove_user(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.write(Command::UserRemove { user: user(name)? }).await
+    writer.write(Command::UserRemove { user: parse_user(name)? }).await
 }
 
 pub async fn remove_directory(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {

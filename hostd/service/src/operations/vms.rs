@@ -21,7 +21,7 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{Permission, Roles, RunInitialization, Scope, ShutdownOptions, StopMode, VmSpec};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
-use super::guest_secrets::{self, SealedSecrets};
+use super::guest_secrets::{self, EncryptedGuestSecrets};
 use super::project_access::is_selected;
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::auth::Right;
@@ -34,20 +34,21 @@ use crate::work_limit::WorkLimit;
 static WAITING_VM_READS: WorkLimit = WorkLimit::new("reads of VMs that wait for a host", 16, Duration::from_secs(20));
 
 pub async fn create(writer: &Writer, body: VmCreate) -> Result<WriteResponse, Problem> {
-    writer.hiding_disks(paths_of(&body.spec).collect(), define(writer, body)).await
+    writer.mask_hidden_disk_errors(disk_paths(&body.spec).collect(), define(writer, body)).await
 }
 
 /// The files and disks that a definition names.
-pub(super) fn paths_of(spec: &VmSpecBody) -> impl Iterator<Item = String> {
+pub(super) fn disk_paths(spec: &VmSpecBody) -> impl Iterator<Item = String> {
     let disks = spec.disks.iter().flatten().map(|disk| &disk.path);
     disks.chain(spec.cdroms.iter().flatten()).chain(&spec.uefi_variables).cloned()
 }
 
 async fn define(writer: &Writer, body: VmCreate) -> Result<WriteResponse, Problem> {
     guest_secrets::reject_masks(&body.spec)?;
-    let (writer, secrets) = SealedSecrets::of(writer, body.spec.secrets(), &(&body, body.id.map(|id| id.0))).await?;
+    let (writer, secrets) =
+        EncryptedGuestSecrets::encrypt(writer, body.spec.secrets(), &(&body, body.id.map(|id| id.0))).await?;
     let (writer, VmCreate { name, cluster, run_strategy, mut spec, scheduling, id }) = (&writer, body);
-    guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, None).await?;
+    guest_secrets::encrypt_documents(writer, &mut spec.first_boot, &mut spec.unattend, None).await?;
     image_check::check(writer, spec.disks.iter().flatten()).await?;
     let mut spec = spec.into_spec();
     secrets.apply_to_spec(&mut spec);
@@ -64,55 +65,60 @@ async fn define(writer: &Writer, body: VmCreate) -> Result<WriteResponse, Proble
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteResponse, Problem> {
-    super::updates::vm(writer, name, VmUpdate::from(patch)).await.map(|response| response.write)
+    super::updates::update_vm(writer, name, VmUpdate::from(patch)).await.map(|response| response.write)
 }
 
 /// Starts a VM, on `host` if it is given.
 pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteResponse, Problem> {
-    let (vm, host) = vm_and_host(writer, name, host).await?;
+    let (vm, host) = resolve_vm_and_host(writer, name, host).await?;
     writer.write(Command::VmStart { vm, host }).await
 }
 
 /// Starts a stopped VM with a boot order, CD-ROM images or an initialization for this run only.
 pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteResponse, Problem> {
-    let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
+    let (vm, host) = resolve_vm_and_host(writer, name, body.host.as_deref()).await?;
     let secret_texts = [&body.password, &body.product_key, &body.domain_password].map(Option::as_ref);
-    let (writer, SealedSecrets(secrets)) = SealedSecrets::of(writer, secret_texts, &(vm, &body)).await?;
+    let (writer, EncryptedGuestSecrets(secrets)) =
+        EncryptedGuestSecrets::encrypt(writer, secret_texts, &(vm, &body)).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
     let settings = body.settings();
     let VmRunOnceBody { mut first_boot, mut unattend, dns_search, sysprep, .. } = body;
-    guest_secrets::seal_documents(&writer, &mut first_boot, &mut unattend, Some(vm)).await?;
+    guest_secrets::encrypt_documents(&writer, &mut first_boot, &mut unattend, Some(vm)).await?;
     let initialization = Box::new(RunInitialization { first_boot, unattend, dns_search, sysprep, secrets });
     let command = match initialization.is_empty() {
-        true => Command::VmRunOnce { vm, host, settings, objections: Vec::new() },
-        false => Command::VmRunOnceInitialize { vm, host, settings, initialization, objections: Vec::new() },
+        true => Command::VmRunOnce { vm, host, settings, preflight_failures: Vec::new() },
+        false => Command::VmRunOnceInitialize { vm, host, settings, initialization, preflight_failures: Vec::new() },
     };
-    writer.hiding_disks(paths, writer.write(command)).await
+    writer.mask_hidden_disk_errors(paths, writer.write(command)).await
 }
 
 /// Live-migrates a VM, to `host` if it is given.
 pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteResponse, Problem> {
-    let (vm, host) = vm_and_host(writer, name, host).await?;
+    let (vm, host) = resolve_vm_and_host(writer, name, host).await?;
     built_in_domain::migrate(writer, vm, host).await
 }
 
-async fn vm_and_host(writer: &Writer, name: &str, host: Option<&str>) -> Result<(VmId, Option<HostId>), Problem> {
-    let vm = writer.vm(name).await?;
+async fn resolve_vm_and_host(
+    writer: &Writer,
+    name: &str,
+    host: Option<&str>,
+) -> Result<(VmId, Option<HostId>), Problem> {
+    let vm = writer.resolve_vm(name).await?;
     super::backups::tasks::cancel_optional_merge(writer, vm).await;
     let Some(host) = host else { return Ok((vm, None)) };
     let is_in_cluster = |_: &Roles, state: &State, id| {
         state.hosts.get(&id).map(|host| host.cluster) == state.vms.get(&vm).map(|vm| vm.cluster)
     };
-    let missing = || hostd_api::storage::find::missing(EntityKind::Host, host);
-    Ok((vm, Some(writer.visible(|state| find::host(state, host), is_in_cluster, missing).await?)))
+    let missing = || hostd_api::storage::find::not_found(EntityKind::Host, host);
+    Ok((vm, Some(writer.resolve_visible(|state| find::host(state, host), is_in_cluster, missing).await?)))
 }
 
 /// The VMs that the caller has a role on, and that match the search.
 async fn find(reader: &FilteredReader, query: &SearchQuery) -> Result<(Arc<Fold>, Vec<VmId>), Problem> {
-    let search = query.of_vms()?;
-    let roles = reader.caller.narrow_roles(&reader.host.member.fold().state);
-    let fold = reader.host.member.read(&query.read()).await?;
-    let is_visible = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.sees(&fold.state, *id));
+    let search = query.parse_for_vms()?;
+    let roles = reader.caller.scoped_roles(&reader.host.member.current_fold().state);
+    let fold = reader.host.member.read(&query.read_query()).await?;
+    let is_visible = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.can_view_vm(&fold.state, *id));
     let ids = fold.state.vms.iter().map(|(id, _)| *id).filter(is_visible);
     let ids = ids.filter(|id| is_selected(reader.project, &fold.state, &OwnedObject::Vm(*id)));
     let ids = ids.filter(|id| search.matches(&fold.state, *id)).collect();
@@ -139,48 +145,59 @@ pub async fn list(
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<VmDetails>, Problem> {
     let member = &reader.host.member;
     let fold = member.read(query).await?;
-    let (id, vm) = reader.caller.vm(&fold.state, name)?;
+    let (id, vm) = reader.caller.authorized_vm(&fold.state, name)?;
     let mut item = VmDetails::of(&fold.state, id, vm);
     // In the past, the VM may have had another owner.
     let scope = if query.at.is_some() { Scope::Site } else { Scope::Vm(id) };
     let may_edit = |state: &State| {
-        reader.caller.for_permissions(state, &[Permission::VmEdit]).on(state, scope).require(Right::Administer).is_ok()
+        reader
+            .caller
+            .for_permissions(state, &[Permission::VmEdit])
+            .with_scope(state, scope)
+            .require(Right::Administer)
+            .is_ok()
     };
-    let is_revealed = vm.spec.documents().next().is_some() && may_edit(&member.fold().state);
-    if is_revealed {
-        item.reveal(Box::pin(guest_documents::opened_for_response(member.node(), VmSpec::clone(&vm.spec))).await);
+    let should_decrypt = vm.spec.documents().next().is_some() && may_edit(&member.current_fold().state);
+    if should_decrypt {
+        item.set_decrypted_spec(
+            Box::pin(guest_documents::decrypted_spec_for_response(member.node(), VmSpec::clone(&vm.spec))).await,
+        );
     }
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
 pub fn actions(reader: &Reader, name: &str) -> Result<Item<VmActions>, Problem> {
-    let fold = reader.host.member.fold();
-    let (id, _) = reader.caller.vm(&fold.state, name)?;
-    Ok(Item { applied_seq: fold.head.seq, item: reader.possibilities(&fold).of_vm(id) })
+    let fold = reader.host.member.current_fold();
+    let (id, _) = reader.caller.authorized_vm(&fold.state, name)?;
+    Ok(Item { applied_seq: fold.head.seq, item: reader.available_actions(&fold).for_vm(id) })
 }
 
 /// The reasons for the placement of a VM, or for the lack of one.
-pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<PlacementExplanationView>, Problem> {
+pub async fn explain_placement(
+    reader: &Reader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<PlacementExplanationView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (id, vm) = reader.caller.vm(&fold.state, name)?;
+    let (id, vm) = reader.caller.authorized_vm(&fold.state, name)?;
     let node: &dyn Cluster = reader.host.member.node();
-    let _slot = if vm.waits() { Some(WAITING_VM_READS.acquire().await?) } else { None };
-    let obstacle = preflight::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
-    Ok(Item { applied_seq: fold.head.seq, item: PlacementExplanationView::of(&fold.state, id, vm, obstacle) })
+    let _slot = if vm.awaits_placement() { Some(WAITING_VM_READS.acquire().await?) } else { None };
+    let blocker = preflight::placement_blocker(query.at.is_none().then_some(node), &fold, id, vm).await;
+    Ok(Item { applied_seq: fold.head.seq, item: PlacementExplanationView::of(&fold.state, id, vm, blocker) })
 }
 
 pub async fn delete(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmDelete { vm }).await
 }
 
 pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(InventoryCommand::VmMetadataSet { vm, change: patch.into() }.into()).await
 }
 
 pub async fn reboot(writer: &Writer, name: &str, query: ShutdownQuery) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     let command = match shutdown_timeout_s(writer, query) {
         Some(timeout_s) => Command::VmShutdown { vm, reboot: true, timeout_s },
         None => InventoryCommand::VmReboot { vm }.into(),
@@ -190,27 +207,27 @@ pub async fn reboot(writer: &Writer, name: &str, query: ShutdownQuery) -> Result
 
 /// No shutdown times out below the feature level of [`ShutdownOptions`].
 fn shutdown_timeout_s(writer: &Writer, query: ShutdownQuery) -> Option<u32> {
-    let has_timeouts = writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL;
+    let has_timeouts = writer.host.member.current_fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL;
     query.timeout_s.filter(|_| has_timeouts).map(u32::from)
 }
 
 pub async fn reset(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmReset { vm }).await
 }
 
 pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmCancelMigration { vm }).await
 }
 
 pub async fn rebind(writer: &Writer, name: &str, host: &str) -> Result<WriteResponse, Problem> {
     // Before the host reveals which files it has.
     writer.require_site_admin()?;
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     let host = writer.host(host).await?;
     let node = writer.host.member.node().clone();
-    let files = match writer.is_retry(&writer.current_fold().await?.state) {
+    let files = match writer.is_idempotent_retry(&writer.current_fold().await?.state) {
         true => Default::default(),
         false => inspect_files(name, move || path_binding::files_for_rebind(&node, vm, host)).await?,
     };
@@ -228,22 +245,22 @@ pub(super) async fn inspect_files<T: Send + 'static>(
 }
 
 pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmSuspend { vm }).await
 }
 
 pub async fn pause(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmPause { vm, paused: true }).await
 }
 
 pub async fn resume(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmPause { vm, paused: false }).await
 }
 
 pub async fn stop(writer: &Writer, name: &str, mode: StopMode, query: ShutdownQuery) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+    let vm = writer.resolve_vm(name).await?;
     if mode == StopMode::PowerOff && query.timeout_s.is_some() {
         let why = "`timeout_s` applies only to the mode `shutdown`; omit it for a power-off";
         return Err(Problem::new(Code::BadRequest, why));
@@ -255,7 +272,7 @@ pub async fn stop(writer: &Writer, name: &str, mode: StopMode, query: ShutdownQu
     writer.write(command).await
 }
 
-pub async fn memory(writer: &Writer, name: &str, body: VmMemory) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
+pub async fn set_memory(writer: &Writer, name: &str, body: VmMemory) -> Result<WriteResponse, Problem> {
+    let vm = writer.resolve_vm(name).await?;
     writer.write(Command::VmMemory { vm, mib: body.mib }).await
 }

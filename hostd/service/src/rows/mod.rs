@@ -4,7 +4,7 @@
 //! fold, leader, alarms --> Scene --Rows::between--> frame, rendered once --> each subscriber's stream
 //! ```
 //!
-//! [`RowSubscription`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that
+//! [`SharedRowFeed`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that
 //! subscribers share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`batch_times`] when
 //! they entered their status. [`hostd_api::rows`] defines the content of a row.
 
@@ -24,9 +24,9 @@ pub use self::latest::LatestRows;
 
 /// The shared subscription, which is active only while there are subscribers.
 #[derive(Default)]
-pub struct RowSubscription(Mutex<Option<Arc<watch::Sender<LatestRows>>>>);
+pub struct SharedRowFeed(Mutex<Option<Arc<watch::Sender<LatestRows>>>>);
 
-impl RowSubscription {
+impl SharedRowFeed {
     pub(crate) fn lock_feed_sender(&self) -> MutexGuard<'_, Option<Arc<watch::Sender<LatestRows>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

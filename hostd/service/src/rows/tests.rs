@@ -16,15 +16,15 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::latest::LatestRows;
-use super::stream::Stream;
+use super::stream::RowStream;
 use crate::metrics::Metrics;
-use crate::stream::outlet::{StreamTimeouts, buffer_of};
+use crate::stream::outlet::{StreamTimeouts, channel_with_capacity};
 use crate::test_site::{Site, spec};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn scene(site: &Site) -> RowInputs {
-    RowInputs { fold: Arc::new(site.now()), beside: Arc::new(LocalRowInputs::default()) }
+    RowInputs { fold: Arc::new(site.current_fold()), local: Arc::new(LocalRowInputs::default()) }
 }
 
 /// Event and data of a frame.
@@ -35,16 +35,16 @@ fn parse(frame: &Bytes) -> (String, Value) {
     (event.strip_prefix("event: ").unwrap().to_owned(), data)
 }
 
-fn stream(latest: &watch::Sender<LatestRows>) -> Stream {
-    Stream {
+fn stream(latest: &watch::Sender<LatestRows>) -> RowStream {
+    RowStream {
         latest: latest.subscribe(),
-        host: "h1".to_owned(),
+        host_name: "h1".to_owned(),
         roles: None,
-        patience: StreamTimeouts::default(),
+        timeouts: StreamTimeouts::default(),
         cancel: CancellationToken::new(),
         metrics: Arc::new(Metrics::new().unwrap()),
         now_ms: Box::new(|| 7),
-        allowed: Box::new(|| Ok(())),
+        check_access: Box::new(|| Ok(())),
     }
 }
 
@@ -63,8 +63,8 @@ fn take(page: &mut BTreeMap<VmId, VmRow>, data: Value) {
 async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
     let site = Site::with_hosts(2);
     let web = site.define("web", spec(ReleaseClass::Operator));
-    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
-    let (sender, mut frames) = buffer_of(16);
+    let (latest, _) = watch::channel(LatestRows::new(scene(&site)));
+    let (sender, mut frames) = channel_with_capacity(16);
     tokio::spawn(stream(&latest).run(sender));
     let (event, head) = next(&mut frames).await.unwrap();
     assert_eq!(
@@ -77,11 +77,11 @@ async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
     let (event, mark) = next(&mut frames).await.unwrap();
     assert_eq!(
         (event.as_str(), mark["seq"].as_u64(), &mark["host"]),
-        ("synced", Some(site.now().head.seq.0), &"h1".into())
+        ("synced", Some(site.current_fold().head.seq.0), &"h1".into())
     );
 
     site.start(web, site.hosts[1]);
-    assert!(latest.send_if_modified(|latest| latest.go_on(scene(&site))));
+    assert!(latest.send_if_modified(|latest| latest.update(scene(&site))));
     let (event, change) = next(&mut frames).await.unwrap();
     assert_eq!((event.as_str(), &change["vms"][0]["status"]), ("rows", &"WaitForLaunch".into()));
     assert_eq!(change["hosts"][0]["vms"], 1, "only the host that gained a guest is sent: {change}");
@@ -92,22 +92,22 @@ async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
 async fn a_reader_that_falls_behind_misses_no_row() {
     let site = Site::with_hosts(1);
     let first = scene(&site);
-    let (latest, _) = watch::channel(LatestRows::of(first.clone()));
-    let (sender, mut frames) = buffer_of(1);
+    let (latest, _) = watch::channel(LatestRows::new(first.clone()));
+    let (sender, mut frames) = channel_with_capacity(1);
     let mut slow = stream(&latest);
-    slow.patience.stall = DEADLINE;
+    slow.timeouts.stall_timeout = DEADLINE;
     tokio::spawn(slow.run(sender));
     let begun = next(&mut frames).await.unwrap();
     for round in 0..80 {
         for number in 0..100 {
             site.define(&format!("vm-{round}-{number}"), spec(ReleaseClass::Operator));
         }
-        latest.send_if_modified(|latest| latest.go_on(scene(&site)));
+        latest.send_if_modified(|latest| latest.update(scene(&site)));
     }
-    let gone = site.now().state.vm_by_name("vm-3-3").unwrap().0;
-    site.root(Command::VmDelete { vm: gone });
-    latest.send_if_modified(|latest| latest.go_on(scene(&site)));
-    assert_eq!(latest.borrow().since(0, &first).len(), 1, "a backlog beyond the cache is sent as one diff");
+    let gone = site.current_fold().state.vm_by_name("vm-3-3").unwrap().0;
+    site.run_as_root(Command::VmDelete { vm: gone });
+    latest.send_if_modified(|latest| latest.update(scene(&site)));
+    assert_eq!(latest.borrow().frames_since(0, &first).len(), 1, "a backlog beyond the cache is sent as one diff");
 
     let mut page = BTreeMap::new();
     take(&mut page, begun.1);
@@ -126,10 +126,10 @@ async fn a_stalled_reader_gets_an_overflow_error() {
     for number in 0..2000 {
         site.define(&format!("vm-{number}"), spec(ReleaseClass::Operator));
     }
-    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
-    let (sender, mut frames) = buffer_of(2);
+    let (latest, _) = watch::channel(LatestRows::new(scene(&site)));
+    let (sender, mut frames) = channel_with_capacity(2);
     let mut slow = stream(&latest);
-    slow.patience.stall = Duration::from_millis(20);
+    slow.timeouts.stall_timeout = Duration::from_millis(20);
     let metrics = slow.metrics.clone();
     tokio::time::timeout(DEADLINE, slow.run(sender)).await.unwrap();
     let mut last = None;
@@ -145,12 +145,12 @@ async fn a_stalled_reader_gets_an_overflow_error() {
 #[tokio::test]
 async fn an_idle_stream_sends_bookmarks_until_access_is_revoked() {
     let site = Site::with_hosts(1);
-    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
-    let (sender, mut frames) = buffer_of(16);
+    let (latest, _) = watch::channel(LatestRows::new(scene(&site)));
+    let (sender, mut frames) = channel_with_capacity(16);
     let mut quiet = stream(&latest);
-    quiet.patience.bookmark = Duration::from_millis(20);
+    quiet.timeouts.bookmark_interval = Duration::from_millis(20);
     let checks = std::sync::atomic::AtomicU32::new(0);
-    quiet.allowed = Box::new(move || match checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+    quiet.check_access = Box::new(move || match checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
         0..3 => Ok(()),
         _ => Err(Problem::new(Code::Unauthenticated, "it was revoked")),
     });
@@ -159,7 +159,7 @@ async fn an_idle_stream_sends_bookmarks_until_access_is_revoked() {
     while let Some((event, data)) = next(&mut frames).await {
         events.push(event);
         if events.last().unwrap() == "bookmark" {
-            assert_eq!((data["seq"].as_u64(), data["at"].as_u64()), (Some(site.now().head.seq.0), Some(7)));
+            assert_eq!((data["seq"].as_u64(), data["at"].as_u64()), (Some(site.current_fold().head.seq.0), Some(7)));
         }
     }
     assert_eq!(events, ["rows", "synced", "bookmark", "bookmark", "bookmark", "closed"]);
@@ -174,13 +174,13 @@ fn the_notice_of_a_lost_host_counts_only_its_own_guests() {
         }
     }
     for host in &site.hosts[1..4] {
-        site.must(Actor::Duty(site.hosts[0]), Command::HostLost { host: *host });
+        site.expect_accepted(Actor::LeaderTask(site.hosts[0]), Command::HostLost { host: *host });
     }
-    let state = site.now().state;
-    let notices = notice::of_hosts(&state);
+    let state = site.current_fold().state;
+    let notices = notice::host_notices(&state);
     assert_eq!(notices.keys().collect::<Vec<_>>(), site.hosts[1..4].iter().collect::<Vec<_>>());
     for ((host, notice), guests) in notices.iter().zip(["2 guests", "3 guests", "no guest"]) {
-        assert_eq!(notice.text, fencing::outlook(&state, *host));
+        assert_eq!(notice.text, fencing::failover_summary(&state, *host));
         assert!(notice.text.contains(guests), "{}", notice.text);
     }
 }

@@ -25,24 +25,25 @@ pub(crate) fn task(cluster: Arc<dyn Cluster>, notices: watch::Sender<BTreeMap<Vm
 }
 
 async fn publish(cluster: &dyn Cluster, notices: &watch::Sender<BTreeMap<VmId, Message>>) -> PassResult {
-    let new_notices = find_reasons(cluster, &cluster.fold()).await;
+    let new_notices = waiting_vm_notices(cluster, &cluster.fold()).await;
     notices.send_if_modified(|current| std::mem::replace(current, new_notices) != *current);
     Ok(Pass::Done)
 }
 
-async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
+async fn waiting_vm_notices(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
     let (state, now_ms) = (&fold.state, cluster.platform().clock.wall_ms());
-    let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && !state.suspensions.contains(id));
+    let waiting = state.vms.iter().filter(|(id, vm)| vm.awaits_placement() && !state.suspensions.contains(id));
     let (mut notices, mut unresponsive_hosts) = (BTreeMap::new(), UnresponsiveHosts::new());
     for (id, vm) in waiting.take(VMS_MAX) {
-        let preflight_failures = preflight::objections(cluster, fold, (*id, vm), None, &mut unresponsive_hosts).await;
-        let preflight_failures = [state.claim_objections(*id), preflight_failures].concat();
-        if let Err(explanation) = scheduler::place_among(state, vm, None, &preflight_failures, fold.head.seq) {
+        let preflight_failures =
+            preflight::run_preflight(cluster, fold, (*id, vm), None, &mut unresponsive_hosts).await;
+        let preflight_failures = [state.claim_preflight_failures(*id), preflight_failures].concat();
+        if let Err(explanation) = scheduler::place_with_preflight(state, vm, None, &preflight_failures, fold.head.seq) {
             let (why, message) = (explanation.summary(), explanation.message());
             let text = format!("no host can run it: {message}; it starts automatically when a host can");
             notices.insert(*id, Message::new("vm-fits-nowhere", [("vm", vm.name.clone()), ("why", why)], text));
         } else if let Some(why) = stalls::start_rejection(fold, cluster.host(), now_ms, *id, vm) {
-            notices.insert(*id, stalls::start_blocked(&vm.name, &why));
+            notices.insert(*id, stalls::start_blocked_alarm(&vm.name, &why));
         }
     }
     notices
@@ -59,15 +60,18 @@ mod tests {
     #[tokio::test]
     async fn a_waiting_vm_shows_failed_preflight_checks() {
         let site = Arc::new(Site::with_hosts(1));
-        let cluster = TestCluster::of(&site, site.hosts[0]);
-        cluster.objections.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
+        let cluster = TestCluster::new(&site, site.hosts[0]);
+        cluster.preflight_failures.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
         let vm = site.define("web", spec(ReleaseClass::Operator));
-        assert!(find_reasons(cluster.as_ref(), &site.now()).await.is_empty(), "the VM is not meant to run");
+        assert!(
+            waiting_vm_notices(cluster.as_ref(), &site.current_fold()).await.is_empty(),
+            "the VM is not meant to run"
+        );
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
-        site.root(Command::VmChange { vm, change });
-        let found = find_reasons(cluster.as_ref(), &site.now()).await;
+        site.run_as_root(Command::VmChange { vm, change });
+        let found = waiting_vm_notices(cluster.as_ref(), &site.current_fold()).await;
         assert!(found[&vm].text.contains("h1: no bridge br0"), "{found:?}");
-        cluster.objections.lock().unwrap().clear();
-        assert!(find_reasons(cluster.as_ref(), &site.now()).await.is_empty(), "it is about to start");
+        cluster.preflight_failures.lock().unwrap().clear();
+        assert!(waiting_vm_notices(cluster.as_ref(), &site.current_fold()).await.is_empty(), "it is about to start");
     }
 }

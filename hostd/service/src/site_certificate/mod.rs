@@ -26,6 +26,7 @@ use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 
+const EXPIRY_ALARM_LIFETIME_DIVISOR: u64 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The first attempts can fail because the voters have not applied the change yet.
@@ -51,14 +52,15 @@ impl ServedCertificate {
 
     /// Makes the listeners of `config` present the site certificate for its names.
     pub fn install(self: &Arc<Self>, config: &mut ServerConfig) {
-        config.cert_resolver = Arc::new(Resolver { site: self.clone(), host: config.cert_resolver.clone() });
+        config.cert_resolver =
+            Arc::new(Resolver { site_certificate: self.clone(), host_resolver: config.cert_resolver.clone() });
     }
 
     /// Loads each certificate that the log gets.
     pub(crate) fn task(self: Arc<Self>, member: Arc<Member>) -> Task {
-        let (local_host, folds) = (member.own(), member.node().watch_fold());
+        let (local_host, folds) = (member.local_host_id(), member.node().watch_fold());
         let loader = CertificateLoader { served: self, member, current: None, failures: 0 };
-        Task::new("site-certificate", CHECK_INTERVAL, loader, |loader| loader.pass().boxed())
+        Task::new("site-certificate", CHECK_INTERVAL, loader, |loader| loader.run_pass().boxed())
             .on_change_of(folds, move |fold| certificate_to_serve(&fold.state, local_host).cloned())
             .backoff(RETRY_DELAY, RETRY_DELAY)
     }
@@ -81,8 +83,8 @@ struct CertificateLoader {
 }
 
 impl CertificateLoader {
-    async fn pass(&mut self) -> PassResult {
-        let desired = certificate_to_serve(&self.member.fold().state, self.member.own()).cloned();
+    async fn run_pass(&mut self) -> PassResult {
+        let desired = certificate_to_serve(&self.member.current_fold().state, self.member.local_host_id()).cloned();
         if desired == self.current && self.failures == 0 {
             return Ok(Pass::Done);
         }
@@ -107,7 +109,7 @@ fn certificate_to_serve(state: &State, host: HostId) -> Option<&SiteCertificate>
 }
 
 async fn load(member: &Member, certificate: &SiteCertificate) -> Result<Arc<CertifiedKey>, String> {
-    let key = pem::private_key(&secrets::of_site_certificate(member, &certificate.fingerprint).await?)?;
+    let key = pem::private_key(&secrets::fetch_site_certificate_key(member, &certificate.fingerprint).await?)?;
     let signer = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
     Ok(Arc::new(CertifiedKey::new(pem::certificates(&certificate.chain)?, signer)))
 }
@@ -116,7 +118,9 @@ async fn load(member: &Member, certificate: &SiteCertificate) -> Result<Arc<Cert
 /// quarter only.
 fn expiry_alarm(certificate: &SiteCertificate, now_ms: u64) -> Option<Message> {
     let lifetime_ms = certificate.not_after_ms.saturating_sub(certificate.not_before_ms);
-    if certificate.not_after_ms.saturating_sub(now_ms) > EXPIRY_ALARM_MS.min(lifetime_ms / 4) {
+    if certificate.not_after_ms.saturating_sub(now_ms)
+        > EXPIRY_ALARM_MS.min(lifetime_ms / EXPIRY_ALARM_LIFETIME_DIVISOR)
+    {
         return None;
     }
     let (code, verb) = match now_ms > certificate.not_after_ms {
@@ -130,8 +134,8 @@ fn expiry_alarm(certificate: &SiteCertificate, now_ms: u64) -> Option<Message> {
 }
 
 struct Resolver {
-    site: Arc<ServedCertificate>,
-    host: Arc<dyn ResolvesServerCert>,
+    site_certificate: Arc<ServedCertificate>,
+    host_resolver: Arc<dyn ResolvesServerCert>,
 }
 
 impl fmt::Debug for Resolver {
@@ -142,10 +146,10 @@ impl fmt::Debug for Resolver {
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let loaded = self.site.status().loaded.clone();
+        let loaded = self.site_certificate.status().loaded.clone();
         let matching_certificate =
             loaded.filter(|loaded| hello.server_name().is_some_and(|name| is_valid_for_name(loaded, name)));
-        matching_certificate.or_else(|| self.host.resolve(hello))
+        matching_certificate.or_else(|| self.host_resolver.resolve(hello))
     }
 }
 

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-const LINE_BYTES: usize = 48;
+const DER_BYTES_PER_LINE: usize = 48;
 
 /// Removes byte order marks, carriage returns and indentation. `cat` joins files that lack a final newline.
 fn normalize_pem(text: &str) -> String {
@@ -48,7 +48,7 @@ pub(super) fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, String> 
 }
 
 pub(super) fn encode(label: &str, der: &[u8]) -> String {
-    let lines: Vec<String> = der.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
+    let lines: Vec<String> = der.chunks(DER_BYTES_PER_LINE).map(|line| STANDARD.encode(line)).collect();
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 

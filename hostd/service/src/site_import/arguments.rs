@@ -72,7 +72,7 @@ pub(crate) fn validate(request: &SiteImportRunCreate) -> Result<(), Problem> {
 /// The arguments of one run, and the files that they name. Dropping it deletes the files.
 pub(crate) struct Invocation {
     pub(super) arguments: Vec<OsString>,
-    pub(super) files: TempDir,
+    pub(super) temp_dir: TempDir,
 }
 
 pub(crate) fn private_directory(parent: &Path) -> io::Result<TempDir> {
@@ -82,14 +82,14 @@ pub(crate) fn private_directory(parent: &Path) -> io::Result<TempDir> {
 
 impl Invocation {
     /// Any command of `quorate`, after the options that connect it to `site`.
-    pub(crate) fn of_command(parent: &Path, site: &SiteConnection, command: Vec<OsString>) -> io::Result<Invocation> {
-        let mut invocation = Invocation { arguments: Vec::new(), files: private_directory(parent)? };
+    pub(crate) fn for_command(parent: &Path, site: &SiteConnection, command: Vec<OsString>) -> io::Result<Invocation> {
+        let mut invocation = Invocation { arguments: Vec::new(), temp_dir: private_directory(parent)? };
         match site {
-            SiteConnection::Socket(path) => invocation.option("socket", path),
+            SiteConnection::Socket(path) => invocation.add_option("socket", path),
             SiteConnection::Server { url, ca_file, token } => {
-                invocation.option("server", url);
-                invocation.option("ca", ca_file);
-                invocation.file("token-file", "token", token.expose().as_bytes())?;
+                invocation.add_option("server", url);
+                invocation.add_option("ca", ca_file);
+                invocation.add_file_option("token-file", "token", token.expose().as_bytes())?;
             }
         }
         invocation.arguments.extend(command);
@@ -98,21 +98,21 @@ impl Invocation {
 
     pub(crate) fn new(parent: &Path, site: &SiteConnection, request: &SiteImportRunCreate) -> io::Result<Invocation> {
         let command = ["import", request.product.name(), &request.url, request.step.name()].map(OsString::from);
-        let mut invocation = Invocation::of_command(parent, site, command.into())?;
-        invocation.option("engine-user", &request.user);
-        invocation.file("engine-password-file", "password", request.password.expose().as_bytes())?;
+        let mut invocation = Invocation::for_command(parent, site, command.into())?;
+        invocation.add_option("engine-user", &request.user);
+        invocation.add_file_option("engine-password-file", "password", request.password.expose().as_bytes())?;
         if let Some(certificate) = &request.ca_certificate {
-            invocation.file("engine-ca", "ca.pem", certificate.as_bytes())?;
+            invocation.add_file_option("engine-ca", "ca.pem", certificate.as_bytes())?;
         }
         match &request.plan {
-            Some(plan) => invocation.file("plan", "plan.json", &serde_json::to_vec(plan)?)?,
+            Some(plan) => invocation.add_file_option("plan", "plan.json", &serde_json::to_vec(plan)?)?,
             None if request.step == SiteImportStep::Plan => {
-                invocation.option("plan", invocation.files.path().join("plan.json"))
+                invocation.add_option("plan", invocation.temp_dir.path().join("plan.json"))
             }
             None => {}
         }
         if let Some(mib) = request.bandwidth_mib {
-            invocation.option("bandwidth", format!("{mib}MiB/s"));
+            invocation.add_option("bandwidth", format!("{mib}MiB/s"));
         }
         let needs_confirmation =
             matches!(request.step, SiteImportStep::Cutover | SiteImportStep::Rollback | SiteImportStep::Finish);
@@ -132,16 +132,16 @@ impl Invocation {
     }
 
     /// One argument, so that the value is never taken for another flag.
-    fn option(&mut self, flag: &str, value: impl AsRef<OsStr>) {
+    fn add_option(&mut self, flag: &str, value: impl AsRef<OsStr>) {
         let mut argument = OsString::from(format!("--{flag}="));
         argument.push(value);
         self.arguments.push(argument);
     }
 
-    fn file(&mut self, flag: &str, name: &str, content: &[u8]) -> io::Result<()> {
-        let path = self.files.path().join(name);
+    fn add_file_option(&mut self, flag: &str, name: &str, content: &[u8]) -> io::Result<()> {
+        let path = self.temp_dir.path().join(name);
         std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?.write_all(content)?;
-        self.option(flag, path);
+        self.add_option(flag, path);
         Ok(())
     }
 }

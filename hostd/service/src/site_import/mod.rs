@@ -40,8 +40,8 @@ pub(crate) struct ImportRuns {
 struct Run {
     view: SiteImportRunView,
     cancel: CancellationToken,
-    /// Of the successes and of the failures.
-    outcome_bytes: [usize; 2],
+    success_bytes: usize,
+    failure_bytes: usize,
 }
 
 impl ImportRuns {
@@ -60,7 +60,7 @@ impl ImportRuns {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn reserve(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(crate) fn reserve_slot(&self) -> Result<OwnedSemaphorePermit, Problem> {
         self.slots.clone().try_acquire_owned().map_err(|_| {
             Problem::new(Code::Busy, format!("this host already runs {ACTIVE_RUNS_MAX} import steps"))
                 .action("wait for one to end, or cancel it")
@@ -68,7 +68,7 @@ impl ImportRuns {
     }
 
     /// Returns false if the run exists, because the request is a retry.
-    pub(crate) fn insert(&self, view: SiteImportRunView, cancel: CancellationToken) -> bool {
+    pub(crate) fn insert_if_absent(&self, view: SiteImportRunView, cancel: CancellationToken) -> bool {
         let mut runs = self.lock();
         if runs.contains_key(&view.id) {
             return false;
@@ -77,7 +77,7 @@ impl ImportRuns {
         if let Some(oldest) = evictable.map(|run| run.view.id).filter(|_| runs.len() >= RUNS_MAX) {
             runs.remove(&oldest);
         }
-        runs.insert(view.id, Run { view, cancel, outcome_bytes: [0; 2] });
+        runs.insert(view.id, Run { view, cancel, success_bytes: 0, failure_bytes: 0 });
         true
     }
 
@@ -120,7 +120,7 @@ impl ImportRuns {
         }
     }
 
-    pub(crate) fn end(&self, id: u64, result: Result<(), String>, now: Timestamp) {
+    pub(crate) fn record_result(&self, id: u64, result: Result<(), String>, now: Timestamp) {
         let mut runs = self.lock();
         let Some(Run { view, cancel, .. }) = runs.get_mut(&id) else { return };
         view.state = match result {
@@ -150,7 +150,7 @@ impl Run {
             (truncate_text(&outcome.kind), truncate_text(&outcome.name), truncate_text(&outcome.text));
         self.view.activities.retain(|activity| activity.name != name);
         *(if outcome.failed { &mut self.view.failed } else { &mut self.view.succeeded }) += 1;
-        let bytes = &mut self.outcome_bytes[usize::from(outcome.failed)];
+        let bytes = if outcome.failed { &mut self.failure_bytes } else { &mut self.success_bytes };
         *bytes += size_of::<ImportOutcome>() + kind.len() + name.len() + text.len();
         if *bytes <= OUTCOMES_MAX_BYTES {
             self.view.outcomes.push(ImportOutcome { kind, name, text, ..outcome });

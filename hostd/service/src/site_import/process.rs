@@ -21,18 +21,20 @@ const STDERR_MAX_BYTES: usize = 8 << 10;
 const IMPORTER_OOM_SCORE_ADJ: &str = "500";
 
 /// Gets SIGTERM when hostd exits, because a killed importer would leave disks locked on the source.
-struct Importer(Child);
+struct ImporterProcess {
+    child: Child,
+}
 
-impl Importer {
+impl ImporterProcess {
     fn terminate(&self) {
         // A reaped child has no ID, so this never signals another process.
-        if let Some(pid) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        if let Some(pid) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _ = kill_process(pid, Signal::TERM);
         }
     }
 }
 
-impl Drop for Importer {
+impl Drop for ImporterProcess {
     fn drop(&mut self) {
         self.terminate();
     }
@@ -65,26 +67,26 @@ async fn supervise(
 ) -> Result<String, String> {
     let mut command = Command::new(program);
     command.args(&invocation.arguments).env_clear().env("PATH", common::program::SYSTEM_PATH);
-    command.current_dir(invocation.files.path()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.current_dir(invocation.temp_dir.path()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let cannot_start = |error| format!("cannot start {}: {error}; reinstall the package", program.display());
-    let mut importer = Importer(command.spawn().map_err(cannot_start)?);
-    if let Some(id) = importer.0.id() {
+    let mut importer = ImporterProcess { child: command.spawn().map_err(cannot_start)? };
+    if let Some(id) = importer.child.id() {
         // The child inherits hostd's protection from the OOM killer, which would then prefer guests.
         let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), IMPORTER_OOM_SCORE_ADJ);
     }
-    let (Some(stdout), Some(stderr)) = (importer.0.stdout.take(), importer.0.stderr.take()) else {
+    let (Some(stdout), Some(stderr)) = (importer.child.stdout.take(), importer.child.stderr.take()) else {
         return Err("the importer has no output".to_owned());
     };
     let stop = cancel.child_token();
     let supervise = async {
-        if let Some(status) = stop.run_until_cancelled(importer.0.wait()).await {
+        if let Some(status) = stop.run_until_cancelled(importer.child.wait()).await {
             return status;
         }
         importer.terminate();
-        if tokio::time::timeout(CLEANUP_TIMEOUT, importer.0.wait()).await.is_err() {
-            let _ = importer.0.start_kill();
+        if tokio::time::timeout(CLEANUP_TIMEOUT, importer.child.wait()).await.is_err() {
+            let _ = importer.child.start_kill();
         }
-        importer.0.wait().await
+        importer.child.wait().await
     };
     let (status, output, stderr_tail) =
         tokio::join!(supervise, read_messages(stdout, &stop, on_message), read_tail(stderr));
@@ -138,7 +140,7 @@ async fn read_tail(mut stderr: impl AsyncRead + Unpin) -> String {
 }
 
 /// The error is a JSON document after the warnings, of which only the advice on MAC addresses belongs to it.
-pub(crate) fn error_in(stderr: &str) -> String {
+pub(crate) fn extract_error(stderr: &str) -> String {
     let (warnings, document) = stderr.split_at(stderr.rfind("\n{").unwrap_or(0));
     let document: serde_json::Value = serde_json::from_str(document).unwrap_or_default();
     match document["error"].as_str() {

@@ -17,7 +17,7 @@ fn request(mut fields: Value) -> SiteImportRunCreate {
 
 fn runs_with(directory: &Path, ids: std::ops::Range<u64>) -> ImportRuns {
     let runs = ImportRuns::new(directory);
-    ids.for_each(|id| assert!(runs.insert(view(id), CancellationToken::new())));
+    ids.for_each(|id| assert!(runs.insert_if_absent(view(id), CancellationToken::new())));
     runs
 }
 
@@ -31,7 +31,7 @@ async fn run_script(
     cancel: &CancellationToken,
     on_message: impl Fn(ImportMessage),
 ) -> Result<(), String> {
-    let invocation = Invocation { arguments: vec!["-c".into(), script.into()], files: tempfile::tempdir().unwrap() };
+    let invocation = Invocation { arguments: vec!["-c".into(), script.into()], temp_dir: tempfile::tempdir().unwrap() };
     process::run(Path::new("/bin/sh"), invocation, cancel, on_message).await
 }
 
@@ -63,7 +63,7 @@ fn secrets_are_in_private_files_that_end_with_the_run() {
     let site = SiteConnection::Server { url, ca_file: "/ca.pem".into(), token };
     let request = request(json!({"step": "rollback", "vms": ["--force"], "discard_changes": true}));
     let invocation = Invocation::new(parent.path(), &site, &request).unwrap();
-    let directory = invocation.files.path().to_owned();
+    let directory = invocation.temp_dir.path().to_owned();
     let line = invocation
         .arguments
         .join(std::ffi::OsStr::new(" "))
@@ -130,7 +130,10 @@ fn eviction_keeps_active_runs_and_the_newest_plan() {
     let directory = tempfile::tempdir().unwrap();
     let runs = runs_with(directory.path(), 0..RUNS_MAX as u64);
     [2, 1].into_iter().for_each(|id| runs.record(id, ImportMessage::Plan(SiteImportPlan::default())));
-    (1..RUNS_MAX as u64).for_each(|id| runs.end(id, Ok(()), Timestamp::UNIX_EPOCH));
-    assert!(runs.insert(view(100), CancellationToken::new()) && !runs.insert(view(100), CancellationToken::new()));
+    (1..RUNS_MAX as u64).for_each(|id| runs.record_result(id, Ok(()), Timestamp::UNIX_EPOCH));
+    assert!(
+        runs.insert_if_absent(view(100), CancellationToken::new())
+            && !runs.insert_if_absent(view(100), CancellationToken::new())
+    );
     assert_eq!([0, 1, 2, 3].map(|id| runs.get(id).is_some()), [true, true, false, true]);
 }

@@ -21,7 +21,7 @@ pub(crate) fn state(item: &StateItem) -> Bytes {
 }
 
 /// `synced`, `bookmark`, `end`.
-pub(crate) fn mark(name: &str, cursor: Cursor) -> Bytes {
+pub(crate) fn position_marker(name: &str, cursor: Cursor) -> Bytes {
     frame(name, Some(cursor), &StreamPosition { cursor, seq: cursor.seq })
 }
 

@@ -1,6 +1,6 @@
 //! The event store of this host, as the stream reads it.
 
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::store::event_store::{EventStore, EventStoreError};
 use statemachine::{Batch, Seq};
 use tokio::sync::watch;
@@ -20,10 +20,10 @@ impl Source for LogSource {
             Err(EventStoreError::Trimmed { oldest, .. }) => return Err(SourceError::Trimmed { oldest }),
             // A snapshot of the fold may be a moment ahead of the store.
             Err(EventStoreError::Ahead { .. }) => return Ok(Vec::new()),
-            Err(error) => return Err(SourceError::Broken(in_full(&error))),
+            Err(error) => return Err(SourceError::ReadFailed(error_chain(&error))),
         };
-        let opened = stored.iter().map(|stored| stored.sealed.open());
-        opened.collect::<Result<_, _>>().map_err(|error| SourceError::Broken(error.to_string()))
+        let decoded = stored.iter().map(|stored| stored.encoded.decode());
+        decoded.collect::<Result<_, _>>().map_err(|error| SourceError::ReadFailed(error.to_string()))
     }
 
     fn oldest(&self) -> Seq {

@@ -22,7 +22,7 @@ impl NameCache {
         // Boxed, because the future would enlarge that of every request.
         Box::pin(advance(&mut cached, member)).await.unwrap_or_else(|why| {
             tracing::debug!("cannot read the former names of objects: {why}");
-            let fold = member.fold();
+            let fold = member.current_fold();
             NameHistory::starting_at(&fold.state, fold.head.seq)
         })
     }
@@ -51,8 +51,8 @@ async fn advance(cached: &mut Option<NameHistory>, member: &Member) -> Result<Na
 
 async fn load(member: &Member, start: Seq) -> Result<NameHistory, HistoryError> {
     let history = member.node().history();
-    let fold = match history.at(start).await {
-        Err(HistoryError::TooOld { first }) => history.at(first).await?,
+    let fold = match history.fold_at(start).await {
+        Err(HistoryError::TooOld { first }) => history.fold_at(first).await?,
         other => other?,
     };
     Ok(NameHistory::starting_at(&fold.state, fold.head.seq))

@@ -16,14 +16,17 @@ const MAX_QUEUED_WRITES: usize = 64;
 #[derive(Debug, Clone, Copy)]
 pub struct StreamTimeouts {
     /// The bookmark interval. It is shorter than the documented one, so that bookmarks arrive in time.
-    pub bookmark: Duration,
+    pub bookmark_interval: Duration,
     /// A full buffer may stay full this long.
-    pub stall: Duration,
+    pub stall_timeout: Duration,
 }
 
 impl Default for StreamTimeouts {
     fn default() -> StreamTimeouts {
-        StreamTimeouts { bookmark: Duration::from_millis(BOOKMARK_INTERVAL_MS * 4 / 5), stall: Duration::from_secs(10) }
+        StreamTimeouts {
+            bookmark_interval: Duration::from_millis(BOOKMARK_INTERVAL_MS * 4 / 5),
+            stall_timeout: Duration::from_secs(10),
+        }
     }
 }
 
@@ -36,17 +39,17 @@ pub struct Sender {
 /// Why a frame was not sent.
 pub enum FrameSendError {
     /// The reader disconnected.
-    Gone,
+    Disconnected,
     /// This host is stopping.
-    Stopping,
+    ShuttingDown,
     TooSlow(Problem),
 }
 
-pub fn buffer() -> (Sender, mpsc::Receiver<Bytes>) {
-    buffer_of(MAX_QUEUED_WRITES)
+pub fn channel() -> (Sender, mpsc::Receiver<Bytes>) {
+    channel_with_capacity(MAX_QUEUED_WRITES)
 }
 
-pub fn buffer_of(writes: usize) -> (Sender, mpsc::Receiver<Bytes>) {
+pub fn channel_with_capacity(writes: usize) -> (Sender, mpsc::Receiver<Bytes>) {
     let (sender, receiver) = mpsc::channel(writes + 1);
     let final_slot = sender.clone().try_reserve_owned();
     let final_slot = final_slot.unwrap_or_else(|_| unreachable!("a new channel has capacity for one frame"));
@@ -62,10 +65,10 @@ impl Sender {
     ) -> Result<(), FrameSendError> {
         tokio::select! {
             biased;
-            () = cancel.cancelled() => Err(FrameSendError::Stopping),
+            () = cancel.cancelled() => Err(FrameSendError::ShuttingDown),
             sent = self.frames.send_timeout(bytes, stall_timeout) => match sent {
                 Ok(()) => Ok(()),
-                Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(FrameSendError::Gone),
+                Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(FrameSendError::Disconnected),
                 Err(mpsc::error::SendTimeoutError::Timeout(_)) => {
                     let stalled_s = stall_timeout.as_secs();
                     let writes = self.frames.max_capacity() - 1;
@@ -82,11 +85,11 @@ impl Sender {
     }
 
     /// Sends the final frame, which always fits.
-    pub fn end(self, bytes: Bytes) {
+    pub fn send_final(self, bytes: Bytes) {
         drop(self.final_slot.send(bytes));
     }
 }
 
-pub fn stopping() -> Problem {
+pub fn shutdown_problem() -> Problem {
     Problem::new(Code::ShuttingDown, "this host is shutting down").action("resume on another host")
 }

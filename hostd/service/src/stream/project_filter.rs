@@ -16,7 +16,7 @@ pub(crate) struct ProjectFilter {
 
 impl ProjectFilter {
     /// The positions of the batch's events that belong to the projects.
-    pub(super) fn positions(&self, batch: &RenderedBatch) -> BTreeSet<u32> {
+    pub(super) fn visible_positions(&self, batch: &RenderedBatch) -> BTreeSet<u32> {
         let decoded = batch.events.iter().filter_map(|it| Some((it.view.position, it.view.event().ok()?)));
         let (positions, events): (Vec<u32>, Vec<Event>) = decoded.unzip();
         let fold = self.fold.borrow().clone();
@@ -29,7 +29,7 @@ impl ProjectFilter {
             .collect()
     }
 
-    pub(super) fn passes_state(&self, state: &State, item: &StateItem) -> bool {
+    pub(super) fn matches_state_item(&self, state: &State, item: &StateItem) -> bool {
         let vm = item.entity.strip_prefix("vm/").and_then(|id| id.parse::<VmId>().ok());
         self.includes_owner(vm.and_then(|vm| state.project_of_vm(vm)))
     }

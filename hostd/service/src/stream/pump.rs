@@ -32,52 +32,52 @@ const FAN_OUT_DELAY_MIN_READERS: u32 = 128;
 /// Batches that are read from the store at once.
 const BATCHES_PER_READ: usize = 64;
 
-pub struct Pump<S> {
+pub struct EventPump<S> {
     pub reader: Reader,
     pub source: Arc<RenderedLog<S>>,
     /// For `from=state`: the state to send first. Events start after its head.
     pub snapshot: Option<Arc<Fold>>,
     pub follow: bool,
-    pub patience: StreamTimeouts,
+    pub timeouts: StreamTimeouts,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
     /// Checked at each bookmark, and for the reason of a cancellation.
-    pub allowed: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
+    pub check_access: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
 }
 
 /// Why a stream ends.
-enum Ending {
+enum StreamEnd {
     /// The reader disconnected.
-    Gone,
+    Disconnected,
     /// `follow=false`, and its head is reached.
-    Reached,
+    ReachedHead,
     Closed(Problem),
 }
 
-impl<S: Source> Pump<S> {
+impl<S: Source> EventPump<S> {
     /// Runs until the reader disconnects, is too slow or loses access, or the host stops.
     pub async fn run(mut self, sender: Sender) {
         let mut delivered = match self.snapshot {
             Some(_) => None,
             None => Some(self.reader.cursor()),
         };
-        let ending = match self.pump(&sender, &mut delivered).await {
+        let stream_end = match self.pump(&sender, &mut delivered).await {
             Ok(never) => match never {},
-            Err(ending) => ending,
+            Err(stream_end) => stream_end,
         };
-        match ending {
-            Ending::Gone => {}
-            Ending::Reached => sender.end(frame::mark(SSE_END, self.reader.cursor())),
-            Ending::Closed(mut problem) => {
+        match stream_end {
+            StreamEnd::Disconnected => {}
+            StreamEnd::ReachedHead => sender.send_final(frame::position_marker(SSE_END, self.reader.cursor())),
+            StreamEnd::Closed(mut problem) => {
                 // A revocation also cancels the stream.
                 if self.cancel.is_cancelled() {
-                    problem = (self.allowed)().err().unwrap_or(problem);
+                    problem = (self.check_access)().err().unwrap_or(problem);
                 }
                 // A trim error keeps its own cursor, because the reader cannot resume at its current position.
                 if problem.cursor.is_none() {
                     problem.cursor = delivered;
                 }
-                sender.end(frame::closed(problem.clone(), problem.cursor));
+                sender.send_final(frame::closed(problem.clone(), problem.cursor));
             }
         }
     }
@@ -87,36 +87,36 @@ impl<S: Source> Pump<S> {
         &mut self,
         frames: &Sender,
         delivered: &mut Option<Cursor>,
-    ) -> Result<std::convert::Infallible, Ending> {
+    ) -> Result<std::convert::Infallible, StreamEnd> {
         let mut head = self.source.watch_head();
         let initial_head = *head.borrow();
         if let Some(fold) = self.snapshot.take() {
-            for bytes in self.reader.snapshot(&fold) {
+            for bytes in self.reader.snapshot_frames(&fold) {
                 self.send(frames, bytes).await?;
             }
-            self.mark(frames, SSE_SYNCED, delivered).await?;
+            self.send_marker(frames, SSE_SYNCED, delivered).await?;
         }
         let mut last_bookmark_at = Instant::now();
         loop {
             head.mark_unchanged();
             let (batches, read_at) = (self.read().await?, Instant::now());
             let matching_frames: Vec<PositionedFrame> =
-                batches.iter().flat_map(|batch| self.reader.take(batch)).collect();
-            for together in together(&matching_frames) {
-                self.send(frames, concat_frames(together)).await?;
-                self.metrics.events_delivered.inc_by(together.len() as u64);
-                *delivered = together.last().map(|last_frame| last_frame.cursor).or(*delivered);
+                batches.iter().flat_map(|batch| self.reader.consume_batch(batch)).collect();
+            for frame_group in group_into_writes(&matching_frames) {
+                self.send(frames, concat_frames(frame_group)).await?;
+                self.metrics.events_delivered.inc_by(frame_group.len() as u64);
+                *delivered = frame_group.last().map(|last_frame| last_frame.cursor).or(*delivered);
             }
-            if last_bookmark_at.elapsed() >= self.patience.bookmark {
-                (self.allowed)().map_err(Ending::Closed)?;
-                self.mark(frames, SSE_BOOKMARK, delivered).await?;
+            if last_bookmark_at.elapsed() >= self.timeouts.bookmark_interval {
+                (self.check_access)().map_err(StreamEnd::Closed)?;
+                self.send_marker(frames, SSE_BOOKMARK, delivered).await?;
                 last_bookmark_at = Instant::now();
             }
             if self.reader.cursor().seq >= *head.borrow() {
                 if !self.follow && self.reader.cursor().seq >= initial_head {
-                    return Err(Ending::Reached);
+                    return Err(StreamEnd::ReachedHead);
                 }
-                self.wait(frames, &mut head, last_bookmark_at).await?;
+                self.wait_for_events(frames, &mut head, last_bookmark_at).await?;
                 if let Some(delay) = fan_out_delay(self.metrics.events_subscribers.get()) {
                     tokio::time::sleep(delay).await;
                 }
@@ -128,20 +128,20 @@ impl<S: Source> Pump<S> {
         }
     }
 
-    async fn read(&mut self) -> Result<Vec<Arc<RenderedBatch>>, Ending> {
+    async fn read(&mut self) -> Result<Vec<Arc<RenderedBatch>>, StreamEnd> {
         if self.cancel.is_cancelled() {
-            return Err(stopping());
+            return Err(shutdown_end());
         }
-        match self.source.read(self.reader.read_after(), BATCHES_PER_READ).await {
+        match self.source.read(self.reader.last_complete_seq(), BATCHES_PER_READ).await {
             // A cursor at the last event of the newest batch reads that batch again, and finds nothing in it.
             Ok(batches) => Ok(batches),
-            Err(SourceError::Trimmed { oldest }) => Err(Ending::Closed(start::trimmed(
+            Err(SourceError::Trimmed { oldest }) => Err(StreamEnd::Closed(start::cursor_trimmed_problem(
                 self.source.cursor_after(Seq(oldest.0.saturating_sub(1))).site,
                 oldest,
             ))),
-            Err(SourceError::Broken(why)) => {
+            Err(SourceError::ReadFailed(why)) => {
                 tracing::error!(why, "the event store cannot be read");
-                Err(Ending::Closed(
+                Err(StreamEnd::Closed(
                     Problem::new(Code::Internal, "the event store of this host cannot be read")
                         .action("resume on another host"),
                 ))
@@ -150,34 +150,34 @@ impl<S: Source> Pump<S> {
     }
 
     /// Waits until there are new events, a bookmark is due, or the stream ends.
-    async fn wait(
+    async fn wait_for_events(
         &self,
         frames: &Sender,
         head: &mut watch::Receiver<Seq>,
         last_bookmark_at: Instant,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), StreamEnd> {
         tokio::select! {
-            changed = head.changed() => changed.map_err(|_| stopping()),
-            () = tokio::time::sleep_until(last_bookmark_at + self.patience.bookmark) => Ok(()),
-            () = frames.closed() => Err(Ending::Gone),
-            () = self.cancel.cancelled() => Err(stopping()),
+            changed = head.changed() => changed.map_err(|_| shutdown_end()),
+            () = tokio::time::sleep_until(last_bookmark_at + self.timeouts.bookmark_interval) => Ok(()),
+            () = frames.closed() => Err(StreamEnd::Disconnected),
+            () = self.cancel.cancelled() => Err(shutdown_end()),
         }
     }
 
-    async fn mark(&self, frames: &Sender, name: &str, delivered: &mut Option<Cursor>) -> Result<(), Ending> {
+    async fn send_marker(&self, frames: &Sender, name: &str, delivered: &mut Option<Cursor>) -> Result<(), StreamEnd> {
         let cursor = self.reader.cursor();
-        self.send(frames, frame::mark(name, cursor)).await?;
+        self.send(frames, frame::position_marker(name, cursor)).await?;
         *delivered = Some(cursor);
         Ok(())
     }
 
-    async fn send(&self, frames: &Sender, bytes: Bytes) -> Result<(), Ending> {
-        frames.send(bytes, self.patience.stall, &self.cancel).await.map_err(|error| match error {
-            FrameSendError::Gone => Ending::Gone,
-            FrameSendError::Stopping => stopping(),
+    async fn send(&self, frames: &Sender, bytes: Bytes) -> Result<(), StreamEnd> {
+        frames.send(bytes, self.timeouts.stall_timeout, &self.cancel).await.map_err(|error| match error {
+            FrameSendError::Disconnected => StreamEnd::Disconnected,
+            FrameSendError::ShuttingDown => shutdown_end(),
             FrameSendError::TooSlow(problem) => {
                 self.metrics.events_overflows.inc();
-                Ending::Closed(problem.action("resume after the `cursor` of this response; nothing is lost"))
+                StreamEnd::Closed(problem.action("resume after the `cursor` of this response; nothing is lost"))
             }
         })
     }
@@ -191,7 +191,7 @@ fn fan_out_delay(readers: i64) -> Option<Duration> {
 }
 
 /// Groups frames into writes.
-fn together(frames: &[PositionedFrame]) -> impl Iterator<Item = &[PositionedFrame]> {
+fn group_into_writes(frames: &[PositionedFrame]) -> impl Iterator<Item = &[PositionedFrame]> {
     let mut bytes = 0;
     frames.chunk_by(move |previous, _| {
         bytes += previous.bytes.len();
@@ -211,8 +211,8 @@ fn concat_frames(frames: &[PositionedFrame]) -> Bytes {
     }
 }
 
-fn stopping() -> Ending {
-    Ending::Closed(outlet::stopping())
+fn shutdown_end() -> StreamEnd {
+    StreamEnd::Closed(outlet::shutdown_problem())
 }
 
 #[cfg(test)]

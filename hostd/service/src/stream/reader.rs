@@ -30,11 +30,11 @@ impl Reader {
         Reader { cursor: after, filter, projects: None, names: None }
     }
 
-    pub(crate) fn limited_to(self, projects: Option<ProjectFilter>) -> Reader {
+    pub(crate) fn with_project_filter(self, projects: Option<ProjectFilter>) -> Reader {
         Reader { projects, ..self }
     }
 
-    pub(crate) fn describing(self, names: Option<NameHistory>) -> Reader {
+    pub(crate) fn with_names(self, names: Option<NameHistory>) -> Reader {
         Reader { names, ..self }
     }
 
@@ -43,7 +43,7 @@ impl Reader {
     }
 
     /// The seq after which to read the log. A cursor inside a batch needs that batch again.
-    pub fn read_after(&self) -> Seq {
+    pub fn last_complete_seq(&self) -> Seq {
         match self.cursor.position {
             Cursor::WHOLE_BATCH => self.cursor.seq,
             _ => Seq(self.cursor.seq.0.saturating_sub(1)),
@@ -51,7 +51,7 @@ impl Reader {
     }
 
     /// The frames of a batch that pass the filter. The cursor advances past the batch in any case.
-    pub fn take(&mut self, batch: &RenderedBatch) -> Vec<PositionedFrame> {
+    pub fn consume_batch(&mut self, batch: &RenderedBatch) -> Vec<PositionedFrame> {
         if let Some(names) = &mut self.names {
             batch.events.iter().for_each(|event| names.record(&event.view));
         }
@@ -60,25 +60,25 @@ impl Reader {
             None => event.frame.clone(),
         };
         let unread = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
-        let project_positions = self.projects.as_ref().map(|projects| projects.positions(batch));
+        let project_positions = self.projects.as_ref().map(|projects| projects.visible_positions(batch));
         let unread = unread.filter(|event| {
             project_positions.as_ref().is_none_or(|project_positions| project_positions.contains(&event.view.position))
         });
-        let matching = unread.filter(|event| self.filter.passes(&event.view));
+        let matching = unread.filter(|event| self.filter.matches(&event.view));
         let frames =
             matching.map(|event| PositionedFrame { bytes: frame_of(event), cursor: event.view.cursor }).collect();
         if batch.seq >= self.cursor.seq {
-            let history = batch.events.first().map_or(self.cursor.site, |event| event.view.cursor.site);
-            self.cursor = Cursor::after_batch(history, batch.seq);
+            let timeline = batch.events.first().map_or(self.cursor.site, |event| event.view.cursor.site);
+            self.cursor = Cursor::after_batch(timeline, batch.seq);
         }
         frames
     }
 
     /// Items of the state that pass, for `from=state`.
-    pub fn snapshot<'a>(&'a self, fold: &'a Fold) -> impl Iterator<Item = Bytes> + 'a {
+    pub fn snapshot_frames<'a>(&'a self, fold: &'a Fold) -> impl Iterator<Item = Bytes> + 'a {
         let items = StateItem::all(&fold.state, fold.head.seq);
         let items =
-            items.filter(move |item| self.projects.as_ref().is_none_or(|it| it.passes_state(&fold.state, item)));
-        items.filter(|item| self.filter.passes_state(item)).map(|item| frame::state(&item))
+            items.filter(move |item| self.projects.as_ref().is_none_or(|it| it.matches_state_item(&fold.state, item)));
+        items.filter(|item| self.filter.matches_state(item)).map(|item| frame::state(&item))
     }
 }

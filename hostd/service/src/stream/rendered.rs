@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use hostd_api::Cursor;
 use hostd_api::event::EventView;
-use statemachine::state::history::history_at;
+use statemachine::state::history::timeline_at;
 use statemachine::{Batch, Seq, SiteId};
 use tokio::sync::watch;
 
@@ -34,13 +34,13 @@ pub struct RenderedBatch {
 }
 
 impl RenderedBatch {
-    fn of(site: SiteId, batch: &Batch) -> RenderedBatch {
+    fn render(site: SiteId, batch: &Batch) -> RenderedBatch {
         let views = EventView::of_batch(site, batch).into_iter();
         let events = views.map(|view| RenderedEvent { frame: frame::event(&view), view }).collect();
         RenderedBatch { seq: batch.seq(), events }
     }
 
-    fn bytes(&self) -> usize {
+    fn size_bytes(&self) -> usize {
         self.events.iter().map(|event| event.frame.len()).sum()
     }
 }
@@ -51,7 +51,7 @@ pub struct RenderedLog<S> {
     /// The histories that recoveries began, each with its first seq.
     histories: Box<dyn Fn() -> Vec<(Seq, SiteId)> + Send + Sync>,
     source: S,
-    newest: Mutex<BatchCache>,
+    cache: Mutex<BatchCache>,
     /// Ensures that only one reader renders the batches that all are waiting for.
     render_lock: tokio::sync::Mutex<()>,
     pub(crate) names: NameCache,
@@ -61,23 +61,23 @@ pub struct RenderedLog<S> {
 #[derive(Default)]
 struct BatchCache {
     batches: VecDeque<Arc<RenderedBatch>>,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 impl<S: Source> RenderedLog<S> {
     pub fn new(site: SiteId, source: S) -> RenderedLog<S> {
-        let histories = Box::new(Vec::new);
+        let timelines = Box::new(Vec::new);
         RenderedLog {
             site,
-            histories,
+            histories: timelines,
             source,
-            newest: Mutex::default(),
+            cache: Mutex::default(),
             render_lock: tokio::sync::Mutex::default(),
             names: NameCache::default(),
         }
     }
 
-    pub(crate) fn with_histories(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_timelines(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {
         RenderedLog { histories: Box::new(histories), ..self }
     }
 
@@ -86,7 +86,7 @@ impl<S: Source> RenderedLog<S> {
     }
 
     pub(crate) fn cursor_after(&self, seq: Seq) -> Cursor {
-        Cursor::after_batch(history_at(self.site, &self.histories(), seq), seq)
+        Cursor::after_batch(timeline_at(self.site, &self.histories(), seq), seq)
     }
 
     pub fn oldest(&self) -> Seq {
@@ -107,7 +107,7 @@ impl<S: Source> RenderedLog<S> {
         if after >= head {
             return Ok(Vec::new());
         }
-        if let Some(batches) = self.lock_cache().after(after, limit) {
+        if let Some(batches) = self.lock_cache().batches_after(after, limit) {
             return Ok(batches);
         }
         if head.0 - after.0 > CACHE_MAX_BATCHES {
@@ -115,7 +115,7 @@ impl<S: Source> RenderedLog<S> {
         }
         let _rendering = self.render_lock.lock().await;
         // Another reader may have rendered the batches while this one waited.
-        if let Some(batches) = self.lock_cache().after(after, limit) {
+        if let Some(batches) = self.lock_cache().batches_after(after, limit) {
             return Ok(batches);
         }
         let batches = self.read_and_render(after, limit).await?;
@@ -125,19 +125,19 @@ impl<S: Source> RenderedLog<S> {
 
     async fn read_and_render(&self, after: Seq, limit: usize) -> Result<Vec<Arc<RenderedBatch>>, SourceError> {
         let batches = self.source.read(after, limit).await?;
-        let histories = self.histories();
-        let render = |batch: &Batch| RenderedBatch::of(history_at(self.site, &histories, batch.seq()), batch);
+        let timelines = self.histories();
+        let render = |batch: &Batch| RenderedBatch::render(timeline_at(self.site, &timelines, batch.seq()), batch);
         Ok(batches.iter().map(render).map(Arc::new).collect())
     }
 
     fn lock_cache(&self) -> std::sync::MutexGuard<'_, BatchCache> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl BatchCache {
     /// `None` on a cache miss.
-    fn after(&self, after: Seq, limit: usize) -> Option<Vec<Arc<RenderedBatch>>> {
+    fn batches_after(&self, after: Seq, limit: usize) -> Option<Vec<Arc<RenderedBatch>>> {
         let first = self.batches.front()?.seq;
         let skip = usize::try_from(after.next().0.checked_sub(first.0)?).ok()?;
         let batches: Vec<_> = self.batches.iter().skip(skip).take(limit).cloned().collect();
@@ -152,12 +152,12 @@ impl BatchCache {
             Some(last) if first.seq != last.seq.next() => *self = BatchCache::default(),
             _ => {}
         }
-        self.bytes += batches.iter().map(|batch| batch.bytes()).sum::<usize>();
+        self.size_bytes += batches.iter().map(|batch| batch.size_bytes()).sum::<usize>();
         self.batches.extend(batches.iter().cloned());
-        while self.bytes > CACHE_MAX_BYTES
+        while self.size_bytes > CACHE_MAX_BYTES
             && let Some(oldest) = self.batches.pop_front()
         {
-            self.bytes -= oldest.bytes();
+            self.size_bytes -= oldest.size_bytes();
         }
     }
 }

@@ -11,7 +11,7 @@ pub enum SourceError {
     #[error("events up to {} are trimmed", Seq(.oldest.0.saturating_sub(1)))]
     Trimmed { oldest: Seq },
     #[error("{0}")]
-    Broken(String),
+    ReadFailed(String),
 }
 
 pub trait Source: Send + Sync + 'static {

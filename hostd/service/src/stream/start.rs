@@ -55,22 +55,22 @@ pub async fn resolve<S: Source>(
         .map_err(|error: hostd_api::cursor::CursorError| Problem::new(Code::BadRequest, error.to_string()))?;
     wait_until_reached(cursor, source).await;
     // The `cursor` of a problem must be valid when the reader continues there.
-    let with_history_cursor = |problem: Problem| match problem.cursor {
-        Some(at) => problem.at(source.cursor_after(at.seq)),
+    let with_timeline_cursor = |problem: Problem| match problem.cursor {
+        Some(at) => problem.with_cursor(source.cursor_after(at.seq)),
         None => problem,
     };
-    let history = check_history(cursor, site, &source.histories()).map_err(with_history_cursor)?;
-    check(cursor, history, source.oldest(), source.head()).map_err(with_history_cursor)?;
+    let timeline = check_timeline(cursor, site, &source.histories()).map_err(with_timeline_cursor)?;
+    check_cursor(cursor, timeline, source.oldest(), source.head()).map_err(with_timeline_cursor)?;
     Ok(StreamStart { after: cursor, with_state: false })
 }
 
 /// Rejects a cursor of events that a recovery has lost. Returns the id that a valid cursor has.
-fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> Result<SiteId, Problem> {
-    let mut ids = std::iter::once(site).chain(histories.iter().map(|(_, id)| *id));
+fn check_timeline(cursor: Cursor, site: SiteId, timelines: &[(Seq, SiteId)]) -> Result<SiteId, Problem> {
+    let mut ids = std::iter::once(site).chain(timelines.iter().map(|(_, id)| *id));
     let Some(index) = ids.position(|id| id == cursor.site) else {
         return Ok(site);
     };
-    match histories.get(index).filter(|(recovery_seq, _)| cursor.seq >= *recovery_seq) {
+    match timelines.get(index).filter(|(recovery_seq, _)| cursor.seq >= *recovery_seq) {
         None => Ok(cursor.site),
         Some((recovery_seq, _)) => {
             let message = format!(
@@ -79,7 +79,7 @@ fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> R
             );
             Err(Problem::new(Code::CursorForeign, message)
                 .action("start with `from=state`, or continue with the `cursor` of this response")
-                .at(Cursor::after_batch(site, Seq(recovery_seq.0 - 1))))
+                .with_cursor(Cursor::after_batch(site, Seq(recovery_seq.0 - 1))))
         }
     }
 }
@@ -87,12 +87,12 @@ fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> R
 async fn wait_until_reached<S: Source>(cursor: Cursor, source: &RenderedLog<S>) {
     let mut head = source.watch_head();
     let reached = head.wait_for(|head| *head >= cursor.seq);
-    // After a timeout, `check` reports the error.
+    // After a timeout, `check_cursor` reports the error.
     let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await;
 }
 
 /// Checks that this host has all events after the cursor.
-pub fn check(cursor: Cursor, site: SiteId, oldest: Seq, head: Seq) -> Result<(), Problem> {
+pub fn check_cursor(cursor: Cursor, site: SiteId, oldest: Seq, head: Seq) -> Result<(), Problem> {
     if cursor.site != site {
         let message = format!("the cursor belongs to site {}, but this host belongs to site {site}", cursor.site);
         return Err(
@@ -103,24 +103,26 @@ pub fn check(cursor: Cursor, site: SiteId, oldest: Seq, head: Seq) -> Result<(),
         let message = format!("the cursor is at seq {}, and this host is at seq {head}", cursor.seq);
         let action = "retry, or use another host; if every host returns this error, the site was restored to an older state \
              and the client must start over";
-        return Err(Problem::new(Code::CursorFuture, message).action(action).at(Cursor::after_batch(site, head)));
+        return Err(Problem::new(Code::CursorFuture, message)
+            .action(action)
+            .with_cursor(Cursor::after_batch(site, head)));
     }
     let first_needed_seq = match cursor.position {
         Cursor::WHOLE_BATCH => cursor.seq.next(),
         _ => cursor.seq,
     };
     if first_needed_seq < oldest {
-        return Err(trimmed(site, oldest));
+        return Err(cursor_trimmed_problem(site, oldest));
     }
     Ok(())
 }
 
-pub fn trimmed(site: SiteId, oldest: Seq) -> Problem {
+pub fn cursor_trimmed_problem(site: SiteId, oldest: Seq) -> Problem {
     let resume_cursor = Cursor::after_batch(site, Seq(oldest.0.saturating_sub(1)));
     let message = format!("the events after this cursor were trimmed; the oldest retained seq is {oldest}");
     Problem::new(Code::CursorTrimmed, message)
         .action(
             "resume with the `cursor` of this response, or start with `from=state` to get the complete current state",
         )
-        .at(resume_cursor)
+        .with_cursor(resume_cursor)
 }

@@ -16,8 +16,8 @@ use statemachine::{Batch, Event, Fold, HostId, Seq, SiteId, Stamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::outlet::{StreamTimeouts, buffer_of};
-use super::pump::Pump;
+use super::outlet::{StreamTimeouts, channel_with_capacity};
+use super::pump::EventPump;
 use super::reader::Reader;
 use super::rendered::RenderedLog;
 use super::source::{Source, SourceError};
@@ -91,7 +91,7 @@ fn batch(seq: u64, events: Vec<Event>) -> Batch {
     Batch {
         previous: Head { seq: Seq(seq - 1), ..Head::default() },
         stamp: Stamp::default(),
-        actor: Actor::Duty(HostId(1)),
+        actor: Actor::LeaderTask(HostId(1)),
         origin: HostId(1),
         idempotency: None,
         created: None,
@@ -108,23 +108,23 @@ fn log(count: u64) -> Vec<Batch> {
 fn filter(kind: Option<&str>, entity: Option<&str>) -> EventFilter {
     let query =
         EventsQuery { kind: kind.map(str::to_owned), entity: entity.map(str::to_owned), ..EventsQuery::default() };
-    EventFilter::of(&query).unwrap()
+    EventFilter::from_query(&query).unwrap()
 }
 
 fn shared(source: List) -> Arc<RenderedLog<List>> {
     Arc::new(RenderedLog::new(site(), source))
 }
 
-fn pump(source: List, after: Cursor, filter: EventFilter, follow: bool) -> Pump<List> {
-    Pump {
+fn pump(source: List, after: Cursor, filter: EventFilter, follow: bool) -> EventPump<List> {
+    EventPump {
         reader: Reader::new(after, filter),
         source: shared(source),
         snapshot: None,
         follow,
-        patience: StreamTimeouts::default(),
+        timeouts: StreamTimeouts::default(),
         cancel: CancellationToken::new(),
         metrics: Arc::new(Metrics::new().unwrap()),
-        allowed: Box::new(|| Ok(())),
+        check_access: Box::new(|| Ok(())),
     }
 }
 
@@ -164,8 +164,8 @@ async fn next(writes: &mut mpsc::Receiver<Bytes>) -> Option<Frame> {
 }
 
 /// Everything until the stream ends.
-async fn collect(pump: Pump<List>) -> Vec<Frame> {
-    let (sender, mut receiver) = buffer_of(4);
+async fn collect(pump: EventPump<List>) -> Vec<Frame> {
+    let (sender, mut receiver) = channel_with_capacity(4);
     tokio::spawn(pump.run(sender));
     let mut frames = Vec::new();
     while let Some(more) = write(&mut receiver).await {
@@ -214,7 +214,7 @@ async fn a_filter_skips_no_match_and_its_bookmark_resumes_behind_what_did_not_ma
 #[tokio::test]
 async fn live_events_arrive_without_a_gap_after_stored_ones() {
     let source = List::of(log(3));
-    let (sender, mut receiver) = buffer_of(64);
+    let (sender, mut receiver) = channel_with_capacity(64);
     tokio::spawn(pump(source.clone(), oldest(), EventFilter::default(), true).run(sender));
     for seq in 4..=6 {
         source.append(batch(seq, vec![suspected(seq)]));
@@ -230,9 +230,9 @@ async fn live_events_arrive_without_a_gap_after_stored_ones() {
 #[tokio::test]
 async fn an_idle_stream_sends_bookmarks() {
     let mut quiet = pump(List::of(log(7)), Cursor::after_batch(site(), Seq(7)), EventFilter::default(), true);
-    assert!(quiet.patience.bookmark < Duration::from_secs(5), "the promise is 5 s");
-    quiet.patience.bookmark = Duration::from_millis(20);
-    let (sender, mut receiver) = buffer_of(4);
+    assert!(quiet.timeouts.bookmark_interval < Duration::from_secs(5), "the promise is 5 s");
+    quiet.timeouts.bookmark_interval = Duration::from_millis(20);
+    let (sender, mut receiver) = channel_with_capacity(4);
     tokio::spawn(quiet.run(sender));
     for _ in 0..3 {
         let mark = next(&mut receiver).await.unwrap();
@@ -246,9 +246,9 @@ async fn a_slow_reader_gets_a_resume_cursor_and_loses_nothing() {
     // Each write has about 16 KiB.
     let log = log(1000);
     let mut slow = pump(List::of(log.clone()), oldest(), EventFilter::default(), true);
-    slow.patience.stall = Duration::from_millis(20);
+    slow.timeouts.stall_timeout = Duration::from_millis(20);
     let metrics = slow.metrics.clone();
-    let (sender, mut receiver) = buffer_of(4);
+    let (sender, mut receiver) = channel_with_capacity(4);
     // Nothing is read until the pump has given up.
     tokio::time::timeout(DEADLINE, slow.run(sender)).await.unwrap();
     let mut frames = Vec::new();
@@ -267,8 +267,8 @@ async fn a_slow_reader_gets_a_resume_cursor_and_loses_nothing() {
 #[tokio::test]
 async fn a_stream_ends_when_access_is_revoked() {
     let mut stream = pump(List::of(log(1)), oldest(), EventFilter::default(), true);
-    stream.patience.bookmark = Duration::from_millis(10);
-    stream.allowed = Box::new(|| Err(Problem::new(Code::Unauthenticated, "it was revoked")));
+    stream.timeouts.bookmark_interval = Duration::from_millis(10);
+    stream.check_access = Box::new(|| Err(Problem::new(Code::Unauthenticated, "it was revoked")));
     let frames = collect(stream).await;
     assert_eq!(frames.last().unwrap().data["type"], "urn:quorate:problem:unauthenticated");
 }
@@ -277,7 +277,7 @@ async fn a_stream_ends_when_access_is_revoked() {
 async fn a_stopping_host_closes_the_stream_with_a_cursor() {
     let stream = pump(List::of(log(1)), oldest(), EventFilter::default(), true);
     let cancel = stream.cancel.clone();
-    let (sender, mut receiver) = buffer_of(8);
+    let (sender, mut receiver) = channel_with_capacity(8);
     tokio::spawn(stream.run(sender));
     assert_eq!(write(&mut receiver).await.unwrap().len(), 3);
     cancel.cancel();
@@ -293,7 +293,7 @@ async fn from_state_sends_what_is_then_a_mark_then_live_events() {
     let mut fold = Fold::default();
     fold.head.seq = Seq(5);
     stream.snapshot = Some(Arc::new(fold));
-    let (sender, mut receiver) = buffer_of(8);
+    let (sender, mut receiver) = channel_with_capacity(8);
     tokio::spawn(stream.run(sender));
     let synced = next(&mut receiver).await.unwrap();
     assert_eq!((synced.event.as_str(), synced.id), ("synced", Some(Cursor::after_batch(site(), Seq(5)))));
@@ -328,7 +328,7 @@ async fn readers_at_the_head_share_what_one_of_them_made() {
         let about = format!("host/{}", reader % 3 + 1);
         let mut stream = pump(source.clone(), Cursor::after_batch(site(), Seq(3)), filter(None, Some(&about)), true);
         stream.source = shared.clone();
-        let (sender, receiver) = buffer_of(256);
+        let (sender, receiver) = channel_with_capacity(256);
         tokio::spawn(stream.run(sender));
         receiver
     });
@@ -374,7 +374,7 @@ async fn the_shared_cache_is_bounded_and_ordered() {
 
 #[test]
 fn a_cursor_is_checked_against_what_is_here() {
-    let check = |cursor: Cursor| start::check(cursor, site(), Seq(10), Seq(20));
+    let check = |cursor: Cursor| start::check_cursor(cursor, site(), Seq(10), Seq(20));
     let inside = |seq, position| Cursor { site: site(), seq: Seq(seq), position };
     let whole = |seq| Cursor::after_batch(site(), Seq(seq));
     for good in [whole(9), whole(10), whole(20), inside(10, 0), inside(20, 5)] {
@@ -440,7 +440,7 @@ async fn the_times_of_batches_are_found_without_reading_the_gaps() {
     let source = List { oldest: Seq(5), ..List::of((1..=1000).map(stamped).collect()) };
     let retained: Vec<u64> = (5..200).step_by(2).chain([600, 1000]).collect();
     let wanted = retained.iter().chain(&[0, 4, 1001]).copied().map(Seq).collect();
-    let found = crate::rows::batch_times::times_in(&source, &wanted).await;
+    let found = crate::rows::batch_times::read_timestamps(&source, &wanted).await;
     assert_eq!(found, retained.iter().map(|seq| (Seq(*seq), 1000 + seq)).collect());
     assert!(source.read.load(Ordering::Relaxed) <= 200);
 }

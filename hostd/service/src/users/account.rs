@@ -52,7 +52,7 @@ impl DirectoryUser {
             }
         };
         let groups = group_accounts(state, &groups, directory);
-        Ok((user, AuthProof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
+        Ok((user, AuthProof::Directory { subject, full_name: truncate_printable(&full_name, User::MAX_TEXT), groups }))
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) fn is_dn(text: &str) -> bool {
 /// Within the limits of the state machine.
 pub(super) fn directory_entry(name: &str, id_filter: Option<String>) -> DirectoryEntry {
     let id_filter = id_filter.filter(|filter| filter.len() <= User::MAX_TEXT);
-    DirectoryEntry { name: shortened(name, User::MAX_TEXT), id_filter }
+    DirectoryEntry { name: truncate_printable(name, User::MAX_TEXT), id_filter }
 }
 
 /// Earlier releases made a new user at each rename, so several users can have one subject. A disabled one wins, also
@@ -107,11 +107,11 @@ fn user_with_subject<'a>(
 fn has_role_without_directory_groups(state: &State, name: &Account) -> bool {
     let mut user = state.users.get(name).cloned().unwrap_or_default();
     user.groups.retain(Account::is_local);
-    !Roles::of(state, name, &user).is_empty()
+    !Roles::for_user(state, name, &user).is_empty()
 }
 
-pub(super) fn shortened(text: &str, bytes: usize) -> String {
-    printable(&text[..text.floor_char_boundary(bytes)])
+pub(super) fn truncate_printable(text: &str, max_bytes: usize) -> String {
+    printable(&text[..text.floor_char_boundary(max_bytes)])
 }
 
 #[cfg(test)]

@@ -18,9 +18,9 @@ use statemachine::reasons;
 use statemachine::state::{LdapDirectory, LdapFilters, User};
 
 pub(crate) use self::groups::GroupLookup;
-use self::server::{ANY_ENTRY_FILTER, Bind, Server, equals, first_value, hidden_base_error, values};
+use self::server::{ANY_ENTRY_FILTER, BindResult, Server, equality_filter, first_value, hidden_base_error, values};
 pub(super) use self::status::StatusReader;
-use super::{DIRECTORY_TIMEOUT, Denial, DirectoryUser};
+use super::{DIRECTORY_TIMEOUT, DirectoryUser, SignInError};
 
 /// For the search for a user, if another server remains to be tried.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
@@ -47,7 +47,7 @@ pub(super) async fn test_configuration(
             }
         }
         if let Some(attribute) = &directory.user_attribute
-            && !server.shows_attribute(&directory.base_dn, attribute).await?
+            && !server.has_visible_attribute(&directory.base_dn, attribute).await?
         {
             return Err(reasons::ldap_attribute_unused(&url, &attribute, &directory.base_dn));
         }
@@ -56,7 +56,7 @@ pub(super) async fn test_configuration(
 }
 
 /// A filter that matches nothing is rejected, because it would lock out every user or drop every group.
-pub(super) async fn try_filters(
+pub(super) async fn test_filters(
     directory: &LdapDirectory,
     filters: &LdapFilters,
     tls: &ClientConfig,
@@ -71,7 +71,7 @@ pub(super) async fn try_filters(
         }
     }
     if let Some(text) = &filters.group_filter {
-        let (base, group_query) = (groups::base(directory), groups::filter(&server, filters));
+        let (base, group_query) = (groups::search_base(directory), groups::filter(&server, filters));
         if !server.has_match(base, &group_query).await? {
             return Err(reasons::ldap_no_group_matches(&base, &text));
         }
@@ -103,13 +103,13 @@ pub(crate) fn compact_dn(text: &str) -> String {
 
 /// A user who was looked up without their password.
 pub(super) struct UserLookup {
-    pub person: DirectoryUser,
+    pub user: DirectoryUser,
     pub dn: String,
     pub is_disabled: bool,
     pub matches_filter: bool,
 }
 
-/// Runs the searches of [`identify`]. `None` if no entry has the name.
+/// Runs the searches of [`authenticate`]. `None` if no entry has the name.
 pub(super) async fn find_user(
     directory: &LdapDirectory,
     filters: &LdapFilters,
@@ -120,22 +120,27 @@ pub(super) async fn find_user(
 ) -> Result<Option<UserLookup>, String> {
     let (mut server, entries) = search_any_server(directory, tls, secret, entered_name).await?;
     let Some(user) = single_user(&entries)? else { return Ok(None) };
-    let matches_filter = filter::allows(&mut server, filters, user).await?;
-    let person = read_directory_user(&mut server, directory, filters, user, entered_name).await?;
-    Ok(Some(UserLookup { person, dn: user.dn.clone(), is_disabled: status::is_disabled(user, now_ms), matches_filter }))
+    let matches_filter = filter::matches_user_filter(&mut server, filters, user).await?;
+    let directory_user = read_directory_user(&mut server, directory, filters, user, entered_name).await?;
+    Ok(Some(UserLookup {
+        user: directory_user,
+        dn: user.dn.clone(),
+        is_disabled: status::is_disabled(user, now_ms),
+        matches_filter,
+    }))
 }
 
-pub(super) async fn identify(
+pub(super) async fn authenticate(
     directory: &LdapDirectory,
     filters: &LdapFilters,
     tls: ClientConfig,
     secret: Option<SecretText>,
     credentials: &SignInBody,
-) -> Result<DirectoryUser, Denial> {
+) -> Result<DirectoryUser, SignInError> {
     let entered_name = credentials.user.trim();
     // A bind without a password is anonymous, and succeeds (RFC 4513, 5.1.2).
     if credentials.password.expose().is_empty() || !(1..=User::MAX_TEXT).contains(&entered_name.len()) {
-        return Err(Denial::WrongPassword);
+        return Err(SignInError::WrongPassword);
     }
     // Only one server gets the password: lockout counters are often per replica, and a bind may wait for a second factor.
     let (mut server, entries) = search_any_server(directory, &tls, secret.as_ref(), entered_name).await?;
@@ -143,15 +148,16 @@ pub(super) async fn identify(
         // The typed name stays out of the log, because it is sometimes a password.
         let (base, attribute) = (&directory.base_dn, name_attribute(&server, directory));
         tracing::info!(base, attribute, "no LDAP entry has the name that was typed");
-        return Err(Denial::WrongPassword);
+        return Err(SignInError::WrongPassword);
     };
-    if !filter::allows(&mut server, filters, user).await? {
+    if !filter::matches_user_filter(&mut server, filters, user).await? {
         tracing::info!(dn = user.dn, "an LDAP user does not match the user filter");
-        return Err(Denial::WrongPassword);
+        return Err(SignInError::WrongPassword);
     }
-    if let Bind::Rejected(diagnostic) = server.bind(&user.dn, &credentials.password).await? {
+    if let BindResult::Rejected(diagnostic) = server.bind(&user.dn, &credentials.password).await? {
         tracing::info!(dn = user.dn, diagnostic, "an LDAP server rejected a user's bind");
-        return Err(active_directory::account_problem(&diagnostic).map_or(Denial::WrongPassword, Denial::Account));
+        return Err(active_directory::account_problem(&diagnostic)
+            .map_or(SignInError::WrongPassword, SignInError::AccountUnusable));
     }
     server.bind_search_account(directory, secret.as_ref()).await?;
     Ok(read_directory_user(&mut server, directory, filters, user, entered_name).await?)
@@ -175,10 +181,10 @@ async fn read_directory_user(
     let names = unique_names(server, &directory.base_dn, attribute, user).await?;
     let name = user_name(user, attribute, &names, entered_name)
         .ok_or_else(|| format!("it does not show the {attribute} of users"))?;
-    let groups = groups::of_user(server, directory, filters, user, &names).await?;
+    let groups = groups::find_user_groups(server, directory, filters, user, &names).await?;
     Ok(DirectoryUser {
         name: name.to_owned(),
-        subject: subject(server, &directory.base_dn, user).await?,
+        subject: unique_subject(server, &directory.base_dn, user).await?,
         id_filter: id_filter(user),
         full_name: FULL_NAME_ATTRIBUTES
             .iter()
@@ -233,7 +239,8 @@ async fn search_any_server(
 
 fn name_attribute<'a>(server: &Server, directory: &'a LdapDirectory) -> &'a str {
     let is_active_directory = active_directory::is_served_by(server);
-    let default = if is_active_directory { active_directory::ACCOUNT_NAME } else { standard::USER_NAME };
+    let default =
+        if is_active_directory { active_directory::ACCOUNT_NAME_ATTRIBUTE } else { standard::USER_NAME_ATTRIBUTE };
     directory.user_attribute.as_deref().unwrap_or(default)
 }
 
@@ -249,7 +256,7 @@ async fn find_users(
     );
     match active_directory::is_served_by(server) {
         true => active_directory::find_users(server, base, attribute, entered_name, &attributes).await,
-        false => server.search(base, Scope::Subtree, &equals(attribute, entered_name), &attributes).await,
+        false => server.search(base, Scope::Subtree, &equality_filter(attribute, entered_name), &attributes).await,
     }
 }
 
@@ -271,7 +278,7 @@ async fn unique_names<'a>(
     let mut unique = Vec::new();
     for name in names {
         // A single name is the one that the search for the user has shown to be unique.
-        if names.len() == 1 || matches_no_other(server, base, &equals(attribute, name), user).await? {
+        if names.len() == 1 || matches_no_other(server, base, &equality_filter(attribute, name), user).await? {
             unique.push(name.as_str());
         }
     }
@@ -287,11 +294,12 @@ fn user_name<'a>(user: &SearchEntry, attribute: &str, names: &[&'a str], entered
 
 /// The first of [`ID_ATTRIBUTES`] that the entry has, or else its DN. The subject selects the account, and users may be able to
 /// write an id attribute that their server does not generate, so it must not equal another entry's id or DN.
-async fn subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<String, String> {
-    let ids = ids(user);
+async fn unique_subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<String, String> {
+    let ids = id_attributes(user);
     let Some((attribute, subject)) = ids.first() else { return Ok(user.dn.to_lowercase()) };
     let is_dn = first_value(user, attribute).is_some() && subject.contains('=') && subject.contains(',');
-    let filter = format!("(|{})", ids.iter().map(|(attribute, _)| equals(attribute, subject)).collect::<String>());
+    let filter =
+        format!("(|{})", ids.iter().map(|(attribute, _)| equality_filter(attribute, subject)).collect::<String>());
     let is_unique = active_directory::is_served_by(server)
         || !is_dn && (ids.len() == 1 || matches_no_other(server, base, &filter, user).await?);
     match is_unique {
@@ -301,7 +309,7 @@ async fn subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<
 }
 
 /// Those of [`ID_ATTRIBUTES`] that the entry has, with their values as text.
-fn ids(user: &SearchEntry) -> Vec<(&'static str, String)> {
+fn id_attributes(user: &SearchEntry) -> Vec<(&'static str, String)> {
     let id = |attribute: &'static str| {
         let binary = || user.bin_attrs.get(attribute)?.first().map(|bytes| bytes.escape_ascii().to_string());
         Some((attribute, first_value(user, attribute).map(str::to_owned).or_else(binary)?))

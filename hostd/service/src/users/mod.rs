@@ -37,7 +37,7 @@ use statemachine::command::{AuthProof, DirectoryStatus};
 use statemachine::state::{Account, DirectoryProtocol, LdapDirectory, LdapFilters};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::account::{DirectoryUser, directory_entry, shortened};
+use self::account::{DirectoryUser, directory_entry, truncate_printable};
 pub(crate) use self::ldap::{GroupLookup, compact_dn, is_same_dn};
 use crate::member::Member;
 use crate::peer::kind;
@@ -63,28 +63,41 @@ pub enum Credentials {
 
 /// Why a directory did not authenticate a user.
 #[derive(Debug, PartialEq, Eq)]
-enum Denial {
+enum SignInError {
     WrongPassword,
     /// The password is right, but the account cannot sign in.
-    Account(&'static str),
+    AccountUnusable(&'static str),
     /// The directory is unreachable, or its response is unusable.
     Failed(String),
 }
 
-impl From<String> for Denial {
-    fn from(why: String) -> Denial {
-        Denial::Failed(why)
+impl From<String> for SignInError {
+    fn from(why: String) -> SignInError {
+        SignInError::Failed(why)
     }
 }
 
 /// A directory request from a host to the leader.
 #[derive(Serialize, Deserialize)]
 enum DirectoryRequest {
-    Try { name: String, directory: DirectoryBody },
+    #[serde(rename = "Try")]
+    TestConfiguration {
+        name: String,
+        directory: DirectoryBody,
+    },
     Identify(Credentials),
-    TryFilters { name: String, filters: LdapFilters },
-    FindGroup { name: String, group: String },
-    TestUser { name: String, user: String },
+    TryFilters {
+        name: String,
+        filters: LdapFilters,
+    },
+    FindGroup {
+        name: String,
+        group: String,
+    },
+    TestUser {
+        name: String,
+        user: String,
+    },
 }
 
 /// Tests a directory's configuration. Returns it, completed with the directory's own metadata.
@@ -93,31 +106,31 @@ pub async fn test_configuration(
     name: &str,
     directory: DirectoryBody,
 ) -> Result<DirectoryProtocol, Problem> {
-    request(member, &DirectoryRequest::Try { name: name.to_owned(), directory }).await
+    call_leader(member, &DirectoryRequest::TestConfiguration { name: name.to_owned(), directory }).await
 }
 
 pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
-    request(member, &DirectoryRequest::Identify(credentials)).await
+    call_leader(member, &DirectoryRequest::Identify(credentials)).await
 }
 
 /// Checks the syntax of the filters, and that each matches an entry of the LDAP directory.
 pub(crate) async fn try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
-    request(member, &DirectoryRequest::TryFilters { name: name.to_owned(), filters }).await
+    call_leader(member, &DirectoryRequest::TryFilters { name: name.to_owned(), filters }).await
 }
 
 /// Looks up a group of the LDAP directory by its name or DN.
 pub(crate) async fn find_group(member: &Member, name: &str, group: &str) -> Result<GroupLookup, Problem> {
-    request(member, &DirectoryRequest::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
+    call_leader(member, &DirectoryRequest::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
 }
 
 /// Looks up a user of the LDAP directory without their password.
 pub(crate) async fn test_user(member: &Member, name: &str, user: &str) -> Result<DirectoryUserReport, Problem> {
-    request(member, &DirectoryRequest::TestUser { name: name.to_owned(), user: user.to_owned() }).await
+    call_leader(member, &DirectoryRequest::TestUser { name: name.to_owned(), user: user.to_owned() }).await
 }
 
-async fn request<T: DeserializeOwned>(member: &Member, request: &DirectoryRequest) -> Result<T, Problem> {
+async fn call_leader<T: DeserializeOwned>(member: &Member, request: &DirectoryRequest) -> Result<T, Problem> {
     let _slot = REQUEST_SLOTS.acquire().await?;
-    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    let leader = member.raft_view().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
     let json_error = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = Bytes::from(serde_json::to_vec(request).map_err(json_error)?);
     let call_result = member.node().peer_call(leader, kind::DIRECTORY, body, DIRECTORY_TIMEOUT + FORWARD_MARGIN).await;
@@ -143,14 +156,14 @@ impl PeerHandler for DirectoryHandler {
             let json = match serde_json::from_slice(&body)
                 .map_err(|_| RequestRejection::new("malformed directory request"))?
             {
-                DirectoryRequest::Try { name, directory } => {
+                DirectoryRequest::TestConfiguration { name, directory } => {
                     serde_json::to_vec(&with_timeout(&name, serve_test_configuration(directory)).await)
                 }
                 DirectoryRequest::Identify(credentials) => {
-                    serde_json::to_vec(&serve_identify(&member, credentials).await)
+                    serde_json::to_vec(&serve_authenticate(&member, credentials).await)
                 }
                 DirectoryRequest::TryFilters { name, filters } => {
-                    serde_json::to_vec(&serve_try_filters(&member, &name, filters).await)
+                    serde_json::to_vec(&serve_test_filters(&member, &name, filters).await)
                 }
                 DirectoryRequest::FindGroup { name, group } => {
                     serde_json::to_vec(&serve_find_group(&member, &name, group).await)
@@ -167,8 +180,8 @@ impl PeerHandler for DirectoryHandler {
 
 async fn serve_test_configuration(
     DirectoryBody { mut protocol, ca, secret }: DirectoryBody,
-) -> Result<DirectoryProtocol, Denial> {
-    let tls = trust::tls(&ca)?;
+) -> Result<DirectoryProtocol, SignInError> {
+    let tls = trust::tls_config(&ca)?;
     match &mut protocol {
         DirectoryProtocol::Ldap(directory) => ldap::test_configuration(directory, tls, secret).await?,
         DirectoryProtocol::Oidc(provider) => oidc::discover(provider, tls).await?,
@@ -176,21 +189,23 @@ async fn serve_test_configuration(
     Ok(protocol)
 }
 
-async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
+async fn serve_authenticate(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
     let (Credentials::Password(SignInBody { directory: name, .. })
     | Credentials::Code(OidcSignIn { directory: name, .. })) = &credentials;
     let name = name.clone();
-    let directory = find::directory(&member.fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
-    let secret = directory.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, &name, sealed));
-    let filters = member.fold().state.directory_filters.get(name.as_str()).cloned().unwrap_or_default();
+    let directory =
+        find::directory(&member.current_fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
+    let secret =
+        directory.secret.as_ref().map(|sealed| secrets::decrypt_named(member, secrets::DIRECTORY, &name, sealed));
+    let filters = member.current_fold().state.directory_filters.get(name.as_str()).cloned().unwrap_or_default();
     let directory_user = with_timeout(&name, async move {
-        let (tls, secret) = (trust::tls(&directory.ca)?, secret.transpose()?.map(SecretText::new));
+        let (tls, secret) = (trust::tls_config(&directory.ca)?, secret.transpose()?.map(SecretText::new));
         Ok(match (&directory.protocol, &credentials) {
             (DirectoryProtocol::Ldap(it), Credentials::Password(sign_in)) => {
-                ldap::identify(it, &filters, tls, secret, sign_in).await?
+                ldap::authenticate(it, &filters, tls, secret, sign_in).await?
             }
             (DirectoryProtocol::Oidc(it), Credentials::Code(sign_in)) => {
-                oidc::identify(it, tls, secret, sign_in).await?
+                oidc::authenticate(it, tls, secret, sign_in).await?
             }
             _ => return Err("it uses a different sign-in method; reload the page".to_owned().into()),
         })
@@ -198,10 +213,11 @@ async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Ac
     .await?;
     tracing::info!(directory = name, user = ?directory_user.name, groups = ?directory_user.groups, "a directory authenticated a user");
     let entry = directory_entry(&directory_user.name, directory_user.id_filter.clone());
-    let (user, proof) = directory_user.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))?;
+    let (user, proof) =
+        directory_user.resolve(&member.current_fold().state, &name).map_err(|why| directory_problem(&name, &why))?;
     if let AuthProof::Directory { subject, .. } = &proof {
         let status = DirectoryStatus::Active { entry, groups: None };
-        recheck::record(member, user.clone(), Some(subject.clone()), status).await;
+        recheck::record_status(member, user.clone(), Some(subject.clone()), status).await;
     }
     Ok((user, proof))
 }
@@ -215,8 +231,8 @@ struct LdapSettings {
 }
 
 impl LdapSettings {
-    fn of(member: &Member, name: &str) -> Result<LdapSettings, Problem> {
-        let fold = member.fold();
+    fn load(member: &Member, name: &str) -> Result<LdapSettings, Problem> {
+        let fold = member.current_fold();
         let stored = find::directory(&fold.state, name).map_err(|rejection| Problem::from(&rejection))?;
         let DirectoryProtocol::Ldap(directory) = stored.protocol.clone() else {
             let why =
@@ -224,62 +240,67 @@ impl LdapSettings {
             let next_step = "let the user sign in; `journalctl -u hostd` on the leader then shows the groups received";
             return Err(Problem::new(Code::BadRequest, why).action(next_step));
         };
-        let secret = stored.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, name, sealed));
+        let secret =
+            stored.secret.as_ref().map(|sealed| secrets::decrypt_named(member, secrets::DIRECTORY, name, sealed));
         Ok(LdapSettings {
             directory,
             filters: fold.state.directory_filters.get(name).cloned().unwrap_or_default(),
-            tls: trust::tls(&stored.ca).map_err(|why| failure(name, &why))?,
-            secret: secret.transpose().map_err(|why| failure(name, &why))?.map(SecretText::new),
+            tls: trust::tls_config(&stored.ca).map_err(|why| directory_problem(name, &why))?,
+            secret: secret.transpose().map_err(|why| directory_problem(name, &why))?.map(SecretText::new),
         })
     }
 }
 
-async fn serve_try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
-    let LdapSettings { directory, tls, secret, .. } = LdapSettings::of(member, name)?;
-    let search = async move { ldap::try_filters(&directory, &filters, &tls, secret.as_ref()).await };
-    with_timeout(name, search.map_err(Denial::Failed)).await
+async fn serve_test_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
+    let LdapSettings { directory, tls, secret, .. } = LdapSettings::load(member, name)?;
+    let search = async move { ldap::test_filters(&directory, &filters, &tls, secret.as_ref()).await };
+    with_timeout(name, search.map_err(SignInError::Failed)).await
 }
 
 async fn serve_find_group(member: &Member, name: &str, group: String) -> Result<GroupLookup, Problem> {
-    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::load(member, name)?;
     let search = async move { ldap::find_group(&directory, &filters, &tls, secret.as_ref(), &group).await };
-    with_timeout(name, search.map_err(Denial::Failed)).await
+    with_timeout(name, search.map_err(SignInError::Failed)).await
 }
 
 async fn serve_test_user(member: &Member, name: &str, user: String) -> Result<DirectoryUserReport, Problem> {
-    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::load(member, name)?;
     let not_found_message = format!("directory {name} shows no user {user} below {}", directory.base_dn);
     let now_ms = member.now_ms();
     let search = async move { ldap::find_user(&directory, &filters, &tls, secret.as_ref(), &user, now_ms).await };
-    let Some(lookup) = with_timeout(name, search.map_err(Denial::Failed)).await? else {
+    let Some(lookup) = with_timeout(name, search.map_err(SignInError::Failed)).await? else {
         let next_step = "check the name, and the directory's --base-dn, --user-attribute and --bind-dn";
-        return Err(Problem::new(Code::NotFound, shortened(&not_found_message, MESSAGE_MAX_BYTES)).action(next_step));
+        return Err(
+            Problem::new(Code::NotFound, truncate_printable(&not_found_message, MESSAGE_MAX_BYTES)).action(next_step)
+        );
     };
-    report::of_user(&member.fold().state, name, lookup).map_err(|why| failure(name, &why))
+    report::user_report(&member.current_fold().state, name, lookup).map_err(|why| directory_problem(name, &why))
 }
 
 /// Runs a directory request with a timeout, in a separate task because the LDAP library panics at some malformed
 /// responses.
 async fn with_timeout<T: Send + 'static>(
     directory: &str,
-    request: impl Future<Output = Result<T, Denial>> + Send + 'static,
+    request: impl Future<Output = Result<T, SignInError>> + Send + 'static,
 ) -> Result<T, Problem> {
     let why = match tokio::time::timeout(DIRECTORY_TIMEOUT, AbortOnDropHandle::new(tokio::spawn(request))).await {
         Ok(Ok(Ok(response))) => return Ok(response),
-        Ok(Ok(Err(Denial::WrongPassword))) => return Err(password::wrong()),
-        Ok(Ok(Err(Denial::Account(why)))) => {
-            return Err(Problem { status: 403, ..failure(directory, why) });
+        Ok(Ok(Err(SignInError::WrongPassword))) => return Err(password::wrong_password()),
+        Ok(Ok(Err(SignInError::AccountUnusable(why)))) => {
+            return Err(Problem { status: 403, ..directory_problem(directory, why) });
         }
-        Ok(Ok(Err(Denial::Failed(why)))) => why,
+        Ok(Ok(Err(SignInError::Failed(why)))) => why,
         Ok(Err(_)) => "its response is malformed".to_owned(),
         Err(_) => format!("it did not respond within {} s", DIRECTORY_TIMEOUT.as_secs()),
     };
-    Err(failure(directory, &why))
+    Err(directory_problem(directory, &why))
 }
 
-fn failure(directory: &str, why: &str) -> Problem {
-    let problem =
-        Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), MESSAGE_MAX_BYTES));
+fn directory_problem(directory: &str, why: &str) -> Problem {
+    let problem = Problem::new(
+        Code::DirectoryFailed,
+        truncate_printable(&format!("directory {directory}: {why}"), MESSAGE_MAX_BYTES),
+    );
     // The errors of the TLS library arrive as text.
-    if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
+    if why.contains("certificate") { problem.with_field("CA certificate") } else { problem.with_reason_code() }
 }

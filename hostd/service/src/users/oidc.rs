@@ -6,7 +6,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use common::causes::in_full;
+use common::causes::error_chain;
 use hostd_api::SecretText;
 use hostd_api::session::{OidcSignIn, OidcStarted};
 use jsonwebtoken::errors::ErrorKind;
@@ -40,7 +40,7 @@ struct Metadata {
 
 /// Completes `provider` from its discovery document.
 pub(super) async fn discover(provider: &mut OidcProvider, tls: ClientConfig) -> Result<(), String> {
-    let metadata = metadata(&trust::https(tls)?, &provider.issuer).await?;
+    let metadata = fetch_metadata(&trust::https_client(tls)?, &provider.issuer).await?;
     provider.authorization_endpoint = parse_https_url(&metadata.authorization_endpoint)?.into();
     provider.issuer = metadata.issuer;
     Ok(())
@@ -66,15 +66,15 @@ pub fn start(provider: &OidcProvider, redirect_uri: &str) -> Result<OidcStarted,
     Ok(OidcStarted { url: url.into(), state, verifier })
 }
 
-pub(super) async fn identify(
+pub(super) async fn authenticate(
     provider: &OidcProvider,
     tls: ClientConfig,
     secret: Option<SecretText>,
     sign_in: &OidcSignIn,
 ) -> Result<DirectoryUser, String> {
-    let client = trust::https(tls)?;
-    let metadata = metadata(&client, &provider.issuer).await?;
-    let tokens = json(token_request(&client, provider, &metadata, secret.as_ref(), sign_in)?).await?;
+    let client = trust::https_client(tls)?;
+    let metadata = fetch_metadata(&client, &provider.issuer).await?;
+    let tokens = fetch_json(token_request(&client, provider, &metadata, secret.as_ref(), sign_in)?).await?;
     let id_token = tokens["id_token"].as_str().ok_or("it returned no ID token")?;
     let header = jsonwebtoken::decode_header(id_token).map_err(token_error)?;
     let key = match header.alg {
@@ -84,7 +84,7 @@ pub(super) async fn identify(
             let missing = "it signs ID tokens with the client secret; set the directory with --secret-file";
             DecodingKey::from_secret(secret.ok_or(missing)?.as_bytes()).map_err(token_error)?
         }
-        _ => public_key(&header, &json(client.get(parse_https_url(&metadata.jwks_uri)?)).await?)?,
+        _ => public_key(&header, &fetch_json(client.get(parse_https_url(&metadata.jwks_uri)?)).await?)?,
     };
     let claims = verify_id_token(provider, id_token, header.alg, &key, &sign_in.verifier)?;
     let has_all_claims =
@@ -100,14 +100,16 @@ pub(super) async fn identify(
         _ => Ok(Value::Null),
     };
     match userinfo {
-        Ok(userinfo) => person(provider, &claims, &userinfo),
+        Ok(userinfo) => user_from_claims(provider, &claims, &userinfo),
         // AD FS rejects userinfo requests with the access token of a client application.
         Err(why) => {
-            let mut person = person(provider, &claims, &Value::Null).map_err(|missing| format!("{missing}; {why}"))?;
+            let mut directory_user =
+                user_from_claims(provider, &claims, &Value::Null).map_err(|missing| format!("{missing}; {why}"))?;
             let name = groups_claim(provider);
             let next_step = "add the claim to the ID token, or grant the user a role by name";
-            person.groups = person.groups.and(Err(format!("its ID token has no {name} claim, and {why}; {next_step}")));
-            Ok(person)
+            directory_user.groups =
+                directory_user.groups.and(Err(format!("its ID token has no {name} claim, and {why}; {next_step}")));
+            Ok(directory_user)
         }
     }
 }
@@ -194,7 +196,7 @@ fn token_error(error: jsonwebtoken::errors::Error) -> String {
 }
 
 /// `more` is the userinfo response, which supplies claims that the ID token lacks.
-fn person(provider: &OidcProvider, claims: &Value, userinfo: &Value) -> Result<DirectoryUser, String> {
+fn user_from_claims(provider: &OidcProvider, claims: &Value, userinfo: &Value) -> Result<DirectoryUser, String> {
     let find_claim =
         |name: &str| claim(claims, name).or_else(|| claim(userinfo, name).filter(|_| userinfo["sub"] == claims["sub"]));
     let text = |name: &str| find_claim(name).and_then(Value::as_str).map(str::to_owned);
@@ -237,9 +239,9 @@ fn derive_from_verifier(purpose: &str, verifier: &SecretText) -> String {
 }
 
 /// Fetches the discovery document. `issuer` may have a trailing slash, or be the URL of the document itself.
-async fn metadata(client: &Client, issuer: &str) -> Result<Metadata, String> {
+async fn fetch_metadata(client: &Client, issuer: &str) -> Result<Metadata, String> {
     let issuer = issuer.trim().trim_end_matches(DISCOVERY_PATH).trim_end_matches('/');
-    let document = json(client.get(parse_https_url(&format!("{issuer}{DISCOVERY_PATH}"))?)).await?;
+    let document = fetch_json(client.get(parse_https_url(&format!("{issuer}{DISCOVERY_PATH}"))?)).await?;
     let metadata =
         Metadata::deserialize(&document).map_err(|error| format!("{issuer} is not an OpenID provider: {error}"))?;
     match metadata.issuer.trim_end_matches('/') == issuer {
@@ -252,13 +254,13 @@ fn parse_https_url(url: &str) -> Result<Url, String> {
     Url::parse(url).ok().filter(|url| url.scheme() == "https").ok_or_else(|| format!("{url} is not an https:// URL"))
 }
 
-async fn json(request: RequestBuilder) -> Result<Value, String> {
+async fn fetch_json(request: RequestBuilder) -> Result<Value, String> {
     send(request).await?.1
 }
 
 /// The status of the response, and its JSON object or the error that it reports.
 async fn send(request: RequestBuilder) -> Result<(StatusCode, Result<Value, String>), String> {
-    let connection_error = |error: reqwest::Error| trust::explain_connection_error(in_full(&error));
+    let connection_error = |error: reqwest::Error| trust::explain_connection_error(error_chain(&error));
     let (mut response, mut body) = (request.send().await.map_err(connection_error)?, Vec::new());
     while let Some(chunk) = response.chunk().await.map_err(connection_error)? {
         body.extend_from_slice(&chunk);
@@ -295,8 +297,9 @@ mod tests {
     #[test]
     fn claims_are_found_where_providers_put_them() {
         let claims = json!({"sub": "1", "upn": "ann", "realm": {"roles": ["a", 7]}, "https://x.example/g": "b"});
-        let groups =
-            |name: &str, userinfo: Value| person(&provider("upn", name), &claims, &userinfo).unwrap().groups.unwrap();
+        let groups = |name: &str, userinfo: Value| {
+            user_from_claims(&provider("upn", name), &claims, &userinfo).unwrap().groups.unwrap()
+        };
         assert_eq!(groups("realm.roles", Value::Null), ["a"]);
         assert_eq!(groups("https://x.example/g", Value::Null), ["b"]);
         assert_eq!(groups("groups", json!({"sub": "1", "groups": ["c"]})), ["c"]);
@@ -305,7 +308,8 @@ mod tests {
 
     #[test]
     fn an_unverified_email_address_is_rejected() {
-        let named = |claims| person(&provider("email", "groups"), &claims, &Value::Null).map(|person| person.name);
+        let named =
+            |claims| user_from_claims(&provider("email", "groups"), &claims, &Value::Null).map(|person| person.name);
         assert_eq!(named(json!({"email": "a@x", "email_verified": true})).as_deref(), Ok("a@x"));
         assert!(named(json!({"email": "a@x", "email_verified": false})).unwrap_err().contains("not verified"));
         assert!(named(json!({"email": "a@x"})).unwrap_err().contains("not verified"));

@@ -18,36 +18,36 @@ const LENGTH_CHARS: std::ops::RangeInclusive<usize> = 12..=256;
 static HASH_LIMIT: WorkLimit = WorkLimit::new("sign-ins", 1, Duration::from_secs(5));
 
 /// The error for a wrong password, and also for an unknown user.
-pub fn wrong() -> Problem {
+pub fn wrong_password() -> Problem {
     Problem::new(Code::WrongPassword, "the name or the password is wrong")
 }
 
 pub async fn hash(password: &SecretText) -> Result<Sealed, Problem> {
     // `ü` is one code point on some keyboards and two on others.
-    let password = names::normal(password.expose());
+    let password = names::to_nfc(password.expose());
     if !LENGTH_CHARS.contains(&password.chars().count()) {
         let message = format!("a password must have {} to {} characters", LENGTH_CHARS.start(), LENGTH_CHARS.end());
         return Err(Problem::new(Code::BadRequest, message)
             .action("a passphrase of several words works well")
-            .about("password"));
+            .with_field("password"));
     }
-    HASH_LIMIT.run_blocking(move || derive(&password)).await
+    HASH_LIMIT.run_blocking(move || derive_hash(&password)).await
 }
 
 /// Returns the hash if it matches the password. A missing hash takes as long, so that timing does not reveal which
 /// users exist.
 pub async fn check(password: &SecretText, hash: Option<Sealed>) -> Result<Sealed, Problem> {
-    let password = names::normal(password.expose());
+    let password = names::to_nfc(password.expose());
     let compare = move || {
         if hash.is_none() {
-            std::hint::black_box(derive(&password));
+            std::hint::black_box(derive_hash(&password));
         }
         hash.filter(|hash| verify(&password, hash).is_some())
     };
-    HASH_LIMIT.run_blocking(compare).await?.ok_or_else(wrong)
+    HASH_LIMIT.run_blocking(compare).await?.ok_or_else(wrong_password)
 }
 
-fn derive(password: &str) -> Sealed {
+fn derive_hash(password: &str) -> Sealed {
     let (salt, mut hash) = (rand::random::<[u8; SALT_BYTES]>(), [0; 32]);
     pbkdf2::derive(PBKDF2_HMAC_SHA256, PBKDF2_ROUNDS, &salt, password.as_bytes(), &mut hash);
     Sealed([&PBKDF2_ROUNDS.get().to_be_bytes()[..], &salt, &hash].concat())
@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(check(&secret("drei gru\u{308}ne Hunde"), Some(stored.clone())).await, Ok(stored.clone()));
         assert_ne!(hash(&secret("drei gr\u{fc}ne Hunde")).await.unwrap(), stored, "each hash has a new salt");
         for stored in [Some(stored), Some(Sealed::default()), None] {
-            assert_eq!(check(&secret("drei grune Hunde"), stored).await, Err(wrong()));
+            assert_eq!(check(&secret("drei grune Hunde"), stored).await, Err(wrong_password()));
         }
         assert!(hash(&secret("elf Zeichen")).await.unwrap_err().detail.contains("12 to 256"));
     }

@@ -24,15 +24,17 @@ use crate::member::Member;
 use crate::power::secrets;
 use crate::trust;
 
+const MISCONFIGURATION_MIN_USERS: usize = 2;
+
 pub(crate) fn task(member: Arc<Member>, interval: Duration) -> Task {
     let leadership = member.node().leadership();
     let task = Task::new("ldap-recheck", interval, member, |member| check_all(member).boxed());
-    task.leader_only(leadership).wait_first().real_time()
+    task.leader_only(leadership).delay_first_pass().without_time_scale()
 }
 
 async fn check_all(member: &Arc<Member>) -> PassResult {
     let mut checks = Vec::new();
-    for (name, directory) in member.fold().state.directories.iter() {
+    for (name, directory) in member.current_fold().state.directories.iter() {
         checks.push(check_in_task(member.clone(), name.clone(), directory.clone()));
     }
     join_all(checks).await.into_iter().find(Result::is_err).unwrap_or(Ok(Pass::Done))
@@ -40,7 +42,7 @@ async fn check_all(member: &Arc<Member>) -> PassResult {
 
 /// The LDAP library panics at some malformed responses, which must not end hostd.
 async fn check_in_task(member: Arc<Member>, name: String, directory: Arc<Directory>) -> PassResult {
-    let task = AbortOnDropHandle::new(tokio::spawn(check(member, name.clone(), directory)));
+    let task = AbortOnDropHandle::new(tokio::spawn(check_directory(member, name.clone(), directory)));
     if let Err(why) = task.await.unwrap_or_else(|_| Err("its response is malformed".to_owned())) {
         // The cause names users and servers, so it stays out of the alarm, which every viewer can read.
         tracing::warn!(directory = name, why, "cannot re-check the users of a directory; they keep their access");
@@ -49,15 +51,15 @@ async fn check_in_task(member: Arc<Member>, name: String, directory: Arc<Directo
     Ok(Pass::Done)
 }
 
-async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> Result<(), String> {
+async fn check_directory(member: Arc<Member>, name: String, directory: Arc<Directory>) -> Result<(), String> {
     let DirectoryProtocol::Ldap(ldap) = &directory.protocol else { return Ok(()) };
-    let mut users = users_with_access(&member.fold().state, &name, member.now_ms());
+    let mut users = users_with_access(&member.current_fold().state, &name, member.now_ms());
     if users.is_empty() {
         return Ok(());
     }
-    let tls = trust::tls(&directory.ca)?;
+    let tls = trust::tls_config(&directory.ca)?;
     let secret = match &directory.secret {
-        Some(sealed) => Some(SecretText::new(secrets::open_named(&member, secrets::DIRECTORY, &name, sealed)?)),
+        Some(sealed) => Some(SecretText::new(secrets::decrypt_named(&member, secrets::DIRECTORY, &name, sealed)?)),
         None => None,
     };
     let (mut results, mut errors) = (Vec::new(), Vec::new());
@@ -70,7 +72,7 @@ async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> 
             errors.push(why);
         }
     }
-    if looks_misconfigured(results.iter().map(|result| &result.status)) {
+    if is_likely_misconfigured(results.iter().map(|result| &result.status)) {
         tracing::warn!(
             directory = name,
             missing = results.len(),
@@ -80,7 +82,7 @@ async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> 
         return Err("it shows none of the checked users".to_owned());
     }
     for LookupResult { user, subject, status } in results {
-        record(&member, user, subject, status).await;
+        record_status(&member, user, subject, status).await;
     }
     match users.len() {
         0 => Ok(()),
@@ -113,7 +115,7 @@ async fn look_up_users(
     let mut reader = StatusReader::connect(url, ldap, tls, secret).await?;
     let mut outcome = Ok(());
     for user in users.clone() {
-        let fold = member.fold();
+        let fold = member.current_fold();
         let (subject, stored_entry) = stored_subject_and_entry(&fold.state, &user);
         let lookup = reader.status(&fold.state, &user, subject.as_deref(), &stored_entry, member.now_ms());
         let response = tokio::time::timeout(DIRECTORY_TIMEOUT, lookup).await;
@@ -134,12 +136,12 @@ async fn look_up_users(
 }
 
 /// A wrong ACL, a wrong base DN or new ids make every user look deleted, and a revocation cannot be undone.
-fn looks_misconfigured<'a>(mut statuses: impl ExactSizeIterator<Item = &'a DirectoryStatus>) -> bool {
-    statuses.len() >= 2 && statuses.all(|status| *status == DirectoryStatus::Missing)
+fn is_likely_misconfigured<'a>(mut statuses: impl ExactSizeIterator<Item = &'a DirectoryStatus>) -> bool {
+    statuses.len() >= MISCONFIGURATION_MIN_USERS && statuses.all(|status| *status == DirectoryStatus::Missing)
 }
 
 fn users_with_access(state: &State, directory: &str, now_ms: u64) -> BTreeSet<Account> {
-    let valid_tokens = state.tokens.iter().filter(|(_, token)| token.fault(now_ms).is_none());
+    let valid_tokens = state.tokens.iter().filter(|(_, token)| token.unusable_reason(now_ms).is_none());
     let users = valid_tokens.flat_map(|(id, _)| state.token_users.get(id).into_iter().chain(state.issuers_of(*id)));
     users.filter(|user| user.directory() == directory).cloned().collect()
 }
@@ -152,10 +154,15 @@ fn stored_subject_and_entry(state: &State, user: &Account) -> (Option<String>, D
 }
 
 /// Proposes the status if it changes anything, which it rarely does.
-pub(super) async fn record(member: &Member, user: Account, subject: Option<String>, status: DirectoryStatus) {
+pub(super) async fn record_status(member: &Member, user: Account, subject: Option<String>, status: DirectoryStatus) {
     let command = Command::DirectoryUserSync { user: user.clone(), subject, status };
-    let request = Request { actor: Actor::Duty(member.own()), origin: member.own(), idempotency: None, command };
-    let has_effect = matches!(member.fold().decide(&request, member.now_ms()), Decision::Batch { .. });
+    let request = Request {
+        actor: Actor::LeaderTask(member.local_host_id()),
+        origin: member.local_host_id(),
+        idempotency: None,
+        command,
+    };
+    let has_effect = matches!(member.current_fold().decide(&request, member.now_ms()), Decision::Batch { .. });
     if has_effect && let Err(problem) = member.propose(request.actor, None, request.command).await {
         tracing::warn!(%user, why = problem.detail, "cannot record a user's directory status; the next check retries");
     }
@@ -169,9 +176,9 @@ mod tests {
     fn several_missing_users_count_only_if_another_user_was_found() {
         use DirectoryStatus::{Active, Disabled, Missing};
         let active = Active { entry: DirectoryEntry { name: "ann".to_owned(), id_filter: None }, groups: None };
-        assert!(looks_misconfigured([Missing, Missing].iter()));
-        assert!(!looks_misconfigured([Missing].iter()));
-        assert!(!looks_misconfigured([Missing, Missing, Disabled].iter()));
-        assert!(!looks_misconfigured([Missing, Missing, active].iter()));
+        assert!(is_likely_misconfigured([Missing, Missing].iter()));
+        assert!(!is_likely_misconfigured([Missing].iter()));
+        assert!(!is_likely_misconfigured([Missing, Missing, Disabled].iter()));
+        assert!(!is_likely_misconfigured([Missing, Missing, active].iter()));
     }
 }

@@ -22,23 +22,23 @@ const MAX_READ_BYTES: usize = 1 << 20;
 
 pub(crate) fn task(member: Arc<Member>) -> Task {
     let (leadership, folds) = (member.node().leadership(), member.node().watch_fold());
-    Task::new("token-issuers", NO_PERIOD, member, |member| recover_all(member).boxed())
+    Task::new("token-issuers", NO_PERIOD, member, |member| backfill_all_issuers(member).boxed())
         .leader_only(leadership.clone())
         .on_change(leadership)
         .on_change_of(folds, |fold| fold.state.feature_level())
         .backoff(RETRY_DELAY, RETRY_DELAY_MAX)
 }
 
-async fn recover_all(member: &Arc<Member>) -> PassResult {
-    let fold = member.fold();
+async fn backfill_all_issuers(member: &Arc<Member>) -> PassResult {
+    let fold = member.current_fold();
     if fold.state.feature_level() < TOKEN_LIMIT_LEVEL {
         return Ok(Pass::Skipped);
     }
-    let valid_tokens = fold.state.tokens.iter().filter(|(_, token)| token.fault(member.now_ms()).is_none());
+    let valid_tokens = fold.state.tokens.iter().filter(|(_, token)| token.unusable_reason(member.now_ms()).is_none());
     let tokens: Vec<_> = valid_tokens.map(|(id, _)| *id).filter(|id| !fold.state.sessions.contains(id)).collect();
     let (mut result, mut removals) = (Ok(Pass::Done), None);
     for token in tokens {
-        if let Err(why) = recover(member, token, &mut removals).await {
+        if let Err(why) = backfill_issuers(member, token, &mut removals).await {
             result = Err(format!("cannot record the issuers of token {token}: {why}"));
         }
     }
@@ -59,9 +59,9 @@ impl Removals {
 }
 
 /// `removals` is filled on first use, because that reads the whole log.
-async fn recover(member: &Member, token: TokenId, removals: &mut Option<Removals>) -> Result<(), String> {
+async fn backfill_issuers(member: &Member, token: TokenId, removals: &mut Option<Removals>) -> Result<(), String> {
     let chain = issuers_in_log(member, token).await?;
-    let recorded_issuers: BTreeSet<_> = member.fold().state.issuers_of(token).cloned().collect();
+    let recorded_issuers: BTreeSet<_> = member.current_fold().state.issuers_of(token).cloned().collect();
     if chain.iter().all(|(issuer, _)| recorded_issuers.contains(issuer)) {
         return Ok(());
     }
@@ -73,7 +73,11 @@ async fn recover(member: &Member, token: TokenId, removals: &mut Option<Removals
     let mut issuers: Vec<_> = chain.into_iter().map(|(issuer, _)| issuer).collect();
     issuers.dedup();
     let command = Command::TokenIssuersRecover { token, issuers, was_issuer_removed };
-    member.propose(Actor::Duty(member.own()), None, command).await.map(drop).map_err(|problem| problem.detail)
+    member
+        .propose(Actor::LeaderTask(member.local_host_id()), None, command)
+        .await
+        .map(drop)
+        .map_err(|problem| problem.detail)
 }
 
 async fn removals_in_log(member: &Member) -> Result<Removals, String> {
@@ -82,7 +86,7 @@ async fn removals_in_log(member: &Member) -> Result<Removals, String> {
     while after < head {
         for stored in events.read(after, BATCHES_PER_READ, MAX_READ_BYTES).await.map_err(|error| error.to_string())? {
             after = stored.seq;
-            let batch = stored.sealed.open().map_err(|error| error.to_string())?;
+            let batch = stored.encoded.decode().map_err(|error| error.to_string())?;
             for event in batch.events {
                 match event {
                     Event::UserRemoved(it) => removals.users.insert(it.user, after),
@@ -109,7 +113,7 @@ async fn issuers_in_log(member: &Member, mut token: TokenId) -> Result<Vec<(Acco
         let Some(parent) = parent else { break };
         token = parent;
     }
-    issuers.extend(member.fold().state.issuers_of(token).map(|issuer| (issuer.clone(), token)));
+    issuers.extend(member.current_fold().state.issuers_of(token).map(|issuer| (issuer.clone(), token)));
     Ok(issuers)
 }
 
@@ -119,6 +123,6 @@ async fn creating_actor(member: &Member, token: TokenId) -> Result<Option<Actor>
         Err(EventStoreError::Trimmed { .. }) => return Ok(None),
         stored => stored.map_err(|error| error.to_string())?,
     };
-    let batch = stored.first().map(|it| it.sealed.open()).transpose().map_err(|error| error.to_string())?;
+    let batch = stored.first().map(|it| it.encoded.decode()).transpose().map_err(|error| error.to_string())?;
     Ok(batch.filter(|it| it.created == Some(Created::Token(token))).map(|it| it.actor))
 }

@@ -69,7 +69,7 @@ fn decode_base32(text: &str, bytes: usize) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn wrong_code() -> Problem {
-    let problem = Problem::new(Code::WrongCode, "the code is wrong or has expired").about("code");
+    let problem = Problem::new(Code::WrongCode, "the code is wrong or has expired").with_field("code");
     problem.action("enter the current code, and check the clock of the device that shows it")
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn new_secret(site_name: &str, user: &Account) -> TotpSecret {
 }
 
 /// Checks that the user's app has the new secret. Returns the encrypted secret, and the time step of the code.
-pub(crate) async fn confirm(
+pub(crate) async fn confirm_enrollment(
     member: &Member,
     user: &Account,
     secret: &SecretText,
@@ -91,11 +91,11 @@ pub(crate) async fn confirm(
 ) -> Result<(Sealed, u64), Problem> {
     let bytes = decode_base32(secret.expose(), SECRET_BYTES).ok_or_else(|| {
         let problem = Problem::new(Code::BadRequest, format!("the secret is not {SECRET_BYTES} bytes in Base32"));
-        problem.action("use the one from POST /v1/session/totp/secret").about("secret")
+        problem.action("use the one from POST /v1/session/totp/secret").with_field("secret")
     })?;
     let step = parse_code(code.expose()).and_then(|code| matching_step(&bytes, code, member.now_ms()));
     let step = step.ok_or_else(wrong_code)?;
-    Ok((secrets::seal_named(member, secrets::TOTP, user.as_str(), BASE32_NOPAD.encode(&bytes)).await?, step))
+    Ok((secrets::encrypt_named(member, secrets::TOTP, user.as_str(), BASE32_NOPAD.encode(&bytes)).await?, step))
 }
 
 /// New recovery codes, and their hashes.
@@ -121,12 +121,12 @@ pub(crate) async fn check(member: &Member, user: &Account, totp: &Totp, entered:
         return Ok(CodeCheck::Recovery { hash: recovery_hash(user, &bytes) });
     }
     if let Some(seconds) = totp.retry_after_s(member.now_ms()) {
-        let problem = Problem::new(Code::TooManyTries, format!("too many wrong codes were entered for {user}"));
+        let problem = Problem::new(Code::TooManyAttempts, format!("too many wrong codes were entered for {user}"));
         return Err(problem.action(format!("wait {seconds} seconds, or enter a recovery code")));
     }
     let Some(code) = parse_code(entered) else {
         let why = format!("a code has {DIGITS} digits, and a recovery code has 16 letters and digits");
-        return Err(Problem::new(Code::WrongCode, why).about("code"));
+        return Err(Problem::new(Code::WrongCode, why).with_field("code"));
     };
     let request = CompareRequest { user: user.clone(), secret: totp.secret.0.clone(), code };
     let step = compare_on_leader(member, &request).await?;
@@ -142,7 +142,7 @@ struct CompareRequest {
 }
 
 async fn compare_on_leader(member: &Member, request: &CompareRequest) -> Result<Option<u64>, Problem> {
-    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    let leader = member.raft_view().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
     let json_error = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = Bytes::from(serde_json::to_vec(request).map_err(json_error)?);
     let response = member.node().peer_call(leader, kind::TOTP, body, REQUEST_TIMEOUT).await;
@@ -152,10 +152,10 @@ async fn compare_on_leader(member: &Member, request: &CompareRequest) -> Result<
 }
 
 fn compare(member: &Member, CompareRequest { user, secret, code }: CompareRequest) -> Result<Option<u64>, Problem> {
-    if !member.authority().has_key() {
+    if !member.ca_key_store().has_key() {
         return Err(Problem::new(Code::Retry, "cannot check the code: the leader does not have the CA key yet"));
     }
-    let secret = secrets::open_named(member, secrets::TOTP, user.as_str(), &Sealed(secret)).ok();
+    let secret = secrets::decrypt_named(member, secrets::TOTP, user.as_str(), &Sealed(secret)).ok();
     let secret = secret.and_then(|text| decode_base32(&text, SECRET_BYTES)).ok_or_else(|| {
         let problem = Problem::new(Code::Forbidden, "cannot check the code: a site recovery has lost its key");
         let reset = format!("quorate user totp reset {}", user.shell_quoted());

@@ -11,7 +11,7 @@ use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use reqwest::Url;
 
 use super::notification::Notification;
-use super::receiver::{credentials, options};
+use super::receiver::{credentials, query_options};
 
 const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RECIPIENTS: usize = 50;
@@ -20,14 +20,14 @@ const SUBMISSION_PORT: u16 = 587;
 const SMTP_PORT: u16 = 25;
 
 #[derive(Debug, Clone)]
-pub struct Mail {
-    server: Server,
+pub struct MailReceiver {
+    server: SmtpServer,
     from: Mailbox,
     to: Vec<Mailbox>,
 }
 
 #[derive(Clone)]
-struct Server {
+struct SmtpServer {
     host: String,
     port: Option<u16>,
     /// Use implicit TLS rather than STARTTLS.
@@ -35,35 +35,35 @@ struct Server {
     credentials: Option<Credentials>,
 }
 
-impl std::fmt::Debug for Server {
+impl std::fmt::Debug for SmtpServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.host)
     }
 }
 
-impl Mail {
-    pub fn of(url: &Url) -> Result<Mail, String> {
-        let [from, to] = options(url, ["from", "to"])?;
-        let to = to.iter().flat_map(|to| to.split(',')).map(mailbox).collect::<Result<Vec<_>, _>>()?;
+impl MailReceiver {
+    pub fn from_url(url: &Url) -> Result<MailReceiver, String> {
+        let [from, to] = query_options(url, ["from", "to"])?;
+        let to = to.iter().flat_map(|to| to.split(',')).map(parse_mailbox).collect::<Result<Vec<_>, _>>()?;
         if to.is_empty() || to.len() > MAX_RECIPIENTS {
             return Err(format!("it must specify the recipients with `?to=ADDRESS`, at most {MAX_RECIPIENTS}"));
         }
         let from = match &from[..] {
             [] => to[0].clone(),
-            [from] => mailbox(from)?,
+            [from] => parse_mailbox(from)?,
             _ => return Err("mail has one sender; specify `from=` once".to_owned()),
         };
         let (user, password) = credentials(url);
-        let server = Server {
+        let server = SmtpServer {
             host: url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
             port: url.port(),
             is_tls: url.scheme() == "smtps",
             credentials: password.map(|password| Credentials::new(user, password)),
         };
-        Ok(Mail { server, from, to })
+        Ok(MailReceiver { server, from, to })
     }
 
-    pub async fn take(&self, notification: &Notification<'_>) -> Result<(), String> {
+    pub async fn send(&self, notification: &Notification<'_>) -> Result<(), String> {
         let message = self.message(notification)?;
         self.server.transport()?.send(message).await.map(drop).map_err(|error| error.to_string())
     }
@@ -83,7 +83,7 @@ impl Mail {
             .header(ContentType::TEXT_PLAIN)
             .body(format!(
                 "{}\n\nwhen:  {}\nwho:   {}\nsite:  {site}\nkind:  {}\n\nLater events: quorate events --after {}\n",
-                notification.sentence,
+                notification.description,
                 event.at.strftime("%Y-%m-%d %H:%M:%S UTC"),
                 notification.actor,
                 event.kind,
@@ -99,11 +99,11 @@ impl Mail {
     }
 }
 
-fn mailbox(text: &str) -> Result<Mailbox, String> {
+fn parse_mailbox(text: &str) -> Result<Mailbox, String> {
     text.trim().parse().map_err(|error| format!("{text} is not an email address: {error}"))
 }
 
-impl Server {
+impl SmtpServer {
     fn transport(&self) -> Result<AsyncSmtpTransport<Tokio1Executor>, String> {
         // A password is sent only to a verified server. Without one, TLS is opportunistic, as between mail servers.
         let must_verify = self.is_tls || self.credentials.is_some();
@@ -135,8 +135,8 @@ mod tests {
     use super::*;
     use crate::webhooks::tests::{exit_of_a_guest, notification_of};
 
-    fn mail(url: &str) -> Result<Mail, String> {
-        Mail::of(&Url::parse(url).unwrap())
+    fn mail(url: &str) -> Result<MailReceiver, String> {
+        MailReceiver::from_url(&Url::parse(url).unwrap())
     }
 
     /// A fake mail server that accepts one message and returns the transcript.
@@ -175,7 +175,7 @@ mod tests {
         let mail = mail(&format!("smtp://{address}?from=quorate@example.com&to=ops@example.com,Ann+<a@example.org>"));
         let (state, event) = exit_of_a_guest("web");
         let notification = notification_of(&event, &state);
-        mail.unwrap().take(&notification).await.unwrap();
+        mail.unwrap().send(&notification).await.unwrap();
         let transcript = transcript.await.unwrap();
         for line in [
             "MAIL FROM:<quorate@example.com>",

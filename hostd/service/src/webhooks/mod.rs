@@ -40,7 +40,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 const CHECKPOINT_EVENTS: u64 = 100;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// The cursor is also checkpointed when it lags this many batches, even if no event matched.
-const CHECKPOINT_LAG: u64 = 10_000;
+const CHECKPOINT_LAG_BATCHES: u64 = 10_000;
 const BATCHES_PER_READ: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The checkpoint event. It is never delivered, because each delivery would cause another one.
@@ -50,21 +50,23 @@ const CHECKPOINT_KIND: &str = "WebhookDelivered";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryFailure {
     pub since_ms: u64,
-    pub tries: u32,
-    pub why: String,
+    pub attempts: u32,
+    pub error: String,
 }
 
 /// Failing deliveries by webhook name, while this host is the leader.
 #[derive(Default)]
-pub struct Webhooks(Mutex<BTreeMap<String, DeliveryFailure>>);
+pub struct WebhookStatus {
+    failures: Mutex<BTreeMap<String, DeliveryFailure>>,
+}
 
-impl Webhooks {
-    pub fn stuck(&self, name: &str) -> Option<DeliveryFailure> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+impl WebhookStatus {
+    pub fn delivery_failure(&self, name: &str) -> Option<DeliveryFailure> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
-    fn note(&self, name: &str, failure: Option<DeliveryFailure>) {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn set_delivery_failure(&self, name: &str, failure: Option<DeliveryFailure>) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match failure {
             Some(failure) => drop(failures.insert(name.to_owned(), failure)),
             None => drop(failures.remove(name)),
@@ -74,33 +76,33 @@ impl Webhooks {
     /// Runs deliveries whenever this host is the leader. A failing receiver has its own alarm.
     pub(crate) fn task(self: Arc<Self>, member: Arc<Member>, events: Arc<RenderedLog<LogSource>>) -> Task {
         let leadership = member.node().leadership();
-        let dispatcher = Dispatcher { all: self, member, events, running: BTreeMap::new() };
-        Task::with_reset("webhooks", POLL_INTERVAL, dispatcher, |it| it.pass().boxed(), Dispatcher::stop_all)
+        let dispatcher = Dispatcher { status: self, member, events, deliveries: BTreeMap::new() };
+        Task::with_reset("webhooks", POLL_INTERVAL, dispatcher, |it| it.run_pass().boxed(), Dispatcher::stop_all)
             .leader_only(leadership)
     }
 }
 
 struct Dispatcher {
-    all: Arc<Webhooks>,
+    status: Arc<WebhookStatus>,
     member: Arc<Member>,
     events: Arc<RenderedLog<LogSource>>,
-    running: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortOnDropHandle<()>)>,
+    deliveries: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortOnDropHandle<()>)>,
 }
 
 impl Dispatcher {
     fn stop_all(&mut self) {
-        self.running.clear();
-        self.all.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.deliveries.clear();
+        self.status.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    async fn pass(&mut self) -> PassResult {
-        let state = &self.member.fold().state;
-        if state.is_on_hold() {
+    async fn run_pass(&mut self) -> PassResult {
+        let state = &self.member.current_fold().state;
+        if state.is_paused_after_restore() {
             self.stop_all();
             return Ok(Pass::Done);
         }
         let mut outcome = Ok(Pass::Done);
-        self.running.retain(|name, (webhook, checkpoint, task)| {
+        self.deliveries.retain(|name, (webhook, checkpoint, task)| {
             // If the webhook or its cursor was changed externally, the delivery restarts from there.
             let is_current = state.webhooks.get(name) == Some(&*webhook)
                 && state.webhook_cursors.get(name) == Some(&Seq(checkpoint.load(Ordering::SeqCst)));
@@ -110,24 +112,24 @@ impl Dispatcher {
                 return true;
             }
             task.abort();
-            self.all.note(name, None);
+            self.status.set_delivery_failure(name, None);
             false
         });
         for (name, webhook) in state.webhooks.iter() {
-            let Some(after) = state.webhook_cursors.get(name).copied() else { continue };
-            if !self.running.contains_key(name) {
-                let checkpoint = Arc::new(AtomicU64::new(after.0));
+            let Some(processed_seq) = state.webhook_cursors.get(name).copied() else { continue };
+            if !self.deliveries.contains_key(name) {
+                let checkpoint = Arc::new(AtomicU64::new(processed_seq.0));
                 let delivery = Delivery {
                     name: name.clone(),
                     webhook: webhook.clone(),
-                    after,
+                    processed_seq,
                     checkpoint: checkpoint.clone(),
-                    all: self.all.clone(),
+                    status: self.status.clone(),
                     member: self.member.clone(),
                     events: self.events.clone(),
                 };
                 let task = AbortOnDropHandle::new(tokio::spawn(delivery.run()));
-                self.running.insert(name.clone(), (webhook.clone(), checkpoint, task));
+                self.deliveries.insert(name.clone(), (webhook.clone(), checkpoint, task));
             }
         }
         outcome
@@ -138,10 +140,10 @@ struct Delivery {
     name: String,
     webhook: Webhook,
     /// All events up to this seq were delivered.
-    after: Seq,
+    processed_seq: Seq,
     /// The last known checkpoint in the log.
     checkpoint: Arc<AtomicU64>,
-    all: Arc<Webhooks>,
+    status: Arc<WebhookStatus>,
     member: Arc<Member>,
     events: Arc<RenderedLog<LogSource>>,
 }
@@ -157,18 +159,18 @@ impl Delivery {
         let (mut sent_count, mut checkpointed_at) = (0, Instant::now());
         loop {
             head.mark_unchanged();
-            let batches = match self.events.read(self.after, BATCHES_PER_READ).await {
+            let batches = match self.events.read(self.processed_seq, BATCHES_PER_READ).await {
                 Ok(batches) => batches,
                 Err(SourceError::Trimmed { oldest }) => {
                     tracing::warn!(
                         webhook = self.name,
                         "events before seq {oldest} were trimmed before all of them were delivered"
                     );
-                    self.after = Seq(oldest.0.saturating_sub(1));
+                    self.processed_seq = Seq(oldest.0.saturating_sub(1));
                     names = self.events.names.read(&self.member).await;
                     continue;
                 }
-                Err(SourceError::Broken(why)) => {
+                Err(SourceError::ReadFailed(why)) => {
                     tracing::error!(webhook = self.name, why, "the event store cannot be read; nothing is sent");
                     tokio::time::sleep(CHECKPOINT_INTERVAL).await;
                     continue;
@@ -183,12 +185,12 @@ impl Delivery {
                         sent_count += 1;
                     }
                 }
-                self.after = batch.seq;
+                self.processed_seq = batch.seq;
             }
             let is_due =
                 sent_count >= CHECKPOINT_EVENTS || sent_count > 0 && checkpointed_at.elapsed() >= CHECKPOINT_INTERVAL;
-            if is_due || self.after.0 - self.checkpoint.load(Ordering::SeqCst) >= CHECKPOINT_LAG {
-                self.note().await;
+            if is_due || self.processed_seq.0 - self.checkpoint.load(Ordering::SeqCst) >= CHECKPOINT_LAG_BATCHES {
+                self.commit_checkpoint().await;
                 (sent_count, checkpointed_at) = (0, Instant::now());
             }
             if batches.is_empty() {
@@ -197,14 +199,18 @@ impl Delivery {
         }
     }
 
-    async fn note(&self) {
-        let (name, from, upto) = (self.name.clone(), Seq(self.checkpoint.load(Ordering::SeqCst)), self.after);
+    async fn commit_checkpoint(&self) {
+        let (name, from, upto) = (self.name.clone(), Seq(self.checkpoint.load(Ordering::SeqCst)), self.processed_seq);
         let command = Command::WebhookAdvance { name, from, upto };
-        match self.member.propose(Actor::Duty(self.member.own()), None, command).await {
+        match self.member.propose(Actor::LeaderTask(self.member.local_host_id()), None, command).await {
             Ok(_) => self.checkpoint.store(upto.0, Ordering::SeqCst),
             // The leader changed or a resend was requested. The dispatcher then ends this task.
             Err(problem) => {
-                tracing::debug!(webhook = self.name, "cannot checkpoint the webhook's cursor: {}", problem.sentence())
+                tracing::debug!(
+                    webhook = self.name,
+                    "cannot checkpoint the webhook's cursor: {}",
+                    problem.detail_with_action()
+                )
             }
         }
     }
@@ -222,27 +228,28 @@ impl Delivery {
             let Err(why) = self.send(client, event, names).await else {
                 if failure.is_some() {
                     tracing::info!(webhook = self.name, "the webhook's receiver accepts events again");
-                    self.all.note(&self.name, None);
+                    self.status.set_delivery_failure(&self.name, None);
                 }
                 return;
             };
             let current_failure = failure.get_or_insert_with(|| {
                 tracing::warn!(webhook = self.name, "cannot deliver event {}.{}: {why}", event.seq, event.position);
-                DeliveryFailure { since_ms: self.member.now_ms(), tries: 0, why: String::new() }
+                DeliveryFailure { since_ms: self.member.now_ms(), attempts: 0, error: String::new() }
             });
-            (current_failure.tries, current_failure.why) = (current_failure.tries + 1, why);
-            self.all.note(&self.name, Some(current_failure.clone()));
+            (current_failure.attempts, current_failure.error) = (current_failure.attempts + 1, why);
+            self.status.set_delivery_failure(&self.name, Some(current_failure.clone()));
             tokio::time::sleep(retry_delays.next().unwrap_or(RETRY_DELAY_MAX)).await;
         }
     }
 
     async fn send(&self, client: &reqwest::Client, event: &EventView, names: &NameHistory) -> Result<(), String> {
-        let plaintext = secrets::open_named(&self.member, secrets::WEBHOOK, &self.name, &self.webhook.secret)?;
+        let plaintext = secrets::decrypt_named(&self.member, secrets::WEBHOOK, &self.name, &self.webhook.secret)?;
         let (url, secret) = plaintext.split_once('\n').ok_or("its address is damaged; set it again")?;
         let url = url.parse().map_err(|_| "its address is damaged; set it again")?;
-        let receiver = Receiver::of(&url, secret, self.webhook.cloud_events)?;
-        let notification = Notification::of(event, &self.member.fold().state, names, self.member.now_ms() / 1000);
-        receiver.take(client, &notification).await
+        let receiver = Receiver::from_url(&url, secret, self.webhook.cloud_events)?;
+        let notification =
+            Notification::new(event, &self.member.current_fold().state, names, self.member.now_ms() / 1000);
+        receiver.send(client, &notification).await
     }
 }
 
@@ -258,7 +265,7 @@ mod tests {
     use crate::test_site::{self, Site};
 
     pub(crate) fn notification_of<'a>(event: &'a EventView, state: &State) -> Notification<'a> {
-        Notification::of(event, state, &NameHistory::starting_at(state, event.seq), 1_700_000_000)
+        Notification::new(event, state, &NameHistory::starting_at(state, event.seq), 1_700_000_000)
     }
 
     /// The exit event of a guest that faults on host `h1` of site `lab`.
@@ -275,7 +282,7 @@ mod tests {
             created: None,
             events: vec![VmObservedExit { vm, epoch: Epoch::default(), host, counter: 1, reason, detail }.into()],
         };
-        let state = site.now().state;
+        let state = site.current_fold().state;
         let id = state.site.as_ref().expect("the site is initialized").id;
         (state, EventView::of_batch(id, &batch).remove(0))
     }

@@ -10,9 +10,9 @@ pub struct Notification<'a> {
     pub site: SiteId,
     pub site_name: String,
     pub event: &'a EventView,
-    pub sentence: String,
+    pub description: String,
     pub actor: String,
-    pub about: Vec<AffectedEntity>,
+    pub affected_entities: Vec<AffectedEntity>,
     pub unix_s: u64,
 }
 
@@ -20,7 +20,7 @@ pub struct Notification<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffectedEntity {
     /// `vm`, `host`, ...
-    pub noun: String,
+    pub kind: String,
     pub id: String,
     /// The entity's name, or its id if the name is unknown.
     pub name: String,
@@ -35,19 +35,19 @@ pub enum Severity {
 }
 
 impl<'a> Notification<'a> {
-    pub fn of(event: &'a EventView, state: &State, names: &NameHistory, unix_s: u64) -> Notification<'a> {
+    pub fn new(event: &'a EventView, state: &State, names: &NameHistory, unix_s: u64) -> Notification<'a> {
         let (site, site_name) = state.site.as_ref().map(|site| (site.id, site.name.clone())).unwrap_or_default();
         let affected_entities =
-            event.entities.iter().filter_map(|entity| AffectedEntity::of(entity, names, event.seq)).collect();
-        let (sentence, actor) = (EventDescription::of(event, names).text, describe_actor(event, names));
-        Notification { site, site_name, event, sentence, actor, about: affected_entities, unix_s }
+            event.entities.iter().filter_map(|entity| AffectedEntity::resolve(entity, names, event.seq)).collect();
+        let (description, actor) = (EventDescription::of(event, names).text, describe_actor(event, names));
+        Notification { site, site_name, event, description, actor, affected_entities, unix_s }
     }
 
     /// The sentence, without its reason if that is too long for a subject line.
     pub fn headline(&self) -> &str {
-        match self.sentence.split_once(": ") {
-            Some((headline, _)) if self.sentence.chars().count() > HEADLINE_MAX_CHARS => headline,
-            _ => &self.sentence,
+        match self.description.split_once(": ") {
+            Some((headline, _)) if self.description.chars().count() > HEADLINE_MAX_CHARS => headline,
+            _ => &self.description,
         }
     }
 
@@ -78,9 +78,9 @@ impl<'a> Notification<'a> {
 }
 
 impl AffectedEntity {
-    fn of(entity: &str, names: &NameHistory, seq: Seq) -> Option<AffectedEntity> {
+    fn resolve(entity: &str, names: &NameHistory, seq: Seq) -> Option<AffectedEntity> {
         let (noun, id) = entity.split_once('/')?;
         let name = names.known_name(entity, seq).or_else(|| names.known_name(entity, names.head()));
-        Some(AffectedEntity { noun: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or(id).to_owned() })
+        Some(AffectedEntity { kind: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or(id).to_owned() })
     }
 }

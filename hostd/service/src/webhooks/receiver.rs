@@ -3,36 +3,38 @@
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
-use super::mail::Mail;
+use super::mail::MailReceiver;
 use super::notification::Notification;
-use super::trap::Manager;
-use super::web::Web;
+use super::trap::SnmpManager;
+use super::web::HttpReceiver;
 
 #[derive(Debug, Clone)]
 pub enum Receiver {
-    Web(Web),
-    Mail(Mail),
-    Manager(Manager),
+    Http(HttpReceiver),
+    Mail(MailReceiver),
+    Snmp(SnmpManager),
 }
 
 impl Receiver {
     /// `secret` signs requests to a web server. Other receivers have their credentials in the URL.
-    pub fn of(url: &Url, secret: &str, cloud_events: bool) -> Result<Receiver, String> {
+    pub fn from_url(url: &Url, secret: &str, cloud_events: bool) -> Result<Receiver, String> {
         match url.scheme() {
             _ if url.host_str().is_none_or(str::is_empty) => Err("it has no host".to_owned()),
-            "https" | "http" => Ok(Receiver::Web(Web { url: url.clone(), secret: secret.to_owned(), cloud_events })),
-            "smtp" | "smtps" => Mail::of(url).map(Receiver::Mail),
-            "snmp" => Manager::of(url).map(Receiver::Manager),
+            "https" | "http" => {
+                Ok(Receiver::Http(HttpReceiver { url: url.clone(), secret: secret.to_owned(), cloud_events }))
+            }
+            "smtp" | "smtps" => MailReceiver::from_url(url).map(Receiver::Mail),
+            "snmp" => SnmpManager::from_url(url).map(Receiver::Snmp),
             other => Err(format!("unsupported scheme {other}://; use https, http, smtps, smtp or snmp")),
         }
     }
 
     /// Delivers one event. The error does not contain the receiver's URL.
-    pub async fn take(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
+    pub async fn send(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
         match self {
-            Receiver::Web(web) => web.take(client, notification).await,
-            Receiver::Mail(mail) => mail.take(notification).await,
-            Receiver::Manager(manager) => manager.take(notification).await,
+            Receiver::Http(web) => web.send(client, notification).await,
+            Receiver::Mail(mail) => mail.send(notification).await,
+            Receiver::Snmp(manager) => manager.send(notification).await,
         }
     }
 }
@@ -44,7 +46,7 @@ pub fn credentials(url: &Url) -> (String, Option<String>) {
 }
 
 /// The values of the URL's query options `names`. Any other option is an error.
-pub fn options<const N: usize>(url: &Url, names: [&str; N]) -> Result<[Vec<String>; N], String> {
+pub fn query_options<const N: usize>(url: &Url, names: [&str; N]) -> Result<[Vec<String>; N], String> {
     let mut values = [const { Vec::new() }; N];
     for (name, value) in url.query_pairs() {
         let candidate = names.iter().position(|candidate| *candidate == name);

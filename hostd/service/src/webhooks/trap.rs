@@ -17,12 +17,18 @@ use yasna::models::ObjectIdentifier;
 use yasna::{DERWriter, Tag};
 
 use super::notification::Notification;
-use super::receiver::{credentials, options};
+use super::receiver::{credentials, query_options};
 
+const UNKNOWN_AUDIT_TYPE: i64 = 0;
+const NO_ERROR_STATUS: i64 = 0;
+const NO_ERROR_INDEX: i64 = 0;
+const REQUEST_ID_MASK: u64 = 0x7fff_ffff;
+const ENGINE_TIME_BITS: u32 = 31;
+const ENGINE_TIME_MASK: u64 = (1 << ENGINE_TIME_BITS) - 1;
 const DEFAULT_TRAP_PORT: u16 = 162;
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of each text, so that the whole trap fits the packet size of any network.
-const TEXT_MAX: usize = 200;
+const TEXT_MAX_CHARS: usize = 200;
 const SYS_UP_TIME_OID: &[u64] = &[1, 3, 6, 1, 2, 1, 1, 3, 0];
 const TRAP_OID: &[u64] = &[1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
 /// `{ notifications(0) audit(1) }` and `{ objects(2) audit(1) }` of oVirt's MIB.
@@ -53,7 +59,7 @@ const AUDIT_VM_NAME: u64 = 102;
 const AUDIT_HOST_NAME: u64 = 104;
 
 #[derive(Clone)]
-pub struct Manager {
+pub struct SnmpManager {
     host: String,
     port: u16,
     version: Version,
@@ -62,9 +68,9 @@ pub struct Manager {
 #[derive(Clone)]
 enum Version {
     /// 2c.
-    Community(String),
+    V2c(String),
     /// 3.
-    User { name: String, auth: Auth, password: String, privacy: Option<String> },
+    V3 { name: String, auth: Auth, password: String, privacy_password: Option<String> },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,49 +79,53 @@ enum Auth {
     Sha256,
 }
 
-impl std::fmt::Debug for Manager {
+impl std::fmt::Debug for SnmpManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.host)
     }
 }
 
 /// A variable of the trap.
-enum Value {
-    Ticks(u64),
-    Id(&'static [u64]),
-    Number(i64),
+enum VarBindValue {
+    TimeTicks(u64),
+    Oid(&'static [u64]),
+    Integer(i64),
     Text(String),
 }
 
-impl Manager {
-    pub fn of(url: &Url) -> Result<Manager, String> {
-        let [auth, privacy] = options(url, ["auth", "privacy"])?;
+impl SnmpManager {
+    pub fn from_url(url: &Url) -> Result<SnmpManager, String> {
+        let [auth, privacy_password] = query_options(url, ["auth", "privacy"])?;
         let (name, password) = credentials(url);
         let auth = match auth.last().map(|auth| auth.to_lowercase()).as_deref() {
             None | Some("sha256" | "sha-256") => Auth::Sha256,
             Some("sha" | "sha1") => Auth::Sha1,
             Some(other) => return Err(format!("unsupported auth={other}; use sha256 or sha")),
         };
-        let privacy = privacy.into_iter().next_back();
+        let privacy_password = privacy_password.into_iter().next_back();
         let version = match password {
             Some(password) => {
                 // Receivers require this length (RFC 3414).
                 if password.len() < MIN_PASSWORD_BYTES
-                    || privacy.as_ref().is_some_and(|privacy| privacy.len() < MIN_PASSWORD_BYTES)
+                    || privacy_password
+                        .as_ref()
+                        .is_some_and(|privacy_password| privacy_password.len() < MIN_PASSWORD_BYTES)
                 {
                     return Err("an SNMP version 3 password must have at least 8 characters".to_owned());
                 }
-                Version::User { name, auth, password, privacy }
+                Version::V3 { name, auth, password, privacy_password }
             }
-            None if privacy.is_some() => return Err("privacy needs a user and a password before the host".to_owned()),
-            None => Version::Community(if name.is_empty() { "public".to_owned() } else { name }),
+            None if privacy_password.is_some() => {
+                return Err("privacy needs a user and a password before the host".to_owned());
+            }
+            None => Version::V2c(if name.is_empty() { "public".to_owned() } else { name }),
         };
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        Ok(Manager { host, port: url.port().unwrap_or(DEFAULT_TRAP_PORT), version })
+        Ok(SnmpManager { host, port: url.port().unwrap_or(DEFAULT_TRAP_PORT), version })
     }
 
     /// Sends the trap. Traps are not acknowledged, so delivery is not confirmed.
-    pub async fn take(&self, notification: &Notification<'_>) -> Result<(), String> {
+    pub async fn send(&self, notification: &Notification<'_>) -> Result<(), String> {
         let addresses = tokio::time::timeout(DNS_TIMEOUT, lookup_host((self.host.as_str(), self.port))).await;
         let mut addresses = addresses.map_err(|_| "its DNS lookup timed out")?.map_err(|error| error.to_string())?;
         let address = addresses.next().ok_or("its name has no address")?;
@@ -124,28 +134,28 @@ impl Manager {
         let socket = UdpSocket::bind(unspecified_address).await.map_err(|error| error.to_string())?;
         // A connected socket reports a closed port on the next send.
         socket.connect(address).await.map_err(|error| error.to_string())?;
-        socket.send(&self.version.message(notification)).await.map(drop).map_err(|error| error.to_string())
+        socket.send(&self.version.encode_message(notification)).await.map(drop).map_err(|error| error.to_string())
     }
 }
 
 /// The variable bindings of the trap, with the MIB's object numbers.
-fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
+fn variable_bindings(notification: &Notification<'_>) -> Vec<(Vec<u64>, VarBindValue)> {
     let event = notification.event;
-    let text = |text: &str| Value::Text(text.chars().take(TEXT_MAX).collect());
+    let text = |text: &str| VarBindValue::Text(text.chars().take(TEXT_MAX_CHARS).collect());
     let at = event.at.strftime("%Y-%m-%dT%H:%MZ").to_string();
     let mut objects = vec![
         (AUDIT_ID, text(&format!("{}.{}", event.seq, event.position))),
         (AUDIT_NAME, text(&event.kind)),
         // oVirt's number for the event type. It has none for these events.
-        (AUDIT_TYPE, Value::Number(0)),
-        (AUDIT_SEVERITY, Value::Number(notification.severity() as i64)),
-        (AUDIT_MESSAGE, text(&notification.sentence)),
-        (AUDIT_STATUS, Value::Number(0)),
+        (AUDIT_TYPE, VarBindValue::Integer(UNKNOWN_AUDIT_TYPE)),
+        (AUDIT_SEVERITY, VarBindValue::Integer(notification.severity() as i64)),
+        (AUDIT_MESSAGE, text(&notification.description)),
+        (AUDIT_STATUS, VarBindValue::Integer(0)),
         (AUDIT_DATE_TIME, text(&at)),
         (AUDIT_USER_NAME, text(&event.actor)),
     ];
-    for entity in &notification.about {
-        let number = match entity.noun.as_str() {
+    for entity in &notification.affected_entities {
+        let number = match entity.kind.as_str() {
             "vm" => AUDIT_VM_NAME,
             "host" => AUDIT_HOST_NAME,
             _ => continue,
@@ -153,8 +163,11 @@ fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
         objects.extend([(number, text(&entity.name)), (number + 1, text(&entity.id))]);
     }
     let standard_variables = [
-        (SYS_UP_TIME_OID.to_vec(), Value::Ticks((notification.unix_s * TICKS_PER_SECOND) & u64::from(u32::MAX))),
-        (TRAP_OID.to_vec(), Value::Id(AUDIT_TRAP_OID)),
+        (
+            SYS_UP_TIME_OID.to_vec(),
+            VarBindValue::TimeTicks((notification.unix_s * TICKS_PER_SECOND) & u64::from(u32::MAX)),
+        ),
+        (TRAP_OID.to_vec(), VarBindValue::Oid(AUDIT_TRAP_OID)),
     ];
     standard_variables
         .into_iter()
@@ -163,30 +176,30 @@ fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
 }
 
 /// The request id, which is stable for an event so that a repeated trap can be recognized.
-fn number(notification: &Notification<'_>) -> i64 {
-    ((notification.event.seq.0 << 8 | u64::from(notification.event.position) & 0xff) & 0x7fff_ffff) as i64
+fn request_id(notification: &Notification<'_>) -> i64 {
+    ((notification.event.seq.0 << 8 | u64::from(notification.event.position) & 0xff) & REQUEST_ID_MASK) as i64
 }
 
-fn trap(writer: DERWriter<'_>, notification: &Notification<'_>) {
+fn write_trap_pdu(writer: DERWriter<'_>, notification: &Notification<'_>) {
     writer.write_tagged_implicit(Tag::context(TRAP_PDU_TAG), |writer| {
         writer.write_sequence(|writer| {
-            writer.next().write_i64(number(notification));
-            writer.next().write_i64(0);
-            writer.next().write_i64(0);
+            writer.next().write_i64(request_id(notification));
+            writer.next().write_i64(NO_ERROR_STATUS);
+            writer.next().write_i64(NO_ERROR_INDEX);
             writer.next().write_sequence(|writer| {
-                for (name, value) in variables(notification) {
+                for (name, value) in variable_bindings(notification) {
                     writer.next().write_sequence(|writer| {
                         writer.next().write_oid(&ObjectIdentifier::from_slice(&name));
                         let writer = writer.next();
                         match value {
-                            Value::Ticks(ticks) => {
+                            VarBindValue::TimeTicks(ticks) => {
                                 writer.write_tagged_implicit(Tag::application(TIME_TICKS_TAG), |writer| {
                                     writer.write_u64(ticks)
                                 });
                             }
-                            Value::Id(id) => writer.write_oid(&ObjectIdentifier::from_slice(id)),
-                            Value::Number(number) => writer.write_i64(number),
-                            Value::Text(text) => writer.write_bytes(text.as_bytes()),
+                            VarBindValue::Oid(id) => writer.write_oid(&ObjectIdentifier::from_slice(id)),
+                            VarBindValue::Integer(number) => writer.write_i64(number),
+                            VarBindValue::Text(text) => writer.write_bytes(text.as_bytes()),
                         }
                     });
                 }
@@ -196,22 +209,22 @@ fn trap(writer: DERWriter<'_>, notification: &Notification<'_>) {
 }
 
 impl Version {
-    fn message(&self, notification: &Notification<'_>) -> Vec<u8> {
+    fn encode_message(&self, notification: &Notification<'_>) -> Vec<u8> {
         match self {
-            Version::Community(community) => yasna::construct_der(|writer| {
+            Version::V2c(community) => yasna::construct_der(|writer| {
                 writer.write_sequence(|writer| {
                     writer.next().write_i64(SNMP_V2C);
                     writer.next().write_bytes(community.as_bytes());
-                    trap(writer.next(), notification);
+                    write_trap_pdu(writer.next(), notification);
                 });
             }),
-            Version::User { name, auth, password, privacy } => {
+            Version::V3 { name, auth, password, privacy_password } => {
                 let engine = Engine::of(notification.site, notification.unix_s);
-                let body = Body::of(notification, &engine, *auth, privacy.as_deref());
-                let unsigned = engine.message(notification, name, &body, &vec![0; auth.mac_len()]);
-                let key = hmac::Key::new(auth.hmac(), &auth.key(password, &engine.id));
+                let body = ScopedPdu::encode(notification, &engine, *auth, privacy_password.as_deref());
+                let unsigned = engine.encode_message(notification, name, &body, &vec![0; auth.mac_len()]);
+                let key = hmac::Key::new(auth.hmac(), &auth.localized_key(password, &engine.id));
                 let mac = hmac::sign(&key, &unsigned);
-                engine.message(notification, name, &body, &mac.as_ref()[..auth.mac_len()])
+                engine.encode_message(notification, name, &body, &mac.as_ref()[..auth.mac_len()])
             }
         }
     }
@@ -241,7 +254,7 @@ impl Auth {
     }
 
     /// The localized key: the hash of the password repeated to 1 MiB, hashed again with the engine id.
-    fn key(self, password: &str, engine: &[u8]) -> Vec<u8> {
+    fn localized_key(self, password: &str, engine: &[u8]) -> Vec<u8> {
         let expanded_password: Vec<u8> = password.bytes().cycle().take(EXPANDED_PASSWORD_BYTES).collect();
         let master_key = digest::digest(self.hash(), &expanded_password);
         digest::digest(self.hash(), &[master_key.as_ref(), engine, master_key.as_ref()].concat()).as_ref().to_vec()
@@ -252,32 +265,32 @@ impl Auth {
 struct Engine {
     id: Vec<u8>,
     boots: u32,
-    time: u32,
+    time_s: u32,
 }
 
 /// The scoped PDU, which may be encrypted.
-enum Body {
+enum ScopedPdu {
     Plain(Vec<u8>),
-    Encrypted { text: Vec<u8>, salt: [u8; 8] },
+    Encrypted { ciphertext: Vec<u8>, salt: [u8; 8] },
 }
 
 impl Engine {
     fn of(site: SiteId, unix_s: u64) -> Engine {
         // The engine id format for administratively assigned octets.
         let id = [ENGINE_ID_PREFIX, site.0.as_bytes()].concat();
-        Engine { id, boots: 1 + (unix_s >> 31) as u32, time: (unix_s & 0x7fff_ffff) as u32 }
+        Engine { id, boots: 1 + (unix_s >> ENGINE_TIME_BITS) as u32, time_s: (unix_s & ENGINE_TIME_MASK) as u32 }
     }
 
-    fn message(&self, notification: &Notification<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
+    fn encode_message(&self, notification: &Notification<'_>, user: &str, body: &ScopedPdu, mac: &[u8]) -> Vec<u8> {
         let (flags, salt) = match body {
-            Body::Plain(_) => (AUTH_FLAG, &[][..]),
-            Body::Encrypted { salt, .. } => (AUTH_FLAG | PRIVACY_FLAG, &salt[..]),
+            ScopedPdu::Plain(_) => (AUTH_FLAG, &[][..]),
+            ScopedPdu::Encrypted { salt, .. } => (AUTH_FLAG | PRIVACY_FLAG, &salt[..]),
         };
         let security = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 writer.next().write_bytes(&self.id);
                 writer.next().write_u32(self.boots);
-                writer.next().write_u32(self.time);
+                writer.next().write_u32(self.time_s);
                 writer.next().write_bytes(user.as_bytes());
                 writer.next().write_bytes(mac);
                 writer.next().write_bytes(salt);
@@ -287,39 +300,44 @@ impl Engine {
             writer.write_sequence(|writer| {
                 writer.next().write_i64(SNMP_V3);
                 writer.next().write_sequence(|writer| {
-                    writer.next().write_i64(number(notification));
+                    writer.next().write_i64(request_id(notification));
                     writer.next().write_i64(MAX_MESSAGE_BYTES);
                     writer.next().write_bytes(&[flags]);
                     writer.next().write_u8(USER_SECURITY_MODEL);
                 });
                 writer.next().write_bytes(&security);
                 match body {
-                    Body::Plain(body) => writer.next().write_der(body),
-                    Body::Encrypted { text, .. } => writer.next().write_bytes(text),
+                    ScopedPdu::Plain(body) => writer.next().write_der(body),
+                    ScopedPdu::Encrypted { ciphertext, .. } => writer.next().write_bytes(ciphertext),
                 }
             });
         })
     }
 }
 
-impl Body {
-    fn of(notification: &Notification<'_>, engine: &Engine, auth: Auth, privacy: Option<&str>) -> Body {
-        let mut text = yasna::construct_der(|writer| {
+impl ScopedPdu {
+    fn encode(
+        notification: &Notification<'_>,
+        engine: &Engine,
+        auth: Auth,
+        privacy_password: Option<&str>,
+    ) -> ScopedPdu {
+        let mut ciphertext = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 writer.next().write_bytes(&engine.id);
                 writer.next().write_bytes(b"");
-                trap(writer.next(), notification);
+                write_trap_pdu(writer.next(), notification);
             });
         });
-        let Some(privacy) = privacy else { return Body::Plain(text) };
+        let Some(privacy_password) = privacy_password else { return ScopedPdu::Plain(ciphertext) };
         let salt: [u8; 8] = rand::random();
-        let iv = [&engine.boots.to_be_bytes()[..], &engine.time.to_be_bytes(), &salt].concat();
-        let key = &auth.key(privacy, &engine.id)[..AES_KEY_BYTES];
+        let iv = [&engine.boots.to_be_bytes()[..], &engine.time_s.to_be_bytes(), &salt].concat();
+        let key = &auth.localized_key(privacy_password, &engine.id)[..AES_KEY_BYTES];
         match cfb_mode::Encryptor::<Aes128>::new_from_slices(key, &iv) {
-            Ok(cipher) => cipher.encrypt(&mut text),
+            Ok(cipher) => cipher.encrypt(&mut ciphertext),
             Err(_) => unreachable!("both have 16 bytes"),
         }
-        Body::Encrypted { text, salt }
+        ScopedPdu::Encrypted { ciphertext, salt }
     }
 }
 
@@ -331,8 +349,8 @@ mod tests {
     use super::*;
     use crate::webhooks::tests::{exit_of_a_guest, notification_of};
 
-    fn manager(url: &str) -> Result<Manager, String> {
-        Manager::of(&Url::parse(url).unwrap())
+    fn manager(url: &str) -> Result<SnmpManager, String> {
+        SnmpManager::from_url(&Url::parse(url).unwrap())
     }
 
     /// An independent SNMP library parses the traps, in each version and at each security level.
@@ -354,7 +372,7 @@ mod tests {
             ("ann:password1", "?privacy=password2", user("ann", "password1", AuthProtocol::Sha256, private)),
             ("bob:password3", "?auth=sha", user("bob", "password3", AuthProtocol::Sha1, Level::AuthNoPriv)),
         ] {
-            manager(&format!("snmp://{user}@{address}{options}")).unwrap().take(&notification).await.unwrap();
+            manager(&format!("snmp://{user}@{address}{options}")).unwrap().send(&notification).await.unwrap();
             let mut buffer = [0; 2048];
             let len = socket.recv(&mut buffer).await.unwrap();
             let trap = Pdu::from_bytes_with_security(&buffer[..len], security.as_mut()).unwrap();
@@ -381,13 +399,13 @@ mod tests {
     #[test]
     fn a_password_becomes_the_key_of_the_standard() {
         let engine = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2];
-        let key = data_encoding::HEXLOWER.encode(&Auth::Sha1.key("maplesyrup", &engine));
+        let key = data_encoding::HEXLOWER.encode(&Auth::Sha1.localized_key("maplesyrup", &engine));
         assert_eq!(key, "6695febc9288e36282235fc7151f128497b38f3f");
     }
 
     #[test]
     fn the_url_selects_the_version() {
-        let version = |url| manager(url).map(|manager| matches!(manager.version, Version::User { .. }));
+        let version = |url| manager(url).map(|manager| matches!(manager.version, Version::V3 { .. }));
         assert_eq!(version("snmp://192.0.2.5"), Ok(false));
         assert_eq!(version("snmp://ann:password1@[2001:db8::1]:1162?auth=SHA&privacy=password2"), Ok(true));
         for (url, expected) in [

@@ -1,6 +1,6 @@
 //! HTTP receivers: one signed request per event.
 
-use common::causes::in_full;
+use common::causes::error_chain;
 use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
@@ -10,27 +10,27 @@ use super::notification::Notification;
 use crate::trust;
 
 #[derive(Clone)]
-pub struct Web {
+pub struct HttpReceiver {
     pub url: Url,
     pub secret: String,
     pub cloud_events: bool,
 }
 
-impl std::fmt::Debug for Web {
+impl std::fmt::Debug for HttpReceiver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.url.host_str().unwrap_or_default())
     }
 }
 
-impl Web {
-    pub async fn take(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
+impl HttpReceiver {
+    pub async fn send(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
         let (content_type, mut body) = match self.cloud_events {
             true => ("application/cloudevents+json", json!(CloudEvent::of(notification.site, notification.event))),
             false => ("application/json", json!(notification.event)),
         };
         let event = if self.cloud_events { &mut body["data"] } else { &mut body };
-        event["message"] = json!(notification.sentence);
-        event["text"] = json!(escape_for_chat(&format!("[{}] {}", notification.site_name, notification.sentence)));
+        event["message"] = json!(notification.description);
+        event["text"] = json!(escape_for_chat(&format!("[{}] {}", notification.site_name, notification.description)));
         let body = body.to_string().into_bytes();
         let signature_value = signature(&self.secret, notification.unix_s, &body);
         let request = client
@@ -38,7 +38,7 @@ impl Web {
             .header(CONTENT_TYPE, content_type)
             .header(SIGNATURE_HEADER, signature_value)
             .body(body);
-        let response = request.send().await.map_err(|error| in_full(&error.without_url()))?;
+        let response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
         match response.status().is_success() {
             true => Ok(()),
             false => Err(format!("it responded with {}", response.status())),
@@ -54,7 +54,7 @@ fn escape_for_chat(text: &str) -> String {
 
 /// A client that trusts this host's CAs and does not follow redirects.
 pub(crate) fn client() -> Result<reqwest::Client, String> {
-    trust::https(trust::tls("")?)
+    trust::https_client(trust::tls_config("")?)
 }
 
 #[cfg(test)]
@@ -107,8 +107,8 @@ mod tests {
         let client = client().unwrap();
         let take = async |path: &str, secret: &str, cloud_events: bool| {
             let url = format!("http://{address}/{path}").parse().unwrap();
-            let web = Web { url, secret: secret.to_owned(), cloud_events };
-            web.take(&client, &notification_of(&event, &state)).await
+            let web = HttpReceiver { url, secret: secret.to_owned(), cloud_events };
+            web.send(&client, &notification_of(&event, &state)).await
         };
         assert_eq!(take("checks", SECRET, false).await, Ok(()));
         assert_eq!(take("checks", SECRET, true).await, Ok(()));

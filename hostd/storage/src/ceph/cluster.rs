@@ -12,6 +12,8 @@ use crate::program::Program;
 use crate::system::System;
 use crate::{Error, PathContext, Result};
 
+/// The thread ID and the log level.
+const LOG_FIELDS_AFTER_TIMESTAMP: usize = 2;
 const CEPH: Program = Program { name: "ceph", package: distro::Package::Ceph };
 const RADOS: Program = Program { name: "rados", package: distro::Package::Ceph };
 pub(super) const RBD: Program = Program { name: "rbd", package: distro::Package::Ceph };
@@ -23,13 +25,13 @@ const TIMEOUT_ARGUMENTS: [&str; 6] =
 /// Each request has its own timeout, so this only limits the listing of a large pool.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(600);
 /// Twenty years. Ceph has no permanent entries, and its default is one hour.
-const BLOCKLIST_SECONDS: &str = "630720000";
+const BLOCKLIST_20_YEARS_S: &str = "630720000";
 /// The least remaining time of an entry that counts as an eviction.
 const MIN_BLOCKLIST_DURATION: jiff::SignedDuration = jiff::SignedDuration::from_hours(365 * 24);
 /// From the range for documentation, so no client has it.
 const UNUSED_ADDRESS: &str = "192.0.2.0:0/1";
 /// Has no objects, so its listing transfers nothing.
-const EMPTY_NAMESPACE: &str = "quorate-barrier";
+const BARRIER_NAMESPACE: &str = "quorate-barrier";
 
 /// Rejects anything but a bare key, such as the first line of a keyring. The error never contains the text.
 pub fn check_key(key: &str) -> Result {
@@ -45,7 +47,7 @@ fn without_log_prefixes(message: &str) -> String {
     let (mut words, mut message_words) = (message.split(' '), Vec::new());
     while let Some(word) = words.next() {
         match word.parse::<jiff::Timestamp>() {
-            Ok(_) => words.by_ref().take(2).for_each(drop),
+            Ok(_) => words.by_ref().take(LOG_FIELDS_AFTER_TIMESTAMP).for_each(drop),
             Err(_) => message_words.push(word),
         }
     }
@@ -78,14 +80,16 @@ impl<'a> Cluster<'a> {
 
     /// Ceph quotes a key that it cannot decode, so the key is removed from errors.
     pub(super) fn run_with_key(&self, program: Program, arguments: &[&str]) -> Result<String> {
-        let input = common::program::input(self.key.as_bytes()).at("write", Path::new("the Ceph key"))?;
+        let input =
+            common::program::stdin_from_bytes(self.key.as_bytes()).io_context("write", Path::new("the Ceph key"))?;
         let mut command = self.system.command(program);
-        program.finish_with_timeout(command.args(arguments).stdin(input), PROGRAM_TIMEOUT).map_err(
-            |error| match error {
-                Error::Program { words, .. } => program.failed(without_log_prefixes(&words.replace(self.key, "(key)"))),
-                error => error,
-            },
-        )
+        program.execute_with_timeout(command.args(arguments).stdin(input), PROGRAM_TIMEOUT).map_err(|error| match error
+        {
+            Error::ProgramFailed { message, .. } => {
+                program.error(without_log_prefixes(&message.replace(self.key, "(key)")))
+            }
+            error => error,
+        })
     }
 
     pub(super) fn run(&self, program: Program, arguments: &[&str]) -> Result<String> {
@@ -99,7 +103,7 @@ impl<'a> Cluster<'a> {
     fn query<T: DeserializeOwned>(&self, program: Program, arguments: &[&str]) -> Result<T> {
         let output = self.run(program, &[arguments, &["--format", "json"][..]].concat())?;
         T::deserialize(&mut serde_json::Deserializer::from_str(&output))
-            .map_err(|error| program.failed(format!("cannot parse the output of `{}`: {error}", arguments.join(" "))))
+            .map_err(|error| program.error(format!("cannot parse the output of `{}`: {error}", arguments.join(" "))))
     }
 
     pub(super) fn image_info(&self, pool: &str, image: &str) -> Result<ImageInfo> {
@@ -129,7 +133,7 @@ impl<'a> Cluster<'a> {
 
     /// Adding an entry does not extend one that exists, such as the hour for which an MDS blocklists a silent client.
     /// Removing that first would let the client write.
-    pub(super) fn check_lasting_entry(&self, address: &str) -> Result {
+    pub(super) fn check_blocklist_expiry(&self, address: &str) -> Result {
         let entry = self.blocklist_entries()?.into_iter().find(|entry| entry.addr == address);
         match entry.map(|entry| entry.until) {
             Some(until) if jiff::Timestamp::now().duration_until(until) > MIN_BLOCKLIST_DURATION => Ok(()),
@@ -143,19 +147,19 @@ impl<'a> Cluster<'a> {
 
     /// Returns when the monitors have committed the entry. The OSDs may not have it yet.
     pub(super) fn add_to_blocklist(&self, address: &str) -> Result {
-        self.run(CEPH, &["osd", "blocklist", "add", address, BLOCKLIST_SECONDS]).map(drop)
+        self.run(CEPH, &["osd", "blocklist", "add", address, BLOCKLIST_20_YEARS_S]).map(drop)
     }
 
     pub(super) fn check_blocklist_permission(&self) -> Result {
         self.run(CEPH, &["osd", "blocklist", "add", UNUSED_ADDRESS, "1"]).map(drop).map_err(|error| {
             let client = &self.ceph.client;
-            Error::Refused(format!("client.{client} cannot blocklist, which needs mon 'profile rbd': {error}"))
+            Error::Rejected(format!("client.{client} cannot blocklist, which needs mon 'profile rbd': {error}"))
         })
     }
 
     /// Returns when every placement group of the pool has the current OSD map. A new client gets that map from a monitor,
     /// a listing sends a request to each group, and a group serves no request from a client with a newer map.
     pub(super) fn wait_for_osds(&self, pool: &str) -> Result {
-        self.run(RADOS, &["--pool", pool, "--namespace", EMPTY_NAMESPACE, "ls"]).map(drop)
+        self.run(RADOS, &["--pool", pool, "--namespace", BARRIER_NAMESPACE, "ls"]).map(drop)
     }
 }

@@ -39,16 +39,19 @@ fn directory() -> DomainPlace {
 fn host() -> FakeHost {
     let host =
         FakeHost::new(r#"put next 0; put info '{"name":"lun","features":["layering"]}'; put proc/self/mounts """#);
-    host.program("rbd", RBD);
-    host.program("ceph", CEPH);
-    host.program("rados", "");
-    host.program("mount.ceph", r#"cat >>keys; echo "$1 $2 ceph rw 0 0" >>proc/self/mounts"#);
-    host.program("umount", ": >proc/self/mounts");
+    host.install_program("rbd", RBD);
+    host.install_program("ceph", CEPH);
+    host.install_program("rados", "");
+    host.install_program("mount.ceph", r#"cat >>keys; echo "$1 $2 ceph rw 0 0" >>proc/self/mounts"#);
+    host.install_program("umount", ": >proc/self/mounts");
     host
 }
 
 fn domain<'a>(host: &FakeHost, place: &'a DomainPlace) -> CephDomain<'a> {
-    CephDomain { system: host.system.clone(), ..CephDomain::of(place, &host.path("mounts"), Access::Use).unwrap() }
+    CephDomain {
+        system: host.system.clone(),
+        ..CephDomain::new(place, &host.path("mounts"), Access::ReadWrite).unwrap()
+    }
 }
 
 fn key() -> Result<String> {
@@ -68,8 +71,8 @@ fn an_image_is_mapped_once_with_rxbounce_where_the_kernel_has_it() {
         assert_eq!(domain.client_address().unwrap(), None);
         let medium = domain.connect(&key).unwrap();
         assert_eq!(domain.connect(&|| Err(Error::Interrupted)).unwrap(), medium);
-        assert_eq!(medium, Medium::Devices(vec![domain.point.clone()]));
-        assert_eq!(domain.point.canonicalize().unwrap(), host.path("dev/rbd0"));
+        assert_eq!(medium, Medium::Devices(vec![domain.local_path.clone()]));
+        assert_eq!(domain.local_path.canonicalize().unwrap(), host.path("dev/rbd0"));
         assert!(host.calls().last().unwrap().ends_with(&format!("device map vms/lun --options {options}")));
         assert_eq!(domain.client_address().unwrap().as_deref(), Some("192.0.2.1:0/70"));
         assert!(host.read("keys").starts_with(KEY) && !host.read("calls").contains(KEY));
@@ -93,20 +96,20 @@ fn an_abandoned_device_is_unmapped_after_its_last_volume_has_moved() {
     let domain = domain(&host, &place);
     domain.connect(&key).unwrap();
     host.sh("dm dm-0 volume '' 8 rbd0");
-    domain.abandon_client().unwrap();
+    domain.retire_client().unwrap();
     assert!(!domain.is_connected().unwrap());
     domain.connect(&key).unwrap();
     assert_eq!(domain.client_address().unwrap().as_deref(), Some("192.0.2.1:0/71"));
-    domain.remove_abandoned_clients().unwrap();
+    domain.remove_retired_clients().unwrap();
     assert!(calls_with(&host, "unmap").is_empty());
     host.sh("rm -r sys/class/block/rbd0/holders");
-    domain.remove_abandoned_clients().unwrap();
+    domain.remove_retired_clients().unwrap();
     assert!(matches!(&calls_with(&host, "unmap")[..], [call] if call.ends_with("/dev/rbd0")));
 
     // An administrator has unmapped the device, and another client has got its number.
-    domain.abandon_client().unwrap();
+    domain.retire_client().unwrap();
     host.sh("put sys/bus/rbd/devices/1/client_id client9");
-    domain.remove_abandoned_clients().unwrap();
+    domain.remove_retired_clients().unwrap();
     assert_eq!(calls_with(&host, "unmap").len(), 1);
 }
 
@@ -124,7 +127,7 @@ fn an_eviction_waits_for_the_osds_of_every_data_pool_after_the_entry() {
         let listed: Vec<_> = listings.iter().filter_map(|it| it.split("--pool ").nth(1)?.split(' ').next()).collect();
         assert_eq!(listed, pools);
 
-        host.program("rados", "echo 'rados_nobjects_list_next2: Connection timed out' >&2; exit 1");
+        host.install_program("rados", "echo 'rados_nobjects_list_next2: Connection timed out' >&2; exit 1");
         domain(&host, &place).evict(KEY, "192.0.2.2:0/5").unwrap_err();
     }
 }
@@ -134,14 +137,14 @@ fn the_blocklist_is_read_and_errors_contain_no_key() {
     let (host, place) = (host(), image());
     let domain = domain(&host, &place);
     assert_eq!(domain.blocklist(KEY).unwrap(), ["192.0.2.1:0/70", "192.0.2.1:0/71"]);
-    let lasts = |nonce| domain.check_stays_evicted(KEY, &format!("192.0.2.1:0/{nonce}")).is_ok();
+    let lasts = |nonce| domain.check_blocklist_expiry(KEY, &format!("192.0.2.1:0/{nonce}")).is_ok();
     assert_eq!([70, 71, 72].map(lasts), [true, false, false]);
-    domain.check_eviction(KEY).unwrap();
-    host.program(
+    domain.check_can_evict(KEY).unwrap();
+    host.install_program(
         "ceph",
         r#"echo "2027-01-05T20:41:23.466+0000 7f10d631b6c0 -1 failed to decode key '$(cat)'" >&2; exit 1"#,
     );
-    let error = domain.check_eviction(KEY).unwrap_err().to_string();
+    let error = domain.check_can_evict(KEY).unwrap_err().to_string();
     assert!(
         error.contains("cannot blocklist") && error.ends_with("ceph failed: failed to decode key '(key)'"),
         "{error}"
@@ -155,7 +158,7 @@ fn the_blocklist_is_read_and_errors_contain_no_key() {
 fn a_file_system_is_mounted_without_recovery_and_its_address_comes_from_debugfs() {
     let (host, place) = (host(), directory());
     let domain = domain(&host, &place);
-    assert_eq!(domain.connect(&key).unwrap(), Medium::Directory(domain.point.clone()));
+    assert_eq!(domain.connect(&key).unwrap(), Medium::Directory(domain.local_path.clone()));
     domain.connect(&|| Err(Error::Interrupted)).unwrap();
     let call = host.calls().remove(0);
     assert!(call.starts_with("mount.ceph 192.0.2.7:3300,192.0.2.8:3300:/site "), "{call}");
@@ -174,7 +177,7 @@ fn a_file_system_is_mounted_without_recovery_and_its_address_comes_from_debugfs(
     assert_eq!(status("[2001:db8::1]:0/32").unwrap().as_deref(), Some("[2001:db8::1]:0/32"));
     status("192.0.2.1:0/0").expect_err("that entry would blocklist the whole host");
 
-    domain.abandon_client().unwrap();
+    domain.retire_client().unwrap();
     assert!(host.calls().last().unwrap().starts_with("umount --force"));
     assert_eq!(domain.client_address().unwrap(), None);
     assert!(!cephfs::client_file(&domain).exists());

@@ -30,25 +30,25 @@ type Logins = BTreeMap<LoginKey, BackgroundLogin>;
 static LOGINS: Mutex<Logins> = Mutex::new(BTreeMap::new());
 static LOGIN_ENDED: Condvar = Condvar::new();
 
-fn logins() -> MutexGuard<'static, Logins> {
+fn lock_logins() -> MutexGuard<'static, Logins> {
     LOGINS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn key_of(system: &System, target: &Iscsi) -> LoginKey {
+fn login_key(system: &System, target: &Iscsi) -> LoginKey {
     (system.clone(), target.target.clone(), target.portal.clone())
 }
 
-/// With [`Access::Look`], a login that takes longer than a preflight check may continues in the background.
-pub fn ensure(wwid: &str, target: &Iscsi, password: impl PasswordSource, access: Access) -> Result {
-    ensure_on(&System::host(), wwid, target, password, access)
+/// With [`Access::Inspect`], a login that takes longer than a preflight check may continues in the background.
+pub fn ensure_logged_in(wwid: &str, target: &Iscsi, password: impl PasswordSource, access: Access) -> Result {
+    ensure_logged_in_on(&System::host(), wwid, target, password, access)
 }
 
 /// Creates the missing sessions without waiting. Returns the error of the previous attempt.
-pub fn start(target: &Iscsi, password: impl PasswordSource) -> Result {
-    start_on(&System::host(), target, password).map_or(Ok(()), reject)
+pub fn start_login(target: &Iscsi, password: impl PasswordSource) -> Result {
+    start_login_on(&System::host(), target, password).map_or(Ok(()), reject)
 }
 
-pub(super) fn ensure_on(
+pub(super) fn ensure_logged_in_on(
     system: &System,
     wwid: &str,
     target: &Iscsi,
@@ -56,18 +56,18 @@ pub(super) fn ensure_on(
     access: Access,
 ) -> Result {
     let is_present = || !lun::paths_with_wwid(system, wwid).is_empty();
-    if access == Access::Use {
+    if access == Access::ReadWrite {
         // The host may also reach the LUN through another target or adapter.
         return iscsi::log_in(system, target, &password).map(drop).or_else(|it| is_present().ok_or(it));
     }
-    let has_session = || Session::of_host(system).iter().any(|session| session.target() == target.target);
+    let has_session = || Session::list(system).iter().any(|session| session.target() == target.target);
     if is_present() || has_session() {
         return Ok(());
     }
-    start_on(system, target, password);
-    let key = key_of(system, target);
+    start_login_on(system, target, password);
+    let key = login_key(system, target);
     let is_running = |by_target: &mut Logins| by_target.get(&key).is_some_and(|it| it.is_running);
-    let waited = LOGIN_ENDED.wait_timeout_while(logins(), PREFLIGHT_SCAN_TIMEOUT, is_running);
+    let waited = LOGIN_ENDED.wait_timeout_while(lock_logins(), PREFLIGHT_SCAN_TIMEOUT, is_running);
     let error = waited.unwrap_or_else(PoisonError::into_inner).0.get(&key).and_then(|it| it.error.clone());
     if has_session() {
         return Ok(());
@@ -75,14 +75,14 @@ pub(super) fn ensure_on(
     reject(error.unwrap_or_else(|| format!("this host is logging in to iSCSI target {}; try again", target.target)))
 }
 
-fn start_on(system: &System, target: &Iscsi, password: impl PasswordSource) -> Option<String> {
-    let (key, mut by_target) = (key_of(system, target), logins());
+fn start_login_on(system: &System, target: &Iscsi, password: impl PasswordSource) -> Option<String> {
+    let (key, mut by_target) = (login_key(system, target), lock_logins());
     let login = by_target.entry(key.clone()).or_default();
     if !login.is_running {
         let (system, target) = (system.clone(), target.clone());
         let work = move || {
             let error = iscsi::log_in(&system, &target, &password).err().map(|error| error.to_string());
-            logins().insert(key, BackgroundLogin { is_running: false, error });
+            lock_logins().insert(key, BackgroundLogin { is_running: false, error });
             LOGIN_ENDED.notify_all();
         };
         match std::thread::Builder::new().name("lun-login".to_owned()).spawn(work) {

@@ -16,7 +16,7 @@ fn resolve_on(host: &FakeHost, access: Access) -> Result<PathBuf> {
 
 #[track_caller]
 fn assert_rejected(host: &FakeHost, cause: &str) {
-    for access in [Access::Look, Access::Use] {
+    for access in [Access::Inspect, Access::ReadWrite] {
         let error = resolve_on(host, access).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");
     }
@@ -25,26 +25,26 @@ fn assert_rejected(host: &FakeHost, cause: &str) {
 #[test]
 fn a_lun_that_was_mapped_after_the_login_is_found_and_only_a_start_creates_its_map() {
     let host = FakeHost::new(SESSIONS);
-    let missing = resolve_on(&host, Access::Use).unwrap_err().to_string();
+    let missing = resolve_on(&host, Access::ReadWrite).unwrap_err().to_string();
     assert!(missing.contains("this host has no LUN with the WWID 36001405aabbccdd"), "{missing}");
     // The disks appear at once, as in the kernel.
     let scan = format!(
         "test ! -e dev/sda || exit 0; mkdir new; cd new; {PATHS}; cd ..; cp -r new/dev .; \
         cp -r new/sys/class/iscsi_session sys/class; mv new/sys/class/block sys/class"
     );
-    host.program("iscsiadm", &format!("while test -e blocked; do sleep 0.05; done; {scan}"));
-    host.program("multipath", "true");
-    host.program("multipathd", &format!("if [ $1 = add ]; then {MAP}; fi; echo ok"));
+    host.install_program("iscsiadm", &format!("while test -e blocked; do sleep 0.05; done; {scan}"));
+    host.install_program("multipath", "true");
+    host.install_program("multipathd", &format!("if [ $1 = add ]; then {MAP}; fi; echo ok"));
     host.sh("touch blocked");
     for _ in 0..2 {
-        assert!(resolve_on(&host, Access::Look).unwrap_err().to_string().contains("the host is rescanning"));
+        assert!(resolve_on(&host, Access::Inspect).unwrap_err().to_string().contains("the host is rescanning"));
     }
     assert!(host.calls().len() <= 1, "a second scan waits for the first: {:?}", host.calls());
     host.sh("rm blocked");
-    let found = (0..120).find_map(|_| resolve_on(&host, Access::Look).ok());
+    let found = (0..120).find_map(|_| resolve_on(&host, Access::Inspect).ok());
     assert_eq!(found, Some(host.path("dev/sda")));
     assert!(host.calls().iter().all(|call| call.starts_with("iscsiadm")), "{:?}", host.calls());
-    assert_eq!(resolve_on(&host, Access::Use).unwrap(), host.path("dev/mapper/mpatha"));
+    assert_eq!(resolve_on(&host, Access::ReadWrite).unwrap(), host.path("dev/mapper/mpatha"));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_lun_that_the_host_uses_is_rejected_with_its_user() {
         assert_rejected(&host_with(&setup), cause);
     }
     for unused in [partition.as_str(), kernel_partition] {
-        resolve_on(&host_with(unused), Access::Use).unwrap();
+        resolve_on(&host_with(unused), Access::ReadWrite).unwrap();
     }
 }
 
@@ -72,7 +72,7 @@ fn a_lun_that_the_host_uses_is_rejected_with_its_user() {
 fn a_lun_with_a_domain_of_another_site_is_rejected_and_one_with_volumes_of_its_guest_is_not() {
     let host = host_with(MAP);
     host.write_lvm_label("dm-0", &"g".repeat(32));
-    resolve_on(&host, Access::Use).unwrap();
+    resolve_on(&host, Access::ReadWrite).unwrap();
     host.write_lvm_label("dm-0", &format!("Quorate{}", "0".repeat(25)));
     assert_rejected(&host, "contains a storage domain that is not in this site");
 }
@@ -95,7 +95,7 @@ fn write_physical_volume(host: &FakeHost, text: &str, flags: u64) {
 fn each_lun_of_an_ovirt_domain_is_rejected() {
     let host = host_with(MAP);
     write_physical_volume(&host, "guest {\ntags = [\"other\"]\n}\n", 0);
-    resolve_on(&host, Access::Use).unwrap();
+    resolve_on(&host, Access::ReadWrite).unwrap();
     for (text, flags) in [("domain {\ntags = [\"MDT_VERSION=5\", \"RHAT_storage_domain\"]\n}\n", 0), ("", 1)] {
         write_physical_volume(&host, text, flags);
         assert_rejected(&host, "contains a storage domain that is not in this site");
@@ -104,7 +104,7 @@ fn each_lun_of_an_ovirt_domain_is_rejected() {
 
 #[test]
 fn a_map_that_is_being_built_is_no_use_by_the_host() {
-    resolve_on(&host_with("dm dm-0 mpatha mpath-36001405aabbccdd 0 sda sdb"), Access::Look).unwrap();
+    resolve_on(&host_with("dm dm-0 mpatha mpath-36001405aabbccdd 0 sda sdb"), Access::Inspect).unwrap();
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn devices_that_only_share_a_wwid_are_rejected() {
 #[test]
 fn one_working_path_is_enough() {
     let host = host_with("put sys/class/block/sda/device/state transport-offline");
-    assert_eq!(resolve_on(&host, Access::Use).unwrap(), host.path("dev/sdb"));
+    assert_eq!(resolve_on(&host, Access::ReadWrite).unwrap(), host.path("dev/sdb"));
     host.sh(&format!("{MAP}; put sys/class/block/sdb/device/state blocked"));
     assert_rejected(&host, "all paths to LUN 36001405aabbccdd are down");
 }
@@ -142,27 +142,28 @@ fn a_preflight_check_starts_a_slow_login_and_does_not_wait_for_it() {
         [ ! -e denied ] || { echo "authorization failure" >&2; exit 24; }
         session 1 192.0.2.1 3260 ;;
         esac"#;
-    host.program("iscsiadm", script);
+    host.install_program("iscsiadm", script);
     let target =
         statemachine::storage::Iscsi { portal: "192.0.2.1:3260".to_owned(), target: "iqn.a".to_owned(), user: None };
     let log_in = |access| {
-        login::ensure_on(&host.system, WWID, &target, || unreachable!(), access).map_err(|error| error.to_string())
+        login::ensure_logged_in_on(&host.system, WWID, &target, || unreachable!(), access)
+            .map_err(|error| error.to_string())
     };
     for _ in 0..2 {
-        assert!(log_in(Access::Look).unwrap_err().contains("is logging in to iSCSI target iqn.a"));
+        assert!(log_in(Access::Inspect).unwrap_err().contains("is logging in to iSCSI target iqn.a"));
     }
     assert!(host.calls().iter().filter(|call| call.ends_with("--login")).count() <= 1, "{:?}", host.calls());
     host.sh("rm hung");
-    assert!((0..120).any(|_| log_in(Access::Look).unwrap_err().contains("authorization failure")));
-    assert!(log_in(Access::Use).unwrap_err().contains("authorization failure"));
+    assert!((0..120).any(|_| log_in(Access::Inspect).unwrap_err().contains("authorization failure")));
+    assert!(log_in(Access::ReadWrite).unwrap_err().contains("authorization failure"));
     host.sh("rm denied");
-    assert!((0..120).any(|_| log_in(Access::Look).is_ok()));
-    assert_eq!(log_in(Access::Use), Ok(()));
+    assert!((0..120).any(|_| log_in(Access::Inspect).is_ok()));
+    assert_eq!(log_in(Access::ReadWrite), Ok(()));
 }
 
 #[test]
 fn sizes_are_those_of_the_multipath_maps_and_absent_for_a_missing_lun() {
     let host = host_with(MAP);
-    let size = Some(host.system.device("dm-0").bytes());
-    assert_eq!(sizes_on(&host.system, &[WWID, "36001405aabbccde", "36001405AABBCCDD"]), [size, None, size]);
+    let size = Some(host.system.device("dm-0").size_bytes());
+    assert_eq!(sizes_on_system(&host.system, &[WWID, "36001405aabbccde", "36001405AABBCCDD"]), [size, None, size]);
 }

@@ -7,10 +7,10 @@ use std::path::Path;
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 
 use crate::error::reject;
-use crate::system::{System, entries};
+use crate::system::{System, sorted_entries};
 use crate::{PathContext, Result};
 
-pub(super) const PASSWORD: &str = "node.session.auth.password";
+pub(super) const PASSWORD_KEY: &str = "node.session.auth.password";
 /// open-iscsi's build option `dbroot`. An upgraded host can have both, and the placeholder identifies the one in use.
 const DATABASES: [&str; 2] = ["/var/lib/iscsi", "/etc/iscsi"];
 /// open-iscsi copies a value into a buffer of 256 bytes.
@@ -25,12 +25,14 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
              and without spaces at either end"
         ));
     }
-    let [placeholder_line, password_line] = [placeholder, password].map(|value| format!("{PASSWORD} = {value}\n"));
+    let [placeholder_line, password_line] = [placeholder, password].map(|value| format!("{PASSWORD_KEY} = {value}\n"));
     let mut is_set = false;
     for database in DATABASES.map(|database| system.path(database)) {
         // A record is ADDRESS,PORT, or ADDRESS,PORT,TPGT/IFACE once a discovery has stored the portal group tag.
-        let portals = entries(&database.join("nodes").join(target));
-        for record in portals.into_iter().flat_map(|path| if path.is_dir() { entries(&path) } else { vec![path] }) {
+        let portals = sorted_entries(&database.join("nodes").join(target));
+        for record in
+            portals.into_iter().flat_map(|path| if path.is_dir() { sorted_entries(&path) } else { vec![path] })
+        {
             if let Some(text) = fs::read_to_string(&record).ok().filter(|text| text.contains(&placeholder_line)) {
                 replace(&database, &record, &text.replace(&placeholder_line, &password_line))?;
                 is_set = true;
@@ -52,5 +54,5 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
 fn replace(database: &Path, record: &Path, text: &str) -> Result {
     let temporary = database.join(format!(".quorate-{}", uuid::Uuid::new_v4()));
     let file = AtomicFile::new(record, Fsync::Nothing).temporary(TemporaryName::Exclusive(&temporary));
-    file.write(text.as_bytes()).at("write", record)
+    file.write(text.as_bytes()).io_context("write", record)
 }

@@ -22,7 +22,7 @@ fn host_with_iscsiadm(record: &str) -> FakeHost {
             grep -qxF "node.session.auth.password = $(cat password)" $record || { echo "authorization failure" >&2; exit 24; }
             session $n $address $port ;;
         esac"#;
-    host.program("iscsiadm", &script.replace("RECORD", record));
+    host.install_program("iscsiadm", &script.replace("RECORD", record));
     host
 }
 
@@ -37,8 +37,8 @@ fn connect(host: &FakeHost, portals: &str, password: &str) -> Result<Vec<String>
 
 fn wait_for_logins(host: &FakeHost) {
     let is_running =
-        |all: &mut Logins| all.iter().any(|(key, it)| key.0 == host.system && matches!(it, Login::Running));
-    drop(LOGIN_ENDED.wait_while(logins(), is_running));
+        |all: &mut Logins| all.iter().any(|(key, it)| key.0 == host.system && matches!(it, LoginState::Running));
+    drop(LOGIN_ENDED.wait_while(lock_logins(), is_running));
 }
 
 fn login_attempts(host: &FakeHost, address: &str) -> usize {
@@ -100,12 +100,12 @@ fn a_lost_session_is_created_again_and_a_failed_login_is_retried_after_a_delay()
     let probe = || {
         connect(&host, portals, PASSWORD).unwrap();
         wait_for_logins(&host);
-        (login_attempts(&host, "192.0.2.2"), Session::all(&host.system, "iqn.a").len())
+        (login_attempts(&host, "192.0.2.2"), Session::list_for_target(&host.system, "iqn.a").len())
     };
     let set_failure_time = |time: Instant| {
         let key = (host.system.clone(), "iqn.a".to_owned(), "192.0.2.2:3260".parse().unwrap());
-        let Some(Login::Ended { error, .. }) = logins().remove(&key) else { panic!("no login has ended") };
-        logins().insert(key, Login::Ended { at: time, error });
+        let Some(LoginState::Ended { error, .. }) = lock_logins().remove(&key) else { panic!("no login has ended") };
+        lock_logins().insert(key, LoginState::Ended { at: time, error });
     };
     assert_eq!(probe(), (1, 2));
     host.sh("rm -r sys/class/iscsi_session/session2; touch down-2");
@@ -147,5 +147,5 @@ fn only_a_broken_session_with_an_old_password_is_replaced() {
     set_state("FAILED");
     host.sh("put password changed");
     probe(&["changed"]);
-    assert!(Session::all(&host.system, "iqn.a")[0].is_logged_in(), "{:?}", host.calls());
+    assert!(Session::list_for_target(&host.system, "iqn.a")[0].is_logged_in(), "{:?}", host.calls());
 }

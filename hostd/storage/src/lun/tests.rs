@@ -22,22 +22,22 @@ fn find_iscsi(host: &FakeHost, name: &str) -> Result<PathBuf> {
 
 /// With `find_multipaths strict`.
 fn install_multipathd(host: &FakeHost) {
-    host.program("multipath", "touch wwids");
-    host.program("multipathd", &format!("if [ $1 = add ] && [ -e wwids ]; then {MAP}; fi; echo ok"));
+    host.install_program("multipath", "touch wwids");
+    host.install_program("multipathd", &format!("if [ $1 = add ] && [ -e wwids ]; then {MAP}; fi; echo ok"));
 }
 
 #[test]
 fn every_name_of_a_lun_leads_to_its_map() {
     let host = two_paths();
     let link = host.link("dev/disk/by-id/scsi-1OTHER_DESIGNATOR", "dev/sdb");
-    assert_eq!(prefer_map(&host.system, &link), link);
+    assert_eq!(prefer_multipath_map(&host.system, &link), link);
     host.sh(&format!("dm dm-1 quorate_volume '' 8 sda; {MAP}"));
     let map = host.path("dev/mapper/mpatha");
     for name in ["1", WWID, "36001405AABBCCDD", "1OTHER_DESIGNATOR"] {
         assert_eq!(find_iscsi(&host, name).unwrap(), map, "{name}");
     }
     assert_eq!(find(&host.system, &[], 0, WWID).unwrap(), map);
-    assert_eq!(prefer_map(&host.system, &link), map);
+    assert_eq!(prefer_multipath_map(&host.system, &link), map);
     assert_eq!(host.calls(), [""; 0]);
 }
 
@@ -69,8 +69,11 @@ fn multipathd_is_made_to_claim_a_lun_once() {
 #[test]
 fn a_map_that_multipathd_creates_later_is_awaited() {
     let host = two_paths();
-    host.program("multipath", "");
-    host.program("multipathd", &format!("if [ $1 = add ]; then (sleep 0.3; {MAP}) >/dev/null 2>&1 & exit 1; fi"));
+    host.install_program("multipath", "");
+    host.install_program(
+        "multipathd",
+        &format!("if [ $1 = add ]; then (sleep 0.3; {MAP}) >/dev/null 2>&1 & exit 1; fi"),
+    );
     assert_eq!(find_iscsi(&host, "1").unwrap().canonicalize().unwrap(), host.path("dev/dm-0"));
 }
 
@@ -93,7 +96,7 @@ fn a_map_without_an_active_table_is_not_used() {
 #[test]
 fn a_new_lun_is_found_by_a_rescan_and_a_missing_one_is_explained() {
     let host = two_paths();
-    host.program("iscsiadm", "lun $4 2 sdc$4 eui.0011223344556677");
+    host.install_program("iscsiadm", "lun $4 2 sdc$4 eui.0011223344556677");
     assert_eq!(find_iscsi(&host, "20011223344556677").unwrap(), host.path("dev/sdc1"));
     assert_eq!(host.calls(), ["iscsiadm -m session -r 1 --rescan", "iscsiadm -m session -r 2 --rescan"]);
     let error = find_iscsi(&host, "7").unwrap_err().to_string();
@@ -121,7 +124,7 @@ fn paths_are_counted_against_the_portals_or_the_map() {
 fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
     let host = two_paths();
     host.sh(MAP);
-    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
+    host.install_program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
     let require =
         |bytes| require_size(&host.system, &host.path("dev/mapper/mpatha"), bytes).map_err(|it| it.to_string());
     let rescanned = || ["sda", "sdb"].map(|disk| host.read(&format!("sys/class/block/{disk}/device/rescan")) == "1");
@@ -140,7 +143,7 @@ fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
 
 #[test]
 fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
-    let (host, mut check) = (two_paths(), PathCheck::default());
+    let (host, mut check) = (two_paths(), PathIdentityCheck::default());
     host.sh(MAP);
     let label = |disk: &str, id: &str| host.write_lvm_label(disk, id);
     let (own, map) = ("a".repeat(32), host.path("dev/mapper/mpatha"));
@@ -151,7 +154,7 @@ fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
     for (response, outcome) in
         [("echo timeout", "still in that map"), ("echo fail; exit 1", "fail (exit"), ("echo ok", "was removed")]
     {
-        host.program("multipathd", response);
+        host.install_program("multipathd", response);
         let error = check.verify(&host.system, &map, &own).unwrap_err().to_string();
         assert!(error.contains("sdc is another LUN") && error.contains(outcome), "{error}");
     }
@@ -162,7 +165,7 @@ fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
 fn a_path_that_appears_after_its_lun_was_enlarged_joins_the_map() {
     let host = two_paths();
     host.sh(&format!("{}; put sys/class/block/sdb/size 16777216", MAP.trim_end_matches(" sdb")));
-    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
+    host.install_program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
     host.write_lvm_label("dm-0", &"a".repeat(32));
     host.write_lvm_label("sdb", &"b".repeat(32));
     find_iscsi(&host, "1").unwrap();
@@ -179,7 +182,7 @@ fn a_path_that_appears_after_its_lun_was_enlarged_joins_the_map() {
 fn a_path_that_missed_the_growth_of_its_lun_is_rescanned_and_joins_the_map() {
     let host = two_paths();
     host.sh(&format!("{}; put sys/class/block/sdb/size 4194304", MAP.trim_end_matches(" sdb")));
-    host.program("multipathd", "[ $(cat sys/class/block/sdb/device/rescan) = 1 ]; echo ok >>calls; echo ok");
+    host.install_program("multipathd", "[ $(cat sys/class/block/sdb/device/rescan) = 1 ]; echo ok >>calls; echo ok");
     ["dm-0", "sdb"].into_iter().for_each(|disk| host.write_lvm_label(disk, &"a".repeat(32)));
     find_iscsi(&host, "1").unwrap();
     assert_eq!(host.calls(), ["multipathd add path sdb", "ok"]);
@@ -190,9 +193,9 @@ fn only_a_map_that_queues_without_limit_is_reported() {
     let host = two_paths();
     host.sh(MAP);
     for (queueing, expected) in [("on", &["mpatha"][..]), ("4 chk", &[]), ("17 sec", &[]), ("off", &[]), ("-", &[])] {
-        host.program("multipathd", &format!("echo 'mpathb on'; echo 'mpatha {queueing}'"));
-        assert_eq!(queueing_forever(&host.system, &[host.path("dev/mapper/mpatha")]).unwrap(), expected);
+        host.install_program("multipathd", &format!("echo 'mpathb on'; echo 'mpatha {queueing}'"));
+        assert_eq!(find_queueing_maps(&host.system, &[host.path("dev/mapper/mpatha")]).unwrap(), expected);
     }
-    host.program("multipathd", "echo timeout");
-    assert!(queueing_forever(&host.system, &[host.path("dev/mapper/mpatha")]).is_err());
+    host.install_program("multipathd", "echo timeout");
+    assert!(find_queueing_maps(&host.system, &[host.path("dev/mapper/mpatha")]).is_err());
 }

@@ -11,5 +11,5 @@ mod tests;
 mod wire;
 
 pub use encrypted::EncryptedCopy;
-pub use source::{Changes, Limits, RunningGuest, SourceFile, send};
+pub use source::{ChangeTracking, Limits, RunningGuest, SourceFile, send};
 pub use target::{Observer, TargetFile, receive};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{SeekFrom, seek};
 use statemachine::storage::{MIB, format_size};
 
-use super::wire::{DATA_MAX, Frame, unexpected};
+use super::wire::{DATA_MAX_BYTES, Frame, reject_unexpected_frame};
 use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::{PathContext, Result};
@@ -28,25 +28,25 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 
 pub struct SourceFile {
     pub path: PathBuf,
-    pub changes: Changes,
+    pub changes: ChangeTracking,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Changes {
+pub enum ChangeTracking {
     /// A snapshot's layer, or a disk that the guest does not have open.
-    Never,
+    Immutable,
     /// The top of the guest's disk with this id.
-    Logged(String),
+    DirtyLog(String),
     /// A small file without a dirty log, which the last round sends again: the UEFI variables and the TPM state.
-    Unlogged,
+    Untracked,
 }
 
 pub trait RunningGuest {
     /// Starts to record the writes to a disk.
-    fn start_log(&mut self, disk: &str) -> Result;
+    fn start_dirty_log(&mut self, disk: &str) -> Result;
 
     /// The ranges of the disk's top file that were written since the previous call.
-    fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>>;
+    fn take_dirty_ranges(&mut self, disk: &str) -> Result<Vec<Range<u64>>>;
 
     /// The guest is paused and its disks are flushed, and it stays so unless the migration is aborted.
     fn has_stopped(&mut self) -> Result<bool>;
@@ -78,22 +78,22 @@ fn send_rounds(
 ) -> Result {
     let mut allocated_bytes = 0;
     for file in files {
-        allocated_bytes += file.path.metadata().at("find", &file.path)?.blocks() * STAT_BLOCK_BYTES;
-        if let Changes::Logged(disk) = &file.changes {
-            guest.start_log(disk)?;
+        allocated_bytes += file.path.metadata().io_context("find", &file.path)?.blocks() * STAT_BLOCK_BYTES;
+        if let ChangeTracking::DirtyLog(disk) = &file.changes {
+            guest.start_dirty_log(disk)?;
         }
     }
     Frame::Begin { allocated_bytes }.write(stream, &[])?;
-    let (mut is_first, mut is_synchronized, mut convergence) = (true, false, Convergence::default());
+    let (mut is_first, mut has_converged, mut convergence) = (true, false, Convergence::default());
     loop {
         // Before the dirty ranges are taken, so that the last round has every write.
-        let is_last = is_synchronized && guest.has_stopped()?;
-        let bytes_per_second = limits.bytes_per_second.filter(|_| !is_synchronized);
-        let mut round = Round { stream, started: Instant::now(), bytes: 0, bytes_per_second };
+        let is_last = has_converged && guest.has_stopped()?;
+        let bytes_per_second = limits.bytes_per_second.filter(|_| !has_converged);
+        let mut round = Round { stream, started: Instant::now(), sent_bytes: 0, bytes_per_second };
         for (index, file) in files.iter().enumerate() {
             let ranges = match &file.changes {
-                Changes::Logged(disk) if !is_first => guest.take_dirty(disk)?,
-                changes if is_first || is_last && *changes == Changes::Unlogged => {
+                ChangeTracking::DirtyLog(disk) if !is_first => guest.take_dirty_ranges(disk)?,
+                changes if is_first || is_last && *changes == ChangeTracking::Untracked => {
                     std::iter::once(0..u64::MAX).collect()
                 }
                 _ => Vec::new(),
@@ -106,10 +106,10 @@ fn send_rounds(
         if is_last {
             return Frame::Complete.write(stream, &[]);
         }
-        if !is_synchronized && (bytes <= SHORT_ROUND_BYTES || duration <= limits.downtime) {
-            is_synchronized = true;
-            Frame::Synchronized.write(stream, &[])?;
-        } else if !is_synchronized && !is_first && convergence.has_stalled(bytes) {
+        if !has_converged && (bytes <= SHORT_ROUND_BYTES || duration <= limits.downtime) {
+            has_converged = true;
+            Frame::Converged.write(stream, &[])?;
+        } else if !has_converged && !is_first && convergence.has_stalled(bytes) {
             return reject(format!(
                 "the guest writes its disks faster than they can be copied: each round still has {} and takes {:.1} s; \
                  migrate it when it writes less, or raise `--migrate-bandwidth` or `--migrate-downtime`",
@@ -124,15 +124,15 @@ fn send_rounds(
 
 #[derive(Default)]
 struct Convergence {
-    smallest_round: Option<u64>,
+    smallest_round_bytes: Option<u64>,
     stalled_rounds: u32,
 }
 
 impl Convergence {
     fn has_stalled(&mut self, bytes: u64) -> bool {
-        match self.smallest_round {
+        match self.smallest_round_bytes {
             Some(smallest) if bytes > smallest / 10 * 9 => self.stalled_rounds += 1,
-            _ => (self.smallest_round, self.stalled_rounds) = (Some(bytes), 0),
+            _ => (self.smallest_round_bytes, self.stalled_rounds) = (Some(bytes), 0),
         }
         self.stalled_rounds >= STALLED_ROUNDS_MAX
     }
@@ -141,7 +141,7 @@ impl Convergence {
 struct Round<'a, S> {
     stream: &'a mut S,
     started: Instant,
-    bytes: u64,
+    sent_bytes: u64,
     bytes_per_second: Option<u64>,
 }
 
@@ -149,7 +149,7 @@ impl<S: Read + Write> Round<'_, S> {
     fn send_file(&mut self, file: usize, source: &SourceFile, ranges: Vec<Range<u64>>) -> Result {
         // The VMM writes with O_DIRECT, so a cached page could be stale.
         let (path, direct_file) = (&source.path, DirectFile::open(&source.path, false)?);
-        let (seek_file, bytes) = (File::open(path).at("open", path)?, direct_file.bytes()?);
+        let (seek_file, bytes) = (File::open(path).io_context("open", path)?, direct_file.size_bytes()?);
         Frame::Length { file, bytes }.write(self.stream, &[])?;
         for range in ranges {
             let (mut offset, end) = (range.start, range.end.min(bytes));
@@ -164,7 +164,7 @@ impl<S: Read + Write> Round<'_, S> {
                     offset = next_data;
                     continue;
                 }
-                let piece = direct_file.read(offset, DATA_MAX.min(end - offset) as usize)?;
+                let piece = direct_file.read(offset, DATA_MAX_BYTES.min(end - offset) as usize)?;
                 self.send_piece(file, offset, &piece)?;
                 offset += piece.len() as u64;
             }
@@ -185,12 +185,12 @@ impl<S: Read + Write> Round<'_, S> {
                 Frame::Zero { file, offset, len }.write(self.stream, &[])?;
             } else {
                 Frame::Data { file, offset, len }.write(self.stream, bytes)?;
-                self.bytes += len;
+                self.sent_bytes += len;
             }
             sent_bytes += bytes.len();
         }
         if let Some(limit) = self.bytes_per_second {
-            let minimum_duration = Duration::from_secs_f64(self.bytes as f64 / limit.max(1) as f64);
+            let minimum_duration = Duration::from_secs_f64(self.sent_bytes as f64 / limit.max(1) as f64);
             std::thread::sleep(minimum_duration.saturating_sub(self.started.elapsed()));
         }
         Ok(())
@@ -200,8 +200,8 @@ impl<S: Read + Write> Round<'_, S> {
     fn finish(self) -> Result<(u64, Duration)> {
         Frame::EndOfRound.write(self.stream, &[])?;
         match Frame::read(self.stream, &mut Vec::new())? {
-            Frame::Synced => Ok((self.bytes, self.started.elapsed())),
-            _ => unexpected(),
+            Frame::RoundFlushed => Ok((self.sent_bytes, self.started.elapsed())),
+            _ => reject_unexpected_frame(),
         }
     }
 }

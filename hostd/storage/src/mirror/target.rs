@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use statemachine::storage::{MIB, Progress, StoredDisk, VolumeCopy};
 
-use super::wire::{DATA_MAX, Frame, unexpected};
+use super::wire::{DATA_MAX_BYTES, Frame, reject_unexpected_frame};
 use crate::error::reject;
 use crate::{PathContext, Result, store};
 
@@ -30,18 +30,18 @@ pub trait Observer {
     fn check_space(&self, bytes: u64) -> Result;
 
     /// Called before each write. An error ends the copy.
-    fn progress(&self, progress: Progress) -> Result;
+    fn on_progress(&self, progress: Progress) -> Result;
 
-    fn synchronized(&self) -> Result;
+    fn on_converged(&self) -> Result;
 }
 
 /// Returns when the files hold the stopped guest's last write, and are synced.
 pub fn receive(stream: &mut (impl Read + Write), files: &[TargetFile], observer: &dyn Observer) -> Result {
-    let mut copies = files.iter().map(Copy::create).collect::<Result<Vec<_>>>()?;
+    let mut copies = files.iter().map(FileCopy::create).collect::<Result<Vec<_>>>()?;
     let (mut payload, mut progress, mut is_first_round) = (Vec::new(), Progress::default(), true);
     loop {
         let frame = Frame::read(stream, &mut payload)?;
-        observer.progress(progress)?;
+        observer.on_progress(progress)?;
         match frame {
             Frame::Begin { allocated_bytes } => {
                 observer.check_space(allocated_bytes)?;
@@ -62,48 +62,48 @@ pub fn receive(stream: &mut (impl Read + Write), files: &[TargetFile], observer:
                 }
             }
             Frame::EndOfRound => {
-                copies.iter_mut().try_for_each(Copy::sync)?;
+                copies.iter_mut().try_for_each(FileCopy::sync)?;
                 (is_first_round, progress.done_bytes) = (false, progress.total_bytes);
-                Frame::Synced.write(stream, &[])?;
+                Frame::RoundFlushed.write(stream, &[])?;
             }
-            Frame::Synchronized => {
-                observer.synchronized()?;
+            Frame::Converged => {
+                observer.on_converged()?;
                 progress = Progress::default();
             }
             Frame::Complete if !is_first_round && copies.iter().all(|copy| copy.unsynced_bytes == 0) => return Ok(()),
             Frame::Failed(why) => return reject(format!("the source host cannot send the disks: {why}")),
-            _ => return unexpected(),
+            _ => return reject_unexpected_frame(),
         }
     }
 }
 
-struct Copy<'a> {
+struct FileCopy<'a> {
     target: &'a TargetFile,
     file: File,
-    bytes: u64,
+    size_bytes: u64,
     unsynced_bytes: u64,
 }
 
-impl<'a> Copy<'a> {
-    fn create(target: &'a TargetFile) -> Result<Copy<'a>> {
+impl<'a> FileCopy<'a> {
+    fn create(target: &'a TargetFile) -> Result<FileCopy<'a>> {
         let file = store::create_file(&target.path)?;
-        store::sync_parent(&target.path).map(|()| Copy { target, file, bytes: 0, unsynced_bytes: 0 })
+        store::sync_parent(&target.path).map(|()| FileCopy { target, file, size_bytes: 0, unsynced_bytes: 0 })
     }
 
     fn contains(&self, offset: u64, len: u64) -> bool {
-        offset.checked_add(len).is_some_and(|end| end <= self.bytes)
+        offset.checked_add(len).is_some_and(|end| end <= self.size_bytes)
     }
 
     fn set_length(&mut self, bytes: u64, observer: &dyn Observer) -> Result {
-        if bytes == self.bytes {
+        if bytes == self.size_bytes {
             return Ok(());
         }
-        self.file.set_len(bytes).at("extend", &self.target.path)?;
-        if self.target.preallocated && bytes > self.bytes {
-            observer.check_space(bytes - self.bytes)?;
-            self.allocate(self.bytes, bytes - self.bytes)?;
+        self.file.set_len(bytes).io_context("extend", &self.target.path)?;
+        if self.target.preallocated && bytes > self.size_bytes {
+            observer.check_space(bytes - self.size_bytes)?;
+            self.allocate(self.size_bytes, bytes - self.size_bytes)?;
         }
-        (self.bytes, self.unsynced_bytes) = (bytes, self.unsynced_bytes + 1);
+        (self.size_bytes, self.unsynced_bytes) = (bytes, self.unsynced_bytes + 1);
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl<'a> Copy<'a> {
     fn allocate(&self, offset: u64, len: u64) -> Result {
         match fallocate(&self.file, FallocateFlags::empty(), offset, len) {
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, len),
-            result => result.at("allocate", &self.target.path),
+            result => result.io_context("allocate", &self.target.path),
         }
     }
 
@@ -119,7 +119,7 @@ impl<'a> Copy<'a> {
         if let Some(parent) = self.target.parent.filter(|_| offset == 0) {
             rename_backing_file(data, parent)?;
         }
-        self.file.write_all_at(data, offset).at("write", &self.target.path)?;
+        self.file.write_all_at(data, offset).io_context("write", &self.target.path)?;
         self.unsynced_bytes += data.len() as u64;
         if self.unsynced_bytes >= SYNC_INTERVAL_BYTES { self.sync() } else { Ok(()) }
     }
@@ -134,14 +134,14 @@ impl<'a> Copy<'a> {
     }
 
     fn write_zeros(&self, offset: u64, len: u64) -> Result {
-        let (zeros, end) = (vec![0; DATA_MAX as usize], offset + len);
-        let write = |at: u64| self.file.write_all_at(&zeros[..DATA_MAX.min(end - at) as usize], at);
-        (offset..end).step_by(zeros.len()).try_for_each(write).at("write", &self.target.path)
+        let (zeros, end) = (vec![0; DATA_MAX_BYTES as usize], offset + len);
+        let write = |at: u64| self.file.write_all_at(&zeros[..DATA_MAX_BYTES.min(end - at) as usize], at);
+        (offset..end).step_by(zeros.len()).try_for_each(write).io_context("write", &self.target.path)
     }
 
     fn sync(&mut self) -> Result {
         if self.unsynced_bytes > 0 {
-            self.file.sync_data().at("sync", &self.target.path)?;
+            self.file.sync_data().io_context("sync", &self.target.path)?;
             // The guest bypasses the page cache, so these pages would only displace others.
             let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
             self.unsynced_bytes = 0;

@@ -32,11 +32,11 @@ struct Guest {
 }
 
 impl RunningGuest for Guest {
-    fn start_log(&mut self, _: &str) -> Result {
+    fn start_dirty_log(&mut self, _: &str) -> Result {
         Ok(())
     }
 
-    fn take_dirty(&mut self, _: &str) -> Result<Vec<Range<u64>>> {
+    fn take_dirty_ranges(&mut self, _: &str) -> Result<Vec<Range<u64>>> {
         Ok(self.dirty.drain(..).chain(self.always_dirty.clone()).collect())
     }
 
@@ -68,11 +68,11 @@ impl Observer for Domain {
         if bytes > self.free_bytes { reject("no space") } else { Ok(()) }
     }
 
-    fn progress(&self, _: Progress) -> Result {
+    fn on_progress(&self, _: Progress) -> Result {
         Ok(())
     }
 
-    fn synchronized(&self) -> Result {
+    fn on_converged(&self) -> Result {
         self.synchronized.set(self.synchronized.get() + 1);
         Ok(())
     }
@@ -89,7 +89,7 @@ fn mirror(sources: Vec<SourceFile>, mut guest: Guest, targets: &[TargetFile], fr
     received
 }
 
-fn source(path: PathBuf, changes: Changes) -> SourceFile {
+fn source(path: PathBuf, changes: ChangeTracking) -> SourceFile {
     SourceFile { path, changes }
 }
 
@@ -118,7 +118,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         sh(dir.path(), "head -c 2000001 /dev/urandom >top; truncate -s 4000003 top; cp top vars");
         let path = |name| dir.path().join(name);
-        let sources = vec![source(path("top"), Changes::Logged("root".to_owned())), source(path("vars"), Changes::Unlogged)];
+        let sources = vec![source(path("top"), ChangeTracking::DirtyLog("root".to_owned())), source(path("vars"), ChangeTracking::Untracked)];
         let guest = Guest { files: vec![path("top"), path("vars")], batches, ..idle() };
         let targets = [TargetFile { preallocated, ..target(path("top2")) }, target(path("vars2"))];
         mirror(sources, guest, &targets, u64::MAX).unwrap();
@@ -140,7 +140,7 @@ fn a_copied_chain_reads_the_same_without_its_originals_and_keeps_its_holes() {
         ),
     );
     let path = |id: VolumeId| dir.path().join(id.to_string());
-    let sources = vec![source(path(base), Changes::Never), source(path(top), Changes::Never)];
+    let sources = vec![source(path(base), ChangeTracking::Immutable), source(path(top), ChangeTracking::Immutable)];
     let parent = Some(VolumeCopy { from: base, to: base2 });
     mirror(sources, idle(), &[target(path(base2)), TargetFile { parent, ..target(path(top2)) }], 8 * MIB).unwrap();
     sh(dir.path(), &format!("rm {base} {top}; qemu-img check {top2}; qemu-img compare {top2} expected"));
@@ -152,9 +152,9 @@ fn the_copy_fails_with_its_cause() {
     let dir = tempfile::tempdir().unwrap();
     sh(dir.path(), "head -c 17M /dev/urandom >top");
     let path = |name| dir.path().join(name);
-    let sources = |name| vec![source(path(name), Changes::Logged("root".to_owned()))];
+    let sources = |name| vec![source(path(name), ChangeTracking::DirtyLog("root".to_owned()))];
     let fails = |result: Result, cause: &str| {
-        assert!(matches!(&result, Err(Error::Refused(why)) if why.contains(cause)), "{result:?}")
+        assert!(matches!(&result, Err(Error::Rejected(why)) if why.contains(cause)), "{result:?}")
     };
 
     fails(mirror(sources("top"), idle(), &[target(path("a"))], 16 * MIB), "no space");

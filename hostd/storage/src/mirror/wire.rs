@@ -10,7 +10,7 @@ use crate::error::reject;
 use crate::{Error, Result};
 
 /// The largest payload.
-pub(super) const DATA_MAX: u64 = MIB;
+pub(super) const DATA_MAX_BYTES: u64 = MIB;
 const FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// Encoded by position, and read by hosts of later releases: only append. `file` is the index in the job's copies.
@@ -36,9 +36,11 @@ pub(super) enum Frame {
     },
     EndOfRound,
     /// From the target: the round is on its disk.
-    Synced,
+    #[serde(rename = "Synced")]
+    RoundFlushed,
     /// Rounds have become short enough for the guest's memory to follow.
-    Synchronized,
+    #[serde(rename = "Synchronized")]
+    Converged,
     /// The round before this was the last.
     Complete,
     Failed(String),
@@ -49,7 +51,7 @@ fn connection_error(cause: io::Error) -> Error {
         io::ErrorKind::UnexpectedEof => "the other host closed it".to_owned(),
         _ => cause.to_string(),
     };
-    Error::Refused(format!("the connection for the copy of the disks failed: {cause}"))
+    Error::Rejected(format!("the connection for the copy of the disks failed: {cause}"))
 }
 
 impl Frame {
@@ -66,17 +68,17 @@ impl Frame {
         let mut encoded = vec![0; (u32::from_le_bytes(len) as usize).min(FRAME_BYTES_MAX)];
         stream.read_exact(&mut encoded).map_err(connection_error)?;
         match codec::decode(&encoded) {
-            Ok(Frame::Data { len: data_len, .. }) if data_len > DATA_MAX => unexpected(),
+            Ok(Frame::Data { len: data_len, .. }) if data_len > DATA_MAX_BYTES => reject_unexpected_frame(),
             Ok(frame @ Frame::Data { len, .. }) => {
                 payload.resize(len as usize, 0);
                 stream.read_exact(payload).map_err(connection_error).map(|()| frame)
             }
             Ok(frame) => Ok(frame),
-            Err(_) => unexpected(),
+            Err(_) => reject_unexpected_frame(),
         }
     }
 }
 
-pub(super) fn unexpected<T>() -> Result<T> {
+pub(super) fn reject_unexpected_frame<T>() -> Result<T> {
     reject("the other host sent an invalid frame in the copy of the disks; check that both run the same release")
 }

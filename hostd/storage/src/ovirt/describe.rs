@@ -9,28 +9,30 @@ use serde_json::Value;
 use statemachine::State;
 use statemachine::VmId;
 use statemachine::storage::{
-    Allocation, Consistency, Description, DiskContent, DiskId, DiskOwner, DomainRecord, Snapshot, SnapshotKind,
+    Allocation, Consistency, DiskContent, DiskId, DiskOwner, DomainMetadata, DomainRecord, Snapshot, SnapshotKind,
     StoredDisk, Template, TemplateId, VolumeId, format_size,
 };
 
 use super::layout::{Domain, Location, Volume};
-use super::ovf::{self, Machine};
+use super::ovf::{self, OvfVm};
 
+const LEGACY_SYSTEM_DISK_TYPE: &str = "1";
+const LEGACY_DATA_DISK_TYPE: &str = "2";
 const OVF_STORE_BYTES_MAX: u64 = 256 << 20;
 const SECTOR_BYTES: u64 = 512;
 const ALIAS_IS_HEX_ENCODED: u64 = 1;
 const SNAPSHOT_NOTE_MAX_CHARS: usize = 64;
 
-pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<String>) {
+pub(super) fn convert_metadata(domain: &Domain, site: &State) -> (DomainMetadata, Vec<String>) {
     let mut notes = Vec::new();
-    let machines = machines(domain, site, &mut notes);
+    let ovf_vms = read_ovf_vms(domain, site, &mut notes);
     let (mut volumes, mut disks) = (BTreeMap::new(), BTreeMap::new());
     let mut tops: BTreeMap<DiskId, Vec<(VolumeId, &Volume)>> = BTreeMap::new();
     for (id, volume) in domain.volumes.iter().filter(|(_, it)| it.value("VOLTYPE") != "INTERNAL" && !is_ovf_store(it)) {
         tops.entry(volume.stored.disk).or_default().push((*id, volume));
     }
     for (id, tops) in tops {
-        match disk(domain, id, &tops) {
+        match convert_disk(domain, id, &tops) {
             Ok((disk, chain)) => {
                 notes.extend(chain.iter().find_map(|(_, volume)| size_mismatch_note(&disk.name, volume)));
                 disks.insert(id, disk);
@@ -40,11 +42,11 @@ pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<Strin
         }
     }
     let mut definition_records = Vec::new();
-    for mut machine in machines {
-        drop_outdated_snapshots(&mut machine, &disks, domain);
-        notes.extend(machine.notes.iter().map(|note| format!("{:?}: {note}", machine.name)));
-        assign_disk_owners(domain, &machine, &mut disks);
-        definition_records.extend(definitions(machine));
+    for mut ovf_vm in ovf_vms {
+        drop_outdated_snapshots(&mut ovf_vm, &disks, domain);
+        notes.extend(ovf_vm.notes.iter().map(|note| format!("{:?}: {note}", ovf_vm.name)));
+        assign_disk_owners(domain, &ovf_vm, &mut disks);
+        definition_records.extend(definition_records_of(ovf_vm));
     }
     for volume in volumes.values_mut() {
         volume.wipe = disks.get(&volume.disk).is_some_and(|disk| disk.wipe);
@@ -55,7 +57,7 @@ pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<Strin
         .chain(definition_records)
         .collect();
     let name = domain.keys.get("DESCRIPTION").cloned().unwrap_or_default();
-    let description = Description { name, layout: domain.store.layout.clone(), items };
+    let description = DomainMetadata { name, layout: domain.store.layout.clone(), items };
     let disks_to_merge = description.disks_to_merge().into_iter();
     notes.extend(disks_to_merge.map(|disk| format!("disk {disk:?} has snapshots that are in no OVF; they are merged")));
     (description, notes)
@@ -75,18 +77,18 @@ fn size_mismatch_note(disk: &str, volume: &Volume) -> Option<String> {
 
 /// The engine updates the OVF_STORE only hourly. Deleting a snapshot merges the next layer into the snapshot's volume,
 /// so a snapshot is intact only if its own volume and the next one both still exist.
-fn drop_outdated_snapshots(machine: &mut Machine, disks: &BTreeMap<DiskId, StoredDisk>, domain: &Domain) {
-    machine.snapshots.sort_by_key(|snapshot| snapshot.at_ms);
-    let mut successor_volumes = machine.active.clone();
-    for index in (0..machine.snapshots.len()).rev() {
-        let snapshot = &machine.snapshots[index];
+fn drop_outdated_snapshots(ovf_vm: &mut OvfVm, disks: &BTreeMap<DiskId, StoredDisk>, domain: &Domain) {
+    ovf_vm.snapshots.sort_by_key(|snapshot| snapshot.created_ms);
+    let mut successor_volumes = ovf_vm.active_volumes.clone();
+    for index in (0..ovf_vm.snapshots.len()).rev() {
+        let snapshot = &ovf_vm.snapshots[index];
         let is_outdated = snapshot.volumes.iter().filter(|(disk, _)| disks.contains_key(disk)).any(|(disk, volume)| {
             [volume].into_iter().chain(successor_volumes.get(disk)).any(|volume| !domain.volumes.contains_key(volume))
         });
         successor_volumes.extend(&snapshot.volumes);
         if is_outdated {
-            let name = machine.snapshots.remove(index).text;
-            machine
+            let name = ovf_vm.snapshots.remove(index).description;
+            ovf_vm
                 .notes
                 .push(format!("snapshot {name:?} is not imported: its volumes were merged after the OVF was written"));
         }
@@ -102,7 +104,7 @@ fn is_ovf_store(volume: &Volume) -> bool {
 }
 
 /// Reads the VMs and templates from the newest intact OVF_STORE.
-fn machines(domain: &Domain, site: &State, notes: &mut Vec<String>) -> Vec<Machine> {
+fn read_ovf_vms(domain: &Domain, site: &State, notes: &mut Vec<String>) -> Vec<OvfVm> {
     // "Tue Mar 5 14:02:11 CET 2024". All stores use the same time zone.
     let last_updated = |description_json: &Value| {
         let [_, month, day, time, _, year] =
@@ -130,7 +132,7 @@ fn machines(domain: &Domain, site: &State, notes: &mut Vec<String>) -> Vec<Machi
 }
 
 fn unpack_ovf_store(domain: &Domain, location: &Location, bytes: u64) -> Option<Vec<(uuid::Uuid, String)>> {
-    let tar = domain.bytes(location, 0, bytes.min(OVF_STORE_BYTES_MAX)).ok()?;
+    let tar = domain.read_bytes(location, 0, bytes.min(OVF_STORE_BYTES_MAX)).ok()?;
     let (mut files, mut has_entries) = (Vec::new(), false);
     for entry in tar::Archive::new(&tar[..]).entries().ok()? {
         let (entry, mut text) = (entry.ok().filter(|it| it.header().entry_type().is_file())?, String::new());
@@ -144,7 +146,7 @@ fn unpack_ovf_store(domain: &Domain, location: &Location, bytes: u64) -> Option<
 
 type Chain<'a> = Vec<(VolumeId, &'a Volume)>;
 
-fn disk<'a>(
+fn convert_disk<'a>(
     domain: &'a Domain,
     id: DiskId,
     tops: &[(VolumeId, &'a Volume)],
@@ -153,7 +155,7 @@ fn disk<'a>(
         return Err("it has a snapshot in preview; commit or undo that in oVirt".to_owned());
     };
     let content = match leaf.value("DISKTYPE") {
-        "DATA" | "1" | "2" => DiskContent::Data,
+        "DATA" | LEGACY_SYSTEM_DISK_TYPE | LEGACY_DATA_DISK_TYPE => DiskContent::Data,
         "ISOF" if leaf.stored.allocation != Allocation::Thin => DiskContent::Iso,
         other => return Err(format!("its content type {other:?} is a memory image or internal to the engine")),
     };
@@ -170,7 +172,8 @@ fn disk<'a>(
         chain.push((volume_id, volume));
         next = volume.stored.parent;
     }
-    let name = chain.iter().filter(|(_, it)| it.stored.disk == id).find_map(|(_, it)| alias(&description_json(it)));
+    let name =
+        chain.iter().filter(|(_, it)| it.stored.disk == id).find_map(|(_, it)| disk_alias(&description_json(it)));
     // A shared volume backs other disks, so it must be read-only even if its template is not found.
     let owner =
         if leaf.value("VOLTYPE") == "SHARED" { DiskOwner::Template(TemplateId::default()) } else { DiskOwner::Nobody };
@@ -182,7 +185,7 @@ fn disk<'a>(
 }
 
 /// Decodes the disk alias. The lowest bit of `Enc` marks it as hex-encoded UTF-16.
-fn alias(description_json: &Value) -> Option<String> {
+fn disk_alias(description_json: &Value) -> Option<String> {
     let text = description_json["DiskAlias"].as_str()?;
     let flags =
         description_json["Enc"].as_u64().or_else(|| description_json["Enc"].as_str()?.parse().ok()).unwrap_or(0);
@@ -199,49 +202,49 @@ impl Domain {
             Allocation::Thin => self.header(volume).map(|header| header.backing_name),
             // Read only to find a volume that is missing.
             Allocation::Sparse | Allocation::Preallocated => {
-                self.bytes(&volume.location, 0, SECTOR_BYTES).map(|_| None)
+                self.read_bytes(&volume.location, 0, SECTOR_BYTES).map(|_| None)
             }
         };
         name.map_err(|why| why.to_string())
     }
 }
 
-fn assign_disk_owners(domain: &Domain, machine: &Machine, disks: &mut BTreeMap<DiskId, StoredDisk>) {
-    let owner = machine.version.map_or(DiskOwner::Vm, |_| DiskOwner::Template(TemplateId(machine.id)));
-    for device in &machine.spec.disks {
-        if let Some(disk) = DiskId::of_path(&device.path).and_then(|id| disks.get_mut(&id)) {
+fn assign_disk_owners(domain: &Domain, ovf_vm: &OvfVm, disks: &mut BTreeMap<DiskId, StoredDisk>) {
+    let owner = ovf_vm.template_version.map_or(DiskOwner::Vm, |_| DiskOwner::Template(TemplateId(ovf_vm.id)));
+    for device in &ovf_vm.spec.disks {
+        if let Some(disk) = DiskId::from_path(&device.path).and_then(|id| disks.get_mut(&id)) {
             disk.shareable |= device.shareable;
-            if !device.shareable && matches!(disk.owner, DiskOwner::Template(_)) == machine.version.is_some() {
+            if !device.shareable && matches!(disk.owner, DiskOwner::Template(_)) == ovf_vm.template_version.is_some() {
                 disk.owner = owner;
             }
         }
     }
-    for id in &machine.wiped {
+    for id in &ovf_vm.wipe_after_delete {
         disks.entry(*id).and_modify(|disk| disk.wipe = true);
     }
-    if machine.spec.uefi_variables.is_some() {
-        let (name, content) = (format!("{}-efivars", machine.name), DiskContent::Variables);
+    if ovf_vm.spec.uefi_variables.is_some() {
+        let (name, content) = (format!("{}-efivars", ovf_vm.name), DiskContent::Variables);
         let disk =
             StoredDisk { name, content, domain: domain.store.id, top: None, shareable: false, wipe: false, owner };
-        disks.insert(ovf::variables_of(machine.id), disk);
+        disks.insert(ovf::uefi_variables_disk_id(ovf_vm.id), disk);
     }
 }
 
-fn definitions(machine: Machine) -> Vec<DomainRecord> {
-    let Machine { id, name, version, spec, snapshots, .. } = machine;
-    if let Some(version) = version {
+fn definition_records_of(ovf_vm: OvfVm) -> Vec<DomainRecord> {
+    let OvfVm { id, name, template_version, spec, snapshots, .. } = ovf_vm;
+    if let Some(template_version) = template_version {
         return vec![DomainRecord::Template(
             TemplateId(id),
-            Template { name, version, note: String::new(), spec: Arc::new(spec) },
+            Template { name, version: template_version, note: String::new(), spec: Arc::new(spec) },
         )];
     }
     let snapshots = snapshots.into_iter().filter(|source| !source.volumes.is_empty()).map(|source| {
         let snapshot = Snapshot {
-            note: source.text.chars().filter(|ch| !ch.is_control()).take(SNAPSHOT_NOTE_MAX_CHARS).collect(),
+            note: source.description.chars().filter(|ch| !ch.is_control()).take(SNAPSHOT_NOTE_MAX_CHARS).collect(),
             // Scripts rely on the names that earlier releases gave to imported snapshots.
-            name: source.text.replace(statemachine::names::SNAPSHOT_PUNCTUATION, "-"),
+            name: source.description.replace(statemachine::names::SNAPSHOT_PUNCTUATION, "-"),
             kind: SnapshotKind::Manual,
-            at_ms: source.at_ms,
+            at_ms: source.created_ms,
             consistency: Consistency::Crash,
             spec: Arc::new(source.spec),
             volumes: source.volumes,

@@ -52,19 +52,19 @@ pub struct Domain {
     pub(super) keys: Keys,
     pub(super) volumes: BTreeMap<VolumeId, Volume>,
     /// The sanlock host leases.
-    ids: Location,
-    pub(super) group: Option<lvm::Group>,
+    ids_lockspace: Location,
+    pub(super) volume_group: Option<lvm::VolumeGroup>,
 }
 
 /// Parses `KEY=VALUE` lines up to the line `EOF`.
-fn keys(bytes: &[u8]) -> Keys {
+fn parse_keys(bytes: &[u8]) -> Keys {
     let text = String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned();
     let pairs = text.lines().take_while(|line| *line != "EOF").filter_map(|line| line.split_once('='));
     pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())).collect()
 }
 
 /// In a tag, `&32&` is a space.
-fn unescaped(tag: &str) -> String {
+fn unescape_tag(tag: &str) -> String {
     let decode = |code: &str| code.parse().ok().and_then(char::from_u32).map(String::from).unwrap_or_default();
     tag.split('&')
         .enumerate()
@@ -72,8 +72,8 @@ fn unescaped(tag: &str) -> String {
         .collect()
 }
 
-pub(crate) fn ids_in(directory: &Path) -> Result<Vec<DomainId>> {
-    let names = store::list(directory)?.into_iter();
+pub(crate) fn domain_ids_in(directory: &Path) -> Result<Vec<DomainId>> {
+    let names = store::list_directory(directory)?.into_iter();
     Ok(names
         .filter_map(|name| name.parse().ok().filter(|_| directory.join(&name).join("dom_md/metadata").exists()))
         .collect())
@@ -90,7 +90,7 @@ impl Volume {
         number("CAP").or_else(|| number("SIZE")?.checked_mul(SECTOR_BYTES)).unwrap_or(0)
     }
 
-    fn of(domain: DomainId, keys: Keys, location: Location) -> Option<Volume> {
+    fn from_keys(domain: DomainId, keys: Keys, location: Location) -> Option<Volume> {
         let stored = StoredVolume {
             domain,
             disk: keys.get("IMAGE")?.parse().ok()?,
@@ -106,7 +106,8 @@ impl Volume {
             wipe: false,
         };
         // A guest saw the whole logical volume, and may have put its partition table at the end.
-        let visible_bytes = if stored.allocation == Allocation::Thin { 0 } else { extents::bytes(&stored.extents) };
+        let visible_bytes =
+            if stored.allocation == Allocation::Thin { 0 } else { extents::total_bytes(&stored.extents) };
         let is_leaf = keys.get("VOLTYPE").is_some_and(|kind| kind == "LEAF");
         Some(Volume {
             stored: StoredVolume {
@@ -122,8 +123,8 @@ impl Volume {
 impl Domain {
     pub(super) fn read(medium: &Medium) -> Result<Domain> {
         let mut domain = match medium {
-            Medium::Directory(directory) => Domain::of_files(medium, directory)?,
-            Medium::Devices(devices) => Domain::of_group(medium, lvm::read(devices)?)?,
+            Medium::Directory(directory) => Domain::from_directory(medium, directory)?,
+            Medium::Devices(devices) => Domain::from_volume_group(medium, lvm::read(devices)?)?,
         };
         let sizes: Vec<_> = domain.volumes.values().map(|volume| domain.image_bytes(volume)).collect();
         for (volume, bytes) in domain.volumes.values_mut().zip(sizes) {
@@ -150,12 +151,12 @@ impl Domain {
 
     /// Parses the header of a qcow2 volume.
     pub(super) fn header(&self, volume: &Volume) -> Result<header::Header> {
-        let start = self.bytes(&volume.location, 0, HEADER_READ_BYTES)?;
-        header::parse(Path::new("a layer"), &start, IMAGE_BYTES_MAX).map_err(|why| Error::Refused(why.to_string()))
+        let start = self.read_bytes(&volume.location, 0, HEADER_READ_BYTES)?;
+        header::parse(Path::new("a layer"), &start, IMAGE_BYTES_MAX).map_err(|why| Error::Rejected(why.to_string()))
     }
 
-    fn of_files(medium: &Medium, directory: &Path) -> Result<Domain> {
-        let id = match ids_in(directory)?[..] {
+    fn from_directory(medium: &Medium, directory: &Path) -> Result<Domain> {
+        let id = match domain_ids_in(directory)?[..] {
             [id] => id,
             [] => {
                 return reject(
@@ -168,15 +169,17 @@ impl Domain {
         };
         let root = directory.join(id.to_string());
         let keys_of = |path: PathBuf| {
-            Ok::<_, Error>(keys(
+            Ok::<_, Error>(parse_keys(
                 &DirectFile::open(&store::require_regular_file(path)?, false)?.read(0, METADATA_FILE_BYTES_MAX)?,
             ))
         };
         let mut volumes = BTreeMap::new();
-        for disk in store::list(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok()) {
+        for disk in
+            store::list_directory(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok())
+        {
             let image_dir = root.join("images").join(disk);
-            for name in store::list(&image_dir)?.iter().filter_map(|name| name.strip_suffix(".meta")) {
-                let volume = Volume::of(
+            for name in store::list_directory(&image_dir)?.iter().filter_map(|name| name.strip_suffix(".meta")) {
+                let volume = Volume::from_keys(
                     id,
                     keys_of(image_dir.join(format!("{name}.meta")))?,
                     Location::File(image_dir.join(name)),
@@ -190,19 +193,19 @@ impl Domain {
             store,
             keys: keys_of(root.join("dom_md/metadata"))?,
             volumes,
-            ids: Location::File(root.join("dom_md/ids")),
-            group: None,
+            ids_lockspace: Location::File(root.join("dom_md/ids")),
+            volume_group: None,
         })
     }
 
-    fn of_group(medium: &Medium, group: lvm::Group) -> Result<Domain> {
+    fn from_volume_group(medium: &Medium, group: lvm::VolumeGroup) -> Result<Domain> {
         let not_a_domain =
-            || Error::Refused(format!("volume group {:?} is not a Quorate or oVirt storage domain", group.name));
+            || Error::Rejected(format!("volume group {:?} is not a Quorate or oVirt storage domain", group.name));
         let id = group.name.parse().map_err(|_| not_a_domain())?;
         let special_volume = |name: &str| {
             group.volumes.get(name).map(|it| Location::Extents(it.extents.clone())).ok_or_else(not_a_domain)
         };
-        let lines: Vec<_> = group.tags.iter().filter_map(|tag| tag.strip_prefix("MDT_")).map(unescaped).collect();
+        let lines: Vec<_> = group.tags.iter().filter_map(|tag| tag.strip_prefix("MDT_")).map(unescape_tag).collect();
         let store = Store {
             id,
             medium: medium.clone(),
@@ -210,10 +213,10 @@ impl Domain {
         };
         let mut domain = Domain {
             store,
-            keys: keys(lines.join("\n").as_bytes()),
+            keys: parse_keys(lines.join("\n").as_bytes()),
             volumes: BTreeMap::new(),
-            ids: special_volume("ids")?,
-            group: None,
+            ids_lockspace: special_volume("ids")?,
+            volume_group: None,
         };
         let (metadata, is_version_5) =
             (special_volume("metadata")?, domain.keys.get("VERSION").is_some_and(|version| version == "5"));
@@ -225,19 +228,20 @@ impl Domain {
                 .iter()
                 .any(|tag| tag == "OVIRT_VOL_INITIALIZING" || tag.starts_with("IU__remove_me"));
             let (Ok(volume), Some(slot), false) = (name.parse::<VolumeId>(), slot, is_incomplete) else { continue };
-            let lines = domain.bytes(
+            let lines = domain.read_bytes(
                 &metadata,
                 if is_version_5 { MIB + slot * V5_METADATA_SLOT_BYTES } else { slot * SECTOR_BYTES },
                 SECTOR_BYTES,
             )?;
             domain.volumes.extend(
-                Volume::of(id, keys(&lines), Location::Extents(logical_volume.extents.clone())).map(|it| (volume, it)),
+                Volume::from_keys(id, parse_keys(&lines), Location::Extents(logical_volume.extents.clone()))
+                    .map(|it| (volume, it)),
             );
         }
-        Ok(Domain { group: Some(group), ..domain })
+        Ok(Domain { volume_group: Some(group), ..domain })
     }
 
-    pub(super) fn bytes(&self, location: &Location, offset: u64, len: u64) -> Result<Vec<u8>> {
+    pub(super) fn read_bytes(&self, location: &Location, offset: u64, len: u64) -> Result<Vec<u8>> {
         let extents = match location {
             Location::File(path) => {
                 return DirectFile::open(&store::require_regular_file(path.clone())?, false)?
@@ -246,10 +250,16 @@ impl Domain {
             Location::Extents(extents) => extents,
         };
         let mut bytes = Vec::new();
-        for piece in self.store.pieces(extents, offset + len)?.iter().filter(|piece| piece.at + piece.bytes > offset) {
-            let skip = offset.saturating_sub(piece.at);
+        for piece in self
+            .store
+            .device_segments(extents, offset + len)?
+            .iter()
+            .filter(|piece| piece.volume_offset + piece.bytes > offset)
+        {
+            let skip = offset.saturating_sub(piece.volume_offset);
             bytes.extend(
-                DirectFile::open(piece.device, false)?.read(piece.offset + skip, (piece.bytes - skip) as usize)?,
+                DirectFile::open(piece.device, false)?
+                    .read(piece.device_offset + skip, (piece.bytes - skip) as usize)?,
             );
         }
         Ok(bytes)
@@ -257,10 +267,10 @@ impl Domain {
 
     /// oVirt uses one ID for the copies of a template's volume on several domains. Gives each copy after the first a
     /// new ID. Returns whether that requires changing an image header.
-    pub(super) fn rename_copies(&mut self, state: &State) -> bool {
+    pub(super) fn reassign_duplicate_ids(&mut self, state: &State) -> bool {
         let id = self.store.id;
         let unique_id = |volume: VolumeId| match state.volumes.get(&volume) {
-            Some(existing) if existing.domain != id => VolumeId(super::derived(volume.0, id.0.as_bytes())),
+            Some(existing) if existing.domain != id => VolumeId(super::derive_uuid(volume.0, id.0.as_bytes())),
             _ => volume,
         };
         let renames_parent =
@@ -274,7 +284,7 @@ impl Domain {
     /// Fails if an oVirt host still renews its sanlock lease. Takes a minute if a lease exists but is not renewed.
     pub fn check_no_live_lease(&self) -> Result {
         let read_lease_timestamps = || -> Result<Vec<Vec<u8>>> {
-            let ids = self.bytes(&self.ids, 0, LOCKSPACE_BYTES_MAX)?;
+            let ids = self.read_bytes(&self.ids_lockspace, 0, LOCKSPACE_BYTES_MAX)?;
             let leases = ids.as_chunks::<512>().0.iter().filter(|sector| sector.starts_with(&LEASE_MAGIC));
             Ok(leases
                 .map(|sector| sector[LEASE_TIMESTAMP_FIELD].to_vec())

@@ -8,7 +8,7 @@ use aws_lc_rs::digest;
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use data_encoding::HEXLOWER;
 use statemachine::SiteId;
-use statemachine::storage::{Description, DomainRecord};
+use statemachine::storage::{DomainMetadata, DomainRecord};
 
 use super::layout::{Domain, Location, POOL_UUID_KEY};
 use crate::error::ignore_kind;
@@ -21,33 +21,32 @@ const CHECKSUM_KEY: &str = "_SHA_CKSUM";
 
 impl Domain {
     /// Converts the domain, and stores the resulting layout in `description`.
-    pub fn take_over(&self, site: SiteId, description: &mut Description, volumes: &Volumes) -> Result<Store> {
-        let ids = description
+    pub fn take_over(&self, site: SiteId, domain_metadata: &mut DomainMetadata, volumes: &Volumes) -> Result<Store> {
+        let ids = domain_metadata
             .items
             .iter()
             .filter_map(|item| if let DomainRecord::Volume(id, _) = item { Some(id) } else { None });
         let imported_volumes: Vec<_> = ids.filter_map(|id| self.volumes.get_key_value(id)).collect();
         let mut store = self.store.clone();
         store.create_directories()?;
-        if let (Medium::Devices(devices), Some(group)) = (&store.medium, &self.group) {
+        if let (Medium::Devices(devices), Some(group)) = (&store.medium, &self.volume_group) {
             store.layout = volume_group::allocate_free_extents(devices)?;
-            let ovirt_volumes = group
-                .volumes
-                .iter()
-                .filter(|(name, _)| ![volume_group::METADATA_VOLUME, volume_group::DATA].contains(&name.as_str()));
+            let ovirt_volumes = group.volumes.iter().filter(|(name, _)| {
+                ![volume_group::METADATA_VOLUME, volume_group::DATA_VOLUME].contains(&name.as_str())
+            });
             let unimported_volumes = ovirt_volumes
                 .filter(|(_, logical)| imported_volumes.iter().all(|(_, it)| it.stored.extents != logical.extents));
             store.layout.reserved.extend(unimported_volumes.flat_map(|(_, logical)| &logical.extents));
         }
         // Mark only now, so that the domain stays usable by oVirt if the steps above lack space or permissions.
         self.write_pool_id(site)?;
-        volumes.admit(store.clone());
+        volumes.register_store(store.clone());
         for (id, volume) in imported_volumes {
-            if let (Location::File(ovirt_path), Some(quorate_path)) = (&volume.location, store.file(*id)) {
+            if let (Location::File(ovirt_path), Some(quorate_path)) = (&volume.location, store.volume_file(*id)) {
                 nfs::retry_as_ovirt_user(|| {
                     ignore_kind(
                         ErrorKind::AlreadyExists,
-                        fs::hard_link(ovirt_path, &quorate_path).at("create", &quorate_path),
+                        fs::hard_link(ovirt_path, &quorate_path).io_context("create", &quorate_path),
                     )
                 })?;
                 store::sync_parent(&quorate_path)?;
@@ -55,7 +54,7 @@ impl Domain {
             // Old images have the backing file name `../<disk>/<volume>`.
             if let Some((parent, parent_volume)) =
                 volume.stored.parent.and_then(|parent| self.volumes.get_key_value(&parent))
-                && self.backing_name(volume).map_err(Error::Refused)? != Some(parent.to_string())
+                && self.backing_name(volume).map_err(Error::Rejected)? != Some(parent.to_string())
             {
                 qemu_img::rebase(
                     &volumes.layer(*id, &volume.stored)?.path,
@@ -64,7 +63,7 @@ impl Domain {
                 )?;
             }
         }
-        description.layout = store.layout.clone();
+        domain_metadata.layout = store.layout.clone();
         Ok(store)
     }
 
@@ -77,7 +76,7 @@ impl Domain {
         let checksum =
             HEXLOWER.encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, lines.concat().as_bytes()).as_ref());
         lines.push(format!("{CHECKSUM_KEY}={checksum}\n"));
-        match (&self.store.medium, &self.group) {
+        match (&self.store.medium, &self.volume_group) {
             _ if self.keys.get(POOL_UUID_KEY) == keys.get(POOL_UUID_KEY) => Ok(()),
             (Medium::Devices(devices), Some(group)) => {
                 let old_tags = group.tags.iter().filter(|tag| {
@@ -99,7 +98,7 @@ impl Domain {
                         copy_owner_and_mode(&fs::metadata(&metadata_path)?, file)?;
                         file.write_all(lines.join("\n").as_bytes())
                     })
-                    .at("write", &metadata_path)
+                    .io_context("write", &metadata_path)
                     .and_then(|()| store::sync_parent(&metadata_path))
             }),
             (Medium::Devices(_), None) => Ok(()),

@@ -5,6 +5,8 @@ use vmm_control::scsi::{CDB_BYTES, MAX_PARAMETER_BYTES};
 use crate::scsi::reservation::{APTPL, PERSISTENT_RESERVE_IN, PERSISTENT_RESERVE_OUT};
 use crate::scsi::{CHECK_CONDITION, ILLEGAL_REQUEST, Response};
 
+const EVPD: u8 = 1;
+const APTPL_OFFSET_IN_FLAGS: usize = 4;
 pub(super) const ABORTED_COMMAND: u8 = 0x0b;
 pub(super) const READ_KEYS: u8 = 0;
 pub(super) const REPORT_CAPABILITIES: u8 = 2;
@@ -43,11 +45,11 @@ pub(super) enum Query {
     /// The standard data, or a VPD page.
     Inquiry {
         page: Option<u8>,
-        bytes: u16,
+        allocation_length: u16,
     },
     ReserveIn {
         action: u8,
-        bytes: u16,
+        allocation_length: u16,
     },
 }
 
@@ -94,12 +96,14 @@ impl Command {
             request.split_first_chunk::<CDB_BYTES>().ok_or_else(|| illegal_request(INVALID_FIELD_IN_CDB))?;
         let u16_at = |at: usize| u16::from_be_bytes([cdb[at], cdb[at + 1]]);
         match (cdb[0], cdb[1] & SERVICE_ACTION_MASK, cdb[2]) {
-            (INQUIRY, 0, 0) => Ok(Command::In(Query::Inquiry { page: None, bytes: u16_at(INQUIRY_LENGTH_OFFSET) })),
-            (INQUIRY, 1, page @ (VPD_UNIT_SERIAL_NUMBER | VPD_DEVICE_IDENTIFICATION)) => {
-                Ok(Command::In(Query::Inquiry { page: Some(page), bytes: u16_at(INQUIRY_LENGTH_OFFSET) }))
+            (INQUIRY, 0, 0) => {
+                Ok(Command::In(Query::Inquiry { page: None, allocation_length: u16_at(INQUIRY_LENGTH_OFFSET) }))
+            }
+            (INQUIRY, EVPD, page @ (VPD_UNIT_SERIAL_NUMBER | VPD_DEVICE_IDENTIFICATION)) => {
+                Ok(Command::In(Query::Inquiry { page: Some(page), allocation_length: u16_at(INQUIRY_LENGTH_OFFSET) }))
             }
             (PERSISTENT_RESERVE_IN, action @ READ_KEYS..=READ_FULL_STATUS, _) => {
-                Ok(Command::In(Query::ReserveIn { action, bytes: u16_at(RESERVE_IN_LENGTH_OFFSET) }))
+                Ok(Command::In(Query::ReserveIn { action, allocation_length: u16_at(RESERVE_IN_LENGTH_OFFSET) }))
             }
             (PERSISTENT_RESERVE_OUT, ..) => ReserveOut::parse(cdb, parameter_list).map(Command::Out),
             (INQUIRY | PERSISTENT_RESERVE_IN, ..) => Err(illegal_request(INVALID_FIELD_IN_CDB)),
@@ -111,13 +115,13 @@ impl Command {
 impl Query {
     /// The CDB and its allocation length.
     pub(super) fn encode(self) -> (Vec<u8>, usize) {
-        let (Query::Inquiry { bytes, .. } | Query::ReserveIn { bytes, .. }) = self;
-        let [high, low] = bytes.to_be_bytes();
+        let (Query::Inquiry { allocation_length, .. } | Query::ReserveIn { allocation_length, .. }) = self;
+        let [high, low] = allocation_length.to_be_bytes();
         let cdb = match self {
             Query::Inquiry { page, .. } => vec![INQUIRY, page.is_some().into(), page.unwrap_or(0), high, low, 0],
             Query::ReserveIn { action, .. } => vec![PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, high, low, 0],
         };
-        (cdb, bytes.into())
+        (cdb, allocation_length.into())
     }
 
     /// Clears the array's features that need a command which is not passed.
@@ -161,7 +165,7 @@ impl ReserveOut {
                 scope_and_type: cdb[2],
                 key: u64::from_be_bytes(key),
                 action_key: u64::from_be_bytes(action_key),
-                aptpl: flags[4] & APTPL != 0,
+                aptpl: flags[APTPL_OFFSET_IN_FLAGS] & APTPL != 0,
             }),
             _ => Err(illegal_request(PARAMETER_LIST_LENGTH_ERROR)),
         }
@@ -169,9 +173,9 @@ impl ReserveOut {
 
     /// The CDB and the parameter list.
     pub(super) fn encode(self) -> ([u8; CDB_BYTES], Vec<u8>) {
-        let (action, bytes) = (self.action as u8, MAX_PARAMETER_BYTES as u8);
+        let (action, allocation_length) = (self.action as u8, MAX_PARAMETER_BYTES as u8);
         let flags = [0, 0, 0, 0, if self.aptpl { APTPL } else { 0 }, 0, 0, 0];
         let parameter_list = [self.key.to_be_bytes(), self.action_key.to_be_bytes(), flags].concat();
-        ([PERSISTENT_RESERVE_OUT, action, self.scope_and_type, 0, 0, 0, 0, 0, bytes, 0], parameter_list)
+        ([PERSISTENT_RESERVE_OUT, action, self.scope_and_type, 0, 0, 0, 0, 0, allocation_length, 0], parameter_list)
     }
 }

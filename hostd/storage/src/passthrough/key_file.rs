@@ -42,7 +42,8 @@ impl KeyFile {
     pub(super) fn save(&mut self, keys: &GuestKeys) -> Result {
         if *keys != self.saved {
             let text = serde_json::to_vec(keys).map_err(io::Error::other);
-            text.and_then(|text| AtomicFile::new(&self.path, Fsync::Nothing).write(&text)).at("write", &self.path)?;
+            text.and_then(|text| AtomicFile::new(&self.path, Fsync::Nothing).write(&text))
+                .io_context("write", &self.path)?;
             self.saved = keys.clone();
         }
         Ok(())

@@ -14,8 +14,11 @@ use crate::scsi::{
     UNIT_ATTENTION,
 };
 
+const ASC_INVALID_RELEASE: u8 = 0x26;
+const ASCQ_INVALID_RELEASE: u8 = 0x04;
+const PTPL_ACTIVE_OFFSET: usize = 3;
 /// The holder's response to a RELEASE with the wrong type.
-const INVALID_RELEASE: (u8, u8, u8) = (ILLEGAL_REQUEST, 0x26, 0x04);
+const INVALID_RELEASE: (u8, u8, u8) = (ILLEGAL_REQUEST, ASC_INVALID_RELEASE, ASCQ_INVALID_RELEASE);
 /// A unit attention fails a command unexecuted, and several can be queued.
 const MAX_ATTEMPTS: usize = 16;
 const MAX_FORMER_KEYS: usize = 4;
@@ -29,16 +32,16 @@ pub(super) struct Registration {
     pub(super) keys: GuestKeys,
     file: KeyFile,
     /// The paths that need no change.
-    synced: BTreeSet<String>,
+    synced_paths: BTreeSet<String>,
     /// How often the array listed the key last.
-    copies: usize,
+    registration_count: usize,
 }
 
 /// The result of READ KEYS for one key.
 #[derive(Clone, Copy)]
 struct KeyStatus {
     generation: u32,
-    copies: usize,
+    registration_count: usize,
 }
 
 fn send(path: &impl ScsiPath, cdb: &[u8], data: Transfer<'_>) -> Option<Response> {
@@ -75,18 +78,19 @@ pub(super) fn query(paths: &[impl ScsiPath], query: Query) -> Option<Response> {
 }
 
 fn read_key(paths: &[impl ScsiPath], key: u64) -> Option<KeyStatus> {
-    let response = query(paths, Query::ReserveIn { action: READ_KEYS, bytes: READ_KEYS_BYTES })?;
+    let response = query(paths, Query::ReserveIn { action: READ_KEYS, allocation_length: READ_KEYS_BYTES })?;
     let (generation, rest) = response.data.split_first_chunk::<4>()?;
     let (length, list) = rest.split_first_chunk::<4>()?;
     let keys = list.get(..u32::from_be_bytes(*length) as usize)?.as_chunks::<8>().0;
-    let copies = keys.iter().filter(|it| u64::from_be_bytes(**it) == key).count();
-    Some(KeyStatus { generation: u32::from_be_bytes(*generation), copies })
+    let registration_count = keys.iter().filter(|it| u64::from_be_bytes(**it) == key).count();
+    Some(KeyStatus { generation: u32::from_be_bytes(*generation), registration_count })
 }
 
 /// Each REGISTER sets APTPL for the whole LUN, so one that the guest did not send must repeat the current value.
 fn is_aptpl_active(paths: &[impl ScsiPath]) -> Option<bool> {
-    let response = query(paths, Query::ReserveIn { action: REPORT_CAPABILITIES, bytes: CAPABILITIES_BYTES })?;
-    Some(response.data.get(3).is_some_and(|flags| flags & PTPL_ACTIVE != 0))
+    let response =
+        query(paths, Query::ReserveIn { action: REPORT_CAPABILITIES, allocation_length: CAPABILITIES_BYTES })?;
+    Some(response.data.get(PTPL_ACTIVE_OFFSET).is_some_and(|flags| flags & PTPL_ACTIVE != 0))
 }
 
 /// The inner `None` means that the LUN is not reserved.
@@ -124,7 +128,7 @@ fn send_to_all(paths: &[impl ScsiPath], command: ReserveOut) -> Option<Response>
 impl Registration {
     pub(super) fn load(file: PathBuf) -> Registration {
         let (file, keys) = KeyFile::load(file);
-        Registration { keys, file, synced: BTreeSet::new(), copies: 0 }
+        Registration { keys, file, synced_paths: BTreeSet::new(), registration_count: 0 }
     }
 
     pub(super) fn save(&mut self) -> Result {
@@ -137,10 +141,12 @@ impl Registration {
             Action::Register | Action::RegisterAndIgnore => return self.change_key(paths, command),
             Action::Reserve => self.reserve(paths, command),
             Action::Release => self.release(paths, command),
-            Action::Clear | Action::Preempt | Action::PreemptAndAbort => self.execute_once(paths, command),
+            Action::Clear | Action::Preempt | Action::PreemptAndAbort => self.execute_on_one_path(paths, command),
         }?;
         // A fenced guest must get the conflict that SPC specifies, because it would retry LIO's response.
-        if response.status == CHECK_CONDITION && read_key(paths, command.key).is_some_and(|it| it.copies == 0) {
+        if response.status == CHECK_CONDITION
+            && read_key(paths, command.key).is_some_and(|it| it.registration_count == 0)
+        {
             return Some(Response { status: RESERVATION_CONFLICT, ..Response::default() });
         }
         Some(response)
@@ -148,7 +154,7 @@ impl Registration {
 
     /// The holder may repeat its RESERVE, but the array accepts that only on the path that reserved.
     fn reserve(&mut self, paths: &[impl ScsiPath], command: ReserveOut) -> Option<Response> {
-        let response = self.execute_once(paths, command)?;
+        let response = self.execute_on_one_path(paths, command)?;
         if response.status == RESERVATION_CONFLICT && command.key != 0 && command.key == self.keys.current {
             let requested_reservation = Reservation { key: command.key, kind: command.scope_and_type };
             if current_reservation(paths)? == Some(requested_reservation) {
@@ -181,19 +187,19 @@ impl Registration {
         let response = self.register(paths, command, old_key)?;
         if new_key != 0 && is_good(&response) && current_reservation(paths).flatten() == Some(reservation) {
             // If this fails, the reservation gets the new key when its path returns.
-            self.execute_once(paths, command_for(Action::Preempt, new_key, old_key));
+            self.execute_on_one_path(paths, command_for(Action::Preempt, new_key, old_key));
         }
         Some(response)
     }
 
-    fn execute_once(&mut self, paths: &[impl ScsiPath], command: ReserveOut) -> Option<Response> {
+    fn execute_on_one_path(&mut self, paths: &[impl ScsiPath], command: ReserveOut) -> Option<Response> {
         let response = send_to_one(paths, command)?;
         if is_good(&response) {
             // The array has accepted the key, which may be from before the guest's start.
             self.set_key(command.key);
             // A preempt of the own key, or of all registrants, unregisters the other paths.
             if command.action != Action::Reserve && [0, command.key].contains(&command.action_key) {
-                self.synced.clear();
+                self.synced_paths.clear();
             }
             self.sync(paths);
         }
@@ -227,8 +233,8 @@ impl Registration {
         }
         self.set_key(previous_key);
         self.set_key(command.action_key);
-        self.synced = registered_paths.iter().map(|path| path.name()).collect();
-        self.copies = registered_paths.len();
+        self.synced_paths = registered_paths.iter().map(|path| path.name()).collect();
+        self.registration_count = registered_paths.len();
         Some(Response::default())
     }
 
@@ -243,7 +249,7 @@ impl Registration {
             return Some(response);
         }
         // The holder is down, so a preempt of the own key moves the reservation to a path that works.
-        self.execute_once(paths, ReserveOut { action: Action::Preempt, action_key: command.key, ..command })?;
+        self.execute_on_one_path(paths, ReserveOut { action: Action::Preempt, action_key: command.key, ..command })?;
         send_to_all(paths, command)
     }
 
@@ -253,19 +259,19 @@ impl Registration {
             self.keys.former.insert(0, replaced);
             self.keys.former.retain(|it| ![0, key].contains(it));
             self.keys.former.truncate(MAX_FORMER_KEYS);
-            self.synced.clear();
+            self.synced_paths.clear();
         }
     }
 
     /// Brings each path to the guest's current key.
     pub(super) fn sync(&mut self, paths: &[impl ScsiPath]) {
-        self.synced.retain(|name| paths.iter().any(|path| path.name() == *name));
+        self.synced_paths.retain(|name| paths.iter().any(|path| path.name() == *name));
         self.resolve_unconfirmed(paths);
         if self.keys.current != 0 {
-            let Some(status) = self.refresh(paths) else { return };
+            let Some(status) = self.drop_key_if_preempted(paths) else { return };
             // Some arrays drop a registration when its session is reestablished.
-            if status.copies < std::mem::replace(&mut self.copies, status.copies) {
-                self.synced.clear();
+            if status.registration_count < std::mem::replace(&mut self.registration_count, status.registration_count) {
+                self.synced_paths.clear();
             }
         }
         for path in paths {
@@ -273,16 +279,16 @@ impl Registration {
             if self.keys.unconfirmed.is_some() {
                 return;
             }
-            if !self.synced.contains(&path.name()) && self.sync_path(paths, path).is_some() {
-                self.synced.insert(path.name());
+            if !self.synced_paths.contains(&path.name()) && self.sync_path(paths, path).is_some() {
+                self.synced_paths.insert(path.name());
             }
         }
     }
 
     /// Forgets a key that was preempted or cleared. Only the guest may register it again.
-    fn refresh(&mut self, paths: &[impl ScsiPath]) -> Option<KeyStatus> {
+    fn drop_key_if_preempted(&mut self, paths: &[impl ScsiPath]) -> Option<KeyStatus> {
         let status = read_key(paths, self.keys.current)?;
-        if status.copies == 0 {
+        if status.registration_count == 0 {
             self.keys.current = 0;
         }
         Some(status)
@@ -299,8 +305,8 @@ impl Registration {
             if is_good(&send_out(path, ReserveOut::register(key, key, aptpl))?) {
                 return Some(());
             }
-            let KeyStatus { generation, copies } = self.refresh(paths)?;
-            if copies > 0 {
+            let KeyStatus { generation, registration_count } = self.drop_key_if_preempted(paths)?;
+            if registration_count > 0 {
                 self.keys.unconfirmed = Some(UnconfirmedRegistration { path: path.name(), key, generation });
                 if self.save().is_err() {
                     self.keys.unconfirmed = None;
@@ -328,7 +334,7 @@ impl Registration {
         let status = read_key(paths, key)?;
         // After a preempt and the registration, this path alone has the key. The generation may have risen only once,
         // because LIO counts a PREEMPT AND ABORT after its aborts.
-        let is_suspect = status.copies == 1 && status.generation != generation;
+        let is_suspect = status.registration_count == 1 && status.generation != generation;
         if is_suspect {
             let path = paths.iter().find(|path| path.name() == name)?;
             let undo = send_out(path, ReserveOut::register(key, 0, is_aptpl_active(paths)?))?;
@@ -336,10 +342,10 @@ impl Registration {
                 return None;
             }
         }
-        self.copies = self.copies.max(status.copies);
+        self.registration_count = self.registration_count.max(status.registration_count);
         self.keys.unconfirmed = None;
         // The caller of `PassthroughLun::save` reports a failure.
         let _ = self.save();
-        Some(!is_suspect && status.copies > 0)
+        Some(!is_suspect && status.registration_count > 0)
     }
 }

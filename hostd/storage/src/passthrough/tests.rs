@@ -59,7 +59,7 @@ fn paths_with(array: &FakeLun, key: u64) -> Vec<String> {
 }
 
 fn set_down(array: &FakeLun, paths: &[&str]) {
-    array.state.borrow_mut().down = paths.iter().map(|name| (*name).to_owned()).collect();
+    array.state.borrow_mut().down_paths = paths.iter().map(|name| (*name).to_owned()).collect();
 }
 
 fn preempt_before_registration_of(array: &FakeLun, new_path: &'static str) {
@@ -204,7 +204,7 @@ fn a_lost_response_to_a_registration_does_not_undo_a_preempt() {
         if is_preempted {
             preempt_before_registration_of(&array, "a2");
         }
-        array.state.borrow_mut().loses_response = Some("a2".to_owned());
+        array.state.borrow_mut().lose_response_on = Some("a2".to_owned());
         guest.paths.push(array.path("a2"));
         guest.sync();
         if is_restarted {

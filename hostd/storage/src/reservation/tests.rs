@@ -33,9 +33,9 @@ fn an_eviction_stops_every_path_of_the_host_on_every_lun() {
     let (a, b) = reserved_by_two(&luns);
     // A path that was down when its host registered still has an earlier key.
     host(&luns, &["b3"]).register(B + 1).unwrap();
-    luns[0].state.borrow_mut().down.insert("a1".to_owned());
-    assert_eq!(a.evict(A, &[A].into()).unwrap(), AbortStatus::Complete);
-    assert_eq!(a.evict(A, &[A].into()).unwrap(), AbortStatus::Unknown);
+    luns[0].state.borrow_mut().down_paths.insert("a1".to_owned());
+    assert_eq!(a.preempt_other_keys(A, &[A].into()).unwrap(), AbortStatus::Complete);
+    assert_eq!(a.preempt_other_keys(A, &[A].into()).unwrap(), AbortStatus::Unknown);
     assert_eq!(luns.map(writers), [["a1", "a2"]; 2]);
     let state = b.inspect(B).unwrap();
     assert_eq!((state.is_registered, state.is_reserved), (false, true));
@@ -50,10 +50,10 @@ fn an_eviction_fails_unless_the_array_shows_that_it_holds() {
     let lun = FakeLun::default();
     let (a, _) = reserved_by_two(&[&lun]);
     lun.state.borrow_mut().keys.retain(|_, key| *key != A);
-    assert!(a.evict(A, &[A].into()).unwrap_err().to_string().contains("still has key 0x515200000000000b"));
+    assert!(a.preempt_other_keys(A, &[A].into()).unwrap_err().to_string().contains("still has key 0x515200000000000b"));
     a.register(A).unwrap();
     lun.state.borrow_mut().reservation = None;
-    assert!(a.evict(A, &[A].into()).unwrap_err().to_string().contains("has lost its reservation"));
+    assert!(a.preempt_other_keys(A, &[A].into()).unwrap_err().to_string().contains("has lost its reservation"));
 }
 
 #[test]
@@ -68,13 +68,13 @@ fn a_new_session_is_unregistered_although_the_old_one_has_left_its_key() {
 fn a_failed_path_prevents_no_registration_unless_it_is_the_last() {
     let lun = FakeLun::default();
     let a = host(&[&lun], &["a1", "a2"]);
-    lun.state.borrow_mut().down.insert("a1".to_owned());
+    lun.state.borrow_mut().down_paths.insert("a1".to_owned());
     a.register(A).unwrap();
     assert_eq!(Vec::from_iter(lun.state.borrow().keys.keys()), ["a2"]);
     a.register_and_verify(A).expect_err("a reservation would lock out the other path");
     a.reserve(A).unwrap();
     assert!(a.register_and_verify(A).unwrap());
-    lun.state.borrow_mut().down.insert("a2".to_owned());
+    lun.state.borrow_mut().down_paths.insert("a2".to_owned());
     assert!(a.register(A).unwrap_err().to_string().contains("cannot register path a1 of LUN l"));
 }
 
@@ -83,7 +83,7 @@ fn a_pending_write_of_an_evicted_host_is_reported() {
     let (lun, fake) = (FakeLun::default(), FakeHost::new("put sys/class/block/dm-1/inflight '       3        0'"));
     let (a, mut b) = reserved_by_two(&[&lun]);
     b.0[0].volumes.push(fake.system.device("dm-1"));
-    a.evict(A, &BTreeSet::from([A])).unwrap();
+    a.preempt_other_keys(A, &BTreeSet::from([A])).unwrap();
     assert!(!b.inspect(B).unwrap().has_rejected_write);
     fake.sh("put sys/class/block/dm-1/inflight '       0        1'");
     assert!(b.inspect(B).unwrap().has_rejected_write);
@@ -128,7 +128,7 @@ fn an_unregistered_host_clears_the_keys_of_hosts_and_no_others() {
 fn an_unavailable_port_leaves_the_host_registered() {
     let lun = FakeLun::default();
     let (a, _) = reserved_by_two(&[&lun]);
-    lun.state.borrow_mut().unavailable.insert("a1".to_owned());
+    lun.state.borrow_mut().unavailable_paths.insert("a1".to_owned());
     assert!(a.inspect(A).unwrap().is_registered);
     assert!(a.register_and_verify(A).unwrap());
 }

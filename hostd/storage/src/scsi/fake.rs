@@ -11,6 +11,34 @@ use super::{
     UNIT_ATTENTION,
 };
 
+const READ_KEYS: u8 = 0;
+const READ_RESERVATION: u8 = 1;
+const REPORT_CAPABILITIES: u8 = 2;
+
+const OUT_REGISTER: u8 = 0;
+const RESERVE: u8 = 1;
+const RELEASE: u8 = 2;
+const CLEAR: u8 = 3;
+const PREEMPT: u8 = 4;
+const PREEMPT_AND_ABORT: u8 = 5;
+const REGISTER_AND_IGNORE: u8 = 6;
+
+const FIRST_REGISTRANTS_ONLY_TYPE: u8 = 5;
+const FIRST_ALL_REGISTRANTS_TYPE: u8 = 7;
+const SERVICE_ACTION_MASK: u8 = 0x1f;
+const TYPE_MASK: u8 = 0x0f;
+const FIXED_FORMAT_SENSE: u8 = 0x70;
+const ASC_LUN_NOT_READY: u8 = 0x04;
+const ASCQ_PORT_UNAVAILABLE: u8 = 0x0c;
+const ASC_INVALID_OPCODE: u8 = 0x20;
+const ASC_INVALID_FIELD_IN_CDB: u8 = 0x24;
+const ASC_INVALID_PARAMETER: u8 = 0x26;
+const ASCQ_INVALID_RELEASE: u8 = 0x04;
+const ASC_PARAMETERS_CHANGED: u8 = 0x2a;
+const ASCQ_REGISTRATIONS_PREEMPTED: u8 = 0x05;
+const PARAMETER_LIST_BYTES: usize = 24;
+const FLAGS_OFFSET: usize = 20;
+
 type Hook = Box<dyn FnMut(&str, &[u8])>;
 
 #[derive(Default)]
@@ -21,14 +49,14 @@ pub(crate) struct LunState {
     pub(crate) reservation: Option<(String, u8)>,
     pub(crate) lacks_aptpl: bool,
     /// The nexuses whose commands fail in the transport.
-    pub(crate) down: BTreeSet<String>,
+    pub(crate) down_paths: BTreeSet<String>,
     /// The nexuses whose target port is in the ALUA state *unavailable*.
-    pub(crate) unavailable: BTreeSet<String>,
+    pub(crate) unavailable_paths: BTreeSet<String>,
     /// The nexus that goes down after it has executed a REGISTER AND IGNORE EXISTING KEY, and before the response.
-    pub(crate) loses_response: Option<String>,
+    pub(crate) lose_response_on: Option<String>,
     /// The sense key and ASC that replace the conflict of a nexus that is not registered, as in LIO.
     pub(crate) unregistered_sense: Option<(u8, u8)>,
-    attentions: BTreeSet<String>,
+    unit_attentions: BTreeSet<String>,
     generation: u32,
 }
 
@@ -54,31 +82,31 @@ impl FakeLun {
         let state = self.state.borrow();
         match &state.reservation {
             None => true,
-            Some((_, 5..)) => state.keys.contains_key(nexus),
+            Some((_, FIRST_REGISTRANTS_ONLY_TYPE..)) => state.keys.contains_key(nexus),
             Some((holder, _)) => holder == nexus,
         }
     }
 }
 
 fn check_condition(key: u8, asc: u8, ascq: u8) -> Response {
-    let sense = vec![0x70, 0, key, 0, 0, 0, 0, 10, 0, 0, 0, 0, asc, ascq, 0, 0, 0, 0];
+    let sense = vec![FIXED_FORMAT_SENSE, 0, key, 0, 0, 0, 0, 10, 0, 0, 0, 0, asc, ascq, 0, 0, 0, 0];
     Response { status: CHECK_CONDITION, sense, data: Vec::new() }
 }
 
 impl LunState {
     fn is_holder(&self, nexus: &str) -> bool {
-        self.reservation.as_ref().is_some_and(|(holder, kind)| *kind >= 7 || holder == nexus)
+        self.reservation.as_ref().is_some_and(|(holder, kind)| *kind >= FIRST_ALL_REGISTRANTS_TYPE || holder == nexus)
     }
 
     fn reserve_in(&self, action: u8) -> Option<Vec<u8>> {
         let list: Vec<u8> = match (action, &self.reservation) {
-            (0, _) => self.keys.values().flat_map(|key| key.to_be_bytes()).collect(),
-            (1, None) => Vec::new(),
-            (1, Some((holder, kind))) => {
-                let key = if *kind >= 7 { 0 } else { self.keys[holder] };
+            (READ_KEYS, _) => self.keys.values().flat_map(|key| key.to_be_bytes()).collect(),
+            (READ_RESERVATION, None) => Vec::new(),
+            (READ_RESERVATION, Some((holder, kind))) => {
+                let key = if *kind >= FIRST_ALL_REGISTRANTS_TYPE { 0 } else { self.keys[holder] };
                 [key.to_be_bytes(), [0, 0, 0, 0, 0, *kind, 0, 0]].concat()
             }
-            (2, _) => return Some(vec![0, 8, u8::from(!self.lacks_aptpl), 0x80, 0xea, 0x01, 0, 0]),
+            (REPORT_CAPABILITIES, _) => return Some(vec![0, 8, u8::from(!self.lacks_aptpl), 0x80, 0xea, 0x01, 0, 0]),
             _ => return None,
         };
         Some([&self.generation.to_be_bytes()[..], &(list.len() as u32).to_be_bytes(), &list].concat())
@@ -91,43 +119,50 @@ impl LunState {
             Some((sense_key, asc)) if registered_key.is_none() => check_condition(sense_key, asc, 0),
             _ => Response { status: RESERVATION_CONFLICT, ..Response::default() },
         };
-        let holder_key = self.reservation.as_ref().filter(|(_, kind)| *kind < 7).map(|(holder, _)| self.keys[holder]);
+        let holder_key = self
+            .reservation
+            .as_ref()
+            .filter(|(_, kind)| *kind < FIRST_ALL_REGISTRANTS_TYPE)
+            .map(|(holder, _)| self.keys[holder]);
         match action {
-            0 | 6 if list[20] & APTPL != 0 && self.lacks_aptpl => return check_condition(ILLEGAL_REQUEST, 0x26, 0),
-            0 if registered_key.unwrap_or(0) != key => return conflict,
-            0 | 6 if action_key == 0 => _ = self.keys.remove(nexus),
-            0 | 6 => _ = self.keys.insert(nexus.to_owned(), action_key),
-            1..=5 if registered_key != Some(key) => return conflict,
-            1 => match &self.reservation {
+            OUT_REGISTER | REGISTER_AND_IGNORE if list[FLAGS_OFFSET] & APTPL != 0 && self.lacks_aptpl => {
+                return check_condition(ILLEGAL_REQUEST, ASC_INVALID_PARAMETER, 0);
+            }
+            OUT_REGISTER if registered_key.unwrap_or(0) != key => return conflict,
+            OUT_REGISTER | REGISTER_AND_IGNORE if action_key == 0 => _ = self.keys.remove(nexus),
+            OUT_REGISTER | REGISTER_AND_IGNORE => _ = self.keys.insert(nexus.to_owned(), action_key),
+            RESERVE..=PREEMPT_AND_ABORT if registered_key != Some(key) => return conflict,
+            RESERVE => match &self.reservation {
                 None => self.reservation = Some((nexus.to_owned(), kind)),
                 Some((_, reserved_kind)) if *reserved_kind == kind && self.is_holder(nexus) => {}
                 Some(_) => return conflict,
             },
-            2 if !self.is_holder(nexus) => {}
-            2 if self.reservation.as_ref().is_some_and(|(_, reserved_kind)| *reserved_kind == kind) => {
+            RELEASE if !self.is_holder(nexus) => {}
+            RELEASE if self.reservation.as_ref().is_some_and(|(_, reserved_kind)| *reserved_kind == kind) => {
                 self.reservation = None
             }
-            2 => return check_condition(ILLEGAL_REQUEST, 0x26, 4),
-            3 => self.remove_keys(nexus, |_, _| true),
-            4 | 5 if !self.keys.values().any(|key| *key == action_key) => return conflict,
-            4 | 5 => {
+            RELEASE => return check_condition(ILLEGAL_REQUEST, ASC_INVALID_PARAMETER, ASCQ_INVALID_RELEASE),
+            CLEAR => self.remove_keys(nexus, |_, _| true),
+            PREEMPT | PREEMPT_AND_ABORT if !self.keys.values().any(|key| *key == action_key) => return conflict,
+            PREEMPT | PREEMPT_AND_ABORT => {
                 if holder_key == Some(action_key) {
                     self.reservation = Some((nexus.to_owned(), kind));
                 }
                 self.remove_keys(nexus, |path, key| key == action_key && path != nexus);
             }
-            _ => return check_condition(ILLEGAL_REQUEST, 0x24, 0),
+            _ => return check_condition(ILLEGAL_REQUEST, ASC_INVALID_FIELD_IN_CDB, 0),
         }
-        self.generation += u32::from(!matches!(action, 1 | 2));
+        self.generation += u32::from(!matches!(action, RESERVE | RELEASE));
         let keys = &self.keys;
-        self.reservation
-            .take_if(|(holder, kind)| if *kind >= 7 { keys.is_empty() } else { !keys.contains_key(holder) });
+        self.reservation.take_if(|(holder, kind)| {
+            if *kind >= FIRST_ALL_REGISTRANTS_TYPE { keys.is_empty() } else { !keys.contains_key(holder) }
+        });
         Response::default()
     }
 
     fn remove_keys(&mut self, initiator: &str, is_removed: impl Fn(&str, u64) -> bool) {
         let removed = self.keys.extract_if(.., |path, key| is_removed(path, *key));
-        self.attentions.extend(removed.map(|(path, _)| path).filter(|path| path != initiator));
+        self.unit_attentions.extend(removed.map(|(path, _)| path).filter(|path| path != initiator));
     }
 }
 
@@ -142,31 +177,33 @@ impl ScsiPath for FakePath {
             self.lun.before_command.replace(Some(hook));
         }
         let mut state = self.lun.state.borrow_mut();
-        if state.down.contains(&self.nexus) {
+        if state.down_paths.contains(&self.nexus) {
             return Err(io::Error::other("the path is down"));
         }
-        if state.unavailable.contains(&self.nexus) {
-            return Ok(check_condition(NOT_READY, 0x04, 0x0c));
+        if state.unavailable_paths.contains(&self.nexus) {
+            return Ok(check_condition(NOT_READY, ASC_LUN_NOT_READY, ASCQ_PORT_UNAVAILABLE));
         }
-        if state.attentions.remove(&self.nexus) {
-            return Ok(check_condition(UNIT_ATTENTION, 0x2a, 0x05));
+        if state.unit_attentions.remove(&self.nexus) {
+            return Ok(check_condition(UNIT_ATTENTION, ASC_PARAMETERS_CHANGED, ASCQ_REGISTRATIONS_PREEMPTED));
         }
         Ok(match (cdb[0], transfer) {
-            (PERSISTENT_RESERVE_IN, Transfer::In(bytes)) => match state.reserve_in(cdb[1] & 0x1f) {
+            (PERSISTENT_RESERVE_IN, Transfer::In(bytes)) => match state.reserve_in(cdb[1] & SERVICE_ACTION_MASK) {
                 Some(data) => {
                     Response { status: GOOD, sense: Vec::new(), data: data.into_iter().take(bytes).collect() }
                 }
-                None => check_condition(ILLEGAL_REQUEST, 0x24, 0),
+                None => check_condition(ILLEGAL_REQUEST, ASC_INVALID_FIELD_IN_CDB, 0),
             },
-            (PERSISTENT_RESERVE_OUT, Transfer::Out(list)) if list.len() == 24 => {
-                let response = state.reserve_out(&self.nexus, cdb[1] & 0x1f, cdb[2] & 0x0f, list);
-                if let Some(nexus) = state.loses_response.take_if(|it| *it == self.nexus && cdb[1] == 6) {
-                    state.down.insert(nexus);
+            (PERSISTENT_RESERVE_OUT, Transfer::Out(list)) if list.len() == PARAMETER_LIST_BYTES => {
+                let response = state.reserve_out(&self.nexus, cdb[1] & SERVICE_ACTION_MASK, cdb[2] & TYPE_MASK, list);
+                if let Some(nexus) =
+                    state.lose_response_on.take_if(|it| *it == self.nexus && cdb[1] == REGISTER_AND_IGNORE)
+                {
+                    state.down_paths.insert(nexus);
                     return Err(io::Error::other("the response was lost"));
                 }
                 response
             }
-            _ => check_condition(ILLEGAL_REQUEST, 0x20, 0),
+            _ => check_condition(ILLEGAL_REQUEST, ASC_INVALID_OPCODE, 0),
         })
     }
 }

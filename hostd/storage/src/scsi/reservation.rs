@@ -21,7 +21,7 @@ const SCOPE_AND_TYPE_OFFSET: usize = 13;
 const TYPE_MASK: u8 = 0x0f;
 const PTPL_CAPABLE: u8 = 0x01;
 const TYPE_MASK_VALID: u8 = 0x80;
-const ALL_REGISTRANTS_SUPPORTED: u8 = 0x80;
+const WR_EX_AR_SUPPORTED: u8 = 0x80;
 const PARAMETER_LIST_BYTES: u8 = 24;
 
 const READ_KEYS: u8 = 0;
@@ -141,7 +141,7 @@ pub(crate) fn report_capabilities(path: &dyn ScsiPath) -> ScsiResult<Capabilitie
     let [_, _, features, validity, types, ..] = data[..] else { return Err(ScsiError::Truncated) };
     Ok(Capabilities {
         persists_through_power_loss: features & PTPL_CAPABLE != 0,
-        may_have_all_registrants_type: validity & TYPE_MASK_VALID == 0 || types & ALL_REGISTRANTS_SUPPORTED != 0,
+        may_have_all_registrants_type: validity & TYPE_MASK_VALID == 0 || types & WR_EX_AR_SUPPORTED != 0,
     })
 }
 

@@ -54,7 +54,7 @@ impl FakeHost {
     }
 
     /// A child process writes the file: with one open in this process, a parallel test's fork would cause ETXTBSY.
-    pub(crate) fn program(&self, name: &str, script: &str) {
+    pub(crate) fn install_program(&self, name: &str, script: &str) {
         let text = format!("#!/bin/sh\n{}echo \"{name} $*\" >>calls\n{script}\n", self.prelude());
         fs::write(self.path("script"), text).unwrap();
         self.sh(&format!("install -m 755 script bin/{name}"));

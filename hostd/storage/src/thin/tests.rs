@@ -34,7 +34,7 @@ impl Simulation {
             wipe: false,
         };
         let mut new = Simulation { volume, rate: Box::new(rate), now_ms: 0, end: used, paused_ms: 0, extensions: 0 };
-        new.extend(used.max(new.volume.first_bytes()));
+        new.extend(used.max(new.volume.initial_bytes()));
         new
     }
 
@@ -44,11 +44,11 @@ impl Simulation {
     }
 
     fn size(&self) -> u64 {
-        extents::bytes(&self.volume.extents)
+        extents::total_bytes(&self.volume.extents)
     }
 
     fn open(mut self) -> Simulation {
-        self.volume.growth_before_open(self.end).into_iter().for_each(|bytes| self.extend(bytes));
+        self.volume.growth_target_before_open(self.end).into_iter().for_each(|bytes| self.extend(bytes));
         self
     }
 

@@ -10,7 +10,7 @@ use statemachine::state::DiskFormat;
 use statemachine::storage::{Allocation, DomainId, GIB, MIB, Source, StoredVolume, Task, VolumeId, extents};
 use vmm_control::image::header;
 
-use super::Work;
+use super::JobExecutor;
 use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::volumes::Layer;
@@ -20,14 +20,14 @@ use crate::{PathContext, Result, footprint};
 const SECTOR_BYTES: u64 = 512;
 const STAT_BLOCK_BYTES: u64 = 512;
 
-impl Work<'_> {
+impl JobExecutor<'_> {
     /// Checks the result of a finished task. `sizes` are those that the attempt will report to the log.
     pub fn check_result(&self, task: &Task, sizes: &BTreeMap<VolumeId, u64>) -> Result {
         let logged_bytes =
             |id: &VolumeId| self.volume(*id).map(|volume| sizes.get(id).copied().unwrap_or(volume.bytes));
         match task {
             // A guest on a full domain needs an overlay to be moved or merged, and an upload checks each write.
-            Task::Fill { volume, source: Source::Over(_) | Source::Unwritten | Source::Upload(_) } => {
+            Task::Fill { volume, source: Source::Overlay(_) | Source::Unwritten | Source::Upload(_) } => {
                 self.check_volume(*volume, logged_bytes(volume)?, false)
             }
             // The saved state ends before its file does.
@@ -51,7 +51,11 @@ impl Work<'_> {
             }
             Task::Seal(volumes) => volumes.iter().try_for_each(|id| self.check_volume(*id, logged_bytes(id)?, false)),
             Task::Rebase { volume, .. } => self.check_format(*volume),
-            Task::Receive(_) | Task::Weigh(_) | Task::Hold { .. } | Task::LoadMemory(_) | Task::Delete(_) => Ok(()),
+            Task::Receive(_)
+            | Task::CheckWrittenSize(_)
+            | Task::CloseDisks { .. }
+            | Task::LoadMemory(_)
+            | Task::Delete(_) => Ok(()),
         }
     }
 
@@ -64,17 +68,17 @@ impl Work<'_> {
         let path = self.volumes.layer(id, &volume)?.path;
         match DirectFile::open(&path, false)?.read(0, header::MAGIC.len())? == header::MAGIC {
             true => Ok(()),
-            false => mismatch(id, "is not a qcow2 image"),
+            false => reject_mismatch(id, "is not a qcow2 image"),
         }
     }
 
     fn check_volume(&self, id: VolumeId, bytes: u64, may_be_larger: bool) -> Result {
         let volume = StoredVolume { bytes, ..self.volume(id)? };
         // A raw device is mapped with the size that the log has, so only its extents can be wrong.
-        if self.is_block(&volume)? && volume.allocation != Allocation::Thin {
-            return match extents::bytes(&volume.extents) {
+        if self.is_on_block_domain(&volume)? && volume.allocation != Allocation::Thin {
+            return match extents::total_bytes(&volume.extents) {
                 actual_bytes if actual_bytes < bytes => {
-                    mismatch(id, &format!("has extents for {actual_bytes} of its {bytes} bytes"))
+                    reject_mismatch(id, &format!("has extents for {actual_bytes} of its {bytes} bytes"))
                 }
                 _ => Ok(()),
             };
@@ -86,7 +90,7 @@ impl Work<'_> {
         let may_be_larger = may_be_larger || id.is_encrypted() && volume.allocation != Allocation::Thin;
         let difference = if may_be_larger { bytes.saturating_sub(actual_bytes) } else { bytes.abs_diff(actual_bytes) };
         if difference >= SECTOR_BYTES {
-            return mismatch(id, &format!("has {actual_bytes} bytes instead of {bytes}"));
+            return reject_mismatch(id, &format!("has {actual_bytes} bytes instead of {bytes}"));
         }
         match volume.allocation {
             Allocation::Preallocated => self.fill_holes(&layer, volume.domain, actual_bytes),
@@ -97,7 +101,7 @@ impl Work<'_> {
     /// Fills the holes of a preallocated file before a merge, so that the check after it does not keep a guest waiting.
     pub fn restore_preallocation(&self, id: VolumeId) -> Result {
         let volume = self.volume(id)?;
-        if volume.allocation != Allocation::Preallocated || self.is_block(&volume)? {
+        if volume.allocation != Allocation::Preallocated || self.is_on_block_domain(&volume)? {
             return Ok(());
         }
         let layer = self.volumes.layer(id, &volume)?;
@@ -107,26 +111,26 @@ impl Work<'_> {
     /// A low block count is no error: ZFS and Btrfs compress zeros, NFS 3 has no `fallocate`, and the domain may lack
     /// the space that a guest discarded under an earlier release.
     fn fill_holes(&self, layer: &Layer, domain: DomainId, bytes: u64) -> Result {
-        let unallocated_bytes = footprint::unallocated(layer)?;
-        if unallocated_bytes == 0 || self.reserve(domain)?.check(unallocated_bytes + MIB).is_err() {
+        let unallocated_bytes = footprint::unallocated_bytes(layer)?;
+        if unallocated_bytes == 0 || self.space_reserve(domain)?.check(unallocated_bytes + MIB).is_err() {
             return Ok(());
         }
-        let file = File::options().write(true).open(&layer.path).at("open", &layer.path)?;
+        let file = File::options().write(true).open(&layer.path).io_context("open", &layer.path)?;
         for at in (0..bytes).step_by(GIB as usize) {
-            self.watch(0)(0.0)?;
+            self.progress_callback(0)(0.0)?;
             if fallocate(&file, FallocateFlags::empty(), at, GIB.min(bytes - at)).is_err() {
                 break;
             }
         }
-        file.sync_all().at("sync", &layer.path)
+        file.sync_all().io_context("sync", &layer.path)
     }
 
     /// A failure deletes the new volume, which frees no space if it is empty or a hard link. The log checks LUNs.
     fn check_reserve(&self, id: VolumeId) -> Result {
         let domain = self.volume(id)?.domain;
-        let Some(path) = self.volumes.store(domain)?.file(id) else { return Ok(()) };
+        let Some(path) = self.volumes.store(domain)?.volume_file(id) else { return Ok(()) };
         // Opening the file refreshes the attributes that NFS has cached.
-        let metadata = File::open(&path).and_then(|file| file.metadata()).at("measure", &path)?;
+        let metadata = File::open(&path).and_then(|file| file.metadata()).io_context("measure", &path)?;
         if metadata.nlink() == 1 && metadata.blocks() * STAT_BLOCK_BYTES > MIB {
             self.check_space(domain, 0)
         } else {
@@ -135,6 +139,6 @@ impl Work<'_> {
     }
 }
 
-fn mismatch(id: VolumeId, what: &str) -> Result {
+fn reject_mismatch(id: VolumeId, what: &str) -> Result {
     reject(format!("the job's volume {id} {what}; check the storage domain and qemu-img, then repeat the job"))
 }

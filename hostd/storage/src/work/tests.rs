@@ -6,16 +6,16 @@ use uuid::Uuid;
 use super::*;
 use crate::store::Store;
 
-impl Permit for State {
+impl JobPermit for State {
     fn state(&self) -> State {
         self.clone()
     }
 
-    fn go_on(&self, _: Progress) -> Result {
+    fn report_progress(&self, _: Progress) -> Result {
         Ok(())
     }
 
-    fn grow(&self, _: VolumeId, _: u64) -> Result {
+    fn grow_volume(&self, _: VolumeId, _: u64) -> Result {
         Err(Error::Interrupted)
     }
 }
@@ -32,7 +32,7 @@ fn with_loop_a_raw_disk_is_not_moved_onto_sectors_that_would_enlarge_it() {
 
     let [domain, san] = [1, 2].map(|id| DomainId(Uuid::from_u128(id)));
     let (disk, top, volumes) = (DiskId(Uuid::nil()), VolumeId(Uuid::nil()), Volumes::new("links".into()));
-    volumes.admit(Store { id: san, medium: Medium::Devices(vec![device.into()]), layout: Default::default() });
+    volumes.register_store(Store { id: san, medium: Medium::Devices(vec![device.into()]), layout: Default::default() });
     let state_with = |content, allocation, bytes| {
         let (mut state, name, owner, wipe) = (State::default(), "db".to_owned(), DiskOwner::Nobody, false);
         state.disks.insert(disk, StoredDisk { name, content, domain, top: Some(top), shareable: false, wipe, owner });
@@ -42,14 +42,14 @@ fn with_loop_a_raw_disk_is_not_moved_onto_sectors_that_would_enlarge_it() {
         state
     };
     let unaligned = state_with(DiskContent::Data, Allocation::Sparse, 8_000_000);
-    let error = Work { volumes: &volumes, permit: &unaligned }.check_move(disk, san).unwrap_err().to_string();
+    let error = JobExecutor { volumes: &volumes, permit: &unaligned }.check_move(disk, san).unwrap_err().to_string();
     assert!(error.contains("`quorate disk resize db 8MiB`"), "{error}");
     for state in [
         state_with(DiskContent::Data, Allocation::Sparse, 8 * MIB),
         state_with(DiskContent::Data, Allocation::Thin, 8_000_000),
         state_with(DiskContent::Iso, Allocation::Sparse, 8_000_000),
     ] {
-        Work { volumes: &volumes, permit: &state }.check_sectors(disk, san).unwrap();
+        JobExecutor { volumes: &volumes, permit: &state }.check_sector_alignment(disk, san).unwrap();
     }
 }
 
@@ -58,8 +58,12 @@ fn a_result_of_another_size_or_format_fails_its_task() {
     let dir = tempfile::tempdir().unwrap();
     let (domain, disk, id) = (DomainId(Uuid::nil()), DiskId(Uuid::nil()), VolumeId(Uuid::nil()));
     let volumes = Volumes::new(dir.path().join("links"));
-    volumes.admit(Store { id: domain, medium: Medium::Directory(dir.path().to_owned()), layout: Default::default() });
-    let path = volumes.store(domain).unwrap().file(id).unwrap();
+    volumes.register_store(Store {
+        id: domain,
+        medium: Medium::Directory(dir.path().to_owned()),
+        layout: Default::default(),
+    });
+    let path = volumes.store(domain).unwrap().volume_file(id).unwrap();
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     for (allocation, script, expected) in [
         (Allocation::Thin, "qemu-img create -f qcow2 $0 8000000", "Ok"),
@@ -73,7 +77,7 @@ fn a_result_of_another_size_or_format_fails_its_task() {
         let volume = StoredVolume { domain, disk, parent: None, allocation, bytes, extents: vec![], wipe: false };
         state.volumes.insert(id, volume);
         let task = Task::Fill { volume: id, source: Source::Zeros };
-        let result = Work { volumes: &volumes, permit: &state }.check_result(&task, &Default::default());
+        let result = JobExecutor { volumes: &volumes, permit: &state }.check_result(&task, &Default::default());
         assert!(format!("{result:?}").contains(expected), "{script}: {result:?}");
     }
 }

@@ -7,10 +7,10 @@ use std::path::Path;
 use statemachine::storage::{Allocation, Image, ImageFormat, Progress, StoredDisk, Task, VolumeId, format_size};
 use vmm_control::image::header;
 
-use super::Work;
-use crate::direct::{BLOCK, DirectFile};
+use super::JobExecutor;
+use crate::direct::{ALIGNMENT_BYTES, DirectFile};
 use crate::error::reject;
-use crate::qemu_img::{self, Node};
+use crate::qemu_img::{self, BlockNode};
 use crate::{Error, PathContext, Result, plain_qcow2, staged, store};
 
 const SECTOR_BYTES: u64 = 512;
@@ -26,13 +26,17 @@ const VMDK_DESCRIPTOR_OFFSET_FIELD: Range<usize> = 28..36;
 const VMDK_DESCRIPTOR_START: usize = 512;
 const VDI_SIGNATURE_OFFSET: usize = 64;
 
-impl Work<'_> {
+impl JobExecutor<'_> {
     /// Converts an uploaded file. Returns the size of the disk.
     pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
         let path = self.volumes.layer(from, &self.volume(from)?)?.path;
-        image.sha256.iter().try_for_each(|expected| self.verify(&path, image.bytes, expected))?;
-        let node = Node::single(&path, checked_driver(image.format, &DirectFile::open(&path, false)?.read(0, BLOCK)?)?);
-        let info = qemu_img::info(&node, &self.watch(0)).map_err(|why| explain_open_failure(image.format, why))?;
+        image.sha256.iter().try_for_each(|expected| self.verify_sha256(&path, image.bytes, expected))?;
+        let node = BlockNode::single(
+            &path,
+            checked_driver(image.format, &DirectFile::open(&path, false)?.read(0, ALIGNMENT_BYTES)?)?,
+        );
+        let info =
+            qemu_img::info(&node, &self.progress_callback(0)).map_err(|why| explain_open_failure(image.format, why))?;
         let target = self.volume(to)?;
         if info.has_parent() {
             return reject(external_files_message());
@@ -49,7 +53,7 @@ impl Work<'_> {
         let is_past_end =
             |it: &qemu_img::MappedRange| it.data && it.offset.is_some_and(|at| at + it.length > image.bytes);
         let mapped_bytes = info.virtual_size.min(StoredDisk::MAX_BYTES);
-        let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, mapped_bytes, &self.watch(0))? };
+        let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, mapped_bytes, &self.progress_callback(0))? };
         if map.iter().any(is_past_end)
             || image.format == ImageFormat::Qcow2 && has_truncated_tables(&path, image.bytes)?
         {
@@ -64,24 +68,28 @@ impl Work<'_> {
         // The staged volume of an overwrite can be longer than its image.
         let may_link = may_link && self.volume(from)?.bytes == image.bytes;
         let may_link = may_link && !from.is_encrypted() && !to.is_encrypted();
-        if let Some(file) = self.volumes.store(target.domain)?.file(to).filter(|_| may_link) {
+        if let Some(file) = self.volumes.store(target.domain)?.volume_file(to).filter(|_| may_link) {
             let needs_no_conversion = match (target.allocation, image.format) {
                 (Allocation::Sparse, _) => is_raw,
                 (Allocation::Thin, ImageFormat::Qcow2) if bytes == info.virtual_size => {
-                    plain_qcow2::is_plain(&path, image.bytes, &map, &self.watch(0))?
+                    plain_qcow2::is_plain(&path, image.bytes, &map, &self.progress_callback(0))?
                 }
                 _ => false,
             };
-            self.watch(0)(0.0)?;
+            self.progress_callback(0)(0.0)?;
             if needs_no_conversion && fs::hard_link(&path, &file).is_ok() {
-                let volume = File::options().write(true).open(&file).at("open", &file)?;
+                let volume = File::options().write(true).open(&file).io_context("open", &file)?;
                 if is_raw {
-                    volume.set_len(bytes).at("extend", &file)?;
+                    volume.set_len(bytes).io_context("extend", &file)?;
                 }
-                return volume.sync_all().at("sync", &file).and_then(|()| store::sync_parent(&file)).map(|()| bytes);
+                return volume
+                    .sync_all()
+                    .io_context("sync", &file)
+                    .and_then(|()| store::sync_parent(&file))
+                    .map(|()| bytes);
             }
         }
-        self.fill(&node, to).map_err(|why| explain_truncation(image.format, why))
+        self.fill_from_image(&node, to).map_err(|why| explain_truncation(image.format, why))
     }
 
     /// A superseded attempt whose host has not reported its end may still write the staged file. That is harmless for a
@@ -89,14 +97,14 @@ impl Work<'_> {
     fn has_other_writer(&self, staged: VolumeId, to: VolumeId) -> bool {
         let is_other = |task: &Task| match task {
             Task::Convert { from, to: other, .. } => *from == staged && *other != to,
-            task => task.written().contains(&staged),
+            task => task.written_volumes().contains(&staged),
         };
         self.permit.state().attempts.values().flat_map(|attempt| &attempt.tasks).any(is_other)
     }
 
-    fn verify(&self, path: &Path, total_bytes: u64, expected: &str) -> Result {
-        let proceed = |done_bytes| self.permit.go_on(Progress { done_bytes, total_bytes });
-        match staged::sha256(path, 0..total_bytes, &proceed)? {
+    fn verify_sha256(&self, path: &Path, total_bytes: u64, expected: &str) -> Result {
+        let on_progress = |done_bytes| self.permit.report_progress(Progress { done_bytes, total_bytes });
+        match staged::sha256(path, 0..total_bytes, &on_progress)? {
             actual if actual.eq_ignore_ascii_case(expected) => Ok(()),
             actual => {
                 reject(format!("the uploaded data has the SHA-256 {actual} instead of {expected}; upload it again"))
@@ -111,7 +119,7 @@ fn has_truncated_tables(path: &Path, bytes: u64) -> Result<bool> {
     const OFFSET_BITS: u64 = 0x00ff_ffff_ffff_fe00;
     let number = |field: &[u8]| field.iter().fold(0, |high, byte| high << 8 | u64::from(*byte));
     let file = DirectFile::open(path, false)?;
-    let header = file.read(0, BLOCK)?;
+    let header = file.read(0, ALIGNMENT_BYTES)?;
     let [cluster_bits, entries, offset] =
         [QCOW2_CLUSTER_BITS_FIELD, QCOW2_L1_SIZE_FIELD, QCOW2_L1_OFFSET_FIELD].map(|field| number(&header[field]));
     if offset.saturating_add(8 * entries) > bytes {
@@ -124,10 +132,10 @@ fn has_truncated_tables(path: &Path, bytes: u64) -> Result<bool> {
 /// For most invalid headers, these drivers report only EINVAL and the path of the staged file.
 fn explain_open_failure(format: ImageFormat, error: Error) -> Error {
     match (format, &error) {
-        (ImageFormat::Vmdk | ImageFormat::Vhdx, Error::Program { words, .. })
-            if words.contains("': Invalid argument") =>
+        (ImageFormat::Vmdk | ImageFormat::Vhdx, Error::ProgramFailed { message, .. })
+            if message.contains("': Invalid argument") =>
         {
-            Error::Refused(
+            Error::Rejected(
                 "the image has an invalid header, so it is truncated or damaged; copy or export it again".to_owned(),
             )
         }
@@ -144,9 +152,11 @@ fn explain_truncation(format: ImageFormat, error: Error) -> Error {
         _ => &[],
     };
     match &error {
-        Error::Program { words, .. } if symptoms.iter().any(|symptom| words.contains(symptom)) => Error::Refused(
-            format!("cannot read the image, which is probably truncated or damaged ({error}); copy or export it again"),
-        ),
+        Error::ProgramFailed { message, .. } if symptoms.iter().any(|symptom| message.contains(symptom)) => {
+            Error::Rejected(format!(
+                "cannot read the image, which is probably truncated or damaged ({error}); copy or export it again"
+            ))
+        }
         _ => error,
     }
 }

@@ -17,9 +17,9 @@ use hostd_api::transfer::SettingClass;
 use hostd_api::vm::VmCreate;
 use statemachine::names;
 use statemachine::state::{RunStrategy, VmSpec};
-use vmdef::{Converted, DiskCapacity, Image, Selection, SourceVm};
+use vmdef::{ConvertedVm, DiskCapacity, Image, Selection, SourceVm};
 
-use self::placement::Placement;
+use self::placement::DiskPlacement;
 pub use self::placement::allowed_paths_note;
 
 /// The fields that `--show -o json` adds to a definition.
@@ -29,7 +29,7 @@ pub const REPORT_FIELDS: [&str; 3] = ["not_imported", "copy_commands", "next_ste
 pub struct ImportOptions {
     pub name: Option<String>,
     /// The directory for the disks. `None` keeps their paths.
-    pub images: Option<String>,
+    pub image_directory: Option<String>,
     /// The directory of the definition, to which its file names are relative.
     pub source_directory: String,
     /// The caller uploads the disks, so no commands copy them.
@@ -40,13 +40,13 @@ pub struct ImportOptions {
 
 /// The result of an import.
 #[derive(Debug, Clone)]
-pub struct Imported {
+pub struct ImportedVm {
     pub definition: VmCreate,
     /// The source of each disk of the definition.
     pub images: Vec<Image>,
     pub uefi_variables: Option<Image>,
     /// The disks, by index, whose image is an overlay of other images.
-    pub overlays: BTreeSet<usize>,
+    pub disks_with_backing: BTreeSet<usize>,
     /// The names by which the source's networks can be mapped.
     pub source_networks: BTreeSet<String>,
     /// The source started with its host.
@@ -70,20 +70,20 @@ pub fn read(
     file_stem: &str,
     selection: &Selection,
     options: &ImportOptions,
-) -> Result<Imported, String> {
-    read_keeping(bytes, file_stem, selection, options, &[])
+) -> Result<ImportedVm, String> {
+    read_with_kept_settings(bytes, file_stem, selection, options, &[])
 }
 
 /// Like [`read`], but trusts the file with the settings in `keep`.
-pub fn read_keeping(
+pub fn read_with_kept_settings(
     bytes: Vec<u8>,
     file_stem: &str,
     selection: &Selection,
     options: &ImportOptions,
     keep: &[SettingClass],
-) -> Result<Imported, String> {
+) -> Result<ImportedVm, String> {
     let mut imported = convert(bytes, file_stem, selection, options)?;
-    untrusted::restrict(&mut imported, options, keep);
+    untrusted::drop_untrusted_settings(&mut imported, options, keep);
     // Only now is it known whether the VM keeps its PCI devices.
     let spec = &mut imported.definition.spec;
     let memory_mib = spec.memory_mib.unwrap_or(VmSpec::default().memory_mib);
@@ -105,7 +105,7 @@ fn convert(
     file_stem: &str,
     selection: &Selection,
     options: &ImportOptions,
-) -> Result<Imported, String> {
+) -> Result<ImportedVm, String> {
     let text = text::decode(&bytes)?;
     let source = vmdef::read(&text, file_stem, selection).map_err(|error| error.to_string())?;
     // This parses the XML again, so it must come after the limits of `vmdef`.
@@ -119,7 +119,7 @@ fn convert(
     from_source(source, options)
 }
 
-fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, String> {
+fn from_source(source: SourceVm, options: &ImportOptions) -> Result<ImportedVm, String> {
     let source_networks = source.nics.iter().map(vmdef::SourceNic::segment).collect();
     let mut not_imported = Vec::new();
     let name = match &options.name {
@@ -132,14 +132,14 @@ fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, St
         keep_disk_order: true,
         ..options.conversion.clone()
     };
-    let Converted { mut spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices } =
+    let ConvertedVm { mut spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices } =
         source.convert(&conversion).map_err(|error| error.to_string())?;
     not_imported.extend(notices);
     if let Some(id) = omitted_nics.first() {
         not_imported.push(format!(
             "add a NIC that is left out with its command above, or import with `--attach {id}=BRIDGE`; to repeat an \
              import, first run `quorate vm delete {}`",
-            quoted(&name)
+            shell_quoted(&name)
         ));
     }
     // High availability would restart the guest while the old machine may still run.
@@ -152,17 +152,18 @@ fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, St
         spec.cdroms.push(String::new());
         not_imported.push("it has no disk, so it gets an empty CD-ROM drive".to_owned());
     }
-    let mut placement = Placement::new(&name, options);
-    spec.disks.iter_mut().zip(&images).for_each(|(disk, chain)| placement.disk(disk, chain));
-    placement.variables(&mut spec, uefi_variables.as_ref());
+    let mut placement = DiskPlacement::new(&name, options);
+    spec.disks.iter_mut().zip(&images).for_each(|(disk, chain)| placement.place_disk(disk, chain));
+    placement.place_uefi_variables(&mut spec, uefi_variables.as_ref());
     not_imported.extend(placement.notices);
     // `Always` would start the guest at once: beside the old machine, or on a disk that is still being copied.
-    let (run_strategy, copy_commands, copy_targets) = (RunStrategy::Manual, placement.commands, placement.targets);
+    let (run_strategy, copy_commands, copy_targets) =
+        (RunStrategy::Manual, placement.copy_commands, placement.copy_targets);
     let (spec, next_steps) =
         (request_body(&spec)?, start_steps(&name, autostart, !options.upload && !images.is_empty()));
-    Ok(Imported {
+    Ok(ImportedVm {
         definition: VmCreate { name, cluster: None, run_strategy, spec, scheduling: None, id: None },
-        overlays: (0..images.len()).filter(|index| images[*index].len() > 1).collect(),
+        disks_with_backing: (0..images.len()).filter(|index| images[*index].len() > 1).collect(),
         source_networks,
         had_autostart: autostart,
         is_native: false,
@@ -187,7 +188,7 @@ fn request_body(spec: &VmSpec) -> Result<VmSpecBody, String> {
 
 /// The commands for the first start, for disks that are paths on the hosts, and for autostart if the old machine had it.
 fn start_steps(name: &str, had_autostart: bool, has_paths: bool) -> String {
-    let name = quoted(name);
+    let name = shell_quoted(name);
     let mut steps = format!(
         "import does not start the VM. Shut the old machine down first, and when its disks are complete, run:\n  \
          quorate vm start {name}"
@@ -210,19 +211,19 @@ fn start_steps(name: &str, had_autostart: bool, has_paths: bool) -> String {
 
 /// Returns `found`, or the closest valid VM name.
 fn valid_name(source_name: &str, not_imported: &mut Vec<String>) -> Result<String, String> {
-    if let Ok(name) = names::vm(source_name) {
+    if let Ok(name) = names::normalize_vm(source_name) {
         return Ok(name);
     }
-    let sanitized = names::normal(source_name).replace(|c: char| !c.is_alphanumeric() && !"._+-".contains(c), "-");
-    let sanitized: String = sanitized.trim_matches('-').chars().take(names::VM_MAX).collect();
-    let name = names::vm(&sanitized)
+    let sanitized = names::to_nfc(source_name).replace(|c: char| !c.is_alphanumeric() && !"._+-".contains(c), "-");
+    let sanitized: String = sanitized.trim_matches('-').chars().take(names::MAX_VM_NAME_CHARS).collect();
+    let name = names::normalize_vm(&sanitized)
         .map_err(|_| format!("{source_name:?} is not a valid VM name; choose another with --name"))?;
     not_imported.push(format!("the name {source_name:?}: renamed to {name}"));
     Ok(name)
 }
 
 /// Quotes `text` as a single shell argument.
-pub fn quoted(text: &str) -> String {
+pub fn shell_quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:=@%,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()

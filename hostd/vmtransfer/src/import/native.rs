@@ -10,8 +10,8 @@ use statemachine::names;
 use statemachine::state::{DiskBus, FirstBoot, NicModel, RunStrategy};
 use vmdef::{HostBus, Image, Location, SourceHostDevice};
 
-use super::placement::Placement;
-use super::{ImportOptions, Imported, quoted, start_steps};
+use super::placement::DiskPlacement;
+use super::{ImportOptions, ImportedVm, shell_quoted, start_steps};
 
 pub(crate) const NAMESPACE: &str = "urn:quorate:ovf:1";
 
@@ -23,11 +23,12 @@ pub(crate) fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<
     });
     spec.prune_boot_order();
     // A new VM cannot have the unused variables that a BIOS VM keeps.
-    spec.uefi_variables = variables.filter(|_| spec.machine.has_variables()).map(str::to_owned);
+    spec.uefi_variables = variables.filter(|_| spec.machine.has_uefi_variables()).map(str::to_owned);
     spec.cdroms.iter_mut().for_each(String::clear);
     // These defaults depend on the VM's id, which an import does not keep.
-    spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(vm.id)));
-    (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(vm.id)), spec.smbios.serial_of(vm.id));
+    spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.effective_mac(vm.id)));
+    (spec.smbios.uuid, spec.smbios.serial) =
+        (Some(spec.smbios.effective_uuid(vm.id)), spec.smbios.effective_serial(vm.id));
     // cloud-init treats every import as a new instance.
     spec.instance_id = Default::default();
     spec.remove_secrets();
@@ -49,7 +50,7 @@ pub(crate) fn saved_definition(envelope: &str) -> Result<Option<VmCreate>, Strin
 
 /// A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site. Every path
 /// in it is replaced, removed or rejected.
-pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, String> {
+pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<ImportedVm, String> {
     let VmCreate { name, cluster: _, run_strategy, mut spec, scheduling, id: _ } = saved;
     if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
         return Err(format!(
@@ -89,35 +90,37 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
         sata.for_each(|disk| disk.bus = DiskBus::Virtio);
     }
     // The name and the disk IDs become parts of paths.
-    names::vm(&name).map_err(|_| format!("{name:?} is not a valid VM name; choose another with --name"))?;
+    names::normalize_vm(&name).map_err(|_| format!("{name:?} is not a valid VM name; choose another with --name"))?;
     let disks = spec.disks.as_deref().unwrap_or_default();
-    if let Some(disk) = disks.iter().find(|disk| names::device(&disk.id).is_err()) {
+    if let Some(disk) = disks.iter().find(|disk| names::check_device(&disk.id).is_err()) {
         return Err(format!("{:?} is not a valid disk ID; export the VM again", disk.id));
     }
     // The ID of a NIC is repeated in the notice about each of its security groups.
-    if let Some(nic) = spec.nics.iter().flatten().find(|nic| !nic.id.is_empty() && names::device(&nic.id).is_err()) {
+    if let Some(nic) =
+        spec.nics.iter().flatten().find(|nic| !nic.id.is_empty() && names::check_device(&nic.id).is_err())
+    {
         return Err(format!("{:?} is not a valid NIC ID; export the VM again", nic.id));
     }
     restore_host_devices(&mut spec, &name, options, &mut not_imported)?;
     let archive_image = |name: &str, format| {
         Image::new(Location::File { name: name.to_owned(), gzip: false, chunked: false }, Some(format))
     };
-    let (mut placement, mut images) = (Placement::new(&name, options), Vec::new());
+    let (mut placement, mut images) = (DiskPlacement::new(&name, options), Vec::new());
     for disk in spec.disks.iter_mut().flatten() {
         let image = archive_image(&disk.path, "vmdk");
         disk.backing.clear();
         if !options.upload {
-            (disk.path, disk.format) = placement.copied_disk(&disk.id, disk.shareable, &image);
+            (disk.path, disk.format) = placement.plan_disk_copy(&disk.id, disk.shareable, &image);
         }
         images.push(image);
     }
     let uefi_variables = spec.uefi_variables.as_deref().map(|file| archive_image(file, "raw"));
     if let Some(image) = &uefi_variables {
-        let path = placement.path(".efivars");
-        placement.copy("its UEFI variables", image, "raw", &path);
+        let path = placement.target_path(".efivars");
+        placement.add_copy_command("its UEFI variables", image, "raw", &path);
         spec.uefi_variables = Some(path);
     }
-    let (copy_commands, copy_targets) = (placement.commands, placement.targets);
+    let (copy_commands, copy_targets) = (placement.copy_commands, placement.copy_targets);
     not_imported.extend(placement.notices);
     if spec.first_boot.as_ref().is_some_and(|settings| *settings != FirstBoot::default()) {
         not_imported.push(
@@ -126,12 +129,12 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
                 .to_owned(),
         );
     }
-    Ok(Imported {
+    Ok(ImportedVm {
         next_steps: start_steps(&name, run_strategy == RunStrategy::Always, !options.upload && !images.is_empty()),
         definition: VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling, id: None },
         images,
         uefi_variables,
-        overlays: BTreeSet::new(),
+        disks_with_backing: BTreeSet::new(),
         source_networks,
         had_autostart: run_strategy == RunStrategy::Always,
         is_native: true,
@@ -153,7 +156,7 @@ fn restore_host_devices(
     for (bus, devices) in [(HostBus::Pci, spec.pci_devices.take()), (HostBus::Usb, spec.usb_devices.take())] {
         for device in devices.unwrap_or_default() {
             // The ID becomes part of a command in a notice.
-            names::device(&device.id)
+            names::check_device(&device.id)
                 .map_err(|_| format!("{:?} is not a valid device ID; export the VM again", device.id))?;
             source_devices.push(SourceHostDevice {
                 id: device.id,
@@ -165,7 +168,7 @@ fn restore_host_devices(
             });
         }
     }
-    let conversion = vmdef::Options { name: quoted(vm), ..options.conversion.clone() };
+    let conversion = vmdef::Options { name: shell_quoted(vm), ..options.conversion.clone() };
     let lists =
         vmdef::map_host_devices(&source_devices, usize::MAX, &conversion, notices).map_err(|why| why.to_string())?;
     [spec.pci_devices, spec.usb_devices] = lists.map(|list| (!list.is_empty()).then_some(list));

@@ -6,7 +6,7 @@ use hostd_api::vm::VmView;
 use statemachine::network::NicFilter;
 use statemachine::state::{DeviceBus, DeviceSelector, Nic, Smbios, Volume};
 
-use super::Imported;
+use super::ImportedVm;
 
 /// The networks that an imported NIC can be matched with.
 pub fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
@@ -40,7 +40,7 @@ pub fn device_mappings(mappings: &[DeviceMappingView]) -> Vec<vmdef::SiteDeviceM
 
 /// For `--unique`: removes and reports the MAC addresses, the UUID and the serial number, so that the site generates
 /// new ones.
-pub fn make_unique(imported: &mut Imported) {
+pub fn make_unique(imported: &mut ImportedVm) {
     let spec = &mut imported.definition.spec;
     let mut removed = Vec::new();
     for nic in spec.nics.iter_mut().flatten() {
@@ -66,11 +66,11 @@ pub fn make_unique(imported: &mut Imported) {
 pub const UNIQUE_ADVICE: &str = "add --unique to give the imported VM new MAC addresses and a new UUID";
 
 /// hostd rejects the conflict too, but only after the package is verified, which reads all of it.
-pub fn check_macs(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
+pub fn check_macs(imported: &ImportedVm, vms: &[VmView]) -> Result<(), String> {
     // A VM with the same name is the one whose interrupted upload this import resumes.
     let other_vms = || vms.iter().filter(|vm| vm.name != imported.definition.name);
     for mac in imported.definition.spec.nics.iter().flatten().filter_map(|nic| nic.mac) {
-        if let Some(owner) = other_vms().find(|vm| vm.spec.nics.iter().any(|nic| nic.mac_of(vm.id) == mac)) {
+        if let Some(owner) = other_vms().find(|vm| vm.spec.nics.iter().any(|nic| nic.effective_mac(vm.id) == mac)) {
             return Err(format!("MAC address {mac} is in use by VM {}; {UNIQUE_ADVICE}", owner.name));
         }
     }
@@ -79,19 +79,20 @@ pub fn check_macs(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
 
 /// Rejects a file of another VM that the new guest or a copy command would write. hostd only keeps two such VMs from
 /// running at the same time. Like hostd, this takes equal paths for one file, even on different hosts.
-pub fn check_paths(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
+pub fn check_paths(imported: &ImportedVm, vms: &[VmView]) -> Result<(), String> {
     let spec = imported.definition.spec.clone().into_spec();
     // hostd puts new UEFI variables next to the first exclusive disk.
     let exclusive_disk = spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable);
     let new_variables = exclusive_disk
-        .filter(|_| spec.machine.has_variables() && spec.uefi_variables.is_none())
+        .filter(|_| spec.machine.has_uefi_variables() && spec.uefi_variables.is_none())
         .map(|disk| format!("{}.efivars", disk.path));
     let overwritten = imported.copy_targets.iter().chain(&new_variables);
     let overwritten = overwritten.map(|path| Volume { path, read_only: false, shareable: false });
     for written_volume in spec.volumes().filter(|volume| !volume.read_only).chain(overwritten) {
         // hostd rejects the import if a VM has the same name.
         let mut other_vms = vms.iter().filter(|vm| vm.name != imported.definition.name);
-        if let Some(owner) = other_vms.find(|vm| vm.spec.volumes().any(|volume| volume.clashes(&written_volume))) {
+        if let Some(owner) = other_vms.find(|vm| vm.spec.volumes().any(|volume| volume.conflicts_with(&written_volume)))
+        {
             return Err(format!(
                 "{} is in use by VM {}, and this import would write to it; copy the disks to other files with \
                  `--images DIRECTORY`, where they are named after the VM (--name)",
@@ -103,13 +104,14 @@ pub fn check_paths(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
 }
 
 /// A second import of one source, or a restore next to the original, is another machine and needs its own UUID.
-pub fn remove_used_uuid(imported: &mut Imported, vms: &[VmView]) {
+pub fn remove_used_uuid(imported: &mut ImportedVm, vms: &[VmView]) {
     let name = &imported.definition.name;
     let Some(Smbios { uuid: requested_uuid @ Some(_), serial, .. }) = &mut imported.definition.spec.smbios else {
         return;
     };
     // A VM with the same name is the one whose interrupted upload this import resumes.
-    let Some(owner) = vms.iter().find(|vm| vm.name != *name && Some(vm.spec.smbios.uuid_of(vm.id)) == *requested_uuid)
+    let Some(owner) =
+        vms.iter().find(|vm| vm.name != *name && Some(vm.spec.smbios.effective_uuid(vm.id)) == *requested_uuid)
     else {
         return;
     };

@@ -10,34 +10,40 @@ use hostd_api::transfer::SettingClass;
 use hostd_api::vm::{VmCreate, VmSchedulingBody};
 use statemachine::state::{Cpu, CpuModel, Nic, VmScheduling};
 
-use super::{ImportOptions, Imported, quoted};
+use super::{ImportOptions, ImportedVm, shell_quoted};
 
 /// The default of cgroup v2's `cpu.weight`.
 const DEFAULT_CPU_WEIGHT: u32 = 100;
 
-pub(super) fn restrict(imported: &mut Imported, options: &ImportOptions, keep: &[SettingClass]) {
+pub(super) fn drop_untrusted_settings(
+    imported: &mut ImportedVm,
+    options: &ImportOptions,
+    kept_classes: &[SettingClass],
+) {
     // Both readers ignore the file's cluster, run strategy and ID.
     let VmCreate { name, cluster: _, run_strategy: _, spec, scheduling, id: _ } = &mut imported.definition;
-    let mut filter = SettingFilter { vm: name.as_str(), options, keep, notices: &mut imported.not_imported };
-    filter.spec(spec);
+    let mut filter =
+        SettingFilter { vm_name: name.as_str(), options, kept_classes, notices: &mut imported.not_imported };
+    filter.filter_spec(spec);
     if let Some(scheduling) = scheduling {
-        filter.scheduling(scheduling);
+        filter.filter_scheduling(scheduling);
     }
 }
 
 struct SettingFilter<'a> {
-    vm: &'a str,
+    vm_name: &'a str,
     options: &'a ImportOptions,
-    keep: &'a [SettingClass],
+    kept_classes: &'a [SettingClass],
     notices: &'a mut Vec<String>,
 }
 
 impl SettingFilter<'_> {
     /// Returns whether the setting must be dropped, and lists it if so.
-    fn drops(&mut self, class: SettingClass, setting: &str) -> bool {
+    fn drop_unless_kept(&mut self, class: SettingClass, setting: &str) -> bool {
         // An import without an upload already trusts the file with paths on the hosts.
         let is_trusted = !self.options.upload && matches!(class, SettingClass::Links | SettingClass::Resources);
-        let is_kept = is_trusted || self.keep.contains(&class) || self.keep.contains(&SettingClass::All);
+        let is_kept =
+            is_trusted || self.kept_classes.contains(&class) || self.kept_classes.contains(&SettingClass::All);
         if !is_kept {
             self.notices.push(format!("{setting} (kept only with --keep {})", class.as_str()));
         }
@@ -46,10 +52,10 @@ impl SettingFilter<'_> {
 
     /// Drops a claim on the hosts, unless it has its default value.
     fn filter_resource<T: Default + PartialEq>(&mut self, value: &mut Option<T>, describe: impl FnOnce(&T) -> String) {
-        value.take_if(|it| *it != T::default() && self.drops(SettingClass::Resources, &describe(it)));
+        value.take_if(|it| *it != T::default() && self.drop_unless_kept(SettingClass::Resources, &describe(it)));
     }
 
-    fn spec(&mut self, spec: &mut VmSpecBody) {
+    fn filter_spec(&mut self, spec: &mut VmSpecBody) {
         let VmSpecBody {
             disks,
             nics,
@@ -96,10 +102,10 @@ impl SettingFilter<'_> {
             // `site` replaces the UUID of another VM.
             smbios: _,
         } = spec;
-        disks.iter_mut().flatten().for_each(|disk| self.disk(disk));
-        nics.iter_mut().flatten().for_each(|nic| self.nic(nic));
+        disks.iter_mut().flatten().for_each(|disk| self.filter_disk(disk));
+        nics.iter_mut().flatten().for_each(|nic| self.filter_nic(nic));
         if let Some(cpu) = cpu {
-            self.cpu(cpu);
+            self.filter_cpu(cpu);
         }
         self.filter_resource(cpu_policy, |_| "its dedicated CPUs: it shares cores with other guests".to_owned());
         self.filter_resource(pages, |_| "its reserved huge pages".to_owned());
@@ -107,9 +113,10 @@ impl SettingFilter<'_> {
         self.filter_resource(usb_devices, |_| "its USB devices: they are left out".to_owned());
     }
 
-    fn cpu(&mut self, cpu: &mut Cpu) {
+    fn filter_cpu(&mut self, cpu: &mut Cpu) {
         let Cpu { model, weight, topology: _, cap_percent: _ } = cpu;
-        if *model == CpuModel::HostNested && self.drops(SettingClass::Resources, "its nested virtualization") {
+        if *model == CpuModel::HostNested && self.drop_unless_kept(SettingClass::Resources, "its nested virtualization")
+        {
             *model = CpuModel::Host;
         }
         if *weight > Some(DEFAULT_CPU_WEIGHT) {
@@ -117,7 +124,7 @@ impl SettingFilter<'_> {
         }
     }
 
-    fn disk(&self, disk: &mut DiskBody) {
+    fn filter_disk(&self, disk: &mut DiskBody) {
         let DiskBody {
             backing,
             id: _,
@@ -143,7 +150,7 @@ impl SettingFilter<'_> {
         }
     }
 
-    fn nic(&mut self, nic: &mut Nic) {
+    fn filter_nic(&mut self, nic: &mut Nic) {
         let has_profile = nic.profile_name() != Nic::DEFAULT_PROFILE;
         let Nic {
             id,
@@ -161,25 +168,26 @@ impl SettingFilter<'_> {
             // The guest's configuration depends on the address, and a site rejects one that is in use.
             mac: _,
         } = nic;
-        let mut drops = |setting: &str| self.drops(SettingClass::NicSettings, &format!("{setting} of NIC {id}"));
-        ip.take_if(|ip| drops(&format!("the fixed address {ip}")));
+        let mut drop_unless_kept =
+            |setting: &str| self.drop_unless_kept(SettingClass::NicSettings, &format!("{setting} of NIC {id}"));
+        ip.take_if(|ip| drop_unless_kept(&format!("the fixed address {ip}")));
         // Each of these three can also restrict the NIC.
         let mut loses_filter = false;
-        if *mirror && drops("the port mirroring") {
+        if *mirror && drop_unless_kept("the port mirroring") {
             loses_filter = take(mirror);
         }
-        if has_profile && drops(&format!("the profile {profile:?}")) {
+        if has_profile && drop_unless_kept(&format!("the profile {profile:?}")) {
             profile.clear();
             loses_filter = true;
         }
         let group_count = security_groups.len();
-        security_groups.retain(|group| !drops(&format!("the security group {group:?}")));
+        security_groups.retain(|group| !drop_unless_kept(&format!("the security group {group:?}")));
         loses_filter |= security_groups.len() < group_count;
 
         let target = if network.is_empty() { bridge.clone() } else { format!("{}{network}", vmdef::NETWORK_PREFIX) };
         let conversion = &self.options.conversion;
         let is_mapped = conversion.bridges.values().chain(conversion.nics.values()).any(|it| *it == target);
-        let command = format!("quorate vm link {} {} up", quoted(self.vm), quoted(id));
+        let command = format!("quorate vm link {} {} up", shell_quoted(self.vm_name), shell_quoted(id));
         let notice = |cause: &str| {
             format!("the link of NIC {id} to {target:?}: it is down, because {cause}; check that, then run `{command}`")
         };
@@ -187,13 +195,13 @@ impl SettingFilter<'_> {
             *link_down = true;
             self.notices.push(notice("the NIC may be less filtered without its dropped settings"));
         } else if !is_mapped && !*link_down {
-            *link_down = self.drops(SettingClass::Links, &notice("the file chose the network"));
+            *link_down = self.drop_unless_kept(SettingClass::Links, &notice("the file chose the network"));
         }
     }
 
-    fn scheduling(&mut self, scheduling: &mut VmSchedulingBody) {
+    fn filter_scheduling(&mut self, scheduling: &mut VmSchedulingBody) {
         let VmSchedulingBody { priority, labels, probes, eviction: _ } = scheduling;
-        if *priority > Some(VmScheduling::MEDIUM) {
+        if *priority > Some(VmScheduling::MEDIUM_PRIORITY) {
             self.filter_resource(priority, |priority| format!("its priority of {priority}"));
         }
         self.filter_resource(labels, |labels| {
@@ -201,7 +209,8 @@ impl SettingFilter<'_> {
         });
         if let Some(probes) = probes {
             probes.retain(|probe| {
-                !(probe.uses_host_network() && self.drops(SettingClass::Probes, &format!("its probe {probe}")))
+                !(probe.uses_host_network()
+                    && self.drop_unless_kept(SettingClass::Probes, &format!("its probe {probe}")))
             });
         }
     }

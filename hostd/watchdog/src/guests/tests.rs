@@ -81,8 +81,8 @@ pub(crate) async fn respond(listener: UnixListener, status: impl Fn() -> serde_j
 #[tokio::test]
 async fn a_new_vmm_that_never_responds_keeps_its_first_deadline() {
     let run_dir = tempfile::tempdir().unwrap();
-    let guests = Guests::of(run_dir.path());
-    let deadline_of = |name: &str| guests.known.lock().unwrap()[&OsString::from(name)].known().deadline_ns;
+    let guests = GuestRegistry::new(run_dir.path());
+    let deadline_of = |name: &str| guests.guests.lock().unwrap()[&OsString::from(name)].lease().deadline_ns;
     guests.discover();
     let (scanned_ns, first_ns) = (guests.earliest_deadline_ns(), now_ns() + SECOND_NS);
     let _listeners = [("started", Some(first_ns)), ("incoming", None)].map(|it| hung_guest(run_dir.path(), it.0, it.1));
@@ -97,7 +97,7 @@ async fn only_a_guest_that_misses_renewals_is_expiring() {
     let run_dir = tempfile::tempdir().unwrap();
     let late_ns = now_ns() + 8 * SECOND_NS;
     let _renewed = hung_guest(run_dir.path(), "renewed", None);
-    let guests = Guests::of(run_dir.path());
+    let guests = GuestRegistry::new(run_dir.path());
     guests.discover();
     assert!(guests.expiring().is_none());
     let _late = hung_guest(run_dir.path(), "late", Some(late_ns));
@@ -105,8 +105,8 @@ async fn only_a_guest_that_misses_renewals_is_expiring() {
     tokio::spawn(respond(quiesced, || serde_json::json!({"quiesced": true, "deadline_ns": 1})));
     guests.discover();
     until("a guest is quiesced", || guests.count(|known| known.is_quiesced) == 1).await;
-    let ExpiringGuests { first_name, overdue_ns, pids } = guests.expiring().unwrap();
-    assert_eq!((first_name.as_str(), overdue_ns), ("late", late_ns + QUIESCE_TIMEOUT_NS));
+    let ExpiringGuests { first_name, overdue_at_ns, pids } = guests.expiring().unwrap();
+    assert_eq!((first_name.as_str(), overdue_at_ns), ("late", late_ns + QUIESCE_TIMEOUT_NS));
     assert_eq!(pids, [std::process::id() as i32]);
 }
 
@@ -114,9 +114,10 @@ async fn only_a_guest_that_misses_renewals_is_expiring() {
 async fn a_quiesced_vmm_that_stops_responding_becomes_overdue() {
     let run_dir = tempfile::tempdir().unwrap();
     let responses = guest(run_dir.path(), "db", "lease");
-    let guests = Guests::of(run_dir.path());
-    let terms = WatchdogTerms { boot: String::new(), setting: 1, lease_ms: 5_000, drain_ms: 1_000, timeout_ms: 5_000 };
-    guests.set_terms(Some(&terms));
+    let guests = GuestRegistry::new(run_dir.path());
+    let terms =
+        WatchdogTimers { boot_id: String::new(), setting: 1, lease_ms: 5_000, drain_ms: 1_000, timeout_ms: 5_000 };
+    guests.set_timers(Some(&terms));
     guests.discover();
     responses.send(r#"{"id":ID,"result":{"quiesced":true,"deadline_ns":1}}"#.to_owned()).unwrap();
     until("the guest has quiesced", || guests.count(|known| known.is_quiesced) == 1).await;
@@ -161,7 +162,7 @@ pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
 async fn a_running_guest_is_followed_once_its_configuration_has_a_lease() {
     let run_dir = tempfile::tempdir().unwrap();
     guest(run_dir.path(), "web", "operator");
-    let guests = Guests::of(run_dir.path());
+    let guests = GuestRegistry::new(run_dir.path());
     guests.discover();
     assert!(!guests.any_may_run());
     std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
@@ -173,9 +174,9 @@ async fn a_running_guest_is_followed_once_its_configuration_has_a_lease() {
 async fn shorter_terms_apply_to_a_guest_that_never_responds() {
     let run_dir = tempfile::tempdir().unwrap();
     let _responses = guest(run_dir.path(), "db", "lease");
-    let guests = Guests::of(run_dir.path());
-    let terms = WatchdogTerms { boot: String::new(), setting: 1, lease_ms: 0, drain_ms: 0, timeout_ms: 5_000 };
-    guests.set_terms(Some(&terms));
+    let guests = GuestRegistry::new(run_dir.path());
+    let terms = WatchdogTimers { boot_id: String::new(), setting: 1, lease_ms: 0, drain_ms: 0, timeout_ms: 5_000 };
+    guests.set_timers(Some(&terms));
     guests.discover();
     assert_eq!(guests.overdue_guest_name().as_deref(), Some("db"));
 }
@@ -187,7 +188,7 @@ async fn a_guest_that_restarts_without_a_lease_is_no_longer_followed() {
     std::fs::create_dir_all(directory.join("vmm")).unwrap();
     std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"lease"}"#).unwrap();
     let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
-    let guests = Guests::of(run_dir.path());
+    let guests = GuestRegistry::new(run_dir.path());
     guests.discover();
     let (mut stream, _) = listener.accept().await.unwrap();
     BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();
@@ -208,7 +209,7 @@ async fn guests_with_a_lease_are_polled_until_they_exit() {
     };
     let responses = guest(run_dir.path(), "db", "lease");
     guest(run_dir.path(), "web", "operator");
-    let guests = Guests::of(run_dir.path());
+    let guests = GuestRegistry::new(run_dir.path());
     guests.discover();
     assert_eq!(guests.count(|_| true), 1, "the other one has no lease");
     assert!(guests.any_may_run());
@@ -231,7 +232,7 @@ async fn a_killed_vmm_is_followed_until_its_device_stops_dma() {
     let config = serde_json::json!({"name": "db", "release": "lease", "pci_devices": [card]});
     std::fs::write(directory.join("config.json"), config.to_string()).unwrap();
     let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
-    let guests = Guests::of(run_dir.path());
+    let guests = GuestRegistry::new(run_dir.path());
     guests.discover();
     let (mut stream, _) = listener.accept().await.unwrap();
     BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();

@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::plan::{Action, Planner};
 use self::scan::Scanner;
 use crate::files::StateFile;
-use crate::guests::{ExpiringGuests, Guests, now_ns};
+use crate::guests::{ExpiringGuests, GuestRegistry, now_ns};
 use crate::suspension::Suspension;
 use crate::{program, sockets};
 
@@ -33,31 +33,32 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// The main loop's handle to the task.
 pub(crate) struct SanMonitor {
     /// A guest, and the time from which one of its failed writes may be in a socket.
-    exposure: watch::Receiver<(String, u64)>,
+    guest_and_safe_until_ns: watch::Receiver<(String, u64)>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl SanMonitor {
-    pub(crate) fn start(root: &Path, run_dir: &Path, guests: Arc<Guests>) -> SanMonitor {
+    pub(crate) fn start(root: &Path, run_dir: &Path, guests: Arc<GuestRegistry>) -> SanMonitor {
         let (mut aborter, suspension) = (SanAborter::new(root.to_owned(), run_dir), Suspension::new(run_dir));
-        let exposure = aborter.exposure.subscribe();
+        let guest_and_safe_until_ns = aborter.guest_and_safe_until_ns.subscribe();
         let task = tokio::spawn(async move {
             loop {
                 aborter.step(guests.expiring().filter(|_| !suspension.is_active()), now_ns()).await;
                 tokio::time::sleep(SCAN_INTERVAL).await;
             }
         });
-        SanMonitor { exposure, _task: AbortOnDropHandle::new(task) }
+        SanMonitor { guest_and_safe_until_ns, _task: AbortOnDropHandle::new(task) }
     }
 
     /// False while a session that is logged in has a shortened timer, or a failed one may have a socket left.
     pub(crate) fn is_idle(&self) -> bool {
-        self.exposure.borrow().1 == u64::MAX
+        let (_, safe_until_ns) = *self.guest_and_safe_until_ns.borrow();
+        safe_until_ns == u64::MAX
     }
 
     /// The guest for which the host must be reset although it may have quiesced.
     pub(crate) fn tainted_guest(&self) -> Option<String> {
-        let (guest, safe_until_ns) = &*self.exposure.borrow();
+        let (guest, safe_until_ns) = &*self.guest_and_safe_until_ns.borrow();
         (now_ns() >= *safe_until_ns).then(|| guest.clone())
     }
 }
@@ -66,19 +67,19 @@ struct SanAborter {
     scanner: Scanner,
     dmsetup: PathBuf,
     planner: Planner,
-    file: StateFile,
-    exposure: watch::Sender<(String, u64)>,
+    state_file: StateFile,
+    guest_and_safe_until_ns: watch::Sender<(String, u64)>,
 }
 
 impl SanAborter {
     /// `root` contains `sys` and `proc`. A mock has its own `dmsetup`, because the real one would change real maps.
     fn new(root: PathBuf, run_dir: &Path) -> SanAborter {
-        let file = StateFile::new(run_dir, "iscsi-sessions.json");
-        let (guest, sessions) = file.load().unwrap_or_default();
+        let state_file = StateFile::new(run_dir, "iscsi-sessions.json");
+        let (guest, sessions) = state_file.load().unwrap_or_default();
         let planner = Planner::new(sessions);
-        let exposure = watch::Sender::new((guest, planner.safe_until_ns()));
+        let guest_and_safe_until_ns = watch::Sender::new((guest, planner.safe_until_ns()));
         let dmsetup = if root == Path::new("/") { "dmsetup".into() } else { root.join("dmsetup") };
-        SanAborter { scanner: Scanner::new(root, run_dir), dmsetup, planner, file, exposure }
+        SanAborter { scanner: Scanner::new(root, run_dir), dmsetup, planner, state_file, guest_and_safe_until_ns }
     }
 
     async fn step(&mut self, expiring: Option<ExpiringGuests>, now_ns: u64) {
@@ -94,14 +95,15 @@ impl SanAborter {
             Ok(snapshot) => snapshot,
             Err(error) => return tracing::error!("cannot scan the storage paths, so the host may be reset: {error}"),
         };
-        let actions = self.planner.plan(&snapshot, expiring.as_ref().map(|guests| guests.overdue_ns), now_ns);
-        let guest = expiring.map_or_else(|| self.exposure.borrow().0.clone(), |guests| guests.first_name);
+        let actions = self.planner.plan(&snapshot, expiring.as_ref().map(|guests| guests.overdue_at_ns), now_ns);
+        let guest =
+            expiring.map_or_else(|| self.guest_and_safe_until_ns.borrow().0.clone(), |guests| guests.first_name);
         // Both come before the actions, which make requests fail.
         let changes = self.planner.changes();
         if changes != previous_changes {
-            self.file.store((!changes.is_empty()).then_some((&guest, changes)));
+            self.state_file.store((!changes.is_empty()).then_some((&guest, changes)));
         }
-        self.exposure.send_replace((guest, self.planner.safe_until_ns()));
+        self.guest_and_safe_until_ns.send_replace((guest, self.planner.safe_until_ns()));
         // Each action runs up to its first wait in this order, so a timeout is set before a connection is destroyed.
         let results = join_all(actions.iter().map(|action| self.execute(action))).await;
         for error in results.into_iter().filter_map(Result::err) {

@@ -8,9 +8,9 @@ use crate::sockets::Connection;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// A session that completes no command for this long has stalled. One that is only slow is left alone.
-const STALL_NS: u64 = SECOND_NS;
+const STALL_TIMEOUT_NS: u64 = SECOND_NS;
 /// The message is repeated, because multipathd turns queueing back on at its next path check.
-const MESSAGE_INTERVAL_NS: u64 = SECOND_NS;
+const FAIL_IF_NO_PATH_INTERVAL_NS: u64 = SECOND_NS;
 /// How long pings may rely on a scan, so that a hung scan ends in a reset.
 const SCAN_VALIDITY_NS: u64 = SECOND_NS;
 
@@ -58,7 +58,7 @@ pub(super) struct SessionChange {
 struct TrackedSession {
     change: SessionChange,
     /// The number of completed commands, and when it was first seen.
-    progress: Option<(u64, u64)>,
+    completed_count_and_since_ns: Option<(u64, u64)>,
     /// The session has failed, and none of its sockets is left.
     is_drained: bool,
 }
@@ -66,7 +66,7 @@ struct TrackedSession {
 #[derive(Debug)]
 pub(super) struct Planner {
     sessions: BTreeMap<String, TrackedSession>,
-    next_message_ns: u64,
+    next_fail_if_no_path_ns: u64,
     safe_until_ns: u64,
 }
 
@@ -76,7 +76,7 @@ impl Planner {
         let safe_until_ns = if changes.is_empty() { u64::MAX } else { 0 };
         let sessions =
             changes.into_iter().map(|(name, change)| (name, TrackedSession { change, ..Default::default() }));
-        Planner { sessions: sessions.collect(), next_message_ns: 0, safe_until_ns }
+        Planner { sessions: sessions.collect(), next_fail_if_no_path_ns: 0, safe_until_ns }
     }
 
     pub(super) fn changes(&self) -> BTreeMap<String, SessionChange> {
@@ -104,12 +104,12 @@ impl Planner {
             tracked.change.ports.extend(session.connection.map(|connection| connection.remote.port()));
             stale_connections.extend(tracked.stale_connections(session, &snapshot.closing_connections));
             let may_abort = session.has_expiring_guest && !session.has_host_disk;
-            if let Some(value) = tracked.recovery_timeout(session, may_abort.then_some(remaining_ns)) {
+            if let Some(value) = tracked.next_recovery_timeout(session, may_abort.then_some(remaining_ns)) {
                 actions.push(Action::SetRecoveryTimeout { session: name.clone(), value });
             }
             if tracked.has_stalled(session, now_ns) && may_abort && remaining_ns == 0 {
                 stalled_connections.extend(session.connection);
-                tracked.progress = None;
+                tracked.completed_count_and_since_ns = None;
             }
             let is_restored = tracked.change.original_timeout.is_none();
             if !session.has_expiring_guest && is_restored && (session.is_logged_in || tracked.is_drained) {
@@ -129,8 +129,8 @@ impl Planner {
         if !stalled_connections.is_empty() {
             actions.push(Action::DestroyConnections(stalled_connections));
         }
-        if remaining_ns == 0 && now_ns >= self.next_message_ns && !snapshot.failed_maps.is_empty() {
-            self.next_message_ns = now_ns + MESSAGE_INTERVAL_NS;
+        if remaining_ns == 0 && now_ns >= self.next_fail_if_no_path_ns && !snapshot.failed_maps.is_empty() {
+            self.next_fail_if_no_path_ns = now_ns + FAIL_IF_NO_PATH_INTERVAL_NS;
             actions.extend(snapshot.failed_maps.iter().map(|map| Action::FailIfNoPath { map: map.clone() }));
         }
         actions
@@ -154,7 +154,7 @@ impl TrackedSession {
     /// The value to write, if any: at most `limit_ns`, or else the original one. The kernel starts the timer when the
     /// connection fails (`__iscsi_block_session`) and rejects a new value from then on, so the limit has to be in place
     /// beforehand.
-    fn recovery_timeout(&mut self, session: &Session, limit_ns: Option<u64>) -> Option<String> {
+    fn next_recovery_timeout(&mut self, session: &Session, limit_ns: Option<u64>) -> Option<String> {
         if !session.is_logged_in {
             return None;
         }
@@ -168,8 +168,10 @@ impl TrackedSession {
     }
 
     fn has_stalled(&mut self, session: &Session, now_ns: u64) -> bool {
-        let unchanged = self.progress.filter(|(completed, _)| *completed == session.completed_commands);
-        let (_, since_ns) = *self.progress.insert(unchanged.unwrap_or((session.completed_commands, now_ns)));
-        session.is_logged_in && session.pending_commands > 0 && now_ns >= since_ns + STALL_NS
+        let unchanged =
+            self.completed_count_and_since_ns.filter(|(completed, _)| *completed == session.completed_commands);
+        let (_, since_ns) =
+            *self.completed_count_and_since_ns.insert(unchanged.unwrap_or((session.completed_commands, now_ns)));
+        session.is_logged_in && session.pending_commands > 0 && now_ns >= since_ns + STALL_TIMEOUT_NS
     }
 }

@@ -24,7 +24,7 @@ const NO_IGNORED_ERRORS_MARKER: &str = "no-ignored-disk-errors";
 pub(super) struct Scanner {
     root: PathBuf,
     /// `<run_dir>/vm`.
-    vms: PathBuf,
+    vms_dir: PathBuf,
 }
 
 /// Who uses which block devices.
@@ -53,7 +53,7 @@ struct VmmDisk {
 }
 
 /// A missing attribute is empty, because devices disappear at any time.
-fn attribute(path: impl AsRef<Path>) -> String {
+fn read_attribute(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).trim().to_owned()
 }
 
@@ -67,7 +67,7 @@ fn file_name(path: impl AsRef<Path>) -> String {
 
 impl Scanner {
     pub(super) fn new(root: PathBuf, run_dir: &Path) -> Scanner {
-        Scanner { root, vms: run_dir.join("vm") }
+        Scanner { root, vms_dir: run_dir.join("vm") }
     }
 
     /// `pids` are the VMMs of the expiring guests. `tracked` names further sessions to read.
@@ -86,34 +86,35 @@ impl Scanner {
             return Ok(snapshot);
         }
         let mounts = std::fs::read(self.root.join("proc/self/mountinfo"))?;
-        let tables = format!("{}\n{}", String::from_utf8_lossy(&mounts), attribute(self.root.join("proc/swaps")));
+        let tables = format!("{}\n{}", String::from_utf8_lossy(&mounts), read_attribute(self.root.join("proc/swaps")));
         let users = DeviceUsers { guest_devices, mount_fields: tables.split_whitespace().map(str::to_owned).collect() };
 
         let luns = users.guest_devices.iter().flat_map(|it| self.luns_under(it));
         let mut guest_sessions = BTreeSet::new();
         for lun in luns.collect::<BTreeSet<_>>().iter().filter(|lun| !self.is_used_by_host(lun, &users)) {
-            let paths = self.lower_devices(lun, self.is_map(lun));
+            let paths = self.lower_devices(lun, self.is_multipath_map(lun));
             let transports: Option<Vec<_>> = paths.iter().map(|path| self.transport(path)).collect();
             let Some(transports) = transports else { continue };
             guest_sessions.extend(transports.into_iter().filter_map(|transport| match transport {
                 Transport::SoftwareIscsi { session } => Some(session),
                 Transport::FibreChannel => None,
             }));
-            if self.is_map(lun)
-                && paths.iter().all(|path| attribute(self.block_sysfs_path(path, "device/state")) != "running")
+            if self.is_multipath_map(lun)
+                && paths.iter().all(|path| read_attribute(self.block_sysfs_path(path, "device/state")) != "running")
             {
-                snapshot.failed_maps.insert(attribute(self.block_sysfs_path(lun, "dm/name")));
+                snapshot.failed_maps.insert(read_attribute(self.block_sysfs_path(lun, "dm/name")));
             }
         }
 
         let read_session =
-            |name: &String| Some((name.clone(), self.session(name, guest_sessions.contains(name), &users)?));
+            |name: &String| Some((name.clone(), self.read_session(name, guest_sessions.contains(name), &users)?));
         snapshot.sessions = guest_sessions.union(&tracked).filter_map(read_session).collect();
         let needs_check = |name: &String| undrained.contains(name) || !tracked.contains(name);
         if snapshot.sessions.iter().any(|(name, session)| !session.is_logged_in && needs_check(name)) {
             // A kernel without IPv6 has no second table.
             let ipv4 = std::fs::read_to_string(self.root.join("proc/net/tcp"))?;
-            snapshot.closing_connections = closing_connections(&(ipv4 + &attribute(self.root.join("proc/net/tcp6"))));
+            snapshot.closing_connections =
+                closing_connections(&(ipv4 + &read_attribute(self.root.join("proc/net/tcp6"))));
         }
         Ok(snapshot)
     }
@@ -146,16 +147,16 @@ impl Scanner {
             }
             Err(error) => error.kind() != io::ErrorKind::NotADirectory,
         };
-        let Ok(mut vms) = std::fs::read_dir(&self.vms) else { return true };
+        let Ok(mut vms) = std::fs::read_dir(&self.vms_dir) else { return true };
         vms.any(|vm| vm.map_or(true, |vm| may_ignore(vm.path())))
     }
 
     fn is_volume(&self, device: &str) -> bool {
-        attribute(self.block_sysfs_path(device, "dm/name")).starts_with(VOLUME_PREFIX)
+        read_attribute(self.block_sysfs_path(device, "dm/name")).starts_with(VOLUME_PREFIX)
     }
 
-    fn is_map(&self, device: &str) -> bool {
-        attribute(self.block_sysfs_path(device, "dm/uuid")).starts_with("mpath-")
+    fn is_multipath_map(&self, device: &str) -> bool {
+        read_attribute(self.block_sysfs_path(device, "dm/uuid")).starts_with("mpath-")
     }
 
     /// An encrypted volume consists of two stacked devices.
@@ -177,13 +178,13 @@ impl Scanner {
 
     /// Partitions and logical volumes count as a use, unless the whole device is a guest's disk.
     fn is_used_by_host(&self, device: &str, users: &DeviceUsers) -> bool {
-        let mapper_node = format!("/dev/mapper/{}", attribute(self.block_sysfs_path(device, "dm/name")));
-        let names = [attribute(self.block_sysfs_path(device, "dev")), format!("/dev/{device}"), mapper_node];
+        let mapper_node = format!("/dev/mapper/{}", read_attribute(self.block_sysfs_path(device, "dm/name")));
+        let names = [read_attribute(self.block_sysfs_path(device, "dev")), format!("/dev/{device}"), mapper_node];
         if names.iter().any(|name| users.mount_fields.contains(name)) {
             return true;
         }
         let is_foreign = |holder: String| {
-            !self.is_volume(&holder) && (!self.is_map(&holder) || self.is_used_by_host(&holder, users))
+            !self.is_volume(&holder) && (!self.is_multipath_map(&holder) || self.is_used_by_host(&holder, users))
         };
         !users.guest_devices.contains(device)
             && (entries(self.block_sysfs_path(device, "")).any(|entry| entry.join("partition").exists())
@@ -198,23 +199,24 @@ impl Scanner {
         if name.starts_with("rport-") {
             return Some(Transport::FibreChannel);
         }
-        let driver = attribute(self.root.join("sys/class/scsi_host").join(host).join("proc_name"));
+        let driver = read_attribute(self.root.join("sys/class/scsi_host").join(host).join("proc_name"));
         (driver == "iscsi_tcp").then_some(Transport::SoftwareIscsi { session: name })
     }
 
-    fn session(&self, name: &str, has_expiring_guest: bool, users: &DeviceUsers) -> Option<Session> {
+    fn read_session(&self, name: &str, has_expiring_guest: bool, users: &DeviceUsers) -> Option<Session> {
         let directory = self.session_directory(name);
-        let state = Some(attribute(directory.join("state"))).filter(|state| !state.is_empty())?;
+        let state = Some(read_attribute(directory.join("state"))).filter(|state| !state.is_empty())?;
         let targets = entries(directory.join("device")).filter(|entry| file_name(entry).starts_with("target"));
         let luns: Vec<_> = targets.flat_map(entries).collect();
         let sum_attribute = |file: &str, radix| {
-            let parse =
-                |lun: &PathBuf| u64::from_str_radix(attribute(lun.join(file)).trim_start_matches("0x"), radix).ok();
+            let parse = |lun: &PathBuf| {
+                u64::from_str_radix(read_attribute(lun.join(file)).trim_start_matches("0x"), radix).ok()
+            };
             luns.iter().filter_map(parse).sum()
         };
         let mut disks = luns.iter().flat_map(|lun| entries(lun.join("block"))).map(file_name);
         let connection = format!("sys/class/iscsi_connection/connection{}:0", name.trim_start_matches("session"));
-        let parameter = |file: &str| attribute(self.root.join(&connection).join(file));
+        let parameter = |file: &str| read_attribute(self.root.join(&connection).join(file));
         let endpoints = || {
             let remote = SocketAddr::new(parameter("address").parse().ok()?, parameter("port").parse().ok()?);
             Some(Connection { local_port: parameter("local_port").parse().ok()?, remote })
@@ -223,7 +225,7 @@ impl Scanner {
             has_expiring_guest,
             has_host_disk: disks.any(|disk| self.is_used_by_host(&disk, users)),
             is_logged_in: state == "LOGGED_IN",
-            recovery_timeout: Some(attribute(directory.join("recovery_tmo"))).filter(|value| !value.is_empty())?,
+            recovery_timeout: Some(read_attribute(directory.join("recovery_tmo"))).filter(|value| !value.is_empty())?,
             connection: endpoints(),
             portal_port: parameter("persistent_port").parse().ok(),
             pending_commands: sum_attribute("device_busy", 10),

@@ -120,7 +120,8 @@ impl Host {
     }
 
     async fn guest_is_expiring_at(&mut self, now_s: u64) {
-        let guests = ExpiringGuests { first_name: "db".into(), overdue_ns: OVERDUE_S * SECOND_NS, pids: vec![VMM_PID] };
+        let guests =
+            ExpiringGuests { first_name: "db".into(), overdue_at_ns: OVERDUE_S * SECOND_NS, pids: vec![VMM_PID] };
         self.aborter.step(Some(guests), now_s * SECOND_NS).await;
     }
 
@@ -149,7 +150,7 @@ impl Host {
     }
 
     fn may_ping_at(&self, now_s: u64) -> bool {
-        now_s * SECOND_NS < self.aborter.exposure.borrow().1
+        now_s * SECOND_NS < self.aborter.guest_and_safe_until_ns.borrow().1
     }
 }
 

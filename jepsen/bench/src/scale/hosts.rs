@@ -56,11 +56,11 @@ pub(super) struct Host {
     pub client: Client,
     address: Ipv4Addr,
     run_dir: PathBuf,
-    boot: Option<Boot>,
+    running: Option<RunningHost>,
 }
 
 /// What exists only while a host has power.
-struct Boot {
+struct RunningHost {
     /// The parent of the host's PID 1.
     unshare: Child,
     watchdog: JoinHandle<()>,
@@ -69,7 +69,7 @@ struct Boot {
 impl Host {
     /// A process in the host's network namespace, whose children are in its PID namespace. `None` without power.
     pub(crate) fn outer_pid(&self) -> Option<u32> {
-        self.boot.as_ref().map(|boot| boot.unshare.id())
+        self.running.as_ref().map(|boot| boot.unshare.id())
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
@@ -80,7 +80,7 @@ impl Host {
         self.run_dir.join("hostd.sock")
     }
 
-    fn connect(&self) -> anyhow::Result<()> {
+    fn connect_to_lan(&self) -> anyhow::Result<()> {
         let (name, address) = (&self.name, self.address);
         let [.., high, low] = address.octets();
         // The MAC address survives a reboot, as the neighbor entries of the other hosts do.
@@ -97,7 +97,7 @@ pub(super) struct Hosts {
 
 impl Hosts {
     /// Creates a site without a network, in an emptied directory.
-    pub(crate) fn form_site(count: usize, binaries: &Path) -> anyhow::Result<Hosts> {
+    pub(crate) fn create_site(count: usize, binaries: &Path) -> anyhow::Result<Hosts> {
         let site = Path::new(SITE_DIR).join(count.to_string());
         if site.exists() {
             fs::remove_dir_all(&site)?;
@@ -110,7 +110,7 @@ impl Hosts {
             let settings = format!("run_dir = {run_dir:?}\nallowed_paths = ['{SITE_DIR}/images']\ntrust_clock = true");
             hosts.testsite("configure", &home, &[format!("{address}:7443"), settings])?;
             let client = Client::new(&Options::Socket(run_dir.join("hostd.sock")))?;
-            hosts.all.push(Host { name, home, client, address, run_dir, boot: None });
+            hosts.all.push(Host { name, home, client, address, run_dir, running: None });
         }
         hosts.power_on(&Vec::from_iter(0..count))?;
         let first_home = &hosts.all[0].home;
@@ -133,15 +133,15 @@ impl Hosts {
         run(command)
     }
 
-    /// Runs a `quorate` command on the first host.
-    pub(crate) fn quorate(&self, arguments: &str) -> anyhow::Result<()> {
+    /// Runs a `run_cli` command on the first host.
+    pub(crate) fn run_cli(&self, arguments: &str) -> anyhow::Result<()> {
         let mut command = Command::new(self.binaries.join("quorate"));
         command.env_clear().arg("--socket").arg(self.all[0].socket()).args(arguments.split_whitespace());
         run(command).with_context(|| format!("`quorate {arguments}` failed"))
     }
 
     pub(crate) fn powered(&self) -> impl Iterator<Item = &Host> {
-        self.all.iter().filter(|host| host.boot.is_some())
+        self.all.iter().filter(|host| host.running.is_some())
     }
 
     pub(crate) fn client(&self) -> anyhow::Result<&Client> {
@@ -150,7 +150,7 @@ impl Hosts {
 
     /// Boots hosts with a new boot id and an empty run directory, and waits until their APIs respond.
     pub(crate) fn power_on(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
-        indexes.iter().try_for_each(|index| self.all[*index].connect())?;
+        indexes.iter().try_for_each(|index| self.all[*index].connect_to_lan())?;
         for index in indexes {
             let host = &mut self.all[*index];
             fs::create_dir_all(&host.run_dir)?;
@@ -174,7 +174,7 @@ impl Hosts {
                 .stdin(Stdio::piped())
                 .spawn()
                 .with_context(|| format!("boot host {}", host.name))?;
-            host.boot = Some(Boot { unshare, watchdog });
+            host.running = Some(RunningHost { unshare, watchdog });
         }
         let mut progress = super::Progress::new("hosts have booted", indexes.len());
         for (booted, index) in indexes.iter().enumerate() {
@@ -187,7 +187,7 @@ impl Hosts {
 
     /// Kills all processes of the hosts. Their unsynced writes survive in the machine's page cache.
     pub(crate) fn power_off(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
-        let hosts = || indexes.iter().map(|index| &self.all[*index]).filter(|host| host.boot.is_some());
+        let hosts = || indexes.iter().map(|index| &self.all[*index]).filter(|host| host.running.is_some());
         let names: Vec<String> = hosts().map(|host| host.name.clone()).collect();
         let batch = |line: fn(&String) -> String| ip_batch(&[], &names.iter().map(line).collect::<String>());
         // A host without power sends neither a TCP reset nor an ICMP error.
@@ -195,7 +195,7 @@ impl Hosts {
         let mut boots = Vec::new();
         for index in indexes {
             let host = &mut self.all[*index];
-            let Some(mut boot) = host.boot.take() else { continue };
+            let Some(mut boot) = host.running.take() else { continue };
             drop(boot.unshare.stdin.take());
             boots.push((boot, host.run_dir.clone()));
         }

@@ -74,7 +74,7 @@ pub(crate) struct SiteArgs {
     /// Directory of hostd, dwhd, vmm, quorate-netd and quorate [default: that of this program]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
-    /// Arguments of a `quorate` command to run on each new site, such as 'site set --voters 5'; repeatable
+    /// Arguments of a `run_cli` command to run on each new site, such as 'site set --voters 5'; repeatable
     #[arg(long, value_name = "COMMAND")]
     setup: Vec<String>,
     /// Also print the increase of the metrics of the leader and of the last host, by background task and route
@@ -136,11 +136,11 @@ pub(crate) async fn run(args: &SiteArgs) -> anyhow::Result<()> {
     let mut results: BTreeMap<Phase, BTreeMap<u16, SiteUsage>> = BTreeMap::new();
     for size in &args.hosts {
         eprintln!("forming a site of {size} hosts");
-        let mut hosts = Hosts::form_site(usize::from(*size), &binaries)?;
+        let mut hosts = Hosts::create_site(usize::from(*size), &binaries)?;
         // The default subnet has too few addresses, and the machine too few CPUs.
-        hosts.quorate(&format!("network create default --subnet 10.200.0.0/16 --encrypt {encrypt}"))?;
-        hosts.quorate("cluster set Default --cpu-overcommit 10000")?;
-        args.setup.iter().try_for_each(|command| hosts.quorate(command))?;
+        hosts.run_cli(&format!("network create default --subnet 10.200.0.0/16 --encrypt {encrypt}"))?;
+        hosts.run_cli("cluster set Default --cpu-overcommit 10000")?;
+        args.setup.iter().try_for_each(|command| hosts.run_cli(command))?;
         for (phase, usage) in run_phases(args, &mut hosts).await? {
             results.entry(phase).or_default().insert(*size, usage);
         }
@@ -169,13 +169,13 @@ async fn run_phases(args: &SiteArgs, hosts: &mut Hosts) -> anyhow::Result<Vec<(P
         results.push((Phase::Guests, measure(args, hosts, &format!("{} guests on each", args.guests)).await?));
     }
     if args.phases.contains(&Phase::HostLoss) {
-        power_loss::one_host(hosts, &mut guests, args.failover_guests, timeout).await?;
+        power_loss::fail_one_host(hosts, &mut guests, args.failover_guests, timeout).await?;
     }
     if args.phases.contains(&Phase::ThirdLoss) {
-        power_loss::third_of_hosts(hosts, &guests, timeout).await?;
+        power_loss::fail_third_of_hosts(hosts, &guests, timeout).await?;
     }
     if args.phases.contains(&Phase::SiteLoss) {
-        power_loss::whole_site(hosts, &guests, timeout).await?;
+        power_loss::fail_whole_site(hosts, &guests, timeout).await?;
     }
     Ok(results)
 }
@@ -232,12 +232,12 @@ async fn wait_until_hosts_are_up(hosts: &Hosts, timeout: Duration) -> anyhow::Re
 
 /// Polls until `count` reaches `total`.
 async fn wait_for_all(
-    what: &'static str,
+    description: &'static str,
     total: usize,
     timeout: Duration,
     mut count: impl AsyncFnMut() -> anyhow::Result<usize>,
 ) -> anyhow::Result<()> {
-    let (began, mut progress) = (Instant::now(), Progress::new(what, total));
+    let (began, mut progress) = (Instant::now(), Progress::new(description, total));
     loop {
         let done = count().await?;
         if done == total {
@@ -246,7 +246,7 @@ async fn wait_for_all(
         let timeout_s = timeout.as_secs();
         ensure!(
             began.elapsed() < timeout,
-            "only {done} of {total} {what} after {timeout_s} s; see the logs in the data directory"
+            "only {done} of {total} {description} after {timeout_s} s; see the logs in the data directory"
         );
         progress.report(done);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -255,20 +255,20 @@ async fn wait_for_all(
 
 /// Prints the progress of long work at intervals.
 struct Progress {
-    what: &'static str,
+    description: &'static str,
     total: usize,
-    printed: Instant,
+    printed_at: Instant,
 }
 
 impl Progress {
-    fn new(what: &'static str, total: usize) -> Progress {
-        Progress { what, total, printed: Instant::now() }
+    fn new(description: &'static str, total: usize) -> Progress {
+        Progress { description, total, printed_at: Instant::now() }
     }
 
     fn report(&mut self, done: usize) {
-        if self.printed.elapsed() >= PROGRESS_INTERVAL {
-            eprintln!("  {done} of {} {}", self.total, self.what);
-            self.printed = Instant::now();
+        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+            eprintln!("  {done} of {} {}", self.total, self.description);
+            self.printed_at = Instant::now();
         }
     }
 }

@@ -18,7 +18,7 @@ use super::usage::Sample;
 use super::{roles, wait_until_hosts_are_up};
 
 /// Fills the last host that does not lead up to `count` guests, and cuts its power.
-pub(super) async fn one_host(
+pub(super) async fn fail_one_host(
     hosts: &mut Hosts,
     guests: &mut Guests,
     count: usize,
@@ -32,7 +32,7 @@ pub(super) async fn one_host(
 }
 
 /// Cuts the power of the leader and of hosts that do not vote, because no guest restarts without a quorum.
-pub(super) async fn third_of_hosts(hosts: &mut Hosts, guests: &Guests, timeout: Duration) -> anyhow::Result<()> {
+pub(super) async fn fail_third_of_hosts(hosts: &mut Hosts, guests: &Guests, timeout: Duration) -> anyhow::Result<()> {
     let roles = roles(hosts).await?;
     let leader = roles.iter().position(|role| *role == Role::Leader).context("the site has no leader")?;
     let non_voters = (0..roles.len()).rev().filter(|index| matches!(roles[*index], Role::Learner | Role::Puller));
@@ -40,7 +40,7 @@ pub(super) async fn third_of_hosts(hosts: &mut Hosts, guests: &Guests, timeout: 
     cut_power("a third of the hosts lose power, including the leader", hosts, guests, &victims, timeout).await
 }
 
-pub(super) async fn whole_site(hosts: &mut Hosts, guests: &Guests, timeout: Duration) -> anyhow::Result<()> {
+pub(super) async fn fail_whole_site(hosts: &mut Hosts, guests: &Guests, timeout: Duration) -> anyhow::Result<()> {
     let all_hosts = Vec::from_iter(0..hosts.all.len());
     cut_power("the whole site loses power and returns", hosts, guests, &all_hosts, timeout).await
 }

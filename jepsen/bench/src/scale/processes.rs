@@ -31,7 +31,7 @@ struct Vmm {
 }
 
 impl Vmm {
-    fn of(pid: u32) -> Option<Vmm> {
+    fn from_pid(pid: u32) -> Option<Vmm> {
         let (_, arguments) = command_line(pid).filter(|(program, _)| program == "vmm")?;
         let directory = arguments.iter().find_map(|it| it.strip_circumfix("/run/", "/config.json"))?;
         let (host, vm_id) = directory.split_once("/vm/")?;
@@ -45,7 +45,7 @@ struct Scan {
     vm_ids: BTreeSet<String>,
     vmms: BTreeMap<u32, Vmm>,
     /// The first VM that had two VMMs at once.
-    duplicate: Option<String>,
+    split_brain_error: Option<String>,
 }
 
 impl Scan {
@@ -54,16 +54,17 @@ impl Scan {
         self.vmms.retain(|pid, _| pids.contains(pid));
         for pid in pids {
             if !self.vmms.contains_key(&pid) {
-                self.vmms.extend(Vmm::of(pid).filter(|vmm| self.vm_ids.contains(&vmm.vm_id)).map(|vmm| (pid, vmm)));
+                self.vmms
+                    .extend(Vmm::from_pid(pid).filter(|vmm| self.vm_ids.contains(&vmm.vm_id)).map(|vmm| (pid, vmm)));
             }
         }
         let mut vmms_by_vm = BTreeMap::new();
         for (pid, vmm) in &self.vmms {
             let Some((other_pid, other)) = vmms_by_vm.insert(&vmm.vm_id, (*pid, vmm)) else { continue };
             // The table also has processes that have exited and are not reaped yet.
-            if Vmm::of(*pid).as_ref() == Some(vmm) && Vmm::of(other_pid).as_ref() == Some(other) {
+            if Vmm::from_pid(*pid).as_ref() == Some(vmm) && Vmm::from_pid(other_pid).as_ref() == Some(other) {
                 let (vm, first, second) = (&vmm.vm_id, &other.host, &vmm.host);
-                self.duplicate.get_or_insert(format!("VM {vm} had two VMMs at once, on {first} and {second}"));
+                self.split_brain_error.get_or_insert(format!("VM {vm} had two VMMs at once, on {first} and {second}"));
             }
         }
     }
@@ -89,7 +90,7 @@ impl VmmMonitor {
     pub(crate) fn hosts_by_vm(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let mut scan = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         scan.update();
-        if let Some(duplicate) = &scan.duplicate {
+        if let Some(duplicate) = &scan.split_brain_error {
             bail!("{duplicate}; see the logs of these hosts");
         }
         Ok(scan.vmms.values().map(|vmm| (vmm.vm_id.clone(), vmm.host.clone())).collect())

@@ -20,7 +20,7 @@ fn with_role(usage: &SiteUsage, role: Role) -> Vec<&HostUsage> {
 /// The hosts of which a large site consists: those outside the Raft group and, if there are such, without history.
 fn followers(usage: &SiteUsage) -> Vec<&HostUsage> {
     let pullers = with_role(usage, Role::Puller);
-    let without_history: Vec<_> = pullers.iter().copied().filter(|host| !host.keeps_history).collect();
+    let without_history: Vec<_> = pullers.iter().copied().filter(|host| !host.records_history).collect();
     if without_history.is_empty() { pullers } else { without_history }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn print_usage(title: &str, usage: &SiteUsage) {
         ("learners, median", with_role(usage, Role::Learner), MEDIAN),
         ("followers, median", followers(usage), MEDIAN),
         ("followers, worst", followers(usage), WORST),
-        ("history hosts, median", usage.hosts.iter().filter(|host| host.keeps_history).collect(), MEDIAN),
+        ("history hosts, median", usage.hosts.iter().filter(|host| host.records_history).collect(), MEDIAN),
     ] {
         if !hosts.is_empty() {
             let cells = quantile(&hosts, rank).into_values().map(|value| format!("{value:.1}"));

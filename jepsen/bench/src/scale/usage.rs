@@ -70,7 +70,7 @@ pub(super) type Values = BTreeMap<Metric, f64>;
 
 /// The counters of all hosts that have power, at one moment.
 pub(super) struct Sample {
-    taken: Instant,
+    taken_at: Instant,
     wall_time: SystemTime,
     hosts: BTreeMap<String, Values>,
     applied_seq: u64,
@@ -80,7 +80,7 @@ pub(super) struct Sample {
 pub(super) struct HostUsage {
     pub role: Role,
     /// Whether its history database was written.
-    pub keeps_history: bool,
+    pub records_history: bool,
     /// Counters are per second.
     pub values: Values,
 }
@@ -108,12 +108,12 @@ impl Sample {
         let machine_idle_ms = numbers(&stat).skip(STAT_IDLE_INDEX).take(2).sum::<f64>() * TICK_MS;
         let read = |host: &Host| Ok((host.name.clone(), read_host(host, &by_namespace)?));
         let hosts = hosts.powered().map(read).collect::<anyhow::Result<_>>()?;
-        Ok(Sample { taken: taken_at, wall_time, hosts, applied_seq, machine_idle_ms })
+        Ok(Sample { taken_at, wall_time, hosts, applied_seq, machine_idle_ms })
     }
 
     pub(crate) async fn usage_until_now(&self, hosts: &Hosts) -> anyhow::Result<SiteUsage> {
         let end = Sample::take(hosts).await?;
-        let seconds = (end.taken - self.taken).as_secs_f64();
+        let seconds = (end.taken_at - self.taken_at).as_secs_f64();
         let mut usage = Vec::new();
         for host in hosts.powered() {
             let (Some(before), Some(after)) = (self.hosts.get(&host.name), end.hosts.get(&host.name)) else { continue };
@@ -128,8 +128,8 @@ impl Sample {
                 .member
                 .with_context(|| format!("{} is no member", host.name))?;
             let modified = |file: &str| fs::metadata(host.data_dir().join(file)).and_then(|it| it.modified());
-            let keeps_history = ["dwh.db", "dwh.db-wal"].into_iter().flat_map(modified).any(|at| at > self.wall_time);
-            usage.push(HostUsage { role: member.role, keeps_history, values: after.iter().map(rate).collect() });
+            let records_history = ["dwh.db", "dwh.db-wal"].into_iter().flat_map(modified).any(|at| at > self.wall_time);
+            usage.push(HostUsage { role: member.role, records_history, values: after.iter().map(rate).collect() });
         }
         Ok(SiteUsage {
             hosts: usage,

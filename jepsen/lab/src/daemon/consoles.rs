@@ -10,14 +10,14 @@ use tokio::net::UnixStream;
 
 use crate::clock;
 use crate::state::HostId;
-use crate::witness::{ConsoleRecord, Witness};
+use crate::witness::{ConsoleRecord, JsonLinesLog};
 
 /// Bounds a line here too. The sender splits lines well below this.
 const MAX_LINE_BYTES: u64 = 16 << 10;
 const CONNECT_ATTEMPTS: u32 = 100;
 
 /// Reads until the emulator exits. The socket appears shortly after the emulator starts.
-pub(crate) async fn collect(host: HostId, socket: PathBuf, witness: Arc<Witness>) {
+pub(crate) async fn collect(host: HostId, socket: PathBuf, console_log: Arc<JsonLinesLog>) {
     let Some(stream) = connect(&socket).await else {
         tracing::error!(%host, "cannot connect to the console port; guest console lines of this host are not recorded");
         return;
@@ -34,7 +34,7 @@ pub(crate) async fn collect(host: HostId, socket: PathBuf, witness: Arc<Witness>
         let text = String::from_utf8_lossy(&line);
         let text = text.trim_end_matches(['\r', '\n']);
         let (vm, line) = text.split_once('\t').unwrap_or(("", text));
-        witness.record(&ConsoleRecord { t_ns, host: host.0, vm, line });
+        console_log.record(&ConsoleRecord { t_ns, host: host.0, vm, line });
     }
 }
 

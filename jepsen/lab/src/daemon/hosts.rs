@@ -18,7 +18,7 @@ use crate::nbd::BlockServer;
 use crate::paths::LabDir;
 use crate::process::ProcessId;
 use crate::state::{HostId, HostState, LabState, Power};
-use crate::witness::Witness;
+use crate::witness::JsonLinesLog;
 use crate::{machine, net, qmp};
 
 const AGENT_PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,31 +34,31 @@ const MAX_START_ATTEMPTS: u32 = 3;
 
 pub(crate) struct Hosts {
     dir: LabDir,
-    pub blocks: Arc<BlockServer>,
+    pub block_server: Arc<BlockServer>,
     state: Mutex<LabState>,
     hosts: BTreeMap<HostId, Host>,
 }
 
 struct Host {
     agent: Agent,
-    console_witness: Arc<Witness>,
+    console_log: Arc<JsonLinesLog>,
     /// Serializes this host's power changes.
-    power: tokio::sync::Mutex<()>,
+    power_lock: tokio::sync::Mutex<()>,
 }
 
 impl Hosts {
     pub(crate) fn new(dir: LabDir, state: LabState) -> Result<Self> {
-        let blocks = BlockServer::start(&dir, &state.config)?;
+        let block_server = BlockServer::start(&dir, &state.config)?;
         let mut hosts = BTreeMap::new();
         for id in state.config.host_ids() {
             let host = Host {
                 agent: Agent::new(dir.host_socket(id, "agent")),
-                console_witness: Arc::new(Witness::append_to(&dir.console_event_log(id))?),
-                power: tokio::sync::Mutex::new(()),
+                console_log: Arc::new(JsonLinesLog::append_to(&dir.console_event_log(id))?),
+                power_lock: tokio::sync::Mutex::new(()),
             };
             hosts.insert(id, host);
         }
-        Ok(Self { dir, blocks, state: Mutex::new(state), hosts })
+        Ok(Self { dir, block_server, state: Mutex::new(state), hosts })
     }
 
     pub(crate) fn agent(&self, id: HostId) -> Result<&Agent> {
@@ -66,7 +66,7 @@ impl Hosts {
         Ok(&self.host(id)?.agent)
     }
 
-    pub(crate) async fn up(self: &Arc<Self>, timeout: Duration, progress: &Progress) -> Result<Value> {
+    pub(crate) async fn start_all(self: &Arc<Self>, timeout: Duration, progress: &Progress) -> Result<Value> {
         let ids: Vec<HostId> = self.hosts.keys().copied().collect();
         let start = Instant::now();
         let mut waits = tokio::task::JoinSet::new();
@@ -81,7 +81,7 @@ impl Hosts {
         Ok(json!({"seconds": start.elapsed().as_secs_f64()}))
     }
 
-    pub(crate) async fn power(
+    pub(crate) async fn apply_power_action(
         self: &Arc<Self>,
         id: HostId,
         action: PowerAction,
@@ -89,17 +89,17 @@ impl Hosts {
         progress: &Progress,
     ) -> Result<Value> {
         let host = self.host(id)?;
-        let power_guard = host.power.lock().await;
+        let power_guard = host.power_lock.lock().await;
         let state = self.host_state(id)?;
         let qmp_socket = self.dir.host_socket(id, "qmp");
         let mut response = Value::Null;
         match action {
             PowerAction::Off => {
-                let lost_bytes = self.blocks.lose_power(id);
+                let lost_bytes = self.block_server.lose_power(id);
                 // Record this before killing the emulator, so that its exit is not handled as unexpected.
                 self.set_power(id, Power::Off, None)?;
                 if let Some(qemu) = state.qemu {
-                    tokio::task::spawn_blocking(move || qemu.end()).await??;
+                    tokio::task::spawn_blocking(move || qemu.kill_and_wait()).await??;
                 }
                 host.agent.disconnect().await;
                 response = json!({"unflushed_bytes_lost": lost_bytes});
@@ -120,7 +120,7 @@ impl Hosts {
                     PowerAction::Pause => (Power::On, Power::Paused, "stop"),
                     _ => (Power::Paused, Power::On, "cont"),
                 };
-                state.expect(id, from)?;
+                state.expect_power(id, from)?;
                 qmp::execute(&qmp_socket, command).await?;
                 self.set_power(id, to, state.qemu)?;
             }
@@ -129,7 +129,7 @@ impl Hosts {
                     PowerAction::Stall => (Power::On, Power::Stalled, Signal::SIGSTOP),
                     _ => (Power::Stalled, Power::On, Signal::SIGCONT),
                 };
-                state.expect(id, from)?;
+                state.expect_power(id, from)?;
                 state.qemu.context("the host is powered on but has no process")?.signal(signal)?;
                 self.set_power(id, to, state.qemu)?;
             }
@@ -176,8 +176,8 @@ impl Hosts {
                 "agent": agent_up,
                 "pid": host.qemu.map(|qemu| qemu.pid),
                 "link": host.link,
-                "unflushed_bytes": self.blocks.volatile_bytes(host.id),
-                "hung_exports": self.blocks.hung(host.id),
+                "unflushed_bytes": self.block_server.volatile_bytes(host.id),
+                "hung_exports": self.block_server.hung_exports(host.id),
             }));
         }
         Ok(json!({"config": state.config, "hosts": rows}))
@@ -186,7 +186,7 @@ impl Hosts {
     /// Starts a host's emulator unless it is already running.
     async fn start(self: &Arc<Self>, id: HostId) -> Result<()> {
         let host = self.host(id)?;
-        let _power_guard = host.power.lock().await;
+        let _power_guard = host.power_lock.lock().await;
         if self.host_state(id)?.qemu.is_some_and(|qemu| qemu.is_alive()) {
             return Ok(());
         }
@@ -201,29 +201,29 @@ impl Hosts {
         let log = OpenOptions::new().create(true).append(true).open(&log_path).context("open the emulator's log")?;
         // Add a marker, so that the log's last line is never from an earlier emulator.
         std::io::Write::write_all(&mut &log, b"power on\n").context("write the emulator's log")?;
-        let mut command = net::inside(&config.netns, machine::EMULATOR);
+        let mut command = net::command_in_netns(&config.netns, machine::EMULATOR);
         command.args(machine::arguments(&self.dir, &config, &images, id));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = tokio::process::Command::from(command).spawn().context("start the emulator")?;
-        let qemu = ProcessId::of(child.id().context("the emulator exited immediately")?)?;
+        let qemu = ProcessId::from_pid(child.id().context("the emulator exited immediately")?)?;
         self.set_power(id, Power::On, Some(qemu))?;
         let hosts = Arc::clone(self);
         tokio::spawn(async move {
             let exit_status = child.wait().await;
-            hosts.emulator_ended(id, qemu, exit_status.map(|status| status.to_string()));
+            hosts.on_emulator_exit(id, qemu, exit_status.map(|status| status.to_string()));
         });
-        let witness = Arc::clone(&host.console_witness);
-        tokio::spawn(consoles::collect(id, self.dir.host_socket(id, "console"), witness));
+        let console_log = Arc::clone(&host.console_log);
+        tokio::spawn(consoles::collect(id, self.dir.host_socket(id, "console"), console_log));
         self.restore_delay_when_up(id);
         Ok(())
     }
 
     /// Handles an emulator's exit. Whatever the cause (power off, poweroff on the host, a crash), its disks lose power.
-    fn emulator_ended(&self, id: HostId, qemu: ProcessId, how: std::io::Result<String>) {
+    fn on_emulator_exit(&self, id: HostId, qemu: ProcessId, how: std::io::Result<String>) {
         let is_current = self.host_state(id).is_ok_and(|state| state.qemu == Some(qemu));
         tracing::info!(host = %id, pid = qemu.pid, ?how, is_current, "emulator exited");
         if is_current {
-            self.blocks.lose_power(id);
+            self.block_server.lose_power(id);
             if let Err(error) = self.set_power(id, Power::Off, None) {
                 tracing::error!(host = %id, error = format!("{error:#}"), "cannot save the state");
             }
@@ -294,7 +294,7 @@ impl Hosts {
     }
 
     async fn apply_delay(&self, netns: &str, host: &HostState) -> Result<()> {
-        let is_applied_on_tap = net::apply_delay(netns, host)?;
+        let is_applied_on_tap = net::try_delay_on_tap(netns, host)?;
         if is_applied_on_tap && host.link.delay_ms > 0 {
             return Ok(());
         }
@@ -302,7 +302,7 @@ impl Hosts {
         if host.power != Power::On {
             return Ok(());
         }
-        let argv = net::delay_inside_host(host.link.delay_ms);
+        let argv = net::host_delay_command(host.link.delay_ms);
         let result = self.host(host.id)?.agent.run(&argv, &[], TC_TIMEOUT).await?;
         if result.exit_code != 0 {
             bail!("tc on {} cannot set the delay: {}", host.id, String::from_utf8_lossy(&result.stderr).trim());
@@ -359,7 +359,7 @@ impl HostState {
         }
     }
 
-    fn expect(&self, id: HostId, power: Power) -> Result<()> {
+    fn expect_power(&self, id: HostId, power: Power) -> Result<()> {
         if self.power != power {
             bail!("{id} is {:?}, not {power:?}: see `lab status`", self.power);
         }

@@ -33,7 +33,7 @@ type Progress = mpsc::Sender<Reply>;
 
 pub(crate) async fn serve(dir: LabDir) -> Result<()> {
     let mut state = LabState::load(&dir)?.context("no lab is configured here: run `lab up`")?;
-    state.daemon = Some(ProcessId::of(std::process::id())?);
+    state.daemon = Some(ProcessId::from_pid(std::process::id())?);
     state.save(&dir)?;
     let hosts = Arc::new(Hosts::new(dir.clone(), state)?);
     let socket = dir.control_socket();
@@ -86,7 +86,7 @@ async fn serve_connection(hosts: Arc<Hosts>, stream: UnixStream) {
 async fn handle_request(hosts: &Arc<Hosts>, request: Request, progress: &Progress) -> Result<Value> {
     match request {
         Request::Hello => Ok(Value::Null),
-        Request::Up { timeout_s } => hosts.up(Duration::from_secs(timeout_s), progress).await,
+        Request::Up { timeout_s } => hosts.start_all(Duration::from_secs(timeout_s), progress).await,
         Request::Status => hosts.status().await,
         Request::Exec { host, argv, input, timeout_s } => {
             let input = BASE64.decode(input).context("input is not base64")?;
@@ -103,11 +103,11 @@ async fn handle_request(hosts: &Arc<Hosts>, request: Request, progress: &Progres
             Ok(json!({"bytes": content.len()}))
         }
         Request::Power { host, action, wait_s } => {
-            hosts.power(host, action, wait_s.map(Duration::from_secs), progress).await
+            hosts.apply_power_action(host, action, wait_s.map(Duration::from_secs), progress).await
         }
         Request::Net { host, change } => hosts.change_link(host, change).await,
         Request::Disk { host, export, hang } => {
-            hosts.blocks.hang(host, &export, hang)?;
+            hosts.block_server.set_hung(host, &export, hang)?;
             Ok(Value::Null)
         }
     }

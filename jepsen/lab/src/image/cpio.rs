@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 const DIRECTORY: u32 = 0o040_000;
 const REGULAR: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
-const CHARACTER: u32 = 0o020_000;
+const CHARACTER_DEVICE: u32 = 0o020_000;
 
 /// An archive being written. Parent directories are added automatically.
 #[derive(Default)]
 pub(crate) struct Archive {
     bytes: Vec<u8>,
-    entries: u32,
+    entry_count: u32,
     directories: BTreeSet<String>,
 }
 
@@ -24,30 +24,30 @@ impl Archive {
         }
         self.add_parents(path);
         self.directories.insert(path.to_owned());
-        self.entry(path, DIRECTORY | 0o755, (0, 0), &[]);
+        self.write_entry(path, DIRECTORY | 0o755, (0, 0), &[]);
     }
 
     /// A regular file; `mode` holds the permission bits.
     pub(crate) fn file(&mut self, path: &str, mode: u32, data: &[u8]) {
         let path = path.trim_matches('/');
         self.add_parents(path);
-        self.entry(path, REGULAR | mode, (0, 0), data);
+        self.write_entry(path, REGULAR | mode, (0, 0), data);
     }
 
     pub(crate) fn symlink(&mut self, path: &str, target: &str) {
         let path = path.trim_matches('/');
         self.add_parents(path);
-        self.entry(path, SYMLINK | 0o777, (0, 0), target.as_bytes());
+        self.write_entry(path, SYMLINK | 0o777, (0, 0), target.as_bytes());
     }
 
     pub(crate) fn character_device(&mut self, path: &str, major: u32, minor: u32) {
         let path = path.trim_matches('/');
         self.add_parents(path);
-        self.entry(path, CHARACTER | 0o600, (major, minor), &[]);
+        self.write_entry(path, CHARACTER_DEVICE | 0o600, (major, minor), &[]);
     }
 
     pub(crate) fn finish(mut self) -> Vec<u8> {
-        self.entry("TRAILER!!!", 0, (0, 0), &[]);
+        self.write_entry("TRAILER!!!", 0, (0, 0), &[]);
         // Segments may be concatenated; each starts on a 512-byte boundary.
         self.pad(512);
         self.bytes
@@ -59,14 +59,14 @@ impl Archive {
         }
     }
 
-    fn entry(&mut self, path: &str, mode: u32, (major, minor): (u32, u32), data: &[u8]) {
-        self.entries += 1;
+    fn write_entry(&mut self, path: &str, mode: u32, (major, minor): (u32, u32), data: &[u8]) {
+        self.entry_count += 1;
         let links = if mode & DIRECTORY == DIRECTORY { 2 } else { 1 };
         let size = u32::try_from(data.len()).expect("a file of an image is below 4 GiB");
         let name_length = path.len() as u32 + 1;
         let header = format!(
             "070701{:08x}{mode:08x}{:08x}{:08x}{links:08x}{:08x}{size:08x}{:08x}{:08x}{:08x}{:08x}{name_length:08x}{:08x}",
-            self.entries, 0, 0, 0, 0, 0, major, minor, 0
+            self.entry_count, 0, 0, 0, 0, 0, major, minor, 0
         );
         self.bytes.extend_from_slice(header.as_bytes());
         self.bytes.extend_from_slice(path.as_bytes());

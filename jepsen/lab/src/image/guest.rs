@@ -8,8 +8,11 @@ use anyhow::Result;
 
 use super::cpio::Archive;
 use super::packages::Packages;
-use super::{packed, tree};
+use super::{compress_cached, tree};
 use crate::paths::LabDir;
+
+const CONSOLE_MAJOR: u32 = 5;
+const CONSOLE_MINOR: u32 = 1;
 
 /// Includes KVM, which distributions load at boot if they can; the state that this enables must not prevent migration.
 const MODULES: &[&str] =
@@ -36,11 +39,11 @@ pub(crate) fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnM
     for directory in ["proc", "sys", "dev", "run", "tmp"] {
         archive.directory(directory);
     }
-    archive.character_device("dev/console", 5, 1);
+    archive.character_device("dev/console", CONSOLE_MAJOR, CONSOLE_MINOR);
     tree::add_busybox(&mut archive)?;
-    tree::add_modules(&mut archive, &kernel.modules.closure(MODULES)?, &[]);
+    tree::add_modules(&mut archive, &kernel.modules.with_dependencies(MODULES)?, &[]);
     // Only `fill-cache` loads it, because free page reporting would change what the other scenarios measure.
-    tree::add_module_list(&mut archive, "balloon-order", &kernel.modules.closure(&["virtio_balloon"])?, &[]);
+    tree::add_module_list(&mut archive, "balloon-order", &kernel.modules.with_dependencies(&["virtio_balloon"])?, &[]);
     archive.file("init", 0o755, script!("init").as_bytes());
     archive.file("lib/guest/commands", 0o755, script!("commands").as_bytes());
     archive.file("lib/guest/dhcp", 0o755, script!("dhcp").as_bytes());
@@ -48,19 +51,19 @@ pub(crate) fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnM
     archive.file("lib/guest/fill-cache", 0o755, script!("fill-cache").as_bytes());
     // busybox acpid runs the file named after the event of the power button.
     archive.file("etc/acpi/PWRF/00000080", 0o755, script!("power-button").as_bytes());
-    let initrd = packed(dir, "guest-initrd.gz", &archive.finish(), GZIP)?;
-    let agent = packed(dir, "guest-agent.gz", &agent(packages)?, GZIP)?;
+    let initrd = compress_cached(dir, "guest-initrd.gz", &archive.finish(), GZIP)?;
+    let agent = compress_cached(dir, "guest-agent.gz", &agent_archive(packages)?, GZIP)?;
     // The kernel unpacks concatenated archives in order.
     let combined = [tree::read(&initrd)?, tree::read(&agent)?].concat();
-    let agent_initrd = packed(dir, "guest-agent-initrd.gz", &combined, &["cat"])?;
+    let agent_initrd = compress_cached(dir, "guest-agent-initrd.gz", &combined, &["cat"])?;
     on_progress(&format!("guest image: kernel {}, {}", kernel.version, super::host::size_text(&initrd)));
     Ok(GuestImage { kernel: kernel.image.clone(), initrd, agent_initrd })
 }
 
 /// `files` has the unpacked packages. The C library comes with the guest agent.
-pub(crate) fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<PathBuf> {
+pub(crate) fn build_scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<PathBuf> {
     let mut archive = Archive::default();
-    let modules = packages.guest_kernel.modules.closure(&["virtio_scsi", "sd_mod"])?;
+    let modules = packages.guest_kernel.modules.with_dependencies(&["virtio_scsi", "sd_mod"])?;
     tree::add_module_list(&mut archive, "scsi-order", &modules, &[]);
     for program in ["sg_persist", "sg_turs", "iscsi-test-cu"] {
         archive.file(&format!("bin/{program}"), 0o755, &tree::read(&files.join("usr/bin").join(program))?);
@@ -76,10 +79,10 @@ pub(crate) fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Res
     }
     // An empty part of the C library, which only libibverbs still names.
     tree::add_libraries(&mut archive, &[PathBuf::from("/lib/x86_64-linux-gnu/libpthread.so.0")].into())?;
-    packed(dir, "guest-scsi.gz", &archive.finish(), GZIP)
+    compress_cached(dir, "guest-scsi.gz", &archive.finish(), GZIP)
 }
 
-fn agent(packages: &Packages) -> Result<Vec<u8>> {
+fn agent_archive(packages: &Packages) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let libraries: BTreeSet<PathBuf> = tree::add_program(&mut archive, "usr/sbin/qemu-ga", &packages.guest_agent)?;
     tree::add_libraries(&mut archive, &libraries)?;

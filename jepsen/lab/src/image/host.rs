@@ -10,9 +10,12 @@ use anyhow::{Context, Result, bail};
 
 use super::cpio::Archive;
 use super::guest::GuestImage;
-use super::packages::{Packages, Qemu, program};
-use super::{Images, kernel, packed, tree};
+use super::packages::{Packages, Qemu, find_program};
+use super::{Images, compress_cached, kernel, tree};
 use crate::paths::LabDir;
+
+const CONSOLE_MAJOR: u32 = 5;
+const CONSOLE_MINOR: u32 = 1;
 
 /// The kernel modules that a host needs. Order matters where two modules could serve one device.
 const MODULES: &[&str] = &[
@@ -97,11 +100,11 @@ pub(crate) fn build(
     binaries: &Path,
     on_progress: &mut dyn FnMut(&str),
 ) -> Result<Images> {
-    let base = packed(dir, "host-base.lz4", &base(packages, guest)?, LZ4)?;
-    let product = packed(dir, "host-product.lz4", &product(dir, binaries, on_progress)?, LZ4)?;
+    let base = compress_cached(dir, "host-base.lz4", &base_archive(packages, guest)?, LZ4)?;
+    let product = compress_cached(dir, "host-product.lz4", &product_archive(dir, binaries, on_progress)?, LZ4)?;
     let mut segments = [tree::read(&base)?, tree::read(&product)?].concat();
     if let Some((name, archive)) = extra_segment {
-        segments.extend(tree::read(&packed(dir, name, &archive, LZ4)?)?);
+        segments.extend(tree::read(&compress_cached(dir, name, &archive, LZ4)?)?);
     }
     let initrd = dir.images().join(format!("host-initrd-{}", &blake3::hash(&segments).to_hex()[..16]));
     if !initrd.exists() {
@@ -109,7 +112,7 @@ pub(crate) fn build(
     }
     on_progress(&format!("host image: kernel {}, {}", packages.host_kernel.version, size_text(&initrd)));
     Ok(Images {
-        host_kernel: kernel::unpacked(dir, &packages.host_kernel.image)?,
+        host_kernel: kernel::extract_elf(dir, &packages.host_kernel.image)?,
         host_initrd: initrd,
         guest_kernel: guest.kernel.clone(),
         guest_initrd: guest.initrd.clone(),
@@ -120,28 +123,28 @@ pub(crate) fn build(
     })
 }
 
-fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
+fn base_archive(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     for directory in ["proc", "sys", "dev", "run", "tmp", "root", "var/log", "var/lib/quorate"] {
         archive.directory(directory);
     }
-    archive.character_device("dev/console", 5, 1);
+    archive.character_device("dev/console", CONSOLE_MAJOR, CONSOLE_MINOR);
     tree::add_busybox(&mut archive)?;
     archive.symlink("sbin/init", "../bin/busybox");
-    let boot_modules = packages.host_kernel.modules.closure(MODULES)?;
+    let boot_modules = packages.host_kernel.modules.with_dependencies(MODULES)?;
     tree::add_modules(&mut archive, &boot_modules, MODULE_PARAMETERS);
-    let mut network_modules = packages.host_kernel.modules.closure(NETWORK_MODULES)?;
+    let mut network_modules = packages.host_kernel.modules.with_dependencies(NETWORK_MODULES)?;
     network_modules.retain(|module| boot_modules.iter().all(|loaded| loaded.name != module.name));
     tree::add_module_list(&mut archive, "network-load-order", &network_modules, &[]);
     let mut libraries = BTreeSet::new();
     libraries.extend(tree::add_program(&mut archive, "usr/sbin/qemu-ga", &packages.guest_agent)?);
     // tc provides delay and loss inside a host if the lab machine's kernel has no netem.
     for (bin_dir, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("sbin", "nft"), ("bin", "swtpm")] {
-        libraries.extend(tree::add_program(&mut archive, &format!("usr/{bin_dir}/{tool}"), &program(tool)?)?);
+        libraries.extend(tree::add_program(&mut archive, &format!("usr/{bin_dir}/{tool}"), &find_program(tool)?)?);
     }
     // Outside PATH, so that they do not hide the applets of busybox, which cannot configure VLANs on bridges.
     for tool in ["ip", "bridge"] {
-        libraries.extend(tree::add_program(&mut archive, &format!("usr/lib/iproute2/{tool}"), &program(tool)?)?);
+        libraries.extend(tree::add_program(&mut archive, &format!("usr/lib/iproute2/{tool}"), &find_program(tool)?)?);
     }
     tree::add_libraries(&mut archive, &libraries)?;
     archive.file("etc/mke2fs.conf", 0o644, &tree::read(Path::new("/etc/mke2fs.conf"))?);
@@ -158,7 +161,7 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     Ok(archive.finish())
 }
 
-fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<Vec<u8>> {
+fn product_archive(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let mut libraries = BTreeSet::new();
     // `lab` itself forwards guest consoles on a host, and is in no package.
@@ -171,7 +174,7 @@ fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> 
             ));
             continue;
         }
-        let stripped_binary = stripped(dir, &binary)?;
+        let stripped_binary = strip_cached(dir, &binary)?;
         libraries.extend(tree::add_program(&mut archive, &format!("usr/bin/{name}"), &stripped_binary)?);
     }
     tree::add_libraries(&mut archive, &libraries)?;
@@ -199,14 +202,14 @@ pub(crate) fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
 /// VFIO, and the host's drivers for the devices that guests can take from it.
 pub(crate) fn devices_segment(packages: &Packages) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
-    let modules = packages.host_kernel.modules.closure(crate::host_devices::MODULES)?;
+    let modules = packages.host_kernel.modules.with_dependencies(crate::host_devices::MODULES)?;
     tree::add_module_list(&mut archive, "device-load-order", &modules, &[]);
     archive.file("sbin/edu-dma", 0o755, lab_file!("host/edu-dma").as_bytes());
     Ok(archive.finish())
 }
 
 /// A copy without symbols, which are a large part of a binary and would be unpacked into each host's memory.
-fn stripped(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
+fn strip_cached(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
     let hash = blake3::hash(&tree::read(binary)?).to_hex();
     let name = binary.file_name().unwrap_or_default().to_string_lossy();
     let stripped_path = dir.images().join(format!("bin-{name}-{}", &hash[..16]));
@@ -220,7 +223,7 @@ fn stripped(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
 }
 
 /// Deletes old images, keeping the current ones and the newest few of each kind.
-pub(crate) fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
+pub(crate) fn prune_old_images(dir: &LabDir, images: &Images) -> Result<()> {
     const OLD_IMAGES_TO_KEEP: usize = 3;
     for kind in [
         "guest-initrd.gz-",

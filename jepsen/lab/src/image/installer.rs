@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::packages::{run, unpacked};
+use super::packages::{run, unpack_cached};
 use crate::paths::LabDir;
 
 const GRUB_MENU: &str = "set timeout=0\nserial --unit=0\nterminal_output serial console\n\
@@ -23,14 +23,14 @@ pub(crate) fn build(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<P
     let package = format!("debian-installer-{version}-netboot-amd64");
     let image = dir.cache().join(format!("{package}-{}.iso", &blake3::hash(GRUB_MENU.as_bytes()).to_hex()[..8]));
     if !image.exists() {
-        let files = unpacked(dir, &package, on_progress)?.join("usr/lib/debian-installer/images").join(version);
+        let files = unpack_cached(dir, &package, on_progress)?.join("usr/lib/debian-installer/images").join(version);
         on_progress("building the installer ISO image");
-        make(dir, &files.join("amd64/text/debian-installer/amd64"), &image)?;
+        build_iso(dir, &files.join("amd64/text/debian-installer/amd64"), &image)?;
     }
     Ok(image)
 }
 
-fn make(dir: &LabDir, files: &Path, image: &Path) -> Result<()> {
+fn build_iso(dir: &LabDir, files: &Path, image: &Path) -> Result<()> {
     let work = tempfile::tempdir_in(dir.cache()).context("create a directory for the ISO image")?;
     let (root, temporary_iso) = (work.path().join("root"), work.path().join("iso"));
     std::fs::create_dir_all(root.join("boot/grub")).context("create a directory for GRUB")?;

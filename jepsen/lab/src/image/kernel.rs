@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::{pipe, tree};
+use super::{run_filter, tree};
 use crate::paths::LabDir;
 
 const SETUP_SECTS_OFFSET: usize = 0x1f1;
@@ -24,25 +24,25 @@ const DECOMPRESSORS: &[(&[u8], &[&str])] = &[
 ];
 
 /// Returns the cached, decompressed kernel, or the bzImage itself if its compression is unknown.
-pub(crate) fn unpacked(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
+pub(crate) fn extract_elf(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
     let name = bz_image.file_name().context("the kernel path has no file name")?.to_string_lossy();
     let path = dir.images().join(format!("{name}.elf"));
     if path.exists() {
         return Ok(path);
     }
     let image = tree::read(bz_image)?;
-    let payload = payload(&image).with_context(|| format!("{} is not a bzImage", bz_image.display()))?;
+    let payload = compressed_payload(&image).with_context(|| format!("{} is not a bzImage", bz_image.display()))?;
     let Some((_, decompressor)) = DECOMPRESSORS.iter().find(|(magic, _)| payload.starts_with(magic)) else {
         return Ok(bz_image.to_owned());
     };
-    let kernel = pipe(decompressor, payload).with_context(|| format!("unpack {}", bz_image.display()))?;
+    let kernel = run_filter(decompressor, payload).with_context(|| format!("unpack {}", bz_image.display()))?;
     crate::paths::write_atomically(&path, &kernel)?;
     Ok(path)
 }
 
 /// The compressed kernel. It follows the setup sectors and ends with a four-byte size, which is stripped.
-fn payload(image: &[u8]) -> Option<&[u8]> {
-    let word = |at: usize| {
+fn compressed_payload(image: &[u8]) -> Option<&[u8]> {
+    let u32_at = |at: usize| {
         let bytes = image.get(at..at + 4)?;
         usize::try_from(u32::from_le_bytes(bytes.try_into().ok()?)).ok()
     };
@@ -53,8 +53,8 @@ fn payload(image: &[u8]) -> Option<&[u8]> {
         0 => DEFAULT_SETUP_SECTORS,
         count => count,
     };
-    let payload_start = word(PAYLOAD_OFFSET_FIELD)?.checked_add((setup_sectors + 1) * 512)?;
-    let packed = image.get(payload_start..payload_start.checked_add(word(PAYLOAD_LENGTH_FIELD)?)?)?;
+    let payload_start = u32_at(PAYLOAD_OFFSET_FIELD)?.checked_add((setup_sectors + 1) * 512)?;
+    let packed = image.get(payload_start..payload_start.checked_add(u32_at(PAYLOAD_LENGTH_FIELD)?)?)?;
     let (packed, _size) = packed.split_last_chunk::<4>()?;
     Some(packed)
 }
@@ -76,15 +76,15 @@ mod tests {
 
     #[test]
     fn the_payload_lies_behind_the_setup_sectors() {
-        assert_eq!(payload(&image(b"kernel\0\0\0\0", 10)), Some(&b"kernel"[..]));
+        assert_eq!(compressed_payload(&image(b"kernel\0\0\0\0", 10)), Some(&b"kernel"[..]));
     }
 
     #[test]
     fn out_of_bounds_header_is_rejected() {
         for length in [u32::MAX, 3, 11] {
-            assert_eq!(payload(&image(b"kernel\0\0\0\0", length)), None, "{length}");
+            assert_eq!(compressed_payload(&image(b"kernel\0\0\0\0", length)), None, "{length}");
         }
-        assert_eq!(payload(b"short"), None);
-        assert_eq!(payload(&[0; 4096]), None);
+        assert_eq!(compressed_payload(b"short"), None);
+        assert_eq!(compressed_payload(&[0; 4096]), None);
     }
 }

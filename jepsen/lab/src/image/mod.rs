@@ -50,7 +50,7 @@ pub(crate) struct Images {
 
 impl Images {
     /// The installation on the disk of a host with this system. Small hosts have none.
-    pub(crate) fn installed(&self, system: System) -> Option<&DebianHost> {
+    pub(crate) fn distribution_image(&self, system: System) -> Option<&DebianHost> {
         match system {
             System::EnterpriseLinux => self.enterprise_linux.as_ref(),
             _ => self.debian.as_ref().filter(|_| system.is_debian()),
@@ -92,7 +92,7 @@ pub(crate) fn build(
     }
     let text = serde_json::to_vec_pretty(&images)?;
     crate::paths::write_atomically(&dir.images().join("current.json"), &text)?;
-    host::remove_old(dir, &images)?;
+    host::prune_old_images(dir, &images)?;
     Ok(images)
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut d
 
 /// Builds an archive with `sg_persist`, `iscsi-test-cu` and the SCSI drivers, to append to [`Images::guest_agent_initrd`].
 pub(crate) fn guest_scsi_tools(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    guest::scsi_tools(dir, &packages::fetch(dir, on_progress)?, &packages::scsi_files(dir, on_progress)?)
+    guest::build_scsi_tools(dir, &packages::fetch(dir, on_progress)?, &packages::scsi_files(dir, on_progress)?)
 }
 
 /// Copies a disk image to the block server's path, unless a disk already exists there.
@@ -125,17 +125,17 @@ pub(crate) fn install_disk(disk: &Path, destination: &Path) -> Result<()> {
 }
 
 /// Compresses an archive, or reuses the cached result. The file name contains the content hash.
-fn packed(dir: &LabDir, name: &str, archive: &[u8], compressor: &[&str]) -> Result<PathBuf> {
+fn compress_cached(dir: &LabDir, name: &str, archive: &[u8], compressor: &[&str]) -> Result<PathBuf> {
     let hash = blake3::hash(archive).to_hex();
     let path = dir.images().join(format!("{name}-{}", &hash[..16]));
     if !path.exists() {
-        crate::paths::write_atomically(&path, &pipe(compressor, archive)?)?;
+        crate::paths::write_atomically(&path, &run_filter(compressor, archive)?)?;
     }
     Ok(path)
 }
 
 /// Pipes `input` through a command.
-fn pipe(command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
+fn run_filter(command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
     let mut child = Command::new(command[0])
         .args(&command[1..])
         .stdin(Stdio::piped())

@@ -19,7 +19,7 @@ const SH_SIZE: usize = 0x20;
 pub(crate) struct ModuleInfo {
     pub depends: Vec<String>,
     /// Names or aliases that should load first (`softdep=pre:`).
-    pub wants: Vec<String>,
+    pub soft_depends: Vec<String>,
     pub aliases: Vec<String>,
 }
 
@@ -69,7 +69,7 @@ impl ModuleTree {
 
     /// The named modules and their dependencies, in load order. Built-in modules need no file. A module that the kernel
     /// lacks is an error, because the image would not work.
-    pub(crate) fn closure(&self, requested: &[&str]) -> Result<Vec<Module>> {
+    pub(crate) fn with_dependencies(&self, requested: &[&str]) -> Result<Vec<Module>> {
         for name in requested.iter().map(|name| normalize_name(name)) {
             if !self.files.contains_key(&name) && !self.builtin.contains(&name) {
                 bail!("this kernel has no module {name}");
@@ -86,7 +86,7 @@ impl ModuleTree {
             let content = read_module(path)?;
             let info = parse_modinfo(&content).with_context(|| format!("{} is not a kernel module", path.display()))?;
             queue.extend(info.depends.iter().cloned());
-            queue.extend(info.wants.iter().flat_map(|soft_dependency| self.providers(soft_dependency)));
+            queue.extend(info.soft_depends.iter().flat_map(|soft_dependency| self.providers(soft_dependency)));
             bytes.insert(name.clone(), without_signature(content));
             infos.insert(name, info);
         }
@@ -154,7 +154,7 @@ pub(crate) fn load_order(infos: &BTreeMap<String, ModuleInfo>, requested: &[&str
             return;
         }
         let soft_dependencies =
-            info.wants.iter().filter_map(|want| by_alias.get(&normalize_name(want))).flatten().copied();
+            info.soft_depends.iter().filter_map(|want| by_alias.get(&normalize_name(want))).flatten().copied();
         for dependency in info.depends.iter().chain(soft_dependencies) {
             visit(dependency, infos, by_alias, visited, order);
         }
@@ -201,7 +201,7 @@ pub(crate) fn parse_modinfo(object: &[u8]) -> Option<ModuleInfo> {
             Some(("softdep", rule)) => {
                 let pre_dependencies = rule.strip_prefix("pre:").unwrap_or_default();
                 let pre_dependencies = pre_dependencies.split("post:").next().unwrap_or_default();
-                info.wants.extend(pre_dependencies.split_whitespace().map(str::to_owned));
+                info.soft_depends.extend(pre_dependencies.split_whitespace().map(str::to_owned));
             }
             Some(("alias", alias)) => info.aliases.push(alias.to_owned()),
             _ => {}
@@ -216,7 +216,7 @@ mod tests {
 
     fn module(depends: &[&str], wants: &[&str], aliases: &[&str]) -> ModuleInfo {
         let own = |list: &[&str]| list.iter().map(|word| (*word).to_owned()).collect();
-        ModuleInfo { depends: own(depends), wants: own(wants), aliases: own(aliases) }
+        ModuleInfo { depends: own(depends), soft_depends: own(wants), aliases: own(aliases) }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::cpio::Archive;
 use super::host::LZ4;
 use super::packages::{self, Packages, run};
 use super::root_disk::{self, Kind};
-use super::{Images, packed, tree};
+use super::{Images, compress_cached, tree};
 use crate::paths::LabDir;
 
 /// The programs bring their own libraries and loader, which can differ from those of this machine in the images.
@@ -21,9 +21,9 @@ const REDIRECT_MODULES: &[&str] = &["sch_ingress", "cls_matchall", "act_mirred"]
 pub(crate) fn host_archive(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let mut archive = Archive::default();
     add_programs(&mut archive, &packages::network_files(dir, on_progress)?, &["usr/bin/wg", "usr/bin/iperf3"])?;
-    let modules = packages::fetch(dir, on_progress)?.host_kernel.modules.closure(REDIRECT_MODULES)?;
+    let modules = packages::fetch(dir, on_progress)?.host_kernel.modules.with_dependencies(REDIRECT_MODULES)?;
     tree::add_module_list(&mut archive, "redirect-load-order", &modules, &[]);
-    packed(dir, "host-tools.cpio", &archive.finish(), &["cat"])
+    compress_cached(dir, "host-tools.cpio", &archive.finish(), &["cat"])
 }
 
 /// The guest initrd with the agent, keepalived and `in.tftpd`. A boot server also has the network installer in `/srv`.
@@ -35,14 +35,14 @@ pub(crate) fn server_initrd(dir: &LabDir, is_boot_server: bool, on_progress: &mu
     if is_boot_server {
         add_installer(&mut archive, &packages::fetch(dir, on_progress)?, &images)?;
     }
-    let tools = super::pipe(LZ4, &archive.finish())?;
-    packed(dir, "guest-server-initrd", &[tree::read(&images.guest_agent_initrd)?, tools].concat(), &["cat"])
+    let tools = super::run_filter(LZ4, &archive.finish())?;
+    compress_cached(dir, "guest-server-initrd", &[tree::read(&images.guest_agent_initrd)?, tools].concat(), &["cat"])
 }
 
 fn add_installer(archive: &mut Archive, packages: &Packages, images: &Images) -> Result<()> {
     let mut installer = Archive::default();
     installer.file("init", 0o755, include_bytes!("../../guest/install"));
-    let installer = [tree::read(&images.guest_initrd)?, super::pipe(LZ4, &installer.finish())?].concat();
+    let installer = [tree::read(&images.guest_initrd)?, super::run_filter(LZ4, &installer.finish())?].concat();
 
     let mut system = Archive::default();
     for directory in ["proc", "sys", "dev", "etc"] {
@@ -50,7 +50,11 @@ fn add_installer(archive: &mut Archive, packages: &Packages, images: &Images) ->
     }
     tree::add_busybox(&mut system)?;
     system.file("sbin/init", 0o755, include_bytes!("../../guest-disk/installed"));
-    system.file("boot/initrd.gz", 0o644, &super::pipe(super::guest::GZIP, &root_disk::initrd(packages, Kind::Cloud)?)?);
+    system.file(
+        "boot/initrd.gz",
+        0o644,
+        &super::run_filter(super::guest::GZIP, &root_disk::initrd(packages, Kind::Cloud)?)?,
+    );
 
     let work = tempfile::tempdir().context("create a directory for GRUB")?;
     archive.file("srv/boot-sectors", 0o644, &root_disk::boot_sectors(work.path(), Kind::Cloud)?);

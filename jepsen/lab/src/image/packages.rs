@@ -36,7 +36,7 @@ const EXCLUDED_PACKAGES: &[&str] =
     &["debianutils", "dpkg", "gcc-", "init-system-helpers", "libdb", "libgdbm", "mawk", "tar", "usrmerge"];
 
 /// A file in each tree that lists the packages and versions that it was unpacked from.
-pub(crate) const LIST: &str = "etc/packages";
+pub(crate) const PACKAGE_LIST_PATH: &str = "etc/packages";
 
 /// Kernels and files unpacked from packages.
 pub(crate) struct Packages {
@@ -71,31 +71,31 @@ pub(crate) struct Kernel {
 /// Hosts run the full kernel, since only it has the i6300esb watchdog; guests run the cloud kernel.
 pub(crate) fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages> {
     Ok(Packages {
-        host_kernel: kernel(dir, "linux-image-amd64", on_progress)?,
-        guest_kernel: kernel(dir, "linux-image-cloud-amd64", on_progress)?,
-        guest_agent: unpacked(dir, "qemu-guest-agent", on_progress)?.join("usr/sbin/qemu-ga"),
+        host_kernel: fetch_kernel(dir, "linux-image-amd64", on_progress)?,
+        guest_kernel: fetch_kernel(dir, "linux-image-cloud-amd64", on_progress)?,
+        guest_agent: unpack_cached(dir, "qemu-guest-agent", on_progress)?.join("usr/sbin/qemu-ga"),
         root_files: root_files(dir, on_progress)?,
     })
 }
 
 /// The QEMU binary and the few files that the machine types `pc`, `q35` and `microvm` need.
 pub(crate) fn fetch_qemu(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Qemu> {
-    let program = unpacked(dir, "qemu-system-x86", on_progress)?.join("usr/bin").join(crate::machine::EMULATOR);
-    let seabios = unpacked(dir, "seabios", on_progress)?.join("usr/share/seabios");
-    let data = unpacked(dir, "qemu-system-data", on_progress)?.join("usr/share/qemu");
+    let program = unpack_cached(dir, "qemu-system-x86", on_progress)?.join("usr/bin").join(crate::machine::EMULATOR);
+    let seabios = unpack_cached(dir, "seabios", on_progress)?.join("usr/share/seabios");
+    let data = unpack_cached(dir, "qemu-system-data", on_progress)?.join("usr/share/qemu");
     let bios = SEABIOS.iter().map(|name| (*name, seabios.join(name)));
     let roms = OPTION_ROMS.iter().map(|name| (*name, data.join(name)));
     Ok(Qemu { program, firmware: bios.chain(roms).collect() })
 }
 
-fn kernel(dir: &LabDir, meta_package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<Kernel> {
+fn fetch_kernel(dir: &LabDir, meta_package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<Kernel> {
     // Cache the choice, so that a lab keeps working without the archive and its images stay the same.
     let choice_file = dir.cache().join(format!("{meta_package}.choice"));
     let package = match std::fs::read_to_string(&choice_file) {
         Ok(package) => package,
         Err(_) => newest_kernel(meta_package)?,
     };
-    let root = unpacked(dir, &package, on_progress)?;
+    let root = unpack_cached(dir, &package, on_progress)?;
     crate::paths::write_atomically(&choice_file, package.as_bytes())?;
     let version = package.strip_prefix("linux-image-").unwrap_or(&package).to_owned();
     let modules = [root.join("lib/modules"), root.join("usr/lib/modules")]
@@ -118,14 +118,14 @@ fn newest_kernel(meta_package: &str) -> Result<String> {
 
 /// The files of a small Debian and all libraries that they need, in one tree.
 fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    let root = root_files_of(dir);
+    let root = root_files_path(dir);
     if !root.exists() {
         unpack(dir, &with_dependencies(ROOT_PACKAGES)?, &root, on_progress)?;
     }
     Ok(root)
 }
 
-pub(crate) fn root_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn root_files_path(dir: &LabDir) -> PathBuf {
     tree_path(dir, "root-files", &[])
 }
 
@@ -138,33 +138,33 @@ fn tree_path(dir: &LabDir, name: &str, additional: &[&str]) -> PathBuf {
 /// Like [`Packages::root_files`], plus fio and iperf3. Not part of [`fetch`], because only one scenario needs this large
 /// download.
 pub(crate) fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    let root = workload_files_of(dir);
+    let root = workload_files_path(dir);
     if !root.exists() {
         unpack(dir, &with_dependencies(&[ROOT_PACKAGES, WORKLOAD_PACKAGES].concat())?, &root, on_progress)?;
     }
     Ok(root)
 }
 
-pub(crate) fn workload_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn workload_files_path(dir: &LabDir) -> PathBuf {
     tree_path(dir, "workload-files", WORKLOAD_PACKAGES)
 }
 
 /// Like [`Packages::root_files`], plus tools that inspect hardware.
 pub(crate) fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    let root = probe_files_of(dir);
+    let root = probe_files_path(dir);
     if !root.exists() {
         unpack(dir, &with_dependencies(&[ROOT_PACKAGES, PROBE_PACKAGES].concat())?, &root, on_progress)?;
     }
     Ok(root)
 }
 
-pub(crate) fn probe_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn probe_files_path(dir: &LabDir) -> PathBuf {
     tree_path(dir, "probe-files", PROBE_PACKAGES)
 }
 
 /// Like [`Packages::root_files`], plus an X server and `spice-vdagent`.
 pub(crate) fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    let root = clipboard_files_of(dir);
+    let root = clipboard_files_path(dir);
     if !root.exists() {
         let mut packages = with_dependencies(&[ROOT_PACKAGES, CLIPBOARD_PACKAGES].concat())?;
         packages.retain(|name| !CLIPBOARD_EXCLUDED_PACKAGES.iter().any(|prefix| name.starts_with(prefix)));
@@ -175,7 +175,7 @@ pub(crate) fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -
     Ok(root)
 }
 
-pub(crate) fn clipboard_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn clipboard_files_path(dir: &LabDir) -> PathBuf {
     tree_path(dir, "clipboard-files", &[CLIPBOARD_PACKAGES, CLIPBOARD_EXCLUDED_PACKAGES].concat())
 }
 
@@ -230,7 +230,7 @@ fn selected_dependencies(requested: &[&str], is_needed: fn(&str) -> bool) -> Res
     apt.args(["-s", "install", "--no-install-recommends", "-o"]);
     apt.arg(format!("Dir::State::status={}", empty_status.path().display())).args(requested);
     let simulation_output = run(&mut apt)?;
-    let packages = installed_by(&simulation_output, is_needed);
+    let packages = parse_simulated_install(&simulation_output, is_needed);
     if packages.is_empty() {
         bail!("apt would install nothing for {}: run `apt-get update`", requested.join(", "));
     }
@@ -239,7 +239,7 @@ fn selected_dependencies(requested: &[&str], is_needed: fn(&str) -> bool) -> Res
 
 /// Parses lines like `Inst bash (5.2 Debian:12 [amd64])` to `bash=5.2`. Without the version, apt would download the one
 /// that this machine has, such as a backport with other dependencies.
-fn installed_by(simulation_output: &str, is_needed: fn(&str) -> bool) -> Vec<String> {
+fn parse_simulated_install(simulation_output: &str, is_needed: fn(&str) -> bool) -> Vec<String> {
     simulation_output
         .lines()
         .filter_map(|line| line.strip_prefix("Inst ")?.split_once(" ("))
@@ -249,7 +249,7 @@ fn installed_by(simulation_output: &str, is_needed: fn(&str) -> bool) -> Vec<Str
 }
 
 /// The directory that holds a package's files.
-pub(crate) fn unpacked(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn unpack_cached(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = dir.cache().join(package);
     if !root.exists() {
         unpack(dir, &[package.to_owned()], &root, on_progress)?;
@@ -279,7 +279,8 @@ fn unpack(dir: &LabDir, packages: &[String], root: &Path, on_progress: &mut dyn 
         list.push('\n');
     }
     std::fs::create_dir_all(files.join("etc")).context("create etc in the tree of files")?;
-    std::fs::write(files.join(LIST), list).with_context(|| format!("write {LIST} in the tree of files"))?;
+    std::fs::write(files.join(PACKAGE_LIST_PATH), list)
+        .with_context(|| format!("write {PACKAGE_LIST_PATH} in the tree of files"))?;
     move_into_cache(&files, root)
 }
 
@@ -302,7 +303,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
 }
 
 /// Finds a binary in this machine's standard directories.
-pub(crate) fn program(name: &str) -> Result<PathBuf> {
+pub(crate) fn find_program(name: &str) -> Result<PathBuf> {
     ["/usr/sbin", "/usr/bin", "/sbin", "/bin"]
         .iter()
         .map(|directory| Path::new(directory).join(name))
@@ -319,6 +320,6 @@ mod tests {
         let simulated = "NOTE: This is only a simulation!\nReading package lists...\n\
             Inst libc6 (2.36-9 Debian:12.0/stable [amd64]) []\nInst perl-base (5.36 Debian:12 [amd64])\n\
             Inst libperl5.36 (5.36 x)\nInst dpkg (1.21 x)\nInst libdb5.3 (5.3 x)\nInst jq (1.6 x [amd64])\nConf libc6 (2.36-9 x)\n";
-        assert_eq!(installed_by(simulated, |name| !is_excluded(name)), ["libc6=2.36-9", "jq=1.6"]);
+        assert_eq!(parse_simulated_install(simulated, |name| !is_excluded(name)), ["libc6=2.36-9", "jq=1.6"]);
     }
 }

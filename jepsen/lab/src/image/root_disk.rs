@@ -11,14 +11,17 @@ use anyhow::{Context, Result, ensure};
 use super::cpio::Archive;
 use super::guest::GZIP;
 use super::packages::{self, Kernel, Packages, run};
-use super::{packed, tree};
+use super::{compress_cached, tree};
 use crate::paths::LabDir;
+
+const CONSOLE_MAJOR: u32 = 5;
+const CONSOLE_MINOR: u32 = 1;
 
 /// Debian's files take 25 MiB, its kernel 10.
 pub(crate) const ROOT_DISK_BYTES: u64 = 128 << 20;
 /// The libraries of fio or GTK take another 100 MiB.
 const WORKLOAD_DISK_BYTES: u64 = 256 << 20;
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 /// Start of the Linux partition. GRUB for BIOS precedes it.
 const PARTITION_OFFSET: u64 = 1 << 20;
 /// The EFI system partition comes last, so that it does not move the Linux partition.
@@ -85,7 +88,7 @@ impl Kind {
     }
 
     /// The offset of the EFI system partition.
-    fn efi_partition(self) -> u64 {
+    fn efi_partition_offset(self) -> u64 {
         self.disk_bytes() - EFI_BYTES
     }
 
@@ -185,7 +188,7 @@ pub(crate) fn build(
     kind: Kind,
     on_progress: &mut dyn FnMut(&str),
 ) -> Result<PathBuf> {
-    let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
+    let initrd = compress_cached(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let root_files = match kind {
         Kind::Clipboard => packages::clipboard_files(dir, on_progress)?,
@@ -196,23 +199,23 @@ pub(crate) fn build(
     let disk = dir.images().join(format!("root-disk-{}", &hash_inputs(kind, &root_files, &boot)?[..16]));
     if !disk.exists() {
         on_progress("building the guest root disk");
-        make(dir, kind, &root_files, &boot, &disk)?;
+        build_disk(dir, kind, &root_files, &boot, &disk)?;
     }
     Ok(disk)
 }
 
 /// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
-pub(crate) fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
+pub(crate) fn tool_command(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     let root = match kind {
-        Kind::Clipboard => packages::clipboard_files_of(dir),
-        Kind::HostDevices | Kind::WithoutVirtio => packages::workload_files_of(dir),
-        Kind::Probe { .. } => packages::probe_files_of(dir),
-        Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages::root_files_of(dir),
+        Kind::Clipboard => packages::clipboard_files_path(dir),
+        Kind::HostDevices | Kind::WithoutVirtio => packages::workload_files_path(dir),
+        Kind::Probe { .. } => packages::probe_files_path(dir),
+        Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages::root_files_path(dir),
     };
     command_in(&root, path)
 }
 
-/// Like [`tool`], for any tree of unpacked packages.
+/// Like [`tool_command`], for any tree of unpacked packages.
 pub(super) fn command_in(root: &Path, path: &str) -> Result<Vec<String>> {
     let libraries = ["lib", "usr/lib"].map(|directory| root.join(directory).join("x86_64-linux-gnu"));
     let loader = libraries.iter().map(|directory| directory.join("ld-linux-x86-64.so.2")).find(|path| path.exists());
@@ -227,9 +230,9 @@ pub(super) fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
     for directory in ["proc", "sys", "dev", "mnt"] {
         archive.directory(directory);
     }
-    archive.character_device("dev/console", 5, 1);
+    archive.character_device("dev/console", CONSOLE_MAJOR, CONSOLE_MINOR);
     tree::add_busybox(&mut archive)?;
-    tree::add_modules(&mut archive, &kind.kernel(packages).modules.closure(&kind.modules())?, &[]);
+    tree::add_modules(&mut archive, &kind.kernel(packages).modules.with_dependencies(&kind.modules())?, &[]);
     archive.file("init", 0o755, script!("initramfs").as_bytes());
     Ok(archive.finish())
 }
@@ -237,19 +240,19 @@ pub(super) fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
 /// A digest of the disk's inputs: the lab's files, the kernel and the package list.
 fn hash_inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     let mut hasher = blake3::Hasher::new();
-    let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition(), kind.files());
+    let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition_offset(), kind.files());
     let commands = kind.grub_commands();
     hasher.update(
         format!("{disk_bytes} {PARTITION_OFFSET} {efi_partition} {GRUB_MODULES:?} {commands} {REMOVED_PATHS:?} {DIRECTORIES:?} {files:?}").as_bytes(),
     );
-    for path in boot.iter().map(|(_, path)| *path).chain([&*root_files.join(packages::LIST)]) {
+    for path in boot.iter().map(|(_, path)| *path).chain([&*root_files.join(packages::PACKAGE_LIST_PATH)]) {
         hasher.update(&tree::read(path)?);
     }
     Ok(hasher.finalize().to_hex().to_string())
 }
 
 /// Builds a GRUB image with the boot commands embedded.
-fn grub(work: &Path, kind: Kind, format: &str, extra_modules: &[&str]) -> Result<PathBuf> {
+fn build_grub_image(work: &Path, kind: Kind, format: &str, extra_modules: &[&str]) -> Result<PathBuf> {
     let (commands, image) = (work.join("grub.cfg"), work.join(format));
     std::fs::write(&commands, kind.grub_commands()).context("write the GRUB configuration")?;
     let mut grub = Command::new("grub-mkimage");
@@ -260,15 +263,16 @@ fn grub(work: &Path, kind: Kind, format: &str, extra_modules: &[&str]) -> Result
 
 /// The sectors before the first partition: the partition table and GRUB.
 pub(super) fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
-    let core = grub(work, kind, "i386-pc", &["biosdisk"])?;
+    let core = build_grub_image(work, kind, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
     // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
     let entry = |state: u8, kind: u8, first: u64, end: u64| {
-        let [first, count] = [first, end - first].map(|bytes| ((bytes / SECTOR) as u32).to_le_bytes());
+        let [first, count] = [first, end - first].map(|bytes| ((bytes / SECTOR_BYTES) as u32).to_le_bytes());
         [&[state, 0, 0, 0, kind, 0, 0, 0][..], &first, &count].concat()
     };
-    let linux = entry(BOOTABLE, LINUX_PARTITION_TYPE, PARTITION_OFFSET, kind.efi_partition());
-    let table = [linux, entry(0, EFI_PARTITION_TYPE, kind.efi_partition(), kind.disk_bytes()), vec![0; 32]].concat();
+    let linux = entry(BOOTABLE, LINUX_PARTITION_TYPE, PARTITION_OFFSET, kind.efi_partition_offset());
+    let table =
+        [linux, entry(0, EFI_PARTITION_TYPE, kind.efi_partition_offset(), kind.disk_bytes()), vec![0; 32]].concat();
     sectors[PARTITION_TABLE_OFFSET..][..table.len()].copy_from_slice(&table);
     sectors.extend(tree::read(&core)?);
     ensure!(sectors.len() as u64 <= PARTITION_OFFSET, "GRUB does not fit before the partition");
@@ -277,10 +281,10 @@ pub(super) fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
 
 /// Creates the EFI system partition, with GRUB at UEFI's fallback boot path.
 fn make_efi_partition(work: &Path, disk: &Path, kind: Kind) -> Result<()> {
-    let offset = kind.efi_partition();
-    let grub = grub(work, kind, "x86_64-efi", &["efi_gop"])?;
+    let offset = kind.efi_partition_offset();
+    let grub = build_grub_image(work, kind, "x86_64-efi", &["efi_gop"])?;
     let mtools_image = format!("{}@@{offset}", disk.display());
-    let (first_sector, sectors) = ((offset / SECTOR).to_string(), (EFI_BYTES / SECTOR).to_string());
+    let (first_sector, sectors) = ((offset / SECTOR_BYTES).to_string(), (EFI_BYTES / SECTOR_BYTES).to_string());
     run(Command::new("mformat").args([
         "-i",
         &mtools_image,
@@ -299,7 +303,7 @@ fn make_efi_partition(work: &Path, disk: &Path, kind: Kind) -> Result<()> {
 }
 
 /// Assembles the tree in a directory and lets mke2fs copy it, which needs no mount or loop device.
-fn make(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
+fn build_disk(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
     let work = tempfile::tempdir_in(dir.images()).context("create a directory for the root disk")?;
     let root = work.path().join("root");
     run(Command::new("cp").args(["-a", "--"]).arg(root_files).arg(&root))?;
@@ -327,12 +331,12 @@ fn make(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], dis
     std::fs::write(&image, boot_sectors(work.path(), kind)?).context("create the root disk")?;
     let file = std::fs::File::options().write(true).open(&image);
     file.and_then(|file| file.set_len(kind.disk_bytes())).context("resize the root disk")?;
-    let mut mke2fs = Command::new(packages::program("mke2fs")?);
+    let mut mke2fs = Command::new(packages::find_program("mke2fs")?);
     let options = format!("lazy_itable_init=0,lazy_journal_init=0,offset={PARTITION_OFFSET}");
     mke2fs.args(["-q", "-F", "-t", "ext4", "-m", "0", "-L", "root", "-E", &options, "-d"]);
     // Debian 12's GRUB does not support the newest ext4 features.
     mke2fs.arg(&root).args(["-O", "^metadata_csum_seed,^orphan_file"]).arg(&image);
-    run(mke2fs.arg(format!("{}k", (kind.efi_partition() - PARTITION_OFFSET) >> 10)))?;
+    run(mke2fs.arg(format!("{}k", (kind.efi_partition_offset() - PARTITION_OFFSET) >> 10)))?;
     make_efi_partition(work.path(), &image, kind)?;
     std::fs::rename(&image, disk).with_context(|| format!("move the root disk to {}", disk.display()))
 }
@@ -342,7 +346,7 @@ fn link_merged_directories(root: &Path) -> Result<()> {
     for name in ["bin", "sbin", "lib", "lib64"] {
         let path = root.join(name);
         if !path.exists() {
-            link(&format!("usr/{name}"), &path)?;
+            create_symlink(&format!("usr/{name}"), &path)?;
         }
     }
     Ok(())
@@ -350,16 +354,16 @@ fn link_merged_directories(root: &Path) -> Result<()> {
 
 /// Adds a busybox link for every applet that the disk lacks.
 fn link_applets(root: &Path) -> Result<()> {
-    let applets = run(Command::new(packages::program("busybox")?).arg("--list"))?;
+    let applets = run(Command::new(packages::find_program("busybox")?).arg("--list"))?;
     for applet in applets.lines() {
         if !BIN_DIRS.iter().any(|directory| root.join(directory).join(applet).symlink_metadata().is_ok()) {
-            link("busybox", &root.join("bin").join(applet))?;
+            create_symlink("busybox", &root.join("bin").join(applet))?;
         }
     }
     Ok(())
 }
 
-fn link(target: &str, path: &Path) -> Result<()> {
+fn create_symlink(target: &str, path: &Path) -> Result<()> {
     std::os::unix::fs::symlink(target, path).with_context(|| format!("link {}", path.display()))
 }
 

@@ -94,7 +94,7 @@ async fn a_seed_is_applied_at_the_first_boot_and_not_again_in_an_emulator() {
     let (disk, seed_disk) = (here.path().join("disk"), here.path().join("seed"));
     std::fs::copy(&root, &disk).expect("a copy of the root disk");
     let boot = |seed: &Seed| {
-        std::fs::write(&seed_disk, seed.image(seed::Form::First).expect("a seed")).expect("the seed's disk");
+        std::fs::write(&seed_disk, seed.image(seed::SeedLayout::Original).expect("a seed")).expect("the seed's disk");
         Guest::boot(&disk, &seed_disk)
     };
     let expected = |boot: &str, host: &str| {

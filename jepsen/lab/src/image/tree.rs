@@ -9,11 +9,11 @@ use anyhow::{Context, Result, bail};
 
 use super::cpio::Archive;
 use super::modules::Module;
-use super::packages::program;
+use super::packages::find_program;
 
 /// Static busybox as /bin/busybox, and a link for each of its applets.
 pub(crate) fn add_busybox(archive: &mut Archive) -> Result<()> {
-    let busybox = program("busybox")?;
+    let busybox = find_program("busybox")?;
     if !shared_libraries(&busybox)?.is_empty() {
         bail!("{} is not static: install busybox-static", busybox.display());
     }

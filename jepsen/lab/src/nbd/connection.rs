@@ -11,7 +11,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, Semaphore, watch};
 
 use super::Incarnation;
-use super::export::{Export, Powered};
+use super::export::{Export, PowerStatus};
 use super::proto::{self, Command, OptionKind, ReplyError, Request};
 use crate::state::HostId;
 
@@ -31,7 +31,7 @@ struct Client {
     incarnation: watch::Receiver<Incarnation>,
 }
 
-impl Powered for Client {
+impl PowerStatus for Client {
     fn is_powered(&self) -> bool {
         *self.incarnation.borrow() == self.connected_as
     }
@@ -49,7 +49,7 @@ pub(crate) async fn serve(
     let mut reader = BufReader::with_capacity(1 << 16, reader);
     let session = async {
         match handshake(&mut reader, &mut writer, &exports).await? {
-            Some(export) => transmission(client, export, reader, writer).await,
+            Some(export) => serve_requests(client, export, reader, writer).await,
             None => Ok(()),
         }
     };
@@ -73,26 +73,26 @@ async fn handshake(reader: &mut Reader, writer: &mut OwnedWriteHalf, exports: &E
         reader.read_exact(&mut data).await?;
         match option.kind {
             OptionKind::Abort => {
-                writer.write_all(&proto::option_reply(option.raw, proto::REPLY_ACK, &[])).await?;
+                writer.write_all(&proto::option_reply(option.code, proto::REPLY_ACK, &[])).await?;
                 return Ok(None);
             }
             OptionKind::Info | OptionKind::Go => {
                 let lookup = proto::parse_export_name(&data).map(|name| exports.get(name));
                 let Ok(Some(export)) = lookup else {
                     let error = if lookup.is_ok() { proto::ERROR_UNKNOWN } else { proto::ERROR_INVALID };
-                    writer.write_all(&proto::option_reply(option.raw, error, b"no such export")).await?;
+                    writer.write_all(&proto::option_reply(option.code, error, b"no such export")).await?;
                     continue;
                 };
                 for information in proto::export_information(export.size()) {
-                    writer.write_all(&proto::option_reply(option.raw, proto::REPLY_INFO, &information)).await?;
+                    writer.write_all(&proto::option_reply(option.code, proto::REPLY_INFO, &information)).await?;
                 }
-                writer.write_all(&proto::option_reply(option.raw, proto::REPLY_ACK, &[])).await?;
+                writer.write_all(&proto::option_reply(option.code, proto::REPLY_ACK, &[])).await?;
                 if option.kind == OptionKind::Go {
                     return Ok(Some(Arc::clone(export)));
                 }
             }
             OptionKind::Other(_) => {
-                writer.write_all(&proto::option_reply(option.raw, proto::ERROR_UNSUPPORTED, &[])).await?;
+                writer.write_all(&proto::option_reply(option.code, proto::ERROR_UNSUPPORTED, &[])).await?;
             }
         }
     }
@@ -101,7 +101,7 @@ async fn handshake(reader: &mut Reader, writer: &mut OwnedWriteHalf, exports: &E
 
 /// Serves requests in order. While the disk hangs they wait in separate tasks, so that the connection stays readable
 /// and, after recovery, reads are not queued behind writes.
-async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, writer: OwnedWriteHalf) -> Result<()> {
+async fn serve_requests(client: Client, export: Arc<Export>, mut reader: Reader, writer: OwnedWriteHalf) -> Result<()> {
     let writer = Arc::new(Mutex::new(writer));
     let waiting_slots = Arc::new(Semaphore::new(MAX_WAITING_REQUESTS));
     let mut waiters = tokio::task::JoinSet::new();
@@ -140,25 +140,25 @@ async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, w
 }
 
 fn build_reply(client: &Client, export: &Export, request: Request, data: &Bytes) -> Vec<u8> {
-    match perform(client, export, request, data) {
+    match execute_request(client, export, request, data) {
         Ok(read) => [&proto::reply_header(request.cookie, None)[..], &read].concat(),
         Err(error) => proto::reply_header(request.cookie, Some(error)).to_vec(),
     }
 }
 
-fn perform(client: &Client, export: &Export, request: Request, data: &Bytes) -> Result<Vec<u8>, ReplyError> {
+fn execute_request(client: &Client, export: &Export, request: Request, data: &Bytes) -> Result<Vec<u8>, ReplyError> {
     let failed = |error: std::io::Error| {
         tracing::warn!(host = %client.host, ?request, %error, "disk request failed");
         ReplyError::Io
     };
     match request.command {
         Command::Read => {
-            request.fits(export.size())?;
+            request.check_range(export.size())?;
             export.read(client, request.offset, request.length as usize).map_err(failed)
         }
-        Command::Write { force } => {
-            request.fits(export.size())?;
-            export.write(client.host, client, request.offset, data, force).map_err(failed)?;
+        Command::Write { force_unit_access } => {
+            request.check_range(export.size())?;
+            export.write(client.host, client, request.offset, data, force_unit_access).map_err(failed)?;
             Ok(Vec::new())
         }
         Command::Flush => {

@@ -139,13 +139,13 @@ async fn power_loss_ends_the_connection_and_keeps_what_was_flushed() {
 #[tokio::test]
 async fn hung_disk_replies_after_recovery() {
     let mut lab = Fixture::connected().await;
-    lab.disk.hang(HOST, true);
+    lab.disk.set_hung(HOST, true);
     lab.client.send(WRITE, 0, 512, &[b'a'; 512]).await;
     // A reply would arrive immediately, so a short wait shows that none was sent.
     let mut byte = [0];
     let silent = tokio::time::timeout(Duration::from_millis(100), lab.client.stream.read(&mut byte)).await;
     assert!(silent.is_err(), "a hung disk must not reply");
-    lab.disk.hang(HOST, false);
+    lab.disk.set_hung(HOST, false);
     assert_eq!(lab.client.reply().await, 0);
     assert_eq!(lab.client.read(0).await, b'a');
 }
@@ -153,7 +153,7 @@ async fn hung_disk_replies_after_recovery() {
 #[tokio::test]
 async fn a_write_that_hung_when_power_was_lost_never_happens() {
     let mut lab = Fixture::connected().await;
-    lab.disk.hang(HOST, true);
+    lab.disk.set_hung(HOST, true);
     lab.client.send(WRITE, 0, 512, &[b'a'; 512]).await;
     lab.lose_power();
     let mut after = lab.reconnected().await;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::overlay::{Extent, Overlay};
 use crate::clock;
 use crate::state::HostId;
-use crate::witness::{Witness, WriteRecord, head_text};
+use crate::witness::{JsonLinesLog, WriteRecord, printable_prefix};
 
 /// Cache limit per host, above which its writes are flushed early, as on a real disk. A disk with `--ignore-flush` has
 /// a larger limit.
@@ -25,15 +25,15 @@ const IGNORE_FLUSH_LIMIT_BYTES: usize = 1 << 30;
 pub(crate) struct Export {
     name: String,
     size: u64,
-    durable: File,
+    backing_file: File,
     ignore_flush: bool,
     overlay: Mutex<Overlay>,
-    hung: watch::Sender<BTreeSet<HostId>>,
-    witness: Option<Witness>,
+    hung_hosts: watch::Sender<BTreeSet<HostId>>,
+    write_log: Option<JsonLinesLog>,
 }
 
 /// Checks that a host still has power while the overlay's lock is held.
-pub(crate) trait Powered {
+pub(crate) trait PowerStatus {
     fn is_powered(&self) -> bool;
 }
 
@@ -47,17 +47,17 @@ impl Export {
         Ok(Self {
             name: name.to_owned(),
             size,
-            durable: open().with_context(|| format!("open disk {}", path.display()))?,
+            backing_file: open().with_context(|| format!("open disk {}", path.display()))?,
             ignore_flush,
             overlay: Mutex::default(),
-            hung: watch::channel(BTreeSet::new()).0,
-            witness: None,
+            hung_hosts: watch::channel(BTreeSet::new()).0,
+            write_log: None,
         })
     }
 
     /// Records every write to `path`.
-    pub(crate) fn witnessed(mut self, path: &Path) -> Result<Self> {
-        self.witness = Some(Witness::append_to(path)?);
+    pub(crate) fn with_write_log(mut self, path: &Path) -> Result<Self> {
+        self.write_log = Some(JsonLinesLog::append_to(path)?);
         Ok(self)
     }
 
@@ -65,23 +65,23 @@ impl Export {
         self.size
     }
 
-    pub(crate) fn read(&self, host: &impl Powered, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn read(&self, host: &impl PowerStatus, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; length];
-        let overlay = self.lock(host)?;
-        self.durable.read_exact_at(&mut buffer, offset)?;
-        overlay.read_over(offset, &mut buffer);
+        let overlay = self.lock_if_powered(host)?;
+        self.backing_file.read_exact_at(&mut buffer, offset)?;
+        overlay.apply_to_buffer(offset, &mut buffer);
         Ok(buffer)
     }
 
     pub(crate) fn write(
         &self,
         id: HostId,
-        host: &impl Powered,
+        host: &impl PowerStatus,
         offset: u64,
         data: &Bytes,
-        force: bool,
+        force_unit_access: bool,
     ) -> io::Result<()> {
-        let mut overlay = self.lock(host)?;
+        let mut overlay = self.lock_if_powered(host)?;
         overlay.write(id, offset, data);
         // Record under the lock, so that records are in the order in which writes became visible.
         self.record(&WriteRecord {
@@ -90,9 +90,9 @@ impl Export {
             export: &self.name,
             offset,
             length: data.len(),
-            head: head_text(data),
+            data_prefix: printable_prefix(data),
         });
-        if force && !self.ignore_flush {
+        if force_unit_access && !self.ignore_flush {
             let extents = overlay.flush_range(id, offset, data.len());
             self.persist(extents)?;
         }
@@ -104,8 +104,8 @@ impl Export {
         Ok(())
     }
 
-    pub(crate) fn flush(&self, id: HostId, host: &impl Powered) -> io::Result<()> {
-        let mut overlay = self.lock(host)?;
+    pub(crate) fn flush(&self, id: HostId, host: &impl PowerStatus) -> io::Result<()> {
+        let mut overlay = self.lock_if_powered(host)?;
         if self.ignore_flush {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl Export {
     }
 
     pub(crate) fn lose_power(&self, host: HostId) -> usize {
-        self.hang(host, false);
+        self.set_hung(host, false);
         self.overlay().lose_power(host)
     }
 
@@ -122,24 +122,24 @@ impl Export {
         self.overlay().volatile_bytes(host)
     }
 
-    pub(crate) fn hang(&self, host: HostId, hang: bool) {
-        self.hung.send_if_modified(|hosts| if hang { hosts.insert(host) } else { hosts.remove(&host) });
+    pub(crate) fn set_hung(&self, host: HostId, hang: bool) {
+        self.hung_hosts.send_if_modified(|hosts| if hang { hosts.insert(host) } else { hosts.remove(&host) });
     }
 
     pub(crate) fn is_hung(&self, host: HostId) -> bool {
-        self.hung.borrow().contains(&host)
+        self.hung_hosts.borrow().contains(&host)
     }
 
     /// Waits until the disk is not hung for this host.
     pub(crate) async fn wait_until_responsive(&self, host: HostId) {
-        let mut hung = self.hung.subscribe();
+        let mut hung = self.hung_hosts.subscribe();
         // Cannot fail: the sender lives as long as the export.
         let _ = hung.wait_for(|hosts| !hosts.contains(&host)).await;
     }
 
     pub(crate) fn record(&self, record: &impl Serialize) {
-        if let Some(witness) = &self.witness {
-            witness.record(record);
+        if let Some(write_log) = &self.write_log {
+            write_log.record(record);
         }
     }
 
@@ -147,12 +147,12 @@ impl Export {
     /// cache counts as durable and a sync would only slow the disks down.
     fn persist(&self, extents: Vec<Extent>) -> io::Result<()> {
         for extent in extents {
-            self.durable.write_all_at(&extent.data, extent.offset)?;
+            self.backing_file.write_all_at(&extent.data, extent.offset)?;
         }
         Ok(())
     }
 
-    fn lock(&self, host: &impl Powered) -> io::Result<MutexGuard<'_, Overlay>> {
+    fn lock_if_powered(&self, host: &impl PowerStatus) -> io::Result<MutexGuard<'_, Overlay>> {
         let overlay = self.overlay();
         if host.is_powered() { Ok(overlay) } else { Err(io::Error::other("the host has no power")) }
     }
@@ -169,13 +169,13 @@ mod tests {
     struct On;
     struct Off;
 
-    impl Powered for On {
+    impl PowerStatus for On {
         fn is_powered(&self) -> bool {
             true
         }
     }
 
-    impl Powered for Off {
+    impl PowerStatus for Off {
         fn is_powered(&self) -> bool {
             false
         }

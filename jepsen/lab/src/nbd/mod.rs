@@ -24,24 +24,24 @@ use crate::witness::EventRecord;
 use export::Export;
 
 /// The export name of each host's local disk, which is backed by a per-host file.
-pub(crate) const OWN_DISK: &str = "disk";
-pub(crate) const OWN_DISK_BYTES: u64 = 4 << 30;
+pub(crate) const LOCAL_DISK: &str = "disk";
+pub(crate) const LOCAL_DISK_BYTES: u64 = 4 << 30;
 
 /// A guest's root disk. Its file is installed before the server starts.
 pub(crate) const ROOT_DISK: &str = "root";
 
 /// The UEFI variable store for that disk.
-pub(crate) const VARIABLES: &str = "efivars";
+pub(crate) const UEFI_VARIABLES_DISK: &str = "efivars";
 
 /// Shared exports, attached to every host in this order.
-pub(crate) const SHARED: &[(&str, u64)] = &[
+pub(crate) const SHARED_DISKS: &[(&str, u64)] = &[
     ("shared", 1 << 30),
     ("shared1", 64 << 20),
     ("shared2", 64 << 20),
     ("shared3", 64 << 20),
     ("shared4", 64 << 20),
     (ROOT_DISK, ROOT_DISK_BYTES),
-    (VARIABLES, 2 << 20),
+    (UEFI_VARIABLES_DISK, 2 << 20),
 ];
 
 /// A host's power generation, incremented on power loss. That closes all earlier connections and rejects their pending
@@ -64,17 +64,18 @@ impl BlockServer {
     pub(crate) fn start(dir: &LabDir, config: &LabConfig) -> Result<Arc<Self>> {
         std::fs::create_dir_all(dir.disks()).with_context(|| format!("create {}", dir.disks().display()))?;
         let mut shared = BTreeMap::new();
-        for (name, size) in SHARED {
+        for (name, size) in SHARED_DISKS {
             let path = dir.shared_disk(name);
-            let export = Export::open(name, &path, *size, config.ignore_flush)?.witnessed(&dir.disk_write_log(name))?;
+            let export =
+                Export::open(name, &path, *size, config.ignore_flush)?.with_write_log(&dir.disk_write_log(name))?;
             shared.insert(*name, Arc::new(export));
         }
         let mut hosts = BTreeMap::new();
         for host in config.host_ids() {
-            let path = dir.own_disk(host);
-            let host_disk = Export::open(&host.to_string(), &path, OWN_DISK_BYTES, config.ignore_flush)?;
+            let path = dir.local_disk(host);
+            let host_disk = Export::open(&host.to_string(), &path, LOCAL_DISK_BYTES, config.ignore_flush)?;
             let mut exports = shared.clone();
-            exports.insert(OWN_DISK, Arc::new(host_disk));
+            exports.insert(LOCAL_DISK, Arc::new(host_disk));
             hosts.insert(host, HostDisks { incarnation: watch::channel(1).0, exports });
         }
         let server = Arc::new(Self { hosts });
@@ -122,12 +123,12 @@ impl BlockServer {
     }
 
     /// Makes this host's requests to the export hang, or resumes them.
-    pub(crate) fn hang(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
+    pub(crate) fn set_hung(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
         let disks = self.hosts.get(&host).with_context(|| format!("this lab has no {host}"))?;
         let names = || disks.exports.keys().copied().collect::<Vec<_>>().join(", ");
         let target =
             disks.exports.get(export).with_context(|| format!("no export {export}: {host} has {}", names()))?;
-        target.hang(host, hang);
+        target.set_hung(host, hang);
         let event = if hang { "hang" } else { "unhang" };
         target.record(&EventRecord { t_ns: clock::now_ns(), host: host.0, event });
         Ok(())
@@ -140,7 +141,7 @@ impl BlockServer {
     }
 
     /// Exports that hang for this host.
-    pub(crate) fn hung(&self, host: HostId) -> Vec<&'static str> {
+    pub(crate) fn hung_exports(&self, host: HostId) -> Vec<&'static str> {
         let Some(disks) = self.hosts.get(&host) else { return Vec::new() };
         disks.exports.iter().filter(|(_, export)| export.is_hung(host)).map(|(name, _)| *name).collect()
     }

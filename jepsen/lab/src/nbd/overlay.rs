@@ -12,9 +12,9 @@ use bytes::Bytes;
 use crate::state::HostId;
 
 /// The request alignment, which the handshake advertises.
-pub(crate) const SECTOR: usize = 512;
+pub(crate) const SECTOR_BYTES: usize = 512;
 
-struct Version {
+struct SectorVersion {
     writer: HostId,
     data: Bytes,
 }
@@ -32,33 +32,33 @@ const MAX_EXTENT_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct Overlay {
     /// Versions of each sector, oldest first, at most one per writer.
-    sectors: BTreeMap<u64, Vec<Version>>,
+    sectors: BTreeMap<u64, Vec<SectorVersion>>,
     dirty: BTreeMap<HostId, BTreeSet<u64>>,
 }
 
 impl Overlay {
-    /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of [`SECTOR`], as
+    /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of [`SECTOR_BYTES`], as
     /// checked when the request was parsed.
     pub(crate) fn write(&mut self, writer: HostId, offset: u64, data: &Bytes) {
-        debug_assert!(offset.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR));
+        debug_assert!(offset.is_multiple_of(SECTOR_BYTES as u64) && data.len().is_multiple_of(SECTOR_BYTES));
         let dirty = self.dirty.entry(writer).or_default();
-        for (number, at) in (0..data.len()).step_by(SECTOR).enumerate() {
-            let sector = offset / SECTOR as u64 + number as u64;
+        for (number, at) in (0..data.len()).step_by(SECTOR_BYTES).enumerate() {
+            let sector = offset / SECTOR_BYTES as u64 + number as u64;
             let versions = self.sectors.entry(sector).or_default();
             versions.retain(|version| version.writer != writer);
-            versions.push(Version { writer, data: data.slice(at..at + SECTOR) });
+            versions.push(SectorVersion { writer, data: data.slice(at..at + SECTOR_BYTES) });
             dirty.insert(sector);
         }
     }
 
     /// Overlays the cached sectors on `buffer`, which holds the durable data from `offset` on.
-    pub(crate) fn read_over(&self, offset: u64, buffer: &mut [u8]) {
-        let first_sector = offset / SECTOR as u64;
-        let end = first_sector + (buffer.len() / SECTOR) as u64;
+    pub(crate) fn apply_to_buffer(&self, offset: u64, buffer: &mut [u8]) {
+        let first_sector = offset / SECTOR_BYTES as u64;
+        let end = first_sector + (buffer.len() / SECTOR_BYTES) as u64;
         for (sector, versions) in self.sectors.range(first_sector..end) {
             let Some(newest) = versions.last() else { continue };
-            let at = usize::try_from(sector - first_sector).unwrap_or(usize::MAX) * SECTOR;
-            if let Some(target) = buffer.get_mut(at..at + SECTOR) {
+            let at = usize::try_from(sector - first_sector).unwrap_or(usize::MAX) * SECTOR_BYTES;
+            if let Some(target) = buffer.get_mut(at..at + SECTOR_BYTES) {
                 target.copy_from_slice(&newest.data);
             }
         }
@@ -67,19 +67,19 @@ impl Overlay {
     /// Flushes all of a host's writes. The caller must write the returned extents to the file.
     pub(crate) fn flush(&mut self, writer: HostId) -> Vec<Extent> {
         let sectors = self.dirty.remove(&writer).unwrap_or_default();
-        self.settle(writer, sectors)
+        self.take_extents(writer, sectors)
     }
 
     /// Makes one range of a host's writes durable (a write with FUA).
     pub(crate) fn flush_range(&mut self, writer: HostId, offset: u64, length: usize) -> Vec<Extent> {
-        let first_sector = offset / SECTOR as u64;
-        let end = first_sector + (length / SECTOR) as u64;
+        let first_sector = offset / SECTOR_BYTES as u64;
+        let end = first_sector + (length / SECTOR_BYTES) as u64;
         let Some(dirty) = self.dirty.get_mut(&writer) else { return Vec::new() };
         let sectors: BTreeSet<u64> = dirty.range(first_sector..end).copied().collect();
         for sector in &sectors {
             dirty.remove(sector);
         }
-        self.settle(writer, sectors)
+        self.take_extents(writer, sectors)
     }
 
     /// Drops a host's unflushed writes and returns their size in bytes.
@@ -93,31 +93,31 @@ impl Overlay {
                 }
             }
         }
-        lost.len() * SECTOR
+        lost.len() * SECTOR_BYTES
     }
 
     /// The host's unflushed bytes.
     pub(crate) fn volatile_bytes(&self, writer: HostId) -> usize {
-        self.dirty.get(&writer).map_or(0, |sectors| sectors.len() * SECTOR)
+        self.dirty.get(&writer).map_or(0, |sectors| sectors.len() * SECTOR_BYTES)
     }
 
     /// Removes the writer's versions of `sectors` and all older ones, which the durable data supersedes.
-    fn settle(&mut self, writer: HostId, sectors: BTreeSet<u64>) -> Vec<Extent> {
+    fn take_extents(&mut self, writer: HostId, sectors: BTreeSet<u64>) -> Vec<Extent> {
         let mut extents: Vec<Extent> = Vec::new();
         for sector in sectors {
             let Some(versions) = self.sectors.get_mut(&sector) else { continue };
             let Some(writer_index) = versions.iter().position(|version| version.writer == writer) else { continue };
-            let settled = versions.drain(..=writer_index).collect::<Vec<_>>();
+            let flushed_versions = versions.drain(..=writer_index).collect::<Vec<_>>();
             if versions.is_empty() {
                 self.sectors.remove(&sector);
             }
-            for older in &settled[..writer_index] {
+            for older in &flushed_versions[..writer_index] {
                 if let Some(dirty) = self.dirty.get_mut(&older.writer) {
                     dirty.remove(&sector);
                 }
             }
-            let offset = sector * SECTOR as u64;
-            let data = &settled[writer_index].data;
+            let offset = sector * SECTOR_BYTES as u64;
+            let data = &flushed_versions[writer_index].data;
             match extents.last_mut() {
                 Some(last) if last.offset + last.data.len() as u64 == offset && last.data.len() < MAX_EXTENT_BYTES => {
                     last.data.extend_from_slice(data);
@@ -144,12 +144,12 @@ mod tests {
 
     impl Disk {
         fn blank() -> Self {
-            Self { durable: vec![b'.'; 8 * SECTOR], overlay: Overlay::default() }
+            Self { durable: vec![b'.'; 8 * SECTOR_BYTES], overlay: Overlay::default() }
         }
 
         fn write(&mut self, host: HostId, sector: usize, letters: &str) {
-            let data: Vec<u8> = letters.bytes().flat_map(|letter| [letter; SECTOR]).collect();
-            self.overlay.write(host, (sector * SECTOR) as u64, &data.into());
+            let data: Vec<u8> = letters.bytes().flat_map(|letter| [letter; SECTOR_BYTES]).collect();
+            self.overlay.write(host, (sector * SECTOR_BYTES) as u64, &data.into());
         }
 
         fn apply(&mut self, extents: Vec<Extent>) {
@@ -167,8 +167,8 @@ mod tests {
         /// One letter per sector, as every host reads them.
         fn text(&self) -> String {
             let mut bytes = self.durable.clone();
-            self.overlay.read_over(0, &mut bytes);
-            bytes.chunks(SECTOR).map(|sector| sector[0] as char).collect()
+            self.overlay.apply_to_buffer(0, &mut bytes);
+            bytes.chunks(SECTOR_BYTES).map(|sector| sector[0] as char).collect()
         }
     }
 
@@ -179,7 +179,7 @@ mod tests {
         disk.flush(A);
         disk.write(A, 1, "AA");
         assert_eq!(disk.text(), "aAA.....");
-        assert_eq!(disk.overlay.lose_power(A), 2 * SECTOR);
+        assert_eq!(disk.overlay.lose_power(A), 2 * SECTOR_BYTES);
         assert_eq!(disk.text(), "aa......");
     }
 
@@ -223,7 +223,7 @@ mod tests {
         let mut disk = Disk::blank();
         disk.write(A, 0, "aaaa");
         disk.write(A, 2, "f");
-        let extents = disk.overlay.flush_range(A, 2 * SECTOR as u64, SECTOR);
+        let extents = disk.overlay.flush_range(A, 2 * SECTOR_BYTES as u64, SECTOR_BYTES);
         disk.apply(extents);
         disk.overlay.lose_power(A);
         assert_eq!(disk.text(), "..f.....");
@@ -237,6 +237,6 @@ mod tests {
         disk.write(A, 6, "x");
         let extents = disk.overlay.flush(A);
         let shape: Vec<_> = extents.iter().map(|extent| (extent.offset, extent.data.len())).collect();
-        assert_eq!(shape, [(512, 3 * SECTOR), (6 * 512, SECTOR)]);
+        assert_eq!(shape, [(512, 3 * SECTOR_BYTES), (6 * 512, SECTOR_BYTES)]);
     }
 }

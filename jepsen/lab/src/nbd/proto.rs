@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use super::overlay::SECTOR;
+use super::overlay::SECTOR_BYTES;
 
 const FLAG_HAS_FLAGS: u16 = 1;
 const FLAG_SEND_FLUSH: u16 = 4;
@@ -34,9 +34,9 @@ const TRANSMISSION_FLAGS: u16 = FLAG_HAS_FLAGS | FLAG_SEND_FLUSH | FLAG_SEND_FUA
 pub(crate) const OPTION_HEADER_BYTES: usize = 16;
 pub(crate) const REQUEST_HEADER_BYTES: usize = 28;
 /// Only the export name in an option's data is used, and names are short.
-pub(crate) const MAX_OPTION_DATA: u32 = 4096;
+pub(crate) const MAX_OPTION_DATA_BYTES: u32 = 4096;
 /// Advertised to clients as the maximum block size.
-pub(crate) const MAX_REQUEST: u32 = 32 << 20;
+pub(crate) const MAX_REQUEST_BYTES: u32 = 32 << 20;
 
 pub(crate) const REPLY_ACK: u32 = 1;
 pub(crate) const REPLY_INFO: u32 = 3;
@@ -48,7 +48,7 @@ pub(crate) const ERROR_UNKNOWN: u32 = 0x8000_0006;
 pub(crate) enum ProtocolError {
     #[error("option magic {0:#x} is not IHAVEOPT")]
     OptionMagic(u64),
-    #[error("option data of {0} bytes is over the limit of {MAX_OPTION_DATA}")]
+    #[error("option data of {0} bytes is over the limit of {MAX_OPTION_DATA_BYTES}")]
     OptionTooLong(u32),
     #[error("option data is truncated or has an invalid export name")]
     OptionData,
@@ -56,7 +56,7 @@ pub(crate) enum ProtocolError {
     ClientFlags(u32),
     #[error("request magic {0:#x} is wrong")]
     RequestMagic(u32),
-    #[error("write of {0} bytes is over the limit of {MAX_REQUEST}")]
+    #[error("write of {0} bytes is over the limit of {MAX_REQUEST_BYTES}")]
     WriteTooLong(u32),
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum OptionKind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OptionHeader {
-    pub raw: u32,
+    pub code: u32,
     pub kind: OptionKind,
     pub length: u32,
 }
@@ -78,13 +78,13 @@ pub(crate) struct OptionHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Command {
     Read,
-    Write { force: bool },
+    Write { force_unit_access: bool },
     Disconnect,
     Flush,
     Other(u16),
 }
 
-/// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::fits`] before using
+/// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::check_range`] before using
 /// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -125,17 +125,17 @@ pub(crate) fn parse_option_header(bytes: &[u8; OPTION_HEADER_BYTES]) -> Result<O
     if magic != OPTION_MAGIC {
         return Err(ProtocolError::OptionMagic(magic));
     }
-    let (raw, length) = (u32_at(bytes, 8), u32_at(bytes, 12));
-    if length > MAX_OPTION_DATA {
+    let (code, length) = (u32_at(bytes, 8), u32_at(bytes, 12));
+    if length > MAX_OPTION_DATA_BYTES {
         return Err(ProtocolError::OptionTooLong(length));
     }
-    let kind = match raw {
+    let kind = match code {
         OPT_ABORT => OptionKind::Abort,
         OPT_INFO => OptionKind::Info,
         OPT_GO => OptionKind::Go,
         other => OptionKind::Other(other),
     };
-    Ok(OptionHeader { raw, kind, length })
+    Ok(OptionHeader { code, kind, length })
 }
 
 /// Parses the export name from INFO or GO data: name length, name, request count, information requests.
@@ -166,7 +166,7 @@ pub(crate) fn export_information(size: u64) -> [Vec<u8>; 2] {
     export.extend_from_slice(&size.to_be_bytes());
     export.extend_from_slice(&TRANSMISSION_FLAGS.to_be_bytes());
     let mut blocks = INFO_BLOCK_SIZE.to_be_bytes().to_vec();
-    for bytes in [SECTOR as u32, PREFERRED_BLOCK_BYTES, MAX_REQUEST] {
+    for bytes in [SECTOR_BYTES as u32, PREFERRED_BLOCK_BYTES, MAX_REQUEST_BYTES] {
         blocks.extend_from_slice(&bytes.to_be_bytes());
     }
     [export, blocks]
@@ -181,14 +181,14 @@ pub(crate) fn parse_request(bytes: &[u8; REQUEST_HEADER_BYTES]) -> Result<Reques
     let (flags, kind) = (u16::from_be_bytes([bytes[4], bytes[5]]), u16::from_be_bytes([bytes[6], bytes[7]]));
     let command = match kind {
         CMD_READ => Command::Read,
-        CMD_WRITE => Command::Write { force: flags & FORCE_UNIT_ACCESS != 0 },
+        CMD_WRITE => Command::Write { force_unit_access: flags & FORCE_UNIT_ACCESS != 0 },
         CMD_DISC => Command::Disconnect,
         CMD_FLUSH => Command::Flush,
         other => Command::Other(other),
     };
     let request = Request { command, cookie: u64_at(bytes, 8), offset: u64_at(bytes, 16), length: u32_at(bytes, 24) };
     // A write's payload follows on the wire, so an oversized one cannot be skipped; close the connection.
-    if matches!(command, Command::Write { .. }) && request.length > MAX_REQUEST {
+    if matches!(command, Command::Write { .. }) && request.length > MAX_REQUEST_BYTES {
         return Err(ProtocolError::WriteTooLong(request.length));
     }
     Ok(request)
@@ -196,11 +196,11 @@ pub(crate) fn parse_request(bytes: &[u8; REQUEST_HEADER_BYTES]) -> Result<Reques
 
 impl Request {
     /// Whether a read or a write lies inside a disk of `size` bytes, in whole sectors.
-    pub(crate) fn fits(&self, size: u64) -> Result<(), ReplyError> {
-        if self.length == 0 || self.length > MAX_REQUEST {
+    pub(crate) fn check_range(&self, size: u64) -> Result<(), ReplyError> {
+        if self.length == 0 || self.length > MAX_REQUEST_BYTES {
             return Err(ReplyError::Invalid);
         }
-        if !self.offset.is_multiple_of(SECTOR as u64) || !self.length.is_multiple_of(SECTOR as u32) {
+        if !self.offset.is_multiple_of(SECTOR_BYTES as u64) || !self.length.is_multiple_of(SECTOR_BYTES as u32) {
             return Err(ReplyError::Invalid);
         }
         let end = self.offset.checked_add(u64::from(self.length));
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn out_of_range_and_unaligned_requests_are_rejected() {
         const SIZE: u64 = 1 << 20;
-        let fits = |kind, offset, length| parse_request(&request(kind, offset, length)).unwrap().fits(SIZE);
+        let fits = |kind, offset, length| parse_request(&request(kind, offset, length)).unwrap().check_range(SIZE);
         assert_eq!(fits(0, SIZE - 512, 512), Ok(()));
         assert_eq!(fits(0, SIZE - 512, 1024), Err(ReplyError::Invalid));
         assert_eq!(fits(1, SIZE, 512), Err(ReplyError::NoSpace));

@@ -4,8 +4,8 @@
 use anyhow::{Result, ensure};
 
 use super::agent::wait_for_agent;
-use super::guest::{BOOT_LIMIT, COMMAND_LINE, Guest};
-use super::stage::Stage;
+use super::guest::{COMMAND_LINE, GUEST_BOOT_TIMEOUT, Guest};
+use super::stage::ScenarioContext;
 use crate::state::HostId;
 
 const PASSWORD: &str = "zq7:암호 Xv9";
@@ -14,7 +14,7 @@ const KEY_FILE: &str = "/root/.ssh/authorized_keys";
 const DISK_PATH: &str = "/var/lib/quorate/images/trim.raw";
 const DUMP_PATH: &str = "/var/lib/quorate/guest.core";
 
-pub(crate) async fn accounts(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn check_accounts(stage: &ScenarioContext, via: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("set a password, and add and remove an SSH key");
     let name = guest.name.as_str();
     // Debian's busybox has no chpasswd, so a script records what the agent passes to it.
@@ -43,7 +43,7 @@ pub(crate) async fn accounts(stage: &Stage, via: HostId, guest: &Guest) -> Resul
     Ok(())
 }
 
-pub(crate) async fn memory_dump(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn check_memory_dump(stage: &ScenarioContext, via: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("a memory dump contains a file of the guest's RAM disk");
     let marker = guest.sh(stage, via, "tee /run/marker </proc/sys/kernel/random/uuid").await?;
     let script = format!(
@@ -52,7 +52,7 @@ pub(crate) async fn memory_dump(stage: &Stage, via: HostId, guest: &Guest) -> Re
         guest.name,
         marker.trim()
     );
-    let output = stage.run_within(via, &["/bin/sh", "-ec", &script], BOOT_LIMIT.as_secs()).await?;
+    let output = stage.run_with_timeout(via, &["/bin/sh", "-ec", &script], GUEST_BOOT_TIMEOUT.as_secs()).await?;
     ensure!(
         output.code == 0 && output.stdout.trim() == "600\nELF\n1",
         "invalid dump: {}{}",
@@ -64,28 +64,38 @@ pub(crate) async fn memory_dump(stage: &Stage, via: HostId, guest: &Guest) -> Re
     Ok(())
 }
 
-async fn print_marker(stage: &Stage, via: HostId, guest: &Guest, word: &str) -> Result<()> {
+async fn print_marker(stage: &ScenarioContext, via: HostId, guest: &Guest, marker: &str) -> Result<()> {
     wait_for_agent(stage, via, guest, "up").await?;
-    guest.sh(stage, via, &format!(r"printf '\nmarker \033[31m{word}\n' >/dev/console")).await?;
-    let is_logged = async || Ok(logged_markers(stage, via, guest).await?.contains(word).then_some(()));
-    stage.until("the serial log has the marker", BOOT_LIMIT, is_logged).await
+    guest.sh(stage, via, &format!(r"printf '\nmarker \033[31m{marker}\n' >/dev/console")).await?;
+    let is_logged = async || Ok(logged_markers(stage, via, guest).await?.contains(marker).then_some(()));
+    stage.wait_until("the serial log has the marker", GUEST_BOOT_TIMEOUT, is_logged).await
 }
 
-async fn logged_markers(stage: &Stage, via: HostId, guest: &Guest) -> Result<String> {
+async fn logged_markers(stage: &ScenarioContext, via: HostId, guest: &Guest) -> Result<String> {
     let log = stage.try_quorate_quietly(via, &["vm", "serial-log", &guest.name]).await?.stdout;
     Ok(log.lines().filter_map(|line| line.strip_prefix("marker ")).collect::<Vec<_>>().join(" "))
 }
 
-pub(crate) async fn print_across_migration(stage: &Stage, via: HostId, to: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn print_across_migration(
+    stage: &ScenarioContext,
+    via: HostId,
+    to: HostId,
+    guest: &Guest,
+) -> Result<()> {
     stage.log_step("write to the serial console before and after a migration");
     print_marker(stage, via, guest, "started").await?;
     let migrate = ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=5m"];
-    let output = stage.run_within(via, &migrate, BOOT_LIMIT.as_secs()).await?;
+    let output = stage.run_with_timeout(via, &migrate, GUEST_BOOT_TIMEOUT.as_secs()).await?;
     ensure!(output.code == 0, "the migration failed: {}", output.stderr);
     print_marker(stage, via, guest, "migrated").await
 }
 
-pub(crate) async fn restart_and_trim(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn restart_and_trim(
+    stage: &ScenarioContext,
+    via: HostId,
+    runner: HostId,
+    guest: &Guest,
+) -> Result<()> {
     stage.log_step("a trim frees the space of a deleted file on the host");
     stage.sh(runner, &format!("mkdir -p $(dirname {DISK_PATH}); truncate -s 32M {DISK_PATH}")).await?;
     let (disk, command_line) = (format!("id=data,path={DISK_PATH}"), format!("{COMMAND_LINE} disk=none"));
@@ -103,10 +113,15 @@ pub(crate) async fn restart_and_trim(stage: &Stage, via: HostId, runner: HostId,
     Ok(())
 }
 
-pub(crate) async fn serial_log_and_history(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn check_serial_log_and_history(
+    stage: &ScenarioContext,
+    via: HostId,
+    runner: HostId,
+    guest: &Guest,
+) -> Result<()> {
     stage.log_step("the serial log survives a crash of the VMM, and is deleted with the VM");
     stage.sh(runner, "kill -9 $(pidof vmm)").await?;
-    guest.reaches(stage, via, "Down", BOOT_LIMIT).await?;
+    guest.wait_for_status(stage, via, "Down", GUEST_BOOT_TIMEOUT).await?;
     let markers = logged_markers(stage, via, guest).await?;
     ensure!(markers == "started migrated restarted", "wrong markers in the serial log: {markers:?}");
     let list_logs = format!("ls -d /var/lib/quorate/serial/{0} /run/quorate/vm/{0}/vmm/console.log; true", guest.id);
@@ -114,7 +129,7 @@ pub(crate) async fn serial_log_and_history(stage: &Stage, via: HostId, runner: H
     stage.quorate(via, &["vm", "delete", &guest.name]).await?;
     for host in stage.hosts() {
         let is_deleted = async || Ok(stage.sh(host, &list_logs).await?.trim().is_empty().then_some(()));
-        stage.until("the serial log is deleted", BOOT_LIMIT, is_deleted).await?;
+        stage.wait_until("the serial log is deleted", GUEST_BOOT_TIMEOUT, is_deleted).await?;
         ensure!(!stage.sh(host, "cat /var/log/hostd.log").await?.contains(PASSWORD), "{host} logged the password");
     }
     let events = stage.sh(via, "quorate events --from oldest -o json").await?;

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use super::guest::{BOOT_LIMIT, Guest};
-use super::stage::Stage;
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
+use super::stage::ScenarioContext;
 use super::viewer::VncProxy;
 use crate::image::root_disk::Kind;
 use crate::state::HostId;
@@ -28,34 +28,34 @@ const X_SERVER_READY: &str = "quorate-guest runs its X server";
 const XCLIP: &str = "xclip -display :0 -selection clipboard";
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
     stage.fill_shared_disk(DISK, &image::root_disk(&stage.dir, Kind::Clipboard, &mut |text| println!("{text}"))?)?;
     stage.form_ready_cluster().await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");
     let create = ["vm", "create", VM, "--machine", "q-bios-3", "--clipboard"];
     stage.quorate(SOURCE, &[&create[..], &["--vcpus", "1", "--memory", "384MiB", "--disk", &disk]].concat()).await?;
-    let (guest, started_ns) = (Guest::defined(stage, SOURCE, VM).await?, stage.now_ns());
+    let (guest, started_ns) = (Guest::lookup(stage, SOURCE, VM).await?, stage.now_ns());
     stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string(), "--no-wait"]).await?;
-    stage.wait_for_console(SOURCE, X_SERVER_READY, started_ns, BOOT_LIMIT).await?;
+    stage.wait_for_console(SOURCE, X_SERVER_READY, started_ns, GUEST_BOOT_TIMEOUT).await?;
 
     let proxy = VncProxy::start(stage, SOURCE, VM).await?;
     let mut viewers = [
         ScriptedViewer::start(&proxy.netns, "tigervnc", &[&format!("127.0.0.1::{}", proxy.port)]).await?,
         ScriptedViewer::start(&proxy.netns, "portal", &[&proxy.server, &proxy.token.to_string_lossy(), VM]).await?,
     ];
-    exchange(stage, &guest, &mut viewers, "after the start").await?;
+    check_copy_and_paste(stage, &guest, &mut viewers, "after the start").await?;
 
     let copied_text = "마이그레이션 전에 복사한 글";
     viewers[0].request(&format!("copy {copied_text}")).await?;
     expect_in_guest(stage, &guest, copied_text).await?;
     stage.quorate(SOURCE, &["vm", "migrate", VM, "--to", &DESTINATION.to_string(), "--wait", "--timeout=3m"]).await?;
     expect_in_guest(stage, &guest, copied_text).await?;
-    exchange(stage, &guest, &mut viewers, "after a migration").await?;
+    check_copy_and_paste(stage, &guest, &mut viewers, "after a migration").await?;
 
     let reset_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "reset", VM]).await?;
-    stage.wait_for_console(DESTINATION, X_SERVER_READY, reset_ns, BOOT_LIMIT).await?;
-    exchange(stage, &guest, &mut viewers, "after a reset").await?;
+    stage.wait_for_console(DESTINATION, X_SERVER_READY, reset_ns, GUEST_BOOT_TIMEOUT).await?;
+    check_copy_and_paste(stage, &guest, &mut viewers, "after a reset").await?;
     for mut viewer in viewers {
         // Waiting closes the script's input.
         viewer.process.wait().await?;
@@ -63,7 +63,12 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-async fn exchange(stage: &Stage, guest: &Guest, viewers: &mut [ScriptedViewer], phase: &str) -> Result<()> {
+async fn check_copy_and_paste(
+    stage: &ScenarioContext,
+    guest: &Guest,
+    viewers: &mut [ScriptedViewer],
+    phase: &str,
+) -> Result<()> {
     stage.log_step(&format!("copy and paste {phase}"));
     for viewer in viewers.iter_mut() {
         let text = format!("안녕하세요, from {} {phase}", viewer.name);
@@ -78,12 +83,12 @@ async fn exchange(stage: &Stage, guest: &Guest, viewers: &mut [ScriptedViewer], 
     Ok(())
 }
 
-async fn expect_in_guest(stage: &Stage, guest: &Guest, text: &str) -> Result<()> {
+async fn expect_in_guest(stage: &ScenarioContext, guest: &Guest, text: &str) -> Result<()> {
     expect_text(stage, "the guest", text, async || guest.sh(stage, SOURCE, &format!("{XCLIP} -out")).await).await
 }
 
 async fn expect_text(
-    stage: &Stage,
+    stage: &ScenarioContext,
     side: &str,
     text: &str,
     mut paste: impl AsyncFnMut() -> Result<String>,
@@ -94,7 +99,7 @@ async fn expect_text(
         ensure!(pasted.trim_end_matches('\n') == text, "its clipboard has {pasted:?}");
         Ok(Some(()))
     };
-    stage.until(&what, TIMEOUT, has_arrived).await?;
+    stage.wait_until(&what, TIMEOUT, has_arrived).await?;
     println!("  {what}");
     Ok(())
 }
@@ -107,7 +112,7 @@ struct ScriptedViewer {
 
 impl ScriptedViewer {
     async fn start(netns: &str, name: &'static str, arguments: &[&str]) -> Result<Self> {
-        let mut command = Command::from(net::inside(netns, &format!("{SCRIPTS}/{name}")));
+        let mut command = Command::from(net::command_in_netns(netns, &format!("{SCRIPTS}/{name}")));
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().with_context(|| format!("start the viewer {name}"))?;
         let responses = BufReader::new(process.stdout.take().context("no pipe")?).lines();

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::Value;
 
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::state::HostId;
 
 const STEPS: u32 = 10;
@@ -17,9 +17,9 @@ const STEP_DAYS: u32 = 40;
 const OFF_DAYS: u32 = 730;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
     stage.form_cluster().await?;
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     let mut day = 0;
     for step in 1..=STEPS {
         day += STEP_DAYS;
@@ -48,14 +48,14 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-async fn advance_clocks(stage: &Stage, days: u32) -> Result<()> {
+async fn advance_clocks(stage: &ScenarioContext, days: u32) -> Result<()> {
     let advance = format!("date -s @$(($(date +%s) + {days} * 86400))");
     try_join_all(stage.hosts().map(|host| stage.sh(host, &advance))).await?;
     Ok(())
 }
 
 /// Checks that there is a leader, all hosts are up, a write commits, and no host has an alarm.
-async fn verify_site(stage: &Stage, via: HostId, day: u32) -> Result<()> {
+async fn verify_site(stage: &ScenarioContext, via: HostId, day: u32) -> Result<()> {
     stage.wait_for_hostd(via).await?;
     stage.leader(via).await?;
     stage.wait_until_hosts_up().await?;
@@ -63,8 +63,8 @@ async fn verify_site(stage: &Stage, via: HostId, day: u32) -> Result<()> {
     for host in stage.hosts() {
         let what = format!("{host} has a valid certificate and no alarm");
         stage
-            .until(&what, RENEWAL_TIMEOUT, async || {
-                let status = stage.query(host, &["status"]).await?;
+            .wait_until(&what, RENEWAL_TIMEOUT, async || {
+                let status = stage.quorate_json(host, &["status"]).await?;
                 let alarms = status["member"]["alarms"].as_array().context("no alarms in the status")?;
                 // The lab's links are slow, which has nothing to do with its clocks.
                 let is_latency_alarm = |alarm: &Value| alarm.as_str().is_some_and(|it| it.contains("round trips"));

@@ -10,11 +10,11 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::process::{Child, Command};
 
 use super::guest::Guest;
-use super::migrate::{migrate_to, value_of, wait_for_write_from};
-use super::stage::Stage;
-use super::table::{Table, spread};
+use super::migrate::{field_value, migrate_to, wait_for_write_from};
+use super::stage::ScenarioContext;
+use super::table::{ResultTable, format_median_and_max};
 use crate::image::root_disk::{self, Kind};
-use crate::nbd::VARIABLES;
+use crate::nbd::UEFI_VARIABLES_DISK;
 use crate::state::{HostId, LabState};
 use crate::{image, net};
 
@@ -34,12 +34,12 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 const TIMEOUT: Duration = Duration::from_secs(480);
 
 /// Splits `runs` migrations between the two firmware types.
-pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, runs: u32) -> Result<()> {
     let disk = image::root_disk(&stage.dir, Kind::WithoutVirtio, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(BOOT_DISK, &disk)?;
     stage.form_ready_cluster().await?;
     let guest = define(stage).await?;
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     // UEFI comes first, because its boot can crash the emulator, and the run must then be repeated.
     boot_and_migrate(stage, &guest, "uefi", runs.div_ceil(2), &mut table).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", VM, "--firmware", "bios"]).await?;
@@ -48,17 +48,23 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     Ok(())
 }
 
-async fn define(stage: &Stage) -> Result<Guest> {
+async fn define(stage: &ScenarioContext) -> Result<Guest> {
     let disk = |id: &str, export: &str| format!("id={id},path=/dev/disk/by-id/virtio-{export},bus=sata");
     let (root, data) = (disk("root", BOOT_DISK), disk("data", DATA_DISK));
-    let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
+    let variables = format!("/dev/disk/by-id/virtio-{UEFI_VARIABLES_DISK}");
     let mut arguments = vec!["vm", "create", VM, "--vcpus", "1", "--memory", "256MiB", "--uefi-variables", &variables];
     arguments.extend(["--disk", &root, "--disk", &data, "--nic", "id=lan,bridge=br0,model=e1000e"]);
     stage.quorate(CLIENT_HOST, &arguments).await?;
-    Guest::defined(stage, CLIENT_HOST, VM).await
+    Guest::lookup(stage, CLIENT_HOST, VM).await
 }
 
-async fn boot_and_migrate(stage: &Stage, guest: &Guest, firmware: &str, runs: u32, table: &mut Table) -> Result<()> {
+async fn boot_and_migrate(
+    stage: &ScenarioContext,
+    guest: &Guest,
+    firmware: &str,
+    runs: u32,
+    table: &mut ResultTable,
+) -> Result<()> {
     stage.log_step(&format!("boot from a SATA disk with {firmware}"));
     let (since_ns, started) = (stage.now_ns(), Instant::now());
     let [mut host, mut other_host] = GUEST_HOSTS;
@@ -68,7 +74,7 @@ async fn boot_and_migrate(stage: &Stage, guest: &Guest, firmware: &str, runs: u3
         &ready_line,
         &[("firmware", firmware), ("disk", "ahci"), ("nic", "e1000e"), ("virtio_modules", "0")],
     )?;
-    table.seconds(&format!("{firmware}: vm start -> workload ready"), started.elapsed().as_secs_f64());
+    table.add_duration(&format!("{firmware}: vm start -> workload ready"), started.elapsed().as_secs_f64());
 
     let mut iperf = IperfClient::start(stage, firmware)?;
     iperf.wait_for_traffic(stage).await?;
@@ -92,17 +98,17 @@ async fn boot_and_migrate(stage: &Stage, guest: &Guest, firmware: &str, runs: u3
     expect_values(&done_line, &[("fio_errors", "0"), ("driver_errors", "0"), ("virtio_modules", "0")])?;
     guest.measure_vmm_overhead(stage, host).await?;
     guest.stop(stage, CLIENT_HOST).await?;
-    table.row("  migrations with one iperf3 connection", spread(&mut durations), "");
-    table.row("  fio passes verified", value_of(&done_line, "passes").unwrap_or_default(), "");
+    table.row("  migrations with one iperf3 connection", format_median_and_max(&mut durations), "");
+    table.row("  fio passes verified", field_value(&done_line, "passes").unwrap_or_default(), "");
     table.row("  fio errors, driver errors, virtio modules", "0", "0");
     Ok(())
 }
 
 /// Returns the workload's console lines from both hosts, or an error if one of them reports a failure.
-fn check_workload(stage: &Stage, since_ns: u64) -> Result<Vec<String>> {
+fn check_workload(stage: &ScenarioContext, since_ns: u64) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for host in GUEST_HOSTS {
-        for line in stage.console(host)?.into_iter().filter(|line| line.t_ns >= since_ns) {
+        for line in stage.console_lines(host)?.into_iter().filter(|line| line.t_ns >= since_ns) {
             let Some(start) = line.line.find("load: ") else { continue };
             let line = line.line[start..].trim_end();
             let log = stage.dir.console_event_log(host);
@@ -113,17 +119,18 @@ fn check_workload(stage: &Stage, since_ns: u64) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// Waits for a line of the workload. A failure ends the wait, although [`Stage::until`] retries errors.
-async fn wait_for_workload(stage: &Stage, prefix: &str, since_ns: u64, timeout: Duration) -> Result<String> {
+/// Waits for a line of the workload. A failure ends the wait, although [`ScenarioContext::wait_until`] retries errors.
+async fn wait_for_workload(stage: &ScenarioContext, prefix: &str, since_ns: u64, timeout: Duration) -> Result<String> {
     let find = || check_workload(stage, since_ns).map(|lines| lines.into_iter().find(|line| line.starts_with(prefix)));
-    let line = stage.until(&format!("the guest prints {prefix:?}"), timeout, async || Ok(find().transpose())).await??;
+    let line =
+        stage.wait_until(&format!("the guest prints {prefix:?}"), timeout, async || Ok(find().transpose())).await??;
     println!("  {line}");
     Ok(line)
 }
 
 fn expect_values(line: &str, expected: &[(&str, &str)]) -> Result<()> {
     for (name, value) in expected {
-        ensure!(value_of(line, name) == Some(value), "expected {name}={value}, but the guest reports {line:?}");
+        ensure!(field_value(line, name) == Some(value), "expected {name}={value}, but the guest reports {line:?}");
     }
     Ok(())
 }
@@ -135,13 +142,13 @@ struct IperfClient {
 }
 
 impl IperfClient {
-    fn start(stage: &Stage, firmware: &str) -> Result<Self> {
+    fn start(stage: &ScenarioContext, firmware: &str) -> Result<Self> {
         let state = LabState::load(&stage.dir)?.context("cannot start iperf3: the lab is not running")?;
-        let tool = root_disk::tool(&stage.dir, Kind::WithoutVirtio, "usr/bin/iperf3")?;
+        let tool = root_disk::tool_command(&stage.dir, Kind::WithoutVirtio, "usr/bin/iperf3")?;
         let (loader, arguments) = tool.split_first().context("the iperf3 command line is empty")?;
         let log = stage.dir.logs().join(format!("iperf3-{firmware}.log"));
         let output = File::create(&log).with_context(|| format!("create {}", log.display()))?;
-        let mut command = Command::from(net::inside(&state.config.netns, loader));
+        let mut command = Command::from(net::command_in_netns(&state.config.netns, loader));
         command.args(arguments).args(["--client", ADDRESS, "--bidir", "--time", "0", "--bitrate", BITRATE]);
         command.arg("--forceflush").stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).kill_on_drop(true);
         Ok(Self { process: command.spawn().context("start iperf3")?, log })
@@ -157,7 +164,7 @@ impl IperfClient {
     }
 
     /// Waits for new traffic in both directions.
-    async fn wait_for_traffic(&mut self, stage: &Stage) -> Result<()> {
+    async fn wait_for_traffic(&mut self, stage: &ScenarioContext) -> Result<()> {
         // The next report of each direction covers time before this call.
         let skipped = self.output()?.lines().count() + DIRECTIONS.len();
         let what = format!("iperf3 transfers data in both directions ({})", self.log.display());
@@ -167,7 +174,7 @@ impl IperfClient {
             }
             Ok(has_traffic(&self.output()?.lines().skip(skipped).collect::<Vec<_>>()).then_some(()))
         };
-        stage.until(&what, TIMEOUT, poll).await?;
+        stage.wait_until(&what, TIMEOUT, poll).await?;
         self.ensure_running()
     }
 

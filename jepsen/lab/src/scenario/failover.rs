@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::ScenarioOptions;
-use super::probe::Probe;
-use super::stage::{Stage, first_line};
-use super::table::Table;
+use super::probe::CommitProbe;
+use super::stage::{ScenarioContext, first_line};
+use super::table::ResultTable;
 use crate::control::{LinkChange, PowerAction};
-use crate::nbd::OWN_DISK;
+use crate::nbd::LOCAL_DISK;
 use crate::state::HostId;
 
 const MAX_LAG_BATCHES: u64 = 500;
@@ -26,29 +26,32 @@ enum Fault {
     DiskHangs,
 }
 
-pub(crate) async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, runs: u32, options: &ScenarioOptions) -> Result<()> {
     let fault = if options.hang { Fault::DiskHangs } else { Fault::PowerOff };
     stage.form_cluster().await?;
     if options.delay_ms > 0 {
-        let timers = Timers::for_links(options.delay_ms);
+        let timers = Timers::for_link_delay(options.delay_ms);
         stage.log_step(&format!("every link is {} ms slower, one way; timers {timers}", options.delay_ms));
         for host in stage.hosts() {
-            stage.set_timers(host, timers.lines()).await?;
-            stage.link(host, LinkChange::Delay { ms: options.delay_ms }).await?;
+            stage.set_timers(host, timers.settings()).await?;
+            stage.change_link(host, LinkChange::Delay { ms: options.delay_ms }).await?;
         }
     }
-    let probe = Probe::start(stage).await?;
-    stage.echo = false;
-    let (mut seconds, mut emulator_stops) = (Vec::new(), 0);
+    let probe = CommitProbe::start(stage).await?;
+    stage.echo_commands = false;
+    let (mut seconds, mut emulator_hangs) = (Vec::new(), 0);
     while seconds.len() < runs as usize {
         match lose_the_leader(stage, &probe, fault).await {
-            Ok(Failover { lost, next, took_s }) => {
-                seconds.push(took_s);
-                println!("  run {:2}: {lost} lost, {next} leads, next commit after {took_s:.2} s", seconds.len());
+            Ok(Failover { old_leader, new_leader, duration_s }) => {
+                seconds.push(duration_s);
+                println!(
+                    "  run {:2}: {old_leader} lost, {new_leader} leads, next commit after {duration_s:.2} s",
+                    seconds.len()
+                );
             }
             // Known emulator hang, see docs/development/lab.md. If all hosts respond, the failure is real.
-            Err(error) if emulator_stops < runs / 5 && stage.revive(None).await? => {
-                emulator_stops += 1;
+            Err(error) if emulator_hangs < runs / 5 && stage.recover_hung_hosts(None).await? => {
+                emulator_hangs += 1;
                 println!("  this run does not count: {}", first_line(&error));
             }
             Err(error) => return Err(error),
@@ -56,14 +59,14 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions)
         stage.wait_for_voters(stage.host_count()).await?;
         wait_until_caught_up(stage).await?;
     }
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     let label = match fault {
         Fault::PowerOff => "leader power-off -> next commit",
         Fault::DiskHangs => "leader's disk hangs: largest gap between commits",
     };
-    table.spread_within(label, &mut seconds, 1.5);
-    table.row("total commits acknowledged", probe.commits().to_string(), "");
-    table.row("runs discarded after an emulator hang", emulator_stops.to_string(), "");
+    table.add_durations_with_target(label, &mut seconds, 1.5);
+    table.row("total commits acknowledged", probe.commit_count().to_string(), "");
+    table.row("runs discarded after an emulator hang", emulator_hangs.to_string(), "");
     table.print();
     Ok(())
 }
@@ -79,11 +82,11 @@ impl Timers {
     const MIN_HEARTBEAT_MS: u32 = 200;
     const BASE_ROUND_TRIP_MS: u32 = 60;
 
-    fn for_links(delay_ms: u32) -> Timers {
+    fn for_link_delay(delay_ms: u32) -> Timers {
         Timers { heartbeat_ms: Self::MIN_HEARTBEAT_MS.max(3 * (2 * delay_ms + Self::BASE_ROUND_TRIP_MS)) }
     }
 
-    fn lines(&self) -> [(&'static str, u32); 3] {
+    fn settings(&self) -> [(&'static str, u32); 3] {
         let heartbeat = self.heartbeat_ms;
         [("heartbeat_ms", heartbeat), ("election_min_ms", 2 * heartbeat), ("election_max_ms", 4 * heartbeat)]
     }
@@ -91,37 +94,39 @@ impl Timers {
 
 impl std::fmt::Display for Timers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [heartbeat, election_min, election_max] = self.lines().map(|(_, ms)| ms);
+        let [heartbeat, election_min, election_max] = self.settings().map(|(_, ms)| ms);
         write!(f, "{heartbeat}/{election_min}/{election_max} ms")
     }
 }
 
 struct Failover {
-    lost: HostId,
-    next: HostId,
+    old_leader: HostId,
+    new_leader: HostId,
     /// Time from power-off to the next commit or, for a hung disk, the largest gap between commits.
-    took_s: f64,
+    duration_s: f64,
 }
 
 /// Injects the fault on the leader, waits for the next commit and leader, and restores the host.
-async fn lose_the_leader(stage: &Stage, probe: &Probe, fault: Fault) -> Result<Failover> {
+async fn lose_the_leader(stage: &ScenarioContext, probe: &CommitProbe, fault: Fault) -> Result<Failover> {
     let started_ns = stage.now_ns();
-    stage.until("commits", Duration::from_secs(30), async || Ok(probe.first_after(started_ns))).await?;
+    stage.wait_until("commits", Duration::from_secs(30), async || Ok(probe.first_commit_after(started_ns))).await?;
     let old_leader = stage.leader(stage.hosts().next().expect("a lab has hosts")).await?;
     let off_ns = stage.now_ns();
     match fault {
         Fault::PowerOff => stage.power(old_leader, PowerAction::Off).await?,
-        Fault::DiskHangs => stage.hang_disk(old_leader, OWN_DISK, true).await?,
+        Fault::DiskHangs => stage.hang_disk(old_leader, LOCAL_DISK, true).await?,
     }
     // Skips responses that were in flight at power-off. No follower campaigns sooner than this.
     let earliest_election_ns = stage.now_ns() + ELECTION_MIN_NS;
     let next_commit = async |after_ns| {
-        stage.until("the next commit", Duration::from_secs(30), async || Ok(probe.first_after(after_ns))).await
+        stage
+            .wait_until("the next commit", Duration::from_secs(30), async || Ok(probe.first_commit_after(after_ns)))
+            .await
     };
     let next_ns = next_commit(earliest_election_ns).await;
     let via = stage.hosts().find(|host| *host != old_leader).expect("a lab has hosts");
     let new_leader = stage
-        .until("another leader", Duration::from_secs(30), async || {
+        .wait_until("another leader", Duration::from_secs(30), async || {
             Ok(Some(stage.leader(via).await?).filter(|new_leader| *new_leader != old_leader))
         })
         .await;
@@ -132,20 +137,20 @@ async fn lose_the_leader(stage: &Stage, probe: &Probe, fault: Fault) -> Result<F
     };
     if fault == Fault::DiskHangs {
         stage.power(old_leader, PowerAction::Off).await?;
-        stage.hang_disk(old_leader, OWN_DISK, false).await?;
+        stage.hang_disk(old_leader, LOCAL_DISK, false).await?;
     }
     stage.power(old_leader, PowerAction::On).await?;
     stage.wait_for_hostd(old_leader).await?;
-    Ok(Failover { lost: old_leader, next: new_leader?, took_s: took_ns? as f64 / 1e9 })
+    Ok(Failover { old_leader, new_leader: new_leader?, duration_s: took_ns? as f64 / 1e9 })
 }
 
 /// Waits until the restored host has nearly caught up.
-async fn wait_until_caught_up(stage: &Stage) -> Result<()> {
+async fn wait_until_caught_up(stage: &ScenarioContext) -> Result<()> {
     stage
-        .until("every host applies what is committed", Duration::from_secs(60), async || {
+        .wait_until("every host applies what is committed", Duration::from_secs(60), async || {
             let mut applied = Vec::new();
             for host in stage.hosts() {
-                let status = stage.query(host, &["status"]).await?;
+                let status = stage.quorate_json(host, &["status"]).await?;
                 applied.push(status["member"]["applied_seq"].as_u64().unwrap_or(0));
             }
             let (min_seq, max_seq) = (applied.iter().min().copied(), applied.iter().max().copied());

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::stage::Stage;
+use super::stage::ScenarioContext;
 use crate::control::{self, PowerAction, Request};
 use crate::net;
 use crate::state::HostId;
@@ -26,13 +26,13 @@ const PASSWORD: &str = "lab-s3cret";
 pub(crate) enum Behavior {
     Healthy,
     /// Accepts the connection and never responds.
-    Dead,
+    Unresponsive,
     /// Each response takes several seconds.
     Slow,
     /// Reports success but does nothing.
-    Lies,
+    FalseSuccess,
     /// Rejects the password.
-    Locked,
+    LoginRejected,
 }
 
 pub(crate) struct FenceDevices {
@@ -42,12 +42,12 @@ pub(crate) struct FenceDevices {
 impl FenceDevices {
     /// Starts the listener and configures a device for each host.
     pub(crate) async fn install(
-        stage: &Stage,
+        stage: &ScenarioContext,
         via: HostId,
         hosts: impl Iterator<Item = HostId>,
     ) -> Result<FenceDevices> {
-        let netns = format!("quorate-lab-{}", stage.dir.tag());
-        let listener = std::thread::spawn(move || listen_inside(&netns)).join();
+        let netns = format!("quorate-lab-{}", stage.dir.path_hash());
+        let listener = std::thread::spawn(move || listen_in_netns(&netns)).join();
         let listener = listener.map_err(|_| anyhow::anyhow!("the fence device thread panicked"))??;
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let behavior = Arc::new(Mutex::new(Behavior::Healthy));
@@ -79,12 +79,12 @@ impl FenceDevices {
 }
 
 /// Verifies the device of a running host now, instead of at the leader's next check.
-pub(crate) async fn verify(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
+pub(crate) async fn verify(stage: &ScenarioContext, via: HostId, host: HostId) -> Result<()> {
     stage.quorate(via, &["fence-device", "test", &host.to_string()]).await.map(drop)
 }
 
 /// Runs on its own thread. The socket stays in the network namespace in which it was created.
-fn listen_inside(netns: &str) -> Result<TcpListener> {
+fn listen_in_netns(netns: &str) -> Result<TcpListener> {
     net::enter(netns)?;
     let listener = TcpListener::bind((ADDRESS, PORT)).context("listen for fence agents")?;
     listener.set_nonblocking(true)?;
@@ -106,13 +106,13 @@ async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Beha
     }
     let host: HostId = plug.parse().map_err(anyhow::Error::msg)?;
     let (code, message) = match behavior {
-        Behavior::Dead => {
+        Behavior::Unresponsive => {
             tokio::time::sleep(Duration::from_secs(60)).await;
             return Ok(());
         }
-        Behavior::Locked => (EXIT_FAILURE, "Unable to connect/login to fencing device"),
+        Behavior::LoginRejected => (EXIT_FAILURE, "Unable to connect/login to fencing device"),
         _ if password != PASSWORD => (EXIT_FAILURE, "Unable to connect/login to fencing device"),
-        Behavior::Lies => (if action == "status" { EXIT_POWER_IS_OFF } else { 0 }, "Success"),
+        Behavior::FalseSuccess => (if action == "status" { EXIT_POWER_IS_OFF } else { 0 }, "Success"),
         Behavior::Healthy | Behavior::Slow => {
             if behavior == Behavior::Slow {
                 tokio::time::sleep(Duration::from_secs(4)).await;

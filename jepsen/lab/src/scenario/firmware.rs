@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use super::guest::BOOT_LIMIT;
-use super::stage::{Stage, first_line};
-use super::table::{Table, spread};
+use super::guest::GUEST_BOOT_TIMEOUT;
+use super::stage::{ScenarioContext, first_line};
+use super::table::{ResultTable, format_median_and_max};
 use crate::control::PowerAction;
 use crate::machine::EMULATOR;
 use crate::nbd::ROOT_DISK;
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_ATTEMPTS: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Program {
+enum Hypervisor {
     Vmm,
     Qemu,
 }
@@ -35,7 +35,7 @@ enum Firmware {
 
 impl Firmware {
     /// Serial markers for the start of the boot loader and for userland. GRUB prints nothing there under UEFI.
-    fn marks(self) -> [&'static str; 2] {
+    fn boot_markers(self) -> [&'static str; 2] {
         let boot_loader = match self {
             Firmware::Bios => "Welcome to GRUB",
             Firmware::Uefi => "BdsDxe: starting",
@@ -44,28 +44,32 @@ impl Firmware {
     }
 }
 
-type Turn = (Firmware, Program);
+type BootCase = (Firmware, Hypervisor);
 
-pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
-    let mut times: BTreeMap<(Turn, usize), Vec<f64>> = BTreeMap::new();
+pub(crate) async fn run(stage: &mut ScenarioContext, rounds: u32) -> Result<()> {
+    let mut times: BTreeMap<(BootCase, usize), Vec<f64>> = BTreeMap::new();
     let mut failed_attempts = 0;
     for round in 0..rounds {
         for firmware in [Firmware::Bios, Firmware::Uefi] {
-            let mut programs = [Program::Vmm, Program::Qemu];
-            programs.rotate_left(round as usize % 2);
-            for program in programs {
-                stage.log_step(&format!("round {} of {rounds}: {program:?} by {firmware:?}", round + 1));
-                let seconds = take_turn(stage, (firmware, program), &mut failed_attempts).await?;
+            let mut hypervisors = [Hypervisor::Vmm, Hypervisor::Qemu];
+            hypervisors.rotate_left(round as usize % 2);
+            for hypervisor in hypervisors {
+                stage.log_step(&format!("round {} of {rounds}: {hypervisor:?} by {firmware:?}", round + 1));
+                let seconds = boot_with_retries(stage, (firmware, hypervisor), &mut failed_attempts).await?;
                 println!("  GRUB after {:.1} s, userland after {:.1} s", seconds[0], seconds[1]);
                 for (mark, seconds) in seconds.into_iter().enumerate() {
-                    times.entry(((firmware, program), mark)).or_default().push(seconds);
+                    times.entry(((firmware, hypervisor), mark)).or_default().push(seconds);
                 }
             }
         }
     }
-    let mut table = Table::default();
-    for (((firmware, program), mark), seconds) in &mut times {
-        table.row(&format!("{firmware:?}, {program:?}: until {:?}", firmware.marks()[*mark]), spread(seconds), "");
+    let mut table = ResultTable::default();
+    for (((firmware, hypervisor), mark), seconds) in &mut times {
+        table.row(
+            &format!("{firmware:?}, {hypervisor:?}: until {:?}", firmware.boot_markers()[*mark]),
+            format_median_and_max(seconds),
+            "",
+        );
     }
     table.row("runs retried after an emulator failure", failed_attempts.to_string(), "");
     table.print();
@@ -73,12 +77,16 @@ pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
 }
 
 /// Reboots the host first, because one that has run guests is slower.
-async fn take_turn(stage: &Stage, turn: Turn, failed_attempts: &mut u32) -> Result<[f64; 2]> {
+async fn boot_with_retries(
+    stage: &ScenarioContext,
+    boot_case: BootCase,
+    failed_attempts: &mut u32,
+) -> Result<[f64; 2]> {
     for _ in 0..MAX_ATTEMPTS {
         stage.power(HOST, PowerAction::Off).await?;
         stage.power(HOST, PowerAction::On).await?;
         stage.sh(HOST, "[ -x /usr/bin/hostd ] && /sbin/service hostd stop; true").await?;
-        match boot(stage, turn).await {
+        match measure_boot(stage, boot_case).await {
             Ok(seconds) => return Ok(seconds),
             Err(error) => println!("  failed ({})", first_line(&error)),
         }
@@ -87,10 +95,10 @@ async fn take_turn(stage: &Stage, turn: Turn, failed_attempts: &mut u32) -> Resu
     bail!("all {MAX_ATTEMPTS} attempts failed")
 }
 
-async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
+async fn measure_boot(stage: &ScenarioContext, (firmware, hypervisor): BootCase) -> Result<[f64; 2]> {
     let (disk, variables) = (format!("/dev/disk/by-id/virtio-{ROOT_DISK}"), "/tmp/variables");
-    let command = match program {
-        Program::Vmm => {
+    let command = match hypervisor {
+        Hypervisor::Vmm => {
             let config = json!({
                 "vm": "4dea22b3-1d52-48f3-a516-782e98ab3fa0", "name": "web", "epoch": 1, "vcpus": 1,
                 "machine": if firmware == Firmware::Uefi { "q-uefi-1" } else { "q-bios-1" },
@@ -111,7 +119,7 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
             stage.push(HOST, file.path(), "/tmp/config.json").await?;
             "vmm run --config /tmp/config.json --control /tmp/run/control >/dev/null 2>&1".to_owned()
         }
-        Program::Qemu => {
+        Hypervisor::Qemu => {
             let flash =
                 |path: &str, extra_options: &str| format!("-drive if=pflash,format=raw,file={path}{extra_options}");
             let (machine, extra_options) = match firmware {
@@ -130,8 +138,8 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
             )
         }
     };
-    let marks = firmware.marks().map(|mark| format!("'{mark}'")).join(" ");
-    let polls = BOOT_LIMIT.as_secs();
+    let marks = firmware.boot_markers().map(|mark| format!("'{mark}'")).join(" ");
+    let polls = GUEST_BOOT_TIMEOUT.as_secs();
     // Firmware moves the cursor in the middle of words.
     let output = r#"matches() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
     let script = format!(
@@ -145,7 +153,7 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
     stage.push(HOST, script_file.path(), "/tmp/boot").await?;
     stage.sh(HOST, "setsid sh /tmp/boot </dev/null >/dev/null 2>&1 &").await?;
     // Poll rarely: each poll takes time from the host's only CPU.
-    let deadline = Instant::now() + BOOT_LIMIT + POLL_INTERVAL;
+    let deadline = Instant::now() + GUEST_BOOT_TIMEOUT + POLL_INTERVAL;
     let output = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let output = stage.sh(HOST, "cat /tmp/times 2>/dev/null || true").await?;
@@ -158,7 +166,8 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
         .take(2)
         .filter_map(|line| {
             let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
-            (numbers.get(2)? > &0.0).then(|| numbers[1] - numbers[0])
+            let [started_s, marker_s, match_count, ..] = numbers[..] else { return None };
+            (match_count > 0.0).then_some(marker_s - started_s)
         })
         .collect();
     let seconds: Option<[f64; 2]> = seconds.try_into().ok();

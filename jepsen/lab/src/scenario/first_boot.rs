@@ -9,11 +9,11 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::agent;
-use super::guest::{BOOT_LIMIT, Guest};
-use super::stage::{ConsoleLine, Stage};
-use super::table::Table;
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
+use super::stage::{ConsoleLine, ScenarioContext};
+use super::table::ResultTable;
 use crate::image::root_disk;
-use crate::nbd::{ROOT_DISK, VARIABLES};
+use crate::nbd::{ROOT_DISK, UEFI_VARIABLES_DISK};
 use crate::net;
 use crate::state::{HostId, LabState};
 
@@ -22,7 +22,7 @@ const USER: &str = "alice";
 const ADDRESS: &str = "10.77.0.105";
 const CLIENT_HOST: HostId = HostId(1);
 /// A blank display compresses to less than any display with text.
-pub(crate) const DARK_PNG_BYTES: u32 = 6000;
+pub(crate) const MAX_BLANK_PNG_BYTES: u32 = 6000;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(150);
 /// Per attempt. An attempt hangs if the emulator was stalled when its packets arrived.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,11 +32,11 @@ const USER_DATA: &str = "#!/bin/bash\necho \"$(hostname) is set up by bash\"\nec
 const USER_DATA_ON_HOST: &str = "/tmp/user-data";
 
 /// Without `second_host` the scenario ends after the first boot.
-pub(crate) async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.form_cluster().await?;
     let keys = tempfile::tempdir().context("a directory for keys")?;
-    let key = Key::make(stage, &keys, "own").await?;
+    let key = SshKey::generate(stage, &keys, "own").await?;
     let guest = define(stage, &keys, &key).await?;
 
     stage.log_step("boot a Debian disk with UEFI and a cloud-init seed");
@@ -47,24 +47,24 @@ pub(crate) async fn run(stage: &mut Stage, first_host: HostId, second_host: Opti
     let expected = format!("host={NAME} key={} address={ADDRESS}/24", key.fingerprint);
     ensure!(first_boot.line.contains(&expected), "expected {expected} from the seed, got {}", first_boot.line);
     wait_for_line(stage, &guest, first_host, &format!("user-data: {NAME} is set up by bash"), requested_ns).await?;
-    table.seconds("vm start -> first boot done", (first_boot.t_ns - requested_ns) as f64 / 1e9);
+    table.add_duration("vm start -> first boot done", (first_boot.t_ns - requested_ns) as f64 / 1e9);
 
     stage.log_step("the graphical console shows firmware and boot loader output");
     let screenshot = format!("quorate vm vnc {NAME} --screenshot /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
     let bytes = stage.sh(CLIENT_HOST, &screenshot).await?;
     println!("  {} bytes of PNG", bytes.trim());
-    ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > DARK_PNG_BYTES), "the screenshot is blank");
+    ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > MAX_BLANK_PNG_BYTES), "the screenshot is blank");
 
     stage.log_step("log in with the right key, then try a wrong one");
     let started = Instant::now();
     let output = login(stage, &key).await?;
     ensure!(output == format!("{USER}@{NAME} ran"), "unexpected login output: {output}");
-    table.seconds("login with the key", started.elapsed().as_secs_f64());
-    let wrong_key = Key::make(stage, &keys, "other").await?;
+    table.add_duration("login with the key", started.elapsed().as_secs_f64());
+    let wrong_key = SshKey::generate(stage, &keys, "other").await?;
     ensure!(ssh(stage, &wrong_key, "true").await?.is_none(), "the guest accepted a wrong key");
 
     stage.log_step("its agent reports the address");
-    agent::facts(stage, &guest, ADDRESS).await?;
+    agent::check_guest_facts(stage, &guest, ADDRESS).await?;
     print!("{}", stage.quorate(second_host.unwrap_or(first_host), &["vm", "list"]).await?);
 
     guest.measure_vmm_overhead(stage, first_host).await?;
@@ -89,67 +89,75 @@ pub(crate) async fn run(stage: &mut Stage, first_host: HostId, second_host: Opti
     Ok(())
 }
 
-async fn define(stage: &Stage, keys: &TempDir, key: &Key) -> Result<Guest> {
+async fn define(stage: &ScenarioContext, keys: &TempDir, key: &SshKey) -> Result<Guest> {
     let user_data = keys.path().join("user-data");
     std::fs::write(&user_data, USER_DATA).context("write the user data")?;
     stage.push(CLIENT_HOST, &user_data, USER_DATA_ON_HOST).await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let address = format!("lan={ADDRESS}/24");
-    let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
+    let variables = format!("/dev/disk/by-id/virtio-{UEFI_VARIABLES_DISK}");
     let mut arguments = vec!["vm", "create", NAME, "--vcpus", "1", "--memory", "256MiB", "--disk", &disk];
     arguments.extend(["--uefi-variables", &variables]);
     arguments.extend(["--nic", "id=lan,bridge=br0", "--address", &address, "--hostname", NAME]);
-    arguments.extend(["--user", USER, "--ssh-key", &key.public, "--user-data", USER_DATA_ON_HOST]);
+    arguments.extend(["--user", USER, "--ssh-key", &key.public_key, "--user-data", USER_DATA_ON_HOST]);
     stage.quorate(CLIENT_HOST, &arguments).await?;
-    Guest::defined(stage, CLIENT_HOST, NAME).await
+    Guest::lookup(stage, CLIENT_HOST, NAME).await
 }
 
 /// Waits for a line of the guest's console, at or after `since_ns`.
-async fn wait_for_line(stage: &Stage, guest: &Guest, host: HostId, text: &str, since_ns: u64) -> Result<ConsoleLine> {
+async fn wait_for_line(
+    stage: &ScenarioContext,
+    guest: &Guest,
+    host: HostId,
+    text: &str,
+    since_ns: u64,
+) -> Result<ConsoleLine> {
     let what = format!("{} prints {text:?}", guest.name);
     let is_match = |line: &ConsoleLine| line.vm == guest.id && line.t_ns >= since_ns && line.line.contains(text);
-    stage.until(&what, BOOT_LIMIT, async || Ok(stage.console(host)?.into_iter().find(is_match))).await
+    stage
+        .wait_until(&what, GUEST_BOOT_TIMEOUT, async || Ok(stage.console_lines(host)?.into_iter().find(is_match)))
+        .await
 }
 
 /// An SSH key pair.
-struct Key {
-    private: String,
-    public: String,
+struct SshKey {
+    private_key_path: String,
+    public_key: String,
     fingerprint: String,
 }
 
-impl Key {
-    async fn make(stage: &Stage, directory: &TempDir, name: &str) -> Result<Key> {
-        let private = directory.path().join(name).display().to_string();
-        let output = run_client_tool(stage, "usr/bin/dropbearkey", &["-t", "ed25519", "-f", &private]).await?;
+impl SshKey {
+    async fn generate(stage: &ScenarioContext, directory: &TempDir, name: &str) -> Result<SshKey> {
+        let private_key_path = directory.path().join(name).display().to_string();
+        let output = run_client_tool(stage, "usr/bin/dropbearkey", &["-t", "ed25519", "-f", &private_key_path]).await?;
         let output = output.context("dropbearkey made no key")?;
         let line = |start: &str| output.lines().find_map(|line| line.strip_prefix(start).map(str::to_owned));
         let public = line("ssh-ed25519 ").context("dropbearkey printed no public key")?;
         let fingerprint = line("Fingerprint: ").context("dropbearkey printed no fingerprint")?;
-        Ok(Key { private, public: format!("ssh-ed25519 {public}"), fingerprint })
+        Ok(SshKey { private_key_path, public_key: format!("ssh-ed25519 {public}"), fingerprint })
     }
 }
 
 /// Logs in once SSH is up. Returns the user, the hostname and the script's markers.
-async fn login(stage: &Stage, key: &Key) -> Result<String> {
+async fn login(stage: &ScenarioContext, key: &SshKey) -> Result<String> {
     let command = "echo \"$(id -un)@$(hostname) $(cat /var/lib/ran)\"";
-    let output = stage.until("SSH login succeeds", LOGIN_TIMEOUT, async || ssh(stage, key, command).await).await?;
+    let output = stage.wait_until("SSH login succeeds", LOGIN_TIMEOUT, async || ssh(stage, key, command).await).await?;
     Ok(output.trim().to_owned())
 }
 
 /// Runs a command in the guest from outside the hosts. Returns `None` if the login or the connection fails.
-async fn ssh(stage: &Stage, key: &Key, command: &str) -> Result<Option<String>> {
+async fn ssh(stage: &ScenarioContext, key: &SshKey, command: &str) -> Result<Option<String>> {
     let destination = format!("{USER}@{ADDRESS}");
     // `-y` twice skips the host key check: the guest generates its key at first boot.
-    run_client_tool(stage, "usr/bin/dbclient", &["-y", "-y", "-i", &key.private, &destination, command]).await
+    run_client_tool(stage, "usr/bin/dbclient", &["-y", "-y", "-i", &key.private_key_path, &destination, command]).await
 }
 
 /// Runs a program from the root disk in the lab's network. Returns its stdout on success.
-async fn run_client_tool(stage: &Stage, program: &str, arguments: &[&str]) -> Result<Option<String>> {
+async fn run_client_tool(stage: &ScenarioContext, program: &str, arguments: &[&str]) -> Result<Option<String>> {
     let Some(state) = LabState::load(&stage.dir)? else { bail!("the lab is gone") };
-    let tool = root_disk::tool(&stage.dir, root_disk::Kind::Cloud, program)?;
+    let tool = root_disk::tool_command(&stage.dir, root_disk::Kind::Cloud, program)?;
     let (loader, loader_arguments) = tool.split_first().context("no program to run")?;
-    let mut command = Command::from(net::inside(&state.config.netns, loader));
+    let mut command = Command::from(net::command_in_netns(&state.config.netns, loader));
     command.args(loader_arguments).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     let result = tokio::time::timeout(ATTEMPT_TIMEOUT, command.output()).await;
     let result = result.with_context(|| format!("{program} timed out"))?.with_context(|| format!("run {program}"))?;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::memory::{MAX_OVERHEAD_MIB, overhead_beyond_ram};
-use super::stage::{CommandOutput, ConsoleLine, Counter, Stage};
+use super::stage::{CommandOutput, ConsoleLine, CounterSample, ScenarioContext};
 use crate::state::HostId;
 
 pub(crate) const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
@@ -16,7 +16,7 @@ pub(crate) const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-ini
 /// The self-tests and mitigations would take a third of a nested boot.
 pub(crate) const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
 /// A boot from disk takes two minutes on two idle cores, and over five beside a compiler.
-pub(crate) const BOOT_LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const GUEST_BOOT_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_CONSOLE_ATTEMPTS: u32 = 4;
 
 /// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
@@ -38,20 +38,25 @@ pub(crate) struct GuestSpec<'a> {
     /// On the network of the hosts, with this address (10.77.0.100 and above are free).
     pub address: Option<&'a str>,
     /// With QEMU's guest agent.
-    pub agent: bool,
-    /// Highly available: its permit is of class `lease`.
-    pub lease: bool,
+    pub has_agent: bool,
+    /// Highly available: its permit is of class `is_ha`.
+    pub is_ha: bool,
 }
 
 impl Guest {
-    pub(crate) async fn define(stage: &Stage, via: HostId, name: &str, guest_spec: &GuestSpec<'_>) -> Result<Guest> {
+    pub(crate) async fn define(
+        stage: &ScenarioContext,
+        via: HostId,
+        name: &str,
+        guest_spec: &GuestSpec<'_>,
+    ) -> Result<Guest> {
         let vcpus = guest_spec.vcpus.to_string();
         let disk = |export: &&str| format!("id={export},path=/dev/disk/by-id/virtio-{export}");
         let disks: Vec<String> = guest_spec.disks.iter().map(disk).collect();
         let network = guest_spec.address.map(|address| format!(" address={address}/24")).unwrap_or_default();
         // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
         let command_line = format!("{COMMAND_LINE} init_on_free=1 hostname={name}{network}");
-        let initrd = if guest_spec.agent { AGENT_INITRD } else { INITRD };
+        let initrd = if guest_spec.has_agent { AGENT_INITRD } else { INITRD };
         let mut arguments = vec!["vm", "create", name, "--vcpus", &vcpus, "--memory", "192MiB"];
         arguments.extend(["--kernel", KERNEL, "--initrd", initrd, "--cmdline", &command_line]);
         for disk in &disks {
@@ -60,33 +65,38 @@ impl Guest {
         if guest_spec.address.is_some() {
             arguments.extend(["--nic", "id=lan,bridge=br0"]);
         }
-        if guest_spec.lease {
+        if guest_spec.is_ha {
             arguments.push("--ha");
         }
         stage.quorate(via, &arguments).await?;
-        Guest::defined(stage, via, name).await
+        Guest::lookup(stage, via, name).await
     }
 
     /// Looks up an existing VM.
-    pub(crate) async fn defined(stage: &Stage, via: HostId, name: &str) -> Result<Guest> {
-        let vm_view = stage.query(via, &["vm", "show", name]).await?;
-        let id = field(&vm_view, "id").and_then(Value::as_str).context("`vm show` has no ID")?;
+    pub(crate) async fn lookup(stage: &ScenarioContext, via: HostId, name: &str) -> Result<Guest> {
+        let vm_view = stage.quorate_json(via, &["vm", "show", name]).await?;
+        let id = find_field(&vm_view, "id").and_then(Value::as_str).context("`vm show` has no ID")?;
         Ok(Guest { name: name.to_owned(), id: id.to_owned() })
     }
 
     /// Starts the guest on a host and returns the console line that marks userland.
-    pub(crate) async fn start(&self, stage: &Stage, via: HostId, host: HostId) -> Result<ConsoleLine> {
+    pub(crate) async fn start(&self, stage: &ScenarioContext, via: HostId, host: HostId) -> Result<ConsoleLine> {
         let since_ns = stage.now_ns();
         stage.quorate(via, &["vm", "start", &self.name, "--host", &host.to_string(), "--no-wait"]).await?;
-        self.boots(stage, host, since_ns).await
+        self.wait_for_boot(stage, host, since_ns).await
     }
 
     /// Waits until it reaches userland on `host`.
-    pub(crate) async fn boots(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<ConsoleLine> {
+    pub(crate) async fn wait_for_boot(
+        &self,
+        stage: &ScenarioContext,
+        host: HostId,
+        since_ns: u64,
+    ) -> Result<ConsoleLine> {
         let what = format!("{} reaches userland on {host}", self.name);
         let up = stage
-            .until(&what, BOOT_LIMIT, async || {
-                let lines = stage.console(host)?;
+            .wait_until(&what, GUEST_BOOT_TIMEOUT, async || {
+                let lines = stage.console_lines(host)?;
                 let up = |line: &ConsoleLine| {
                     line.vm == self.id && line.t_ns >= since_ns && line.line.contains("quorate-guest up")
                 };
@@ -98,18 +108,23 @@ impl Guest {
     }
 
     /// Waits for a counter line at or after `since_ns`, and returns the first. Unlike a query, this costs no host time.
-    pub(crate) async fn counts(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<Counter> {
-        let first_counter = async || Ok(stage.counters(host, &self.id, since_ns)?.into_iter().next());
-        stage.until(&format!("{} counts on {host}", self.name), BOOT_LIMIT, first_counter).await
+    pub(crate) async fn wait_for_counter(
+        &self,
+        stage: &ScenarioContext,
+        host: HostId,
+        since_ns: u64,
+    ) -> Result<CounterSample> {
+        let first_counter = async || Ok(stage.counter_samples(host, &self.id, since_ns)?.into_iter().next());
+        stage.wait_until(&format!("{} counts on {host}", self.name), GUEST_BOOT_TIMEOUT, first_counter).await
     }
 
     /// Returns the VMM's memory overhead in MiB, after it has released its boot-only memory. Runs for all remaining
     /// guests at the end of a scenario; call it explicitly before stopping a guest that did more than boot.
-    pub(crate) async fn measure_vmm_overhead(&self, stage: &Stage, host: HostId) -> Result<f64> {
+    pub(crate) async fn measure_vmm_overhead(&self, stage: &ScenarioContext, host: HostId) -> Result<f64> {
         let smaps_command =
             format!("for p in $(pidof vmm); do grep -q {} /proc/$p/cmdline && cat /proc/$p/smaps; done; true", self.id);
         let vm_view = self.show(stage, host).await?;
-        let ram_mib = field(&vm_view, "spec")
+        let ram_mib = find_field(&vm_view, "spec")
             .and_then(|spec| spec["memory_mib"].as_u64())
             .context("`vm show` has no memory size")?;
         let deadline = Instant::now() + SETTLE_TIMEOUT;
@@ -128,37 +143,43 @@ impl Guest {
         }
     }
 
-    pub(crate) async fn show(&self, stage: &Stage, via: HostId) -> Result<Value> {
-        stage.query(via, &["vm", "show", &self.name]).await
+    pub(crate) async fn show(&self, stage: &ScenarioContext, via: HostId) -> Result<Value> {
+        stage.quorate_json(via, &["vm", "show", &self.name]).await
     }
 
-    pub(crate) async fn status(&self, stage: &Stage, via: HostId) -> Result<String> {
+    pub(crate) async fn status(&self, stage: &ScenarioContext, via: HostId) -> Result<String> {
         let vm_view = self.show(stage, via).await?;
-        Ok(field(&vm_view, "status").and_then(Value::as_str).unwrap_or_default().to_owned())
+        Ok(find_field(&vm_view, "status").and_then(Value::as_str).unwrap_or_default().to_owned())
     }
 
     /// The epoch of its current permit.
-    pub(crate) async fn epoch(&self, stage: &Stage, via: HostId) -> Result<u64> {
+    pub(crate) async fn epoch(&self, stage: &ScenarioContext, via: HostId) -> Result<u64> {
         let vm_view = self.show(stage, via).await?;
-        let epoch = field(&vm_view, "epoch").and_then(Value::as_u64);
+        let epoch = find_field(&vm_view, "epoch").and_then(Value::as_u64);
         epoch.with_context(|| format!("{} has no permit", self.name))
     }
 
     /// Where it runs.
-    pub(crate) async fn home(&self, stage: &Stage, via: HostId) -> Result<HostId> {
+    pub(crate) async fn current_host(&self, stage: &ScenarioContext, via: HostId) -> Result<HostId> {
         let vm_view = self.show(stage, via).await?;
-        let name = field(&vm_view, "host_name").and_then(Value::as_str).context("the guest has no host")?;
+        let name = find_field(&vm_view, "host_name").and_then(Value::as_str).context("the guest has no host")?;
         name.parse().map_err(anyhow::Error::msg)
     }
 
-    pub(crate) async fn reaches(&self, stage: &Stage, via: HostId, status: &str, timeout: Duration) -> Result<()> {
+    pub(crate) async fn wait_for_status(
+        &self,
+        stage: &ScenarioContext,
+        via: HostId,
+        status: &str,
+        timeout: Duration,
+    ) -> Result<()> {
         let what = format!("{} is {status}", self.name);
-        stage.until(&what, timeout, async || Ok((self.status(stage, via).await? == status).then_some(()))).await
+        stage.wait_until(&what, timeout, async || Ok((self.status(stage, via).await? == status).then_some(()))).await
     }
 
     /// Types lines on the console from any `host` and returns their output, or the partial output after 75 s. A session
     /// replays earlier output, so markers delimit the result.
-    pub(crate) async fn console(&self, stage: &Stage, host: HostId, lines: &[&str]) -> Result<String> {
+    pub(crate) async fn run_on_console(&self, stage: &ScenarioContext, host: HostId, lines: &[&str]) -> Result<String> {
         let marker = format!("output-{}", stage.now_ns());
         ensure!(!lines.iter().any(|line| line.contains('\'')), "a line with a quote cannot be typed: {lines:?}");
         let typed: String = lines.iter().map(|line| format!(" '{line}'")).collect();
@@ -183,19 +204,19 @@ impl Guest {
     }
 
     /// Runs a shell script in the guest through its agent, and returns its stdout. The script must succeed.
-    pub(crate) async fn sh(&self, stage: &Stage, via: HostId, script: &str) -> Result<String> {
+    pub(crate) async fn sh(&self, stage: &ScenarioContext, via: HostId, script: &str) -> Result<String> {
         let exec = ["guest", "exec", &self.name, "--timeout", "2m", "--", "/bin/sh", "-c", script];
         let CommandOutput { code, stdout, stderr } = stage.try_quorate_quietly(via, &exec).await?;
         ensure!(code == 0, "{script:?} in {} exited with {code}: {stdout}{stderr}", self.name);
         Ok(stdout)
     }
 
-    pub(crate) async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {
+    pub(crate) async fn stop(&self, stage: &ScenarioContext, via: HostId) -> Result<()> {
         stage.quorate(via, &["vm", "stop", &self.name, "--wait", "--timeout=3m"]).await.map(drop)
     }
 }
 
 /// A field of an object that may be wrapped in a read's envelope.
-pub(crate) fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+pub(crate) fn find_field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.get(name).or_else(|| value.as_object()?.values().find_map(|inner| inner.get(name)))
 }

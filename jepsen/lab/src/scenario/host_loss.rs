@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::fence_device::{self, Behavior, FenceDevices};
-use super::guest::{BOOT_LIMIT, Guest, GuestSpec};
-use super::migrate_failures::one_writer;
-use super::stage::{DiskWrite, Stage};
-use super::table::Table;
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest, GuestSpec};
+use super::migrate_failures::check_single_writer;
+use super::stage::{DiskWrite, ScenarioContext};
+use super::table::ResultTable;
 use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
@@ -45,10 +45,10 @@ const POWER_FENCING_CASES: [Case; 8] = [
     (Fault::CutOff, Some(Behavior::Healthy)),
     (Fault::Paused, Some(Behavior::Healthy)),
     (Fault::Stalled, Some(Behavior::Healthy)),
-    (Fault::CutOff, Some(Behavior::Lies)),
-    (Fault::CutOff, Some(Behavior::Locked)),
+    (Fault::CutOff, Some(Behavior::FalseSuccess)),
+    (Fault::CutOff, Some(Behavior::LoginRejected)),
     (Fault::PowerOff, Some(Behavior::Slow)),
-    (Fault::PowerOff, Some(Behavior::Dead)),
+    (Fault::PowerOff, Some(Behavior::Unresponsive)),
 ];
 
 impl Fault {
@@ -62,13 +62,13 @@ impl Fault {
         }
     }
 
-    async fn inject(self, stage: &Stage, host: HostId) -> Result<()> {
+    async fn inject(self, stage: &ScenarioContext, host: HostId) -> Result<()> {
         match self {
             Fault::PowerOff => stage.power(host, PowerAction::Off).await,
             Fault::CutOff => {
                 let load = "for i in 1 2; do setsid timeout 45 sh -c 'while :; do :; done' >/dev/null 2>&1 & done";
                 stage.sh(host, load).await?;
-                stage.link(host, LinkChange::Cut).await
+                stage.change_link(host, LinkChange::Cut).await
             }
             Fault::HostdStopped => stage.sh(host, "service hostd stop").await.map(drop),
             Fault::Stalled => stage.power(host, PowerAction::Stall).await,
@@ -77,14 +77,14 @@ impl Fault {
     }
 
     /// A fence device may have power-cycled the host, in which case only its network needs repair.
-    async fn repair(self, stage: &Stage, host: HostId, has_device: bool) -> Result<()> {
+    async fn repair(self, stage: &ScenarioContext, host: HostId, has_device: bool) -> Result<()> {
         if has_device {
-            stage.link(host, LinkChange::Heal).await?;
+            stage.change_link(host, LinkChange::Heal).await?;
             return stage.power(host, PowerAction::On).await;
         }
         match self {
             Fault::PowerOff => stage.power(host, PowerAction::On).await,
-            Fault::CutOff => stage.link(host, LinkChange::Heal).await,
+            Fault::CutOff => stage.change_link(host, LinkChange::Heal).await,
             Fault::HostdStopped => stage.sh(host, "service hostd start").await.map(drop),
             Fault::Stalled => stage.power(host, PowerAction::Unstall).await,
             Fault::Paused => stage.power(host, PowerAction::Resume).await,
@@ -93,7 +93,12 @@ impl Fault {
 }
 
 /// `only` restricts the run to one fault.
-pub(crate) async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only_fault: Option<Fault>) -> Result<()> {
+pub(crate) async fn run(
+    stage: &mut ScenarioContext,
+    runs: u32,
+    fence_devices: bool,
+    only_fault: Option<Fault>,
+) -> Result<()> {
     stage.enable_watchdogs().await?;
     stage.form_ready_cluster().await?;
     let first_host = HostId(1);
@@ -110,7 +115,7 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only_
     ensure!(!cases.is_empty(), "this fault requires --fence-devices");
     let mut guests = Vec::new();
     for (number, disk) in DISKS.iter().enumerate() {
-        let guest_spec = GuestSpec { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
+        let guest_spec = GuestSpec { vcpus: 1, disks: &[disk], address: None, has_agent: false, is_ha: true };
         guests.push(Guest::define(stage, first_host, &format!("db{number}"), &guest_spec).await?);
     }
     // Start with the leader's host: the site must elect a new leader before the lease timeout starts.
@@ -118,7 +123,7 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only_
     for guest in &guests {
         guest.start(stage, first_host, leader).await?;
     }
-    stage.echo = false;
+    stage.echo_commands = false;
     let since_ns = stage.now_ns();
     let mut failover_seconds: Vec<Vec<f64>> = vec![Vec::new(); cases.len()];
     for run in 0..runs as usize {
@@ -130,30 +135,31 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only_
         if let Some(devices) = &devices {
             devices.set_behavior(Behavior::Healthy);
         }
-        settle(stage, &guests).await?;
+        wait_for_recovery(stage, &guests).await?;
         // A leader that was elected while the devices lied has disqualified them.
-        for host in stage.hosts().filter(|_| behavior == Some(Behavior::Lies)) {
+        for host in stage.hosts().filter(|_| behavior == Some(Behavior::FalseSuccess)) {
             fence_device::verify(stage, first_host, host).await?;
         }
     }
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     for (case, mut took_s) in cases.iter().zip(failover_seconds).filter(|(_, took_s)| !took_s.is_empty()) {
-        table.spread_within(
-            &format!("{} -> last guest is started elsewhere", name(*case)),
+        table.add_durations_with_target(
+            &format!("{} -> last guest is started elsewhere", case_name(*case)),
             &mut took_s,
             FAILOVER_TARGET_S,
         );
     }
     let mut changes = 0;
     for disk in DISKS {
-        changes += one_writer(&stage.writes(disk)?, since_ns).with_context(|| format!("{disk} had two writers"))?;
+        changes += check_single_writer(&stage.disk_writes(disk)?, since_ns)
+            .with_context(|| format!("{disk} had two writers"))?;
     }
     table.row("disk writer changes (never back to an older writer)", changes.to_string(), "");
     table.print();
     Ok(())
 }
 
-fn name((fault, behavior): Case) -> String {
+fn case_name((fault, behavior): Case) -> String {
     match behavior {
         None => fault.name().to_owned(),
         Some(behavior) => format!("{}, its fence device {}", fault.name(), format!("{behavior:?}").to_lowercase()),
@@ -162,22 +168,23 @@ fn name((fault, behavior): Case) -> String {
 
 /// Fails the host with the most guests and returns the seconds until the last is placed elsewhere. Waits until they
 /// write there, then restores the host.
-async fn lose_busiest_host(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
+async fn lose_busiest_host(stage: &ScenarioContext, guests: &[Guest], case: Case) -> Result<f64> {
     let (fault, behavior) = case;
     let guest_hosts = hosts_of(stage, HostId(1), guests).await?;
-    let lost_host = stage.hosts().max_by_key(|host| guest_hosts.iter().filter(|home| *home == host).count());
+    let lost_host =
+        stage.hosts().max_by_key(|host| guest_hosts.iter().filter(|guest_host| *guest_host == host).count());
     let lost_host = lost_host.context("a lab has hosts")?;
     let via = stage.hosts().find(|host| *host != lost_host).context("a lab has three hosts")?;
     let affected_guests: Vec<_> =
-        guests.iter().zip(&guest_hosts).zip(DISKS).filter(|((_, home), _)| **home == lost_host).collect();
-    stage.log_step(&format!("{lost_host} is lost under {} guests: {}", affected_guests.len(), name(case)));
+        guests.iter().zip(&guest_hosts).zip(DISKS).filter(|((_, guest_host), _)| **guest_host == lost_host).collect();
+    stage.log_step(&format!("{lost_host} is lost under {} guests: {}", affected_guests.len(), case_name(case)));
     fault.inject(stage, lost_host).await?;
     let lost_ns = stage.now_ns();
     let are_all_placed = async || Ok((!hosts_of(stage, via, guests).await?.contains(&lost_host)).then_some(()));
-    stage.until(&format!("the guests of {lost_host} have other hosts"), PLACEMENT_TIMEOUT, are_all_placed).await?;
+    stage.wait_until(&format!("the guests of {lost_host} have other hosts"), PLACEMENT_TIMEOUT, are_all_placed).await?;
     let last_ns = stage.now_ns();
     if behavior.is_some() {
-        let host_view = stage.query(via, &["host", "show", &lost_host.to_string()]).await?;
+        let host_view = stage.quorate_json(via, &["host", "show", &lost_host.to_string()]).await?;
         println!(
             "  `quorate host show {lost_host}`: {}; {}",
             host_view["item"]["fencing"], host_view["item"]["power_order"]
@@ -185,8 +192,8 @@ async fn lose_busiest_host(stage: &Stage, guests: &[Guest], case: Case) -> Resul
     }
     for ((guest, _), disk) in &affected_guests {
         let is_from_other_host = |write: &DiskWrite| write.t_ns > lost_ns && write.host != lost_host.0;
-        let writes = async || Ok(stage.writes(disk)?.into_iter().find(is_from_other_host));
-        let write = stage.until(&format!("{} writes elsewhere", guest.name), BOOT_LIMIT, writes).await?;
+        let writes = async || Ok(stage.disk_writes(disk)?.into_iter().find(is_from_other_host));
+        let write = stage.wait_until(&format!("{} writes elsewhere", guest.name), GUEST_BOOT_TIMEOUT, writes).await?;
         println!("  {} writes on host{} after {:.1} s", guest.name, write.host, (write.t_ns - lost_ns) as f64 / 1e9);
     }
     if fault == Fault::Stalled {
@@ -197,8 +204,8 @@ async fn lose_busiest_host(stage: &Stage, guests: &[Guest], case: Case) -> Resul
 }
 
 /// The host of each guest. A query for each would add seconds to the measured time, because `via` is booting guests.
-async fn hosts_of(stage: &Stage, via: HostId, guests: &[Guest]) -> Result<Vec<HostId>> {
-    let vm_list = stage.query(via, &["vm", "list"]).await?;
+async fn hosts_of(stage: &ScenarioContext, via: HostId, guests: &[Guest]) -> Result<Vec<HostId>> {
+    let vm_list = stage.quorate_json(via, &["vm", "list"]).await?;
     let vms = vm_list["items"].as_array().context("`vm list` lists nothing")?;
     let host_of = |guest: &Guest| -> Result<HostId> {
         let name = vms.iter().find(|vm| vm["id"] == guest.id).and_then(|vm| vm["host_name"].as_str());
@@ -208,14 +215,14 @@ async fn hosts_of(stage: &Stage, via: HostId, guests: &[Guest]) -> Result<Vec<Ho
 }
 
 /// Waits until all hosts and guests are up.
-async fn settle(stage: &Stage, guests: &[Guest]) -> Result<()> {
+async fn wait_for_recovery(stage: &ScenarioContext, guests: &[Guest]) -> Result<()> {
     for host in stage.hosts() {
         stage.wait_for_hostd(host).await?;
     }
     stage.wait_for_voters(stage.host_count()).await?;
     stage.wait_until_hosts_up().await?;
     for guest in guests {
-        guest.reaches(stage, HostId(1), "Up", Duration::from_secs(120)).await?;
+        guest.wait_for_status(stage, HostId(1), "Up", Duration::from_secs(120)).await?;
     }
     Ok(())
 }

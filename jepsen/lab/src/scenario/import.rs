@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::guest::{BOOT_LIMIT, Guest};
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
 use super::install::transfer;
 use super::installer;
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::image::root_disk::Kind;
 use crate::image::{self, Images};
 use crate::state::HostId;
@@ -87,8 +87,8 @@ const VMX_IDENTITY: &str = "uuid=02014d56-0403-0605-0708-090a0b0c0d0e \
     serial=VMware-56_4d_01_02_03_04_05_06-07_08_09_0a_0b_0c_0d_0e mac=00:50:56:00:00:02";
 
 /// With `is_short`, imports only one VM.
-pub(crate) async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, is_short: bool) -> Result<()> {
+    let mut table = ResultTable::default();
     check_host(stage).await?;
     table.row("host check: KVM, storage, probe guest", "ok", "ok");
     stage.form_cluster().await?;
@@ -116,18 +116,18 @@ pub(crate) async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
         import(stage, source_dir, "erp", ("erp.vmx", VMX), &ahci_disk, VMX_IDENTITY).await?;
         table.row(".vmx with PVSCSI and vmxnet3, no virtio drivers", BOOTS_RESULT, "");
     }
-    let seconds = installer::boots_once(stage, HOST, "db1").await?;
-    table.seconds("run once -> the installer's first prompt", seconds);
+    let seconds = installer::check_run_once(stage, HOST, "db1").await?;
+    table.add_duration("run once -> the installer's first prompt", seconds);
     table.row("the next start boots the disk", "yes", "yes");
     table.print();
     Ok(())
 }
 
 /// Other checks may fail, because a small host lacks optional packages.
-async fn check_host(stage: &Stage) -> Result<()> {
+async fn check_host(stage: &ScenarioContext) -> Result<()> {
     stage.log_step("quorate host check");
     let script = format!("mkdir -p {IMAGES} && quorate host check -o json --path {IMAGES}");
-    let output = stage.run_within(HOST, &["/bin/sh", "-c", &script], HOST_CHECK_TIMEOUT_S).await?;
+    let output = stage.run_with_timeout(HOST, &["/bin/sh", "-c", &script], HOST_CHECK_TIMEOUT_S).await?;
     let report: Value = serde_json::from_str(&output.stdout)
         .with_context(|| format!("host check printed no JSON: {}", output.stderr))?;
     let checks = report["checks"].as_array().context("host check printed no checks")?;
@@ -154,7 +154,7 @@ fn pack_ova(directory: &Path, file: &str, descriptor: &str) -> Result<()> {
 /// Imports a definition, converts `disk` as instructed, boots the VM and checks the identity that the guest sees.
 /// Returns its userland console line.
 async fn import(
-    stage: &Stage,
+    stage: &ScenarioContext,
     source_dir: &Path,
     vm: &str,
     (file, text): (&str, &str),
@@ -188,10 +188,11 @@ async fn import(
         image::run(Command::new("bash").args(["-ec", &convert_script]).current_dir(source_dir))?;
         transfer(stage, [HOST], &converted, target).await?;
     }
-    let guest = Guest::defined(stage, HOST, vm).await?;
+    let guest = Guest::lookup(stage, HOST, vm).await?;
     let since_ns = stage.now_ns();
     let up = guest.start(stage, HOST, HOST).await?;
-    let identity_line = stage.wait_for_console(HOST, "quorate-guest identity ", since_ns, BOOT_LIMIT).await?.line;
+    let identity_line =
+        stage.wait_for_console(HOST, "quorate-guest identity ", since_ns, GUEST_BOOT_TIMEOUT).await?.line;
     println!("  {identity_line}");
     for value in identity.split(' ') {
         ensure!(identity_line.split_whitespace().any(|it| it == value), "{vm} does not see {value}: {identity_line}");

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 
 use super::readme::{self, MIGRATION_TIMEOUT, RESPONSE_TIMEOUT, VM, wait_for_shell};
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use super::{domains, installer, reboot};
 use crate::control::PowerAction;
 use crate::image;
@@ -25,18 +25,18 @@ pub(crate) const TRANSFER_DISK: &str = "shared";
 
 /// What else runs on the installed hosts, whose boot takes longer than most scenarios.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extra {
+pub(crate) enum ExtraChecks {
     None,
     SharedStorage,
     InstallerAndReboot,
 }
 
 /// Installs the package and runs the README's first cluster. Returns the path of the package on the hosts.
-async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
+async fn install_cluster(stage: &ScenarioContext, extra: ExtraChecks) -> Result<String> {
     let remote_package = copy_package(stage, extra).await?;
     // With the default timers, the README's migration starves three emulated hosts into repeated elections. Only the
     // shortest scenario tests them.
-    let settings = if extra == Extra::None { "" } else { domains::SLOW_TIMERS };
+    let settings = if extra == ExtraChecks::None { "" } else { domains::SLOW_TIMERS };
     stage.log_step("run the README's commands");
     readme::run_while(stage, SECTION, settings, |_| true).await?;
     Ok(remote_package)
@@ -44,7 +44,7 @@ async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
 
 /// Sets up another scenario: runs the README's first cluster with slow timers, and stops before the first command that
 /// contains `end`.
-pub(crate) async fn first_cluster_until(stage: &Stage, extra: Extra, end: &str) -> Result<()> {
+pub(crate) async fn install_cluster_until(stage: &ScenarioContext, extra: ExtraChecks, end: &str) -> Result<()> {
     copy_package(stage, extra).await?;
     stage.log_step("run the README's first commands");
     readme::run_while(stage, SECTION, domains::SLOW_TIMERS, |command| !command.contains(end)).await?;
@@ -52,17 +52,17 @@ pub(crate) async fn first_cluster_until(stage: &Stage, extra: Extra, end: &str) 
     stage.wait_until_hosts_up().await
 }
 
-async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
+async fn copy_package(stage: &ScenarioContext, extra: ExtraChecks) -> Result<String> {
     // The host's agent responds before the boot has finished.
     for host in stage.hosts() {
         stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
     }
     stage.log_step("build the package and copy it to each host");
-    let package = package(&stage.dir.root().join("package"))?;
+    let package = build_package(&stage.dir.root().join("package"))?;
     let name = package.file_name().context("the package path has no file name")?.to_string_lossy().into_owned();
     let remote_package = format!("/root/{name}");
-    if extra == Extra::SharedStorage {
-        domains::bundle(stage, &package)?;
+    if extra == ExtraChecks::SharedStorage {
+        domains::write_bundle_disk(stage, &package)?;
         let unpack = format!("{} && mv /root/domains/quorate.deb {remote_package}", domains::UNPACK_BUNDLE);
         try_join_all(stage.hosts().map(|host| stage.sh(host, &unpack))).await?;
     } else {
@@ -73,7 +73,7 @@ async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
 
 /// Copies a file to hosts through a shared disk, because their agents would take minutes.
 pub(crate) async fn transfer(
-    stage: &Stage,
+    stage: &ScenarioContext,
     hosts: impl IntoIterator<Item = HostId>,
     source: &Path,
     target: &str,
@@ -89,18 +89,18 @@ pub(crate) async fn transfer(
     try_join_all(hosts.into_iter().map(|host| stage.sh(host, &copy))).await.map(drop)
 }
 
-pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
-    let is_long = extra == Extra::InstallerAndReboot;
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, extra: ExtraChecks) -> Result<()> {
+    let is_long = extra == ExtraChecks::InstallerAndReboot;
+    let mut table = ResultTable::default();
 
-    let remote_package = first_cluster(stage, extra).await?;
+    let remote_package = install_cluster(stage, extra).await?;
     if is_long {
         installer::run(stage, &mut table).await?;
     }
 
     stage.log_step("the guest after its migration, as its host sees it");
     let via = HostId(1);
-    let runner = runner(stage, via).await?;
+    let runner = wait_for_guest_host(stage, via).await?;
     wait_for_shell(stage, runner, 2).await?;
     let scope = format!("systemctl show -p Description,MemoryMax,TasksMax 'quorate-vm-*.scope'; {OOM_SCORE_COMMAND}");
     let scope = stage.sh(runner, &scope).await?;
@@ -128,15 +128,15 @@ pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     let started = Instant::now();
     stage.quorate(via, &["site", "upgrade", "--no-wait"]).await?;
     let upgrade_outcome = async || {
-        let host_list = stage.query(via, &["host", "list"]).await?;
+        let host_list = stage.quorate_json(via, &["host", "list"]).await?;
         let hosts = host_list["items"].as_array().context("`host list` lists nothing")?;
         let failed = hosts.iter().find_map(|host| host["upgrade"]["failed"].as_str());
         let has_ended = failed.is_some() || hosts.iter().all(|host| host["upgrade"] == "done");
         Ok(has_ended.then(|| failed.map(str::to_owned)))
     };
-    let failed = stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgrade_outcome).await?;
+    let failed = stage.wait_until("all hosts are upgraded", RESPONSE_TIMEOUT, upgrade_outcome).await?;
     ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
-    table.seconds("`quorate site upgrade` of three hosts", started.elapsed().as_secs_f64());
+    table.add_duration("`quorate site upgrade` of three hosts", started.elapsed().as_secs_f64());
     let after = stage.sh(runner, processes).await?;
     let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
     ensure!(before.len() == 2 && after.len() == 2, "hostd or the guest is gone: {before:?}, {after:?}");
@@ -144,7 +144,7 @@ pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
 
     if is_long {
         let host = stage.hosts().find(|host| *host != runner).context("a lab of one host")?;
-        reboot::under_five_guests(stage, host, runner, &mut table).await?;
+        reboot::reboot_with_guests(stage, host, runner, &mut table).await?;
     }
 
     stage.log_step("power off the leader");
@@ -152,20 +152,20 @@ pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     if leader == runner {
         stage.quorate(runner, &["vm", "migrate", VM, "--wait", "--timeout", MIGRATION_TIMEOUT]).await?;
     }
-    let runner = self::runner(stage, runner).await?;
+    let runner = self::wait_for_guest_host(stage, runner).await?;
     let lost_at = Instant::now();
     stage.power(leader, PowerAction::Off).await?;
     let kernel = "/var/lib/quorate/images/vmlinuz";
-    stage.echo = false;
+    stage.echo_commands = false;
     let create = ["vm", "create", "web2", "--vcpus", "1", "--memory", "64MiB", "--kernel", kernel];
     stage
-        .until("the next commit", Duration::from_secs(60), async || {
+        .wait_until("the next commit", Duration::from_secs(60), async || {
             let output = stage.try_quorate(runner, &create).await?;
             Ok((output.code == 0 || output.stderr.contains("already exists")).then_some(()))
         })
         .await?;
-    stage.echo = true;
-    table.seconds("leader power-off -> next commit", lost_at.elapsed().as_secs_f64());
+    stage.echo_commands = true;
+    table.add_duration("leader power-off -> next commit", lost_at.elapsed().as_secs_f64());
     wait_for_shell(stage, runner, 3).await?;
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "responds on its console".to_owned(), "keeps running");
@@ -177,11 +177,11 @@ pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
             let rows: Vec<serde_json::Value> = serde_json::from_str(&report)?;
             Ok((rows.len() == stage.host_count()).then_some(()))
         };
-        stage.until("`quorate report hosts` lists every host", Duration::from_secs(120), has_all_hosts).await?;
+        stage.wait_until("`quorate report hosts` lists every host", Duration::from_secs(120), has_all_hosts).await?;
     }
 
     // Last, because two emulated hosts on two cores are much faster than three.
-    if extra == Extra::SharedStorage {
+    if extra == ExtraChecks::SharedStorage {
         let target = stage.hosts().find(|host| ![leader, runner].contains(host)).context("no third host")?;
         domains::smoke_test(stage, VM, runner, target, leader).await?;
     }
@@ -192,18 +192,18 @@ pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
 const OOM_SCORE_COMMAND: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
 /// Builds the package from the product's binaries, without the symbols, which emulated hosts are slow to unpack.
-pub(crate) fn package(output_dir: &Path) -> Result<PathBuf> {
+pub(crate) fn build_package(output_dir: &Path) -> Result<PathBuf> {
     let output = image::run(
-        Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::programs_directory()?).arg(output_dir),
+        Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::binaries_directory()?).arg(output_dir),
     )?;
     output.lines().last().map(PathBuf::from).context("the packaging script printed no path")
 }
 
 /// The host on which the README's VM runs.
-async fn runner(stage: &Stage, via: HostId) -> Result<HostId> {
+async fn wait_for_guest_host(stage: &ScenarioContext, via: HostId) -> Result<HostId> {
     stage
-        .until("the guest is up", Duration::from_secs(60), async || {
-            let vm_view = stage.query(via, &["vm", "show", VM]).await?;
+        .wait_until("the guest is up", Duration::from_secs(60), async || {
+            let vm_view = stage.quorate_json(via, &["vm", "show", VM]).await?;
             let host = vm_view["item"]["host_name"].as_str().and_then(|name| name.parse().ok());
             Ok(host.filter(|_| vm_view["item"]["status"] == "Up"))
         })

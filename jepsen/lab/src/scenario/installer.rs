@@ -4,12 +4,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use super::first_boot::DARK_PNG_BYTES;
+use super::first_boot::MAX_BLANK_PNG_BYTES;
 use super::guest::Guest;
 use super::install;
 use super::readme::{self, RESPONSE_TIMEOUT};
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::image::installer;
 use crate::state::HostId;
 
@@ -21,16 +21,16 @@ const IMAGE: &str = "/var/lib/quorate/images/debian.iso";
 const FIRST_PROMPT: &str = "Select a language";
 const SCREENSHOT: &str = "/tmp/installer.png";
 /// The shared disk for the ISO, which would take minutes to push.
-const DISC: &str = "shared";
+const ISO_DISK: &str = "shared";
 
 /// Boots the ISO with run once although the disk of `vm` is bootable, then the disk. Returns the seconds until the
 /// installer's first prompt, and checks the graphical console too. `vm` must use BIOS, because the emulator may crash
 /// during the long UEFI load.
-pub(crate) async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
+pub(crate) async fn check_run_once(stage: &ScenarioContext, host: HostId, vm: &str) -> Result<f64> {
     stage.log_step("boot an installer ISO once, then the disk");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
-    stage.fill_shared_disk(DISC, &image)?;
-    let disc = format!("/dev/disk/by-id/virtio-{DISC}");
+    stage.fill_shared_disk(ISO_DISK, &image)?;
+    let disc = format!("/dev/disk/by-id/virtio-{ISO_DISK}");
     stage.quorate(host, &["vm", "set", vm, "--memory", "1GiB"]).await?;
     let since_ns = stage.now_ns();
     let run_once = ["--cdrom", &disc, "--boot-order", "CD1"];
@@ -41,18 +41,18 @@ pub(crate) async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<
     let screenshot = format!("quorate vm vnc {vm} --screenshot {SCREENSHOT} && wc -c <{SCREENSHOT}");
     let screenshot_size = async || {
         let bytes: u32 = stage.sh(host, &screenshot).await?.trim().parse().context("parse the screenshot size")?;
-        Ok((bytes > DARK_PNG_BYTES).then_some(bytes))
+        Ok((bytes > MAX_BLANK_PNG_BYTES).then_some(bytes))
     };
     let bytes =
-        stage.until("the installer appears on the graphical console", RESPONSE_TIMEOUT, screenshot_size).await?;
+        stage.wait_until("the installer appears on the graphical console", RESPONSE_TIMEOUT, screenshot_size).await?;
     println!("  {bytes} bytes of PNG in {SCREENSHOT} on {host}");
     stage.quorate(host, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
-    Guest::defined(stage, host, vm).await?.start(stage, host, host).await?;
+    Guest::lookup(stage, host, vm).await?.start(stage, host, host).await?;
     stage.quorate(host, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
     Ok((prompt.t_ns - since_ns) as f64 / 1e9)
 }
 
-pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     stage.log_step("copy an installer ISO to a host and boot it");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
     install::transfer(stage, [HOST], &image, IMAGE).await?;
@@ -63,8 +63,8 @@ pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
         let output = stage.sh(HOST, &format!("timeout 60 quorate vm console {VM} --for 10s </dev/null; true")).await?;
         Ok(output.contains(FIRST_PROMPT).then_some(()))
     };
-    stage.until("the installer shows its first prompt", RESPONSE_TIMEOUT, shows_prompt).await?;
-    table.seconds("vm create -> the installer's first prompt", started.elapsed().as_secs_f64());
+    stage.wait_until("the installer shows its first prompt", RESPONSE_TIMEOUT, shows_prompt).await?;
+    table.add_duration("vm create -> the installer's first prompt", started.elapsed().as_secs_f64());
     stage.quorate(HOST, &["vm", "stop", VM, "--power-off", "--wait"]).await?;
     stage.quorate(HOST, &["vm", "delete", VM]).await.map(drop)
 }

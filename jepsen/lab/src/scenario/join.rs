@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::state::HostId;
 
 const FIRST_HOST: HostId = HostId(1);
@@ -18,8 +18,8 @@ const OTHER_SITE_HOST: HostId = HostId(4);
 /// Log entries between snapshots, low enough to produce a snapshot to search.
 const SNAPSHOT_INTERVAL: u32 = 20;
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     let mut tokens = Vec::new();
     for host in stage.hosts() {
         let settings =
@@ -35,14 +35,14 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("one token, one command, no password");
     let used_token = stage.new_token(FIRST_HOST).await?;
-    table.seconds_within("join", stage.join(SECOND_HOST, &used_token).await?, 5.0);
+    table.add_duration_with_target("join", stage.join(SECOND_HOST, &used_token).await?, 5.0);
 
     stage.log_step("invalid tokens");
-    let altered = altered(&stage.new_token(FIRST_HOST).await?);
+    let altered = corrupt_token(&stage.new_token(FIRST_HOST).await?);
     let output = stage.quorate(FIRST_HOST, &["token", "create", "--ttl", "1s"]).await?;
-    let expired_token = token_in(&output)?;
+    let expired_token = extract_token(&output)?;
     let revoked_token = stage.new_token(FIRST_HOST).await?;
-    let token_list = stage.query(FIRST_HOST, &["token", "list"]).await?;
+    let token_list = stage.quorate_json(FIRST_HOST, &["token", "list"]).await?;
     let newest_token_id = newest_token(&token_list)?;
     stage.quorate(FIRST_HOST, &["token", "delete", &newest_token_id]).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -73,7 +73,7 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
         )
         .await?;
     stage.wait_for_hostd(OTHER_SITE_HOST).await?;
-    table.seconds_within("join", stage.join(OTHER_SITE_HOST, &valid_token).await?, 5.0);
+    table.add_duration_with_target("join", stage.join(OTHER_SITE_HOST, &valid_token).await?, 5.0);
     assert_rejected(stage, OUTSIDER_HOST, &["join", &foreign_token], "not of the site that the token names").await?;
 
     stage.log_step("a removed host with a valid certificate");
@@ -85,7 +85,7 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
         "{probe_output}"
     );
     let status = stage
-        .until("host2 knows that it was removed", Duration::from_secs(30), async || {
+        .wait_until("host2 knows that it was removed", Duration::from_secs(30), async || {
             let status = stage.try_quorate_quietly(SECOND_HOST, &["status"]).await?;
             let text = format!("{}{}", status.stdout, status.stderr);
             Ok(text.contains("removed").then_some(text))
@@ -97,10 +97,10 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("the outsider joins with a valid token");
     let outsider_token = stage.new_token(FIRST_HOST).await?;
-    table.seconds_within("join", stage.join(OUTSIDER_HOST, &outsider_token).await?, 5.0);
+    table.add_duration_with_target("join", stage.join(OUTSIDER_HOST, &outsider_token).await?, 5.0);
 
     stage.log_step("no secret in log, stream, snapshot or logs");
-    let admin = stage.query(FIRST_HOST, &["token", "create", "--purpose", "admin", "--ttl", "1h"]).await?;
+    let admin = stage.quorate_json(FIRST_HOST, &["token", "create", "--purpose", "admin", "--ttl", "1h"]).await?;
     tokens.extend([
         used_token,
         expired_token,
@@ -121,7 +121,7 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
 }
 
 /// Checks that the command fails with an error that contains the expected text and no secret.
-async fn assert_rejected(stage: &Stage, host: HostId, arguments: &[&str], expected: &str) -> Result<()> {
+async fn assert_rejected(stage: &ScenarioContext, host: HostId, arguments: &[&str], expected: &str) -> Result<()> {
     let result = stage.try_quorate(host, arguments).await?;
     let output = result.stderr.trim();
     ensure!(result.code != 0, "`quorate {}` was not rejected", arguments.join(" "));
@@ -131,19 +131,19 @@ async fn assert_rejected(stage: &Stage, host: HostId, arguments: &[&str], expect
     Ok(())
 }
 
-pub(super) async fn probe_api(stage: &Stage, from: HostId, target: HostId) -> Result<String> {
+pub(super) async fn probe_api(stage: &ScenarioContext, from: HostId, target: HostId) -> Result<String> {
     let server = format!("{}:7443", target.address());
     let output = stage.sh(from, &format!("lab in-host knock --server {server}")).await?;
     println!("{from} | GET https://{server}/v1/vms, by its certificate: {}", output.trim());
     Ok(output)
 }
 
-fn token_in(output: &str) -> Result<String> {
+fn extract_token(output: &str) -> Result<String> {
     let token = output.split_whitespace().find(|word| word.starts_with("qrt1."));
     token.map(str::to_owned).ok_or_else(|| anyhow::anyhow!("no token was printed"))
 }
 
-fn altered(token: &str) -> String {
+fn corrupt_token(token: &str) -> String {
     let mut letters: Vec<char> = token.chars().collect();
     let middle = letters.len() / 2;
     letters[middle] = if letters[middle] == 'A' { 'B' } else { 'A' };
@@ -157,7 +157,7 @@ fn newest_token(token_list: &serde_json::Value) -> Result<String> {
 }
 
 /// Fails if the search finds a secret, or misses the planted ones.
-async fn search_secrets(stage: &Stage, host: HostId, tokens: &[String]) -> Result<String> {
+async fn search_secrets(stage: &ScenarioContext, host: HostId, tokens: &[String]) -> Result<String> {
     let tokens = tokens.join("\n");
     stage.sh(host, &format!("umask 077; mkdir -p /tmp/secrets; printf '{tokens}\n' >/tmp/secrets/tokens")).await?;
     // Save the API output so that it is searched too. A removed host has no stream.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::guest::{Guest, GuestSpec};
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::control::LinkChange;
 use crate::state::HostId;
 
@@ -25,7 +25,7 @@ const OTHER_DISK: &str = "shared2";
 /// The fault injected in addition to the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    Nothing,
+    PartitionOnly,
     HostdStopped,
     HostdDead,
     DiskHangs,
@@ -34,7 +34,7 @@ enum Fault {
 impl Fault {
     fn name(self) -> &'static str {
         match self {
-            Fault::Nothing => "network cut, CPU load",
+            Fault::PartitionOnly => "network cut, CPU load",
             Fault::HostdStopped => "network cut, hostd stopped (SIGSTOP)",
             Fault::HostdDead => "network cut, hostd dead and not restarted",
             Fault::DiskHangs => "network cut, a disk of the guest hangs",
@@ -42,35 +42,35 @@ impl Fault {
     }
 }
 
-pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, runs: u32) -> Result<()> {
     stage.form_ready_cluster().await?;
     let lease_guest = Guest::define(
         stage,
         CLIENT_HOST,
         "lease1",
-        &GuestSpec { vcpus: 1, disks: &[DISK, OTHER_DISK], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &[DISK, OTHER_DISK], address: None, has_agent: false, is_ha: true },
     )
     .await?;
     let operator_guest = Guest::define(
         stage,
         CLIENT_HOST,
         "operator1",
-        &GuestSpec { vcpus: 1, disks: &[], address: None, agent: false, lease: false },
+        &GuestSpec { vcpus: 1, disks: &[], address: None, has_agent: false, is_ha: false },
     )
     .await?;
     // Only the guest's host is partitioned, never the leader.
     let runner = if stage.leader(CLIENT_HOST).await? == HostId(3) { HostId(2) } else { HostId(3) };
     lease_guest.start(stage, CLIENT_HOST, runner).await?;
     operator_guest.start(stage, CLIENT_HOST, runner).await?;
-    operator_guest.counts(stage, runner, 0).await?;
-    stage.echo = false;
-    let mut table = Table::default();
-    let mut faults = vec![Fault::Nothing; runs as usize];
+    operator_guest.wait_for_counter(stage, runner, 0).await?;
+    stage.echo_commands = false;
+    let mut table = ResultTable::default();
+    let mut faults = vec![Fault::PartitionOnly; runs as usize];
     faults.extend([Fault::HostdStopped, Fault::HostdDead, Fault::DiskHangs]);
     let mut worst_by_fault: Vec<(Fault, f64, f64)> = Vec::new();
     for (run, fault) in faults.into_iter().enumerate() {
         stage.log_step(&format!("run {}: {}", run + 1, fault.name()));
-        let result = cut_off(stage, runner, &lease_guest, &operator_guest, fault).await?;
+        let result = measure_partition(stage, runner, &lease_guest, &operator_guest, fault).await?;
         println!(
             "  last write {:.3} s after the last grant was requested (clock error {:.3} s); resumed {:.1} s after \
              the network",
@@ -92,7 +92,7 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     }
     for (fault, write, resumed) in worst_by_fault {
         let label = format!("{}: last write after grant, max", fault.name());
-        table.row_within(&label, format!("{write:.3} s"), write, LAST_WRITE_MAX_S);
+        table.add_row_with_target(&label, format!("{write:.3} s"), write, LAST_WRITE_MAX_S);
         table.row(
             "  network back -> guest counts again, max",
             format!("{resumed:.1} s"),
@@ -104,31 +104,31 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     Ok(())
 }
 
-struct CutOffResult {
+struct PartitionResult {
     last_write_s: f64,
     uncertainty_s: f64,
     resumed_s: f64,
 }
 
-async fn cut_off(
-    stage: &Stage,
+async fn measure_partition(
+    stage: &ScenarioContext,
     runner: HostId,
     lease_guest: &Guest,
     operator_guest: &Guest,
     fault: Fault,
-) -> Result<CutOffResult> {
+) -> Result<PartitionResult> {
     let epoch = lease_guest.epoch(stage, CLIENT_HOST).await?;
     if fault == Fault::DiskHangs {
         let flood = "sh (while :; do dd if=/dev/zero of=/dev/vdb bs=4096 count=8 oflag=direct conv=notrunc; done) >/dev/null 2>&1 &";
-        lease_guest.console(stage, CLIENT_HOST, &[flood]).await?;
+        lease_guest.run_on_console(stage, CLIENT_HOST, &[flood]).await?;
         stage.hang_disk(runner, OTHER_DISK, true).await?;
     }
     let started_ns = stage.now_ns();
     stage.sh(runner, "for i in 1 2; do setsid timeout 17 sh -c 'while :; do :; done' >/dev/null 2>&1 & done").await?;
-    stage.link(runner, LinkChange::Cut).await?;
+    stage.change_link(runner, LinkChange::Cut).await?;
     let cut_ns = stage.now_ns();
     let (inject, repair) = match fault {
-        Fault::Nothing | Fault::DiskHangs => ("true", "true"),
+        Fault::PartitionOnly | Fault::DiskHangs => ("true", "true"),
         Fault::HostdStopped => ("kill -STOP $(cat /run/service/hostd/pid)", "kill -CONT $(cat /run/service/hostd/pid)"),
         Fault::HostdDead => {
             ("rm /run/service/hostd/wanted; kill -9 $(cat /run/service/hostd/pid)", "service hostd start")
@@ -147,23 +147,23 @@ async fn cut_off(
     }
     // The load has ended by now, and both clocks have the same source.
     let clocks = compare_clocks(stage, runner).await?;
-    let last_write_s = last_write(stage, runner, epoch, started_ns, &clocks, deadline_ns)?;
-    stage.link(runner, LinkChange::Heal).await?;
+    let last_write_s = last_write_after_grant_s(stage, runner, epoch, started_ns, &clocks, deadline_ns)?;
+    stage.change_link(runner, LinkChange::Heal).await?;
     let healed_ns = stage.now_ns();
     stage.sh(runner, repair).await?;
     let boot_before = last_boot_id(stage, runner, lease_guest, started_ns, cut_ns)?;
     let resumed = stage
-        .until("the guest resumes", Duration::from_secs(90), async || {
-            Ok(stage.counters(runner, &lease_guest.id, healed_ns)?.first().cloned())
+        .wait_until("the guest resumes", Duration::from_secs(90), async || {
+            Ok(stage.counter_samples(runner, &lease_guest.id, healed_ns)?.first().cloned())
         })
         .await?;
-    ensure!(resumed.boot == boot_before, "the guest rebooted: {} -> {}", boot_before, resumed.boot);
-    lease_guest.reaches(stage, CLIENT_HOST, "Up", Duration::from_secs(60)).await?;
+    ensure!(resumed.boot_id == boot_before, "the guest rebooted: {} -> {}", boot_before, resumed.boot_id);
+    lease_guest.wait_for_status(stage, CLIENT_HOST, "Up", Duration::from_secs(60)).await?;
     ensure!(lease_guest.epoch(stage, CLIENT_HOST).await? == epoch, "the epoch changed: the permit was not kept");
-    let counters = stage.counters(runner, &operator_guest.id, started_ns)?;
+    let counters = stage.counter_samples(runner, &operator_guest.id, started_ns)?;
     let (gap_s, ..) = super::stage::largest_gap(&counters).context("no counter output from the operator guest")?;
     ensure!(gap_s < 5.0, "the operator guest stalled for {:.1} s", gap_s);
-    Ok(CutOffResult {
+    Ok(PartitionResult {
         last_write_s,
         uncertainty_s: clocks.uncertainty_s,
         resumed_s: (resumed.t_ns - healed_ns) as f64 / 1e9,
@@ -171,27 +171,34 @@ async fn cut_off(
 }
 
 /// Seconds from the send time of the last grant to the guest's last write that reached the storage.
-fn last_write(
-    stage: &Stage,
+fn last_write_after_grant_s(
+    stage: &ScenarioContext,
     runner: HostId,
     epoch: u64,
     since_ns: u64,
     clocks: &ClockOffset,
     deadline_ns: u64,
 ) -> Result<f64> {
-    let writes = stage.writes(DISK)?;
+    let writes = stage.disk_writes(DISK)?;
     let mut runner_writes = writes.iter().filter(|it| it.t_ns >= since_ns && it.host == runner.0);
-    let last = runner_writes.rfind(|it| it.stamp().is_some_and(|(stamp_epoch, ..)| stamp_epoch == epoch));
+    let last =
+        runner_writes.rfind(|it| it.epoch_boot_and_counter().is_some_and(|(stamp_epoch, ..)| stamp_epoch == epoch));
     let last = last.context("the guest never wrote in this run")?;
     let deadline_lab_s = deadline_ns as f64 / 1e9 + clocks.host_to_lab_s;
     Ok(last.t_ns as f64 / 1e9 - (deadline_lab_s - LEASE_S))
 }
 
-fn last_boot_id(stage: &Stage, runner: HostId, guest: &Guest, since_ns: u64, until_ns: u64) -> Result<String> {
-    let counters = stage.counters(runner, &guest.id, 0)?;
+fn last_boot_id(
+    stage: &ScenarioContext,
+    runner: HostId,
+    guest: &Guest,
+    since_ns: u64,
+    until_ns: u64,
+) -> Result<String> {
+    let counters = stage.counter_samples(runner, &guest.id, 0)?;
     let last = counters.iter().rfind(|counter| counter.t_ns < until_ns);
     match last {
-        Some(counter) => Ok(counter.boot.clone()),
+        Some(counter) => Ok(counter.boot_id.clone()),
         None => bail!("the guest did not count before {since_ns}"),
     }
 }
@@ -203,7 +210,7 @@ struct ClockOffset {
 }
 
 /// Reads the host's clock between two readings of ours, and keeps the tightest of twenty samples.
-async fn compare_clocks(stage: &Stage, runner: HostId) -> Result<ClockOffset> {
+async fn compare_clocks(stage: &ScenarioContext, runner: HostId) -> Result<ClockOffset> {
     let mut best: Option<ClockOffset> = None;
     for _ in 0..20 {
         let before_ns = stage.now_ns();

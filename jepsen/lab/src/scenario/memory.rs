@@ -24,7 +24,7 @@ pub(crate) fn overhead_beyond_ram(smaps: &str, ram_mib: u64) -> Result<MemoryOve
     let ram_kib = ram_mib << 10;
     let (mut overhead, mut ram_mappings, mut is_ram) = (MemoryOverhead::default(), 0, false);
     for line in smaps.lines() {
-        let Some((name, kib)) = field(line) else { continue };
+        let Some((name, kib)) = parse_kib_field(line) else { continue };
         match name {
             // The first field of a mapping.
             "Size" => {
@@ -42,7 +42,7 @@ pub(crate) fn overhead_beyond_ram(smaps: &str, ram_mib: u64) -> Result<MemoryOve
 }
 
 /// `Pss:   12 kB`.
-fn field(line: &str) -> Option<(&str, u64)> {
+fn parse_kib_field(line: &str) -> Option<(&str, u64)> {
     let (name, value) = line.split_once(':')?;
     Some((name, value.trim().strip_suffix(" kB")?.parse().ok()?))
 }

@@ -63,7 +63,7 @@ use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
 use futures::future::try_join_all;
 
-use self::install::Extra;
+use self::install::ExtraChecks;
 use crate::machine::AcceleratorChoice;
 use crate::paths::LabDir;
 use crate::state::{HostId, System};
@@ -178,7 +178,7 @@ impl Scenario {
         matches!(self, Scenario::Failover | Scenario::HostLoss)
     }
 
-    fn hosts(self) -> u8 {
+    fn host_count(self) -> u8 {
         match self {
             // The fourth host forms a second cluster.
             Scenario::Join => 4,
@@ -353,12 +353,12 @@ pub(crate) async fn run(dir: &LabDir, scenarios: &[Scenario], options: &Scenario
     let hosts = match scenarios {
         [Scenario::Domains] if options.parts::<domains::Part>()? == [domains::Part::Multipath] => 2,
         [Scenario::EnterpriseLinux] if !enterprise_linux::needs_debian_host(&options.parts()?) => 3,
-        [Scenario::Passthrough] => passthrough::hosts_for(&options.parts()?),
-        [Scenario::Q35] if !q35::Part::Queues.is_in(&options.parts()?) => 1,
-        _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
+        [Scenario::Passthrough] => passthrough::required_host_count(&options.parts()?),
+        [Scenario::Q35] if !q35::Part::Queues.is_selected(&options.parts()?) => 1,
+        _ => scenarios.iter().map(|scenario| scenario.host_count()).max().unwrap_or_default(),
     };
     // The scheduler places a VM with two vCPUs only on a host with two CPUs.
-    let has_two_vcpus = scenarios.contains(&Scenario::Q35) && q35::Part::Queues.is_in(&options.parts()?);
+    let has_two_vcpus = scenarios.contains(&Scenario::Q35) && q35::Part::Queues.is_selected(&options.parts()?);
     let cpus = if has_two_vcpus { cpus.max(2) } else { cpus };
     let memory_mib = match scenarios {
         [Scenario::Overcommit] => overcommit::HOST_MEMORY_MIB,
@@ -368,11 +368,11 @@ pub(crate) async fn run(dir: &LabDir, scenarios: &[Scenario], options: &Scenario
         _ => 2048,
     };
     let numa_nodes = if scenarios.contains(&Scenario::Numa) { numa::NODES } else { 0 };
-    let mut stage = stage::Stage::start(dir, hosts, cpus, memory_mib, numa_nodes, system, options).await?;
+    let mut stage = stage::ScenarioContext::start(dir, hosts, cpus, memory_mib, numa_nodes, system, options).await?;
     let mut result = Ok(());
     for scenario in scenarios {
         if scenario != first_scenario && result.is_ok() {
-            result = stage.clear().await;
+            result = stage.delete_all_vms().await;
         }
         if result.is_ok() {
             result = run_one(&mut stage, *scenario, options).await;
@@ -384,16 +384,16 @@ pub(crate) async fn run(dir: &LabDir, scenarios: &[Scenario], options: &Scenario
     stage.finish(result, options.keep).await
 }
 
-async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
+async fn run_one(stage: &mut stage::ScenarioContext, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
     let runs = |default: u32| options.runs.unwrap_or(default);
     if scenario.needs_short_timers() {
         try_join_all(stage.hosts().map(|host| stage.set_timers(host, SHORT_TIMERS))).await?;
     }
     let result = match scenario {
         Scenario::Demo => demo::run(stage).await,
-        Scenario::Install => install::run(stage, Extra::None).await,
-        Scenario::InstallStorage => install::run(stage, Extra::SharedStorage).await,
-        Scenario::Reboot => install::run(stage, Extra::InstallerAndReboot).await,
+        Scenario::Install => install::run(stage, ExtraChecks::None).await,
+        Scenario::InstallStorage => install::run(stage, ExtraChecks::SharedStorage).await,
+        Scenario::Reboot => install::run(stage, ExtraChecks::InstallerAndReboot).await,
         Scenario::EnterpriseLinux => enterprise_linux::run(stage, &options.parts()?, options.reuse).await,
         Scenario::Join => join::run(stage).await,
         Scenario::Guest => first_guest::run(stage).await,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::guest::{BOOT_LIMIT, COMMAND_LINE, Guest, GuestSpec, INITRD, KERNEL};
-use super::stage::Stage;
-use super::table::Table;
+use super::guest::{COMMAND_LINE, GUEST_BOOT_TIMEOUT, Guest, GuestSpec, INITRD, KERNEL};
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::state::HostId;
 
 pub(crate) const NODES: u32 = 2;
@@ -19,16 +19,16 @@ const TARGET: HostId = HostId(2);
 const HUGE_PAGES_PER_NODE: u32 = 96;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     for host in stage.hosts() {
         let pools = "/sys/devices/system/node/node*/hugepages/hugepages-2048kB/nr_hugepages";
         stage.sh(host, &format!("for pool in {pools}; do echo {HUGE_PAGES_PER_NODE} >$pool; done")).await?;
     }
     stage.form_ready_cluster().await?;
     stage
-        .until("the hosts report their huge pages", TIMEOUT, async || {
-            let hosts = stage.query(SOURCE, &["host", "list"]).await?.to_string();
+        .wait_until("the hosts report their huge pages", TIMEOUT, async || {
+            let hosts = stage.quorate_json(SOURCE, &["host", "list"]).await?.to_string();
             Ok((hosts.matches("2MiB").count() == stage.host_count() * NODES as usize).then_some(()))
         })
         .await?;
@@ -37,13 +37,13 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let create = ["vm", "create", "web", "--memory", "128MiB", "--kernel", KERNEL, "--initrd", INITRD];
     let cmdline: &str = &format!("{COMMAND_LINE} disk=none");
     stage.quorate(SOURCE, &[&create[..], &["--cmdline", cmdline]].concat()).await?;
-    let web = Guest::defined(stage, SOURCE, "web").await?;
+    let web = Guest::lookup(stage, SOURCE, "web").await?;
     stage.quorate(SOURCE, &["vm", "start", "web", "--host", &TARGET.to_string(), "--wait"]).await?;
     stage.quorate(SOURCE, &["vm", "pause", "web"]).await?;
     table.row("shared vCPU, before any booking", await_affinities(stage, TARGET, &web, "0-3").await?, "0-3");
 
     stage.log_step("the pinned guest starts on the first host");
-    let guest_spec = GuestSpec { vcpus: 2, disks: &[], address: None, agent: false, lease: false };
+    let guest_spec = GuestSpec { vcpus: 2, disks: &[], address: None, has_agent: false, is_ha: false };
     let db = Guest::define(stage, SOURCE, "db", &guest_spec).await?;
     // The second vCPU stays offline, because starting it stalls under emulated SVM (docs/development/lab.md).
     let cmdline: &str = &format!("{COMMAND_LINE} maxcpus=1");
@@ -51,8 +51,8 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.quorate(SOURCE, &[&["vm", "set", "db"][..], &pinning_options].concat()).await?;
     let since_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "start", "db", "--host", &SOURCE.to_string(), "--no-wait"]).await?;
-    stage.wait_for_console(SOURCE, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
-    check(stage, &mut table, SOURCE, &db).await?;
+    stage.wait_for_console(SOURCE, "quorate-guest up", since_ns, GUEST_BOOT_TIMEOUT).await?;
+    check_pinning(stage, &mut table, SOURCE, &db).await?;
 
     stage.quorate(SOURCE, &["vm", "create", "late", "--cpu-policy", "dedicated", "--kernel", KERNEL]).await?;
     let late_start = stage.try_quorate(SOURCE, &["vm", "start", "late", "--host", &SOURCE.to_string()]).await?;
@@ -65,16 +65,16 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("the pinned guest migrates next to the shared guest");
     stage.quorate(SOURCE, &["vm", "migrate", "db", "--to", &TARGET.to_string(), "--wait", "--timeout=3m"]).await?;
-    ensure!(db.home(stage, SOURCE).await? == TARGET, "db is not on {TARGET} after its migration");
-    db.reaches(stage, SOURCE, "Up", TIMEOUT).await?;
-    check(stage, &mut table, TARGET, &db).await?;
+    ensure!(db.current_host(stage, SOURCE).await? == TARGET, "db is not on {TARGET} after its migration");
+    db.wait_for_status(stage, SOURCE, "Up", TIMEOUT).await?;
+    check_pinning(stage, &mut table, TARGET, &db).await?;
     table.row("shared vCPU, beside the pinned guest", await_affinities(stage, TARGET, &web, "0,2").await?, "0,2");
 
     stage.log_step("a reset creates new vCPU threads and zeroes the huge pages");
     let since_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "reset", "db"]).await?;
-    stage.wait_for_console(TARGET, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
-    check(stage, &mut table, TARGET, &db).await?;
+    stage.wait_for_console(TARGET, "quorate-guest up", since_ns, GUEST_BOOT_TIMEOUT).await?;
+    check_pinning(stage, &mut table, TARGET, &db).await?;
 
     stage.quorate(SOURCE, &["vm", "stop", "db", "--power-off", "--wait"]).await?;
     table.row("shared vCPU, after the release", await_affinities(stage, TARGET, &web, "0-3").await?, "0-3");
@@ -84,16 +84,17 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
 }
 
 /// Compares the guest's view with the host's. CPUs 0 and 2 stay shared, so the vCPUs can only have 1 and 3.
-async fn check(stage: &Stage, table: &mut Table, host: HostId, guest: &Guest) -> Result<()> {
+async fn check_pinning(stage: &ScenarioContext, table: &mut ResultTable, host: HostId, guest: &Guest) -> Result<()> {
     table.row(&format!("{host}: host CPUs of the vCPUs"), await_affinities(stage, host, guest, "1 3").await?, "1 3");
 
     let script = "sh cd /sys/devices/system/node; echo view: node?/cpu[0-9] $(cat node?/distance has_memory)";
-    let (view, expected) = (guest.console(stage, host, &[script]).await?, "node0/cpu0 node1/cpu1 10 20 20 10 0-1");
+    let (view, expected) =
+        (guest.run_on_console(stage, host, &[script]).await?, "node0/cpu0 node1/cpu1 10 20 20 10 0-1");
     ensure!(view.contains(&format!("view: {expected}")), "the guest sees another topology: {view}");
     table.row(&format!("{host}: guest's CPUs, distances, nodes with memory"), expected, expected);
 
     // Touched or not, each half of the RAM must have its node's policy, and pages on no other node.
-    let maps = on_vmm(stage, host, guest, "grep guest-ram /proc/$p/numa_maps").await?;
+    let maps = run_for_vmm_process(stage, host, guest, "grep guest-ram /proc/$p/numa_maps").await?;
     let ram_mappings: Vec<&str> = maps.lines().collect();
     let is_on_node = |mapping: &str, node: u32| {
         mapping.contains(&format!(" prefer:{node} "))
@@ -112,19 +113,20 @@ async fn check(stage: &Stage, table: &mut Table, host: HostId, guest: &Guest) ->
 }
 
 /// Waits until the vCPU threads, in order, have the `expected` CPU lists.
-async fn await_affinities(stage: &Stage, host: HostId, guest: &Guest, expected: &str) -> Result<String> {
+async fn await_affinities(stage: &ScenarioContext, host: HostId, guest: &Guest, expected: &str) -> Result<String> {
     let script = "for n in 0 1; do for t in /proc/$p/task/*; do grep -qx vcpu-$n $t/comm && \
                   grep Cpus_allowed_list $t/status | cut -f2; done; done";
     stage
-        .until(&format!("the vCPUs of {} run on {expected}", guest.name), TIMEOUT, async || {
-            let lists = on_vmm(stage, host, guest, script).await?.split_whitespace().collect::<Vec<_>>().join(" ");
+        .wait_until(&format!("the vCPUs of {} run on {expected}", guest.name), TIMEOUT, async || {
+            let lists =
+                run_for_vmm_process(stage, host, guest, script).await?.split_whitespace().collect::<Vec<_>>().join(" ");
             Ok((lists == expected).then_some(lists))
         })
         .await
 }
 
 /// Runs `script` on the host with the pid of the guest's VMM in `$p`.
-async fn on_vmm(stage: &Stage, host: HostId, guest: &Guest, script: &str) -> Result<String> {
+async fn run_for_vmm_process(stage: &ScenarioContext, host: HostId, guest: &Guest, script: &str) -> Result<String> {
     let id = &guest.id;
     stage
         .sh(host, &format!("for p in $(pidof vmm); do if grep -q {id} /proc/$p/cmdline; then {script}; fi; done; true"))

@@ -7,10 +7,10 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use futures::future::try_join_all;
 
-use super::guest::{BOOT_LIMIT, Guest};
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
 use super::network::vlan::{IP, nft};
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::control::PowerAction;
 use crate::host_devices::{self, AHCI, EDU, IGB, NVME, USB_STICK};
 use crate::image::{self, root_disk::Kind};
@@ -48,12 +48,12 @@ impl Part {
     }
 }
 
-pub(crate) fn hosts_for(selected: &[Part]) -> u8 {
+pub(crate) fn required_host_count(selected: &[Part]) -> u8 {
     if selected.is_empty() || selected.iter().any(Part::needs_ha) { 3 } else { 1 }
 }
 
-pub(crate) async fn run(stage: &mut Stage, selected: &[Part], mdev_module: Option<&Path>) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, selected: &[Part], mdev_module: Option<&Path>) -> Result<()> {
+    let mut table = ResultTable::default();
     let mut parts = if selected.is_empty() { Part::value_variants() } else { selected }.to_vec();
     if let Some(module) = mdev_module {
         stage.push(FIRST_HOST, &std::path::absolute(module)?, "/tmp/mtty.ko").await?;
@@ -71,7 +71,7 @@ pub(crate) async fn run(stage: &mut Stage, selected: &[Part], mdev_module: Optio
     }
     stage.form_ready_cluster().await?;
     if !device_parts.is_empty() {
-        use_devices(stage, &device_parts, &mut table).await?;
+        check_devices(stage, &device_parts, &mut table).await?;
     }
     if !ha_parts.is_empty() {
         lose_lease_and_host(stage, &ha_parts, &mut table).await?;
@@ -80,63 +80,69 @@ pub(crate) async fn run(stage: &mut Stage, selected: &[Part], mdev_module: Optio
     Ok(())
 }
 
-async fn quorate(stage: &Stage, line: &str) -> Result<String> {
+async fn quorate(stage: &ScenarioContext, line: &str) -> Result<String> {
     stage.quorate(FIRST_HOST, &line.split_whitespace().collect::<Vec<_>>()).await
 }
 
-async fn expect_rejection(stage: &Stage, table: &mut Table, line: &str) -> Result<()> {
+async fn expect_rejection(stage: &ScenarioContext, table: &mut ResultTable, line: &str) -> Result<()> {
     let output = stage.try_quorate(FIRST_HOST, &line.split_whitespace().collect::<Vec<_>>()).await?;
     ensure!(output.code != 0 && output.stderr.contains("device"), "`{line}` was not rejected for its device");
     table.row(line, "rejected", "rejected");
     Ok(())
 }
 
-async fn wait_for_report(stage: &Stage, host: HostId, device: &str) -> Result<()> {
+async fn wait_for_report(stage: &ScenarioContext, host: HostId, device: &str) -> Result<()> {
     let name = host.to_string();
-    let poll = async || Ok(stage.query(FIRST_HOST, &["host", "devices", &name]).await?.to_string().find(device));
-    stage.until(&format!("{host} reports {device}"), TIMEOUT, poll).await.map(drop)
+    let poll = async || Ok(stage.quorate_json(FIRST_HOST, &["host", "devices", &name]).await?.to_string().find(device));
+    stage.wait_until(&format!("{host} reports {device}"), TIMEOUT, poll).await.map(drop)
 }
 
-async fn create_mapping(stage: &Stage, name: &str, hosts: &[HostId], selector: &str) -> Result<()> {
+async fn create_mapping(stage: &ScenarioContext, name: &str, hosts: &[HostId], selector: &str) -> Result<()> {
     let entries: Vec<String> = hosts.iter().map(|host| format!("--device {host},{selector}")).collect();
     quorate(stage, &format!("device-mapping create {name} {}", entries.join(" "))).await.map(drop)
 }
 
 /// `jepsen/lab/host/edu-dma` finds the guest's RAM by this size.
-async fn start_guest(stage: &Stage, name: &str, host: HostId, options: &str) -> Result<Guest> {
+async fn start_guest(stage: &ScenarioContext, name: &str, host: HostId, options: &str) -> Result<Guest> {
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{BOOT_DISK}");
     quorate(stage, &format!("vm create {name} --firmware bios --vcpus 1 --memory 256MiB --disk {disk} {options}"))
         .await?;
     quorate(stage, &format!("vm start {name} --host {host} --wait")).await?;
-    Guest::defined(stage, FIRST_HOST, name).await
+    Guest::lookup(stage, FIRST_HOST, name).await
 }
 
 /// Waits for the guest's result for a device, and compares it.
-async fn expect_result(stage: &Stage, host: HostId, since_ns: u64, device: &str, expected: &str) -> Result<()> {
+async fn expect_result(
+    stage: &ScenarioContext,
+    host: HostId,
+    since_ns: u64,
+    device: &str,
+    expected: &str,
+) -> Result<()> {
     let prefix = format!("device {device}: ");
-    let line = stage.wait_for_console(host, &prefix, since_ns, BOOT_LIMIT).await?.line;
+    let line = stage.wait_for_console(host, &prefix, since_ns, GUEST_BOOT_TIMEOUT).await?.line;
     ensure!(line.trim_end().ends_with(&(prefix + expected)), "expected {expected:?}, but the guest reports {line:?}");
     println!("  {}", line.trim_end());
     Ok(())
 }
 
 /// Whether the file behind a host's NVMe controller has fio's pattern in the 8 MiB that the guest writes.
-fn has_fio_pattern(stage: &Stage, host: HostId) -> Result<bool> {
-    let data = std::fs::read(host_devices::disk(&stage.dir, host, "nvme")).context("read the NVMe disk")?;
+fn has_fio_pattern(stage: &ScenarioContext, host: HostId) -> Result<bool> {
+    let data = std::fs::read(host_devices::disk_path(&stage.dir, host, "nvme")).context("read the NVMe disk")?;
     Ok(data.chunks(4096).take(2048).all(|block| block.starts_with(b"quorate:")))
 }
 
 /// One guest has the devices of all `parts`, because a boot takes minutes.
-async fn use_devices(stage: &Stage, parts: &[Part], table: &mut Table) -> Result<()> {
+async fn check_devices(stage: &ScenarioContext, parts: &[Part], table: &mut ResultTable) -> Result<()> {
     stage.log_step("map the devices, and start a guest with them");
     wait_for_report(stage, FIRST_HOST, NVME).await?;
     let (mut options, mut results) = (Vec::new(), Vec::new());
     for (part, name, selector, result) in [
         (Part::Pci, "edu", format!("pci={EDU}"), "3 interrupts".to_owned()),
         (Part::Mdev, "mdev", "mdev=mtty/mtty-1".to_owned(), "loopback".to_owned()),
-        (Part::Pci, "ahci", format!("pci={AHCI}"), host_devices::note(FIRST_HOST, "ahci") + " msi"),
+        (Part::Pci, "ahci", format!("pci={AHCI}"), host_devices::marker_text(FIRST_HOST, "ahci") + " msi"),
         (Part::Pci, "nvme", format!("pci={NVME}"), "verified msix".to_owned()),
-        (Part::Usb, "usb", format!("usb={USB_STICK}"), host_devices::note(FIRST_HOST, "usb")),
+        (Part::Usb, "usb", format!("usb={USB_STICK}"), host_devices::marker_text(FIRST_HOST, "usb")),
     ] {
         if parts.contains(&part) {
             create_mapping(stage, name, &[FIRST_HOST], &selector).await?;
@@ -173,7 +179,7 @@ async fn use_devices(stage: &Stage, parts: &[Part], table: &mut Table) -> Result
 }
 
 /// The guest's peer is behind the host's other NIC, because the kernel of the lab's machine may have no VLAN support.
-async fn prepare_vf(stage: &Stage) -> Result<()> {
+async fn prepare_vf(stage: &ScenarioContext) -> Result<()> {
     try_join_all(stage.hosts().map(|host| stage.sh(host, "/sbin/load-network-modules"))).await?;
     let peer_script = format!(
         "set -e; mkdir -p /var/run/netns; {IP} netns add peer
@@ -198,7 +204,7 @@ async fn prepare_vf(stage: &Stage) -> Result<()> {
     quorate(stage, "network profile set lan sriov --vf-mapping vf").await.map(drop)
 }
 
-async fn lose_lease_and_host(stage: &Stage, parts: &[Part], table: &mut Table) -> Result<()> {
+async fn lose_lease_and_host(stage: &ScenarioContext, parts: &[Part], table: &mut ResultTable) -> Result<()> {
     stage.log_step("start an HA guest whose devices two hosts have");
     try_join_all([HA_HOST, SPARE_HOST].map(|host| wait_for_report(stage, host, NVME))).await?;
     create_mapping(stage, "ha-edu", &[HA_HOST, SPARE_HOST], &format!("pci={EDU}")).await?;
@@ -226,7 +232,7 @@ async fn lose_lease_and_host(stage: &Stage, parts: &[Part], table: &mut Table) -
     Ok(())
 }
 
-async fn expire_lease(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn expire_lease(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     let mut expect_dma = async |when: &str, expected: &str| {
         let target = stage.sh(HA_HOST, "/sbin/edu-dma written").await?;
         ensure!(target == expected, "{when}, guest memory has {target:?} after a DMA, expected {expected:?}");
@@ -240,7 +246,7 @@ async fn expire_lease(stage: &Stage, table: &mut Table) -> Result<()> {
     try_join_all(stage.hosts().map(|host| stage.sh(host, "service hostd stop"))).await?;
     let check_bus_master_off = format!("[ $(($(od -An -tu1 -j4 -N1 /sys/bus/pci/devices/{EDU}/config) & 4)) = 0 ]");
     stage
-        .until("bus mastering is off", TIMEOUT, async || stage.sh(HA_HOST, &check_bus_master_off).await.map(Some))
+        .wait_until("bus mastering is off", TIMEOUT, async || stage.sh(HA_HOST, &check_bus_master_off).await.map(Some))
         .await?;
     expect_dma("after the expiry", "-------").await?;
 

@@ -10,7 +10,7 @@ use hostd_api::PORT;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::stage::Stage;
+use super::stage::ScenarioContext;
 use crate::net;
 use crate::state::HostId;
 
@@ -18,8 +18,8 @@ use crate::state::HostId;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Prints the sign-in link. It works while the scenario runs, and fails over to another host.
-pub(crate) async fn open(stage: &Stage, via: HostId) -> Result<()> {
-    let link = stage.query(via, &["web"]).await?;
+pub(crate) async fn open(stage: &ScenarioContext, via: HostId) -> Result<()> {
+    let link = stage.quorate_json(via, &["web"]).await?;
     let link = link["url"].as_str().context("`quorate web` prints no link")?;
     let (_, secret) = link.split_once("/#").context("the link has no secret")?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
@@ -30,7 +30,7 @@ pub(crate) async fn open(stage: &Stage, via: HostId) -> Result<()> {
     let other_hosts = stage.hosts().filter(|host| *host != via);
     let addresses = [via].into_iter().chain(other_hosts).map(|host| format!("{}:{PORT}", host.address()).parse());
     let hosts: Arc<[SocketAddr]> = addresses.collect::<Result<_, _>>()?;
-    let netns: Arc<str> = format!("quorate-lab-{}", stage.dir.tag()).into();
+    let netns: Arc<str> = format!("quorate-lab-{}", stage.dir.path_hash()).into();
     tokio::spawn(async move {
         while let Ok((browser, _)) = listener.accept().await {
             tokio::spawn(forward(browser, hosts.clone(), netns.clone()));

@@ -9,25 +9,25 @@ use futures::future::try_join_all;
 use rand::RngExt;
 use serde_json::Value;
 
-use super::probe::{Access, Commit};
-use super::stage::Stage;
-use super::table::{Table, spread};
+use super::probe::{ApiCredentials, Commit};
+use super::stage::ScenarioContext;
+use super::table::{ResultTable, format_median_and_max};
 use crate::control::PowerAction;
 use crate::state::HostId;
 
-pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
-    let access = Access::make(stage).await?;
-    stage.echo = false;
+    let access = ApiCredentials::create_with_probe_vm(stage).await?;
+    stage.echo_commands = false;
     let (mut acknowledged, mut seconds, mut cursor) = (0, Vec::new(), None);
     for run in 1..=runs {
-        let probe = access.probe(stage)?;
+        let probe = access.start_probe(stage)?;
         let started_ns = stage.now_ns();
-        stage.until("commits", Duration::from_secs(60), async || Ok(probe.first_after(started_ns))).await?;
+        stage.wait_until("commits", Duration::from_secs(60), async || Ok(probe.first_commit_after(started_ns))).await?;
         let delay_ms = rand::rng().random_range(300..3_000);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         try_join_all(stage.hosts().map(|host| stage.power(host, PowerAction::Off))).await?;
-        let commits = probe.end();
+        let commits = probe.stop();
         let on_ns = stage.now_ns();
         try_join_all(stage.hosts().map(|host| stage.power(host, PowerAction::On))).await?;
         for host in stage.hosts() {
@@ -44,36 +44,36 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         acknowledged += commits.len();
         seconds.push(recovery_s);
     }
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     table.row("power cuts of all hosts at once", runs.to_string(), "");
     table.row("commands acknowledged before them", acknowledged.to_string(), "");
     table.row("of these lost", "0", "0");
-    table.row("power on -> one digest on every host", spread(&mut seconds), "");
+    table.row("power on -> one digest on every host", format_median_and_max(&mut seconds), "");
     table.print();
     Ok(())
 }
 
 /// hostd also responds while starting, and as a non-member if it lost flushed data.
-async fn wait_until_member(stage: &Stage, host: HostId) -> Result<()> {
+async fn wait_until_member(stage: &ScenarioContext, host: HostId) -> Result<()> {
     stage
-        .until(&format!("{host} is a member as before"), Duration::from_secs(180), async || {
-            let status = stage.query(host, &["status"]).await?;
+        .wait_until(&format!("{host} is a member as before"), Duration::from_secs(180), async || {
+            let status = stage.quorate_json(host, &["status"]).await?;
             Ok((!status["member"].is_null()).then_some(()))
         })
         .await
 }
 
 /// Waits until all hosts report the same seq, and checks that their digests match.
-async fn wait_for_equal_digests(stage: &Stage) -> Result<u64> {
+async fn wait_for_equal_digests(stage: &ScenarioContext) -> Result<u64> {
     // Commit a write first. Otherwise equal seqs could predate the replay of the last entries.
     stage
-        .until("a write is acknowledged", Duration::from_secs(90), async || {
-            stage.query(HostId(1), &["token", "create", "--ttl", "1m"]).await.map(Some)
+        .wait_until("a write is acknowledged", Duration::from_secs(90), async || {
+            stage.quorate_json(HostId(1), &["token", "create", "--ttl", "1m"]).await.map(Some)
         })
         .await?;
     let digests = stage
-        .until("all hosts are at one seq", Duration::from_secs(90), async || {
-            let digests = stage.query(HostId(1), &["site", "state", "digest"]).await?;
+        .wait_until("all hosts are at one seq", Duration::from_secs(90), async || {
+            let digests = stage.quorate_json(HostId(1), &["site", "state", "digest"]).await?;
             let hosts = digests["hosts"].as_array().context("no hosts in the digests")?;
             let mut seqs = hosts.iter().map(|host| host["digest"]["seq"].as_u64());
             let first = seqs.next().flatten();
@@ -89,7 +89,7 @@ async fn wait_for_equal_digests(stage: &Stage) -> Result<u64> {
 
 /// Every commit is in the stream of this host at its seq. Returns the cursor behind what was read.
 async fn verify_commits(
-    stage: &Stage,
+    stage: &ScenarioContext,
     host: HostId,
     commits: &[Commit],
     cursor: Option<String>,
@@ -108,9 +108,9 @@ async fn verify_commits(
     for commit in commits {
         let stored = cmdline_by_seq.get(&commit.seq);
         ensure!(
-            stored == Some(&commit.wrote),
+            stored == Some(&commit.cmdline),
             "LOST: {:?} was acknowledged as batch {}, where {host} has {stored:?}",
-            commit.wrote,
+            commit.cmdline,
             commit.seq
         );
     }

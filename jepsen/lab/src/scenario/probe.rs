@@ -1,5 +1,5 @@
 //! A cluster client in the lab's network. It writes continuously through every host and prints the time, seq and value
-//! of each acknowledged commit. `lab probe` is the process, and [`Probe`] reads its output.
+//! of each acknowledged commit. `lab probe` is the process, and [`CommitProbe`] reads its output.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::guest::KERNEL;
-use super::stage::Stage;
+use super::stage::ScenarioContext;
 use crate::state::{HostId, LabState};
 use crate::{clock, net};
 
@@ -89,48 +89,48 @@ pub(crate) async fn run(options: ProbeOptions) -> Result<()> {
 pub(crate) struct Commit {
     pub t_ns: u64,
     pub seq: u64,
-    pub wrote: String,
+    pub cmdline: String,
 }
 
 impl Commit {
     fn parse(line: &str) -> Option<Commit> {
         let mut words = line.trim().splitn(3, ' ');
         let (t_ns, seq) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        Some(Commit { t_ns, seq, wrote: words.next()?.to_owned() })
+        Some(Commit { t_ns, seq, cmdline: words.next()?.to_owned() })
     }
 }
 
 /// A running probe, ended when dropped.
-pub(crate) struct Probe {
+pub(crate) struct CommitProbe {
     child: Child,
     commits: Arc<Mutex<Vec<Commit>>>,
     reader: Option<JoinHandle<()>>,
 }
 
 /// The probe's credentials.
-pub(crate) struct Access {
+pub(crate) struct ApiCredentials {
     ca_file: PathBuf,
     token_file: PathBuf,
 }
 
-impl Access {
+impl ApiCredentials {
     /// Defines the subject and gets a token.
-    pub(crate) async fn make(stage: &Stage) -> Result<Access> {
+    pub(crate) async fn create_with_probe_vm(stage: &ScenarioContext) -> Result<ApiCredentials> {
         let first_host = HostId(1);
         let define = ["vm", "create", PROBE_VM, "--vcpus", "1", "--memory", "64MiB", "--kernel", KERNEL];
         stage.quorate(first_host, &define).await?;
-        Access::of(stage, first_host).await
+        ApiCredentials::fetch(stage, first_host).await
     }
 
     /// Creates a token and fetches the CA certificate.
-    pub(crate) async fn of(stage: &Stage, via: HostId) -> Result<Access> {
-        let created = stage.query(via, &["token", "create", "--purpose", "admin", "--ttl", "3h"]).await?;
+    pub(crate) async fn fetch(stage: &ScenarioContext, via: HostId) -> Result<ApiCredentials> {
+        let created = stage.quorate_json(via, &["token", "create", "--purpose", "admin", "--ttl", "3h"]).await?;
         let token = created["token"].as_str().context("no token was printed")?;
         let ca = stage.sh(via, "cat /var/lib/quorate/identity/ca.pem").await?;
         let (ca_file, token_file) = (stage.dir.root().join("probe-ca.pem"), stage.dir.root().join("probe-token"));
         std::fs::write(&ca_file, ca).context("keep the CA")?;
         std::fs::write(&token_file, token).context("keep the token")?;
-        Ok(Access { ca_file, token_file })
+        Ok(ApiCredentials { ca_file, token_file })
     }
 
     /// As programs of ours take it.
@@ -142,13 +142,13 @@ impl Access {
     }
 
     /// Loads the site's history with `dwhd`, runs the queries, and prints the output.
-    pub(crate) fn query_history(&self, stage: &Stage, hosts: &[HostId], queries: &[&str]) -> Result<()> {
+    pub(crate) fn query_history(&self, stage: &ScenarioContext, hosts: &[HostId], queries: &[&str]) -> Result<()> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
-        let program = crate::lifecycle::programs_directory()?.join("dwhd").display().to_string();
+        let program = crate::lifecycle::binaries_directory()?.join("dwhd").display().to_string();
         let database = stage.dir.root().join("history.db");
         let _ = std::fs::remove_file(&database);
         let run_dwhd = |arguments: &[&str]| -> Result<()> {
-            let mut command = net::inside(&state.config.netns, &program);
+            let mut command = net::command_in_netns(&state.config.netns, &program);
             command.arg("--database").arg(format!("sqlite:{}", database.display()));
             let result =
                 command.args(self.arguments(hosts.iter().copied())).args(arguments).output().context("start dwhd")?;
@@ -163,10 +163,10 @@ impl Access {
     }
 
     /// Starts writing through all hosts.
-    pub(crate) fn probe(&self, stage: &Stage) -> Result<Probe> {
+    pub(crate) fn start_probe(&self, stage: &ScenarioContext) -> Result<CommitProbe> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
         let program = std::env::current_exe().context("find this program")?;
-        let mut command = net::inside(&state.config.netns, &program.display().to_string());
+        let mut command = net::command_in_netns(&state.config.netns, &program.display().to_string());
         let delay_ms = state.hosts.iter().map(|host| u64::from(host.link.delay_ms)).max().unwrap_or(0);
         let attempt_ms = ATTEMPT_TIMEOUT_MS + LINK_CROSSINGS_PER_ATTEMPT * delay_ms;
         command.arg("probe").arg("--attempt-ms").arg(attempt_ms.to_string()).args(self.arguments(stage.hosts()));
@@ -181,18 +181,18 @@ impl Access {
                 }
             }
         });
-        Ok(Probe { child, commits, reader: Some(reader) })
+        Ok(CommitProbe { child, commits, reader: Some(reader) })
     }
 }
 
-impl Probe {
-    pub(crate) async fn start(stage: &Stage) -> Result<Probe> {
-        Access::make(stage).await?.probe(stage)
+impl CommitProbe {
+    pub(crate) async fn start(stage: &ScenarioContext) -> Result<CommitProbe> {
+        ApiCredentials::create_with_probe_vm(stage).await?.start_probe(stage)
     }
 
     /// First commit that was answered after `t_ns`. Answers are printed as they come, so they are in order of time
     /// up to the scheduling of this machine; the smallest counts.
-    pub(crate) fn first_after(&self, t_ns: u64) -> Option<u64> {
+    pub(crate) fn first_commit_after(&self, t_ns: u64) -> Option<u64> {
         let acknowledged = self.commits.lock().ok()?;
         acknowledged.iter().map(|commit| commit.t_ns).filter(|commit_ns| *commit_ns > t_ns).min()
     }
@@ -208,12 +208,12 @@ impl Probe {
         times_ns.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     }
 
-    pub(crate) fn commits(&self) -> usize {
+    pub(crate) fn commit_count(&self) -> usize {
         self.commits.lock().map_or(0, |acknowledged| acknowledged.len())
     }
 
     /// Stops the probe and returns all acknowledged commits.
-    pub(crate) fn end(mut self) -> Vec<Commit> {
+    pub(crate) fn stop(mut self) -> Vec<Commit> {
         let _ = self.child.kill();
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
@@ -222,7 +222,7 @@ impl Probe {
     }
 }
 
-impl Drop for Probe {
+impl Drop for CommitProbe {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 
-use super::stage::Stage;
+use super::stage::ScenarioContext;
 use crate::state::HostId;
 
 const README: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md"));
@@ -23,20 +23,21 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const MIGRATION_TIMEOUT: &str = "230s";
 
 /// Types the lines of a section, in order.
-pub(crate) async fn run(stage: &Stage, section: &str) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, section: &str) -> Result<()> {
     run_while(stage, section, "", |_| true).await
 }
 
 /// Types the lines of a section up to the first whose command `is_wanted` rejects. `settings` are appended
 /// to each file that a line edits.
 pub(crate) async fn run_while(
-    stage: &Stage,
+    stage: &ScenarioContext,
     section: &str,
     settings: &str,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<()> {
     let mut token = String::new();
-    let lines: Vec<Line> = lines(README, section).into_iter().take_while(|line| is_wanted(&line.command)).collect();
+    let lines: Vec<ReadmeCommand> =
+        parse_commands(README, section).into_iter().take_while(|line| is_wanted(&line.command)).collect();
     ensure!(lines.len() > 2, "the README has no command lines under {section:?} any more");
     for line in &lines {
         let hosts: Vec<HostId> = line.host.map_or_else(|| stage.hosts().collect(), |host| vec![host]);
@@ -49,7 +50,7 @@ pub(crate) async fn run_while(
         let append = file.map(|file| format!(" && printf '{settings}' >>{file}")).unwrap_or_default();
         // Runs on all of the line's hosts concurrently.
         let typed = hosts.iter().map(async |host| {
-            stage.sh(*host, &format!("cd /root && {}{append}", typed(&line.command, *host, &token))).await
+            stage.sh(*host, &format!("cd /root && {}{append}", adapt_command(&line.command, *host, &token))).await
         });
         for (host, output) in hosts.iter().zip(try_join_all(typed).await?) {
             println!("{host}# {}", line.command);
@@ -61,25 +62,25 @@ pub(crate) async fn run_while(
 }
 
 /// Waits until a shell on the guest's console evaluates an expression.
-pub(crate) async fn wait_for_shell(stage: &Stage, via: HostId, number: u32) -> Result<()> {
+pub(crate) async fn wait_for_shell(stage: &ScenarioContext, via: HostId, number: u32) -> Result<()> {
     let command_line = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
     let expected_output = format!("sum-{number}-42");
     stage
-        .until(&format!("{VM} responds on its console"), RESPONSE_TIMEOUT, async || {
+        .wait_until(&format!("{VM} responds on its console"), RESPONSE_TIMEOUT, async || {
             Ok(stage.sh(via, &command_line).await?.contains(&expected_output).then_some(()))
         })
         .await
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Line {
+struct ReadmeCommand {
     /// `None`: on each host.
     host: Option<HostId>,
     command: String,
 }
 
 /// The command lines of a section of the README.
-fn lines(readme: &str, section: &str) -> Vec<Line> {
+fn parse_commands(readme: &str, section: &str) -> Vec<ReadmeCommand> {
     let body = readme.split_once(section).map_or("", |(_, rest)| rest);
     let body = body.split("\n## ").next().unwrap_or_default().replace("\\\n", "");
     let line = |text: &str| {
@@ -89,13 +90,13 @@ fn lines(readme: &str, section: &str) -> Vec<Line> {
             host => Some(host.parse().ok()?),
         };
         let command = command.split("  #").next().unwrap_or(command);
-        Some(Line { host, command: command.trim().to_owned() })
+        Some(ReadmeCommand { host, command: command.trim().to_owned() })
     };
     body.lines().filter_map(line).collect()
 }
 
 /// Fills in the host's name, its address and the token, and adds a timeout to commands that never exit.
-fn typed(command: &str, host: HostId, token: &str) -> String {
+fn adapt_command(command: &str, host: HostId, token: &str) -> String {
     if let Some(file) = command.strip_prefix("editor ") {
         let set = |key: &str, value: &str| format!("-e 's/^#{key} = .*/{key} = \"{value}\"/'");
         let (name, address) = (set("name", &host.to_string()), set("address", &format!("{}:7443", host.address())));
@@ -119,10 +120,10 @@ mod tests {
     fn a_line_of_the_readme_is_what_a_person_types() {
         let readme = "# x\nhost1# no\n## Here\n```console\neach# editor /etc/a.toml    # set `name`\nhost2# vm create \\\n  --ha\n\
             qrt1.…\nhost3# quorate join qrt1.…  # b\n```\n## There\nhost1# no\n";
-        let lines = lines(readme, "## Here");
+        let lines = parse_commands(readme, "## Here");
         assert_eq!(lines.len(), 3, "{lines:?}");
-        assert_eq!(lines[1], Line { host: Some(HostId(2)), command: "vm create   --ha".to_owned() });
-        let typed = |at: usize| super::typed(&lines[at].command, HostId(3), "qrt1.abc");
+        assert_eq!(lines[1], ReadmeCommand { host: Some(HostId(2)), command: "vm create   --ha".to_owned() });
+        let typed = |at: usize| super::adapt_command(&lines[at].command, HostId(3), "qrt1.abc");
         assert_eq!(
             typed(0),
             r#"sed -i -e 's/^#name = .*/name = "host3"/' -e 's/^#address = .*/address = "10.77.0.3:7443"/' /etc/a.toml"#

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::guest::COMMAND_LINE;
 use super::install;
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::image::Images;
 use crate::state::HostId;
 
@@ -31,19 +31,24 @@ pub(crate) const SLOW_SHUTDOWN: &str = "[shutdown]\nmigration_timeout_s = 800\n"
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ExpectedOutcome {
     Migrates,
-    StartsElsewhere,
-    StartsHereAgain,
+    RestartsOnOtherHost,
+    RestartsOnSameHost,
 }
 
 const GUESTS: [(&str, ExpectedOutcome); 5] = [
     ("move1", ExpectedOutcome::Migrates),
     ("move2", ExpectedOutcome::Migrates),
     ("move3", ExpectedOutcome::Migrates),
-    ("stay1", ExpectedOutcome::StartsElsewhere),
-    ("local1", ExpectedOutcome::StartsHereAgain),
+    ("stay1", ExpectedOutcome::RestartsOnOtherHost),
+    ("local1", ExpectedOutcome::RestartsOnSameHost),
 ];
 
-pub(crate) async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
+pub(crate) async fn reboot_with_guests(
+    stage: &mut ScenarioContext,
+    host: HostId,
+    via: HostId,
+    table: &mut ResultTable,
+) -> Result<()> {
     stage.log_step(&format!("{host} is rebooted under five guests"));
     let images = Images::current(&stage.dir)?;
     install::transfer(stage, stage.hosts(), &images.guest_kernel, KERNEL).await?;
@@ -52,12 +57,12 @@ pub(crate) async fn under_five_guests(stage: &mut Stage, host: HostId, via: Host
     // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
     let command_line = format!("{COMMAND_LINE} init_on_free=1");
     for (name, expected) in GUESTS {
-        let initrd = if expected == ExpectedOutcome::StartsHereAgain { HOST_LOCAL_INITRD } else { INITRD };
+        let initrd = if expected == ExpectedOutcome::RestartsOnSameHost { HOST_LOCAL_INITRD } else { INITRD };
         let mut arguments = vec!["vm", "create", name, "--vcpus", "1", "--memory", "128MiB", "--kernel", KERNEL];
         arguments.extend(["--initrd", initrd, "--cmdline", &command_line, "--no-nics"]);
         // Emulated hosts copy about 1 MiB/s, which is too slow for the default limits.
         arguments.extend(["--migrate-downtime", "3s", "--migrate-timeout", "3000s"]);
-        if expected == ExpectedOutcome::StartsElsewhere {
+        if expected == ExpectedOutcome::RestartsOnOtherHost {
             arguments.extend(["--migrate-automatically", "false"]);
         }
         stage.quorate(via, &arguments).await?;
@@ -75,21 +80,21 @@ pub(crate) async fn under_five_guests(stage: &mut Stage, host: HostId, via: Host
     println!("{host}# systemctl reboot");
     stage.sh(host, "systemctl reboot --no-block").await?;
     stage
-        .until(&format!("{host} has booted"), REBOOT_TIMEOUT, async || {
+        .wait_until(&format!("{host} has booted"), REBOOT_TIMEOUT, async || {
             Ok((stage.sh(host, read_boot_id).await? != host_boot).then_some(()))
         })
         .await?;
-    table.seconds("reboot under five guests -> booted", started.elapsed().as_secs_f64());
+    table.add_duration("reboot under five guests -> booted", started.elapsed().as_secs_f64());
 
     for (name, expected) in GUESTS {
         let boot_after = guest_boot_id(stage, via, name).await?;
-        let home = home(stage, via, name).await?;
+        let host_after = current_host(stage, via, name).await?;
         let migrated = boot_after == boots_before[name];
-        println!("  {name}: {}, on {home}", if migrated { "migrated" } else { "shut down and started again" });
+        println!("  {name}: {}, on {host_after}", if migrated { "migrated" } else { "shut down and started again" });
         ensure!(migrated == (expected == ExpectedOutcome::Migrates), "{name}: expected {expected:?}");
         ensure!(
-            (home == host) == (expected == ExpectedOutcome::StartsHereAgain),
-            "{name}: expected {expected:?}, but it is on {home}"
+            (host_after == host) == (expected == ExpectedOutcome::RestartsOnSameHost),
+            "{name}: expected {expected:?}, but it is on {host_after}"
         );
     }
     let new_exits: Vec<String> = exit_reasons(stage, via).await?.into_iter().skip(earlier_exits).collect();
@@ -104,10 +109,10 @@ pub(crate) async fn under_five_guests(stage: &mut Stage, host: HostId, via: Host
 }
 
 /// The boot in which a guest counts on its console.
-async fn guest_boot_id(stage: &Stage, via: HostId, name: &str) -> Result<String> {
+async fn guest_boot_id(stage: &ScenarioContext, via: HostId, name: &str) -> Result<String> {
     let listen = format!("timeout 20 quorate vm console {name} --for 4s </dev/null");
     stage
-        .until(&format!("{name} counts on its console"), UP_TIMEOUT, async || {
+        .wait_until(&format!("{name} counts on its console"), UP_TIMEOUT, async || {
             let output = stage.sh(via, &listen).await?;
             let mut boots =
                 output.lines().filter_map(|line| line.trim().strip_prefix("counter boot=")?.split_once(' '));
@@ -116,14 +121,14 @@ async fn guest_boot_id(stage: &Stage, via: HostId, name: &str) -> Result<String>
         .await
 }
 
-async fn home(stage: &Stage, via: HostId, name: &str) -> Result<HostId> {
-    let vm_view = stage.query(via, &["vm", "show", name]).await?;
-    let home = vm_view["item"]["host_name"].as_str().with_context(|| format!("{name} has no host"))?;
-    home.parse().map_err(anyhow::Error::msg)
+async fn current_host(stage: &ScenarioContext, via: HostId, name: &str) -> Result<HostId> {
+    let vm_view = stage.quorate_json(via, &["vm", "show", name]).await?;
+    let host_name = vm_view["item"]["host_name"].as_str().with_context(|| format!("{name} has no host"))?;
+    host_name.parse().map_err(anyhow::Error::msg)
 }
 
 /// The reasons of all guests' ends since the site began.
-async fn exit_reasons(stage: &Stage, via: HostId) -> Result<Vec<String>> {
+async fn exit_reasons(stage: &ScenarioContext, via: HostId) -> Result<Vec<String>> {
     let output = stage.sh(via, "quorate -o json events --kind VmObservedExit --from oldest").await?;
     let reason = |line: &str| -> Result<String> {
         let event: Value = serde_json::from_str(line)?;

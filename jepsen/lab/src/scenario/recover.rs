@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::guest::{Guest, GuestSpec, field};
+use super::guest::{Guest, GuestSpec, find_field};
 use super::join::probe_api;
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::control::PowerAction;
 use crate::state::HostId;
 
@@ -17,14 +17,14 @@ const LOST_HOSTS: [HostId; 2] = [HostId(2), HostId(3)];
 const RECOVER_ARGS: [&str; 3] = ["site", "recover", "--all-other-hosts-are-off"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.form_ready_cluster().await?;
     let guest = Guest::define(
         stage,
         SURVIVOR,
         "web1",
-        &GuestSpec { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &["shared1"], address: None, has_agent: false, is_ha: true },
     )
     .await?;
     guest.start(stage, SURVIVOR, LOST_HOSTS[0]).await?;
@@ -58,13 +58,13 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.sh(SURVIVOR, "service hostd start").await?;
     stage.wait_for_hostd(SURVIVOR).await?;
     let since_ns = stage.now_ns();
-    guest.counts(stage, SURVIVOR, since_ns).await?;
-    guest.reaches(stage, SURVIVOR, "Up", TIMEOUT).await?;
-    table.seconds("first command -> the lost host's guest runs here", started.elapsed().as_secs_f64());
+    guest.wait_for_counter(stage, SURVIVOR, since_ns).await?;
+    guest.wait_for_status(stage, SURVIVOR, "Up", TIMEOUT).await?;
+    table.add_duration("first command -> the lost host's guest runs here", started.elapsed().as_secs_f64());
     ensure!(guest.epoch(stage, SURVIVOR).await? > epoch, "the guest has no new permit");
-    let host_view = stage.query(SURVIVOR, &["host", "show", "host1"]).await?;
+    let host_view = stage.quorate_json(SURVIVOR, &["host", "show", "host1"]).await?;
     ensure!(
-        field(&host_view, "failure_domain").is_some_and(|domain| domain == "rack1"),
+        find_field(&host_view, "failure_domain").is_some_and(|domain| domain == "rack1"),
         "an acknowledged change is missing: {host_view}"
     );
     let events = stage.quorate(SURVIVOR, &["events", "--from", "oldest"]).await?;
@@ -82,12 +82,12 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     println!("{SURVIVOR}'s log | {}", log_line.trim());
     // A restarted follower may report its former leader until its election timeout.
     stage
-        .until("the old host has no leader", TIMEOUT, async || {
-            let status = stage.query(LOST_HOSTS[0], &["status"]).await?;
+        .wait_until("the old host has no leader", TIMEOUT, async || {
+            let status = stage.quorate_json(LOST_HOSTS[0], &["status"]).await?;
             Ok(status["member"]["leader"].is_null().then_some(()))
         })
         .await?;
-    ensure!(stage.counters(LOST_HOSTS[0], &guest.id, returned_ns)?.is_empty(), "its guest runs a second time");
+    ensure!(stage.counter_samples(LOST_HOSTS[0], &guest.id, returned_ns)?.is_empty(), "its guest runs a second time");
 
     stage.log_step("wipe both hosts and join them again");
     stage.power(LOST_HOSTS[1], PowerAction::On).await?;

@@ -3,11 +3,11 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{BOOT_LIMIT, Guest};
-use super::migrate::{migrate_to, value_of};
-use super::q35::set_second_cpu;
-use super::stage::Stage;
-use super::table::Table;
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
+use super::migrate::{field_value, migrate_to};
+use super::q35::set_second_cpu_online;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::image;
 use crate::image::root_disk::Kind;
 use crate::state::HostId;
@@ -20,16 +20,16 @@ const DATA_DISK: &str = "shared1";
 const INITIAL_SIZE: &str = "vcpus=1 mib=512 data_in_dimms=no";
 const GROWN_SIZE: &str = "vcpus=2 mib=1024 data_in_dimms=yes";
 
-pub(crate) async fn run(stage: &mut Stage, migrations: u32) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, migrations: u32) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.fill_shared_disk(BOOT_DISK, &image::root_disk(&stage.dir, Kind::Resize, &mut |text| println!("{text}"))?)?;
     // hostd counts the CPUs only when it starts.
     stage.form_ready_cluster().await?;
-    set_second_cpu(stage, false).await?;
+    set_second_cpu_online(stage, false).await?;
     let [root, data] = [BOOT_DISK, DATA_DISK].map(|export| format!("id={export},path=/dev/disk/by-id/virtio-{export}"));
     let create = ["vm", "create", VM, "--machine", "q-bios-3", "--vcpus", "1", "--memory", "512MiB"];
     stage.quorate(CLIENT_HOST, &[&create[..], &["--disk", &root, "--disk", &data]].concat()).await?;
-    let guest = Guest::defined(stage, CLIENT_HOST, VM).await?;
+    let guest = Guest::lookup(stage, CLIENT_HOST, VM).await?;
     let (mut host, mut other_host) = (HostId(1), HostId(2));
     stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string(), "--no-wait"]).await?;
     let first_boot = wait_for_pass(stage, host, |line| line.contains(INITIAL_SIZE)).await?;
@@ -75,20 +75,20 @@ pub(crate) async fn run(stage: &mut Stage, migrations: u32) -> Result<()> {
 }
 
 /// Waits for two more reports that match, so that a whole pass has run since the call. Returns the guest's boot ID.
-async fn wait_for_pass(stage: &Stage, host: HostId, matches: impl Fn(&str) -> bool) -> Result<String> {
+async fn wait_for_pass(stage: &ScenarioContext, host: HostId, matches: impl Fn(&str) -> bool) -> Result<String> {
     const FAILURE_MARKER: &str = "resize: failed";
     let since_ns = stage.now_ns();
     let find = async || {
-        let lines = stage.console(host)?;
+        let lines = stage.console_lines(host)?;
         let pass = lines.iter().filter(|line| line.t_ns >= since_ns && matches(&line.line)).nth(1);
         Ok(lines.iter().find(|line| line.line.contains(FAILURE_MARKER)).or(pass).map(|line| line.line.clone()))
     };
-    let line = stage.until("the guest verifies its data at the expected size", BOOT_LIMIT, find).await?;
+    let line = stage.wait_until("the guest verifies its data at the expected size", GUEST_BOOT_TIMEOUT, find).await?;
     ensure!(
         !line.contains(FAILURE_MARKER),
         "the guest reports {line:?}: see {}",
         stage.dir.console_event_log(host).display()
     );
     println!("  {line}");
-    value_of(&line, "boot").map(str::to_owned).with_context(|| format!("{line:?} has no boot ID"))
+    field_value(&line, "boot").map(str::to_owned).with_context(|| format!("{line:?} has no boot ID"))
 }

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{BOOT_LIMIT, Guest};
+use super::guest::{GUEST_BOOT_TIMEOUT, Guest};
 use super::memory::MAX_OVERHEAD_MIB;
-use super::stage::Stage;
-use super::table::{Table, spread};
+use super::stage::ScenarioContext;
+use super::table::{ResultTable, format_median_and_max};
 use super::uefi;
 use super::viewer::Viewer;
 use crate::image;
 use crate::image::root_disk::Kind;
-use crate::nbd::VARIABLES;
+use crate::nbd::UEFI_VARIABLES_DISK;
 use crate::state::HostId;
 
 const CLIENT_HOST: HostId = HostId(1);
@@ -50,19 +50,19 @@ echo a shell is on the screen >/dev/console
 const MAX_CLOCK_LAG_S: i64 = 5;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let guest = define(stage).await?;
     let started_ns = stage.now_ns();
     stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &GUEST_HOSTS[0].to_string(), "--no-wait"]).await?;
-    stage.wait_for_console(GUEST_HOSTS[0], "a shell is on the screen", started_ns, BOOT_LIMIT).await?;
+    stage.wait_for_console(GUEST_HOSTS[0], "a shell is on the screen", started_ns, GUEST_BOOT_TIMEOUT).await?;
     let mut viewer = Viewer::open(stage, CLIENT_HOST, VM).await?;
     println!("  the VNC client is connected and has {} tiles", viewer.tiles);
     let overhead_mib = guest.measure_vmm_overhead(stage, GUEST_HOSTS[0]).await?;
 
     let (mut typing_latencies, mut clock_lags, mut last_pcr) = (Vec::new(), Vec::new(), None);
     for run in 1..=runs {
-        let from = guest.home(stage, CLIENT_HOST).await?;
+        let from = guest.current_host(stage, CLIENT_HOST).await?;
         let to = if from == GUEST_HOSTS[0] { GUEST_HOSTS[1] } else { GUEST_HOSTS[0] };
         stage.log_step(&format!("migration {run} of {runs}, to {to}"));
         let screenshot_before = screenshot(stage).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         let value = format!("{run:03}");
         viewer.type_line(&format!("v {value}")).await?;
         while viewer.tiles == tiles {
-            viewer.update().await.context("the VNC client got no update after typing")?;
+            viewer.read_update().await.context("the VNC client got no update after typing")?;
         }
         typing_latencies.push(started.elapsed().as_secs_f64());
         let console_line = stage.wait_for_console(to, &format!("typed {value} measured "), since_ns, TIMEOUT).await?;
@@ -87,39 +87,39 @@ pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         let lag_s = jiff::Timestamp::now().as_second() - since_s as i64 - clock.context("the guest printed no time")?;
         ensure!(lag_s.abs() <= MAX_CLOCK_LAG_S, "the guest's clock is {lag_s} s behind");
         clock_lags.push(lag_s as f64);
-        let disk = stage.dir.shared_disk(VARIABLES);
+        let disk = stage.dir.shared_disk(UEFI_VARIABLES_DISK);
         let is_written = async || {
-            let image = uefi::image(&disk)?;
-            Ok((uefi::variable(&image, VARIABLE, value.len()) == Some(value.as_bytes())).then_some(()))
+            let image = uefi::read_variable_store(&disk)?;
+            Ok((uefi::find_variable(&image, VARIABLE, value.len()) == Some(value.as_bytes())).then_some(()))
         };
-        stage.until("the variable that was typed is in its file", TIMEOUT, is_written).await?;
+        stage.wait_until("the variable that was typed is in its file", TIMEOUT, is_written).await?;
     }
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     let overhead_limit = format!("{MAX_OVERHEAD_MIB} MiB");
     table.row("memory overhead with a VNC client", format!("{overhead_mib:.2} MiB"), &overhead_limit);
     table.row("migrations with an open VNC session", runs.to_string(), "");
     table.row("tiles received", viewer.tiles.to_string(), "");
-    table.row("typing a line until it is seen", spread(&mut typing_latencies), "");
-    table.row("the guest's clock behind ours", spread(&mut clock_lags), "");
+    table.row("typing a line until it is seen", format_median_and_max(&mut typing_latencies), "");
+    table.row("the guest's clock behind ours", format_median_and_max(&mut clock_lags), "");
     table.print();
     Ok(())
 }
 
-async fn define(stage: &Stage) -> Result<Guest> {
+async fn define(stage: &ScenarioContext) -> Result<Guest> {
     let disk = image::root_disk(&stage.dir, Kind::Desktop, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(DISK, &disk)?;
     let script = tempfile::NamedTempFile::new().context("a file for the user data")?;
     std::fs::write(&script, USER_DATA).context("write the user data")?;
     stage.push(CLIENT_HOST, script.path(), "/tmp/user-data").await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");
-    let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
+    let variables = format!("/dev/disk/by-id/virtio-{UEFI_VARIABLES_DISK}");
     let arguments = ["vm", "create", VM, "--vcpus", "1", "--memory", "512MiB", "--disk", &disk];
     let extra_arguments = ["--uefi-variables", &variables, "--tpm", "--hostname", VM, "--user-data", "/tmp/user-data"];
     stage.quorate(CLIENT_HOST, &[&arguments[..], &extra_arguments].concat()).await?;
-    Guest::defined(stage, CLIENT_HOST, VM).await
+    Guest::lookup(stage, CLIENT_HOST, VM).await
 }
 
 /// Hashes a screenshot. Equal pixels give equal PNG bytes.
-async fn screenshot(stage: &Stage) -> Result<String> {
+async fn screenshot(stage: &ScenarioContext) -> Result<String> {
     stage.sh(CLIENT_HOST, &format!("quorate vm vnc {VM} --screenshot /tmp/{VM}.png && sha256sum </tmp/{VM}.png")).await
 }

@@ -35,7 +35,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const FIRST_BOOT_TIMEOUT_S: u64 = 900;
 /// Three emulated hosts that install the package at once can take over 90 s on two cores.
 const COMMAND_TIMEOUT_S: u64 = 240;
-const PROBE_RETRIES: u32 = 3;
+const TRANSIENT_ERROR_RETRIES: u32 = 3;
 const MAX_BOOT_ATTEMPTS: u32 = 3;
 /// The kernel prints one of these when software requests a reboot.
 const REBOOT_REQUEST_MARKERS: [&str; 2] = ["reboot: Restarting system", "sysrq:"];
@@ -61,14 +61,15 @@ pub(crate) struct DiskWrite {
     pub t_ns: u64,
     pub host: u8,
     #[serde(default)]
-    pub head: String,
+    #[serde(rename = "head")]
+    pub data_prefix: String,
 }
 
 impl DiskWrite {
     /// The guest's stamp `epoch=7 boot=1a2b3c4d n=12`, if this write is one.
-    pub(crate) fn stamp(&self) -> Option<(u64, &str, u64)> {
+    pub(crate) fn epoch_boot_and_counter(&self) -> Option<(u64, &str, u64)> {
         let fields: BTreeMap<&str, &str> =
-            self.head.split_whitespace().filter_map(|word| word.split_once('=')).collect();
+            self.data_prefix.split_whitespace().filter_map(|word| word.split_once('=')).collect();
         Some((
             fields.get("epoch")?.parse().ok()?,
             fields.get("boot")?,
@@ -77,42 +78,42 @@ impl DiskWrite {
     }
 }
 
-pub(crate) struct Stage {
+pub(crate) struct ScenarioContext {
     pub dir: LabDir,
     hosts: u8,
     /// Of each host.
     pub cpus: u32,
     started: Instant,
     /// Print each command and its output.
-    pub echo: bool,
+    pub echo_commands: bool,
     /// The largest VMM memory overhead measured so far, in MiB.
-    beyond_ram_mib: Cell<Option<f64>>,
+    max_vmm_overhead_mib: Cell<Option<f64>>,
     /// The hosts are one cluster.
     is_formed: Cell<bool>,
     /// The cluster has the network `default`, or gets it when it is formed.
     has_network: Cell<bool>,
 }
 
-impl Stage {
-    pub(crate) fn record_vmm_overhead(&self, beyond_ram_mib: f64) {
+impl ScenarioContext {
+    pub(crate) fn record_vmm_overhead(&self, overhead_mib: f64) {
         let max_overhead_mib =
-            self.beyond_ram_mib.get().map_or(beyond_ram_mib, |max_overhead_mib| max_overhead_mib.max(beyond_ram_mib));
-        self.beyond_ram_mib.set(Some(max_overhead_mib));
+            self.max_vmm_overhead_mib.get().map_or(overhead_mib, |max_overhead_mib| max_overhead_mib.max(overhead_mib));
+        self.max_vmm_overhead_mib.set(Some(max_overhead_mib));
     }
 
     /// Checks the memory overhead limit. Runs after every scenario.
     pub(crate) async fn check_vmm_overhead(&self) -> Result<()> {
         for host in self.hosts().filter(|_| self.is_formed.get()) {
             // The scenario may have left the host powered off or paused.
-            let Ok(listing) = self.query(host, &["vm", "list"]).await else { continue };
+            let Ok(listing) = self.quorate_json(host, &["vm", "list"]).await else { continue };
             for vm in listing["items"].as_array().context("`vm list` lists nothing")? {
                 if vm["status"] == "Up" && vm["host_name"] == host.to_string() {
                     let name = vm["name"].as_str().context("a VM without a name")?;
-                    Guest::defined(self, host, name).await?.measure_vmm_overhead(self, host).await?;
+                    Guest::lookup(self, host, name).await?.measure_vmm_overhead(self, host).await?;
                 }
             }
         }
-        let Some(max_overhead_mib) = self.beyond_ram_mib.get() else { return Ok(()) };
+        let Some(max_overhead_mib) = self.max_vmm_overhead_mib.get() else { return Ok(()) };
         println!("\nlargest VMM memory overhead: {max_overhead_mib:.2} MiB, limit {MAX_OVERHEAD_MIB} MiB");
         ensure!(max_overhead_mib <= MAX_OVERHEAD_MIB, "a vmm has {max_overhead_mib:.2} MiB beyond guest RAM");
         Ok(())
@@ -127,7 +128,7 @@ impl Stage {
         numa_nodes: u32,
         system: System,
         options: &ScenarioOptions,
-    ) -> Result<Stage> {
+    ) -> Result<ScenarioContext> {
         let config = LabConfig {
             hosts,
             system,
@@ -136,28 +137,28 @@ impl Stage {
             cpus,
             numa_nodes,
             ignore_flush: options.ignore_flush,
-            netns: format!("quorate-lab-{}", dir.tag()),
+            netns: format!("quorate-lab-{}", dir.path_hash()),
         };
-        let stage = Stage {
+        let stage = ScenarioContext {
             dir: dir.clone(),
             hosts,
             cpus,
             started: Instant::now(),
-            echo: true,
-            beyond_ram_mib: Cell::new(None),
+            echo_commands: true,
+            max_vmm_overhead_mib: Cell::new(None),
             is_formed: Cell::new(false),
             has_network: Cell::new(false),
         };
         if !options.reuse {
-            lifecycle::up(dir, config, &lifecycle::programs_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
+            lifecycle::up(dir, config, &lifecycle::binaries_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
         }
         Ok(stage)
     }
 
     /// Deletes all VMs before the next scenario.
-    pub(crate) async fn clear(&self) -> Result<()> {
+    pub(crate) async fn delete_all_vms(&self) -> Result<()> {
         let via = HostId(1);
-        let listing = self.query(via, &["vm", "list"]).await?;
+        let listing = self.quorate_json(via, &["vm", "list"]).await?;
         for vm in listing["items"].as_array().context("`vm list` lists nothing")? {
             let name = vm["name"].as_str().context("a VM without a name")?;
             if vm["status"] != "Down" {
@@ -183,7 +184,7 @@ impl Stage {
                     Ok(output) => eprint!("{}", output.stdout),
                     Err(error) => eprintln!("its logs cannot be read: {error:#}"),
                 }
-                let output = self.console(host).unwrap_or_default();
+                let output = self.console_lines(host).unwrap_or_default();
                 output.iter().rev().take(8).rev().for_each(|line| eprintln!("a guest | {}", line.line));
             }
         }
@@ -229,8 +230,8 @@ impl Stage {
         boot_result.map(drop)
     }
 
-    /// Each host's boot ID, for [`Self::revive`].
-    pub(crate) async fn boots(&self) -> Result<BTreeMap<HostId, String>> {
+    /// Each host's boot ID, for [`Self::recover_hung_hosts`].
+    pub(crate) async fn boot_ids(&self) -> Result<BTreeMap<HostId, String>> {
         let mut boots = BTreeMap::new();
         for host in self.hosts() {
             boots.insert(host, self.sh(host, "cat /proc/sys/kernel/random/boot_id").await?);
@@ -240,8 +241,8 @@ impl Stage {
 
     /// Power-cycles each host that the emulator hung. Also detects hosts that crashed and rebooted since `before`,
     /// which needs hosts without a watchdog, because a triple fault prints nothing. Returns whether there were any.
-    pub(crate) async fn revive(&self, previous_boots: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
-        let mut revived = false;
+    pub(crate) async fn recover_hung_hosts(&self, previous_boots: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
+        let mut has_recovered_host = false;
         for host in self.hosts() {
             if let Ok(boot) = self.sh(host, "cat /proc/sys/kernel/random/boot_id").await {
                 let log = std::fs::read_to_string(self.dir.serial_log(host)).unwrap_or_default();
@@ -251,22 +252,22 @@ impl Stage {
                         previous_boots.get(&host).is_some_and(|previous_boot| *previous_boot != boot)
                     })
                 {
-                    revived = true;
+                    has_recovered_host = true;
                     println!("  {host} crashed in the emulator and rebooted");
                     self.wait_for_hostd(host).await?;
                 }
                 continue;
             }
-            revived = true;
+            has_recovered_host = true;
             println!("  the emulator hung {host}; power-cycling it");
             self.power(host, PowerAction::Off).await?;
             self.power(host, PowerAction::On).await?;
             self.wait_for_hostd(host).await?;
         }
-        Ok(revived)
+        Ok(has_recovered_host)
     }
 
-    pub(crate) async fn link(&self, host: HostId, change: LinkChange) -> Result<()> {
+    pub(crate) async fn change_link(&self, host: HostId, change: LinkChange) -> Result<()> {
         self.send(Request::Net { host, change }).await?;
         Ok(())
     }
@@ -285,10 +286,10 @@ impl Stage {
 
     /// Runs a program in a host.
     pub(crate) async fn run(&self, host: HostId, argv: &[&str]) -> Result<CommandOutput> {
-        self.run_within(host, argv, COMMAND_TIMEOUT_S).await
+        self.run_with_timeout(host, argv, COMMAND_TIMEOUT_S).await
     }
 
-    pub(crate) async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<CommandOutput> {
+    pub(crate) async fn run_with_timeout(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<CommandOutput> {
         let argv: Vec<String> = argv.iter().map(|word| (*word).to_owned()).collect();
         let command_line = argv.join(" ");
         let response = self.send(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
@@ -316,8 +317,8 @@ impl Stage {
     /// Runs `quorate` on a host and prints the command and its output. The command may fail.
     pub(crate) async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
         let output = self.try_quorate_quietly(host, arguments).await?;
-        if self.echo {
-            println!("{host}# quorate {}", shell_words(arguments));
+        if self.echo_commands {
+            println!("{host}# quorate {}", quote_for_shell(arguments));
             output.stdout.lines().chain(output.stderr.lines()).for_each(|line| println!("  {line}"));
         }
         Ok(output)
@@ -334,7 +335,7 @@ impl Stage {
         let mut output = self.try_quorate(host, arguments).await?;
         // A starved host can miss the leader's probe before a start, or cause an election. Both change nothing.
         let transient_errors = ["does not respond at its address", "has no leader now"];
-        for _ in 0..PROBE_RETRIES {
+        for _ in 0..TRANSIENT_ERROR_RETRIES {
             if output.code == 0 || !transient_errors.iter().any(|error| output.stderr.contains(error)) {
                 break;
             }
@@ -347,7 +348,7 @@ impl Stage {
     }
 
     /// Runs `quorate -o json` quietly and parses the output.
-    pub(crate) async fn query(&self, host: HostId, arguments: &[&str]) -> Result<Value> {
+    pub(crate) async fn quorate_json(&self, host: HostId, arguments: &[&str]) -> Result<Value> {
         let argv: Vec<&str> = ["/usr/bin/quorate", "-o", "json"].into_iter().chain(arguments.iter().copied()).collect();
         let output = self.run(host, &argv).await?;
         if output.code != 0 {
@@ -358,7 +359,7 @@ impl Stage {
     }
 
     /// Polls until there is a value. Errors are retried until the deadline.
-    pub(crate) async fn until<T>(
+    pub(crate) async fn wait_until<T>(
         &self,
         what: &str,
         timeout: Duration,
@@ -376,8 +377,8 @@ impl Stage {
                 bail!("{what}: the emulator of {host} crashed (docs/development/lab.md, Limits of the emulator)");
             }
             if started.elapsed() > timeout {
-                let why = last_error.map(|error| format!(" ({error:#})")).unwrap_or_default();
-                bail!("{what}: timed out after {:.0} s{why}", timeout.as_secs_f64());
+                let cause = last_error.map(|error| format!(" ({error:#})")).unwrap_or_default();
+                bail!("{what}: timed out after {:.0} s{cause}", timeout.as_secs_f64());
             }
             // A poll that only reads a witness file is cheap, and its caller may have to react quickly.
             let delay = clock::poll_delay(started.elapsed()).min(2 * poll_started.elapsed()).max(POLL_INTERVAL);
@@ -388,7 +389,7 @@ impl Stage {
     /// Waits until hostd responds on this host.
     pub(crate) async fn wait_for_hostd(&self, host: HostId) -> Result<()> {
         let what = format!("hostd on {host} responds");
-        self.until(&what, READY_TIMEOUT, async || self.query(host, &["status"]).await.map(Some)).await?;
+        self.wait_until(&what, READY_TIMEOUT, async || self.quorate_json(host, &["status"]).await.map(Some)).await?;
         Ok(())
     }
 
@@ -438,8 +439,8 @@ impl Stage {
         let joined = self.try_quorate(host, &["join", token, "--no-wait"]).await?;
         // On a slow machine the CLI times out while the join continues.
         if joined.stderr.contains("the request timed out") {
-            let is_member = async || Ok(self.query(host, &["host", "list"]).await.ok().map(drop));
-            self.until(&format!("{host} has joined"), Duration::from_secs(120), is_member).await?;
+            let is_member = async || Ok(self.quorate_json(host, &["host", "list"]).await.ok().map(drop));
+            self.wait_until(&format!("{host} has joined"), Duration::from_secs(120), is_member).await?;
         } else {
             ensure!(joined.code == 0, "{host} cannot join: {}", joined.stderr.trim());
         }
@@ -470,8 +471,8 @@ impl Stage {
 
     pub(crate) async fn wait_for_voters(&self, voters: usize) -> Result<()> {
         let what = format!("{voters} hosts vote");
-        self.until(&what, READY_TIMEOUT, async || {
-            let status = self.query(HostId(1), &["status"]).await?;
+        self.wait_until(&what, READY_TIMEOUT, async || {
+            let status = self.quorate_json(HostId(1), &["status"]).await?;
             Ok((status["member"]["voters"].as_array().map_or(0, Vec::len) == voters).then_some(()))
         })
         .await
@@ -479,8 +480,8 @@ impl Stage {
 
     /// Waits until the leader sees all hosts as up.
     pub(crate) async fn wait_until_hosts_up(&self) -> Result<()> {
-        self.until("all hosts are up", READY_TIMEOUT, async || {
-            let listing = self.query(HostId(1), &["host", "list"]).await?;
+        self.wait_until("all hosts are up", READY_TIMEOUT, async || {
+            let listing = self.quorate_json(HostId(1), &["host", "list"]).await?;
             let hosts = listing["items"].as_array().context("`host list` lists nothing")?;
             Ok(hosts.iter().all(|host| host["status"] == "Up").then_some(()))
         })
@@ -489,16 +490,16 @@ impl Stage {
 
     /// The leader according to the given host.
     pub(crate) async fn leader(&self, via: HostId) -> Result<HostId> {
-        self.until("there is a leader", Duration::from_secs(30), async || {
-            let status = self.query(via, &["status"]).await?;
+        self.wait_until("there is a leader", Duration::from_secs(30), async || {
+            let status = self.quorate_json(via, &["status"]).await?;
             Ok(status["member"]["leader_name"].as_str().and_then(|name| name.parse().ok()))
         })
         .await
     }
 
     /// Console lines that came from guests of `host`.
-    pub(crate) fn console(&self, host: HostId) -> Result<Vec<ConsoleLine>> {
-        read_witness(&self.dir.console_event_log(host))
+    pub(crate) fn console_lines(&self, host: HostId) -> Result<Vec<ConsoleLine>> {
+        read_json_lines(&self.dir.console_event_log(host))
     }
 
     /// Waits for a console line that holds `text`, at or after `since_ns` of the lab's clock.
@@ -510,8 +511,8 @@ impl Stage {
         timeout: Duration,
     ) -> Result<ConsoleLine> {
         let what = format!("a guest on {host} prints {text:?}");
-        self.until(&what, timeout, async || {
-            let lines = self.console(host)?;
+        self.wait_until(&what, timeout, async || {
+            let lines = self.console_lines(host)?;
             Ok(lines
                 .into_iter()
                 .find(|line| line.t_ns >= since_ns && without_control_sequences(&line.line).contains(text)))
@@ -526,14 +527,18 @@ impl Stage {
     }
 
     /// Writes that reached a shared disk, guests' stamps with them.
-    pub(crate) fn writes(&self, export: &str) -> Result<Vec<DiskWrite>> {
-        read_witness(&self.dir.disk_write_log(export))
+    pub(crate) fn disk_writes(&self, export: &str) -> Result<Vec<DiskWrite>> {
+        read_json_lines(&self.dir.disk_write_log(export))
     }
 
     /// The counter lines that a guest printed on `host` at or after `since_ns`.
-    pub(crate) fn counters(&self, host: HostId, vm: &str, since_ns: u64) -> Result<Vec<Counter>> {
-        let lines = self.console(host)?;
-        Ok(lines.iter().filter(|line| line.t_ns >= since_ns && line.vm == vm).filter_map(Counter::parse).collect())
+    pub(crate) fn counter_samples(&self, host: HostId, vm: &str, since_ns: u64) -> Result<Vec<CounterSample>> {
+        let lines = self.console_lines(host)?;
+        Ok(lines
+            .iter()
+            .filter(|line| line.t_ns >= since_ns && line.vm == vm)
+            .filter_map(CounterSample::parse)
+            .collect())
     }
 
     pub(crate) fn now_ns(&self) -> u64 {
@@ -542,7 +547,7 @@ impl Stage {
 }
 
 /// Reads a witness file. A missing file is empty, and an incomplete last line is skipped.
-pub(crate) fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
+pub(crate) fn read_json_lines<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
     let Ok(file) = std::fs::File::open(path) else { return Ok(Vec::new()) };
     let mut records = Vec::new();
     for line in BufReader::new(file).lines() {
@@ -556,23 +561,27 @@ pub(crate) fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Ve
 
 /// A parsed `counter boot=1a2b3c4d n=12 up=13.37` line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Counter {
+pub(crate) struct CounterSample {
     pub t_ns: u64,
-    pub boot: String,
-    pub n: u64,
+    pub boot_id: String,
+    pub value: u64,
 }
 
-impl Counter {
-    pub(crate) fn parse(line: &ConsoleLine) -> Option<Counter> {
+impl CounterSample {
+    pub(crate) fn parse(line: &ConsoleLine) -> Option<CounterSample> {
         let rest = line.line.trim().strip_prefix("counter ")?;
         let fields: BTreeMap<&str, &str> = rest.split(' ').filter_map(|word| word.split_once('=')).collect();
-        Some(Counter { t_ns: line.t_ns, boot: (*fields.get("boot")?).to_owned(), n: fields.get("n")?.parse().ok()? })
+        Some(CounterSample {
+            t_ns: line.t_ns,
+            boot_id: (*fields.get("boot")?).to_owned(),
+            value: fields.get("n")?.parse().ok()?,
+        })
     }
 }
 
 /// The largest time between two counter lines that follow each other, in seconds, with its numbers.
-pub(crate) fn largest_gap(counters: &[Counter]) -> Option<(f64, u64, u64)> {
-    let gap = |pair: &[Counter]| ((pair[1].t_ns - pair[0].t_ns) as f64 / 1e9, pair[0].n, pair[1].n);
+pub(crate) fn largest_gap(counters: &[CounterSample]) -> Option<(f64, u64, u64)> {
+    let gap = |pair: &[CounterSample]| ((pair[1].t_ns - pair[0].t_ns) as f64 / 1e9, pair[0].value, pair[1].value);
     counters.windows(2).map(gap).max_by(|a, b| a.0.total_cmp(&b.0))
 }
 
@@ -589,7 +598,7 @@ pub(crate) fn without_control_sequences(console: &str) -> String {
     text
 }
 
-fn shell_words(words: &[&str]) -> String {
+fn quote_for_shell(words: &[&str]) -> String {
     let quoted = words.iter().map(|word| {
         let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=:@,%+".contains(c));
         if is_plain { (*word).to_owned() } else { format!("'{word}'") }
@@ -613,7 +622,7 @@ mod tests {
             line(3, "something else"),
             line(5, "counter boot=ab n=3 up=3.0"),
         ];
-        let counters: Vec<Counter> = lines.iter().filter_map(Counter::parse).collect();
+        let counters: Vec<CounterSample> = lines.iter().filter_map(CounterSample::parse).collect();
         assert_eq!(counters.len(), 3);
         assert_eq!(largest_gap(&counters), Some((3.0, 2, 3)));
     }
@@ -621,7 +630,7 @@ mod tests {
     #[test]
     fn commands_are_shown_as_one_would_type_them() {
         assert_eq!(
-            shell_words(&["vm", "create", "--cmdline", "console=ttyS0 quiet"]),
+            quote_for_shell(&["vm", "create", "--cmdline", "console=ttyS0 quiet"]),
             "vm create --cmdline 'console=ttyS0 quiet'"
         );
     }

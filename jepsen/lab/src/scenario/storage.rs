@@ -10,10 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use super::guest::{Guest, GuestSpec, field};
-use super::stage::Stage;
-use super::table::Table;
+use super::guest::{Guest, GuestSpec, find_field};
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::state::HostId;
+
+const BLOCKS_PER_MIB: u32 = 16;
 
 const IMAGES: &str = "/var/lib/quorate/images";
 const RUNNER: HostId = HostId(2);
@@ -22,17 +24,17 @@ const GUEST_SIZE: &str = "64M";
 /// The host's longest retry interval, plus a margin.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(75);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.form_cluster().await?;
-    image(stage, &mut table).await?;
+    check_qcow2_chain(stage, &mut table).await?;
     check_full_file_system(stage, &mut table).await?;
     table.print();
     Ok(())
 }
 
 /// A qcow2 image over a raw one: what the guest writes is in the image, the base is as it was, and `qemu-img` agrees.
-async fn image(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn check_qcow2_chain(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     stage.log_step("a guest on a qcow2 image over a base");
     let work_dir = tempfile::tempdir().context("a directory for images")?;
     let top = work_dir.path().join("top.qcow2");
@@ -44,7 +46,7 @@ async fn image(stage: &Stage, table: &mut Table) -> Result<()> {
     let disk = format!("id=root,path={IMAGES}/top.qcow2,format=qcow2,backing={IMAGES}/base.raw:raw");
     let guest = define(stage, "chain", &disk).await?;
     guest.start(stage, CLIENT_HOST, RUNNER).await?;
-    let output = guest.console(stage, HostId(3), &["disk-check"]).await?;
+    let output = guest.run_on_console(stage, HostId(3), &["disk-check"]).await?;
     let check =
         output.lines().find(|line| line.contains("disk-check ok")).context("the disk was not written and read")?;
     println!("  {check}");
@@ -66,7 +68,7 @@ async fn image(stage: &Stage, table: &mut Table) -> Result<()> {
 }
 
 /// A disk on a file system with too little space.
-async fn check_full_file_system(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn check_full_file_system(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     let mount_point = format!("{IMAGES}/small");
     stage.sh(RUNNER, &format!("mkdir -p {mount_point} && mount -t tmpfs -o size=1m tmpfs {mount_point}")).await?;
     stage.sh(RUNNER, &format!("truncate -s {GUEST_SIZE} {mount_point}/disk.raw")).await?;
@@ -75,38 +77,38 @@ async fn check_full_file_system(stage: &Stage, table: &mut Table) -> Result<()> 
     guest.start(stage, CLIENT_HOST, RUNNER).await?;
 
     stage.log_step("the file system is full: the guest pauses and the reason is reported");
-    write(stage, &guest, 2, 16).await?;
+    start_background_write(stage, &guest, 2, 16).await?;
     wait_for_enospc_pause(stage, &guest).await?;
     print!("{}", stage.quorate(HostId(3), &["vm", "show", &guest.name]).await?);
     stage.log_step("with more space it resumes automatically");
     stage.sh(RUNNER, &format!("mount -o remount,size=4m {mount_point}")).await?;
     let started = Instant::now();
-    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
-    table.seconds_within("more space -> Up, by itself", started.elapsed().as_secs_f64(), 60.0);
+    guest.wait_for_status(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
+    table.add_duration_with_target("more space -> Up, by itself", started.elapsed().as_secs_f64(), 60.0);
     wait_until_written(stage, &guest, 2, 16).await?;
 
     stage.log_step("`vm resume` resumes it immediately");
-    write(stage, &guest, 3, 64).await?;
+    start_background_write(stage, &guest, 3, 64).await?;
     wait_for_enospc_pause(stage, &guest).await?;
     stage.sh(RUNNER, &format!("mount -o remount,size=12m {mount_point}")).await?;
     let started = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
-    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
-    table.seconds("vm resume -> Up", started.elapsed().as_secs_f64());
+    guest.wait_for_status(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
+    table.add_duration("vm resume -> Up", started.elapsed().as_secs_f64());
     wait_until_written(stage, &guest, 3, 64).await?;
     table.row("what it wrote meanwhile, 2 and 3 MiB", "checksums equal", "equal");
 
     stage.log_step("pause and resume by the user");
     stage.quorate(CLIENT_HOST, &["vm", "pause", &guest.name]).await?;
-    guest.reaches(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
+    guest.wait_for_status(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
     stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
-    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
+    guest.wait_for_status(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
 
     stage.log_step("with `on-error=report` the guest sees the error");
     guest.stop(stage, CLIENT_HOST).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--disk", &format!("{disk},on-error=report")]).await?;
     guest.start(stage, CLIENT_HOST, RUNNER).await?;
-    let output = guest.console(stage, CLIENT_HOST, &[&write_zeros_command(16, 128)]).await?;
+    let output = guest.run_on_console(stage, CLIENT_HOST, &[&write_zeros_command(16, 128)]).await?;
     let result_line =
         output.lines().find(|line| line.starts_with("wrote ")).context("no output from the guest")?.trim();
     ensure!(result_line != "wrote 0", "16 MiB were written where 12 fit");
@@ -116,8 +118,8 @@ async fn check_full_file_system(stage: &Stage, table: &mut Table) -> Result<()> 
     guest.stop(stage, CLIENT_HOST).await
 }
 
-async fn define(stage: &Stage, name: &str, disk: &str) -> Result<Guest> {
-    let guest_spec = GuestSpec { vcpus: 1, disks: &[], address: None, agent: false, lease: false };
+async fn define(stage: &ScenarioContext, name: &str, disk: &str) -> Result<Guest> {
+    let guest_spec = GuestSpec { vcpus: 1, disks: &[], address: None, has_agent: false, is_ha: false };
     let guest = Guest::define(stage, CLIENT_HOST, name, &guest_spec).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", name, "--disk", disk]).await?;
     Ok(guest)
@@ -126,42 +128,44 @@ async fn define(stage: &Stage, name: &str, disk: &str) -> Result<Guest> {
 fn write_zeros_command(mib: u32, block_offset: u32) -> String {
     format!(
         "sh dd if=/dev/zero of=/dev/vda bs=64k count={} seek={block_offset} oflag=direct conv=notrunc,fsync 2>/dev/null; echo wrote $?",
-        mib * 16
+        mib * BLOCKS_PER_MIB
     )
 }
 
 /// Makes the guest write random bytes to a file in memory, then to the disk in the background.
-async fn write(stage: &Stage, guest: &Guest, mib: u32, block_offset: u32) -> Result<()> {
-    let make =
-        format!("sh dd if=/dev/urandom of=/run/blob.{block_offset} bs=64k count={} 2>/dev/null; echo made", mib * 16);
+async fn start_background_write(stage: &ScenarioContext, guest: &Guest, mib: u32, block_offset: u32) -> Result<()> {
+    let make = format!(
+        "sh dd if=/dev/urandom of=/run/blob.{block_offset} bs=64k count={} 2>/dev/null; echo made",
+        mib * BLOCKS_PER_MIB
+    );
     let write = format!(
         "sh (dd if=/run/blob.{block_offset} of=/dev/vda bs=64k seek={block_offset} oflag=direct conv=notrunc,fsync) >/dev/null 2>&1 &"
     );
-    guest.console(stage, CLIENT_HOST, &[&make, &write]).await?;
+    guest.run_on_console(stage, CLIENT_HOST, &[&make, &write]).await?;
     Ok(())
 }
 
 /// What [`write`] wrote is on the disk.
-async fn wait_until_written(stage: &Stage, guest: &Guest, mib: u32, block_offset: u32) -> Result<()> {
-    let count = mib * 16;
+async fn wait_until_written(stage: &ScenarioContext, guest: &Guest, mib: u32, block_offset: u32) -> Result<()> {
+    let count = mib * BLOCKS_PER_MIB;
     let check = format!(
         "sh a=$(sha256sum </run/blob.{block_offset}); b=$(dd if=/dev/vda bs=64k skip={block_offset} count={count} iflag=direct 2>/dev/null | \
          sha256sum); [ \"$a\" = \"$b\" ] && echo same || echo other"
     );
     stage
-        .until("what the guest wrote is on its disk", Duration::from_secs(120), async || {
-            let output = guest.console(stage, CLIENT_HOST, &[&check]).await?;
+        .wait_until("what the guest wrote is on its disk", Duration::from_secs(120), async || {
+            let output = guest.run_on_console(stage, CLIENT_HOST, &[&check]).await?;
             Ok(output.lines().any(|line| line.trim() == "same").then_some(()))
         })
         .await
 }
 
-async fn wait_for_enospc_pause(stage: &Stage, guest: &Guest) -> Result<()> {
-    guest.reaches(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
+async fn wait_for_enospc_pause(stage: &ScenarioContext, guest: &Guest) -> Result<()> {
+    guest.wait_for_status(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
     let fault = stage
-        .until("the reason is known", RETRY_TIMEOUT, async || {
+        .wait_until("the reason is known", RETRY_TIMEOUT, async || {
             let vm_view = guest.show(stage, HostId(3)).await?;
-            Ok(field(&vm_view, "disk_fault").filter(|fault| !fault.is_null()).cloned())
+            Ok(find_field(&vm_view, "disk_fault").filter(|fault| !fault.is_null()).cloned())
         })
         .await?;
     ensure!(fault["no_space"] == Value::Bool(true) && fault["disk"] == "root", "another reason: {fault}");

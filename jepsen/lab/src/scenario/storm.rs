@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::fence_device::FenceDevices;
 use super::guest::{Guest, GuestSpec};
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
@@ -16,7 +16,7 @@ use crate::state::HostId;
 const QUIET_DURATION: Duration = Duration::from_secs(60);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
     stage.enable_watchdogs().await?;
     stage.form_ready_cluster().await?;
     let via = stage.leader(HostId(1)).await?;
@@ -29,24 +29,24 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let voter = *voters.iter().find(|host| **host != via).context("there are three voters")?;
     FenceDevices::install(stage, via, [power_fenced_host].into_iter()).await?;
     let mut guests = Vec::new();
-    for (name, disk, home) in [("db1", "shared1", lease_only_host), ("db2", "shared2", power_fenced_host)] {
-        let guest_spec = GuestSpec { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
+    for (name, disk, guest_host) in [("db1", "shared1", lease_only_host), ("db2", "shared2", power_fenced_host)] {
+        let guest_spec = GuestSpec { vcpus: 1, disks: &[disk], address: None, has_agent: false, is_ha: true };
         let guest = Guest::define(stage, via, name, &guest_spec).await?;
-        guest.start(stage, via, home).await?;
+        guest.start(stage, via, guest_host).await?;
         guests.push(guest);
     }
     let [waiting_guest, restarted_guest] = &guests[..] else { anyhow::bail!("there are two guests") };
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
 
     stage.log_step(&format!(
         "{lease_only_host}, {power_fenced_host} and {voter} are cut off; {power_fenced_host} has a fence device"
     ));
     let (epoch, cut_at) = (waiting_guest.epoch(stage, via).await?, Instant::now());
     for host in [lease_only_host, power_fenced_host, voter] {
-        stage.link(host, LinkChange::Cut).await?;
+        stage.change_link(host, LinkChange::Cut).await?;
     }
     let placed_s = wait_until_placed_elsewhere(stage, via, restarted_guest, power_fenced_host).await?;
-    table.seconds_within("fence device: its guest is started elsewhere after", placed_s, 40.0);
+    table.add_duration_with_target("fence device: its guest is started elsewhere after", placed_s, 40.0);
     tokio::time::sleep(QUIET_DURATION.saturating_sub(cut_at.elapsed())).await;
     ensure!(waiting_guest.epoch(stage, via).await? == epoch, "{} has another permit", waiting_guest.name);
     stage.quorate(via, &["host", "show", &lease_only_host.to_string()]).await?;
@@ -60,13 +60,17 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("the network is restored");
     let healed_ns = stage.now_ns();
     for host in [lease_only_host, power_fenced_host, voter] {
-        stage.link(host, LinkChange::Heal).await?;
+        stage.change_link(host, LinkChange::Heal).await?;
     }
-    let counts = async || Ok(stage.counters(lease_only_host, &waiting_guest.id, healed_ns)?.first().cloned());
-    let resumed = stage.until(&format!("{} counts", waiting_guest.name), Duration::from_secs(90), counts).await?;
+    let counts = async || Ok(stage.counter_samples(lease_only_host, &waiting_guest.id, healed_ns)?.first().cloned());
+    let resumed = stage.wait_until(&format!("{} counts", waiting_guest.name), Duration::from_secs(90), counts).await?;
     ensure!(waiting_guest.epoch(stage, via).await? == epoch, "{} has another permit", waiting_guest.name);
-    let all_counters = stage.counters(lease_only_host, &waiting_guest.id, 0)?;
-    ensure!(all_counters.first().is_some_and(|first| first.boot == resumed.boot), "{} rebooted", waiting_guest.name);
+    let all_counters = stage.counter_samples(lease_only_host, &waiting_guest.id, 0)?;
+    ensure!(
+        all_counters.first().is_some_and(|first| first.boot_id == resumed.boot_id),
+        "{} rebooted",
+        waiting_guest.name
+    );
     table.row("lease only: the guest waits, and resumes when the network is back", "same boot".to_owned(), "same boot");
     // Its fence device has power-cycled it, so it may still be booting.
     stage.wait_for_hostd(power_fenced_host).await?;
@@ -84,15 +88,18 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     ensure!(status.contains("its watchdog is suspended"), "lease expiry fences a host whose watchdog is suspended");
     stage.quorate(via, &["host", "fence", &lease_only_host.to_string(), "--confirm-off"]).await?;
     let placed_s = wait_until_placed_elsewhere(stage, via, waiting_guest, lease_only_host).await?;
-    table.seconds("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s);
+    table
+        .add_duration("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s);
     table.print();
     Ok(())
 }
 
-async fn voters(stage: &Stage, via: HostId) -> Result<Vec<HostId>> {
-    let ids =
-        stage.query(via, &["status"]).await?["member"]["voters"].as_array().context("no voters in the status")?.clone();
-    let host_list = stage.query(via, &["host", "list"]).await?;
+async fn voters(stage: &ScenarioContext, via: HostId) -> Result<Vec<HostId>> {
+    let ids = stage.quorate_json(via, &["status"]).await?["member"]["voters"]
+        .as_array()
+        .context("no voters in the status")?
+        .clone();
+    let host_list = stage.quorate_json(via, &["host", "list"]).await?;
     let hosts = host_list["items"].as_array().context("`host list` lists nothing")?;
     let voting = hosts.iter().filter(|host| ids.contains(&host["id"]));
     voting
@@ -101,10 +108,15 @@ async fn voters(stage: &Stage, via: HostId) -> Result<Vec<HostId>> {
 }
 
 /// Seconds until the guest has another host.
-async fn wait_until_placed_elsewhere(stage: &Stage, via: HostId, guest: &Guest, old_host: HostId) -> Result<f64> {
+async fn wait_until_placed_elsewhere(
+    stage: &ScenarioContext,
+    via: HostId,
+    guest: &Guest,
+    old_host: HostId,
+) -> Result<f64> {
     let started = Instant::now();
     let what = format!("{} has another host", guest.name);
-    let placed = async || Ok(guest.home(stage, via).await.ok().filter(|host| *host != old_host));
-    stage.until(&what, PLACEMENT_TIMEOUT, placed).await?;
+    let placed = async || Ok(guest.current_host(stage, via).await.ok().filter(|host| *host != old_host));
+    stage.wait_until(&what, PLACEMENT_TIMEOUT, placed).await?;
     Ok(started.elapsed().as_secs_f64())
 }

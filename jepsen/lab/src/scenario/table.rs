@@ -2,28 +2,28 @@
 
 /// Rows of (what, measured, promised); prints them aligned.
 #[derive(Default)]
-pub(crate) struct Table {
+pub(crate) struct ResultTable {
     rows: Vec<[String; 3]>,
     missed_targets: usize,
 }
 
-impl Table {
+impl ResultTable {
     /// A duration that has no target.
-    pub(crate) fn seconds(&mut self, label: &str, seconds: f64) {
+    pub(crate) fn add_duration(&mut self, label: &str, seconds: f64) {
         self.row(label, format!("{seconds:.2} s"), "");
     }
 
-    pub(crate) fn seconds_within(&mut self, label: &str, seconds: f64, target_s: f64) {
-        self.row_within(label, format!("{seconds:.2} s"), seconds, target_s);
+    pub(crate) fn add_duration_with_target(&mut self, label: &str, seconds: f64, target_s: f64) {
+        self.add_row_with_target(label, format!("{seconds:.2} s"), seconds, target_s);
     }
 
     /// Durations of which each must meet the target.
-    pub(crate) fn spread_within(&mut self, label: &str, seconds: &mut [f64], target_s: f64) {
+    pub(crate) fn add_durations_with_target(&mut self, label: &str, seconds: &mut [f64], target_s: f64) {
         let longest_s = seconds.iter().copied().fold(0.0, f64::max);
-        self.row_within(label, spread(seconds), longest_s, target_s);
+        self.add_row_with_target(label, format_median_and_max(seconds), longest_s, target_s);
     }
 
-    pub(crate) fn row_within(&mut self, label: &str, measured: String, seconds: f64, target_s: f64) {
+    pub(crate) fn add_row_with_target(&mut self, label: &str, measured: String, seconds: f64, target_s: f64) {
         let is_missed = seconds > target_s;
         self.missed_targets += usize::from(is_missed);
         self.row(label, measured, &format!("<= {target_s} s{}", if is_missed { ": MISSED" } else { "" }));
@@ -56,7 +56,7 @@ impl Table {
 }
 
 /// Median, largest and count of measured seconds.
-pub(crate) fn spread(seconds: &mut [f64]) -> String {
+pub(crate) fn format_median_and_max(seconds: &mut [f64]) -> String {
     seconds.sort_by(f64::total_cmp);
     match (seconds.get(seconds.len() / 2), seconds.last()) {
         (Some(median), Some(largest)) => format!("median {median:.2} s, max {largest:.2} s, {} runs", seconds.len()),
@@ -70,13 +70,13 @@ mod tests {
 
     #[test]
     fn each_missed_target_is_marked_and_counted() {
-        let mut table = Table::default();
-        table.seconds_within("met", 5.0, 5.0);
-        table.seconds("untargeted", 99.0);
+        let mut table = ResultTable::default();
+        table.add_duration_with_target("met", 5.0, 5.0);
+        table.add_duration("untargeted", 99.0);
         assert!(!table.render().to_lowercase().contains("missed"));
 
-        table.seconds_within("late", 5.01, 5.0);
-        table.spread_within("outlier", &mut [1.0, 41.0, 2.0], 40.0);
+        table.add_duration_with_target("late", 5.01, 5.0);
+        table.add_durations_with_target("outlier", &mut [1.0, 41.0, 2.0], 40.0);
         let text = table.render();
         let marked = text.lines().filter(|line| line.contains("MISSED"));
         assert_eq!(marked.filter_map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), ["late", "outlier"]);

@@ -7,18 +7,18 @@ use statemachine::state::VmSpec;
 use statemachine::storage::{DiskContent, JobStep, Source};
 use statemachine::{Event, State};
 
-use super::{Check, Checked};
+use super::{Check, CheckResult};
 
 /// The generators give a guest this user for one run only.
 pub(crate) const ONE_TIME_USER: &str = "onetime";
 
-pub(crate) fn check_state(state: &State) -> Checked {
+pub(crate) fn check_state(state: &State) -> CheckResult {
     let mut holders = BTreeMap::new();
     for (id, vm) in state.vms.iter() {
-        let macs = vm.spec.nics.iter().map(|nic| nic.mac_of(*id).to_string());
+        let macs = vm.spec.nics.iter().map(|nic| nic.effective_mac(*id).to_string());
         let addresses =
             state.vm_addresses.get(id).into_iter().flatten().map(|it| format!("{} on {}", it.ip, it.network));
-        let firmware = vm.spec.uefi_variables.iter().cloned().chain([vm.spec.smbios.uuid_of(*id).to_string()]);
+        let firmware = vm.spec.uefi_variables.iter().cloned().chain([vm.spec.smbios.effective_uuid(*id).to_string()]);
         for value in macs.chain(addresses).chain(firmware) {
             if let Some(other_name) = holders.insert(value.clone(), &vm.name) {
                 return Check::Identity.fail(format!("{other_name} and {} both have {value}", vm.name));
@@ -36,7 +36,7 @@ pub(crate) fn check_state(state: &State) -> Checked {
 }
 
 /// The generators never repeat a serial number or a host name, so an equal one has been copied.
-pub(crate) fn check_copies(before: &State, kind: &str, fields: &Value, events: &[Event]) -> Checked {
+pub(crate) fn check_copies(before: &State, kind: &str, fields: &Value, events: &[Event]) -> CheckResult {
     let created = events.iter().find_map(|event| match event {
         Event::VmDefined(it) => Some((&it.name, &it.spec)),
         Event::TemplateDefined(it) => Some((&it.definition.name, &it.definition.spec)),
@@ -77,7 +77,9 @@ fn copies_variables(events: &[Event]) -> bool {
     });
     let is_copy = |source: &Source| matches!(source, Source::Copy(_) | Source::Backup(_));
     let copies = |step: &JobStep| match step {
-        JobStep::Make { volumes, .. } => volumes.iter().any(|it| Some(it.disk) == variables && is_copy(&it.source)),
+        JobStep::CreateVolumes { volumes, .. } => {
+            volumes.iter().any(|it| Some(it.disk) == variables && is_copy(&it.source))
+        }
         _ => false,
     };
     events.iter().any(|event| matches!(event, Event::JobOrdered(it) if it.definition.steps.iter().any(copies)))

@@ -40,7 +40,7 @@ pub(crate) struct Finding {
     pub detail: String,
 }
 
-pub(crate) type Checked = Result<(), Finding>;
+pub(crate) type CheckResult = Result<(), Finding>;
 
 impl Check {
     pub(crate) fn fail<T>(self, detail: String) -> Result<T, Finding> {
@@ -57,23 +57,25 @@ impl fmt::Display for Finding {
 impl std::error::Error for Finding {}
 
 /// Once nothing is due, a VM that should run and does not has a cause that the alarms can report.
-pub(crate) fn check_idle(world: &World) -> Checked {
+pub(crate) fn check_idle(world: &World) -> CheckResult {
     let state = world.state();
     let is_rejected = |command| {
-        let request = world.request(Actor::Duty(world.leader()), command);
+        let request = world.request(Actor::LeaderTask(world.leader()), command);
         matches!(world.fold.decide(&request, world.clock_ms), Decision::Rejected(_))
     };
-    let waiting_vms = state.vms.iter().filter(|(id, vm)| vm.waits() && state.job_of_vm(**id, vm).is_none());
+    let waiting_vms = state.vms.iter().filter(|(id, vm)| vm.awaits_placement() && state.job_of_vm(**id, vm).is_none());
     let mut unexplained =
         waiting_vms.filter(|(id, vm)| !planner::start_commands(state, **id, vm).into_iter().any(is_rejected));
     match unexplained.next() {
-        Some((_, vm)) if !state.is_on_hold() => Check::JobsEnd.fail(format!("VM {} waits without a cause", vm.name)),
+        Some((_, vm)) if !state.is_paused_after_restore() => {
+            Check::JobsEnd.fail(format!("VM {} waits without a cause", vm.name))
+        }
         _ => Ok(()),
     }
 }
 
 /// What must hold in every state.
-pub(crate) fn check_state(world: &World) -> Checked {
+pub(crate) fn check_state(world: &World) -> CheckResult {
     references::check(world)?;
     identity::check_state(world.state())?;
     topology::check(world.state())?;

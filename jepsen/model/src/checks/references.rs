@@ -6,13 +6,13 @@ use statemachine::State;
 use statemachine::state::{Affinity, Scope, TemplateKey, VmSpec};
 use statemachine::storage::{DiskOwner, disks_of};
 
-use super::{Check, Checked};
+use super::{Check, CheckResult};
 use crate::world::World;
 
-pub(crate) fn check(world: &World) -> Checked {
+pub(crate) fn check(world: &World) -> CheckResult {
     check_definitions(world)?;
-    storage(world)?;
-    networks(world.state())?;
+    check_storage(world)?;
+    check_networks(world.state())?;
     check_policies(world.state())
 }
 
@@ -21,7 +21,7 @@ fn require_all_exist<T: Debug>(
     noun: &str,
     targets: impl IntoIterator<Item = T>,
     exists: impl Fn(&T) -> bool,
-) -> Checked {
+) -> CheckResult {
     match targets.into_iter().find(|it| !exists(it)) {
         Some(target) => Check::References.fail(format!("{referrer:?} refers to a missing {noun}: {target:?}")),
         None => Ok(()),
@@ -32,27 +32,27 @@ fn has_network(state: &State, name: &String) -> bool {
     state.networks.contains(name) || state.physical_networks.contains(name)
 }
 
-fn check_definitions(world: &World) -> Checked {
+fn check_definitions(world: &World) -> CheckResult {
     let state = world.state();
     for (id, vm) in state.vms.iter() {
-        state.specs_of(id, vm).try_for_each(|it| spec(world, &vm.name, it))?;
-        let domains = state.domains_under(disks_of(&vm.spec));
-        let hosts = domains.iter().filter_map(|id| state.hosts.get(&state.domains.get(id)?.place.only_host()?));
+        state.specs_of(id, vm).try_for_each(|it| check_spec(world, &vm.name, it))?;
+        let domains = state.domains_of_disks(disks_of(&vm.spec));
+        let hosts = domains.iter().filter_map(|id| state.hosts.get(&state.domains.get(id)?.location.local_host()?));
         require_all_exist(&vm.name, "local domain in its cluster", hosts.map(|it| it.cluster), |it| *it == vm.cluster)?;
     }
     let mut disks = state.vms.values().flat_map(|vm| disks_of(&vm.spec));
     if let Some(disk) = disks.find(|it| !state.disks.contains(it))
-        && statemachine::references::dangling(state).next().is_none()
+        && statemachine::references::dangling_references(state).next().is_none()
     {
         return Check::References.fail(format!("the lost disk {disk} raises no alarm"));
     }
     // A restore or a clone leaves the drive of a deleted ISO image empty.
     let saved_specs = state.snapshots.values().map(|it| (&it.name, &it.spec));
     let mut saved_specs = saved_specs.chain(state.templates.values().map(|it| (&it.name, &it.spec)));
-    saved_specs.try_for_each(|(name, it)| spec(world, name, &VmSpec { cdroms: Vec::new(), ..VmSpec::clone(it) }))
+    saved_specs.try_for_each(|(name, it)| check_spec(world, name, &VmSpec { cdroms: Vec::new(), ..VmSpec::clone(it) }))
 }
 
-fn spec(world: &World, name: &dyn Debug, spec: &VmSpec) -> Checked {
+fn check_spec(world: &World, name: &dyn Debug, spec: &VmSpec) -> CheckResult {
     let state = world.state();
     require_all_exist(name, "disk", disks_of(spec), |it| state.disks.contains(it) || world.lost_disks.contains(it))?;
     for nic in spec.nics.iter().filter(|it| it.is_on_network()) {
@@ -66,18 +66,20 @@ fn spec(world: &World, name: &dyn Debug, spec: &VmSpec) -> Checked {
     Ok(())
 }
 
-fn storage(world: &World) -> Checked {
+fn check_storage(world: &World) -> CheckResult {
     let state = world.state();
     for (_, disk) in state.disks.iter().filter(|(id, _)| !world.lost_disks.contains(id)) {
         require_all_exist(&disk.name, "domain", [disk.domain], |it| state.domains.contains(it))?;
-        require_all_exist(&disk.name, "backing chain", disk.top, |it| state.chain(*it).is_some())?;
+        require_all_exist(&disk.name, "backing chain", disk.top, |it| state.backing_chain(*it).is_some())?;
         if let DiskOwner::Template(template) = disk.owner {
             require_all_exist(&disk.name, "template", [template], |it| state.templates.contains(it))?;
         }
     }
     for snapshot in state.snapshots.values().filter(|it| it.volumes.keys().all(|disk| !world.lost_disks.contains(disk)))
     {
-        require_all_exist(&snapshot.name, "backing chain", snapshot.all_volumes(), |it| state.chain(*it).is_some())?;
+        require_all_exist(&snapshot.name, "backing chain", snapshot.all_volumes(), |it| {
+            state.backing_chain(*it).is_some()
+        })?;
     }
     for (name, pool) in state.pools.iter() {
         require_all_exist(name, "template", [pool.template], |it| state.templates.contains(it))?;
@@ -90,7 +92,7 @@ fn storage(world: &World) -> Checked {
     Ok(())
 }
 
-fn networks(state: &State) -> Checked {
+fn check_networks(state: &State) -> CheckResult {
     let forwards = state.port_forwards.iter().map(|((vm, _), to)| (vm, &to.nic));
     let targets = forwards.chain(state.floating_attachments.iter().map(|((vm, _), nic)| (vm, nic)));
     require_all_exist(&"a port forward or floating address", "NIC", targets, |(vm, nic)| {
@@ -132,7 +134,7 @@ fn networks(state: &State) -> Checked {
     Ok(())
 }
 
-fn check_policies(state: &State) -> Checked {
+fn check_policies(state: &State) -> CheckResult {
     let was_recovered = state.site.as_ref().is_some_and(|it| it.recovered_at.0 > 0);
     for group in state.affinity_groups.values() {
         let name = &group.name;
@@ -167,7 +169,7 @@ fn check_policies(state: &State) -> Checked {
         Scope::Vm(id) => state.vms.contains(id),
         Scope::Pool(key) => state.pool_name(*key).is_some(),
         Scope::Domain(id) => state.domains.contains(id),
-        Scope::Template(key) => state.templates.values().any(|it| TemplateKey::of(&it.name) == *key),
+        Scope::Template(key) => state.templates.values().any(|it| TemplateKey::from_name(&it.name) == *key),
         Scope::DataCenter(id) => state.data_centers.contains(id),
         Scope::Network(key) => state.network_name(*key).is_some(),
         Scope::Project(id) => state.projects.contains(id),

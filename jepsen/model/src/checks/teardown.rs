@@ -7,9 +7,11 @@ use statemachine::state::{AdministrativeState, Liveness, Principal, StateEntry};
 use statemachine::storage::DomainPhase;
 use statemachine::{State, quota};
 
-use super::{Check, Checked, Finding};
+use super::{Check, CheckResult, Finding};
 use crate::kinds::with_defaults;
 use crate::world::World;
+
+const MAX_ROUNDS: usize = 50;
 
 type Commands = Vec<(&'static str, Value)>;
 
@@ -25,12 +27,12 @@ macro_rules! for_entries {
 }
 
 /// Brings back all hosts and domains, and waits for the work in progress.
-pub(crate) fn repair(world: &mut World) -> Checked {
+pub(crate) fn repair(world: &mut World) -> CheckResult {
     let state = world.state().clone();
     for (host, _) in state.hosts.iter().filter(|(_, it)| it.liveness != Liveness::Alive) {
-        let _ = world.submit_as(Actor::Duty(world.leader()), "HostRecover", json!({"host": host}))?;
+        let _ = world.submit_as(Actor::LeaderTask(world.leader()), "HostRecover", json!({"host": host}))?;
     }
-    for ((host, domain), _) in state.domain_troubles.iter() {
+    for ((host, domain), _) in state.domain_errors.iter() {
         let fields = json!({"host": host, "report": {"Reach": {"domain": domain}}});
         let _ = world.submit_as(Actor::Host(*host), "Storage.Report", fields)?;
     }
@@ -58,11 +60,12 @@ fn repair_commands(state: &State) -> Commands {
 }
 
 fn has_host(state: &State, domain: &statemachine::storage::Domain) -> bool {
-    let mut hosts = state.hosts.iter().map(|(id, _)| *id).filter(|id| !state.is_outside(*id, domain.data_center));
-    hosts.any(|id| domain.place.only_host().is_none_or(|only| only == id))
+    let mut hosts =
+        state.hosts.iter().map(|(id, _)| *id).filter(|id| !state.is_outside_data_center(*id, domain.data_center));
+    hosts.any(|id| domain.location.local_host().is_none_or(|only| only == id))
 }
 
-pub(crate) fn check(world: &mut World) -> Checked {
+pub(crate) fn check(world: &mut World) -> CheckResult {
     repair(world)?;
     let state = world.state();
     let jobs = state.jobs.values().map(|it| format!("{it:?}"));
@@ -87,12 +90,13 @@ pub(crate) fn check(world: &mut World) -> Checked {
 
 /// Submits commands until they have no more effect, so their order does not matter. Returns the last rejections.
 fn repeat_until_stable(world: &mut World, commands: fn(&State) -> Commands) -> Result<Vec<String>, Finding> {
-    for _ in 0..50 {
+    for _ in 0..MAX_ROUNDS {
         let (digest, mut rejections) = (world.state().digest(), Vec::new());
         for (kind, fields) in commands(world.state()) {
-            rejections.extend(world.submit_as_root(kind, fields)?.err().map(|why| format!("{kind}: {why}")));
+            rejections
+                .extend(world.submit_as_root(kind, fields)?.err().map(|rejection| format!("{kind}: {rejection}")));
         }
-        world.settle()?;
+        world.run_until_idle()?;
         if world.state().digest() == digest {
             return Ok(rejections);
         }
@@ -100,7 +104,7 @@ fn repeat_until_stable(world: &mut World, commands: fn(&State) -> Commands) -> R
     Check::Teardown.fail(format!("these never finish: {}", json!(commands(world.state()))))
 }
 
-fn delete_all(world: &mut World, commands: fn(&State) -> Commands) -> Checked {
+fn delete_all(world: &mut World, commands: fn(&State) -> Commands) -> CheckResult {
     let rejections = repeat_until_stable(world, commands)?;
     if rejections.is_empty() { Ok(()) } else { Check::Teardown.fail(rejections.join(" | ")) }
 }

@@ -7,7 +7,7 @@ use statemachine::project::OwnedObject;
 use statemachine::state::{AnnotatedObject, Scope, TemplateKey};
 use statemachine::{ProjectId, Rejection, State, VmId};
 
-use super::{Check, Checked};
+use super::{Check, CheckResult};
 
 /// A user with a role on a project or an isolated cluster.
 #[derive(Clone, Copy)]
@@ -16,7 +16,7 @@ pub(crate) struct Tenant {
 }
 
 impl Tenant {
-    pub(crate) fn of(state: &State, actor: &Actor) -> Option<Tenant> {
+    pub(crate) fn from_actor(state: &State, actor: &Actor) -> Option<Tenant> {
         let Actor::User { name, .. } = actor else { return None };
         state.roles.iter().filter(|(key, _)| key.0.account() == name).find_map(|(key, _)| match key.1 {
             Scope::Project(project) => Some(Tenant { project }),
@@ -36,13 +36,13 @@ impl Tenant {
     }
 
     /// A site administrator can attach one disk to the VMs of several clusters, which then share it.
-    fn shares(self, state: &State, object: &OwnedObject) -> bool {
+    fn uses_shared_disk(self, state: &State, object: &OwnedObject) -> bool {
         let OwnedObject::Disk(disk) = object else { return false };
-        state.recorded_owner(object).is_none() && state.vms_with(*disk).any(|(vm, _)| self.owns_vm(state, vm))
+        state.recorded_owner(object).is_none() && state.vms_using_disk(*disk).any(|(vm, _)| self.owns_vm(state, vm))
     }
 
-    fn is_foreign(self, state: &State, object: &OwnedObject) -> bool {
-        state.owner_of(object).is_some_and(|owner| owner != self.project) && !self.shares(state, object)
+    fn is_of_other_project(self, state: &State, object: &OwnedObject) -> bool {
+        state.owner_of(object).is_some_and(|owner| owner != self.project) && !self.uses_shared_disk(state, object)
     }
 }
 
@@ -63,23 +63,26 @@ fn mentions(text: &str, word: &str) -> bool {
     text.split(|it: char| !it.is_alphanumeric() && it != '-').any(|it| it == word)
 }
 
-pub(crate) fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: &Rejection) -> Checked {
-    let Some(tenant) = Tenant::of(state, actor) else { return Ok(()) };
+pub(crate) fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: &Rejection) -> CheckResult {
+    let Some(tenant) = Tenant::from_actor(state, actor) else { return Ok(()) };
     let message = rejection.to_string();
     for (name, object) in named_objects(state).into_iter().filter(|(name, _)| message.contains(*name)) {
-        if mentions(&message, name) && tenant.is_foreign(state, &object) && !mentions(&fields.to_string(), name) {
+        if mentions(&message, name)
+            && tenant.is_of_other_project(state, &object)
+            && !mentions(&fields.to_string(), name)
+        {
             return Check::TenantDisclosure.fail(format!("a rejection names {name} of another project: {message}"));
         }
     }
     Ok(())
 }
 
-pub(crate) fn check_effects(before: &State, after: &State, actor: &Actor, fields: &Value) -> Checked {
-    let Some(tenant) = Tenant::of(before, actor) else { return Ok(()) };
-    let (command, existing) = (fields.to_string(), objects(before));
+pub(crate) fn check_effects(before: &State, after: &State, actor: &Actor, fields: &Value) -> CheckResult {
+    let Some(tenant) = Tenant::from_actor(before, actor) else { return Ok(()) };
+    let (command, existing) = (fields.to_string(), all_objects(before));
     // A backup records the ids that its disks had, and they may have a new owner.
     let is_restore = mentions(&command, "backup");
-    for object in existing.iter().filter(|it| tenant.is_foreign(before, it)) {
+    for object in existing.iter().filter(|it| tenant.is_of_other_project(before, it)) {
         let is_used = !is_restore && identifiers(before, object).iter().any(|it| mentions(&command, it));
         if is_used || before.owner_of(object) != after.owner_of(object) || has_changed(before, after, object) {
             let name = object.name(before).unwrap_or_default();
@@ -93,7 +96,7 @@ pub(crate) fn check_effects(before: &State, after: &State, actor: &Actor, fields
     }
 }
 
-fn objects(state: &State) -> Vec<OwnedObject> {
+fn all_objects(state: &State) -> Vec<OwnedObject> {
     let mut owned_objects: Vec<_> = named_objects(state).into_iter().map(|(_, object)| object).collect();
     owned_objects.extend(state.floating_ips.iter().map(|(ip, _)| OwnedObject::FloatingIp(*ip)));
     owned_objects.extend(state.jobs.iter().map(|(id, _)| OwnedObject::Job(*id)));
@@ -107,7 +110,7 @@ fn identifiers(state: &State, object: &OwnedObject) -> Vec<String> {
         OwnedObject::Vm(id) => vec![id.to_string()],
         OwnedObject::Disk(id) => vec![id.to_string()],
         OwnedObject::Template(key) => {
-            let versions = state.templates.iter().filter(|(_, it)| TemplateKey::of(&it.name) == *key);
+            let versions = state.templates.iter().filter(|(_, it)| TemplateKey::from_name(&it.name) == *key);
             versions.map(|(id, _)| id.to_string()).collect()
         }
         OwnedObject::FloatingIp(_) | OwnedObject::Job(_) | OwnedObject::BackupTask(_) => Vec::new(),
@@ -125,7 +128,7 @@ fn has_changed(before: &State, after: &State, object: &OwnedObject) -> bool {
             differs!(id => vms, vm_addresses, vm_metadata, vm_scheduling, migrations, suspensions, pool_members)
                 || differs!(&AnnotatedObject::Vm(*id) => annotations)
                 || before.snapshots_of(*id) != after.snapshots_of(*id)
-                || inbound(before, *id) != inbound(after, *id)
+                || inbound_settings(before, *id) != inbound_settings(after, *id)
         }
         OwnedObject::Disk(id) => {
             differs!(id => disks) || after.job_of_disk(*id).is_some_and(|(job, _)| !before.jobs.contains(&job))
@@ -141,7 +144,7 @@ fn has_changed(before: &State, after: &State, object: &OwnedObject) -> bool {
 }
 
 /// The port forwards, and the floating and further addresses of a VM.
-pub(super) fn inbound(state: &State, vm: VmId) -> Vec<Value> {
+pub(super) fn inbound_settings(state: &State, vm: VmId) -> Vec<Value> {
     let forwards = state.port_forwards.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));
     let floating = state.floating_attachments.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));
     let extra_addresses = state.further_addresses.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));

@@ -4,9 +4,9 @@ use statemachine::State;
 use statemachine::network::Network;
 use statemachine::project::OwnedObject;
 
-use super::{Check, Checked};
+use super::{Check, CheckResult};
 
-pub(crate) fn check(state: &State) -> Checked {
+pub(crate) fn check(state: &State) -> CheckResult {
     let owner = |name: &str| state.owner_of(&OwnedObject::network(name));
     let router = |network: &Network| state.overlay_options.get(&network.vni).and_then(|it| it.router.as_ref());
     for (name, network) in state.networks.iter() {

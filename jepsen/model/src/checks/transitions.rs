@@ -3,10 +3,10 @@
 use statemachine::state::VmImportPhase;
 use statemachine::{Event, State, invariants};
 
-use super::{Check, Checked};
+use super::{Check, CheckResult};
 use crate::world::World;
 
-pub(crate) fn check(before: &State, events: &[Event], world: &mut World) -> Checked {
+pub(crate) fn check(before: &State, events: &[Event], world: &mut World) -> CheckResult {
     if let Some(violation) = invariants::check_step(before, world.state()).first() {
         return Check::Invariants.fail(violation.to_string());
     }

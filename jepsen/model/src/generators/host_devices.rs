@@ -5,7 +5,7 @@ use statemachine::VmId;
 use statemachine::state::DeviceBus;
 
 use super::projects::project;
-use super::{Draw, generators};
+use super::{GeneratorContext, generators};
 
 const GPU: &str = "0000:01:00.0";
 const AUDIO: &str = "0000:01:00.1";
@@ -14,26 +14,26 @@ const VF: &str = "0000:02:10.0";
 const XHCI: &str = "0000:04:00.0";
 
 generators! { draw;
-    "HostDevice.Report" System 4, it = draw.report(draw.host()?)? => {
+    "HostDevice.Report" System 4, it = draw.report_as_host(draw.host()?)? => {
         "host": it.host, "boot": it.boot, "devices": device_inventory(draw),
     };
     "HostDevice.SetVfCount" Infrastructure 1 => {
-        "host": draw.key(&draw.state.host_devices)?, "address": PF, "count": 1 + draw.below(2),
+        "host": draw.pick_key(&draw.state.host_devices)?, "address": PF, "count": 1 + draw.next_below(2),
     };
-    "HostDevice.CreateMapping" Infrastructure 4 => {"name": draw.name("device"), "change": mapping_change(draw)?};
+    "HostDevice.CreateMapping" Infrastructure 4 => {"name": draw.random_name("device"), "change": mapping_change(draw)?};
     "HostDevice.ChangeMapping" Infrastructure 3 => {
-        "name": draw.name_in(&draw.state.device_mappings)?, "change": mapping_change(draw)?,
+        "name": draw.pick_name(&draw.state.device_mappings)?, "change": mapping_change(draw)?,
     };
-    "HostDevice.DeleteMapping" Infrastructure 1 => {"name": draw.name_in(&draw.state.device_mappings)?};
+    "HostDevice.DeleteMapping" Infrastructure 1 => {"name": draw.pick_name(&draw.state.device_mappings)?};
     "HostDevice.SetVfProfile" Infrastructure 2 => {
-        "network": draw.name_in(&draw.state.physical_networks)?,
+        "network": draw.pick_name(&draw.state.physical_networks)?,
         "profile": "sriov",
-        "mapping": draw.name_in(&draw.state.device_mappings)?,
+        "mapping": draw.pick_name(&draw.state.device_mappings)?,
     };
 }
 
 /// The USB device changes its port between reports, or is unplugged.
-fn device_inventory(draw: &Draw<'_>) -> Value {
+fn device_inventory(draw: &GeneratorContext<'_>) -> Value {
     let id = json!({"vendor": 1, "product": 2});
     let mut pci = [(GPU, 1), (AUDIO, 1), (PF, 2), (VF, 3), (XHCI, 4)].map(|(address, group)| {
         json!({"address": address, "hardware_id": id, "class": 0, "description": "", "iommu_group": group})
@@ -51,7 +51,7 @@ fn device_inventory(draw: &Draw<'_>) -> Value {
     })
 }
 
-fn mapping_change(draw: &Draw<'_>) -> Option<Value> {
+fn mapping_change(draw: &GeneratorContext<'_>) -> Option<Value> {
     let selector = draw.pick([
         json!({"pci": GPU}),
         json!({"pci": AUDIO}),
@@ -68,8 +68,8 @@ fn mapping_change(draw: &Draw<'_>) -> Option<Value> {
 }
 
 /// The fields of a `VmSpecChange` that adds or removes a host device.
-pub(super) fn request(draw: &Draw<'_>, vm: VmId) -> Option<Value> {
-    let (state, name) = (draw.state, draw.name_in(&draw.state.device_mappings)?);
+pub(super) fn device_spec_change(draw: &GeneratorContext<'_>, vm: VmId) -> Option<Value> {
+    let (state, name) = (draw.state, draw.pick_name(&draw.state.device_mappings)?);
     let field = if state.device_mappings.get(name)?.bus == DeviceBus::Pci { "pci_devices" } else { "usb_devices" };
     let devices = Vec::from_iter((!draw.one_in(4)).then(|| json!({"id": name, "mapping": name})));
     let machine = state.vms.get(&vm)?.spec.machine.newest_at(state.feature_level());

@@ -17,9 +17,9 @@ mod vms;
 use serde_json::Value;
 use statemachine::command::{Actor, Request, TrafficCommand};
 
-pub(crate) use self::backups::repository;
-pub(crate) use self::draw::Draw;
-pub(crate) use self::hosts::candidate;
+pub(crate) use self::backups::repository_fields;
+pub(crate) use self::draw::GeneratorContext;
+pub(crate) use self::hosts::join_candidate;
 use crate::kinds;
 use crate::world::World;
 
@@ -43,7 +43,7 @@ pub(crate) struct Generator {
     /// The relative frequency. It is high for commands that apply only to short-lived states.
     pub weight: u64,
     /// `None` if the state has no object for the command.
-    pub fields: fn(&Draw<'_>) -> Option<Value>,
+    pub fields: fn(&GeneratorContext<'_>) -> Option<Value>,
 }
 
 /// A row is `"Kind" Sender weight, variable = value, .. => fields;`, with the fields in the syntax of `json!`.
@@ -91,10 +91,11 @@ impl Generator {
     }
 
     pub(crate) fn generate(&self, world: &World, user: &str, seed: u64) -> Option<Request> {
-        let actor = if self.sender == Sender::System { Actor::Duty(world.leader()) } else { world.actor(user)? };
-        let draw = Draw::new(world, self.kind, actor, seed);
+        let actor =
+            if self.sender == Sender::System { Actor::LeaderTask(world.leader()) } else { world.actor(user)? };
+        let draw = GeneratorContext::new(world, self.kind, actor, seed);
         let mut fields = (self.fields)(&draw)?;
-        if !world.is_real {
+        if !world.is_real_site {
             faults::inject(&draw, &mut fields);
         }
         let mut command = kinds::build(self.kind, fields);

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use statemachine::ProjectId;
 
-use super::{Draw, Sender, generators};
+use super::{GeneratorContext, Sender, generators};
 use crate::checks::tenants::named_objects;
 use crate::kinds;
 
 generators! { draw;
-    "Project.Create" Admin 2 => {"name": draw.name("project"), "change": project_change(draw)};
+    "Project.Create" Admin 2 => {"name": draw.random_name("project"), "change": project_change(draw)};
     "Project.Change" Admin 5 => {"project": project(draw)?, "change": project_change(draw)};
     "Project.Remove" Admin 3 => {"project": project(draw)?};
     "Project.Assign" Admin 12 => {
@@ -18,13 +18,13 @@ generators! { draw;
     "InProject" Tenant 40 => (in_project(draw)?);
 }
 
-pub(super) fn project(draw: &Draw<'_>) -> Option<ProjectId> {
+pub(super) fn project(draw: &GeneratorContext<'_>) -> Option<ProjectId> {
     let created = draw.state.projects.iter().map(|(id, it)| (&it.name, *id));
     draw.pick_named(created.chain(draw.state.clusters.iter().map(|(id, it)| (&it.name, (*id).into()))))
 }
 
 /// Grants most shared objects, so that the project stays usable.
-fn project_change(draw: &Draw<'_>) -> Value {
+fn project_change(draw: &GeneratorContext<'_>) -> Value {
     let state = draw.state;
     let random_allow_list = |candidates: Vec<Value>, candidate_to_omit: Value| {
         let omitted = draw.one_in(3).then_some(candidate_to_omit);
@@ -39,11 +39,11 @@ fn project_change(draw: &Draw<'_>) -> Value {
     })
 }
 
-fn in_project(draw: &Draw<'_>) -> Option<Value> {
+fn in_project(draw: &GeneratorContext<'_>) -> Option<Value> {
     let inner = draw.pick(super::all().filter(|it| it.sender == Sender::Tenant && it.kind != "InProject"))?;
     // Only the networks of projects can overlap.
     let inner = if draw.one_in(8) { super::find("Traffic.OverlayCreate")? } else { inner };
-    let project = draw.owner().map(|it| it.project).or(project(draw))?;
+    let project = draw.tenant_filter().map(|it| it.project).or(project(draw))?;
     let (kind, fields) = kinds::split(&kinds::build(inner.kind, (inner.fields)(draw)?).in_project(project));
     (kind == "InProject").then_some(fields)
 }

@@ -15,7 +15,7 @@ use crate::world::World;
 use crate::{generators, kinds, real_site, setup};
 
 fn site() -> World {
-    setup::site().expect("the initial site is valid")
+    setup::initial_site().expect("the initial site is valid")
 }
 
 fn first_failure(site: &World, seeds: u64, steps: usize) -> Option<Failure> {
@@ -40,7 +40,7 @@ fn focused_script(seed: u64, kinds: &str, length: usize) -> Vec<Step> {
     let random = Random::new(!seed);
     let focused = || {
         let kind = random.pick(kinds.split(' ')).unwrap_or_default().to_owned();
-        Step::Run { user: "root".to_owned(), kind, seed: random.below(1 << 32) }
+        Step::Run { user: "root".to_owned(), kind, seed: random.next_below(1 << 32) }
     };
     script::generate(seed, length / 2).into_iter().flat_map(|step| [step, focused()]).collect()
 }
@@ -49,7 +49,7 @@ fn focused_script(seed: u64, kinds: &str, length: usize) -> Vec<Step> {
 fn first_focused_failure(site: &World, focus: &str) -> Option<Failure> {
     let is_related = |step: &Step| match step {
         Step::Run { kind, .. } => focus.split(' ').any(|word| kind.contains(word)),
-        _ => *step == Step::Settle,
+        _ => *step == Step::RunUntilIdle,
     };
     let mut scripts =
         (1..=1000).map(|seed| Vec::from_iter(script::generate(seed, 2000).into_iter().filter(is_related)));
@@ -95,7 +95,7 @@ fn random_scripts_never_start_a_vm_that_its_import_holds() {
                 Event::VmPermitGranted(granted) => fold.state.vm_imports.contains(&granted.vm),
                 _ => false,
             };
-            let batch = sealed.open().expect("the model has replayed it");
+            let batch = sealed.decode().expect("the model has replayed it");
             starts += batch.events.iter().filter(is_imported).count();
             fold.append(&batch, &sealed);
         }
@@ -110,7 +110,7 @@ fn random_scripts_never_start_a_vm_that_its_import_holds() {
 fn random_scripts_catch_late_reports_and_overbooked_hosts() {
     let site = site();
     for (mutant, kinds, invariant) in [
-        (Mutant::LateReportBelieved, "VmStart VmStart ReportVmStatus ReportVmExited", "R2"),
+        (Mutant::StaleReportAccepted, "VmStart VmStart ReportVmStatus ReportVmExited", "R2"),
         (Mutant::CapacityIgnoresPending, "VmChange VmChange VmStart VmStart VmStop", "R3"),
     ] {
         switch_on(Some(mutant));
@@ -222,7 +222,7 @@ fn a_stateless_pool_takes_no_vm_that_could_not_reach_its_template() {
         ),
     ] {
         site.submit_as(Actor::Root(host), kind, fields).unwrap().unwrap();
-        site.settle().unwrap();
+        site.run_until_idle().unwrap();
     }
     let pool =
         json!({"template": site.state().versions_of("base")[0].0, "size": 1, "prestarted": 0, "stateless": true});

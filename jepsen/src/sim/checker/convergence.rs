@@ -33,7 +33,7 @@ impl Checker {
                 return Err(format!("host {id} is at {}, the log at {}", fold.head.seq, self.fold.head.seq));
             }
         }
-        if let Some((seq, key)) = self.unproven.first_key_value() {
+        if let Some((seq, key)) = self.unverified_acks.first_key_value() {
             return Err(format!("{key}, acknowledged as batch {seq}, is not in the log"));
         }
         self.check_desired_state(hosts)?;
@@ -49,24 +49,30 @@ impl Checker {
         let trimmed_upto = self.fold.state.site.as_ref().map_or(Seq(0), |site| site.trimmed_upto);
         let mut after = Seq(node.events().oldest().0.saturating_sub(1));
         if after > trimmed_upto {
-            return self
-                .violate("E1", format!("host {host} serves nothing up to {after}, and {trimmed_upto} is trimmed"));
+            return self.record_violation(
+                "E1",
+                format!("host {host} serves nothing up to {after}, and {trimmed_upto} is trimmed"),
+            );
         }
         self.coverage.add(CoveragePoint::TrimmedStreams, u64::from(after > Seq(0)));
         while after < self.fold.head.seq {
             let read = node.events().read(after, READ_BATCHES, READ_BYTES).now_or_never();
             let Some(Ok(batches)) = read else {
-                return self.violate("E1", format!("host {host} does not serve what follows {after}: {read:?}"));
+                return self
+                    .record_violation("E1", format!("host {host} does not serve what follows {after}: {read:?}"));
             };
             if batches.is_empty() {
-                return self.violate("E1", format!("host {host} serves nothing after {after}"));
+                return self.record_violation("E1", format!("host {host} serves nothing after {after}"));
             }
             for stored in batches {
                 let log_point = self.log_points.get(stored.seq.0 as usize);
                 if stored.seq != after.next()
-                    || log_point.is_none_or(|log_point| log_point.hash != stored.sealed.hash())
+                    || log_point.is_none_or(|log_point| log_point.hash != stored.encoded.hash())
                 {
-                    return self.violate("E1", format!("host {host} serves another batch {} than the log", stored.seq));
+                    return self.record_violation(
+                        "E1",
+                        format!("host {host} serves another batch {} than the log", stored.seq),
+                    );
                 }
                 after = stored.seq;
             }
@@ -76,16 +82,16 @@ impl Checker {
     fn can_be_placed(&self, vm: VmId) -> bool {
         let Some((host, _)) = self.fold.state.hosts.iter().next() else { return false };
         let command = Command::VmPlace { vm };
-        let request = Request { actor: Actor::Duty(*host), origin: *host, idempotency: None, command };
+        let request = Request { actor: Actor::LeaderTask(*host), origin: *host, idempotency: None, command };
         !matches!(self.fold.decide(&request, self.fold.stamp.wall_ms), Decision::Rejected(_))
     }
 
     /// Each guest that is suspended on this host has its file, and nothing else is kept.
     fn check_suspension_files(&self, host: &Host) -> Result<(), String> {
         let suspended_guests =
-            self.fold.state.suspensions.iter().filter(|(_, it)| it.host == host.id && it.suspended().is_some());
+            self.fold.state.suspensions.iter().filter(|(_, it)| it.host == host.id && it.saved_file().is_some());
         let suspended_guests: BTreeSet<_> = suspended_guests.map(|(vm, it)| (*vm, it.id)).collect();
-        let files = host.hardware.machine().suspended.clone();
+        let files = host.hardware.machine().suspension_files.clone();
         match suspended_guests == files {
             true => Ok(()),
             false => {
@@ -104,7 +110,8 @@ impl Checker {
         for host in hosts.values() {
             self.check_suspension_files(host)?;
             let machine = host.hardware.machine();
-            let is_in_transfer = |vmm: &Vmm| vmm.stands_for.is_some() || matches!(vmm.state, VmmState::Incoming { .. });
+            let is_in_transfer =
+                |vmm: &Vmm| vmm.paused_for_migration.is_some() || matches!(vmm.state, VmmState::Incoming { .. });
             if let Some((vm, _)) = machine.vmms.iter().find(|(_, vmm)| is_in_transfer(vmm)) {
                 return Err(format!("VM {vm} is still being migrated or suspended on host {}", host.id));
             }

@@ -16,28 +16,31 @@ const RESOLUTION_MS: u64 = 4;
 impl Checker {
     /// `runners` holds the running guests of the hosts that were already checked in this step.
     pub(super) fn check_guests(&mut self, host: &Host, running_on: &mut BTreeMap<VmId, HostId>) {
-        let guest_events = std::mem::take(&mut host.hardware.machine().sights);
+        let guest_events = std::mem::take(&mut host.hardware.machine().guest_events);
         for event in guest_events {
             match event {
                 GuestEvent::Launched { vm, epoch } => self.check_launch(host, vm, epoch),
-                GuestEvent::Arrived { vm, epoch } => {
+                GuestEvent::MigratedIn { vm, epoch } => {
                     self.coverage.add(CoveragePoint::Migrations, 1);
                     self.check_launch(host, vm, epoch);
                 }
-                GuestEvent::Woke { vm, epoch, suspension } => {
-                    self.coverage.add(CoveragePoint::Wakings, 1);
+                GuestEvent::ResumedFromSuspend { vm, epoch, suspension } => {
+                    self.coverage.add(CoveragePoint::ResumesFromSuspend, 1);
                     self.check_launch(host, vm, epoch);
-                    if !self.woken.insert((vm, suspension)) {
-                        self.violate("R1", format!("vm {vm} resumed twice from the file of suspension {suspension}"));
+                    if !self.resumed_suspensions.insert((vm, suspension)) {
+                        self.record_violation(
+                            "R1",
+                            format!("vm {vm} resumed twice from the file of suspension {suspension}"),
+                        );
                     }
                 }
-                GuestEvent::WentOn { .. } => self.coverage.add(CoveragePoint::MigrationsUndone, 1),
-                GuestEvent::Lapsed { .. } => self.coverage.add(CoveragePoint::LapsedLeases, 1),
-                GuestEvent::Resumed { .. } => self.coverage.add(CoveragePoint::ResumedLeases, 1),
-                GuestEvent::Ended { .. } => {}
+                GuestEvent::ResumedAfterAbort { .. } => self.coverage.add(CoveragePoint::MigrationsAborted, 1),
+                GuestEvent::LeaseExpired { .. } => self.coverage.add(CoveragePoint::ExpiredLeases, 1),
+                GuestEvent::ResumedAfterRenewal { .. } => self.coverage.add(CoveragePoint::ResumedLeases, 1),
+                GuestEvent::Exited { .. } => {}
             }
         }
-        if !host.runs() {
+        if !host.is_running() {
             return;
         }
         let now = host.hardware.now();
@@ -49,11 +52,11 @@ impl Checker {
         // Judged by the processes instead of the bookings: a simulated host has one IOMMU group.
         let has_device = |vm: &VmId| self.fold.state.vms.get(vm).is_some_and(|it| !it.spec.pci_devices.is_empty());
         if !self.fold.state.device_mappings.is_empty() && runnable.iter().filter(|it| has_device(&it.0)).count() > 1 {
-            self.violate("R3", format!("two guests run with the device of host {}", host.id));
+            self.record_violation("R3", format!("two guests run with the device of host {}", host.id));
         }
         for (vm, epoch, release) in runnable {
             if let Some(other_host) = running_on.insert(vm, host.id) {
-                self.violate("R1", format!("vm {vm} runs on hosts {other_host} and {}", host.id));
+                self.record_violation("R1", format!("vm {vm} runs on hosts {other_host} and {}", host.id));
             }
             self.check_permit(host, vm, epoch, release);
         }
@@ -61,12 +64,12 @@ impl Checker {
 
     fn check_launch(&mut self, host: &Host, vm: VmId, epoch: Epoch) {
         self.coverage.add(CoveragePoint::GuestStarts, 1);
-        if !self.launched.insert((vm, epoch)) {
-            self.violate("R1", format!("epoch {epoch} of vm {vm} was started twice, now on host {}", host.id));
+        if !self.launched_epochs.insert((vm, epoch)) {
+            self.record_violation("R1", format!("epoch {epoch} of vm {vm} was started twice, now on host {}", host.id));
         }
-        if !self.granted.contains(&(host.id, epoch)) {
+        if !self.granted_epochs.contains(&(host.id, epoch)) {
             let message = format!("vm {vm} was started on host {} under epoch {epoch}, which no grant named", host.id);
-            self.violate("R4", message);
+            self.record_violation("R4", message);
         }
     }
 
@@ -74,14 +77,18 @@ impl Checker {
     fn check_permit(&mut self, host: &Host, vm: VmId, epoch: Epoch, release: ReleaseClass) {
         let permit = self.fold.state.vms.get(&vm).and_then(|vm| vm.permit);
         let Some(permit) = permit.filter(|permit| permit.epoch == epoch) else {
-            return self
-                .violate("R1", format!("vm {vm} runs on host {} under epoch {epoch}, which was released", host.id));
+            return self.record_violation(
+                "R1",
+                format!("vm {vm} runs on host {} under epoch {epoch}, which was released", host.id),
+            );
         };
         if permit.host != host.id || permit.boot != host.hardware.boot {
-            return self
-                .violate("R4", format!("vm {vm} runs on host {} under a permit of host {}", host.id, permit.host));
+            return self.record_violation(
+                "R4",
+                format!("vm {vm} runs on host {} under a permit of host {}", host.id, permit.host),
+            );
         }
-        let lost_since_ms = self.seen.get(&host.id).and_then(|seen| seen.unreachable_since_ms);
+        let lost_since_ms = self.observations.get(&host.id).and_then(|seen| seen.unreachable_since_ms);
         let (ReleaseClass::Lease, Some(since_ms)) = (release, lost_since_ms) else { return };
         // The loss is decided after the last grant was given, so the lease is over one lease later, drift included.
         let lease_ms = LEASE.as_millis() as u64 * 1_000_000 / host.clock.rate_ppm;
@@ -89,7 +96,7 @@ impl Checker {
             let lost_ms = self.now_ms - since_ms;
             let message =
                 format!("vm {vm} runs on its lease on host {}, {lost_ms} ms after that was declared lost", host.id);
-            self.violate("R4", message);
+            self.record_violation("R4", message);
         }
     }
 }

@@ -20,13 +20,13 @@ const MAX_RECENT_FOLDS: usize = 512;
 impl Checker {
     pub(super) fn check_log(&mut self, host: &Host) {
         let (Some(process), Some(hostd)) = (&host.process, host.hostd()) else { return };
-        let observation = self.seen.entry(host.id).or_default();
-        if observation.life != process.life.number {
+        let observation = self.observations.entry(host.id).or_default();
+        if observation.process_generation != process.incarnation.number {
             // Reset the volatile observations of the previous life.
             *observation = HostObservation {
-                life: process.life.number,
+                process_generation: process.incarnation.number,
                 unreachable_since_ms: observation.unreachable_since_ms,
-                unreachable: std::mem::take(&mut observation.unreachable),
+                unreachable_ranges: std::mem::take(&mut observation.unreachable_ranges),
                 ..HostObservation::default()
             };
         }
@@ -46,22 +46,24 @@ impl Checker {
                 Some(Ok(batches)) => batches,
                 other => {
                     let message = format!("host {host} does not serve what follows {}: {other:?}", self.fold.head.seq);
-                    return self.violate("E1", message);
+                    return self.record_violation("E1", message);
                 }
             };
             if batches.is_empty() {
-                return self.violate("E1", format!("host {host} serves nothing after {}", self.fold.head.seq));
+                return self.record_violation("E1", format!("host {host} serves nothing after {}", self.fold.head.seq));
             }
             for stored in batches {
-                let Ok(batch) = stored.sealed.open() else {
-                    return self.violate("E1", format!("batch {} of host {host} does not decode", stored.seq));
+                let Ok(batch) = stored.encoded.decode() else {
+                    return self.record_violation("E1", format!("batch {} of host {host} does not decode", stored.seq));
                 };
                 let before = self.fold.state.clone();
-                match self.fold.apply_sealed(&stored.sealed) {
+                match self.fold.apply_encoded(&stored.encoded) {
                     Ok(Applied::Applied(seq)) if seq == stored.seq => {}
                     other => {
-                        return self
-                            .violate("E1", format!("batch {} of host {host} does not follow: {other:?}", stored.seq));
+                        return self.record_violation(
+                            "E1",
+                            format!("batch {} of host {host} does not follow: {other:?}", stored.seq),
+                        );
                     }
                 }
                 self.record_batch(&batch, &before);
@@ -78,31 +80,31 @@ impl Checker {
         let mut violations = invariants::check_step(before, &self.fold.state);
         violations.extend(invariants::check(&self.fold.state));
         if let Some(violation) = violations.into_iter().next() {
-            self.violate(violation.invariant, format!("by batch {seq}: {}", violation.what));
+            self.record_violation(violation.invariant, format!("by batch {seq}: {}", violation.description));
         }
-        self.heads.push((self.now_ms, seq));
-        self.recent.push_back(self.fold.clone());
-        if self.recent.len() > MAX_RECENT_FOLDS {
-            self.recent.pop_front();
+        self.head_history.push((self.now_ms, seq));
+        self.recent_folds.push_back(self.fold.clone());
+        if self.recent_folds.len() > MAX_RECENT_FOLDS {
+            self.recent_folds.pop_front();
         }
         if let Some(key) = &batch.idempotency {
-            self.keys.insert(seq, key.key.clone());
+            self.logged_keys.insert(seq, key.key.clone());
         }
-        if let Some(key) = self.unproven.remove(&seq) {
+        if let Some(key) = self.unverified_acks.remove(&seq) {
             self.check_key_logged(seq, &key);
         }
         let now_ms = self.now_ms;
         for (id, host) in self.fold.state.hosts.iter() {
             let is_lost = host.liveness == Liveness::Unreachable;
-            let observation = self.seen.entry(*id).or_default();
+            let observation = self.observations.entry(*id).or_default();
             if !is_lost {
                 observation.unreachable_since_ms = None;
-                if let Some((_, end @ None)) = observation.unreachable.last_mut() {
+                if let Some((_, end @ None)) = observation.unreachable_ranges.last_mut() {
                     *end = Some(seq);
                 }
             } else if observation.unreachable_since_ms.is_none() {
                 observation.unreachable_since_ms = Some(now_ms);
-                observation.unreachable.push((seq, None));
+                observation.unreachable_ranges.push((seq, None));
                 self.coverage.add(CoveragePoint::HostsLost, 1);
             }
         }
@@ -116,9 +118,9 @@ impl Checker {
     fn check_fold_matches_log(&mut self, host: HostId, fold: &Fold) {
         let Some(log_point) = self.log_points.get(fold.head.seq.0 as usize).copied() else { return };
         if log_point.hash != fold.head.hash {
-            self.violate("E2", format!("batch {} of host {host} differs from the log", fold.head.seq));
+            self.record_violation("E2", format!("batch {} of host {host} differs from the log", fold.head.seq));
         } else if log_point.digest != fold.state.digest() {
-            self.violate("E2", format!("the state of host {host} at {} differs from the log", fold.head.seq));
+            self.record_violation("E2", format!("the state of host {host} at {} differs from the log", fold.head.seq));
         }
     }
 
@@ -130,44 +132,46 @@ impl Checker {
             return;
         }
         let term = metrics.term;
-        let Some(observation) = self.seen.get_mut(&host.id) else { return };
+        let Some(observation) = self.observations.get_mut(&host.id) else { return };
         if session != observation.session {
             let same_term = observation.session != 0 && observation.session_term == term;
             (observation.session, observation.session_term) = (session, term);
             self.coverage
-                .add(if same_term { CoveragePoint::RefusedProposals } else { CoveragePoint::LeaderChanges }, 1);
+                .add(if same_term { CoveragePoint::RejectedProposals } else { CoveragePoint::LeaderChanges }, 1);
         }
         if !ready {
             return;
         }
         // Standard Raft has one leader a term; and a life never inherits the lead of the one before it (C2).
-        let (id, life) = *self.led.entry(term).or_insert((host.id, host.lives));
-        if (id, life) != (host.id, host.lives) {
-            let message =
-                format!("host {} in life {} leads term {term} that host {id} led in life {life}", host.id, host.lives);
-            self.violate("C2", message);
+        let (id, incarnation) = *self.leader_by_term.entry(term).or_insert((host.id, host.process_starts));
+        if (id, incarnation) != (host.id, host.process_starts) {
+            let message = format!(
+                "host {} in life {} leads term {term} that host {id} led in life {incarnation}",
+                host.id, host.process_starts
+            );
+            self.record_violation("C2", message);
         }
     }
 
     pub(super) fn check_store(&mut self, host: HostId, node: &SimNode) {
         let metrics = node.metrics();
-        let Some(observation) = self.seen.get_mut(&host) else { return };
+        let Some(observation) = self.observations.get_mut(&host) else { return };
         let installs = metrics.disk.snapshots_installed;
         let superseded = metrics.disk.batches_superseded;
-        self.coverage.add(CoveragePoint::SnapshotInstalls, installs.saturating_sub(observation.installs));
-        self.coverage.add(CoveragePoint::SupersededBatches, superseded.saturating_sub(observation.superseded));
-        self.coverage.add(CoveragePoint::Purges, u64::from(metrics.purged_index > observation.purged));
-        (observation.installs, observation.superseded, observation.purged) =
+        self.coverage.add(CoveragePoint::SnapshotInstalls, installs.saturating_sub(observation.snapshots_installed));
+        self.coverage.add(CoveragePoint::SupersededBatches, superseded.saturating_sub(observation.batches_superseded));
+        self.coverage.add(CoveragePoint::Purges, u64::from(metrics.purged_index > observation.purged_index));
+        (observation.snapshots_installed, observation.batches_superseded, observation.purged_index) =
             (installs, superseded, metrics.purged_index);
         let pulled = metrics.disk.batches_pulled;
-        self.coverage.add(CoveragePoint::PulledBatches, pulled.saturating_sub(observation.pulled));
+        self.coverage.add(CoveragePoint::PulledBatches, pulled.saturating_sub(observation.batches_pulled));
         let has_joined_raft = pulled > 0 && metrics.applied_index > 0;
-        self.coverage.add(CoveragePoint::PullersTakenIn, u64::from(has_joined_raft && !observation.was_taken_in));
-        (observation.pulled, observation.was_taken_in) = (pulled, has_joined_raft);
+        self.coverage.add(CoveragePoint::PullersJoinedRaft, u64::from(has_joined_raft && !observation.has_joined_raft));
+        (observation.batches_pulled, observation.has_joined_raft) = (pulled, has_joined_raft);
         if metrics.is_leader {
             let voters = node.status().voters;
-            if voters != self.members {
-                self.members = voters;
+            if voters != self.voters {
+                self.voters = voters;
                 self.coverage.add(CoveragePoint::MembershipChanges, 1);
             }
         }

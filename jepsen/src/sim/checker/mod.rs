@@ -25,13 +25,13 @@ const STORE_CHECK_INTERVAL_MS: u64 = 50;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub invariant: &'static str,
-    pub what: String,
+    pub message: String,
     pub at_ms: u64,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {:.3} s: {}", self.invariant, self.at_ms as f64 / 1000.0, self.what)
+        write!(f, "{} at {:.3} s: {}", self.invariant, self.at_ms as f64 / 1000.0, self.message)
     }
 }
 
@@ -44,44 +44,44 @@ struct LogPoint {
 /// The checker's observations of one host.
 #[derive(Default)]
 struct HostObservation {
-    life: u64,
+    process_generation: u64,
     head: Seq,
     session: u64,
     session_term: u64,
-    installs: u64,
-    superseded: u64,
-    purged: u64,
-    pulled: u64,
-    was_taken_in: bool,
+    snapshots_installed: u64,
+    batches_superseded: u64,
+    purged_index: u64,
+    batches_pulled: u64,
+    has_joined_raft: bool,
     /// Since when the log has marked the host unreachable.
     unreachable_since_ms: Option<u64>,
     /// Half-open seq ranges in which the host was unreachable.
-    unreachable: Vec<(Seq, Option<Seq>)>,
+    unreachable_ranges: Vec<(Seq, Option<Seq>)>,
     granted_deadline_ns: u64,
     /// When it was last seen leading, in this life of its hostd.
-    led_ms: Option<u64>,
+    last_leader_ms: Option<u64>,
 }
 
 pub struct Checker {
     pub fold: Fold,
     log_points: Vec<LogPoint>,
     /// Recent folds, newest last.
-    recent: VecDeque<Fold>,
+    recent_folds: VecDeque<Fold>,
     /// When the log was first seen at a seq.
-    heads: Vec<(u64, Seq)>,
+    head_history: Vec<(u64, Seq)>,
     /// Epochs that a grant to a host has named.
-    granted: BTreeSet<(HostId, Epoch)>,
+    granted_epochs: BTreeSet<(HostId, Epoch)>,
     /// Key of an accepted command, by the seq of its batch.
-    keys: BTreeMap<Seq, String>,
+    logged_keys: BTreeMap<Seq, String>,
     /// Acknowledged commands that are not yet in the reference log.
-    unproven: BTreeMap<Seq, String>,
-    seen: BTreeMap<HostId, HostObservation>,
-    launched: BTreeSet<(VmId, Epoch)>,
+    unverified_acks: BTreeMap<Seq, String>,
+    observations: BTreeMap<HostId, HostObservation>,
+    launched_epochs: BTreeSet<(VmId, Epoch)>,
     /// Suspension files from which a guest has resumed.
-    woken: BTreeSet<(VmId, MigrationId)>,
+    resumed_suspensions: BTreeSet<(VmId, MigrationId)>,
     /// Which life of which host led in a term.
-    led: BTreeMap<u64, (HostId, u64)>,
-    members: Vec<HostId>,
+    leader_by_term: BTreeMap<u64, (HostId, u64)>,
+    voters: Vec<HostId>,
     pub coverage: Coverage,
     pub violation: Option<Violation>,
     now_ms: u64,
@@ -94,16 +94,16 @@ impl Default for Checker {
         Checker {
             fold,
             log_points: vec![origin],
-            recent: VecDeque::new(),
-            heads: Vec::new(),
-            granted: BTreeSet::new(),
-            keys: BTreeMap::new(),
-            unproven: BTreeMap::new(),
-            seen: BTreeMap::new(),
-            launched: BTreeSet::new(),
-            woken: BTreeSet::new(),
-            led: BTreeMap::new(),
-            members: Vec::new(),
+            recent_folds: VecDeque::new(),
+            head_history: Vec::new(),
+            granted_epochs: BTreeSet::new(),
+            logged_keys: BTreeMap::new(),
+            unverified_acks: BTreeMap::new(),
+            observations: BTreeMap::new(),
+            launched_epochs: BTreeSet::new(),
+            resumed_suspensions: BTreeSet::new(),
+            leader_by_term: BTreeMap::new(),
+            voters: Vec::new(),
             coverage: Coverage::default(),
             violation: None,
             now_ms: 0,
@@ -112,13 +112,13 @@ impl Default for Checker {
 }
 
 impl Checker {
-    fn violate(&mut self, invariant: &'static str, message: String) {
+    fn record_violation(&mut self, invariant: &'static str, message: String) {
         let at_ms = self.now_ms;
-        self.violation.get_or_insert(Violation { invariant, what: message, at_ms });
+        self.violation.get_or_insert(Violation { invariant, message, at_ms });
     }
 
     /// Checks all invariants after a step.
-    pub fn look(&mut self, hosts: &BTreeMap<HostId, Host>, network: &Network, now_ms: u64) {
+    pub fn check_all(&mut self, hosts: &BTreeMap<HostId, Host>, network: &Network, now_ms: u64) {
         self.now_ms = now_ms;
         for host in hosts.values() {
             self.check_log(host);
@@ -126,9 +126,9 @@ impl Checker {
         for host in hosts.values() {
             self.check_node(host, network);
         }
-        let mut runners = BTreeMap::new();
+        let mut running_on = BTreeMap::new();
         for host in hosts.values() {
-            self.check_guests(host, &mut runners);
+            self.check_guests(host, &mut running_on);
         }
     }
 
@@ -142,20 +142,20 @@ impl Checker {
     }
 
     /// Records a fatal exit of hostd on a healthy disk, which is a violation.
-    pub fn ended(&mut self, host: HostId, why: &str) {
-        self.violate("D1", format!("host {host} gave up: {why}"));
+    pub fn on_hostd_failure(&mut self, host: HostId, reason: &str) {
+        self.record_violation("D1", format!("host {host} gave up: {reason}"));
     }
 
-    pub fn panicked(&mut self, message: &str) {
-        self.violate("panic", message.to_owned());
+    pub fn on_panic(&mut self, message: &str) {
+        self.record_violation("panic", message.to_owned());
     }
 
     pub fn report_timeout(&mut self, what: &str) {
-        self.violate("L1", format!("timed out: {what}"));
+        self.record_violation("L1", format!("timed out: {what}"));
     }
 
     /// A host that was removed before it ever ran stays away.
-    pub fn admits(&self, host: HostId) -> bool {
+    pub fn is_host_admitted(&self, host: HostId) -> bool {
         !self.fold.state.removed_hosts.contains(&host)
     }
 }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::World;
 use crate::sim::clock::SimulatedClock;
-use crate::sim::equipment::Equipment;
+use crate::sim::equipment::HardwareProfile;
 use crate::sim::host::{Host, address, boot_id, facts};
 use crate::sim::power::FenceDeviceBehavior;
 use crate::sim::random::SimRng;
@@ -21,43 +21,43 @@ const SETUP_TIMEOUT_MS: u64 = 60_000;
 impl World {
     fn random_clock(&mut self) -> SimulatedClock {
         // Crystals are within 100 ppm; a virtual machine's clock may be a percent off for a while.
-        let rate_ppm = if self.dice.one_in(4) { self.dice.range(990_000..1_010_000) } else { 1_000_000 };
-        let wall_offset_ms = self.dice.range(0..3_000) as i64 - 1_500;
+        let rate_ppm = if self.rng.one_in(4) { self.rng.range(990_000..1_010_000) } else { 1_000_000 };
+        let wall_offset_ms = self.rng.range(0..3_000) as i64 - 1_500;
         SimulatedClock { rate_ppm, wall_offset_ms, booted_ms: self.now_ms - self.uptime_ms }
     }
 
     /// Machines are numbered from 1.
-    fn equipment_of(&self, number: u64) -> Equipment {
-        self.equipment.get(number as usize - 1).copied().unwrap_or(Equipment::SERVER)
+    fn hardware_profile_of(&self, number: u64) -> HardwareProfile {
+        self.hardware_profiles.get(number as usize - 1).copied().unwrap_or(HardwareProfile::SERVER)
     }
 
-    fn equipped_candidate(&self, number: u64) -> HostCandidate {
+    fn candidate_with_profile(&self, number: u64) -> HostCandidate {
         let base = candidate(number);
-        HostCandidate { facts: self.equipment_of(number).adjust(base.facts), ..base }
+        HostCandidate { facts: self.hardware_profile_of(number).apply_to_facts(base.facts), ..base }
     }
 
     fn add_host(&mut self, id: HostId, genesis: Option<Request>) {
         let clock = self.random_clock();
         let peers = self.hosts.keys().copied().collect();
-        let mut host = Host::new(id, peers, clock, self.migration_links.clone(), self.devices.clone());
-        host.hardware.equipment = self.equipment_of(self.hosts.len() as u64 + 1);
+        let mut host = Host::new(id, peers, clock, self.migration_links.clone(), self.fence_devices.clone());
+        host.hardware.profile = self.hardware_profile_of(self.hosts.len() as u64 + 1);
         host.start(&self.network, self.now_ms, genesis);
         self.hosts.insert(id, host);
     }
 
     /// A site of so many hosts, all of them alive and as many voters as there should be.
-    pub(super) fn form(&mut self, size: usize) {
+    pub(super) fn form_site(&mut self, size: usize) {
         let command = Command::SiteInit {
             site: SiteId(Uuid::from_u128(7)),
             name: "site".to_owned(),
             ca: Fingerprint([9; 32]),
-            first_host: self.equipped_candidate(1),
+            first_host: self.candidate_with_profile(1),
         };
         let first_host = HostId(1);
         let root_request =
             |command| Request { actor: Actor::Root(first_host), origin: first_host, idempotency: None, command };
         self.add_host(first_host, Some(root_request(command)));
-        self.until("the first host leads", |world| world.checker.fold.head.seq.0 >= 1);
+        self.step_until("the first host leads", |world| world.checker.fold.head.seq.0 >= 1);
         let create_admin_token = Command::TokenCreate {
             purpose: TokenPurpose::Admin,
             secret_hash: [255; 32],
@@ -69,18 +69,18 @@ impl World {
             let request = root_request(create_admin_token);
             host.spawn(async move { drop(hostd.node.propose(request).await) });
         }
-        self.until("the first token exists", |world| world.checker.fold.state.tokens.len() == 1);
+        self.step_until("the first token exists", |world| world.checker.fold.state.tokens.len() == 1);
         let admin_token = self.checker.fold.state.tokens.iter().next().map(|(id, _)| *id);
         self.clients.token = admin_token.unwrap_or_default();
         for members in 2..=size {
             self.begin_join();
-            self.until("a host joins", |world| world.hosts.len() == members);
+            self.step_until("a host joins", |world| world.hosts.len() == members);
         }
         let are_all_alive = |world: &World| {
             let hosts = &world.checker.fold.state.hosts;
             hosts.len() == size && hosts.values().all(|host| host.liveness == statemachine::state::Liveness::Alive)
         };
-        self.until("all hosts are alive", are_all_alive);
+        self.step_until("all hosts are alive", are_all_alive);
     }
 
     /// Some sites have five voters and some have two racks, so that voters get replaced.
@@ -104,7 +104,8 @@ impl World {
         }
         let mut rng = SimRng::new(self.seed);
         for host in self.hosts.keys().copied().collect::<Vec<_>>() {
-            self.devices.is(host, *rng.pick(&FenceDeviceBehavior::ALL).unwrap_or(&FenceDeviceBehavior::Obeys));
+            self.fence_devices
+                .set_behavior(host, *rng.pick(&FenceDeviceBehavior::ALL).unwrap_or(&FenceDeviceBehavior::Correct));
             let (name, agent) = ("bmc".to_owned(), "fence_lab".to_owned());
             let device = FenceDevice { name, agent, options: [].into(), secrets: [].into(), order: 1 };
             self.clients.submit(Command::FenceDeviceSet { host, device: Box::new(device) }, self.now_ms);
@@ -112,7 +113,7 @@ impl World {
     }
 
     /// Steps until the condition holds. A timeout violates L1.
-    pub(super) fn until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
+    pub(super) fn step_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
         let deadline_ms = self.now_ms + SETUP_TIMEOUT_MS;
         while !self.has_violation() && !condition(self) {
             if self.now_ms > deadline_ms {
@@ -124,8 +125,8 @@ impl World {
     }
 
     pub(super) fn begin_join(&mut self) {
-        self.joins += 1;
-        let number = self.joins + 1;
+        self.joins_started += 1;
+        let number = self.joins_started + 1;
         let token = Command::TokenCreate {
             purpose: TokenPurpose::Join,
             secret_hash: secret_hash(number),
@@ -138,7 +139,7 @@ impl World {
 
     /// Advances pending joins: presents the token once it exists, and starts the machine once it has joined.
     pub(super) fn advance_joins(&mut self) {
-        let rejected = std::mem::take(&mut *self.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        let rejected = std::mem::take(&mut *self.rejected_joins.lock().unwrap_or_else(PoisonError::into_inner));
         self.joining.retain(|number| !rejected.contains(number));
         for number in self.joining.clone() {
             let state = &self.checker.fold.state;
@@ -146,27 +147,27 @@ impl World {
             let joined_host = state.hosts.iter().find(|(_, host)| host.public_key == key).map(|(id, _)| *id);
             if let Some(id) = joined_host {
                 self.joining.retain(|other| *other != number);
-                if self.checker.admits(id) {
+                if self.checker.is_host_admitted(id) {
                     self.add_host(id, None);
                 }
                 continue;
             }
             let has_token = state.tokens.iter().any(|(_, token)| token.secret_hash == secret_hash(number));
             if has_token && self.now_ms.is_multiple_of(400) {
-                self.present_token(number);
+                self.send_join_request(number);
             }
         }
     }
 
-    fn present_token(&mut self, number: u64) {
+    fn send_join_request(&mut self, number: u64) {
         let command =
-            Command::HostJoin { secret_hash: secret_hash(number), candidate: self.equipped_candidate(number) };
+            Command::HostJoin { secret_hash: secret_hash(number), candidate: self.candidate_with_profile(number) };
         let running_hosts: Vec<&Host> =
-            self.hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
-        let Some(host) = self.dice.pick(&running_hosts) else { return };
+            self.hosts.values().filter(|host| host.is_running() && host.hostd().is_some()).collect();
+        let Some(host) = self.rng.pick(&running_hosts) else { return };
         let Some(hostd) = host.hostd() else { return };
-        let request = Request { actor: Actor::Joiner, origin: host.id, idempotency: None, command };
-        let rejected = self.rejected.clone();
+        let request = Request { actor: Actor::JoiningHost, origin: host.id, idempotency: None, command };
+        let rejected = self.rejected_joins.clone();
         host.spawn(async move {
             // A machine that is rejected (site full, token expired) does not retry.
             if let Err(ProposeError::Rejected(_)) = hostd.node.propose(request).await {

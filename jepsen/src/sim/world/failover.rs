@@ -10,8 +10,10 @@ use crate::sim::checker::Violation;
 use crate::sim::faults::Fault;
 use crate::sim::host::Host;
 use crate::sim::power::Wiring;
-use crate::sim::prediction::{Predicted, Prediction, predict};
-use crate::sim::scenario::{Device, Failure, NON_HA_VM, Scenario, VM_MEMORY_MIB, VMS_PER_HOST, VmPlan, vm_name};
+use crate::sim::prediction::{FailoverOutcome, Prediction, predict};
+use crate::sim::scenario::{
+    Failure, FenceDeviceSetup, NON_HA_VM, Scenario, VM_MEMORY_MIB, VMS_PER_HOST, VmPlan, vm_name,
+};
 
 /// A leader that booted less than five minutes ago postpones power fencing, which no prediction considers.
 const UPTIME_MS: u64 = 600_000;
@@ -25,7 +27,7 @@ const FENCE_DEVICE_NAME: &str = "bmc";
 
 /// The process of a VM on the surviving hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Observed {
+enum ObservedVmState {
     RunsOnSameHost,
     RunsOnAnotherHost,
     Paused,
@@ -34,31 +36,31 @@ enum Observed {
 
 impl World {
     /// Returns the outcome of each VM, all confirmed by observation.
-    pub(crate) fn run_failover(mut self, scenario: &Scenario) -> Result<Vec<Predicted>, Violation> {
+    pub(crate) fn run_failover(mut self, scenario: &Scenario) -> Result<Vec<FailoverOutcome>, Violation> {
         (self.now_ms, self.uptime_ms) = (UPTIME_MS, UPTIME_MS);
-        self.equipment = scenario.hosts.iter().map(|host| host.equipment).collect();
-        self.form(scenario.hosts.len());
-        self.verdict()?;
+        self.hardware_profiles = scenario.hosts.iter().map(|host| host.hardware_profile).collect();
+        self.form_site(scenario.hosts.len());
+        self.check_no_violation()?;
         // Host ids grow, so this is the order of the scenario.
         let ids: Vec<HostId> = self.hosts.keys().copied().collect();
         let victim = ids[scenario.victim];
         let voters = if ids.len() < 3 { 1 } else { 3 };
-        self.until("the voters are complete", |world| world.voters().len() == voters);
+        self.step_until("the voters are complete", |world| world.voters().len() == voters);
         self.add_fence_devices(scenario, &ids);
         self.start_vms(scenario, &ids);
-        self.offer_work_to_witness(&ids);
-        self.submit([Command::FencingSwitch { armed: scenario.is_armed }]);
+        self.try_schedule_on_witness(&ids);
+        self.submit([Command::FencingSwitch { armed: scenario.is_fencing_armed }]);
         if scenario.failure == Failure::PowerLossInMaintenance {
             self.submit([Command::HostMaintenance { host: victim }]);
             let has_moved = |world: &World| matches!(world.voters()[..], [voter] if voter != victim);
-            self.until("the vote leaves the host in maintenance", has_moved);
+            self.step_until("the vote leaves the host in maintenance", has_moved);
         }
-        if scenario.failure == Failure::PowerLossBesideMaintenance {
+        if scenario.failure == Failure::PowerLossWithPeerInMaintenance {
             let host = ids.len() - 1;
             self.submit([Command::HostMaintenance { host: ids[host] }]);
-            self.inject(&Fault::PowerCut { host, for_ms: OBSERVATION_MS, seed: self.seed });
-            self.until("the host in maintenance is unreachable", |world| {
-                world.checker.fold.state.losses.contains(&ids[host])
+            self.inject(&Fault::PowerCut { host, duration_ms: OBSERVATION_MS, seed: self.seed });
+            self.step_until("the host in maintenance is unreachable", |world| {
+                world.checker.fold.state.lost_hosts.contains(&ids[host])
             });
         }
         self.run_and_check(SETTLE_MS, victim)?;
@@ -66,17 +68,17 @@ impl World {
         let predictions = predict(&self.checker.fold, &self.voters(), victim);
         let predictions = predictions.map_err(|message| self.violation("prediction", message))?;
         // A prediction and an outcome that share a wrong rule agree with each other.
-        let predicts_restart = predictions.iter().any(|prediction| prediction.outcome == Predicted::Restarts);
-        if scenario.failure == Failure::PowerLossBesideMaintenance && !predicts_restart {
+        let predicts_restart = predictions.iter().any(|prediction| prediction.outcome == FailoverOutcome::Restarts);
+        if scenario.failure == Failure::PowerLossWithPeerInMaintenance && !predicts_restart {
             return Err(self.violation("prediction", "a host in maintenance prevents the failover".to_owned()));
         }
         // The run never calls `end_due_faults`, so the failure does not end.
         let (host, for_ms) = (scenario.victim, OBSERVATION_MS);
         self.trace.note(self.now_ms, format_args!("{:?} of host {victim}", scenario.failure));
         self.inject(&match scenario.failure {
-            Failure::Isolation => Fault::Isolate { host, for_ms },
-            Failure::PowerLoss | Failure::PowerLossInMaintenance | Failure::PowerLossBesideMaintenance => {
-                Fault::PowerCut { host, for_ms, seed: self.seed }
+            Failure::Isolation => Fault::Isolate { host, duration_ms: for_ms },
+            Failure::PowerLoss | Failure::PowerLossInMaintenance | Failure::PowerLossWithPeerInMaintenance => {
+                Fault::PowerCut { host, duration_ms: for_ms, seed: self.seed }
             }
         });
         for duration_ms in [RECOVERY_MS, OBSERVATION_MS - RECOVERY_MS] {
@@ -86,12 +88,12 @@ impl World {
         Ok(predictions.iter().map(|prediction| prediction.outcome).collect())
     }
 
-    fn verdict(&self) -> Result<(), Violation> {
+    fn check_no_violation(&self) -> Result<(), Violation> {
         self.checker.violation.clone().map_or(Ok(()), Err)
     }
 
     fn violation(&self, invariant: &'static str, message: String) -> Violation {
-        Violation { invariant, what: message, at_ms: self.now_ms }
+        Violation { invariant, message, at_ms: self.now_ms }
     }
 
     /// Empty while no host leads.
@@ -105,19 +107,19 @@ impl World {
         for command in commands {
             self.clients.submit(command, self.now_ms);
         }
-        self.until("the setup commands have their responses", |world| world.clients.is_idle());
+        self.step_until("the setup commands have their responses", |world| world.clients.is_idle());
     }
 
     fn add_fence_devices(&mut self, scenario: &Scenario, ids: &[HostId]) {
         let (mut originals, mut copies, mut failing) = (Vec::new(), Vec::new(), Vec::new());
         for (plan, &host) in scenario.hosts.iter().zip(ids) {
-            let Some(device) = plan.device else { continue };
+            let Some(device) = plan.fence_device else { continue };
             match device {
-                Device::Correct => {}
-                Device::Spare => self.devices.wire(host, Wiring::Spare),
-                Device::Failing => failing.push(host),
-                Device::CopyOf(owner) => {
-                    self.devices.wire(host, Wiring::Host(ids[owner]));
+                FenceDeviceSetup::Correct => {}
+                FenceDeviceSetup::Spare => self.fence_devices.set_wiring(host, Wiring::Spare),
+                FenceDeviceSetup::Failing => failing.push(host),
+                FenceDeviceSetup::CopyOf(owner) => {
+                    self.fence_devices.set_wiring(host, Wiring::Host(ids[owner]));
                     copies.push(set_fence_device(host, ids[owner]));
                     continue;
                 }
@@ -127,7 +129,7 @@ impl World {
         self.submit(originals);
         // The product should reject these. If it does not, the harm shows after the failure.
         self.submit(copies);
-        self.until("the fence devices are checked", |world| {
+        self.step_until("the fence devices are checked", |world| {
             let state = &world.checker.fold.state;
             state
                 .fence_devices
@@ -136,7 +138,7 @@ impl World {
         });
         // The leader checks devices after each batch, so it finds these while the VMs start.
         for host in failing {
-            self.devices.wire(host, Wiring::Disconnected);
+            self.fence_devices.set_wiring(host, Wiring::Disconnected);
         }
     }
 
@@ -158,7 +160,7 @@ impl World {
             vm,
             change: VmChange { run_strategy: Some(run_strategy), ..VmChange::default() },
         }));
-        self.until("all VMs of the scenario run", |world| {
+        self.step_until("all VMs of the scenario run", |world| {
             let runs = |&(vm, host, _): &(VmId, HostId, RunStrategy)| {
                 world.hosts.get(&host).is_some_and(|host| is_running(host, vm) == Some(true))
             };
@@ -167,7 +169,7 @@ impl World {
     }
 
     /// Requests a start on the witness, and leaves it the only candidate for SPM besides the first host.
-    fn offer_work_to_witness(&mut self, ids: &[HostId]) {
+    fn try_schedule_on_witness(&mut self, ids: &[HostId]) {
         let Some(witness) = self.witness().map(|host| host.id) else { return };
         let other_hosts = ids.iter().skip(1).filter(|host| **host != witness);
         self.submit(other_hosts.map(|&host| Command::HostChange {
@@ -180,7 +182,7 @@ impl World {
     }
 
     fn witness(&self) -> Option<&Host> {
-        self.hosts.values().find(|host| host.hardware.equipment.is_witness)
+        self.hosts.values().find(|host| host.hardware.profile.is_witness)
     }
 
     fn run_and_check(&mut self, duration_ms: u64, victim: HostId) -> Result<(), Violation> {
@@ -197,7 +199,7 @@ impl World {
             }
             self.check_witness()?;
         }
-        self.verdict()
+        self.check_no_violation()
     }
 
     fn check_witness(&self) -> Result<(), Violation> {
@@ -214,7 +216,7 @@ impl World {
 
     fn check_predictions(&self, predictions: &[Prediction], victim: HostId) -> Result<(), Violation> {
         let survivors: Vec<&Host> = self.hosts.values().filter(|host| host.id != victim && host.is_powered).collect();
-        let mut servers = survivors.iter().filter(|host| !host.hardware.equipment.is_witness);
+        let mut servers = survivors.iter().filter(|host| !host.hardware.profile.is_witness);
         let has_capacity = servers.any(|host| host.hardware.machine().vmms.len() < VMS_PER_HOST);
         let mut mismatches = Vec::new();
         for prediction in predictions {
@@ -222,7 +224,7 @@ impl World {
             let observed = observe(&survivors, prediction);
             if observed != expected_observation(*outcome) {
                 mismatches.push(format!("vm {name}: predicted {outcome:?}, observed {observed:?}"));
-            } else if *outcome == Predicted::NoCapacity && has_capacity {
+            } else if *outcome == FailoverOutcome::NoCapacity && has_capacity {
                 mismatches.push(format!("vm {name}: it is reported as protected and a host has room, but it is down"));
             }
         }
@@ -239,26 +241,26 @@ fn is_running(host: &Host, vm: VmId) -> Option<bool> {
     host.hardware.machine().vmms.get(&vm).map(|vmm| vmm.may_run_vcpus(now))
 }
 
-fn observe(survivors: &[&Host], prediction: &Prediction) -> Observed {
+fn observe(survivors: &[&Host], prediction: &Prediction) -> ObservedVmState {
     match survivors.iter().find_map(|host| Some((host.id, is_running(host, prediction.vm)?))) {
-        Some((host, true)) if host == prediction.host => Observed::RunsOnSameHost,
-        Some((_, true)) => Observed::RunsOnAnotherHost,
-        Some((_, false)) => Observed::Paused,
-        None => Observed::Absent,
+        Some((host, true)) if host == prediction.host => ObservedVmState::RunsOnSameHost,
+        Some((_, true)) => ObservedVmState::RunsOnAnotherHost,
+        Some((_, false)) => ObservedVmState::Paused,
+        None => ObservedVmState::Absent,
     }
 }
 
-fn expected_observation(outcome: Predicted) -> Observed {
+fn expected_observation(outcome: FailoverOutcome) -> ObservedVmState {
     match outcome {
-        Predicted::KeepsRunning => Observed::RunsOnSameHost,
-        Predicted::Pauses => Observed::Paused,
-        Predicted::Restarts => Observed::RunsOnAnotherHost,
-        Predicted::NoCapacity
-        | Predicted::NotHighlyAvailable
-        | Predicted::StorageClass
-        | Predicted::NoQuorum
-        | Predicted::Disarmed
-        | Predicted::NoFencing => Observed::Absent,
+        FailoverOutcome::KeepsRunning => ObservedVmState::RunsOnSameHost,
+        FailoverOutcome::Pauses => ObservedVmState::Paused,
+        FailoverOutcome::Restarts => ObservedVmState::RunsOnAnotherHost,
+        FailoverOutcome::NoCapacity
+        | FailoverOutcome::NotHighlyAvailable
+        | FailoverOutcome::StorageClass
+        | FailoverOutcome::NoQuorum
+        | FailoverOutcome::Disarmed
+        | FailoverOutcome::NoFencing => ObservedVmState::Absent,
     }
 }
 

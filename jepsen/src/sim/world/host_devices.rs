@@ -18,34 +18,34 @@ impl World {
         let guest_count = self.hosts.len() - 1;
         self.create_mapping();
         self.define_vms_with_devices(0..guest_count);
-        self.until("the guests with devices run", |world| {
-            world.running_guests() == guest_count && world.tolerates_a_loss()
+        self.step_until("the guests with devices run", |world| {
+            world.running_guests() == guest_count && world.tolerates_host_loss()
         });
         let Some(host) = self.hosts.values().position(|it| !it.hardware.machine().vmms.is_empty()) else { return };
         // The fault lasts until `end_due_faults`.
-        self.inject(&Fault::PowerCut { host, for_ms: 1, seed: self.seed });
-        self.until("a guest with a device is lost", |world| world.running_guests() < guest_count);
-        self.until("it restarts on the device of another host", |world| world.running_guests() == guest_count);
+        self.inject(&Fault::PowerCut { host, duration_ms: 1, seed: self.seed });
+        self.step_until("a guest with a device is lost", |world| world.running_guests() < guest_count);
+        self.step_until("it restarts on the device of another host", |world| world.running_guests() == guest_count);
         self.end_due_faults(true);
         self.define_vms_with_devices(guest_count..guest_count + 2);
     }
 
     /// Until the change to three voters is complete, each commit still needs the first one.
-    fn tolerates_a_loss(&self) -> bool {
+    fn tolerates_host_loss(&self) -> bool {
         let membership = self.leader().and_then(|id| self.hosts.get(&id)?.hostd()?.node.membership());
-        membership.is_some_and(|it| it.voters.len() >= 3 && !it.is_changing && it.joint.is_none())
+        membership.is_some_and(|it| it.voters.len() >= 3 && !it.is_changing && it.joint_target.is_none())
     }
 
     fn create_mapping(&mut self) {
         self.has_host_devices = true;
-        self.until("all hosts report their devices", |world| {
+        self.step_until("all hosts report their devices", |world| {
             world.checker.fold.state.host_devices.len() == world.hosts.len()
         });
         let add =
             self.hosts.keys().flat_map(|host| PCI_FUNCTIONS.map(|it| (*host, DeviceSelector::Pci(it.to_owned()))));
         let change = DeviceMappingChange { add: add.collect(), ..Default::default() };
         self.clients.submit(HostDeviceCommand::CreateMapping { name: MAPPING.to_owned(), change }.into(), self.now_ms);
-        self.until("the device mapping exists", |world| !world.checker.fold.state.device_mappings.is_empty());
+        self.step_until("the device mapping exists", |world| !world.checker.fold.state.device_mappings.is_empty());
     }
 
     fn define_vms_with_devices(&mut self, numbers: std::ops::Range<usize>) {
@@ -69,7 +69,7 @@ impl World {
     }
 
     fn running_guests(&self) -> usize {
-        self.hosts.values().filter(|host| host.runs()).map(|host| host.hardware.machine().vmms.len()).sum()
+        self.hosts.values().filter(|host| host.is_running()).map(|host| host.hardware.machine().vmms.len()).sum()
     }
 
     /// Replaces the task that reads sysfs. A failed report is repeated in the next interval.
@@ -77,7 +77,8 @@ impl World {
         if !self.has_host_devices || !self.now_ms.is_multiple_of(REPORT_INTERVAL_MS) {
             return;
         }
-        for host in self.hosts.values().filter(|it| it.runs() && !self.checker.fold.state.host_devices.contains(&it.id))
+        for host in
+            self.hosts.values().filter(|it| it.is_running() && !self.checker.fold.state.host_devices.contains(&it.id))
         {
             let Some(hostd) = host.hostd() else { continue };
             let function =

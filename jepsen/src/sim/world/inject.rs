@@ -18,40 +18,40 @@ const FENCED_POWER_ON_DELAY_MS: u64 = 60_000;
 const HANG_GRACE_MS: u64 = 1_000;
 
 /// The scheduled end of a fault.
-pub(super) enum End {
+pub(super) enum FaultEnd {
     PowerOn(HostId),
     StartHostd(HostId),
     KillHostd { host: HostId, for_ms: u64 },
     Resume(HostId),
     DiskResumes(HostId),
-    Heal(Vec<(HostId, HostId)>),
-    Fast(HostId),
-    NoLoss,
+    HealLinks(Vec<(HostId, HostId)>),
+    ClearDelay(HostId),
+    ClearPacketLoss,
 }
 
 impl World {
     /// Ends the faults that are due, or all of them.
     pub(super) fn end_due_faults(&mut self, end_all: bool) {
         let now_ms = self.now_ms;
-        let due: Vec<_> = self.ends.extract_if(.., |(at, _)| end_all || *at <= now_ms).collect();
+        let due: Vec<_> = self.fault_ends.extract_if(.., |(at, _)| end_all || *at <= now_ms).collect();
         for (_, end) in due {
             match end {
-                End::PowerOn(id) => self.on_host(id, |host, network| {
+                FaultEnd::PowerOn(id) => self.on_host(id, |host, network| {
                     if !host.is_powered {
                         host.power_on(network, now_ms);
                     }
                 }),
-                End::StartHostd(id) => self.on_host(id, |host, network| {
+                FaultEnd::StartHostd(id) => self.on_host(id, |host, network| {
                     if host.is_powered && host.process.is_none() {
                         host.start(network, now_ms, None);
                     }
                 }),
-                End::KillHostd { host, for_ms } => self.kill_hostd(host, for_ms),
-                End::Resume(id) => self.on_host(id, |host, _| host.resume()),
-                End::DiskResumes(id) => self.on_host(id, |host, _| host.hardware.disk.hang(false)),
-                End::Heal(links) => links.into_iter().for_each(|(from, to)| self.network.heal(from, to)),
-                End::Fast(id) => self.network.slow(id, 0),
-                End::NoLoss => self.network.lose_one_in(0),
+                FaultEnd::KillHostd { host, for_ms } => self.kill_hostd(host, for_ms),
+                FaultEnd::Resume(id) => self.on_host(id, |host, _| host.resume()),
+                FaultEnd::DiskResumes(id) => self.on_host(id, |host, _| host.hardware.disk.set_stalled(false)),
+                FaultEnd::HealLinks(links) => links.into_iter().for_each(|(from, to)| self.network.heal(from, to)),
+                FaultEnd::ClearDelay(id) => self.network.set_extra_delay(id, 0),
+                FaultEnd::ClearPacketLoss => self.network.set_loss_one_in(0),
             }
         }
     }
@@ -69,114 +69,114 @@ impl World {
         ids.get(number % ids.len().max(1)).copied()
     }
 
-    fn schedule_end(&mut self, for_ms: u64, end: End) {
-        self.ends.push((self.now_ms + for_ms, end));
+    fn schedule_end(&mut self, for_ms: u64, end: FaultEnd) {
+        self.fault_ends.push((self.now_ms + for_ms, end));
     }
 
     pub(super) fn inject(&mut self, fault: &Fault) {
         match *fault {
-            Fault::PowerCut { host, for_ms, seed } => {
+            Fault::PowerCut { host, duration_ms, seed } => {
                 if let Some(id) = self.nth_host(host) {
-                    self.cut_power(id, for_ms, seed);
+                    self.cut_power(id, duration_ms, seed);
                 }
             }
-            Fault::AllPowerCut { for_ms, seed } => {
+            Fault::AllPowerCut { duration_ms, seed } => {
                 for id in self.hosts.keys().copied().collect::<Vec<_>>() {
-                    let jitter_ms = self.dice.below(500);
-                    self.cut_power(id, for_ms + jitter_ms, seed ^ id.0);
+                    let jitter_ms = self.rng.next_below(500);
+                    self.cut_power(id, duration_ms + jitter_ms, seed ^ id.0);
                 }
             }
-            Fault::RestartLeader { for_ms } => {
+            Fault::RestartLeader { duration_ms } => {
                 if let Some(id) = self.leader() {
-                    self.cut_power(id, for_ms, self.now_ms);
+                    self.cut_power(id, duration_ms, self.now_ms);
                 }
             }
-            Fault::KillHostd { host, for_ms } => {
+            Fault::KillHostd { host, duration_ms } => {
                 if let Some(id) = self.nth_host(host) {
-                    self.kill_hostd(id, for_ms);
+                    self.kill_hostd(id, duration_ms);
                 }
             }
-            Fault::GuestsEnd { host, how, number, kill_after_ms, for_ms } => {
+            Fault::GuestsExit { host, kind, guest_selector, kill_after_ms, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
-                self.on_host(id, |host, _| host.hardware.machine().exit_guests(how, number));
-                self.schedule_end(kill_after_ms, End::KillHostd { host: id, for_ms });
+                self.on_host(id, |host, _| host.hardware.machine().exit_guests(kind, guest_selector));
+                self.schedule_end(kill_after_ms, FaultEnd::KillHostd { host: id, for_ms: duration_ms });
             }
-            Fault::Stop { host, for_ms } => {
+            Fault::PauseHost { host, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
                 self.checker.coverage.add(CoveragePoint::Pauses, 1);
-                self.on_host(id, |host, _| host.stop());
-                self.schedule_end(for_ms, End::Resume(id));
+                self.on_host(id, |host, _| host.pause());
+                self.schedule_end(duration_ms, FaultEnd::Resume(id));
             }
-            Fault::Isolate { host, for_ms } => {
+            Fault::Isolate { host, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
-                self.cut_links(for_ms, |from, to| from == id || to == id);
+                self.cut_links(duration_ms, |from, to| from == id || to == id);
             }
-            Fault::MuteLeader { for_ms } => {
+            Fault::MuteLeader { duration_ms } => {
                 let Some(id) = self.leader() else { return };
-                self.cut_links(for_ms, |from, _| from == id);
+                self.cut_links(duration_ms, |from, _| from == id);
             }
-            Fault::EndsUnheard { host, how, number, for_ms } => {
+            Fault::GuestsExitWithInboundCut { host, kind, guest_selector, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
-                self.cut_links(for_ms, |_, to| to == id);
-                self.on_host(id, |host, _| host.hardware.machine().exit_guests(how, number));
+                self.cut_links(duration_ms, |_, to| to == id);
+                self.on_host(id, |host, _| host.hardware.machine().exit_guests(kind, guest_selector));
             }
-            Fault::OneWay { from, to, for_ms } => {
+            Fault::OneWayPartition { from, to, duration_ms } => {
                 let (Some(from), Some(to)) = (self.nth_host(from), self.nth_host(to)) else { return };
-                self.cut_links(for_ms, |a, b| a == from && b == to);
+                self.cut_links(duration_ms, |a, b| a == from && b == to);
             }
-            Fault::Ring { for_ms } => {
+            Fault::RingPartition { duration_ms } => {
                 let ids: Vec<HostId> = self.hosts.keys().copied().collect();
                 let ring_index = |id| ids.iter().position(|other| *other == id).unwrap_or(0);
                 let count = ids.len();
-                self.cut_links(for_ms, |from, to| {
+                self.cut_links(duration_ms, |from, to| {
                     let distance = ring_index(from).abs_diff(ring_index(to));
                     distance.min(count - distance) > 1
                 });
             }
-            Fault::Split { at, for_ms } => {
+            Fault::SplitPartition { split_index, duration_ms } => {
                 let ids: Vec<HostId> = self.hosts.keys().copied().collect();
-                let left: Vec<HostId> = ids.into_iter().take(at).collect();
-                self.cut_links(for_ms, |from, to| left.contains(&from) != left.contains(&to));
+                let left: Vec<HostId> = ids.into_iter().take(split_index).collect();
+                self.cut_links(duration_ms, |from, to| left.contains(&from) != left.contains(&to));
             }
-            Fault::Slow { host, extra_ms, for_ms } => {
+            Fault::NetworkDelay { host, extra_ms, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
-                self.network.slow(id, extra_ms);
-                self.schedule_end(for_ms, End::Fast(id));
+                self.network.set_extra_delay(id, extra_ms);
+                self.schedule_end(duration_ms, FaultEnd::ClearDelay(id));
             }
-            Fault::Loss { one_in, for_ms } => {
-                self.network.lose_one_in(one_in);
-                self.schedule_end(for_ms, End::NoLoss);
+            Fault::PacketLoss { one_in, duration_ms } => {
+                self.network.set_loss_one_in(one_in);
+                self.schedule_end(duration_ms, FaultEnd::ClearPacketLoss);
             }
-            Fault::WallJump { host, by_ms } => {
+            Fault::WallClockJump { host, offset_ms } => {
                 if let Some(id) = self.nth_host(host) {
-                    self.on_host(id, |host, _| host.clock.wall_offset_ms += by_ms);
+                    self.on_host(id, |host, _| host.clock.wall_offset_ms += offset_ms);
                 }
             }
-            Fault::Gone { host, how, for_ms } => self.inject(&match how {
-                OutageKind::CutOff => Fault::Isolate { host, for_ms },
-                OutageKind::Stopped => Fault::Stop { host, for_ms },
-                OutageKind::PoweredOff => Fault::PowerCut { host, for_ms, seed: for_ms },
-                OutageKind::WithoutHostd => Fault::KillHostd { host, for_ms },
+            Fault::LongOutage { host, kind, duration_ms } => self.inject(&match kind {
+                OutageKind::CutOff => Fault::Isolate { host, duration_ms },
+                OutageKind::Stopped => Fault::PauseHost { host, duration_ms },
+                OutageKind::PoweredOff => Fault::PowerCut { host, duration_ms, seed: duration_ms },
+                OutageKind::WithoutHostd => Fault::KillHostd { host, duration_ms },
             }),
             Fault::DiskFails { host, after_changes } => {
                 let Some(id) = self.nth_host(host) else { return };
                 self.on_host(id, |host, _| {
-                    host.disk_fails = true;
+                    host.is_disk_failing = true;
                     host.hardware.disk.fail_after(after_changes);
                 });
             }
-            Fault::DiskHangs { host, for_ms } => {
+            Fault::DiskHangs { host, duration_ms } => {
                 let Some(id) = self.nth_host(host) else { return };
-                let runs = self.hosts.get(&id).is_some_and(Host::runs);
+                let runs = self.hosts.get(&id).is_some_and(Host::is_running);
                 self.checker.coverage.add(CoveragePoint::DiskHangs, u64::from(runs));
-                let excused_until_ms = self.now_ms + for_ms + HANG_GRACE_MS;
+                let excused_until_ms = self.now_ms + duration_ms + HANG_GRACE_MS;
                 self.on_host(id, |host, _| {
-                    host.excused_until_ms = excused_until_ms;
-                    host.hardware.disk.hang(true);
+                    host.exit_allowed_until_ms = excused_until_ms;
+                    host.hardware.disk.set_stalled(true);
                 });
-                self.schedule_end(for_ms, End::DiskResumes(id));
+                self.schedule_end(duration_ms, FaultEnd::DiskResumes(id));
             }
-            Fault::TransferLead { to } => self.transfer_lead(to),
+            Fault::TransferLeadership { to } => self.transfer_leadership(to),
             Fault::Join if self.hosts.len() + self.joining.len() < MAX_HOSTS => self.begin_join(),
             Fault::Join => {}
             Fault::Remove { host } => self.begin_removal(host),
@@ -186,7 +186,7 @@ impl World {
     fn kill_hostd(&mut self, id: HostId, for_ms: u64) {
         self.checker.coverage.add(CoveragePoint::HostdKills, 1);
         self.on_host(id, |host, network| host.kill(network));
-        self.schedule_end(for_ms, End::StartHostd(id));
+        self.schedule_end(for_ms, FaultEnd::StartHostd(id));
     }
 
     pub(super) fn cut_power(&mut self, id: HostId, for_ms: u64, seed: u64) {
@@ -194,20 +194,20 @@ impl World {
         let mut lost_writes = 0;
         self.on_host(id, |host, network| lost_writes = host.cut_power(network, seed));
         self.checker.coverage.add(CoveragePoint::UnsyncedWritesLost, lost_writes);
-        self.schedule_end(for_ms, End::PowerOn(id));
+        self.schedule_end(for_ms, FaultEnd::PowerOn(id));
     }
 
     /// Applies the fence devices' actions. A host that they leave off is powered on later.
     pub(super) fn switch_power(&mut self) {
-        for (id, action) in self.devices.run(self.now_ms) {
+        for (id, action) in self.fence_devices.take_due_actions(self.now_ms) {
             self.trace.note(self.now_ms, format_args!("host {id} is switched {action:?}"));
             match action {
                 PowerAction::Off if self.hosts.get(&id).is_some_and(|host| host.is_powered) => {
-                    self.checker.coverage.add(CoveragePoint::SwitchedOff, 1);
+                    self.checker.coverage.add(CoveragePoint::PowerFences, 1);
                     self.cut_power(id, FENCED_POWER_ON_DELAY_MS, self.now_ms);
                 }
                 PowerAction::Off => {}
-                PowerAction::On => self.schedule_end(0, End::PowerOn(id)),
+                PowerAction::On => self.schedule_end(0, FaultEnd::PowerOn(id)),
             }
         }
     }
@@ -218,10 +218,10 @@ impl World {
         let pairs = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
         let links: Vec<_> = pairs.filter(|(from, to)| from != to && is_cut(*from, *to)).collect();
         links.iter().for_each(|(from, to)| self.network.cut(*from, *to));
-        self.schedule_end(for_ms, End::Heal(links));
+        self.schedule_end(for_ms, FaultEnd::HealLinks(links));
     }
 
-    fn transfer_lead(&mut self, to: usize) {
+    fn transfer_leadership(&mut self, to: usize) {
         let (Some(from), Some(to)) = (self.leader(), self.nth_host(to)) else { return };
         let Some((host, hostd)) = self.hosts.get(&from).and_then(|host| Some((host, host.hostd()?))) else { return };
         host.spawn(async move { drop(hostd.node.transfer_leader(to).await) });
@@ -229,9 +229,9 @@ impl World {
 
     /// Maintenance first; the rest follows when no guest is left there.
     fn begin_removal(&mut self, host: usize) {
-        let can_remove = self.hosts.len() > 3 && self.removing.is_none();
+        let can_remove = self.hosts.len() > 3 && self.host_being_removed.is_none();
         let Some(id) = self.nth_host(host).filter(|_| can_remove) else { return };
-        self.removing = Some(id);
+        self.host_being_removed = Some(id);
         self.clients.submit(Command::HostMaintenance { host: id }, self.now_ms);
         let vms_on_host: Vec<_> = self.checker.fold.state.permits_on(id).map(|(vm, _, _)| vm).collect();
         for vm in vms_on_host {
@@ -241,9 +241,9 @@ impl World {
     }
 
     pub(super) fn remove_in_maintenance(&mut self) {
-        let Some(id) = self.removing else { return };
+        let Some(id) = self.host_being_removed else { return };
         if self.checker.fold.state.removed_hosts.contains(&id) {
-            self.removing = None;
+            self.host_being_removed = None;
             self.drop_removed_host(id);
             return;
         }

@@ -14,11 +14,11 @@ use statemachine::HostId;
 use statemachine::command::Command;
 
 use self::bootstrap::secret_hash;
-use self::inject::End;
+use self::inject::FaultEnd;
 use crate::sim::checker::Checker;
 use crate::sim::clients::Clients;
 use crate::sim::coverage::CoveragePoint;
-use crate::sim::equipment::Equipment;
+use crate::sim::equipment::HardwareProfile;
 use crate::sim::faults::{self, PlannedFault};
 use crate::sim::host::Host;
 use crate::sim::migration_links::MigrationLinks;
@@ -29,8 +29,8 @@ use crate::sim::trace::Trace;
 use crate::sim::{Options, Outcome, STEP_MS, panics};
 
 /// Delay from the formation of the site to the first fault, and the duration of the fault phase.
-const CALM_MS: u64 = 2_000;
-const STORM_MS: u64 = 45_000;
+const WARMUP_MS: u64 = 2_000;
+const FAULT_PHASE_MS: u64 = 45_000;
 /// L1: after the last fault has ended, everything is as desired within this time.
 const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
 /// Downtime of a machine whose disk failed.
@@ -47,23 +47,23 @@ pub struct World {
     hosts: BTreeMap<HostId, Host>,
     network: Network,
     migration_links: MigrationLinks,
-    devices: FenceDevices,
+    fence_devices: FenceDevices,
     checker: Checker,
     clients: Clients,
-    dice: SimRng,
+    rng: SimRng,
     trace: Trace,
     faults: Option<Vec<PlannedFault>>,
-    ends: Vec<(u64, End)>,
-    joins: u64,
+    fault_ends: Vec<(u64, FaultEnd)>,
+    joins_started: u64,
     /// Candidate numbers of pending joins.
     joining: Vec<u64>,
     /// The pending joins that were rejected.
-    rejected: Arc<Mutex<Vec<u64>>>,
-    removing: Option<HostId>,
+    rejected_joins: Arc<Mutex<Vec<u64>>>,
+    host_being_removed: Option<HostId>,
     /// The last host that led, in which life.
-    led: Option<(HostId, u64)>,
+    last_leader: Option<(HostId, u64)>,
     /// Of the hosts, in the order in which they join. Hosts beyond the list are ordinary servers.
-    equipment: Vec<Equipment>,
+    hardware_profiles: Vec<HardwareProfile>,
     /// How long a machine has been up when it joins.
     uptime_ms: u64,
     has_host_devices: bool,
@@ -72,8 +72,8 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, options: &Options) -> World {
         seed_product_rng(seed);
-        panics::watch();
-        let trace = Trace::new(options.prints);
+        panics::install_hook();
+        let trace = Trace::new(options.verbosity);
         let network = Network::new(seed, trace.clone());
         World {
             seed,
@@ -81,29 +81,30 @@ impl World {
             hosts: BTreeMap::new(),
             migration_links: MigrationLinks::new(network.clone()),
             network,
-            devices: FenceDevices::default(),
+            fence_devices: FenceDevices::default(),
             checker: Checker::default(),
             clients: Clients::default(),
-            dice: SimRng::new(seed),
+            rng: SimRng::new(seed),
             trace,
             faults: options.faults.clone(),
-            ends: Vec::new(),
-            joins: 0,
+            fault_ends: Vec::new(),
+            joins_started: 0,
             joining: Vec::new(),
-            rejected: Arc::default(),
-            removing: None,
-            led: None,
-            equipment: Vec::new(),
+            rejected_joins: Arc::default(),
+            host_being_removed: None,
+            last_leader: None,
+            hardware_profiles: Vec::new(),
             uptime_ms: 0,
             has_host_devices: false,
         }
     }
 
     pub fn run(mut self) -> Outcome {
-        let size = [3, 3, 4, 5, 7][self.dice.below(5) as usize];
+        let size = [3, 3, 4, 5, 7][self.rng.next_below(5) as usize];
         // The Raft group has at most seven members; the other hosts pull.
-        let size = if self.seed % 5 == 4 { 9 } else { size };
-        self.form(size);
+        let has_non_raft_hosts = self.seed % 5 == 4;
+        let size = if has_non_raft_hosts { 9 } else { size };
+        self.form_site(size);
         self.vary_voter_settings();
         self.install_fence_devices();
         // No seed of the corpus or of the mutants is among these.
@@ -111,18 +112,19 @@ impl World {
             self.start_guests_with_devices();
         }
         // Generate the plan even if it is overridden, so that later random draws are the same.
-        let (from_ms, until_ms) = (self.now_ms + CALM_MS, self.now_ms + CALM_MS + STORM_MS);
-        let generated_faults = faults::plan(&mut self.dice, size, from_ms, until_ms, self.seed % 4 == 2);
+        let (from_ms, until_ms) = (self.now_ms + WARMUP_MS, self.now_ms + WARMUP_MS + FAULT_PHASE_MS);
+        let has_fence_devices = self.seed % 4 == 2;
+        let generated_faults = faults::plan(&mut self.rng, size, from_ms, until_ms, has_fence_devices);
         let planned_faults = self.faults.take().unwrap_or(generated_faults);
-        self.clients.wishes = true;
+        self.clients.generates_commands = true;
         // Other seeds keep the random draws that they had before migration was added.
-        self.clients.moves = self.seed % 3 == 1;
-        self.clients.sleeps = self.seed % 6 == 5;
+        self.clients.generates_migrations = self.seed % 3 == 1;
+        self.clients.generates_suspensions = self.seed % 6 == 5;
         let until_ms = planned_faults.iter().map(PlannedFault::lasts_until_ms).fold(until_ms, u64::max);
         self.run_faults(&planned_faults, until_ms);
         self.converge();
         let mut coverage = self.checker.coverage.clone();
-        coverage.add(CoveragePoint::LateAnswers, self.network.late_answers());
+        coverage.add(CoveragePoint::LateResponses, self.network.late_responses());
         self.trace.note(self.now_ms, format_args!("digest {:?}", self.checker.fold.state.digest()));
         Outcome {
             seed: self.seed,
@@ -145,19 +147,19 @@ impl World {
         self.network.deliver(self.now_ms);
         self.switch_power();
         let mut run_order: Vec<HostId> = self.hosts.keys().copied().collect();
-        self.dice.shuffle(&mut run_order);
+        self.rng.shuffle(&mut run_order);
         for id in run_order {
             if let Some(host) = self.hosts.get_mut(&id) {
                 host.run(self.now_ms);
             }
         }
         if let Some(panic) = panics::take() {
-            self.checker.panicked(&panic);
+            self.checker.on_panic(&panic);
         }
         // Check before reaping, so that a host's last step counts.
-        self.checker.look(&self.hosts, &self.network, self.now_ms);
+        self.checker.check_all(&self.hosts, &self.network, self.now_ms);
         self.reap_exited_hostds();
-        self.clients.step(&self.hosts, &mut self.checker, &mut self.dice, &self.trace, self.now_ms);
+        self.clients.step(&self.hosts, &mut self.checker, &mut self.rng, &self.trace, self.now_ms);
         self.track_leader();
         self.advance_joins();
         self.report_host_devices();
@@ -165,40 +167,40 @@ impl World {
 
     /// Reaps hostd processes that have exited, and schedules their restart as the service manager would.
     fn reap_exited_hostds(&mut self) {
-        let ended = self.hosts.values().filter_map(|host| Some((host.id, host.process.as_ref()?.ending.why()?)));
+        let ended = self.hosts.values().filter_map(|host| Some((host.id, host.process.as_ref()?.fatal_exit.reason()?)));
         for (id, why) in ended.collect::<Vec<_>>() {
             self.trace.note(self.now_ms, format_args!("host {id} ended: {why}"));
             if self.checker.fold.state.removed_hosts.contains(&id) {
                 self.drop_removed_host(id);
                 continue;
             }
-            if why.contains(POWER_LOSS_MESSAGE) && self.hosts.get(&id).is_some_and(|host| host.disk_fails) {
+            if why.contains(POWER_LOSS_MESSAGE) && self.hosts.get(&id).is_some_and(|host| host.is_disk_failing) {
                 self.checker.coverage.add(CoveragePoint::DiskFailures, 1);
                 self.cut_power(id, DISK_REPAIR_MS, self.now_ms);
                 continue;
             }
-            let is_disk_hung = self.hosts.get(&id).is_some_and(|host| self.now_ms <= host.excused_until_ms);
+            let is_disk_hung = self.hosts.get(&id).is_some_and(|host| self.now_ms <= host.exit_allowed_until_ms);
             if !(is_disk_hung && why.contains(DISK_HANG_MESSAGE)) {
-                self.checker.ended(id, &why);
+                self.checker.on_hostd_failure(id, &why);
             }
             if let Some(host) = self.hosts.get_mut(&id) {
                 host.kill(&self.network);
             }
-            self.ends.push((self.now_ms + 1_000, End::StartHostd(id)));
+            self.fault_ends.push((self.now_ms + 1_000, FaultEnd::StartHostd(id)));
         }
     }
 
     fn track_leader(&mut self) {
         let leader = self.leader();
         let Some(id) = leader else { return };
-        let life = self.hosts.get(&id).map_or(0, |host| host.lives);
-        if let Some((previous_leader, old_life)) = self.led
+        let incarnation = self.hosts.get(&id).map_or(0, |host| host.process_starts);
+        if let Some((previous_leader, previous_incarnation)) = self.last_leader
             && previous_leader == id
-            && old_life != life
+            && previous_incarnation != incarnation
         {
             self.checker.coverage.add(CoveragePoint::RestoredLeaders, 1);
         }
-        self.led = Some((id, life));
+        self.last_leader = Some((id, incarnation));
     }
 
     fn leader(&self) -> Option<HostId> {
@@ -244,9 +246,9 @@ impl World {
             return;
         }
         self.trace.note(self.now_ms, "the faults end");
-        self.clients.wishes = false;
+        self.clients.generates_commands = false;
         // Reactivate a host whose removal is incomplete.
-        if let Some(id) = self.removing.take() {
+        if let Some(id) = self.host_being_removed.take() {
             if self.checker.fold.state.removed_hosts.contains(&id) {
                 self.drop_removed_host(id);
             } else {
@@ -254,9 +256,9 @@ impl World {
             }
         }
         self.end_due_faults(true);
-        for host in self.hosts.values_mut().filter(|host| host.disk_fails) {
+        for host in self.hosts.values_mut().filter(|host| host.is_disk_failing) {
             host.hardware.disk.clear_failure();
-            host.disk_fails = false;
+            host.is_disk_failing = false;
         }
         let deadline_ms = self.now_ms + CONVERGENCE_TIMEOUT_MS;
         loop {

@@ -27,14 +27,14 @@ pub(crate) struct LeaderWork {
     pub traffic: Traffic,
     pub commits: u64,
     /// The CPU time of its steps, including the constant cost of entering its runtime.
-    pub busy: Duration,
+    pub cpu_time: Duration,
 }
 
 impl World {
     /// Forms a site of `size` hosts that are alive.
-    pub(crate) fn form_large(&mut self, size: usize) -> anyhow::Result<()> {
-        self.form(VOTERS);
-        self.until("the voters are complete", |world| world.voters().len() == VOTERS);
+    pub(crate) fn form_large_site(&mut self, size: usize) -> anyhow::Result<()> {
+        self.form_site(VOTERS);
+        self.step_until("the voters are complete", |world| world.voters().len() == VOTERS);
         ensure!(!self.has_violation(), "the first hosts did not form a site: {:?}", self.checker.violation);
         let peers: Vec<HostId> = self.hosts.keys().copied().collect();
         let (leader, hostd) = self.leading_hostd()?;
@@ -54,7 +54,7 @@ impl World {
             };
             self.propose(
                 leader,
-                [(Actor::Root(leader), token), (Actor::Joiner, Command::HostJoin { secret_hash, candidate })],
+                [(Actor::Root(leader), token), (Actor::JoiningHost, Command::HostJoin { secret_hash, candidate })],
             );
         }
         self.run_until("all hosts have joined", || hostd.node.fold().state.hosts.len() == size)?;
@@ -63,7 +63,8 @@ impl World {
         let fold = hostd.node.fold();
         for (id, _) in fold.state.hosts.iter().filter(|(id, _)| !peers.contains(id)) {
             let clock = SimulatedClock { rate_ppm: 1_000_000, wall_offset_ms: 0, booted_ms: self.now_ms };
-            let mut host = Host::new(*id, peers.clone(), clock, self.migration_links.clone(), self.devices.clone());
+            let mut host =
+                Host::new(*id, peers.clone(), clock, self.migration_links.clone(), self.fence_devices.clone());
             host.start(&self.network, self.now_ms, None);
             self.hosts.insert(*id, host);
         }
@@ -81,20 +82,20 @@ impl World {
     pub(crate) fn measure_leader(&mut self, duration_ms: u64, commits_per_second: u64) -> anyhow::Result<LeaderWork> {
         let (leader, hostd) = self.leading_hostd()?;
         let (start_ms, first_seq) = (self.now_ms, hostd.node.fold().head.seq);
-        let (mut traffic, mut busy, mut proposed) = (self.network.start_counting(), Duration::ZERO, 0);
+        let (mut traffic, mut cpu_time, mut proposed) = (self.network.start_counting(), Duration::ZERO, 0);
         while self.now_ms < start_ms + duration_ms {
             if proposed * 1000 < (self.now_ms - start_ms) * commits_per_second {
                 proposed += 1;
                 let change = HostChange { spm_priority: None, failure_domain: Some(format!("rack{}", self.now_ms)) };
                 self.propose(leader, [(Actor::Root(leader), Command::HostChange { host: leader, change })]);
             }
-            busy += self.step_unchecked(leader)?;
+            cpu_time += self.step_unchecked(leader)?;
             self.network.count(leader, &mut traffic);
         }
         ensure!(self.leader() == Some(leader), "the leader has changed during the measurement");
         let final_fold = hostd.node.fold();
         ensure!(final_fold.state.hosts.values().all(|host| host.liveness == Liveness::Alive), "a host is not alive");
-        Ok(LeaderWork { traffic, commits: final_fold.head.seq.0 - first_seq.0, busy })
+        Ok(LeaderWork { traffic, commits: final_fold.head.seq.0 - first_seq.0, cpu_time })
     }
 
     fn leading_hostd(&self) -> anyhow::Result<(HostId, Hostd)> {
@@ -133,7 +134,7 @@ impl World {
             if let Some(cpu_time_before) = cpu_time_before {
                 cpu_time = thread_cpu_time()? - cpu_time_before;
             }
-            if let Some(why) = host.process.as_ref().and_then(|process| process.ending.why()) {
+            if let Some(why) = host.process.as_ref().and_then(|process| process.fatal_exit.reason()) {
                 anyhow::bail!("hostd has exited on host {}: {why}", host.id);
             }
         }

@@ -82,8 +82,8 @@ export function BulkActions<T>({ actions, selected, nameOf, clear }: Props<T>) {
       {pendingAction && action && (
         <Dialog
           title={action.title?.(pendingAction.targets.length) ?? catalog.table.bulkTitle(action.text, pendingAction.targets.length)}
-          does={action.text}
-          isLossy={action.warning !== undefined}
+          submitLabel={action.text}
+          isDestructive={action.warning !== undefined}
           isReady={action.isReady ?? true}
           submit={() => {
             clear();

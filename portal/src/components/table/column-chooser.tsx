@@ -19,7 +19,7 @@ function storedChoice(table: string): Record<string, unknown> {
 export interface ColumnChoice<T> {
   all: readonly Column<T>[];
   shown: readonly Column<T>[];
-  choose: (id: string, isShown: boolean) => void;
+  setVisible: (id: string, isShown: boolean) => void;
 }
 
 export function useColumnChoice<T>(table: string, allColumns: readonly Column<T>[]): ColumnChoice<T> {
@@ -33,7 +33,7 @@ export function useColumnChoice<T>(table: string, allColumns: readonly Column<T>
       }),
     [allColumns, choice],
   );
-  const choose = (id: string, isShown: boolean) => {
+  const setVisible = (id: string, isShown: boolean) => {
     const nextChoice = { ...choice, [id]: isShown };
     setChoice(nextChoice);
     try {
@@ -42,11 +42,11 @@ export function useColumnChoice<T>(table: string, allColumns: readonly Column<T>
       // If browser storage is unavailable, the choice lasts until the user leaves the page.
     }
   };
-  return { all: allColumns, shown: visibleColumns, choose };
+  return { all: allColumns, shown: visibleColumns, setVisible };
 }
 
 /** The first column names the row, so it cannot be hidden. */
-export function ColumnChooser<T>({ all, shown, choose }: ColumnChoice<T>) {
+export function ColumnChooser<T>({ all, shown, setVisible }: ColumnChoice<T>) {
   const texts = useCatalog().table;
   const [isOpen, setOpen] = useState(false);
   const isShown = (id: string) => shown.some((column) => columnId(column) === id);
@@ -54,7 +54,7 @@ export function ColumnChooser<T>({ all, shown, choose }: ColumnChoice<T>) {
     <Select
       isOpen={isOpen}
       onOpenChange={setOpen}
-      onSelect={(_, id) => choose(String(id), !isShown(String(id)))}
+      onSelect={(_, id) => setVisible(String(id), !isShown(String(id)))}
       popperProps={{ position: "right", preventOverflow: true }}
       toggle={(toggle) => (
         <MenuToggle

@@ -6,7 +6,7 @@ import { type ReactNode, useMemo, useRef, useState } from "react";
 import { useCatalog } from "../../i18n/index.ts";
 import { pointInTime } from "../../point-in-time.ts";
 import { SEARCH_ID } from "../../shell/shortcuts.ts";
-import { Sentence } from "../command.tsx";
+import { TextWithCommands } from "../command.tsx";
 import { RequestError } from "../request-error.tsx";
 import { useSelection } from "../selection.ts";
 import { type BulkAction, BulkActions } from "./bulk.tsx";
@@ -71,7 +71,7 @@ function useList<T>({ rows, sort, onSort, search, searchText, pageSize = PAGE_SI
     () => pageOf(allRows, columns, { ...localQuery, sort: sortKey, ...(hasExternalSearch && { search: "" }) }, { pageSize, searchText }),
     [allRows, columns, localQuery, sortKey, hasExternalSearch, pageSize, searchText],
   );
-  const listState = { all: allRows, error, isLoaded: value !== null, isAtServer: serverList !== null };
+  const listState = { all: allRows, error, isLoaded: value !== null, isServerSide: serverList !== null };
   if (serverList) return { ...serverList, ...listState, rows: value ?? NO_ROWS, page: serverList.query.page, pageSize: PAGE_SIZE };
   const change = (change: Partial<ListQuery>) => {
     setLocalQuery(changeQuery(localQuery, change));
@@ -150,7 +150,7 @@ export function DataTable<T>(props: DataTableProps<T>) {
           columns={columnChoice.shown}
           nameOf={nameOf}
           query={query}
-          isSortable={(column) => (list.isAtServer ? column.key : column.value) !== undefined}
+          isSortable={(column) => (list.isServerSide ? column.key : column.value) !== undefined}
           sortBy={(sort) => change({ sort })}
           selection={bulkActions.length > 0 ? selection : null}
           actions={props.actions}
@@ -163,7 +163,7 @@ export function DataTable<T>(props: DataTableProps<T>) {
         !list.error &&
         (list.isLoaded || empty !== null) && <Placeholder>{list.isLoaded ? placeholder : catalog.actions.loadingText}</Placeholder>
       )}
-      <Pager page={list.page} pageSize={list.pageSize} total={list.total} go={turnPage} />
+      <Pager page={list.page} pageSize={list.pageSize} total={list.total} onPageChange={turnPage} />
     </div>
   );
 }
@@ -172,7 +172,7 @@ function Placeholder({ children }: { children: ReactNode }) {
   if (typeof children !== "string") return children;
   return (
     <p className="aside">
-      <Sentence text={children} />
+      <TextWithCommands text={children} />
     </p>
   );
 }

@@ -8,7 +8,7 @@ const COLUMN_MIN_PX = 110;
 const PHONE_MAX_PX = 560;
 
 /** Sets `data-layout` on `frame`, whose only child is the table. */
-export function useFit(frame: RefObject<HTMLElement | null>, columnCount: number): void {
+export function useResponsiveLayout(frame: RefObject<HTMLElement | null>, columnCount: number): void {
   useLayoutEffect(() => {
     const element = frame.current;
     const table = element?.querySelector("table");

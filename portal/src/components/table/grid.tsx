@@ -7,12 +7,12 @@ import { useArrowKeys } from "../arrow-keys.ts";
 import type { useSelection } from "../selection.ts";
 import { useStableOrder } from "../stable-order.ts";
 import { classOf, type Column, columnId } from "./columns.ts";
-import { useFit } from "./fit.ts";
+import { useResponsiveLayout } from "./fit.ts";
 import type { ListQuery } from "./list-query.ts";
 import type { PinRow } from "./pinned-row.ts";
-import { hasControls, Row, type RowParts } from "./row.tsx";
+import { hasControls, Row, type RowRenderers } from "./row.tsx";
 
-export interface GridOptions<T> extends RowParts<T> {
+export interface GridOptions<T> extends RowRenderers<T> {
   label: string;
   /**
    * For live data: rows keep their positions while the pointer or the focus is in the table. Returns a row that has
@@ -36,12 +36,12 @@ interface Props<T> extends GridOptions<T> {
 export function Grid<T>({ label, findRow, rows, columns, nameOf, query, isSortable, sortBy, selection, ...parts }: Props<T>) {
   const catalog = useCatalog();
   const frame = useRef<HTMLDivElement>(null);
-  useFit(frame, columns.length);
+  useResponsiveLayout(frame, columns.length);
   const onArrowKey = useArrowKeys();
   const rowsById = new Map(rows.map(({ id, row }) => [id, row]));
   const stableIds = useStableOrder(findRow ? rows : [], JSON.stringify(query), frame);
   const displayedRows = findRow ? stableIds.map((id) => ({ id, row: rowsById.get(id) ?? findRow(id) })) : rows;
-  const span = columns.length + Number(selection !== null) + Number(hasControls(parts));
+  const columnCount = columns.length + Number(selection !== null) + Number(hasControls(parts));
   const sortState = {
     index: columns.findIndex((column) => columnId(column) === query.sort.replace(/^-/, "")),
     direction: query.sort.startsWith("-") ? ("desc" as const) : ("asc" as const),
@@ -82,7 +82,7 @@ export function Grid<T>({ label, findRow, rows, columns, nameOf, query, isSortab
           row === undefined ? (
             <Tbody key={id} className="gone">
               <Tr>
-                <td colSpan={span}>{catalog.deleted}</td>
+                <td colSpan={columnCount}>{catalog.deleted}</td>
               </Tr>
             </Tbody>
           ) : (
@@ -93,7 +93,7 @@ export function Grid<T>({ label, findRow, rows, columns, nameOf, query, isSortab
               id={id}
               name={nameOf(row)}
               columns={columns}
-              span={span}
+              columnCount={columnCount}
               isSelected={selection?.selected.has(id) === true}
               isSelectable={rowsById.has(id)}
               select={selection?.select}

@@ -1,6 +1,6 @@
 // Searches, filters, sorts and pages a list in the browser.
 
-import { byName, firstSorted } from "../../search.ts";
+import { compareNames, firstSorted } from "../../search.ts";
 import { type Column, columnId, filterId, textOf, valueOf } from "./columns.ts";
 
 export const PAGE_SIZE = 50;
@@ -67,5 +67,5 @@ function comparatorOf<T>(columns: readonly Column<T>[], sort: string): (a: T, b:
 function compare(a: string | number | null, b: string | number | null, direction: number): number {
   if (a === b) return 0;
   if (a === null || b === null) return a === null ? 1 : -1;
-  return direction * (typeof a === "number" && typeof b === "number" ? a - b : byName(String(a), String(b)));
+  return direction * (typeof a === "number" && typeof b === "number" ? a - b : compareNames(String(a), String(b)));
 }

@@ -10,13 +10,30 @@ import { useFormat } from "../../format.ts";
 import { useCatalog } from "../../i18n/index.ts";
 import { lastPageOf } from "./list-query.ts";
 
-export function Pager({ page, pageSize, total, go }: { page: number; pageSize: number; total: number; go: (page: number) => void }) {
+export function Pager({
+  page,
+  pageSize,
+  total,
+  onPageChange,
+}: {
+  page: number;
+  pageSize: number;
+  total: number;
+  onPageChange: (page: number) => void;
+}) {
   const texts = useCatalog().table;
   const { number } = useFormat();
   const lastPage = lastPageOf(total, pageSize);
   if (lastPage === 0) return null;
   const button = (label: string, icon: ReactNode, target: number) => (
-    <Button variant="plain" size="sm" icon={icon} aria-label={label} isAriaDisabled={target === page} onClick={() => go(target)} />
+    <Button
+      variant="plain"
+      size="sm"
+      icon={icon}
+      aria-label={label}
+      isAriaDisabled={target === page}
+      onClick={() => onPageChange(target)}
+    />
   );
   return (
     <div className="pager">

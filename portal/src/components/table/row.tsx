@@ -13,7 +13,7 @@ import { type RowAction, RowMenu } from "../../storage/dialogs.tsx";
 import { classOf, type Column, columnId, isPresent, type Optional, valueOf } from "./columns.ts";
 import { type PinRow, RowPinContext } from "./pinned-row.ts";
 
-export interface RowParts<T> {
+export interface RowRenderers<T> {
   /** The items of the row's menu. */
   actions?: ((row: T) => Optional<readonly Optional<RowAction>[]>) | undefined;
   /** Buttons before the menu. */
@@ -24,23 +24,23 @@ export interface RowParts<T> {
   notice?: ((row: T) => ReactNode) | undefined;
 }
 
-export const hasControls = <T,>({ actions, controls, details }: RowParts<T>) => (actions ?? controls ?? details) !== undefined;
+export const hasControls = <T,>({ actions, controls, details }: RowRenderers<T>) => (actions ?? controls ?? details) !== undefined;
 
-interface Props<T> extends RowParts<T> {
+interface Props<T> extends RowRenderers<T> {
   row: T;
   id: string;
   name: string;
   pin: PinRow<T>;
   columns: readonly Column<T>[];
   /** The number of cells, including those of the checkbox and the controls. */
-  span: number;
+  columnCount: number;
   isSelected: boolean;
   isSelectable: boolean;
   /** Set if the table has checkboxes. */
   select: ((ids: readonly string[], isSelected: boolean) => void) | undefined;
 }
 
-function TableRow<T>({ row, id, name, pin, columns, span, isSelected, isSelectable, select, ...parts }: Props<T>) {
+function TableRow<T>({ row, id, name, pin, columns, columnCount, isSelected, isSelectable, select, ...parts }: Props<T>) {
   const catalog = useCatalog();
   const format = useFormat();
   const [isExpanded, setExpanded] = useState(false);
@@ -88,12 +88,12 @@ function TableRow<T>({ row, id, name, pin, columns, span, isSelected, isSelectab
       </Tr>
       {isPresent(notice) && (
         <Tr className="notice">
-          <td colSpan={span}>{notice}</td>
+          <td colSpan={columnCount}>{notice}</td>
         </Tr>
       )}
       {isExpanded && isPresent(details) && (
         <Tr className="row-details">
-          <td colSpan={span}>{details}</td>
+          <td colSpan={columnCount}>{details}</td>
         </Tr>
       )}
     </Tbody>
@@ -115,8 +115,8 @@ function formatCell(value: string | number | null, kind: Column<unknown>["format
   if (kind === "percent") return `${format.number(value)} %`;
   if (kind !== "time") return format[kind](value);
   return (
-    <time dateTime={new Date(value).toISOString()} title={format.exact(value)}>
-      {format.moment(value)}
+    <time dateTime={new Date(value).toISOString()} title={format.fullDateTime(value)}>
+      {format.shortDateTime(value)}
     </time>
   );
 }

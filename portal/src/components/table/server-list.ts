@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "react";
 import { read } from "../../api.ts";
-import { useItem } from "../../item.ts";
+import { useLiveResource } from "../../item.ts";
 import { changeQuery, firstPage, lastPageOf, type ListQuery, PAGE_SIZE } from "./list-query.ts";
 
 const SEARCH_DEBOUNCE_MS = 150;
@@ -41,7 +41,7 @@ export function useServerList<T>(path: string | null, initialSort = "name"): Ser
     const timer = setTimeout(() => setSearch(query.search.trim()), SEARCH_DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [query.search]);
-  const { value, error } = useItem<PageResponse<T>>(path && pagePath(path, { ...query, search }), countMatches, read);
+  const { value, error } = useLiveResource<PageResponse<T>>(path && pagePath(path, { ...query, search }), countMatches, read);
 
   // The previous page stays until the next one arrives, so that the table does not flicker or lose the focus.
   const [previous, setPrevious] = useState({ path, value });

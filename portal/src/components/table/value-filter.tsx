@@ -2,7 +2,7 @@
 
 import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/components/FormSelect";
 import { useCatalog } from "../../i18n/index.ts";
-import { byName } from "../../search.ts";
+import { compareNames } from "../../search.ts";
 import { type Column, textOf } from "./columns.ts";
 
 interface Props<T> {
@@ -18,7 +18,7 @@ export function ValueFilter<T>({ column, rows, value, change }: Props<T>) {
   const { filter, title } = column;
   if (!filter) return null;
   // The selected value stays after its last row is gone, so that the user can see and clear the filter.
-  const distinctValues = () => [...new Set([value, ...rows.map((row) => textOf(column, row))])].filter(Boolean).sort(byName);
+  const distinctValues = () => [...new Set([value, ...rows.map((row) => textOf(column, row))])].filter(Boolean).sort(compareNames);
   const options = filter === true ? distinctValues().map((it) => [it, it] as const) : filter;
   if (options.length < 2 && value === "") return null;
   return (

@@ -9,7 +9,8 @@ use crate::state::{
 
 /// The first two variants have the bytes of `Option<MachineChange>`, which older releases send here.
 #[derive(Serialize, Deserialize)]
-enum MachineBytes {
+#[serde(rename = "MachineBytes")]
+enum MachineChangeWire {
     Keep,
     Set(MachineChange),
     Tagged(Option<MachineChange>, Box<VmFields>),
@@ -21,7 +22,7 @@ macro_rules! positional {
         #[derive(Serialize, Deserialize)]
         #[serde(rename = "VmSpecChange")]
         struct ChangeBytes {
-            machine: MachineBytes,
+            machine: MachineChangeWire,
             $($field: $type,)*
         }
 
@@ -29,8 +30,8 @@ macro_rules! positional {
             fn from(change: VmSpecChange) -> ChangeBytes {
                 let VmSpecChange { machine, fields, $($field,)* } = change;
                 let machine = match fields.is_empty() {
-                    true => machine.map_or(MachineBytes::Keep, MachineBytes::Set),
-                    false => MachineBytes::Tagged(machine, Box::new(fields)),
+                    true => machine.map_or(MachineChangeWire::Keep, MachineChangeWire::Set),
+                    false => MachineChangeWire::Tagged(machine, Box::new(fields)),
                 };
                 ChangeBytes { machine, $($field,)* }
             }
@@ -39,9 +40,9 @@ macro_rules! positional {
         impl From<ChangeBytes> for VmSpecChange {
             fn from(bytes: ChangeBytes) -> VmSpecChange {
                 let (machine, fields) = match bytes.machine {
-                    MachineBytes::Keep => (None, VmFields::default()),
-                    MachineBytes::Set(machine) => (Some(machine), VmFields::default()),
-                    MachineBytes::Tagged(machine, fields) => (machine, *fields),
+                    MachineChangeWire::Keep => (None, VmFields::default()),
+                    MachineChangeWire::Set(machine) => (Some(machine), VmFields::default()),
+                    MachineChangeWire::Tagged(machine, fields) => (machine, *fields),
                 };
                 VmSpecChange { machine, fields, $($field: bytes.$field,)* }
             }

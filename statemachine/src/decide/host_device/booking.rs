@@ -5,7 +5,7 @@ use crate::decide::context::{migration_in_progress, wrong_state};
 use crate::decide::storage::attach;
 use crate::decide::{Context, suspension, validate};
 use crate::event::{Event, VmHostDevicesBooked};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -14,7 +14,7 @@ use crate::state::{DeviceBooking, HostDevices, State, Vm, VmSpec};
 use crate::storage::passthrough::held_passthrough_disk;
 
 /// The bookings on the host that the scheduler has chosen. `None` for a guest that needs none.
-pub(in crate::decide) fn book(
+pub(in crate::decide) fn reserve_devices(
     context: &Context<'_>,
     vm: VmId,
     stored_vm: &Vm,
@@ -25,8 +25,9 @@ pub(in crate::decide) fn book(
     if stored_vm.granted_spec.is_some() || context.state.first_host_device(&stored_vm.spec).is_none() {
         return Ok(None);
     }
-    let bookings =
-        FreeDevices::of(context.state, host).fit(vm, &stored_vm.spec).map_err(|why| wrong_state(stored_vm, why))?;
+    let bookings = FreeDevices::on_host(context.state, host)
+        .fit(vm, &stored_vm.spec)
+        .map_err(|why| wrong_state(stored_vm, why))?;
     Ok(Some(VmHostDevicesBooked { vm, host, bookings }.into()))
 }
 
@@ -44,7 +45,7 @@ pub(in crate::decide) fn check_can_save(state: &State, vm: &Vm) -> Result<(), Re
 
 /// Applies a change of the USB devices to the running guest. An older machine type gets them at its next start.
 /// Devices that were added during a suspension are applied when a change specifies them again.
-pub(in crate::decide) fn follow_usb(
+pub(in crate::decide) fn usb_hotplug_event(
     context: &Context<'_>,
     vm: VmId,
     stored_vm: &Vm,
@@ -72,33 +73,37 @@ pub(in crate::decide) fn follow_usb(
     }
     let spec = VmSpec { usb_devices: usb_devices.clone(), ..VmSpec::clone(granted_spec) };
     validate::slots(&spec)?;
-    let mut kept_bookings = state.device_bookings_of(vm).to_vec();
-    kept_bookings.retain(|booking| booking.usb_request().is_none_or(|request| usb_devices.contains(&request)));
+    let mut kept_assignments = state.device_assignments_of(vm).to_vec();
+    kept_assignments.retain(|assignment| assignment.usb_request().is_none_or(|request| usb_devices.contains(&request)));
     let (host, host_name) = (permit.host, &context.host(permit.host)?.name);
-    let bookings = FreeDevices::apart_from(state, host, Some(vm)).complete(vm, &spec, kept_bookings);
+    let bookings = FreeDevices::excluding_vm(state, host, Some(vm)).complete_assignments(vm, &spec, kept_assignments);
     let bookings = bookings.map_err(|why| wrong_state(stored_vm, reasons::with_subject(host_name, &why)))?;
     Ok(Some(VmHostDevicesBooked { vm, host, bookings }.into()))
 }
 
 /// Moves the booking of each USB device that has left its port to a free device of its mapping, if there is one.
-pub(super) fn rebook_replugged_usb(
+pub(super) fn reassign_replugged_usb(
     context: &Context<'_>,
     host: HostId,
     devices: &HostDevices,
     events: &mut Vec<Event>,
 ) {
-    let is_unplugged = |booking: &DeviceBooking| {
-        booking.usb_request().is_some() && devices.usb.iter().all(|it| it.as_booked() != booking.device)
+    let is_unplugged = |assignment: &DeviceBooking| {
+        assignment.usb_request().is_some() && devices.usb.iter().all(|it| it.as_assigned() != assignment.device)
     };
     let mut state = context.state_after(events);
-    for (vm, unplugged) in context.state.device_bookings_on(host).filter(|(_, booking)| is_unplugged(booking)) {
+    for (vm, unplugged) in context.state.device_assignments_on(host).filter(|(_, assignment)| is_unplugged(assignment))
+    {
         let Some(spec) = context.state.vms.get(&vm).and_then(|it| it.granted_spec.as_ref()) else { continue };
-        let kept_bookings = state.device_bookings_of(vm).iter().filter(|it| it.id != unplugged.id).cloned().collect();
-        let Ok(bookings) = FreeDevices::apart_from(&state, host, Some(vm)).complete(vm, spec, kept_bookings) else {
+        let kept_assignments =
+            state.device_assignments_of(vm).iter().filter(|it| it.id != unplugged.id).cloned().collect();
+        let Ok(bookings) =
+            FreeDevices::excluding_vm(&state, host, Some(vm)).complete_assignments(vm, spec, kept_assignments)
+        else {
             continue;
         };
         let event = VmHostDevicesBooked { vm, host, bookings }.into();
-        evolve(&mut state, &event, At { seq: context.seq, at_ms: context.stamp.at_ms });
+        evolve(&mut state, &event, BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms });
         events.push(event);
     }
 }

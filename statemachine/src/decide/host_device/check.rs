@@ -15,9 +15,9 @@ use crate::rejection::Rejection;
 use crate::scheduler::{device_problems, device_requests};
 use crate::state::{Nic, State, Vm, VmSpec};
 
-type Checked = Result<(), Rejection>;
+type CheckResult = Result<(), Rejection>;
 
-pub(in crate::decide) fn result(context: &Context<'_>, events: &[Event]) -> Checked {
+pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -> CheckResult {
     let state = context.state;
     let after = LazyCell::new(|| context.state_after(events));
     let has_devices = |spec: &VmSpec| state.first_host_device(spec).is_some();
@@ -32,15 +32,15 @@ pub(in crate::decide) fn result(context: &Context<'_>, events: &[Event]) -> Chec
         Event::OwnerChanged(e) if matches!(context.request.command, Command::Project(_)) => {
             check_assigned(context, &after, &e.object)
         }
-        Event::NicPolicyChanged(e) if state.device_bookings.contains(&e.vm) => check_vm(context, &after, e.vm),
-        Event::VmLinkChanged(e) if state.device_bookings.contains(&e.vm) => check_vm(context, &after, e.vm),
+        Event::NicPolicyChanged(e) if state.device_assignments.contains(&e.vm) => check_vm(context, &after, e.vm),
+        Event::VmLinkChanged(e) if state.device_assignments.contains(&e.vm) => check_vm(context, &after, e.vm),
         Event::VmDesiredDevices(e) => {
             let vm = context.vm(e.vm)?;
             let mut nics = running_nics(vm).filter(|nic| e.unplug.contains(&nic.id)).chain(&e.plug.nics);
             let vf = nics.find(|nic| state.vf_mapping_of(nic).is_some());
             vf.map_or(Ok(()), |nic| Err(wrong_state(vm, reasons::vf_nic_hot_plug(&nic.id))))
         }
-        Event::NicCaptureStarted(e) if state.device_bookings_of(e.vm).iter().any(|it| it.id == e.nic) => {
+        Event::NicCaptureStarted(e) if state.device_assignments_of(e.vm).iter().any(|it| it.id == e.nic) => {
             Err(wrong_state(context.vm(e.vm)?, reasons::vf_nic_capture(&e.nic)))
         }
         Event::PhysicalNetworkDefined(e) if state.vf_profiles.contains(&e.name) => {
@@ -51,7 +51,7 @@ pub(in crate::decide) fn result(context: &Context<'_>, events: &[Event]) -> Chec
     })
 }
 
-fn check_assigned(context: &Context<'_>, after: &State, object: &OwnedObject) -> Checked {
+fn check_assigned(context: &Context<'_>, after: &State, object: &OwnedObject) -> CheckResult {
     if let OwnedObject::Vm(id) = object {
         return check_vm(context, after, *id);
     }
@@ -68,7 +68,7 @@ fn running_nics(vm: &Vm) -> impl Iterator<Item = &Nic> {
 }
 
 /// Rejects only new problems, so that a VM with several can be repaired step by step.
-fn check_vm(context: &Context<'_>, after: &State, id: VmId) -> Checked {
+fn check_vm(context: &Context<'_>, after: &State, id: VmId) -> CheckResult {
     let Some(vm) = after.vms.get(&id) else { return Ok(()) };
     let before = context.state.vms.get(&id);
     let first_new_problem = |old: Option<&VmSpec>, new: &VmSpec| {
@@ -76,22 +76,22 @@ fn check_vm(context: &Context<'_>, after: &State, id: VmId) -> Checked {
         device_problems(after, id, new).into_iter().find(|problem| !old_problems.contains(problem))
     };
     let definition_problem =
-        first_new_problem(before.map(|it| &*it.spec), &vm.spec).filter(|_| !recovers_definition(context));
+        first_new_problem(before.map(|it| &*it.spec), &vm.spec).filter(|_| !is_exempt_from_definition_check(context));
     let running_problem = || first_new_problem(before?.granted_spec.as_deref(), vm.granted_spec.as_ref()?);
     definition_problem.or_else(running_problem).map_or(Ok(()), |why| Err(wrong_state(vm, why)))
 }
 
 /// A finished job, a restored backup or an imported domain must be recorded even if a mapping or its grant is missing.
 /// The scheduler then rejects the start of that VM.
-fn recovers_definition(context: &Context<'_>) -> bool {
+fn is_exempt_from_definition_check(context: &Context<'_>) -> bool {
     match &context.request.command {
         Command::Backup(_) => true,
-        Command::Storage(command) if matches!(**command, StorageCommand::DomainStock { .. }) => true,
-        _ => matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)),
+        Command::Storage(command) if matches!(**command, StorageCommand::DomainImportRecords { .. }) => true,
+        _ => matches!(context.request.actor, Actor::Host(_) | Actor::LeaderTask(_)),
     }
 }
 
-fn check_network(before: &State, after: &State, name: &str) -> Checked {
+fn check_network(before: &State, after: &State, name: &str) -> CheckResult {
     let reject = |why| Err(Rejection::NetworkState { name: name.to_owned(), why });
     let Some((network, profiles)) = after.physical_networks.get(name).zip(after.vf_profiles.get(name)) else {
         return Ok(());

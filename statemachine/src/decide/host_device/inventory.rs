@@ -22,23 +22,30 @@ pub(super) fn report(
         return Ok(Decided::nothing());
     }
     let mut events = vec![HostDevicesReported { host, devices: devices.clone() }.into()];
-    booking::rebook_replugged_usb(context, host, devices, &mut events);
+    booking::reassign_replugged_usb(context, host, devices, &mut events);
     Ok(Decided::many(events))
 }
 
 fn check_report(HostDevices { pci, mdev_types, usb }: &HostDevices) -> Result<(), Rejection> {
-    let text = |text: &String| validate::text("device report", text, HostDevices::MAX_TEXT);
+    let check_text = |text: &String| validate::text("device report", text, HostDevices::MAX_TEXT);
     for device in pci {
-        [&device.address].into_iter().chain(device.vf.iter().map(|vf| &vf.pf)).try_for_each(|it| pci_address(it))?;
+        [&device.address]
+            .into_iter()
+            .chain(device.vf.iter().map(|vf| &vf.pf))
+            .try_for_each(|it| check_pci_address(it))?;
         let interface = device.pf.iter().flat_map(|pf| &pf.interface);
-        [&device.description].into_iter().chain(&device.host_use).chain(interface).try_for_each(text)?;
+        [&device.description].into_iter().chain(&device.host_use_reason).chain(interface).try_for_each(check_text)?;
     }
     for mdev in mdev_types {
-        check_sysfs_name(&mdev.parent).and(check_sysfs_name(&mdev.name)).and(text(&mdev.description))?;
+        check_sysfs_name(&mdev.parent).and(check_sysfs_name(&mdev.name)).and(check_text(&mdev.description))?;
     }
     for device in usb {
         check_sysfs_name(&device.port)?;
-        [&device.description].into_iter().chain(&device.host_use).chain(&device.controller).try_for_each(text)?;
+        [&device.description]
+            .into_iter()
+            .chain(&device.host_use_reason)
+            .chain(&device.controller)
+            .try_for_each(check_text)?;
     }
     validate::distinct_names("device report", pci.iter().map(|it| it.address.clone()), HostDevices::MAX_PCI)?;
     validate::distinct_names(
@@ -50,7 +57,7 @@ fn check_report(HostDevices { pci, mdev_types, usb }: &HostDevices) -> Result<()
 }
 
 /// The domain has five digits behind an Intel VMD controller.
-pub(super) fn pci_address(address: &str) -> Result<(), Rejection> {
+pub(super) fn check_pci_address(address: &str) -> Result<(), Rejection> {
     validate::text("PCI address", address, HostDevices::MAX_TEXT)?;
     match address.replace(|digit| matches!(digit, '0'..='9' | 'a'..='f'), "0").as_str() {
         "0000:00:00.0" | "00000:00:00.0" => Ok(()),
@@ -74,7 +81,7 @@ pub(super) fn set_vf_count(
     count: u16,
 ) -> Result<Decided, Rejection> {
     let (state, host_name) = (context.state, &context.host(host)?.name);
-    pci_address(address)?;
+    check_pci_address(address)?;
     let unavailable = |why: &str| validate::invalid("device", reasons::device_unavailable(&address, host_name, &why));
     let device_at = |address: &str| state.host_devices.get(&host)?.pci_at(address);
     let device = device_at(address).ok_or_else(|| unavailable(reasons::DEVICE_ABSENT))?;
@@ -89,8 +96,8 @@ pub(super) fn set_vf_count(
         other == address || device_at(other).and_then(|it| it.vf.as_ref()).is_some_and(|vf| vf.pf == address)
     };
     let is_affected_booking =
-        |it: &BookedDevice| count != pf.enabled_vfs && it.group().iter().chain(it.parent()).any(is_pf_or_its_vf);
-    if let Some((vm, _)) = state.device_bookings_on(host).find(|(_, booking)| is_affected_booking(&booking.device)) {
+        |it: &BookedDevice| count != pf.enabled_vfs && it.iommu_group().iter().chain(it.parent()).any(is_pf_or_its_vf);
+    if let Some((vm, _)) = state.device_assignments_on(host).find(|(_, booking)| is_affected_booking(&booking.device)) {
         return Err(Rejection::HostState {
             name: host_name.clone(),
             why: reasons::vf_count_in_use(&context.vm(vm)?.name),

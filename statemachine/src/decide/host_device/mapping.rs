@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::inventory::{check_sysfs_name, pci_address};
+use super::inventory::{check_pci_address, check_sysfs_name};
 use crate::command::{DeviceMappingChange, ProfileSettings};
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::{Context, Decided, network, references, validate};
 use crate::event::{DeviceMappingDefined, DeviceMappingRemoved, VfProfileDefined};
 use crate::ids::HostId;
@@ -41,7 +41,7 @@ pub(super) fn delete(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 
 fn find_mapping<'a>(context: &Context<'a>, name: &str) -> Result<&'a DeviceMapping, Rejection> {
     validate::text("device mapping", name, validate::NOTE_MAX)?;
-    found(context.state.device_mappings.get(name), EntityKind::DeviceMapping, name)
+    or_not_found(context.state.device_mappings.get(name), EntityKind::DeviceMapping, name)
 }
 
 fn define(
@@ -79,7 +79,7 @@ fn define(
         return too_many();
     }
     for project in change.grant.union(&change.revoke) {
-        found(context.state.project_name(*project), EntityKind::Project, project)?;
+        or_not_found(context.state.project_name(*project), EntityKind::Project, project)?;
     }
     definition.projects = &(&definition.projects | &change.grant) - &change.revoke;
     match context.state.device_mappings.get(name) == Some(&definition) {
@@ -90,7 +90,7 @@ fn define(
 
 fn check_selector(selector: &DeviceSelector) -> Result<(), Rejection> {
     match selector {
-        DeviceSelector::Pci(address) | DeviceSelector::Vfs(address) => pci_address(address),
+        DeviceSelector::Pci(address) | DeviceSelector::Vfs(address) => check_pci_address(address),
         DeviceSelector::Mdev { parent, mdev_type } => check_sysfs_name(parent).and(check_sysfs_name(mdev_type)),
         DeviceSelector::UsbPort(port) => check_sysfs_name(port),
         DeviceSelector::UsbId(_) => Ok(()),
@@ -102,19 +102,19 @@ fn new_entry(context: &Context<'_>, host: HostId, selector: &DeviceSelector) -> 
     let (state, host_name) = (context.state, &context.host(host)?.name);
     let devices = state.host_devices.get(&host);
     let pci_device = selector.pci_address().and_then(|address| devices?.pci_at(address));
-    let obstacle = match (selector, pci_device) {
+    let unavailable_reason = match (selector, pci_device) {
         (DeviceSelector::UsbPort(_) | DeviceSelector::UsbId(_), _) => None,
         (DeviceSelector::Mdev { parent, mdev_type }, _) => {
             let mut types = devices.into_iter().flat_map(|it| &it.mdev_types);
             (!types.any(|it| it.parent == *parent && it.name == *mdev_type)).then(|| reasons::DEVICE_ABSENT.to_owned())
         }
         (_, None) => Some(reasons::DEVICE_ABSENT.to_owned()),
-        (DeviceSelector::Pci(_), Some(pci_device)) => state.pci_obstacle(host, pci_device),
+        (DeviceSelector::Pci(_), Some(pci_device)) => state.pci_unavailable_reason(host, pci_device),
         (DeviceSelector::Vfs(_), Some(pci_device)) => {
             pci_device.pf.is_none().then(|| reasons::DEVICE_LACKS_SRIOV.to_owned())
         }
     };
-    match obstacle {
+    match unavailable_reason {
         Some(why) => Err(validate::invalid("device", reasons::device_unavailable(selector, host_name, &why))),
         None => Ok(MappedDevice { host, selector: selector.clone(), hardware_id: pci_device.map(|it| it.hardware_id) }),
     }

@@ -23,10 +23,10 @@ pub(super) fn create(context: &Context<'_>, name: &str, addresses: &[IpNet]) -> 
 }
 
 pub(super) fn change(context: &Context<'_>, name: &str, add: &[IpNet], remove: &[IpNet]) -> Result<Decided, Rejection> {
-    let known = known(context, name)?;
-    let mut set = known.clone();
+    let current = find_address_set(context, name)?;
+    let mut set = current.clone();
     for address in remove {
-        if !known.addresses.contains(address) {
+        if !current.addresses.contains(address) {
             return Err(invalid(reasons::address_set_entry_missing(&name, &address)));
         }
         set.addresses.remove(address);
@@ -35,16 +35,17 @@ pub(super) fn change(context: &Context<'_>, name: &str, add: &[IpNet], remove: &
 }
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    known(context, name)?;
+    find_address_set(context, name)?;
     Ok(Decided::one(AddressSetRemoved { name: name.to_owned() }))
 }
 
 /// A set that the requester may not read gives the same error as a missing one.
 pub(super) fn check_usable(context: &Context<'_>, rules: &[FilterRule]) -> Result<(), Rejection> {
     // It takes a pass over all VMs.
-    let visible = LazyCell::new(|| context.narrow_roles().map(|roles| roles.visible_address_sets(context.state)));
+    let visible =
+        LazyCell::new(|| context.roles_unless_site_admin().map(|roles| roles.visible_address_sets(context.state)));
     for name in rules.iter().filter_map(|rule| rule.address_set.as_ref()) {
-        known(context, name)?;
+        find_address_set(context, name)?;
         if visible.as_ref().is_some_and(|visible| !visible.contains(name)) {
             return Err(invalid(reasons::address_set_unknown(name)));
         }
@@ -53,10 +54,10 @@ pub(super) fn check_usable(context: &Context<'_>, rules: &[FilterRule]) -> Resul
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
-    names::network(name).map_err(|why| validate::invalid("address set name", why))
+    names::check_network(name).map_err(|why| validate::invalid("address set name", why))
 }
 
-fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a AddressSet, Rejection> {
+fn find_address_set<'a>(context: &Context<'a>, name: &str) -> Result<&'a AddressSet, Rejection> {
     check_name(name)?;
     context.state.address_sets.get(name).ok_or_else(|| invalid(reasons::address_set_unknown(&name)))
 }

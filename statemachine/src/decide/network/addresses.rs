@@ -14,7 +14,7 @@ use crate::collect::CollectMap;
 use crate::command::{Actor, Command, StorageCommand, TrafficCommand};
 use crate::decide::{Context, validate};
 use crate::event::{AddressAssigned, AddressReleased, Event};
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::ids::VmId;
 use crate::mutant::{self, Mutant, SiteMutant};
 use crate::network::Network;
@@ -29,7 +29,7 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
     if vms.is_empty() {
         return Ok(());
     }
-    let (mut state, at) = (context.state.clone(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    let (mut state, at) = (context.state.clone(), BatchPosition { seq: context.seq, at_ms: context.stamp.at_ms });
     events.iter().for_each(|event| evolve(&mut state, event, at));
     let mut emit = |state: &mut State, event: Event| {
         evolve(state, &event, at);
@@ -45,14 +45,14 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
         for address in assigned_addresses.into_iter().filter(|address| !used_addresses.contains(address)) {
             emit(&mut state, AddressReleased { vm, nic: address.nic, network: address.network, ip: address.ip }.into());
         }
-        for event in inbound::orphans(&state, vm, &kept_nics)
+        for event in inbound::orphan_removal_events(&state, vm, &kept_nics)
             .into_iter()
-            .chain(further_addresses::orphans(&state, vm, &kept_nics))
+            .chain(further_addresses::orphan_removal_events(&state, vm, &kept_nics))
         {
             emit(&mut state, event);
         }
         for nic in nics {
-            let is_required = is_required(context, &state, vm, &nic);
+            let is_required = is_address_required(context, &state, vm, &nic);
             if is_required {
                 macs::check_allowed(&state, vm, &nic)?;
                 profiles::check_nic(&state, &nic)?;
@@ -78,7 +78,7 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
 fn affected_vms(state: &State, event: &Event) -> Vec<VmId> {
     let has_network_nic = |spec: &VmSpec| spec.nics.iter().any(Nic::is_on_network);
     let has_addresses =
-        |vm: &VmId| state.vm_addresses.contains(vm) || state.further_addresses_by_nic(*vm).next().is_some();
+        |vm: &VmId| state.vm_addresses.contains(vm) || state.additional_addresses_by_nic(*vm).next().is_some();
     let (vm, spec) = match event {
         Event::VmDefined(e) => (e.vm, Some(&e.spec)),
         Event::VmSpecChanged(e) => (e.vm, Some(&e.spec)),
@@ -105,7 +105,8 @@ fn affected_vms(state: &State, event: &Event) -> Vec<VmId> {
 /// The NICs on networks: the guest's first, and fixed addresses before those that could take them away.
 fn nics_of(state: &State, id: VmId) -> Vec<Nic> {
     let Some(vm) = state.vms.get(&id) else { return Vec::new() };
-    let held_spec = state.held_spec(&id, vm).filter(|_| !mutant::is_on(Mutant::AddressReleasedUnderGuest));
+    let held_spec =
+        state.active_or_suspended_spec(&id, vm).filter(|_| !mutant::is_on(Mutant::AddressReleasedUnderGuest));
     let all_nics = held_spec.into_iter().chain([&vm.spec]).flat_map(|spec| &spec.nics);
     let mut nics: Vec<Nic> = all_nics.filter(|nic| nic.is_on_network()).cloned().collect();
     nics.sort_by_key(|nic| nic.ip.is_none());
@@ -114,7 +115,7 @@ fn nics_of(state: &State, id: VmId) -> Vec<Nic> {
 
 /// Whether the command fails if the NIC gets no address. A finished job or an imported domain must be recorded even if
 /// a network is full or missing; that VM then gets its address, or the error, when it starts.
-fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> bool {
+fn is_address_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> bool {
     let before = context.state.vms.get(&id);
     let granted_spec = after.vms.get(&id).and_then(|vm| vm.granted_spec.as_ref());
     let is_starting =
@@ -124,10 +125,10 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
             && old.security_groups == nic.security_groups
     };
     let is_new = before.is_none_or(|vm| !context.state.specs_of(&id, vm).flat_map(|spec| &spec.nics).any(is_same));
-    let is_import =
-        matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+    let is_import = matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainImportRecords { .. }));
     // A standby VM must not wait for its failover to find that a network is missing.
-    let is_background = matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)) && after.may_run_here(id);
+    let is_background =
+        matches!(context.request.actor, Actor::Host(_) | Actor::LeaderTask(_)) && after.may_run_here(id);
     let is_nic_move = matches!(&context.request.command, Command::Traffic(it)
         if matches!(&**it, TrafficCommand::NicMove { nic: moved, to, .. } if *moved == nic.id && to.network == nic.network));
     is_starting || is_nic_move || is_new && !is_import && !is_background
@@ -145,9 +146,9 @@ fn choose_address(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Reject
     let Some(network) = state.networks.get(name) else {
         return Err(Rejection::NotFound { noun: EntityKind::Network, name: name.clone() });
     };
-    let is_withheld = |range: &Ipv4Net| network.subnet.contains(range) && !SiteMutant::FurtherAddressAssigned.is_on();
+    let is_reserved = |range: &Ipv4Net| network.subnet.contains(range) && !SiteMutant::FurtherAddressAssigned.is_on();
     let further_ranges: BTreeMap<Ipv4Net, VmId> =
-        state.further_addresses_on(name).filter(|(it, _)| is_withheld(it)).collect_map();
+        state.additional_addresses_on(name).filter(|(it, _)| is_reserved(it)).collect_map();
     let further_range_holder = |ip: Ipv4Addr| {
         let mut ranges = std::iter::successors(Some(Ipv4Net::from(ip)), Ipv4Net::supernet);
         ranges.find_map(|range| further_ranges.get(&range))
@@ -168,7 +169,7 @@ fn choose_address(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Reject
         return Err(outside_pool_error(name, network, ip));
     }
     let Some(holder_vm) = holder(ip) else { return Ok(ip) };
-    Err(state_error(name, reasons::address_in_use(&ip, &holder_text(state, vm, *holder_vm))))
+    Err(state_error(name, reasons::address_in_use(&ip, &describe_holder(state, vm, *holder_vm))))
 }
 
 pub(super) fn outside_pool_error(name: &str, network: &Network, ip: Ipv4Addr) -> Rejection {
@@ -177,7 +178,7 @@ pub(super) fn outside_pool_error(name: &str, network: &Network, ip: Ipv4Addr) ->
 }
 
 /// Names the VM `other`, as far as the users of `vm` may know it.
-pub(super) fn holder_text(state: &State, vm: VmId, other: VmId) -> String {
+pub(super) fn describe_holder(state: &State, vm: VmId, other: VmId) -> String {
     let own_cluster = state.vms.get(&vm).map(|vm| vm.cluster);
     let is_hidden = |cluster| {
         own_cluster.is_some_and(|own_cluster| {

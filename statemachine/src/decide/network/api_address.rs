@@ -56,7 +56,7 @@ pub(super) fn report(
 
 fn check(state: &State, address: SocketAddr) -> Result<(), String> {
     let (ip, port) = (address.ip(), HostPort { protocol: IpProtocol::Tcp, port: address.port() });
-    if port.port == 0 || port == super::inbound::SSH {
+    if port.port == 0 || port == super::inbound::SSH_PORT {
         return Err(reasons::API_PORT_INVALID.to_owned());
     }
     if state.forwarded_to(port).is_some() {
@@ -70,14 +70,14 @@ fn check(state: &State, address: SocketAddr) -> Result<(), String> {
         return Err(reasons::api_address_of_host(&ip, &host.name));
     }
     let mut members = state.hosts.iter().filter(|(_, host)| !host.is_witness());
-    let Some(subnet) = members.find_map(|(id, _)| state.subnet_around(*id, ip)) else {
+    let Some(subnet) = members.find_map(|(id, _)| state.host_subnet_containing(*id, ip)) else {
         return Err(reasons::api_address_outside_subnets(&ip));
     };
     if ip == subnet.network() || ip == subnet.broadcast() {
         return Err(reasons::not_host_address(&ip, &subnet.trunc()));
     }
     let IpAddr::V4(ip) = ip else { return Ok(()) };
-    if Infrastructure::servers(state).addresses.contains(&ip) {
+    if Infrastructure::from_servers(state).addresses.contains(&ip) {
         return Err(reasons::address_of_infrastructure(&ip));
     }
     if let Some(name) = state.network_with_outbound_address(ip) {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::{SPECIAL_RANGES, known, state_error};
+use super::{SPECIAL_RANGES, find_overlay, state_error};
 use crate::decide::{Context, Decided, validate};
 use crate::event::DhcpOptionsChanged;
 use crate::network::{DhcpOptions, Network};
@@ -10,18 +10,21 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::State;
 
+/// The length of the first label, and the root label (RFC 1035, section 3.1).
+const NAME_ENCODING_OVERHEAD_BYTES: usize = 2;
+
 const MAX_LABEL_BYTES: usize = 63;
 
 pub(super) fn set(context: &Context<'_>, name: &str, options: &DhcpOptions) -> Result<Decided, Rejection> {
-    let network = known(context, name)?;
+    let network = find_overlay(context, name)?;
     let options = DhcpOptions {
-        dns_servers: servers("DNS servers", &options.dns_servers)?,
+        dns_servers: checked_servers("DNS servers", &options.dns_servers)?,
         search_domains: normalized_search_domains(&options.search_domains)?,
-        ntp_servers: servers("NTP servers", &options.ntp_servers)?,
-        routes: routes(network, options)?,
+        ntp_servers: checked_servers("NTP servers", &options.ntp_servers)?,
+        routes: checked_routes(network, options)?,
         ..options.clone()
     };
-    servers("boot server", options.boot_server.as_slice())?;
+    checked_servers("boot server", options.boot_server.as_slice())?;
     check_boot_files(&options)?;
     Ok(match options == context.state.dhcp_options_of(network) {
         true => Decided::nothing(),
@@ -54,7 +57,7 @@ fn deduplicate<T: PartialEq + Clone>(field: &str, items: &[T], max: usize) -> Re
         .collect())
 }
 
-fn servers(field: &str, addresses: &[Ipv4Addr]) -> Result<Vec<Ipv4Addr>, Rejection> {
+fn checked_servers(field: &str, addresses: &[Ipv4Addr]) -> Result<Vec<Ipv4Addr>, Rejection> {
     let addresses = deduplicate(field, addresses, DhcpOptions::MAX_SERVERS)?;
     match addresses.iter().find(|ip| SPECIAL_RANGES.iter().any(|range| range.contains(*ip))) {
         Some(ip) => Err(validate::invalid(field, reasons::dhcp_server_reserved(ip))),
@@ -64,8 +67,9 @@ fn servers(field: &str, addresses: &[Ipv4Addr]) -> Result<Vec<Ipv4Addr>, Rejecti
 
 fn normalized_search_domains(domains: &[String]) -> Result<Vec<String>, Rejection> {
     const FIELD: &str = "search domains";
-    // On the wire, a name has two more bytes than its text.
-    if domains.iter().map(|domain| domain.len() + 2).sum::<usize>() > DhcpOptions::MAX_SEARCH_BYTES {
+    if domains.iter().map(|domain| domain.len() + NAME_ENCODING_OVERHEAD_BYTES).sum::<usize>()
+        > DhcpOptions::MAX_SEARCH_BYTES
+    {
         return Err(validate::invalid(FIELD, reasons::dhcp_search_too_long(&DhcpOptions::MAX_SEARCH_BYTES)));
     }
     let is_label = |label: &str| {
@@ -83,7 +87,7 @@ fn normalized_search_domains(domains: &[String]) -> Result<Vec<String>, Rejectio
     deduplicate(FIELD, &normalized.collect::<Result<Vec<_>, _>>()?, usize::MAX)
 }
 
-fn routes(network: &Network, options: &DhcpOptions) -> Result<Vec<ipnet::Ipv4Net>, Rejection> {
+fn checked_routes(network: &Network, options: &DhcpOptions) -> Result<Vec<ipnet::Ipv4Net>, Rejection> {
     let routes = deduplicate("routes", &options.routes, DhcpOptions::MAX_ROUTES)?;
     let problem = routes.iter().find_map(|route| match route {
         _ if route.trunc() != *route => Some(reasons::destination_has_host_bits(route, &route.addr(), &route.trunc())),

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::{SPECIAL_RANGES, state_error};
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::{Context, Decided, validate};
 use crate::event::FloatingRangeChanged;
 use crate::network::{FloatingRange, Infrastructure, overlaps};
@@ -47,7 +47,7 @@ pub(super) fn allocate(
         _ => return reject(reasons::FLOATING_RANGE_AMBIGUOUS.to_owned()),
     };
     // A host or a server can have got an address of the range since that was set.
-    let infrastructure = Infrastructure::of(state).addresses;
+    let infrastructure = Infrastructure::from_state(state).addresses;
     let is_free = |ip: &Ipv4Addr| !state.floating_ips.contains(ip) && !infrastructure.contains(ip);
     match (ip, ip.map_or(range.addresses(), |ip| ip..=ip).find(is_free)) {
         (_, Some(free_ip)) => Ok((name.clone(), free_ip)),
@@ -64,7 +64,7 @@ fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
     if state.networks.get(name).is_some() {
         return Err(state_error(name, reasons::FLOATING_RANGE_ON_OVERLAY.to_owned()));
     }
-    match found(state.physical_networks.get(name), EntityKind::Network, name)?.is_layer2_overlay() {
+    match or_not_found(state.physical_networks.get(name), EntityKind::Network, name)?.is_layer2_overlay() {
         true => Err(state_error(name, reasons::LAYER2_HAS_NO_LAN.to_owned())),
         false => Ok(()),
     }
@@ -89,7 +89,7 @@ fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), Stri
         return Err(reasons::range_contains_gateway(&gateway));
     }
     // A guest with a floating address can be the site's backup server.
-    let infrastructure = Infrastructure::of(state).addresses;
+    let infrastructure = Infrastructure::from_state(state).addresses;
     if let Some(ip) = infrastructure.range(range.addresses()).find(|ip| !state.floating_ips.contains(ip)) {
         let outbound = state.network_with_outbound_address(*ip).map(|name| reasons::address_is_outbound(ip, name));
         return Err(outbound.unwrap_or_else(|| reasons::range_contains_infrastructure(&ip)));

@@ -7,7 +7,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, FurtherAddressesChanged};
 use crate::ids::VmId;
-use crate::network::{FurtherAddresses, Network};
+use crate::network::{AdditionalAddresses, Network};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, State};
@@ -17,7 +17,8 @@ const FIELD: &str = "further addresses";
 pub(super) fn set(context: &Context<'_>, vm: VmId, id: &str, ranges: &[Ipv4Net]) -> Result<Decided, Rejection> {
     let (state, stored_vm) = (context.state, context.vm(vm)?);
     let nic = super::links::defined_nic(stored_vm, id)?;
-    let ranges = normalized(state.networks.get(&nic.network), ranges).map_err(|why| validate::invalid(FIELD, why))?;
+    let ranges =
+        normalized_ranges(state.networks.get(&nic.network), ranges).map_err(|why| validate::invalid(FIELD, why))?;
     let current = state.further_addresses.get(&(vm, nic.id.clone()));
     if current.map_or(ranges.is_empty(), |it| it.ranges == ranges && it.network == nic.network) {
         return Ok(Decided::nothing());
@@ -25,17 +26,17 @@ pub(super) fn set(context: &Context<'_>, vm: VmId, id: &str, ranges: &[Ipv4Net])
     if !ranges.is_empty() && !state.has_network(&nic.network) {
         return Err(wrong_state(stored_vm, reasons::further_addresses_need_network(&id)));
     }
-    if current.is_none() && state.further_addresses.len() >= FurtherAddresses::MAX_NICS {
-        return Err(validate::invalid(FIELD, reasons::site_limit(&FurtherAddresses::MAX_NICS)));
+    if current.is_none() && state.further_addresses.len() >= AdditionalAddresses::MAX_NICS {
+        return Err(validate::invalid(FIELD, reasons::site_limit(&AdditionalAddresses::MAX_NICS)));
     }
     check_unassigned(state, vm, nic, &ranges)?;
     Ok(Decided::one(FurtherAddressesChanged { vm, nic: nic.id.clone(), network: nic.network.clone(), ranges }))
 }
 
 /// Ranges are not merged, because the result could contain a subnet that its parts are within.
-fn normalized(overlay: Option<&Network>, ranges: &[Ipv4Net]) -> Result<Vec<Ipv4Net>, String> {
-    if ranges.len() > FurtherAddresses::MAX_RANGES {
-        return Err(reasons::too_many_items(&FurtherAddresses::MAX_RANGES));
+fn normalized_ranges(overlay: Option<&Network>, ranges: &[Ipv4Net]) -> Result<Vec<Ipv4Net>, String> {
+    if ranges.len() > AdditionalAddresses::MAX_RANGES {
+        return Err(reasons::too_many_items(&AdditionalAddresses::MAX_RANGES));
     }
     for range in ranges {
         if range.trunc() != *range {
@@ -68,7 +69,7 @@ fn check_unassigned(state: &State, vm: VmId, nic: &Nic, ranges: &[Ipv4Net]) -> R
         {
             let why = match state.address_of(vm, nic).is_some_and(|nic_address| nic_address.ip == *ip) {
                 true => reasons::further_address_is_own(ip),
-                false => reasons::further_address_assigned(ip, &addresses::holder_text(state, vm, *holder)),
+                false => reasons::further_address_assigned(ip, &addresses::describe_holder(state, vm, *holder)),
             };
             return Err(state_error(&nic.network, why));
         }
@@ -77,8 +78,8 @@ fn check_unassigned(state: &State, vm: VmId, nic: &Nic, ranges: &[Ipv4Net]) -> R
 }
 
 /// Removes the addresses of NICs that are not among the VM's `nics` on the same network.
-pub(super) fn orphans(state: &State, vm: VmId, nics: &[&Nic]) -> Vec<Event> {
-    let by_nic = state.further_addresses_by_nic(vm);
+pub(super) fn orphan_removal_events(state: &State, vm: VmId, nics: &[&Nic]) -> Vec<Event> {
+    let by_nic = state.additional_addresses_by_nic(vm);
     by_nic
         .filter(|(id, it)| !nics.iter().any(|nic| nic.id == **id && nic.network == it.network))
         .map(|(id, it)| FurtherAddressesChanged {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::address_sets;
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, ExtendedRulesDefined, RequiredGroupChanged, SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
@@ -54,10 +54,14 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 }
 
 /// Existing NICs must have the group already, because adding it could cut off their guests.
-pub(super) fn require(context: &Context<'_>, network: &str, group: Option<&String>) -> Result<Decided, Rejection> {
+pub(super) fn set_required_group(
+    context: &Context<'_>,
+    network: &str,
+    group: Option<&String>,
+) -> Result<Decided, Rejection> {
     let state = context.state;
     validate::text("network name", network, validate::NOTE_MAX)?;
-    found(OwnedObject::network(network).name(state), EntityKind::Network, network)?;
+    or_not_found(OwnedObject::network(network).name(state), EntityKind::Network, network)?;
     if state.required_groups.get(network) == group {
         return Ok(Decided::nothing());
     }
@@ -70,7 +74,7 @@ pub(super) fn require(context: &Context<'_>, network: &str, group: Option<&Strin
             let mut nics = state.specs_of(id, vm).flat_map(|spec| &spec.nics);
             nics.any(|nic| nic.network == network && !nic.security_groups.contains(name))
         });
-        if let Some(vms) = super::list(vms_without_group.map(|(_, vm)| vm)) {
+        if let Some(vms) = super::format_vm_list(vms_without_group.map(|(_, vm)| vm)) {
             return Err(super::state_error(network, reasons::required_group_missing(&vms, name)));
         }
     }
@@ -79,13 +83,13 @@ pub(super) fn require(context: &Context<'_>, network: &str, group: Option<&Strin
 
 /// `none` stands for the empty list in the CLI.
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
-    let checked = if name == "none" { Err(reasons::NAME_NONE_RESERVED.to_owned()) } else { names::network(name) };
+    let checked = if name == "none" { Err(reasons::NAME_NONE_RESERVED.to_owned()) } else { names::check_network(name) };
     checked.map_err(|why| validate::invalid("security group name", why))
 }
 
 fn find_security_group<'a>(context: &Context<'a>, name: &str) -> Result<&'a SecurityGroup, Rejection> {
     validate::text("security group name", name, validate::NOTE_MAX)?;
-    found(context.state.security_groups.get(name), EntityKind::SecurityGroup, name)
+    or_not_found(context.state.security_groups.get(name), EntityKind::SecurityGroup, name)
 }
 
 fn define(

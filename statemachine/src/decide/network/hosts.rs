@@ -28,21 +28,21 @@ command_table! {
 
     Change { host, change, expected }: level 12, role Admin
         => request_without_options(context, *host, change, expected.as_ref());
-    Confirm { host }: level 12, role Admin => confirm(context, *host);
-    Cancel { host }: level 12, role Admin => cancel(context, *host);
+    Confirm { host }: level 12, role Admin => confirm_change(context, *host);
+    Cancel { host }: level 12, role Admin => cancel_change(context, *host);
     RoleSet { cluster, role, subnet }: level 12, role Admin => set_role(context, *cluster, *role, *subnet);
-    ReportChecked { host, order }: level 12, role Host(*host) => report_checked(context, *host, *order);
+    ReportChecked { host, request_seq: order }: level 12, role Host(*host) => report_checked(context, *host, *order);
     Report { host, status, outcome }: level 12, role Host(*host)
         => report(context, *host, status, &HostNetworkOptions::default(), outcome.as_ref());
-    ReportBypass { host, vm, why }: level 12, role Host(*host) => report_bypass(context, *host, *vm, why);
+    ReportMigrationBypass { host, vm, why }: level 12, role Host(*host) => report_bypass(context, *host, *vm, why);
     ChangeWithOptions { host, change, options, expected, expected_options }: level 13, role Admin
-        => request(context, *host, change, options, expected.as_ref(), expected_options.as_ref());
+        => request_change(context, *host, change, options, expected.as_ref(), expected_options.as_ref());
     ReportWithOptions { host, status, options, outcome }: level 13, role Host(*host)
         => report(context, *host, status, options, outcome.as_ref());
 }
 
-fn confirm(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
-    match pending(context, host)?.step {
+fn confirm_change(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    match pending_change_of(context, host)?.step {
         ChangeStep::AwaitsConfirmation => {
             Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::Confirmed }))
         }
@@ -53,8 +53,8 @@ fn confirm(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     }
 }
 
-fn cancel(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
-    match pending(context, host)?.step {
+fn cancel_change(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    match pending_change_of(context, host)?.step {
         ChangeStep::Cancelled => Ok(Decided::nothing()),
         _ => Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::Cancelled })),
     }
@@ -62,7 +62,9 @@ fn cancel(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
 
 fn report_checked(context: &Context<'_>, host: HostId, change_seq: Seq) -> Result<Decided, Rejection> {
     match context.state.network_change(host) {
-        Some(pending_change) if (pending_change.order, pending_change.step) == (change_seq, ChangeStep::Trial) => {
+        Some(pending_change)
+            if (pending_change.request_seq, pending_change.step) == (change_seq, ChangeStep::Trial) =>
+        {
             Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::AwaitsConfirmation }))
         }
         _ => Err(Rejection::StaleReport),
@@ -78,14 +80,14 @@ fn report_bypass(context: &Context<'_>, host: HostId, vm: VmId, why: &str) -> Re
 
 /// Rejects an operation on `subject`, or on the site, that must not overlap with a network change. Only the host ends its
 /// change, so one that never returns blocks the site only until the change is cancelled.
-pub(in crate::decide) fn check_no_change(state: &State, subject: Option<HostId>) -> Result<(), Rejection> {
+pub(in crate::decide) fn check_no_pending_change(state: &State, subject: Option<HostId>) -> Result<(), Rejection> {
     let blocks = |host: &HostId| match (state.network_change(*host), subject) {
         (None, _) => false,
         (Some(_), Some(subject)) => subject == *host,
         (Some(pending), None) => pending.step != ChangeStep::Cancelled || view::is_up(state, *host),
     };
     state.host_networks.iter().map(|(host, _)| *host).find(blocks).map_or(Ok(()), |host| {
-        let name = name(state, host);
+        let name = host_name(state, host);
         let why = reasons::network_change_in_progress(&name);
         Err(Rejection::HostState { name, why })
     })
@@ -102,10 +104,10 @@ fn request_without_options(
     if !context.state.network_options(host).current.is_empty() && !change.config.interfaces.is_empty() {
         return Err(host_error(context.state, host, reasons::NETWORK_CHANGE_LACKS_OPTIONS.to_owned()));
     }
-    request(context, host, change, &HostNetworkOptions::default(), expected, None)
+    request_change(context, host, change, &HostNetworkOptions::default(), expected, None)
 }
 
-fn request(
+fn request_change(
     context: &Context<'_>,
     host: HostId,
     change: &HostNetworkChange,
@@ -120,7 +122,7 @@ fn request(
         return Err(validate::invalid("timeout", reasons::timeout_out_of_range(&min, &max)));
     }
     check_conflicts(state, host, &change.config).map_err(|why| validate::invalid(FIELD, why))?;
-    check_no_change(state, None).and(check_no_change(state, Some(host)))?;
+    check_no_pending_change(state, None).and(check_no_pending_change(state, Some(host)))?;
     let current = state.host_networks.get(&host).map(|it| it.status.config.clone()).unwrap_or_default();
     let has_other_options = expected_options.is_some_and(|it| *it != state.network_options(host).current);
     let why = if expected.is_some_and(|expected| *expected != current) || has_other_options {
@@ -133,7 +135,7 @@ fn request(
         reasons::network_change_needs_maintenance(&stored_host.name)
     } else if fencing::manages_storage(state, host) {
         reasons::NETWORK_CHANGE_STORAGE_BUSY.to_owned()
-    } else if upgrade::is_under_way(state) {
+    } else if upgrade::is_in_progress(state) {
         reasons::SITE_UPGRADING.to_owned()
     } else {
         let mut events: Vec<Event> = vec![HostNetworkChangeRequested { host, change: change.clone() }.into()];
@@ -149,7 +151,7 @@ fn check_config(config: &HostNetworkConfig, options: &HostNetworkOptions) -> Res
     config.check_size(options).map_err(|why| validate::invalid(FIELD, why))?;
     let primaries = options.interfaces.values().filter_map(|it| it.bond.primary.as_ref());
     let mut names = config.names().into_iter().chain(options.interfaces.keys()).chain(primaries);
-    names.try_for_each(|name| validate::interface("interface name", name))?;
+    names.try_for_each(|name| validate::interface_name("interface name", name))?;
     config.check(options).map_err(|why| validate::invalid(FIELD, why))
 }
 
@@ -184,7 +186,8 @@ fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> R
         let (Some(uplink), Some(vlan)) = (network.uplink_of(host), network.vlan) else { continue };
         let is_same_vlan = |kind: &InterfaceKind| matches!(kind, InterfaceKind::Vlan { id, .. } if *id == vlan);
         let is_bridge = matches!(config.kind(uplink), InterfaceKind::Bridge { .. });
-        if let Some((interface, _)) = config.upper(uplink).find(|(_, kind)| !is_bridge && is_same_vlan(kind)) {
+        if let Some((interface, _)) = config.upper_interfaces(uplink).find(|(_, kind)| !is_bridge && is_same_vlan(kind))
+        {
             return Err(reasons::vlan_used_by_network(&interface, &name, &vlan, &uplink));
         }
     }
@@ -200,10 +203,10 @@ fn report(
 ) -> Result<Decided, Rejection> {
     context.host(host)?;
     check_config(&status.config, options)?;
-    if status.edited.len() > HostNetworkStatus::MAX_EDITED {
+    if status.edited_files.len() > HostNetworkStatus::MAX_EDITED_FILES {
         return Err(validate::invalid(FIELD, reasons::REPORT_TOO_MANY_FILES));
     }
-    status.edited.iter().try_for_each(|path| validate::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
+    status.edited_files.iter().try_for_each(|path| validate::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
     let stored_network = context.state.host_networks.get(&host).cloned().unwrap_or_default();
     let mut events: Vec<Event> = Vec::new();
     if stored_network.status != *status {
@@ -212,12 +215,12 @@ fn report(
     if context.state.network_options(host).current != *options {
         events.push(HostNetworkOptionsReported { host, options: options.clone() }.into());
     }
-    if let Some(ChangeOutcome { order, failure }) = outcome {
-        if stored_network.pending.is_none_or(|pending| pending.order != *order) {
+    if let Some(ChangeOutcome { request_seq, failure }) = outcome {
+        if stored_network.pending.is_none_or(|pending| pending.request_seq != *request_seq) {
             return Err(Rejection::StaleReport);
         }
         failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
-        events.push(HostNetworkChangeEnded { host, order: *order, failure: failure.clone() }.into());
+        events.push(HostNetworkChangeEnded { host, order: *request_seq, failure: failure.clone() }.into());
     }
     Ok(Decided::many(events))
 }
@@ -246,7 +249,7 @@ fn set_role(
     Ok(Decided::one(NetworkRoleChanged { cluster, role, subnet }))
 }
 
-fn pending<'a>(context: &Context<'a>, host: HostId) -> Result<&'a PendingChange, Rejection> {
+fn pending_change_of<'a>(context: &Context<'a>, host: HostId) -> Result<&'a PendingChange, Rejection> {
     let name = &context.host(host)?.name;
     context.state.network_change(host).ok_or_else(|| {
         let why = reasons::no_network_change(&name);
@@ -254,10 +257,10 @@ fn pending<'a>(context: &Context<'a>, host: HostId) -> Result<&'a PendingChange,
     })
 }
 
-fn name(state: &State, host: HostId) -> String {
+fn host_name(state: &State, host: HostId) -> String {
     state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone())
 }
 
 fn host_error(state: &State, host: HostId, why: String) -> Rejection {
-    Rejection::HostState { name: name(state, host), why }
+    Rejection::HostState { name: host_name(state, host), why }
 }

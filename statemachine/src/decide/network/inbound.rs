@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use super::{api_address, floating_ranges, state_error};
-use crate::command::{InboundCommand, NicChoice};
+use crate::command::{InboundCommand, NicSelector};
 use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{
@@ -23,7 +23,7 @@ const MAX_FORWARDS: usize = 4096;
 /// Each port is an event, and a batch must fit one log entry.
 const MAX_RANGE_PORTS: usize = 1024;
 const MAX_FLOATING_IPS: usize = 4096;
-pub(super) const SSH: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 22 };
+pub(super) const SSH_PORT: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 22 };
 /// The anti-spoofing rules of a network drop these UDP ports.
 const DHCP_PORTS: [u16; 2] = [67, 68];
 
@@ -56,7 +56,7 @@ fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Reje
     Ok(Decided::one(forward_removed(vm, port)))
 }
 
-fn ports_of(PortRange { first, last }: PortRange) -> Result<RangeInclusive<u16>, Rejection> {
+fn checked_port_range(PortRange { first, last }: PortRange) -> Result<RangeInclusive<u16>, Rejection> {
     let reject = |why: String| Err(validate::invalid("port forward", why));
     match (first..=last).len() {
         0 => reject(reasons::range_reversed(&format!("{first}-{last}"), &last, &first)),
@@ -69,11 +69,11 @@ fn create_forwards(
     context: &Context<'_>,
     protocol: IpProtocol,
     ports: PortRange,
-    to: &NicChoice,
+    to: &NicSelector,
     target_port: u16,
 ) -> Result<Decided, Rejection> {
     let mut events = Vec::new();
-    for port in ports_of(ports)? {
+    for port in checked_port_range(ports)? {
         let too_high = || reasons::forward_target_too_high(&(ports.first..=ports.last).len(), &target_port);
         let target = target_port.checked_add(port - ports.first);
         let target = target.ok_or_else(|| validate::invalid("port forward", too_high()))?;
@@ -86,7 +86,7 @@ fn create_forwards(
 }
 
 fn remove_forwards(context: &Context<'_>, protocol: IpProtocol, range: PortRange) -> Result<Decided, Rejection> {
-    let ports = ports_of(range)?;
+    let ports = checked_port_range(range)?;
     let forward_keys = context.state.port_forwards.iter().map(|(key, _)| *key);
     let in_range = forward_keys.filter(|(_, it)| it.protocol == protocol && ports.contains(&it.port));
     let events: Vec<Event> = in_range.map(|(vm, port)| forward_removed(vm, port).into()).collect();
@@ -101,7 +101,7 @@ fn create_floating(
     context: &Context<'_>,
     network: Option<&str>,
     ip: Option<Ipv4Addr>,
-    to: Option<&NicChoice>,
+    to: Option<&NicSelector>,
 ) -> Result<Decided, Rejection> {
     if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
         return Err(validate::invalid("floating address", reasons::site_limit(&MAX_FLOATING_IPS)));
@@ -111,27 +111,27 @@ fn create_floating(
     Ok(Decided::many([FloatingIpCreated { ip, network }.into()].into_iter().chain(attached).collect()))
 }
 
-fn attach_floating(context: &Context<'_>, ip: Ipv4Addr, to: Option<&NicChoice>) -> Result<Decided, Rejection> {
-    let detached = known(context, ip)?.vm.map(|vm| FloatingIpDetached { ip, vm }.into());
+fn attach_floating(context: &Context<'_>, ip: Ipv4Addr, to: Option<&NicSelector>) -> Result<Decided, Rejection> {
+    let detached = find_floating_ip(context, ip)?.vm.map(|vm| FloatingIpDetached { ip, vm }.into());
     let attached = to.map(|to| attach_event(context, ip, to)).transpose()?;
     if attached.as_ref().is_some_and(|new| context.state.floating_ip_of(new.vm, &new.nic) == Some(ip)) {
         return Ok(Decided::nothing());
     }
-    check_releasable(context.state, ip, known(context, ip)?)?;
+    check_releasable(context.state, ip, find_floating_ip(context, ip)?)?;
     Ok(Decided::many(detached.into_iter().chain(attached.map(Event::from)).collect()))
 }
 
 fn remove_floating(context: &Context<'_>, ip: Ipv4Addr) -> Result<Decided, Rejection> {
-    let known = known(context, ip)?;
-    if let Some(vm) = known.vm.and_then(|vm| context.state.vms.get(&vm)) {
+    let floating_ip = find_floating_ip(context, ip)?;
+    if let Some(vm) = floating_ip.vm.and_then(|vm| context.state.vms.get(&vm)) {
         let why = reasons::floating_ip_attached(&ip, &vm.name);
-        return Err(state_error(&known.network, why));
+        return Err(state_error(&floating_ip.network, why));
     }
-    Ok(Decided::one(FloatingIpRemoved { ip, network: known.network.clone() }))
+    Ok(Decided::one(FloatingIpRemoved { ip, network: floating_ip.network.clone() }))
 }
 
 /// Removes the forwards and detaches the floating addresses of NICs that are not among the VM's `nics` on overlays.
-pub(super) fn orphans(state: &State, vm: VmId, nics: &[&Nic]) -> Vec<Event> {
+pub(super) fn orphan_removal_events(state: &State, vm: VmId, nics: &[&Nic]) -> Vec<Event> {
     let is_gone = |id: &str| !nics.iter().any(|nic| nic.id == id && state.networks.contains(&nic.network));
     let forwards = state.forwards_of(vm).filter(|(_, target)| is_gone(&target.nic));
     let floating = state.floating_ips_of(vm).filter(|(_, nic)| is_gone(nic));
@@ -151,7 +151,7 @@ pub(super) fn exposed_vms<'a>(state: &'a State, network: &'a str) -> impl Iterat
 fn create_forward(
     context: &Context<'_>,
     port: HostPort,
-    to: &NicChoice,
+    to: &NicSelector,
     target_port: u16,
 ) -> Result<Decided, Rejection> {
     let (state, vm) = (context.state, to.vm);
@@ -188,7 +188,7 @@ fn service_using_port(state: &State, port: HostPort) -> Option<&'static str> {
     let is_tunnel =
         |cluster_port| [true, false].into_iter().any(|encrypted| overlay_port(cluster_port, encrypted) == port.port);
     let is_tcp = port.protocol == IpProtocol::Tcp;
-    if port == SSH {
+    if port == SSH_PORT {
         Some("SSH")
     } else if is_tcp && state.api_address().is_some_and(|api| api.address.port() == port.port) {
         Some(reasons::PURPOSE_API_ADDRESS)
@@ -200,7 +200,7 @@ fn service_using_port(state: &State, port: HostPort) -> Option<&'static str> {
     }
 }
 
-fn attach_event(context: &Context<'_>, ip: Ipv4Addr, to: &NicChoice) -> Result<FloatingIpAttached, Rejection> {
+fn attach_event(context: &Context<'_>, ip: Ipv4Addr, to: &NicSelector) -> Result<FloatingIpAttached, Rejection> {
     let (state, vm, nic) = (context.state, to.vm, overlay_nic(context, to)?);
     let reject = |why: String| Err(validate::invalid("floating address", why));
     if let Some(attached_ip) = state.floating_ip_of(vm, &nic).filter(|attached_ip| *attached_ip != ip) {
@@ -227,10 +227,10 @@ fn check_releasable(state: &State, ip: Ipv4Addr, floating: &FloatingIp) -> Resul
 }
 
 /// The id of the chosen NIC in the VM's definition.
-fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Rejection> {
-    choice.nic.iter().try_for_each(|id| validate::text("NIC", id, validate::NOTE_MAX))?;
-    let vm = context.vm(choice.vm)?;
-    let matching_nics = vm.spec.nics.iter().filter(|nic| choice.nic.as_ref().is_none_or(|id| *id == nic.id));
+fn overlay_nic(context: &Context<'_>, selector: &NicSelector) -> Result<String, Rejection> {
+    selector.nic.iter().try_for_each(|id| validate::text("NIC", id, validate::NOTE_MAX))?;
+    let vm = context.vm(selector.vm)?;
+    let matching_nics = vm.spec.nics.iter().filter(|nic| selector.nic.as_ref().is_none_or(|id| *id == nic.id));
     let nics: Vec<_> = matching_nics.filter_map(|nic| Some((nic, context.state.networks.get(&nic.network)?))).collect();
     let why = match nics[..] {
         [(nic, network)] if network.nat => return Ok(nic.id.clone()),
@@ -240,7 +240,7 @@ fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Reje
             return Err(state_error(name, why));
         }
         [] => {
-            let id_suffix = choice.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
+            let id_suffix = selector.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
             reasons::no_overlay_nic(&vm.name, &id_suffix)
         }
         _ => {
@@ -255,7 +255,7 @@ fn forward_removed(vm: VmId, HostPort { protocol, port }: HostPort) -> PortForwa
     PortForwardRemoved { vm, protocol, port }
 }
 
-fn known<'a>(context: &Context<'a>, ip: Ipv4Addr) -> Result<&'a FloatingIp, Rejection> {
+fn find_floating_ip<'a>(context: &Context<'a>, ip: Ipv4Addr) -> Result<&'a FloatingIp, Rejection> {
     context.state.floating_ips.get(&ip).ok_or_else(|| not_found(EntityKind::FloatingIp, ip))
 }
 

@@ -25,7 +25,7 @@ pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: b
     }
     let held_nic = context
         .state
-        .held_spec(&vm, stored_vm)
+        .active_or_suspended_spec(&vm, stored_vm)
         .and_then(|held_nic| held_nic.nics.iter().find(|nic| needs_link_change(nic)));
     if let Some(old) = held_nic {
         if is_up && stored_vm.spec.nics.iter().any(|new| new.id == id && !is_same_port(context.state, old, new)) {
@@ -54,8 +54,13 @@ pub(super) fn defined_nic<'a>(stored_vm: &'a Vm, id: &str) -> Result<&'a Nic, Re
 
 /// Applies the link states of a new definition to the guest. A NIC whose network also changes stays down until the next
 /// start, because it would come up on its old network.
-pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, stored_vm: &Vm, new_spec: &VmSpec) -> Vec<Event> {
-    let held_nics = context.state.held_spec(&vm, stored_vm).into_iter().flat_map(|spec| &spec.nics);
+pub(in crate::decide) fn link_change_events(
+    context: &Context<'_>,
+    vm: VmId,
+    stored_vm: &Vm,
+    new_spec: &VmSpec,
+) -> Vec<Event> {
+    let held_nics = context.state.active_or_suspended_spec(&vm, stored_vm).into_iter().flat_map(|spec| &spec.nics);
     let link_event = |old: &Nic| {
         let new = new_spec.nics.iter().find(|new| new.id == old.id && new.link_down != old.link_down)?;
         let applies = new.link_down || is_same_port(context.state, old, new);

@@ -47,7 +47,7 @@ pub(in crate::decide) fn set_pool(
 
 /// Rejects a NIC on a network that would receive the frames of a gateway or of a floating address.
 pub(super) fn check_allowed(state: &State, vm: VmId, nic: &Nic) -> Result<(), Rejection> {
-    let mac = nic.mac_of(vm);
+    let mac = nic.effective_mac(vm);
     let Some(stored_vm) = state.vms.get(&vm).filter(|_| is_forbidden_mac(mac)) else { return Ok(()) };
     let is_from_pool = state.mac_pools.get(&stored_vm.cluster).is_some_and(|pool| pool.contains(mac));
     let alternative = if is_from_pool { reasons::REPLACE_MAC_RANGE } else { "" };
@@ -77,14 +77,14 @@ pub(in crate::decide) fn assign(
         match previous_nics.iter().find(|old| old.id == nic.id).map(|old| old.mac) {
             Some(None) => {}
             // A restored NIC has its default address as an explicit one.
-            Some(Some(mac)) if pool.is_none() && mac == nic.mac_of(vm) => {}
+            Some(Some(mac)) if pool.is_none() && mac == nic.effective_mac(vm) => {}
             Some(Some(mac)) if !specified_macs.contains(&mac) => nic.mac = Some(mac),
             _ if pool.is_some() => nics_needing_mac.push(nic),
             _ => nic.mac = substitute,
         }
     }
     let Some(pool) = pool.filter(|_| !nics_needing_mac.is_empty()) else { return Ok(Vec::new()) };
-    let used_macs = pool.used(context.state);
+    let used_macs = pool.used_macs(context.state);
     let mut free_macs = pool.candidates().filter(|mac| !used_macs.contains(mac) && !specified_macs.contains(mac));
     let exhausted = || {
         let why = reasons::mac_pool_exhausted(&pool.size());

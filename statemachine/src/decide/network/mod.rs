@@ -25,7 +25,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 
-use super::context::found;
+use super::context::or_not_found;
 use super::{Context, Decided, HOSTS_MAX, validate};
 use crate::command::NetworkSettings;
 use crate::event::{HostFirewallRestored, HostOverlayChanged, NetworkDefined, NetworkRemoved};
@@ -56,7 +56,7 @@ const SPECIAL_RANGES: [Ipv4Net; 4] = [
 
 pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
     let state = context.state;
-    let vni = admit(state, name)?;
+    let vni = check_name_and_allocate_vni(state, name)?;
     let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
         return Err(validate::invalid("network", reasons::NETWORK_INCOMPLETE));
     };
@@ -68,26 +68,26 @@ pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettin
 }
 
 pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
-    let (state, known) = (context.state, known(context, name)?);
-    let definition = with_settings(state, known, settings)?;
-    if definition.subnet != known.subnet {
+    let (state, current) = (context.state, find_overlay(context, name)?);
+    let definition = with_settings(state, current, settings)?;
+    if definition.subnet != current.subnet {
         check_subnet(state, definition.subnet)?;
-        check_addresses_stay_valid(context, name, known, &definition)?;
+        check_addresses_stay_valid(context, name, current, &definition)?;
     }
-    if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
+    if (definition.mtu, definition.encrypted) != (current.mtu, current.encrypted) {
         check_no_guests(state, name, reasons::SETTING_MTU_AND_ENCRYPTION)?;
     }
-    if known.ipv6_subnet.is_some() && definition.ipv6_subnet.is_none() {
+    if current.ipv6_subnet.is_some() && definition.ipv6_subnet.is_none() {
         check_no_guests(state, name, reasons::SETTING_IPV6)?;
     }
-    if known.nat
+    if current.nat
         && !definition.nat
-        && let Some(vms) = list(inbound::exposed_vms(state, name).filter_map(|vm| state.vms.get(&vm)))
+        && let Some(vms) = format_vm_list(inbound::exposed_vms(state, name).filter_map(|vm| state.vms.get(&vm)))
     {
         let why = reasons::nat_in_use(&vms);
         return Err(state_error(name, why));
     }
-    Ok(match definition == *known {
+    Ok(match definition == *current {
         true => Decided::nothing(),
         false => Decided::one(NetworkDefined { name: name.to_owned(), definition }),
     })
@@ -95,7 +95,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     if context.state.physical_networks.get(name).is_none() {
-        known(context, name)?;
+        find_overlay(context, name)?;
     }
     Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
 }
@@ -112,11 +112,12 @@ pub(super) fn report_overlay(
     }
     let peer_count = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
     let errors = status.errors.len().max(status.inbound_errors.len());
-    if errors > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peer_count > HOSTS_MAX {
+    if errors > OverlayStatus::MAX_ERRORS || status.networks_without_link.len() > Network::MAX || peer_count > HOSTS_MAX
+    {
         return Err(validate::invalid("overlay report", reasons::OVERLAY_REPORT_TOO_LARGE));
     }
     let errors = status.errors.iter().chain(&status.inbound_errors);
-    for text in errors.flat_map(|(subject, error)| [subject, error]).chain(&status.no_link) {
+    for text in errors.flat_map(|(subject, error)| [subject, error]).chain(&status.networks_without_link) {
         validate::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
     }
     let overlays = &context.state.host_overlays;
@@ -139,19 +140,19 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
     context.host(host).map(|_| Decided::one(HostFirewallRestored { host }))
 }
 
-fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
+fn find_overlay<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
     if let Some(network) = context.state.physical_networks.get(name) {
         let why =
             if network.is_layer2_overlay() { reasons::LAYER2_HAS_NO_SUBNET } else { reasons::SETTING_NEEDS_OVERLAY };
         return Err(state_error(name, why.to_owned()));
     }
-    found(context.state.networks.get(name), EntityKind::Network, name)
+    or_not_found(context.state.networks.get(name), EntityKind::Network, name)
 }
 
 /// Checks the name of a new network of either kind, and returns its VNI or number.
-fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
-    names::network(name).map_err(|why| validate::invalid("network name", why))?;
+fn check_name_and_allocate_vni(state: &State, name: &str) -> Result<u32, Rejection> {
+    names::check_network(name).map_err(|why| validate::invalid("network name", why))?;
     if state.has_network(name) {
         return Err(Rejection::NameTaken { noun: EntityKind::Network, name: name.to_owned() });
     }
@@ -167,7 +168,9 @@ fn check_addresses_stay_valid(
     after: &Network,
 ) -> Result<(), Rejection> {
     let state = context.state;
-    let Some(vms) = list(state.addresses_in(before).filter_map(|(_, vm)| state.vms.get(&vm))) else { return Ok(()) };
+    let Some(vms) = format_vm_list(state.addresses_in(before).filter_map(|(_, vm)| state.vms.get(&vm))) else {
+        return Ok(());
+    };
     if !after.subnet.contains(&before.subnet) {
         return Err(state_error(name, reasons::subnet_in_use(&vms)));
     }
@@ -176,8 +179,11 @@ fn check_addresses_stay_valid(
 
 fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {
     let uses_network = |spec: &VmSpec| spec.nics.iter().any(|nic| nic.network == name);
-    let active_vms = state.vms.iter().filter(|(id, vm)| state.held_spec(id, vm).is_some_and(|spec| uses_network(spec)));
-    list(active_vms.map(|(_, vm)| vm))
+    let active_vms = state
+        .vms
+        .iter()
+        .filter(|(id, vm)| state.active_or_suspended_spec(id, vm).is_some_and(|spec| uses_network(spec)));
+    format_vm_list(active_vms.map(|(_, vm)| vm))
         .map_or(Ok(()), |vms| Err(state_error(name, reasons::network_has_active_guests(&settings, &vms))))
 }
 
@@ -190,13 +196,13 @@ fn state_error(name: &str, why: String) -> Rejection {
     Rejection::NetworkState { name: name.to_owned(), why }
 }
 
-fn list<'a>(vms: impl Iterator<Item = &'a Vm>) -> Option<String> {
-    names::vm_list(vms.map(|vm| vm.name.as_str()))
+fn format_vm_list<'a>(vms: impl Iterator<Item = &'a Vm>) -> Option<String> {
+    names::format_vm_list(vms.map(|vm| vm.name.as_str()))
 }
 
 fn next_vni(state: &State) -> Option<u32> {
     let last_vni = state.last_vnis.values().next().copied().unwrap_or(0);
-    let slot = |vni: u32| vni % Network::TRANSIT_SLOTS;
+    let slot = |vni: u32| vni % Network::TRANSIT_ADDRESS_PAIRS;
     (last_vni + 1..=VNI_MAX).find(|vni| state.networks.values().all(|network| slot(network.vni) != slot(*vni)))
 }
 
@@ -205,8 +211,9 @@ fn next_vni(state: &State) -> Option<u32> {
 fn ipv6_subnet(state: &State, vni: u32) -> Ipv6Net {
     let site = state.site.as_ref().map(|site| site.id).unwrap_or_default();
     let global_id = site.0.as_u128() & ULA_GLOBAL_ID_MASK;
-    let prefix =
-        ULA_PREFIX | global_id << ULA_GLOBAL_ID_SHIFT | u128::from(vni % Network::TRANSIT_SLOTS) << ULA_SUBNET_ID_SHIFT;
+    let prefix = ULA_PREFIX
+        | global_id << ULA_GLOBAL_ID_SHIFT
+        | u128::from(vni % Network::TRANSIT_ADDRESS_PAIRS) << ULA_SUBNET_ID_SHIFT;
     Ipv6Net::new_assert(Ipv6Addr::from_bits(prefix), ULA_SUBNET_PREFIX_LEN)
 }
 
@@ -224,8 +231,11 @@ fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> R
     if network.ipv6_subnet.is_some() && network.mtu < IPV6_MIN_MTU {
         return Err(validate::invalid("MTU", reasons::ipv6_mtu_too_small(&IPV6_MIN_MTU, &network.mtu)));
     }
-    if network.allow.len() > Network::MAX_ALLOWED {
-        return Err(validate::invalid("allowed destinations", reasons::too_many_items(&Network::MAX_ALLOWED)));
+    if network.allow.len() > Network::MAX_ALLOWED_DESTINATIONS {
+        return Err(validate::invalid(
+            "allowed destinations",
+            reasons::too_many_items(&Network::MAX_ALLOWED_DESTINATIONS),
+        ));
     }
     if let Some(range) = network.allow.iter().find(|range| range.trunc() != **range) {
         let (address, truncated) = (range.addr(), range.trunc());

@@ -14,7 +14,7 @@ use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Liveness, Nic, State, Vm, VmSpec};
 
 /// `spec` with the NIC at `to`. The required security group of the new network replaces that of the old one.
-pub(in crate::decide) fn moved(state: &State, spec: &VmSpec, id: &str, to: &NicDestination) -> VmSpec {
+pub(in crate::decide) fn spec_with_moved_nic(state: &State, spec: &VmSpec, id: &str, to: &NicDestination) -> VmSpec {
     let mut spec = spec.clone();
     for nic in spec.nics.iter_mut().filter(|nic| nic.id == id) {
         nic.security_groups.retain(|group| state.required_groups.get(&nic.network) != Some(group));
@@ -28,10 +28,10 @@ pub(in crate::decide) fn moved(state: &State, spec: &VmSpec, id: &str, to: &NicD
 pub(super) fn decide(context: &Context<'_>, vm: VmId, id: &str, to: &NicDestination) -> Result<Decided, Rejection> {
     let (state, stored_vm) = (context.state, context.vm(vm)?);
     super::links::defined_nic(stored_vm, id)?;
-    names::network(&to.network).map_err(|why| validate::invalid("network name", why))?;
+    names::check_network(&to.network).map_err(|why| validate::invalid("network name", why))?;
     to.profile
         .iter()
-        .try_for_each(|name| names::network(name).map_err(|why| validate::invalid("profile name", why)))?;
+        .try_for_each(|name| names::check_network(name).map_err(|why| validate::invalid("profile name", why)))?;
     if !state.has_network(&to.network) {
         return Err(Rejection::NotFound { noun: EntityKind::Network, name: to.network.clone() });
     }
@@ -39,15 +39,17 @@ pub(super) fn decide(context: &Context<'_>, vm: VmId, id: &str, to: &NicDestinat
     if is_exposed && state.networks.get(&to.network).is_none_or(|it| !it.nat) {
         return Err(wrong_state(stored_vm, reasons::nic_move_ends_inbound(&id, &to.network)));
     }
-    let spec = moved(state, &stored_vm.spec, id, to);
+    let spec = spec_with_moved_nic(state, &stored_vm.spec, id, to);
     let new_nic = spec.nics.iter().find(|nic| nic.id == id).cloned().unwrap_or_default();
-    super::policies::check_form(&new_nic)?;
+    super::policies::check_nic_policy(&new_nic)?;
     let mut events: Vec<Event> = Vec::new();
     if spec != *stored_vm.spec {
         attach::check_not_restoring(state, vm, stored_vm)?;
         events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
     }
-    let held_nic = state.held_spec(&vm, stored_vm).and_then(|held_nic| held_nic.nics.iter().find(|nic| nic.id == id));
+    let held_nic = state
+        .active_or_suspended_spec(&vm, stored_vm)
+        .and_then(|held_nic| held_nic.nics.iter().find(|nic| nic.id == id));
     if let Some(old_nic) = held_nic.filter(|old_nic| {
         (&old_nic.network, &old_nic.profile, old_nic.ip) != (&new_nic.network, &new_nic.profile, new_nic.ip)
     }) {
@@ -77,7 +79,7 @@ fn check_movable(state: &State, id: VmId, vm: &Vm, old: &Nic, new: &Nic) -> Resu
     }
     let Some(permit) = vm.permit else { return Ok(()) };
     let is_plugging =
-        state.plugs.get(&id).is_some_and(|it| it.coming.contains(&old.id) || it.leaving.contains(&old.id));
+        state.hotplugs.get(&id).is_some_and(|it| it.plugging.contains(&old.id) || it.unplugging.contains(&old.id));
     if is_plugging || state.migrations.contains(&id) || state.suspensions.contains(&id) {
         return Err(reasons::nic_move_busy(&old.id));
     }

@@ -27,7 +27,7 @@ pub(super) fn change(
     settings: &NetworkSettings,
     change: &OverlayOptionsChange,
 ) -> Result<Decided, Rejection> {
-    let before = context.state.overlay_options_of(super::known(context, name)?);
+    let before = context.state.overlay_options_of(super::find_overlay(context, name)?);
     append_options_event(context.state, super::change(context, name, settings)?, name, &before, change)
 }
 
@@ -44,7 +44,7 @@ fn append_options_event(
         outbound_ipv6: change.outbound_ipv6.unwrap_or(before.outbound_ipv6),
     };
     if let Some(router) = &options.router {
-        names::network(router).map_err(|why| validate::invalid("router name", why))?;
+        names::check_network(router).map_err(|why| validate::invalid("router name", why))?;
     }
     if let Some(range) = options.outbound_addresses.filter(|range| Some(*range) != before.outbound_addresses) {
         check_outbound_range(state, name, range).map_err(|why| validate::invalid("outbound addresses", why))?;
@@ -63,10 +63,10 @@ fn check_outbound_range(state: &State, name: &str, range: AddressRange) -> Resul
     let members = state.host_overlays.iter().filter(|(host, _)| !state.is_witness(**host));
     let (highest_host_index, max) =
         (members.map(|(_, it)| it.index).max().unwrap_or(1), OverlayOptions::MAX_OUTBOUND_ADDRESSES);
-    if distance >= max || range.of_host_index(highest_host_index).is_none() {
+    if distance >= max || range.address_for_host_index(highest_host_index).is_none() {
         return Err(reasons::outbound_range_size(&highest_host_index, &max));
     }
-    let mut subnets = state.hosts.iter().filter_map(|(host, _)| state.subnet_around(*host, first.into()));
+    let mut subnets = state.hosts.iter().filter_map(|(host, _)| state.host_subnet_containing(*host, first.into()));
     if !subnets.any(|subnet| subnet.network() < IpAddr::from(first) && IpAddr::from(last) < subnet.broadcast()) {
         return Err(reasons::outbound_range_outside_subnets(&range));
     }
@@ -75,7 +75,7 @@ fn check_outbound_range(state: &State, name: &str, range: AddressRange) -> Resul
     if let Some((other, it)) = other_ranges.find(|(_, it)| it.first <= last && first <= it.last) {
         return Err(reasons::outbound_range_overlaps(&it, other));
     }
-    let infrastructure = Infrastructure::of(state).addresses;
+    let infrastructure = Infrastructure::from_state(state).addresses;
     let is_used = |ip: &Ipv4Addr| {
         infrastructure.contains(ip) && state.network_with_outbound_address(*ip).is_none()
             || state.floating_ranges.values().any(|it| it.addresses().contains(ip) || it.gateway == Some(*ip))

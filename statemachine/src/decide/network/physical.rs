@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{admit, check_mtu, check_no_guests, state_error};
+use super::{check_mtu, check_name_and_allocate_vni, check_no_guests, state_error};
 use crate::command::PhysicalSettings;
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::storage::attach;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
@@ -23,7 +23,7 @@ pub(in crate::decide) fn create(
     name: &str,
     settings: &PhysicalSettings,
 ) -> Result<Decided, Rejection> {
-    let definition = new(context, name, settings)?;
+    let definition = new_network(context, name, settings)?;
     Ok(Decided::one(PhysicalNetworkDefined { name: name.to_owned(), definition }))
 }
 
@@ -32,9 +32,9 @@ pub(in crate::decide) fn change(
     name: &str,
     settings: &PhysicalSettings,
 ) -> Result<Decided, Rejection> {
-    let known = known(context, name, reasons::SETTING_UPLINK)?;
-    let definition = with_settings(context, name, known.clone(), settings)?;
-    if definition.mtu != known.mtu {
+    let current = find_physical_network(context, name, reasons::SETTING_UPLINK)?;
+    let definition = with_settings(context, name, current.clone(), settings)?;
+    if definition.mtu != current.mtu {
         check_no_guests(context.state, name, reasons::SETTING_MTU)?;
     }
     Ok(Decided::many(redefinition_events(context, name, definition)))
@@ -63,35 +63,35 @@ pub(super) fn change_layer2(
     encrypted: Option<bool>,
     required: Option<bool>,
 ) -> Result<Decided, Rejection> {
-    let known = known(context, name, reasons::SETTING_UPLINK)?;
-    let Some(was_encrypted) = known.tunnel_encryption() else {
+    let current = find_physical_network(context, name, reasons::SETTING_UPLINK)?;
+    let Some(was_encrypted) = current.tunnel_encryption() else {
         return Err(state_error(name, reasons::SETTING_NEEDS_OVERLAY.to_owned()));
     };
     let uplink = Some(PhysicalNetwork::tunnel_uplink(encrypted.unwrap_or(was_encrypted)).to_owned());
     let settings = PhysicalSettings { mtu, required, ..Default::default() };
-    let definition = with_settings(context, name, PhysicalNetwork { uplink, ..known.clone() }, &settings)?;
-    if (definition.mtu, &definition.uplink) != (known.mtu, &known.uplink) {
+    let definition = with_settings(context, name, PhysicalNetwork { uplink, ..current.clone() }, &settings)?;
+    if (definition.mtu, &definition.uplink) != (current.mtu, &current.uplink) {
         check_no_guests(context.state, name, reasons::SETTING_MTU_AND_ENCRYPTION)?;
     }
     Ok(Decided::many(redefinition_events(context, name, definition)))
 }
 
 /// A running guest stays on the bridge until its next start, and reaches the same segment there.
-pub(in crate::decide) fn adopt(
+pub(in crate::decide) fn adopt_bridge(
     context: &Context<'_>,
     bridge: &str,
     name: &str,
     mtu: u16,
 ) -> Result<Decided, Rejection> {
-    validate::interface("bridge", bridge)?;
+    validate::interface_name("bridge", bridge)?;
     let state = context.state;
     let unfiltered = NicProfile { filter: NicFilter::None, trunk: Vec::new() };
     let mut network = if state.has_network(name) {
-        known(context, name, reasons::SETTING_ADOPTED_BRIDGE)?.clone()
+        find_physical_network(context, name, reasons::SETTING_ADOPTED_BRIDGE)?.clone()
     } else {
         let settings = PhysicalSettings { uplink: Some(bridge.to_owned()), mtu: Some(mtu), ..Default::default() };
         let profiles = [(Nic::DEFAULT_PROFILE.to_owned(), unfiltered.clone())].into();
-        PhysicalNetwork { profiles, ..new(context, name, &settings)? }
+        PhysicalNetwork { profiles, ..new_network(context, name, &settings)? }
     };
     if !state.is_untagged_on(&network, bridge) {
         return Err(state_error(name, reasons::network_not_untagged(&bridge)));
@@ -109,9 +109,9 @@ pub(in crate::decide) fn adopt(
         return Err(state_error(name, why));
     }
     let mut events = redefinition_events(context, name, network);
-    for (vm, known) in vms {
-        attach::check_not_restoring(state, *vm, known)?;
-        let mut spec = VmSpec::clone(&known.spec);
+    for (vm, stored_vm) in vms {
+        attach::check_not_restoring(state, *vm, stored_vm)?;
+        let mut spec = VmSpec::clone(&stored_vm.spec);
         for nic in spec.nics.iter_mut().filter(|nic| is_on_bridge(nic)) {
             (nic.bridge, nic.network, nic.profile) = (String::new(), name.to_owned(), profile.to_owned());
         }
@@ -121,12 +121,16 @@ pub(in crate::decide) fn adopt(
 }
 
 /// `lacks` is what the command needs, and an overlay network does not have.
-pub(super) fn known<'a>(context: &Context<'a>, name: &str, setting: &str) -> Result<&'a PhysicalNetwork, Rejection> {
+pub(super) fn find_physical_network<'a>(
+    context: &Context<'a>,
+    name: &str,
+    setting: &str,
+) -> Result<&'a PhysicalNetwork, Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
     if context.state.networks.get(name).is_some() {
         return Err(state_error(name, reasons::setting_needs_physical_network(&setting)));
     }
-    found(context.state.physical_networks.get(name), EntityKind::Network, name)
+    or_not_found(context.state.physical_networks.get(name), EntityKind::Network, name)
 }
 
 /// The event for `definition`, unless the network already has it.
@@ -143,13 +147,13 @@ pub(super) fn check_vlan(vlan: u16) -> Result<(), Rejection> {
     if PhysicalNetwork::VLANS.contains(&vlan) { Ok(()) } else { Err(validate::invalid("VLAN", why())) }
 }
 
-fn new(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result<PhysicalNetwork, Rejection> {
+fn new_network(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result<PhysicalNetwork, Rejection> {
     with_settings(context, name, default_network(context, name)?, settings)
 }
 
 fn default_network(context: &Context<'_>, name: &str) -> Result<PhysicalNetwork, Rejection> {
     Ok(PhysicalNetwork {
-        number: admit(context.state, name)?,
+        vni: check_name_and_allocate_vni(context.state, name)?,
         data_center: context.cluster(context.cluster_or_default(None)?)?.data_center,
         uplink: None,
         host_uplinks: Vec::new(),
@@ -172,7 +176,7 @@ fn with_settings(
     }
     let parse_uplink = |name: &str| match name {
         "" => Ok(None),
-        name => validate::interface("uplink", name).map(|()| Some(name.to_owned())),
+        name => validate::interface_name("uplink", name).map(|()| Some(name.to_owned())),
     };
     if let Some(name) = &settings.uplink {
         network.uplink = parse_uplink(name)?;

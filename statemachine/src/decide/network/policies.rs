@@ -18,13 +18,13 @@ use crate::state::{Nic, NicPolicy, State, Vm, VmSpec};
 command_table! {
     pub(in crate::decide) fn dispatch(context: &Context<'_>, &TrafficCommand) -> Result<Decided, Rejection>;
 
-    GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage, scope created_project()
+    GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage, scope explicit_project()
         => groups::create(context, name, rules);
     GroupChange { name, allow, revoke }: level 12, role Admin, permission SecurityGroupManage, scope owner()
         => groups::change(context, name, &groups::to_filter_rules(allow), &groups::to_filter_rules(revoke));
     GroupRemove { name }: level 12, role Admin, permission SecurityGroupManage, scope owner()
         => groups::remove(context, name);
-    GroupRequire { network, group }: level 13, role Admin => groups::require(context, network, group.as_ref());
+    GroupRequire { network, group }: level 13, role Admin => groups::set_required_group(context, network, group.as_ref());
     GroupRulesChange { name, add, remove }: level 13, role Admin, permission SecurityGroupManage, scope owner()
         => groups::change(context, name, add, remove);
     AddressSetCreate { name, addresses }: level 13, role Admin, permission SecurityGroupManage
@@ -36,7 +36,7 @@ command_table! {
     NicChange { vm, nic, change }:
         level 12, role Admin, permission VmEdit, scope project_of(*vm), isolation change_policy(*vm, nic, change)
         => set(context, *vm, nic, change);
-    Capture { vm, nic }: level 12, role Admin, scope project_of(*vm) => capture(context, *vm, nic);
+    Capture { vm, nic }: level 12, role Admin, scope project_of(*vm) => start_capture(context, *vm, nic);
     DhcpSet { network, options }: level 13, role Admin => super::dhcp::set(context, network, options);
     OverlayCreate { name, settings, options }: level 13, role Admin
         => overlay_options::create(context, name, settings, options);
@@ -54,9 +54,9 @@ command_table! {
     NicMove { vm, nic, to }:
         level 13, role Admin, permission VmEdit, scope project_of(*vm), isolation move_nic(*vm, nic, to)
         => nic_move::decide(context, *vm, nic, to);
-    ReportPaths { host, failures }: level 13, role Host(*host) => super::reports::paths(context, *host, failures);
+    ReportPaths { host, failures }: level 13, role Host(*host) => super::reports::record_path_failures(context, *host, failures);
     ReportAddresses { host, addresses }: level 13, role Host(*host)
-        => super::reports::addresses(context, *host, addresses);
+        => super::reports::record_host_addresses(context, *host, addresses);
 }
 
 fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> Result<Decided, Rejection> {
@@ -64,25 +64,27 @@ fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> R
     super::links::check_nic_exists(context, vm, stored_vm, id)?;
     let with_changed_policy = |nic: &Nic| {
         let mut new_nic = nic.clone();
-        new_nic.set_policy(change.over(nic));
+        new_nic.set_policy(change.applied_to(nic));
         new_nic
     };
     let (mut spec, mut events) = (VmSpec::clone(&stored_vm.spec), Vec::<Event>::new());
     for nic in spec.nics.iter_mut().filter(|nic| nic.id == id) {
         *nic = with_changed_policy(nic);
-        check_form(nic).and_then(|()| check_groups_exist(state, nic))?;
+        check_nic_policy(nic).and_then(|()| check_groups_exist(state, nic))?;
     }
     if spec != *stored_vm.spec {
         attach::check_not_restoring(state, vm, stored_vm)?;
         events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
     }
-    let held_nic = state.held_spec(&vm, stored_vm).and_then(|held_nic| held_nic.nics.iter().find(|nic| nic.id == id));
+    let held_nic = state
+        .active_or_suspended_spec(&vm, stored_vm)
+        .and_then(|held_nic| held_nic.nics.iter().find(|nic| nic.id == id));
     if let Some(new_nic) = held_nic.map(with_changed_policy).filter(|new_nic| Some(new_nic) != held_nic) {
         if !new_nic.is_on_network() {
             let why = reasons::nic_still_on_bridge(&id, &new_nic.bridge);
             return Err(wrong_state(stored_vm, why));
         }
-        check_form(&new_nic).and_then(|()| check_groups_exist(state, &new_nic))?;
+        check_nic_policy(&new_nic).and_then(|()| check_groups_exist(state, &new_nic))?;
         events.push(NicPolicyChanged { vm, nic: id.to_owned(), policy: new_nic.policy() }.into());
     }
     Ok(Decided::many(events))
@@ -90,8 +92,13 @@ fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> R
 
 /// Applies the policies of a new definition to the guest. The policy of a NIC whose network also changes is meant for
 /// that network, and waits for the next start.
-pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, stored_vm: &Vm, new_spec: &VmSpec) -> Vec<Event> {
-    let held_nics = context.state.held_spec(&vm, stored_vm).into_iter().flat_map(|spec| &spec.nics);
+pub(in crate::decide) fn policy_change_events(
+    context: &Context<'_>,
+    vm: VmId,
+    stored_vm: &Vm,
+    new_spec: &VmSpec,
+) -> Vec<Event> {
+    let held_nics = context.state.active_or_suspended_spec(&vm, stored_vm).into_iter().flat_map(|spec| &spec.nics);
     let policy_event = |old: &Nic| {
         let new = new_spec.nics.iter().find(|new| new.id == old.id && new.network == old.network)?;
         (new.policy() != old.policy())
@@ -108,7 +115,7 @@ pub(in crate::decide) fn add_required_groups(state: &State, previous_nics: &[Nic
     }
 }
 
-fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejection> {
+fn start_capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejection> {
     let stored_vm = context.vm(vm)?;
     super::links::check_nic_exists(context, vm, stored_vm, id)?;
     match stored_vm.granted_spec.as_ref().and_then(|spec| spec.nics.iter().find(|nic| nic.id == id)) {
@@ -122,7 +129,7 @@ fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejecti
 }
 
 /// The checks that need no state.
-pub(in crate::decide) fn check_form(nic: &Nic) -> Result<(), Rejection> {
+pub(in crate::decide) fn check_nic_policy(nic: &Nic) -> Result<(), Rejection> {
     let reject = |why: String| Err(validate::invalid("NIC", why));
     let policy = nic.policy();
     if !policy.is_default() && !nic.is_on_network() {

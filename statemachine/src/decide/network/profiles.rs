@@ -1,6 +1,6 @@
 //! The NIC profiles of physical networks.
 
-use super::physical::{check_vlan, known, redefinition_events};
+use super::physical::{check_vlan, find_physical_network, redefinition_events};
 use super::state_error;
 use crate::command::{ProfileOptionsChange, ProfileSettings};
 use crate::decide::{Context, Decided, validate};
@@ -17,8 +17,8 @@ pub(in crate::decide) fn set(
     name: &str,
     settings: Option<&ProfileSettings>,
 ) -> Result<Decided, Rejection> {
-    let mut definition = known(context, network, "profiles")?.clone();
-    names::network(name).map_err(|why| validate::invalid("profile name", why))?;
+    let mut definition = find_physical_network(context, network, "profiles")?.clone();
+    names::check_network(name).map_err(|why| validate::invalid("profile name", why))?;
     let reject = |why: String| Err(state_error(network, why));
     let Some(settings) = settings else {
         if name == Nic::DEFAULT_PROFILE {
@@ -32,7 +32,7 @@ pub(in crate::decide) fn set(
     let profile = definition.profiles.entry(name.to_owned()).or_default();
     profile.filter = settings.filter.unwrap_or(profile.filter);
     if let Some(trunk) = &settings.trunk {
-        profile.trunk = merged(trunk)?;
+        profile.trunk = merge_vlan_ranges(trunk)?;
     }
     if let Some(vlan) = definition.vlan.filter(|_| !profile.trunk.is_empty()) {
         return reject(reasons::trunk_on_vlan(&vlan));
@@ -85,7 +85,7 @@ fn profile_not_found_error(network: &str, name: &str) -> Rejection {
 }
 
 /// The same VLANs, sorted, and without overlapping or adjacent ranges.
-fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
+fn merge_vlan_ranges(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
     let mut sorted = ranges.to_vec();
     sorted.sort();
     let mut merged: Vec<VlanRange> = Vec::new();

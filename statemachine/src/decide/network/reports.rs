@@ -10,7 +10,11 @@ use crate::network::{Infrastructure, PathFailures, PathResult};
 use crate::reasons;
 use crate::rejection::Rejection;
 
-pub(super) fn paths(context: &Context<'_>, host: HostId, failures: &PathFailures) -> Result<Decided, Rejection> {
+pub(super) fn record_path_failures(
+    context: &Context<'_>,
+    host: HostId,
+    failures: &PathFailures,
+) -> Result<Decided, Rejection> {
     context.host(host)?;
     if failures.values().map(|results| results.len().max(1)).sum::<usize>() > PathResult::MAX_FAILURES {
         return Err(validate::invalid("failed paths", reasons::too_many_items(&PathResult::MAX_FAILURES)));
@@ -24,7 +28,7 @@ pub(super) fn paths(context: &Context<'_>, host: HostId, failures: &PathFailures
     })
 }
 
-pub(super) fn addresses(
+pub(super) fn record_host_addresses(
     context: &Context<'_>,
     host: HostId,
     host_ips: &BTreeSet<Ipv4Addr>,

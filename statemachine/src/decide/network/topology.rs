@@ -54,7 +54,7 @@ fn check_overlay(before: &State, after: &State, name: &str, network: &Network) -
     }
     let crosses_subnet_boundary =
         |range: Ipv4Net| old_subnet.is_some_and(|old| old.contains(&range) != network.subnet.contains(&range));
-    if let Some((range, vm)) = after.further_addresses_on(name).find(|(range, _)| crosses_subnet_boundary(*range)) {
+    if let Some((range, vm)) = after.additional_addresses_on(name).find(|(range, _)| crosses_subnet_boundary(*range)) {
         let vm = after.vms.get(&vm).map_or("", |it| &it.name);
         return Err(state_error(name, reasons::further_address_changes_side(&range, &vm)));
     }

@@ -10,7 +10,7 @@ use crate::storage::{DiskContent, DiskOwner, disks_of};
 
 impl Roles {
     pub(super) fn is_cluster_admin(&self, state: &State, cluster: ClusterId) -> bool {
-        self.on(state, Scope::Cluster(cluster)) == Some(UserRole::Admin)
+        self.role_on(state, Scope::Cluster(cluster)) == Some(UserRole::Admin)
     }
 
     /// The first cluster on which the user is admin.
@@ -24,7 +24,7 @@ impl Roles {
 
     /// The disks that the user may attach, resize and delete: never the site's ISO images or disks of templates.
     pub fn managed_disks(&self, state: &State) -> BTreeSet<DiskId> {
-        let admin_projects = state.project_ids().filter(|it| self.on_project(state, *it) == Some(UserRole::Admin));
+        let admin_projects = state.project_ids().filter(|it| self.role_on_project(state, *it) == Some(UserRole::Admin));
         let project_disks = admin_projects.flat_map(|it| state.objects_of(it)).filter_map(|object| match object {
             OwnedObject::Disk(disk) if self.manages_project_disk(state, *disk) => Some(*disk),
             _ => None,
@@ -42,7 +42,7 @@ impl Roles {
 
     fn manages_project_disk(&self, state: &State, disk: DiskId) -> bool {
         let owner = state.recorded_owner(&OwnedObject::Disk(disk));
-        owner.is_some_and(|project| self.on_project(state, project) == Some(UserRole::Admin))
+        owner.is_some_and(|project| self.role_on_project(state, project) == Some(UserRole::Admin))
             && state.disks.get(&disk).is_some_and(|it| !matches!(it.owner, DiskOwner::Template(_)))
     }
 

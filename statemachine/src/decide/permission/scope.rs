@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use crate::backup::BackupSchedule;
-use crate::command::{CloneSource, DiskOrigin, NicChoice, ObjectRestoreOrder, SavedObject, VmChange, VmSpecChange};
+use crate::command::{CloneSource, DiskOrigin, NicSelector, ObjectRestoreParams, SavedObject, VmChange, VmSpecChange};
 use crate::decide::Context;
 use crate::decide::project::selection::source_of;
-use crate::decide::storage::disk_settings::are_for_managers;
+use crate::decide::storage::disk_settings::are_manager_editable;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
 use crate::project::{OwnedObject, ProjectId};
 use crate::settings::DiskSetting;
@@ -15,7 +15,7 @@ use crate::state::{PoolKey, Roles, RunOnce, Scope, State, UserRole, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, JobId, JobKind, JobProduct};
 
 /// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
-pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
+pub(super) fn required_scope(context: &Context<'_>, roles: &Roles) -> Scope {
     let rules = ScopeRules { state: context.state, roles, project: context.project };
     context.request.command.scope(&rules).unwrap_or(Scope::Site)
 }
@@ -42,26 +42,26 @@ impl ScopeRules<'_> {
     }
 
     /// The request's project, unless it is built in: an upgrade gives the admins of clusters no new permission.
-    pub(in crate::decide) fn created_project(&self) -> Option<Scope> {
+    pub(in crate::decide) fn explicit_project(&self) -> Option<Scope> {
         self.project.filter(|project| self.state.projects.contains(project)).map(Scope::Project)
     }
 
     pub(in crate::decide) fn new_image(&self, from: &DiskOrigin) -> Option<Scope> {
-        self.scope_with_objects(self.created_project()?, from.original().map(OwnedObject::Disk))
+        self.scope_with_objects(self.explicit_project()?, from.source_disk().map(OwnedObject::Disk))
     }
 
     pub(in crate::decide) fn new_template(&self, from: CloneSource) -> Option<Scope> {
-        self.scope_with_objects(self.created_project()?, source_of(self.state, from))
+        self.scope_with_objects(self.explicit_project()?, source_of(self.state, from))
     }
 
-    pub(in crate::decide) fn floating_ip(&self, to: Option<&NicChoice>) -> Option<Scope> {
-        self.scope_with_objects(self.created_project()?, to.map(|to| OwnedObject::Vm(to.vm)))
+    pub(in crate::decide) fn floating_ip(&self, to: Option<&NicSelector>) -> Option<Scope> {
+        self.scope_with_objects(self.explicit_project()?, to.map(|to| OwnedObject::Vm(to.vm)))
     }
 
     /// Drills are for site admins, because their guests are outside the quota.
     pub(in crate::decide) fn backup_schedule(&self, schedule: &BackupSchedule) -> Option<Scope> {
         let vms = schedule.vms.union(&schedule.excluded).map(|vm| OwnedObject::Vm(*vm));
-        self.scope_with_objects(self.created_project().filter(|_| schedule.drill.is_none())?, vms)
+        self.scope_with_objects(self.explicit_project().filter(|_| schedule.drill.is_none())?, vms)
     }
 
     /// The request's project is that of the first VM, and has to own the others too.
@@ -70,9 +70,9 @@ impl ScopeRules<'_> {
     }
 
     /// The VMs of any project may refer to the ID of a lost disk without a recorded owner.
-    pub(in crate::decide) fn restored_object(&self, order: &ObjectRestoreOrder) -> Option<Scope> {
-        let keeps_id = order.name.is_none() && matches!(order.saved, SavedObject::Disk { .. });
-        self.created_project().filter(|_| !keeps_id || order.known_object(self.state).is_some())
+    pub(in crate::decide) fn restored_object(&self, params: &ObjectRestoreParams) -> Option<Scope> {
+        let keeps_id = params.name.is_none() && matches!(params.saved, SavedObject::Disk { .. });
+        self.explicit_project().filter(|_| !keeps_id || params.existing_object(self.state).is_some())
     }
 
     /// `scope`, if the user also administers the owners of the objects.
@@ -82,25 +82,25 @@ impl ScopeRules<'_> {
     }
 
     fn is_admin(&self, scope: Scope) -> bool {
-        self.roles.on(self.state, scope) == Some(UserRole::Admin)
+        self.roles.role_on(self.state, scope) == Some(UserRole::Admin)
     }
 
     pub(in crate::decide) fn pool(&self, name: &str) -> Option<Scope> {
-        Some(Scope::Pool(PoolKey::of(name)))
+        Some(Scope::Pool(PoolKey::from_name(name)))
     }
 
     /// The admin of a VM may change what affects only its guest.
     pub(in crate::decide) fn edit(&self, vm: VmId, change: &VmChange) -> Option<Scope> {
-        if change.affects_only_guest() { self.lasting_change(vm) } else { self.change(vm, &change.spec) }
+        if change.affects_only_guest() { self.persistent_change(vm) } else { self.change(vm, &change.spec) }
     }
 
     /// Run once needs the same role as setting its values in the definition.
     pub(in crate::decide) fn run_once(&self, vm: VmId, settings: &RunOnce) -> Option<Scope> {
         if settings.cdroms.is_none() {
-            return self.lasting_change(vm);
+            return self.persistent_change(vm);
         }
         let (owner, vm) = (self.project_of(vm)?, self.state.vms.get(&vm)?);
-        self.attach(owner, &vm.spec, &settings.over(&vm.spec))
+        self.scope_for_attached_disks(owner, &vm.spec, &settings.applied_to(&vm.spec))
     }
 
     /// The user needs the role on both clusters, unless a created project owns the VM.
@@ -126,7 +126,7 @@ impl ScopeRules<'_> {
 
     /// The reset of a stateless pool VM keeps its definition and its snapshots. A change of those would reach the next
     /// user, so a role on that VM is not enough.
-    pub(in crate::decide) fn lasting_change(&self, vm: VmId) -> Option<Scope> {
+    pub(in crate::decide) fn persistent_change(&self, vm: VmId) -> Option<Scope> {
         match self.state.is_stateless(vm) {
             true => self.project_of(vm),
             false => Some(Scope::Vm(vm)),
@@ -134,12 +134,12 @@ impl ScopeRules<'_> {
     }
 
     pub(in crate::decide) fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
-        self.attach(self.new_object(cluster)?, &VmSpec::default(), spec)
+        self.scope_for_attached_disks(self.new_object(cluster)?, &VmSpec::default(), spec)
     }
 
     pub(in crate::decide) fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
         let (owner, vm) = (self.project_of(vm)?, self.state.vms.get(&vm)?);
-        self.attach(owner, &vm.spec, &change.over(&vm.spec))
+        self.scope_for_attached_disks(owner, &vm.spec, &change.applied_to(&vm.spec))
     }
 
     /// A restore replaces the whole definition, including what a cluster admin has changed since the snapshot.
@@ -148,9 +148,9 @@ impl ScopeRules<'_> {
             return Some(Scope::Vm(id));
         };
         let restricted = |spec: &VmSpec| restricted_fields(self.state, vm.cluster, spec);
-        match restricted(&snapshot.spec_over(&vm.spec)) == restricted(&vm.spec) {
-            true => self.lasting_change(id),
-            false => self.attach(self.project_of(id)?, &vm.spec, &snapshot.spec),
+        match restricted(&snapshot.restored_spec(&vm.spec)) == restricted(&vm.spec) {
+            true => self.persistent_change(id),
+            false => self.scope_for_attached_disks(self.project_of(id)?, &vm.spec, &snapshot.spec),
         }
     }
 
@@ -166,7 +166,7 @@ impl ScopeRules<'_> {
             CloneSource::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
             CloneSource::Template(template) => {
                 let spec = &self.state.templates.get(&template)?.spec;
-                return self.attach(self.new_object(target)?, spec, &change.over(spec));
+                return self.scope_for_attached_disks(self.new_object(target)?, spec, &change.applied_to(spec));
             }
         };
         let source = self.state.vms.get(&vm)?;
@@ -174,11 +174,15 @@ impl ScopeRules<'_> {
             return self.project_of(vm);
         }
         let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
-        self.attach(self.new_object(target.or(Some(source.cluster)))?, &source.spec, &change.over(original))
+        self.scope_for_attached_disks(
+            self.new_object(target.or(Some(source.cluster)))?,
+            &source.spec,
+            &change.applied_to(original),
+        )
     }
 
     /// `owner`, unless `after` adds a stored disk that the user does not manage. The site's ISO images are for all.
-    fn attach(&self, owner: Scope, before: &VmSpec, after: &VmSpec) -> Option<Scope> {
+    fn scope_for_attached_disks(&self, owner: Scope, before: &VmSpec, after: &VmSpec) -> Option<Scope> {
         let state = self.state;
         let added_disks: Vec<DiskId> = after
             .volumes()
@@ -195,14 +199,14 @@ impl ScopeRules<'_> {
     pub(in crate::decide) fn disk(&self, disk: DiskId) -> Option<Scope> {
         let owner_scope = self.state.recorded_owner(&OwnedObject::Disk(disk)).map(|it| self.state.project_scope(it));
         // A member who is no admin is denied either way, and the denial should name the least role that suffices.
-        if owner_scope.is_some_and(|owner| self.roles.on(self.state, owner).is_some() && !self.is_admin(owner)) {
+        if owner_scope.is_some_and(|owner| self.roles.role_on(self.state, owner).is_some() && !self.is_admin(owner)) {
             return owner_scope;
         }
         owner_scope.or_else(|| self.new_object(None)).filter(|_| self.roles.manages_disks(self.state, &[disk]))
     }
 
     pub(in crate::decide) fn disk_settings(&self, disk: DiskId, settings: &[DiskSetting]) -> Option<Scope> {
-        if are_for_managers(self.state, settings) { self.disk(disk) } else { self.owner() }
+        if are_manager_editable(self.state, settings) { self.disk(disk) } else { self.owner() }
     }
 
     /// The project of a new VM or disk.
@@ -245,6 +249,6 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         restricted.fit_sockets_to_vcpus();
     }
     // A snapshot with memory stores the CPU model that the definition resolved to.
-    restricted.cpu.model = state.settled_model(cluster, spec.cpu.model);
+    restricted.cpu.model = state.resolved_cpu_model(cluster, spec.cpu.model);
     restricted
 }

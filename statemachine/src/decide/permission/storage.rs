@@ -18,19 +18,19 @@ pub(in crate::decide) struct StorageRoles<'a> {
 
 impl StorageRoles<'_> {
     pub(in crate::decide) fn create_disk(&self, domain: Option<DomainId>) -> Option<ScopedRoles> {
-        Some(vec![operator(domain?)])
+        Some(vec![operator_on(domain?)])
     }
 
     pub(in crate::decide) fn manage_disk(&self, disk: DiskId) -> Option<ScopedRoles> {
-        Some(domains_of(self.state, disk)?.map(admin).collect())
+        Some(domains_of(self.state, disk)?.map(admin_on).collect())
     }
 
     pub(in crate::decide) fn move_disk(&self, disk: DiskId, target: DomainId) -> Option<ScopedRoles> {
-        Some(domains_of(self.state, disk)?.chain([target]).map(admin).collect())
+        Some(domains_of(self.state, disk)?.chain([target]).map(admin_on).collect())
     }
 
     pub(in crate::decide) fn change_domain(&self, domain: DomainId, change: &DomainChange) -> Option<ScopedRoles> {
-        is_routine_change(self.state.domains.get(&domain)?.phase, change).then(|| vec![admin(domain)])
+        is_routine_change(self.state.domains.get(&domain)?.phase, change).then(|| vec![admin_on(domain)])
     }
 
     pub(in crate::decide) fn manage_template(&self, template: TemplateId) -> Option<ScopedRoles> {
@@ -45,21 +45,22 @@ impl StorageRoles<'_> {
         change: &VmSpecChange,
     ) -> Option<ScopedRoles> {
         let CloneSource::Template(template) = from else { return None };
-        let required_roles = [(self.template(template)?, UserRole::Operator)].into_iter().chain(domain.map(operator));
+        let required_roles =
+            [(self.template(template)?, UserRole::Operator)].into_iter().chain(domain.map(operator_on));
         let change = VmChange { spec: change.clone(), ..VmChange::default() };
         change.affects_only_guest().then(|| required_roles.collect())
     }
 
     fn template(&self, id: TemplateId) -> Option<Scope> {
-        self.state.templates.get(&id).map(|it| Scope::Template(TemplateKey::of(&it.name)))
+        self.state.templates.get(&id).map(|it| Scope::Template(TemplateKey::from_name(&it.name)))
     }
 }
 
-fn operator(domain: DomainId) -> (Scope, UserRole) {
+fn operator_on(domain: DomainId) -> (Scope, UserRole) {
     (Scope::Domain(domain), UserRole::Operator)
 }
 
-fn admin(domain: DomainId) -> (Scope, UserRole) {
+fn admin_on(domain: DomainId) -> (Scope, UserRole) {
     (Scope::Domain(domain), UserRole::Admin)
 }
 
@@ -82,14 +83,14 @@ fn is_routine_change(current: DomainPhase, change: &DomainChange) -> bool {
 
 impl Roles {
     /// Whether the user administers a cluster that is not isolated, and so may use every network and template.
-    pub fn shares_objects(&self, state: &State) -> bool {
+    pub fn administers_shared_cluster(&self, state: &State) -> bool {
         self.admin_clusters(state).any(|cluster| !state.is_isolated(cluster))
     }
 
     /// Whether the user may create disks on the domain.
     pub(crate) fn may_use_domain(&self, state: &State, domain: DomainId) -> bool {
         let data_center = state.domains.get(&domain).map(|domain| domain.data_center);
-        self.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
+        self.role_on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
             || self.admin_clusters(state).any(|it| !state.is_isolated(it) && state.data_center_of(it) == data_center)
     }
 
@@ -101,26 +102,29 @@ impl Roles {
         in_same_data_center.or_else(|| self.first_admin_cluster(state))
     }
 
-    pub fn sees_domain(&self, state: &State, domain: DomainId) -> bool {
-        self.on(state, Scope::Domain(domain)).is_some()
+    pub fn can_view_domain(&self, state: &State, domain: DomainId) -> bool {
+        self.role_on(state, Scope::Domain(domain)).is_some()
             || self.may_use_domain(state, domain)
             || self.any_project(state, |it| it.domains.contains(&domain))
     }
 
     /// `name` is the template's name as it is stored.
-    pub fn sees_template(&self, state: &State, name: &str) -> bool {
+    pub fn can_view_template(&self, state: &State, name: &str) -> bool {
         let owner = state.owner_of(&OwnedObject::template(name));
-        self.on(state, Scope::Template(TemplateKey::of(name))).is_some()
-            || owner.map_or_else(|| self.shares_objects(state), |project| self.on_project(state, project).is_some())
+        self.role_on(state, Scope::Template(TemplateKey::from_name(name))).is_some()
+            || owner.map_or_else(
+                || self.administers_shared_cluster(state),
+                |project| self.role_on_project(state, project).is_some(),
+            )
     }
 
-    /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin` shows the
+    /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin_on` shows the
     /// disks of an isolated cluster to others, or the disks of others to a user of an isolated cluster.
-    pub fn on_domain_of(&self, state: &State, disk: DiskId) -> Option<UserRole> {
+    pub fn role_on_disk_domain(&self, state: &State, disk: DiskId) -> Option<UserRole> {
         let stored_disk = state.disks.get(&disk)?;
         let is_private =
             || state.disk_clusters.get(&disk).is_some_and(|it| state.is_isolated(*it)) || self.is_tenant(state);
-        self.on(state, Scope::Domain(stored_disk.domain)).filter(|role| {
+        self.role_on(state, Scope::Domain(stored_disk.domain)).filter(|role| {
             *role == UserRole::Admin
                 || !self.is_foreign(state, &OwnedObject::Disk(disk))
                     && (stored_disk.content == DiskContent::Iso || !is_private())
@@ -128,10 +132,14 @@ impl Roles {
     }
 
     pub fn highest_on_domains(&self, state: &State) -> Option<UserRole> {
-        state.domains.iter().filter_map(|(id, _)| self.on(state, Scope::Domain(*id))).max()
+        state.domains.iter().filter_map(|(id, _)| self.role_on(state, Scope::Domain(*id))).max()
     }
 
     pub fn highest_on_templates(&self, state: &State) -> Option<UserRole> {
-        state.templates.values().filter_map(|it| self.on(state, Scope::Template(TemplateKey::of(&it.name)))).max()
+        state
+            .templates
+            .values()
+            .filter_map(|it| self.role_on(state, Scope::Template(TemplateKey::from_name(&it.name))))
+            .max()
     }
 }

@@ -9,7 +9,7 @@ pub(super) fn may_submit(request: &Request) -> bool {
         // `quorate leave`. Not `HostMove`, which would get it a certificate for an address of its choice.
         (Actor::Root(_), Command::HostMaintenance { host } | Command::HostRemove { host }) => *host == request.origin,
         // No host accepts this command from a peer (`Request::may_come_from`).
-        (Actor::Duty(_), Command::SiteRecover { .. }) => true,
+        (Actor::LeaderTask(_), Command::SiteRecover { .. }) => true,
         (Actor::Host(_), Command::HostNetwork(command)) => {
             matches!(
                 **command,
@@ -26,7 +26,7 @@ pub(super) fn may_submit(request: &Request) -> bool {
                 | Command::ReportHost { .. }
                 | Command::ReportLoad { .. }
                 | Command::ReportMachine { .. }
-                | Command::ReportProcessor { .. }
+                | Command::ReportCpu { .. }
                 | Command::ReportService { .. }
                 | Command::ReportUpgrade { .. }
                 | Command::ReportWatchdog { .. }

@@ -5,7 +5,7 @@ pub(super) mod ownership;
 pub(super) mod placement;
 pub(super) mod selection;
 
-use super::context::found;
+use super::context::or_not_found;
 use super::table::command_table;
 use super::{Context, Decided, cluster, composite, metadata, quota, validate};
 use crate::command::{CreatingCommand, ProjectChange, ProjectCommand};
@@ -24,12 +24,12 @@ command_table! {
     Assign { objects, project }: level 13, role Admin => ownership::assign(context, objects, *project);
 }
 
-pub(super) fn run_in(
+pub(super) fn decide_in_project(
     context: &Context<'_>,
     project: ProjectId,
     command: &CreatingCommand,
 ) -> Result<Decided, Rejection> {
-    known_name(context.state, project)?;
+    find_project_name(context.state, project)?;
     composite::decide_part(&Context { project: Some(project), ..*context }, command.clone().into())
 }
 
@@ -48,7 +48,7 @@ fn set(
 ) -> Result<Decided, Rejection> {
     let is_quota_only = name.is_none() && *change == ProjectChange { quota: change.quota, ..ProjectChange::default() };
     if let Some(cluster) = context.state.built_in_cluster(project).filter(|_| is_quota_only) {
-        return quota::set(context, cluster, change.quota.over(context.state.project_quota(project)));
+        return quota::set(context, cluster, change.quota.applied_to(context.state.project_quota(project)));
     }
     let stored_project = find_stored_project(context.state, project)?;
     define(context, project, stored_project, name.unwrap_or(&stored_project.name), change)
@@ -67,7 +67,7 @@ fn define(
     let definition = Project {
         name: cluster::unique_name(EntityKind::Project, name, other_names)?,
         description: change.description.as_ref().unwrap_or(&before.description).clone(),
-        quota: change.quota.over(before.quota),
+        quota: change.quota.applied_to(before.quota),
         clusters: change.clusters.as_ref().unwrap_or(&before.clusters).clone(),
         domains: change.domains.as_ref().unwrap_or(&before.domains).clone(),
         networks: change.networks.as_ref().unwrap_or(&before.networks).clone(),
@@ -75,18 +75,21 @@ fn define(
     };
     validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
     definition.clusters.iter().try_for_each(|id| context.cluster(*id).map(drop))?;
-    definition.domains.iter().try_for_each(|id| found(state.domains.get(id), EntityKind::Domain, id).map(drop))?;
+    definition
+        .domains
+        .iter()
+        .try_for_each(|id| or_not_found(state.domains.get(id), EntityKind::Domain, id).map(drop))?;
     for name in definition.networks.difference(&before.networks) {
         validate::text("network name", name, validate::NOTE_MAX)?;
         let network = OwnedObject::network(name);
-        found(network.name(state), EntityKind::Network, name)?;
+        or_not_found(network.name(state), EntityKind::Network, name)?;
         if state.owner_of(&network).is_some_and(|owner| owner != project) {
             return Err(state_error(EntityKind::Network, name, reasons::NETWORK_OF_OTHER_PROJECT));
         }
     }
     for name in &definition.repositories {
         validate::text("repository name", name, validate::NOTE_MAX)?;
-        found(state.repositories.get(name), EntityKind::Repository, name)?;
+        or_not_found(state.repositories.get(name), EntityKind::Repository, name)?;
     }
     Ok(if definition == *before { Decided::nothing() } else { Decided::one(ProjectDefined { project, definition }) })
 }
@@ -100,12 +103,12 @@ fn describe(state: &State, object: &OwnedObject) -> Option<String> {
     Some(format!("{} {}", object.kind().label(), object.name(state)?))
 }
 
-fn known_name(state: &State, project: ProjectId) -> Result<&str, Rejection> {
-    found(state.project_name(project), EntityKind::Project, project)
+fn find_project_name(state: &State, project: ProjectId) -> Result<&str, Rejection> {
+    or_not_found(state.project_name(project), EntityKind::Project, project)
 }
 
 fn find_stored_project(state: &State, project: ProjectId) -> Result<&Project, Rejection> {
-    let name = known_name(state, project)?;
+    let name = find_project_name(state, project)?;
     state.projects.get(&project).ok_or_else(|| state_error(EntityKind::Project, name, reasons::PROJECT_BUILT_IN))
 }
 

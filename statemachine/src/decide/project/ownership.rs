@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{known_name, placement, state_error};
-use crate::decide::context::found;
+use super::{find_project_name, placement, state_error};
+use crate::decide::context::or_not_found;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{DiskClusterAssigned, Event, OwnerChanged};
 use crate::ids::{DiskId, VmId};
@@ -11,13 +11,13 @@ use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{State, VmSpec};
-use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
+use crate::storage::{DiskContent, DiskOwner, disks_of, exclusive_disks_of};
 
 /// Keeps the batch below its size limit.
 const MAX_MOVED_OBJECTS: usize = 5000;
 
 /// Appends the owner of each object that the events create or delete.
-pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) {
+pub(in crate::decide) fn append_owner_events(context: &Context<'_>, events: &mut Vec<Event>) {
     let state = context.state;
     let is_relevant = |event: &Event| {
         matches!(event, Event::VmSpecChanged(_))
@@ -46,7 +46,7 @@ pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) 
             project.is_some()
                 && is_vm_disk(&after, *disk)
                 && state.owner_of(&OwnedObject::Disk(*disk)).is_none()
-                && (!state.disks.contains(disk) || state.vms_with(*disk).next().is_none())
+                && (!state.disks.contains(disk) || state.vms_using_disk(*disk).next().is_none())
         };
         owners.extend(disks_of(spec).filter(is_unowned_disk).map(|disk| (OwnedObject::Disk(disk), project)));
     }
@@ -71,7 +71,7 @@ fn inherited_owner(context: &Context<'_>, event: &Event) -> Option<ProjectId> {
 }
 
 pub(in crate::decide) fn owner_of_disks(state: &State, spec: &VmSpec) -> Option<ProjectId> {
-    own_disks_of(spec).find_map(|disk| state.recorded_owner(&OwnedObject::Disk(disk)))
+    exclusive_disks_of(spec).find_map(|disk| state.recorded_owner(&OwnedObject::Disk(disk)))
 }
 
 fn is_vm_disk(state: &State, disk: DiskId) -> bool {
@@ -107,14 +107,14 @@ pub(super) fn assign(
     project: Option<ProjectId>,
 ) -> Result<Decided, Rejection> {
     let state = context.state;
-    project.map(|project| known_name(state, project)).transpose()?;
+    project.map(|project| find_project_name(state, project)).transpose()?;
     let mut new_owners = BTreeMap::new();
     for object in objects.iter().collect::<BTreeSet<_>>() {
-        let name = found(object.name(state), object.kind(), object.key_text())?;
+        let name = or_not_found(object.name(state), object.kind(), object.key_text())?;
         if object.is_task() {
             return Err(state_error(object.kind(), &name, reasons::TASK_NOT_ASSIGNABLE));
         }
-        collect(state, object.clone(), project, &mut new_owners)?;
+        collect_new_owners(state, object.clone(), project, &mut new_owners)?;
         if new_owners.len() > MAX_MOVED_OBJECTS {
             return Err(validate::invalid("objects", reasons::too_many_items(&MAX_MOVED_OBJECTS)));
         }
@@ -126,7 +126,8 @@ pub(super) fn assign(
         .flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
     let members = state.pending_backup_groups().flat_map(|(_, group)| &group.members).map(|member| member.vm);
     let backup_vms = state.backup_tasks.values().filter_map(|task| task.work.vm()).chain(members).map(OwnedObject::Vm);
-    let object_backups = state.backup_tasks.iter().filter_map(|(id, _)| state.object_of_task(*id)?.owned(state));
+    let object_backups =
+        state.backup_tasks.iter().filter_map(|(id, _)| state.object_of_task(*id)?.to_owned_object(state));
     if let Some(busy_object) =
         job_objects.chain(backup_vms).chain(object_backups).find(|object| new_owners.contains_key(object))
     {
@@ -142,7 +143,7 @@ pub(super) fn assign(
 }
 
 /// Adds the object, and those that move with it.
-fn collect(
+fn collect_new_owners(
     state: &State,
     object: OwnedObject,
     project: Option<ProjectId>,
@@ -150,12 +151,12 @@ fn collect(
 ) -> Result<(), Rejection> {
     match &object {
         OwnedObject::Vm(id) => {
-            let vm = found(state.vms.get(id), object.kind(), id)?;
+            let vm = or_not_found(state.vms.get(id), object.kind(), id)?;
             let owner = project.unwrap_or(vm.cluster.into());
             placement::check_cluster(state, owner, vm.cluster)?;
             let snapshot_disks = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
             let snapshot_disks =
-                snapshot_disks.chain(state.spec_before_preview(*id).into_iter().flat_map(own_disks_of));
+                snapshot_disks.chain(state.spec_before_preview(*id).into_iter().flat_map(exclusive_disks_of));
             let disks =
                 state.specs_of(id, vm).flat_map(disks_of).chain(snapshot_disks).filter(|disk| is_vm_disk(state, *disk));
             new_owners.extend(disks.map(|disk| (OwnedObject::Disk(disk), Some(owner))));
@@ -164,7 +165,7 @@ fn collect(
         }
         OwnedObject::Template(_) => {
             for (_, template) in state.versions_of(&object.name(state).unwrap_or_default()) {
-                new_owners.extend(own_disks_of(&template.spec).map(|disk| (OwnedObject::Disk(disk), project)));
+                new_owners.extend(exclusive_disks_of(&template.spec).map(|disk| (OwnedObject::Disk(disk), project)));
             }
         }
         OwnedObject::SecurityGroup(_) if project.is_some() => {
@@ -176,7 +177,7 @@ fn collect(
         }
         OwnedObject::Pool(key) => {
             let mut members = state.members_of(state.pool_name(*key).unwrap_or_default());
-            members.try_for_each(|(vm, _)| collect(state, OwnedObject::Vm(vm), project, new_owners))?;
+            members.try_for_each(|(vm, _)| collect_new_owners(state, OwnedObject::Vm(vm), project, new_owners))?;
         }
         _ => {}
     }

@@ -12,7 +12,7 @@ use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Scope, State, UserRole, VmSpec};
-use crate::storage::{DiskContent, Job, JobStep, StepEffect, disks_of, own_disks_of};
+use crate::storage::{DiskContent, Job, JobStep, StepEffect, disks_of, exclusive_disks_of};
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Dependency {
@@ -34,7 +34,7 @@ enum Dependency {
 
 pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
     let state = context.state;
-    let mut objects: BTreeSet<_> = events.iter().filter_map(touched).collect();
+    let mut objects: BTreeSet<_> = events.iter().filter_map(affected_object).collect();
     let moved: BTreeSet<_> = events.iter().filter_map(|event| moved_object(context, event)).collect();
     let has_tenants = || state.has_projects() || state.has_tenants();
     let has_rules =
@@ -51,12 +51,14 @@ pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Resul
         objects.extend(possible_referrers(state));
     }
     let check = PlacementCheck { context, after: &after, moved };
-    objects.iter().try_for_each(|object| check.additions(object, dependencies(&after, object)))?;
-    events.iter().try_for_each(|event| if let Event::JobOrdered(e) = event { check.job(&e.definition) } else { Ok(()) })
+    objects.iter().try_for_each(|object| check.check_new_dependencies(object, dependencies(&after, object)))?;
+    events
+        .iter()
+        .try_for_each(|event| if let Event::JobOrdered(e) = event { check.check_job(&e.definition) } else { Ok(()) })
 }
 
 /// The object whose dependencies or quota usage the event can raise.
-pub(in crate::decide) fn touched(event: &Event) -> Option<OwnedObject> {
+pub(in crate::decide) fn affected_object(event: &Event) -> Option<OwnedObject> {
     Some(match event {
         Event::VmSpecChanged(e) => OwnedObject::Vm(e.vm),
         Event::VmClusterChanged(e) => OwnedObject::Vm(e.vm),
@@ -73,7 +75,7 @@ pub(in crate::decide) fn touched(event: &Event) -> Option<OwnedObject> {
 }
 
 fn moved_object(context: &Context<'_>, event: &Event) -> Option<OwnedObject> {
-    matches!(context.request.command, Command::Project(_)).then(|| touched(event)).flatten()
+    matches!(context.request.command, Command::Project(_)).then(|| affected_object(event)).flatten()
 }
 
 /// Hosts only finish what was accepted before, and an import recovers existing data unless it names a project.
@@ -82,7 +84,7 @@ fn is_exempt(context: &Context<'_>) -> bool {
 }
 
 pub(super) fn is_import(context: &Context<'_>) -> bool {
-    matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }))
+    matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainImportRecords { .. }))
 }
 
 fn possible_referrers(state: &State) -> Vec<OwnedObject> {
@@ -109,13 +111,13 @@ fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
             object_dependencies.extend(state.specs_of(id, vm).flat_map(|spec| guest_dependencies(state, spec)));
             let snapshot_disks = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
             let snapshot_disks =
-                snapshot_disks.chain(state.spec_before_preview(*id).into_iter().flat_map(own_disks_of));
+                snapshot_disks.chain(state.spec_before_preview(*id).into_iter().flat_map(exclusive_disks_of));
             object_dependencies.extend(snapshot_disks.map(|disk| Dependency::Private(OwnedObject::Disk(disk))));
             object_dependencies
                 .extend(state.pool_members.get(id).map(|it| Dependency::Private(OwnedObject::pool(&it.pool))));
         }
         OwnedObject::Disk(id) => {
-            object_dependencies.extend(state.domains_under([*id].into_iter()).into_iter().map(Dependency::Domain))
+            object_dependencies.extend(state.domains_of_disks([*id].into_iter()).into_iter().map(Dependency::Domain))
         }
         OwnedObject::Template(_) => object_dependencies
             .extend(state.versions_of(&name).iter().flat_map(|(_, it)| spec_dependencies(state, &it.spec))),
@@ -126,7 +128,7 @@ fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
             object_dependencies.push(Dependency::Shared(OwnedObject::template(&template.name)));
             object_dependencies.extend(state.default_cluster_of(owner).map(Dependency::Cluster));
             object_dependencies
-                .extend(state.domains_under(own_disks_of(&template.spec)).into_iter().map(Dependency::Domain));
+                .extend(state.domains_of_disks(exclusive_disks_of(&template.spec)).into_iter().map(Dependency::Domain));
             object_dependencies.extend(
                 spec_dependencies(state, &template.spec).into_iter().filter(|it| !matches!(it, Dependency::Private(_))),
             );
@@ -181,21 +183,21 @@ struct PlacementCheck<'a> {
 
 impl PlacementCheck<'_> {
     /// A job takes effect in a host's report, which is too late for a rejection.
-    fn job(&self, job: &Job) -> Result<(), Rejection> {
+    fn check_job(&self, job: &Job) -> Result<(), Rejection> {
         job.steps.iter().try_for_each(|step| match (step, job.vm) {
             (JobStep::Move { disk, domain }, _) => {
-                self.additions(&OwnedObject::Disk(*disk), vec![Dependency::Domain(*domain)])
+                self.check_new_dependencies(&OwnedObject::Disk(*disk), vec![Dependency::Domain(*domain)])
             }
-            (JobStep::Make { then: StepEffect::Restore { snapshot, .. }, .. }, Some(vm)) => {
+            (JobStep::CreateVolumes { effect: StepEffect::Restore { snapshot, .. }, .. }, Some(vm)) => {
                 let restored =
                     self.after.snapshots.get(&(vm, *snapshot)).map(|it| guest_dependencies(self.after, &it.spec));
-                self.additions(&OwnedObject::Vm(vm), restored.unwrap_or_default())
+                self.check_new_dependencies(&OwnedObject::Vm(vm), restored.unwrap_or_default())
             }
             _ => Ok(()),
         })
     }
 
-    fn additions(&self, object: &OwnedObject, new_dependencies: Vec<Dependency>) -> Result<(), Rejection> {
+    fn check_new_dependencies(&self, object: &OwnedObject, new_dependencies: Vec<Dependency>) -> Result<(), Rejection> {
         let before = self.context.state;
         let keeps_owner = before.owner_of(object) == self.after.owner_of(object);
         let existing = BTreeSet::from_iter(if keeps_owner { dependencies(before, object) } else { Vec::new() });
@@ -256,7 +258,8 @@ impl PlacementCheck<'_> {
             return Ok(());
         }
         let Some(description) = describe(state, other) else { return Ok(()) };
-        let is_visible = self.context.narrow_roles().is_none_or(|roles| roles.on_owner(state, other).is_some());
+        let is_visible =
+            self.context.roles_unless_site_admin().is_none_or(|roles| roles.role_on_owner(state, other).is_some());
         let why = match (object, other) {
             _ if is_visible => reasons::cross_project_reference(&description),
             // The user has written this name in a rule.
@@ -271,9 +274,9 @@ impl PlacementCheck<'_> {
 pub(in crate::decide) fn may_use_domain(context: &Context<'_>, project: ProjectId, domain: DomainId) -> bool {
     let state = context.state;
     let has_roles = || {
-        context.narrow_roles().is_some_and(|roles| {
-            roles.on_project(state, project) == Some(UserRole::Admin)
-                && roles.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
+        context.roles_unless_site_admin().is_some_and(|roles| {
+            roles.role_on_project(state, project) == Some(UserRole::Admin)
+                && roles.role_on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
         })
     };
     state.project_may_use_domain(project, domain) || !state.projects.contains(&project) && has_roles()

@@ -29,7 +29,7 @@ pub(in crate::decide) fn resolve(context: &Context<'_>) -> Result<Option<Project
     }
     let project_for_new = |source: Option<OwnedObject>| {
         let source_owner = || state.recorded_owner(source.as_ref()?);
-        requested_project.or_else(source_owner).or_else(|| context.narrow_roles()?.default_project(state))
+        requested_project.or_else(source_owner).or_else(|| context.roles_unless_site_admin()?.default_project(state))
     };
     Ok(match subject(state, command) {
         None => None,
@@ -98,20 +98,20 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
 }
 
 fn new_disk_subject(from: &DiskOrigin) -> Subject {
-    Subject::New(from.original().map(OwnedObject::Disk))
+    Subject::New(from.source_disk().map(OwnedObject::Disk))
 }
 
 fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
     Some(match command {
-        StorageCommand::DomainStock { .. } => Subject::New(None),
+        StorageCommand::DomainImportRecords { .. } => Subject::New(None),
         StorageCommand::DiskCreate { from, .. } => new_disk_subject(from),
         StorageCommand::VmClone { from, .. } => Subject::New(source_of(state, *from)),
         StorageCommand::TemplateCreate { name, from, .. } => Subject::Named {
-            object: OwnedObject::template(&names::vm(name).unwrap_or_default()),
+            object: OwnedObject::template(&names::normalize_vm(name).unwrap_or_default()),
             source: source_of(state, *from),
         },
         StorageCommand::PoolSet { name, pool } => {
-            let object = OwnedObject::pool(&names::vm(name).unwrap_or_default());
+            let object = OwnedObject::pool(&names::normalize_vm(name).unwrap_or_default());
             let source = source_of(state, CloneSource::Template(pool.template)).filter(|_| !object.exists(state));
             Subject::Named { object, source }
         }
@@ -132,7 +132,7 @@ fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
 fn backup_subject(state: &State, command: &BackupCommand) -> Option<Subject> {
     Some(Subject::Existing(match command {
         BackupCommand::ScheduleSet { name, .. } | BackupCommand::GroupScheduleSet { name, .. } => {
-            let object = OwnedObject::BackupSchedule(names::vm(name).unwrap_or_default());
+            let object = OwnedObject::BackupSchedule(names::normalize_vm(name).unwrap_or_default());
             return Some(Subject::Named { object, source: None });
         }
         BackupCommand::ScheduleRemove { name } => OwnedObject::BackupSchedule(name.clone()),
@@ -147,12 +147,12 @@ fn backup_subject(state: &State, command: &BackupCommand) -> Option<Subject> {
             RestoreTarget::NewVm { .. } => return Some(Subject::New(None)),
             RestoreTarget::Disks { vm, .. } | RestoreTarget::LostDisks { vm, .. } => OwnedObject::Vm(vm),
         },
-        BackupCommand::ObjectCreate { object, .. } => object.owned(state)?,
-        BackupCommand::ObjectRestore(order) => match (order.known_object(state), &order.saved) {
+        BackupCommand::ObjectCreate { object, .. } => object.to_owned_object(state)?,
+        BackupCommand::ObjectRestore(order) => match (order.existing_object(state), &order.saved) {
             (Some(object), _) => object,
             (None, SavedObject::Disk { .. }) => return Some(Subject::New(None)),
             (None, SavedObject::Template { definition, .. }) => {
-                let name = names::vm(order.name.as_ref().unwrap_or(&definition.name)).unwrap_or_default();
+                let name = names::normalize_vm(order.name.as_ref().unwrap_or(&definition.name)).unwrap_or_default();
                 return Some(Subject::Named { object: OwnedObject::template(&name), source: None });
             }
         },

@@ -80,7 +80,7 @@ pub(super) fn revoked_users(state: &State, newest: &State) -> Vec<Event> {
 }
 
 /// Directories, webhooks and repositories get their newest definitions, because a former one may not be trusted.
-pub(super) fn external_services(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn sync_external_services(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for name in
         state.directory_filters.changed(&newest.directory_filters).filter(|name| state.directories.contains(name))
@@ -111,7 +111,7 @@ pub(super) fn external_services(state: &State, newest: &State) -> Vec<Event> {
 }
 
 /// A name must not match an account or a group of the directory that it no longer matches in the newest state.
-pub(super) fn directory_identities(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn sync_directory_identities(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (user, entry) in newest.directory_entries.iter() {
         if state.users.contains(user) && state.directory_entries.get(user) != Some(entry) {
@@ -127,7 +127,7 @@ pub(super) fn directory_identities(state: &State, newest: &State) -> Vec<Event> 
 }
 
 /// The key of a certificate that was replaced or removed may be compromised.
-pub(super) fn site_certificate(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn sync_site_certificate(state: &State, newest: &State) -> Vec<Event> {
     let Some((&site, restored_certificate)) = state.site_certificates.iter().next() else { return Vec::new() };
     match newest.site_certificate() {
         Some(newest_certificate) if newest_certificate == restored_certificate => Vec::new(),

@@ -14,7 +14,7 @@ use crate::ids::{ClusterId, VmId};
 use crate::network::{NicFilter, NicProfile, OverlayOptions, ProfileOptions, VlanRange};
 use crate::state::{FirstBoot, Nic, State, VmSpec};
 
-pub(super) fn isolated_clusters(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn reapply_cluster_isolation(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (&cluster, restored_cluster) in state.clusters.iter() {
         if newest.is_isolated(cluster) && !state.is_isolated(cluster) {
@@ -28,7 +28,7 @@ pub(super) fn isolated_clusters(state: &State, newest: &State) -> Vec<Event> {
 
 /// A move to another cluster ends the access of the former cluster's users. The CLI warns of a move that cannot be
 /// repeated, such as to a cluster that is newer than the restore point.
-pub(super) fn moved_vms(context: &Context<'_>, newest: &State) -> Vec<Event> {
+pub(super) fn reapply_cluster_moves(context: &Context<'_>, newest: &State) -> Vec<Event> {
     let data_center = |id: ClusterId| context.state.clusters.get(&id).map(|it| it.data_center);
     let moves = context.state.vms.iter().filter_map(|(vm, restored_vm)| {
         let newest_vm = newest
@@ -41,7 +41,7 @@ pub(super) fn moved_vms(context: &Context<'_>, newest: &State) -> Vec<Event> {
 }
 
 /// Port forwards and floating IP addresses stay only if they still lead to the same NIC on the same network.
-pub(super) fn inbound(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn revoke_inbound_access(state: &State, newest: &State) -> Vec<Event> {
     let has_moved = |vm: VmId, nic: &str| network_of(state, vm, nic) != network_of(newest, vm, nic);
     let mut events: Vec<Event> = Vec::new();
     for (&(vm, port), target) in state.port_forwards.iter() {
@@ -61,7 +61,7 @@ fn network_of<'a>(state: &'a State, vm: VmId, nic: &str) -> Option<&'a str> {
     state.vms.get(&vm)?.spec.nics.iter().find(|it| it.id == nic).map(|it| it.network.as_str())
 }
 
-pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_overlays(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (name, restored_network) in state.networks.iter() {
         let Some(newest_network) = newest.networks.get(name) else { continue };
@@ -93,7 +93,7 @@ pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
     events
 }
 
-pub(super) fn nic_profiles(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_nic_profiles(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (name, restored_network) in state.physical_networks.iter() {
         let Some(newest_network) = newest.physical_networks.get(name) else { continue };
@@ -126,7 +126,7 @@ pub(super) fn nic_profiles(state: &State, newest: &State) -> Vec<Event> {
     events
 }
 
-pub(super) fn further_addresses(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_extra_addresses(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (key @ (vm, nic), restored_addresses) in
         state.further_addresses.iter().filter(|((vm, _), _)| newest.vms.contains(vm))
@@ -156,7 +156,7 @@ fn limit_profile(profile: &mut NicProfile, newest_profile: &NicProfile) {
 }
 
 /// The NICs, the cloud-init SSH keys and the passwords of VMs.
-pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_vm_definitions(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (&vm, restored_vm) in state.vms.iter() {
         let Some(newest_vm) = newest.vms.get(&vm) else { continue };
@@ -195,7 +195,7 @@ fn limit_nic(nic: &mut Nic, newest_nics: &[Nic], newest: &State) {
     let has_left_group = nic.security_groups.iter().any(|group| !newest_nic.security_groups.contains(group));
     let has_gained_filter = nic.security_groups.is_empty() && !newest_nic.security_groups.is_empty();
     let has_gained_deny =
-        newest_nic.security_groups.difference(&nic.security_groups).any(|it| newest.group_restricts(it));
+        newest_nic.security_groups.difference(&nic.security_groups).any(|it| newest.is_restrictive_group(it));
     nic.link_down |= has_left_group || has_gained_filter || has_gained_deny;
 }
 

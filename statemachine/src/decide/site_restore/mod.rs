@@ -9,13 +9,13 @@ mod security_groups;
 use super::storage::backup::site::remove_all_storage;
 use super::{Context, Decided, FEATURE_LEVEL, host, network, recover, vm};
 use crate::backup::{BackupRetention, BackupSchedule, Replica, ReplicaRole, Repository};
-use crate::batch::{Batch, SealedBatch};
+use crate::batch::{Batch, EncodedBatch};
 use crate::command::{Actor, Command, HostCandidate, Request};
 use crate::event::{
     BackupScheduleDefined, BackupScheduleGroupingChanged, BackupScheduleRemoved, Event, FeatureLevelActivated,
     HostJoined, ReplicaChanged, ReplicaRemoved, RepositoryConfigured, RepositoryDefined, SiteRecovered, SiteRestored,
 };
-use crate::evolve::{At, evolve};
+use crate::evolve::{BatchPosition, evolve};
 use crate::fold::Fold;
 use crate::ids::HostId;
 use crate::rejection::Rejection;
@@ -27,7 +27,7 @@ const MAX_BATCH_EVENTS: usize = 256;
 
 pub struct SiteRestore<'a> {
     /// The newest state in the repository, whose revocations apply even if an older one is restored.
-    pub newest: &'a State,
+    pub newest_state: &'a State,
     pub host: HostCandidate,
     pub ca: Fingerprint,
     /// The repository that holds the log, at the location where it was found.
@@ -45,38 +45,38 @@ const REVOCATIONS: &[Revocation] = &[
     credentials::revoked_tokens,
     credentials::revoked_roles,
     credentials::revoked_users,
-    credentials::external_services,
-    credentials::directory_identities,
-    credentials::site_certificate,
-    guest_access::isolated_clusters,
-    projects::grants,
-    projects::device_grants,
-    projects::owners,
-    projects::required_groups,
-    guest_access::inbound,
-    security_groups::rules_and_sets,
-    guest_access::overlay_networks,
-    guest_access::nic_profiles,
-    guest_access::further_addresses,
-    guest_access::definitions,
-    replicas,
+    credentials::sync_external_services,
+    credentials::sync_directory_identities,
+    credentials::sync_site_certificate,
+    guest_access::reapply_cluster_isolation,
+    projects::restrict_grants,
+    projects::restrict_device_grants,
+    projects::sync_owners,
+    projects::sync_required_groups,
+    guest_access::revoke_inbound_access,
+    security_groups::restrict_rules_and_sets,
+    guest_access::restrict_overlays,
+    guest_access::restrict_nic_profiles,
+    guest_access::restrict_extra_addresses,
+    guest_access::restrict_vm_definitions,
+    sync_replicas,
     super::vm_import::after_site_restore,
-    domain_keys,
-    luns,
+    sync_domain_keys,
+    sync_luns,
 ];
 
 impl SiteRestore<'_> {
     /// Appends the batches to `fold`, and returns them with the id of the new host.
-    pub fn apply(&self, fold: &mut Fold) -> Result<(HostId, Vec<SealedBatch>), Rejection> {
+    pub fn apply(&self, fold: &mut Fold) -> Result<(HostId, Vec<EncodedBatch>), Rejection> {
         host::check_candidate(&self.host)?;
         let (origin, stamp) = (HostId(fold.head.seq.next().0), fold.stamp.advance(self.now_ms));
         let events = self.events(fold, origin)?;
         let append = |events: &[Event]| {
             let (previous, actor, events) = (fold.head, Actor::Root(origin), events.to_vec());
             let batch = Batch { previous, stamp, actor, origin, idempotency: None, created: None, events };
-            let sealed = batch.seal();
-            fold.append(&batch, &sealed);
-            sealed
+            let encoded = batch.encode();
+            fold.append(&batch, &encoded);
+            encoded
         };
         let is_large = |event: &Event| {
             matches!(
@@ -97,9 +97,9 @@ impl SiteRestore<'_> {
         let site = fold.state.site.as_ref().ok_or(Rejection::NotInitialised)?;
         let cluster = fold.state.default_cluster().ok_or(Rejection::NotInitialised)?;
         let (generation, ca) =
-            (self.newest.site.as_ref().map_or(0, |it| it.generation).max(site.generation) + 1, self.ca);
+            (self.newest_state.site.as_ref().map_or(0, |it| it.generation).max(site.generation) + 1, self.ca);
         let command = Command::SiteRecover { generation, ca };
-        let request = Request { actor: Actor::Duty(origin), origin, idempotency: None, command };
+        let request = Request { actor: Actor::LeaderTask(origin), origin, idempotency: None, command };
         let (seq, stamp) = (fold.head.seq.next(), fold.stamp.advance(self.now_ms));
         let (mut state, mut all_events) = (fold.state.clone(), Vec::new());
         // Returns whether the rule has changed anything.
@@ -109,14 +109,14 @@ impl SiteRestore<'_> {
                 request: &request,
                 seq,
                 stamp,
-                objections: &[],
+                preflight_failures: &[],
                 chosen_id: None,
                 project: None,
-                encrypts: false,
+                encrypts_new_disks: false,
             };
             let mut events = rule(&context)?.events;
             network::addresses::reconcile(&context, &mut events)?;
-            events.iter().for_each(|event| evolve(&mut state, event, At { seq, at_ms: stamp.at_ms }));
+            events.iter().for_each(|event| evolve(&mut state, event, BatchPosition { seq, at_ms: stamp.at_ms }));
             all_events.extend_from_slice(&events);
             Ok::<_, Rejection>(!events.is_empty())
         };
@@ -124,7 +124,7 @@ impl SiteRestore<'_> {
             apply_rule(&|_| Ok(Decided::one(FeatureLevelActivated { level: FEATURE_LEVEL })))?;
         }
         apply_rule(&|_| Ok(Decided::one(SiteRecovered { generation, host: origin, ca })))?;
-        while apply_rule(&|context| recover::site(context, generation, ca))? {}
+        while apply_rule(&|context| recover::recover_site(context, generation, ca))? {}
         let restore_events: Vec<Event> = vec![
             HostJoined { host: origin, cluster, candidate: self.host.clone() }.into(),
             SiteRestored { site: site.id, seq: fold.head.seq, at_ms: fold.stamp.at_ms }.into(),
@@ -138,20 +138,20 @@ impl SiteRestore<'_> {
             })?;
         }
         for revocations in REVOCATIONS {
-            apply_rule(&|context| Ok(Decided::many(revocations(context.state, self.newest))))?;
+            apply_rule(&|context| Ok(Decided::many(revocations(context.state, self.newest_state))))?;
         }
-        apply_rule(&|context| Ok(Decided::many(guest_access::moved_vms(context, self.newest))))?;
+        apply_rule(&|context| Ok(Decided::many(guest_access::reapply_cluster_moves(context, self.newest_state))))?;
         let (name, definition) = &self.repository;
         apply_rule(&|_| Ok(Decided::one(RepositoryDefined { name: name.clone(), definition: definition.clone() })))?;
-        apply_rule(&|context| Ok(Decided::many(repository_settings(context.state, self.newest))))?;
-        apply_rule(&|context| Ok(Decided::many(backup_schedules(context.state, self.newest))))?;
+        apply_rule(&|context| Ok(Decided::many(sync_repository_settings(context.state, self.newest_state))))?;
+        apply_rule(&|context| Ok(Decided::many(sync_backup_schedules(context.state, self.newest_state))))?;
         Ok(all_events)
     }
 }
 
 /// The repositories do not go back in time, so a former schedule would expire backups that the newest one keeps. A former
 /// count that is higher stays, because the restore may be meant to undo its reduction.
-fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
+fn sync_backup_schedules(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (name, restored_schedule) in state.backup_schedules.iter() {
         let Some(newest_schedule) = newest.backup_schedules.get(name) else {
@@ -181,7 +181,7 @@ fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
 }
 
 /// Like the repositories, their settings are the newest ones. A copy job keeps the higher counts, as a schedule does.
-fn repository_settings(state: &State, newest: &State) -> Vec<Event> {
+fn sync_repository_settings(state: &State, newest: &State) -> Vec<Event> {
     let changed = state.repository_settings.changed(&newest.repository_settings);
     let configure = |name: &String| {
         let mut settings = newest.repository_settings.get(name).cloned().unwrap_or_default();
@@ -204,7 +204,7 @@ fn longer_retention(left: BackupRetention, right: BackupRetention) -> BackupRete
 }
 
 /// The domains do not go back in time, so their import needs the newest keys.
-fn domain_keys(state: &State, newest: &State) -> Vec<Event> {
+fn sync_domain_keys(state: &State, newest: &State) -> Vec<Event> {
     let is_new = |(id, newest_key): &(&DomainId, &DomainKey)| {
         newest_key.secret.is_some() && state.domain_keys.get(id) != Some(newest_key)
     };
@@ -216,7 +216,7 @@ fn domain_keys(state: &State, newest: &State) -> Vec<Event> {
 }
 
 /// The arrays do not go back in time, so a former target or CHAP password must not return.
-fn luns(state: &State, newest: &State) -> Vec<Event> {
+fn sync_luns(state: &State, newest: &State) -> Vec<Event> {
     let removed = state.luns.iter().filter(|(id, _)| !newest.luns.contains(id));
     let removed =
         removed.map(|(id, restored_lun)| crate::event::LunRemoved { lun: *id, name: restored_lun.name.clone() }.into());
@@ -227,13 +227,13 @@ fn luns(state: &State, newest: &State) -> Vec<Event> {
 }
 
 /// Other sites have acted on the newest claims, so older roles must not return. Planned failovers end.
-fn replicas(state: &State, newest: &State) -> Vec<Event> {
+fn sync_replicas(state: &State, newest: &State) -> Vec<Event> {
     let disabled = state.replicas.iter().filter(|(vm, _)| newest.vms.contains(vm) && !newest.replicas.contains(vm));
     let mut events: Vec<Event> = disabled.map(|(vm, _)| ReplicaRemoved { vm: *vm }.into()).collect();
     let deleted = state.replicas.iter().filter(|(vm, _)| !newest.vms.contains(vm) && !newest.replicas.contains(vm));
     for (vm, stored_replica) in newest.replicas.iter().chain(deleted) {
-        let role = if stored_replica.is_following() { ReplicaRole::Standby } else { ReplicaRole::Primary };
-        let replica = Replica { role, applied: None, update: None, is_recovered: true, ..stored_replica.clone() };
+        let role = if stored_replica.is_standby_side() { ReplicaRole::Standby } else { ReplicaRole::Primary };
+        let replica = Replica { role, applied: None, update: None, was_log_recovered: true, ..stored_replica.clone() };
         events.push(ReplicaChanged { vm: *vm, replica: Box::new(replica) }.into());
     }
     events

@@ -4,7 +4,7 @@ use crate::event::{DeviceMappingDefined, Event, OwnerChanged, ProjectDefined, Re
 use crate::project::{OwnedObject, Project};
 use crate::state::State;
 
-pub(super) fn grants(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_grants(state: &State, newest: &State) -> Vec<Event> {
     let events = state.projects.iter().filter_map(|(&project, restored_project)| {
         let newest_project = newest.projects.get(&project)?;
         let definition = Project {
@@ -19,7 +19,7 @@ pub(super) fn grants(state: &State, newest: &State) -> Vec<Event> {
     events.collect()
 }
 
-pub(super) fn device_grants(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_device_grants(state: &State, newest: &State) -> Vec<Event> {
     let events = state.device_mappings.iter().filter_map(|(name, restored_mapping)| {
         let (mut definition, newest_mapping) = (restored_mapping.clone(), newest.device_mappings.get(name));
         definition.projects.retain(|project| newest_mapping.is_some_and(|it| it.projects.contains(project)));
@@ -30,7 +30,7 @@ pub(super) fn device_grants(state: &State, newest: &State) -> Vec<Event> {
 
 /// An object that moved to a project newer than the restore point returns to its cluster or to the site. That project
 /// cannot be restored, because the log will use its id again.
-pub(super) fn owners(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn sync_owners(state: &State, newest: &State) -> Vec<Event> {
     // The restore has removed all disks, which return with their domains or from backups.
     let is_in_both = |it: &&OwnedObject| {
         !it.is_task() && it.exists(newest) && (matches!(it, OwnedObject::Disk(_)) || it.exists(state))
@@ -43,7 +43,7 @@ pub(super) fn owners(state: &State, newest: &State) -> Vec<Event> {
     moves.collect()
 }
 
-pub(super) fn required_groups(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn sync_required_groups(state: &State, newest: &State) -> Vec<Event> {
     let added = newest.required_groups.iter().filter(|(network, group)| {
         state.required_groups.get(*network) != Some(*group)
             && state.security_groups.contains(group)

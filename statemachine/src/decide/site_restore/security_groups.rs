@@ -11,7 +11,7 @@ use crate::event::{AddressSetDefined, Event};
 use crate::network::{AddressSet, FilterRule};
 use crate::state::State;
 
-pub(super) fn rules_and_sets(state: &State, newest: &State) -> Vec<Event> {
+pub(super) fn restrict_rules_and_sets(state: &State, newest: &State) -> Vec<Event> {
     let mut groups: BTreeMap<&String, BTreeSet<FilterRule>> =
         state.security_groups.iter().map(|(name, _)| (name, limited_rules(state, newest, name))).collect_map();
     let deny_rules = groups.values().flatten().filter(|rule| rule.is_deny());

@@ -58,10 +58,10 @@ fn check_name(field: &str, name: &str) -> RuleResult {
 }
 
 /// Whether both are the same image or directory. Clusters that share a monitor are one.
-pub(super) fn is_same_location(place: &DomainPlace, other: &DomainPlace) -> bool {
+pub(super) fn is_same_location(location: &DomainPlace, other: &DomainPlace) -> bool {
     use DomainPlace::{Cephfs, Rbd};
-    let Some((access, other_access)) = place.ceph().zip(other.ceph()) else { return false };
-    let is_same_object = match (place, other) {
+    let Some((access, other_access)) = location.ceph().zip(other.ceph()) else { return false };
+    let is_same_object = match (location, other) {
         (Rbd { pool, image, .. }, Rbd { pool: other_pool, image: other_image, .. }) => {
             (pool, image) == (other_pool, other_image)
         }

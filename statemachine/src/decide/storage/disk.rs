@@ -1,6 +1,6 @@
 //! Disk commands: create, upload, copy, resize, move, merge, delete and adopt.
 
-use super::draft::{Draft, free_name, new_name, state_error};
+use super::draft::{Draft, state_error, unique_name, validate_new_name};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach, disk_settings, domain};
 use crate::command::{DiskOrigin, NewDisk};
@@ -13,7 +13,7 @@ use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::settings::Derivation;
 use crate::state::{Created, Disk, DiskFormat};
-use crate::storage::usage::Usage;
+use crate::storage::usage::VolumeUsage;
 use crate::storage::{
     Allocation, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, Image, ImageFormat, Job, JobKind, JobProduct,
     JobStep, MIB, NewVolume, Source, StepEffect, StoredDisk, StoredVolume, Task, format_size,
@@ -23,7 +23,7 @@ const SECTOR_BYTES: u64 = 512;
 const SHA256_HEX_DIGITS: usize = 64;
 
 pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigin) -> RuleResult {
-    let name = new_name(EntityKind::Disk, &new_disk.name, |name| draft.state.disk_names.get(name).is_some())?;
+    let name = validate_new_name(EntityKind::Disk, &new_disk.name, |name| draft.state.disk_names.get(name).is_some())?;
     let (content, source_domain) = match from {
         DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) | DiskOrigin::BlankIso => (DiskContent::Iso, None),
         DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
@@ -38,17 +38,17 @@ pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigi
         (None, true) => Allocation::Sparse,
         (specified, _) => specified.unwrap_or_default(),
     };
-    let owner = if new_disk.with_vm { DiskOwner::Vm } else { DiskOwner::Nobody };
+    let owner = if new_disk.delete_with_vm { DiskOwner::Vm } else { DiskOwner::Nobody };
     let definition = StoredDisk {
         shareable: new_disk.shareable,
         wipe: new_disk.wipe,
-        ..without_volume(&name, content, domain, owner)
+        ..new_empty_disk(&name, content, domain, owner)
     };
     let disk = define(draft, definition)?;
-    if let Some(original) = from.original() {
+    if let Some(original) = from.source_disk() {
         disk_settings::inherit(draft, disk, &draft.base.state.settings_of_disk(original), Derivation::Clone)?;
     }
-    let creator_roles = draft.base.narrow_roles().filter(|_| draft.base.project.is_none());
+    let creator_roles = draft.base.roles_unless_site_admin().filter(|_| draft.base.project.is_none());
     if let Some(cluster) = creator_roles.and_then(|roles| roles.cluster_for_disk(&draft.state, domain)) {
         draft.emit(DiskClusterAssigned { disk, cluster });
     }
@@ -65,12 +65,12 @@ pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigi
             return Err(validate::invalid("size", reasons::DISK_SIZE_REQUIRED));
         }
         DiskOrigin::Blank | DiskOrigin::BlankIso => {
-            JobRequest::new(JobKind::Create, &name).make(vec![volume], StepEffect::Nothing)
+            JobRequest::new(JobKind::Create, &name).create_volumes(vec![volume], StepEffect::Nothing)
         }
-        DiskOrigin::Upload(image) => upload(&name, volume, image)?,
-        DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
+        DiskOrigin::Upload(image) => upload_job(&name, volume, image)?,
+        DiskOrigin::Copy(original) => copy_job(draft, volume, *original)?,
         DiskOrigin::Snapshot { vm, snapshot, disk, overlay } => {
-            super::snapshot_disks::copy(draft, volume, (*vm, *snapshot), *disk, *overlay)?
+            super::snapshot_disks::copy_job(draft, volume, (*vm, *snapshot), *disk, *overlay)?
         }
     };
     (job_request.0.subject, job_request.0.product) = (name, Some(JobProduct::Disk(disk)));
@@ -78,7 +78,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigi
     job_request.submit(draft)
 }
 
-pub(super) fn without_volume(name: &str, content: DiskContent, domain: DomainId, owner: DiskOwner) -> StoredDisk {
+pub(super) fn new_empty_disk(name: &str, content: DiskContent, domain: DomainId, owner: DiskOwner) -> StoredDisk {
     StoredDisk { name: name.to_owned(), content, domain, top: None, shareable: false, wipe: false, owner }
 }
 
@@ -92,7 +92,7 @@ pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
 /// Defines the disk under its name, or under the closest unused name.
 pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> RuleResult<DiskId> {
     check_limit(draft)?;
-    definition.name = free_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
+    definition.name = unique_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
     let disk = match draft.base.chosen_id {
         Some(ChosenId::Disk(chosen)) => chosen,
         _ => DiskId(draft.new_id()),
@@ -112,7 +112,7 @@ fn rounded_size(bytes: u64) -> RuleResult<u64> {
     }
 }
 
-fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest> {
+fn upload_job(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest> {
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
         return Err(validate::invalid("image", reasons::image_size_invalid(&format_size(StoredDisk::MAX_BYTES))));
     }
@@ -124,24 +124,25 @@ fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest
     let upload_volume =
         NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
     let receive_job = JobRequest::new(JobKind::Upload, name)
-        .make(vec![upload_volume], StepEffect::Nothing)
-        .step(JobStep::Receive { disk: volume.disk });
-    Ok(receive_job.make(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], StepEffect::Nothing))
+        .create_volumes(vec![upload_volume], StepEffect::Nothing)
+        .add_step(JobStep::Receive { disk: volume.disk });
+    Ok(receive_job
+        .create_volumes(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], StepEffect::Nothing))
 }
 
-fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<JobRequest> {
+fn copy_job(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<JobRequest> {
     let job_request = JobRequest::on_disk(draft, JobKind::Copy, original)?;
-    let ((top, top_volume), disk) = (draft.top(original)?, draft.disk(original)?);
+    let ((top, top_volume), disk) = (draft.top_volume(original)?, draft.disk(original)?);
     if volume.bytes != 0 && volume.bytes < top_volume.bytes {
         return Err(validate::invalid("size", reasons::copy_too_small(&disk.name, &format_size(top_volume.bytes))));
     }
     let copy = vec![NewVolume { bytes: volume.bytes.max(top_volume.bytes), source: Source::Copy(top), ..volume }];
     if !job_request.0.live || disk.content != DiskContent::Data {
-        return Ok(job_request.make(copy, StepEffect::Nothing));
+        return Ok(job_request.create_volumes(copy, StepEffect::Nothing));
     }
     Ok(job_request
-        .make(vec![job::layer_on(draft, original)?], StepEffect::Nothing)
-        .make(copy, StepEffect::Nothing)
+        .create_volumes(vec![job::new_overlay(draft, original)?], StepEffect::Nothing)
+        .create_volumes(copy, StepEffect::Nothing)
         .merge([original]))
 }
 
@@ -149,7 +150,7 @@ pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wi
     let (before, state) = (draft.disk(disk)?, draft.base.state);
     let is_taken = |name: &str| state.disk_names.get(name).is_some_and(|other| *other != disk);
     let (name, wipe) =
-        (new_name(EntityKind::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
+        (validate_new_name(EntityKind::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
     if (&name, wipe) != (&before.name, before.wipe) {
         check_not_detached(draft, disk)?;
         draft.emit(DiskDefined { disk, definition: StoredDisk { name, wipe, ..before } });
@@ -175,7 +176,7 @@ pub(super) fn check_not_detached(draft: &Draft<'_>, disk: DiskId) -> RuleResult 
 /// Adds a larger overlay and merges it, so that nothing that a guest or a snapshot reads is changed in place.
 pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleResult {
     let (stored_disk, job_request) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Resize, disk)?);
-    let (layer, bytes) = (job::layer_on(draft, disk)?, rounded_size(bytes)?);
+    let (layer, bytes) = (job::new_overlay(draft, disk)?, rounded_size(bytes)?);
     let reject = |why: String| Err(state_error(EntityKind::Disk, &stored_disk.name, why));
     if !stored_disk.is_resizable() {
         return reject(reasons::DISK_NOT_RESIZABLE.to_owned());
@@ -188,20 +189,23 @@ pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleRes
     }
     match bytes == layer.bytes {
         true => Ok(()),
-        false => job_request.make(vec![NewVolume { bytes, ..layer }], StepEffect::Nothing).merge([disk]).submit(draft),
+        false => job_request
+            .create_volumes(vec![NewVolume { bytes, ..layer }], StepEffect::Nothing)
+            .merge([disk])
+            .submit(draft),
     }
 }
 
 /// Moves a disk to another domain. A running guest writes to the new domain from the first step on.
-pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult {
+pub(super) fn move_disk(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult {
     // This move is queued behind the jobs on the VM's other disks (`State::is_queued`), so they do not block it.
-    let vms: Vec<_> = draft.state.vms_with(disk).map(|(vm, _)| Some(vm)).collect();
+    let vms: Vec<_> = draft.state.vms_using_disk(disk).map(|(vm, _)| Some(vm)).collect();
     draft.state.jobs.retain(|_, job| !(vms.len() == 1 && vms.contains(&job.vm) && is_on_another_disk(job, disk)));
     let (stored_disk, mut job_request) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Move, disk)?);
-    let layer = NewVolume { domain, ..job::layer_on(draft, disk)? };
+    let layer = NewVolume { domain, ..job::new_overlay(draft, disk)? };
     // A snapshot on another branch may be elsewhere while the disk's own chain is on the target.
     job_request.0.domains = draft.state.split_disks().remove(&disk).unwrap_or_default();
-    if job_request.0.domains.is_empty() && draft.state.domains_under([disk].into_iter()).into_iter().eq([domain]) {
+    if job_request.0.domains.is_empty() && draft.state.domains_of_disks([disk].into_iter()).into_iter().eq([domain]) {
         return Ok(());
     }
     check_not_backing(draft, disk, &stored_disk)?;
@@ -219,9 +223,9 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
         return Err(state_error(EntityKind::Disk, &stored_disk.name, why));
     }
     if job_request.0.live {
-        job_request = job_request.make(vec![layer], StepEffect::Nothing);
+        job_request = job_request.create_volumes(vec![layer], StepEffect::Nothing);
     }
-    job_request.step(JobStep::Move { disk, domain }).merge([disk]).submit(draft)
+    job_request.add_step(JobStep::Move { disk, domain }).merge([disk]).submit(draft)
 }
 
 /// The volumes of a template never change their headers, so its thin clones simply keep them.
@@ -229,7 +233,7 @@ fn check_not_backing(draft: &Draft<'_>, disk: DiskId, stored_disk: &StoredDisk) 
     if matches!(stored_disk.owner, DiskOwner::Template(_)) {
         return Ok(());
     }
-    let (state, shared) = (&draft.state, Usage::of(&draft.state).shared());
+    let (state, shared) = (&draft.state, VolumeUsage::from_state(&draft.state).shared_volumes());
     let mut own_shared_volumes =
         shared.into_iter().filter(|(id, _)| state.volumes.get(id).is_some_and(|volume| volume.disk == disk));
     match own_shared_volumes.find_map(|(_, other)| state.disks.get(&other)) {
@@ -246,12 +250,13 @@ fn is_on_another_disk(job: &Job, disk: DiskId) -> bool {
 
 pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let mut job_request = JobRequest::on_disk(draft, JobKind::Merge, disk)?;
-    if draft.state.has_unsettled_header(disk) {
-        return job_request.make(vec![job::layer_on(draft, disk)?], StepEffect::Nothing).submit(draft);
+    if draft.state.has_stale_header_risk(disk) {
+        return job_request.create_volumes(vec![job::new_overlay(draft, disk)?], StepEffect::Nothing).submit(draft);
     }
-    let is_due = Usage::of(&draft.state).merges().any(|(merge_disk, ..)| merge_disk == disk);
+    let is_due = VolumeUsage::from_state(&draft.state).mergeable_pairs().any(|(merge_disk, ..)| merge_disk == disk);
     // A pending VM start takes priority over an optional merge.
-    let is_vm_waiting = job_request.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());
+    let is_vm_waiting =
+        job_request.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.awaits_placement());
     if job_request
         .0
         .vm
@@ -260,43 +265,47 @@ pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
         job_request.0.kind = JobKind::CheckpointMerge;
     }
     // The leader would cancel it at once, and then order it again.
-    let would_obstruct_backup = job_request.0.kind == JobKind::CheckpointMerge
-        && job_request.0.vm.is_some_and(|vm| crate::backup::is_needed_elsewhere(&draft.state, vm));
-    if is_due && !is_vm_waiting && !would_obstruct_backup { job_request.merge([disk]).submit(draft) } else { Ok(()) }
+    let would_delay_placement = job_request.0.kind == JobKind::CheckpointMerge
+        && job_request.0.vm.is_some_and(|vm| crate::backup::needs_placement(&draft.state, vm));
+    if is_due && !is_vm_waiting && !would_delay_placement { job_request.merge([disk]).submit(draft) } else { Ok(()) }
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let name = draft.disk(disk)?.name;
-    job::check_free(&draft.state, disk)?;
+    job::check_unlocked(&draft.state, disk)?;
     draft.emit(DiskRemoved { disk, name });
     Ok(())
 }
 
 pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> RuleResult {
-    let (vm, domain) = (draft.vm(id)?, domain::choose_for(draft, domain, Some(draft.vm(id)?.cluster))?);
-    attach::check_down(&draft.state, id, &vm)?;
+    let (vm, domain) = (draft.vm(id)?, domain::choose_for_cluster(draft, domain, Some(draft.vm(id)?.cluster))?);
+    attach::check_vm_down(&draft.state, id, &vm)?;
     let mut job_request = JobRequest::on_vm(draft, JobKind::Adopt, id)?;
     job_request.0.host = Some(draft.base.request.origin);
-    let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
-    let variables =
-        vm.spec.uefi_variables.iter().map(|path| (Disk::raw(attach::VARIABLES, path), DiskContent::Variables));
+    let exclusive_disks = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
+    let variables = vm
+        .spec
+        .uefi_variables
+        .iter()
+        .map(|path| (Disk::raw(attach::UEFI_VARIABLES_DEVICE, path), DiskContent::Variables));
     let mut volumes = Vec::new();
-    for (file, content) in own.map(|disk| (disk.clone(), DiskContent::Data)).chain(variables) {
-        if DiskId::of_path(&file.path).is_some() || crate::storage::direct_lun_wwid(&file.path).is_some() {
+    for (file, content) in exclusive_disks.map(|disk| (disk.clone(), DiskContent::Data)).chain(variables) {
+        if DiskId::from_path(&file.path).is_some() || crate::storage::direct_lun_wwid(&file.path).is_some() {
             continue;
         }
-        let uses_file =
-            |spec: &crate::state::VmSpec| file.volumes().take(1).any(|own| spec.volumes().any(|it| it.clashes(&own)));
+        let uses_file = |spec: &crate::state::VmSpec| {
+            file.volumes().take(1).any(|exclusive_disks| spec.volumes().any(|it| it.conflicts_with(&exclusive_disks)))
+        };
         let state = draft.base.state;
         if let Some((_, other)) =
             state.vms.iter().find(|(other, it)| **other != id && state.specs_of(other, it).any(uses_file))
         {
             return Err(wrong_state(&vm, reasons::file_used_by_other_vm(&other.name, &file.path)));
         }
-        let disk = define(draft, without_volume(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
+        let disk = define(draft, new_empty_disk(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
         let allocation = if file.format == DiskFormat::Qcow2 { Allocation::Thin } else { Allocation::Sparse };
         let bytes = if content == DiskContent::Variables { StoredDisk::VARIABLES_BYTES } else { 0 };
         volumes.push(NewVolume { disk, domain, allocation, bytes, source: Source::Path(Box::new(file)) });
     }
-    if volumes.is_empty() { Ok(()) } else { job_request.make(volumes, StepEffect::Adopt).submit(draft) }
+    if volumes.is_empty() { Ok(()) } else { job_request.create_volumes(volumes, StepEffect::Adopt).submit(draft) }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::draft::{Draft, free_name};
+use super::draft::{Draft, unique_name};
 use crate::event::{
     AnnotationsChanged, DiskClusterAssigned, DiskDefined, DiskRecreated, DiskRemoved, OwnerChanged, SnapshotDefined,
     VolumeDefined,
@@ -12,8 +12,8 @@ use crate::ids::{self, VmId};
 use crate::project::OwnedObject;
 use crate::state::{AnnotatedObject, State, VmSpec};
 use crate::storage::{
-    DiskId, DiskOwner, DomainId, DomainPhase, Snapshot, SnapshotId, SnapshotKind, StoredDisk, StoredVolume, disks_of,
-    own_disks_of, places_of,
+    DiskId, DiskOwner, DomainId, DomainPhase, Snapshot, SnapshotId, SnapshotKind, StoredDisk, StoredVolume,
+    disk_paths_mut, disks_of, exclusive_disks_of,
 };
 
 /// Without this record, an import cannot distinguish the original from the stale source of a move.
@@ -31,7 +31,8 @@ pub(super) fn is_superseded(state: &State, domain: DomainId, disk: DiskId, impor
     let mut heads = state.snapshots.values().filter_map(|it| it.volumes.get(&disk).copied()).chain(stored_disk.top);
     // The recreated disk may itself have been moving to or from the domain.
     ![domain, imported_disk.domain].contains(&stored_disk.domain)
-        && heads.all(|head| state.chain(head).is_some_and(|chain| chain.iter().all(|(_, it)| it.domain != domain)))
+        && heads
+            .all(|head| state.backing_chain(head).is_some_and(|chain| chain.iter().all(|(_, it)| it.domain != domain)))
 }
 
 /// Assigns the volumes of `old` to `new`: those on `domain`, or else all.
@@ -67,7 +68,7 @@ pub(super) fn substitute_of(state: &State, old: DiskId) -> Option<DiskId> {
 /// An imported VM that the site has deleted meanwhile gets the disks that return with it.
 pub(super) fn imported_spec(state: &State, spec: &VmSpec) -> VmSpec {
     let mut imported = spec.clone();
-    for old in own_disks_of(spec) {
+    for old in exclusive_disks_of(spec) {
         if let Some(new) = substitute_of(state, old) {
             replace_in_spec(&mut imported, old, new);
         }
@@ -103,20 +104,20 @@ pub(super) fn imported_snapshot(state: &State, id: (VmId, SnapshotId), mut snaps
 
 /// Frees the ID of a detached disk, which keeps its content and snapshots as `NAME-detached`. Returns false, and
 /// changes nothing, if the disk is in use or the metadata of its domains cannot follow.
-pub(super) fn release(draft: &mut Draft<'_>, old: DiskId) -> bool {
+pub(super) fn try_free_disk_id(draft: &mut Draft<'_>, old: DiskId) -> bool {
     let state = draft.state.clone();
     let Some(stored_disk) = state.disks.get(&old) else { return true };
     let is_named_in = |spec: &VmSpec| disks_of(spec).any(|disk| disk == old);
     let is_active = |id: &DomainId| state.domains.get(id).is_some_and(|it| it.phase == DomainPhase::Active);
-    if state.vms_with(old).next().is_some()
+    if state.vms_using_disk(old).next().is_some()
         || state.templates.values().any(|it| is_named_in(&it.spec))
         || state.chain_of_disk(old).is_none()
-        || !state.domains_under([old].into_iter()).iter().all(is_active)
+        || !state.domains_of_disks([old].into_iter()).iter().all(is_active)
     {
         return false;
     }
     let new = DiskId(draft.new_id());
-    let name = free_name(&format!("{}-detached", stored_disk.name), |name| state.disk_names.get(name).is_some());
+    let name = unique_name(&format!("{}-detached", stored_disk.name), |name| state.disk_names.get(name).is_some());
     draft.emit(DiskDefined {
         disk: new,
         definition: StoredDisk { name, owner: DiskOwner::Nobody, ..stored_disk.clone() },
@@ -145,8 +146,8 @@ fn replace_in_snapshot(snapshot: &mut Snapshot, old: DiskId, new: DiskId) {
 }
 
 fn replace_in_spec(spec: &mut VmSpec, old: DiskId, new: DiskId) {
-    for (path, _) in places_of(spec) {
-        if DiskId::of_path(path) == Some(old) {
+    for (path, _) in disk_paths_mut(spec) {
+        if DiskId::from_path(path) == Some(old) {
             *path = new.path();
         }
     }

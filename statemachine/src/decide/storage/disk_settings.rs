@@ -7,7 +7,7 @@ use crate::event::{DiskSettingsChanged, DomainRemoved, Event};
 use crate::ids::DiskId;
 use crate::reasons;
 use crate::rejection::EntityKind;
-use crate::settings::{ChangedBy, Derivation, DiskSetting, DiskSettings};
+use crate::settings::{Derivation, DiskSetting, DiskSettings, EditableBy};
 use crate::state::State;
 use crate::storage::DomainPhase;
 
@@ -23,8 +23,8 @@ pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, settings: &[DiskSettin
     replace(draft, disk, &after)
 }
 
-pub(in crate::decide) fn are_for_managers(_: &State, settings: &[DiskSetting]) -> bool {
-    settings.iter().all(|setting| setting.changed_by() == ChangedBy::Manager)
+pub(in crate::decide) fn are_manager_editable(_: &State, settings: &[DiskSetting]) -> bool {
+    settings.iter().all(|setting| setting.changed_by() == EditableBy::Manager)
 }
 
 pub(super) fn inherit(

@@ -5,7 +5,7 @@
 //!                              ^-----------------------------------------'
 //! ```
 
-use super::draft::{Draft, new_name, state_error};
+use super::draft::{Draft, state_error, validate_new_name};
 use super::job::{self, JobRequest};
 use super::{RuleResult, ceph, registered_lun};
 use crate::command::DomainChange;
@@ -20,10 +20,10 @@ use crate::mutant::SiteMutant;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Created, Sealed, UserRole};
-use crate::storage::usage::Usage;
+use crate::storage::usage::VolumeUsage;
 use crate::storage::{
     BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LunName, Space,
-    disks_of, extents, own_disks_of,
+    disks_of, exclusive_disks_of, extents,
 };
 
 const DEFAULT_WARNING_PERCENT: u8 = 10;
@@ -40,7 +40,7 @@ pub(super) fn add(
     draft: &mut Draft<'_>,
     domain: DomainId,
     name: &str,
-    place: &DomainPlace,
+    location: &DomainPlace,
     secret: Option<Sealed>,
     generation: u64,
 ) -> RuleResult {
@@ -48,20 +48,20 @@ pub(super) fn add(
         let why = reasons::domain_exists(&existing_domain.name);
         return Err(state_error(EntityKind::Domain, &existing_domain.name, why));
     }
-    let name = new_name(EntityKind::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
+    let name = validate_new_name(EntityKind::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
     if draft.state.domains.len() >= DOMAINS_MAX {
         return Err(validate::invalid("storage", reasons::too_many_domains(&DOMAINS_MAX)));
     }
-    check_location(draft, domain, place)?;
+    check_location(draft, domain, location)?;
     let (context, host) = (draft.context(), draft.base.request.origin);
     let definition = Domain {
         name,
         data_center: context.cluster(context.host(host)?.cluster)?.data_center,
-        place: place.clone(),
+        location: location.clone(),
         secret,
         phase: DomainPhase::Uninitialized,
         layout: BlockLayout::default(),
-        required: place.only_host().is_none(),
+        required: location.local_host().is_none(),
         warning_percent: DEFAULT_WARNING_PERCENT,
         critical_bytes: None,
     };
@@ -72,11 +72,11 @@ pub(super) fn add(
 }
 
 /// Validates a domain's location. These values reach the command lines of mount, iscsiadm and LVM.
-fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleResult {
+fn check_location(draft: &Draft<'_>, id: DomainId, location: &DomainPlace) -> RuleResult {
     if draft.state.is_witness(draft.base.request.origin) {
         return Err(validate::invalid("host", reasons::DOMAIN_ON_WITNESS));
     }
-    match place {
+    match location {
         DomainPlace::Local { host, .. } if *host != draft.base.request.origin => {
             return Err(validate::invalid("host", reasons::LOCAL_DOMAIN_WRONG_HOST));
         }
@@ -104,15 +104,15 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
             }
             if let Some(iscsi) = iscsi {
                 check_iscsi(iscsi)?;
-                let stored = draft.state.domains.get(&id).map(|domain| &domain.place);
+                let stored = draft.state.domains.get(&id).map(|domain| &domain.location);
                 if !matches!(stored, Some(DomainPlace::Block { iscsi: Some(stored), .. }) if stored == iscsi) {
                     registered_lun::check_user_of_luns(&draft.state, None, iscsi)?;
                 }
             }
         }
     }
-    let is_same = |other: &DomainPlace| other == place || ceph::is_same_location(other, place);
-    match draft.state.domains.iter().find(|(other, domain)| **other != id && is_same(&domain.place)) {
+    let is_same = |other: &DomainPlace| other == location || ceph::is_same_location(other, location);
+    match draft.state.domains.iter().find(|(other, domain)| **other != id && is_same(&domain.location)) {
         Some((_, other)) => Err(state_error(EntityKind::Domain, &other.name, reasons::LOCATION_IN_USE)),
         None => Ok(()),
     }
@@ -142,11 +142,11 @@ fn check_portals(iscsi: &Iscsi) -> RuleResult {
 pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[String]) -> RuleResult {
     let before = draft.domain(domain)?;
     let mut definition = before.clone();
-    let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.place else {
+    let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.location else {
         return Err(state_error(EntityKind::Domain, &before.name, reasons::DOMAIN_NOT_ISCSI));
     };
     iscsi.portal = portals.join(",");
-    check_location(draft, domain, &definition.place)?;
+    check_location(draft, domain, &definition.location)?;
     if definition != before {
         draft.emit(DomainDefined { domain, definition });
     }
@@ -155,7 +155,7 @@ pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[St
 
 pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> RuleResult {
     let before = draft.domain(domain)?;
-    if !before.place.is_block() {
+    if !before.location.is_block() {
         return Err(state_error(EntityKind::Domain, &before.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE));
     }
     let current_luns = &before.layout.luns;
@@ -173,9 +173,14 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
 }
 
 /// Adds LUNs to the layout. Existing LUNs cannot be removed or changed.
-pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> RuleResult {
+pub(super) fn set_layout(
+    draft: &mut Draft<'_>,
+    domain: DomainId,
+    names: &[String],
+    layout: &BlockLayout,
+) -> RuleResult {
     let mut definition = draft.domain(domain)?;
-    match &mut definition.place {
+    match &mut definition.location {
         DomainPlace::Block { luns, .. } => *luns = names.to_vec(),
         DomainPlace::Rbd { .. } if names.len() == 1 => {}
         DomainPlace::Rbd { .. } => {
@@ -183,10 +188,10 @@ pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String],
         }
         _ => return Err(state_error(EntityKind::Domain, &definition.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE)),
     }
-    check_location(draft, domain, &definition.place)?;
+    check_location(draft, domain, &definition.location)?;
     let only_adds =
         layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);
-    if !only_adds || names.len() != layout.luns.len() || !extents::is_sound(&draft.state, domain, layout) {
+    if !only_adds || names.len() != layout.luns.len() || !extents::is_allocation_valid(&draft.state, domain, layout) {
         return Err(state_error(EntityKind::Domain, &definition.name, reasons::LUN_LAYOUT_MISMATCH));
     }
     draft.emit(DomainDefined { domain, definition: Domain { layout: layout.clone(), ..definition } });
@@ -198,7 +203,7 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
     let mut definition = before.clone();
     if let Some(name) = &change.name {
         let is_taken = |name: &str| draft.state.domain_by_name(name).is_some_and(|other| other != domain);
-        definition.name = new_name(EntityKind::Domain, name, is_taken)?;
+        definition.name = validate_new_name(EntityKind::Domain, name, is_taken)?;
     }
     if change.warning_percent.is_some_and(|percent| percent > 100) {
         return Err(validate::invalid("warning", reasons::PERCENT_INVALID));
@@ -256,11 +261,9 @@ fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Rule
 fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     check_no_guest(draft, id, domain)?;
     match draft.state.jobs.iter().find(|(_, job)| job.domains.contains(&id)) {
-        Some(active_job) => Err(state_error(
-            EntityKind::Domain,
-            &domain.name,
-            job::busy_message(&draft.state, (*active_job.0, active_job.1)),
-        )),
+        Some((job_id, active_job)) => {
+            Err(state_error(EntityKind::Domain, &domain.name, job::busy_message(&draft.state, (*job_id, active_job))))
+        }
         None => Ok(()),
     }
 }
@@ -268,7 +271,9 @@ fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult 
 fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     let state = &draft.state;
     let vm_on_domain = state.vms.iter().find(|(vm, stored_vm)| {
-        state.held_spec(vm, stored_vm).is_some_and(|spec| state.domains_under(disks_of(spec)).contains(&id))
+        state
+            .active_or_suspended_spec(vm, stored_vm)
+            .is_some_and(|spec| state.domains_of_disks(disks_of(spec)).contains(&id))
     });
     match vm_on_domain {
         Some((_, vm)) => Err(state_error(EntityKind::Domain, &domain.name, reasons::domain_used_by_vm(&vm.name))),
@@ -291,7 +296,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Ru
         job::end(draft, *id, Some(reasons::domain_removed(&stored_domain.name)));
     }
     for (id, template) in draft.state.templates.clone().iter() {
-        if draft.state.domains_under(own_disks_of(&template.spec)).contains(&domain) {
+        if draft.state.domains_of_disks(exclusive_disks_of(&template.spec)).contains(&domain) {
             draft.emit(TemplateDomainLost {
                 template: *id,
                 name: template.name.clone(),
@@ -303,27 +308,27 @@ pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Ru
     Ok(())
 }
 
-pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
+pub(super) fn delete_unused_volumes(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
     let name = draft.domain(domain)?.name;
-    let usage = Usage::of(draft.base.state);
-    let unused = usage.unused().filter(|(_, volume)| volume.domain == domain);
+    let usage = VolumeUsage::from_state(draft.base.state);
+    let unused = usage.unused_volumes().filter(|(_, volume)| volume.domain == domain);
     let unused = unused.filter(|(_, volume)| !(SiteMutant::WipedVolumesNotSwept.is_on() && volume.wipe));
     let volumes: Vec<_> = unused.map(|(id, _)| id).take(MAX_VOLUMES_PER_SWEEP).collect();
     match volumes.is_empty() {
         true => Ok(()),
-        false => JobRequest::new(JobKind::Cleanup, &name).step(JobStep::Delete { volumes }).submit(draft),
+        false => JobRequest::new(JobKind::Cleanup, &name).add_step(JobStep::Delete { volumes }).submit(draft),
     }
 }
 
 /// The domain for a new disk whose VM is not known yet.
 pub(super) fn choose(draft: &Draft<'_>, requested: Option<DomainId>) -> RuleResult<DomainId> {
-    choose_for(draft, requested, None)
+    choose_for_cluster(draft, requested, None)
 }
 
 /// The specified domain, else the shared one with the most free space, else a local one of the requesting host. It is
 /// one that the disk's project may use, in the data center of the cluster or else of that host. A tenant's own domains
 /// come first, and those that other tenants administer last.
-pub(super) fn choose_for(
+pub(super) fn choose_for_cluster(
     draft: &Draft<'_>,
     requested: Option<DomainId>,
     cluster: Option<ClusterId>,
@@ -331,17 +336,17 @@ pub(super) fn choose_for(
     let (state, origin) = (&draft.state, draft.base.request.origin);
     let project = draft.base.project.or(cluster.map(ProjectId::from));
     let cluster = cluster.or_else(|| state.project_clusters(project?).first().copied());
-    let roles = draft.base.narrow_roles().filter(|_| draft.base.created_project().is_none());
+    let roles = draft.base.roles_unless_site_admin().filter(|_| draft.base.explicit_project().is_none());
     let usable_domains = state.domains.iter().filter(|(id, domain)| {
         let is_in_data_center = match cluster {
             Some(cluster) => state.data_center_of(cluster) == Some(domain.data_center),
-            None => roles.is_some() || !state.is_outside(origin, domain.data_center),
+            None => roles.is_some() || !state.is_outside_data_center(origin, domain.data_center),
         };
         is_in_data_center
             && roles.as_ref().is_none_or(|roles| roles.may_use_domain(state, **id))
             && project.is_none_or(|project| placement::may_use_domain(draft.base, project, **id))
             && state.domain_status(**id, domain) == DomainStatus::Active
-            && domain.place.only_host().is_none_or(|host| host == origin)
+            && domain.location.local_host().is_none_or(|host| host == origin)
     });
     let rank = |(id, domain): &(&DomainId, &Domain)| {
         let tenants = state.tenants_of_domain(**id);
@@ -350,12 +355,12 @@ pub(super) fn choose_for(
         let is_private = is_owner_tenant || tenants.values().all(|role| *role != UserRole::Admin);
         (
             is_private,
-            domain.place.only_host().is_none(),
+            domain.location.local_host().is_none(),
             is_owner_tenant,
             state.domain_space(**id).map(|space| space.free_bytes),
         )
     };
-    let no_domain_error = || match draft.base.created_project().and_then(|project| state.project_name(project)) {
+    let no_domain_error = || match draft.base.explicit_project().and_then(|project| state.project_name(project)) {
         Some(name) => validate::invalid("storage", reasons::no_domain_for_project(&name)),
         None => validate::invalid("storage", reasons::NO_ACTIVE_DOMAIN),
     };
@@ -370,22 +375,27 @@ pub(super) fn report_reachability(
 ) -> RuleResult {
     error.iter().try_for_each(|why| validate::text("error message", why, validate::DETAIL_MAX))?;
     let stored_domain = draft.domain(domain)?;
-    let applies = stored_domain.is_attached() && !draft.state.is_outside(host, stored_domain.data_center);
-    if applies && draft.state.domain_troubles.get(&(host, domain)) != error.as_ref() {
+    let applies = stored_domain.is_attached() && !draft.state.is_outside_data_center(host, stored_domain.data_center);
+    if applies && draft.state.domain_errors.get(&(host, domain)) != error.as_ref() {
         draft.emit(DomainObserved { domain, name: stored_domain.name, host, trouble: error });
     }
     Ok(())
 }
 
-pub(super) fn space(draft: &mut Draft<'_>, host: HostId, domain: DomainId, space: Space) -> RuleResult {
+pub(super) fn report_space(draft: &mut Draft<'_>, host: HostId, domain: DomainId, space: Space) -> RuleResult {
     let stored_domain = domain_owned_by(draft, host, domain)?;
-    draft.emit(DomainSpaceReported { domain, space, level: stored_domain.level(space), name: stored_domain.name });
+    draft.emit(DomainSpaceReported {
+        domain,
+        space,
+        level: stored_domain.space_level(space),
+        name: stored_domain.name,
+    });
     Ok(())
 }
 
 fn domain_owned_by(draft: &Draft<'_>, host: HostId, domain: DomainId) -> RuleResult<Domain> {
     let stored_domain = draft.domain(domain)?;
-    (stored_domain.is_attached() && draft.state.keeper(domain) == Some(host))
+    (stored_domain.is_attached() && draft.state.metadata_owner(domain) == Some(host))
         .then_some(stored_domain)
         .ok_or(Rejection::StaleReport)
 }
@@ -397,7 +407,7 @@ pub(super) fn renew_ownership(draft: &mut Draft<'_>, host: HostId, domain: Domai
     Ok(())
 }
 
-pub(super) fn detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> RuleResult {
+pub(super) fn report_detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> RuleResult {
     let stored_domain = domain_owned_by(draft, host, domain)?;
     if stored_domain.phase != DomainPhase::Detaching || draft.state.facts_of_domain(domain).generation != generation {
         return Err(Rejection::StaleReport);

@@ -28,7 +28,7 @@ pub(super) fn set_default(draft: &mut Draft<'_>, domain: DomainId, by_default: b
 pub(super) fn supply_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
     set_key(draft, domain, key)?;
     let is_confirmed = draft.state.confirmed_domain_keys.get(&domain) == Some(&key.fingerprint);
-    if !is_confirmed && draft.base.level() >= KEY_COPIES_LEVEL {
+    if !is_confirmed && draft.base.feature_level() >= KEY_COPIES_LEVEL {
         let (name, fingerprint) = (draft.domain(domain)?.name, key.fingerprint.clone());
         draft.emit(DomainKeyConfirmed { domain, name, fingerprint });
     }
@@ -63,7 +63,7 @@ fn set_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResu
 }
 
 /// Several hosts may create the first encrypted volume of a domain at once. The first key stays.
-pub(super) fn offer_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
+pub(super) fn set_key_if_absent(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
     if draft.state.domain_keys.contains(&domain) { Ok(()) } else { set_key(draft, domain, key) }
 }
 
@@ -93,11 +93,13 @@ fn define_key(draft: &mut Draft<'_>, domain: DomainId, definition: DomainKey) ->
 }
 
 /// For a request that was wrapped in `Command::Encrypted`.
-pub(super) fn order_for_job(draft: &mut Draft<'_>, job: &Job) {
-    let new_volumes =
-        job.steps.iter().flat_map(|step| if let JobStep::Make { volumes, .. } = step { &volumes[..] } else { &[] });
+pub(super) fn encrypt_new_disks(draft: &mut Draft<'_>, job: &Job) {
+    let new_volumes = job
+        .steps
+        .iter()
+        .flat_map(|step| if let JobStep::CreateVolumes { volumes, .. } = step { &volumes[..] } else { &[] });
     for new_volume in new_volumes {
-        if draft.base.encrypts && !draft.state.encrypted_disks.contains(&new_volume.disk) {
+        if draft.base.encrypts_new_disks && !draft.state.encrypted_disks.contains(&new_volume.disk) {
             draft.emit(DiskEncryptionOrdered { disk: new_volume.disk });
         }
     }
@@ -112,13 +114,13 @@ pub(super) fn check_key_copies(draft: &Draft<'_>, job: &Job) -> RuleResult {
     let state = &draft.state;
     let is_new = |new_volume: &&NewVolume| state.disks.get(&new_volume.disk).is_some_and(|disk| disk.top.is_none());
     let mut domains = job.steps.iter().flat_map(|step| match step {
-        JobStep::Make { volumes, .. } => volumes
+        JobStep::CreateVolumes { volumes, .. } => volumes
             .iter()
             .filter(is_new)
-            .filter(|new_volume| is_required(state, new_volume))
+            .filter(|new_volume| needs_encryption(state, new_volume))
             .map(|new_volume| new_volume.domain)
             .collect(),
-        JobStep::Move { disk, domain } if state.encrypts(*disk, *domain) => vec![*domain],
+        JobStep::Move { disk, domain } if state.must_encrypt(*disk, *domain) => vec![*domain],
         _ => Vec::new(),
     });
     let Some(domain) = domains.find(|domain| !state.has_key_copy(*domain)) else { return Ok(()) };
@@ -127,9 +129,9 @@ pub(super) fn check_key_copies(draft: &Draft<'_>, job: &Job) -> RuleResult {
 }
 
 /// Encrypted data never gets a plain copy. Nor do the memory and the TPM state of a VM with an encrypted disk.
-pub(super) fn is_required(state: &State, new_volume: &NewVolume) -> bool {
+pub(super) fn needs_encryption(state: &State, new_volume: &NewVolume) -> bool {
     let is_variables = state.disks.get(&new_volume.disk).is_some_and(|disk| disk.content == DiskContent::Variables);
-    state.encrypts(new_volume.disk, new_volume.domain)
+    state.must_encrypt(new_volume.disk, new_volume.domain)
         || new_volume.source.volume().is_some_and(|source| state.has_encrypted_layer(source))
         || new_volume.source == Source::Memory && has_encrypted_sibling(state, new_volume.disk)
         || is_variables && has_encrypted_sibling(state, new_volume.disk)
@@ -137,7 +139,7 @@ pub(super) fn is_required(state: &State, new_volume: &NewVolume) -> bool {
 
 fn has_encrypted_sibling(state: &State, disk: DiskId) -> bool {
     let is_encrypted = |id: DiskId| {
-        state.disks.get(&id).is_some_and(|it| it.content != DiskContent::Iso && state.encrypts(id, it.domain))
+        state.disks.get(&id).is_some_and(|it| it.content != DiskContent::Iso && state.must_encrypt(id, it.domain))
     };
-    state.vms_with(disk).any(|(id, vm)| state.specs_of(&id, vm).flat_map(disks_of).any(is_encrypted))
+    state.vms_using_disk(disk).any(|(id, vm)| state.specs_of(&id, vm).flat_map(disks_of).any(is_encrypted))
 }

@@ -1,7 +1,7 @@
 //! Image sources. A refresh uploads a new disk, and one batch gives it the name of the source. VMs refer to disks by
 //! ID, so that batch changes none of them.
 
-use super::draft::{Draft, free_name, new_name, state_error};
+use super::draft::{Draft, state_error, unique_name, validate_new_name};
 use super::{RuleResult, domain, job};
 use crate::backup::BackupObject;
 use crate::command::ImageSourceChange;
@@ -21,7 +21,7 @@ use crate::storage::{
 };
 
 const MAX_KEPT_VERSIONS: u8 = 24;
-const SHOWN_URL_MAX: usize = 2048;
+const DISPLAY_URL_MAX: usize = 2048;
 
 fn find_image_source(draft: &Draft<'_>, name: &str) -> RuleResult<ImageSource> {
     let source = draft.state.image_sources.get(name).cloned();
@@ -38,7 +38,7 @@ pub(super) fn create(
 ) -> RuleResult {
     let state = draft.base.state;
     let is_taken = |name: &str| state.disk_names.get(name).is_some() || state.image_sources.get(name).is_some();
-    let name = new_name(EntityKind::Disk, name, is_taken)?;
+    let name = validate_new_name(EntityKind::Disk, name, is_taken)?;
     if state.image_sources.len() >= ImageSource::MAX {
         return Err(validate::invalid("image source", reasons::too_many_items(&ImageSource::MAX)));
     }
@@ -67,7 +67,7 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &ImageSourceChan
 fn define(draft: &mut Draft<'_>, name: String, settings: ImageSourceSettings) -> RuleResult {
     draft.domain(settings.domain)?;
     for url in std::iter::once(&settings.url).chain(&settings.checksum_url) {
-        validate::text("url", &url.shown, SHOWN_URL_MAX)?;
+        validate::text("url", &url.redacted, DISPLAY_URL_MAX)?;
     }
     if settings.schedule.every_minutes == 0 || !(1..=MAX_KEPT_VERSIONS).contains(&settings.schedule.keep) {
         return Err(validate::invalid("schedule", reasons::image_schedule_invalid(&MAX_KEPT_VERSIONS)));
@@ -83,14 +83,14 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     Ok(())
 }
 
-pub(super) fn request(draft: &mut Draft<'_>, name: &str) -> RuleResult {
+pub(super) fn request_refresh(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     if !find_image_source(draft, name)?.is_requested {
         draft.emit(ImageRefreshRequested { name: name.to_owned() });
     }
     Ok(())
 }
 
-pub(super) fn start(draft: &mut Draft<'_>, name: &str) -> RuleResult {
+pub(super) fn start_refresh(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let superseded = find_image_source(draft, name)?.staged;
     discard_staged(draft, superseded);
     let disk = DiskId(draft.new_id());
@@ -98,7 +98,12 @@ pub(super) fn start(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     Ok(())
 }
 
-pub(super) fn end(draft: &mut Draft<'_>, name: &str, disk: DiskId, outcome: &ImageRefreshOutcome) -> RuleResult {
+pub(super) fn end_refresh(
+    draft: &mut Draft<'_>,
+    name: &str,
+    disk: DiskId,
+    outcome: &ImageRefreshOutcome,
+) -> RuleResult {
     let source = draft.state.image_sources.get(name).filter(|source| source.staged == Some(disk));
     let keep = usize::from(source.ok_or(Rejection::StaleReport)?.settings.schedule.keep);
     let result = match outcome {
@@ -128,7 +133,7 @@ pub(super) fn end(draft: &mut Draft<'_>, name: &str, disk: DiskId, outcome: &Ima
 fn publish(draft: &mut Draft<'_>, name: &str, disk: DiskId, checksum: &str) -> RuleResult<u32> {
     validate::text("checksum", checksum, validate::DETAIL_MAX)?;
     let staged = draft.disk(disk)?;
-    job::check_free(&draft.state, disk)?;
+    job::check_unlocked(&draft.state, disk)?;
     let number = draft.state.versions_of_image(name).last().map_or(1, |(_, last)| last.number.saturating_add(1));
     match draft.state.current_image(name).map(|(old, version)| (old, version.clone())) {
         Some((old, version)) => {
@@ -137,7 +142,7 @@ fn publish(draft: &mut Draft<'_>, name: &str, disk: DiskId, checksum: &str) -> R
                 return Err(state_error(EntityKind::Disk, name, reasons::IMAGE_TYPE_CHANGED));
             }
             let is_taken = |it: &str| draft.state.disk_names.get(it).is_some();
-            let name = free_name(&format!("{name}-v{}", version.number), is_taken);
+            let name = unique_name(&format!("{name}-v{}", version.number), is_taken);
             draft.emit(DiskDefined { disk: old, definition: StoredDisk { name, ..before } });
             draft.emit(ImageVersionDefined { disk: old, version });
         }

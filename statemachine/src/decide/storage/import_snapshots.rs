@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::RuleResult;
-use super::draft::{Draft, free_name, new_snapshot_name, state_error};
+use super::draft::{Draft, state_error, unique_name, validate_snapshot_name};
 use crate::decide::validate;
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::VmId;
@@ -99,8 +99,8 @@ pub(super) fn import(
             }
             let stored = state.snapshots_of(vm);
             let is_taken = |name: &str| stored.iter().any(|(_, it)| it.name == name && !is_unconfirmed(it));
-            let name =
-                new_snapshot_name(&imported.name, is_taken).unwrap_or_else(|_| free_name(&imported.name, is_taken));
+            let name = validate_snapshot_name(&imported.name, is_taken)
+                .unwrap_or_else(|_| unique_name(&imported.name, is_taken));
             Snapshot { name, ..imported }
         }
     };
@@ -141,7 +141,7 @@ pub(super) fn make_names_unique(draft: &mut Draft<'_>) {
         let mut taken_names: BTreeSet<_> = snapshots.iter().map(|(_, it)| it.name.clone()).collect();
         let mut seen = BTreeSet::new();
         for (snapshot, stored_snapshot) in snapshots.into_iter().filter(|(_, it)| !seen.insert(&it.name)) {
-            let name = free_name(&stored_snapshot.name, |name| taken_names.contains(name));
+            let name = unique_name(&stored_snapshot.name, |name| taken_names.contains(name));
             taken_names.insert(name.clone());
             draft.emit(SnapshotDefined { vm, snapshot, definition: Snapshot { name, ..stored_snapshot.clone() } });
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::RuleResult;
 use super::draft::{Draft, state_error};
-use crate::decide::context::{check_no_disk_error, found, migration_in_progress, wrong_state};
+use crate::decide::context::{check_no_disk_error, migration_in_progress, or_not_found, wrong_state};
 use crate::decide::{Context, suspension, validate};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
@@ -14,7 +14,7 @@ use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{
     Allocation, DiskId, DomainId, DomainStatus, Job, JobId, JobKind, JobProduct, JobStep, NewVolume, Progress, Source,
-    StepEffect, format_size, own_disks_of,
+    StepEffect, exclusive_disks_of, format_size,
 };
 
 /// A job that has not been submitted yet.
@@ -32,10 +32,10 @@ impl JobRequest {
             domains: BTreeSet::new(),
             steps: Vec::new(),
             product: None,
-            ordered_ms: 0,
+            created_ms: 0,
             attempt: None,
             progress: Progress::default(),
-            trouble: None,
+            last_error: None,
         })
     }
 
@@ -48,24 +48,24 @@ impl JobRequest {
             return Err(migration_in_progress(&vm));
         }
         let frees_space = matches!(kind, JobKind::Move | JobKind::Merge) && state.is_paused_for_space(id, &vm);
-        if !frees_space && !state.is_up_or_down(id, &vm) {
+        if !frees_space && !state.is_in_steady_state(id, &vm) {
             check_no_disk_error(&vm)?;
             let why = reasons::vm_in_transition(&vm.name);
             return Err(wrong_state(&vm, why));
         }
-        let locks = state.specs_of(&id, &vm).flat_map(own_disks_of).collect();
+        let locks = state.specs_of(&id, &vm).flat_map(exclusive_disks_of).collect();
         Ok(JobRequest(Job { vm: Some(id), live: vm.permit.is_some(), locks, ..JobRequest::new(kind, &vm.name).0 }))
     }
 
     /// A job on one disk. A guest may keep using the disk if it has exclusive access.
     pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> RuleResult<JobRequest> {
         let (disk, state) = (draft.disk(id)?, &draft.state);
-        check_free(state, id)?;
+        check_unlocked(state, id)?;
         let mut request = JobRequest::new(kind, &disk.name);
-        for (vm, stored_vm) in state.vms_with(id) {
-            if state.specs_of(&vm, stored_vm).flat_map(own_disks_of).any(|own_disk| own_disk == id) {
+        for (vm, stored_vm) in state.vms_using_disk(id) {
+            if state.specs_of(&vm, stored_vm).flat_map(exclusive_disks_of).any(|own_disk| own_disk == id) {
                 request = JobRequest(Job { subject: disk.name.clone(), ..JobRequest::on_vm(draft, kind, vm)?.0 });
-            } else if state.held_spec(&vm, stored_vm).is_some() {
+            } else if state.active_or_suspended_spec(&vm, stored_vm).is_some() {
                 let why = reasons::disk_shared_with_running_vm(&stored_vm.name);
                 return Err(state_error(EntityKind::Disk, &disk.name, why));
             }
@@ -74,19 +74,19 @@ impl JobRequest {
         Ok(request)
     }
 
-    pub(super) fn step(mut self, step: JobStep) -> JobRequest {
+    pub(super) fn add_step(mut self, step: JobStep) -> JobRequest {
         self.0.steps.push(step);
         self
     }
 
-    pub(super) fn make(mut self, volumes: Vec<NewVolume>, then: StepEffect) -> JobRequest {
-        self.0.locks.extend(volumes.iter().map(|new| new.disk));
-        self.step(JobStep::Make { volumes, then })
+    pub(super) fn create_volumes(mut self, volumes: Vec<NewVolume>, effect: StepEffect) -> JobRequest {
+        self.0.locks.extend(volumes.iter().map(|new_volume| new_volume.disk));
+        self.add_step(JobStep::CreateVolumes { volumes, effect })
     }
 
     /// Also the last step of every job that pauses a guest's disks, so that they are resumed by the time the job ends.
     pub(super) fn merge(self, disks: impl IntoIterator<Item = DiskId>) -> JobRequest {
-        disks.into_iter().fold(self, |request, disk| request.step(JobStep::Merge { disk, rounds: 0 }))
+        disks.into_iter().fold(self, |request, disk| request.add_step(JobStep::Merge { disk, rounds: 0 }))
     }
 
     /// The job's id is the seq of this batch.
@@ -95,16 +95,16 @@ impl JobRequest {
         if draft.state.jobs.len() >= Job::MAX {
             return Err(validate::invalid("job", reasons::too_many_jobs(&Job::MAX)));
         }
-        job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
+        job.locks.iter().try_for_each(|disk| check_unlocked(&draft.state, *disk))?;
         super::backup::live::check_job(&draft.state, &job)?;
         crate::decide::vm_import::check_job(&draft.state, &job)?;
-        super::encryption::order_for_job(draft, &job);
+        super::encryption::encrypt_new_disks(draft, &job);
         super::encryption::check_key_copies(draft, &job)?;
-        let needs = needs(&draft.state, &job);
-        job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
-        job.ordered_ms = draft.base.clock_ms();
+        let bytes_by_domain = required_space(&draft.state, &job);
+        job.domains.extend(involved_domains(&draft.state, &job).into_iter().chain(bytes_by_domain.keys().copied()));
+        job.created_ms = draft.base.clock_ms();
         job.host =
-            job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.place.only_host()));
+            job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.location.local_host()));
         // No domain selects a host if the VM has no stored disk, or has lost all of them.
         if job.domains.is_empty() && !job.live {
             job.host.get_or_insert(draft.base.request.origin);
@@ -112,10 +112,10 @@ impl JobRequest {
         for id in &job.domains {
             let worker = match job.mirror() {
                 // Each host uses its own local domains, and the target has to reach the shared ones.
-                Some(_) => draft.domain(*id)?.place.only_host().or(job.host),
-                None => draft.state.worker(&job),
+                Some(_) => draft.domain(*id)?.location.local_host().or(job.host),
+                None => draft.state.worker_host(&job),
             };
-            check_domain(draft, *id, worker, needs.get(id).copied())?;
+            check_domain(draft, *id, worker, bytes_by_domain.get(id).copied())?;
         }
         draft.emit(JobOrdered { job: JobId(draft.base.seq.0), definition: Box::new(job) });
         Ok(())
@@ -124,38 +124,40 @@ impl JobRequest {
 
 /// Checks that the domains can take these volumes now.
 pub(super) fn check_space(draft: &Draft<'_>, volumes: Vec<NewVolume>) -> RuleResult {
-    let JobRequest(job) = JobRequest::new(JobKind::Create, "").make(volumes, StepEffect::Nothing);
-    needs(&draft.state, &job).into_iter().try_for_each(|(domain, bytes)| check_domain(draft, domain, None, Some(bytes)))
+    let JobRequest(job) = JobRequest::new(JobKind::Create, "").create_volumes(volumes, StepEffect::Nothing);
+    required_space(&draft.state, &job)
+        .into_iter()
+        .try_for_each(|(domain, bytes)| check_domain(draft, domain, None, Some(bytes)))
 }
 
 /// The space that a job is known to need on each domain on which it creates volumes.
-fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
+fn required_space(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let allocated_bytes = |new: &NewVolume| {
-        let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.place.is_block());
+        let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.location.is_block());
         let is_fully_allocated = new.allocation == Allocation::Preallocated
-            || new.allocation == Allocation::Sparse && (is_block || state.encrypts(new.disk, new.domain));
+            || new.allocation == Allocation::Sparse && (is_block || state.must_encrypt(new.disk, new.domain));
         if is_fully_allocated { new.bytes } else { 0 }
     };
-    let mut needs = BTreeMap::new();
+    let mut bytes_by_domain = BTreeMap::new();
     for step in &job.steps {
         match step {
-            JobStep::Make { volumes, .. } => {
-                volumes.iter().for_each(|new| *needs.entry(new.domain).or_default() += allocated_bytes(new))
+            JobStep::CreateVolumes { volumes, .. } => {
+                volumes.iter().for_each(|new| *bytes_by_domain.entry(new.domain).or_default() += allocated_bytes(new))
             }
-            JobStep::Fetch { copy, .. } => *needs.entry(copy.domain).or_default() += allocated_bytes(copy),
-            JobStep::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
+            JobStep::Fetch { copy, .. } => *bytes_by_domain.entry(copy.domain).or_default() += allocated_bytes(copy),
+            JobStep::Move { domain, .. } => drop(bytes_by_domain.entry(*domain).or_default()),
             JobStep::Mirror { copies, .. } => {
-                needs.extend(copies.iter().filter_map(|copy| Some((state.volumes.get(&copy.to)?.domain, 0))));
+                bytes_by_domain.extend(copies.iter().filter_map(|copy| Some((state.volumes.get(&copy.to)?.domain, 0))));
             }
             _ => {}
         }
     }
-    needs
+    bytes_by_domain
 }
 
-fn domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
-    let mut domains = state.domains_under(job.locks.iter().copied());
-    let source_volumes = job.sources().into_iter().filter_map(|source| state.chain(source)).flatten();
+fn involved_domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
+    let mut domains = state.domains_of_disks(job.locks.iter().copied());
+    let source_volumes = job.source_volumes().into_iter().filter_map(|source| state.backing_chain(source)).flatten();
     domains.extend(source_volumes.map(|(_, volume)| volume.domain));
     if let [JobStep::Delete { volumes }] = &job.steps[..] {
         domains.extend(volumes.iter().filter_map(|id| Some(state.volumes.get(id)?.domain)));
@@ -176,9 +178,13 @@ fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed_
         return reject(reasons::job_host_unusable(&host.name, &why));
     }
     match needed_bytes.and_then(|needed_bytes| Some((needed_bytes, state.domain_space(id)?))) {
-        Some((needed_bytes, space)) if space.free_bytes.saturating_sub(needed_bytes) <= domain.critical(space) => {
-            let why =
-                reasons::domain_space_critical(&format_size(space.free_bytes), &format_size(domain.critical(space)));
+        Some((needed_bytes, space))
+            if space.free_bytes.saturating_sub(needed_bytes) <= domain.critical_threshold_bytes(space) =>
+        {
+            let why = reasons::domain_space_critical(
+                &format_size(space.free_bytes),
+                &format_size(domain.critical_threshold_bytes(space)),
+            );
             reject(if needed_bytes == 0 { why } else { reasons::space_needed(&format_size(needed_bytes), &why) })
         }
         _ => Ok(()),
@@ -186,18 +192,18 @@ fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed_
 }
 
 /// An empty overlay on the disk's top, which becomes read-only.
-pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> RuleResult<NewVolume> {
-    let (top, volume) = draft.top(disk)?;
+pub(super) fn new_overlay(draft: &Draft<'_>, disk: DiskId) -> RuleResult<NewVolume> {
+    let (top, volume) = draft.top_volume(disk)?;
     Ok(NewVolume {
         disk,
         domain: volume.domain,
         allocation: Allocation::Thin,
         bytes: volume.bytes,
-        source: Source::Over(top),
+        source: Source::Overlay(top),
     })
 }
 
-pub(super) fn check_free(state: &State, disk: DiskId) -> RuleResult {
+pub(super) fn check_unlocked(state: &State, disk: DiskId) -> RuleResult {
     match state.job_of_disk(disk).zip(state.disks.get(&disk)) {
         Some((job, disk)) => Err(state_error(EntityKind::Disk, &disk.name, busy_message(state, job))),
         None => Ok(()),
@@ -213,7 +219,7 @@ pub(super) fn busy_message(state: &State, (id, job): (JobId, &Job)) -> String {
 }
 
 fn copies_between_projects(state: &State, job: &Job) -> bool {
-    let source_disks = job.sources().into_iter().filter_map(|id| Some(state.volumes.get(&id)?.disk));
+    let source_disks = job.source_volumes().into_iter().filter_map(|id| Some(state.volumes.get(&id)?.disk));
     let objects =
         job.locks.iter().copied().chain(source_disks).map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm));
     let product = job.product.map(|product| match product {
@@ -230,10 +236,10 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     if draft.state.ended_jobs.contains(&id) {
         return Ok(());
     }
-    if found(draft.state.jobs.get(&id), EntityKind::Job, id)?.must_finish() {
+    if or_not_found(draft.state.jobs.get(&id), EntityKind::Job, id)?.is_uncancelable() {
         return Err(state_error(EntityKind::Job, &id.to_string(), reasons::JOB_SWITCHING_VOLUMES));
     }
-    if !super::overwrite::defer_cancel(draft, id) {
+    if !super::overwrite::try_defer_cancel(draft, id) {
         end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
     }
     Ok(())
@@ -266,17 +272,17 @@ pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
 }
 
 /// Fences the attempts of a host that is proven to have stopped, so that other hosts can take over its jobs.
-pub(in crate::decide) fn fence(state: &State, host: HostId) -> impl Iterator<Item = Event> {
+pub(in crate::decide) fn fence_attempts(state: &State, host: HostId) -> impl Iterator<Item = Event> {
     let host_attempts = state.attempts.iter().filter(move |(_, attempt)| attempt.host == host && !attempt.fenced);
-    host_attempts.map(move |(token, attempt)| AttemptFenced { job: attempt.job, token: *token, host }.into())
+    host_attempts.map(move |(attempt_id, attempt)| AttemptFenced { job: attempt.job, token: *attempt_id, host }.into())
 }
 
 /// Ends the attempts and jobs of a host that is permanently removed from the site.
-pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> RuleResult<Vec<Event>> {
+pub(in crate::decide) fn host_removal_events(context: &Context<'_>, host: HostId) -> RuleResult<Vec<Event>> {
     let decided = Draft::decide(context, |draft| {
-        for (token, attempt) in context.state.attempts.iter().filter(|(_, attempt)| attempt.host == host) {
-            draft.emit(AttemptEnded { job: attempt.job, token: *token, host, failure: None });
-            super::overwrite::finish_cancel(draft, attempt.job);
+        for (attempt_id, attempt) in context.state.attempts.iter().filter(|(_, attempt)| attempt.host == host) {
+            draft.emit(AttemptEnded { job: attempt.job, token: *attempt_id, host, failure: None });
+            super::overwrite::try_finish_cancel(draft, attempt.job);
         }
         for (id, _) in context.state.jobs.iter().filter(|(_, job)| job.host == Some(host)) {
             end(draft, *id, Some(reasons::JOB_HOST_REMOVED.to_owned()));

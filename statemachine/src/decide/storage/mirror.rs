@@ -34,17 +34,17 @@ pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) 
 }
 
 /// Allocates the copies on `target`, and orders their job.
-pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) -> RuleResult<Vec<Event>> {
+pub(in crate::decide) fn submit_job(context: &Context<'_>, id: VmId, target: HostId) -> RuleResult<Vec<Event>> {
     let (state, vm) = (context.state, context.vm(id)?);
     let domain = state.mirror_target(target).ok_or(Rejection::StaleReport)?;
     let source = vm.permit.map(|permit| permit.host);
     let decided = Draft::decide(context, |draft| {
-        let (mut order, mut copies) = (JobRequest::on_vm(draft, JobKind::Move, id)?, Vec::new());
+        let (mut job_request, mut copies) = (JobRequest::on_vm(draft, JobKind::Move, id)?, Vec::new());
         for disk in state.local_disks(id, vm) {
             let (name, mut copy_of) = (draft.disk(disk)?.name, BTreeMap::new());
-            for (from, volume) in attempt::family(state, disk) {
+            for (from, volume) in attempt::referenced_volumes_of(state, disk) {
                 let parent = volume.parent.and_then(|parent| copy_of.get(&parent).copied());
-                match draft.domain(volume.domain)?.place.only_host() {
+                match draft.domain(volume.domain)?.location.local_host() {
                     None if parent.is_none() => continue,
                     host if host == source => {}
                     _ => {
@@ -58,16 +58,16 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
                 copy_of.insert(from, to);
                 copies.push(VolumeCopy { from, to });
             }
-            order.0.locks.insert(disk);
+            job_request.0.locks.insert(disk);
         }
-        order.0.host = Some(target);
-        order.step(JobStep::Mirror { copies, phase: MirrorPhase::Copying }).submit(draft)
+        job_request.0.host = Some(target);
+        job_request.add_step(JobStep::Mirror { copies, phase: MirrorPhase::Copying }).submit(draft)
     });
     decided.map(|decided| decided.events)
 }
 
-pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> RuleResult {
-    let current = draft.base.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
+pub(super) fn report_synchronized(draft: &mut Draft<'_>, host: HostId, attempt_id: Seq) -> RuleResult {
+    let current = draft.base.state.current_attempt(attempt_id).filter(|(attempt, _)| attempt.host == host);
     let (attempt, job) = current.ok_or(Rejection::StaleReport)?;
     if let Some((copies, MirrorPhase::Copying)) = job.mirror() {
         let steps = vec![JobStep::Mirror { copies: copies.to_vec(), phase: MirrorPhase::Synchronized }];
@@ -77,7 +77,7 @@ pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> R
 }
 
 /// The events that go with the commit of the VM's migration: the copies replace the originals.
-pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> RuleResult<Vec<Event>> {
+pub(in crate::decide) fn switch_to_copies(context: &Context<'_>, vm: VmId) -> RuleResult<Vec<Event>> {
     let Some((id, job)) = context.state.mirror_job(vm) else { return Ok(Vec::new()) };
     let Some((copies, MirrorPhase::Complete)) = job.mirror() else {
         return Err(wrong_state(context.vm(vm)?, reasons::MIRROR_NOT_SYNCHRONIZED));
@@ -97,9 +97,9 @@ pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> RuleResult<V
 
 /// Completes a batch that aborts a migration with the end of its mirror job, and the reverse. Many rules do one or the
 /// other.
-pub(in crate::decide) fn end_together(context: &Context<'_>, events: &mut Vec<Event>) {
+pub(in crate::decide) fn end_job_with_migration(context: &Context<'_>, events: &mut Vec<Event>) {
     let state = context.state;
-    for (vm, active_migration) in state.all_moving() {
+    for (vm, active_migration) in state.active_migrations() {
         let Some((id, job)) = state.mirror_job(vm) else { continue };
         let is_aborted = events.iter().any(|event| matches!(event, Event::MigrationAborted(e) if e.vm == vm));
         let job_result = events.iter().find_map(|event| match event {

@@ -34,9 +34,9 @@ mod sparsify;
 mod template;
 mod tpm;
 
-use self::disk_settings::are_for_managers;
+use self::disk_settings::are_manager_editable;
 use self::draft::Draft;
-pub(super) use self::job::{fence, forget_host};
+pub(super) use self::job::{fence_attempts, host_removal_events};
 use super::table::command_table;
 use super::{Context, Decided};
 use crate::command::{Actor, CloneSource, DiskOrigin, StorageCommand, StorageReport, VmSpecChange};
@@ -56,10 +56,10 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
 command_table! {
     fn run_rule(draft: &mut Draft<'_>, &StorageCommand) -> RuleResult;
 
-    DomainAdd { domain, name, place, secret, generation }: level 11 max(place.feature_level()), role Admin
+    DomainAdd { domain, name, location: place, secret, generation }: level 11 max(place.feature_level()), role Admin
         => domain::add(draft, *domain, name, place, secret.clone(), *generation);
-    DomainLayOut { domain, luns, layout }: level 11, role Admin => domain::lay_out(draft, *domain, luns, layout);
-    DomainStock { domain, items }:
+    DomainSetLayout { domain, luns, layout }: level 11, role Admin => domain::set_layout(draft, *domain, luns, layout);
+    DomainImportRecords { domain, items }:
         level 11 max(items.iter().map(DomainRecord::feature_level).fold(0, u32::max)), role Admin
         => import::import_items(draft, *domain, items);
     DomainChange { domain, change }: level 11, role Admin, storage_roles change_domain(*domain, change)
@@ -71,7 +71,7 @@ command_table! {
     DomainSetEncryption { domain, by_default }: level 13, role Admin
         => encryption::set_default(draft, *domain, *by_default);
     DomainSetKey { domain, key }: level 13, role Admin => encryption::supply_key(draft, *domain, key);
-    DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
+    DomainDeleteUnused { domain }: level 11, role Leader => domain::delete_unused_volumes(draft, *domain);
 
     DiskCreate { disk, from: from @ DiskOrigin::Blank }:
         level 11, role Admin, permission DiskManage, scope new_object(None), storage_roles create_disk(disk.domain),
@@ -90,7 +90,7 @@ command_table! {
         => disk::change(draft, *disk, name.as_deref(), *wipe);
     DiskSettingsChange { disk, name: None, wipe: None, settings }:
         level 14 max(DiskSetting::feature_level(settings)), role Admin,
-        permission DiskManage if are_for_managers(settings), scope disk_settings(*disk, settings)
+        permission DiskManage if are_manager_editable(settings), scope disk_settings(*disk, settings)
         => disk_settings::change(draft, *disk, settings);
     DiskSettingsChange { disk, name, wipe, settings }:
         level 14 max(DiskSetting::feature_level(settings)), role Admin, scope owner()
@@ -101,14 +101,14 @@ command_table! {
         => disk::resize(draft, *disk, *bytes);
     DiskSparsify { disk }:
         level 13, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
-        => sparsify::order(draft, *disk);
+        => sparsify::submit_job(draft, *disk);
     DiskRemove { disk }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::remove(draft, *disk);
     DiskRemoveWithSnapshots { disk }: level 13, role Admin, scope disk(*disk)
-        => snapshot_disks::remove_everywhere(draft, *disk);
+        => snapshot_disks::remove_with_snapshots(draft, *disk);
     DiskMove { disk, domain }: level 11, role Admin, scope owner(), storage_roles move_disk(*disk, *domain)
-        => disk::relocate(draft, *disk, *domain);
+        => disk::move_disk(draft, *disk, *domain);
     DiskOverwrite { disk }: level 12, role Admin, scope owner() => overwrite::begin(draft, *disk, None);
     DiskOverwriteWith { disk, mode }: level 13, role Admin, scope owner() => overwrite::begin(draft, *disk, Some(*mode));
     DiskOverwriteCommit { job }: level 12, role Admin, scope owner() => overwrite::commit(draft, *job);
@@ -120,25 +120,25 @@ command_table! {
         => image_source::create(draft, name, url, checksum_url.as_ref(), *domain, *schedule);
     ImageSourceChange { name, change }: level 13, role Admin => image_source::change(draft, name, change);
     ImageSourceRemove { name }: level 13, role Admin => image_source::remove(draft, name);
-    ImageRefreshRequest { name }: level 13, role Admin => image_source::request(draft, name);
-    ImageRefreshStart { name }: level 13, role Leader => image_source::start(draft, name);
-    ImageRefreshEnd { name, disk, outcome }: level 13, role Leader => image_source::end(draft, name, *disk, outcome);
+    ImageRefreshRequest { name }: level 13, role Admin => image_source::request_refresh(draft, name);
+    ImageRefreshStart { name }: level 13, role Leader => image_source::start_refresh(draft, name);
+    ImageRefreshEnd { name, disk, outcome }: level 13, role Leader => image_source::end_refresh(draft, name, *disk, outcome);
 
     SnapshotCreate { vm, name, note, memory }:
-        level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)
+        level 11, role AdminOrLeader, permission VmSnapshot, scope persistent_change(*vm)
         => snapshot::create(draft, *vm, name.as_deref(), note, *memory);
     SnapshotCreatePartial { vm, name, note, memory, disks }:
-        level 13, role Admin, permission VmSnapshot, scope lasting_change(*vm)
+        level 13, role Admin, permission VmSnapshot, scope persistent_change(*vm)
         => snapshot::create_partial(draft, *vm, name.as_deref(), note, *memory, disks);
-    SnapshotRemoveDisk { vm, snapshot, disk }: level 13, role Admin, permission VmSnapshot, scope lasting_change(*vm)
+    SnapshotRemoveDisk { vm, snapshot, disk }: level 13, role Admin, permission VmSnapshot, scope persistent_change(*vm)
         => snapshot_disks::remove(draft, *vm, *snapshot, *disk);
     SnapshotRestore { vm, snapshot, preview, memory }:
         level 11, role Admin, permission VmSnapshot, scope restore(*vm, *snapshot), isolation restore(*vm, *snapshot)
         => snapshot::restore(draft, *vm, *snapshot, *preview, *memory);
-    SnapshotRemove { vm, snapshot }: level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)
+    SnapshotRemove { vm, snapshot }: level 11, role AdminOrLeader, permission VmSnapshot, scope persistent_change(*vm)
         => snapshot::remove(draft, *vm, *snapshot);
-    SnapshotSchedule { vm, schedule }: level 11, role Admin, permission VmSnapshot, scope lasting_change(*vm)
-        => snapshot::schedule(draft, *vm, *schedule);
+    SnapshotSchedule { vm, schedule }: level 11, role Admin, permission VmSnapshot, scope persistent_change(*vm)
+        => snapshot::set_schedule(draft, *vm, *schedule);
 
     TemplateCreate { name, note, from, domain, seal }:
         level 11, role Admin, permission TemplateManage, scope new_template(*from), isolation copy(*from, *domain)
@@ -154,12 +154,12 @@ command_table! {
             .map(|()| tpm::reset(draft));
 
     PoolSet { name, pool }:
-        level 11, role Admin, scope created_project(), isolation copy(CloneSource::Template(pool.template), None)
+        level 11, role Admin, scope explicit_project(), isolation copy(CloneSource::Template(pool.template), None)
         => pool::set(draft, name, *pool);
     PoolRemove { name }: level 11, role Admin, scope owner() => pool::remove(draft, name);
-    PoolTake { name }: level 11, role Operator, scope pool(name) => pool::take(draft, name);
+    PoolAllocateVm { name }: level 11, role Operator, scope pool(name) => pool::allocate_vm(draft, name);
     PoolFill { name }: level 11, role Leader => pool::fill(draft, name);
-    PoolRefresh { vm }: level 11, role Leader => pool::refresh(draft, *vm);
+    PoolResetVm { vm }: level 11, role Leader => pool::reset_stateless_vm(draft, *vm);
 
     // `vm create` cancels the creation of its disks when the definition is rejected.
     JobCancel { job }:
@@ -194,27 +194,34 @@ pub(super) fn clone_into(
 /// A failed job has deleted its product, so nothing else would tell which user may see its error.
 pub(super) fn record_job_owner(context: &Context<'_>, events: &mut Vec<Event>) {
     let Actor::User { name, .. } = &context.request.actor else { return };
-    let ordered = events.iter().find_map(|event| if let Event::JobOrdered(e) = event { Some(e.job) } else { None });
-    let job = ordered.filter(|_| context.narrow_roles().is_some());
+    let submitted_job =
+        events.iter().find_map(|event| if let Event::JobOrdered(e) = event { Some(e.job) } else { None });
+    let job = submitted_job.filter(|_| context.roles_unless_site_admin().is_some());
     events.extend(job.map(|job| JobOwnerRecorded { job, user: name.clone() }.into()));
 }
 
 fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> RuleResult {
     match report {
-        StorageReport::Reach { domain, trouble: error } => {
+        StorageReport::Reachability { domain, error } => {
             domain::report_reachability(draft, host, *domain, error.clone())
         }
-        StorageReport::Space { domain, space } => domain::space(draft, host, *domain, *space),
-        StorageReport::Keep { domain } => domain::renew_ownership(draft, host, *domain),
-        StorageReport::Detached { domain, generation } => domain::detached(draft, host, *domain, *generation),
-        StorageReport::Refused { domain, generation } => domain::record_stale_write(draft, host, *domain, *generation),
-        StorageReport::Take { job } => attempt::take(draft, host, *job),
-        StorageReport::Progress { token, progress } => attempt::progress(draft, host, *token, *progress),
-        StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),
-        StorageReport::Synchronized { token } => mirror::synchronized(draft, host, *token),
-        StorageReport::Reservation { domain, report } => reservation::report(draft, host, *domain, report),
-        StorageReport::KeyCreated { domain, key } => encryption::offer_key(draft, *domain, key),
+        StorageReport::Space { domain, space } => domain::report_space(draft, host, *domain, *space),
+        StorageReport::RequestGeneration { domain } => domain::renew_ownership(draft, host, *domain),
+        StorageReport::Detached { domain, generation } => domain::report_detached(draft, host, *domain, *generation),
+        StorageReport::StaleWriteRejected { domain, generation } => {
+            domain::record_stale_write(draft, host, *domain, *generation)
+        }
+        StorageReport::RequestAttempt { job } => attempt::begin_attempt(draft, host, *job),
+        StorageReport::Progress { attempt_id, progress } => {
+            attempt::record_progress(draft, host, *attempt_id, *progress)
+        }
+        StorageReport::RequestExtend { volume, bytes } => attempt::extend_volume(draft, host, *volume, *bytes),
+        StorageReport::Synchronized { attempt_id } => mirror::report_synchronized(draft, host, *attempt_id),
+        StorageReport::Reservation { domain, report } => reservation::handle_report(draft, host, *domain, report),
+        StorageReport::KeyCreated { domain, key } => encryption::set_key_if_absent(draft, *domain, key),
         StorageReport::SealingKeysStored => encryption::record_key_holder(draft, host),
-        StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
+        StorageReport::Ended { attempt_id, outcome } => {
+            outcome::report_attempt_ended(draft, host, *attempt_id, outcome)
+        }
     }
 }

@@ -7,7 +7,7 @@
 use super::draft::{Draft, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach, generation};
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::validate;
 use crate::event::{DiskOverwriteBegan, JobAdvanced};
 use crate::reasons;
@@ -26,18 +26,18 @@ pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId, mode: Option<OverwriteM
     if draft.state.is_refreshed_image(disk) {
         return Err(state_error(EntityKind::Disk, &stored_disk.name, reasons::IMAGE_NOT_OVERWRITABLE));
     }
-    draft.state.vms_with(disk).try_for_each(|(id, vm)| attach::check_down(&draft.state, id, vm))?;
+    draft.state.vms_using_disk(disk).try_for_each(|(id, vm)| attach::check_vm_down(&draft.state, id, vm))?;
     // Restore tools fill all disks of a VM in parallel, so each job locks only its own.
     draft.state.jobs.retain(|_, job| job.kind != JobKind::Overwrite || job.locks.contains(&disk));
     let mut job_request = JobRequest::on_disk(draft, JobKind::Overwrite, disk)?;
     job_request.0.locks = [disk].into();
     draft.state.jobs = draft.base.state.jobs.clone();
-    let final_volume = copy(draft, disk, draft.top(disk)?.0)?;
+    let final_volume = new_volume_copy(draft, disk, draft.top_volume(disk)?.0)?;
     let staged = NewVolume { allocation: Allocation::Sparse, ..final_volume.clone() };
     match mode {
         None => {
             job::check_space(draft, vec![staged.clone(), final_volume])?;
-            job_request.make(vec![staged], StepEffect::Stage).submit(draft)
+            job_request.create_volumes(vec![staged], StepEffect::Stage).submit(draft)
         }
         Some(OverwriteMode::InPlace) => begin_in_place(draft, job_request, disk),
         Some(OverwriteMode::Image { format, bytes }) => {
@@ -51,8 +51,8 @@ pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId, mode: Option<OverwriteM
             let image = StagedImage { volume: None, image: Image { format, bytes, sha256: None } };
             let final_volume = NewVolume { source: Source::Staged(Box::new(image)), ..final_volume };
             job_request
-                .make(vec![image_volume], StepEffect::Stage)
-                .make(vec![final_volume], StepEffect::RenewGeneration)
+                .create_volumes(vec![image_volume], StepEffect::Stage)
+                .create_volumes(vec![final_volume], StepEffect::RenewGeneration)
                 .submit(draft)
         }
     }
@@ -60,20 +60,20 @@ pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId, mode: Option<OverwriteM
 
 /// A cancellation keeps the writes, so the change is recorded before the first one.
 fn begin_in_place(draft: &mut Draft<'_>, job_request: JobRequest, disk: DiskId) -> RuleResult {
-    if draft.state.has_unsettled_header(disk) {
+    if draft.state.has_stale_header_risk(disk) {
         return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, reasons::DISK_NEEDS_NEW_LAYER));
     }
-    job_request.step(JobStep::Overwrite { disk, staged: draft.top(disk)?.0 }).submit(draft)?;
+    job_request.add_step(JobStep::Overwrite { disk, staged: draft.top_volume(disk)?.0 }).submit(draft)?;
     draft.emit(DiskOverwriteBegan { disk });
     if draft.disk(disk)?.content == DiskContent::Data {
-        draft.base.state.vms_with(disk).for_each(|(vm, _)| generation::renew(draft, vm));
+        draft.base.state.vms_using_disk(disk).for_each(|(vm, _)| generation::renew(draft, vm));
     }
     Ok(())
 }
 
 /// With the allocation of the disk's first volume, because a snapshot makes every top thin.
-fn copy(draft: &Draft<'_>, disk: DiskId, from: VolumeId) -> RuleResult<NewVolume> {
-    let (_, top) = draft.top(disk)?;
+fn new_volume_copy(draft: &Draft<'_>, disk: DiskId, from: VolumeId) -> RuleResult<NewVolume> {
+    let (_, top) = draft.top_volume(disk)?;
     let base_volume = draft.state.chain_of_disk(disk).into_iter().flatten().rfind(|(_, volume)| volume.disk == disk);
     let allocation = base_volume.map_or(top.allocation, |(_, volume)| volume.allocation);
     Ok(NewVolume { disk, domain: top.domain, allocation, bytes: top.bytes, source: Source::Copy(from) })
@@ -81,7 +81,10 @@ fn copy(draft: &Draft<'_>, disk: DiskId, from: VolumeId) -> RuleResult<NewVolume
 
 /// A write is never superseded, not even that of a fenced host: it could still land on top of a later one.
 pub(super) fn is_being_written(state: &State, job: JobId, staged: VolumeId) -> bool {
-    state.attempts.values().any(|attempt| attempt.job == job && attempt.written().any(|volume| volume == staged))
+    state
+        .attempts
+        .values()
+        .any(|attempt| attempt.job == job && attempt.written_volumes().any(|volume| volume == staged))
 }
 
 fn has_attempt(state: &State, job: JobId) -> bool {
@@ -89,7 +92,7 @@ fn has_attempt(state: &State, job: JobId) -> bool {
 }
 
 /// Defers the cancellation of a job while its write may still land on the disk. Returns whether it did.
-pub(super) fn defer_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
+pub(super) fn try_defer_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
     let Some(job) = draft.state.jobs.get(&id).filter(|_| has_attempt(&draft.state, id)) else { return false };
     if draft.state.disk_written_in_place(job).is_none() {
         return job.is_draining();
@@ -99,7 +102,7 @@ pub(super) fn defer_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
 }
 
 /// Ends a draining job after its last attempt. Returns whether it did.
-pub(super) fn finish_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
+pub(super) fn try_finish_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
     let is_drained = draft.state.jobs.get(&id).is_some_and(|job| job.is_draining()) && !has_attempt(&draft.state, id);
     if is_drained {
         job::end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
@@ -112,11 +115,11 @@ pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     if state.ended_jobs.get(&id).is_some_and(|job| job.kind == JobKind::Overwrite && job.failure.is_none()) {
         return Ok(());
     }
-    let job = found(state.jobs.get(&id), EntityKind::Job, id)?;
+    let job = or_not_found(state.jobs.get(&id), EntityKind::Job, id)?;
     let reject = |why| Err(state_error(EntityKind::Job, &id.to_string(), why));
     let (disk, staged) = match job.steps.first() {
         Some(JobStep::Overwrite { disk, staged }) if !is_being_written(state, id, *staged) => (*disk, *staged),
-        Some(JobStep::Make { then: StepEffect::RenewGeneration, .. }) if job.kind == JobKind::Overwrite => {
+        Some(JobStep::CreateVolumes { effect: StepEffect::RenewGeneration, .. }) if job.kind == JobKind::Overwrite => {
             return Ok(());
         }
         _ => return reject(reasons::OVERWRITE_NOT_WAITING),
@@ -125,7 +128,7 @@ pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
         job::end(draft, id, None);
         return Ok(());
     }
-    let mut final_volume = copy(draft, disk, staged)?;
+    let mut final_volume = new_volume_copy(draft, disk, staged)?;
     if let Some(image) = job.staged_image() {
         // The progress is the end of the highest write.
         let image = Image { bytes: job.progress.done_bytes, ..image.clone() };
@@ -137,6 +140,9 @@ pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     let volumes = vec![final_volume];
     // A rejection keeps what was written, whereas a failure of the last step discards it.
     job::check_space(draft, volumes.clone())?;
-    draft.emit(JobAdvanced { job: id, steps: vec![JobStep::Make { volumes, then: StepEffect::RenewGeneration }] });
+    draft.emit(JobAdvanced {
+        job: id,
+        steps: vec![JobStep::CreateVolumes { volumes, effect: StepEffect::RenewGeneration }],
+    });
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Rejects a result that a SCSI passthrough disk cannot honor. It runs after every rule.
 
 use super::RuleResult;
-use super::direct_lun::records_definition;
+use super::direct_lun::is_exempt_from_definition_check;
 use crate::decide::context::wrong_state;
 use crate::decide::{Context, permission};
 use crate::event::Event;
@@ -12,7 +12,7 @@ use crate::state::{Disk, VmSpec};
 pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -> RuleResult {
     events.iter().try_for_each(|event| match event {
         Event::VmDesiredDevices(e) => check_hot_plug(context, e.vm, &e.plug.disks),
-        _ if records_definition(context) => Ok(()),
+        _ if is_exempt_from_definition_check(context) => Ok(()),
         Event::VmDefined(e) => check_permission(context, e.vm, &e.spec),
         Event::VmSpecChanged(e) => check_permission(context, e.vm, &e.spec),
         _ => Ok(()),

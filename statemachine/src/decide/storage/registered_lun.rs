@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::{RuleResult, direct_lun, domain};
 use crate::command::{LunChange, LunCommand};
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{LunDefined, LunRemoved};
@@ -43,7 +43,7 @@ fn create(context: &Context<'_>, id: DiskId, definition: &RegisteredLun) -> Resu
 }
 
 fn update(context: &Context<'_>, id: DiskId, change: &LunChange) -> Result<Decided, Rejection> {
-    let stored_lun = found(context.state.luns.get(&id), EntityKind::Lun, id)?;
+    let stored_lun = or_not_found(context.state.luns.get(&id), EntityKind::Lun, id)?;
     let iscsi = change.iscsi.clone().or_else(|| stored_lun.iscsi.clone().filter(|_| !change.remove_iscsi));
     let has_same_user = iscsi.as_ref().map(|it| &it.user) == stored_lun.iscsi.as_ref().map(|it| &it.user);
     let definition = RegisteredLun {
@@ -57,12 +57,12 @@ fn update(context: &Context<'_>, id: DiskId, change: &LunChange) -> Result<Decid
 }
 
 fn delete(context: &Context<'_>, id: DiskId) -> Result<Decided, Rejection> {
-    let stored_lun = found(context.state.luns.get(&id), EntityKind::Lun, id)?;
+    let stored_lun = or_not_found(context.state.luns.get(&id), EntityKind::Lun, id)?;
     Ok(Decided::one(LunRemoved { lun: id, name: stored_lun.name.clone() }))
 }
 
 fn define(context: &Context<'_>, id: DiskId, mut definition: RegisteredLun) -> Result<Decided, Rejection> {
-    definition.name = names::vm(&definition.name).map_err(|why| validate::invalid("LUN name", why))?;
+    definition.name = names::normalize_vm(&definition.name).map_err(|why| validate::invalid("LUN name", why))?;
     if context.state.luns.iter().any(|(other, it)| *other != id && it.name == definition.name) {
         return Err(Rejection::NameTaken { noun: EntityKind::Lun, name: definition.name });
     }
@@ -107,7 +107,7 @@ pub(super) fn check_user_of_luns(state: &State, skipped_lun: Option<DiskId>, isc
 fn check_user_of_domains(state: &State, iscsi: &Iscsi) -> RuleResult {
     let conflicts =
         |place: &DomainPlace| matches!(place, DomainPlace::Block { iscsi: Some(it), .. } if users_conflict(it, iscsi));
-    match state.domains.values().find(|domain| conflicts(&domain.place)) {
+    match state.domains.values().find(|domain| conflicts(&domain.location)) {
         Some(domain) => Err(validate::invalid("CHAP user", reasons::chap_user_differs_from_domain(&domain.name))),
         None => Ok(()),
     }

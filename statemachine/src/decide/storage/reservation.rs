@@ -19,13 +19,16 @@ use crate::state::{ExitReason, ReleaseClass, State};
 use crate::storage::is_ceph_client_address;
 use crate::storage::reservation::{Registration, RegistrationStatus};
 
+/// Leaves half of the batch to the other events of an eviction.
+const MAX_RELEASES_PER_BATCH: usize = EVENTS_MAX / EVENTS_PER_GUEST / 2;
+
 pub(super) fn set(draft: &mut Draft<'_>, domain: DomainId, is_enabled: bool) -> RuleResult {
     let (stored_domain, state) = (draft.domain(domain)?, draft.base.state);
     if state.domain_reservations.contains(&domain) == is_enabled {
         return Ok(());
     }
     let why = match is_enabled {
-        true if !stored_domain.place.supports_eviction() => Some(reasons::RESERVATIONS_NEED_LUNS.to_owned()),
+        true if !stored_domain.location.supports_storage_fencing() => Some(reasons::RESERVATIONS_NEED_LUNS.to_owned()),
         true if !stored_domain.is_attached() => Some(reasons::RESERVATIONS_NEED_ATTACHED_DOMAIN.to_owned()),
         // That host may still clear the LUNs, which would also undo a later eviction.
         true => running_host(state, domain, |it| matches!(it, Registration::Granted(_)))
@@ -42,21 +45,27 @@ pub(super) fn set(draft: &mut Draft<'_>, domain: DomainId, is_enabled: bool) -> 
 
 /// The name of a host with such a registration, unless it is known to be off.
 fn running_host(state: &State, domain: DomainId, matches: impl Fn(&Registration) -> bool) -> Option<&str> {
-    let (host, _) =
-        state.registrations_on(domain).find(|(host, entry)| matches(entry) && !state.is_known_off(*host))?;
+    let (host, _) = state
+        .registrations_on(domain)
+        .find(|(host, entry)| matches(entry) && !state.is_confirmed_powered_off(*host))?;
     Some(&state.hosts.get(&host)?.name)
 }
 
-pub(super) fn report(draft: &mut Draft<'_>, host: HostId, domain: DomainId, report: &ReservationReport) -> RuleResult {
+pub(super) fn handle_report(
+    draft: &mut Draft<'_>,
+    host: HostId,
+    domain: DomainId,
+    report: &ReservationReport,
+) -> RuleResult {
     draft.context().host(host)?;
     match report {
-        ReservationReport::RequestGrant { since, writers } => grant(draft, host, domain, *since, writers),
+        ReservationReport::RequestGrant { since, writers } => grant_registration(draft, host, domain, *since, writers),
         ReservationReport::Status { grant, status } => record_status(draft, host, domain, *grant, status),
         ReservationReport::Preempted { host: victim, lost_at, since, luns } => {
-            let is_current = draft.state.losses.get(victim).is_some_and(|loss| loss.at == *lost_at)
+            let is_current = draft.state.lost_hosts.get(victim).is_some_and(|loss| loss.at == *lost_at)
                 && draft.state.domain_reservations.get(&domain) == Some(since)
                 && draft.domain(domain)?.layout.luns.len() == *luns as usize;
-            match is_current && eviction::obstacle(&draft.state, *victim, domain).is_none() {
+            match is_current && eviction::eviction_blocker(&draft.state, *victim, domain).is_none() {
                 true => evict(draft, host, *victim, domain),
                 false => Err(Rejection::StaleReport),
             }
@@ -65,7 +74,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, domain: DomainId, repo
 }
 
 /// Each request gets a new grant, so that a host never acts on one that it has read from an outdated log.
-fn grant(
+fn grant_registration(
     draft: &mut Draft<'_>,
     host: HostId,
     domain: DomainId,
@@ -75,12 +84,13 @@ fn grant(
     let (name, state) = (draft.domain(domain)?.name, draft.base.state);
     let (vms, epochs): (BTreeSet<VmId>, BTreeSet<Epoch>) =
         state.permits_on(host).map(|(vm, _, permit)| (vm, permit.epoch)).unzip();
-    let is_expected = |vm: &VmId| vms.contains(vm) || state.moving(*vm).is_some_and(|migration| migration.to == host);
+    let is_expected =
+        |vm: &VmId| vms.contains(vm) || state.active_migration(*vm).is_some_and(|migration| migration.to == host);
     // A guest that was restarted elsewhere would write again.
     let has_stale_writer = !writers.epochs.iter().all(|epoch| epochs.contains(epoch))
         || !writers.incoming.iter().all(is_expected)
         || writers.has_pending_write && eviction::is_evicted(state, host, domain);
-    let is_lost_or_off = state.losses.contains(&host) || state.is_ordered_off(host);
+    let is_lost_or_off = state.lost_hosts.contains(&host) || state.is_power_off_requested(host);
     if is_lost_or_off || has_stale_writer || state.domain_reservations.get(&domain).copied() != since {
         return Err(Rejection::StaleReport);
     }
@@ -125,7 +135,7 @@ fn record_status(
 
 /// Repeating the report releases the guests that did not fit into the previous batch.
 fn evict(draft: &mut Draft<'_>, evicting_host: HostId, host: HostId, domain: DomainId) -> RuleResult {
-    if fencing::disarmed(&draft.state).is_some() {
+    if fencing::disarmed_reason(&draft.state).is_some() {
         return Err(Rejection::StaleReport);
     }
     if !eviction::is_evicted(&draft.state, host, domain) {
@@ -133,23 +143,24 @@ fn evict(draft: &mut Draft<'_>, evicting_host: HostId, host: HostId, domain: Dom
     }
     let state = draft.state.clone();
     let is_evicted = |domain: DomainId| eviction::is_evicted(&state, host, domain);
-    let is_cut_off = eviction::shared_domains(&state, host).all(is_evicted);
+    let is_evicted_from_all = eviction::shared_domains(&state, host).all(is_evicted);
     for (data_center, _) in
-        state.data_centers.iter().filter(|(_, it)| is_cut_off && it.spm.is_some_and(|it| it.host == host))
+        state.data_centers.iter().filter(|(_, it)| is_evicted_from_all && it.spm.is_some_and(|it| it.host == host))
     {
         draft.emit(SpmReleased { data_center: *data_center, host });
     }
-    for (token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == host && !attempt.fenced) {
-        if is_cut_off || state.jobs.get(&attempt.job).is_some_and(|job| job.domains.iter().copied().all(is_evicted)) {
-            draft.emit(AttemptFenced { job: attempt.job, token: *token, host });
+    for (attempt_id, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == host && !attempt.fenced) {
+        if is_evicted_from_all
+            || state.jobs.get(&attempt.job).is_some_and(|job| job.domains.iter().copied().all(is_evicted))
+        {
+            draft.emit(AttemptFenced { job: attempt.job, token: *attempt_id, host });
         }
     }
     let guests = state.permits_on(host).filter(|(_, vm, permit)| {
         permit.release == ReleaseClass::Storage
             && eviction::written_domains(&state, vm).is_some_and(|domains| domains.into_iter().all(is_evicted))
     });
-    // Half of the batch is left to the events above.
-    for (vm, _, permit) in guests.take(EVENTS_MAX / EVENTS_PER_GUEST / 2) {
+    for (vm, _, permit) in guests.take(MAX_RELEASES_PER_BATCH) {
         let (epoch, reason, detail) = (permit.epoch, ExitReason::HostFenced, String::new());
         let exit = VmObservedExit { vm, epoch, host, counter: 0, reason, detail };
         let events = draft.context().release_permit(exit, ReleaseEvidence::Storage);

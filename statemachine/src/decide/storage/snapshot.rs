@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::draft::{Draft, free_name, new_snapshot_name, state_error};
+use super::draft::{Draft, state_error, unique_name, validate_snapshot_name};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::command::Actor;
@@ -16,7 +16,7 @@ use crate::state::{State, Vm, VmSpec};
 use crate::storage::direct_lun::{is_exclusive_direct_lun, unmanaged_disk_reason};
 use crate::storage::{
     Allocation, CHAIN_MAX, DiskContent, DiskId, JobKind, MIB, NewVolume, Snapshot, SnapshotId, SnapshotKind,
-    SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of, without_excluded_disks,
+    SnapshotSchedule, Source, StepEffect, VolumeId, exclusive_disks_of, without_excluded_disks,
 };
 
 const MEMORY_OVERHEAD_DIVISOR: u64 = 32;
@@ -27,9 +27,9 @@ const FIXED_OVERHEAD_MIB: u64 = 96;
 const MAX_KEPT_SNAPSHOTS: u8 = 24;
 
 pub(super) fn create(draft: &mut Draft<'_>, id: VmId, name: Option<&str>, note: &str, memory: bool) -> RuleResult {
-    let is_scheduled = matches!(draft.base.request.actor, Actor::Duty(_));
+    let is_scheduled = matches!(draft.base.request.actor, Actor::LeaderTask(_));
     let kind = if is_scheduled { SnapshotKind::Scheduled } else { SnapshotKind::Manual };
-    take(draft, id, kind, name, note, memory, None)
+    submit_snapshot_job(draft, id, kind, name, note, memory, None)
 }
 
 pub(super) fn create_partial(
@@ -40,7 +40,7 @@ pub(super) fn create_partial(
     memory: bool,
     disks: &BTreeSet<DiskId>,
 ) -> RuleResult {
-    take(draft, id, SnapshotKind::Manual, name, note, memory, Some(disks))
+    submit_snapshot_job(draft, id, SnapshotKind::Manual, name, note, memory, Some(disks))
 }
 
 /// Those of the VM's `own` disks that are `chosen`, and its UEFI variables, which belong to the definition.
@@ -62,11 +62,19 @@ fn select_disks(
     }
 }
 
-pub(super) fn checkpoint(draft: &mut Draft<'_>, id: VmId, name: String) -> RuleResult {
-    take(draft, id, SnapshotKind::Checkpoint, Some(&name), "Makes the next backup incremental", false, None)
+pub(super) fn create_checkpoint(draft: &mut Draft<'_>, id: VmId, name: String) -> RuleResult {
+    submit_snapshot_job(
+        draft,
+        id,
+        SnapshotKind::Checkpoint,
+        Some(&name),
+        "Makes the next backup incremental",
+        false,
+        None,
+    )
 }
 
-fn take(
+fn submit_snapshot_job(
     draft: &mut Draft<'_>,
     id: VmId,
     kind: SnapshotKind,
@@ -90,8 +98,8 @@ fn take(
         |name: &str| name == Snapshot::BEFORE_PREVIEW || existing_snapshots.iter().any(|(_, other)| other.name == name);
     let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
     let name = match name {
-        Some(name) => new_snapshot_name(name, is_taken)?,
-        None => free_name(&format!("{stem}-{}", draft.base.seq), is_taken),
+        Some(name) => validate_snapshot_name(name, is_taken)?,
+        None => unique_name(&format!("{stem}-{}", draft.base.seq), is_taken),
     };
     validate::text("note", note, validate::NOTE_MAX)?;
     let is_chain_too_long =
@@ -100,8 +108,10 @@ fn take(
         let why = reasons::too_many_snapshots(&Snapshot::MAX, &CHAIN_MAX, &vm.name);
         return Err(wrong_state(&vm, why));
     }
-    let mut volumes =
-        disks.iter().map(|disk| from(draft, *disk, draft.top(*disk)?.0)).collect::<RuleResult<Vec<_>>>()?;
+    let mut volumes = disks
+        .iter()
+        .map(|disk| derived_volume(draft, *disk, draft.top_volume(*disk)?.0))
+        .collect::<RuleResult<Vec<_>>>()?;
     if memory {
         crate::decide::host_device::booking::check_can_save(&draft.state, &vm)?;
         if draft.state.has_pending_hot_plug(id) {
@@ -112,7 +122,7 @@ fn take(
             let why = reasons::MEMORY_SNAPSHOT_IN_RUN_ONCE;
             return Err(wrong_state(&vm, why));
         }
-        let spec = vm.granted_spec.as_ref().filter(|spec| own_disks_of(spec).eq(disks.iter().copied()));
+        let spec = vm.granted_spec.as_ref().filter(|spec| exclusive_disks_of(spec).eq(disks.iter().copied()));
         let why = reasons::memory_snapshot_vm_not_running(&vm.name);
         let mib = spec.ok_or_else(|| wrong_state(&vm, why))?.memory_mib;
         // Includes the framing of the memory pages, the framebuffer and the device state.
@@ -121,7 +131,7 @@ fn take(
     }
     let disk_to_merge = disks.first().copied().filter(|_| job_request.0.live);
     job_request
-        .make(volumes, StepEffect::Snapshot { name, note: note.to_owned(), kind })
+        .create_volumes(volumes, StepEffect::Snapshot { name, note: note.to_owned(), kind })
         .merge(disk_to_merge)
         .submit(draft)
 }
@@ -129,10 +139,10 @@ fn take(
 /// The VM's exclusive writable disks, which must all be stored disks.
 pub(super) fn stored_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
     let mut private_volumes = vm.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
-    if let Some(file) = private_volumes.find(|volume| DiskId::of_path(volume.path).is_none()) {
+    if let Some(file) = private_volumes.find(|volume| DiskId::from_path(volume.path).is_none()) {
         return Err(wrong_state(vm, unmanaged_disk_reason(file.path, &vm.name)));
     }
-    let disks: Vec<_> = own_disks_of(&vm.spec).collect();
+    let disks: Vec<_> = exclusive_disks_of(&vm.spec).collect();
     match disks.is_empty() {
         true => Err(wrong_state(vm, reasons::no_disk_to_snapshot(&vm.name))),
         false => Ok(disks),
@@ -156,10 +166,10 @@ pub(super) fn backed_up_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
 
 /// A new volume for `disk` with the contents of `volume`, which stays unchanged. UEFI variables are too small for
 /// overlays.
-pub(super) fn from(draft: &Draft<'_>, disk: DiskId, volume: VolumeId) -> RuleResult<NewVolume> {
+pub(super) fn derived_volume(draft: &Draft<'_>, disk: DiskId, volume: VolumeId) -> RuleResult<NewVolume> {
     let stored_volume = draft.volume(volume)?;
     let (allocation, source) = match draft.disk(disk)?.content {
-        DiskContent::Data => (Allocation::Thin, Source::Over(volume)),
+        DiskContent::Data => (Allocation::Thin, Source::Overlay(volume)),
         DiskContent::Variables | DiskContent::Iso => (Allocation::Preallocated, Source::Copy(volume)),
     };
     Ok(NewVolume { disk, domain: stored_volume.domain, allocation, bytes: stored_volume.bytes, source })
@@ -168,13 +178,13 @@ pub(super) fn from(draft: &Draft<'_>, disk: DiskId, volume: VolumeId) -> RuleRes
 /// The host that loads the memory of a snapshot, and on which the VM is then suspended. `None` is the SPM.
 fn host_for_memory(state: &State, vm: &Vm, snapshot: &Snapshot) -> RuleResult<Option<HostId>> {
     let is_usable =
-        |id: &HostId| state.takes_guests(*id) && state.hosts.get(id).is_some_and(|host| host.cluster == vm.cluster);
+        |id: &HostId| state.accepts_guests(*id) && state.hosts.get(id).is_some_and(|host| host.cluster == vm.cluster);
     // The CPU of the last host is known to be compatible.
     let last_host = vm.last_exit.as_ref().map(|exit| exit.host).filter(is_usable);
     if last_host.is_some() || state.clusters.len() == 1 {
         return Ok(last_host);
     }
-    let domains = state.domains_under(snapshot.volumes.keys().copied());
+    let domains = state.domains_of_disks(snapshot.volumes.keys().copied());
     let reaches_domains =
         |host: &HostId| domains.iter().all(|domain| state.domain_access_error(*domain, *host).is_none());
     let why = reasons::SNAPSHOT_MEMORY_INCOMPATIBLE;
@@ -196,7 +206,7 @@ pub(super) fn restore(
     memory: bool,
 ) -> RuleResult {
     let (vm, stored_snapshot) = (draft.vm(id)?, draft.snapshot(id, snapshot)?);
-    attach::check_down(&draft.state, id, &vm)?;
+    attach::check_vm_down(&draft.state, id, &vm)?;
     let mut job_request = JobRequest::on_vm(draft, JobKind::Restore, id)?;
     if preview && draft.state.snapshots_of(id).iter().any(|(_, it)| it.kind == SnapshotKind::BeforePreview) {
         let why = reasons::snapshot_preview_active(&vm.name);
@@ -217,19 +227,19 @@ pub(super) fn restore(
     let mut volumes = stored_snapshot
         .volumes
         .iter()
-        .map(|(disk, volume)| from(draft, *disk, *volume))
+        .map(|(disk, volume)| derived_volume(draft, *disk, *volume))
         .collect::<RuleResult<Vec<_>>>()?;
     // The disks that a partial snapshot lacks keep their content. The undo of a preview reverts them too.
     let is_left_out = |disk: &DiskId| !stored_snapshot.is_checkpoint() && !stored_snapshot.volumes.contains_key(disk);
-    for disk in own_disks_of(&stored_snapshot.spec).filter(is_left_out) {
-        let Ok((top, _)) = draft.top(disk) else { continue };
+    for disk in exclusive_disks_of(&stored_snapshot.spec).filter(is_left_out) {
+        let Ok((top, _)) = draft.top_volume(disk) else { continue };
         job_request.0.locks.insert(disk);
         if preview {
-            volumes.push(from(draft, disk, top)?);
+            volumes.push(derived_volume(draft, disk, top)?);
         }
     }
     job_request
-        .make(volumes, StepEffect::Restore { snapshot, preview, memory })
+        .create_volumes(volumes, StepEffect::Restore { snapshot, preview, memory })
         .merge(stored_snapshot.volumes.into_keys())
         .submit(draft)
 }
@@ -238,28 +248,29 @@ pub(super) fn restore(
 pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> RuleResult {
     let (stored_snapshot, mut job_request) =
         (draft.snapshot(vm, snapshot)?, JobRequest::on_vm(draft, JobKind::Merge, vm)?);
-    if stored_snapshot.is_checkpoint() && matches!(draft.base.request.actor, Actor::Duty(_)) {
+    if stored_snapshot.is_checkpoint() && matches!(draft.base.request.actor, Actor::LeaderTask(_)) {
         job_request.0.kind = JobKind::CheckpointMerge;
     }
-    check_unread(draft, &stored_snapshot)?;
+    check_no_reader(draft, &stored_snapshot)?;
     let disks: Vec<_> = stored_snapshot.volumes.into_keys().filter(|disk| draft.state.disks.contains(disk)).collect();
     if stored_snapshot.kind == SnapshotKind::BeforePreview {
-        attach::disown_after_preview(&draft.state, vm).into_iter().for_each(|event| draft.emit(event));
+        attach::clear_owner_after_preview(&draft.state, vm).into_iter().for_each(|event| draft.emit(event));
     }
     draft.emit(SnapshotRemoved { vm, snapshot, name: stored_snapshot.name });
     job_request.0.locks.extend(&disks);
     if disks.is_empty() { Ok(()) } else { job_request.merge(disks).submit(draft) }
 }
 
-pub(super) fn check_unread(draft: &Draft<'_>, snapshot: &Snapshot) -> RuleResult {
-    let reads_snapshot =
-        |job: &crate::storage::Job| job.sources().iter().any(|source| snapshot.all_volumes().any(|id| id == *source));
+pub(super) fn check_no_reader(draft: &Draft<'_>, snapshot: &Snapshot) -> RuleResult {
+    let reads_snapshot = |job: &crate::storage::Job| {
+        job.source_volumes().iter().any(|source| snapshot.all_volumes().any(|id| id == *source))
+    };
     draft.state.jobs.iter().find(|(_, job)| reads_snapshot(job)).map_or(Ok(()), |(id, reader)| {
         Err(state_error(EntityKind::Snapshot, &snapshot.name, job::busy_message(&draft.state, (*id, reader))))
     })
 }
 
-pub(super) fn schedule(draft: &mut Draft<'_>, vm: VmId, schedule: Option<SnapshotSchedule>) -> RuleResult {
+pub(super) fn set_schedule(draft: &mut Draft<'_>, vm: VmId, schedule: Option<SnapshotSchedule>) -> RuleResult {
     let stored_vm = draft.vm(vm)?;
     if let Some(SnapshotSchedule { every_minutes, keep }) = schedule {
         stored_disks(&stored_vm)?;

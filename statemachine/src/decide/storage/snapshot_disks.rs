@@ -16,7 +16,8 @@ use crate::references::Target;
 use crate::rejection::EntityKind;
 use crate::state::VmSpec;
 use crate::storage::{
-    Allocation, DiskContent, JobKind, NewVolume, Snapshot, SnapshotKind, Source, StepEffect, format_size, own_disks_of,
+    Allocation, DiskContent, JobKind, NewVolume, Snapshot, SnapshotKind, Source, StepEffect, exclusive_disks_of,
+    format_size,
 };
 
 /// The volume with which a snapshot includes a hard disk.
@@ -29,7 +30,7 @@ fn volume_of(draft: &Draft<'_>, snapshot: &Snapshot, disk: DiskId) -> RuleResult
 }
 
 /// The job that fills `volume` with the content that `original` has in a snapshot.
-pub(super) fn copy(
+pub(super) fn copy_job(
     draft: &Draft<'_>,
     volume: NewVolume,
     (vm, snapshot): (VmId, SnapshotId),
@@ -47,11 +48,12 @@ pub(super) fn copy(
     job_request.0.locks.insert(original);
     // Each domain is self-contained, and a migration replaces the volumes on a local one.
     let is_on_same_shared_domain =
-        draft.state.chain(source).into_iter().flatten().all(|(_, it)| it.domain == volume.domain)
-            && draft.domain(volume.domain)?.place.only_host().is_none();
+        draft.state.backing_chain(source).into_iter().flatten().all(|(_, it)| it.domain == volume.domain)
+            && draft.domain(volume.domain)?.location.local_host().is_none();
     let is_overlay = overlay && is_on_same_shared_domain && volume.allocation == Allocation::Thin;
-    let source = if is_overlay { Source::Over(source) } else { Source::Copy(source) };
-    Ok(job_request.make(vec![NewVolume { bytes: volume.bytes.max(bytes), source, ..volume }], StepEffect::Nothing))
+    let source = if is_overlay { Source::Overlay(source) } else { Source::Copy(source) };
+    Ok(job_request
+        .create_volumes(vec![NewVolume { bytes: volume.bytes.max(bytes), source, ..volume }], StepEffect::Nothing))
 }
 
 /// Saved memory goes too, because it is consistent only with all disks.
@@ -67,14 +69,14 @@ pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, id: SnapshotId, disk: Disk
     if matches!(stored_snapshot.kind, SnapshotKind::BeforePreview | SnapshotKind::Checkpoint) {
         return Err(state_error(EntityKind::Snapshot, &stored_snapshot.name, reasons::SNAPSHOT_NEEDS_ITS_DISKS));
     }
-    snapshot::check_unread(draft, &stored_snapshot)?;
+    snapshot::check_no_reader(draft, &stored_snapshot)?;
     draft.emit(SnapshotDefined { vm, snapshot: id, definition: without_volume(stored_snapshot, disk) });
     job_request.0.locks.insert(disk);
     job_request.merge([disk]).submit(draft)
 }
 
 /// Deletes a detached disk, and removes it from the snapshots that would otherwise prevent that.
-pub(super) fn remove_everywhere(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
+pub(super) fn remove_with_snapshots(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let (state, path) = (draft.base.state, disk.path());
     let is_hard_disk = draft.disk(disk)?.content == DiskContent::Data;
     let references_disk =
@@ -87,14 +89,14 @@ pub(super) fn remove_everywhere(draft: &mut Draft<'_>, disk: DiskId) -> RuleResu
         spec.disks.retain(|it| it.path != path);
         spec.prune_boot_order();
         // A restore is a job on the snapshot's disks, so it needs at least one.
-        if own_disks_of(&spec).next().is_none() {
+        if exclusive_disks_of(&spec).next().is_none() {
             draft.emit(SnapshotRemoved { vm, snapshot, name: stored_snapshot.name.clone() });
         } else {
             let definition = Snapshot { spec: Arc::new(spec), ..without_volume(stored_snapshot.clone(), disk) };
             draft.emit(SnapshotDefined { vm, snapshot, definition });
         }
     }
-    job::check_free(&draft.state, disk)?;
+    job::check_unlocked(&draft.state, disk)?;
     references::check_unreferenced(&draft.context(), Target::Disk(disk))?;
     disk::remove(draft, disk)
 }

@@ -7,21 +7,21 @@ use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::storage::{Allocation, DiskId, JobKind, NewVolume, Source, StepEffect};
 
-pub(super) fn order(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
-    let (stored_disk, order) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Sparsify, disk)?);
-    let (top, volume) = draft.top(disk)?;
+pub(super) fn submit_job(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
+    let (stored_disk, job_request) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Sparsify, disk)?);
+    let (top, volume) = draft.top_volume(disk)?;
     let reject = |why: &str| Err(state_error(EntityKind::Disk, &stored_disk.name, why));
     if !stored_disk.is_resizable() {
         return reject(reasons::SPARSIFY_NEEDS_HARD_DISK);
     }
-    let is_device = draft.state.encrypts(disk, volume.domain) || draft.domain(volume.domain)?.place.is_block();
+    let is_device = draft.state.must_encrypt(disk, volume.domain) || draft.domain(volume.domain)?.location.is_block();
     if is_device && volume.allocation != Allocation::Thin || draft.state.is_preallocated(disk) {
         return reject(reasons::SPARSIFY_FULLY_ALLOCATED);
     }
-    if order.0.live {
+    if job_request.0.live {
         return reject(reasons::SPARSIFY_NEEDS_STOP);
     }
     let source = if volume.parent.is_some() { Source::Layer(top) } else { Source::Copy(top) };
     let copy = NewVolume { disk, domain: volume.domain, allocation: volume.allocation, bytes: volume.bytes, source };
-    order.make(vec![copy], StepEffect::Nothing).submit(draft)
+    job_request.create_volumes(vec![copy], StepEffect::Nothing).submit(draft)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::draft::{Draft, new_name, state_error};
+use super::draft::{Draft, state_error, validate_new_name};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach, disk, snapshot};
 use crate::command::{Actor, CloneSource, VmSpecChange};
@@ -18,7 +18,7 @@ use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::direct_lun::is_exclusive_direct_lun;
 use crate::storage::{
     DiskContent, DiskId, DiskOwner, DomainId, JobKind, JobProduct, NewVolume, Source, StepEffect, StoredDisk, Template,
-    TemplateId, VolumeId, own_disks_of, places_of, without_excluded_disks,
+    TemplateId, VolumeId, disk_paths_mut, exclusive_disks_of, without_excluded_disks,
 };
 
 const TEMPLATES_MAX: usize = 2000;
@@ -31,13 +31,13 @@ pub(super) fn create(
     domain: Option<DomainId>,
     seal: bool,
 ) -> RuleResult {
-    let name = new_name(EntityKind::Template, name, |_| false)?;
+    let name = validate_new_name(EntityKind::Template, name, |_| false)?;
     validate::text("note", note, validate::NOTE_MAX)?;
     check_limit(draft)?;
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
-    let mut plan = ClonePlan::of(draft, JobKind::Template, from)?;
-    plan.make_disks(draft, &format!("{name}.{version}"), DiskOwner::Template(template), domain, false)?;
+    let mut plan = ClonePlan::from_source(draft, JobKind::Template, from)?;
+    plan.define_disks(draft, &format!("{name}.{version}"), DiskOwner::Template(template), domain, false)?;
     let definition = Template { name: name.clone(), version, note: note.to_owned(), spec: Arc::new(plan.spec.clone()) };
     draft.emit(TemplateDefined { template, definition });
     draft.set_created(Created::Template(template));
@@ -55,8 +55,8 @@ pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
 /// Thin clones keep their backing volumes for as long as they need them.
 pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult {
     let stored_template = draft.template(template)?;
-    for disk in own_disks_of(&stored_template.spec) {
-        job::check_free(&draft.state, disk)?;
+    for disk in exclusive_disks_of(&stored_template.spec) {
+        job::check_unlocked(&draft.state, disk)?;
         if let Some(template_disk) = draft.disk(disk).ok().filter(|it| it.owner == DiskOwner::Template(template)) {
             draft.emit(DiskRemoved { disk, name: template_disk.name });
         }
@@ -75,12 +75,12 @@ pub(super) fn clone(
     domain: Option<DomainId>,
     change: &VmSpecChange,
 ) -> RuleResult<VmId> {
-    let mut plan = ClonePlan::of(draft, JobKind::Clone, from)?;
-    plan.make_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, CloneSource::Template(_)))?;
-    let spec = change.over(&plan.spec);
+    let mut plan = ClonePlan::from_source(draft, JobKind::Clone, from)?;
+    plan.define_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, CloneSource::Template(_)))?;
+    let spec = change.applied_to(&plan.spec);
     validate::new_ssh_keys(&spec, Some(&plan.spec))?;
     if spec.machine != plan.spec.machine
-        || !own_disks_of(&plan.spec).all(|own_disk| own_disks_of(&spec).any(|it| it == own_disk))
+        || !exclusive_disks_of(&plan.spec).all(|own_disk| exclusive_disks_of(&spec).any(|it| it == own_disk))
     {
         return Err(validate::invalid("clone", reasons::CLONE_DIFFERS_FROM_SOURCE));
     }
@@ -98,7 +98,8 @@ pub(super) fn clone(
 pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
     let Actor::User { name, token: Some(token), .. } = &draft.base.request.actor else { return };
     let (principal, scope) = (Principal::User(name.clone()), Scope::Vm(vm));
-    if draft.base.project.is_none() && draft.context().roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin)
+    if draft.base.project.is_none()
+        && draft.context().roles_of(*token).role_on(&draft.state, scope) < Some(UserRole::Admin)
     {
         draft.emit(RoleGranted { principal, scope, role: UserRole::Admin });
     }
@@ -108,17 +109,18 @@ struct ClonePlan {
     spec: VmSpec,
     /// The source volume for each disk of the original.
     sources: BTreeMap<DiskId, VolumeId>,
-    order: JobRequest,
+    job_request: JobRequest,
     /// The disks of a running guest, which get an overlay for the duration of the copy.
-    layered: Vec<DiskId>,
+    disks_to_merge: Vec<DiskId>,
     volumes: Vec<NewVolume>,
 }
 
 impl ClonePlan {
-    fn of(draft: &Draft<'_>, kind: JobKind, from: CloneSource) -> RuleResult<ClonePlan> {
+    fn from_source(draft: &Draft<'_>, kind: JobKind, from: CloneSource) -> RuleResult<ClonePlan> {
         let top_volumes = |spec: &VmSpec| -> RuleResult<BTreeMap<DiskId, VolumeId>> {
-            let top = |disk| job::check_free(&draft.state, disk).and_then(|()| Ok((disk, draft.top(disk)?.0)));
-            own_disks_of(spec).map(top).collect()
+            let top =
+                |disk| job::check_unlocked(&draft.state, disk).and_then(|()| Ok((disk, draft.top_volume(disk)?.0)));
+            exclusive_disks_of(spec).map(top).collect()
         };
         let (spec, sources, mut job_request) = match from {
             CloneSource::Template(id) => {
@@ -133,7 +135,7 @@ impl ClonePlan {
                 let lacks_excluded =
                     snapshot.is_checkpoint() && without_excluded_disks(&snapshot.spec).disks != snapshot.spec.disks;
                 let lacks_disks = snapshot.spec.disks.iter().any(is_exclusive_direct_lun)
-                    || !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk));
+                    || !exclusive_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk));
                 if lacks_excluded || lacks_disks {
                     return Err(state_error(EntityKind::Snapshot, &snapshot.name, reasons::SNAPSHOT_INCOMPLETE));
                 }
@@ -150,22 +152,22 @@ impl ClonePlan {
         if job_request.0.live && matches!(from, CloneSource::Vm(_)) {
             layered_disks
                 .extend(sources.keys().filter(|id| draft.disk(**id).is_ok_and(|it| it.content == DiskContent::Data)));
-            job_request = job_request.make(
-                layered_disks.iter().map(|disk| job::layer_on(draft, *disk)).collect::<RuleResult<_>>()?,
+            job_request = job_request.create_volumes(
+                layered_disks.iter().map(|disk| job::new_overlay(draft, *disk)).collect::<RuleResult<_>>()?,
                 StepEffect::Nothing,
             );
         }
         Ok(ClonePlan {
             spec: without_identity(&attach::without_lost_media(&draft.state, &spec)),
             sources,
-            order: job_request,
-            layered: layered_disks,
+            job_request,
+            disks_to_merge: layered_disks,
             volumes: Vec::new(),
         })
     }
 
     /// An overlay is on the same domain as its backing volume, so that each domain is self-contained.
-    fn make_disks(
+    fn define_disks(
         &mut self,
         draft: &mut Draft<'_>,
         name: &str,
@@ -174,23 +176,24 @@ impl ClonePlan {
         thin: bool,
     ) -> RuleResult {
         let device_ids: Vec<String> = self.spec.disks.iter().map(|disk| disk.id.clone()).collect();
-        for (index, (path, content)) in places_of(&mut self.spec).enumerate() {
-            let Some((&original, &source)) = DiskId::of_path(path).and_then(|id| self.sources.get_key_value(&id))
+        for (index, (path, content)) in disk_paths_mut(&mut self.spec).enumerate() {
+            let Some((&original, &source)) = DiskId::from_path(path).and_then(|id| self.sources.get_key_value(&id))
             else {
                 continue;
             };
             let source_volume = draft.volume(source)?;
             let domain = domain.unwrap_or(source_volume.domain);
-            let name = format!("{name}-{}", device_ids.get(index).map_or(attach::VARIABLES, String::as_str));
+            let name =
+                format!("{name}-{}", device_ids.get(index).map_or(attach::UEFI_VARIABLES_DEVICE, String::as_str));
             let disk = disk::define(
                 draft,
-                StoredDisk { wipe: source_volume.wipe, ..disk::without_volume(&name, content, domain, owner) },
+                StoredDisk { wipe: source_volume.wipe, ..disk::new_empty_disk(&name, content, domain, owner) },
             )?;
             let derivation =
                 if matches!(owner, DiskOwner::Template(_)) { Derivation::Template } else { Derivation::Clone };
             super::disk_settings::inherit(draft, disk, &draft.base.state.settings_of_disk(original), derivation)?;
             *path = disk.path();
-            let layer = snapshot::from(draft, disk, source)?;
+            let layer = snapshot::derived_volume(draft, disk, source)?;
             self.volumes.push(match thin && domain == source_volume.domain {
                 true => layer,
                 false => NewVolume { domain, source: Source::Copy(source), ..layer },
@@ -199,11 +202,11 @@ impl ClonePlan {
         Ok(())
     }
 
-    fn submit(self, draft: &mut Draft<'_>, name: &str, product: JobProduct, then: StepEffect) -> RuleResult {
+    fn submit(self, draft: &mut Draft<'_>, name: &str, product: JobProduct, effect: StepEffect) -> RuleResult {
         if self.volumes.is_empty() {
             return Ok(());
         }
-        let mut job_request = self.order.make(self.volumes, then).merge(self.layered);
+        let mut job_request = self.job_request.create_volumes(self.volumes, effect).merge(self.disks_to_merge);
         (job_request.0.subject, job_request.0.product) = (name.to_owned(), Some(product));
         job_request.submit(draft)
     }
@@ -222,7 +225,7 @@ pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
     }
     spec.nics.iter_mut().for_each(|nic| (nic.mac, nic.ip) = (None, None));
     // Variables that are only kept for a switch back to UEFI may hold TPM keys.
-    spec.uefi_variables.take_if(|_| !spec.machine.has_variables());
+    spec.uefi_variables.take_if(|_| !spec.machine.has_uefi_variables());
     if let Some(first_boot) = &mut spec.first_boot {
         first_boot.host_name.clear();
         for mut interface in std::mem::take(&mut first_boot.interfaces) {

@@ -1,7 +1,7 @@
 //! A copy of a VM gets its UEFI variables, but not the TPM state that is stored with them.
 
 use super::draft::Draft;
-use crate::command::{RestoreOrder, RestoreTarget};
+use crate::command::{RestoreParams, RestoreTarget};
 use crate::event::{PoolTpmPolicyChanged, TpmResetOrdered};
 use crate::ids::VmId;
 use crate::mutant::SiteMutant;
@@ -14,7 +14,7 @@ pub(super) fn reset(draft: &mut Draft<'_>) {
     let is_variables =
         |new: &NewVolume| state.disks.get(&new.disk).is_some_and(|it| it.content == DiskContent::Variables);
     let copies_variables =
-        |step: &JobStep| matches!(step, JobStep::Make { volumes, .. } if volumes.iter().any(is_variables));
+        |step: &JobStep| matches!(step, JobStep::CreateVolumes { volumes, .. } if volumes.iter().any(is_variables));
     let is_needed = state.jobs.get(&job).is_some_and(|it| it.steps.iter().any(copies_variables));
     if is_needed && !SiteMutant::CopyKeepsTpm.is_on() {
         draft.emit(TpmResetOrdered { job });
@@ -22,8 +22,8 @@ pub(super) fn reset(draft: &mut Draft<'_>) {
 }
 
 /// Restore drills do not call this: their guest is isolated, and has to unlock its disks.
-pub(super) fn reset_if_copy(draft: &mut Draft<'_>, order: &RestoreOrder) {
-    if matches!(order.target, RestoreTarget::NewVm { is_copy: true, .. }) {
+pub(super) fn reset_if_copy(draft: &mut Draft<'_>, params: &RestoreParams) {
+    if matches!(params.target, RestoreTarget::NewVm { is_copy: true, .. }) {
         reset(draft);
     }
 }

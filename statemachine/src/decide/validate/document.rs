@@ -17,7 +17,7 @@ pub struct CheckedDocument {
 
 impl CheckedDocument {
     /// Applies the rules that do not depend on the VM's other settings. They reject a sealed document.
-    pub fn of(document: GuestDocument, text: &str) -> Result<CheckedDocument, Rejection> {
+    pub fn parse(document: GuestDocument, text: &str) -> Result<CheckedDocument, Rejection> {
         match document {
             GuestDocument::UserData => user_data(text).map_err(|why| invalid("cloud-init settings", why)),
             GuestDocument::Unattend => unattend(text).map_err(|why| invalid("unattend file", why)),
@@ -26,7 +26,7 @@ impl CheckedDocument {
 }
 
 fn user_data(text: &str) -> Result<CheckedDocument, String> {
-    let text = seed::tidied_user_data(text);
+    let text = seed::normalize_user_data(text);
     if text.len() > FirstBoot::MAX_USER_DATA_BYTES {
         return Err(reasons::cloud_init_limit(&text.len(), &"bytes of user data", &FirstBoot::MAX_USER_DATA_BYTES));
     }

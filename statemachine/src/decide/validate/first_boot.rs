@@ -8,7 +8,8 @@ use crate::rejection::Rejection;
 use crate::state::{FirstBoot, GuestSecret, OsKind, Sysprep, VmSpec};
 
 /// The nonce and the tag have 28 bytes.
-const MAX_CIPHERTEXT_BYTES: usize = GuestSecret::MAX_BYTES + 64;
+const MAX_ENCRYPTION_OVERHEAD_BYTES: usize = 64;
+const MAX_CIPHERTEXT_BYTES: usize = GuestSecret::MAX_BYTES + MAX_ENCRYPTION_OVERHEAD_BYTES;
 
 /// Makes every secret reach the guest. A new one brings the settings that carry it, and an unchanged one is removed
 /// with them.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{device, invalid};
+use super::{device_name, invalid};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{FirstBoot, HostDeviceRequest, VmSpec};
@@ -11,7 +11,7 @@ use crate::state::{FirstBoot, HostDeviceRequest, VmSpec};
 pub(in crate::decide) fn mapping_name(name: &str) -> Result<(), Rejection> {
     match name {
         "none" => Err(invalid("device mapping", reasons::NAME_NONE_RESERVED)),
-        _ => device("device mapping", name),
+        _ => device_name("device mapping", name),
     }
 }
 
@@ -28,7 +28,7 @@ pub(super) fn normalize(spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<
     if let Some((count, max)) = limits.into_iter().find(|(count, max)| count > max) {
         return Err(invalid("devices", reasons::too_many_specified(&count, &max)));
     }
-    spec.host_devices().try_for_each(|it| device("device ID", &it.id).and(mapping_name(&it.mapping)))?;
+    spec.host_devices().try_for_each(|it| device_name("device ID", &it.id).and(mapping_name(&it.mapping)))?;
     let mut ports = BTreeSet::new();
     for port in spec.usb_devices.iter().filter_map(|it| it.slot) {
         if !(1..=VmSpec::USB_PORTS).contains(&port) || !ports.insert(port) {
@@ -37,12 +37,12 @@ pub(super) fn normalize(spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<
     }
     assign_slots(&mut spec.usb_devices, old_spec.map_or(&[], |it| &it.usb_devices), ports, 1..=VmSpec::USB_PORTS)?;
     // Disks and NICs without an explicit slot reach the highest ones last, so they keep their addresses.
-    let taken_slots = spec.named_slots().chain([FirstBoot::SLOT]).collect();
+    let taken_slots = spec.assigned_slots().chain([FirstBoot::SLOT]).collect();
     assign_slots(
         &mut spec.pci_devices,
         old_spec.map_or(&[], |it| &it.pci_devices),
         taken_slots,
-        (1..=spec.machine.slots()).rev(),
+        (1..=spec.machine.slot_count()).rev(),
     )
 }
 

@@ -10,7 +10,7 @@ use crate::state::{Cpu, FirstBoot, MachineType, Topology, VmSpec};
 
 /// The end of an error message that names the machine type with a higher limit. Empty if an upgrade would not help.
 fn upgrade_advice<T: Display>(machine: MachineType, is_exceeded: bool, limit: impl Fn(MachineType) -> T) -> String {
-    match machine.version_2().filter(|_| is_exceeded && !machine.is_version_2()) {
+    match machine.version_2().filter(|_| is_exceeded && !machine.is_at_least_version_2()) {
         Some(newer_machine) => {
             format!("; {}", reasons::upgrade_machine_type(&limit(newer_machine), &newer_machine.as_str()))
         }
@@ -97,15 +97,16 @@ pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
         };
         return Err(invalid("devices", why));
     }
-    let last_slot = spec.machine.slots();
+    let last_slot = spec.machine.slot_count();
     let mut taken_slots: BTreeSet<u8> = spec.first_boot.iter().map(|_| FirstBoot::SLOT).collect();
-    for slot in spec.named_slots() {
+    for slot in spec.assigned_slots() {
         if !(1..=last_slot).contains(&slot) || !taken_slots.insert(slot) {
-            let advice = upgrade_advice(spec.machine, slot > last_slot, MachineType::slots);
+            let advice = upgrade_advice(spec.machine, slot > last_slot, MachineType::slot_count);
             return Err(invalid("slot", format!("{}{advice}", reasons::slot_unavailable(&slot, &last_slot))));
         }
     }
-    let usable_slots = |machine: MachineType| usize::from(machine.slots()) - usize::from(spec.first_boot.is_some());
+    let usable_slots =
+        |machine: MachineType| usize::from(machine.slot_count()) - usize::from(spec.first_boot.is_some());
     let (count, max) = (ids.len() - spec.usb_devices.len(), usable_slots(spec.machine));
     if count > max {
         let advice = upgrade_advice(spec.machine, true, usable_slots);

@@ -10,7 +10,7 @@ mod spec;
 
 pub(in crate::decide) use host_devices::mapping_name;
 pub(in crate::decide) use limits::slots;
-pub(in crate::decide) use spec::{interface, migration_policy, new_ssh_keys, retained_variables, vm_spec};
+pub(in crate::decide) use spec::{interface_name, migration_policy, new_ssh_keys, retained_variables, vm_spec};
 
 use super::Context;
 use crate::command::Actor;
@@ -39,16 +39,16 @@ fn as_field_error(field: &str, checked: Result<(), String>) -> Result<(), Reject
 
 /// Validates the name of a host, or of an object that follows the same rules, such as a site or a group.
 pub(in crate::decide) fn name(field: &str, name: &str) -> Result<(), Rejection> {
-    as_field_error(field, names::host(name))
+    as_field_error(field, names::check_host(name))
 }
 
-fn device(field: &str, name: &str) -> Result<(), Rejection> {
-    as_field_error(field, names::device(name))
+fn device_name(field: &str, name: &str) -> Result<(), Rejection> {
+    as_field_error(field, names::check_device(name))
 }
 
 /// Returns the normalized VM name. Names are looked up before ids, so a name must not be the id of another VM.
 pub(in crate::decide) fn vm_name(context: &Context<'_>, name: &str) -> Result<String, Rejection> {
-    let name = names::vm(name).map_err(|why| invalid("VM name", why))?;
+    let name = names::normalize_vm(name).map_err(|why| invalid("VM name", why))?;
     match name.parse::<VmId>() {
         Ok(id) if context.state.vms.contains(&id) => Err(invalid("VM name", reasons::NAME_IS_VM_ID)),
         // Future VM ids are predictable, so requests for such a VM would reach this one.
@@ -99,10 +99,10 @@ pub(in crate::decide) fn capacity(capacity: &Capacity) -> Result<(), Rejection> 
 }
 
 /// Validates a path or a reference to a stored disk.
-fn place(field: &str, place: &str) -> Result<(), Rejection> {
-    match DiskId::of_path(place) {
-        Some(disk) if disk.path() == place => Ok(()),
-        _ => path(field, place),
+fn disk_location(field: &str, location: &str) -> Result<(), Rejection> {
+    match DiskId::from_path(location) {
+        Some(disk) if disk.path() == location => Ok(()),
+        _ => path(field, location),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{DISK_ID_MAX, device, identity, invalid, limits, path, place, text};
+use super::{DISK_ID_MAX, device_name, disk_location, identity, invalid, limits, path, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
 use crate::reasons;
@@ -12,6 +12,8 @@ use crate::state::{
     SealedDocument, VmSpec, Volume,
 };
 use crate::storage::direct_lun::{direct_lun_wwid, is_wwid, normalize_direct_luns};
+
+const NO_BREAK_SPACE: char = '\u{a0}';
 
 /// The suffix that turns a disk's path into the path of the UEFI variables file.
 const VARIABLES_SUFFIX: &str = ".efivars";
@@ -33,11 +35,11 @@ pub(in crate::decide) fn vm_spec(
     limits::disk_count(spec.machine, spec.disks.len())?;
     // Disks are checked first, because the path of the UEFI variables is derived from them.
     normalize_direct_luns(&mut spec);
-    disks(&spec.disks)?;
+    check_disks(&spec.disks)?;
     normalize_variables(&mut spec, old_spec.and_then(retained_variables))?;
     super::first_boot::normalize(name, &mut spec, old_spec)?;
-    first_boot(name, &mut spec, old_spec)?;
-    unattend(&mut spec, old_spec)?;
+    normalize_first_boot(name, &mut spec, old_spec)?;
+    normalize_unattend(&mut spec, old_spec)?;
     super::host_devices::normalize(&mut spec, old_spec)?;
     for nic in spec.nics.iter_mut().filter(|nic| nic.profile == Nic::DEFAULT_PROFILE) {
         nic.profile.clear();
@@ -95,13 +97,13 @@ fn default_variables_path(spec: &VmSpec) -> Option<String> {
 /// The disk with the UEFI variables and the TPM state, which a VM keeps while it boots by other firmware. As part of the
 /// definition, the disk is used again after a switch back, and is deleted with the VM.
 pub(in crate::decide) fn retained_variables(old_spec: &VmSpec) -> Option<&str> {
-    old_spec.uefi_variables.as_deref().filter(|path| crate::ids::DiskId::of_path(path).is_some())
+    old_spec.uefi_variables.as_deref().filter(|path| crate::ids::DiskId::from_path(path).is_some())
 }
 
 /// Validates the path of the UEFI variables. They belong to the system on the VM's first exclusive disk, and are stored
 /// next to that disk by default.
 fn normalize_variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection> {
-    if !spec.machine.has_variables() {
+    if !spec.machine.has_uefi_variables() {
         return match spec.uefi_variables.is_some() && spec.uefi_variables.as_deref() != retained {
             true => Err(invalid("UEFI variables", reasons::VARIABLES_NEED_UEFI)),
             false => Ok(()),
@@ -112,9 +114,9 @@ fn normalize_variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), 
             Some(default_variables_path(spec).ok_or_else(|| invalid("UEFI variables", reasons::UEFI_NEEDS_DISK))?);
     }
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
-    place("UEFI variables", path)?;
+    disk_location("UEFI variables", path)?;
     let variables_volume = Volume { path, read_only: false, shareable: false };
-    match spec.disks.iter().flat_map(Disk::volumes).any(|volume| volume.clashes(&variables_volume)) {
+    match spec.disks.iter().flat_map(Disk::volumes).any(|volume| volume.conflicts_with(&variables_volume)) {
         true => Err(invalid("UEFI variables", reasons::variables_file_is_disk(&path))),
         false => Ok(()),
     }
@@ -127,7 +129,7 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     check_system(spec)?;
     check_kernel(spec)?;
     check_cdroms(spec)?;
-    nics(&spec.nics)?;
+    check_nics(&spec.nics)?;
     limits::slots(spec)?;
     check_boot_order(spec)?;
     identity::smbios(&spec.smbios)?;
@@ -145,7 +147,7 @@ fn check_system(spec: &VmSpec) -> Result<(), Rejection> {
         return Err(invalid("os", reasons::WINDOWS_NEEDS_FIRMWARE));
     }
     for (field, is_enabled, feature) in [("tpm", spec.tpm, "a TPM"), ("secure boot", spec.secure_boot, "Secure Boot")] {
-        if is_enabled && !spec.machine.has_variables() {
+        if is_enabled && !spec.machine.has_uefi_variables() {
             return Err(invalid(field, reasons::feature_needs_uefi(&feature)));
         }
     }
@@ -163,7 +165,7 @@ fn check_system(spec: &VmSpec) -> Result<(), Rejection> {
 fn check_transitional(spec: &VmSpec) -> Result<(), Rejection> {
     let reject = |why: String| Err(invalid("virtio transitional", why));
     let devices = spec.disks.len() + spec.nics.len() + usize::from(spec.first_boot.is_some());
-    let max = VmSpec::MAX_TRANSITIONAL;
+    let max = VmSpec::MAX_TRANSITIONAL_DEVICES;
     match spec.virtio_transitional {
         true if !spec.machine.is_bios() => reject(reasons::TRANSITIONAL_NEEDS_BIOS.to_owned()),
         true if devices > max => reject(reasons::transitional_device_limit(&max, &devices)),
@@ -175,7 +177,7 @@ fn check_kernel(spec: &VmSpec) -> Result<(), Rejection> {
     if !spec.machine.has_firmware() {
         path("kernel", &spec.kernel)?;
         spec.initrd.as_ref().map_or(Ok(()), |initrd| path("initrd", initrd))?;
-        return cmdline(&spec.cmdline);
+        return check_cmdline(&spec.cmdline);
     }
     match spec.kernel.is_empty() && spec.initrd.is_none() && spec.cmdline.is_empty() {
         true => Ok(()),
@@ -202,9 +204,10 @@ fn check_boot_order(spec: &VmSpec) -> Result<(), Rejection> {
 }
 
 /// Rejects typographic quotes and no-break spaces: kernels recognize only ASCII quotes and spaces.
-fn cmdline(cmdline: &str) -> Result<(), Rejection> {
-    text("cmdline", cmdline, VmSpec::MAX_CMDLINE)?;
-    match cmdline.chars().find(|character| matches!(character, '“' | '”' | '„' | '‘' | '’' | '\u{a0}')) {
+fn check_cmdline(cmdline: &str) -> Result<(), Rejection> {
+    text("cmdline", cmdline, VmSpec::MAX_CMDLINE_BYTES)?;
+    match cmdline.chars().find(|character| matches!(*character, '“' | '”' | '„' | '‘' | '’' | NO_BREAK_SPACE))
+    {
         Some(character) => Err(invalid("cmdline", reasons::cmdline_typographic_character(&format!("{character:?}")))),
         None => Ok(()),
     }
@@ -240,7 +243,7 @@ pub(in crate::decide) fn migration_policy(policy: &MigrationPolicy) -> Result<()
 
 /// Normalizes the cloud-init settings and checks that a seed can be built from them. Settings that are unchanged from
 /// `known` are not validated again, so that a definition keeps working when the rules change.
-fn first_boot(name: &str, spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<(), Rejection> {
+fn normalize_first_boot(name: &str, spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<(), Rejection> {
     let Some(mut first_boot) = spec.first_boot.take() else {
         spec.names_cards = false;
         return Ok(());
@@ -267,10 +270,10 @@ fn first_boot(name: &str, spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Resul
             [only_nic] => {
                 first_boot.interfaces.push(Interface { nic: only_nic.id.clone(), addresses: Vec::new(), gateway: None })
             }
-            _ => return Err(reject(FirstBootError::DnsWithoutCard)),
+            _ => return Err(reject(FirstBootError::DnsWithoutNic)),
         }
     }
-    let first_boot = first_boot::tidied(&first_boot, name, &spec.nics).map_err(reject)?;
+    let first_boot = first_boot::normalize(&first_boot, name, &spec.nics).map_err(reject)?;
     let bounds = [
         ("name servers", first_boot.dns.len(), FirstBoot::MAX_DNS),
         (
@@ -306,7 +309,7 @@ pub(in crate::decide) fn new_ssh_keys(spec: &VmSpec, old_spec: Option<&VmSpec>) 
 }
 
 /// Normalizes the unattend file. As with cloud-init settings, an unchanged file is not validated again.
-fn unattend(spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<(), Rejection> {
+fn normalize_unattend(spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<(), Rejection> {
     if spec.unattend.is_empty() {
         return Ok(());
     }
@@ -326,19 +329,19 @@ fn unattend(spec: &mut VmSpec, old_spec: Option<&VmSpec>) -> Result<(), Rejectio
     Ok(())
 }
 
-fn disks(disks: &[Disk]) -> Result<(), Rejection> {
+fn check_disks(disks: &[Disk]) -> Result<(), Rejection> {
     for (index, disk) in disks.iter().enumerate() {
         if disk.id.len() > DISK_ID_MAX {
             return Err(invalid("disk id", reasons::disk_id_too_long(&disk.id, &DISK_ID_MAX)));
         }
-        device("disk id", &disk.id)?;
+        device_name("disk id", &disk.id)?;
         match direct_lun_wwid(&disk.path) {
             Some(wwid) if !is_wwid(wwid) => return Err(invalid("disk path", reasons::DIRECT_LUN_INVALID)),
             Some(_) if disk.format != DiskFormat::Raw => {
                 return Err(invalid("disk format", reasons::DIRECT_LUN_NOT_RAW));
             }
             Some(_) => {}
-            None => place("disk path", &disk.path)?,
+            None => disk_location("disk path", &disk.path)?,
         }
         identity::disk_serial(disk)?;
         check_image(disk)?;
@@ -346,7 +349,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         check_passthrough(disk)?;
         disk.rate_limit.as_ref().map_or(Ok(()), check_rate_limit)?;
         let clashes = |other: &Disk| {
-            disk.volumes().any(|volume| other.volumes().any(|other_volume| other_volume.clashes(&volume)))
+            disk.volumes().any(|volume| other.volumes().any(|other_volume| other_volume.conflicts_with(&volume)))
         };
         let earlier_disks = &disks[..index];
         if earlier_disks.iter().any(|other| other.id == disk.id || other.path == disk.path || clashes(other)) {
@@ -361,8 +364,8 @@ fn check_cdroms(spec: &VmSpec) -> Result<(), Rejection> {
         return Err(invalid("cdroms", reasons::too_many_specified(&spec.cdroms.len(), &VmSpec::MAX_CDROMS)));
     }
     let writable_volumes: Vec<_> = spec.volumes().filter(|volume| !volume.read_only).collect();
-    spec.media().try_for_each(|medium| {
-        place("cdrom", medium.path)?;
+    spec.cdrom_media().try_for_each(|medium| {
+        disk_location("cdrom", medium.path)?;
         match writable_volumes.iter().any(|volume| volume.path == medium.path) {
             true => Err(invalid("cdrom", reasons::cdrom_is_writable_disk(&medium.path))),
             false => Ok(()),
@@ -412,12 +415,12 @@ fn check_image(disk: &Disk) -> Result<(), Rejection> {
 
 fn check_rate_limit(limit: &RateLimit) -> Result<(), Rejection> {
     let RateLimit { iops, bytes_per_second, burst_iops, burst_bytes } = *limit;
-    rate("iops", iops, 1..=RateLimit::MAX_IOPS, burst_iops)?;
+    check_rate("iops", iops, 1..=RateLimit::MAX_IOPS, burst_iops)?;
     let bounds = RateLimit::MIN_BYTES_PER_SECOND..=RateLimit::MAX_BYTES_PER_SECOND;
-    rate("bytes_per_second", bytes_per_second, bounds, burst_bytes)
+    check_rate("bytes_per_second", bytes_per_second, bounds, burst_bytes)
 }
 
-fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Option<u64>) -> Result<(), Rejection> {
+fn check_rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Option<u64>) -> Result<(), Rejection> {
     let reject = |why: String| Err(invalid("disk rate_limit", why));
     let Some(rate) = rate else {
         return match burst {
@@ -428,7 +431,7 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
     if !bounds.contains(&rate) {
         return reject(reasons::setting_out_of_range(&name, &rate, &bounds.start(), &bounds.end()));
     }
-    let min = (rate / RateLimit::MIN_BURST_OF_RATE).max(1);
+    let min = (rate / RateLimit::MIN_BURST_DIVISOR).max(1);
     match burst {
         Some(burst) if !(min..=*bounds.end()).contains(&burst) => {
             reject(reasons::burst_out_of_range(&burst, &name, &rate, &min, &bounds.end()))
@@ -437,12 +440,12 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
     }
 }
 
-fn nics(nics: &[Nic]) -> Result<(), Rejection> {
+fn check_nics(nics: &[Nic]) -> Result<(), Rejection> {
     if nics.len() > VmSpec::MAX_NICS {
         return Err(invalid("NICs", reasons::too_many_specified(&nics.len(), &VmSpec::MAX_NICS)));
     }
     for (index, nic) in nics.iter().enumerate() {
-        device("NIC id", &nic.id)?;
+        device_name("NIC id", &nic.id)?;
         check_attachment(nic)?;
         if let Some(mac) = nic.mac
             && (mac.is_zero() || !mac.is_unicast())
@@ -460,21 +463,21 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
 fn check_attachment(nic: &Nic) -> Result<(), Rejection> {
     let reject = |why: String| Err(invalid("NIC", why));
     if !nic.profile.is_empty() {
-        crate::names::network(&nic.profile).map_err(|why| invalid("profile name", why))?;
+        crate::names::check_network(&nic.profile).map_err(|why| invalid("profile name", why))?;
     }
-    crate::decide::network::policies::check_form(nic)?;
+    crate::decide::network::policies::check_nic_policy(nic)?;
     match (nic.is_on_network(), nic.bridge.is_empty()) {
-        (true, true) => crate::names::network(&nic.network).map_err(|why| invalid("network name", why)),
+        (true, true) => crate::names::check_network(&nic.network).map_err(|why| invalid("network name", why)),
         (true, false) => reject(reasons::nic_network_and_bridge(&nic.id)),
         (false, true) => reject(reasons::nic_unconnected(&nic.id)),
         (false, false) if nic.ip.is_some() => reject(reasons::bridge_nic_address(&nic.id)),
         (false, false) if !nic.profile.is_empty() => reject(reasons::bridge_nic_profile(&nic.id)),
-        (false, false) => interface("NIC bridge", &nic.bridge),
+        (false, false) => interface_name("NIC bridge", &nic.bridge),
     }
 }
 
 /// Accepts Linux interface names, except for characters that are special in a shell or a path.
-pub(in crate::decide) fn interface(field: &str, name: &str) -> Result<(), Rejection> {
+pub(in crate::decide) fn interface_name(field: &str, name: &str) -> Result<(), Rejection> {
     let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let is_valid = (1..=Nic::MAX_BRIDGE_NAME).contains(&name.len())
         && name.chars().all(is_valid_char)

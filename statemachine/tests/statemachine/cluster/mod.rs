@@ -3,7 +3,7 @@
 use pnet_base::MacAddr;
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, IdempotencyKey, ReportId, Request};
 use statemachine::decide::FEATURE_LEVEL;
-use statemachine::fold::{Answer, Decision, Fold};
+use statemachine::fold::{CommandResponse, Decision, Fold};
 use statemachine::ids::{BootId, Epoch, HostId, SiteId, VmId};
 use statemachine::planner;
 use statemachine::rejection::Rejection;
@@ -22,7 +22,7 @@ pub(crate) fn boot(number: u128) -> BootId {
     BootId(Uuid::from_u128(number))
 }
 
-type CommandResult = Result<Answer, Rejection>;
+type CommandResult = Result<CommandResponse, Rejection>;
 
 impl Cluster {
     /// A site with `hosts` hosts, all of which have reported.
@@ -32,7 +32,7 @@ impl Cluster {
         for number in 2..=hosts {
             let secret_hash = cluster.token(TokenPurpose::Join, 60_000);
             let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(number) };
-            cluster.submit(Actor::Joiner, HostId(1), join).expect("a fresh token");
+            cluster.submit(Actor::JoiningHost, HostId(1), join).expect("a fresh token");
         }
         for index in 0..usize::from(hosts) {
             let host = cluster.host(index);
@@ -138,7 +138,7 @@ impl Cluster {
 
     pub(crate) fn duty(&mut self, command: Command) -> CommandResult {
         let leader = self.host(0);
-        self.submit(Actor::Duty(leader), leader, command)
+        self.submit(Actor::LeaderTask(leader), leader, command)
     }
 
     pub(crate) fn keyed(&mut self, key: &str, body: u8, command: Command) -> CommandResult {
@@ -150,11 +150,11 @@ impl Cluster {
     pub(crate) fn submit_request(&mut self, request: &Request) -> CommandResult {
         self.clock_ms += 1;
         match self.fold.decide(request, self.clock_ms) {
-            Decision::Batch { batch, sealed, answer: result } => {
-                self.fold.append(&batch, &sealed);
+            Decision::Batch { batch, encoded, response: result } => {
+                self.fold.append(&batch, &encoded);
                 Ok(result)
             }
-            Decision::Settled(result) => Ok(result),
+            Decision::NoChange(result) => Ok(result),
             Decision::Rejected(rejection) => Err(rejection),
         }
     }
@@ -172,7 +172,7 @@ impl Cluster {
         let secret_hash = self.token(TokenPurpose::Join, 60_000);
         let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(number) };
         let by = self.host(0);
-        let joined = self.submit(Actor::Joiner, by, join).expect("a fresh token");
+        let joined = self.submit(Actor::JoiningHost, by, join).expect("a fresh token");
         match joined.created {
             Some(statemachine::state::Created::Host(host)) => host,
             other => panic!("a join creates a host, not {other:?}"),
@@ -235,7 +235,7 @@ impl Cluster {
 
     /// Runs one round of the leader's planner.
     pub(crate) fn run_duties(&mut self) {
-        for command in planner::due(&self.fold.state, self.host(0)) {
+        for command in planner::pending_commands(&self.fold.state, self.host(0)) {
             self.duty(command).expect("a planned command is accepted");
         }
     }

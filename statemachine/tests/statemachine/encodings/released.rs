@@ -64,7 +64,7 @@ fn violations(released: &[String], released_level: u32, gated_by: &[(&str, &str)
         if level <= released_level {
             violations.insert(format!("{path} is new, but has the released level {level}"));
         } else if level > FEATURE_LEVEL {
-            violations.insert(format!("{path} has level {level}; raise `LISTED_LEVEL`"));
+            violations.insert(format!("{path} has level {level}; raise `LAST_DOCUMENTED_LEVEL`"));
         }
     }
     let is_in_event = |name: &str| events.iter().any(|(path, _)| path.last().unwrap() == name);

@@ -35,7 +35,7 @@ fn two_vcpus() -> VmSpecChange {
 }
 
 fn lab() -> Scope {
-    Scope::Pool(PoolKey::of("lab"))
+    Scope::Pool(PoolKey::from_name("lab"))
 }
 
 #[test]

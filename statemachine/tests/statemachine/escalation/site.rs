@@ -4,7 +4,7 @@ use statemachine::command::{
     Actor, CloneSource, Command, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport, UserChange,
     VmChange, VmSpecChange,
 };
-use statemachine::fold::Answer;
+use statemachine::fold::CommandResponse;
 use statemachine::ids::{ClusterId, DataCenterId, DomainId, HostId, TokenId, VmId};
 use statemachine::state::{
     Desired, Devices, Disk, ExitReason, Fingerprint, GuestStatus, Principal, RunStrategy, Scope, Sealed, UserRole,
@@ -30,7 +30,7 @@ pub(crate) struct Site {
 
 pub(crate) fn new_disk(name: &str, bytes: u64, from: DiskOrigin) -> Command {
     let bytes = (from == DiskOrigin::Blank).then_some(bytes);
-    let disk = NewDisk { name: name.to_owned(), bytes, with_vm: true, ..NewDisk::default() };
+    let disk = NewDisk { name: name.to_owned(), bytes, delete_with_vm: true, ..NewDisk::default() };
     StorageCommand::DiskCreate { disk, from }.into()
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn clone_vm(name: &str, from: CloneSource, change: VmSpecChange) -> C
 }
 
 pub(crate) fn take() -> Command {
-    StorageCommand::PoolTake { name: "lab".to_owned() }.into()
+    StorageCommand::PoolAllocateVm { name: "lab".to_owned() }.into()
 }
 
 impl Site {
@@ -143,10 +143,10 @@ impl Site {
     }
 
     pub(crate) fn add_domain(&mut self, domain: DomainId, name: &str) {
-        let place = DomainPlace::Shared { path: format!("/srv/{name}") };
-        let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
+        let location = DomainPlace::Shared { path: format!("/srv/{name}") };
+        let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), location, secret: None, generation: 1 };
         self.cluster.root(add.into()).expect("a new domain");
-        self.set_up(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
+        self.set_up(StorageCommand::DomainImportRecords { domain, items: Vec::new() }.into());
     }
 
     pub(crate) fn state(&self) -> State {
@@ -155,7 +155,7 @@ impl Site {
 
     /// Creates a local user with one role, and returns them as the actor of their token.
     pub(crate) fn user(&mut self, name: &str, role: UserRole, scope: Scope) -> Actor {
-        let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
+        let (user, secret_hash) = (account(name), Fingerprint::compute(name.as_bytes()).0);
         let change = UserChange { password: Some(Sealed::default()), ..UserChange::default() };
         for command in [
             Command::UserSet { user: user.clone(), change },
@@ -172,12 +172,12 @@ impl Site {
         self.root(command).expect("a valid command of root");
     }
 
-    pub(crate) fn root(&mut self, command: Command) -> Result<Answer, Rejection> {
+    pub(crate) fn root(&mut self, command: Command) -> Result<CommandResponse, Rejection> {
         self.submit(&Actor::Root(HostId(1)), command)
     }
 
     /// Submits a command, and runs all resulting work to completion.
-    pub(crate) fn submit(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
+    pub(crate) fn submit(&mut self, actor: &Actor, command: Command) -> Result<CommandResponse, Rejection> {
         let result = self.cluster.submit(actor.clone(), HostId(1), command)?;
         for _ in 0..100 {
             let before = self.cluster.fold.head.seq;
@@ -201,8 +201,9 @@ impl Site {
 
     fn run_duties(&mut self) {
         let state = self.state();
-        for command in
-            planner::due(&state, HostId(1)).into_iter().chain(background_tasks::due(&state, self.cluster.clock_ms))
+        for command in planner::pending_commands(&state, HostId(1))
+            .into_iter()
+            .chain(background_tasks::pending_commands(&state, self.cluster.clock_ms))
         {
             let _ = self.cluster.duty(command);
         }
@@ -225,14 +226,14 @@ impl Site {
     fn run_jobs(&mut self) {
         let state = self.state();
         for (id, job) in state.jobs.iter() {
-            if let Some(host) = state.worker(job) {
-                self.report(host, StorageReport::Take { job: *id });
+            if let Some(host) = state.worker_host(job) {
+                self.report(host, StorageReport::RequestAttempt { job: *id });
             }
         }
         let state = self.state();
         for (token, attempt) in state.attempts.iter() {
             let outcome = Outcome::Done { sizes: Default::default(), frozen: false };
-            self.report(attempt.host, StorageReport::Ended { token: *token, outcome });
+            self.report(attempt.host, StorageReport::Ended { attempt_id: *token, outcome });
         }
     }
 

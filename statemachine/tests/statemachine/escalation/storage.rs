@@ -9,7 +9,7 @@ use super::site::{NAS, SAN, Site};
 use crate::samples::users::account;
 
 fn spare() -> Scope {
-    Scope::Template(TemplateKey::of("spare"))
+    Scope::Template(TemplateKey::from_name("spare"))
 }
 
 fn disk(site: &Site, name: &str) -> DiskId {

@@ -85,12 +85,12 @@ fn kdump_switches_nothing_and_delays_only_an_automatic_power_off() {
     };
     add(&mut cluster, home, &definition("kdump", kdump::AGENT, &[]));
     assert!(usable(&cluster).is_empty());
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.contains("no fence device that controls its power"), "{outlook}");
     assert!(!outlook.contains("kdump message"), "{outlook}");
     has_device(&mut cluster, home);
     assert_eq!(usable(&cluster), ["ipmi"]);
-    assert!(fencing::outlook(&cluster.fold.state, home).contains("waits 60 s for a kdump message"));
+    assert!(fencing::failover_summary(&cluster.fold.state, home).contains("waits 60 s for a kdump message"));
 
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
     start_on(&mut cluster, "db", home);
@@ -99,16 +99,18 @@ fn kdump_switches_nothing_and_delays_only_an_automatic_power_off() {
     assert!(is_delayed(&cluster));
     let order = cluster.fold.state.power_orders.get(&home).expect("a power request").clone();
     let outcome = PowerOutcome::Failed("Unable to connect".to_owned());
-    let report = Command::ReportPower { by: order.by, host: home, order: order.at, outcome };
-    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
-    let retry = Command::HostPower { host: home, action: PowerAction::Off, by: Some(order.by) };
+    let report = Command::ReportPower { proxy_host: order.proxy_host, host: home, request_seq: order.at, outcome };
+    cluster
+        .submit(Actor::Host(order.proxy_host), order.proxy_host, report)
+        .expect("the request is assigned to this host");
+    let retry = Command::HostPower { host: home, action: PowerAction::Off, proxy_host: Some(order.proxy_host) };
     cluster.duty(retry).expect("the host is unreachable");
     assert!(!is_delayed(&cluster), "a retry");
 
     cluster.duty(Command::HostRecover { host: home }).expect("it responds again");
     mark_unreachable(&mut cluster, home);
     cluster
-        .root(Command::HostPower { host: home, action: PowerAction::Off, by: None })
+        .root(Command::HostPower { host: home, action: PowerAction::Off, proxy_host: None })
         .expect("the host is unreachable");
     assert!(!is_delayed(&cluster), "an operator's order");
 }

@@ -1,6 +1,6 @@
 //! Lease expiry is no evidence for a host that suspended its watchdog while fencing was disarmed.
 
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn site_with_guest() -> (Cluster, HostId) {
 
 fn gaps(cluster: &Cluster) -> Vec<ProtectionGap> {
     let state = &cluster.fold.state;
-    Protection::new(state, &[]).gaps(state.vms.get(&cluster.vm("db")).expect("defined"))
+    HaProtection::new(state, &[]).gaps(state.vms.get(&cluster.vm("db")).expect("defined"))
 }
 
 #[test]
@@ -37,11 +37,11 @@ fn the_outlook_names_disarmed_fencing_first_and_counts_all_guests_of_a_power_off
     add_verified(&mut cluster, home, &super::definitions::definition("bmc", "fence_ipmilan", &[("ip", "192.0.2.9")]));
     switch(&mut cluster, false);
     mark_unreachable(&mut cluster, home);
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.contains("2 guests that must wait: fencing is disarmed"), "{outlook}");
 
     switch(&mut cluster, true);
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.contains("2 guests to restart elsewhere once it is powered off"), "{outlook}");
 }
 
@@ -49,15 +49,15 @@ fn the_outlook_names_disarmed_fencing_first_and_counts_all_guests_of_a_power_off
 fn arming_does_not_fence_a_host_until_it_has_resumed_its_watchdog() {
     let (mut cluster, home) = site_with_guest();
     let disarmed_at = switch(&mut cluster, false);
-    assert_eq!(fencing::enforcing_hosts(&cluster.fold.state), ["host1", "host2", "host3"]);
+    assert_eq!(fencing::hosts_with_active_watchdog(&cluster.fold.state), ["host1", "host2", "host3"]);
     report(&mut cluster, home, disarmed_at, true).expect("fencing is disarmed");
-    assert_eq!(fencing::enforcing_hosts(&cluster.fold.state), ["host1", "host2"]);
+    assert_eq!(fencing::hosts_with_active_watchdog(&cluster.fold.state), ["host1", "host2"]);
     assert_eq!(gaps(&cluster), [ProtectionGap::Disarmed]);
 
     switch(&mut cluster, true);
     assert_eq!(gaps(&cluster), [ProtectionGap::WatchdogSuspended { host: "host3".to_owned() }]);
     let lost_at = mark_unreachable(&mut cluster, home);
-    assert_eq!(fencing::wanted(&cluster.fold.state, home), None);
+    assert_eq!(fencing::pending_fencing(&cluster.fold.state, home), None);
     let error = fence(&mut cluster, home, lost_at).expect_err("its guest may still write").to_string();
     assert!(error.contains("its watchdog is suspended"), "{error}");
 

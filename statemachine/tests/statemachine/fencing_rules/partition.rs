@@ -1,7 +1,7 @@
 //! Which unreachable hosts suggest a network failure, and so prevent fencing by lease expiry.
 
 use statemachine::command::InventoryCommand;
-use statemachine::fencing::protection::Protection;
+use statemachine::fencing::protection::HaProtection;
 use statemachine::state::Created;
 
 use super::*;
@@ -21,8 +21,9 @@ fn start_ha(cluster: &mut Cluster, name: &str, host: HostId) {
 
 /// Fails `home`, and returns whether `db` restarts. The alarm and the host's summary must have predicted that.
 fn fails_over(cluster: &mut Cluster, home: HostId) -> bool {
-    let protection = Protection::new(&cluster.fold.state, &[]);
-    let predicted = [protection.unprotected().is_empty(), protection.outlook(home).contains("within 30 seconds")];
+    let protection = HaProtection::new(&cluster.fold.state, &[]);
+    let predicted =
+        [protection.unprotected_vms().is_empty(), protection.failover_summary(home).contains("within 30 seconds")];
     let lost_at = mark_unreachable(cluster, home);
     let _ = fence(cluster, home, lost_at);
     cluster.run_duties();
@@ -32,9 +33,12 @@ fn fails_over(cluster: &mut Cluster, home: HostId) -> bool {
 }
 
 fn switch_power(cluster: &mut Cluster, host: HostId, action: PowerAction, outcome: PowerOutcome) {
-    let by = cluster.host(0);
-    let order = cluster.duty(Command::HostPower { host, action, by: Some(by) }).expect("it has a device").seq;
-    cluster.submit(Actor::Host(by), by, Command::ReportPower { by, host, order, outcome }).expect("its order");
+    let proxy_host = cluster.host(0);
+    let request_seq =
+        cluster.duty(Command::HostPower { host, action, proxy_host: Some(proxy_host) }).expect("it has a device").seq;
+    cluster
+        .submit(Actor::Host(proxy_host), proxy_host, Command::ReportPower { proxy_host, host, request_seq, outcome })
+        .expect("its order");
 }
 
 fn fence_by_power(cluster: &mut Cluster, host: HostId, lost_at: Seq, power_on: PowerOutcome) {
@@ -66,7 +70,7 @@ fn a_host_that_is_off_on_purpose_or_fenced_does_not_block_the_next_failover() {
         }),
         ("powered off", true, |cluster, host| {
             has_device(cluster, host);
-            cluster.root(Command::HostPower { host, action: PowerAction::Off, by: None }).expect("it is empty");
+            cluster.root(Command::HostPower { host, action: PowerAction::Off, proxy_host: None }).expect("it is empty");
         }),
         ("confirmed off", true, |cluster, host| {
             mark_unreachable(cluster, host);
@@ -100,7 +104,7 @@ fn a_host_in_maintenance_does_not_hide_a_partition_of_the_others() {
     mark_unreachable(&mut cluster, off);
     mark_unreachable(&mut cluster, other);
     assert!(!fails_over(&mut cluster, home));
-    let outlook = fencing::outlook(&cluster.fold.state, home);
+    let outlook = fencing::failover_summary(&cluster.fold.state, home);
     assert!(outlook.contains("2 of 4 hosts are unreachable"), "{outlook}");
 }
 

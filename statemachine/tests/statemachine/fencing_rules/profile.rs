@@ -17,9 +17,9 @@ fn boot_of(cluster: &Cluster, host: HostId) -> BootId {
     cluster.fold.state.hosts.get(&host).expect("joined").facts.boot
 }
 
-fn confirm(cluster: &mut Cluster, host: HostId, setting: Seq, timeout_ms: Option<u32>) -> Result<(), Rejection> {
+fn confirm(cluster: &mut Cluster, host: HostId, setting_seq: Seq, timeout_ms: Option<u32>) -> Result<(), Rejection> {
     let boot = boot_of(cluster, host);
-    let report = Command::ReportFailoverTerms { host, boot, setting, watchdog_timeout_ms: timeout_ms };
+    let report = Command::ReportFailoverTimers { host, boot, setting_seq, watchdog_timeout_ms: timeout_ms };
     cluster.submit(Actor::Host(host), host, report).map(drop)
 }
 
@@ -43,7 +43,7 @@ fn the_wait_and_the_outlook_follow_what_the_host_has_confirmed() {
     ] {
         confirmed.into_iter().for_each(|it| confirm(&mut cluster, home, setting, it).expect("current"));
         assert_eq!((waits(&cluster, home), waits(&cluster, other)), (expected, LONG), "{confirmed:?}");
-        let outlook = fencing::outlook(&cluster.fold.state, home);
+        let outlook = fencing::failover_summary(&cluster.fold.state, home);
         assert!(outlook.contains(promise), "{outlook}");
         assert!(obstacle.map_or(!outlook.contains(';'), |why| outlook.contains(why)), "{outlook}");
     }
@@ -56,13 +56,13 @@ fn the_profile_is_not_in_effect_on_a_host_that_nothing_can_fence() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     change(&mut cluster, home, |facts| facts.watchdog_timeout_ms = None);
-    assert_eq!(profile::obstacle(&cluster.fold.state, home), None, "no profile is set");
+    assert_eq!(profile::profile_blocker(&cluster.fold.state, home), None, "no profile is set");
     let setting = set(&mut cluster, FailoverProfile::Fast);
     confirm(&mut cluster, home, setting, None).expect("current");
-    let obstacle = profile::obstacle(&cluster.fold.state, home).expect("an obstacle");
+    let obstacle = profile::profile_blocker(&cluster.fold.state, home).expect("an obstacle");
     assert!(obstacle.contains("no watchdog"), "{obstacle}");
     has_device(&mut cluster, home);
-    assert_eq!(profile::obstacle(&cluster.fold.state, home), None);
+    assert_eq!(profile::profile_blocker(&cluster.fold.state, home), None);
 }
 
 #[test]
@@ -82,10 +82,11 @@ fn a_change_ends_the_confirmations_and_rejects_delayed_ones() {
 fn a_reboot_ends_the_confirmation_and_rejects_a_delayed_one() {
     let mut cluster = site(3);
     let host = cluster.host(2);
-    let setting = set(&mut cluster, FailoverProfile::Fast);
-    confirm(&mut cluster, host, setting, Some(5_000)).expect("current");
+    let setting_seq = set(&mut cluster, FailoverProfile::Fast);
+    confirm(&mut cluster, host, setting_seq, Some(5_000)).expect("current");
     let watchdog_timeout_ms = Some(5_000);
-    let delayed = Command::ReportFailoverTerms { host, boot: boot_of(&cluster, host), setting, watchdog_timeout_ms };
+    let delayed =
+        Command::ReportFailoverTimers { host, boot: boot_of(&cluster, host), setting_seq, watchdog_timeout_ms };
 
     let (mut report, mut facts) =
         (cluster.report(host), cluster.fold.state.hosts.get(&host).expect("joined").facts.clone());
@@ -102,7 +103,7 @@ fn a_recovery_keeps_the_profile_and_ends_the_confirmations() {
     let host = cluster.host(0);
     let setting = set(&mut cluster, FailoverProfile::Fast);
     confirm(&mut cluster, host, setting, Some(5_000)).expect("current");
-    let ca = statemachine::state::Fingerprint::of(b"another CA");
+    let ca = statemachine::state::Fingerprint::compute(b"another CA");
     cluster.duty(Command::SiteRecover { generation: 1, ca }).expect("the next generation");
-    assert_eq!((profile::of_site(&cluster.fold.state), waits(&cluster, host)), (FailoverProfile::Fast, LONG));
+    assert_eq!((profile::site_profile(&cluster.fold.state), waits(&cluster, host)), (FailoverProfile::Fast, LONG));
 }

@@ -1,6 +1,6 @@
 //! What is predicted for a VM before its host is lost, and when a fence device is not used.
 
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 
 use super::*;
 
@@ -36,7 +36,11 @@ fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
         let (mut cluster, home) = site_with_guest(class);
         has_device(&mut cluster, home);
         prepare(&mut cluster, home);
-        assert_eq!(fencing::outlook(&cluster.fold.state, home).contains("ipmi powers it off"), is_cut, "{case}");
+        assert_eq!(
+            fencing::failover_summary(&cluster.fold.state, home).contains("ipmi powers it off"),
+            is_cut,
+            "{case}"
+        );
         let lost_at = mark_unreachable(&mut cluster, home);
         assert_eq!(action_due(&cluster, home), is_cut.then_some(PowerAction::Off), "{case}");
         if !is_cut {
@@ -50,7 +54,7 @@ fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
 
 fn gaps_of_db(cluster: &Cluster, voters: &[HostId]) -> Vec<ProtectionGap> {
     let (_, vm) = cluster.fold.state.vm_by_name("db").expect("defined");
-    Protection::new(&cluster.fold.state, voters).gaps(vm)
+    HaProtection::new(&cluster.fold.state, voters).gaps(vm)
 }
 
 #[test]
@@ -76,7 +80,7 @@ fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
         matches!(&gaps[..], [ProtectionGap::NoFencing { why, .. }] if why.contains("ipmi failed its last check")),
         "{gaps:?}"
     );
-    let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
+    let outlook = HaProtection::new(&cluster.fold.state, &[]).failover_summary(home);
     assert!(!outlook.contains("powers it off") && outlook.contains("not protected: db"), "{outlook}");
     set_failing(&mut cluster, false);
     assert_eq!(gaps_of_db(&cluster, &[]), []);
@@ -92,7 +96,7 @@ fn a_vm_is_not_protected_on_a_host_that_the_quorum_depends_on() {
     let no_quorum = || ProtectionGap::NoQuorum { host: "host3".to_owned() };
     assert_eq!(gaps_of_db(&cluster, &voters), []);
     assert_eq!(gaps_of_db(&cluster, &[home]), [no_quorum()]);
-    let outlook = Protection::new(&cluster.fold.state, &[home]).outlook(home);
+    let outlook = HaProtection::new(&cluster.fold.state, &[home]).failover_summary(home);
     assert!(outlook.starts_with("if it fails, no guest restarts") && outlook.contains("--witness"), "{outlook}");
     mark_unreachable(&mut cluster, voters[1]);
     assert_eq!(gaps_of_db(&cluster, &voters).first(), Some(&no_quorum()));
@@ -106,7 +110,7 @@ fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
     start_on(&mut cluster, "db", home);
     mark_unreachable(&mut cluster, other);
     assert!(matches!(gaps_of_db(&cluster, &[])[..], [ProtectionGap::NoFencing { .. }]));
-    let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
+    let outlook = HaProtection::new(&cluster.fold.state, &[]).failover_summary(home);
     assert!(outlook.contains("2 of 4 hosts would then be unreachable"), "{outlook}");
 }
 
@@ -116,7 +120,8 @@ fn a_voter_that_receives_no_log_entries_does_not_count() {
     let voters = [0, 1, 2].map(|index| cluster.host(index));
     let name = &cluster.fold.state.hosts.get(&voters[0]).unwrap().name;
     let needs_first = |disconnected| {
-        let outlook = Protection::new(&cluster.fold.state, &voters).without_votes_of(disconnected).outlook(voters[0]);
+        let outlook =
+            HaProtection::new(&cluster.fold.state, &voters).without_votes_of(disconnected).failover_summary(voters[0]);
         outlook.contains(&statemachine::reasons::quorum_needs_host(name))
     };
     assert_eq!([vec![], vec![voters[0]], vec![voters[1]]].map(needs_first), [false, false, true]);

@@ -1,7 +1,7 @@
 //! Which bookings exclude each other, and how long they last.
 
-use statemachine::evacuation::{EvacuationAction, departure};
-use statemachine::fencing::protection::{Protection, ProtectionGap};
+use statemachine::evacuation::{EvacuationAction, evacuation_action};
+use statemachine::fencing::protection::{HaProtection, ProtectionGap};
 use statemachine::{ClusterId, scheduler};
 
 use super::*;
@@ -37,9 +37,9 @@ fn the_invariant_finds_a_device_with_two_holders() {
     for name in ["a", "b"] {
         start(&mut site, name, spec(&["vfs"])).unwrap();
     }
-    let (vm, copy) = (site.vm("b"), site.fold.state.device_bookings_of(site.vm("a")).to_vec());
-    site.fold.state.device_bookings.insert(vm, copy);
-    assert!(matches!(&invariants::check(&site.fold.state)[..], [only] if only.what.contains("0000:03:10.0")));
+    let (vm, copy) = (site.vm("b"), site.fold.state.device_assignments_of(site.vm("a")).to_vec());
+    site.fold.state.device_assignments.insert(vm, copy);
+    assert!(matches!(&invariants::check(&site.fold.state)[..], [only] if only.description.contains("0000:03:10.0")));
 }
 
 #[test]
@@ -58,15 +58,15 @@ fn a_guest_fails_over_to_a_free_device_as_predicted() {
     assert_eq!(site.permit("db").host, second);
     let warnings = |site: &Cluster| {
         let state = &site.fold.state;
-        let gaps = Protection::new(state, &[]).gaps(state.vms.get(&site.vm("db")).unwrap());
-        (gaps.contains(&ProtectionGap::NoHostDevice), scheduler::shortage(state, ClusterId(1)).is_some())
+        let gaps = HaProtection::new(state, &[]).gaps(state.vms.get(&site.vm("db")).unwrap());
+        (gaps.contains(&ProtectionGap::NoHostDevice), scheduler::failover_shortage(state, ClusterId(1)).is_some())
     };
     assert_eq!(warnings(&site), (true, true));
     site.exit("other", ExitReason::GuestPoweredOff);
     assert_eq!(warnings(&site), (false, false));
 
     site.duty(Command::HostLost { host: second }).unwrap();
-    assert_eq!(site.fold.state.device_bookings_on(second).count(), 1, "the guest may still run");
+    assert_eq!(site.fold.state.device_assignments_on(second).count(), 1, "the guest may still run");
     site.root(Command::HostConfirmOff { host: second }).unwrap();
     site.duty(Command::VmPlace { vm: site.vm("db") }).unwrap();
     assert_eq!(site.permit("db").host, FIRST);
@@ -86,12 +86,12 @@ fn a_guest_with_a_device_stays_on_its_host_and_keeps_its_memory() {
         assert_rejected(site.root(Command::VmMigrate { vm, host: None }), &format!("{name} cannot be migrated"));
         assert_rejected(site.root(Command::VmSuspend { vm }), &format!("{name} cannot be saved"));
 
-        let action = |state: &State| departure(state, vm, state.vms.get(&vm).unwrap());
-        assert!(matches!(action(&site.fold.state), EvacuationAction::Stays(why) if why.contains("--eviction")));
+        let action = |state: &State| evacuation_action(state, vm, state.vms.get(&vm).unwrap());
+        assert!(matches!(action(&site.fold.state), EvacuationAction::Blocked(why) if why.contains("--eviction")));
         let scheduling = VmSchedulingChange { eviction: Some(Eviction::MigrateOrRestart), ..Default::default() };
         site.root(Command::VmSchedule { subject: VmSubject::Change { vm, change: Box::default() }, scheduling })
             .unwrap();
-        assert_eq!(action(&site.fold.state), EvacuationAction::Restarts);
+        assert_eq!(action(&site.fold.state), EvacuationAction::Restart);
     }
 }
 
@@ -101,7 +101,7 @@ fn usb_devices_are_booked_and_freed_while_the_guest_runs() {
     let [a, b] = ["a", "b"].map(|name| start(&mut site, name, spec(&[])).map(|_| site.vm(name)).unwrap());
     site.root(set_devices(a, &["usb-stick"])).unwrap();
     assert_eq!(booked(&site, "a"), ["1-1@1"]);
-    assert!(!site.fold.state.vms.get(&a).unwrap().runs_with_another_spec());
+    assert!(!site.fold.state.vms.get(&a).unwrap().has_spec_drift());
     assert_rejected(site.root(set_devices(b, &["usb-port"])), "no free device");
     site.root(set_devices(a, &[])).unwrap();
     site.root(Command::VmMigrate { vm: a, host: None }).unwrap();

@@ -47,7 +47,7 @@ fn start(site: &mut Cluster, name: &str, spec: VmSpec) -> Result<Vec<String>, Re
 /// `DEVICE@SLOT` of each booking.
 fn booked(site: &Cluster, name: &str) -> Vec<String> {
     assert_eq!(invariants::check(&site.fold.state), []);
-    site.fold.state.device_bookings_of(site.vm(name)).iter().map(|it| format!("{}@{}", it.device, it.slot)).collect()
+    site.fold.state.device_assignments_of(site.vm(name)).iter().map(|it| format!("{}@{}", it.device, it.slot)).collect()
 }
 
 fn add_to_gpu(selector: DeviceSelector) -> Command {
@@ -72,7 +72,7 @@ fn a_device_that_the_host_needs_cannot_be_mapped() {
     ] {
         assert_rejected(site.root(add_to_gpu(DeviceSelector::Pci(address.to_owned()))), why);
     }
-    report(&mut site, FIRST, |it| it.pci[5].host_use = None).unwrap();
+    report(&mut site, FIRST, |it| it.pci[5].host_use_reason = None).unwrap();
     assert_rejected(site.root(add_to_gpu(DeviceSelector::Pci(PF.to_owned()))), "has enabled VFs");
     assert_rejected(site.root(add_to_gpu(DeviceSelector::UsbId(STICK))), "either PCI or USB");
 }
@@ -81,7 +81,8 @@ fn a_device_that_the_host_needs_cannot_be_mapped() {
 fn a_mapped_device_is_withdrawn_when_the_hardware_changes() {
     let mut site = site();
     let in_use = || Some("mounted".to_owned());
-    report(&mut site, FIRST, |it| (it.pci[1].host_use, it.usb[0].host_use) = (in_use(), in_use())).unwrap();
+    report(&mut site, FIRST, |it| (it.pci[1].host_use_reason, it.usb[0].host_use_reason) = (in_use(), in_use()))
+        .unwrap();
     for name in ["gpu", "usb-port", "xhci"] {
         assert_rejected(start(&mut site, name, spec(&[name])), "no free device");
     }

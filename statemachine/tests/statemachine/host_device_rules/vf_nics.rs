@@ -48,8 +48,9 @@ fn a_vf_takes_the_slot_the_mac_and_the_vlan_of_its_nic() {
     let site = site_with_vf_nic();
     assert_eq!(booked(&site, "a"), ["0000:03:10.0@22"]);
     let vm = site.vm("a");
-    let expected = VfSettings { pf_interface: "eth0".to_owned(), mac: vf_nic("fast").mac_of(vm), vlan: Some(30) };
-    let device = &site.fold.state.device_bookings_of(vm)[0].device;
+    let expected =
+        VfSettings { pf_interface: "eth0".to_owned(), mac: vf_nic("fast").effective_mac(vm), vlan: Some(30) };
+    let device = &site.fold.state.device_assignments_of(vm)[0].device;
     assert!(matches!(device, BookedDevice::Pci { nic: Some(nic), .. } if *nic == expected), "{device:?}");
 }
 

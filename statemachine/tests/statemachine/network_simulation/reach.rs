@@ -48,7 +48,7 @@ impl Simulation {
             reached.push(lease.vni);
             let connected = state.routed_peers(name);
             for (other, overlay) in self.overlays.iter().filter(|(other, _)| *other != name) {
-                let vni = state.network_number(other).unwrap();
+                let vni = state.network_vni(other).unwrap();
                 let is_connected = connected.iter().any(|(peer, _)| *peer == other);
                 if is_connected && overlay.owner != own.owner {
                     return Err(format!("reaches network {other} of another owner"));
@@ -69,12 +69,12 @@ impl Simulation {
 
     /// A packet is routed on the host of its sender, which then delivers it like a frame of the other network.
     fn check_route(&self, host: &Host, vni: u32, is_connected: bool) -> Result<(), String> {
-        let mut needed = vec![Entry::Needed, Entry::Routing];
+        let mut needed = vec![Entry::NetworkNeeded, Entry::Routing];
         for ((vm, _), &Lease { mac, ip, .. }) in self.leases.iter().filter(|(_, lease)| lease.vni == vni) {
             let runner = host.plan.state().vms.get(vm).unwrap().permit.unwrap().host;
             let is_local = std::ptr::eq(host, &self.hosts[&runner]);
             needed.push(Entry::Neighbor { ip, mac });
-            needed.push(if is_local { Entry::Local { mac } } else { Entry::Remote { mac, host: runner } });
+            needed.push(if is_local { Entry::LocalGuest { mac } } else { Entry::RemoteGuest { mac, host: runner } });
         }
         match needed.into_iter().find(|entry| !host.kernel.contains(&(vni, entry.clone()))) {
             None if is_connected => Ok(()),
@@ -101,9 +101,10 @@ fn check_addresses(host: &Host, vm: VmId, &Lease { vni, mac, ip }: &Lease) -> Re
         return Err(format!("leases the shared address {ip}"));
     }
     let state = host.plan.state();
-    let nic = state.vms.get(&vm).unwrap().granted_spec.iter().flat_map(|it| &it.nics).find(|it| it.mac_of(vm) == mac);
-    let admitted = host.plan.further_addresses(vni).filter(|(other, _)| *other == mac).map(|(_, range)| range);
-    match admitted.eq(state.further_addresses_of(vm, nic.unwrap()).iter().copied()) {
+    let nic =
+        state.vms.get(&vm).unwrap().granted_spec.iter().flat_map(|it| &it.nics).find(|it| it.effective_mac(vm) == mac);
+    let admitted = host.plan.additional_addresses(vni).filter(|(other, _)| *other == mac).map(|(_, range)| range);
+    match admitted.eq(state.additional_addresses_of(vm, nic.unwrap()).iter().copied()) {
         true => Ok(()),
         false => Err("has a tap whose further addresses differ from those of its NIC".to_owned()),
     }

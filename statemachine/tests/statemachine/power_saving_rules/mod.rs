@@ -56,8 +56,8 @@ fn idle_hosts_go_off_one_at_a_time_and_are_not_fenced() {
     assert_eq!(site.off(), [3, 4, 5]);
     assert_eq!(site.accepted.len(), 3);
     assert_eq!(status(&site, 5), HostStatus::Maintenance);
-    assert_eq!(fencing::power_due(site.state(), site.hosts[5]), None);
-    assert_eq!(fencing::wanted(site.state(), site.hosts[5]), None);
+    assert_eq!(fencing::next_power_action(site.state(), site.hosts[5]), None);
+    assert_eq!(fencing::pending_fencing(site.state(), site.hosts[5]), None);
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn all_hosts_return_without_the_policy_except_those_of_an_operator() {
     for change in changes {
         let mut site = saving_site(0);
         site.cluster.root(Command::HostMaintenance { host: site.hosts[3] }).expect("it is off");
-        let off = Command::HostPower { host: site.hosts[4], action: PowerAction::Off, by: None };
+        let off = Command::HostPower { host: site.hosts[4], action: PowerAction::Off, proxy_host: None };
         site.cluster.root(off).expect("it has a device");
         change(&mut site);
         site.run_minutes(60);
@@ -237,7 +237,7 @@ fn an_upgrade_includes_the_hosts_that_are_off() {
     let mut site = saving_site(0);
     site.cluster.root(Command::SiteUpgrade { hosts: BTreeSet::new(), reboot: false }).expect("no voter is down");
     assert_eq!(site.state().upgrades.len(), 6);
-    assert_eq!(upgrade::next(site.state(), site.hosts[0]), None);
+    assert_eq!(upgrade::next_host(site.state(), site.hosts[0]), None);
     site.run_minutes(60);
     assert_eq!((site.off().len(), site.wake_reasons()), (0, vec![WakeReason::Upgrade; 3]));
 }
@@ -251,7 +251,7 @@ fn a_host_that_is_off_holds_back_the_feature_level_and_returns_for_its_upgrade()
     state.hosts.update(&old, |host| host.facts.feature_level -= 1);
     let activates = |command: &Command| matches!(command, Command::FeatureLevelActivate { .. });
     assert!(!planner::site_commands(state, site.hosts[0]).iter().any(activates));
-    let due = statemachine::power_saving::due(state, &site.voters, 0);
+    let due = statemachine::power_saving::pending_commands(state, &site.voters, 0);
     let wake = PowerSavingCommand::PowerOn { host: old, reason: WakeReason::Upgrade };
     assert_eq!(due, [(std::time::Duration::ZERO, Command::from(wake))]);
 }

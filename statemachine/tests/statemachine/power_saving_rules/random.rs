@@ -56,7 +56,7 @@ impl Run {
             11 => site.set(Some(number > 0), None),
             12 => self.held.extend(site.cluster.root(Command::HostMaintenance { host }).ok().map(|_| host)),
             13 if site.state().power_saving_hosts.contains(&host) => {
-                let off = Command::HostPower { host, action: PowerAction::Off, by: None };
+                let off = Command::HostPower { host, action: PowerAction::Off, proxy_host: None };
                 self.held.extend(site.cluster.root(off).ok().map(|_| host));
                 // The operator waits for the result.
                 site.run_minutes(2);
@@ -110,7 +110,7 @@ impl Run {
         assert!(!site.hosts[..3].contains(&host) && host != self.pinned);
         assert!(after.data_centers.values().all(|it| it.spm.is_none_or(|spm| spm.host != host)));
         assert!(after.hosts.values().filter(|it| is_idle(it)).count() >= usize::from(settings.hosts_in_reserve));
-        let shortage = |state: &State| scheduler::shortage(state, cluster).map_or(0, |it| it.all);
+        let shortage = |state: &State| scheduler::failover_shortage(state, cluster).map_or(0, |it| it.total_unplaced);
         assert!(shortage(&after) <= shortage(before));
     }
 
@@ -127,7 +127,10 @@ impl Run {
         assert!(off.iter().all(|host| self.site.unpowered.contains(*host)));
         assert!(settings.power_off_idle_hosts);
         assert!(state.hosts.values().filter(|it| is_idle(it)).count() >= usize::from(settings.hosts_in_reserve));
-        assert!(state.vms.values().all(|vm| !vm.waits() || vm.name == "vm1"), "a VM waits while a host is off");
+        assert!(
+            state.vms.values().all(|vm| !vm.awaits_placement() || vm.name == "vm1"),
+            "a VM waits while a host is off"
+        );
     }
 }
 

@@ -124,7 +124,7 @@ impl Site {
         for _ in 0..minutes {
             self.follow_power();
             self.execute_orders();
-            for command in planner::due(self.state(), self.hosts[0]) {
+            for command in planner::pending_commands(self.state(), self.hosts[0]) {
                 // A VM may fit nowhere.
                 let _ = self.cluster.duty(command);
             }
@@ -149,7 +149,7 @@ impl Site {
 
     fn execute_orders(&mut self) {
         for (host, order) in self.state().power_orders.to_entries() {
-            if order.outcome.is_some() || self.unpowered.contains(&order.by) {
+            if order.outcome.is_some() || self.unpowered.contains(&order.proxy_host) {
                 continue;
             }
             let mut outcome = PowerOutcome::Done;
@@ -160,14 +160,14 @@ impl Site {
             } else if self.unpowered.insert(host) {
                 assert_eq!(self.state().permits_on(host).count(), 0, "host {host} lost power with guests");
             }
-            let report = Command::ReportPower { by: order.by, host, order: order.at, outcome };
-            self.cluster.submit(Actor::Host(order.by), order.by, report).expect("a current order");
+            let report = Command::ReportPower { proxy_host: order.proxy_host, host, request_seq: order.at, outcome };
+            self.cluster.submit(Actor::Host(order.proxy_host), order.proxy_host, report).expect("a current order");
         }
     }
 
     fn save_power(&mut self) {
         let before = std::mem::take(&mut self.waiting);
-        for (delay, command) in power_saving::due(self.state(), &self.voters, self.cluster.clock_ms) {
+        for (delay, command) in power_saving::pending_commands(self.state(), &self.voters, self.cluster.clock_ms) {
             let known = before.iter().find(|it| (it.0, &it.1) == (delay, &command));
             let elapsed = known.map_or(Duration::ZERO, |it| it.2 + TICK);
             if elapsed < delay {

@@ -47,7 +47,7 @@ fn a_tenant_gets_only_granted_devices() {
     );
 
     site.submit(&red.admin, start(&site, "red")).unwrap();
-    assert_eq!(site.state().device_bookings_of(red.vm).len(), 1);
+    assert_eq!(site.state().device_assignments_of(red.vm).len(), 1);
     let with_memory = StorageCommand::SnapshotCreate { vm: red.vm, name: None, note: String::new(), memory: true };
     assert_rejected(&mut site, ROOT, with_memory, "gpu cannot be saved");
 }
@@ -80,7 +80,7 @@ fn a_backup_is_restored_with_a_warning_if_its_mapping_is_missing() {
     site.set_up(HostDeviceCommand::DeleteMapping { name: "gpu".to_owned() }.into());
     site.submit(&red.admin, from_backup).unwrap();
     let (vm, command) = (site.cluster.vm("restored"), start(&site, "restored"));
-    assert!(references::dangling_of_vm(&site.state(), vm)[0].why.contains("missing device mapping gpu"));
+    assert!(references::vm_dangling_references(&site.state(), vm)[0].why.contains("missing device mapping gpu"));
     assert_rejected(&mut site, ROOT, command.clone(), "device mapping gpu");
     site.set_up(set_devices(vm, &[]));
     site.set_up(command);

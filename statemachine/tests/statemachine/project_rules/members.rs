@@ -61,7 +61,7 @@ fn neither_another_project_nor_the_admin_of_the_cluster_reaches_a_projects_objec
     site.submit(&blue.admin, new_pool(&site, "desk", "golden")).unwrap();
     let (data, cluster_admin) = (disk(&site, "blue"), site.user("ann", UserRole::Admin, Scope::Cluster(OTHER)));
     grant(&mut site, UserRole::Operator, Scope::Domain(NAS));
-    grant(&mut site, UserRole::Operator, Scope::Template(TemplateKey::of("base")));
+    grant(&mut site, UserRole::Operator, Scope::Template(TemplateKey::from_name("base")));
     for (actor, own, vm) in [(red.admin, red.id, red.vm), (cluster_admin, OTHER.into(), site.cluster.vm("payroll"))] {
         for command in [
             Command::VmDelete { vm: blue.vm },
@@ -76,7 +76,7 @@ fn neither_another_project_nor_the_admin_of_the_cluster_reaches_a_projects_objec
             new_disk("copy", 0, DiskOrigin::Copy(data)),
             StorageCommand::DiskResize { disk: data, bytes: 2 * MIB }.into(),
             StorageCommand::DiskOverwrite { disk: data }.into(),
-            StorageCommand::PoolTake { name: "desk".to_owned() }.into(),
+            StorageCommand::PoolAllocateVm { name: "desk".to_owned() }.into(),
             StorageCommand::PoolRemove { name: "desk".to_owned() }.into(),
             TrafficCommand::GroupRemove { name: "web".to_owned() }.into(),
             blank_disk("gift", MIB, NAS).in_project(blue.id),
@@ -96,9 +96,13 @@ fn neither_another_project_nor_the_admin_of_the_cluster_reaches_a_projects_objec
         );
         let Actor::User { token: Some(token), .. } = actor else { unreachable!() };
         let (state, roles) = (site.state(), site.state().roles_of(token));
-        assert!(roles.sees(&state, vm) && !roles.sees(&state, blue.vm) && !roles.sees_template(&state, "golden"));
+        assert!(
+            roles.can_view_vm(&state, vm)
+                && !roles.can_view_vm(&state, blue.vm)
+                && !roles.can_view_template(&state, "golden")
+        );
         assert!(roles.visible_groups(&state).is_empty() && !roles.managed_disks(&state).contains(&data));
-        assert_eq!(roles.on_domain_of(&state, data), None);
+        assert_eq!(roles.role_on_disk_domain(&state, data), None);
     }
 }
 
@@ -202,7 +206,7 @@ fn a_floating_address_needs_a_granted_network_and_stays_in_its_project() {
     let range = crate::inbound_rules::range();
     site.cluster.create_physical("office", 20).unwrap();
     site.set_up(InboundCommand::RangeSet { network: "office".to_owned(), range: Some(range) }.into());
-    let to = |vm| Some(NicChoice { vm, nic: None });
+    let to = |vm| Some(NicSelector { vm, nic: None });
     let create = Command::from(InboundCommand::FloatingCreate { network: None, ip: None, to: to(red.vm) });
     assert_rejected(&mut site, &red.admin, create.clone(), "project red may not use it");
     site.set_up(set_project(

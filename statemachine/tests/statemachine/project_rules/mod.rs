@@ -10,7 +10,7 @@ use statemachine::command::*;
 use statemachine::ids::{DiskId, ProjectId, VmId};
 use statemachine::project::OwnedObject;
 use statemachine::state::{Disk, MachineType, Nic, RunStrategy, Scope, UserRole, VmSpec};
-use statemachine::storage::{Allocation, Image, ImageFormat, MIB, VmPool, own_disks_of};
+use statemachine::storage::{Allocation, Image, ImageFormat, MIB, VmPool, exclusive_disks_of};
 
 use crate::cluster::Cluster;
 use crate::data_center_rules::{ROOT, assert_rejected};
@@ -117,7 +117,7 @@ fn saved_vm(spec: VmSpec) -> SavedVm {
     SavedVm {
         cluster: "former-name".to_owned(),
         run_strategy: RunStrategy::Manual,
-        disks: own_disks_of(&spec).map(|disk| (disk, saved.clone())).collect(),
+        disks: exclusive_disks_of(&spec).map(|disk| (disk, saved.clone())).collect(),
         spec,
         metadata: Default::default(),
         scheduling: Default::default(),
@@ -129,6 +129,6 @@ fn saved_vm(spec: VmSpec) -> SavedVm {
 fn restore_copy(site: &Site, vm: VmId) -> Command {
     let vm = saved_vm(VmSpec::clone(&site.state().vms.get(&vm).unwrap().spec));
     let target = RestoreTarget::NewVm { name: "restored".to_owned(), is_copy: true, cluster: None, domain: None };
-    BackupCommand::Restore(Box::new(RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target }))
+    BackupCommand::Restore(Box::new(RestoreParams { repository: "vault".to_owned(), backup: stored(1).id, vm, target }))
         .into()
 }

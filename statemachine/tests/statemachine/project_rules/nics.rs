@@ -103,10 +103,10 @@ fn nobody_takes_a_hosts_mac_and_a_tenant_stays_within_the_pool() {
     let [of_host, of_router] = ["52:54:00:00:00:01", "52:54:00:00:00:02"].map(|mac| mac.parse().unwrap());
     site.cluster.create_physical("office", 20).unwrap();
     site.set_up(Command::MacPoolSet { cluster: OTHER, ranges: vec![pool] });
-    grant(&mut site, UserRole::Operator, Scope::Network(NetworkKey::of("office")));
+    grant(&mut site, UserRole::Operator, Scope::Network(NetworkKey::from_name("office")));
     let machine =
         HostMachine { nics: [HostNic { mac: Some(of_host), ..Default::default() }].into(), ..Default::default() };
-    site.cluster.fold.state.machines.insert(host, machine);
+    site.cluster.fold.state.host_inventories.insert(host, machine);
     let set_mac = |mac| change(vm, nics(Nic { mac: Some(mac), ..Nic::on_network("net0", "office") }));
     assert_rejected(&mut site, ROOT, set_mac(of_host), "an interface of a host");
     assert_rejected(&mut site, &ann, set_mac(of_router), "outside the cluster's MAC pool");
@@ -119,7 +119,7 @@ fn nobody_takes_a_hosts_mac_and_a_tenant_stays_within_the_pool() {
 fn an_address_conflict_does_not_name_the_vm_of_another_project() {
     let (mut site, red, blue) = two_projects();
     let plain = Nic::on_network("net0", "lan");
-    let (mac, ip) = (Some(plain.mac_of(blue.vm)), Some(site.state().vm_addresses.get(&blue.vm).unwrap()[0].ip));
+    let (mac, ip) = (Some(plain.effective_mac(blue.vm)), Some(site.state().vm_addresses.get(&blue.vm).unwrap()[0].ip));
     for (nic, expected) in
         [(Nic { mac, ..plain.clone() }, "VM (hidden)"), (Nic { ip, ..plain }, "a VM of another project")]
     {
@@ -156,7 +156,7 @@ fn a_tenant_refers_only_to_its_own_groups_and_to_the_sets_that_they_have() {
     site.set_up(new_group("unused"));
     site.set_up(with_set("unused"));
     let principal = statemachine::state::Principal::User(crate::samples::users::account("blue-admin"));
-    let scope = Scope::Network(NetworkKey::of("lan"));
+    let scope = Scope::Network(NetworkKey::from_name("lan"));
     site.set_up(Command::RoleSet { principal, scope, role: Some(UserRole::Admin) });
     assert_rejected(&mut site, &blue.admin, with_set("blue"), "you have no set office");
     let with_foreign_peer = change_rules("red", "deny in any from group blue", "");

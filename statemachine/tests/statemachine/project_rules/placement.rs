@@ -100,15 +100,19 @@ fn an_upload_fails_if_its_virtual_size_exceeds_the_quota() {
     site.set_up(limit_storage(red.id, 8 * MIB));
     let job = JobId(site.cluster.submit(red.admin, HostId(1), upload("huge", ImageFormat::Qcow2)).unwrap().seq.0);
     while let Some(known) = site.state().jobs.get(&job) {
-        let host = site.state().worker(known).unwrap();
+        let host = site.state().worker_host(known).unwrap();
         let report = |site: &mut Site, report| {
             site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap().seq
         };
-        let token = report(&mut site, StorageReport::Take { job });
-        let tasks = site.state().attempts.get(&token).unwrap().tasks.clone();
-        let sizes =
-            tasks.iter().filter_map(Task::made).filter(|_| known.steps.len() == 1).map(|it| (it, GIB)).collect();
-        report(&mut site, StorageReport::Ended { token, outcome: Outcome::Done { sizes, frozen: false } });
+        let attempt_id = report(&mut site, StorageReport::RequestAttempt { job });
+        let tasks = site.state().attempts.get(&attempt_id).unwrap().tasks.clone();
+        let sizes = tasks
+            .iter()
+            .filter_map(Task::created_volume)
+            .filter(|_| known.steps.len() == 1)
+            .map(|it| (it, GIB))
+            .collect();
+        report(&mut site, StorageReport::Ended { attempt_id, outcome: Outcome::Done { sizes, frozen: false } });
     }
     let failure = site.state().ended_jobs.get(&job).unwrap().failure.clone().unwrap();
     assert!(failure.contains("storage quota of project red"), "{failure}");

@@ -2,18 +2,18 @@
 
 use statemachine::backup::{Claim, RecoveryPoint, StandbyChange};
 use statemachine::ids::{SiteId, TemplateId};
-use statemachine::storage::{Description, DomainPlace, DomainRecord};
+use statemachine::storage::{DomainMetadata, DomainPlace, DomainRecord};
 use uuid::Uuid;
 
 use super::*;
 
 fn import_san(site: &mut Site, items: Vec<DomainRecord>) {
-    let (name, place) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
+    let (name, location) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
     site.cluster
-        .root(StorageCommand::DomainAdd { domain: SAN, name, place, secret: None, generation: 2 }.into())
+        .root(StorageCommand::DomainAdd { domain: SAN, name, location, secret: None, generation: 2 }.into())
         .unwrap();
     for items in [items, Vec::new()] {
-        site.cluster.root(StorageCommand::DomainStock { domain: SAN, items }.into()).unwrap();
+        site.cluster.root(StorageCommand::DomainImportRecords { domain: SAN, items }.into()).unwrap();
     }
 }
 
@@ -24,7 +24,7 @@ fn an_imported_vm_returns_to_the_project_of_its_disks() {
     for command in [blank_disk("new", MIB, SAN), new_vm("new", "new")] {
         site.submit(&red.admin, command).unwrap();
     }
-    let (vm, items) = (site.cluster.vm("new"), Description::of(&site.state(), SAN).unwrap().items);
+    let (vm, items) = (site.cluster.vm("new"), DomainMetadata::from_state(&site.state(), SAN).unwrap().items);
     site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
     site.set_up(Command::VmDelete { vm });
     import_san(&mut site, items);
@@ -56,7 +56,7 @@ fn a_standby_gets_the_group_that_its_network_requires() {
 
     let mut spec = VmSpec::clone(&site.state().vms.get(&red.vm).unwrap().spec);
     (spec.disks, spec.nics) = (vec![Disk::raw("root", &disk.path())], vec![Nic::on_network("net0", "dmz")]);
-    let point = RecoveryPoint { backup: stored(1).id, claim: 1, at_ms: 1, was_running: false };
+    let point = RecoveryPoint { backup: stored(1).id, claim_number: 1, at_ms: 1, was_running: false };
     let update = StandbyCommand::Update { vm, name: "remote".to_owned(), point, saved: Box::new(saved_vm(spec)) };
     site.cluster.duty(update.into()).unwrap();
     assert!(site.state().vms.get(&vm).unwrap().spec.nics[0].security_groups.contains("base"));

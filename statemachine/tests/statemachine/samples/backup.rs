@@ -3,8 +3,8 @@
 use statemachine::Event;
 use statemachine::backup::*;
 use statemachine::command::{
-    BackupCommand, BackupReport, DrillReport, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedDisk, SavedObject,
-    SavedVm, SiteBackupCommand, StandbyCommand,
+    BackupCommand, BackupReport, DrillReport, ObjectRestoreParams, RestoreParams, RestoreTarget, SavedDisk,
+    SavedObject, SavedVm, SiteBackupCommand, StandbyCommand,
 };
 use statemachine::event::*;
 use statemachine::ids::{DiskId, HostId, Seq, SiteId, VmId, VolumeId};
@@ -17,8 +17,8 @@ pub(crate) fn repository(path: &str) -> Repository {
         key: Sealed(vec![1]),
         secret_access_key: None,
         key_confirmed: true,
-        maintenance: true,
-        site_backup: true,
+        runs_maintenance: true,
+        stores_site_backup: true,
     }
 }
 
@@ -60,11 +60,11 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         replica: Default::default(),
     };
     let target = RestoreTarget::Disks { vm, devices: Vec::new() };
-    let order = Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target });
+    let order = Box::new(RestoreParams { repository: name(), backup: name(), vm: saved, target });
     let report = DrillReport::Ended { failure: None, has_screenshot: true };
     let (id, disk) = (DiskId(vm.0), SavedDisk { bytes: 1, allocation: Allocation::Sparse, ..SavedDisk::default() });
     let saved = SavedObject::Disk { id, content: DiskContent::Iso, shareable: false, disk };
-    let of_object = ObjectRestoreOrder { repository: name(), backup: name(), saved, name: None, domain: None };
+    let of_object = ObjectRestoreParams { repository: name(), backup: name(), saved, name: None, domain: None };
     vec![
         BackupCommand::Site(SiteBackupCommand::Request),
         BackupCommand::Site(SiteBackupCommand::Report { repository: name(), head: task, error: None }),
@@ -91,7 +91,7 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::Restore(order.clone()),
         BackupCommand::TaskAdvance { task },
         BackupCommand::TaskCancel { task },
-        BackupCommand::Report { host, task, token: task, report: BackupReport::ReadComplete },
+        BackupCommand::Report { host, task, attempt_id: task, report: BackupReport::ReadComplete },
         BackupCommand::RestoreLive(order),
         BackupCommand::RestoreResume { vm },
         BackupCommand::DrillCreate { vm, repository: None, backup: None, check: DrillCheck::default() },
@@ -103,13 +103,13 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::RepositoryKeyReplace { name: name(), key: Sealed(vec![2]) },
         BackupCommand::CreateFull { vm, repository: name() },
         BackupCommand::Annotate { repository: name(), backup: name(), note: None, is_protected: Some(true) },
-        BackupCommand::ReadBack { repository: name(), backup: name(), salvage: false },
-        BackupCommand::CopyReport { host, task, token: task, backups: 1, error: None },
+        BackupCommand::VerifyOrSalvage { repository: name(), backup: name(), salvage: false },
+        BackupCommand::CopyReport { host, task, attempt_id: task, backups: 1, error: None },
         BackupCommand::ObjectCreate { object: BackupObject::Disk(id), repository: name(), schedule: None },
         BackupCommand::ObjectRestore(Box::new(of_object)),
         BackupCommand::GroupCreate { vms: [vm].into(), repository: name(), schedule: None, full: false },
         BackupCommand::GroupAdvance { group: task, vm },
-        BackupCommand::GroupReport { host, token: task, stage: BackupGroupStage::Held },
+        BackupCommand::GroupReport { host, attempt_id: task, stage: BackupGroupStage::Held },
         BackupCommand::GroupScheduleSet { name: name(), definition: schedule(BackupTiming::Every { minutes: 60 }) },
         BackupCommand::DiskInclude { vm, device: "root".to_owned(), is_included: false },
     ]
@@ -118,7 +118,7 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
 pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let (name, task) = (|| "vault".to_owned(), Seq(7));
     let work = BackupWork::Backup { vm, vm_name: "web".to_owned(), schedule: Some("nightly".to_owned()) };
-    let definition = BackupTask { repository: name(), work, ordered_ms: 9, phase: BackupPhase::Waiting };
+    let definition = BackupTask { repository: name(), work, requested_ms: 9, phase: BackupPhase::Waiting };
     let result = MaintenanceResult { expired_backups: 3, stored_bytes: Some(4), ..MaintenanceResult::default() };
     let source = BackupSource { repository: name(), backup: stored(1).id, disk: DiskId(vm.0) };
     let check = DrillCheck { console_text: Some("login:".to_owned()), timeout_s: 60 };
@@ -128,8 +128,8 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
         backup: stored(1).id,
         check,
         ordered_ms: 9,
-        reader: HostId(1),
-        guest: None,
+        reader_host: HostId(1),
+        temporary_vm: None,
         has_ended: false,
     };
     let passed = DrillResult {
@@ -139,10 +139,10 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
         ordered_ms: 9,
         duration_ms: 8,
         failure: None,
-        screenshot: Some(HostId(1)),
+        screenshot_host: Some(HostId(1)),
     };
     let (site, point) =
-        (SiteId::default(), RecoveryPoint { backup: stored(1).id, claim: 2, at_ms: 9, was_running: true });
+        (SiteId::default(), RecoveryPoint { backup: stored(1).id, claim_number: 2, at_ms: 9, was_running: true });
     let replica = Box::new(Replica {
         name: "web".to_owned(),
         settings: StandbySettings {
@@ -154,9 +154,9 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
         },
         role: ReplicaRole::Standby,
         claim: Claim { number: 2, site, handover: None },
-        is_published: true,
-        has_ended: false,
-        is_recovered: false,
+        is_claim_published: true,
+        has_replication_ended: false,
+        was_log_recovered: false,
         applied: Some(point.clone()),
         update: None,
         error: None,
@@ -165,7 +165,13 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let work = BackupWork::ObjectBackup { name: image(), schedule: None };
     let of_object = BackupTask { work, phase: BackupPhase::Queued { interruptions: 0 }, ..definition.clone() };
     let member = BackupGroupMember { vm, task: Some(task), attempt: Some(Seq(8)), stage: BackupGroupStage::Ready };
-    let group = BackupGroup { repository: name(), schedule: None, full: true, members: vec![member], cut_ms: None };
+    let group = BackupGroup {
+        repository: name(),
+        schedule: None,
+        full: true,
+        members: vec![member],
+        consistency_point_ms: None,
+    };
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
@@ -184,7 +190,7 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
         DrillPassed { vm, result: passed.clone() }.into(),
         DrillFailed { vm, result: DrillResult { failure: Some("timeout".to_owned()), ..passed } }.into(),
         DrillDismissed { vm }.into(),
-        SiteBackupChanged { repository: name(), status: SiteBackup { stored: task, ..Default::default() } }.into(),
+        SiteBackupChanged { repository: name(), status: SiteBackup { stored_seq: task, ..Default::default() } }.into(),
         SiteRestored { site, seq: task, at_ms: 9 }.into(),
         SiteResumed { site }.into(),
         ReplicaChanged { vm, replica }.into(),
@@ -200,7 +206,13 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
         FailoverPointRecorded {
             vm,
             repository: name(),
-            point: FailoverPoint { vm, claim: 9, site: Default::default(), backup: stored(1).id, backup_claim: 1 },
+            point: FailoverPoint {
+                vm,
+                claim_number: 9,
+                site: Default::default(),
+                backup: stored(1).id,
+                backup_claim_number: 1,
+            },
         }
         .into(),
         RepositoryReadabilityChanged { repository: name(), is_readable: false }.into(),

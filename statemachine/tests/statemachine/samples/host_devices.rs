@@ -43,9 +43,12 @@ pub(crate) fn hardware() -> HostDevices {
             function(GPU, 1),
             function(AUDIO, 1),
             HostPciDevice { class: 0x06_04_00, ..function("0000:00:01.0", 1) },
-            HostPciDevice { host_use: Some("it has the root file system".to_owned()), ..function("0000:02:00.0", 2) },
+            HostPciDevice {
+                host_use_reason: Some("it has the root file system".to_owned()),
+                ..function("0000:02:00.0", 2)
+            },
             function("0000:02:00.1", 2),
-            HostPciDevice { pf, host_use: Some("eth0 is up".to_owned()), ..function(PF, 3) },
+            HostPciDevice { pf, host_use_reason: Some("eth0 is up".to_owned()), ..function(PF, 3) },
             HostPciDevice { vf: vf(0), ..function("0000:03:10.0", 4) },
             HostPciDevice { vf: vf(1), ..function("0000:03:10.1", 5) },
             function(XHCI, 6),
@@ -106,7 +109,7 @@ pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let definition =
         DeviceMapping { bus: DeviceBus::Usb, description: name(), devices, projects: [ProjectId(7)].into() };
     let usb = vec![HostUsbDevice { port: "1-1".to_owned(), hardware_id: STICK, ..Default::default() }];
-    let bookings = vec![DeviceBooking { id: name(), mapping: name(), slot: 1, device: usb[0].as_booked() }];
+    let bookings = vec![DeviceBooking { id: name(), mapping: name(), slot: 1, device: usb[0].as_assigned() }];
     vec![
         HostDevicesReported { host, devices: HostDevices { usb, ..Default::default() } }.into(),
         HostVfCountChanged { host, address: PF.to_owned(), count: 4 }.into(),

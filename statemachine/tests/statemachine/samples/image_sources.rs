@@ -20,7 +20,7 @@ pub(crate) fn name() -> String {
 }
 
 pub(crate) fn url(file: &str) -> SealedUrl {
-    SealedUrl { shown: format!("https://images.invalid/{file}"), sealed: Sealed(vec![1, 2, 3]) }
+    SealedUrl { redacted: format!("https://images.invalid/{file}"), sealed: Sealed(vec![1, 2, 3]) }
 }
 
 pub(crate) fn create(name: String, domain: Option<DomainId>) -> StorageCommand {

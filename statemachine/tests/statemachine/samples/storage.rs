@@ -32,7 +32,7 @@ fn steps() -> Vec<JobStep> {
     let made = [
         (Source::Zeros, StepEffect::Nothing),
         (Source::Unwritten, StepEffect::Nothing),
-        (Source::Over(LOWER), StepEffect::Restore { snapshot: SNAPSHOT, preview: true, memory: false }),
+        (Source::Overlay(LOWER), StepEffect::Restore { snapshot: SNAPSHOT, preview: true, memory: false }),
         (Source::Copy(LOWER), StepEffect::Seal),
         (Source::Upload(image()), StepEffect::Refresh),
         (Source::Path(file), StepEffect::Adopt),
@@ -43,10 +43,13 @@ fn steps() -> Vec<JobStep> {
         JobStep::Receive { disk },
         JobStep::Move { disk, domain },
         JobStep::Merge { disk, rounds: 2 },
-        JobStep::Replace { disk, by: [(UPPER, LOWER)].into() },
+        JobStep::Replace { disk, replacements: [(UPPER, LOWER)].into() },
         JobStep::Delete { volumes: vec![UPPER] },
     ];
-    made.into_iter().map(|(source, then)| JobStep::Make { volumes: new(source), then }).chain(others).collect()
+    made.into_iter()
+        .map(|(source, effect)| JobStep::CreateVolumes { volumes: new(source), effect })
+        .chain(others)
+        .collect()
 }
 
 fn tasks() -> Vec<Task> {
@@ -56,8 +59,8 @@ fn tasks() -> Vec<Task> {
         Task::Receive(UPPER),
         Task::Seal(vec![UPPER]),
         Task::CopyLayer { from: LOWER, to: UPPER },
-        Task::Weigh(UPPER),
-        Task::Hold { disks: vec![DISK], freeze: true },
+        Task::CheckWrittenSize(UPPER),
+        Task::CloseDisks { disks: vec![DISK], freeze: true },
         Task::Commit { child: UPPER, parent: LOWER },
         Task::Rebase { volume: UPPER, onto: LOWER },
         Task::LoadMemory(UPPER),
@@ -75,7 +78,7 @@ pub(crate) fn events() -> Vec<Event> {
     let san = Domain {
         name: name(),
         data_center: DataCenterId(1),
-        place: DomainPlace::Block { luns: vec!["1".to_owned()], iscsi },
+        location: DomainPlace::Block { luns: vec!["1".to_owned()], iscsi },
         secret: Some(Sealed::default()),
         phase: DomainPhase::Detached,
         layout: BlockLayout { luns: vec![Lun { id: name(), start: MIB, extents: 9 }], reserved: extents.clone() },
@@ -107,10 +110,10 @@ pub(crate) fn events() -> Vec<Event> {
         domains: [domain].into(),
         steps: vec![JobStep::Receive { disk }],
         product: Some(JobProduct::Template(template)),
-        ordered_ms: 11,
+        created_ms: 11,
         attempt: Some(token),
         progress,
-        trouble: why(),
+        last_error: why(),
     };
     vec![
         DomainDefined { domain, definition: san }.into(),
@@ -133,7 +136,7 @@ pub(crate) fn events() -> Vec<Event> {
         TemplateRemoved { template, name: name() }.into(),
         PoolDefined { name: name(), pool: POOL }.into(),
         PoolRemoved { name: name() }.into(),
-        PoolMemberChanged { vm, member: PoolMember { pool: name(), taken: true, fresh_at: token } }.into(),
+        PoolMemberChanged { vm, member: PoolMember { pool: name(), taken: true, reset_at: token } }.into(),
         JobOrdered { job, definition: Box::new(ordered) }.into(),
         JobProgressed { job, progress }.into(),
         JobAdvanced { job, steps: steps() }.into(),
@@ -148,12 +151,18 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
     use StorageCommand as C;
     let (domain, disk, snapshot, from) = (DOMAIN, DISK, SNAPSHOT, CloneSource::Vm(vm));
     vec![
-        C::DomainAdd { domain, name: name(), place: DomainPlace::Shared { path: name() }, secret: None, generation: 1 },
-        C::DomainLayOut { domain, luns: Vec::new(), layout: BlockLayout::default() },
-        C::DomainStock { domain, items: Vec::new() },
+        C::DomainAdd {
+            domain,
+            name: name(),
+            location: DomainPlace::Shared { path: name() },
+            secret: None,
+            generation: 1,
+        },
+        C::DomainSetLayout { domain, luns: Vec::new(), layout: BlockLayout::default() },
+        C::DomainImportRecords { domain, items: Vec::new() },
         C::DomainChange { domain, change: DomainChange::default() },
         C::DomainRemove { domain, force: false },
-        C::DomainSweep { domain },
+        C::DomainDeleteUnused { domain },
         C::DiskCreate { disk: NewDisk::default(), from: DiskOrigin::Blank },
         C::DiskChange { disk, name: None, wipe: None },
         C::DiskResize { disk, bytes: MIB },
@@ -170,11 +179,11 @@ pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::VmClone { name: name(), from, full: true, domain: None, change: Box::default() },
         C::PoolSet { name: name(), pool: POOL },
         C::PoolRemove { name: name() },
-        C::PoolTake { name: name() },
+        C::PoolAllocateVm { name: name() },
         C::PoolFill { name: name() },
-        C::PoolRefresh { vm },
+        C::PoolResetVm { vm },
         C::JobCancel { job: JobId(1) },
-        C::Report { host, report: StorageReport::Keep { domain } },
+        C::Report { host, report: StorageReport::RequestGeneration { domain } },
         C::DomainSetPortals { domain, portals: Vec::new() },
         C::DomainGrow { domain, extents: Vec::new() },
         C::DiskOverwrite { disk },

@@ -1,6 +1,6 @@
 //! Samples of the commands and events of routers, layer 2 overlays, further addresses, NIC moves and port ranges.
 
-use statemachine::command::{Command, InboundCommand, NicChoice, NicDestination, TrafficCommand};
+use statemachine::command::{Command, InboundCommand, NicDestination, NicSelector, TrafficCommand};
 use statemachine::event::{FurtherAddressesChanged, NicNetworkChanged, OverlayOptionsChanged, ProfileOptionsChanged};
 use statemachine::network::{AddressRange, IpProtocol, OverlayOptions, PortRange, ProfileOptions};
 use statemachine::{Event, VmId};
@@ -25,7 +25,8 @@ pub(crate) fn commands(vm: VmId) -> Vec<Command> {
         TrafficCommand::NicAddressesSet { vm, nic: nic(), ranges: Vec::new() }.into(),
         TrafficCommand::NicMove { vm, nic: nic(), to: NicDestination { network: name(), profile: None, ip: None } }
             .into(),
-        InboundCommand::ForwardRangeCreate { protocol, ports, to: NicChoice { vm, nic: None }, target_port: 80 }.into(),
+        InboundCommand::ForwardRangeCreate { protocol, ports, to: NicSelector { vm, nic: None }, target_port: 80 }
+            .into(),
         InboundCommand::ForwardRangeRemove { protocol, ports }.into(),
     ]
 }

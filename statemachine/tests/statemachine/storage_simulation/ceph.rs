@@ -2,7 +2,7 @@
 
 use statemachine::command::{Actor, Command, HostWriters, ReservationReport, StorageCommand, StorageReport};
 use statemachine::fencing::eviction;
-use statemachine::fencing::protection::Protection;
+use statemachine::fencing::protection::HaProtection;
 use statemachine::state::{Disk, ReleaseClass, RunStrategy};
 use statemachine::storage::reservation::RegistrationStatus;
 use statemachine::storage::{BlockLayout, CephAccess, DomainId, DomainPlace, Lun, MIB};
@@ -26,14 +26,14 @@ fn cephfs(path: &str) -> DomainPlace {
     DomainPlace::Cephfs { ceph: access(&["192.0.2.7:6789"], "q"), file_system: "vms".to_owned(), path: path.to_owned() }
 }
 
-fn add(domain: DomainId, name: &str, place: DomainPlace) -> StorageCommand {
-    StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 }
+fn add(domain: DomainId, name: &str, location: DomainPlace) -> StorageCommand {
+    StorageCommand::DomainAdd { domain, name: name.to_owned(), location, secret: None, generation: 1 }
 }
 
 fn lay_out(count: usize) -> StorageCommand {
     let luns = (0..count).map(|at| Lun { id: at.to_string(), start: 0, extents: 800 }).collect();
     let layout = BlockLayout { luns, reserved: Vec::new() };
-    StorageCommand::DomainLayOut { domain: CEPH, luns: vec!["lun".to_owned(); count], layout }
+    StorageCommand::DomainSetLayout { domain: CEPH, luns: vec!["lun".to_owned(); count], layout }
 }
 
 fn client(address: &str) -> Option<RegistrationStatus> {
@@ -52,7 +52,7 @@ fn register(site: &mut Site, host: HostId, status: Option<RegistrationStatus>) -
 
 fn gap(site: &Site) -> Option<String> {
     let state = site.state();
-    Protection::new(&state, &[]).gaps(state.vm_by_name("ha").unwrap().1).first().map(ToString::to_string)
+    HaProtection::new(&state, &[]).gaps(state.vm_by_name("ha").unwrap().1).first().map(ToString::to_string)
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn only_a_host_with_a_registered_ceph_client_is_evicted() {
         if luns == 1 {
             site.ok(lay_out(1));
         }
-        site.ok(StorageCommand::DomainStock { domain: CEPH, items: Vec::new() });
+        site.ok(StorageCommand::DomainImportRecords { domain: CEPH, items: Vec::new() });
         site.ok(new_disk("ha", CEPH, MIB));
         let mut spec = Cluster::spec(1, 512);
         (spec.disks, spec.highly_available) = (vec![Disk::raw("d0", "disk:ha")], true);
@@ -98,12 +98,12 @@ fn only_a_host_with_a_registered_ceph_client_is_evicted() {
         register(&mut site, other, client("192.0.2.1:0/1")).unwrap();
         assert_eq!(gap(&site), Some(reasons::ceph_client_unknown(&"ceph")));
         assert_eq!(site.state().domain_access_error(CEPH, victim), None);
-        let lead = |site: &mut Site, command| site.submit(Actor::Duty(other), other, command).unwrap();
+        let lead = |site: &mut Site, command| site.submit(Actor::LeaderTask(other), other, command).unwrap();
         let blocklist = |site: &mut Site, lost_at| {
             report(site, other, ReservationReport::Preempted { host: victim, lost_at, since, luns })
         };
         let lost_at = lead(&mut site, Command::HostLost { host: victim });
-        assert!(eviction::due(&site.state(), victim).is_empty());
+        assert!(eviction::domains_to_evict_from(&site.state(), victim).is_empty());
         blocklist(&mut site, lost_at).expect_err("its client is unknown");
         lead(&mut site, Command::HostRecover { host: victim });
 
@@ -115,7 +115,7 @@ fn only_a_host_with_a_registered_ceph_client_is_evicted() {
         assert_eq!((gap(&site), site.state().ceph_client(CEPH, victim)), (None, Some("192.0.2.3:0/3")));
 
         let lost_at = lead(&mut site, Command::HostLost { host: victim });
-        assert!(eviction::due(&site.state(), victim).contains(&CEPH));
+        assert!(eviction::domains_to_evict_from(&site.state(), victim).contains(&CEPH));
         blocklist(&mut site, lost_at).unwrap();
         assert!(site.state().vm_by_name("ha").unwrap().1.permit.is_none_or(|permit| permit.host != victim));
         assert_eq!(site.state().domain_access_error(CEPH, victim), Some(reasons::host_evicted(&"ceph")));

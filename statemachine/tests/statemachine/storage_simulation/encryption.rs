@@ -9,7 +9,7 @@ use statemachine::event::{
 };
 use statemachine::state::{Disk, Sealed};
 use statemachine::storage::EncryptionStatus::{self, Encrypted, Partial, Unencrypted};
-use statemachine::storage::{Allocation, Description, DiskId, DomainId, DomainKey, MIB, extents};
+use statemachine::storage::{Allocation, DiskId, DomainId, DomainKey, DomainMetadata, MIB, extents};
 
 use super::Checked;
 use super::site::{NAS, SAN, Site, add_domain, new_disk};
@@ -40,7 +40,7 @@ pub(crate) fn check_tasks(site: &Site) -> Checked {
     let state = site.state();
     for task in state.attempts.values().flat_map(|attempt| &attempt.tasks) {
         let (is_secret, to) = match task {
-            Task::Fill { volume, source: Source::Copy(from) | Source::Over(from) | Source::Layer(from) } => {
+            Task::Fill { volume, source: Source::Copy(from) | Source::Overlay(from) | Source::Layer(from) } => {
                 (state.has_encrypted_layer(*from), volume)
             }
             Task::CopyLayer { from, to }
@@ -147,7 +147,7 @@ fn a_raw_volume_on_a_lun_has_room_for_its_header() {
     site.ok(Command::from(StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }).encrypted_if(true));
     let state = site.state();
     let chain = state.chain_of_disk(state.find_disk("raw").unwrap()).unwrap();
-    assert_eq!(extents::bytes(&chain[0].1.extents), 2 * extents::EXTENT_BYTES);
+    assert_eq!(extents::total_bytes(&chain[0].1.extents), 2 * extents::EXTENT_BYTES);
 }
 
 #[test]
@@ -158,12 +158,12 @@ fn a_key_is_never_replaced_and_survives_the_removal_of_its_domain() {
     }
     let error = site.user(StorageCommand::DomainSetKey { domain: NAS, key: key('b') }).unwrap_err();
     assert!(error.contains("this is another key"), "{error}");
-    let items = Description::of(&site.state(), NAS).unwrap().items;
+    let items = DomainMetadata::from_state(&site.state(), NAS).unwrap().items;
     site.user(StorageCommand::DomainRemove { domain: NAS, force: true }).unwrap();
     let mut other = Cluster::of(1);
     for cluster in [&mut site.cluster, &mut other] {
         add_domain(cluster, NAS);
-        cluster.root(StorageCommand::DomainStock { domain: NAS, items: items.clone() }.into()).unwrap();
+        cluster.root(StorageCommand::DomainImportRecords { domain: NAS, items: items.clone() }.into()).unwrap();
     }
     assert_eq!(site.state().domain_keys.get(&NAS), Some(&key('a')));
     assert_eq!(other.fold.state.domain_keys.get(&NAS), Some(&DomainKey { secret: None, ..key('a') }));

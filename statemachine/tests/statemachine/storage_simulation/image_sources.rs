@@ -37,7 +37,7 @@ fn start(site: &mut Site, from: DiskOrigin) -> DiskId {
 
 fn end(site: &mut Site, disk: DiskId, outcome: ImageRefreshOutcome) -> Checked<Seq> {
     let command = StorageCommand::ImageRefreshEnd { name: name(), disk, outcome };
-    site.submit(Actor::Duty(HostId(1)), HostId(1), command.into())
+    site.submit(Actor::LeaderTask(HostId(1)), HostId(1), command.into())
 }
 
 fn uploaded() -> ImageRefreshOutcome {

@@ -11,8 +11,8 @@ const WWID: &str = "36001405a1b2c3d4e5f60718293a4b5c6";
 
 fn add(portal: Option<&str>, lun: &str) -> StorageCommand {
     let iscsi = portal.map(|portal| Iscsi { portal: portal.to_owned(), target: "iqn.a".to_owned(), user: None });
-    let place = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi };
-    StorageCommand::DomainAdd { domain: ARRAY, name: "array".to_owned(), place, secret: None, generation: 1 }
+    let location = DomainPlace::Block { luns: vec![lun.to_owned()], iscsi };
+    StorageCommand::DomainAdd { domain: ARRAY, name: "array".to_owned(), location, secret: None, generation: 1 }
 }
 
 fn set_portals(domain: DomainId, portals: &[&str]) -> StorageCommand {
@@ -34,7 +34,7 @@ fn portals_are_validated_and_can_be_replaced() {
     assert_rejected(&mut site, set_portals(ARRAY, &[]), "1 to 16");
     assert_rejected(&mut site, set_portals(SAN, &["192.0.2.1:3260"]), "not an iSCSI domain");
     site.user(set_portals(ARRAY, &["192.0.2.2:3260", "[2001:db8::1]:3261"])).unwrap();
-    let place = site.state().domains.get(&ARRAY).unwrap().place.clone();
+    let place = site.state().domains.get(&ARRAY).unwrap().location.clone();
     let DomainPlace::Block { iscsi: Some(iscsi), .. } = place else { panic!("{place:?}") };
     assert_eq!(iscsi.portals().collect::<Vec<_>>(), ["192.0.2.2:3260", "[2001:db8::1]:3261"]);
 }
@@ -72,7 +72,7 @@ fn the_overlay_of_a_running_guest_has_its_headroom_unless_the_domain_is_too_full
         site.ok(StorageCommand::SnapshotCreate { vm, name: None, note: String::new(), memory: false });
         let state = site.state();
         let (top, volume) = state.chain_of_disk(disk).unwrap()[0];
-        (top, extents::bytes(&volume.extents))
+        (top, extents::total_bytes(&volume.extents))
     };
     assert_eq!(snapshot(&mut site).1, GIB);
     site.ok(Command::VmStart { vm, host: None });
@@ -82,6 +82,7 @@ fn the_overlay_of_a_running_guest_has_its_headroom_unless_the_domain_is_too_full
     let change = DomainChange { critical_bytes: Some(GIB), ..DomainChange::default() };
     site.ok(StorageCommand::DomainChange { domain: SAN, change });
     let all_but_2_gib = bytes + site.state().domain_space(SAN).unwrap().free_bytes - 2 * GIB;
-    site.report(site.cluster.permit("large").host, StorageReport::Grow { volume, bytes: all_but_2_gib }).unwrap();
+    site.report(site.cluster.permit("large").host, StorageReport::RequestExtend { volume, bytes: all_but_2_gib })
+        .unwrap();
     assert_eq!(snapshot(&mut site).1, GIB);
 }

@@ -42,7 +42,7 @@ impl Medium {
 
     pub(crate) fn read(&self, state: &State, top: VolumeId) -> Option<Content> {
         let mut content = Content::new();
-        for (id, _) in state.chain(top)?.into_iter().rev() {
+        for (id, _) in state.backing_chain(top)?.into_iter().rev() {
             content.extend(&self.image(state, id)?.blocks);
         }
         Some(content)
@@ -50,7 +50,7 @@ impl Medium {
 
     /// The VMM opens a backing chain only if its headers match the log.
     pub(crate) fn opens(&self, state: &State, top: VolumeId) -> bool {
-        let chain = state.chain(top).unwrap_or_default();
+        let chain = state.backing_chain(top).unwrap_or_default();
         chain.iter().all(|(id, volume)| self.image(state, *id).is_some_and(|image| image.parent == volume.parent))
     }
 

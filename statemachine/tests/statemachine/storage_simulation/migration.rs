@@ -27,10 +27,11 @@ impl Scenario {
         let mut site = Site::new();
         let (source, target) = (site.cluster.host(1), site.cluster.host(2));
         for (domain, host, name) in [(OLD, source, "old"), (NEW, target, "new")] {
-            let place = DomainPlace::Local { host, path: "/srv/own".to_owned() };
-            let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
+            let location = DomainPlace::Local { host, path: "/srv/own".to_owned() };
+            let add =
+                StorageCommand::DomainAdd { domain, name: name.to_owned(), location, secret: None, generation: 1 };
             site.submit(Actor::Root(host), host, add.into()).unwrap();
-            site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
+            site.ok(StorageCommand::DomainImportRecords { domain, items: Vec::new() });
         }
         site.ok(new_disk("golden", OLD, MIB));
         site.ok(Cluster::define_on_disk("golden", "disk:golden", false));
@@ -56,11 +57,11 @@ impl Scenario {
         (job, self.site.take(self.target, job).unwrap())
     }
 
-    fn finish_copy(&mut self, token: Seq) {
-        self.site.report(self.target, StorageReport::Synchronized { token }).unwrap();
+    fn finish_copy(&mut self, attempt_id: Seq) {
+        self.site.report(self.target, StorageReport::Synchronized { attempt_id }).unwrap();
         assert_eq!(self.site.state().mirror_phase(self.vm), Some(MirrorPhase::Synchronized));
-        while self.site.workers.contains_key(&token) {
-            self.site.work(token, false);
+        while self.site.workers.contains_key(&attempt_id) {
+            self.site.work(attempt_id, false);
         }
     }
 
@@ -87,7 +88,7 @@ fn the_disk_and_its_snapshots_change_domain_with_the_commit_and_not_before() {
     scenario.finish_copy(token);
     assert_eq!(scenario.site.take(scenario.target, job), None, "there is no second attempt");
     let disk = super::oracle::disk_of(&scenario.site.state().vms.get(&scenario.vm).unwrap().spec);
-    assert_eq!(scenario.site.state().domains_under([disk].into_iter()), [OLD].into());
+    assert_eq!(scenario.site.state().domains_of_disks([disk].into_iter()), [OLD].into());
     scenario.commit(job).unwrap();
     // The oracle compares the content of the disk and of each snapshot.
     scenario.site.settle().unwrap();
@@ -96,7 +97,7 @@ fn the_disk_and_its_snapshots_change_domain_with_the_commit_and_not_before() {
         (scenario.site.cluster.permit("app").host, state.ended_jobs.get(&job).unwrap().failure.clone()),
         (scenario.target, None)
     );
-    assert_eq!(state.domains_under([disk].into_iter()), [NEW].into());
+    assert_eq!(state.domains_of_disks([disk].into_iter()), [NEW].into());
     assert!(state.split_disks().is_empty());
     assert_eq!((before.len(), scenario.volumes_on(OLD).len()), (5, 2), "the template and its original stay");
 }
@@ -128,7 +129,7 @@ fn whatever_ends_the_job_or_the_migration_ends_both_and_leaves_no_copy() {
         end(&mut scenario, job, token);
         let state = scenario.site.state();
         assert!(
-            state.moving(scenario.vm).is_none() && state.ended_jobs.get(&job).unwrap().failure.is_some(),
+            state.active_migration(scenario.vm).is_none() && state.ended_jobs.get(&job).unwrap().failure.is_some(),
             "{number}"
         );
         assert!(scenario.commit(job).is_err(), "{number}");
@@ -144,7 +145,7 @@ fn disks_are_copied_only_at_a_users_request_and_only_to_a_host_with_a_local_doma
     assert_rejected(&mut site, Command::VmMigrate { vm, host }, "quorate storage create");
     site.ok(Command::HostMaintenance { host: source });
     site.leader_task(Command::VmMigrate { vm, host: None });
-    assert!(site.state().moving(vm).is_none());
+    assert!(site.state().active_migration(vm).is_none());
     site.user(Command::VmMigrate { vm, host: None }).unwrap();
     assert_eq!(site.state().mirror_phase(vm), Some(MirrorPhase::Copying));
 }

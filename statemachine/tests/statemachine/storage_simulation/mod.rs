@@ -53,7 +53,7 @@ fn overwrites_in_place_and_overlays_on_snapshots_lose_nothing() {
 
 #[test]
 fn each_mutant_is_caught() {
-    for broken in Mutant::OF_STORAGE {
+    for broken in Mutant::STORAGE_MUTANTS {
         mutant::switch_on(Some(broken));
         let caught = (0..150).find_map(|seed| Some((seed, moves::run(seed).err()?)));
         let (seed, why) = caught.unwrap_or_else(|| panic!("{broken:?} survives"));

@@ -3,7 +3,7 @@
 use statemachine::command::{Actor, CloneSource, Command, StorageCommand};
 use statemachine::ids::{DataCenterId, HostId, VmId};
 use statemachine::state::ExitReason;
-use statemachine::storage::{Description, JobKind, MIB, Outcome, OverwriteMode};
+use statemachine::storage::{DomainMetadata, JobKind, MIB, Outcome, OverwriteMode};
 
 use super::Checked;
 use super::oracle::disk_of;
@@ -111,7 +111,7 @@ fn one_move(site: &mut Site, rng: &mut Rng, number: u64) -> Option<()> {
             site.tick();
         }
         // Move the SPM role to a host that can fail.
-        _ if state.keeper(NAS) == Some(HostId(1)) => {
+        _ if state.metadata_owner(NAS) == Some(HostId(1)) => {
             let _ =
                 site.submit(Actor::Host(HostId(1)), HostId(1), Command::SpmRelease { data_center: DataCenterId(1) });
             site.leader_task(Command::SpmGrant { data_center: DataCenterId(1), host });
@@ -189,11 +189,15 @@ fn import_elsewhere(site: &Site) -> Checked {
         let mut new_site = Cluster::of(1);
         for domain in domains {
             add_domain(&mut new_site, domain);
-            let found = Description::of(&old, domain).expect("a domain").items;
+            let found = DomainMetadata::from_state(&old, domain).expect("a domain").items;
             for items in found.chunks(7).map(<[_]>::to_vec).chain([Vec::new()]) {
-                new_site.root(StorageCommand::DomainStock { domain, items }.into()).map_err(|why| why.to_string())?;
+                new_site
+                    .root(StorageCommand::DomainImportRecords { domain, items }.into())
+                    .map_err(|why| why.to_string())?;
             }
-            if let Some(command) = statemachine::storage::background_tasks::due(&new_site.fold.state, 0).first() {
+            if let Some(command) =
+                statemachine::storage::background_tasks::pending_commands(&new_site.fold.state, 0).first()
+            {
                 return Err(format!("the new site considers something unused: {command:?}"));
             }
         }

@@ -121,15 +121,15 @@ fn an_image_is_converted_from_the_staged_volume_up_to_its_highest_write() {
     let job = begin(&mut site, disk, OverwriteMode::Image { format: ImageFormat::Qcow2, bytes: None }).unwrap();
     run_step(&mut site, job);
     assert!(site.user(StorageCommand::DiskOverwriteCommit { job }).unwrap_err().contains("no image was written"));
-    let token = site.take(host, job).unwrap();
-    let staged = site.state().attempts.get(&token).unwrap().written().next().unwrap();
+    let attempt_id = site.take(host, job).unwrap();
+    let staged = site.state().attempts.get(&attempt_id).unwrap().written_volumes().next().unwrap();
     let progress = Progress { done_bytes: 4096, total_bytes: 0 };
-    site.report(host, StorageReport::Progress { token, progress }).unwrap();
-    site.end(token, Outcome::Interrupted);
+    site.report(host, StorageReport::Progress { attempt_id, progress }).unwrap();
+    site.end(attempt_id, Outcome::Interrupted);
     site.user(StorageCommand::DiskOverwriteCommit { job }).unwrap();
     site.tick();
-    let token = site.take(host, job).unwrap();
+    let attempt_id = site.take(host, job).unwrap();
     let state = site.state();
-    let [Task::Convert { from, image, .. }] = &state.attempts.get(&token).unwrap().tasks[..] else { panic!() };
+    let [Task::Convert { from, image, .. }] = &state.attempts.get(&attempt_id).unwrap().tasks[..] else { panic!() };
     assert_eq!((*from, image.bytes, state.jobs.len()), (staged, 4096, 1));
 }

@@ -10,7 +10,7 @@ use super::site::{SAN, Site};
 fn pause_web(site: &mut Site, no_space: bool) {
     let (vm, permit) = (site.cluster.vm("web"), site.cluster.permit("web"));
     let (host, epoch) = (permit.host, permit.epoch);
-    let fault = Some(DiskFault { disk: "root".to_owned(), what: "a write failed".to_owned(), no_space });
+    let fault = Some(DiskFault { disk: "root".to_owned(), message: "a write failed".to_owned(), no_space });
     let report = site.cluster.report(host);
     let paused = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::PausedIo };
     site.submit(Actor::Host(host), host, paused).unwrap();
@@ -40,7 +40,7 @@ fn a_guest_that_is_paused_for_space_accepts_the_jobs_that_free_space() {
 /// Runs a job in which every merge fails, and returns the job's error.
 fn run_without_merges(site: &mut Site, job: JobId) -> Option<String> {
     while let Some(known) = site.state().jobs.get(&job).cloned() {
-        let host = site.state().worker(&known).unwrap();
+        let host = site.state().worker_host(&known).unwrap();
         let token = site.take(host, job).unwrap();
         if matches!(site.state().attempts.get(&token).unwrap().tasks.last(), Some(Task::Commit { .. })) {
             site.end(token, Outcome::Failed("an I/O error".to_owned()));

@@ -4,9 +4,9 @@ use statemachine::command::{
     Actor, Command, DomainChange, HostWriters, ReservationReport, StorageCommand, StorageReport,
 };
 use statemachine::event::{DomainReservationsChanged, HostEvicted, HostRegistrationGranted, HostRegistrationReported};
-use statemachine::fencing::protection::Protection;
+use statemachine::fencing::protection::HaProtection;
 use statemachine::fencing::{self, eviction};
-use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::simulation::{PlacementSimulation, PredictedOutcome};
 use statemachine::state::{ReleaseClass, RunStrategy};
 use statemachine::storage::reservation::{RegistrationStatus, is_host_key};
 use statemachine::storage::{DomainId, DomainPhase, MIB};
@@ -88,7 +88,7 @@ impl Fixture {
     }
 
     fn lead(&mut self, command: Command) -> Seq {
-        self.site.submit(Actor::Duty(self.other), self.other, command).unwrap()
+        self.site.submit(Actor::LeaderTask(self.other), self.other, command).unwrap()
     }
 
     fn lose(&mut self) -> Seq {
@@ -109,20 +109,21 @@ impl Fixture {
     }
 
     fn due(&self) -> Vec<DomainId> {
-        eviction::due(&self.site.state(), self.victim).into_iter().collect()
+        eviction::domains_to_evict_from(&self.site.state(), self.victim).into_iter().collect()
     }
 
     /// Also checks that `simulate host-failure` agrees.
     fn gap(&self) -> Option<String> {
         let state = self.site.state();
         let (id, vm) = state.vm_by_name("ha").unwrap();
-        let gap = Protection::new(&state, &[]).gaps(vm).first().map(ToString::to_string);
+        let gap = HaProtection::new(&state, &[]).gaps(vm).first().map(ToString::to_string);
         let mut rehearsal =
-            Rehearsal::host_loss(&self.site.cluster.fold, self.site.cluster.clock_ms, &[self.victim]).unwrap();
-        while let Some(command) = rehearsal.upcoming() {
-            rehearsal.give(command);
+            PlacementSimulation::host_loss(&self.site.cluster.fold, self.site.cluster.clock_ms, &[self.victim])
+                .unwrap();
+        while let Some(command) = rehearsal.next_command() {
+            rehearsal.execute(command);
         }
-        assert_eq!(matches!(rehearsal.fates()[&id], PredictedOutcome::Starts(_)), gap.is_none(), "{gap:?}");
+        assert_eq!(matches!(rehearsal.outcomes()[&id], PredictedOutcome::Starts(_)), gap.is_none(), "{gap:?}");
         gap
     }
 }
@@ -134,7 +135,7 @@ fn an_evicted_hosts_guest_restarts_and_the_host_registers_only_without_it() {
     assert!(it.due().is_empty());
     let lost_at = it.lose();
     assert_eq!(it.due(), [SAN]);
-    assert_eq!(fencing::outlook(&it.site.state(), victim), reasons::failover_by_eviction(&reasons::ONE_GUEST));
+    assert_eq!(fencing::failover_summary(&it.site.state(), victim), reasons::failover_by_eviction(&reasons::ONE_GUEST));
     it.preempt(lost_at).unwrap();
     it.lead(Command::VmPlace { vm: it.site.cluster.vm("ha") });
     assert!(it.runner().is_some_and(|host| host != victim));
@@ -214,11 +215,11 @@ fn an_eviction_releases_no_other_guest_and_no_spm_that_has_other_domains() {
     let lost_at = it.lose();
     it.preempt(lost_at).unwrap();
     assert_eq!((it.runner(), it.site.cluster.permit("db").host), (None, it.victim));
-    assert_eq!(it.site.state().keeper(SAN), Some(it.victim));
+    assert_eq!(it.site.state().metadata_owner(SAN), Some(it.victim));
     it.site.user(StorageCommand::DomainRemove { domain: NAS, force: true }).unwrap();
     assert_eq!(it.due(), [SAN]);
     it.preempt(lost_at).unwrap();
-    assert_eq!((it.site.state().keeper(SAN), it.due()), (None, Vec::new()));
+    assert_eq!((it.site.state().metadata_owner(SAN), it.due()), (None, Vec::new()));
 }
 
 #[test]

@@ -23,7 +23,8 @@ fn only_saved_memory_keeps_the_size_at_the_start() {
     assert!(site.user(create(true)).unwrap_err().contains("hot-plug"));
     let (permit, device) = (site.cluster.permit("web"), "2vCPU-1024MiB".to_owned());
     let report = site.cluster.report(permit.host);
-    let plugged = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, word: DeviceReport::Plugged };
+    let plugged =
+        Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, device_report: DeviceReport::Plugged };
     site.submit(Actor::Host(permit.host), permit.host, plugged).unwrap();
     site.user(create(true)).unwrap();
     site.user(change(vm, size(2, 2048))).unwrap();

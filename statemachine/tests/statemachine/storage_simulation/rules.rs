@@ -4,8 +4,8 @@ use statemachine::command::{Actor, Command, DomainChange, StorageCommand, Storag
 use statemachine::ids::DataCenterId;
 use statemachine::state::{Disk, Fingerprint};
 use statemachine::storage::{
-    CHAIN_MAX, Description, DomainId, DomainPhase, DomainPlace, DomainStatus, GIB, JobId, MIB, SnapshotSchedule, Space,
-    extents,
+    CHAIN_MAX, DomainId, DomainMetadata, DomainPhase, DomainPlace, DomainStatus, GIB, JobId, MIB, SnapshotSchedule,
+    Space, extents,
 };
 
 use super::site::{NAS, SAN, Site, add_domain, new_disk};
@@ -52,13 +52,13 @@ fn a_chain_at_its_length_limit_can_still_be_moved() {
 #[test]
 fn a_host_without_a_domain_takes_no_guests_and_no_spm_unless_all_are_without_it() {
     let mut site = Site::new();
-    let (spm, vm) = (site.state().keeper(SAN).unwrap(), site.cluster.vm("web"));
-    let lost = StorageReport::Reach { domain: SAN, trouble: Some("no path".to_owned()) };
+    let (spm, vm) = (site.state().metadata_owner(SAN).unwrap(), site.cluster.vm("web"));
+    let lost = StorageReport::Reachability { domain: SAN, error: Some("no path".to_owned()) };
     site.report(spm, lost.clone()).and_then(|_| site.settle()).unwrap();
     assert_rejected(&mut site, Command::VmStart { vm, host: Some(spm) }, "no path");
     site.submit(Actor::Host(spm), spm, Command::SpmRelease { data_center: DataCenterId(1) }).unwrap();
     site.report(site.cluster.host(0), lost.clone()).and_then(|_| site.settle()).unwrap();
-    assert_eq!(site.state().keeper(NAS), Some(site.cluster.host(2)));
+    assert_eq!(site.state().metadata_owner(NAS), Some(site.cluster.host(2)));
     for index in 0..3 {
         site.report(site.cluster.host(index), lost.clone()).unwrap();
     }
@@ -72,7 +72,7 @@ fn a_host_without_a_domain_takes_no_guests_and_no_spm_unless_all_are_without_it(
 fn a_full_domain_makes_nothing_new_and_still_deletes() {
     let mut site = Site::new();
     let space = Space { total_bytes: 1000 * GIB, free_bytes: 4 * GIB };
-    site.report(site.state().keeper(NAS).unwrap(), StorageReport::Space { domain: NAS, space }).unwrap();
+    site.report(site.state().metadata_owner(NAS).unwrap(), StorageReport::Space { domain: NAS, space }).unwrap();
     assert_rejected(&mut site, new_disk("more", NAS, MIB), "4 GiB free");
     site.ok(Command::VmDelete { vm: site.cluster.vm("web") });
     assert!(site.state().volumes.values().all(|volume| volume.domain == SAN));
@@ -87,8 +87,8 @@ fn a_thin_volume_grows_for_the_host_of_its_guest_alone_up_to_the_last_extent() {
     site.ok(Command::VmStart { vm: site.cluster.vm("big"), host: Some(home) });
     let volume = state.chain_of_disk(state.find_disk("big").unwrap()).unwrap()[0].0;
     let mut grow = |host, bytes| {
-        site.report(host, StorageReport::Grow { volume, bytes })?;
-        site.check().map(|()| extents::bytes(&site.state().volumes.get(&volume).unwrap().extents))
+        site.report(host, StorageReport::RequestExtend { volume, bytes })?;
+        site.check().map(|()| extents::total_bytes(&site.state().volumes.get(&volume).unwrap().extents))
     };
     assert!(grow(other, 3 * GIB).is_err());
     assert_eq!([grow(home, 3 * GIB), grow(home, 3 * GIB)], [Ok(3 * GIB), Ok(3 * GIB)]);
@@ -136,13 +136,13 @@ fn a_disk_that_was_moved_half_way_is_whole_when_its_domain_comes_back() {
         let change = DomainChange { phase: Some(DomainPhase::Detached), ..DomainChange::default() };
         assert_rejected(&mut site, StorageCommand::DomainChange { domain, change }, "quorate disk move web");
     }
-    let items = Description::of(&site.state(), SAN).unwrap().items;
+    let items = DomainMetadata::from_state(&site.state(), SAN).unwrap().items;
     site.user(StorageCommand::DomainRemove { domain: SAN, force: true }).unwrap();
     site.tick();
     assert!(site.state().jobs.is_empty(), "nothing is swept");
     add_domain(&mut site.cluster, SAN);
-    site.ok(StorageCommand::DomainStock { domain: SAN, items });
-    assert_eq!(site.state().domains_under([disk].into_iter()), [NAS, SAN].into());
+    site.ok(StorageCommand::DomainImportRecords { domain: SAN, items });
+    assert_eq!(site.state().domains_of_disks([disk].into_iter()), [NAS, SAN].into());
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_recovered_site_does_not_use_shared_domains_until_they_are_activated() {
     let start = Command::VmStart { vm: site.cluster.vm("db"), host: None };
     assert_rejected(&mut site, start, "quorate storage activate san");
     site.tick();
-    let spm = site.state().keeper(NAS).unwrap();
+    let spm = site.state().metadata_owner(NAS).unwrap();
     assert_eq!(site.take(spm, job), None);
     let change = DomainChange { phase: Some(DomainPhase::Active), ..DomainChange::default() };
     site.user(StorageCommand::DomainChange { domain: NAS, change }).unwrap();
@@ -180,10 +180,10 @@ fn a_disk_that_an_undo_would_give_back_goes_to_no_other_vm() {
 fn a_job_that_only_a_lost_host_could_do_does_not_keep_its_vm_down() {
     let mut site = Site::new();
     let (host, vm, domain) = (site.cluster.host(2), site.cluster.vm("web"), DomainId(uuid::Uuid::max()));
-    let place = DomainPlace::Local { host, path: "/srv/own".to_owned() };
-    let add = StorageCommand::DomainAdd { domain, name: "own".to_owned(), place, secret: None, generation: 1 };
+    let location = DomainPlace::Local { host, path: "/srv/own".to_owned() };
+    let add = StorageCommand::DomainAdd { domain, name: "own".to_owned(), location, secret: None, generation: 1 };
     site.submit(Actor::Root(host), host, add.into()).unwrap();
-    site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
+    site.ok(StorageCommand::DomainImportRecords { domain, items: Vec::new() });
     site.ok(Command::VmStart { vm, host: Some(host) });
     site.user(StorageCommand::DiskMove { disk: site.state().find_disk("web").unwrap(), domain }).unwrap();
     site.stopped.insert(host);
@@ -229,13 +229,13 @@ fn a_job_gets_no_extents_from_the_reserve_of_a_block_domain() {
     site.ok(new_disk("big", NAS, 500 * GIB));
     let disk = site.state().find_disk("big").unwrap();
     let job = JobId(site.user(StorageCommand::DiskMove { disk, domain: SAN }).unwrap().0);
-    let spm = site.state().keeper(SAN).unwrap();
+    let spm = site.state().metadata_owner(SAN).unwrap();
     let token = site.take(spm, job).unwrap();
-    let volume = site.state().attempts.get(&token).unwrap().written().next().unwrap();
+    let volume = site.state().attempts.get(&token).unwrap().written_volumes().next().unwrap();
     // The LUN has 100 GiB, of which 5 are reserved.
-    let error = site.report(spm, StorageReport::Grow { volume, bytes: 95 * GIB }).unwrap_err();
+    let error = site.report(spm, StorageReport::RequestExtend { volume, bytes: 95 * GIB }).unwrap_err();
     assert!(error.contains("reserved for running guests"), "{error}");
-    site.report(spm, StorageReport::Grow { volume, bytes: 94 * GIB }).unwrap();
+    site.report(spm, StorageReport::RequestExtend { volume, bytes: 94 * GIB }).unwrap();
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn the_move_of_a_second_disk_waits_for_that_of_the_first() {
     }
     assert_eq!(site.take(site.cluster.permit("web").host, second), None);
     site.settle().unwrap();
-    assert_eq!(site.state().domains_under([web, data].into_iter()), [SAN].into());
+    assert_eq!(site.state().domains_of_disks([web, data].into_iter()), [SAN].into());
 }
 
 /// qemu-img reads the header and writes all of it back, and a host may be paused in between.
@@ -268,12 +268,12 @@ fn no_guest_opens_a_top_whose_header_a_fenced_host_may_still_write() {
         (0..2).for_each(|_| site.ok(snapshot(&site, "web")));
         let top = |site: &Site| site.state().disks.get(&disk).unwrap().top.unwrap();
         let (paused, exposed, oldest) =
-            (site.state().keeper(NAS).unwrap(), top(&site), site.state().snapshots_of(vm)[0].0);
+            (site.state().metadata_owner(NAS).unwrap(), top(&site), site.state().snapshots_of(vm)[0].0);
         let job = JobId(site.user(StorageCommand::SnapshotRemove { vm, snapshot: oldest }).unwrap().0);
         let commit = site.take(paused, job).unwrap();
         (0..2).for_each(|_| site.work(commit, false));
         let rebase = site.take(paused, job).unwrap();
-        assert!(site.state().attempts.get(&rebase).unwrap().written().eq([exposed]));
+        assert!(site.state().attempts.get(&rebase).unwrap().written_volumes().eq([exposed]));
         site.stopped.insert(paused);
         site.leader_task(Command::HostLost { host: paused });
         site.user(Command::HostConfirmOff { host: paused }).unwrap();
@@ -282,9 +282,9 @@ fn no_guest_opens_a_top_whose_header_a_fenced_host_may_still_write() {
             site.tick();
             let state = site.state();
             for (id, known) in state.jobs.iter() {
-                if cancel && *id == job && !known.must_finish() {
+                if cancel && *id == job && !known.is_uncancelable() {
                     site.user(StorageCommand::JobCancel { job }).unwrap();
-                } else if let Some(token) = state.worker(known).and_then(|host| site.take(host, *id)) {
+                } else if let Some(token) = state.worker_host(known).and_then(|host| site.take(host, *id)) {
                     (0..4).for_each(|_| site.work(token, false));
                 }
             }
@@ -307,7 +307,9 @@ fn a_volume_that_may_back_a_snapshot_on_a_missing_domain_is_not_deleted() {
     let [backing, missing] = [1, 2].map(|id| statemachine::storage::VolumeId(uuid::Uuid::from_u128(id)));
     let volume = snapshot.volumes.values_mut().next().unwrap();
     state.volumes.insert(backing, state.volumes.get(volume).unwrap().clone());
-    let unused = |state: &_| statemachine::storage::usage::Usage::of(state).unused().map(|it| it.0).collect::<Vec<_>>();
+    let unused = |state: &_| {
+        statemachine::storage::usage::VolumeUsage::from_state(state).unused_volumes().map(|it| it.0).collect::<Vec<_>>()
+    };
     assert_eq!(unused(&state), [backing]);
     *volume = missing;
     state.snapshots.insert((vm, id), snapshot);

@@ -47,16 +47,16 @@ pub(crate) struct Site {
 /// Adds a domain, up to but not including the import of its contents.
 pub(crate) fn add_domain(cluster: &mut Cluster, domain: DomainId) {
     let luns = vec!["/dev/lun".to_owned()];
-    let (name, place) = match domain {
+    let (name, location) = match domain {
         NAS => ("nas", DomainPlace::Shared { path: "/srv/nas".to_owned() }),
         _ => ("san", DomainPlace::Block { luns: luns.clone(), iscsi: None }),
     };
-    let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
+    let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), location, secret: None, generation: 1 };
     cluster.root(add.into()).expect("a new place");
     if domain == SAN {
         let layout =
             BlockLayout { luns: vec![Lun { id: "a".to_owned(), start: 0, extents: 800 }], reserved: Vec::new() };
-        cluster.root(StorageCommand::DomainLayOut { domain, luns, layout }.into()).expect("a LUN");
+        cluster.root(StorageCommand::DomainSetLayout { domain, luns, layout }.into()).expect("a LUN");
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn new_disk(name: &str, domain: DomainId, bytes: u64) -> StorageComma
         name: name.to_owned(),
         domain: Some(domain),
         bytes: Some(bytes),
-        with_vm: true,
+        delete_with_vm: true,
         ..NewDisk::default()
     };
     StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }
@@ -87,7 +87,7 @@ impl Site {
         }
         for (name, domain) in [("web", NAS), ("db", SAN)] {
             add_domain(&mut site.cluster, domain);
-            site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
+            site.ok(StorageCommand::DomainImportRecords { domain, items: Vec::new() });
             site.ok(new_disk(name, domain, MIB));
             site.ok(Cluster::define_on_disk(name, &format!("disk:{name}"), false));
         }
@@ -103,9 +103,9 @@ impl Site {
         self.cluster.clock_ms += 1;
         match self.cluster.fold.decide(&request, self.cluster.clock_ms) {
             Decision::Rejected(why) => Err(why.to_string()),
-            Decision::Settled(response) => Ok(response.seq),
-            Decision::Batch { batch, sealed, answer: response } => {
-                self.cluster.fold.apply_sealed(&sealed).expect("what was decided applies");
+            Decision::NoChange(response) => Ok(response.seq),
+            Decision::Batch { batch, encoded, response } => {
+                self.cluster.fold.apply_encoded(&encoded).expect("what was decided applies");
                 let state = self.state();
                 for event in &batch.events {
                     self.events.push(event.name());
@@ -131,7 +131,7 @@ impl Site {
     }
 
     pub(crate) fn leader_task(&mut self, command: Command) {
-        let _ = self.submit(Actor::Duty(HostId(1)), HostId(1), command);
+        let _ = self.submit(Actor::LeaderTask(HostId(1)), HostId(1), command);
     }
 
     pub(crate) fn report(&mut self, host: HostId, report: StorageReport) -> Checked<Seq> {
@@ -141,8 +141,9 @@ impl Site {
     /// Runs the leader tasks, and starts the guests that have a permit.
     pub(crate) fn tick(&mut self) {
         let state = self.state();
-        let due =
-            planner::due(&state, HostId(1)).into_iter().chain(background_tasks::due(&state, self.cluster.clock_ms));
+        let due = planner::pending_commands(&state, HostId(1))
+            .into_iter()
+            .chain(background_tasks::pending_commands(&state, self.cluster.clock_ms));
         due.for_each(|command| self.leader_task(command));
         for (vm, permit) in state.vms.iter().filter_map(|(id, vm)| Some((*id, vm.permit?))) {
             if !self.guests.contains_key(&vm) && !self.stopped.contains(&permit.host) {
@@ -168,7 +169,7 @@ impl Site {
         if self.stopped.contains(&host) || guest.is_some() && self.workers.values().any(|it| it.guest == guest) {
             return None;
         }
-        let token = self.report(host, StorageReport::Take { job }).ok()?;
+        let token = self.report(host, StorageReport::RequestAttempt { job }).ok()?;
         let tasks = self.state().attempts.get(&token)?.tasks.clone().into();
         self.workers.insert(token, Worker { host, knows: self.state(), tasks, guest });
         Some(token)
@@ -180,9 +181,9 @@ impl Site {
         let guest = worker.guest.and_then(|(vm, permit)| self.guests.get_mut(&vm).filter(|it| it.permit == permit));
         let outcome = match (worker.tasks.pop_front(), guest) {
             (None, _) => Outcome::Done { sizes: BTreeMap::new(), frozen: false },
-            (Some(Task::Weigh(_)), _) if guest_is_fast => Outcome::TooLarge,
-            (Some(Task::Hold { .. }), Some(guest)) => return drop(guest.opened.take()),
-            (Some(Task::Hold { .. }), None) => Outcome::Interrupted,
+            (Some(Task::CheckWrittenSize(_)), _) if guest_is_fast => Outcome::TooLarge,
+            (Some(Task::CloseDisks { .. }), Some(guest)) => return drop(guest.opened.take()),
+            (Some(Task::CloseDisks { .. }), None) => Outcome::Interrupted,
             (Some(Task::Receive(volume)), _) if let Some(disk) = disk_in_place(&worker.knows, token) => {
                 let (state, blocks) = (&self.cluster.fold.state, [((token.0 % 6) as u8, token.0)].into());
                 if state.job_of_disk(disk).map(|(job, _)| job) != state.attempts.get(&token).map(|it| it.job) {
@@ -197,17 +198,18 @@ impl Site {
         self.end(token, outcome);
     }
 
-    pub(crate) fn end(&mut self, token: Seq, outcome: Outcome) {
-        let worker = self.workers.remove(&token).expect("at work");
+    pub(crate) fn end(&mut self, attempt_id: Seq, outcome: Outcome) {
+        let worker = self.workers.remove(&attempt_id).expect("at work");
         let before = self.state();
-        self.report(worker.host, StorageReport::Ended { token, outcome }).expect("a final report is always accepted");
+        self.report(worker.host, StorageReport::Ended { attempt_id, outcome })
+            .expect("a final report is always accepted");
         let is_draining = |job| before.jobs.get(job).is_some_and(|job| job.is_draining());
-        let is_stale = before.attempts.get(&token).is_some_and(|it| it.fenced && !is_draining(&it.job));
+        let is_stale = before.attempts.get(&attempt_id).is_some_and(|it| it.fenced && !is_draining(&it.job));
         if is_stale && before.jobs != self.state().jobs {
-            self.fault = Err(format!("the report of attempt {token}, which is fenced, has changed a job"));
+            self.fault = Err(format!("the report of attempt {attempt_id}, which is fenced, has changed a job"));
         }
         let (state, Some((vm, permit))) = (self.state(), worker.guest) else { return };
-        let is_half = state.jobs.values().any(|job| job.vm == Some(vm) && job.must_finish());
+        let is_half = state.jobs.values().any(|job| job.vm == Some(vm) && job.is_uncancelable());
         if let Some(guest) = self.guests.get_mut(&vm).filter(|it| it.permit == permit && !is_half) {
             guest.opened.get_or_insert(state);
         }
@@ -220,7 +222,7 @@ impl Site {
             self.tick();
             let state = self.state();
             for (id, job) in state.jobs.iter().filter(|(_, job)| job.attempt.is_none()) {
-                state.worker(job).and_then(|host| self.take(host, *id));
+                state.worker_host(job).and_then(|host| self.take(host, *id));
             }
             self.workers.keys().copied().collect::<Vec<_>>().into_iter().for_each(|token| self.work(token, false));
             self.check()?;

@@ -40,7 +40,7 @@ fn a_canceled_attempt_does_not_replace_the_top() {
     let disk = site.state().find_disk("web").unwrap();
     let before = chain(&site, disk);
     let job = JobId(site.user(StorageCommand::DiskSparsify { disk }).unwrap().0);
-    let host = site.state().worker(site.state().jobs.get(&job).unwrap()).unwrap();
+    let host = site.state().worker_host(site.state().jobs.get(&job).unwrap()).unwrap();
     site.take(host, job).unwrap();
     site.user(StorageCommand::JobCancel { job }).unwrap();
     write(&mut site, disk, 1);

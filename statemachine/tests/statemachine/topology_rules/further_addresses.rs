@@ -64,12 +64,12 @@ fn a_running_guest_keeps_its_addresses_until_its_nic_leaves_the_network() {
     let vm = cluster.run_guest("web", nic("lan", None), 0);
     cluster.accept(set_addresses(vm, "10.9.0.6/32 172.16.0.0/24"));
     cluster.set_nics("web", vec![nic("office", None)]).unwrap();
-    let (mac, [runner, other]) = (nic("lan", None).mac_of(vm), [0, 1].map(|index| cluster.host(index)));
+    let (mac, [runner, other]) = (nic("lan", None).effective_mac(vm), [0, 1].map(|index| cluster.host(index)));
     for (text, is_shared) in [("10.9.0.6/32", true), ("172.16.0.0/24", false)] {
         let range = text.parse().unwrap();
-        assert!(cluster.has_entry(runner, "lan", Entry::Further { mac, range }));
-        assert!(!cluster.has_entry(other, "lan", Entry::Further { mac, range }));
-        assert_eq!(cluster.has_entry(other, "lan", Entry::Shared { range }), is_shared);
+        assert!(cluster.has_entry(runner, "lan", Entry::AdditionalRange { mac, range }));
+        assert!(!cluster.has_entry(other, "lan", Entry::AdditionalRange { mac, range }));
+        assert_eq!(cluster.has_entry(other, "lan", Entry::SharedRange { range }), is_shared);
     }
     cluster.exit("web", ExitReason::GuestPoweredOff);
     assert_eq!(further_addresses(&cluster.fold.state, vm), "");

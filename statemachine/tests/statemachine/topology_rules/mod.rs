@@ -141,7 +141,7 @@ impl Cluster {
     fn has_entry(&self, host: HostId, network: &str, entry: Entry) -> bool {
         let mut plan = HostPlan::new(host);
         plan.update(&self.fold.state);
-        plan.contains(self.fold.state.network_number(network).unwrap(), entry)
+        plan.contains(self.fold.state.network_vni(network).unwrap(), entry)
     }
 
     /// For TCP port 22. An end is `VM`, `ADDRESS` or `VM@ADDRESS`. Returns the verdict and the text of all steps.
@@ -150,7 +150,7 @@ impl Cluster {
             let vm = text.split('@').find_map(|name| Some(self.fold.state.vm_by_name(name)?.0));
             Endpoint { vm, nic: None, ip: text.split('@').find_map(|ip| ip.parse().ok()) }
         };
-        let explanation = self.fold.state.explain((&end(from), &end(to)), IpProtocol::Tcp, Some(22))?;
+        let explanation = self.fold.state.explain_traffic((&end(from), &end(to)), IpProtocol::Tcp, Some(22))?;
         Ok((explanation.verdict, explanation.steps.into_iter().map(|it| it.text).collect::<Vec<_>>().join("; ")))
     }
 

@@ -19,7 +19,7 @@ fn site_with_guest() -> (Cluster, VmId) {
 #[track_caller]
 fn attachment(cluster: &Cluster, vm: VmId) -> (Nic, Vec<String>) {
     let (state, known) = (&cluster.fold.state, cluster.fold.state.vms.get(&vm).unwrap());
-    assert!(state.held_spec(&vm, known).is_none_or(|held| held.nics == known.spec.nics));
+    assert!(state.active_or_suspended_spec(&vm, known).is_none_or(|held| held.nics == known.spec.nics));
     let addresses = state.vm_addresses.get(&vm).into_iter().flatten().map(|it| it.ip.to_string());
     (known.spec.nics[0].clone(), addresses.collect())
 }

@@ -44,7 +44,7 @@ fn nothing_else_takes_an_outbound_address() {
     let (before, ip) = (cluster.fold.state.clone(), [10, 0, 0, 201].into());
     cluster.accept(set_options("lan", outbound(200, 203)));
     assert!(Infrastructure::has_changed(&before, &cluster.fold.state));
-    assert!(Infrastructure::of(&cluster.fold.state).addresses.contains(&ip));
+    assert!(Infrastructure::from_state(&cluster.fold.state).addresses.contains(&ip));
     let floating = FloatingRange { last: ip, ..range() };
     assert_rejected(cluster.set_range("office", Some(floating)), "10.0.0.200 is an outbound address");
     cluster.reject(InboundCommand::ApiSet { address: Some((ip, 443).into()) }, "outbound address of network lan");

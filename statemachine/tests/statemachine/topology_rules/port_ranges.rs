@@ -6,7 +6,7 @@ use super::*;
 use crate::inbound_rules::tcp;
 
 fn create(vm: VmId, first: u16, last: u16, target_port: u16) -> InboundCommand {
-    let (ports, to) = (PortRange { first, last }, NicChoice { vm, nic: None });
+    let (ports, to) = (PortRange { first, last }, NicSelector { vm, nic: None });
     InboundCommand::ForwardRangeCreate { protocol: IpProtocol::Tcp, ports, to, target_port }
 }
 

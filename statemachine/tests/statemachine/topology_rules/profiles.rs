@@ -114,7 +114,7 @@ fn isolated_ports_reach_only_the_other_ports() {
     cluster.accept(set_profile("office", "desktop", false, true));
     let [first, _, server] =
         [("pc1", "desktop", 0), ("pc2", "desktop", 1), ("server", "", 0)].map(|(name, profile, host)| {
-            nic("office", None).mac_of(cluster.run_guest(name, with_profile("office", profile), host))
+            nic("office", None).effective_mac(cluster.run_guest(name, with_profile("office", profile), host))
         });
     assert_eq!(
         [first, server].map(|mac| cluster.has_entry(cluster.host(1), "office", Entry::Isolated { mac })),

@@ -64,13 +64,16 @@ fn the_networks_of_a_router_have_one_owner_and_change_it_together() {
 fn the_host_of_a_sender_has_the_routed_network() {
     let mut cluster = routed_site();
     cluster.run_guest("web", nic("lan", None), 0);
-    let mac = nic("dmz", None).mac_of(cluster.run_guest("db", nic("dmz", None), 1));
+    let mac = nic("dmz", None).effective_mac(cluster.run_guest("db", nic("dmz", None), 1));
     let [sender, runner, idle] = [0, 1, 2].map(|index| cluster.host(index));
-    for entry in [Entry::Needed, Entry::Routing, Entry::Remote { mac, host: runner }] {
+    for entry in [Entry::NetworkNeeded, Entry::Routing, Entry::RemoteGuest { mac, host: runner }] {
         assert!(cluster.has_entry(sender, "dmz", entry));
     }
     assert!(cluster.has_entry(runner, "dmz", Entry::Flood { host: sender }));
-    assert!(!cluster.has_entry(sender, "lab", Entry::Needed) && !cluster.has_entry(idle, "dmz", Entry::Needed));
+    assert!(
+        !cluster.has_entry(sender, "lab", Entry::NetworkNeeded)
+            && !cluster.has_entry(idle, "dmz", Entry::NetworkNeeded)
+    );
 }
 
 #[test]

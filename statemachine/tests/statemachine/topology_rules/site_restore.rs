@@ -36,7 +36,7 @@ fn a_deleted_network_is_not_routed_to_one_that_has_a_new_owner() {
     cluster.accept(set_options("dmz", router(Some("core"))));
     cluster.accept(create_overlay("lab", "10.7.0.0/24", Some("core")));
     let restored = restore_before(&cluster, [remove_network("lab"), assign_networks(&["dmz"], Some(red))]);
-    assert!(restored.network_number("lab").is_some() && restored.routed_peers("dmz").is_empty());
+    assert!(restored.network_vni("lab").is_some() && restored.routed_peers("dmz").is_empty());
 }
 
 #[test]

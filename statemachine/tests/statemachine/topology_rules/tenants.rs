@@ -8,7 +8,7 @@ use crate::escalation::site::{OTHER, Site, change};
 use crate::tenant_rules::{grant, isolated_site, nics};
 
 fn network(name: &str) -> Scope {
-    Scope::Network(NetworkKey::of(name))
+    Scope::Network(NetworkKey::from_name(name))
 }
 
 /// The tenant's VM runs with `nic`. The tenant is an operator of `lan`, `dmz` and `wire`, but not of `lab`.
@@ -94,7 +94,7 @@ fn a_tenant_does_not_bring_a_chosen_mac_from_an_overlay() {
     let (mut site, ann, vm) = site_with_guest(Nic { mac, ..nic("lan", None) });
     assert_rejected(&mut site, &ann, move_nic(vm, nic("wire", None)), "outside the cluster's MAC pool");
     // Now only the running guest has the address.
-    let mac = Some(nic("lan", None).mac_of(vm));
+    let mac = Some(nic("lan", None).effective_mac(vm));
     site.submit(&ann, change(vm, nics(Nic { mac, ..nic("lan", None) }))).unwrap();
     assert_rejected(&mut site, &ann, move_nic(vm, nic("wire", None)), "outside the cluster's MAC pool");
     site.submit(&ann, move_nic(vm, nic("dmz", None))).unwrap();

@@ -1,6 +1,6 @@
 //! The step `apply`: sends the requests of the drafts that agree with the plan.
 //!
-//! It can be killed anywhere. A [`Mark`] or a VM's record precedes each object, so the next run recognizes the object as
+//! It can be killed anywhere. A [`ImportMark`] or a VM's record precedes each object, so the next run recognizes the object as
 //! its own and completes it.
 
 mod requests;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::inventory::{items, take};
 use crate::plan::draft::{Action, Creation, Draft, placeholder};
-use crate::plan::site::Mark;
+use crate::plan::site::ImportMark;
 use crate::plan::{digest, read_and_draft};
 use crate::{Error, Reporter, Result, Source, Target};
 
@@ -37,7 +37,7 @@ struct Applier<'a, S> {
     /// The objects of the operator's plan, by placeholder.
     planned: BTreeMap<String, &'a PlannedObject>,
     /// The id here of each placeholder.
-    ids: RefCell<BTreeMap<String, String>>,
+    ids_by_placeholder: RefCell<BTreeMap<String, String>>,
 }
 
 /// Reports one outcome for each object. After a failure it continues with the objects that do not depend on that one.
@@ -45,14 +45,16 @@ pub async fn apply(source: &impl Source, target: &Target, plan: &SiteImportPlan,
     let (current, drafts) = read_and_draft(source, target, plan, reporter).await?;
     check_mappings(plan, &current, &drafts)?;
     let planned = plan.objects.iter().map(|it| (placeholder(&it.kind, &it.id), it)).collect();
-    let applier = Applier { source, target, reporter, planned, ids: RefCell::default() };
+    let applier = Applier { source, target, reporter, planned, ids_by_placeholder: RefCell::default() };
     // The VMs of a shared disk would each create it.
     let is_independent = |it: &Draft| match &it.action {
-        Action::Vm(vm) => vm.luns.is_empty() && vm.disks.iter().all(|(disk, _)| disk["shareable"] != "true"),
+        Action::WriteVm(vm) => vm.luns.is_empty() && vm.disks.iter().all(|(disk, _)| disk["shareable"] != "true"),
         _ => false,
     };
     for batch in drafts.chunk_by(|a, b| is_independent(a) && is_independent(b)) {
-        futures::stream::iter(batch).for_each_concurrent(MAX_PARALLEL_VMS, |draft| applier.report(draft)).await;
+        futures::stream::iter(batch)
+            .for_each_concurrent(MAX_PARALLEL_VMS, |draft| applier.apply_and_report(draft))
+            .await;
     }
     Ok(())
 }
@@ -84,7 +86,7 @@ fn check_mappings(plan: &SiteImportPlan, current: &SiteImportPlan, drafts: &[Dra
 }
 
 /// What `current` has that the operator has not seen, or the reverse.
-fn difference(planned: &PlannedObject, current: &PlannedObject) -> Option<String> {
+fn plan_difference(planned: &PlannedObject, current: &PlannedObject) -> Option<String> {
     let note_only_in = |a: &PlannedObject, b: &PlannedObject| {
         let note = a.notes.iter().find(|it| it.result != PlanResult::Kept && !b.notes.contains(it));
         note.map(|PlanNote { element, reason, .. }| format!("{element}: {reason}").trim_start_matches(": ").to_owned())
@@ -95,25 +97,25 @@ fn difference(planned: &PlannedObject, current: &PlannedObject) -> Option<String
 }
 
 impl<S: Source> Applier<'_, S> {
-    async fn report(&self, draft: &Draft) {
-        self.reporter.outcome(&draft.object.kind, &draft.object.name, &self.check_and_execute(draft).await);
+    async fn apply_and_report(&self, draft: &Draft) {
+        self.reporter.report_outcome(&draft.object.kind, &draft.object.name, &self.check_and_execute(draft).await);
     }
 
     async fn check_and_execute(&self, draft: &Draft) -> Result<String> {
         let (current, planned) = (&draft.object, self.planned.get(&draft.placeholder()));
-        if matches!(draft.action, Action::Leave) {
-            self.bind(draft, &current.id);
+        if matches!(draft.action, Action::LeaveUnchanged) {
+            self.bind_id(draft, &current.id);
             return Ok("left alone, because the VM is past its cutover".to_owned());
         }
         let reason = current.notes.first().map_or("", |it| &it.reason);
         match planned {
             Some(planned) if planned.skip => Ok("skipped".to_owned()),
-            _ if draft.follows_skip => Ok(format!("skipped: {reason}")),
+            _ if draft.has_skipped_dependency => Ok(format!("skipped: {reason}")),
             _ if current.result == PlanResult::Dropped && planned.is_none_or(|it| it.result == PlanResult::Dropped) => {
                 Ok(format!("dropped: {reason}"))
             }
             None => Err(Error::failed("it is not in the plan; run plan again")),
-            Some(planned) => match difference(planned, current) {
+            Some(planned) => match plan_difference(planned, current) {
                 Some(difference) => Err(Error::failed(format!("{difference}; run plan again"))),
                 None => self.execute(draft).await.map(str::to_owned),
             },
@@ -123,32 +125,33 @@ impl<S: Source> Applier<'_, S> {
     async fn execute(&self, draft: &Draft) -> Result<&'static str> {
         self.check_dependencies(draft)?;
         match &draft.action {
-            Action::None | Action::Leave => {
+            Action::None | Action::LeaveUnchanged => {
                 Ok(if self.send_all("", &draft.requests).await? { "created" } else { UNCHANGED })
             }
-            Action::Use { id, takes_id } => {
+            Action::UseExisting { id, adopts_source_id } => {
                 let id = self.resolved_id(id)?;
                 // First, so that another source does not take the alias away.
-                let marked_id = if *takes_id { &draft.object.id } else { &id };
-                self.mark(draft, Some(Mark::Used { id: marked_id.clone() })).await?;
-                self.assign_id(draft, &id, *takes_id).await?;
+                let marked_id = if *adopts_source_id { &draft.object.id } else { &id };
+                self.set_mark(draft, Some(ImportMark::Used { id: marked_id.clone() })).await?;
+                self.assign_id(draft, &id, *adopts_source_id).await?;
                 self.send_all("", &draft.requests).await.map(|_| "exists here")
             }
             Action::Create(creation) => self.create(draft, creation).await,
-            Action::Disk(creation) => self.create_disk(draft, creation).await,
-            Action::Template(creation, scaffold) => self.create_template(draft, creation, scaffold).await,
-            Action::Vm(requests) => self.write_vm(draft, requests).await,
+            Action::CreateDisk(creation) => self.create_disk(draft, creation).await,
+            Action::CreateTemplate(creation, scaffold) => self.create_template(draft, creation, scaffold).await,
+            Action::WriteVm(requests) => self.write_vm(draft, requests).await,
         }
     }
 
     async fn create(&self, draft: &Draft, creation: &Creation) -> Result<&'static str> {
         let digest = digest(&json!([creation.body, draft.requests]).to_string());
-        if let Some(id) = creation.existing.as_ref().filter(|_| creation.digest.as_ref() == Some(&digest)) {
-            self.bind(draft, id);
+        if let Some(id) = creation.existing_id.as_ref().filter(|_| creation.digest.as_ref() == Some(&digest)) {
+            self.bind_id(draft, id);
             return Ok(UNCHANGED);
         }
-        let (collection, mut body) = (self.resolved_path(&creation.collection)?, self.resolved(&creation.body)?);
-        let mut existing = creation.existing.as_deref().map(|id| self.resolved_id(id)).transpose()?;
+        let (collection, mut body) =
+            (self.resolved_path(&creation.collection)?, self.resolve_placeholders(&creation.body)?);
+        let mut existing = creation.existing_id.as_deref().map(|id| self.resolved_id(id)).transpose()?;
         if existing.is_none() && creation.is_implicit {
             let path = format!("networks/{}/{collection}", body.text("network/id"));
             existing =
@@ -156,7 +159,7 @@ impl<S: Source> Applier<'_, S> {
         }
         // An update would not complete the project of a quota whose creation was interrupted. No VM is in it yet.
         if let Some(id) = existing.take_if(|_| draft.object.kind == "quota" && creation.digest.is_none()) {
-            self.target.ovirt("DELETE", &format!("{collection}/{id}"), &Value::Null).await?;
+            self.target.ovirt_request("DELETE", &format!("{collection}/{id}"), &Value::Null).await?;
         }
         let id = match existing {
             Some(id) => {
@@ -164,67 +167,67 @@ impl<S: Source> Applier<'_, S> {
                 ["size", "data_center"].iter().for_each(|path| drop(take(&mut body, path)));
                 // Users and groups have nothing but their names.
                 if !["user", "group"].contains(&&*draft.object.kind) {
-                    self.target.ovirt("PUT", &format!("{collection}/{id}"), &body).await?;
+                    self.target.ovirt_request("PUT", &format!("{collection}/{id}"), &body).await?;
                 }
                 id
             }
             None => self.post_marked(draft, &collection, &body).await?,
         };
-        self.finish(draft, &id, creation.takes_id, digest).await?;
+        self.complete_creation(draft, &id, creation.adopts_source_id, digest).await?;
         Ok(if creation.digest.is_some() { "updated" } else { "created" })
     }
 
     /// Returns the id of the new object.
     async fn post_marked(&self, draft: &Draft, collection: &str, body: &Value) -> Result<String> {
         let name = crate::plan::site::name_of(&draft.object.kind, body);
-        self.mark(draft, Some(Mark::Creating { name })).await?;
-        match self.target.ovirt("POST", collection, body).await {
+        self.set_mark(draft, Some(ImportMark::Creating { name })).await?;
+        match self.target.ovirt_request("POST", collection, body).await {
             Ok(created) => Ok(created.id().to_owned()),
             // Nothing was created, so an object that gets this name later is not the import's.
-            Err(error) if (400..500).contains(&error.status()) => self.mark(draft, None).await.and(Err(error)),
+            Err(error) if (400..500).contains(&error.status()) => self.set_mark(draft, None).await.and(Err(error)),
             Err(error) => Err(error),
         }
     }
 
     /// Completes an object that the import has created.
-    async fn finish(&self, draft: &Draft, id: &str, takes_id: bool, digest: String) -> Result {
-        let id = self.assign_id(draft, id, takes_id).await?;
+    async fn complete_creation(&self, draft: &Draft, id: &str, adopts_source_id: bool, digest: String) -> Result {
+        let id = self.assign_id(draft, id, adopts_source_id).await?;
         if let Err(error) = self.send_all("", &draft.requests).await {
-            self.ids.borrow_mut().remove(&draft.placeholder());
+            self.ids_by_placeholder.borrow_mut().remove(&draft.placeholder());
             return Err(error);
         }
-        self.mark(draft, Some(Mark::Created { id, digest })).await
+        self.set_mark(draft, Some(ImportMark::Created { id, digest })).await
     }
 
     /// Returns the id that the object has from now on.
-    async fn assign_id(&self, draft: &Draft, id: &str, takes_id: bool) -> Result<String> {
-        let final_id = if takes_id { &draft.object.id } else { id };
-        self.alias(&draft.object.kind, id, final_id).await?;
-        self.bind(draft, final_id);
+    async fn assign_id(&self, draft: &Draft, id: &str, adopts_source_id: bool) -> Result<String> {
+        let final_id = if adopts_source_id { &draft.object.id } else { id };
+        self.set_alias(&draft.object.kind, id, final_id).await?;
+        self.bind_id(draft, final_id);
         Ok(final_id.to_owned())
     }
 
-    async fn alias(&self, kind: &str, id: &str, alias: &str) -> Result {
+    async fn set_alias(&self, kind: &str, id: &str, alias: &str) -> Result {
         if id == alias {
             Ok(())
         } else {
-            ovirt::alias(&self.target.site(), kind, id, alias).await.map_err(target_error)
+            ovirt::set_alias(&self.target.site(), kind, id, alias).await.map_err(target_error)
         }
     }
 
-    fn bind(&self, draft: &Draft, id: &str) {
-        self.ids.borrow_mut().insert(draft.placeholder(), id.to_owned());
+    fn bind_id(&self, draft: &Draft, id: &str) {
+        self.ids_by_placeholder.borrow_mut().insert(draft.placeholder(), id.to_owned());
     }
 
-    async fn mark(&self, draft: &Draft, mark: Option<Mark>) -> Result {
-        let key = Mark::key(self.source.name(), &draft.object.kind, &draft.object.id);
+    async fn set_mark(&self, draft: &Draft, mark: Option<ImportMark>) -> Result {
+        let key = ImportMark::key(self.source.name(), &draft.object.kind, &draft.object.id);
         let patch = annotation(&key, &mark.map(|it| it.text()).unwrap_or_default());
         self.target.client.call(routes::annotations_set_on_site(&patch)).await?;
         Ok(())
     }
 
     async fn get(&self, path: &str) -> Result<Value> {
-        self.target.ovirt("GET", path, &Value::Null).await
+        self.target.ovirt_request("GET", path, &Value::Null).await
     }
 }
 

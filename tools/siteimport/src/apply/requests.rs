@@ -24,7 +24,7 @@ impl<S: Source> Applier<'_, S> {
         if !is_placeholder(id) {
             return Ok(id.to_owned());
         }
-        self.ids.borrow().get(id).cloned().ok_or_else(|| {
+        self.ids_by_placeholder.borrow().get(id).cloned().ok_or_else(|| {
             let name = self
                 .planned
                 .get(id)
@@ -37,13 +37,13 @@ impl<S: Source> Applier<'_, S> {
         Ok(path.split('/').map(|it| self.resolved_id(it)).collect::<Result<Vec<_>>>()?.join("/"))
     }
 
-    pub(super) fn resolved(&self, tree: &Value) -> Result<Value> {
+    pub(super) fn resolve_placeholders(&self, tree: &Value) -> Result<Value> {
         match tree {
-            Value::Array(items) => items.iter().map(|it| self.resolved(it)).collect(),
+            Value::Array(items) => items.iter().map(|it| self.resolve_placeholders(it)).collect(),
             Value::Object(members) => {
                 let member = |(name, value): (&String, &Value)| match value.as_str().filter(|_| name == "id") {
                     Some(id) => Ok((name.clone(), self.resolved_id(id)?.into())),
-                    None => Ok((name.clone(), self.resolved(value)?)),
+                    None => Ok((name.clone(), self.resolve_placeholders(value)?)),
                 };
                 members.iter().map(member).collect()
             }
@@ -53,8 +53,8 @@ impl<S: Source> Applier<'_, S> {
 
     /// So that a VM or template is not begun in vain. Other objects fail at their first request.
     pub(super) fn check_dependencies(&self, draft: &Draft) -> Result {
-        let (Action::Vm(vm) | Action::Template(_, vm)) = &draft.action else { return Ok(()) };
-        self.resolved(&json!([vm, draft.requests, {"id": vm.template}])).map(drop)
+        let (Action::WriteVm(vm) | Action::CreateTemplate(_, vm)) = &draft.action else { return Ok(()) };
+        self.resolve_placeholders(&json!([vm, draft.requests, {"id": vm.template}])).map(drop)
     }
 
     /// `base` precedes each path. Returns whether anything was written.
@@ -63,9 +63,11 @@ impl<S: Source> Applier<'_, S> {
         for request in requests {
             let full_path = |path| self.resolved_path(path).map(|path| format!("{base}{path}"));
             has_written |= match request {
-                Request::Put { path, body } => {
-                    self.target.ovirt("PUT", &full_path(path)?, &self.resolved(body)?).await.map(|_| true)?
-                }
+                Request::Put { path, body } => self
+                    .target
+                    .ovirt_request("PUT", &full_path(path)?, &self.resolve_placeholders(body)?)
+                    .await
+                    .map(|_| true)?,
                 Request::Add { path, key, items } => self.add_missing(&full_path(path)?, key, items).await?,
                 Request::Replace { path, key, items } => {
                     self.replace(&full_path(path)?, key, items).await.map(|()| true)?
@@ -84,9 +86,9 @@ impl<S: Source> Applier<'_, S> {
         let current = items(self.get(path.split('?').next().unwrap_or(path)).await?);
         let (mut has_written, mut failure) = (false, None);
         for item in desired {
-            match self.resolved(item) {
+            match self.resolve_placeholders(item) {
                 Ok(item) if current.iter().any(|it| has_same_key(it, &item, key)) => {}
-                Ok(item) => has_written = self.target.ovirt("POST", path, &item).await.map(|_| true)?,
+                Ok(item) => has_written = self.target.ovirt_request("POST", path, &item).await.map(|_| true)?,
                 Err(error) => failure = Some(error),
             }
         }
@@ -97,16 +99,16 @@ impl<S: Source> Applier<'_, S> {
         let current = items(self.get(path).await?);
         // First, because a new item can have the name or address of a former one.
         for item in current.iter().rev().filter(|it| !desired.iter().any(|desired| has_same_key(it, desired, key))) {
-            self.target.ovirt("DELETE", &format!("{path}/{}", item.id()), &Value::Null).await?;
+            self.target.ovirt_request("DELETE", &format!("{path}/{}", item.id()), &Value::Null).await?;
         }
         for item in desired {
-            let mut item = self.resolved(item)?;
+            let mut item = self.resolve_placeholders(item)?;
             match current.iter().find(|it| has_same_key(it, &item, key)) {
-                None => drop(self.target.ovirt("POST", path, &item).await?),
+                None => drop(self.target.ovirt_request("POST", path, &item).await?),
                 Some(existing) => {
                     key.iter().for_each(|path| drop(take(&mut item, path)));
                     if item.as_object().is_some_and(|it| !it.is_empty()) {
-                        self.target.ovirt("PUT", &format!("{path}/{}", existing.id()), &item).await?;
+                        self.target.ovirt_request("PUT", &format!("{path}/{}", existing.id()), &item).await?;
                     }
                 }
             }

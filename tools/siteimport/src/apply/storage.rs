@@ -6,14 +6,14 @@ use ovirt::Tree;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::vm::uuid;
+use super::vm::parse_uuid;
 use super::{Applier, UNCHANGED};
 use crate::copy::{cancel_overwrite, copy_unused_disk};
 use crate::error::if_found;
 use crate::inventory::{items, put};
 use crate::plan::draft::{Creation, Draft, VmRequests};
-use crate::plan::site::Mark;
-use crate::plan::{digest, scaffold_id};
+use crate::plan::site::ImportMark;
+use crate::plan::{digest, staging_id};
 use crate::target::POLL_INTERVAL;
 use crate::{Error, Result, Source};
 
@@ -22,8 +22,8 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl<S: Source> Applier<'_, S> {
     /// Creates an empty disk unless it exists, and waits until no job locks it. Returns whether it is new.
-    pub(super) async fn ensure_disk(&self, body: &Value) -> Result<bool> {
-        let id = uuid(body.id())?;
+    pub(super) async fn create_disk_if_missing(&self, body: &Value) -> Result<bool> {
+        let id = parse_uuid(body.id())?;
         let is_new = if_found(self.target.disk(id).await)?.is_none();
         match is_new {
             true => self.post_disk(body).await?,
@@ -31,7 +31,7 @@ impl<S: Source> Applier<'_, S> {
             false => cancel_overwrite(self.target, id).await?,
         }
         if let Some(job) = self.target.disk(id).await?.job {
-            self.target.finish_job(job.0).await?;
+            self.target.wait_for_job_success(job.0).await?;
         }
         Ok(is_new)
     }
@@ -39,11 +39,11 @@ impl<S: Source> Applier<'_, S> {
     async fn post_disk(&self, body: &Value) -> Result {
         let (start, mut is_first_conflict) = (Instant::now(), true);
         loop {
-            let Err(error) = self.target.ovirt("POST", "disks", body).await else { return Ok(()) };
+            let Err(error) = self.target.ovirt_request("POST", "disks", body).await else { return Ok(()) };
             // A parallel request can take the name, because the disks of a template's VMs have one alias.
-            let has_lost_name = error.status() == 409 && std::mem::take(&mut is_first_conflict);
+            let is_name_conflict = error.status() == 409 && std::mem::take(&mut is_first_conflict);
             let is_being_deleted = error.to_string().contains("deleted disk") && start.elapsed() < DELETION_TIMEOUT;
-            if !has_lost_name && !is_being_deleted {
+            if !is_name_conflict && !is_being_deleted {
                 return Err(error);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -54,24 +54,24 @@ impl<S: Source> Applier<'_, S> {
     pub(super) async fn create_disk(&self, draft: &Draft, creation: &Creation) -> Result<&'static str> {
         let (id, name) = (&draft.object.id, &draft.object.name);
         if creation.digest.is_some() {
-            self.bind(draft, id);
+            self.bind_id(draft, id);
             return Ok(UNCHANGED);
         }
-        let (disk, body) = (uuid(id)?, self.resolved(&creation.body)?);
+        let (disk, body) = (parse_uuid(id)?, self.resolve_placeholders(&creation.body)?);
         if let Some(partial_disk) = if_found(self.target.disk(disk).await)? {
-            if creation.existing.is_none() || !partial_disk.vms.is_empty() {
+            if creation.existing_id.is_none() || !partial_disk.vms.is_empty() {
                 return Err(Error::failed(
                     "a disk with its id is in use here; detach or delete it, and run plan again",
                 ));
             }
             // The source may have grown since.
             cancel_overwrite(self.target, disk).await?;
-            self.target.ovirt("DELETE", &format!("disks/{id}"), &Value::Null).await?;
+            self.target.ovirt_request("DELETE", &format!("disks/{id}"), &Value::Null).await?;
         }
-        self.mark(draft, Some(Mark::Creating { name: name.clone() })).await?;
-        self.ensure_disk(&body).await?;
+        self.set_mark(draft, Some(ImportMark::Creating { name: name.clone() })).await?;
+        self.create_disk_if_missing(&body).await?;
         copy_unused_disk(self.source, self.target, self.reporter, name, disk, disk).await?;
-        self.finish(draft, id, true, digest(id)).await.map(|()| "created")
+        self.complete_creation(draft, id, true, digest(id)).await.map(|()| "created")
     }
 
     /// A template cannot change, so only what follows its creation is repeated.
@@ -79,25 +79,25 @@ impl<S: Source> Applier<'_, S> {
         &self,
         draft: &Draft,
         creation: &Creation,
-        scaffold: &VmRequests,
+        staging_vm: &VmRequests,
     ) -> Result<&'static str> {
         let digest = digest(&json!(draft.requests).to_string());
-        if let (Some(id), Some(stored_digest)) = (&creation.existing, &creation.digest) {
-            self.bind(draft, id);
+        if let (Some(id), Some(stored_digest)) = (&creation.existing_id, &creation.digest) {
+            self.bind_id(draft, id);
             return match *stored_digest == digest {
                 true => Ok(UNCHANGED),
-                false => self.finish(draft, id, creation.takes_id, digest).await.map(|()| "updated"),
+                false => self.complete_creation(draft, id, creation.adopts_source_id, digest).await.map(|()| "updated"),
             };
         }
-        let vm = scaffold_id(&draft.object.id);
-        let id = match &creation.existing {
+        let vm = staging_id(&draft.object.id);
+        let id = match &creation.existing_id {
             Some(id) => id.clone(),
             None => {
-                self.remove_scaffold(&vm, scaffold).await?;
-                let created = self.fill_scaffold(draft, &vm, creation, scaffold).await;
+                self.remove_staging_vm(&vm, staging_vm).await?;
+                let created = self.create_from_staging_vm(draft, &vm, creation, staging_vm).await;
                 if created.is_err() {
                     // The next run tries again, and the first error is the one to report.
-                    let _ = self.remove_scaffold(&vm, scaffold).await;
+                    let _ = self.remove_staging_vm(&vm, staging_vm).await;
                 }
                 created?
             }
@@ -106,49 +106,50 @@ impl<S: Source> Applier<'_, S> {
         while self.get(&path).await?["status"] == "locked" {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.remove_scaffold(&vm, scaffold).await?;
-        if creation.existing.is_some() {
+        self.remove_staging_vm(&vm, staging_vm).await?;
+        if creation.existing_id.is_some() {
             // The run that was killed may not have stored them.
-            self.target.ovirt("PUT", &path, &self.resolved(&creation.body)?).await?;
+            self.target.ovirt_request("PUT", &path, &self.resolve_placeholders(&creation.body)?).await?;
         }
         let copies = items(self.get(&format!("{path}/diskattachments")).await?);
-        for (copy, (original, _)) in copies.iter().zip(&scaffold.disks) {
-            self.alias("disk", copy.id(), original.id()).await?;
+        for (copy, (original, _)) in copies.iter().zip(&staging_vm.disks) {
+            self.set_alias("disk", copy.id(), original.id()).await?;
         }
-        self.finish(draft, &id, creation.takes_id, digest).await.map(|()| "created")
+        self.complete_creation(draft, &id, creation.adopts_source_id, digest).await.map(|()| "created")
     }
 
     /// Returns the id of the template.
-    async fn fill_scaffold(
+    async fn create_from_staging_vm(
         &self,
         draft: &Draft,
         vm: &str,
         creation: &Creation,
-        scaffold: &VmRequests,
+        staging_vm: &VmRequests,
     ) -> Result<String> {
         let mut requests =
-            VmRequests { body: scaffold.body.clone(), devices: scaffold.devices.clone(), ..Default::default() };
+            VmRequests { body: staging_vm.body.clone(), devices: staging_vm.devices.clone(), ..Default::default() };
         // The disks have their data before any VM could be started from them.
-        for (mut disk, mut attachment) in scaffold.disks.clone() {
-            let (original, id) = (uuid(disk.id())?, scaffold_id(disk.id()));
+        for (mut disk, mut attachment) in staging_vm.disks.clone() {
+            let (original, id) = (parse_uuid(disk.id())?, staging_id(disk.id()));
             put(&mut disk, "id", &*id);
             put(&mut attachment, "disk/id", &*id);
-            self.ensure_disk(&self.resolved(&disk)?).await?;
-            copy_unused_disk(self.source, self.target, self.reporter, &draft.object.name, original, uuid(&id)?).await?;
+            self.create_disk_if_missing(&self.resolve_placeholders(&disk)?).await?;
+            copy_unused_disk(self.source, self.target, self.reporter, &draft.object.name, original, parse_uuid(&id)?)
+                .await?;
             requests.disks.push((disk, attachment));
         }
         self.define_vm(vm, &requests, false).await?;
-        let body = self.resolved(&creation.body)?.merged(json!({"vm": {"id": vm}}));
+        let body = self.resolve_placeholders(&creation.body)?.merged(json!({"vm": {"id": vm}}));
         self.post_marked(draft, "templates", &body).await
     }
 
-    async fn remove_scaffold(&self, vm: &str, scaffold: &VmRequests) -> Result {
-        if_found(self.target.ovirt("DELETE", &format!("vms/{vm}"), &Value::Null).await)?;
-        for (disk, _) in &scaffold.disks {
-            let id = uuid(&scaffold_id(disk.id()))?;
+    async fn remove_staging_vm(&self, vm: &str, staging_vm: &VmRequests) -> Result {
+        if_found(self.target.ovirt_request("DELETE", &format!("vms/{vm}"), &Value::Null).await)?;
+        for (disk, _) in &staging_vm.disks {
+            let id = parse_uuid(&staging_id(disk.id()))?;
             if if_found(self.target.disk(id).await)?.is_some() {
                 cancel_overwrite(self.target, id).await?;
-                self.target.ovirt("DELETE", &format!("disks/{id}"), &Value::Null).await?;
+                self.target.ovirt_request("DELETE", &format!("disks/{id}"), &Value::Null).await?;
             }
         }
         Ok(())

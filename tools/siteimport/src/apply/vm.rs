@@ -12,24 +12,24 @@ use crate::inventory::{items, put, take};
 use crate::plan::digest;
 use crate::plan::draft::{Draft, VmRequests};
 use crate::plan::site::annotations;
-use crate::record::{self, ImportedLun, Record};
+use crate::record::{self, ImportRecord, ImportedLun};
 use crate::{Error, Result, Source};
 
 /// The VM's annotation with the digest of the requests that have been sent for it.
 const DIGEST_ANNOTATION: &str = "import/digest";
 
-pub(super) fn uuid(id: &str) -> Result<Uuid> {
+pub(super) fn parse_uuid(id: &str) -> Result<Uuid> {
     id.parse().map_err(|_| Error::failed(format!("the source's id {id} is not a UUID")))
 }
 
 impl<S: Source> Applier<'_, S> {
     pub(super) async fn write_vm(&self, draft: &Draft, requests: &VmRequests) -> Result<&'static str> {
-        let (id, vm) = (&draft.object.id, uuid(&draft.object.id)?);
+        let (id, vm) = (&draft.object.id, parse_uuid(&draft.object.id)?);
         let digest = digest(&json!([requests, draft.requests]).to_string());
-        let (record, existing_vm) = (Record::load(self.target, vm).await?, if_found(self.target.vm(vm).await)?);
+        let (record, existing_vm) = (ImportRecord::load(self.target, vm).await?, if_found(self.target.vm(vm).await)?);
         let (mut disks, mut missing_disks) = (Vec::new(), Vec::new());
         for (disk, _) in &requests.disks {
-            let disk = uuid(disk.id())?;
+            let disk = parse_uuid(disk.id())?;
             disks.push(disk);
             missing_disks.extend(if_found(self.target.disk(disk).await)?.is_none().then_some(disk));
         }
@@ -43,20 +43,20 @@ impl<S: Source> Applier<'_, S> {
                 if is_complete
                     && annotations(self.target, &format!("vm/{id}")).await?.get(DIGEST_ANNOTATION) == Some(&digest)
                 {
-                    self.bind(draft, id);
+                    self.bind_id(draft, id);
                     return Ok(UNCHANGED);
                 }
             }
             Some(_) => return Err(Error::failed("its cutover has begun meanwhile; run apply again")),
         }
-        self.reporter.activity(&draft.object.name, "creating", 0, 0);
+        self.reporter.report_activity(&draft.object.name, "creating", 0, 0);
         let luns = requests.luns.iter().map(|lun| ImportedLun {
             wwid: lun.wwid.to_ascii_lowercase(),
             is_shareable: lun.disk["shareable"] == true,
         });
         let name = requests.body.text("name");
-        record::begin(self.source, self.target, vm, name, &disks, &missing_disks, luns.collect()).await?;
-        self.bind(draft, id);
+        record::begin_creation(self.source, self.target, vm, name, &disks, &missing_disks, luns.collect()).await?;
+        self.bind_id(draft, id);
         let removed_disks = record.iter().flat_map(|it| it.progress.disks.keys()).filter(|it| !disks.contains(it));
         let write_result = async {
             for disk in removed_disks {
@@ -72,10 +72,10 @@ impl<S: Source> Applier<'_, S> {
                 .client
                 .call(routes::vms_annotations_set_on_vm(id, &annotation(DIGEST_ANNOTATION, &digest)))
                 .await?;
-            record::complete(self.target, vm, &requests.definition, &disks, requests.enables_tracking).await
+            record::complete_creation(self.target, vm, &requests.definition, &disks, requests.enables_tracking).await
         };
-        write_result.await.inspect_err(|_| drop(self.ids.borrow_mut().remove(&draft.placeholder())))?;
-        Ok(if record.is_some_and(|it| !it.progress.definition.is_empty()) { "updated" } else { "created" })
+        write_result.await.inspect_err(|_| drop(self.ids_by_placeholder.borrow_mut().remove(&draft.placeholder())))?;
+        Ok(if record.is_some_and(|it| !it.progress.definition_digest.is_empty()) { "updated" } else { "created" })
     }
 
     /// Removes the copy of a disk that the VM no longer has on the source.
@@ -84,11 +84,11 @@ impl<S: Source> Applier<'_, S> {
             return Ok(());
         }
         let path = format!("vms/{vm}/diskattachments/{disk}");
-        if_found(self.target.ovirt("DELETE", &path, &Value::Null).await)?;
-        let is_shared = |it: &Record| it.vm.to_string() != vm && it.progress.disks.contains_key(&disk);
-        if !Record::all(self.target).await?.iter().any(is_shared) {
+        if_found(self.target.ovirt_request("DELETE", &path, &Value::Null).await)?;
+        let is_shared = |it: &ImportRecord| it.vm.to_string() != vm && it.progress.disks.contains_key(&disk);
+        if !ImportRecord::load_all(self.target).await?.iter().any(is_shared) {
             crate::copy::cancel_overwrite(self.target, disk).await?;
-            self.target.ovirt("DELETE", &format!("disks/{disk}"), &Value::Null).await?;
+            self.target.ovirt_request("DELETE", &format!("disks/{disk}"), &Value::Null).await?;
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl<S: Source> Applier<'_, S> {
         let desired = requests.attachments();
         for disk_id in attached.iter().map(Tree::id).filter(|id| desired.iter().all(|(disk, _)| disk.id() != *id)) {
             if if_found(self.get(&format!("disks/{disk_id}")).await)?.is_some_and(|it| it["storage_type"] == "lun") {
-                self.target.ovirt("DELETE", &format!("{path}/{disk_id}"), &Value::Null).await?;
+                self.target.ovirt_request("DELETE", &format!("{path}/{disk_id}"), &Value::Null).await?;
             }
         }
         Ok(())
@@ -107,33 +107,33 @@ impl<S: Source> Applier<'_, S> {
     async fn define_lun(&self, lun: &Value) -> Result {
         let path = format!("disks/{}", lun.id());
         match if_found(self.get(&path).await)? {
-            Some(_) => self.target.ovirt("PUT", &path, lun).await.map(drop),
-            None => self.target.ovirt("POST", "disks", lun).await.map(drop),
+            Some(_) => self.target.ovirt_request("PUT", &path, lun).await.map(drop),
+            None => self.target.ovirt_request("POST", "disks", lun).await.map(drop),
         }
     }
 
     async fn define_image(&self, disk: &Value) -> Result {
-        let mut disk = self.resolved(disk)?;
-        if !self.ensure_disk(&disk).await? {
+        let mut disk = self.resolve_placeholders(disk)?;
+        if !self.create_disk_if_missing(&disk).await? {
             let id = take(&mut disk, "id");
             ["storage_domains", "format", "sparse"].iter().for_each(|path| drop(take(&mut disk, path)));
-            self.target.ovirt("PUT", &format!("disks/{}", id.as_str().unwrap_or_default()), &disk).await?;
+            self.target.ovirt_request("PUT", &format!("disks/{}", id.as_str().unwrap_or_default()), &disk).await?;
         }
         Ok(())
     }
 
     /// Gives the VM `id` its settings and devices. The disks that it lacks are created empty.
     pub(super) async fn define_vm(&self, id: &str, requests: &VmRequests, exists: bool) -> Result {
-        let (path, mut body) = (format!("vms/{id}"), self.resolved(&requests.body)?);
+        let (path, mut body) = (format!("vms/{id}"), self.resolve_placeholders(&requests.body)?);
         // It can name NICs.
         let initialization = take(&mut body, "initialization");
         if exists {
             // An update merges the element, so the former settings are cleared first.
             put(&mut body, "initialization", json!({}));
-            self.target.ovirt("PUT", &path, &body).await?;
+            self.target.ovirt_request("PUT", &path, &body).await?;
         } else {
             put(&mut body, "id", id);
-            self.target.ovirt("POST", "vms", &body).await?;
+            self.target.ovirt_request("POST", "vms", &body).await?;
         }
         let attachments = format!("{path}/diskattachments");
         let attached = if exists { items(self.get(&attachments).await?) } else { Vec::new() };
@@ -144,14 +144,14 @@ impl<S: Source> Applier<'_, S> {
                 false => self.define_lun(disk).await?,
             }
             match attached.iter().find(|it| it.id() == attachment.text("disk/id")) {
-                Some(it) => self.target.ovirt("PUT", &format!("{attachments}/{}", it.id()), attachment).await?,
-                None => self.target.ovirt("POST", &attachments, attachment).await?,
+                Some(it) => self.target.ovirt_request("PUT", &format!("{attachments}/{}", it.id()), attachment).await?,
+                None => self.target.ovirt_request("POST", &attachments, attachment).await?,
             };
         }
         self.send_all(&format!("{path}/"), &requests.devices).await?;
         if initialization.is_object() {
             let body = json!({"initialization": initialization, "os": {"type": body.at("os/type")}});
-            self.target.ovirt("PUT", &path, &body).await?;
+            self.target.ovirt_request("PUT", &path, &body).await?;
         }
         Ok(())
     }

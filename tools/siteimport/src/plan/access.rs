@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hostd_api::site_import::PlanResult;
 use ovirt::Tree;
-use ovirt::plan::{EVERYONE, Support};
+use ovirt::plan::{EVERYONE_GROUP_ID, Support};
 use serde_json::{Value, json};
 
 use super::draft::{Action, Draft, Request};
 use super::infrastructure::data_center_of;
-use super::planner::{Place, Planner, Rule, kind_label};
+use super::planner::{Planner, RuleResult, TargetCollection, kind_label};
 use super::site::name_of;
 use crate::inventory::{Inventory, put};
 
@@ -34,83 +34,94 @@ const PERMISSION_OBJECT_KINDS: [(&str, &str); 11] = [
     ("disk", "disks"),
 ];
 
-pub(super) fn principals(planner: &mut Planner<'_>) {
+pub(super) fn plan_principals(planner: &mut Planner<'_>) {
     for (kind, collection) in [("user", "users"), ("group", "groups")] {
-        planner.each(kind, collection, |planner, draft, object| principal(planner, draft, kind, collection, object));
+        planner.plan_each(kind, collection, |planner, draft, object| {
+            plan_principal(planner, draft, kind, collection, object)
+        });
     }
     let source = planner.source;
     for object in source.list("roles").iter().filter(|it| it["mutable"] == "true") {
-        planner.one(Draft::of("role", object), |planner, draft| {
+        planner.plan_object(Draft::from_object("role", object), |planner, draft| {
             let role = with_permits(source, object);
-            let mut body = draft.writable("role", "", &role);
-            for permit in source.below("roles", object.id(), "permits").iter().filter(|it| !is_known_permit(it)) {
-                draft.dropped("permits", permit.text("name"), "this release does not know the permit");
+            let mut body = draft.writable_body("role", "", &role);
+            for permit in source.subcollection("roles", object.id(), "permits").iter().filter(|it| !is_known_permit(it))
+            {
+                draft.note_dropped("permits", permit.text("name"), "this release does not know the permit");
             }
-            record_support(draft, "permits", ovirt::plan::role(&role))?;
+            record_support(draft, "permits", ovirt::plan::role_support(&role))?;
             let permits = role.at("permits/permit").elements().iter().map(|it| json!({"id": it.id()}));
             put(&mut body, "permits", json!({"permit": permits.collect::<Vec<_>>()}));
             // A role of this site with the same name could permit more.
-            planner.place(draft, Place::top("role", "roles", false), body).map(drop)
+            planner.create_or_merge(draft, TargetCollection::top_level("role", "roles", false), body).map(drop)
         });
     }
 }
 
-fn record_support(draft: &mut Draft, element: &str, support: Support) -> Rule {
+fn record_support(draft: &mut Draft, element: &str, support: Support) -> RuleResult {
     match support {
         Support::Kept => {}
-        Support::Changed(why) => draft.changed(element, "", &why),
+        Support::Changed(why) => draft.note_changed(element, "", &why),
         Support::Dropped(why) => return Err(why),
     }
     Ok(())
 }
 
 fn is_known_permit(permit: &Value) -> bool {
-    !matches!(ovirt::plan::role(&json!({"name": "any", "permits": {"permit": permit}})), Support::Dropped(_))
+    !matches!(ovirt::plan::role_support(&json!({"name": "any", "permits": {"permit": permit}})), Support::Dropped(_))
 }
 
 fn with_permits(source: &Inventory, role: &Value) -> Value {
     let mut role = role.clone();
-    let permits: Vec<_> = source.below("roles", role.id(), "permits").iter().filter(|it| is_known_permit(it)).collect();
+    let permits: Vec<_> =
+        source.subcollection("roles", role.id(), "permits").iter().filter(|it| is_known_permit(it)).collect();
     put(&mut role, "permits", json!({"permit": permits}));
     role
 }
 
-fn principal(
+fn plan_principal(
     planner: &mut Planner<'_>,
     draft: &mut Draft,
     kind: &'static str,
     collection: &'static str,
     object: &Value,
-) -> Rule {
-    if object.id() == EVERYONE {
+) -> RuleResult {
+    if object.id() == EVERYONE_GROUP_ID {
         return Err("this site has no group of all users".to_owned());
     }
     let name = name_of(kind, object);
     let directory = name.rsplit('@').next().unwrap_or_default();
     let is_local = directory == statemachine::state::Account::LOCAL;
     let has_directory_name = |it: &Value| it.text("name").trim_end_matches("-authz").eq_ignore_ascii_case(directory);
-    if !is_local && !planner.site.all("domain").iter().any(has_directory_name) {
+    if !is_local && !planner.site.objects_of_kind("domain").iter().any(has_directory_name) {
         planner.add_manual_step(format!("Run `quorate directory set-ldap {directory}`, and run plan again."));
         return Err(format!("this site lacks the directory {directory}"));
     }
-    let mut body = draft.writable(kind, "", object);
+    let mut body = draft.writable_body(kind, "", object);
     put(&mut body, "domain", json!({"name": object.at("domain/name")}));
     if !object.text("domain/id").is_empty() {
-        draft.changed("domain/id", "", "the directory has another id here");
+        draft.note_changed("domain/id", "", "the directory has another id here");
     }
-    if planner.place(draft, Place::top(kind, collection, true), body)? && kind == "user" {
-        let keys = planner.source.below("users", object.id(), "sshpublickeys").iter();
+    if planner.create_or_merge(draft, TargetCollection::top_level(kind, collection, true), body)? && kind == "user" {
+        let keys = planner.source.subcollection("users", object.id(), "sshpublickeys").iter();
         let keys = keys.map(|it| json!({"content": it["content"]})).collect();
-        draft.add(format!("users/{}/sshpublickeys", draft.placeholder()), &["content"], keys);
+        draft.add_items(format!("users/{}/sshpublickeys", draft.placeholder()), &["content"], keys);
         if is_local {
-            draft.dropped("password", "", "the source does not return passwords");
+            draft.note_dropped("password", "", "the source does not return passwords");
             planner.add_manual_step(format!("Run `quorate user set {name} --password`."));
         }
     }
-    for group in
-        planner.source.below("users", object.id(), "groups").iter().filter(|it| is_local && it.id() != EVERYONE)
+    for group in planner
+        .source
+        .subcollection("users", object.id(), "groups")
+        .iter()
+        .filter(|it| is_local && it.id() != EVERYONE_GROUP_ID)
     {
-        draft.dropped("groups", group.text("name"), "set the members of a local group with `quorate user set --group`");
+        draft.note_dropped(
+            "groups",
+            group.text("name"),
+            "set the members of a local group with `quorate user set --group`",
+        );
         planner.add_manual_step(format!(
             "Add user {name} to group {} with `quorate user set --group`.",
             group.text("name")
@@ -128,7 +139,7 @@ struct Grant<'a> {
     object: &'a Value,
 }
 
-fn grants(source: &Inventory) -> Vec<Grant<'_>> {
+fn source_grants(source: &Inventory) -> Vec<Grant<'_>> {
     let system_grant = |permission| Grant { permission, kind: "system", collection: "", object: &Value::Null };
     let mut all_grants: Vec<_> = source.list("permissions").iter().map(system_grant).collect();
     for (kind, collection) in PERMISSION_OBJECT_KINDS {
@@ -137,7 +148,7 @@ fn grants(source: &Inventory) -> Vec<Grant<'_>> {
             _ => vec![collection.to_owned()],
         };
         for (path, object) in paths.iter().flat_map(|path| source.list(path).iter().map(move |it| (path, it))) {
-            let permissions = source.below(path, object.id(), "permissions").iter();
+            let permissions = source.subcollection(path, object.id(), "permissions").iter();
             all_grants.extend(permissions.map(|permission| Grant { permission, kind, collection, object }));
         }
     }
@@ -148,25 +159,27 @@ fn grants(source: &Inventory) -> Vec<Grant<'_>> {
 
 /// The ids of the VMs that have permissions of their own.
 pub(super) fn assigned_vms(source: &Inventory) -> BTreeSet<&str> {
-    grants(source).into_iter().filter(|it| it.kind == "vm").map(|it| it.object.id()).collect()
+    source_grants(source).into_iter().filter(|it| it.kind == "vm").map(|it| it.object.id()).collect()
 }
 
-pub(super) fn permissions(planner: &mut Planner<'_>) {
+pub(super) fn plan_permissions(planner: &mut Planner<'_>) {
     let source = planner.source;
     let role_of = |grant: &Grant<'_>| with_permits(source, source.find("roles", grant.permission.text("role/id")));
-    let mut role_grants: Vec<_> = grants(source).into_iter().map(|grant| (role_of(&grant), grant)).collect();
-    role_grants
-        .sort_by_cached_key(|(role, it)| (std::cmp::Reverse(ovirt::plan::rank(role, it.kind)), it.permission.id()));
-    let scaffolds: BTreeSet<_> =
-        source.list("templates").iter().map(|it| super::templates::scaffold_id(it.id())).collect();
+    let mut role_grants: Vec<_> = source_grants(source).into_iter().map(|grant| (role_of(&grant), grant)).collect();
+    role_grants.sort_by_cached_key(|(role, it)| {
+        (std::cmp::Reverse(ovirt::plan::native_role_rank(role, it.kind)), it.permission.id())
+    });
+    let staging_vm_ids: BTreeSet<_> =
+        source.list("templates").iter().map(|it| super::templates::staging_id(it.id())).collect();
     let is_imported = |id: &str| planner.site.imports.get(id).is_some_and(|it| it.source == planner.plan.source);
-    let has_other_vms = planner.site.all("vm").iter().any(|it| !is_imported(it.id()) && !scaffolds.contains(it.id()));
+    let has_other_vms =
+        planner.site.objects_of_kind("vm").iter().any(|it| !is_imported(it.id()) && !staging_vm_ids.contains(it.id()));
     let mut highest_roles = BTreeMap::new();
     for (role, grant) in role_grants {
         let (holder_kind, holder_collection) =
             if grant.permission["user"].is_null() { ("group", "groups") } else { ("user", "users") };
         let holder_id = grant.permission[holder_kind].id();
-        let holder_name = if holder_id == EVERYONE {
+        let holder_name = if holder_id == EVERYONE_GROUP_ID {
             "Everyone".into()
         } else {
             name_of(holder_kind, source.find(holder_collection, holder_id))
@@ -174,12 +187,12 @@ pub(super) fn permissions(planner: &mut Planner<'_>) {
         let object_label = format!("{} {}", kind_label(grant.kind), grant.object.text("name"));
         let name = format!("{} for {holder_name} on {}", role.text("name"), object_label.trim_end());
         let key = (holder_kind, holder_id, grant.kind, grant.object.id());
-        planner.one(Draft::new("permission", grant.permission.id(), &name), |planner, draft| {
-            let holder_id = planner.require(draft, holder_kind, holder_id)?;
+        planner.plan_object(Draft::new("permission", grant.permission.id(), &name), |planner, draft| {
+            let holder_id = planner.require_imported(draft, holder_kind, holder_id)?;
             let body = json!({holder_kind: {"id": holder_id}});
-            permission(planner, draft, &grant, &role, body)?;
+            plan_permission(planner, draft, &grant, &role, body)?;
             if let Some(higher_role) =
-                highest_roles.get(&key).filter(|_| ovirt::plan::rank(&role, grant.kind).is_some())
+                highest_roles.get(&key).filter(|_| ovirt::plan::native_role_rank(&role, grant.kind).is_some())
             {
                 return Err(format!("the role {higher_role} on the same object covers it"));
             }
@@ -190,7 +203,7 @@ pub(super) fn permissions(planner: &mut Planner<'_>) {
         });
         let is_granted =
             planner.drafts.last().is_some_and(|it| !it.object.skip && it.object.result != PlanResult::Dropped);
-        if is_granted && ovirt::plan::rank(&role, grant.kind).is_some() {
+        if is_granted && ovirt::plan::native_role_rank(&role, grant.kind).is_some() {
             highest_roles.insert(key, role.text("name").to_owned());
         }
     }
@@ -201,7 +214,7 @@ fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
     if role["administrative"] != "false" {
         return;
     }
-    let rank = ovirt::plan::rank(role, kind);
+    let rank = ovirt::plan::native_role_rank(role, kind);
     // The permits for existing VMs. Those that only create objects show no VM.
     let is_for_vms =
         |permit: &Value| permit.id().parse::<u16>().is_ok_and(|id| VM_PERMIT_IDS.iter().any(|ids| ids.contains(&id)));
@@ -219,26 +232,35 @@ fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
         draft.warn(PlanResult::Changed, "role", warning);
     }
     if rank >= Some(OPERATOR_RANK) && ["system", "data_center", "cluster", "vm_pool", "vm"].contains(&kind) {
-        draft.changed("role", "", "here it also permits migration, the serial console and `quorate vm ssh`");
+        draft.note_changed("role", "", "here it also permits migration, the serial console and `quorate vm ssh`");
     }
 }
 
-fn permission(planner: &Planner<'_>, draft: &mut Draft, grant: &Grant<'_>, role: &Value, mut body: Value) -> Rule {
+fn plan_permission(
+    planner: &Planner<'_>,
+    draft: &mut Draft,
+    grant: &Grant<'_>,
+    role: &Value,
+    mut body: Value,
+) -> RuleResult {
     let (kind, id) = (grant.kind, grant.object.id());
     if role.id().is_empty() {
         return Err("the source does not list its role".to_owned());
     }
-    record_support(draft, "role", ovirt::plan::permission(role, kind))?;
+    record_support(draft, "role", ovirt::plan::permission_support(role, kind))?;
     note_wider_access(draft, role, kind);
-    let role =
-        if role["mutable"] == "true" { planner.require(draft, "role", role.id())? } else { role.id().to_owned() };
+    let role = if role["mutable"] == "true" {
+        planner.require_imported(draft, "role", role.id())?
+    } else {
+        role.id().to_owned()
+    };
     put(&mut body, "role/id", role);
     let mut path = "permissions?partial=true".to_owned();
     if kind != "system" {
-        path = format!("{}/{}/{path}", grant.collection, planner.require(draft, kind, id)?);
+        path = format!("{}/{}/{path}", grant.collection, planner.require_imported(draft, kind, id)?);
         // A role on a profile is one on its network.
         let (kind, id) = if kind == "vnic_profile" { ("network", grant.object.text("network/id")) } else { (kind, id) };
-        let target_id = planner.here(kind, id).id();
+        let target_id = planner.target_object(kind, id).id();
         let is_foreign = |it: &Value| {
             it.text("data_center/id") != id
                 && planner.reference("cluster", it.id()).is_some()
@@ -249,10 +271,10 @@ fn permission(planner: &Planner<'_>, draft: &mut Draft, grant: &Grant<'_>, role:
             return Err(format!("the mappings merge its {} with others, which it does not cover", kind_label(kind)));
         }
     }
-    draft.changed("id", "", "permissions get new ids");
+    draft.note_changed("id", "", "permissions get new ids");
     // What was revoked here since the cutover must stay revoked.
     match planner.site.imports.get(id).is_some_and(|it| kind == "vm" && !it.is_before_cutover()) {
-        true => draft.action = Action::Leave,
+        true => draft.action = Action::LeaveUnchanged,
         false => {
             draft.requests.push(Request::Add { path, key: &["role/id", "user/id", "group/id"], items: vec![body] })
         }

@@ -26,7 +26,7 @@ pub(crate) struct Draft {
     /// The notes because of which the object is skipped, unless the operator has seen them and decided otherwise.
     pub(super) warnings: Vec<PlanNote>,
     /// It is dropped only because the operator skips another object.
-    pub(crate) follows_skip: bool,
+    pub(crate) has_skipped_dependency: bool,
     pub(crate) action: Action,
     /// They follow the action.
     pub(crate) requests: Vec<Request>,
@@ -37,16 +37,16 @@ pub(crate) enum Action {
     #[default]
     None,
     /// An object that exists, or that is created for another one.
-    Use {
+    UseExisting {
         id: String,
-        takes_id: bool,
+        adopts_source_id: bool,
     },
     /// A VM that is past its cutover.
-    Leave,
+    LeaveUnchanged,
     Create(Creation),
-    Disk(Creation),
-    Template(Creation, VmRequests),
-    Vm(VmRequests),
+    CreateDisk(Creation),
+    CreateTemplate(Creation, VmRequests),
+    WriteVm(VmRequests),
 }
 
 #[derive(Debug, Default)]
@@ -54,13 +54,13 @@ pub(crate) struct Creation {
     pub(crate) collection: String,
     pub(crate) body: Value,
     /// What an earlier `apply` has created.
-    pub(crate) existing: Option<String>,
+    pub(crate) existing_id: Option<String>,
     /// The digest of the requests of that `apply`, if it has sent them all.
     pub(crate) digest: Option<String>,
     /// Its parent comes with it, as a network does with its first profile.
     pub(crate) is_implicit: bool,
     /// It gets the source's id as an alias.
-    pub(crate) takes_id: bool,
+    pub(crate) adopts_source_id: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -136,10 +136,16 @@ impl Draft {
             copy_bytes: None,
             downtime_s: None,
         };
-        Draft { object, warnings: Vec::new(), follows_skip: false, action: Action::None, requests: Vec::new() }
+        Draft {
+            object,
+            warnings: Vec::new(),
+            has_skipped_dependency: false,
+            action: Action::None,
+            requests: Vec::new(),
+        }
     }
 
-    pub(super) fn of(kind: &str, object: &Value) -> Draft {
+    pub(super) fn from_object(kind: &str, object: &Value) -> Draft {
         Draft::new(kind, object.id(), &name_of(kind, object))
     }
 
@@ -156,11 +162,11 @@ impl Draft {
         self.object.result = self.object.result.max(result.min(PlanResult::Changed));
     }
 
-    pub(super) fn changed(&mut self, element: &str, value: &str, reason: &str) {
+    pub(super) fn note_changed(&mut self, element: &str, value: &str, reason: &str) {
         self.note(PlanResult::Changed, element, value, reason);
     }
 
-    pub(super) fn dropped(&mut self, element: &str, value: &str, reason: &str) {
+    pub(super) fn note_dropped(&mut self, element: &str, value: &str, reason: &str) {
         self.note(PlanResult::Dropped, element, value, reason);
     }
 
@@ -171,33 +177,33 @@ impl Draft {
     }
 
     /// Drops the whole object.
-    pub(super) fn drop_all(&mut self, reason: &str) {
-        let follows_skip = self.follows_skip;
-        *self = Draft { follows_skip, ..Draft::new(&self.object.kind, &self.object.id, &self.object.name) };
-        self.dropped("", "", reason);
+    pub(super) fn drop_object(&mut self, reason: &str) {
+        let has_skipped_dependency = self.has_skipped_dependency;
+        *self = Draft { has_skipped_dependency, ..Draft::new(&self.object.kind, &self.object.id, &self.object.name) };
+        self.note_dropped("", "", reason);
         self.object.result = PlanResult::Dropped;
     }
 
     /// Sets an element of `body`, with a note unless it has that value. `prefix` precedes `path` in the note.
-    pub(super) fn replace(&mut self, body: &mut Value, prefix: &str, path: &str, value: &str, reason: &str) {
+    pub(super) fn override_value(&mut self, body: &mut Value, prefix: &str, path: &str, value: &str, reason: &str) {
         if body.text(path) != value {
-            self.changed(&format!("{prefix}{path}"), body.text(path), &format!("{reason}; it becomes {value}"));
+            self.note_changed(&format!("{prefix}{path}"), body.text(path), &format!("{reason}; it becomes {value}"));
             put(body, path, value);
         }
     }
 
     /// The elements that the API accepts, without the id. All others get notes, unless they are read-only.
-    pub(super) fn writable(&mut self, kind: &str, prefix: &str, object: &Value) -> Value {
+    pub(super) fn writable_body(&mut self, kind: &str, prefix: &str, object: &Value) -> Value {
         let (classified, mut stored_paths) = (classify(kind, object), Vec::new());
         for finding in classified.findings {
             let path = format!("{prefix}{}", finding.path);
             match finding.kind {
                 // Scripts and kernel command lines can have passwords, and so can anything unknown.
                 FindingKind::Rejected(why) if path.contains("initialization") || path.contains("cmdline") => {
-                    self.dropped(&path, "", why);
+                    self.note_dropped(&path, "", why);
                 }
-                FindingKind::Rejected(why) => self.dropped(&path, finding.value.as_str().unwrap_or_default(), why),
-                FindingKind::Unknown => self.dropped(&path, "", "this release does not know the element"),
+                FindingKind::Rejected(why) => self.note_dropped(&path, finding.value.as_str().unwrap_or_default(), why),
+                FindingKind::Unknown => self.note_dropped(&path, "", "this release does not know the element"),
                 FindingKind::Stored if ["name", "description", "comment"].contains(&&*finding.path) => {}
                 FindingKind::Stored => stored_paths.push(path),
             }
@@ -210,7 +216,7 @@ impl Draft {
         body
     }
 
-    pub(super) fn add(&mut self, path: String, key: &'static [&'static str], items: Vec<Value>) {
+    pub(super) fn add_items(&mut self, path: String, key: &'static [&'static str], items: Vec<Value>) {
         self.requests.extend((!items.is_empty()).then_some(Request::Add { path, key, items }));
     }
 }

@@ -6,7 +6,7 @@ use ovirt::Tree;
 use serde_json::{Value, json};
 
 use super::draft::{Action, Creation, Draft};
-use super::planner::{Planner, Rule};
+use super::planner::{Planner, RuleResult};
 use super::site::name_of;
 
 pub(super) fn is_lun(disk: &Value) -> bool {
@@ -14,28 +14,35 @@ pub(super) fn is_lun(disk: &Value) -> bool {
 }
 
 /// The logical unit, whose id is the WWID.
-pub(super) fn unit(disk: &Value) -> &Value {
+pub(super) fn logical_unit(disk: &Value) -> &Value {
     let storage = &disk["lun_storage"];
     storage.at("logical_units/logical_unit").elements().first().unwrap_or(storage)
 }
 
 /// The request that registers a LUN. It has no iSCSI connection: the engine does not reveal whether one needs CHAP, and
 /// a repeated request must not conflict with the connection that the operator has set.
-pub(super) fn disk(planner: &mut Planner<'_>, draft: &mut Draft, prefix: &str, object: &Value) -> Rule<Value> {
-    let (name, unit) = (name_of("disk", object), unit(object));
+pub(super) fn plan_disk(
+    planner: &mut Planner<'_>,
+    draft: &mut Draft,
+    prefix: &str,
+    object: &Value,
+) -> RuleResult<Value> {
+    let (name, unit) = (name_of("disk", object), logical_unit(object));
     let wwid = unit.id();
     if wwid.is_empty() {
         return Err(format!("the source does not report the WWID of disk {name}"));
     }
     let has_same_wwid = |site_disk: &Value| site_disk.text("lun_storage/id").eq_ignore_ascii_case(wwid);
-    if let Some(site_disk) = planner.site.all("disk").iter().find(|it| has_same_wwid(it) != (it.id() == object.id())) {
+    if let Some(site_disk) =
+        planner.site.objects_of_kind("disk").iter().find(|it| has_same_wwid(it) != (it.id() == object.id()))
+    {
         let site_disk = name_of("disk", site_disk);
         return Err(format!("disk {site_disk} here has the id or the WWID of LUN {name}; delete it, or skip this"));
     }
     let target = unit.text("target");
     if !target.is_empty() {
         let why = "the source reveals neither all portals of the target nor its CHAP login";
-        draft.dropped(&format!("{prefix}lun_storage/target"), target, why);
+        draft.note_dropped(&format!("{prefix}lun_storage/target"), target, why);
     }
     // The engine's list of disks omits the target of an iSCSI LUN.
     if object.text("lun_storage/type") != "fcp" {
@@ -45,12 +52,12 @@ pub(super) fn disk(planner: &mut Planner<'_>, draft: &mut Draft, prefix: &str, o
         ));
     }
     if object["propagate_errors"] == "true" {
-        draft.dropped(&format!("{prefix}propagate_errors"), "true", "a guest is paused after an I/O error");
+        draft.note_dropped(&format!("{prefix}propagate_errors"), "true", "a guest is paused after an I/O error");
     }
     match object.text("sgio") {
         "" | "disabled" => {}
         "filtered" => {
-            draft.changed(&format!("{prefix}sgio"), "filtered", "the guest sees an emulated disk, with another id")
+            draft.note_changed(&format!("{prefix}sgio"), "filtered", "the guest sees an emulated disk, with another id")
         }
         _ => draft.warn(
             PlanResult::Dropped,
@@ -65,12 +72,12 @@ pub(super) fn disk(planner: &mut Planner<'_>, draft: &mut Draft, prefix: &str, o
     }))
 }
 
-pub(super) fn unattached(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
-    let body = disk(planner, draft, "", object)?;
-    let existing = planner.site.by_id("disk", object.id()).map(|it| it.id().to_owned());
-    let digest = planner.digest(draft).filter(|_| existing.is_some());
+pub(super) fn plan_unattached(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> RuleResult {
+    let body = plan_disk(planner, draft, "", object)?;
+    let existing_id = planner.site.by_id("disk", object.id()).map(|it| it.id().to_owned());
+    let digest = planner.stored_digest(draft).filter(|_| existing_id.is_some());
     planner.bind(draft, object.id(), true);
     draft.action =
-        Action::Create(Creation { collection: "disks".to_owned(), body, existing, digest, ..Default::default() });
+        Action::Create(Creation { collection: "disks".to_owned(), body, existing_id, digest, ..Default::default() });
     Ok(())
 }

@@ -28,9 +28,11 @@ pub use self::file::{read_plan, write_plan};
 use self::planner::Planner;
 pub(crate) use self::planner::kind_label;
 use self::site::TargetSite;
-pub(crate) use self::templates::scaffold_id;
+pub(crate) use self::templates::staging_id;
 use crate::inventory::Inventory;
 use crate::{Error, Reporter, Result, Source, Target};
+
+const DIGEST_BYTES: usize = 8;
 
 const MAPPED_KINDS: [&str; 3] = ["cluster", "network", "storage_domain"];
 /// About one gigabit link.
@@ -76,7 +78,7 @@ pub(crate) async fn read_and_draft(
     // In this order, a VM whose cutover begins meanwhile is seen as past it, and not with its devices unplugged.
     let inventory = source.inventory(reporter).await?;
     let site = TargetSite::read(target).await?;
-    Ok(draft_all(&inventory, site, previous, &|enables_tracking| source.changes(enables_tracking)))
+    Ok(draft_all(&inventory, site, previous, &|enables_tracking| source.describe_changes(enables_tracking)))
 }
 
 /// Each draft follows those that it refers to.
@@ -87,20 +89,20 @@ fn draft_all(
     changes: &dyn Fn(bool) -> Vec<String>,
 ) -> (SiteImportPlan, Vec<Draft>) {
     let mut planner = Planner::new(inventory, site, previous);
-    for (pattern, why) in &inventory.unread {
+    for (pattern, why) in &inventory.read_errors {
         let reason = format!("{why}, so nothing that it may contain is imported");
-        planner.one(Draft::new("collection", pattern, pattern), |_, _| Err(reason));
+        planner.plan_object(Draft::new("collection", pattern, pattern), |_, _| Err(reason));
     }
-    groups::tags(&mut planner);
-    infrastructure::all(&mut planner);
-    networks::all(&mut planner);
-    access::principals(&mut planner);
-    groups::labels_and_quotas(&mut planner);
-    vms::unattached_disks(&mut planner);
-    templates::all(&mut planner);
-    vms::all(&mut planner, changes);
-    groups::of_vms(&mut planner);
-    access::permissions(&mut planner);
+    groups::plan_tags(&mut planner);
+    infrastructure::plan_infrastructure(&mut planner);
+    networks::plan_networks(&mut planner);
+    access::plan_principals(&mut planner);
+    groups::plan_labels_and_quotas(&mut planner);
+    vms::plan_unattached_disks(&mut planner);
+    templates::plan_templates(&mut planner);
+    vms::plan_vms(&mut planner, changes);
+    groups::plan_vm_groups(&mut planner);
+    access::plan_permissions(&mut planner);
     infrastructure::report_space(&mut planner);
     (planner.plan, planner.drafts)
 }
@@ -110,5 +112,5 @@ fn sha256(text: &str) -> aws_lc_rs::digest::Digest {
 }
 
 pub(crate) fn digest(text: &str) -> String {
-    data_encoding::HEXLOWER.encode(&sha256(text).as_ref()[..8])
+    data_encoding::HEXLOWER.encode(&sha256(text).as_ref()[..DIGEST_BYTES])
 }

@@ -7,11 +7,11 @@ use ovirt::Tree;
 use serde_json::{Value, json};
 
 use super::draft::{Action, Creation, Draft, is_placeholder, placeholder};
-use super::site::{Mark, SCOPE, TargetSite, folded, name_of};
+use super::site::{ImportMark, SCOPE_KEY, TargetSite, name_of, normalized_name};
 use crate::inventory::{Inventory, put, take};
 
 /// The reason why a whole object is dropped.
-pub(super) type Rule<T = ()> = Result<T, String>;
+pub(super) type RuleResult<T = ()> = Result<T, String>;
 
 pub(super) struct Planner<'a> {
     pub(super) source: &'a Inventory,
@@ -30,18 +30,22 @@ pub(super) struct Planner<'a> {
 }
 
 /// Where an object with a name goes.
-pub(super) struct Place<'a> {
+pub(super) struct TargetCollection<'a> {
     pub(super) kind: &'static str,
     pub(super) collection: &'a str,
     /// The placeholder of the object that the name is unique in, or nothing.
     pub(super) scope: &'a str,
     /// Whether another object with the name can stand in for it.
-    pub(super) may_merge: bool,
+    pub(super) allows_merge: bool,
 }
 
-impl Place<'_> {
-    pub(super) fn top(kind: &'static str, collection: &'static str, may_merge: bool) -> Place<'static> {
-        Place { kind, collection, scope: "", may_merge }
+impl TargetCollection<'_> {
+    pub(super) fn top_level(
+        kind: &'static str,
+        collection: &'static str,
+        allows_merge: bool,
+    ) -> TargetCollection<'static> {
+        TargetCollection { kind, collection, scope: "", allows_merge }
     }
 }
 
@@ -68,19 +72,24 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans the objects of a collection, in the order of their names.
-    pub(super) fn each(&mut self, kind: &str, path: &str, rule: impl Fn(&mut Self, &mut Draft, &'a Value) -> Rule) {
+    pub(super) fn plan_each(
+        &mut self,
+        kind: &str,
+        path: &str,
+        rule: impl Fn(&mut Self, &mut Draft, &'a Value) -> RuleResult,
+    ) {
         let mut objects: Vec<_> = self.source.list(path).iter().collect();
         objects.sort_by_key(|it| it.text("name"));
         for object in objects {
-            self.one(Draft::of(kind, object), |planner, draft| rule(planner, draft, object));
+            self.plan_object(Draft::from_object(kind, object), |planner, draft| rule(planner, draft, object));
         }
     }
 
-    pub(super) fn one(&mut self, mut draft: Draft, rule: impl FnOnce(&mut Self, &mut Draft) -> Rule) {
+    pub(super) fn plan_object(&mut self, mut draft: Draft, rule: impl FnOnce(&mut Self, &mut Draft) -> RuleResult) {
         let (draft_key, step_count) = (draft.placeholder(), self.plan.manual_steps.len());
         let result = rule(self, &mut draft);
         if let Err(reason) = &result {
-            draft.drop_all(reason);
+            draft.drop_object(reason);
         }
         let previous = self.previous.get(&draft_key);
         let is_new_note = |note| previous.is_none_or(|it| !it.notes.contains(note));
@@ -88,7 +97,7 @@ impl<'a> Planner<'a> {
         if draft.object.skip {
             self.plan.manual_steps.truncate(step_count);
         }
-        if draft.object.skip || draft.follows_skip {
+        if draft.object.skip || draft.has_skipped_dependency {
             self.skipped.insert(draft_key.clone());
         }
         if draft.object.skip || result.is_err() {
@@ -105,7 +114,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The name here, which is the operator's if the previous plan has the mapping.
-    pub(super) fn mapping(&mut self, draft: &Draft, default: String) -> String {
+    pub(super) fn resolve_mapping(&mut self, draft: &Draft, default: String) -> String {
         let PlannedObject { kind, id, name, .. } = &draft.object;
         let edited = self.previous_mappings.iter().find(|it| it.kind == *kind && it.id == *id);
         let target = edited.map(|it| it.target.trim().to_owned()).filter(|it| !it.is_empty()).unwrap_or(default);
@@ -121,12 +130,12 @@ impl<'a> Planner<'a> {
     }
 
     /// The placeholder of an object without which the draft cannot be imported.
-    pub(super) fn require(&self, draft: &mut Draft, kind: &str, id: &str) -> Rule<String> {
+    pub(super) fn require_imported(&self, draft: &mut Draft, kind: &str, id: &str) -> RuleResult<String> {
         let id = placeholder(kind, id);
         if self.imported.contains_key(&id) {
             return Ok(id);
         }
-        draft.follows_skip = self.skipped.contains(&id);
+        draft.has_skipped_dependency = self.skipped.contains(&id);
         Err(format!("its {} is not imported", kind_label(kind)))
     }
 
@@ -136,18 +145,26 @@ impl<'a> Planner<'a> {
         match self.reference(kind, source_reference.id()) {
             Some(reference) => put(body, path, reference),
             None if source_reference.id().is_empty() => {}
-            None => draft.dropped(path, source_reference.id(), &format!("the {} is not imported", kind_label(kind))),
+            None => {
+                draft.note_dropped(path, source_reference.id(), &format!("the {} is not imported", kind_label(kind)))
+            }
         }
     }
 
     /// The references to those of `members` that are imported. A skipped VM needs no note in each of its groups.
-    pub(super) fn members(&self, draft: &mut Draft, element: &str, kind: &str, members: &[Value]) -> Vec<Value> {
+    pub(super) fn member_references(
+        &self,
+        draft: &mut Draft,
+        element: &str,
+        kind: &str,
+        members: &[Value],
+    ) -> Vec<Value> {
         let mut ids: Vec<_> = members.iter().map(Tree::id).collect();
         ids.sort_unstable();
         ids.dedup();
         for id in ids.iter().filter(|id| self.reference(kind, id).is_none()) {
             if kind != "vm" || !self.skipped.contains(&placeholder(kind, id)) {
-                draft.dropped(element, id, &format!("the {} is not imported", kind_label(kind)));
+                draft.note_dropped(element, id, &format!("the {} is not imported", kind_label(kind)));
             }
         }
         ids.iter().filter_map(|id| self.reference(kind, id)).collect()
@@ -159,7 +176,7 @@ impl<'a> Planner<'a> {
     }
 
     /// What an object of the source is or becomes here, or `null`.
-    pub(super) fn here(&self, kind: &str, id: &str) -> &Value {
+    pub(super) fn target_object(&self, kind: &str, id: &str) -> &Value {
         let id = self.imported.get(&placeholder(kind, id));
         id.and_then(|id| self.site.by_id(kind, id)).unwrap_or(&Value::Null)
     }
@@ -180,64 +197,70 @@ impl<'a> Planner<'a> {
         self.created.extend(is_created.then(|| draft.placeholder()));
     }
 
-    pub(super) fn mark(&self, kind: &str, id: &str) -> Option<&Mark> {
-        self.site.marks.get(&Mark::key(&self.plan.source, kind, id))
+    pub(super) fn mark(&self, kind: &str, id: &str) -> Option<&ImportMark> {
+        self.site.marks.get(&ImportMark::key(&self.plan.source, kind, id))
     }
 
     /// What an earlier `apply` has created for an object of the source.
-    pub(super) fn own(&self, kind: &str, scope: &str, id: &str) -> Option<&Value> {
+    pub(super) fn previously_imported(&self, kind: &str, scope: &str, id: &str) -> Option<&Value> {
         match self.mark(kind, id)? {
-            Mark::Creating { name } => self.site.by_name(kind, self.site_id(scope), name),
-            Mark::Created { id, .. } => self.site.by_id(kind, id),
-            Mark::Used { .. } => None,
+            ImportMark::Creating { name } => self.site.by_name(kind, self.site_id(scope), name),
+            ImportMark::Created { id, .. } => self.site.by_id(kind, id),
+            ImportMark::Used { .. } => None,
         }
         .filter(|it| !is_placeholder(it.id()))
     }
 
-    pub(super) fn digest(&self, draft: &Draft) -> Option<String> {
-        let Mark::Created { digest, .. } = self.mark(&draft.object.kind, &draft.object.id)? else { return None };
+    pub(super) fn stored_digest(&self, draft: &Draft) -> Option<String> {
+        let ImportMark::Created { digest, .. } = self.mark(&draft.object.kind, &draft.object.id)? else { return None };
         Some(digest.clone())
     }
 
     /// Whether `existing`, or else a new object, can get the source's id. An object has one id, which others may use.
-    fn takes_id(&self, draft: &mut Draft, existing: Option<&str>) -> bool {
+    fn can_adopt_source_id(&self, draft: &mut Draft, existing: Option<&str>) -> bool {
         let (kind, id) = (&*draft.object.kind, &*draft.object.id);
         if existing == Some(id) {
             return true;
         }
-        let own_key = Mark::key(&self.plan.source, kind, id);
+        let own_key = ImportMark::key(&self.plan.source, kind, id);
         let is_claimed = |existing: &str| {
             let mut other_marks = self.site.marks.iter().filter(|(key, _)| **key != own_key && key.contains(kind));
             self.binding_count(kind, existing) > 0 || other_marks.any(|(_, mark)| mark.id() == Some(existing))
         };
         let is_free = self.site.by_id(kind, id).is_none() && !existing.is_some_and(is_claimed);
         if !is_free {
-            draft.changed("id", "", "the object has another id here, because an id belongs to one object");
+            draft.note_changed("id", "", "the object has another id here, because an id belongs to one object");
         }
         is_free
     }
 
     /// An object of this site stands in for the source's.
     pub(super) fn use_existing(&mut self, draft: &mut Draft, id: &str) {
-        draft.action = Action::Use { id: id.to_owned(), takes_id: self.takes_id(draft, Some(id)) };
+        draft.action =
+            Action::UseExisting { id: id.to_owned(), adopts_source_id: self.can_adopt_source_id(draft, Some(id)) };
         self.bind(draft, id, false);
     }
 
     /// Creates the object, or merges it with another that has the name in `body`. Returns whether it is created.
-    pub(super) fn place(&mut self, draft: &mut Draft, place: Place<'_>, body: Value) -> Rule<bool> {
-        let Place { kind, collection, scope, may_merge } = place;
+    pub(super) fn create_or_merge(
+        &mut self,
+        draft: &mut Draft,
+        target: TargetCollection<'_>,
+        body: Value,
+    ) -> RuleResult<bool> {
+        let TargetCollection { kind, collection, scope, allows_merge } = target;
         let same_name_id =
             self.site.by_name(kind, self.site_id(scope), &name_of(kind, &body)).map(|it| it.id().to_owned());
-        let imported_id = self.own(kind, scope, &draft.object.id).map(|it| it.id().to_owned());
+        let imported_id = self.previously_imported(kind, scope, &draft.object.id).map(|it| it.id().to_owned());
         match same_name_id.filter(|it| Some(it) != imported_id.as_ref()) {
             None => self.create(draft, kind, (collection, scope), body, imported_id),
-            Some(_) if !may_merge => {
+            Some(_) if !allows_merge => {
                 return Err(format!("another {} has this name here; rename one of them", kind_label(kind)));
             }
             Some(other_id) => {
                 (draft.object.notes, draft.object.result) = (Vec::new(), PlanResult::Kept);
                 let name = name_of(kind, &body);
-                draft.changed(
+                draft.note_changed(
                     "",
                     "",
                     &format!("it is merged with this site's {} {name}, whose settings stay", kind_label(kind)),
@@ -254,25 +277,27 @@ impl<'a> Planner<'a> {
         kind: &'static str,
         (collection, scope): (&str, &str),
         body: Value,
-        existing: Option<String>,
+        existing_id: Option<String>,
     ) {
-        let takes_id = self.takes_id(draft, existing.as_deref());
-        self.bind(draft, &existing.clone().unwrap_or(draft.placeholder()), true);
-        if existing.is_none() {
-            let planned = body.clone().merged(json!({"id": draft.placeholder(), SCOPE: self.site_id(scope)}));
+        let adopts_source_id = self.can_adopt_source_id(draft, existing_id.as_deref());
+        self.bind(draft, &existing_id.clone().unwrap_or(draft.placeholder()), true);
+        if existing_id.is_none() {
+            let planned = body.clone().merged(json!({"id": draft.placeholder(), SCOPE_KEY: self.site_id(scope)}));
             self.site.objects.entry(kind).or_default().push(planned);
         }
-        let (collection, digest) = (collection.to_owned(), self.digest(draft).filter(|_| existing.is_some()));
-        draft.action = Action::Create(Creation { collection, body, existing, digest, is_implicit: false, takes_id });
+        let (collection, digest) = (collection.to_owned(), self.stored_digest(draft).filter(|_| existing_id.is_some()));
+        draft.action =
+            Action::Create(Creation { collection, body, existing_id, digest, is_implicit: false, adopts_source_id });
     }
 
     /// `name`, or with a suffix if that is the name of another object of the source, so that the two stay apart.
     pub(super) fn distinct_name(&self, draft: &Draft, scope: &str, name: &str) -> String {
         let (kind, id) = (&*draft.object.kind, &draft.object.id);
-        let imported_name = self.own(kind, scope, id).map(|it| name_of(kind, it));
+        let imported_name = self.previously_imported(kind, scope, id).map(|it| name_of(kind, it));
         let is_taken = self.site.by_name(kind, self.site_id(scope), name).is_some_and(|other| {
-            let already_has_name =
-                imported_name.as_ref().is_some_and(|imported_name| folded(kind, imported_name) == folded(kind, name));
+            let already_has_name = imported_name
+                .as_ref()
+                .is_some_and(|imported_name| normalized_name(kind, imported_name) == normalized_name(kind, name));
             !already_has_name && self.binding_count(kind, other.id()) > 0
         });
         if is_taken { name_with_id_suffix(name, id) } else { name.to_owned() }
@@ -281,7 +306,7 @@ impl<'a> Planner<'a> {
     /// Gives `body` its [`Planner::distinct_name`].
     pub(super) fn make_name_distinct(&self, draft: &mut Draft, scope: &str, body: &mut Value) {
         let name = self.distinct_name(draft, scope, body.text("name"));
-        draft.replace(body, "", "name", &name, "another object of the source has this name");
+        draft.override_value(body, "", "name", &name, "another object of the source has this name");
     }
 }
 

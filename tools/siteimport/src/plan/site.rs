@@ -12,11 +12,11 @@ use serde_json::Value;
 
 use super::digest;
 use crate::inventory::{items, put};
-use crate::record::Record;
+use crate::record::ImportRecord;
 use crate::{Result, Target};
 
 /// The member with the id of the object that a name is unique in.
-pub(super) const SCOPE: &str = "_scope";
+pub(super) const SCOPE_KEY: &str = "_scope";
 const MARK_PREFIX: &str = "import/";
 /// Each kind, and the collection that lists it. That of a `*` precedes it.
 const COLLECTIONS: [(&str, &str); 22] = [
@@ -48,8 +48,8 @@ const COLLECTIONS: [(&str, &str); 22] = [
 pub(crate) struct TargetSite {
     /// By kind. A VM has only its id and name.
     pub(super) objects: BTreeMap<&'static str, Vec<Value>>,
-    /// By [`Mark::key`], of all sources.
-    pub(super) marks: BTreeMap<String, Mark>,
+    /// By [`ImportMark::key`], of all sources.
+    pub(super) marks: BTreeMap<String, ImportMark>,
     /// By the id of the VM.
     pub(super) imports: BTreeMap<String, VmImport>,
 }
@@ -70,7 +70,7 @@ impl VmImport {
 /// An annotation of the site, which distinguishes what an import has created from an unrelated object with its name.
 /// VMs have their records instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum ImportMark {
     /// Written before the object.
     Creating { name: String },
     /// `digest` is that of the requests.
@@ -79,9 +79,9 @@ pub(crate) enum Mark {
     Used { id: String },
 }
 
-impl Mark {
+impl ImportMark {
     pub(crate) fn key(source: &str, kind: &str, id: &str) -> String {
-        format!("{}{kind}/{id}", Mark::prefix(source))
+        format!("{}{kind}/{id}", ImportMark::prefix(source))
     }
 
     pub(super) fn prefix(source: &str) -> String {
@@ -90,27 +90,27 @@ impl Mark {
 
     pub(crate) fn text(&self) -> String {
         match self {
-            Mark::Creating { name } => format!("creating {name}"),
-            Mark::Created { id, digest } => format!("created {id} {digest}"),
-            Mark::Used { id } => format!("used {id}"),
+            ImportMark::Creating { name } => format!("creating {name}"),
+            ImportMark::Created { id, digest } => format!("created {id} {digest}"),
+            ImportMark::Used { id } => format!("used {id}"),
         }
     }
 
-    fn parse(text: &str) -> Option<Mark> {
+    fn parse(text: &str) -> Option<ImportMark> {
         match text.split_once(' ')? {
-            ("creating", name) => Some(Mark::Creating { name: name.into() }),
+            ("creating", name) => Some(ImportMark::Creating { name: name.into() }),
             ("created", rest) => {
-                rest.split_once(' ').map(|(id, it)| Mark::Created { id: id.into(), digest: it.into() })
+                rest.split_once(' ').map(|(id, it)| ImportMark::Created { id: id.into(), digest: it.into() })
             }
-            ("used", id) => Some(Mark::Used { id: id.into() }),
+            ("used", id) => Some(ImportMark::Used { id: id.into() }),
             _ => None,
         }
     }
 
     pub(super) fn id(&self) -> Option<&str> {
         match self {
-            Mark::Creating { .. } => None,
-            Mark::Created { id, .. } | Mark::Used { id } => Some(id),
+            ImportMark::Creating { .. } => None,
+            ImportMark::Created { id, .. } | ImportMark::Used { id } => Some(id),
         }
     }
 }
@@ -124,48 +124,50 @@ pub(crate) async fn annotations(target: &Target, object: &str) -> Result<BTreeMa
 impl TargetSite {
     pub(crate) async fn read(target: &Target) -> Result<TargetSite> {
         let marks = annotations(target, "site").await?.into_iter().filter(|(key, _)| key.starts_with(MARK_PREFIX));
-        let marks = marks.filter_map(|(key, text)| Some((key, Mark::parse(&text)?))).collect();
+        let marks = marks.filter_map(|(key, text)| Some((key, ImportMark::parse(&text)?))).collect();
         let mut site = TargetSite { marks, ..Default::default() };
-        let list = async |path: &str| target.ovirt("GET", path, &Value::Null).await.map(items);
+        let list = async |path: &str| target.ovirt_request("GET", path, &Value::Null).await.map(items);
         for (kind, pattern) in COLLECTIONS {
             let mut objects = Vec::new();
             match pattern.split_once("/*/") {
                 None => objects = list(pattern).await?,
                 Some((parents, name)) => {
-                    for parent in site.all(if parents == "clusters" { "cluster" } else { "data_center" }) {
+                    for parent in site.objects_of_kind(if parents == "clusters" { "cluster" } else { "data_center" }) {
                         let mut children = list(&format!("{parents}/{}/{name}", parent.id())).await?;
-                        children.iter_mut().for_each(|it| put(it, SCOPE, parent.id()));
+                        children.iter_mut().for_each(|it| put(it, SCOPE_KEY, parent.id()));
                         objects.extend(children);
                     }
                 }
             }
             if kind == "vnic_profile" {
-                objects.iter_mut().for_each(|it| it[SCOPE] = it.at("network/id").clone());
+                objects.iter_mut().for_each(|it| it[SCOPE_KEY] = it.at("network/id").clone());
             }
             site.objects.insert(kind, objects);
         }
         let query = SearchQuery { consistency: Some(Consistency::Linearizable), ..SearchQuery::default() };
         let vms = target.client.call(routes::vms_list().query(&query)).await?.items;
         site.objects.insert("vm", vms.iter().map(|it| serde_json::json!({"id": it.id, "name": it.name})).collect());
-        for Record { vm, name, source, phase, progress, .. } in Record::all(target).await? {
+        for ImportRecord { vm, name, source, phase, progress, .. } in ImportRecord::load_all(target).await? {
             let disks = progress.disks.keys().map(ToString::to_string).collect();
             site.imports.insert(vm.to_string(), VmImport { source, name, phase, disks });
         }
         Ok(site)
     }
 
-    pub(super) fn all(&self, kind: &str) -> &[Value] {
+    pub(super) fn objects_of_kind(&self, kind: &str) -> &[Value] {
         self.objects.get(kind).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn by_id(&self, kind: &str, id: &str) -> Option<&Value> {
-        self.all(kind).iter().find(|it| it.id() == id)
+        self.objects_of_kind(kind).iter().find(|it| it.id() == id)
     }
 
     /// `scope` is empty for a kind whose names are unique in the site.
     pub(super) fn by_name(&self, kind: &str, scope: &str, name: &str) -> Option<&Value> {
-        let lookup_name = folded(kind, name);
-        self.all(kind).iter().find(|it| it.text(SCOPE) == scope && folded(kind, &name_of(kind, it)) == lookup_name)
+        let lookup_name = normalized_name(kind, name);
+        self.objects_of_kind(kind)
+            .iter()
+            .find(|it| it.text(SCOPE_KEY) == scope && normalized_name(kind, &name_of(kind, it)) == lookup_name)
     }
 }
 
@@ -182,7 +184,7 @@ pub(crate) fn name_of(kind: &str, object: &Value) -> String {
 }
 
 /// Two names that this site does not distinguish have the same result.
-pub(super) fn folded(kind: &str, name: &str) -> String {
+pub(super) fn normalized_name(kind: &str, name: &str) -> String {
     let name = name.to_lowercase();
     match kind {
         "network" | "vnic_profile" | "affinity_group" | "affinity_label" => {

@@ -5,7 +5,7 @@ use ovirt::Tree;
 use serde_json::{Value, json};
 
 use super::draft::{Action, Request, VmRequests};
-use super::site::{Mark, VmImport};
+use super::site::{ImportMark, VmImport};
 use super::*;
 use crate::inventory::put;
 
@@ -17,7 +17,7 @@ const SUPER_USER: &str = "00000000-0000-0000-0000-000000000001";
 struct Case {
     source: Inventory,
     site: Vec<(&'static str, Value)>,
-    marks: Vec<(String, Mark)>,
+    marks: Vec<(String, ImportMark)>,
     imports: Vec<(&'static str, VmImportPhase)>,
     previous: SiteImportPlan,
 }
@@ -102,7 +102,7 @@ impl Planned {
     }
 
     fn vm(&self) -> &VmRequests {
-        let Action::Vm(vm) = &self.draft("v").action else { panic!("{:?}", self.draft("v").object) };
+        let Action::WriteVm(vm) = &self.draft("v").action else { panic!("{:?}", self.draft("v").object) };
         vm
     }
 
@@ -137,7 +137,7 @@ fn unknown_elements_and_unread_collections_are_listed_without_secrets() {
     case.set("vms", "novelty", "hunter2");
     case.set("vms", "os/cmdline", "password=hunter2");
     case.set("vms", "initialization/root_password", "hunter2");
-    case.source.unread.insert("bookmarks".into(), "denied".into());
+    case.source.read_errors.insert("bookmarks".into(), "denied".into());
     let planned = case.plan();
     for element in ["novelty", "os/cmdline", "initialization/root_password"] {
         assert_eq!(planned.note("v", element), Some(PlanResult::Dropped), "{element}");
@@ -205,7 +205,7 @@ fn a_profile_is_not_merged_with_one_that_has_no_filter() {
     case.site.push(("vnic_profile", json!({"id": "open", "name": "web", "_scope": "local"})));
     let planned = case.plan();
     let Action::Create(creation) = &planned.draft("p").action else { panic!() };
-    assert!(creation.existing.is_none() && creation.body["name"] != "web");
+    assert!(creation.existing_id.is_none() && creation.body["name"] != "web");
 }
 
 fn case_with_lun(unit: Value) -> Case {
@@ -245,7 +245,7 @@ fn a_direct_lun_keeps_its_position_among_the_images() {
         case.add("vms/v/diskattachments", json!({"id": id, "interface": "virtio", "bootable": bootable}));
     }
     // `add` has counted the earlier attachments again.
-    case.source.disk_users.clear();
+    case.source.attachment_counts.clear();
     let planned = case.plan();
     let order: Vec<_> = planned.vm().attachments().into_iter().map(|(disk, _)| disk.id()).collect();
     assert_eq!(order, ["system", "d", "spare"]);
@@ -288,7 +288,7 @@ fn unrelated_vms_and_disks_are_never_written() {
     case.imports.push(("moved", VmImportPhase::Moved));
     assert!(case.plan().is_dropped("v"));
     case.imports = vec![("v", VmImportPhase::CuttingOver)];
-    assert!(matches!(case.plan().draft("v").action, Action::Leave));
+    assert!(matches!(case.plan().draft("v").action, Action::LeaveUnchanged));
 }
 
 #[test]
@@ -297,9 +297,10 @@ fn an_object_with_the_same_name_is_noted_unless_the_import_has_created_it() {
     let before = case.plan().draft("c").object.clone();
     case.site.push(("cluster", json!({"id": "native", "name": "prod", "data_center": {"id": "here"}})));
     assert_eq!(case.plan().note("c", ""), Some(PlanResult::Changed));
-    case.marks = vec![(Mark::key("https://other.test", "cluster", "c"), Mark::Creating { name: "prod".into() })];
+    case.marks =
+        vec![(ImportMark::key("https://other.test", "cluster", "c"), ImportMark::Creating { name: "prod".into() })];
     assert_eq!(case.plan().note("c", ""), Some(PlanResult::Changed));
-    case.marks[0].0 = Mark::key(SOURCE, "cluster", "c");
+    case.marks[0].0 = ImportMark::key(SOURCE, "cluster", "c");
     assert_eq!(case.plan().draft("c").object, before);
 }
 

@@ -26,7 +26,7 @@ pub trait Source {
 
     /// All that the other methods may change about a VM, as the plan lists it. `enables_tracking` is whether
     /// [`Source::enable_tracking`] applies to one of its disks.
-    fn changes(&self, enables_tracking: bool) -> Vec<String>;
+    fn describe_changes(&self, enables_tracking: bool) -> Vec<String>;
 
     async fn vm(&self, vm: Uuid) -> Result<SourceVm>;
 
@@ -40,10 +40,10 @@ pub trait Source {
     async fn end_capture(&self, vm: Uuid, id: Uuid) -> Result;
 
     /// Without a capture, no guest may be using the disk.
-    async fn open(&self, disk: Uuid, capture: Option<&Capture>) -> Result<Self::Reader<'_>>;
+    async fn open_disk(&self, disk: Uuid, capture: Option<&Capture>) -> Result<Self::Reader<'_>>;
 
     /// Closes the reader of a killed importer, by its [`DiskReader::handle`]. It need not exist.
-    async fn close(&self, handle: &str) -> Result;
+    async fn close_reader(&self, handle: &str) -> Result;
 
     /// Fails if the source would not let the VM stay down and be disconnected.
     async fn check_cutover(&self, vm: Uuid) -> Result;
@@ -81,7 +81,7 @@ pub struct Capture {
     /// From which a later capture can be incremental.
     pub checkpoint: Option<String>,
     /// The disks whose changes since the requested checkpoint are known.
-    pub incremental: BTreeSet<Uuid>,
+    pub incremental_disks: BTreeSet<Uuid>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +92,7 @@ pub enum PowerAction {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Power {
+pub enum PowerState {
     Running,
     Down,
     /// The guest is starting, stopping, migrating or paused, or its state is unknown. With the source's name for that.
@@ -102,11 +102,11 @@ pub enum Power {
 
 pub struct SourceVm {
     pub id: Uuid,
-    pub power: Power,
+    pub power: PowerState,
     /// Differs after the VM has run.
-    pub last_run: String,
+    pub last_run_marker: String,
     /// Changes with the virtual hardware, but not with [`SourceVm::connections`] or the size of a disk.
-    pub definition: String,
+    pub definition_digest: String,
     /// Without the direct LUNs.
     pub disks: Vec<SourceDisk>,
     /// The ids of all its disks and direct LUNs, active or not.
@@ -117,12 +117,12 @@ pub struct SourceVm {
 pub struct SourceDisk {
     pub id: Uuid,
     pub name: String,
-    pub tracking: Tracking,
+    pub tracking: ChangeTracking,
 }
 
 /// Whether the source records which blocks of a disk change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tracking {
+pub enum ChangeTracking {
     On,
     Off,
     Unsupported,
@@ -131,7 +131,8 @@ pub enum Tracking {
 /// What lets a VM start by itself, and reach its data and its networks. The default is a VM that is cut off.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connections {
-    pub restarts: bool,
+    #[serde(rename = "restarts")]
+    pub is_highly_available: bool,
     pub disks: BTreeSet<Uuid>,
     pub nics: BTreeSet<Uuid>,
 }

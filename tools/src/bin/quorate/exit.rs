@@ -55,8 +55,8 @@ impl Failure {
         match self {
             Failure::Client(error) if error.is_not_found() => EXIT_NOT_FOUND,
             Failure::Client(ClientError::Problem(problem)) if names_missing_object(problem) => EXIT_NOT_FOUND,
-            Failure::Client(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => EXIT_UNREACHABLE,
-            Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => EXIT_USAGE,
+            Failure::Client(ClientError::Unreachable { .. } | ClientError::ConnectionLost { .. }) => EXIT_UNREACHABLE,
+            Failure::Client(ClientError::InvalidServerUrl { .. } | ClientError::NoServer) => EXIT_USAGE,
             Failure::Client(_) | Failure::Local(_) | Failure::OperationFailed(_) | Failure::Output(_) => EXIT_FAILURE,
             Failure::Usage(_) => EXIT_USAGE,
             Failure::NotFound(_) => EXIT_NOT_FOUND,
@@ -70,7 +70,8 @@ impl Failure {
         if matches!(self, Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe) {
             return ExitCode::SUCCESS;
         }
-        let text = output::text_of(format, &FailureView::of(self)).unwrap_or_else(|_| format!("quorate: {self}\n"));
+        let text =
+            output::render(format, &FailureView::from_failure(self)).unwrap_or_else(|_| format!("quorate: {self}\n"));
         eprint!("{text}");
         ExitCode::from(self.code())
     }
@@ -92,7 +93,7 @@ struct FailureView<'a> {
 }
 
 impl FailureView<'_> {
-    fn of(failure: &Failure) -> FailureView<'_> {
+    fn from_failure(failure: &Failure) -> FailureView<'_> {
         let problem = match failure {
             Failure::Client(ClientError::Problem(problem)) => Some(&**problem),
             _ => None,
@@ -125,7 +126,8 @@ mod tests {
         assert_eq!(rejected(Problem::from(&no_vm)).code(), 3);
         assert_eq!(rejected(Problem::from(&Rejection::AlreadyInitialised)).code(), 1);
         assert_eq!(rejected(Problem::new(Code::NotFound, "no such token")).code(), 3);
-        let unreachable = ClientError::Unreachable { whom: "x".into(), why: "refused".into(), next: "start it" };
+        let unreachable =
+            ClientError::Unreachable { server: "x".into(), reason: "refused".into(), next_step: "start it" };
         assert_eq!(Failure::Client(unreachable).code(), 4);
         assert_eq!(Failure::WaitTimeout(String::new()).code(), 5);
         assert_eq!(Failure::Usage(String::new()).code(), 2);
@@ -143,13 +145,16 @@ mod tests {
     #[test]
     fn failure_is_printed_in_the_requested_format() {
         let failure = rejected(Problem::new(Code::NotFound, "no such token"));
-        let text = output::text_of(Format::Json, &FailureView::of(&failure)).unwrap();
+        let text = output::render(Format::Json, &FailureView::from_failure(&failure)).unwrap();
         let read: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&read["error"], &read["exit_code"]), (&"no such token".into(), &3.into()));
         assert_eq!(read["problem"]["type"], "urn:quorate:problem:not-found");
         let late = Failure::WaitTimeout("gave up".to_owned());
-        assert_eq!(output::text_of(Format::Yaml, &FailureView::of(&late)).unwrap(), "error: gave up\nexit_code: 5\n");
-        assert_eq!(output::text_of(Format::Table, &FailureView::of(&late)).unwrap(), "quorate: gave up\n");
+        assert_eq!(
+            output::render(Format::Yaml, &FailureView::from_failure(&late)).unwrap(),
+            "error: gave up\nexit_code: 5\n"
+        );
+        assert_eq!(output::render(Format::Table, &FailureView::from_failure(&late)).unwrap(), "quorate: gave up\n");
     }
 
     #[test]

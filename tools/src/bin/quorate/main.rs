@@ -29,6 +29,8 @@ use std::process::ExitCode;
 use args::Format;
 use exit::Failure;
 
+const EXIT_USAGE: u8 = 2;
+
 fn main() -> ExitCode {
     let (cli, matches) = match parse(&Vec::from_iter(std::env::args_os())) {
         Ok(parsed) => parsed,
@@ -51,7 +53,7 @@ fn main() -> ExitCode {
 }
 
 fn parse(raw_args: &[OsString]) -> Result<(args::Cli, clap::ArgMatches), ExitCode> {
-    if let Some(parsed) = syntax::parse_plain(raw_args) {
+    if let Some(parsed) = syntax::parse_without_shortcuts(raw_args) {
         return Ok(parsed);
     }
     let mut root = syntax::command();
@@ -64,10 +66,10 @@ fn report_usage(root: &clap::Command, error: &clap::Error, raw_args: &[OsString]
     if format != Format::Table && error.use_stderr() {
         return Failure::Usage(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(format);
     }
-    let Some(help) = syntax::help::replacement(root, error, raw_args) else { error.exit() };
+    let Some(help) = syntax::help::custom_help(root, error, raw_args) else { error.exit() };
     if error.use_stderr() {
         eprint!("{help}");
-        return ExitCode::from(2);
+        return ExitCode::from(EXIT_USAGE);
     }
     output::print(&help).map_or_else(|failure| failure.report(format), |()| ExitCode::SUCCESS)
 }

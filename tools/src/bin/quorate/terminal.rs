@@ -6,32 +6,34 @@ use nix::sys::termios::{self, SetArg, Termios};
 use tokio::sync::mpsc;
 
 /// `Ctrl-]`, as in telnet and virsh.
-pub(crate) const ESCAPE: u8 = 0x1d;
+pub(crate) const ESCAPE_KEY: u8 = 0x1d;
 
 /// Puts standard input into raw mode and restores it on drop. Does nothing for a pipe.
-pub(crate) struct RawMode(Option<Termios>);
+pub(crate) struct RawMode {
+    saved_termios: Option<Termios>,
+}
 
 impl RawMode {
     pub(crate) fn enter() -> io::Result<RawMode> {
         let stdin = io::stdin();
         if !stdin.is_terminal() {
-            return Ok(RawMode(None));
+            return Ok(RawMode { saved_termios: None });
         }
         let saved_termios = termios::tcgetattr(&stdin)?;
         let mut raw = saved_termios.clone();
         termios::cfmakeraw(&mut raw);
         termios::tcsetattr(&stdin, SetArg::TCSANOW, &raw)?;
-        Ok(RawMode(Some(saved_termios)))
+        Ok(RawMode { saved_termios: Some(saved_termios) })
     }
 
     pub(crate) fn is_terminal(&self) -> bool {
-        self.0.is_some()
+        self.saved_termios.is_some()
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        if let Some(saved_termios) = &self.0 {
+        if let Some(saved_termios) = &self.saved_termios {
             // A closed terminal cannot be restored.
             let _ = termios::tcsetattr(io::stdin(), SetArg::TCSANOW, saved_termios);
         }
@@ -55,8 +57,8 @@ pub(crate) fn stdin_channel() -> mpsc::Receiver<Vec<u8>> {
 }
 
 /// Returns the bytes to send and whether the escape key was pressed. In a pipe, the escape byte is data.
-pub(crate) fn before_escape(keys: &[u8], is_terminal: bool) -> (&[u8], bool) {
-    match keys.iter().position(|key| *key == ESCAPE) {
+pub(crate) fn split_at_escape(keys: &[u8], is_terminal: bool) -> (&[u8], bool) {
+    match keys.iter().position(|key| *key == ESCAPE_KEY) {
         Some(index) if is_terminal => (&keys[..index], true),
         _ => (keys, false),
     }
@@ -68,8 +70,8 @@ mod tests {
 
     #[test]
     fn the_escape_ends_a_terminals_session_and_is_data_in_a_pipe() {
-        assert_eq!(before_escape(b"ls\n", true), (&b"ls\n"[..], false));
-        assert_eq!(before_escape(b"ls\x1drm", true), (&b"ls"[..], true));
-        assert_eq!(before_escape(b"ls\x1drm", false), (&b"ls\x1drm"[..], false));
+        assert_eq!(split_at_escape(b"ls\n", true), (&b"ls\n"[..], false));
+        assert_eq!(split_at_escape(b"ls\x1drm", true), (&b"ls"[..], true));
+        assert_eq!(split_at_escape(b"ls\x1drm", false), (&b"ls\x1drm"[..], false));
     }
 }

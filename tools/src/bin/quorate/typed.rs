@@ -9,12 +9,12 @@ use serde::de::{Error as _, IntoDeserializer, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_norway::{Error, Value};
 
-pub(crate) struct Lenient(pub Value);
+pub(crate) struct LenientDeserializer(pub Value);
 
-impl IntoDeserializer<'_, Error> for Lenient {
-    type Deserializer = Lenient;
+impl IntoDeserializer<'_, Error> for LenientDeserializer {
+    type Deserializer = LenientDeserializer;
 
-    fn into_deserializer(self) -> Lenient {
+    fn into_deserializer(self) -> LenientDeserializer {
         self
     }
 }
@@ -30,7 +30,7 @@ macro_rules! numbers {
     };
 }
 
-impl<'de> Deserializer<'de> for Lenient {
+impl<'de> Deserializer<'de> for LenientDeserializer {
     type Error = Error;
 
     numbers! {
@@ -98,13 +98,14 @@ impl<'de> Deserializer<'de> for Lenient {
             Value::Null => Vec::new(),
             single => vec![single],
         };
-        SeqDeserializer::new(items.into_iter().map(Lenient)).deserialize_seq(visitor)
+        SeqDeserializer::new(items.into_iter().map(LenientDeserializer)).deserialize_seq(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Mapping(fields) => {
-                let fields = fields.into_iter().map(|(name, value)| (Lenient(name), Lenient(value)));
+                let fields =
+                    fields.into_iter().map(|(name, value)| (LenientDeserializer(name), LenientDeserializer(value)));
                 MapDeserializer::new(fields).deserialize_map(visitor)
             }
             other => other.deserialize_map(visitor),

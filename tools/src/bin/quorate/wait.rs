@@ -43,7 +43,7 @@ where
 }
 
 /// Polls a job or a task. Every error ends the wait. The status is the message of `bar`.
-pub(crate) async fn until_ended<T, F>(
+pub(crate) async fn until_without_retry<T, F>(
     bar: &ProgressBar,
     subject: &str,
     timeout: Option<Duration>,
@@ -69,7 +69,7 @@ where
     let mut interval = if retries_transient { POLL_INTERVAL } else { FIRST_POLL_INTERVAL };
     loop {
         let response = match timeout {
-            Some(timeout) => before_timeout(subject, timeout, started, poll()).await?,
+            Some(timeout) => with_timeout(subject, timeout, started, poll()).await?,
             None => poll().await,
         };
         let status = match response {
@@ -91,7 +91,7 @@ where
 }
 
 /// Ends a request to a host that hangs, which the client would otherwise repeat beyond the timeout of the wait.
-pub(crate) async fn before_timeout<F: Future>(
+pub(crate) async fn with_timeout<F: Future>(
     subject: &str,
     timeout: Duration,
     started: Instant,

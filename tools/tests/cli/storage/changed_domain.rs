@@ -91,7 +91,7 @@ fn a_default_uuid_and_mac_address_that_are_in_use_are_replaced_and_reported() {
     let (first, second) = (site_with_vm(&dir), dir.site("second"));
     first.ok("vm set db --nic id=lan,bridge=br0");
     let id = first.json("vm show db")["item"]["id"].as_str().unwrap().to_owned();
-    let mac = Nic::new("lan", "br0").mac_of(id.parse().unwrap());
+    let mac = Nic::new("lan", "br0").effective_mac(id.parse().unwrap());
     second.ok(&format!("vm create copy {GUEST} --cdrom none --smbios uuid={id} --nic id=lan,bridge=br0,mac={mac}"));
     first.release_domain("one");
 

@@ -5,10 +5,11 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// The qcow2 default.
 pub(crate) const CLUSTER_BYTES: u64 = 64 << 10;
 const FILLER_BYTE: u8 = 0xa5;
+const BLOCK_HEADER_BYTES: usize = 16;
 
 /// What a block must contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expected {
+pub(crate) enum ExpectedContent {
     Zeros,
     Tag(u64),
     /// Earlier runs may have overwritten the block.
@@ -16,7 +17,7 @@ pub(crate) enum Expected {
 }
 
 /// The first bytes of a block. The remaining bytes are the same in all blocks.
-pub(crate) fn stamp(offset: u64, tag: u64) -> [u64; 2] {
+pub(crate) fn block_header(offset: u64, tag: u64) -> [u64; 2] {
     [offset.to_le(), tag.to_le()]
 }
 
@@ -24,18 +25,20 @@ pub(crate) fn stamp(offset: u64, tag: u64) -> [u64; 2] {
 pub(crate) fn blocks(offset: u64, bytes: u64, tag: u64) -> Vec<u8> {
     let mut data = vec![FILLER_BYTE; bytes as usize];
     for (index, block) in (0..).zip(data.chunks_mut(BLOCK_BYTES as usize)) {
-        block[..16].copy_from_slice(stamp(offset + index * BLOCK_BYTES, tag).map(u64::to_ne_bytes).as_flattened());
+        block[..BLOCK_HEADER_BYTES]
+            .copy_from_slice(block_header(offset + index * BLOCK_BYTES, tag).map(u64::to_ne_bytes).as_flattened());
     }
     data
 }
 
-impl Expected {
+impl ExpectedContent {
     pub(crate) fn matches(self, offset: u64, block: &[u8]) -> bool {
         match self {
             Self::Zeros => block == [0; BLOCK_BYTES as usize],
             Self::Tag(tag) => block == blocks(offset, BLOCK_BYTES, tag),
             Self::AnyTag => {
-                block[..8] == offset.to_le_bytes() && block[16..] == [FILLER_BYTE; BLOCK_BYTES as usize - 16]
+                block[..size_of::<u64>()] == offset.to_le_bytes()
+                    && block[BLOCK_HEADER_BYTES..] == [FILLER_BYTE; BLOCK_BYTES as usize - BLOCK_HEADER_BYTES]
             }
         }
     }
@@ -48,11 +51,11 @@ mod tests {
     #[test]
     fn a_misplaced_stale_or_damaged_block_does_not_match() {
         let mut block = blocks(4096, 8192, 7).split_off(4096);
-        assert!(Expected::Tag(7).matches(8192, &block) && Expected::AnyTag.matches(8192, &block));
-        assert!(!Expected::Tag(7).matches(4096, &block) && !Expected::AnyTag.matches(4096, &block));
-        assert!(!Expected::Tag(8).matches(8192, &block) && !Expected::Zeros.matches(8192, &block));
+        assert!(ExpectedContent::Tag(7).matches(8192, &block) && ExpectedContent::AnyTag.matches(8192, &block));
+        assert!(!ExpectedContent::Tag(7).matches(4096, &block) && !ExpectedContent::AnyTag.matches(4096, &block));
+        assert!(!ExpectedContent::Tag(8).matches(8192, &block) && !ExpectedContent::Zeros.matches(8192, &block));
         block[4095] ^= 1;
-        assert!(!Expected::Tag(7).matches(8192, &block) && !Expected::AnyTag.matches(8192, &block));
-        assert!(!Expected::AnyTag.matches(0, &[0; 4096]));
+        assert!(!ExpectedContent::Tag(7).matches(8192, &block) && !ExpectedContent::AnyTag.matches(8192, &block));
+        assert!(!ExpectedContent::AnyTag.matches(0, &[0; 4096]));
     }
 }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, ensure};
 use virtio_bindings::virtio_blk::{VIRTIO_BLK_S_OK, VIRTIO_BLK_T_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
 
-use super::content::{self, BLOCK_BYTES, CLUSTER_BYTES, Expected};
+use super::content::{self, BLOCK_BYTES, CLUSTER_BYTES, ExpectedContent};
 use super::images::Image;
-use super::load::Load;
+use super::load::Workload;
 use crate::ram::Ram;
 use crate::ring::{Buffer, Ring};
 use crate::sample::{DeviceThreads, Recorder, Sample};
@@ -31,8 +31,8 @@ enum Request {
 /// The memory of one request. Its index is the head of the request's chain.
 struct Slot {
     /// The header, followed by the status byte.
-    header: u64,
-    data: u64,
+    header_address: u64,
+    data_address: u64,
     in_flight: Option<(Request, Instant)>,
 }
 
@@ -40,28 +40,28 @@ struct Driver<'a> {
     ram: &'a Ram,
     ring: Ring<'a>,
     image: &'a Image,
-    load: Load,
+    load: Workload,
     /// Readers, then writers, then one slot for verification.
     slots: Vec<Slot>,
     buffers: Vec<Buffer>,
     issued: u64,
     /// Identifies the writes of this run.
     tag: u64,
-    written: Vec<u64>,
+    written_offsets: Vec<u64>,
     /// The offset of each reader's last read, whose data is still in its slot.
-    last_reads: Vec<Option<u64>>,
+    last_read_offsets: Vec<Option<u64>>,
 }
 
 pub(crate) fn run<'a>(
     ram: &'a Ram,
     ring: Ring<'a>,
     image: &'a Image,
-    load: Load,
+    load: Workload,
     duration: Duration,
     device: DeviceThreads,
 ) -> Result<Sample> {
     let mut driver = Driver::new(ram, ring, image, load)?;
-    if load.order.repeats() {
+    if load.pattern.repeats() {
         // Warm up, so that metadata caches are filled and worker threads are started.
         driver.apply_load(duration / 4, &mut Recorder::start(device)?)?;
     }
@@ -73,11 +73,11 @@ pub(crate) fn run<'a>(
 }
 
 impl<'a> Driver<'a> {
-    fn new(ram: &'a Ram, ring: Ring<'a>, image: &'a Image, load: Load) -> Result<Self> {
+    fn new(ram: &'a Ram, ring: Ring<'a>, image: &'a Image, load: Workload) -> Result<Self> {
         let slot = |_| {
-            let data = ram.allocate(load.bytes.max(CLUSTER_BYTES));
-            ram.write_bytes(data, &content::blocks(u64::MAX / 2, load.bytes, 0));
-            Slot { header: ram.allocate(u64::from(HEADER_BYTES) + 1), data, in_flight: None }
+            let data_address = ram.allocate(load.request_bytes.max(CLUSTER_BYTES));
+            ram.write_bytes(data_address, &content::blocks(u64::MAX / 2, load.request_bytes, 0));
+            Slot { header_address: ram.allocate(u64::from(HEADER_BYTES) + 1), data_address, in_flight: None }
         };
         Ok(Self {
             ram,
@@ -88,8 +88,8 @@ impl<'a> Driver<'a> {
             buffers: Vec::new(),
             issued: 0,
             tag: SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64,
-            written: Vec::new(),
-            last_reads: vec![None; load.readers.into()],
+            written_offsets: Vec::new(),
+            last_read_offsets: vec![None; load.readers.into()],
         })
     }
 
@@ -98,7 +98,7 @@ impl<'a> Driver<'a> {
         let started = Instant::now();
         let mut in_flight = 0;
         for head in 0..self.load.readers + self.load.writers {
-            in_flight += u32::from(self.submit_next(head, started)?);
+            in_flight += u32::from(self.try_submit_next(head, started)?);
         }
         while in_flight > 0 {
             let (head, request, submitted) = self.complete()?;
@@ -106,9 +106,9 @@ impl<'a> Driver<'a> {
             // In a mixed load, the p99 is that of the reads.
             let is_timed = self.load.readers == 0 || head < self.load.readers;
             recorder.record(is_timed.then(|| now - submitted));
-            if self.load.flushes && matches!(request, Request::Write { .. }) {
+            if self.load.flush_after_write && matches!(request, Request::Write { .. }) {
                 self.submit(head, Request::Flush, now)?;
-            } else if now - started >= duration || !self.submit_next(head, now)? {
+            } else if now - started >= duration || !self.try_submit_next(head, now)? {
                 in_flight -= 1;
             }
         }
@@ -116,17 +116,17 @@ impl<'a> Driver<'a> {
     }
 
     /// Returns false if the load has no further request.
-    fn submit_next(&mut self, head: u16, now: Instant) -> Result<bool> {
+    fn try_submit_next(&mut self, head: u16, now: Instant) -> Result<bool> {
         let Some(offset) = self.load.offset(self.issued, self.image.bytes) else {
             return Ok(false);
         };
         self.issued += 1;
-        let bytes = self.load.bytes;
-        let request = if let Some(last_read) = self.last_reads.get_mut(usize::from(head)) {
+        let bytes = self.load.request_bytes;
+        let request = if let Some(last_read) = self.last_read_offsets.get_mut(usize::from(head)) {
             *last_read = Some(offset);
             Request::Read { offset, bytes }
         } else {
-            self.written.push(offset);
+            self.written_offsets.push(offset);
             Request::Write { offset, bytes }
         };
         self.submit(head, request, now).map(|()| true)
@@ -142,16 +142,17 @@ impl<'a> Driver<'a> {
         };
         if kind == VIRTIO_BLK_T_OUT {
             for buffer_offset in (0..bytes).step_by(BLOCK_BYTES as usize) {
-                self.ram.write(slot.data + buffer_offset, content::stamp(offset + buffer_offset, self.tag));
+                self.ram
+                    .write(slot.data_address + buffer_offset, content::block_header(offset + buffer_offset, self.tag));
             }
         }
-        let status = slot.header + u64::from(HEADER_BYTES);
-        self.ram.write(slot.header, [u64::from(kind), offset / SECTOR_BYTES]);
+        let status = slot.header_address + u64::from(HEADER_BYTES);
+        self.ram.write(slot.header_address, [u64::from(kind), offset / SECTOR_BYTES]);
         self.ram.write(status, STATUS_UNSET);
         self.buffers.clear();
-        self.buffers.push(Buffer { address: slot.header, len: HEADER_BYTES, writable: false });
+        self.buffers.push(Buffer { address: slot.header_address, len: HEADER_BYTES, writable: false });
         self.buffers.extend((0..bytes).step_by(SEGMENT_BYTES as usize).map(|buffer_offset| Buffer {
-            address: slot.data + buffer_offset,
+            address: slot.data_address + buffer_offset,
             len: (bytes - buffer_offset).min(SEGMENT_BYTES) as u32,
             writable: kind == VIRTIO_BLK_T_IN,
         }));
@@ -166,40 +167,43 @@ impl<'a> Driver<'a> {
         let in_flight = self.slots.get_mut(usize::from(head)).and_then(|slot| slot.in_flight.take());
         let (request, submitted) =
             in_flight.with_context(|| format!("chain {head} completed, but was not in flight"))?;
-        let status: u8 = self.ram.read(self.slots[usize::from(head)].header + u64::from(HEADER_BYTES));
+        let status: u8 = self.ram.read(self.slots[usize::from(head)].header_address + u64::from(HEADER_BYTES));
         ensure!(u32::from(status) == VIRTIO_BLK_S_OK, "{request:?} failed with status {status}");
         Ok((head, request, submitted))
     }
 
     /// Checks the data of the last timed reads, and reads back the whole clusters of a sample of the writes.
     fn verify(&mut self) -> Result<()> {
-        let written: HashSet<u64> = self.written.iter().copied().collect();
-        for (slot, offset) in self.slots.iter().zip(&self.last_reads) {
+        let written: HashSet<u64> = self.written_offsets.iter().copied().collect();
+        for (slot, offset) in self.slots.iter().zip(&self.last_read_offsets) {
             if let Some(offset) = offset {
                 // These reads may have run before a write to the same block, so the writes are not considered.
-                self.check(slot.data, *offset, self.load.bytes, &HashSet::new())?;
+                self.verify_blocks(slot.data_address, *offset, self.load.request_bytes, &HashSet::new())?;
             }
         }
         let head = self.load.readers + self.load.writers;
         self.submit(head, Request::Flush, Instant::now())?;
         self.complete()?;
-        let bytes = self.load.bytes.max(CLUSTER_BYTES);
-        for index in (0..self.written.len()).step_by(self.written.len().div_ceil(MAX_VERIFIED_WRITES).max(1)) {
-            let offset = self.written[index] / bytes * bytes;
+        let bytes = self.load.request_bytes.max(CLUSTER_BYTES);
+        for index in
+            (0..self.written_offsets.len()).step_by(self.written_offsets.len().div_ceil(MAX_VERIFIED_WRITES).max(1))
+        {
+            let offset = self.written_offsets[index] / bytes * bytes;
             self.submit(head, Request::Read { offset, bytes }, Instant::now())?;
             self.complete()?;
-            self.check(self.slots[usize::from(head)].data, offset, bytes, &written)?;
+            self.verify_blocks(self.slots[usize::from(head)].data_address, offset, bytes, &written)?;
         }
         Ok(())
     }
 
     /// Compares the data at `address` with what the disk must contain after the writes at the offsets `written`.
-    fn check(&self, address: u64, offset: u64, bytes: u64, written: &HashSet<u64>) -> Result<()> {
+    fn verify_blocks(&self, address: u64, offset: u64, bytes: u64, written: &HashSet<u64>) -> Result<()> {
         for block_offset in (0..bytes).step_by(BLOCK_BYTES as usize) {
             let (offset, block) =
                 (offset + block_offset, self.ram.read_bytes(address + block_offset, BLOCK_BYTES as usize));
-            let is_written = written.contains(&(offset / self.load.bytes * self.load.bytes));
-            let expected = if is_written { Expected::Tag(self.tag) } else { (self.image.content)(offset) };
+            let is_written = written.contains(&(offset / self.load.request_bytes * self.load.request_bytes));
+            let expected =
+                if is_written { ExpectedContent::Tag(self.tag) } else { (self.image.expected_content)(offset) };
             let block_prefix = &block[..24];
             ensure!(
                 expected.matches(offset, &block),

@@ -8,13 +8,13 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::images::Image;
-use super::load::{Load, Order};
+use super::load::{AccessPattern, Workload};
 use crate::sample::Sample;
 use crate::tool;
 
-pub(crate) fn measure(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
+pub(crate) fn measure(image: &Image, load: Workload, duration: Duration) -> Result<Sample> {
     let direction = if load.writers == 0 { "read" } else { "write" };
-    let random_prefix = if load.order == Order::Random { "rand" } else { "" };
+    let random_prefix = if load.pattern == AccessPattern::Random { "rand" } else { "" };
     // fio's writes would destroy the content that the other sides verify, so they go to a copy.
     let original = &image.layers[0].path;
     let path = if load.writers == 0 { original.clone() } else { original.with_extension("fio") };
@@ -30,7 +30,7 @@ pub(crate) fn measure(image: &Image, load: Load, duration: Duration) -> Result<S
         // A colon separates file names.
         format!("--filename={}", path.display().to_string().replace(':', "\\:")),
         format!("--rw={random_prefix}{direction}"),
-        format!("--bs={}", load.bytes),
+        format!("--bs={}", load.request_bytes),
         format!("--iodepth={}", load.readers + load.writers),
         format!("--runtime={}ms", duration.as_millis().max(1)),
     ]);

@@ -10,6 +10,20 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+const FUSE_ASYNC_READ: u32 = 1;
+const FUSE_BIG_WRITES: u32 = 1 << 5;
+const FUSE_ASYNC_DIO: u32 = 1 << 15;
+const FUSE_MAX_PAGES: u32 = 1 << 22;
+const FOPEN_DIRECT_IO: u64 = 1;
+const FOPEN_PARALLEL_DIRECT_WRITES: u64 = 1 << 6;
+const IO_POSITION_OFFSET: usize = 8;
+const IO_SIZE_OFFSET: usize = 16;
+const SETATTR_SIZE_OFFSET: usize = 16;
+const FALLOCATE_MODE_OFFSET: usize = 24;
+const BLOCK_BYTES: u32 = 4096;
+const PAGE_BYTES: u32 = 4096;
+const NAME_MAX_BYTES: u32 = 255;
+
 const OPCODE_OFFSET: usize = 4;
 const UNIQUE_OFFSET: usize = 8;
 const NODE_ID_OFFSET: usize = 16;
@@ -39,10 +53,9 @@ const FUSE_INTERRUPT: u32 = 36;
 const FUSE_BATCH_FORGET: u32 = 42;
 const FUSE_FALLOCATE: u32 = 43;
 
-/// ASYNC_READ, BIG_WRITES, ASYNC_DIO and MAX_PAGES.
-const INIT_FLAGS: u32 = 1 | 1 << 5 | 1 << 15 | 1 << 22;
-/// DIRECT_IO and PARALLEL_DIRECT_WRITES. The kernel still serializes the writes that extend a file.
-const OPEN_FLAGS: u64 = 1 | 1 << 6;
+const INIT_FLAGS: u32 = FUSE_ASYNC_READ | FUSE_BIG_WRITES | FUSE_ASYNC_DIO | FUSE_MAX_PAGES;
+/// The kernel still serializes the writes that extend a file.
+const OPEN_FLAGS: u64 = FOPEN_DIRECT_IO | FOPEN_PARALLEL_DIRECT_WRITES;
 const MAX_BACKGROUND_REQUESTS: u32 = 1024;
 const SETATTR_SIZE: u32 = 1 << 3;
 
@@ -56,12 +69,12 @@ pub(crate) struct FileSystem {
     /// By node ID minus 1, starting with the directory.
     nodes: Vec<PathBuf>,
     /// By file handle, which is the ID of the request that opened the file.
-    open: HashMap<u64, File>,
+    open_files: HashMap<u64, File>,
 }
 
 impl FileSystem {
     pub(crate) fn new(directory: &Path) -> Self {
-        Self { nodes: vec![directory.to_owned()], open: HashMap::new() }
+        Self { nodes: vec![directory.to_owned()], open_files: HashMap::new() }
     }
 
     /// Executes a request from the kernel. Some requests have no response.
@@ -85,11 +98,11 @@ impl FileSystem {
     }
 
     fn execute(&mut self, opcode: u32, id: u64, node: u64, body: &[u8]) -> io::Result<Vec<u8>> {
-        let file = || self.open.get(&u64_at(body, 0)).ok_or(io::Error::from_raw_os_error(libc::EBADF));
+        let file = || self.open_files.get(&u64_at(body, 0)).ok_or(io::Error::from_raw_os_error(libc::EBADF));
         match opcode {
             FUSE_INIT => {
                 // The background limit and the congestion threshold share a word.
-                let (background, max_pages) = (MAX_BACKGROUND_REQUESTS * 0x1_0001, MAX_WRITE_BYTES / 4096);
+                let (background, max_pages) = (MAX_BACKGROUND_REQUESTS * 0x1_0001, MAX_WRITE_BYTES / PAGE_BYTES);
                 Ok([
                     u32s_to_bytes(&[FUSE_MAJOR, FUSE_MINOR, 0, INIT_FLAGS, background, MAX_WRITE_BYTES, 1, max_pages]),
                     vec![0; 32],
@@ -106,36 +119,38 @@ impl FileSystem {
             }
             FUSE_GETATTR | FUSE_SETATTR => {
                 if opcode == FUSE_SETATTR && u32_at(body, 0) & SETATTR_SIZE != 0 {
-                    File::options().write(true).open(self.path(node))?.set_len(u64_at(body, 16))?;
+                    File::options().write(true).open(self.path(node))?.set_len(u64_at(body, SETATTR_SIZE_OFFSET))?;
                 }
                 Ok([u64s_to_bytes(&[CACHE_VALID_SECONDS, 0]), self.attributes(node)?].concat())
             }
             FUSE_OPEN => {
-                self.open.insert(id, File::options().read(true).write(true).open(self.path(node))?);
+                self.open_files.insert(id, File::options().read(true).write(true).open(self.path(node))?);
                 Ok(u64s_to_bytes(&[id, OPEN_FLAGS]))
             }
             FUSE_READ => {
-                let mut data = vec![0; u32_at(body, 16) as usize];
-                let bytes = file()?.read_at(&mut data, u64_at(body, 8))?;
+                let mut data = vec![0; u32_at(body, IO_SIZE_OFFSET) as usize];
+                let bytes = file()?.read_at(&mut data, u64_at(body, IO_POSITION_OFFSET))?;
                 data.truncate(bytes);
                 Ok(data)
             }
             FUSE_WRITE => {
-                file()?.write_all_at(&body[WRITE_IN_BYTES..], u64_at(body, 8))?;
-                Ok(u32s_to_bytes(&[u32_at(body, 16), 0]))
+                file()?.write_all_at(&body[WRITE_IN_BYTES..], u64_at(body, IO_POSITION_OFFSET))?;
+                Ok(u32s_to_bytes(&[u32_at(body, IO_SIZE_OFFSET), 0]))
             }
             FUSE_FALLOCATE => {
-                let mode = FallocateFlags::from_bits_retain(u32_at(body, 24));
-                fallocate(file()?, mode, u64_at(body, 8), u64_at(body, 16))?;
+                let mode = FallocateFlags::from_bits_retain(u32_at(body, FALLOCATE_MODE_OFFSET));
+                fallocate(file()?, mode, u64_at(body, IO_POSITION_OFFSET), u64_at(body, IO_SIZE_OFFSET))?;
                 Ok(Vec::new())
             }
             FUSE_RELEASE => {
-                self.open.remove(&u64_at(body, 0));
+                self.open_files.remove(&u64_at(body, 0));
                 Ok(Vec::new())
             }
             // The images are temporary, so a flush costs only the latency.
             FUSE_FSYNC => Ok(Vec::new()),
-            FUSE_STATFS => Ok([vec![0; 40], u32s_to_bytes(&[4096, 255, 4096]), vec![0; 28]].concat()),
+            FUSE_STATFS => {
+                Ok([vec![0; 40], u32s_to_bytes(&[BLOCK_BYTES, NAME_MAX_BYTES, BLOCK_BYTES]), vec![0; 28]].concat())
+            }
             _ => Err(io::Error::from_raw_os_error(libc::ENOSYS)),
         }
     }
@@ -148,7 +163,7 @@ impl FileSystem {
     fn attributes(&self, node: u64) -> io::Result<Vec<u8>> {
         let metadata = self.path(node).metadata()?;
         let sizes = u64s_to_bytes(&[node, metadata.len(), metadata.blocks(), 0, 0, 0]);
-        Ok([sizes, u32s_to_bytes(&[0, 0, 0, metadata.mode(), 1, 0, 0, 0, 4096, 0])].concat())
+        Ok([sizes, u32s_to_bytes(&[0, 0, 0, metadata.mode(), 1, 0, 0, 0, BLOCK_BYTES, 0])].concat())
     }
 }
 

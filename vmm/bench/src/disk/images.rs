@@ -13,7 +13,7 @@ use rustix::fs::{Advice, fadvise};
 use tempfile::{TempDir, TempPath};
 use vmm_control::{BackingImage, DiskFormat};
 
-use super::content::{self, CLUSTER_BYTES, Expected};
+use super::content::{self, CLUSTER_BYTES, ExpectedContent};
 use super::slow_storage::SlowStorage;
 use crate::tool;
 
@@ -41,20 +41,22 @@ pub(crate) struct Image {
     pub layers: Vec<BackingImage>,
     pub bytes: u64,
     /// The content at an offset before a run.
-    pub content: fn(u64) -> Expected,
+    pub expected_content: fn(u64) -> ExpectedContent,
     /// Deletes an image that is used for one run.
-    single_use: Option<TempPath>,
+    single_use_file: Option<TempPath>,
 }
 
 impl Image {
-    fn new(paths: &[&Path], format: DiskFormat, bytes: u64, content: fn(u64) -> Expected) -> Self {
+    fn new(paths: &[&Path], format: DiskFormat, bytes: u64, expected_content: fn(u64) -> ExpectedContent) -> Self {
         let layers = paths.iter().map(|path| BackingImage { path: path.to_path_buf(), format }).collect();
-        Self { layers, bytes, content, single_use: None }
+        Self { layers, bytes, expected_content, single_use_file: None }
     }
 
     /// Runs `qemu-img check` on an image in which a run has allocated clusters.
     pub(crate) fn check_metadata(&self) -> Result<()> {
-        self.single_use.as_ref().map_or(Ok(()), |path| tool::run(qemu_img("check -U -f qcow2").arg(path)).map(drop))
+        self.single_use_file
+            .as_ref()
+            .map_or(Ok(()), |path| tool::run(qemu_img("check -U -f qcow2").arg(path)).map(drop))
     }
 }
 
@@ -79,7 +81,7 @@ impl Images {
             return Ok(Rc::clone(image));
         }
         let image = Rc::new(self.create(kind)?);
-        if image.single_use.is_none() {
+        if image.single_use_file.is_none() {
             self.created.borrow_mut().insert(kind, Rc::clone(&image));
         }
         // Otherwise the writeback of this image, or the deletion of the last one, would run during the measurement.
@@ -105,12 +107,12 @@ impl Images {
                     std::os::unix::fs::symlink(device.canonicalize()?, &new_link)
                         .and_then(|()| std::fs::rename(new_link, link))?;
                 }
-                Ok(Image::new(&[&path], DiskFormat::Raw, bytes, |_| Expected::AnyTag))
+                Ok(Image::new(&[&path], DiskFormat::Raw, bytes, |_| ExpectedContent::AnyTag))
             }
             ImageKind::Allocated => {
                 let path = path("allocated.qcow2")?;
                 write_qcow2(&path, bytes, 0, |_| true)?;
-                Ok(Image::new(&[&path], qcow2, bytes, |_| Expected::AnyTag))
+                Ok(Image::new(&[&path], qcow2, bytes, |_| ExpectedContent::AnyTag))
             }
             ImageKind::Empty => self.create_empty(2 * bytes),
             ImageKind::Chain => {
@@ -120,28 +122,30 @@ impl Images {
                     write_qcow2(path, bytes, layer, |offset| chain_layer(offset) == layer)?;
                     set_backing(path, backing)?;
                 }
-                Ok(Image::new(&[&top, &middle, &base], qcow2, bytes, |offset| Expected::Tag(chain_layer(offset))))
+                Ok(Image::new(&[&top, &middle, &base], qcow2, bytes, |offset| {
+                    ExpectedContent::Tag(chain_layer(offset))
+                }))
             }
             ImageKind::Overlay => {
                 let chain = self.get(ImageKind::Chain)?;
                 let mut image = self.create_empty(bytes)?;
                 set_backing(&image.layers[0].path, &chain.layers[1].path)?;
                 image.layers.extend_from_slice(&chain.layers[1..]);
-                image.content = |offset| Expected::Tag(chain_layer(offset) % 2);
+                image.expected_content = |offset| ExpectedContent::Tag(chain_layer(offset) % 2);
                 Ok(image)
             }
             ImageKind::Large => {
                 let path = path("large.qcow2")?;
                 let create = "create -f qcow2 -o preallocation=metadata";
                 tool::run(qemu_img(create).arg(&path).arg(LARGE_IMAGE_BYTES.to_string()))?;
-                Ok(Image::new(&[&path], qcow2, LARGE_IMAGE_BYTES, |_| Expected::Zeros))
+                Ok(Image::new(&[&path], qcow2, LARGE_IMAGE_BYTES, |_| ExpectedContent::Zeros))
             }
             ImageKind::SlowAllocated => {
                 let (storage, path, bytes) = (self.slow_storage()?, path("slow.qcow2")?, bytes / 8);
                 write_qcow2(&path, bytes, 0, |_| true)?;
                 // The server reads from the page cache, so that its delay is the only latency.
                 std::io::copy(&mut File::open(&path)?, &mut std::io::sink())?;
-                Ok(Image::new(&[&storage.path_of(&path)], qcow2, bytes, |_| Expected::Tag(0)))
+                Ok(Image::new(&[&storage.path_of(&path)], qcow2, bytes, |_| ExpectedContent::Tag(0)))
             }
             ImageKind::SlowEmpty => {
                 let storage = self.slow_storage()?;
@@ -155,8 +159,8 @@ impl Images {
     fn create_empty(&self, bytes: u64) -> Result<Image> {
         let path = tempfile::Builder::new().prefix("new-").tempfile_in(self.directory()?)?.into_temp_path();
         tool::run(qemu_img("create -f qcow2").arg(&path).arg(bytes.to_string()))?;
-        let image = Image::new(&[&path], DiskFormat::Qcow2, bytes, |_| Expected::Zeros);
-        Ok(Image { single_use: Some(path), ..image })
+        let image = Image::new(&[&path], DiskFormat::Qcow2, bytes, |_| ExpectedContent::Zeros);
+        Ok(Image { single_use_file: Some(path), ..image })
     }
 
     fn directory(&self) -> Result<&Path> {

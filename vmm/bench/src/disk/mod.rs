@@ -22,9 +22,9 @@ use vmm::lease::quiesce::{DiskGate, Quiesce};
 use vmm_control::{DiskConfig, DiskFault, OnError};
 
 use self::images::{Image, ImageKind, Images};
-use self::load::{Load, Order};
+use self::load::{AccessPattern, Workload};
 use self::qemu::StorageDaemon;
-use crate::case::{Case, Side};
+use crate::case::{Case, Contender};
 use crate::ram::Ram;
 use crate::ring::Ring;
 use crate::sample::{DeviceThreads, Sample};
@@ -34,17 +34,25 @@ use crate::{in_process, vhost_user};
 const FEATURES: u64 = 1 << VIRTIO_BLK_F_FLUSH;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-const READ: Load = Load { bytes: 4 << 10, order: Order::Random, readers: 32, writers: 0, flushes: false };
-const WRITE: Load = Load { readers: 0, writers: 32, ..READ };
-const ALLOCATE: Load = Load { order: Order::EachClusterOnce, ..WRITE };
-const READ_1M: Load = Load { bytes: 1 << 20, order: Order::Sequential, readers: 8, ..READ };
-const ALLOCATE_1M: Load = Load { bytes: 1 << 20, order: Order::SequentialOnce, writers: 8, ..WRITE };
-const DATABASE: Load = Load { bytes: 8 << 10, readers: 16, writers: 4, flushes: true, ..READ };
+const READ: Workload = Workload {
+    request_bytes: 4 << 10,
+    pattern: AccessPattern::Random,
+    readers: 32,
+    writers: 0,
+    flush_after_write: false,
+};
+const WRITE: Workload = Workload { readers: 0, writers: 32, ..READ };
+const ALLOCATE: Workload = Workload { pattern: AccessPattern::EachClusterOnce, ..WRITE };
+const READ_1M: Workload = Workload { request_bytes: 1 << 20, pattern: AccessPattern::Sequential, readers: 8, ..READ };
+const ALLOCATE_1M: Workload =
+    Workload { request_bytes: 1 << 20, pattern: AccessPattern::SequentialOnce, writers: 8, ..WRITE };
+const DATABASE: Workload =
+    Workload { request_bytes: 8 << 10, readers: 16, writers: 4, flush_after_write: true, ..READ };
 
-const CASES: [(&str, ImageKind, Load); 15] = [
+const CASES: [(&str, ImageKind, Workload); 15] = [
     ("raw-read-4k", ImageKind::Raw, READ),
     ("raw-write-4k", ImageKind::Raw, WRITE),
-    ("raw-read-depth-1", ImageKind::Raw, Load { readers: 1, ..READ }),
+    ("raw-read-depth-1", ImageKind::Raw, Workload { readers: 1, ..READ }),
     ("raw-read-1m", ImageKind::Raw, READ_1M),
     ("raw-database", ImageKind::Raw, DATABASE),
     ("qcow2-read-4k", ImageKind::Allocated, READ),
@@ -68,35 +76,35 @@ enum IoEngine {
 
 pub(crate) fn cases(directory: &Path, raw_devices: &[PathBuf], disk_bytes: u64) -> Vec<Case> {
     let images = Rc::new(Images::new(directory, raw_devices, disk_bytes));
-    let case = |(name, kind, load): (&str, ImageKind, Load), engine: IoEngine| {
-        let side = |name, measure: fn(&Image, Load, Duration, IoEngine) -> Result<Sample>| {
+    let case = |(name, kind, load): (&str, ImageKind, Workload), engine: IoEngine| {
+        let contender = |name, measure: fn(&Image, Workload, Duration, IoEngine) -> Result<Sample>| {
             let images = Rc::clone(&images);
-            Side::new(name, move |duration| {
+            Contender::new(name, move |duration| {
                 let image = images.get(kind)?;
                 let sample = measure(&image, load, duration, engine)?;
                 image.check_metadata()?;
                 Ok(sample)
             })
         };
-        let mut peers = vec![side("qemu", measure_qemu)];
+        let mut peers = vec![contender("qemu", measure_qemu)];
         peers.retain(|_| kind != ImageKind::Raw || raw_devices.is_empty());
-        if kind == ImageKind::Raw && !load.flushes && engine == IoEngine::Uring {
-            peers.push(side("fio", |image, load, duration, _| fio::measure(image, load, duration)));
+        if kind == ImageKind::Raw && !load.flush_after_write && engine == IoEngine::Uring {
+            peers.push(contender("fio", |image, load, duration, _| fio::measure(image, load, duration)));
         }
         let name = if engine == IoEngine::Threads { name.replacen('-', "-threads-", 1) } else { name.to_owned() };
-        Case { name, vmm: side("vmm", measure_vmm), peers }
+        Case { name, vmm: contender("vmm", measure_vmm), peers }
     };
     CASES.into_iter().flat_map(|row| [case(row, IoEngine::Uring), case(row, IoEngine::Threads)]).collect()
 }
 
 /// With `OnError::Report` the guest is never paused: the driver sees each error as a status.
-struct NoPause;
+struct IgnoreDiskFaults;
 
-impl DiskFaults for NoPause {
-    fn stopped(&self, _: DiskFault) {}
+impl DiskFaults for IgnoreDiskFaults {
+    fn report_stop(&self, _: DiskFault) {}
 }
 
-fn measure_vmm(image: &Image, load: Load, duration: Duration, engine: IoEngine) -> Result<Sample> {
+fn measure_vmm(image: &Image, load: Workload, duration: Duration, engine: IoEngine) -> Result<Sample> {
     let config = DiskConfig {
         id: "bench".to_owned(),
         path: image.layers[0].path.clone(),
@@ -108,7 +116,8 @@ fn measure_vmm(image: &Image, load: Load, duration: Duration, engine: IoEngine) 
     let ram = Ram::new()?;
     let ring = Ring::new(&ram)?;
     let gate = DiskGate::new();
-    let open = || Block::open(BlockConfig::from(&config), DiskFiles::by_path(), Arc::clone(&gate), Arc::new(NoPause));
+    let open =
+        || Block::open(BlockConfig::from(&config), DiskFiles::by_path(), Arc::clone(&gate), Arc::new(IgnoreDiskFaults));
     let (device, handle) = match engine {
         IoEngine::Uring => open()?,
         IoEngine::Threads => confinement::without_system_call(libc::SYS_io_uring_setup, open)??,
@@ -121,7 +130,7 @@ fn measure_vmm(image: &Image, load: Load, duration: Duration, engine: IoEngine) 
     Ok(sample)
 }
 
-fn measure_qemu(image: &Image, load: Load, duration: Duration, engine: IoEngine) -> Result<Sample> {
+fn measure_qemu(image: &Image, load: Workload, duration: Duration, engine: IoEngine) -> Result<Sample> {
     let ram = Ram::new()?;
     let ring = Ring::new(&ram)?;
     let daemon = StorageDaemon::start(image, engine)?;

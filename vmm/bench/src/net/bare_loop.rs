@@ -7,19 +7,19 @@ use rustix::io::{read, write};
 use vmm::devices::net::header::HEADER_BYTES;
 
 use super::tap::Network;
-use super::{Load, frame};
+use super::{Workload, frame};
 use crate::sample::{DeviceThreads, Recorder, Sample};
 
 /// Frames between two readings of the clock.
 const FRAMES_PER_CHECK: u64 = 64;
 
-pub(crate) fn measure(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
+pub(crate) fn measure(network: &Network, load: Workload, duration: Duration) -> Result<Sample> {
     let tap = network.descriptor();
     let mut buffer = vec![0; 128 << 10];
     let mut recorder = Recorder::start(DeviceThreads::OtherThreads)?;
     let started = Instant::now();
     match load {
-        Load::Transmit(bytes) => {
+        Workload::Transmit(bytes) => {
             let message = frame::tcp(bytes);
             let send = || -> Result<()> { Ok(write(tap, &message).map(drop)?) };
             on_device_thread(|| {
@@ -33,7 +33,7 @@ pub(crate) fn measure(network: &Network, load: Load, duration: Duration) -> Resu
             network.verify_transmitted(frames, &message, send)?;
             return Ok(sample);
         }
-        Load::Receive(bytes) => {
+        Workload::Receive(bytes) => {
             let message = frame::tcp(bytes);
             while recorder.requests() == 0 || started.elapsed() < duration {
                 let frames = recorder.untimed(|| network.queue_burst(&message))?;
@@ -47,7 +47,7 @@ pub(crate) fn measure(network: &Network, load: Load, duration: Duration) -> Resu
                 ensure!(buffer[HEADER_BYTES..message.len()] == message[HEADER_BYTES..], "a frame has the wrong data");
             }
         }
-        Load::RoundTrip => on_device_thread(|| {
+        Workload::RoundTrip => on_device_thread(|| {
             let request = frame::arp_request();
             while recorder.requests() == 0 || started.elapsed() < duration {
                 let sent_at = Instant::now();

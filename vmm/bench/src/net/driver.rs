@@ -9,7 +9,7 @@ use vmm::cpu::gate::{RunGate, StopReason};
 use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
 
 use super::tap::Network;
-use super::{Load, frame};
+use super::{Workload, frame};
 use crate::ram::Ram;
 use crate::ring::{Buffer, RING_SIZE, Ring};
 use crate::sample::{DeviceThreads, Recorder, Sample};
@@ -50,8 +50,8 @@ impl<'a> Driver<'a> {
     }
 
     pub(crate) fn set_active_pairs(&self, control: &mut Ring, pairs: u8) -> Result<()> {
-        let mut chain = self.store(&[VIRTIO_NET_CTRL_MQ as u8, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET as u8, pairs, 0]);
-        let response = Buffer { writable: true, ..self.store(&[0xff])[0] };
+        let mut chain = self.store_in_ram(&[VIRTIO_NET_CTRL_MQ as u8, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET as u8, pairs, 0]);
+        let response = Buffer { writable: true, ..self.store_in_ram(&[0xff])[0] };
         chain.push(response);
         control.add(0, &chain);
         control.publish()?;
@@ -61,11 +61,11 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    pub(crate) fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
+    pub(crate) fn run(mut self, load: Workload, duration: Duration, device: DeviceThreads) -> Result<Sample> {
         match load {
-            Load::Transmit(bytes) => Self::transmit(&mut [self], &frame::tcp(bytes), duration, device),
-            Load::Receive(bytes) => self.receive(&frame::tcp(bytes), duration, device),
-            Load::RoundTrip => self.round_trip(duration, device),
+            Workload::Transmit(bytes) => Self::transmit(&mut [self], &frame::tcp(bytes), duration, device),
+            Workload::Receive(bytes) => self.receive(&frame::tcp(bytes), duration, device),
+            Workload::RoundTrip => self.round_trip(duration, device),
         }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Driver<'a> {
         device: DeviceThreads,
     ) -> Result<Sample> {
         let depth = usize::from(RING_SIZE).min(TRANSMIT_BYTES_IN_FLIGHT / message.len());
-        let chains: Vec<_> = (0..depth).map(|_| pairs[0].store(message)).collect();
+        let chains: Vec<_> = (0..depth).map(|_| pairs[0].store_in_ram(message)).collect();
         let mut recorder = Recorder::start(device)?;
         let started = Instant::now();
         let mut submitted_at = vec![vec![started; depth]; pairs.len()];
@@ -111,13 +111,13 @@ impl<'a> Driver<'a> {
         let buffer_bytes = if message.len() > SMALL_BUFFER_BYTES { PAGE_BYTES } else { SMALL_BUFFER_BYTES };
         let mut used = Vec::new();
         // With several queue pairs, a flow is received on the pair on which it last transmitted.
-        self.send(0, &self.store(message))?;
+        self.send(0, &self.store_in_ram(message))?;
         self.transmit.next_used()?;
         let mut recorder = Recorder::start(device)?;
         let started = Instant::now();
         while recorder.requests() == 0 || started.elapsed() < duration {
             // A NIC with several queue pairs drops the frames for a queue that has had no buffers for 20 ms.
-            self.gate.shut(StopReason::Requested);
+            self.gate.close(StopReason::Requested);
             let frames = recorder.untimed(|| self.network.queue_burst(message))?;
             // The device gets exactly the buffers that the burst needs, so it cannot start early on the next one.
             let mut buffers = 0..frames * message.len().div_ceil(buffer_bytes);
@@ -135,7 +135,7 @@ impl<'a> Driver<'a> {
                     added_at[usize::from(head)] = now;
                 }
                 // Like NAPI, refill in batches.
-                if self.receive.completed() == 0 || self.receive.unpublished() >= RING_SIZE / 4 {
+                if self.receive.completed_count() == 0 || self.receive.unpublished_count() >= RING_SIZE / 4 {
                     self.receive.publish()?;
                 }
             }
@@ -146,7 +146,7 @@ impl<'a> Driver<'a> {
     }
 
     fn round_trip(&mut self, duration: Duration, device: DeviceThreads) -> Result<Sample> {
-        let (request, mut used) = (self.store(&frame::arp_request()), Vec::new());
+        let (request, mut used) = (self.store_in_ram(&frame::arp_request()), Vec::new());
         (0..RING_SIZE).for_each(|head| self.add_buffer(head, SMALL_BUFFER_BYTES));
         let mut recorder = Recorder::start(device)?;
         let started = Instant::now();
@@ -164,7 +164,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Copies a frame to guest memory, and returns a buffer for each of its pages.
-    fn store(&self, message: &[u8]) -> Vec<Buffer> {
+    fn store_in_ram(&self, message: &[u8]) -> Vec<Buffer> {
         let page = |bytes: &[u8]| {
             let address = self.ram.allocate(PAGE_BYTES as u64);
             self.ram.write_bytes(address, bytes);
@@ -190,8 +190,8 @@ impl<'a> Driver<'a> {
     fn next_frame(&mut self, used: &mut Vec<(u16, u32)>) -> Result<usize> {
         used.clear();
         used.push(self.receive.next_used()?);
-        let buffers = FrameHeader::decode(&self.ram.read(self.buffer_address(used[0].0))).buffers;
-        ensure!((1..=self.receive.completed() + 1).contains(&buffers), "a frame claims {buffers} buffers");
+        let buffers = FrameHeader::decode(&self.ram.read(self.buffer_address(used[0].0))).num_buffers;
+        ensure!((1..=self.receive.completed_count() + 1).contains(&buffers), "a frame claims {buffers} buffers");
         for _ in 1..buffers {
             used.push(self.receive.next_used()?);
         }

@@ -32,12 +32,12 @@ pub(crate) struct Network {
 
 impl Network {
     /// Moves the calling thread into a new network namespace with one tap, which has all offloads.
-    pub(crate) fn enter() -> Result<Self> {
-        Self::enter_with_queues(1)
+    pub(crate) fn new_in_namespace() -> Result<Self> {
+        Self::new_in_namespace_with_queues(1)
     }
 
-    /// Like [`enter`](Self::enter). More than one queue makes a multiqueue tap.
-    pub(crate) fn enter_with_queues(queues: usize) -> Result<Self> {
+    /// Like [`new_in_namespace`](Self::enter). More than one queue makes a multiqueue tap.
+    pub(crate) fn new_in_namespace_with_queues(queues: usize) -> Result<Self> {
         let open = || File::options().read(true).write(true).open("/dev/net/tun");
         let tun = unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| open());
         let tun = tun.map_err(|error| Skipped(format!("a tap needs root and /dev/net/tun: {error}")))?;
@@ -51,7 +51,7 @@ impl Network {
         let attach = |tun: io::Result<File>| -> io::Result<OwnedFd> {
             let tun = tun?;
             // SAFETY: the kernel reads and writes one ifreq.
-            check(unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &mut request) })?;
+            check_syscall(unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &mut request) })?;
             Ok(tun.into())
         };
         let files = std::iter::once(Ok(tun)).chain((1..queues).map(|_| open()));
@@ -106,7 +106,7 @@ fn packet_socket(ether_type: u16) -> Result<OwnedFd> {
     let (fd, enabled) = (socket.as_raw_fd(), 1 as libc::c_int);
     let bytes = size_of_val(&enabled) as u32;
     // SAFETY: the kernel reads one int.
-    check(unsafe {
+    check_syscall(unsafe {
         libc::setsockopt(fd, libc::SOL_PACKET, libc::PACKET_VNET_HDR, (&raw const enabled).cast(), bytes)
     })?;
     let address = libc::sockaddr_ll {
@@ -117,10 +117,10 @@ fn packet_socket(ether_type: u16) -> Result<OwnedFd> {
         ..unsafe { std::mem::zeroed() }
     };
     // SAFETY: the kernel reads one sockaddr_ll.
-    check(unsafe { libc::bind(fd, (&raw const address).cast(), size_of_val(&address) as u32) })?;
+    check_syscall(unsafe { libc::bind(fd, (&raw const address).cast(), size_of_val(&address) as u32) })?;
     Ok(socket)
 }
 
-pub(crate) fn check(result: libc::c_int) -> io::Result<()> {
+pub(crate) fn check_syscall(result: libc::c_int) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

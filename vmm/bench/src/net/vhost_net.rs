@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use nix::unistd::{Pid, gettid};
 use nix::{request_code_none, request_code_write};
 
-use super::tap::check;
+use super::tap::check_syscall;
 use crate::case::Skipped;
 use crate::ram::{RAM_BYTES, Ram};
 use crate::ring::{RING_FEATURES, RING_SIZE, Ring};
@@ -31,7 +31,7 @@ pub(crate) fn activate(tap: BorrowedFd<'_>, ram: &Ram, rings: &[&Ring], features
     let ioctl = |request: u64, argument: &[u64]| {
         // SAFETY: each call below passes the words of the structure that its request reads.
         let result = unsafe { libc::ioctl(device.as_raw_fd(), request, argument.as_ptr()) };
-        check(result).with_context(|| format!("vhost-net request {request:#x}"))
+        check_syscall(result).with_context(|| format!("vhost-net request {request:#x}"))
     };
     let host_address = |address| ram.pointer(address, 0) as u64;
     ioctl(SET_OWNER, &[])?;

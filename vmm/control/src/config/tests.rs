@@ -97,7 +97,7 @@ fn panics_are_reported_and_watchdogs_reset_by_default() {
 #[test]
 fn defaults_are_host_cpu_and_no_huge_pages() {
     let plain = VmmConfig::parse(example().to_string().as_bytes()).unwrap();
-    assert_eq!((plain.cpu(), plain.huge_pages), (CpuConfig::of(CpuModel::Host, 2), None));
+    assert_eq!((plain.cpu(), plain.huge_pages), (CpuConfig::single_socket(CpuModel::Host, 2), None));
     let text = serde_json::to_string(&plain).unwrap();
     assert!(!text.contains("cpu\"") && !text.contains("huge"), "defaults are omitted: {text}");
     let given = with("cpu", json!({"model": "x86-64-v3", "sockets": 2, "cores": 1, "threads": 1})).unwrap();

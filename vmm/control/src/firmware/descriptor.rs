@@ -74,7 +74,8 @@ impl Descriptor {
         match (self.mapping.device.as_str(), self.mapping.mode.as_deref()) {
             ("memory", _) if has_interface("bios") && !has_interface("uefi") => Some(FirmwareKind::Bios),
             ("flash", None | Some("split")) if has_interface("uefi") => {
-                let kind = if self.has("enrolled-keys") { FirmwareKind::SecureBoot } else { FirmwareKind::Uefi };
+                let kind =
+                    if self.has_feature("enrolled-keys") { FirmwareKind::SecureBoot } else { FirmwareKind::Uefi };
                 self.has_code_for(kind).then_some(kind)
             }
             _ => None,
@@ -85,10 +86,10 @@ impl Descriptor {
     /// SMM, and without SMM a guest's kernel could replace the keys.
     pub(super) fn has_code_for(&self, kind: FirmwareKind) -> bool {
         let is_secure = kind == FirmwareKind::SecureBoot;
-        self.has("secure-boot") == is_secure && self.has("requires-smm") == is_secure
+        self.has_feature("secure-boot") == is_secure && self.has_feature("requires-smm") == is_secure
     }
 
-    fn has(&self, feature: &str) -> bool {
+    fn has_feature(&self, feature: &str) -> bool {
         self.features.iter().any(|it| it == feature)
     }
 }

@@ -79,7 +79,7 @@ impl FirmwareKind {
     }
 
     /// The key of its override in hostd.toml.
-    pub(super) fn key(self) -> &'static str {
+    pub(super) fn config_key(self) -> &'static str {
         match self {
             Self::Bios => "firmware.bios",
             Self::VgaBios => "firmware.vga_bios",

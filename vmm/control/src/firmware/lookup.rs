@@ -53,7 +53,7 @@ pub struct FirmwareLookup {
 }
 
 impl FirmwareLookup {
-    pub fn of_host(overrides: &FirmwareOverrides) -> Self {
+    pub fn for_host(overrides: &FirmwareOverrides) -> Self {
         Self::new(Path::new("/"), overrides.clone())
     }
 
@@ -94,7 +94,7 @@ impl FirmwareLookup {
     }
 
     pub fn find(&mut self, kind: FirmwareKind) -> Result<FirmwareFiles, LookupError> {
-        let key = kind.key();
+        let key = kind.config_key();
         if let Some(files) = self.overrides.get(kind) {
             let files = self.resolve(&files);
             let checked = check_files(kind, &files).and_then(|()| self.check_build(kind, &files.code));

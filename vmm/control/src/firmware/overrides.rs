@@ -23,10 +23,10 @@ impl FirmwareOverrides {
         for kind in FirmwareKind::ALL {
             let Some(FirmwareFiles { code, variables }) = self.get(kind) else { continue };
             if kind.is_uefi() && variables.is_none() {
-                return Err((kind.key(), "add `variables`, the template that belongs to `code`".to_owned()));
+                return Err((kind.config_key(), "add `variables`, the template that belongs to `code`".to_owned()));
             }
             if let Some(path) = std::iter::once(code).chain(variables).find(|path| !path.is_absolute()) {
-                return Err((kind.key(), format!("{} is not an absolute path", path.display())));
+                return Err((kind.config_key(), format!("{} is not an absolute path", path.display())));
             }
         }
         Ok(())

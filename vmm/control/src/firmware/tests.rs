@@ -96,14 +96,14 @@ fn debian_keeps_its_files_with_and_without_descriptors_with_ovmf_with_seabios() 
     let minimal = TestHost::empty();
     fs::create_dir_all(minimal.0.path().join("usr/share")).unwrap();
     std::os::unix::fs::symlink("/usr/share/OVMF", minimal.0.path().join("usr/share/OVMF")).unwrap();
-    for mut lookup in [FirmwareLookup::of_host(&FirmwareOverrides::default()), minimal.lookup()] {
+    for mut lookup in [FirmwareLookup::for_host(&FirmwareOverrides::default()), minimal.lookup()] {
         for (kind, [code, variables]) in [(Uefi, kind::OVMF[0]), (SecureBoot, kind::OVMF_SECURE_BOOT[0])] {
             assert_eq!(lookup.find(kind), Ok(FirmwareFiles { code: code.into(), variables: Some(variables.into()) }));
         }
         assert!(lookup.skipped().is_empty(), "{:?}", lookup.skipped());
     }
     for (kind, path) in [(Bios, kind::SEABIOS_PATH), (VgaBios, kind::VGA_BIOS_PATHS[0])] {
-        assert_eq!(FirmwareLookup::of_host(&FirmwareOverrides::default()).find(kind).unwrap().code, Path::new(path));
+        assert_eq!(FirmwareLookup::for_host(&FirmwareOverrides::default()).find(kind).unwrap().code, Path::new(path));
     }
 }
 
@@ -256,7 +256,7 @@ fn an_override_wins_and_has_no_fallback() {
         (SecureBoot, "OVMF_CODE.secboot.fd", "OVMF_VARS.fd", "does not enable Secure Boot"),
     ] {
         let error = find(kind, code, variables).unwrap_err();
-        assert!(error.is_override && error.fix.contains(kind.key()), "{error:?}");
+        assert!(error.is_override && error.fix.contains(kind.config_key()), "{error:?}");
         assert!(error.rejected.unwrap().cause.contains(cause), "{cause}");
     }
 }

@@ -4,6 +4,9 @@
 use super::FirmwareKind;
 use crate::variables::{self, IMAGE_BYTES, QCOW2_MAGIC, VOLUME_SIGNATURE};
 
+const RESET_VECTOR_BYTES: usize = 16;
+const OPTION_ROM_SIGNATURE: [u8; 2] = [0x55, 0xaa];
+
 /// The space for firmware below 4 GiB.
 pub const MAX_CODE_BYTES: usize = 16 << 20;
 pub const MAX_ROM_BYTES: usize = 512 << 10;
@@ -33,7 +36,7 @@ fn is_firmware_volume(header: &[u8]) -> bool {
 
 /// The CPU starts in the last 16 bytes, which are blank in an erased or partly copied image.
 fn check_reset_vector(image: &[u8]) -> Result<(), &'static str> {
-    match image.ends_with(&[0; 16]) || image.ends_with(&[0xff; 16]) {
+    match image.ends_with(&[0; RESET_VECTOR_BYTES]) || image.ends_with(&[0xff; RESET_VECTOR_BYTES]) {
         true => Err("it has no code at the reset vector, so it is incomplete or not firmware"),
         false => Ok(()),
     }
@@ -45,7 +48,7 @@ fn check_uefi_layout(bytes: usize) -> Result<(), &'static str> {
 }
 
 pub fn check_option_rom(image: &[u8]) -> Result<(), &'static str> {
-    match image.starts_with(&[0x55, 0xaa]) && image.len() <= MAX_ROM_BYTES {
+    match image.starts_with(&OPTION_ROM_SIGNATURE) && image.len() <= MAX_ROM_BYTES {
         true => Ok(()),
         false => Err("an option ROM must start with 55 AA and be at most 512 KiB"),
     }
@@ -66,7 +69,7 @@ pub(super) fn check_template(kind: FirmwareKind, image: &[u8]) -> Result<(), &'s
     if image.starts_with(QCOW2_MAGIC) {
         return Err(QCOW2_ERROR);
     }
-    if image.len() != IMAGE_BYTES || variables::check(image).is_err() {
+    if image.len() != IMAGE_BYTES || variables::check_volume_header(image).is_err() {
         return Err("it is not the variable template of a 4 MiB build of OVMF (528 KiB)");
     }
     match (kind == FirmwareKind::SecureBoot, variables::enables_secure_boot(image)) {

@@ -3,6 +3,12 @@
 use super::ImageError;
 use std::path::Path;
 
+const EXTENSION_HEADER_BYTES: u64 = 8;
+const EXTENSION_LENGTH_OFFSET: u64 = 4;
+const HEADER_ALIGNMENT: u32 = 8;
+const TABLE_ENTRY_BYTES: u64 = 8;
+const INCOMPAT_DATA_FILE_BIT: usize = 2;
+
 const VERSION_OFFSET: u64 = 4;
 const BACKING_FILE_OFFSET: u64 = 8;
 const BACKING_FILE_SIZE_OFFSET: u64 = 16;
@@ -67,9 +73,9 @@ impl Header {
 }
 
 /// Big-endian fields of a slice that may be too short.
-struct Fields<'a>(&'a [u8]);
+struct BigEndianFields<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> BigEndianFields<'a> {
     fn bytes(&self, offset: u64, len: u64) -> Option<&'a [u8]> {
         let offset = usize::try_from(offset).ok()?;
         let end = offset.checked_add(usize::try_from(len).ok()?)?;
@@ -87,26 +93,26 @@ impl<'a> Fields<'a> {
 
 /// Reads a header. `start` is the beginning of the file, up to [`HEADER_REGION_BYTES`]; `file_bytes` is its length.
 pub fn parse(path: &Path, header_region: &[u8], file_bytes: u64) -> Result<Header, ImageError> {
-    let fields = Fields(header_region);
+    let fields = BigEndianFields(header_region);
     if fields.bytes(0, 4) != Some(&MAGIC) {
         return Err(ImageError::NotQcow2 { path: path.to_owned() });
     }
-    Reader { path, fields, file_bytes }.header()
+    HeaderReader { path, fields, file_bytes }.header()
 }
 
-struct Reader<'a> {
+struct HeaderReader<'a> {
     path: &'a Path,
-    fields: Fields<'a>,
+    fields: BigEndianFields<'a>,
     file_bytes: u64,
 }
 
-impl Reader<'_> {
+impl HeaderReader<'_> {
     fn malformed(&self, reason: impl Into<String>) -> ImageError {
-        ImageError::Malformed { path: self.path.to_owned(), what: reason.into() }
+        ImageError::Malformed { path: self.path.to_owned(), reason: reason.into() }
     }
 
     fn unsupported(&self, reason: impl Into<String>) -> ImageError {
-        ImageError::Unsupported { path: self.path.to_owned(), what: reason.into() }
+        ImageError::Unsupported { path: self.path.to_owned(), reason: reason.into() }
     }
 
     fn u32(&self, offset: u64) -> Result<u32, ImageError> {
@@ -133,7 +139,7 @@ impl Reader<'_> {
             return Err(self.malformed("too many snapshots"));
         }
         let (refcount_order, header_bytes) = self.version_3_fields(version, cluster_bits)?;
-        let backing_format = self.extensions(version, cluster_bits, header_bytes)?;
+        let backing_format = self.read_backing_format(version, cluster_bits, header_bytes)?;
         let header = Header {
             version,
             cluster_bits,
@@ -158,16 +164,19 @@ impl Reader<'_> {
         let incompatible = self.u64(INCOMPATIBLE_FEATURES_OFFSET)?;
         if incompatible & INCOMPAT_DIRTY != 0 {
             let reason = "it was not closed cleanly, so its reference counts may be wrong".to_owned();
-            return Err(ImageError::Damaged { path: self.path.to_owned(), what: reason });
+            return Err(ImageError::Damaged { path: self.path.to_owned(), reason });
         }
         if incompatible & INCOMPAT_CORRUPT != 0 {
             let reason = "it is marked as corrupt".to_owned();
-            return Err(ImageError::Damaged { path: self.path.to_owned(), what: reason });
+            return Err(ImageError::Damaged { path: self.path.to_owned(), reason });
         }
         if incompatible != 0 {
             let names = ["external data file", "compression other than deflate", "extended L2 entries"];
-            let feature_names =
-                names.iter().enumerate().filter(|(i, _)| incompatible & 1 << (i + 2) != 0).map(|(_, n)| *n);
+            let feature_names = names
+                .iter()
+                .enumerate()
+                .filter(|(i, _)| incompatible & 1 << (i + INCOMPAT_DATA_FILE_BIT) != 0)
+                .map(|(_, n)| *n);
             let reason = feature_names.collect::<Vec<_>>().join(", ");
             return Err(self.unsupported(format!("incompatible features {incompatible:#x} ({reason})")));
         }
@@ -177,24 +186,24 @@ impl Reader<'_> {
         }
         let header_bytes = self.u32(HEADER_LENGTH_OFFSET)?;
         let fits = header_bytes >= V3_HEADER_BYTES as u32 && u64::from(header_bytes) <= 1 << cluster_bits;
-        if !fits || !header_bytes.is_multiple_of(8) {
+        if !fits || !header_bytes.is_multiple_of(HEADER_ALIGNMENT) {
             return Err(self.malformed(format!("invalid header length of {header_bytes} bytes")));
         }
         Ok((refcount_order, header_bytes))
     }
 
     /// Parses the header extensions and returns the backing format.
-    fn extensions(&self, version: u32, cluster_bits: u32, start: u32) -> Result<Option<String>, ImageError> {
+    fn read_backing_format(&self, version: u32, cluster_bits: u32, start: u32) -> Result<Option<String>, ImageError> {
         let cluster_bytes = 1u64 << cluster_bits;
         let mut backing_format = None;
         let mut offset = u64::from(start);
         // Each iteration advances by at least 8 bytes, so the cluster size bounds the loop.
-        while offset + 8 <= cluster_bytes {
-            let (kind, len) = (self.u32(offset)?, self.u32(offset + 4)?);
+        while offset + EXTENSION_HEADER_BYTES <= cluster_bytes {
+            let (kind, len) = (self.u32(offset)?, self.u32(offset + EXTENSION_LENGTH_OFFSET)?);
             if kind == EXTENSION_END {
                 return Ok(backing_format);
             }
-            if offset + 8 + u64::from(len) > cluster_bytes {
+            if offset + EXTENSION_HEADER_BYTES + u64::from(len) > cluster_bytes {
                 return Err(self.malformed("a header extension extends beyond the first cluster"));
             }
             match kind {
@@ -202,7 +211,7 @@ impl Reader<'_> {
                     return Err(self.malformed(format!("invalid feature name table length of {len} bytes")));
                 }
                 EXTENSION_BACKING_FORMAT => {
-                    let name = self.fields.bytes(offset + 8, u64::from(len)).unwrap_or_default();
+                    let name = self.fields.bytes(offset + EXTENSION_HEADER_BYTES, u64::from(len)).unwrap_or_default();
                     let name = std::str::from_utf8(name)
                         .map_err(|_| self.malformed("the backing format is not valid UTF-8"))?;
                     if backing_format.replace(name.to_owned()).is_some() {
@@ -211,7 +220,7 @@ impl Reader<'_> {
                 }
                 _ => {}
             }
-            offset += 8 + u64::from(len.next_multiple_of(8));
+            offset += EXTENSION_HEADER_BYTES + u64::from(len.next_multiple_of(HEADER_ALIGNMENT));
         }
         // The end marker is optional in version 2; readers of version 3 require it.
         if version == 2 { Ok(backing_format) } else { Err(self.malformed("the header extensions have no end marker")) }
@@ -238,13 +247,13 @@ impl Reader<'_> {
             return Err(self.malformed(format!("invalid virtual size of {} bytes", header.size)));
         }
         // An L2 table fills one cluster with 8-byte entries, each of which maps one cluster.
-        let bytes_per_l1_entry = cluster_bytes / 8 * cluster_bytes;
+        let bytes_per_l1_entry = cluster_bytes / TABLE_ENTRY_BYTES * cluster_bytes;
         let required_l1_entries = header.size.div_ceil(bytes_per_l1_entry);
         if header.l1_entries > MAX_L1_ENTRIES || required_l1_entries > header.l1_entries {
             let reason = format!("{} L1 entries for a disk of {} bytes", header.l1_entries, header.size);
             return Err(self.malformed(reason));
         }
-        self.check_table("L1 table", header.l1_offset, header.l1_entries * 8, cluster_bytes)?;
+        self.check_table("L1 table", header.l1_offset, header.l1_entries * TABLE_ENTRY_BYTES, cluster_bytes)?;
         let reftable_bytes = header.reftable_clusters * cluster_bytes;
         if reftable_bytes == 0 || reftable_bytes > MAX_REFTABLE_BYTES.max(cluster_bytes) {
             return Err(self.malformed(format!("invalid refcount table size of {reftable_bytes} bytes")));

@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
 use self::header::{HEADER_REGION_BYTES, Header};
-use crate::open::shell_word;
+use crate::open::shell_quote;
 use crate::{DiskConfig, DiskFormat};
 
 /// Why an image cannot be used as a disk, and how to fix it.
@@ -26,20 +26,20 @@ pub enum ImageError {
          image file itself to the guest"
     )]
     IsQcow2 { path: PathBuf },
-    #[error("{path} is malformed: {what}")]
-    Malformed { path: PathBuf, what: String },
-    #[error("{path} uses an unsupported feature: {what}; convert it with {}", convert_command(.path))]
-    Unsupported { path: PathBuf, what: String },
-    #[error("{path} is damaged: {what}; repair it with `qemu-img check -r all {}`", shell_word(.path))]
-    Damaged { path: PathBuf, what: String },
+    #[error("{path} is malformed: {reason}")]
+    Malformed { path: PathBuf, reason: String },
+    #[error("{path} uses an unsupported feature: {reason}; convert it with {}", convert_command(.path))]
+    Unsupported { path: PathBuf, reason: String },
+    #[error("{path} is damaged: {reason}; repair it with `qemu-img check -r all {}`", shell_quote(.path))]
+    Damaged { path: PathBuf, reason: String },
     #[error("{path} has the backing file {name:?}, but the definition lists {expected}; {advice}")]
     BackingName { path: PathBuf, name: String, expected: String, advice: String },
-    #[error("{path} has no backing file, but the definition lists {surplus}; remove that entry")]
-    NoBacking { path: PathBuf, surplus: PathBuf },
+    #[error("{path} has no backing file, but the definition lists {extra_backing}; remove that entry")]
+    NoBacking { path: PathBuf, extra_backing: PathBuf },
     #[error("{path} declares backing format {header:?}, but the definition specifies {configured:?}")]
     BackingFormat { path: PathBuf, header: String, configured: DiskFormat },
     #[error("{path} appears twice in the backing chain")]
-    Twice { path: PathBuf },
+    DuplicateImage { path: PathBuf },
     #[error("cannot open image {path}")]
     Open {
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum ImageError {
 fn convert_command(path: &Path) -> String {
     let mut new_path = path.as_os_str().to_owned();
     new_path.push(".new");
-    format!("`qemu-img convert -O qcow2 {} {}`", shell_word(path), shell_word(Path::new(&new_path)))
+    format!("`qemu-img convert -O qcow2 {} {}`", shell_quote(path), shell_quote(Path::new(&new_path)))
 }
 
 /// Advice for a backing file that is missing from the definition.
@@ -74,14 +74,14 @@ pub fn validate_images(disk: &DiskConfig, format_is_explicit: bool) -> Result<()
     let layers: Vec<_> = layers.collect();
     for (index, (path, format)) in layers.iter().enumerate() {
         let read_error = |source| ImageError::Read { path: path.to_path_buf(), source };
-        let (start, bytes) = start(path).map_err(read_error)?;
+        let (header_region, bytes) = read_header_region(path).map_err(read_error)?;
         match format {
-            DiskFormat::Raw if index == 0 && !format_is_explicit && start.starts_with(&header::MAGIC) => {
+            DiskFormat::Raw if index == 0 && !format_is_explicit && header_region.starts_with(&header::MAGIC) => {
                 return Err(ImageError::IsQcow2 { path: path.to_path_buf() });
             }
             DiskFormat::Raw => {}
             DiskFormat::Qcow2 => {
-                let header = header::parse(path, &start, bytes)?;
+                let header = header::parse(path, &header_region, bytes)?;
                 check_backing_link(
                     path,
                     &header,
@@ -94,7 +94,7 @@ pub fn validate_images(disk: &DiskConfig, format_is_explicit: bool) -> Result<()
 }
 
 /// The beginning of a file, and its length.
-fn start(path: &Path) -> io::Result<(Vec<u8>, u64)> {
+fn read_header_region(path: &Path) -> io::Result<(Vec<u8>, u64)> {
     let mut file = File::open(path)?;
     // Also right for block devices, whose metadata has no length.
     let bytes = file.seek(SeekFrom::End(0))?;
@@ -112,7 +112,9 @@ pub fn check_backing_link(
 ) -> Result<(), ImageError> {
     match (&header.backing_name, backing) {
         (None, None) => Ok(()),
-        (None, Some((backing, _))) => Err(ImageError::NoBacking { path: path.to_owned(), surplus: backing.to_owned() }),
+        (None, Some((backing, _))) => {
+            Err(ImageError::NoBacking { path: path.to_owned(), extra_backing: backing.to_owned() })
+        }
         (Some(name), backing) => {
             let is_listed =
                 backing.is_some_and(|(backing, _)| resolve_backing_name(path, name) == normalize_lexically(backing));

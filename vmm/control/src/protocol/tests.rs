@@ -8,23 +8,23 @@ fn requests_round_trip() {
         Call::Confirm { epoch: 4, deadline_ns: u64::MAX },
         Call::ArmLease { epoch: 4, deadline_ns: 1 },
         Call::Reset { id: 9 },
-        Call::GoOn { migration: 7 },
+        Call::ResumeAfterAbort { migration: 7 },
         Call::BalloonSet { bytes: 1 << 40 },
         Call::ConsoleAttach,
         Call::AgentAttach,
         Call::SaveAttach { migration: None, live: None },
         Call::SaveAttach { migration: Some(77), live: None },
-        Call::SaveAttach { migration: Some(77), live: Some(LiveLimits::default()) },
+        Call::SaveAttach { migration: Some(77), live: Some(LiveMigrationLimits::default()) },
         Call::SaveAttach {
             migration: None,
-            live: Some(LiveLimits { downtime_ms: 20, bytes_per_second: Some(1 << 20), timeout_ms: Some(9) }),
+            live: Some(LiveMigrationLimits { downtime_ms: 20, bytes_per_second: Some(1 << 20), timeout_ms: Some(9) }),
         },
         Call::RestoreAttach,
         Call::ChannelKey { migration: 77 },
         Call::AddChannel { migration: 77, number: 15, peer_key: ChannelKey([9; 32]) },
         Call::SaveOverChannels {
             migration: 77,
-            live: LiveLimits::default(),
+            live: LiveMigrationLimits::default(),
             peer_key: ChannelKey([9; 32]),
             compression: Compression::Zstd,
         },
@@ -60,7 +60,7 @@ fn save_is_live_only_on_request() {
     for none in ["{}", "null"] {
         assert_eq!(call(none).unwrap(), Call::SaveAttach { migration: None, live: None });
     }
-    let live = Call::SaveAttach { migration: None, live: Some(LiveLimits::default()) };
+    let live = Call::SaveAttach { migration: None, live: Some(LiveMigrationLimits::default()) };
     assert_eq!(call(r#"{"live":{}}"#).unwrap(), live);
     assert!(call(r#"{"live":{"downtime_ms":0}}"#).is_err());
     assert!(call(r#"{"live":{"bytes_per_second":65535}}"#).is_err());

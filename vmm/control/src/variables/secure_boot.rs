@@ -21,11 +21,11 @@ const SECURE_BOOT_ENABLE: (Uuid, &str) =
 
 /// Whether a Secure Boot build of OVMF verifies signatures with these variables.
 pub fn enables_secure_boot(image: &[u8]) -> bool {
-    value(image, PLATFORM_KEY).is_some() && !matches!(value(image, SECURE_BOOT_ENABLE), Some([0]))
+    find_variable(image, PLATFORM_KEY).is_some() && !matches!(find_variable(image, SECURE_BOOT_ENABLE), Some([0]))
 }
 
 /// The guest writes the image, so no length in it is trusted.
-fn value<'a>(image: &'a [u8], (vendor, name): (Uuid, &str)) -> Option<&'a [u8]> {
+fn find_variable<'a>(image: &'a [u8], (vendor, name): (Uuid, &str)) -> Option<&'a [u8]> {
     let name: Vec<u8> = name.encode_utf16().chain([0]).flat_map(u16::to_le_bytes).collect();
     let (mut offset, mut newest) = (FIRST_VARIABLE_OFFSET, None);
     while let Some(header) = image.get(offset..offset + HEADER_BYTES).filter(|header| header.starts_with(&START_ID)) {
@@ -52,7 +52,7 @@ mod tests {
         let read = |name: &str| std::fs::read(format!("/usr/share/OVMF/{name}")).unwrap();
         let enrolled = read("OVMF_VARS_4M.ms.fd");
         assert!(enables_secure_boot(&enrolled) && !enables_secure_boot(&read("OVMF_VARS_4M.fd")));
-        let offset = |variable| value(&enrolled, variable).unwrap().as_ptr().addr() - enrolled.as_ptr().addr();
+        let offset = |variable| find_variable(&enrolled, variable).unwrap().as_ptr().addr() - enrolled.as_ptr().addr();
         let key_header = offset(PLATFORM_KEY) - b"P\0K\0\0\0".len() - HEADER_BYTES;
         // Switched off, the key deleted, and a length beyond the image.
         for (at, byte) in [(offset(SECURE_BOOT_ENABLE), 0), (key_header + 2, 0x3c), (key_header + 43, 0xff)] {

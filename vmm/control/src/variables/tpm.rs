@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use super::{FILE_BYTES, VariablesError, length, read_at, sum};
+use super::{FILE_BYTES, VariablesError, checksum, file_length, read_at};
 
 const GENERATION_OFFSET: usize = 8;
 const LENGTH_OFFSET: usize = 16;
@@ -28,45 +28,47 @@ fn slot_offset(generation: u64) -> u64 {
     FILE_BYTES + generation % 2 * SLOT_BYTES
 }
 
-enum Copy {
+enum SlotContent {
     Valid(u64, Vec<u8>),
     Damaged,
     /// Never written.
     Blank,
 }
 
-fn read(file: &File, slot_index: u64) -> io::Result<Copy> {
+fn read_slot(file: &File, slot_index: u64) -> io::Result<SlotContent> {
     let mut header = [0; HEADER_BYTES];
     read_at(file, slot_offset(slot_index), &mut header)?;
     if !header.starts_with(MAGIC) {
-        return Ok(Copy::Blank);
+        return Ok(SlotContent::Blank);
     }
     let field = |offset: usize| u64::from_le_bytes(std::array::from_fn(|byte| header[offset + byte]));
     let (generation, bytes) = (field(GENERATION_OFFSET), field(LENGTH_OFFSET));
     if bytes > MAX_TPM_BYTES as u64 || generation % 2 != slot_index || generation == u64::MAX {
-        return Ok(Copy::Damaged);
+        return Ok(SlotContent::Damaged);
     }
     let mut content = vec![0; bytes as usize];
     read_at(file, slot_offset(slot_index) + HEADER_BYTES as u64, &mut content)?;
-    Ok(match sum(&content, generation) == field(CHECKSUM_OFFSET) {
-        true => Copy::Valid(generation, content),
-        false => Copy::Damaged,
+    Ok(match checksum(&content, generation) == field(CHECKSUM_OFFSET) {
+        true => SlotContent::Valid(generation, content),
+        false => SlotContent::Damaged,
     })
 }
 
 /// Returns the newest intact state and its generation.
-pub(super) fn newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
-    if !file.metadata()?.is_file() && length(file)? < END_OFFSET {
-        return Err(VariablesError::TooSmall { bytes: length(file)?, needed: END_OFFSET });
+pub(super) fn read_newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
+    if !file.metadata()?.is_file() && file_length(file)? < END_OFFSET {
+        return Err(VariablesError::TooSmall { bytes: file_length(file)?, needed: END_OFFSET });
     }
-    match (read(file, 0)?, read(file, 1)?) {
-        (Copy::Valid(first, _), Copy::Valid(second, content)) if second > first => Ok(Some((second, content))),
-        (Copy::Valid(generation, content), _) | (_, Copy::Valid(generation, content)) => {
+    match (read_slot(file, 0)?, read_slot(file, 1)?) {
+        (SlotContent::Valid(first, _), SlotContent::Valid(second, content)) if second > first => {
+            Ok(Some((second, content)))
+        }
+        (SlotContent::Valid(generation, content), _) | (_, SlotContent::Valid(generation, content)) => {
             Ok(Some((generation, content)))
         }
         // The first write (generation 1, in the odd slot) never completed, so it was never acknowledged.
-        (Copy::Blank, _) => Ok(None),
-        (Copy::Damaged, _) => Err(VariablesError::DamagedTpm),
+        (SlotContent::Blank, _) => Ok(None),
+        (SlotContent::Damaged, _) => Err(VariablesError::DamagedTpm),
     }
 }
 
@@ -75,7 +77,7 @@ pub(super) fn write(file: &File, generation: u64, content: &[u8]) -> io::Result<
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the TPM state exceeds 256 KiB"));
     }
     let mut copy = MAGIC.to_vec();
-    for field in [generation, content.len() as u64, sum(content, generation)] {
+    for field in [generation, content.len() as u64, checksum(content, generation)] {
         copy.extend(field.to_le_bytes());
     }
     copy.extend(content);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::execution::{AtapiCdrom, PIECE_BYTES};
+use super::execution::{AtapiCdrom, CHUNK_BYTES};
 use super::function::{AhciFunction, GuestResources};
 use super::hba::Hba;
 use super::port::Port;
@@ -26,7 +26,7 @@ pub struct Controller {
     pub(super) drives: Drives,
     gate: Arc<DiskGate>,
     function: Mutex<CdromFunction>,
-    work: Condvar,
+    work_available: Condvar,
     /// The port that was served last.
     last_port: AtomicUsize,
     /// The thread is reading a medium, whose storage may hang.
@@ -43,8 +43,8 @@ impl Controller {
     ) -> Self {
         let hba = Hba::new(drives.each_ref().map(Option::is_some));
         let function = Mutex::new(AhciFunction::new(space, hba, GuestResources { memory, msi, pin }));
-        let (work, last_port, is_reading) = Default::default();
-        Self { drives, gate, function, work, last_port, is_reading }
+        let (work_available, last_port, is_reading) = Default::default();
+        Self { drives, gate, function, work_available, last_port, is_reading }
     }
 
     pub(super) fn with_state<R>(&self, read: impl FnOnce(&CdromFunction) -> R) -> R {
@@ -60,7 +60,7 @@ impl Controller {
         }
         function.update_interrupt();
         if function.hba.next_with_work(0).is_some() {
-            self.work.notify_one();
+            self.work_available.notify_one();
         }
         result
     }
@@ -68,7 +68,7 @@ impl Controller {
     /// Executes the commands that need no storage on the caller's thread. A driver whose read has timed out resets the
     /// port, and removes the drive unless it then responds.
     fn execute_until_read(&self, function: &mut CdromFunction) {
-        let Some(_pass) = self.gate.try_enter() else { return };
+        let Some(_guard) = self.gate.try_enter() else { return };
         for (port_number, drive) in self.drives.iter().enumerate() {
             let Some(drive) = drive else { continue };
             function.with_port(port_number, |port, memory| {
@@ -82,17 +82,17 @@ impl Controller {
     }
 
     /// Stops executing commands and releases guest memory. Does not wait for a read in progress.
-    pub fn end(&self) {
+    pub fn shut_down(&self) {
         let guest = locked(&self.function).detach();
-        self.work.notify_all();
+        self.work_available.notify_all();
         drop(guest);
     }
 
     /// The thread's main loop.
     pub fn run(&self) {
-        let mut buffer = vec![0; PIECE_BYTES];
-        while let Some((port, pass)) = self.wait_for_work() {
-            self.step(port, &mut buffer, pass, Medium::read);
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while let Some((port, guard)) = self.wait_for_work() {
+            self.step(port, &mut buffer, guard, Medium::read);
         }
     }
 
@@ -108,7 +108,7 @@ impl Controller {
                 None => None,
                 Some(port) => match self.gate.try_enter() {
                     None => Some(GATE_POLL_INTERVAL),
-                    Some(pass) => return Some((port, pass)),
+                    Some(guard) => return Some((port, guard)),
                 },
             };
             function = self.wait(function, timeout);
@@ -122,8 +122,10 @@ impl Controller {
         timeout: Option<Duration>,
     ) -> MutexGuard<'a, CdromFunction> {
         match timeout {
-            None => self.work.wait(function).unwrap_or_else(PoisonError::into_inner),
-            Some(duration) => self.work.wait_timeout(function, duration).unwrap_or_else(PoisonError::into_inner).0,
+            None => self.work_available.wait(function).unwrap_or_else(PoisonError::into_inner),
+            Some(duration) => {
+                self.work_available.wait_timeout(function, duration).unwrap_or_else(PoisonError::into_inner).0
+            }
         }
     }
 
@@ -131,8 +133,8 @@ impl Controller {
     fn reenter_gate(&self) -> Option<SubmitGuard<'_>> {
         let mut function = locked(&self.function);
         while function.is_attached() {
-            if let Some(pass) = self.gate.try_enter() {
-                return Some(pass);
+            if let Some(guard) = self.gate.try_enter() {
+                return Some(guard);
             }
             function = self.wait(function, Some(GATE_POLL_INTERVAL));
         }
@@ -145,21 +147,21 @@ impl Controller {
         &self,
         port_number: usize,
         buffer: &mut [u8],
-        pass: SubmitGuard<'_>,
+        guard: SubmitGuard<'_>,
         read: impl FnOnce(&Medium, u64, &mut [u8]) -> io::Result<()>,
     ) {
         self.last_port.store(port_number, Ordering::Relaxed);
         let Some(drive) = &self.drives[port_number] else {
             return;
         };
-        if let Some(piece) = self.with_port(port_number, |port, memory| port.advance(memory, drive)).flatten() {
-            let bytes = &mut buffer[..piece.len];
-            drop(pass);
+        if let Some(chunk) = self.with_port(port_number, |port, memory| port.advance(memory, drive)).flatten() {
+            let bytes = &mut buffer[..chunk.len];
+            drop(guard);
             self.is_reading.store(true, Ordering::SeqCst);
-            let read = read(&piece.medium, piece.offset, bytes).map(|()| &*bytes);
+            let read = read(&chunk.medium, chunk.offset, bytes).map(|()| &*bytes);
             self.is_reading.store(false, Ordering::SeqCst);
-            let Some(_pass) = self.reenter_gate() else { return };
-            self.with_port(port_number, |port, memory| port.take(memory, drive, &piece, read));
+            let Some(_guard) = self.reenter_gate() else { return };
+            self.with_port(port_number, |port, memory| port.complete_chunk(memory, drive, &chunk, read));
         }
         self.drives.iter().flatten().for_each(|drive| drive.close_ejected());
     }
@@ -174,17 +176,17 @@ impl Controller {
 
     /// Runs one step on the calling thread. Returns false if no step is possible now.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn step_here(&self) -> bool {
-        self.step_here_with(Medium::read)
+    pub fn step_inline(&self) -> bool {
+        self.step_inline_with(Medium::read)
     }
 
     #[cfg(any(test, feature = "fuzzing"))]
-    pub(super) fn step_here_with(&self, read: impl FnOnce(&Medium, u64, &mut [u8]) -> io::Result<()>) -> bool {
+    pub(super) fn step_inline_with(&self, read: impl FnOnce(&Medium, u64, &mut [u8]) -> io::Result<()>) -> bool {
         let port = self.with_state(|function| self.next_port(function));
-        let Some((port, pass)) = port.zip(self.gate.try_enter()) else {
+        let Some((port, guard)) = port.zip(self.gate.try_enter()) else {
             return false;
         };
-        self.step(port, &mut vec![0; PIECE_BYTES], pass, read);
+        self.step(port, &mut vec![0; CHUNK_BYTES], guard, read);
         true
     }
 }

@@ -17,7 +17,7 @@ use crate::pci::config_space::SavedConfigSpace;
 use crate::pci::intx::Pin;
 use crate::pci::msi::MsiError;
 use crate::pci::{BarRange, PciError, PciFunction};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::state::Version;
 
 /// The PCI function. Dropping it stops its thread.
@@ -33,7 +33,7 @@ impl AhciHandle {
     /// Stops the thread without waiting. This machine no longer accesses the drives, so the next one can use them.
     pub fn stop(&self) {
         if let Some(controller) = self.0.upgrade() {
-            controller.end();
+            controller.shut_down();
         }
     }
 }
@@ -68,7 +68,7 @@ impl Ahci {
         let function = Self::new(drives, memory, sink, gate, pin)?;
         let controller = Arc::clone(&function.controller);
         // Never joined, because hung storage must not delay machine shutdown.
-        Role::Cdrom.spawn("", move || controller.run()).map_err(AhciError::Thread)?;
+        ThreadRole::Cdrom.spawn("", move || controller.run()).map_err(AhciError::Thread)?;
         Ok(function)
     }
 
@@ -92,7 +92,7 @@ impl Ahci {
         AhciHandle(Arc::downgrade(&self.controller))
     }
 
-    /// Creates a controller without a thread. The caller executes commands with [`step_here`](Self::step_here).
+    /// Creates a controller without a thread. The caller executes commands with [`step_inline`](Self::step_here).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(
         drives: Drives,
@@ -106,8 +106,8 @@ impl Ahci {
 
     /// Runs the controller's next step on the test's thread. Returns false if there is none.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn step_here(&self) -> bool {
-        self.controller.step_here()
+    pub fn step_inline(&self) -> bool {
+        self.controller.step_inline()
     }
 
     /// Returns the reference that the thread holds during a read.
@@ -119,7 +119,7 @@ impl Ahci {
 
 impl Drop for Ahci {
     fn drop(&mut self) {
-        self.controller.end();
+        self.controller.shut_down();
     }
 }
 
@@ -132,8 +132,8 @@ impl PciFunction for Ahci {
         self.controller.with_state_mut(|function| function.config_write(register, data));
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        self.controller.with_state(|function| function.space.decoded())
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        self.controller.with_state(|function| function.space.decoded_bars())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
@@ -183,7 +183,7 @@ impl PciFunction for Ahci {
             for (number, (port, drive)) in function.hba.ports.iter_mut().zip(drives).enumerate() {
                 if let (Some(port), Some(drive), Some(saved)) = (port, drive, saved.ports.remove(&number)) {
                     port.restore(saved.registers);
-                    drive.restore(&saved.drive).map_err(|error| PciError::Refused(error.to_string()))?;
+                    drive.restore(&saved.drive).map_err(|error| PciError::Rejected(error.to_string()))?;
                 }
             }
             Ok(())

@@ -34,7 +34,7 @@ pub enum MediumError {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("drive {drive} already contains {medium}; eject it first")]
-pub struct Occupied {
+pub struct DriveOccupied {
     pub drive: String,
     pub medium: String,
 }
@@ -43,10 +43,10 @@ pub struct Occupied {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MediumInUse {
     #[error(
-        "the guest has locked {medium} in its CD-ROM drive {drive}, which contains {here} on this host; eject it in \
+        "the guest has locked {medium} in its CD-ROM drive {drive}, which contains {local_medium} on this host; eject it in \
          the guest, or run `quorate vm set VM --cdrom {medium}`"
     )]
-    Replaced { drive: String, medium: String, here: String },
+    Replaced { drive: String, medium: String, local_medium: String },
     #[error(
         "the guest has locked {medium} in its CD-ROM drive {drive}, which is empty on this host; eject it in the \
          guest, or make the file available on this host and run `quorate vm set VM --cdrom {medium}`"
@@ -60,7 +60,7 @@ pub enum Ejection {
     /// The medium was ejected, or the drive was empty.
     Done,
     /// The guest has locked the drive and was sent an eject request, which it may ignore.
-    Asked,
+    Requested,
 }
 
 /// A read-only disc image.
@@ -76,13 +76,13 @@ impl Medium {
     pub fn new(name: impl Into<String>, mut file: File) -> Result<Self, MediumError> {
         let medium = name.into();
         match file.seek(SeekFrom::End(0)) {
-            Ok(bytes) => Self::of(medium, file, bytes),
+            Ok(bytes) => Self::with_size(medium, file, bytes),
             Err(source) => Err(MediumError::Size { medium, source }),
         }
     }
 
     /// Creates a medium from a file of known size.
-    pub fn of(medium: String, file: File, bytes: u64) -> Result<Self, MediumError> {
+    pub fn with_size(medium: String, file: File, bytes: u64) -> Result<Self, MediumError> {
         if bytes == 0 {
             return Err(MediumError::Empty { medium });
         }
@@ -121,7 +121,7 @@ pub struct DriveMetrics {
 
 /// The medium in a drive, as shown to users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Content {
+pub struct MediumInfo {
     pub name: String,
     pub bytes: u64,
 }
@@ -152,7 +152,7 @@ struct Inner {
     cdrom: Cdrom,
     medium: Option<Arc<Medium>>,
     /// The name of the last inserted medium. An eject by the host clears it; an eject by the guest does not.
-    last: Option<String>,
+    last_medium_name: Option<String>,
     /// A medium that the guest has ejected, kept until a thread that may block closes it.
     ejected: Option<Arc<Medium>>,
 }
@@ -162,7 +162,7 @@ impl Drive {
     pub fn new(id: impl Into<String>) -> Arc<Self> {
         let id = id.into();
         let cdrom = Cdrom::new(id.clone());
-        let inner = Mutex::new(Inner { cdrom, medium: None, last: None, ejected: None });
+        let inner = Mutex::new(Inner { cdrom, medium: None, last_medium_name: None, ejected: None });
         Arc::new(Self { id, inner, metrics: DriveMetrics::default() })
     }
 
@@ -174,23 +174,23 @@ impl Drive {
         &self.metrics
     }
 
-    pub fn content(&self) -> Option<Content> {
+    pub fn medium_info(&self) -> Option<MediumInfo> {
         let inner = locked(&self.inner);
-        inner.medium.as_ref().map(|medium| Content { name: medium.name.clone(), bytes: medium.bytes() })
+        inner.medium.as_ref().map(|medium| MediumInfo { name: medium.name.clone(), bytes: medium.bytes() })
     }
 
     /// The last inserted medium. The guest may have ejected it since.
     pub fn last_medium(&self) -> Option<String> {
-        locked(&self.inner).last.clone()
+        locked(&self.inner).last_medium_name.clone()
     }
 
-    pub fn insert(&self, medium: Medium) -> Result<(), Occupied> {
+    pub fn insert(&self, medium: Medium) -> Result<(), DriveOccupied> {
         let mut inner = locked(&self.inner);
         if let Some(current) = &inner.medium {
-            return Err(Occupied { drive: self.id.clone(), medium: current.name.clone() });
+            return Err(DriveOccupied { drive: self.id.clone(), medium: current.name.clone() });
         }
         inner.cdrom.insert_medium(medium.sectors);
-        inner.last = Some(medium.name.clone());
+        inner.last_medium_name = Some(medium.name.clone());
         inner.medium = Some(Arc::new(medium));
         Ok(())
     }
@@ -201,9 +201,9 @@ impl Drive {
         if let Some(medium) = inner.medium.as_ref().filter(|_| inner.cdrom.is_locked()) {
             tracing::info!(drive = self.id, medium = medium.name, "sent an eject request to the guest");
             inner.cdrom.request_eject();
-            return Ejection::Asked;
+            return Ejection::Requested;
         }
-        inner.last = None;
+        inner.last_medium_name = None;
         let medium = inner.medium.take();
         if medium.is_some() {
             inner.cdrom.remove_medium();
@@ -250,12 +250,12 @@ impl Drive {
     pub(crate) fn report_unreadable(&self, medium: &Medium, offset: u64, error: &io::Error) {
         tracing::warn!(drive = self.id, medium = medium.name, offset, %error, "cannot read the CD-ROM image");
         self.metrics.errors.add(1);
-        locked(&self.inner).cdrom.note(Sense::UNREADABLE);
+        locked(&self.inner).cdrom.set_sense(Sense::UNREADABLE);
     }
 
     pub(crate) fn save(&self) -> SavedDrive {
         let inner = locked(&self.inner);
-        SavedDrive { medium: inner.last.clone(), cdrom: inner.cdrom.save() }
+        SavedDrive { medium: inner.last_medium_name.clone(), cdrom: inner.cdrom.save() }
     }
 
     /// Restores the guest-visible state. A medium that the guest had ejected stays ejected. If the drive now has a
@@ -263,15 +263,15 @@ impl Drive {
     pub(crate) fn restore(&self, saved: &SavedDrive) -> Result<(), MediumInUse> {
         let mut inner = locked(&self.inner);
         let had_medium = saved.cdrom.sectors().is_some();
-        if !had_medium && (inner.last == saved.medium || inner.medium.is_none()) {
+        if !had_medium && (inner.last_medium_name == saved.medium || inner.medium.is_none()) {
             inner.ejected = inner.medium.take();
-            inner.last.clone_from(&saved.medium);
+            inner.last_medium_name.clone_from(&saved.medium);
         }
         let local_sectors = inner.medium.as_ref().map(|medium| medium.sectors);
         let is_different_medium =
-            local_sectors != saved.cdrom.sectors() || local_sectors.is_some() && inner.last != saved.medium;
+            local_sectors != saved.cdrom.sectors() || local_sectors.is_some() && inner.last_medium_name != saved.medium;
         if is_different_medium && had_medium && saved.cdrom.is_locked() {
-            return Err(self.in_use(saved, inner.medium.as_deref()));
+            return Err(self.in_use_error(saved, inner.medium.as_deref()));
         }
         inner.cdrom.restore(&saved.cdrom);
         if is_different_medium && had_medium {
@@ -283,10 +283,10 @@ impl Drive {
         Ok(())
     }
 
-    fn in_use(&self, saved: &SavedDrive, local_medium: Option<&Medium>) -> MediumInUse {
+    fn in_use_error(&self, saved: &SavedDrive, local_medium: Option<&Medium>) -> MediumInUse {
         let (drive, medium) = (self.id.clone(), saved.medium.clone().unwrap_or_default());
         match local_medium {
-            Some(local_medium) => MediumInUse::Replaced { drive, medium, here: local_medium.name.clone() },
+            Some(local_medium) => MediumInUse::Replaced { drive, medium, local_medium: local_medium.name.clone() },
             None => MediumInUse::Missing { drive, medium },
         }
     }

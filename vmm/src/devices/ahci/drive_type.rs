@@ -1,13 +1,13 @@
 //! The interface between the controller and the type of drive on its ports.
 
-use super::fis::Fields;
+use super::fis::TaskFileFields;
 
 /// The part of a port that depends on its drive: the commands in progress, and the controller's parameters.
 ///
 /// A guest can observe every parameter, so changing one needs a new machine type (docs/design/ahci.md).
 pub trait DriveType {
     /// The task file after a reset, and the value of `PxSIG`.
-    const SIGNATURE: Fields;
+    const SIGNATURE: TaskFileFields;
     /// Whether `CAP.SNCQ` is set and `PxSACT` is implemented.
     const HAS_NCQ: bool;
     /// Whether `CAP.PMD` is set.
@@ -26,7 +26,7 @@ pub trait DriveType {
 
     /// Cancels the commands in progress. Returns true if their I/O can still access guest memory. The port then stays
     /// busy until its `finish_cancellation` is called.
-    fn cancel(&mut self) -> bool;
+    fn begin_cancel(&mut self) -> bool;
 
     /// Handles a soft reset, a COMRESET or an HBA reset.
     fn reset(&mut self) {}

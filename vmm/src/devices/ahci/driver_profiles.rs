@@ -4,6 +4,13 @@
 use super::testing::{CR, FR, FRE, GHC, PX_CMD, PX_IE, PX_IS, PX_SCTL, PX_SERR, PX_SSTS, PX_TFD, ST};
 use crate::pci::PciFunction;
 
+const ABAR_INDEX: u8 = 5;
+const GHC_RESET: u32 = 1;
+const GHC_INTERRUPT_ENABLE: u32 = 2;
+const GHC_AHCI_ENABLE: u32 = 1 << 31;
+const SCTL_DET: u32 = 0xf;
+const DET_COMRESET: u32 = 1;
+
 const CLO: u32 = 1 << 3;
 const BSY_OR_DRQ: u32 = 0x88;
 /// The guest time that one call of [`PortDriver::delay`] stands for.
@@ -30,12 +37,12 @@ pub(crate) struct PortDriver<'a> {
 impl PortDriver<'_> {
     fn read(&self, register: u64) -> u32 {
         let mut data = [0; 4];
-        self.function.bar_read(5, register, &mut data);
+        self.function.bar_read(ABAR_INDEX, register, &mut data);
         u32::from_le_bytes(data)
     }
 
     fn write(&self, register: u64, value: u32) {
-        self.function.bar_write(5, register, &value.to_le_bytes());
+        self.function.bar_write(ABAR_INDEX, register, &value.to_le_bytes());
     }
 
     fn update(&self, register: u64, clear: u32, set: u32) {
@@ -54,9 +61,9 @@ impl PortDriver<'_> {
 
     /// AhciAdapterReset, ahci_ctlr_reset.
     pub(crate) fn reset_controller(&self) -> Result<(), String> {
-        self.update(GHC, 0, 1);
-        self.wait_until_clear(GHC, 1, 1000)?;
-        self.write(GHC, 1 << 31 | 2);
+        self.update(GHC, 0, GHC_RESET);
+        self.wait_until_clear(GHC, GHC_RESET, 1000)?;
+        self.write(GHC, GHC_AHCI_ENABLE | GHC_INTERRUPT_ENABLE);
         self.start()
     }
 
@@ -99,9 +106,9 @@ impl PortDriver<'_> {
 
     /// AhciCOMRESET, ahci_sata_phy_reset.
     fn reset_link(&self) {
-        self.update(PX_SCTL, 0xf, 1);
+        self.update(PX_SCTL, SCTL_DET, DET_COMRESET);
         (self.delay)();
-        self.update(PX_SCTL, 0xf, 0);
+        self.update(PX_SCTL, SCTL_DET, 0);
         assert_eq!(self.read(PX_SSTS) & 0xf0f, 0x103, "the link is up and active");
         self.write(PX_SERR, u32::MAX);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::drive::{Drive, Medium, Reply};
 use super::drive_type::DriveType;
-use super::fis::{self, Fields, status};
+use super::fis::{self, TaskFileFields, status};
 use super::identify::{IDENTIFY_BYTES, identify};
 use super::port::{Port, interrupt};
 use super::request::{Buffers, BusFault, FisKind, Request};
@@ -14,7 +14,7 @@ use crate::devices::scsi::cdrom::SECTOR_BYTES;
 use crate::memory::GuestMemory;
 
 /// The chunk size of a read. CD drivers rarely request more.
-pub const PIECE_BYTES: usize = 128 << 10;
+pub const CHUNK_BYTES: usize = 128 << 10;
 
 /// The ATA commands that an ATAPI drive supports (ATA8-ACS).
 mod ata {
@@ -37,11 +37,11 @@ pub struct AtapiCdrom {
     /// The remaining read of the current command.
     transfer: Option<Transfer>,
     /// A transfer counter, which gives each transfer a unique number.
-    transfers: u64,
+    transfer_count: u64,
 }
 
 impl DriveType for AtapiCdrom {
-    const SIGNATURE: Fields = Fields::SIGNATURE;
+    const SIGNATURE: TaskFileFields = TaskFileFields::SIGNATURE;
     const HAS_NCQ: bool = false;
     const HAS_MULTI_BLOCK_PIO: bool = false;
     const NEEDS_BUS_MASTER: bool = false;
@@ -50,7 +50,7 @@ impl DriveType for AtapiCdrom {
     const COMRESET_ENDS_ONLY_AT_ZERO: bool = true;
     const SIGNATURE_HAS_CURRENT_STATUS: bool = true;
 
-    fn cancel(&mut self) -> bool {
+    fn begin_cancel(&mut self) -> bool {
         self.transfer = None;
         false
     }
@@ -61,47 +61,47 @@ pub struct Transfer {
     number: u64,
     medium: Arc<Medium>,
     /// Byte offsets in the medium.
-    next: u64,
-    end: u64,
+    next_offset: u64,
+    end_offset: u64,
     buffers: Buffers,
 }
 
 /// The next chunk to read. Its transfer may be canceled before the read completes.
-pub struct Piece {
-    transfer: u64,
+pub struct ReadChunk {
+    transfer_number: u64,
     pub medium: Arc<Medium>,
     pub offset: u64,
     pub len: usize,
 }
 
 impl Transfer {
-    fn piece(&self) -> Piece {
-        let len = (self.end - self.next).min(PIECE_BYTES as u64) as usize;
-        Piece { transfer: self.number, medium: Arc::clone(&self.medium), offset: self.next, len }
+    fn next_chunk(&self) -> ReadChunk {
+        let len = (self.end_offset - self.next_offset).min(CHUNK_BYTES as u64) as usize;
+        ReadChunk { transfer_number: self.number, medium: Arc::clone(&self.medium), offset: self.next_offset, len }
     }
 }
 
 impl Port<AtapiCdrom> {
     /// Starts the next command if none is in progress. Returns the chunk to read for it, if any.
-    pub fn advance(&mut self, memory: &GuestMemory, drive: &Drive) -> Option<Piece> {
+    pub fn advance(&mut self, memory: &GuestMemory, drive: &Drive) -> Option<ReadChunk> {
         if self.device.transfer.is_none()
             && let Some(slot) = self.select_slot(self.registers.issued)
-            && let Err(BusFault) = self.begin(memory, drive, slot)
+            && let Err(BusFault) = self.begin_command(memory, drive, slot)
         {
             self.halt(interrupt::BUS_FAULT);
         }
-        self.device.transfer.as_ref().map(Transfer::piece)
+        self.device.transfer.as_ref().map(Transfer::next_chunk)
     }
 
     /// Delivers a chunk to the driver, unless its transfer was canceled.
-    pub fn take(&mut self, memory: &GuestMemory, drive: &Drive, piece: &Piece, read: io::Result<&[u8]>) {
-        let Some(transfer) = self.device.transfer.take_if(|transfer| transfer.number == piece.transfer) else {
+    pub fn complete_chunk(&mut self, memory: &GuestMemory, drive: &Drive, chunk: &ReadChunk, read: io::Result<&[u8]>) {
+        let Some(transfer) = self.device.transfer.take_if(|transfer| transfer.number == chunk.transfer_number) else {
             return;
         };
         let result = match read {
             Ok(bytes) => self.deliver_bytes(memory, drive, transfer, bytes),
             Err(error) => {
-                drive.report_unreadable(&piece.medium, piece.offset, &error);
+                drive.report_unreadable(&chunk.medium, chunk.offset, &error);
                 self.fail_packet(memory, Sense::UNREADABLE);
                 Ok(())
             }
@@ -118,37 +118,39 @@ impl Port<AtapiCdrom> {
         mut transfer: Transfer,
         bytes: &[u8],
     ) -> Result<(), BusFault> {
-        let written = transfer.buffers.put(memory, bytes)?;
+        let written = transfer.buffers.write(memory, bytes)?;
         drive.metrics().bytes.add(written as u64);
-        transfer.next += bytes.len() as u64;
+        transfer.next_offset += bytes.len() as u64;
         // Data beyond the driver's buffers is dropped.
-        if transfer.next < transfer.end && written == bytes.len() {
+        if transfer.next_offset < transfer.end_offset && written == bytes.len() {
             self.device.transfer = Some(transfer);
             return Ok(());
         }
-        transfer.buffers.report(memory)?;
-        self.end(memory, Fields::PACKET_ENDED);
+        transfer.buffers.write_transfer_count(memory)?;
+        self.complete_command(memory, TaskFileFields::PACKET_COMPLETE);
         Ok(())
     }
 
-    fn begin(&mut self, memory: &GuestMemory, drive: &Drive, slot: u8) -> Result<(), BusFault> {
+    fn begin_command(&mut self, memory: &GuestMemory, drive: &Drive, slot: u8) -> Result<(), BusFault> {
         (self.registers.slot, self.registers.status) = (slot, self.registers.status | status::BUSY);
         let mut request = Request::fetch(memory, self.registers.command_list, slot)?;
         match request.kind() {
             FisKind::Command(ata::PACKET) => return self.begin_packet(memory, drive, request),
             FisKind::Command(ata::IDENTIFY_PACKET_DEVICE) => {
-                request.buffers.put(memory, &identify(drive.id()))?;
-                request.buffers.report(memory)?;
+                request.buffers.write(memory, &identify(drive.id()))?;
+                request.buffers.write_transfer_count(memory)?;
                 self.retire(slot);
                 self.send_pio_setup(memory, IDENTIFY_BYTES as u16);
             }
-            FisKind::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => self.end(memory, Fields::SIGNATURE),
+            FisKind::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => {
+                self.complete_command(memory, TaskFileFields::SIGNATURE)
+            }
             // Transfer and power modes have no effect on a virtual drive.
             FisKind::Command(
                 ata::SET_FEATURES | ata::STANDBY_IMMEDIATE | ata::IDLE_IMMEDIATE | ata::CHECK_POWER_MODE | ata::SLEEP,
-            ) => self.end(memory, Fields::POWER_MODE_ACTIVE),
+            ) => self.complete_command(memory, TaskFileFields::POWER_MODE_ACTIVE),
             // Drivers that try IDENTIFY DEVICE first find the ATAPI signature in the abort response.
-            FisKind::Command(_) => self.fail(memory, ata::ABORTED, Fields::SIGNATURE),
+            FisKind::Command(_) => self.fail(memory, ata::ABORTED, TaskFileFields::SIGNATURE),
             // A control FIS has no response; only its slot is cleared. The drive is busy while it is held in reset.
             FisKind::Reset { is_held } => {
                 self.retire(slot);
@@ -164,16 +166,21 @@ impl Port<AtapiCdrom> {
     fn begin_packet(&mut self, memory: &GuestMemory, drive: &Drive, mut request: Request) -> Result<(), BusFault> {
         match drive.execute(&request.packet) {
             Reply::Data(data) => {
-                request.buffers.put(memory, &data)?;
-                request.buffers.report(memory)?;
-                self.end(memory, Fields::PACKET_ENDED);
+                request.buffers.write(memory, &data)?;
+                request.buffers.write_transfer_count(memory)?;
+                self.complete_command(memory, TaskFileFields::PACKET_COMPLETE);
             }
             Reply::Read { medium, blocks } => {
-                self.device.transfers += 1;
+                self.device.transfer_count += 1;
                 let start = blocks.first * SECTOR_BYTES;
-                let end = start + u64::from(blocks.count) * SECTOR_BYTES;
-                let transfer =
-                    Transfer { number: self.device.transfers, medium, next: start, end, buffers: request.buffers };
+                let end_offset = start + u64::from(blocks.count) * SECTOR_BYTES;
+                let transfer = Transfer {
+                    number: self.device.transfer_count,
+                    medium,
+                    next_offset: start,
+                    end_offset,
+                    buffers: request.buffers,
+                };
                 self.device.transfer = Some(transfer);
             }
             Reply::Sense(sense) => self.fail_packet(memory, sense),
@@ -181,19 +188,19 @@ impl Port<AtapiCdrom> {
         Ok(())
     }
 
-    fn end(&mut self, memory: &GuestMemory, fields: Fields) {
+    fn complete_command(&mut self, memory: &GuestMemory, fields: TaskFileFields) {
         // The code for a passed diagnostic. It has no meaning after other commands.
-        let error = u8::from(fields == Fields::SIGNATURE);
+        let error = u8::from(fields == TaskFileFields::SIGNATURE);
         self.retire(self.registers.slot);
         self.send_registers(memory, fis::registers(status::IDLE, error, fields));
     }
 
     /// Reports only the sense key; the driver requests the remaining sense data.
     fn fail_packet(&mut self, memory: &GuestMemory, sense: Sense) {
-        self.fail(memory, sense.key << 4, Fields::PACKET_ENDED);
+        self.fail(memory, sense.key << 4, TaskFileFields::PACKET_COMPLETE);
     }
 
-    fn fail(&mut self, memory: &GuestMemory, error: u8, fields: Fields) {
+    fn fail(&mut self, memory: &GuestMemory, error: u8, fields: TaskFileFields) {
         self.send_registers(memory, fis::registers(status::FAILED, error, fields));
     }
 }

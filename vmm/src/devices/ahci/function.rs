@@ -10,14 +10,18 @@ use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msi::{Msi, MsiError};
 use crate::pci::{Bar, BarKind};
 
+const VENDOR_INTEL: u16 = 0x8086;
+const DEVICE_ICH9_AHCI: u16 = 0x2922;
+const SUBSYSTEM_QEMU: (u16, u16) = (0x1af4, 0x1100);
+
 /// The ICH9 in AHCI mode, as in QEMU's Q35 machine, so that an imported guest already has the driver.
 const IDENTITY: Identity = Identity {
-    vendor: 0x8086,
-    device: 0x2922,
+    vendor: VENDOR_INTEL,
+    device: DEVICE_ICH9_AHCI,
     revision: 2,
     // Mass storage, SATA, AHCI.
     class: [0x01, 0x06, 0x01],
-    subsystem: Some((0x1af4, 0x1100)),
+    subsystem: Some(SUBSYSTEM_QEMU),
 };
 /// The BAR in which drivers expect the registers (ABAR).
 const ABAR: Bar = Bar { index: 5, kind: BarKind::Memory32, size: 0x1000 };
@@ -86,7 +90,7 @@ impl<D: DriveType> AhciFunction<D> {
     fn apply_config(&mut self) {
         self.hba.set_bus_master(self.space.u16(register::COMMAND) & command::BUS_MASTER != 0);
         if let Some(guest) = &mut self.guest {
-            guest.msi.follow(&self.space);
+            guest.msi.sync_with_config(&self.space);
         }
     }
 
@@ -129,7 +133,7 @@ impl<D: DriveType> AhciFunction<D> {
         }
         if let Some(pin) = pin {
             let is_disabled = msi.is_enabled() || self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
-            pin.hold(self.hba.is_interrupting() && !is_disabled);
+            pin.set_asserted(self.hba.is_interrupting() && !is_disabled);
         }
     }
 }

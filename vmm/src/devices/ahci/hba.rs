@@ -24,8 +24,18 @@ pub mod control {
     pub const AHCI: u32 = 1 << 31;
 }
 
+const SLOT_COUNT_SHIFT: u32 = 8;
+const SUPPORTS_AHCI_ONLY: u32 = 1 << 18;
+const SPEED_GEN_1: u32 = 1 << 20;
+const SUPPORTS_LIST_OVERRIDE: u32 = 1 << 24;
+const SUPPORTS_64_BIT: u32 = 1 << 31;
+
 /// 32 command slots per port, AHCI only, Gen 1 speed, command list override, 64-bit addressing.
-const CAPABILITIES: u32 = (SLOTS as u32 - 1) << 8 | 1 << 18 | 1 << 20 | 1 << 24 | 1 << 31;
+const CAPABILITIES: u32 = (SLOTS as u32 - 1) << SLOT_COUNT_SHIFT
+    | SUPPORTS_AHCI_ONLY
+    | SPEED_GEN_1
+    | SUPPORTS_LIST_OVERRIDE
+    | SUPPORTS_64_BIT;
 const SUPPORTS_MULTI_BLOCK_PIO: u32 = 1 << 15;
 const SUPPORTS_NCQ: u32 = 1 << 30;
 const VERSION_1_3: u32 = 0x0001_0300;

@@ -16,8 +16,8 @@ fn assert_recovers(guest: &Guest) {
     guest.start_port();
     // At most two commands report a media change.
     let failures = (0..3).filter(|_| guest.test_unit_ready().is_err()).count();
-    assert!(failures <= 2 || guest.drive.content().is_none());
-    if guest.drive.content().is_some() {
+    assert!(failures <= 2 || guest.drive.medium_info().is_none());
+    if guest.drive.medium_info().is_some() {
         assert_eq!(guest.packet(&read_10(40, 1), 2048).unwrap(), sector(40));
     }
 }
@@ -52,8 +52,8 @@ fn a_list_of_65535_buffers_of_a_byte_is_read_to_its_end() {
     guest.prepare(0, &PACKET, &read_10(0, 100), &[]);
     // One byte per entry, all at the same address after the list.
     let entry = [0x20_0000u32, 0, 0, 0].map(u32::to_le_bytes).concat();
-    guest.put(TABLE + 0x80, &entry.repeat(65_535));
-    guest.put(LIST + 2, &u16::MAX.to_le_bytes());
+    guest.put(COMMAND_TABLE + 0x80, &entry.repeat(65_535));
+    guest.put(COMMAND_LIST + 2, &u16::MAX.to_le_bytes());
     guest.write(PX_CI, 1);
     guest.run();
     assert_eq!((guest.read(PX_CI), guest.transferred(0)), (0, 65_535));
@@ -138,7 +138,7 @@ proptest! {
                     guest.write(PX_CI, 1 << slot);
                 }
                 DriverAction::Serve => {
-                    guest.ahci.step_here();
+                    guest.ahci.step_inline();
                 }
                 DriverAction::Eject => {
                     guest.drive.eject();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vm_memory::GuestAddress;
 
-use super::drive::{Content, Occupied};
+use super::drive::{DriveOccupied, MediumInfo};
 use super::driver_profiles::{AhciProfile, PortDriver};
 use super::port::{Port, register};
 use super::testing::*;
@@ -27,12 +27,12 @@ fn a_locked_medium_is_ejected_only_by_the_guest() {
     let guest = Guest::new();
     guest.start_port();
     guest.packet(&PREVENT, 0).unwrap();
-    assert_eq!(guest.drive.eject(), Ejection::Asked);
+    assert_eq!(guest.drive.eject(), Ejection::Requested);
     assert_eq!(guest.packet(&EVENTS, 8).unwrap()[4..6], [1, 2], "eject requested, medium present");
     assert_eq!(guest.packet(&read_10(0, 1), 2048).unwrap(), sector(0), "the medium is still readable");
     guest.packet(&ALLOW, 0).unwrap();
     guest.packet(&EJECT, 0).unwrap();
-    assert_eq!((guest.drive.content(), guest.test_unit_ready()), (None, NO_MEDIUM));
+    assert_eq!((guest.drive.medium_info(), guest.test_unit_ready()), (None, NO_MEDIUM));
     assert_eq!(guest.drive.eject(), Ejection::Done);
 }
 
@@ -50,10 +50,10 @@ fn an_unlocked_medium_is_ejected_immediately() {
 #[test]
 fn a_drive_holds_one_medium_and_reports_it() {
     let guest = Guest::new();
-    let content = Content { name: "install.iso".to_owned(), bytes: u64::from(SECTORS) * 2048 };
-    assert_eq!(guest.drive.content(), Some(content));
+    let content = MediumInfo { name: "install.iso".to_owned(), bytes: u64::from(SECTORS) * 2048 };
+    assert_eq!(guest.drive.medium_info(), Some(content));
     let error = guest.drive.insert(medium(1)).unwrap_err();
-    assert_eq!(error, Occupied { drive: "cd0".to_owned(), medium: "install.iso".to_owned() });
+    assert_eq!(error, DriveOccupied { drive: "cd0".to_owned(), medium: "install.iso".to_owned() });
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn reading() -> Guest {
     guest.start_port();
     guest.prepare(2, &PACKET, &read_10(7, 192), &[(BUFFER, 192 * 2048)]);
     guest.write(PX_CI, 1 << 2);
-    assert!(guest.ahci.step_here());
+    assert!(guest.ahci.step_inline());
     assert_eq!(guest.bytes(BUFFER + 63 * 2048, 2 * SECTOR), [sector(70), vec![0; SECTOR]].concat());
     guest
 }
@@ -108,7 +108,7 @@ fn a_driver_that_stops_the_port_finds_its_memory_untouched_from_then_on() {
     ] {
         let guest = reading();
         stop(&guest);
-        guest.ahci.step_here();
+        guest.ahci.step_inline();
         assert_eq!(guest.bytes(BUFFER + 64 * 2048, SECTOR), [0; SECTOR]);
     }
 }
@@ -130,7 +130,7 @@ fn a_driver_keeps_its_drive_while_a_read_hangs() {
     for profile in AhciProfile::ALL {
         let guest = reading();
         let port = PortDriver { profile, function: &*guest.ahci, delay: &|| () };
-        guest.ahci.controller().step_here_with(|medium, offset, bytes| {
+        guest.ahci.controller().step_inline_with(|medium, offset, bytes| {
             port.recover_from_timeout(|| ()).unwrap();
             for fis in [IDENTIFY_PACKET, SET_FEATURES] {
                 guest.prepare(0, &fis, &[], &[(BUFFER, 512)]);
@@ -150,7 +150,7 @@ fn a_driver_keeps_its_drive_while_a_read_hangs() {
 fn a_canceled_read_is_not_delivered() {
     let (guest, mut port) = (Guest::new(), Port::default());
     let (memory, drive) = (&guest.memory, &*guest.drive);
-    port.write(register::COMMAND_LIST, LIST as u32, memory);
+    port.write(register::COMMAND_LIST, COMMAND_LIST as u32, memory);
     let begin = |port: &mut Port, first| {
         port.write(register::COMMAND, 0, memory);
         port.write(register::COMMAND, ST, memory);
@@ -161,9 +161,9 @@ fn a_canceled_read_is_not_delivered() {
     let canceled = begin(&mut port, 7);
     let wanted = begin(&mut port, 20);
     assert_eq!((canceled.offset, wanted.offset), (7 * 2048, 20 * 2048));
-    port.take(memory, drive, &canceled, Ok(&sector(7)));
+    port.complete_chunk(memory, drive, &canceled, Ok(&sector(7)));
     assert_eq!((port.read(register::COMMAND_ISSUE), guest.bytes(BUFFER, SECTOR)), (1, vec![0; SECTOR]));
-    port.take(memory, drive, &wanted, Ok(&sector(20)));
+    port.complete_chunk(memory, drive, &wanted, Ok(&sector(20)));
     assert_eq!((port.read(register::COMMAND_ISSUE), guest.bytes(BUFFER, SECTOR)), (0, sector(20)));
 }
 
@@ -171,8 +171,8 @@ fn a_canceled_read_is_not_delivered() {
 fn a_read_interrupted_by_a_save_completes_after_restore() {
     let source = reading();
     assert_eq!((source.read(PX_CI), source.read(PX_TFD) & 0x80), (1 << 2, 0x80), "the command is still in progress");
-    source.gate.hold();
-    assert!(!source.ahci.step_here(), "nothing is read while the guest is saved");
+    source.gate.hold_for_save();
+    assert!(!source.ahci.step_inline(), "nothing is read while the guest is saved");
     let saved = source.ahci.save().unwrap();
 
     let memory = guest_memory();
@@ -186,7 +186,7 @@ fn a_read_interrupted_by_a_save_completes_after_restore() {
     assert_eq!((target.read(PX_CI), target.transferred(2)), (0, 192 * 2048));
     assert!(target.bytes(BUFFER, 192 * SECTOR) == sectors(7, 192));
 
-    source.gate.release();
+    source.gate.release_save_hold();
     source.run();
     assert!(source.bytes(BUFFER, 192 * SECTOR) == sectors(7, 192), "the read also completes on the source");
 }

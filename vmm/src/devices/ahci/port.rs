@@ -32,13 +32,13 @@ pub mod command {
     pub const SPUN_UP: u32 = 1 << 1;
     pub const POWERED: u32 = 1 << 2;
     pub const OVERRIDE: u32 = 1 << 3;
-    pub const RECEIVE: u32 = 1 << 4;
+    pub const FIS_RECEIVE_ENABLE: u32 = 1 << 4;
     pub const SLOT_SHIFT: u32 = 8;
-    pub const RECEIVES: u32 = 1 << 14;
-    pub const RUNS: u32 = 1 << 15;
+    pub const FIS_RECEIVE_RUNNING: u32 = 1 << 14;
+    pub const LIST_RUNNING: u32 = 1 << 15;
     /// The ATAPI and drive LED bits, which are only stored for the driver.
-    pub const NOTES: u32 = 3 << 24;
-    pub const WRITABLE: u32 = START | RECEIVE | NOTES;
+    pub const ATAPI_AND_LED: u32 = 3 << 24;
+    pub const WRITABLE: u32 = START | FIS_RECEIVE_ENABLE | ATAPI_AND_LED;
 }
 
 /// Interrupt status bits.
@@ -50,6 +50,9 @@ pub mod interrupt {
     /// All bits that the specification defines.
     pub const ALL: u32 = 0xfdc0_00ff;
 }
+
+const COMMAND_LIST_RESERVED_BITS: u32 = 0x3ff;
+const RECEIVED_FIS_RESERVED_BITS: u32 = 0xff;
 
 /// A drive is present and communicates at Gen 1 speed.
 const LINK_IS_UP: u32 = 0x113;
@@ -74,7 +77,8 @@ pub struct Registers {
     /// Set after an error until the driver stops the port. No command is executed meanwhile.
     pub(crate) is_halted: bool,
     /// The drive was reset, and its signature FIS has not been delivered yet.
-    pub(crate) owes_signature: bool,
+    #[serde(rename = "owes_signature")]
+    pub(crate) is_signature_pending: bool,
 }
 
 impl Registers {
@@ -91,7 +95,7 @@ impl Registers {
             status: status::IDLE,
             error: DIAGNOSTIC_PASSED,
             is_halted: false,
-            owes_signature: true,
+            is_signature_pending: true,
         }
     }
 }
@@ -99,9 +103,9 @@ impl Registers {
 pub struct Port<D = AtapiCdrom> {
     pub(crate) registers: Registers,
     /// `PxSACT`. Old firmware also sets it for commands that are not queued.
-    pub(crate) active: u32,
+    pub(crate) sata_active: u32,
     /// The slots of the incomplete NCQ commands that have left `PxCI`.
-    pub(crate) queued: u32,
+    pub(crate) accepted_ncq_slots: u32,
     pub(crate) device: D,
     /// The I/O of canceled commands may still be in flight. No command starts until it has ended.
     is_canceling: bool,
@@ -131,8 +135,8 @@ impl<D: DriveType> Port<D> {
     pub(crate) fn new(device: D) -> Self {
         Self {
             registers: Registers::after_reset(),
-            active: 0,
-            queued: 0,
+            sata_active: 0,
+            accepted_ncq_slots: 0,
             device,
             is_canceling: false,
             is_resetting: false,
@@ -180,18 +184,19 @@ impl<D: DriveType> Port<D> {
             register::INTERRUPT_ENABLE => registers.interrupts_enabled,
             register::COMMAND => self.command(),
             register::TASK_FILE => u32::from_le_bytes([self.status(), registers.error, 0, 0]),
-            register::SIGNATURE => D::SIGNATURE.word(),
+            register::SIGNATURE => D::SIGNATURE.to_u32(),
             register::SATA_STATUS => LINK_IS_UP,
             register::SATA_CONTROL => registers.sata_control,
-            register::SATA_ACTIVE => self.active,
+            register::SATA_ACTIVE => self.sata_active,
             register::COMMAND_ISSUE => registers.issued,
             _ => 0,
         }
     }
 
     fn command(&self) -> u32 {
-        let list_running = flag(self.is_started() || self.is_canceling, command::RUNS);
-        let fis_receive_running = flag(self.registers.command & command::RECEIVE != 0, command::RECEIVES);
+        let list_running = flag(self.is_started() || self.is_canceling, command::LIST_RUNNING);
+        let fis_receive_running =
+            flag(self.registers.command & command::FIS_RECEIVE_ENABLE != 0, command::FIS_RECEIVE_RUNNING);
         let slot = flag(self.is_started(), u32::from(self.registers.slot) << command::SLOT_SHIFT);
         self.registers.command | command::SPUN_UP | command::POWERED | list_running | fis_receive_running | slot
     }
@@ -208,9 +213,9 @@ impl<D: DriveType> Port<D> {
         let is_started = self.is_started();
         let registers = &mut self.registers;
         match register {
-            register::COMMAND_LIST => set_half(&mut registers.command_list, false, value & !0x3ff),
+            register::COMMAND_LIST => set_half(&mut registers.command_list, false, value & !COMMAND_LIST_RESERVED_BITS),
             register::COMMAND_LIST_HIGH => set_half(&mut registers.command_list, true, value),
-            register::RECEIVED_FIS => set_half(&mut registers.received_fis, false, value & !0xff),
+            register::RECEIVED_FIS => set_half(&mut registers.received_fis, false, value & !RECEIVED_FIS_RESERVED_BITS),
             register::RECEIVED_FIS_HIGH => set_half(&mut registers.received_fis, true, value),
             register::INTERRUPT_STATUS => registers.interrupts &= !value,
             register::INTERRUPT_ENABLE => {
@@ -227,7 +232,7 @@ impl<D: DriveType> Port<D> {
                     self.finish_reset(memory);
                 }
             }
-            register::SATA_ACTIVE if D::HAS_NCQ && is_started => self.active |= value,
+            register::SATA_ACTIVE if D::HAS_NCQ && is_started => self.sata_active |= value,
             register::COMMAND_ISSUE if is_started => {
                 registers.issued |= value;
                 if D::LATCHES_BUSY && self.has_work() {
@@ -275,7 +280,7 @@ impl<D: DriveType> Port<D> {
 
     /// Cancels the running commands. Those that stay issued or queued start again later.
     fn cancel(&mut self) {
-        self.is_canceling |= self.device.cancel();
+        self.is_canceling |= self.device.begin_cancel();
     }
 
     pub(crate) fn is_canceling(&self) -> bool {
@@ -290,7 +295,7 @@ impl<D: DriveType> Port<D> {
     /// Cancels and discards all commands.
     fn stop(&mut self) {
         self.cancel();
-        (self.registers.issued, self.active, self.queued) = (0, 0, 0);
+        (self.registers.issued, self.sata_active, self.accepted_ncq_slots) = (0, 0, 0);
         self.registers.is_halted = false;
         self.registers.status &= !(status::BUSY | status::DATA_REQUEST);
         if D::HAS_ROUND_ROBIN_SLOTS {
@@ -308,27 +313,27 @@ impl<D: DriveType> Port<D> {
     pub(crate) fn finish_reset(&mut self, memory: &GuestMemory) {
         self.device.reset();
         self.set_task_file(status::IDLE, DIAGNOSTIC_PASSED);
-        self.registers.owes_signature = true;
+        self.registers.is_signature_pending = true;
         self.send_signature(memory);
     }
 
     fn send_signature(&mut self, memory: &GuestMemory) {
-        if self.can_receive() && std::mem::take(&mut self.registers.owes_signature) {
+        if self.can_post_fis() && std::mem::take(&mut self.registers.is_signature_pending) {
             let current = (self.registers.status, self.registers.error);
             let (status, error) =
                 if D::SIGNATURE_HAS_CURRENT_STATUS { current } else { (status::IDLE, DIAGNOSTIC_PASSED) };
-            self.receive(memory, place::REGISTERS, &fis::registers(status, error, D::SIGNATURE));
+            self.post_fis(memory, place::REGISTERS, &fis::registers(status, error, D::SIGNATURE));
         }
     }
 
     /// Sends the register FIS that ends a command. An error status halts the port.
     pub(crate) fn send_registers(&mut self, memory: &GuestMemory, frame: [u8; FIS_BYTES]) {
         let [_, _, status, error, ..] = frame;
-        self.receive(memory, place::REGISTERS, &frame);
+        self.post_fis(memory, place::REGISTERS, &frame);
         self.set_task_file(status, error);
         // After an error, the error interrupt alone would suffice (AHCI 5.3.8.1), but SeaBIOS before 1.16.3 waits half
         // a minute for this one.
-        self.interrupt(interrupt::REGISTERS);
+        self.raise_interrupt(interrupt::REGISTERS);
         if status & status::ERROR != 0 {
             self.halt(interrupt::TASK_FILE_ERROR);
         }
@@ -336,26 +341,26 @@ impl<D: DriveType> Port<D> {
 
     /// Sends the setup FIS of the last data block, which completes a PIO read.
     pub(crate) fn send_pio_setup(&mut self, memory: &GuestMemory, bytes: u16) {
-        self.receive(memory, place::PIO_SETUP, &fis::pio_setup(bytes));
+        self.post_fis(memory, place::PIO_SETUP, &fis::pio_setup(bytes));
         self.set_task_file(status::IDLE, 0);
-        self.interrupt(interrupt::PIO_SETUP);
+        self.raise_interrupt(interrupt::PIO_SETUP);
     }
 
-    fn can_receive(&self) -> bool {
-        self.is_dma_enabled && self.registers.command & command::RECEIVE != 0
+    fn can_post_fis(&self) -> bool {
+        self.is_dma_enabled && self.registers.command & command::FIS_RECEIVE_ENABLE != 0
     }
 
     /// Writes a FIS to the received FIS area. An invalid address is ignored, because the registers hold the same
     /// information.
-    pub(crate) fn receive(&self, memory: &GuestMemory, offset: u64, frame: &[u8]) {
-        if self.can_receive() {
+    pub(crate) fn post_fis(&self, memory: &GuestMemory, offset: u64, frame: &[u8]) {
+        if self.can_post_fis() {
             let _ = store(memory, self.registers.received_fis.wrapping_add(offset), frame);
         }
     }
 
     // -- interrupts
 
-    pub(crate) fn interrupt(&mut self, reasons: u32) {
+    pub(crate) fn raise_interrupt(&mut self, reasons: u32) {
         let newly_raised = reasons & !self.registers.interrupts & self.registers.interrupts_enabled;
         self.registers.interrupts |= reasons;
         self.needs_interrupt |= newly_raised != 0;
@@ -365,7 +370,7 @@ impl<D: DriveType> Port<D> {
     pub(crate) fn halt(&mut self, reasons: u32) {
         self.registers.is_halted = true;
         self.registers.status &= !status::BUSY;
-        self.interrupt(reasons);
+        self.raise_interrupt(reasons);
     }
 
     pub fn is_interrupting(&self) -> bool {

@@ -7,6 +7,15 @@ use crate::memory::GuestMemory;
 use crate::virtio::Segments;
 use crate::virtio::chain::Segment;
 
+const TABLE_ADDRESS_RESERVED_BITS: u64 = 0x7f;
+const PRDT_LENGTH_SHIFT: u32 = 16;
+const TABLE_ADDRESS_SHIFT: u32 = 64;
+const BYTE_COUNT_SHIFT: u32 = 96;
+const FIS_TYPE: usize = 0;
+const FIS_FLAGS: usize = 1;
+const FIS_COMMAND: usize = 2;
+const FIS_CONTROL: usize = 15;
+
 const HEADER_BYTES: u64 = 32;
 /// Header offset of the transferred byte count.
 const TRANSFERRED_OFFSET: u64 = 4;
@@ -50,9 +59,9 @@ impl CommandFis {
     pub(crate) fn kind(&self) -> FisKind {
         const IS_COMMAND: u8 = 1 << 7;
         const SOFTWARE_RESET: u8 = 1 << 2;
-        match (self.0[0], self.0[1] & IS_COMMAND) {
-            (HOST_TO_DEVICE, 0) => FisKind::Reset { is_held: self.0[15] & SOFTWARE_RESET != 0 },
-            (HOST_TO_DEVICE, _) => FisKind::Command(self.0[2]),
+        match (self.0[FIS_TYPE], self.0[FIS_FLAGS] & IS_COMMAND) {
+            (HOST_TO_DEVICE, 0) => FisKind::Reset { is_held: self.0[FIS_CONTROL] & SOFTWARE_RESET != 0 },
+            (HOST_TO_DEVICE, _) => FisKind::Command(self.0[FIS_COMMAND]),
             _ => FisKind::Unknown,
         }
     }
@@ -61,35 +70,40 @@ impl CommandFis {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommandTable {
     pub fis: CommandFis,
-    header: u64,
+    header_address: u64,
     address: u64,
-    entries: u16,
+    prdt_length: u16,
 }
 
 impl CommandTable {
     pub(crate) fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
-        let header = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
-        let fields = u128::from_le_bytes(load(memory, header)?);
-        let address = (fields >> 64) as u64 & !0x7f;
-        Ok(Self { fis: CommandFis(load(memory, address)?), header, address, entries: (fields >> 16) as u16 })
+        let header_address = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
+        let fields = u128::from_le_bytes(load(memory, header_address)?);
+        let address = (fields >> TABLE_ADDRESS_SHIFT) as u64 & !TABLE_ADDRESS_RESERVED_BITS;
+        Ok(Self {
+            fis: CommandFis(load(memory, address)?),
+            header_address,
+            address,
+            prdt_length: (fields >> PRDT_LENGTH_SHIFT) as u16,
+        })
     }
 
     /// Returns the address and the length of a buffer in the list.
-    fn entry(&self, memory: &GuestMemory, index: u16) -> Result<(u64, u64), BusFault> {
+    fn prdt_entry(&self, memory: &GuestMemory, index: u16) -> Result<(u64, u64), BusFault> {
         const BYTE_COUNT_MASK: u64 = 0x3f_ffff;
         let entry_address = self.address.wrapping_add(PRDT_OFFSET + u64::from(index) * ENTRY_BYTES);
         let entry = u128::from_le_bytes(load(memory, entry_address)?);
-        Ok((entry as u64 & !1, ((entry >> 96) as u64 & BYTE_COUNT_MASK) + 1))
+        Ok((entry as u64 & !1, ((entry >> BYTE_COUNT_SHIFT) as u64 & BYTE_COUNT_MASK) + 1))
     }
 
     /// Returns the buffers for the first `len` bytes, or `None` if the list is too short.
     pub(crate) fn buffers(&self, memory: &GuestMemory, len: u64) -> Result<Option<Segments>, BusFault> {
         let (mut segments, mut remaining_bytes) = (Vec::new(), len);
-        for index in 0..self.entries {
+        for index in 0..self.prdt_length {
             if remaining_bytes == 0 {
                 break;
             }
-            let (address, len) = self.entry(memory, index)?;
+            let (address, len) = self.prdt_entry(memory, index)?;
             let (address, len) = (GuestAddress(address), remaining_bytes.min(len));
             if !memory.check_range(address, len as usize, Permissions::ReadWrite) {
                 return Err(BusFault);
@@ -101,8 +115,8 @@ impl CommandTable {
     }
 
     /// Writes the transferred byte count. Must precede completion, because firmware reads it immediately.
-    pub(crate) fn report(&self, memory: &GuestMemory, bytes: u32) -> Result<(), BusFault> {
-        store(memory, self.header.wrapping_add(TRANSFERRED_OFFSET), &bytes.to_le_bytes())
+    pub(crate) fn write_transfer_count(&self, memory: &GuestMemory, bytes: u32) -> Result<(), BusFault> {
+        store(memory, self.header_address.wrapping_add(TRANSFERRED_OFFSET), &bytes.to_le_bytes())
     }
 }
 
@@ -141,15 +155,15 @@ pub struct Buffers {
 
 impl Buffers {
     /// Writes data and returns how many bytes fit.
-    pub fn put(&mut self, memory: &GuestMemory, bytes: &[u8]) -> Result<usize, BusFault> {
+    pub fn write(&mut self, memory: &GuestMemory, bytes: &[u8]) -> Result<usize, BusFault> {
         let mut rest = bytes;
         // The loop terminates: each iteration writes at least one byte or exhausts the finite list.
         while !rest.is_empty() {
             if self.len == 0 {
-                if self.next_entry == self.table.entries {
+                if self.next_entry == self.table.prdt_length {
                     break;
                 }
-                (self.address, self.len) = self.table.entry(memory, self.next_entry)?;
+                (self.address, self.len) = self.table.prdt_entry(memory, self.next_entry)?;
                 self.next_entry += 1;
             }
             let (chunk, remainder) = rest.split_at(rest.len().min(self.len as usize));
@@ -164,7 +178,7 @@ impl Buffers {
     }
 
     /// Writes the transferred byte count to the command header.
-    pub fn report(&self, memory: &GuestMemory) -> Result<(), BusFault> {
-        self.table.report(memory, self.transferred)
+    pub fn write_transfer_count(&self, memory: &GuestMemory) -> Result<(), BusFault> {
+        self.table.write_transfer_count(memory, self.transferred)
     }
 }

@@ -18,9 +18,9 @@ pub(crate) const SECTOR: usize = 2048;
 pub(crate) const SECTORS: u32 = 512;
 
 /// Guest addresses of the driver's structures.
-pub(crate) const LIST: u64 = 0x1000;
-pub(crate) const RECEIVED: u64 = 0x2000;
-pub(crate) const TABLE: u64 = 0x3000;
+pub(crate) const COMMAND_LIST: u64 = 0x1000;
+pub(crate) const RECEIVED_FIS: u64 = 0x2000;
+pub(crate) const COMMAND_TABLE: u64 = 0x3000;
 pub(crate) const BUFFER: u64 = 0x10_0000;
 
 /// Registers of the controller and of port 0.
@@ -67,7 +67,7 @@ pub(crate) fn medium(count: u32) -> Medium {
     Medium::new("install.iso", image(count)).unwrap()
 }
 
-pub(crate) fn only(drive: &Arc<Drive>) -> Drives {
+pub(crate) fn single_drive(drive: &Arc<Drive>) -> Drives {
     [Some(Arc::clone(drive)), None, None, None, None, None]
 }
 
@@ -89,7 +89,7 @@ impl Guest {
 
     pub(crate) fn with(drive: Arc<Drive>, memory: GuestMemory) -> Self {
         let (gate, msi) = (DiskGate::new(), FakeMsi::new());
-        let ahci = Ahci::without_thread(only(&drive), memory.clone(), &*msi, gate.clone(), None).unwrap();
+        let ahci = Ahci::without_thread(single_drive(&drive), memory.clone(), &*msi, gate.clone(), None).unwrap();
         Self { ahci, drive, memory, gate, vectors: msi.function(0).unwrap() }
     }
 
@@ -118,15 +118,15 @@ impl Guest {
 
     /// Sets the memory addresses of port 0 and starts it.
     pub(crate) fn start_port(&self) {
-        self.write(0x100, LIST as u32);
-        self.write(0x108, RECEIVED as u32);
+        self.write(0x100, COMMAND_LIST as u32);
+        self.write(0x108, RECEIVED_FIS as u32);
         self.set(PX_CMD, FRE);
         self.set(PX_CMD, ST);
     }
 
     /// Runs the controller until it is idle.
     pub(crate) fn run(&self) {
-        while self.ahci.step_here() {}
+        while self.ahci.step_inline() {}
     }
 
     pub(crate) fn bytes(&self, address: u64, len: usize) -> Vec<u8> {
@@ -141,10 +141,10 @@ impl Guest {
 
     /// A command in its slot: a frame to the drive, a packet, buffers as (address, bytes).
     pub(crate) fn prepare(&self, slot: u32, fis: &[u8], packet: &[u8], buffers: &[(u64, u32)]) {
-        let table = TABLE + u64::from(slot) * 0x400;
+        let table = COMMAND_TABLE + u64::from(slot) * 0x400;
         let flags = 5 | u32::from(!packet.is_empty()) << 5 | (buffers.len() as u32) << 16;
         let header = [flags, 0, table as u32, 0].map(u32::to_le_bytes).concat();
-        self.put(LIST + u64::from(slot) * 32, &header);
+        self.put(COMMAND_LIST + u64::from(slot) * 32, &header);
         self.put(table, &[0; 0x80]);
         self.put(table, fis);
         self.put(table + 0x40, packet);
@@ -181,7 +181,7 @@ impl Guest {
 
     /// The transferred byte count in a command header.
     pub(crate) fn transferred(&self, slot: u64) -> u32 {
-        u32::from_le_bytes(self.bytes(LIST + slot * 32 + 4, 4).try_into().unwrap())
+        u32::from_le_bytes(self.bytes(COMMAND_LIST + slot * 32 + 4, 4).try_into().unwrap())
     }
 
     pub(crate) fn test_unit_ready(&self) -> Result<(), [u8; 2]> {

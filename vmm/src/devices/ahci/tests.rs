@@ -22,7 +22,7 @@ fn seabios_command(guest: &Guest, fis: &[u8], packet: &[u8], len: u32) -> Result
     let events = guest.read(PX_IS);
     guest.write(PX_IS, events);
     assert_ne!(events & (PSS | DHRS), 0, "SeaBIOS waits only for these interrupts");
-    let frame = guest.bytes(RECEIVED + if events & PSS != 0 { 0x20 } else { 0x40 }, 4);
+    let frame = guest.bytes(RECEIVED_FIS + if events & PSS != 0 { 0x20 } else { 0x40 }, 4);
     let is_good = frame[2] & 0xa1 == 0 && frame[2] & 0x40 != 0;
     if !is_good {
         guest.clear(PX_CMD, ST);
@@ -39,8 +39,8 @@ fn seabios_finds_a_cd_and_reads_its_boot_sector() {
     guest.set(GHC, 1 << 31);
     assert_eq!((guest.read(0) & 0x1f, guest.read(0x0c)), (0, 1), "one port");
     assert_eq!(guest.read(PX_CMD) & (ST | FRE | FR | CR), 0);
-    guest.write(0x100, LIST as u32);
-    guest.write(0x108, RECEIVED as u32);
+    guest.write(0x100, COMMAND_LIST as u32);
+    guest.write(0x108, RECEIVED_FIS as u32);
     guest.set(PX_CMD, FRE);
     assert_eq!(guest.read(PX_SSTS) & 7, 3, "the link is up");
     assert_eq!(guest.read(PX_TFD) & 0x88, 0);
@@ -73,7 +73,7 @@ fn edk2_command(guest: &Guest, fis: &[u8], packet: &[u8], len: u32, waits_for: u
     for register in [PX_SERR, PX_IS, IS] {
         guest.acknowledge(register);
     }
-    guest.put(RECEIVED, &[0; 256]);
+    guest.put(RECEIVED_FIS, &[0; 256]);
     guest.set(PX_CMD, FRE);
     assert_eq!((guest.read(PX_CMD) & FR, guest.read(PX_TFD) & 0x88), (FR, 0));
     let buffers = [(BUFFER, len)];
@@ -100,14 +100,14 @@ fn edk2_resets_the_controller_and_checks_readiness_before_each_read() {
     let guest = Guest::new();
     guest.set(GHC, 1);
     assert_eq!(guest.read(GHC), 1 << 31, "the reset has ended");
-    guest.write(0x100, LIST as u32);
-    guest.write(0x108, RECEIVED as u32);
+    guest.write(0x100, COMMAND_LIST as u32);
+    guest.write(0x108, RECEIVED_FIS as u32);
     guest.set(PX_SCTL, 0x300);
     guest.set(PX_CMD, FRE);
     assert_eq!(guest.read(PX_SSTS) & 0xf, 3);
     assert_eq!(guest.read(PX_TFD) & 0x89, 0, "neither busy nor failed");
     assert_eq!(guest.read(PX_SIG), 0xeb14_0101);
-    assert_eq!(guest.bytes(RECEIVED + 0x40, 1), [0x34], "the first frame of the drive");
+    assert_eq!(guest.bytes(RECEIVED_FIS + 0x40, 1), [0x34], "the first frame of the drive");
 
     assert_eq!(edk2_command(&guest, &IDENTIFY_PACKET, &[], 512, PSS), Ok(512), "edk2 checks the byte count");
     assert_eq!(edk2_command(&guest, &SET_FEATURES, &[], 0, DHRS), Ok(0));
@@ -216,7 +216,7 @@ fn a_command_that_fails_stops_the_port_until_the_driver_starts_it_again() {
     guest.run();
     assert_eq!((guest.read(PX_CI), guest.read(PX_CMD) >> 8 & 0x1f), (3, 0), "the failed slot is reported");
     assert_eq!(guest.read(PX_TFD), 0x441, "IDENTIFY DEVICE is for disks");
-    assert_eq!(guest.bytes(RECEIVED + 0x44, 3), [1, 0x14, 0xeb], "the abort response has the ATAPI signature");
+    assert_eq!(guest.bytes(RECEIVED_FIS + 0x44, 3), [1, 0x14, 0xeb], "the abort response has the ATAPI signature");
     guest.clear(PX_CMD, ST);
     guest.set(PX_CMD, ST);
     assert_eq!((guest.read(PX_CI), guest.test_unit_ready()), (0, Ok(())));
@@ -236,7 +236,7 @@ fn a_read_is_truncated_to_the_buffers() {
 #[test]
 fn firmware_places_the_controller_like_any_function() {
     let (drive, msi) = (Drive::new("cd0"), FakeMsi::new());
-    let ahci = Ahci::without_thread(only(&drive), guest_memory(), &*msi, DiskGate::new(), None).unwrap();
+    let ahci = Ahci::without_thread(single_drive(&drive), guest_memory(), &*msi, DiskGate::new(), None).unwrap();
     let map = PciMap {
         ecam_base: 0xb000_0000,
         ecam_buses: 64,
@@ -282,7 +282,7 @@ fn the_thread_executes_commands_while_the_gate_is_open() {
     let mut guest = Guest::with(Drive::new("cd0"), memory.clone());
     guest.drive.insert(medium(SECTORS)).unwrap();
     let msi = FakeMsi::new();
-    guest.ahci = Ahci::open(only(&guest.drive), memory, &*msi, guest.gate.clone(), None).unwrap();
+    guest.ahci = Ahci::open(single_drive(&guest.drive), memory, &*msi, guest.gate.clone(), None).unwrap();
     guest.start_port();
     let wait_for_end = || {
         let until = Instant::now() + TEST_TIMEOUT;
@@ -326,7 +326,7 @@ fn a_cdrom_port_keeps_its_released_register_behavior() {
     guest.write(PX_CI, 0b1010);
     guest.set(PX_CMD, 1 << 3);
     assert_eq!(guest.read(PX_TFD), 0x50, "command list override clears BSY");
-    guest.ahci.step_here();
+    guest.ahci.step_inline();
     assert_eq!(guest.read(PX_CI), 0b1000, "the lowest slot runs first");
 
     guest.write(PX_SCTL, 1);
@@ -338,7 +338,7 @@ fn a_cdrom_port_keeps_its_released_register_behavior() {
     }
     assert_eq!(guest.send(&command(0xec), &[], &[]), Err(4));
     guest.set(PX_CMD, FRE);
-    assert_eq!(guest.bytes(RECEIVED + 0x42, 2), [0x41, 4], "a late signature FIS has the current status");
+    assert_eq!(guest.bytes(RECEIVED_FIS + 0x42, 2), [0x41, 4], "a late signature FIS has the current status");
 }
 
 #[test]

@@ -8,19 +8,19 @@ use crate::bus::read_registers;
 pub const PAGE_BYTES: u64 = 4096;
 
 /// The driver reports statistics.
-pub const STATS: u64 = 1 << 1;
+pub const FEATURE_STATS: u64 = 1 << 1;
 /// The driver may deflate when it runs out of memory.
-pub const DEFLATE_ON_OOM: u64 = 1 << 2;
+pub const FEATURE_DEFLATE_ON_OOM: u64 = 1 << 2;
 /// The driver reports free pages.
-pub const REPORTING: u64 = 1 << 5;
-pub const FEATURES: u64 = STATS | DEFLATE_ON_OOM | REPORTING;
+pub const FEATURE_REPORTING: u64 = 1 << 5;
+pub const FEATURES: u64 = FEATURE_STATS | FEATURE_DEFLATE_ON_OOM | FEATURE_REPORTING;
 
-pub const INFLATE: u16 = 0;
-pub const DEFLATE: u16 = 1;
-pub const STATISTICS: u16 = 2;
+pub const INFLATE_QUEUE: u16 = 0;
+pub const DEFLATE_QUEUE: u16 = 1;
+pub const STATS_QUEUE: u16 = 2;
 /// Queue 3 is for free page hints, which are not offered, and 4 is for free page reports. Linux numbers its queues
 /// without gaps and so reports on 3. Both are therefore served as report queues.
-pub const REPORTS: [u16; 2] = [3, 4];
+pub const REPORTING_QUEUES: [u16; 2] = [3, 4];
 /// Part of the machine type.
 pub const QUEUE_SIZES: &[u16] = &[128, 128, 16, 32, 32];
 
@@ -32,40 +32,40 @@ const ACTUAL_OFFSET: usize = 4;
 #[derive(Debug, Default)]
 pub struct Registers {
     /// The target balloon size in pages (`num_pages`).
-    wanted: AtomicU32,
+    target_pages: AtomicU32,
     /// The balloon size in pages as reported by the driver (`actual`).
-    given: AtomicU32,
+    actual_pages: AtomicU32,
 }
 
 impl Registers {
-    pub fn wanted(&self) -> u32 {
-        self.wanted.load(Ordering::SeqCst)
+    pub fn target_pages(&self) -> u32 {
+        self.target_pages.load(Ordering::SeqCst)
     }
 
     /// Sets the target and returns the previous one.
-    pub fn want(&self, pages: u32) -> u32 {
-        self.wanted.swap(pages, Ordering::SeqCst)
+    pub fn swap_target_pages(&self, pages: u32) -> u32 {
+        self.target_pages.swap(pages, Ordering::SeqCst)
     }
 
     /// The driver's unverified `actual` value.
-    pub fn given(&self) -> u32 {
-        self.given.load(Ordering::SeqCst)
+    pub fn actual_pages(&self) -> u32 {
+        self.actual_pages.load(Ordering::SeqCst)
     }
 
     pub fn set_actual_pages(&self, pages: u32) {
-        self.given.store(pages, Ordering::SeqCst);
+        self.actual_pages.store(pages, Ordering::SeqCst);
     }
 
     pub fn read(&self, offset: u64, data: &mut [u8]) {
         let mut config = [0; CONFIG_BYTES];
-        config[..ACTUAL_OFFSET].copy_from_slice(&self.wanted().to_le_bytes());
-        config[ACTUAL_OFFSET..ACTUAL_OFFSET + 4].copy_from_slice(&self.given().to_le_bytes());
+        config[..ACTUAL_OFFSET].copy_from_slice(&self.target_pages().to_le_bytes());
+        config[ACTUAL_OFFSET..ACTUAL_OFFSET + 4].copy_from_slice(&self.actual_pages().to_le_bytes());
         read_registers(&config, offset, data);
     }
 
     /// The driver may write only `actual`.
     pub fn write(&self, offset: u64, data: &[u8]) {
-        let mut actual = self.given().to_le_bytes();
+        let mut actual = self.actual_pages().to_le_bytes();
         for (i, byte) in data.iter().enumerate() {
             let position = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(i);
             if let Some(slot) = position.checked_sub(ACTUAL_OFFSET).and_then(|position| actual.get_mut(position)) {
@@ -83,20 +83,20 @@ mod tests {
     #[test]
     fn a_driver_reads_the_target_and_writes_the_actual_size() {
         let registers = Registers::default();
-        registers.want(0x0102_0304);
+        registers.swap_target_pages(0x0102_0304);
         let mut all = [0xff; 20];
         registers.read(0, &mut all);
         assert_eq!(all, [4, 3, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         registers.write(4, &[1, 2, 0, 0]);
-        assert_eq!(registers.given(), 0x201);
+        assert_eq!(registers.actual_pages(), 0x201);
         registers.write(6, &[3]);
-        assert_eq!(registers.given(), 0x3_0201);
+        assert_eq!(registers.actual_pages(), 0x3_0201);
         for (offset, data) in [(0, [9; 4]), (8, [9; 4]), (u64::MAX, [9; 4])] {
             registers.write(offset, &data);
             registers.read(offset, &mut [0; 8]);
         }
-        assert_eq!((registers.wanted(), registers.given()), (0x0102_0304, 0x3_0201));
+        assert_eq!((registers.target_pages(), registers.actual_pages()), (0x0102_0304, 0x3_0201));
         registers.write(2, &[7; 4]);
-        assert_eq!((registers.wanted(), registers.given()), (0x0102_0304, 0x3_0707));
+        assert_eq!((registers.target_pages(), registers.actual_pages()), (0x0102_0304, 0x3_0707));
     }
 }

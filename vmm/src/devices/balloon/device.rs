@@ -7,16 +7,18 @@ use std::time::Instant;
 use vmm_control::balloon::BalloonCounters;
 
 use super::BalloonError;
-use super::config::{FEATURES, PAGE_BYTES, QUEUE_SIZES, REPORTING, Registers};
+use super::config::{FEATURE_REPORTING, FEATURES, PAGE_BYTES, QUEUE_SIZES, Registers};
 use super::engine::{Engine, LastStats};
 use super::metrics::BalloonMetrics;
-use super::ram::Ram;
+use super::ram::ReclaimableRam;
 use super::state::SavedBalloon;
 use crate::cpu::gate::RunGate;
 use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
-use crate::virtio::worker::{Work, Worker};
+use crate::virtio::worker::{DeviceEngine, Worker};
 use crate::virtio::{Activation, DeviceKind, VirtioDevice, VirtioInterrupt};
+
+const VIRTIO_ID_BALLOON: u16 = 5;
 
 const NAME: &str = "balloon";
 
@@ -36,7 +38,7 @@ pub struct BalloonHandle {
 struct Shared {
     memory_bytes: AtomicU64,
     registers: Registers,
-    driver: Mutex<Option<Arc<dyn VirtioInterrupt>>>,
+    interrupt: Mutex<Option<Arc<dyn VirtioInterrupt>>>,
     metrics: Arc<BalloonMetrics>,
     stats: Arc<LastStats>,
     /// Slightly later than the thread's own start time, which is precise enough for the ages shown to users.
@@ -47,19 +49,19 @@ impl Balloon {
     /// Creates the balloon for a guest with the RAM ranges `ram` and `memory_bytes` in total. Memory is reclaimed only
     /// while `gate` is open.
     pub fn open(
-        ram: Ram,
+        ram: ReclaimableRam,
         memory_bytes: u64,
         gate: Arc<RunGate>,
     ) -> Result<(Arc<Self>, Arc<BalloonHandle>), BalloonError> {
         let metrics = Arc::new(BalloonMetrics::default());
         let stats = Arc::new(LastStats::default());
-        let features = if ram.is_pinned() { FEATURES & !REPORTING } else { FEATURES };
+        let features = if ram.is_pinned() { FEATURES & !FEATURE_REPORTING } else { FEATURES };
         let engine = Engine::new(ram, Arc::clone(&metrics), Arc::clone(&stats));
         let worker = Worker::start(NAME, gate, engine).map_err(BalloonError)?;
         let shared = Arc::new(Shared {
             memory_bytes: memory_bytes.into(),
             registers: Registers::default(),
-            driver: Mutex::default(),
+            interrupt: Mutex::default(),
             metrics,
             stats,
             started: Instant::now(),
@@ -79,8 +81,8 @@ impl BalloonHandle {
         let shared = &self.shared;
         let pages = shared.memory_bytes.load(Ordering::Relaxed).saturating_sub(bytes) / PAGE_BYTES;
         let pages = u32::try_from(pages).unwrap_or(u32::MAX);
-        if shared.registers.want(pages) != pages
-            && let Some(driver) = &*locked(&shared.driver)
+        if shared.registers.swap_target_pages(pages) != pages
+            && let Some(driver) = &*locked(&shared.interrupt)
         {
             driver.config_changed();
         }
@@ -93,11 +95,11 @@ impl BalloonHandle {
         let stats = *locked(&self.shared.stats);
         let age = |reported_at| self.shared.started.elapsed().saturating_sub(reported_at).as_millis() as u64;
         BalloonCounters {
-            target_bytes: memory_minus_pages(registers.wanted()),
-            actual_bytes: memory_minus_pages(registers.given()),
+            target_bytes: memory_minus_pages(registers.target_pages()),
+            actual_bytes: memory_minus_pages(registers.actual_pages()),
             inflated_pages: metrics.inflated_pages.get(),
             deflated_pages: metrics.deflated_pages.get(),
-            refused_pages: metrics.refused_pages.get(),
+            refused_pages: metrics.rejected_pages.get(),
             reported_bytes: metrics.reported_bytes.get(),
             discard_failures: metrics.discard_failures.get(),
             driver_errors: metrics.driver_errors.get(),
@@ -109,7 +111,7 @@ impl BalloonHandle {
 
 impl VirtioDevice for Balloon {
     fn kind(&self) -> DeviceKind {
-        DeviceKind { id: 5, class: [0x00, 0xff, 0x00], name: NAME }
+        DeviceKind { id: VIRTIO_ID_BALLOON, class: [0x00, 0xff, 0x00], name: NAME }
     }
 
     fn features(&self) -> u64 {
@@ -129,31 +131,31 @@ impl VirtioDevice for Balloon {
     }
 
     fn activate(&self, activation: Activation) -> Result<(), DeviceError> {
-        *locked(&self.shared.driver) = Some(Arc::clone(&activation.interrupt));
-        self.worker.with(|engine| engine.activate(activation));
+        *locked(&self.shared.interrupt) = Some(Arc::clone(&activation.interrupt));
+        self.worker.update_and_wake(|engine| engine.activate(activation));
         Ok(())
     }
 
     fn begin_reset(&self) {
-        *locked(&self.shared.driver) = None;
-        self.worker.with(|engine| drop(engine.stop()));
+        *locked(&self.shared.interrupt) = None;
+        self.worker.update_and_wake(|engine| drop(engine.stop()));
         // Without a driver the balloon is empty.
         self.shared.registers.set_actual_pages(0);
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        Ok(self.worker.look(Engine::positions))
+        Ok(self.worker.inspect(Engine::positions))
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        encode_state(NAME, &SavedBalloon::of(&self.shared.registers))
+        encode_state(NAME, &SavedBalloon::from_registers(&self.shared.registers))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let saved: SavedBalloon = decode_state(NAME, saved)?;
         saved.check(self.shared.memory_bytes.load(Ordering::Relaxed) / PAGE_BYTES)?;
-        self.shared.registers.want(saved.wanted_pages);
-        self.shared.registers.set_actual_pages(saved.given_pages);
+        self.shared.registers.swap_target_pages(saved.target_pages);
+        self.shared.registers.set_actual_pages(saved.actual_pages);
         Ok(())
     }
 }

@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use vmm_control::balloon::GuestMemoryStats;
 
-use super::config::{DEFLATE, INFLATE, QUEUE_SIZES, REPORTING, REPORTS, STATISTICS, STATS};
+use super::config::{
+    DEFLATE_QUEUE, FEATURE_REPORTING, FEATURE_STATS, INFLATE_QUEUE, QUEUE_SIZES, REPORTING_QUEUES, STATS_QUEUE,
+};
 use super::metrics::BalloonMetrics;
-use super::ram::{Ram, Run, discard};
+use super::ram::{PageRun, ReclaimableRam, discard};
 use super::stats;
 use crate::event_notifier::EventNotifier;
 use crate::memory::GuestMemory;
 use crate::sync::locked;
 use crate::virtio::device::QueuePosition;
-use crate::virtio::worker::{PassOutcome, Work, WorkError};
+use crate::virtio::worker::{DeviceEngine, PassOutcome, WorkError};
 use crate::virtio::{Activation, Chain, DeviceQueue, QueueError, VirtioInterrupt};
+
+const PAGE_NUMBER_BYTES: u64 = 4;
 
 /// How often statistics are requested from the guest.
 pub const STATS_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,14 +37,14 @@ const REPORTS_PER_PASS: usize = 1;
 pub type LastStats = Mutex<Option<(GuestMemoryStats, Duration)>>;
 
 pub struct Engine {
-    ram: Ram,
+    ram: ReclaimableRam,
     metrics: Arc<BalloonMetrics>,
     stats: Arc<LastStats>,
-    active: Option<Active>,
+    active: Option<ActiveQueues>,
 }
 
 /// The queues that the driver configured at DRIVER_OK.
-struct Active {
+struct ActiveQueues {
     inflate: Option<DeviceQueue>,
     deflate: Option<DeviceQueue>,
     statistics: Option<Statistics>,
@@ -52,11 +56,11 @@ struct Active {
 /// The driver submits one buffer with its statistics. Returning the buffer requests new ones.
 struct Statistics {
     queue: DeviceQueue,
-    held: Option<Chain>,
-    request_at: Duration,
+    held_chain: Option<Chain>,
+    next_request_at: Duration,
 }
 
-impl Active {
+impl ActiveQueues {
     fn new(mut activation: Activation) -> Self {
         let features = activation.features;
         let mut kicks = Vec::new();
@@ -66,19 +70,23 @@ impl Active {
             Some(queue)
         };
         let negotiated = |feature: u64| features & feature != 0;
-        let inflate = take(INFLATE);
-        let deflate = take(DEFLATE);
-        let statistics = if negotiated(STATS) { take(STATISTICS) } else { None };
-        let statistics = statistics.map(|queue| Statistics { queue, held: None, request_at: Duration::ZERO });
-        let reports =
-            if negotiated(REPORTING) { REPORTS.into_iter().filter_map(&mut take).collect() } else { Vec::new() };
+        let inflate = take(INFLATE_QUEUE);
+        let deflate = take(DEFLATE_QUEUE);
+        let statistics = if negotiated(FEATURE_STATS) { take(STATS_QUEUE) } else { None };
+        let statistics =
+            statistics.map(|queue| Statistics { queue, held_chain: None, next_request_at: Duration::ZERO });
+        let reports = if negotiated(FEATURE_REPORTING) {
+            REPORTING_QUEUES.into_iter().filter_map(&mut take).collect()
+        } else {
+            Vec::new()
+        };
         Self { inflate, deflate, statistics, reports, kicks, interrupt: activation.interrupt }
     }
 
     /// The positions by queue index. An unserved queue is at position zero.
     fn positions(&self) -> Vec<QueuePosition> {
         let mut positions = vec![QueuePosition::default(); QUEUE_SIZES.len()];
-        for (index, queue) in [(INFLATE, &self.inflate), (DEFLATE, &self.deflate)] {
+        for (index, queue) in [(INFLATE_QUEUE, &self.inflate), (DEFLATE_QUEUE, &self.deflate)] {
             if let Some(queue) = queue {
                 positions[usize::from(index)] = queue.position();
             }
@@ -86,8 +94,8 @@ impl Active {
         if let Some(statistics) = &self.statistics {
             let mut position = statistics.queue.position();
             // The held buffer is still the last one in the ring, so it is popped again after a restore.
-            position.next_avail = position.next_avail.wrapping_sub(u16::from(statistics.held.is_some()));
-            positions[usize::from(STATISTICS)] = position;
+            position.next_avail = position.next_avail.wrapping_sub(u16::from(statistics.held_chain.is_some()));
+            positions[usize::from(STATS_QUEUE)] = position;
         }
         for queue in &self.reports {
             positions[usize::from(queue.index())] = queue.position();
@@ -97,16 +105,16 @@ impl Active {
 }
 
 impl Engine {
-    pub fn new(ram: Ram, metrics: Arc<BalloonMetrics>, stats: Arc<LastStats>) -> Self {
+    pub fn new(ram: ReclaimableRam, metrics: Arc<BalloonMetrics>, stats: Arc<LastStats>) -> Self {
         Self { ram, metrics, stats, active: None }
     }
 
     pub fn activate(&mut self, activation: Activation) {
-        self.active = Some(Active::new(activation));
+        self.active = Some(ActiveQueues::new(activation));
     }
 
     pub fn positions(&self) -> Vec<QueuePosition> {
-        self.active.as_ref().map(Active::positions).unwrap_or_default()
+        self.active.as_ref().map(ActiveQueues::positions).unwrap_or_default()
     }
 
     fn try_serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
@@ -117,18 +125,20 @@ impl Engine {
         let reclaimer = Reclaimer { ram, metrics };
         let mut pass = PassOutcome::Idle;
         if let Some(queue) = &mut active.inflate {
-            pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, |memory, chain| reclaimer.inflate(memory, chain))?);
+            pass = pass.merge(serve_chains(queue, CHAINS_PER_PASS, |memory, chain| reclaimer.inflate(memory, chain))?);
         }
         if let Some(queue) = &mut active.deflate {
-            let count_deflated = |_: &GuestMemory, chain: &Chain| metrics.deflated_pages.add(chain.readable.len() / 4);
-            pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, count_deflated)?);
+            let count_deflated =
+                |_: &GuestMemory, chain: &Chain| metrics.deflated_pages.add(chain.readable.len() / PAGE_NUMBER_BYTES);
+            pass = pass.merge(serve_chains(queue, CHAINS_PER_PASS, count_deflated)?);
         }
         for queue in &mut active.reports {
-            pass = pass
-                .and(serve_chains(queue, REPORTS_PER_PASS, |memory, chain| reclaimer.reclaim_reported(memory, chain))?);
+            pass = pass.merge(serve_chains(queue, REPORTS_PER_PASS, |memory, chain| {
+                reclaimer.reclaim_reported(memory, chain)
+            })?);
         }
         if let Some(statistics) = &mut active.statistics {
-            pass = pass.and(statistics.serve(now, stats)?);
+            pass = pass.merge(statistics.serve(now, stats)?);
         }
         Ok(pass)
     }
@@ -159,22 +169,22 @@ fn serve_chains(
 
 /// Reclaims the memory that the guest releases.
 struct Reclaimer<'a> {
-    ram: &'a Ram,
+    ram: &'a ReclaimableRam,
     metrics: &'a BalloonMetrics,
 }
 
 impl Reclaimer<'_> {
     fn inflate(&self, memory: &GuestMemory, chain: &Chain) {
-        let listed_pages = chain.readable.len() / 4;
+        let listed_pages = chain.readable.len() / PAGE_NUMBER_BYTES;
         let count = listed_pages.min(MAX_PAGES_PER_CHAIN as u64);
-        let mut bytes = vec![0; count as usize * 4];
+        let mut bytes = vec![0; (count * PAGE_NUMBER_BYTES) as usize];
         if !chain.readable.read(memory, &mut bytes) {
-            self.metrics.refused_pages.add(listed_pages);
+            self.metrics.rejected_pages.add(listed_pages);
             return;
         }
         let mut pages: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-        let (runs, rejected) = self.ram.runs(&mut pages);
-        self.metrics.refused_pages.add(rejected + (listed_pages - count));
+        let (runs, rejected) = self.ram.coalesce_pages(&mut pages);
+        self.metrics.rejected_pages.add(rejected + (listed_pages - count));
         for run in runs {
             if self.discard(memory, run) {
                 self.metrics.inflated_pages.add(run.bytes / super::config::PAGE_BYTES);
@@ -199,8 +209,8 @@ impl Reclaimer<'_> {
         }
     }
 
-    fn discard(&self, memory: &GuestMemory, run: Run) -> bool {
-        if crate::memory::is_reserved(memory) {
+    fn discard(&self, memory: &GuestMemory, run: PageRun) -> bool {
+        if crate::memory::has_reserved_huge_pages(memory) {
             // Reserved huge pages cannot be reused by others or partly freed, so the memory keeps its content.
             return false;
         }
@@ -215,10 +225,10 @@ impl Reclaimer<'_> {
 
 impl Statistics {
     fn serve(&mut self, now: Duration, last_stats: &LastStats) -> Result<PassOutcome, QueueError> {
-        if self.held.is_some() && now >= self.request_at {
+        if self.held_chain.is_some() && now >= self.next_request_at {
             self.request_update()?;
         }
-        if self.held.is_none() {
+        if self.held_chain.is_none() {
             let Some(chain) = self.queue.pop_or_wait()? else {
                 return Ok(PassOutcome::Idle);
             };
@@ -226,14 +236,14 @@ impl Statistics {
             if chain.readable.read(self.queue.memory(), &mut bytes) {
                 *locked(last_stats) = Some((stats::decode(&bytes), now));
             }
-            self.held = Some(chain);
-            self.request_at = now + STATS_INTERVAL;
+            self.held_chain = Some(chain);
+            self.next_request_at = now + STATS_INTERVAL;
         }
-        Ok(PassOutcome::At(self.request_at))
+        Ok(PassOutcome::RetryAt(self.next_request_at))
     }
 
     fn request_update(&mut self) -> Result<(), QueueError> {
-        if let Some(chain) = self.held.take() {
+        if let Some(chain) = self.held_chain.take() {
             self.queue.complete(chain.head, 0)?;
             self.queue.notify()?;
         }
@@ -241,7 +251,7 @@ impl Statistics {
     }
 }
 
-impl Work for Engine {
+impl DeviceEngine for Engine {
     fn events(&self) -> Vec<Arc<EventNotifier>> {
         self.active.as_ref().map(|active| active.kicks.clone()).unwrap_or_default()
     }

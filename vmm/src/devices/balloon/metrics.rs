@@ -7,7 +7,7 @@ use crate::metrics::Counter;
 pub struct BalloonMetrics {
     pub inflated_pages: Counter,
     pub deflated_pages: Counter,
-    pub refused_pages: Counter,
+    pub rejected_pages: Counter,
     pub reported_bytes: Counter,
     pub discard_failures: Counter,
     pub driver_errors: Counter,

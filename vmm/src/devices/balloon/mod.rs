@@ -31,7 +31,7 @@ mod hostile_driver_tests;
 mod tests;
 
 pub use device::{Balloon, BalloonHandle};
-pub use ram::Ram;
+pub use ram::ReclaimableRam;
 
 /// Why the device cannot be opened.
 #[derive(Debug, thiserror::Error)]

@@ -12,21 +12,23 @@ const DEVICE: &str = "balloon";
 pub struct SavedBalloon {
     pub version: Version<1>,
     /// The registers.
-    pub wanted_pages: u32,
-    pub given_pages: u32,
+    #[serde(rename = "wanted_pages")]
+    pub target_pages: u32,
+    #[serde(rename = "given_pages")]
+    pub actual_pages: u32,
 }
 
 impl SavedBalloon {
-    pub fn of(registers: &Registers) -> Self {
-        Self { version: Version, wanted_pages: registers.wanted(), given_pages: registers.given() }
+    pub fn from_registers(registers: &Registers) -> Self {
+        Self { version: Version, target_pages: registers.target_pages(), actual_pages: registers.actual_pages() }
     }
 
     /// Validates the state for a guest with `memory_pages` pages.
     pub fn check(&self, memory_pages: u64) -> Result<(), DeviceError> {
-        if u64::from(self.wanted_pages) > memory_pages {
+        if u64::from(self.target_pages) > memory_pages {
             let reason =
-                format!("the saved target of {} pages exceeds the guest's {memory_pages} pages", self.wanted_pages);
-            return Err(DeviceError::Unfit { device: DEVICE, what: reason });
+                format!("the saved target of {} pages exceeds the guest's {memory_pages} pages", self.target_pages);
+            return Err(DeviceError::IncompatibleState { device: DEVICE, detail: reason });
         }
         Ok(())
     }

@@ -7,28 +7,28 @@ use vm_memory::bitmap::Bitmap;
 use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 use vmm_control::balloon::GuestMemoryStats;
 
-use super::config::{DEFLATE, FEATURES, INFLATE, PAGE_BYTES, QUEUE_SIZES, REPORTS, STATISTICS};
+use super::config::{DEFLATE_QUEUE, FEATURES, INFLATE_QUEUE, PAGE_BYTES, QUEUE_SIZES, REPORTING_QUEUES, STATS_QUEUE};
 use super::engine::{Engine, LastStats, STATS_INTERVAL};
 use super::metrics::BalloonMetrics;
-use super::{Balloon, BalloonHandle, Ram};
+use super::{Balloon, BalloonHandle, ReclaimableRam};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 use crate::memory::GuestMemory;
 use crate::pci::PciFunction;
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, FakeDriver, activated, attach};
-use crate::virtio::worker::{PassOutcome, Work};
+use crate::virtio::worker::{DeviceEngine, PassOutcome};
 use crate::virtio::{VirtioDevice, VirtioPci};
 
 pub(crate) const MIB: u64 = 1 << 20;
 /// The memory that the guest may release: the upper half of the test's memory, away from the rings.
-pub(crate) const RELEASABLE: Window = Window { base: 4 * MIB, size: 4 * MIB };
+pub(crate) const RELEASABLE: AddressRange = AddressRange { base: 4 * MIB, size: 4 * MIB };
 /// The guest's nominal memory size.
 const MEMORY_BYTES: u64 = 256 * MIB;
 
-pub(crate) fn ram() -> Ram {
-    Ram::of_ranges(vec![RELEASABLE])
+pub(crate) fn ram() -> ReclaimableRam {
+    ReclaimableRam::from_ranges(vec![RELEASABLE])
 }
 
 pub(crate) struct Guest {
@@ -122,7 +122,7 @@ fn a_released_page_reads_as_zeros_and_is_marked_dirty() {
     }
     clear_dirty(&guest.driver.memory);
     // Like Linux: in allocation order, whether adjacent or not.
-    guest.submit_pages(INFLATE, &[page(1), page(2), page(4)]);
+    guest.submit_pages(INFLATE_QUEUE, &[page(1), page(2), page(4)]);
     for (nth, given) in [false, true, true, false, true, false].into_iter().enumerate() {
         let page = page(nth as u32);
         assert!(guest.is_full_of(page, if given { 0 } else { 0xa5 }), "page {nth}");
@@ -130,12 +130,12 @@ fn a_released_page_reads_as_zeros_and_is_marked_dirty() {
     }
     assert_eq!(guest.handle.counters().inflated_pages, 3);
 
-    guest.submit_pages(DEFLATE, &[page(1), page(2)]);
+    guest.submit_pages(DEFLATE_QUEUE, &[page(1), page(2)]);
     assert!(guest.is_full_of(page(1), 0));
     assert_eq!(guest.handle.counters().deflated_pages, 2);
     guest.fill(page(1), 0x5a);
     assert!(guest.is_full_of(page(1), 0x5a), "the page is usable again");
-    guest.submit_pages(INFLATE, &[page(1)]);
+    guest.submit_pages(INFLATE_QUEUE, &[page(1)]);
     assert!(guest.is_full_of(page(1), 0));
 }
 
@@ -156,7 +156,7 @@ fn released_memory_is_returned_to_the_host() {
     assert_eq!(resident(), all);
     let pages: Vec<u32> = (0..all as u32).map(page).collect();
     for pages in pages.chunks(256) {
-        guest.submit_pages(INFLATE, pages);
+        guest.submit_pages(INFLATE_QUEUE, pages);
     }
     assert_eq!(resident(), 0);
 }
@@ -164,7 +164,7 @@ fn released_memory_is_returned_to_the_host() {
 #[test]
 fn free_memory_that_is_reported_is_taken_on_either_queue() {
     let mut guest = Guest::new();
-    for (queue, nth) in REPORTS.into_iter().zip([0, 8]) {
+    for (queue, nth) in REPORTING_QUEUES.into_iter().zip([0, 8]) {
         for nth in nth..nth + 4 {
             guest.fill(page(nth), 0xa5);
         }
@@ -186,12 +186,12 @@ fn free_memory_that_is_reported_is_taken_on_either_queue() {
 #[test]
 fn pinned_memory_is_never_released() {
     let gate = RunGate::new();
-    let (balloon, handle) = Balloon::open(Ram::pinned(), MEMORY_BYTES, Arc::clone(&gate)).unwrap();
+    let (balloon, handle) = Balloon::open(ReclaimableRam::pinned(), MEMORY_BYTES, Arc::clone(&gate)).unwrap();
     assert_eq!(balloon.features() & (1 << 5), 0, "free page reporting is offered");
     let mut guest = Guest { driver: attach(balloon), handle, gate };
     guest.driver.start();
     guest.fill(page(0), 0xa5);
-    guest.submit_pages(INFLATE, &[page(0)]);
+    guest.submit_pages(INFLATE_QUEUE, &[page(0)]);
     assert!(guest.is_full_of(page(0), 0xa5));
 }
 
@@ -199,15 +199,15 @@ fn pinned_memory_is_never_released() {
 fn a_paused_guest_keeps_its_memory() {
     let mut guest = Guest::new();
     guest.fill(page(0), 0xa5);
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let at = guest.driver.buffer(&page(0).to_le_bytes());
-    guest.driver.submit(usize::from(INFLATE), &[Buffer::Out(at, 4)]);
+    guest.driver.submit(usize::from(INFLATE_QUEUE), &[Buffer::Out(at, 4)]);
     // Far longer than processing a page takes, so a device that ignored the gate would be caught.
     std::thread::sleep(Duration::from_millis(50));
-    assert!(guest.driver.try_used(usize::from(INFLATE)).is_none() && guest.is_full_of(page(0), 0xa5));
+    assert!(guest.driver.try_used(usize::from(INFLATE_QUEUE)).is_none() && guest.is_full_of(page(0), 0xa5));
     guest.gate.open(StopReason::Requested);
-    guest.driver.used(usize::from(INFLATE));
+    guest.driver.used(usize::from(INFLATE_QUEUE));
     assert!(guest.is_full_of(page(0), 0));
 }
 
@@ -217,7 +217,7 @@ fn guest_statistics_are_shown_until_the_driver_resets() {
     assert_eq!(guest.handle.counters().guest, None);
     let report = stats(&[(4, 10 * MIB), (5, 250 * MIB), (0, u64::MAX)]);
     let at = guest.driver.buffer(&report);
-    guest.driver.submit(usize::from(STATISTICS), &[Buffer::Out(at, report.len() as u32)]);
+    guest.driver.submit(usize::from(STATS_QUEUE), &[Buffer::Out(at, report.len() as u32)]);
     guest.driver.wait("the statistics", |_| guest.handle.counters().guest.is_some());
     let counters = guest.handle.counters();
     let wanted =
@@ -240,15 +240,15 @@ pub(crate) fn engine() -> (FakeDriver, Engine, Arc<BalloonMetrics>, Arc<LastStat
 #[test]
 fn statistics_are_requested_at_the_interval() {
     let (mut driver, mut engine, _, last) = engine();
-    let queue = usize::from(STATISTICS);
+    let queue = usize::from(STATS_QUEUE);
     let start = Duration::from_secs(5);
     assert_eq!(engine.serve(start).unwrap(), PassOutcome::Idle, "no request before the driver's first report");
     let report = stats(&[(4, 1)]);
     let at = driver.buffer(&report);
     driver.submit(queue, &[Buffer::Out(at, report.len() as u32)]);
     let request_at = start + STATS_INTERVAL;
-    assert_eq!(engine.serve(start).unwrap(), PassOutcome::At(request_at));
-    assert_eq!(engine.serve(request_at - Duration::from_nanos(1)).unwrap(), PassOutcome::At(request_at));
+    assert_eq!(engine.serve(start).unwrap(), PassOutcome::RetryAt(request_at));
+    assert_eq!(engine.serve(request_at - Duration::from_nanos(1)).unwrap(), PassOutcome::RetryAt(request_at));
     assert!(driver.try_used(queue).is_none());
     assert_eq!(
         engine.serve(request_at).unwrap(),
@@ -260,7 +260,7 @@ fn statistics_are_requested_at_the_interval() {
     driver.memory.write_slice(&stats(&[(4, 2)]), GuestAddress(at)).unwrap();
     driver.submit(queue, &[Buffer::Out(at, report.len() as u32)]);
     let later = request_at + Duration::from_secs(1);
-    assert_eq!(engine.serve(later).unwrap(), PassOutcome::At(later + STATS_INTERVAL));
+    assert_eq!(engine.serve(later).unwrap(), PassOutcome::RetryAt(later + STATS_INTERVAL));
     let (stats, at) = locked(&last).unwrap();
     assert_eq!((stats.free_bytes, at), (Some(2), later));
 }
@@ -270,12 +270,12 @@ fn a_restored_balloon_resumes_and_rereads_the_statistics() {
     let mut guest = Guest::new();
     guest.handle.set_target(192 * MIB);
     guest.driver.write(0x2004, 4, 7);
-    guest.submit_pages(INFLATE, &[page(0)]);
+    guest.submit_pages(INFLATE_QUEUE, &[page(0)]);
     let report = stats(&[(5, 123)]);
     let at = guest.driver.buffer(&report);
-    guest.driver.submit(usize::from(STATISTICS), &[Buffer::Out(at, report.len() as u32)]);
+    guest.driver.submit(usize::from(STATS_QUEUE), &[Buffer::Out(at, report.len() as u32)]);
     guest.driver.wait("the statistics", |_| guest.handle.counters().guest.is_some());
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 
@@ -289,7 +289,7 @@ fn a_restored_balloon_resumes_and_rereads_the_statistics() {
     guest.driver.wait("the statistics", |_| handle.counters().guest.is_some());
     assert_eq!(handle.counters().guest.unwrap().total_bytes, Some(123));
     guest.fill(page(9), 1);
-    guest.submit_pages(INFLATE, &[page(9)]);
+    guest.submit_pages(INFLATE_QUEUE, &[page(9)]);
     assert!(guest.is_full_of(page(9), 0));
 
     let unfit = [

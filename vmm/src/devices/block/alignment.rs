@@ -22,7 +22,7 @@ pub(super) fn probe(file: &File, bytes: u64) -> Option<usize> {
     let mut buffer = AlignedBuffer::new(ALIGNMENTS[1])?;
     let can_read = |offset, len: usize| is_aligned(file.read_at(&mut buffer.bytes_mut()[..len], offset));
     let first_data = || seek(file, SeekFrom::Data(0)).ok();
-    choose(can_read, reported_alignment(file), first_data).filter(|alignment| *alignment as u64 <= bytes)
+    choose_alignment(can_read, reported_alignment(file), first_data).filter(|alignment| *alignment as u64 <= bytes)
 }
 
 /// The kernel checks the alignment before the I/O. A storage error, such as a failed path or a reservation conflict,
@@ -45,7 +45,7 @@ fn reported_alignment(file: &File) -> Option<usize> {
 }
 
 /// `can_read` tries a read with an offset and a length. `first_data` returns the first offset that is not in a hole.
-fn choose(
+fn choose_alignment(
     mut can_read: impl FnMut(u64, usize) -> bool,
     reported: Option<usize>,
     first_data: impl FnOnce() -> Option<u64>,
@@ -73,7 +73,7 @@ mod tests {
         for errno in [libc::EIO, libc::EBADE] {
             for block in ALIGNMENTS {
                 let error = |len| std::io::Error::from_raw_os_error(if len < block { libc::EINVAL } else { errno });
-                assert_eq!(choose(|_, len| is_aligned(Err(error(len))), None, || None), Some(block));
+                assert_eq!(choose_alignment(|_, len| is_aligned(Err(error(len))), None, || None), Some(block));
             }
         }
         let dir = tempfile::tempdir().unwrap();
@@ -102,7 +102,11 @@ mod tests {
                 let is_hole = data_at.is_none_or(|data_at| offset + len as u64 <= data_at);
                 is_hole || (offset as usize | len).is_multiple_of(required)
             };
-            assert_eq!(choose(can_read, reported, || data_at), expected, "{required} {reported:?} {data_at:?}");
+            assert_eq!(
+                choose_alignment(can_read, reported, || data_at),
+                expected,
+                "{required} {reported:?} {data_at:?}"
+            );
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use vmm_sys_util::eventfd::EventFd;
 
 /// Identifies a request from submission to completion.
-pub type Token = u64;
+pub type RequestId = u64;
 
 /// One I/O operation. Buffers are raw addresses: see [`Backend::start`].
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub enum Io<'a> {
     /// At completion, all previously completed writes are on stable storage.
     Flush,
     /// A flush after which no earlier write can still reach the file. The last step of a drain.
-    Settle,
+    Drain,
     Discard {
         offset: u64,
         len: u64,
@@ -38,7 +38,7 @@ pub enum Io<'a> {
 /// The result of a request: bytes transferred, or a negative errno.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Completion {
-    pub token: Token,
+    pub token: RequestId,
     pub result: i64,
 }
 
@@ -47,12 +47,12 @@ pub trait Backend: Send {
     /// The backend's name, for the log.
     fn name(&self) -> &'static str;
 
-    /// Whether a failed [`Io::Settle`] leaves unwritten data only in this process, and none in the page cache.
+    /// Whether a failed [`Io::Drain`] leaves unwritten data only in this process, and none in the page cache.
     fn caches_only_in_process(&self) -> bool {
         false
     }
 
-    /// Whether a completed write may need an [`Io::Settle`] to reach the file, even with O_DIRECT.
+    /// Whether a completed write may need an [`Io::Drain`] to reach the file, even with O_DIRECT.
     fn caches_metadata(&self) -> bool {
         false
     }
@@ -65,13 +65,13 @@ pub trait Backend: Send {
     /// # Safety
     ///
     /// The buffers must stay mapped, and the buffer list must not move, until the request's completion is reaped.
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()>;
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()>;
 
     /// Submits the queued requests to the kernel.
     fn submit(&mut self) -> io::Result<()>;
 
     /// Tries to cancel these requests. Each still completes exactly once, with its result or with `-ECANCELED`.
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()>;
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()>;
 
     /// Appends the available completions.
     fn reap(&mut self, ended: &mut Vec<Completion>);

@@ -23,7 +23,7 @@ pub(super) struct BusyPoll {
     /// The number of waits that sleep at once after a miss.
     backoff: u16,
     /// How many of these are left.
-    skips: u16,
+    polls_to_skip: u16,
 }
 
 impl BusyPoll {
@@ -38,8 +38,8 @@ impl BusyPoll {
         mut now: impl FnMut() -> Instant,
         mut is_ready: impl FnMut(PollTimeout) -> nix::Result<bool>,
     ) -> nix::Result<()> {
-        if self.skips > 0 || timeout == PollTimeout::ZERO {
-            self.skips = self.skips.saturating_sub(1);
+        if self.polls_to_skip > 0 || timeout == PollTimeout::ZERO {
+            self.polls_to_skip = self.polls_to_skip.saturating_sub(1);
             return is_ready(timeout).map(drop);
         }
         // An event that is already pending does not show whether polling pays.
@@ -57,7 +57,7 @@ impl BusyPoll {
                 continue;
             }
             self.backoff = (2 * self.backoff + 1).min(MAX_BACKOFF);
-            self.skips = if elapsed < PREEMPTION_THRESHOLD { self.backoff } else { SKIPS_AFTER_PREEMPTION };
+            self.polls_to_skip = if elapsed < PREEMPTION_THRESHOLD { self.backoff } else { SKIPS_AFTER_PREEMPTION };
             return is_ready(timeout).map(drop);
         }
     }

@@ -10,7 +10,7 @@ use virtio_bindings::virtio_blk::{
 pub use vmm_control::BlockSize;
 use vmm_control::{BackingImage, Discard, DiskBus, DiskConfig, DiskFormat, OnError, RateLimit};
 
-use super::disk::FileFacts;
+use super::disk::FileInfo;
 
 const CAPACITY_OFFSET: usize = 0;
 const SIZE_MAX_OFFSET: usize = 8;
@@ -127,16 +127,16 @@ pub struct Geometry {
     pub read_only: bool,
     pub serial: [u8; SERIAL_BYTES],
     /// The storage's discard granularity, to which discards are trimmed. `None` if discard is not offered.
-    pub discard_bytes: Option<u32>,
+    pub discard_granularity_bytes: Option<u32>,
 }
 
 impl Geometry {
     /// The geometry on storage without restrictions.
     pub fn new(config: &BlockConfig, bytes: u64) -> Self {
-        Self::on(config, &FileFacts::plain(bytes))
+        Self::from_file_info(config, &FileInfo::plain(bytes))
     }
 
-    pub fn on(config: &BlockConfig, storage: &FileFacts) -> Self {
+    pub fn from_file_info(config: &BlockConfig, storage: &FileInfo) -> Self {
         let bytes = storage.bytes;
         let block_bytes = config.block_size.bytes(storage.block_bytes);
         let can_discard = storage.can_discard && config.discard == Discard::Unmap && !config.read_only;
@@ -149,14 +149,14 @@ impl Geometry {
             block_bytes,
             read_only: config.read_only,
             serial,
-            discard_bytes: can_discard.then_some(block_bytes.max(storage.block_bytes)),
+            discard_granularity_bytes: can_discard.then_some(block_bytes.max(storage.block_bytes)),
         }
     }
 
     /// The virtio-blk feature bits.
     pub fn features(&self) -> u64 {
         let base_features = 1 << VIRTIO_BLK_F_SEG_MAX | 1 << VIRTIO_BLK_F_BLK_SIZE | 1 << VIRTIO_BLK_F_FLUSH;
-        let discard = u64::from(self.discard_bytes.is_some()) << VIRTIO_BLK_F_DISCARD;
+        let discard = u64::from(self.discard_granularity_bytes.is_some()) << VIRTIO_BLK_F_DISCARD;
         if self.read_only {
             base_features | 1 << VIRTIO_BLK_F_RO
         } else {
@@ -173,7 +173,7 @@ impl Geometry {
         put(SEG_MAX_OFFSET, &MAX_SEGMENTS.to_le_bytes());
         put(BLK_SIZE_OFFSET, &self.block_bytes.to_le_bytes());
         put(NUM_QUEUES_OFFSET, &request_queues.to_le_bytes());
-        if let Some(discard_bytes) = self.discard_bytes {
+        if let Some(discard_bytes) = self.discard_granularity_bytes {
             put(MAX_DISCARD_SECTORS_OFFSET, &MAX_DISCARD_SECTORS.to_le_bytes());
             put(MAX_DISCARD_SEG_OFFSET, &1u32.to_le_bytes());
             put(DISCARD_ALIGNMENT_OFFSET, &(discard_bytes / SECTOR_BYTES as u32).to_le_bytes());
@@ -181,7 +181,7 @@ impl Geometry {
         if !self.read_only {
             put(MAX_ZEROES_SECTORS_OFFSET, &MAX_ZERO_SECTORS.to_le_bytes());
             put(MAX_ZEROES_SEG_OFFSET, &1u32.to_le_bytes());
-            put(ZEROES_MAY_UNMAP_OFFSET, &[u8::from(self.discard_bytes.is_some())]);
+            put(ZEROES_MAY_UNMAP_OFFSET, &[u8::from(self.discard_granularity_bytes.is_some())]);
         }
         bytes
     }

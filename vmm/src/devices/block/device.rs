@@ -10,14 +10,14 @@ use vmm_control::DiskBus;
 
 use super::BlockError;
 use super::config::{BlockConfig, Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE, RETIRED_FEATURES, ScsiIdentity};
-use super::disk::{self, FileFacts, OpenDisk};
+use super::disk::{self, FileInfo, OpenDisk};
 use super::engine::{QueueState, Virtqueues};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
 use super::profile::{DiskProfile, first_request_queue};
 use super::request::Request;
 use super::state::{SavedBlock, UnfinishedWork};
-use super::thread::{self, BlockHandle, Command, Link, Setup};
+use super::thread::{self, ActivationParameters, BlockHandle, Command, ThreadLink};
 use super::virtio_scsi;
 use crate::bus::read_registers;
 use crate::lease::quiesce::DiskGate;
@@ -26,6 +26,9 @@ use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition};
 use crate::virtio::{Activation, DeviceKind, DeviceQueue, VirtioDevice};
 
+const VIRTIO_ID_BLOCK: u16 = 2;
+const VIRTIO_ID_SCSI: u16 = 8;
+
 const DEVICE_NAME: &str = "block";
 
 /// A disk as a virtio device: virtio-blk, or a virtio-scsi controller with one disk. The disk thread does the I/O.
@@ -33,10 +36,10 @@ const DEVICE_NAME: &str = "block";
 /// For a SATA disk, the machine drops this device and attaches an AHCI controller to the [`BlockHandle`].
 pub struct Block {
     bus: DiskBus,
-    link: Arc<Link>,
+    link: Arc<ThreadLink>,
     profile: DiskProfile,
     /// From a saved state, held until the queues are activated.
-    restored: Mutex<UnfinishedWork>,
+    restored_work: Mutex<UnfinishedWork>,
 }
 
 impl Block {
@@ -58,22 +61,22 @@ impl Block {
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
-        let disk = match (OpenDisk::open(&config, &files), files.facts()) {
+        let disk = match (OpenDisk::open(&config, &files), files.file_info()) {
             // The files were closed when the guest's lease expired, and are passed again when it is renewed.
-            (Err(BlockError::NotHandedOver { .. }), Some(facts)) => {
-                return Self::new_closed(config, identity, files, facts, gate, faults);
+            (Err(BlockError::FilesNotPassed { .. }), Some(file_info)) => {
+                return Self::new_closed(config, identity, files, file_info, gate, faults);
             }
             (opened, _) => opened?,
         };
         // The page cache would acknowledge a write that a reservation forbids.
-        if identity == ScsiIdentity::Passthrough && disk.facts.is_device && disk.direct.is_none() {
+        if identity == ScsiIdentity::Passthrough && disk.info.is_device && disk.direct_alignment.is_none() {
             let source = std::io::Error::other(
                 "the LUN does not support direct I/O with this block size; attach it without `passthrough`",
             );
             return Err(BlockError::Open { disk: config.name, path: config.path, source });
         }
-        let geometry = Geometry::on(&config, &disk.facts);
-        let (facts, direct) = (disk.facts, disk.direct);
+        let geometry = Geometry::from_file_info(&config, &disk.info);
+        let (file_info, direct) = (disk.info, disk.direct_alignment);
         let backend = disk.into_backend(&config.name)?;
         tracing::info!(
             disk = %config.name,
@@ -86,7 +89,7 @@ impl Block {
             "disk opened"
         );
         let link = thread::start(&config, geometry, identity, gate, Some((backend, direct)), faults)?;
-        Ok(Self::from_parts(config, files, facts, link))
+        Ok(Self::from_parts(config, files, file_info, link))
     }
 
     /// Creates a closed disk whose file another process is still writing. The file is probed once, and
@@ -107,32 +110,37 @@ impl Block {
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
-        let facts = disk::look(&config, &files)?;
-        Self::new_closed(config, identity, files, facts, gate, faults)
+        let file_info = disk::inspect(&config, &files)?;
+        Self::new_closed(config, identity, files, file_info, gate, faults)
     }
 
     fn new_closed(
         config: BlockConfig,
         identity: ScsiIdentity,
         files: Arc<DiskFiles>,
-        facts: FileFacts,
+        file_info: FileInfo,
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
-        let geometry = Geometry::on(&config, &facts);
+        let geometry = Geometry::from_file_info(&config, &file_info);
         let link = thread::start(&config, geometry, identity, gate, None, faults)?;
-        Ok(Self::from_parts(config, files, facts, link))
+        Ok(Self::from_parts(config, files, file_info, link))
     }
 
     fn from_parts(
         config: BlockConfig,
         files: Arc<DiskFiles>,
-        facts: FileFacts,
-        link: Arc<Link>,
+        file_info: FileInfo,
+        link: Arc<ThreadLink>,
     ) -> (Arc<Self>, Arc<BlockHandle>) {
         let (name, bus) = (config.name.clone(), config.bus);
-        let handle = Arc::new(BlockHandle { name, files, known: Mutex::new((config, facts)), link: Arc::clone(&link) });
-        (Arc::new(Self { bus, link, profile: DiskProfile::VERSION_1, restored: Mutex::default() }), handle)
+        let handle = Arc::new(BlockHandle {
+            name,
+            files,
+            config_and_info: Mutex::new((config, file_info)),
+            link: Arc::clone(&link),
+        });
+        (Arc::new(Self { bus, link, profile: DiskProfile::VERSION_1, restored_work: Mutex::default() }), handle)
     }
 
     /// Creates the device of an open disk for a machine type. It replaces the version 1 device that was returned with
@@ -141,22 +149,22 @@ impl Block {
         let link = Arc::clone(&handle.link);
         // If the thread has exited, activation reports that.
         let _ = link.send(Command::SetProfile(profile));
-        Arc::new(Self { bus: link.geometry().bus, link, profile, restored: Mutex::default() })
+        Arc::new(Self { bus: link.geometry().bus, link, profile, restored_work: Mutex::default() })
     }
 
     /// Creates a disk on a test backend.
     #[cfg(test)]
-    pub(crate) fn on_backend(
+    pub(crate) fn with_backend(
         config: BlockConfig,
-        facts: FileFacts,
+        file_info: FileInfo,
         gate: Arc<DiskGate>,
         backend: Box<dyn super::backend::Backend>,
         faults: Arc<dyn DiskFaults>,
     ) -> (Arc<Self>, Arc<BlockHandle>) {
-        let geometry = Geometry::on(&config, &facts);
+        let geometry = Geometry::from_file_info(&config, &file_info);
         let link =
             thread::start(&config, geometry, ScsiIdentity::default(), gate, Some((backend, None)), faults).unwrap();
-        Self::from_parts(config, DiskFiles::by_path(), facts, link)
+        Self::from_parts(config, DiskFiles::by_path(), file_info, link)
     }
 }
 
@@ -185,7 +193,7 @@ impl Block {
             pending_on_queue <= usize::from(next_avail.wrapping_sub(next_used))
                 && request.head < queue.size()
                 && seen_heads.insert((*number, request.head))
-                && request.fits(&geometry, memory)
+                && request.is_valid_for(&geometry, memory)
         };
         pending.len() <= usize::from(QUEUE_SIZE) && pending.iter().all(is_valid)
     }
@@ -194,8 +202,8 @@ impl Block {
 impl VirtioDevice for Block {
     fn kind(&self) -> DeviceKind {
         let (id, name) = match self.bus {
-            DiskBus::Virtio => (2, DEVICE_NAME),
-            DiskBus::Scsi | DiskBus::Sata => (8, "scsi"),
+            DiskBus::Virtio => (VIRTIO_ID_BLOCK, DEVICE_NAME),
+            DiskBus::Scsi | DiskBus::Sata => (VIRTIO_ID_SCSI, "scsi"),
         };
         DeviceKind { id, class: [0x01, 0x00, 0x00], name }
     }
@@ -231,7 +239,7 @@ impl VirtioDevice for Block {
     }
 
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
-        let unfinished = std::mem::take(&mut *locked(&self.restored));
+        let unfinished = std::mem::take(&mut *locked(&self.restored_work));
         let (is_scsi, features) = (self.bus != DiskBus::Virtio, activation.features);
         let mut kicks = Vec::new();
         let mut take_queue = |index: u16, max_buffers: usize| {
@@ -256,9 +264,9 @@ impl VirtioDevice for Block {
         }
         if !self.are_requests_valid(&unfinished.requests, &requests, &activation.memory) {
             let reason = "the saved state has pending requests that are invalid for this disk".to_owned();
-            return Err(DeviceError::Unfit { device: DEVICE_NAME, what: reason });
+            return Err(DeviceError::IncompatibleState { device: DEVICE_NAME, detail: reason });
         }
-        self.link.send(Command::Activate(Box::new(Setup {
+        self.link.send(Command::Activate(Box::new(ActivationParameters {
             queues: Virtqueues { requests, control, events },
             kicks,
             interrupt: activation.interrupt,
@@ -296,7 +304,7 @@ impl VirtioDevice for Block {
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let (unfinished, has_large_requests) = SavedBlock::decode(&self.link.geometry(), saved)?;
         self.link.has_large_requests.store(has_large_requests, Ordering::SeqCst);
-        *locked(&self.restored) = unfinished;
+        *locked(&self.restored_work) = unfinished;
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use vmm_control::protocol::MAX_DIRTY_RANGES;
 use vmm_sys_util::eventfd::EventFd;
 
-use super::backend::{Backend, Completion, Io, Token};
+use super::backend::{Backend, Completion, Io, RequestId};
 use crate::sync::locked;
 
 const CHUNK_BYTES: u64 = 64 << 10;
@@ -93,7 +93,7 @@ pub(super) struct DirtyLoggingBackend {
     backend: Box<dyn Backend>,
     log: Arc<DirtyLog>,
     /// Kept at all times, because a write may be in flight when a session starts.
-    in_flight: BTreeMap<Token, (u64, u64)>,
+    in_flight: BTreeMap<RequestId, (u64, u64)>,
 }
 
 impl DirtyLoggingBackend {
@@ -111,13 +111,13 @@ impl Backend for DirtyLoggingBackend {
         self.backend.completions()
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         // SAFETY: the caller upholds the contract of `start`.
         unsafe { self.backend.start(token, io) }?;
         let changed_range = match io {
             Io::Write { offset, buffers, .. } => Some((offset, buffers.iter().map(|it| it.iov_len as u64).sum())),
             Io::Discard { offset, len } | Io::Zero { offset, len, .. } => Some((offset, len)),
-            Io::Read { .. } | Io::Flush | Io::Settle => None,
+            Io::Read { .. } | Io::Flush | Io::Drain => None,
         };
         self.in_flight.extend(changed_range.map(|range| (token, range)));
         Ok(())
@@ -127,7 +127,7 @@ impl Backend for DirtyLoggingBackend {
         self.backend.submit()
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.backend.cancel(tokens)
     }
 

@@ -73,7 +73,7 @@ fn a_copy_that_follows_the_marks_equals_the_file() {
         let mut create = Command::new("qemu-img");
         create.args(["create", "-qf"]).args(options.split(' ')).arg(&disk.path).arg(DISK_BYTES.to_string());
         assert!(create.status().unwrap().success());
-        let files = DiskFiles::handed(&disk, open_files(&disk, Access::Use).unwrap(), Arc::new(|_| ())).unwrap();
+        let files = DiskFiles::passed(&disk, open_files(&disk, Access::Locked).unwrap(), Arc::new(|_| ())).unwrap();
         let mut backend = OpenDisk::open(&BlockConfig::from(&disk), &files).unwrap().into_backend("data").unwrap();
         let log = files.dirty_log().unwrap();
         log.start(1);
@@ -85,7 +85,7 @@ fn a_copy_that_follows_the_marks_equals_the_file() {
             buffer.bytes_mut().fill(step + 1);
             let buffers = [libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: len as usize }];
             let io = match step % 10 {
-                0 => Io::Settle,
+                0 => Io::Drain,
                 7 => Io::Discard { offset, len },
                 8 => Io::Zero { offset, len, unmap: true },
                 9 => Io::Zero { offset, len, unmap: false },

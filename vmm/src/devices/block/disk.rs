@@ -17,17 +17,19 @@ use super::config::{BlockConfig, SECTOR_BYTES};
 use super::dirty::{DirtyLog, DirtyLoggingBackend};
 use super::files::DiskFiles;
 use super::qcow2::ImageError;
-use super::qcow2::chain::{Checked, Layer};
+use super::qcow2::chain::{CheckedChain, Layer};
 use super::qcow2::driver::{self, IoEngine};
 use super::qcow2::header::{self, HEADER_REGION_BYTES};
 use super::uring::Uring;
 use super::worker::Workers;
 use super::writeback::BufferedBackend;
 
+const MAX_ALIGNMENT: usize = ALIGNMENTS[1];
+
 /// A disk's size and storage capabilities. They must match when the disk is reopened
-/// ([`FileFacts::has_same_size_and_kind`]).
+/// ([`FileInfo::has_same_size_and_kind`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileFacts {
+pub struct FileInfo {
     /// The size that the guest sees.
     pub bytes: u64,
     /// Whether the raw file or the top image is a block device.
@@ -38,7 +40,7 @@ pub struct FileFacts {
     pub can_discard: bool,
 }
 
-impl FileFacts {
+impl FileInfo {
     /// A regular file on storage without restrictions.
     pub const fn plain(bytes: u64) -> Self {
         Self { bytes, is_device: false, block_bytes: SECTOR_BYTES as u32, can_discard: true }
@@ -53,9 +55,9 @@ impl FileFacts {
 /// An open disk.
 pub struct OpenDisk {
     medium: OpenMedium,
-    pub facts: FileFacts,
+    pub info: FileInfo,
     /// The alignment of buffers, offsets and lengths if O_DIRECT is in use.
-    pub direct: Option<usize>,
+    pub direct_alignment: Option<usize>,
 }
 
 enum OpenMedium {
@@ -67,38 +69,42 @@ impl OpenDisk {
     pub fn open(config: &BlockConfig, files: &DiskFiles) -> Result<Self, BlockError> {
         let disk = match config.format {
             DiskFormat::Raw => {
-                let max_alignment = config.block_size.bytes(ALIGNMENTS[1] as u32) as usize;
+                let max_alignment = config.block_size.bytes(MAX_ALIGNMENT as u32) as usize;
                 let opened = open_file(config, files, (0, &config.path), !config.read_only, max_alignment)?;
                 Self {
                     medium: OpenMedium::Raw(opened.file, files.dirty_log()),
-                    facts: opened.facts,
-                    direct: opened.direct,
+                    info: opened.info,
+                    direct_alignment: opened.direct_alignment,
                 }
             }
             DiskFormat::Qcow2 => Self::open_image(config, files)?,
         };
-        files.note(disk.facts);
+        files.set_file_info(disk.info);
         Ok(disk)
     }
 
     /// Opens a qcow2 image and, read-only, its backing chain.
     fn open_image(config: &BlockConfig, files: &DiskFiles) -> Result<Self, BlockError> {
         let open_layer = |layer_index, path: &Path, format, write| {
-            let opened = open_file(config, files, (layer_index, path), write, ALIGNMENTS[1])?;
-            Ok((Layer::new(path.to_owned(), format, opened.file, opened.direct), opened.facts))
+            let opened = open_file(config, files, (layer_index, path), write, MAX_ALIGNMENT)?;
+            Ok((Layer::new(path.to_owned(), format, opened.file, opened.direct_alignment), opened.info))
         };
-        let (top, facts) = open_layer(0, &config.path, DiskFormat::Qcow2, !config.read_only)?;
-        files.written().into_iter().for_each(|written_end| top.file.track_written_end(written_end));
+        let (top, info) = open_layer(0, &config.path, DiskFormat::Qcow2, !config.read_only)?;
+        files.written_end().into_iter().for_each(|written_end| top.file.track_written_end(written_end));
         files.dirty_log().into_iter().for_each(|log| top.file.set_dirty_log(log));
         let mut layers = vec![top];
         for (backing_index, image) in config.backing.iter().enumerate() {
             layers.push(open_layer(backing_index + 1, &image.path, image.format, false)?.0);
         }
         let to_error = |source| BlockError::Image { disk: config.name.clone(), source };
-        let chain = Checked::new(layers, config.read_only).map_err(to_error)?;
-        let facts = FileFacts { bytes: chain.header().size, can_discard: chain.header().version > 2, ..facts };
-        let direct = chain.alignment();
-        Ok(Self { medium: OpenMedium::Qcow2(driver::open(chain, IoEngine::Uring).map_err(to_error)?), facts, direct })
+        let chain = CheckedChain::new(layers, config.read_only).map_err(to_error)?;
+        let info = FileInfo { bytes: chain.header().size, can_discard: chain.header().version > 2, ..info };
+        let direct_alignment = chain.alignment();
+        Ok(Self {
+            medium: OpenMedium::Qcow2(driver::open(chain, IoEngine::Uring).map_err(to_error)?),
+            info,
+            direct_alignment,
+        })
     }
 
     /// Selects the best available I/O backend.
@@ -115,7 +121,7 @@ impl OpenDisk {
                 Box::new(Workers::new(file).map_err(to_error)?)
             }
         };
-        let backend = if self.direct.is_some() { backend } else { Box::new(BufferedBackend::new(backend)) };
+        let backend = if self.direct_alignment.is_some() { backend } else { Box::new(BufferedBackend::new(backend)) };
         Ok(match log {
             Some(log) => Box::new(DirtyLoggingBackend::new(backend, log)),
             None => backend,
@@ -125,8 +131,8 @@ impl OpenDisk {
 
 struct OpenedFile {
     file: File,
-    facts: FileFacts,
-    direct: Option<usize>,
+    info: FileInfo,
+    direct_alignment: Option<usize>,
 }
 
 /// Opens one file of a disk, with O_DIRECT if the file and block size allow it: acknowledged writes must not be in this
@@ -140,11 +146,11 @@ fn open_file(
 ) -> Result<OpenedFile, BlockError> {
     let to_error = |source| BlockError::Open { disk: config.name.clone(), path: path.to_owned(), source };
     let file = files.open(layer, path, write).map_err(to_error)?;
-    let mut file = file.ok_or_else(|| BlockError::NotHandedOver { disk: config.name.clone() })?;
+    let mut file = file.ok_or_else(|| BlockError::FilesNotPassed { disk: config.name.clone() })?;
     let metadata = file.metadata().map_err(to_error)?;
     let is_device = metadata.file_type().is_block_device();
     if !is_device && !metadata.is_file() {
-        return Err(BlockError::Kind { disk: config.name.clone(), path: path.to_owned() });
+        return Err(BlockError::UnsupportedFileType { disk: config.name.clone(), path: path.to_owned() });
     }
     let bytes = file.seek(SeekFrom::End(0)).map_err(to_error)?;
     if bytes < SECTOR_BYTES {
@@ -152,8 +158,8 @@ fn open_file(
     }
     let can_discard = write && (is_device || can_punch_holes(&file, bytes));
     let alignment = enable_direct_io(&file, bytes, max_alignment).map_err(|errno| to_error(errno.into()))?;
-    let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard };
-    Ok(OpenedFile { file, facts, direct: alignment.filter(|alignment| *alignment <= max_alignment) })
+    let info = FileInfo { bytes, is_device, block_bytes: block_bytes(alignment), can_discard };
+    Ok(OpenedFile { file, info, direct_alignment: alignment.filter(|alignment| *alignment <= max_alignment) })
 }
 
 fn block_bytes(alignment: Option<usize>) -> u32 {
@@ -164,11 +170,11 @@ fn block_bytes(alignment: Option<usize>) -> u32 {
 /// device reports discard support only through its queue attributes, which hostd has read
 /// ([`Discard`](vmm_control::Discard)).
 fn can_punch_holes(file: &File, bytes: u64) -> bool {
-    let Ok(past_end) = i64::try_from(bytes.next_multiple_of(ALIGNMENTS[1] as u64)) else {
+    let Ok(past_end) = i64::try_from(bytes.next_multiple_of(MAX_ALIGNMENT as u64)) else {
         return false;
     };
     // SAFETY: the descriptor belongs to an open file.
-    let result = unsafe { libc::fallocate(file.as_raw_fd(), DISCARD_MODE, past_end, ALIGNMENTS[1] as i64) };
+    let result = unsafe { libc::fallocate(file.as_raw_fd(), DISCARD_MODE, past_end, MAX_ALIGNMENT as i64) };
     result == 0 || io::Error::last_os_error().kind() != io::ErrorKind::Unsupported
 }
 
@@ -195,7 +201,7 @@ unsafe impl Send for AlignedBuffer {}
 impl AlignedBuffer {
     /// Allocates zeroed, page-aligned memory. `None` if `len` is zero or the allocation fails.
     pub fn new(len: usize) -> Option<Self> {
-        let layout = std::alloc::Layout::from_size_align(len, ALIGNMENTS[1]).ok()?;
+        let layout = std::alloc::Layout::from_size_align(len, MAX_ALIGNMENT).ok()?;
         if len == 0 {
             return None;
         }
@@ -235,12 +241,12 @@ impl Drop for AlignedBuffer {
 }
 
 /// Probes a disk and closes it again, because another host is still writing it.
-pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockError> {
+pub fn inspect(config: &BlockConfig, files: &DiskFiles) -> Result<FileInfo, BlockError> {
     let path = &config.path;
     let to_error = |source| BlockError::Open { disk: config.name.clone(), path: path.clone(), source };
     let file = files.open(0, path, false).map_err(to_error)?;
     files.release();
-    let mut file = file.ok_or_else(|| BlockError::NotHandedOver { disk: config.name.clone() })?;
+    let mut file = file.ok_or_else(|| BlockError::FilesNotPassed { disk: config.name.clone() })?;
     let is_device = file.metadata().map_err(to_error)?.file_type().is_block_device();
     let file_bytes = file.seek(SeekFrom::End(0)).map_err(to_error)?;
     let bytes = match config.format {
@@ -255,15 +261,15 @@ pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockE
         }
     };
     // Done last, because it may enable O_DIRECT. The read does not disturb the writer.
-    let alignment = enable_direct_io(&file, file_bytes, ALIGNMENTS[1]).map_err(|errno| to_error(errno.into()))?;
+    let alignment = enable_direct_io(&file, file_bytes, MAX_ALIGNMENT).map_err(|errno| to_error(errno.into()))?;
     // The source host may have offered discard to the guest. If it fails here, the request completes as unsupported.
-    let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard: true };
-    files.note(facts);
-    Ok(facts)
+    let info = FileInfo { bytes, is_device, block_bytes: block_bytes(alignment), can_discard: true };
+    files.set_file_info(info);
+    Ok(info)
 }
 
 /// Reopens a closed disk. Fails if a different disk has replaced it.
-pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileFacts) -> Result<OpenDisk, ReopenError> {
+pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileInfo) -> Result<OpenDisk, ReopenError> {
     let disk = OpenDisk::open(config, files).map_err(|error| match error {
         BlockError::Open { source, .. } | BlockError::Image { source: ImageError::Open { source, .. }, .. } => {
             ReopenError::Open(source)
@@ -271,8 +277,8 @@ pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileFacts) -> R
         BlockError::Image { source, .. } => ReopenError::Changed(source.to_string()),
         other => ReopenError::Changed(other.to_string()),
     })?;
-    if !disk.facts.has_same_size_and_kind(&expected) {
-        return Err(ReopenError::Changed(format!("expected {expected:?}, found {:?}", disk.facts)));
+    if !disk.info.has_same_size_and_kind(&expected) {
+        return Err(ReopenError::Changed(format!("expected {expected:?}, found {:?}", disk.info)));
     }
     Ok(disk)
 }

@@ -16,7 +16,7 @@ use crate::machine::layout::Layout;
 use crate::pci::PciFunction;
 use crate::pci::topology::FIRST_SLOT_DEVICE;
 use crate::saved::payload::{PayloadKind, Payloads};
-use crate::saved::stream::{GuestReader, Item};
+use crate::saved::stream::{Item, SaveStreamReader};
 use crate::sync::locked;
 use crate::virtio::driver_profiles::{LargestRequest, Profile};
 use crate::virtio::testing::{Buffer, test_data};
@@ -111,18 +111,18 @@ impl Disk {
     }
 
     fn save(&self) -> Value {
-        self.guest.gate.hold();
+        self.guest.gate.hold_for_save();
         self.guest.handle.cancel_and_drain(self.guest.deadline()).unwrap();
         self.guest.driver.function.save().unwrap()
     }
 
     /// Continues on a new device without a rate limit.
     fn restore(&mut self, saved: Value) {
-        locked(&self.guest.handle.known).0.rate_limit = None;
+        locked(&self.guest.handle.config_and_info).0.rate_limit = None;
         let Destination { function, handle, gate } = Destination::new(&self.guest);
         function.restore(saved).unwrap();
         handle.reopen().unwrap();
-        gate.release();
+        gate.release_save_hold();
         handle.kick();
         (self.guest.driver.function, self.guest.handle, self.guest.gate) = (function, handle, gate);
     }
@@ -230,7 +230,10 @@ fn a_guest_from_an_earlier_release_keeps_size_max() {
     let source = disk.guest.driver.scatter(&data, 0);
     disk.transfer(Direction::Write, &source);
     assert_eq!(disk.file_contents(4096), data);
-    assert_eq!((disk.guest.driver.offered() & SIZE_MAX, disk.guest.driver.read(0x2008, 4)), (SIZE_MAX, 64 << 10));
+    assert_eq!(
+        (disk.guest.driver.device_features() & SIZE_MAX, disk.guest.driver.read(0x2008, 4)),
+        (SIZE_MAX, 64 << 10)
+    );
     let saved_again = disk.save();
     assert_eq!(saved_again["registers"], saved["registers"]);
     assert!(earlier_releases_accept(&saved_again));
@@ -242,9 +245,9 @@ fn a_guest_keeps_its_features_on_a_host_with_another_discard_setting() {
     for (source, target) in [(Discard::Unmap, Discard::Ignore), (Discard::Ignore, Discard::Unmap)] {
         let mut disk = Disk { guest: Guest::started(|config| config.discard = source), bus: DiskBus::Virtio };
         let saved = disk.save();
-        locked(&disk.guest.handle.known).0.discard = target;
+        locked(&disk.guest.handle.config_and_info).0.discard = target;
         disk.restore(saved);
-        assert_eq!(disk.guest.driver.offered() & (1 << VIRTIO_BLK_F_DISCARD) != 0, source == Discard::Unmap);
+        assert_eq!(disk.guest.driver.device_features() & (1 << VIRTIO_BLK_F_DISCARD) != 0, source == Discard::Unmap);
         assert_eq!(disk.guest.write_disk(SECTOR.into(), &[7; 512]), OK);
         assert_eq!(disk.file_contents(512), [7; 512]);
     }
@@ -254,11 +257,11 @@ fn a_guest_keeps_its_features_on_a_host_with_another_discard_setting() {
 #[test]
 fn the_disk_of_a_guest_that_a_release_saved_is_restored_with_size_max() {
     let fixture = include_bytes!("../../../tests/fixtures/saved/format-2.saved");
-    let (header, mut reader) = GuestReader::start(&fixture[..]).unwrap();
+    let (header, mut reader) = SaveStreamReader::start(&fixture[..]).unwrap();
     reader.accept(&Layout::new(header.shape.memory_bytes, header.shape.max_memory_bytes));
     let mut payloads = Payloads::default();
     loop {
-        match reader.item().unwrap() {
+        match reader.next_item().unwrap() {
             Item::Pages { .. } | Item::Zeros { .. } => {}
             Item::State(payload) => payloads.add(payload).unwrap(),
             Item::End => break,
@@ -266,7 +269,7 @@ fn the_disk_of_a_guest_that_a_release_saved_is_restored_with_size_max() {
     }
     let pci: Value = payloads.take(PayloadKind::Pci, 0).unwrap();
     let mut disk = Disk { guest: guest_with(|config| config.serial = "first".into()), bus: DiskBus::Virtio };
-    assert_eq!(disk.guest.driver.offered() & SIZE_MAX, 0);
+    assert_eq!(disk.guest.driver.device_features() & SIZE_MAX, 0);
     disk.restore(pci[format!("00:{:02x}.0", FIRST_SLOT_DEVICE + 1)]["child"].clone());
-    assert_eq!(disk.guest.driver.offered() & SIZE_MAX, SIZE_MAX);
+    assert_eq!(disk.guest.driver.device_features() & SIZE_MAX, SIZE_MAX);
 }

@@ -10,7 +10,7 @@ use vmm_control::RateLimit;
 use super::config::{Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE};
 use super::engine::{Engine, ServeOutcome};
 use super::tests::{NO_STATUS, config};
-use super::worker::{Medium, Work, Workers};
+use super::worker::{BlockingIo, Work, Workers};
 use super::{BlockConfig, BlockMetrics};
 use crate::lease::quiesce::DiskGate;
 use crate::sync::locked;
@@ -26,12 +26,12 @@ struct RecordingFile {
     cancels_first: bool,
 }
 
-impl Medium for RecordingFile {
+impl BlockingIo for RecordingFile {
     fn name(&self) -> &'static str {
         "recording"
     }
 
-    fn carry_out(&self, work: &Work) -> i64 {
+    fn perform(&self, work: &Work) -> i64 {
         if matches!(work, Work::Zero { .. }) {
             return -i64::from(libc::EOPNOTSUPP);
         }
@@ -39,7 +39,7 @@ impl Medium for RecordingFile {
         if let Work::Read { buffers, .. } | Work::Write { buffers, .. } = work {
             sizes.push(buffers.0.iter().map(|buffer| buffer.iov_len as u64).sum());
         }
-        if self.cancels_first && sizes.len() == 1 { -i64::from(libc::ECANCELED) } else { self.file.carry_out(work) }
+        if self.cancels_first && sizes.len() == 1 { -i64::from(libc::ECANCELED) } else { self.file.perform(work) }
     }
 }
 
@@ -82,7 +82,7 @@ impl EngineFixture {
     pub(super) fn expire_lease(&mut self) {
         self.gate.close();
         self.engine.begin_lease_drain();
-        assert!(self.engine.drained().is_some() && self.engine.close(), "the disk is not drained");
+        assert!(self.engine.completed_drain().is_some() && self.engine.try_close(), "the disk is not drained");
     }
 
     pub(super) fn renew_lease(&mut self) {

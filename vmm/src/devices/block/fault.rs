@@ -8,7 +8,7 @@ use super::request::Operation;
 
 /// Notified when an I/O error pauses the guest. Called on the disk thread; must not block.
 pub trait DiskFaults: Send + Sync {
-    fn stopped(&self, fault: DiskFault);
+    fn report_stop(&self, fault: DiskFault);
 
     /// A driver's reset of `disk` has begun to wait for requests in flight, or no longer waits. The guest must not run
     /// in between: after at most a short timeout, drivers reuse the buffers of those requests or remove the disk.
@@ -17,7 +17,7 @@ pub trait DiskFaults: Send + Sync {
 
 /// How to handle a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ErrorAction {
     /// Hold the request and pause the guest until a retry is requested.
     Stop,
     Report,
@@ -26,14 +26,14 @@ pub enum Verdict {
 }
 
 /// `errno` is positive.
-pub fn verdict(policy: OnError, errno: i32) -> Verdict {
+pub fn error_action(policy: OnError, errno: i32) -> ErrorAction {
     match policy {
         // hostd handles the action after the pause.
-        OnError::Stop | OnError::LeavePaused | OnError::Kill => Verdict::Stop,
-        OnError::Report => Verdict::Report,
-        OnError::Ignore => Verdict::Ignore,
-        OnError::Enospc if is_no_space(errno) => Verdict::Stop,
-        OnError::Enospc => Verdict::Report,
+        OnError::Stop | OnError::LeavePaused | OnError::Kill => ErrorAction::Stop,
+        OnError::Report => ErrorAction::Report,
+        OnError::Ignore => ErrorAction::Ignore,
+        OnError::Enospc if is_no_space(errno) => ErrorAction::Stop,
+        OnError::Enospc => ErrorAction::Report,
     }
 }
 
@@ -43,7 +43,7 @@ fn is_no_space(errno: i32) -> bool {
 }
 
 /// Describes a failed request for the storage administrator.
-pub fn describe(disk: &str, operation: Operation, len: u64, errno: i32) -> DiskFault {
+pub fn describe_fault(disk: &str, operation: Operation, len: u64, errno: i32) -> DiskFault {
     let error = io::Error::from_raw_os_error(errno);
     let description = match operation {
         Operation::Read { offset } => format!("read of {len} bytes at {offset}: {error}"),
@@ -52,7 +52,7 @@ pub fn describe(disk: &str, operation: Operation, len: u64, errno: i32) -> DiskF
         Operation::Discard { offset, len } => format!("discard of {len} bytes at {offset}: {error}"),
         Operation::Zero { offset, len, .. } => format!("zeroing of {len} bytes at {offset}: {error}"),
     };
-    DiskFault { disk: disk.to_owned(), what: description, no_space: is_no_space(errno) }
+    DiskFault { disk: disk.to_owned(), message: description, no_space: is_no_space(errno) }
 }
 
 #[cfg(test)]
@@ -61,20 +61,20 @@ mod tests {
 
     #[test]
     fn only_a_lack_of_space_stops_under_enospc() {
-        assert_eq!(verdict(OnError::Enospc, libc::ENOSPC), Verdict::Stop);
-        assert_eq!(verdict(OnError::Enospc, libc::EDQUOT), Verdict::Stop);
-        assert_eq!(verdict(OnError::Enospc, libc::EIO), Verdict::Report);
+        assert_eq!(error_action(OnError::Enospc, libc::ENOSPC), ErrorAction::Stop);
+        assert_eq!(error_action(OnError::Enospc, libc::EDQUOT), ErrorAction::Stop);
+        assert_eq!(error_action(OnError::Enospc, libc::EIO), ErrorAction::Report);
         for errno in [libc::EIO, libc::ENOSPC] {
-            assert_eq!(verdict(OnError::Stop, errno), Verdict::Stop);
-            assert_eq!(verdict(OnError::Report, errno), Verdict::Report);
-            assert_eq!(verdict(OnError::Ignore, errno), Verdict::Ignore);
+            assert_eq!(error_action(OnError::Stop, errno), ErrorAction::Stop);
+            assert_eq!(error_action(OnError::Report, errno), ErrorAction::Report);
+            assert_eq!(error_action(OnError::Ignore, errno), ErrorAction::Ignore);
         }
     }
 
     #[test]
     fn a_fault_names_the_operation_and_offset() {
-        let fault = describe("vda", Operation::Write { offset: 8192, durable: false }, 4096, libc::ENOSPC);
+        let fault = describe_fault("vda", Operation::Write { offset: 8192, durable: false }, 4096, libc::ENOSPC);
         assert!(fault.no_space);
-        assert!(fault.what.starts_with("write of 4096 bytes at 8192: No space left"), "{}", fault.what);
+        assert!(fault.message.starts_with("write of 4096 bytes at 8192: No space left"), "{}", fault.message);
     }
 }

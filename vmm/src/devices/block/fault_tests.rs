@@ -10,7 +10,7 @@ use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 use vmm_control::{OnError, RateLimit};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::backend::{Backend, Completion, Io, Token};
+use super::backend::{Backend, Completion, Io, RequestId};
 use super::config::BlockConfig;
 use super::engine::ServeOutcome;
 use super::engine_fixture::EngineFixture;
@@ -46,7 +46,7 @@ impl Backend for FaultyBackend {
     fn completions(&self) -> &EventFd {
         &self.completions
     }
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let mut state = locked(&self.state);
         state.requests += 1;
         let bytes = match io {
@@ -73,7 +73,7 @@ impl Backend for FaultyBackend {
     fn submit(&mut self) -> io::Result<()> {
         Ok(())
     }
-    fn cancel(&mut self, _tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, _tokens: &[RequestId]) -> io::Result<()> {
         Ok(())
     }
     fn reap(&mut self, ended: &mut Vec<Completion>) {
@@ -195,7 +195,7 @@ fn a_stopping_error_is_reported_once_and_retried_on_request() {
     assert_eq!(guest.status(request), NO_STATUS);
     let fault = locked(&guest.faults.0)[0].clone();
     assert_eq!((fault.disk.as_str(), fault.no_space), ("vda", false));
-    assert!(fault.what.starts_with("write of 512 bytes at 4096"), "{}", fault.what);
+    assert!(fault.message.starts_with("write of 512 bytes at 4096"), "{}", fault.message);
 
     // The storage still fails, so the guest pauses again and the request stays pending.
     guest.handle.retry();
@@ -331,11 +331,11 @@ fn a_throttled_disk_completes_all_requests_in_order() {
     let (mut guest, _injector) = guest_with_injector(|config| config.rate_limit = Some(limit));
     let at = guest.driver.buffer(&pattern(512, 4));
     // The disk must find all requests at once, so that they exceed the burst however slow this thread is.
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let mut heads: Vec<_> = (0..40).map(|i| guest.driver_head(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
     heads.push(guest.driver_head(VIRTIO_BLK_T_FLUSH, 0, &[]));
-    guest.gate.release();
+    guest.gate.release_save_hold();
     let completed: Vec<u16> = heads.iter().map(|_| guest.driver.used(0).0).collect();
     assert_eq!(completed, heads);
     let metrics = guest.handle.metrics();

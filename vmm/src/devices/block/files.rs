@@ -24,7 +24,7 @@ use rustix::fs::{OFlags, fcntl_getfl};
 use vmm_control::DiskConfig;
 
 use super::dirty::DirtyLog;
-use super::disk::FileFacts;
+use super::disk::FileInfo;
 use crate::sync::locked;
 
 /// Called when a disk requests its files. Must not block.
@@ -34,9 +34,9 @@ pub type FileRequestCallback = Arc<dyn Fn(&str) + Send + Sync>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesRejection {
     #[error("disk {disk} did not request its files: they are already open, or the guest may not run now")]
-    NotWanted { disk: String },
-    #[error("disk {disk} needs {expected} files, but {came} were passed")]
-    Count { disk: String, expected: usize, came: usize },
+    NotRequested { disk: String },
+    #[error("disk {disk} needs {expected} files, but {received} were passed")]
+    WrongCount { disk: String, expected: usize, received: usize },
     #[error("disk {disk} is writable, but its file was opened read-only")]
     ReadOnly { disk: String },
 }
@@ -45,30 +45,30 @@ pub enum FilesRejection {
 pub enum DiskFiles {
     /// The process opens the files by path when it needs them.
     ByPath,
-    Handed(PassedFiles),
+    Passed(PassedFiles),
 }
 
 pub struct PassedFiles {
     disk: String,
-    layers: AtomicUsize,
-    writes: bool,
-    held: Mutex<PassedFilesState>,
-    on_want: FileRequestCallback,
+    layer_count: AtomicUsize,
+    is_writable: bool,
+    state: Mutex<PassedFilesState>,
+    on_request: FileRequestCallback,
     /// Outlives the open files, so that no write after a reset or a lease pause is missed.
-    dirty: Arc<DirtyLog>,
+    dirty_log: Arc<DirtyLog>,
 }
 
 #[derive(Default)]
 struct PassedFilesState {
     /// Empty while the files are closed.
     files: Vec<File>,
-    wanted: bool,
+    is_requested: bool,
     /// hostd is modifying the files and will pass them without a request.
-    is_taken_back: bool,
+    is_revoked: bool,
     /// The highest end offset of any write to the image.
-    written: Arc<AtomicU64>,
+    written_end: Arc<AtomicU64>,
     /// The result of the disk's last probe.
-    facts: Option<FileFacts>,
+    file_info: Option<FileInfo>,
 }
 
 impl DiskFiles {
@@ -77,34 +77,34 @@ impl DiskFiles {
     }
 
     /// Wraps descriptors that were passed to a sandboxed process. They may be read-only, for probing.
-    pub fn handed(
+    pub fn passed(
         config: &DiskConfig,
         files: Vec<OwnedFd>,
-        on_want: FileRequestCallback,
+        on_request: FileRequestCallback,
     ) -> Result<Arc<Self>, FilesRejection> {
         let passed_files = PassedFiles {
             disk: config.id.clone(),
-            layers: AtomicUsize::new(config.backing.len() + 1),
-            writes: !config.read_only,
-            held: Mutex::default(),
-            on_want,
-            dirty: Arc::default(),
+            layer_count: AtomicUsize::new(config.backing.len() + 1),
+            is_writable: !config.read_only,
+            state: Mutex::default(),
+            on_request,
+            dirty_log: Arc::default(),
         };
-        locked(&passed_files.held).files = passed_files.check_count(files)?;
-        Ok(Arc::new(Self::Handed(passed_files)))
+        locked(&passed_files.state).files = passed_files.check_count(files)?;
+        Ok(Arc::new(Self::Passed(passed_files)))
     }
 
-    fn held(&self) -> Option<MutexGuard<'_, PassedFilesState>> {
+    fn lock_state(&self) -> Option<MutexGuard<'_, PassedFilesState>> {
         match self {
             Self::ByPath => None,
-            Self::Handed(passed_files) => Some(locked(&passed_files.held)),
+            Self::Passed(passed_files) => Some(locked(&passed_files.state)),
         }
     }
 
     /// Returns a new descriptor for one layer: 0 is the top, the others are backing images. `None` while the files are
     /// closed.
     pub fn open(&self, layer: usize, path: &Path, write: bool) -> io::Result<Option<File>> {
-        match self.held() {
+        match self.lock_state() {
             None => OpenOptions::new().read(true).write(write).open(path).map(Some),
             Some(state) => state.files.get(layer).map(File::try_clone).transpose(),
         }
@@ -112,117 +112,117 @@ impl DiskFiles {
 
     /// Whether the disk can be opened now.
     pub fn are_available(&self) -> bool {
-        self.held().is_none_or(|state| !state.files.is_empty())
+        self.lock_state().is_none_or(|state| !state.files.is_empty())
     }
 
     /// Requests the files if they are closed, and accepts them from now on.
-    pub fn want(&self) {
-        let Self::Handed(passed_files) = self else {
+    pub fn request(&self) {
+        let Self::Passed(passed_files) = self else {
             return;
         };
         {
-            let mut state = locked(&passed_files.held);
-            state.wanted = state.files.is_empty() && !state.is_taken_back;
-            if !state.wanted {
+            let mut state = locked(&passed_files.state);
+            state.is_requested = state.files.is_empty() && !state.is_revoked;
+            if !state.is_requested {
                 return;
             }
         }
-        (passed_files.on_want)(&passed_files.disk);
+        (passed_files.on_request)(&passed_files.disk);
     }
 
-    pub fn is_wanted(&self) -> bool {
-        self.held().is_some_and(|state| state.wanted)
+    pub fn is_requested(&self) -> bool {
+        self.lock_state().is_some_and(|state| state.is_requested)
     }
 
     /// Accepts requested files.
-    pub fn hand(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
+    pub fn provide(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
         match self {
             // Not reached: a process that opens files by path never requests any.
-            Self::ByPath => Err(FilesRejection::NotWanted { disk: String::new() }),
-            Self::Handed(passed_files) => passed_files.take(files),
+            Self::ByPath => Err(FilesRejection::NotRequested { disk: String::new() }),
+            Self::Passed(passed_files) => passed_files.accept(files),
         }
     }
 
     /// Closes the files. Duplicates held by an open disk are not affected.
     pub fn release(&self) {
-        if let Some(mut state) = self.held() {
+        if let Some(mut state) = self.lock_state() {
             state.files.clear();
-            state.wanted = false;
+            state.is_requested = false;
         }
     }
 
     /// Closes the files and stops requesting them until [`replace`](Self::replace) is called.
-    pub fn take_back(&self) {
-        if let Some(mut state) = self.held() {
-            *state = PassedFilesState { is_taken_back: true, facts: state.facts, ..PassedFilesState::default() };
+    pub fn revoke(&self) {
+        if let Some(mut state) = self.lock_state() {
+            *state = PassedFilesState { is_revoked: true, file_info: state.file_info, ..PassedFilesState::default() };
         }
     }
 
-    pub fn is_taken_back(&self) -> bool {
-        self.held().is_some_and(|state| state.is_taken_back)
+    pub fn is_revoked(&self) -> bool {
+        self.lock_state().is_some_and(|state| state.is_revoked)
     }
 
     /// Accepts the files of a different backing chain.
     pub fn replace(&self, config: &DiskConfig, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
-        let Self::Handed(passed_files) = self else {
-            return Err(FilesRejection::NotWanted { disk: config.id.clone() });
+        let Self::Passed(passed_files) = self else {
+            return Err(FilesRejection::NotRequested { disk: config.id.clone() });
         };
-        passed_files.layers.store(config.backing.len() + 1, Ordering::SeqCst);
-        let files = passed_files.usable(files)?;
-        let mut state = locked(&passed_files.held);
-        (state.files, state.is_taken_back) = (files, false);
+        passed_files.layer_count.store(config.backing.len() + 1, Ordering::SeqCst);
+        let files = passed_files.validate(files)?;
+        let mut state = locked(&passed_files.state);
+        (state.files, state.is_revoked) = (files, false);
         Ok(())
     }
 
-    pub fn written(&self) -> Option<Arc<AtomicU64>> {
-        self.held().map(|state| Arc::clone(&state.written))
+    pub fn written_end(&self) -> Option<Arc<AtomicU64>> {
+        self.lock_state().map(|state| Arc::clone(&state.written_end))
     }
 
     pub(crate) fn dirty_log(&self) -> Option<Arc<DirtyLog>> {
         match self {
             Self::ByPath => None,
-            Self::Handed(passed_files) => Some(Arc::clone(&passed_files.dirty)),
+            Self::Passed(passed_files) => Some(Arc::clone(&passed_files.dirty_log)),
         }
     }
 
     /// The result of the last probe.
-    pub fn facts(&self) -> Option<FileFacts> {
-        self.held()?.facts
+    pub fn file_info(&self) -> Option<FileInfo> {
+        self.lock_state()?.file_info
     }
 
-    pub fn note(&self, facts: FileFacts) {
-        if let Some(mut state) = self.held() {
-            state.facts = Some(facts);
+    pub fn set_file_info(&self, info: FileInfo) {
+        if let Some(mut state) = self.lock_state() {
+            state.file_info = Some(info);
         }
     }
 }
 
 impl PassedFiles {
-    fn usable(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRejection> {
+    fn validate(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRejection> {
         let files = self.check_count(files)?;
         let may_write = |file: &File| fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::RDWR));
-        if self.writes && !files.first().is_some_and(may_write) {
+        if self.is_writable && !files.first().is_some_and(may_write) {
             return Err(FilesRejection::ReadOnly { disk: self.disk.clone() });
         }
         Ok(files)
     }
 
-    fn take(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
-        let files = self.usable(files)?;
-        let mut state = locked(&self.held);
-        if !state.wanted {
-            return Err(FilesRejection::NotWanted { disk: self.disk.clone() });
+    fn accept(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
+        let files = self.validate(files)?;
+        let mut state = locked(&self.state);
+        if !state.is_requested {
+            return Err(FilesRejection::NotRequested { disk: self.disk.clone() });
         }
-        state.wanted = false;
+        state.is_requested = false;
         state.files = files;
         Ok(())
     }
 
     fn check_count(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRejection> {
-        let (expected, received) = (self.layers.load(Ordering::SeqCst), files.len());
+        let (expected, received) = (self.layer_count.load(Ordering::SeqCst), files.len());
         match received == expected {
             true => Ok(files.into_iter().map(File::from).collect()),
-            false => Err(FilesRejection::Count { disk: self.disk.clone(), expected, came: received }),
+            false => Err(FilesRejection::WrongCount { disk: self.disk.clone(), expected, received }),
         }
     }
 }
@@ -246,30 +246,33 @@ mod tests {
         let disk = disk(&dir);
         let wants = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&wants);
-        let on_want: FileRequestCallback = Arc::new(move |disk| {
+        let on_request: FileRequestCallback = Arc::new(move |disk| {
             assert_eq!(disk, "data");
             counted.fetch_add(1, Ordering::SeqCst);
         });
-        let usable = || open_files(&disk, Access::Use).unwrap();
-        let files = DiskFiles::handed(&disk, usable(), on_want).unwrap();
+        let usable = || open_files(&disk, Access::Locked).unwrap();
+        let files = DiskFiles::passed(&disk, usable(), on_request).unwrap();
         assert!(files.are_available() && files.open(0, Path::new("/nowhere"), true).unwrap().is_some());
-        let not_wanted = FilesRejection::NotWanted { disk: "data".to_owned() };
-        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files are already open");
+        let not_wanted = FilesRejection::NotRequested { disk: "data".to_owned() };
+        assert_eq!(files.provide(usable()), Err(not_wanted.clone()), "the files are already open");
         files.release();
         assert!(files.open(0, &disk.path, true).unwrap().is_none(), "the path is not used");
-        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files were not requested");
-        files.want();
-        assert!(!files.are_available() && files.is_wanted());
+        assert_eq!(files.provide(usable()), Err(not_wanted.clone()), "the files were not requested");
+        files.request();
+        assert!(!files.are_available() && files.is_requested());
         assert_eq!(wants.load(Ordering::SeqCst), 1);
-        let read_only = open_files(&disk, Access::Look).unwrap();
-        assert_eq!(files.hand(read_only), Err(FilesRejection::ReadOnly { disk: "data".to_owned() }));
+        let read_only = open_files(&disk, Access::Inspect).unwrap();
+        assert_eq!(files.provide(read_only), Err(FilesRejection::ReadOnly { disk: "data".to_owned() }));
         let two = usable().into_iter().chain(usable()).collect();
-        assert_eq!(files.hand(two), Err(FilesRejection::Count { disk: "data".to_owned(), expected: 1, came: 2 }));
-        files.hand(usable()).unwrap();
-        assert!(files.are_available() && !files.is_wanted());
+        assert_eq!(
+            files.provide(two),
+            Err(FilesRejection::WrongCount { disk: "data".to_owned(), expected: 1, received: 2 })
+        );
+        files.provide(usable()).unwrap();
+        assert!(files.are_available() && !files.is_requested());
         files.release();
-        files.want();
+        files.request();
         files.release();
-        assert_eq!(files.hand(usable()), Err(not_wanted), "the lease expired again before the files arrived");
+        assert_eq!(files.provide(usable()), Err(not_wanted), "the lease expired again before the files arrived");
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT, VIRTIO_BLK_T_WRITE_ZEROES};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::backend::{Backend, Completion, Io, Token};
+use super::backend::{Backend, Completion, Io, RequestId};
 use super::pending::ERESTARTSYS;
 use super::tests::{DISK_BYTES, Guest, NO_STATUS, OK, guest_on, guest_with, pattern};
 use super::uring::Uring;
@@ -28,7 +28,7 @@ pub(crate) struct Hanging {
 #[derive(Default)]
 struct Held {
     /// (token, bytes it would transfer, durable, is a flush)
-    requests: Vec<(Token, i64, bool, bool)>,
+    requests: Vec<(RequestId, i64, bool, bool)>,
     ended: VecDeque<Completion>,
     /// Whether cancellation succeeds.
     cancellable: bool,
@@ -59,11 +59,11 @@ impl Backend for Hanging {
     fn completions(&self) -> &EventFd {
         &self.completions
     }
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let (bytes, durable, flush) = match io {
             Io::Read { buffers, .. } => (buffers.iter().map(|b| b.iov_len as i64).sum(), false, false),
             Io::Write { buffers, durable, .. } => (buffers.iter().map(|b| b.iov_len as i64).sum(), durable, false),
-            Io::Flush | Io::Settle => (0, false, true),
+            Io::Flush | Io::Drain => (0, false, true),
             _ => (0, false, false),
         };
         locked(&self.shared).requests.push((token, bytes, durable, flush));
@@ -72,7 +72,7 @@ impl Backend for Hanging {
     fn submit(&mut self) -> io::Result<()> {
         Ok(())
     }
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         let mut held = locked(&self.shared);
         if held.cancellable {
             held.requests.retain(|(token, ..)| !tokens.contains(token));
@@ -303,8 +303,8 @@ fn an_unplugged_disk_stays_quiesced() {
     let guest = Guest::started(|_| {});
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
-    assert!(guest.handle.end());
-    assert!(guest.handle.end(), "a second call succeeds too");
+    assert!(guest.handle.shut_down());
+    assert!(guest.handle.shut_down(), "a second call succeeds too");
     // The lease may list the disk a little longer. Draining and reopening must neither fail nor open the file.
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     std::fs::remove_file(&guest.path).unwrap();

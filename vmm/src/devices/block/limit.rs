@@ -1,6 +1,6 @@
 //! A disk's rate limit: one token bucket for requests and one for bytes. The caller passes in the time.
 //!
-//! A request proceeds when each bucket has enough tokens ([`TokenBucket::wait`]), and consumes them from both.
+//! A request proceeds when each bucket has enough tokens ([`TokenBucket::delay_for`]), and consumes them from both.
 
 use std::time::Duration;
 
@@ -28,12 +28,12 @@ impl Limiter {
 
     /// Consumes the tokens for one request, or returns how long it must wait. `now` is measured from any origin that is
     /// the same in all calls.
-    pub fn pay(&mut self, now: Duration, bytes: u64) -> Result<(), Duration> {
+    pub fn try_consume(&mut self, now: Duration, bytes: u64) -> Result<(), Duration> {
         let mut wait = Duration::ZERO;
         for (bucket, cost) in [(&mut self.requests, 1), (&mut self.bytes, bytes)] {
             if let Some(bucket) = bucket {
-                bucket.fill(now);
-                wait = wait.max(bucket.wait(cost));
+                bucket.refill(now);
+                wait = wait.max(bucket.delay_for(cost));
             }
         }
         if !wait.is_zero() {
@@ -66,7 +66,7 @@ mod tests {
     fn requests_until(limiter: &mut Limiter, end: Duration, bytes: u64) -> u64 {
         let (mut now, mut count) = (Duration::ZERO, 0);
         while now < end {
-            match limiter.pay(now, bytes) {
+            match limiter.try_consume(now, bytes) {
                 Ok(()) => count += 1,
                 Err(wait) => {
                     assert!(!wait.is_zero());
@@ -86,34 +86,34 @@ mod tests {
     fn a_burst_passes_immediately_and_then_the_rate_applies() {
         let mut limiter = limiter(Some(100), None);
         for _ in 0..10 {
-            limiter.pay(Duration::ZERO, 0).unwrap();
+            limiter.try_consume(Duration::ZERO, 0).unwrap();
         }
-        let wait = limiter.pay(Duration::ZERO, 0).unwrap_err();
+        let wait = limiter.try_consume(Duration::ZERO, 0).unwrap_err();
         assert!(wait <= Duration::from_millis(10), "{wait:?}");
-        limiter.pay(wait, 0).unwrap();
+        limiter.try_consume(wait, 0).unwrap();
     }
 
     #[test]
     fn an_idle_disk_saves_up_no_more_than_a_burst() {
         let mut limiter = limiter(Some(100), None);
         let later = SECOND * 3600;
-        assert_eq!((0..1000).take_while(|_| limiter.pay(later, 0).is_ok()).count(), 10);
+        assert_eq!((0..1000).take_while(|_| limiter.try_consume(later, 0).is_ok()).count(), 10);
     }
 
     #[test]
     fn an_oversized_request_passes_and_delays_later_ones() {
         let mut limiter = limiter(None, Some(1 << 20));
-        limiter.pay(Duration::ZERO, 16 << 20).unwrap();
-        let wait = limiter.pay(Duration::ZERO, 1).unwrap_err();
+        limiter.try_consume(Duration::ZERO, 16 << 20).unwrap();
+        let wait = limiter.try_consume(Duration::ZERO, 1).unwrap_err();
         assert!(wait > SECOND * 15 && wait < SECOND * 16, "{wait:?}");
     }
 
     #[test]
     fn a_stopped_or_reversed_clock_adds_no_tokens() {
         let mut limiter = limiter(Some(10), None);
-        limiter.pay(SECOND, 0).unwrap();
-        assert!(limiter.pay(SECOND, 0).is_err());
-        assert!(limiter.pay(Duration::ZERO, 0).is_err());
+        limiter.try_consume(SECOND, 0).unwrap();
+        assert!(limiter.try_consume(SECOND, 0).is_err());
+        assert!(limiter.try_consume(Duration::ZERO, 0).is_err());
     }
 
     proptest! {

@@ -30,9 +30,9 @@ impl Destination {
 
     pub(super) fn with_profile(guest: &Guest, profile: DiskProfile) -> Self {
         let gate = DiskGate::new();
-        gate.hold();
+        gate.hold_for_save();
         let faults = Arc::new(Faults::default());
-        let config = crate::sync::locked(&guest.handle.known).0.clone();
+        let config = crate::sync::locked(&guest.handle.config_and_info).0.clone();
         let (_, handle) = Block::closed(config, DiskFiles::by_path(), gate.clone(), faults).unwrap();
         let block = Block::with_profile(&handle, profile);
         let function =
@@ -44,7 +44,7 @@ impl Destination {
     pub(super) fn resume(self, guest: &mut Guest, saved: Value) {
         self.function.restore(saved).unwrap();
         self.handle.reopen().unwrap();
-        self.gate.release();
+        self.gate.release_save_hold();
         self.handle.kick();
         (guest.driver.function, guest.handle, guest.gate) = (self.function, self.handle, self.gate);
     }
@@ -59,7 +59,7 @@ fn with_two_writes() -> (Guest, [super::tests::Submitted; 2], Value) {
         guest.submit_request(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)])
     });
     guest.wait_stops(1);
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     // The drain syncs what the failed write left in the page cache, so the storage must work.
     injector.recover();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
@@ -74,7 +74,7 @@ fn failed_requests_are_retried_on_the_destination() {
     destination.function.restore(saved).unwrap();
     assert_eq!(guest.driver.try_used(0), None);
     destination.handle.reopen().unwrap();
-    destination.gate.release();
+    destination.gate.release_save_hold();
     destination.handle.kick();
     guest.driver.function = destination.function.clone();
     let mut heads = [guest.driver.used(0).0, guest.driver.used(0).0];
@@ -94,12 +94,12 @@ fn failed_requests_are_retried_on_the_source_if_migration_is_canceled() {
     let at = guest.driver.buffer(&pattern(512, 1));
     let requests = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     injector.recover();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.driver.function.save().unwrap();
     assert_eq!(guest.status(requests), NO_STATUS);
-    guest.gate.release();
+    guest.gate.release_save_hold();
     guest.handle.retry();
     guest.driver.used(0);
     assert_eq!(guest.status(requests), OK);

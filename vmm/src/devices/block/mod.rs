@@ -92,9 +92,9 @@ pub enum BlockError {
         source: std::io::Error,
     },
     #[error("disk {disk}: its file descriptors were not passed to the VMM")]
-    NotHandedOver { disk: String },
+    FilesNotPassed { disk: String },
     #[error("disk {disk}: {path} is neither a regular file nor a block device")]
-    Kind { disk: String, path: PathBuf },
+    UnsupportedFileType { disk: String, path: PathBuf },
     #[error("disk {disk}: {path} has {bytes} bytes, less than one sector")]
     Empty { disk: String, path: PathBuf, bytes: u64 },
     #[error("disk {disk}")]

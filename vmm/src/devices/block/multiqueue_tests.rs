@@ -32,7 +32,7 @@ fn a_disk_has_one_queue_per_vcpu_up_to_16() {
     ] {
         let driver = attach(Block::with_profile(&guest_with(|config| config.bus = bus).handle, profile));
         let (mask, offset) = if bus == DiskBus::Virtio { (1 << 12, 34) } else { (0xff_ffff, 0) };
-        let found = (driver.offered() & mask, driver.read(0x2000 + offset, 2), driver.read(18, 2));
+        let found = (driver.device_features() & mask, driver.read(0x2000 + offset, 2), driver.read(18, 2));
         assert_eq!(found, expected, "{bus:?} {profile:?}");
     }
 }
@@ -54,10 +54,10 @@ fn a_driver_that_enables_only_the_first_queue_works_and_migrates() {
     let mut guest = Guest::started(|_| {}).on_version_2(4);
     guest.driver.reset();
     let FakeDriver { function, memory, vectors, .. } = &guest.driver;
-    guest.driver = FakeDriver::of(function.clone(), memory.clone(), vectors.clone(), &[QUEUE_SIZE]);
+    guest.driver = FakeDriver::new(function.clone(), memory.clone(), vectors.clone(), &[QUEUE_SIZE]);
     guest.driver.start_with(!(1 << 12));
     assert_eq!(guest.write_disk(1, &pattern(512, 1)), OK);
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let saved = guest.driver.function.save().unwrap();
     Destination::with_profile(&guest, DiskProfile::version_2(4)).resume(&mut guest, saved);
@@ -149,7 +149,7 @@ fn with_failed_writes() -> (Guest, Vec<Submitted>, Value) {
     injector.recover();
     guest.driver.wait("the errors", |_| guest.handle.metrics().held.get() == FAILED.len() as u64);
     requests.push(write_on(&mut guest, 1, 4));
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let saved = guest.driver.function.save().unwrap();
     assert!(requests.iter().all(|request| guest.status(*request) == NO_STATUS));
@@ -180,7 +180,7 @@ fn failed_requests_of_several_queues_are_retried_on_the_destination() {
 #[test]
 fn failed_requests_of_several_queues_are_retried_on_the_source() {
     let (mut guest, requests, _) = with_failed_writes();
-    guest.gate.release();
+    guest.gate.release_save_hold();
     guest.handle.retry();
     assert_completed_once(&mut guest, &requests);
 }
@@ -230,7 +230,7 @@ proptest! {
     fn all_queues_work_again_after_any_driver(offers in prop::collection::vec(hostile::offer(4), 1..20)) {
         let mut guest = Guest::started(|_| {}).on_version_2(4);
         for offer in &offers {
-            offer.make(&mut guest.driver);
+            offer.submit(&mut guest.driver);
         }
         guest.driver.reset();
         guest.driver.start();

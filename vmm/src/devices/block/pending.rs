@@ -29,7 +29,7 @@ static ZEROS: ZeroSegment = ZeroSegment([0; MAX_SEGMENT_BYTES as usize]);
 #[repr(align(4096))]
 struct ZeroSegment([u8; MAX_SEGMENT_BYTES as usize]);
 
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     pub(super) request: Request,
     /// The number of the request queue that gets the response.
     pub(super) queue: u16,
@@ -37,20 +37,20 @@ pub(super) struct Pending {
     pub(super) memory: GuestMemory,
     pub(super) buffers: Buffers,
     /// The bytes transferred so far.
-    pub(super) done: u64,
+    pub(super) done_bytes: u64,
     /// The part that was prepared last, in bytes of the request's data.
     pub(super) part: Range<u64>,
     pub(super) retries: u32,
     /// A reservation conflict is retried once.
-    pub(super) has_conflicted: bool,
+    pub(super) had_reservation_conflict: bool,
     pub(super) in_flight: bool,
     /// The device was reset, so the request must not be completed to the driver.
-    pub(super) orphan: bool,
+    pub(super) is_orphan: bool,
     pub(super) write_through: bool,
     /// This write-zeroes request runs as a write, because it must be durable at completion, or because the storage
     /// cannot zero a range, as on NFS and tmpfs.
     pub(super) zeroes_by_writing: bool,
-    pub(super) charge: Charge,
+    pub(super) rate_limit_charge: RateLimitCharge,
     /// When the request was popped from the ring. `None` if it was restored from another process.
     pub(super) received_at: Option<Duration>,
 }
@@ -58,7 +58,7 @@ pub(super) struct Pending {
 /// A request's rate limit state. Each part is charged once, like a request of its size, however often it is
 /// submitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Charge {
+pub(super) enum RateLimitCharge {
     Uncharged,
     /// Waiting for tokens since this time.
     ThrottledSince(Duration),
@@ -72,11 +72,11 @@ pub(super) struct Buffers {
     pub(super) bounce: Option<AlignedBuffer>,
 }
 
-// SAFETY: the addresses lie in guest memory that `Pending::memory` keeps mapped, or in `bounce`.
+// SAFETY: the addresses lie in guest memory that `PendingRequest::memory` keeps mapped, or in `bounce`.
 unsafe impl Send for Buffers {}
 
 pub(super) enum Prepared {
-    Ready { bounced: u64 },
+    Ready { bounced_bytes: u64 },
     BounceLimitReached,
     Unusable,
 }
@@ -91,7 +91,7 @@ pub(super) enum RequestProgress {
     Failed(i32),
 }
 
-impl Pending {
+impl PendingRequest {
     pub(super) fn new(queue: u16, request: Request, memory: GuestMemory, write_through: bool) -> Self {
         let zeroes_by_writing = write_through && matches!(request.operation, Operation::Zero { .. });
         Self {
@@ -99,15 +99,15 @@ impl Pending {
             queue,
             memory,
             buffers: Buffers::default(),
-            done: 0,
+            done_bytes: 0,
             part: 0..0,
             retries: 0,
-            has_conflicted: false,
+            had_reservation_conflict: false,
             in_flight: false,
-            orphan: false,
+            is_orphan: false,
             write_through,
             zeroes_by_writing,
-            charge: Charge::Uncharged,
+            rate_limit_charge: RateLimitCharge::Uncharged,
             received_at: None,
         }
     }
@@ -123,23 +123,23 @@ impl Pending {
             Operation::Read { .. } => false,
             Operation::Write { .. } => true,
             Operation::Zero { .. } if self.zeroes_by_writing => return self.prepare_zeros(),
-            _ => return Prepared::Ready { bounced: 0 },
+            _ => return Prepared::Ready { bounced_bytes: 0 },
         };
         if let Some(bounce) = self.buffers.bounce.as_mut() {
             let (start, len) = (bounce.as_mut_ptr(), bounce.len());
-            let done = (self.done - self.part.start) as usize;
+            let done = (self.done_bytes - self.part.start) as usize;
             self.buffers.list = vec![libc::iovec {
                 // SAFETY: `done` is less than `len`.
                 iov_base: unsafe { start.add(done) }.cast(),
                 iov_len: len - done,
             }];
-            return Prepared::Ready { bounced: 0 };
+            return Prepared::Ready { bounced_bytes: 0 };
         }
         let access = if is_write { Permissions::Read } else { Permissions::Write };
         self.part = self.next_part();
         let (start, data) = (self.part.start, self.part_data());
         let mut iovecs = Vec::with_capacity(data.count());
-        if !data.host_buffers(&self.memory, access, self.done - start, &mut iovecs) {
+        if !data.host_buffers(&self.memory, access, self.done_bytes - start, &mut iovecs) {
             return Prepared::Unusable;
         }
         let is_aligned = direct_alignment.is_none_or(|alignment| {
@@ -149,7 +149,7 @@ impl Pending {
         });
         if is_aligned && !must_bounce && iovecs.len() <= libc::UIO_MAXIOV as usize {
             self.buffers.list = iovecs;
-            return Prepared::Ready { bounced: 0 };
+            return Prepared::Ready { bounced_bytes: 0 };
         }
         let len = data.len();
         if len > bounce_budget {
@@ -161,10 +161,10 @@ impl Pending {
         if is_write && !data.read(&self.memory, bounce.bytes_mut()) {
             return Prepared::Unusable;
         }
-        self.done = start;
+        self.done_bytes = start;
         self.buffers.list = vec![libc::iovec { iov_base: bounce.as_mut_ptr().cast(), iov_len: bounce.len() }];
         self.buffers.bounce = Some(bounce);
-        Prepared::Ready { bounced: len }
+        Prepared::Ready { bounced_bytes: len }
     }
 
     fn prepare_zeros(&mut self) -> Prepared {
@@ -173,8 +173,8 @@ impl Pending {
             iov_base: ZEROS.0.as_ptr().cast_mut().cast(),
             iov_len: ZEROS.0.len().min((self.part.end - start) as usize),
         };
-        self.buffers.list = (self.done..self.part.end).step_by(ZEROS.0.len()).map(segment).collect();
-        Prepared::Ready { bounced: 0 }
+        self.buffers.list = (self.done_bytes..self.part.end).step_by(ZEROS.0.len()).map(segment).collect();
+        Prepared::Ready { bounced_bytes: 0 }
     }
 
     fn transfer_bytes(&self) -> u64 {
@@ -186,7 +186,7 @@ impl Pending {
 
     /// The part that contains the next byte to transfer. Empty for a request without data.
     pub(super) fn next_part(&self) -> Range<u64> {
-        let start = self.done / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
+        let start = self.done_bytes / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
         start..self.transfer_bytes().min(start + MAX_REQUEST_BYTES)
     }
 
@@ -201,7 +201,7 @@ impl Pending {
     }
 
     pub(super) fn is_part_complete(&self) -> bool {
-        self.done >= self.part.end
+        self.done_bytes >= self.part.end
     }
 
     /// Frees the prepared buffers, and returns the size of the bounce buffer among them.
@@ -211,7 +211,7 @@ impl Pending {
         };
         if !self.is_part_complete() {
             // The data of a partial read is lost with the bounce buffer.
-            self.done = self.part.start;
+            self.done_bytes = self.part.start;
         }
         bounce.len() as u64
     }
@@ -219,14 +219,14 @@ impl Pending {
     pub(super) fn io(&self) -> Io<'_> {
         let buffers = &self.buffers.list[..];
         match self.request.operation {
-            Operation::Read { offset } => Io::Read { offset: offset + self.done, buffers },
+            Operation::Read { offset } => Io::Read { offset: offset + self.done_bytes, buffers },
             Operation::Write { offset, durable } => {
-                Io::Write { offset: offset + self.done, buffers, durable: durable || self.write_through }
+                Io::Write { offset: offset + self.done_bytes, buffers, durable: durable || self.write_through }
             }
             Operation::Flush => Io::Flush,
             Operation::Discard { offset, len } => Io::Discard { offset, len },
             Operation::Zero { offset, .. } if self.zeroes_by_writing => {
-                Io::Write { offset: offset + self.done, buffers, durable: self.write_through }
+                Io::Write { offset: offset + self.done_bytes, buffers, durable: self.write_through }
             }
             Operation::Zero { offset, len, unmap } => Io::Zero { offset, len, unmap },
         }
@@ -244,7 +244,7 @@ impl Pending {
             }
             Ok(errno) if !is_transfer && self.can_never_succeed(errno) => match self.request.operation {
                 Operation::Zero { .. } => {
-                    (self.zeroes_by_writing, self.charge) = (true, Charge::Uncharged);
+                    (self.zeroes_by_writing, self.rate_limit_charge) = (true, RateLimitCharge::Uncharged);
                     RequestProgress::Resubmit
                 }
                 _ => RequestProgress::End(Status::Unsupported),
@@ -252,15 +252,15 @@ impl Pending {
             Ok(errno) if errno > 0 => RequestProgress::Failed(errno),
             _ if !is_transfer => RequestProgress::End(Status::Ok),
             _ => {
-                self.done += result.unsigned_abs();
-                if self.done >= self.transfer_bytes() {
+                self.done_bytes += result.unsigned_abs();
+                if self.done_bytes >= self.transfer_bytes() {
                     RequestProgress::End(Status::Ok)
                 } else if result == 0 {
                     // The file is shorter than the disk, so it was truncated.
                     RequestProgress::Failed(libc::EIO)
                 } else {
                     if self.is_part_complete() {
-                        self.charge = Charge::Uncharged;
+                        self.rate_limit_charge = RateLimitCharge::Uncharged;
                     }
                     RequestProgress::Resubmit
                 }
@@ -280,7 +280,7 @@ impl Pending {
     }
 
     /// Copies the bounce buffer of a read to the guest.
-    pub(super) fn deliver(&self, sata: Option<&Controller>) -> bool {
+    pub(super) fn copy_bounce_to_guest(&self, sata: Option<&Controller>) -> bool {
         match (self.request.operation, &self.buffers.bounce) {
             (Operation::Read { .. }, Some(bounce)) => {
                 let copy = || self.part_data().write(&self.memory, bounce.bytes());

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::backend::{Completion, Token};
-use crate::sandbox::Role;
+use super::backend::{Completion, RequestId};
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 /// The queue depth of a disk without io_uring.
@@ -41,12 +41,12 @@ struct Shared {
 
 #[derive(Default)]
 struct JobQueue {
-    jobs: VecDeque<(Token, Job)>,
-    ended: Vec<Completion>,
+    jobs: VecDeque<(RequestId, Job)>,
+    completed: Vec<Completion>,
     closing: bool,
-    threads: usize,
+    thread_count: usize,
     /// The number of threads that are in a job.
-    busy: usize,
+    busy_count: usize,
     /// The last one is woken first, so that a light load lets the others time out.
     parked: Vec<Thread>,
 }
@@ -72,15 +72,15 @@ impl ThreadPool {
     fn add_thread(&self, mut state: MutexGuard<'_, JobQueue>) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         // Never joined, because a thread that hangs in I/O must not block others.
-        Role::DiskWorker.spawn("", move || {
-            while let Some((token, job)) = shared.next() {
+        ThreadRole::DiskWorker.spawn("", move || {
+            while let Some((token, job)) = shared.next_job() {
                 let result = job();
                 let mut state = locked(&shared.state);
-                state.busy -= 1;
+                state.busy_count -= 1;
                 shared.complete(state, Completion { token, result });
             }
         })?;
-        state.threads += 1;
+        state.thread_count += 1;
         PROCESS_THREADS.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -89,9 +89,9 @@ impl ThreadPool {
         &self.shared.completions
     }
 
-    pub(crate) fn start(&self, token: Token, job: Job) {
+    pub(crate) fn start(&self, token: RequestId, job: Job) {
         if self.shared.max_threads == 0 {
-            return self.shared.end(token, job());
+            return self.shared.complete_job(token, job());
         }
         locked(&self.shared.state).jobs.push_back((token, job));
     }
@@ -101,7 +101,7 @@ impl ThreadPool {
         static WARNING: Once = Once::new();
         loop {
             let mut state = locked(&self.shared.state);
-            if state.jobs.len() <= state.threads - state.busy - state.parked.len() {
+            if state.jobs.len() <= state.thread_count - state.busy_count - state.parked.len() {
                 return;
             }
             if let Some(thread) = state.parked.pop() {
@@ -110,8 +110,8 @@ impl ThreadPool {
                 continue;
             }
             let is_in_budget =
-                state.threads < GUARANTEED_THREADS || PROCESS_THREADS.load(Ordering::Relaxed) < SHARED_THREADS;
-            if state.threads == self.shared.max_threads || !is_in_budget {
+                state.thread_count < GUARANTEED_THREADS || PROCESS_THREADS.load(Ordering::Relaxed) < SHARED_THREADS;
+            if state.thread_count == self.shared.max_threads || !is_in_budget {
                 return;
             }
             if let Err(error) = self.add_thread(state) {
@@ -122,19 +122,19 @@ impl ThreadPool {
     }
 
     /// Affects only jobs that no thread has started.
-    pub(crate) fn cancel(&self, tokens: &[Token]) {
+    pub(crate) fn cancel(&self, tokens: &[RequestId]) {
         let mut state = locked(&self.shared.state);
         let (canceled, remaining) = state.jobs.drain(..).partition(|(token, _)| tokens.contains(token));
         state.jobs = remaining;
         drop(state);
         for (token, _) in canceled {
-            self.shared.end(token, -i64::from(libc::ECANCELED));
+            self.shared.complete_job(token, -i64::from(libc::ECANCELED));
         }
     }
 
-    pub(crate) fn reap(&self, ended: &mut Vec<Completion>) {
+    pub(crate) fn reap(&self, completed: &mut Vec<Completion>) {
         let _ = self.shared.completions.read();
-        ended.append(&mut locked(&self.shared.state).ended);
+        completed.append(&mut locked(&self.shared.state).completed);
     }
 }
 
@@ -148,16 +148,16 @@ impl Drop for ThreadPool {
 
 impl Shared {
     /// Waits for a job. After `None`, the calling thread is no longer counted and must exit.
-    fn next(&self) -> Option<(Token, Job)> {
+    fn next_job(&self) -> Option<(RequestId, Job)> {
         let mut state = locked(&self.state);
         let mut idle_since = None;
         while !state.closing {
             if let Some(job) = state.jobs.pop_front() {
-                state.busy += 1;
+                state.busy_count += 1;
                 return Some(job);
             }
             let remaining = self.idle_timeout.saturating_sub(idle_since.get_or_insert_with(Instant::now).elapsed());
-            if remaining.is_zero() && state.threads > 1 {
+            if remaining.is_zero() && state.thread_count > 1 {
                 break;
             }
             let current = thread::current();
@@ -172,19 +172,19 @@ impl Shared {
             state = locked(&self.state);
             state.parked.retain(|parked| parked.id() != id);
         }
-        state.threads -= 1;
+        state.thread_count -= 1;
         PROCESS_THREADS.fetch_sub(1, Ordering::Relaxed);
         None
     }
 
-    fn end(&self, token: Token, result: i64) {
+    fn complete_job(&self, token: RequestId, result: i64) {
         self.complete(locked(&self.state), Completion { token, result });
     }
 
     fn complete(&self, mut state: MutexGuard<'_, JobQueue>, completion: Completion) {
         // `reap` resets the eventfd before it takes the list, so one signal covers the whole list.
-        let is_first = state.ended.is_empty();
-        state.ended.push(completion);
+        let is_first = state.completed.is_empty();
+        state.completed.push(completion);
         drop(state);
         if is_first {
             let _ = self.completions.write(1);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     /// Submits jobs that block while `storage` is locked.
-    fn submit(pool: &ThreadPool, tokens: std::ops::Range<Token>, storage: &Arc<Mutex<i64>>) {
+    fn submit(pool: &ThreadPool, tokens: std::ops::Range<RequestId>, storage: &Arc<Mutex<i64>>) {
         for token in tokens {
             let storage = Arc::clone(storage);
             pool.start(token, Box::new(move || *storage.lock().unwrap()));
@@ -215,13 +215,13 @@ mod tests {
 
     /// The results in the order of their tokens. Reaps only after a signal, like the disk thread.
     fn results(pool: &ThreadPool, count: usize) -> Vec<i64> {
-        let mut ended = Vec::new();
-        while ended.len() < count {
+        let mut completed = Vec::new();
+        while completed.len() < count {
             assert_eq!(nix::poll::poll(&mut [crate::event_notifier::readable(pool.completions())], u16::MAX), Ok(1));
-            pool.reap(&mut ended);
+            pool.reap(&mut completed);
         }
-        ended.sort_by_key(|completion| completion.token);
-        ended.iter().map(|completion| completion.result).collect()
+        completed.sort_by_key(|completion| completion.token);
+        completed.iter().map(|completion| completion.result).collect()
     }
 
     #[test]
@@ -230,9 +230,9 @@ mod tests {
         for _ in 0..20 {
             let hung = storage.lock().unwrap();
             submit(&pool, 0..2, &storage);
-            wait_until(&pool, |state| (state.busy, state.threads) == (2, 2));
+            wait_until(&pool, |state| (state.busy_count, state.thread_count) == (2, 2));
             submit(&pool, 2..6, &storage);
-            wait_until(&pool, |state| (state.busy, state.threads) == (4, 4));
+            wait_until(&pool, |state| (state.busy_count, state.thread_count) == (4, 4));
             pool.cancel(&[0, 5]);
             assert_eq!(results(&pool, 1), [-i64::from(libc::ECANCELED)]);
             drop(hung);
@@ -249,7 +249,7 @@ mod tests {
         // glibc starts the inner thread with `clone3`.
         let denied = || confinement::without_system_call(libc::SYS_clone3, || submit(&pool, 0..3, &storage));
         confinement::without_system_call(libc::SYS_clone, denied).unwrap().unwrap();
-        assert_eq!(locked(&pool.shared.state).threads, 1);
+        assert_eq!(locked(&pool.shared.state).thread_count, 1);
         drop(hung);
         assert_eq!(results(&pool, 3), [7; 3]);
     }

@@ -39,8 +39,8 @@ impl DiskProfile {
         Self { request_queues, reports_capacity_change: true, max_pending_buffers: 16_384 }
     }
 
-    pub(crate) fn of(config: &VmmConfig) -> Self {
-        if config.machine.is_version_2() { Self::version_2(config.vcpus) } else { Self::VERSION_1 }
+    pub(crate) fn from_config(config: &VmmConfig) -> Self {
+        if config.machine.is_at_least_version_2() { Self::version_2(config.vcpus) } else { Self::VERSION_1 }
     }
 
     /// The sizes of all virtqueues of a disk.

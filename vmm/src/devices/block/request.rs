@@ -85,9 +85,9 @@ pub struct Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// virtio-blk: a status byte.
-    Status(Segments),
+    BlkStatus(Segments),
     /// virtio-scsi: a response that also reports how many bytes of the driver's buffers were unused.
-    Response { at: Segments, residual: u32 },
+    ScsiResponse { segments: Segments, residual: u32 },
 }
 
 /// The response to the driver.
@@ -95,18 +95,18 @@ pub enum Reply {
 pub struct DriverResponse {
     pub head: u16,
     pub status: Status,
-    pub at: Segments,
+    pub segments: Segments,
     /// The bytes to write to `at`.
-    pub words: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// Bytes of data returned to the driver.
-    pub written: u32,
+    pub written_bytes: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ParsedRequest {
     Disk(Request),
     /// The request completes without disk I/O.
-    Now(DriverResponse),
+    Immediate(DriverResponse),
 }
 
 /// Parses one virtio-blk chain.
@@ -127,7 +127,7 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
         VIRTIO_BLK_T_IN if to_device.is_empty() => {
             checked_offset(disk, sector, to_driver.len()).map(|offset| (Operation::Read { offset }, to_driver))
         }
-        VIRTIO_BLK_T_OUT if to_driver.is_empty() => writable(disk)
+        VIRTIO_BLK_T_OUT if to_driver.is_empty() => check_writable(disk)
             .and_then(|()| checked_offset(disk, sector, to_device.len()))
             .map(|offset| (Operation::Write { offset, durable: false }, to_device)),
         // Buffers of the wrong direction.
@@ -141,7 +141,7 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
             } else if !to_device.read(memory, &mut range) {
                 return Err(ChainError::Copy { head });
             } else {
-                writable(disk)
+                check_writable(disk)
                     .and_then(|()| range_operation(kind, &range, disk))
                     .map(|operation| (operation, Segments::default()))
             }
@@ -151,19 +151,24 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
             if !to_driver.write(memory, &disk.serial[..len]) {
                 return Err(ChainError::Copy { head });
             }
-            return Ok(ParsedRequest::Now(DriverResponse::byte(head, status_segments, Status::Ok, len as u32)));
+            return Ok(ParsedRequest::Immediate(DriverResponse::with_status_byte(
+                head,
+                status_segments,
+                Status::Ok,
+                len as u32,
+            )));
         }
         _ => Err(Status::Unsupported),
     };
     Ok(match outcome {
         Ok((operation, data)) => {
-            ParsedRequest::Disk(Request { head, operation, data, reply: Reply::Status(status_segments) })
+            ParsedRequest::Disk(Request { head, operation, data, reply: Reply::BlkStatus(status_segments) })
         }
-        Err(status) => ParsedRequest::Now(DriverResponse::byte(head, status_segments, status, 0)),
+        Err(status) => ParsedRequest::Immediate(DriverResponse::with_status_byte(head, status_segments, status, 0)),
     })
 }
 
-fn writable(disk: &Geometry) -> Result<(), Status> {
+fn check_writable(disk: &Geometry) -> Result<(), Status> {
     if disk.read_only { Err(Status::IoError) } else { Ok(()) }
 }
 
@@ -206,7 +211,7 @@ fn range_operation(kind: u32, range: &[u8; RANGE_BYTES], disk: &Geometry) -> Res
     }
     let (offset, len) = (sector * SECTOR_BYTES, u64::from(sector_count) * SECTOR_BYTES);
     if !is_discard {
-        return Ok(Operation::Zero { offset, len, unmap: unmap && disk.discard_bytes.is_some() });
+        return Ok(Operation::Zero { offset, len, unmap: unmap && disk.discard_granularity_bytes.is_some() });
     }
     discard(disk, offset, len)
 }
@@ -214,36 +219,36 @@ fn range_operation(kind: u32, range: &[u8; RANGE_BYTES], disk: &Geometry) -> Res
 /// Trims a discard to the storage's granularity. If no I/O is needed or possible, returns the completion status.
 pub fn discard(disk: &Geometry, offset: u64, len: u64) -> Result<Operation, Status> {
     // A migrated guest may have been offered discard although this storage does not support it.
-    let granularity = u64::from(disk.discard_bytes.ok_or(Status::Unsupported)?);
+    let granularity = u64::from(disk.discard_granularity_bytes.ok_or(Status::Unsupported)?);
     let (start, end) = (offset.next_multiple_of(granularity), (offset + len) / granularity * granularity);
     // A range below the granularity cannot be discarded, and ignoring it is allowed.
     if start < end { Ok(Operation::Discard { offset: start, len: end - start }) } else { Err(Status::Ok) }
 }
 
 impl DriverResponse {
-    fn byte(head: u16, at: Segments, status: Status, written: u32) -> Self {
-        Self { head, status, at, words: vec![status.byte()], written }
+    fn with_status_byte(head: u16, segments: Segments, status: Status, written_bytes: u32) -> Self {
+        Self { head, status, segments, bytes: vec![status.byte()], written_bytes }
     }
 }
 
 impl Request {
     /// Builds the response after the I/O has completed.
-    pub fn answer(self, status: Status, written: u32) -> DriverResponse {
+    pub fn into_response(self, status: Status, written_bytes: u32) -> DriverResponse {
         let Self { head, operation, reply, .. } = self;
         match reply {
-            Reply::Status(at) => DriverResponse::byte(head, at, status, written),
-            Reply::Response { at, residual } => DriverResponse {
+            Reply::BlkStatus(segments) => DriverResponse::with_status_byte(head, segments, status, written_bytes),
+            Reply::ScsiResponse { segments, residual } => DriverResponse {
                 head,
                 status,
-                at,
-                words: Response::ended(operation, status, residual).bytes(),
-                written,
+                segments,
+                bytes: Response::from_status(operation, status, residual).bytes(),
+                written_bytes,
             },
         }
     }
 
     /// Whether parsing a chain for this disk could have produced the request.
-    pub fn fits(&self, disk: &Geometry, memory: &GuestMemory) -> bool {
+    pub fn is_valid_for(&self, disk: &Geometry, memory: &GuestMemory) -> bool {
         let data = &self.data;
         let is_operation_valid = match self.operation {
             Operation::Read { offset } => {
@@ -264,8 +269,8 @@ impl Request {
             segments.iter().all(|segment| memory.check_range(segment.address, segment.len as usize, access))
         };
         let (reply_segments, reply_bytes) = match (&self.reply, disk.bus) {
-            (Reply::Status(at), DiskBus::Virtio) => (at, STATUS_BYTES),
-            (Reply::Response { at, .. }, DiskBus::Scsi) => (at, RESPONSE_BYTES as u64),
+            (Reply::BlkStatus(at), DiskBus::Virtio) => (at, STATUS_BYTES),
+            (Reply::ScsiResponse { segments: at, .. }, DiskBus::Scsi) => (at, RESPONSE_BYTES as u64),
             _ => return false,
         };
         // The header or status can share a buffer with data, but one buffer of the chain has the other direction.
@@ -300,9 +305,16 @@ mod tests {
     use crate::virtio::testing::guest_memory;
 
     fn disk(read_only: bool, block_bytes: u32) -> Geometry {
-        let discard_bytes = (!read_only).then_some(block_bytes);
+        let discard_granularity_bytes = (!read_only).then_some(block_bytes);
         let serial = *b"serial-of-20-bytes!!";
-        Geometry { bus: DiskBus::Virtio, capacity_sectors: 2048, block_bytes, read_only, serial, discard_bytes }
+        Geometry {
+            bus: DiskBus::Virtio,
+            capacity_sectors: 2048,
+            block_bytes,
+            read_only,
+            serial,
+            discard_granularity_bytes,
+        }
     }
 
     fn segments(parts: &[(u64, u32)]) -> Segments {
@@ -325,7 +337,7 @@ mod tests {
 
     fn status(parsed: ParsedRequest) -> Status {
         match parsed {
-            ParsedRequest::Now(answer) => answer.status,
+            ParsedRequest::Immediate(answer) => answer.status,
             ParsedRequest::Disk(request) => panic!("{request:?} would be executed"),
         }
     }
@@ -383,7 +395,7 @@ mod tests {
         let ParsedRequest::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
             panic!("expected a disk write");
         };
-        assert!(request.fits(&disk, &memory));
+        assert!(request.is_valid_for(&disk, &memory));
     }
 
     #[test]
@@ -396,13 +408,13 @@ mod tests {
             let chain = Chain { head: 0, readable: segments(&[(0, 32)]), writable: segments(&[(0x2000, 1)]) };
             parse(chain, &memory, disk).unwrap()
         };
-        let large_blocks = Geometry { discard_bytes: Some(4096), ..disk(false, 512) };
+        let large_blocks = Geometry { discard_granularity_bytes: Some(4096), ..disk(false, 512) };
         let ParsedRequest::Disk(request) = parse_request(&large_blocks, 1, 24) else {
             panic!("two whole blocks are covered")
         };
         assert_eq!(request.operation, Operation::Discard { offset: 4096, len: 8192 });
         assert_eq!(status(parse_request(&large_blocks, 1, 7)), Status::Ok, "no whole block is covered");
-        let no_discard = Geometry { discard_bytes: None, ..disk(false, 512) };
+        let no_discard = Geometry { discard_granularity_bytes: None, ..disk(false, 512) };
         assert_eq!(status(parse_request(&no_discard, 0, 8)), Status::Unsupported);
     }
 
@@ -453,7 +465,7 @@ mod tests {
             let ParsedRequest::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
                 return Ok(());
             };
-            prop_assert!(request.fits(&disk, &memory));
+            prop_assert!(request.is_valid_for(&disk, &memory));
             let capacity = disk.capacity_sectors * 512;
             let (offset, len) = match request.operation {
                 Operation::Read { offset } | Operation::Write { offset, .. } => (offset, request.data.len()),

@@ -20,6 +20,9 @@ use crate::virtio::Segments;
 use crate::virtio::chain::Segment;
 use crate::virtio::device::{DeviceError, decode_state, encode_state};
 
+const LARGE_REQUESTS_VERSION: u64 = 3;
+const BASE_VERSION: u64 = 2;
+
 const DEVICE: &str = "block";
 /// The longest chain that a VMM of state version 2 accepts. A longer one is a large request.
 pub(super) const VERSION_2_CHAIN_BUFFERS: usize = 256;
@@ -80,11 +83,11 @@ pub(super) struct UnfinishedWork {
     pub(super) capacity_change: CapacityChange,
 }
 
-fn pieces(segments: &Segments) -> Vec<(u64, u32)> {
+fn encode_segments(segments: &Segments) -> Vec<(u64, u32)> {
     segments.iter().map(|segment| (segment.address.0, segment.len)).collect()
 }
 
-fn segments(pieces: Vec<(u64, u32)>) -> Segments {
+fn decode_segments(pieces: Vec<(u64, u32)>) -> Segments {
     pieces.into_iter().map(|(address, len)| Segment { address: GuestAddress(address), len }).collect()
 }
 
@@ -92,15 +95,15 @@ impl From<&Request> for SavedRequest {
     fn from(request: &Request) -> Self {
         let Request { head, operation, data, reply } = request;
         let (reply_segments, residual) = match reply {
-            Reply::Status(reply_segments) => (reply_segments, None),
-            Reply::Response { at: reply_segments, residual } => (reply_segments, Some(*residual)),
+            Reply::BlkStatus(reply_segments) => (reply_segments, None),
+            Reply::ScsiResponse { segments: reply_segments, residual } => (reply_segments, Some(*residual)),
         };
         Self {
             queue: 0,
             head: *head,
             operation: *operation,
-            data: pieces(data),
-            status: pieces(reply_segments),
+            data: encode_segments(data),
+            status: encode_segments(reply_segments),
             residual,
         }
     }
@@ -109,17 +112,17 @@ impl From<&Request> for SavedRequest {
 impl From<SavedRequest> for Request {
     fn from(saved: SavedRequest) -> Self {
         let SavedRequest { queue: _, head, operation, data, status, residual } = saved;
-        let reply_segments = segments(status);
+        let reply_segments = decode_segments(status);
         let reply = match residual {
-            None => Reply::Status(reply_segments),
-            Some(residual) => Reply::Response { at: reply_segments, residual },
+            None => Reply::BlkStatus(reply_segments),
+            Some(residual) => Reply::ScsiResponse { segments: reply_segments, residual },
         };
-        Self { head, operation, data: segments(data), reply }
+        Self { head, operation, data: decode_segments(data), reply }
     }
 }
 
 impl SavedBlock {
-    pub fn of(disk: &Geometry, pending: &[Request]) -> Self {
+    pub fn new(disk: &Geometry, pending: &[Request]) -> Self {
         Self {
             version: Version,
             bus: disk.bus,
@@ -138,9 +141,9 @@ impl SavedBlock {
     ) -> Result<Value, DeviceError> {
         let pending =
             unfinished.requests.iter().map(|(queue, request)| SavedRequest { queue: *queue, ..request.into() });
-        let mut state = encode_state(DEVICE, &Self { pending: pending.collect(), ..Self::of(disk, &[]) })?;
+        let mut state = encode_state(DEVICE, &Self { pending: pending.collect(), ..Self::new(disk, &[]) })?;
         if has_large_requests {
-            state["version"] = 3.into();
+            state["version"] = LARGE_REQUESTS_VERSION.into();
         }
         if unfinished.capacity_change != CapacityChange::default() {
             state[CAPACITY_CHANGE_KEY] = encode_state(DEVICE, &unfinished.capacity_change)?;
@@ -150,9 +153,9 @@ impl SavedBlock {
 
     /// Decodes a state and checks that it matches `disk`. Also returns whether the guest has sent a large request.
     pub(super) fn decode(disk: &Geometry, mut state: Value) -> Result<(UnfinishedWork, bool), DeviceError> {
-        let has_large_requests = state["version"] == 3;
+        let has_large_requests = state["version"] == LARGE_REQUESTS_VERSION;
         if has_large_requests {
-            state["version"] = 2.into();
+            state["version"] = BASE_VERSION.into();
         }
         let change = state.as_object_mut().and_then(|fields| fields.remove(CAPACITY_CHANGE_KEY));
         let capacity_change = change.map(|change| decode_state(DEVICE, change)).transpose()?.unwrap_or_default();
@@ -164,9 +167,12 @@ impl SavedBlock {
 
     /// Checks that `disk` matches the saved disk.
     pub fn check(&self, disk: &Geometry) -> Result<(), DeviceError> {
-        let current = Self { pending: self.pending.clone(), ..Self::of(disk, &[]) };
+        let current = Self { pending: self.pending.clone(), ..Self::new(disk, &[]) };
         if *self != current {
-            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, current {current:?}") });
+            return Err(DeviceError::IncompatibleState {
+                device: DEVICE,
+                detail: format!("saved {self:?}, current {current:?}"),
+            });
         }
         Ok(())
     }

@@ -13,12 +13,12 @@ use virtio_bindings::virtio_blk::{
 use vmm_control::{Discard, DiskBus, DiskFault, DiskFormat, OnError};
 
 use super::backend::Backend;
-use super::disk::FileFacts;
+use super::disk::FileInfo;
 use super::worker::Workers;
 use super::*;
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::machine::build::StartMode;
-use crate::machine::open_device::Host;
+use crate::machine::open_device::DeviceOpener;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, WRITE, attach};
 
 pub(super) const DISK_BYTES: u64 = 1 << 20;
@@ -41,7 +41,7 @@ pub(super) struct Guest {
 pub(super) struct Faults(pub(super) Mutex<Vec<DiskFault>>, Mutex<Vec<bool>>);
 
 impl DiskFaults for Faults {
-    fn stopped(&self, fault: DiskFault) {
+    fn report_stop(&self, fault: DiskFault) {
         self.0.lock().unwrap().push(fault);
     }
 
@@ -93,7 +93,7 @@ pub(super) fn guest_from_json(mut disk: serde_json::Value, beginning: StartMode)
     let (dir, path) = disk_file();
     disk["path"] = serde_json::json!(path);
     let (gate, faults) = (DiskGate::new(), Arc::new(Faults::default()));
-    let open = Host::disk_opener(gate.clone(), faults.clone());
+    let open = DeviceOpener::disk_opener(gate.clone(), faults.clone());
     let (block, handle) = open(&serde_json::from_value(disk).unwrap(), DiskFiles::by_path(), beginning).unwrap();
     if beginning == StartMode::Incoming {
         handle.reopen().unwrap();
@@ -110,8 +110,8 @@ pub(super) fn guest_on_with(backend: Box<dyn Backend>, change: impl FnOnce(&mut 
     let mut config = config(&path);
     change(&mut config);
     let (gate, faults) = (DiskGate::new(), Arc::new(Faults::default()));
-    let facts = FileFacts::plain(DISK_BYTES);
-    let (block, handle) = Block::on_backend(config, facts, gate.clone(), backend, faults.clone());
+    let facts = FileInfo::plain(DISK_BYTES);
+    let (block, handle) = Block::with_backend(config, facts, gate.clone(), backend, faults.clone());
     Guest { driver: attach(block), handle, gate, path, faults, _dir: dir }
 }
 
@@ -277,7 +277,7 @@ fn pages_that_the_disk_wrote_are_dirty() {
 #[test]
 fn a_read_only_disk_is_read_but_never_written() {
     let mut guest = Guest::started(|config| config.read_only = true);
-    assert_ne!(guest.driver.offered() & 1 << 5, 0, "VIRTIO_BLK_F_RO is offered");
+    assert_ne!(guest.driver.device_features() & 1 << 5, 0, "VIRTIO_BLK_F_RO is offered");
     assert_eq!(guest.write_disk(0, &[7; 512]), IO_ERROR);
     assert_eq!(guest.read_disk(0, 512), (OK, vec![0; 512]));
 }
@@ -341,8 +341,12 @@ fn discard_and_zeros_leave_zeros() {
 #[test]
 fn discard_is_not_offered_when_disabled() {
     const DISCARD: u64 = 1 << 13;
-    assert_ne!(Guest::started(|_| {}).driver.offered() & DISCARD, 0, "the file system of the tests can free space");
-    assert_eq!(Guest::started(|config| config.discard = Discard::Ignore).driver.offered() & DISCARD, 0);
+    assert_ne!(
+        Guest::started(|_| {}).driver.device_features() & DISCARD,
+        0,
+        "the file system of the tests can free space"
+    );
+    assert_eq!(Guest::started(|config| config.discard = Discard::Ignore).driver.device_features() & DISCARD, 0);
 }
 
 #[test]
@@ -410,5 +414,5 @@ fn a_missing_small_or_special_file_is_rejected() {
     assert!(matches!(open(config(&small)), Some(BlockError::Empty { bytes: 4, .. })));
     let mut null = config("/dev/null".as_ref());
     null.read_only = true;
-    assert!(matches!(open(null), Some(BlockError::Kind { .. })));
+    assert!(matches!(open(null), Some(BlockError::UnsupportedFileType { .. })));
 }

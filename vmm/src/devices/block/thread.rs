@@ -16,7 +16,7 @@ use super::BlockError;
 use super::backend::Backend;
 use super::busy_poll::BusyPoll;
 use super::config::{BlockConfig, Geometry, SECTOR_BYTES, ScsiIdentity};
-use super::disk::{self, FileFacts, OpenDisk, ReopenError};
+use super::disk::{self, FileInfo, OpenDisk, ReopenError};
 use super::engine::{Engine, QueueState, ServeOutcome, Virtqueues};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
@@ -26,7 +26,7 @@ use super::sata;
 use super::state::UnfinishedWork;
 use crate::event_notifier::{EventNotifier, poll_timeout, readable};
 use crate::lease::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 use crate::virtio::device::DeviceError;
 use crate::virtio::{QueueError, VirtioInterrupt};
@@ -41,7 +41,7 @@ const DRAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queues and features that the driver has configured.
-pub(super) struct Setup {
+pub(super) struct ActivationParameters {
     pub queues: Virtqueues,
     /// Doorbells of these queues.
     pub kicks: Vec<Arc<EventNotifier>>,
@@ -61,32 +61,32 @@ pub(super) enum DrainPurpose {
 }
 
 /// The result of [`Command::Close`].
-pub(super) enum Closed {
-    Yes,
+pub(super) enum CloseResult {
+    Closed,
     Frozen,
     Busy,
 }
 
 pub(super) enum Command {
     SetProfile(DiskProfile),
-    Activate(Box<Setup>),
+    Activate(Box<ActivationParameters>),
     AttachSata(Arc<sata::Controller>),
     /// hostd's socket for the commands of a passthrough disk.
     AttachScsi(File),
     /// A device reset, with its sequence number.
     Reset(u64),
-    /// The caller waits until `until`.
+    /// The caller waits until `deadline`.
     Drain {
-        until: Instant,
+        deadline: Instant,
         reply: Sender<DrainResult>,
         purpose: DrainPurpose,
     },
-    Close(Sender<Closed>),
+    Close(Sender<CloseResult>),
     /// The response is whether the file is still open.
     Resume(Sender<bool>),
     Open {
         backend: Box<dyn Backend>,
-        direct: Option<usize>,
+        direct_alignment: Option<usize>,
         done: Sender<()>,
     },
     QueueState(Sender<Option<QueueState>>),
@@ -100,25 +100,25 @@ pub(super) enum Command {
     AwaitPass(Sender<()>),
     Stop,
     /// The disk is unplugged. The response is sent once all its files are closed.
-    End(Sender<()>),
+    Shutdown(Sender<()>),
 }
 
 /// The command channel to the disk thread, and the state shared with it.
-pub(super) struct Link {
+pub(super) struct ThreadLink {
     commands: Mutex<Sender<Command>>,
     wake: Arc<EventNotifier>,
     metrics: Arc<BlockMetrics>,
     resets_requested: AtomicU64,
     resets_done: AtomicU64,
     /// The thread has exited with no request in flight.
-    ended: AtomicBool,
+    has_exited_drained: AtomicBool,
     /// The capacity may grow.
     geometry: Mutex<Geometry>,
     /// See [`Engine::has_large_requests`].
     pub(super) has_large_requests: Arc<AtomicBool>,
 }
 
-impl Link {
+impl ThreadLink {
     pub(super) fn send(&self, command: Command) -> Result<(), DeviceError> {
         // The senders bound the channel: the transport waits for a reset before it activates again, and the sender of
         // any other command waits for its response.
@@ -148,7 +148,7 @@ impl Link {
     pub(super) fn queue_state(&self) -> Result<Option<QueueState>, DeviceError> {
         let (reply, queue_state) = channel();
         self.send(Command::QueueState(reply))?;
-        queue_state.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: "block" })
+        queue_state.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoResponse { device: "block" })
     }
 
     pub(super) fn geometry(&self) -> Geometry {
@@ -160,7 +160,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for ThreadLink {
     fn drop(&mut self) {
         let _ = self.send(Command::Stop);
     }
@@ -174,7 +174,7 @@ pub(super) fn start(
     gate: Arc<DiskGate>,
     backend: Option<(Box<dyn Backend>, Option<usize>)>,
     faults: Arc<dyn DiskFaults>,
-) -> Result<Arc<Link>, BlockError> {
+) -> Result<Arc<ThreadLink>, BlockError> {
     let name = config.name.as_str();
     let thread_error = |source| BlockError::Thread { disk: name.to_owned(), source };
     let metrics = Arc::new(BlockMetrics::default());
@@ -184,35 +184,35 @@ pub(super) fn start(
     }
     let (commands, receiver) = channel();
     let wake = Arc::new(EventNotifier::new().map_err(thread_error)?);
-    let link = Arc::new(Link {
+    let link = Arc::new(ThreadLink {
         commands: Mutex::new(commands),
         wake: Arc::clone(&wake),
         metrics,
         resets_requested: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
-        ended: AtomicBool::new(false),
+        has_exited_drained: AtomicBool::new(false),
         geometry: Mutex::new(geometry),
         has_large_requests: Arc::clone(&engine.has_large_requests),
     });
     let thread = DiskThread {
         name: name.to_owned(),
         engine,
-        received: receiver,
+        commands: receiver,
         wake,
         driver_poll: BusyPoll::default(),
         storage_poll: BusyPoll::default(),
         link: Arc::downgrade(&link),
         active: None,
         drains: Vec::new(),
-        reset: None,
+        pending_reset: None,
         is_reset_waiting: false,
-        end: None,
+        shutdown_reply: None,
         #[cfg(test)]
         pass_waiter: None,
         faults,
         started: Instant::now(),
     };
-    Role::Disk.spawn(name, move || thread.run()).map_err(thread_error)?;
+    ThreadRole::Disk.spawn(name, move || thread.run()).map_err(thread_error)?;
     Ok(link)
 }
 
@@ -224,22 +224,22 @@ struct ActiveDriver {
 struct DiskThread {
     name: String,
     engine: Engine,
-    received: Receiver<Command>,
+    commands: Receiver<Command>,
     wake: Arc<EventNotifier>,
     /// For waits without a request in flight. A driver can respond at once even if the storage is too slow for polling.
     driver_poll: BusyPoll,
     /// For waits with one request in flight.
     storage_poll: BusyPoll,
-    link: std::sync::Weak<Link>,
+    link: std::sync::Weak<ThreadLink>,
     active: Option<ActiveDriver>,
     /// The callers waiting for a drain. Lease expiry, VM shutdown and hot unplug can overlap.
     drains: Vec<(Instant, Sender<DrainResult>, DrainPurpose)>,
     /// A reset that waits for requests in flight.
-    reset: Option<u64>,
+    pending_reset: Option<u64>,
     /// The value last passed to [`DiskFaults::set_reset_waiting`].
     is_reset_waiting: bool,
     /// The caller waiting for the thread to exit.
-    end: Option<Sender<()>>,
+    shutdown_reply: Option<Sender<()>>,
     #[cfg(test)]
     pass_waiter: Option<Sender<()>>,
     faults: Arc<dyn DiskFaults>,
@@ -272,8 +272,8 @@ impl DiskThread {
             };
             self.handle_driver_error(serve_result.map(|_| ()));
             if let Some(fault) = self.engine.take_fault() {
-                tracing::error!(disk = %self.name, what = fault.what, "pausing the guest after an I/O error");
-                self.faults.stopped(fault);
+                tracing::error!(disk = %self.name, what = fault.message, "pausing the guest after an I/O error");
+                self.faults.report_stop(fault);
             }
             self.notify_waiters();
             self.set_reset_waiting(self.engine.is_reset_waiting());
@@ -320,10 +320,10 @@ impl DiskThread {
     /// Handles the queued commands. Returns false if the thread must exit.
     fn handle_commands(&mut self) -> bool {
         loop {
-            match self.received.try_recv() {
+            match self.commands.try_recv() {
                 Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return false,
-                Ok(Command::End(reply)) => {
-                    self.end = Some(reply);
+                Ok(Command::Shutdown(reply)) => {
+                    self.shutdown_reply = Some(reply);
                     return false;
                 }
                 Err(TryRecvError::Empty) => return true,
@@ -336,7 +336,7 @@ impl DiskThread {
         match command {
             Command::SetProfile(profile) => self.engine.set_profile(profile),
             Command::Activate(setup) => {
-                let Setup { queues, kicks, interrupt, write_through, unfinished } = *setup;
+                let ActivationParameters { queues, kicks, interrupt, write_through, unfinished } = *setup;
                 self.engine.activate_queues(queues, write_through);
                 self.active = Some(ActiveDriver { kicks, interrupt });
                 self.engine.restore(unfinished);
@@ -349,9 +349,9 @@ impl DiskThread {
             Command::Reset(reset_number) => {
                 self.active = None;
                 self.engine.reset();
-                self.reset = Some(reset_number);
+                self.pending_reset = Some(reset_number);
             }
-            Command::Drain { until: deadline, reply, purpose } => {
+            Command::Drain { deadline, reply, purpose } => {
                 match purpose {
                     DrainPurpose::Flush => self.engine.begin_drain(),
                     DrainPurpose::LeaseExpiry => self.engine.begin_lease_drain(),
@@ -360,19 +360,19 @@ impl DiskThread {
             }
             Command::Resume(reply) => {
                 self.drains.retain(|(.., purpose)| *purpose != DrainPurpose::LeaseExpiry);
-                let _ = reply.send(self.engine.resume());
+                let _ = reply.send(self.engine.try_resume());
             }
             Command::Close(reply) => {
-                let closed = match self.engine.close() {
-                    true => Closed::Yes,
-                    false if self.engine.is_frozen() => Closed::Frozen,
-                    false => Closed::Busy,
+                let closed = match self.engine.try_close() {
+                    true => CloseResult::Closed,
+                    false if self.engine.is_frozen() => CloseResult::Frozen,
+                    false => CloseResult::Busy,
                 };
                 // Sending fails if the caller has timed out.
                 let _ = reply.send(closed);
             }
-            Command::Open { backend, direct, done } => {
-                self.engine.open(backend, direct);
+            Command::Open { backend, direct_alignment, done } => {
+                self.engine.open(backend, direct_alignment);
                 let _ = done.send(());
             }
             Command::QueueState(reply) => {
@@ -383,10 +383,10 @@ impl DiskThread {
                     active.interrupt.config_changed();
                 }
             }
-            Command::Retry => self.engine.retry(),
+            Command::Retry => self.engine.retry_failed(),
             #[cfg(test)]
             Command::AwaitPass(reply) => self.pass_waiter = Some(reply),
-            Command::Wake | Command::Stop | Command::End(_) => {}
+            Command::Wake | Command::Stop | Command::Shutdown(_) => {}
         }
     }
 
@@ -410,7 +410,7 @@ impl DiskThread {
     }
 
     fn notify_waiters(&mut self) {
-        if let Some(drain) = self.engine.drained() {
+        if let Some(drain) = self.engine.completed_drain() {
             for (_, reply, _) in self.drains.drain(..) {
                 // Sending fails if the caller has timed out.
                 let _ = reply.send(DrainResult { completed: drain.completed, cancelled: drain.cancelled });
@@ -421,7 +421,7 @@ impl DiskThread {
             }
         }
         if self.engine.in_flight() == 0
-            && let Some(reset_number) = self.reset.take()
+            && let Some(reset_number) = self.pending_reset.take()
             && let Some(link) = self.link.upgrade()
         {
             link.resets_done.fetch_max(reset_number, Ordering::SeqCst);
@@ -439,13 +439,13 @@ impl DiskThread {
         }
         self.set_reset_waiting(false);
         let is_drained = self.engine.in_flight() == 0;
-        self.engine.abandon();
+        self.engine.drop_or_leak();
         if let Some(link) = self.link.upgrade() {
             // Later commands, including any open file that they carry, are dropped with the channel.
-            link.ended.store(is_drained, Ordering::SeqCst);
+            link.has_exited_drained.store(is_drained, Ordering::SeqCst);
         }
-        drop(self.received);
-        if let Some(reply) = self.end {
+        drop(self.commands);
+        if let Some(reply) = self.shutdown_reply {
             let _ = reply.send(());
         }
     }
@@ -456,8 +456,8 @@ pub struct BlockHandle {
     pub(super) name: String,
     pub(super) files: Arc<DiskFiles>,
     /// The disk's current configuration and probe result.
-    pub(super) known: Mutex<(BlockConfig, FileFacts)>,
-    pub(super) link: Arc<Link>,
+    pub(super) config_and_info: Mutex<(BlockConfig, FileInfo)>,
+    pub(super) link: Arc<ThreadLink>,
 }
 
 impl BlockHandle {
@@ -465,8 +465,9 @@ impl BlockHandle {
         &self.name
     }
 
-    pub fn facts(&self) -> FileFacts {
-        locked(&self.known).1
+    pub fn file_info(&self) -> FileInfo {
+        let (_, info) = *locked(&self.config_and_info);
+        info
     }
 
     pub fn files(&self) -> &Arc<DiskFiles> {
@@ -501,9 +502,9 @@ impl BlockHandle {
 
     /// Stops the thread permanently, after a drain. The disk's files are then closed and never reopened. Returns false
     /// if the file system hangs; the thread then exits as soon as it can.
-    pub fn end(&self) -> bool {
+    pub fn shut_down(&self) -> bool {
         let (reply, ended) = channel();
-        if self.link.send(Command::End(reply)).is_err() {
+        if self.link.send(Command::Shutdown(reply)).is_err() {
             return self.has_ended();
         }
         let _ = ended.recv_timeout(RESPONSE_TIMEOUT);
@@ -511,16 +512,16 @@ impl BlockHandle {
     }
 
     fn has_ended(&self) -> bool {
-        self.link.ended.load(Ordering::SeqCst)
+        self.link.has_exited_drained.load(Ordering::SeqCst)
     }
 
     fn unresponsive_error(&self) -> QuiesceError {
-        QuiesceError::NoAnswer { disk: self.name.clone() }
+        QuiesceError::NoResponse { disk: self.name.clone() }
     }
 
     fn drain(&self, deadline: Instant, purpose: DrainPurpose) -> Result<DrainResult, QuiesceError> {
         let (reply, drained) = channel();
-        let sent = self.link.send(Command::Drain { until: deadline, reply, purpose });
+        let sent = self.link.send(Command::Drain { deadline, reply, purpose });
         match drained.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(drained) => Ok(drained),
             // A disk that was unplugged meanwhile counts as drained.
@@ -557,11 +558,11 @@ impl Quiesce for BlockHandle {
             return;
         }
         match closed.recv_timeout(RESPONSE_TIMEOUT) {
-            Ok(Closed::Yes) => self.files.release(),
-            Ok(Closed::Frozen) => {
+            Ok(CloseResult::Closed) => self.files.release(),
+            Ok(CloseResult::Frozen) => {
                 tracing::warn!(disk = %self.name, "cannot write the qcow2 metadata to storage; keeping it in memory");
             }
-            Ok(Closed::Busy) => {
+            Ok(CloseResult::Busy) => {
                 tracing::error!(disk = %self.name, "cannot close the disk: requests are still in flight");
             }
             Err(_) => {
@@ -574,8 +575,8 @@ impl Quiesce for BlockHandle {
         self.has_ended() || self.files.are_available()
     }
 
-    fn want_file(&self) {
-        self.files.want();
+    fn request_file(&self) {
+        self.files.request();
     }
 
     fn reopen(&self) -> Result<(), QuiesceError> {
@@ -588,11 +589,13 @@ impl Quiesce for BlockHandle {
         if self.resume()? {
             return Ok(());
         }
-        let (config, facts) = locked(&self.known).clone();
+        let (config, info) = locked(&self.config_and_info).clone();
         let path = || config.path.display().to_string();
-        let disk = disk::reopen(&config, &self.files, facts).map_err(|error| match error {
+        let disk = disk::reopen(&config, &self.files, info).map_err(|error| match error {
             ReopenError::Open(source) => QuiesceError::Reopen { disk: self.name.clone(), path: path(), source },
-            ReopenError::Changed(what) => QuiesceError::Changed { disk: self.name.clone(), path: path(), what },
+            ReopenError::Changed(reason) => {
+                QuiesceError::Changed { disk: self.name.clone(), path: path(), difference: reason }
+            }
         })?;
         self.serve_from(disk, path())
     }
@@ -602,7 +605,7 @@ impl BlockHandle {
     /// Opens a closed disk from different files. If the disk has grown, the driver is notified, except that a
     /// virtio-scsi driver on a version 1 machine type must rescan.
     pub fn open_as(&self, new_config: &DiskConfig) -> Result<(), QuiesceError> {
-        let (old_config, facts) = locked(&self.known).clone();
+        let (old_config, info) = locked(&self.config_and_info).clone();
         let config = BlockConfig {
             path: new_config.path.clone(),
             format: new_config.format,
@@ -610,31 +613,29 @@ impl BlockHandle {
             ..old_config
         };
         let path = config.path.display().to_string();
-        let changed_error = |what| QuiesceError::Changed { disk: self.name.clone(), path: path.clone(), what };
+        let changed_error =
+            |reason| QuiesceError::Changed { disk: self.name.clone(), path: path.clone(), difference: reason };
         let disk = OpenDisk::open(&config, &self.files).map_err(|error| changed_error(crate::error::chain(&error)))?;
-        if disk.facts.bytes < facts.bytes {
-            return Err(changed_error(format!(
-                "its size decreased to {} bytes from {}",
-                disk.facts.bytes, facts.bytes
-            )));
+        if disk.info.bytes < info.bytes {
+            return Err(changed_error(format!("its size decreased to {} bytes from {}", disk.info.bytes, info.bytes)));
         }
-        *locked(&self.known) = (config, disk.facts);
+        *locked(&self.config_and_info) = (config, disk.info);
         let block_bytes = u64::from(self.link.geometry().block_bytes);
-        let sectors = disk.facts.bytes / block_bytes * block_bytes / SECTOR_BYTES;
+        let sectors = disk.info.bytes / block_bytes * block_bytes / SECTOR_BYTES;
         locked(&self.link.geometry).capacity_sectors = sectors;
         self.link.send(Command::Resize(sectors)).map_err(|_| self.unresponsive_error())?;
         self.serve_from(disk, path)
     }
 
     fn serve_from(&self, disk: OpenDisk, path: String) -> Result<(), QuiesceError> {
-        let direct = disk.direct;
+        let direct_alignment = disk.direct_alignment;
         let backend = disk.into_backend(&self.name).map_err(|error| QuiesceError::Reopen {
             disk: self.name.clone(),
             path,
             source: std::io::Error::other(error),
         })?;
         let (done, opened) = channel();
-        let sent = self.link.send(Command::Open { backend, direct, done });
+        let sent = self.link.send(Command::Open { backend, direct_alignment, done });
         match opened.recv_timeout(RESPONSE_TIMEOUT) {
             Ok(()) => Ok(()),
             Err(_) if sent.is_err() && self.has_ended() => Ok(()),

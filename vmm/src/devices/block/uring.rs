@@ -8,11 +8,11 @@ use io_uring::register::Restriction;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::backend::{Backend, Completion, DISCARD_MODE, Io, Token, zero_mode};
+use super::backend::{Backend, Completion, DISCARD_MODE, Io, RequestId, zero_mode};
 use super::config::QUEUE_SIZE;
 
 /// The token of cancel requests, whose own completions are ignored.
-const CANCEL_TOKEN: Token = u64::MAX;
+const CANCEL_TOKEN: RequestId = u64::MAX;
 /// The only operations that a ring accepts. Seccomp does not see ring operations, so an unrestricted ring would let a
 /// compromised disk thread open files and sockets.
 const ALLOWED_OPCODES: [u8; 5] = [
@@ -92,7 +92,7 @@ impl Ring {
         }
     }
 
-    pub(super) fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    pub(super) fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         for token in tokens {
             // SAFETY: a cancel request has no descriptor and no pointer.
             unsafe { self.push(&opcode::AsyncCancel::new(*token).build().user_data(CANCEL_TOKEN)) }?;
@@ -137,7 +137,7 @@ impl Backend for Uring {
         self.ring.completions()
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let fd = types::Fd(self.file.as_raw_fd());
         let entry = match io {
             Io::Read { offset, buffers } => {
@@ -147,7 +147,7 @@ impl Backend for Uring {
                 .offset(offset)
                 .rw_flags(if durable { libc::RWF_DSYNC } else { 0 })
                 .build(),
-            Io::Flush | Io::Settle => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
+            Io::Flush | Io::Drain => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
             Io::Discard { offset, len } => opcode::Fallocate::new(fd, len).offset(offset).mode(DISCARD_MODE).build(),
             Io::Zero { offset, len, unmap } => {
                 opcode::Fallocate::new(fd, len).offset(offset).mode(zero_mode(unmap)).build()
@@ -161,7 +161,7 @@ impl Backend for Uring {
         self.ring.submit()
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.ring.cancel(tokens)
     }
 

@@ -69,7 +69,7 @@ fn sparse_raw_disks_work_on_4_kib_sectors() {
     for (name, data_offset) in [("blank", None), ("hole-first", Some(1 << 16)), ("data-first", Some(0))] {
         let path = xfs.sparse_file(name, data_offset);
         let native_config = BlockConfig { block_size: BlockSize::Device, ..config(&path) };
-        let probed = disk::look(&native_config, &DiskFiles::by_path()).unwrap();
+        let probed = disk::inspect(&native_config, &DiskFiles::by_path()).unwrap();
         let opened = OpenDisk::open(&native_config, &DiskFiles::by_path()).unwrap();
 
         let mut guest = guest_in(tempfile::tempdir().unwrap(), config(&path));
@@ -77,7 +77,11 @@ fn sparse_raw_disks_work_on_4_kib_sectors() {
         assert_eq!(guest.write_disk(9, &pattern(512, 1)), OK, "{name}: the status of a 512-byte write");
         assert_eq!(guest.read_disk(9, 512), (OK, pattern(512, 1)), "{name}");
         assert_eq!(std::fs::read(&path).unwrap()[9 * 512..10 * 512], pattern(512, 1), "{name}");
-        assert_eq!((probed.block_bytes, opened.facts.block_bytes, opened.direct), (4096, 4096, Some(4096)), "{name}");
+        assert_eq!(
+            (probed.block_bytes, opened.info.block_bytes, opened.direct_alignment),
+            (4096, 4096, Some(4096)),
+            "{name}"
+        );
     }
 }
 
@@ -105,6 +109,6 @@ fn sparse_and_reflinked_disks_keep_o_direct_on_512_byte_sectors() {
     assert!(Command::new("cp").arg("--reflink=always").args([&original, &clone]).status().unwrap().success());
     for path in [xfs.sparse_file("blank", None), clone] {
         let opened = OpenDisk::open(&config(&path), &DiskFiles::by_path()).unwrap();
-        assert_eq!((opened.facts.block_bytes, opened.direct), (512, Some(512)), "{}", path.display());
+        assert_eq!((opened.info.block_bytes, opened.direct_alignment), (512, Some(512)), "{}", path.display());
     }
 }

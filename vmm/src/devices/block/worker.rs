@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use vmm_sys_util::eventfd::EventFd;
 
-use super::backend::{Backend, Completion, DISCARD_MODE, Io, Token, zero_mode};
+use super::backend::{Backend, Completion, DISCARD_MODE, Io, RequestId, zero_mode};
 use super::pool::{MAX_THREADS, ThreadPool};
 
 /// The file or image on which the workers operate. Its methods may block indefinitely.
-pub trait Medium: Send + Sync + 'static {
+pub trait BlockingIo: Send + Sync + 'static {
     /// The backend's name, for the log.
     fn name(&self) -> &'static str;
 
@@ -23,10 +23,10 @@ pub trait Medium: Send + Sync + 'static {
 
     /// Executes a request and returns the bytes transferred or a negative errno. The buffers are valid until it
     /// returns.
-    fn carry_out(&self, work: &Work) -> i64;
+    fn perform(&self, work: &Work) -> i64;
 }
 
-pub struct Workers<M: Medium> {
+pub struct Workers<M: BlockingIo> {
     medium: Arc<M>,
     pool: ThreadPool,
 }
@@ -36,7 +36,7 @@ pub enum Work {
     Read { offset: u64, buffers: Buffers },
     Write { offset: u64, buffers: Buffers, durable: bool },
     Flush,
-    Settle,
+    Drain,
     Discard { offset: u64, len: u64 },
     Zero { offset: u64, len: u64, unmap: bool },
 }
@@ -47,18 +47,18 @@ pub struct Buffers(pub Vec<libc::iovec>);
 // SAFETY: these are plain addresses, and the caller of `Backend::start` keeps the memory valid until completion.
 unsafe impl Send for Buffers {}
 
-impl<M: Medium> Workers<M> {
+impl<M: BlockingIo> Workers<M> {
     pub fn new(medium: M) -> io::Result<Self> {
         Ok(Self { medium: Arc::new(medium), pool: ThreadPool::new(MAX_THREADS)? })
     }
 }
 
-impl Medium for File {
+impl BlockingIo for File {
     fn name(&self) -> &'static str {
         "worker threads"
     }
 
-    fn carry_out(&self, work: &Work) -> i64 {
+    fn perform(&self, work: &Work) -> i64 {
         let fd = self.as_raw_fd();
         let allocate = |mode: i32, offset: u64, len: u64| {
             // SAFETY: `self` owns the descriptor.
@@ -78,7 +78,7 @@ impl Medium for File {
                     *offset as i64,
                     if *durable { libc::RWF_DSYNC } else { 0 },
                 ),
-                Work::Flush | Work::Settle => libc::fdatasync(fd) as isize,
+                Work::Flush | Work::Drain => libc::fdatasync(fd) as isize,
                 Work::Discard { offset, len } => allocate(DISCARD_MODE, *offset, *len),
                 Work::Zero { offset, len, unmap } => allocate(zero_mode(*unmap), *offset, *len),
             }
@@ -92,7 +92,7 @@ impl Medium for File {
     }
 }
 
-impl<M: Medium> Backend for Workers<M> {
+impl<M: BlockingIo> Backend for Workers<M> {
     fn name(&self) -> &'static str {
         self.medium.name()
     }
@@ -105,19 +105,19 @@ impl<M: Medium> Backend for Workers<M> {
         self.pool.completions()
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let work = match io {
             Io::Read { offset, buffers } => Work::Read { offset, buffers: Buffers(buffers.to_vec()) },
             Io::Write { offset, buffers, durable } => {
                 Work::Write { offset, buffers: Buffers(buffers.to_vec()), durable }
             }
             Io::Flush => Work::Flush,
-            Io::Settle => Work::Settle,
+            Io::Drain => Work::Drain,
             Io::Discard { offset, len } => Work::Discard { offset, len },
             Io::Zero { offset, len, unmap } => Work::Zero { offset, len, unmap },
         };
         let medium = Arc::clone(&self.medium);
-        self.pool.start(token, Box::new(move || medium.carry_out(&work)));
+        self.pool.start(token, Box::new(move || medium.perform(&work)));
         Ok(())
     }
 
@@ -126,7 +126,7 @@ impl<M: Medium> Backend for Workers<M> {
         Ok(())
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.pool.cancel(tokens);
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::io;
 
 use vmm_sys_util::eventfd::EventFd;
 
-use super::backend::{Backend, Completion, Io, Token};
+use super::backend::{Backend, Completion, Io, RequestId};
 use super::pending::ERESTARTSYS;
 
 /// The first failed sync of a file, as a negative errno.
@@ -38,7 +38,7 @@ enum SyncKind {
 /// A raw disk that uses the page cache.
 pub(super) struct BufferedBackend {
     backend: Box<dyn Backend>,
-    syncs: BTreeMap<Token, SyncKind>,
+    syncs: BTreeMap<RequestId, SyncKind>,
     error: WritebackError,
 }
 
@@ -57,11 +57,11 @@ impl Backend for BufferedBackend {
         self.backend.completions()
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         // SAFETY: the caller upholds the contract of `start`.
         unsafe { self.backend.start(token, io) }?;
         self.syncs.extend(match io {
-            Io::Flush | Io::Settle => Some((token, SyncKind::Flush)),
+            Io::Flush | Io::Drain => Some((token, SyncKind::Flush)),
             Io::Write { durable: true, .. } => Some((token, SyncKind::DurableWrite)),
             _ => None,
         });
@@ -72,7 +72,7 @@ impl Backend for BufferedBackend {
         self.backend.submit()
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.backend.cancel(tokens)
     }
 
@@ -101,7 +101,7 @@ mod tests {
     fn only_a_failed_writeback_fails_later_syncs() {
         for (first, errno, later_errno) in [
             (Io::Flush, libc::EIO, libc::EIO),
-            (Io::Settle, libc::ENOSPC, libc::ENOSPC),
+            (Io::Drain, libc::ENOSPC, libc::ENOSPC),
             (DURABLE_WRITE, libc::EIO, libc::EIO),
             (DURABLE_WRITE, libc::ENOSPC, 0),
             (WRITE, libc::EIO, 0),
@@ -119,7 +119,7 @@ mod tests {
                 -ended[0].result as i32
             };
             assert_eq!(execute(first, errno), errno);
-            let later = [Io::Flush, Io::Settle, DURABLE_WRITE, WRITE].map(|io| execute(io, 0));
+            let later = [Io::Flush, Io::Drain, DURABLE_WRITE, WRITE].map(|io| execute(io, 0));
             assert_eq!(later, [later_errno, later_errno, later_errno, 0], "after errno {errno} of {first:?}");
         }
     }

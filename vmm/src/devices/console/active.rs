@@ -12,7 +12,7 @@ use crate::virtio::worker::PassOutcome;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
 /// The queues that the driver configured at DRIVER_OK. A queue pair is served only if both queues are enabled.
-pub(crate) struct Active {
+pub(crate) struct ActiveQueues {
     /// By index.
     pub ports: Vec<Option<PortQueues>>,
     pub control: Option<ControlQueues>,
@@ -28,12 +28,12 @@ pub(crate) struct ControlQueues {
 
 /// The result of reading the driver's control messages.
 pub(crate) struct ControlReadResult {
-    pub pass: PassOutcome,
+    pub outcome: PassOutcome,
     /// At least one message changed something.
-    pub heard: bool,
+    pub has_changed: bool,
 }
 
-impl Active {
+impl ActiveQueues {
     pub(crate) fn new(mut activation: Activation, port_count: usize) -> Self {
         let multiport = activation.features & MULTIPORT != 0;
         let mut kicks = Vec::new();
@@ -86,7 +86,7 @@ impl Active {
 
 impl ControlQueues {
     /// Reads the driver's messages. `handle` returns whether a message was valid.
-    pub(crate) fn listen(
+    pub(crate) fn read_control_messages(
         &mut self,
         mut handle: impl FnMut(&[u8]) -> bool,
         metrics: &ConsoleMetrics,
@@ -112,7 +112,7 @@ impl ControlQueues {
         if served_chains > 0 {
             queue.notify()?;
         }
-        Ok(ControlReadResult { pass: outcome, heard: changed })
+        Ok(ControlReadResult { outcome, has_changed: changed })
     }
 
     /// Sends the pending messages, as far as the driver has provided buffers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Console;
 use super::config::{
-    AGENT, AGENT_NAME, AGENT_RECEIVE, AGENT_TRANSMIT, CONSOLE, CONTROL_RECEIVE, CONTROL_TRANSMIT, MAX_CHAIN_BYTES,
+    AGENT_NAME, AGENT_PORT, AGENT_RECEIVE, AGENT_TRANSMIT, CONSOLE, CONTROL_RECEIVE, CONTROL_TRANSMIT, MAX_CHAIN_BYTES,
     TRANSMIT,
 };
 use crate::agent_channel::{AgentChannel, AgentClient, AgentRead, TO_CLIENT_BUFFER_BYTES};
@@ -42,7 +42,7 @@ impl Guest {
     fn new() -> Self {
         let hub = ConsoleHub::new();
         let channel = AgentChannel::new().unwrap();
-        let console = Console::open(Arc::new(hub.device().unwrap()), Arc::clone(&channel), RunGate::new()).unwrap();
+        let console = Console::open(Arc::new(hub.add_device().unwrap()), Arc::clone(&channel), RunGate::new()).unwrap();
         let mut driver = attach(console.clone());
         driver.start();
         Self { driver, console, channel, hub }
@@ -53,7 +53,7 @@ impl Guest {
         let mut guest = Self::new();
         guest.set_up();
         guest.send_control(1, PORT_OPEN, 1);
-        guest.until("the port to be open", |guest| guest.channel.guest_open());
+        guest.until("the port to be open", |guest| guest.channel.is_guest_open());
         guest
     }
 
@@ -138,7 +138,7 @@ fn the_driver_finds_two_ports_by_number_and_name() {
     guest.driver.function.bar_read(0, 0x2004, &mut max_nr_ports);
     assert_eq!(u32::from_le_bytes(max_nr_ports), 2);
     guest.set_up();
-    assert!(!guest.channel.guest_open());
+    assert!(!guest.channel.is_guest_open());
     // After a reset the handshake repeats.
     guest.driver.reset();
     guest.driver.start();
@@ -156,8 +156,8 @@ fn a_request_and_its_response_pass() {
     let metrics = guest.console.metrics();
     assert_eq!(
         (
-            metrics.ports[AGENT].bytes_in.get(),
-            metrics.ports[AGENT].bytes_out.get(),
+            metrics.ports[AGENT_PORT].bytes_in.get(),
+            metrics.ports[AGENT_PORT].bytes_out.get(),
             metrics.ports[CONSOLE].bytes_out.get()
         ),
         (25, 15, 0)
@@ -211,7 +211,7 @@ fn a_client_waits_for_the_agent_and_ends_with_it() {
 
     guest.write(b"bye");
     guest.send_control(1, PORT_OPEN, 0);
-    guest.until("the end", |guest| !guest.channel.guest_open());
+    guest.until("the end", |guest| !guest.channel.is_guest_open());
     assert_eq!(read_all(&client), b"bye");
     assert_eq!(client.read(&mut [0; 8]), AgentRead::Ended);
 }
@@ -222,7 +222,7 @@ fn a_reset_ends_the_session() {
     let client = guest.client();
     guest.driver.reset();
     assert_eq!(client.read(&mut [0; 8]), AgentRead::Ended);
-    assert!(!guest.channel.guest_open());
+    assert!(!guest.channel.is_guest_open());
     drop(client);
     // A guest reset drops the whole machine.
     let mut guest = Guest::with_agent();
@@ -230,7 +230,7 @@ fn a_reset_ends_the_session() {
     let channel = Arc::clone(&guest.channel);
     drop(guest);
     assert_eq!(client.read(&mut [0; 8]), AgentRead::Ended);
-    assert!(!channel.guest_open());
+    assert!(!channel.is_guest_open());
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn nonsense_on_the_control_queue_is_counted_and_changes_nothing() {
     guest.driver.submit(CONTROL_TX, &[Buffer::In(at, 16)]);
     guest.driver.used(CONTROL_TX);
     assert_eq!(guest.console.metrics().control_ignored.get(), 4);
-    assert!(guest.channel.guest_open());
+    assert!(guest.channel.is_guest_open());
 
     // A buffer that is too small comes back empty, and the message waits for another.
     let _client = guest.channel.attach().unwrap();
@@ -305,7 +305,7 @@ fn a_chain_beyond_the_bound_is_cut_and_counted() {
     guest.driver.submit(TX, &buffers);
     guest.driver.used(TX);
     assert_eq!(read_all(&client).len() as u64, MAX_CHAIN_BYTES);
-    assert_eq!(guest.console.metrics().ports[AGENT].bytes_cut.get(), 5);
+    assert_eq!(guest.console.metrics().ports[AGENT_PORT].bytes_truncated.get(), 5);
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn the_ports_are_part_of_the_saved_state() {
     function.restore(saved.clone()).unwrap();
     guest.driver.function = function;
     std::mem::swap(&mut guest.channel, &mut destination.channel);
-    assert!(guest.channel.guest_open(), "the port is still open in the guest");
+    assert!(guest.channel.is_guest_open(), "the port is still open in the guest");
     // The old client stayed on the source.
     assert_eq!(guest.receive_control(), (1, PORT_OPEN, 0, vec![]));
     let client = guest.client();
@@ -369,7 +369,7 @@ fn the_clipboard_port_continues_partial_messages_after_a_migration() {
 
     let (hub, channel) = (ConsoleHub::new(), AgentChannel::new().unwrap());
     let open = |vdagent| {
-        Console::with_vdagent(Arc::new(hub.device().unwrap()), channel.clone(), vdagent, RunGate::new()).unwrap()
+        Console::with_vdagent(Arc::new(hub.add_device().unwrap()), channel.clone(), vdagent, RunGate::new()).unwrap()
     };
     let write = |driver: &mut FakeDriver, bytes: &[u8]| {
         let at = driver.buffer(bytes);

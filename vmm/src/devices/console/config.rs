@@ -5,14 +5,14 @@ pub const MULTIPORT: u64 = 1 << 1;
 
 /// The number of ports. Port numbers are part of the machine type: a guest finds the agent port by name and the console
 /// by number.
-pub const PORTS: usize = 2;
+pub const BASE_PORT_COUNT: usize = 2;
 /// `hvc0`, which a driver without MULTIPORT has too.
 pub const CONSOLE: usize = 0;
-pub const AGENT: usize = 1;
+pub const AGENT_PORT: usize = 1;
 /// The name that the QEMU guest agent expects under `/dev/virtio-ports`.
 pub const AGENT_NAME: &str = "org.qemu.guest_agent.0";
 /// The additional port of a guest with a shared clipboard.
-pub(super) const VDAGENT: usize = PORTS;
+pub(super) const VDAGENT_PORT: usize = BASE_PORT_COUNT;
 pub(super) const VDAGENT_NAME: &str = "com.redhat.spice.0";
 
 /// The queue for console input to the guest.

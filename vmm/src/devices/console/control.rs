@@ -14,7 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{AGENT, AGENT_NAME, CONSOLE, PORTS, VDAGENT, VDAGENT_NAME};
+use super::config::{AGENT_NAME, AGENT_PORT, BASE_PORT_COUNT, CONSOLE, VDAGENT_NAME, VDAGENT_PORT};
 
 /// id, event, value; all little-endian.
 pub const HEADER_BYTES: usize = 8;
@@ -31,12 +31,12 @@ mod event {
 }
 
 /// Identifies the host-side client. When it changes, the guest is notified.
-pub type HostEnd = u64;
+pub type HostConnectionId = u64;
 
 /// The hub, which is always attached.
-const HUB: HostEnd = 1;
+const PERMANENT_CONNECTION: HostConnectionId = 1;
 /// A client of the process from which the guest was restored.
-const RESTORED_CLIENT: HostEnd = u64::MAX;
+const RESTORED_CLIENT: HostConnectionId = u64::MAX;
 
 /// A message to the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,9 +68,9 @@ impl Message {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControlEffect {
     /// Only this state machine changed.
-    Noted,
+    Updated,
     /// A guest process opened or closed a port.
-    Opened { port: usize, open: bool },
+    OpenChanged { port: usize, open: bool },
     /// The message is too short, has an unknown port or event, or is unexpected.
     Ignored,
 }
@@ -85,44 +85,50 @@ pub struct Control {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortControl {
     /// PORT_ADD is pending.
-    add: bool,
+    #[serde(rename = "add")]
+    must_send_add: bool,
     /// CONSOLE_PORT or PORT_NAME is pending.
-    describe: bool,
+    #[serde(rename = "describe")]
+    must_send_description: bool,
     /// The driver has reported the port as ready.
     ready: bool,
     /// A guest process has the port open.
     guest_open: bool,
     /// The current host client, followed by the one last reported to the guest.
     #[serde(skip)]
-    host: Option<HostEnd>,
+    host_connection: Option<HostConnectionId>,
     #[serde(rename = "told", with = "as_bool")]
-    reported_host: Option<HostEnd>,
+    reported_connection: Option<HostConnectionId>,
 }
 
 impl Default for Control {
     fn default() -> Self {
-        let mut control = Self { ports: vec![PortControl::default(); PORTS] };
-        control.ports[CONSOLE].host = Some(HUB);
+        let mut control = Self { ports: vec![PortControl::default(); BASE_PORT_COUNT] };
+        control.ports[CONSOLE].host_connection = Some(PERMANENT_CONNECTION);
         control
     }
 }
 
 impl Control {
     /// Sets the current host client of the agent port. Returns whether it changed.
-    pub fn set_agent_host(&mut self, host: Option<HostEnd>) -> bool {
-        std::mem::replace(&mut self.ports[AGENT].host, host) != host
+    pub fn set_agent_connection(&mut self, host: Option<HostConnectionId>) -> bool {
+        std::mem::replace(&mut self.ports[AGENT_PORT].host_connection, host) != host
     }
 
     /// Adds the clipboard's port, new or restored. Its host side is always attached, like the hub.
     pub(super) fn add_vdagent_port(&mut self, port: PortControl) {
-        self.ports.push(PortControl { host: Some(HUB), reported_host: port.reported_host.map(|_| HUB), ..port });
+        self.ports.push(PortControl {
+            host_connection: Some(PERMANENT_CONNECTION),
+            reported_connection: port.reported_connection.map(|_| PERMANENT_CONNECTION),
+            ..port
+        });
     }
 
     pub(super) fn save_port(&self, port: usize) -> PortControl {
         self.ports[port].clone()
     }
 
-    pub fn guest_open(&self, port: usize) -> bool {
+    pub fn is_guest_open(&self, port: usize) -> bool {
         self.ports[port].guest_open
     }
 
@@ -136,8 +142,8 @@ impl Control {
         let (event, value) = (u16::from_le_bytes([e, f]), u16::from_le_bytes([g, h]));
         if event == event::DEVICE_READY {
             // Any other value means that the driver failed to set up the device and has no ports.
-            self.ports.iter_mut().for_each(|port| port.add = value == 1);
-            return ControlEffect::Noted;
+            self.ports.iter_mut().for_each(|port| port.must_send_add = value == 1);
+            return ControlEffect::Updated;
         }
         let index = usize::try_from(id).unwrap_or(usize::MAX);
         let Some(port) = self.ports.get_mut(index) else {
@@ -146,18 +152,18 @@ impl Control {
         match (event, value) {
             (event::PORT_READY, 1) => {
                 port.ready = true;
-                port.describe = true;
+                port.must_send_description = true;
                 // The driver has set the port up again and considers it closed.
-                port.reported_host = None;
-                ControlEffect::Noted
+                port.reported_connection = None;
+                ControlEffect::Updated
             }
             (event::PORT_READY, _) => {
-                *port = PortControl { host: port.host, ..PortControl::default() };
-                ControlEffect::Opened { port: index, open: false }
+                *port = PortControl { host_connection: port.host_connection, ..PortControl::default() };
+                ControlEffect::OpenChanged { port: index, open: false }
             }
             (event::PORT_OPEN, value) if port.ready => {
                 port.guest_open = value != 0;
-                ControlEffect::Opened { port: index, open: port.guest_open }
+                ControlEffect::OpenChanged { port: index, open: port.guest_open }
             }
             _ => ControlEffect::Ignored,
         }
@@ -171,43 +177,47 @@ impl Control {
     /// Records that `message` was sent.
     pub fn mark_sent(&mut self, message: Message) {
         match message {
-            Message::PortAdd { port } => self.ports[port].add = false,
-            Message::ConsolePort { port } | Message::PortName { port, .. } => self.ports[port].describe = false,
-            Message::PortOpen { port, open: true } => self.ports[port].reported_host = self.ports[port].host,
-            Message::PortOpen { port, open: false } => self.ports[port].reported_host = None,
+            Message::PortAdd { port } => self.ports[port].must_send_add = false,
+            Message::ConsolePort { port } | Message::PortName { port, .. } => {
+                self.ports[port].must_send_description = false
+            }
+            Message::PortOpen { port, open: true } => {
+                self.ports[port].reported_connection = self.ports[port].host_connection
+            }
+            Message::PortOpen { port, open: false } => self.ports[port].reported_connection = None,
         }
     }
 
-    pub fn save(&self) -> [PortControl; PORTS] {
+    pub fn save(&self) -> [PortControl; BASE_PORT_COUNT] {
         std::array::from_fn(|port| self.ports[port].clone())
     }
 
-    pub fn restore(ports: [PortControl; PORTS]) -> Self {
+    pub fn restore(ports: [PortControl; BASE_PORT_COUNT]) -> Self {
         let mut control = Self { ports: ports.into() };
         // The new hub is also always attached, so nothing changes for the guest.
         let console = &mut control.ports[CONSOLE];
-        console.host = Some(HUB);
-        console.reported_host = console.reported_host.map(|_| HUB);
+        console.host_connection = Some(PERMANENT_CONNECTION);
+        console.reported_connection = console.reported_connection.map(|_| PERMANENT_CONNECTION);
         control
     }
 }
 
 impl PortControl {
     fn next_message(&self, port: usize) -> Option<Message> {
-        if self.add {
+        if self.must_send_add {
             return Some(Message::PortAdd { port });
         }
         if !self.ready {
             return None;
         }
-        if self.describe {
+        if self.must_send_description {
             return Some(match port {
                 CONSOLE => Message::ConsolePort { port },
-                VDAGENT => Message::PortName { port, name: VDAGENT_NAME },
+                VDAGENT_PORT => Message::PortName { port, name: VDAGENT_NAME },
                 _ => Message::PortName { port, name: AGENT_NAME },
             });
         }
-        match (self.reported_host, self.host) {
+        match (self.reported_connection, self.host_connection) {
             (reported, host) if reported == host => None,
             // Close first, even between two clients, so that the guest agent sees a new session.
             (Some(_), _) => Some(Message::PortOpen { port, open: false }),
@@ -220,13 +230,18 @@ impl PortControl {
 mod as_bool {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    use super::{HostEnd, RESTORED_CLIENT};
+    use super::{HostConnectionId, RESTORED_CLIENT};
 
-    pub(crate) fn serialize<S: Serializer>(reported: &Option<HostEnd>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(
+        reported: &Option<HostConnectionId>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         reported.is_some().serialize(serializer)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HostEnd>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<HostConnectionId>, D::Error> {
         Ok(bool::deserialize(deserializer)?.then_some(RESTORED_CLIENT))
     }
 }
@@ -246,7 +261,7 @@ mod tests {
         while let Some(message) = control.next_message() {
             control.mark_sent(message);
             messages.push(message);
-            assert!(messages.len() <= 4 * PORTS, "the device sends messages endlessly");
+            assert!(messages.len() <= 4 * BASE_PORT_COUNT, "the device sends messages endlessly");
         }
         messages
     }
@@ -254,7 +269,7 @@ mod tests {
     fn set_up() -> Control {
         let mut control = Control::default();
         control.handle_message(&message(u32::MAX, event::DEVICE_READY, 1));
-        for port in 0..PORTS as u32 {
+        for port in 0..BASE_PORT_COUNT as u32 {
             control.handle_message(&message(port, event::PORT_READY, 1));
         }
         messages(&mut control);
@@ -280,25 +295,25 @@ mod tests {
     fn client_changes_are_coalesced() {
         let mut control = set_up();
         let (opened, closed) = (Message::PortOpen { port: 1, open: true }, Message::PortOpen { port: 1, open: false });
-        assert!(control.set_agent_host(Some(7)));
-        assert!(!control.set_agent_host(Some(7)));
+        assert!(control.set_agent_connection(Some(7)));
+        assert!(!control.set_agent_connection(Some(7)));
         assert_eq!(messages(&mut control), [opened]);
-        assert!(control.set_agent_host(Some(8)));
+        assert!(control.set_agent_connection(Some(8)));
         assert_eq!(messages(&mut control), [closed, opened]);
         for client in 9..1000 {
-            control.set_agent_host(None);
-            control.set_agent_host(Some(client));
+            control.set_agent_connection(None);
+            control.set_agent_connection(Some(client));
         }
         assert_eq!(messages(&mut control), [closed, opened]);
-        control.set_agent_host(None);
-        control.set_agent_host(Some(999));
+        control.set_agent_connection(None);
+        control.set_agent_connection(Some(999));
         assert_eq!(messages(&mut control), [], "the guest never saw it leave");
     }
 
     #[test]
     fn a_port_that_is_set_up_again_is_announced_again() {
         let mut control = set_up();
-        control.set_agent_host(Some(7));
+        control.set_agent_connection(Some(7));
         messages(&mut control);
         for _ in 0..1000 {
             control.handle_message(&message(1, event::PORT_READY, 1));
@@ -307,14 +322,14 @@ mod tests {
         assert_eq!(messages(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }, opened]);
         assert_eq!(
             control.handle_message(&message(1, event::PORT_OPEN, 1)),
-            ControlEffect::Opened { port: 1, open: true }
+            ControlEffect::OpenChanged { port: 1, open: true }
         );
         // The driver failed to set up the port, so no more messages are sent for it.
         assert_eq!(
             control.handle_message(&message(1, event::PORT_READY, 0)),
-            ControlEffect::Opened { port: 1, open: false }
+            ControlEffect::OpenChanged { port: 1, open: false }
         );
-        assert!(!control.guest_open(AGENT));
+        assert!(!control.is_guest_open(AGENT_PORT));
         assert_eq!(messages(&mut control), []);
     }
 
@@ -342,15 +357,15 @@ mod tests {
     #[test]
     fn a_migrated_guest_sees_its_client_disconnect() {
         let mut control = set_up();
-        control.set_agent_host(Some(7));
+        control.set_agent_connection(Some(7));
         messages(&mut control);
         control.handle_message(&message(1, event::PORT_OPEN, 1));
         let saved = serde_json::to_value(control.save()).unwrap();
         let mut restored = Control::restore(serde_json::from_value(saved).unwrap());
-        assert!(restored.guest_open(AGENT));
+        assert!(restored.is_guest_open(AGENT_PORT));
         let closed = Message::PortOpen { port: 1, open: false };
         assert_eq!(messages(&mut restored), [closed]);
-        restored.set_agent_host(Some(7));
+        restored.set_agent_connection(Some(7));
         assert_eq!(messages(&mut restored), [Message::PortOpen { port: 1, open: true }]);
     }
 
@@ -366,14 +381,14 @@ mod tests {
             let mut control = Control::default();
             for (id, event, value, host, read) in steps {
                 control.handle_message(&message(id, event, value));
-                control.set_agent_host(host);
+                control.set_agent_connection(host);
                 if read {
                     messages(&mut control);
                 }
             }
             messages(&mut control);
             for port in &control.ports {
-                prop_assert!(!port.ready || port.reported_host == port.host);
+                prop_assert!(!port.ready || port.reported_connection == port.host_connection);
                 prop_assert!(port.ready || !port.guest_open);
             }
         }

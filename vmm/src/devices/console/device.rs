@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ConsoleDeviceError;
-use super::active::Active;
+use super::active::ActiveQueues;
 use super::config::{
-    AGENT, CONFIG_BYTES, CONSOLE, MAX_NR_PORTS_OFFSET, MULTIPORT, PORTS, QUEUE_SIZES, QUEUE_SIZES_WITH_VDAGENT, VDAGENT,
+    AGENT_PORT, BASE_PORT_COUNT, CONFIG_BYTES, CONSOLE, MAX_NR_PORTS_OFFSET, MULTIPORT, QUEUE_SIZES,
+    QUEUE_SIZES_WITH_VDAGENT, VDAGENT_PORT,
 };
 use super::control::{Control, ControlEffect, PortControl};
 use super::metrics::ConsoleMetrics;
@@ -20,8 +21,10 @@ use crate::event_notifier::EventNotifier;
 use crate::state::Version;
 use crate::vdagent::VdagentChannel;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
-use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
+use crate::virtio::worker::{DeviceEngine, PassOutcome, WorkError, Worker};
 use crate::virtio::{Activation, DeviceKind, QueueError, VirtioDevice, VirtioInterrupt};
+
+const VIRTIO_ID_CONSOLE: u16 = 3;
 
 const NAME: &str = "console";
 
@@ -37,7 +40,7 @@ struct Engine {
     control: Control,
     agent: Arc<AgentChannel>,
     vdagent: Option<Arc<VdagentChannel>>,
-    active: Option<Active>,
+    active: Option<ActiveQueues>,
     /// Input and port state were restored, so the next activation must keep them.
     restored: bool,
     metrics: Arc<ConsoleMetrics>,
@@ -106,7 +109,7 @@ impl Engine {
         let metrics = Arc::new(ConsoleMetrics::default());
         let mut ports = vec![
             Port::new(hub_device, CONSOLE, Arc::clone(&metrics)),
-            Port::new(Arc::clone(&agent), AGENT, Arc::clone(&metrics)),
+            Port::new(Arc::clone(&agent), AGENT_PORT, Arc::clone(&metrics)),
         ];
         // The device's metrics cover only the ports that every guest has.
         ports.extend(vdagent.clone().map(|channel| Port::new(channel, 0, Arc::default())));
@@ -130,8 +133,8 @@ impl Engine {
         };
         let bridge = self.vdagent.as_ref().map(|channel| channel.with(|bridge| bridge.clone()));
         SavedDevice {
-            console: SavedConsole { version: Version, ports: (0..PORTS).map(save_port).collect() },
-            vdagent: bridge.map(|bridge| SavedVdagent { port: save_port(VDAGENT), bridge }),
+            console: SavedConsole { version: Version, ports: (0..BASE_PORT_COUNT).map(save_port).collect() },
+            vdagent: bridge.map(|bridge| SavedVdagent { port: save_port(VDAGENT_PORT), bridge }),
         }
     }
 
@@ -140,8 +143,8 @@ impl Engine {
             self.ports[CONSOLE].discard_input();
             self.reset_control();
         }
-        self.agent.set_guest_open(self.control.guest_open(AGENT));
-        self.active = Some(Active::new(activation, self.ports.len()));
+        self.agent.set_guest_open(self.control.is_guest_open(AGENT_PORT));
+        self.active = Some(ActiveQueues::new(activation, self.ports.len()));
     }
 
     fn try_serve(&mut self) -> Result<PassOutcome, QueueError> {
@@ -149,39 +152,39 @@ impl Engine {
         let Some(active) = active.as_mut() else {
             return Ok(PassOutcome::Idle);
         };
-        if control.set_agent_host(agent.acknowledge()) {
-            ports[AGENT].clear_unread();
+        if control.set_agent_connection(agent.acknowledge()) {
+            ports[AGENT_PORT].clear_unread();
         }
         let mut outcome = PassOutcome::Idle;
         // Serve ports before control messages, so that data written before a port was closed is read first.
         for (port, queues) in ports.iter_mut().zip(&mut active.ports) {
             if let Some(queues) = queues {
-                outcome = outcome.and(port.serve(queues)?);
+                outcome = outcome.merge(port.serve(queues)?);
             }
         }
         if let Some(queues) = &mut active.control {
             let on_message = |message: &[u8]| match control.handle_message(message) {
-                ControlEffect::Noted => true,
-                ControlEffect::Opened { port: AGENT, open } => {
+                ControlEffect::Updated => true,
+                ControlEffect::OpenChanged { port: AGENT_PORT, open } => {
                     if !open {
-                        ports[AGENT].clear_unread();
+                        ports[AGENT_PORT].clear_unread();
                     }
                     agent.set_guest_open(open);
                     true
                 }
-                ControlEffect::Opened { port: VDAGENT, open } => {
+                ControlEffect::OpenChanged { port: VDAGENT_PORT, open } => {
                     set_vdagent_open(vdagent.as_deref(), ports, open);
                     true
                 }
-                ControlEffect::Opened { .. } => true,
+                ControlEffect::OpenChanged { .. } => true,
                 ControlEffect::Ignored => false,
             };
-            let input = queues.listen(on_message, metrics)?;
+            let input = queues.read_control_messages(on_message, metrics)?;
             // Data may have been waiting for the port to open.
-            if input.heard {
+            if input.has_changed {
                 outcome = PassOutcome::More;
             }
-            outcome = outcome.and(input.pass).and(queues.send_control_messages(control, metrics)?);
+            outcome = outcome.merge(input.outcome).merge(queues.send_control_messages(control, metrics)?);
         }
         Ok(outcome)
     }
@@ -190,17 +193,17 @@ impl Engine {
 fn set_vdagent_open(channel: Option<&VdagentChannel>, ports: &mut [Port], open: bool) {
     let Some(channel) = channel else { return };
     if !open {
-        ports[VDAGENT].clear_unread();
+        ports[VDAGENT_PORT].clear_unread();
     }
     channel.with(|bridge| bridge.set_port_open(open));
 }
 
-impl Work for Engine {
+impl DeviceEngine for Engine {
     fn events(&self) -> Vec<Arc<EventNotifier>> {
         let Some(active) = &self.active else {
             return Vec::new();
         };
-        let sources = self.ports.iter().map(|port| port.source().ready());
+        let sources = self.ports.iter().map(|port| port.source().notifier());
         active.kicks().iter().chain(sources).cloned().collect()
     }
 
@@ -210,16 +213,16 @@ impl Work for Engine {
 
     /// After a stop, no guest process has a port open.
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>> {
-        self.ports[AGENT].clear_unread();
+        self.ports[AGENT_PORT].clear_unread();
         self.agent.set_guest_open(false);
         set_vdagent_open(self.vdagent.as_deref(), &mut self.ports, false);
-        self.active.take().map(Active::into_interrupt)
+        self.active.take().map(ActiveQueues::into_interrupt)
     }
 }
 
 impl VirtioDevice for Console {
     fn kind(&self) -> DeviceKind {
-        DeviceKind { id: 3, class: [0x07, 0x80, 0x00], name: NAME }
+        DeviceKind { id: VIRTIO_ID_CONSOLE, class: [0x07, 0x80, 0x00], name: NAME }
     }
 
     fn features(&self) -> u64 {
@@ -232,38 +235,38 @@ impl VirtioDevice for Console {
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
         let mut config = [0; CONFIG_BYTES];
-        config[MAX_NR_PORTS_OFFSET] = PORTS as u8 + u8::from(self.has_vdagent);
+        config[MAX_NR_PORTS_OFFSET] = BASE_PORT_COUNT as u8 + u8::from(self.has_vdagent);
         read_registers(&config, offset, data);
     }
 
     fn activate(&self, activation: Activation) -> Result<(), DeviceError> {
-        self.worker.with(|engine| engine.activate(activation));
+        self.worker.update_and_wake(|engine| engine.activate(activation));
         Ok(())
     }
 
     fn begin_reset(&self) {
-        self.worker.with(|engine| drop(engine.stop()));
+        self.worker.update_and_wake(|engine| drop(engine.stop()));
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        Ok(self.worker.look(|engine| engine.active.as_ref().map(Active::positions).unwrap_or_default()))
+        Ok(self.worker.inspect(|engine| engine.active.as_ref().map(ActiveQueues::positions).unwrap_or_default()))
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        encode_state(NAME, &self.worker.look(Engine::save))
+        encode_state(NAME, &self.worker.inspect(Engine::save))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let saved: SavedDevice = decode_state(NAME, saved)?;
         saved.check_vdagent(self.has_vdagent)?;
         let [console, agent] = saved.console.into_ports()?;
-        self.worker.with(|engine| {
+        self.worker.update_and_wake(|engine| {
             engine.control = Control::restore([console.control, agent.control]);
             engine.ports[CONSOLE].restore(console.unread);
-            engine.ports[AGENT].restore(agent.unread);
+            engine.ports[AGENT_PORT].restore(agent.unread);
             if let (Some(channel), Some(saved)) = (&engine.vdagent, saved.vdagent) {
                 engine.control.add_vdagent_port(saved.port.control);
-                engine.ports[VDAGENT].restore(saved.port.unread);
+                engine.ports[VDAGENT_PORT].restore(saved.port.unread);
                 channel.with(|bridge| bridge.restore(saved.bridge));
             }
             engine.restored = true;

@@ -1,11 +1,11 @@
 //! Counters of the virtio console.
 
-use super::config::PORTS;
+use super::config::BASE_PORT_COUNT;
 use crate::metrics::Counter;
 
 #[derive(Debug, Default)]
 pub struct ConsoleMetrics {
-    pub ports: [PortMetrics; PORTS],
+    pub ports: [PortMetrics; BASE_PORT_COUNT],
     /// Invalid control messages from the driver, and driver buffers too small for a device message.
     pub control_ignored: Counter,
     /// Protocol violations by the driver.
@@ -19,5 +19,5 @@ pub struct PortMetrics {
     /// Bytes to the guest.
     pub bytes_in: Counter,
     /// Bytes dropped because a chain exceeded the length limit.
-    pub bytes_cut: Counter,
+    pub bytes_truncated: Counter,
 }

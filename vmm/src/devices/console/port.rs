@@ -70,7 +70,7 @@ impl Port {
     pub fn serve(&mut self, queues: &mut PortQueues) -> Result<PassOutcome, QueueError> {
         let output_outcome = self.forward_output(&mut queues.transmit)?;
         let input_outcome = self.deliver_input(&mut queues.receive)?;
-        Ok(output_outcome.and(input_outcome))
+        Ok(output_outcome.merge(input_outcome))
     }
 
     /// Copies guest output to the host side while it has space. Otherwise chains stay in the ring and the guest waits.
@@ -79,7 +79,7 @@ impl Port {
         let mut outcome = PassOutcome::More;
         let mut served_chains = 0;
         while served_chains < CHAINS_PER_PASS {
-            if !self.sink.has_room() {
+            if !self.sink.has_capacity() {
                 // The sink notifies when it has space again.
                 outcome = PassOutcome::Idle;
                 break;
@@ -89,7 +89,7 @@ impl Port {
                 break;
             };
             let excess_bytes = chain.readable.len().saturating_sub(MAX_CHAIN_BYTES);
-            self.metrics().bytes_cut.add(excess_bytes);
+            self.metrics().bytes_truncated.add(excess_bytes);
             if let Some(head) = chain.readable.take_front(chain.readable.len() - excess_bytes) {
                 self.copy_out(queue, head);
             }

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::config::PORTS;
+use super::config::BASE_PORT_COUNT;
 use super::control::PortControl;
 use super::port::MAX_UNREAD_BYTES;
 use crate::state::Version;
-use crate::vdagent::Bridge;
+use crate::vdagent::ClipboardBridge;
 use crate::virtio::device::DeviceError;
 
 const DEVICE: &str = "console";
@@ -27,13 +27,15 @@ pub struct SavedPort {
 
 impl SavedConsole {
     /// Validates the state against this machine type and returns its ports.
-    pub fn into_ports(self) -> Result<[SavedPort; PORTS], DeviceError> {
-        let unfit_error = |what: String| DeviceError::Unfit { device: DEVICE, what };
+    pub fn into_ports(self) -> Result<[SavedPort; BASE_PORT_COUNT], DeviceError> {
+        let unfit_error = |detail: String| DeviceError::IncompatibleState { device: DEVICE, detail };
         if let Some(oversized_port) = self.ports.iter().find(|port| port.unread.len() > MAX_UNREAD_BYTES) {
             return Err(unfit_error(format!("{} bytes of unread input", oversized_port.unread.len())));
         }
         let count = self.ports.len();
-        self.ports.try_into().map_err(|_| unfit_error(format!("the saved state has {count} ports, expected {PORTS}")))
+        self.ports
+            .try_into()
+            .map_err(|_| unfit_error(format!("the saved state has {count} ports, expected {BASE_PORT_COUNT}")))
     }
 }
 
@@ -49,7 +51,7 @@ pub(super) struct SavedDevice {
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedVdagent {
     pub port: SavedPort,
-    pub bridge: Bridge,
+    pub bridge: ClipboardBridge,
 }
 
 impl SavedDevice {
@@ -61,6 +63,6 @@ impl SavedDevice {
             }
             _ => return Ok(()),
         };
-        Err(DeviceError::Unfit { device: DEVICE, what: reason.to_owned() })
+        Err(DeviceError::IncompatibleState { device: DEVICE, detail: reason.to_owned() })
     }
 }

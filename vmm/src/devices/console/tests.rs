@@ -26,7 +26,7 @@ fn open(hub: &ConsoleHub) -> Arc<Console> {
 }
 
 fn open_at(hub: &ConsoleHub, gate: Arc<RunGate>) -> Arc<Console> {
-    Console::open(Arc::new(hub.device().unwrap()), AgentChannel::new().unwrap(), gate).unwrap()
+    Console::open(Arc::new(hub.add_device().unwrap()), AgentChannel::new().unwrap(), gate).unwrap()
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_paused_guest_receives_no_input() {
     let driver = attach(console.clone());
     let mut guest = Guest { driver, console, hub, client };
     guest.driver.start_with(!MULTIPORT);
-    gate.shut(StopReason::Saved);
+    gate.close(StopReason::Saved);
     assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.offer_input(64);
     guest.client.send_input(b"typed");

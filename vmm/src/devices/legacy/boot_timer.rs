@@ -8,30 +8,30 @@ use std::time::Instant;
 use crate::bus::PioDevice;
 
 /// The only byte that stops the timer, so that a port probe does not.
-pub const MAGIC: u8 = 123;
+pub const BOOT_COMPLETE: u8 = 123;
 
 /// The measured boot time, shared with the code that reports it.
 #[derive(Debug)]
 pub struct BootTime {
     started: Instant,
     /// Microseconds plus one; 0 until the guest has written.
-    reached_us: AtomicU64,
+    boot_us_plus_one: AtomicU64,
 }
 
 impl BootTime {
     /// Counts from `started`, the start of the process.
     pub fn new(started: Instant) -> Arc<Self> {
-        Arc::new(Self { started, reached_us: AtomicU64::new(0) })
+        Arc::new(Self { started, boot_us_plus_one: AtomicU64::new(0) })
     }
 
     /// From the start of the process to the first write.
     pub fn microseconds(&self) -> Option<u64> {
-        self.reached_us.load(Ordering::Relaxed).checked_sub(1)
+        self.boot_us_plus_one.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    fn mark(&self) {
+    fn mark_booted(&self) {
         let encoded_us = self.started.elapsed().as_micros() as u64 + 1;
-        let first_store = self.reached_us.compare_exchange(0, encoded_us, Ordering::Relaxed, Ordering::Relaxed);
+        let first_store = self.boot_us_plus_one.compare_exchange(0, encoded_us, Ordering::Relaxed, Ordering::Relaxed);
         if first_store.is_ok() {
             tracing::info!(boot_time_us = encoded_us - 1, "the guest has booted");
         }
@@ -46,8 +46,8 @@ impl PioDevice for BootTimerPort {
     }
 
     fn write(&mut self, _port_offset: u16, data: &[u8]) {
-        if data == [MAGIC] {
-            self.0.mark();
+        if data == [BOOT_COMPLETE] {
+            self.0.mark_booted();
         }
     }
 }
@@ -62,10 +62,10 @@ mod tests {
         let mut port = BootTimerPort(time.clone());
         port.write(0, &[1]);
         assert_eq!(time.microseconds(), None);
-        port.write(0, &[MAGIC]);
+        port.write(0, &[BOOT_COMPLETE]);
         let first = time.microseconds();
         assert!(first.is_some());
-        port.write(0, &[MAGIC]);
+        port.write(0, &[BOOT_COMPLETE]);
         assert_eq!(time.microseconds(), first);
     }
 }

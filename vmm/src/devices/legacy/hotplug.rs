@@ -8,7 +8,7 @@ use crate::bus::PioDevice;
 use crate::machine::size::Hotplugged;
 
 pub(crate) const PORT: u16 = 0xa00;
-pub(crate) const PORTS: u8 = 4 * (2 + DIMM_SLOTS);
+pub(crate) const PORT_COUNT: u8 = 4 * (2 + DIMM_SLOTS);
 /// The general purpose events, as on QEMU's machines.
 pub(crate) const GPE_VCPUS: u8 = 2;
 pub(crate) const GPE_MEMORY: u8 = 3;

@@ -12,6 +12,11 @@ use super::{PowerControl, PowerRequest};
 use crate::bus::PioDevice;
 use crate::interrupt::LevelLine;
 
+const PM1_ENABLE: u16 = 0x02;
+const GPE0_ENABLE: u16 = 0x28;
+const PM1_CONTROL_END: u16 = 0x06;
+const GPE0_END: u16 = 0x30;
+
 /// Offsets from PMBASE, and lengths, which the FADT repeats.
 pub const PM1_EVENT: u16 = 0x00;
 pub const PM1_EVENT_LEN: u8 = 4;
@@ -130,10 +135,10 @@ impl PowerManagement {
     fn read_byte(&self, offset: u16) -> u8 {
         let byte_of = |value: u16| value.to_le_bytes()[usize::from(offset % 2)];
         match offset {
-            0x00..=0x01 => byte_of(self.state.status),
-            0x02..=0x03 => byte_of(self.state.enable),
-            0x04..=0x05 => byte_of(self.state.control),
-            0x20..=0x2f => self.state.gpe0[usize::from(offset - GPE0)],
+            PM1_EVENT..PM1_ENABLE => byte_of(self.state.status),
+            PM1_ENABLE..PM1_CONTROL => byte_of(self.state.enable),
+            PM1_CONTROL..PM1_CONTROL_END => byte_of(self.state.control),
+            GPE0..GPE0_END => self.state.gpe0[usize::from(offset - GPE0)],
             SMI_ENABLE => self.smi_enable,
             _ => 0,
         }
@@ -144,12 +149,12 @@ impl PowerManagement {
         let (bits, mask) = (u16::from(value) << shift, 0xff << shift);
         match offset {
             // Status bits are cleared by writing them.
-            0x00..=0x01 => self.state.status &= !bits,
-            0x02..=0x03 => self.state.enable = (self.state.enable & !mask) | bits,
-            0x04..=0x05 => self.write_control((self.state.control & !mask) | bits),
+            PM1_EVENT..PM1_ENABLE => self.state.status &= !bits,
+            PM1_ENABLE..PM1_CONTROL => self.state.enable = (self.state.enable & !mask) | bits,
+            PM1_CONTROL..PM1_CONTROL_END => self.write_control((self.state.control & !mask) | bits),
             // GPE status (first half) clears by writing, enable (second half) is kept.
-            0x20..=0x27 => self.state.gpe0[usize::from(offset - GPE0)] &= !value,
-            0x28..=0x2f => self.state.gpe0[usize::from(offset - GPE0)] = value,
+            GPE0..GPE0_ENABLE => self.state.gpe0[usize::from(offset - GPE0)] &= !value,
+            GPE0_ENABLE..GPE0_END => self.state.gpe0[usize::from(offset - GPE0)] = value,
             _ => {}
         }
     }

@@ -34,7 +34,7 @@ pub struct SavedPvPanic {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum PvPanicError {
     #[error("the saved pvpanic state has the events {found:#04x}, but only {SUPPORTED_EVENTS:#04x} are supported")]
-    Events { found: u8 },
+    UnsupportedEvents { found: u8 },
 }
 
 impl PvPanic {
@@ -58,7 +58,7 @@ impl PvPanic {
     /// Restores the reported events without notifying the sink again.
     pub fn restore(&mut self, saved: &SavedPvPanic) -> Result<(), PvPanicError> {
         if saved.reported & !SUPPORTED_EVENTS != 0 {
-            return Err(PvPanicError::Events { found: saved.reported });
+            return Err(PvPanicError::UnsupportedEvents { found: saved.reported });
         }
         self.reported = saved.reported;
         Ok(())
@@ -142,7 +142,7 @@ mod tests {
         new.write(0, &[1]);
         assert!(reports.0.lock().unwrap().is_empty());
         assert_eq!(new.reported(), Some(PanicKind::Panicked));
-        assert_eq!(new.restore(&SavedPvPanic { reported: 4 }), Err(PvPanicError::Events { found: 4 }));
+        assert_eq!(new.restore(&SavedPvPanic { reported: 4 }), Err(PvPanicError::UnsupportedEvents { found: 4 }));
     }
 
     proptest! {

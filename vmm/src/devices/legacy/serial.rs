@@ -90,13 +90,13 @@ impl SerialPort {
     }
 
     /// Returns the device that signals pending input. The poller clears the signal before
-    /// [`take_input`](Self::take_input).
-    pub fn input_ready(&self) -> Arc<ConsoleDevice> {
+    /// [`fill_rx_fifo`](Self::take_input).
+    pub fn console_device(&self) -> Arc<ConsoleDevice> {
         Arc::clone(&self.console)
     }
 
     /// Moves input into the FIFO. Called when the console signals input, and after each read by the guest.
-    pub fn take_input(&mut self) {
+    pub fn fill_rx_fifo(&mut self) {
         let mut bytes = [0; 64];
         let free = self.uart.fifo_capacity().min(bytes.len());
         let count = self.console.read(&mut bytes[..free]);
@@ -113,7 +113,7 @@ impl PioDevice for SerialPort {
         data.fill(0xff);
         if let [byte] = data {
             *byte = self.uart.read(port_offset as u8);
-            self.take_input();
+            self.fill_rx_fifo();
         }
     }
 
@@ -140,11 +140,11 @@ mod tests {
     fn input_larger_than_the_fifo_reaches_the_guest() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
-        let mut com1 = SerialPort::new(line.clone(), Arc::new(hub.device().unwrap()));
+        let mut com1 = SerialPort::new(line.clone(), Arc::new(hub.add_device().unwrap()));
         com1.write(INTERRUPT_ENABLE, &[1]);
         let typed: Vec<u8> = (0..200).collect();
         hub.attach().unwrap().send_input(&typed);
-        com1.take_input();
+        com1.fill_rx_fifo();
         assert!(line.pulses() > 0);
 
         let mut seen = Vec::new();
@@ -164,17 +164,17 @@ mod tests {
     fn restore_raises_a_pending_interrupt_again() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
-        let mut old = SerialPort::new(line.clone(), Arc::new(hub.device().unwrap()));
+        let mut old = SerialPort::new(line.clone(), Arc::new(hub.add_device().unwrap()));
         // The driver is waiting to transmit, and input is pending.
         old.write(INTERRUPT_ENABLE, &[3]);
         old.write(DATA, b"x");
         hub.attach().unwrap().send_input(b"typed");
-        old.take_input();
+        old.fill_rx_fifo();
         let saved = old.save();
         let text = serde_json::to_string(&saved).unwrap();
 
         let line = Arc::new(FakeLine::default());
-        let mut new = SerialPort::new(line.clone(), Arc::new(hub.device().unwrap()));
+        let mut new = SerialPort::new(line.clone(), Arc::new(hub.add_device().unwrap()));
         new.restore(serde_json::from_str(&text).unwrap()).unwrap();
         assert!(line.pulses() > 0);
         assert_eq!(new.save(), saved);
@@ -190,7 +190,7 @@ mod tests {
     fn guest_output_reaches_the_console() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
-        let mut com1 = SerialPort::new(line, Arc::new(hub.device().unwrap()));
+        let mut com1 = SerialPort::new(line, Arc::new(hub.add_device().unwrap()));
         for byte in b"hello" {
             com1.write(DATA, &[*byte]);
         }

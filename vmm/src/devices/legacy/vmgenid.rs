@@ -44,7 +44,7 @@ impl VmGeneration {
     }
 
     /// Writes the ID for a starting machine, without notifying the guest.
-    pub fn place(&self) -> Result<(), VmGenerationError> {
+    pub fn write_to_guest(&self) -> Result<(), VmGenerationError> {
         // Guest memory's methods mark the page dirty for migration. A GUID's first three fields are little-endian in
         // memory.
         Ok(self.memory.write_slice(&self.generation.to_bytes_le(), self.page)?)
@@ -61,7 +61,7 @@ impl VmGeneration {
             return Ok(false);
         }
         tracing::info!(from = %saved.generation, to = %self.generation, "notifying the guest of a new VM generation ID after a revert or clone");
-        self.place()?;
+        self.write_to_guest()?;
         // Write before notifying, so that the handler reads the new ID.
         locked(&self.pm).raise_gpe(GPE_VM_GENERATION);
         Ok(true)
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_guest_finds_its_generation_in_the_byte_order_of_a_guid() {
         let (generation, sci, memory) = machine(FIRST);
-        generation.place().unwrap();
+        generation.write_to_guest().unwrap();
         assert_eq!(
             read(&memory),
             [0x33, 0x22, 0x11, 0, 0x55, 0x44, 0x77, 0x66, 0x88, 0x99, 0xaa, 0xbb, 0xcc, 0xdd, 0xee, 0xff]

@@ -12,7 +12,7 @@ use pnet_base::MacAddr;
 
 use super::header::HEADER_BYTES;
 use super::tap::{KernelTap, Tap};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 
 /// The delay before each frame except the first, in milliseconds.
 const REPEAT_DELAYS_MS: [u64; 4] = [50, 150, 250, 350];
@@ -25,7 +25,7 @@ const PROTOCOL_IPV4: [u8; 2] = [0x08, 0];
 const REQUEST_REVERSE: [u8; 2] = [0, 3];
 
 /// Builds the frame for `source`, preceded by the virtio header that taps require, with no offloads.
-fn frame(source: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
+fn rarp_frame(source: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
     let mac = source.octets();
     let mut frame = [0; HEADER_BYTES + FRAME_BYTES];
     let mut offset = HEADER_BYTES;
@@ -49,7 +49,7 @@ fn frame(source: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
 
 fn send_announcements(nics: &[(MacAddr, Arc<KernelTap>)]) {
     for (mac, tap) in nics {
-        let mut frame = frame(*mac);
+        let mut frame = rarp_frame(*mac);
         let buffer = libc::iovec { iov_base: frame.as_mut_ptr().cast(), iov_len: frame.len() };
         // SAFETY: the buffer is `frame`, which lives until the call has returned.
         if let Err(error) = unsafe { tap.write_frame(&[buffer]) } {
@@ -70,7 +70,7 @@ pub fn start(nics: Vec<(MacAddr, Arc<KernelTap>)>) {
             send_announcements(&nics);
         }
     };
-    if let Err(error) = Role::Announce.spawn("", announce) {
+    if let Err(error) = ThreadRole::Announce.spawn("", announce) {
         // The guest's first own frame has the same effect.
         tracing::warn!(%error, "cannot start the thread that announces the guest's NICs to the network");
     }
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn the_frame_is_a_broadcast_reverse_arp_request() {
         let mac = MacAddr::new(0x52, 0x54, 0, 1, 2, 3);
-        let whole = frame(mac);
+        let whole = rarp_frame(mac);
         let (header, frame) = whole.split_at(HEADER_BYTES);
         assert_eq!(header, [0; HEADER_BYTES]);
         assert_eq!(frame.len(), 60);

@@ -45,7 +45,7 @@ impl Tap for BatchedTap {
         }
         // SAFETY: guaranteed by the caller.
         let result = unsafe { self.tap.read_frame(buffers) };
-        read_ahead.observe(result.as_ref().ok().copied());
+        read_ahead.record_read(result.as_ref().ok().copied());
         result
     }
 

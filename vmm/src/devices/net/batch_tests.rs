@@ -18,7 +18,7 @@ use super::read_ahead::{ReadAhead, SMALL_FRAMES_AFTER_LARGE};
 use super::tests::{PLAIN, RX, SEGMENTS, TX, frame, socket_tap};
 use super::uring::Ring;
 use super::{NetMetrics, Tap};
-use crate::sandbox::{Role, filter_this_thread};
+use crate::sandbox::{ThreadRole, filter_this_thread};
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, FakeDriver, activated};
 
@@ -119,7 +119,7 @@ impl Nic {
 
     /// Runs passes until the NIC would sleep.
     fn serve(&mut self) -> WaitConditions {
-        std::iter::repeat_with(|| self.engine.serve().unwrap()).take(100).find(|waits| !waits.more).unwrap()
+        std::iter::repeat_with(|| self.engine.serve().unwrap()).take(100).find(|waits| !waits.has_more_work).unwrap()
     }
 
     fn transmit(&mut self, messages: &[Vec<u8>]) {
@@ -167,7 +167,7 @@ impl Nic {
     fn received(&mut self) -> Vec<Vec<u8>> {
         let next_message = || {
             let mut bytes = self.next_buffer()?;
-            for _ in 1..FrameHeader::decode(bytes.first_chunk().unwrap()).buffers {
+            for _ in 1..FrameHeader::decode(bytes.first_chunk().unwrap()).num_buffers {
                 bytes.extend(self.next_buffer().unwrap());
             }
             Some(bytes)
@@ -251,7 +251,7 @@ fn a_backlog_is_received_in_order_and_in_batches_with_io_uring() {
 
 #[test]
 fn the_guest_receives_the_same_bytes_with_and_without_batches_with_io_uring() {
-    let unknown_flags = FrameHeader { flags: 0xf2, buffers: 7, ..PLAIN };
+    let unknown_flags = FrameHeader { flags: 0xf2, num_buffers: 7, ..PLAIN };
     let unnegotiated = FrameHeader { gso_type: 3, ..SEGMENTS };
     // Among others: too short, longer than the MTU, and the lengths around a full buffer for both header sizes.
     let odd = [(unknown_flags, 60), (unnegotiated, 100), (PLAIN, 5), (PLAIN, 1519), (SEGMENTS, 2000)];
@@ -347,7 +347,7 @@ fn a_large_frame_releases_the_read_ahead_memory_and_pauses_batching_with_io_urin
     let (tap, wire) = socket_tap();
     let (mut ring, mut read_ahead) = (Ring::new().unwrap(), ReadAhead::default());
     let mut read_one = |observed_before: usize, len: usize| {
-        (0..observed_before).for_each(|_| read_ahead.observe(Some(60)));
+        (0..observed_before).for_each(|_| read_ahead.record_read(Some(60)));
         rustix::io::write(&wire, &vec![0; len]).unwrap();
         read_ahead.refill(&mut ring, tap.descriptor());
         (unsafe { read_ahead.take(&[]) }.is_some(), read_ahead.is_mapped())
@@ -371,7 +371,7 @@ fn the_nic_threads_seccomp_filter_allows_batches_with_io_uring() {
     nic.transmit(&sent[..5]);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            filter_this_thread(Role::Nic);
+            filter_this_thread(ThreadRole::Nic);
             nic.serve();
         });
     });

@@ -75,17 +75,20 @@ impl Offloads {
 
     /// The offloads for frames from the guest.
     pub fn from_guest(features: u64) -> Self {
-        Self::of(features, [VIRTIO_NET_F_CSUM, VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_HOST_ECN])
+        Self::from_features(
+            features,
+            [VIRTIO_NET_F_CSUM, VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_HOST_ECN],
+        )
     }
 
     /// The offloads for frames to the guest.
     pub fn to_guest(features: u64) -> Self {
         let bits = [VIRTIO_NET_F_GUEST_CSUM, VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6, VIRTIO_NET_F_GUEST_ECN];
-        Self::of(features, bits)
+        Self::from_features(features, bits)
     }
 
     /// Ignores a feature whose prerequisite was not negotiated (virtio 1.2, 5.1.3.1).
-    fn of(features: u64, [checksum, tso4, tso6, ecn]: [u32; 4]) -> Self {
+    fn from_features(features: u64, [checksum, tso4, tso6, ecn]: [u32; 4]) -> Self {
         let has_feature = |bit: u32| features & 1 << bit != 0;
         let checksum = has_feature(checksum);
         let (tso4, tso6) = (checksum && has_feature(tso4), checksum && has_feature(tso6));
@@ -93,7 +96,7 @@ impl Offloads {
     }
 
     /// Whether frames can be longer than the MTU.
-    pub fn segments(self) -> bool {
+    pub fn has_tso(self) -> bool {
         self.tso4 || self.tso6
     }
 }
@@ -127,7 +130,7 @@ impl NegotiatedParameters {
 
     /// Bytes of the longest frame to the guest.
     pub fn max_frame_bytes(&self) -> usize {
-        if self.to_guest.segments() { MAX_FRAME_BYTES } else { self.frame_limit }
+        if self.to_guest.has_tso() { MAX_FRAME_BYTES } else { self.frame_limit }
     }
 }
 

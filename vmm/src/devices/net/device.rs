@@ -12,13 +12,17 @@ use super::multiqueue::{ANNOUNCE_ROUNDS, Multiqueue};
 use super::pair_threads::PairTaps;
 use super::state::{SavedMultiqueueNet, SavedNet};
 use super::tap::{KernelTap, Tap};
-use super::thread::{self, Command, Driver, Link, NetHandle, Start};
+use super::thread::{self, ActivationParameters, Command, Driver, NetHandle, ThreadLink};
 use crate::bus::read_registers;
 use crate::cpu::gate::RunGate;
 use crate::state::Version;
 use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
 use crate::virtio::{Activation, DeviceKind, VirtioDevice};
+
+const VIRTIO_ID_NET: u16 = 1;
+const CONFIG_STATUS_OFFSET: usize = 6;
+const CONFIG_MAX_PAIRS: std::ops::Range<usize> = 8..10;
 
 const NAME: &str = "net";
 /// The queue sizes with the most pairs and the control queue. Part of the machine type.
@@ -27,7 +31,7 @@ const MULTIQUEUE_SIZES: &[u16] = &[256; 2 * MAX_PAIRS as usize + 1];
 /// A virtio network device. The NIC's threads do the I/O.
 pub struct Net {
     config: NetConfig,
-    link: Arc<Link>,
+    link: Arc<ThreadLink>,
     /// The number of queue pairs, if the NIC has a control queue.
     max_pairs: Option<u16>,
     /// Each pair has a thread and a tap queue.
@@ -87,7 +91,7 @@ impl Net {
 
 impl VirtioDevice for Net {
     fn kind(&self) -> DeviceKind {
-        DeviceKind { id: 1, class: [0x02, 0x00, 0x00], name: NAME }
+        DeviceKind { id: VIRTIO_ID_NET, class: [0x02, 0x00, 0x00], name: NAME }
     }
 
     fn features(&self) -> u64 {
@@ -106,9 +110,9 @@ impl VirtioDevice for Net {
                 bytes[..6].copy_from_slice(&mac);
             }
             if control.announce {
-                bytes[6] |= VIRTIO_NET_S_ANNOUNCE as u8;
+                bytes[CONFIG_STATUS_OFFSET] |= VIRTIO_NET_S_ANNOUNCE as u8;
             }
-            bytes[8..10].copy_from_slice(&pairs.to_le_bytes());
+            bytes[CONFIG_MAX_PAIRS].copy_from_slice(&pairs.to_le_bytes());
         }
         read_registers(&bytes, offset, data);
     }
@@ -131,10 +135,10 @@ impl VirtioDevice for Net {
             // A NIC transfers nothing unless both queues are enabled.
             return Ok(());
         };
-        self.link.send(Command::Activate(Box::new(Start {
+        self.link.send(Command::Activate(Box::new(ActivationParameters {
             receive,
             transmit,
-            agreed: NegotiatedParameters::new(activation.features, self.config.mtu),
+            negotiated: NegotiatedParameters::new(activation.features, self.config.mtu),
             driver: Driver { kicks: vec![receive_kick, transmit_kick], interrupt: activation.interrupt },
         })))
     }
@@ -154,7 +158,7 @@ impl VirtioDevice for Net {
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
         // The thread handles commands in order, so any earlier link change has taken effect when this returns.
         let is_served = self.link.positions()?.is_some();
-        let nic = SavedNet::of(&self.config, self.link.is_link_up());
+        let nic = SavedNet::new(&self.config, self.link.is_link_up());
         if self.max_pairs.is_none() {
             return encode_state(NAME, &nic);
         }

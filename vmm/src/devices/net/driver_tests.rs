@@ -8,7 +8,7 @@ use super::config::Offloads;
 use super::multiqueue_tests::udp;
 use super::tests::{ALL, Guest, PLAIN, frame, migrated_multiqueue, multiqueue_guest};
 use crate::interrupt::fake::{FakeIoEvents, FakeLine, FakeMsi};
-use crate::pci::intx::Lines;
+use crate::pci::intx::IntxLines;
 use crate::virtio::driver_profiles::Profile;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, WRITE};
 use crate::virtio::{PciAttachment, VirtioPci};
@@ -130,9 +130,10 @@ fn firmware_uses_two_queues_and_is_not_asked_to_announce() {
 fn legacy_guest() -> Guest {
     let (mut guest, net) = multiqueue_guest(2);
     let line = Arc::<FakeLine>::default();
-    let place = PciAttachment { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
+    let place = PciAttachment { is_integrated: false, pin: Some(IntxLines::new(|_| line.clone()).pin(3)) };
     let memory = guest.driver.memory.clone();
-    guest.driver.function = VirtioPci::at(place, net, memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
+    guest.driver.function =
+        VirtioPci::with_attachment(place, net, memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
     guest.driver.write(18, 1, 3);
     guest.driver.write(4, 4, guest.driver.read(0, 4));
     guest

@@ -26,7 +26,7 @@ const MAX_DISCARDED_FRAMES: usize = 4096;
 #[derive(Debug, Default)]
 pub struct WaitConditions {
     /// Do not wait: more work is pending.
-    pub more: bool,
+    pub has_more_work: bool,
     /// Wait for a frame on the tap.
     pub tap_readable: bool,
     /// Wait for space in the tap.
@@ -38,16 +38,16 @@ pub struct WaitConditions {
 impl WaitConditions {
     pub(super) fn record_sent(&mut self, sent: TransmitResult) {
         match sent {
-            TransmitResult::More => self.more = true,
+            TransmitResult::More => self.has_more_work = true,
             TransmitResult::AwaitsFrames => {}
-            TransmitResult::AwaitsRoom => self.tap_writable = true,
+            TransmitResult::AwaitsWritableTap => self.tap_writable = true,
             TransmitResult::TapGone(error) => self.tap_error = Some(error),
         }
     }
 
     pub(super) fn record_received(&mut self, received: ReceiveResult) {
         match received {
-            ReceiveResult::More => self.more = true,
+            ReceiveResult::More => self.has_more_work = true,
             ReceiveResult::AwaitsFrame => self.tap_readable = true,
             ReceiveResult::AwaitsBuffers => {}
             ReceiveResult::TapGone(error) => self.tap_error = Some(error),
@@ -251,7 +251,7 @@ impl Engine {
         if waits.tap_error.is_some() {
             self.mark_tap_gone();
             // Frames in the transmit ring are dropped from now on.
-            waits.more = true;
+            waits.has_more_work = true;
         }
         Ok(waits)
     }

@@ -3,6 +3,15 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+const ETHERTYPE_OFFSET: usize = 12;
+const IPV4_HEADER_BYTES: usize = 20;
+const IPV6_HEADER_BYTES: usize = 40;
+const IPV4_ADDRESSES: std::ops::Range<usize> = 12..20;
+const IPV6_ADDRESSES: std::ops::Range<usize> = 8..40;
+const IPV4_PROTOCOL: usize = 9;
+const IPV6_NEXT_HEADER: usize = 6;
+const MORE_FRAGMENTS_AND_OFFSET_HIGH: u8 = 0x3f;
+
 /// Enough of a frame for two VLAN tags, the longest IPv4 header and the ports.
 pub(super) const FLOW_PREFIX_BYTES: usize = 96;
 const FLOW_TABLE_SLOTS: usize = 4096;
@@ -46,17 +55,19 @@ impl FlowTable {
 
 /// Hashes the addresses and ports of an IP frame, with the same result for both directions.
 fn flow_hash(frame: &[u8]) -> Option<u32> {
-    let mut rest = frame.get(12..frame.len().min(FLOW_PREFIX_BYTES))?;
+    let mut rest = frame.get(ETHERTYPE_OFFSET..frame.len().min(FLOW_PREFIX_BYTES))?;
     while let [0x81, 0x00, _, _, inner @ ..] | [0x88, 0xa8, _, _, inner @ ..] = rest {
         rest = inner;
     }
     let (addresses, protocol, payload) = match rest {
-        [0x08, 0x00, ip @ ..] if ip.len() >= 20 => {
+        [0x08, 0x00, ip @ ..] if ip.len() >= IPV4_HEADER_BYTES => {
             // Only the first fragment has ports, so no fragment uses them.
-            let is_fragment = ip[6] & 0x3f != 0 || ip[7] != 0;
-            (&ip[12..20], ip[9], ip.get(usize::from(ip[0] & 0xf) * 4..).filter(|_| !is_fragment))
+            let is_fragment = ip[6] & MORE_FRAGMENTS_AND_OFFSET_HIGH != 0 || ip[7] != 0;
+            (&ip[IPV4_ADDRESSES], ip[IPV4_PROTOCOL], ip.get(usize::from(ip[0] & 0xf) * 4..).filter(|_| !is_fragment))
         }
-        [0x86, 0xdd, ip @ ..] if ip.len() >= 40 => (&ip[8..40], ip[6], ip.get(40..)),
+        [0x86, 0xdd, ip @ ..] if ip.len() >= IPV6_HEADER_BYTES => {
+            (&ip[IPV6_ADDRESSES], ip[IPV6_NEXT_HEADER], ip.get(IPV6_HEADER_BYTES..))
+        }
         _ => return None,
     };
     let has_ports = matches!(i32::from(protocol), libc::IPPROTO_TCP | libc::IPPROTO_UDP | libc::IPPROTO_SCTP);

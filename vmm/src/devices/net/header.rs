@@ -14,21 +14,21 @@ pub const SHORT_HEADER_BYTES: usize = 10;
 
 const NEEDS_CHECKSUM: u8 = VIRTIO_NET_HDR_F_NEEDS_CSUM as u8;
 const DATA_VALID: u8 = VIRTIO_NET_HDR_F_DATA_VALID as u8;
-const NONE: u8 = VIRTIO_NET_HDR_GSO_NONE as u8;
+const GSO_NONE: u8 = VIRTIO_NET_HDR_GSO_NONE as u8;
 const GSO_TCP4: u8 = VIRTIO_NET_HDR_GSO_TCPV4 as u8;
 const GSO_TCP6: u8 = VIRTIO_NET_HDR_GSO_TCPV6 as u8;
-const ECN: u8 = VIRTIO_NET_HDR_GSO_ECN as u8;
+const GSO_ECN: u8 = VIRTIO_NET_HDR_GSO_ECN as u8;
 const CHECKSUM_BYTES: usize = 2;
 
 /// Why a frame is dropped. Counted but not logged, because a guest could flood the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     #[error("checksum offload was not negotiated")]
-    ChecksumNotAgreed,
-    #[error("the checksum offset {at} is outside the frame of {frame_bytes} bytes")]
-    ChecksumOutside { at: usize, frame_bytes: usize },
+    ChecksumNotNegotiated,
+    #[error("the checksum offset {offset} is outside the frame of {frame_bytes} bytes")]
+    ChecksumOutOfBounds { offset: usize, frame_bytes: usize },
     #[error("segmentation offload of type {gso_type:#x} was not negotiated")]
-    SegmentationNotAgreed { gso_type: u8 },
+    SegmentationNotNegotiated { gso_type: u8 },
     #[error("segmentation offload needs checksum offload and a segment size")]
     SegmentationIncomplete,
 }
@@ -43,7 +43,7 @@ pub struct FrameHeader {
     pub checksum_start: u16,
     pub checksum_offset: u16,
     /// Chains that the frame fills. Meaningful to the guest only.
-    pub buffers: u16,
+    pub num_buffers: u16,
 }
 
 impl FrameHeader {
@@ -56,14 +56,14 @@ impl FrameHeader {
             gso_size: u16_at(4),
             checksum_start: u16_at(6),
             checksum_offset: u16_at(8),
-            buffers: u16_at(10),
+            num_buffers: u16_at(10),
         }
     }
 
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..2].copy_from_slice(&[self.flags, self.gso_type]);
-        let words = [self.header_len, self.gso_size, self.checksum_start, self.checksum_offset, self.buffers];
+        let words = [self.header_len, self.gso_size, self.checksum_start, self.checksum_offset, self.num_buffers];
         for (word, field) in words.iter().zip(bytes[2..].as_chunks_mut::<2>().0) {
             field.copy_from_slice(&word.to_le_bytes());
         }
@@ -72,7 +72,7 @@ impl FrameHeader {
 
     /// Validates and sanitizes a guest header for the host kernel: only negotiated offloads, and no fields that the
     /// device must ignore (virtio 1.2, 5.1.6.2.2).
-    pub fn toward_host(self, negotiated: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
+    pub fn validate_from_guest(self, negotiated: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
         let flags = self.flags & NEEDS_CHECKSUM;
         self.check(flags, negotiated, frame_bytes)?;
         if self.is_segmented() && (flags == 0 || self.gso_size == 0) {
@@ -83,41 +83,41 @@ impl FrameHeader {
         }
         // The hint may be wrong, and the kernel rejects one that exceeds the frame.
         let header_len = usize::from(self.header_len).min(frame_bytes) as u16;
-        Ok(Self { flags, header_len, buffers: 0, ..self })
+        Ok(Self { flags, header_len, num_buffers: 0, ..self })
     }
 
     /// Validates and sanitizes a host kernel header for the guest. Fails for a frame that was queued in the tap before
     /// the driver negotiated its features.
-    pub fn toward_guest(self, negotiated: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
+    pub fn validate_for_guest(self, negotiated: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
         self.check(self.flags, negotiated, frame_bytes)?;
         // Without GUEST_CSUM all flags are zero (virtio 1.2, 5.1.6.4.1).
         let flags = if negotiated.checksum { self.flags & (NEEDS_CHECKSUM | DATA_VALID) } else { 0 };
-        Ok(Self { flags, buffers: 0, ..self })
+        Ok(Self { flags, num_buffers: 0, ..self })
     }
 
     fn check(&self, flags: u8, negotiated: Offloads, frame_bytes: usize) -> Result<(), HeaderError> {
         if flags & NEEDS_CHECKSUM != 0 {
             if !negotiated.checksum {
-                return Err(HeaderError::ChecksumNotAgreed);
+                return Err(HeaderError::ChecksumNotNegotiated);
             }
             let checksum_offset = usize::from(self.checksum_start) + usize::from(self.checksum_offset);
             if checksum_offset + CHECKSUM_BYTES > frame_bytes {
-                return Err(HeaderError::ChecksumOutside { at: checksum_offset, frame_bytes });
+                return Err(HeaderError::ChecksumOutOfBounds { offset: checksum_offset, frame_bytes });
             }
         }
-        let ecn = self.gso_type & ECN != 0;
-        let is_negotiated = match self.gso_type & !ECN {
-            NONE => !ecn,
+        let ecn = self.gso_type & GSO_ECN != 0;
+        let is_negotiated = match self.gso_type & !GSO_ECN {
+            GSO_NONE => !ecn,
             GSO_TCP4 => negotiated.tso4 && (negotiated.ecn || !ecn),
             GSO_TCP6 => negotiated.tso6 && (negotiated.ecn || !ecn),
             _ => false,
         };
-        if is_negotiated { Ok(()) } else { Err(HeaderError::SegmentationNotAgreed { gso_type: self.gso_type }) }
+        if is_negotiated { Ok(()) } else { Err(HeaderError::SegmentationNotNegotiated { gso_type: self.gso_type }) }
     }
 
     /// Whether the frame represents several segments on the wire.
     pub fn is_segmented(&self) -> bool {
-        self.gso_type != NONE
+        self.gso_type != GSO_NONE
     }
 }
 
@@ -135,53 +135,56 @@ mod tests {
         gso_size: 1460,
         checksum_start: 34,
         checksum_offset: 16,
-        buffers: 0,
+        num_buffers: 0,
     };
 
     #[test]
     fn segments_of_agreed_kinds_pass() {
-        for gso_type in [NONE, GSO_TCP4, GSO_TCP6, GSO_TCP4 | ECN, GSO_TCP6 | ECN] {
+        for gso_type in [GSO_NONE, GSO_TCP4, GSO_TCP6, GSO_TCP4 | GSO_ECN, GSO_TCP6 | GSO_ECN] {
             let header = FrameHeader { gso_type, ..TCP };
-            assert_eq!(header.toward_host(ALL, 4000), Ok(header));
+            assert_eq!(header.validate_from_guest(ALL, 4000), Ok(header));
         }
     }
 
     #[test]
     fn unnegotiated_offloads_are_rejected() {
-        let error_for = |header: FrameHeader, negotiated| header.toward_host(negotiated, 4000).unwrap_err();
-        let unagreed = |gso_type| HeaderError::SegmentationNotAgreed { gso_type };
-        assert_eq!(error_for(TCP, Offloads::NONE), HeaderError::ChecksumNotAgreed);
+        let error_for = |header: FrameHeader, negotiated| header.validate_from_guest(negotiated, 4000).unwrap_err();
+        let unagreed = |gso_type| HeaderError::SegmentationNotNegotiated { gso_type };
+        assert_eq!(error_for(TCP, Offloads::NONE), HeaderError::ChecksumNotNegotiated);
         assert_eq!(error_for(TCP, Offloads { tso4: false, ..ALL }), unagreed(GSO_TCP4));
-        let ecn = GSO_TCP4 | ECN;
+        let ecn = GSO_TCP4 | GSO_ECN;
         assert_eq!(error_for(FrameHeader { gso_type: ecn, ..TCP }, Offloads { ecn: false, ..ALL }), unagreed(ecn));
         // UFO, USO, an unknown type, and ECN without a type.
-        for gso_type in [3, 5, 0x7f, ECN] {
+        for gso_type in [3, 5, 0x7f, GSO_ECN] {
             assert_eq!(error_for(FrameHeader { gso_type, ..TCP }, ALL), unagreed(gso_type));
         }
     }
 
     #[test]
     fn a_checksum_lies_in_the_frame() {
-        let header = FrameHeader { gso_type: NONE, ..TCP };
-        assert!(header.toward_host(ALL, 52).is_ok());
-        assert_eq!(header.toward_host(ALL, 51), Err(HeaderError::ChecksumOutside { at: 50, frame_bytes: 51 }));
+        let header = FrameHeader { gso_type: GSO_NONE, ..TCP };
+        assert!(header.validate_from_guest(ALL, 52).is_ok());
+        assert_eq!(
+            header.validate_from_guest(ALL, 51),
+            Err(HeaderError::ChecksumOutOfBounds { offset: 50, frame_bytes: 51 })
+        );
         let far = FrameHeader { checksum_start: u16::MAX, checksum_offset: u16::MAX, ..header };
-        assert!(far.toward_host(ALL, 65554).is_err());
+        assert!(far.validate_from_guest(ALL, 65554).is_err());
     }
 
     #[test]
     fn segments_need_a_size_and_checksums() {
         for header in [FrameHeader { gso_size: 0, ..TCP }, FrameHeader { flags: 0, ..TCP }] {
-            assert_eq!(header.toward_host(ALL, 4000), Err(HeaderError::SegmentationIncomplete));
+            assert_eq!(header.validate_from_guest(ALL, 4000), Err(HeaderError::SegmentationIncomplete));
         }
     }
 
     #[test]
     fn a_guest_without_checksums_sees_no_flags() {
         let valid = FrameHeader { flags: DATA_VALID, ..FrameHeader::default() };
-        assert_eq!(valid.toward_guest(Offloads::NONE, 60), Ok(FrameHeader::default()));
-        assert_eq!(valid.toward_guest(ALL, 60), Ok(valid));
-        assert_eq!(TCP.toward_guest(Offloads::NONE, 4000), Err(HeaderError::ChecksumNotAgreed));
+        assert_eq!(valid.validate_for_guest(Offloads::NONE, 60), Ok(FrameHeader::default()));
+        assert_eq!(valid.validate_for_guest(ALL, 60), Ok(valid));
+        assert_eq!(TCP.validate_for_guest(Offloads::NONE, 4000), Err(HeaderError::ChecksumNotNegotiated));
     }
 
     proptest! {
@@ -195,16 +198,16 @@ mod tests {
             let agreed = Offloads { checksum: bit(0), tso4: bit(1), tso6: bit(2), ecn: bit(3) };
             let header = FrameHeader::decode(&bytes);
             prop_assert_eq!(header.encode(), bytes);
-            if let Ok(out) = header.toward_host(agreed, frame_bytes) {
+            if let Ok(out) = header.validate_from_guest(agreed, frame_bytes) {
                 prop_assert_eq!(out.flags & !NEEDS_CHECKSUM, 0);
-                prop_assert_eq!(out.buffers, 0);
+                prop_assert_eq!(out.num_buffers, 0);
                 prop_assert!(usize::from(out.header_len) <= frame_bytes);
                 if out.flags != 0 {
                     prop_assert!(agreed.checksum);
                     prop_assert!(usize::from(out.checksum_start) + usize::from(out.checksum_offset) + 2 <= frame_bytes);
                 }
-                match out.gso_type & !ECN {
-                    NONE => prop_assert_eq!(out.gso_type, NONE),
+                match out.gso_type & !GSO_ECN {
+                    GSO_NONE => prop_assert_eq!(out.gso_type, GSO_NONE),
                     GSO_TCP4 => prop_assert!(agreed.tso4 && out.flags != 0 && out.gso_size > 0),
                     GSO_TCP6 => prop_assert!(agreed.tso6 && out.flags != 0 && out.gso_size > 0),
                     _ => prop_assert!(false),

@@ -45,7 +45,7 @@ fn frames_with_invalid_headers_are_dropped() {
     assert!(guest.try_receive().is_none());
     assert_eq!(guest.handle.metrics().tx_dropped.get(), 6);
     // A wrong hint is corrected, and ignored fields do not reach the kernel.
-    let odd = FrameHeader { header_len: u16::MAX, flags: 0xff, buffers: 77, ..SEGMENTS };
+    let odd = FrameHeader { header_len: u16::MAX, flags: 0xff, num_buffers: 77, ..SEGMENTS };
     guest.transmit(odd, &frame(1000, 2));
     assert_eq!(guest.receive().0, FrameHeader { header_len: 1000, ..SEGMENTS });
 }

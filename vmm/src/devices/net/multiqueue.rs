@@ -136,7 +136,7 @@ impl Multiqueue {
         metrics: &NetMetrics,
         now: Instant,
     ) -> Result<WaitConditions, QueueError> {
-        let mut waits = WaitConditions { more: self.serve_control(threads)?, ..WaitConditions::default() };
+        let mut waits = WaitConditions { has_more_work: self.serve_control(threads)?, ..WaitConditions::default() };
         self.request_announcement(now);
         let active_pairs = usize::from(locked(&self.state).active_pairs).clamp(1, self.receivers.len());
         let offloads = self.offloads();

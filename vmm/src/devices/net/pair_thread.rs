@@ -116,18 +116,19 @@ impl PairThread {
     pub(crate) fn run(self) {
         let (mut waits, mut kicks) = (WaitConditions::default(), None::<Kicks>);
         loop {
-            let kicked = if waits.more { [false; 2] } else { self.wait(&waits, kicks.as_deref().unwrap_or_default()) };
+            let kicked =
+                if waits.has_more_work { [false; 2] } else { self.wait(&waits, kicks.as_deref().unwrap_or_default()) };
             let mut state = self.pair.lock();
             if state.must_exit {
                 return;
             }
             // While the guest is paused, only `wake` ends the wait.
-            (waits, kicks) = self.pass(&mut state, kicked).unwrap_or_default();
+            (waits, kicks) = self.run_pass(&mut state, kicked).unwrap_or_default();
         }
     }
 
     /// Transfers frames if there is a driver and the guest may run.
-    fn pass(&self, state: &mut PairState, kicked: [bool; 2]) -> Option<(WaitConditions, Option<Kicks>)> {
+    fn run_pass(&self, state: &mut PairState, kicked: [bool; 2]) -> Option<(WaitConditions, Option<Kicks>)> {
         let kicks = Arc::clone(&state.queues.as_ref()?.kicks);
         // Faults are reported inside the gate, so that the main thread has them before it saves a paused guest.
         let _gate_guard = self.gate.try_enter()?;
@@ -139,7 +140,7 @@ impl PairThread {
             Ok(mut waits) => {
                 if let Some(error) = waits.tap_error.take() {
                     // Frames in the transmit ring are dropped from now on.
-                    (state.link_up, waits.more) = (false, true);
+                    (state.link_up, waits.has_more_work) = (false, true);
                     self.report(Fault::TapGone(error));
                 }
                 Some((waits, Some(kicks)))

@@ -16,7 +16,7 @@ use super::tap_queues::{QueueSet, TapQueues};
 use super::transmit::Transmitter;
 use crate::cpu::gate::RunGate;
 use crate::event_notifier::EventNotifier;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::virtio::device::QueuePosition;
 
 /// The main thread's queue, which is always attached.
@@ -76,7 +76,7 @@ impl PairThreads {
                 wake_main: Arc::clone(wake_main),
             };
             // The index comes first, because a long thread name is truncated.
-            threads.pairs.push((pair, Role::Nic.spawn(&format!("{index}-{nic}"), move || thread.run())?));
+            threads.pairs.push((pair, ThreadRole::Nic.spawn(&format!("{index}-{nic}"), move || thread.run())?));
         }
         Ok(threads)
     }

@@ -27,30 +27,34 @@ pub(super) struct ReadAhead {
     /// dropped after a large frame.
     slots: Option<MmapRegion>,
     /// The frames in `slots`, oldest first.
-    held: VecDeque<Range<usize>>,
+    staged_frames: VecDeque<Range<usize>>,
     holds_large_frame: bool,
     /// Frames since the tap was last empty.
-    backlog: usize,
+    backlog_frames: usize,
     /// The small frames that must still pass before the next batch.
-    backoff: usize,
+    backoff_frames: usize,
 }
 
 impl ReadAhead {
     /// Records a read from the tap, with the length of its frame if there was one.
-    pub(crate) fn observe(&mut self, bytes: Option<usize>) {
+    pub(crate) fn record_read(&mut self, bytes: Option<usize>) {
         match bytes {
-            None => self.backlog = 0,
+            None => self.backlog_frames = 0,
             Some(..=SMALL_FRAME_BYTES) => {
-                self.backlog = self.backlog.saturating_add(1);
-                self.backoff = self.backoff.saturating_sub(1);
+                self.backlog_frames = self.backlog_frames.saturating_add(1);
+                self.backoff_frames = self.backoff_frames.saturating_sub(1);
             }
-            Some(_) => self.backoff = SMALL_FRAMES_AFTER_LARGE,
+            Some(_) => self.backoff_frames = SMALL_FRAMES_AFTER_LARGE,
         }
     }
 
     /// Reads a batch if no frame is held and the recent reads suggest a backlog of small frames.
     pub(crate) fn refill(&mut self, ring: &mut Ring, tap: BorrowedFd<'_>) {
-        if !self.held.is_empty() || self.backlog < MIN_BACKLOG_FRAMES || self.backoff > 0 || !ring.is_usable() {
+        if !self.staged_frames.is_empty()
+            || self.backlog_frames < MIN_BACKLOG_FRAMES
+            || self.backoff_frames > 0
+            || !ring.is_usable()
+        {
             return;
         }
         self.slots = self.slots.take().or_else(map_slots);
@@ -60,14 +64,19 @@ impl ReadAhead {
         // The batch grows with the backlog, which bounds the share of reads that find nothing.
         let results = ring.read(
             tap,
-            slots.as_chunks_mut::<READ_BUFFER_BYTES>().0.iter_mut().map(|slot| &mut slot[..]).take(self.backlog / 2),
+            slots
+                .as_chunks_mut::<READ_BUFFER_BYTES>()
+                .0
+                .iter_mut()
+                .map(|slot| &mut slot[..])
+                .take(self.backlog_frames / 2),
         );
         // A frame can arrive between two reads, so a failed read does not end the batch. If the tap has failed
         // permanently, the next plain read reports that.
         for (start, result) in (0..).step_by(READ_BUFFER_BYTES).zip(results) {
             let bytes = usize::try_from(*result).ok().map(|bytes| bytes.min(READ_BUFFER_BYTES));
-            self.observe(bytes);
-            self.held.extend(bytes.map(|bytes| start..start + bytes));
+            self.record_read(bytes);
+            self.staged_frames.extend(bytes.map(|bytes| start..start + bytes));
             self.holds_large_frame |= bytes > Some(SMALL_FRAME_BYTES);
         }
     }
@@ -89,13 +98,13 @@ impl ReadAhead {
 
     /// Passes the oldest held frame to `take`, and removes it if that returns true. Returns whether it was removed.
     pub(crate) fn take_if(&mut self, take: impl FnOnce(&mut [u8]) -> bool) -> bool {
-        let (Some(frame), Some(slots)) = (self.held.front(), &self.slots) else { return false };
+        let (Some(frame), Some(slots)) = (self.staged_frames.front(), &self.slots) else { return false };
         // SAFETY: the frame lies within the mapping, and this is the only reference to it.
         if !take(unsafe { std::slice::from_raw_parts_mut(slots.as_ptr().add(frame.start), frame.len()) }) {
             return false;
         }
-        self.held.pop_front();
-        if self.held.is_empty() && std::mem::take(&mut self.holds_large_frame) {
+        self.staged_frames.pop_front();
+        if self.staged_frames.is_empty() && std::mem::take(&mut self.holds_large_frame) {
             self.slots = None;
         }
         true

@@ -30,15 +30,18 @@ pub(super) struct SavedMultiqueueNet {
 }
 
 impl SavedNet {
-    pub fn of(nic: &NetConfig, link_up: bool) -> Self {
+    pub fn new(nic: &NetConfig, link_up: bool) -> Self {
         Self { version: Version, mac: nic.mac, mtu: nic.mtu, link_up }
     }
 
     /// Checks that `nic` matches the saved NIC.
     pub fn check(&self, nic: &NetConfig) -> Result<(), DeviceError> {
-        let current = Self::of(nic, self.link_up);
+        let current = Self::new(nic, self.link_up);
         if *self != current {
-            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, current {current:?}") });
+            return Err(DeviceError::IncompatibleState {
+                device: DEVICE,
+                detail: format!("saved {self:?}, current {current:?}"),
+            });
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub(super) struct Steering {
     pub flows: FlowTable,
     staging: Vec<u8>,
     /// The length of the staged frame, with its header.
-    staged: Option<usize>,
+    staged_len: Option<usize>,
     /// When each full queue starts to lose frames.
     full_until: [Option<Instant>; MAX_PAIRS as usize],
     /// When the staged frame is dropped, if it is waiting for buffers.
@@ -34,7 +34,7 @@ pub(super) struct Steering {
 
 impl Steering {
     pub(crate) fn has_staged_frame(&self) -> bool {
-        self.staged.is_some()
+        self.staged_len.is_some()
     }
 
     /// Receives a bounded number of frames. `receivers` has an entry for each active pair.
@@ -70,7 +70,7 @@ impl Steering {
             if total_bytes >= BYTES_PER_PASS {
                 break;
             }
-            let len = match self.staged.take().map_or_else(|| self.read(tap), Ok) {
+            let len = match self.staged_len.take().map_or_else(|| self.read(tap), Ok) {
                 Ok(len) => len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(ReceiveResult::AwaitsFrame),
@@ -96,7 +96,7 @@ impl Steering {
             }
             let deadline = *self.full_until[pair].get_or_insert(now + FULL_QUEUE_TIMEOUT);
             if now < deadline {
-                (self.staged, self.deadline) = (Some(len), Some(deadline));
+                (self.staged_len, self.deadline) = (Some(len), Some(deadline));
                 return Ok(result);
             }
             metrics.rx_dropped.add(1);

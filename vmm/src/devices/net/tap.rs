@@ -28,13 +28,13 @@ pub(super) const READ_BUFFER_BYTES: usize = HEADER_BYTES + MAX_FRAME_BYTES + 1;
 #[derive(Debug, thiserror::Error)]
 pub enum TapError {
     #[error("{text:?} is not of the form ID=FD, with FD a descriptor above 2")]
-    Form { text: String },
+    InvalidFormat { text: String },
     #[error("NIC {nic}: no tap descriptor was passed; start the VMM with --tap-fd {nic}=FD")]
-    NotHandedOver { nic: String },
+    MissingDescriptor { nic: String },
     #[error("--tap-fd {nic}={fd}: this VM has no NIC {nic}")]
     NoSuchNic { nic: String, fd: RawFd },
     #[error("--tap-fd {nic}={fd}: the NIC already has the maximum of {MAX_PAIRS} tap descriptors")]
-    SecondTap { nic: String, fd: RawFd },
+    TooManyDescriptors { nic: String, fd: RawFd },
     #[error("--tap-fd {nic}={fd}: the descriptor was also passed for another purpose")]
     SharedDescriptor { nic: String, fd: RawFd },
     #[error("--tap-fd {nic}={fd}: the descriptor is not open")]
@@ -50,8 +50,10 @@ pub enum TapError {
         #[source]
         source: io::Error,
     },
-    #[error("NIC {nic}: {interface} cannot be used, because {why}; open it with IFF_TAP, IFF_NO_PI and IFF_VNET_HDR")]
-    WrongMode { nic: String, interface: String, why: &'static str },
+    #[error(
+        "NIC {nic}: {interface} cannot be used, because {reason}; open it with IFF_TAP, IFF_NO_PI and IFF_VNET_HDR"
+    )]
+    WrongMode { nic: String, interface: String, reason: &'static str },
     #[error("NIC {nic}: cannot configure {interface} for virtio-net")]
     Settings {
         nic: String,
@@ -66,7 +68,7 @@ pub enum TapError {
         source: io::Error,
     },
     #[error("NIC {nic}: the descriptors are not queues of one tap; open each on {interface} with IFF_MULTI_QUEUE")]
-    NotOneTap { nic: String, interface: String },
+    MixedTaps { nic: String, interface: String },
     #[error("NIC {nic}: {queues} tap descriptors were passed for {pairs} queue pairs; pass one, or one per pair")]
     QueueCount { nic: String, queues: usize, pairs: u16 },
 }
@@ -150,7 +152,7 @@ impl FromStr for TapFd {
     type Err = TapError;
 
     fn from_str(text: &str) -> Result<Self, TapError> {
-        let format_error = || TapError::Form { text: text.to_owned() };
+        let format_error = || TapError::InvalidFormat { text: text.to_owned() };
         let (nic, fd) = text.split_once('=').ok_or_else(format_error)?;
         let fd = fd.parse().ok().filter(|fd| *fd >= FIRST_NON_STDIO_FD).ok_or_else(format_error)?;
         if nic.is_empty() { Err(format_error()) } else { Ok(Self { nic: nic.to_owned(), fd }) }
@@ -171,7 +173,7 @@ pub fn adopt_all(
             return Err(TapError::NoSuchNic { nic: name(), fd });
         }
         if tap_fds[..index].iter().filter(|earlier| earlier.nic == *nic).count() >= usize::from(MAX_PAIRS) {
-            return Err(TapError::SecondTap { nic: name(), fd });
+            return Err(TapError::TooManyDescriptors { nic: name(), fd });
         }
         if !descriptors.insert(fd) {
             return Err(TapError::SharedDescriptor { nic: name(), fd });
@@ -204,7 +206,7 @@ impl KernelTap {
     pub fn adopt_queues(nic: &str, mut descriptors: Vec<OwnedFd>) -> Result<Self, TapError> {
         let nic_id = || nic.to_owned();
         let first = match descriptors.len() {
-            0 => return Err(TapError::NotHandedOver { nic: nic_id() }),
+            0 => return Err(TapError::MissingDescriptor { nic: nic_id() }),
             1 => return Self::adopt(nic, descriptors.remove(0)),
             queues if queues > usize::from(MAX_PAIRS) => {
                 return Err(TapError::QueueCount { nic: nic_id(), queues, pairs: MAX_PAIRS });
@@ -218,7 +220,7 @@ impl KernelTap {
             let (interface, flags) =
                 attached_interface(fd).map_err(|source| TapError::NotATap { nic: nic_id(), source })?;
             if interface != tap.interface || flags & libc::IFF_MULTI_QUEUE == 0 {
-                return Err(TapError::NotOneTap { nic: nic_id(), interface: tap.interface });
+                return Err(TapError::MixedTaps { nic: nic_id(), interface: tap.interface });
             }
             set_nonblocking(fd).map_err(|source| TapError::Settings { nic: nic_id(), interface, source })?;
             attached |= QueueSet::from(flags & libc::IFF_DETACH_QUEUE == 0) << queue;
@@ -231,15 +233,15 @@ impl KernelTap {
     pub fn adopt(nic: &str, fd: OwnedFd) -> Result<Self, TapError> {
         let (interface, flags) =
             attached_interface(&fd).map_err(|source| TapError::NotATap { nic: nic.to_owned(), source })?;
-        let why = if flags & libc::IFF_TAP == 0 {
+        let reason = if flags & libc::IFF_TAP == 0 {
             Some("it is a tun and carries no Ethernet frames")
         } else if flags & libc::IFF_VNET_HDR == 0 {
             Some("its frames come without a virtio header")
         } else {
             None
         };
-        if let Some(why) = why {
-            return Err(TapError::WrongMode { nic: nic.to_owned(), interface, why });
+        if let Some(reason) = reason {
+            return Err(TapError::WrongMode { nic: nic.to_owned(), interface, reason });
         }
         let tap = Self { fd, nic: nic.to_owned(), interface, queues: None };
         tap.set_up().map_err(|source| TapError::Settings {
@@ -254,7 +256,7 @@ impl KernelTap {
         set_nonblocking(&self.fd)?;
         let header_bytes = HEADER_BYTES as c_int;
         // SAFETY: the kernel reads one int.
-        check(unsafe { libc::ioctl(self.fd.as_raw_fd(), libc::TUNSETVNETHDRSZ, &header_bytes) })?;
+        check_errno(unsafe { libc::ioctl(self.fd.as_raw_fd(), libc::TUNSETVNETHDRSZ, &header_bytes) })?;
         self.set_offloads(Offloads::NONE)
     }
 
@@ -297,7 +299,7 @@ fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
     Ok(fcntl_setfl(fd, fcntl_getfl(fd)? | OFlags::NONBLOCK)?)
 }
 
-pub(super) fn check(result: c_int) -> io::Result<()> {
+pub(super) fn check_errno(result: c_int) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
@@ -306,7 +308,7 @@ pub(super) fn attached_interface(fd: &OwnedFd) -> io::Result<(String, c_int)> {
     // SAFETY: all zeros are a valid ifreq.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     // SAFETY: the kernel writes one ifreq.
-    check(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNGETIFF, &mut request) })?;
+    check_errno(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNGETIFF, &mut request) })?;
     let name: [u8; libc::IFNAMSIZ] = request.ifr_name.map(|c: c_char| c as u8);
     let name = CStr::from_bytes_until_nul(&name).map(CStr::to_string_lossy).unwrap_or_default();
     // SAFETY: TUNGETIFF fills the flags.
@@ -341,7 +343,7 @@ impl Tap for KernelTap {
         .filter_map(|(is_enabled, flag)| is_enabled.then_some(flag))
         .sum();
         // SAFETY: the argument is a number.
-        check(unsafe { libc::ioctl(self.fd.as_raw_fd(), libc::TUNSETOFFLOAD, libc::c_ulong::from(flags)) })
+        check_errno(unsafe { libc::ioctl(self.fd.as_raw_fd(), libc::TUNSETOFFLOAD, libc::c_ulong::from(flags)) })
     }
 
     fn descriptor(&self) -> BorrowedFd<'_> {
@@ -410,17 +412,17 @@ mod tests {
     fn the_argument_names_a_nic_and_a_descriptor() {
         assert_eq!("lan=7".parse::<TapFd>().unwrap(), tap_fd("lan", 7));
         for wrong in ["lan", "lan=", "=7", "lan=seven", "lan=-1", "lan=2", "lan=99999999999"] {
-            assert!(matches!(wrong.parse::<TapFd>(), Err(TapError::Form { .. })), "{wrong}");
+            assert!(matches!(wrong.parse::<TapFd>(), Err(TapError::InvalidFormat { .. })), "{wrong}");
         }
     }
 
     #[test]
     fn nics_and_taps_match_one_to_one() {
         let error_for = |ids: &[&str], handed: &[TapFd]| adopt_all(&nics(ids), handed, Some(5)).unwrap_err();
-        assert!(matches!(error_for(&["lan"], &[]), TapError::NotHandedOver { .. }));
+        assert!(matches!(error_for(&["lan"], &[]), TapError::MissingDescriptor { .. }));
         assert!(matches!(error_for(&["lan"], &[tap_fd("dmz", 900)]), TapError::NoSuchNic { fd: 900, .. }));
         let nine: Vec<_> = (900..909).map(|fd| tap_fd("lan", fd)).collect();
-        assert!(matches!(error_for(&["lan"], &nine), TapError::SecondTap { fd: 908, .. }));
+        assert!(matches!(error_for(&["lan"], &nine), TapError::TooManyDescriptors { fd: 908, .. }));
         let same = [tap_fd("lan", 900), tap_fd("dmz", 900)];
         assert!(matches!(error_for(&["lan", "dmz"], &same), TapError::SharedDescriptor { fd: 900, .. }));
         assert!(matches!(error_for(&["lan"], &[tap_fd("lan", 5)]), TapError::SharedDescriptor { fd: 5, .. }));

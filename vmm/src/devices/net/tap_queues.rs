@@ -65,7 +65,7 @@ fn set_queue(descriptor: &OwnedFd, attach: bool) -> io::Result<()> {
     let flag = if attach { libc::IFF_ATTACH_QUEUE } else { libc::IFF_DETACH_QUEUE };
     request.ifr_ifru.ifru_flags = flag as libc::c_short;
     // SAFETY: the kernel reads one ifreq.
-    super::tap::check(unsafe { libc::ioctl(descriptor.as_raw_fd(), libc::TUNSETQUEUE, &request) })
+    super::tap::check_errno(unsafe { libc::ioctl(descriptor.as_raw_fd(), libc::TUNSETQUEUE, &request) })
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -96,8 +96,8 @@ impl ChangeLimiter {
             (0, missing) => (missing.trailing_zeros(), true),
             (unused, _) => (unused.ilog2(), false),
         };
-        self.bucket.fill(now);
-        let delay = self.bucket.wait(1);
+        self.bucket.refill(now);
+        let delay = self.bucket.delay_for(1);
         if !delay.is_zero() {
             return QueueChangeStep::Wait(delay);
         }

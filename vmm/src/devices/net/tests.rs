@@ -37,7 +37,7 @@ pub(super) const SEGMENTS: FrameHeader = FrameHeader {
     gso_size: 1448,
     checksum_start: 34,
     checksum_offset: 16,
-    buffers: 0,
+    num_buffers: 0,
 };
 pub(super) const PLAIN: FrameHeader = FrameHeader {
     flags: 0,
@@ -46,7 +46,7 @@ pub(super) const PLAIN: FrameHeader = FrameHeader {
     gso_size: 0,
     checksum_start: 0,
     checksum_offset: 0,
-    buffers: 0,
+    num_buffers: 0,
 };
 
 /// A fake tap: one end of a socket pair that preserves message boundaries.
@@ -166,7 +166,7 @@ impl Guest {
     }
 
     pub(super) fn pause(&self) {
-        self.gate.shut(StopReason::Requested);
+        self.gate.close(StopReason::Requested);
         assert!(self.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     }
 
@@ -270,7 +270,7 @@ impl Guest {
         let at = self.offer(2048);
         let into = frame(77, 9);
         self.send(PLAIN, &into);
-        assert_eq!(self.take(&[at]), (FrameHeader { buffers: 1, ..PLAIN }, into));
+        assert_eq!(self.take(&[at]), (FrameHeader { num_buffers: 1, ..PLAIN }, into));
     }
 }
 
@@ -307,7 +307,7 @@ fn a_frame_for_the_guest_arrives_in_its_buffer() {
     let at = guest.offer(1536);
     let sent = frame(1400, 3);
     guest.send(PLAIN, &sent);
-    assert_eq!(guest.take(&[at]), (FrameHeader { buffers: 1, ..PLAIN }, sent));
+    assert_eq!(guest.take(&[at]), (FrameHeader { num_buffers: 1, ..PLAIN }, sent));
     let metrics = guest.handle.metrics();
     assert_eq!((metrics.rx_frames.get(), metrics.rx_bytes.get(), metrics.rx_dropped.get()), (1, 1400, 0));
     guest.driver.wait("the interrupt", |driver| driver.interrupts(RX) == 1);
@@ -320,7 +320,7 @@ fn a_long_frame_fills_several_buffers() {
     let sent = frame(65000, 4);
     guest.send(SEGMENTS, &sent);
     let (header, received) = guest.take(&buffers[..43]);
-    assert_eq!(header, FrameHeader { buffers: 43, ..SEGMENTS });
+    assert_eq!(header, FrameHeader { num_buffers: 43, ..SEGMENTS });
     assert_eq!(received, sent);
     // The unused buffers receive the next frame.
     let next = frame(100, 5);
@@ -357,7 +357,7 @@ fn a_frame_that_finds_too_few_buffers_waits_for_more_and_is_whole() {
     assert!(guest.driver.try_used(RX).is_none());
     at.push(guest.offer(1536));
     let (header, received) = guest.take(&at);
-    assert_eq!((header.buffers, received), (3, sent));
+    assert_eq!((header.num_buffers, received), (3, sent));
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn without_mergeable_buffers_a_frame_has_one_or_is_dropped() {
     let short = frame(900, 10);
     guest.send(PLAIN, &short);
     let (header, received) = guest.take(&at[..1]);
-    assert_eq!((header.buffers, received), (1, short));
+    assert_eq!((header.num_buffers, received), (1, short));
     assert_eq!(guest.handle.metrics().rx_dropped.get(), 1);
 }
 
@@ -376,7 +376,7 @@ fn without_mergeable_buffers_a_frame_has_one_or_is_dropped() {
 fn a_paused_guest_neither_sends_nor_receives() {
     let mut guest = Guest::started();
     let at = guest.offer(1536);
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let sent = frame(500, 11);
     guest.send(PLAIN, &sent);
@@ -553,11 +553,11 @@ fn unfilled_buffers_migrate_with_the_guest() {
     let mut guest = migrated(guest, config(), &early).unwrap();
     guest.wait_served();
     // A frame that arrived during the migration is delivered.
-    assert_eq!(guest.take(&at[1..2]), (FrameHeader { buffers: 1, ..PLAIN }, early));
+    assert_eq!(guest.take(&at[1..2]), (FrameHeader { num_buffers: 1, ..PLAIN }, early));
     for (i, at) in at[2..].iter().enumerate() {
         let sent = frame(80, 31 + i as u8);
         guest.send(PLAIN, &sent);
-        assert_eq!(guest.take(&[*at]), (FrameHeader { buffers: 1, ..PLAIN }, sent));
+        assert_eq!(guest.take(&[*at]), (FrameHeader { num_buffers: 1, ..PLAIN }, sent));
     }
     guest.assert_both_directions_work();
     assert_eq!(guest.offloads(), [ALL], "the offloads negotiated before the migration");
@@ -625,7 +625,7 @@ fn migration_to_a_different_nic_is_rejected() {
 #[test]
 fn the_offered_features_are_fixed_by_the_machine_type() {
     let guest = guest();
-    assert_eq!(guest.driver.offered(), FEATURES | TRANSPORT_FEATURES);
+    assert_eq!(guest.driver.device_features(), FEATURES | TRANSPORT_FEATURES);
     // MAC, MTU, status, checksums and segments both ways, mergeable buffers: no queue pairs, no control queue, no UFO, no USO.
     assert_eq!(FEATURES, 0x1_bbab);
     let mac: Vec<u8> = (0..6).map(|i| guest.driver.read(0x2000 + i, 1) as u8).collect();

@@ -21,7 +21,7 @@ use super::pair_threads::{PairTaps, PairThreads};
 use super::tap::Tap;
 use crate::cpu::gate::RunGate;
 use crate::event_notifier::{EventNotifier, readable};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition};
 use crate::virtio::{DeviceQueue, QueueError, VirtioInterrupt};
@@ -33,14 +33,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_ERROR_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) enum Command {
-    Activate(Box<Start>),
+    Activate(Box<ActivationParameters>),
     ActivateMultiqueue(Box<(Multiqueue, Driver)>),
     /// Serve an emulated NIC instead of virtqueues.
     Attach(Box<dyn EmulatedNic>),
     /// A device reset, with its sequence number.
     Reset(u64),
     Positions(Sender<Option<Vec<QueuePosition>>>),
-    Link(bool),
+    SetLink(bool),
     /// A saved state was restored.
     Restored {
         link_up: bool,
@@ -49,10 +49,10 @@ pub(super) enum Command {
 }
 
 /// The queues and features that the driver has configured.
-pub(super) struct Start {
+pub(super) struct ActivationParameters {
     pub receive: DeviceQueue,
     pub transmit: DeviceQueue,
-    pub agreed: NegotiatedParameters,
+    pub negotiated: NegotiatedParameters,
     pub driver: Driver,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Driver {
 }
 
 /// The command channel to the NIC thread, and the state shared with it.
-pub(super) struct Link {
+pub(super) struct ThreadLink {
     commands: Mutex<Sender<Command>>,
     wake: Arc<EventNotifier>,
     metrics: Arc<NetMetrics>,
@@ -74,7 +74,7 @@ pub(super) struct Link {
     resets_done: AtomicU64,
 }
 
-impl Link {
+impl ThreadLink {
     pub(super) fn send(&self, command: Command) -> Result<(), DeviceError> {
         // The senders bound the channel: the transport waits for a reset before it activates again, and other commands
         // are rare.
@@ -105,7 +105,7 @@ impl Link {
     pub(super) fn positions(&self) -> Result<Option<Vec<QueuePosition>>, DeviceError> {
         let (reply, positions) = channel();
         self.send(Command::Positions(reply))?;
-        positions.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: DEVICE })
+        positions.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoResponse { device: DEVICE })
     }
 
     pub(super) fn is_link_up(&self) -> bool {
@@ -118,7 +118,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for ThreadLink {
     fn drop(&mut self) {
         // The response is ignored.
         let _ = self.send(Command::Stop(channel().0));
@@ -131,13 +131,13 @@ pub(super) fn start(
     tap: Box<dyn Tap>,
     pair_taps: Option<PairTaps>,
     gate: Arc<RunGate>,
-) -> Result<Arc<Link>, NetError> {
+) -> Result<Arc<ThreadLink>, NetError> {
     let thread_error = |source| NetError::Thread { nic: name.to_owned(), source };
     let metrics = Arc::new(NetMetrics::default());
     let (commands, receiver) = channel();
     let wake = Arc::new(EventNotifier::new().map_err(thread_error)?);
     gate.notify_when_open(&wake);
-    let link = Arc::new(Link {
+    let link = Arc::new(ThreadLink {
         commands: Mutex::new(commands),
         wake: Arc::clone(&wake),
         metrics: Arc::clone(&metrics),
@@ -153,12 +153,12 @@ pub(super) fn start(
         name: name.to_owned(),
         engine,
         gate,
-        received: receiver,
+        commands: receiver,
         wake,
         link: Arc::downgrade(&link),
         driver: None,
     };
-    Role::Nic.spawn(name, move || thread.run()).map_err(thread_error)?;
+    ThreadRole::Nic.spawn(name, move || thread.run()).map_err(thread_error)?;
     Ok(link)
 }
 
@@ -177,9 +177,9 @@ struct NicThread {
     name: String,
     engine: Engine,
     gate: Arc<RunGate>,
-    received: Receiver<Command>,
+    commands: Receiver<Command>,
     wake: Arc<EventNotifier>,
-    link: Weak<Link>,
+    link: Weak<ThreadLink>,
     driver: Option<Driver>,
 }
 
@@ -189,14 +189,14 @@ impl NicThread {
         let mut waits = Some(WaitConditions::default());
         loop {
             // Each pass checks all queues regardless of notifications, so a busy thread need not poll.
-            if !waits.as_ref().is_some_and(|waits| waits.more) {
+            if !waits.as_ref().is_some_and(|waits| waits.has_more_work) {
                 self.wait(waits.as_ref());
             }
             if let Some(waiter) = self.handle_commands() {
                 self.shut_down(waiter);
                 return;
             }
-            waits = self.pass();
+            waits = self.run_pass();
             if let Some(threads) = &mut self.engine.pair_threads {
                 threads.update_tap_queues();
             }
@@ -204,7 +204,7 @@ impl NicThread {
     }
 
     /// Transfers frames if the guest may run.
-    fn pass(&mut self) -> Option<WaitConditions> {
+    fn run_pass(&mut self) -> Option<WaitConditions> {
         let gate = Arc::clone(&self.gate);
         let gate_guard = gate.try_enter()?;
         let serve_result = self.engine.serve();
@@ -270,7 +270,7 @@ impl NicThread {
     /// Handles the queued commands. Returns `Some` if the thread must exit, with the sender to notify, if any.
     fn handle_commands(&mut self) -> Option<Option<Sender<()>>> {
         loop {
-            let command = self.received.try_recv();
+            let command = self.commands.try_recv();
             // A save must include the faults that occurred before it was requested.
             self.handle_pair_faults();
             match command {
@@ -285,7 +285,7 @@ impl NicThread {
     fn handle_command(&mut self, command: Command) {
         match command {
             Command::Activate(start) => {
-                let Start { receive, transmit, agreed: negotiated, driver } = *start;
+                let ActivationParameters { receive, transmit, negotiated, driver } = *start;
                 self.engine.activate(receive, transmit, negotiated);
                 self.driver = Some(driver);
             }
@@ -310,7 +310,7 @@ impl NicThread {
                 // Sending fails if the caller has timed out.
                 let _ = reply.send(self.engine.all_positions());
             }
-            Command::Link(up) => {
+            Command::SetLink(up) => {
                 self.engine.set_link(up);
                 self.notify_link_change(up);
             }
@@ -357,7 +357,7 @@ impl NicThread {
 /// The handle for controlling a NIC. The machine has one per NIC.
 pub struct NetHandle {
     pub(super) config: NetConfig,
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<ThreadLink>,
 }
 
 impl NetHandle {
@@ -376,7 +376,7 @@ impl NetHandle {
 
     /// Sets the link up or down and notifies the guest. No frame passes while the link is down.
     pub fn set_link(&self, up: bool) -> Result<(), DeviceError> {
-        self.link.send(Command::Link(up))
+        self.link.send(Command::SetLink(up))
     }
 
     /// Stops the thread. On success this NIC no longer accesses its tap, so the next machine may use it.
@@ -388,7 +388,7 @@ impl NetHandle {
         match stopped.recv_timeout(RESPONSE_TIMEOUT) {
             // A disconnected channel means that the thread was already exiting.
             Ok(()) | Err(RecvTimeoutError::Disconnected) => Ok(()),
-            Err(RecvTimeoutError::Timeout) => Err(DeviceError::NoAnswer { device: DEVICE }),
+            Err(RecvTimeoutError::Timeout) => Err(DeviceError::NoResponse { device: DEVICE }),
         }
     }
 }

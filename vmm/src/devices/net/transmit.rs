@@ -29,19 +29,19 @@ pub(crate) enum TransmitResult {
     /// The ring is empty; the doorbell is enabled.
     AwaitsFrames,
     /// The tap has no space for the next frame.
-    AwaitsRoom,
+    AwaitsWritableTap,
     /// The tap has failed permanently.
     TapGone(io::Error),
 }
 
 pub(crate) struct Transmitter {
     queue: DeviceQueue,
-    agreed: NegotiatedParameters,
+    negotiated: NegotiatedParameters,
     /// Popped chains in ring order. Between passes, these are the frames that could not be written to the tap yet.
-    held: Vec<Chain>,
+    pending_chains: Vec<Chain>,
     /// The remaining fields are reused for each batch, to avoid allocations.
     frames: Vec<Frame>,
-    list: HostBuffers,
+    iovecs: HostBuffers,
     results: Vec<io::Result<()>>,
     used: Vec<(u16, u32)>,
 }
@@ -60,14 +60,14 @@ struct Frame {
 
 impl Transmitter {
     pub(crate) fn new(queue: DeviceQueue, negotiated: NegotiatedParameters) -> Self {
-        let (held, frames, list, results, used) = Default::default();
-        Self { queue, agreed: negotiated, held, frames, list, results, used }
+        let (pending_chains, frames, iovecs, results, used) = Default::default();
+        Self { queue, negotiated, pending_chains, frames, iovecs, results, used }
     }
 
     /// The position to resume from: held frames count as not yet popped.
     pub(crate) fn position(&self) -> QueuePosition {
         let position = self.queue.position();
-        QueuePosition { next_avail: position.next_avail.wrapping_sub(self.held.len() as u16), ..position }
+        QueuePosition { next_avail: position.next_avail.wrapping_sub(self.pending_chains.len() as u16), ..position }
     }
 
     /// Sends a bounded number of frames. Without a tap they are dropped.
@@ -83,17 +83,17 @@ impl Transmitter {
         observer: Option<Observer<'_>>,
     ) -> Result<TransmitResult, QueueError> {
         self.queue.disable_doorbell()?;
-        let is_ring_empty = self.fetch(observer)?;
+        let is_ring_empty = self.fetch_chains(observer)?;
         self.frames.clear();
         self.results.clear();
-        if let Some(tap) = tap.filter(|_| !self.held.is_empty()) {
+        if let Some(tap) = tap.filter(|_| !self.pending_chains.is_empty()) {
             self.validate()?;
             self.write(tap);
         }
         Ok(match self.complete(metrics)? {
             Some(error) if is_gone(&error) => TransmitResult::TapGone(error),
-            Some(_) => TransmitResult::AwaitsRoom,
-            None if is_ring_empty && self.held.is_empty() && !self.queue.enable_doorbell()? => {
+            Some(_) => TransmitResult::AwaitsWritableTap,
+            None if is_ring_empty && self.pending_chains.is_empty() && !self.queue.enable_doorbell()? => {
                 TransmitResult::AwaitsFrames
             }
             None => TransmitResult::More,
@@ -101,9 +101,9 @@ impl Transmitter {
     }
 
     /// Pops chains until the batch is full. Returns true if the ring became empty first.
-    fn fetch(&mut self, mut observer: Option<Observer<'_>>) -> Result<bool, QueueError> {
-        let mut bytes: u64 = self.held.iter().map(|chain| chain.readable.len()).sum();
-        while self.held.len() < MAX_BATCH && bytes < BYTES_PER_BATCH {
+    fn fetch_chains(&mut self, mut observer: Option<Observer<'_>>) -> Result<bool, QueueError> {
+        let mut bytes: u64 = self.pending_chains.iter().map(|chain| chain.readable.len()).sum();
+        while self.pending_chains.len() < MAX_BATCH && bytes < BYTES_PER_BATCH {
             let Some(chain) = self.queue.pop()? else {
                 return Ok(true);
             };
@@ -111,35 +111,37 @@ impl Transmitter {
                 let mut prefix = [0; HEADER_BYTES + FLOW_PREFIX_BYTES];
                 let len = chain.readable.len().min(prefix.len() as u64) as usize;
                 if chain.readable.read(self.queue.memory(), &mut prefix[..len]) {
-                    observer(prefix.get(self.agreed.header_bytes..len).unwrap_or_default());
+                    observer(prefix.get(self.negotiated.header_bytes..len).unwrap_or_default());
                 }
             }
             bytes += chain.readable.len();
-            self.held.push(chain);
+            self.pending_chains.push(chain);
         }
         Ok(false)
     }
 
     /// Returns the frame length without the header, if it is valid.
     fn frame_bytes(&self, chain: &Chain) -> Option<usize> {
-        let bytes = chain.readable.len().checked_sub(self.agreed.header_bytes as u64)?;
+        let bytes = chain.readable.len().checked_sub(self.negotiated.header_bytes as u64)?;
         let bytes = usize::try_from(bytes).ok()?;
         (MIN_FRAME_BYTES..=MAX_FRAME_BYTES).contains(&bytes).then_some(bytes)
     }
 
     /// Fills `frames` and `list` from the held chains that have a valid length and header.
     fn validate(&mut self) -> Result<(), QueueError> {
-        let (index, memory, header_bytes) = (self.queue.index(), self.queue.memory(), self.agreed.header_bytes);
-        self.list.0.clear();
-        for (chain_index, chain) in self.held.iter().enumerate() {
+        let (index, memory, header_bytes) = (self.queue.index(), self.queue.memory(), self.negotiated.header_bytes);
+        self.iovecs.0.clear();
+        for (chain_index, chain) in self.pending_chains.iter().enumerate() {
             let Some(bytes) = self.frame_bytes(chain) else { continue };
             let copy_failed = || QueueError::Chain { index, source: ChainError::Copy { head: chain.head } };
             let mut header = [0; HEADER_BYTES];
             if !chain.readable.read(memory, &mut header[..header_bytes]) {
                 return Err(copy_failed());
             }
-            let Ok(header) = FrameHeader::decode(&header).toward_host(self.agreed.from_guest, bytes) else { continue };
-            let iovecs = &mut self.list.0;
+            let Ok(header) = FrameHeader::decode(&header).validate_from_guest(self.negotiated.from_guest, bytes) else {
+                continue;
+            };
+            let iovecs = &mut self.iovecs.0;
             let start = iovecs.len();
             // `write` sets the address, when `frames` no longer moves.
             iovecs.push(libc::iovec { iov_base: std::ptr::null_mut(), iov_len: HEADER_BYTES });
@@ -159,11 +161,11 @@ impl Transmitter {
     /// Writes `frames`, and fills `results`.
     fn write(&mut self, tap: &dyn Tap) {
         for frame in &self.frames {
-            self.list.0[frame.buffers.start].iov_base = frame.header.as_ptr().cast_mut().cast();
+            self.iovecs.0[frame.buffers.start].iov_base = frame.header.as_ptr().cast_mut().cast();
         }
         let mut lists: [&[libc::iovec]; MAX_BATCH] = [&[]; MAX_BATCH];
         for (list, frame) in lists.iter_mut().zip(&self.frames) {
-            *list = &self.list.0[frame.buffers.clone()];
+            *list = &self.iovecs.0[frame.buffers.clone()];
         }
         // SAFETY: `frames` holds the headers, and the queue keeps guest memory mapped.
         unsafe { tap.write_frames(&lists[..self.frames.len()], &mut self.results) };
@@ -176,7 +178,7 @@ impl Transmitter {
     /// a later one was sent or rejected.
     fn complete(&mut self, metrics: &NetMetrics) -> Result<Option<io::Error>, QueueError> {
         let finished_frames = self.results.iter().rposition(|result| !is_unsent(result)).map_or(0, |last| last + 1);
-        let finished_chains = self.frames.get(finished_frames).map_or(self.held.len(), |frame| frame.chain);
+        let finished_chains = self.frames.get(finished_frames).map_or(self.pending_chains.len(), |frame| frame.chain);
         if finished_chains > 0 {
             let outcomes = self.frames.iter().zip(&self.results[..finished_frames]);
             let sent_sizes = outcomes.filter(|(_, result)| result.is_ok()).map(|(frame, _)| frame.bytes as u64);
@@ -187,7 +189,7 @@ impl Transmitter {
             metrics.tx_refused.add(finished_frames as u64 - frames);
             metrics.tx_dropped.add((finished_chains - finished_frames) as u64);
             self.used.clear();
-            self.used.extend(self.held.drain(..finished_chains).map(|chain| (chain.head, 0)));
+            self.used.extend(self.pending_chains.drain(..finished_chains).map(|chain| (chain.head, 0)));
             self.queue.complete_batch(&self.used)?;
             self.queue.notify()?;
         }

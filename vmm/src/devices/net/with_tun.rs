@@ -97,7 +97,7 @@ impl Host {
     }
 
     /// Opens a packet socket on the tap, with a virtio header before each frame.
-    fn frames(&self) -> OwnedFd {
+    fn packet_socket(&self) -> OwnedFd {
         let protocol = (libc::ETH_P_IP as u16).to_be();
         let frames = socket(libc::AF_PACKET, libc::SOCK_RAW | libc::SOCK_NONBLOCK, c_int::from(protocol));
         let enable: c_int = 1;
@@ -121,7 +121,7 @@ impl Host {
     }
 
     /// Deletes the tap.
-    fn delete(&self) {
+    fn delete_tap(&self) {
         let netlink = socket(libc::AF_NETLINK, libc::SOCK_RAW, libc::NETLINK_ROUTE);
         let mut message = [0u8; 32];
         message[..4].copy_from_slice(&32u32.to_ne_bytes());
@@ -141,7 +141,7 @@ fn address(ip: Ipv4Addr) -> libc::sockaddr {
 }
 
 /// The RFC 1071 checksum, not complemented.
-fn total(bytes: &[u8], start: u16) -> u16 {
+fn ones_complement_sum(bytes: &[u8], start: u16) -> u16 {
     let words = bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
     let mut total = words.sum::<u32>() + u32::from(start);
     while total >> 16 != 0 {
@@ -153,7 +153,7 @@ fn total(bytes: &[u8], start: u16) -> u16 {
 /// The pseudo-header checksum, which a sender leaves in the field for checksum offload.
 fn pseudo_header_checksum(from: Ipv4Addr, to: Ipv4Addr, protocol: u8, len: usize) -> u16 {
     let rest = [0, protocol, (len >> 8) as u8, len as u8];
-    total(&[&from.octets()[..], &to.octets(), &rest].concat(), 0)
+    ones_complement_sum(&[&from.octets()[..], &to.octets(), &rest].concat(), 0)
 }
 
 /// An IPv4 packet in a frame. `transport` has its header and checksum.
@@ -162,7 +162,7 @@ fn packet(to: (MacAddr, Ipv4Addr), from: (MacAddr, Ipv4Addr), protocol: u8, tran
     ip[2..4].copy_from_slice(&((20 + transport.len()) as u16).to_be_bytes());
     ip.extend(from.1.octets());
     ip.extend(to.1.octets());
-    let checksum = !total(&ip, 0);
+    let checksum = !ones_complement_sum(&ip, 0);
     ip[10..12].copy_from_slice(&checksum.to_be_bytes());
     [&to.0.octets()[..], &from.0.octets(), &[8, 0], &ip, transport].concat()
 }
@@ -227,7 +227,7 @@ impl Guest {
                 self.next += 1;
                 remaining_buffers -= 1;
                 if bytes.len() == len as usize {
-                    remaining_buffers = FrameHeader::decode(bytes[..HEADER_BYTES].try_into().unwrap()).buffers - 1;
+                    remaining_buffers = FrameHeader::decode(bytes[..HEADER_BYTES].try_into().unwrap()).num_buffers - 1;
                 }
             }
             let header = FrameHeader::decode(bytes[..HEADER_BYTES].try_into().unwrap());
@@ -258,7 +258,7 @@ fn a_guest_with_checksum_offload_gets_partial_checksums() {
     let mut guest = guest(u64::MAX);
     host_socket().send_to(&payload(600), (GUEST_IP, 9)).unwrap();
     let (header, frame) = guest.receive(UDP);
-    let expected = FrameHeader { flags: 1, checksum_start: 34, checksum_offset: 6, buffers: 1, ..PLAIN };
+    let expected = FrameHeader { flags: 1, checksum_start: 34, checksum_offset: 6, num_buffers: 1, ..PLAIN };
     assert_eq!(header, expected);
     let partial_checksum = u16::from_be_bytes([frame[40], frame[41]]);
     assert_eq!(
@@ -274,8 +274,8 @@ fn a_guest_without_checksum_offload_gets_full_checksums() {
     let mut guest = guest(!(1 << VIRTIO_NET_F_GUEST_CSUM));
     host_socket().send_to(&payload(600), (GUEST_IP, 9)).unwrap();
     let (header, frame) = guest.receive(UDP);
-    assert_eq!(header, FrameHeader { buffers: 1, ..PLAIN });
-    assert_eq!(total(&frame[34..], pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 608)), 0xffff);
+    assert_eq!(header, FrameHeader { num_buffers: 1, ..PLAIN });
+    assert_eq!(ones_complement_sum(&frame[34..], pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 608)), 0xffff);
 }
 
 #[test]
@@ -299,11 +299,11 @@ fn the_host_completes_a_checksum_of_the_guest() {
 fn a_guest_with_tso_gets_unsegmented_frames() {
     let mut guest = guest(u64::MAX);
     let sent = packet((GUEST_MAC, GUEST_IP), (guest.host.mac, HOST_IP), TCP, &tcp(HOST_IP, GUEST_IP, &payload(20_000)));
-    send_segments(&guest.host.frames(), &sent);
+    send_segments(&guest.host.packet_socket(), &sent);
     let (header, frame) = guest.receive(TCP);
     assert_eq!((header.gso_type, header.gso_size, header.flags), (1, 1448, 1));
     // 20066 bytes in buffers of 2048.
-    assert_eq!(header.buffers, 10);
+    assert_eq!(header.num_buffers, 10);
     assert!(frame == sent, "{} bytes, not {}", frame.len(), sent.len());
 }
 
@@ -311,11 +311,11 @@ fn a_guest_with_tso_gets_unsegmented_frames() {
 fn a_guest_without_tso_gets_segmented_frames() {
     let mut guest = guest(!(1 << VIRTIO_NET_F_GUEST_TSO4));
     let sent = packet((GUEST_MAC, GUEST_IP), (guest.host.mac, HOST_IP), TCP, &tcp(HOST_IP, GUEST_IP, &payload(20_000)));
-    send_segments(&guest.host.frames(), &sent);
+    send_segments(&guest.host.packet_socket(), &sent);
     let mut received: Vec<u8> = Vec::new();
     while received.len() < 20_000 {
         let (header, frame) = guest.receive(TCP);
-        assert_eq!((header.gso_type, header.buffers), (0, 1));
+        assert_eq!((header.gso_type, header.num_buffers), (0, 1));
         assert!(frame.len() <= 1514);
         received.extend(&frame[54..]);
     }
@@ -333,7 +333,7 @@ fn send_segments(frames: &OwnedFd, frame: &[u8]) {
 #[test]
 fn segments_of_the_guest_reach_the_host_as_one() {
     let mut guest = guest(u64::MAX);
-    let frames = guest.host.frames();
+    let frames = guest.host.packet_socket();
     let sent = packet((guest.host.mac, HOST_IP), (GUEST_MAC, GUEST_IP), TCP, &tcp(GUEST_IP, HOST_IP, &payload(30_000)));
     guest.transmit(SEGMENTS, &sent);
     let mut bytes = vec![0u8; 1 << 17];
@@ -360,7 +360,7 @@ fn frames_from_a_pause_pass_in_order_after_it() {
     let socket = host_socket();
     let port = socket.local_addr().unwrap().port();
     let (to, from) = ((guest.host.mac, HOST_IP), (GUEST_MAC, GUEST_IP));
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let lengths = 100..140;
     for len in lengths.clone() {
@@ -383,7 +383,7 @@ fn frames_from_a_pause_pass_in_order_after_it() {
 fn deleting_the_tap_takes_the_link_down() {
     let guest = guest(u64::MAX);
     assert!(guest.handle.is_link_up());
-    guest.host.delete();
+    guest.host.delete_tap();
     guest.driver.wait("the link", |_| !guest.handle.is_link_up());
     assert_eq!(guest.driver.read(0x2006, 2), 0);
     assert!(!guest.driver.needs_reset());

@@ -76,15 +76,19 @@ pub struct Effect {
 #[serde(deny_unknown_fields)]
 pub struct Controller {
     mode: u8,
-    outputs: u8,
+    #[serde(rename = "outputs")]
+    output_port: u8,
     /// The byte at port 0x60, followed by its source while it is unread.
     data: u8,
-    waiting: Option<Source>,
+    #[serde(rename = "waiting")]
+    output_source: Option<Source>,
     /// The controller's own response, which has priority over device bytes.
-    answer: Option<(u8, Source)>,
+    #[serde(rename = "answer")]
+    pending_response: Option<(u8, Source)>,
     last_was_command: bool,
     /// The command that the next byte at port 0x60 belongs to.
-    unfinished: Option<u8>,
+    #[serde(rename = "unfinished")]
+    pending_command: Option<u8>,
     translator: Translator,
     pub keyboard: Keyboard,
     pub mouse: Mouse,
@@ -94,12 +98,12 @@ impl Default for Controller {
     fn default() -> Self {
         Self {
             mode: mode::AT_START,
-            outputs: OUTPUT_PORT_BITS,
+            output_port: OUTPUT_PORT_BITS,
             data: 0,
-            waiting: None,
-            answer: None,
+            output_source: None,
+            pending_response: None,
             last_was_command: false,
-            unfinished: None,
+            pending_command: None,
             translator: Translator::default(),
             keyboard: Keyboard::default(),
             mouse: Mouse::default(),
@@ -109,12 +113,12 @@ impl Default for Controller {
 
 impl Controller {
     pub fn status(&self) -> u8 {
-        let output_bits = match self.waiting {
+        let output_bits = match self.output_source {
             None => 0,
             Some(Source::Keyboard) => status::FULL,
             Some(Source::Mouse) => status::FULL | status::FROM_MOUSE,
         };
-        let system_flag = if self.has(mode::SYSTEM) { status::SYSTEM } else { 0 };
+        let system_flag = if self.has_mode_bit(mode::SYSTEM) { status::SYSTEM } else { 0 };
         let command = if self.last_was_command { status::COMMAND } else { 0 };
         status::UNLOCKED | output_bits | system_flag | command
     }
@@ -122,23 +126,23 @@ impl Controller {
     /// If no byte is pending, the last one is read again.
     pub fn read(&mut self) -> (u8, Effect) {
         let byte = self.data;
-        self.waiting = None;
+        self.output_source = None;
         (byte, self.deliver(false))
     }
 
     pub fn write(&mut self, byte: u8) -> Effect {
         self.last_was_command = false;
         let was_asserted = self.is_irq_asserted();
-        match self.unfinished.take() {
+        match self.pending_command.take() {
             None => {
                 self.keyboard.write(byte);
                 // Writing to a device enables it, so that its response is delivered.
                 self.mode &= !mode::KEYBOARD_OFF;
             }
             Some(command::WRITE_MODE) => self.mode = byte,
-            Some(command::WRITE_OUTPUTS) => self.outputs = byte | OUTPUT_PORT_BITS,
-            Some(command::AS_KEYBOARD) => self.answer = Some((byte, Source::Keyboard)),
-            Some(command::AS_MOUSE) => self.answer = Some((byte, Source::Mouse)),
+            Some(command::WRITE_OUTPUTS) => self.output_port = byte | OUTPUT_PORT_BITS,
+            Some(command::AS_KEYBOARD) => self.pending_response = Some((byte, Source::Keyboard)),
+            Some(command::AS_MOUSE) => self.pending_response = Some((byte, Source::Mouse)),
             Some(command::TO_MOUSE) => {
                 self.mouse.write(byte);
                 self.mode &= !mode::MOUSE_OFF;
@@ -151,7 +155,7 @@ impl Controller {
 
     pub fn command(&mut self, byte: u8) -> Effect {
         self.last_was_command = true;
-        self.unfinished = None;
+        self.pending_command = None;
         let was_asserted = self.is_irq_asserted();
         match byte {
             command::READ_MODE => self.respond(self.mode),
@@ -159,7 +163,7 @@ impl Controller {
             | command::WRITE_OUTPUTS
             | command::AS_KEYBOARD
             | command::AS_MOUSE
-            | command::TO_MOUSE => self.unfinished = Some(byte),
+            | command::TO_MOUSE => self.pending_command = Some(byte),
             command::MOUSE_OFF => self.mode |= mode::MOUSE_OFF,
             command::MOUSE_ON => self.mode &= !mode::MOUSE_OFF,
             command::KEYBOARD_OFF => self.mode |= mode::KEYBOARD_OFF,
@@ -170,7 +174,7 @@ impl Controller {
             }
             command::TEST_MOUSE | command::TEST_KEYBOARD => self.respond(LINE_PASSED),
             command::READ_INPUTS => self.respond(INPUT_PORT_BITS),
-            command::READ_OUTPUTS => self.respond(self.outputs),
+            command::READ_OUTPUTS => self.respond(self.output_port),
             command::PULSE.. if byte & command::PULSE_RESET == 0 => return Effect { interrupt: None, reset: true },
             _ => {}
         }
@@ -178,62 +182,62 @@ impl Controller {
     }
 
     /// Call after a device has received host input.
-    pub fn wake(&mut self) -> Effect {
+    pub fn poll_devices(&mut self) -> Effect {
         let was_asserted = self.is_irq_asserted();
         self.deliver(was_asserted)
     }
 
-    fn has(&self, bit: u8) -> bool {
+    fn has_mode_bit(&self, bit: u8) -> bool {
         self.mode & bit != 0
     }
 
     fn respond(&mut self, byte: u8) {
-        self.answer = Some((byte, Source::Keyboard));
+        self.pending_response = Some((byte, Source::Keyboard));
     }
 
     /// Whether the pending byte asserts its interrupt line.
     fn is_irq_asserted(&self) -> bool {
-        self.waiting.is_some_and(|source| match source {
-            Source::Keyboard => self.has(mode::KEYBOARD_INTERRUPT),
-            Source::Mouse => self.has(mode::MOUSE_INTERRUPT),
+        self.output_source.is_some_and(|source| match source {
+            Source::Keyboard => self.has_mode_bit(mode::KEYBOARD_INTERRUPT),
+            Source::Mouse => self.has_mode_bit(mode::MOUSE_INTERRUPT),
         })
     }
 
     /// Loads the next byte into the output buffer if it is empty. Each byte raises an interrupt, as does enabling
     /// interrupts while a byte is pending.
     fn deliver(&mut self, was_asserted: bool) -> Effect {
-        let was_empty = self.waiting.is_none();
+        let was_empty = self.output_source.is_none();
         if was_empty && let Some((byte, source)) = self.next_byte() {
             self.data = byte;
-            self.waiting = Some(source);
+            self.output_source = Some(source);
         }
         let should_interrupt = self.is_irq_asserted() && (was_empty || !was_asserted);
-        Effect { interrupt: self.waiting.filter(|_| should_interrupt), reset: false }
+        Effect { interrupt: self.output_source.filter(|_| should_interrupt), reset: false }
     }
 
     fn next_byte(&mut self) -> Option<(u8, Source)> {
-        if let Some(response) = self.answer.take() {
+        if let Some(response) = self.pending_response.take() {
             return Some(response);
         }
-        while !self.has(mode::KEYBOARD_OFF)
+        while !self.has_mode_bit(mode::KEYBOARD_OFF)
             && let Some(byte) = self.keyboard.next_byte()
         {
-            let byte = if self.has(mode::TRANSLATE) { self.translator.translate(byte) } else { Some(byte) };
+            let byte = if self.has_mode_bit(mode::TRANSLATE) { self.translator.translate(byte) } else { Some(byte) };
             if let Some(byte) = byte {
                 return Some((byte, Source::Keyboard));
             }
         }
-        let byte = if self.has(mode::MOUSE_OFF) { None } else { self.mouse.next_byte() };
+        let byte = if self.has_mode_bit(mode::MOUSE_OFF) { None } else { self.mouse.next_byte() };
         byte.map(|byte| (byte, Source::Mouse))
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, InvalidPs2State> {
-        Ok(Self { keyboard: self.keyboard.checked()?, mouse: self.mouse.checked()?, ..self })
+    pub fn validated(self) -> Result<Self, InvalidPs2State> {
+        Ok(Self { keyboard: self.keyboard.validated()?, mouse: self.mouse.validated()?, ..self })
     }
 
     /// The interrupt to raise again after a restore, because the edge is not saved.
-    pub fn unseen(&self) -> Option<Source> {
-        self.waiting.filter(|_| self.is_irq_asserted())
+    pub fn pending_interrupt(&self) -> Option<Source> {
+        self.output_source.filter(|_| self.is_irq_asserted())
     }
 }

@@ -55,21 +55,21 @@ impl Ps2 {
     }
 
     pub fn restore(&self, saved: SavedPs2) -> Result<(), InvalidPs2State> {
-        let mut restored = saved.controller.checked()?;
+        let mut restored = saved.controller.validated()?;
         // Viewers do not migrate, so release their keys and buttons.
         restored.keyboard.release_all();
         restored.mouse.release_all();
         let mut controller = locked(&self.controller);
         *controller = restored;
-        let effect = match controller.unseen() {
-            None => controller.wake(),
+        let effect = match controller.pending_interrupt() {
+            None => controller.poll_devices(),
             interrupt => Effect { interrupt, reset: false },
         };
-        self.apply(effect);
+        self.apply_effect(effect);
         Ok(())
     }
 
-    fn apply(&self, effect: Effect) {
+    fn apply_effect(&self, effect: Effect) {
         let line = match effect.interrupt {
             Some(Source::Keyboard) => Some(&self.keyboard_line),
             Some(Source::Mouse) => Some(&self.mouse_line),
@@ -83,24 +83,24 @@ impl Ps2 {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Controller)) {
+    fn update_controller(&self, change: impl FnOnce(&mut Controller)) {
         let mut controller = locked(&self.controller);
         change(&mut controller);
-        let effect = controller.wake();
-        self.apply(effect);
+        let effect = controller.poll_devices();
+        self.apply_effect(effect);
     }
 }
 
 impl Input for Ps2 {
     fn key(&self, key: Key, down: bool) {
-        self.change(|controller| match key {
-            Key::Place(code) => controller.keyboard.key(code, down),
+        self.update_controller(|controller| match key {
+            Key::Scancode(code) => controller.keyboard.key(code, down),
             Key::Keysym(keysym) => keysym::send_keysym(&mut controller.keyboard, keysym, down),
         });
     }
 
     fn pointer(&self, event: PointerEvent) {
-        self.change(|controller| controller.mouse.pointer(event));
+        self.update_controller(|controller| controller.mouse.pointer(event));
     }
 
     fn leds(&self) -> Leds {
@@ -118,7 +118,7 @@ impl PioDevice for DataPort {
             let mut controller = locked(&self.0.controller);
             let (value, effect) = controller.read();
             *byte = value;
-            self.0.apply(effect);
+            self.0.apply_effect(effect);
         }
     }
 
@@ -126,7 +126,7 @@ impl PioDevice for DataPort {
         if let [byte] = data {
             let mut controller = locked(&self.0.controller);
             let effect = controller.write(*byte);
-            self.0.apply(effect);
+            self.0.apply_effect(effect);
         }
     }
 }
@@ -146,7 +146,7 @@ impl PioDevice for CommandPort {
         if let [byte] = data {
             let mut controller = locked(&self.0.controller);
             let effect = controller.command(*byte);
-            self.0.apply(effect);
+            self.0.apply_effect(effect);
         }
     }
 }

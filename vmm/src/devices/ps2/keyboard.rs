@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::scancode::{MAX_RELEASE_BYTES, Set, pause, sent};
+use super::scancode::{MAX_RELEASE_BYTES, ScancodeSet, encode_key, pause_sequence};
 use super::{InvalidPs2State, reply};
 use crate::vnc::input::{Leds, Scancode};
 
@@ -21,7 +21,7 @@ const IDENTITY: [u8; 2] = [0xab, 0x83];
 
 /// Special keys, by the codes that viewers send and by those on the wire.
 const SYSTEM_REQUEST: Scancode = Scancode(0x54);
-const PRINT: Scancode = Scancode(0xb7);
+const PRINT_SCREEN: Scancode = Scancode(0xb7);
 const PAUSE: Scancode = Scancode(0xc6);
 const ALT_KEYS: [Scancode; 2] = [Scancode(0x38), Scancode(0xb8)];
 const CONTROL_KEYS: [Scancode; 2] = [Scancode(0x1d), Scancode(0x9d)];
@@ -47,11 +47,13 @@ mod command {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keyboard {
-    scans: bool,
-    set: Set,
+    #[serde(rename = "scans")]
+    is_scanning: bool,
+    set: ScancodeSet,
     leds: Leds,
     /// The command whose second byte comes next.
-    unfinished: Option<u8>,
+    #[serde(rename = "unfinished")]
+    pending_command: Option<u8>,
     last_sent: u8,
     replies: VecDeque<u8>,
     codes: VecDeque<u8>,
@@ -62,10 +64,10 @@ pub struct Keyboard {
 impl Default for Keyboard {
     fn default() -> Self {
         Self {
-            scans: true,
-            set: Set::Two,
+            is_scanning: true,
+            set: ScancodeSet::Two,
             leds: Leds::default(),
-            unfinished: None,
+            pending_command: None,
             last_sent: 0,
             replies: VecDeque::new(),
             codes: VecDeque::new(),
@@ -79,7 +81,7 @@ impl Keyboard {
         self.leds
     }
 
-    pub fn holds(&self, key: Scancode) -> bool {
+    pub fn is_pressed(&self, key: Scancode) -> bool {
         self.held.contains(&key)
     }
 
@@ -94,12 +96,12 @@ impl Keyboard {
             // No keyboard has these codes, and the guest would mistake their release for a prefix byte.
             return;
         }
-        let is_any_down = |keys: [Scancode; 2]| keys.iter().any(|key| self.holds(*key));
-        let key = if key == SYSTEM_REQUEST && !is_any_down(ALT_KEYS) { PRINT } else { key };
+        let is_any_down = |keys: [Scancode; 2]| keys.iter().any(|key| self.is_pressed(*key));
+        let key = if key == SYSTEM_REQUEST && !is_any_down(ALT_KEYS) { PRINT_SCREEN } else { key };
         let is_pause = key == PAUSE && !is_any_down(CONTROL_KEYS);
-        let bytes = if is_pause { pause(self.set).to_vec() } else { sent(self.set, key, true) };
+        let bytes = if is_pause { pause_sequence(self.set).to_vec() } else { encode_key(self.set, key, true) };
         let release_reserve = MAX_RELEASE_BYTES * (self.held.len() + 1);
-        if !self.scans || self.codes.len() + bytes.len() + release_reserve > QUEUE_BYTES {
+        if !self.is_scanning || self.codes.len() + bytes.len() + release_reserve > QUEUE_BYTES {
             return;
         }
         self.codes.extend(bytes);
@@ -109,17 +111,17 @@ impl Keyboard {
     }
 
     fn release(&mut self, key: Scancode) {
-        let key = if key == SYSTEM_REQUEST && !self.holds(key) { PRINT } else { key };
-        if self.held.remove(&key) && self.scans {
-            self.codes.extend(sent(self.set, key, false));
+        let key = if key == SYSTEM_REQUEST && !self.is_pressed(key) { PRINT_SCREEN } else { key };
+        if self.held.remove(&key) && self.is_scanning {
+            self.codes.extend(encode_key(self.set, key, false));
         }
     }
 
     /// Releases all keys, because the viewer that held them is gone.
     pub fn release_all(&mut self) {
         for key in std::mem::take(&mut self.held) {
-            if self.scans {
-                self.codes.extend(sent(self.set, key, false));
+            if self.is_scanning {
+                self.codes.extend(encode_key(self.set, key, false));
             }
         }
     }
@@ -133,9 +135,9 @@ impl Keyboard {
 
     /// A byte from the guest.
     pub fn write(&mut self, byte: u8) {
-        let pending_command = self.unfinished.take();
+        let pending_command = self.pending_command.take();
         match pending_command.filter(|_| byte < command::SET_LEDS) {
-            Some(command) => self.finish(command, byte),
+            Some(command) => self.finish_command(command, byte),
             None => self.begin_command(byte),
         }
     }
@@ -144,16 +146,16 @@ impl Keyboard {
         match byte {
             command::ECHO => self.reply(&[command::ECHO]),
             command::SET_LEDS | command::SCAN_CODE_SET | command::SET_RATE => {
-                self.unfinished = Some(byte);
+                self.pending_command = Some(byte);
                 self.reply(&[reply::ACK]);
             }
             command::IDENTIFY => self.reply(&[reply::ACK, IDENTITY[0], IDENTITY[1]]),
             command::ENABLE => {
-                self.scans = true;
+                self.is_scanning = true;
                 self.reply(&[reply::ACK]);
             }
             command::DISABLE | command::SET_DEFAULTS => {
-                *self = Self { scans: byte == command::SET_DEFAULTS, ..Self::default() };
+                *self = Self { is_scanning: byte == command::SET_DEFAULTS, ..Self::default() };
                 self.reply(&[reply::ACK]);
             }
             command::FIRST_OF_ALL_KEYS..=command::LAST_OF_ALL_KEYS => self.reply(&[reply::ACK]),
@@ -166,7 +168,7 @@ impl Keyboard {
         }
     }
 
-    fn finish(&mut self, command: u8, value: u8) {
+    fn finish_command(&mut self, command: u8, value: u8) {
         match (command, value) {
             (command::SET_LEDS, _) => {
                 self.leds = Leds {
@@ -176,11 +178,11 @@ impl Keyboard {
                 };
             }
             (command::SCAN_CODE_SET, 0) => {
-                let set = if self.set == Set::One { 1 } else { 2 };
+                let set = if self.set == ScancodeSet::One { 1 } else { 2 };
                 return self.reply(&[reply::ACK, set]);
             }
-            (command::SCAN_CODE_SET, 1) => self.set = Set::One,
-            (command::SCAN_CODE_SET, 2) => self.set = Set::Two,
+            (command::SCAN_CODE_SET, 1) => self.set = ScancodeSet::One,
+            (command::SCAN_CODE_SET, 2) => self.set = ScancodeSet::Two,
             // Drivers that request set 3 fall back to set 2.
             (command::SCAN_CODE_SET, _) => return self.reply(&[reply::RESEND]),
             _ => {}
@@ -197,7 +199,7 @@ impl Keyboard {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, InvalidPs2State> {
+    pub fn validated(self) -> Result<Self, InvalidPs2State> {
         let queued_bytes = self.codes.len() + MAX_RELEASE_BYTES * self.held.len();
         if queued_bytes > QUEUE_BYTES || self.replies.len() > MAX_REPLY_BYTES {
             return Err(InvalidPs2State { found: queued_bytes.max(self.replies.len()) });

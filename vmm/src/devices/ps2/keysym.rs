@@ -84,8 +84,9 @@ const F10: u32 = 0xffc7;
 
 /// Returns the key and, for a printable one, whether it needs Shift.
 fn key_for(keysym: u32) -> Option<(Scancode, Option<bool>)> {
-    if (F1.0..=F10).contains(&keysym) {
-        return Some((Scancode(F1.1 + (keysym - F1.0) as u8), None));
+    let (f1_keysym, f1_scancode) = F1;
+    if (f1_keysym..=F10).contains(&keysym) {
+        return Some((Scancode(f1_scancode + (keysym - f1_keysym) as u8), None));
     }
     if let Some((_, code)) = SPECIAL_KEYS.iter().find(|(number, _)| *number == keysym) {
         return Some((Scancode(*code), None));
@@ -111,7 +112,7 @@ pub fn send_keysym(keyboard: &mut Keyboard, keysym: u32, down: bool) {
     };
     let is_letter = u8::try_from(keysym).is_ok_and(|ascii| ascii.is_ascii_alphabetic());
     let needs_shift = needs_shift ^ (is_letter && keyboard.leds().caps);
-    let pressed_shifts: Vec<Scancode> = SHIFT_KEYS.into_iter().filter(|shift| keyboard.holds(*shift)).collect();
+    let pressed_shifts: Vec<Scancode> = SHIFT_KEYS.into_iter().filter(|shift| keyboard.is_pressed(*shift)).collect();
     let shift_changes = match (needs_shift, pressed_shifts.is_empty()) {
         (true, true) => vec![(SHIFT_KEYS[0], true)],
         (false, false) => pressed_shifts.into_iter().map(|shift| (shift, false)).collect(),

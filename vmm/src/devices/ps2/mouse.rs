@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::{InvalidPs2State, reply};
 use crate::vnc::input::{Buttons, PointerEvent};
 
+const BUTTON_LEFT: u8 = 1;
+const BUTTON_RIGHT: u8 = 2;
+const BUTTON_MIDDLE: u8 = 4;
+const BUTTON_MASK: u8 = 7;
+
 const PACKET_ALWAYS_ONE: u8 = 0x08;
 const PACKET_X_SIGN: u8 = 0x10;
 const PACKET_Y_SIGN: u8 = 0x20;
@@ -58,12 +63,12 @@ struct Motion {
 }
 
 impl Motion {
-    fn bounded(self) -> Self {
+    fn clamped(self) -> Self {
         Self {
             x: self.x.clamp(-MAX_DISTANCE, MAX_DISTANCE),
             y: self.y.clamp(-MAX_DISTANCE, MAX_DISTANCE),
             wheel: self.wheel.clamp(-MAX_PACKET_DELTA, MAX_PACKET_DELTA),
-            buttons: self.buttons & 7,
+            buttons: self.buttons & BUTTON_MASK,
         }
     }
 }
@@ -72,19 +77,24 @@ impl Motion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mouse {
-    reports: bool,
+    #[serde(rename = "reports")]
+    is_reporting: bool,
     /// Remote mode: reports only when polled.
-    remote: bool,
-    echoes: bool,
+    #[serde(rename = "remote")]
+    is_remote_mode: bool,
+    #[serde(rename = "echoes")]
+    is_echo_mode: bool,
     scale_2: bool,
     resolution: u8,
     rate: u8,
     last_rates: [u8; 3],
     identity: u8,
-    unfinished: Option<u8>,
+    #[serde(rename = "unfinished")]
+    pending_command: Option<u8>,
     last_sent: u8,
     /// Responses, and packets that the guest has started to read.
-    sending: VecDeque<u8>,
+    #[serde(rename = "sending")]
+    output_queue: VecDeque<u8>,
     motions: VecDeque<Motion>,
     /// The last reported buttons.
     buttons: u8,
@@ -96,17 +106,17 @@ pub struct Mouse {
 impl Default for Mouse {
     fn default() -> Self {
         Self {
-            reports: false,
-            remote: false,
-            echoes: false,
+            is_reporting: false,
+            is_remote_mode: false,
+            is_echo_mode: false,
             scale_2: false,
             resolution: 2,
             rate: 100,
             last_rates: [0; 3],
             identity: PLAIN_MOUSE,
-            unfinished: None,
+            pending_command: None,
             last_sent: 0,
-            sending: VecDeque::new(),
+            output_queue: VecDeque::new(),
             motions: VecDeque::new(),
             buttons: 0,
             pointer: None,
@@ -137,7 +147,9 @@ impl Mouse {
             x: distance(old_x, event.x, event.width),
             y: distance(old_y, event.y, event.height),
             wheel: i32::from(newly_pressed.has(Buttons::WHEEL_DOWN)) - i32::from(newly_pressed.has(Buttons::WHEEL_UP)),
-            buttons: bit(Buttons::LEFT, 1) | bit(Buttons::RIGHT, 2) | bit(Buttons::MIDDLE, 4),
+            buttons: bit(Buttons::LEFT, BUTTON_LEFT)
+                | bit(Buttons::RIGHT, BUTTON_RIGHT)
+                | bit(Buttons::MIDDLE, BUTTON_MIDDLE),
         });
     }
 
@@ -148,7 +160,7 @@ impl Mouse {
     }
 
     fn queue_motion(&mut self, motion: Motion) {
-        if !self.reports {
+        if !self.is_reporting {
             return;
         }
         let is_full = self.motions.len() >= MAX_QUEUED_MOTIONS;
@@ -156,19 +168,19 @@ impl Mouse {
             // If the queue is full, intermediate clicks are lost, but the final state is kept.
             Some(last) if last.buttons == motion.buttons || is_full => {
                 let (x, y, wheel) = (last.x + motion.x, last.y + motion.y, last.wheel + motion.wheel);
-                *last = Motion { x, y, wheel, buttons: motion.buttons }.bounded();
+                *last = Motion { x, y, wheel, buttons: motion.buttons }.clamped();
             }
             None if motion == (Motion { buttons: self.buttons, ..Motion::default() }) => {}
-            _ => self.motions.push_back(motion.bounded()),
+            _ => self.motions.push_back(motion.clamped()),
         }
     }
 
     /// Returns the next byte for the guest.
     pub fn next_byte(&mut self) -> Option<u8> {
-        if self.sending.is_empty() && self.reports && !self.remote && !self.motions.is_empty() {
+        if self.output_queue.is_empty() && self.is_reporting && !self.is_remote_mode && !self.motions.is_empty() {
             self.send_packet();
         }
-        let byte = self.sending.pop_front()?;
+        let byte = self.output_queue.pop_front()?;
         self.last_sent = byte;
         Some(byte)
     }
@@ -182,13 +194,13 @@ impl Mouse {
         self.buttons = motion.buttons;
         // In a packet up is positive.
         let sign = |value: i32, bit: u8| if value < 0 { bit } else { 0 };
-        self.sending.extend([
+        self.output_queue.extend([
             PACKET_ALWAYS_ONE | motion.buttons | sign(x, PACKET_X_SIGN) | sign(-y, PACKET_Y_SIGN),
             x as u8,
             (-y) as u8,
         ]);
         if self.identity == WHEEL_MOUSE {
-            self.sending.push_back(wheel as u8);
+            self.output_queue.push_back(wheel as u8);
         }
         motion.x -= x;
         motion.y -= y;
@@ -200,10 +212,10 @@ impl Mouse {
 
     /// A byte from the guest.
     pub fn write(&mut self, byte: u8) {
-        if self.echoes && !matches!(byte, command::LEAVE_ECHO | command::RESET) {
+        if self.is_echo_mode && !matches!(byte, command::LEAVE_ECHO | command::RESET) {
             return self.reply(&[byte]);
         }
-        match self.unfinished.take() {
+        match self.pending_command.take() {
             Some(command::SET_RATE) => self.set_rate(byte),
             Some(_) => self.resolution = byte & 3,
             None => return self.begin_command(byte),
@@ -221,20 +233,20 @@ impl Mouse {
 
     fn begin_command(&mut self, byte: u8) {
         // A driver that sends a command discards unread bytes.
-        self.sending.clear();
+        self.output_queue.clear();
         match byte {
             command::SCALE_1 | command::SCALE_2 => self.scale_2 = byte == command::SCALE_2,
-            command::SET_RESOLUTION | command::SET_RATE => self.unfinished = Some(byte),
+            command::SET_RESOLUTION | command::SET_RATE => self.pending_command = Some(byte),
             command::STATUS => return self.reply(&[reply::ACK, self.status(), self.resolution, self.rate]),
-            command::STREAM_MODE | command::REMOTE_MODE => self.remote = byte == command::REMOTE_MODE,
+            command::STREAM_MODE | command::REMOTE_MODE => self.is_remote_mode = byte == command::REMOTE_MODE,
             command::READ_DATA => {
                 self.reply(&[reply::ACK]);
                 return self.send_packet();
             }
-            command::LEAVE_ECHO | command::ECHO_MODE => self.echoes = byte == command::ECHO_MODE,
+            command::LEAVE_ECHO | command::ECHO_MODE => self.is_echo_mode = byte == command::ECHO_MODE,
             command::IDENTIFY => return self.reply(&[reply::ACK, self.identity]),
             command::ENABLE | command::DISABLE => {
-                self.reports = byte == command::ENABLE;
+                self.is_reporting = byte == command::ENABLE;
                 self.motions.clear();
             }
             command::SET_DEFAULTS => *self = Self { identity: self.identity, ..self.after_reset() },
@@ -255,26 +267,28 @@ impl Mouse {
 
     fn status(&self) -> u8 {
         // The status byte has the left and right buttons swapped.
-        let buttons = (self.buttons & 1) << 2 | (self.buttons & 2) >> 1 | (self.buttons & 4) >> 1;
-        u8::from(self.remote) << 6 | u8::from(self.reports) << 5 | u8::from(self.scale_2) << 4 | buttons
+        let buttons = (self.buttons & BUTTON_LEFT) << 2
+            | (self.buttons & BUTTON_RIGHT) >> 1
+            | (self.buttons & BUTTON_MIDDLE) >> 1;
+        u8::from(self.is_remote_mode) << 6 | u8::from(self.is_reporting) << 5 | u8::from(self.scale_2) << 4 | buttons
     }
 
     fn reply(&mut self, bytes: &[u8]) {
-        if self.sending.len() + bytes.len() <= MAX_REPLY_BYTES {
-            self.sending.extend(bytes);
+        if self.output_queue.len() + bytes.len() <= MAX_REPLY_BYTES {
+            self.output_queue.extend(bytes);
         }
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(mut self) -> Result<Self, InvalidPs2State> {
+    pub fn validated(mut self) -> Result<Self, InvalidPs2State> {
         // A response may be followed by a packet.
-        if self.sending.len() > MAX_REPLY_BYTES + 4 || self.motions.len() > MAX_QUEUED_MOTIONS + 1 {
-            return Err(InvalidPs2State { found: self.sending.len().max(self.motions.len()) });
+        if self.output_queue.len() > MAX_REPLY_BYTES + 4 || self.motions.len() > MAX_QUEUED_MOTIONS + 1 {
+            return Err(InvalidPs2State { found: self.output_queue.len().max(self.motions.len()) });
         }
         for motion in &mut self.motions {
-            *motion = motion.bounded();
+            *motion = motion.clamped();
         }
-        self.buttons &= 7;
+        self.buttons &= BUTTON_MASK;
         Ok(self)
     }
 }

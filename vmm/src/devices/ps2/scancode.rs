@@ -2,6 +2,10 @@
 
 use crate::vnc::input::Scancode;
 
+const SET_2_F7: u8 = 0x83;
+const SET_2_SYSTEM_REQUEST: u8 = 0x84;
+const EXTENDED_KEY_BIT: u8 = 0x80;
+
 /// The prefix for keys that the original PC did not have.
 pub const EXTENDED: u8 = 0xe0;
 /// The set 2 prefix for a key release.
@@ -31,8 +35,8 @@ const SET_2: [u8; 128] = build_set_2_table();
 const fn to_set_1(code: u8) -> u8 {
     match code {
         0x00..=0x7f => SET_1[code as usize],
-        0x83 => 0x41,
-        0x84 => 0x54,
+        SET_2_F7 => 0x41,
+        SET_2_SYSTEM_REQUEST => 0x54,
         _ => code,
     }
 }
@@ -41,7 +45,7 @@ const fn build_set_2_table() -> [u8; 128] {
     let mut set_2 = [0; 128];
     // The upper half overrides two codes of the lower half that mean the same but that no keyboard sends.
     let mut code = 1;
-    while code <= 0x84 {
+    while code <= SET_2_SYSTEM_REQUEST {
         let key = to_set_1(code);
         if key < 0x80 {
             set_2[key as usize] = code;
@@ -53,21 +57,21 @@ const fn build_set_2_table() -> [u8; 128] {
 
 /// The set that the guest has chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Set {
+pub enum ScancodeSet {
     One,
     Two,
 }
 
 /// Returns the byte sequence for a key press or release.
-pub fn sent(set: Set, key: Scancode, down: bool) -> Vec<u8> {
+pub fn encode_key(set: ScancodeSet, key: Scancode, down: bool) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MAX_RELEASE_BYTES);
-    if key.0 & 0x80 != 0 {
+    if key.0 & EXTENDED_KEY_BIT != 0 {
         bytes.push(EXTENDED);
     }
-    let code = key.0 & 0x7f;
+    let code = key.0 & !EXTENDED_KEY_BIT;
     match set {
-        Set::One => bytes.push(if down { code } else { code | RELEASED_BIT }),
-        Set::Two => {
+        ScancodeSet::One => bytes.push(if down { code } else { code | RELEASED_BIT }),
+        ScancodeSet::Two => {
             if !down {
                 bytes.push(RELEASED);
             }
@@ -78,10 +82,10 @@ pub fn sent(set: Set, key: Scancode, down: bool) -> Vec<u8> {
 }
 
 /// Returns the byte sequence for Pause.
-pub fn pause(set: Set) -> &'static [u8] {
+pub fn pause_sequence(set: ScancodeSet) -> &'static [u8] {
     match set {
-        Set::One => &PAUSE_SET_1,
-        Set::Two => &PAUSE,
+        ScancodeSet::One => &PAUSE_SET_1,
+        ScancodeSet::Two => &PAUSE,
     }
 }
 
@@ -118,9 +122,9 @@ mod tests {
         for code in (0x01..=0xff).filter(|code| *code != 0x80) {
             for down in [true, false] {
                 let key = Scancode(code);
-                let seen = through_the_controller(&sent(Set::Two, key, down));
-                assert_eq!(seen, sent(Set::One, key, down), "{code:#x}");
-                assert!(sent(Set::Two, key, down).len() <= MAX_RELEASE_BYTES);
+                let seen = through_the_controller(&encode_key(ScancodeSet::Two, key, down));
+                assert_eq!(seen, encode_key(ScancodeSet::One, key, down), "{code:#x}");
+                assert!(encode_key(ScancodeSet::Two, key, down).len() <= MAX_RELEASE_BYTES);
             }
         }
         assert_eq!(through_the_controller(&PAUSE), PAUSE_SET_1);
@@ -129,9 +133,9 @@ mod tests {
     #[test]
     fn keys_have_the_documented_codes() {
         for (key, codes) in [(0x1e, vec![0x1c]), (0x41, vec![0x83]), (0x9d, vec![0xe0, 0x14]), (0x54, vec![0x84])] {
-            assert_eq!(sent(Set::Two, Scancode(key), true), codes);
+            assert_eq!(encode_key(ScancodeSet::Two, Scancode(key), true), codes);
         }
-        assert_eq!(sent(Set::Two, Scancode(0xd3), false), [0xe0, 0xf0, 0x71]);
+        assert_eq!(encode_key(ScancodeSet::Two, Scancode(0xd3), false), [0xe0, 0xf0, 0x71]);
         // Command responses are translated too. This one is the keyboard ID.
         assert_eq!(through_the_controller(&[0xfa, 0xab, 0x83]), [0xfa, 0xab, 0x41]);
     }

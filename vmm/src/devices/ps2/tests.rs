@@ -80,7 +80,7 @@ impl Pc {
     }
 
     fn press(&self, code: u8, down: bool) {
-        self.ps2.key(Key::Place(Scancode(code)), down);
+        self.ps2.key(Key::Scancode(Scancode(code)), down);
     }
 
     fn point(&self, x: u16, y: u16, buttons: u8) {
@@ -278,7 +278,7 @@ proptest! {
         for (code, down, reads) in &steps {
             keyboard.key(Scancode(*code), *down);
             seen.extend((0..*reads).map_while(|_| keyboard.next_byte()));
-            prop_assert!(keyboard.clone().checked().is_ok());
+            prop_assert!(keyboard.clone().validated().is_ok());
         }
         for code in 1..=0xff {
             keyboard.key(Scancode(code), false);

@@ -10,8 +10,10 @@ use super::metrics::RngMetrics;
 use crate::cpu::gate::RunGate;
 use crate::state::Version;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
-use crate::virtio::worker::{Work, Worker};
+use crate::virtio::worker::{DeviceEngine, Worker};
 use crate::virtio::{Activation, DeviceKind, VirtioDevice};
+
+const VIRTIO_ID_RNG: u16 = 4;
 
 const NAME: &str = "rng";
 /// Part of the machine type.
@@ -49,7 +51,7 @@ impl Rng {
 
 impl VirtioDevice for Rng {
     fn kind(&self) -> DeviceKind {
-        DeviceKind { id: 4, class: [0x00, 0xff, 0x00], name: NAME }
+        DeviceKind { id: VIRTIO_ID_RNG, class: [0x00, 0xff, 0x00], name: NAME }
     }
 
     fn features(&self) -> u64 {
@@ -61,16 +63,16 @@ impl VirtioDevice for Rng {
     }
 
     fn activate(&self, activation: Activation) -> Result<(), DeviceError> {
-        self.worker.with(|engine| engine.activate(activation));
+        self.worker.update_and_wake(|engine| engine.activate(activation));
         Ok(())
     }
 
     fn begin_reset(&self) {
-        self.worker.with(|engine| drop(engine.stop()));
+        self.worker.update_and_wake(|engine| drop(engine.stop()));
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        Ok(self.worker.look(|engine| engine.position().into_iter().collect()))
+        Ok(self.worker.inspect(|engine| engine.position().into_iter().collect()))
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {

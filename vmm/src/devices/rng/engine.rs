@@ -10,7 +10,7 @@ use super::metrics::RngMetrics;
 use crate::event_notifier::EventNotifier;
 use crate::token_bucket::TokenBucket;
 use crate::virtio::device::QueuePosition;
-use crate::virtio::worker::{PassOutcome, Work, WorkError};
+use crate::virtio::worker::{DeviceEngine, PassOutcome, WorkError};
 use crate::virtio::{Activation, DeviceQueue, VirtioInterrupt};
 
 /// Maximum bytes per request. Linux requests 64 bytes or a page.
@@ -49,28 +49,28 @@ impl Entropy for HostEntropy {
 }
 
 /// The queue that the driver configured at DRIVER_OK.
-struct Active {
+struct ActiveQueue {
     queue: DeviceQueue,
     kick: Arc<EventNotifier>,
     interrupt: Arc<dyn VirtioInterrupt>,
 }
 
 pub struct Engine {
-    active: Option<Active>,
+    active: Option<ActiveQueue>,
     entropy: Box<dyn Entropy>,
-    rate: TokenBucket,
+    rate_limiter: TokenBucket,
     metrics: Arc<RngMetrics>,
 }
 
 impl Engine {
     pub fn new(entropy: Box<dyn Entropy>, metrics: Arc<RngMetrics>) -> Self {
-        let rate = TokenBucket::new(BYTES_PER_SECOND, Some(BURST_BYTES));
-        Self { active: None, entropy, rate, metrics }
+        let rate_limiter = TokenBucket::new(BYTES_PER_SECOND, Some(BURST_BYTES));
+        Self { active: None, entropy, rate_limiter, metrics }
     }
 
     pub fn activate(&mut self, mut activation: Activation) {
         let queue_and_kick = activation.take(0, MAX_BUFFERS);
-        self.active = queue_and_kick.map(|(queue, kick)| Active { queue, kick, interrupt: activation.interrupt });
+        self.active = queue_and_kick.map(|(queue, kick)| ActiveQueue { queue, kick, interrupt: activation.interrupt });
     }
 
     pub fn position(&self) -> Option<QueuePosition> {
@@ -78,21 +78,21 @@ impl Engine {
     }
 
     fn try_serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
-        let Some(Active { queue, .. }) = &mut self.active else {
+        let Some(ActiveQueue { queue, .. }) = &mut self.active else {
             return Ok(PassOutcome::Idle);
         };
         queue.disable_doorbell()?;
-        self.rate.fill(now);
+        self.rate_limiter.refill(now);
         let mut served_chains = 0;
         let outcome = loop {
             if served_chains == CHAINS_PER_PASS {
                 break PassOutcome::More;
             }
             // Check the limit before popping, so that a waiting request stays in the ring and survives a save.
-            let wait = self.rate.wait(MAX_REQUEST_BYTES as u64);
+            let wait = self.rate_limiter.delay_for(MAX_REQUEST_BYTES as u64);
             if !wait.is_zero() {
                 self.metrics.limited.add(1);
-                break PassOutcome::At(now + wait);
+                break PassOutcome::RetryAt(now + wait);
             }
             let Some(chain) = queue.pop_or_wait()? else {
                 break PassOutcome::Idle;
@@ -102,7 +102,7 @@ impl Engine {
             self.entropy.fill(bytes)?;
             let written = if chain.writable.write(queue.memory(), bytes) { bytes.len() } else { 0 };
             queue.complete(chain.head, written as u32)?;
-            self.rate.take((written as u64).max(MIN_COST_BYTES));
+            self.rate_limiter.take((written as u64).max(MIN_COST_BYTES));
             self.metrics.requests.add(1);
             self.metrics.bytes.add(written as u64);
             served_chains += 1;
@@ -114,7 +114,7 @@ impl Engine {
     }
 }
 
-impl Work for Engine {
+impl DeviceEngine for Engine {
     fn events(&self) -> Vec<Arc<EventNotifier>> {
         self.active.iter().map(|active| Arc::clone(&active.kick)).collect()
     }

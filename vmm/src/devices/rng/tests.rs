@@ -14,7 +14,7 @@ use crate::pci::PciFunction;
 use crate::virtio::VirtioDevice;
 use crate::virtio::device::DeviceError;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, MEMORY_BYTES, NEXT, WRITE, activated, attach, hostile};
-use crate::virtio::worker::{PassOutcome, Work};
+use crate::virtio::worker::{DeviceEngine, PassOutcome};
 
 const MIB: u64 = 1 << 20;
 
@@ -144,7 +144,7 @@ fn a_host_without_entropy_stops_the_device_rather_than_give_zeros() {
 fn a_paused_guest_gets_no_entropy() {
     let mut guest = guest();
     let at = guest.driver.buffer(&[0; 8]);
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     // Far longer than serving a request takes, so a device that ignored the gate would be caught.
@@ -162,7 +162,7 @@ fn a_restored_device_serves_the_next_request() {
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     guest.driver.used(0);
     // As for every save, the guest and its device are paused.
-    guest.gate.shut(StopReason::Requested);
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 
@@ -203,7 +203,7 @@ fn a_greedy_driver_is_rate_limited() {
             match engine.serve(now).unwrap() {
                 PassOutcome::Idle => break,
                 PassOutcome::More => {}
-                PassOutcome::At(next) => {
+                PassOutcome::RetryAt(next) => {
                     assert!(next > now);
                     now = next;
                 }
@@ -222,7 +222,7 @@ fn a_greedy_driver_is_rate_limited() {
     let (before, start) = (metrics.requests.get(), now);
     for _ in 0..100_000 {
         driver.submit(0, &[Buffer::Out(at, 1)]);
-        if let PassOutcome::At(next) = engine.serve(now).unwrap() {
+        if let PassOutcome::RetryAt(next) = engine.serve(now).unwrap() {
             now = next;
         }
         if now >= start + Duration::from_secs(1) {
@@ -246,10 +246,10 @@ proptest! {
         let mut now = Duration::ZERO;
         let mut named = Vec::new();
         for offer in &offers {
-            offer.make(&mut driver);
+            offer.submit(&mut driver);
             named.extend(offer.writable());
             match engine.serve(now) {
-                Ok(PassOutcome::At(at)) => now = at,
+                Ok(PassOutcome::RetryAt(at)) => now = at,
                 Ok(_) => {}
                 Err(_) => break,
             }

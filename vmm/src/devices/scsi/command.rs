@@ -42,6 +42,9 @@ pub mod opcode {
     pub const READ_CD: u8 = 0xbe;
 }
 
+const GROUP_CODE_SHIFT: u32 = 5;
+const LBA_21_MASK: u32 = 0x1f_ffff;
+
 #[derive(Debug, Clone, Copy)]
 pub struct Command<'a>(pub &'a [u8]);
 
@@ -83,8 +86,8 @@ impl Command<'_> {
         const SIX_BYTES: u8 = 0;
         const SIXTEEN_BYTES: u8 = 4;
         const TWELVE_BYTES: u8 = 5;
-        let (first, count) = match self.opcode() >> 5 {
-            SIX_BYTES => ((self.u24(1) & 0x1f_ffff).into(), if self.u8(4) == 0 { 256 } else { self.u8(4).into() }),
+        let (first, count) = match self.opcode() >> GROUP_CODE_SHIFT {
+            SIX_BYTES => ((self.u24(1) & LBA_21_MASK).into(), if self.u8(4) == 0 { 256 } else { self.u8(4).into() }),
             SIXTEEN_BYTES => (self.u64(2), self.u32(10)),
             TWELVE_BYTES => (self.u32(2).into(), self.u32(6)),
             _ => (self.u32(2).into(), self.u16(7).into()),

@@ -2,6 +2,9 @@
 
 use super::{Command, CommandResponse, Sense};
 
+const ADDITIONAL_LENGTH: u8 = 31;
+const CODE_SET_ASCII: u8 = 0x02;
+
 const REVISION: &str = "1.0";
 /// Version SPC-3, and its response data format.
 const VERSION_AND_FORMAT: [u8; 2] = [5, 2];
@@ -25,8 +28,8 @@ pub(crate) enum Vendor {
 impl Vendor {
     fn field(self) -> Vec<u8> {
         match self {
-            Vendor::Quorate => text("Quorate", 8),
-            Vendor::Qemu => text("QEMU", 8),
+            Vendor::Quorate => padded_ascii("Quorate", 8),
+            Vendor::Qemu => padded_ascii("QEMU", 8),
         }
     }
 
@@ -45,14 +48,14 @@ pub struct Identity {
     pub device_type: u8,
     pub is_removable: bool,
     /// Whether the device supports command queuing.
-    pub takes_many: bool,
+    pub has_command_queue: bool,
     /// At most 16 characters.
     pub product: &'static str,
     pub serial: String,
 }
 
 /// Encodes a text field: ASCII, left-aligned and padded with spaces.
-pub fn text(value: &str, len: usize) -> Vec<u8> {
+pub fn padded_ascii(value: &str, len: usize) -> Vec<u8> {
     let printable = value.bytes().map(|byte| if (b' '..=b'~').contains(&byte) { byte } else { b'_' });
     printable.chain(std::iter::repeat(b' ')).take(len).collect()
 }
@@ -99,15 +102,15 @@ impl Identity {
         let mut data = vec![self.device_type, if self.is_removable { REMOVABLE } else { 0 }];
         data.extend(VERSION_AND_FORMAT);
         // The additional length and the capability flags.
-        data.extend([31, 0, 0, if self.takes_many { COMMAND_QUEUE } else { 0 }]);
+        data.extend([ADDITIONAL_LENGTH, 0, 0, if self.has_command_queue { COMMAND_QUEUE } else { 0 }]);
         data.extend(vendor.field());
-        data.extend(text(self.product, 16));
-        data.extend(text(REVISION, 4));
+        data.extend(padded_ascii(self.product, 16));
+        data.extend(padded_ascii(REVISION, 4));
         data
     }
 
     fn serial_field(&self, vendor: Vendor) -> Vec<u8> {
-        text(&self.serial, self.serial.len().min(vendor.max_serial_bytes()))
+        padded_ascii(&self.serial, self.serial.len().min(vendor.max_serial_bytes()))
     }
 
     /// One ASCII designator.
@@ -118,7 +121,7 @@ impl Identity {
             Vendor::Quorate => (T10_VENDOR_ID, [vendor.field(), self.serial_field(vendor)].concat()),
             Vendor::Qemu => (VENDOR_SPECIFIC, self.serial_field(vendor)),
         };
-        let mut data = vec![0x02, kind, 0, name.len() as u8];
+        let mut data = vec![CODE_SET_ASCII, kind, 0, name.len() as u8];
         data.extend(name);
         data
     }
@@ -138,7 +141,8 @@ mod tests {
 
     fn inquire(command: &[u8]) -> CommandResponse {
         let serial = "installer-iso".to_owned();
-        let drive = Identity { device_type: 5, is_removable: true, takes_many: false, product: "CD-ROM", serial };
+        let drive =
+            Identity { device_type: 5, is_removable: true, has_command_queue: false, product: "CD-ROM", serial };
         drive.inquiry(Command(command), &[(0xb1, vec![7, 7])])
     }
 

@@ -12,7 +12,7 @@ pub fn sense(command: Command, header_fields: [u8; 2], pages: impl IntoIterator<
     const SAVED: u8 = 3;
     let (page_control, page_code) = (command.u8(2) >> 6, command.u8(2) & 0x3f);
     if page_control == SAVED {
-        return CommandResponse::Sense(Sense::NOTHING_IS_SAVED);
+        return CommandResponse::Sense(Sense::SAVING_NOT_SUPPORTED);
     }
     let mut body = Vec::new();
     for mut page in pages {

@@ -38,7 +38,7 @@ impl Sense {
     pub const INVALID_PARAMETER: Self = Self::new(ILLEGAL_REQUEST, 0x26, 0);
     pub const WRITE_PROTECTED: Self = Self::new(DATA_PROTECT, 0x27, 0);
     pub const WRONG_FORMAT: Self = Self::new(ILLEGAL_REQUEST, 0x30, 2);
-    pub const NOTHING_IS_SAVED: Self = Self::new(ILLEGAL_REQUEST, 0x39, 0);
+    pub const SAVING_NOT_SUPPORTED: Self = Self::new(ILLEGAL_REQUEST, 0x39, 0);
     pub const REMOVAL_PREVENTED: Self = Self::new(ILLEGAL_REQUEST, 0x53, 2);
 
     const fn new(key: u8, code: u8, qualifier: u8) -> Self {

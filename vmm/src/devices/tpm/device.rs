@@ -7,12 +7,12 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::emulator::{Emulator, EmulatorError, Kind, RESPONSE_TIMEOUT};
+use super::emulator::{Emulator, EmulatorError, RESPONSE_TIMEOUT, StateKind};
 use super::registers::{Registers, TpmErrorCode};
 use crate::bus::MmioDevice;
 use crate::error::chain;
-use crate::firmware::variables::{FlashError, Variables};
-use crate::sandbox::Role;
+use crate::firmware::variables::{FlashError, UefiVariableStore};
+use crate::sandbox::ThreadRole;
 use crate::state::Version;
 use crate::sync::locked;
 
@@ -24,13 +24,13 @@ pub enum TpmError {
     #[error(transparent)]
     Emulator(#[from] EmulatorError),
     #[error(transparent)]
-    Kept(#[from] FlashError),
+    Storage(#[from] FlashError),
     #[error("cannot start the thread of the guest's TPM")]
     Thread(#[source] io::Error),
     #[error("the guest's TPM is busy with a long command, such as key generation; try again in a minute")]
     Busy,
     #[error("the saved state of the guest's TPM is damaged")]
-    Damaged,
+    InvalidSavedState,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,8 @@ pub struct SavedTpm {
     registers: Registers,
     /// The response to an executed command that has not been delivered yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    answer: Option<Vec<u8>>,
+    #[serde(rename = "answer")]
+    response: Option<Vec<u8>>,
     /// Empty if the TPM has no permanent state yet.
     #[serde(with = "crate::state::bytes")]
     permanent: Vec<u8>,
@@ -57,7 +58,7 @@ impl fmt::Debug for SavedTpm {
 }
 
 pub struct Tpm {
-    variables: Arc<Variables>,
+    variable_store: Arc<UefiVariableStore>,
     state: Mutex<ChipState>,
     changed: Condvar,
     /// Held while waiting for a command; `state` never is.
@@ -69,7 +70,7 @@ struct Chip {
     emulator: Option<Emulator>,
     has_been_on: bool,
     /// The permanent state, as written or about to be written to the file.
-    permanent: Option<Vec<u8>>,
+    permanent_state: Option<Vec<u8>>,
 }
 
 impl Chip {
@@ -89,7 +90,7 @@ impl Chip {
 struct ChipState {
     registers: Registers,
     /// A machine counter, used to drop responses to a previous machine's commands.
-    machine: u64,
+    machine_generation: u64,
     job: Option<Job>,
     is_working: bool,
     response: Option<Vec<u8>>,
@@ -100,28 +101,36 @@ struct ChipState {
 enum Job {
     Run(Vec<u8>),
     /// Deliver a response from before the guest was restored.
-    Deliver,
+    DeliverRestoredResponse,
 }
 
 impl Tpm {
     /// Creates the TPM of a guest that starts on this host, with the permanent state from the `variables` file.
-    pub fn new(emulator: Emulator, variables: Arc<Variables>) -> Result<Arc<Self>, TpmError> {
-        let chip = Mutex::new(Chip { emulator: Some(emulator), has_been_on: false, permanent: variables.read_tpm()? });
-        let tpm = Arc::new(Self { variables, state: Mutex::default(), changed: Condvar::new(), chip });
+    pub fn new(emulator: Emulator, variable_store: Arc<UefiVariableStore>) -> Result<Arc<Self>, TpmError> {
+        let chip = Mutex::new(Chip {
+            emulator: Some(emulator),
+            has_been_on: false,
+            permanent_state: variable_store.read_tpm()?,
+        });
+        let tpm = Arc::new(Self { variable_store, state: Mutex::default(), changed: Condvar::new(), chip });
         let worker = Arc::clone(&tpm);
-        Role::Tpm.spawn("", move || worker.serve()).map_err(TpmError::Thread)?;
+        ThreadRole::Tpm.spawn("", move || worker.serve()).map_err(TpmError::Thread)?;
         Ok(tpm)
     }
 
     /// Power-cycles the TPM for a new machine. If it has failed, the guest restarts without a TPM.
-    pub fn turn_on(&self) -> Result<(), TpmError> {
+    pub fn power_on(&self) -> Result<(), TpmError> {
         let mut state = self.wait_idle(2 * RESPONSE_TIMEOUT)?;
-        *state = ChipState { machine: state.machine + 1, write_seq: state.write_seq, ..ChipState::default() };
+        *state = ChipState {
+            machine_generation: state.machine_generation + 1,
+            write_seq: state.write_seq,
+            ..ChipState::default()
+        };
         drop(state);
         let mut chip = locked(&self.chip);
         // After the first power-on, swtpm's own state is authoritative.
-        let permanent = chip.permanent.clone().filter(|_| !chip.has_been_on);
-        let result = chip.with_emulator(|emulator| emulator.turn_on(permanent.as_deref()));
+        let permanent = chip.permanent_state.clone().filter(|_| !chip.has_been_on);
+        let result = chip.with_emulator(|emulator| emulator.power_on(permanent.as_deref()));
         match result {
             Err(error) if chip.has_been_on => {
                 tracing::error!("restarting the guest without its TPM: {}", chain(&error))
@@ -163,12 +172,12 @@ impl Tpm {
                     None => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
                 }
             };
-            let machine_generation = state.machine;
+            let machine_generation = state.machine_generation;
             state.is_working = true;
             drop(state);
             let job_result = match job {
                 Job::Run(command) => Some(self.execute(&command)),
-                Job::Deliver => None,
+                Job::DeliverRestoredResponse => None,
             };
             let mut state = locked(&self.state);
             if let Some((response, write_seq)) = job_result {
@@ -178,12 +187,12 @@ impl Tpm {
             state.is_working = false;
             self.changed.notify_all();
             drop(state);
-            self.variables.wait_for_tpm(write_seq);
+            self.variable_store.wait_for_tpm(write_seq);
             let mut state = locked(&self.state);
-            if state.machine == machine_generation
+            if state.machine_generation == machine_generation
                 && let Some(response) = state.response.take()
             {
-                state.registers.answer(&response);
+                state.registers.set_response(&response);
             }
         }
     }
@@ -191,20 +200,23 @@ impl Tpm {
     /// Returns the response, and the number of the state write that must precede it, if any.
     fn execute(&self, command: &[u8]) -> (Vec<u8>, Option<u64>) {
         let mut chip = locked(&self.chip);
-        match chip.with_emulator(|emulator| Ok((emulator.run(command)?, emulator.state(Kind::Permanent)?))) {
-            Ok((response, permanent_state)) if chip.permanent.as_ref() == Some(&permanent_state) => (response, None),
-            Ok((response, permanent_state)) => {
-                (response, Some(self.variables.queue_tpm_write(chip.permanent.insert(permanent_state).clone())))
+        match chip.with_emulator(|emulator| Ok((emulator.run(command)?, emulator.state(StateKind::Permanent)?))) {
+            Ok((response, permanent_state)) if chip.permanent_state.as_ref() == Some(&permanent_state) => {
+                (response, None)
             }
+            Ok((response, permanent_state)) => (
+                response,
+                Some(self.variable_store.queue_tpm_write(chip.permanent_state.insert(permanent_state).clone())),
+            ),
             Err(error) => {
                 tracing::error!("TPM command failed; returning TPM_RC_FAILURE to the guest: {}", chain(&error));
-                (TpmErrorCode::Failure.answer(), None)
+                (TpmErrorCode::Failure.to_response(), None)
             }
         }
     }
 
     #[cfg(test)]
-    pub fn lose_emulator(&self) {
+    pub fn drop_emulator(&self) {
         locked(&self.chip).emulator = None;
     }
 
@@ -217,41 +229,48 @@ impl Tpm {
         drop(state);
         let mut chip = locked(&self.chip);
         let read_states =
-            |emulator: &mut Emulator| Ok((emulator.state(Kind::Permanent)?, emulator.state(Kind::Volatile)?));
+            |emulator: &mut Emulator| Ok((emulator.state(StateKind::Permanent)?, emulator.state(StateKind::Volatile)?));
         let (permanent, volatile) = chip.with_emulator(read_states).unwrap_or_else(|error| {
             tracing::error!("saving the guest without the volatile state of its TPM: {}", chain(&error));
-            (chip.permanent.clone().unwrap_or_default(), Vec::new())
+            (chip.permanent_state.clone().unwrap_or_default(), Vec::new())
         });
-        Ok(SavedTpm { version: Version, registers, answer: response, permanent, volatile })
+        Ok(SavedTpm { version: Version, registers, response, permanent, volatile })
     }
 
     pub fn restore(&self, saved: SavedTpm) -> Result<(), TpmError> {
-        let SavedTpm { version: Version, registers, answer: response, permanent, volatile } = saved;
-        if !registers.are_valid() || registers.is_running() != response.is_some() {
-            return Err(TpmError::Damaged);
+        let SavedTpm { version: Version, registers, response, permanent, volatile } = saved;
+        if !registers.is_valid() || registers.is_running() != response.is_some() {
+            return Err(TpmError::InvalidSavedState);
         }
         let mut chip = locked(&self.chip);
         let permanent_state = Some(permanent).filter(|permanent| !permanent.is_empty());
         chip.with_emulator(|emulator| match &permanent_state {
             Some(permanent) if !volatile.is_empty() => emulator.resume(permanent, &volatile),
-            permanent_state => emulator.turn_on(permanent_state.as_deref()),
+            permanent_state => emulator.power_on(permanent_state.as_deref()),
         })?;
         // The state may have changed on the source without having been written.
-        let write_seq = permanent_state.clone().map_or(0, |permanent| self.variables.queue_tpm_write(permanent));
-        (chip.permanent, chip.has_been_on) = (permanent_state, true);
+        let write_seq = permanent_state.clone().map_or(0, |permanent| self.variable_store.queue_tpm_write(permanent));
+        (chip.permanent_state, chip.has_been_on) = (permanent_state, true);
         drop(chip);
         let mut state = locked(&self.state);
-        let job = response.is_some().then_some(Job::Deliver);
-        *state = ChipState { registers, machine: state.machine + 1, job, is_working: false, response, write_seq };
+        let job = response.is_some().then_some(Job::DeliverRestoredResponse);
+        *state = ChipState {
+            registers,
+            machine_generation: state.machine_generation + 1,
+            job,
+            is_working: false,
+            response,
+            write_seq,
+        };
         self.changed.notify_all();
         Ok(())
     }
 }
 
 /// The guest's MMIO window to the TPM.
-pub struct TpmWindow(pub Arc<Tpm>);
+pub struct TpmMmio(pub Arc<Tpm>);
 
-impl MmioDevice for TpmWindow {
+impl MmioDevice for TpmMmio {
     fn read(&mut self, offset: u64, data: &mut [u8]) {
         locked(&self.0.state).registers.read(offset, data);
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use vmm_control::variables::MAX_TPM_BYTES;
 
-use super::registers::{BUFFER_BYTES, HEADER_BYTES, length};
+use super::registers::{BUFFER_BYTES, HEADER_BYTES, message_length};
 use crate::sandbox::{UserId, restrict_helper};
 
 /// An emulated CPU takes half a minute to generate an RSA key.
@@ -44,11 +44,11 @@ pub enum EmulatorError {
         source: io::Error,
     },
     #[error("the guest's TPM does not respond; see vmm.log for the output of swtpm")]
-    Silent(#[source] io::Error),
-    #[error("the guest's TPM failed to {what} (error {code:#x})")]
-    Refused { what: &'static str, code: u32 },
+    NoResponse(#[source] io::Error),
+    #[error("the guest's TPM failed to {operation} (error {code:#x})")]
+    Rejected { operation: &'static str, code: u32 },
     #[error("the guest's TPM returned an invalid length of {0} bytes")]
-    Length(u32),
+    InvalidLength(u32),
     #[error("the guest's TPM has failed; stop and start the VM to restart it")]
     Gone,
 }
@@ -56,7 +56,7 @@ pub enum EmulatorError {
 /// The two kinds of TPM state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
-pub enum Kind {
+pub enum StateKind {
     Permanent = 1,
     Volatile = 2,
 }
@@ -97,10 +97,10 @@ impl Emulator {
     }
 
     /// Power-cycles the TPM. `permanent`, if given, replaces its permanent state.
-    pub fn turn_on(&mut self, permanent: Option<&[u8]>) -> Result<(), EmulatorError> {
+    pub fn power_on(&mut self, permanent: Option<&[u8]>) -> Result<(), EmulatorError> {
         self.request(CMD_STOP, &[], "stop")?;
         if let Some(permanent) = permanent {
-            self.set_state(Kind::Permanent, permanent)?;
+            self.set_state(StateKind::Permanent, permanent)?;
         }
         self.init(0)
     }
@@ -108,8 +108,8 @@ impl Emulator {
     /// Resumes from the saved state of another swtpm.
     pub fn resume(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
         self.request(CMD_STOP, &[], "stop")?;
-        self.set_state(Kind::Permanent, permanent)?;
-        self.set_state(Kind::Volatile, volatile)?;
+        self.set_state(StateKind::Permanent, permanent)?;
+        self.set_state(StateKind::Volatile, volatile)?;
         self.init(DELETE_VOLATILE)
     }
 
@@ -122,45 +122,45 @@ impl Emulator {
 
     /// Executes a TPM command.
     pub fn run(&mut self, command: &[u8]) -> Result<Vec<u8>, EmulatorError> {
-        self.commands.write_all(command).map_err(EmulatorError::Silent)?;
+        self.commands.write_all(command).map_err(EmulatorError::NoResponse)?;
         let mut response = vec![0; HEADER_BYTES];
-        self.commands.read_exact(&mut response).map_err(EmulatorError::Silent)?;
+        self.commands.read_exact(&mut response).map_err(EmulatorError::NoResponse)?;
         let claimed_length = u32::from_be_bytes([response[2], response[3], response[4], response[5]]);
-        let length = length(&response).ok_or(EmulatorError::Length(claimed_length))?;
+        let length = message_length(&response).ok_or(EmulatorError::InvalidLength(claimed_length))?;
         response.resize(length, 0);
-        self.commands.read_exact(&mut response[HEADER_BYTES..]).map_err(EmulatorError::Silent)?;
+        self.commands.read_exact(&mut response[HEADER_BYTES..]).map_err(EmulatorError::NoResponse)?;
         Ok(response)
     }
 
-    pub fn state(&mut self, kind: Kind) -> Result<Vec<u8>, EmulatorError> {
+    pub fn state(&mut self, kind: StateKind) -> Result<Vec<u8>, EmulatorError> {
         self.request(CMD_GET_STATEBLOB, &[DECRYPTED, kind as u32, 0], "return its state")?;
         // The kind of state, its total length, and the length that follows.
         let [_, _, bytes] = self.receive()?;
         if bytes as usize > MAX_TPM_BYTES {
-            return Err(EmulatorError::Length(bytes));
+            return Err(EmulatorError::InvalidLength(bytes));
         }
         let mut state = vec![0; bytes as usize];
-        self.control.read_exact(&mut state).map_err(EmulatorError::Silent)?;
+        self.control.read_exact(&mut state).map_err(EmulatorError::NoResponse)?;
         Ok(state)
     }
 
-    fn set_state(&mut self, kind: Kind, state: &[u8]) -> Result<(), EmulatorError> {
+    fn set_state(&mut self, kind: StateKind, state: &[u8]) -> Result<(), EmulatorError> {
         let words = [CMD_SET_STATEBLOB, 0, kind as u32, state.len() as u32];
         let message = [&words.map(u32::to_be_bytes).concat()[..], state].concat();
-        self.control.write_all(&message).map_err(EmulatorError::Silent)?;
-        self.result("load its state")
+        self.control.write_all(&message).map_err(EmulatorError::NoResponse)?;
+        self.read_result("load its state")
     }
 
     fn request(&mut self, command: u32, words: &[u32], operation: &'static str) -> Result<(), EmulatorError> {
         let message: Vec<u8> = std::iter::once(&command).chain(words).flat_map(|word| word.to_be_bytes()).collect();
-        self.control.write_all(&message).map_err(EmulatorError::Silent)?;
-        self.result(operation)
+        self.control.write_all(&message).map_err(EmulatorError::NoResponse)?;
+        self.read_result(operation)
     }
 
-    fn result(&mut self, operation: &'static str) -> Result<(), EmulatorError> {
+    fn read_result(&mut self, operation: &'static str) -> Result<(), EmulatorError> {
         match self.receive()? {
             [0] => Ok(()),
-            [code] => Err(EmulatorError::Refused { what: operation, code }),
+            [code] => Err(EmulatorError::Rejected { operation, code }),
         }
     }
 
@@ -168,7 +168,7 @@ impl Emulator {
         let mut words = [0; WORDS];
         for word in &mut words {
             let mut bytes = [0; 4];
-            self.control.read_exact(&mut bytes).map_err(EmulatorError::Silent)?;
+            self.control.read_exact(&mut bytes).map_err(EmulatorError::NoResponse)?;
             *word = u32::from_be_bytes(bytes);
         }
         Ok(words)

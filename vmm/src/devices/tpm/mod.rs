@@ -21,6 +21,6 @@ pub mod registers;
 #[cfg(test)]
 mod tests;
 
-pub use device::{SavedTpm, Tpm, TpmError, TpmWindow};
+pub use device::{SavedTpm, Tpm, TpmError, TpmMmio};
 pub use emulator::{Emulator, EmulatorError};
-pub use registers::{BASE, BYTES, CONTROL_AREA};
+pub use registers::{BASE, CONTROL_AREA, MMIO_BYTES};

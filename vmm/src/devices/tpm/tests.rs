@@ -11,7 +11,7 @@ use super::registers::{BUFFER_BYTES, Registers, TpmErrorCode};
 use super::*;
 use crate::bus::MmioDevice;
 use crate::devices::block::{DiskFaults, DiskFiles};
-use crate::firmware::variables::Variables;
+use crate::firmware::variables::UefiVariableStore;
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::sandbox;
 
@@ -58,7 +58,7 @@ fn a_driver_requests_the_locality_writes_a_command_and_reads_the_response() {
     assert_eq!(registers.write(START, &1u32.to_le_bytes()), None, "a command is already running");
     registers.write(BUFFER, &[7; 8]);
     assert_eq!((read(&registers, START), read(&registers, BUFFER)), (1, 0x0180), "the TPM owns the buffer");
-    registers.answer(&[1, 2, 3, 4, 5]);
+    registers.set_response(&[1, 2, 3, 4, 5]);
     assert_eq!((read(&registers, START), read(&registers, BUFFER), read(&registers, BUFFER + 4)), (0, 0x0403_0201, 5));
 }
 
@@ -71,11 +71,11 @@ fn a_command_with_an_invalid_length_is_rejected() {
         assert_eq!(registers.write(START, &[1]), None);
         let mut response = [0; 10];
         registers.read(BUFFER, &mut response);
-        assert_eq!(response, *TpmErrorCode::CommandSize.answer(), "{length}");
+        assert_eq!(response, *TpmErrorCode::CommandSize.to_response(), "{length}");
         assert!(!registers.is_running());
     }
     let mut registers = Registers::default();
-    for at in [0, 3, 0x7f, BUFFER - 1, BYTES - 1, BYTES - 4, u64::MAX] {
+    for at in [0, 3, 0x7f, BUFFER - 1, MMIO_BYTES - 1, MMIO_BYTES - 4, u64::MAX] {
         registers.write(at, &[0xff; 8]);
         registers.read(at, &mut [0; 8]);
     }
@@ -84,7 +84,7 @@ fn a_command_with_an_invalid_length_is_rejected() {
 struct NoFaults;
 
 impl DiskFaults for NoFaults {
-    fn stopped(&self, fault: DiskFault) {
+    fn report_stop(&self, fault: DiskFault) {
         panic!("{fault:?}");
     }
 }
@@ -92,9 +92,9 @@ impl DiskFaults for NoFaults {
 /// A guest with swtpm as its TPM.
 struct Guest {
     gate: Arc<DiskGate>,
-    variables: Arc<Variables>,
+    variables: Arc<UefiVariableStore>,
     tpm: Arc<Tpm>,
-    window: TpmWindow,
+    window: TpmMmio,
 }
 
 fn emulator() -> Emulator {
@@ -110,12 +110,14 @@ impl Guest {
         let config = DiskConfig { id: "EFIVARS".to_owned(), path: dir.join("vars"), ..DiskConfig::default() };
         let (gate, files) = (DiskGate::new(), DiskFiles::by_path());
         let variables = match is_new_here {
-            true => Variables::closed(config, files, gate.clone(), Arc::new(NoFaults)),
-            false => Variables::open(config, files, gate.clone(), Arc::new(NoFaults), || Ok(vec![1; IMAGE_BYTES])),
+            true => UefiVariableStore::new_closed(config, files, gate.clone(), Arc::new(NoFaults)),
+            false => {
+                UefiVariableStore::open(config, files, gate.clone(), Arc::new(NoFaults), || Ok(vec![1; IMAGE_BYTES]))
+            }
         }
         .unwrap();
         let tpm = Tpm::new(emulator, variables.clone()).unwrap();
-        Self { gate, variables, window: TpmWindow(tpm.clone()), tpm }
+        Self { gate, variables, window: TpmMmio(tpm.clone()), tpm }
     }
 
     fn begin(&mut self, command: &[u8]) {
@@ -162,7 +164,7 @@ fn vars_dir() -> tempfile::TempDir {
 fn keys_survive_a_reset_and_a_host_failure_but_pcrs_do_not_with_swtpm() {
     let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     assert_eq!(code(&guest.run(RANDOM)), 0x100, "TPM2_Startup is required first");
     assert_eq!(code(&guest.run(STARTUP)), 0);
     let first = guest.persisted().expect("a new TPM's state is persisted before its first response");
@@ -174,14 +176,14 @@ fn keys_survive_a_reset_and_a_host_failure_but_pcrs_do_not_with_swtpm() {
     let measured = guest.run(READ_PCR);
     assert!(code(&measured) == 0 && measured != blank);
 
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     assert_eq!(code(&guest.run(STARTUP)), 0);
     assert_eq!(guest.run(READ_PCR)[30..], blank[30..]);
     drop(guest);
     // Another host, which has only the file.
     let mut guest = Guest::new(dir.path(), false);
     let persisted = guest.persisted().unwrap();
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     assert_eq!(code(&guest.run(STARTUP)), 0);
     // The seeds are at the same offsets; only startup counters differ.
     let same = persisted.iter().zip(guest.persisted().unwrap()).filter(|(old, new)| **old == *new).count();
@@ -225,7 +227,7 @@ fn the_sandbox_leaves_a_tpm_what_it_needs_with_swtpm() {
 
 fn migrate_tpm(dir: &Path, first: Emulator, second: Emulator) {
     let mut guest = Guest::of(first, dir, false);
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     guest.run(STARTUP);
     guest.run(&extend());
     let measured = guest.run(READ_PCR);
@@ -249,7 +251,7 @@ fn migrate_tpm(dir: &Path, first: Emulator, second: Emulator) {
 fn damaged_states_are_rejected_with_swtpm() {
     let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     guest.run(STARTUP);
     let saved = serde_json::to_value(guest.tpm.save().unwrap()).unwrap();
     let restore = |path: &[&str], value: serde_json::Value| {
@@ -272,12 +274,12 @@ fn damaged_states_are_rejected_with_swtpm() {
 fn a_failed_tpm_reports_failure_with_swtpm() {
     let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
-    guest.tpm.turn_on().unwrap();
+    guest.tpm.power_on().unwrap();
     guest.run(STARTUP);
     let persisted = guest.persisted();
-    guest.tpm.lose_emulator();
+    guest.tpm.drop_emulator();
     assert_eq!(code(&guest.run(RANDOM)), TpmErrorCode::Failure as u32);
-    guest.tpm.turn_on().expect("a guest restarts without its TPM");
+    guest.tpm.power_on().expect("a guest restarts without its TPM");
     assert_eq!(code(&guest.run(STARTUP)), TpmErrorCode::Failure as u32);
 
     let mut target = Guest::new(dir.path(), true);

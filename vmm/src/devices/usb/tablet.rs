@@ -49,7 +49,8 @@ pub struct Tablet {
     is_configured: bool,
     /// The HID idle rate. It is stored but not implemented, because drivers need it only for keyboards.
     idle: u8,
-    waiting: VecDeque<Report>,
+    #[serde(rename = "waiting")]
+    queued_reports: VecDeque<Report>,
     /// The last report sent.
     #[serde(rename = "told")]
     last_report: Report,
@@ -79,20 +80,20 @@ impl Tablet {
     }
 
     fn enqueue(&mut self, report: Report) {
-        let count = self.waiting.len();
-        let second_last = if count < 2 { self.last_report } else { self.waiting[count - 2] };
-        let last = self.waiting.back().copied().unwrap_or(self.last_report);
+        let count = self.queued_reports.len();
+        let second_last = if count < 2 { self.last_report } else { self.queued_reports[count - 2] };
+        let last = self.queued_reports.back().copied().unwrap_or(self.last_report);
         if report == (Report { wheel: 0, ..last }) {
             return;
         }
-        match self.waiting.back_mut() {
+        match self.queued_reports.back_mut() {
             // Coalesce only movements, so that a click keeps its position.
             Some(last) if report.is_motion_only(*last) && last.is_motion_only(second_last) => *last = report,
             // If the queue is full, intermediate clicks are lost, but the final state is kept.
             Some(last) if count >= MAX_QUEUED_REPORTS => {
                 *last = Report { wheel: last.wheel.saturating_add(report.wheel), ..report }
             }
-            _ => self.waiting.push_back(report),
+            _ => self.queued_reports.push_back(report),
         }
     }
 
@@ -102,12 +103,12 @@ impl Tablet {
     }
 
     pub fn has_report(&self) -> bool {
-        self.is_configured && !self.waiting.is_empty()
+        self.is_configured && !self.queued_reports.is_empty()
     }
 
     /// Returns the next report for the guest.
-    pub fn report(&mut self) -> Option<[u8; REPORT_BYTES]> {
-        let report = self.waiting.pop_front()?;
+    pub fn take_report(&mut self) -> Option<[u8; REPORT_BYTES]> {
+        let report = self.queued_reports.pop_front()?;
         self.last_report = Report { wheel: 0, ..report };
         Some(report.bytes())
     }
@@ -126,7 +127,7 @@ impl Tablet {
             (of::FROM_DEVICE, request::GET_CONFIGURATION) => Ok(vec![self.is_configured.into()]),
             (of::TO_DEVICE, request::SET_CONFIGURATION) if setup.value <= 1 => {
                 self.is_configured = setup.value == 1;
-                self.waiting.clear();
+                self.queued_reports.clear();
                 Ok(Vec::new())
             }
             (of::FROM_INTERFACE, request::GET_INTERFACE) => Ok(vec![0]),
@@ -144,8 +145,8 @@ impl Tablet {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, InvalidTabletState> {
-        match self.waiting.len() {
+    pub fn validated(self) -> Result<Self, InvalidTabletState> {
+        match self.queued_reports.len() {
             0..=MAX_QUEUED_REPORTS => Ok(self),
             report_count => Err(InvalidTabletState { found: report_count }),
         }
@@ -175,7 +176,7 @@ mod tests {
     }
 
     fn reports(tablet: &mut Tablet) -> Vec<(u8, u16, u16, i8)> {
-        std::iter::from_fn(|| tablet.report()).map(read).collect()
+        std::iter::from_fn(|| tablet.take_report()).map(read).collect()
     }
 
     #[test]
@@ -294,7 +295,7 @@ mod tests {
                 if buttons & 1 != std::mem::replace(&mut last, buttons & 1) {
                     clicks.push((buttons & 1, *x, *y, 0));
                 }
-                seen.extend((0..*reads).map_while(|_| tablet.report()).map(read));
+                seen.extend((0..*reads).map_while(|_| tablet.take_report()).map(read));
             }
             seen.extend(reports(&mut tablet));
             let mut before = 0;

@@ -73,9 +73,9 @@ impl HostBar {
     pub(crate) fn declare(&self, space: &mut ConfigSpace) {
         let mask = !(self.size - 1);
         space.init_u32(self.register(), self.flags);
-        space.allow_u32(self.register(), mask as u32 | if self.index == ROM_REGION { ROM_ENABLE } else { 0 });
+        space.set_writable_u32(self.register(), mask as u32 | if self.index == ROM_REGION { ROM_ENABLE } else { 0 });
         if self.is_64_bit() {
-            space.allow_u32(self.register() + 4, (mask >> 32) as u32);
+            space.set_writable_u32(self.register() + 4, (mask >> 32) as u32);
         }
     }
 

@@ -6,6 +6,16 @@ use crate::bus::read_registers;
 use crate::pci::config_space::{CONFIG_BYTES, register};
 use crate::pci::{express, msix};
 
+const EXTENDED_ARI: u16 = 0x0e;
+const EXTENDED_ATS: u16 = 0x0f;
+const EXTENDED_SR_IOV: u16 = 0x10;
+const EXTENDED_PRI: u16 = 0x13;
+const EXTENDED_RESIZABLE_BAR: u16 = 0x15;
+const EXTENDED_PASID: u16 = 0x1b;
+const EXTENDED_VF_RESIZABLE_BAR: u16 = 0x24;
+const POINTER_MASK: u16 = 0xfc;
+const EXTENDED_POINTER_MASK: u16 = 0xffc;
+
 const MSI_64_BIT: u32 = 1 << 7;
 const MSI_MASKABLE: u32 = 1 << 8;
 const MSIX_TABLE_SIZE_MASK: u32 = 0x7ff;
@@ -21,8 +31,15 @@ const MSI_ID: u8 = 0x05;
 
 /// The ID and size of the extended capabilities that a guest cannot use: ARI, ATS, SR-IOV, PRI, resizable BARs, PASID
 /// and resizable VF BARs.
-const HIDDEN_EXTENDED_CAPABILITIES: [(u16, u16); 7] =
-    [(0x0e, 8), (0x0f, 8), (0x10, 0x40), (0x13, 0x10), (0x15, 0x34), (0x1b, 8), (0x24, 0x34)];
+const HIDDEN_EXTENDED_CAPABILITIES: [(u16, u16); 7] = [
+    (EXTENDED_ARI, 8),
+    (EXTENDED_ATS, 8),
+    (EXTENDED_SR_IOV, 0x40),
+    (EXTENDED_PRI, 0x10),
+    (EXTENDED_RESIZABLE_BAR, 0x34),
+    (EXTENDED_PASID, 8),
+    (EXTENDED_VF_RESIZABLE_BAR, 0x34),
+];
 
 /// Reads 32 bits of a copy of configuration space. Bytes beyond its end are zero.
 pub(super) fn dword(config: &[u8], offset: u16) -> u32 {
@@ -76,7 +93,7 @@ impl BarSection {
 
 #[derive(Debug, Clone)]
 pub(super) struct MsixLayout {
-    pub at: u16,
+    pub offset: u16,
     pub vectors: usize,
     pub table: BarSection,
     pub pending: BarSection,
@@ -90,7 +107,7 @@ impl MsixLayout {
             BarSection { bar: value as u8 & 7, range: value & !7..(value & !7) + bytes }
         };
         Self {
-            at: offset,
+            offset,
             vectors: vectors as usize,
             table: section(offset + 4, vectors * msix::ENTRY_BYTES),
             pending: section(offset + 8, vectors.div_ceil(64) * 8),
@@ -114,10 +131,10 @@ impl Capabilities {
     pub(crate) fn parse(config: &[u8]) -> Option<Self> {
         let mut capabilities = Self::default();
         let has_list = dword(config, register::STATUS) & STATUS_HAS_CAPABILITIES != 0;
-        let first_offset = if has_list { dword(config, register::CAPABILITIES) as u16 & 0xfc } else { 0 };
-        for offset in
-            walk_capability_list(first_offset, HEADER_BYTES, |offset| (dword(config, offset) >> 8) as u16 & 0xfc)
-        {
+        let first_offset = if has_list { dword(config, register::CAPABILITIES) as u16 & POINTER_MASK } else { 0 };
+        for offset in walk_capability_list(first_offset, HEADER_BYTES, |offset| {
+            (dword(config, offset) >> 8) as u16 & POINTER_MASK
+        }) {
             let end = match dword(config, offset) as u8 {
                 POWER_ID => {
                     capabilities.power_control = Some(offset + 4);
@@ -125,7 +142,7 @@ impl Capabilities {
                 }
                 MSI_ID => capabilities.msi.insert(MsiLayout::parse(config, offset)).end,
                 msix::CAPABILITY_ID => {
-                    capabilities.msix.insert(MsixLayout::parse(config, offset)).at + MSIX_CAPABILITY_BYTES
+                    capabilities.msix.insert(MsixLayout::parse(config, offset)).offset + MSIX_CAPABILITY_BYTES
                 }
                 express::CAPABILITY_ID => *capabilities.express.insert(offset) + express::offset::SLOT_CAPABILITIES,
                 _ => offset,
@@ -136,8 +153,9 @@ impl Capabilities {
         }
 
         let first_offset = CONFIG_BYTES as u16;
-        let extended_offsets =
-            walk_capability_list(first_offset, first_offset, |offset| (dword(config, offset) >> 20) as u16 & 0xffc);
+        let extended_offsets = walk_capability_list(first_offset, first_offset, |offset| {
+            (dword(config, offset) >> 20) as u16 & EXTENDED_POINTER_MASK
+        });
         for &offset in &extended_offsets {
             if let Some((_, bytes)) =
                 HIDDEN_EXTENDED_CAPABILITIES.iter().find(|(id, _)| *id == dword(config, offset) as u16)

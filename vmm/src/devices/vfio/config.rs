@@ -34,9 +34,9 @@ pub(super) struct ConfigFilter {
     pub space: ConfigSpace,
     emulated: Vec<Range<u16>>,
     /// The headers of hidden extended capabilities, which become null capabilities so that the list stays intact.
-    null_headers: Vec<(u16, u32)>,
+    hidden_capability_headers: Vec<(u16, u32)>,
     /// The byte whose top bit starts a function level reset.
-    reset_byte: Option<u16>,
+    flr_byte_offset: Option<u16>,
 }
 
 impl ConfigFilter {
@@ -50,7 +50,7 @@ impl ConfigFilter {
             class: [class, subclass, interface],
             subsystem: Some((word(register::SUBSYSTEM_VENDOR), word(register::SUBSYSTEM_ID))),
         });
-        space.allow_u16(register::COMMAND, command::WRITABLE | command::IO | WRITE_AND_INVALIDATE);
+        space.set_writable_u16(register::COMMAND, command::WRITABLE | command::IO | WRITE_AND_INVALIDATE);
         space.init_u8(register::CAPABILITIES, word(register::CAPABILITIES) as u8);
         // The guest sees a single-function device, and ACPI routes only pin A.
         space.init_u8(register::INTERRUPT_PIN, if has_intx { PIN_A } else { 0 });
@@ -59,7 +59,7 @@ impl ConfigFilter {
         }
         bars.iter().for_each(|bar| bar.declare(&mut space));
         if let Some(offset) = capabilities.power_control {
-            space.allow_u16(offset, POWER_STATE);
+            space.set_writable_u16(offset, POWER_STATE);
         }
 
         let header = [0..register::STATUS, register::REVISION..CACHE_LINE_SIZE, register::HEADER_TYPE..HEADER_BYTES];
@@ -67,14 +67,17 @@ impl ConfigFilter {
         let mut filter = Self {
             space,
             emulated: header.into_iter().chain(hidden.iter().cloned()).collect(),
-            null_headers: hidden.iter().map(|it| (it.start, dword(config, it.start) & EXTENDED_NEXT)).collect(),
-            reset_byte: None,
+            hidden_capability_headers: hidden
+                .iter()
+                .map(|it| (it.start, dword(config, it.start) & EXTENDED_NEXT))
+                .collect(),
+            flr_byte_offset: None,
         };
         if let Some(msi) = &capabilities.msi {
             filter.emulate_msi(config, msi);
         }
         if let Some(msix) = &capabilities.msix {
-            filter.emulate_msix(config, msix.at);
+            filter.emulate_msix(config, msix.offset);
         }
         if let Some(offset) = capabilities.express {
             filter.adapt_express(config, offset);
@@ -87,14 +90,14 @@ impl ConfigFilter {
         self.emulated.push(start..msi.end);
         self.space.init_u16(start, dword(config, start) as u16);
         self.space.init_u16(msi.control, dword(config, msi.control) as u16 & MSI_FEATURES);
-        self.space.allow_u16(msi.control, MSI_ENABLE | MSI_VECTORS);
-        self.space.allow_u32(msi.address, !3);
-        self.space.allow_u16(msi.data, u16::MAX);
+        self.space.set_writable_u16(msi.control, MSI_ENABLE | MSI_VECTORS);
+        self.space.set_writable_u32(msi.address, !3);
+        self.space.set_writable_u16(msi.data, u16::MAX);
         if let Some(offset) = msi.address_high {
-            self.space.allow_u32(offset, u32::MAX);
+            self.space.set_writable_u32(offset, u32::MAX);
         }
         if let Some(offset) = msi.mask {
-            self.space.allow_u32(offset, u32::MAX >> (32 - msi.max_vectors));
+            self.space.set_writable_u32(offset, u32::MAX >> (32 - msi.max_vectors));
         }
     }
 
@@ -104,12 +107,12 @@ impl ConfigFilter {
         self.emulated.push(registers);
         let (control, writable) = (offset + msix::CONTROL, msix::CONTROL_ENABLE | msix::CONTROL_MASK_ALL);
         self.space.init_u16(control, self.space.u16(control) & !writable);
-        self.space.allow_u16(control, writable);
+        self.space.set_writable_u16(control, writable);
     }
 
     fn adapt_express(&mut self, config: &[u8], capability_offset: u16) {
         if dword(config, capability_offset + express_offset::DEVICE_CAPABILITIES) & FUNCTION_RESET_CAPABLE != 0 {
-            self.reset_byte = Some(capability_offset + express_offset::DEVICE_CONTROL + 1);
+            self.flr_byte_offset = Some(capability_offset + express_offset::DEVICE_CONTROL + 1);
         }
         let flags = dword(config, capability_offset + express_offset::CAPABILITIES) as u16;
         if flags & EXPRESS_TYPE != EXPRESS_TYPE_INTEGRATED {
@@ -139,14 +142,14 @@ impl ConfigFilter {
 
     /// Reads the emulated bytes of an access within one dword.
     pub(crate) fn read(&self, register: u16, data: &mut [u8]) {
-        match self.null_headers.iter().find(|(offset, _)| *offset == register & !3) {
+        match self.hidden_capability_headers.iter().find(|(offset, _)| *offset == register & !3) {
             Some((_, header)) => crate::bus::read_registers(&header.to_le_bytes(), (register & 3).into(), data),
             None => self.space.read(register, data),
         }
     }
 
     pub(crate) fn starts_function_reset(&self, register: u16, data: &[u8]) -> bool {
-        let byte = self.reset_byte.and_then(|offset| data.get(usize::from(offset.checked_sub(register)?)));
+        let byte = self.flr_byte_offset.and_then(|offset| data.get(usize::from(offset.checked_sub(register)?)));
         byte.is_some_and(|byte| (u16::from(*byte) << 8) & express::INITIATE_FUNCTION_RESET != 0)
     }
 }

@@ -18,6 +18,8 @@ use crate::metrics::Counter;
 use crate::pci::config_space::{command, register};
 use crate::sync::locked;
 
+const HEADER_LAYOUT_MASK: u32 = 0x7f;
+
 #[derive(Debug, Default, Serialize)]
 pub(super) struct DeviceMetrics {
     /// BAR accesses that needed a VM exit.
@@ -55,11 +57,11 @@ impl HostDevice {
         is_mediated: bool,
     ) -> Result<Self, PassthroughError> {
         let config_error =
-            |source| PassthroughError::Device { id: id.clone(), what: "use its configuration space", source };
+            |source| PassthroughError::Device { id: id.clone(), operation: "use its configuration space", source };
         let invalid_config = |why: &str| config_error(io::Error::other(why));
         let mut config = vec![0; backend.region_size(CONFIG_REGION).min(EXTENDED_CONFIG_BYTES.into()) as usize];
         backend.read(CONFIG_REGION, 0, &mut config).map_err(config_error)?;
-        if config.is_empty() || dword(&config, register::HEADER_TYPE) & 0x7f != 0 {
+        if config.is_empty() || dword(&config, register::HEADER_TYPE) & HEADER_LAYOUT_MASK != 0 {
             return Err(invalid_config("the device does not respond, or is not a PCI endpoint"));
         }
         let capabilities = Capabilities::parse(&config).ok_or_else(|| invalid_config("a capability is truncated"))?;
@@ -93,11 +95,11 @@ impl HostDevice {
     }
 
     /// Counts a failure. Only the first of each kind is logged, because the guest can repeat it.
-    pub(crate) fn check<T>(&self, what: &'static str, result: Result<T, impl Display>) -> Option<T> {
+    pub(crate) fn ok_or_log<T>(&self, operation: &'static str, result: Result<T, impl Display>) -> Option<T> {
         if let Err(error) = &result {
             self.metrics.errors.add(1);
-            if locked(&self.logged_failures).insert(what) {
-                tracing::warn!(device = self.id, %error, "cannot {what}");
+            if locked(&self.logged_failures).insert(operation) {
+                tracing::warn!(device = self.id, %error, "cannot {operation}");
             }
         }
         result.ok()
@@ -140,7 +142,7 @@ impl HostDevice {
             // Without a reset, nothing would keep a mediated device from writing to the next machine's memory.
             Err(error) if self.is_mediated || error.kind() != io::ErrorKind::Unsupported => return Err(error),
             unsupported => {
-                self.check("reset the device, so it keeps its state across guest resets", unsupported);
+                self.ok_or_log("reset the device, so it keeps its state across guest resets", unsupported);
             }
         }
         if self.is_mediated { Ok(()) } else { self.clear_bus_master() }

@@ -26,7 +26,7 @@ pub(super) struct DmaSpace {
     /// Addresses that the host's IOMMU does not translate, such as the MSI window.
     reserved: Vec<Range<u64>>,
     /// Mapping a large BAR is slow, and useless without a second device.
-    has_peers: bool,
+    needs_peer_dma: bool,
     /// Never held during a system call.
     state: Mutex<DmaState>,
     /// Sizes by IOVA.
@@ -34,8 +34,8 @@ pub(super) struct DmaSpace {
 }
 
 impl DmaSpace {
-    pub(crate) fn new(iommu: Arc<dyn Iommu>, reserved: Vec<Range<u64>>, has_peers: bool) -> Self {
-        Self { iommu, reserved, has_peers, state: Mutex::new(DmaState::Idle), mappings: Mutex::default() }
+    pub(crate) fn new(iommu: Arc<dyn Iommu>, reserved: Vec<Range<u64>>, needs_peer_dma: bool) -> Self {
+        Self { iommu, reserved, needs_peer_dma, state: Mutex::new(DmaState::Idle), mappings: Mutex::default() }
     }
 
     pub(crate) fn mark_active(&self) {
@@ -85,7 +85,7 @@ impl DmaSpace {
     /// `area` must stay mapped in this process until [`unmap`](Self::unmap).
     pub(crate) unsafe fn map_peer(&self, base: u64, area: &MmapRegion) -> io::Result<bool> {
         let bytes = area.size() as u64;
-        if !self.has_peers || self.overlapping_reserved_range(&(base..base + bytes)).is_some() {
+        if !self.needs_peer_dma || self.overlapping_reserved_range(&(base..base + bytes)).is_some() {
             return Ok(false);
         }
         // SAFETY: the caller keeps the mapping.

@@ -1,6 +1,6 @@
 //! Drives a host device with arbitrary steps, for the fuzz target and a seeded test.
 
-use super::testing::{BAR0, Bench, Hardware, MSIX_TABLE, PORTS, SETUP};
+use super::testing::{BAR0, Hardware, MSIX_TABLE, PORTS, SETUP, VfioFixture};
 
 const CONFIG_ACCESS: u8 = 0;
 const MEMORY_ACCESS: u8 = 1;
@@ -13,14 +13,14 @@ const REPLACE: u8 = 6;
 
 /// A step's body is a 16-bit offset, followed by data. Panics if an invariant is violated.
 pub fn exercise<'a>(steps: impl IntoIterator<Item = (u8, &'a [u8])>) {
-    let (mut bench, mut has_known_layout, mut is_expired) = (Bench::new(), true, false);
+    let (mut bench, mut has_known_layout, mut is_expired) = (VfioFixture::new(), true, false);
     for (tag, body) in steps {
         let Some((offset, rest)) = body.split_first_chunk() else { continue };
         let (offset, data) = (u16::from_le_bytes(*offset), &rest[..rest.len().min(8)]);
         match tag % (REPLACE + 1) {
             CONFIG_ACCESS => {
-                bench.bus.config_write(Bench::address(), offset % 0x1000, data);
-                bench.bus.config_read(Bench::address(), offset % 0x1000, &mut data.to_vec());
+                bench.bus.config_write(VfioFixture::address(), offset % 0x1000, data);
+                bench.bus.config_read(VfioFixture::address(), offset % 0x1000, &mut data.to_vec());
             }
             MEMORY_ACCESS => {
                 bench.bus.mmio_write(BAR0 + u64::from(offset), data);
@@ -46,7 +46,7 @@ pub fn exercise<'a>(steps: impl IntoIterator<Item = (u8, &'a [u8])>) {
                     .skip(usize::from(offset % 0x1000))
                     .zip(rest)
                     .for_each(|(to, from)| *to = *from);
-                if let Ok(replaced) = Bench::with(hardware) {
+                if let Ok(replaced) = VfioFixture::with(hardware) {
                     (bench, has_known_layout, is_expired) = (replaced, rest.is_empty(), false);
                 }
             }

@@ -14,7 +14,7 @@ use crate::bus::read_registers;
 use crate::interrupt::MsiSink;
 use crate::pci::config_space::{command, register};
 use crate::pci::{BarRange, PciError, PciFunction};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 const NO_SAVED_STATE: &str = "the state of a PCI passthrough device cannot be saved or restored";
@@ -30,7 +30,7 @@ struct FunctionState {
     config: ConfigFilter,
     interrupts: Interrupts,
     /// The address at which the bus routes each BAR.
-    routes: [Option<u64>; ROM_REGION as usize + 1],
+    bar_bases: [Option<u64>; ROM_REGION as usize + 1],
     /// One for each direct area of the device.
     mappings: Vec<Option<AreaMapping>>,
     /// A copy while the guest reads the ROM, because the kernel maps and validates it for each read.
@@ -55,7 +55,7 @@ impl VfioFunction {
         let state = FunctionState {
             config: device.initial_config.clone(),
             interrupts: Interrupts::new(Arc::clone(&device), Arc::clone(&vm), sink, gsi),
-            routes: Default::default(),
+            bar_bases: Default::default(),
             mappings: vec![None; device.direct_areas.len()],
             rom: None,
         };
@@ -91,7 +91,7 @@ impl VfioFunction {
         let mut mapped_bytes = 0;
         for (area, mapping) in self.device.direct_areas.iter().zip(&mut state.mappings) {
             let target_base =
-                state.routes[usize::from(area.bar)].filter(|_| is_memory_enabled).map(|base| base + area.offset);
+                state.bar_bases[usize::from(area.bar)].filter(|_| is_memory_enabled).map(|base| base + area.offset);
             if target_base != mapping.map(|mapping| mapping.base) {
                 if let Some(old) = mapping.take() {
                     self.unmap_area(old);
@@ -105,17 +105,17 @@ impl VfioFunction {
 
     fn map_area(&self, base: u64, area: &DirectArea) -> Option<AreaMapping> {
         // SAFETY: the mappings of a host device last until the process exits.
-        self.device.check("map a BAR into the guest", unsafe { self.vm.map_bar(base, &area.mapping) })?;
+        self.device.ok_or_log("map a BAR into the guest", unsafe { self.vm.map_bar(base, &area.mapping) })?;
         // SAFETY: as above.
-        let peer = self.device.check("map a BAR for peer DMA", unsafe { self.dma.map_peer(base, &area.mapping) });
+        let peer = self.device.ok_or_log("map a BAR for peer DMA", unsafe { self.dma.map_peer(base, &area.mapping) });
         Some(AreaMapping { base, is_in_iommu: peer == Some(true) })
     }
 
     fn unmap_area(&self, AreaMapping { base, is_in_iommu }: AreaMapping) {
         if is_in_iommu {
-            self.device.check("unmap a BAR for peer DMA", self.dma.unmap(base));
+            self.device.ok_or_log("unmap a BAR for peer DMA", self.dma.unmap(base));
         }
-        self.device.check("unmap a BAR from the guest", self.vm.unmap_bar(base));
+        self.device.ok_or_log("unmap a BAR from the guest", self.vm.unmap_bar(base));
     }
 
     /// The bytes of an access at `register` that are in `part` and exist in the device.
@@ -126,13 +126,13 @@ impl VfioFunction {
 
     /// A failed read returns all ones, like a master abort.
     fn read_region(&self, region: u8, offset: u64, data: &mut [u8]) {
-        if self.device.check("read from the device", self.device.backend.read(region, offset, data)).is_none() {
+        if self.device.ok_or_log("read from the device", self.device.backend.read(region, offset, data)).is_none() {
             data.fill(0xff);
         }
     }
 
     fn write_region(&self, region: u8, offset: u64, data: &[u8]) {
-        self.device.check("write to the device", self.device.backend.write(region, offset, data));
+        self.device.ok_or_log("write to the device", self.device.backend.write(region, offset, data));
     }
 
     fn read_rom(&self, offset: u64, data: &mut [u8]) {
@@ -180,7 +180,7 @@ impl PciFunction for VfioFunction {
         let is_command = (register::COMMAND..register::STATUS).contains(&register);
         if is_command {
             let result = self.device.write_command(state.config.space.u16(register::COMMAND), &self.dma);
-            self.device.check("write the command register", result);
+            self.device.ok_or_log("write the command register", result);
         }
         // The drivers of mediated devices track the guest's BAR addresses and MSI settings.
         let passthrough =
@@ -191,7 +191,7 @@ impl PciFunction for VfioFunction {
         state.interrupts.update(&state.config.space);
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
+    fn decoded_bars(&self) -> Vec<BarRange> {
         self.decoded_ranges(command::MEMORY)
     }
 
@@ -228,21 +228,21 @@ impl PciFunction for VfioFunction {
         }
     }
 
-    fn routed(&self, bar: u8, base: Option<u64>) {
+    fn on_bar_routed(&self, bar: u8, base: Option<u64>) {
         let mut state = locked(&self.state);
-        state.routes[usize::from(bar)] = base;
+        state.bar_bases[usize::from(bar)] = base;
         if bar == ROM_REGION {
             state.rom = None;
         }
         // Unplugging a device whose BAR overlapped this one changes the route on a thread that may not map memory.
-        if matches!(Role::current(), Role::Vcpu | Role::Main) {
+        if matches!(ThreadRole::current(), ThreadRole::Vcpu | ThreadRole::Main) {
             self.update_mappings(&mut state);
         }
     }
 
     fn reset(&self) {
         self.disconnect();
-        self.device.check("reset the device", self.device.reset());
+        self.device.ok_or_log("reset the device", self.device.reset());
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
@@ -250,6 +250,6 @@ impl PciFunction for VfioFunction {
     }
 
     fn restore(&self, _saved: serde_json::Value) -> Result<(), PciError> {
-        Err(PciError::Refused(NO_SAVED_STATE.to_owned()))
+        Err(PciError::Rejected(NO_SAVED_STATE.to_owned()))
     }
 }

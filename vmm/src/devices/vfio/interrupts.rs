@@ -63,7 +63,7 @@ impl Interrupts {
         if requested != self.mode {
             self.disable();
             let result = requested.map_or(Ok(()), |mode| self.enable(mode));
-            if self.device.check("enable the device's interrupts", result).is_none() {
+            if self.device.ok_or_log("enable the device's interrupts", result).is_none() {
                 self.disable();
             }
         }
@@ -77,7 +77,7 @@ impl Interrupts {
     }
 
     fn msix_control(&self, space: &ConfigSpace) -> u16 {
-        self.device.capabilities.msix.as_ref().map_or(0, |layout| space.u16(layout.at + msix::CONTROL))
+        self.device.capabilities.msix.as_ref().map_or(0, |layout| space.u16(layout.offset + msix::CONTROL))
     }
 
     fn requested_mode(&self, space: &ConfigSpace) -> Option<IrqMode> {
@@ -117,10 +117,10 @@ impl Interrupts {
 
     fn disable(&mut self) {
         if let Some((kind, _)) = self.mode.take() {
-            self.device.check("disable the device's interrupts", self.device.backend.disable_interrupts(kind));
+            self.device.ok_or_log("disable the device's interrupts", self.device.backend.disable_interrupts(kind));
         }
         if let Some((trigger, _)) = self.intx.take() {
-            self.device.check("disconnect INTx", self.vm.disconnect_intx(self.gsi, &trigger));
+            self.device.ok_or_log("disconnect INTx", self.vm.disconnect_intx(self.gsi, &trigger));
         }
         self.vectors.clear();
         self.device.metrics.vectors.set(0);
@@ -139,7 +139,7 @@ impl Interrupts {
         };
         if message != self.vectors[index].message {
             let result = self.route(index, message);
-            self.device.check("route an interrupt vector", result);
+            self.device.ok_or_log("route an interrupt vector", result);
         }
     }
 

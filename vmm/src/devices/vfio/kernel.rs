@@ -31,7 +31,7 @@ pub(crate) fn open(config: &VmmConfig) -> Result<Option<Arc<Passthrough>>, Passt
     if config.pci_devices.is_empty() {
         return Ok(None);
     }
-    let host_error = |what| move |source| PassthroughError::Host { what, source };
+    let host_error = |operation| move |source| PassthroughError::Host { operation, source };
     raise_memlock_limit(config.max_memory_bytes()).map_err(host_error("raise RLIMIT_MEMLOCK"))?;
     let container = Arc::new(VfioContainer::new(None).map_err(PassthroughError::Container)?);
     let (mut devices, mut reserved_ranges) = (Vec::new(), Vec::new());
@@ -64,7 +64,7 @@ fn open_device(config: &PciDeviceConfig, container: &Arc<VfioContainer>) -> Resu
     })?;
     // SAFETY: `device` owns the descriptor.
     let file = unsafe { BorrowedFd::borrow_raw(device.as_raw_fd()) }.try_clone_to_owned();
-    let file = file.map_err(|source| PassthroughError::Host { what: "duplicate a descriptor", source })?.into();
+    let file = file.map_err(|source| PassthroughError::Host { operation: "duplicate a descriptor", source })?.into();
     HostDevice::new(config, Arc::new(KernelDevice { device: ManuallyDrop::new(device), file }), is_mediated(path))
 }
 

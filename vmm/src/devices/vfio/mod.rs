@@ -38,10 +38,10 @@ pub(crate) enum PassthroughError {
     Container(#[source] vfio_ioctls::VfioError),
     #[error("PCI device {id}: cannot open {path} ({cause}); {advice}")]
     Open { id: String, path: String, cause: String, advice: &'static str },
-    #[error("PCI device {id}: cannot {what}")]
-    Device { id: String, what: &'static str, source: io::Error },
-    #[error("cannot {what} for PCI passthrough")]
-    Host { what: &'static str, source: io::Error },
+    #[error("PCI device {id}: cannot {operation}")]
+    Device { id: String, operation: &'static str, source: io::Error },
+    #[error("cannot {operation} for PCI passthrough")]
+    Host { operation: &'static str, source: io::Error },
     #[error(
         "the host's IOMMU reserves the addresses {start:#x} to {end:#x}, where the guest has RAM; give the VM less \
          memory or use another device"
@@ -56,6 +56,6 @@ pub(crate) enum PassthroughError {
 
 impl From<PassthroughError> for MachineError {
     fn from(error: PassthroughError) -> Self {
-        PciError::Refused(crate::error::chain(&error)).into()
+        PciError::Rejected(crate::error::chain(&error)).into()
     }
 }

@@ -16,7 +16,7 @@ use super::kvm::KvmGuest;
 use crate::interrupt::MsiSink;
 use crate::machine::MachineError;
 use crate::machine::kvm::KvmVm;
-use crate::machine::layout::{Layout, Window};
+use crate::machine::layout::{AddressRange, Layout};
 use crate::memory::GuestMemory;
 use crate::pci::{Topology, intx};
 use crate::sync::locked;
@@ -56,7 +56,8 @@ impl Passthrough {
         (memory, layout): (&GuestMemory, &Layout),
     ) -> Result<(), MachineError> {
         let vm = KvmGuest::new(vm, &self.groups);
-        let vm = vm.map_err(|source| PassthroughError::Host { what: "register the IOMMU groups with KVM", source })?;
+        let vm =
+            vm.map_err(|source| PassthroughError::Host { operation: "register the IOMMU groups with KVM", source })?;
         self.attach_to(topology, Arc::new(vm), sink, (memory, layout))
     }
 
@@ -68,7 +69,8 @@ impl Passthrough {
         (memory, layout): (&GuestMemory, &Layout),
     ) -> Result<(), MachineError> {
         for device in &self.devices {
-            let reset_error = |source| PassthroughError::Device { id: device.id.clone(), what: "reset it", source };
+            let reset_error =
+                |source| PassthroughError::Device { id: device.id.clone(), operation: "reset it", source };
             device.reset().map_err(reset_error)?;
             let gsi = intx::gsi_of(topology.profile().port_address(device.slot).device());
             let (dma, vm, sink) = (Arc::clone(&self.dma), Arc::clone(&vm), Arc::clone(sink));
@@ -80,7 +82,7 @@ impl Passthrough {
             locked(&self.functions).push(function);
         }
         self.dma.mark_idle();
-        let to_range = |window: Window| window.base..window.end();
+        let to_range = |window: AddressRange| window.base..window.end();
         let ram = layout.ram().into_iter().map(to_range).collect();
         for part in layout.holes().into_iter().map(to_range).fold(ram, subtract) {
             self.dma.map_ram(memory, part)?;
@@ -107,7 +109,7 @@ impl Passthrough {
         }
         let mut is_verified = true;
         for device in &self.devices {
-            let is_cleared = device.check("clear bus mastering", device.clear_bus_master()).is_some();
+            let is_cleared = device.ok_or_log("clear bus mastering", device.clear_bus_master()).is_some();
             is_verified &= is_cleared && !device.is_mediated;
         }
         // Unpinning a large guest takes seconds, which count against the host's watchdog.

@@ -257,14 +257,14 @@ impl MsiVectors for FakeRoute {
 }
 
 /// A machine with 64 MiB of RAM, SMRAM, and the device `card` in slot 1.
-pub(crate) struct Bench {
+pub(crate) struct VfioFixture {
     pub passthrough: Arc<Passthrough>,
     pub bus: Arc<PciBus>,
     kernel: Arc<FakeKernel>,
     _memory: GuestMemory,
 }
 
-impl Bench {
+impl VfioFixture {
     pub(crate) fn new() -> Self {
         Self::with(Hardware::nvme()).unwrap()
     }
@@ -278,9 +278,9 @@ impl Bench {
     }
 
     fn boot(passthrough: Arc<Passthrough>, kernel: Arc<FakeKernel>) -> Result<Self, MachineError> {
-        let layout = Layout::of(MachineType::QUefi3, 64 << 20, 64 << 20).with_smm(true);
+        let layout = Layout::for_machine(MachineType::QUefi3, 64 << 20, 64 << 20).with_smm(true);
         let memory = memory::allocate(&layout, None)?;
-        let [mmio32, mmio64] = layout.pci().map(|window| window.base..window.end());
+        let [mmio32, mmio64] = layout.pci_windows().map(|window| window.base..window.end());
         let map = PciMap { ecam_base: ECAM_BASE, ecam_buses: ECAM_BUSES, mmio32, mmio64 };
         let mut topology = Topology::new(map, FakeMsi::new())?;
         passthrough.attach_to(&mut topology, kernel.clone(), &(kernel.clone() as _), (&memory, &layout))?;

@@ -7,30 +7,30 @@ use std::time::{Duration, Instant};
 use vmm_control::MachineType;
 
 use super::backend::IrqKind;
-use super::testing::{BAR0, BAR3, Bench, Hardware, MSIX_TABLE, PORTS};
+use super::testing::{BAR0, BAR3, Hardware, MSIX_TABLE, PORTS, VfioFixture};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::lease::quiesce::DiskGate;
 use crate::lease::{self, Lease, LeaseChange, Phase};
 use crate::machine::layout::Layout;
-use crate::machine::{EndReason, EndSender};
+use crate::machine::{EndReason, EndReasonSender};
 use crate::sys::boottime_ns;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const APIC: u64 = 0xfee0_0000;
 
-fn load(bench: &Bench, address: u64) -> u32 {
+fn load(bench: &VfioFixture, address: u64) -> u32 {
     let mut data = [0; 4];
     bench.bus.mmio_read(address, &mut data);
     u32::from_le_bytes(data)
 }
 
 fn start_error(hardware: Hardware) -> String {
-    Bench::with(hardware).map(drop).unwrap_err().to_string()
+    VfioFixture::with(hardware).map(drop).unwrap_err().to_string()
 }
 
 #[test]
 fn the_guest_sees_a_single_function_endpoint_without_sr_iov() {
-    let bench = Bench::new();
+    let bench = VfioFixture::new();
     assert_eq!([0x00, 0x04, 0x08, 0x0c].map(|at| bench.read(at)), [0x0010_1b36, 0x0010_0000, 0x0108_0202, 0]);
     assert_eq!([0x10, 0x3c, 0x80].map(|at| bench.read(at)), [4, 0x0100, 0x0002_0010]);
     assert_eq!([0x100, 0x10c, 0x140].map(|at| bench.read(at)), [0x1400_0000, 0, 0x0001_0003]);
@@ -38,7 +38,7 @@ fn the_guest_sees_a_single_function_endpoint_without_sr_iov() {
 
 #[test]
 fn only_registers_that_are_not_emulated_reach_the_hardware() {
-    let (bench, mut expected) = (Bench::new(), Hardware::nvme().config);
+    let (bench, mut expected) = (VfioFixture::new(), Hardware::nvme().config);
     for register in [0x0c, 0x10, 0x30, 0x3c, 0x50, 0x54, 0x70, 0x108, 0xf0] {
         bench.write(register, u32::MAX);
     }
@@ -49,13 +49,13 @@ fn only_registers_that_are_not_emulated_reach_the_hardware() {
 
 #[test]
 fn bars_report_their_sizes_and_enlarge_the_window() {
-    let bench = Bench::new();
+    let bench = VfioFixture::new();
     let masks = [0x10, 0x14, 0x18, 0x1c, 0x20, 0x24, 0x30].map(|register| {
         bench.write(register, u32::MAX);
         bench.read(register)
     });
     assert_eq!(masks, [0xffff_8004, u32::MAX, 0xffff_fff9, 0xc, 0xffff_fff0, 0, 0xffff_f801]);
-    let layout = Layout::of(MachineType::QUefi3, 1 << 30, 1 << 30);
+    let layout = Layout::for_machine(MachineType::QUefi3, 1 << 30, 1 << 30);
     let window = layout.with_high_bars(bench.passthrough.high_bar_bytes()).mmio64();
     assert_eq!((window.base, window.size), (128 << 30, 128 << 30));
     assert_eq!(layout.with_high_bars(256 << 30).address_bits(), 40);
@@ -64,7 +64,7 @@ fn bars_report_their_sizes_and_enlarge_the_window() {
 
 #[test]
 fn whole_pages_without_msix_are_mapped_while_the_device_decodes() {
-    let bench = Bench::new().enabled();
+    let bench = VfioFixture::new().enabled();
     let areas = |bar0| [(bar0, 0x2000), (bar0 + 0x4000, 0x4000), (BAR3 + 0x1000, 0x2000)];
     assert_eq!(bench.hardware().slots, areas(BAR0).into());
     for (register, off, on, base) in [(0x04, 0, 7, 0xd000_0000), (0x44, 3, 0, 0xe000_0000)] {
@@ -81,7 +81,7 @@ fn whole_pages_without_msix_are_mapped_while_the_device_decodes() {
 
 #[test]
 fn ports_the_rom_and_unmapped_areas_are_trapped() {
-    let bench = Bench::new().enabled();
+    let bench = VfioFixture::new().enabled();
     bench.write(0x30, 0xd000_0000);
     assert_eq!(load(&bench, 0xd000_0000), u32::MAX);
     bench.write(0x30, 0xd000_0001);
@@ -96,7 +96,7 @@ fn ports_the_rom_and_unmapped_areas_are_trapped() {
 
 #[test]
 fn an_msix_vector_gets_its_route_at_the_first_unmask_and_stays_pending_while_masked() {
-    let bench = Bench::new().enabled();
+    let bench = VfioFixture::new().enabled();
     let store =
         |at: u64, value: u64| bench.bus.mmio_write(BAR0 + MSIX_TABLE.start + 200 * 16 + at, &value.to_le_bytes());
     let pending = || load(&bench, BAR0 + MSIX_TABLE.end + 24);
@@ -120,7 +120,7 @@ fn an_msix_vector_gets_its_route_at_the_first_unmask_and_stays_pending_while_mas
 
 #[test]
 fn msi_numbers_its_vectors_and_replaces_intx() {
-    let bench = Bench::new().enabled();
+    let bench = VfioFixture::new().enabled();
     assert_eq!(bench.hardware().intx_gsi, Some(20));
     // The guest enables more vectors than the device has, and masks vector 1.
     for (register, value) in [(0x54, APIC as u32), (0x5c, 0x60), (0x60, 2), (0x50, 0x0071_0000)] {
@@ -137,7 +137,7 @@ fn msi_numbers_its_vectors_and_replaces_intx() {
 
 #[test]
 fn a_function_level_reset_and_a_guest_reset_reach_the_device() {
-    let bench = Bench::new().enabled();
+    let bench = VfioFixture::new().enabled();
     bench.write(0x70, 0x8000_0000);
     bench.write(0x88, 0x8000);
     assert_eq!((bench.read(0x10), bench.read(0x70)), (4, 0x00ff_8011));
@@ -147,7 +147,7 @@ fn a_function_level_reset_and_a_guest_reset_reach_the_device() {
 
 #[test]
 fn only_a_mediated_device_must_have_a_reset() {
-    assert!(Bench::with(Hardware { has_no_reset: true, ..Hardware::nvme() }).is_ok());
+    assert!(VfioFixture::with(Hardware { has_no_reset: true, ..Hardware::nvme() }).is_ok());
     let error = start_error(Hardware { has_no_reset: true, is_mediated: true, ..Hardware::nvme() });
     assert!(error.contains("card: cannot reset"), "{error}");
 }
@@ -171,7 +171,7 @@ fn a_function_with_a_variant_driver_is_not_mediated() {
 #[test]
 fn dma_reaches_neither_smram_nor_reserved_ranges() {
     let reserved_regions = "0x1000 0x1fff direct-relaxable\n0xc0000000 0xffffffffff reserved\n";
-    let bench = Bench::with(Hardware { reserved_regions, ..Hardware::nvme() }).unwrap().enabled();
+    let bench = VfioFixture::with(Hardware { reserved_regions, ..Hardware::nvme() }).unwrap().enabled();
     assert_eq!(bench.hardware().iommu, [(0, 0xa_0000), (0xc_0000, (47 << 20) - 0xc_0000), (63 << 20, 1 << 20)].into());
     let error = start_error(Hardware { reserved_regions: "0x1000 0x1fff direct\n", ..Hardware::nvme() });
     assert!(error.contains("0x1000 to 0x2000"), "{error}");
@@ -180,7 +180,7 @@ fn dma_reaches_neither_smram_nor_reserved_ranges() {
 #[test]
 fn stopped_dma_stays_off_until_the_guest_is_reset() {
     for (is_mediated, ignores_commands) in [(false, false), (true, false), (false, true)] {
-        let bench = Bench::with(Hardware { is_mediated, ..Hardware::nvme() }).unwrap().enabled();
+        let bench = VfioFixture::with(Hardware { is_mediated, ..Hardware::nvme() }).unwrap().enabled();
         bench.hardware().ignores_commands = ignores_commands;
         assert!(bench.hardware().can_dma());
         bench.passthrough.stop_dma().unwrap();
@@ -196,7 +196,7 @@ fn stopped_dma_stays_off_until_the_guest_is_reset() {
 
 #[test]
 fn an_expiry_before_the_first_access_needs_no_reset() {
-    let bench = Bench::new();
+    let bench = VfioFixture::new();
     bench.passthrough.stop_dma().unwrap();
     assert!(!bench.passthrough.is_dma_stopped());
     assert!(bench.enabled().hardware().can_dma());
@@ -205,13 +205,13 @@ fn an_expiry_before_the_first_access_needs_no_reset() {
 #[test]
 fn a_guest_is_quiesced_only_without_dma_and_a_renewal_resets_it() {
     let bench =
-        Bench::with(Hardware { is_mediated: true, fails_to_unmap: true, ..Hardware::nvme() }).unwrap().enabled();
+        VfioFixture::with(Hardware { is_mediated: true, fails_to_unmap: true, ..Hardware::nvme() }).unwrap().enabled();
     let (gate, (sender, changes)) = (RunGate::new(), channel());
-    let (endings, ended) = EndSender::new(Arc::clone(&gate));
+    let (endings, ended) = EndReasonSender::new(Arc::clone(&gate));
     gate.open(StopReason::End);
     let listener = Box::new(move |change| sender.send(change).unwrap());
     let lease = Lease::new(1, Some(1), Arc::clone(&gate), DiskGate::new(), listener).unwrap();
-    lease.guard_dma(Arc::clone(&bench.passthrough), endings);
+    lease.set_guarded_dma(Arc::clone(&bench.passthrough), endings);
     let thread = lease::thread::start(Arc::clone(&lease)).unwrap();
     let next = || changes.recv_timeout(TIMEOUT).unwrap();
 
@@ -225,9 +225,9 @@ fn a_guest_is_quiesced_only_without_dma_and_a_renewal_resets_it() {
     assert_eq!(next(), LeaseChange::Quiesced);
     assert!(!bench.hardware().can_dma());
 
-    lease.confirm(1, boottime_ns() + vmm_control::MAX_LEASE_NS).unwrap();
+    lease.renew(1, boottime_ns() + vmm_control::MAX_LEASE_NS).unwrap();
     assert_eq!(next(), LeaseChange::Resumed);
-    assert!(gate.holds(StopReason::End));
+    assert!(gate.is_closed_for(StopReason::End));
     assert_eq!(ended.wait().unwrap(), EndReason::Reset);
     lease.end();
     thread.join().unwrap();

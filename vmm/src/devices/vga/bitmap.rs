@@ -7,7 +7,7 @@ use super::registers::{VgaRegisters, crt, graphics};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bitmap {
     pub raster: Raster,
-    dots: PixelEncoding,
+    encoding: PixelEncoding,
     /// CGA-style interleaving: the address bits that the line number within a row replaces.
     banks: [Option<u16>; 2],
     /// The colors of the dot values. `None` if the values index the whole palette.
@@ -18,25 +18,25 @@ pub struct Bitmap {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PixelEncoding {
     /// A bit in each plane.
-    Sixteen,
+    Planar16,
     /// Two bits side by side: four dots in an even plane, four in the odd one after it.
-    Four,
+    Interleaved4,
     /// A plane for two dots.
-    All,
+    Packed256,
 }
 
 impl Bitmap {
     pub fn new(registers: &VgaRegisters) -> Self {
         let (mode, addressing) = (registers.graphics(graphics::MODE), registers.crt(crt::MODE));
-        let encoding = match mode & (graphics::FOUR_COLOURS | graphics::ALL_COLOURS) {
-            0 => PixelEncoding::Sixteen,
-            graphics::FOUR_COLOURS => PixelEncoding::Four,
-            _ => PixelEncoding::All,
+        let encoding = match mode & (graphics::SHIFT_INTERLEAVE | graphics::SHIFT_256) {
+            0 => PixelEncoding::Planar16,
+            graphics::SHIFT_INTERLEAVE => PixelEncoding::Interleaved4,
+            _ => PixelEncoding::Packed256,
         };
         let first_bank_bit = 1 << (12 + (addressing >> 6 & 1));
         let banks = [(1, first_bank_bit), (2, 1 << 13)].map(|(is_off, bit)| (addressing & is_off == 0).then_some(bit));
-        let colours = (encoding != PixelEncoding::All).then(|| registers.sixteen_colours());
-        Self { raster: Raster::new(registers, 8), dots: encoding, banks, colours }
+        let colours = (encoding != PixelEncoding::Packed256).then(|| registers.sixteen_colours());
+        Self { raster: Raster::new(registers, 8), encoding, banks, colours }
     }
 
     /// Draws part of a line as color indexes. `word` reads the planes.
@@ -47,21 +47,21 @@ impl Bitmap {
                 Some(bit) => address & !bit,
                 None => address,
             });
-            self.dots.of(read_word(address))
+            self.encoding.decode(read_word(address))
         });
     }
 }
 
 impl PixelEncoding {
-    fn of(self, word: u32) -> [u8; CELL_DOTS] {
+    fn decode(self, word: u32) -> [u8; CELL_DOTS] {
         let planes = word.to_le_bytes();
         std::array::from_fn(|dot| match self {
-            Self::Sixteen => (0..4).fold(0, |colour, plane| colour | (planes[plane] << (dot % 8) >> 7) << plane),
-            Self::Four => {
+            Self::Planar16 => (0..4).fold(0, |colour, plane| colour | (planes[plane] << (dot % 8) >> 7) << plane),
+            Self::Interleaved4 => {
                 let (odd, shift) = (dot / 4 % 2, 6 - 2 * (dot % 4));
                 planes[odd] >> shift & 3 | (planes[odd + 2] >> shift & 3) << 2
             }
-            Self::All => planes[dot / 2 % 4],
+            Self::Packed256 => planes[dot / 2 % 4],
         })
     }
 }

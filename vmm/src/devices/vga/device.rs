@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use vm_memory::{MmapRegion, VolatileMemory};
 
 use super::display::{Display, Registers, Shared};
-use super::modes::ModeRegisters;
+use super::modes::VbeRegisters;
 use super::registers::VgaRegisters;
 use super::{FRAMEBUFFER_BYTES, REGISTER_BYTES, VgaError};
 use crate::bus::{PioDevice, read_registers};
@@ -15,9 +15,12 @@ use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
 use crate::state::Version;
 use crate::sync::locked;
 
+const VENDOR_BOCHS: u16 = 0x1234;
+const DEVICE_STANDARD_VGA: u16 = 0x1111;
+
 const IDENTITY: Identity = Identity {
-    vendor: 0x1234,
-    device: 0x1111,
+    vendor: VENDOR_BOCHS,
+    device: DEVICE_STANDARD_VGA,
     // With the registers at 0x600 of BAR 2.
     revision: 2,
     class: [0x03, 0x00, 0x00],
@@ -30,10 +33,10 @@ const PREFETCHABLE: u32 = 1 << 3;
 
 /// The offsets of the parts of BAR 2.
 const VGA_OFFSET: u64 = 0x400;
-const MODES_OFFSET: u64 = 0x500;
+const VBE_OFFSET: u64 = 0x500;
 const EXTENSION_OFFSET: u64 = 0x600;
 const VGA_BYTES: u64 = 0x20;
-const MODE_BYTES: u64 = 0x20;
+const VBE_BYTES: u64 = 0x20;
 /// The extension's size, and the pixel byte order: always little-endian, like every guest here.
 const EXTENSION_REGISTERS: [u8; 8] = [8, 0, 0, 0, 0x1e, 0x1e, 0x1e, 0x1e];
 
@@ -44,7 +47,7 @@ const ZEROS: [u8; 4096] = [0; 4096];
 pub trait FramebufferSlot: Send + Sync {
     /// Maps the framebuffer at `base`, or unmaps it. Called on vCPU threads under the configuration space lock, so it
     /// must not call back into the bus.
-    fn place(&self, base: Option<u64>);
+    fn set_base(&self, base: Option<u64>);
 }
 
 /// The PCI function.
@@ -59,17 +62,17 @@ pub struct Vga {
 pub struct SavedVga {
     pub version: Version<1>,
     pub config: SavedConfigSpace,
-    pub modes: ModeRegisters,
+    pub modes: VbeRegisters,
     pub registers: VgaRegisters,
 }
 
 impl Vga {
     /// Allocates a framebuffer. Only the pages that the guest draws on use memory.
-    pub fn memory() -> Result<Arc<MmapRegion>, VgaError> {
+    pub fn allocate_framebuffer() -> Result<Arc<MmapRegion>, VgaError> {
         MmapRegion::new(FRAMEBUFFER_BYTES).map(Arc::new).map_err(VgaError::Memory)
     }
 
-    /// `memory` is what `slot` maps: from [`Vga::memory`], or of that size.
+    /// `memory` is what `slot` maps: from [`Vga::allocate_framebuffer`], or of that size.
     pub fn new(memory: Arc<MmapRegion>, slot: Arc<dyn FramebufferSlot>) -> Result<Arc<Self>, VgaError> {
         if memory.size() != FRAMEBUFFER_BYTES {
             return Err(VgaError::Size { found: memory.size() });
@@ -79,7 +82,7 @@ impl Vga {
         space.init_u32(register::BAR0, PREFETCHABLE);
         space.add_bar(Bar { index: REGISTER_BAR, kind: BarKind::Memory32, size: REGISTER_BYTES });
         // OVMF ignores a VGA whose I/O decoding cannot be enabled. These ports always respond.
-        space.allow_u16(register::COMMAND, command::WRITABLE | command::IO);
+        space.set_writable_u16(register::COMMAND, command::WRITABLE | command::IO);
         Ok(Arc::new(Self { shared: Arc::new(Shared::new(memory, space)), slot }))
     }
 
@@ -88,9 +91,9 @@ impl Vga {
         Display { shared: Arc::clone(&self.shared) }
     }
 
-    /// The device for [`MODE_PORTS`](super::MODE_PORTS).
-    pub fn mode_ports(&self) -> ModePorts {
-        ModePorts(Arc::clone(&self.shared))
+    /// The device for [`VBE_PORTS`](super::MODE_PORTS).
+    pub fn vbe_ports(&self) -> VbePorts {
+        VbePorts(Arc::clone(&self.shared))
     }
 
     /// The device for [`VGA_PORTS`](super::VGA_PORTS).
@@ -114,13 +117,13 @@ impl Shared {
             palette_changed |= registers.vga.write(port, *byte);
         }
         match palette_changed {
-            true => registers.recolour(),
+            true => registers.refresh_palette(),
             false => registers.refresh(false),
         }
     }
 
     fn write_mode(&self, registers: &mut Registers, register: u16, value: u16) {
-        let bytes_to_clear = registers.modes.write(register, value);
+        let bytes_to_clear = registers.vbe.write(register, value);
         if let Some(bytes) = bytes_to_clear {
             self.clear(bytes);
         }
@@ -136,13 +139,13 @@ impl Shared {
 
     fn read_register_bar(&self, offset: u64, data: &mut [u8]) {
         match offset {
-            VGA_OFFSET..MODES_OFFSET if offset < VGA_OFFSET + VGA_BYTES => {
+            VGA_OFFSET..VBE_OFFSET if offset < VGA_OFFSET + VGA_BYTES => {
                 self.read_vga((offset - VGA_OFFSET) as u16, data)
             }
-            MODES_OFFSET..EXTENSION_OFFSET if offset < MODES_OFFSET + MODE_BYTES => {
+            VBE_OFFSET..EXTENSION_OFFSET if offset < VBE_OFFSET + VBE_BYTES => {
                 let registers = locked(&self.registers);
-                for (position, byte) in (offset - MODES_OFFSET..).zip(data) {
-                    *byte = registers.modes.read((position / 2) as u16).to_le_bytes()[(position % 2) as usize];
+                for (position, byte) in (offset - VBE_OFFSET..).zip(data) {
+                    *byte = registers.vbe.read((position / 2) as u16).to_le_bytes()[(position % 2) as usize];
                 }
             }
             EXTENSION_OFFSET.. => read_registers(&EXTENSION_REGISTERS, offset - EXTENSION_OFFSET, data),
@@ -153,9 +156,9 @@ impl Shared {
     fn write_register_bar(&self, offset: u64, data: &[u8]) {
         if (VGA_OFFSET..VGA_OFFSET + VGA_BYTES).contains(&offset) {
             self.write_vga((offset - VGA_OFFSET) as u16, data);
-        } else if (MODES_OFFSET..MODES_OFFSET + MODE_BYTES).contains(&offset) && offset.is_multiple_of(2) {
+        } else if (VBE_OFFSET..VBE_OFFSET + VBE_BYTES).contains(&offset) && offset.is_multiple_of(2) {
             let mut registers = locked(&self.registers);
-            for (register, value) in ((offset - MODES_OFFSET) / 2..).zip(data.as_chunks::<2>().0) {
+            for (register, value) in ((offset - VBE_OFFSET) / 2..).zip(data.as_chunks::<2>().0) {
                 self.write_mode(&mut registers, register as u16, u16::from_le_bytes([value[0], value[1]]));
             }
         }
@@ -171,8 +174,8 @@ impl PciFunction for Vga {
         locked(&self.shared.registers).space.write(register, data);
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        locked(&self.shared.registers).space.decoded()
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        locked(&self.shared.registers).space.decoded_bars()
     }
 
     fn bar_read(&self, bar: u8, offset: u64, data: &mut [u8]) {
@@ -195,16 +198,16 @@ impl PciFunction for Vga {
         }
     }
 
-    fn routed(&self, bar: u8, base: Option<u64>) {
+    fn on_bar_routed(&self, bar: u8, base: Option<u64>) {
         if bar == FRAMEBUFFER_BAR {
-            self.slot.place(base);
+            self.slot.set_base(base);
         }
     }
 
     fn reset(&self) {
         let mut registers = locked(&self.shared.registers);
         registers.space.reset();
-        registers.modes = ModeRegisters::default();
+        registers.vbe = VbeRegisters::default();
         registers.vga = VgaRegisters::default();
         registers.refresh(true);
     }
@@ -214,17 +217,17 @@ impl PciFunction for Vga {
         serde_json::to_value(SavedVga {
             version: Version,
             config: registers.space.save(),
-            modes: registers.modes.clone(),
+            modes: registers.vbe.clone(),
             registers: registers.vga.clone(),
         })
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
         let saved: SavedVga = serde_json::from_value(saved)?;
-        let vga = saved.registers.checked().map_err(|error| PciError::Device(error.to_string()))?;
+        let vga = saved.registers.validated().map_err(|error| PciError::Device(error.to_string()))?;
         let mut registers = locked(&self.shared.registers);
         registers.space.restore(&saved.config)?;
-        registers.modes = saved.modes.clamped_to_framebuffer();
+        registers.vbe = saved.modes.clamped_to_framebuffer();
         registers.vga = vga;
         registers.refresh(true);
         Ok(())
@@ -232,15 +235,15 @@ impl PciFunction for Vga {
 }
 
 /// The mode registers behind two ports of two bytes. Linux and SeaBIOS read the second one at an odd address, OVMF at the next even one.
-pub struct ModePorts(Arc<Shared>);
+pub struct VbePorts(Arc<Shared>);
 
-impl PioDevice for ModePorts {
+impl PioDevice for VbePorts {
     fn read(&mut self, port_offset: u16, data: &mut [u8]) {
         data.fill(0xff);
         if let [low, high] = data {
             let registers = locked(&self.0.registers);
-            let selected_register = registers.modes.chosen();
-            let value = if port_offset == 0 { selected_register } else { registers.modes.read(selected_register) };
+            let selected_register = registers.vbe.selected();
+            let value = if port_offset == 0 { selected_register } else { registers.vbe.read(selected_register) };
             [*low, *high] = value.to_le_bytes();
         }
     }
@@ -250,9 +253,9 @@ impl PioDevice for ModePorts {
             let value = u16::from_le_bytes([*low, *high]);
             let mut registers = locked(&self.0.registers);
             if port_offset == 0 {
-                registers.modes.choose(value);
+                registers.vbe.select(value);
             } else {
-                let selected_register = registers.modes.chosen();
+                let selected_register = registers.vbe.selected();
                 self.0.write_mode(&mut registers, selected_register, value);
             }
         }

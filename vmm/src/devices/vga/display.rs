@@ -7,7 +7,7 @@ use vm_memory::{MmapRegion, VolatileMemory};
 
 use super::bitmap::Bitmap;
 use super::edid::{Monitor, MonitorSize};
-use super::modes::{ModeRegisters, Window};
+use super::modes::{Scanout, VbeRegisters};
 use super::registers::{VgaRegisters, graphics, sequencer};
 use super::text::Text;
 use crate::pci::config_space::ConfigSpace;
@@ -57,7 +57,7 @@ pub struct Mode {
     /// dirty log misses such changes, so the whole image may be new.
     pub generation: u64,
     /// If false, the display is black regardless of the framebuffer.
-    pub is_lit: bool,
+    pub is_enabled: bool,
     pub width: u16,
     pub height: u16,
     pub source: Source,
@@ -85,16 +85,16 @@ pub struct Linear {
 
 impl Linear {
     /// Returns the byte offset of a pixel.
-    pub fn place(&self, x: usize, y: usize) -> usize {
+    pub fn pixel_offset(&self, x: usize, y: usize) -> usize {
         self.offset as usize + y * self.stride as usize + x * self.format.bytes()
     }
 }
 
 impl Mode {
     /// The mode while the guest displays nothing: black, with the size of a PC's text mode.
-    pub const DARK: Self = Self {
+    pub const BLANK: Self = Self {
         generation: 0,
-        is_lit: false,
+        is_enabled: false,
         width: 720,
         height: 400,
         source: Source::Linear(Linear { stride: 720 * 4, offset: 0, format: PixelFormat::Xrgb8888 }),
@@ -112,7 +112,7 @@ pub(super) struct Shared {
     pub memory: Arc<MmapRegion>,
     pub registers: Mutex<Registers>,
     pub monitor: Mutex<Monitor>,
-    own_writes: AtomicU64,
+    vmm_write_count: AtomicU64,
 }
 
 impl Shared {
@@ -121,7 +121,7 @@ impl Shared {
             memory,
             registers: Mutex::new(Registers::new(space)),
             monitor: Mutex::default(),
-            own_writes: AtomicU64::new(0),
+            vmm_write_count: AtomicU64::new(0),
         }
     }
 
@@ -129,12 +129,12 @@ impl Shared {
     pub(crate) fn write(&self, offset: usize, data: &[u8]) {
         if let Ok(memory) = self.memory.get_slice(offset, data.len()) {
             memory.copy_from(data);
-            self.own_writes.fetch_add(1, Ordering::SeqCst);
+            self.vmm_write_count.fetch_add(1, Ordering::SeqCst);
         }
     }
 
     /// The planes' bytes at an address. They are the start of the framebuffer.
-    pub(crate) fn word(&self, address: u16) -> u32 {
+    pub(crate) fn read_word(&self, address: u16) -> u32 {
         let byte_offset = usize::from(address) * size_of::<u32>();
         self.memory.get_ref::<u32>(byte_offset).map_or(0, |word| word.load())
     }
@@ -142,29 +142,29 @@ impl Shared {
 
 pub(super) struct Registers {
     pub space: ConfigSpace,
-    pub modes: ModeRegisters,
+    pub vbe: VbeRegisters,
     pub vga: VgaRegisters,
     mode: Mode,
 }
 
 impl Registers {
     pub(crate) fn new(space: ConfigSpace) -> Self {
-        let (modes, vga) = (ModeRegisters::default(), VgaRegisters::default());
-        let mode = current_mode(&modes, &vga, 1);
-        Self { space, modes, vga, mode }
+        let (vbe, vga) = (VbeRegisters::default(), VgaRegisters::default());
+        let mode = current_mode(&vbe, &vga, 1);
+        Self { space, vbe, vga, mode }
     }
 
     /// Recomputes the mode after a register write. `redrawn` means that pixels changed other than by direct guest
     /// writes.
     pub(crate) fn refresh(&mut self, redrawn: bool) {
         let generation = self.mode.generation;
-        if redrawn || current_mode(&self.modes, &self.vga, generation) != self.mode {
-            self.mode = current_mode(&self.modes, &self.vga, generation + 1);
+        if redrawn || current_mode(&self.vbe, &self.vga, generation) != self.mode {
+            self.mode = current_mode(&self.vbe, &self.vga, generation + 1);
         }
     }
 
     /// The palette has changed.
-    pub(crate) fn recolour(&mut self) {
+    pub(crate) fn refresh_palette(&mut self) {
         let uses_palette = match self.mode.source {
             Source::Linear(linear) => linear.format == PixelFormat::Indexed8,
             Source::Text(_) => false,
@@ -179,14 +179,17 @@ impl Registers {
     }
 }
 
-fn current_mode(modes: &ModeRegisters, vga: &VgaRegisters, generation: u64) -> Mode {
-    if let Some(Window { width, height, stride, offset, format }) = modes.window() {
+fn current_mode(modes: &VbeRegisters, vga: &VgaRegisters, generation: u64) -> Mode {
+    if let Some(Scanout { width, height, stride, offset, format }) = modes.scanout() {
         let source = Source::Linear(Linear { stride, offset, format });
-        return Mode { generation, is_lit: vga.is_lit(), width, height, source };
+        return Mode { generation, is_enabled: vga.is_display_enabled(), width, height, source };
     }
     let is_sequencer_running = vga.sequencer(sequencer::RESET) & sequencer::RUNNING == sequencer::RUNNING;
-    if !vga.is_lit() || !is_sequencer_running || vga.sequencer(sequencer::CLOCKING) & sequencer::DARK != 0 {
-        return Mode { generation, ..Mode::DARK };
+    if !vga.is_display_enabled()
+        || !is_sequencer_running
+        || vga.sequencer(sequencer::CLOCKING) & sequencer::SCREEN_OFF != 0
+    {
+        return Mode { generation, ..Mode::BLANK };
     }
     let (source, (width, height)) = if vga.graphics(graphics::MISCELLANEOUS) & graphics::IS_BITMAP == 0 {
         let text = Text::new(vga);
@@ -195,7 +198,7 @@ fn current_mode(modes: &ModeRegisters, vga: &VgaRegisters, generation: u64) -> M
         let bitmap = Bitmap::new(vga);
         (Source::Bitmap(bitmap), bitmap.raster.size())
     };
-    Mode { generation, is_lit: true, width, height, source }
+    Mode { generation, is_enabled: true, width, height, source }
 }
 
 impl Display {
@@ -219,8 +222,8 @@ impl Display {
 
     /// Counts the framebuffer writes by the VMM, such as clearing it when a mode is enabled. KVM's dirty log misses
     /// them, so code that copies the framebuffer must copy all of it when this number changes.
-    pub fn own_writes(&self) -> u64 {
-        self.shared.own_writes.load(Ordering::SeqCst)
+    pub fn vmm_write_count(&self) -> u64 {
+        self.shared.vmm_write_count.load(Ordering::SeqCst)
     }
 
     /// Reads part of a line as 0x00RRGGBB. Pixels outside the image are black.
@@ -228,12 +231,12 @@ impl Display {
         let visible = usize::from(mode.width).saturating_sub(x).min(pixels.len());
         let (visible, off_screen) = pixels.split_at_mut(visible);
         off_screen.fill(0);
-        if !mode.is_lit || y >= usize::from(mode.height) {
+        if !mode.is_enabled || y >= usize::from(mode.height) {
             return visible.fill(0);
         }
         match &mode.source {
             Source::Linear(linear) => self.read_linear(linear, x, y, visible),
-            Source::Text(text) => text.draw(x, y, visible, |address| self.shared.word(address)),
+            Source::Text(text) => text.draw(x, y, visible, |address| self.shared.read_word(address)),
             Source::Bitmap(bitmap) => self.read_bitmap(bitmap, x, y, visible),
         }
     }
@@ -242,7 +245,7 @@ impl Display {
         let mut colour_indexes = [0; CHUNK_PIXELS];
         for (chunk_index, chunk) in pixels.chunks_mut(CHUNK_PIXELS).enumerate() {
             let colour_indexes = &mut colour_indexes[..chunk.len()];
-            bitmap.draw(x + chunk_index * CHUNK_PIXELS, y, colour_indexes, |address| self.shared.word(address));
+            bitmap.draw(x + chunk_index * CHUNK_PIXELS, y, colour_indexes, |address| self.shared.read_word(address));
             match bitmap.colours {
                 Some(colours) => {
                     chunk.iter_mut().zip(colour_indexes).for_each(|(to, n)| *to = colours[usize::from(*n & 0xf)])
@@ -253,7 +256,7 @@ impl Display {
     }
 
     fn read_linear(&self, linear: &Linear, x: usize, y: usize, pixels: &mut [u32]) {
-        let (pixel_bytes, mut offset) = (linear.format.bytes(), linear.place(x, y));
+        let (pixel_bytes, mut offset) = (linear.format.bytes(), linear.pixel_offset(x, y));
         let mut bytes = [0; CHUNK_PIXELS * 4];
         for chunk in pixels.chunks_mut(CHUNK_PIXELS) {
             let bytes = &mut bytes[..chunk.len() * pixel_bytes];
@@ -278,7 +281,7 @@ impl Display {
                 .for_each(|(pixel, source)| *pixel = expand_to_rgb888(u16::from_le_bytes([source[0], source[1]]), 5)),
             PixelFormat::Indexed8 => {
                 let registers = locked(&self.shared.registers);
-                let is_wide = registers.modes.has_wide_palette();
+                let is_wide = registers.vbe.has_8_bit_dac();
                 pairs.for_each(|(pixel, source)| *pixel = registers.vga.colour(source[0], is_wide));
             }
         }

@@ -8,6 +8,18 @@ use serde::{Deserialize, Serialize};
 use super::FRAMEBUFFER_BYTES;
 use crate::bus::read_registers;
 
+const MANUFACTURER_OFFSET: usize = 8;
+const PRODUCT_OFFSET: usize = 10;
+const DATE_AND_VERSION_OFFSET: usize = 16;
+const DISPLAY_PARAMETERS_OFFSET: usize = 20;
+const SCREEN_SIZE_CM_OFFSET: usize = 21;
+const CHROMATICITY_OFFSET: usize = 25;
+const ESTABLISHED_TIMINGS_OFFSET: usize = 35;
+const HORIZONTAL_PIXELS_OFFSET: usize = 56;
+const VERTICAL_LINES_OFFSET: usize = 59;
+const IMAGE_SIZE_MM_OFFSET: usize = 66;
+const MAX_LINE_RATE_AND_CLOCK_OFFSET: usize = 98;
+
 const DETAILED_TIMING_OFFSET: usize = 54;
 const STANDARD_TIMINGS_OFFSET: usize = 38;
 
@@ -69,15 +81,15 @@ pub fn edid() -> [u8; EDID_BYTES] {
     let mut block = [0; EDID_BYTES];
     let mut put = |offset: usize, bytes: &[u8]| block[offset..][..bytes.len()].copy_from_slice(bytes);
     put(0, &[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0]);
-    put(8, &MANUFACTURER_ID.to_be_bytes());
-    put(10, &0x1111u16.to_le_bytes());
+    put(MANUFACTURER_OFFSET, &MANUFACTURER_ID.to_be_bytes());
+    put(PRODUCT_OFFSET, &0x1111u16.to_le_bytes());
     // Model of 2025, EDID 1.4.
-    put(16, &[0xff, 35, 1, 4]);
+    put(DATE_AND_VERSION_OFFSET, &[0xff, 35, 1, 4]);
     // Digital, 8 bits per color; size in centimeters; gamma 2.2; RGB, sRGB, a preferred mode, continuous frequency.
-    put(20, &[0xa0, (WIDTH_MM / 10) as u8, (HEIGHT_MM / 10) as u8, 120, 0x07]);
+    put(DISPLAY_PARAMETERS_OFFSET, &[0xa0, (WIDTH_MM / 10) as u8, (HEIGHT_MM / 10) as u8, 120, 0x07]);
     // The sRGB chromaticity.
-    put(25, &[0xee, 0x91, 0xa3, 0x54, 0x4c, 0x99, 0x26, 0x0f, 0x50, 0x54]);
-    put(35, &ESTABLISHED_TIMINGS);
+    put(CHROMATICITY_OFFSET, &[0xee, 0x91, 0xa3, 0x54, 0x4c, 0x99, 0x26, 0x0f, 0x50, 0x54]);
+    put(ESTABLISHED_TIMINGS_OFFSET, &ESTABLISHED_TIMINGS);
     for (n, (width, aspect)) in STANDARD_TIMINGS.iter().enumerate() {
         put(STANDARD_TIMINGS_OFFSET + 2 * n, &[(width / 8 - 31) as u8, *aspect]);
     }
@@ -133,13 +145,13 @@ impl MonitorSize {
         let twelve_bit_pair = |a: u32, b: u32| [a as u8, b as u8, (a >> 8 << 4 | b >> 8) as u8];
         let mut block = edid();
         let mut put = |offset: usize, bytes: &[u8]| block[offset..][..bytes.len()].copy_from_slice(bytes);
-        put(21, &[width_mm, height_mm].map(|mm| mm.div_ceil(10) as u8));
+        put(SCREEN_SIZE_CM_OFFSET, &[width_mm, height_mm].map(|mm| mm.div_ceil(10) as u8));
         put(DETAILED_TIMING_OFFSET, &(clock_10_khz as u16).to_le_bytes());
-        put(56, &twelve_bit_pair(width, BLANK_PIXELS));
-        put(59, &twelve_bit_pair(height, BLANK_LINES));
-        put(66, &twelve_bit_pair(width_mm, height_mm));
+        put(HORIZONTAL_PIXELS_OFFSET, &twelve_bit_pair(width, BLANK_PIXELS));
+        put(VERTICAL_LINES_OFFSET, &twelve_bit_pair(height, BLANK_LINES));
+        put(IMAGE_SIZE_MM_OFFSET, &twelve_bit_pair(width_mm, height_mm));
         // The range limits must include every size: 250 kHz and 360 MHz.
-        put(98, &[250, 36]);
+        put(MAX_LINE_RATE_AND_CLOCK_OFFSET, &[250, 36]);
         with_checksum(block)
     }
 }

@@ -17,7 +17,7 @@ pub struct Bios(pub Arc<Vga>);
 
 impl Bios {
     fn new() -> Self {
-        Self(Vga::new(Vga::memory().unwrap(), Arc::new(Places::default())).unwrap())
+        Self(Vga::new(Vga::allocate_framebuffer().unwrap(), Arc::new(Places::default())).unwrap())
     }
 
     fn out(&self, port: u16, value: u8) {
@@ -79,10 +79,10 @@ impl Bios {
 #[test]
 fn text_is_shown_where_it_is_written() {
     let bios = Bios::new();
-    assert!(!bios.0.display().mode().is_lit);
+    assert!(!bios.0.display().mode().is_enabled);
     bios.set_text_mode();
     let mode = bios.0.display().mode();
-    assert_eq!((mode.width, mode.height, mode.is_lit), (720, 400, true));
+    assert_eq!((mode.width, mode.height, mode.is_enabled), (720, 400, true));
     assert_eq!(bios.line(20), [0; 720]);
     bios.store(TEXT + 2 * (80 + 3), b"Q");
     let line = bios.line(20);
@@ -131,7 +131,7 @@ fn a_sixteen_color_image_is_drawn_through_the_latches() {
 #[test]
 fn a_linear_mode_can_be_reached_bank_by_bank() {
     let bios = Bios::new();
-    let mut ports = bios.0.mode_ports();
+    let mut ports = bios.0.vbe_ports();
     for (register, value) in
         [(index::WIDTH, 640), (index::HEIGHT, 480), (index::DEPTH, 32), (index::ENABLE, enable::ON), (index::BANK, 2)]
     {
@@ -194,6 +194,6 @@ proptest! {
         let other = Bios::new();
         other.0.restore(bios.0.save().unwrap()).unwrap();
         let there = other.0.display().mode();
-        prop_assert_eq!((there.is_lit, there.source), (mode.is_lit, mode.source));
+        prop_assert_eq!((there.is_enabled, there.source), (mode.is_enabled, mode.source));
     }
 }

@@ -36,7 +36,7 @@ pub mod legacy_mode_tests;
 #[cfg(test)]
 mod tests;
 
-pub use device::{FramebufferSlot, ModePorts, Vga, VgaPorts};
+pub use device::{FramebufferSlot, VbePorts, Vga, VgaPorts};
 pub use display::{Display, Linear, Mode, PixelFormat, Source};
 pub use window::LegacyWindow;
 
@@ -44,8 +44,8 @@ pub use window::LegacyWindow;
 pub const FRAMEBUFFER_BYTES: usize = 16 << 20;
 /// The size of BAR 2.
 pub const REGISTER_BYTES: u64 = 4096;
-/// The first port and port count of [`ModePorts`].
-pub const MODE_PORTS: (u16, u16) = (0x1ce, 4);
+/// The first port and port count of [`VbePorts`].
+pub const VBE_PORTS: (u16, u16) = (0x1ce, 4);
 /// The first port and port count of [`VgaPorts`].
 pub const VGA_PORTS: (u16, u16) = (0x3c0, 0x20);
 /// The address and size of [`LegacyWindow`].

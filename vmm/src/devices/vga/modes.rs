@@ -46,7 +46,7 @@ const REGISTER_COUNT: usize = 10;
 
 /// The part of the framebuffer that is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
+pub struct Scanout {
     pub width: u16,
     pub height: u16,
     /// From one line to the next, in bytes.
@@ -59,27 +59,28 @@ pub struct Window {
 /// The registers. This is also the saved state, in which every value is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ModeRegisters {
+pub struct VbeRegisters {
     /// The last value written to the index port.
-    chosen: u16,
+    #[serde(rename = "chosen")]
+    selected: u16,
     values: [u16; REGISTER_COUNT],
 }
 
-impl Default for ModeRegisters {
+impl Default for VbeRegisters {
     fn default() -> Self {
         let mut values = [0; REGISTER_COUNT];
         values[usize::from(index::ID)] = NEWEST_ID;
-        Self { chosen: 0, values }
+        Self { selected: 0, values }
     }
 }
 
-impl ModeRegisters {
-    pub fn choose(&mut self, register: u16) {
-        self.chosen = register;
+impl VbeRegisters {
+    pub fn select(&mut self, register: u16) {
+        self.selected = register;
     }
 
-    pub fn chosen(&self) -> u16 {
-        self.chosen
+    pub fn selected(&self) -> u16 {
+        self.selected
     }
 
     pub fn read(&self, register: u16) -> u16 {
@@ -117,27 +118,27 @@ impl ModeRegisters {
             self.set(register, 0);
         }
         self.clamp_to_framebuffer();
-        let window = self.window().filter(|_| value & enable::KEEP_MEMORY == 0)?;
+        let window = self.scanout().filter(|_| value & enable::KEEP_MEMORY == 0)?;
         Some(usize::from(window.height) * window.stride as usize)
     }
 
-    pub fn has_wide_palette(&self) -> bool {
+    pub fn has_8_bit_dac(&self) -> bool {
         self.get(index::ENABLE) & enable::WIDE_PALETTE != 0
     }
 
     /// The framebuffer offset of the CPU's 64 KiB window.
-    pub fn bank(&self) -> usize {
+    pub fn bank_offset(&self) -> usize {
         usize::from(self.get(index::BANK)) << 16
     }
 
     /// The displayed region, if a mode is enabled.
-    pub fn window(&self) -> Option<Window> {
+    pub fn scanout(&self) -> Option<Scanout> {
         if !self.is_on() {
             return None;
         }
         let format = PixelFormat::from_depth(self.get(index::DEPTH))?;
         let stride = self.stride(format);
-        Some(Window {
+        Some(Scanout {
             width: self.get(index::WIDTH),
             height: self.get(index::HEIGHT),
             stride,
@@ -208,12 +209,12 @@ mod tests {
 
     use super::*;
 
-    fn on(width: u16, height: u16, depth: u16) -> ModeRegisters {
-        let mut modes = ModeRegisters::default();
+    fn on(width: u16, height: u16, depth: u16) -> VbeRegisters {
+        let mut modes = VbeRegisters::default();
         for (register, value) in [(index::WIDTH, width), (index::HEIGHT, height), (index::DEPTH, depth)] {
             assert_eq!(modes.write(register, value), None);
         }
-        assert_eq!(modes.window(), None);
+        assert_eq!(modes.scanout(), None);
         modes.write(index::ENABLE, enable::ON | enable::LINEAR).expect("turning on makes the screen black");
         modes
     }
@@ -235,13 +236,13 @@ mod tests {
         let mut modes = on(1280, 800, 32);
         assert_eq!(modes.read(index::VIRTUAL_HEIGHT), 3276);
         modes.write(index::Y, 800);
-        let window = modes.window().unwrap();
+        let window = modes.scanout().unwrap();
         assert_eq!((window.offset, window.stride), (800 * 5120, 5120));
         modes.write(index::VIRTUAL_WIDTH, 2048);
-        assert_eq!(modes.window().unwrap().stride, 8192);
+        assert_eq!(modes.scanout().unwrap().stride, 8192);
         // An image at this offset would exceed the framebuffer.
         modes.write(index::Y, 1900);
-        assert_eq!(modes.window().unwrap().offset, 0);
+        assert_eq!(modes.scanout().unwrap().offset, 0);
     }
 
     #[test]
@@ -261,12 +262,12 @@ mod tests {
             writes in prop::collection::vec(
                 (0u16..12, prop_oneof![any::<u16>(), 0u16..64, Just(0xffff), Just(1), 1000u16..13000]), 0..60)
         ) {
-            let mut modes = ModeRegisters::default();
+            let mut modes = VbeRegisters::default();
             for (register, value) in writes {
                 if let Some(cleared) = modes.write(register, value) {
                     prop_assert!(cleared <= FRAMEBUFFER_BYTES);
                 }
-                if let Some(window) = modes.window() {
+                if let Some(window) = modes.scanout() {
                     let line = u64::from(window.width) * window.format.bytes() as u64;
                     prop_assert!(window.width > 0 && window.height > 0 && line <= u64::from(window.stride));
                     let end = u64::from(window.offset) + u64::from(window.height) * u64::from(window.stride);

@@ -23,7 +23,7 @@ pub struct PlaneAddress {
 }
 
 /// Sets all bits of the bytes whose planes are in `planes`.
-pub fn spread(planes: u8) -> u32 {
+pub fn expand_plane_mask(planes: u8) -> u32 {
     (0..4).filter(|plane| planes >> plane & 1 != 0).fold(0, |word, plane| word | 0xff << (8 * plane))
 }
 
@@ -48,7 +48,7 @@ pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<PlaneAddress> {
     } else {
         (window_offset, read_plane, 0b1111)
     };
-    Some(PlaneAddress { address: address as u16, plane, planes: spread(planes) })
+    Some(PlaneAddress { address: address as u16, plane, planes: expand_plane_mask(planes) })
 }
 
 /// Returns the byte that the CPU reads from a word.
@@ -57,8 +57,9 @@ pub fn read(registers: &VgaRegisters, location: PlaneAddress, word: u32) -> u8 {
         return word.to_le_bytes()[usize::from(location.plane)];
     }
     // One bit for each pixel that matches the color in the compared planes.
-    let colour = spread(registers.graphics(graphics::COMPARED_COLOUR));
-    let [a, b, c, d] = ((word ^ colour) & spread(registers.graphics(graphics::COMPARED_PLANES))).to_le_bytes();
+    let colour = expand_plane_mask(registers.graphics(graphics::COMPARED_COLOUR));
+    let [a, b, c, d] =
+        ((word ^ colour) & expand_plane_mask(registers.graphics(graphics::COMPARED_PLANES))).to_le_bytes();
     !(a | b | c | d)
 }
 
@@ -66,16 +67,16 @@ pub fn read(registers: &VgaRegisters, location: PlaneAddress, word: u32) -> u8 {
 pub fn write(registers: &VgaRegisters, location: PlaneAddress, value: u8, latches: u32, word: u32) -> u32 {
     let rotation = registers.graphics(graphics::ROTATION);
     let rotated = repeat_byte(value.rotate_right(u32::from(rotation & 7)));
-    let colour = spread(registers.graphics(graphics::COLOUR));
+    let colour = expand_plane_mask(registers.graphics(graphics::SET_RESET));
     let bit_mask = repeat_byte(registers.graphics(graphics::BIT_MASK));
     let (data, bit_mask) = match registers.graphics(graphics::MODE) & 3 {
         0 => {
-            let set_reset_mask = spread(registers.graphics(graphics::COLOURED_PLANES));
+            let set_reset_mask = expand_plane_mask(registers.graphics(graphics::ENABLE_SET_RESET));
             (rotated & !set_reset_mask | colour & set_reset_mask, bit_mask)
         }
         // Copies the latches.
         1 => (latches, 0),
-        2 => (spread(value), bit_mask),
+        2 => (expand_plane_mask(value), bit_mask),
         _ => (colour, bit_mask & rotated),
     };
     let combined = match rotation >> 3 & 3 {
@@ -84,7 +85,7 @@ pub fn write(registers: &VgaRegisters, location: PlaneAddress, value: u8, latche
         2 => data | latches,
         _ => data ^ latches,
     };
-    let planes = location.planes & spread(registers.sequencer(sequencer::WRITTEN_PLANES));
+    let planes = location.planes & expand_plane_mask(registers.sequencer(sequencer::MAP_MASK));
     word & !planes | (combined & bit_mask | latches & !bit_mask) & planes
 }
 

@@ -13,19 +13,19 @@ pub struct Raster {
     columns: u16,
     lines: u16,
     /// Dots per cell: eight or nine.
-    dots: u8,
+    cell_dots: u8,
     /// The dot clock is halved, so a dot is two pixels wide.
-    is_wide: bool,
+    is_double_width: bool,
     /// Each line is shown twice.
-    is_doubled: bool,
+    is_double_scan: bool,
     /// Scan lines per row, before doubling.
     row_lines: u16,
     /// The address of the first cell.
-    start: u16,
+    start_address: u16,
     /// From one row to the next.
     stride: u16,
     /// After this line the image restarts at address 0.
-    split: u16,
+    line_compare: u16,
 }
 
 /// One scan line of a row.
@@ -38,21 +38,21 @@ pub struct RowLine {
 }
 
 impl Raster {
-    pub fn new(registers: &VgaRegisters, dots: u8) -> Self {
-        let (overflow, row) = (registers.crt(crt::OVERFLOW), registers.crt(crt::ROW));
+    pub fn new(registers: &VgaRegisters, cell_dots: u8) -> Self {
+        let (overflow, row) = (registers.crt(crt::OVERFLOW), registers.crt(crt::MAX_SCAN_LINE));
         // The ninth and tenth bits of two registers are elsewhere.
         let with_high_bits =
             |low: u8, ninth: u8, tenth: u8| u16::from(low) | u16::from(ninth & 1) << 8 | u16::from(tenth & 1) << 9;
         Self {
             columns: u16::from(registers.crt(crt::LAST_COLUMN)) + 1,
             lines: with_high_bits(registers.crt(crt::LAST_LINE), overflow >> 1, overflow >> 6) + 1,
-            dots,
-            is_wide: registers.sequencer(sequencer::CLOCKING) & sequencer::HALF_SPEED != 0,
-            is_doubled: row & crt::DOUBLED != 0,
+            cell_dots,
+            is_double_width: registers.sequencer(sequencer::CLOCKING) & sequencer::HALF_SPEED != 0,
+            is_double_scan: row & crt::DOUBLED != 0,
             row_lines: u16::from(row & 0x1f) + 1,
-            start: registers.crt_pair(crt::START),
+            start_address: registers.crt_pair(crt::START),
             stride: u16::from(registers.crt(crt::STRIDE)) * 2,
-            split: with_high_bits(registers.crt(crt::SPLIT), overflow >> 4, row >> 6),
+            line_compare: with_high_bits(registers.crt(crt::LINE_COMPARE), overflow >> 4, row >> 6),
         }
     }
 
@@ -62,15 +62,15 @@ impl Raster {
     }
 
     fn cell_pixels(&self) -> usize {
-        usize::from(self.dots) << u8::from(self.is_wide)
+        usize::from(self.cell_dots) << u8::from(self.is_double_width)
     }
 
     fn row_line(&self, y: usize) -> RowLine {
-        let (start, y) = match y.checked_sub(usize::from(self.split) + 1) {
+        let (start, y) = match y.checked_sub(usize::from(self.line_compare) + 1) {
             Some(lines_below_split) => (0, lines_below_split),
-            None => (self.start, y),
+            None => (self.start_address, y),
         };
-        let y = y >> u8::from(self.is_doubled);
+        let y = y >> u8::from(self.is_double_scan);
         let (row, line) = (y / usize::from(self.row_lines), y % usize::from(self.row_lines));
         RowLine { address: start.wrapping_add((row as u16).wrapping_mul(self.stride)), line: line as u8 }
     }
@@ -84,7 +84,7 @@ impl Raster {
             let dots = cell(address.wrapping_add(column as u16), line);
             let (cell_pixels, remaining) = pixels.split_at_mut((self.cell_pixels() - first_pixel).min(pixels.len()));
             for (pixel_index, pixel) in (first_pixel..).zip(&mut *cell_pixels) {
-                *pixel = dots[pixel_index >> u8::from(self.is_wide)];
+                *pixel = dots[pixel_index >> u8::from(self.is_double_width)];
             }
             x += cell_pixels.len();
             pixels = remaining;

@@ -34,8 +34,8 @@ pub mod sequencer {
     pub const CLOCKING: u8 = 1;
     pub const EIGHT_DOTS: u8 = 1;
     pub const HALF_SPEED: u8 = 1 << 3;
-    pub const DARK: u8 = 1 << 5;
-    pub const WRITTEN_PLANES: u8 = 2;
+    pub const SCREEN_OFF: u8 = 1 << 5;
+    pub const MAP_MASK: u8 = 2;
     pub const FONTS: u8 = 3;
     pub const MEMORY_MODE: u8 = 4;
     pub const CHAIN_FOUR: u8 = 1 << 3;
@@ -43,9 +43,9 @@ pub mod sequencer {
 
 pub mod graphics {
     //! Registers behind the graphics controller's index, and bits in them.
-    pub const COLOUR: u8 = 0;
+    pub const SET_RESET: u8 = 0;
     /// Enable set/reset: the planes that get the color instead of the CPU's data.
-    pub const COLOURED_PLANES: u8 = 1;
+    pub const ENABLE_SET_RESET: u8 = 1;
     pub const COMPARED_COLOUR: u8 = 2;
     /// Also selects the function that combines written data with the latches.
     pub const ROTATION: u8 = 3;
@@ -54,8 +54,8 @@ pub mod graphics {
     pub const MODE: u8 = 5;
     pub const COMPARE: u8 = 1 << 3;
     pub const ODD_EVEN: u8 = 1 << 4;
-    pub const FOUR_COLOURS: u8 = 1 << 5;
-    pub const ALL_COLOURS: u8 = 1 << 6;
+    pub const SHIFT_INTERLEAVE: u8 = 1 << 5;
+    pub const SHIFT_256: u8 = 1 << 6;
     pub const MISCELLANEOUS: u8 = 6;
     pub const IS_BITMAP: u8 = 1;
     pub const COMPARED_PLANES: u8 = 7;
@@ -68,7 +68,7 @@ pub mod crt {
     /// The high bits of other registers.
     pub const OVERFLOW: u8 = 0x07;
     /// The last line of a row.
-    pub const ROW: u8 = 0x09;
+    pub const MAX_SCAN_LINE: u8 = 0x09;
     pub const DOUBLED: u8 = 1 << 7;
     pub const CURSOR_FIRST: u8 = 0x0a;
     pub const CURSOR_OFF: u8 = 1 << 5;
@@ -79,17 +79,17 @@ pub mod crt {
     pub const LAST_LINE: u8 = 0x12;
     pub const STRIDE: u8 = 0x13;
     pub const MODE: u8 = 0x17;
-    pub const SPLIT: u8 = 0x18;
+    pub const LINE_COMPARE: u8 = 0x18;
 }
 
 pub mod attribute {
     //! The attribute controller's indexed registers and their bits. The first sixteen are colors.
     pub const MODE: u8 = 0x10;
-    pub const JOIN_FRAMES: u8 = 1 << 2;
+    pub const LINE_GRAPHICS: u8 = 1 << 2;
     pub const BLINK: u8 = 1 << 3;
     /// The color select register supplies four bits of a color index instead of two.
     pub const FOUR_HIGH_BITS: u8 = 1 << 7;
-    pub const SHOWN_PLANES: u8 = 0x12;
+    pub const PLANE_ENABLE: u8 = 0x12;
     pub const HIGH_BITS: u8 = 0x14;
 }
 
@@ -103,12 +103,12 @@ const PALETTE_BYTES: usize = 3 * 256;
 /// SVGA chipsets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Indexed<const COUNT: u8> {
+struct IndexedRegisters<const COUNT: u8> {
     index: u8,
     values: [u8; 32],
 }
 
-impl<const COUNT: u8> Indexed<COUNT> {
+impl<const COUNT: u8> IndexedRegisters<COUNT> {
     fn get(&self, register: u8) -> u8 {
         if register < COUNT { self.values[usize::from(register)] } else { 0 }
     }
@@ -124,16 +124,16 @@ impl<const COUNT: u8> Indexed<COUNT> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VgaRegisters {
-    attribute: Indexed<0x15>,
+    attribute: IndexedRegisters<0x15>,
     /// The next write to the attribute port is a value, not an index.
     attribute_value_next: bool,
     misc: u8,
     feature: u8,
     /// Toggles on each read, so that a driver waiting for a retrace sees one.
     status: u8,
-    sequencer: Indexed<5>,
-    graphics: Indexed<9>,
-    crt: Indexed<0x19>,
+    sequencer: IndexedRegisters<5>,
+    graphics: IndexedRegisters<9>,
+    crt: IndexedRegisters<0x19>,
     palette: Palette,
     /// The bytes of all [planes](super::planes) from the CPU's last read.
     pub latches: u32,
@@ -146,7 +146,8 @@ struct Palette {
     /// The index of the next component in `colours`.
     read_at: u16,
     write_at: u16,
-    reads: bool,
+    #[serde(rename = "reads")]
+    is_read_mode: bool,
     /// Red, green and blue of each colour.
     colours: Vec<u8>,
 }
@@ -154,15 +155,21 @@ struct Palette {
 impl Default for VgaRegisters {
     fn default() -> Self {
         Self {
-            attribute: Indexed::default(),
+            attribute: IndexedRegisters::default(),
             attribute_value_next: false,
             misc: 0,
             feature: 0,
             status: 0,
-            sequencer: Indexed::default(),
-            graphics: Indexed::default(),
-            crt: Indexed::default(),
-            palette: Palette { mask: 0xff, read_at: 0, write_at: 0, reads: false, colours: vec![0; PALETTE_BYTES] },
+            sequencer: IndexedRegisters::default(),
+            graphics: IndexedRegisters::default(),
+            crt: IndexedRegisters::default(),
+            palette: Palette {
+                mask: 0xff,
+                read_at: 0,
+                write_at: 0,
+                is_read_mode: false,
+                colours: vec![0; PALETTE_BYTES],
+            },
             latches: 0,
         }
     }
@@ -177,7 +184,7 @@ pub struct InvalidPalette {
 
 impl VgaRegisters {
     /// Validates an untrusted saved state.
-    pub fn checked(mut self) -> Result<Self, InvalidPalette> {
+    pub fn validated(mut self) -> Result<Self, InvalidPalette> {
         if self.palette.colours.len() != PALETTE_BYTES {
             return Err(InvalidPalette { found: self.palette.colours.len() });
         }
@@ -212,7 +219,7 @@ impl VgaRegisters {
         let high_bits = self.attribute(attribute::HIGH_BITS);
         let has_four_high_bits = self.attribute(attribute::MODE) & attribute::FOUR_HIGH_BITS != 0;
         std::array::from_fn(|number| {
-            let palette_entry = self.attribute(number as u8 & self.attribute(attribute::SHOWN_PLANES) & 0xf);
+            let palette_entry = self.attribute(number as u8 & self.attribute(attribute::PLANE_ENABLE) & 0xf);
             let index = if has_four_high_bits {
                 high_bits << 4 | palette_entry & 0xf
             } else {
@@ -223,7 +230,7 @@ impl VgaRegisters {
     }
 
     /// Whether the display is not blanked.
-    pub fn is_lit(&self) -> bool {
+    pub fn is_display_enabled(&self) -> bool {
         self.attribute.index & PALETTE_ON != 0
     }
 
@@ -243,7 +250,7 @@ impl VgaRegisters {
             port::SEQUENCER_INDEX => self.sequencer.index,
             port::SEQUENCER => self.sequencer.get(self.sequencer.index),
             port::PALETTE_MASK => self.palette.mask,
-            port::PALETTE_READ_INDEX => u8::from(self.palette.reads) * 3,
+            port::PALETTE_READ_INDEX => u8::from(self.palette.is_read_mode) * 3,
             port::PALETTE_WRITE_INDEX => (self.palette.write_at / 3) as u8,
             port::PALETTE => {
                 let component = self.palette.colours[usize::from(self.palette.read_at)];
@@ -285,11 +292,11 @@ impl VgaRegisters {
             }
             port::PALETTE_READ_INDEX => {
                 self.palette.read_at = u16::from(value) * 3;
-                self.palette.reads = true;
+                self.palette.is_read_mode = true;
             }
             port::PALETTE_WRITE_INDEX => {
                 self.palette.write_at = u16::from(value) * 3;
-                self.palette.reads = false;
+                self.palette.is_read_mode = false;
             }
             port::PALETTE => {
                 self.palette.colours[usize::from(self.palette.write_at)] = value;
@@ -331,7 +338,7 @@ pub mod tests {
     pub fn set_colours(vga: &mut VgaRegisters, mode: u8) {
         vga.read(port::STATUS);
         for (register, value) in
-            (0..16).map(|n| (n, n)).chain([(attribute::MODE, mode), (attribute::SHOWN_PLANES, 0xf)])
+            (0..16).map(|n| (n, n)).chain([(attribute::MODE, mode), (attribute::PLANE_ENABLE, 0xf)])
         {
             vga.write(port::ATTRIBUTE, register);
             vga.write(port::ATTRIBUTE, value);
@@ -350,16 +357,16 @@ pub mod tests {
     #[test]
     fn the_attribute_port_takes_index_and_value_in_turn() {
         let mut vga = VgaRegisters::default();
-        assert!(!vga.is_lit());
+        assert!(!vga.is_display_enabled());
         vga.write(port::ATTRIBUTE, 0x03);
         vga.write(port::ATTRIBUTE, 0x77);
         assert_eq!(vga.read(port::ATTRIBUTE_READ), 0x77);
         vga.write(port::ATTRIBUTE, 0x20);
-        assert!(vga.is_lit());
+        assert!(vga.is_display_enabled());
         // Reading the status resets the index/value flip-flop.
         vga.read(port::STATUS);
         vga.write(port::ATTRIBUTE, 0x00);
-        assert!(!vga.is_lit());
+        assert!(!vga.is_display_enabled());
     }
 
     #[test]
@@ -373,7 +380,7 @@ pub mod tests {
             vga.write(index_port + u16::from(index_port != port::ATTRIBUTE), 0x12);
             assert_eq!(vga.read(index_port + 1), 0, "register {register:#x}");
         }
-        assert_eq!(vga.crt(crt::SPLIT), 0);
+        assert_eq!(vga.crt(crt::LINE_COMPARE), 0);
     }
 
     #[test]
@@ -406,8 +413,8 @@ pub mod tests {
             }
         }
         let saved = serde_json::to_string(&vga).unwrap();
-        assert_eq!(serde_json::from_str::<VgaRegisters>(&saved).unwrap().checked().unwrap(), vga);
+        assert_eq!(serde_json::from_str::<VgaRegisters>(&saved).unwrap().validated().unwrap(), vga);
         vga.palette.colours.pop();
-        assert_eq!(vga.checked(), Err(InvalidPalette { found: 767 }));
+        assert_eq!(vga.validated(), Err(InvalidPalette { found: 767 }));
     }
 }

@@ -15,13 +15,13 @@ use crate::pci::{PciError, PciFunction};
 pub(crate) struct Places(Mutex<Vec<Option<u64>>>);
 
 impl FramebufferSlot for Places {
-    fn place(&self, base: Option<u64>) {
+    fn set_base(&self, base: Option<u64>) {
         self.0.lock().unwrap().push(base);
     }
 }
 
 fn screen() -> Arc<Vga> {
-    Vga::new(Vga::memory().unwrap(), Arc::new(Places::default())).unwrap()
+    Vga::new(Vga::allocate_framebuffer().unwrap(), Arc::new(Places::default())).unwrap()
 }
 
 fn config_u32(vga: &Vga, register: u16) -> u32 {
@@ -91,16 +91,16 @@ fn a_driver_finds_a_vga_with_a_framebuffer_of_sixteen_mebibytes() {
     vga.config_write(0x04, &[0x03, 0]);
     assert_eq!(config_u32(&vga, 0x04) & 3, 3);
     vga.config_write(0x10, &0xc000_0000u32.to_le_bytes());
-    assert_eq!(vga.decoded()[0].base, 0xc000_0000);
+    assert_eq!(vga.decoded_bars()[0].base, 0xc000_0000);
 }
 
 #[test]
 fn the_machine_is_notified_of_the_framebuffer_address() {
     let places = Arc::new(Places::default());
-    let vga = Vga::new(Vga::memory().unwrap(), places.clone()).unwrap();
-    vga.routed(2, Some(0xc200_0000));
-    vga.routed(0, Some(0xc000_0000));
-    vga.routed(0, None);
+    let vga = Vga::new(Vga::allocate_framebuffer().unwrap(), places.clone()).unwrap();
+    vga.on_bar_routed(2, Some(0xc200_0000));
+    vga.on_bar_routed(0, Some(0xc000_0000));
+    vga.on_bar_routed(0, None);
     assert_eq!(*places.0.lock().unwrap(), [Some(0xc000_0000), None]);
     let small = Arc::new(vm_memory::MmapRegion::new(4096).unwrap());
     assert!(matches!(Vga::new(small, places), Err(VgaError::Size { found: 4096 })));
@@ -117,10 +117,10 @@ fn linux_probes_the_device_and_displays_an_image() {
     assert_eq!(edid, edid::edid());
 
     let display = linux.0.display();
-    assert!(!display.mode().is_lit);
+    assert!(!display.mode().is_enabled);
     linux.set_mode(1280, 800);
     let mode = display.mode();
-    assert_eq!((mode.width, mode.height, mode.is_lit), (1280, 800, true));
+    assert_eq!((mode.width, mode.height, mode.is_enabled), (1280, 800, true));
 
     linux.0.memory_write(5120 * 3 + 4 * 1279, &[0x33, 0x22, 0x11, 0xff]);
     let mut pixels = [7; 3];
@@ -129,7 +129,7 @@ fn linux_probes_the_device_and_displays_an_image() {
 
     linux.blank(true);
     let dark = display.mode();
-    assert!(!dark.is_lit && dark.generation > mode.generation);
+    assert!(!dark.is_enabled && dark.generation > mode.generation);
     display.read(&dark, 1278, 3, &mut pixels);
     assert_eq!(pixels, [0; 3]);
 }
@@ -146,7 +146,7 @@ impl Vga {
 fn ovmf_sets_a_mode_by_ports() {
     let vga = screen();
     let bus = PioBus::new();
-    bus.insert(MODE_PORTS.0.into(), MODE_PORTS.1.into(), Arc::new(Mutex::new(vga.mode_ports()))).unwrap();
+    bus.insert(VBE_PORTS.0.into(), VBE_PORTS.1.into(), Arc::new(Mutex::new(vga.vbe_ports()))).unwrap();
     bus.insert(VGA_PORTS.0.into(), VGA_PORTS.1.into(), Arc::new(Mutex::new(vga.vga_ports()))).unwrap();
     for data_port in [0x1cf, 0x1d0] {
         let write = |register: u16, value: u16| {
@@ -163,7 +163,7 @@ fn ovmf_sets_a_mode_by_ports() {
         bus.read(data_port, &mut data);
         assert_eq!(u16::from_le_bytes(data), 0x41);
         let mode = vga.display().mode();
-        assert_eq!((mode.width, mode.height, mode.is_lit), (width, 600, true));
+        assert_eq!((mode.width, mode.height, mode.is_enabled), (width, 600, true));
         // OVMF resets the attribute flip-flop by reading the status.
         bus.read(0x3da, &mut data[..1]);
     }
@@ -196,15 +196,15 @@ fn writes_by_the_vmm_are_counted() {
     let linux = Linux(screen());
     linux.0.memory_write(5000, &[1; 4]);
     let display = linux.0.display();
-    assert_eq!(display.own_writes(), 0);
+    assert_eq!(display.vmm_write_count(), 0);
     linux.set_mode(64, 64);
-    let (writes, generation) = (display.own_writes(), display.mode().generation);
+    let (writes, generation) = (display.vmm_write_count(), display.mode().generation);
     let mut pixel = [7];
     linux.0.bar_read(0, 5000, &mut pixel);
     assert!(writes > 0 && pixel == [0], "a new mode starts black");
     linux.0.bar_write(0, 5000, &[9]);
     linux.0.bar_read(0, 5000, &mut pixel);
-    assert!(display.own_writes() > writes && display.mode().generation > generation && pixel == [9]);
+    assert!(display.vmm_write_count() > writes && display.mode().generation > generation && pixel == [9]);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn a_restored_adapter_has_the_same_mode() {
     assert!(is.generation > before);
     assert_eq!(Mode { generation: 0, ..is }, Mode { generation: 0, ..was });
     new.reset();
-    assert!(!new.display().mode().is_lit);
+    assert!(!new.display().mode().is_enabled);
 
     let mut other = saved.clone();
     other["version"] = 9.into();

@@ -14,11 +14,11 @@ const BOX_DRAWING_CHARACTERS: std::ops::RangeInclusive<u8> = 0xc0..=0xdf;
 pub struct Text {
     pub raster: Raster,
     /// The ninth dot of line-drawing characters repeats the eighth.
-    joins_frames: bool,
+    has_line_graphics: bool,
     /// If set, the highest attribute bit means blinking and is not part of the background color.
     can_blink: bool,
     /// The offsets of the two fonts in plane 2. The character's intensity bit selects one.
-    fonts: [u16; 2],
+    font_offsets: [u16; 2],
     cursor: Option<Cursor>,
     colours: [u32; 16],
 }
@@ -27,8 +27,8 @@ pub struct Text {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     address: u16,
-    first: u8,
-    last: u8,
+    first_line: u8,
+    last_line: u8,
 }
 
 impl Text {
@@ -40,12 +40,13 @@ impl Text {
         let font_offset =
             |low: u8, high: u8| u16::from(fonts >> low & 3) * 0x4000 + u16::from(fonts >> high & 1) * 0x2000;
         let (cursor_start, cursor_end) = (registers.crt(crt::CURSOR_FIRST), registers.crt(crt::CURSOR_LAST) & 0x1f);
-        let cursor = Cursor { address: registers.crt_pair(crt::CURSOR), first: cursor_start & 0x1f, last: cursor_end };
+        let cursor =
+            Cursor { address: registers.crt_pair(crt::CURSOR), first_line: cursor_start & 0x1f, last_line: cursor_end };
         Self {
             raster: Raster::new(registers, dots),
-            joins_frames: mode & attribute::JOIN_FRAMES != 0,
+            has_line_graphics: mode & attribute::LINE_GRAPHICS != 0,
             can_blink: mode & attribute::BLINK != 0,
-            fonts: [font_offset(0, 4), font_offset(2, 5)],
+            font_offsets: [font_offset(0, 4), font_offset(2, 5)],
             cursor: (cursor_start & crt::CURSOR_OFF == 0).then_some(cursor),
             colours: registers.sixteen_colours(),
         }
@@ -55,12 +56,12 @@ impl Text {
     pub fn draw(&self, x: usize, y: usize, pixels: &mut [u32], read_word: impl Fn(u16) -> u32) {
         self.raster.draw(x, y, pixels, |address, line| {
             let [character, colours, ..] = read_word(address).to_le_bytes();
-            let font = self.fonts[usize::from(colours >> 3 & 1)];
+            let font = self.font_offsets[usize::from(colours >> 3 & 1)];
             let [_, _, glyph, _] = read_word(font + u16::from(character) * GLYPH_LINES + u16::from(line)).to_le_bytes();
-            let has_cursor = self.cursor.is_some_and(|Cursor { address: cursor_address, first, last }| {
-                cursor_address == address && (first..=last).contains(&line)
+            let has_cursor = self.cursor.is_some_and(|Cursor { address: cursor_address, first_line, last_line }| {
+                cursor_address == address && (first_line..=last_line).contains(&line)
             });
-            let has_ninth_dot = self.joins_frames && BOX_DRAWING_CHARACTERS.contains(&character) && glyph & 1 != 0;
+            let has_ninth_dot = self.has_line_graphics && BOX_DRAWING_CHARACTERS.contains(&character) && glyph & 1 != 0;
             let dots = if has_cursor { u16::MAX } else { u16::from(glyph) << 1 | u16::from(has_ninth_dot) };
             let background = if self.can_blink { colours >> 4 & 7 } else { colours >> 4 };
             let [foreground_rgb, background_rgb] =

@@ -28,13 +28,13 @@ impl Vga {
 impl MmioDevice for LegacyWindow {
     fn read(&mut self, offset: u64, data: &mut [u8]) {
         let mut registers = locked(&self.0.registers);
-        if registers.modes.window().is_some() {
+        if registers.vbe.scanout().is_some() {
             return self.read_bank(&registers, offset, data);
         }
         for (window_offset, byte) in (offset as u32..).zip(data) {
             *byte = match planes::locate(&registers.vga, window_offset) {
                 Some(location) => {
-                    registers.vga.latches = self.0.word(location.address);
+                    registers.vga.latches = self.0.read_word(location.address);
                     planes::read(&registers.vga, location, registers.vga.latches)
                 }
                 None => 0xff,
@@ -44,13 +44,13 @@ impl MmioDevice for LegacyWindow {
 
     fn write(&mut self, offset: u64, data: &[u8]) {
         let mut registers = locked(&self.0.registers);
-        if registers.modes.window().is_some() {
+        if registers.vbe.scanout().is_some() {
             return self.write_bank(&mut registers, offset, data);
         }
         let mut has_changed = false;
         for (window_offset, byte) in (offset as u32..).zip(data) {
             if let Some(location) = planes::locate(&registers.vga, window_offset) {
-                let old_word = self.0.word(location.address);
+                let old_word = self.0.read_word(location.address);
                 let new_word = planes::write(&registers.vga, location, *byte, registers.vga.latches, old_word);
                 if new_word != old_word {
                     self.0.write(usize::from(location.address) * size_of::<u32>(), &new_word.to_le_bytes());
@@ -67,7 +67,7 @@ impl MmioDevice for LegacyWindow {
 /// In a linear mode the window starts with one framebuffer bank, for systems that cannot access the BAR.
 impl LegacyWindow {
     fn read_bank(&self, registers: &Registers, offset: u64, data: &mut [u8]) {
-        let framebuffer_offset = registers.modes.bank() + offset as usize;
+        let framebuffer_offset = registers.vbe.bank_offset() + offset as usize;
         match self.0.memory.get_slice(framebuffer_offset, data.len()) {
             Ok(memory) if offset < BANK_BYTES => _ = memory.copy_to(data),
             _ => data.fill(0xff),
@@ -76,7 +76,7 @@ impl LegacyWindow {
 
     fn write_bank(&self, registers: &mut Registers, offset: u64, data: &[u8]) {
         if offset < BANK_BYTES {
-            self.0.write(registers.modes.bank() + offset as usize, data);
+            self.0.write(registers.vbe.bank_offset() + offset as usize, data);
             registers.redraw();
         }
     }

@@ -14,13 +14,16 @@ use crate::event_notifier::EventNotifier;
 use crate::incident::WatchdogSink;
 use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace};
 use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::state::Version;
 use crate::sync::locked;
 
+const VENDOR_INTEL: u16 = 0x8086;
+const DEVICE_I6300ESB: u16 = 0x25ab;
+
 const IDENTITY: Identity = Identity {
-    vendor: 0x8086,
-    device: 0x25ab,
+    vendor: VENDOR_INTEL,
+    device: DEVICE_I6300ESB,
     revision: 0,
     // A system peripheral.
     class: [0x08, 0x80, 0x00],
@@ -54,7 +57,7 @@ struct Shared {
 struct Inner {
     space: ConfigSpace,
     timer: Timer,
-    ended: bool,
+    is_stopped: bool,
 }
 
 /// The function as it is saved.
@@ -74,15 +77,20 @@ impl Watchdog {
     ) -> Result<(Arc<Self>, Arc<WatchdogHandle>), WatchdogError> {
         let mut space = ConfigSpace::endpoint(IDENTITY);
         space.add_bar(Bar { index: 0, kind: BarKind::Memory32, size: BAR_BYTES });
-        space.allow_u16(CONFIG_REGISTER, CONFIG_WRITABLE);
-        space.allow_u16(LOCK_REGISTER, u16::from(LOCK_WRITABLE));
+        space.set_writable_u16(CONFIG_REGISTER, CONFIG_WRITABLE);
+        space.set_writable_u16(LOCK_REGISTER, u16::from(LOCK_WRITABLE));
         let timer = Timer::new(has_fired.load(Ordering::SeqCst));
         let wake = Arc::new(EventNotifier::new().map_err(WatchdogError)?);
         gate.notify_when_open(&wake);
-        let shared =
-            Arc::new(Shared { inner: Mutex::new(Inner { space, timer, ended: false }), gate, wake, sink, has_fired });
+        let shared = Arc::new(Shared {
+            inner: Mutex::new(Inner { space, timer, is_stopped: false }),
+            gate,
+            wake,
+            sink,
+            has_fired,
+        });
         let thread_shared = Arc::clone(&shared);
-        let thread = Role::Watchdog.spawn("", move || thread_shared.run()).map_err(WatchdogError)?;
+        let thread = ThreadRole::Watchdog.spawn("", move || thread_shared.run()).map_err(WatchdogError)?;
         let handle = WatchdogHandle { shared: Arc::clone(&shared), thread: Mutex::new(Some(thread)) };
         Ok((Arc::new(Self { shared }), Arc::new(handle)))
     }
@@ -91,7 +99,7 @@ impl Watchdog {
 impl WatchdogHandle {
     /// Stops the thread. The watchdog cannot fire afterwards, so it cannot restart the next machine.
     pub fn stop(&self) {
-        locked(&self.shared.inner).ended = true;
+        locked(&self.shared.inner).is_stopped = true;
         self.shared.wake.notify();
         if let Some(thread) = locked(&self.thread).take()
             && thread.join().is_err()
@@ -120,24 +128,24 @@ impl Shared {
         loop {
             let deadline = {
                 let inner = locked(&self.inner);
-                if inner.ended {
+                if inner.is_stopped {
                     return;
                 }
                 inner.timer.stage_deadline()
             };
             // No time passes while the guest is paused; the gate notifies when it resumes.
-            let wait = deadline.filter(|_| self.gate.is_open()).map(|end| end.saturating_sub(self.gate.ran_for()));
+            let wait = deadline.filter(|_| self.gate.is_open()).map(|end| end.saturating_sub(self.gate.run_time()));
             self.wake.wait(wait);
-            self.access(|_, _| ());
+            self.advance_and_apply(|_, _| ());
         }
     }
 
     /// Advances the timer to the guest's current run time, then accesses the registers.
-    fn access<R>(&self, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
+    fn advance_and_apply<R>(&self, action: impl FnOnce(&mut Inner, Duration) -> R) -> R {
         let mut inner = locked(&self.inner);
         let old_deadline = inner.timer.stage_deadline();
-        let now = self.gate.ran_for();
-        let has_expired = !inner.ended && inner.timer.advance(now);
+        let now = self.gate.run_time();
+        let has_expired = !inner.is_stopped && inner.timer.advance(now);
         if has_expired {
             self.has_fired.store(true, Ordering::SeqCst);
         }
@@ -160,7 +168,7 @@ impl PciFunction for Watchdog {
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {
-        self.shared.access(|inner, now| {
+        self.shared.advance_and_apply(|inner, now| {
             inner.space.write(register, data);
             inner.timer.write_config(inner.space.u16(CONFIG_REGISTER));
             inner.timer.write_lock(inner.space.u8(LOCK_REGISTER), now);
@@ -168,16 +176,16 @@ impl PciFunction for Watchdog {
         });
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        locked(&self.shared.inner).space.decoded()
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        locked(&self.shared.inner).space.decoded_bars()
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
-        self.shared.access(|inner, _| inner.timer.read(offset, data));
+        self.shared.advance_and_apply(|inner, _| inner.timer.read(offset, data));
     }
 
     fn bar_write(&self, _bar: u8, offset: u64, data: &[u8]) {
-        self.shared.access(|inner, now| {
+        self.shared.advance_and_apply(|inner, now| {
             inner.timer.write(offset, data, now);
             // The driver clears the flag once it has seen it.
             self.shared.has_fired.store(inner.timer.timed_out(), Ordering::SeqCst);
@@ -185,14 +193,14 @@ impl PciFunction for Watchdog {
     }
 
     fn reset(&self) {
-        self.shared.access(|inner, _| {
+        self.shared.advance_and_apply(|inner, _| {
             inner.space.reset();
             inner.timer.reset();
         });
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
-        let saved = self.shared.access(|inner, now| SavedWatchdog {
+        let saved = self.shared.advance_and_apply(|inner, now| SavedWatchdog {
             version: Version,
             config: inner.space.save(),
             timer: inner.timer.save(now),
@@ -202,7 +210,7 @@ impl PciFunction for Watchdog {
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
         let saved: SavedWatchdog = serde_json::from_value(saved)?;
-        self.shared.access(|inner, now| {
+        self.shared.advance_and_apply(|inner, now| {
             let timer = Timer::restore(&saved.timer, now).map_err(|error| PciError::Device(error.to_string()))?;
             inner.space.restore(&saved.config)?;
             inner.timer = timer;

@@ -396,30 +396,30 @@ fn the_timer_does_not_run_while_the_guest_is_paused() {
     machine.start(100_000);
     let timeout = Duration::from_millis(193);
     for reason in [StopReason::Requested, StopReason::Lease, StopReason::IoError, StopReason::Incident] {
-        machine.gate.shut(reason);
-        let paused_at = machine.gate.ran_for();
+        machine.gate.close(reason);
+        let paused_at = machine.gate.run_time();
         // Longer than both stages together.
         std::thread::sleep(Duration::from_millis(250));
-        assert_eq!(machine.gate.ran_for(), paused_at, "{reason:?}");
+        assert_eq!(machine.gate.run_time(), paused_at, "{reason:?}");
         // The guest's time passes if this thread is preempted between two pauses.
         assert!(machine.fired() == 0 || paused_at >= timeout, "{reason:?}: fired after {paused_at:?}");
         machine.gate.open(reason);
     }
     machine.until_fired(1);
-    assert!(machine.gate.ran_for() >= timeout, "{:?}", machine.gate.ran_for());
+    assert!(machine.gate.run_time() >= timeout, "{:?}", machine.gate.run_time());
 }
 
 #[test]
 fn a_stopped_watchdog_does_not_fire() {
     let machine = Machine::new();
     // The pause keeps the timer from expiring before the stop.
-    machine.gate.shut(StopReason::Requested);
+    machine.gate.close(StopReason::Requested);
     machine.start(20_000);
     machine.handle.stop();
     machine.handle.stop();
     machine.gate.open(StopReason::Requested);
-    let until = machine.gate.ran_for() + Duration::from_millis(60);
-    while machine.gate.ran_for() < until {
+    let until = machine.gate.run_time() + Duration::from_millis(60);
+    while machine.gate.run_time() < until {
         std::thread::yield_now();
     }
     machine.bus.mmio_read(machine.bar, &mut [0; 4]);
@@ -430,10 +430,10 @@ fn a_stopped_watchdog_does_not_fire() {
 fn a_restored_watchdog_keeps_running() {
     let old = Machine::new();
     old.start(1_000_000);
-    old.gate.shut(StopReason::Requested);
+    old.gate.close(StopReason::Requested);
     let saved = old.bus.save().unwrap();
     let new = Machine::new();
-    new.gate.shut(StopReason::Requested);
+    new.gate.close(StopReason::Requested);
     new.bus.restore(saved.clone()).unwrap();
     let mut lock = [0];
     new.bus.config_read(FUNCTION, 0x68, &mut lock);
@@ -441,7 +441,7 @@ fn a_restored_watchdog_keeps_running() {
     assert_eq!(new.bus.save().unwrap(), saved);
     new.gate.open(StopReason::Requested);
     new.until_fired(1);
-    assert!(old.gate.ran_for() + new.gate.ran_for() >= Duration::from_millis(1930));
+    assert!(old.gate.run_time() + new.gate.run_time() >= Duration::from_millis(1930));
 
     let (function, _handle) = Watchdog::open(RunGate::new(), old.fired.clone(), Arc::default()).unwrap();
     let mut state = saved["00:1b.0"].clone();

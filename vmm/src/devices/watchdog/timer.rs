@@ -47,7 +47,7 @@ const MEGAHERTZ_SHIFT: u32 = 5;
 /// The progress of the unlock sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Unlock {
+enum UnlockSequence {
     Locked,
     First,
     /// The next write takes effect.
@@ -58,8 +58,8 @@ enum Unlock {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Countdown {
     Stopped,
-    First { ends: Duration },
-    Second { ends: Duration },
+    FirstStage { deadline: Duration },
+    SecondStage { deadline: Duration },
 }
 
 /// The state machine. `now` is measured from any fixed origin and advances only while the guest runs.
@@ -68,10 +68,10 @@ pub struct Timer {
     config: u16,
     lock: u8,
     preload: [u32; 2],
-    unlock: Unlock,
+    unlock: UnlockSequence,
     /// The machine was restarted by this timer, or would have been. Survives a reset.
     timed_out: bool,
-    counting: Countdown,
+    countdown: Countdown,
 }
 
 /// The saved state of a [`Timer`], with the remaining time instead of the deadline.
@@ -80,7 +80,7 @@ pub struct SavedTimer {
     config: u16,
     lock: u8,
     preload: [u32; 2],
-    unlock: Unlock,
+    unlock: UnlockSequence,
     timed_out: bool,
     counting: SavedCounting,
 }
@@ -105,9 +105,9 @@ impl Timer {
             config: 0,
             lock: 0,
             preload: [PRELOAD_MAX; 2],
-            unlock: Unlock::Locked,
+            unlock: UnlockSequence::Locked,
             timed_out,
-            counting: Countdown::Stopped,
+            countdown: Countdown::Stopped,
         }
     }
 
@@ -143,7 +143,7 @@ impl Timer {
         self.lock = value & LOCK_WRITABLE;
         match (was_on, self.is_on()) {
             (false, true) => self.restart(now),
-            (_, false) => self.counting = Countdown::Stopped,
+            (_, false) => self.countdown = Countdown::Stopped,
             (true, true) => {}
         }
     }
@@ -154,7 +154,7 @@ impl Timer {
 
     /// A load from the memory registers. Locks them, as any access but the next step of unlocking does.
     pub fn read(&mut self, offset: u64, data: &mut [u8]) {
-        self.unlock = Unlock::Locked;
+        self.unlock = UnlockSequence::Locked;
         let value = match (offset, data.len()) {
             (TIMER_1, 4) => self.preload[0],
             (TIMER_2, 4) => self.preload[1],
@@ -169,16 +169,16 @@ impl Timer {
 
     /// A store to the memory registers.
     pub fn write(&mut self, offset: u64, data: &[u8], now: Duration) {
-        let unlock = std::mem::replace(&mut self.unlock, Unlock::Locked);
+        let unlock = std::mem::replace(&mut self.unlock, UnlockSequence::Locked);
         let value = match *data {
             [a, b] => u32::from(u16::from_le_bytes([a, b])),
             [a, b, c, d] => u32::from_le_bytes([a, b, c, d]),
             _ => return,
         };
         match (offset, unlock) {
-            (RELOAD, _) if value == UNLOCK_FIRST => self.unlock = Unlock::First,
-            (RELOAD, Unlock::First) if value == UNLOCK_SECOND => self.unlock = Unlock::Open,
-            (RELOAD, Unlock::Open) => {
+            (RELOAD, _) if value == UNLOCK_FIRST => self.unlock = UnlockSequence::First,
+            (RELOAD, UnlockSequence::First) if value == UNLOCK_SECOND => self.unlock = UnlockSequence::Open,
+            (RELOAD, UnlockSequence::Open) => {
                 if value & TIMED_OUT != 0 {
                     self.timed_out = false;
                 }
@@ -186,18 +186,18 @@ impl Timer {
                     self.restart(now);
                 }
             }
-            (TIMER_1, Unlock::Open) if data.len() == 4 => self.preload[0] = value & PRELOAD_MAX,
-            (TIMER_2, Unlock::Open) if data.len() == 4 => self.preload[1] = value & PRELOAD_MAX,
+            (TIMER_1, UnlockSequence::Open) if data.len() == 4 => self.preload[0] = value & PRELOAD_MAX,
+            (TIMER_2, UnlockSequence::Open) if data.len() == 4 => self.preload[1] = value & PRELOAD_MAX,
             _ => {}
         }
     }
 
     /// Free-running mode skips the first stage.
     fn restart(&mut self, now: Duration) {
-        self.counting = if self.lock & LOCK_FREE_RUNNING != 0 {
-            Countdown::Second { ends: now + self.period(1) }
+        self.countdown = if self.lock & LOCK_FREE_RUNNING != 0 {
+            Countdown::SecondStage { deadline: now + self.period(1) }
         } else {
-            Countdown::First { ends: now + self.period(0) }
+            Countdown::FirstStage { deadline: now + self.period(0) }
         };
     }
 
@@ -208,23 +208,23 @@ impl Timer {
 
     /// When [`advance`](Self::advance) is to be called next.
     pub fn stage_deadline(&self) -> Option<Duration> {
-        match self.counting {
+        match self.countdown {
             Countdown::Stopped => None,
-            Countdown::First { ends: deadline } | Countdown::Second { ends: deadline } => Some(deadline),
+            Countdown::FirstStage { deadline } | Countdown::SecondStage { deadline } => Some(deadline),
         }
     }
 
     /// Advances the time. Returns true if the output fires because the guest has not reloaded the watchdog.
     pub fn advance(&mut self, now: Duration) -> bool {
-        if let Countdown::First { ends: deadline } = self.counting
+        if let Countdown::FirstStage { deadline } = self.countdown
             && deadline <= now
         {
             // The second stage starts at the first stage's deadline, not at `now`.
-            self.counting = Countdown::Second { ends: deadline + self.period(1) };
+            self.countdown = Countdown::SecondStage { deadline: deadline + self.period(1) };
         }
-        match self.counting {
-            Countdown::Second { ends: deadline } if deadline <= now => {
-                self.counting = Countdown::Stopped;
+        match self.countdown {
+            Countdown::SecondStage { deadline } if deadline <= now => {
+                self.countdown = Countdown::Stopped;
                 let should_fire = self.config & CONFIG_OUTPUT_OFF == 0;
                 self.timed_out |= should_fire;
                 should_fire
@@ -241,10 +241,10 @@ impl Timer {
             preload: self.preload,
             unlock: self.unlock,
             timed_out: self.timed_out,
-            counting: match self.counting {
+            counting: match self.countdown {
                 Countdown::Stopped => SavedCounting::Stopped,
-                Countdown::First { ends: deadline } => SavedCounting::First { left_ns: left_ns(deadline) },
-                Countdown::Second { ends: deadline } => SavedCounting::Second { left_ns: left_ns(deadline) },
+                Countdown::FirstStage { deadline } => SavedCounting::First { left_ns: left_ns(deadline) },
+                Countdown::SecondStage { deadline } => SavedCounting::Second { left_ns: left_ns(deadline) },
             },
         }
     }
@@ -264,16 +264,16 @@ impl Timer {
                 .then_some(now + remaining)
                 .ok_or(InvalidTimerState("the remaining time exceeds the maximum period"))
         };
-        let counting = match saved.counting {
+        let countdown = match saved.counting {
             SavedCounting::Stopped => Countdown::Stopped,
-            SavedCounting::First { left_ns } => Countdown::First { ends: deadline(left_ns)? },
-            SavedCounting::Second { left_ns } => Countdown::Second { ends: deadline(left_ns)? },
+            SavedCounting::First { left_ns } => Countdown::FirstStage { deadline: deadline(left_ns)? },
+            SavedCounting::Second { left_ns } => Countdown::SecondStage { deadline: deadline(left_ns)? },
         };
-        if saved.lock & LOCK_ON == 0 && counting != Countdown::Stopped {
+        if saved.lock & LOCK_ON == 0 && countdown != Countdown::Stopped {
             return Err(InvalidTimerState("the timer is running while it is disabled"));
         }
         let SavedTimer { config, lock, preload, unlock, timed_out, .. } = *saved;
-        Ok(Self { config, lock, preload, unlock, timed_out, counting })
+        Ok(Self { config, lock, preload, unlock, timed_out, countdown })
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::XhciError;
 use super::controller::Controller;
-use super::port::HOST_PORTS;
+use super::port::PASSTHROUGH_PORTS;
 use super::registers::BAR_BYTES;
 use crate::cpu::gate::RunGate;
 use crate::devices::usb::Tablet;
@@ -23,14 +23,17 @@ use crate::pci::msi::{Msi, MsiError};
 use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
 use crate::state::Version;
 use crate::virtio::VirtioInterrupt;
-use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
+use crate::virtio::worker::{DeviceEngine, PassOutcome, WorkError, Worker};
 use crate::vnc::input::PointerEvent;
+
+const VENDOR_RED_HAT: u16 = 0x1b36;
+const DEVICE_QEMU_XHCI: u16 = 0x000d;
 
 const NAME: &str = "usb";
 /// QEMU's IDs, for which no driver has a quirk.
 const IDENTITY: Identity = Identity {
-    vendor: 0x1b36,
-    device: 0x000d,
+    vendor: VENDOR_RED_HAT,
+    device: DEVICE_QEMU_XHCI,
     revision: 1,
     // A serial bus, USB, xHCI.
     class: [0x0c, 0x03, 0x30],
@@ -58,18 +61,18 @@ struct Engine {
     space: ConfigSpace,
     controller: Controller,
     /// `None` after shutdown: the thread may briefly outlive the machine, and must not keep its memory alive.
-    guest: Option<Guest>,
+    guest: Option<GuestResources>,
     /// The function is hidden from the guest.
     is_hidden: bool,
 }
 
 /// The guest resources that the controller holds.
-struct Guest {
+struct GuestResources {
     memory: GuestMemory,
     msi: Msi,
     pin: Option<Pin>,
     /// The host devices, and the notifier of their connections and results.
-    host_devices: Option<(Arc<UsbPorts>, Arc<EventNotifier>)>,
+    passthrough_devices: Option<(Arc<UsbPorts>, Arc<EventNotifier>)>,
 }
 
 impl Xhci {
@@ -79,7 +82,7 @@ impl Xhci {
         Ok(Arc::new(Self { worker: Worker::start(NAME, gate, engine).map_err(XhciError::Thread)? }))
     }
 
-    /// Creates a controller without a thread. The caller delivers reports with [`step_here`](Self::step_here).
+    /// Creates a controller without a thread. The caller delivers reports with [`run_pass_now`](Self::step_here).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(memory: GuestMemory, sink: &dyn MsiSink, gate: Arc<RunGate>) -> Result<Arc<Self>, XhciError> {
         let engine = Engine::new(memory, sink)?;
@@ -88,7 +91,7 @@ impl Xhci {
 
     /// Gives a new controller an INTx pin, for drivers without MSI support.
     pub(crate) fn add_pin(&self, pin: Pin) {
-        self.worker.change(|engine| {
+        self.worker.update(|engine| {
             engine.space.init_u8(register::INTERRUPT_PIN, PIN_A);
             if let Some(guest) = &mut engine.guest {
                 guest.pin = Some(pin);
@@ -97,34 +100,34 @@ impl Xhci {
     }
 
     /// Gives a new controller the ports for host devices.
-    pub(crate) fn add_host_ports(&self, ports: &Arc<UsbPorts>) -> Result<(), XhciError> {
+    pub(crate) fn add_passthrough_ports(&self, ports: &Arc<UsbPorts>) -> Result<(), XhciError> {
         let notifier = ports.subscribe().map_err(XhciError::Thread)?;
-        self.worker.with(|engine| {
-            engine.controller.add_host_ports();
+        self.worker.update_and_wake(|engine| {
+            engine.controller.add_passthrough_ports();
             if let Some(guest) = &mut engine.guest {
-                guest.host_devices = Some((Arc::clone(ports), notifier));
+                guest.passthrough_devices = Some((Arc::clone(ports), notifier));
             }
-            engine.sync_host_devices();
+            engine.sync_passthrough_devices();
         });
         Ok(())
     }
 
     /// Runs one pass on the test's thread.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn step_here(&self) {
+    pub fn run_pass_now(&self) {
         self.worker.run_pass_now();
     }
 
     /// Detaches from the machine and releases guest memory. A viewer may hold the last reference, and could not do
     /// that.
     pub fn stop(&self) {
-        self.worker.change(|engine| engine.guest = None);
+        self.worker.update(|engine| engine.guest = None);
     }
 
     /// Queues a viewer's pointer event. Returns false if the guest is not polling the tablet, so that another device
     /// can deliver it.
     pub fn pointer(&self, event: PointerEvent) -> bool {
-        self.worker.with(|engine| {
+        self.worker.update_and_wake(|engine| {
             let is_polled = engine.controller.is_tablet_polled();
             if is_polled {
                 engine.controller.pointer(event);
@@ -143,15 +146,15 @@ impl Engine {
             MsiError::Config(error) => XhciError::Config(error),
             MsiError::Interrupt(error) => XhciError::Interrupt(error),
         })?;
-        let guest = Some(Guest { memory, msi, pin: None, host_devices: None });
+        let guest = Some(GuestResources { memory, msi, pin: None, passthrough_devices: None });
         Ok(Self { space, controller: Controller::default(), guest, is_hidden: false })
     }
 
     /// Shows the attached devices on the controller's ports.
-    fn sync_host_devices(&mut self) {
-        if let Some(Guest { host_devices: Some((ports, _)), .. }) = &self.guest {
-            for port in HOST_PORTS {
-                self.controller.set_host_device(port, ports.link(port));
+    fn sync_passthrough_devices(&mut self) {
+        if let Some(GuestResources { passthrough_devices: Some((ports, _)), .. }) = &self.guest {
+            for port in PASSTHROUGH_PORTS {
+                self.controller.set_passthrough_device(port, ports.link(port));
             }
         }
     }
@@ -159,12 +162,12 @@ impl Engine {
     /// Updates the MSI state after a configuration space change.
     fn sync_msi(&mut self) {
         if let Some(guest) = &mut self.guest {
-            guest.msi.follow(&self.space);
+            guest.msi.sync_with_config(&self.space);
         }
     }
 
     /// Modifies the controller and sends an interrupt if one is due.
-    fn change(&mut self, change: impl FnOnce(&mut Controller, &GuestMemory)) {
+    fn update_controller(&mut self, change: impl FnOnce(&mut Controller, &GuestMemory)) {
         if let Some(guest) = &self.guest {
             let was_pending = self.controller.is_interrupting();
             change(&mut self.controller, &guest.memory);
@@ -179,20 +182,24 @@ impl Engine {
                     self.controller.flag_interrupt();
                 }
                 self.space.set_interrupt_status(is_pending);
-                pin.hold(is_pending && !is_disabled);
+                pin.set_asserted(is_pending && !is_disabled);
             }
         }
     }
 }
 
-impl Work for Engine {
+impl DeviceEngine for Engine {
     fn events(&self) -> Vec<Arc<EventNotifier>> {
-        self.guest.iter().flat_map(|guest| &guest.host_devices).map(|(_, notifier)| Arc::clone(notifier)).collect()
+        self.guest
+            .iter()
+            .flat_map(|guest| &guest.passthrough_devices)
+            .map(|(_, notifier)| Arc::clone(notifier))
+            .collect()
     }
 
     fn serve(&mut self, _now: Duration) -> Result<PassOutcome, WorkError> {
-        self.sync_host_devices();
-        self.change(|controller, memory| controller.go_on(memory));
+        self.sync_passthrough_devices();
+        self.update_controller(|controller, memory| controller.process(memory));
         Ok(PassOutcome::Idle)
     }
 
@@ -204,28 +211,28 @@ impl Work for Engine {
 
 impl PciFunction for Xhci {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        self.worker.look(|engine| match engine.is_hidden {
+        self.worker.inspect(|engine| match engine.is_hidden {
             true => data.fill(0xff),
             false => engine.space.read(register, data),
         });
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {
-        self.worker.change(|engine| {
+        self.worker.update(|engine| {
             if !engine.is_hidden {
                 engine.space.write(register, data);
                 engine.sync_msi();
-                engine.change(|_, _| ());
+                engine.update_controller(|_, _| ());
             }
         });
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        self.worker.look(|engine| engine.space.decoded())
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        self.worker.inspect(|engine| engine.space.decoded_bars())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
-        self.worker.change(|engine| {
+        self.worker.update(|engine| {
             let mut position = offset;
             let mut rest = data;
             while !rest.is_empty() {
@@ -243,36 +250,37 @@ impl PciFunction for Xhci {
         if !offset.is_multiple_of(4) {
             return;
         }
-        self.worker.change(|engine| {
+        self.worker.update(|engine| {
             for (register_offset, word) in (offset..).step_by(4).zip(data.as_chunks::<4>().0) {
-                engine
-                    .change(|controller, memory| controller.write(register_offset, u32::from_le_bytes(*word), memory));
+                engine.update_controller(|controller, memory| {
+                    controller.write(register_offset, u32::from_le_bytes(*word), memory)
+                });
             }
         });
     }
 
     fn reset(&self) {
-        self.worker.change(|engine| {
+        self.worker.update(|engine| {
             engine.space.reset();
             engine.sync_msi();
             engine.controller.reset_with(Tablet::default());
-            engine.change(|_, _| ());
+            engine.update_controller(|_, _| ());
         });
     }
 
     fn hide(&self) -> Result<(), PciError> {
-        self.worker.change(|engine| engine.is_hidden = true);
+        self.worker.update(|engine| engine.is_hidden = true);
         Ok(())
     }
 
-    fn is_there(&self) -> bool {
-        self.worker.look(|engine| !engine.is_hidden)
+    fn is_present(&self) -> bool {
+        self.worker.inspect(|engine| !engine.is_hidden)
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
         // The thread does not see a detach while the guest is paused.
-        self.worker.change(Engine::sync_host_devices);
-        serde_json::to_value(self.worker.look(|engine| SavedXhci {
+        self.worker.update(Engine::sync_passthrough_devices);
+        serde_json::to_value(self.worker.inspect(|engine| SavedXhci {
             version: Version,
             config: engine.space.save(),
             controller: engine.controller.clone(),
@@ -283,14 +291,14 @@ impl PciFunction for Xhci {
         let saved: SavedXhci = serde_json::from_value(saved)?;
         let controller = saved.controller.checked().map_err(|error| PciError::Device(error.to_string()))?;
         // The thread delivers the queued reports as soon as the guest runs.
-        self.worker.with(|engine| {
-            if !controller.host_ports.keys().eq(engine.controller.host_ports.keys()) {
+        self.worker.update_and_wake(|engine| {
+            if !controller.passthrough_ports.keys().eq(engine.controller.passthrough_ports.keys()) {
                 return Err(PciError::Device("the saved USB controller has the ports of another machine type".into()));
             }
             engine.space.restore(&saved.config)?;
             engine.sync_msi();
             engine.controller = controller;
-            engine.change(|controller, _| controller.arrive());
+            engine.update_controller(|controller, _| controller.resume_after_restore());
             engine.guest.iter().flat_map(|guest| &guest.pin).for_each(Pin::resync);
             Ok(())
         })

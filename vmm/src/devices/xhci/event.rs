@@ -58,7 +58,8 @@ pub struct Interrupter {
     dequeue: u64,
     /// An interrupt was sent, and the driver has not yet reported that it has handled the events.
     is_busy: bool,
-    place: Option<EventRingPosition>,
+    #[serde(rename = "place")]
+    position: Option<EventRingPosition>,
 }
 
 impl Default for Interrupter {
@@ -71,7 +72,7 @@ impl Default for Interrupter {
             table: 0,
             dequeue: 0,
             is_busy: false,
-            place: None,
+            position: None,
         }
     }
 }
@@ -106,7 +107,7 @@ impl Interrupter {
             register::TABLE | register::TABLE_HIGH => {
                 let is_high = register == register::TABLE_HIGH;
                 set_half(&mut self.table, is_high, if is_high { value } else { value & !0x3f });
-                self.place = None;
+                self.position = None;
             }
             register::DEQUEUE => {
                 set_half(&mut self.dequeue, false, value & !0xf);
@@ -122,7 +123,7 @@ impl Interrupter {
 
     /// Interrupts again if there are unread events, which may have arrived just after the driver checked.
     fn retrigger(&mut self) {
-        if self.place.is_some_and(|position| position.address(position.next) != self.dequeue) {
+        if self.position.is_some_and(|position| position.address(position.next) != self.dequeue) {
             self.interrupt();
         }
     }
@@ -142,11 +143,11 @@ impl Interrupter {
     }
 
     /// Whether the ring has space for this many events.
-    pub fn has_room(&mut self, event_count: u32, memory: &GuestMemory) -> Result<bool, Fault> {
-        let position = match self.place {
+    pub fn has_space(&mut self, event_count: u32, memory: &GuestMemory) -> Result<bool, Fault> {
+        let position = match self.position {
             Some(position) => position,
             None if self.table_entries == 0 => return Ok(false),
-            None => *self.place.insert(self.read_segment(memory)?),
+            None => *self.position.insert(self.read_segment(memory)?),
         };
         let unread = self.dequeue.wrapping_sub(position.base) / TRB_BYTES;
         // A dequeue pointer outside the ring means that the driver is not ready yet.
@@ -173,7 +174,7 @@ impl Interrupter {
 
     /// Posts an event. The caller has checked for space.
     pub fn post_event(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
-        let Some(position) = &mut self.place else { return Ok(()) };
+        let Some(position) = &mut self.position else { return Ok(()) };
         event.store(memory, position.address(position.next), position.cycle)?;
         position.next = (position.next + 1) % position.entries;
         position.cycle ^= position.next == 0;
@@ -182,16 +183,16 @@ impl Interrupter {
     }
 
     /// Called after a restore. An interrupt in transit was lost, so it is raised again.
-    pub fn go_on(&mut self) {
+    pub fn resume(&mut self) {
         self.is_busy = false;
         self.retrigger();
     }
 
     /// Validates an untrusted saved state. `None` if the ring is invalid.
-    pub fn checked(self) -> Option<Self> {
+    pub fn validated(self) -> Option<Self> {
         let is_valid = |position: EventRingPosition| {
             (MIN_ENTRIES..=MAX_ENTRIES).contains(&position.entries) && position.next < position.entries
         };
-        self.place.is_none_or(is_valid).then_some(self)
+        self.position.is_none_or(is_valid).then_some(self)
     }
 }

@@ -23,7 +23,8 @@ const TAG_COUNT: u8 = 9;
 /// Each step is a tag and five 32-bit words. Panics if the fake device sees an invalid call, or if the port does not
 /// work after a controller reset.
 pub fn exercise<'a>(steps: impl Iterator<Item = (u8, &'a [u8])>) {
-    let mut host = HostFixture::new(GuestMemory::from_ranges(&[(GuestAddress(0), 1 << 20)]).unwrap(), Speed::High);
+    let mut host =
+        PassthroughFixture::new(GuestMemory::from_ranges(&[(GuestAddress(0), 1 << 20)]).unwrap(), Speed::High);
     host.enumerate();
     for (tag, body) in steps {
         let word = |index: usize| body.as_chunks().0.get(index).copied().map_or(0, u32::from_le_bytes);

@@ -23,7 +23,7 @@ pub(crate) fn normal(address: u64, bytes: u32, flags: u32) -> Trb {
     Trb::new(kind::NORMAL, address, bytes, flags)
 }
 
-pub(crate) struct HostFixture {
+pub(crate) struct PassthroughFixture {
     pub guest: Guest,
     pub ports: Arc<UsbPorts>,
     pub device: FakeDevice,
@@ -31,7 +31,7 @@ pub(crate) struct HostFixture {
     out: DriverRing,
 }
 
-impl HostFixture {
+impl PassthroughFixture {
     pub(crate) fn new(memory: GuestMemory, speed: Speed) -> Self {
         let (ports, device) = (Arc::<UsbPorts>::default(), FakeDevice::new(speed));
         let session = ports.attach_without_thread(1, device.clone()).unwrap();
@@ -39,20 +39,20 @@ impl HostFixture {
     }
 
     pub(crate) fn machine(memory: GuestMemory, ports: &Arc<UsbPorts>) -> Guest {
-        let guest = Guest::with(memory);
-        guest.xhci.add_host_ports(ports).unwrap();
+        let guest = Guest::with_memory(memory);
+        guest.xhci.add_passthrough_ports(ports).unwrap();
         guest
     }
 
     pub(crate) fn replace_device(&mut self, speed: Speed) {
         self.device = FakeDevice::new(speed);
         self.session = self.ports.attach_without_thread(1, self.device.clone()).unwrap();
-        self.guest.xhci.step_here();
+        self.guest.xhci.run_pass_now();
     }
 
     pub(crate) fn detach_and_migrate(&mut self) {
         self.ports.detach(1).unwrap();
-        self.guest = self.guest.moved_to(Self::machine(self.guest.memory.clone(), &self.ports));
+        self.guest = self.guest.migrated_to(Self::machine(self.guest.memory.clone(), &self.ports));
     }
 
     fn root_port(&self) -> u32 {
@@ -66,7 +66,7 @@ impl HostFixture {
     /// Runs the device's thread, the controller's, and the device's again.
     pub(crate) fn run(&mut self) {
         while self.session.step().unwrap() {}
-        self.guest.xhci.step_here();
+        self.guest.xhci.run_pass_now();
         while self.session.step().unwrap() {}
     }
 
@@ -123,7 +123,7 @@ impl HostFixture {
 
     /// The code, parameter and length of each new event.
     pub(crate) fn events(&mut self) -> Vec<(u32, u64, u32)> {
-        self.guest.events().iter().map(|event| (event.code, event.parameter, event.left)).collect()
+        self.guest.events().iter().map(|event| (event.code, event.parameter, event.residual_bytes)).collect()
     }
 
     pub(crate) fn assert_reads(&mut self) {

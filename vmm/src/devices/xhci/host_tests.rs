@@ -15,8 +15,8 @@ const TRANSACTION_ERROR: u32 = 4;
 /// PORTSC: powered, no device, connect status change.
 const DISCONNECTED: u32 = 0x2_02a0;
 
-fn enumerated() -> HostFixture {
-    let mut host = HostFixture::new(guest_memory(), Speed::High);
+fn enumerated() -> PassthroughFixture {
+    let mut host = PassthroughFixture::new(guest_memory(), Speed::High);
     host.enumerate();
     host
 }
@@ -34,7 +34,7 @@ fn event_data(value: u64, flags: u32) -> Trb {
 }
 
 /// Queues a control transfer as Linux does.
-fn request(host: &mut HostFixture, setup: [u8; 8]) -> Vec<u64> {
+fn request(host: &mut PassthroughFixture, setup: [u8; 8]) -> Vec<u64> {
     let mut trbs = vec![setup_stage(setup)];
     trbs.extend((setup[6] > 0).then_some(Trb::new(kind::DATA_STAGE, BUFFER, setup[6].into(), ISP)));
     trbs.push(Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
@@ -49,7 +49,7 @@ fn each_speed_connects_to_the_root_port_of_its_protocol() {
         (Speed::High, 0x2_0ee1, 0x2a0),
         (Speed::Super, 0x2a0, 0x2_1203),
     ] {
-        let mut host = HostFixture::new(guest_memory(), speed);
+        let mut host = PassthroughFixture::new(guest_memory(), speed);
         let registers = [0x04, 0x28, 0x38, 0x450, 0x4a0].map(|register| host.guest.read(register));
         assert_eq!(registers, [0x0a00_0108, 0x501, 0x506, usb2, usb3]);
         host.enumerate();
@@ -66,7 +66,7 @@ fn large_chains_are_sent_in_parts_of_whole_packets() {
     for part in data.chunks(128 << 10) {
         assert_eq!(host.events(), []);
         let transfer = host.respond(IN, Completed, part).unwrap();
-        assert_eq!((transfer.address, transfer.buffer.len()), (0x81, part.len()));
+        assert_eq!((transfer.endpoint_address, transfer.buffer.len()), (0x81, part.len()));
     }
     assert_eq!(host.events(), [(SUCCESS, at[2], 0)]);
     assert!(buffers.map(|at| host.guest.bytes(at, 60_000)).concat() == data);
@@ -76,7 +76,7 @@ fn large_chains_are_sent_in_parts_of_whole_packets() {
     let at = host.queue(OUT, &trbs);
     for part in data.chunks(131_000) {
         let transfer = host.respond(OUT, Completed, part).unwrap();
-        assert!(transfer.address == 1 && transfer.buffer == part);
+        assert!(transfer.endpoint_address == 1 && transfer.buffer == part);
     }
     assert_eq!(host.events(), [(SUCCESS, at[2], 0)]);
 }
@@ -130,7 +130,7 @@ fn control_transfers_carry_data_in_both_directions() {
     let set_report = [0x21, 9, 0, 2, 0, 0, 2, 0];
     let at = request(&mut host, set_report);
     let transfer = host.respond(EP0, Stalled, &[0; 2]).unwrap();
-    assert_eq!((transfer.address, transfer.setup, transfer.buffer), (0, Some(set_report), vec![9, 2]));
+    assert_eq!((transfer.endpoint_address, transfer.setup, transfer.buffer), (0, Some(set_report), vec![9, 2]));
     assert_eq!(host.events(), [(STALL, at[2], 0)]);
 }
 
@@ -253,7 +253,7 @@ fn streams_and_isochronous_bandwidth_are_rejected() {
 
 #[test]
 fn a_port_reset_fails_running_transfers_and_resets_the_device_once() {
-    let mut host = HostFixture::new(guest_memory(), Speed::Super);
+    let mut host = PassthroughFixture::new(guest_memory(), Speed::Super);
     host.enumerate();
     let at = host.queue(OUT, &[normal(BUFFER, 512, IOC)]);
     for (reset, portsc) in [(PORT_RESET, 0x20_1203), (1 << 31, 0x28_1203)] {
@@ -271,7 +271,7 @@ fn a_device_stays_attached_across_a_guest_reset() {
     let mut host = enumerated();
     host.queue(IN, &[normal(BUFFER, 4, IOC)]);
     host.run();
-    host.guest = HostFixture::machine(guest_memory(), &host.ports);
+    host.guest = PassthroughFixture::machine(guest_memory(), &host.ports);
     host.enumerate();
     host.assert_reads();
     assert_eq!(host.device.state().calls, [Claim, Discard(IN), Reset]);
@@ -292,7 +292,7 @@ fn a_replacement_appears_after_the_disconnect_and_gets_no_old_transfer() {
 fn a_paused_guest_is_unchanged_and_migrates_after_a_detach() {
     let mut host = enumerated();
     let at = host.queue(IN, &[normal(BUFFER, 4, IOC)]);
-    host.guest.gate.shut(StopReason::Requested);
+    host.guest.gate.close(StopReason::Requested);
     host.respond(IN, Completed, b"data").unwrap();
     assert_eq!((host.guest.peek(), host.guest.word(BUFFER)), (vec![], 0));
     host.detach_and_migrate();
@@ -300,7 +300,7 @@ fn a_paused_guest_is_unchanged_and_migrates_after_a_detach() {
     assert_eq!(host.events(), [(SUCCESS, 2 << 24, 0), (TRANSACTION_ERROR, at[0], 4)]);
     assert_eq!(host.guest.read(host.portsc()), DISCONNECTED);
     assert_eq!(host.guest.command(kind::DISABLE_SLOT, 0, 1 << 24), (SUCCESS, 1));
-    host.guest.listen();
+    host.guest.configure_tablet();
     assert!(host.guest.point(1, 2, 0), "the tablet works on a version 3 controller");
 }
 
@@ -322,7 +322,7 @@ fn events_wait_for_a_full_ring_also_across_a_migration() {
 fn only_version_3_states_have_host_ports() {
     let (host, mut old) = (enumerated(), Guest::new());
     old.start();
-    old.listen();
+    old.configure_tablet();
     let (mut new_state, old_state) = (host.guest.xhci.save().unwrap(), old.xhci.save().unwrap());
     assert!(!["host", "deferred"].iter().any(|key| old_state.to_string().contains(key)), "{old_state}");
     for result in [old.xhci.restore(new_state.clone()), host.guest.xhci.restore(old_state)] {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::context::{Endpoint, EndpointState};
 use super::controller::Controller;
-use super::ring::{Ring, WorkBudget};
-use super::td::{Td, TdKind};
+use super::ring::{Ring, TrbBudget};
+use super::td::{TdKind, TransferDescriptor};
 use super::transfer::Pipe;
-use super::trb::{Completion, Fault, Trb};
+use super::trb::{CompletionCode, Fault, Trb};
 use crate::devices::usb::Setup;
 use crate::devices::usb::host::link::DeviceLink;
 use crate::devices::usb::host::{DIRECTION_IN, Transfer, TransferResult, TransferStatus};
@@ -23,7 +23,7 @@ const MAX_PART_BYTES: usize = 128 << 10;
 /// An endpoint of a host device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct HostPipe {
+pub(super) struct PassthroughPipe {
     pub endpoint: Endpoint,
     is_control: bool,
     max_packet: u16,
@@ -34,7 +34,7 @@ pub(super) struct HostPipe {
     has_failed: bool,
 }
 
-impl HostPipe {
+impl PassthroughPipe {
     pub(crate) fn new(endpoint: Endpoint, is_control: bool, max_packet: u16) -> Self {
         Self { endpoint, is_control, max_packet, transferred: 0, has_failed: false }
     }
@@ -53,9 +53,14 @@ impl HostPipe {
     }
 
     /// The first TD, and the position after it.
-    fn first(&self, pipe: Pipe, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<Option<(Td, Ring)>, Fault> {
+    fn peek_td(
+        &self,
+        pipe: Pipe,
+        memory: &GuestMemory,
+        budget: &mut TrbBudget,
+    ) -> Result<Option<(TransferDescriptor, Ring)>, Fault> {
         let mut ring = self.endpoint.ring;
-        Ok(Td::read(&mut ring, pipe, self.is_control, memory, budget)?.map(|td| (td, ring)))
+        Ok(TransferDescriptor::read(&mut ring, pipe, self.is_control, memory, budget)?.map(|td| (td, ring)))
     }
 
     /// The event that reports the progress of a stopped TD to the driver.
@@ -63,18 +68,18 @@ impl HostPipe {
         &self,
         pipe: Pipe,
         memory: &GuestMemory,
-        budget: &mut WorkBudget,
+        budget: &mut TrbBudget,
     ) -> Result<Option<Trb>, Fault> {
-        Ok(self.first(pipe, memory, budget)?.map(|(td, _)| td.error_event(Completion::Stopped, self.transferred)))
+        Ok(self.peek_td(pipe, memory, budget)?.map(|(td, _)| td.error_event(CompletionCode::Stopped, self.transferred)))
     }
 
-    fn complete(&mut self, td: &Td, next_position: Ring) -> Vec<Trb> {
+    fn complete(&mut self, td: &TransferDescriptor, next_position: Ring) -> Vec<Trb> {
         self.endpoint.ring = next_position;
         td.completion_events(std::mem::take(&mut self.transferred))
     }
 
-    fn halt(&mut self, td: &Td, code: Completion) -> Vec<Trb> {
-        (self.endpoint.state, self.endpoint.is_rung) = (EndpointState::Halted, false);
+    fn halt(&mut self, td: &TransferDescriptor, code: CompletionCode) -> Vec<Trb> {
+        (self.endpoint.state, self.endpoint.is_doorbell_pending) = (EndpointState::Halted, false);
         vec![td.error_event(code, self.transferred)]
     }
 
@@ -84,17 +89,17 @@ impl HostPipe {
         pipe: Pipe,
         device: Option<&DeviceLink>,
         memory: &GuestMemory,
-        budget: &mut WorkBudget,
+        budget: &mut TrbBudget,
     ) -> Result<Option<Vec<Trb>>, Fault> {
-        let Some((td, next_position)) = self.first(pipe, memory, budget)? else {
-            self.endpoint.is_rung = false;
+        let Some((td, next_position)) = self.peek_td(pipe, memory, budget)? else {
+            self.endpoint.is_doorbell_pending = false;
             return Ok(None);
         };
         // Linux rewinds to a Link TRB that it finds in the context of a halted endpoint, and so repeats the TD.
         self.endpoint.ring = td.start();
         let (setup, length) = match td.kind {
             TdKind::Empty => return Ok(Some(self.complete(&td, next_position))),
-            TdKind::Invalid => return Ok(Some(self.halt(&td, Completion::TrbError))),
+            TdKind::Invalid => return Ok(Some(self.halt(&td, CompletionCode::TrbError))),
             TdKind::Control(setup) => {
                 self.clear_progress();
                 (Some(setup), Setup::from(setup).length.into())
@@ -106,10 +111,11 @@ impl HostPipe {
             }
         };
         let Some(device) = device.filter(|_| !self.has_failed) else {
-            return Ok(Some(self.halt(&td, Completion::TransactionError)));
+            return Ok(Some(self.halt(&td, CompletionCode::TransactionError)));
         };
-        let address = pipe.1 >> 1 | if td.is_in() { DIRECTION_IN } else { 0 };
-        let mut transfer = Transfer { pipe: pipe.1, address, setup, buffer: vec![0; length] };
+        let (_, endpoint_id) = pipe;
+        let endpoint_address = endpoint_id >> 1 | if td.is_in() { DIRECTION_IN } else { 0 };
+        let mut transfer = Transfer { pipe: endpoint_id, endpoint_address, setup, buffer: vec![0; length] };
         if !td.is_in() {
             td.gather(self.transferred, &mut transfer.buffer, memory)?;
         }
@@ -120,7 +126,7 @@ impl HostPipe {
     /// Applies the result of a part. Returns the events, if the TD has ended.
     fn finish(&mut self, pipe: Pipe, result: TransferResult, memory: &GuestMemory) -> Result<Vec<Trb>, Fault> {
         let TransferResult { transfer, status, length } = result;
-        let Some((td, next_position)) = self.first(pipe, memory, &mut WorkBudget::default())? else {
+        let Some((td, next_position)) = self.peek_td(pipe, memory, &mut TrbBudget::default())? else {
             return Ok(Vec::new());
         };
         if transfer.is_in() {
@@ -135,11 +141,11 @@ impl HostPipe {
                 let is_short = transfer.is_in() && !length.is_multiple_of(self.packet_bytes());
                 !self.is_control && length > 0 && (is_full || is_short)
             }
-            TransferStatus::Stalled => return Ok(self.halt(&td, Completion::Stall)),
-            TransferStatus::Babble => return Ok(self.halt(&td, Completion::Babble)),
+            TransferStatus::Stalled => return Ok(self.halt(&td, CompletionCode::Stall)),
+            TransferStatus::Babble => return Ok(self.halt(&td, CompletionCode::Babble)),
             TransferStatus::Failed => {
                 self.fail();
-                return Ok(self.halt(&td, Completion::TransactionError));
+                return Ok(self.halt(&td, CompletionCode::TransactionError));
             }
         };
         Ok(if has_ended { self.complete(&td, next_position) } else { Vec::new() })
@@ -148,10 +154,10 @@ impl HostPipe {
 
 impl Controller {
     /// Applies the devices' results.
-    pub(super) fn finish_host_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
-        for pipe in self.active_host_pipes() {
-            self.step_host_pipe(pipe, memory, |state, device| {
-                let result = device.and_then(|device| device.take_result(pipe.1));
+    pub(super) fn finish_passthrough_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
+        for pipe @ (_, endpoint_id) in self.active_passthrough_pipes() {
+            self.step_passthrough_pipe(pipe, memory, |state, device| {
+                let result = device.and_then(|device| device.take_result(endpoint_id));
                 result.map(|result| state.finish(pipe, result, memory)).transpose()
             })?;
         }
@@ -159,37 +165,39 @@ impl Controller {
     }
 
     /// Gives each idle pipe its next transfer.
-    pub(super) fn start_host_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
-        for pipe in self.active_host_pipes() {
-            let mut budget = WorkBudget::default();
-            while self.step_host_pipe(pipe, memory, |state, device| match device {
-                Some(device) if !device.is_idle(pipe.1) => Ok(None),
+    pub(super) fn start_passthrough_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
+        for pipe @ (_, endpoint_id) in self.active_passthrough_pipes() {
+            let mut budget = TrbBudget::default();
+            while self.step_passthrough_pipe(pipe, memory, |state, device| match device {
+                Some(device) if !device.is_idle(endpoint_id) => Ok(None),
                 _ => state.start(pipe, device, memory, &mut budget),
             })? {}
         }
         Ok(())
     }
 
-    fn active_host_pipes(&self) -> Vec<Pipe> {
+    fn active_passthrough_pipes(&self) -> Vec<Pipe> {
         let mut active = Vec::new();
         for (slot_id, slot) in &self.slots {
-            let pipes = slot.host.iter().flat_map(|host| &host.pipes).filter(|(_, pipe)| pipe.endpoint.is_active());
+            let pipes =
+                slot.passthrough.iter().flat_map(|host| &host.pipes).filter(|(_, pipe)| pipe.endpoint.is_active());
             active.extend(pipes.map(|(endpoint, _)| (*slot_id, *endpoint)));
         }
         active
     }
 
     /// Runs `step` if the event ring has space, and posts its events. Returns whether the pipe can take another step.
-    fn step_host_pipe(
+    fn step_passthrough_pipe(
         &mut self,
         (slot, endpoint_id): Pipe,
         memory: &GuestMemory,
-        step: impl FnOnce(&mut HostPipe, Option<&DeviceLink>) -> Result<Option<Vec<Trb>>, Fault>,
+        step: impl FnOnce(&mut PassthroughPipe, Option<&DeviceLink>) -> Result<Option<Vec<Trb>>, Fault>,
     ) -> Result<bool, Fault> {
         let has_space = self.flush_events(memory)?;
         let Some(slot) = self.slots.get_mut(&slot).filter(|_| has_space) else { return Ok(false) };
-        let (output, device) = (slot.output(memory), slot.host.as_ref().and_then(|host| host.device.clone()));
-        let Some(pipe) = slot.host_pipe(endpoint_id) else { return Ok(false) };
+        let (output, device) =
+            (slot.output_contexts(memory), slot.passthrough.as_ref().and_then(|host| host.device.clone()));
+        let Some(pipe) = slot.passthrough_pipe(endpoint_id) else { return Ok(false) };
         let Some(events) = step(pipe, device.as_deref())? else { return Ok(false) };
         output.write_endpoint_state(endpoint_id, &pipe.endpoint)?;
         let is_active = pipe.endpoint.is_active();

@@ -12,7 +12,7 @@ use crate::virtio::testing::MEMORY_BYTES;
 /// Resets the controller and asserts that the tablet works.
 fn assert_recovers(guest: &mut Guest) {
     guest.start();
-    guest.listen();
+    guest.configure_tablet();
     let before = guest.interrupts();
     assert!(guest.point(12, 34, 1));
     let events = guest.events();
@@ -24,7 +24,7 @@ fn a_looping_ring_stops_the_controller() {
     for target in [0, 1, 3] {
         let mut guest = Guest::new();
         guest.start();
-        let slot = guest.listen();
+        let slot = guest.configure_tablet();
         let (ring, doorbell) = match target {
             0 => (guest.commands, DOORBELLS),
             1 => (guest.control, DOORBELLS + u64::from(slot) * 4),
@@ -47,7 +47,7 @@ fn a_looping_ring_stops_the_controller() {
 fn a_ring_of_transfers_without_an_end_stops_the_controller() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.address();
+    let slot = guest.address_device();
     let at = guest.control.pointer() & !1;
     Trb::new(kind::NO_OP, 0, 0, 0).store(&guest.memory, at, true).unwrap();
     Trb::new(kind::LINK, at, 0, 0).store(&guest.memory, at + 16, true).unwrap();
@@ -82,7 +82,7 @@ fn addresses_outside_of_memory_stop_the_controller() {
 fn invalid_commands_and_transfers_fail_individually() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
+    let slot = guest.configure_tablet();
     let target = u32::from(slot) << 24;
     assert_eq!(guest.command(kind::NORMAL, 0, target), (TRB_ERROR, slot));
     assert_eq!(guest.command(kind::STOP_ENDPOINT, 0, target | 5 << 16).0, 12, "no such endpoint");
@@ -148,7 +148,7 @@ proptest! {
     fn a_hostile_driver_harms_only_itself(steps in prop::collection::vec(step(), 0..80)) {
         let mut guest = Guest::new();
         guest.start();
-        guest.listen();
+        guest.configure_tablet();
         for step in steps {
             let memory = guest.memory.clone();
             match step {
@@ -175,10 +175,10 @@ proptest! {
                     guest.acknowledge_events();
                 }
                 DriverAction::Migrate => {
-                    guest = guest.moved();
+                    guest = guest.migrated();
                     // Raising an interrupt again changes the state, but only on the first restore.
                     let saved = guest.xhci.save().unwrap();
-                    guest = guest.moved();
+                    guest = guest.migrated();
                     prop_assert_eq!(guest.xhci.save().unwrap(), saved);
                 }
             }

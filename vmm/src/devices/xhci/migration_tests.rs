@@ -17,8 +17,8 @@ use crate::virtio::testing::guest_memory;
 fn a_queued_report_transfer_completes_after_migration() {
     let mut guest = Guest::new();
     guest.start();
-    guest.listen();
-    let mut guest = guest.moved();
+    guest.configure_tablet();
+    let mut guest = guest.migrated();
     assert_eq!(guest.interrupts(), 0, "no event was pending");
     assert!(guest.point(7, 8, 2));
     let events = guest.events();
@@ -29,15 +29,15 @@ fn a_queued_report_transfer_completes_after_migration() {
 fn input_during_a_save_is_delivered_after_restore() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
-    guest.gate.shut(StopReason::Saved);
-    for event in [at(1, 1, 0), at(50, 60, 1), at(70, 80, 0)] {
+    let slot = guest.configure_tablet();
+    guest.gate.close(StopReason::Saved);
+    for event in [pointer_event(1, 1, 0), pointer_event(50, 60, 1), pointer_event(70, 80, 0)] {
         assert!(guest.xhci.pointer(event));
-        guest.xhci.step_here();
+        guest.xhci.run_pass_now();
     }
     assert_eq!(guest.peek(), []);
-    let mut guest = guest.moved();
-    guest.xhci.step_here();
+    let mut guest = guest.migrated();
+    guest.xhci.run_pass_now();
     let mut reports = Vec::new();
     for _ in 0..3 {
         let events = guest.events();
@@ -51,21 +51,21 @@ fn input_during_a_save_is_delivered_after_restore() {
 fn a_pending_interrupt_is_raised_again() {
     let mut guest = Guest::new();
     guest.start();
-    guest.listen();
+    guest.configure_tablet();
     guest.point(1, 2, 0);
     // The interrupt handler has not run.
-    let mut guest = guest.moved();
+    let mut guest = guest.migrated();
     assert_eq!((guest.interrupts(), guest.read(USBSTS) & EINT), (1, EINT));
     let events = guest.events();
     assert_eq!(guest.report(&events[0]), (0, 1, 2, 0));
-    assert_eq!(guest.moved().interrupts(), 0, "no interrupt once all events are read");
+    assert_eq!(guest.migrated().interrupts(), 0, "no interrupt once all events are read");
 }
 
 #[test]
 fn an_invalid_saved_state_is_rejected() {
     let mut guest = Guest::new();
     guest.start();
-    guest.listen();
+    guest.configure_tablet();
     let saved = guest.xhci.save().unwrap();
     let restore_error = |change: &dyn Fn(&mut Value)| {
         let mut saved = saved.clone();
@@ -117,5 +117,5 @@ fn the_tablet_is_hidden_from_a_guest_that_started_without_one() {
     let saved: BTreeMap<String, Value> = new.save().unwrap();
     assert_eq!(saved, old, "the next save also has no tablet");
     let with_tablet = bus(true).save().unwrap();
-    assert!(matches!(bus(false).restore(with_tablet), Err(PciError::SlotDiffers)));
+    assert!(matches!(bus(false).restore(with_tablet), Err(PciError::TopologyMismatch)));
 }

@@ -16,7 +16,7 @@ const LINK_STATE_MASK: u32 = 0xf;
 pub const TABLET_PORT: u8 = 1;
 pub const PORTS: u8 = 2;
 /// The port numbers of `attach_usb`.
-pub(super) const HOST_PORTS: RangeInclusive<u8> = 1..=USB_PORTS;
+pub(super) const PASSTHROUGH_PORTS: RangeInclusive<u8> = 1..=USB_PORTS;
 
 mod bit {
     pub(crate) const CONNECTED: u32 = 1 << 0;
@@ -26,7 +26,7 @@ mod bit {
     pub(crate) const LINK_SHIFT: u32 = 5;
     pub(crate) const SPEED_SHIFT: u32 = 10;
     pub(crate) const HIGH_SPEED: u32 = 3 << SPEED_SHIFT;
-    pub(crate) const WRITES_LINK: u32 = 1 << 16;
+    pub(crate) const LINK_WRITE_STROBE: u32 = 1 << 16;
     pub(crate) const CONNECTION_CHANGED: u32 = 1 << 17;
     pub(crate) const WARM_RESET_ENDED: u32 = 1 << 19;
     pub(crate) const RESET_ENDED: u32 = 1 << 21;
@@ -39,7 +39,7 @@ mod bit {
 
 /// Link states.
 mod link {
-    pub(crate) const IN_USE: u32 = 0;
+    pub(crate) const U0: u32 = 0;
     pub(crate) const SUSPENDED: u32 = 3;
     pub(crate) const DISABLED: u32 = 4;
     pub(crate) const RX_DETECT: u32 = 5;
@@ -57,16 +57,18 @@ pub struct Port {
     pub is_enabled: bool,
     link: u32,
     changes: u32,
-    wakes: u32,
+    #[serde(rename = "wakes")]
+    wake_enables: u32,
     /// A change has not been reported to the driver yet.
-    pub has_news: bool,
+    #[serde(rename = "has_news")]
+    pub has_pending_event: bool,
 }
 
 impl Default for Port {
     /// The state after a controller reset: a connect change, which drivers check for at startup.
     fn default() -> Self {
         let changes = bit::CONNECTION_CHANGED;
-        Self { is_enabled: false, link: link::POLLING, changes, wakes: 0, has_news: false }
+        Self { is_enabled: false, link: link::POLLING, changes, wake_enables: 0, has_pending_event: false }
     }
 }
 
@@ -74,26 +76,26 @@ impl Port {
     pub fn read(&self) -> u32 {
         let enabled = if self.is_enabled { bit::ENABLED } else { 0 };
         let status_bits = bit::CONNECTED | bit::POWERED | bit::HIGH_SPEED | enabled | self.link << bit::LINK_SHIFT;
-        status_bits | self.changes | self.wakes
+        status_bits | self.changes | self.wake_enables
     }
 
     /// True when the device was reset.
     pub fn write(&mut self, value: u32) -> bool {
         self.changes &= !value;
-        self.wakes = value & bit::WAKE_ENABLES;
+        self.wake_enables = value & bit::WAKE_ENABLES;
         if value & bit::RESET != 0 {
             // The reset completes before the driver can read the port.
-            (self.is_enabled, self.link) = (true, link::IN_USE);
-            self.changed(bit::RESET_ENDED);
+            (self.is_enabled, self.link) = (true, link::U0);
+            self.flag_change(bit::RESET_ENDED);
             return true;
         }
         if value & bit::ENABLED != 0 {
             (self.is_enabled, self.link) = (false, link::POLLING);
-        } else if value & bit::WRITES_LINK != 0 && self.is_enabled {
+        } else if value & bit::LINK_WRITE_STROBE != 0 && self.is_enabled {
             match value >> bit::LINK_SHIFT & LINK_STATE_MASK {
-                link::IN_USE if self.link == link::SUSPENDED => {
-                    self.link = link::IN_USE;
-                    self.changed(bit::LINK_CHANGED);
+                link::U0 if self.link == link::SUSPENDED => {
+                    self.link = link::U0;
+                    self.flag_change(bit::LINK_CHANGED);
                 }
                 link::SUSPENDED => self.link = link::SUSPENDED,
                 _ => {}
@@ -102,17 +104,17 @@ impl Port {
         false
     }
 
-    fn changed(&mut self, change: u32) {
+    fn flag_change(&mut self, change: u32) {
         self.changes |= change;
-        self.has_news = true;
+        self.has_pending_event = true;
     }
 
     /// Sanitizes an untrusted saved state.
-    pub fn checked(self) -> Self {
+    pub fn sanitized(self) -> Self {
         Self {
             link: self.link & LINK_STATE_MASK,
             changes: self.changes & bit::CHANGES,
-            wakes: self.wakes & bit::WAKE_ENABLES,
+            wake_enables: self.wake_enables & bit::WAKE_ENABLES,
             ..self
         }
     }
@@ -127,7 +129,7 @@ pub(super) fn root_ports(host_port: u8) -> [u8; 2] {
 /// A root port for host devices. It is only saved without a device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct HostPort {
+pub(super) struct PassthroughPort {
     pub status: Port,
     #[serde(skip)]
     device: Option<Arc<DeviceLink>>,
@@ -136,17 +138,17 @@ pub(super) struct HostPort {
     speed: Option<Speed>,
 }
 
-impl Default for HostPort {
+impl Default for PassthroughPort {
     fn default() -> Self {
         Self { status: Port { changes: 0, ..Port::default() }, device: None, speed: None }
     }
 }
 
-impl HostPort {
+impl PassthroughPort {
     pub(crate) fn read(&self) -> u32 {
         match self.speed {
             Some(speed) => self.status.read() & !bit::HIGH_SPEED | (speed as u32) << bit::SPEED_SHIFT,
-            None => EMPTY_PORT | self.status.changes | self.status.wakes,
+            None => EMPTY_PORT | self.status.changes | self.status.wake_enables,
         }
     }
 
@@ -159,15 +161,15 @@ impl HostPort {
         };
         let is_warm_reset = speed == Speed::Super && value & bit::WARM_RESET != 0;
         let requests_rx_detect =
-            value & bit::WRITES_LINK != 0 && value >> bit::LINK_SHIFT & LINK_STATE_MASK == link::RX_DETECT;
+            value & bit::LINK_WRITE_STROBE != 0 && value >> bit::LINK_SHIFT & LINK_STATE_MASK == link::RX_DETECT;
         value |= if is_warm_reset { bit::RESET } else { 0 };
         let was_reset = self.status.write(value);
         self.status.changes |= if is_warm_reset { bit::WARM_RESET_ENDED } else { 0 };
         if speed == Speed::Super && !self.status.is_enabled {
             self.status.link = link::DISABLED;
             if requests_rx_detect {
-                (self.status.is_enabled, self.status.link) = (true, link::IN_USE);
-                self.status.changed(bit::CONNECTION_CHANGED);
+                (self.status.is_enabled, self.status.link) = (true, link::U0);
+                self.status.flag_change(bit::CONNECTION_CHANGED);
             }
         }
         self.device.iter().filter(|_| was_reset).for_each(|device| device.reset());
@@ -180,7 +182,7 @@ impl HostPort {
             return false;
         }
         if self.speed.take().is_some() {
-            self.status.changed(bit::CONNECTION_CHANGED);
+            self.status.flag_change(bit::CONNECTION_CHANGED);
         }
         self.device = device;
         self.connect();
@@ -198,15 +200,15 @@ impl HostPort {
         self.speed = device.speed();
         // A USB 3 link is enabled without a port reset.
         self.status.is_enabled = self.speed == Some(Speed::Super);
-        self.status.link = if self.status.is_enabled { link::IN_USE } else { link::POLLING };
-        self.status.changed(bit::CONNECTION_CHANGED);
+        self.status.link = if self.status.is_enabled { link::U0 } else { link::POLLING };
+        self.status.flag_change(bit::CONNECTION_CHANGED);
     }
 
     /// Handles a controller reset, which keeps the device.
     pub(crate) fn reset(&mut self) {
         let device = std::mem::take(self).device;
         self.plug(device);
-        self.status.has_news = false;
+        self.status.has_pending_event = false;
     }
 
     pub(crate) fn enabled_device(&self) -> Option<Arc<DeviceLink>> {

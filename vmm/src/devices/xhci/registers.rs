@@ -3,6 +3,22 @@
 use super::SLOTS;
 use super::port::{PORTS, TABLET_PORT};
 
+const CAPLENGTH_HCIVERSION: u64 = 0x00;
+const HCSPARAMS1: u64 = 0x04;
+const HCCPARAMS1: u64 = 0x10;
+const DBOFF: u64 = 0x14;
+const RTSOFF: u64 = 0x18;
+const USB2_PROTOCOL: u64 = 0x20;
+const USB3_PROTOCOL: u64 = 0x30;
+const USB2_NAME: u64 = 0x24;
+const USB3_NAME: u64 = 0x34;
+const USB2_PORT_RANGE: u64 = 0x28;
+const USB3_PORT_RANGE: u64 = 0x38;
+const ONE_INTERRUPTER: u32 = 1 << 8;
+const NEXT_PROTOCOL_IN_4_DWORDS: u32 = 4 << 8;
+const MAJOR_REVISION_2: u32 = 2 << 24;
+const MAJOR_REVISION_3: u32 = 3 << 24;
+
 /// A decoded register address. Offsets are relative to the first register of their group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Register {
@@ -73,18 +89,18 @@ fn capability(offset: u64, port_count: u8) -> u32 {
     const ADDRESSES_OF_64_BITS: u32 = 1;
     let port_range = |first: u8| u32::from(first) | u32::from(port_count / 2) << 8;
     match offset {
-        0x00 => OPERATIONAL as u32 | VERSION_1_0 << 16,
+        CAPLENGTH_HCIVERSION => OPERATIONAL as u32 | VERSION_1_0 << 16,
         // One interrupter.
-        0x04 => u32::from(SLOTS) | 1 << 8 | u32::from(port_count) << 24,
-        0x10 => ADDRESSES_OF_64_BITS | (PROTOCOLS_OFFSET / 4) << 16,
-        0x14 => DOORBELLS as u32,
-        0x18 => RUNTIME as u32,
+        HCSPARAMS1 => u32::from(SLOTS) | ONE_INTERRUPTER | u32::from(port_count) << 24,
+        HCCPARAMS1 => ADDRESSES_OF_64_BITS | (PROTOCOLS_OFFSET / 4) << 16,
+        DBOFF => DOORBELLS as u32,
+        RTSOFF => RUNTIME as u32,
         // The USB 2 ports, then the USB 3 ports.
-        0x20 => PROTOCOL_ID | 4 << 8 | 2 << 24,
-        0x30 => PROTOCOL_ID | 3 << 24,
-        0x24 | 0x34 => USB,
-        0x28 => port_range(TABLET_PORT),
-        0x38 => port_range(TABLET_PORT + port_count / 2),
+        USB2_PROTOCOL => PROTOCOL_ID | NEXT_PROTOCOL_IN_4_DWORDS | MAJOR_REVISION_2,
+        USB3_PROTOCOL => PROTOCOL_ID | MAJOR_REVISION_3,
+        USB2_NAME | USB3_NAME => USB,
+        USB2_PORT_RANGE => port_range(TABLET_PORT),
+        USB3_PORT_RANGE => port_range(TABLET_PORT + port_count / 2),
         _ => 0,
     }
 }

@@ -10,17 +10,17 @@ use crate::memory::GuestMemory;
 pub(super) const MAX_TRBS: u32 = 4096;
 
 /// The remaining work budget of one access.
-pub struct WorkBudget(u32);
+pub struct TrbBudget(u32);
 
-impl Default for WorkBudget {
+impl Default for TrbBudget {
     fn default() -> Self {
         Self(MAX_TRBS)
     }
 }
 
-impl WorkBudget {
+impl TrbBudget {
     fn take(&mut self) -> Result<(), Fault> {
-        self.0 = self.0.checked_sub(1).ok_or(Fault::Endless)?;
+        self.0 = self.0.checked_sub(1).ok_or(Fault::TooManyTrbs)?;
         Ok(())
     }
 }
@@ -35,11 +35,11 @@ pub struct Ring {
 }
 
 /// A TRB with its address.
-pub type Block = (u64, Trb);
+pub type AddressedTrb = (u64, Trb);
 
 impl Ring {
     /// Creates a position from an address that includes the cycle bit, as in contexts and commands.
-    pub fn at(pointer: u64) -> Self {
+    pub fn from_pointer(pointer: u64) -> Self {
         Self { next: pointer & !0xf, cycle: pointer & 1 != 0 }
     }
 
@@ -48,7 +48,7 @@ impl Ring {
     }
 
     /// Returns the next TRB, or `None` if the driver has submitted no more.
-    pub fn block(&mut self, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<Option<Block>, Fault> {
+    pub fn next_trb(&mut self, memory: &GuestMemory, budget: &mut TrbBudget) -> Result<Option<AddressedTrb>, Fault> {
         loop {
             budget.take()?;
             let trb_address = self.next;
@@ -68,10 +68,10 @@ impl Ring {
     pub(super) fn control_stages(
         &mut self,
         memory: &GuestMemory,
-        budget: &mut WorkBudget,
-    ) -> Result<Option<Vec<Vec<Block>>>, Fault> {
+        budget: &mut TrbBudget,
+    ) -> Result<Option<Vec<Vec<AddressedTrb>>>, Fault> {
         let mut stages = Vec::new();
-        while let Some(stage) = self.chain(memory, budget)? {
+        while let Some(stage) = self.next_chain(memory, budget)? {
             let continues = stage[0].1.kind() == if stages.is_empty() { kind::SETUP_STAGE } else { kind::DATA_STAGE };
             stages.push(stage);
             if !continues || stages.len() == 3 {
@@ -82,10 +82,14 @@ impl Ring {
     }
 
     /// Returns the next chain of at least one TRB, if the driver has submitted all of it.
-    pub fn chain(&mut self, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<Option<Vec<Block>>, Fault> {
+    pub fn next_chain(
+        &mut self,
+        memory: &GuestMemory,
+        budget: &mut TrbBudget,
+    ) -> Result<Option<Vec<AddressedTrb>>, Fault> {
         let mut chain = Vec::new();
         loop {
-            let Some(block) = self.block(memory, budget)? else {
+            let Some(block) = self.next_trb(memory, budget)? else {
                 return Ok(None);
             };
             chain.push(block);

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use vm_memory::{Bytes, GuestAddress};
 
-use super::ring::{Block, Ring, WorkBudget};
+use super::ring::{AddressedTrb, Ring, TrbBudget};
 use super::transfer::{Pipe, transfer_event};
-use super::trb::{Completion, Fault, Trb, flag, kind, store};
+use super::trb::{CompletionCode, Fault, Trb, flag, kind, store};
 use crate::devices::usb::Setup;
 use crate::devices::usb::host::DIRECTION_IN;
 use crate::memory::GuestMemory;
@@ -26,25 +26,25 @@ pub(super) enum TdKind {
     Invalid,
 }
 
-pub(super) struct Td {
+pub(super) struct TransferDescriptor {
     pub kind: TdKind,
     pipe: Pipe,
     /// At least one, and at most a work budget.
-    trbs: Vec<Block>,
+    trbs: Vec<AddressedTrb>,
 }
 
-impl Td {
+impl TransferDescriptor {
     /// Returns the next TD, if the driver has submitted all of it.
     pub(crate) fn read(
         ring: &mut Ring,
         pipe: Pipe,
         is_control: bool,
         memory: &GuestMemory,
-        budget: &mut WorkBudget,
+        budget: &mut TrbBudget,
     ) -> Result<Option<Self>, Fault> {
         let trbs = match is_control {
             true => ring.control_stages(memory, budget)?.map(|stages| stages.concat()),
-            false => ring.chain(memory, budget)?,
+            false => ring.next_chain(memory, budget)?,
         };
         let Some(trbs) = trbs else { return Ok(None) };
         let mut kinds: Vec<_> = trbs.iter().map(|(_, trb)| trb.kind()).collect();
@@ -77,7 +77,10 @@ impl Td {
     pub(crate) fn is_in(&self) -> bool {
         match self.kind {
             TdKind::Control([request_type, ..]) => request_type & DIRECTION_IN != 0,
-            _ => self.pipe.1 & 1 != 0,
+            _ => {
+                let (_, endpoint_id) = self.pipe;
+                endpoint_id & 1 != 0
+            }
         }
     }
 
@@ -107,7 +110,9 @@ impl Td {
                 data[range].iter_mut().zip(bytes).for_each(|(to, byte)| *to = byte);
             } else {
                 let address = trb.parameter.wrapping_add(skipped.into());
-                memory.read_slice(&mut data[range], GuestAddress(address)).map_err(|_| Fault::NoMemory(address))?;
+                memory
+                    .read_slice(&mut data[range], GuestAddress(address))
+                    .map_err(|_| Fault::InvalidAddress(address))?;
             }
         }
         Ok(())
@@ -133,7 +138,7 @@ impl Td {
             let trb_bytes = capacity.min(remaining_bytes);
             (remaining_bytes, accumulated) = (remaining_bytes - trb_bytes, accumulated + trb_bytes);
             is_short |= trb_bytes < capacity;
-            let code = if is_short { Completion::ShortPacket } else { Completion::Success };
+            let code = if is_short { CompletionCode::ShortPacket } else { CompletionCode::Success };
             if trb.kind() == kind::EVENT_DATA {
                 let length = std::mem::take(&mut accumulated) & EVENT_LENGTH_MASK;
                 if trb.has(flag::INTERRUPT) && !reported_data {
@@ -150,7 +155,7 @@ impl Td {
     }
 
     /// The event of a TD that was halted or stopped, at the TRB that was in progress.
-    pub(crate) fn error_event(&self, code: Completion, transferred: u32) -> Trb {
+    pub(crate) fn error_event(&self, code: CompletionCode, transferred: u32) -> Trb {
         let (mut remaining_bytes, mut position) = (transferred, (self.trbs[0].0, 0));
         for (trb_address, trb) in &self.trbs {
             let status_stage = (trb.kind() == kind::STATUS_STAGE).then_some(0);
@@ -159,6 +164,7 @@ impl Td {
             let Some(rest) = remaining_bytes.checked_sub(capacity) else { break };
             remaining_bytes = rest;
         }
-        transfer_event(self.pipe, code, position.0, position.1)
+        let (trb_address, residual_bytes) = position;
+        transfer_event(self.pipe, code, trb_address, residual_bytes)
     }
 }

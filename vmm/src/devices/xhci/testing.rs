@@ -99,7 +99,7 @@ pub(crate) struct Event {
     pub endpoint: u8,
     pub parameter: u64,
     /// Bytes that were not transferred.
-    pub left: u32,
+    pub residual_bytes: u32,
 }
 
 pub(crate) struct Guest {
@@ -116,10 +116,10 @@ pub(crate) struct Guest {
 impl Guest {
     #[cfg(test)]
     pub(crate) fn new() -> Self {
-        Self::with(guest_memory())
+        Self::with_memory(guest_memory())
     }
 
-    pub(crate) fn with(memory: GuestMemory) -> Self {
+    pub(crate) fn with_memory(memory: GuestMemory) -> Self {
         let (gate, msi) = (RunGate::new(), FakeMsi::new());
         let xhci = Xhci::without_thread(memory.clone(), &*msi, gate.clone()).unwrap();
         let vectors = msi.function(0).unwrap();
@@ -128,11 +128,11 @@ impl Guest {
     }
 
     /// Migrates the guest, with its memory and driver, to a new controller.
-    pub(crate) fn moved(self) -> Self {
-        self.moved_to(Self::with(self.memory.clone()))
+    pub(crate) fn migrated(self) -> Self {
+        self.migrated_to(Self::with_memory(self.memory.clone()))
     }
 
-    pub(crate) fn moved_to(&self, target: Self) -> Self {
+    pub(crate) fn migrated_to(&self, target: Self) -> Self {
         let saved = self.xhci.save().unwrap().to_string();
         let Self { commands, control, reports, event, .. } = *self;
         let destination = Self { commands, control, reports, event, ..target };
@@ -217,8 +217,8 @@ impl Guest {
                 return events;
             };
             let (slot, endpoint) = (trb.slot(), trb.endpoint());
-            let (code, left) = (trb.status >> 24, trb.status & 0xff_ffff);
-            events.push(Event { kind: trb.kind(), code, slot, endpoint, parameter: trb.parameter, left });
+            let (code, residual_bytes) = (trb.status >> 24, trb.status & 0xff_ffff);
+            events.push(Event { kind: trb.kind(), code, slot, endpoint, parameter: trb.parameter, residual_bytes });
             self.event = if next + 1 == EVENT_ENTRIES { (0, !cycle) } else { (next + 1, cycle) };
         }
     }
@@ -257,7 +257,7 @@ impl Guest {
     }
 
     /// Resets the port and gives the tablet an address. Returns its slot.
-    pub(crate) fn address(&mut self) -> u8 {
+    pub(crate) fn address_device(&mut self) -> u8 {
         self.write(PORTSC, 0x200 | 1 << 4);
         self.write(PORTSC, 0x200 | 0x7f << 17);
         let (code, slot) = self.command(kind::ENABLE_SLOT, 0, 0);
@@ -269,8 +269,8 @@ impl Guest {
     }
 
     /// Performs all setup that a driver needs to receive reports. Returns the slot.
-    pub(crate) fn listen(&mut self) -> u8 {
-        let slot = self.address();
+    pub(crate) fn configure_tablet(&mut self) -> u8 {
+        let slot = self.address_device();
         self.prepare_input(0, 1 | 1 << 3);
         assert_eq!(self.command(kind::CONFIGURE_ENDPOINT, INPUT, u32::from(slot) << 24), (SUCCESS, slot));
         self.request(slot, [0, 9, 1, 0, 0, 0, 0, 0]).unwrap();
@@ -297,7 +297,7 @@ impl Guest {
                 SUCCESS if event.parameter == status_trb => {
                     return Ok(self.bytes(BUFFER, (len - residual_bytes) as usize));
                 }
-                SHORT_PACKET => residual_bytes = event.left,
+                SHORT_PACKET => residual_bytes = event.residual_bytes,
                 code => return Err(code),
             }
         }
@@ -313,7 +313,10 @@ impl Guest {
 
     /// Decodes the report of an event: buttons, x, y and wheel.
     pub(crate) fn report(&self, event: &Event) -> (u8, u16, u16, i8) {
-        assert_eq!((event.kind, event.code, event.endpoint, event.left), (kind::TRANSFER_EVENT, SHORT_PACKET, 3, 2));
+        assert_eq!(
+            (event.kind, event.code, event.endpoint, event.residual_bytes),
+            (kind::TRANSFER_EVENT, SHORT_PACKET, 3, 2)
+        );
         let bytes = self.bytes(BUFFER + 0x1000, 6);
         let pixel = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]) / 32;
         (bytes[0], pixel(1), pixel(3), bytes[5] as i8)
@@ -321,13 +324,13 @@ impl Guest {
 
     /// Sends a pointer event and runs one pass. Returns false if the tablet does not accept it.
     pub(crate) fn point(&self, x: u16, y: u16, buttons: u8) -> bool {
-        let is_taken = self.xhci.pointer(at(x, y, buttons));
-        self.xhci.step_here();
+        let is_taken = self.xhci.pointer(pointer_event(x, y, buttons));
+        self.xhci.run_pass_now();
         is_taken
     }
 }
 
 /// A pointer event on a 1024x1024 display.
-pub(crate) fn at(x: u16, y: u16, buttons: u8) -> PointerEvent {
+pub(crate) fn pointer_event(x: u16, y: u16, buttons: u8) -> PointerEvent {
     PointerEvent { x, y, width: 1024, height: 1024, buttons: Buttons(buttons) }
 }

@@ -9,7 +9,7 @@ use super::*;
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::machine::input::GuestInput;
-use crate::pci::intx::Lines;
+use crate::pci::intx::IntxLines;
 use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
 use crate::sync::locked;
@@ -83,7 +83,7 @@ fn linux_finds_the_tablet_and_receives_reports() {
 fn every_report_is_delivered_as_the_rings_wrap() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
+    let slot = guest.configure_tablet();
     for n in 0..100 {
         let before = guest.interrupts();
         assert!(guest.point(n, 1000 - n, 0));
@@ -98,7 +98,7 @@ fn every_report_is_delivered_as_the_rings_wrap() {
 fn an_event_that_comes_while_the_driver_reads_another_interrupts_again() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
+    let slot = guest.configure_tablet();
     guest.queue_report(slot);
     let before = guest.interrupts();
     guest.point(1, 1, 0);
@@ -115,14 +115,15 @@ fn an_event_that_comes_while_the_driver_reads_another_interrupts_again() {
 fn edk2_gets_events_for_the_setup_and_status_stages() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.address();
+    let slot = guest.address_device();
     let memory = guest.memory.clone();
     let setup = u64::from_le_bytes(GET_DEVICE);
     let first = guest.control.put(&memory, Trb::new(kind::SETUP_STAGE, setup, 8, IOC | 1 << 6 | 3 << 16));
     let data = guest.control.put(&memory, Trb::new(kind::DATA_STAGE, BUFFER, 64, ISP | 1 << 16));
     let last = guest.control.put(&memory, Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
     guest.write(DOORBELLS + u64::from(slot) * 4, 1);
-    let received: Vec<_> = guest.events().iter().map(|event| (event.parameter, event.code, event.left)).collect();
+    let received: Vec<_> =
+        guest.events().iter().map(|event| (event.parameter, event.code, event.residual_bytes)).collect();
     assert_eq!(received, [(first, SUCCESS, 0), (data, SHORT_PACKET, 46), (last, SUCCESS, 0)]);
     assert_eq!(guest.bytes(BUFFER, 2), [18, 1]);
 }
@@ -135,7 +136,7 @@ fn seabios_finds_a_device_that_it_has_no_use_for() {
     guest.write(USBCMD, RUN);
     guest.write(IMAN, 0);
     assert_eq!(guest.read(PORTSC) >> 5 & 0xf, 7, "SeaBIOS resets ports in the polling state");
-    let slot = guest.address();
+    let slot = guest.address_device();
     let memory = guest.memory.clone();
     let mut get = |setup: [u8; 8], len: u32| {
         guest.control.put(&memory, Trb::new(kind::SETUP_STAGE, u64::from_le_bytes(setup), 8, 1 << 6 | 3 << 16));
@@ -158,7 +159,7 @@ fn seabios_finds_a_device_that_it_has_no_use_for() {
 fn windows_gets_its_event_data() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
+    let slot = guest.configure_tablet();
     guest.point(1, 1, 0);
     guest.events();
     // A buffer in two pieces, of which the report fills one and a half.
@@ -170,7 +171,7 @@ fn windows_gets_its_event_data() {
     guest.write(DOORBELLS + u64::from(slot) * 4, 3);
     guest.point(64, 32, 0);
     let events = guest.events();
-    assert_eq!((events.len(), events[0].parameter, events[0].left), (1, 0x1234_5678_9abc, 6));
+    assert_eq!((events.len(), events[0].parameter, events[0].residual_bytes), (1, 0x1234_5678_9abc, 6));
     assert_eq!([guest.bytes(BUFFER, 4), guest.bytes(BUFFER + 0x100, 4)], [[0, 16, 8, 16], [4, 0, 0, 0]]);
 }
 
@@ -178,7 +179,7 @@ fn windows_gets_its_event_data() {
 fn a_stalled_request_halts_the_pipe_until_it_is_reset() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.address();
+    let slot = guest.address_device();
     let target = u32::from(slot) << 24 | 1 << 16;
     assert_eq!(guest.request(slot, [0x80, 6, 0, 6, 0, 0, 10, 0]), Err(STALL), "a qualifier");
     assert_eq!(guest.word(OUTPUT + 32) & 7, 2, "halted");
@@ -194,12 +195,12 @@ fn a_stalled_request_halts_the_pipe_until_it_is_reset() {
 fn a_driver_can_cancel_a_report_transfer() {
     let mut guest = Guest::new();
     guest.start();
-    let slot = guest.listen();
+    let slot = guest.configure_tablet();
     let target = u32::from(slot) << 24 | 3 << 16;
     guest.commands.put(&guest.memory, Trb::new(kind::STOP_ENDPOINT, 0, 0, target));
     guest.write(DOORBELLS, 0);
     let events = guest.events();
-    assert_eq!((events[0].kind, events[0].code, events[0].left), (kind::TRANSFER_EVENT, STOPPED, 8));
+    assert_eq!((events[0].kind, events[0].code, events[0].residual_bytes), (kind::TRANSFER_EVENT, STOPPED, 8));
     assert_eq!((events[1].kind, events[1].code), (kind::COMMAND_COMPLETION, SUCCESS));
     assert_eq!(u64::from(guest.word(OUTPUT + 3 * 32 + 8)), REPORT_RING | 1, "the dequeue pointer is unchanged");
     assert!(!guest.point(5, 5, 0), "the tablet is not polled");
@@ -279,30 +280,30 @@ fn the_mouse_has_the_pointer_until_a_driver_listens_to_the_tablet_and_after_a_re
         input.pointer(event);
         std::mem::take(&mut *locked(&mouse.0))
     };
-    assert_eq!(mouse_has(at(1, 1, 0)), [at(1, 1, 0)]);
+    assert_eq!(mouse_has(pointer_event(1, 1, 0)), [pointer_event(1, 1, 0)]);
     guest.start();
-    guest.address();
-    assert_eq!(mouse_has(at(2, 2, 1)), [at(2, 2, 1)]);
+    guest.address_device();
+    assert_eq!(mouse_has(pointer_event(2, 2, 1)), [pointer_event(2, 2, 1)]);
     guest.start();
-    guest.listen();
-    assert_eq!(mouse_has(at(3, 3, 1)), [at(2, 2, 0)], "no button sticks");
-    assert_eq!(mouse_has(at(4, 4, 0)), []);
+    guest.configure_tablet();
+    assert_eq!(mouse_has(pointer_event(3, 3, 1)), [pointer_event(2, 2, 0)], "no button sticks");
+    assert_eq!(mouse_has(pointer_event(4, 4, 0)), []);
     guest.write(PORTSC, 0x210);
-    assert_eq!(mouse_has(at(5, 5, 0)), [at(5, 5, 0)]);
+    assert_eq!(mouse_has(pointer_event(5, 5, 0)), [pointer_event(5, 5, 0)]);
     for end in [
         |guest: &Guest| guest.write(USBCMD, RESET),
         |guest: &Guest| guest.write(USBCMD, 0),
         |guest: &Guest| guest.xhci.reset(),
     ] {
         guest.start();
-        guest.listen();
-        assert_eq!(mouse_has(at(6, 6, 0)), []);
+        guest.configure_tablet();
+        assert_eq!(mouse_has(pointer_event(6, 6, 0)), []);
         end(&guest);
-        assert_eq!(mouse_has(at(7, 7, 0)), [at(7, 7, 0)]);
+        assert_eq!(mouse_has(pointer_event(7, 7, 0)), [pointer_event(7, 7, 0)]);
     }
     let Guest { xhci, .. } = guest;
     drop(xhci);
-    assert_eq!(mouse_has(at(8, 8, 0)), [at(8, 8, 0)]);
+    assert_eq!(mouse_has(pointer_event(8, 8, 0)), [pointer_event(8, 8, 0)]);
 }
 
 #[test]
@@ -312,11 +313,11 @@ fn a_paused_guest_gets_its_reports_on_resume() {
     guest.xhci = Xhci::open(guest.memory.clone(), &*msi, guest.gate.clone()).unwrap();
     guest.vectors = msi.function(0).unwrap();
     guest.start();
-    guest.listen();
-    guest.gate.shut(StopReason::Requested);
+    guest.configure_tablet();
+    guest.gate.close(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
-    guest.xhci.pointer(at(10, 20, 0));
-    guest.xhci.pointer(at(30, 40, 0));
+    guest.xhci.pointer(pointer_event(10, 20, 0));
+    guest.xhci.pointer(pointer_event(30, 40, 0));
     // Longer than the thread takes.
     std::thread::sleep(Duration::from_millis(30));
     assert_eq!(guest.peek(), []);
@@ -367,7 +368,7 @@ fn firmware_places_the_controller_like_any_function() {
 #[test]
 fn without_msi_intx_is_asserted_until_the_driver_clears_the_pending_flag() {
     let (mut guest, line) = (Guest::new(), Arc::<FakeLine>::default());
-    guest.xhci.add_pin(Lines::new(|_| line.clone()).pin(USB_DEVICE));
+    guest.xhci.add_pin(IntxLines::new(|_| line.clone()).pin(USB_DEVICE));
     guest.start();
     guest.command(kind::ENABLE_SLOT, 0, 0);
     assert_eq!((guest.interrupts(), line.asserted()), (1, false));

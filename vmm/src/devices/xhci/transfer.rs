@@ -1,30 +1,44 @@
 //! The tablet's transfers: requests on the default pipe, and reports (xHCI 1.1, 4.11).
 
-use super::context::{CONTROL, Endpoint, EndpointState, REPORTS};
+use super::context::{CONTROL_ENDPOINT, Endpoint, EndpointState, REPORT_ENDPOINT};
 use super::controller::Controller;
-use super::ring::{Block, WorkBudget};
-use super::trb::{Completion, Fault, Trb, flag, kind, store};
+use super::ring::{AddressedTrb, TrbBudget};
+use super::trb::{CompletionCode, Fault, Trb, flag, kind, store};
 use crate::devices::usb::{Setup, Stall};
 use crate::memory::GuestMemory;
+
+const SLOT_ID_SHIFT: u32 = 24;
+const ENDPOINT_ID_SHIFT: u32 = 16;
 
 /// Slot and endpoint.
 pub(super) type Pipe = (u8, u8);
 
 impl Controller {
     /// Executes one transfer of a slot. Returns false if none is ready.
-    pub(super) fn transfer(&mut self, slot: u8, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<bool, Fault> {
-        Ok(self.control(slot, memory, budget)? || self.report(slot, memory, budget)?)
+    pub(super) fn process_transfer(
+        &mut self,
+        slot: u8,
+        memory: &GuestMemory,
+        budget: &mut TrbBudget,
+    ) -> Result<bool, Fault> {
+        Ok(self.process_control_transfer(slot, memory, budget)?
+            || self.process_report_transfer(slot, memory, budget)?)
     }
 
     /// A control request starts only when all its stages are submitted.
-    fn control(&mut self, slot: u8, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<bool, Fault> {
-        let pipe = (slot, CONTROL);
+    fn process_control_transfer(
+        &mut self,
+        slot: u8,
+        memory: &GuestMemory,
+        budget: &mut TrbBudget,
+    ) -> Result<bool, Fault> {
+        let pipe = (slot, CONTROL_ENDPOINT);
         let Some(control) = self.endpoint(pipe).filter(|control| control.is_active()) else {
             return Ok(false);
         };
         let mut ring = control.ring;
         let Some(stages) = ring.control_stages(memory, budget)? else {
-            control.is_rung = false;
+            control.is_doorbell_pending = false;
             return Ok(false);
         };
         control.ring = ring;
@@ -44,54 +58,66 @@ impl Controller {
                     Err(error) => self.halt(pipe, error, data.first().unwrap_or(status), memory)?,
                 }
             }
-            stages => self.halt(pipe, Completion::TrbError, &stages[0], memory)?,
+            stages => self.halt(pipe, CompletionCode::TrbError, &stages[0], memory)?,
         }
         Ok(true)
     }
 
-    fn control_request(&mut self, slot: u8, setup: Trb) -> Result<Vec<u8>, Completion> {
-        if self.owner != Some(slot) || !self.port.is_enabled {
-            return Err(Completion::TransactionError);
+    fn control_request(&mut self, slot: u8, setup: Trb) -> Result<Vec<u8>, CompletionCode> {
+        if self.tablet_slot != Some(slot) || !self.tablet_port.is_enabled {
+            return Err(CompletionCode::TransactionError);
         }
         let setup = Setup::from(setup.parameter.to_le_bytes());
-        let mut response = self.tablet.control(setup).map_err(|Stall| Completion::Stall)?;
+        let mut response = self.tablet.control(setup).map_err(|Stall| CompletionCode::Stall)?;
         response.truncate(setup.length.into());
         Ok(response)
     }
 
     /// Delivers a report if the driver has queued a transfer for it.
-    fn report(&mut self, slot: u8, memory: &GuestMemory, budget: &mut WorkBudget) -> Result<bool, Fault> {
-        let is_polled = self.owner == Some(slot) && self.is_tablet_polled() && self.tablet.has_report();
-        let pipe = (slot, REPORTS);
+    fn process_report_transfer(
+        &mut self,
+        slot: u8,
+        memory: &GuestMemory,
+        budget: &mut TrbBudget,
+    ) -> Result<bool, Fault> {
+        let is_polled = self.tablet_slot == Some(slot) && self.is_tablet_polled() && self.tablet.has_report();
+        let pipe = (slot, REPORT_ENDPOINT);
         let Some(reports) = self.endpoint(pipe).filter(|_| is_polled) else {
             return Ok(false);
         };
         let mut ring = reports.ring;
-        let Some(chain) = ring.chain(memory, budget)? else {
+        let Some(chain) = ring.next_chain(memory, budget)? else {
             return Ok(false);
         };
         reports.ring = ring;
         match chain[0].1.kind() {
             kind::NO_OP => self.complete_chain(pipe, &chain, 0, memory)?,
             kind::NORMAL => {
-                let report = self.tablet.report().unwrap_or_default();
+                let report = self.tablet.take_report().unwrap_or_default();
                 let written_bytes = fill(&chain, &report, memory)?;
                 self.complete_chain(pipe, &chain, written_bytes, memory)?;
             }
-            _ => self.halt(pipe, Completion::TrbError, &chain, memory)?,
+            _ => self.halt(pipe, CompletionCode::TrbError, &chain, memory)?,
         }
         Ok(true)
     }
 
     fn endpoint(&mut self, (slot, endpoint): Pipe) -> Option<&mut Endpoint> {
-        self.slots.get_mut(&slot).filter(|slot| slot.host.is_none())?.endpoint(endpoint)
+        self.slots.get_mut(&slot).filter(|slot| slot.passthrough.is_none())?.endpoint(endpoint)
     }
 
     /// Halts the endpoint until the driver resets it.
-    fn halt(&mut self, pipe: Pipe, error: Completion, chain: &[Block], memory: &GuestMemory) -> Result<(), Fault> {
-        if let Some(slot) = self.slots.get_mut(&pipe.0) {
-            slot.change(pipe.1, memory, |endpoint| {
-                (endpoint.state, endpoint.is_rung) = (EndpointState::Halted, false);
+    fn halt(
+        &mut self,
+        pipe: Pipe,
+        error: CompletionCode,
+        chain: &[AddressedTrb],
+        memory: &GuestMemory,
+    ) -> Result<(), Fault> {
+        let (slot_id, endpoint_id) = pipe;
+        if let Some(slot) = self.slots.get_mut(&slot_id) {
+            slot.update_endpoint(endpoint_id, memory, |endpoint| {
+                (endpoint.state, endpoint.is_doorbell_pending) = (EndpointState::Halted, false);
                 error
             })?;
         }
@@ -104,7 +130,7 @@ impl Controller {
     fn complete_chain(
         &mut self,
         pipe: Pipe,
-        chain: &[Block],
+        chain: &[AddressedTrb],
         written_bytes: u32,
         memory: &GuestMemory,
     ) -> Result<(), Fault> {
@@ -118,7 +144,7 @@ impl Controller {
             if !needs_event {
                 continue;
             }
-            let code = if is_short { Completion::ShortPacket } else { Completion::Success };
+            let code = if is_short { CompletionCode::ShortPacket } else { CompletionCode::Success };
             if trb.kind() != kind::EVENT_DATA {
                 return self.post_transfer_event(pipe, code, *trb_address, capacity - trb_bytes, memory);
             }
@@ -132,7 +158,7 @@ impl Controller {
     pub(super) fn post_transfer_event(
         &mut self,
         pipe: Pipe,
-        code: Completion,
+        code: CompletionCode,
         trb_address: u64,
         residual_bytes: u32,
         memory: &GuestMemory,
@@ -141,13 +167,13 @@ impl Controller {
     }
 }
 
-pub(super) fn transfer_event((slot, endpoint): Pipe, code: Completion, parameter: u64, bytes: u32) -> Trb {
-    let target = u32::from(slot) << 24 | u32::from(endpoint) << 16;
+pub(super) fn transfer_event((slot, endpoint): Pipe, code: CompletionCode, parameter: u64, bytes: u32) -> Trb {
+    let target = u32::from(slot) << SLOT_ID_SHIFT | u32::from(endpoint) << ENDPOINT_ID_SHIFT;
     Trb::new(kind::TRANSFER_EVENT, parameter, code.status() | bytes, target)
 }
 
 /// Copies data into a chain's buffers. Returns how many bytes fit.
-fn fill(chain: &[Block], data: &[u8], memory: &GuestMemory) -> Result<u32, Fault> {
+fn fill(chain: &[AddressedTrb], data: &[u8], memory: &GuestMemory) -> Result<u32, Fault> {
     let mut rest = data;
     for (_, trb) in chain {
         let capacity = trb.buffer_bytes().unwrap_or_default() as usize;

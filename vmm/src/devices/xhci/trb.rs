@@ -7,6 +7,11 @@ use vm_memory::{Bytes, GuestAddress};
 
 use crate::memory::GuestMemory;
 
+const COMPLETION_CODE_SHIFT: u32 = 24;
+const SLOT_ID_SHIFT: u32 = 24;
+const ENDPOINT_ID_SHIFT: u32 = 16;
+const ENDPOINT_ID_MASK: u32 = 0x1f;
+
 const STATUS_OFFSET: u64 = 8;
 const CONTROL_OFFSET: u64 = 12;
 const TYPE_SHIFT: u32 = 10;
@@ -19,9 +24,9 @@ pub const TRB_BYTES: u64 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("address {0:#x} is outside guest memory")]
-    NoMemory(u64),
+    InvalidAddress(u64),
     #[error("a ring loops without end")]
-    Endless,
+    TooManyTrbs,
     #[error("invalid event ring size of {0} entries")]
     EventRing(u32),
 }
@@ -29,12 +34,12 @@ pub enum Fault {
 /// Address arithmetic may wrap; the result is validated like any other address.
 pub fn load<const N: usize>(memory: &GuestMemory, address: u64) -> Result<[u8; N], Fault> {
     let mut bytes = [0; N];
-    memory.read_slice(&mut bytes, GuestAddress(address)).map_err(|_| Fault::NoMemory(address))?;
+    memory.read_slice(&mut bytes, GuestAddress(address)).map_err(|_| Fault::InvalidAddress(address))?;
     Ok(bytes)
 }
 
 pub fn store(memory: &GuestMemory, address: u64, bytes: &[u8]) -> Result<(), Fault> {
-    memory.write_slice(bytes, GuestAddress(address)).map_err(|_| Fault::NoMemory(address))
+    memory.write_slice(bytes, GuestAddress(address)).map_err(|_| Fault::InvalidAddress(address))
 }
 
 /// TRB types (table 6-91).
@@ -75,7 +80,7 @@ pub mod flag {
     pub const CHAIN: u32 = 1 << 4;
     pub const INTERRUPT: u32 = 1 << 5;
     /// Address Device: do not send SET_ADDRESS to the device.
-    pub const NOT_TO_DEVICE: u32 = 1 << 9;
+    pub const BLOCK_SET_ADDRESS: u32 = 1 << 9;
     /// Configure Endpoint: drop all endpoints.
     pub const DECONFIGURE: u32 = 1 << 9;
 }
@@ -83,7 +88,7 @@ pub mod flag {
 /// Completion codes (table 6-90).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Completion {
+pub enum CompletionCode {
     Success = 1,
     Babble = 3,
     TransactionError = 4,
@@ -100,10 +105,10 @@ pub enum Completion {
     Stopped = 26,
 }
 
-impl Completion {
+impl CompletionCode {
     /// The code in the status word of an event.
     pub(super) fn status(self) -> u32 {
-        (self as u32) << 24
+        (self as u32) << COMPLETION_CODE_SHIFT
     }
 }
 
@@ -124,7 +129,8 @@ impl Trb {
     pub fn load(memory: &GuestMemory, address: u64, cycle: bool) -> Result<Option<Self>, Fault> {
         // The driver writes that word last.
         let control_address = GuestAddress(address.wrapping_add(CONTROL_OFFSET));
-        let control: u32 = memory.load(control_address, Ordering::Acquire).map_err(|_| Fault::NoMemory(address))?;
+        let control: u32 =
+            memory.load(control_address, Ordering::Acquire).map_err(|_| Fault::InvalidAddress(address))?;
         let control = u32::from_le(control);
         if (control & flag::CYCLE != 0) != cycle {
             return Ok(None);
@@ -140,7 +146,7 @@ impl Trb {
         store(memory, address.wrapping_add(STATUS_OFFSET), &self.status.to_le_bytes())?;
         let control = (self.control & !flag::CYCLE | u32::from(cycle)).to_le();
         let control_address = GuestAddress(address.wrapping_add(CONTROL_OFFSET));
-        memory.store(control, control_address, Ordering::Release).map_err(|_| Fault::NoMemory(address))
+        memory.store(control, control_address, Ordering::Release).map_err(|_| Fault::InvalidAddress(address))
     }
 
     pub fn kind(self) -> u32 {
@@ -153,12 +159,12 @@ impl Trb {
 
     /// A command's slot.
     pub fn slot(self) -> u8 {
-        (self.control >> 24) as u8
+        (self.control >> SLOT_ID_SHIFT) as u8
     }
 
     /// A command's endpoint, as a context index.
     pub fn endpoint(self) -> u8 {
-        (self.control >> 16 & 0x1f) as u8
+        (self.control >> ENDPOINT_ID_SHIFT & ENDPOINT_ID_MASK) as u8
     }
 
     /// The length of the TRB's data buffer. Only Normal and Data Stage TRBs have one.

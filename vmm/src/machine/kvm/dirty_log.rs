@@ -44,7 +44,7 @@ impl KvmVm {
     }
 
     /// Returns the bitmap of framebuffer pages written since the last call.
-    pub fn take_screen_writes(&self, bytes: usize) -> Result<Vec<u64>, KvmError> {
+    pub fn take_framebuffer_dirty_pages(&self, bytes: usize) -> Result<Vec<u64>, KvmError> {
         let dirty_bitmap = self.fd.get_dirty_log(FRAMEBUFFER_SLOT, bytes);
         let dirty_bitmap = dirty_bitmap.map_err(ioctl_failed("read the framebuffer's dirty log"))?;
         self.clear_slot(FRAMEBUFFER_SLOT, 0, bytes as u64 / PAGE_BYTES, &dirty_bitmap)?;
@@ -63,7 +63,7 @@ impl KvmVm {
         let mut log = Vec::new();
         for (slot, part) in self.slots(region, bytes) {
             let start = (part.start / PAGE_BYTES / PAGES_PER_WORD) as usize;
-            for space in self.spaces {
+            for space in self.address_spaces {
                 let dirty_bitmap = self.fd.get_dirty_log(slot | space, (part.end - part.start) as usize);
                 let dirty_bitmap = dirty_bitmap.map_err(ioctl_failed("read the dirty page log"))?;
                 log.resize(start + dirty_bitmap.len(), 0);
@@ -88,7 +88,7 @@ impl KvmVm {
             let (start, end) = (first_page.max(slot_start), end_page.min(part.end / PAGE_BYTES));
             if start < end {
                 let bits = &bits[((start - first_page) / PAGES_PER_WORD) as usize..];
-                for space in self.spaces {
+                for space in self.address_spaces {
                     self.clear_slot(slot | space, start - slot_start, end - start, bits)?;
                 }
             }

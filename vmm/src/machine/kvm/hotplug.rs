@@ -6,7 +6,7 @@ use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 use vmm_sys_util::ioctl::{ioctl, ioctl_with_val};
 
 use super::{FIRST_DIMM_SLOT, KvmError, KvmVm, ioctl_failed};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 use crate::machine::size::Hotplugged;
 use crate::memory::{GuestMemory, GuestRegion};
 use crate::sandbox::kvm_requests::{KVM_GET_TSC_KHZ, KVM_SET_TSC_KHZ};
@@ -38,8 +38,8 @@ impl KvmVm {
     }
 
     /// The part of each region that is RAM. For the hot plug area, that is its DIMMs, and may be empty.
-    pub(crate) fn ram(&self, memory: &GuestMemory) -> Vec<Window> {
-        let window = |(index, region): (usize, &GuestRegion)| Window {
+    pub(crate) fn ram(&self, memory: &GuestMemory) -> Vec<AddressRange> {
+        let window = |(index, region): (usize, &GuestRegion)| AddressRange {
             base: region.start_addr().0,
             size: if index < self.boot_regions { region.len() } else { self.hotplugged().memory_bytes() },
         };

@@ -36,7 +36,7 @@ pub struct Channel {
 
 /// The channels of an outgoing migration, in the order of their numbers.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct OutgoingChannels {
     pub channels: Vec<Channel>,
     pub compression: Compression,
 }
@@ -47,12 +47,12 @@ pub enum ChannelError {
     Failed {
         number: usize,
         #[source]
-        source: Failure,
+        source: ChannelFailure,
     },
     #[error("the migration channels made no progress for {seconds} seconds; check the network between the hosts")]
     Stalled { seconds: u64 },
-    #[error("migration channel {number} of {of} was not connected in time; check the network between the hosts")]
-    Missing { number: u16, of: u16 },
+    #[error("migration channel {number} of {count} was not connected in time; check the network between the hosts")]
+    Missing { number: u16, count: u16 },
 }
 
 impl ChannelError {
@@ -60,8 +60,8 @@ impl ChannelError {
     pub(super) fn is_closed_by_peer(&self) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         match self {
-            Self::Failed { source: Failure::Closed, .. } => true,
-            Self::Failed { source: Failure::Handshake(error) | Failure::Connection(error), .. } => {
+            Self::Failed { source: ChannelFailure::Closed, .. } => true,
+            Self::Failed { source: ChannelFailure::Handshake(error) | ChannelFailure::Connection(error), .. } => {
                 matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
             }
             _ => false,
@@ -71,7 +71,7 @@ impl ChannelError {
 
 /// The reason why one channel failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum ChannelFailure {
     #[error("cannot start its thread")]
     Start(#[source] io::Error),
     #[error("the TLS handshake failed")]
@@ -90,7 +90,7 @@ pub enum Failure {
     Panicked,
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for ChannelFailure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => Self::Closed,

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use super::tls::TlsStream;
 use super::workers::{POLL_INTERVAL, Workers};
-use super::{Channel, ChannelError, Failure, record};
+use super::{Channel, ChannelError, ChannelFailure, record};
 use crate::memory::GuestMemory;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 /// The source connects all channels before it starts the main stream, so only the local hostd is awaited.
@@ -26,8 +26,8 @@ pub fn receive<E: From<ChannelError>>(
     let mut workers = Workers::new();
     for channel in channels {
         let (memory, received) = (memory.clone(), Arc::clone(&received));
-        workers.spawn(Role::Receiver, channel, move |channel, _| {
-            let mut input = TlsStream::connect(channel).map_err(Failure::Handshake)?;
+        workers.spawn(ThreadRole::Receiver, channel, move |channel, _| {
+            let mut input = TlsStream::connect(channel).map_err(ChannelFailure::Handshake)?;
             record::read_all(&mut input, &memory, |bytes| {
                 received.fetch_add(bytes, Ordering::Relaxed);
             })
@@ -64,7 +64,7 @@ impl PendingChannels {
         while let Some(number) = (0..count).find(|number| !channels.contains_key(number)) {
             check_cancellation()?;
             if started.elapsed() > ARRIVAL_TIMEOUT {
-                return Err(ChannelError::Missing { number, of: count }.into());
+                return Err(ChannelError::Missing { number, count }.into());
             }
             channels = self.added.wait_timeout(channels, POLL_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
         }

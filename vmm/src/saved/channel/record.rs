@@ -20,7 +20,7 @@ use vmm_control::channel::Compression;
 use xxhash_rust::xxh64::xxh64;
 use zstd::zstd_safe::CCtx;
 
-use super::Failure;
+use super::ChannelFailure;
 use crate::memory::GuestMemory;
 use crate::saved::frame::PAGE_BYTES;
 use crate::saved::memory::{put_pages, put_zeros};
@@ -52,7 +52,7 @@ impl<W: Write> RecordWriter<W> {
     }
 
     /// Writes at most [`MAX_RECORD_PAGES`] whole pages.
-    pub(crate) fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, Failure> {
+    pub(crate) fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, ChannelFailure> {
         let pages = data.len() as u64 / PAGE_BYTES;
         if let Some(compressor) = &mut self.compressor {
             self.compressed.clear();
@@ -69,15 +69,15 @@ impl<W: Write> RecordWriter<W> {
         write(&mut self.out, &[&head(RECORD_PAGES, pages, address), data])
     }
 
-    pub(crate) fn zeros(&mut self, address: u64, pages: u64) -> Result<u64, Failure> {
+    pub(crate) fn zeros(&mut self, address: u64, pages: u64) -> Result<u64, ChannelFailure> {
         write(&mut self.out, &[&head(RECORD_ZEROS, pages, address)])
     }
 
-    pub(crate) fn end(&mut self) -> Result<u64, Failure> {
+    pub(crate) fn end(&mut self) -> Result<u64, ChannelFailure> {
         write(&mut self.out, &[&head(RECORD_END, 0, 0)])
     }
 
-    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) fn flush(&mut self) -> Result<(), ChannelFailure> {
         Ok(self.out.flush()?)
     }
 }
@@ -86,19 +86,23 @@ fn head(kind: u32, pages: u64, address: u64) -> [u8; HEAD_BYTES] {
     (u128::from(kind) | u128::from(pages as u32) << 32 | u128::from(address) << 64).to_le_bytes()
 }
 
-fn write(out: &mut impl Write, parts: &[&[u8]]) -> Result<u64, Failure> {
+fn write(out: &mut impl Write, parts: &[&[u8]]) -> Result<u64, ChannelFailure> {
     parts.iter().try_for_each(|part| out.write_all(part))?;
     Ok(parts.iter().map(|part| part.len() as u64).sum())
 }
 
-fn read<const N: usize>(input: &mut impl BufRead) -> Result<[u8; N], Failure> {
+fn read<const N: usize>(input: &mut impl BufRead) -> Result<[u8; N], ChannelFailure> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes)?;
     Ok(bytes)
 }
 
 /// Writes the records of an untrusted peer to guest memory, up to the end record. `count` receives the size of each.
-pub fn read_all(input: &mut impl BufRead, memory: &GuestMemory, mut on_bytes: impl FnMut(u64)) -> Result<(), Failure> {
+pub fn read_all(
+    input: &mut impl BufRead,
+    memory: &GuestMemory,
+    mut on_bytes: impl FnMut(u64),
+) -> Result<(), ChannelFailure> {
     let mut decompressor = None;
     loop {
         let head = u128::from_le_bytes(read(input)?);
@@ -114,7 +118,7 @@ pub fn read_all(input: &mut impl BufRead, memory: &GuestMemory, mut on_bytes: im
                 decompressor.get_or_insert_with(Decompressor::new).read(input, memory, address, bytes)?
             }
             RECORD_END if (pages, address) == (0, 0) => 0,
-            _ => return Err(Failure::Record { kind, pages, address }),
+            _ => return Err(ChannelFailure::Record { kind, pages, address }),
         };
         on_bytes((HEAD_BYTES + body_bytes) as u64);
         if kind == RECORD_END {
@@ -124,13 +128,18 @@ pub fn read_all(input: &mut impl BufRead, memory: &GuestMemory, mut on_bytes: im
 }
 
 /// Copies from the reader's own buffer, which saves one copy of all memory.
-fn read_pages(input: &mut impl BufRead, memory: &GuestMemory, address: u64, bytes: usize) -> Result<(), Failure> {
+fn read_pages(
+    input: &mut impl BufRead,
+    memory: &GuestMemory,
+    address: u64,
+    bytes: usize,
+) -> Result<(), ChannelFailure> {
     let mut copied = 0;
     while copied < bytes {
         let available = input.fill_buf()?;
         let chunk_len = available.len().min(bytes - copied);
         if chunk_len == 0 {
-            return Err(Failure::Closed);
+            return Err(ChannelFailure::Closed);
         }
         put_pages(memory, address + copied as u64, &available[..chunk_len])?;
         input.consume(chunk_len);
@@ -159,17 +168,17 @@ impl Decompressor {
         memory: &GuestMemory,
         address: u64,
         bytes: usize,
-    ) -> Result<usize, Failure> {
+    ) -> Result<usize, ChannelFailure> {
         let (length, checksum) = (u32::from_le_bytes(read(input)?) as usize, u64::from_le_bytes(read(input)?));
         if length >= bytes {
-            return Err(Failure::Compressed { address });
+            return Err(ChannelFailure::Compressed { address });
         }
         self.frame.resize(length, 0);
         input.read_exact(&mut self.frame)?;
         self.pages.resize(bytes, 0);
         let decoded = self.decoder.decode_all(&self.frame, &mut self.pages);
         if decoded.ok() != Some(bytes) || xxh64(&self.pages, 0) != checksum {
-            return Err(Failure::Compressed { address });
+            return Err(ChannelFailure::Compressed { address });
         }
         put_pages(memory, address, &self.pages)?;
         Ok(ZSTD_HEAD_BYTES + length)

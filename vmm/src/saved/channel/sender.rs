@@ -11,12 +11,12 @@ use vmm_control::RateLimit;
 use super::record::{MAX_RECORD_PAGES, RecordWriter};
 use super::tls::TlsStream;
 use super::workers::Workers;
-use super::{ChannelError, Failure, Outgoing};
+use super::{ChannelError, ChannelFailure, OutgoingChannels};
 use crate::devices::block::limit::Limiter;
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::saved::frame::PAGE_BYTES;
 use crate::saved::memory::{MemoryCopyError, PageSink};
-use crate::saved::round::{Round, Share};
+use crate::saved::round::{ChannelShard, CopyRound};
 use crate::sync::locked;
 
 /// Totals since the start of a save.
@@ -37,7 +37,7 @@ impl Add for SendTotals {
 }
 
 enum Job {
-    Send(Arc<Round>),
+    Send(Arc<CopyRound>),
     End,
 }
 
@@ -46,7 +46,7 @@ struct Shared {
     /// The bandwidth limit of all channels together.
     limiter: Mutex<Option<Limiter>>,
     /// Pages of the current round that were sent or skipped.
-    done: AtomicU64,
+    pages_done: AtomicU64,
     pages: AtomicU64,
     bytes: AtomicU64,
 }
@@ -60,19 +60,20 @@ pub struct Senders {
 }
 
 impl Senders {
-    pub fn start(outgoing: Outgoing, bytes_per_second: Option<u64>) -> Result<Self, ChannelError> {
+    pub fn start(outgoing: OutgoingChannels, bytes_per_second: Option<u64>) -> Result<Self, ChannelError> {
         let limiter = Mutex::new(Limiter::new(&RateLimit { bytes_per_second, ..RateLimit::default() }));
         let [pages_done, pages, bytes] = [0; 3].map(AtomicU64::new);
-        let shared = Arc::new(Shared { started: Instant::now(), limiter, done: pages_done, pages, bytes });
+        let shared = Arc::new(Shared { started: Instant::now(), limiter, pages_done, pages, bytes });
         let mut senders = Self { jobs: Vec::new(), workers: Workers::new(), shared };
         let (channels, compression) = (outgoing.channels.len(), outgoing.compression);
         for (number, channel) in outgoing.channels.into_iter().enumerate() {
             let (queue, jobs) = mpsc::channel();
             senders.jobs.push(queue);
             let shared = Arc::clone(&senders.shared);
-            senders.workers.spawn(Role::Sender, channel, move |channel, job_done| {
-                let records = RecordWriter::new(TlsStream::accept(channel).map_err(Failure::Handshake)?, compression);
-                ChannelSender { records, jobs, shared }.run(Share { channel: number, channels }, job_done)
+            senders.workers.spawn(ThreadRole::Sender, channel, move |channel, job_done| {
+                let records =
+                    RecordWriter::new(TlsStream::accept(channel).map_err(ChannelFailure::Handshake)?, compression);
+                ChannelSender { records, jobs, shared }.run(ChannelShard { channel: number, channels }, job_done)
             })?;
         }
         Ok(senders)
@@ -93,10 +94,10 @@ impl Senders {
     /// with the pages of the round that are done. Its error ends the wait.
     pub fn send<E: From<ChannelError>>(
         &mut self,
-        round: &Arc<Round>,
+        round: &Arc<CopyRound>,
         on_progress: impl FnMut(u64, SendTotals) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.shared.done.store(0, Ordering::Relaxed);
+        self.shared.pages_done.store(0, Ordering::Relaxed);
         self.execute(|| Job::Send(Arc::clone(round)), on_progress)
     }
 
@@ -115,7 +116,7 @@ impl Senders {
             let _ = queue.send(job());
         }
         self.workers.wait(|| {
-            let (pages_done, sent) = (self.shared.done.load(Ordering::Relaxed), self.sent());
+            let (pages_done, sent) = (self.shared.pages_done.load(Ordering::Relaxed), self.sent());
             on_progress(pages_done, sent).map(|()| pages_done + sent.bytes)
         })
     }
@@ -130,13 +131,13 @@ struct ChannelSender {
 }
 
 impl ChannelSender {
-    fn run(mut self, share: Share, job_done: &dyn Fn()) -> Result<(), Failure> {
-        while let Job::Send(round) = self.jobs.recv().or(Err(MemoryCopyError::GivenUp))? {
+    fn run(mut self, share: ChannelShard, job_done: &dyn Fn()) -> Result<(), ChannelFailure> {
+        while let Job::Send(round) = self.jobs.recv().or(Err(MemoryCopyError::Aborted))? {
             let mut reported = 0;
             round.send(share, &mut self, |pages_done, sender| {
                 sender
                     .shared
-                    .done
+                    .pages_done
                     .fetch_add(pages_done - std::mem::replace(&mut reported, pages_done), Ordering::Relaxed);
                 matches!(sender.jobs.try_recv(), Err(TryRecvError::Empty))
             })?;
@@ -149,31 +150,31 @@ impl ChannelSender {
     }
 
     /// Counts a written record, and waits until the bandwidth limit covers it.
-    fn count_and_throttle(&self, bytes: u64) -> Result<(), Failure> {
+    fn count_and_throttle(&self, bytes: u64) -> Result<(), ChannelFailure> {
         let shared = &self.shared;
         shared.bytes.fetch_add(bytes, Ordering::Relaxed);
         loop {
             let limit_result =
-                locked(&shared.limiter).as_mut().map(|limiter| limiter.pay(shared.started.elapsed(), bytes));
+                locked(&shared.limiter).as_mut().map(|limiter| limiter.try_consume(shared.started.elapsed(), bytes));
             let Some(Err(wait)) = limit_result else { return Ok(()) };
             if !matches!(self.jobs.recv_timeout(wait), Err(RecvTimeoutError::Timeout)) {
-                return Err(MemoryCopyError::GivenUp.into());
+                return Err(MemoryCopyError::Aborted.into());
             }
         }
     }
 }
 
 impl PageSink for ChannelSender {
-    type Error = Failure;
+    type Error = ChannelFailure;
     const MAX_RUN_PAGES: u64 = MAX_RECORD_PAGES;
 
-    fn write_pages(&mut self, address: u64, data: &[u8]) -> Result<(), Failure> {
+    fn write_pages(&mut self, address: u64, data: &[u8]) -> Result<(), ChannelFailure> {
         let bytes = self.records.pages(address, data)?;
         self.shared.pages.fetch_add(data.len() as u64 / PAGE_BYTES, Ordering::Relaxed);
         self.count_and_throttle(bytes)
     }
 
-    fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), Failure> {
+    fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), ChannelFailure> {
         let bytes = self.records.zeros(address, pages)?;
         self.count_and_throttle(bytes)
     }

@@ -14,7 +14,7 @@ use crate::machine::layout::Layout;
 use crate::memory::GuestMemory;
 use crate::saved::dirty::PageSet;
 use crate::saved::memory::ZeroPages;
-use crate::saved::round::Round;
+use crate::saved::round::CopyRound;
 
 const MEMORY_BYTES: usize = 16 << 20;
 
@@ -44,10 +44,10 @@ fn connect(count: usize) -> (Vec<Channel>, Vec<Channel>) {
 }
 
 fn start(channels: Vec<Channel>, compression: Compression, limit: Option<u64>) -> Senders {
-    Senders::start(Outgoing { channels, compression }, limit).unwrap()
+    Senders::start(OutgoingChannels { channels, compression }, limit).unwrap()
 }
 
-fn send(senders: &mut Senders, round: Round) -> Result<u64, ChannelError> {
+fn send(senders: &mut Senders, round: CopyRound) -> Result<u64, ChannelError> {
     let mut last = 0;
     let step = |done, _| {
         last = done;
@@ -94,8 +94,8 @@ fn the_last_copy_of_each_page_wins_with_any_channel_count_and_compression() {
                 (page..page + 4).for_each(|page| set.bits[page as usize / 64] |= 1 << (page % 64));
             }
             match round {
-                0 => assert_eq!(send(&mut senders, Round::all(&source)).unwrap(), 4096),
-                _ => assert_eq!(send(&mut senders, Round::new(&source, vec![set], ZeroPages::Send)).unwrap(), 16),
+                0 => assert_eq!(send(&mut senders, CopyRound::all(&source)).unwrap(), 4096),
+                _ => assert_eq!(send(&mut senders, CopyRound::new(&source, vec![set], ZeroPages::Send)).unwrap(), 16),
             }
         }
         senders.end(|| Ok::<_, ChannelError>(())).unwrap();
@@ -148,7 +148,7 @@ fn a_broken_channel_fails_the_round_while_another_is_blocked() {
     let (near, far) = connect(2);
     far[1].socket.shutdown(Shutdown::Both).unwrap();
     let mut senders = start(near, Compression::None, None);
-    let error = chain(&send(&mut senders, Round::all(&memory())).unwrap_err());
+    let error = chain(&send(&mut senders, CopyRound::all(&memory())).unwrap_err());
     assert!(error.starts_with("migration channel 1 failed"), "{error}");
 }
 
@@ -162,7 +162,7 @@ fn cancellation_ends_senders_that_wait_for_the_bandwidth_limit() {
     let mut senders = start(near, Compression::None, Some(1));
     let cancel =
         |_, sent: SendTotals| if sent.pages < 3 * 64 { Ok(()) } else { Err(ChannelError::Stalled { seconds: 0 }) };
-    let result = senders.send(&Arc::new(Round::all(&source)), cancel);
+    let result = senders.send(&Arc::new(CopyRound::all(&source)), cancel);
     assert!(matches!(result, Err(ChannelError::Stalled { seconds: 0 })), "{result:?}");
     assert_eq!(senders.sent().pages, 3 * 64, "one record is paid, and one of each channel is not");
     drop(senders);
@@ -180,13 +180,16 @@ fn invalid_records_are_rejected() {
     read(&head(2, 1, last)).unwrap();
     for kind in 1..=3 {
         for (pages, address) in [(0, 0), (65, 0), (u32::MAX, 0), (1, 1), (2, last), (1, u64::MAX - 4095)] {
-            assert!(matches!(read(&head(kind, pages, address)), Err(Failure::Record { .. })), "{pages} {address}");
+            assert!(
+                matches!(read(&head(kind, pages, address)), Err(ChannelFailure::Record { .. })),
+                "{pages} {address}"
+            );
         }
     }
     for bytes in [head(0, 1, 0), head(5, 1, 0), head(4, 1, 0)] {
-        assert!(matches!(read(&bytes), Err(Failure::Record { .. })));
+        assert!(matches!(read(&bytes), Err(ChannelFailure::Record { .. })));
     }
-    assert!(matches!(read(&head(1, 1, 0)), Err(Failure::Closed)));
+    assert!(matches!(read(&head(1, 1, 0)), Err(ChannelFailure::Closed)));
 
     let mut compressed = Vec::new();
     RecordWriter::new(&mut compressed, Compression::Zstd).pages(0, &[7; 8192]).unwrap();
@@ -195,7 +198,7 @@ fn invalid_records_are_rejected() {
     for (offset, value) in [(4, 1), (4, 3), (19, 0xff), (20, !compressed[20]), (28, 0)] {
         let mut damaged = compressed.clone();
         damaged[offset] = value;
-        assert!(matches!(read(&damaged), Err(Failure::Compressed { address: 0 })), "byte {offset}");
+        assert!(matches!(read(&damaged), Err(ChannelFailure::Compressed { address: 0 })), "byte {offset}");
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::{Channel, ChannelError, Failure};
-use crate::sandbox::Role;
+use super::{Channel, ChannelError, ChannelFailure};
+use crate::sandbox::ThreadRole;
 
 /// How often the supervisor reports progress and checks for cancellation.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,19 +30,23 @@ impl Workers {
     /// Starts the thread of the next channel. `work` calls its second argument after each job except the last.
     pub(crate) fn spawn(
         &mut self,
-        role: Role,
+        role: ThreadRole,
         channel: Channel,
-        work: impl FnOnce(Channel, &dyn Fn()) -> Result<(), Failure> + Send + 'static,
+        work: impl FnOnce(Channel, &dyn Fn()) -> Result<(), ChannelFailure> + Send + 'static,
     ) -> Result<(), ChannelError> {
         let (number, results) = (self.threads.len(), self.results.0.clone());
-        let start_error = |error| ChannelError::Failed { number, source: Failure::Start(error) };
+        let start_error = |error| ChannelError::Failed { number, source: ChannelFailure::Start(error) };
         channel.socket.set_nonblocking(false).map_err(start_error)?;
         let socket = channel.socket.try_clone().map_err(start_error)?;
         let thread = role.spawn(&number.to_string(), move || {
             // The receiving end outlives this thread.
             let report = |result| drop(results.send(result));
             let result = catch_unwind(AssertUnwindSafe(|| work(channel, &|| report(Ok(())))));
-            report(result.unwrap_or(Err(Failure::Panicked)).map_err(|source| ChannelError::Failed { number, source }));
+            report(
+                result
+                    .unwrap_or(Err(ChannelFailure::Panicked))
+                    .map_err(|source| ChannelError::Failed { number, source }),
+            );
         });
         self.threads.push((socket, thread.map_err(start_error)?));
         Ok(())

@@ -3,6 +3,9 @@
 use kvm_bindings::{kvm_regs, kvm_segment, kvm_sregs};
 use zerocopy::IntoBytes;
 
+const PRSTATUS_BYTES_BEFORE_PID: usize = 32;
+const PRSTATUS_BYTES_PID_TO_REGISTERS: usize = 76;
+
 /// 64-bit, little-endian, version 1.
 const IDENTIFICATION: &[u8; 16] = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0";
 const FILE_HEADER_BYTES: u16 = 64;
@@ -57,7 +60,14 @@ fn process_status(thread: u32, VcpuRegisters { general: r, special: s, .. }: &Vc
         r.r15, r.r14, r.r13, r.r12, r.rbp, r.rbx, r.r11, r.r10, r.r9, r.r8, r.rax, r.rcx, r.rdx, r.rsi, r.rdi,
         orig_rax, r.rip, cs, r.rflags, r.rsp, ss, s.fs.base, s.gs.base, ds, es, fs, gs,
     ];
-    [&[0; 32], thread.as_bytes(), &[0; 76], registers.as_bytes(), &[0; 8]].concat()
+    [
+        &[0; PRSTATUS_BYTES_BEFORE_PID],
+        thread.as_bytes(),
+        &[0; PRSTATUS_BYTES_PID_TO_REGISTERS],
+        registers.as_bytes(),
+        &[0; 8],
+    ]
+    .concat()
 }
 
 /// crash finds a randomized kernel through CR3 and the IDT in this note.

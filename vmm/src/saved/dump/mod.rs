@@ -18,10 +18,10 @@ use vm_memory::{Bytes, GuestMemoryBackend, GuestMemoryError, MemoryRegionAddress
 use self::elf::VcpuRegisters;
 use super::frame::PAGE_BYTES;
 use super::pagemap::{PAGES_PER_WORD, TABLE_PAGES, remove_untouched};
-use super::parts::{Parts, PartsError};
+use super::parts::{MachineComponents, MachineStateError};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::cpu::msr::{self, MsrError};
-use crate::machine::layout::Window;
+use crate::machine::layout::AddressRange;
 use crate::memory::{GuestMemory, GuestRegion};
 use crate::sync::locked;
 
@@ -36,7 +36,7 @@ const MSR_KERNEL_GS_BASE: u32 = 0xc000_0102;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DumpError {
     #[error("another memory dump is in progress; retry when it has finished")]
-    Taken,
+    InProgress,
     #[error("the guest is being migrated, saved, reset or powered off; retry afterwards")]
     Aborted,
     #[error("the client stopped reading")]
@@ -48,7 +48,7 @@ pub(crate) enum DumpError {
     #[error(transparent)]
     Msr(#[from] MsrError),
     #[error(transparent)]
-    Parts(#[from] PartsError),
+    Parts(#[from] MachineStateError),
     #[error(transparent)]
     Memory(#[from] GuestMemoryError),
 }
@@ -82,14 +82,14 @@ impl DumpManager {
     pub(crate) fn begin(self: &Arc<Self>) -> Result<DumpSession, DumpError> {
         let mut phase = locked(&self.phase);
         if *phase != Phase::Idle {
-            return Err(DumpError::Taken);
+            return Err(DumpError::InProgress);
         }
         // A teardown sets this reason before it calls `abort`, so it cannot miss a dump.
-        if self.gate.holds(StopReason::End) {
+        if self.gate.is_closed_for(StopReason::End) {
             return Err(DumpError::Aborted);
         }
         *phase = Phase::Dumping;
-        self.gate.shut(StopReason::Dump);
+        self.gate.close(StopReason::Dump);
         Ok(DumpSession { manager: Arc::clone(self), stall_timeout: STALL_TIMEOUT })
     }
 
@@ -108,7 +108,7 @@ impl DumpManager {
 }
 
 impl DumpSession {
-    pub(crate) fn run(self, parts: &Parts, socket: &UnixStream) -> Result<(), DumpError> {
+    pub(crate) fn run(self, parts: &MachineComponents, socket: &UnixStream) -> Result<(), DumpError> {
         parts.wait_parked()?;
         let vcpus = parts.run_on_vcpus(|_, vcpu, _| read_registers(vcpu))?;
         self.send(&vcpus.into_iter().collect::<Result<Vec<_>, _>>()?, &parts.memory, &parts.ram(), socket)
@@ -119,7 +119,7 @@ impl DumpSession {
         self,
         vcpus: &[VcpuRegisters],
         memory: &GuestMemory,
-        ram: &[Window],
+        ram: &[AddressRange],
         socket: &UnixStream,
     ) -> Result<(), DumpError> {
         socket.set_write_timeout(Some(ABORT_POLL_INTERVAL))?;

@@ -11,7 +11,7 @@ use crate::saved::session::SaveManager;
 
 const RANGES: [(GuestAddress, usize); 2] = [(GuestAddress(0), 4 << 20), (GuestAddress(1 << 32), 8 << 20)];
 /// The second region is a hot plug area that is partly used.
-const RAM: [Window; 2] = [Window { base: 0, size: 4 << 20 }, Window { base: 1 << 32, size: 3 << 12 }];
+const RAM: [AddressRange; 2] = [AddressRange { base: 0, size: 4 << 20 }, AddressRange { base: 1 << 32, size: 3 << 12 }];
 
 fn memory() -> GuestMemory {
     GuestMemory::from_ranges(&RANGES).unwrap()
@@ -59,10 +59,10 @@ fn a_client_that_stalls_or_leaves_restores_the_former_state() {
         let (gate, (ours, client)) = (RunGate::new(), UnixStream::pair().unwrap());
         let dumps = DumpManager::new(gate.clone());
         if let Some(reason) = reason {
-            gate.shut(reason);
+            gate.close(reason);
         }
         let mut session = dumps.begin().unwrap();
-        assert!(matches!(dumps.begin(), Err(DumpError::Taken)) && !gate.is_open());
+        assert!(matches!(dumps.begin(), Err(DumpError::InProgress)) && !gate.is_open());
         session.stall_timeout = Duration::ZERO;
         assert!(matches!(session.send(&[], &memory(), &RAM, &ours), Err(DumpError::Stalled)));
         drop(client);
@@ -77,8 +77,8 @@ fn a_teardown_aborts_a_blocked_dump() {
     let saves = SaveManager::new(gate.clone(), DiskGate::new());
     let session = saves.dumps().begin().unwrap();
     let sender = std::thread::spawn(move || session.send(&[], &memory(), &RAM, &ours));
-    gate.shut(StopReason::End);
-    saves.give_up();
+    gate.close(StopReason::End);
+    saves.abort();
     assert!(matches!(saves.dumps().begin(), Err(DumpError::Aborted)));
     gate.open(StopReason::End);
     assert!(gate.is_open());

@@ -9,6 +9,13 @@ use crate::sync::locked;
 use crate::virtio::DeviceKind;
 use crate::virtio::registers::{legacy_field, status};
 
+const VIRTIO_ID_NET: u16 = 1;
+const VIRTIO_ID_BLOCK: u16 = 2;
+const VIRTIO_ID_BALLOON: u16 = 5;
+const VIRTIO_ID_CONSOLE: u16 = 3;
+const VIRTIO_ID_SCSI: u16 = 8;
+const VIRTIO_ID_RNG: u16 = 4;
+
 /// How long a vCPU waits for the reset of a legacy driver, which does not poll. A disk that needs longer has paused the
 /// guest by then.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,8 +23,14 @@ const RESET_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Legacy drivers identify a device by its subsystem ID (virtio 1.2, 4.1.2.3).
 pub(super) fn identity(kind: DeviceKind) -> Identity {
-    const TRANSITIONAL_DEVICE_IDS: [(u16, u16); 6] =
-        [(1, 0x1000), (2, 0x1001), (5, 0x1002), (3, 0x1003), (8, 0x1004), (4, 0x1005)];
+    const TRANSITIONAL_DEVICE_IDS: [(u16, u16); 6] = [
+        (VIRTIO_ID_NET, 0x1000),
+        (VIRTIO_ID_BLOCK, 0x1001),
+        (VIRTIO_ID_BALLOON, 0x1002),
+        (VIRTIO_ID_CONSOLE, 0x1003),
+        (VIRTIO_ID_SCSI, 0x1004),
+        (VIRTIO_ID_RNG, 0x1005),
+    ];
     let device = TRANSITIONAL_DEVICE_IDS
         .iter()
         .find(|(id, _)| *id == kind.id)
@@ -40,7 +53,7 @@ impl VirtioPci {
         }
         self.poll_reset(inner);
         self.apply_device_events(inner);
-        let value = match (offset, inner.resetting) {
+        let value = match (offset, inner.status_before_reset) {
             (legacy_field::ISR, _) => self.irq.take_isr().into(),
             (legacy_field::STATUS, Some(old_status)) => (old_status & !status::FEATURES_OK).max(1).into(),
             _ => inner.registers.read_legacy(offset),
@@ -54,7 +67,7 @@ impl VirtioPci {
             return self.device.write_config(config_offset, data);
         }
         self.poll_reset(inner);
-        if inner.resetting.is_some() {
+        if inner.status_before_reset.is_some() {
             return;
         }
         let value = data.iter().take(4).rev().fold(0, |value, byte| value << 8 | u32::from(*byte));
@@ -76,7 +89,7 @@ impl VirtioPci {
     /// Waits until the device stops accessing guest memory, because a legacy driver reuses it immediately.
     pub(super) fn wait_for_reset<'a>(&'a self, mut inner: MutexGuard<'a, Inner>) {
         let deadline = Instant::now() + RESET_TIMEOUT;
-        while inner.resetting.is_some() {
+        while inner.status_before_reset.is_some() {
             if Instant::now() > deadline {
                 tracing::warn!(
                     device = self.device.kind().name,

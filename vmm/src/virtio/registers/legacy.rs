@@ -6,7 +6,7 @@
 use super::{Effect, QueueRegisters, Registers, status};
 
 /// Size of the I/O port range.
-pub const PORTS: u64 = 128;
+pub const LEGACY_BAR_BYTES: u64 = 128;
 
 pub mod field {
     pub const DEVICE_FEATURES: u64 = 0;
@@ -32,7 +32,7 @@ const AVAIL_BYTES: u64 = 6;
 
 impl QueueRegisters {
     /// Lays out the three parts of a queue consecutively from this page. Page 0 disables the queue.
-    fn place(&mut self, page: u32) {
+    fn set_legacy_pfn(&mut self, page: u32) {
         let size = u64::from(self.size);
         self.enabled = page != 0;
         self.descriptors = u64::from(page) << PAGE_SHIFT;
@@ -66,7 +66,7 @@ impl Registers {
             (field::DRIVER_FEATURES, _) if !is_ready => {
                 self.driver_features = u64::from(value) & self.device_features;
             }
-            (field::QUEUE_PAGE, Some(queue)) if !is_ready => queue.place(value),
+            (field::QUEUE_PAGE, Some(queue)) if !is_ready => queue.set_legacy_pfn(value),
             (field::QUEUE_SELECT, _) => self.queue_select = value as u16,
             (field::STATUS, _) if value as u8 == 0 => return Effect::Reset,
             (field::STATUS, _) => {
@@ -78,11 +78,11 @@ impl Registers {
             }
             (field::CONFIG_VECTOR, _) => {
                 self.config_vector = vector;
-                return Effect::Vectors;
+                return Effect::VectorsChanged;
             }
             (field::QUEUE_VECTOR, Some(queue)) => {
                 queue.vector = vector;
-                return Effect::Vectors;
+                return Effect::VectorsChanged;
             }
             _ => {}
         }

@@ -6,7 +6,7 @@ use super::*;
 use crate::interrupt::DoorbellAccess;
 use crate::interrupt::fake::{FakeIoEvents, FakeLine, FakeMsi};
 use crate::memory::GuestMemory;
-use crate::pci::intx::Lines;
+use crate::pci::intx::IntxLines;
 
 const PORTS: u64 = 0x2000;
 /// One queue of size 16 in the legacy layout: descriptors, the available ring, and the used ring on the next page.
@@ -29,13 +29,14 @@ impl Guest {
 
     fn with(memory: GuestMemory) -> Self {
         let (device, line, io_events) = (Arc::new(Echo::default()), Arc::<FakeLine>::default(), FakeIoEvents::new());
-        let pin = Lines::new(|_| line.clone()).pin(3);
+        let pin = IntxLines::new(|_| line.clone()).pin(3);
         let place = PciAttachment { is_integrated: false, pin: Some(pin) };
         let function =
-            VirtioPci::at(place, device.clone(), memory.clone(), &*FakeMsi::new(), io_events.clone()).unwrap();
+            VirtioPci::with_attachment(place, device.clone(), memory.clone(), &*FakeMsi::new(), io_events.clone())
+                .unwrap();
         function.config_write(0x10, &(PORTS as u32).to_le_bytes());
         function.config_write(4, &1u16.to_le_bytes());
-        function.routed(0, Some(PORTS));
+        function.on_bar_routed(0, Some(PORTS));
         Self { device, function, memory, line, io_events }
     }
 

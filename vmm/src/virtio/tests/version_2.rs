@@ -3,18 +3,18 @@
 use super::*;
 use crate::interrupt::fake::{FakeIoEvents, FakeLine, FakeMsi};
 use crate::memory::GuestMemory;
-use crate::pci::intx::Lines;
-use crate::pci::profile::Profile;
+use crate::pci::intx::IntxLines;
+use crate::pci::profile::PciProfile;
 
 const MSIX_CONTROL: u16 = 0x42;
 const ISR: u64 = 0x1000;
 
 fn attach(memory: GuestMemory) -> (testing::FakeDriver, Arc<Echo>, Arc<FakeLine>) {
     let (device, line, msi) = (Arc::new(Echo::default()), Arc::<FakeLine>::default(), FakeMsi::new());
-    let place = PciAttachment { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
-    let profile = Profile { is_version_2: true, is_transitional: false };
+    let place = PciAttachment { is_integrated: false, pin: Some(IntxLines::new(|_| line.clone()).pin(3)) };
+    let profile = PciProfile { is_version_2: true, is_transitional: false };
     let function = VirtioPci::with_profile(profile, place, device.clone(), memory.clone(), &*msi, FakeIoEvents::new());
-    (testing::FakeDriver::of(function.unwrap(), memory, msi.function(0).unwrap(), &[16]), device, line)
+    (testing::FakeDriver::new(function.unwrap(), memory, msi.function(0).unwrap(), &[16]), device, line)
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn the_host_bridge_window_covers_a_bar_that_is_not_decoded_yet() {
     assert_eq!(bus.assigned_range_above_4g().map(|window| window.base), None);
     function.config_write(0x10, &(base as u32).to_le_bytes());
     function.config_write(0x14, &((base >> 32) as u32).to_le_bytes());
-    assert!(function.decoded().is_empty());
+    assert!(function.decoded_bars().is_empty());
     assert_eq!(bus.assigned_range_above_4g().map(|window| (window.base, window.size)), Some((base, 0x8000)));
 }
 

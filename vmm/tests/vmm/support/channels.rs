@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
 use vmm_control::channel::{ChannelKey, Compression};
-use vmm_control::{Call, IncomingState, LiveLimits};
+use vmm_control::{Call, IncomingState, LiveMigrationLimits};
 
 use super::{TestVm, wait_for};
 
@@ -27,7 +27,7 @@ pub(crate) fn migrate(
     target: &TestVm,
     count: u16,
     compression: Compression,
-    live: LiveLimits,
+    live: LiveMigrationLimits,
 ) -> Link {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut from, mut to) = (source.client(), target.client());

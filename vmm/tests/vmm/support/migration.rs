@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use serde_json::json;
 use vmm::saved::frame::{FrameError, FrameKind, FrameReader};
-use vmm_control::{Call, IncomingState, LiveLimits, Notice, PauseReason, RunState, SaveState};
+use vmm_control::{Call, IncomingState, LiveMigrationLimits, Notice, PauseReason, RunState, SaveState};
 
 use super::{TestClient, TestVm, wait_for};
 
@@ -32,7 +32,7 @@ pub(crate) fn save(vm: &TestVm) -> Vec<u8> {
 }
 
 /// Like [`save`], but with `live` limits the guest runs during pre-copy.
-pub(crate) fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
+pub(crate) fn save_while(vm: &TestVm, live: Option<LiveMigrationLimits>) -> Vec<u8> {
     let mut client = vm.client();
     let reply = client.request(Call::SaveAttach { migration: None, live });
     assert!(reply.error.is_none(), "{reply:?}");
@@ -54,7 +54,7 @@ pub(crate) fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> 
     // A destination that rejects the guest stops reading.
     let _ = client.reader.get_mut().write_all(saved);
     let _ = client.reader.get_mut().shutdown(std::net::Shutdown::Write);
-    let mut reader = FrameReader::answers(&mut client.reader);
+    let mut reader = FrameReader::without_preamble(&mut client.reader);
     let mut responses = Vec::new();
     loop {
         match reader.read() {
@@ -93,7 +93,7 @@ pub(crate) fn assert_rejected(target: &mut TestVm, saved: &[u8], expected: &str)
     let responses = send_saved(target, saved);
     assert_eq!(responses.len(), 1, "must be rejected before memory is transferred: {responses:?}");
     let (kind, message) = &responses[0];
-    assert_eq!(*kind, FrameKind::Refused);
+    assert_eq!(*kind, FrameKind::Rejected);
     assert!(message.contains(expected), "{message} does not contain {expected}");
     assert_eq!(target.wait_exit().code(), Some(i32::from(vmm_control::ExitReason::RestoreFailed.exit_code())));
     assert!(!target.report().unwrap().ran);

@@ -199,19 +199,19 @@ impl TestClient {
 
     /// Hot-plugs a disk, passing its files.
     pub(crate) fn plug_disk(&mut self, disk: DiskConfig) -> Reply {
-        let files = open_files(&disk, Access::Use).unwrap();
+        let files = open_files(&disk, Access::Locked).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         self.request_with_fds(Call::PlugDisk { config: Box::new(disk) }, &files)
     }
 
     /// Passes a disk's files once the VMM requests them.
     pub(crate) fn hand_files(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
-        self.wait_notice(|notice| *notice == Notice::FilesWanted { disk: disk.id.clone() });
+        self.wait_notice(|notice| *notice == Notice::FilesRequested { disk: disk.id.clone() });
         self.hand_files_now(epoch, disk)
     }
 
     pub(crate) fn hand_files_now(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
-        let files = open_files(disk, Access::Use).unwrap();
+        let files = open_files(disk, Access::Locked).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         self.request_with_fds(Call::DiskFiles { epoch, disk: disk.id.clone() }, &files)
     }

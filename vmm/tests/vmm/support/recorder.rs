@@ -15,7 +15,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
 };
-use vmm::sandbox::Role;
+use vmm::sandbox::ThreadRole;
 use vmm::sandbox::tables::{self, Table};
 
 /// The descriptor over which the child sends its seccomp listener. `sendmsg` on it is not intercepted.
@@ -37,7 +37,7 @@ pub(crate) struct Recorder {
 
 /// A thread of a recorded process.
 struct Thread {
-    role: Role,
+    role: ThreadRole,
     /// Whether the thread has installed its filter, after which its name and role are final.
     settled: bool,
 }
@@ -58,7 +58,7 @@ impl Recorder {
         let mut unused = Vec::new();
         for table in Table::all() {
             for (at, rule) in table.rules().iter().enumerate() {
-                if !used.contains(&(table, at)) && rule.why_unseen().is_none() {
+                if !used.contains(&(table, at)) && rule.untested_reason().is_none() {
                     unused.push(format!("{table:?}: {rule}"));
                 }
             }
@@ -140,10 +140,10 @@ impl Recorder {
 }
 
 /// Derives the role from the thread name, which a new thread inherits from its parent.
-fn role_of(thread: u32) -> Role {
+fn role_of(thread: u32) -> ThreadRole {
     let name = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
-    let fits = Role::ALL.into_iter().filter(|role| name.trim_end().starts_with(role.thread_name()));
-    fits.max_by_key(|role| role.thread_name().len()).unwrap_or(Role::Main)
+    let fits = ThreadRole::ALL.into_iter().filter(|role| name.trim_end().starts_with(role.thread_name()));
+    fits.max_by_key(|role| role.thread_name().len()).unwrap_or(ThreadRole::Main)
 }
 
 /// Runs in the child: installs the filter and sends its listener to the test.

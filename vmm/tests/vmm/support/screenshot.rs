@@ -22,7 +22,7 @@ pub(crate) struct Screenshot {
 impl Screenshot {
     pub(crate) fn of(vm: &TestVm) -> Self {
         let mut client = vm.client();
-        let reply = client.request(Call::PictureAttach);
+        let reply = client.request(Call::ScreenshotAttach);
         assert!(reply.error.is_none(), "{reply:?}");
         let mut png = Vec::new();
         client.reader.read_to_end(&mut png).unwrap();

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::Command;
 
 use serde_json::json;
-use vmm_control::{Call, CpuModel, ErrorCode, ExitReason, HostProcessor, LiveLimits};
+use vmm_control::{Call, CpuModel, ErrorCode, ExitReason, HostProcessor, LiveMigrationLimits};
 
 use crate::support::migration::{load, run, save, send_saved, source, target};
 use crate::support::{TestVm, wait_for};
@@ -22,9 +22,9 @@ fn host_reports_its_cpu_models() {
     assert_eq!(host.models[0], CpuModel::Host);
     assert!(host.models.is_sorted() && !host.vendor.is_empty() && host.tsc_khz > 0, "{host:?}");
     for named in CpuModel::NAMED {
-        assert_ne!(host.models.contains(&named), host.missing.contains_key(&named), "{host:?}");
+        assert_ne!(host.models.contains(&named), host.missing_features.contains_key(&named), "{host:?}");
     }
-    assert!(host.missing.values().all(|missing| !missing.is_empty()));
+    assert!(host.missing_features.values().all(|missing| !missing.is_empty()));
     // The fingerprint is stable.
     assert_eq!(this_host().fingerprint, host.fingerprint);
 }
@@ -37,7 +37,7 @@ fn cpu_model_runs_or_is_rejected_with_its_missing_features() {
         vm.set("cpu", json!({"model": model, "sockets": 1, "cores": 1, "threads": 1})).start();
         let code = vm.wait_exit().code();
         let report = vm.report().unwrap();
-        match host.missing.get(&model) {
+        match host.missing_features.get(&model) {
             None => assert_eq!((code, vm.console().as_str()), (Some(0), "up\n")),
             Some(missing) => {
                 assert_eq!(code, Some(i32::from(ExitReason::StartFailed.exit_code())));
@@ -136,7 +136,12 @@ fn guest_live_migrates_to_plain_memory_with_huge_pages() {
     let first = in_huge_pages(source("m"));
     first.wait_console("xyz");
     let mut client = first.client();
-    assert!(client.request(Call::SaveAttach { migration: None, live: Some(LiveLimits::default()) }).error.is_none());
+    assert!(
+        client
+            .request(Call::SaveAttach { migration: None, live: Some(LiveMigrationLimits::default()) })
+            .error
+            .is_none()
+    );
     let mut saved = Vec::new();
     client.reader.read_to_end(&mut saved).unwrap();
     let mut second = target("m");

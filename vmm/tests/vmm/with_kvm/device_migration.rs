@@ -272,10 +272,13 @@ fn balloon_target_survives_migration() {
     let mut client = first.client();
     assert!(client.request(Call::BalloonSet { bytes: 80 * MIB }).error.is_none());
     let saved = save(&first);
-    assert_eq!(client.request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(client.request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::InvalidState);
     let mut second = target("m");
     second.set("memory_bytes", json!(128 * MIB)).start();
-    assert_eq!(second.client().request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(
+        second.client().request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code,
+        ErrorCode::InvalidState
+    );
     load(&second, &saved);
     let mut client = run(&second, 42);
     assert_eq!(target_bytes(&mut client), Some(80 * MIB));
@@ -298,8 +301,8 @@ fn hotplug_is_rejected_while_saved_or_incoming() {
         let mut client = vm.client();
         let config = DiskConfig { id: "data".into(), path: disk.clone(), read_only: true, ..DiskConfig::default() };
         let error = client.request(Call::PlugDisk { config: Box::new(config) }).error.unwrap();
-        assert_eq!(error.code, ErrorCode::NotNow, "{error}");
-        assert_eq!(client.request(unplug(false)).error.unwrap().code, ErrorCode::NotNow);
+        assert_eq!(error.code, ErrorCode::InvalidState, "{error}");
+        assert_eq!(client.request(unplug(false)).error.unwrap().code, ErrorCode::InvalidState);
     }
     load(&second, &saved);
     plug(&mut run(&second, 42), &disk);

@@ -8,8 +8,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 use vmm::machine::layout::Layout;
 use vmm::saved::payload::PayloadKind;
-use vmm::saved::stream::{GuestReader, Item};
-use vmm_control::{Call, LiveLimits};
+use vmm::saved::stream::{Item, SaveStreamReader};
+use vmm_control::{Call, LiveMigrationLimits};
 
 use crate::support::migration::{assert_rejected, load, run, save, save_while};
 use crate::support::screenshot::Screenshot;
@@ -225,11 +225,11 @@ fn a_medium_is_changed_while_the_guest_runs_with_seabios() {
 
 /// The state of the tablet's controller in a saved guest.
 fn tablet_controller(saved: &[u8]) -> Value {
-    let (header, mut reader) = GuestReader::start(saved).unwrap();
+    let (header, mut reader) = SaveStreamReader::start(saved).unwrap();
     let shape = &header.shape;
-    reader.accept(&Layout::of(shape.machine, shape.memory_bytes, shape.max_memory_bytes));
+    reader.accept(&Layout::for_machine(shape.machine, shape.memory_bytes, shape.max_memory_bytes));
     loop {
-        match reader.item().unwrap() {
+        match reader.next_item().unwrap() {
             Item::State(state) if state.kind == PayloadKind::Pci => return state.data["00:02.0"]["controller"].clone(),
             Item::End => panic!("there is no PCI bus"),
             _ => {}
@@ -280,7 +280,10 @@ fn bios_guest_survives_live_migration_with_seabios() {
     let mut first = machine(code());
     first.start().wait_console("abcdefg");
     // Slow enough for the guest to keep writing during pre-copy.
-    let saved = save_while(&first, Some(LiveLimits { bytes_per_second: Some(1 << 20), ..LiveLimits::default() }));
+    let saved = save_while(
+        &first,
+        Some(LiveMigrationLimits { bytes_per_second: Some(1 << 20), ..LiveMigrationLimits::default() }),
+    );
     let mut second = machine(code());
     second.add_args(&["--incoming"]).start();
     load(&second, &saved);
@@ -351,12 +354,12 @@ fn bios_text_is_displayed_and_survives_migration_with_seabios() {
 
 /// Bit 0 of IA32_MISC_ENABLE of each vCPU in a saved guest.
 fn fast_strings(saved: &[u8]) -> Vec<u64> {
-    let (header, mut reader) = GuestReader::start(saved).unwrap();
+    let (header, mut reader) = SaveStreamReader::start(saved).unwrap();
     let shape = &header.shape;
-    reader.accept(&Layout::of(shape.machine, shape.memory_bytes, shape.max_memory_bytes));
+    reader.accept(&Layout::for_machine(shape.machine, shape.memory_bytes, shape.max_memory_bytes));
     let mut bits = Vec::new();
     loop {
-        match reader.item().unwrap() {
+        match reader.next_item().unwrap() {
             Item::State(state) if state.kind == PayloadKind::Vcpu => {
                 bits.push(state.data["msrs"][0x1a0.to_string()].as_u64().unwrap() & 1);
             }

@@ -287,7 +287,7 @@ fn the_agents_port_has_one_client_at_a_time() {
     assert!(first.request(Call::AgentAttach).error.is_none());
     let mut second = vm.client();
     let rejected = second.request(Call::AgentAttach).error.unwrap();
-    assert_eq!(rejected.code, ErrorCode::Taken, "{rejected}");
+    assert_eq!(rejected.code, ErrorCode::InUse, "{rejected}");
     // The rejected client's connection still uses the line protocol.
     assert_eq!(second.status().run, RunState::Running);
     drop(first);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use vmm::machine::layout::Layout;
 use vmm::saved::frame::FrameKind;
 use vmm::saved::payload::PayloadKind;
-use vmm::saved::stream::{GuestReader, Item};
+use vmm::saved::stream::{Item, SaveStreamReader};
 use vmm::sys::boottime_ns;
 use vmm_control::{Call, ErrorCode, ExitReason, IncomingState, Notice, PauseReason, RunState, SaveState};
 
@@ -51,8 +51,11 @@ fn restored_guest_resumes_where_it_stopped() {
     let waiting = client.status();
     assert_eq!(waiting.incoming.unwrap().state, IncomingState::Waiting);
     let early = client.request(run_call(&second, 42)).error.unwrap();
-    assert_eq!(early.code, ErrorCode::NotNow, "{early}");
-    assert_eq!(client.request(Call::SaveAttach { migration: None, live: None }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(early.code, ErrorCode::InvalidState, "{early}");
+    assert_eq!(
+        client.request(Call::SaveAttach { migration: None, live: None }).error.unwrap().code,
+        ErrorCode::InvalidState
+    );
     load(&second, &saved);
     assert!(!second.path("started-42").exists(), "nothing is marked started");
     assert_eq!(second.console(), "", "nothing runs");
@@ -191,12 +194,12 @@ fn an_interrupt_that_waits_is_delivered_in_the_other_process() {
 
 /// Memory, and the states by kind and number.
 fn contents(saved: &[u8]) -> (Vec<u8>, BTreeMap<(PayloadKind, u32), Value>) {
-    let (header, mut reader) = GuestReader::start(saved).unwrap();
+    let (header, mut reader) = SaveStreamReader::start(saved).unwrap();
     let bytes = header.shape.memory_bytes;
     reader.accept(&Layout::new(bytes, bytes));
     let (mut memory, mut states) = (vec![0; bytes as usize], BTreeMap::new());
     loop {
-        match reader.item().unwrap() {
+        match reader.next_item().unwrap() {
             Item::Pages { address, data } => memory[address as usize..][..data.len()].copy_from_slice(data),
             Item::Zeros { .. } => {}
             Item::State(payload) => drop(states.insert((payload.kind, payload.instance), payload.data)),
@@ -307,7 +310,7 @@ fn a_client_that_disappears_leaves_the_guest_stopped_until_it_is_resumed() {
     assert!(lost.request(Call::SaveAttach { migration: None, live: None }).error.is_none());
     let second = vm.client().request(Call::SaveAttach { migration: None, live: None });
     if let Some(rejected) = second.error {
-        assert_eq!(rejected.code, ErrorCode::Taken);
+        assert_eq!(rejected.code, ErrorCode::InUse);
     }
     drop(lost);
     let ended = wait_for("the save to end", || {
@@ -342,7 +345,7 @@ fn incompatible_state_is_rejected_and_never_runs() {
         assert_eq!(responses.first().map(|(kind, _)| *kind == FrameKind::Accepted), Some(accepted), "{responses:?}");
         assert_eq!(
             responses.last().map(|(kind, message)| (*kind, message.clone())),
-            Some((FrameKind::Refused, report.detail))
+            Some((FrameKind::Rejected, report.detail))
         );
     };
     rejected(target("m").set("memory_bytes", json!(32u64 << 20)), &saved, false, "memory in bytes is 16777216");
@@ -419,7 +422,7 @@ fn power_off_ends_an_incoming_process() {
     assert!(half.request(Call::RestoreAttach).error.is_none());
     half.reader.get_mut().write_all(b"QUORSA").unwrap();
     wait_for("loading to start", || (client.status().incoming?.state == IncomingState::Loading).then_some(()));
-    assert_eq!(client.request(Call::RestoreAttach).error.unwrap().code, ErrorCode::Taken);
+    assert_eq!(client.request(Call::RestoreAttach).error.unwrap().code, ErrorCode::InUse);
     client.request(Call::PowerOff);
     assert_eq!(waiting.wait_exit().code(), Some(0));
     let report = waiting.report().unwrap();

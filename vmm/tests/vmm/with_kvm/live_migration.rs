@@ -7,7 +7,9 @@ use std::thread::JoinHandle;
 use serde_json::json;
 use vmm_control::channel::{ChannelKey, Compression, MAX_CHANNELS};
 use vmm_control::protocol::MAX_CLIENTS;
-use vmm_control::{Call, ErrorCode, ExitReason, LiveLimits, Notice, PauseReason, RunState, SaveState, SaveStatus};
+use vmm_control::{
+    Call, ErrorCode, ExitReason, LiveMigrationLimits, Notice, PauseReason, RunState, SaveState, SaveStatus,
+};
 
 use crate::support::channels::{self, Link, MIGRATION};
 use crate::support::migration::{load, run, source, target};
@@ -19,12 +21,12 @@ const MIB: u64 = 1 << 20;
 /// rounds then tries again, with its rate divided by the next of these.
 const SLOWDOWNS: [u64; 4] = [1, 2, 4, 8];
 
-fn limits(bytes_per_second: u64) -> LiveLimits {
-    LiveLimits { downtime_ms: 10, bytes_per_second: Some(bytes_per_second), timeout_ms: None }
+fn limits(bytes_per_second: u64) -> LiveMigrationLimits {
+    LiveMigrationLimits { downtime_ms: 10, bytes_per_second: Some(bytes_per_second), timeout_ms: None }
 }
 
 /// Starts a live save. The returned thread yields the stream.
-fn copy(vm: &TestVm, live: LiveLimits) -> JoinHandle<Vec<u8>> {
+fn copy(vm: &TestVm, live: LiveMigrationLimits) -> JoinHandle<Vec<u8>> {
     let mut client = vm.client();
     let reply = client.request(Call::SaveAttach { migration: Some(9), live: Some(live) });
     assert!(reply.error.is_none(), "{reply:?}");
@@ -47,7 +49,7 @@ fn wait_save_end(vm: &TestVm) -> SaveStatus {
 fn with_slower_copies<T>(vm: &TestVm, mut attempt: impl FnMut(u64) -> Option<T>) -> T {
     let result = SLOWDOWNS.into_iter().find_map(|slowdown| {
         attempt(slowdown).or_else(|| {
-            assert!(vm.client().request(Call::GoOn { migration: 9 }).error.is_none());
+            assert!(vm.client().request(Call::ResumeAfterAbort { migration: 9 }).error.is_none());
             assert_keeps_running(vm);
             None
         })
@@ -87,7 +89,7 @@ fn idle_guest_migrates_in_few_rounds() {
     let mut vm = source("m");
     vm.start();
     vm.wait_console("xyz");
-    let saved = copy(&vm, LiveLimits::default()).join().unwrap();
+    let saved = copy(&vm, LiveMigrationLimits::default()).join().unwrap();
     let saving = wait_save_end(&vm);
     assert_eq!((saving.state, saving.error.as_deref(), saving.migration), (SaveState::Saved, None, Some(9)));
     assert_eq!((saving.round, saving.throttle_percent, saving.remaining_bytes), (1, 0, 0));
@@ -100,7 +102,7 @@ fn idle_guest_migrates_in_few_rounds() {
     // The source can resume too, but only after the migration is explicitly reported as failed.
     assert!(client.request(Call::Resume).error.is_none());
     assert_eq!(client.status().run, RunState::Paused { reason: PauseReason::Saved });
-    assert!(client.request(Call::GoOn { migration: 9 }).error.is_none());
+    assert!(client.request(Call::ResumeAfterAbort { migration: 9 }).error.is_none());
     assert_eq!(client.status().saving, None);
     assert_keeps_running(&vm);
 }
@@ -145,7 +147,7 @@ fn timed_out_copy_leaves_the_guest_running() {
     vm.wait_console("bcd");
     let (saving, timeout_s) = with_slower_copies(&vm, |slowdown| {
         let timeout_ms = 1500 * slowdown;
-        copy(&vm, LiveLimits { timeout_ms: Some(timeout_ms), ..limits(4 * MIB / slowdown) }).join().unwrap();
+        copy(&vm, LiveMigrationLimits { timeout_ms: Some(timeout_ms), ..limits(4 * MIB / slowdown) }).join().unwrap();
         let saving = wait_save_end(&vm);
         (saving.state == SaveState::Failed && saving.round >= 2).then_some((saving, timeout_ms / 1000))
     });
@@ -156,7 +158,7 @@ fn timed_out_copy_leaves_the_guest_running() {
     assert_keeps_running(&vm);
 
     // The failure stays in the status until it is acknowledged.
-    assert!(client.request(Call::GoOn { migration: 9 }).error.is_none());
+    assert!(client.request(Call::ResumeAfterAbort { migration: 9 }).error.is_none());
     assert_eq!(client.status().saving, None);
     // The next copy starts over, and includes the pages that the first one took from the dirty log.
     let saved = copy(&vm, limits(4 * MIB)).join().unwrap();
@@ -272,10 +274,10 @@ fn a_broken_channel_or_stream_ends_both_sides_and_the_guest_runs_on() {
         let saving = wait_save_end(&first);
         assert!(saving.error.as_ref().is_some_and(|error| error.contains(expected)), "{expected}: {saving:?}");
         assert_eq!(client.status().run, RunState::Running);
-        assert_eq!(client.request(Call::GoOn { migration: MIGRATION }).error, None);
+        assert_eq!(client.request(Call::ResumeAfterAbort { migration: MIGRATION }).error, None);
     }
     assert_keeps_running(&first);
-    let (live, peer_key) = (LiveLimits::default(), ChannelKey::default());
+    let (live, peer_key) = (LiveMigrationLimits::default(), ChannelKey::default());
     let no_sockets = Call::SaveOverChannels { migration: MIGRATION, live, peer_key, compression: Compression::None };
     assert_eq!(client.request(no_sockets).error.unwrap().code, ErrorCode::BadRequest);
 }
@@ -303,7 +305,7 @@ fn the_target_reports_why_the_source_failed() {
         std::fs::write(&initrd, vec![1; 4 << 20]).unwrap();
         first.set("initrd", json!(initrd)).start().wait_console("bcd");
         second.start();
-        let live = LiveLimits { timeout_ms, ..limits(64 << 10) };
+        let live = LiveMigrationLimits { timeout_ms, ..limits(64 << 10) };
         let _link = channels::migrate(&first, &second, 2, Compression::None, live);
         if let Some(call) = call {
             let mut client = first.client();

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::json;
 use vmm::machine::{kvm, smm};
-use vmm_control::{ExitReason, LiveLimits};
+use vmm_control::{ExitReason, LiveMigrationLimits};
 
 use crate::support::esp;
 use crate::support::migration::{load, run, save_while};
@@ -216,7 +216,7 @@ const EXPECTED_OUTPUT: &str = ">--.$abcdef";
 
 #[test]
 fn only_the_firmwares_handler_sees_its_memory_and_writes_variables_with_smm() {
-    smm::check(&kvm::open().unwrap()).unwrap();
+    smm::check_kvm_support(&kvm::open().unwrap()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut vm = flat_machine(dir.path());
     vm.start().wait_console(EXPECTED_OUTPUT);
@@ -225,11 +225,14 @@ fn only_the_firmwares_handler_sees_its_memory_and_writes_variables_with_smm() {
 
 #[test]
 fn handler_survives_migration_and_restarts_on_reset_with_smm() {
-    smm::check(&kvm::open().unwrap()).unwrap();
+    smm::check_kvm_support(&kvm::open().unwrap()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut first = flat_machine(dir.path());
     first.start().wait_console(EXPECTED_OUTPUT);
-    let saved = save_while(&first, Some(LiveLimits { bytes_per_second: Some(1 << 20), ..LiveLimits::default() }));
+    let saved = save_while(
+        &first,
+        Some(LiveMigrationLimits { bytes_per_second: Some(1 << 20), ..LiveMigrationLimits::default() }),
+    );
     let mut second = flat_machine(dir.path());
     second.add_args(&["--incoming"]).start();
     load(&second, &saved);
@@ -245,7 +248,7 @@ fn handler_survives_migration_and_restarts_on_reset_with_smm() {
 
 #[test]
 fn secure_boot_is_rejected_without_smm() {
-    assert!(smm::check(&kvm::open().unwrap()).is_err(), "this test needs a KVM without SMM");
+    assert!(smm::check_kvm_support(&kvm::open().unwrap()).is_err(), "this test needs a KVM without SMM");
     let dir = tempfile::tempdir().unwrap();
     let mut vm = flat_machine(dir.path());
     assert_eq!(vm.start().wait_exit().code(), Some(i32::from(ExitReason::StartFailed.exit_code())));
@@ -262,7 +265,7 @@ const GRUB: &str = "/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed";
 
 /// A UEFI guest whose boot disk has these files.
 fn uefi(binaries: &[(&[u8; 11], &str)]) -> TestVm {
-    smm::check(&kvm::open().unwrap()).unwrap();
+    smm::check_kvm_support(&kvm::open().unwrap()).unwrap();
     let files = binaries.iter().map(|(_, path)| *path);
     for path in [CODE, VARIABLES].into_iter().chain(files) {
         assert!(Path::new(path).exists(), "{path} is missing");

@@ -1,4 +1,4 @@
-//! Starts, adopts and forgets guests. `ReconcileLoop::busy` allows one such operation per VM at a time.
+//! Starts, adopts and forgets guests. `ReconcileLoop::busy_vms` allows one such operation per VM at a time.
 
 use consensus::tasks;
 use statemachine::fold::Fold;
@@ -8,33 +8,33 @@ use statemachine::state::{Permit, ReleaseClass};
 use super::ReconcileLoop;
 use crate::lease::clock::Boottime;
 use crate::reconcile::adopt::RunDirStatus;
-use crate::reconcile::guest_files::GuestIdentity;
+use crate::reconcile::guest_files::LaunchParams;
 use crate::reconcile::plan::{Guest, GuestExit, Phase};
 use crate::reconcile::work::WorkResult;
 
 impl ReconcileLoop {
     pub(super) fn start_guest(&mut self, fold: &Fold, vm: VmId, permit: Permit, deadline: Boottime) {
         let Some(stored_vm) = fold.state.vms.get(&vm) else { return };
-        if !self.busy.insert(vm) {
+        if !self.busy_vms.insert(vm) {
             return;
         }
         tracing::info!(%vm, epoch = %permit.epoch, name = stored_vm.name, "starting the guest");
-        self.marked.insert((vm, permit.epoch));
+        self.used_epochs.insert((vm, permit.epoch));
         let mut guest = Guest::launching(permit.epoch, permit.release);
-        guest.confirmed = Some(deadline);
+        guest.confirmed_deadline = Some(deadline);
         self.guests.insert(vm, guest);
         let spec = stored_vm.granted_spec.clone().unwrap_or_else(|| stored_vm.spec.clone());
-        let identity = GuestIdentity {
+        let identity = LaunchParams {
             vm,
             name: stored_vm.name.clone(),
             epoch: permit.epoch,
             release: permit.release,
             deadline,
             incoming: None,
-            goes_on: stored_vm.is_restarting(),
+            is_continuation: stored_vm.is_restarting(),
             has_run: fold.state.has_run(vm),
         };
-        self.spawn_work(vm, self.context.processes.start(identity, spec));
+        self.spawn_work(vm, self.context.guest_driver.start(identity, spec));
     }
 
     pub(super) fn receive_guest(&mut self, fold: &Fold, vm: VmId, migration: MigrationId) {
@@ -43,45 +43,45 @@ impl ReconcileLoop {
         else {
             return;
         };
-        if !self.busy.insert(vm) {
+        if !self.busy_vms.insert(vm) {
             return;
         }
         // Either a migration or a resume from a local state file.
         tracing::info!(%vm, %migration, name = stored_vm.name, from = %permit.host, "receiving a guest");
-        let guest = Guest::coming(migration, permit.release);
+        let guest = Guest::new_incoming(migration, permit.release);
         let spec = stored_vm.granted_spec.clone().unwrap_or_else(|| stored_vm.spec.clone());
-        let identity = GuestIdentity {
+        let identity = LaunchParams {
             vm,
             name: stored_vm.name.clone(),
             epoch: guest.epoch,
             release: permit.release,
             deadline: self.now(),
             incoming: Some(migration),
-            goes_on: true,
+            is_continuation: true,
             has_run: true,
         };
         self.guests.insert(vm, guest);
-        self.spawn_work(vm, self.context.processes.receive(identity, spec));
+        self.spawn_work(vm, self.context.guest_driver.start_incoming(identity, spec));
     }
 
     pub(super) fn inspect(&mut self, vm: VmId, permit: Permit) {
-        if self.busy.insert(vm) {
-            self.spawn_work(vm, self.context.processes.look_into(vm, permit));
+        if self.busy_vms.insert(vm) {
+            self.spawn_work(vm, self.context.guest_driver.inspect_permit(vm, permit));
         }
     }
 
-    pub(super) fn renounce_permit(&mut self, vm: VmId, permit: Permit) {
-        if self.busy.insert(vm) {
-            self.marked.insert((vm, permit.epoch));
-            self.spawn_work(vm, self.context.processes.renounce(vm, permit));
+    pub(super) fn release_unused_permit(&mut self, vm: VmId, permit: Permit) {
+        if self.busy_vms.insert(vm) {
+            self.used_epochs.insert((vm, permit.epoch));
+            self.spawn_work(vm, self.context.guest_driver.release_unused_permit(vm, permit));
         }
     }
 
-    pub(super) fn forget_guest(&mut self, fold: &Fold, vm: VmId) {
-        if self.busy.insert(vm) {
+    pub(super) fn clean_up_guest(&mut self, fold: &Fold, vm: VmId) {
+        if self.busy_vms.insert(vm) {
             let is_deleted = self.is_deleted(fold, vm);
-            self.purging.extend(is_deleted.then_some(vm));
-            self.spawn_work(vm, self.context.processes.forget(vm, !is_deleted));
+            self.purging_vms.extend(is_deleted.then_some(vm));
+            self.spawn_work(vm, self.context.guest_driver.clean_up(vm, !is_deleted));
         }
     }
 
@@ -89,19 +89,22 @@ impl ReconcileLoop {
     pub(super) fn purge_deleted_vms(&mut self, fold: &Fold) {
         /// Bounds the blocking threads, because earlier releases have left the files of every deleted VM.
         const CONCURRENT_MAX: usize = 16;
-        let idle =
-            self.vms_with_files.iter().copied().filter(|vm| !self.guests.contains_key(vm) && !self.busy.contains(vm));
+        let idle = self
+            .vms_with_files
+            .iter()
+            .copied()
+            .filter(|vm| !self.guests.contains_key(vm) && !self.busy_vms.contains(vm));
         let deleted = idle.filter(|vm| self.is_deleted(fold, *vm));
-        let to_purge: Vec<VmId> = deleted.take(CONCURRENT_MAX.saturating_sub(self.purging.len())).collect();
+        let to_purge: Vec<VmId> = deleted.take(CONCURRENT_MAX.saturating_sub(self.purging_vms.len())).collect();
         for vm in to_purge {
-            self.forget_guest(fold, vm);
+            self.clean_up_guest(fold, vm);
         }
     }
 
     /// A state that is older than one of the VM's epochs may lack the VM because it was not defined yet.
     fn is_deleted(&self, fold: &Fold, vm: VmId) -> bool {
         let later_epochs = (vm, Epoch::from(fold.head.seq.next()))..=(vm, Epoch(u64::MAX));
-        !fold.state.vms.contains(&vm) && self.marked.range(later_epochs).next().is_none()
+        !fold.state.vms.contains(&vm) && self.used_epochs.range(later_epochs).next().is_none()
     }
 
     fn spawn_work(&self, vm: VmId, work: impl Future<Output = WorkResult> + Send + 'static) {
@@ -113,10 +116,10 @@ impl ReconcileLoop {
     }
 
     pub(super) fn handle_work_result(&mut self, vm: VmId, result: WorkResult) {
-        self.busy.remove(&vm);
-        if self.purging.remove(&vm) && matches!(result, WorkResult::Forgotten) {
+        self.busy_vms.remove(&vm);
+        if self.purging_vms.remove(&vm) && matches!(result, WorkResult::CleanedUp) {
             self.vms_with_files.remove(&vm);
-            self.marked.retain(|(marked_vm, _)| *marked_vm != vm);
+            self.used_epochs.retain(|(marked_vm, _)| *marked_vm != vm);
         } else {
             self.vms_with_files.insert(vm);
         }
@@ -124,32 +127,32 @@ impl ReconcileLoop {
             WorkResult::Started { epoch } => self.start_monitor(vm, epoch),
             WorkResult::NotStarted { epoch } => {
                 self.guests.remove(&vm);
-                self.marked.remove(&(vm, epoch));
+                self.used_epochs.remove(&(vm, epoch));
             }
-            WorkResult::Ended { epoch, release, ended: guest_exit } => self.set_gone(vm, epoch, release, guest_exit),
-            WorkResult::Found { instead_of: replaced_epoch, found: run_dir_status } => {
+            WorkResult::Exited { epoch, release, exit: guest_exit } => self.mark_exited(vm, epoch, release, guest_exit),
+            WorkResult::Inspected { replaced_epoch, status: run_dir_status } => {
                 if let Some(epoch) = replaced_epoch {
                     self.guests.remove(&vm);
-                    self.marked.remove(&(vm, epoch));
+                    self.used_epochs.remove(&(vm, epoch));
                 }
                 self.adopt(vm, run_dir_status);
             }
-            WorkResult::Forgotten => {
-                self.unclear.remove(&vm);
+            WorkResult::CleanedUp => {
+                self.indeterminate_vms.remove(&vm);
                 self.guests.remove(&vm);
                 self.monitors.remove(&vm);
             }
-            WorkResult::Again => {}
+            WorkResult::Retry => {}
         }
     }
 
     /// Adopts a VM that was found on the host.
     pub(super) fn adopt(&mut self, vm: VmId, run_dir_status: RunDirStatus) {
-        self.unclear.remove(&vm);
+        self.indeterminate_vms.remove(&vm);
         match run_dir_status {
             RunDirStatus::Alive { release, incoming: Some(migration), .. } => {
                 tracing::info!(%vm, %migration, "adopted an incoming guest");
-                let mut guest = Guest::coming(migration, release);
+                let mut guest = Guest::new_incoming(migration, release);
                 // Unknown until its VMM reports. A VMM that counts as not loaded is terminated if the migration is
                 // committed.
                 guest.phase = Phase::Launching;
@@ -159,33 +162,33 @@ impl ReconcileLoop {
             }
             RunDirStatus::Alive { epoch, release, incoming: None } => {
                 tracing::info!(%vm, %epoch, "adopted a guest of an earlier hostd process");
-                self.marked.insert((vm, epoch));
+                self.used_epochs.insert((vm, epoch));
                 self.guests.insert(vm, Guest::launching(epoch, release));
                 self.start_monitor(vm, epoch);
             }
-            RunDirStatus::Gone { epoch, release, ended: guest_exit } => {
-                self.marked.insert((vm, epoch));
-                self.set_gone(vm, epoch, release, guest_exit);
+            RunDirStatus::Exited { epoch, release, exit: guest_exit } => {
+                self.used_epochs.insert((vm, epoch));
+                self.mark_exited(vm, epoch, release, guest_exit);
             }
             // Nothing ran: the epoch may still be started.
-            RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {}
-            RunDirStatus::Unclear(why) => {
-                self.unclear.insert(vm);
+            RunDirStatus::NeverRan { .. } | RunDirStatus::Empty => {}
+            RunDirStatus::Indeterminate(why) => {
+                self.indeterminate_vms.insert(vm);
                 tracing::warn!(%vm, "cannot determine the state of this VM yet: {why}");
-                if self.busy.insert(vm) {
-                    self.spawn_work(vm, self.context.processes.look_again(vm));
+                if self.busy_vms.insert(vm) {
+                    self.spawn_work(vm, self.context.guest_driver.reinspect(vm));
                 }
             }
         }
     }
 
-    pub(super) fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, guest_exit: GuestExit) {
+    pub(super) fn mark_exited(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, guest_exit: GuestExit) {
         let separator = if guest_exit.detail.is_empty() { "" } else { ": " };
         tracing::info!(%vm, %epoch, reason = ?guest_exit.reason, "the guest has exited{separator}{}", guest_exit.detail);
         self.monitors.remove(&vm);
         let mut guest = self.guests.remove(&vm).unwrap_or_else(|| Guest::launching(epoch, release));
         guest.epoch = epoch;
-        guest.phase = Phase::Gone(guest_exit);
+        guest.phase = Phase::Exited(guest_exit);
         self.guests.insert(vm, guest);
     }
 }

@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 use self::monitors::Monitor;
 use super::GuestView;
 use super::guest::GuestEvent;
-use super::load::Load;
+use super::load::CpuLoadMonitor;
 use super::plan::{Guest, StopTimers};
-use super::reports::{ReportResult, ReportSubject, Reports};
-use super::work::{Discovered, Processes, WorkResult};
+use super::reports::{ReportResult, ReportScheduler, ReportSubject};
+use super::work::{Discovered, GuestDriver, WorkResult};
 use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
@@ -43,40 +43,40 @@ const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// Capacity of the loop's queues for guest events and work results.
 const QUEUE_CAPACITY: usize = 1024;
 
-pub struct Reconciler {
+pub struct ReconcileContext {
     pub(super) cluster: Arc<dyn Cluster>,
     pub(super) facts: watch::Receiver<HostFacts>,
-    pub(super) processes: Arc<dyn Processes>,
+    pub(super) guest_driver: Arc<dyn GuestDriver>,
     pub(super) stop_timers: StopTimers,
     pub(super) grant: watch::Receiver<Option<ConfirmedGrant>>,
-    pub(super) knows_all_guests: Arc<AtomicBool>,
-    pub(super) publish: watch::Sender<Arc<Vec<GuestView>>>,
-    pub(super) going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
+    pub(super) is_guest_list_complete: Arc<AtomicBool>,
+    pub(super) guest_views: watch::Sender<Arc<Vec<GuestView>>>,
+    pub(super) vms_to_shut_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
     pub(super) shutdown: CancellationToken,
 }
 
 struct ReconcileLoop {
-    context: Reconciler,
+    context: ReconcileContext,
     guests: BTreeMap<VmId, Guest>,
     /// Epochs that were, or may have been, started on this host.
-    marked: BTreeSet<(VmId, Epoch)>,
+    used_epochs: BTreeSet<(VmId, Epoch)>,
     /// The state files of suspended guests that exist, or may exist, on this host.
-    suspended: BTreeSet<(VmId, MigrationId)>,
+    state_files: BTreeSet<(VmId, MigrationId)>,
     /// VMs that may have marks or a run directory on this host.
     vms_with_files: BTreeSet<VmId>,
     /// Deleted VMs whose files are being removed.
-    purging: BTreeSet<VmId>,
+    purging_vms: BTreeSet<VmId>,
     /// The VMs that may have a process although they are not in `guests`.
-    unclear: BTreeSet<VmId>,
+    indeterminate_vms: BTreeSet<VmId>,
     monitors: BTreeMap<VmId, Monitor>,
     /// The tasks of outgoing migrations and suspends.
     transfers: BTreeMap<VmId, (MigrationId, AbortHandle)>,
     /// VMs whose files a blocking thread is working on.
-    busy: BTreeSet<VmId>,
+    busy_vms: BTreeSet<VmId>,
     /// VMs with orders that did not take effect, to be planned again at the next tick.
-    failed_orders: BTreeSet<VmId>,
-    reports: Reports,
-    load: Load,
+    vms_with_failed_commands: BTreeSet<VmId>,
+    reports: ReportScheduler,
+    load: CpuLoadMonitor,
     /// When this host's inventory was last collected.
     inventory_at: Option<Boottime>,
     /// This host's entry of `host_networks` at that time.
@@ -86,43 +86,43 @@ struct ReconcileLoop {
     report_results: mpsc::Sender<(ReportSubject, ReportResult)>,
 }
 
-impl Reconciler {
+impl ReconcileContext {
     /// Runs until shutdown. `discovered` is what existed on the host when the agent started.
     pub async fn run(self, discovered: Discovered) {
         let (events, mut event_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (work_results, mut work_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (report_results, mut report_rx) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let boot = self.facts.borrow().boot;
-        let mut vms_with_files: BTreeSet<VmId> = discovered.marked.iter().map(|(vm, _)| *vm).collect();
-        vms_with_files.extend(discovered.found.iter().map(|(vm, _)| *vm));
+        let mut vms_with_files: BTreeSet<VmId> = discovered.used_epochs.iter().map(|(vm, _)| *vm).collect();
+        vms_with_files.extend(discovered.run_dirs.iter().map(|(vm, _)| *vm));
         let mut state = ReconcileLoop {
-            reports: Reports::new(self.cluster.host(), boot),
-            load: Load::default(),
+            reports: ReportScheduler::new(self.cluster.host(), boot),
+            load: CpuLoadMonitor::default(),
             inventory_at: None,
             inventory_network: None,
             guests: BTreeMap::new(),
-            marked: discovered.marked,
-            suspended: discovered.suspended,
+            used_epochs: discovered.used_epochs,
+            state_files: discovered.state_files,
             vms_with_files,
-            purging: BTreeSet::new(),
-            unclear: BTreeSet::new(),
+            purging_vms: BTreeSet::new(),
+            indeterminate_vms: BTreeSet::new(),
             monitors: BTreeMap::new(),
             transfers: BTreeMap::new(),
-            busy: BTreeSet::new(),
-            failed_orders: BTreeSet::new(),
+            busy_vms: BTreeSet::new(),
+            vms_with_failed_commands: BTreeSet::new(),
             events,
             work_results,
             report_results,
             context: self,
         };
-        for (vm, run_dir_status) in discovered.found {
+        for (vm, run_dir_status) in discovered.run_dirs {
             state.adopt(vm, run_dir_status);
         }
-        let mut processor = state.context.processes.processor().fuse();
+        let mut cpu_detection = state.context.guest_driver.detect_cpu().fuse();
         let mut fold = state.context.cluster.watch_fold();
         let mut grant = state.context.grant.clone();
         let mut facts = state.context.facts.clone();
-        let mut going_down = state.context.going_down.clone();
+        let mut vms_to_shut_down = state.context.vms_to_shut_down.clone();
         let shutdown = state.context.shutdown.clone();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -136,13 +136,13 @@ impl Reconciler {
                 changed = fold.changed() => if changed.is_err() { return },
                 changed = grant.changed() => if changed.is_err() { return },
                 changed = facts.changed() => if changed.is_err() { return },
-                Ok(()) = going_down.changed() => {}
-                known = &mut processor => state.reports.processor = known,
+                Ok(()) = vms_to_shut_down.changed() => {}
+                known = &mut cpu_detection => state.reports.cpu = known,
                 Some((vm, epoch, event)) = event_rx.recv() => state.handle_event(vm, epoch, event),
                 Some((vm, result)) = work_rx.recv() => state.handle_work_result(vm, result),
                 Some((subject, result)) = report_rx.recv() => state.handle_report_result(subject, &result),
                 _ = tick.tick() => {
-                    state.retry_failed_orders();
+                    state.retry_failed_commands();
                     state.purge_deleted_vms(&current_fold);
                     state.sample_load();
                     state.refresh_inventory();
@@ -154,6 +154,6 @@ impl Reconciler {
 
 impl ReconcileLoop {
     fn now(&self) -> Boottime {
-        Boottime::of(self.context.cluster.platform().clock.as_ref())
+        Boottime::from_clock(self.context.cluster.platform().clock.as_ref())
     }
 }

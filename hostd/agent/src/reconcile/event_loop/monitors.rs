@@ -16,42 +16,44 @@ const PROGRESS_INTERVAL_MS: u64 = 5_000;
 
 /// The handle to a guest's monitor task.
 pub(super) struct Monitor {
-    orders: mpsc::Sender<VmmCommand>,
-    pub(super) seen: Option<ObservedStatus>,
+    commands: mpsc::Sender<VmmCommand>,
+    pub(super) last_status: Option<ObservedStatus>,
     /// When migration progress was last reported.
     progress_reported_at: Option<Boottime>,
-    /// Set by [`GuestEvent::LeaseWatched`].
-    pub(super) is_lease_watched: bool,
+    /// Set by [`GuestEvent::WatchdogEnforcing`].
+    pub(super) is_watchdog_enforcing: bool,
 }
 
 impl ReconcileLoop {
     pub(super) fn start_monitor(&mut self, vm: VmId, epoch: Epoch) {
         let Some(guest) = self.guests.get(&vm) else { return };
         let target = MonitoredGuest { vm, epoch, release: guest.release, incoming: guest.incoming };
-        let (sender, orders) = mpsc::channel(guest::ORDER_QUEUE_CAPACITY);
-        self.monitors
-            .insert(vm, Monitor { orders: sender, seen: None, progress_reported_at: None, is_lease_watched: false });
-        tasks::spawn_job("vm-monitor", self.context.processes.attend(target, orders, self.events.clone()));
+        let (sender, commands) = mpsc::channel(guest::COMMAND_QUEUE_CAPACITY);
+        self.monitors.insert(
+            vm,
+            Monitor { commands: sender, last_status: None, progress_reported_at: None, is_watchdog_enforcing: false },
+        );
+        tasks::spawn_job("vm-monitor", self.context.guest_driver.monitor(target, commands, self.events.clone()));
     }
 
-    pub(super) fn send_order(&mut self, vm: VmId, order: VmmCommand, desired_at: Seq, now: Boottime) {
+    pub(super) fn send_command(&mut self, vm: VmId, command: VmmCommand, desired_at: Seq, now: Boottime) {
         let (Some(monitor), Some(guest)) = (self.monitors.get(&vm), self.guests.get_mut(&vm)) else { return };
         // A full queue means that the VMM is not responding. The order is planned again.
-        if monitor.orders.try_send(order).is_ok() {
-            guest.note(order, desired_at, now);
-            if let VmmCommand::Run { epoch, .. } = order {
-                self.marked.insert((vm, epoch));
+        if monitor.commands.try_send(command).is_ok() {
+            guest.record_command(command, desired_at, now);
+            if let VmmCommand::Run { epoch, .. } = command {
+                self.used_epochs.insert((vm, epoch));
             }
         }
     }
 
     /// Makes failed confirmations and resets due again. Stops are retried by separate timers.
-    pub(super) fn retry_failed_orders(&mut self) {
-        for vm in std::mem::take(&mut self.failed_orders) {
+    pub(super) fn retry_failed_commands(&mut self) {
+        for vm in std::mem::take(&mut self.vms_with_failed_commands) {
             if let Some(guest) = self.guests.get_mut(&vm) {
-                guest.confirmed = None;
-                guest.reset = None;
-                guest.memory_told = None;
+                guest.confirmed_deadline = None;
+                guest.last_reset_id = None;
+                guest.balloon_target_mib = None;
             }
         }
     }
@@ -60,31 +62,31 @@ impl ReconcileLoop {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm).filter(|guest| guest.epoch == epoch) else { return };
         match event {
-            GuestEvent::Seen(observed) => {
-                let phase = match observed.loaded {
+            GuestEvent::StatusObserved(observed) => {
+                let phase = match observed.incoming_loaded {
                     Some(loaded) => Phase::Incoming { loaded },
                     None => Phase::Alive { status: observed.status, quiesced: observed.quiesced },
                 };
                 let previous_phase = std::mem::replace(&mut guest.phase, phase);
-                guest.stands_for = observed.stands_for;
+                guest.paused_for_migration = observed.paused_for_migration;
                 if observed.status == GuestStatus::Up {
-                    guest.retry.forget(now);
+                    guest.retry.reset_if_recovered(now);
                 }
                 if guest.fault != observed.fault {
                     if let Some(fault) = &observed.fault {
-                        tracing::warn!(%vm, %epoch, disk = fault.disk, "the guest is paused by a disk error: {}", fault.what);
+                        tracing::warn!(%vm, %epoch, disk = fault.disk, "the guest is paused by a disk error: {}", fault.message);
                     }
                     guest.fault.clone_from(&observed.fault);
                 }
-                if previous_phase != guest.phase && observed.loaded.is_none() {
+                if previous_phase != guest.phase && observed.incoming_loaded.is_none() {
                     tracing::info!(%vm, %epoch, status = ?observed.status, quiesced = observed.quiesced, "guest status changed");
                 }
                 guest.is_paused_by_policy = observed.is_paused_by_policy;
                 guest.observe_devices(observed.devices.clone());
-                guest.observe_links(&observed.links);
-                guest.observe_files_wanted(observed.files_wanted.clone());
+                guest.observe_links(&observed.link_up_by_nic);
+                guest.observe_file_requests(observed.disks_awaiting_files.clone());
                 // The media of an incoming guest are known only after it has arrived.
-                if observed.loaded.is_none() {
+                if observed.incoming_loaded.is_none() {
                     guest.observe_media(observed.media.clone(), &observed.ejected);
                 }
                 let Some(monitor) = self.monitors.get_mut(&vm) else { return };
@@ -97,19 +99,19 @@ impl ReconcileLoop {
                     monitor.progress_reported_at = Some(now);
                     outgoing.progress = Some(progress);
                 }
-                monitor.seen = Some(observed);
+                monitor.last_status = Some(observed);
             }
-            GuestEvent::RunsAs(permit_epoch) => {
+            GuestEvent::EpochAssigned(permit_epoch) => {
                 tracing::info!(%vm, epoch = %permit_epoch, migration = %epoch, "the incoming guest now runs on this host");
-                self.marked.insert((vm, permit_epoch));
-                guest.runs_as(permit_epoch);
+                self.used_epochs.insert((vm, permit_epoch));
+                guest.assign_epoch(permit_epoch);
             }
-            GuestEvent::NotCarried(migration, error) => {
+            GuestEvent::MigrationFailed(migration, error) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == migration) {
                     outgoing.failure = Some(text::detail(&error));
                 }
             }
-            GuestEvent::Saved(suspension, save_result) => {
+            GuestEvent::SaveFinished(suspension, save_result) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == suspension) {
                     match save_result {
                         Ok(bytes) => {
@@ -123,58 +125,61 @@ impl ReconcileLoop {
                     }
                 }
             }
-            GuestEvent::NotFed(error) => {
+            GuestEvent::RestoreFailed(error) => {
                 tracing::warn!(%vm, "cannot resume the guest: {error}");
-                guest.feeding = Some(RestoreTransfer::Failed(text::detail(&error)));
+                guest.restore = Some(RestoreTransfer::Failed(text::detail(&error)));
             }
-            GuestEvent::Device(device, error) => {
+            GuestEvent::DeviceFailed(device, error) => {
                 tracing::warn!(%vm, %epoch, device, "hot plug or unplug failed: {error}");
-                guest.device_words.insert(device, text::one_line(&error, DeviceReport::MAX_WORDS));
+                guest.device_errors.insert(device, text::one_line(&error, DeviceReport::MAX_MESSAGE_BYTES));
             }
-            GuestEvent::PlugAnswered(device, rejection) => {
+            GuestEvent::PlugFinished(device, rejection) => {
                 if let Some(error) = &rejection {
                     tracing::warn!(%vm, %epoch, device, "hot plug failed: {error}");
                 }
-                guest.finish_plug(&device, rejection.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS)));
+                guest.finish_plug(
+                    &device,
+                    rejection.map(|error| text::one_line(&error, DeviceReport::MAX_MESSAGE_BYTES)),
+                );
             }
-            GuestEvent::FilesHanded(disk, failure) => {
-                guest.handing.remove(&disk);
+            GuestEvent::DiskFilesPassed(disk, failure) => {
+                guest.file_handovers.remove(&disk);
                 if let Some(error) = failure {
                     tracing::warn!(%vm, %epoch, disk, "cannot pass the files of a disk to the VMM: {error}");
                 }
             }
-            GuestEvent::MediumAnswered { drive, image, refusal: rejection } => {
+            GuestEvent::MediumChangeFinished { drive, image, rejection } => {
                 match &rejection {
                     None => tracing::info!(%vm, %epoch, drive, image, "changed the medium of a CD-ROM drive"),
                     Some(error) => {
                         tracing::warn!(%vm, %epoch, drive, image, "cannot change the medium of a CD-ROM drive: {error}")
                     }
                 }
-                let rejection = rejection.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS));
-                guest.drives.entry(drive).or_default().answered(image, rejection);
+                let rejection = rejection.map(|error| text::one_line(&error, DeviceReport::MAX_MESSAGE_BYTES));
+                guest.drives.entry(drive).or_default().finish_change(image, rejection);
             }
             GuestEvent::LeaseArmed => {
                 tracing::info!(%vm, %epoch, "the running guest has a lease now");
                 guest.release = ReleaseClass::Lease;
             }
-            GuestEvent::LeaseWatched => {
+            GuestEvent::WatchdogEnforcing => {
                 if let Some(monitor) = self.monitors.get_mut(&vm) {
-                    monitor.is_lease_watched = true;
+                    monitor.is_watchdog_enforcing = true;
                 }
             }
             GuestEvent::Facts(facts) => guest.facts = Some(facts),
-            GuestEvent::Undone(_) => {
-                self.failed_orders.insert(vm);
+            GuestEvent::CommandFailed(_) => {
+                self.vms_with_failed_commands.insert(vm);
             }
-            GuestEvent::Gone { ended: guest_exit, marked } => {
+            GuestEvent::Exited { exit: guest_exit, used_epochs } => {
                 let release = guest.release;
                 if guest.incoming.is_some() {
                     // The VMM may not have executed this hostd's `Run`, or may have executed an earlier hostd's. Only
                     // the marks show which.
-                    self.marked.retain(|(marked_vm, _)| *marked_vm != vm);
-                    self.marked.extend(marked.into_iter().map(|epoch| (vm, epoch)));
+                    self.used_epochs.retain(|(marked_vm, _)| *marked_vm != vm);
+                    self.used_epochs.extend(used_epochs.into_iter().map(|epoch| (vm, epoch)));
                 }
-                self.set_gone(vm, epoch, release, guest_exit);
+                self.mark_exited(vm, epoch, release, guest_exit);
             }
         }
     }

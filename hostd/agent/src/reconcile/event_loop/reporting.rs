@@ -20,8 +20,8 @@ const INVENTORY_SHORT_INTERVAL_MS: u64 = 15_000;
 impl ReconcileLoop {
     pub(super) fn sample_load(&mut self) {
         let now = self.now();
-        if let Some(times) = self.load.is_due(now).then(|| self.context.processes.cpu_times()).flatten() {
-            self.reports.busy = self.load.see(now, times);
+        if let Some(times) = self.load.is_due(now).then(|| self.context.guest_driver.cpu_times()).flatten() {
+            self.reports.is_busy = self.load.record_sample(now, times);
         }
     }
 
@@ -38,13 +38,13 @@ impl ReconcileLoop {
         // The interfaces of a trial may be rolled back.
         if (is_due || network != self.inventory_network.as_ref()) && network.is_none_or(|it| it.pending.is_none()) {
             (self.inventory_at, self.inventory_network) = (Some(now), network.cloned());
-            self.reports.machine = self.context.processes.machine();
+            self.reports.machine = self.context.guest_driver.scan_machine();
         }
     }
 
     pub(super) fn send_report(&self, subject: ReportSubject, request: Request) {
         let (cluster, report_results) = (self.context.cluster.clone(), self.report_results.clone());
-        let mark_epoch_used = self.context.processes.burn_before(&request);
+        let mark_epoch_used = self.context.guest_driver.mark_epoch_before_report(&request);
         tasks::spawn_job("vm-report", async move {
             let result = match mark_epoch_used.await {
                 Ok(()) => reports::propose(cluster, request).await,
@@ -62,13 +62,13 @@ impl ReconcileLoop {
             tracing::debug!(?subject, "report not accepted yet: {why}");
         }
         let now = self.now();
-        self.reports.settle(subject, result, now);
+        self.reports.record_result(subject, result, now);
     }
 
     pub(super) fn publish_guests(&self) {
         let to_view = |(vm, guest): (&VmId, &Guest)| {
             let monitor = self.monitors.get(vm);
-            let observed = monitor.and_then(|monitor| monitor.seen.as_ref());
+            let observed = monitor.and_then(|monitor| monitor.last_status.as_ref());
             GuestView {
                 vm: *vm,
                 epoch: guest.epoch,
@@ -77,21 +77,21 @@ impl ReconcileLoop {
                 deadline: observed
                     .and_then(|observed| observed.deadline_ns)
                     .map(Boottime::from_ns)
-                    .max(guest.confirmed),
+                    .max(guest.confirmed_deadline),
                 pid: observed.and_then(|observed| observed.pid),
                 overhead_bytes: observed.and_then(|observed| observed.overhead_bytes),
                 incoming: guest.incoming,
             }
         };
         let views: Vec<GuestView> = self.guests.iter().map(to_view).collect();
-        self.context.publish.send_if_modified(|published| {
+        self.context.guest_views.send_if_modified(|published| {
             let changed = **published != views;
             if changed {
                 *published = Arc::new(views);
             }
             changed
         });
-        let knows_all = self.unclear.iter().all(|vm| self.guests.contains_key(vm));
-        self.context.knows_all_guests.store(knows_all, std::sync::atomic::Ordering::Release);
+        let knows_all = self.indeterminate_vms.iter().all(|vm| self.guests.contains_key(vm));
+        self.context.is_guest_list_complete.store(knows_all, std::sync::atomic::Ordering::Release);
     }
 }

@@ -13,13 +13,13 @@ impl ReconcileLoop {
     pub(super) fn migrate_guest(&mut self, vm: VmId, epoch: Epoch, transfer: Transfer) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         let migration = transfer.migration;
-        tracing::info!(%vm, %epoch, %migration, to = %transfer.to, "migrating the guest to another host");
+        tracing::info!(%vm, %epoch, %migration, to = %transfer.target_host, "migrating the guest to another host");
         guest.outgoing = Some(OutgoingTransfer { migration, progress: None, saved_bytes: None, failure: None });
-        let (sending, events) = (self.context.processes.send(transfer), self.events.clone());
+        let (sending, events) = (self.context.guest_driver.send_migration(transfer), self.events.clone());
         let task = tasks::spawn_job("vm-migrate", async move {
             if let Err(error) = sending.await {
                 tracing::warn!(%vm, %epoch, %migration, "migration failed: {error}");
-                let _ = events.send((vm, epoch, GuestEvent::NotCarried(migration, error))).await;
+                let _ = events.send((vm, epoch, GuestEvent::MigrationFailed(migration, error))).await;
             }
         });
         self.transfers.insert(vm, (migration, task.abort_handle()));
@@ -31,22 +31,22 @@ impl ReconcileLoop {
         guest.outgoing =
             Some(OutgoingTransfer { migration: suspension, progress: None, saved_bytes: None, failure: None });
         // From here on a file may exist, even if the task never reports back.
-        self.suspended.insert((vm, suspension));
-        let (save_call, events) = (self.context.processes.save(vm, suspension), self.events.clone());
+        self.state_files.insert((vm, suspension));
+        let (save_call, events) = (self.context.guest_driver.save_state_file(vm, suspension), self.events.clone());
         let task = tasks::spawn_job("vm-suspend", async move {
-            let _ = events.send((vm, epoch, GuestEvent::Saved(suspension, save_call.await))).await;
+            let _ = events.send((vm, epoch, GuestEvent::SaveFinished(suspension, save_call.await))).await;
         });
         self.transfers.insert(vm, (suspension, task.abort_handle()));
     }
 
     pub(super) fn load_state_file(&mut self, vm: VmId, suspension: MigrationId) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
-        guest.feeding = Some(RestoreTransfer::UnderWay);
+        guest.restore = Some(RestoreTransfer::InProgress);
         let guest_epoch = guest.epoch;
-        let (loading, events) = (self.context.processes.feed(vm, suspension), self.events.clone());
+        let (loading, events) = (self.context.guest_driver.feed(vm, suspension), self.events.clone());
         tasks::spawn_job("vm-resume", async move {
             if let Err(error) = loading.await {
-                let _ = events.send((vm, guest_epoch, GuestEvent::NotFed(error))).await;
+                let _ = events.send((vm, guest_epoch, GuestEvent::RestoreFailed(error))).await;
             }
         });
     }
@@ -54,8 +54,8 @@ impl ReconcileLoop {
     /// Tried only once. A leftover file is found again when hostd starts.
     pub(super) fn delete_state_file(&mut self, vm: VmId, suspension: MigrationId) {
         tracing::info!(%vm, %suspension, "deleting the state file of a suspended guest");
-        self.suspended.remove(&(vm, suspension));
-        let discard_call = self.context.processes.discard(vm, suspension);
+        self.state_files.remove(&(vm, suspension));
+        let discard_call = self.context.guest_driver.discard(vm, suspension);
         tasks::spawn_job("vm-discard-state", async move {
             if let Err(error) = discard_call.await {
                 tracing::warn!(%vm, %suspension, "cannot delete the state file of a suspended guest: {error}");
@@ -67,7 +67,8 @@ impl ReconcileLoop {
     /// sees its stream close and stops throttling the guest.
     pub(super) fn abort_canceled_transfers(&mut self, fold: &Fold) {
         self.transfers.retain(|vm, (migration, task)| {
-            let is_migrating = fold.state.moving(*vm).is_some_and(|active_migration| active_migration.id == *migration);
+            let is_migrating =
+                fold.state.active_migration(*vm).is_some_and(|active_migration| active_migration.id == *migration);
             let suspension = fold.state.suspensions.get(vm);
             let is_active = is_migrating || suspension.is_some_and(|it| it.id == *migration && it.is_saving());
             if !is_active {

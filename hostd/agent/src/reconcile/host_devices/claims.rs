@@ -14,9 +14,11 @@ use serde::{Deserialize, Serialize};
 use statemachine::VmId;
 use statemachine::state::{BookedDevice, DeviceBooking, HardwareId};
 
-use super::host_use::HostUse;
+use super::host_use::DevicesInUse;
 use super::inventory::{pci_id, vfs_of};
-use super::system::{System, has_vfio_driver, link_name, list, read, read_count, read_hex};
+use super::system::{System, has_vfio_driver, link_name, list_directory, read, read_count, read_hex};
+
+const PROG_IF_BITS: u32 = 8;
 
 const VFIO_PCI: &str = "vfio-pci";
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -81,7 +83,7 @@ impl<'a> Claims<'a> {
     }
 
     pub(super) fn names(&self) -> BTreeSet<String> {
-        list(&self.directory)
+        list_directory(&self.directory)
     }
 
     fn get(&self, name: &str) -> Claim {
@@ -103,7 +105,7 @@ impl<'a> Claims<'a> {
     /// Prepares a PCI or mediated device for the VMM, and returns its directory in sysfs.
     pub(super) fn claim(
         &self,
-        host_use: &HostUse,
+        host_use: &DevicesInUse,
         vm: VmId,
         booking: &DeviceBooking,
     ) -> Result<Option<PathBuf>, String> {
@@ -117,43 +119,51 @@ impl<'a> Claims<'a> {
                     self.set(address, &Claim { vf: Some((nic.pf_interface.clone(), vf.index)), ..self.get(address) })?;
                     self.system.configure_vf(&nic.pf_interface, vf.index, nic.mac, nic.vlan)?;
                 }
-                Ok(Some(self.system.pci(address)))
+                Ok(Some(self.system.pci_path(address)))
             }
             BookedDevice::Mdev { parent, mdev_type, .. } => {
                 let uuid = mdev_uuid(vm, booking);
                 self.set(&uuid, &Claim::default())?;
-                if !self.system.mdev(&uuid).exists() {
-                    self.system.write(&self.system.mdev_types(parent).join(mdev_type).join("create"), &uuid)?;
+                if !self.system.mdev_path(&uuid).exists() {
+                    self.system.write(&self.system.mdev_types_path(parent).join(mdev_type).join("create"), &uuid)?;
                 }
-                Ok(Some(self.system.mdev(&uuid)))
+                Ok(Some(self.system.mdev_path(&uuid)))
             }
             BookedDevice::Usb { .. } => Ok(None),
         }
     }
 
     /// The booking follows a report, which may be older than a mount, a new address or a reboot with other cards.
-    fn check_group(&self, host_use: &HostUse, address: &str, id: HardwareId, booked: &[String]) -> Result<(), String> {
-        let device = self.system.pci(address);
-        let mut members = list(&device.join("iommu_group/devices"));
-        members.retain(|it| read_hex(&self.system.pci(it).join("class")).is_none_or(|it| it >> 8 != PCI_BRIDGE_CLASS));
+    fn check_group(
+        &self,
+        host_use: &DevicesInUse,
+        address: &str,
+        id: HardwareId,
+        booked: &[String],
+    ) -> Result<(), String> {
+        let device = self.system.pci_path(address);
+        let mut members = list_directory(&device.join("iommu_group/devices"));
+        members.retain(|it| {
+            read_hex(&self.system.pci_path(it).join("class")).is_none_or(|it| it >> PROG_IF_BITS != PCI_BRIDGE_CLASS)
+        });
         if pci_id(&device) != Some(id) || members != booked.iter().cloned().collect() {
             return Err(format!("{address} or its IOMMU group has changed; check `quorate host devices`"));
         }
         if self.is_open(&device) {
             return Err(format!("another process has the IOMMU group of {address}; stop that process"));
         }
-        members.iter().try_for_each(|member| host_use.ensure_unused(self.system, &self.system.pci(member)))
+        members.iter().try_for_each(|member| host_use.ensure_unused(self.system, &self.system.pci_path(member)))
     }
 
     fn bind_to_vfio(&self, address: &str) -> Result<(), String> {
-        let device = self.system.pci(address);
+        let device = self.system.pci_path(address);
         if has_vfio_driver(&device) {
             return Ok(());
         }
-        if !self.driver(VFIO_PCI).exists() {
+        if !self.driver_path(VFIO_PCI).exists() {
             self.system.load_vfio_pci();
         }
-        if !self.driver(VFIO_PCI).exists() {
+        if !self.driver_path(VFIO_PCI).exists() {
             return Err("cannot load the kernel module vfio-pci; run `modprobe vfio-pci` to see why".to_owned());
         }
         let claim = self.get(address);
@@ -163,17 +173,17 @@ impl<'a> Claims<'a> {
         self.rebind(address, VFIO_PCI, Some(VFIO_PCI))
     }
 
-    fn driver(&self, name: &str) -> PathBuf {
+    fn driver_path(&self, name: &str) -> PathBuf {
         self.system.path("sys/bus/pci/drivers").join(name)
     }
 
     fn rebind(&self, address: &str, driver_override: &str, driver: Option<&str>) -> Result<(), String> {
-        let device = self.system.pci(address);
+        let device = self.system.pci_path(address);
         self.system.write(&device.join("driver_override"), driver_override)?;
         if device.join("driver").exists() {
             self.system.write(&device.join("driver/unbind"), address)?;
         }
-        driver.map_or(Ok(()), |driver| self.system.write(&self.driver(driver).join("bind"), address))
+        driver.map_or(Ok(()), |driver| self.system.write(&self.driver_path(driver).join("bind"), address))
     }
 
     /// A VF that kept the MAC address would receive the frames of the guest, wherever that runs next.
@@ -191,7 +201,7 @@ impl<'a> Claims<'a> {
     }
 
     fn release(&self, name: &str) -> Result<(), String> {
-        let (function, mdev) = (self.system.pci(name), self.system.mdev(name));
+        let (function, mdev) = (self.system.pci_path(name), self.system.mdev_path(name));
         if self.is_open(&function) || self.is_open(&mdev) {
             return Ok(());
         }
@@ -206,7 +216,7 @@ impl<'a> Claims<'a> {
                 (false, _) => {}
                 (true, true) => self.system.write(&function.join("driver_override"), "")?,
                 (true, false) => {
-                    self.rebind(name, "", claim.driver.as_deref().filter(|it| self.driver(it).exists()))?
+                    self.rebind(name, "", claim.driver.as_deref().filter(|it| self.driver_path(it).exists()))?
                 }
             }
         }
@@ -215,8 +225,8 @@ impl<'a> Claims<'a> {
     }
 
     /// The kernel changes the number only from or to 0, which removes every VF.
-    pub(super) fn set_vf_count(&self, host_use: &HostUse, address: &str, count: u16) -> Result<(), String> {
-        let pf = self.system.pci(address);
+    pub(super) fn set_vf_count(&self, host_use: &DevicesInUse, address: &str, count: u16) -> Result<(), String> {
+        let pf = self.system.pci_path(address);
         let attribute = pf.join("sriov_numvfs");
         // Each attempt resets the NIC, which may carry the host's heartbeats, so a failed one is not repeated.
         let failure_file = self.directory.with_file_name(format!("vf-count-failure-{address}"));
@@ -231,10 +241,10 @@ impl<'a> Claims<'a> {
         }
         let claimed = self.names();
         for (_, vf) in vfs_of(&pf) {
-            if claimed.contains(&vf) || self.is_open(&self.system.pci(&vf)) {
+            if claimed.contains(&vf) || self.is_open(&self.system.pci_path(&vf)) {
                 return Err(describe_failure(format!("a guest has {vf}; stop that guest")));
             }
-            host_use.ensure_unused(self.system, &self.system.pci(&vf)).map_err(describe_failure)?;
+            host_use.ensure_unused(self.system, &self.system.pci_path(&vf)).map_err(describe_failure)?;
         }
         let written = [0, count].iter().try_for_each(|step| self.system.write(&attribute, &step.to_string()));
         written.map_err(|cause| {

@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use statemachine::storage::direct_lun_wwid;
 use statemachine::{HostId, State};
 
-use super::system::{System, has_vfio_driver, link_name, list, read, read_count, read_hex};
+use super::system::{System, has_vfio_driver, link_name, list_directory, read, read_count, read_hex};
 
 use std::ops::RangeInclusive;
+
+const PROG_IF_BITS: u32 = 8;
+const MOUNTINFO_DEVICE_NUMBER_FIELD: usize = 2;
 
 /// PCI base class and subclass codes.
 const CHIPSET_CLASSES: [RangeInclusive<u32>; 3] = [MEMORY_CONTROLLERS, BRIDGES, SYSTEM_PERIPHERALS];
@@ -23,21 +26,21 @@ const PERFORMANCE_COUNTERS: u32 = 0x1101;
 
 /// What the site's configuration needs from a host, which the kernel may not show as in use.
 #[derive(Debug, Default)]
-pub(super) struct SiteNeeds {
+pub(super) struct RequiredDevices {
     pub(super) uplinks: BTreeSet<String>,
     /// The paths of the disks of running guests, which open them without `O_EXCL`.
     pub(super) guest_disks: BTreeSet<String>,
 }
 
-impl SiteNeeds {
-    pub(super) fn of(state: &State, host: HostId) -> SiteNeeds {
+impl RequiredDevices {
+    pub(super) fn for_host(state: &State, host: HostId) -> RequiredDevices {
         let uplinks = state.physical_networks.values().filter_map(|network| network.uplink_of(host));
         let specs = state.permits_on(host).filter_map(|(_, vm, _)| vm.granted_spec.as_ref());
         let volumes = specs.flat_map(|spec| spec.volumes()).map(|volume| match direct_lun_wwid(volume.path) {
             Some(wwid) => format!("/dev/disk/by-id/scsi-{wwid}"),
             None => volume.path.to_owned(),
         });
-        SiteNeeds {
+        RequiredDevices {
             uplinks: uplinks.map(str::to_owned).collect(),
             guest_disks: volumes.filter(|path| path.starts_with("/dev/")).collect(),
         }
@@ -45,10 +48,10 @@ impl SiteNeeds {
 }
 
 /// The sysfs directories of everything in use, each with the reason.
-pub(super) struct HostUse(Vec<(PathBuf, String)>);
+pub(super) struct DevicesInUse(Vec<(PathBuf, String)>);
 
-impl HostUse {
-    pub(super) fn scan(system: &dyn System, needs: &SiteNeeds) -> HostUse {
+impl DevicesInUse {
+    pub(super) fn scan(system: &dyn System, required_devices: &RequiredDevices) -> DevicesInUse {
         let (mounts, swaps) = (read(&system.path("proc/self/mountinfo")), read(&system.path("proc/swaps")));
         // Only paths in /dev are resolved, because any other could be on a hung mount.
         let device_name = |path: &str| {
@@ -56,15 +59,18 @@ impl HostUse {
             node.file_name()?.to_str().map(str::to_owned)
         };
         // Btrfs shows only the device's path, and a root file system may show only its number.
-        let mounted_device_numbers: BTreeSet<&str> = mounts.lines().filter_map(|line| line.split(' ').nth(2)).collect();
+        let mounted_device_numbers: BTreeSet<&str> =
+            mounts.lines().filter_map(|line| line.split(' ').nth(MOUNTINFO_DEVICE_NUMBER_FIELD)).collect();
         let sources = mounts.lines().filter_map(|line| line.split_once(" - ")?.1.split(' ').nth(1));
         let btrfs = system.path("sys/fs/btrfs");
-        let btrfs_members = list(&btrfs).into_iter().flat_map(|id| list(&btrfs.join(id).join("devices")));
+        let btrfs_members =
+            list_directory(&btrfs).into_iter().flat_map(|id| list_directory(&btrfs.join(id).join("devices")));
         let mounted: BTreeSet<String> = sources.filter_map(device_name).chain(btrfs_members).collect();
         let swap_devices: BTreeSet<String> = swaps.split_whitespace().filter_map(device_name).collect();
-        let guest_devices: BTreeSet<String> = needs.guest_disks.iter().filter_map(|path| device_name(path)).collect();
+        let guest_devices: BTreeSet<String> =
+            required_devices.guest_disks.iter().filter_map(|path| device_name(path)).collect();
 
-        let mut host_use = HostUse(Vec::new());
+        let mut host_use = DevicesInUse(Vec::new());
         host_use.add_class(system, "block", |name, directory| {
             if mounted.contains(name) || mounted_device_numbers.contains(read(&directory.join("dev")).as_str()) {
                 Some("is mounted".to_owned())
@@ -73,17 +79,19 @@ impl HostUse {
             } else if guest_devices.contains(name) {
                 Some("is a disk of a running VM".to_owned())
             } else {
-                list(&directory.join("holders")).first().map(|holder| format!("is part of {holder}"))
+                list_directory(&directory.join("holders")).first().map(|holder| format!("is part of {holder}"))
             }
         });
         let addressed_interfaces = system.interfaces_with_addresses();
         host_use.add_class(system, "net", |name, directory| {
             if addressed_interfaces.contains(name) {
                 Some("has an IP address".to_owned())
-            } else if needs.uplinks.contains(name) {
+            } else if required_devices.uplinks.contains(name) {
                 Some("is the uplink of a network".to_owned())
             } else {
-                list(directory).iter().find_map(|entry| Some(format!("is part of {}", entry.strip_prefix("upper_")?)))
+                list_directory(directory)
+                    .iter()
+                    .find_map(|entry| Some(format!("is part of {}", entry.strip_prefix("upper_")?)))
             }
         });
         host_use.add_class(system, "watchdog", |_, _| Some("is a watchdog".to_owned()));
@@ -100,7 +108,7 @@ impl HostUse {
     /// Why the host needs this PCI function or USB device.
     pub(super) fn reason(&self, device: &Path) -> Option<String> {
         let device = device.canonicalize().ok()?;
-        let class = read_hex(&device.join("class")).map(|class| class >> 8);
+        let class = read_hex(&device.join("class")).map(|class| class >> PROG_IF_BITS);
         // Memory controllers, bridges, system peripherals, SMBus, IPMI, SPI flash and performance counters.
         if class.is_some_and(|class| {
             CHIPSET_CLASSES.iter().any(|range| range.contains(&class))
@@ -119,7 +127,10 @@ impl HostUse {
             return Some("it is bound to the driver nvidia".to_owned());
         }
         let mdev_types = device.join("mdev_supported_types");
-        if list(&mdev_types).iter().any(|name| !list(&mdev_types.join(name).join("devices")).is_empty()) {
+        if list_directory(&mdev_types)
+            .iter()
+            .any(|name| !list_directory(&mdev_types.join(name).join("devices")).is_empty())
+        {
             return Some("it has mediated devices".to_owned());
         }
         (read_count(&device.join("sriov_numvfs")) > 0).then(|| "it has enabled VFs".to_owned())
@@ -151,11 +162,11 @@ fn class_devices(system: &dyn System, class: &str) -> Vec<(String, PathBuf, Vec<
         // With native multipath, a namespace is below a virtual subsystem, which links to its controllers.
         let subsystem = directory.ancestors().find(|it| it.parent().is_some_and(|it| it.ends_with("nvme-subsystem")));
         let locations = match subsystem {
-            Some(it) => list(it).iter().filter_map(|entry| it.join(entry).canonicalize().ok()).collect(),
+            Some(it) => list_directory(it).iter().filter_map(|entry| it.join(entry).canonicalize().ok()).collect(),
             None if directory.ancestors().any(|it| it.ends_with("devices/virtual")) => return None,
             None => vec![directory.clone()],
         };
         Some((name, directory, locations))
     };
-    list(&class).into_iter().filter_map(describe).collect()
+    list_directory(&class).into_iter().filter_map(describe).collect()
 }

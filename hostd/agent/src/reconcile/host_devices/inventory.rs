@@ -8,8 +8,8 @@ use statemachine::state::{
     HardwareId, HostDevices, HostPciDevice, HostUsbDevice, MdevType, PhysicalFunction, VirtualFunction,
 };
 
-use super::host_use::HostUse;
-use super::system::{System, link_name, list, read, read_count, read_hex};
+use super::host_use::DevicesInUse;
+use super::system::{System, link_name, list_directory, read, read_count, read_hex};
 use crate::text::one_line;
 
 const PCI_ID_FILES: [&str; 2] = ["usr/share/misc/pci.ids", "usr/share/hwdata/pci.ids"];
@@ -18,7 +18,7 @@ const USB_HUB_CLASS: u32 = 9;
 /// `claimed` has the mediated devices that were created for guests. `previous` saves looking up names again.
 pub(super) fn scan(
     system: &dyn System,
-    host_use: &HostUse,
+    host_use: &DevicesInUse,
     claimed: &BTreeSet<String>,
     previous: &[HostPciDevice],
 ) -> HostDevices {
@@ -66,17 +66,17 @@ fn truncate_text(text: String) -> String {
     one_line(text.trim(), HostDevices::MAX_TEXT)
 }
 
-fn pci_devices(system: &dyn System, host_use: &HostUse, previous: &[HostPciDevice]) -> Vec<HostPciDevice> {
-    let addresses = list(&system.pci(""));
+fn pci_devices(system: &dyn System, host_use: &DevicesInUse, previous: &[HostPciDevice]) -> Vec<HostPciDevice> {
+    let addresses = list_directory(&system.pci_path(""));
     let mut vfs = BTreeMap::new();
     for pf in &addresses {
-        vfs.extend(vfs_of(&system.pci(pf)).map(|(index, vf)| (vf, VirtualFunction { pf: pf.clone(), index })));
+        vfs.extend(vfs_of(&system.pci_path(pf)).map(|(index, vf)| (vf, VirtualFunction { pf: pf.clone(), index })));
     }
     let key = |id: HardwareId| (id.vendor, id.product);
     let mut names: BTreeMap<_, _> = previous.iter().map(|it| (key(it.hardware_id), it.description.clone())).collect();
     let database = LazyCell::new(|| PCI_ID_FILES.map(|file| read(&system.path(file))).join("\n"));
     let describe = |address: String| {
-        let device = system.pci(&address);
+        let device = system.pci_path(&address);
         let hardware_id = pci_id(&device)?;
         let name = || truncate_text(pci_name(&database, hardware_id).unwrap_or_default());
         let total_vfs = read_count(&device.join("sriov_totalvfs"));
@@ -91,7 +91,7 @@ fn pci_devices(system: &dyn System, host_use: &HostUse, previous: &[HostPciDevic
                 total_vfs,
                 enabled_vfs: read_count(&device.join("sriov_numvfs")),
             }),
-            host_use: host_use.reason(&device).map(truncate_text),
+            host_use_reason: host_use.reason(&device).map(truncate_text),
             lacks_reset: !device.join("reset").exists(),
             address,
         })
@@ -101,7 +101,7 @@ fn pci_devices(system: &dyn System, host_use: &HostUse, previous: &[HostPciDevic
 
 /// With several ports or representors, the settings of one interface would not restrict a VF on the others.
 fn only_interface(pf: &Path) -> Option<String> {
-    let mut interfaces = list(&pf.join("net"));
+    let mut interfaces = list_directory(&pf.join("net"));
     interfaces.pop_first().filter(|_| interfaces.is_empty())
 }
 
@@ -122,10 +122,10 @@ fn pci_name(database: &str, id: HardwareId) -> Option<String> {
 
 fn mdev_types(system: &dyn System, claimed: &BTreeSet<String>) -> Vec<MdevType> {
     let mut types = Vec::new();
-    for parent in list(&system.path("sys/class/mdev_bus")) {
-        for name in list(&system.mdev_types(&parent)) {
-            let directory = system.mdev_types(&parent).join(&name);
-            let claimed_count = u16::try_from(list(&directory.join("devices")).intersection(claimed).count());
+    for parent in list_directory(&system.path("sys/class/mdev_bus")) {
+        for name in list_directory(&system.mdev_types_path(&parent)) {
+            let directory = system.mdev_types_path(&parent).join(&name);
+            let claimed_count = u16::try_from(list_directory(&directory.join("devices")).intersection(claimed).count());
             let capacity =
                 read_count(&directory.join("available_instances")).saturating_add(claimed_count.unwrap_or(u16::MAX));
             let description = truncate_text(read(&directory.join("name")));
@@ -135,9 +135,9 @@ fn mdev_types(system: &dyn System, claimed: &BTreeSet<String>) -> Vec<MdevType> 
     types
 }
 
-fn usb_devices(system: &dyn System, host_use: &HostUse) -> Vec<HostUsbDevice> {
+fn usb_devices(system: &dyn System, host_use: &DevicesInUse) -> Vec<HostUsbDevice> {
     let describe = |port: String| {
-        let device = system.usb(&port).canonicalize().ok()?;
+        let device = system.usb_path(&port).canonicalize().ok()?;
         // Interfaces are listed too, and have no IDs.
         let hardware_id = usb_id(&device).filter(|_| read_hex(&device.join("bDeviceClass")) != Some(USB_HUB_CLASS))?;
         let mut parents = device.ancestors().filter_map(|parent| parent.file_name()?.to_str());
@@ -145,9 +145,9 @@ fn usb_devices(system: &dyn System, host_use: &HostUse) -> Vec<HostUsbDevice> {
             port,
             hardware_id,
             description: truncate_text(["manufacturer", "product"].map(|name| read(&device.join(name))).join(" ")),
-            controller: parents.find(|name| system.pci(name).exists()).map(str::to_owned),
-            host_use: host_use.reason(&device).map(truncate_text),
+            controller: parents.find(|name| system.pci_path(name).exists()).map(str::to_owned),
+            host_use_reason: host_use.reason(&device).map(truncate_text),
         })
     };
-    list(&system.usb("")).into_iter().filter_map(describe).collect()
+    list_directory(&system.usb_path("")).into_iter().filter_map(describe).collect()
 }

@@ -26,7 +26,7 @@ use statemachine::{BootId, HostId, State, VmId};
 use vmm_control::PciDeviceConfig;
 
 use self::claims::Claims;
-use self::host_use::{HostUse, SiteNeeds};
+use self::host_use::{DevicesInUse, RequiredDevices};
 use self::system::LinuxSystem;
 use crate::background::{self, Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
@@ -43,23 +43,27 @@ const VMM_TIMEOUT: Duration = Duration::from_secs(20);
 /// Creating VFs can take tens of seconds, and the unbind of a hung driver never returns.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(60);
 const DISPLAY_CLASS: u32 = 0x03;
+const BASE_CLASS_SHIFT: u32 = 16;
 
 /// Starts the tasks that report the devices and follow the bookings.
 pub fn start(driver: &TaskDriver, cluster: Arc<dyn Cluster>, agent: Arc<AgentHandle>, boot: BootId, run_dir: &Path) {
     let host = cluster.host();
     let inputs = move |state: &State| {
-        let bookings: Vec<_> = state.device_bookings_on(host).map(|(vm, booking)| (vm, booking.clone())).collect();
+        let bookings: Vec<_> = state.device_assignments_on(host).map(|(vm, booking)| (vm, booking.clone())).collect();
         let vf_counts: Vec<_> = state.vf_counts_on(host).map(|(pf, count)| (pf.to_owned(), count)).collect();
         (accepts_report(state, host, boot), bookings, vf_counts)
     };
     let with_triggers = |task: Task| {
         task.on_change_of(cluster.watch_fold(), move |fold| inputs(&fold.state)).backoff(RETRY_DELAY, SCAN_INTERVAL)
     };
-    let reporter = DeviceReporter { cluster: cluster.clone(), boot, run_dir: run_dir.to_owned(), last: Arc::default() };
-    driver.spawn(with_triggers(Task::new("host-devices", SCAN_INTERVAL, reporter, |reporter| reporter.pass().boxed())));
+    let reporter =
+        DeviceReporter { cluster: cluster.clone(), boot, run_dir: run_dir.to_owned(), last_scan: Arc::default() };
+    driver.spawn(with_triggers(Task::new("host-devices", SCAN_INTERVAL, reporter, |reporter| {
+        reporter.reconcile().boxed()
+    })));
     let guests = agent.watch();
     let connector = UsbConnector { cluster: cluster.clone(), agent, without_devices: BTreeSet::new() };
-    let task = Task::new("usb-devices", SCAN_INTERVAL, connector, |connector| connector.pass().boxed());
+    let task = Task::new("usb-devices", SCAN_INTERVAL, connector, |connector| connector.reconcile().boxed());
     driver.spawn(
         with_triggers(task)
             .on_change_of(guests, |guest_views| guest_views.iter().map(|it| it.phase.clone()).collect::<Vec<_>>()),
@@ -93,9 +97,9 @@ pub(crate) fn claim(
     }
     // The mediated device of a stopped guest may occupy the parent. The background task reports any errors.
     claims.release_except(&retained_claims(&fold.state, host));
-    let host_use = HostUse::scan(&system, &SiteNeeds::of(&fold.state, host));
+    let host_use = DevicesInUse::scan(&system, &RequiredDevices::for_host(&fold.state, host));
     let mut devices = Vec::new();
-    for booking in fold.state.device_bookings_of(vm) {
+    for booking in fold.state.device_assignments_of(vm) {
         let path = claims.claim(&host_use, vm, booking).map_err(|error| format!("device {}: {error}", booking.id))?;
         devices.extend(path.map(|sysfs_path| PciDeviceConfig {
             id: booking.id.clone(),
@@ -111,7 +115,7 @@ fn retained_claims(state: &State, host: HostId) -> BTreeSet<String> {
     let selectors: Vec<&DeviceSelector> = mapped.map(|it| &it.selector).collect();
     let mut retained =
         state.host_devices.get(&host).map(|devices| retained_while_idle(devices, &selectors)).unwrap_or_default();
-    retained.extend(state.device_bookings_on(host).flat_map(|(vm, booking)| claims::claim_names(vm, booking)));
+    retained.extend(state.device_assignments_on(host).flat_map(|(vm, booking)| claims::claim_names(vm, booking)));
     retained
 }
 
@@ -128,8 +132,8 @@ fn retained_while_idle(devices: &HostDevices, selectors: &[&DeviceSelector]) -> 
         };
     }
     let functions = mapped.difference(&parents).filter_map(|address| devices.pci_at(address));
-    let retained = functions.filter(|it| it.is_storage_controller() || it.class >> 16 == DISPLAY_CLASS);
-    retained.flat_map(|device| devices.group_of(device)).map(|member| member.address.clone()).collect()
+    let retained = functions.filter(|it| it.is_storage_controller() || it.class >> BASE_CLASS_SHIFT == DISPLAY_CLASS);
+    retained.flat_map(|device| devices.iommu_group_members(device)).map(|member| member.address.clone()).collect()
 }
 
 #[derive(Clone)]
@@ -137,17 +141,17 @@ struct DeviceReporter {
     cluster: Arc<dyn Cluster>,
     boot: BootId,
     run_dir: PathBuf,
-    last: Arc<HostDevices>,
+    last_scan: Arc<HostDevices>,
 }
 
 impl DeviceReporter {
-    async fn pass(&mut self) -> PassResult {
+    async fn reconcile(&mut self) -> PassResult {
         let (host, boot, reporter) = (self.cluster.host(), self.boot, self.clone());
         if !accepts_report(&self.cluster.fold().state, host, boot) {
             return Ok(Pass::Skipped);
         }
         let (mut devices, mut errors) = blocking(move || reporter.apply_and_scan()).await?;
-        self.last = Arc::new(devices.clone());
+        self.last_scan = Arc::new(devices.clone());
         if let omitted @ 1.. = inventory::truncate(&mut devices) {
             errors.push(format!("{omitted} devices exceed the size of a report and are not offered; enable fewer VFs"));
         }
@@ -165,11 +169,11 @@ impl DeviceReporter {
         let claims = Claims::lock(&system, &self.run_dir, CLAIMS_TIMEOUT)?;
         let (host, fold) = (self.cluster.host(), self.cluster.fold());
         let mut errors = claims.release_except(&retained_claims(&fold.state, host));
-        let host_use = HostUse::scan(&system, &SiteNeeds::of(&fold.state, host));
+        let host_use = DevicesInUse::scan(&system, &RequiredDevices::for_host(&fold.state, host));
         for (pf, count) in fold.state.vf_counts_on(host) {
             errors.extend(claims.set_vf_count(&host_use, pf, count).err());
         }
-        Ok((inventory::scan(&system, &host_use, &claims.names(), &self.last.pci), errors))
+        Ok((inventory::scan(&system, &host_use, &claims.names(), &self.last_scan.pci), errors))
     }
 }
 
@@ -181,7 +185,7 @@ struct UsbConnector {
 }
 
 impl UsbConnector {
-    async fn pass(&mut self) -> PassResult {
+    async fn reconcile(&mut self) -> PassResult {
         let (host, fold) = (self.cluster.host(), self.cluster.fold());
         let (previously_without_devices, mut errors) = (std::mem::take(&mut self.without_devices), Vec::new());
         for guest in self.agent.running().iter().filter(|guest| matches!(guest.phase, Phase::Alive { .. })) {
@@ -192,12 +196,13 @@ impl UsbConnector {
                 continue;
             }
             let is_booked =
-                fold.state.device_bookings_of(vm).iter().any(|it| matches!(it.device, BookedDevice::Usb { .. }));
+                fold.state.device_assignments_of(vm).iter().any(|it| matches!(it.device, BookedDevice::Usb { .. }));
             let fold = fold.clone();
             let reconcile = move || {
                 let vmm = ControlConnection::with_timeout(socket, vm, epoch, Some(VMM_TIMEOUT));
-                let (mut vmm, needs) = (vmm.map_err(|error| error.to_string())?, SiteNeeds::of(&fold.state, host));
-                usb::reconcile(&LinuxSystem::new(), &needs, &mut vmm, fold.state.device_bookings_of(vm))
+                let (mut vmm, required_devices) =
+                    (vmm.map_err(|error| error.to_string())?, RequiredDevices::for_host(&fold.state, host));
+                usb::reconcile(&LinuxSystem::new(), &required_devices, &mut vmm, fold.state.device_assignments_of(vm))
             };
             let is_due = is_booked || !previously_without_devices.contains(&(vm, epoch));
             match if is_due { blocking(reconcile).await } else { Ok(true) } {

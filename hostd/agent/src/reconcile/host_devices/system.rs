@@ -27,19 +27,19 @@ pub(super) trait System {
         self.root().join(relative)
     }
 
-    fn pci(&self, address: &str) -> PathBuf {
+    fn pci_path(&self, address: &str) -> PathBuf {
         self.path("sys/bus/pci/devices").join(address)
     }
 
-    fn usb(&self, port: &str) -> PathBuf {
+    fn usb_path(&self, port: &str) -> PathBuf {
         self.path("sys/bus/usb/devices").join(port)
     }
 
-    fn mdev(&self, uuid: &str) -> PathBuf {
+    fn mdev_path(&self, uuid: &str) -> PathBuf {
         self.path("sys/bus/mdev/devices").join(uuid)
     }
 
-    fn mdev_types(&self, parent: &str) -> PathBuf {
+    fn mdev_types_path(&self, parent: &str) -> PathBuf {
         self.path("sys/class/mdev_bus").join(parent).join("mdev_supported_types")
     }
 }
@@ -102,7 +102,7 @@ pub(super) fn read_count(path: &Path) -> u16 {
 }
 
 /// The sorted names in a directory; none if it is missing.
-pub(super) fn list(directory: &Path) -> BTreeSet<String> {
+pub(super) fn list_directory(directory: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }

@@ -24,7 +24,7 @@ struct FakeSystem {
     root: tempfile::TempDir,
     busy: BTreeSet<&'static str>,
     with_addresses: BTreeSet<String>,
-    needs: SiteNeeds,
+    needs: RequiredDevices,
     vfs: RefCell<BTreeMap<u16, (MacAddr, Option<u16>)>>,
 }
 
@@ -36,14 +36,14 @@ impl System for FakeSystem {
     fn write(&self, attribute: &Path, value: &str) -> Result<(), String> {
         let directory = attribute.parent().unwrap();
         match attribute.file_name().unwrap().to_str().unwrap() {
-            "unbind" => fs::remove_file(self.pci(value).join("driver")).unwrap(),
+            "unbind" => fs::remove_file(self.pci_path(value).join("driver")).unwrap(),
             "bind" => {
-                let is_forced = read(&self.pci(value).join("driver_override")) == "vfio-pci";
+                let is_forced = read(&self.pci_path(value).join("driver_override")) == "vfio-pci";
                 assert_eq!(is_forced, directory.ends_with("vfio-pci"), "the driver does not match");
-                std::os::unix::fs::symlink(directory, self.pci(value).join("driver")).unwrap();
+                std::os::unix::fs::symlink(directory, self.pci_path(value).join("driver")).unwrap();
             }
             "create" => {
-                fs::create_dir_all(self.mdev(value)).unwrap();
+                fs::create_dir_all(self.mdev_path(value)).unwrap();
                 fs::create_dir_all(directory.join("devices").join(value)).unwrap();
                 let available: u16 = read(&directory.join("available_instances")).parse().unwrap();
                 fs::write(directory.join("available_instances"), (available - 1).to_string()).unwrap();
@@ -132,8 +132,8 @@ impl FakeSystem {
         Claims::lock(self, &self.path("run"), CLAIMS_TIMEOUT).unwrap()
     }
 
-    fn host_use(&self) -> HostUse {
-        HostUse::scan(self, &self.needs)
+    fn host_use(&self) -> DevicesInUse {
+        DevicesInUse::scan(self, &self.needs)
     }
 
     fn scan(&self) -> HostDevices {
@@ -149,7 +149,7 @@ impl FakeSystem {
     }
 
     fn drivers(&self) -> [String; 3] {
-        [NVME, XHCI, VF].map(|address| link_name(&self.pci(address).join("driver")).unwrap_or_default())
+        [NVME, XHCI, VF].map(|address| link_name(&self.pci_path(address).join("driver")).unwrap_or_default())
     }
 }
 
@@ -174,7 +174,7 @@ fn vf_nic() -> BookedDevice {
 fn the_inventory_has_groups_vfs_names_and_usb_devices() {
     let system = FakeSystem::new();
     system.file("usr/share/misc/pci.ids", "1af4  Red Hat\n\t10c9  Other\n8086  Intel\n# note\n\t10c9  82576");
-    fs::remove_file(system.pci(NVME).join("reset")).unwrap();
+    fs::remove_file(system.pci_path(NVME).join("reset")).unwrap();
     let devices = system.scan();
     assert!(devices.pci_at(NVME).unwrap().lacks_reset);
     let expected = HostPciDevice {
@@ -189,7 +189,7 @@ fn the_inventory_has_groups_vfs_names_and_usb_devices() {
     assert_eq!(devices.pci_at(VF), Some(&expected));
     let pf = devices.pci_at(PF).unwrap().pf.clone().unwrap();
     assert_eq!((pf.interface.as_deref(), pf.total_vfs, pf.enabled_vfs), (Some("eth1"), 7, 1));
-    let uses: Vec<_> = devices.pci.iter().map(|it| it.host_use.as_deref()).collect();
+    let uses: Vec<_> = devices.pci.iter().map(|it| it.host_use_reason.as_deref()).collect();
     assert_eq!(uses, [Some("it is part of the chipset"), None, None, Some("it has enabled VFs"), None]);
     let usb: Vec<_> = devices.usb.iter().map(|it| (&*it.port, &*it.description, it.controller.as_deref())).collect();
     assert_eq!(usb, [("1-2", "Stick [2J", Some(XHCI))]);
@@ -220,7 +220,7 @@ fn a_device_that_the_host_uses_is_reported_and_never_taken() {
     for (address, reason, change) in cases {
         let mut system = FakeSystem::new();
         change(&mut system);
-        assert_eq!(system.scan().pci_at(address).unwrap().host_use.as_deref(), Some(reason));
+        assert_eq!(system.scan().pci_at(address).unwrap().host_use_reason.as_deref(), Some(reason));
         let error = system.claim(pci(if address == VF { VF } else { NVME })).unwrap_err();
         assert!(error.contains(&format!("the host uses {address} ({reason})")), "{error}");
         assert_eq!(system.drivers(), HOST_DRIVERS);
@@ -259,7 +259,7 @@ fn the_wait_for_a_hung_change_times_out() {
 fn a_group_returns_to_its_drivers_once_no_vmm_has_it() {
     let mut system = FakeSystem::new();
     for _ in 0..2 {
-        assert_eq!(system.claim(pci(NVME)), Ok(system.pci(NVME)));
+        assert_eq!(system.claim(pci(NVME)), Ok(system.pci_path(NVME)));
     }
     system.busy = ["dev/vfio/1"].into();
     system.release();
@@ -295,16 +295,16 @@ fn the_number_of_vfs_changes_only_while_none_is_used() {
     system.with_addresses = ["eth2".into()].into();
     assert!(set(&system).unwrap_err().contains("eth2 has an IP address"));
     system.with_addresses = ["eth1".into()].into();
-    assert_eq!((set(&system), read(&system.pci(PF).join("sriov_numvfs"))), (Ok(()), "4".to_owned()));
+    assert_eq!((set(&system), read(&system.pci_path(PF).join("sriov_numvfs"))), (Ok(()), "4".to_owned()));
 }
 
 #[test]
 fn a_failed_number_of_vfs_is_not_tried_again() {
     let system = FakeSystem::new();
     let set = |count| system.claims().set_vf_count(&system.host_use(), PF, count);
-    fs::write(system.pci(PF).join("fails"), "").unwrap();
+    fs::write(system.pci_path(PF).join("fails"), "").unwrap();
     let error = set(4).unwrap_err();
-    fs::remove_file(system.pci(PF).join("fails")).unwrap();
+    fs::remove_file(system.pci_path(PF).join("fails")).unwrap();
     assert_eq!([set(4), set(0), set(4)], [Err(error), Ok(()), Ok(())]);
 }
 
@@ -314,17 +314,17 @@ fn a_mediated_device_counts_as_capacity_and_is_removed() {
     let mdev = BookedDevice::Mdev { parent: "mtty".to_owned(), mdev_type: "mtty-1".to_owned(), instance: 0 };
     let path = system.claim(mdev.clone()).unwrap();
     assert_eq!(system.claim(mdev), Ok(path.clone()));
-    system.write(&system.mdev_types("mtty").join("mtty-1/create"), "of-the-admin").unwrap();
+    system.write(&system.mdev_types_path("mtty").join("mtty-1/create"), "of-the-admin").unwrap();
     assert_eq!(system.scan().mdev_types[0].capacity, 23);
     system.release();
-    assert!(!path.exists() && system.mdev("of-the-admin").exists());
+    assert!(!path.exists() && system.mdev_path("of-the-admin").exists());
 }
 
 #[test]
 fn a_usb_device_has_one_holder_and_another_product_is_not_connected() {
     let system = FakeSystem::new();
     let bookings = [booking(BookedDevice::Usb { port: "1-2".to_owned(), hardware_id: ID, controller: None })];
-    let device = usb::desired(&system, &bookings).remove(&2).unwrap();
+    let device = usb::desired_devices(&system, &bookings).remove(&2).unwrap();
     let open = || usb::open(&system, &system.needs, &device);
     let held = open().unwrap();
     assert!(open().unwrap_err().contains("another process"));
@@ -333,9 +333,9 @@ fn a_usb_device_has_one_holder_and_another_product_is_not_connected() {
     system.file("proc/swaps", "/dev/sda");
     assert!(open().unwrap_err().contains("the host uses 1-2"));
     system.files(STICK, &[("devnum", "5")]);
-    assert_ne!(usb::desired(&system, &bookings)[&2].node, device.node);
+    assert_ne!(usb::desired_devices(&system, &bookings)[&2].node, device.node);
     system.files(STICK, &[("idProduct", "0001")]);
-    assert!(usb::desired(&system, &bookings).is_empty());
+    assert!(usb::desired_devices(&system, &bookings).is_empty());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::fs::{File, OpenOptions};
 use statemachine::state::{BookedDevice, DeviceBooking};
 use vmm_control::{Call, ErrorCode, Status};
 
-use super::host_use::{HostUse, SiteNeeds};
+use super::host_use::{DevicesInUse, RequiredDevices};
 use super::inventory::usb_id;
 use super::system::{System, read_count};
 use crate::reconcile::hotplug::{ControlConnection, PlugError};
@@ -20,10 +20,10 @@ pub(super) struct PluggedDevice {
 }
 
 /// The devices that the guest should have, by its port.
-pub(super) fn desired(system: &dyn System, bookings: &[DeviceBooking]) -> BTreeMap<u8, PluggedDevice> {
+pub(super) fn desired_devices(system: &dyn System, bookings: &[DeviceBooking]) -> BTreeMap<u8, PluggedDevice> {
     let plugged = bookings.iter().filter_map(|booking| {
         let BookedDevice::Usb { port, hardware_id, .. } = &booking.device else { return None };
-        let device = system.usb(port);
+        let device = system.usb_path(port);
         let [bus, number] = ["busnum", "devnum"].map(|name| read_count(&device.join(name)));
         let plugged = PluggedDevice { host_port: port.clone(), node: format!("dev/bus/usb/{bus:03}/{number:03}") };
         (usb_id(&device) == Some(*hardware_id)).then_some((booking.slot, plugged))
@@ -33,9 +33,13 @@ pub(super) fn desired(system: &dyn System, bookings: &[DeviceBooking]) -> BTreeM
 
 /// The log frees a USB device before its guest has lost it. The lock goes to the VMM with the descriptor, and keeps the
 /// next guest from the device until then.
-pub(super) fn open(system: &dyn System, needs: &SiteNeeds, device: &PluggedDevice) -> Result<File, String> {
+pub(super) fn open(
+    system: &dyn System,
+    required_devices: &RequiredDevices,
+    device: &PluggedDevice,
+) -> Result<File, String> {
     let (port, path) = (&device.host_port, system.path(&device.node));
-    HostUse::scan(system, needs).ensure_unused(system, &system.usb(port))?;
+    DevicesInUse::scan(system, required_devices).ensure_unused(system, &system.usb_path(port))?;
     let file = OpenOptions::new().read(true).write(true).open(&path);
     let file = file.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
     file.try_lock().map_err(|_| format!("another process still has the USB device {port}"))?;
@@ -46,16 +50,16 @@ pub(super) fn open(system: &dyn System, needs: &SiteNeeds, device: &PluggedDevic
 /// has no lease.
 pub(super) fn reconcile(
     system: &dyn System,
-    needs: &SiteNeeds,
+    required_devices: &RequiredDevices,
     vmm: &mut ControlConnection,
     bookings: &[DeviceBooking],
 ) -> Result<bool, String> {
     let to_accepted = |result: Result<(), PlugError>| match result {
-        Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotNow => Ok(false),
+        Err(PlugError::Rejected(fault)) if fault.code == ErrorCode::InvalidState => Ok(false),
         other => other.map(|()| true).map_err(|error| error.to_string()),
     };
-    let status: Status = vmm.answer(Call::Status).map_err(|error| error.to_string())?;
-    let (mut missing, mut results) = (desired(system, bookings), Vec::new());
+    let status: Status = vmm.query(Call::Status).map_err(|error| error.to_string())?;
+    let (mut missing, mut results) = (desired_devices(system, bookings), Vec::new());
     for connected in status.usb_devices {
         if missing.get(&connected.port).is_some_and(|device| device.node == connected.name) {
             missing.remove(&connected.port);
@@ -65,7 +69,9 @@ pub(super) fn reconcile(
     }
     for (port, device) in missing {
         let call = Call::AttachUsb { port, name: device.node.clone() };
-        results.push(open(system, needs, &device).and_then(|file| to_accepted(vmm.execute(call, &[file.into()]))));
+        results.push(
+            open(system, required_devices, &device).and_then(|file| to_accepted(vmm.execute(call, &[file.into()]))),
+        );
     }
     results.into_iter().try_fold(true, |all_accepted, result| Ok(result? && all_accepted))
 }

@@ -48,8 +48,8 @@ pub(super) fn backing_disk_ids(path: &Path) -> io::Result<Ids> {
 
 /// Unlike `/etc/machine-id`, these are not copied with a disk.
 fn machine_ids() -> Ids {
-    let Hardware { board, cards } = Hardware::look(Path::new("/sys"));
-    board.map_or(cards, |board| [board].into())
+    let Hardware { board_uuid, mac_addresses } = Hardware::detect(Path::new("/sys"));
+    board_uuid.map_or(mac_addresses, |board_uuid| [board_uuid].into())
 }
 
 /// The disks below the device in the directory `sysfs`. The machine stands in for a disk without an ID.

@@ -92,7 +92,7 @@ fn read_marker(directory: &Path, creates_marker: bool) -> io::Result<Option<(Vec
     let mut file = open();
     if creates_marker && file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         // A link publishes the complete nonce, and fails if another host was faster.
-        if let Err(error) = Probe::create(directory).and_then(|probe| fs::hard_link(&probe.path, &path)) {
+        if let Err(error) = ProbeFile::create(directory).and_then(|probe| fs::hard_link(&probe.path, &path)) {
             tracing::debug!("cannot create {}: {error}", path.display());
         }
         file = open();
@@ -107,23 +107,23 @@ fn read_marker(directory: &Path, creates_marker: bool) -> io::Result<Option<(Vec
 }
 
 /// A new file with a random name and content. It is deleted when dropped.
-pub(super) struct Probe {
+pub(super) struct ProbeFile {
     pub path: PathBuf,
 }
 
-impl Probe {
-    pub(crate) fn create(directory: &Path) -> io::Result<Probe> {
+impl ProbeFile {
+    pub(crate) fn create(directory: &Path) -> io::Result<ProbeFile> {
         let nonce = format!("{:032x}", rand::random::<u128>());
         let path = directory.join(format!(".quorate-probe-{nonce}"));
         let mut file = File::create_new(&path)?;
-        let probe = Probe { path };
+        let probe = ProbeFile { path };
         // Other hosts may read it as a squashed user. Not every file system has modes.
         let _ = file.set_permissions(Permissions::from_mode(0o644));
         writeln!(file, "{nonce}").and_then(|()| file.sync_all()).map(|()| probe)
     }
 }
 
-impl Drop for Probe {
+impl Drop for ProbeFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }

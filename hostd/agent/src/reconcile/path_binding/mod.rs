@@ -56,7 +56,9 @@ pub fn files_for_rebind(
     for volume in state.volumes_to_rebind(vm) {
         let identity = check.peer(host).and_then(|peer| peer.identify(volume.path, file_use_of(&volume)));
         files.extend(
-            identity.map_err(|why| check.comparison_failure(&volume, host, &why))?.map(|file| (volume.place(), file)),
+            identity
+                .map_err(|why| check.comparison_failure(&volume, host, &why))?
+                .map(|file| (volume.normalized_path(), file)),
         );
     }
     Ok(files)
@@ -102,7 +104,7 @@ impl<'a> PathCheck<'a> {
         let (bindings, local_host) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
         let read_only = read_only_volumes(spec).map(|volume| (volume, true));
         for (volume, is_now_read_only) in bound_volumes(spec).map(|volume| (volume, false)).chain(read_only) {
-            let Some(binding) = bindings.get(&volume.place()) else { continue };
+            let Some(binding) = bindings.get(&volume.normalized_path()) else { continue };
             if binding.host.is_none() && is_on_network_storage(Path::new(volume.path)) {
                 continue;
             }
@@ -129,7 +131,7 @@ impl<'a> PathCheck<'a> {
         };
         let bindings = self.fold.state.path_bindings_of(self.vm);
         for volume in bound_volumes(spec).filter(|volume| !volume.read_only) {
-            let recorded = bindings.get(&volume.place()).and_then(|binding| binding.identity.as_ref());
+            let recorded = bindings.get(&volume.normalized_path()).and_then(|binding| binding.identity.as_ref());
             self.require_shared(&volume, source, self.has_open_file(&volume, source, recorded))?;
         }
         for volume in spec.volumes().filter(|volume| volume.read_only && is_host_path(volume)) {

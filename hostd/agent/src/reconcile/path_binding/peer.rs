@@ -20,7 +20,7 @@ use statemachine::state::{FileIdentity, VmSpec};
 use tokio::runtime::Handle;
 use vmm_control::lock::is_on_shared_file_system;
 
-use super::identity::{self, FileUse, Probe};
+use super::identity::{self, FileUse, ProbeFile};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 use crate::preflight::PreflightRequest;
@@ -57,7 +57,8 @@ impl PeerHandler for FileIdentityHandler {
             let storage = StorageSet::from([format!("identity {}", directory_of(Path::new(&path)).display())]);
             let identity_result =
                 preflight_slots::run(storage, move || identify_local_file(&path, file_use, &allowed)).await;
-            let identity_result: IdentityResult = identity_result.unwrap_or_else(|problem| Err(problem.sentence()));
+            let identity_result: IdentityResult =
+                identity_result.unwrap_or_else(|problem| Err(problem.detail_with_action()));
             Ok(Bytes::from(codec::encode(&identity_result)))
         }
         .boxed()
@@ -89,7 +90,7 @@ impl Peer<'_> {
         let spec = VmSpec { vcpus: 1, memory_mib: 64, kernel: kernel.clone(), ..VmSpec::default() };
         let request =
             PreflightRequest { vm: VmId::default(), name: "probe".to_owned(), spec: Arc::new(spec), incoming: false };
-        match self.call::<Option<String>>(kind::MAY_RUN, &request)? {
+        match self.call::<Option<String>>(kind::PREFLIGHT, &request)? {
             None => Ok(true),
             Some(failure) if failure.contains(&kernel) && failure.contains("No such file") => Ok(false),
             Some(failure) => Err(failure),
@@ -100,7 +101,7 @@ impl Peer<'_> {
     /// file system is known.
     pub(crate) fn shares_directory_of(&self, path: &Path) -> Result<bool, String> {
         let path = follow_link(path).map_err(|it| it.to_string())?;
-        match Probe::create(directory_of(&path)) {
+        match ProbeFile::create(directory_of(&path)) {
             Ok(probe) => self.has_file(&probe.path),
             Err(_) if is_on_network_storage(&path) => Ok(true),
             Err(error) => Err(format!("cannot create a file in its directory: {error}")),
@@ -111,7 +112,7 @@ impl Peer<'_> {
     pub(crate) fn would_see_new_marker(&self, path: &Path) -> bool {
         let Ok(path) = follow_link(path) else { return false };
         identity::is_mount_point(&path).is_ok_and(|is_mounted| !is_mounted)
-            && Probe::create(directory_of(&path)).is_ok_and(|probe| self.has_file(&probe.path) == Ok(true))
+            && ProbeFile::create(directory_of(&path)).is_ok_and(|probe| self.has_file(&probe.path) == Ok(true))
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn record(
     }
     let (bindings, mut files) = (fold.state.path_bindings_of(vm), BTreeMap::new());
     for volume in fold.state.volumes_to_record(vm, host, spec) {
-        let path = volume.place();
+        let path = volume.normalized_path();
         let identity_result = identify_local_file(&path, file_use_of(&volume), allowed);
         let identity_result = identity_result.and_then(|file| file.ok_or_else(|| "it does not exist".to_owned()));
         let file = identity_result.map_err(|why| RecordError::Identify { path: path.clone(), why })?;
@@ -76,12 +76,12 @@ pub(crate) fn record(
 pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
     let folds = cluster.watch_fold();
     Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {
-        pass(&**cluster, allowed).boxed()
+        refresh_bindings(&**cluster, allowed).boxed()
     })
     .on_change_of(folds, |fold| fold.state.feature_level())
 }
 
-async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
+async fn refresh_bindings(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
     let host = cluster.host();
     let paths_by_vm = monitored_paths(&cluster.fold().state, host);
     let mut result = Ok(Pass::Done);
@@ -97,7 +97,7 @@ async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
         let bindings = cluster.fold().state.path_bindings_of(vm);
         files.retain(|path, file| {
             let recorded = bindings.get(path).and_then(|binding| binding.identity.as_ref());
-            recorded.is_none_or(|recorded| file != recorded && file.may_update(recorded))
+            recorded.is_none_or(|recorded| file != recorded && file.may_replace_record(recorded))
         });
         if !files.is_empty() {
             let command = Command::ReportVmPaths { host, vm, epoch: None, files };
@@ -114,7 +114,8 @@ fn monitored_paths(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, F
     let mut paths_by_vm = Vec::new();
     for (id, _) in state.vms.iter() {
         let volumes = state.volumes_to_monitor(*id, host);
-        let paths: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.place(), file_use_of(volume))).collect();
+        let paths: BTreeMap<_, _> =
+            volumes.iter().map(|volume| (volume.normalized_path(), file_use_of(volume))).collect();
         paths_by_vm.extend((!paths.is_empty()).then_some((*id, paths)));
     }
     paths_by_vm

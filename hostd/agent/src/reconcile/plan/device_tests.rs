@@ -17,7 +17,7 @@ fn with_data_coming() -> (Agent, VmId) {
 }
 
 fn change(agent: &mut Agent, vm: VmId, spec: VmSpecChange) {
-    agent.site.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    agent.site.run_as_root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
     agent.catch_up();
 }
 
@@ -55,10 +55,10 @@ fn steps(agent: &mut Agent) -> Vec<DeviceAction> {
                 steps.push(DeviceAction::Plug);
             }
             Action::Unplug { vm, device, .. } => {
-                guest(agent, vm).note_device(&device, now);
+                guest(agent, vm).record_device_attempt(&device, now);
                 steps.push(DeviceAction::Unplug);
             }
-            Action::Report { news: GuestReport::Device(_, report), .. } => steps.push(DeviceAction::Report(report)),
+            Action::Report { report: GuestReport::Device(_, report), .. } => steps.push(DeviceAction::Report(report)),
             _ => {}
         }
     }
@@ -114,13 +114,13 @@ fn an_unplug_is_retried_until_the_device_is_closed() {
     assert_eq!(steps(&mut agent), []);
     later(&mut agent, 1_000);
     assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
-    guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
-    assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::Kept("in use".to_owned()))]);
+    guest(&mut agent, vm).device_errors.insert("data".to_owned(), "in use".to_owned());
+    assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::NotUnplugged("in use".to_owned()))]);
     set_status(&mut agent, vm, &[]);
     let now = agent.now;
     guest(&mut agent, vm).begin_file_handover("data", now);
     assert_eq!(steps(&mut agent), [], "its files are being opened for the guest (S2)");
-    guest(&mut agent, vm).handing.clear();
+    guest(&mut agent, vm).file_handovers.clear();
     assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::Unplugged)]);
 }
 
@@ -150,15 +150,20 @@ fn replugging_a_device_resets_its_retry_state() {
     unplug(&mut agent, vm);
     set_status(&mut agent, vm, &[DeviceState::Present]);
     assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
-    guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
+    guest(&mut agent, vm).device_errors.insert("data".to_owned(), "in use".to_owned());
     set_status(&mut agent, vm, &[DeviceState::Unplugging]);
     set_status(&mut agent, vm, &[]);
     let host = agent.host();
     let epoch = guest(&mut agent, vm).epoch;
     let report = agent.site.report_id(host, boot(2));
-    let command =
-        Command::ReportVmDevice { report, vm, epoch, device: "data".to_owned(), word: DeviceReport::Unplugged };
-    agent.site.must(Actor::Host(host), command);
+    let command = Command::ReportVmDevice {
+        report,
+        vm,
+        epoch,
+        device: "data".to_owned(),
+        device_report: DeviceReport::Unplugged,
+    };
+    agent.site.expect_accepted(Actor::Host(host), command);
     let plug = Devices { disks: vec![Disk::raw("data", "/srv/data")], nics: Vec::new() };
     change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
     assert_eq!(steps(&mut agent), [DeviceAction::Plug], "immediately, and without the earlier unplug error");
@@ -167,12 +172,12 @@ fn replugging_a_device_resets_its_retry_state() {
 #[test]
 fn no_hot_plug_during_a_migration_or_shutdown() {
     let (mut agent, vm) = with_data_coming();
-    agent.site.status(vm, agent.host(), GuestStatus::Up);
-    agent.site.root(Command::VmMigrate { vm, host: None });
+    agent.site.report_status(vm, agent.host(), GuestStatus::Up);
+    agent.site.run_as_root(Command::VmMigrate { vm, host: None });
     agent.catch_up();
     assert_eq!(steps(&mut agent), []);
-    agent.site.root(Command::VmCancelMigration { vm });
-    agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
+    agent.site.run_as_root(Command::VmCancelMigration { vm });
+    agent.site.run_as_root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
     assert_eq!(steps(&mut agent), []);
 }
@@ -181,7 +186,7 @@ fn no_hot_plug_during_a_migration_or_shutdown() {
 fn a_memory_target_is_sent_once_and_repeated_after_a_failure() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
-    agent.site.root(Command::VmMemory { vm, mib: 64 });
+    agent.site.run_as_root(Command::VmMemory { vm, mib: 64 });
     agent.catch_up();
     assert_eq!(agent.orders(), [], "the guest already has that size");
     let bigger = statemachine::state::VmSpec { memory_mib: 512, ..spec(ReleaseClass::Operator) };
@@ -190,12 +195,12 @@ fn a_memory_target_is_sent_once_and_repeated_after_a_failure() {
     let mut guest = Guest::launching(epoch, ReleaseClass::Operator);
     guest.phase = Phase::Alive { status: GuestStatus::Up, quiesced: false };
     agent.guests.insert(big, guest);
-    agent.site.root(Command::VmMemory { vm: big, mib: 128 });
+    agent.site.run_as_root(Command::VmMemory { vm: big, mib: 128 });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [VmmCommand::Memory { mib: 128 }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::SetBalloon { mib: 128 }]);
     assert_eq!(agent.orders(), []);
-    agent.guests.get_mut(&big).unwrap().memory_told = None;
-    assert_eq!(agent.orders(), [VmmCommand::Memory { mib: 128 }]);
+    agent.guests.get_mut(&big).unwrap().balloon_target_mib = None;
+    assert_eq!(agent.orders(), [VmmCommand::SetBalloon { mib: 128 }]);
 }
 
 #[test]
@@ -204,14 +209,14 @@ fn a_link_is_set_until_the_vmm_reports_it() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     let plug = Devices { disks: Vec::new(), nics: vec![statemachine::state::Nic::new("lan", "br0")] };
     change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
-    agent.site.root(Command::VmLink { vm, nic: "lan".to_owned(), is_up: false });
+    agent.site.run_as_root(Command::VmLink { vm, nic: "lan".to_owned(), is_up: false });
     agent.catch_up();
     let requests_after = |agent: &mut Agent, is_up: bool, elapsed_ms: u64| {
         agent.now = agent.now.plus_ms(elapsed_ms);
         guest(agent, vm).observe_links(&[("lan".to_owned(), is_up)].into());
         let is_request = |action: &&Action| matches!(action, Action::SetLink { is_up: false, .. });
         let (requests, now) = (agent.plan().iter().filter(is_request).count(), agent.now);
-        (0..requests).for_each(|_| guest(agent, vm).note_link("lan", now));
+        (0..requests).for_each(|_| guest(agent, vm).record_link_attempt("lan", now));
         requests
     };
     let statuses = [(true, 0), (true, 100), (true, 2000), (false, 9000), (true, 0)];
@@ -234,7 +239,7 @@ fn resizes_run_one_at_a_time_until_the_vmm_reports_the_size_of_the_permit() {
         (0..2).for_each(|_| guest(agent, vm).observe_devices([(VmSpec::size_id(1, mib), DeviceState::Present)].into()));
         steps(agent)
     };
-    agent.site.root(Command::VmMemory { vm, mib: 100 });
+    agent.site.run_as_root(Command::VmMemory { vm, mib: 100 });
     change(&mut agent, vm, memory(256));
     assert_eq!(steps_at(&mut agent, 128), [DeviceAction::Plug]);
     assert_eq!(agent.orders(), [], "the balloon target exceeds the memory of the VMM");

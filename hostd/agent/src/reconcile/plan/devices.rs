@@ -5,7 +5,7 @@
 //!
 //! A device is reported as unplugged only when the VMM does not have it and no task is about to pass it, because after
 //! that event its disk may be attached to another guest (S2). A plug without a response therefore stays in flight
-//! indefinitely ([`Guest::plugging`]), as do files that are being opened ([`Guest::handing`]), and any status from
+//! indefinitely ([`Guest::plugging`]), as do files that are being opened ([`Guest::file_handovers`]), and any status from
 //! before the response is ignored ([`Guest::observe_devices`]).
 
 use statemachine::ids::{Seq, VmId};
@@ -17,10 +17,10 @@ use super::guest::{Guest, Phase, VmmCommand};
 use super::{Action, GuestReport, PlanInput, media};
 
 /// Plans for a live guest with a current permit.
-pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
-    let state = &view.fold.state;
+pub(super) fn plan_devices(input: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+    let state = &input.fold.state;
     // Devices must not change during a migration, and a stopping guest needs none.
-    let stays_running = stored_vm.desired == Desired::Running && state.moving(vm).is_none();
+    let stays_running = stored_vm.desired == Desired::Running && state.active_migration(vm).is_none();
     if !matches!(guest.phase, Phase::Alive { .. }) || !stays_running {
         return;
     }
@@ -33,47 +33,52 @@ pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Gue
     let has_memory =
         !state.is_resizing(vm) || present_mib == stored_vm.granted_spec.as_ref().map(|spec| spec.memory_mib);
     let memory_target = state.memory_targets.get(&vm).copied().filter(|_| !is_auto_ballooned && has_memory);
-    if let Some(mib) = memory_target.filter(|mib| guest.memory_told != Some(*mib)) {
-        actions.push(Action::Order { vm, epoch, order: VmmCommand::Memory { mib }, desired_at: stored_vm.desired_at });
+    if let Some(mib) = memory_target.filter(|mib| guest.balloon_target_mib != Some(*mib)) {
+        actions.push(Action::SendCommand {
+            vm,
+            epoch,
+            command: VmmCommand::SetBalloon { mib },
+            desired_at: stored_vm.desired_at,
+        });
     }
-    let is_retry_due = |id: &str| guest.device_tries.get(id).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
+    let is_retry_due = |id: &str| guest.device_retries.get(id).is_none_or(|retry| retry.is_due(Seq::ZERO, input.now));
     for nic in stored_vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
         let link = guest.links.get(&nic.id);
-        if link.is_some_and(|(is_up, tries)| *is_up == nic.link_down && tries.is_due(Seq::ZERO, view.now)) {
+        if link.is_some_and(|(is_up, retry)| *is_up == nic.link_down && retry.is_due(Seq::ZERO, input.now)) {
             actions.push(Action::SetLink { vm, epoch, nic: nic.id.clone(), is_up: !nic.link_down });
         }
     }
-    media::follow(view, vm, stored_vm, guest, actions);
+    media::plan_media(input, vm, stored_vm, guest, actions);
     let Some(present_devices) = &guest.devices else { return };
     let no_hotplugs = PendingHotplugs::default();
-    let plugs = state.plugs.get(&vm).unwrap_or(&no_hotplugs);
+    let plugs = state.hotplugs.get(&vm).unwrap_or(&no_hotplugs);
     let mut report = |id: &str, status: DeviceReport| {
         if plugs.reported.get(id) != Some(&status) {
-            actions.push(Action::Report { vm, epoch, news: GuestReport::Device(id.to_owned(), status) });
+            actions.push(Action::Report { vm, epoch, report: GuestReport::Device(id.to_owned(), status) });
         }
     };
-    let error_of = |id: &str| guest.device_words.get(id).cloned();
+    let error_of = |id: &str| guest.device_errors.get(id).cloned();
     // Unlike a device, the size is compared with the permit even after it was confirmed.
     let resize_id = stored_vm.granted_spec.as_ref().and_then(|spec| spec.resize_id());
-    for id in plugs.coming.iter().chain(resize_id.iter().filter(|id| !plugs.coming.contains(*id))) {
+    for id in plugs.plugging.iter().chain(resize_id.iter().filter(|id| !plugs.plugging.contains(*id))) {
         match (present_devices.get(id), error_of(id)) {
             (Some(DeviceState::Present), _) => report(id, DeviceReport::Plugged),
             (None, Some(error_of)) => report(id, DeviceReport::NotPlugged(error_of)),
             _ => {}
         }
     }
-    for id in &plugs.leaving {
+    for id in &plugs.unplugging {
         match (present_devices.get(id), error_of(id)) {
-            (None, _) if !guest.plugging.contains(id) && !guest.handing.contains(id) => {
+            (None, _) if !guest.plugging.contains(id) && !guest.file_handovers.contains(id) => {
                 report(id, DeviceReport::Unplugged)
             }
-            (Some(_), Some(error_of)) => report(id, DeviceReport::Kept(error_of)),
+            (Some(_), Some(error_of)) => report(id, DeviceReport::NotUnplugged(error_of)),
             _ => {}
         }
     }
     let may_plug =
         |id: &&String| !present_devices.contains_key(*id) && !guest.plugging.contains(*id) && is_retry_due(id);
-    for id in plugs.coming.iter().filter(may_plug) {
+    for id in plugs.plugging.iter().filter(may_plug) {
         actions.extend(stored_vm.granted_spec.as_ref().and_then(|spec| spec.device(id)).map(|device| Action::Plug {
             vm,
             epoch,
@@ -87,15 +92,17 @@ pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Gue
     {
         // A reverted resize is not retried. The log unbooks it when it learns the guest's actual size.
         match present_devices.keys().find(|id| corrected_size(state, vm, stored_vm, id).is_some()) {
-            Some(id) => {
-                actions.push(Action::Report { vm, epoch, news: GuestReport::Device(id.clone(), DeviceReport::Plugged) })
-            }
+            Some(id) => actions.push(Action::Report {
+                vm,
+                epoch,
+                report: GuestReport::Device(id.clone(), DeviceReport::Plugged),
+            }),
             None => {
                 actions.extend(resize_id.iter().filter(may_plug).map(|id| Action::Resize { vm, epoch, id: id.clone() }))
             }
         }
     }
-    for id in plugs.leaving.iter().filter(|id| present_devices.contains_key(*id) && is_retry_due(id)) {
+    for id in plugs.unplugging.iter().filter(|id| present_devices.contains_key(*id) && is_retry_due(id)) {
         actions.push(Action::Unplug { vm, epoch, device: id.clone() });
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn wants(agent: &mut Agent, vm: VmId, disks: &[&str]) {
     let wanted = disks.iter().map(|disk| (*disk).to_owned()).collect();
-    agent.guests.get_mut(&vm).unwrap().observe_files_wanted(wanted);
+    agent.guests.get_mut(&vm).unwrap().observe_file_requests(wanted);
 }
 
 /// The planned handovers, which are recorded as started.
@@ -12,7 +12,7 @@ fn handed(agent: &mut Agent) -> Vec<(Epoch, String)> {
     let now = agent.now;
     let mut handed = Vec::new();
     for action in agent.plan() {
-        if let Action::HandFiles { vm, epoch, disk } = action {
+        if let Action::PassDiskFiles { vm, epoch, disk } = action {
             agent.guests.get_mut(&vm).unwrap().begin_file_handover(&disk, now);
             handed.push((epoch, disk));
         }
@@ -21,7 +21,7 @@ fn handed(agent: &mut Agent) -> Vec<(Epoch, String)> {
 }
 
 fn finish_handover(agent: &mut Agent, vm: VmId, disk: &str) {
-    agent.guests.get_mut(&vm).unwrap().handing.remove(disk);
+    agent.guests.get_mut(&vm).unwrap().file_handovers.remove(disk);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn an_incoming_guest_gets_its_files_when_its_permit_is_here() {
     assert_eq!(handed(&mut agent), [(epoch, "root".to_owned())]);
     // The guest runs before the result arrives, which is dropped because it carries the migration id. Later its lease
     // expires and is renewed.
-    agent.guests.get_mut(&vm).unwrap().runs_as(epoch);
+    agent.guests.get_mut(&vm).unwrap().assign_epoch(epoch);
     wants(&mut agent, vm, &[]);
     wants(&mut agent, vm, &["root"]);
     assert_eq!(handed(&mut agent), [(epoch, "root".to_owned())]);

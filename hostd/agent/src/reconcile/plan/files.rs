@@ -10,12 +10,14 @@ use super::guest::Guest;
 use super::{Action, PlanInput};
 
 /// `epoch` is that of the permit. `guest.epoch` of an incoming guest is its migration id until it runs.
-pub(super) fn hand_over(view: &PlanInput<'_>, vm: VmId, epoch: Epoch, guest: &Guest, actions: &mut Vec<Action>) {
-    if view.allows(epoch).is_none() {
+pub(super) fn plan_disk_files(input: &PlanInput<'_>, vm: VmId, epoch: Epoch, guest: &Guest, actions: &mut Vec<Action>) {
+    if input.grant_for(epoch).is_none() {
         return;
     }
-    let is_retry_due = |disk: &str| guest.file_tries.get(disk).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
-    for disk in guest.files_wanted.iter().filter(|disk| !guest.handing.contains(*disk) && is_retry_due(disk)) {
-        actions.push(Action::HandFiles { vm, epoch, disk: disk.clone() });
+    let is_retry_due = |disk: &str| guest.file_retries.get(disk).is_none_or(|tries| tries.is_due(Seq::ZERO, input.now));
+    for disk in
+        guest.disks_awaiting_files.iter().filter(|disk| !guest.file_handovers.contains(*disk) && is_retry_due(disk))
+    {
+        actions.push(Action::PassDiskFiles { vm, epoch, disk: disk.clone() });
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of CD-ROM medium changes in a running guest.
 
-use statemachine::command::{Level8Change, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{MachineChange, PlatformChange, VmChange, VmSpecChange};
 use statemachine::state::DeviceReport;
 
 use super::*;
@@ -29,7 +29,7 @@ impl Scenario {
         let mut scenario = Scenario { agent, vm };
         scenario.change(["/a.iso", ""]);
         assert_eq!(scenario.steps(), [], "new drives appear at the next start");
-        scenario.agent.site.exited(vm, epoch, scenario.agent.host());
+        scenario.agent.site.report_exit(vm, epoch, scenario.agent.host());
         let epoch = scenario.agent.site.start(vm, scenario.agent.host());
         let alive = Phase::Alive { status: GuestStatus::Up, quiesced: false };
         scenario.agent.guests.insert(vm, Guest { phase: alive, ..Guest::launching(epoch, ReleaseClass::Operator) });
@@ -45,40 +45,42 @@ impl Scenario {
 
     fn change(&mut self, images: [&str; 2]) {
         let cdroms = Some(images.map(str::to_owned).to_vec());
-        let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
+        let machine = MachineChange::from_platform(PlatformChange { cdroms, ..PlatformChange::default() });
         let spec = VmSpecChange { machine, ..VmSpecChange::default() };
-        self.agent.site.root(Command::VmChange { vm: self.vm, change: VmChange { spec, ..VmChange::default() } });
+        self.agent
+            .site
+            .run_as_root(Command::VmChange { vm: self.vm, change: VmChange { spec, ..VmChange::default() } });
         self.agent.catch_up();
     }
 
     /// The VMM reports whether the guest has ejected the first drive's medium.
     fn see_ejected(&mut self, is_ejected: bool) {
-        self.guest().drives.get_mut("CD1").unwrap().see(is_ejected);
+        self.guest().drives.get_mut("CD1").unwrap().observe(is_ejected);
     }
 
     fn respond(&mut self, image: &str, refusal: Option<&str>) {
         let drive = self.guest().drives.get_mut("CD1").unwrap();
-        drive.answered(image.to_owned(), refusal.map(str::to_owned));
+        drive.finish_change(image.to_owned(), refusal.map(str::to_owned));
     }
 
     /// The planned steps. Changes are recorded as started, and reports are committed.
     fn steps(&mut self) -> Vec<MediaAction> {
         let spec = self.agent.fold.state.vms.get(&self.vm).unwrap().granted_spec.clone().unwrap();
-        let plugs = self.agent.fold.state.plugs.get(&self.vm).cloned();
+        let plugs = self.agent.fold.state.hotplugs.get(&self.vm).cloned();
         self.guest().set_desired_media(&spec, plugs.as_ref());
         let now = self.agent.now;
         let mut steps = Vec::new();
         for action in self.agent.plan() {
             match action {
                 Action::SetMedium { drive, image, .. } => {
-                    self.guest().drives.get_mut(&drive).unwrap().begin(&image, now);
+                    self.guest().drives.get_mut(&drive).unwrap().begin_change(&image, now);
                     steps.push(MediaAction::Set(if drive == "CD1" { "CD1" } else { "CD2" }, image));
                 }
-                Action::Report { vm, epoch, news: GuestReport::Device(device, status) } => {
+                Action::Report { vm, epoch, report: GuestReport::Device(device, status) } => {
                     let host = self.agent.host();
                     let report = self.agent.site.report_id(host, boot(2));
-                    let command = Command::ReportVmDevice { report, vm, epoch, device, word: status.clone() };
-                    self.agent.site.must(Actor::Host(host), command);
+                    let command = Command::ReportVmDevice { report, vm, epoch, device, device_report: status.clone() };
+                    self.agent.site.expect_accepted(Actor::Host(host), command);
                     steps.push(MediaAction::Report(status));
                 }
                 _ => {}

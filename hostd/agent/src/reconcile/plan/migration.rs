@@ -21,63 +21,63 @@ use super::{Action, GuestReport, PlanInput, files, suspension};
 const MUTANT_LEASE_MS: u64 = 12_000;
 
 /// Plans a receiving VMM for each incoming migration that has none.
-pub(super) fn receive(view: &PlanInput<'_>, actions: &mut Vec<Action>) {
-    let has_caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
+pub(super) fn plan_receive(input: &PlanInput<'_>, actions: &mut Vec<Action>) {
+    let has_caught_up = input.grant.is_some_and(|grant| input.fold.head.seq >= grant.applied);
     for (vm, active_migration) in
-        view.fold.state.all_moving().filter(|(_, active_migration)| targets_this_host(view, active_migration))
+        input.fold.state.active_migrations().filter(|(_, active_migration)| targets_this_host(input, active_migration))
     {
-        if has_caught_up && !view.guests.contains_key(&vm) && !awaits_disks(view, vm) {
-            actions.push(Action::Receive { vm, migration: active_migration.id });
+        if has_caught_up && !input.guests.contains_key(&vm) && !awaits_disks(input, vm) {
+            actions.push(Action::ReceiveMigration { vm, migration: active_migration.id });
         }
     }
 }
 
-fn awaits_disks(view: &PlanInput<'_>, vm: VmId) -> bool {
-    view.fold.state.mirror_phase(vm) == Some(MirrorPhase::Copying)
+fn awaits_disks(input: &PlanInput<'_>, vm: VmId) -> bool {
+    input.fold.state.mirror_phase(vm) == Some(MirrorPhase::Copying)
 }
 
-fn targets_this_host(view: &PlanInput<'_>, migration: &Migration) -> bool {
-    migration.to == view.host && migration.to_boot == view.boot
+fn targets_this_host(input: &PlanInput<'_>, migration: &Migration) -> bool {
+    migration.to == input.host && migration.to_boot == input.boot
 }
 
 /// Plans for a VMM that is receiving a guest. Returns true if no further planning is needed for it.
-pub(super) fn plan_incoming(
-    view: &PlanInput<'_>,
+pub(super) fn try_plan_incoming(
+    input: &PlanInput<'_>,
     vm: VmId,
     guest: &Guest,
     id: MigrationId,
     actions: &mut Vec<Action>,
 ) -> bool {
-    let stored_migration = view.fold.state.migrations.get(&vm);
+    let stored_migration = input.fold.state.migrations.get(&vm);
     let Some(migration) = stored_migration
-        .filter(|stored_migration| stored_migration.id == id && targets_this_host(view, stored_migration))
+        .filter(|stored_migration| stored_migration.id == id && targets_this_host(input, stored_migration))
     else {
-        return suspension::plan_resume(view, vm, guest, id, actions);
+        return suspension::try_plan_resume(input, vm, guest, id, actions);
     };
-    let report = |guest_report| Action::Report { vm, epoch: guest.epoch, news: guest_report };
+    let report = |guest_report| Action::Report { vm, epoch: guest.epoch, report: guest_report };
     match (&guest.phase, migration.phase) {
-        (Phase::Gone(guest_exit), MigrationPhase::Moving) => {
+        (Phase::Exited(guest_exit), MigrationPhase::Moving) => {
             actions.push(report(GuestReport::MigrationFailed(id, guest_exit.detail.clone())));
             true
         }
         // The permit remains: the leftovers are cleaned up, and the guest boots from its disks.
-        (Phase::Gone(_), MigrationPhase::Committed { .. }) => false,
+        (Phase::Exited(_), MigrationPhase::Committed { .. }) => false,
         (Phase::Incoming { loaded: true }, MigrationPhase::Moving) => {
             if mutant::is_on(Mutant::RunBeforeCommit) {
-                let order = VmmCommand::Run { epoch: guest.epoch, deadline: view.now.plus_ms(MUTANT_LEASE_MS) };
-                actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(id) });
+                let command = VmmCommand::Run { epoch: guest.epoch, deadline: input.now.plus_ms(MUTANT_LEASE_MS) };
+                actions.push(Action::SendCommand { vm, epoch: guest.epoch, command, desired_at: Seq::from(id) });
             }
-            if view.fold.state.mirror_phase(vm).is_none_or(|phase| phase == MirrorPhase::Complete) {
+            if input.fold.state.mirror_phase(vm).is_none_or(|phase| phase == MirrorPhase::Complete) {
                 actions.push(report(GuestReport::MigrationLoaded(id)));
             }
             true
         }
         (Phase::Incoming { loaded: true }, MigrationPhase::Committed { epoch }) => {
-            if let Some(grant) = view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)) {
-                let order = VmmCommand::Run { epoch, deadline: grant.deadline };
-                actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(epoch) });
+            if let Some(grant) = input.grant_for(epoch).filter(|_| guest.may_repeat_command(input.now)) {
+                let command = VmmCommand::Run { epoch, deadline: grant.deadline };
+                actions.push(Action::SendCommand { vm, epoch: guest.epoch, command, desired_at: Seq::from(epoch) });
             }
-            files::hand_over(view, vm, epoch, guest, actions);
+            files::plan_disk_files(input, vm, epoch, guest, actions);
             true
         }
         // The commit follows this host's report that the state is loaded, so a VMM without that state is a different
@@ -88,37 +88,39 @@ pub(super) fn plan_incoming(
 }
 
 /// Plans for a guest with a current permit: sends it if it is migrating, or resumes it after an aborted migration.
-pub(super) fn plan_outgoing(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
-    if suspension::suspend(view, vm, guest, actions) {
+pub(super) fn plan_outgoing(input: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+    if suspension::try_plan_suspend(input, vm, guest, actions) {
         return;
     }
     let (epoch, desired_at) = (guest.epoch, stored_vm.desired_at);
-    let report = |guest_report| Action::Report { vm, epoch, news: guest_report };
-    let active_migration = view
+    let report = |guest_report| Action::Report { vm, epoch, report: guest_report };
+    let active_migration = input
         .fold
         .state
-        .moving(vm)
-        .filter(|active_migration| active_migration.from == view.host && active_migration.epoch == epoch);
-    if mutant::is_on(Mutant::GoOnWithoutAbort) {
-        actions.extend(resume_after_abort(view, epoch, guest).map(|order| Action::Order {
+        .active_migration(vm)
+        .filter(|active_migration| active_migration.from == input.host && active_migration.epoch == epoch);
+    if mutant::is_on(Mutant::ResumeWithoutAbort) {
+        actions.extend(resume_after_abort(input, epoch, guest).map(|command| Action::SendCommand {
             vm,
             epoch,
-            order,
+            command,
             desired_at,
         }));
     }
     let Some(active_migration) = active_migration else {
-        actions.extend(resume_after_abort(view, epoch, guest).map(|order| Action::Order {
+        actions.extend(resume_after_abort(input, epoch, guest).map(|command| Action::SendCommand {
             vm,
             epoch,
-            order,
+            command,
             desired_at,
         }));
         return;
     };
     match guest.outgoing.as_ref().filter(|outgoing| outgoing.migration == active_migration.id) {
-        None if awaits_disks(view, vm) => {}
-        None => actions.push(Action::Send { vm, epoch, migration: active_migration.id, to: active_migration.to }),
+        None if awaits_disks(input, vm) => {}
+        None => {
+            actions.push(Action::SendMigration { vm, epoch, migration: active_migration.id, to: active_migration.to })
+        }
         Some(OutgoingTransfer { failure: Some(error), .. }) => {
             actions.push(report(GuestReport::MigrationFailed(active_migration.id, error.clone())));
         }
@@ -129,7 +131,10 @@ pub(super) fn plan_outgoing(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, gues
     }
 }
 
-fn resume_after_abort(view: &PlanInput<'_>, epoch: Epoch, guest: &Guest) -> Option<VmmCommand> {
-    let paused_for = guest.stands_for.filter(|migration| view.fold.head.seq >= Seq::from(*migration))?;
-    view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)).map(|_| VmmCommand::GoOn { migration: paused_for })
+fn resume_after_abort(input: &PlanInput<'_>, epoch: Epoch, guest: &Guest) -> Option<VmmCommand> {
+    let paused_for = guest.paused_for_migration.filter(|migration| input.fold.head.seq >= Seq::from(*migration))?;
+    input
+        .grant_for(epoch)
+        .filter(|_| guest.may_repeat_command(input.now))
+        .map(|_| VmmCommand::ResumeAfterAbort { migration: paused_for })
 }

@@ -40,7 +40,7 @@ use statemachine::state::{
     StopMode, Vm,
 };
 
-pub use guest::{Guest, GuestExit, OutgoingTransfer, Phase, RestoreTransfer, Retry, StopProgress, VmmCommand};
+pub use guest::{Guest, GuestExit, OutgoingTransfer, Phase, RestoreTransfer, RetryBackoff, StopProgress, VmmCommand};
 pub use statemachine::state::Device;
 
 use crate::lease::clock::Boottime;
@@ -51,16 +51,16 @@ use crate::lease::record::ConfirmedGrant;
 pub struct StopTimers {
     /// The power button is pressed again after this, and whenever the elapsed time has doubled, because a guest that is
     /// still booting misses it.
-    pub second_press_ms: u64,
+    pub second_press_after_ms: u64,
     /// A shutdown fails after this by default. Only while the host shuts down does it become a power-off.
-    pub power_off_ms: u64,
+    pub power_off_after_ms: u64,
     /// A power-off that had no effect becomes a kill of the process after this.
-    pub kill_ms: u64,
+    pub kill_after_ms: u64,
 }
 
 impl Default for StopTimers {
     fn default() -> Self {
-        StopTimers { second_press_ms: 10_000, power_off_ms: 60_000, kill_ms: 15_000 }
+        StopTimers { second_press_after_ms: 10_000, power_off_after_ms: 60_000, kill_after_ms: 15_000 }
     }
 }
 
@@ -131,37 +131,37 @@ pub enum Action {
         deadline: Boottime,
     },
     /// The epoch was used but no guest is known: determine its state.
-    LookInto {
+    Inspect {
         vm: VmId,
         permit: Permit,
     },
     /// The VM was stopped before it started: mark the epoch as used and report the exit.
-    Renounce {
+    ReleaseUnusedPermit {
         vm: VmId,
         permit: Permit,
     },
-    Order {
+    SendCommand {
         vm: VmId,
         epoch: Epoch,
-        order: VmmCommand,
+        command: VmmCommand,
         desired_at: Seq,
     },
     Report {
         vm: VmId,
         epoch: Epoch,
-        news: GuestReport,
+        report: GuestReport,
     },
     /// The guest should run again: forget the presses of its power button, so that a later shutdown starts anew.
     CancelShutdown {
         vm: VmId,
     },
     /// Start a VMM to receive an incoming migration.
-    Receive {
+    ReceiveMigration {
         vm: VmId,
         migration: MigrationId,
     },
     /// Send the guest to its migration target.
-    Send {
+    SendMigration {
         vm: VmId,
         epoch: Epoch,
         migration: MigrationId,
@@ -179,12 +179,12 @@ pub enum Action {
         suspension: MigrationId,
     },
     /// Send the state file to the VMM that waits for it.
-    Feed {
+    LoadStateFile {
         vm: VmId,
         suspension: MigrationId,
     },
     /// Delete a state file that is no longer needed.
-    Discard {
+    DeleteStateFile {
         vm: VmId,
         suspension: MigrationId,
     },
@@ -202,7 +202,7 @@ pub enum Action {
         image: String,
     },
     /// Pass the files of a disk to the VMM.
-    HandFiles {
+    PassDiskFiles {
         vm: VmId,
         epoch: Epoch,
         disk: String,
@@ -214,7 +214,7 @@ pub enum Action {
         device: String,
     },
     /// The log has this epoch's exit and no process is left: clean up its run directory.
-    Forget {
+    CleanUp {
         vm: VmId,
         epoch: Epoch,
     },
@@ -242,16 +242,16 @@ pub struct PlanInput<'a> {
     pub grant: Option<&'a ConfirmedGrant>,
     pub guests: &'a BTreeMap<VmId, Guest>,
     /// Epochs that were, or may have been, started on this host.
-    pub marked: &'a BTreeSet<(VmId, Epoch)>,
+    pub used_epochs: &'a BTreeSet<(VmId, Epoch)>,
     /// The state files of suspended guests on this host.
-    pub suspended: &'a BTreeSet<(VmId, MigrationId)>,
+    pub state_files: &'a BTreeSet<(VmId, MigrationId)>,
     /// Guests that are shut down because this host is. Their desired state remains running, so they are restarted.
-    pub going_down: &'a BTreeSet<VmId>,
+    pub vms_to_shut_down: &'a BTreeSet<VmId>,
     /// This host has the watchdog that the log lists for it. If it has lost it, nothing starts or resumes here until
     /// the log records that.
-    pub is_watched: bool,
+    pub is_watchdog_ready: bool,
     pub now: Boottime,
-    pub stop: StopTimers,
+    pub stop_timers: StopTimers,
 }
 
 impl PlanInput<'_> {
@@ -259,7 +259,8 @@ impl PlanInput<'_> {
     fn desired(&self, vm: VmId, stored_vm: &Vm) -> Desired {
         match stored_vm.desired {
             Desired::Running
-                if self.going_down.contains(&vm) || evacuation::is_evicted(&self.fold.state, vm, stored_vm) =>
+                if self.vms_to_shut_down.contains(&vm)
+                    || evacuation::needs_evacuation_restart(&self.fold.state, vm, stored_vm) =>
             {
                 Desired::Stopped(StopMode::Shutdown)
             }
@@ -267,56 +268,56 @@ impl PlanInput<'_> {
         }
     }
 
-    fn allows(&self, epoch: Epoch) -> Option<&ConfirmedGrant> {
-        self.grant.filter(|grant| self.is_watched && grant.allows(epoch, self.fold.head.seq, self.now))
+    fn grant_for(&self, epoch: Epoch) -> Option<&ConfirmedGrant> {
+        self.grant.filter(|grant| self.is_watchdog_ready && grant.allows(epoch, self.fold.head.seq, self.now))
     }
 
     /// The deadline of the current grant, if it allows this guest and was not sent to its process yet.
     fn new_deadline(&self, guest: &Guest) -> Option<Boottime> {
-        let deadline = self.allows(guest.epoch)?.deadline;
-        guest.confirmed.is_none_or(|confirmed| confirmed < deadline).then_some(deadline)
+        let deadline = self.grant_for(guest.epoch)?.deadline;
+        guest.confirmed_deadline.is_none_or(|confirmed| confirmed < deadline).then_some(deadline)
     }
 
     /// Whether the applied state has reached this epoch, so that a missing permit means that it was released.
-    fn has_reached(&self, epoch: Epoch) -> bool {
+    fn has_applied_epoch(&self, epoch: Epoch) -> bool {
         self.fold.head.seq >= Seq::from(epoch)
     }
 }
 
 /// The actions that are due.
-pub fn plan(view: &PlanInput<'_>) -> Vec<Action> {
+pub fn plan(input: &PlanInput<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
-    for (vm, guest) in view.guests {
-        plan_guest(view, *vm, guest, &mut actions);
+    for (vm, guest) in input.guests {
+        plan_guest(input, *vm, guest, &mut actions);
     }
-    migration::receive(view, &mut actions);
-    suspension::discard(view, &mut actions);
-    for (vm, stored_vm, permit) in view.fold.state.permits_on(view.host) {
-        if permit.boot == view.boot && !view.guests.contains_key(&vm) {
-            actions.extend(plan_permit(view, vm, stored_vm, permit));
+    migration::plan_receive(input, &mut actions);
+    suspension::plan_state_file_deletion(input, &mut actions);
+    for (vm, stored_vm, permit) in input.fold.state.permits_on(input.host) {
+        if permit.boot == input.boot && !input.guests.contains_key(&vm) {
+            actions.extend(plan_permit(input, vm, stored_vm, permit));
         }
     }
     actions
 }
 
 /// Plans for a permit that has no guest.
-fn plan_permit(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, permit: Permit) -> Option<Action> {
-    let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
+fn plan_permit(input: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, permit: Permit) -> Option<Action> {
+    let caught_up = input.grant.is_some_and(|grant| input.fold.head.seq >= grant.applied);
     if !caught_up && !mutant::is_on(Mutant::StartWithoutGrant) {
         return None;
     }
-    if view.marked.contains(&(vm, permit.epoch)) && !mutant::is_on(Mutant::EpochStartedTwice) {
-        return Some(Action::LookInto { vm, permit });
+    if input.used_epochs.contains(&(vm, permit.epoch)) && !mutant::is_on(Mutant::EpochStartedTwice) {
+        return Some(Action::Inspect { vm, permit });
     }
-    match view.desired(vm, stored_vm) {
-        Desired::Stopped(_) => Some(Action::Renounce { vm, permit }),
+    match input.desired(vm, stored_vm) {
+        Desired::Stopped(_) => Some(Action::ReleaseUnusedPermit { vm, permit }),
         Desired::Running => {
             let grant = match mutant::is_on(Mutant::StartWithoutGrant) {
-                true => view.grant?,
-                false => view.allows(permit.epoch)?,
+                true => input.grant?,
+                false => input.grant_for(permit.epoch)?,
             };
             let deadline = grant.deadline;
-            Some(match suspension::resuming(view, vm, permit) {
+            Some(match suspension::suspension_to_resume(input, vm, permit) {
                 Some(suspension) => Action::Resume { vm, suspension },
                 None => Action::Start { vm, permit, deadline },
             })
@@ -324,75 +325,76 @@ fn plan_permit(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, permit: Permit) -
     }
 }
 
-fn plan_guest(view: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
+fn plan_guest(input: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
-    if guest.incoming.is_some_and(|migration| migration::plan_incoming(view, vm, guest, migration, actions)) {
+    if guest.incoming.is_some_and(|migration| migration::try_plan_incoming(input, vm, guest, migration, actions)) {
         return;
     }
-    let stored_vm = view.fold.state.vms.get(&vm);
+    let stored_vm = input.fold.state.vms.get(&vm);
     let permitted_vm = stored_vm
-        .filter(|stored_vm| stored_vm.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == view.host));
+        .filter(|stored_vm| stored_vm.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == input.host));
     match (&guest.phase, permitted_vm) {
-        (Phase::Gone(guest_exit), Some(stored_vm)) => {
+        (Phase::Exited(guest_exit), Some(stored_vm)) => {
             let guest_report =
                 GuestReport::Exited(shutdown::with_cause(stored_vm, guest, pause::with_cause(guest, guest_exit)));
-            actions.push(Action::Report { vm, epoch, news: guest_report });
+            actions.push(Action::Report { vm, epoch, report: guest_report });
         }
-        (Phase::Gone(_), None) if view.has_reached(epoch) => actions.push(Action::Forget { vm, epoch }),
-        (_, None) if view.has_reached(epoch) => {
+        (Phase::Exited(_), None) if input.has_applied_epoch(epoch) => actions.push(Action::CleanUp { vm, epoch }),
+        (_, None) if input.has_applied_epoch(epoch) => {
             // Superseded. Skip the clean shutdown, because its disks may belong to another guest by now.
-            let order = |order| Action::Order { vm, epoch, order, desired_at: view.fold.head.seq };
+            let command = |command| Action::SendCommand { vm, epoch, command, desired_at: input.fold.head.seq };
             // A guest that survived fencing must not even flush its image metadata.
             let exit = stored_vm.and_then(|stored_vm| stored_vm.last_exit.as_ref());
             let is_fenced = exit.is_some_and(|exit| (exit.epoch, exit.reason) == (epoch, ExitReason::HostFenced));
-            let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
+            let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed_at.is_some());
             let stop_command =
-                if is_fenced && !is_killed { Some(VmmCommand::Kill) } else { stop_immediately(view, guest.stopping) };
-            actions.extend(stop_command.map(order));
+                if is_fenced && !is_killed { Some(VmmCommand::Kill) } else { stop_immediately(input, guest.stopping) };
+            actions.extend(stop_command.map(command));
         }
         // The applied state is older than this guest's permit, so nothing can be concluded yet.
         (_, None) => {}
         (Phase::Launching | Phase::Incoming { .. } | Phase::Alive { .. }, Some(stored_vm)) => {
-            plan_live_guest(view, vm, stored_vm, guest, actions);
+            plan_live_guest(input, vm, stored_vm, guest, actions);
         }
     }
 }
 
 /// Plans for a live guest with a current permit.
-fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+fn plan_live_guest(input: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
-    let order = |order| Action::Order { vm, epoch, order, desired_at: stored_vm.desired_at };
+    let command = |command| Action::SendCommand { vm, epoch, command, desired_at: stored_vm.desired_at };
     if guest.release == ReleaseClass::Lease {
-        actions.extend(view.new_deadline(guest).map(|deadline| order(VmmCommand::Confirm { deadline })));
+        actions.extend(input.new_deadline(guest).map(|deadline| command(VmmCommand::RenewLease { deadline })));
     }
-    actions.extend(release_class::next_step(view, vm, stored_vm, guest));
-    match view.desired(vm, stored_vm) {
+    actions.extend(release_class::next_step(input, vm, stored_vm, guest));
+    match input.desired(vm, stored_vm) {
         Desired::Running => {
-            if guest.stopping.is_some_and(|stopping| stopping.first_press.is_some()) {
+            if guest.stopping.is_some_and(|stopping| stopping.first_press_at.is_some()) {
                 actions.push(Action::CancelShutdown { vm });
             }
             let reset_requested_at = stored_vm.reset_at.filter(|at| *at > Seq::from(epoch));
-            let pending_reset = reset_requested_at.filter(|at| guest.reset.is_none_or(|last_reset| last_reset < *at));
-            actions.extend(pending_reset.map(|id| order(VmmCommand::Reset { id })));
+            let pending_reset =
+                reset_requested_at.filter(|at| guest.last_reset_id.is_none_or(|last_reset| last_reset < *at));
+            actions.extend(pending_reset.map(|id| command(VmmCommand::Reset { id })));
         }
-        Desired::Stopped(StopMode::PowerOff) => actions.extend(stop_immediately(view, guest.stopping).map(order)),
-        Desired::Stopped(StopMode::Shutdown) => actions.extend(shutdown::next_step(view, vm, stored_vm, guest)),
+        Desired::Stopped(StopMode::PowerOff) => actions.extend(stop_immediately(input, guest.stopping).map(command)),
+        Desired::Stopped(StopMode::Shutdown) => actions.extend(shutdown::next_step(input, vm, stored_vm, guest)),
     }
-    actions.extend(pause::order(view, vm, stored_vm, guest).map(order));
-    devices::follow(view, vm, stored_vm, guest, actions);
-    files::hand_over(view, vm, epoch, guest, actions);
-    migration::plan_outgoing(view, vm, stored_vm, guest, actions);
+    actions.extend(pause::next_command(input, vm, stored_vm, guest).map(command));
+    devices::plan_devices(input, vm, stored_vm, guest, actions);
+    files::plan_disk_files(input, vm, epoch, guest, actions);
+    migration::plan_outgoing(input, vm, stored_vm, guest, actions);
     let status = match guest.phase {
         Phase::Alive { status, .. } => status,
-        Phase::Launching | Phase::Incoming { .. } | Phase::Gone(_) => GuestStatus::PoweringUp,
+        Phase::Launching | Phase::Incoming { .. } | Phase::Exited(_) => GuestStatus::PoweringUp,
     };
     let logged_status = stored_vm.observed.filter(|observed| observed.epoch == epoch).map(|observed| observed.status);
     let is_relaunching = guest.phase == Phase::Launching && logged_status.is_some();
-    let mut report = |guest_report| actions.push(Action::Report { vm, epoch, news: guest_report });
+    let mut report = |guest_report| actions.push(Action::Report { vm, epoch, report: guest_report });
     if logged_status != Some(status) && !is_relaunching {
         report(GuestReport::Status(status));
     }
-    let state = &view.fold.state;
+    let state = &input.fold.state;
     if state.disk_faults.get(&vm) != guest.fault.as_ref() && !is_relaunching {
         report(GuestReport::DiskFault(guest.fault.clone()));
     }
@@ -401,12 +403,12 @@ fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest
     }
 }
 
-fn stop_immediately(view: &PlanInput<'_>, stopping: Option<StopProgress>) -> Option<VmmCommand> {
-    let Some(powered_off_at) = stopping.and_then(|stopping| stopping.power_off) else {
+fn stop_immediately(input: &PlanInput<'_>, stopping: Option<StopProgress>) -> Option<VmmCommand> {
+    let Some(powered_off_at) = stopping.and_then(|stopping| stopping.powered_off_at) else {
         return Some(VmmCommand::PowerOff);
     };
-    let last_attempt_at = stopping.and_then(|stopping| stopping.killed).unwrap_or(powered_off_at);
-    (view.now.ms_since(last_attempt_at) >= view.stop.kill_ms).then_some(VmmCommand::Kill)
+    let last_attempt_at = stopping.and_then(|stopping| stopping.killed_at).unwrap_or(powered_off_at);
+    (input.now.ms_since(last_attempt_at) >= input.stop_timers.kill_after_ms).then_some(VmmCommand::Kill)
 }
 
 #[cfg(test)]

@@ -77,12 +77,12 @@ impl World {
             fold: &agent.fold,
             grant: agent.grant.as_ref(),
             guests: &agent.guests,
-            marked: &agent.marked,
-            suspended: &agent.suspended,
-            going_down: &BTreeSet::new(),
-            is_watched: true,
+            used_epochs: &agent.marked,
+            state_files: &agent.suspended,
+            vms_to_shut_down: &BTreeSet::new(),
+            is_watchdog_ready: true,
             now: agent.now,
-            stop: StopTimers::default(),
+            stop_timers: StopTimers::default(),
         };
         for action in plan(&view) {
             self.execute(action)?;
@@ -107,62 +107,62 @@ impl World {
                 let mut guest = Guest::launching(permit.epoch, permit.release);
                 guest.phase = Phase::Alive { status: GuestStatus::Up, quiesced: false };
                 // As after a lease expiry. The files stay requested for the guest's lifetime.
-                guest.observe_files_wanted(BTreeSet::from(["root".to_owned()]));
+                guest.observe_file_requests(BTreeSet::from(["root".to_owned()]));
                 self.agent.guests.insert(vm, guest);
             }
-            Action::HandFiles { vm, epoch, disk } => {
+            Action::PassDiskFiles { vm, epoch, disk } => {
                 let grant = self.agent.grant.as_ref().expect("no files without a grant");
                 prop_assert!(grant.epochs.contains(&epoch) && now < grant.deadline, "the grant names the epoch (S2)");
                 prop_assert!(self.agent.fold.head.seq >= grant.applied, "the state is no older than the grant");
                 let guest = self.agent.guests.get_mut(&vm).expect("files go to guests");
                 guest.begin_file_handover(&disk, now);
-                guest.handing.remove(&disk);
+                guest.file_handovers.remove(&disk);
             }
-            Action::LookInto { vm, permit } => {
+            Action::Inspect { vm, permit } => {
                 prop_assert!(!self.processes.contains(&permit.epoch), "a live process is always known after a restart");
                 self.agent.guests.insert(vm, gone(permit, ExitReason::Lost));
             }
-            Action::Renounce { vm, permit } => {
+            Action::ReleaseUnusedPermit { vm, permit } => {
                 prop_assert!(self.processes.is_empty());
                 self.agent.marked.insert((vm, permit.epoch));
                 self.agent.guests.insert(vm, gone(permit, ExitReason::PoweredOff));
             }
-            Action::Order { vm, epoch, order, desired_at } => {
-                if let VmmCommand::Confirm { deadline } = order {
+            Action::SendCommand { vm, epoch, command: order, desired_at } => {
+                if let VmmCommand::RenewLease { deadline } = order {
                     let grant = self.agent.grant.as_ref().expect("no confirmation without a grant");
                     prop_assert!(grant.epochs.contains(&epoch) && deadline == grant.deadline && now < deadline);
                     prop_assert!(self.agent.fold.head.seq >= grant.applied);
                 }
                 let guest = self.agent.guests.get_mut(&vm).expect("orders go to guests");
-                guest.note(order, desired_at, now);
+                guest.record_command(order, desired_at, now);
                 if matches!(order, VmmCommand::PowerOff | VmmCommand::Kill) {
                     self.processes.remove(&epoch);
-                    guest.phase = Phase::Gone(GuestExit { reason: ExitReason::PoweredOff, detail: String::new() });
+                    guest.phase = Phase::Exited(GuestExit { reason: ExitReason::PoweredOff, detail: String::new() });
                 }
             }
-            Action::Report { vm, epoch, news: GuestReport::Exited(ended) } => {
+            Action::Report { vm, epoch, report: GuestReport::Exited(ended) } => {
                 prop_assert!(!self.processes.contains(&epoch), "an exit is reported when nothing is left");
                 prop_assert!(self.agent.marked.contains(&(vm, epoch)), "the epoch is used up first");
                 self.exit_reported.insert(epoch);
                 let report = statemachine::command::ReportId {
                     host,
                     boot: boot(self.incarnation),
-                    counter: 1_000 + self.agent.site.now().head.seq.0,
+                    counter: 1_000 + self.agent.site.current_fold().head.seq.0,
                 };
                 let command =
                     Command::ReportVmExited { report, vm, epoch, reason: ended.reason, detail: String::new() };
                 // The report may be rejected as stale, if the log has moved on.
                 let _ = self.agent.site.try_command(Actor::Host(host), command);
             }
-            Action::Forget { vm, epoch } => {
+            Action::CleanUp { vm, epoch } => {
                 prop_assert!(!self.processes.contains(&epoch));
                 self.agent.guests.remove(&vm);
             }
             Action::CancelShutdown { vm } => self.agent.guests.get_mut(&vm).expect("a guest").cancel_shutdown(),
             Action::Report { .. } => {}
             // This test has no migrations or device changes.
-            Action::Receive { .. }
-            | Action::Send { .. }
+            Action::ReceiveMigration { .. }
+            | Action::SendMigration { .. }
             | Action::Plug { .. }
             | Action::Unplug { .. }
             | Action::Resize { .. }
@@ -171,7 +171,10 @@ impl World {
                 unreachable!("this test never requests that")
             }
             // This test has no suspends either.
-            Action::Suspend { .. } | Action::Resume { .. } | Action::Feed { .. } | Action::Discard { .. } => {
+            Action::Suspend { .. }
+            | Action::Resume { .. }
+            | Action::LoadStateFile { .. }
+            | Action::DeleteStateFile { .. } => {
                 unreachable!("this test never requests that")
             }
         }
@@ -197,9 +200,9 @@ impl World {
                 let mode = if off { StopMode::PowerOff } else { StopMode::Shutdown };
                 let vm = self.vm;
                 let _ = self.agent.site.try_command(Actor::Root(there), Command::VmStop { vm, mode });
-                let permit = self.agent.site.now().state.vms.get(&vm).and_then(|vm| vm.permit);
+                let permit = self.agent.site.current_fold().state.vms.get(&vm).and_then(|vm| vm.permit);
                 if let Some(permit) = permit.filter(|permit| permit.host == there) {
-                    self.agent.site.exited(vm, permit.epoch, there);
+                    self.agent.site.report_exit(vm, permit.epoch, there);
                 }
             }
             ModelAction::CatchUp => self.agent.catch_up(),
@@ -221,7 +224,7 @@ impl World {
                     let ended = GuestExit { reason: ExitReason::GuestFault, detail: String::new() };
                     let guest = self.agent.guests.get_mut(&self.vm).expect("every process is known");
                     prop_assert_eq!(guest.epoch, epoch);
-                    guest.phase = Phase::Gone(ended);
+                    guest.phase = Phase::Exited(ended);
                 }
             }
             ModelAction::Restart => self.restart(),
@@ -235,7 +238,7 @@ impl World {
         }
         // R1, as far as this host can violate it: every process here has the permit in the log.
         prop_assert!(self.processes.len() <= 1);
-        let site = self.agent.site.now();
+        let site = self.agent.site.current_fold();
         let permit = site.state.vms.get(&self.vm).and_then(|vm| vm.permit);
         for epoch in &self.processes {
             prop_assert!(permit.is_some_and(|permit| permit.epoch == *epoch), "epoch {epoch} runs under {permit:?}");
@@ -245,7 +248,7 @@ impl World {
 
     fn grant(&mut self) {
         self.agent.receive_grant();
-        let fold = self.agent.site.now();
+        let fold = self.agent.site.current_fold();
         let permits = fold.state.permits_on(self.agent.host());
         let mine = permits.filter(|(_, _, permit)| permit.boot == boot(self.incarnation));
         self.agent.grant.as_mut().unwrap().epochs = mine.map(|(_, _, permit)| permit.epoch).collect();
@@ -259,7 +262,7 @@ impl World {
 
 fn gone(permit: Permit, reason: ExitReason) -> Guest {
     let mut guest = Guest::launching(permit.epoch, permit.release);
-    guest.phase = Phase::Gone(GuestExit { reason, detail: String::new() });
+    guest.phase = Phase::Exited(GuestExit { reason, detail: String::new() });
     guest
 }
 

@@ -9,17 +9,17 @@ use statemachine::state::{ReleaseClass, Vm};
 use super::guest::{Guest, Phase, VmmCommand};
 use super::{Action, GuestReport, PlanInput};
 
-pub(super) fn next_step(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest) -> Option<Action> {
+pub(super) fn next_step(input: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &Guest) -> Option<Action> {
     let (epoch, has_lease) = (guest.epoch, guest.release == ReleaseClass::Lease);
     // A lease cannot be disarmed, so it is reported even if the definition has changed again.
     let class = if has_lease { ReleaseClass::Lease } else { stored_vm.spec.release_class() };
     let is_alive = matches!(guest.phase, Phase::Alive { .. });
-    if !is_alive || !stored_vm.permit?.can_change_to(class) || !view.fold.state.can_change_permit(vm) {
+    if !is_alive || !stored_vm.permit?.can_change_to(class) || !input.fold.state.can_change_permit(vm) {
         return None;
     }
     if class == ReleaseClass::Lease && !has_lease {
-        let order = VmmCommand::ArmLease { deadline: view.new_deadline(guest)? };
-        return Some(Action::Order { vm, epoch, order, desired_at: stored_vm.desired_at });
+        let command = VmmCommand::ArmLease { deadline: input.new_deadline(guest)? };
+        return Some(Action::SendCommand { vm, epoch, command, desired_at: stored_vm.desired_at });
     }
-    Some(Action::Report { vm, epoch, news: GuestReport::ReleaseClass(class) })
+    Some(Action::Report { vm, epoch, report: GuestReport::ReleaseClass(class) })
 }

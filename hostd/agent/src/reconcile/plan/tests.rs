@@ -40,7 +40,7 @@ struct Agent {
 impl Agent {
     fn new() -> Agent {
         let site = Site::with_hosts(2);
-        let fold = site.now();
+        let fold = site.current_fold();
         let (guests, marked, suspended) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let going_down = BTreeSet::new();
         let now = Boottime::from_ms(1_000);
@@ -58,22 +58,22 @@ impl Agent {
             fold: &self.fold,
             grant: self.grant.as_ref(),
             guests: &self.guests,
-            marked: &self.marked,
-            suspended: &self.suspended,
-            going_down: &self.going_down,
-            is_watched: self.is_watched,
+            used_epochs: &self.marked,
+            state_files: &self.suspended,
+            vms_to_shut_down: &self.going_down,
+            is_watchdog_ready: self.is_watched,
             now: self.now,
-            stop: StopTimers::default(),
+            stop_timers: StopTimers::default(),
         })
     }
 
     fn catch_up(&mut self) {
-        self.fold = self.site.now();
+        self.fold = self.site.current_fold();
     }
 
     /// Receives the grant that the leader would issue from the site's state, for a heartbeat sent now.
     fn receive_grant(&mut self) {
-        let fold = self.site.now();
+        let fold = self.site.current_fold();
         self.grant = Some(ConfirmedGrant {
             deadline: self.now.plus_ms(12_000),
             applied: fold.head.seq,
@@ -99,19 +99,19 @@ impl Agent {
     }
 
     fn orders(&self) -> Vec<VmmCommand> {
-        let order = |action| match action {
-            Action::Order { order, .. } => Some(order),
+        let command = |action| match action {
+            Action::SendCommand { command, .. } => Some(command),
             _ => None,
         };
-        self.plan().into_iter().filter_map(order).collect()
+        self.plan().into_iter().filter_map(command).collect()
     }
 
     fn execute_orders(&mut self) -> Vec<VmmCommand> {
         let mut done = Vec::new();
         for action in self.plan() {
-            if let Action::Order { vm, order, desired_at, .. } = action {
-                self.guests.get_mut(&vm).unwrap().note(order, desired_at, self.now);
-                done.push(order);
+            if let Action::SendCommand { vm, command, desired_at, .. } = action {
+                self.guests.get_mut(&vm).unwrap().record_command(command, desired_at, self.now);
+                done.push(command);
             }
         }
         done
@@ -145,7 +145,7 @@ fn a_host_that_lags_behind_its_grant_starts_nothing() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.vm_started_here(ReleaseClass::Operator);
     agent.catch_up();
-    agent.site.exited(vm, epoch, agent.host());
+    agent.site.report_exit(vm, epoch, agent.host());
     agent.site.start(vm, agent.site.hosts[0]);
     agent.receive_grant();
     assert_eq!(agent.plan(), []);
@@ -161,7 +161,7 @@ fn a_marked_epoch_is_inspected_and_never_started() {
     agent.catch_up();
     assert_eq!(agent.plan(), [], "this may be the state of an old snapshot");
     agent.receive_grant();
-    let [Action::LookInto { vm: inspected, permit }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
+    let [Action::Inspect { vm: inspected, permit }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
     assert_eq!((inspected, permit.epoch), (vm, epoch));
 }
 
@@ -189,12 +189,12 @@ fn a_permit_of_an_earlier_incarnation_is_left_alone() {
         fold: &agent.fold,
         grant: agent.grant.as_ref(),
         guests: &agent.guests,
-        marked: &agent.marked,
-        suspended: &agent.suspended,
-        going_down: &BTreeSet::new(),
-        is_watched: true,
+        used_epochs: &agent.marked,
+        state_files: &agent.suspended,
+        vms_to_shut_down: &BTreeSet::new(),
+        is_watchdog_ready: true,
         now: agent.now,
-        stop: StopTimers::default(),
+        stop_timers: StopTimers::default(),
     };
     assert_eq!(plan(&view), []);
 }
@@ -203,10 +203,10 @@ fn a_permit_of_an_earlier_incarnation_is_left_alone() {
 fn a_vm_that_is_stopped_before_it_was_started_is_renounced() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.vm_started_here(ReleaseClass::Operator);
-    agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
+    agent.site.run_as_root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
     agent.receive_grant();
-    let [Action::Renounce { permit, .. }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
+    let [Action::ReleaseUnusedPermit { permit, .. }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
     assert_eq!(permit.epoch, epoch);
 }
 
@@ -221,11 +221,11 @@ fn only_lease_guests_are_confirmed_and_only_with_a_later_deadline() {
     agent.running(ReleaseClass::Lease);
     agent.receive_grant();
     let deadline = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.execute_orders(), [VmmCommand::Confirm { deadline }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::RenewLease { deadline }]);
     assert_eq!(agent.orders(), []);
     agent.now = agent.now.plus_ms(1_000);
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [VmmCommand::Confirm { deadline: deadline.plus_ms(1_000) }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::RenewLease { deadline: deadline.plus_ms(1_000) }]);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_paused_guest_whose_epoch_was_released_is_ended_not_confirmed() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Lease);
     agent.guests.get_mut(&vm).unwrap().phase = Phase::Alive { status: GuestStatus::PausedLease, quiesced: true };
-    agent.site.exited(vm, epoch, agent.host());
+    agent.site.report_exit(vm, epoch, agent.host());
     agent.receive_grant();
     assert_eq!(agent.orders(), [], "this host has not applied the release yet");
     agent.catch_up();
@@ -246,7 +246,7 @@ fn a_paused_guest_whose_epoch_was_released_is_ended_not_confirmed() {
 fn a_guest_is_not_judged_by_a_state_from_before_its_permit() {
     // hostd restarted from a snapshot that is older than the permit.
     let mut agent = Agent::new();
-    let before = agent.site.now();
+    let before = agent.site.current_fold();
     agent.running(ReleaseClass::Operator);
     agent.fold = before;
     assert_eq!(agent.plan(), []);
@@ -257,16 +257,16 @@ fn a_gone_guest_is_reported_until_the_log_knows_and_then_forgotten() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let ended = GuestExit { reason: ExitReason::GuestPoweredOff, detail: String::new() };
-    agent.guests.get_mut(&vm).unwrap().phase = Phase::Gone(ended.clone());
+    agent.guests.get_mut(&vm).unwrap().phase = Phase::Exited(ended.clone());
     agent.receive_grant();
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Exited(ended) }]);
-    agent.site.exited(vm, epoch, agent.host());
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, report: GuestReport::Exited(ended) }]);
+    agent.site.report_exit(vm, epoch, agent.host());
     agent.catch_up();
-    assert_eq!(agent.plan(), [Action::Forget { vm, epoch }]);
+    assert_eq!(agent.plan(), [Action::CleanUp { vm, epoch }]);
     let next = agent.site.start(vm, agent.host());
     agent.catch_up();
     agent.receive_grant();
-    assert_eq!(agent.plan(), [Action::Forget { vm, epoch }], "the old process goes first");
+    assert_eq!(agent.plan(), [Action::CleanUp { vm, epoch }], "the old process goes first");
     agent.guests.clear();
     assert_eq!(agent.starts(), [next]);
 }
@@ -275,10 +275,10 @@ fn a_gone_guest_is_reported_until_the_log_knows_and_then_forgotten() {
 fn a_power_off_does_not_wait_for_a_shutdown_in_progress() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
-    agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
+    agent.site.run_as_root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
     assert_eq!(agent.execute_orders(), [VmmCommand::PowerButton]);
-    agent.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
+    agent.site.run_as_root(Command::VmStop { vm, mode: StopMode::PowerOff });
     agent.catch_up();
     assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
 }
@@ -287,12 +287,12 @@ fn a_power_off_does_not_wait_for_a_shutdown_in_progress() {
 fn a_reset_is_done_once() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
-    let id = agent.site.root(Command::VmReset { vm }).seq;
+    let id = agent.site.run_as_root(Command::VmReset { vm }).seq;
     agent.catch_up();
     assert_eq!(agent.execute_orders(), [VmmCommand::Reset { id }]);
     assert_eq!(agent.orders(), []);
     // A later epoch does not inherit the reset.
-    agent.site.exited(vm, epoch, agent.host());
+    agent.site.report_exit(vm, epoch, agent.host());
     let next = agent.site.start(vm, agent.host());
     agent.guests.insert(vm, Guest::launching(next, ReleaseClass::Operator));
     agent.catch_up();
@@ -303,10 +303,10 @@ fn a_reset_is_done_once() {
 fn a_changed_status_is_reported_but_an_adopted_guest_is_not_reported_as_starting() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, report: GuestReport::Status(GuestStatus::Up) }]);
     let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
     let command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
-    agent.site.must(Actor::Host(agent.host()), command);
+    agent.site.expect_accepted(Actor::Host(agent.host()), command);
     agent.catch_up();
     assert_eq!(agent.plan(), []);
     agent.guests.insert(vm, Guest::launching(epoch, ReleaseClass::Operator));
@@ -319,15 +319,15 @@ fn guest_facts_are_reported_until_logged() {
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
     let command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
-    agent.site.must(Actor::Host(agent.host()), command);
+    agent.site.expect_accepted(Actor::Host(agent.host()), command);
     let facts = Arc::new(GuestFacts { hostname: Some("web".to_owned()), ..GuestFacts::default() });
     if let Some(guest) = agent.guests.get_mut(&vm) {
         guest.facts = Some(facts.clone());
     }
     agent.catch_up();
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Facts(facts.clone()) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, report: GuestReport::Facts(facts.clone()) }]);
     let report = statemachine::command::ReportId { counter: 1_001, ..report };
-    agent.site.must(Actor::Host(agent.host()), Command::ReportVmGuest { report, vm, epoch, facts });
+    agent.site.expect_accepted(Actor::Host(agent.host()), Command::ReportVmGuest { report, vm, epoch, facts });
     agent.catch_up();
     assert_eq!(agent.plan(), []);
 }
@@ -339,7 +339,7 @@ fn a_guest_that_goes_down_with_its_host_gets_its_power_button_first() {
     assert_eq!(agent.orders(), []);
     agent.going_down.insert(vm);
     assert_eq!(agent.execute_orders(), [VmmCommand::PowerButton]);
-    agent.now = agent.now.plus_ms(StopTimers::default().power_off_ms);
+    agent.now = agent.now.plus_ms(StopTimers::default().power_off_after_ms);
     assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff], "the guest ignored the power button");
 }
 
@@ -350,15 +350,15 @@ fn a_permit_that_comes_too_late_starts_nothing_on_a_host_that_shuts_down() {
     agent.catch_up();
     agent.receive_grant();
     agent.going_down.insert(vm);
-    assert!(matches!(agent.plan()[..], [Action::Renounce { .. }]), "{:?}", agent.plan());
+    assert!(matches!(agent.plan()[..], [Action::ReleaseUnusedPermit { .. }]), "{:?}", agent.plan());
 }
 
 #[test]
 fn a_guest_that_survived_fencing_is_killed_immediately() {
     let mut agent = Agent::new();
     agent.running(ReleaseClass::Operator);
-    agent.site.duty(Command::HostLost { host: agent.host() });
-    agent.site.root(Command::HostConfirmOff { host: agent.host() });
+    agent.site.run_as_leader(Command::HostLost { host: agent.host() });
+    agent.site.run_as_root(Command::HostConfirmOff { host: agent.host() });
     agent.catch_up();
     assert_eq!(agent.execute_orders(), [VmmCommand::Kill]);
 }

@@ -20,7 +20,7 @@ use vmm_control::Call;
 
 use crate::guest_agent::task::Health;
 use crate::reconcile::AgentHandle;
-use crate::storage::{POLL_INTERVAL, Storage, StorageSubject};
+use crate::storage::{POLL_INTERVAL, Storage, WorkKey};
 use crate::text;
 use crate::vmm_client::raw_stream;
 
@@ -40,10 +40,12 @@ impl Storage {
 }
 
 pub(in crate::storage) fn start_due(storage: &Arc<Storage>, state: &State) {
-    for (&vm, drill) in state.drills.iter().filter(|(_, drill)| drill.reporter(state) == Some(storage.log.host())) {
-        if drill.guest.is_none_or(|guest| storage.agent.control_socket(guest).is_some()) {
+    for (&vm, drill) in state.drills.iter().filter(|(_, drill)| drill.reporting_host(state) == Some(storage.log.host()))
+    {
+        if drill.temporary_vm.is_none_or(|guest| storage.agent.control_socket(guest).is_some()) {
             let drill = drill.clone();
-            storage.start(vec![StorageSubject::Drill(drill.id)], move |storage| DrillStep { storage, vm, drill }.run());
+            storage
+                .spawn_exclusive(vec![WorkKey::Drill(drill.id)], move |storage| DrillStep { storage, vm, drill }.run());
         }
     }
 }
@@ -57,7 +59,7 @@ struct DrillStep<'a> {
 
 impl DrillStep<'_> {
     fn run(&self) {
-        let report = self.check().and_then(|()| match self.drill.guest {
+        let report = self.ensure_current().and_then(|()| match self.drill.temporary_vm {
             None => self.read_definition(),
             Some(guest) => self.check_guest(guest).map(|report| (report, false)),
         });
@@ -69,10 +71,10 @@ impl DrillStep<'_> {
                 let _ = self.report(&DrillReport::Ended { failure, has_screenshot: false }, false);
             }
         }
-        self.storage.log.pause(POLL_INTERVAL);
+        self.storage.log.sleep_unless_shutdown(POLL_INTERVAL);
     }
 
-    fn check(&self) -> Result {
+    fn ensure_current(&self) -> Result {
         let is_current = self.storage.log.fold().state.drills.get(&self.vm) == Some(&self.drill);
         is_current.ok_or(Error::Interrupted)
     }
@@ -81,8 +83,8 @@ impl DrillStep<'_> {
         let (log, vm, drill) = (&self.storage.log, self.vm, self.drill.id);
         loop {
             let command = BackupCommand::DrillReport { host: log.host(), vm, drill, report: report.clone() };
-            match log.wait(log.clone().propose(Command::from(command).encrypted_if(is_encrypted)))? {
-                Err(Error::Interrupted) if log.pause(POLL_INTERVAL) => self.check()?,
+            match log.block_on(log.clone().propose(Command::from(command).encrypted_if(is_encrypted)))? {
+                Err(Error::Interrupted) if log.sleep_unless_shutdown(POLL_INTERVAL) => self.ensure_current()?,
                 result => return result.map(drop),
             }
         }
@@ -95,8 +97,11 @@ impl DrillStep<'_> {
             access: super::access(self.storage, repository)?,
             operation: Operation::Show { backup: backup.clone() },
         };
-        let supervisor =
-            Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress: &|_| self.check(), on_read_complete: &|| Ok(()) };
+        let supervisor = Supervisor {
+            idle_timeout: IDLE_TIMEOUT,
+            on_progress: &|_| self.ensure_current(),
+            on_read_complete: &|| Ok(()),
+        };
         let definition = match backup_worker::run(&request, &supervisor) {
             Ok(Response::Manifest { manifest, .. }) => {
                 let is_encrypted = manifest.definition[backup_protocol::ENCRYPTED_KEY] == true;
@@ -107,14 +112,14 @@ impl DrillStep<'_> {
             Err(WorkerError::Stopped(error)) => return Err(error),
             Err(error) => Err(error.to_string()),
         };
-        let unreadable_error = |why: String| Error::Refused(reasons::backup_unreadable(&repository, &why));
+        let unreadable_error = |why: String| Error::Rejected(reasons::backup_unreadable(&repository, &why));
         definition.map_err(unreadable_error)
     }
 
     fn check_guest(&self, guest: VmId) -> Result<DrillReport> {
         let (log, vm, drill) = (&self.storage.log, self.vm, self.drill.clone());
         let (agent, mut folds) = (self.storage.agent.clone(), log.cluster.watch_fold());
-        let has_passed = log.wait(async move {
+        let has_passed = log.block_on(async move {
             let limit = Duration::from_secs(drill.check.timeout_s.into());
             tokio::select! {
                 result = timeout(limit, wait_for_boot(&agent, guest, &drill.check)) => Ok(result.is_ok()),
@@ -128,7 +133,7 @@ impl DrillStep<'_> {
     fn timeout_message(&self, guest: VmId) -> String {
         let DrillCheck { console_text, timeout_s } = &self.drill.check;
         match (self.storage.log.fold().state.disk_faults.get(&guest), console_text) {
-            (Some(fault), _) => format!("the guest is paused on an error of disk {}: {}", fault.disk, fault.what),
+            (Some(fault), _) => format!("the guest is paused on an error of disk {}: {}", fault.disk, fault.message),
             (None, Some(text)) => reasons::drill_console_timeout(&text, &timeout_s),
             (None, None) => reasons::drill_agent_timeout(&timeout_s),
         }
@@ -138,11 +143,11 @@ impl DrillStep<'_> {
     fn save_screenshot(&self, guest: VmId) -> Option<()> {
         let socket = self.storage.agent.control_socket(guest)?;
         let capture = async move {
-            let (stream, mut png) = (raw_stream(&socket, Call::PictureAttach).await.ok()?, Vec::new());
+            let (stream, mut png) = (raw_stream(&socket, Call::ScreenshotAttach).await.ok()?, Vec::new());
             stream.take(SCREENSHOT_MAX_BYTES).read_to_end(&mut png).await.ok()?;
             png.ends_with(PNG_TRAILER).then_some(png)
         };
-        let png = self.storage.log.wait(async { timeout(SCREENSHOT_TIMEOUT, capture).await.ok()? }).ok()??;
+        let png = self.storage.log.block_on(async { timeout(SCREENSHOT_TIMEOUT, capture).await.ok()? }).ok()??;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(self.storage.screenshot_dir());
         let saved = created.and_then(|()| fs::write(self.storage.drill_screenshot(self.drill.id), png));
         saved.inspect_err(|why| tracing::warn!(vm = %self.vm, "cannot save the screenshot of a drill: {why}")).ok()

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup_protocol::{Access, LedgerEntry, MAINTAINED_PREFIX, Operation, Presence, Response, Slice, Verification};
+use backup_protocol::{
+    Access, LAST_MAINTENANCE_PREFIX, LedgerEntry, Operation, Presence, Response, Slice, Verification,
+};
 use consensus::backup::Catalog;
 use statemachine::State;
 use statemachine::backup::{
@@ -11,14 +13,14 @@ use statemachine::backup::{
 use storage::Error;
 use storage::backup_worker::WorkerError;
 
-use super::task::{Attempt, Result, is_unreachable, unexpected_response};
+use super::task::{BackupAttemptRunner, Result, is_unreachable, unexpected_response};
 use super::{order, retention};
 use crate::text;
 
 /// The maintenance of an append-only repository is daily, and may fail once.
-const OUTSIDE_MAINTENANCE_MAX_AGE_MS: u64 = 49 * 3_600_000;
+const EXTERNAL_MAINTENANCE_MAX_AGE_MS: u64 = 49 * 3_600_000;
 
-impl Attempt<'_> {
+impl BackupAttemptRunner<'_> {
     pub(crate) fn maintain(
         &self,
         state: &State,
@@ -35,7 +37,7 @@ impl Attempt<'_> {
             result = to_maintenance_result(self.verify(state, access, name, scope, &ledger)?);
             has_damage = !result.damaged_backups.is_empty();
             if state.is_append_only(name) {
-                result.error = self.check_outside_maintenance(access, &ledger)?;
+                result.error = self.check_external_maintenance(access, &ledger)?;
             }
         }
         let is_copy_only = work.verify.is_none() && !work.prune;
@@ -47,7 +49,7 @@ impl Attempt<'_> {
             () if state.is_append_only(name) => Ok(()),
             // Retention would count a damaged backup, and could remove the last good one in its place.
             () if has_damage && (work.expire || work.prune) => {
-                Err(Error::Refused("no backup is removed while some are damaged; delete those".to_owned()).into())
+                Err(Error::Rejected("no backup is removed while some are damaged; delete those".to_owned()).into())
             }
             () => self.free_space(state, access, name, work, &mut result),
         };
@@ -61,7 +63,7 @@ impl Attempt<'_> {
         Ok(result)
     }
 
-    pub(crate) fn read_back(&self, access: &Access, option: &BackupTaskOption) -> Result<MaintenanceResult> {
+    pub(crate) fn verify_or_salvage(&self, access: &Access, option: &BackupTaskOption) -> Result<MaintenanceResult> {
         let operation = match option.clone() {
             BackupTaskOption::VerifyBackup { backup } => Operation::VerifyBackup { backup },
             BackupTaskOption::SalvageBackup { backup } => Operation::Salvage { backup },
@@ -85,7 +87,7 @@ impl Attempt<'_> {
         ledger: &[LedgerEntry],
     ) -> Result<Verification> {
         let (expected, site) = (last_backups(state, name), order::site_id(state));
-        let is_maintained_here = state.repositories.get(name).is_none_or(|it| it.maintenance);
+        let is_maintained_here = state.repositories.get(name).is_none_or(|it| it.runs_maintenance);
         let site_entries = || ledger.iter().filter(|it| it.info.label.site == site);
         let newest_by_vm: BTreeMap<_, _> = site_entries()
             .filter(|it| it.is_present() && it.salvaged_from.is_none())
@@ -98,7 +100,7 @@ impl Attempt<'_> {
                 Operation::Check { backups: expected.keys().copied().chain(damaged).chain(copies).cloned().collect() }
             }
             VerifyScope::All => Operation::Verify { slice: Slice { index: 0, count: 1 } },
-            VerifyScope::Slice(index) => Operation::Verify { slice: Slice { index, count: Repository::SLICES } },
+            VerifyScope::Slice(index) => Operation::Verify { slice: Slice { index, count: Repository::VERIFY_SLICES } },
         };
         let Response::Verified(mut verification) = self.call(access, operation)? else {
             return Err(unexpected_response());
@@ -118,9 +120,9 @@ impl Attempt<'_> {
         let present: BTreeSet<_> = ledger.iter().filter(|it| it.is_present()).map(|it| &it.info.id).collect();
         for (id, (subject, name, at_ms)) in last_backups(&current_fold.state, name) {
             // A restored log can name a backup that its site has since replaced.
-            let is_replaced = newest_by_vm.get(&subject).is_some_and(|it| it.order_ms() >= at_ms);
+            let is_replaced = newest_by_vm.get(&subject).is_some_and(|it| it.sort_time_ms() >= at_ms);
             if expected.contains_key(id) && !present.contains(id) && !is_replaced {
-                lost.insert(id.clone(), format!("{} {name}", backup_protocol::noun_of(&subject)));
+                lost.insert(id.clone(), format!("{} {name}", backup_protocol::subject_kind_name(&subject)));
             }
         }
         lost.retain(|id, _| !verification.damaged_backups.contains(id));
@@ -132,14 +134,15 @@ impl Attempt<'_> {
     }
 
     /// Returns an error if the locks of an append-only repository are not being extended.
-    fn check_outside_maintenance(&self, access: &Access, ledger: &[LedgerEntry]) -> Result<Option<String>> {
+    fn check_external_maintenance(&self, access: &Access, ledger: &[LedgerEntry]) -> Result<Option<String>> {
         let Response::SiteFiles(names) = self.call(access, Operation::SiteList)? else {
             return Err(unexpected_response());
         };
-        let last_ms = names.iter().filter_map(|name| name.strip_prefix(MAINTAINED_PREFIX)?.parse::<u64>().ok()).max();
+        let last_ms =
+            names.iter().filter_map(|name| name.strip_prefix(LAST_MAINTENANCE_PREFIX)?.parse::<u64>().ok()).max();
         let since_ms = last_ms.or_else(|| ledger.iter().map(|it| it.info.label.at_ms).min());
         let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
-        Ok(since_ms.filter(|at_ms| now_ms.abs_diff(*at_ms) > OUTSIDE_MAINTENANCE_MAX_AGE_MS).map(|_| {
+        Ok(since_ms.filter(|at_ms| now_ms.abs_diff(*at_ms) > EXTERNAL_MAINTENANCE_MAX_AGE_MS).map(|_| {
             "`quorate backup repository maintain` has not succeeded in the last two days, so the locks are expiring"
                 .to_owned()
         }))
@@ -147,7 +150,7 @@ impl Attempt<'_> {
 
     /// Returns the error that it has reported. A lost source must not block the other steps of the maintenance.
     fn copy(&self, state: &State, target: &Access, job: &CopyJob, is_only_step: bool) -> Result<Option<String>> {
-        let order = retention::of_copy_job(state, job);
+        let order = retention::retention_of_copy_job(state, job);
         let response = super::access(self.storage, &job.source).map_err(WorkerError::from).and_then(|source| {
             self.call(
                 target,
@@ -172,13 +175,13 @@ impl Attempt<'_> {
     fn is_only_writer(&self, state: &State, access: &Access, name: &str) -> Result<bool> {
         // The histories can be compared only after the first upload of a restored site.
         let awaits_upload = state.site_backup_repositories().any(|it| it == name && !state.site_backups.contains(it));
-        if state.is_on_hold() || (awaits_upload && !state.histories.is_empty()) {
+        if state.is_paused_after_restore() || (awaits_upload && !state.timelines.is_empty()) {
             return Ok(false);
         }
         let Response::SiteFiles(names) = self.call(access, Operation::SiteList)? else {
             return Err(unexpected_response());
         };
-        Ok(Catalog::of(&names).conflicts_with(state).is_empty())
+        Ok(Catalog::from_names(&names).conflicting_timelines(state).is_empty())
     }
 
     fn free_space(
@@ -206,7 +209,7 @@ impl Attempt<'_> {
                     retention::retention_of_schedule(current_state, schedule, None)
                 }
                 Some(_) => None,
-                None => current_state.copy_job(name).map(|job| retention::of_copy_job(current_state, job)),
+                None => current_state.copy_job(name).map(|job| retention::retention_of_copy_job(current_state, job)),
             };
             let Some(order) = order else { continue };
             let Response::Expired { backups } = self.call(access, Operation::ApplyRetention(Box::new(order)))? else {

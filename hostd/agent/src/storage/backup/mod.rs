@@ -23,7 +23,7 @@ use statemachine::backup::{RepositoryLocation, RepositorySettings};
 use statemachine::state::DiskFormat;
 use statemachine::storage::{BackupSource, Progress, VolumeId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
-use storage::work::Work;
+use storage::work::JobExecutor;
 use storage::{Error, Result};
 
 pub use self::retention::retention_of_schedule;
@@ -81,19 +81,22 @@ pub async fn run_worker(
 fn access(storage: &Storage, name: &str) -> Result<Access> {
     let mut last_error = String::new();
     for _ in 0..SECRETS_ATTEMPTS {
-        let (fold, removed_error) = (storage.log.fold(), || Error::Refused(format!("repository {name} was removed")));
+        let (fold, removed_error) = (storage.log.fold(), || Error::Rejected(format!("repository {name} was removed")));
         if fold.state.repositories.get(name).is_none() {
             return Err(removed_error());
         }
         let (cluster, repository_name) = (storage.log.cluster.clone(), name.to_owned());
-        match storage.log.wait(async move { secrets::of_repository(&*cluster, &repository_name).await })? {
+        match storage
+            .log
+            .block_on(async move { secrets::fetch_repository_secrets(&*cluster, &repository_name).await })?
+        {
             Ok(secrets) => return storage.access_by_name(&fold.state, name, secrets).ok_or_else(removed_error),
             Err(error) => last_error = error,
         }
-        storage.log.pause(SECRETS_RETRY_DELAY);
+        storage.log.sleep_unless_shutdown(SECRETS_RETRY_DELAY);
     }
     match storage.log.is_current() {
-        true => Err(Error::Refused(format!("cannot get the key of repository {name}: {last_error}"))),
+        true => Err(Error::Rejected(format!("cannot get the key of repository {name}: {last_error}"))),
         false => Err(Error::Interrupted),
     }
 }
@@ -101,14 +104,14 @@ fn access(storage: &Storage, name: &str) -> Result<Access> {
 /// Fills a new volume. With `base`, it is an overlay on that backup of the same disk.
 pub(super) fn restore(
     storage: &Storage,
-    work: &Work<'_>,
+    work: &JobExecutor<'_>,
     volume: VolumeId,
     source: &BackupSource,
     base: Option<&String>,
 ) -> Result {
     let access = access(storage, &source.repository)?;
     let restore_error =
-        |why: String| Error::Refused(format!("cannot restore from repository {}: {why}", source.repository));
+        |why: String| Error::Rejected(format!("cannot restore from repository {}: {why}", source.repository));
     let call = |operation, on_progress: &dyn Fn(Progress) -> Result| {
         let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
         backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| match error {
@@ -119,7 +122,7 @@ pub(super) fn restore(
     let (backup, disk) = (source.backup.clone(), source.disk.to_string());
     let base = base.map(|base| BackupDisk { backup: base.clone(), disk: disk.clone() });
     let measure = Operation::Measure { backup: backup.clone(), disk: disk.clone(), base: base.clone() };
-    let measure = || match call(measure.clone(), &|progress| work.permit.go_on(progress))? {
+    let measure = || match call(measure.clone(), &|progress| work.permit.report_progress(progress))? {
         Response::Measured { data_bytes } => Ok(data_bytes),
         _ => Err(restore_error("the backup worker's response does not fit the request; restart hostd".to_owned())),
     };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use backup_protocol::{
-    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY,
-    Label, Manifest, ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice, WAS_DOWN_KEY,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, InputLayer, KIND_KEY, Label, Manifest,
+    ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice, TIMELINE_KEY, WAS_DOWN_KEY,
 };
 use hostd_api::backup::global_id;
 use hostd_node::guest_documents;
@@ -22,7 +22,7 @@ use crate::storage::Storage;
 const DAY_MS: u64 = 86_400_000;
 const SECTOR_BYTES: u64 = 512;
 
-pub(super) fn of(
+pub(super) fn for_vm(
     storage: &Storage,
     state: &State,
     task: Seq,
@@ -35,7 +35,7 @@ pub(super) fn of(
     let last_backup = last_backup.filter(|_| state.backup_task_options.get(&task) != Some(&BackupTaskOption::FullRead));
     let previous_checkpoint = last_backup.and_then(|last_backup| state.snapshots.get(&(vm, last_backup.checkpoint)));
     let mut saved = saved_vm(state, vm, checkpoint).ok_or(Error::Interrupted)?;
-    open_documents(storage, &mut saved.spec)?;
+    decrypt_documents(storage, &mut saved.spec)?;
     let (mut disks, mut sources) = (Vec::new(), Vec::new());
     for (disk, top) in &checkpoint.volumes {
         let name = state.disks.get(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
@@ -51,9 +51,9 @@ pub(super) fn of(
     let recheck = last_backup
         .filter(|_| schedule.is_some())
         .and_then(|last_backup| daily_recheck(last_backup.at_ms, checkpoint.at_ms));
-    let group = state.backup_group_of(task).filter(|(_, group)| group.cut_ms == Some(checkpoint.at_ms));
+    let group = state.backup_group_of(task).filter(|(_, group)| group.consistency_point_ms == Some(checkpoint.at_ms));
     let provenance = retention::provenance(state, task, schedule.as_deref()).map(|it| Provenance {
-        claim: saved.replica.claim,
+        failover_claim: saved.replica.claim,
         is_standby: is_standby(state, vm),
         group: group.map(|(id, group)| GroupLabel { id: id.0, size: group.members.len() as u32 }),
         ..it
@@ -66,7 +66,7 @@ pub(super) fn of(
         consistency: consistency.to_owned(),
         schedule,
     };
-    let mut definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
+    let mut definition = serde_json::to_value(saved).map_err(|error| Error::Rejected(error.to_string()))?;
     definition[CLUSTER_KEY] = state.vms.get(&vm).map(|it| global_id(state, it.cluster.0)).into();
     definition[PROJECT_KEY] = state.project_of_vm(vm).map(|it| global_id(state, it.0)).into();
     if checkpoint.volumes.values().any(|top| state.has_encrypted_layer(*top)) {
@@ -75,8 +75,8 @@ pub(super) fn of(
     if checkpoint.consistency == Consistency::Crash && state.has_been_down_since(task, vm) {
         definition[WAS_DOWN_KEY] = true.into();
     }
-    if let Some(history) = state.histories.values().next_back() {
-        definition[HISTORY_KEY] = history.to_string().into();
+    if let Some(history) = state.timelines.values().next_back() {
+        definition[TIMELINE_KEY] = history.to_string().into();
     }
     if let Some(provenance) = provenance {
         definition[PROVENANCE_KEY] = serde_json::json!(provenance);
@@ -90,7 +90,7 @@ pub(super) fn of(
 }
 
 /// Reads all data, because no checkpoint identifies the changes. No guest writes to the object meanwhile.
-pub(super) fn of_object(
+pub(super) fn for_object(
     storage: &Storage,
     state: &State,
     task: Seq,
@@ -99,7 +99,7 @@ pub(super) fn of_object(
 ) -> Result<BackupOrder> {
     let mut saved = state.saved_object(object).ok_or(Error::Interrupted)?;
     if let SavedObject::Template { definition, .. } = &mut saved {
-        open_documents(storage, Arc::make_mut(&mut definition.spec))?;
+        decrypt_documents(storage, Arc::make_mut(&mut definition.spec))?;
     }
     let (mut disks, mut sources) = (Vec::new(), Vec::new());
     for (id, disk) in saved.disks() {
@@ -112,22 +112,22 @@ pub(super) fn of_object(
         BackupObject::Disk(_) => BackupKind::Disk,
         BackupObject::Template(_) => BackupKind::Template,
     };
-    let owner = object.owned(state).and_then(|it| state.owner_of(&it));
+    let owner = object.to_owned_object(state).and_then(|it| state.owner_of(&it));
     let mut definition = serde_json::json!({});
     definition[KIND_KEY] = serde_json::json!(kind);
-    definition[OBJECT_KEY] = serde_json::to_value(&saved).map_err(|error| Error::Refused(error.to_string()))?;
+    definition[OBJECT_KEY] = serde_json::to_value(&saved).map_err(|error| Error::Rejected(error.to_string()))?;
     definition[PROJECT_KEY] = owner.map(|it| global_id(state, it.0)).into();
     if saved.disks().iter().filter_map(|(id, _)| state.disks.get(id)?.top).any(|top| state.has_encrypted_layer(top)) {
         definition[ENCRYPTED_KEY] = true.into();
     }
     // The object can change between two attempts that both store a backup, so the seq of the task would not order them.
-    let attempt = state.backup_tasks.get(&task).and_then(|it| it.attempt()).ok_or(Error::Interrupted)?.token;
+    let attempt = state.backup_tasks.get(&task).and_then(|it| it.attempt()).ok_or(Error::Interrupted)?.attempt_id;
     definition[PROVENANCE_KEY] = serde_json::json!(retention::provenance(state, attempt, schedule.as_deref()));
     let label = Label {
         site: site_id(state),
         vm_id: object.to_string(),
         vm_name: object.name(state).ok_or(Error::Interrupted)?,
-        at_ms: state.backup_tasks.get(&task).ok_or(Error::Interrupted)?.ordered_ms,
+        at_ms: state.backup_tasks.get(&task).ok_or(Error::Interrupted)?.requested_ms,
         consistency: "stopped".to_owned(),
         schedule,
     };
@@ -135,12 +135,13 @@ pub(super) fn of_object(
 }
 
 /// The repository encrypts the definition with its own key, which a site that restores it has.
-fn open_documents(storage: &Storage, spec: &mut VmSpec) -> Result {
+fn decrypt_documents(storage: &Storage, spec: &mut VmSpec) -> Result {
     if spec.has_sealed_documents() {
         let (cluster, sealed) = (storage.log.cluster.clone(), spec.clone());
-        let opened = storage.log.wait(async move { guest_documents::opened_for_backup(&*cluster, sealed).await })?;
+        let opened =
+            storage.log.block_on(async move { guest_documents::decrypted_spec_for_backup(&*cluster, sealed).await })?;
         *spec =
-            opened.map_err(|why| if storage.log.is_current() { Error::Refused(why) } else { Error::Interrupted })?;
+            opened.map_err(|why| if storage.log.is_current() { Error::Rejected(why) } else { Error::Interrupted })?;
     }
     Ok(())
 }
@@ -153,24 +154,26 @@ fn input_chain(volumes: &Volumes, state: &State, top: VolumeId) -> Result<Vec<In
 }
 
 fn is_standby(state: &State, vm: VmId) -> bool {
-    state.replicas.get(&vm).is_some_and(|it| it.is_following())
+    state.replicas.get(&vm).is_some_and(|it| it.is_standby_side())
 }
 
 /// The first backup of a day compares that day's slice of the unchanged parts with the disk.
 fn daily_recheck(last_ms: u64, now_ms: u64) -> Option<Slice> {
-    let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / DAY_MS) as u32), Repository::SLICES);
+    let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / DAY_MS) as u32), Repository::VERIFY_SLICES);
     // The order shifts with each round, or a backup on every second day would never check half of the slices.
     (day != last_day).then_some(Slice { index: (day + day / count) % count, count })
 }
 
 /// qemu-img reports the missing end of a truncated base image as zeros, which would be stored as a good backup.
 fn check_raw_sizes(state: &State, top: VolumeId, chain: &[InputLayer]) -> Result {
-    for ((_, volume), layer) in state.chain(top).into_iter().flatten().zip(chain).filter(|(_, layer)| !layer.qcow2) {
-        let file = layer.path.metadata().at("read", &layer.path)?;
+    for ((_, volume), layer) in
+        state.backing_chain(top).into_iter().flatten().zip(chain).filter(|(_, layer)| !layer.qcow2)
+    {
+        let file = layer.path.metadata().io_context("read", &layer.path)?;
         if file.is_file() && file.len().next_multiple_of(SECTOR_BYTES) < volume.bytes {
             let disk = state.disks.get(&volume.disk).map_or("", |disk| &disk.name);
             let (path, length, expected) = (layer.path.display(), file.len(), volume.bytes);
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "disk {disk} is damaged: {path} has {length} of its {expected} bytes; restore it from an earlier backup"
             )));
         }
@@ -186,19 +189,19 @@ pub(super) fn site_id(state: &State) -> String {
 /// for UEFI variables, of which each checkpoint has a copy.
 fn changed_layers(state: &State, disk: DiskId, top: VolumeId, previous: Option<&Snapshot>) -> Option<usize> {
     let base = previous?.volumes.get(&disk)?;
-    state.chain(top)?.iter().position(|(volume, _)| volume == base)
+    state.backing_chain(top)?.iter().position(|(volume, _)| volume == base)
 }
 
 fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
     let (vm, mut spec) = (state.vms.get(&id)?, VmSpec::clone(&checkpoint.spec));
-    (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(id)), spec.smbios.serial_of(id));
-    spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(id)));
+    (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.effective_uuid(id)), spec.smbios.effective_serial(id));
+    spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.effective_mac(id)));
     // The setting may have changed while the checkpoint was created.
     for disk in spec.disks.iter_mut().filter(|disk| !disk.read_only && !disk.shareable) {
-        disk.no_backup = DiskId::of_path(&disk.path).is_none_or(|it| !checkpoint.volumes.contains_key(&it));
+        disk.no_backup = DiskId::from_path(&disk.path).is_none_or(|it| !checkpoint.volumes.contains_key(&it));
     }
     let disk = |(disk, top): (&DiskId, &VolumeId)| {
-        let (volume, allocation) = (state.volumes.get(top)?, state.chain(*top)?.last()?.1.allocation);
+        let (volume, allocation) = (state.volumes.get(top)?, state.backing_chain(*top)?.last()?.1.allocation);
         let name = state.disks.get(disk).map(|it| it.name.clone());
         Some((
             *disk,
@@ -211,7 +214,7 @@ fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
             },
         ))
     };
-    let replica = state.replicas.get(&id).filter(|it| !it.is_following());
+    let replica = state.replicas.get(&id).filter(|it| !it.is_standby_side());
     let replica = replica.map(|it| SavedReplica { claim: it.claim.number, networks: it.settings.networks.clone() });
     Some(SavedVm {
         replica: replica.unwrap_or_default(),

@@ -7,7 +7,7 @@ use statemachine::backup::{self, BackupSchedule, BackupTiming};
 use statemachine::command::Command;
 
 pub(in crate::storage) fn due(state: &State, now_ms: u64) -> Vec<Command> {
-    backup::due(state, now_ms, &|schedule| last_daily_ms(schedule, now_ms))
+    backup::due_commands(state, now_ms, &|schedule| last_daily_ms(schedule, now_ms))
 }
 
 /// A leader that lacks the schedule's time zone uses UTC, because a backup at another hour is better than none.

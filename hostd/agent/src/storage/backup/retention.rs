@@ -4,7 +4,7 @@ use backup_protocol::{Provenance, Retention, RetentionOrder};
 use hostd_api::backup::global_id;
 use statemachine::backup::{BackupRetention, CopyJob};
 use statemachine::project::OwnedObject;
-use statemachine::state::history::history_at;
+use statemachine::state::history::timeline_at;
 use statemachine::{Seq, State};
 
 use super::order::site_id;
@@ -14,7 +14,7 @@ fn to_retention(BackupRetention { last, daily, weekly, monthly, yearly }: Backup
 }
 
 fn order(state: &State, schedule: Option<&str>, retention: Retention) -> RetentionOrder {
-    let later_histories = state.histories.iter().map(|(first, id)| (first.0, id.to_string()));
+    let later_timelines = state.timelines.iter().map(|(first, id)| (first.0, id.to_string()));
     // A deleted schedule of another owner may have left backups under the same name.
     let owner = schedule.and_then(|name| state.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())));
     RetentionOrder {
@@ -22,7 +22,7 @@ fn order(state: &State, schedule: Option<&str>, retention: Retention) -> Retenti
         schedule: schedule.map(str::to_owned),
         project: owner.map(|owner| global_id(state, owner.0)),
         retention,
-        histories: [(0, site_id(state))].into_iter().chain(later_histories).collect(),
+        timelines: [(0, site_id(state))].into_iter().chain(later_timelines).collect(),
         is_preview: false,
     }
 }
@@ -33,21 +33,21 @@ pub fn retention_of_schedule(state: &State, name: &str, keep: Option<BackupReten
     Some(order(state, Some(name), to_retention(keep.unwrap_or(schedule.keep), &schedule.zone)))
 }
 
-pub(super) fn of_copy_job(state: &State, job: &CopyJob) -> RetentionOrder {
+pub(super) fn retention_of_copy_job(state: &State, job: &CopyJob) -> RetentionOrder {
     order(state, None, to_retention(job.keep, &job.zone))
 }
 
 /// For a backup without a failover claim. `None` if the site is not initialized.
 pub(super) fn provenance(state: &State, task: Seq, schedule: Option<&str>) -> Option<Provenance> {
     let site = state.site.as_ref()?;
-    let histories: Vec<_> = state.histories.iter().map(|(first, id)| (*first, *id)).collect();
+    let timelines: Vec<_> = state.timelines.iter().map(|(first, id)| (*first, *id)).collect();
     Some(Provenance {
-        history: history_at(site.id, &histories, task).to_string(),
+        timeline_id: timeline_at(site.id, &timelines, task).to_string(),
         generation: site.generation,
         seq: task.0,
-        claim: 0,
+        failover_claim: 0,
         is_standby: false,
-        follows_ms: None,
+        min_sort_time_ms: None,
         group: None,
         retention: schedule.and_then(|name| state.backup_schedules.get(name)).map(|it| to_retention(it.keep, &it.zone)),
     })

@@ -27,15 +27,23 @@ pub(super) type Result<T> = std::result::Result<T, WorkerError>;
 /// Whether the task is assigned to this host, and the reachability of its domains is known.
 pub(in crate::storage) fn is_due(storage: &Storage, state: &State, task: &BackupTask) -> bool {
     let Some(attempt) = task.attempt().filter(|attempt| attempt.host == storage.log.host()) else { return false };
-    attempt.volumes.iter().filter_map(|id| state.volumes.get(id)).all(|it| storage.has_tried(state, it.domain))
+    attempt.volumes.iter().filter_map(|id| state.volumes.get(id)).all(|it| storage.has_probed(state, it.domain))
 }
 
 /// A restarted hostd repeats its attempt under the same token. The worker then skips the data that is already stored.
-pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
+pub(in crate::storage) fn run(storage: &Storage, task_id: Seq) {
     let fold = storage.log.fold();
-    let Some(task) = fold.state.backup_tasks.get(&id).filter(|task| is_due(storage, &fold.state, task)) else { return };
-    let Some(token) = task.attempt().map(|attempt| attempt.token) else { return };
-    let attempt = Attempt { storage, id, token, began: Instant::now(), reported_at: Cell::new(Instant::now()) };
+    let Some(task) = fold.state.backup_tasks.get(&task_id).filter(|task| is_due(storage, &fold.state, task)) else {
+        return;
+    };
+    let Some(attempt_id) = task.attempt().map(|attempt| attempt.attempt_id) else { return };
+    let attempt = BackupAttemptRunner {
+        storage,
+        task_id,
+        attempt_id,
+        started_at: Instant::now(),
+        reported_at: Cell::new(Instant::now()),
+    };
     let host = fold.state.hosts.get(&storage.log.host()).map_or("", |host| &host.name);
     let detail = |error: &WorkerError| text::detail(&statemachine::reasons::failed_on_host(&host, error));
     let report = match attempt.execute(&fold.state, task) {
@@ -44,19 +52,23 @@ pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
             BackupReport::Interrupted(detail(&error))
         }
         Err(error) if may_succeed_elsewhere(&fold.state, task, &error) => {
-            tracing::warn!(task = %id, repository = task.repository, "passing the backup task to another host: {error}");
+            tracing::warn!(task = %task_id, repository = task.repository, "passing the backup task to another host: {error}");
             BackupReport::Interrupted(detail(&error))
         }
         Err(error) => {
-            tracing::warn!(task = %id, repository = task.repository, "backup task failed: {error}");
+            tracing::warn!(task = %task_id, repository = task.repository, "backup task failed: {error}");
             BackupReport::Ended(BackupOutcome::Failed(detail(&error)))
         }
     };
     let is_assigned = || {
         let fold = storage.log.fold();
-        fold.state.backup_tasks.get(&id).and_then(BackupTask::attempt).is_some_and(|it| it.token == token)
+        fold.state
+            .backup_tasks
+            .get(&task_id)
+            .and_then(BackupTask::attempt)
+            .is_some_and(|it| it.attempt_id == attempt_id)
     };
-    while is_assigned() && attempt.report(report.clone()).is_err() && storage.log.pause(RETRY_DELAY) {}
+    while is_assigned() && attempt.report(report.clone()).is_err() && storage.log.sleep_unless_shutdown(RETRY_DELAY) {}
 }
 
 pub(super) fn is_unreachable(error: &WorkerError) -> bool {
@@ -75,44 +87,46 @@ fn may_succeed_elsewhere(state: &State, task: &BackupTask, error: &WorkerError) 
         && retries < state.hosts.len().min(OTHER_HOSTS_MAX)
 }
 
-pub(super) struct Attempt<'a> {
+pub(super) struct BackupAttemptRunner<'a> {
     pub storage: &'a Storage,
-    id: Seq,
-    token: Seq,
-    began: Instant,
+    task_id: Seq,
+    attempt_id: Seq,
+    started_at: Instant,
     reported_at: Cell<Instant>,
 }
 
-impl Attempt<'_> {
+impl BackupAttemptRunner<'_> {
     fn command(&self, report: BackupReport) -> Command {
-        BackupCommand::Report { host: self.storage.log.host(), task: self.id, token: self.token, report }.into()
+        BackupCommand::Report { host: self.storage.log.host(), task: self.task_id, attempt_id: self.attempt_id, report }
+            .into()
     }
 
     fn report(&self, report: BackupReport) -> storage::Result {
-        self.storage.log.wait(self.storage.log.clone().propose(self.command(report)))?.map(drop)
+        self.storage.log.block_on(self.storage.log.clone().propose(self.command(report)))?.map(drop)
     }
 
-    fn check(&self) -> storage::Result {
+    fn ensure_current(&self) -> storage::Result {
         let log = &self.storage.log;
-        let is_valid = log.has_lease() && log.fold().state.valid_backup_attempt(self.id, self.token).is_some();
+        let is_valid =
+            log.has_lease() && log.fold().state.valid_backup_attempt(self.task_id, self.attempt_id).is_some();
         is_valid.then_some(()).ok_or(Error::Interrupted)
     }
 
     fn on_progress(&self, progress: Progress) -> storage::Result {
         let log = &self.storage.log;
-        let interval = (self.began.elapsed() / 10).clamp(PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX);
+        let interval = (self.started_at.elapsed() / 10).clamp(PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX);
         if progress.total_bytes > 0 && self.reported_at.get().elapsed() >= interval {
             self.reported_at.set(Instant::now());
             log.runtime.spawn(log.clone().propose(self.command(BackupReport::Progress(progress))));
         }
-        self.check()
+        self.ensure_current()
     }
 
     fn submit_until_accepted(&self, command: Command) -> storage::Result {
         let log = &self.storage.log;
-        while log.wait(log.clone().propose(command.clone())).and_then(|result| result.map(drop)).is_err() {
-            log.pause(RETRY_DELAY);
-            self.check()?;
+        while log.block_on(log.clone().propose(command.clone())).and_then(|result| result.map(drop)).is_err() {
+            log.sleep_unless_shutdown(RETRY_DELAY);
+            self.ensure_current()?;
         }
         Ok(())
     }
@@ -123,8 +137,8 @@ impl Attempt<'_> {
     }
 
     pub(crate) fn report_copy(&self, backups: u32, error: Option<String>) -> storage::Result {
-        let (host, task, token) = (self.storage.log.host(), self.id, self.token);
-        self.submit_until_accepted(BackupCommand::CopyReport { host, task, token, backups, error }.into())
+        let (host, task, attempt_id) = (self.storage.log.host(), self.task_id, self.attempt_id);
+        self.submit_until_accepted(BackupCommand::CopyReport { host, task, attempt_id, backups, error }.into())
     }
 
     pub(crate) fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
@@ -135,20 +149,20 @@ impl Attempt<'_> {
         };
         let response = backup_worker::run(&Request { access: access.clone(), operation }, &supervisor);
         // An error is expected if the volumes changed, and another attempt will succeed.
-        response.map_err(|error| self.check().err().map_or(error, WorkerError::from))
+        response.map_err(|error| self.ensure_current().err().map_or(error, WorkerError::from))
     }
 
     fn execute(&self, state: &State, task: &BackupTask) -> Result<BackupOutcome> {
-        state.valid_backup_attempt(self.id, self.token).ok_or(Error::Interrupted)?;
+        state.valid_backup_attempt(self.task_id, self.attempt_id).ok_or(Error::Interrupted)?;
         let access = access(self.storage, &task.repository)?;
         match &task.work {
             BackupWork::Backup { schedule, .. } | BackupWork::ObjectBackup { schedule, .. } => {
                 let (storage, schedule) = (self.storage, schedule.clone());
                 let order = match task.work.vm() {
-                    Some(vm) => order::of(storage, state, self.id, vm, &task.repository, schedule)?,
+                    Some(vm) => order::for_vm(storage, state, self.task_id, vm, &task.repository, schedule)?,
                     None => {
-                        let object = state.object_of_task(self.id).ok_or(Error::Interrupted)?;
-                        order::of_object(storage, state, self.id, object, schedule)?
+                        let object = state.object_of_task(self.task_id).ok_or(Error::Interrupted)?;
+                        order::for_object(storage, state, self.task_id, object, schedule)?
                     }
                 };
                 let Response::Stored(stored) = self.call(&access, Operation::Backup(Box::new(order)))? else {
@@ -162,8 +176,8 @@ impl Attempt<'_> {
                 }))
             }
             BackupWork::Maintain(maintenance) => {
-                let result = match state.backup_task_options.get(&self.id) {
-                    Some(option) => self.read_back(&access, option),
+                let result = match state.backup_task_options.get(&self.task_id) {
+                    Some(option) => self.verify_or_salvage(&access, option),
                     None => self.maintain(state, &access, &task.repository, *maintenance),
                 };
                 result.map(BackupOutcome::Maintained)
@@ -173,5 +187,5 @@ impl Attempt<'_> {
 }
 
 pub(super) fn unexpected_response() -> WorkerError {
-    Error::Refused("the backup worker's response does not fit the request; restart hostd".to_owned()).into()
+    Error::Rejected("the backup worker's response does not fit the request; restart hostd".to_owned()).into()
 }

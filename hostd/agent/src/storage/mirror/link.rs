@@ -16,21 +16,25 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const LINGER: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: usize = 256 << 10;
 
-pub(super) struct Link<F> {
+pub(super) struct BlockingStream<F> {
     socket: UnixStream,
     /// Polled while the other host is awaited. False ends the wait.
-    is_wanted: F,
+    is_active: F,
     _closed: DropGuard,
 }
 
-impl<F: Fn() -> bool> Link<F> {
-    pub(super) fn new(runtime: &Handle, mut remote: impl Stream + 'static, is_wanted: F) -> io::Result<Link<F>> {
+impl<F: Fn() -> bool> BlockingStream<F> {
+    pub(super) fn new(
+        runtime: &Handle,
+        mut remote: impl Stream + 'static,
+        is_active: F,
+    ) -> io::Result<BlockingStream<F>> {
         let (socket, bridge_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         socket.set_write_timeout(Some(POLL_INTERVAL))?;
         bridge_socket.set_nonblocking(true)?;
         let closed = CancellationToken::new();
-        let link = Link { socket, is_wanted, _closed: closed.clone().drop_guard() };
+        let link = BlockingStream { socket, is_active, _closed: closed.clone().drop_guard() };
         runtime.spawn(async move {
             let mut local = tokio::net::UnixStream::from_std(bridge_socket)?;
             let linger_elapsed = async {
@@ -52,7 +56,7 @@ impl<F: Fn() -> bool> Link<F> {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 result => return result,
             }
-            if !(self.is_wanted)() {
+            if !(self.is_active)() {
                 return Err(io::Error::other("the migration is over"));
             }
             if started.elapsed() > IDLE_TIMEOUT {
@@ -65,13 +69,13 @@ impl<F: Fn() -> bool> Link<F> {
     }
 }
 
-impl<F: Fn() -> bool> Read for Link<F> {
+impl<F: Fn() -> bool> Read for BlockingStream<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.wait_for(|mut socket| socket.read(buffer))
     }
 }
 
-impl<F: Fn() -> bool> Write for Link<F> {
+impl<F: Fn() -> bool> Write for BlockingStream<F> {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         self.wait_for(|mut socket| socket.write(buffer))
     }

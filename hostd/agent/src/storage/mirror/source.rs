@@ -13,12 +13,12 @@ use statemachine::ids::{HostId, MigrationId, VmId};
 use statemachine::state::{Migration, VmSpec};
 use statemachine::storage::{DiskId, VolumeId};
 use statemachine::{Fold, State};
-use storage::mirror::{self, Changes, Limits, RunningGuest, SourceFile};
+use storage::mirror::{self, ChangeTracking, Limits, RunningGuest, SourceFile};
 use storage::{Error, Result};
 use vmm_control::protocol::MAX_DIRTY_RANGES;
 use vmm_control::{Call, SaveState, Status};
 
-use super::link::Link;
+use super::link::BlockingStream;
 use crate::auth::Caller;
 use crate::migration::Stream;
 use crate::migration::source::limits;
@@ -54,7 +54,10 @@ fn authorize(
 ) -> std::result::Result<Migration, Problem> {
     let forbidden = || Problem::new(Code::Forbidden, "only the target host of a migration may read its disks here");
     let Caller::Host(target) = caller else { return Err(forbidden()) };
-    match fold.state.moving(vm).filter(|it| it.id == id && it.from == local_host && fold.state.mirror_job(vm).is_some())
+    match fold
+        .state
+        .active_migration(vm)
+        .filter(|it| it.id == id && it.from == local_host && fold.state.mirror_job(vm).is_some())
     {
         Some(migration) if migration.to == target => Ok(migration.clone()),
         Some(_) => Err(forbidden()),
@@ -67,17 +70,18 @@ fn authorize(
 
 fn send(storage: &Storage, state: &State, vm: VmId, migration: &Migration, remote: impl Stream + 'static) -> Result {
     let log = &storage.log;
-    let is_wanted =
-        || !log.ending.is_cancelled() && log.fold().state.moving(vm).is_some_and(|it| it.id == migration.id);
-    let mut link = Link::new(&log.runtime, remote, is_wanted).map_err(to_storage_error)?;
+    let is_wanted = || {
+        !log.shutdown.is_cancelled() && log.fold().state.active_migration(vm).is_some_and(|it| it.id == migration.id)
+    };
+    let mut link = BlockingStream::new(&log.runtime, remote, is_wanted).map_err(to_storage_error)?;
     let guest = Guest::of(storage, vm, migration.epoch);
     let (spec, policy) = (guest.spec()?, limits(state, state.vms.get(&vm).ok_or(Error::Interrupted)?));
     let (copies, _) = state.mirror_job(vm).and_then(|(_, job)| job.mirror()).ok_or(Error::Interrupted)?;
-    let files = copies.iter().map(|copy| file(storage, state, &spec, copy.from)).collect();
+    let files = copies.iter().map(|copy| source_file(storage, state, &spec, copy.from)).collect();
     let limits =
         Limits { downtime: Duration::from_millis(policy.downtime_ms), bytes_per_second: policy.bytes_per_second };
     let header_bytes = spec.disks.iter().filter_map(|disk| {
-        let top = state.disks.get(&DiskId::of_path(&disk.path)?)?.top?;
+        let top = state.disks.get(&DiskId::from_path(&disk.path)?)?.top?;
         Some((disk.id.clone(), top.header_bytes()))
     });
     let header_bytes = header_bytes.collect();
@@ -87,25 +91,25 @@ fn send(storage: &Storage, state: &State, vm: VmId, migration: &Migration, remot
         connection: None,
         migration: migration.id,
         session: rand::random(),
-        logged: Vec::new(),
+        dirty_logged_disks: Vec::new(),
         header_bytes,
     };
     mirror::send(&mut link, files, &mut vmm, limits)
 }
 
-fn file(storage: &Storage, state: &State, spec: &VmSpec, id: VolumeId) -> Result<SourceFile> {
+fn source_file(storage: &Storage, state: &State, spec: &VmSpec, id: VolumeId) -> Result<SourceFile> {
     let volume = state.volumes.get(&id).ok_or(Error::Interrupted)?;
-    let is_top = |path: &str| DiskId::of_path(path).and_then(|disk| state.disks.get(&disk)?.top) == Some(id);
+    let is_top = |path: &str| DiskId::from_path(path).and_then(|disk| state.disks.get(&disk)?.top) == Some(id);
     let changes = match spec.disks.iter().find(|disk| is_top(&disk.path)) {
-        Some(disk) => Changes::Logged(disk.id.clone()),
-        None if spec.uefi_variables.as_deref().is_some_and(is_top) => Changes::Unlogged,
-        None => Changes::Never,
+        Some(disk) => ChangeTracking::DirtyLog(disk.id.clone()),
+        None if spec.uefi_variables.as_deref().is_some_and(is_top) => ChangeTracking::Untracked,
+        None => ChangeTracking::Immutable,
     };
-    Ok(SourceFile { path: storage.volumes.container(id, volume)?, changes })
+    Ok(SourceFile { path: storage.volumes.container_path(id, volume)?, changes })
 }
 
 fn to_storage_error(why: impl std::fmt::Display) -> Error {
-    Error::Refused(why.to_string())
+    Error::Rejected(why.to_string())
 }
 
 struct Vmm<'a> {
@@ -114,7 +118,7 @@ struct Vmm<'a> {
     connection: Option<ControlConnection>,
     migration: MigrationId,
     session: u64,
-    logged: Vec<String>,
+    dirty_logged_disks: Vec<String>,
     /// For each disk, where the image whose offsets the VMM reports starts in its file.
     header_bytes: BTreeMap<String, u64>,
 }
@@ -127,18 +131,18 @@ impl Vmm<'_> {
 }
 
 impl RunningGuest for Vmm<'_> {
-    fn start_log(&mut self, disk: &str) -> Result {
-        self.logged.push(disk.to_owned());
+    fn start_dirty_log(&mut self, disk: &str) -> Result {
+        self.dirty_logged_disks.push(disk.to_owned());
         let call = Call::StartDirtyLog { disk: disk.to_owned(), session: self.session };
         self.connection()?.execute(call, &[]).map_err(to_storage_error)
     }
 
-    fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>> {
+    fn take_dirty_ranges(&mut self, disk: &str) -> Result<Vec<Range<u64>>> {
         let mut dirty_ranges: Vec<Range<u64>> = Vec::new();
         loop {
             let from = dirty_ranges.last().map_or(0, |range| range.end);
             let call = Call::TakeDirtyRanges { disk: disk.to_owned(), session: self.session, from };
-            let ranges: Vec<(u64, u64)> = self.connection()?.answer(call).map_err(to_storage_error)?;
+            let ranges: Vec<(u64, u64)> = self.connection()?.query(call).map_err(to_storage_error)?;
             dirty_ranges.extend(ranges.iter().map(|(start, end)| *start..*end));
             if ranges.len() < MAX_DIRTY_RANGES {
                 let offset = self.header_bytes.get(disk).copied().unwrap_or(0);
@@ -151,7 +155,7 @@ impl RunningGuest for Vmm<'_> {
     }
 
     fn has_stopped(&mut self) -> Result<bool> {
-        let status: Status = self.connection()?.answer(Call::Status).map_err(to_storage_error)?;
+        let status: Status = self.connection()?.query(Call::Status).map_err(to_storage_error)?;
         Ok(status.saving.is_some_and(|it| it.state == SaveState::Saved && it.migration == Some(self.migration.0)))
     }
 }
@@ -159,7 +163,7 @@ impl RunningGuest for Vmm<'_> {
 impl Drop for Vmm<'_> {
     fn drop(&mut self) {
         let Some(connection) = &mut self.connection else { return };
-        for disk in self.logged.drain(..) {
+        for disk in self.dirty_logged_disks.drain(..) {
             // The VMM may have exited. A log that is left on only costs memory until the next session.
             let _ = connection.execute(Call::StopDirtyLog { disk, session: self.session }, &[]);
         }

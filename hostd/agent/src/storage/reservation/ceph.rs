@@ -1,4 +1,4 @@
-//! The steps of [`DomainWatch`] on Ceph, where a host registers the address of its kernel client, and an eviction is a
+//! The steps of [`ReservationMonitor`] on Ceph, where a host registers the address of its kernel client, and an eviction is a
 //! blocklist entry (ADR 93).
 
 use std::time::Instant;
@@ -11,14 +11,14 @@ use statemachine::{HostId, Seq, State};
 use storage::ceph::CephDomain;
 use storage::{Error, Result};
 
-use super::{CHECK_INTERVAL, DomainWatch, GrantBackoff, RETRY_DELAY};
+use super::{CHECK_INTERVAL, GrantBackoff, RETRY_DELAY, ReservationMonitor};
 use crate::storage::monitor::PasswordCache;
 use crate::text;
 
 /// A change of any of these makes a check due.
 #[derive(PartialEq)]
 struct CheckInputs {
-    since: Option<Seq>,
+    enabled_at: Option<Seq>,
     is_evicted: bool,
     has_access_error: bool,
 }
@@ -26,32 +26,32 @@ struct CheckInputs {
 #[derive(Default)]
 pub(super) struct CephWatch {
     key: PasswordCache,
-    checked: Option<(CheckInputs, Instant)>,
+    last_check: Option<(CheckInputs, Instant)>,
     /// The domain's secret when Ceph last permitted the steps of an eviction.
-    verified: Option<Sealed>,
+    verified_secret: Option<Sealed>,
 }
 
 fn failed_status(why: &Error) -> RegistrationStatus {
     RegistrationStatus::Failed { why: text::detail(&why.to_string()) }
 }
 
-impl DomainWatch<'_> {
+impl ReservationMonitor<'_> {
     pub(super) fn check_ceph_if_due(&mut self, state: &State, domain: &Domain, ceph: &CephDomain<'_>) {
         let (id, local_host) = (self.id, self.storage.log.host());
         let inputs = CheckInputs {
-            since: state.domain_reservations.get(&id).copied(),
+            enabled_at: state.domain_reservations.get(&id).copied(),
             is_evicted: state.registrations.get(&(id, local_host)) == Some(&Registration::Evicted),
-            has_access_error: state.domain_troubles.contains(&(local_host, id)),
+            has_access_error: state.domain_errors.contains(&(local_host, id)),
         };
         if self
             .ceph
-            .checked
+            .last_check
             .as_ref()
             .is_some_and(|(last_inputs, next_check)| *last_inputs == inputs && Instant::now() < *next_check)
         {
             return;
         }
-        let result = match inputs.since {
+        let result = match inputs.enabled_at {
             Some(_) => self.keep_client_registered(state, domain, ceph, &inputs),
             None if inputs.has_access_error => self.replace_blocklisted_client(state, domain, ceph),
             None => {
@@ -61,7 +61,7 @@ impl DomainWatch<'_> {
         };
         let delay = if matches!(result, Err(Error::Interrupted)) { RETRY_DELAY } else { CHECK_INTERVAL };
         self.set_lockout(result.err().filter(|_| inputs.is_evicted));
-        self.ceph.checked = Some((inputs, Instant::now() + delay));
+        self.ceph.last_check = Some((inputs, Instant::now() + delay));
     }
 
     fn ceph_key(&self, domain: &Domain) -> Result<String> {
@@ -76,9 +76,9 @@ impl DomainWatch<'_> {
         if !ceph.blocklist(&key)?.contains(&address) {
             return Ok(());
         }
-        let writers = self.guests()?;
+        let writers = self.host_writers()?;
         self.with_grant(state, None, writers, || {
-            match ceph.abandon_client().and_then(|()| ceph.connect(&|| Ok(key.clone()))) {
+            match ceph.retire_client().and_then(|()| ceph.connect(&|| Ok(key.clone()))) {
                 Ok(_) => tracing::warn!(domain = domain.name, address, "replaced a blocklisted Ceph client"),
                 Err(why) => tracing::warn!(domain = domain.name, "cannot replace a blocklisted Ceph client: {why}"),
             }
@@ -97,7 +97,7 @@ impl DomainWatch<'_> {
             (state.ceph_client(self.id, self.storage.log.host()), ceph.client_address());
         let address = current_address.as_ref().ok().and_then(|it| it.as_deref());
         let is_current = registered_address.is_some() && registered_address == address;
-        if is_current && !inputs.has_access_error && self.ceph.verified == domain.secret {
+        if is_current && !inputs.has_access_error && self.ceph.verified_secret == domain.secret {
             self.backoff = GrantBackoff::default();
             return Ok(());
         }
@@ -120,10 +120,10 @@ impl DomainWatch<'_> {
         let needs_client = is_blocklisted || !ceph.is_connected()?;
         let eviction_support = match current_address {
             Err(why) if !needs_client => Err(why),
-            _ if self.ceph.verified == domain.secret => Ok(()),
-            _ => ceph.check_eviction(&key),
+            _ if self.ceph.verified_secret == domain.secret => Ok(()),
+            _ => ceph.check_can_evict(&key),
         };
-        self.ceph.verified = domain.secret.clone().filter(|_| eviction_support.is_ok());
+        self.ceph.verified_secret = domain.secret.clone().filter(|_| eviction_support.is_ok());
         match eviction_support {
             Ok(()) if is_current && !needs_client => Ok(()),
             Err(why) if !needs_client => self.report_failure(state, why),
@@ -131,13 +131,13 @@ impl DomainWatch<'_> {
             eviction_support => {
                 let register = || -> Result<RegistrationStatus> {
                     if is_blocklisted {
-                        ceph.abandon_client()?;
+                        ceph.retire_client()?;
                     }
                     ceph.connect(&|| Ok(key.clone()))?;
                     let address = eviction_support.and_then(|()| ceph.client_address())?.ok_or(Error::Interrupted)?;
                     Ok(RegistrationStatus::CephClient { address })
                 };
-                let writers = self.guests()?;
+                let writers = self.host_writers()?;
                 self.with_grant(state, None, writers, || Some(register().unwrap_or_else(|why| failed_status(&why))))
             }
         }
@@ -155,7 +155,7 @@ impl DomainWatch<'_> {
         match state.ceph_client(self.id, host) {
             Some(address) => {
                 let key = self.ceph_key(domain)?;
-                ceph.evict(&key, address).and_then(|()| ceph.check_stays_evicted(&key, address))
+                ceph.evict(&key, address).and_then(|()| ceph.check_blocklist_expiry(&key, address))
             }
             // The report is repeated for the guests that did not fit into its first batch.
             None if state.registrations.get(&(self.id, host)) == Some(&Registration::Evicted) => Ok(()),

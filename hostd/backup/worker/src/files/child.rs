@@ -62,10 +62,10 @@ fn execute(task: &Task) -> Result<Response> {
             Err(other_failure(format!("the backup has several file systems; {choice_hint}")))
         }
         None => {
-            let entries = Some(Tree::mount(&guest, mounts).list(&path)?);
+            let entries = Some(GuestTree::mount(&guest, mounts).list(&path)?);
             Ok(Response::Files(DirectoryListing { filesystems, entries }))
         }
-        Some(output) => Tree::mount(&guest, mounts).extract(&path, output),
+        Some(output) => GuestTree::mount(&guest, mounts).extract(&path, output),
     }
 }
 
@@ -96,14 +96,14 @@ fn mount_error((path, device): &Mount, cause: &str) -> String {
     format!("file system {device:?} at {path:?} {reason}, or restore the whole VM")
 }
 
-struct Tree<'a> {
+struct GuestTree<'a> {
     guest: &'a Guestfs,
     mounted: Vec<Mount>,
     /// For example those on a disk that is not in the backup. They must not appear as empty directories.
     failed: Vec<(Mount, Failure)>,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> GuestTree<'a> {
     /// `mounts` has parents before their children.
     fn mount(guest: &'a Guestfs, mounts: Vec<Mount>) -> Self {
         let (mut mounted, mut failed) = (Vec::new(), Vec::new());
@@ -145,17 +145,17 @@ impl<'a> Tree<'a> {
             "the directory has more than {MAX_ENTRIES} entries; extract it, or a path inside it"
         ));
         let mut listing = Vec::new();
-        receive(&mut listing, MAX_ENTRIES as u64 * MAX_NAME_BYTES, &too_many_entries_error, |pipe| {
+        receive_through_pipe(&mut listing, MAX_ENTRIES as u64 * MAX_NAME_BYTES, &too_many_entries_error, |pipe| {
             self.guest.ls0(&path, pipe)
         })?;
         let names = listing.split_inclusive(|byte| *byte == 0).take(MAX_ENTRIES + 1);
-        let names = names.map(|name| CStr::from_bytes_with_nul(name).map_err(guestfs::failure));
+        let names = names.map(|name| CStr::from_bytes_with_nul(name).map_err(guestfs::guestfs_failure));
         let names = names.collect::<Result<Vec<_>>>()?;
         if names.len() > MAX_ENTRIES {
             return Err(too_many_entries_error);
         }
         let stats = self.guest.lstatnslist(&path, &names)?;
-        let mut entries: Vec<_> = names.iter().zip(&stats).map(|(name, stat)| entry(name, stat)).collect();
+        let mut entries: Vec<_> = names.iter().zip(&stats).map(|(name, stat)| directory_entry(name, stat)).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
@@ -169,11 +169,13 @@ impl<'a> Tree<'a> {
         let mut file = File::options().write(true).truncate(true).open(&output.path).map_err(output_failure)?;
         match stat.file_type() {
             S_IFREG if stat.size as u64 > max_bytes => return Err(too_large_error),
-            S_IFREG => receive(&mut file, max_bytes, &too_large_error, |pipe| self.guest.download(&path, pipe))?,
+            S_IFREG => {
+                receive_through_pipe(&mut file, max_bytes, &too_large_error, |pipe| self.guest.download(&path, pipe))?
+            }
             S_IFDIR => {
                 self.require_mounts(|mountpoint| mountpoint.starts_with(as_path(&path)))?;
                 let link = self.link_to(&path)?;
-                receive(&mut file, max_bytes, &too_large_error, |pipe| self.guest.tar_out(link, pipe))?;
+                receive_through_pipe(&mut file, max_bytes, &too_large_error, |pipe| self.guest.tar_out(link, pipe))?;
             }
             _ => return Err(other_failure("the path is a device, socket or pipe; extract its directory instead")),
         }
@@ -194,26 +196,30 @@ impl<'a> Tree<'a> {
 }
 
 /// Copies what `send` writes to the path of a pipe. Closing the pipe at the limit cancels the transfer.
-fn receive(
+fn receive_through_pipe(
     target: &mut (impl Write + Send),
     max_bytes: u64,
     too_large_error: &Failure,
     send: impl FnOnce(&CStr) -> Result<()>,
 ) -> Result<()> {
-    let (mut reader, writer) = io::pipe().map_err(guestfs::failure)?;
+    let (mut reader, writer) = io::pipe().map_err(guestfs::guestfs_failure)?;
     let path = c_string(format!("/proc/self/fd/{}", writer.as_raw_fd()))?;
     thread::scope(|scope| {
         let copy_thread = scope.spawn(move || {
             io::copy(&mut (&mut reader).take(max_bytes), target).map_err(output_failure)?;
-            if reader.read(&mut [0]).map_err(guestfs::failure)? == 0 { Ok(()) } else { Err(too_large_error.clone()) }
+            if reader.read(&mut [0]).map_err(guestfs::guestfs_failure)? == 0 {
+                Ok(())
+            } else {
+                Err(too_large_error.clone())
+            }
         });
         let send_result = send(&path);
         drop(writer);
-        copy_thread.join().map_err(|_| guestfs::failure("a thread panicked"))?.and(send_result)
+        copy_thread.join().map_err(|_| guestfs::guestfs_failure("a thread panicked"))?.and(send_result)
     })
 }
 
-fn entry(name: &CStr, stat: &Stat) -> DirectoryEntry {
+fn directory_entry(name: &CStr, stat: &Stat) -> DirectoryEntry {
     let kind = match stat.file_type() {
         S_IFREG => "file",
         S_IFDIR => "directory",
@@ -234,7 +240,7 @@ fn as_path(path: &CStr) -> &Path {
 }
 
 fn c_string(text: impl Into<Vec<u8>>) -> Result<CString> {
-    CString::new(text).map_err(guestfs::failure)
+    CString::new(text).map_err(guestfs::guestfs_failure)
 }
 
 fn other_failure(message: impl Into<String>) -> Failure {
@@ -259,9 +265,9 @@ mod tests {
         let too_large = other_failure("too large");
         for (size, expected) in [(100, Ok(())), (101, Err(too_large.clone())), (u64::MAX, Err(too_large.clone()))] {
             let mut received = Vec::new();
-            let result = receive(&mut received, 100, &too_large, |pipe| {
+            let result = receive_through_pipe(&mut received, 100, &too_large, |pipe| {
                 let mut pipe = File::create(as_path(pipe)).unwrap();
-                io::copy(&mut io::repeat(7).take(size), &mut pipe).map(drop).map_err(guestfs::failure)
+                io::copy(&mut io::repeat(7).take(size), &mut pipe).map(drop).map_err(guestfs::guestfs_failure)
             });
             assert_eq!((result, received), (expected, vec![7; 100]));
         }

@@ -55,7 +55,7 @@ pub(super) struct Guestfs {
     handle: Handle,
 }
 
-pub(super) fn failure(cause: impl Display) -> Failure {
+pub(super) fn guestfs_failure(cause: impl Display) -> Failure {
     let message = format!("libguestfs failed: {cause}; check it with libguestfs-test-tool, or restore the whole VM");
     Failure { kind: FailureKind::Other, message }
 }
@@ -90,28 +90,28 @@ impl Guestfs {
             let create: unsafe extern "C" fn(u32, ...) -> Handle = guestfs.symbol("create_flags")?;
             guestfs.handle = create(NO_CLOSE_ON_EXIT);
             if guestfs.handle.is_null() {
-                return Err(failure("it could not create a handle"));
+                return Err(guestfs_failure("it could not create a handle"));
             }
             // The PID namespace replaces the process that kills QEMU after a crash.
             let set_recovery: unsafe extern "C" fn(Handle, c_int) -> c_int = guestfs.symbol("set_recovery_proc")?;
-            guestfs.status(set_recovery(guestfs.handle, 0))?;
+            guestfs.check_status(set_recovery(guestfs.handle, 0))?;
         }
         Ok(guestfs)
     }
 
     functions! {
-        launch() -> () = status;
+        launch() -> () = check_status;
         list_filesystems() -> Vec<(CString, CString)> = pairs;
         inspect_os() -> Vec<CString> = strings;
         inspect_get_mountpoints(root) -> Vec<(CString, CString)> = pairs;
-        mkmountpoint(path) -> () = status;
-        mount_ro(device, mountpoint) -> () = status;
-        umount_all() -> () = status;
-        ln_s(target, link) -> () = status;
+        mkmountpoint(path) -> () = check_status;
+        mount_ro(device, mountpoint) -> () = check_status;
+        umount_all() -> () = check_status;
+        ln_s(target, link) -> () = check_status;
         realpath(path) -> CString = string;
         statns(path) -> Stat = stat;
-        ls0(directory, local_file) -> () = status;
-        download(path, local_file) -> () = status;
+        ls0(directory, local_file) -> () = check_status;
+        download(path, local_file) -> () = check_status;
     }
 
     /// States the format, because a guest could otherwise make its disk look like an image with a backing file.
@@ -119,7 +119,7 @@ impl Guestfs {
         // SAFETY: the signature and the types of the optional arguments are those of guestfs.h.
         unsafe {
             let add: unsafe extern "C" fn(Handle, CStrPtr, ...) -> c_int = self.symbol("add_drive_opts")?;
-            self.status(add(
+            self.check_status(add(
                 self.handle,
                 path.as_ptr(),
                 ADD_DRIVE_READONLY,
@@ -137,7 +137,7 @@ impl Guestfs {
         // SAFETY: the signature and the types of the optional arguments are those of guestfs.h.
         unsafe {
             let tar: unsafe extern "C" fn(Handle, CStrPtr, CStrPtr, ...) -> c_int = self.symbol("tar_out_opts")?;
-            self.status(tar(
+            self.check_status(tar(
                 self.handle,
                 from,
                 to,
@@ -161,7 +161,7 @@ impl Guestfs {
                 self.symbol("lstatnslist")?;
             let list = &*self.non_null(lstat(self.handle, directory.as_ptr(), pointers.as_ptr()))?;
             if list.length as usize != names.len() {
-                return Err(failure("the appliance returned a wrong number of entries"));
+                return Err(guestfs_failure("the appliance returned a wrong number of entries"));
             }
             Ok((0..names.len()).map(|index| *list.values.add(index)).collect())
         }
@@ -171,7 +171,9 @@ impl Guestfs {
     /// `F` must be the function's type.
     unsafe fn symbol<F: Copy>(&self, name: &str) -> Result<F> {
         // SAFETY: the caller guarantees the type, and the library is never unloaded.
-        unsafe { self.library.get::<F>(format!("guestfs_{name}").as_bytes()) }.map(|symbol| *symbol).map_err(failure)
+        unsafe { self.library.get::<F>(format!("guestfs_{name}").as_bytes()) }
+            .map(|symbol| *symbol)
+            .map_err(guestfs_failure)
     }
 
     fn last_error<T>(&self) -> Result<T> {
@@ -184,10 +186,10 @@ impl Guestfs {
         };
         let kind = if matches!(errno, ENOENT | ENOTDIR) { FailureKind::NotFound } else { FailureKind::Other };
         // Further lines are advice on debugging, or further errors.
-        Err(Failure { kind, ..failure(cause.to_string_lossy().lines().next().unwrap_or_default()) })
+        Err(Failure { kind, ..guestfs_failure(cause.to_string_lossy().lines().next().unwrap_or_default()) })
     }
 
-    fn status(&self, status: c_int) -> Result<()> {
+    fn check_status(&self, status: c_int) -> Result<()> {
         if status == -1 { self.last_error() } else { Ok(()) }
     }
 

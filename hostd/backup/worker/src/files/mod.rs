@@ -134,30 +134,31 @@ fn supervise(
     mut has_read_failed: impl FnMut() -> bool,
 ) -> Result<Response, Failure> {
     if let Some(input) = &mut child.stdin {
-        writeln!(input, "{}", serde_json::to_string(task).map_err(guestfs::failure)?).map_err(guestfs::failure)?;
+        writeln!(input, "{}", serde_json::to_string(task).map_err(guestfs::guestfs_failure)?)
+            .map_err(guestfs::guestfs_failure)?;
     }
     let started_at = Instant::now();
     let (mut written_bytes, mut written_at) = (0, started_at);
     let status = loop {
-        if let Some(status) = child.try_wait().map_err(guestfs::failure)? {
+        if let Some(status) = child.try_wait().map_err(guestfs::guestfs_failure)? {
             break status;
         }
         if has_read_failed() {
-            return Err(guestfs::failure("an image is unreadable"));
+            return Err(guestfs::guestfs_failure("an image is unreadable"));
         }
         let size = task.output.as_ref().and_then(|output| output.path.metadata().ok()).map_or(0, |file| file.len());
         if size != written_bytes {
             (written_bytes, written_at) = (size, Instant::now());
         }
         if written_at.elapsed() > IDLE_TIMEOUT || started_at.elapsed() > TOTAL_TIMEOUT {
-            return Err(guestfs::failure(format_args!("timeout after {} s", started_at.elapsed().as_secs())));
+            return Err(guestfs::guestfs_failure(format_args!("timeout after {} s", started_at.elapsed().as_secs())));
         }
         environment.progress(written_bytes, written_bytes);
         thread::sleep(POLL_INTERVAL);
     };
     if !status.success() {
-        return Err(guestfs::failure(status));
+        return Err(guestfs::guestfs_failure(status));
     }
-    let result = fs::read(Path::new(PRIVATE_DIRECTORY).join(RESULT_FILE)).map_err(guestfs::failure)?;
-    serde_json::from_slice(&result).map_err(guestfs::failure)?
+    let result = fs::read(Path::new(PRIVATE_DIRECTORY).join(RESULT_FILE)).map_err(guestfs::guestfs_failure)?;
+    serde_json::from_slice(&result).map_err(guestfs::guestfs_failure)?
 }

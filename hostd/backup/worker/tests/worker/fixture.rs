@@ -65,7 +65,7 @@ impl Fixture {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-backup"));
         command.envs(self.environment.clone()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut worker = Worker(command.spawn().unwrap());
-        let lines = format!("{}\n{COMMIT}\n", serde_json::to_string(&Request { access, operation }).unwrap());
+        let lines = format!("{}\n{COMMIT_LINE}\n", serde_json::to_string(&Request { access, operation }).unwrap());
         worker.0.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
         worker
     }

@@ -8,6 +8,9 @@ use std::net::Ipv4Addr;
 use dhcproto::v4::{Flags, HType, MessageType, Opcode, OptionCode, borrowed};
 use pnet_base::MacAddr;
 
+const MAC_BYTES: u8 = 6;
+const ARCHITECTURE_X86_BIOS: [u8; 2] = [0, 0];
+
 /// UEFI HTTP boot takes a URL only from a reply that repeats this vendor class.
 pub(super) const HTTP_BOOT_CLASS: &[u8] = b"HTTPClient";
 
@@ -31,7 +34,7 @@ impl Request {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let message = borrowed::Message::new(bytes).ok()?;
         // `chaddr()` slices by `hlen` without a bounds check, so `hlen` is checked first.
-        let is_ethernet = message.htype() == HType::Eth && message.hlen() == 6;
+        let is_ethernet = message.htype() == HType::Eth && message.hlen() == MAC_BYTES;
         if message.opcode() != Opcode::BootRequest || !is_ethernet || !message.giaddr().is_unspecified() {
             return None;
         }
@@ -44,7 +47,9 @@ impl Request {
                 (OptionCode::RequestedIpAddress, _) => requested_ip = Some(address()?),
                 (OptionCode::ServerIdentifier, _) => server_id = Some(address()?),
                 (OptionCode::ClientIdentifier, id) => client_id = Some(id.to_vec()),
-                (OptionCode::ClientSystemArchitecture, &[high, low, ..]) => is_uefi = [high, low] != [0, 0],
+                (OptionCode::ClientSystemArchitecture, &[high, low, ..]) => {
+                    is_uefi = [high, low] != ARCHITECTURE_X86_BIOS
+                }
                 (OptionCode::ClassIdentifier, class) => is_http_boot = class.starts_with(HTTP_BOOT_CLASS),
                 _ => {}
             }

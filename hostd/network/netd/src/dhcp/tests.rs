@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::reply::{Reply, respond};
-use crate::index::example;
+use crate::index::example_index;
 
 const DISCOVER: u8 = 1;
 const OFFER: u8 = 2;
@@ -51,7 +51,7 @@ fn options(reply: &Reply) -> BTreeMap<u8, &[u8]> {
 
 /// Returns the message type, `yiaddr` and the destination.
 fn outcome(request: &[u8]) -> Option<(u8, [u8; 4], [u8; 4])> {
-    let reply = respond(request, &example(|_| {}))?;
+    let reply = respond(request, &example_index(|_| {}))?;
     assert!(reply.bytes.len() >= 300);
     assert_eq!(reply.destination.port(), 68);
     Some((options(&reply)[&53][0], reply.bytes[16..20].try_into().unwrap(), reply.destination.ip().octets()))
@@ -60,7 +60,7 @@ fn outcome(request: &[u8]) -> Option<(u8, [u8; 4], [u8; 4])> {
 #[test]
 fn an_offer_has_the_address_and_all_options() {
     let discover = request(DISCOVER, NONE, &[(61, b"\x01\x52\x54\0\0\0\x02"), (12, b"web"), (50, &OTHER)]);
-    let reply = respond(&discover, &example(|_| {})).unwrap();
+    let reply = respond(&discover, &example_index(|_| {})).unwrap();
     assert_eq!(reply.bytes[..8], [2, 1, 6, 0, 0xde, 0xad, 0xbe, 0xef]);
     assert_eq!(reply.bytes[16..20], OWN, "only chaddr identifies the NIC");
     assert_eq!(reply.bytes[28..240], discover[28..240]);
@@ -86,7 +86,7 @@ fn an_offer_has_the_address_and_all_options() {
 #[test]
 fn options_that_do_not_apply_are_omitted() {
     let codes = |request: Vec<u8>, has_nat| {
-        let reply = respond(&request, &example(|table| table.has_nat = has_nat)).unwrap();
+        let reply = respond(&request, &example_index(|table| table.has_nat = has_nat)).unwrap();
         options(&reply).into_keys().collect::<Vec<_>>()
     };
     for unnamed in [5, 6] {
@@ -99,7 +99,7 @@ fn options_that_do_not_apply_are_omitted() {
 
 #[test]
 fn the_options_of_the_network_replace_or_extend_the_defaults() {
-    let mut index = example(|_| {});
+    let mut index = example_index(|_| {});
     index.dhcp = crate::DhcpSettings {
         dns_servers: vec![OTHER.into(), [192, 0, 2, 53].into()],
         search_domains: vec!["corp.example".to_owned()],

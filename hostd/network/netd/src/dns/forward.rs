@@ -10,7 +10,7 @@ use hickory_proto::op::{MessageType, OpCode, Query, ResponseCode};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_local;
 
-use super::health::{Attempt, Schedule, UpstreamHealth};
+use super::health::{Attempt, QueryPlan, UpstreamHealth};
 use super::request::split_message;
 use super::{Transport, tcp};
 
@@ -33,7 +33,7 @@ impl Forwarder {
         servers: &[SocketAddr],
     ) -> Option<Vec<u8>> {
         let (client_id, body) = query.split_first_chunk::<2>()?;
-        let Schedule { attempts, probes } = self.health.borrow_mut().schedule(servers, transport, Instant::now());
+        let QueryPlan { attempts, probes } = self.health.borrow_mut().plan_query(servers, transport, Instant::now());
         for probe in probes {
             let (forwarder, body, question) = (self.clone(), body.to_vec(), question.clone());
             spawn_local(async move { forwarder.exchange(probe, &body, &question, transport).await });

@@ -20,7 +20,7 @@ pub(super) struct Attempt {
 }
 
 /// Where one query goes.
-pub(super) struct Schedule {
+pub(super) struct QueryPlan {
     /// In order, until one server responds.
     pub(super) attempts: Vec<Attempt>,
     /// The demoted servers that get a copy in the background, which detects their recovery without delaying a guest.
@@ -28,25 +28,29 @@ pub(super) struct Schedule {
 }
 
 #[derive(Default)]
-struct History {
-    responded: Option<Instant>,
-    timed_out: Option<Instant>,
-    probed: Option<Instant>,
+struct ServerHealth {
+    responded_at: Option<Instant>,
+    timed_out_at: Option<Instant>,
+    probed_at: Option<Instant>,
 }
 
 /// A firewall can drop only TCP, so each transport has its own history.
 #[derive(Default)]
-pub(super) struct UpstreamHealth(HashMap<(SocketAddr, Transport), History>);
+pub(super) struct UpstreamHealth {
+    by_server: HashMap<(SocketAddr, Transport), ServerHealth>,
+}
 
 impl UpstreamHealth {
     /// Keeps the order of `servers` within the responsive and the demoted ones. Forgets all other servers.
-    pub(super) fn schedule(&mut self, servers: &[SocketAddr], transport: Transport, now: Instant) -> Schedule {
-        self.0.retain(|(server, _), _| servers.contains(server));
+    pub(super) fn plan_query(&mut self, servers: &[SocketAddr], transport: Transport, now: Instant) -> QueryPlan {
+        self.by_server.retain(|(server, _), _| servers.contains(server));
         let is_within = |time: Option<Instant>, span| time.is_some_and(|time| now.duration_since(time) < span);
         let (mut attempts, mut demoted, mut probes) = (Vec::new(), Vec::new(), Vec::new());
         for &server in servers {
-            let is_demoted =
-                self.0.get(&(server, transport)).is_some_and(|it| is_within(it.timed_out, DEMOTION_DURATION));
+            let is_demoted = self
+                .by_server
+                .get(&(server, transport))
+                .is_some_and(|it| is_within(it.timed_out_at, DEMOTION_DURATION));
             let group = if is_demoted { &mut demoted } else { &mut attempts };
             group.push(Attempt { server, timeout: FAILOVER_TIMEOUT });
         }
@@ -57,27 +61,27 @@ impl UpstreamHealth {
             last.timeout = LAST_SERVER_TIMEOUT;
         }
         for attempt in demoted {
-            let history = self.0.entry((attempt.server, transport)).or_default();
+            let health = self.by_server.entry((attempt.server, transport)).or_default();
             // One probe at a time bounds the descriptors.
-            if !is_within(history.probed, attempt.timeout) {
-                history.probed = Some(now);
+            if !is_within(health.probed_at, attempt.timeout) {
+                health.probed_at = Some(now);
                 probes.push(attempt);
             }
             attempts.push(attempt);
         }
-        Schedule { attempts, probes }
+        QueryPlan { attempts, probes }
     }
 
     pub(super) fn record_response(&mut self, server: SocketAddr, transport: Transport, now: Instant) {
-        let history = self.0.entry((server, transport)).or_default();
-        (history.responded, history.timed_out) = (Some(now), None);
+        let health = self.by_server.entry((server, transport)).or_default();
+        (health.responded_at, health.timed_out_at) = (Some(now), None);
     }
 
     /// A server that has responded to another query since `sent` is not demoted: only that name is slow.
     pub(super) fn record_timeout(&mut self, server: SocketAddr, transport: Transport, sent_at: Instant, now: Instant) {
-        let history = self.0.entry((server, transport)).or_default();
-        if history.responded.is_none_or(|responded_at| responded_at < sent_at) {
-            history.timed_out = Some(now);
+        let health = self.by_server.entry((server, transport)).or_default();
+        if health.responded_at.is_none_or(|responded_at| responded_at < sent_at) {
+            health.timed_out_at = Some(now);
         }
     }
 }
@@ -94,7 +98,7 @@ mod tests {
 
     /// `PORT/TIMEOUT` for each attempt, and the ports of the probes.
     fn describe(health: &mut UpstreamHealth, transport: Transport, now: Instant) -> String {
-        let Schedule { attempts, probes } = health.schedule(&[1, 2, 3].map(server), transport, now);
+        let QueryPlan { attempts, probes } = health.plan_query(&[1, 2, 3].map(server), transport, now);
         let attempts = attempts.iter().map(|it| format!("{}/{}", it.server.port(), it.timeout.as_secs()));
         attempts.chain(probes.iter().map(|it| format!("probe {}", it.server.port()))).collect::<Vec<_>>().join(" ")
     }

@@ -48,7 +48,7 @@ impl Service {
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
             let query = &buffer[..length];
-            let response = match decide(query, Transport::Udp, self.table.current().view_of(client.ip())) {
+            let response = match decide(query, Transport::Udp, self.table.current().view_for_client(client.ip())) {
                 Decision::Ignore => None,
                 Decision::Respond(response) => Some(response),
                 Decision::Forward(request) => match self.forwards.try_acquire(client.ip()) {
@@ -94,7 +94,7 @@ impl Service {
     /// Returns `None` if the connection is to be closed.
     async fn serve_tcp_query(&self, stream: &mut TcpStream, source: IpAddr) -> Option<()> {
         let query = timeout(IDLE_TIMEOUT, tcp::read_message(stream, MAX_QUERY_BYTES)).await.ok()?.ok()?;
-        let decision = decide(&query, Transport::Tcp, self.table.current().view_of(source));
+        let decision = decide(&query, Transport::Tcp, self.table.current().view_for_client(source));
         let response = match decision {
             Decision::Ignore => return None,
             Decision::Respond(response) => response,

@@ -14,7 +14,7 @@ use tokio::task::{LocalSet, spawn_local};
 use super::forward::Forwarder;
 use super::{Decision, Transport, decide};
 use crate::Record;
-use crate::index::{Index, dual_stack_example, example};
+use crate::index::{Index, dual_stack_example, example_index};
 
 const A: u8 = 1;
 const NS: u8 = 2;
@@ -80,7 +80,7 @@ fn outcome(query: &[u8], index: &Index) -> String {
 
 #[test]
 fn local_names_are_answered_and_others_are_forwarded_only_with_nat() {
-    let (with_nat, isolated) = (example(|_| {}), example(|table| table.has_nat = false));
+    let (with_nat, isolated) = (example_index(|_| {}), example_index(|table| table.has_nat = false));
     for (name, kind, expected) in [
         ("web.default.internal", A, "NoError 10.1.16.2 10.1.16.3"),
         ("DB.Prod.Default.INTERNAL", A, "NoError 10.1.16.4"),
@@ -138,7 +138,7 @@ fn aaaa_and_ip6_arpa_records_exist_only_with_an_ipv6_subnet() {
     ] {
         assert_eq!(outcome(&query(&name, kind), &dual_stack_example()), expected, "{name} type {kind}");
     }
-    assert_eq!(outcome(&query(&reverse("4.0.0.1.1.0.a.0"), PTR), &example(|_| {})), "forward");
+    assert_eq!(outcome(&query(&reverse("4.0.0.1.1.0.a.0"), PTR), &example_index(|_| {})), "forward");
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn each_zone_has_an_soa_record_and_any_returns_all_records_of_a_name() {
 
 #[test]
 fn the_case_of_the_question_is_echoed() {
-    let response = response(&query("wEb.DEFAULT.internal", A), Transport::Udp, &example(|_| {}));
+    let response = response(&query("wEb.DEFAULT.internal", A), Transport::Udp, &example_index(|_| {}));
     assert_eq!(response.queries[0].name.to_ascii(), "wEb.DEFAULT.internal.");
     assert_eq!(response.answers[0].name.to_ascii(), "wEb.DEFAULT.internal.");
 }
@@ -182,9 +182,9 @@ fn irregular_messages_are_never_forwarded() {
         ("class CH", patched(query("web", A), 20, 3), "Refused"),
         ("dot in a label", patched(query("db-prod.default.internal", A), 15, b'.'), "NXDomain SOA default.internal."),
     ] {
-        assert_eq!(outcome(&message, &example(|_| {})), expected, "{what}");
+        assert_eq!(outcome(&message, &example_index(|_| {})), expected, "{what}");
     }
-    let future = response(&with_edns(external(), 1232, 1), Transport::Udp, &example(|_| {}));
+    let future = response(&with_edns(external(), 1232, 1), Transport::Udp, &example_index(|_| {}));
     assert_eq!((u16::from(future.response_code), future.version()), (16, 0), "BADVERS");
 }
 
@@ -192,7 +192,7 @@ fn irregular_messages_are_never_forwarded() {
 fn responses_are_truncated_at_the_size_that_the_client_accepts() {
     let record =
         |n| Record { mac: MacAddr(2, 0, 0, 0, 0, n), ip: Ipv4Addr::new(10, 1, 17, n), name: Some("big".into()) };
-    let index = example(|table| table.records.extend((0..40).map(record)));
+    let index = example_index(|table| table.records.extend((0..40).map(record)));
     let plain = || query("big.default.internal", A);
     // The header, the question, 40 records with a compressed name, and OPT.
     let size = 12 + 26 + 40 * 16 + 11;
@@ -285,14 +285,14 @@ fn a_guest_resolves_only_the_names_of_its_project() {
     let ip = |last| Ipv4Addr::new(10, 1, 16, last);
     let file = crate::TableFile {
         dhcp: Default::default(),
-        table: example(|_| {}).table,
+        table: example_index(|_| {}).table,
         projects: [(ip(2), 7), (ip(3), 7), (ip(4), 8)].into(),
     };
     let index = Index::parse(&serde_json::to_vec(&file).unwrap()).unwrap();
     for (name, kind) in [("db.prod.default.internal", A), ("prod.default.internal", A), ("4.16.1.10.in-addr.arpa", PTR)]
     {
         for (client, code) in [(4, "NoError"), (2, "NXDomain"), (5, "NXDomain")] {
-            let outcome = outcome(&query(name, kind), index.view_of(ip(client).into()));
+            let outcome = outcome(&query(name, kind), index.view_for_client(ip(client).into()));
             assert!(outcome.starts_with(code), "{name} for client {client}: {outcome}");
         }
     }

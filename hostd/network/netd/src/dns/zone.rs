@@ -20,14 +20,14 @@ pub(super) struct Answer {
 }
 
 /// The data of all types at a name, or `None` if the name does not exist.
-pub(super) type Node = Option<Vec<RData>>;
+pub(super) type NodeRecords = Option<Vec<RData>>;
 
 /// Returns `None` if this server is not authoritative for the question.
 pub(super) fn lookup(question: &Query, index: &Index) -> Option<Answer> {
     let name = &question.name;
     let (apex, node) = lookup_in_domain(name, index)
-        .or_else(|| reverse::in_ipv4_subnet(name, index))
-        .or_else(|| reverse::in_ipv6_subnet(name, index))
+        .or_else(|| reverse::lookup_ipv4(name, index))
+        .or_else(|| reverse::lookup_ipv6(name, index))
         .map(|(apex, node)| (Some(apex), node))
         .or_else(|| Some((None, Some(lookup_single_label(question, index)?))))?;
     let code = if node.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain };
@@ -40,7 +40,7 @@ pub(super) fn lookup(question: &Query, index: &Index) -> Option<Answer> {
 }
 
 /// Returns the apex of the zone and the node, if `name` is in the network's domain.
-fn lookup_in_domain(name: &Name, index: &Index) -> Option<(Name, Node)> {
+fn lookup_in_domain(name: &Name, index: &Index) -> Option<(Name, NodeRecords)> {
     if !index.domain.zone_of(name) {
         return None;
     }
@@ -61,7 +61,7 @@ fn lookup_single_label(question: &Query, index: &Index) -> Option<Vec<RData>> {
     address_node(question.name.iter(), index).filter(|addresses| !addresses.is_empty())
 }
 
-fn address_node<'a>(labels: impl Iterator<Item = &'a [u8]>, index: &Index) -> Node {
+fn address_node<'a>(labels: impl Iterator<Item = &'a [u8]>, index: &Index) -> NodeRecords {
     // On the wire a label may contain a dot, which must not match a separator in the table.
     let labels = labels.map(|label| str::from_utf8(label).ok().filter(|label| !label.contains('.')));
     let name = labels.collect::<Option<Vec<_>>>()?.join(".").to_ascii_lowercase();

@@ -50,7 +50,7 @@ pub(crate) async fn serve(socket: Rc<AsyncFd<OwnedFd>>, table: Rc<WatchedFile<In
 
 /// Sends unsolicited advertisements forever. Guests that were running before IPv6 was enabled may never solicit one.
 pub(crate) async fn advertise(socket: Rc<AsyncFd<OwnedFd>>, table: Rc<WatchedFile<Index>>) {
-    let mut schedule = router::Schedule::default();
+    let mut schedule = router::AdvertisementSchedule::default();
     loop {
         schedule.send_if_due(Instant::now(), &table.current(), |frame| try_send(&socket, frame));
         tokio::time::sleep(TABLE_CHECK_INTERVAL).await;

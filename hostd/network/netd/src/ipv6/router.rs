@@ -29,17 +29,20 @@ const PREFIX_ON_LINK: u8 = 0x80;
 
 /// The subnet of the last unsolicited advertisement, whether it offered a default route, and its time.
 #[derive(Default)]
-pub(super) struct Schedule(Option<((Ipv6Net, bool), Instant)>);
+pub(super) struct AdvertisementSchedule {
+    last_sent: Option<((Ipv6Net, bool), Instant)>,
+}
 
-impl Schedule {
+impl AdvertisementSchedule {
     /// `send` returns whether it succeeded. After a failure the advertisement stays due.
     pub(super) fn send_if_due(&mut self, now: Instant, index: &Index, send: impl FnOnce(&[u8]) -> bool) {
         let content = index.table.ipv6_subnet.map(|subnet| (subnet, index.dhcp.has_ipv6_route));
-        self.0.take_if(|(last_content, sent_at)| {
+        self.last_sent.take_if(|(last_content, sent_at)| {
             content != Some(*last_content) || now >= *sent_at + ADVERTISEMENT_INTERVAL
         });
-        if self.0.is_none() && advertisement(index, ALL_NODES_MAC, ALL_NODES).is_some_and(|frame| send(&frame)) {
-            self.0 = content.map(|content| (content, now));
+        if self.last_sent.is_none() && advertisement(index, ALL_NODES_MAC, ALL_NODES).is_some_and(|frame| send(&frame))
+        {
+            self.last_sent = content.map(|content| (content, now));
         }
     }
 }

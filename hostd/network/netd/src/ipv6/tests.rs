@@ -4,8 +4,8 @@ use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
 use super::respond;
-use super::router::Schedule;
-use crate::index::{dual_stack_example, example};
+use super::router::AdvertisementSchedule;
+use crate::index::{dual_stack_example, example_index};
 
 const SOLICIT: u8 = 1;
 const ADVERTISE: u8 = 2;
@@ -138,7 +138,7 @@ fn foreign_and_malformed_frames_are_ignored() {
     let (router, dhcp) = (|| solicitation(&[]), || dhcp_frame(SOLICIT, &[CLIENT_ID]));
     for valid in [router(), dhcp()] {
         assert!(response(&valid).is_some());
-        assert_eq!(respond(&valid, &example(|_| {})), None, "no IPv6 subnet");
+        assert_eq!(respond(&valid, &example_index(|_| {})), None, "no IPv6 subnet");
         assert_eq!(response(&valid[..valid.len() - 1]), None, "truncated");
         for (what, offset, bytes) in [
             ("unknown MAC", 11, &[99][..]),
@@ -169,8 +169,8 @@ fn foreign_and_malformed_frames_are_ignored() {
 
 #[test]
 fn a_new_subnet_is_advertised_at_once_and_then_every_200_seconds() {
-    let (start, mut schedule) = (Instant::now(), Schedule::default());
-    let (on, off) = (dual_stack_example(), example(|_| {}));
+    let (start, mut schedule) = (Instant::now(), AdvertisementSchedule::default());
+    let (on, off) = (dual_stack_example(), example_index(|_| {}));
     // The seconds since the start, the table, whether sending succeeds, and whether a frame is expected.
     for (seconds, index, succeeds, expected) in [
         (0, &off, true, false),

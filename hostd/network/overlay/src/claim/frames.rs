@@ -6,6 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use etherparse::{Icmpv6Type, PacketBuilder};
 use pnet_base::MacAddr;
 
+const IPV6_MULTICAST_MAC_BYTE: u8 = 0x33;
+
 const SOURCE_MAC_FIELD: std::ops::Range<usize> = 6..12;
 const ARP_SENDER_IP_FIELD: std::ops::Range<usize> = 14..18;
 const NDP_TARGET_FIELD: std::ops::Range<usize> = 8..24;
@@ -52,7 +54,7 @@ pub(super) fn announcement(ip: IpAddr, source_mac: MacAddr) -> Vec<u8> {
 }
 
 /// The sender of a frame of [`ether_type`], if the frame shows that it has `ip`.
-pub(super) fn owner(frame: &[u8], ip: IpAddr) -> Option<MacAddr> {
+pub(super) fn parse_owner_mac(frame: &[u8], ip: IpAddr) -> Option<MacAddr> {
     let (header, packet) = frame.split_at_checked(ETHERNET_HEADER_BYTES)?;
     let has_address = match ip {
         IpAddr::V4(ip) => packet.get(ARP_SENDER_IP_FIELD)? == ip.octets(),
@@ -78,9 +80,10 @@ fn neighbor_message(
     body: &[u8],
 ) -> Vec<u8> {
     let [.., a, b, c, d] = group.octets();
-    let builder = PacketBuilder::ethernet2(source_mac.octets(), [0x33, 0x33, a, b, c, d])
-        .ipv6(source.octets(), group.octets(), u8::MAX)
-        .icmpv6(Icmpv6Type::Unknown { type_u8: kind, code_u8: 0, bytes5to8: [flags, 0, 0, 0] });
+    let builder =
+        PacketBuilder::ethernet2(source_mac.octets(), [IPV6_MULTICAST_MAC_BYTE, IPV6_MULTICAST_MAC_BYTE, a, b, c, d])
+            .ipv6(source.octets(), group.octets(), u8::MAX)
+            .icmpv6(Icmpv6Type::Unknown { type_u8: kind, code_u8: 0, bytes5to8: [flags, 0, 0, 0] });
     let mut frame = Vec::new();
     // The builder fails only for a payload that exceeds a packet.
     let _ = builder.write(&mut frame, body);

@@ -41,7 +41,7 @@ impl Lifetime {
     }
 
     /// As the kernel counts it, rounded down.
-    fn seconds(self) -> u32 {
+    fn remaining_seconds(self) -> u32 {
         match self {
             Lifetime::Forever => u32::MAX,
             Lifetime::Until(end) => end.saturating_duration_since(Instant::now()).as_secs() as u32,
@@ -63,18 +63,18 @@ pub(crate) struct AddressLocation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClaimStatus {
-    NotYet,
+    Pending,
     /// This call has added the address.
     Added,
-    Kept,
+    AlreadyPresent,
 }
 
-pub(crate) struct Claim {
-    pub(crate) place: AddressLocation,
+pub(crate) struct AddressClaim {
+    pub(crate) location: AddressLocation,
     /// Skips the next probe, because the former holder has handed the address over.
-    pub(crate) is_handed_over: bool,
+    pub(crate) skips_probe: bool,
     /// Postpones the probes, which would reach no other machine.
-    pub(crate) is_cut_off: bool,
+    pub(crate) is_disconnected: bool,
     probe: Option<Probe>,
     lifetime: Option<Lifetime>,
     /// When the next announcement is due, and when they end.
@@ -83,36 +83,47 @@ pub(crate) struct Claim {
 
 struct Probe {
     socket: OwnedFd,
-    unanswered: u8,
-    next: Instant,
-    owner: Option<MacAddr>,
+    unanswered_count: u8,
+    next_send_at: Instant,
+    owner_mac: Option<MacAddr>,
 }
 
-impl Claim {
-    pub(crate) fn new(place: AddressLocation) -> Claim {
-        Claim { place, is_handed_over: false, is_cut_off: false, probe: None, lifetime: None, announcements: None }
+impl AddressClaim {
+    pub(crate) fn new(location: AddressLocation) -> AddressClaim {
+        AddressClaim {
+            location,
+            skips_probe: false,
+            is_disconnected: false,
+            probe: None,
+            lifetime: None,
+            announcements: None,
+        }
     }
 
     /// Takes the next step, and never waits. Call it several times a second.
-    pub(crate) fn hold(&mut self, links: &mut Links, lifetime: Lifetime) -> Result<ClaimStatus> {
-        let AddressLocation { device, address, mac, .. } = self.place;
+    pub(crate) fn claim_or_renew(&mut self, links: &mut Links, lifetime: Lifetime) -> Result<ClaimStatus> {
+        let AddressLocation { device, address, mac, .. } = self.location;
         let is_present = links.claimed_addresses()?.contains(&(device, address));
-        if self.is_cut_off && !is_present {
-            (self.is_handed_over, self.probe) = (false, None);
-            return Ok(ClaimStatus::NotYet);
+        if self.is_disconnected && !is_present {
+            (self.skips_probe, self.probe) = (false, None);
+            return Ok(ClaimStatus::Pending);
         }
-        if lifetime.seconds() > 0 && !is_present && !std::mem::take(&mut self.is_handed_over) && !self.is_free()? {
-            return Ok(ClaimStatus::NotYet);
+        if lifetime.remaining_seconds() > 0
+            && !is_present
+            && !std::mem::take(&mut self.skips_probe)
+            && !self.poll_is_free()?
+        {
+            return Ok(ClaimStatus::Pending);
         }
-        if let seconds @ 1.. = lifetime.seconds()
+        if let seconds @ 1.. = lifetime.remaining_seconds()
             && (!is_present || self.lifetime.is_none_or(|applied_lifetime| applied_lifetime.differs_from(lifetime)))
         {
-            links.claim(device, address, seconds)?;
+            links.add_claimed_address(device, address, seconds)?;
             (self.lifetime, self.probe) = (Some(lifetime), None);
         }
         // This follows the request, because the process may have been stopped for any time before that.
-        if lifetime.seconds() == 0 {
-            return self.release(links).map(|()| ClaimStatus::NotYet);
+        if lifetime.remaining_seconds() == 0 {
+            return self.release(links).map(|()| ClaimStatus::Pending);
         }
         let now = Instant::now();
         if !is_present {
@@ -122,34 +133,34 @@ impl Claim {
             self.announcements = (now < end).then_some((now + SLOW_INTERVAL, end));
             send(&self.open_socket()?, &frames::announcement(address.addr(), mac));
         }
-        Ok(if is_present { ClaimStatus::Kept } else { ClaimStatus::Added })
+        Ok(if is_present { ClaimStatus::AlreadyPresent } else { ClaimStatus::Added })
     }
 
     pub(crate) fn release(&mut self, links: &mut Links) -> Result {
         (self.probe, self.lifetime, self.announcements) = (None, None, None);
-        links.delete_address(self.place.device, self.place.address)
+        links.delete_address(self.location.device, self.location.address)
     }
 
     /// Fails while another machine has the address.
-    pub(crate) fn is_free(&mut self) -> Result<bool> {
-        let (ip, now) = (self.place.address.addr(), Instant::now());
+    pub(crate) fn poll_is_free(&mut self) -> Result<bool> {
+        let (ip, now) = (self.location.address.addr(), Instant::now());
         let mut probe = match self.probe.take() {
             Some(probe) => probe,
-            None => Probe { socket: self.open_socket()?, unanswered: 0, next: now, owner: None },
+            None => Probe { socket: self.open_socket()?, unanswered_count: 0, next_send_at: now, owner_mac: None },
         };
         if let Some(owner) = received_owner(&probe.socket, ip) {
-            (probe.owner, probe.unanswered, probe.next) = (Some(owner), 0, now + SLOW_INTERVAL);
+            (probe.owner_mac, probe.unanswered_count, probe.next_send_at) = (Some(owner), 0, now + SLOW_INTERVAL);
         }
-        if probe.next <= now && probe.unanswered == PROBE_COUNT {
+        if probe.next_send_at <= now && probe.unanswered_count == PROBE_COUNT {
             return Ok(true);
         }
-        if probe.next <= now {
-            send(&probe.socket, &frames::probe(ip, self.place.probe_mac));
-            (probe.unanswered, probe.next) = (probe.unanswered + 1, now + PROBE_INTERVAL);
+        if probe.next_send_at <= now {
+            send(&probe.socket, &frames::probe(ip, self.location.probe_mac));
+            (probe.unanswered_count, probe.next_send_at) = (probe.unanswered_count + 1, now + PROBE_INTERVAL);
         }
-        match self.probe.insert(probe).owner {
+        match self.probe.insert(probe).owner_mac {
             None => Ok(false),
-            Some(owner) if owner == self.place.mac => Err(Error::NotReady(format!(
+            Some(owner) if owner == self.location.mac => Err(Error::NotReady(format!(
                 "its former host still has {ip}; start hostd there, or power that host off"
             ))),
             Some(owner) => Err(Error::NotReady(format!(
@@ -159,9 +170,9 @@ impl Claim {
     }
 
     fn open_socket(&self) -> Result<OwnedFd> {
-        let AddressLocation { device, address, .. } = self.place;
-        let open = || packet::open(device, frames::ether_type(address.addr())).during("open a packet socket");
-        self.place.namespace.as_ref().map_or_else(open, |namespace| namespace.run(open))
+        let AddressLocation { device, address, .. } = self.location;
+        let open = || packet::open(device, frames::ether_type(address.addr())).with_operation("open a packet socket");
+        self.location.namespace.as_ref().map_or_else(open, |namespace| namespace.run(open))
     }
 }
 
@@ -176,7 +187,7 @@ fn received_owner(socket: &OwnedFd, ip: IpAddr) -> Option<MacAddr> {
     let mut frame = [0; 128];
     let receive = || {
         let (length, _) = rustix::net::recv(socket, &mut frame[..], RecvFlags::empty()).ok()?;
-        Some(frames::owner(&frame[..length], ip))
+        Some(frames::parse_owner_mac(&frame[..length], ip))
     };
     std::iter::from_fn(receive).take(MAX_FRAMES).flatten().last()
 }

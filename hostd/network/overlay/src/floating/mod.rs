@@ -3,7 +3,7 @@
 mod router;
 mod rules;
 
-pub(crate) use router::Side;
+pub(crate) use router::AttachedNetwork;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use statemachine::network::{DenyList, Entry, HostPlan};
 
-use self::router::{Identity, Router};
+use self::router::{Router, RouterIdentity};
 use crate::claim::Lifetime;
 use crate::error::{Error, Result};
 use crate::network::LocalNetwork;
@@ -23,7 +23,7 @@ use crate::reconcile::Config;
 
 /// A router's ports on both bridges are named this plus its address in hexadecimal.
 pub(crate) const PORT_PREFIX: &str = "qip";
-const PIN_EXTENSION: &str = "floating";
+const NAMESPACE_FILE_EXTENSION: &str = "floating";
 
 pub(crate) fn port_name(ip: Ipv4Addr) -> String {
     format!("{PORT_PREFIX}{:08x}", ip.to_bits())
@@ -42,7 +42,7 @@ pub(crate) struct Environment<'a> {
 pub(crate) struct FloatingIps {
     routers: BTreeMap<Ipv4Addr, Router>,
     /// The end of the host's lease. `None` until this process knows it.
-    pub(crate) lease: Option<Instant>,
+    pub(crate) lease_expires_at: Option<Instant>,
     setup_errors: BTreeMap<Ipv4Addr, String>,
     claim_errors: BTreeMap<Ipv4Addr, String>,
 }
@@ -52,20 +52,22 @@ impl FloatingIps {
     pub(crate) fn reconcile(&mut self, mut environment: Environment<'_>) {
         let Environment { config, plan, .. } = environment;
         let state = plan.state();
-        let nics = state.networks.values().flat_map(|it| plan.floating(it.vni).map(|nic| (it.vni, nic)));
-        let desired_routers: BTreeMap<Ipv4Addr, Identity> = nics
+        let nics = state.networks.values().flat_map(|it| plan.floating_ips(it.vni).map(|nic| (it.vni, nic)));
+        let desired_routers: BTreeMap<Ipv4Addr, RouterIdentity> = nics
             .filter_map(|(vni, nic)| {
                 let range = state.floating_ranges.get(&state.floating_ips.get(&nic.0)?.network)?;
-                Some((nic.0, Identity::new(vni, nic, range)))
+                Some((nic.0, RouterIdentity::new(vni, nic, range)))
             })
             .collect();
         self.routers.retain(|ip, router| desired_routers.get(ip) == Some(&router.identity));
-        for pin in fs::read_dir(config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
-            let ip = pin.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-            if pin.extension().is_some_and(|it| it == PIN_EXTENSION)
+        for namespace_file in
+            fs::read_dir(config.namespace_directory()).into_iter().flatten().flatten().map(|entry| entry.path())
+        {
+            let ip = namespace_file.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+            if namespace_file.extension().is_some_and(|it| it == NAMESPACE_FILE_EXTENSION)
                 && ip.is_none_or(|ip| !desired_routers.contains_key(&ip))
             {
-                router::remove(&pin)
+                router::remove(&namespace_file)
                     .unwrap_or_else(|error| tracing::warn!("cannot remove a floating address: {error}"));
             }
         }
@@ -73,15 +75,15 @@ impl FloatingIps {
             self.set_up(&mut environment, identity).err().map(|error| (ip, error.to_string()))
         });
         self.setup_errors = errors.collect();
-        self.hold(plan);
+        self.renew_claims(plan);
     }
 
     /// Adds, renews and removes the addresses. It starts no program, and never waits.
-    pub(crate) fn hold(&mut self, plan: &HostPlan) {
+    pub(crate) fn renew_claims(&mut self, plan: &HostPlan) {
         self.claim_errors.clear();
         for (&ip, router) in &mut self.routers {
             let is_held = |is_leased| plan.contains(router.identity.vni, Entry::FloatingHeld { ip, is_leased });
-            let lifetime = match (is_held(false), is_held(true), self.lease) {
+            let lifetime = match (is_held(false), is_held(true), self.lease_expires_at) {
                 (true, ..) => Some(Lifetime::Forever),
                 (_, true, Some(end)) => Some(Lifetime::Until(end)),
                 (_, true, None) => continue,
@@ -90,10 +92,10 @@ impl FloatingIps {
             // The source of a migration has the address until the commit, unless it has found another machine with it.
             if let Some(claim) = router.claim.as_mut().filter(|_| lifetime.is_none()) {
                 let mut overlays = plan.state().host_overlays.values();
-                claim.is_handed_over =
+                claim.skips_probe =
                     overlays.all(|overlay| !overlay.status.inbound_errors.contains_key(&ip.to_string()));
             }
-            self.claim_errors.extend(router.hold(lifetime).err().map(|error| (ip, error.to_string())));
+            self.claim_errors.extend(router.renew_claim(lifetime).err().map(|error| (ip, error.to_string())));
         }
     }
 
@@ -101,29 +103,29 @@ impl FloatingIps {
         self.claim_errors.iter().chain(&self.setup_errors).map(|(ip, why)| (ip.to_string(), why.clone()))
     }
 
-    fn set_up(&mut self, environment: &mut Environment<'_>, identity: Identity) -> Result {
+    fn set_up(&mut self, environment: &mut Environment<'_>, identity: RouterIdentity) -> Result {
         let Environment { config, plan, denied, .. } = *environment;
         let (state, ip) = (plan.state(), identity.ip);
         let router = match self.routers.entry(ip) {
             MapEntry::Occupied(occupied) => occupied.into_mut(),
-            MapEntry::Vacant(vacant) => vacant.insert(Router::open(&pin_path(config, ip), identity)?),
+            MapEntry::Vacant(vacant) => vacant.insert(Router::open(&namespace_path(config, ip), identity)?),
         };
         let name = state.floating_ips.get(&ip).map_or("", |floating| &floating.network);
-        let lan = environment.physical.side(plan, name)?;
+        let lan = environment.physical.attached_network(plan, name)?;
         let overlay = environment.overlays.get_mut(&identity.vni);
         let overlay = overlay.ok_or_else(|| Error::NotReady("the guest's network is not set up".to_owned()))?;
         let (guest, subnet, allowed) = (identity.guest_ip, overlay.definition.subnet, &overlay.definition.allow);
-        let rules = rules::table(&rules::Settings { ip, guest, subnet, denied, allowed });
+        let rules = rules::render_table(&rules::Settings { ip, guest, subnet, denied, allowed });
         // Mirror ports need a hook on the new port.
-        if router.synchronize(rules, overlay.side(), lan)? {
+        if router.synchronize(rules, overlay.as_attached_network(), lan)? {
             overlay.apply_policies(plan)?;
         }
-        let link_result = environment.physical.check(name);
-        router.claim.iter_mut().for_each(|claim| claim.is_cut_off = link_result.is_err());
+        let link_result = environment.physical.check_available(name);
+        router.claim.iter_mut().for_each(|claim| claim.is_disconnected = link_result.is_err());
         link_result
     }
 }
 
-fn pin_path(config: &Config, ip: Ipv4Addr) -> PathBuf {
-    config.namespaces().join(format!("{ip}.{PIN_EXTENSION}"))
+fn namespace_path(config: &Config, ip: Ipv4Addr) -> PathBuf {
+    config.namespace_directory().join(format!("{ip}.{NAMESPACE_FILE_EXTENSION}"))
 }

@@ -12,9 +12,9 @@ use statemachine::network::{FloatingRange, floating_mac};
 
 use super::port_name;
 use super::rules::{INSIDE, OUTSIDE};
-use crate::claim::{AddressLocation, Claim, ClaimStatus, Lifetime};
+use crate::claim::{AddressClaim, AddressLocation, ClaimStatus, Lifetime};
 use crate::error::Result;
-use crate::forwarding::{self, Forward};
+use crate::forwarding::{self, ForwardingEntry};
 use crate::links::Links;
 use crate::namespace::{Namespace, reset_sysctls, set_sysctl};
 use crate::nft;
@@ -22,7 +22,7 @@ use crate::rules::BRIDGE;
 
 /// What a router cannot change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct RouterIdentity {
     pub(super) ip: Ipv4Addr,
     pub(super) vni: u32,
     pub(super) guest_mac: MacAddr,
@@ -31,91 +31,96 @@ pub(super) struct Identity {
     pub(super) gateway: Option<Ipv4Addr>,
 }
 
-impl Identity {
+impl RouterIdentity {
     pub(super) fn new(
         vni: u32,
         (ip, guest_mac, guest_ip): (Ipv4Addr, MacAddr, Ipv4Addr),
         range: &FloatingRange,
     ) -> Self {
-        Identity { ip, vni, guest_mac, guest_ip, subnet: range.subnet, gateway: range.gateway }
+        RouterIdentity { ip, vni, guest_mac, guest_ip, subnet: range.subnet, gateway: range.gateway }
     }
 
     fn label(&self) -> String {
-        let Identity { vni, guest_mac, guest_ip, subnet, gateway, .. } = self;
+        let RouterIdentity { vni, guest_mac, guest_ip, subnet, gateway, .. } = self;
         format!("{guest_ip} at {guest_mac} in {vni}; {subnet} via {}", gateway.unwrap_or(Ipv4Addr::UNSPECIFIED))
     }
 }
 
 /// The namespace of a network of either kind.
-pub(crate) struct Side<'a> {
+pub(crate) struct AttachedNetwork<'a> {
     pub(crate) namespace: &'a Namespace,
     pub(crate) links: &'a mut Links,
     pub(crate) mtu: u16,
 }
 
 pub(super) struct Router {
-    pub(super) identity: Identity,
+    pub(super) identity: RouterIdentity,
     namespace: Arc<Namespace>,
     links: Links,
     monitor: nft::Monitor,
     rules: Option<String>,
     /// `None` until both sides are connected.
-    pub(super) claim: Option<Claim>,
+    pub(super) claim: Option<AddressClaim>,
     has_route: bool,
 }
 
 impl Router {
     /// Adopts or creates the namespace.
-    pub(super) fn open(pin: &Path, identity: Identity) -> Result<Router> {
-        if let Some(namespace) = Namespace::open(pin)
+    pub(super) fn open(namespace_file: &Path, identity: RouterIdentity) -> Result<Router> {
+        if let Some(namespace) = Namespace::open(namespace_file)
             && namespace.run(Links::open)?.require("lo")?.alias != identity.label()
         {
-            remove(pin)?;
+            remove(namespace_file)?;
         }
-        let namespace = Arc::new(Namespace::pin(pin)?);
+        let namespace = Arc::new(Namespace::open_or_create(namespace_file)?);
         let (mut links, monitor) = namespace.run(|| {
             set_sysctl("ipv4/ip_forward", true).and_then(|()| reset_sysctls())?;
             Ok((Links::open()?, nft::Monitor::open()?))
         })?;
         let loopback = links.index("lo")?;
-        links.finish(loopback, &identity.label())?;
+        links.set_alias(loopback, &identity.label())?;
         Ok(Router { identity, namespace, links, monitor, rules: None, claim: None, has_route: false })
     }
 
     /// Sets up everything but the address. Returns whether the overlay has a new port.
-    pub(super) fn synchronize(&mut self, rules: String, mut overlay: Side<'_>, mut lan: Side<'_>) -> Result<bool> {
-        let Identity { ip, guest_mac, guest_ip, subnet, .. } = self.identity;
-        if self.monitor.has_changed() || self.rules.as_ref() != Some(&rules) {
+    pub(super) fn synchronize(
+        &mut self,
+        rules: String,
+        mut overlay: AttachedNetwork<'_>,
+        mut lan: AttachedNetwork<'_>,
+    ) -> Result<bool> {
+        let RouterIdentity { ip, guest_mac, guest_ip, subnet, .. } = self.identity;
+        if self.monitor.take_changed() || self.rules.as_ref() != Some(&rules) {
             self.rules = None;
             self.namespace.run(|| nft::load(&rules))?;
-            self.monitor.has_changed();
+            self.monitor.take_changed();
             self.rules = Some(rules);
         }
-        let (mac, is_new) = (floating_mac(ip), overlay.links.find(&port_name(ip))?.is_none());
+        let (mac, has_new_port) = (floating_mac(ip), overlay.links.find(&port_name(ip))?.is_none());
         let (inside_device, port) = self.connect(INSIDE, &mut overlay)?;
-        forwarding::apply(overlay.links, &[Forward::Port { device: port, mac }].into(), &[].into())?;
-        let guest_neighbor = Forward::Neighbor { device: inside_device, ip: guest_ip, mac: guest_mac };
+        forwarding::apply(overlay.links, &[ForwardingEntry::Port { device: port, mac }].into(), &[].into())?;
+        let guest_neighbor = ForwardingEntry::Neighbor { device: inside_device, ip: guest_ip, mac: guest_mac };
         forwarding::apply(&mut self.links, &[guest_neighbor].into(), &[].into())?;
         self.links.set_link_route(inside_device, guest_ip)?;
         let (device, _) = self.connect(OUTSIDE, &mut lan)?;
-        if self.claim.as_ref().is_none_or(|claim| claim.place.device != device) {
+        if self.claim.as_ref().is_none_or(|claim| claim.location.device != device) {
             let (namespace, address) = (Some(self.namespace.clone()), Ipv4Net::new_assert(ip, subnet.prefix_len()));
             let probe_mac = MacAddr(mac.0, mac.1 + 1, mac.2, mac.3, mac.4, mac.5);
             self.claim =
-                Some(Claim::new(AddressLocation { namespace, device, address: address.into(), mac, probe_mac }));
+                Some(AddressClaim::new(AddressLocation { namespace, device, address: address.into(), mac, probe_mac }));
         }
         self.has_route = false;
-        Ok(is_new)
+        Ok(has_new_port)
     }
 
     /// Keeps the address for `lifetime`, or removes it.
-    pub(super) fn hold(&mut self, lifetime: Option<Lifetime>) -> Result {
+    pub(super) fn renew_claim(&mut self, lifetime: Option<Lifetime>) -> Result {
         let Some(claim) = &mut self.claim else { return Ok(()) };
         let Some(lifetime) = lifetime else { return claim.release(&mut self.links) };
-        let claim_status = claim.hold(&mut self.links, lifetime)?;
+        let claim_status = claim.claim_or_renew(&mut self.links, lifetime)?;
         // The kernel deletes the route with the address.
-        self.has_route &= claim_status == ClaimStatus::Kept;
-        if claim_status != ClaimStatus::NotYet && !self.has_route {
+        self.has_route &= claim_status == ClaimStatus::AlreadyPresent;
+        if claim_status != ClaimStatus::Pending && !self.has_route {
             self.identity.gateway.map_or(Ok(()), |gateway| self.links.set_default_route(gateway))?;
             self.has_route = true;
         }
@@ -123,7 +128,7 @@ impl Router {
     }
 
     /// Returns the indexes of the router's end and of the port on the network's bridge.
-    fn connect(&mut self, name: &str, side: &mut Side<'_>) -> Result<(u32, u32)> {
+    fn connect(&mut self, name: &str, side: &mut AttachedNetwork<'_>) -> Result<(u32, u32)> {
         let (port, mtu) = (port_name(self.identity.ip), side.mtu.into());
         if side.links.find(&port)?.is_none() || self.links.find(name)?.is_none() {
             self.links.delete(name).and_then(|()| side.links.delete(&port))?;
@@ -139,10 +144,10 @@ impl Router {
 }
 
 /// The devices are deleted first, because the kernel frees a namespace only after a delay.
-pub(super) fn remove(pin: &Path) -> Result {
-    if let Some(namespace) = Namespace::open(pin) {
+pub(super) fn remove(namespace_file: &Path) -> Result {
+    if let Some(namespace) = Namespace::open(namespace_file) {
         let mut links = namespace.run(Links::open)?;
         [OUTSIDE, INSIDE].into_iter().try_for_each(|name| links.delete(name))?;
     }
-    Namespace::unpin(pin)
+    Namespace::remove(namespace_file)
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use statemachine::network::DenyList;
 
-use crate::rules::{fill, fill_denied};
+use crate::rules::{fill_denied_sets, fill_set_commands};
 
 pub(super) const INSIDE: &str = "inside";
 pub(super) const OUTSIDE: &str = "outside";
@@ -26,10 +26,10 @@ pub(super) struct Settings<'a> {
 /// all, because only connection tracking translates the packet inside an ICMP error.
 ///
 /// A picked-up connection has no known direction, so `to_denied` denies TCP by its SYN.
-pub(super) fn table(settings: &Settings<'_>) -> String {
+pub(super) fn render_table(settings: &Settings<'_>) -> String {
     let Settings { ip, guest, subnet, denied, allowed } = *settings;
     let reject = "reject with icmp type admin-prohibited";
-    let sets = fill_denied(denied) + &fill("ip quorate allowed", allowed);
+    let sets = fill_denied_sets(denied) + &fill_set_commands("ip quorate allowed", allowed);
     format!(
         r#"add table ip quorate
 flush table ip quorate

@@ -16,11 +16,11 @@ use statemachine::reasons;
 use super::trial::CLOSED_PORT;
 use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
-use crate::packet::{self, ACCEPT, IF_EQUAL, LOAD_WORD, instruction};
+use crate::packet::{self, BPF_JUMP_IF_EQUAL, BPF_LOAD_WORD, BPF_RETURN, bpf_instruction};
 
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
 /// In the IPv4 header.
-const DESTINATION_OFFSET: u32 = 16;
+const IPV4_DESTINATION_OFFSET: u32 = 16;
 
 pub(super) struct BridgeProbe {
     pub(super) bridge: String,
@@ -32,8 +32,8 @@ pub(super) struct BridgeProbe {
 
 impl BridgeProbe {
     pub(super) fn run(&self, guest: &Namespace, timeout: Duration) -> Result<PathResult> {
-        let observer = self.open_observer().during("open a packet socket")?;
-        let sender = guest.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).during("open a probe socket"))?;
+        let observer = self.open_observer().with_operation("open a packet socket")?;
+        let sender = guest.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).with_operation("open a probe socket"))?;
         let (deadline, mut has_left_host) = (Instant::now() + timeout, false);
         let mut next_round = Instant::now();
         while !has_left_host && Instant::now() < deadline {
@@ -56,10 +56,10 @@ impl BridgeProbe {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::PACKET, SocketType::DGRAM, flags, None)?;
         let filter = [
-            instruction(LOAD_WORD, 0, 0, DESTINATION_OFFSET),
-            instruction(IF_EQUAL, 0, 1, self.target.to_bits()),
-            instruction(ACCEPT, 0, 0, 1),
-            instruction(ACCEPT, 0, 0, 0),
+            bpf_instruction(BPF_LOAD_WORD, 0, 0, IPV4_DESTINATION_OFFSET),
+            bpf_instruction(BPF_JUMP_IF_EQUAL, 0, 1, self.target.to_bits()),
+            bpf_instruction(BPF_RETURN, 0, 0, 1),
+            bpf_instruction(BPF_RETURN, 0, 0, 0),
         ];
         packet::attach_filter(&socket, filter)?;
         packet::bind(&socket, 0).map(|()| socket)

@@ -16,7 +16,7 @@ const ECHO_ID_OFFSET: usize = 4;
 /// Linux sends one ICMP error a second to an address, so every second probe can get one.
 const SEND_INTERVAL: Duration = Duration::from_millis(550);
 /// The IPv4 header, and that of ICMP or UDP.
-pub(super) const HEADER_BYTES: u16 = 28;
+pub(super) const IP_AND_UDP_HEADER_BYTES: u16 = 28;
 const ECHO_REPLY: u8 = 0;
 const UNREACHABLE: u8 = 3;
 const FRAGMENTATION_NEEDED: u8 = 4;
@@ -39,7 +39,7 @@ pub(super) enum ProbeKind {
     /// Only a datagram counts.
     Query { port: u16, payload: Vec<u8> },
     /// The first packet of a connection, whose TTL ends at the target. Only "time exceeded" counts.
-    Expiring { port: HostPort, ttl: u8 },
+    TtlLimited { port: HostPort, ttl: u8 },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub(super) fn exchange(probes: &[&Probe], timeout: Duration) -> io::Result<Vec<O
         for _ in 0..MAX_PACKETS_PER_POLL {
             let Ok((length, _)) = net::recv(&listener, &mut packet, RecvFlags::empty()) else { break };
             for sender in senders.iter_mut().filter(|it| it.outcome != Outcome::Responded) {
-                sender.outcome = sender.judge(&packet[..length]).unwrap_or(sender.outcome);
+                sender.outcome = sender.classify_response(&packet[..length]).unwrap_or(sender.outcome);
             }
         }
     }
@@ -98,12 +98,12 @@ impl<'a> Sender<'a> {
     fn open(probe: &'a Probe) -> io::Result<Sender<'a>> {
         let (socket, protocol) = match probe.kind {
             ProbeKind::Echo { .. } => (open(SocketType::RAW, Some(ipproto::ICMP))?, IpNumber::ICMP),
-            ProbeKind::Expiring { port: HostPort { protocol: IpProtocol::Tcp, .. }, .. } => {
+            ProbeKind::TtlLimited { port: HostPort { protocol: IpProtocol::Tcp, .. }, .. } => {
                 (open(SocketType::STREAM, None)?, IpNumber::TCP)
             }
             _ => (open(SocketType::DGRAM, None)?, IpNumber::UDP),
         };
-        if let ProbeKind::Expiring { ttl, .. } = probe.kind {
+        if let ProbeKind::TtlLimited { ttl, .. } = probe.kind {
             sockopt::set_ip_ttl(&socket, ttl.into())?;
         }
         net::bind(&socket, &SocketAddrV4::new(probe.source, 0))?;
@@ -122,12 +122,12 @@ impl<'a> Sender<'a> {
     fn send(&self) {
         let (port, payload) = match &self.probe.kind {
             ProbeKind::Echo { bytes } => {
-                let padding = vec![0; usize::from(bytes.saturating_sub(HEADER_BYTES))];
+                let padding = vec![0; usize::from(bytes.saturating_sub(IP_AND_UDP_HEADER_BYTES))];
                 let request = Icmpv4Type::EchoRequest(IcmpEchoHeader { id: self.id, seq: 0 });
                 (0, [&Icmpv4Header::with_checksum(request, &padding).to_bytes()[..], &padding].concat())
             }
             ProbeKind::Datagram { port, payload } | ProbeKind::Query { port, payload } => (*port, payload.clone()),
-            ProbeKind::Expiring { port, .. } => (port.port, Vec::new()),
+            ProbeKind::TtlLimited { port, .. } => (port.port, Vec::new()),
         };
         let is_connected = net::connect(&self.socket, &SocketAddrV4::new(self.probe.target, port)).is_ok();
         if is_connected && self.protocol != IpNumber::TCP {
@@ -136,7 +136,7 @@ impl<'a> Sender<'a> {
     }
 
     /// `None` unless the ICMP packet is about this probe.
-    fn judge(&self, packet: &[u8]) -> Option<Outcome> {
+    fn classify_response(&self, packet: &[u8]) -> Option<Outcome> {
         let (header, message) = split_ipv4_header(packet)?;
         let (&[kind, code, _, _, id_high, id_low, _, _], quoted_packet) = message.split_first_chunk()?;
         let is_from_target = header.source_addr() == self.probe.target;
@@ -155,7 +155,7 @@ impl<'a> Sender<'a> {
         match (&self.probe.kind, kind) {
             // The kernel fragments the next probe, as that of a guest would.
             (_, UNREACHABLE) if code == FRAGMENTATION_NEEDED => None,
-            (ProbeKind::Datagram { .. }, UNREACHABLE) | (ProbeKind::Expiring { .. }, TIME_EXCEEDED)
+            (ProbeKind::Datagram { .. }, UNREACHABLE) | (ProbeKind::TtlLimited { .. }, TIME_EXCEEDED)
                 if is_from_target =>
             {
                 Some(Outcome::Responded)

@@ -12,12 +12,12 @@ use statemachine::network::{floating_mac, gateway_mac};
 use statemachine::{HostId, State};
 
 use crate::error::Result;
-use crate::forwarding::{self, Forward};
+use crate::forwarding::{self, ForwardingEntry};
 use crate::links::Links;
 use crate::namespace::{Namespace, reset_sysctls, set_sysctl};
 use crate::rules::BRIDGE;
 
-const SYNTHETIC_MAC_BITS: u32 = 0xf000_0000;
+const RESERVED_IPV4_PREFIX: u32 = 0xf000_0000;
 
 /// The bridge port.
 pub(crate) const PORT: &str = "qcheck";
@@ -26,20 +26,20 @@ pub(crate) const SYNTHETIC_MAC_MATCH: &str = "& ff:ff:f0:00:00:00 == 0e:72:f0:00
 /// Link-local, so that a synthetic guest takes no address of the network.
 const ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 18);
 /// Each synthetic guest has a second address, which may reach the hosts. They are the site's only targets outside NAT.
-pub(crate) const EXEMPT_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 192, 0), 18);
+pub(crate) const DENY_EXEMPT_ADDRESSES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 192, 0), 18);
 const NIC_NAME: &str = "eth0";
-const INDEX_BITS: u32 = 12;
+const HOST_INDEX_BITS: u32 = 12;
 
 /// The addresses of the synthetic guest of one host on one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GuestAddresses {
     pub(crate) mac: MacAddr,
     pub(crate) ip: Ipv4Addr,
-    pub(crate) exempt_ip: Ipv4Addr,
+    pub(crate) deny_exempt_ip: Ipv4Addr,
 }
 
 impl GuestAddresses {
-    pub(crate) fn of(state: &State, network: u32, host: HostId) -> Option<GuestAddresses> {
+    pub(crate) fn for_host(state: &State, network: u32, host: HostId) -> Option<GuestAddresses> {
         Some(GuestAddresses::with_index(state, network, state.host_overlays.get(&host)?.index))
     }
 
@@ -53,11 +53,11 @@ impl GuestAddresses {
     fn with_index(state: &State, network: u32, index: u16) -> GuestAddresses {
         let site = state.site.as_ref().map(|site| site.id).unwrap_or_default();
         let hash = crc32c::crc32c(&[&site.0.as_bytes()[..], &network.to_be_bytes()].concat());
-        let index = u32::from(index) % (1 << INDEX_BITS);
-        let mac = floating_mac(Ipv4Addr::from_bits(SYNTHETIC_MAC_BITS | hash << INDEX_BITS | index));
-        let [ip, exempt_ip] =
-            [ADDRESSES, EXEMPT_ADDRESSES].map(|it| Ipv4Addr::from_bits(it.network().to_bits() + index));
-        GuestAddresses { mac, ip, exempt_ip }
+        let index = u32::from(index) % (1 << HOST_INDEX_BITS);
+        let mac = floating_mac(Ipv4Addr::from_bits(RESERVED_IPV4_PREFIX | hash << HOST_INDEX_BITS | index));
+        let [ip, deny_exempt_ip] =
+            [ADDRESSES, DENY_EXEMPT_ADDRESSES].map(|it| Ipv4Addr::from_bits(it.network().to_bits() + index));
+        GuestAddresses { mac, ip, deny_exempt_ip }
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct SyntheticGuest {
     pub(crate) settings: GuestSettings,
     /// The interface index of [`PORT`].
     pub(crate) port: u32,
-    neighbors: BTreeSet<Forward>,
+    neighbors: BTreeSet<ForwardingEntry>,
     nic: u32,
 }
 
@@ -101,7 +101,7 @@ impl SyntheticGuest {
 
     fn create(network: &mut Links, bridge: u32, settings: GuestSettings) -> Result<SyntheticGuest> {
         let GuestSettings { addresses, mtu, gateway } = settings;
-        let namespace = Arc::new(Namespace::unpinned()?);
+        let namespace = Arc::new(Namespace::anonymous()?);
         let mut links = namespace.run(|| {
             // "Port unreachable" is the response to a UDP probe, and must not be rate-limited.
             reset_sysctls().and_then(|()| set_sysctl("ipv4/icmp_ratemask", false)).and_then(|()| Links::open())
@@ -114,7 +114,7 @@ impl SyntheticGuest {
         // With a subnet, any machine of a LAN could fill the neighbor table by sending from its addresses.
         links.add_address(nic, addresses.ip.into())?;
         if let Some(gateway) = gateway {
-            links.add_address(nic, addresses.exempt_ip.into())?;
+            links.add_address(nic, addresses.deny_exempt_ip.into())?;
             links.set_link_route(nic, gateway)?;
             links.set_default_route(gateway)?;
         }
@@ -126,8 +126,10 @@ impl SyntheticGuest {
         let gateway = self.settings.gateway.map(|ip| (ip, gateway_mac(0)));
         let neighbor_addresses = peers.map(|peer| (peer.ip, peer.mac)).chain(gateway);
         let neighbor_addresses: Vec<_> = neighbor_addresses.collect();
-        let desired_neighbors =
-            neighbor_addresses.iter().map(|&(ip, mac)| Forward::Neighbor { device: self.nic, ip, mac }).collect();
+        let desired_neighbors = neighbor_addresses
+            .iter()
+            .map(|&(ip, mac)| ForwardingEntry::Neighbor { device: self.nic, ip, mac })
+            .collect();
         if desired_neighbors != self.neighbors {
             let mut links = self.namespace.run(Links::open)?;
             forwarding::apply(&mut links, &desired_neighbors, &self.neighbors)?;

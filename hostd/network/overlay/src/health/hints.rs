@@ -5,7 +5,7 @@ use std::fs;
 use statemachine::network::{NetworkPath, PathResult, PathStatus};
 use statemachine::reasons;
 
-use crate::namespace::is_enabled;
+use crate::namespace::is_sysctl_enabled;
 use crate::nft;
 
 /// The most chains in one message.
@@ -30,7 +30,7 @@ impl Hints {
             let hint = match (result.path, self) {
                 (NetworkPath::Guests, Hints::Overlay { port }) => Some(reasons::hint_overlay_port(&port)),
                 (NetworkPath::Guests | NetworkPath::Lan, Hints::Physical { is_on_bridge: true }) => {
-                    let is_filtered = is_enabled("bridge/bridge-nf-call-iptables");
+                    let is_filtered = is_sysctl_enabled("bridge/bridge-nf-call-iptables");
                     chains.as_ref().filter(|_| is_filtered).map(|chains| reasons::hint_bridge_firewall(chains))
                 }
                 (NetworkPath::Outbound, _) => chains.as_ref().map(|chains| reasons::hint_nat_firewall(chains)),

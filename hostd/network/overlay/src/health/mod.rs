@@ -24,7 +24,7 @@ use self::bridge::BridgeProbe;
 use self::guest::{GuestAddresses, GuestSettings, SyntheticGuest};
 use self::hints::Hints;
 use self::probe::TunnelProbe;
-use self::trial::{CLOSED_PORT, PathTrials};
+use self::trial::{CLOSED_PORT, PathAttempts};
 use crate::error::{Error, Result};
 use crate::physical::layer2_guest_hosts;
 use crate::reconcile::Overlay;
@@ -48,16 +48,19 @@ pub enum ProbeScope {
 
 /// By network number.
 #[derive(Default)]
-pub(crate) struct Checks(BTreeMap<u32, (Instant, BTreeSet<HostId>)>);
+pub(crate) struct ActiveChecks(BTreeMap<u32, (Instant, BTreeSet<HostId>)>);
 
-impl Checks {
+impl ActiveChecks {
     pub(crate) fn hosts(&self, network: u32) -> Option<&BTreeSet<HostId>> {
         self.0.get(&network).filter(|(started_at, _)| started_at.elapsed() < CHECK_LIFETIME).map(|(_, hosts)| hosts)
     }
 }
 
 /// The other hosts in ring order. Empty unless `own` is a member.
-fn ring(members: &BTreeSet<HostId>, local_host: HostId) -> impl DoubleEndedIterator<Item = HostId> + Clone {
+fn peers_in_ring_order(
+    members: &BTreeSet<HostId>,
+    local_host: HostId,
+) -> impl DoubleEndedIterator<Item = HostId> + Clone {
     let is_member = members.contains(&local_host);
     members
         .range(local_host..)
@@ -80,33 +83,35 @@ impl Overlay {
     /// Returns the names of these networks, and why others have none.
     pub fn prepare_probes(&mut self) -> (BTreeSet<String>, Vec<Error>) {
         let physical =
-            self.state().physical_networks.iter().filter(|(_, it)| self.physical.networks.contains_key(&it.number));
+            self.state().physical_networks.iter().filter(|(_, it)| self.physical.networks.contains_key(&it.vni));
         let names = self.networks.values().map(|network| &network.name).chain(physical.map(|(name, _)| name));
         let mut ready_networks: BTreeSet<String> =
-            names.filter(|name| self.problem_of(name).is_none()).cloned().collect();
+            names.filter(|name| self.network_problem(name).is_none()).cloned().collect();
         let mut errors = Vec::new();
-        ready_networks.retain(|name| self.prepare_guest(name).map_err(|error| errors.push(error)).is_ok());
+        ready_networks.retain(|name| self.prepare_synthetic_guest(name).map_err(|error| errors.push(error)).is_ok());
         (ready_networks, errors)
     }
 
     /// Sets a network up for a check between `hosts`, also if this host has no guest on it.
     pub fn prepare_check(&mut self, name: &str, hosts: BTreeSet<HostId>) -> Result {
         self.checks.0.retain(|_, (started_at, _)| started_at.elapsed() < CHECK_LIFETIME);
-        self.checks.0.insert(self.number_of(name)?, (Instant::now(), hosts));
+        self.checks.0.insert(self.network_number(name)?, (Instant::now(), hosts));
         self.repair();
-        self.prepare_guest(name).map(drop)
+        self.prepare_synthetic_guest(name).map(drop)
     }
 
     pub fn path_probe(&mut self, name: &str, scope: ProbeScope) -> Result<PathProbe> {
-        let (number, (guest, settings)) = (self.number_of(name)?, self.prepare_guest(name)?);
+        let (number, (guest, settings)) = (self.network_number(name)?, self.prepare_synthetic_guest(name)?);
         let (state, local_host, GuestSettings { addresses, mtu, .. }) = (self.state(), self.config.host, settings);
         let peers: Vec<HostId> = match self.checks.hosts(number).filter(|_| scope == ProbeScope::Check) {
-            Some(hosts) => ring(hosts, local_host).take(MAX_CHECKED_PEERS).collect(),
-            None => ring(&self.monitored_hosts(name, number), local_host).take(MAX_MONITORED_PEERS).collect(),
+            Some(hosts) => peers_in_ring_order(hosts, local_host).take(MAX_CHECKED_PEERS).collect(),
+            None => {
+                peers_in_ring_order(&self.monitored_hosts(name, number), local_host).take(MAX_MONITORED_PEERS).collect()
+            }
         };
         let guest_paths = peers.iter().filter_map(|peer| {
-            let (host, target) = (state.hosts.get(peer)?, GuestAddresses::of(state, number, *peer)?);
-            Some(PathTrials::guests(addresses.ip, &host.name, target.ip, mtu))
+            let (host, target) = (state.hosts.get(peer)?, GuestAddresses::for_host(state, number, *peer)?);
+            Some(PathAttempts::guests(addresses.ip, &host.name, target.ip, mtu))
         });
         let no_peer_result = peers.is_empty().then(|| untested(NetworkPath::Guests, reasons::PROBES_WITHOUT_PEER));
         let (paths, untested) = (guest_paths.collect(), no_peer_result.into_iter().collect());
@@ -118,8 +123,8 @@ impl Overlay {
             let mut probe = PathProbe { guest, mtu, paths, untested, bridge: None, tunnels, hints };
             // A layer 2 overlay has no gateway.
             let Some(network) = state.networks.get(name) else { return Ok(probe) };
-            probe.paths.push(PathTrials::gateway(addresses.ip, network.gateway(), mtu));
-            probe.paths.push(PathTrials::dns(addresses.ip, network.gateway(), &Network::domain(name)));
+            probe.paths.push(PathAttempts::gateway(addresses.ip, network.gateway(), mtu));
+            probe.paths.push(PathAttempts::dns(addresses.ip, network.gateway(), &Network::dns_domain(name)));
             if network.nat {
                 self.add_nat_paths(&mut probe, network, addresses, scope);
             }
@@ -139,33 +144,35 @@ impl Overlay {
     pub fn record_path_results(&mut self, name: &str, results: &[PathResult]) {
         let is_open = results.iter().any(|it| it.path == NetworkPath::Outbound && it.status == PathStatus::Ok);
         if let Some(network) = self.networks.values_mut().find(|network| network.name == name) {
-            network.is_outbound_open = is_open;
+            network.outbound_probe_passed = is_open;
         }
     }
 
     /// `None` if the synthetic guest probes all of `hosts`.
     fn tunnel_probe(&self, hosts: &BTreeSet<HostId>, encrypted: bool) -> Option<TunnelProbe> {
         let with_name = |host| Some((host, self.state().hosts.get(&host)?.name.clone()));
-        let unsampled: BTreeMap<_, _> =
-            ring(hosts, self.config.host).skip(MAX_CHECKED_PEERS).filter_map(with_name).collect();
-        let mut round = self.probe_round().filter(|_| !unsampled.is_empty())?;
+        let unsampled_hosts: BTreeMap<_, _> =
+            peers_in_ring_order(hosts, self.config.host).skip(MAX_CHECKED_PEERS).filter_map(with_name).collect();
+        let mut round = self.probe_round().filter(|_| !unsampled_hosts.is_empty())?;
         round.targets.retain(|_, ((host, is_encrypted), _)| *is_encrypted == encrypted && hosts.contains(&*host));
-        Some(TunnelProbe { round, unsampled })
+        Some(TunnelProbe { round, unsampled_hosts })
     }
 
     /// The targets of these paths are the hosts themselves, so they need no guest on the network.
     fn add_nat_paths(&self, probe: &mut PathProbe, network: &Network, source: GuestAddresses, scope: ProbeScope) {
         let (state, local_host, mtu) = (self.state(), self.config.host, network.mtu);
         let count = if scope == ProbeScope::Check { MAX_CHECKED_PEERS } else { MAX_MONITORED_PEERS };
-        let hosts = self.hosts_that_are_up();
-        let peers = ring(&hosts, local_host).filter_map(|host| Some((host, cluster_address(state, host)?)));
+        let hosts = self.alive_hosts();
+        let peers =
+            peers_in_ring_order(&hosts, local_host).filter_map(|host| Some((host, cluster_address(state, host)?)));
         let peers: Vec<_> = peers.take(count).collect();
         let addresses = || peers.iter().map(|(_, (_, address))| *address);
 
         let gateway = self.host.default_gateway().map(|ip| SocketAddrV4::new(ip, CLOSED_PORT));
         let targets =
             gateway.into_iter().chain(addresses().take(1).filter(|_| self.host.is_cluster_interface_outbound()));
-        let outbound: Vec<_> = targets.map(|target| PathTrials::outbound(source.exempt_ip, target, mtu)).collect();
+        let outbound: Vec<_> =
+            targets.map(|target| PathAttempts::outbound(source.deny_exempt_ip, target, mtu)).collect();
         probe
             .untested
             .extend(outbound.is_empty().then(|| untested(NetworkPath::Outbound, reasons::PROBES_WITHOUT_TARGET)));
@@ -175,7 +182,7 @@ impl Overlay {
         let local_address =
             cluster_address(state, local_host).map(|(_, address)| address).filter(|it| !it.ip().is_loopback());
         let denied_targets = local_address.into_iter().chain(addresses().take(1)).filter(is_denied);
-        probe.paths.extend(denied_targets.map(|target| PathTrials::isolation(source.ip, target, mtu)));
+        probe.paths.extend(denied_targets.map(|target| PathAttempts::isolation(source.ip, target, mtu)));
 
         let ports = || self.plan.port_forwards(network.vni).map(|(port, _)| port);
         for (host, (name, address)) in &peers {
@@ -184,7 +191,7 @@ impl Overlay {
                 ports().filter(|port| errors.is_some_and(|errors| !errors.contains_key(&port.to_string())));
             let served_ports: Vec<_> = served_ports.take(MAX_PROBED_FORWARDS).collect();
             probe.paths.extend(
-                served_ports.iter().map(|port| PathTrials::forward(name, *address.ip(), *port, served_ports[0])),
+                served_ports.iter().map(|port| PathAttempts::port_forward(name, *address.ip(), *port, served_ports[0])),
             );
         }
         if peers.is_empty() && ports().next().is_some() {
@@ -192,16 +199,16 @@ impl Overlay {
         }
     }
 
-    fn number_of(&self, name: &str) -> Result<u32> {
-        self.state().network_number(name).ok_or_else(not_applied_error)
+    fn network_number(&self, name: &str) -> Result<u32> {
+        self.state().network_vni(name).ok_or_else(not_applied_error)
     }
 
-    fn problem_of(&self, name: &str) -> Option<&str> {
+    fn network_problem(&self, name: &str) -> Option<&str> {
         let error = self.errors.get(name).or_else(|| self.physical.errors.get(name));
-        error.map(String::as_str).or(self.physical.no_link.contains(name).then_some(reasons::UPLINK_DOWN))
+        error.map(String::as_str).or(self.physical.networks_without_link.contains(name).then_some(reasons::UPLINK_DOWN))
     }
 
-    fn hosts_that_are_up(&self) -> BTreeSet<HostId> {
+    fn alive_hosts(&self) -> BTreeSet<HostId> {
         let state = self.state();
         let is_up = |host: &HostId| state.hosts.get(host).is_some_and(|it| it.liveness == Liveness::Alive);
         state.host_overlays.iter().map(|(host, _)| *host).filter(is_up).collect()
@@ -209,7 +216,7 @@ impl Overlay {
 
     /// Those that have a synthetic guest on the network, according to the log.
     fn monitored_hosts(&self, name: &str, number: u32) -> BTreeSet<HostId> {
-        let (state, mut hosts) = (self.state(), self.hosts_that_are_up());
+        let (state, mut hosts) = (self.state(), self.alive_hosts());
         // The probes of a layer 2 overlay follow its flood list, which has only the hosts with guests.
         let hosts_with_guests = state.tunnel_encryption(name).map(|_| match state.networks.get(name).is_some() {
             true => self.plan.guest_hosts(number),
@@ -217,36 +224,42 @@ impl Overlay {
         });
         hosts.retain(|host| {
             let status = state.host_overlays.get(host).map(|overlay| &overlay.status);
-            status.is_some_and(|it| !it.errors.contains_key(name) && !it.no_link.contains(name))
+            status.is_some_and(|it| !it.errors.contains_key(name) && !it.networks_without_link.contains(name))
                 && hosts_with_guests.as_ref().is_none_or(|hosts| hosts.contains(host))
         });
         hosts
     }
 
-    fn prepare_guest(&mut self, name: &str) -> Result<(std::sync::Arc<crate::Namespace>, GuestSettings)> {
-        if let Some(why) = self.problem_of(name) {
+    fn prepare_synthetic_guest(&mut self, name: &str) -> Result<(std::sync::Arc<crate::Namespace>, GuestSettings)> {
+        if let Some(why) = self.network_problem(name) {
             return Err(Error::NotReady(why.to_owned()));
         }
-        let (number, local_host, endpoint) = (self.number_of(name)?, self.config.host, self.endpoint());
+        let (number, local_host, endpoint) = (self.network_number(name)?, self.config.host, self.endpoint());
         // A guest must know those that probe it as well as those that it probes.
         let neighbors = |hosts: &BTreeSet<HostId>, count: usize| -> Vec<HostId> {
-            ring(hosts, local_host).take(count).chain(ring(hosts, local_host).rev().take(count)).collect()
+            peers_in_ring_order(hosts, local_host)
+                .take(count)
+                .chain(peers_in_ring_order(hosts, local_host).rev().take(count))
+                .collect()
         };
         let mut peers = BTreeSet::from_iter(neighbors(&self.monitored_hosts(name, number), MAX_MONITORED_PEERS));
         peers.extend(self.checks.hosts(number).into_iter().flat_map(|hosts| neighbors(hosts, MAX_CHECKED_PEERS)));
         let state = self.plan.state();
         let not_reported_error = || Error::NotReady(reasons::NETWORKS_NOT_REPORTED.to_owned());
-        let addresses = GuestAddresses::of(state, number, local_host).ok_or_else(not_reported_error)?;
+        let addresses = GuestAddresses::for_host(state, number, local_host).ok_or_else(not_reported_error)?;
         let guest = match (self.networks.get_mut(&number), state.physical_networks.get(name)) {
-            (Some(network), _) => {
-                network.ensure_guest(&self.plan, endpoint.ok_or_else(not_reported_error)?, addresses, peers)?
-            }
+            (Some(network), _) => network.ensure_synthetic_guest(
+                &self.plan,
+                endpoint.ok_or_else(not_reported_error)?,
+                addresses,
+                peers,
+            )?,
             (None, Some(network)) => {
                 let segment = self.physical.networks.get_mut(&number).ok_or_else(not_applied_error)?;
-                let peers = peers.into_iter().filter_map(|peer| GuestAddresses::of(state, number, peer));
+                let peers = peers.into_iter().filter_map(|peer| GuestAddresses::for_host(state, number, peer));
                 let settings = GuestSettings { addresses, mtu: network.mtu, gateway: None };
                 let peers = peers.chain([GuestAddresses::unused(state, number)]);
-                SyntheticGuest::ensure(&mut segment.guest, &mut segment.links, settings, peers)?
+                SyntheticGuest::ensure(&mut segment.synthetic_guest, &mut segment.links, settings, peers)?
             }
             (None, None) => return Err(not_applied_error()),
         };
@@ -266,14 +279,12 @@ mod tests {
     fn a_host_is_among_the_last_in_the_ring_of_each_host_that_it_probes() {
         let members: BTreeSet<HostId> = (1..=500).map(|id| HostId(3 * id)).collect();
         for local_host in &members {
-            let probed: Vec<_> = ring(&members, *local_host).take(MAX_CHECKED_PEERS).collect();
+            let probed: Vec<_> = peers_in_ring_order(&members, *local_host).take(MAX_CHECKED_PEERS).collect();
             assert_eq!(probed.len(), MAX_CHECKED_PEERS);
-            assert!(
-                probed
-                    .iter()
-                    .all(|peer| ring(&members, *peer).rev().take(MAX_CHECKED_PEERS).any(|it| it == *local_host))
-            );
+            assert!(probed.iter().all(|peer| {
+                peers_in_ring_order(&members, *peer).rev().take(MAX_CHECKED_PEERS).any(|it| it == *local_host)
+            }));
         }
-        assert_eq!(ring(&members, HostId(4)).count(), 0);
+        assert_eq!(peers_in_ring_order(&members, HostId(4)).count(), 0);
     }
 }

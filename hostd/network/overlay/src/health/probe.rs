@@ -10,7 +10,7 @@ use statemachine::{HostId, reasons};
 use super::bridge::BridgeProbe;
 use super::exchange::{Outcome, Probe, exchange};
 use super::hints::Hints;
-use super::trial::{PathTrials, Trial};
+use super::trial::{PathAttempts, ProbeAttempt};
 use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::probe::ProbeRound;
@@ -24,7 +24,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(2400);
 pub(super) struct TunnelProbe {
     pub(super) round: ProbeRound,
     /// The names of the hosts outside that sample.
-    pub(super) unsampled: BTreeMap<HostId, String>,
+    pub(super) unsampled_hosts: BTreeMap<HostId, String>,
 }
 
 impl TunnelProbe {
@@ -35,7 +35,13 @@ impl TunnelProbe {
             status: PathStatus::Failed,
             detail: reasons::PROBES_LOST.to_owned(),
         };
-        Ok(self.round.unreachable()?.iter().filter_map(|host| self.unsampled.get(host)).map(failure).collect())
+        Ok(self
+            .round
+            .find_unreachable_hosts()?
+            .iter()
+            .filter_map(|host| self.unsampled_hosts.get(host))
+            .map(failure)
+            .collect())
     }
 }
 
@@ -44,7 +50,7 @@ pub struct PathProbe {
     pub(super) guest: Arc<Namespace>,
     pub(super) mtu: u16,
     /// Of several outbound paths, only the first with a conclusive result is reported.
-    pub(super) paths: Vec<PathTrials>,
+    pub(super) paths: Vec<PathAttempts>,
     /// The paths that have no target.
     pub(super) untested: Vec<PathResult>,
     pub(super) bridge: Option<BridgeProbe>,
@@ -58,9 +64,9 @@ impl PathProbe {
         // These come first, so that no other probe waits for a WireGuard handshake.
         let tunnel_failures = self.tunnels.take().map_or(Ok(Vec::new()), TunnelProbe::failures)?;
         self.send(TIMEOUT, |_, _| true)?;
-        self.send_controls()?;
-        self.send(RETRY_TIMEOUT, |path, trial| {
-            path != NetworkPath::Isolation && trial.outcome != Outcome::Responded && !trial.has_control_failed
+        self.send_control_probes()?;
+        self.send(RETRY_TIMEOUT, |path, attempt| {
+            path != NetworkPath::Isolation && attempt.outcome != Outcome::Responded && !attempt.has_control_failed
         })?;
         let (mut outbound, mut results): (Vec<_>, Vec<_>) =
             self.paths.iter().map(|path| path.result(self.mtu)).partition(|it| it.path == NetworkPath::Outbound);
@@ -74,33 +80,36 @@ impl PathProbe {
         Ok(results)
     }
 
-    fn trials(&mut self) -> impl Iterator<Item = (NetworkPath, &mut Trial)> {
-        self.paths.iter_mut().flat_map(|PathTrials { path, trials, .. }| trials.iter_mut().map(|trial| (*path, trial)))
+    fn attempts(&mut self) -> impl Iterator<Item = (NetworkPath, &mut ProbeAttempt)> {
+        self.paths
+            .iter_mut()
+            .flat_map(|PathAttempts { path, attempts, .. }| attempts.iter_mut().map(|attempt| (*path, attempt)))
     }
 
-    fn send(&mut self, timeout: Duration, is_due: impl Fn(NetworkPath, &Trial) -> bool) -> Result {
+    fn send(&mut self, timeout: Duration, is_due: impl Fn(NetworkPath, &ProbeAttempt) -> bool) -> Result {
         let guest = self.guest.clone();
-        let due_trials = self.trials().filter(|(path, trial)| is_due(*path, trial)).map(|(_, trial)| trial);
-        let (host_trials, guest_trials): (Vec<_>, Vec<_>) = due_trials.partition(|trial| trial.is_from_host());
-        let run = |trials: Vec<&mut Trial>| {
-            let probes: Vec<&Probe> = trials.iter().map(|trial| &trial.probe).collect();
-            let outcomes = exchange(&probes, timeout).during("send network probes")?;
-            trials.into_iter().zip(outcomes).for_each(|(trial, outcome)| trial.outcome = outcome);
+        let due_attempts = self.attempts().filter(|(path, attempt)| is_due(*path, attempt)).map(|(_, attempt)| attempt);
+        let (host_attempts, guest_attempts): (Vec<_>, Vec<_>) =
+            due_attempts.partition(|attempt| attempt.is_from_host());
+        let run = |attempts: Vec<&mut ProbeAttempt>| {
+            let probes: Vec<&Probe> = attempts.iter().map(|attempt| &attempt.probe).collect();
+            let outcomes = exchange(&probes, timeout).with_operation("send network probes")?;
+            attempts.into_iter().zip(outcomes).for_each(|(attempt, outcome)| attempt.outcome = outcome);
             Ok(())
         };
-        guest.run(|| run(guest_trials)).and_then(|()| run(host_trials))
+        guest.run(|| run(guest_attempts)).and_then(|()| run(host_attempts))
     }
 
     /// A response to a probe with a TTL can come from the wrong hop, so that needs its control in any case.
-    fn send_controls(&mut self) -> Result {
-        let trials = self.trials().map(|(_, trial)| trial);
-        let trials: Vec<_> = trials.filter(|it| it.outcome != Outcome::Responded || it.is_from_host()).collect();
-        let mut controls: Vec<Probe> = trials.iter().filter_map(|trial| trial.control.clone()).collect();
+    fn send_control_probes(&mut self) -> Result {
+        let attempts = self.attempts().map(|(_, attempt)| attempt);
+        let attempts: Vec<_> = attempts.filter(|it| it.outcome != Outcome::Responded || it.is_from_host()).collect();
+        let mut controls: Vec<Probe> = attempts.iter().filter_map(|attempt| attempt.control_probe.clone()).collect();
         controls.dedup();
-        let outcomes = exchange(&Vec::from_iter(&controls), TIMEOUT).during("send network probes")?;
-        for trial in trials {
-            let position = controls.iter().position(|control| trial.control.as_ref() == Some(control));
-            trial.has_control_failed = position.is_some_and(|index| outcomes[index] != Outcome::Responded);
+        let outcomes = exchange(&Vec::from_iter(&controls), TIMEOUT).with_operation("send network probes")?;
+        for attempt in attempts {
+            let position = controls.iter().position(|control| attempt.control_probe.as_ref() == Some(control));
+            attempt.has_control_failed = position.is_some_and(|index| outcomes[index] != Outcome::Responded);
         }
         Ok(())
     }

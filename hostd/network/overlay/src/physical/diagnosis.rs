@@ -7,15 +7,15 @@ use statemachine::network::PhysicalNetwork;
 use statemachine::reasons;
 
 use super::SegmentReport;
-use super::probe::Stray;
+use super::probe::StrayFrame;
 
 /// The most host names in one message.
 const MAX_HOSTS_SHOWN: usize = 5;
 
-struct Check<'a> {
+struct Diagnosis<'a> {
     network: &'a PhysicalNetwork,
     reports: &'a BTreeMap<HostId, SegmentReport>,
-    name: &'a dyn Fn(HostId) -> String,
+    host_name: &'a dyn Fn(HostId) -> String,
 }
 
 /// Returns for each host the number of hosts that it exchanges frames with, and its problem. A fault of one switch port
@@ -25,21 +25,21 @@ pub fn diagnose(
     reports: &BTreeMap<HostId, SegmentReport>,
     host_name: &dyn Fn(HostId) -> String,
 ) -> BTreeMap<HostId, (usize, Option<String>)> {
-    let check = Check { network, reports, name: host_name };
+    let check = Diagnosis { network, reports, host_name };
     let peers: BTreeMap<HostId, BTreeMap<HostId, u16>> =
-        reports.keys().map(|host| (*host, check.peers(*host))).collect();
-    let is_cut_off = |host: &HostId| reports.len() > 1 && 2 * (peers[host].len() + 1) <= reports.len();
+        reports.keys().map(|host| (*host, check.frame_size_by_peer(*host))).collect();
+    let is_in_minority = |host: &HostId| reports.len() > 1 && 2 * (peers[host].len() + 1) <= reports.len();
     let largest_frames: BTreeMap<_, _> =
         peers.iter().map(|(host, sizes)| (*host, sizes.values().max().copied())).collect();
     let problem = |host: HostId| {
         let other_hosts = || reports.keys().copied().filter(move |other| *other != host);
         let unreached: Vec<_> = other_hosts().filter(|other| !peers[&host].contains_key(other)).collect();
-        if is_cut_off(&host) {
-            return Some(reasons::frames_blocked(&check.names(&unreached), &check.cause(host)));
+        if is_in_minority(&host) {
+            return Some(reasons::frames_blocked(&check.format_host_names(&unreached), &check.cause(host)));
         }
-        let unreached_connected_hosts: Vec<_> = unreached.into_iter().filter(|other| !is_cut_off(other)).collect();
+        let unreached_connected_hosts: Vec<_> = unreached.into_iter().filter(|other| !is_in_minority(other)).collect();
         if !unreached_connected_hosts.is_empty() {
-            let hosts = check.names(&unreached_connected_hosts);
+            let hosts = check.format_host_names(&unreached_connected_hosts);
             return Some(reasons::frames_blocked_between_switches(&hosts));
         }
         let mtu = network.mtu;
@@ -51,17 +51,19 @@ pub fn diagnose(
             .filter(|(peer, size)| **size < mtu && largest_frames[peer] == Some(mtu))
             .map(|it| *it.0)
             .collect();
-        (!small_mtu_peers.is_empty()).then(|| reasons::path_mtu_too_small(&mtu, &check.names(&small_mtu_peers)))
+        (!small_mtu_peers.is_empty())
+            .then(|| reasons::path_mtu_too_small(&mtu, &check.format_host_names(&small_mtu_peers)))
     };
     reports.keys().map(|host| (*host, (peers[host].len(), problem(*host)))).collect()
 }
 
-impl Check<'_> {
+impl Diagnosis<'_> {
     /// The hosts that `host` reaches and hears, each with the largest payload that passes in both directions.
-    fn peers(&self, host: HostId) -> BTreeMap<HostId, u16> {
-        let bidirectional_size =
-            |(peer, size): (&HostId, &u16)| Some((*peer, *size.min(self.reports.get(peer)?.heard.get(&host)?)));
-        self.reports[&host].heard.iter().filter_map(bidirectional_size).collect()
+    fn frame_size_by_peer(&self, host: HostId) -> BTreeMap<HostId, u16> {
+        let bidirectional_size = |(peer, size): (&HostId, &u16)| {
+            Some((*peer, *size.min(self.reports.get(peer)?.largest_frame_by_sender.get(&host)?)))
+        };
+        self.reports[&host].largest_frame_by_sender.iter().filter_map(bidirectional_size).collect()
     }
 
     fn cause(&self, host: HostId) -> String {
@@ -75,14 +77,16 @@ impl Check<'_> {
             return reasons::frames_leave_in_native_vlan(&tag);
         }
         match (stray_in_expected_vlan.or(tagged_stray).or(strays.first()), vlan) {
-            (Some(Stray { interface, .. }), _) if stray_in_expected_vlan.is_some() => {
+            (Some(StrayFrame { interface, .. }), _) if stray_in_expected_vlan.is_some() => {
                 reasons::frames_miss_network(&interface)
             }
-            (Some(Stray { interface, vlan: None, .. }), Some(vlan)) => {
+            (Some(StrayFrame { interface, vlan: None, .. }), Some(vlan)) => {
                 reasons::frames_arrive_untagged(&interface, &vlan)
             }
-            (Some(Stray { interface, vlan: Some(tag), .. }), None) => reasons::native_vlans_differ(&interface, &tag),
-            (Some(Stray { interface, vlan: Some(tag), .. }), Some(vlan)) => {
+            (Some(StrayFrame { interface, vlan: Some(tag), .. }), None) => {
+                reasons::native_vlans_differ(&interface, &tag)
+            }
+            (Some(StrayFrame { interface, vlan: Some(tag), .. }), Some(vlan)) => {
                 reasons::frames_in_wrong_vlan(&interface, &tag, &vlan)
             }
             (_, Some(vlan)) => reasons::vlan_missing(&vlan),
@@ -90,8 +94,8 @@ impl Check<'_> {
         }
     }
 
-    fn names(&self, hosts: &[HostId]) -> String {
-        let mut names: Vec<String> = hosts.iter().take(MAX_HOSTS_SHOWN).map(|host| (self.name)(*host)).collect();
+    fn format_host_names(&self, hosts: &[HostId]) -> String {
+        let mut names: Vec<String> = hosts.iter().take(MAX_HOSTS_SHOWN).map(|host| (self.host_name)(*host)).collect();
         names.extend((hosts.len() > MAX_HOSTS_SHOWN).then(|| format!("and {} more", hosts.len() - MAX_HOSTS_SHOWN)));
         names.join(", ")
     }
@@ -106,11 +110,11 @@ mod tests {
         count: u64,
         vlan: Option<u16>,
         path: impl Fn(u64, u64) -> Option<u16>,
-        strays: &[(u64, Stray)],
+        strays: &[(u64, StrayFrame)],
     ) -> Vec<String> {
         let network = PhysicalNetwork {
             data_center: statemachine::DataCenterId(1),
-            number: 1,
+            vni: 1,
             uplink: None,
             host_uplinks: Vec::new(),
             vlan,
@@ -119,7 +123,7 @@ mod tests {
             profiles: BTreeMap::new(),
         };
         let report = |to| SegmentReport {
-            heard: (1..=count)
+            largest_frame_by_sender: (1..=count)
                 .filter(|from| *from != to)
                 .filter_map(|from| Some((HostId(from), path(from, to)?)))
                 .collect(),
@@ -139,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_host_that_is_cut_off_is_named_with_the_cause() {
-        let stray = |from, vlan| Stray { from: HostId(from), interface: "eth0".to_owned(), vlan };
+        let stray = |from, vlan| StrayFrame { from: HostId(from), interface: "eth0".to_owned(), vlan };
         let without_3 = |from, to| (from != 3 && to != 3).then_some(9000);
         for (vlan, strays, cause) in [
             (Some(20), vec![], "VLAN 20 is missing"),

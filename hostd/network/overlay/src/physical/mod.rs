@@ -32,21 +32,21 @@ use self::rules::Rules;
 use self::tunnel::{FloodList, Tunnel};
 use self::uplink::{BridgePorts, Uplink};
 use crate::error::{Error, OperationContext, Result};
-use crate::floating::Side;
-use crate::health::Checks;
+use crate::floating::AttachedNetwork;
+use crate::health::ActiveChecks;
 use crate::health::guest::SyntheticGuest;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
 use crate::policy::{Policies, Scope};
 use crate::reconcile::Config;
 use crate::rules::{BRIDGE, UPLINK};
-use crate::setup::Depth;
-use crate::traffic::NetworkParts;
+use crate::setup::ReconcileDepth;
+use crate::traffic::NetworkHandles;
 use crate::underlay::{Endpoint, Underlay};
 use crate::{nft, tap};
 
 /// The pin of a namespace is named `NETWORK.p` plus the network's number.
-pub(crate) const PHYSICAL_PIN_PREFIX: &str = "p";
+pub(crate) const PHYSICAL_NAMESPACE_PREFIX: &str = "p";
 
 /// What the networks need from the rest of the host.
 #[derive(Clone, Copy)]
@@ -54,12 +54,12 @@ pub(crate) struct Environment<'a> {
     pub(crate) config: &'a Config,
     pub(crate) plan: &'a HostPlan,
     /// `None` until the log has the host's first report.
-    pub(crate) own: Option<Endpoint>,
+    pub(crate) local_endpoint: Option<Endpoint>,
     pub(crate) underlay: Option<&'a Underlay>,
     /// Why the tunnel of a layer 2 overlay does not work, by network name.
     pub(crate) errors: &'a BTreeMap<String, String>,
-    pub(crate) checks: &'a Checks,
-    pub(crate) depth: Depth,
+    pub(crate) checks: &'a ActiveChecks,
+    pub(crate) depth: ReconcileDepth,
 }
 
 #[derive(Default)]
@@ -69,14 +69,14 @@ pub(crate) struct PhysicalNetworks {
     /// By network name.
     pub(crate) errors: BTreeMap<String, String>,
     /// The networks whose uplink has no link.
-    pub(crate) no_link: BTreeSet<String>,
+    pub(crate) networks_without_link: BTreeSet<String>,
 }
 
 /// One network on this host.
 pub(crate) struct Segment {
     namespace: Arc<Namespace>,
     pub(crate) links: Links,
-    pub(crate) guest: Option<SyntheticGuest>,
+    pub(crate) synthetic_guest: Option<SyntheticGuest>,
     monitor: nft::Monitor,
     /// `None` unless they are known to be loaded.
     rules: Option<Rules>,
@@ -87,7 +87,7 @@ pub(crate) struct Segment {
 impl PhysicalNetworks {
     /// Compares all networks with the kernel. Where they match, it only reads.
     pub(crate) fn reconcile(&mut self, environment: Environment<'_>) {
-        let desired_networks = desired_networks_by_pin(environment.config, environment.plan);
+        let desired_networks = desired_networks_by_namespace(environment.config, environment.plan);
         self.remove_undesired(environment.config, &desired_networks);
         let mut bridges = BridgePorts::default();
         desired_networks
@@ -97,36 +97,39 @@ impl PhysicalNetworks {
 
     /// Removes the deleted networks, and the plain VXLAN devices of those that are encrypted now.
     pub(crate) fn remove_outdated(&mut self, config: &Config, plan: &HostPlan) {
-        let desired_networks = desired_networks_by_pin(config, plan);
+        let desired_networks = desired_networks_by_namespace(config, plan);
         self.remove_undesired(config, &desired_networks);
-        for (pin, (name, _)) in
+        for (namespace_file, (name, _)) in
             desired_networks.iter().filter(|(_, (_, network))| network.tunnel_encryption() == Some(true))
         {
-            tunnel::remove_plain(pin).unwrap_or_else(|error| {
+            tunnel::remove_unencrypted_uplink(namespace_file).unwrap_or_else(|error| {
                 tracing::warn!(network = *name, "cannot remove the unencrypted uplink: {error}")
             });
         }
     }
 
-    fn remove_undesired(&mut self, config: &Config, desired_networks: &NetworksByPin<'_>) {
+    fn remove_undesired(&mut self, config: &Config, desired_networks: &NetworksByNamespace<'_>) {
         self.networks.retain(|_, segment| desired_networks.contains_key(segment.namespace.path()));
-        for pin in fs::read_dir(config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
-            let is_physical = pin.extension().is_some_and(|it| it.to_string_lossy().starts_with(PHYSICAL_PIN_PREFIX));
-            if is_physical && !desired_networks.contains_key(&pin) {
-                remove(&pin).unwrap_or_else(|error| tracing::warn!("cannot remove a deleted network: {error}"));
+        for namespace_file in
+            fs::read_dir(config.namespace_directory()).into_iter().flatten().flatten().map(|entry| entry.path())
+        {
+            let is_physical = namespace_file
+                .extension()
+                .is_some_and(|it| it.to_string_lossy().starts_with(PHYSICAL_NAMESPACE_PREFIX));
+            if is_physical && !desired_networks.contains_key(&namespace_file) {
+                remove(&namespace_file)
+                    .unwrap_or_else(|error| tracing::warn!("cannot remove a deleted network: {error}"));
             }
         }
         let is_desired = |name: &String| desired_networks.values().any(|(desired_name, _)| *desired_name == name);
         self.errors.retain(|name, _| is_desired(name));
-        self.no_link.retain(is_desired);
+        self.networks_without_link.retain(is_desired);
     }
 
     /// Loads the filters and flood lists of the networks with these numbers, whose plan entries have changed.
     pub(crate) fn update(&mut self, environment: Environment<'_>, has_changed: impl Fn(u32) -> bool) {
         let mut bridges = BridgePorts::default();
-        for (name, network) in
-            environment.plan.state().physical_networks.iter().filter(|(_, it)| has_changed(it.number))
-        {
+        for (name, network) in environment.plan.state().physical_networks.iter().filter(|(_, it)| has_changed(it.vni)) {
             self.reconcile_network(environment, &mut bridges, name, network);
         }
     }
@@ -140,12 +143,12 @@ impl PhysicalNetworks {
         nic: &Nic,
         queues: u16,
     ) -> Result<Vec<OwnedFd>> {
-        let (name, mac, plan) = (&nic.network, nic.mac_of(vm), environment.plan);
-        if !plan.contains(network.number, Entry::Port { mac, profile: nic.profile_name().to_owned() }) {
+        let (name, mac, plan) = (&nic.network, nic.effective_mac(vm), environment.plan);
+        if !plan.contains(network.vni, Entry::Port { mac, profile: nic.profile_name().to_owned() }) {
             return Err(Error::unavailable(name, "the NIC has no permit here"));
         }
         self.reconcile_network(environment, &mut BridgePorts::default(), name, network);
-        self.ready(name, network)?.attach(plan, network, mac, queues)
+        self.ready_segment(name, network)?.attach(plan, network, mac, queues)
     }
 
     /// The probe of a network for `network check`.
@@ -158,31 +161,31 @@ impl PhysicalNetworks {
         if let Some(why) = self.errors.get(name) {
             return Err(Error::NotReady(why.clone()));
         }
-        if self.no_link.contains(name) {
+        if self.networks_without_link.contains(name) {
             return Err(Error::NotReady(reasons::UPLINK_DOWN.to_owned()));
         }
         uplink::check_forwarding(network)?;
-        let namespace = self.ready(name, network)?.namespace.clone();
+        let namespace = self.ready_segment(name, network)?.namespace.clone();
         Ok(SegmentProbe { namespace, host: config.host, mtu: network.mtu })
     }
 
     /// The namespace of a network, for the router of a floating address.
-    pub(crate) fn side(&mut self, plan: &HostPlan, name: &str) -> Result<Side<'_>> {
+    pub(crate) fn attached_network(&mut self, plan: &HostPlan, name: &str) -> Result<AttachedNetwork<'_>> {
         let network = plan.state().physical_networks.get(name);
-        let segment_and_mtu = network.and_then(|network| Some((self.networks.get_mut(&network.number)?, network.mtu)));
+        let segment_and_mtu = network.and_then(|network| Some((self.networks.get_mut(&network.vni)?, network.mtu)));
         let (segment, mtu) = segment_and_mtu.ok_or_else(|| Error::unavailable(name, "it is not set up"))?;
-        Ok(Side { namespace: &segment.namespace, links: &mut segment.links, mtu })
+        Ok(AttachedNetwork { namespace: &segment.namespace, links: &mut segment.links, mtu })
     }
 
     /// Fails if the network does not reach its LAN.
-    pub(crate) fn check(&self, name: &str) -> Result {
-        let no_link = self.no_link.contains(name).then_some("its uplink has no link");
+    pub(crate) fn check_available(&self, name: &str) -> Result {
+        let no_link = self.networks_without_link.contains(name).then_some("its uplink has no link");
         self.errors.get(name).map(String::as_str).or(no_link).map_or(Ok(()), |why| Err(Error::unavailable(name, why)))
     }
 
-    fn ready(&mut self, name: &str, network: &PhysicalNetwork) -> Result<&mut Segment> {
+    fn ready_segment(&mut self, name: &str, network: &PhysicalNetwork) -> Result<&mut Segment> {
         let error = self.errors.get(name);
-        let segment = self.networks.get_mut(&network.number).filter(|_| error.is_none());
+        let segment = self.networks.get_mut(&network.vni).filter(|_| error.is_none());
         segment.ok_or_else(|| Error::unavailable(name, error.map_or("it is not set up", String::as_str)))
     }
 
@@ -194,19 +197,21 @@ impl PhysicalNetworks {
         network: &PhysicalNetwork,
     ) {
         let mut synchronize = || {
-            let segment = match self.networks.entry(network.number) {
+            let segment = match self.networks.entry(network.vni) {
                 MapEntry::Occupied(occupied) => occupied.into_mut(),
-                MapEntry::Vacant(vacant) => vacant.insert(Segment::open(&pin_path(environment.config, name, network))?),
+                MapEntry::Vacant(vacant) => {
+                    vacant.insert(Segment::open(&namespace_path(environment.config, name, network))?)
+                }
             };
             segment.synchronize(environment, bridges, name, network)
         };
-        let result = synchronize();
-        if !matches!(result, Ok(false)) {
-            self.no_link.remove(name);
-        } else if self.no_link.insert(name.to_owned()) {
+        let has_link_result = synchronize();
+        if !matches!(has_link_result, Ok(false)) {
+            self.networks_without_link.remove(name);
+        } else if self.networks_without_link.insert(name.to_owned()) {
             tracing::warn!(network = name, "the uplink of the network has no link");
         }
-        match result.map_err(|error| error.to_string()) {
+        match has_link_result.map_err(|error| error.to_string()) {
             Ok(_) => drop(self.errors.remove(name)),
             Err(error) if self.errors.get(name) == Some(&error) => {}
             Err(error) => {
@@ -218,8 +223,8 @@ impl PhysicalNetworks {
 }
 
 impl Segment {
-    fn open(pin: &Path) -> Result<Segment> {
-        let namespace = Arc::new(Namespace::pin(pin)?);
+    fn open(namespace_file: &Path) -> Result<Segment> {
+        let namespace = Arc::new(Namespace::open_or_create(namespace_file)?);
         let (links, monitor) = namespace.run(|| {
             reset_sysctls()?;
             Ok((Links::open()?, nft::Monitor::open()?))
@@ -227,7 +232,7 @@ impl Segment {
         Ok(Segment {
             namespace,
             links,
-            guest: None,
+            synthetic_guest: None,
             monitor,
             rules: None,
             policies: Policies::default(),
@@ -235,8 +240,8 @@ impl Segment {
         })
     }
 
-    pub(crate) fn parts(&self) -> NetworkParts<'_> {
-        NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: true }
+    pub(crate) fn parts(&self) -> NetworkHandles<'_> {
+        NetworkHandles { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: true }
     }
 
     pub(crate) fn has_filters(&self) -> bool {
@@ -260,19 +265,19 @@ impl Segment {
             )?;
         }
         let options = |profile: &str| plan.state().options_of_profile(name, profile);
-        self.load_rules(Rules::new(network, options, plan.entries(network.number)))?;
+        self.load_rules(Rules::new(network, options, plan.entries(network.vni)))?;
         let policies_result = self.apply_policies(plan, network);
         let bridge = self.links.ensure_up(BRIDGE, network.mtu.into(), None)?;
         if let Some(encrypted) = network.tunnel_encryption() {
-            if let Some(endpoint) = environment.own {
-                let tunnel = Tunnel { environment, name, network, own: endpoint, encrypted };
+            if let Some(endpoint) = environment.local_endpoint {
+                let tunnel = Tunnel { environment, name, network, local_endpoint: endpoint, encrypted };
                 tunnel.connect(&self.namespace, &mut self.links, bridge, &mut self.flood_list)?;
             }
             return policies_result.map(|()| true);
         }
         let address = plan.state().overlay_address(config.host, true).map_or(config.listen.ip(), |it| it.ip());
         let mut host = Links::open()?;
-        let settings = uplink::Settings::of(network, config.host, address);
+        let settings = uplink::Settings::new(network, config.host, address);
         // Guests must not stay on the old VLAN, even if the new uplink cannot be used.
         settings.remove_outdated(&mut self.links)?;
         let uplink = Uplink::find(&mut host, bridges, settings)?;
@@ -281,26 +286,26 @@ impl Segment {
     }
 
     fn apply_policies(&mut self, plan: &HostPlan, network: &PhysicalNetwork) -> Result {
-        let scope = Scope { number: network.number, gateway: None, has_ipv6: true };
+        let scope = Scope { network_number: network.vni, gateway: None, has_ipv6: true };
         self.monitor.ignoring_own_changes(|| self.policies.apply(&self.namespace, &mut self.links, plan, scope))
     }
 
     fn load_rules(&mut self, rules: Rules) -> Result {
-        let loaded_rules = self.rules.take().filter(|_| !self.monitor.has_changed());
+        let loaded_rules = self.rules.take().filter(|_| !self.monitor.take_changed());
         if loaded_rules.is_none() {
             self.policies.invalidate();
         }
         if loaded_rules.as_ref() != Some(&rules) {
             self.namespace.run(|| {
                 let is_updated = loaded_rules
-                    .and_then(|loaded_rules| rules.update(&loaded_rules))
+                    .and_then(|loaded_rules| rules.update_commands(&loaded_rules))
                     .is_some_and(|it| nft::load(&it).is_ok());
                 if !is_updated {
-                    nft::load(&rules.table(true)).or_else(|_| nft::load(&rules.table(false)))?;
+                    nft::load(&rules.render_table(true)).or_else(|_| nft::load(&rules.render_table(false)))?;
                 }
                 disable_bridge_netfilter()
             })?;
-            self.monitor.has_changed();
+            self.monitor.take_changed();
         }
         self.rules = Some(rules);
         Ok(())
@@ -316,7 +321,7 @@ impl Segment {
         let name = tap::name(mac);
         let (descriptors, _) = self
             .namespace
-            .run(|| tap::open_queues(&name, queues).during(format!("create tap {name} with /dev/net/tun")))?;
+            .run(|| tap::open_queues(&name, queues).with_operation(format!("create tap {name} with /dev/net/tun")))?;
         self.connect_tap(plan, network, mac).map(|()| descriptors)
     }
 
@@ -329,23 +334,23 @@ impl Segment {
     }
 }
 
-type NetworksByPin<'a> = BTreeMap<PathBuf, (&'a String, &'a PhysicalNetwork)>;
+type NetworksByNamespace<'a> = BTreeMap<PathBuf, (&'a String, &'a PhysicalNetwork)>;
 
-fn desired_networks_by_pin<'a>(config: &Config, plan: &'a HostPlan) -> NetworksByPin<'a> {
+fn desired_networks_by_namespace<'a>(config: &Config, plan: &'a HostPlan) -> NetworksByNamespace<'a> {
     let state = plan.state();
     let is_member = state.hosts.get(&config.host).is_some_and(|host| !host.is_witness());
-    state.physical_networks.iter().filter(|_| is_member).map(|it| (pin_path(config, it.0, it.1), it)).collect()
+    state.physical_networks.iter().filter(|_| is_member).map(|it| (namespace_path(config, it.0, it.1), it)).collect()
 }
 
-fn pin_path(config: &Config, name: &str, network: &PhysicalNetwork) -> PathBuf {
-    config.namespaces().join(format!("{name}.{PHYSICAL_PIN_PREFIX}{}", network.number))
+fn namespace_path(config: &Config, name: &str, network: &PhysicalNetwork) -> PathBuf {
+    config.namespace_directory().join(format!("{name}.{PHYSICAL_NAMESPACE_PREFIX}{}", network.vni))
 }
 
 /// The devices are deleted first, because the tap of a stale guest keeps the namespace alive.
-fn remove(pin: &Path) -> Result {
-    if let Some(namespace) = Namespace::open(pin) {
+fn remove(namespace_file: &Path) -> Result {
+    if let Some(namespace) = Namespace::open(namespace_file) {
         let mut links = namespace.run(Links::open)?;
         [UPLINK, uplink::TRUNK, BRIDGE].into_iter().try_for_each(|name| links.delete(name))?;
     }
-    Namespace::unpin(pin)
+    Namespace::remove(namespace_file)
 }

@@ -16,8 +16,12 @@ use statemachine::HostId;
 use crate::error::{OperationContext, Result};
 use crate::host::interface_name;
 use crate::namespace::Namespace;
-use crate::packet::{self, ACCEPT, IF_EQUAL, LOAD_WORD, address, instruction, set_option};
+use crate::packet::{
+    self, BPF_JUMP_IF_EQUAL, BPF_LOAD_WORD, BPF_RETURN, bpf_instruction, link_layer_address, set_option,
+};
 use crate::rules::UPLINK;
+
+const NONCE_BYTES: usize = 16;
 
 const VLAN_TAG_BYTES: u16 = 4;
 
@@ -25,7 +29,7 @@ const VLAN_TAG_BYTES: u16 = 4;
 pub(super) const ETHER_TYPE: u16 = 0x88b5;
 /// A payload has this, the nonce, the sender's ID and its own size, and then padding.
 pub(super) const MAGIC: [u8; 4] = *b"QRT1";
-const HEADER_BYTES: usize = 4 + 16 + 8 + 2;
+const HEADER_BYTES: usize = MAGIC.len() + NONCE_BYTES + size_of::<u64>() + size_of::<u16>();
 /// Besides the network's MTU and that less a VLAN tag.
 const COMMON_FRAME_SIZES: [u16; 4] = [1500, 1496, 1280, 64];
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,13 +41,14 @@ const VLAN_ID_MASK: u16 = 0xfff;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentReport {
     /// The largest payload from each host that has reached the network's bridge.
-    pub(super) heard: BTreeMap<HostId, u16>,
+    #[serde(rename = "heard")]
+    pub(super) largest_frame_by_sender: BTreeMap<HostId, u16>,
     /// Where the frames of other hosts have arrived instead.
-    pub(super) strays: BTreeSet<Stray>,
+    pub(super) strays: BTreeSet<StrayFrame>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Stray {
+pub(super) struct StrayFrame {
     pub(super) from: HostId,
     pub(super) interface: String,
     pub(super) vlan: Option<u16>,
@@ -57,8 +62,8 @@ pub struct SegmentProbe {
 }
 
 struct Frame {
-    from: HostId,
-    size: u16,
+    sender: HostId,
+    size_bytes: u16,
     device: u32,
     vlan: Option<u16>,
 }
@@ -66,39 +71,46 @@ struct Frame {
 impl SegmentProbe {
     pub fn run(self, nonce: [u8; 16], duration: Duration) -> Result<SegmentReport> {
         let (segment_socket, uplink) = self.namespace.run(|| {
-            let uplink = nix::net::if_::if_nametoindex(UPLINK).during("find the network's uplink")?;
-            Ok((open(uplink).during("open a packet socket")?, uplink))
+            let uplink = nix::net::if_::if_nametoindex(UPLINK).with_operation("find the network's uplink")?;
+            Ok((open(uplink).with_operation("open a packet socket")?, uplink))
         })?;
         // This socket sees all interfaces of the host, and so the frames that arrive in the wrong VLAN.
-        let host_socket = open(0).during("open a packet socket")?;
+        let host_socket = open(0).with_operation("open a packet socket")?;
         let sizes: BTreeSet<u16> = [self.mtu, self.mtu - VLAN_TAG_BYTES]
             .into_iter()
             .chain(COMMON_FRAME_SIZES)
-            .filter(|size| *size <= self.mtu)
+            .filter(|size_bytes| *size_bytes <= self.mtu)
             .collect();
         let (mut largest_by_sender, mut host_frames) = (BTreeMap::new(), BTreeSet::new());
         let (deadline, mut next_round) = (Instant::now() + duration, Instant::now());
         while Instant::now() < deadline {
             if next_round <= Instant::now() {
                 next_round = Instant::now() + SEND_INTERVAL;
-                sizes.iter().for_each(|size| broadcast(&segment_socket, uplink, &payload(nonce, self.host, *size)));
+                sizes
+                    .iter()
+                    .for_each(|size_bytes| broadcast(&segment_socket, uplink, &payload(nonce, self.host, *size_bytes)));
             }
             let timeout = Timespec::try_from(next_round - Instant::now()).ok();
             let _ = poll(
                 &mut [&segment_socket, &host_socket].map(|socket| PollFd::new(socket, PollFlags::IN)),
                 timeout.as_ref(),
             );
-            if let Some(Frame { from, size, vlan: None, .. }) = receive(&segment_socket, nonce) {
-                largest_by_sender.entry(from).and_modify(|largest| *largest = size.max(*largest)).or_insert(size);
+            if let Some(Frame { sender, size_bytes, vlan: None, .. }) = receive(&segment_socket, nonce) {
+                largest_by_sender
+                    .entry(sender)
+                    .and_modify(|largest| *largest = size_bytes.max(*largest))
+                    .or_insert(size_bytes);
             }
-            host_frames.extend(receive(&host_socket, nonce).map(|frame| (frame.from, frame.device, frame.vlan)));
+            host_frames.extend(receive(&host_socket, nonce).map(|frame| (frame.sender, frame.device, frame.vlan)));
         }
         largest_by_sender.remove(&self.host);
-        let strays =
-            host_frames.into_iter().filter(|(from, ..)| *from != self.host && !largest_by_sender.contains_key(from));
-        let strays =
-            strays.filter_map(|(from, device, vlan)| Some(Stray { from, interface: interface_name(device)?, vlan }));
-        Ok(SegmentReport { strays: strays.collect(), heard: largest_by_sender })
+        let strays = host_frames
+            .into_iter()
+            .filter(|(sender, ..)| *sender != self.host && !largest_by_sender.contains_key(sender));
+        let strays = strays.filter_map(|(sender, device, vlan)| {
+            Some(StrayFrame { from: sender, interface: interface_name(device)?, vlan })
+        });
+        Ok(SegmentReport { strays: strays.collect(), largest_frame_by_sender: largest_by_sender })
     }
 }
 
@@ -113,14 +125,14 @@ fn payload(nonce: [u8; 16], host: HostId, size: u16) -> Vec<u8> {
 fn open(device: u32) -> io::Result<OwnedFd> {
     let socket =
         socket_with(AddressFamily::PACKET, SocketType::DGRAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
-    let load = |field| instruction(LOAD_WORD, 0, 0, (libc::SKF_AD_OFF + field) as u32);
+    let load = |field| bpf_instruction(BPF_LOAD_WORD, 0, 0, (libc::SKF_AD_OFF + field) as u32);
     let filter = [
         load(libc::SKF_AD_PROTOCOL),
-        instruction(IF_EQUAL, 0, 3, ETHER_TYPE.into()),
+        bpf_instruction(BPF_JUMP_IF_EQUAL, 0, 3, ETHER_TYPE.into()),
         load(libc::SKF_AD_PKTTYPE),
-        instruction(IF_EQUAL, 1, 0, libc::PACKET_OUTGOING.into()),
-        instruction(ACCEPT, 0, 0, HEADER_BYTES as u32),
-        instruction(ACCEPT, 0, 0, 0),
+        bpf_instruction(BPF_JUMP_IF_EQUAL, 1, 0, libc::PACKET_OUTGOING.into()),
+        bpf_instruction(BPF_RETURN, 0, 0, HEADER_BYTES as u32),
+        bpf_instruction(BPF_RETURN, 0, 0, 0),
     ];
     packet::attach_filter(&socket, filter)?;
     set_option(&socket, libc::SOL_PACKET, libc::PACKET_AUXDATA, &1_i32)?;
@@ -130,7 +142,7 @@ fn open(device: u32) -> io::Result<OwnedFd> {
 
 /// A frame that cannot be sent is lost, which is what the check reports.
 fn broadcast(socket: &OwnedFd, device: u32, payload: &[u8]) {
-    let address = address(device, ETHER_TYPE);
+    let address = link_layer_address(device, ETHER_TYPE);
     let (address_ptr, address_len) = ((&raw const address).cast(), size_of_val(&address) as u32);
     // SAFETY: the pointers and the lengths describe `payload` and `address`, which the kernel only reads.
     unsafe { libc::sendto(socket.as_raw_fd(), payload.as_ptr().cast(), payload.len(), 0, address_ptr, address_len) };
@@ -146,8 +158,8 @@ fn receive(socket: &OwnedFd, nonce: [u8; 16]) -> Option<Frame> {
     let vlan = packet::vlan_tag(&auxdata.data_bytes).map(|[_, tag]| tag & VLAN_ID_MASK).filter(|vlan| *vlan != 0);
     let (from, size) = header.strip_prefix(&MAGIC)?.strip_prefix(&nonce)?.split_first_chunk()?;
     Some(Frame {
-        from: HostId(u64::from_be_bytes(*from)),
-        size: u16::from_be_bytes(*size.first_chunk()?),
+        sender: HostId(u64::from_be_bytes(*from)),
+        size_bytes: u16::from_be_bytes(*size.first_chunk()?),
         device,
         vlan,
     })

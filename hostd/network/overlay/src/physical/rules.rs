@@ -8,11 +8,11 @@ use statemachine::network::{Entry, NicFilter, NicProfile, PhysicalNetwork, Profi
 use super::probe::{ETHER_TYPE, MAGIC};
 use crate::floating::PORT_PREFIX;
 use crate::health::guest::{PORT as SYNTHETIC_PORT, SYNTHETIC_MAC_MATCH};
-use crate::rules::{IS_MULTICAST, UPLINK, flood_limit, further_elements, list};
+use crate::rules::{IS_MULTICAST, UPLINK, address_pair_elements, comma_separated, flood_limit};
 use crate::tap;
 
 /// 802.1Q, 802.1ad, and the type that switches used for stacked tags before 802.1ad.
-const TAG_TYPES: &str = "{ 0x8100, 0x88a8, 0x9100 }";
+const VLAN_ETHER_TYPES: &str = "{ 0x8100, 0x88a8, 0x9100 }";
 /// The start of an ARP or RARP message: the types and the lengths of Ethernet and IPv4 addresses.
 const ARP_HEADER: &str = "0x000108000604";
 /// The source addresses besides their own that the guests of one host can use on a layer 2 overlay.
@@ -23,9 +23,9 @@ pub(super) struct Rules {
     /// Those of the profiles, numbered in the order of their names, and the one that leads to them.
     chains: String,
     /// The number of each tap's profile. A NIC that is being unplugged can share its tap with a new one.
-    ports: BTreeMap<MacAddr, usize>,
+    profile_index_by_mac: BTreeMap<MacAddr, usize>,
     /// The set elements for the profile options, each with the name of its set.
-    options: BTreeSet<(&'static str, String)>,
+    set_elements: BTreeSet<(&'static str, String)>,
 }
 
 impl Rules {
@@ -35,41 +35,47 @@ impl Rules {
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Rules {
         let profiles = &network.profiles;
-        let (mut ports, mut options, mut addresses) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let (mut profile_index_by_mac, mut set_elements, mut addresses) =
+            (BTreeMap::new(), BTreeSet::new(), Vec::new());
         for entry in entries {
             match entry {
                 Entry::Port { mac, profile } => {
-                    ports.extend(profiles.keys().position(|name| name == profile).map(|index| (*mac, index)));
+                    profile_index_by_mac
+                        .extend(profiles.keys().position(|name| name == profile).map(|index| (*mac, index)));
                 }
-                Entry::Further { mac, range } => addresses.push((*mac, *range)),
-                Entry::Isolated { mac } => _ = options.insert(("isolated", mac.to_string())),
+                Entry::AdditionalRange { mac, range } => addresses.push((*mac, *range)),
+                Entry::Isolated { mac } => _ = set_elements.insert(("isolated", mac.to_string())),
                 _ => {}
             }
         }
-        options.extend(further_elements(addresses.into_iter()).into_iter().map(|element| ("addresses", element)));
-        let chains = profiles.iter().enumerate().map(|(index, (name, it))| chains_of(index, it, options_of(name)));
-        Rules { chains: chains.chain([guest_chain(network)]).collect(), ports, options }
+        set_elements
+            .extend(address_pair_elements(addresses.into_iter()).into_iter().map(|element| ("addresses", element)));
+        let chains = profiles.iter().enumerate().map(|(index, (name, it))| profile_chains(index, it, options_of(name)));
+        Rules { chains: chains.chain([guest_chain(network)]).collect(), profile_index_by_mac, set_elements }
     }
 
     /// The transaction that turns `loaded` into these rules, if only set elements differ. Replacing the table would lose
     /// frames of the other guests.
-    pub(super) fn update(&self, loaded: &Rules) -> Option<String> {
+    pub(super) fn update_commands(&self, loaded: &Rules) -> Option<String> {
         (self.chains == loaded.chains)
             .then(|| loaded.elements_not_in(self, "delete") + &self.elements_not_in(loaded, "add"))
     }
 
     fn elements_not_in(&self, other: &Rules, verb: &str) -> String {
-        let ports = self.ports.iter().filter(|(mac, profile)| other.ports.get(mac) != Some(profile));
-        let options = self.options.difference(&other.options);
+        let ports = self
+            .profile_index_by_mac
+            .iter()
+            .filter(|(mac, profile)| other.profile_index_by_mac.get(mac) != Some(profile));
+        let options = self.set_elements.difference(&other.set_elements);
         let options = options.map(|(set, element)| format!("{verb} element bridge quorate {set} {{ {element} }}\n"));
-        ports.map(|(mac, profile)| elements(verb, *mac, *profile)).chain(options).collect()
+        ports.map(|(mac, profile)| port_element_commands(verb, *mac, *profile)).chain(options).collect()
     }
 
     /// One transaction that replaces all rules. With `keep_table` it keeps the hooks, and fails if another version has
     /// declared the sets differently. Every policy is `drop`, so a tap without elements passes nothing (N2).
     ///
     /// The RARP request in `address_filter` is the VMM's announcement of a migration.
-    pub(super) fn table(&self, keep_table: bool) -> String {
+    pub(super) fn render_table(&self, keep_table: bool) -> String {
         let (verb, chains, magic) =
             (if keep_table { "flush" } else { "delete" }, &self.chains, u32::from_be_bytes(MAGIC));
         let elements = self.elements_not_in(&Rules::default(), "add");
@@ -142,7 +148,7 @@ fn guest_chain(network: &PhysicalNetwork) -> String {
     )
 }
 
-fn elements(verb: &str, mac: MacAddr, profile: usize) -> String {
+fn port_element_commands(verb: &str, mac: MacAddr, profile: usize) -> String {
     let tap = tap::name(mac);
     format!(
         r#"{verb} element bridge quorate senders {{ "{tap}" . {mac} }}
@@ -157,13 +163,13 @@ fn elements(verb: &str, mac: MacAddr, profile: usize) -> String {
 /// the tag of its native VLAN.
 ///
 /// Both options identify a NIC by its MAC address, so they restrict it to its own with any filter.
-fn chains_of(index: usize, profile: &NicProfile, options: ProfileOptions) -> String {
+fn profile_chains(index: usize, profile: &NicProfile, options: ProfileOptions) -> String {
     let check_tags = |verdict: &str| match (profile.filter, profile.trunk.is_empty()) {
         (NicFilter::None, _) => verdict.to_owned(),
-        (_, true) => format!("ether type {TAG_TYPES} drop; {verdict}"),
+        (_, true) => format!("ether type {VLAN_ETHER_TYPES} drop; {verdict}"),
         (_, false) => format!(
-            "vlan type {TAG_TYPES} drop; vlan id {{ {} }} {verdict}; ether type {TAG_TYPES} drop; {verdict}",
-            list(&profile.trunk)
+            "vlan type {VLAN_ETHER_TYPES} drop; vlan id {{ {} }} {verdict}; ether type {VLAN_ETHER_TYPES} drop; {verdict}",
+            comma_separated(&profile.trunk)
         ),
     };
     let source_check = match profile.filter == NicFilter::Mac || options != ProfileOptions::default() {

@@ -33,7 +33,7 @@ pub(super) struct Settings<'a> {
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn of(network: &'a PhysicalNetwork, host: HostId, cluster_address: IpAddr) -> Settings<'a> {
+    pub(super) fn new(network: &'a PhysicalNetwork, host: HostId, cluster_address: IpAddr) -> Settings<'a> {
         Settings { network, name: network.uplink_of(host), cluster_address, host }
     }
 
@@ -132,7 +132,7 @@ impl<'a> Uplink<'a> {
             disconnect(segment_links)?;
             self.create(host, namespace, segment_links, &port)?;
             let index = segment_links.index(UPLINK)?;
-            segment_links.finish(index, &label)?;
+            segment_links.set_alias(index, &label)?;
         }
         if self.link.is_bridge() {
             self.join_bridge(host, &port)?;
@@ -150,7 +150,7 @@ impl<'a> Uplink<'a> {
             let segment_end = if network.vlan.is_some() { TRUNK } else { UPLINK };
             // A bridge takes the lowest MAC address of its ports, and must keep that of the host's NIC. udev replaces
             // an address that is not set at the creation.
-            let ([.., d], [_, a, b, c]) = (id.0.to_be_bytes(), network.number.to_be_bytes());
+            let ([.., d], [_, a, b, c]) = (id.0.to_be_bytes(), network.vni.to_be_bytes());
             let peer = LinkUnspec::new_with_name(port).address(vec![0xfe, 0xff, a, b, c, d]).mtu(self.port_mtu).build();
             let pair = LinkVeth::new(segment_end, port).set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]));
             host.create("veth", pair.setns_by_fd(namespace.descriptor()).build())?;
@@ -188,8 +188,10 @@ impl<'a> Uplink<'a> {
         let tagged_vlans =
             trunks.chain(network.vlan).filter(|vlan| bridge.filters_vlans && Some(*vlan) != untagged_vlan);
         let tagged_vlans: BTreeSet<u16> = tagged_vlans.collect();
-        let label =
-            format!("quorate {:08x}", crc32c::crc32c(format!("{:?}", ranges(tagged_vlans.iter().copied())).as_bytes()));
+        let label = format!(
+            "quorate {:08x}",
+            crc32c::crc32c(format!("{:?}", vlan_ranges(tagged_vlans.iter().copied())).as_bytes())
+        );
         let is_current = host.find(port)?.is_some_and(|it| it.alias == label && it.controller == Some(bridge.index));
         let index = host.ensure_up(port, self.port_mtu, Some(bridge.index))?;
         if is_current {
@@ -198,15 +200,15 @@ impl<'a> Uplink<'a> {
         let unused_vlans =
             PhysicalNetwork::VLANS.filter(|vlan| !tagged_vlans.contains(vlan) && Some(*vlan) != untagged_vlan);
         if bridge.filters_vlans {
-            ranges(unused_vlans).into_iter().try_for_each(|range| host.delete_vlans(index, range))?;
-            ranges(tagged_vlans.into_iter()).into_iter().try_for_each(|range| host.add_vlans(index, range))?;
+            vlan_ranges(unused_vlans).into_iter().try_for_each(|range| host.delete_vlans(index, range))?;
+            vlan_ranges(tagged_vlans.into_iter()).into_iter().try_for_each(|range| host.add_vlans(index, range))?;
         }
-        host.finish(index, &label)
+        host.set_alias(index, &label)
     }
 }
 
 /// Joins ascending VLANs into ranges.
-fn ranges(vlans: impl Iterator<Item = u16>) -> Vec<VlanRange> {
+fn vlan_ranges(vlans: impl Iterator<Item = u16>) -> Vec<VlanRange> {
     let mut ranges: Vec<VlanRange> = Vec::new();
     for vlan in vlans {
         match ranges.last_mut().filter(|range| range.last + 1 == vlan) {
@@ -218,17 +220,19 @@ fn ranges(vlans: impl Iterator<Item = u16>) -> Vec<VlanRange> {
 }
 
 fn port_name(network: &PhysicalNetwork) -> String {
-    format!("{PORT_PREFIX}{}", network.number)
+    format!("{PORT_PREFIX}{}", network.vni)
 }
 
 /// Lists the ports of each bridge once for all networks on it, because each network is also one of those ports.
 #[derive(Default)]
-pub(super) struct BridgePorts(BTreeMap<u32, Vec<Link>>);
+pub(super) struct BridgePorts {
+    by_bridge: BTreeMap<u32, Vec<Link>>,
+}
 
 impl BridgePorts {
     /// The ports that lead neither to guests nor to networks.
     fn host_ports(&mut self, host: &mut Links, bridge: &Link) -> &[Link] {
-        self.0.entry(bridge.index).or_insert_with(|| {
+        self.by_bridge.entry(bridge.index).or_insert_with(|| {
             let mut ports = host.ports(bridge.index).unwrap_or_default();
             ports.retain(|port| port.kind != Some(InfoKind::Tun) && !port.name.starts_with(PORT_PREFIX));
             ports

@@ -19,7 +19,7 @@ use crate::tap;
 /// As for an established connection in the kernel's connection tracking.
 const LONG_TIMEOUT: &str = "5d";
 /// Where Linux and Windows take the source ports of their connections from.
-const CLIENT_PORTS: &str = "32768-65535";
+const EPHEMERAL_PORTS: &str = "32768-65535";
 const IS_SYN: &str = "tcp flags & (syn|ack) == syn";
 const ICMP_ERRORS: [&str; 3] = ["icmp type destination-unreachable", "icmp type 11-12", "icmpv6 type 1-4"];
 const ECHO_REPLIES: [&str; 2] = ["icmp type echo-reply", "icmpv6 type echo-reply"];
@@ -28,24 +28,24 @@ const LATER_FRAGMENTS: [&str; 2] = ["ip frag-off & 0x1fff != 0", "meta protocol 
 
 /// The direction of a packet, as seen from the guest.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
-    From,
-    To,
+pub(super) enum TapDirection {
+    FromGuest,
+    ToGuest,
 }
 
-impl Side {
+impl TapDirection {
     pub(super) fn name(self) -> &'static str {
-        if self == Side::From { "from" } else { "to" }
+        if self == TapDirection::FromGuest { "from" } else { "to" }
     }
 
     /// The letters of the guest's and the peer's header fields, as in `saddr` and `dport`.
-    pub(super) fn fields(self) -> (char, char) {
-        if self == Side::From { ('s', 'd') } else { ('d', 's') }
+    pub(super) fn guest_and_peer_prefixes(self) -> (char, char) {
+        if self == TapDirection::FromGuest { ('s', 'd') } else { ('d', 's') }
     }
 
     /// The direction of the rules that allow this packet as a request.
     pub(super) fn direction(self) -> TrafficDirection {
-        if self == Side::From { TrafficDirection::Out } else { TrafficDirection::In }
+        if self == TapDirection::FromGuest { TrafficDirection::Out } else { TrafficDirection::In }
     }
 }
 
@@ -57,17 +57,18 @@ pub(super) fn ruleset(
     tracked: impl Iterator<Item = MacAddr>,
 ) -> Ruleset {
     let mut table = Ruleset::default();
-    let families: &[bool] = if scope.has_ipv6 { &[false, true] } else { &[false] };
-    tracked.for_each(|mac| table.sets.extend(ConnectionSet::declarations(mac, families)));
+    let ipv6_flags: &[bool] = if scope.has_ipv6 { &[false, true] } else { &[false] };
+    tracked.for_each(|mac| table.sets.extend(ConnectionSet::declarations(mac, ipv6_flags)));
     let mut prefix_by_groups = BTreeMap::new();
     for (mac, policy) in policies {
         if policy.mirror {
-            let entries = [Side::From, Side::To].map(|side| format!("{}_{}", side.name(), tap::name(*mac)));
+            let entries = [TapDirection::FromGuest, TapDirection::ToGuest]
+                .map(|side| format!("{}_{}", side.name(), tap::name(*mac)));
             table.chains.extend(entries.map(|name| (name, vec!["drop".to_owned()])));
         } else if !policy.security_groups.is_empty() {
             let groups = &policy.security_groups;
             let prefix = prefix_by_groups.entry(groups).or_insert_with(|| add_groups(&mut table, plan, scope, groups));
-            let nic = NicChains { mac: *mac, groups: prefix, families };
+            let nic = NicChains { mac: *mac, group_chain_prefix: prefix, ipv6_flags };
             table.chains.extend(nic.outgoing().into_iter().chain(nic.incoming()));
         }
     }
@@ -80,21 +81,23 @@ pub(super) fn ruleset(
 /// The hooks, the counters of dropped packets, and the traffic that needs no rule: address resolution, the RARP with
 /// which the VMM announces a migration, DHCP, multicast membership, and the gateway of an overlay.
 fn add_shared_chains(table: &mut Ruleset, scope: Scope) {
-    for (side, interface, counters) in [(Side::From, "iifname", DROP_SETS[0]), (Side::To, "oifname", DROP_SETS[1])] {
-        let (name, (guest_field, peer_field)) = (side.name(), side.fields());
+    for (side, interface, counters) in
+        [(TapDirection::FromGuest, "iifname", DROP_SETS[0]), (TapDirection::ToGuest, "oifname", DROP_SETS[1])]
+    {
+        let (name, (guest_field, peer_field)) = (side.name(), side.guest_and_peer_prefixes());
         let mut always_allowed = ["meta protocol arp", "meta protocol 0x8035", "ip protocol igmp ip daddr 224.0.0.0/4"]
             .map(str::to_owned)
             .to_vec();
         let dhcp = format!("meta protocol ip udp {guest_field}port 68 udp {peer_field}port 67");
         // A guest needs a rule to send router advertisements (134) and redirects (137).
         let ipv6: &[&str] = match side {
-            Side::From => &[
+            TapDirection::FromGuest => &[
                 "ip6 daddr ff02::1:2 udp sport 546 udp dport 547",
                 "ip6 daddr ff00::/8 icmpv6 type 131-133",
                 "ip6 daddr ff02::16 icmpv6 type 143",
                 "ip6 hoplimit 255 icmpv6 type 135-136",
             ],
-            Side::To => &[
+            TapDirection::ToGuest => &[
                 "ip6 saddr fe80::/10 udp sport 547 udp dport 546",
                 "ip6 daddr ff00::/8 icmpv6 type 130-132",
                 "ip6 hoplimit 255 icmpv6 type 133-137",
@@ -131,17 +134,17 @@ fn add_shared_chains(table: &mut Ruleset, scope: Scope) {
 struct NicChains<'a> {
     mac: MacAddr,
     /// The prefix of the chains of its groups.
-    groups: &'a str,
+    group_chain_prefix: &'a str,
     /// Whether each IP version of the network is IPv6.
-    families: &'a [bool],
+    ipv6_flags: &'a [bool],
 }
 
 impl NicChains<'_> {
     /// One rule for each IP version. In `template`, `KEY` stands for the packet's connection, and `@opened`, `@closing`
     /// and `@accepted` for the NIC's sets.
-    fn per_family(&self, side: Side, template: &str) -> Vec<String> {
+    fn per_family(&self, side: TapDirection, template: &str) -> Vec<String> {
         let rule = |is_ipv6: &bool| {
-            let ((guest_field, peer_field), ip) = (side.fields(), if *is_ipv6 { "ip6" } else { "ip" });
+            let ((guest_field, peer_field), ip) = (side.guest_and_peer_prefixes(), if *is_ipv6 { "ip6" } else { "ip" });
             let key = format!(
                 "meta l4proto . {ip} {guest_field}addr . th {guest_field}port . {ip} {peer_field}addr . th {peer_field}port"
             );
@@ -151,7 +154,7 @@ impl NicChains<'_> {
             let text = format!("meta protocol {ip} {}", template.replace("KEY", &key));
             [ConnectionSet::Opened, ConnectionSet::Closing, ConnectionSet::Accepted].into_iter().fold(text, with_set)
         };
-        self.families.iter().map(rule).collect()
+        self.ipv6_flags.iter().map(rule).collect()
     }
 
     /// The chains for packets from the guest.
@@ -160,10 +163,11 @@ impl NicChains<'_> {
     /// group and a lost copy. That applies only to client ports that have served no request, because a server's
     /// segment would otherwise reopen a connection that no rule allows. TCP fragments could hide the SYN flag.
     fn outgoing(&self) -> Vec<(String, Vec<String>)> {
-        let (tap, groups, short_timeout) = (tap::name(self.mac), self.groups, format!("timeout {SHORT_TIMEOUT_S}s"));
+        let (tap, groups, short_timeout) =
+            (tap::name(self.mac), self.group_chain_prefix, format!("timeout {SHORT_TIMEOUT_S}s"));
         let served_match = format!("meta l4proto . th sport @{}", ConnectionSet::Served.name(self.mac, false));
         let (for_each_family, single_rule) =
-            (|template: &str| self.per_family(Side::From, template), |rule: &str| vec![rule.to_owned()]);
+            (|template: &str| self.per_family(TapDirection::FromGuest, template), |rule: &str| vec![rule.to_owned()]);
         let (request, response) = (format!("jump {groups}_from_request"), format!("jump {groups}_from_response"));
         let portless_matches = LATER_FRAGMENTS.iter().chain(&ICMP_ERRORS);
         let entry = [
@@ -186,7 +190,7 @@ impl NicChains<'_> {
             for_each_family(&format!("KEY @opened goto {tap}_continue")),
             single_rule(&response),
             single_rule(&format!("{served_match} goto drop_from")),
-            single_rule(&format!("tcp sport {CLIENT_PORTS} goto {tap}_continue")),
+            single_rule(&format!("tcp sport {EPHEMERAL_PORTS} goto {tap}_continue")),
             single_rule("goto drop_from"),
         ];
         let connect = [
@@ -216,11 +220,12 @@ impl NicChains<'_> {
     /// The chains for packets to the guest. An inbound TCP connection needs no entry, so a SYN flood fills no set. If a
     /// UDP flood fills the set of accepted flows, the guest's port is recorded in their place.
     fn incoming(&self) -> Vec<(String, Vec<String>)> {
-        let (tap, groups, short_timeout) = (tap::name(self.mac), self.groups, format!("timeout {SHORT_TIMEOUT_S}s"));
+        let (tap, groups, short_timeout) =
+            (tap::name(self.mac), self.group_chain_prefix, format!("timeout {SHORT_TIMEOUT_S}s"));
         let update_served =
             format!("update @{} {{ meta l4proto . th dport", ConnectionSet::Served.name(self.mac, false));
         let (for_each_family, single_rule) =
-            (|template: &str| self.per_family(Side::To, template), |rule: &str| vec![rule.to_owned()]);
+            (|template: &str| self.per_family(TapDirection::ToGuest, template), |rule: &str| vec![rule.to_owned()]);
         let entry = [
             single_rule("jump always_to"),
             LATER_FRAGMENTS.map(|packets| format!("{packets} goto {groups}_to_peer")).into(),
@@ -240,7 +245,7 @@ impl NicChains<'_> {
             single_rule(&format!("jump {groups}_to_request")),
             for_each_family(&format!("meta l4proto udp update @accepted {{ KEY {short_timeout} }} accept")),
             single_rule(&format!("meta l4proto udp {update_served} {short_timeout} }}")),
-            single_rule(&format!("tcp dport {CLIENT_PORTS} {update_served} timeout {LONG_TIMEOUT} }}")),
+            single_rule(&format!("tcp dport {EPHEMERAL_PORTS} {update_served} timeout {LONG_TIMEOUT} }}")),
             single_rule("accept"),
         ];
         vec![

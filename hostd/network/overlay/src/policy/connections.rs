@@ -12,6 +12,9 @@ use super::ruleset::{TABLE, TABLE_NAME};
 use crate::error::{Error, Result};
 use crate::{nft, rules, tap};
 
+const MAX_ACCEPTED_FLOWS: u32 = 65_536;
+const MAX_SET_ELEMENTS: u32 = 131_072;
+
 /// The timeout of UDP flows, and of TCP connections that are opening or closing.
 pub(super) const SHORT_TIMEOUT_S: u32 = 120;
 /// The counters of the packets from and to each tap.
@@ -55,7 +58,7 @@ impl ConnectionSet {
             let address = if is_ipv6 { "ipv6_addr" } else { "ipv4_addr" };
             let endpoints_type = format!("{address} . inet_service . {address} . inet_service");
             let key = if set == ConnectionSet::Served { "inet_service" } else { &endpoints_type };
-            let size = if set == ConnectionSet::Accepted { 65_536 } else { 131_072 };
+            let size = if set == ConnectionSet::Accepted { MAX_ACCEPTED_FLOWS } else { MAX_SET_ELEMENTS };
             (
                 set.name(mac, is_ipv6),
                 format!("type inet_proto . {key}; flags dynamic,timeout; gc-interval 10s; size {size};"),
@@ -72,7 +75,8 @@ pub struct TrackedConnection {
     protocol: u8,
     guest_port: u16,
     /// The guest's address and the peer. `None` in [`ConnectionSet::Served`].
-    ends: Option<(IpAddr, SocketAddr)>,
+    #[serde(rename = "ends")]
+    endpoints: Option<(IpAddr, SocketAddr)>,
     remaining_seconds: u32,
 }
 
@@ -96,11 +100,11 @@ struct Object<K> {
 
 #[derive(Deserialize)]
 struct Set<K> {
-    elem: Option<Vec<Wrapper<K>>>,
+    elem: Option<Vec<ElementWrapper<K>>>,
 }
 
 #[derive(Deserialize)]
-struct Wrapper<K> {
+struct ElementWrapper<K> {
     elem: Element<K>,
 }
 
@@ -148,14 +152,14 @@ fn parse(mac: MacAddr, set: ConnectionSet, element: &Element<Concatenation>) -> 
         _ => return None,
     };
     let (protocol, remaining_seconds) = (protocol.as_u64()?.try_into().ok()?, element.expires);
-    Some(TrackedConnection { mac, set, protocol, guest_port: port(guest_port)?, ends: endpoints, remaining_seconds })
+    Some(TrackedConnection { mac, set, protocol, guest_port: port(guest_port)?, endpoints, remaining_seconds })
 }
 
 /// Until the final copy, all timeouts are short: a connection can still close on the source, and would stay for days.
 /// Before Linux 6.12, adding an element that exists does not change its timeout, so it is deleted in between.
-pub(super) fn commands(connections: &[&TrackedConnection], is_final: bool) -> String {
+pub(super) fn restore_commands(connections: &[&TrackedConnection], is_final: bool) -> String {
     let mut by_set: BTreeMap<String, Vec<(String, u32)>> = BTreeMap::new();
-    for TrackedConnection { mac, set, protocol, guest_port, ends: endpoints, remaining_seconds } in connections {
+    for TrackedConnection { mac, set, protocol, guest_port, endpoints, remaining_seconds } in connections {
         let key = match endpoints {
             Some((guest, peer)) => format!("{protocol} . {guest} . {guest_port} . {} . {}", peer.ip(), peer.port()),
             None => format!("{protocol} . {guest_port}"),
@@ -168,10 +172,10 @@ pub(super) fn commands(connections: &[&TrackedConnection], is_final: bool) -> St
     }
     let commands_for_set = |(set, elements): (String, Vec<(String, u32)>)| {
         let elements_with_timeout =
-            rules::list(elements.iter().map(|(key, seconds)| format!("{key} timeout {seconds}s")));
+            rules::comma_separated(elements.iter().map(|(key, seconds)| format!("{key} timeout {seconds}s")));
         let (add, keys) =
             (format!("add element {TABLE} {set} {{ {elements_with_timeout} }}\n"), elements.iter().map(|(key, _)| key));
-        format!("{add}delete element {TABLE} {set} {{ {} }}\n{add}", rules::list(keys))
+        format!("{add}delete element {TABLE} {set} {{ {} }}\n{add}", rules::comma_separated(keys))
     };
     by_set.into_iter().map(commands_for_set).collect()
 }

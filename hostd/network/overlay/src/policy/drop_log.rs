@@ -7,7 +7,7 @@ use pnet_base::MacAddr;
 use serde_json::Value;
 use statemachine::network::TrafficDirection;
 
-use super::chains::Side;
+use super::chains::TapDirection;
 use super::connections::{Concatenation, Element, elements};
 use super::ruleset::Ruleset;
 use crate::error::Result;
@@ -41,12 +41,12 @@ fn families(has_ipv6: bool) -> &'static [(&'static str, &'static str)] {
     &[("ip", "ipv4_addr"), ("ip6", "ipv6_addr")][..1 + usize::from(has_ipv6)]
 }
 
-fn set_name(side: Side, ip: &str) -> String {
+fn set_name(side: TapDirection, ip: &str) -> String {
     format!("log_{}_{ip}", side.name())
 }
 
 /// Adds the chain that records a packet and returns, and returns its name. `interface` selects the packet's tap.
-pub(super) fn add_chain(table: &mut Ruleset, side: Side, interface: &str, has_ipv6: bool) -> String {
+pub(super) fn add_chain(table: &mut Ruleset, side: TapDirection, interface: &str, has_ipv6: bool) -> String {
     let (chain, rate_set) = (format!("log_{}", side.name()), format!("log_{}_rates", side.name()));
     let set_flags = format!("flags dynamic,timeout; timeout {ENTRY_TIMEOUT_S}s; gc-interval 10s; size 65536;");
     table.sets.insert(rate_set.clone(), format!("type ifname; {set_flags}"));
@@ -79,7 +79,7 @@ pub(super) fn add_chain(table: &mut Ruleset, side: Side, interface: &str, has_ip
 /// The entries of one NIC in the calling thread's namespace.
 pub(crate) fn read(nic: &str, mac: MacAddr, has_ipv6: bool) -> Result<Vec<DropLogEntry>> {
     let (tap, mut entries) = (tap::name(mac), Vec::new());
-    for side in [Side::From, Side::To] {
+    for side in [TapDirection::FromGuest, TapDirection::ToGuest] {
         for (ip, _) in families(has_ipv6) {
             entries.extend(elements(&set_name(side, ip))?.filter_map(|element| parse(nic, &tap, side, element)));
         }
@@ -88,7 +88,7 @@ pub(crate) fn read(nic: &str, mac: MacAddr, has_ipv6: bool) -> Result<Vec<DropLo
 }
 
 /// `None` for the element of another tap.
-fn parse(nic: &str, tap: &str, side: Side, element: Element<Concatenation>) -> Option<DropLogEntry> {
+fn parse(nic: &str, tap: &str, side: TapDirection, element: Element<Concatenation>) -> Option<DropLogEntry> {
     let [interface, protocol, source, destination, port] = &element.val.concat[..] else { return None };
     interface.as_str().filter(|name| *name == tap)?;
     let ip = |value: &Value| value.as_str()?.parse::<IpAddr>().ok();

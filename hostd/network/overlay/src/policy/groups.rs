@@ -7,9 +7,9 @@ use statemachine::State;
 use statemachine::network::{FilterRule, HostPlan, IpProtocol, Rule, TrafficDirection};
 
 use super::Scope;
-use super::chains::Side;
+use super::chains::TapDirection;
 use super::ruleset::{MEMBERS_PREFIX, Ruleset};
-use crate::rules::list;
+use crate::rules::comma_separated;
 
 const PROTOCOL_ICMP: u8 = 1;
 const PROTOCOL_TCP: u8 = 6;
@@ -28,22 +28,23 @@ const FLOODED_UNICAST: [&str; 2] = ["meta protocol ip ip daddr < 224.0.0.0", "me
 /// - `denied` drops a packet of the guest if a deny rule matches it as a request.
 /// - `peer` accepts the packet if the rules of either direction allow its peer something, and otherwise drops it.
 pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, groups: &BTreeSet<String>) -> String {
-    let (prefix, state) = (format!("g{}", hash(&list(groups))), plan.state());
+    let (prefix, state) = (format!("g{}", hash(&comma_separated(groups))), plan.state());
     // The order of `FilterRule` puts the deny rules of all groups before any allow rule.
     let rules: BTreeSet<FilterRule> = groups.iter().flat_map(|name| state.rules_of(name)).collect();
     for group in rules.iter().filter_map(|rule| rule.traffic.group.as_ref()) {
-        let members = || Some(plan.members(scope.number, group).collect());
+        let members = || Some(plan.group_members(scope.network_number, group).collect());
         table.members.entry(format!("{MEMBERS_PREFIX}{group}")).or_insert_with(members);
     }
-    for side in [Side::From, Side::To] {
+    for side in [TapDirection::FromGuest, TapDirection::ToGuest] {
         let name = |kind: &str| format!("{prefix}_{}_{kind}", side.name());
         let rules: Vec<_> = rules.iter().map(|rule| (rule, peer_matches(table, state, rule, side))).collect();
         let (requests, responses): (Vec<_>, Vec<_>) =
             rules.iter().partition(|(rule, _)| rule.traffic.direction == side.direction());
         let drop_verdict = format!("goto drop_{}", side.name());
         let (response_allow_verdict, response_deny_verdict) =
-            if side == Side::From { ("accept", "return") } else { ("return", drop_verdict.as_str()) };
-        let denials = requests.iter().copied().filter(|(rule, _)| rule.is_deny() && side == Side::From).collect();
+            if side == TapDirection::FromGuest { ("accept", "return") } else { ("return", drop_verdict.as_str()) };
+        let denials =
+            requests.iter().copied().filter(|(rule, _)| rule.is_deny() && side == TapDirection::FromGuest).collect();
         for (kind, rules, port, allow_verdict, deny_verdict) in [
             ("denied", denials, "dport", "return", drop_verdict.as_str()),
             ("request", requests, "dport", "return", drop_verdict.as_str()),
@@ -80,7 +81,7 @@ pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, gro
 
 /// Adds the chain that drops a packet whose protocol or ports cannot be read, and returns its name. Such a first
 /// fragment would miss a deny rule, and then match a wider allow rule.
-fn add_header_check(table: &mut Ruleset, side: Side) -> String {
+fn add_header_check(table: &mut Ruleset, side: TapDirection) -> String {
     let name = format!("header_{}", side.name());
     let header_rules = ["meta l4proto != 6 meta l4proto != 17 return", "th dport 0-65535 return"].map(str::to_owned);
     table.chains.insert(name.clone(), header_rules.into_iter().chain([format!("goto drop_{}", side.name())]).collect());
@@ -89,8 +90,8 @@ fn add_header_check(table: &mut Ruleset, side: Side) -> String {
 
 /// The alternative matches for the peer of a rule, each with a trailing space. Members are known by their MAC
 /// addresses, because the site assigns no IP addresses on physical networks.
-fn peer_matches(table: &mut Ruleset, state: &State, rule: &FilterRule, side: Side) -> Vec<String> {
-    let (_, peer) = side.fields();
+fn peer_matches(table: &mut Ruleset, state: &State, rule: &FilterRule, side: TapDirection) -> Vec<String> {
+    let (_, peer) = side.guest_and_peer_prefixes();
     let address = |range: &IpNet, value: String| {
         let ip = if range.addr().is_ipv6() { "ip6" } else { "ip" };
         format!("meta protocol {ip} {ip} {peer}addr {value} ")
@@ -109,7 +110,7 @@ fn peer_matches(table: &mut Ruleset, state: &State, rule: &FilterRule, side: Sid
         }
         (None, Some(cidr), _) => vec![address(&cidr, cidr.to_string())],
         (None, None, Some(group)) => {
-            let flooded_matches = FLOODED_UNICAST.iter().filter(|_| rule.is_deny() && side == Side::From);
+            let flooded_matches = FLOODED_UNICAST.iter().filter(|_| rule.is_deny() && side == TapDirection::FromGuest);
             let flooded_matches = flooded_matches.map(|packets| format!("{IS_FLOODED} {packets} "));
             [format!("ether {peer}addr @{MEMBERS_PREFIX}{group} ")].into_iter().chain(flooded_matches).collect()
         }
@@ -120,10 +121,10 @@ fn peer_matches(table: &mut Ruleset, state: &State, rule: &FilterRule, side: Sid
 /// Adds a set and returns its name, which is a hash of its content. A change therefore switches the rules to a new set,
 /// and no packet sees a set while it is refilled.
 fn add_addresses(table: &mut Ruleset, kind: &str, ranges: &[IpNet]) -> String {
-    let elements = list(ranges);
+    let elements = comma_separated(ranges);
     let name = format!("addresses_{}", hash(&elements));
     table.sets.insert(name.clone(), format!("type {kind}; flags interval;"));
-    table.constants.insert(name.clone(), elements);
+    table.constant_sets.insert(name.clone(), elements);
     name
 }
 

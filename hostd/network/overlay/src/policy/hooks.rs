@@ -7,7 +7,7 @@ use std::fmt::Write;
 use pnet_base::MacAddr;
 use statemachine::state::NicPolicy;
 
-use super::rates::queue_name;
+use super::rates::ifb_name;
 use crate::error::Result;
 use crate::health::guest::PORT as SYNTHETIC_PORT;
 use crate::links::Link;
@@ -23,7 +23,7 @@ pub(super) struct Hooks {
 }
 
 impl Hooks {
-    pub(super) fn found(has_table: bool) -> Hooks {
+    pub(super) fn from_kernel(has_table: bool) -> Hooks {
         Hooks { loaded: (!has_table).then(Default::default) }
     }
 
@@ -58,7 +58,7 @@ fn chains(devices: &[Link], policies: &BTreeMap<MacAddr, &NicPolicy>) -> String 
     let mirror_rules: String = mirrors.iter().map(|name| format!("dup to \"{name}\"; ")).collect();
     let mut text = String::new();
     for name in sources {
-        let queue = policies.get(name).filter(|policy| policy.rate_out_kbps > 0).map(|_| queue_name(name));
+        let queue = policies.get(name).filter(|policy| policy.rate_out_kbps > 0).map(|_| ifb_name(name));
         let queue = queue.filter(|queue| devices.iter().any(|link| link.name == *queue && link.is_up));
         let rules = mirror_rules.clone() + &queue.map(|queue| format!("fwd to \"{queue}\"; ")).unwrap_or_default();
         if !rules.is_empty() {

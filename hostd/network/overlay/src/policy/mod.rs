@@ -36,7 +36,7 @@ const CONNECTION_RETENTION: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scope {
     /// The VNI, or the number of a physical network.
-    pub(crate) number: u32,
+    pub(crate) network_number: u32,
     /// The gateway of an overlay.
     pub(crate) gateway: Option<Ipv4Addr>,
     pub(crate) has_ipv6: bool,
@@ -47,9 +47,9 @@ pub(crate) struct Policies {
     /// `None` unless the kernel's rules are known.
     loaded: Option<(Ruleset, Hooks)>,
     /// The NICs with sets of connections, and when each lost its filter.
-    tracked: BTreeMap<MacAddr, Option<Instant>>,
+    unfiltered_since_by_mac: BTreeMap<MacAddr, Option<Instant>>,
     /// Whether the kernel is known to have no rate limit and no hook.
-    is_plain: bool,
+    has_no_mirrors_or_limits: bool,
     /// Why a rate limit or a mirror port is not in effect. Guests run without them.
     pub(crate) warning: Option<String>,
 }
@@ -57,50 +57,51 @@ pub(crate) struct Policies {
 impl Policies {
     /// Discards what is known about the rules, after another program has changed some.
     pub(crate) fn invalidate(&mut self) {
-        (self.loaded, self.is_plain) = (None, false);
+        (self.loaded, self.has_no_mirrors_or_limits) = (None, false);
     }
 
     /// Makes the kernel match the plan. The filters need no tap, and only their errors are returned. The rest applies to
     /// the taps that exist.
     pub(crate) fn apply(&mut self, namespace: &Namespace, links: &mut Links, plan: &HostPlan, scope: Scope) -> Result {
-        let policies: BTreeMap<MacAddr, &NicPolicy> = plan.policies(scope.number).collect();
+        let policies: BTreeMap<MacAddr, &NicPolicy> = plan.policies(scope.network_number).collect();
         self.track(&policies);
-        let rules = chains::ruleset(plan, scope, &policies, self.tracked.keys().copied());
+        let rules = chains::ruleset(plan, scope, &policies, self.unfiltered_since_by_mac.keys().copied());
         let hooks = match self.loaded.take() {
             Some((loaded, hooks)) if loaded == rules => hooks,
             previous => namespace.run(|| load(&rules, previous))?,
         };
         let (_, hooks) = self.loaded.insert((rules, hooks));
         let is_plain = policies.values().all(|it| !it.mirror && it.rate_in_kbps == 0 && it.rate_out_kbps == 0);
-        if !(is_plain && self.is_plain) {
+        if !(is_plain && self.has_no_mirrors_or_limits) {
             let mut apply = || apply_to_taps(namespace, links, hooks, &policies);
             // A tap disappears whenever its guest stops, which fails one attempt.
             self.warning = apply().or_else(|_| apply()).err().map(|error| error.to_string());
-            self.is_plain = is_plain && self.warning.is_none();
+            self.has_no_mirrors_or_limits = is_plain && self.warning.is_none();
         }
         Ok(())
     }
 
     /// Whether the NIC has security groups, and they are loaded.
     pub(crate) fn is_filtered(&self, mac: MacAddr) -> bool {
-        self.loaded.is_some() && self.tracked.get(&mac) == Some(&None)
+        self.loaded.is_some() && self.unfiltered_since_by_mac.get(&mac) == Some(&None)
     }
 
     /// Whether the NIC has sets of connections.
     pub(crate) fn is_tracked(&self, mac: MacAddr) -> bool {
-        self.tracked.contains_key(&mac)
+        self.unfiltered_since_by_mac.contains_key(&mac)
     }
 
     pub(crate) fn filtered_macs(&self) -> Vec<MacAddr> {
-        self.tracked.keys().copied().filter(|mac| self.is_filtered(*mac)).collect()
+        self.unfiltered_since_by_mac.keys().copied().filter(|mac| self.is_filtered(*mac)).collect()
     }
 
     fn track(&mut self, policies: &BTreeMap<MacAddr, &NicPolicy>) {
         let now = Instant::now();
-        self.tracked.values_mut().for_each(|ended_at| _ = ended_at.get_or_insert(now));
+        self.unfiltered_since_by_mac.values_mut().for_each(|ended_at| _ = ended_at.get_or_insert(now));
         let filtered = policies.iter().filter(|(_, policy)| !policy.security_groups.is_empty());
-        self.tracked.extend(filtered.map(|(mac, _)| (*mac, None)));
-        self.tracked.retain(|_, ended_at| ended_at.is_none_or(|ended_at| now - ended_at < CONNECTION_RETENTION));
+        self.unfiltered_since_by_mac.extend(filtered.map(|(mac, _)| (*mac, None)));
+        self.unfiltered_since_by_mac
+            .retain(|_, ended_at| ended_at.is_none_or(|ended_at| now - ended_at < CONNECTION_RETENTION));
     }
 }
 
@@ -122,7 +123,7 @@ fn load(rules: &Ruleset, previous: Option<(Ruleset, Hooks)>) -> Result<Hooks> {
         && let Err(error) = nft::load(&rules.transaction(&kernel_rules))
     {
         // For sets that another version has declared differently.
-        nft::load(&(Ruleset::deletion() + &rules.transaction(&Ruleset::default())))?;
+        nft::load(&(Ruleset::delete_commands() + &rules.transaction(&Ruleset::default())))?;
         tracing::warn!("the rules of security groups were replaced, and their connections are lost: {error}");
     }
     Ok(hooks)
@@ -141,7 +142,7 @@ fn apply_to_taps(
 
 /// Adds the connections of migrating guests to the calling thread's namespace. `is_final` keeps their long timeouts.
 pub(crate) fn add_connections(connections: &[&TrackedConnection], is_final: bool) -> Result {
-    if connections.is_empty() { Ok(()) } else { nft::load(&connections::commands(connections, is_final)) }
+    if connections.is_empty() { Ok(()) } else { nft::load(&connections::restore_commands(connections, is_final)) }
 }
 
 /// The names of what the calling thread's namespace has. Their content counts as different from any that is wanted.
@@ -160,6 +161,6 @@ fn read_kernel() -> Result<(Ruleset, Hooks)> {
     };
     Ok((
         Ruleset::with_unknown_content(filter_chains, names_in_table(&sets, ruleset::TABLE_NAME)),
-        Hooks::found(has_hooks),
+        Hooks::from_kernel(has_hooks),
     ))
 }

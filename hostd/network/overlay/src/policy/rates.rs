@@ -23,7 +23,7 @@ const MIN_FRAMES: u64 = 4;
 const MAX_QUEUE_BYTES: u64 = 32 << 20;
 
 /// The `ifb` device of a tap.
-pub(super) fn queue_name(tap: &str) -> String {
+pub(super) fn ifb_name(tap: &str) -> String {
     tap.replacen('q', "r", 1)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn apply(
             policies.get(&tap.name).map_or((0, 0), |it| (it.rate_in_kbps, it.rate_out_kbps));
         set_rate_limit(namespace, links, tap, to_guest_kbps)?;
         if from_guest_kbps > 0 {
-            let name = queue_name(&tap.name);
+            let name = ifb_name(&tap.name);
             if !unused_queues.remove(&name) {
                 let builder = LinkMessageBuilder::<LinkUnspec>::new_with_info_kind(InfoKind::Ifb).name(name.clone());
                 links.create("ifb", builder.build())?;
@@ -68,7 +68,7 @@ fn set_rate_limit(namespace: &Namespace, links: &mut Links, device: &Link, kbps:
         0 => format!("qdisc replace dev {name} root noqueue\n"),
         _ => format!("qdisc replace dev {name} root tbf rate {kbps}kbit burst {burst_bytes} limit {queue_bytes}\n"),
     };
-    links.finish(device.index, CHANGING_ALIAS)?;
+    links.set_alias(device.index, CHANGING_ALIAS)?;
     namespace.run(|| program::tc(&commands))?;
-    links.finish(device.index, &alias)
+    links.set_alias(device.index, &alias)
 }

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use pnet_base::MacAddr;
 
-use crate::rules::list;
+use crate::rules::comma_separated;
 
 pub(super) const TABLE_NAME: &str = "quorate_groups";
 pub(super) const TABLE: &str = "bridge quorate_groups";
@@ -24,7 +24,7 @@ pub(super) struct Ruleset {
     /// The declaration of each set other than those of members.
     pub(super) sets: BTreeMap<String, String>,
     /// The elements of those of them that packets do not fill.
-    pub(super) constants: BTreeMap<String, String>,
+    pub(super) constant_sets: BTreeMap<String, String>,
     /// The elements of each set of members. `None`: unknown.
     pub(super) members: BTreeMap<String, Option<BTreeSet<MacAddr>>>,
 }
@@ -36,26 +36,28 @@ impl Ruleset {
         Ruleset {
             chains: chains.into_iter().map(|name| (name, Vec::new())).collect(),
             sets: sets.into_iter().map(|name| (name, String::new())).collect(),
-            constants: BTreeMap::new(),
+            constant_sets: BTreeMap::new(),
             members: members.into_iter().map(|name| (name, None)).collect(),
         }
     }
 
-    pub(super) fn deletion() -> String {
+    pub(super) fn delete_commands() -> String {
         format!("add table {TABLE}\ndelete table {TABLE}\n")
     }
 
     /// The commands that turn `old` into this table, and keep the elements that packets have added.
     pub(super) fn transaction(&self, old: &Ruleset) -> String {
         if self.chains.is_empty() {
-            return Ruleset::deletion();
+            return Ruleset::delete_commands();
         }
         let mut text = format!("add table {TABLE}\n");
         let mut command = |verb: &str, arguments: String| _ = writeln!(text, "{verb} {TABLE} {arguments}");
         for (name, declaration) in self.sets.iter().filter(|(name, new)| old.sets.get(*name) != Some(new)) {
             command("add set", format!("{name} {{ {declaration} }}"));
         }
-        for (name, elements) in self.constants.iter().filter(|(name, new)| old.constants.get(*name) != Some(new)) {
+        for (name, elements) in
+            self.constant_sets.iter().filter(|(name, new)| old.constant_sets.get(*name) != Some(new))
+        {
             command("flush set", name.clone());
             command("add element", format!("{name} {{ {elements} }}"));
         }
@@ -67,7 +69,7 @@ impl Ruleset {
                 BTreeSet::new()
             });
             for (verb, macs) in [("add element", &new - &old_members), ("delete element", &old_members - &new)] {
-                (!macs.is_empty()).then(|| command(verb, format!("{name} {{ {} }}", list(macs))));
+                (!macs.is_empty()).then(|| command(verb, format!("{name} {{ {} }}", comma_separated(macs))));
             }
         }
         // The first hook follows the network's own filter, so that forged packets add no connection.

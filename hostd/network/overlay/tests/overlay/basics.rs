@@ -96,7 +96,7 @@ fn a_vm_with_two_nics_has_one_default_route_which_follows_the_dhcp_options() {
     site.update();
     let vm = site.cluster.vm("web");
     let guests = [0, 1].map(|index| {
-        let mut guest = Guest::new(nics[index].mac_of(vm), MTU);
+        let mut guest = Guest::new(nics[index].effective_mac(vm), MTU);
         guest.plug(site.hosts[0].with(|overlay| overlay.attach(vm, &nics[index], 1)).unwrap().0.remove(0));
         guest
     });

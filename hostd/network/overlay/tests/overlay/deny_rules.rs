@@ -115,7 +115,7 @@ fn fragments_icmp_errors_and_flooded_frames_do_not_bypass_a_deny_rule() {
     );
     let taps = ["web", "peer"].map(|name| site.raw_tap(name, 0, ""));
     site.set_groups("web", &["web"]);
-    let macs = ["web", "peer"].map(|name| crate::site::nic().mac_of(site.cluster.vm(name)));
+    let macs = ["web", "peer"].map(|name| crate::site::nic().effective_mac(site.cluster.vm(name)));
     let frame = |label, peer, kind: Content| ipv4_frame(macs, &[], [100, peer], kind, label);
     let (later_fragment, unreachable) = ((17, 100, Vec::new()), (1, 0, vec![3, 3]));
     let flooded = |label, port| {

@@ -1,4 +1,4 @@
-//! `State::explain` against the kernel: random security groups, and real connections between all machines.
+//! `State::explain_traffic` against the kernel: random security groups, and real connections between all machines.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -157,7 +157,7 @@ fn compare(site: &mut Site, families: &[Vec<Node<'_>>], ranges: &[&str], has_inb
             let services = (0..PORTS.len()).flat_map(|index| [(IpProtocol::Tcp, index), (IpProtocol::Udp, index)]);
             for (protocol, index) in services.chain([(IpProtocol::Icmp, 0)]) {
                 let port = protocol.has_ports().then_some(PORTS[index]);
-                let explanation = site.cluster.fold.state.explain((&ends.0, &ends.1), protocol, port).unwrap();
+                let explanation = site.cluster.fold.state.explain_traffic((&ends.0, &ends.1), protocol, port).unwrap();
                 let label = format!("round {round}: {protocol} from {} to {} port {port:?}", from.ip, to.ip);
                 let attempt = Attempt::start(from, to, protocol, index, &label);
                 match explanation.verdict {

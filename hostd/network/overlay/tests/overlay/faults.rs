@@ -38,7 +38,7 @@ fn a_restart_loses_no_packet_and_catches_up() {
     assert_eq!(std::fs::read_to_string(site.hosts[0].config.run_dir.join("netd/1/lock")).unwrap(), before);
     assert!(!entries(&site).contains(&gone_mac) && !entries(&site).contains("dst 10.0.0.3"), "{}", entries(&site));
     assert!(!site.hosts[2].config.run_dir.join("netns/lan.1").exists());
-    assert!(!site.hosts[0].with(Overlay::take_restored));
+    assert!(!site.hosts[0].with(Overlay::take_firewall_restored));
 }
 
 #[test]
@@ -48,13 +48,16 @@ fn a_flushed_ruleset_is_restored_and_opens_nothing() {
     let _listeners = [site.router.listen("0.0.0.0:80"), site.hosts[0].machine.listen("0.0.0.0:80")];
     site.hosts[0].machine.sh("nft add table ip other");
     site.hosts[0].with(Overlay::repair);
-    assert!(!site.hosts[0].with(Overlay::take_restored), "the tables of other software are no reason to reload");
+    assert!(
+        !site.hosts[0].with(Overlay::take_firewall_restored),
+        "the tables of other software are no reason to reload"
+    );
     site.hosts[0]
         .machine
         .sh("nft flush ruleset; echo 1 >/proc/sys/net/ipv4/ip_forward; echo 0 >/proc/sys/net/ipv4/ip_forward");
     assert_eq!(guest.connect("10.0.0.1:80").unwrap_err().kind(), std::io::ErrorKind::HostUnreachable);
     site.hosts[0].with(Overlay::repair);
-    assert!(site.hosts[0].with(Overlay::take_restored));
+    assert!(site.hosts[0].with(Overlay::take_firewall_restored));
     guest.connect(format!("{INTERNET}:80")).unwrap();
 
     let rules = site.hosts[0].in_network("nft list set bridge quorate senders");

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Shutdown};
 use std::time::{Duration, Instant};
 
 use overlay::SiteAddress;
-use statemachine::command::{Command, InboundCommand, NicChoice};
+use statemachine::command::{Command, InboundCommand, NicSelector};
 use statemachine::network::FloatingRange;
 
 use crate::machine::{DEADLINE, receive, transfer, until};
@@ -29,11 +29,11 @@ fn site() -> Site {
 
 impl Site {
     fn set_leases(&mut self, lease: Duration) {
-        self.hosts.iter_mut().for_each(|host| host.with(|overlay| overlay.set_lease(Instant::now() + lease)));
+        self.hosts.iter_mut().for_each(|host| host.with(|overlay| overlay.set_lease_expiry(Instant::now() + lease)));
     }
 
     fn attach_floating(&mut self, vm: &str, current: &[usize]) {
-        let to = Some(NicChoice { vm: self.cluster.vm(vm), nic: None });
+        let to = Some(NicSelector { vm: self.cluster.vm(vm), nic: None });
         self.cluster.root(InboundCommand::FloatingAttach { ip: IP, to }.into()).unwrap();
         self.update_hosts(current);
     }
@@ -47,7 +47,7 @@ impl Site {
     /// Runs the host's periodic step, and returns its error.
     fn hold(&mut self, host: usize) -> Option<String> {
         self.hosts[host].with(|overlay| {
-            overlay.hold_floating_addresses();
+            overlay.renew_floating_claims();
             overlay.inbound_errors().remove("10.0.0.100")
         })
     }
@@ -194,7 +194,10 @@ fn an_api_address_moves(ip: &str) {
     let mut addresses = [SiteAddress::default(), SiteAddress::default()];
     let mut hold = |host: usize, seconds| {
         let end = Instant::now() + Duration::from_secs(seconds);
-        site.hosts[host].machine.run(|| addresses[host].hold(ip, end, false)).map_err(|error| error.to_string())
+        site.hosts[host]
+            .machine
+            .run(|| addresses[host].claim_or_renew(ip, end, false))
+            .map_err(|error| error.to_string())
     };
     let mac = |host: usize| site.hosts[host].machine.sh("ip -br link show eth0 | awk '{print $3}'");
     until("the first host has it", || hold(0, 300) == Ok(true));

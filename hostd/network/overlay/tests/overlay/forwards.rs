@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::UdpSocket;
 
-use statemachine::command::{InboundCommand, NicChoice};
+use statemachine::command::{InboundCommand, NicSelector};
 use statemachine::network::{HostPort, IpProtocol};
 
 use super::security_groups::connect_from;
@@ -21,7 +21,7 @@ impl Site {
     }
 
     pub(crate) fn forward(&mut self, port: HostPort, vm: &str) {
-        let to = NicChoice { vm: self.cluster.vm(vm), nic: None };
+        let to = NicSelector { vm: self.cluster.vm(vm), nic: None };
         self.inbound(InboundCommand::ForwardCreate { port, to, target_port: 80 });
     }
 }

@@ -78,7 +78,7 @@ impl Site {
         self.update();
         let tap = self.attach(name, host).unwrap();
         rustix::io::ioctl_fionbio(&tap, true).unwrap();
-        RawNic { tap: tap.into(), mac: nic.mac_of(self.cluster.vm(name)) }
+        RawNic { tap: tap.into(), mac: nic.effective_mac(self.cluster.vm(name)) }
     }
 
     /// Starts a guest that has no address yet.
@@ -154,7 +154,7 @@ fn a_router_guest_with_a_dhcp_server_connects_two_overlays_across_migrations_and
     site.update();
     let vm = site.cluster.vm("router");
     let [router, second] = [front, back].map(|nic| {
-        let mut guest = Guest::new(nic.mac_of(vm), MTU);
+        let mut guest = Guest::new(nic.effective_mac(vm), MTU);
         guest.plug(site.hosts[1].with(|overlay| overlay.attach(vm, &nic, 1)).unwrap().0.remove(0));
         guest
     });

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use statemachine::Seq;
 use statemachine::event::{AddressAssigned, VmDefined, VmPermitGranted};
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::state::{ReleaseClass, RunStrategy};
 
 use crate::machine::{DEADLINE, receive, transfer};
@@ -67,7 +67,7 @@ fn requests_for_one_migration(others: u32) -> Vec<u64> {
     let mut site = Site::new();
     let mut guest = site.boot("web", 0);
     let _others = [site.boot("one", 0), site.boot("two", 1), site.boot("three", 2)];
-    let (state, at) = (&mut site.cluster.fold.state, At { seq: Seq(1), at_ms: 0 });
+    let (state, at) = (&mut site.cluster.fold.state, BatchPosition { seq: Seq(1), at_ms: 0 });
     let web = state.vm_by_name("web").unwrap().1.clone();
     for number in 0..others {
         let (vm, name) = (statemachine::VmId(uuid::Uuid::from_u128(number.into())), format!("vm{number}"));

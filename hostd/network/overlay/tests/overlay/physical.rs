@@ -38,7 +38,7 @@ impl Site {
         let nic = Nic::on_network("net0", "office");
         self.place(name, host, nic.clone());
         self.update();
-        let mut guest = Guest::new(nic.mac_of(self.cluster.vm(name)), 1500);
+        let mut guest = Guest::new(nic.effective_mac(self.cluster.vm(name)), 1500);
         guest.plug(self.attach(name, host).unwrap());
         guest.sh(&format!("ip address add {address}/24 dev eth0"));
         guest
@@ -169,7 +169,7 @@ fn a_profile_limits_the_frames_from_and_to_a_guest() {
 fn a_guest_cannot_attract_the_frames_of_another_with_a_link_local_frame() {
     let mut site = site();
     let (thief, victim) = (site.boot_static("thief", 0, "10.0.0.101"), site.raw_tap("victim", 0, ""));
-    let victim_mac = Nic::on_network("net0", "office").mac_of(site.cluster.vm("victim"));
+    let victim_mac = Nic::on_network("net0", "office").effective_mac(site.cluster.vm("victim"));
     let forged = frame(MacAddr(1, 0x80, 0xc2, 0, 0, 0x0e), victim_mac, None, b'f');
     assert_eq!(labels_received(&thief, &[forged, frame(victim_mac, thief.mac, None, b'v')], [&victim]), ["v"]);
 }

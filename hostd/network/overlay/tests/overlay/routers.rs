@@ -6,7 +6,7 @@ use statemachine::command::{
     Command, NetworkSettings, OverlayOptionsChange, ProjectChange, ProjectCommand, TrafficCommand,
 };
 use statemachine::event::OverlayOptionsChanged;
-use statemachine::evolve::{At, evolve};
+use statemachine::evolve::{BatchPosition, evolve};
 use statemachine::network::{AddressRange, OverlayOptions};
 use statemachine::state::Nic;
 
@@ -129,7 +129,7 @@ fn outbound_traffic_has_the_address_of_its_network_and_never_that_of_the_host() 
         let range =
             range.map(|ends| ends.map(|it| [10, 0, 0, it].into())).map(|[first, last]| AddressRange { first, last });
         let options = OverlayOptions { outbound_addresses: range, ..Default::default() };
-        let at = At { seq: site.cluster.fold.head.seq, at_ms: 0 };
+        let at = BatchPosition { seq: site.cluster.fold.head.seq, at_ms: 0 };
         evolve(&mut site.cluster.fold.state, &OverlayOptionsChanged { network: "lan".to_owned(), options }.into(), at);
         site.update();
     };

@@ -240,7 +240,7 @@ fn unsolicited_and_disguised_packets_are_dropped_and_counted() {
     site.create_group("web", &["in tcp 443 from 10.0.0.0/28", "out udp 53 to 10.0.0.1", "out tcp 80 to 10.0.0.1"]);
     let taps = ["web", "peer"].map(|name| site.raw_tap(name, 0, ""));
     site.set_groups("web", &["web"]);
-    let macs = ["web", "peer"].map(|name| crate::site::nic().mac_of(site.cluster.vm(name)));
+    let macs = ["web", "peer"].map(|name| crate::site::nic().effective_mac(site.cluster.vm(name)));
     // Returns the labels of the frames that arrive. A label in upper case must pass, and one in lower case must not.
     let passed = |from: usize, cases: Vec<(char, &[u8], u8, Content)>| {
         let ends = [macs[from], macs[1 - from]];

@@ -25,8 +25,8 @@ impl Site {
             key: Sealed(vec![1]),
             secret_access_key,
             key_confirmed: true,
-            maintenance: false,
-            site_backup: false,
+            runs_maintenance: false,
+            stores_site_backup: false,
         };
         self.cluster.root(BackupCommand::RepositoryAdd { name: name.to_owned(), definition }.into()).unwrap();
         self.update();
@@ -68,7 +68,8 @@ impl Site {
                 Err(error) => panic!("{target}: {error}"),
             };
             let to = Endpoint { ip: Some(address.ip()), ..Endpoint::default() };
-            let explanation = state.explain_with((&from, &to), IpProtocol::Tcp, Some(address.port()), Some(&deny_list));
+            let explanation =
+                state.explain_with_deny_list((&from, &to), IpProtocol::Tcp, Some(address.port()), Some(&deny_list));
             assert_eq!(explanation.as_ref().unwrap().verdict, verdict, "{target}: {explanation:?}");
             reached.extend((verdict == Verdict::Allowed).then_some(*target));
         }

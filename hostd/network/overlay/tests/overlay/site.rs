@@ -171,7 +171,7 @@ impl Site {
     pub(crate) fn boot_with(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
         self.place(name, host, nic.clone());
         self.update();
-        let mut guest = Guest::new(nic.mac_of(self.cluster.vm(name)), MTU);
+        let mut guest = Guest::new(nic.effective_mac(self.cluster.vm(name)), MTU);
         guest.plug(self.attach(name, host).unwrap());
         self.request_lease(&guest);
         guest

@@ -85,7 +85,10 @@ fn a_limit_that_cannot_be_set_is_a_warning_and_guests_still_start() {
     site.change_nic("web", limits(1000, 0));
     let _other = site.boot("other", 0);
     let warnings = site.hosts[0].with(|overlay| overlay.warnings());
-    assert!(matches!(&warnings[..], [overlay::Warning::Unlimited { network, .. }] if network == "lan"), "{warnings:?}");
+    assert!(
+        matches!(&warnings[..], [overlay::Warning::RateLimitFailed { network, .. }] if network == "lan"),
+        "{warnings:?}"
+    );
     nix::mount::umount(&tc).unwrap();
     site.hosts[0].with(|overlay| overlay.repair());
     assert_eq!(

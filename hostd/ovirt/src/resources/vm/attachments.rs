@@ -7,8 +7,8 @@ use statemachine::storage::{DISK_PREFIX, LUN_PREFIX};
 use super::{Vm, boot, snapshot_disks};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::resources::{backups, disk_profiles, disks, luns, name_in};
-use crate::site::{id_of, if_visible};
+use crate::resources::{backups, disk_profiles, disks, luns, option_name};
+use crate::site::{if_visible, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -25,13 +25,16 @@ fn ide_key(device: &str) -> String {
     format!("{IDE_PREFIX}{device}")
 }
 
-pub(super) fn interface(vm: &Vm, device: &Disk) -> Option<&'static str> {
-    interface_in(&vm.annotations, device)
+pub(super) fn interface_name(vm: &Vm, device: &Disk) -> Option<&'static str> {
+    interface_name_from_annotations(&vm.annotations, device)
 }
 
-pub(in crate::resources) fn interface_in(annotations: &Annotations, device: &Disk) -> Option<&'static str> {
+pub(in crate::resources) fn interface_name_from_annotations(
+    annotations: &Annotations,
+    device: &Disk,
+) -> Option<&'static str> {
     let is_ide = device.bus == DiskBus::Sata && annotations.contains_key(&ide_key(&device.id));
-    if is_ide { Some("ide") } else { name_in(BUSES, device.bus) }
+    if is_ide { Some("ide") } else { option_name(BUSES, device.bus) }
 }
 
 pub(super) fn collection() -> Collection {
@@ -42,11 +45,11 @@ pub(super) fn collection() -> Collection {
 pub(in crate::resources) fn render(owner: &Value, kind: &str, device: &Disk, is_bootable: bool) -> Value {
     let disk = match device.path.strip_prefix(DISK_PREFIX) {
         Some(id) => reference("disks", id),
-        None => json!({"id": id_of(format!("{kind}/{}/disk/{}", owner.id(), device.id)), "name": device.path}),
+        None => json!({"id": uuid_from_name(format!("{kind}/{}/disk/{}", owner.id(), device.id)), "name": device.path}),
     };
     json!({
         "id": disk.id(), "disk": disk, "_device": device, "active": true, "bootable": is_bootable,
-        "interface": name_in(BUSES, device.bus), "read_only": device.read_only,
+        "interface": option_name(BUSES, device.bus), "read_only": device.read_only,
         "uses_scsi_reservation": device.passthrough,
         "pass_discard": device.discard == Discard::Unmap, kind: reference(&format!("{kind}s"), owner.id()),
     })
@@ -56,7 +59,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = Vm::load(&call, call.parent.id()).await?;
     let bootable = boot::bootable_disk(&vm);
     let render = |device: &Disk, is_bootable| {
-        render(&call.parent, "vm", device, is_bootable).merged(json!({"interface": interface(&vm, device)}))
+        render(&call.parent, "vm", device, is_bootable).merged(json!({"interface": interface_name(&vm, device)}))
     };
     let mut attachments: Vec<_> = vm.spec.disks.iter().map(|it| render(it, Some(it) == bootable)).collect();
     for (attachment, device) in attachments.iter_mut().zip(&vm.spec.disks) {
@@ -78,25 +81,25 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             continue;
         }
         // The disk confirms the attachment, because the VM's admin could name any disk here.
-        let is_confirmed = id.parse::<uuid::Uuid>().is_ok()
-            && call.annotations(&format!("disk/{id}")).await?.contains_key(&confirmation_key(&vm));
-        if is_confirmed && vm.device_of(id).is_none() {
+        let has_inactive_marker = id.parse::<uuid::Uuid>().is_ok()
+            && call.annotations(&format!("disk/{id}")).await?.contains_key(&inactive_marker_key(&vm));
+        if has_inactive_marker && vm.find_disk_device(id).is_none() {
             (device.path, device.backing) = (format!("{DISK_PREFIX}{id}"), Vec::new());
             let is_bootable = vm.annotation(&boot::bootable_key(&device.id)) == Some("true");
             attachments.push(render(&device, is_bootable).merged(json!({"active": false})));
         }
     }
     for attachment in &mut attachments {
-        snapshot_disks::show_original(&call, &vm, attachment).await?;
+        snapshot_disks::replace_overlay_with_source(&call, &vm, attachment).await?;
     }
     Ok(attachments)
 }
 
-fn confirmation_key(vm: &Vm) -> String {
-    format!("{}{}", disks::INACTIVE_IN, vm.id)
+fn inactive_marker_key(vm: &Vm) -> String {
+    format!("{}{}", disks::INACTIVE_IN_VM_PREFIX, vm.id)
 }
 
-async fn confirm_inactive(call: &Call, vm: &Vm, disk: &str, is_inactive: bool) -> Result {
+async fn set_inactive_marker(call: &Call, vm: &Vm, disk: &str, is_inactive: bool) -> Result {
     let was_inactive = vm.annotation(&format!("{INACTIVE_PREFIX}{disk}")).is_some();
     if (is_inactive || was_inactive)
         && let Some(lun) = luns::find(call, disk).await?
@@ -104,7 +107,7 @@ async fn confirm_inactive(call: &Call, vm: &Vm, disk: &str, is_inactive: bool) -
         return luns::set_inactive(call, &lun, vm, is_inactive).await;
     }
     let value = (is_inactive || was_inactive).then_some(if is_inactive { "true" } else { "" });
-    call.patch(&format!("disks/{disk}/annotations"), json!({"values": {confirmation_key(vm): value}})).await
+    call.patch(&format!("disks/{disk}/annotations"), json!({"values": {inactive_marker_key(vm): value}})).await
 }
 
 struct Attachment {
@@ -115,13 +118,13 @@ struct Attachment {
 }
 
 impl Attachment {
-    fn of(item: &Value) -> Result<Attachment> {
+    fn from_item(item: &Value) -> Result<Attachment> {
         let device = crate::site::decode(item["_device"].to_string().as_bytes())?;
         let (is_active, is_bootable) = (item["active"] == true, item["bootable"] == true);
         Ok(Attachment { device, is_active, is_bootable, is_ide: item["interface"] == "ide" })
     }
 
-    fn read(mut self, call: &Call) -> Result<Attachment> {
+    fn with_request_changes(mut self, call: &Call) -> Result<Attachment> {
         let (input, device) = (&call.input, &mut self.device);
         device.passthrough = input.flag("uses_scsi_reservation")?.unwrap_or(device.passthrough);
         let is_ide = input.peek("interface").as_str().is_some_and(|name| name.trim().eq_ignore_ascii_case("ide"));
@@ -161,11 +164,11 @@ impl Attachment {
                 let disks: Vec<_> = vm.spec.disks.iter().map(|it| if it == current { &device } else { it }).collect();
                 json!({"spec": {"disks": disks}})
             }
-            (Some(current), false) => unplug(vm, current),
+            (Some(current), false) => unplug_patch(vm, current),
             _ => Value::Null,
         };
         if !is_active {
-            confirm_inactive(call, vm, id, true).await?;
+            set_inactive_marker(call, vm, id, true).await?;
         }
         let record = if is_active { String::new() } else { json!(device).to_string() };
         let mut annotations = json!({format!("{INACTIVE_PREFIX}{id}"): record});
@@ -180,28 +183,28 @@ impl Attachment {
         }
         annotations[boot::bootable_key(&device.id)] = is_bootable.to_string().into();
         vm.change_device(call, &device.id, patch, annotations).await?;
-        if is_active { confirm_inactive(call, vm, id, false).await } else { Ok(()) }
+        if is_active { set_inactive_marker(call, vm, id, false).await } else { Ok(()) }
     }
 }
 
 /// A VM needs a disk or a drive to boot from, and oVirt's clients assume that every VM has a drive.
-fn unplug(vm: &Vm, device: &Disk) -> Value {
+fn unplug_patch(vm: &Vm, device: &Disk) -> Value {
     let needs_drive = vm.spec.disks.len() == 1 && vm.spec.cdroms.is_empty() && vm.spec.machine.has_firmware();
     json!({"unplug": [device.id], "spec": (needs_drive && vm.host.is_none()).then(|| json!({"cdroms": [""]}))})
 }
 
 /// Ansible repeats the elements of the disk when it attaches one.
 async fn update_disk(call: &Call, disk: Value) -> Result {
-    let part = call.part("disk", disk);
+    let part = call.for_element("disk", disk);
     part.input.drop_unchanged(&part.item);
-    part.input.accept_hints(&["status", "actual_size", "total_size", "image_id"]);
+    part.input.ignore_elements(&["status", "actual_size", "total_size", "image_id"]);
     disks::update(part).await
 }
 
 async fn add(call: Call) -> Result<String> {
     let follows_sgio = !call.input.has("uses_scsi_reservation");
     let attachment = Attachment { device: Disk::raw("", ""), is_active: true, is_bootable: false, is_ide: false };
-    let (mut attachment, snapshot) = (attachment.read(&call)?, call.input.uuid("disk/snapshot/id")?);
+    let (mut attachment, snapshot) = (attachment.with_request_changes(&call)?, call.input.uuid("disk/snapshot/id")?);
     let existing = match call.input.peek("disk/id").as_str() {
         Some(id) if call.input.has("disk/provisioned_size") || call.input.has("disk/lun_storage") => {
             if_visible(call.lookup("disks", id).await)?
@@ -213,8 +216,8 @@ async fn add(call: Call) -> Result<String> {
     if attachment.device.passthrough && !is_lun {
         return Err(call.input.invalid("uses_scsi_reservation", "must be false, because the disk is not a direct LUN"));
     }
-    call.input.accept_hints(&["id"]);
-    call.finish_input_except("disk")?;
+    call.input.ignore_elements(&["id"]);
+    call.reject_unread_input_except("disk")?;
     let is_new = existing.is_none() || snapshot.is_some();
     let id = match &existing {
         Some(disk) if call.items().await?.iter().any(|it| it.id() == disk.id()) => {
@@ -228,18 +231,18 @@ async fn add(call: Call) -> Result<String> {
         }
         None if snapshot.is_some() => return Err(call.input.invalid("disk/id", "must be a disk of the snapshot")),
         Some(disk) => update_disk(&call, disk.clone()).await.map(|()| disk.id().to_owned())?,
-        None => disks::add(call.part("disk", disks::constants())).await?,
+        None => disks::add(call.for_element("disk", disks::constant_elements())).await?,
     };
     call.input.take("disk");
     let lun = if is_lun { luns::find(&call, &id).await? } else { None };
     let path = format!("{}/{id}", if lun.is_some() { "luns" } else { "disks" });
     if let Some(job) = call.read_item::<Value>(&path).await?["job"].as_u64().filter(|_| existing.is_none()) {
-        call.finish_job(statemachine::Seq(job)).await?;
+        call.await_job_completion(statemachine::Seq(job)).await?;
     }
-    let (device, shown_id) = (&mut attachment.device, existing.as_ref().map_or(&*id, Tree::id).to_owned());
+    let (device, public_id) = (&mut attachment.device, existing.as_ref().map_or(&*id, Tree::id).to_owned());
     // Guests and CSI drivers find an oVirt disk by this serial number.
     (device.id, device.path, device.serial) =
-        (format!("disk-{id:.8}"), format!("{DISK_PREFIX}{id}"), Some(shown_id.clone()));
+        (format!("disk-{id:.8}"), format!("{DISK_PREFIX}{id}"), Some(public_id.clone()));
     if let Some(lun) = lun {
         (device.path, device.shareable) = (lun.text("_path").to_owned(), lun["shareable"] == true);
         device.passthrough |=
@@ -247,16 +250,17 @@ async fn add(call: Call) -> Result<String> {
     }
     match attachment.write(&call, &Vm::load(&call, call.parent.id()).await?, &id).await {
         Err(fault) if is_new => Err(call.undo_creation(&path, fault).await),
-        written => written.map(|()| shown_id),
+        written => written.map(|()| public_id),
     }
 }
 
 async fn update(call: Call) -> Result {
-    let (id, attachment) = (snapshot_disks::stored_id(&call.item), Attachment::of(&call.item)?.read(&call)?);
-    call.finish_input_except("disk")?;
+    let (id, attachment) =
+        (snapshot_disks::stored_id(&call.item), Attachment::from_item(&call.item)?.with_request_changes(&call)?);
+    call.reject_unread_input_except("disk")?;
     if id != call.item.id() {
         // The disk of a snapshot cannot change.
-        call.finish_input()?;
+        call.reject_unread_input()?;
     } else if call.input.has("disk") {
         update_disk(&call, call.lookup("disks", id).await?).await?;
         call.input.take("disk");
@@ -267,8 +271,8 @@ async fn update(call: Call) -> Result {
 async fn detach(call: &Call, vm: &Vm, id: &str, device: Option<&Disk>) -> Result {
     let name = device.map_or("", |device| &device.id);
     let annotations = json!({format!("{INACTIVE_PREFIX}{id}"): "", boot::bootable_key(name): "", ide_key(name): ""});
-    vm.change_device(call, name, device.map_or(Value::Null, |device| unplug(vm, device)), annotations).await?;
-    confirm_inactive(call, vm, id, false).await
+    vm.change_device(call, name, device.map_or(Value::Null, |device| unplug_patch(vm, device)), annotations).await?;
+    set_inactive_marker(call, vm, id, false).await
 }
 
 /// Detaches and deletes a disk.
@@ -287,12 +291,12 @@ pub(in crate::resources) async fn delete_disk(call: &Call, vm: &Vm, id: &str) ->
     }
     let attachments = Call::new(call, "vms/*/diskattachments", json!({"id": vm.id}).into());
     let former_attachment = attachments?.items().await?.into_iter().find(|it| snapshot_disks::stored_id(it) == id);
-    let device = vm.device_of(id).or_else(|| vm.spec.disks.iter().find(|it| it.path == disk.text("_path")));
+    let device = vm.find_disk_device(id).or_else(|| vm.spec.disks.iter().find(|it| it.path == disk.text("_path")));
     detach(call, vm, id, device).await?;
     let deleted = if is_lun { luns::delete(call, &disk).await } else { disks::delete_detached(call, id).await };
     let Err(fault) = deleted else { return Ok(()) };
     if let Some(former_attachment) = former_attachment {
-        Attachment::of(&former_attachment)?.write(call, &Vm::load(call, &vm.id.to_string()).await?, id).await?;
+        Attachment::from_item(&former_attachment)?.write(call, &Vm::load(call, &vm.id.to_string()).await?, id).await?;
     }
     Err(fault)
 }

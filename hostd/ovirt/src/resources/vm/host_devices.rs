@@ -11,7 +11,7 @@ use statemachine::state::{DeviceBus, DeviceSelector, HardwareId, HostDeviceReque
 use super::Vm;
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::{encoded, id_of};
+use crate::site::{percent_encoded, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -23,14 +23,14 @@ pub(super) fn collections() -> [Collection; 2] {
 }
 
 /// libvirt's form, such as `pci_0000_03_00_0`.
-fn node_name(text: &str) -> String {
+fn libvirt_node_device_name(text: &str) -> String {
     text.replace([':', '.', '-'], "_")
 }
 
 /// As in oVirt, the id depends only on the name.
-fn named(text: &str) -> Value {
-    let name = node_name(text);
-    json!({"id": id_of(format!("hostdevice/{name}")), "name": name})
+fn device_reference(text: &str) -> Value {
+    let name = libvirt_node_device_name(text);
+    json!({"id": uuid_from_name(format!("hostdevice/{name}")), "name": name})
 }
 
 fn render_inventory(view: &HostDevicesView) -> Vec<Value> {
@@ -42,15 +42,15 @@ fn render_inventory(view: &HostDevicesView) -> Vec<Value> {
     };
     let pci = view.pci.iter().map(|it| &it.device).map(|it| {
         let any_vf = it.vf.as_ref().map(|vf| DeviceSelector::Vfs(vf.pf.clone()));
-        named(&format!("pci_{}", it.address)).merged(model(it.hardware_id, &it.description)).merged(json!({
+        device_reference(&format!("pci_{}", it.address)).merged(model(it.hardware_id, &it.description)).merged(json!({
             "capability": "pci", "iommu_group": it.iommu_group,
             "virtual_functions": it.pf.as_ref().map(|pf| pf.total_vfs),
-            "physical_function": it.vf.as_ref().map(|vf| named(&format!("pci_{}", vf.pf))),
+            "physical_function": it.vf.as_ref().map(|vf| device_reference(&format!("pci_{}", vf.pf))),
             "_selectors": [DeviceSelector::Pci(it.address.clone()), any_vf],
         }))
     });
     let usb = view.usb.iter().map(|it| &it.device).map(|it| {
-        named(&format!("usb_{}", it.port)).merged(model(it.hardware_id, &it.description)).merged(json!({
+        device_reference(&format!("usb_{}", it.port)).merged(model(it.hardware_id, &it.description)).merged(json!({
             "capability": "usb_device",
             "_selectors": [DeviceSelector::UsbPort(it.port.clone()), DeviceSelector::UsbId(it.hardware_id)],
         }))
@@ -59,7 +59,7 @@ fn render_inventory(view: &HostDevicesView) -> Vec<Value> {
 }
 
 async fn inventory(call: &Call, host: &str) -> Result<Arc<Vec<Value>>> {
-    let path = format!("hosts/{}/devices", encoded(host));
+    let path = format!("hosts/{}/devices", percent_encoded(host));
     call.cached(&path, async { Ok(render_inventory(&call.read_item::<HostDevicesView>(&path).await?)) }).await
 }
 
@@ -69,12 +69,13 @@ async fn list_of_host(call: Call) -> Result<Vec<Value>> {
 }
 
 fn name_of(device: &HostDeviceRequest) -> String {
-    let is_node = device.id != device.mapping && (device.id.starts_with("pci-") || device.id.starts_with("usb-"));
-    if is_node { node_name(&device.id) } else { device.mapping.clone() }
+    let is_node_device =
+        device.id != device.mapping && (device.id.starts_with("pci-") || device.id.starts_with("usb-"));
+    if is_node_device { libvirt_node_device_name(&device.id) } else { device.mapping.clone() }
 }
 
 fn item_id(device: &HostDeviceRequest) -> String {
-    id_of(format!("hostdevice/{}", device.id.replace('-', "_")))
+    uuid_from_name(format!("hostdevice/{}", device.id.replace('-', "_")))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
@@ -91,11 +92,11 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 
 /// Returns the device that the input names, and its bus.
 async fn read_device_request(call: &Call, vm: &Vm) -> Result<(HostDeviceRequest, DeviceBus)> {
-    let (element, requested) = match call.input.word("id")? {
+    let (element, requested) = match call.input.trimmed_text("id")? {
         Some(id) => ("id", id),
         None => ("name", call.input.required("name")?),
     };
-    let host = call.referenced("host", "hosts").await?;
+    let host = call.optional_reference("host", "hosts").await?;
     let mappings = call.read_list::<DeviceMappingView>("device-mappings").await?;
     let request = |id: String, mapping: &DeviceMappingView| {
         (HostDeviceRequest { id, mapping: mapping.name.clone(), slot: None }, mapping.bus)
@@ -118,7 +119,7 @@ async fn read_device_request(call: &Call, vm: &Vm) -> Result<(HostDeviceRequest,
             }
         }
     }
-    let why = match candidates.pop_first() {
+    let reason = match candidates.pop_first() {
         Some((_, only_match)) if candidates.is_empty() => return Ok(only_match),
         Some(_) => "matches devices of several device mappings; use the name of one mapping as `name`",
         None => {
@@ -126,7 +127,7 @@ async fn read_device_request(call: &Call, vm: &Vm) -> Result<(HostDeviceRequest,
              device-mapping create`"
         }
     };
-    Err(call.input.invalid(element, why))
+    Err(call.input.invalid(element, reason))
 }
 
 /// Returns the field of the spec for `bus`, with its devices.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use statemachine::state::{FirstBoot, GuestSecret, Interface, OsKind, Sysprep, VmSpec};
 
-use super::settings::OS_TYPE;
+use super::settings::OS_TYPE_KEY;
 use super::user_data::UserData;
 use super::{Vm, nic_configurations};
 use crate::Result;
@@ -11,12 +11,13 @@ use crate::call::Call;
 use crate::input::Input;
 use crate::wire::Tree;
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
 const PASSWORD_INDEX: usize = 0;
 const PRODUCT_KEY_INDEX: usize = 1;
 const DOMAIN_PASSWORD_INDEX: usize = 2;
 
 /// The annotation with the interfaces that wait for their NICs. Terraform sends them with the new VM.
-pub(super) const DEFERRED_INTERFACES: &str = "ovirt/deferred_interfaces";
+pub(super) const DEFERRED_INTERFACES_KEY: &str = "ovirt/deferred_interfaces";
 /// The prefix of the annotations with the [`WINDOWS_ELEMENTS`] of other guests, for which oVirt also only stores them.
 pub(super) const UNUSED_SYSPREP_PREFIX: &str = "ovirt/unused_sysprep/";
 /// The elements that only sysprep uses, with their names in [`Sysprep`].
@@ -61,7 +62,7 @@ pub(super) struct Initialization {
     /// `custom_script` is the placeholder from a response, which keeps the script.
     has_masked_script: bool,
     /// By the names in [`Sysprep`].
-    windows: Vec<(&'static str, String)>,
+    sysprep_values: Vec<(&'static str, String)>,
     /// In the order of [`VmSpec::SECRET_FIELDS`].
     secrets: [Option<String>; 3],
 }
@@ -71,16 +72,16 @@ fn uses_sysprep(spec: &VmSpec) -> bool {
 }
 
 /// The interfaces with the guest's names.
-fn shown_interfaces(vm: &Vm) -> Vec<Interface> {
+fn effective_interfaces(vm: &Vm) -> Vec<Interface> {
     let stored = || vm.spec.first_boot.iter().flat_map(|it| it.interfaces.clone()).collect();
-    let deferred = Initialization::deferred(vm).and_then(|it| it.interfaces);
+    let deferred = Initialization::load_deferred(vm).and_then(|it| it.interfaces);
     deferred.unwrap_or_else(|| nic_configurations::with_guest_names(vm, stored()))
 }
 
 /// `null` for a VM without any settings.
 pub(super) fn render(vm: &Vm) -> Value {
     let (spec, settings) = (&*vm.spec, vm.spec.first_boot.clone().unwrap_or_default());
-    let (mut data, mut host_name) = (UserData::of(&settings), settings.host_name);
+    let (mut data, mut host_name) = (UserData::from_first_boot(&settings), settings.host_name);
     let (sysprep, is_sysprep) = (json!(spec.sysprep), uses_sysprep(spec));
     if is_sysprep {
         host_name.clone_from(&spec.sysprep.computer_name);
@@ -95,7 +96,7 @@ pub(super) fn render(vm: &Vm) -> Value {
         "user_name": non_empty(&data.user_name), "authorized_ssh_keys": non_empty(&data.ssh_keys.join("\n")),
         "timezone": non_empty(&data.timezone), "regenerate_ssh_keys": data.regenerates_keys.then_some(true),
         "root_password": mask(&spec.password), "windows_license_key": mask(&spec.product_key),
-        "nic_configurations": nic_configurations::render(&shown_interfaces(vm)),
+        "nic_configurations": nic_configurations::render(&effective_interfaces(vm)),
     });
     for (element, name) in WINDOWS_ELEMENTS {
         let stored_value = vm.annotation(&format!("{UNUSED_SYSPREP_PREFIX}{name}")).unwrap_or_default();
@@ -105,7 +106,7 @@ pub(super) fn render(vm: &Vm) -> Value {
 }
 
 /// The fields for a run without any of the VM's settings. `null` if it has none.
-pub(super) fn disabled(vm: &Vm) -> Value {
+pub(super) fn disable_patch(vm: &Vm) -> Value {
     json!({
         "first_boot": vm.spec.first_boot.is_some().then(FirstBoot::default),
         "sysprep": vm.spec.sysprep.is_set().then(Sysprep::default),
@@ -119,7 +120,7 @@ fn read_secret(input: &Input, path: &str) -> Result<Option<String>> {
 }
 
 fn starts_with(script: &str, character: char) -> bool {
-    script.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}').starts_with(character)
+    script.trim_start_matches(|it: char| it.is_whitespace() || it == BYTE_ORDER_MARK).starts_with(character)
 }
 
 impl Initialization {
@@ -136,18 +137,18 @@ impl Initialization {
         };
         let has_no_children = raw_input.as_object().is_some_and(|children| children.iter().all(is_absent));
         if has_no_children || raw_input.as_str().is_some_and(|text| text.trim().is_empty()) {
-            parent.accept_hints(&[path]);
+            parent.ignore_elements(&[path]);
             return Ok(Some(Initialization { is_reset: true, interfaces: Some(Vec::new()), ..Default::default() }));
         }
-        input.accept_hints(&["cloud_init_network_protocol"]);
+        input.ignore_elements(&["cloud_init_network_protocol"]);
         let trimmed = |name: &str| input.text(name).map(|text| text.map(|text| text.trim().to_owned()));
         let split = |text: String, separators: &[char]| -> Vec<String> {
             text.split(separators).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
         let word_list = |name: &str| input.text(name).map(|text| text.map(|text| split(text, &[',', ' ', '\t', '\n'])));
-        let mut windows = Vec::new();
+        let mut sysprep_values = Vec::new();
         for (element, name) in WINDOWS_ELEMENTS {
-            windows.extend(trimmed(element)?.map(|value| (name, value)));
+            sysprep_values.extend(trimmed(element)?.map(|value| (name, value)));
         }
         let script = input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text });
         let has_masked_script = script.as_deref().is_some_and(|text| text.trim() == GuestSecret::MASK);
@@ -164,7 +165,7 @@ impl Initialization {
             regenerates_keys: input.flag("regenerate_ssh_keys")?,
             script: script.filter(|_| !has_masked_script),
             has_masked_script,
-            windows,
+            sysprep_values,
             secrets: [read_secret(&input, "root_password")?, product_key, None],
             ..Default::default()
         }))
@@ -172,16 +173,16 @@ impl Initialization {
 
     /// Reads the element `vm/domain` of the action `start`: a domain to join, with the account for that.
     pub(super) fn read_domain(initialization: &mut Option<Initialization>, domain: &Input) -> Result {
-        let Some(name) = domain.word("name")? else { return Ok(()) };
+        let Some(name) = domain.trimmed_text("name")? else { return Ok(()) };
         let settings = initialization.get_or_insert_default();
-        settings.windows.push(("domain", name));
-        settings.windows.extend(domain.word("user/user_name")?.map(|user| ("domain_user", user)));
+        settings.sysprep_values.push(("domain", name));
+        settings.sysprep_values.extend(domain.trimmed_text("user/user_name")?.map(|user| ("domain_user", user)));
         settings.secrets[DOMAIN_PASSWORD_INDEX] = read_secret(domain, "user/password")?;
         Ok(())
     }
 
-    /// Takes out the interfaces of a VM without NICs. Returns the value of [`DEFERRED_INTERFACES`].
-    pub(super) fn defer(&mut self, vm: &Vm) -> Option<String> {
+    /// Takes out the interfaces of a VM without NICs. Returns the value of [`DEFERRED_INTERFACES_KEY`].
+    pub(super) fn take_deferred_interfaces(&mut self, vm: &Vm) -> Option<String> {
         let interfaces = self.interfaces.as_mut()?;
         match vm.spec.nics.is_empty() && !interfaces.is_empty() {
             true => Some(json!(std::mem::take(interfaces)).to_string()),
@@ -189,35 +190,38 @@ impl Initialization {
         }
     }
 
-    /// The annotations that change, besides [`DEFERRED_INTERFACES`].
-    pub(super) fn annotations(&self, vm: &Vm) -> impl Iterator<Item = (String, Value)> {
+    /// The annotations that change, besides [`DEFERRED_INTERFACES_KEY`].
+    pub(super) fn unused_sysprep_annotations(&self, vm: &Vm) -> impl Iterator<Item = (String, Value)> {
         let is_unused = !self.is_reset && self.provisioner(vm) != Provisioner::Sysprep;
         WINDOWS_ELEMENTS.into_iter().filter_map(move |(_, name)| {
-            let requested =
-                self.windows.iter().find(|(element_name, _)| *element_name == name).map(|(_, value)| value.as_str());
+            let requested = self
+                .sysprep_values
+                .iter()
+                .find(|(element_name, _)| *element_name == name)
+                .map(|(_, value)| value.as_str());
             let (key, value) = (format!("{UNUSED_SYSPREP_PREFIX}{name}"), if is_unused { requested? } else { "" });
             (vm.annotation(&key).unwrap_or_default() != value).then(|| (key, json!(value)))
         })
     }
 
-    pub(super) fn deferred(vm: &Vm) -> Option<Initialization> {
-        let interfaces = serde_json::from_str(vm.annotation(DEFERRED_INTERFACES)?).ok()?;
+    pub(super) fn load_deferred(vm: &Vm) -> Option<Initialization> {
+        let interfaces = serde_json::from_str(vm.annotation(DEFERRED_INTERFACES_KEY)?).ok()?;
         Some(Initialization { interfaces: Some(interfaces), ..Default::default() })
     }
 
     pub(super) async fn apply(&self, call: &Call, vm: &Vm) -> Result {
-        call.patch(&vm.path(), json!({"spec": self.spec(vm)?})).await?;
+        call.patch(&vm.path(), json!({"spec": self.spec_patch(vm)?})).await?;
         super::annotate(
             call,
             &vm.id.to_string(),
-            json!({DEFERRED_INTERFACES: vm.annotation(DEFERRED_INTERFACES).map(|_| "")}),
+            json!({DEFERRED_INTERFACES_KEY: vm.annotation(DEFERRED_INTERFACES_KEY).map(|_| "")}),
         )
         .await
     }
 
     /// The format of a script decides, then the action, then the VM's settings, and then its operating system.
     fn provisioner(&self, vm: &Vm) -> Provisioner {
-        let os_type = self.os_type.as_deref().or(vm.annotation(OS_TYPE)).unwrap_or_default().to_ascii_lowercase();
+        let os_type = self.os_type.as_deref().or(vm.annotation(OS_TYPE_KEY)).unwrap_or_default().to_ascii_lowercase();
         let is_windows =
             if self.os_type.is_some() { os_type.starts_with("windows") } else { vm.spec.os == OsKind::Windows };
         let is_coreos = ["rhcos", "fedora_coreos", "coreos"].iter().any(|name| os_type.starts_with(name));
@@ -236,10 +240,10 @@ impl Initialization {
     }
 
     /// The fields of the VM's spec that change.
-    pub(super) fn spec(&self, vm: &Vm) -> Result<Value> {
+    pub(super) fn spec_patch(&self, vm: &Vm) -> Result<Value> {
         if self.is_reset {
             let unattend = (vm.spec.sysprep.is_set() && !vm.spec.unattend.is_empty()).then_some("");
-            let mut fields = disabled(vm);
+            let mut fields = disable_patch(vm);
             fields["unattend"] = json!(unattend);
             return Ok(fields);
         }
@@ -259,9 +263,9 @@ impl Initialization {
         let unattend =
             self.script.as_ref().filter(|text| (is_sysprep || text.is_empty()) && **text != vm.spec.unattend);
         let mut fields = json!({
-            "first_boot": self.first_boot(vm, provisioner)?, "unattend": unattend,
+            "first_boot": self.merged_first_boot(vm, provisioner)?, "unattend": unattend,
             "dns_search": self.dns_search.as_ref().filter(|domains| **domains != vm.spec.dns_search),
-            "sysprep": is_sysprep.then(|| self.sysprep(vm)).filter(|settings| *settings != *vm.spec.sysprep),
+            "sysprep": is_sysprep.then(|| self.merged_sysprep(vm)).filter(|settings| *settings != *vm.spec.sysprep),
         });
         for ((field, text), stored) in VmSpec::SECRET_FIELDS.into_iter().zip(&self.secrets).zip(vm.spec.secrets()) {
             fields[field] = json!(text.as_ref().filter(|text| !text.is_empty() || stored.is_set()));
@@ -269,12 +273,12 @@ impl Initialization {
         Ok(fields)
     }
 
-    fn sysprep(&self, vm: &Vm) -> Sysprep {
+    fn merged_sysprep(&self, vm: &Vm) -> Sysprep {
         let mut settings = Sysprep::clone(&vm.spec.sysprep);
         let common_values =
             [("computer_name", &self.host_name), ("user", &self.user_name), ("time_zone", &self.timezone)];
         let common_values = common_values.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        for (name, value) in common_values.chain(self.windows.iter().map(|(name, value)| (*name, value))) {
+        for (name, value) in common_values.chain(self.sysprep_values.iter().map(|(name, value)| (*name, value))) {
             settings.values_mut().into_iter().filter(|(it, _)| *it == name).for_each(|(_, it)| it.clone_from(value));
         }
         // Empty settings would remove the secrets, and a password alone would otherwise go to cloud-init.
@@ -286,9 +290,9 @@ impl Initialization {
     }
 
     /// `None` if the cloud-init settings do not change. With sysprep, they get the elements that it has no use for.
-    fn first_boot(&self, vm: &Vm, provisioner: Provisioner) -> Result<Option<FirstBoot>> {
+    fn merged_first_boot(&self, vm: &Vm, provisioner: Provisioner) -> Result<Option<FirstBoot>> {
         let current = vm.spec.first_boot.clone().unwrap_or_default();
-        let (mut merged, data) = (current.clone(), UserData::of(&current));
+        let (mut merged, data) = (current.clone(), UserData::from_first_boot(&current));
         let unless_sysprep = |value: &Option<String>| value.clone().filter(|_| provisioner != Provisioner::Sysprep);
         let mut data = UserData {
             user_name: unless_sysprep(&self.user_name).unwrap_or(data.user_name),
@@ -308,8 +312,8 @@ impl Initialization {
             merged.interfaces = nic_configurations::with_nic_ids(vm, interfaces.clone())?;
         }
         // Without any configuration, cloud-init would also use DHCP on the first NIC.
-        let has_search = !self.dns_search.as_ref().unwrap_or(&vm.spec.dns_search).is_empty();
-        if let Some(nic) = vm.spec.nics.first().filter(|_| has_search || !merged.dns.is_empty())
+        let has_dns_search = !self.dns_search.as_ref().unwrap_or(&vm.spec.dns_search).is_empty();
+        if let Some(nic) = vm.spec.nics.first().filter(|_| has_dns_search || !merged.dns.is_empty())
             && merged.interfaces.is_empty()
         {
             merged.interfaces.push(Interface { nic: nic.id.clone(), addresses: Vec::new(), gateway: None });
@@ -335,7 +339,7 @@ impl Initialization {
             ));
         }
         // Empty settings would also remove the password and the search domains.
-        let is_needed = merged.is_unset() && (has_password || has_search);
-        Ok((merged != current && !is_needed).then_some(merged))
+        let must_keep_first_boot = merged.is_unset() && (has_password || has_dns_search);
+        Ok((merged != current && !must_keep_first_boot).then_some(merged))
     }
 }

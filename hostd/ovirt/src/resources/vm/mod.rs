@@ -30,12 +30,12 @@ use serde_json::{Value, json};
 use statemachine::state::{Annotations, Disk};
 use statemachine::storage::DISK_PREFIX;
 
-pub(super) use self::settings::TEMPLATE;
+pub(super) use self::settings::TEMPLATE_KEY;
 use super::{consoles, snapshots};
 use crate::call::Call;
 use crate::collection::{Collection, stub};
 use crate::search::Field::{Choice, Number, Text};
-use crate::site::encoded;
+use crate::site::percent_encoded;
 use crate::wire::Tree;
 use crate::{Fault, Result, Site};
 
@@ -49,7 +49,7 @@ const PLUG_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) fn collections() -> Vec<Collection> {
     let vms = Collection::new("vms", "vm", list)
         .on_get(|call: Call| async move { view::render(&call, &Vm::load(&call, call.item.id()).await?).await })
-        .searched_by(&[
+        .with_search_fields(&[
             ("status", Choice("status", view::STATUSES)),
             ("cluster", Text("_cluster")),
             ("datacenter", Text("_data_center")),
@@ -72,7 +72,7 @@ pub(super) fn collections() -> Vec<Collection> {
         .action("previewsnapshot", snapshots::preview)
         .action("commitsnapshot", |call| snapshots::end_preview(call, true))
         .action("undosnapshot", |call| snapshots::end_preview(call, false))
-        .action_with_result("ticket", |call: Call| async move { consoles::ticket(&call, &call.item) });
+        .action_with_result("ticket", |call: Call| async move { consoles::issue_ticket(&call, &call.item) });
     [
         power::with_actions(vms),
         attachments::collection(),
@@ -102,7 +102,7 @@ impl Deref for Vm {
 
 impl Vm {
     pub(super) async fn load(site: &Site, id_or_name: &str) -> Result<Vm> {
-        let view: VmView = site.read_item(&format!("vms/{}", encoded(id_or_name))).await?;
+        let view: VmView = site.read_item(&format!("vms/{}", percent_encoded(id_or_name))).await?;
         Ok(Vm { annotations: site.annotations(&format!("vm/{}", view.id)).await?, view })
     }
 
@@ -114,20 +114,20 @@ impl Vm {
         format!("vms/{}", self.id)
     }
 
-    pub(super) fn device_of(&self, disk: &str) -> Option<&Disk> {
+    pub(super) fn find_disk_device(&self, disk: &str) -> Option<&Disk> {
         self.spec.disks.iter().find(|device| device.path.strip_prefix(DISK_PREFIX) == Some(disk))
     }
 
     /// The ids of the stored disks that only this VM writes.
-    pub(super) fn own_disks(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn exclusive_disk_ids(&self) -> impl Iterator<Item = &str> {
         let exclusive_disks = self.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
         exclusive_disks.filter_map(|disk| disk.path.strip_prefix(DISK_PREFIX))
     }
 
     /// `wanted`, or with a number if a device has that id.
     fn free_device_id(&self, preferred_id: &str) -> String {
-        let recorded = nics::without_profile(&self.annotations);
-        free_id(preferred_id, |id| {
+        let recorded = nics::nics_without_profile(&self.annotations);
+        first_free_id(preferred_id, |id| {
             !self.spec.has_device(id)
                 && self.devices.iter().all(|it| it.id != id)
                 && self.spec.host_devices().all(|it| it.id != id)
@@ -151,39 +151,39 @@ impl Vm {
             if crate::call::is_blank(&patch) { None } else { Some(call.write("PATCH", &self.path(), patch).await?) };
         annotate(call, &self.id.to_string(), annotations).await?;
         if let Some(written) = job {
-            call.finish_job(written.seq).await?;
+            call.await_job_completion(written.seq).await?;
         }
         let mut remaining_wait = PLUG_TIMEOUT;
-        boot::follow_devices(call, self).await?;
+        boot::sync_boot_order(call, self).await?;
         loop {
             let devices = call.read_item::<VmView>(&self.path()).await?.devices;
             let Some(device) = devices.into_iter().find(|it| it.id == id && it.state != "plugged") else {
                 return Ok(());
             };
-            if device.why.is_some() || !call.wait(&mut remaining_wait).await {
-                let why = device.why.unwrap_or("the guest has not responded".to_owned());
+            if device.why.is_some() || !call.sleep_if_time_remains(&mut remaining_wait).await {
+                let reason = device.why.unwrap_or("the guest has not responded".to_owned());
                 let hint = "the definition is changed, and applies at the next start at the latest";
-                return Err(Fault::conflict(format!("the hot plug or unplug of {id} is incomplete: {why}; {hint}")));
+                return Err(Fault::conflict(format!("the hot plug or unplug of {id} is incomplete: {reason}; {hint}")));
             }
         }
     }
 }
 
 /// `wanted`, or with the first number that makes it free.
-pub(super) fn free_id(preferred_id: &str, is_free: impl Fn(&str) -> bool) -> String {
+pub(super) fn first_free_id(preferred_id: &str, is_free: impl Fn(&str) -> bool) -> String {
     let numbered = (2..).map(|it| format!("{preferred_id}-{it}"));
     std::iter::once(preferred_id.to_owned()).chain(numbered).find(|id| is_free(id)).unwrap_or_default()
 }
 
 /// `search` is in Quorate's language.
-pub(super) async fn ids(site: &Site, search: &str) -> Result<Vec<String>> {
-    Ok(site.read::<List<String>>(&format!("search/vms?search={}", encoded(search))).await?.items)
+pub(super) async fn search_ids(site: &Site, search: &str) -> Result<Vec<String>> {
+    Ok(site.read::<List<String>>(&format!("search/vms?search={}", percent_encoded(search))).await?.items)
 }
 
 /// Searches ignore case, so a repeated removal of `web` would find and remove `Web`.
 pub(super) async fn require_distinct_name(call: &Call, name: &str, own_id: &str) -> Result {
-    let name = statemachine::names::vm(name).map_err(|why| call.input.invalid("name", &why))?;
-    match ids(call, &format!("name=\"{name}\"")).await?.iter().all(|id| id == own_id) {
+    let name = statemachine::names::normalize_vm(name).map_err(|reason| call.input.invalid("name", &reason))?;
+    match search_ids(call, &format!("name=\"{name}\"")).await?.iter().all(|id| id == own_id) {
         true => Ok(()),
         false => {
             Err(Fault::conflict(format!("a VM named {name} exists, perhaps in another case; choose another name")))
@@ -199,7 +199,7 @@ pub(super) async fn annotate(call: &Call, vm: &str, values: Value) -> Result {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let is_native =
         |(field, value): &(&str, &str)| ["name", "id", "tag", "host", "cluster"].contains(field) && !value.is_empty();
-    let native_terms = call.query.search.required().filter(is_native).take(NATIVE_SEARCH_TERMS_MAX);
+    let native_terms = call.query.search.required_equalities().filter(is_native).take(NATIVE_SEARCH_TERMS_MAX);
     let terms: Vec<_> = native_terms.map(|(field, value)| format!("{field}=\"{value}\"")).collect();
-    Ok(ids(&call, &terms.join(" and ")).await?.iter().map(|id| stub(id)).collect())
+    Ok(search_ids(&call, &terms.join(" and ")).await?.iter().map(|id| stub(id)).collect())
 }

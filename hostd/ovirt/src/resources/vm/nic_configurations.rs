@@ -13,34 +13,34 @@ use crate::{Fault, Result};
 const DHCP: &str = "dhcp";
 
 #[derive(Clone, Copy)]
-enum Protocol {
+enum BootProtocol {
     Static,
     /// With the values for [`Interface::addresses`].
     Automatic(&'static [&'static str]),
     Off,
 }
 
-const IPV4: &[(&str, Protocol)] =
-    &[("static", Protocol::Static), ("none", Protocol::Off), ("dhcp", Protocol::Automatic(&[DHCP]))];
-const IPV6: &[(&str, Protocol)] = &[
-    ("static", Protocol::Static),
-    ("none", Protocol::Off),
-    ("dhcp", Protocol::Automatic(&[Interface::DHCP6])),
-    ("autoconf", Protocol::Automatic(&[Interface::SLAAC])),
-    ("poly_dhcp_autoconf", Protocol::Automatic(&[Interface::DHCP6, Interface::SLAAC])),
+const IPV4_PROTOCOLS: &[(&str, BootProtocol)] =
+    &[("static", BootProtocol::Static), ("none", BootProtocol::Off), ("dhcp", BootProtocol::Automatic(&[DHCP]))];
+const IPV6_PROTOCOLS: &[(&str, BootProtocol)] = &[
+    ("static", BootProtocol::Static),
+    ("none", BootProtocol::Off),
+    ("dhcp", BootProtocol::Automatic(&[Interface::DHCP6])),
+    ("autoconf", BootProtocol::Automatic(&[Interface::SLAAC])),
+    ("poly_dhcp_autoconf", BootProtocol::Automatic(&[Interface::DHCP6, Interface::SLAAC])),
 ];
 
 /// The interfaces have the guest's names. `None` if the element is absent.
 pub(super) fn read(initialization: &Input) -> Result<Option<Vec<Interface>>> {
     let mut interfaces = initialization.has("nic_configurations").then(Vec::new);
-    let paths = initialization.each("nic_configurations/nic_configuration");
+    let paths = initialization.element_paths("nic_configurations/nic_configuration");
     for path in &paths {
         interfaces.get_or_insert_default().extend(read_configuration(&initialization.part(path))?);
     }
     let list = initialization.peek("nic_configurations");
     let is_consumed = |(name, _): (&String, &Value)| name == "nic_configuration" && paths.is_empty();
     if list.as_object().map_or(list.as_str().is_some_and(|it| it.trim().is_empty()), |it| it.iter().all(is_consumed)) {
-        initialization.accept_hints(&["nic_configurations"]);
+        initialization.ignore_elements(&["nic_configurations"]);
     }
     Ok(interfaces)
 }
@@ -48,30 +48,32 @@ pub(super) fn read(initialization: &Input) -> Result<Option<Vec<Interface>>> {
 /// One interface for each IP version that is configured.
 fn read_configuration(configuration: &Input) -> Result<Vec<Interface>> {
     let (nic, mut interfaces) = (configuration.required("name")?, Vec::new());
-    for (element, ip, protocols) in [("boot_protocol", "ip", IPV4), ("ipv6_boot_protocol", "ipv6", IPV6)] {
+    for (element, ip, protocols) in
+        [("boot_protocol", "ip", IPV4_PROTOCOLS), ("ipv6_boot_protocol", "ipv6", IPV6_PROTOCOLS)]
+    {
         let ip = configuration.part(ip);
-        ip.accept_hints(&["version"]);
+        ip.ignore_elements(&["version"]);
         let has_address = ip.peek("address").as_str().is_some_and(|text| !text.trim().is_empty());
-        let implied = if has_address { Protocol::Static } else { Protocol::Off };
+        let implied = if has_address { BootProtocol::Static } else { BootProtocol::Off };
         let (addresses, gateway) = match configuration.choice(element, protocols)?.unwrap_or(implied) {
-            Protocol::Static => (vec![read_network(&ip)?.to_string()], ip.word("gateway")?),
-            Protocol::Automatic(methods) => (methods.iter().map(|it| (*it).to_owned()).collect(), None),
-            Protocol::Off => (Vec::new(), None),
+            BootProtocol::Static => (vec![read_address_with_prefix(&ip)?.to_string()], ip.trimmed_text("gateway")?),
+            BootProtocol::Automatic(methods) => (methods.iter().map(|it| (*it).to_owned()).collect(), None),
+            BootProtocol::Off => (Vec::new(), None),
         };
         // As in oVirt, they count only for `static`.
-        ip.accept_hints(&["address", "netmask", "gateway"]);
+        ip.ignore_elements(&["address", "netmask", "gateway"]);
         if !addresses.is_empty() {
             interfaces.push(Interface { nic: nic.clone(), addresses, gateway });
         }
     }
     if configuration.flag("on_boot")? == Some(false) && !interfaces.is_empty() {
-        let why = "cannot be false, because cloud-init activates every NIC that it configures; omit the NIC";
-        return Err(configuration.invalid("on_boot", why));
+        let reason = "cannot be false, because cloud-init activates every NIC that it configures; omit the NIC";
+        return Err(configuration.invalid("on_boot", reason));
     }
     Ok(interfaces)
 }
 
-fn read_network(ip: &Input) -> Result<IpNet> {
+fn read_address_with_prefix(ip: &Input) -> Result<IpNet> {
     let address: IpAddr = ip.parsed("address", "an IP address")?.ok_or_else(|| ip.missing("address"))?;
     let mask = ip.required("netmask")?;
     let by_mask = mask.parse().ok().and_then(|mask| IpNet::with_netmask(address, mask).ok());
@@ -86,9 +88,9 @@ pub(super) fn with_nic_ids(vm: &Vm, mut interfaces: Vec<Interface>) -> Result<Ve
     for interface in &mut interfaces {
         let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
         let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
-        let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for \
+        let reason = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for \
                    the first";
-        interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
+        interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(reason))?.id.clone();
     }
     Ok(interfaces)
 }

@@ -51,8 +51,8 @@ async fn add(call: Call) -> Result<String> {
 async fn update(call: Call) -> Result {
     let mut parameters = load(&call).await?;
     if let Some(parameter) = parameters.iter_mut().find(|it| it.id.to_string() == call.item.id()) {
-        parameter.name = call.input.word("name")?.unwrap_or(parameter.name.clone());
-        parameter.value = call.input.word("value")?.unwrap_or(parameter.value.clone());
+        parameter.name = call.input.trimmed_text("name")?.unwrap_or(parameter.name.clone());
+        parameter.value = call.input.trimmed_text("value")?.unwrap_or(parameter.value.clone());
     }
     save(&call, &parameters).await
 }

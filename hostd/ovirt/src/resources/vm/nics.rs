@@ -8,8 +8,8 @@ use super::initialization::Initialization;
 use super::{Vm, annotate, nic_filters};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::resources::{annotation, dns_label, name_in, networks, vnic_profiles};
-use crate::site::id_of;
+use crate::resources::{dns_label, networks, option_name, read_annotation_value, vnic_profiles};
+use crate::site::uuid_from_name;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -19,11 +19,11 @@ pub(super) const NAME_PREFIX: &str = "ovirt/nic_name/";
 pub(super) const MODEL_PREFIX: &str = "ovirt/nic_model/";
 /// The value is the element `linked`.
 pub(super) const UNPLUGGED_PREFIX: &str = "ovirt/nic_unplugged/";
-pub(super) const STORED_PREFIX: &str = "ovirt/nic/";
+pub(super) const STORED_ELEMENTS_PREFIX: &str = "ovirt/nic/";
 /// The id that the client chose. It has a meaning only within the VM.
-const ALIAS_PREFIX: &str = "ovirt/nic_id/";
+const ID_ALIAS_PREFIX: &str = "ovirt/nic_id/";
 /// The definition of a NIC without a profile.
-const RECORD_PREFIX: &str = "ovirt/nic_without_profile/";
+const NIC_WITHOUT_PROFILE_PREFIX: &str = "ovirt/nic_without_profile/";
 
 /// A guest that has a driver for an older emulated model has one for the e1000e too.
 const MODELS: &[(&str, NicModel)] = &[
@@ -56,21 +56,21 @@ pub(in crate::resources) fn is_connected(nic: &Nic) -> bool {
     !nic.attachment().is_empty()
 }
 
-pub(super) fn without_profile(annotations: &Annotations) -> Vec<Nic> {
-    let records = with_prefix(annotations, RECORD_PREFIX);
+pub(super) fn nics_without_profile(annotations: &Annotations) -> Vec<Nic> {
+    let records = with_prefix(annotations, NIC_WITHOUT_PROFILE_PREFIX);
     let nics = records.filter_map(|(id, text)| serde_json::from_str::<Nic>(text).ok().filter(|nic| nic.id == id));
     nics.filter(|nic| !is_connected(nic)).collect()
 }
 
 /// The annotation that holds `nic` if it has no profile, and is empty otherwise.
-pub(super) fn record(nic: &Nic) -> (String, String) {
-    (key(RECORD_PREFIX, &nic.id), if is_connected(nic) { String::new() } else { json!(nic).to_string() })
+pub(super) fn without_profile_annotation(nic: &Nic) -> (String, String) {
+    (key(NIC_WITHOUT_PROFILE_PREFIX, &nic.id), if is_connected(nic) { String::new() } else { json!(nic).to_string() })
 }
 
 /// The NICs of a definition, followed by those without a profile.
-pub(in crate::resources) fn all(connected: &[Nic], annotations: &Annotations) -> Vec<Nic> {
+pub(in crate::resources) fn with_disconnected(connected: &[Nic], annotations: &Annotations) -> Vec<Nic> {
     let disconnected =
-        without_profile(annotations).into_iter().filter(|nic| connected.iter().all(|it| it.id != nic.id));
+        nics_without_profile(annotations).into_iter().filter(|nic| connected.iter().all(|it| it.id != nic.id));
     connected.iter().cloned().chain(disconnected).collect()
 }
 
@@ -78,13 +78,13 @@ pub(in crate::resources) fn all(connected: &[Nic], annotations: &Annotations) ->
 pub(in crate::resources) fn render(owner: &Value, kind: &str, nic: &Nic, annotations: &Annotations) -> Value {
     let annotation_of = |prefix| annotations.get(&key(prefix, &nic.id)).map(String::as_str);
     let (id, unplugged) = (
-        id_of(format!("{kind}/{}/nic/{}", owner.id(), nic.id)),
+        uuid_from_name(format!("{kind}/{}/nic/{}", owner.id(), nic.id)),
         annotation_of(UNPLUGGED_PREFIX).filter(|_| nic.link_down),
     );
     let model = annotation_of(MODEL_PREFIX).filter(|name| MODELS.contains(&(*name, nic.model)));
     json!({
-        "id": annotation_of(ALIAS_PREFIX).filter(|alias| alias.parse::<uuid::Uuid>().is_ok()).unwrap_or(&id), "_native_id": id,
-        "name": annotation_of(NAME_PREFIX).unwrap_or(&nic.id), "_key": nic.id, "interface": model.or(name_in(MODELS, nic.model)),
+        "id": annotation_of(ID_ALIAS_PREFIX).filter(|alias| alias.parse::<uuid::Uuid>().is_ok()).unwrap_or(&id), "_native_id": id,
+        "name": annotation_of(NAME_PREFIX).unwrap_or(&nic.id), "_key": nic.id, "interface": model.or(option_name(MODELS, nic.model)),
         "linked": !nic.link_down || unplugged == Some("true"), "plugged": unplugged.is_none(),
         "vnic_profile": nic.is_on_network().then(|| networks::profile_reference(&nic.network, nic.profile_name())),
         kind: reference(&format!("{kind}s"), owner.id()), "_host": owner["_host"],
@@ -93,16 +93,16 @@ pub(in crate::resources) fn render(owner: &Value, kind: &str, nic: &Nic, annotat
 
 async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = Vm::load(&call, call.parent.id()).await?;
-    let nics = all(&vm.spec.nics, &vm.annotations).into_iter().map(|nic| {
-        render(&call.parent, "vm", &nic, &vm.annotations).merged(json!({"mac": {"address": nic.mac_of(vm.id)}}))
+    let nics = with_disconnected(&vm.spec.nics, &vm.annotations).into_iter().map(|nic| {
+        render(&call.parent, "vm", &nic, &vm.annotations).merged(json!({"mac": {"address": nic.effective_mac(vm.id)}}))
     });
     Ok(nics.collect())
 }
 
 /// Applies the input to `nic`, except for the name. Returns its annotations.
-async fn read(call: &Call, nic: &mut Nic, plugged: Option<bool>) -> Result<Value> {
+async fn apply_request(call: &Call, nic: &mut Nic, plugged: Option<bool>) -> Result<Value> {
     let (input, has_profile) = (&call.input, call.input.has("vnic_profile"));
-    let mut profile = call.referenced("vnic_profile", "vnicprofiles").await?;
+    let mut profile = call.optional_reference("vnic_profile", "vnicprofiles").await?;
     if has_profile {
         let profile = profile.clone().unwrap_or_default();
         vnic_profiles::apply_policy(call, &profile, nic).await?;
@@ -125,7 +125,7 @@ async fn read(call: &Call, nic: &mut Nic, plugged: Option<bool>) -> Result<Value
     let linked = input.flag("linked")?.unwrap_or(call.item["linked"] != false);
     let plugged = plugged.or(input.flag("plugged")?).unwrap_or(call.item["plugged"] != false);
     nic.link_down = !(linked && plugged);
-    let (record_key, record) = record(nic);
+    let (record_key, record) = without_profile_annotation(nic);
     Ok(json!({
         key(UNPLUGGED_PREFIX, &nic.id): if plugged { String::new() } else { linked.to_string() }, record_key: record,
         key(MODEL_PREFIX, &nic.id): model.map(|(name, model)| if name == model.as_str() { "" } else { name }),
@@ -133,7 +133,7 @@ async fn read(call: &Call, nic: &mut Nic, plugged: Option<bool>) -> Result<Value
 }
 
 async fn read_name(call: &Call) -> Result<Option<String>> {
-    let requested = annotation(&call.input, "name")?.filter(|name| !name.is_empty());
+    let requested = read_annotation_value(&call.input, "name")?.filter(|name| !name.is_empty());
     match requested.is_some() && call.items().await?.iter().any(|it| it["name"].as_str() == requested.as_deref()) {
         true => Err(Fault::conflict(format!("{} already has a NIC with this name", call.parent.text("name")))),
         false => Ok(requested),
@@ -156,9 +156,9 @@ pub(in crate::resources) async fn read_new(call: &Call, free_id: impl Fn(&str) -
     }
     let label = Some(dns_label(&format!("{name:.12}"))).filter(|label| !label.is_empty());
     let mut nic = Nic::on_network(&free_id(label.as_deref().unwrap_or("nic")), "");
-    let annotations = read(call, &mut nic, None).await?.merged(json!({
+    let annotations = apply_request(call, &mut nic, None).await?.merged(json!({
         key(NAME_PREFIX, &nic.id): if name == nic.id { "" } else { &name },
-        key(ALIAS_PREFIX, &nic.id): alias.unwrap_or_default(),
+        key(ID_ALIAS_PREFIX, &nic.id): alias.unwrap_or_default(),
     }));
     Ok((nic, annotations))
 }
@@ -176,20 +176,21 @@ pub(in crate::resources) async fn read_change(
     }
     let mut nic = current.clone();
     let annotations =
-        read(call, &mut nic, plugged).await?.merged(json!({key(NAME_PREFIX, id): read_name(call).await?}));
+        apply_request(call, &mut nic, plugged).await?.merged(json!({key(NAME_PREFIX, id): read_name(call).await?}));
     Ok((current.clone(), nic, annotations))
 }
 
 /// The annotations that remove those of the NIC `id`.
 pub(in crate::resources) fn annotation_removals(id: &str) -> Value {
-    let keys = [NAME_PREFIX, MODEL_PREFIX, UNPLUGGED_PREFIX, ALIAS_PREFIX, RECORD_PREFIX].map(|prefix| key(prefix, id));
+    let keys = [NAME_PREFIX, MODEL_PREFIX, UNPLUGGED_PREFIX, ID_ALIAS_PREFIX, NIC_WITHOUT_PROFILE_PREFIX]
+        .map(|prefix| key(prefix, id));
     keys.into_iter().chain([nic_filters::key(id)]).map(|key| (key, "")).collect()
 }
 
 async fn plug(call: &Call, vm: &Vm, nic: &Nic, annotations: Value) -> Result {
     vm.change_device(call, &nic.id, json!({"plug": {"nics": [nic]}}), annotations).await?;
     let vm = Vm::load(call, call.parent.id()).await?;
-    match Initialization::deferred(&vm).filter(|it| it.spec(&vm).is_ok()) {
+    match Initialization::load_deferred(&vm).filter(|it| it.spec_patch(&vm).is_ok()) {
         Some(initialization) => initialization.apply(call, &vm).await,
         None => Ok(()),
     }
@@ -207,12 +208,13 @@ async fn add(call: Call) -> Result<String> {
 
 async fn update(call: Call, plugged: Option<bool>) -> Result {
     let vm = Vm::load(&call, call.parent.id()).await?;
-    let (current, mut nic, annotations) = read_change(&call, &all(&vm.spec.nics, &vm.annotations), plugged).await?;
+    let (current, mut nic, annotations) =
+        read_change(&call, &with_disconnected(&vm.spec.nics, &vm.annotations), plugged).await?;
     match (is_connected(&current), is_connected(&nic)) {
         (false, false) => {}
         (false, true) => {
             // The client has seen this address, whereas the MAC pool would assign another.
-            nic.mac = Some(nic.mac_of(vm.id));
+            nic.mac = Some(nic.effective_mac(vm.id));
             return plug(&call, &vm, &nic, annotations).await;
         }
         (true, false) => return vm.change_device(&call, &nic.id, json!({"unplug": [nic.id]}), annotations).await,
@@ -223,7 +225,7 @@ async fn update(call: Call, plugged: Option<bool>) -> Result {
 
 async fn apply_change(call: &Call, vm: &Vm, current: &Nic, nic: &Nic) -> Result {
     let path = format!("{}/nics/{}", vm.path(), nic.id);
-    if (nic.model, nic.mac_of(vm.id)) != (current.model, current.mac_of(vm.id)) {
+    if (nic.model, nic.effective_mac(vm.id)) != (current.model, current.effective_mac(vm.id)) {
         vm.require_stopped("the interface and MAC address of a NIC")?;
         let mut nics = vm.spec.nics.clone();
         nics.iter_mut().filter(|it| it.id == nic.id).for_each(|it| (it.model, it.mac) = (nic.model, nic.mac));

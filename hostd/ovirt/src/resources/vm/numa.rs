@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Vm, annotate};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::uuid_from_name;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
@@ -21,7 +21,7 @@ pub(super) fn collection() -> Collection {
         .on_remove(remove)
 }
 
-fn shown_node_indexes(vm: &Vm) -> BTreeSet<u32> {
+fn listed_node_indexes(vm: &Vm) -> BTreeSet<u32> {
     let added =
         vm.annotation(ADDED_NODES_KEY).into_iter().flat_map(|text| text.split(',')).filter_map(|it| it.parse().ok());
     let added: BTreeSet<u32> = added.filter(|index| *index < vm.spec.numa_nodes).collect();
@@ -29,12 +29,12 @@ fn shown_node_indexes(vm: &Vm) -> BTreeSet<u32> {
 }
 
 fn node_id(vm: &Vm, index: u32) -> String {
-    id_of(format!("vm/{}/numa/{index}", vm.id))
+    uuid_from_name(format!("vm/{}/numa/{index}", vm.id))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = Vm::load(&call, call.parent.id()).await?;
-    let nodes = shown_node_indexes(&vm).into_iter().map(|index| {
+    let nodes = listed_node_indexes(&vm).into_iter().map(|index| {
         let (vcpus, memory) = (vm.spec.vcpus / vm.spec.numa_nodes, vm.spec.memory_mib / u64::from(vm.spec.numa_nodes));
         let cores: Vec<_> = (0..vcpus).map(|core| json!({"index": index * vcpus + core})).collect();
         json!({
@@ -56,7 +56,7 @@ async fn add(call: Call) -> Result<String> {
     // An engine's id has no use here, and the index identifies the node.
     input.uuid("id")?;
     let (index, mut cores) = (input.number::<u16>("index")?.ok_or_else(|| input.missing("index"))?, BTreeSet::new());
-    for path in input.each("cpu/cores/core") {
+    for path in input.element_paths("cpu/cores/core") {
         cores.extend(input.number::<u32>(&format!("{path}/index"))?);
     }
     let (index, vcpus_per_node) = (u32::from(index), cores.len() as u32);
@@ -75,7 +75,7 @@ async fn add(call: Call) -> Result<String> {
     if input.number::<u64>("memory")?.is_some_and(|mib| mib != memory_mib) {
         return Err(input.invalid("memory", &format!("must be {memory_mib}, an equal share of the VM's memory in MiB")));
     }
-    let mut indexes = shown_node_indexes(&vm);
+    let mut indexes = listed_node_indexes(&vm);
     if !indexes.insert(index) {
         return Err(Fault::conflict(format!("VM {} already has the NUMA node {index}; remove it first", vm.name)));
     }
@@ -85,6 +85,6 @@ async fn add(call: Call) -> Result<String> {
 async fn remove(call: Call) -> Result {
     let vm = Vm::load(&call, call.parent.id()).await?;
     let indexes: BTreeSet<_> =
-        shown_node_indexes(&vm).into_iter().filter(|index| call.item["index"] != *index).collect();
+        listed_node_indexes(&vm).into_iter().filter(|index| call.item["index"] != *index).collect();
     write(&call, &vm, if indexes.is_empty() { 0 } else { vm.spec.numa_nodes }, indexes).await
 }

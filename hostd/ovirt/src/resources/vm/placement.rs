@@ -16,10 +16,11 @@ use crate::wire::{Tree, reference};
 
 /// Followed by the VM's id.
 pub(in crate::resources) const GROUP_PREFIX: &str = "ovirt-hosts-";
+const DEFAULT_DOWNTIME: i64 = -1;
 /// Distinguishes `pinned` from `user_migratable`.
-pub(super) const PINNED: &str = "ovirt/pinned";
+pub(super) const PINNED_KEY: &str = "ovirt/pinned";
 /// Spares the other VMs a read of the groups.
-const HAS_GROUP: &str = "ovirt/has_hosts";
+const HAS_HOST_GROUP_KEY: &str = "ovirt/has_hosts";
 const AFFINITIES: [&str; 3] = ["migratable", "user_migratable", "pinned"];
 
 pub(super) struct Placement {
@@ -36,14 +37,14 @@ async fn affinity(call: &Call, vm: &Vm) -> Result<&'static str> {
         automatic = clusters.iter().find(|it| it.id == vm.cluster).and_then(|it| it.migration.automatic);
     }
     Ok(match automatic {
-        Some(false) if vm.annotation(PINNED).is_some() => "pinned",
+        Some(false) if vm.annotation(PINNED_KEY).is_some() => "pinned",
         Some(false) => "user_migratable",
         _ => "migratable",
     })
 }
 
-async fn group(call: &Call, vm: &Vm) -> Result<Option<AffinityGroupView>> {
-    if vm.annotation(HAS_GROUP).is_none() {
+async fn host_affinity_group(call: &Call, vm: &Vm) -> Result<Option<AffinityGroupView>> {
+    if vm.annotation(HAS_HOST_GROUP_KEY).is_none() {
         return Ok(None);
     }
     let load = async {
@@ -55,21 +56,21 @@ async fn group(call: &Call, vm: &Vm) -> Result<Option<AffinityGroupView>> {
 
 pub(super) async fn render(call: &Call, vm: &Vm) -> Result<Value> {
     let mut hosts = None;
-    if let Some(group) = if_visible(group(call, vm).await)?.flatten() {
+    if let Some(group) = if_visible(host_affinity_group(call, vm).await)?.flatten() {
         let group_hosts =
-            if_visible(call.all_where("hosts", |it| group.hosts.iter().any(|name| name == it.key())).await)?;
+            if_visible(call.items_where("hosts", |it| group.hosts.iter().any(|name| name == it.key())).await)?;
         hosts = group_hosts
             .map(|items| json!({"host": items.iter().map(|it| reference("hosts", it.id())).collect::<Vec<_>>()}));
     }
     Ok(json!({
         "placement_policy": {"affinity": affinity(call, vm).await?, "hosts": hosts},
-        "migration_downtime": vm.spec.migration.downtime_ms.map_or(-1, i64::from),
+        "migration_downtime": vm.spec.migration.downtime_ms.map_or(DEFAULT_DOWNTIME, i64::from),
     }))
 }
 
 /// Deletes the group of a VM that was deleted, or has left its cluster.
-pub(super) async fn release(call: &Call, vm: &Vm) -> Result {
-    match vm.annotation(HAS_GROUP) {
+pub(super) async fn delete_host_group(call: &Call, vm: &Vm) -> Result {
+    match vm.annotation(HAS_HOST_GROUP_KEY) {
         Some(_) => if_visible(call.delete(&format!("affinity-groups/{GROUP_PREFIX}{}", vm.id)).await).map(drop),
         None => Ok(()),
     }
@@ -79,8 +80,8 @@ impl Placement {
     pub(super) async fn read(call: &Call) -> Result<Placement> {
         let (input, mut names) = (&call.input, Vec::new());
         let has_hosts = input.has("placement_policy/hosts");
-        for path in input.each("placement_policy/hosts/host") {
-            names.extend(hosts::chosen(call, &path).await?.filter(|name| !names.contains(name)));
+        for path in input.element_paths("placement_policy/hosts/host") {
+            names.extend(hosts::read_host_key(call, &path).await?.filter(|name| !names.contains(name)));
         }
         if crate::model::is_empty(&input.peek("placement_policy/hosts")) {
             input.take("placement_policy/hosts");
@@ -94,7 +95,7 @@ impl Placement {
     }
 
     /// The VM's new migration policy, if it changes.
-    pub(super) async fn policy(&self, call: &Call, vm: &Vm) -> Result<Option<MigrationPolicy>> {
+    pub(super) async fn changed_migration_policy(&self, call: &Call, vm: &Vm) -> Result<Option<MigrationPolicy>> {
         let (mut policy, is_automatic) = (vm.spec.migration, affinity(call, vm).await? == "migratable");
         policy.downtime_ms = self.downtime_ms.unwrap_or(policy.downtime_ms);
         let requested_automatic = self.affinity.map(|name| name == "migratable");
@@ -116,7 +117,7 @@ impl Placement {
         }
         let is_pinned = self.affinity.unwrap_or(affinity(call, vm).await?) == "pinned";
         let rule = if is_pinned { Affinity::Together } else { Affinity::PreferTogether };
-        let (current, name) = (group(call, vm).await?, format!("{GROUP_PREFIX}{}", vm.id));
+        let (current, name) = (host_affinity_group(call, vm).await?, format!("{GROUP_PREFIX}{}", vm.id));
         let hosts = self.hosts.as_ref().or(current.as_ref().map(|it| &it.hosts)).cloned().unwrap_or_default();
         match current {
             None if hosts.is_empty() => {}
@@ -135,7 +136,7 @@ impl Placement {
         }
         let flag =
             |key, is_set: bool| (is_set != vm.annotation(key).is_some()).then_some(if is_set { "true" } else { "" });
-        let flags = json!({PINNED: flag(PINNED, is_pinned), HAS_GROUP: flag(HAS_GROUP, !hosts.is_empty())});
+        let flags = json!({PINNED_KEY: flag(PINNED_KEY, is_pinned), HAS_HOST_GROUP_KEY: flag(HAS_HOST_GROUP_KEY, !hosts.is_empty())});
         annotate(call, &vm.id.to_string(), flags).await
     }
 }

@@ -6,25 +6,25 @@ use statemachine::storage::DISK_PREFIX;
 
 use super::{Vm, annotate};
 use crate::call::{Call, with_prefix};
-use crate::site::{id_of, if_visible};
+use crate::site::{if_visible, uuid_from_name};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// Followed by the id of the overlay. The value is `DISK/SNAPSHOT`.
 const KEY_PREFIX: &str = "ovirt/snapshot_disk/";
 
-fn source<'a>(vm: &'a Vm, overlay: &str) -> Option<(&'a str, &'a str)> {
+fn overlay_source<'a>(vm: &'a Vm, overlay: &str) -> Option<(&'a str, &'a str)> {
     vm.annotation(&format!("{KEY_PREFIX}{overlay}"))?.split_once('/')
 }
 
 /// The VM's admin can write any annotation, so only this name proves that a disk is temporary.
 fn overlay_name(vm: &Vm, (disk, snapshot): (&str, &str)) -> String {
-    format!("snapshot-disk-{}", id_of(format!("{}/{disk}/{snapshot}", vm.id)))
+    format!("snapshot-disk-{}", uuid_from_name(format!("{}/{disk}/{snapshot}", vm.id)))
 }
 
 /// Shows the original disk in the attachment of an overlay.
-pub(super) async fn show_original(call: &Call, vm: &Vm, attachment: &mut Value) -> Result {
-    let Some((disk, snapshot)) = source(vm, attachment.id()) else { return Ok(()) };
+pub(super) async fn replace_overlay_with_source(call: &Call, vm: &Vm, attachment: &mut Value) -> Result {
+    let Some((disk, snapshot)) = overlay_source(vm, attachment.id()) else { return Ok(()) };
     // Clients download and delete the disks that attachments name, so a forged record must not name another VM's.
     let path = format!("disks/{}", attachment.id());
     let overlay = if_visible(call.read_item::<Value>(&path).await)?;
@@ -51,7 +51,7 @@ pub(super) async fn create(call: &Call, vm: &Vm, disk: &str, snapshot: &str) -> 
 
 /// Does nothing for an ordinary disk.
 async fn delete_overlay(call: &Call, vm: &Vm, id: &str) -> Result {
-    let Some(name) = source(vm, id).map(|source| overlay_name(vm, source)) else { return Ok(()) };
+    let Some(name) = overlay_source(vm, id).map(|source| overlay_name(vm, source)) else { return Ok(()) };
     match if_visible(call.lookup("disks", id).await)?.filter(|disk| disk["_name"] == name) {
         Some(_) => crate::resources::disks::delete_detached(call, id)
             .await
@@ -61,7 +61,7 @@ async fn delete_overlay(call: &Call, vm: &Vm, id: &str) -> Result {
 }
 
 pub(super) async fn delete_after_detach(call: &Call, vm: &Vm, id: &str) -> Result {
-    if source(vm, id).is_none() {
+    if overlay_source(vm, id).is_none() {
         return Ok(());
     }
     delete_overlay(call, vm, id).await?;

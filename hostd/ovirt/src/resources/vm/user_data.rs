@@ -17,8 +17,8 @@ const STANDALONE_HEADERS: [&str; 6] =
     ["#include", "#part-handler", "#cloud-config-", "## template:", "content-type:", "mime-version:"];
 /// The default user of Fedora CoreOS and RHCOS.
 const IGNITION_USER: &str = "core";
-/// The most lines of [`UserData::lines`].
-const LINES_MAX: usize = 5;
+/// The most lines of [`UserData::config_lines`].
+const GENERATED_LINES_MAX: usize = 5;
 
 /// An empty value is not set.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -31,7 +31,7 @@ pub(super) struct UserData {
 }
 
 impl UserData {
-    pub(super) fn of(settings: &FirstBoot) -> UserData {
+    pub(super) fn from_first_boot(settings: &FirstBoot) -> UserData {
         let (text, has_user) = (settings.user_data.as_deref().unwrap_or_default(), settings.user.is_some());
         let parsed =
             match text.strip_prefix(ARCHIVE_HEADER).and_then(|list| serde_json::from_str::<[String; 2]>(list).ok()) {
@@ -47,10 +47,10 @@ impl UserData {
         }
     }
 
-    /// Accepts only lines exactly as [`UserData::lines`] writes them. All others belong to the script.
+    /// Accepts only lines exactly as [`UserData::config_lines`] writes them. All others belong to the script.
     fn parse(text: &str, has_user: bool) -> Option<UserData> {
         let lines: Vec<&str> = text.strip_prefix(CLOUD_CONFIG_HEADER)?.split_inclusive('\n').collect();
-        (1..=lines.len().min(LINES_MAX)).rev().find_map(|count| {
+        (1..=lines.len().min(GENERATED_LINES_MAX)).rev().find_map(|count| {
             let ((generated, script), mut config) = (lines.split_at(count), json!({}));
             for line in generated {
                 let (name, value) = line.split_once(": ")?;
@@ -63,13 +63,13 @@ impl UserData {
                 regenerates_keys: config["ssh_deletekeys"] == true,
                 script: script.concat(),
             };
-            let expected = data.lines(has_user);
+            let expected = data.config_lines(has_user);
             (expected.len() == count && expected.iter().all(|line| generated.contains(&line.as_str()))).then_some(data)
         })
     }
 
     /// `has_user`: the user and the keys are in [`FirstBoot::user`] instead.
-    fn lines(&self, has_user: bool) -> Vec<String> {
+    fn config_lines(&self, has_user: bool) -> Vec<String> {
         let settings = [
             ("disable_root", json!(false), !has_user && self.user_name == "root"),
             ("ssh_authorized_keys", json!(self.ssh_keys), !has_user && !self.ssh_keys.is_empty()),
@@ -90,14 +90,14 @@ impl UserData {
         if self.script.trim_start().starts_with('{') {
             return self.write_ignition(settings);
         }
-        let current = UserData::of(settings);
+        let current = UserData::from_first_boot(settings);
         if self.user_name != current.user_name || self.ssh_keys != current.ssh_keys || settings.is_ignition() {
-            let is_account = !["", "root"].contains(&self.user_name.as_str()) && !self.ssh_keys.is_empty();
+            let has_first_user = !["", "root"].contains(&self.user_name.as_str()) && !self.ssh_keys.is_empty();
             settings.user =
-                is_account.then(|| FirstUser { name: self.user_name.clone(), ssh_keys: self.ssh_keys.clone() });
+                has_first_user.then(|| FirstUser { name: self.user_name.clone(), ssh_keys: self.ssh_keys.clone() });
         }
         if *self != current {
-            settings.user_data = self.document(settings.user.is_some())?;
+            settings.user_data = self.render_document(settings.user.is_some())?;
         }
         Ok(())
     }
@@ -114,8 +114,8 @@ impl UserData {
         Ok(())
     }
 
-    fn document(&self, has_user: bool) -> Result<Option<String>> {
-        let (lines, script) = (self.lines(has_user).concat(), self.script.replace("\r\n", "\n"));
+    fn render_document(&self, has_user: bool) -> Result<Option<String>> {
+        let (lines, script) = (self.config_lines(has_user).concat(), self.script.replace("\r\n", "\n"));
         let normalized_script = script.trim_start().to_ascii_lowercase();
         let starts_with_any = |formats: &[&str]| formats.iter().any(|format| normalized_script.starts_with(format));
         let text = match lines.is_empty() {
@@ -140,7 +140,8 @@ impl UserData {
             _ => format!("{CLOUD_CONFIG_HEADER}{lines}{script}"),
         };
         // A line of the script that looks generated would outlive the script, so an empty line separates them.
-        let is_ambiguous = UserData::parse(&text, has_user).is_some_and(|it| it.lines(has_user).concat() != lines);
+        let is_ambiguous =
+            UserData::parse(&text, has_user).is_some_and(|it| it.config_lines(has_user).concat() != lines);
         let head = format!("{CLOUD_CONFIG_HEADER}{lines}");
         Ok(Some(if is_ambiguous { text.replacen(&head, &format!("{head}\n"), 1) } else { text }))
     }
@@ -169,7 +170,7 @@ mod tests {
                         regenerates_keys: bits & 4 != 0,
                         script: script.to_owned(),
                     };
-                    assert_eq!(UserData::of(&stored(&data)), data);
+                    assert_eq!(UserData::from_first_boot(&stored(&data)), data);
                 }
             }
         }
@@ -179,8 +180,11 @@ mod tests {
     fn a_key_in_the_script_stays_part_of_the_script() {
         for (timezone, header) in [("", ""), ("", CLOUD_CONFIG_HEADER), ("UTC", "")] {
             let script = format!("{header}ssh_authorized_keys: [\"key\"]\n");
-            let read =
-                UserData::of(&stored(&UserData { timezone: timezone.to_owned(), script, ..UserData::default() }));
+            let read = UserData::from_first_boot(&stored(&UserData {
+                timezone: timezone.to_owned(),
+                script,
+                ..UserData::default()
+            }));
             assert!(read.ssh_keys.is_empty() && read.timezone == timezone && read.script.contains("key"), "{read:?}");
         }
     }

@@ -28,13 +28,14 @@ pub async fn show(reader: &Reader, vm: &str, query: &ReadQuery) -> Result<Item<D
 
 pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let (vm, mut repository, mut backup) = (writer.vm(vm).await?, body.repository.as_deref().map(names::normal), None);
+    let (vm, mut repository, mut backup) =
+        (writer.resolve_vm(vm).await?, body.repository.as_deref().map(names::to_nfc), None);
     if let Some(prefix) = &body.backup {
         let name = match repository {
             Some(name) => name,
-            None => tasks::only_repository(writer).await?,
+            None => tasks::sole_repository(writer).await?,
         };
-        let (info, ..) = restore::read(&worker::open(&writer.host, &name).await?.1, prefix).await?;
+        let (info, ..) = restore::read_vm_backup(&worker::open(&writer.host, &name).await?.1, prefix).await?;
         if info.label.vm_id != vm.to_string() {
             return Err(Problem::new(Code::BadRequest, "the backup belongs to another VM")
                 .action("compare the VM IDs in `quorate backup list`"));
@@ -46,12 +47,12 @@ pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<Writ
 
 pub async fn cancel(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    writer.write(BackupCommand::DrillCancel { vm: writer.vm(vm).await? }.into()).await
+    writer.write(BackupCommand::DrillCancel { vm: writer.resolve_vm(vm).await? }.into()).await
 }
 
 pub async fn dismiss(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    writer.write(BackupCommand::DrillDismiss { vm: writer.vm(vm).await? }.into()).await
+    writer.write(BackupCommand::DrillDismiss { vm: writer.resolve_vm(vm).await? }.into()).await
 }
 
 /// A screenshot may show the guest's data, so viewers do not get it.
@@ -60,16 +61,17 @@ pub async fn screenshot(requester: &Requester, vm: &str) -> Result<Item<DrillScr
     let member = &requester.host.member;
     let fold = member.read_linearizable().await?;
     let vm = find::vm(&fold.state, vm)?;
-    let Some((drill, host)) = fold.state.last_drills.get(&vm).and_then(|it| Some((it.id, it.screenshot?))) else {
+    let Some((drill, host)) = fold.state.last_drills.get(&vm).and_then(|it| Some((it.id, it.screenshot_host?))) else {
         return Err(Problem::new(Code::NotFound, "the VM has no screenshot of a restore drill")
             .action("only a guest that started and has a display leaves one; see `quorate backup status`"));
     };
     let slot = SCREENSHOT_READS.acquire().await?;
-    if host != member.own() && !requester.is_forwarded() {
+    if host != member.local_host_id() && !requester.is_forwarded() {
         return member.peers().get_json(&fold, host, &format!("/v1/drills/{vm}/screenshot")).await;
     }
     let path = requester.host.storage.drill_screenshot(drill);
-    let png = run_on_thread(move || (std::fs::read(&path).at("read", &path), slot).0).await;
-    let png = png.map_err(|why| Problem::new(Code::StorageFailed, why.to_string()).action("run the drill again"))?;
+    let png = run_on_thread(move || (std::fs::read(&path).io_context("read", &path), slot).0).await;
+    let png =
+        png.map_err(|cause| Problem::new(Code::StorageFailed, cause.to_string()).action("run the drill again"))?;
     Ok(Item { applied_seq: fold.head.seq, item: DrillScreenshot { png_base64: BASE64.encode(png) } })
 }

@@ -19,11 +19,11 @@ static APPLIANCE_SLOTS: Semaphore = Semaphore::const_new(2);
 
 pub struct ExtractedFile {
     pub content: tokio::fs::File,
-    pub bytes: u64,
+    pub size_bytes: u64,
     pub is_archive: bool,
 }
 
-async fn call(requester: &Requester, repository: &str, operation: Operation) -> Result<Response, Problem> {
+async fn call_appliance(requester: &Requester, repository: &str, operation: Operation) -> Result<Response, Problem> {
     let (_, access) = worker::open(&requester.host, repository).await?;
     let busy = |_| Problem::new(Code::Busy, "this host is busy with other requests for files in backups");
     let _permit = APPLIANCE_SLOTS.try_acquire().map_err(busy)?;
@@ -42,7 +42,7 @@ pub async fn list(
     query: BackupFileQuery,
 ) -> Result<BackupDirectory, Problem> {
     let operation = Operation::ListFiles(authorize_path(requester, backup, query)?);
-    let Response::Files(listing) = call(requester, repository, operation).await? else {
+    let Response::Files(listing) = call_appliance(requester, repository, operation).await? else {
         return Err(worker::unexpected_response());
     };
     let to_backup_file = |DirectoryEntry { name, kind, size_bytes, modified_ms }| BackupFile {
@@ -67,12 +67,12 @@ pub async fn extract(
     let temp_file_error = |error: std::io::Error| {
         Problem::new(Code::StorageFailed, format!("cannot use a temporary file in {}: {error}", directory.display()))
     };
-    let staging = backup::staging(directory).map_err(|why| Problem::new(Code::StorageFailed, why))?;
+    let staging = backup::create_staging_dir(directory).map_err(|why| Problem::new(Code::StorageFailed, why))?;
     let target = staging.path().join("content");
     let file = std::fs::File::create_new(&target).map_err(temp_file_error)?;
     let space = rustix::fs::fstatvfs(&file).map_err(|error| temp_file_error(error.into()))?;
     let max_bytes = EXTRACTED_MAX_BYTES.min(space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_DIVISOR);
-    let response = call(requester, repository, Operation::Extract { source, target, max_bytes }).await?;
+    let response = call_appliance(requester, repository, Operation::Extract { source, target, max_bytes }).await?;
     let Response::Extracted { is_archive } = response else { return Err(worker::unexpected_response()) };
-    Ok(ExtractedFile { bytes: file.metadata().map_err(temp_file_error)?.len(), content: file.into(), is_archive })
+    Ok(ExtractedFile { size_bytes: file.metadata().map_err(temp_file_error)?.len(), content: file.into(), is_archive })
 }

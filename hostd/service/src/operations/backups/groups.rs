@@ -14,8 +14,8 @@ pub async fn create(writer: &Writer, body: BackupGroupCreate) -> Result<WriteRes
     writer.require_site_or_project_admin()?;
     let vms = schedules::vm_ids(writer, &body.vms).await?;
     let repository = match body.repository {
-        Some(name) => names::normal(&name),
-        None => tasks::only_repository(writer).await?,
+        Some(name) => names::to_nfc(&name),
+        None => tasks::sole_repository(writer).await?,
     };
     writer.write(BackupCommand::GroupCreate { vms, repository, schedule: None, full: body.full }.into()).await
 }

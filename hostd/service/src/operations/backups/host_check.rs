@@ -32,7 +32,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 struct CheckRequest {
     repository: String,
     /// A site file that the repository must have.
-    marker: Option<String>,
+    #[serde(rename = "marker")]
+    probe_file: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,33 +45,33 @@ struct CheckResult {
 }
 
 /// Lets other hosts request this host's check of a repository.
-pub fn serve(host: &Arc<Host>) {
-    host.serve_peers(kind::REPOSITORY_CHECK, Arc::new(CheckHandler(Arc::downgrade(host))));
+pub fn register_peer_handler(host: &Arc<Host>) {
+    host.add_peer_route(kind::REPOSITORY_CHECK, Arc::new(CheckHandler(Arc::downgrade(host))));
 }
 
 /// The key of a new repository opens no other one. That of an imported one also opens its copies, which a directory of
 /// the same name can be, so the hosts must find a file that is written now.
 pub(super) async fn warnings(host: Arc<Host>, repository: String, is_imported: bool) -> Vec<String> {
-    let fold = host.member.read_linearizable().await.unwrap_or_else(|_| host.member.fold());
+    let fold = host.member.read_linearizable().await.unwrap_or_else(|_| host.member.current_fold());
     let state = &fold.state;
     let Some(location) = state.repositories.get(&repository).map(|it| &it.location) else { return Vec::new() };
     let hosts: Vec<_> = state.hosts.iter().filter(|(id, _)| !state.is_witness(**id)).collect();
     let may_be_copy = is_imported && hosts.len() > 1 && matches!(location, RepositoryLocation::Directory { .. });
-    let mut marker = may_be_copy.then(|| format!("probe.{}", uuid::Uuid::new_v4()));
+    let mut probe_file = may_be_copy.then(|| format!("probe.{}", uuid::Uuid::new_v4()));
     let mut marker_error = None;
-    if let Some(name) = marker.clone()
+    if let Some(name) = probe_file.clone()
         && let Err(problem) = write_site_files(&host, &repository, vec![name], Vec::new()).await
     {
-        (marker, marker_error) = (None, Some(problem.detail));
+        (probe_file, marker_error) = (None, Some(problem.detail));
     }
-    let request = CheckRequest { repository, marker };
+    let request = CheckRequest { repository, probe_file };
     let mut checks = Vec::new();
     for (id, _) in &hosts {
         checks.push(check_on_host(&host, **id, is_up(state, **id), &request));
     }
     let results = join_all(checks).await;
-    if let Some(marker) = request.marker.clone()
-        && let Err(problem) = write_site_files(&host, &request.repository, Vec::new(), vec![marker]).await
+    if let Some(probe_file) = request.probe_file.clone()
+        && let Err(problem) = write_site_files(&host, &request.repository, Vec::new(), vec![probe_file]).await
     {
         tracing::warn!("cannot remove the probe file of repository {}: {}", request.repository, problem.detail);
     }
@@ -80,26 +81,27 @@ pub(super) async fn warnings(host: Arc<Host>, repository: String, is_imported: b
         let mut add = |finding: Finding| findings.entry(finding).or_default().push(host_record.name.as_str());
         let CheckResult { error, mount } = match result {
             Ok(result) => result,
-            Err(why) => {
-                add(Finding::Unchecked(why));
+            Err(cause) => {
+                add(Finding::Unchecked(cause));
                 continue;
             }
         };
         match (error, &marker_error) {
-            (Some(why), _) => add(Finding::Unusable(why)),
-            (None, Some(why)) if **id != host.member.own() => add(Finding::Unchecked(why.clone())),
+            (Some(cause), _) => add(Finding::Unusable(cause)),
+            (None, Some(cause)) if **id != host.member.local_host_id() => add(Finding::Unchecked(cause.clone())),
             (None, _) => {}
         }
         let Some(DirectoryMount { directory, is_on_root, missing_mount }) = mount else { continue };
         directories.push(directory);
         match missing_mount {
             Some(path) => add(Finding::Unmounted(path)),
-            None if is_on_root && hosts.len() > 1 => add(Finding::OnRoot),
+            None if is_on_root && hosts.len() > 1 => add(Finding::OnRootFilesystem),
             None => {}
         }
     }
-    let mut warnings: Vec<String> = findings.into_iter().map(|(finding, hosts)| finding.text(hosts)).collect();
-    let domains = state.domains.values().filter(|domain| contains(&domain.place, location, &directories));
+    let mut warnings: Vec<String> = findings.into_iter().map(|(finding, hosts)| finding.warning_text(hosts)).collect();
+    let domains =
+        state.domains.values().filter(|domain| domain_contains_repository(&domain.location, location, &directories));
     warnings.extend(domains.map(|domain| reasons::repository_in_domain(&domain.name)));
     warnings
 }
@@ -109,25 +111,25 @@ pub(super) async fn warnings(host: Arc<Host>, repository: String, is_imported: b
 enum Finding {
     Unusable(String),
     Unmounted(PathBuf),
-    OnRoot,
+    OnRootFilesystem,
     Unchecked(String),
 }
 
 impl Finding {
-    fn text(&self, mut hosts: Vec<&str>) -> String {
+    fn warning_text(&self, mut hosts: Vec<&str>) -> String {
         hosts.sort_unstable();
         let hosts = hosts.join(", ");
         match self {
-            Finding::Unusable(why) => reasons::repository_unusable_on_hosts(&hosts, why),
+            Finding::Unusable(cause) => reasons::repository_unusable_on_hosts(&hosts, cause),
             Finding::Unmounted(path) => reasons::repository_unmounted(&path.display(), &hosts),
-            Finding::OnRoot => reasons::repository_on_root(&hosts),
-            Finding::Unchecked(why) => reasons::repository_unchecked_on_hosts(&hosts, why),
+            Finding::OnRootFilesystem => reasons::repository_on_root(&hosts),
+            Finding::Unchecked(cause) => reasons::repository_unchecked_on_hosts(&hosts, cause),
         }
     }
 }
 
 /// `directories` are the repository's paths on the hosts, without symbolic links.
-fn contains(domain: &DomainPlace, repository: &RepositoryLocation, directories: &[PathBuf]) -> bool {
+fn domain_contains_repository(domain: &DomainPlace, repository: &RepositoryLocation, directories: &[PathBuf]) -> bool {
     match (domain, repository) {
         (
             DomainPlace::Local { path: domain_root, .. } | DomainPlace::Shared { path: domain_root },
@@ -147,7 +149,7 @@ async fn write_site_files(
     names: Vec<String>,
     delete: Vec<String>,
 ) -> Result<(), Problem> {
-    let failed = |why: String| Problem::new(Code::StorageFailed, why);
+    let failed = |cause: String| Problem::new(Code::StorageFailed, cause);
     let (_, access) = worker::open(host, repository).await?;
     let staging = crate::backup::staging_with_empty_files(host.member.data_dir(), &names).map_err(failed)?;
     worker::call(&access, Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await.map(drop)
@@ -160,13 +162,13 @@ async fn check_on_host(
     is_up: bool,
     request: &CheckRequest,
 ) -> Result<CheckResult, String> {
-    if !is_up && host != local_host.member.own() {
+    if !is_up && host != local_host.member.local_host_id() {
         return Err(reasons::REPOSITORY_CHECK_HOST_DOWN.to_owned());
     }
     let body = Bytes::from(serde_json::to_vec(request).map_err(|error| error.to_string())?);
     match local_host.member.node().peer_call(host, kind::REPOSITORY_CHECK, body, CHECK_TIMEOUT).await {
         Ok(response) => serde_json::from_slice(&response).map_err(|error| format!("malformed response: {error}")),
-        Err(TransportError::Refused { why, .. } | TransportError::Unreachable { why, .. }) => Err(why),
+        Err(TransportError::Rejected { why: cause, .. } | TransportError::Unreachable { why: cause, .. }) => Err(cause),
         Err(TransportError::Timeout { .. }) => Err(reasons::REPOSITORY_CHECK_TIMEOUT.to_owned()),
         Err(error) => Err(error.to_string()),
     }
@@ -177,17 +179,17 @@ async fn check_locally(host: &Host, request: CheckRequest) -> Result<CheckResult
     let worker_failures = [Code::StorageFailed, Code::NotFound, Code::BadRequest];
     let error = match worker::call(&access, Operation::SiteList).await {
         Ok(Response::SiteFiles(names)) => {
-            request.marker.filter(|marker| !names.contains(marker)).map(|_| reasons::REPOSITORY_IS_COPY.to_owned())
+            request.probe_file.filter(|marker| !names.contains(marker)).map(|_| reasons::REPOSITORY_IS_COPY.to_owned())
         }
         Ok(_) => return Err(worker::unexpected_response()),
         Err(problem) if worker_failures.iter().any(|code| problem.code() == code.as_str()) => Some(problem.detail),
         Err(problem) => return Err(problem),
     };
-    let location = host.member.fold().state.repositories.get(&name).map(|it| it.location.clone());
+    let location = host.member.current_fold().state.repositories.get(&name).map(|it| it.location.clone());
     let mount = match location {
         // Resolving the path blocks for as long as its file server hangs.
         Some(RepositoryLocation::Directory { path }) => {
-            run_on_thread(move || Ok(DirectoryMount::of(Path::new(&path)))).await.ok()
+            run_on_thread(move || Ok(DirectoryMount::inspect(Path::new(&path)))).await.ok()
         }
         _ => None,
     };
@@ -219,13 +221,13 @@ mod tests {
     fn a_domain_contains_the_repositories_below_its_path_or_export() {
         let directory = |path: &str| RepositoryLocation::Directory { path: path.to_owned() };
         let shared = DomainPlace::Shared { path: "/srv/vms".to_owned() };
-        assert!(contains(&shared, &directory("/srv/vms/backup"), &[]));
-        assert!(contains(&shared, &directory("/link"), &[PathBuf::from("/srv/vms/backup")]));
-        assert!(!contains(&shared, &directory("/srv/vms-backup"), &[]));
+        assert!(domain_contains_repository(&shared, &directory("/srv/vms/backup"), &[]));
+        assert!(domain_contains_repository(&shared, &directory("/link"), &[PathBuf::from("/srv/vms/backup")]));
+        assert!(!domain_contains_repository(&shared, &directory("/srv/vms-backup"), &[]));
 
         let export = |export: &str| RepositoryLocation::Nfs { export: export.to_owned(), version: None };
         let nfs = DomainPlace::Nfs { export: "nas:/vms".to_owned(), version: None };
-        assert!(contains(&nfs, &export("nas:/vms/backup"), &[]));
-        assert!(!contains(&nfs, &export("nas2:/vms/backup"), &[]));
+        assert!(domain_contains_repository(&nfs, &export("nas:/vms/backup"), &[]));
+        assert!(!domain_contains_repository(&nfs, &export("nas2:/vms/backup"), &[]));
     }
 }

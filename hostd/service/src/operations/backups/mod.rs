@@ -28,6 +28,6 @@ use statemachine::{Rejection, State, names};
 
 /// Returns the name as it is stored.
 fn find_repository(state: &State, text: &str) -> Result<String, Rejection> {
-    let name = names::normal(text);
-    state.repositories.contains(&name).then_some(name).ok_or_else(|| find::missing(EntityKind::Repository, text))
+    let name = names::to_nfc(text);
+    state.repositories.contains(&name).then_some(name).ok_or_else(|| find::not_found(EntityKind::Repository, text))
 }

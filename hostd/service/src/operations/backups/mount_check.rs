@@ -15,14 +15,14 @@ pub(super) struct DirectoryMount {
 
 impl DirectoryMount {
     /// Blocks.
-    pub(super) fn of(path: &Path) -> DirectoryMount {
+    pub(super) fn inspect(path: &Path) -> DirectoryMount {
         let read = |table: &str| String::from_utf8_lossy(&std::fs::read(table).unwrap_or_default()).into_owned();
         // The resolution triggers an automount, so it precedes the read of the mount table.
         let directory = resolve(path);
-        DirectoryMount::in_tables(path, directory, &read("/etc/fstab"), &read("/proc/self/mounts"))
+        DirectoryMount::from_mount_tables(path, directory, &read("/etc/fstab"), &read("/proc/self/mounts"))
     }
 
-    fn in_tables(path: &Path, directory: PathBuf, fstab: &str, mounts: &str) -> DirectoryMount {
+    fn from_mount_tables(path: &Path, directory: PathBuf, fstab: &str, mounts: &str) -> DirectoryMount {
         let mounted: Vec<PathBuf> = mountpoints(mounts).collect();
         let is_ancestor = |point: &Path| path.starts_with(point) || directory.starts_with(point);
         let missing_mount = mountpoints(fstab).find(|point| is_ancestor(point) && !mounted.contains(&resolve(point)));
@@ -53,7 +53,7 @@ mod tests {
                      nas:/a\t/absent/my\\040share/ nfs defaults\nnas:/b /absent/mounted nfs defaults\n";
         let mounts = "/dev/sda1 / ext4 rw 0 0\nnas:/b /absent/mounted nfs4 rw 0 0\n";
         let check = |path: &str| {
-            let found = DirectoryMount::in_tables(Path::new(path), PathBuf::from(path), fstab, mounts);
+            let found = DirectoryMount::from_mount_tables(Path::new(path), PathBuf::from(path), fstab, mounts);
             (found.is_on_root, found.missing_mount)
         };
         assert_eq!(check("/absent/my share/vault"), (true, Some(PathBuf::from("/absent/my share"))));

@@ -11,10 +11,10 @@ use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
 use serde_json::Value;
 use statemachine::backup::BackupObject;
-use statemachine::command::{BackupCommand, Command, ObjectRestoreOrder, SavedObject};
+use statemachine::command::{BackupCommand, Command, ObjectRestoreParams, SavedObject};
 use statemachine::project::OwnedObject;
 use statemachine::state::Scope;
-use statemachine::storage::{DiskId, own_disks_of, without_excluded_disks};
+use statemachine::storage::{DiskId, exclusive_disks_of, without_excluded_disks};
 use statemachine::{ProjectId, State, names, reasons};
 
 use super::{restore, tasks};
@@ -24,16 +24,16 @@ use crate::operations::{Reader, Writer, templates};
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<ObjectBackupStatus>, Problem> {
     let visible_statuses = |state: &State| {
         let mut statuses = ObjectBackupStatus::all(state, reader.host.member.now_ms());
-        let filter = OwnerFilter::of(reader.caller, reader.project, state);
-        statuses.retain(|it| it.object.owned(state).is_some_and(|object| filter.shows(&object)));
+        let filter = OwnerFilter::new(reader.caller, reader.project, state);
+        statuses.retain(|it| it.object.to_owned_object(state).is_some_and(|object| filter.is_visible(&object)));
         statuses
     };
     reader.list(query, visible_statuses).await
 }
 
 /// The disks and template versions that have this name or ID now, including lost ones.
-pub(super) fn named(state: &State, text: &str) -> Vec<BackupObject> {
-    let name = names::normal(text);
+pub(super) fn find_by_name(state: &State, text: &str) -> Vec<BackupObject> {
+    let name = names::to_nfc(text);
     let recorded = state.object_protections.iter().filter(|(_, it)| it.name == name).map(|((object, _), _)| *object);
     let lost = recorded.filter(|object| state.is_object_lost(*object));
     let versions = state.versions_of(&name).into_iter().map(|(id, _)| id);
@@ -43,46 +43,46 @@ pub(super) fn named(state: &State, text: &str) -> Vec<BackupObject> {
 
 pub async fn back_up_disk(writer: &Writer, disk: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
-    let disk = writer.disk(disk).await?;
+    let disk = writer.resolve_disk(disk).await?;
     create(writer, BackupObject::Disk(disk), body).await
 }
 
 pub async fn back_up_template(writer: &Writer, template: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
-    let template = templates::template(writer, template).await?;
+    let template = templates::resolve_template(writer, template).await?;
     create(writer, BackupObject::Template(template), body).await
 }
 
 async fn create(writer: &Writer, object: BackupObject, body: BackupCreate) -> Result<WriteResponse, Problem> {
     let repository = match body.repository {
-        Some(name) => names::normal(&name),
-        None => tasks::only_repository(writer).await?,
+        Some(name) => names::to_nfc(&name),
+        None => tasks::sole_repository(writer).await?,
     };
     writer.write(BackupCommand::ObjectCreate { object, repository, schedule: None }.into()).await
 }
 
 /// `None` for the backup of a VM.
-pub(super) fn saved_in(info: &BackupInfo, definition: &Value) -> Result<Option<SavedObject>, Problem> {
+pub(super) fn parse_saved_object(info: &BackupInfo, definition: &Value) -> Result<Option<SavedObject>, Problem> {
     definition.get(OBJECT_KEY).map(|saved| restore::parse_definition(info, saved)).transpose()
 }
 
 /// `warnings` are those about the backup itself.
 pub(super) async fn restore(
     writer: &Writer,
-    mut order: ObjectRestoreOrder,
+    mut order: ObjectRestoreParams,
     (info, definition): (&BackupInfo, &Value),
     body: BackupRestore,
     mut warnings: Vec<String>,
 ) -> Result<RestoreResponse, Problem> {
     if body.mode == RestoreMode::Overwrite || body.live || body.cluster.is_some() || !body.networks.is_empty() {
-        let why =
+        let message =
             format!("backup {:.8} is of a template or a disk, whose restore takes only a name and a domain", info.id);
-        return Err(Problem::new(Code::BadRequest, why));
+        return Err(Problem::new(Code::BadRequest, message));
     }
-    let fold = writer.host.member.fold();
+    let fold = writer.host.member.current_fold();
     let state = &fold.state;
     order.name = body.name.filter(|_| body.mode != RestoreMode::Lost);
-    let is_known = order.known_object(state).is_some();
+    let is_known = order.existing_object(state).is_some();
     let project = if is_known { None } else { project_of_backup(state, definition, writer.project)? };
     if order.name.is_none() && has_changed_since(state, order.saved.object(), info.label.at_ms) {
         warnings.push(reasons::RESTORE_OBJECT_CHANGED.to_owned());
@@ -111,24 +111,25 @@ pub(super) async fn restore(
                 && same_name_template.exists(state)
                 && state.owner_of(&same_name_template) != project
             {
-                let why = "cannot restore the backup: the template with that name has another owner than the backup";
-                return Err(Problem::new(Code::BadRequest, why).action("restore a copy with --as"));
+                let message =
+                    "cannot restore the backup: the template with that name has another owner than the backup";
+                return Err(Problem::new(Code::BadRequest, message).action("restore a copy with --as"));
             }
             let spec = Arc::make_mut(&mut definition.spec);
             warnings.extend(restore::remove_missing_disks(state, spec, true));
             let lost_documents =
-                Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, spec, None)).await?;
+                Box::pin(hostd_node::guest_documents::encrypt_saved_documents(&writer.host.member, spec, None)).await?;
             for document in lost_documents {
                 warnings.push(format!(
                     "the template's {} in the backup cannot be decrypted, so its VMs do not start until you set it \
                      again or remove it with `quorate vm set`",
-                    document.field()
+                    document.field_name()
                 ));
             }
         }
     }
     let command_for_domain = |domain| {
-        let command = Command::from(BackupCommand::ObjectRestore(Box::new(ObjectRestoreOrder { domain, ..order })));
+        let command = Command::from(BackupCommand::ObjectRestore(Box::new(ObjectRestoreParams { domain, ..order })));
         let command = command.encrypted_if(definition[ENCRYPTED_KEY] == true);
         match project {
             Some(project) => command.in_project(project),
@@ -148,8 +149,8 @@ fn project_of_backup(
     let recorded_project = state.project_ids().find(|id| recorded_id == Some(global_id(state, id.0).as_str()));
     match selected.or(recorded_project) {
         None if recorded_id.is_some() && state.has_tenants() => {
-            let why = "cannot restore the backup: this site cannot identify the project that it belongs to";
-            Err(Problem::new(Code::BadRequest, why).action("choose one with --project"))
+            let message = "cannot restore the backup: this site cannot identify the project that it belongs to";
+            Err(Problem::new(Code::BadRequest, message).action("choose one with --project"))
         }
         project => Ok(project),
     }
@@ -157,14 +158,14 @@ fn project_of_backup(
 
 /// The log shows the disks of a VM's last backup only while its checkpoint exists.
 fn newer_vm_backup_warning(writer: &Writer, state: &State, disk: DiskId, at_ms: u64) -> String {
-    let filter = OwnerFilter::of(writer.caller.on(state, Scope::Site), writer.project, state);
+    let filter = OwnerFilter::new(writer.caller.with_scope(state, Scope::Site), writer.project, state);
     let backups = state.protections.iter().filter_map(|((vm, _), it)| Some((*vm, it.last.as_ref()?)));
     let newer = backups.filter(|(vm, last_backup)| {
         let checkpoint = state.snapshots.get(&(*vm, last_backup.checkpoint));
         last_backup.at_ms > at_ms
             && checkpoint
-                .is_some_and(|it| own_disks_of(&without_excluded_disks(&it.spec)).any(|vm_disk| vm_disk == disk))
-            && filter.shows(&OwnedObject::Vm(*vm))
+                .is_some_and(|it| exclusive_disks_of(&without_excluded_disks(&it.spec)).any(|vm_disk| vm_disk == disk))
+            && filter.is_visible(&OwnedObject::Vm(*vm))
     });
     let newest = newer.max_by_key(|(_, last_backup)| last_backup.at_ms);
     match newest.and_then(|(vm, last_backup)| Some((&state.vms.get(&vm)?.name, &last_backup.id))) {

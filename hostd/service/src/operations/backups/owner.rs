@@ -26,7 +26,7 @@ pub(super) struct VisibleBackups {
 }
 
 impl VisibleBackups {
-    /// `right` is `Look` to list backups, and `Administer` to restore them. With that right on the site, the selected
+    /// `right` is `Read` to list backups, and `Administer` to restore them. With that right on the site, the selected
     /// project hides nothing, because it may be the target for the backup of a deleted one.
     pub(super) async fn open(
         host: &Host,
@@ -39,10 +39,10 @@ impl VisibleBackups {
         let (state, mut projects) = (&fold.state, None);
         if caller.require(right).is_err() {
             let mut member_projects =
-                memberships(caller, state, if right == Right::Look { UserRole::Viewer } else { UserRole::Admin });
-            member_projects.retain(|project| state.project_may_use_repository(*project, &names::normal(name)));
+                memberships(caller, state, if right == Right::Read { UserRole::Viewer } else { UserRole::Admin });
+            member_projects.retain(|project| state.project_may_use_repository(*project, &names::to_nfc(name)));
             if member_projects.is_empty() {
-                return Err(hostd_api::storage::find::missing(EntityKind::Repository, name).into());
+                return Err(hostd_api::storage::find::not_found(EntityKind::Repository, name).into());
             }
             member_projects.retain(|project| selected.is_none_or(|it| it == *project));
             projects = Some(member_projects.iter().map(|project| global_id(state, project.0)).collect());
@@ -75,14 +75,14 @@ impl VisibleBackups {
         if let ([], [entry]) = (&present[..], &absent[..]) {
             let id = &entry.info.id;
             let status = if entry.presence == Presence::Missing { "is missing" } else { "was removed" };
-            let why = format!("backup {id:.8} {status} from repository {}", self.repository);
-            return Err(Problem::new(Code::NotFound, why).action(format!("see `quorate backup show {id:.8}`")));
+            let message = format!("backup {id:.8} {status} from repository {}", self.repository);
+            return Err(Problem::new(Code::NotFound, message).action(format!("see `quorate backup show {id:.8}`")));
         }
-        only_match(&self.repository, prefix, &mut present.into_iter().map(|it| it.info.id))
+        unique_match(&self.repository, prefix, &mut present.into_iter().map(|it| it.info.id))
     }
 
     /// The id or prefix to pass to the worker, whose own search would include the backups of other projects.
-    pub(super) async fn find(&self, prefix: &str) -> Result<String, Problem> {
+    pub(super) async fn resolve_if_restricted(&self, prefix: &str) -> Result<String, Problem> {
         if self.projects.is_none() {
             return Ok(prefix.to_owned());
         }
@@ -90,7 +90,7 @@ impl VisibleBackups {
     }
 }
 
-pub(super) fn only_match(
+pub(super) fn unique_match(
     repository: &str,
     prefix: &str,
     ids: &mut impl Iterator<Item = String>,
@@ -99,9 +99,9 @@ pub(super) fn only_match(
         (Some(id), None) => Ok(id),
         (Some(_), Some(_)) => Err(Problem::new(Code::BadRequest, "several backups have this prefix; give more digits")),
         (None, _) => {
-            let why =
+            let message =
                 crate::text::one_line(&format!("repository {repository} has no backup {prefix}"), MESSAGE_BYTES_MAX);
-            Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"))
+            Err(Problem::new(Code::NotFound, message).action("see `quorate backup list`"))
         }
     }
 }
@@ -115,7 +115,7 @@ pub(super) struct BackupOrigin {
 }
 
 impl BackupOrigin {
-    pub(super) fn of(state: &State, label: &Label, definition: &Value) -> BackupOrigin {
+    pub(super) fn identify(state: &State, label: &Label, definition: &Value) -> BackupOrigin {
         let [project_id, cluster_id] = [PROJECT_KEY, CLUSTER_KEY].map(|key| definition[key].as_str());
         let is_from_this_site = label.site == state.site_id().to_string();
         let had_built_in_project = project_id == cluster_id;
@@ -146,7 +146,7 @@ impl BackupOrigin {
     }
 
     /// The created project and the cluster of a new VM. `named` is the cluster of the request.
-    pub(super) fn target(
+    pub(super) fn restore_target(
         &self,
         state: &State,
         selected_project: Option<ProjectId>,
@@ -160,10 +160,10 @@ impl BackupOrigin {
             Some(project) => Ok((None, requested_cluster.or(state.built_in_cluster(project)))),
             None if requested_cluster.is_some() || self.may_use_default => Ok((None, requested_cluster)),
             None => {
-                let why =
+                let message =
                     "cannot restore the backup: this site cannot identify the cluster or project that its VM was in";
-                Err(Problem::new(Code::BadRequest, why)
-                    .about("cluster")
+                Err(Problem::new(Code::BadRequest, message)
+                    .with_field("cluster")
                     .action("choose one with --cluster or --project"))
             }
         }
@@ -183,8 +183,8 @@ impl BackupOrigin {
         if is_same_vm || !has_tenant || owner == selected.or(self.project) {
             return Ok(());
         }
-        let why = "cannot restore the backup: the VM with that name belongs to another project than the backup";
-        Err(Problem::new(Code::BadRequest, why)
+        let message = "cannot restore the backup: the VM with that name belongs to another project than the backup";
+        Err(Problem::new(Code::BadRequest, message)
             .action("restore a copy with --as, or name the VM's owner with --project"))
     }
 }
@@ -211,7 +211,7 @@ mod tests {
         state.owners.insert(OwnedObject::Vm(vm), Ownership { project, since: Seq(3) });
         let (site, vm_name, consistency) = Default::default();
         let label = Label { site, vm_id: vm.to_string(), vm_name, at_ms: 0, consistency, schedule: None };
-        let origin = BackupOrigin::of(&state, &label, &json!({}));
+        let origin = BackupOrigin::identify(&state, &label, &json!({}));
         assert!(origin.check_same_owner(&state, None, &label, vm).is_err());
     }
 
@@ -231,7 +231,7 @@ mod tests {
             for id in [None, Some("deleted.9")] {
                 let target = |state: &State, cluster: &str| {
                     let definition = json!({"cluster": cluster, "cluster_id": id, "project_id": id});
-                    BackupOrigin::of(state, &label, &definition).target(state, None, None).ok()
+                    BackupOrigin::identify(state, &label, &definition).restore_target(state, None, None).ok()
                 };
                 assert_eq!(target(&plain, "north"), Some((None, None)));
                 assert_eq!(target(&plain, "west"), Some((None, Some(ClusterId(2)))));

@@ -15,16 +15,16 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use statemachine::backup::BackupSchedule;
 use statemachine::command::{
-    BackupCommand, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedDisk, SavedObject, SavedVm, VmCopy,
+    BackupCommand, ObjectRestoreParams, RestoreParams, RestoreTarget, SavedDisk, SavedObject, SavedVm, VmCopy,
 };
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::state::{Disk, Nic, VmSpec};
-use statemachine::storage::{DiskId, own_disks_of, without_excluded_disks};
+use statemachine::storage::{DiskId, exclusive_disks_of, without_excluded_disks};
 use statemachine::{State, VmId};
 
 use super::ledger::view;
-pub use super::ledger::{list_whole as list, remove};
+pub use super::ledger::{list_whole_vm_backups as list, remove};
 use super::owner::{BackupOrigin, VisibleBackups};
 use super::{objects, worker};
 use crate::auth::Right;
@@ -38,14 +38,14 @@ const MESSAGE_BYTES_MAX: usize = 512;
 const GAP_WARNINGS_MAX: usize = 20;
 
 /// The last value is the whole definition, which also has the ids of the owner.
-pub(super) async fn read(
+pub(super) async fn read_vm_backup(
     access: &Access,
     backup: &str,
 ) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm, Value), Problem> {
     let (info, disks, definition) = read_manifest(access, backup).await?;
     if definition.get(OBJECT_KEY).is_some() {
-        let why = format!("backup {:.8} is of a template or a disk, and not of a VM", info.id);
-        return Err(Problem::new(Code::BadRequest, why).action("see `quorate backup list`"));
+        let message = format!("backup {:.8} is of a template or a disk, and not of a VM", info.id);
+        return Err(Problem::new(Code::BadRequest, message).action("see `quorate backup list`"));
     }
     let saved = parse_definition(&info, &definition)?;
     Ok((info, disks, saved, definition))
@@ -63,20 +63,20 @@ async fn read_manifest(access: &Access, backup: &str) -> Result<(BackupInfo, Vec
 
 pub(super) fn parse_definition<T: DeserializeOwned>(info: &BackupInfo, definition: &Value) -> Result<T, Problem> {
     serde_json::from_value(definition.clone()).map_err(|error| {
-        let why = crate::text::one_line(
+        let message = crate::text::one_line(
             &format!("cannot read the definition in backup {}: {error}", info.id),
             PARSE_ERROR_BYTES_MAX,
         );
-        Problem::new(Code::StorageFailed, why).action("if a newer release made the backup, upgrade this host")
+        Problem::new(Code::StorageFailed, message).action("if a newer release made the backup, upgrade this host")
     })
 }
 
 pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Item<BackupDetails>, Problem> {
-    let visible = VisibleBackups::open(&reader.host, reader.caller, reader.project, Right::Look, repository).await?;
-    let (backup, name) = (visible.find(backup).await?, visible.repository);
+    let visible = VisibleBackups::open(&reader.host, reader.caller, reader.project, Right::Read, repository).await?;
+    let (backup, name) = (visible.resolve_if_restricted(backup).await?, visible.repository);
     let (info, disks, definition) = read_manifest(&visible.access, &backup).await?;
     // The last value is the device of a disk that the spec does not list.
-    let (cluster, spec, fallback_device) = match objects::saved_in(&info, &definition)? {
+    let (cluster, spec, fallback_device) = match objects::parse_saved_object(&info, &definition)? {
         Some(SavedObject::Disk { .. }) => {
             (String::new(), VmSpec { vcpus: 0, memory_mib: 0, ..VmSpec::default() }, "disk")
         }
@@ -84,11 +84,12 @@ pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Ite
         None => parse_definition(&info, &definition).map(|it: SavedVm| (it.cluster, it.spec, "efivars"))?,
     };
     let disk = |ManifestDisk { id, name, size_bytes }| {
-        let device = spec.disks.iter().find(|disk| DiskId::of_path(&disk.path).is_some_and(|it| it.to_string() == id));
+        let device =
+            spec.disks.iter().find(|disk| DiskId::from_path(&disk.path).is_some_and(|it| it.to_string() == id));
         let device = device.map_or(fallback_device, |disk| &disk.id).to_owned();
         BackupDisk { device, name, size_bytes, path: format!("/disks/{id}") }
     };
-    let fold = reader.host.member.fold();
+    let fold = reader.host.member.current_fold();
     let item = BackupDetails {
         backup: view(&fold.state, &name, info),
         cluster,
@@ -100,19 +101,19 @@ pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Ite
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-pub async fn gaps(reader: &Reader, repository: &str, backup: &str) -> Result<List<BackupGap>, Problem> {
-    let visible = VisibleBackups::open(&reader.host, reader.caller, reader.project, Right::Look, repository).await?;
-    let (.., definition) = read_manifest(&visible.access, &visible.find(backup).await?).await?;
-    Ok(List { applied_seq: reader.host.member.fold().head.seq, items: gaps_in(&definition) })
+pub async fn list_gaps(reader: &Reader, repository: &str, backup: &str) -> Result<List<BackupGap>, Problem> {
+    let visible = VisibleBackups::open(&reader.host, reader.caller, reader.project, Right::Read, repository).await?;
+    let (.., definition) = read_manifest(&visible.access, &visible.resolve_if_restricted(backup).await?).await?;
+    Ok(List { applied_seq: reader.host.member.current_fold().head.seq, items: parse_gaps(&definition) })
 }
 
-fn gaps_in(definition: &Value) -> Vec<BackupGap> {
+fn parse_gaps(definition: &Value) -> Vec<BackupGap> {
     let gaps = Salvage::deserialize(&definition[SALVAGE_KEY]).map(|it| it.gaps).unwrap_or_default();
     gaps.into_iter().map(|it| BackupGap { disk: it.disk, offset_bytes: it.offset, length_bytes: it.length }).collect()
 }
 
 fn gap_warnings(backup: &str, definition: &Value) -> Vec<String> {
-    let gaps = gaps_in(definition);
+    let gaps = parse_gaps(definition);
     let warning = |gap: &BackupGap| reasons::restore_gap(&gap.disk, &gap.length_bytes, &gap.offset_bytes);
     let listed_warnings = gaps.iter().take(GAP_WARNINGS_MAX).map(warning);
     let overflow_warning =
@@ -131,22 +132,22 @@ pub async fn restore(
     let keep_tpm = body.keep_tpm;
     let visible =
         VisibleBackups::open(&writer.host, writer.caller, writer.project, Right::Administer, repository).await?;
-    let (backup, repository) = (visible.find(backup).await?, visible.repository);
+    let (backup, repository) = (visible.resolve_if_restricted(backup).await?, visible.repository);
     let (info, _, definition) = read_manifest(&visible.access, &backup).await?;
-    let is_foreign = info.label.site != writer.host.member.site().to_string();
+    let is_from_other_site = info.label.site != writer.host.member.site().to_string();
     let mut backup_warnings = gap_warnings(&info.id, &definition);
-    backup_warnings.extend(is_foreign.then(|| reasons::backup_from_other_site(&info.label.site)));
-    let level = writer.host.member.fold().state.feature_level();
-    if let Some(mut saved) = objects::saved_in(&info, &definition)? {
+    backup_warnings.extend(is_from_other_site.then(|| reasons::backup_from_other_site(&info.label.site)));
+    let level = writer.host.member.current_fold().state.feature_level();
+    if let Some(mut saved) = objects::parse_saved_object(&info, &definition)? {
         backup_warnings.extend(match &mut saved {
             SavedObject::Disk { disk, .. } => reset_unsupported_settings([disk], level),
             SavedObject::Template { disks, .. } => reset_unsupported_settings(disks.values_mut(), level),
         });
         if keep_tpm {
-            let why = format!("backup {:.8} is of a template or a disk, whose copy cannot keep TPM keys", info.id);
-            return Err(Problem::new(Code::BadRequest, why).action("restore it without --keep-tpm"));
+            let message = format!("backup {:.8} is of a template or a disk, whose copy cannot keep TPM keys", info.id);
+            return Err(Problem::new(Code::BadRequest, message).action("restore it without --keep-tpm"));
         }
-        let order = ObjectRestoreOrder { repository, backup: info.id.clone(), saved, name: None, domain: None };
+        let order = ObjectRestoreParams { repository, backup: info.id.clone(), saved, name: None, domain: None };
         return objects::restore(writer, order, (&info, &definition), body, backup_warnings).await;
     }
     let mut vm: SavedVm = parse_definition(&info, &definition)?;
@@ -156,23 +157,23 @@ pub async fn restore(
         backup_warnings.extend(settings_warnings);
     }
     let lost_documents =
-        Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, &mut vm.spec, None)).await?;
-    let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
-    let origin = BackupOrigin::of(&fold.state, &info.label, &definition);
+        Box::pin(hostd_node::guest_documents::encrypt_saved_documents(&writer.host.member, &mut vm.spec, None)).await?;
+    let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.current_fold());
+    let origin = BackupOrigin::identify(&fold.state, &info.label, &definition);
     if matches!(body.mode, RestoreMode::Lost | RestoreMode::Overwrite) && name == info.label.vm_name {
-        origin.check_same_owner(&fold.state, writer.project, &info.label, writer.vm(&name).await?)?;
+        origin.check_same_owner(&fold.state, writer.project, &info.label, writer.resolve_vm(&name).await?)?;
     }
     let backup = info.id;
     let (is_live, is_encrypted) = (body.live, definition[backup_protocol::ENCRYPTED_KEY] == true);
     let command = |vm, target| {
-        let order = Box::new(RestoreOrder { repository, backup, vm, target });
+        let order = Box::new(RestoreParams { repository, backup, vm, target });
         VmCopy::Restore { order, is_live }.into_command(keep_tpm).encrypted_if(is_encrypted)
     };
     if body.mode == RestoreMode::Lost {
-        let id = writer.vm(&name).await?;
+        let id = writer.resolve_vm(&name).await?;
         let stays_lost = |id: DiskId| !fold.state.disks.contains(&id) && !vm.disks.contains_key(&id);
         let disks = fold.state.vms.get(&id).into_iter().flat_map(|current_vm| &current_vm.spec.disks);
-        let unrestored_disks = disks.filter(|disk| DiskId::of_path(&disk.path).is_some_and(stays_lost));
+        let unrestored_disks = disks.filter(|disk| DiskId::from_path(&disk.path).is_some_and(stays_lost));
         let vm_name = fold.state.vms.get(&id).map_or(&name, |current_vm| &current_vm.name);
         let warning = |disk: &Disk| {
             format!(
@@ -187,7 +188,7 @@ pub async fn restore(
         warnings.extend(
             surviving_disks.map(|disk| format!("disk {} has survived, and is newer than the restored ones", disk.name)),
         );
-        if body.storage.is_none() && fold.state.domains.values().all(|domain| domain.place.only_host().is_some()) {
+        if body.storage.is_none() && fold.state.domains.values().all(|domain| domain.location.local_host().is_some()) {
             warnings.push("the site has no shared storage domain, so the disks are local to this host".to_owned());
         }
         warnings.extend(backup_warnings);
@@ -205,7 +206,7 @@ pub async fn restore(
         if body.live {
             check_leader_keeps_old_disks(&writer.host.member)?;
         }
-        let id = writer.vm(&name).await?;
+        let id = writer.resolve_vm(&name).await?;
         let current_vm = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
         if let Some(current_vm) = current_vm.filter(|_| info.label.vm_id == id.to_string()) {
             check_same_disks(&current_vm.spec, &vm.spec)?;
@@ -224,24 +225,24 @@ pub async fn restore(
         warnings.push(format!(
             "the VM's {} in the backup cannot be decrypted, so the VM does not start until you set it again or remove \
              it with `quorate vm set`",
-            document.field()
+            document.field_name()
         ));
     }
     if vm.spec.has_secrets() {
         vm.spec.remove_secrets();
-        let why = "backups have no first-boot passwords or product keys; if the guest has not applied them yet, set \
+        let message = "backups have no first-boot passwords or product keys; if the guest has not applied them yet, set \
                    them again with `quorate vm set`, or `$AdminPassword$` in its unattend file is a blank password";
-        warnings.push(why.to_owned());
+        warnings.push(message.to_owned());
     }
     if !is_copy {
         keep_instance_id(&mut vm.spec, &info.label.vm_id);
     }
     map_networks(&mut vm.spec, &body.networks)?;
     let cluster = match &body.cluster {
-        Some(cluster) => Some(writer.cluster(cluster).await?),
+        Some(cluster) => Some(writer.resolve_cluster(cluster).await?),
         None => None,
     };
-    let (project, cluster) = origin.target(&fold.state, writer.project, cluster)?;
+    let (project, cluster) = origin.restore_target(&fold.state, writer.project, cluster)?;
     if project.is_none() && cluster.is_none() {
         warnings.push(reasons::restore_cluster_missing(&vm.cluster));
     }
@@ -283,7 +284,7 @@ fn reset_unsupported_settings<'a>(disks: impl IntoIterator<Item = &'a mut SavedD
 /// again.
 fn keep_instance_id(spec: &mut VmSpec, original: &str) {
     if let Some(original) = original.parse::<VmId>().ok().filter(|_| spec.first_boot.is_some()) {
-        spec.instance_id = spec.instance_id_of(original);
+        spec.instance_id = spec.effective_instance_id(original);
     }
 }
 
@@ -301,12 +302,12 @@ fn with_restore_advice(mut problem: Problem) -> Problem {
 
 pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
-    writer.write(BackupCommand::RestoreResume { vm: writer.vm(vm).await? }.into()).await
+    writer.write(BackupCommand::RestoreResume { vm: writer.resolve_vm(vm).await? }.into()).await
 }
 
 fn check_options(body: &BackupRestore) -> Result<(), Problem> {
     let places_vm = body.cluster.is_some() || body.storage.is_some() || !body.networks.is_empty();
-    let why = match body.mode {
+    let message = match body.mode {
         RestoreMode::Overwrite if places_vm => "overwriting keeps the VM's cluster, storage domains and networks",
         RestoreMode::Lost if body.cluster.is_some() || !body.networks.is_empty() => {
             "restoring lost disks keeps the VM's cluster and networks"
@@ -317,18 +318,18 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
         RestoreMode::Copy if body.name.is_none() => "a copy needs a name",
         _ => return Ok(()),
     };
-    Err(Problem::new(Code::BadRequest, why))
+    Err(Problem::new(Code::BadRequest, message))
 }
 
 /// The leader's rules decide, and those of release 0.4 discard the old disks as soon as the guest starts.
 fn check_leader_keeps_old_disks(member: &crate::member::Member) -> Result<(), Problem> {
     const FALLBACK_SNAPSHOT_LEVEL: u32 = 14;
-    let fold = member.fold();
-    let leader = member.raft().leader.and_then(|id| fold.state.hosts.get(&id));
+    let fold = member.current_fold();
+    let leader = member.raft_view().leader.and_then(|id| fold.state.hosts.get(&id));
     let Some(leader) = leader.filter(|it| it.facts.feature_level < FALLBACK_SNAPSHOT_LEVEL) else { return Ok(()) };
-    let why =
+    let message =
         format!("the leader {} runs an earlier release, whose live restore would not keep the old disks", leader.name);
-    Err(Problem::new(Code::BadRequest, why).action("restore without --live, or upgrade that host"))
+    Err(Problem::new(Code::BadRequest, message).action("restore without --live, or upgrade that host"))
 }
 
 /// Another disk that was attached under the id of a device in the backup is overwritten only if the user names it.
@@ -365,9 +366,9 @@ fn remove_excluded_disks(spec: &mut VmSpec) -> Vec<String> {
 
 /// Removes the devices whose content neither the backup nor the site has, and returns a warning for each.
 pub(super) fn remove_missing_disks(state: &State, spec: &mut VmSpec, is_copy: bool) -> Vec<String> {
-    let saved_disks: Vec<DiskId> = own_disks_of(spec).collect();
+    let saved_disks: Vec<DiskId> = exclusive_disks_of(spec).collect();
     let is_missing =
-        |path: &str| DiskId::of_path(path).is_some_and(|id| !saved_disks.contains(&id) && !state.disks.contains(&id));
+        |path: &str| DiskId::from_path(path).is_some_and(|id| !saved_disks.contains(&id) && !state.disks.contains(&id));
     let removed = spec.disks.extract_if(.., |disk| is_missing(&disk.path) || is_copy && disk.shareable);
     let warning = |id: String| reasons::restore_disk_omitted(&id);
     let mut warnings: Vec<_> = removed.map(|disk| warning(disk.id)).collect();
@@ -386,8 +387,8 @@ fn network_of(nic: &Nic) -> &str {
 /// A NIC that changes its network loses its fixed address and its profile, which belong to the old one.
 fn map_networks(spec: &mut VmSpec, networks: &BTreeMap<String, String>) -> Result<(), Problem> {
     if let Some(unused) = networks.keys().find(|old| spec.nics.iter().all(|nic| network_of(nic) != *old)) {
-        let why = crate::text::one_line(&format!("no NIC in the backup is on {unused}"), MESSAGE_BYTES_MAX);
-        return Err(Problem::new(Code::BadRequest, why).action("see `quorate backup show`"));
+        let message = crate::text::one_line(&format!("no NIC in the backup is on {unused}"), MESSAGE_BYTES_MAX);
+        return Err(Problem::new(Code::BadRequest, message).action("see `quorate backup show`"));
     }
     for nic in &mut spec.nics {
         if let Some(network) = networks.get(network_of(nic)) {

@@ -20,7 +20,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupSched
     let to_owned_object = |it: &BackupScheduleView| OwnedObject::BackupSchedule(it.name.clone());
     reader
         .list(query, |state| {
-            OwnerFilter::of(reader.caller, reader.project, state)
+            OwnerFilter::new(reader.caller, reader.project, state)
                 .retain(BackupScheduleView::all(state), to_owned_object)
         })
         .await
@@ -30,12 +30,14 @@ pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSta
     let view = |state: &State| -> Result<_, Problem> {
         let (mut status, filter) = (
             BackupStatus::of(state, reader.host.member.now_ms()),
-            OwnerFilter::of(reader.caller, reader.project, state),
+            OwnerFilter::new(reader.caller, reader.project, state),
         );
         status.site.repositories.retain(|_| filter.roles.is_none());
-        status.vms.retain(|vm| filter.shows(&OwnedObject::Vm(vm.id)));
-        status.templates.retain(|name| filter.shows(&OwnedObject::template(name)));
-        status.other_disks.retain(|name| state.find_disk(name).is_some_and(|id| filter.shows(&OwnedObject::Disk(id))));
+        status.vms.retain(|vm| filter.is_visible(&OwnedObject::Vm(vm.id)));
+        status.templates.retain(|name| filter.is_visible(&OwnedObject::template(name)));
+        status
+            .other_disks
+            .retain(|name| state.find_disk(name).is_some_and(|id| filter.is_visible(&OwnedObject::Disk(id))));
         Ok(status)
     };
     reader.item(query, view).await
@@ -55,7 +57,7 @@ pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Res
     let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill, group } =
         body;
     let definition = BackupSchedule {
-        repository: names::normal(&repository),
+        repository: names::to_nfc(&repository),
         all,
         vms: vm_ids(writer, &vms).await?,
         tags,
@@ -77,7 +79,7 @@ pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Res
 pub(super) async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Problem> {
     let mut ids = BTreeSet::new();
     for name in names {
-        ids.insert(writer.vm(name).await?);
+        ids.insert(writer.resolve_vm(name).await?);
     }
     Ok(ids)
 }
@@ -85,7 +87,7 @@ pub(super) async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet
 pub(super) fn zone_name(requested: Option<String>) -> Result<String, Problem> {
     let unknown = |_| {
         Problem::new(Code::BadRequest, "the time zone is not in this host's database")
-            .about("time zone")
+            .with_field("time zone")
             .action("use a name such as Europe/Berlin, and check that the package tzdata is installed")
     };
     let zone = requested.map_or_else(|| Ok(TimeZone::system()), |name| TimeZone::get(name.trim())).map_err(unknown)?;
@@ -93,6 +95,6 @@ pub(super) fn zone_name(requested: Option<String>) -> Result<String, Problem> {
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.hide_foreign(OwnedObject::BackupSchedule(names::normal(name)), name).await?;
-    writer.write(BackupCommand::ScheduleRemove { name: names::normal(name) }.into()).await
+    writer.reject_other_projects_object(OwnedObject::BackupSchedule(names::to_nfc(name)), name).await?;
+    writer.write(BackupCommand::ScheduleRemove { name: names::to_nfc(name) }.into()).await
 }

@@ -14,7 +14,7 @@ use statemachine::fold::Decision;
 use statemachine::{Fold, VmId, names};
 
 use super::{find_repository, tasks, worker};
-use crate::backup::{RepositoryLink, claims};
+use crate::backup::{RepositoryClient, claims};
 use crate::member::Member;
 use crate::operations::simulation::SIMULATIONS;
 use crate::operations::{Reader, Writer};
@@ -34,9 +34,9 @@ fn select(
     candidates: &[(VmId, String, bool)],
     not_found_suffix: &str,
 ) -> Result<BTreeSet<VmId>, Problem> {
-    let problem = |code, why: String| Problem::new(code, crate::text::one_line(&why, SELECTION_ERROR_BYTES_MAX));
+    let problem = |code, cause: String| Problem::new(code, crate::text::one_line(&cause, SELECTION_ERROR_BYTES_MAX));
     let find = |text: &String| {
-        let (name, id) = (names::normal(text), text.parse().ok().map(VmId));
+        let (name, id) = (names::to_nfc(text), text.parse().ok().map(VmId));
         match candidates.iter().filter(|(vm, vm_name, _)| *vm_name == name || Some(*vm) == id).collect::<Vec<_>>()[..] {
             [only_match] => Ok(only_match.0),
             [] => Err(problem(Code::NotFound, format!("no VM named {text} {not_found_suffix}"))),
@@ -45,7 +45,9 @@ fn select(
     };
     match (selection.all, selection.vms.is_empty()) {
         (true, true) if candidates.is_empty() => Err(problem(Code::NotFound, format!("no VM {not_found_suffix}"))),
-        (true, true) => Ok(candidates.iter().filter(|(.., is_in_all)| *is_in_all).map(|(vm, ..)| *vm).collect()),
+        (true, true) => {
+            Ok(candidates.iter().filter(|(.., is_selected_by_all)| *is_selected_by_all).map(|(vm, ..)| *vm).collect())
+        }
         (false, false) => selection.vms.iter().map(find).collect(),
         _ => Err(Problem::new(Code::BadRequest, "select either all VMs, or VMs by name")),
     }
@@ -54,50 +56,50 @@ fn select(
 async fn select_replicated(
     writer: &Writer,
     selection: &StandbySelection,
-    is_in_all: impl Fn(&StandbyView) -> bool,
+    is_selected_by_all: impl Fn(&StandbyView) -> bool,
 ) -> Result<BTreeSet<VmId>, Problem> {
     writer.require_site_admin()?;
     let views = StandbyView::all(&writer.current_fold().await?.state, writer.host.member.now_ms());
-    let candidates: Vec<_> = views.iter().map(|it| (it.id, it.name.clone(), is_in_all(it))).collect();
+    let candidates: Vec<_> = views.iter().map(|it| (it.id, it.name.clone(), is_selected_by_all(it))).collect();
     select(selection, &candidates, "is replicated; see `quorate standby list`")
 }
 
 /// The settings of a request, and the claims in its repository.
-async fn prepare(
+async fn resolve_change_and_claims(
     writer: &Writer,
     body: &StandbyAdd,
 ) -> Result<(StandbyChange, BTreeMap<VmId, ObservedClaims>), Problem> {
     writer.require_site_admin()?;
     let repository = match &body.repository {
-        Some(name) => writer.named(|state| find_repository(state, name)).await?,
-        None => tasks::only_repository(writer).await?,
+        Some(name) => writer.resolve(|state| find_repository(state, name)).await?,
+        None => tasks::sole_repository(writer).await?,
     };
     let cluster = match &body.cluster {
-        Some(name) => Some(writer.cluster(name).await?),
+        Some(name) => Some(writer.resolve_cluster(name).await?),
         None => None,
     };
-    let domain = writer.domain_if_named(body.storage.as_deref()).await?;
+    let domain = writer.resolve_optional_domain(body.storage.as_deref()).await?;
     let (member, storage) = (writer.host.member.clone(), writer.host.storage.clone());
-    let files = claims::read(&RepositoryLink { member, storage, name: repository.clone() }).await;
+    let files = claims::read(&RepositoryClient { member, storage, name: repository.clone() }).await;
     let files =
-        files.map_err(|why| Problem::new(Code::StorageFailed, crate::text::one_line(&why, MESSAGE_BYTES_MAX)))?;
+        files.map_err(|cause| Problem::new(Code::StorageFailed, crate::text::one_line(&cause, MESSAGE_BYTES_MAX)))?;
     let (networks, rpo_minutes) = (body.networks.clone(), body.rpo_minutes);
-    Ok((StandbyChange { repository, cluster, domain, networks, rpo_minutes }, ObservedClaims::of(&files)))
+    Ok((StandbyChange { repository, cluster, domain, networks, rpo_minutes }, ObservedClaims::from_files(&files)))
 }
 
 pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, Problem> {
-    let (change, mut claims) = prepare(writer, &body).await?;
+    let (change, mut claims) = resolve_change_and_claims(writer, &body).await?;
     let fold = writer.current_fold().await?;
     let state = &fold.state;
-    let is_in_all = |id: &VmId| state.needs_backups(*id) && !state.pool_members.contains(id);
-    let candidates: Vec<_> = state.vms.iter().map(|(id, vm)| (*id, vm.name.clone(), is_in_all(id))).collect();
+    let is_selected_by_all = |id: &VmId| state.needs_backups(*id) && !state.pool_members.contains(id);
+    let candidates: Vec<_> = state.vms.iter().map(|(id, vm)| (*id, vm.name.clone(), is_selected_by_all(id))).collect();
     let vms = select(&body.selection, &candidates, "is in this site; see `quorate vm list`")?;
     let vms = vms.into_iter().map(|vm| (vm, claims.remove(&vm).unwrap_or_default())).collect();
     writer.write(StandbyCommand::Enable { vms, change }.into()).await
 }
 
 pub async fn add(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, Problem> {
-    let (change, claims) = prepare(writer, &body).await?;
+    let (change, claims) = resolve_change_and_claims(writer, &body).await?;
     let (repository, access) = worker::open(&writer.host, &change.repository).await?;
     let Response::Backups(backups) = worker::call(&access, Operation::List).await? else {
         return Err(worker::unexpected_response());
@@ -126,8 +128,8 @@ pub async fn disable(writer: &Writer, selection: StandbySelection) -> Result<Wri
 
 pub async fn failover(writer: &Writer, body: StandbyFailover) -> Result<WriteResponse, Problem> {
     // One incomplete copy must not keep the others from failing over in a disaster.
-    let is_in_all = |it: &StandbyView| it.is_following() && it.has_copy && !it.has_ended;
-    let vms = select_replicated(writer, &body.selection, is_in_all).await?;
+    let is_selected_by_all = |it: &StandbyView| it.is_following() && it.has_copy && !it.has_ended;
+    let vms = select_replicated(writer, &body.selection, is_selected_by_all).await?;
     if !body.source_is_off {
         check_guests_can_start(&writer.host.member, &vms).await?;
     }
@@ -139,11 +141,11 @@ async fn check_guests_can_start(member: &Member, vms: &BTreeSet<VmId>) -> Result
     let would_stop = |it: &StandbyView| {
         vms.contains(&it.id) && it.was_running && it.state != StandbyState::TakingOver && it.holder != member.site()
     };
-    let mut predictions = predict(member, would_stop).await?.items.into_iter();
-    predictions.find_map(|it| Some((it.standby.name, it.error?))).map_or(Ok(()), |(name, why)| {
-        let why = format!("cannot fail VM {name} over, because it would not start on this site: {why}");
+    let mut predictions = predict_failovers(member, would_stop).await?.items.into_iter();
+    predictions.find_map(|it| Some((it.standby.name, it.error?))).map_or(Ok(()), |(name, cause)| {
+        let cause = format!("cannot fail VM {name} over, because it would not start on this site: {cause}");
         let action = "fix that, or stop the VM on the other site and back it up first";
-        Err(Problem::new(Code::BadRequest, crate::text::one_line(&why, MESSAGE_BYTES_MAX)).action(action))
+        Err(Problem::new(Code::BadRequest, crate::text::one_line(&cause, MESSAGE_BYTES_MAX)).action(action))
     })
 }
 
@@ -155,22 +157,22 @@ pub async fn unblock(writer: &Writer) -> Result<WriteResponse, Problem> {
     writer.write(StandbyCommand::Unblock.into()).await
 }
 
-pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Problem> {
-    predict(&reader.host.member, |_| true).await
+pub async fn simulate_failover(reader: &Reader) -> Result<List<FailoverPrediction>, Problem> {
+    predict_failovers(&reader.host.member, |_| true).await
 }
 
 /// Fails standby VMs over in a copy of the state, with the real rules and the preflight checks of the hosts.
-async fn predict(
+async fn predict_failovers(
     member: &Member,
     is_selected: impl Fn(&StandbyView) -> bool,
 ) -> Result<List<FailoverPrediction>, Problem> {
     let _slot = SIMULATIONS.acquire().await?;
-    let (mut fold, origin) = (Fold::clone(&*member.read_linearizable().await?), member.own());
+    let (mut fold, origin) = (Fold::clone(&*member.read_linearizable().await?), member.local_host_id());
     let apply = |fold: &mut Fold, actor, command| {
         match fold.decide(&Request { actor, origin, idempotency: None, command }, member.now_ms()) {
-            Decision::Batch { batch, sealed, .. } => fold.append(&batch, &sealed),
-            Decision::Settled(_) => {}
-            Decision::Rejected(why) => return Some(Problem::from(&why).sentence()),
+            Decision::Batch { batch, encoded, .. } => fold.append(&batch, &encoded),
+            Decision::NoChange(_) => {}
+            Decision::Rejected(cause) => return Some(Problem::from(&cause).detail_with_action()),
         }
         None
     };
@@ -189,7 +191,7 @@ async fn predict(
             let place_command =
                 preflight::preflight_on_fold(member.node(), &fold, Command::VmPlace { vm }, &mut unresponsive_hosts)
                     .await;
-            error = apply(&mut fold, Actor::Duty(origin), place_command);
+            error = apply(&mut fold, Actor::LeaderTask(origin), place_command);
         }
         let host = fold.state.vms.get(&vm).and_then(|it| fold.state.hosts.get(&it.permit?.host));
         list.items.push(FailoverPrediction { standby, host: host.map(|host| host.name.clone()), error });

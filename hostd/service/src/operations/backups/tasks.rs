@@ -24,7 +24,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupTaskV
     let to_owned_object = |it: &BackupTaskView| OwnedObject::BackupTask(Seq(it.id));
     reader
         .list(query, |state| {
-            OwnerFilter::of(reader.caller, reader.project, state).retain(BackupTaskView::all(state), to_owned_object)
+            OwnerFilter::new(reader.caller, reader.project, state).retain(BackupTaskView::all(state), to_owned_object)
         })
         .await
 }
@@ -35,11 +35,11 @@ pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item
         .item(query, |state| {
             let is_visible = reader
                 .caller
-                .narrow_roles(state)
-                .is_none_or(|it| it.on_owner(state, &OwnedObject::BackupTask(id)).is_some());
+                .scoped_roles(state)
+                .is_none_or(|it| it.role_on_owner(state, &OwnedObject::BackupTask(id)).is_some());
             Ok(BackupTaskView::of(state, id)
                 .filter(|_| is_visible)
-                .ok_or_else(|| find::missing(EntityKind::BackupTask, task))?)
+                .ok_or_else(|| find::not_found(EntityKind::BackupTask, task))?)
         })
         .await
 }
@@ -50,7 +50,7 @@ pub async fn include_disk(
     device: String,
     is_included: bool,
 ) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(vm).await?;
+    let vm = writer.resolve_vm(vm).await?;
     writer.write(BackupCommand::DiskInclude { vm, device, is_included }.into()).await
 }
 
@@ -61,25 +61,26 @@ pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteResponse, Proble
 /// Makes way for a start or a migration. If that fails, the command is rejected with the job that is in its way.
 pub(in crate::operations) async fn cancel_optional_merge(writer: &Writer, vm: VmId) {
     let member = &writer.host.member;
-    let Some(job) = member.fold().state.optional_merge_of(vm).filter(|_| !writer.dry_run) else { return };
+    let Some(job) = member.current_fold().state.optional_merge_of(vm).filter(|_| !writer.dry_run) else { return };
     let mut folds = member.node().watch_fold();
     // An operator may start the VM, but not cancel jobs.
-    if member.propose(Actor::Root(member.own()), None, StorageCommand::JobCancel { job }.into()).await.is_ok() {
+    if member.propose(Actor::Root(member.local_host_id()), None, StorageCommand::JobCancel { job }.into()).await.is_ok()
+    {
         let has_stopped = folds.wait_for(|fold| !fold.state.jobs.contains(&job) && !fold.state.is_merging(vm));
         let _ = tokio::time::timeout(MERGE_STOP_TIMEOUT, has_stopped).await;
     }
 }
 
 fn task_id(text: &str) -> Result<Seq, Rejection> {
-    text.parse().map(Seq).map_err(|_| find::missing(EntityKind::BackupTask, text))
+    text.parse().map(Seq).map_err(|_| find::not_found(EntityKind::BackupTask, text))
 }
 
 pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
-    let vm = writer.vm(vm).await?;
+    let vm = writer.resolve_vm(vm).await?;
     let repository = match body.repository {
-        Some(name) => names::normal(&name),
-        None => only_repository(writer).await?,
+        Some(name) => names::to_nfc(&name),
+        None => sole_repository(writer).await?,
     };
     let command = match body.full {
         true => BackupCommand::CreateFull { vm, repository },
@@ -88,11 +89,11 @@ pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<Wri
     writer.write(command.into()).await
 }
 
-pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> {
+pub(super) async fn sole_repository(writer: &Writer) -> Result<String, Problem> {
     let fold = writer.current_fold().await?;
-    let filter = OwnerFilter::of(writer.caller.on(&fold.state, Scope::Site), writer.project, &fold.state);
+    let filter = OwnerFilter::new(writer.caller.with_scope(&fold.state, Scope::Site), writer.project, &fold.state);
     let names = fold.state.repositories.iter().map(|(name, _)| name.as_str());
-    match names.filter(|name| filter.shows_repository(name)).collect::<Vec<_>>()[..] {
+    match names.filter(|name| filter.is_repository_visible(name)).collect::<Vec<_>>()[..] {
         [name_of_only] => Ok(name_of_only.to_owned()),
         [] if filter.roles.is_some() => Err(Problem::new(Code::BadRequest, "the project has no backup repository")
             .action("ask an administrator to add one with `quorate project set --repository`")),
@@ -128,14 +129,15 @@ pub async fn copy(writer: &Writer, repository: &str) -> Result<WriteResponse, Pr
 /// Both operations replace index files, and no lock keeps the sites that share a repository apart.
 async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let (name, fold) = (names::normal(repository), writer.current_fold().await?);
-    if fold.state.repositories.get(&name).is_some_and(|it| !it.maintenance) {
-        let why = format!("this site does not maintain repository {name}, and only one site may verify or prune it");
+    let (name, fold) = (names::to_nfc(repository), writer.current_fold().await?);
+    if fold.state.repositories.get(&name).is_some_and(|it| !it.runs_maintenance) {
+        let message =
+            format!("this site does not maintain repository {name}, and only one site may verify or prune it");
         let action = match fold.state.is_append_only(&name) {
             true => "run `quorate backup repository maintain` on the machine that does".to_owned(),
             false => format!("if no other site does, run `quorate backup repository set {name} --maintenance true`"),
         };
-        return Err(Problem::new(Code::BadRequest, why).action(action));
+        return Err(Problem::new(Code::BadRequest, message).action(action));
     }
     writer.write(BackupCommand::Maintain { repository: name, maintenance }.into()).await
 }

@@ -37,14 +37,14 @@ pub(super) async fn call(access: &Access, operation: Operation) -> Result<Respon
 pub(super) async fn open(host: &Host, repository: &str) -> Result<(String, Access), Problem> {
     let fold = host.member.read_linearizable().await?;
     let name = find_repository(&fold.state, repository)?;
-    let secrets = secrets_of(host, &name).await?;
+    let secrets = repository_secrets(host, &name).await?;
     let access = host.storage.access_by_name(&fold.state, &name, secrets).ok_or_else(unexpected_response)?;
     Ok((name, access))
 }
 
-pub(super) async fn secrets_of(host: &Host, name: &str) -> Result<(String, Option<String>), Problem> {
-    let key_error = |why| Problem::new(Code::Retry, format!("cannot get the key of repository {name}: {why}"));
-    secrets::of_repository(host.member.node(), name).await.map_err(key_error)
+pub(super) async fn repository_secrets(host: &Host, name: &str) -> Result<(String, Option<String>), Problem> {
+    let key_error = |cause| Problem::new(Code::Retry, format!("cannot get the key of repository {name}: {cause}"));
+    secrets::fetch_repository_secrets(host.member.node(), name).await.map_err(key_error)
 }
 
 pub(super) fn unexpected_response() -> Problem {

@@ -18,8 +18,8 @@ const BLOCK_ALIGNMENT_BYTES: u64 = 4096;
 const BLOCK_BYTES_RANGE: RangeInclusive<u64> = MIB..=16 * MIB;
 const DEFAULT_BLOCK_BYTES: u64 = 4 * MIB;
 
-fn bad_request(why: impl Into<String>) -> Problem {
-    Problem::new(Code::BadRequest, why.into())
+fn bad_request(message: impl Into<String>) -> Problem {
+    Problem::new(Code::BadRequest, message.into())
 }
 
 impl LocalDisk {
@@ -28,7 +28,7 @@ impl LocalDisk {
         let size_bytes = download.size_bytes();
         let ranges = validate(&list, size_bytes)?;
         let sha256 = download
-            .checksum(move |chain, check_cancelled| checksum::of_ranges(chain, size_bytes, &ranges, check_cancelled));
+            .checksum(move |chain, check_cancelled| checksum::hash_ranges(chain, size_bytes, &ranges, check_cancelled));
         Ok(RangesChecksum { sha256: sha256.await? })
     }
 
@@ -47,7 +47,7 @@ impl LocalDisk {
             return Err(bad_request(format!("`length` exceeds the disk's {size_bytes} bytes")));
         }
         let checksum = download.checksum(move |chain, check_cancelled| {
-            checksum::of_blocks(chain, length, algorithm, block_size, check_cancelled)
+            checksum::hash_blocks(chain, length, algorithm, block_size, check_cancelled)
         });
         Ok(BlockChecksum { algorithm: name, block_size, checksum: checksum.await? })
     }
@@ -83,6 +83,6 @@ impl Download {
         });
         let mut checksums = results.await?.try_filter_map(|it| std::future::ready(Ok(it))).boxed();
         let result = checksums.next().await.unwrap_or_else(|| Err(std::io::Error::other(storage::Error::Interrupted)));
-        result.map_err(|error| super::problem(error.downcast().unwrap_or(storage::Error::Interrupted)))
+        result.map_err(|error| super::storage_problem(error.downcast().unwrap_or(storage::Error::Interrupted)))
     }
 }

@@ -8,7 +8,7 @@ use hostd_api::Problem;
 use hostd_api::storage::Qcow2Info;
 use storage::qcow2_export::Qcow2Export;
 
-use super::{Download, problem, run_on_thread};
+use super::{Download, run_on_thread, storage_problem};
 
 const LAYOUT_HEX_DIGITS: usize = 16;
 
@@ -20,9 +20,9 @@ pub struct Qcow2Download {
 impl Download {
     pub async fn into_qcow2(self) -> Result<Qcow2Download, Problem> {
         let (volumes, fold) = (self.source.host.storage.volumes.clone(), self.source.fold.clone());
-        let (top, bytes) = (self.frozen.chain[0], self.frozen.bytes);
+        let (top, bytes) = (self.version.chain[0], self.version.size_bytes);
         let export = run_on_thread(move || Qcow2Export::open(&volumes.chain(&fold.state, top)?, bytes)).await;
-        Ok(Qcow2Download { download: self, export: export.map_err(problem)? })
+        Ok(Qcow2Download { download: self, export: export.map_err(storage_problem)? })
     }
 }
 

@@ -6,18 +6,18 @@ use super::dn;
 use super::server::{Server, first_value, values};
 
 /// Names a user, and a group too: a `cn` is not unique in a domain.
-pub(super) const ACCOUNT_NAME: &str = "sAMAccountName";
-pub(super) const GROUP_RID: &str = "primaryGroupToken";
+pub(super) const ACCOUNT_NAME_ATTRIBUTE: &str = "sAMAccountName";
+pub(super) const GROUP_RID_ATTRIBUTE: &str = "primaryGroupToken";
 const DOMAIN_USERS_RID: &str = "513";
 /// LDAP_CAP_ACTIVE_DIRECTORY_OID.
 const AD_CAPABILITY_OID: &str = "1.2.840.113556.1.4.800";
 /// LDAP_MATCHING_RULE_IN_CHAIN, which follows nested groups.
 const MATCHING_RULE_IN_CHAIN: &str = "1.2.840.113556.1.4.1941";
 /// GROUP_TYPE_SECURITY_ENABLED. A distribution group is a mailing list, which its members can often join themselves.
-const IS_SECURITY_GROUP: &str = "(groupType:1.2.840.113556.1.4.803:=-2147483648)";
+const SECURITY_GROUP_FILTER: &str = "(groupType:1.2.840.113556.1.4.803:=-2147483648)";
 
 pub(super) fn is_served_by(server: &Server) -> bool {
-    server.root.iter().flat_map(|root| values(root, "supportedCapabilities")).any(|it| it == AD_CAPABILITY_OID)
+    server.root_dse.iter().flat_map(|root| values(root, "supportedCapabilities")).any(|it| it == AD_CAPABILITY_OID)
 }
 
 /// `typed` is `alice`, `CORP\alice`, a userPrincipalName, or the implicit one: `alice@` and the domain's DNS name.
@@ -44,7 +44,7 @@ pub(super) async fn find_users(
 
 /// The DNS name of the domain with this NetBIOS name, or else the name itself.
 async fn dns_name(server: &mut Server, domain: &str) -> Result<String, String> {
-    let configuration = server.root.as_ref().and_then(|root| first_value(root, "configurationNamingContext"));
+    let configuration = server.root_dse.as_ref().and_then(|root| first_value(root, "configurationNamingContext"));
     let base = format!("CN=Partitions,{}", configuration.ok_or("it does not show its configuration partition")?);
     let filter = format!("(&(objectClass=crossRef)(nETBIOSName={}))", ldap_escape(domain));
     let partitions = server.search(&base, Scope::OneLevel, &filter, &["dnsRoot"]).await?;
@@ -57,19 +57,19 @@ fn user_filter(attribute: &str, name: &str) -> String {
 }
 
 /// The filter for all groups.
-pub(super) fn any_group() -> String {
-    format!("(&(objectClass=group){IS_SECURITY_GROUP})")
+pub(super) fn any_group_filter() -> String {
+    format!("(&(objectClass=group){SECURITY_GROUP_FILTER})")
 }
 
 /// The filter for the groups of a user, nested ones included.
-pub(super) fn has_member(dn: &str) -> String {
+pub(super) fn member_filter(dn: &str) -> String {
     format!("(member:{MATCHING_RULE_IN_CHAIN}:={})", ldap_escape(dn))
 }
 
 /// Whether the group is Domain Users, whatever its name is. It is every user's primary group, and no `member` value
 /// lists that membership.
 pub(super) fn is_domain_users(group: &SearchEntry) -> bool {
-    first_value(group, GROUP_RID) == Some(DOMAIN_USERS_RID)
+    first_value(group, GROUP_RID_ATTRIBUTE) == Some(DOMAIN_USERS_RID)
 }
 
 /// Why a bind failed although the password was right, from the Win32 error in the diagnostic message. A lockout (775)
@@ -93,10 +93,10 @@ mod tests {
     #[test]
     fn names_are_escaped_in_filters() {
         assert_eq!(
-            user_filter(ACCOUNT_NAME, "a*"),
+            user_filter(ACCOUNT_NAME_ATTRIBUTE, "a*"),
             r"(&(objectCategory=person)(|(sAMAccountName=a\2a)(userPrincipalName=a\2a)))"
         );
-        let filter = has_member(r"CN=Kim\, A (IT),DC=x");
+        let filter = member_filter(r"CN=Kim\, A (IT),DC=x");
         assert_eq!(filter, r"(member:1.2.840.113556.1.4.1941:=CN=Kim\5c, A \28IT\29,DC=x)");
     }
 }

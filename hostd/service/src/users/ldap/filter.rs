@@ -20,7 +20,11 @@ pub(super) fn check_syntax(filter: &str) -> Result<(), String> {
 }
 
 /// Whether the user matches the user filter, if there is one.
-pub(super) async fn allows(server: &mut Server, filters: &LdapFilters, user: &SearchEntry) -> Result<bool, String> {
+pub(super) async fn matches_user_filter(
+    server: &mut Server,
+    filters: &LdapFilters,
+    user: &SearchEntry,
+) -> Result<bool, String> {
     let Some(filter) = &filters.user_filter else { return Ok(true) };
     Ok(!server.search(&user.dn, Scope::Base, filter, &["objectClass"]).await?.is_empty())
 }

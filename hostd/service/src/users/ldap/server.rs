@@ -14,13 +14,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::trust;
 
+const CONSTRAINT_VIOLATION: u32 = 19;
+const NO_SUCH_OBJECT: u32 = 32;
+const INVALID_CREDENTIALS: u32 = 49;
+const INSUFFICIENT_ACCESS_RIGHTS: u32 = 50;
+const UNWILLING_TO_PERFORM: u32 = 53;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// For the first requests: a server can complete the TLS handshake and then stay silent.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// `noSuchObject` and `insufficientAccessRights`: servers return either for an entry that the client may not see.
-const HIDDEN_BASE_CODES: [u32; 2] = [32, 50];
+const HIDDEN_BASE_CODES: [u32; 2] = [NO_SUCH_OBJECT, INSUFFICIENT_ACCESS_RIGHTS];
 /// `invalidCredentials`, and what 389 Directory Server returns for a locked and for an inactive account.
-const BIND_REJECTED_CODES: [u32; 3] = [49, 19, 53];
+const BIND_REJECTED_CODES: [u32; 3] = [INVALID_CREDENTIALS, CONSTRAINT_VIOLATION, UNWILLING_TO_PERFORM];
 /// `sizeLimitExceeded`.
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
 pub(super) const ANY_ENTRY_FILTER: &str = "(objectClass=*)";
@@ -29,11 +34,11 @@ pub(super) const ANY_ENTRY_FILTER: &str = "(objectClass=*)";
 pub(super) struct Server {
     ldap: Ldap,
     /// The root DSE. Active Directory shows it to everyone; other servers may hide it.
-    pub root: Option<SearchEntry>,
+    pub root_dse: Option<SearchEntry>,
     _driver: AbortOnDropHandle<Result<(), LdapError>>,
 }
 
-pub(super) enum Bind {
+pub(super) enum BindResult {
     Accepted,
     /// With the server's diagnostic message.
     Rejected(String),
@@ -55,7 +60,8 @@ impl Server {
             LdapError::LdapResult { .. } => format!("{url} rejects StartTLS, and passwords are sent only over TLS"),
             error => format!("cannot reach {url}: {}", trust::explain_connection_error(error.to_string())),
         })?;
-        let mut server = Server { ldap, root: None, _driver: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
+        let mut server =
+            Server { ldap, root_dse: None, _driver: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
         let first_requests = async {
             server.bind_search_account(directory, secret).await.map_err(|why| format!("{url}: {why}"))?;
             let root = server.search(
@@ -67,7 +73,7 @@ impl Server {
             Ok::<_, String>(root.await.unwrap_or_default().pop())
         };
         let root = tokio::time::timeout(FIRST_RESPONSE_TIMEOUT, first_requests).await;
-        server.root = root.map_err(|_| format!("{url} accepts the connection but does not respond"))??;
+        server.root_dse = root.map_err(|_| format!("{url} accepts the connection but does not respond"))??;
         Ok(server)
     }
 
@@ -80,23 +86,23 @@ impl Server {
         let Some(dn) = &directory.bind_dn else { return Ok(()) };
         let secret = secret.filter(|secret| !secret.expose().is_empty()).ok_or(reasons::LDAP_BIND_NEEDS_PASSWORD)?;
         match self.bind(dn, secret).await.map_err(|why| reasons::ldap_bind_failed(&dn, &why))? {
-            Bind::Accepted => Ok(()),
-            Bind::Rejected(_) => Err(reasons::LDAP_BIND_REJECTED.to_owned()),
+            BindResult::Accepted => Ok(()),
+            BindResult::Rejected(_) => Err(reasons::LDAP_BIND_REJECTED.to_owned()),
         }
     }
 
-    pub(crate) async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<Bind, String> {
+    pub(crate) async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<BindResult, String> {
         match self.ldap.simple_bind(dn, password.expose()).await.and_then(ldap3::LdapResult::success) {
-            Ok(_) => Ok(Bind::Accepted),
+            Ok(_) => Ok(BindResult::Accepted),
             Err(LdapError::LdapResult { result }) if BIND_REJECTED_CODES.contains(&result.rc) => {
-                Ok(Bind::Rejected(result.text))
+                Ok(BindResult::Rejected(result.text))
             }
             Err(error) => Err(format!("a bind fails: {error}")),
         }
     }
 
     /// Whether any entry below `base` has the attribute.
-    pub(crate) async fn shows_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
+    pub(crate) async fn has_visible_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
         self.has_match(base, &format!("({attribute}=*)")).await
     }
 
@@ -154,7 +160,7 @@ pub(super) fn first_value<'a>(entry: &'a SearchEntry, attribute: &str) -> Option
     values(entry, attribute).first().map(String::as_str)
 }
 
-pub(super) fn equals(attribute: &str, value: &str) -> String {
+pub(super) fn equality_filter(attribute: &str, value: &str) -> String {
     format!("({attribute}={})", ldap_escape(value))
 }
 
@@ -164,6 +170,6 @@ mod tests {
 
     #[test]
     fn names_are_escaped_in_filters() {
-        assert_eq!(equals("uid", "*)(uid=a\\"), r"(uid=\2a\29\28uid=a\5c)");
+        assert_eq!(equality_filter("uid", "*)(uid=a\\"), r"(uid=\2a\29\28uid=a\5c)");
     }
 }

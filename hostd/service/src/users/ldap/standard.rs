@@ -3,10 +3,10 @@
 use ldap3::{Scope, SearchEntry};
 use statemachine::state::User;
 
-use super::server::{Server, equals, too_many_entries_error, values};
+use super::server::{Server, equality_filter, too_many_entries_error, values};
 
-pub(super) const USER_NAME: &str = "uid";
-pub(super) const GROUP_NAME: &str = "cn";
+pub(super) const USER_NAME_ATTRIBUTE: &str = "uid";
+pub(super) const GROUP_NAME_ATTRIBUTE: &str = "cn";
 const GROUP_CLASSES: [&str; 6] =
     ["groupOfNames", "groupOfUniqueNames", "groupOfMembers", "groupOfURLs", "posixGroup", "group"];
 /// Users may write their own entries, and can add an auxiliary group class there (RFC 2307bis).
@@ -15,8 +15,8 @@ const USER_CLASSES: [&str; 5] = ["person", "organizationalPerson", "inetOrgPerso
 const MEMBERS_PER_SEARCH: usize = 64;
 
 /// The filter for all groups. Its results must also fail [`is_user`].
-pub(super) fn any_group() -> String {
-    format!("(|{})", GROUP_CLASSES.iter().map(|class| equals("objectClass", class)).collect::<String>())
+pub(super) fn any_group_filter() -> String {
+    format!("(|{})", GROUP_CLASSES.iter().map(|class| equality_filter("objectClass", class)).collect::<String>())
 }
 
 /// Includes the groups that contain those groups. `memberUid` refers to one of the user's `names`.
@@ -27,17 +27,17 @@ pub(super) async fn groups(
     user: &SearchEntry,
     names: &[&str],
 ) -> Result<Vec<SearchEntry>, String> {
-    let mut member_filters: Vec<_> = names.iter().map(|name| equals("memberUid", name)).collect();
-    member_filters.push(has_member(&user.dn));
+    let mut member_filters: Vec<_> = names.iter().map(|name| equality_filter("memberUid", name)).collect();
+    member_filters.push(member_filter(&user.dn));
     let mut groups: Vec<SearchEntry> = Vec::new();
     while !member_filters.is_empty() {
         let batch = member_filters.split_off(member_filters.len().saturating_sub(MEMBERS_PER_SEARCH)).concat();
         let filter = format!("(&{group_filter}(|{batch}))");
-        for group in server.search(base, Scope::Subtree, &filter, &[GROUP_NAME, "objectClass"]).await? {
+        for group in server.search(base, Scope::Subtree, &filter, &[GROUP_NAME_ATTRIBUTE, "objectClass"]).await? {
             if is_user(&group) || group.dn == user.dn || groups.iter().any(|visited| visited.dn == group.dn) {
                 continue;
             }
-            member_filters.push(has_member(&group.dn));
+            member_filters.push(member_filter(&group.dn));
             groups.push(group);
         }
         if groups.len() > User::MAX_GROUPS {
@@ -47,8 +47,8 @@ pub(super) async fn groups(
     Ok(groups)
 }
 
-fn has_member(dn: &str) -> String {
-    equals("member", dn) + &equals("uniqueMember", dn)
+fn member_filter(dn: &str) -> String {
+    equality_filter("member", dn) + &equality_filter("uniqueMember", dn)
 }
 
 pub(super) fn is_user(entry: &SearchEntry) -> bool {

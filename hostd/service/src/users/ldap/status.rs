@@ -7,10 +7,10 @@ use statemachine::State;
 use statemachine::command::DirectoryStatus;
 use statemachine::state::{Account, DirectoryEntry, LdapDirectory};
 
-use super::server::{Server, equals, first_value, values};
+use super::server::{Server, equality_filter, first_value, values};
 use super::{
-    ID_ATTRIBUTES, MAX_NAMES, active_directory, filter, groups, id_filter, ids, matches_no_other, name_attribute,
-    user_name,
+    ID_ATTRIBUTES, MAX_NAMES, active_directory, filter, groups, id_attributes, id_filter, matches_no_other,
+    name_attribute, user_name,
 };
 use crate::users::account::{directory_entry, group_accounts, subject_hash};
 
@@ -61,7 +61,7 @@ impl<'a> StatusReader<'a> {
         }
         let server = &mut self.server;
         let filters = state.directory_filters.get(account.directory()).cloned().unwrap_or_default();
-        if !filter::allows(server, &filters, &user).await? {
+        if !filter::matches_user_filter(server, &filters, &user).await? {
             return Ok(DirectoryStatus::Missing);
         }
         if active_directory::is_served_by(server) {
@@ -71,7 +71,7 @@ impl<'a> StatusReader<'a> {
         // The entry was not found by name, so even a single name may be a copy of another user's.
         let mut names: Vec<&str> = Vec::new();
         for name in values(&user, attribute).iter().take(MAX_NAMES) {
-            if matches_no_other(server, &directory.base_dn, &equals(attribute, name), &user).await? {
+            if matches_no_other(server, &directory.base_dn, &equality_filter(attribute, name), &user).await? {
                 names.push(name.as_str());
             }
         }
@@ -79,7 +79,7 @@ impl<'a> StatusReader<'a> {
             // A sign-in reads the groups as the user. An anonymous search may see fewer.
             None
         } else {
-            Some(groups::of_user(server, directory, &filters, &user, &names).await?)
+            Some(groups::find_user_groups(server, directory, &filters, &user, &names).await?)
         };
         let name = user_name(&user, attribute, &names, &stored_entry.name).unwrap_or(stored_entry.name.as_str());
         Ok(DirectoryStatus::Active {
@@ -98,7 +98,7 @@ impl<'a> StatusReader<'a> {
         let (base, attribute) = (directory.base_dn.as_str(), name_attribute(&self.server, directory));
         let attributes = [&[attribute][..], &STATUS_ATTRIBUTES, &ID_ATTRIBUTES].concat();
         let mut filters: Vec<String> = stored_entry.id_filter.iter().cloned().collect();
-        filters.push(equals(attribute, &stored_entry.name));
+        filters.push(equality_filter(attribute, &stored_entry.name));
         for filter in &filters {
             for entry in self.server.search(base, Scope::Subtree, filter, &attributes).await? {
                 if has_subject(&entry, subject)? {
@@ -107,7 +107,7 @@ impl<'a> StatusReader<'a> {
             }
         }
         // A search account that has lost its read permission must not look like the deletion of every user.
-        match self.server.shows_attribute(base, attribute).await? {
+        match self.server.has_visible_attribute(base, attribute).await? {
             true => Ok(None),
             false => Err(format!("the server shows no entry with {attribute} below {base}")),
         }
@@ -118,7 +118,7 @@ impl<'a> StatusReader<'a> {
 /// another one. Without an id, another DN can be a moved entry as well as another person.
 fn has_subject(entry: &SearchEntry, subject: Option<&str>) -> Result<bool, String> {
     let Some(subject) = subject else { return Ok(true) };
-    let ids = ids(entry);
+    let ids = id_attributes(entry);
     if ids.iter().any(|(_, id)| subject_hash(id) == subject) || subject_hash(&entry.dn.to_lowercase()) == subject {
         return Ok(true);
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use super::peer::{self, Peer};
+use super::peer::{self, Hypervisor};
 use super::wire;
 
 /// The time of a line is known this well.
@@ -22,26 +22,26 @@ const TYPED_END_MARKER: &str = "all-''done";
 const END_MARKER: &str = "all-done";
 
 /// Reads a console's log from its beginning or from where it was read up to.
-pub(crate) struct Log {
+pub(crate) struct ConsoleLog {
     path: PathBuf,
     /// Bytes that were looked at.
-    read: usize,
+    read_offset: usize,
 }
 
-impl Log {
-    pub(crate) fn of(directory: &Path) -> Self {
-        Self { path: peer::console_log(directory), read: 0 }
+impl ConsoleLog {
+    pub(crate) fn in_directory(directory: &Path) -> Self {
+        Self { path: peer::console_log(directory), read_offset: 0 }
     }
 
     /// Waits until the log holds `text` behind what was read; what came up to it and in its line, and when it was seen.
-    pub(crate) fn until(&mut self, text: &str, child: &mut Child) -> Result<(Instant, String)> {
+    pub(crate) fn wait_for_text(&mut self, text: &str, child: &mut Child) -> Result<(Instant, String)> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let bytes = std::fs::read(&self.path).unwrap_or_default();
             let read_at = Instant::now();
-            let new_output = String::from_utf8_lossy(bytes.get(self.read..).unwrap_or_default()).into_owned();
+            let new_output = String::from_utf8_lossy(bytes.get(self.read_offset..).unwrap_or_default()).into_owned();
             if let Some(matched_output) = through_line_containing(&new_output, text) {
-                self.read += matched_output.len();
+                self.read_offset += matched_output.len();
                 return Ok((read_at, matched_output.to_owned()));
             }
             if let Some(status) = child.try_wait().context("check the process status")? {
@@ -64,15 +64,15 @@ fn through_line_containing<'a>(text: &'a str, needle: &str) -> Option<&'a str> {
 
 /// Input to a guest's serial line. Output is read and discarded, because the program blocks on a console that does not
 /// read.
-pub(crate) struct Keyboard {
+pub(crate) struct ConsoleInput {
     stream: UnixStream,
 }
 
-impl Keyboard {
-    pub(crate) fn of(peer: Peer, directory: &Path) -> Result<Self> {
+impl ConsoleInput {
+    pub(crate) fn connect(peer: Hypervisor, directory: &Path) -> Result<Self> {
         let stream = match peer {
-            Peer::Vmm => wire::attach(&peer::control(directory), json!({"method": "console_attach"}))?,
-            Peer::Pc | Peer::Q35 | Peer::Microvm => wire::connect(&peer::serial(directory))?,
+            Hypervisor::Vmm => wire::attach(&peer::control_socket(directory), json!({"method": "console_attach"}))?,
+            Hypervisor::Pc | Hypervisor::Q35 | Hypervisor::Microvm => wire::connect(&peer::serial_socket(directory))?,
         };
         stream.set_read_timeout(None)?;
         let mut reader = stream.try_clone().context("duplicate a console")?;
@@ -83,7 +83,7 @@ impl Keyboard {
         Ok(Self { stream })
     }
 
-    /// Has the guest's shell do a line. It has ended when [`finished`] finds its end.
+    /// Has the guest's shell do a line. It has ended when [`wait_for_command_end`] finds its end.
     pub(crate) fn type_line(&mut self, line: &str) -> Result<()> {
         self.type_text(&format!("sh {line}; echo {TYPED_END_MARKER}\n"))
     }
@@ -94,8 +94,8 @@ impl Keyboard {
 }
 
 /// Waits for a typed line to finish and returns its output.
-pub(crate) fn finished(log: &mut Log, child: &mut Child) -> Result<String> {
-    Ok(log.until(END_MARKER, child)?.1)
+pub(crate) fn wait_for_command_end(log: &mut ConsoleLog, child: &mut Child) -> Result<String> {
+    Ok(log.wait_for_text(END_MARKER, child)?.1)
 }
 
 #[cfg(test)]

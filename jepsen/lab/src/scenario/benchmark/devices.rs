@@ -8,10 +8,10 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use rustix::io::{FdFlags, fcntl_setfd};
 
-use super::guest::PROGRAM_AT_MIB;
+use super::guest::PROGRAM_OFFSET_MIB;
 
 const LOOP_DEVICE: &str = "/dev/loop0";
-const DISK_MIB: u64 = PROGRAM_AT_MIB + 64;
+const DISK_MIB: u64 = PROGRAM_OFFSET_MIB + 64;
 /// Of the host.
 const BRIDGE: &str = "br0";
 const TUN: &str = "/dev/net/tun";
@@ -27,12 +27,12 @@ mod ioctl {
 /// A RAM-backed block device, so that the benchmark measures the VMM and not the storage.
 pub(crate) struct Disk {
     pub device: PathBuf,
-    /// Length of the archive behind [`PROGRAM_AT_MIB`] that holds this program and its libraries, for the guest.
+    /// Length of the archive behind [`PROGRAM_OFFSET_MIB`] that holds this program and its libraries, for the guest.
     pub program_mib: u64,
 }
 
 impl Disk {
-    pub(crate) fn make(directory: &Path) -> Result<Disk> {
+    pub(crate) fn create(directory: &Path) -> Result<Disk> {
         let path = directory.join("disk");
         let file = File::create(&path).context("create the disk")?;
         file.set_len(DISK_MIB << 20).context("set the disk size")?;
@@ -42,12 +42,14 @@ impl Disk {
         run(&mut tar)?;
         let length = archive.metadata().context("measure this program's archive")?.len();
         let program_mib = length.div_ceil(1 << 20);
-        if PROGRAM_AT_MIB + program_mib > DISK_MIB {
+        if PROGRAM_OFFSET_MIB + program_mib > DISK_MIB {
             bail!("this program takes {program_mib} MiB, for which the disk has no room");
         }
         let input = format!("if={}", archive.display());
         let output = format!("of={}", path.display());
-        run(Command::new("dd").args([&input, &output, "bs=1M", "conv=notrunc"]).arg(format!("seek={PROGRAM_AT_MIB}")))?;
+        run(Command::new("dd")
+            .args([&input, &output, "bs=1M", "conv=notrunc"])
+            .arg(format!("seek={PROGRAM_OFFSET_MIB}")))?;
         std::fs::remove_file(&archive).context("remove this program's archive")?;
         run(Command::new("losetup").arg(LOOP_DEVICE).arg(&path))?;
         Ok(Disk { device: LOOP_DEVICE.into(), program_mib })
@@ -78,7 +80,7 @@ pub(crate) struct Tap {
 }
 
 impl Tap {
-    pub(crate) fn plug() -> Result<Tap> {
+    pub(crate) fn create() -> Result<Tap> {
         let file = File::options().read(true).write(true).open(TUN).with_context(|| format!("open {TUN}"))?;
         // SAFETY: ifreq is plain data; all zeros is an empty name and no flags.
         let mut request: nix::libc::ifreq = unsafe { std::mem::zeroed() };
@@ -97,7 +99,7 @@ impl Tap {
     }
 
     /// Makes the descriptor inheritable and returns its number. This process still owns the tap.
-    pub(crate) fn hand_over(&self) -> Result<RawFd> {
+    pub(crate) fn inheritable_fd(&self) -> Result<RawFd> {
         fcntl_setfd(&self.descriptor, FdFlags::empty()).context("hand a tap over")?;
         Ok(self.descriptor.as_raw_fd())
     }

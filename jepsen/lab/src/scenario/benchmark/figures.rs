@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::peer::Peer;
+use super::peer::Hypervisor;
 
 /// In the order of the table's rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Measure {
     ];
 
     /// What, and in which unit.
-    fn label(self) -> (&'static str, &'static str) {
+    fn label_and_unit(self) -> (&'static str, &'static str) {
         match self {
             Self::InitS => ("process start to guest init", "s"),
             Self::PssMib => ("memory beyond guest RAM, Pss", "MiB"),
@@ -59,50 +59,55 @@ impl Measure {
         }
     }
 
-    fn text(self, value: f64) -> String {
+    fn format_value(self, value: f64) -> String {
         let decimals = match value {
             value if value < 10.0 => 2,
             value if value < 100.0 => 1,
             _ => 0,
         };
-        format!("{value:.decimals$} {}", self.label().1)
+        format!("{value:.decimals$} {}", self.label_and_unit().1)
     }
 }
 
-pub(crate) type Figures = BTreeMap<Measure, f64>;
+pub(crate) type Measurements = BTreeMap<Measure, f64>;
 
 /// One turn of one program.
 #[derive(Debug, Clone)]
-pub(crate) struct Turn {
+pub(crate) struct BenchmarkRun {
     pub round: u32,
-    pub peer: Peer,
+    pub hypervisor: Hypervisor,
     pub vcpus: u32,
-    pub figures: Figures,
+    pub measurements: Measurements,
 }
 
 /// All figures of a turn, for the eye.
-pub(crate) fn line(figures: &Figures) -> String {
-    let text = |(measure, value): (&Measure, &f64)| format!("{}: {}", measure.label().0, measure.text(*value));
-    figures.iter().map(text).collect::<Vec<_>>().join(", ")
+pub(crate) fn format_line(measurements: &Measurements) -> String {
+    let text = |(measure, value): (&Measure, &f64)| {
+        format!("{}: {}", measure.label_and_unit().0, measure.format_value(*value))
+    };
+    measurements.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
 /// Medians of each program, and the vmm's figures divided by those of each machine type of QEMU in the same round: median, least, most.
-pub(crate) fn table(turns: &[Turn]) -> String {
+pub(crate) fn format_table(runs: &[BenchmarkRun]) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::ASCII_MARKDOWN);
-    let qemu_peers = || Peer::ALL.into_iter().filter(|peer| *peer != Peer::Vmm);
+    let qemu_peers = || Hypervisor::ALL.into_iter().filter(|peer| *peer != Hypervisor::Vmm);
     let mut header = vec!["vCPUs".to_owned(), "what".to_owned()];
-    header.extend(Peer::ALL.iter().map(|peer| peer.name().to_owned()));
+    header.extend(Hypervisor::ALL.iter().map(|peer| peer.name().to_owned()));
     header.extend(qemu_peers().map(|peer| format!("vmm to {}", peer.name())));
     table.set_header(header);
-    let vcpus: std::collections::BTreeSet<u32> = turns.iter().map(|turn| turn.vcpus).collect();
+    let vcpus: std::collections::BTreeSet<u32> = runs.iter().map(|run| run.vcpus).collect();
     for vcpus in vcpus {
         for measure in Measure::ALL {
-            let values_of = |peer| values(turns, vcpus, peer, measure);
-            let mut row = vec![vcpus.to_string(), measure.label().0.to_owned()];
+            let values_of = |peer| values_by_round(runs, vcpus, peer, measure);
+            let mut row = vec![vcpus.to_string(), measure.label_and_unit().0.to_owned()];
             let median_of = |peer| median(values_of(peer).into_values().collect());
-            row.extend(Peer::ALL.map(|peer| median_of(peer).map_or_else(String::new, |value| measure.text(value))));
-            row.extend(qemu_peers().map(|peer| spread(ratios(&values_of(Peer::Vmm), &values_of(peer)))));
+            row.extend(
+                Hypervisor::ALL
+                    .map(|peer| median_of(peer).map_or_else(String::new, |value| measure.format_value(value))),
+            );
+            row.extend(qemu_peers().map(|peer| format_ratios(ratios(&values_of(Hypervisor::Vmm), &values_of(peer)))));
             table.add_row(row);
         }
     }
@@ -110,9 +115,9 @@ pub(crate) fn table(turns: &[Turn]) -> String {
 }
 
 /// A figure of a program in each round.
-fn values(turns: &[Turn], vcpus: u32, peer: Peer, measure: Measure) -> BTreeMap<u32, f64> {
-    let matching_turns = turns.iter().filter(|turn| turn.vcpus == vcpus && turn.peer == peer);
-    matching_turns.filter_map(|turn| Some((turn.round, *turn.figures.get(&measure)?))).collect()
+fn values_by_round(runs: &[BenchmarkRun], vcpus: u32, peer: Hypervisor, measure: Measure) -> BTreeMap<u32, f64> {
+    let matching_runs = runs.iter().filter(|run| run.vcpus == vcpus && run.hypervisor == peer);
+    matching_runs.filter_map(|run| Some((run.round, *run.measurements.get(&measure)?))).collect()
 }
 
 /// Only rounds in which both had their turn: what else the machine did was the same for both, or nearly.
@@ -124,7 +129,7 @@ fn ratios(vmm_values: &BTreeMap<u32, f64>, peer_values: &BTreeMap<u32, f64>) -> 
 }
 
 /// `0.82 (0.79, 0.90)`.
-fn spread(ratios: Vec<f64>) -> String {
+fn format_ratios(ratios: Vec<f64>) -> String {
     let (min, max) = ratios.iter().fold((f64::MAX, f64::MIN), |(min, max), it| (min.min(*it), max.max(*it)));
     median(ratios).map_or_else(String::new, |median_ratio| format!("{median_ratio:.2} ({min:.2}, {max:.2})"))
 }
@@ -142,21 +147,21 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn turn(round: u32, peer: Peer, seconds: f64) -> Turn {
-        Turn { round, peer, vcpus: 1, figures: Figures::from([(Measure::InitS, seconds)]) }
+    fn turn(round: u32, hypervisor: Hypervisor, seconds: f64) -> BenchmarkRun {
+        BenchmarkRun { round, hypervisor, vcpus: 1, measurements: Measurements::from([(Measure::InitS, seconds)]) }
     }
 
     #[test]
     fn a_ratio_compares_turns_of_the_same_round() {
         // The third round was twice as slow for both, and its turn of `pc` is missing.
-        let turns = [
-            turn(0, Peer::Vmm, 2.0),
-            turn(0, Peer::Pc, 4.0),
-            turn(1, Peer::Pc, 2.0),
-            turn(1, Peer::Vmm, 3.0),
-            turn(2, Peer::Vmm, 400.0),
+        let runs = [
+            turn(0, Hypervisor::Vmm, 2.0),
+            turn(0, Hypervisor::Pc, 4.0),
+            turn(1, Hypervisor::Pc, 2.0),
+            turn(1, Hypervisor::Vmm, 3.0),
+            turn(2, Hypervisor::Vmm, 400.0),
         ];
-        let table = table(&turns);
+        let table = format_table(&runs);
         let row = table.lines().find(|line| line.contains("guest init")).expect("a row");
         assert!(row.contains("| 3.00 s "), "{row}");
         assert!(row.contains("| 1.00 (0.50, 1.50) "), "{row}");
@@ -171,9 +176,9 @@ mod tests {
 
     #[test]
     fn figures_round_trip_through_json() {
-        let figures = Figures::from([(Measure::InitS, 1.5), (Measure::NetworkMibS, 20.0)]);
-        let text = serde_json::to_string(&figures).expect("JSON");
+        let measurements = Measurements::from([(Measure::InitS, 1.5), (Measure::NetworkMibS, 20.0)]);
+        let text = serde_json::to_string(&measurements).expect("JSON");
         assert_eq!(text, r#"{"init_s":1.5,"network_mib_s":20.0}"#);
-        assert_eq!(serde_json::from_str::<Figures>(&text).expect("figures"), figures);
+        assert_eq!(serde_json::from_str::<Measurements>(&text).expect("figures"), measurements);
     }
 }

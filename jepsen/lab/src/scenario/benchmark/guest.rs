@@ -12,14 +12,14 @@ use anyhow::{Context, Result, ensure};
 use rand::RngExt;
 use rustix::fs::OFlags;
 
-use super::figures::{Figures, Measure};
+use super::figures::{Measure, Measurements};
 
 /// Where on the disk this program is; the disk before it is written to.
-pub(crate) const PROGRAM_AT_MIB: u64 = 64;
+pub(crate) const PROGRAM_OFFSET_MIB: u64 = 64;
 const BLOCK_BYTES: usize = 4096;
 /// The first blocks are the guest's own: it writes a stamp there every second.
 const FIRST_BLOCK: u64 = 256;
-const LAST_BLOCK: u64 = (PROGRAM_AT_MIB << 20) / BLOCK_BYTES as u64;
+const LAST_BLOCK: u64 = (PROGRAM_OFFSET_MIB << 20) / BLOCK_BYTES as u64;
 const SEGMENT_BYTES: usize = 64 << 10;
 /// Before the figures in what the program prints, so that they are found among a console's other lines.
 pub(crate) const RESULT_PREFIX: &str = "beside-figures ";
@@ -43,10 +43,10 @@ pub(crate) enum InGuestTask {
     },
 }
 
-pub(crate) fn perform(task: &InGuestTask) -> Result<String> {
+pub(crate) fn run_task(task: &InGuestTask) -> Result<String> {
     match task {
         InGuestTask::Blocks { device, seconds } => {
-            Ok(format!("{RESULT_PREFIX}{}", serde_json::to_string(&blocks(device, *seconds)?)?))
+            Ok(format!("{RESULT_PREFIX}{}", serde_json::to_string(&measure_block_io(device, *seconds)?)?))
         }
         InGuestTask::Send { to, seconds } => {
             send(*to, *seconds)?;
@@ -59,13 +59,13 @@ pub(crate) fn perform(task: &InGuestTask) -> Result<String> {
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
-fn blocks(device: &Path, seconds: u64) -> Result<Figures> {
+fn measure_block_io(device: &Path, seconds: u64) -> Result<Measurements> {
     let mut options = File::options();
     options.read(true).write(true).custom_flags(OFlags::DIRECT.bits() as i32);
     let disk = options.open(device).with_context(|| format!("open {}", device.display()))?;
     let mut block = Box::new(Block([0x5a; BLOCK_BYTES]));
     let mut random = rand::rng();
-    let mut figures = Figures::new();
+    let mut measurements = Measurements::new();
     for (measure, write, is_random) in [
         (Measure::SequentialReads, false, false),
         (Measure::RandomReads, false, true),
@@ -85,9 +85,9 @@ fn blocks(device: &Path, seconds: u64) -> Result<Figures> {
             .with_context(|| format!("4 KiB at {offset} of {}", device.display()))?;
             count += 1;
         }
-        figures.insert(measure, count as f64 / started.elapsed().as_secs_f64());
+        measurements.insert(measure, count as f64 / started.elapsed().as_secs_f64());
     }
-    Ok(figures)
+    Ok(measurements)
 }
 
 /// One block after the other, and from the beginning again.
@@ -106,11 +106,12 @@ fn send(to: SocketAddr, seconds: u64) -> Result<()> {
 }
 
 /// Parses the figures from console output.
-pub(crate) fn parse_figures(output: &str) -> Result<Figures> {
-    let line = output.lines().find_map(|line| line.split_once(RESULT_PREFIX)).map(|(_, figures)| figures.trim());
-    let figures: Figures = serde_json::from_str(line.with_context(|| format!("no figures in {output:?}"))?)?;
-    ensure!(!figures.is_empty(), "no figures in {output:?}");
-    Ok(figures)
+pub(crate) fn parse_measurements(output: &str) -> Result<Measurements> {
+    let line =
+        output.lines().find_map(|line| line.split_once(RESULT_PREFIX)).map(|(_, measurements)| measurements.trim());
+    let measurements: Measurements = serde_json::from_str(line.with_context(|| format!("no figures in {output:?}"))?)?;
+    ensure!(!measurements.is_empty(), "no figures in {output:?}");
+    Ok(measurements)
 }
 
 #[cfg(test)]
@@ -124,13 +125,13 @@ mod tests {
             (sequential_block(0), sequential_block(span - 1), sequential_block(span)),
             (FIRST_BLOCK, LAST_BLOCK - 1, FIRST_BLOCK)
         );
-        assert_eq!(LAST_BLOCK * BLOCK_BYTES as u64, PROGRAM_AT_MIB << 20);
+        assert_eq!(LAST_BLOCK * BLOCK_BYTES as u64, PROGRAM_OFFSET_MIB << 20);
     }
 
     #[test]
     fn figures_are_found_among_the_lines_of_a_console() {
         let output = "counter boot=ab n=3\r\nbeside-figures {\"random_reads\":812.5}\r\nsh exit 0\r\n";
-        assert_eq!(parse_figures(output).expect("figures"), Figures::from([(Measure::RandomReads, 812.5)]));
-        parse_figures("open /dev/vda: no such device").expect_err("an error is no figure");
+        assert_eq!(parse_measurements(output).expect("figures"), Measurements::from([(Measure::RandomReads, 812.5)]));
+        parse_measurements("open /dev/vda: no such device").expect_err("an error is no figure");
     }
 }

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, bail};
 use rustix::pipe::SpliceFlags;
 use serde_json::{Value, json};
 
-use super::peer::{self, EPOCHS, Peer};
-use super::wire::{self, Wire};
+use super::peer::{self, EPOCHS, Hypervisor};
+use super::wire::{self, ControlConnection};
 
 /// For both; the vmm's default.
 const DOWNTIME_MS: u64 = 300;
@@ -27,16 +27,17 @@ pub(crate) struct MigrationTimes {
 }
 
 /// The directories identify the two ends. Times are taken when the programs' events arrive here.
-pub(crate) fn migrate_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
-    match peer {
-        Peer::Vmm => vmm(from, to),
-        Peer::Pc | Peer::Q35 | Peer::Microvm => qemu(from, to),
+pub(crate) fn migrate_guest(hypervisor: Hypervisor, from: &Path, to: &Path) -> Result<MigrationTimes> {
+    match hypervisor {
+        Hypervisor::Vmm => migrate_vmm(from, to),
+        Hypervisor::Pc | Hypervisor::Q35 | Hypervisor::Microvm => migrate_qemu(from, to),
     }
 }
 
-fn vmm(from: &Path, to: &Path) -> Result<MigrationTimes> {
-    let (source, target) = (peer::control(from), peer::control(to));
-    let (mut source_wire, mut target_wire) = (Wire::connect(&source)?, Wire::connect(&target)?);
+fn migrate_vmm(from: &Path, to: &Path) -> Result<MigrationTimes> {
+    let (source, target) = (peer::control_socket(from), peer::control_socket(to));
+    let (mut source_control, mut target_control) =
+        (ControlConnection::connect(&source)?, ControlConnection::connect(&target)?);
     let notice = |name: &'static str| move |message: &Value| message["notice"] == name;
 
     let started = Instant::now();
@@ -49,9 +50,9 @@ fn vmm(from: &Path, to: &Path) -> Result<MigrationTimes> {
     // The target ends the connection when all is in its place.
     std::io::copy(&mut restore_stream, &mut std::io::sink()).context("hear the target")?;
     let marker = peer::started_marker(to, EPOCHS[1]);
-    target_wire.request(json!({"method": "run", "params": {"epoch": EPOCHS[1], "started_marker": marker}}))?;
-    let (resumed, _) = target_wire.wait("the guest to resume", notice("resumed"))?;
-    let (paused, _) = source_wire.wait("the guest's stop", notice("paused"))?;
+    target_control.request(json!({"method": "run", "params": {"epoch": EPOCHS[1], "started_marker": marker}}))?;
+    let (resumed, _) = target_control.wait_for_message("the guest to resume", notice("resumed"))?;
+    let (paused, _) = source_control.wait_for_message("the guest's stop", notice("paused"))?;
     Ok(MigrationTimes { total: resumed - started, downtime: resumed - paused })
 }
 
@@ -70,25 +71,28 @@ fn splice_stream(from: &UnixStream, to: &UnixStream) -> std::io::Result<()> {
     }
 }
 
-fn qemu(from: &Path, to: &Path) -> Result<MigrationTimes> {
-    let (mut source, mut target) = (Wire::connect(&peer::control(from))?, Wire::connect(&peer::control(to))?);
+fn migrate_qemu(from: &Path, to: &Path) -> Result<MigrationTimes> {
+    let (mut source, mut target) = (
+        ControlConnection::connect(&peer::control_socket(from))?,
+        ControlConnection::connect(&peer::control_socket(to))?,
+    );
     let event = |name: &'static str| move |message: &Value| message["event"] == name;
-    for wire in [&mut source, &mut target] {
-        wire.request(json!({"execute": "qmp_capabilities"}))?;
+    for control in [&mut source, &mut target] {
+        control.request(json!({"execute": "qmp_capabilities"}))?;
     }
     let limits = json!({"downtime-limit": DOWNTIME_MS, "max-bandwidth": QEMU_BYTES_PER_SECOND});
     source.request(json!({"execute": "migrate-set-parameters", "arguments": limits}))?;
 
     let started = Instant::now();
-    let uri = format!("unix:{}", peer::incoming(to).display());
+    let uri = format!("unix:{}", peer::incoming_socket(to).display());
     source.request(json!({"execute": "migrate", "arguments": {"uri": uri}}))?;
     wait_until_sent(&mut source, started)?;
-    let (resumed, _) = target.wait("the guest to resume", event("RESUME"))?;
-    let (paused, _) = source.wait("the guest's stop", event("STOP"))?;
+    let (resumed, _) = target.wait_for_message("the guest to resume", event("RESUME"))?;
+    let (paused, _) = source.wait_for_message("the guest's stop", event("STOP"))?;
     Ok(MigrationTimes { total: resumed - started, downtime: resumed - paused })
 }
 
-fn wait_until_sent(source: &mut Wire, started: Instant) -> Result<()> {
+fn wait_until_sent(source: &mut ControlConnection, started: Instant) -> Result<()> {
     loop {
         let state = source.request(json!({"execute": "query-migrate"}))?;
         match state["status"].as_str() {

@@ -18,18 +18,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::stage::{Stage, first_line};
+use super::stage::{ScenarioContext, first_line};
 use crate::control::PowerAction;
 use crate::state::HostId;
 
-use figures::{Figures, Measure, Turn};
-use peer::Peer;
+use figures::{BenchmarkRun, Measure, Measurements};
+use peer::Hypervisor;
 
 const HOST: HostId = HostId(1);
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 const MAX_VCPUS: u32 = 2;
 /// A turn takes half a minute on a quiet machine, and several beside other work.
-const TURN_TIMEOUT: Duration = Duration::from_secs(900);
+const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Each poll runs a program on the host, which disturbs the measurement.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The emulator stops a host now and then in the boot of a nested guest, or the guest itself (docs/development/lab.md).
@@ -38,18 +38,20 @@ const MAX_ATTEMPTS: u32 = 4;
 const MAX_QEMU_ATTEMPTS: u32 = 2;
 
 /// Failed turns per program.
-type FailedTurns = BTreeMap<&'static str, u32>;
+type FailedRuns = BTreeMap<&'static str, u32>;
 
-pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
-    let (mut turns, mut failed_turns) = (Vec::new(), BTreeMap::new());
-    let result = take_turns(stage, rounds, &mut turns, &mut failed_turns).await;
-    println!("\n{}", figures::table(&turns));
-    for (peer, count) in failed_turns {
+pub(crate) async fn run(stage: &mut ScenarioContext, rounds: u32) -> Result<()> {
+    let (mut runs, mut failed_runs) = (Vec::new(), BTreeMap::new());
+    let result = run_rounds(stage, rounds, &mut runs, &mut failed_runs).await;
+    println!("\n{}", figures::format_table(&runs));
+    for (peer, count) in failed_runs {
         println!("failed and retried turns of {peer}: {count}");
     }
     result?;
-    let max_pss_mib =
-        turns.iter().filter(|turn| turn.peer == Peer::Vmm).filter_map(|turn| turn.figures.get(&Measure::PssMib));
+    let max_pss_mib = runs
+        .iter()
+        .filter(|benchmark_run| benchmark_run.hypervisor == Hypervisor::Vmm)
+        .filter_map(|benchmark_run| benchmark_run.measurements.get(&Measure::PssMib));
     let max_pss_mib = max_pss_mib.copied().fold(0.0, f64::max);
     ensure!(max_pss_mib > 0.0, "no VMM memory measurement");
     stage.record_vmm_overhead(max_pss_mib);
@@ -57,20 +59,25 @@ pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
 }
 
 /// Rotates the order each round, so that varying machine load favors no program.
-async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, failed_turns: &mut FailedTurns) -> Result<()> {
+async fn run_rounds(
+    stage: &ScenarioContext,
+    rounds: u32,
+    runs: &mut Vec<BenchmarkRun>,
+    failed_runs: &mut FailedRuns,
+) -> Result<()> {
     let host_cpus: u32 = stage.sh(HOST, "nproc").await?.trim().parse().context("read the host's number of CPUs")?;
     for round in 0..rounds {
         for vcpus in 1..=MAX_VCPUS.min(host_cpus) {
-            let mut peers = Peer::ALL;
-            peers.rotate_left(round as usize % Peer::ALL.len());
-            for peer in peers {
-                stage.log_step(&format!("round {} of {rounds}: {} with {vcpus} vCPUs", round + 1, peer.name()));
-                match take_turn(stage, peer, vcpus, failed_turns).await? {
-                    Some(figures) => {
-                        println!("  {}", figures::line(&figures));
-                        turns.push(Turn { round, peer, vcpus, figures });
+            let mut peers = Hypervisor::ALL;
+            peers.rotate_left(round as usize % Hypervisor::ALL.len());
+            for hypervisor in peers {
+                stage.log_step(&format!("round {} of {rounds}: {} with {vcpus} vCPUs", round + 1, hypervisor.name()));
+                match run_with_retries(stage, hypervisor, vcpus, failed_runs).await? {
+                    Some(measurements) => {
+                        println!("  {}", figures::format_line(&measurements));
+                        runs.push(BenchmarkRun { round, hypervisor, vcpus, measurements });
                     }
-                    None => ensure!(peer != Peer::Vmm, "all {MAX_ATTEMPTS} attempts of a VMM turn failed"),
+                    None => ensure!(hypervisor != Hypervisor::Vmm, "all {MAX_ATTEMPTS} attempts of a VMM turn failed"),
                 }
             }
         }
@@ -80,32 +87,37 @@ async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, failed_tu
 
 /// Reboots the host for each turn, because earlier guests slow a start by a third. Failed turns are counted and
 /// retried. Returns `None` if all attempts failed.
-async fn take_turn(stage: &Stage, peer: Peer, vcpus: u32, failed_turns: &mut FailedTurns) -> Result<Option<Figures>> {
-    let max_attempts = if peer == Peer::Vmm { MAX_ATTEMPTS } else { MAX_QEMU_ATTEMPTS };
+async fn run_with_retries(
+    stage: &ScenarioContext,
+    peer: Hypervisor,
+    vcpus: u32,
+    failed_runs: &mut FailedRuns,
+) -> Result<Option<Measurements>> {
+    let max_attempts = if peer == Hypervisor::Vmm { MAX_ATTEMPTS } else { MAX_QEMU_ATTEMPTS };
     for _ in 0..max_attempts {
         stage.power(HOST, PowerAction::Off).await?;
         stage.power(HOST, PowerAction::On).await?;
         let boot = boot_id(stage).await?;
-        let error = match attempt(stage, peer, vcpus, boot.trim()).await {
+        let error = match run_attempt(stage, peer, vcpus, boot.trim()).await {
             Ok(figures) => return Ok(Some(figures)),
             Err(error) => error,
         };
         // If the host did not hang or reboot, the failure is the VMM's.
-        if peer == Peer::Vmm && boot_id(stage).await.is_ok_and(|current_boot| current_boot == boot) {
+        if peer == Hypervisor::Vmm && boot_id(stage).await.is_ok_and(|current_boot| current_boot == boot) {
             return Err(error);
         }
-        *failed_turns.entry(peer.name()).or_default() += 1;
+        *failed_runs.entry(peer.name()).or_default() += 1;
         println!("  failed ({}); retrying", first_line(&error));
     }
     println!("  giving up on this turn");
     Ok(None)
 }
 
-async fn boot_id(stage: &Stage) -> Result<String> {
+async fn boot_id(stage: &ScenarioContext) -> Result<String> {
     stage.sh(HOST, &format!("cat {BOOT_ID_PATH}")).await
 }
 
-async fn attempt(stage: &Stage, peer: Peer, vcpus: u32, boot: &str) -> Result<Figures> {
+async fn run_attempt(stage: &ScenarioContext, peer: Hypervisor, vcpus: u32, boot: &str) -> Result<Measurements> {
     let (name, directory) = (peer.name(), turn::DIRECTORY);
     // Stop hostd, if the image has it, so that it does not disturb the measurement.
     let stop_hostd_and_remove = "[ -x /usr/bin/hostd ] && /sbin/service hostd stop; rm -rf";
@@ -116,7 +128,7 @@ async fn attempt(stage: &Stage, peer: Peer, vcpus: u32, boot: &str) -> Result<Fi
         "{stop_hostd_and_remove} {directory} {directory}.code; mkdir -p {directory}; (setsid sh -c '{run_script}' </dev/null >/dev/null 2>&1 &)"
     );
     stage.sh(HOST, &start_script).await?;
-    let deadline = Instant::now() + TURN_TIMEOUT;
+    let deadline = Instant::now() + RUN_TIMEOUT;
     let code = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         // One command for both, because each poll runs a program on the host.
@@ -127,7 +139,7 @@ async fn attempt(stage: &Stage, peer: Peer, vcpus: u32, boot: &str) -> Result<Fi
         if !code.trim().is_empty() {
             break code.to_owned();
         }
-        ensure!(Instant::now() < deadline, "the turn of {name} did not end in {} s", TURN_TIMEOUT.as_secs());
+        ensure!(Instant::now() < deadline, "the turn of {name} did not end in {} s", RUN_TIMEOUT.as_secs());
     };
     let output = stage.sh(HOST, &format!("cat {directory}.figures {directory}.errors")).await?;
     ensure!(code.trim() == "0", "the turn of {name} failed: {output}");

@@ -19,7 +19,7 @@ pub(crate) const EPOCHS: [u64; 2] = [1, 2];
 
 /// The vmm, and QEMU by machine type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Peer {
+pub(crate) enum Hypervisor {
     Vmm,
     Pc,
     Q35,
@@ -43,17 +43,17 @@ pub(crate) fn console_log(directory: &Path) -> PathBuf {
 }
 
 /// The control socket of a vmm, the monitor of a QEMU.
-pub(crate) fn control(directory: &Path) -> PathBuf {
+pub(crate) fn control_socket(directory: &Path) -> PathBuf {
     directory.join("control")
 }
 
 /// Where a QEMU's serial line is, for typing.
-pub(crate) fn serial(directory: &Path) -> PathBuf {
+pub(crate) fn serial_socket(directory: &Path) -> PathBuf {
     directory.join("serial")
 }
 
 /// Where a QEMU waits for its guest.
-pub(crate) fn incoming(directory: &Path) -> PathBuf {
+pub(crate) fn incoming_socket(directory: &Path) -> PathBuf {
     directory.join("incoming")
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn started_marker(directory: &Path, epoch: u64) -> PathBuf {
     directory.join(format!("started-{epoch}"))
 }
 
-impl Peer {
+impl Hypervisor {
     pub(crate) const ALL: [Self; 4] = [Self::Vmm, Self::Pc, Self::Q35, Self::Microvm];
 
     pub(crate) fn name(self) -> &'static str {
@@ -75,16 +75,16 @@ impl Peer {
 
     pub(crate) fn command(self, launch: &LaunchSpec<'_>) -> Result<Command> {
         match self {
-            Self::Vmm => vmm(launch),
-            Self::Pc => Ok(qemu("pc", launch)),
-            Self::Q35 => Ok(qemu("q35", launch)),
+            Self::Vmm => vmm_command(launch),
+            Self::Pc => Ok(qemu_command("pc", launch)),
+            Self::Q35 => Ok(qemu_command("q35", launch)),
             // With PCI, as the guest has no driver for the other kind of virtio.
-            Self::Microvm => Ok(qemu("microvm,pcie=on", launch)),
+            Self::Microvm => Ok(qemu_command("microvm,pcie=on", launch)),
         }
     }
 }
 
-fn vmm(launch: &LaunchSpec<'_>) -> Result<Command> {
+fn vmm_command(launch: &LaunchSpec<'_>) -> Result<Command> {
     let directory = launch.directory;
     let config = json!({
         "vm": UUID,
@@ -106,7 +106,7 @@ fn vmm(launch: &LaunchSpec<'_>) -> Result<Command> {
     let path = directory.join("config.json");
     std::fs::write(&path, config.to_string()).with_context(|| format!("write {}", path.display()))?;
     let mut command = Command::new("/usr/bin/vmm");
-    command.arg("run").arg("--config").arg(path).arg("--control").arg(control(directory));
+    command.arg("run").arg("--config").arg(path).arg("--control").arg(control_socket(directory));
     command.arg("--tap-fd").arg(format!("lan={}", launch.tap));
     if launch.incoming {
         command.arg("--incoming");
@@ -121,17 +121,17 @@ pub(crate) fn qemu_without_devices(machine: &str, directory: &Path, is_incoming:
     let mut command = Command::new(format!("/usr/bin/{EMULATOR}"));
     command.args(["-L", "/usr/share/qemu", "-nodefaults", "-no-user-config", "-display", "none"]);
     command.args(["-machine", machine, "-accel", "kvm"]);
-    let socket = format!("socket,id=serial,path={},server=on,wait=off,logfile={log}", path(serial(directory)));
+    let socket = format!("socket,id=serial,path={},server=on,wait=off,logfile={log}", path(serial_socket(directory)));
     command.args(["-chardev", &socket, "-serial", "chardev:serial"]);
-    command.arg("-qmp").arg(format!("unix:{},server=on,wait=off", path(control(directory))));
+    command.arg("-qmp").arg(format!("unix:{},server=on,wait=off", path(control_socket(directory))));
     if is_incoming {
-        command.arg("-incoming").arg(format!("unix:{}", path(incoming(directory))));
+        command.arg("-incoming").arg(format!("unix:{}", path(incoming_socket(directory))));
     }
     command
 }
 
 /// No device but those of the machine type, the serial line, the disk and the network card: a vmm's guest has a few more.
-fn qemu(machine: &str, launch: &LaunchSpec<'_>) -> Command {
+fn qemu_command(machine: &str, launch: &LaunchSpec<'_>) -> Command {
     let disk = launch.disk.display();
     let mut command = qemu_without_devices(machine, launch.directory, launch.incoming);
     command.args(["-cpu", "host", "-m", &RAM_MIB.to_string()]);
@@ -152,7 +152,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let launch =
             LaunchSpec { vcpus: 2, directory: directory.path(), disk: Path::new("/dev/loop7"), tap: 9, incoming: true };
-        for peer in Peer::ALL {
+        for peer in Hypervisor::ALL {
             let command = peer.command(&launch).expect("a command");
             let mut arguments: Vec<String> =
                 command.get_args().map(|word| word.to_string_lossy().into_owned()).collect();

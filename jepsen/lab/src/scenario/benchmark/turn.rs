@@ -11,13 +11,13 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::json;
 
-use super::console::{Keyboard, Log, finished};
+use super::console::{ConsoleInput, ConsoleLog, wait_for_command_end};
 use super::devices::{Disk, Tap};
-use super::figures::{Figures, Measure};
-use super::guest::{self, PROGRAM_AT_MIB};
+use super::figures::{Measure, Measurements};
+use super::guest::{self, PROGRAM_OFFSET_MIB};
 use super::migration::migrate_guest;
-use super::peer::{self, LaunchSpec, Peer, RAM_MIB};
-use super::wire::Wire;
+use super::peer::{self, Hypervisor, LaunchSpec, RAM_MIB};
+use super::wire::ControlConnection;
 use crate::scenario::memory::{MemoryOverhead, overhead_beyond_ram};
 
 /// In memory, as is all that a turn leaves behind.
@@ -31,30 +31,30 @@ const RECEIVER_ADDRESS: &str = "10.77.0.1:9000";
 #[derive(Debug, clap::Args)]
 pub(crate) struct TurnOptions {
     #[arg(long, value_enum)]
-    peer: Peer,
+    peer: Hypervisor,
     #[arg(long)]
     vcpus: u32,
 }
 
 /// A running program. It ends when dropped.
-struct RunningPeer {
+struct HypervisorProcess {
     child: Child,
     started: Instant,
 }
 
-impl RunningPeer {
-    fn start(peer: Peer, launch: &LaunchSpec<'_>) -> Result<RunningPeer> {
+impl HypervisorProcess {
+    fn start(peer: Hypervisor, launch: &LaunchSpec<'_>) -> Result<HypervisorProcess> {
         std::fs::create_dir_all(launch.directory).context("make the program's directory")?;
         let mut command: Command = peer.command(launch)?;
         let output = File::create(launch.directory.join("output")).context("create the output file")?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let started = Instant::now();
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
-        Ok(RunningPeer { child, started })
+        Ok(HypervisorProcess { child, started })
     }
 }
 
-impl Drop for RunningPeer {
+impl Drop for HypervisorProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -62,74 +62,75 @@ impl Drop for RunningPeer {
 }
 
 /// Takes a turn; its figures as JSON.
-pub(crate) fn take(options: &TurnOptions) -> Result<String> {
+pub(crate) fn run_benchmark(options: &TurnOptions) -> Result<String> {
     let directory = Path::new(DIRECTORY);
-    let result = measure_turn(options, directory);
+    let result = measure_hypervisor(options, directory);
     let output = |name: &str| std::fs::read_to_string(directory.join(name).join("output")).unwrap_or_default();
-    let figures = result.with_context(|| format!("{:?}: {}{}", options.peer, output("first"), output("second")))?;
-    Ok(serde_json::to_string(&figures)?)
+    let measurements =
+        result.with_context(|| format!("{:?}: {}{}", options.peer, output("first"), output("second")))?;
+    Ok(serde_json::to_string(&measurements)?)
 }
 
-fn memory_of(pid: u32) -> Result<MemoryOverhead> {
+fn memory_overhead(pid: u32) -> Result<MemoryOverhead> {
     let path = format!("/proc/{pid}/smaps");
     let smaps = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
     overhead_beyond_ram(&smaps, RAM_MIB)
 }
 
-fn measure_turn(options: &TurnOptions, directory: &Path) -> Result<Figures> {
+fn measure_hypervisor(options: &TurnOptions, directory: &Path) -> Result<Measurements> {
     let TurnOptions { peer, vcpus } = *options;
     let (source_dir, target_dir) = (directory.join("first"), directory.join("second"));
     std::fs::create_dir_all(directory).context("make the turn's directory")?;
-    let disk = Disk::make(directory)?;
-    let mut figures = Figures::new();
+    let disk = Disk::create(directory)?;
+    let mut measurements = Measurements::new();
 
-    let tap = Tap::plug()?;
+    let tap = Tap::create()?;
     let launch_spec = |directory, tap: &Tap, incoming| {
-        anyhow::Ok(LaunchSpec { vcpus, directory, disk: &disk.device, tap: tap.hand_over()?, incoming })
+        anyhow::Ok(LaunchSpec { vcpus, directory, disk: &disk.device, tap: tap.inheritable_fd()?, incoming })
     };
-    let mut source = RunningPeer::start(peer, &launch_spec(&source_dir, &tap, false)?)?;
+    let mut source = HypervisorProcess::start(peer, &launch_spec(&source_dir, &tap, false)?)?;
     drop(tap);
-    let mut log = Log::of(&source_dir);
-    let (booted_at, _) = log.until("quorate-guest up", &mut source.child)?;
-    figures.insert(Measure::InitS, (booted_at - source.started).as_secs_f64());
+    let mut log = ConsoleLog::in_directory(&source_dir);
+    let (booted_at, _) = log.wait_for_text("quorate-guest up", &mut source.child)?;
+    measurements.insert(Measure::InitS, (booted_at - source.started).as_secs_f64());
 
-    if peer == Peer::Vmm {
+    if peer == Hypervisor::Vmm {
         // Like hostd's periodic request, this makes the VMM release its boot-only memory.
-        Wire::connect(&peer::control(&source_dir))?.request(json!({"method": "metrics"}))?;
+        ControlConnection::connect(&peer::control_socket(&source_dir))?.request(json!({"method": "metrics"}))?;
     }
-    log.until(IDLE_MARKER, &mut source.child)?;
-    let overhead = memory_of(source.child.id())?;
-    figures.insert(Measure::PssMib, overhead.pss_mib());
-    figures.insert(Measure::PrivateMib, overhead.private_kib as f64 / 1024.0);
+    log.wait_for_text(IDLE_MARKER, &mut source.child)?;
+    let overhead = memory_overhead(source.child.id())?;
+    measurements.insert(Measure::PssMib, overhead.pss_mib());
+    measurements.insert(Measure::PrivateMib, overhead.private_kib as f64 / 1024.0);
 
-    let mut keyboard = Keyboard::of(peer, &source_dir)?;
+    let mut keyboard = ConsoleInput::connect(peer, &source_dir)?;
     let unpack =
-        format!("dd if=/dev/vda bs=1M skip={PROGRAM_AT_MIB} count={} iflag=direct | tar -x -C /", disk.program_mib);
+        format!("dd if=/dev/vda bs=1M skip={PROGRAM_OFFSET_MIB} count={} iflag=direct | tar -x -C /", disk.program_mib);
     keyboard.type_line(&unpack)?;
-    finished(&mut log, &mut source.child)?;
+    wait_for_command_end(&mut log, &mut source.child)?;
     keyboard.type_line(&format!("/usr/bin/lab in-guest blocks --device /dev/vda --seconds {MEASURE_SECONDS}"))?;
-    figures.extend(guest::parse_figures(&finished(&mut log, &mut source.child)?)?);
+    measurements.extend(guest::parse_measurements(&wait_for_command_end(&mut log, &mut source.child)?)?);
 
-    let receiver = receive()?;
+    let receiver = spawn_receiver()?;
     keyboard.type_line(&format!("/usr/bin/lab in-guest send --to {RECEIVER_ADDRESS} --seconds {MEASURE_SECONDS}"))?;
-    let output = finished(&mut log, &mut source.child)?;
+    let output = wait_for_command_end(&mut log, &mut source.child)?;
     ensure!(output.contains("sent"), "the guest sent nothing: {output}");
     let rate = receiver.join().map_err(|_| anyhow!("the receiver thread panicked"))??;
-    figures.insert(Measure::NetworkMibS, rate);
+    measurements.insert(Measure::NetworkMibS, rate);
 
-    let tap = Tap::plug()?;
-    let mut target = RunningPeer::start(peer, &launch_spec(&target_dir, &tap, true)?)?;
+    let tap = Tap::create()?;
+    let mut target = HypervisorProcess::start(peer, &launch_spec(&target_dir, &tap, true)?)?;
     drop(tap);
     let migration = migrate_guest(peer, &source_dir, &target_dir)?;
-    figures.insert(Measure::MigrationS, migration.total.as_secs_f64());
-    figures.insert(Measure::DowntimeMs, migration.downtime.as_secs_f64() * 1000.0);
+    measurements.insert(Measure::MigrationS, migration.total.as_secs_f64());
+    measurements.insert(Measure::DowntimeMs, migration.downtime.as_secs_f64() * 1000.0);
     // Counter output on the target confirms the migration.
-    Log::of(&target_dir).until("counter boot=", &mut target.child)?;
-    Ok(figures)
+    ConsoleLog::in_directory(&target_dir).wait_for_text("counter boot=", &mut target.child)?;
+    Ok(measurements)
 }
 
 /// Accepts one connection and returns its throughput in MiB/s.
-fn receive() -> Result<JoinHandle<Result<f64>>> {
+fn spawn_receiver() -> Result<JoinHandle<Result<f64>>> {
     let listener = TcpListener::bind(RECEIVER_ADDRESS).with_context(|| format!("listen on {RECEIVER_ADDRESS}"))?;
     Ok(std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().context("accept the guest's connection")?;

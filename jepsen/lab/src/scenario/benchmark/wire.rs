@@ -17,19 +17,19 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_ID: u64 = 7;
 
-pub(crate) struct Wire {
+pub(crate) struct ControlConnection {
     writer: UnixStream,
-    lines: Receiver<(Instant, Value)>,
+    messages: Receiver<(Instant, Value)>,
     /// Messages received while waiting for another.
-    kept: VecDeque<(Instant, Value)>,
+    unmatched_messages: VecDeque<(Instant, Value)>,
 }
 
-impl Wire {
+impl ControlConnection {
     /// Connects, once the program listens.
     pub(crate) fn connect(socket: &Path) -> Result<Self> {
         let writer = connect(socket)?;
         let mut reader = BufReader::new(writer.try_clone().context("duplicate a connection")?);
-        let (sender, lines) = mpsc::channel();
+        let (sender, messages) = mpsc::channel();
         std::thread::spawn(move || {
             let mut line = Vec::new();
             while (&mut reader).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
@@ -41,7 +41,7 @@ impl Wire {
                 line.clear();
             }
         });
-        Ok(Self { writer, lines, kept: VecDeque::new() })
+        Ok(Self { writer, messages, unmatched_messages: VecDeque::new() })
     }
 
     /// Sends a request and returns its result. Requests are sequential, so one ID suffices.
@@ -49,7 +49,7 @@ impl Wire {
         request["id"] = REQUEST_ID.into();
         self.writer.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
         let (_, mut response) =
-            self.wait(&format!("the answer to {request}"), |message| message["id"] == REQUEST_ID)?;
+            self.wait_for_message(&format!("the answer to {request}"), |message| message["id"] == REQUEST_ID)?;
         match response.get("error") {
             Some(error) => bail!("{request} was refused: {error}"),
             None => Ok(match response["result"].take() {
@@ -61,24 +61,28 @@ impl Wire {
     }
 
     /// Returns the next matching message, buffered or new, and its arrival time.
-    pub(crate) fn wait(&mut self, what: &str, is_match: impl Fn(&Value) -> bool) -> Result<(Instant, Value)> {
-        if let Some(index) = self.kept.iter().position(|(_, message)| is_match(message)) {
-            return self.kept.remove(index).context("a message that is there");
+    pub(crate) fn wait_for_message(
+        &mut self,
+        what: &str,
+        is_match: impl Fn(&Value) -> bool,
+    ) -> Result<(Instant, Value)> {
+        if let Some(index) = self.unmatched_messages.iter().position(|(_, message)| is_match(message)) {
+            return self.unmatched_messages.remove(index).context("a message that is there");
         }
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let message =
-                self.lines.recv_timeout(remaining).with_context(|| format!("timed out waiting for {what}"))?;
+                self.messages.recv_timeout(remaining).with_context(|| format!("timed out waiting for {what}"))?;
             if is_match(&message.1) {
                 return Ok(message);
             }
-            self.kept.push_back(message);
+            self.unmatched_messages.push_back(message);
         }
     }
 }
 
-impl Drop for Wire {
+impl Drop for ControlConnection {
     /// Ends the reader thread too. QEMU's monitor accepts the next client only after this one has disconnected.
     fn drop(&mut self) {
         let _ = self.writer.shutdown(std::net::Shutdown::Both);
@@ -92,7 +96,7 @@ pub(crate) fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
     request["id"] = REQUEST_ID.into();
     stream.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
     loop {
-        let response: Value = serde_json::from_slice(&line(&mut stream)?).context("the response is not JSON")?;
+        let response: Value = serde_json::from_slice(&read_line(&mut stream)?).context("the response is not JSON")?;
         if response["id"] == REQUEST_ID {
             return match response.get("error") {
                 Some(error) => bail!("{request} was refused: {error}"),
@@ -103,7 +107,7 @@ pub(crate) fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
 }
 
 /// Reads byte by byte, so as not to consume the stream after the line.
-fn line(stream: &mut UnixStream) -> Result<Vec<u8>> {
+fn read_line(stream: &mut UnixStream) -> Result<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
     for _ in 0..MAX_LINE_BYTES {
         stream.read_exact(&mut byte).context("the connection closed in the middle of a response")?;
@@ -143,7 +147,7 @@ mod tests {
         let listener = UnixListener::bind(&socket).expect("a socket");
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a client");
-            line(&mut stream).expect("a request");
+            read_line(&mut stream).expect("a request");
             stream.write_all(script.as_bytes()).expect("write the script");
         });
         (directory, socket)
@@ -153,13 +157,13 @@ mod tests {
     fn events_before_an_answer_are_kept_with_their_time() {
         let (_directory, socket) =
             program("{\"event\":\"STOP\"}\n{\"id\":7,\"return\":{\"status\":\"active\"}}\n{\"event\":\"RESUME\"}\n");
-        let mut wire = Wire::connect(&socket).expect("a connection");
+        let mut wire = ControlConnection::connect(&socket).expect("a connection");
         let response = wire.request(json!({"execute": "query-migrate"})).expect("an answer");
         assert_eq!(response["status"], "active");
-        let (resumed, _) = wire.wait("RESUME", |message| message["event"] == "RESUME").expect("an event");
-        let (stopped, _) = wire.wait("STOP", |message| message["event"] == "STOP").expect("an event");
+        let (resumed, _) = wire.wait_for_message("RESUME", |message| message["event"] == "RESUME").expect("an event");
+        let (stopped, _) = wire.wait_for_message("STOP", |message| message["event"] == "STOP").expect("an event");
         assert!(stopped <= resumed);
-        wire.wait("more", |_| true).expect_err("the program has gone");
+        wire.wait_for_message("more", |_| true).expect_err("the program has gone");
     }
 
     #[test]

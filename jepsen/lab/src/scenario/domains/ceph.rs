@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{CLIENT_HOST, SERVER, script};
+use super::{CLIENT_HOST, SERVER, run_script};
 use crate::control::PowerAction;
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::HostId;
 use crate::{image, net};
 
@@ -28,7 +28,7 @@ struct CephCluster {
 
 impl CephCluster {
     fn command(&self) -> Command {
-        let mut command = net::inside(&self.netns, CLUSTER_SCRIPT);
+        let mut command = net::command_in_netns(&self.netns, CLUSTER_SCRIPT);
         command.arg(&self.files).arg(&self.directory).arg(ADDRESS);
         command
     }
@@ -37,9 +37,9 @@ impl CephCluster {
         image::run(self.command().args(arguments))
     }
 
-    async fn start(stage: &Stage) -> Result<CephCluster> {
+    async fn start(stage: &ScenarioContext) -> Result<CephCluster> {
         let files = image::ceph_files(&stage.dir, &mut |text| stage.log_step(text))?;
-        let (netns, directory) = (format!("quorate-lab-{}", stage.dir.tag()), stage.dir.root().join("ceph"));
+        let (netns, directory) = (format!("quorate-lab-{}", stage.dir.path_hash()), stage.dir.root().join("ceph"));
         if directory.exists() {
             std::fs::remove_dir_all(&directory).context("remove the Ceph cluster of an earlier run")?;
         }
@@ -62,28 +62,28 @@ impl Drop for CephCluster {
     }
 }
 
-pub(crate) async fn run(stage: &Stage, migrations: u32) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, migrations: u32) -> Result<()> {
     let cluster = CephCluster::start(stage).await?;
     for host in stage.hosts() {
         stage.push(host, &cluster.directory.join("key"), "/root/domains/ceph-key").await?;
-        script(stage, host, "ceph load-modules").await?;
+        run_script(stage, host, "ceph load-modules").await?;
     }
     for domain in ["rbd", "cephfs"] {
         run_on(stage, &cluster, domain, migrations).await?;
     }
-    script(stage, SERVER, "ceph serve-gluster").await?;
+    run_script(stage, SERVER, "ceph serve-gluster").await?;
     for host in stage.hosts() {
-        script(stage, host, "ceph mount-gluster").await?;
+        run_script(stage, host, "ceph mount-gluster").await?;
     }
     for step in ["create gluster", "start gluster", "snapshots gluster", "migrate gluster 2", "delete gluster"] {
-        script(stage, CLIENT_HOST, &format!("ceph {step}")).await?;
+        run_script(stage, CLIENT_HOST, &format!("ceph {step}")).await?;
     }
     Ok(())
 }
 
-async fn run_on(stage: &Stage, cluster: &CephCluster, domain: &str, migrations: u32) -> Result<()> {
+async fn run_on(stage: &ScenarioContext, cluster: &CephCluster, domain: &str, migrations: u32) -> Result<()> {
     let step = async |host: HostId, step: &str, argument: &str| {
-        script(stage, host, &format!("ceph {step} {domain} {argument}")).await
+        run_script(stage, host, &format!("ceph {step} {domain} {argument}")).await
     };
     for name in ["create", "register", "start", "snapshots"] {
         step(CLIENT_HOST, name, "").await?;
@@ -110,7 +110,7 @@ async fn run_on(stage: &Stage, cluster: &CephCluster, domain: &str, migrations: 
     let blocklist = cluster.run(&["ceph", "osd", "blocklist", "ls"])?;
     let is_listed = blocklist.lines().any(|line| line.split(' ').next() == Some(client.trim()));
     ensure!(is_listed, "the client {client} of {victim} is not in Ceph's blocklist: {blocklist}");
-    let vm_view = stage.query(SERVER, &["vm", "show", domain]).await?;
+    let vm_view = stage.quorate_json(SERVER, &["vm", "show", domain]).await?;
     let successor = stage.hosts().find(|host| vm_view["item"]["host_name"] == host.to_string().as_str());
     let successor = successor.context("the guest has no host")?;
     step(successor, "verify", "").await?;

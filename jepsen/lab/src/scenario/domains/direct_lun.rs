@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 
-use super::{CLIENT_HOST, SERVER, script};
-use crate::scenario::stage::Stage;
+use super::{CLIENT_HOST, SERVER, run_script};
+use crate::scenario::stage::ScenarioContext;
 use crate::state::HostId;
 
 const MIGRATION_TARGET: HostId = HostId(3);
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
     let steps = [
         (SERVER, "serve"),
         (CLIENT_HOST, "start-multipathd"),
@@ -26,7 +26,7 @@ pub(crate) async fn run(stage: &Stage) -> Result<()> {
         (SERVER, "delete"),
     ];
     for (host, step) in steps {
-        script(stage, host, &format!("direct-lun {step}")).await?;
+        run_script(stage, host, &format!("direct-lun {step}")).await?;
     }
     Ok(())
 }

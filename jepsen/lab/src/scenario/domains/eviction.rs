@@ -3,13 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{CLIENT_HOST, SERVER, script};
+use super::{CLIENT_HOST, SERVER, run_script};
 use crate::control::PowerAction;
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::HostId;
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
-    let step = async |host: HostId, step: &str| script(stage, host, &format!("eviction {step}")).await;
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
+    let step = async |host: HostId, step: &str| run_script(stage, host, &format!("eviction {step}")).await;
     step(SERVER, "serve").await?;
     for host in stage.hosts() {
         step(host, "start-multipathd").await?;
@@ -27,7 +27,7 @@ pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let stalled_ms = stage.sh(victim, "systemctl kill --signal=STOP hostd; date +%s%3N").await?;
     stage.power(victim, PowerAction::Pause).await?;
     step(SERVER, &format!("wait-for-failover {victim} {}", stalled_ms.trim())).await?;
-    let vm_view = stage.query(SERVER, &["vm", "show", "fenced"]).await?;
+    let vm_view = stage.quorate_json(SERVER, &["vm", "show", "fenced"]).await?;
     let successor = stage.hosts().find(|host| vm_view["item"]["host_name"] == host.to_string().as_str());
     step(successor.context("the guest has no host")?, "verify").await?;
     step(SERVER, "stop").await?;

@@ -5,16 +5,16 @@ use std::process::Command;
 use anyhow::Result;
 use futures::future::try_join_all;
 
-use super::{CLIENT_HOST, SCRIPTS, SERVER, script};
+use super::{CLIENT_HOST, SCRIPTS, SERVER, run_script};
 use crate::image;
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::HostId;
 
 const SURVIVOR: HostId = CLIENT_HOST;
 const VICTIM: HostId = HostId(3);
 const GUEST_HOSTS: &[HostId] = &[SURVIVOR, VICTIM];
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
     let tools = image::guest_scsi_tools(&stage.dir, &mut |text| stage.log_step(text))?;
     let fence_agent = stage.dir.root().join("fence-scsi.gz");
     image::run(Command::new(format!("{SCRIPTS}/pack-fence-scsi")).arg(&fence_agent))?;
@@ -37,7 +37,7 @@ pub(crate) async fn run(stage: &Stage) -> Result<()> {
     ];
     for (hosts, step) in steps {
         let line = format!("guest-reservations {step}");
-        try_join_all(hosts.iter().map(|host| script(stage, *host, &line))).await?;
+        try_join_all(hosts.iter().map(|host| run_script(stage, *host, &line))).await?;
     }
     Ok(())
 }

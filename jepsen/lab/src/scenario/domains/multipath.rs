@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 
-use super::{CLIENT_HOST, SERVER, script};
-use crate::scenario::stage::Stage;
+use super::{CLIENT_HOST, SERVER, run_script};
+use crate::scenario::stage::ScenarioContext;
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
     for host in stage.hosts().filter(|host| *host != CLIENT_HOST) {
-        script(stage, host, "multipath start-multipathd").await?;
+        run_script(stage, host, "multipath start-multipathd").await?;
     }
     let steps = [
         (SERVER, "serve"),
@@ -33,7 +33,7 @@ pub(crate) async fn run(stage: &Stage) -> Result<()> {
         (SERVER, "find-new-lun"),
     ];
     for (host, step) in steps {
-        script(stage, host, &format!("multipath {step}")).await?;
+        run_script(stage, host, &format!("multipath {step}")).await?;
     }
     Ok(())
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
-use super::{SERVER, prepare, script};
+use super::{SERVER, prepare, run_script};
 use crate::control::LinkChange;
 use crate::scenario::guest::Guest;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const OUTAGE: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub(crate) enum Part {
 }
 
 /// Runs all parts if `parts` is empty.
-pub(crate) async fn run(stage: &Stage, parts: &[Part]) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, parts: &[Part]) -> Result<()> {
     prepare(stage, "trust_clock = true").await?;
     for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
         match part {
@@ -41,20 +41,20 @@ pub(crate) async fn run(stage: &Stage, parts: &[Part]) -> Result<()> {
     Ok(())
 }
 
-async fn run_nfs(stage: &Stage) -> Result<()> {
-    script(stage, HostId(2), "outage add").await?;
+async fn run_nfs(stage: &ScenarioContext) -> Result<()> {
+    run_script(stage, HostId(2), "outage add").await?;
     for (name, domain, options, host) in GUESTS {
-        script(stage, host, &format!("outage start {name} {domain} {options}")).await?;
+        run_script(stage, host, &format!("outage start {name} {domain} {options}")).await?;
     }
     verify_guests(stage).await?;
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     let mut failures = 0;
     for mode in ["arm", "disarm"] {
         stage.quorate(SERVER, &["fencing", mode]).await?;
         stage.quorate(SERVER, &["vm", "show", "ha4"]).await?;
-        let (boots, processes) = (stage.boots().await?, vmm_processes(stage).await?);
+        let (boots, processes) = (stage.boot_ids().await?, vmm_processes(stage).await?);
         interrupt_network(stage).await?;
-        let boots_after = stage.boots().await?;
+        let boots_after = stage.boot_ids().await?;
         let resets = boots.iter().filter(|(host, boot)| boots_after.get(host) != Some(boot)).count();
         let processes_after = vmm_processes(stage).await?;
         let lost_guests =
@@ -73,20 +73,20 @@ async fn run_nfs(stage: &Stage) -> Result<()> {
     // The memory limit is for an idle VMM, and these guests never stop writing.
     for (name, .., host) in GUESTS {
         stage.quorate(host, &["vm", "pause", name]).await?;
-        Guest::defined(stage, host, name).await?.measure_vmm_overhead(stage, host).await?;
+        Guest::lookup(stage, host, name).await?.measure_vmm_overhead(stage, host).await?;
     }
     Ok(())
 }
 
-async fn interrupt_network(stage: &Stage) -> Result<()> {
+async fn interrupt_network(stage: &ScenarioContext) -> Result<()> {
     let since = stage.sh(SERVER, "date +%s").await?;
     stage.log_step(&format!("all links are down for {} s", OUTAGE.as_secs()));
     for host in stage.hosts() {
-        stage.link(host, LinkChange::Cut).await?;
+        stage.change_link(host, LinkChange::Cut).await?;
     }
     tokio::time::sleep(OUTAGE).await;
     for host in stage.hosts() {
-        stage.link(host, LinkChange::Heal).await?;
+        stage.change_link(host, LinkChange::Heal).await?;
     }
     for host in stage.hosts() {
         watchdog_log(stage, host, &since).await?;
@@ -95,10 +95,10 @@ async fn interrupt_network(stage: &Stage) -> Result<()> {
 }
 
 /// Prints and returns the log from `since`, which is the output of `date +%s`.
-async fn watchdog_log(stage: &Stage, host: HostId, since: &str) -> Result<String> {
+async fn watchdog_log(stage: &ScenarioContext, host: HostId, since: &str) -> Result<String> {
     // A host that was reset needs more than one timeout to boot.
     let is_booted = async || Ok(stage.sh(host, "systemctl is-active hostd").await.ok());
-    stage.until("the host is booted", Duration::from_secs(300), is_booted).await?;
+    stage.wait_until("the host is booted", Duration::from_secs(300), is_booted).await?;
     let command = format!("journalctl -q -o short-monotonic -u quorate-watchdog --since @{}", since.trim());
     let log = stage.sh(host, &command).await?;
     log.lines().for_each(|line| println!("  {line}"));
@@ -106,7 +106,7 @@ async fn watchdog_log(stage: &Stage, host: HostId, since: &str) -> Result<String
 }
 
 /// The pid and start time of each guest's vmm.
-async fn vmm_processes(stage: &Stage) -> Result<BTreeMap<String, String>> {
+async fn vmm_processes(stage: &ScenarioContext) -> Result<BTreeMap<String, String>> {
     let mut processes = BTreeMap::new();
     for host in stage.hosts() {
         let list = stage.sh(host, "for pid in $(pidof vmm); do cut -d' ' -f1,22 /proc/$pid/stat; done").await?;
@@ -117,9 +117,9 @@ async fn vmm_processes(stage: &Stage) -> Result<BTreeMap<String, String>> {
     Ok(processes)
 }
 
-async fn verify_guests(stage: &Stage) -> Result<()> {
+async fn verify_guests(stage: &ScenarioContext) -> Result<()> {
     for (name, .., host) in GUESTS {
-        script(stage, host, &format!("outage verify {name}")).await?;
+        run_script(stage, host, &format!("outage verify {name}")).await?;
     }
     Ok(())
 }

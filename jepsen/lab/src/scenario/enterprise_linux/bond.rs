@@ -3,21 +3,21 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{ADMIN_HOST, VICTIM_HOST, WAIT_TIMEOUT, in_maintenance, shell, try_shell};
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 
 /// Omits the interfaces of guest networks.
 const NETWORK_STATE_SCRIPT: &str =
     "set -e; ls /sys/class/net | grep -e ^en -e ^bond0; ip -4 -brief address show to 10.77.0.0/24
     ip route show default | cut -d' ' -f1-5; find /etc/NetworkManager -type f -exec md5sum {} + | sort";
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
     in_maintenance(stage, VICTIM_HOST, change_network(stage)).await
 }
 
-async fn change_network(stage: &Stage) -> Result<()> {
+async fn change_network(stage: &ScenarioContext) -> Result<()> {
     let name = VICTIM_HOST.to_string();
     let is_not_spm = async || Ok((!stage.sh(ADMIN_HOST, "quorate storage spm").await?.contains(&name)).then_some(()));
-    stage.until(&format!("{name} is not the SPM"), WAIT_TIMEOUT, is_not_spm).await?;
+    stage.wait_until(&format!("{name} is not the SPM"), WAIT_TIMEOUT, is_not_spm).await?;
     let nics = stage.sh(VICTIM_HOST, "cd /sys/class/net && echo en*").await?;
     let (first_nic, second_nic) =
         nics.trim().split_once(' ').with_context(|| format!("{name} has only the NIC {nics}"))?;
@@ -50,11 +50,11 @@ async fn change_network(stage: &Stage) -> Result<()> {
 }
 
 /// Opens a new connection, which firewalld must admit on the current interface.
-async fn wait_until_reachable(stage: &Stage) -> Result<()> {
+async fn wait_until_reachable(stage: &ScenarioContext) -> Result<()> {
     let connect = format!("timeout 30 bash -c ': </dev/tcp/{}/{}'", VICTIM_HOST.address(), hostd_api::PORT);
     let responds = async || {
         stage.sh(ADMIN_HOST, &connect).await?;
-        stage.query(VICTIM_HOST, &["host", "list"]).await.map(Some)
+        stage.quorate_json(VICTIM_HOST, &["host", "list"]).await.map(Some)
     };
-    stage.until(&format!("{VICTIM_HOST} is reachable"), WAIT_TIMEOUT, responds).await.map(drop)
+    stage.wait_until(&format!("{VICTIM_HOST} is reachable"), WAIT_TIMEOUT, responds).await.map(drop)
 }

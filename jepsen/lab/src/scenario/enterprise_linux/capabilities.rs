@@ -4,20 +4,20 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{ADMIN_HOST, WAIT_TIMEOUT, shell};
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::EL_HOSTS;
 
 const MISSING_CAPABILITIES: [&str; 3] = ["io-uring", "landlock", "pressure"];
 const AVAILABLE_CAPABILITIES: [&str; 2] = ["wireguard", "cgroup-v2"];
 
-pub(crate) async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext) -> Result<()> {
     for host in EL_HOSTS {
         let read_capabilities = async || {
-            let host_view = stage.query(ADMIN_HOST, &["host", "show", &host.to_string()]).await?;
+            let host_view = stage.quorate_json(ADMIN_HOST, &["host", "show", &host.to_string()]).await?;
             Ok(host_view["capabilities"].as_array().filter(|list| !list.is_empty()).cloned())
         };
         let reported =
-            stage.until(&format!("{host} reports its capabilities"), WAIT_TIMEOUT, read_capabilities).await?;
+            stage.wait_until(&format!("{host} reports its capabilities"), WAIT_TIMEOUT, read_capabilities).await?;
         expect_status(&reported, &MISSING_CAPABILITIES, "missing")?;
         expect_status(&reported, &AVAILABLE_CAPABILITIES, "available")?;
     }

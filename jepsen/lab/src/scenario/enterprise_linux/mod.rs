@@ -20,8 +20,8 @@ use clap::ValueEnum;
 use self::mixed::Firmware;
 use super::guest::Guest;
 use super::network;
-use super::stage::{CommandOutput, Stage, first_line};
-use super::table::Table;
+use super::stage::{CommandOutput, ScenarioContext, first_line};
+use super::table::ResultTable;
 use crate::machine;
 use crate::state::HostId;
 
@@ -65,14 +65,14 @@ pub(crate) fn needs_debian_host(parts: &[Part]) -> bool {
 }
 
 /// Runs all parts if `parts` is empty.
-pub(crate) async fn run(stage: &Stage, parts: &[Part], has_site: bool) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, parts: &[Part], has_site: bool) -> Result<()> {
     let is_selected = |part: &Part| parts.is_empty() || parts.contains(part);
     let started = Instant::now();
     if !has_site && let Err(error) = setup::form_site(stage, is_selected(&Part::Upgrade)).await {
-        print_evidence(stage, started).await;
+        print_diagnostics(stage, started).await;
         return Err(error);
     }
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     let mut failures = Vec::new();
     for part in Part::value_variants().iter().copied().filter(is_selected) {
         let name = part.to_possible_value().context("a part has no name")?.get_name().to_owned();
@@ -85,13 +85,13 @@ pub(crate) async fn run(stage: &Stage, parts: &[Part], has_site: bool) -> Result
         if let Err(error) = result {
             println!("{error:#}");
             failures.push(format!("{name}: {}", first_line(&error)));
-            print_evidence(stage, started).await;
+            print_diagnostics(stage, started).await;
         }
         if let Some(host) = stage.hosts().find(|host| machine::emulator_crashed(&stage.dir, *host)) {
             failures.push(format!("the emulator of {host} crashed, so no further part ran"));
             break;
         }
-        if let Err(error) = stage.clear().await {
+        if let Err(error) = stage.delete_all_vms().await {
             failures.push(format!("delete the VMs of {name}: {}", first_line(&error)));
         }
     }
@@ -100,7 +100,7 @@ pub(crate) async fn run(stage: &Stage, parts: &[Part], has_site: bool) -> Result
     Ok(())
 }
 
-async fn run_part(stage: &Stage, part: Part, table: &mut Table) -> Result<()> {
+async fn run_part(stage: &ScenarioContext, part: Part, table: &mut ResultTable) -> Result<()> {
     match part {
         Part::RepeatedAdd => tutorial::repeat_host_add(stage).await,
         Part::Capabilities => capabilities::run(stage).await,
@@ -115,7 +115,7 @@ async fn run_part(stage: &Stage, part: Part, table: &mut Table) -> Result<()> {
     }
 }
 
-async fn print_evidence(stage: &Stage, since: Instant) {
+async fn print_diagnostics(stage: &ScenarioContext, since: Instant) {
     for host in stage.hosts() {
         let site = if host == ADMIN_HOST { "quorate host list; quorate vm list; quorate status" } else { "" };
         let script = format!("exec 2>&1; /srv/lab/evidence {}; {site}", since.elapsed().as_secs());
@@ -127,36 +127,36 @@ async fn print_evidence(stage: &Stage, since: Instant) {
 }
 
 /// Runs and prints a slow command line, which may fail. `stdout` has both streams.
-async fn try_shell(stage: &Stage, host: HostId, line: &str) -> Result<CommandOutput> {
+async fn try_shell(stage: &ScenarioContext, host: HostId, line: &str) -> Result<CommandOutput> {
     stage.log_step(&format!("{host}# {line}"));
     // The agent sets no HOME, and returns the output only after the exit, so the host enforces the timeout.
     let script = format!("export HOME=/root; exec timeout -v {COMMAND_TIMEOUT_S} sh -ec \"$0\" 2>&1");
-    let output = stage.run_within(host, &["/bin/sh", "-c", &script, line], COMMAND_TIMEOUT_S + 60).await?;
+    let output = stage.run_with_timeout(host, &["/bin/sh", "-c", &script, line], COMMAND_TIMEOUT_S + 60).await?;
     output.stdout.lines().for_each(|line| println!("  {host} | {line}"));
     Ok(output)
 }
 
-async fn shell(stage: &Stage, host: HostId, line: &str) -> Result<String> {
+async fn shell(stage: &ScenarioContext, host: HostId, line: &str) -> Result<String> {
     let output = try_shell(stage, host, line).await?;
     ensure!(output.code == 0, "`{line}` on {host} exited with {}", output.code);
     Ok(output.stdout)
 }
 
 /// Waits for the guest's agent.
-async fn boot_id(stage: &Stage, guest: &Guest) -> Result<String> {
+async fn boot_id(stage: &ScenarioContext, guest: &Guest) -> Result<String> {
     let read = async || guest.sh(stage, ADMIN_HOST, "cat /proc/sys/kernel/random/boot_id").await.map(Some);
-    stage.until(&format!("the agent of {} responds", guest.name), WAIT_TIMEOUT, read).await
+    stage.wait_until(&format!("the agent of {} responds", guest.name), WAIT_TIMEOUT, read).await
 }
 
 /// Returns the guest's boot ID.
-async fn boot(stage: &Stage, guest: &Guest, host: HostId) -> Result<String> {
+async fn boot(stage: &ScenarioContext, guest: &Guest, host: HostId) -> Result<String> {
     let start = ["vm", "start", &guest.name, "--host", &host.to_string(), "--wait", "--timeout=3m"];
     stage.quorate(ADMIN_HOST, &start).await?;
     boot_id(stage, guest).await
 }
 
 /// Activates the host again even after a failure, for the parts that follow.
-async fn in_maintenance(stage: &Stage, host: HostId, work: impl Future<Output = Result<()>>) -> Result<()> {
+async fn in_maintenance(stage: &ScenarioContext, host: HostId, work: impl Future<Output = Result<()>>) -> Result<()> {
     let result = async {
         shell(stage, ADMIN_HOST, &format!("quorate host maintenance {host} --wait --timeout 10m")).await?;
         work.await
@@ -167,14 +167,14 @@ async fn in_maintenance(stage: &Stage, host: HostId, work: impl Future<Output = 
     wait_until_up(stage, host).await
 }
 
-async fn wait_until_up(stage: &Stage, host: HostId) -> Result<()> {
+async fn wait_until_up(stage: &ScenarioContext, host: HostId) -> Result<()> {
     let is_up = async || Ok(host_status(stage, host).await?.filter(|status| status == "Up"));
-    stage.until(&format!("{host} is up"), WAIT_TIMEOUT, is_up).await.map(drop)
+    stage.wait_until(&format!("{host} is up"), WAIT_TIMEOUT, is_up).await.map(drop)
 }
 
 /// `None` if the host is not a member.
-async fn host_status(stage: &Stage, host: HostId) -> Result<Option<String>> {
-    let (host_list, name) = (stage.query(ADMIN_HOST, &["host", "list"]).await?, host.to_string());
+async fn host_status(stage: &ScenarioContext, host: HostId) -> Result<Option<String>> {
+    let (host_list, name) = (stage.quorate_json(ADMIN_HOST, &["host", "list"]).await?, host.to_string());
     let hosts = host_list["items"].as_array().context("`host list` lists nothing")?;
     Ok(hosts.iter().find(|host| host["name"] == name).and_then(|host| host["status"].as_str()).map(str::to_owned))
 }

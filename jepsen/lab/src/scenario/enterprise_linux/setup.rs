@@ -12,7 +12,7 @@ use crate::image::{self, Images};
 use crate::lifecycle;
 use crate::scenario::domains::SLOW_TIMERS;
 use crate::scenario::install::{PACKAGER, TRANSFER_DISK};
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::EL_HOSTS;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/enterprise-linux");
@@ -21,7 +21,7 @@ const SETTINGS: &str = r#"trust_clock = true
 allowed_paths = ["/usr/share/quorate/images", "/dev/vdc", "/dev/vdg", "/dev/vdh"]
 "#;
 
-pub(crate) async fn form_site(stage: &Stage, has_upgrade: bool) -> Result<()> {
+pub(crate) async fn form_site(stage: &ScenarioContext, has_upgrade: bool) -> Result<()> {
     stage.log_step("build the packages and their repositories");
     write_disk(stage, has_upgrade)?;
     // A host's agent responds before the boot has finished.
@@ -42,7 +42,7 @@ pub(crate) async fn form_site(stage: &Stage, has_upgrade: bool) -> Result<()> {
     Ok(())
 }
 
-fn write_disk(stage: &Stage, has_upgrade: bool) -> Result<()> {
+fn write_disk(stage: &ScenarioContext, has_upgrade: bool) -> Result<()> {
     let work = tempfile::tempdir_in(stage.dir.root()).context("create a directory for the hosts' files")?;
     let files = work.path();
     let now_s = jiff::Timestamp::now().as_second();
@@ -65,6 +65,6 @@ fn write_disk(stage: &Stage, has_upgrade: bool) -> Result<()> {
 fn build_repository(directory: &Path, time_s: i64) -> Result<()> {
     let mut package = Command::new(PACKAGER);
     package.env("STRIP_OPTION", "--strip-all").env("SOURCE_DATE_EPOCH", time_s.to_string());
-    image::run(package.args(["--format", "all"]).arg(lifecycle::programs_directory()?).arg(directory))?;
+    image::run(package.args(["--format", "all"]).arg(lifecycle::binaries_directory()?).arg(directory))?;
     image::run(Command::new(Path::new(PACKAGER).with_file_name("repository")).arg(directory)).map(drop)
 }

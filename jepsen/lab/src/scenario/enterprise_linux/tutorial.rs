@@ -5,7 +5,7 @@ use futures::future::try_join_all;
 
 use super::{ADMIN_HOST, WAIT_TIMEOUT, boot_id, shell};
 use crate::scenario::guest::Guest;
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::EL_HOSTS;
 
 const TUTORIAL: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/getting-started.md"));
@@ -41,7 +41,7 @@ fn commands() -> Result<[String; 5]> {
     commands.try_into().map_err(|commands| anyhow!("the tutorial must have five commands, but has {commands:?}"))
 }
 
-pub(crate) async fn add_hosts(stage: &Stage) -> Result<()> {
+pub(crate) async fn add_hosts(stage: &ScenarioContext) -> Result<()> {
     let [install, init, add, ..] = commands()?;
     for command in [install, init, add] {
         shell(stage, ADMIN_HOST, &command).await?;
@@ -49,11 +49,11 @@ pub(crate) async fn add_hosts(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn repeat_host_add(stage: &Stage) -> Result<()> {
+pub(crate) async fn repeat_host_add(stage: &ScenarioContext) -> Result<()> {
     let [_, _, add, ..] = commands()?;
     let read_state = async || {
         let hosts = try_join_all(EL_HOSTS.map(|host| stage.sh(host, HOST_STATE_SCRIPT))).await?;
-        let tokens = stage.query(ADMIN_HOST, &["token", "list"]).await?;
+        let tokens = stage.quorate_json(ADMIN_HOST, &["token", "list"]).await?;
         anyhow::Ok(format!("{}{}", hosts.concat(), tokens["items"]))
     };
     let before = read_state().await?;
@@ -65,15 +65,15 @@ pub(crate) async fn repeat_host_add(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn start_first_guest(stage: &Stage) -> Result<()> {
+pub(crate) async fn start_first_guest(stage: &ScenarioContext) -> Result<()> {
     let [.., create_domain, create_vm] = commands()?;
     shell(stage, ADMIN_HOST, &create_domain).await?;
     shell(stage, ADMIN_HOST, &create_vm).await?;
-    boot_id(stage, &Guest::defined(stage, ADMIN_HOST, VM).await?).await?;
+    boot_id(stage, &Guest::lookup(stage, ADMIN_HOST, VM).await?).await?;
     let ssh =
         format!("HOME=/root quorate vm ssh {VM} -- -n -o StrictHostKeyChecking=accept-new -o BatchMode=yes hostname");
     let log_in = async || stage.sh(ADMIN_HOST, &ssh).await.map(Some);
-    let hostname = stage.until("`vm ssh` logs in", WAIT_TIMEOUT, log_in).await?;
+    let hostname = stage.wait_until("`vm ssh` logs in", WAIT_TIMEOUT, log_in).await?;
     ensure!(hostname.trim() == VM, "the guest's hostname is {hostname:?}, expected {VM}");
     Ok(())
 }

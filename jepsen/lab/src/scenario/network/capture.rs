@@ -8,7 +8,7 @@ use rustix::net::RecvFlags;
 
 use super::{MTU, WIREGUARD_PORT, lab_netns};
 use crate::net;
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::state::HostId;
 
 const ETHERTYPE_OFFSET: usize = 12;
@@ -46,14 +46,14 @@ impl FrameCounts {
 
 pub(crate) struct Capture {
     /// Dropping the sender stops the reader.
-    running: Sender<()>,
+    stop_on_drop: Sender<()>,
     reader: JoinHandle<FrameCounts>,
 }
 
 impl Capture {
-    pub(crate) fn start(stage: &Stage, host: HostId) -> Result<Capture> {
-        let socket = net::open_inside(&lab_netns(stage), || net::packet_socket(&host.tap()))?;
-        let (running, stop_signal) = mpsc::channel();
+    pub(crate) fn start(stage: &ScenarioContext, host: HostId) -> Result<Capture> {
+        let socket = net::open_in_netns(&lab_netns(stage), || net::packet_socket(&host.tap()))?;
+        let (stop_on_drop, stop_signal) = mpsc::channel();
         let reader = std::thread::spawn(move || {
             let (mut counts, mut buffer) = (FrameCounts::default(), vec![0; 1 << 16]);
             loop {
@@ -67,11 +67,11 @@ impl Capture {
                 }
             }
         });
-        Ok(Capture { running, reader })
+        Ok(Capture { stop_on_drop, reader })
     }
 
     pub(crate) fn stop(self) -> Result<FrameCounts> {
-        drop(self.running);
+        drop(self.stop_on_drop);
         self.reader.join().ok().context("the capture thread panicked")
     }
 }

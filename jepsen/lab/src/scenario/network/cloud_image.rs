@@ -16,10 +16,10 @@ use super::server::{LAB_ADDRESS, Server};
 use super::{CLIENT_HOST, MTU, TIMEOUT, listed_address};
 use crate::image;
 use crate::scenario::guest::Guest;
-use crate::scenario::install::{self, Extra};
-use crate::scenario::migrate::seq_of;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::{Table, spread};
+use crate::scenario::install::{self, ExtraChecks};
+use crate::scenario::migrate::parse_command_seq;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::{ResultTable, format_median_and_max};
 use crate::state::HostId;
 
 const BUILD_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cloud-image");
@@ -37,13 +37,13 @@ const LONG_TIMEOUT_S: u64 = 2400;
 const LOGIN_INTERVAL: Duration = Duration::from_secs(20);
 const SSH_OUTPUT: &str = "/root/download.out";
 
-pub(crate) async fn run(stage: &Stage, image: Option<&Path>, runs: u32) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &ScenarioContext, image: Option<&Path>, runs: u32) -> Result<()> {
+    let mut table = ResultTable::default();
     let image = image.map_or_else(|| build_image(stage), |path| Ok(path.to_owned()))?;
     let bytes = image.metadata().with_context(|| format!("read the image {}", image.display()))?.len();
     ensure!(bytes <= IMAGE_BYTES_MAX, "the image {} is larger than 1 GiB; compress it with qemu-img", image.display());
     stage.fill_shared_disk(TRANSFER_DISK, &image)?;
-    install::first_cluster_until(stage, Extra::SharedStorage, "/boot/").await?;
+    install::install_cluster_until(stage, ExtraChecks::SharedStorage, "/boot/").await?;
 
     let guest = create(stage, bytes).await?;
     check_guest(stage, &mut table).await?;
@@ -52,7 +52,7 @@ pub(crate) async fn run(stage: &Stage, image: Option<&Path>, runs: u32) -> Resul
     Ok(())
 }
 
-fn build_image(stage: &Stage) -> Result<PathBuf> {
+fn build_image(stage: &ScenarioContext) -> Result<PathBuf> {
     let script = std::fs::read(BUILD_SCRIPT).with_context(|| format!("read {BUILD_SCRIPT}"))?;
     let path = stage.dir.cache().join(format!("cloud-image-{}.qcow2", &blake3::hash(&script).to_hex()[..16]));
     if !path.exists() {
@@ -65,10 +65,10 @@ fn build_image(stage: &Stage) -> Result<PathBuf> {
 }
 
 /// Types a line on the client host, and returns its output.
-async fn run_on_client(stage: &Stage, line: &str) -> Result<String> {
+async fn run_on_client(stage: &ScenarioContext, line: &str) -> Result<String> {
     println!("{CLIENT_HOST}# {line}");
     let script = format!("export HOME=/root; {line}");
-    let output = stage.run_within(CLIENT_HOST, &["/bin/sh", "-c", &script], LONG_TIMEOUT_S).await?;
+    let output = stage.run_with_timeout(CLIENT_HOST, &["/bin/sh", "-c", &script], LONG_TIMEOUT_S).await?;
     output.stdout.lines().chain(output.stderr.lines()).for_each(|line| println!("  {line}"));
     ensure!(output.code == 0, "`{line}` exited with {}: {}", output.code, output.stderr.trim());
     Ok(output.stdout)
@@ -79,7 +79,7 @@ fn ssh(script: &str) -> String {
     format!("quorate vm ssh {VM} -- -n -o StrictHostKeyChecking=accept-new -o BatchMode=yes '{script}'")
 }
 
-async fn create(stage: &Stage, image_bytes: u64) -> Result<Guest> {
+async fn create(stage: &ScenarioContext, image_bytes: u64) -> Result<Guest> {
     stage.log_step("create the VM on NFS, and log in");
     run_on_client(stage, &format!("head -c {image_bytes} /dev/disk/by-id/virtio-{TRANSFER_DISK} >{IMAGE}")).await?;
     run_on_client(stage, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519").await?;
@@ -91,11 +91,11 @@ async fn create(stage: &Stage, image_bytes: u64) -> Result<Guest> {
         tokio::time::sleep(LOGIN_INTERVAL).await;
         run_on_client(stage, &ssh("true")).await.map(Some)
     };
-    stage.until("the guest accepts the key", Duration::from_secs(LONG_TIMEOUT_S), log_in).await?;
-    Guest::defined(stage, CLIENT_HOST, VM).await
+    stage.wait_until("the guest accepts the key", Duration::from_secs(LONG_TIMEOUT_S), log_in).await?;
+    Guest::lookup(stage, CLIENT_HOST, VM).await
 }
 
-async fn check_guest(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn check_guest(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     stage.log_step("the guest has its address and its name, and reaches neither a host nor the NFS server");
     let ip = listed_address(stage, VM).await?;
     let ports = stage.hosts().map(|host| (host, PORT)).chain([(NFS_SERVER, NFS_PORT)]);
@@ -120,7 +120,12 @@ async fn check_guest(stage: &Stage, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-async fn download_across_migrations(stage: &Stage, guest: &Guest, runs: u32, table: &mut Table) -> Result<()> {
+async fn download_across_migrations(
+    stage: &ScenarioContext,
+    guest: &Guest,
+    runs: u32,
+    table: &mut ResultTable,
+) -> Result<()> {
     // Emulated hosts copy about 1 MiB/s. The balloon reports the freed pages, which are then not copied.
     stage.log_step("free the guest's caches, and allow slow migrations");
     let drop_caches = "sync; echo 3 >/proc/sys/vm/drop_caches; echo 1 >/proc/sys/vm/compact_memory";
@@ -134,12 +139,12 @@ async fn download_across_migrations(stage: &Stage, guest: &Guest, runs: u32, tab
     let mut download = Download::start(respond(server.accept().await?.0).await?)?;
 
     let (mut durations_s, mut pauses_s) = (Vec::new(), Vec::new());
-    let mut source = guest.home(stage, CLIENT_HOST).await?;
+    let mut source = guest.current_host(stage, CLIENT_HOST).await?;
     for run in 1..=runs {
         let target = stage.hosts().find(|host| *host > source).unwrap_or(HostId(1));
         stage.log_step(&format!("migration {run} of {runs}, to {target}"));
         let started = Instant::now();
-        let migration = seq_of(
+        let migration = parse_command_seq(
             &run_on_client(stage, &format!("quorate vm migrate {VM} --to {target} --wait --timeout 15m")).await?,
         )?;
         durations_s.push(started.elapsed().as_secs_f64());
@@ -148,8 +153,8 @@ async fn download_across_migrations(stage: &Stage, guest: &Guest, runs: u32, tab
         source = target;
     }
     table.row("live migrations", runs.to_string(), "");
-    table.row("  duration", spread(&mut durations_s), "");
-    table.row("  pause until the state was sent", spread(&mut pauses_s), "");
+    table.row("  duration", format_median_and_max(&mut durations_s), "");
+    table.row("  pause until the state was sent", format_median_and_max(&mut pauses_s), "");
 
     stage.log_step("end the download");
     let (sent, _connection) = download.finish().await?;
@@ -157,7 +162,7 @@ async fn download_across_migrations(stage: &Stage, guest: &Guest, runs: u32, tab
         let output = stage.sh(CLIENT_HOST, &format!("cat {SSH_OUTPUT}")).await?;
         Ok(output.contains("ssh exited").then_some(output))
     };
-    let output = stage.until("the SSH session has ended", TIMEOUT, read_output).await?;
+    let output = stage.wait_until("the SSH session has ended", TIMEOUT, read_output).await?;
     sent.verify(&output, &server, table)?;
     ensure!(output.trim().ends_with("ssh exited with 0"), "the SSH session failed: {output}");
     table.row("exit code of the SSH session", "0", "0");

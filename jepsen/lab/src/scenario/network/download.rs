@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::TIMEOUT;
 use super::server::Server;
 use crate::image;
-use crate::scenario::table::Table;
+use crate::scenario::table::ResultTable;
 
 const CHUNK_BYTES: usize = 8 << 10;
 const CHUNK_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ const PROGRESS_BYTES: usize = 8 * SEND_BUFFER_BYTES;
 pub(crate) struct Download {
     written_bytes: watch::Receiver<usize>,
     /// Dropping the sender ends the download.
-    running: oneshot::Sender<()>,
+    stop_on_drop: oneshot::Sender<()>,
     task: JoinHandle<Result<(SentData, TcpStream)>>,
 }
 
@@ -36,7 +36,7 @@ impl Download {
     pub(crate) fn start(mut connection: TcpStream) -> Result<Download> {
         rustix::net::sockopt::set_socket_send_buffer_size(&connection, SEND_BUFFER_BYTES).context("set SO_SNDBUF")?;
         let (progress, written_bytes) = watch::channel(0);
-        let (running, mut stop_signal) = oneshot::channel();
+        let (stop_on_drop, mut stop_signal) = oneshot::channel();
         let task = tokio::spawn(async move {
             let (mut data, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
             while tokio::time::timeout(CHUNK_INTERVAL, &mut stop_signal).await.is_err() {
@@ -48,7 +48,7 @@ impl Download {
             connection.shutdown().await.context("close the download's connection")?;
             Ok((SentData(data), connection))
         });
-        Ok(Download { written_bytes, running, task })
+        Ok(Download { written_bytes, stop_on_drop, task })
     }
 
     pub(crate) async fn wait_for_progress(&mut self) -> Result<()> {
@@ -63,7 +63,7 @@ impl Download {
 
     /// Sends EOF. The connection can still receive.
     pub(crate) async fn finish(self) -> Result<(SentData, TcpStream)> {
-        drop(self.running);
+        drop(self.stop_on_drop);
         tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
     }
 }
@@ -71,7 +71,7 @@ impl Download {
 impl SentData {
     /// Requires that the guest got all data, through the server's only connection. `received` is the output of
     /// `sha256sum` in the guest.
-    pub(crate) fn verify(&self, received: &str, server: &Server, table: &mut Table) -> Result<()> {
+    pub(crate) fn verify(&self, received: &str, server: &Server, table: &mut ResultTable) -> Result<()> {
         let file = tempfile::NamedTempFile::new().context("create a file for the download's data")?;
         std::fs::write(&file, &self.0).context("save the download's data")?;
         let sent = image::run(Command::new("sha256sum").arg(file.path()))?;

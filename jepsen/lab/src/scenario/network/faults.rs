@@ -9,9 +9,9 @@ use serde_json::Value;
 
 use super::server::{OutputLog, PING_REPLY};
 use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, WIREGUARD_PORT};
-use crate::scenario::migrate::value_of;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::migrate::field_value;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::{HostId, System};
 
 /// The number of DNS responses that each guest must get while hostd is down, and again after its restart.
@@ -34,11 +34,11 @@ fn kill_and_start_scripts(system: System) -> (&'static str, &'static str) {
 }
 
 pub(crate) async fn kill_hostd(
-    stage: &Stage,
+    stage: &ScenarioContext,
     system: System,
     web1: &NetworkGuest,
     web2: &NetworkGuest,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     stage.log_step("kill hostd on the hosts of both guests while they ping and query DNS");
     let mut logs = Vec::new();
@@ -78,12 +78,12 @@ pub(crate) async fn kill_hostd(
 
     let (mut replies, mut lost, mut failed_queries) = (0, 0, 0);
     for (guest, log) in [web1, web2].into_iter().zip(&logs) {
-        guest.vm.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
+        guest.vm.wait_for_status(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
         let stop = async || guest.sh(stage, "touch /run/stop-queries").await.map(Some);
-        stage.until("the guest agent responds again", TIMEOUT, stop).await?;
+        stage.wait_until("the guest agent responds again", TIMEOUT, stop).await?;
         let lines = log.matching(PING_REPLY, 0);
         let received: BTreeSet<usize> =
-            lines.iter().filter_map(|(_, line)| value_of(line, "seq")?.parse().ok()).collect();
+            lines.iter().filter_map(|(_, line)| field_value(line, "seq")?.parse().ok()).collect();
         // Sequence numbers start at 0.
         let sent = received.last().context("the output of ping has no sequence numbers")? + 1;
         replies += received.len();
@@ -101,7 +101,7 @@ pub(crate) async fn kill_hostd(
     Ok(())
 }
 
-pub(crate) async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) -> Result<()> {
+pub(crate) async fn block_overlay_port(stage: &ScenarioContext, host: HostId, table: &mut ResultTable) -> Result<()> {
     stage.log_step(&format!("a firewall on {host} drops UDP port {WIREGUARD_PORT}"));
     wait_until_healthy(stage).await?;
     let block_script = format!(
@@ -121,8 +121,8 @@ pub(crate) async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut 
         ensure!(problems.iter().any(names_host_and_port), "the problems are {problems:?}");
         Ok(Some(()))
     };
-    stage.until(&format!("`network show` names {host} and port {port}"), TIMEOUT, is_reported).await?;
-    table.seconds_within(
+    stage.wait_until(&format!("`network show` names {host} and port {port}"), TIMEOUT, is_reported).await?;
+    table.add_duration_with_target(
         &format!("UDP {port} blocked on {host} -> reported"),
         blocked_at.elapsed().as_secs_f64(),
         40.0,
@@ -137,11 +137,11 @@ pub(crate) async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut 
     stage.sh(host, "nft delete table inet lab").await?;
     let opened_at = Instant::now();
     wait_until_healthy(stage).await?;
-    table.seconds("  port open again -> no problem reported", opened_at.elapsed().as_secs_f64());
+    table.add_duration("  port open again -> no problem reported", opened_at.elapsed().as_secs_f64());
     Ok(())
 }
 
-pub(crate) async fn wait_until_healthy(stage: &Stage) -> Result<()> {
+pub(crate) async fn wait_until_healthy(stage: &ScenarioContext) -> Result<()> {
     let is_healthy = async || {
         let problems = problems(stage).await?;
         if !problems.is_empty() {
@@ -150,10 +150,10 @@ pub(crate) async fn wait_until_healthy(stage: &Stage) -> Result<()> {
         ensure!(problems.is_empty(), "the problems are {problems:?}");
         Ok(Some(()))
     };
-    stage.until("`network show` reports no problem", TIMEOUT, is_healthy).await
+    stage.wait_until("`network show` reports no problem", TIMEOUT, is_healthy).await
 }
 
-async fn problems(stage: &Stage) -> Result<Vec<Value>> {
-    let network_view = stage.query(CLIENT_HOST, &["network", "show", "default"]).await?;
+async fn problems(stage: &ScenarioContext) -> Result<Vec<Value>> {
+    let network_view = stage.quorate_json(CLIENT_HOST, &["network", "show", "default"]).await?;
     Ok(network_view["item"]["problems"].as_array().cloned().unwrap_or_default())
 }

@@ -2,19 +2,19 @@
 
 use anyhow::Result;
 
-use super::{check_connect, check_isolation, check_lease, check_names_and_encryption, start};
+use super::{check_connect, check_dhcp_lease, check_isolation, check_names_and_encryption, start_guest};
 use crate::scenario::guest::{AGENT_INITRD, KERNEL};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::{EL_HOSTS, HostId};
 
 /// On an emulated host the reload can outlast the 25 s timeout of D-Bus. The next call is served after its end.
 const RELOAD_COMMAND: &str =
     "firewall-cmd --reload 2>&1 | grep -E '^success|Did not receive a reply' && firewall-cmd --state";
 
-pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
-    let web1 = start(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
-    let web2 = start(stage, "web2", HostId(2), KERNEL, AGENT_INITRD).await?;
+pub(crate) async fn run(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
+    let web1 = start_guest(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
+    let web2 = start_guest(stage, "web2", HostId(2), KERNEL, AGENT_INITRD).await?;
     for is_reloaded in [false, true] {
         if is_reloaded {
             stage.log_step("reload firewalld, which discards its runtime configuration");
@@ -28,7 +28,7 @@ pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
             table.row("after a reload of firewalld:", "", "");
         }
         for guest in [&web1, &web2] {
-            check_lease(stage, guest, table).await?;
+            check_dhcp_lease(stage, guest, table).await?;
         }
         check_names_and_encryption(stage, &web1, &web2, table).await?;
         check_isolation(stage, &web1, EL_HOSTS, table).await?;

@@ -2,19 +2,19 @@
 
 use anyhow::{Result, ensure};
 
-use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, check_lease, start};
+use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, check_dhcp_lease, start_guest};
 use crate::scenario::guest::{AGENT_INITRD, KERNEL};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;
     stage.log_step("boot two guests, and let only web1 reach port 5432 of db1");
-    let web = start(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
-    let db = start(stage, "db1", HostId(2), KERNEL, AGENT_INITRD).await?;
+    let web = start_guest(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
+    let db = start_guest(stage, "db1", HostId(2), KERNEL, AGENT_INITRD).await?;
     for line in [
         "security-group create web",
         "security-group create db --no-outbound",
@@ -25,26 +25,31 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
         quorate(stage, line).await?;
     }
     for guest in [&web, &db] {
-        check_lease(stage, guest, &mut table).await?;
+        check_dhcp_lease(stage, guest, &mut table).await?;
     }
     super::faults::wait_until_healthy(stage).await?;
     check_verdicts(stage, &web, &db, &mut table).await?;
-    check_silent_connection(stage, &web, &db, &mut table).await?;
+    check_idle_connection(stage, &web, &db, &mut table).await?;
     check_mirror_and_capture(stage, &web, &db, &mut table).await?;
     table.print();
     Ok(())
 }
 
-async fn quorate(stage: &Stage, line: &str) -> Result<String> {
+async fn quorate(stage: &ScenarioContext, line: &str) -> Result<String> {
     stage.sh(CLIENT_HOST, &format!("quorate {line}")).await
 }
 
-async fn listen(stage: &Stage, guest: &NetworkGuest, port: u16, command: &str) -> Result<()> {
+async fn listen(stage: &ScenarioContext, guest: &NetworkGuest, port: u16, command: &str) -> Result<()> {
     guest.spawn(stage, &format!("nc -l -p {port} -e sh -c '{command}'")).await?;
     guest.sh(stage, &format!("until netstat -ltn | grep -q ':{port} '; do sleep 0.2; done")).await.map(drop)
 }
 
-async fn check_verdicts(stage: &Stage, web: &NetworkGuest, db: &NetworkGuest, table: &mut Table) -> Result<()> {
+async fn check_verdicts(
+    stage: &ScenarioContext,
+    web: &NetworkGuest,
+    db: &NetworkGuest,
+    table: &mut ResultTable,
+) -> Result<()> {
     stage.log_step("`network explain` beside real connections");
     for (from, to, port, expected) in [(web, db, 5432, "allowed"), (web, db, 22, "blocked"), (db, web, 5432, "blocked")]
     {
@@ -63,11 +68,11 @@ async fn check_verdicts(stage: &Stage, web: &NetworkGuest, db: &NetworkGuest, ta
 }
 
 /// The client has a low port, so only the copied state lets the server's data through.
-async fn check_silent_connection(
-    stage: &Stage,
+async fn check_idle_connection(
+    stage: &ScenarioContext,
     web: &NetworkGuest,
     db: &NetworkGuest,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     const BYTES: &str = "1000000";
     stage.log_step("a connection is silent during a migration, and then the server sends first");
@@ -83,7 +88,7 @@ async fn check_silent_connection(
             .await
             .map(Some)
     };
-    let result = stage.until("web1 has received the data", TIMEOUT, read).await?;
+    let result = stage.wait_until("web1 has received the data", TIMEOUT, read).await?;
     let (bytes, seconds) = result.trim().split_once(' ').unwrap_or_default();
     ensure!(bytes == BYTES && seconds.parse::<u32>()? >= 3, "web1 has received {bytes} bytes in {seconds} s");
     table.row("bytes after the migration", bytes, BYTES);
@@ -92,10 +97,10 @@ async fn check_silent_connection(
 }
 
 async fn check_mirror_and_capture(
-    stage: &Stage,
+    stage: &ScenarioContext,
     web: &NetworkGuest,
     db: &NetworkGuest,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     stage.log_step("db1 becomes a mirror port beside web1, and another host captures what it receives");
     db.migrate_to_client_host(stage).await?;

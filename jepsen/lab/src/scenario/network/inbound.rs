@@ -7,29 +7,29 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::server::LAB_ADDRESS;
-use super::{CLIENT_HOST, TIMEOUT, check_lease, faults, lab_netns, start};
+use super::{CLIENT_HOST, TIMEOUT, check_dhcp_lease, faults, lab_netns, start_guest};
 use crate::control::PowerAction;
 use crate::net;
 use crate::scenario::guest::{AGENT_INITRD, KERNEL};
 use crate::scenario::migrate::migrate_to;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const FLOATING_IP: &str = "10.77.0.100";
 /// Many full-size segments in each direction.
 const ECHO_BYTES: usize = 32 << 10;
 
-pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext) -> Result<()> {
+    let mut table = ResultTable::default();
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;
     let stage = &*stage;
     let quorate = async |line: &str| stage.sh(CLIENT_HOST, &format!("quorate {line}")).await;
     stage.log_step("boot a guest with an echo server, and forward a port to it");
-    let guest = start(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
+    let guest = start_guest(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
     quorate("network forward create 8007 web1:7").await?;
-    check_lease(stage, &guest, &mut table).await?;
+    check_dhcp_lease(stage, &guest, &mut table).await?;
     guest.spawn(stage, "nc -ll -p 7 -e cat").await?;
     faults::wait_until_healthy(stage).await?;
     let mut connections = Vec::new();
@@ -59,14 +59,14 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-async fn connect(stage: &Stage, address: &str) -> Result<TcpStream> {
+async fn connect(stage: &ScenarioContext, address: &str) -> Result<TcpStream> {
     let target: SocketAddr = address.parse()?;
     let attempt = async || {
-        let socket = net::open_inside(&lab_netns(stage), || TcpSocket::new_v4().context("open a socket in the lab"))?;
+        let socket = net::open_in_netns(&lab_netns(stage), || TcpSocket::new_v4().context("open a socket in the lab"))?;
         let mut connection = socket.connect(target).await?;
         echo(&mut connection).await.map(|()| Some(connection))
     };
-    stage.until(&format!("{address} responds"), TIMEOUT, attempt).await
+    stage.wait_until(&format!("{address} responds"), TIMEOUT, attempt).await
 }
 
 async fn echo(connection: &mut TcpStream) -> Result<()> {

@@ -7,9 +7,9 @@ use tokio::net::TcpStream;
 use super::download::Download;
 use super::server::{OutputLog, PING_REPLY, Server};
 use super::{NetworkGuest, TIMEOUT};
-use crate::scenario::migrate::{migrate_to, seq_of, value_of};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::{Table, spread};
+use crate::scenario::migrate::{field_value, migrate_to, parse_command_seq};
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::{ResultTable, format_median_and_max};
 use crate::state::HostId;
 
 const PING_INTERVAL_S: f64 = 0.05;
@@ -17,11 +17,11 @@ const PING_INTERVAL_S: f64 = 0.05;
 const IDLE_CLIENT_SCRIPT: &str = r#"read -r line </run/wake; echo "$line"; read -r line; echo "got $line""#;
 
 pub(crate) async fn run(
-    stage: &Stage,
+    stage: &ScenarioContext,
     guest: &NetworkGuest,
     peer: &NetworkGuest,
     runs: u32,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     stage.log_step(&format!("{} opens a download and an idle connection to the lab", guest.vm.name));
     let download_server = Server::listen(stage)?;
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         stage.log_step(&format!("migration {run} of {runs}, to {target}"));
         let since_ns = stage.now_ns();
         pings.wait_for_more(stage, &format!("the guest replies to pings on {source}"), PING_REPLY, 1).await?;
-        let migration = seq_of(&migrate_to(stage, &guest.vm, target).await?)?;
+        let migration = parse_command_seq(&migrate_to(stage, &guest.vm, target).await?)?;
         // Without this check, a download that works only on its first host would recover in every round.
         download.wait_for_progress().await.with_context(|| format!("download after the migration to {target}"))?;
         pings.wait_for_more(stage, &format!("the guest replies to pings on {target}"), PING_REPLY, 1).await?;
@@ -52,8 +52,8 @@ pub(crate) async fn run(
     }
     peer.sh(stage, "killall ping").await?;
     table.row("live migrations", runs.to_string(), "");
-    table.row("  pause until the state was sent", spread(&mut pauses_s), "");
-    table.row(&format!("  longest gap of a ping every {PING_INTERVAL_S} s"), spread(&mut gaps_s), "");
+    table.row("  pause until the state was sent", format_median_and_max(&mut pauses_s), "");
+    table.row(&format!("  longest gap of a ping every {PING_INTERVAL_S} s"), format_median_and_max(&mut gaps_s), "");
 
     stage.log_step("end the download, and use the idle connection");
     let (sent, connection) = download.finish().await?;
@@ -79,12 +79,12 @@ async fn read_line(connection: &mut BufReader<TcpStream>) -> Result<String> {
 }
 
 /// The time from the pause until the source had sent the guest's state, from the source's log file or journal.
-pub(crate) async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
+pub(crate) async fn pause_s(stage: &ScenarioContext, source: HostId, migration: u64) -> Result<f64> {
     let find = format!(
         "{{ cat /var/log/hostd.log 2>/dev/null || journalctl -o cat -u hostd; }} \
          | grep 'sent the whole guest state' | grep -w 'migration={migration}'"
     );
     let line = stage.sh(source, &find).await?;
-    let pause_us: Option<u64> = value_of(&line, "stood_us").and_then(|value| value.parse().ok());
+    let pause_us: Option<u64> = field_value(&line, "stood_us").and_then(|value| value.parse().ok());
     Ok(pause_us.with_context(|| format!("the log line of {source} has no stood_us: {line}"))? as f64 / 1e6)
 }

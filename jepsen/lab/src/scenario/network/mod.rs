@@ -25,12 +25,12 @@ use hostd_api::PORT;
 
 use self::capture::{Capture, MARKER_BYTE};
 use self::server::{LAB_ADDRESS, Server};
-use super::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
-use super::install::{self, Extra};
-use super::migrate::{migrate_to, value_of};
+use super::guest::{AGENT_INITRD, COMMAND_LINE, GUEST_BOOT_TIMEOUT, Guest, KERNEL};
+use super::install::{self, ExtraChecks};
+use super::migrate::{field_value, migrate_to};
 use super::readme;
-use super::stage::Stage;
-use super::table::Table;
+use super::stage::ScenarioContext;
+use super::table::ResultTable;
 use crate::image::{Images, network_tools};
 use crate::state::{HostId, System};
 
@@ -55,28 +55,28 @@ struct NetworkGuest {
 }
 
 impl NetworkGuest {
-    async fn sh(&self, stage: &Stage, script: &str) -> Result<String> {
+    async fn sh(&self, stage: &ScenarioContext, script: &str) -> Result<String> {
         self.vm.sh(stage, CLIENT_HOST, script).await
     }
 
     /// Starts a command in the background. The agent would wait for a process that keeps its output open.
-    async fn spawn(&self, stage: &Stage, command: &str) -> Result<()> {
+    async fn spawn(&self, stage: &ScenarioContext, command: &str) -> Result<()> {
         self.sh(stage, &format!("({command}) </dev/null >/dev/null 2>>/run/background.log &")).await.map(drop)
     }
 
-    async fn migrate_to_client_host(&self, stage: &Stage) -> Result<()> {
+    async fn migrate_to_client_host(&self, stage: &ScenarioContext) -> Result<()> {
         migrate_to(stage, &self.vm, CLIENT_HOST).await?;
-        let host = self.vm.home(stage, CLIENT_HOST).await?;
+        let host = self.vm.current_host(stage, CLIENT_HOST).await?;
         ensure!(host == CLIENT_HOST, "{} is on {host} after its migration to {CLIENT_HOST}", self.vm.name);
         Ok(())
     }
 
     /// Sends full-size pings with the marker as their payload, and requires all replies.
-    async fn ping(&self, stage: &Stage, target: &str) -> Result<String> {
+    async fn ping(&self, stage: &ScenarioContext, target: &str) -> Result<String> {
         self.ping_with_mtu(stage, target, MTU).await
     }
 
-    async fn ping_with_mtu(&self, stage: &Stage, target: &str, mtu: usize) -> Result<String> {
+    async fn ping_with_mtu(&self, stage: &ScenarioContext, target: &str, mtu: usize) -> Result<String> {
         let size = mtu - PING_HEADER_BYTES;
         let output =
             self.sh(stage, &format!("ping -c {PING_COUNT} -i 0.2 -s {size} -p {MARKER_BYTE:x} {target}")).await?;
@@ -86,8 +86,8 @@ impl NetworkGuest {
     }
 }
 
-pub(crate) async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
-    let mut table = Table::default();
+pub(crate) async fn run(stage: &mut ScenarioContext, system: System, runs: u32) -> Result<()> {
+    let mut table = ResultTable::default();
     let (kernel, initrd) = if system.is_debian() {
         prepare_debian(stage, &mut table).await?;
         (DEBIAN_KERNEL, DEBIAN_INITRD)
@@ -99,10 +99,10 @@ pub(crate) async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<
     stage.quorate(CLIENT_HOST, &["network", "list"]).await?;
 
     stage.log_step("boot two guests on different hosts, without any network option");
-    let web1 = start(stage, "web1", HostId(1), kernel, initrd).await?;
-    let web2 = start(stage, "web2", HostId(2), kernel, initrd).await?;
+    let web1 = start_guest(stage, "web1", HostId(1), kernel, initrd).await?;
+    let web2 = start_guest(stage, "web2", HostId(2), kernel, initrd).await?;
     for guest in [&web1, &web2] {
-        check_lease(stage, guest, &mut table).await?;
+        check_dhcp_lease(stage, guest, &mut table).await?;
     }
     check_names_and_encryption(stage, &web1, &web2, &mut table).await?;
     check_isolation(stage, &web1, stage.hosts(), &mut table).await?;
@@ -115,24 +115,30 @@ pub(crate) async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<
     Ok(())
 }
 
-async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn prepare_debian(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     // `lab show install` covers the boot and the migration of the README's VM, which take minutes.
-    install::first_cluster_until(stage, Extra::None, " vm console ").await?;
+    install::install_cluster_until(stage, ExtraChecks::None, " vm console ").await?;
     table.row("address of the README's VM", listed_address(stage, readme::VM).await?, "any");
-    stage.clear().await?;
+    stage.delete_all_vms().await?;
     stage.log_step("copy the lab's guest to each host");
     let images = Images::current(&stage.dir)?;
     install::transfer(stage, stage.hosts(), &images.guest_kernel, DEBIAN_KERNEL).await?;
     install::transfer(stage, stage.hosts(), &images.guest_agent_initrd, DEBIAN_INITRD).await
 }
 
-async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
-    start_with(stage, name, host, kernel, initrd, &["--memory", "192MiB"]).await
+async fn start_guest(
+    stage: &ScenarioContext,
+    name: &str,
+    host: HostId,
+    kernel: &str,
+    initrd: &str,
+) -> Result<NetworkGuest> {
+    start_guest_with_options(stage, name, host, kernel, initrd, &["--memory", "192MiB"]).await
 }
 
 /// `options` are those of `vm create`.
-async fn start_with(
-    stage: &Stage,
+async fn start_guest_with_options(
+    stage: &ScenarioContext,
     name: &str,
     host: HostId,
     kernel: &str,
@@ -145,34 +151,34 @@ async fn start_with(
     create.extend(["--kernel", kernel, "--initrd", initrd, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;
     stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string(), "--no-wait"]).await?;
-    let vm = Guest::defined(stage, CLIENT_HOST, name).await?;
+    let vm = Guest::lookup(stage, CLIENT_HOST, name).await?;
     Ok(NetworkGuest { vm, first_host: host, ip: listed_address(stage, name).await? })
 }
 
 /// Installs `wg` and iperf3 on small hosts.
-async fn install_tools(stage: &Stage) -> Result<()> {
+async fn install_tools(stage: &ScenarioContext) -> Result<()> {
     let archive = network_tools::host_archive(&stage.dir, &mut |line| println!("  {line}"))?;
     install::transfer(stage, stage.hosts(), &archive, "/tmp/tools.cpio").await?;
     try_join_all(stage.hosts().map(|host| stage.sh(host, "cd / && cpio -idu </tmp/tools.cpio"))).await.map(drop)
 }
 
-async fn listed_address(stage: &Stage, vm: &str) -> Result<String> {
-    let vm_view = stage.query(CLIENT_HOST, &["vm", "show", vm]).await?;
+async fn listed_address(stage: &ScenarioContext, vm: &str) -> Result<String> {
+    let vm_view = stage.quorate_json(CLIENT_HOST, &["vm", "show", vm]).await?;
     let ip = vm_view["item"]["addresses"][0]["ip"].as_str();
     ip.map(str::to_owned).with_context(|| format!("`vm show {vm}` lists no address"))
 }
 
-async fn check_lease(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> Result<()> {
+async fn check_dhcp_lease(stage: &ScenarioContext, guest: &NetworkGuest, table: &mut ResultTable) -> Result<()> {
     let name = &guest.vm.name;
     let read_lease = async || {
         // Each attempt starts the CLI on an emulated host, which takes CPU time from the booting guests.
         tokio::time::sleep(Duration::from_secs(1)).await;
         guest.sh(stage, "cat /run/lease || { cat /run/udhcpc.log; exit 1; }").await.map(Some)
     };
-    let lease = stage.until(&format!("{name} has a DHCP lease"), BOOT_LIMIT, read_lease).await?;
+    let lease = stage.wait_until(&format!("{name} has a DHCP lease"), GUEST_BOOT_TIMEOUT, read_lease).await?;
     println!("  {name} | {}", lease.trim());
-    let ip = value_of(&lease, "address").and_then(|address| address.split('/').next()).unwrap_or_default();
-    let mtu = value_of(&lease, "mtu").unwrap_or_default();
+    let ip = field_value(&lease, "address").and_then(|address| address.split('/').next()).unwrap_or_default();
+    let mtu = field_value(&lease, "mtu").unwrap_or_default();
     let (actual, expected) = (format!("{ip}, {mtu}"), format!("{}, {MTU}", guest.ip));
     ensure!(actual == expected, "{name} has the address and MTU {actual}, expected {expected}");
     table.row(&format!("address and MTU of {name}"), actual, &expected);
@@ -180,10 +186,10 @@ async fn check_lease(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> 
 }
 
 async fn check_names_and_encryption(
-    stage: &Stage,
+    stage: &ScenarioContext,
     web1: &NetworkGuest,
     web2: &NetworkGuest,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     stage.log_step("the guests ping each other by name, and the payload is encrypted between their hosts");
     faults::wait_until_healthy(stage).await?;
@@ -218,10 +224,10 @@ async fn check_names_and_encryption(
 }
 
 async fn check_isolation(
-    stage: &Stage,
+    stage: &ScenarioContext,
     guest: &NetworkGuest,
     hosts: impl IntoIterator<Item = HostId>,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     stage.log_step("a guest reaches the lab through NAT, but no host");
     let connect = async |address: &str, port: u16| {
@@ -245,7 +251,7 @@ async fn check_isolation(
     Ok(())
 }
 
-async fn check_connect(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> Result<()> {
+async fn check_connect(stage: &ScenarioContext, guest: &NetworkGuest, table: &mut ResultTable) -> Result<()> {
     const GUEST_PORT: u16 = 8000;
     let name = &guest.vm.name;
     stage.log_step(&format!("`vm connect` from {CLIENT_HOST} to a server in {name}"));
@@ -261,6 +267,6 @@ async fn check_connect(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -
     Ok(())
 }
 
-fn lab_netns(stage: &Stage) -> String {
-    format!("quorate-lab-{}", stage.dir.tag())
+fn lab_netns(stage: &ScenarioContext) -> String {
+    format!("quorate-lab-{}", stage.dir.path_hash())
 }

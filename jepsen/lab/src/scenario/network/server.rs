@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{NetworkGuest, TIMEOUT, lab_netns};
-use crate::scenario::stage::Stage;
+use crate::scenario::stage::ScenarioContext;
 use crate::{clock, net};
 
 pub(crate) const LAB_ADDRESS: &str = "10.77.0.254";
@@ -20,9 +20,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn listen(stage: &Stage) -> Result<Server> {
+    pub(crate) fn listen(stage: &ScenarioContext) -> Result<Server> {
         let bind = || std::net::TcpListener::bind((LAB_ADDRESS, 0)).context("listen at the lab's address");
-        let listener = net::open_inside(&lab_netns(stage), bind)?;
+        let listener = net::open_in_netns(&lab_netns(stage), bind)?;
         listener.set_nonblocking(true)?;
         Ok(Server { port: listener.local_addr()?.port(), listener: TcpListener::from_std(listener)? })
     }
@@ -34,7 +34,12 @@ impl Server {
 
     /// Runs a script in the guest, with a new connection to this server as its stdin and stdout. The script must not
     /// contain single quotes.
-    pub(crate) async fn connect_from(&self, stage: &Stage, guest: &NetworkGuest, script: &str) -> Result<TcpStream> {
+    pub(crate) async fn connect_from(
+        &self,
+        stage: &ScenarioContext,
+        guest: &NetworkGuest,
+        script: &str,
+    ) -> Result<TcpStream> {
         guest.spawn(stage, &format!("nc {LAB_ADDRESS} {} -e sh -c '{script}'", self.port)).await?;
         Ok(self.accept().await?.0)
     }
@@ -51,7 +56,7 @@ pub(crate) struct OutputLog {
 }
 
 impl OutputLog {
-    pub(crate) async fn start(stage: &Stage, guest: &NetworkGuest, script: &str) -> Result<OutputLog> {
+    pub(crate) async fn start(stage: &ScenarioContext, guest: &NetworkGuest, script: &str) -> Result<OutputLog> {
         let connection = Server::listen(stage)?.connect_from(stage, guest, script).await?;
         let lines = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&lines);
@@ -71,9 +76,15 @@ impl OutputLog {
     }
 
     /// Waits for `count` more lines that contain `text`.
-    pub(crate) async fn wait_for_more(&self, stage: &Stage, what: &str, text: &str, count: usize) -> Result<()> {
+    pub(crate) async fn wait_for_more(
+        &self,
+        stage: &ScenarioContext,
+        what: &str,
+        text: &str,
+        count: usize,
+    ) -> Result<()> {
         let since_ns = stage.now_ns();
-        stage.until(what, TIMEOUT, async || Ok((self.matching(text, since_ns).len() >= count).then_some(()))).await
+        stage.wait_until(what, TIMEOUT, async || Ok((self.matching(text, since_ns).len() >= count).then_some(()))).await
     }
 }
 

@@ -10,24 +10,24 @@ use serde_json::Value;
 use super::vlan::IP;
 use super::{MTU, TIMEOUT, install_tools};
 use crate::scenario::guest::{INITRD, KERNEL};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const CLIENT: HostId = HostId(1);
 const SERVER: HostId = HostId(2);
 const MANUAL_PORT: u16 = 51820;
 /// The inner Ethernet header, and the VXLAN, UDP and IPv4 headers.
-const VXLAN_BYTES: usize = 50;
+const VXLAN_OVERHEAD_BYTES: usize = 50;
 const TARGET_RATIO: f64 = 0.95;
 
 /// iperf3 runs in the namespace `guest-NAME` of each host.
-struct Variant {
+struct NetworkVariant {
     name: &'static str,
     server_ip: String,
 }
 
-pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, rounds: u32) -> Result<()> {
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;
     install_tools(stage).await?;
@@ -37,15 +37,15 @@ pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
                 (umask 77; wg genkey >/run/manual.key); wg pubkey </run/manual.key";
     let (client_key, server_key) = (stage.sh(CLIENT, setup_script).await?, stage.sh(SERVER, setup_script).await?);
     attach_to_overlay(stage, CLIENT).await?;
-    let quorate = Variant { name: "quorate", server_ip: attach_to_overlay(stage, SERVER).await? };
+    let quorate = NetworkVariant { name: "quorate", server_ip: attach_to_overlay(stage, SERVER).await? };
     attach_to_manual(stage, CLIENT, SERVER, server_key.trim()).await?;
     let manual =
-        Variant { name: "manual", server_ip: attach_to_manual(stage, SERVER, CLIENT, client_key.trim()).await? };
+        NetworkVariant { name: "manual", server_ip: attach_to_manual(stage, SERVER, CLIENT, client_key.trim()).await? };
     for variant in [&quorate, &manual] {
         stage.sh(SERVER, &format!("{IP} netns exec guest-{} iperf3 --server --daemon", variant.name)).await?;
         // The first connection also waits for the WireGuard handshake, and fills the emulator's code cache.
         let connects = async || mbit_per_second(stage, variant).await.map(Some);
-        stage.until(&format!("iperf3 connects over the {} network", variant.name), TIMEOUT, connects).await?;
+        stage.wait_until(&format!("iperf3 connects over the {} network", variant.name), TIMEOUT, connects).await?;
     }
 
     stage.log_step(&format!("{rounds} rounds, in alternating order"));
@@ -59,7 +59,7 @@ pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
         results.push(rates);
     }
     let summary = |value: fn(&[f64; 2]) -> f64| distribution(results.iter().map(value).collect());
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     table.row("Quorate, Mbit/s", summary(|rates| rates[0]), "");
     table.row("manual VXLAN in WireGuard, Mbit/s", summary(|rates| rates[1]), "");
     table.row("Quorate / manual", summary(|rates| rates[0] / rates[1]), &format!("goal {TARGET_RATIO}, not checked"));
@@ -68,14 +68,14 @@ pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
 }
 
 /// Returns the address of the guest whose place the namespace takes.
-async fn attach_to_overlay(stage: &Stage, host: HostId) -> Result<String> {
+async fn attach_to_overlay(stage: &ScenarioContext, host: HostId) -> Result<String> {
     let name = format!("guest{}", host.0);
     stage
         .quorate(CLIENT, &["vm", "create", &name, "--memory", "192MiB", "--kernel", KERNEL, "--initrd", INITRD])
         .await?;
     stage.quorate(CLIENT, &["vm", "start", &name, "--host", &host.to_string(), "--wait"]).await?;
     stage.quorate(CLIENT, &["vm", "pause", &name]).await?;
-    let network_view = stage.query(CLIENT, &["network", "show", "default"]).await?;
+    let network_view = stage.quorate_json(CLIENT, &["network", "show", "default"]).await?;
     let address = network_view["item"]["addresses"].as_array().into_iter().flatten().find(|it| it["vm_name"] == name);
     let field = |key: &str| {
         address.and_then(|it| it[key].as_str()).with_context(|| format!("`network show` lists no {key} for {name}"))
@@ -89,7 +89,7 @@ async fn attach_to_overlay(stage: &Stage, host: HostId) -> Result<String> {
 
 /// Returns the address of the namespace. The devices have a namespace without any netfilter rule. As with Quorate, only
 /// the UDP socket of WireGuard is in that of the host.
-async fn attach_to_manual(stage: &Stage, host: HostId, peer: HostId, peer_key: &str) -> Result<String> {
+async fn attach_to_manual(stage: &ScenarioContext, host: HostId, peer: HostId, peer_key: &str) -> Result<String> {
     let (host_number, peer_number, ip) = (host.0, peer.0, format!("10.9.0.{}", host.0));
     let script = format!(
         "set -e; {IP} netns add manual; {IP} link add wg0 mtu {} type wireguard; {IP} link set wg0 netns manual
@@ -101,7 +101,7 @@ async fn attach_to_manual(stage: &Stage, host: HostId, peer: HostId, peer_key: &
              local 10.8.0.{host_number} remote 10.8.0.{peer_number}
          {IP} -n manual link add port up mtu {MTU} master br0 type veth peer name far; {IP} -n manual link set far up
          {}",
-        MTU + VXLAN_BYTES,
+        MTU + VXLAN_OVERHEAD_BYTES,
         peer.address(),
         attach_script("manual", "port", &format!("02:00:00:00:00:0{host_number}"), &ip)
     );
@@ -123,7 +123,7 @@ fn attach_script(namespace: &str, port: &str, mac: &str, ip: &str) -> String {
 }
 
 /// The rate that the server receives on one TCP connection.
-async fn mbit_per_second(stage: &Stage, Variant { name, server_ip }: &Variant) -> Result<f64> {
+async fn mbit_per_second(stage: &ScenarioContext, NetworkVariant { name, server_ip }: &NetworkVariant) -> Result<f64> {
     let iperf3 =
         format!("{IP} netns exec guest-{name} iperf3 --client {server_ip} --connect-timeout 10000 --time 2 --json");
     let output = stage.sh(CLIENT, &iperf3).await?;

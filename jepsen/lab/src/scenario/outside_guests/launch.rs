@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::manifest::{Manifest, NicModel, Step};
 use super::report::{Transcript, Transcripts};
-use crate::scenario::benchmark::console::Keyboard;
+use crate::scenario::benchmark::console::ConsoleInput;
 use crate::scenario::benchmark::devices::Tap;
 use crate::scenario::benchmark::migration::migrate_guest;
-use crate::scenario::benchmark::peer::{self, EPOCHS, Peer};
+use crate::scenario::benchmark::peer::{self, EPOCHS, Hypervisor};
 use crate::scenario::q35;
 
 /// On the host's disk, because tmpfs does not support O_DIRECT.
@@ -30,17 +30,17 @@ const ENLIGHTENMENTS: &str = ",hv-runtime,hv-time,hv-synic,hv-stimer,hv-vapic,hv
 /// Returns the [`Transcripts`] as JSON.
 pub(crate) fn run(name: &str) -> Result<String> {
     let manifest = Manifest::load(Path::new(IMAGES), name)?;
-    let (vmm, qemu) = (record(Peer::Vmm, &manifest)?, record(Peer::Q35, &manifest)?);
+    let (vmm, qemu) = (record_transcript(Hypervisor::Vmm, &manifest)?, record_transcript(Hypervisor::Q35, &manifest)?);
     Ok(serde_json::to_string(&Transcripts { vmm, qemu })?)
 }
 
-fn image(name: &str) -> PathBuf {
+fn image_path(name: &str) -> PathBuf {
     Path::new(IMAGES).join(name)
 }
 
-fn record(peer: Peer, manifest: &Manifest) -> Result<Transcript> {
+fn record_transcript(peer: Hypervisor, manifest: &Manifest) -> Result<Transcript> {
     if let Some(disk) = &manifest.sata_disk {
-        std::fs::copy(image(disk), DISK_PATH).with_context(|| format!("copy {disk}"))?;
+        std::fs::copy(image_path(disk), DISK_PATH).with_context(|| format!("copy {disk}"))?;
     }
     let (mut process, mut transcript) = (GuestProcess::start(peer, manifest, false)?, Transcript::default());
     for step in &manifest.steps {
@@ -70,21 +70,21 @@ fn record(peer: Peer, manifest: &Manifest) -> Result<Transcript> {
 struct GuestProcess {
     child: Child,
     directory: tempfile::TempDir,
-    keyboard: Option<Keyboard>,
+    keyboard: Option<ConsoleInput>,
     /// The end of the last match in the console log.
     matched_bytes: usize,
 }
 
 impl GuestProcess {
-    fn start(peer: Peer, manifest: &Manifest, is_incoming: bool) -> Result<Self> {
+    fn start(peer: Hypervisor, manifest: &Manifest, is_incoming: bool) -> Result<Self> {
         let directory = tempfile::tempdir().context("create a run directory")?;
         let (path, mut taps) = (directory.path(), Vec::new());
-        let mut command = if peer == Peer::Vmm {
-            let mut command = q35::launch::vmm(path, &vmm_config(path, manifest), &mut taps)?;
+        let mut command = if peer == Hypervisor::Vmm {
+            let mut command = q35::launch::vmm_command(path, &vmm_config(path, manifest), &mut taps)?;
             command.args(is_incoming.then_some("--incoming"));
             command
         } else {
-            qemu(path, manifest, is_incoming, &mut taps)?
+            qemu_command(path, manifest, is_incoming, &mut taps)?
         };
         let log = File::create(path.join("log")).context("create a log file")?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -115,8 +115,8 @@ impl GuestProcess {
         }
     }
 
-    fn send(&mut self, peer: Peer, text: &str) -> Result<()> {
-        let keyboard = self.keyboard.take().map_or_else(|| Keyboard::of(peer, self.directory.path()), Ok)?;
+    fn send(&mut self, peer: Hypervisor, text: &str) -> Result<()> {
+        let keyboard = self.keyboard.take().map_or_else(|| ConsoleInput::connect(peer, self.directory.path()), Ok)?;
         self.keyboard.insert(keyboard).type_text(text)
     }
 
@@ -148,7 +148,7 @@ fn vmm_config(directory: &Path, manifest: &Manifest) -> Value {
         config["os"] = "windows".into();
     }
     if let Some(name) = &manifest.cdrom {
-        config["cdroms"] = json!([{"id": "cd", "medium": {"name": name, "path": image(name)}}]);
+        config["cdroms"] = json!([{"id": "cd", "medium": {"name": name, "path": image_path(name)}}]);
     }
     if manifest.sata_disk.is_some() {
         config["disks"] = json!([{"id": "disk", "serial": "disk", "path": DISK_PATH, "bus": "sata"}]);
@@ -161,7 +161,7 @@ fn vmm_config(directory: &Path, manifest: &Manifest) -> Value {
     config
 }
 
-fn qemu(directory: &Path, manifest: &Manifest, is_incoming: bool, taps: &mut Vec<Tap>) -> Result<Command> {
+fn qemu_command(directory: &Path, manifest: &Manifest, is_incoming: bool, taps: &mut Vec<Tap>) -> Result<Command> {
     let mut command = peer::qemu_without_devices("q35", directory, is_incoming);
     let nesting = if manifest.nested { "" } else { ",svm=off,vmx=off" };
     let hyperv = if manifest.hyperv { ENLIGHTENMENTS } else { "" };
@@ -171,7 +171,7 @@ fn qemu(directory: &Path, manifest: &Manifest, is_incoming: bool, taps: &mut Vec
     // Like the VMM's BIOS machines: no system management mode, and BIOS output on the serial line.
     command.args(["-machine", "smm=off,graphics=off", "-uuid", UUID, "-device", "VGA,addr=1"]);
     if let Some(name) = &manifest.cdrom {
-        command.arg("-drive").arg(format!("if=none,id=cd,format=raw,readonly=on,file={}", image(name).display()));
+        command.arg("-drive").arg(format!("if=none,id=cd,format=raw,readonly=on,file={}", image_path(name).display()));
         command.args(["-device", "ide-cd,bus=ide.0,drive=cd,bootindex=1"]);
     }
     if manifest.sata_disk.is_some() {
@@ -184,8 +184,8 @@ fn qemu(directory: &Path, manifest: &Manifest, is_incoming: bool, taps: &mut Vec
             NicModel::Virtio => "virtio-net-pci",
             NicModel::E1000e => "e1000e",
         };
-        let tap = Tap::plug()?;
-        command.arg("-netdev").arg(format!("tap,id=lan,fd={}", tap.hand_over()?));
+        let tap = Tap::create()?;
+        command.arg("-netdev").arg(format!("tap,id=lan,fd={}", tap.inheritable_fd()?));
         command.args(["-device", "pcie-root-port,id=port1,chassis=2"]);
         command.arg("-device").arg(format!("{device},bus=port1,netdev=lan,mac={MAC},romfile="));
         taps.push(tap);

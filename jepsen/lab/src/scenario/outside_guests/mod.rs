@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use self::manifest::Manifest;
 use self::report::{Report, Transcripts};
 use super::q35::{self, HOST};
-use super::stage::Stage;
+use super::stage::ScenarioContext;
 use crate::image;
 use crate::paths::LabDir;
 
@@ -38,7 +38,7 @@ fn results_directory(dir: &LabDir) -> PathBuf {
     dir.root().join("outside-guests")
 }
 
-pub(crate) async fn run(stage: &Stage, guests: Option<&Path>) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, guests: Option<&Path>) -> Result<()> {
     let guests = guests.context(SKIP_REASON)?;
     let (manifests, results) = (Manifest::load_all(guests)?, results_directory(&stage.dir));
     q35::dump::recreate_directory(&results)?;
@@ -51,7 +51,7 @@ pub(crate) async fn run(stage: &Stage, guests: Option<&Path>) -> Result<()> {
     compare_saved(&stage.dir, &CompareOptions { guests: guests.to_owned(), reasons: REASONS_FILE.into() })
 }
 
-async fn install_images(stage: &Stage, guests: &Path) -> Result<()> {
+async fn install_images(stage: &ScenarioContext, guests: &Path) -> Result<()> {
     let archive = tempfile::NamedTempFile::new_in(stage.dir.root()).context("create an archive")?;
     image::run(Command::new("tar").arg("-chf").arg(archive.path()).arg("-C").arg(guests).arg("."))?;
     let capacity = stage.dir.shared_disk(ARCHIVE_DISK).metadata()?.len();

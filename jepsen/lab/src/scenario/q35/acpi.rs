@@ -2,7 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, attribute, attributes, number};
+use super::facts::{Facts, bus_attributes, device_attribute, read_le};
+
+const SMALL_RESOURCE_TYPE_SHIFT: u8 = 3;
+const SMALL_RESOURCE_LENGTH_MASK: u8 = 7;
+const LARGE_RESOURCE_HEADER_BYTES: usize = 3;
+const ADDRESS_GRANULARITY_OFFSET: usize = 6;
+const IRQ_EDGE_FLAG: u64 = 1;
+const EXTENDED_IRQ_EDGE_FLAG: u64 = 2;
 
 const LARGE_RESOURCE_FLAG: u8 = 0x80;
 const IRQ_DESCRIPTOR: u8 = 0x04;
@@ -32,7 +39,7 @@ pub(crate) fn is_error(line: &str) -> bool {
 }
 
 /// Adds a disassembled table. A subtable or a register address becomes one value that lists its fields in order.
-pub(crate) fn table(facts: &mut Facts, name: &str, source: &str) {
+pub(crate) fn add_table_facts(facts: &mut Facts, name: &str, source: &str) {
     facts.item("acpi", name);
     if is_aml(name) {
         return;
@@ -62,8 +69,8 @@ pub(crate) fn table(facts: &mut Facts, name: &str, source: &str) {
     }
 }
 
-/// Parses the lines of acpiexec's `paths` command: depth, type and path.
-pub(crate) fn paths(output: &str) -> Vec<String> {
+/// Parses the lines of acpiexec's `parse_paths` command: depth, type and path.
+pub(crate) fn parse_paths(output: &str) -> Vec<String> {
     let parse = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [depth, _, path] if depth.parse::<u8>().is_ok() => Some(path.to_owned()),
         _ => None,
@@ -72,7 +79,7 @@ pub(crate) fn paths(output: &str) -> Vec<String> {
 }
 
 /// The buffer that each `evaluate` command returned, by path.
-fn buffers(output: &str) -> BTreeMap<&str, Vec<u8>> {
+fn parse_buffers(output: &str) -> BTreeMap<&str, Vec<u8>> {
     let mut buffers = BTreeMap::new();
     for result in output.split("Evaluation of \\").skip(1) {
         let rows = result.lines().filter_map(|line| line.split_once("  //")?.0.rsplit_once(": "));
@@ -84,9 +91,9 @@ fn buffers(output: &str) -> BTreeMap<&str, Vec<u8>> {
 }
 
 /// Adds the devices that Linux found, by hardware ID, with their predefined objects and current resources.
-pub(crate) fn devices(facts: &mut Facts, sysfs: &str, objects: &[String], evaluation_output: &str) {
-    let buffers = buffers(evaluation_output);
-    for (device, path) in attributes(sysfs, "acpi", "path") {
+pub(crate) fn add_device_facts(facts: &mut Facts, sysfs: &str, objects: &[String], evaluation_output: &str) {
+    let buffers = parse_buffers(evaluation_output);
+    for (device, path) in bus_attributes(sysfs, "acpi", "path") {
         // Linux pads names with underscores, and acpiexec does not.
         let names: Vec<&str> =
             path.trim_start_matches('\\').split('.').map(|name| name.trim_end_matches('_')).collect();
@@ -96,44 +103,55 @@ pub(crate) fn devices(facts: &mut Facts, sysfs: &str, objects: &[String], evalua
             id => id,
         };
         facts.item("acpi device", id);
-        for alias in attribute(sysfs, "acpi", device, "modalias") {
+        for alias in device_attribute(sysfs, "acpi", device, "modalias") {
             alias.split_terminator(':').skip(2).for_each(|cid| facts.add("acpi device", id, "_CID", cid));
         }
         let children = objects.iter().filter_map(|object| object.strip_prefix(&prefix));
         for name in children.filter(|name| name.starts_with('_') && !name.contains('.')) {
             facts.add("acpi device", id, "objects", name);
         }
-        for resource in buffers.get(format!("{prefix}_CRS").as_str()).into_iter().flat_map(|bytes| resources(bytes)) {
+        for resource in
+            buffers.get(format!("{prefix}_CRS").as_str()).into_iter().flat_map(|bytes| decode_resources(bytes))
+        {
             facts.add("acpi device", id, "resources", resource);
         }
     }
 }
 
 /// Decodes a resource template (ACPI 6.5, 6.4).
-fn resources(mut bytes: &[u8]) -> Vec<String> {
+fn decode_resources(mut bytes: &[u8]) -> Vec<String> {
     let mut resources = Vec::new();
     while let Some(&tag) = bytes.first() {
         let is_large = tag & LARGE_RESOURCE_FLAG != 0;
-        let (kind, length) =
-            if is_large { (tag, 3 + number(bytes, 1, 2) as usize) } else { (tag >> 3, 1 + usize::from(tag & 7)) };
-        let read_field = |offset, length| number(bytes, offset, length);
+        let (kind, length) = if is_large {
+            (tag, LARGE_RESOURCE_HEADER_BYTES + read_le(bytes, 1, 2) as usize)
+        } else {
+            (tag >> SMALL_RESOURCE_TYPE_SHIFT, 1 + usize::from(tag & SMALL_RESOURCE_LENGTH_MASK))
+        };
+        let read_field = |offset, length| read_le(bytes, offset, length);
         let window = |width: usize| {
             let space = ["memory", "io", "bus"].get(read_field(3, 1) as usize).unwrap_or(&"vendor");
-            format!("{space} window {:#x}-{:#x}", read_field(6 + width, width), read_field(6 + 2 * width, width))
+            format!(
+                "{space} window {:#x}-{:#x}",
+                read_field(ADDRESS_GRANULARITY_OFFSET + width, width),
+                read_field(ADDRESS_GRANULARITY_OFFSET + 2 * width, width)
+            )
         };
         let trigger = |is_edge: bool| if is_edge { "edge" } else { "level" };
         resources.push(match kind {
             IRQ_DESCRIPTOR => format!(
                 "irq {} {}",
                 read_field(1, 2).trailing_zeros(),
-                trigger(length == 3 || read_field(3, 1) & 1 != 0)
+                trigger(length == 3 || read_field(3, 1) & IRQ_EDGE_FLAG != 0)
             ),
             IO_PORT_DESCRIPTOR => format!("io {:#x}+{:#x}", read_field(2, 2), read_field(7, 1)),
             END_TAG => break,
             FIXED_MEMORY32_DESCRIPTOR => format!("memory {:#x}+{:#x}", read_field(4, 4), read_field(8, 4)),
             DWORD_ADDRESS_SPACE => window(4),
             WORD_ADDRESS_SPACE => window(2),
-            EXTENDED_IRQ_DESCRIPTOR => format!("irq {} {}", read_field(5, 4), trigger(read_field(3, 1) & 2 != 0)),
+            EXTENDED_IRQ_DESCRIPTOR => {
+                format!("irq {} {}", read_field(5, 4), trigger(read_field(3, 1) & EXTENDED_IRQ_EDGE_FLAG != 0))
+            }
             QWORD_ADDRESS_SPACE => window(8),
             _ => format!("descriptor {kind:#x}"),
         });
@@ -152,7 +170,7 @@ mod tests {
             [074h 0116  12]   Reset Register : [Generic Address Structure]\n[074h 0116   1]   Space ID : 01 [SystemIO]\n\
             [078h 0120   8]   Address : 0000000000000CF9\n\n[080h 0128   1]   Value to cause reset : 0F\n";
         let mut facts = Facts::default();
-        table(&mut facts, "FACP", source);
+        add_table_facts(&mut facts, "FACP", source);
         let expected = ["Headless (V3): 0", "Reset Register: 1 CF9", "Value to cause reset: F"];
         assert_eq!(facts.lines(), expected.map(|line| format!("acpi/FACP/{line}")));
     }
@@ -161,13 +179,13 @@ mod tests {
     fn a_device_is_named_by_its_id_and_has_only_its_own_objects() {
         let sysfs =
             "acpi/devices/PNP0501:00/path:\\_SB_.COM_\nacpi/devices/PNP0501:00/modalias:acpi:PNP0501:PNP0500:\n";
-        let objects = paths(
+        let objects = parse_paths(
             " 2  Device  _SB.COM\n 3  Buffer  _SB.COM._CRS\n 4  Integer _SB.COM.SUB._ADR\n 3 Integer _SB.COM2._UID",
         );
         let evaluated = "Evaluation of \\_SB.COM._CRS returned object 0x1\n  \
             [Buffer] Length 0D =     0000: 47 01 F8 03 F8 03 00 08 22 10 00 79 00  // G: ....\n";
         let mut facts = Facts::default();
-        devices(&mut facts, sysfs, &objects, evaluated);
+        add_device_facts(&mut facts, sysfs, &objects, evaluated);
         let expected = ["_CID: PNP0500", "objects: _CRS", "resources: io 0x3f8+0x8, irq 4 edge"];
         assert_eq!(facts.lines(), expected.map(|line| format!("acpi device/PNP0501/{line}")));
     }

@@ -34,11 +34,11 @@ pub(crate) fn disassemble(tables: &Path) -> Result<Vec<(String, String)>> {
         run(Command::new("iasl").arg("-p").arg(&prefix).arg("-d").arg(tables.join(&name)))?;
         Ok((name, String::from_utf8_lossy(&dump::read(&prefix.with_extension("dsl"))?).into_owned()))
     };
-    dump::names(tables)?.into_iter().map(disassemble_table).collect()
+    dump::file_names(tables)?.into_iter().map(disassemble_table).collect()
 }
 
 fn execute(tables: &Path, commands: &[String]) -> Result<String> {
-    let mut names = dump::names(tables)?;
+    let mut names = dump::file_names(tables)?;
     names.retain(|name| acpi::is_aml(name));
     let batch = |commands: &[String]| {
         run(Command::new("acpiexec").current_dir(tables).arg("-b").arg(commands.join(";")).args(&names))
@@ -48,7 +48,7 @@ fn execute(tables: &Path, commands: &[String]) -> Result<String> {
 
 /// The path of each object, such as `_SB.PCI0._CRS`.
 pub(crate) fn namespace(tables: &Path) -> Result<Vec<String>> {
-    Ok(acpi::paths(&execute(tables, &["paths".to_owned()])?))
+    Ok(acpi::parse_paths(&execute(tables, &["paths".to_owned()])?))
 }
 
 /// Evaluates every object called `name` and returns acpiexec's output.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::facts::{Facts, list};
+use super::facts::{Facts, join_values};
 
 /// The field of a difference in which one side lacks the whole item.
 const PRESENT: &str = "present";
@@ -89,7 +89,7 @@ pub(crate) fn differences(qemu: &Facts, vmm: &Facts) -> Vec<Difference> {
                 for field in qemu.keys().chain(vmm.keys()).collect::<BTreeSet<_>>() {
                     let (qemu, vmm) = (qemu.get(field).unwrap_or(&no_values), vmm.get(field).unwrap_or(&no_values));
                     if qemu != vmm {
-                        add(field, list(qemu.difference(vmm)), list(vmm.difference(qemu)));
+                        add(field, join_values(qemu.difference(vmm)), join_values(vmm.difference(qemu)));
                     }
                 }
             }

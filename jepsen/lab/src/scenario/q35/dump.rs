@@ -29,7 +29,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// The sorted names in a directory.
-pub(crate) fn names(directory: &Path) -> Result<Vec<String>> {
+pub(crate) fn file_names(directory: &Path) -> Result<Vec<String>> {
     let entries = std::fs::read_dir(directory);
     let entries =
         entries.with_context(|| format!("list {}: run `lab show q35` to create the dump", directory.display()))?;
@@ -39,34 +39,34 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>> {
 }
 
 /// Parses a dump, and saves all its facts next to it for reference.
-pub(crate) fn facts(dump: &Path) -> Result<Facts> {
+pub(crate) fn collect_facts(dump: &Path) -> Result<Facts> {
     let text = |name: &str| read(&dump.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let (mut facts, sysfs) = (Facts::default(), text("sysfs")?);
-    hardware::cpu(&mut facts, &text("cpuinfo")?, &sysfs);
-    hardware::cpuid(&mut facts, &text("cpuid")?);
-    hardware::smbios(&mut facts, &text("smbios")?);
-    hardware::virtio(&mut facts, &sysfs, &text("interrupts")?);
-    hardware::input_devices(&mut facts, &sysfs);
-    hardware::kernel_log(&mut facts, &text("dmesg")?);
-    for name in names(&dump.join("msr"))? {
-        hardware::msr(&mut facts, &name, &read(&dump.join("msr").join(&name))?);
+    hardware::add_cpu_facts(&mut facts, &text("cpuinfo")?, &sysfs);
+    hardware::add_cpuid_facts(&mut facts, &text("cpuid")?);
+    hardware::add_smbios_facts(&mut facts, &text("smbios")?);
+    hardware::add_virtio_facts(&mut facts, &sysfs, &text("interrupts")?);
+    hardware::add_input_facts(&mut facts, &sysfs);
+    hardware::add_kernel_log_facts(&mut facts, &text("dmesg")?);
+    for name in file_names(&dump.join("msr"))? {
+        hardware::add_msr_facts(&mut facts, &name, &read(&dump.join("msr").join(&name))?);
     }
     let functions = dump.join("pci/devices");
-    for address in names(&functions)? {
-        hardware::pci(&mut facts, &address, &read(&functions.join(&address).join("config"))?, &sysfs);
+    for address in file_names(&functions)? {
+        hardware::add_pci_facts(&mut facts, &address, &read(&functions.join(&address).join("config"))?, &sysfs);
     }
-    for kind in names(&dump.join("scsi"))? {
+    for kind in file_names(&dump.join("scsi"))? {
         let device = dump.join("scsi").join(&kind);
-        for name in names(&device)? {
-            hardware::scsi(&mut facts, &kind, &name, &read(&device.join(&name))?);
+        for name in file_names(&device)? {
+            hardware::add_scsi_facts(&mut facts, &kind, &name, &read(&device.join(&name))?);
         }
     }
     let tables = dump.join("acpi");
     for (name, source) in acpica::disassemble(&tables)? {
-        acpi::table(&mut facts, &name, &source);
+        acpi::add_table_facts(&mut facts, &name, &source);
     }
     let objects = acpica::namespace(&tables)?;
-    acpi::devices(&mut facts, &sysfs, &objects, &acpica::evaluate(&tables, &objects, "_CRS", "")?);
+    acpi::add_device_facts(&mut facts, &sysfs, &objects, &acpica::evaluate(&tables, &objects, "_CRS", "")?);
     let path = dump.with_extension("facts");
     std::fs::write(&path, facts.lines().join("\n") + "\n").with_context(|| format!("write {}", path.display()))?;
     Ok(facts)

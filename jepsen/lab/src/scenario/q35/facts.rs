@@ -23,25 +23,26 @@ impl Facts {
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for ((area, item), fields) in &self.0 {
-            lines.extend(fields.iter().map(|(field, values)| format!("{area}/{item}/{field}: {}", list(values))));
+            lines
+                .extend(fields.iter().map(|(field, values)| format!("{area}/{item}/{field}: {}", join_values(values))));
         }
         lines
     }
 }
 
-pub(crate) fn list<'a>(values: impl IntoIterator<Item = &'a String>) -> String {
+pub(crate) fn join_values<'a>(values: impl IntoIterator<Item = &'a String>) -> String {
     let values: Vec<&str> = values.into_iter().map(String::as_str).collect();
     if values.is_empty() { "-".to_owned() } else { values.join(", ") }
 }
 
 /// A little-endian number. Bytes beyond the end of the data count as zero.
-pub(crate) fn number(bytes: &[u8], offset: usize, length: usize) -> u64 {
+pub(crate) fn read_le(bytes: &[u8], offset: usize, length: usize) -> u64 {
     bytes.iter().skip(offset).take(length).rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
 /// The lines of the dump's `sysfs` file, which has the format of `grep`, whose path is `BUS/devices/DEVICE/.../name`.
 /// Returns the device and the line.
-pub(crate) fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'a str)> {
+pub(crate) fn bus_attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'a str)> {
     let (prefix, suffix) = (format!("{bus}/devices/"), format!("/{name}:"));
     let parse = |line: &'a str| {
         let (path, value) = line.strip_prefix(&prefix)?.split_once(&suffix)?;
@@ -50,6 +51,6 @@ pub(crate) fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a 
     sysfs.lines().filter_map(parse).collect()
 }
 
-pub(crate) fn attribute<'a>(sysfs: &'a str, bus: &str, device: &str, name: &str) -> Vec<&'a str> {
-    attributes(sysfs, bus, name).into_iter().filter(|(owner, _)| *owner == device).map(|(_, value)| value).collect()
+pub(crate) fn device_attribute<'a>(sysfs: &'a str, bus: &str, device: &str, name: &str) -> Vec<&'a str> {
+    bus_attributes(sysfs, bus, name).into_iter().filter(|(owner, _)| *owner == device).map(|(_, value)| value).collect()
 }

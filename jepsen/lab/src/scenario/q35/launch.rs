@@ -10,10 +10,10 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::machine::EMULATOR;
-use crate::scenario::benchmark::{devices::Tap, wire::Wire};
+use crate::scenario::benchmark::{devices::Tap, wire::ControlConnection};
 
 /// The number of disks for [`Task::Disks`].
-pub(crate) const DISKS: u8 = 64;
+pub(crate) const DISK_COUNT: u8 = 64;
 /// The shared disk to which the guest writes its dump.
 pub(crate) const SCRATCH_DISK: &str = "shared1";
 /// Covers a boot from disk with many devices, and the task.
@@ -79,13 +79,13 @@ pub(crate) fn run(options: &LaunchOptions) -> Result<()> {
     super::dump::recreate_directory(directory)?;
     let (root, mut taps) = (shared_disk(&options.boot_disk), Vec::new());
     let mut command = if options.qemu {
-        let mut command = qemu(directory, &root, &shared_disk(SCRATCH_DISK), options.uefi)?;
+        let mut command = qemu_command(directory, &root, &shared_disk(SCRATCH_DISK), options.uefi)?;
         command.args(["-L", "/usr/share/qemu", "-accel", "kvm", "-cpu", "host"]);
         command.args(["-netdev", "tap,id=lan,queues=2,script=no,downscript=no"]);
         command.args(["-netdev", "tap,id=wan,script=no,downscript=no"]);
         command
     } else {
-        vmm(directory, &vmm_config(directory, &root, options)?, &mut taps)?
+        vmm_command(directory, &vmm_config(directory, &root, options)?, &mut taps)?
     };
     let mut child = command.stdin(Stdio::null()).spawn().with_context(|| format!("start {command:?}"))?;
     let mut result = wait_until_done(directory, &mut child);
@@ -100,14 +100,14 @@ pub(crate) fn run(options: &LaunchOptions) -> Result<()> {
 }
 
 /// Creates a disk that starts with a line of text.
-fn small_disk(directory: &Path, name: &str, line: &str) -> Result<PathBuf> {
+fn create_small_disk(directory: &Path, name: &str, line: &str) -> Result<PathBuf> {
     let path = directory.join(name);
     let created = File::create(&path).and_then(|mut file| writeln!(file, "{line}").and(file.set_len(SMALL_DISK_BYTES)));
     created.with_context(|| format!("create {}", path.display()))?;
     Ok(path)
 }
 
-fn variable_store(directory: &Path) -> Result<PathBuf> {
+fn create_variable_store(directory: &Path) -> Result<PathBuf> {
     let path = directory.join("variables");
     std::fs::copy(OVMF_VARIABLES, &path).with_context(|| format!("copy {OVMF_VARIABLES}"))?;
     Ok(path)
@@ -128,15 +128,15 @@ fn vmm_config(directory: &Path, root: &Path, options: &LaunchOptions) -> Result<
     if options.uefi {
         config["machine"] = "q-uefi-2".into();
         config["firmware"] =
-            json!({"code": OVMF_CODE, "variables": {"id": "EFIVARS", "path": variable_store(directory)?}});
+            json!({"code": OVMF_CODE, "variables": {"id": "EFIVARS", "path": create_variable_store(directory)?}});
     }
     match options.task {
         Task::Dump => {
             config["disks"] = json!([
                 disk("root", root, "virtio"),
                 disk("scratch", &shared_disk(SCRATCH_DISK), "virtio"),
-                disk("scsi", &small_disk(directory, "scsi", "")?, "scsi"),
-                disk("sata", &small_disk(directory, "sata", "")?, "sata"),
+                disk("scsi", &create_small_disk(directory, "scsi", "")?, "scsi"),
+                disk("sata", &create_small_disk(directory, "sata", "")?, "sata"),
             ]);
             config["nics"] = json!([lan, {"id": "wan", "mac": "52:54:00:77:00:6c", "model": "e1000e"}]);
             config["cdroms"] = json!([{"id": "cd"}]);
@@ -147,45 +147,48 @@ fn vmm_config(directory: &Path, root: &Path, options: &LaunchOptions) -> Result<
         Task::Disks => {
             let disk_in_slot = |slot| {
                 let id = disk_id(slot);
-                let path =
-                    if slot == DISKS { root.to_owned() } else { small_disk(directory, &id, &disk_content(slot))? };
+                let path = if slot == DISK_COUNT {
+                    root.to_owned()
+                } else {
+                    create_small_disk(directory, &id, &disk_content(slot))?
+                };
                 Ok(json!({"id": id, "serial": id, "path": path, "slot": slot}))
             };
-            config["disks"] = (1..=DISKS).map(disk_in_slot).collect::<Result<_>>()?;
-            config["boot_order"] = json!([disk_id(DISKS)]);
+            config["disks"] = (1..=DISK_COUNT).map(disk_in_slot).collect::<Result<_>>()?;
+            config["boot_order"] = json!([disk_id(DISK_COUNT)]);
         }
     }
     Ok(config)
 }
 
 /// Adds a tap for each NIC to `taps`, which must stay open until the command has started.
-pub(crate) fn vmm(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
+pub(crate) fn vmm_command(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
     let path = directory.join("config.json");
     std::fs::write(&path, config.to_string()).with_context(|| format!("write {}", path.display()))?;
     let mut command = Command::new("/usr/bin/vmm");
     // hostd always uses the sandbox, so a system call that it lacks must fail here too.
     command.args(["run", "--sandbox", "--config"]).arg(path).arg("--control").arg(directory.join("control"));
     for id in config["nics"].as_array().into_iter().flatten().filter_map(|nic| nic["id"].as_str()) {
-        let tap = Tap::plug()?;
-        command.arg("--tap-fd").arg(format!("{id}={}", tap.hand_over()?));
+        let tap = Tap::create()?;
+        command.arg("--tap-fd").arg(format!("{id}={}", tap.inheritable_fd()?));
         taps.push(tap);
     }
     Ok(command)
 }
 
 /// QEMU for [`Task::Dump`]. The caller adds the accelerator, the CPU model, and the network backends `lan` and `wan`.
-fn qemu(directory: &Path, root: &Path, scratch: &Path, uefi: bool) -> Result<Command> {
+fn qemu_command(directory: &Path, root: &Path, scratch: &Path, uefi: bool) -> Result<Command> {
     let mut command = Command::new(format!("/usr/bin/{EMULATOR}"));
     command.args(["-M", "q35", "-nodefaults", "-no-user-config", "-display", "none", "-uuid", UUID]);
     command.args(["-smp", "2", "-m", &MEMORY_MIB.to_string(), "-smbios", "type=1,serial=dump"]);
     command.arg("-serial").arg(format!("file:{}", directory.join("console.log").display()));
-    let (scsi, sata) = (small_disk(directory, "scsi", "")?, small_disk(directory, "sata", "")?);
+    let (scsi, sata) = (create_small_disk(directory, "scsi", "")?, create_small_disk(directory, "sata", "")?);
     for (id, path) in [("root", root), ("scratch", scratch), ("scsi", &scsi), ("sata", &sata)] {
         command.arg("-drive").arg(format!("if=none,id={id},format=raw,cache=none,file={}", path.display()));
     }
     if uefi {
         command.arg("-drive").arg(format!("if=pflash,format=raw,readonly=on,file={OVMF_CODE}"));
-        command.arg("-drive").arg(format!("if=pflash,format=raw,file={}", variable_store(directory)?.display()));
+        command.arg("-drive").arg(format!("if=pflash,format=raw,file={}", create_variable_store(directory)?.display()));
     }
     command.args(QEMU_DEVICES.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace));
     Ok(command)
@@ -212,7 +215,7 @@ fn wait_until_done(directory: &Path, child: &mut Child) -> Result<()> {
 }
 
 fn inflate_balloon(directory: &Path) -> Result<()> {
-    let mut control = Wire::connect(&directory.join("control"))?;
+    let mut control = ControlConnection::connect(&directory.join("control"))?;
     control.request(json!({"method": "balloon_set", "params": {"bytes": BALLOON_TARGET_BYTES}}))?;
     let deadline = Instant::now() + BALLOON_TIMEOUT;
     loop {
@@ -254,7 +257,7 @@ mod tests {
         let (root, scratch) = (directory.join("root"), directory.join("scratch"));
         std::fs::copy(image, &root).expect("a copy of the disk");
         File::create(&scratch).and_then(|file| file.set_len(8 << 20)).expect("a scratch disk");
-        let mut command = qemu(directory, &root, &scratch, false).expect("a command");
+        let mut command = qemu_command(directory, &root, &scratch, false).expect("a command");
         command.args(["-accel", "tcg", "-cpu", "max"]);
         command.args(["-netdev", "hubport,id=lan,hubid=0", "-netdev", "hubport,id=wan,hubid=1"]);
         let mut child = command.stdin(Stdio::null()).spawn().expect("the emulator starts");
@@ -264,7 +267,7 @@ mod tests {
         assert!(result.is_ok(), "{result:?}: {}", console(directory));
 
         dump::extract(&scratch, &saved).expect("a dump");
-        let facts = dump::facts(&saved).expect("facts");
+        let facts = dump::collect_facts(&saved).expect("facts");
         let error = acpica::check(&saved.join("acpi")).expect_err("QEMU's SSDT has an invalid hardware ID");
         assert!(error.to_string().contains("QEMUVGID"), "{error}");
         std::fs::remove_file(saved.join("acpi/SSDT")).expect("the SSDT");

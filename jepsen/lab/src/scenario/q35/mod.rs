@@ -2,7 +2,7 @@
 //! that these types added.
 //!
 //! [`launch`] runs a guest inside a host, and the guest (`jepsen/lab/guest-disk/probe`) writes a raw dump of its hardware.
-//! [`dump`] loads a dump, [`hardware`] and [`acpi`] turn it into [`facts`], and [`compare`] matches each difference with
+//! [`dump`] loads a dump, [`hardware`] and [`acpi`] turn it into [`collect_facts`], and [`compare`] matches each difference with
 //! a reason. [`queues`] is the only part that needs a cluster.
 
 mod acpi;
@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
-use self::launch::{DISKS, SCRATCH_DISK, Task};
-use super::migrate::value_of;
-use super::stage::{Stage, first_line};
-use super::table::Table;
+use self::launch::{DISK_COUNT, SCRATCH_DISK, Task};
+use super::migrate::field_value;
+use super::stage::{ScenarioContext, first_line};
+use super::table::ResultTable;
 use crate::image::{self, root_disk::Kind};
 use crate::nbd::ROOT_DISK;
 use crate::paths::LabDir;
@@ -59,7 +59,7 @@ pub(crate) enum Part {
 
 impl Part {
     /// An empty selection means all parts.
-    pub(crate) fn is_in(self, selected: &[Part]) -> bool {
+    pub(crate) fn is_selected(self, selected: &[Part]) -> bool {
         selected.is_empty() || selected.contains(&self)
     }
 }
@@ -75,18 +75,18 @@ pub(crate) struct CompareOptions {
 }
 
 /// Runs the remaining parts after a failure too, because they are independent and a lab is slow to start.
-pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, parts: &[Part]) -> Result<()> {
     install_disk(stage, BOOT_DISK, true)?;
-    if Part::NoMsi.is_in(parts) || Part::Disks.is_in(parts) {
+    if Part::NoMsi.is_selected(parts) || Part::Disks.is_selected(parts) {
         install_disk(stage, NO_MSI_BOOT_DISK, false)?;
     }
-    let (mut table, mut failures) = (Table::default(), Vec::new());
-    for part in Part::value_variants().iter().filter(|part| part.is_in(parts)) {
+    let (mut table, mut failures) = (ResultTable::default(), Vec::new());
+    for part in Part::value_variants().iter().filter(|part| part.is_selected(parts)) {
         let result = match part {
             Part::Bios => dump_and_compare(stage, false, &mut table).await,
             Part::Uefi => dump_and_compare(stage, true, &mut table).await,
-            Part::NoMsi => no_msi(stage, &mut table).await,
-            Part::Disks => disks(stage, &mut table).await,
+            Part::NoMsi => check_without_msi(stage, &mut table).await,
+            Part::Disks => check_disk_slots(stage, &mut table).await,
             Part::Queues => queues::run(stage, &mut table).await,
         };
         if let Err(error) = result {
@@ -99,7 +99,7 @@ pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
     Ok(())
 }
 
-fn install_disk(stage: &Stage, export: &str, msi: bool) -> Result<()> {
+fn install_disk(stage: &ScenarioContext, export: &str, msi: bool) -> Result<()> {
     stage.fill_shared_disk(export, &image::root_disk(&stage.dir, Kind::Probe { msi }, &mut |text| println!("{text}"))?)
 }
 
@@ -107,7 +107,7 @@ fn results_directory(dir: &LabDir, uefi: bool) -> PathBuf {
     dir.root().join("q35").join(if uefi { "uefi" } else { "bios" })
 }
 
-async fn dump_and_compare(stage: &Stage, uefi: bool, table: &mut Table) -> Result<()> {
+async fn dump_and_compare(stage: &ScenarioContext, uefi: bool, table: &mut ResultTable) -> Result<()> {
     let directory = results_directory(&stage.dir, uefi);
     let firmware = if uefi { " --uefi" } else { "" };
     // Keep either dump even if the other boot fails.
@@ -136,7 +136,7 @@ fn compare_dumps(directory: &Path, reasons: &Path) -> Result<()> {
         Ok(()) => println!("iasl and acpiexec accept the VMM's ACPI tables"),
         Err(error) => println!("{error:#}"),
     }
-    let differences = compare::differences(&dump::facts(&qemu)?, &dump::facts(&vmm)?);
+    let differences = compare::differences(&dump::collect_facts(&qemu)?, &dump::collect_facts(&vmm)?);
     let (markdown, path) = (compare::markdown(&differences, &rules), directory.join("differences.md"));
     std::fs::write(&path, &markdown).with_context(|| format!("write {}", path.display()))?;
     println!("\n{markdown}\nsaved as {}", path.display());
@@ -150,40 +150,40 @@ fn compare_dumps(directory: &Path, reasons: &Path) -> Result<()> {
     acpi_result
 }
 
-async fn no_msi(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn check_without_msi(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     let output = boot(stage, Task::NoMsi, "").await?;
     let line = output.lines().find(|line| line.contains("probe: interrupts ")).unwrap_or_default();
-    let intx = value_of(line, "intx").filter(|count| *count != "0" && value_of(line, "msi") == Some("0"));
+    let intx = field_value(line, "intx").filter(|count| *count != "0" && field_value(line, "msi") == Some("0"));
     let intx = intx.with_context(|| format!("expected only INTx interrupts, but the guest reports {line:?}"))?;
     table.row("pci=nomsi: boot, ping and balloon", format!("{intx} INTx lines, no MSI"), "no MSI");
     Ok(())
 }
 
-async fn disks(stage: &Stage, table: &mut Table) -> Result<()> {
+async fn check_disk_slots(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     let output = boot(stage, Task::Disks, "").await?;
     let mut reported_disks: Vec<&str> =
         output.lines().filter_map(|line| Some(line.split_once("probe: disk ")?.1.trim())).collect();
     reported_disks.sort_unstable();
-    let content = |slot| if slot == DISKS { "partitions".to_owned() } else { launch::disk_content(slot) };
+    let content = |slot| if slot == DISK_COUNT { "partitions".to_owned() } else { launch::disk_content(slot) };
     let expected: Vec<String> =
-        (1..=DISKS).map(|slot| format!("{} {}", launch::disk_id(slot), content(slot))).collect();
+        (1..=DISK_COUNT).map(|slot| format!("{} {}", launch::disk_id(slot), content(slot))).collect();
     ensure!(
         reported_disks == expected,
-        "expected {DISKS} disks with their own content, but the guest sees {reported_disks:?}"
+        "expected {DISK_COUNT} disks with their own content, but the guest sees {reported_disks:?}"
     );
     table.row("disks with the right serial number and content", reported_disks.len().to_string(), "64");
     Ok(())
 }
 
 /// Runs a guest until it has finished its task, and returns its console output.
-async fn boot(stage: &Stage, task: Task, options: &str) -> Result<String> {
+async fn boot(stage: &ScenarioContext, task: Task, options: &str) -> Result<String> {
     // One online vCPU has too few interrupt vectors for the MSIs of 64 disks and 72 root ports.
     let disk = if task == Task::Dump { BOOT_DISK } else { NO_MSI_BOOT_DISK };
     run_in_host(stage, &format!("q35 --task {} --boot-disk {disk}{options}", task.name()), MIN_TIMER_PERIOD_US).await
 }
 
 /// Runs `lab in-host ARGUMENTS`, which boots a guest, and returns its output. Retries if the emulator fails.
-pub(super) async fn run_in_host(stage: &Stage, arguments: &str, min_timer_period_us: u32) -> Result<String> {
+pub(super) async fn run_in_host(stage: &ScenarioContext, arguments: &str, min_timer_period_us: u32) -> Result<String> {
     for _ in 0..MAX_ATTEMPTS {
         stage.log_step(&format!("boot a guest: {arguments}"));
         match launch_and_wait(stage, arguments, min_timer_period_us).await {
@@ -198,7 +198,7 @@ pub(super) async fn run_in_host(stage: &Stage, arguments: &str, min_timer_period
 }
 
 /// The scheduler needs hosts with two CPUs for a VM with two vCPUs, but the emulator crashes if guests run on both.
-pub(super) async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()> {
+pub(super) async fn set_second_cpu_online(stage: &ScenarioContext, is_online: bool) -> Result<()> {
     let file = "/sys/devices/system/cpu/cpu1/online";
     for host in stage.hosts() {
         stage.sh(host, &format!("[ ! -e {file} ] || echo {} >{file}", u8::from(is_online))).await?;
@@ -207,15 +207,15 @@ pub(super) async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()>
 }
 
 /// Returns whether the guest succeeded, and its output. An error means that the host hung or rebooted.
-async fn launch_and_wait(stage: &Stage, arguments: &str, min_timer_period_us: u32) -> Result<(bool, String)> {
-    set_second_cpu(stage, false).await?;
+async fn launch_and_wait(stage: &ScenarioContext, arguments: &str, min_timer_period_us: u32) -> Result<(bool, String)> {
+    set_second_cpu_online(stage, false).await?;
     stage.sh(HOST, &format!("echo {min_timer_period_us} >/sys/module/kvm/parameters/min_timer_period_us")).await?;
     let run = format!("/usr/bin/lab in-host {arguments} >/run/q35.log 2>&1; echo $? >/run/q35.code");
     stage.sh(HOST, &format!(": >/run/q35.code; (setsid sh -c '{run}' </dev/null >/dev/null 2>&1 &)")).await?;
     let deadline = Instant::now() + 2 * launch::TIMEOUT;
     while Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let poll = stage.run_within(HOST, &["/bin/cat", "/run/q35.code"], POLL_TIMEOUT_S).await?;
+        let poll = stage.run_with_timeout(HOST, &["/bin/cat", "/run/q35.code"], POLL_TIMEOUT_S).await?;
         ensure!(poll.code == 0, "{HOST} rebooted");
         if !poll.stdout.is_empty() {
             return Ok((poll.stdout.trim() == "0", stage.sh(HOST, "cat /run/q35.log").await?));

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{BOOT_DISK, launch, set_second_cpu};
+use super::{BOOT_DISK, launch, set_second_cpu_online};
 use crate::scenario::guest::Guest;
-use crate::scenario::migrate::{migrate_to, value_of};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::migrate::{field_value, migrate_to};
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::{HostId, LabState};
 use crate::{clock, net};
 
@@ -32,13 +32,13 @@ const VLAN_MAC: [u8; 6] = [0x52, 0x54, 0, 0x78, 0, 7];
 const VLAN_ADDRESS: [u8; 4] = [10, 78, 0, 107];
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
     stage.log_step("start a VM with two vCPUs in a cluster");
     // hostd counts the CPUs only when it starts.
-    set_second_cpu(stage, true).await?;
+    set_second_cpu_online(stage, true).await?;
     stage.form_ready_cluster().await?;
-    set_second_cpu(stage, false).await?;
-    let root = disk(BOOT_DISK);
+    set_second_cpu_online(stage, false).await?;
+    let root = disk_option(BOOT_DISK);
     let create = [
         "vm",
         "create",
@@ -55,18 +55,18 @@ pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
         NIC,
     ];
     stage.quorate(SOURCE, &create).await?;
-    let guest = Guest::defined(stage, SOURCE, VM).await?;
+    let guest = Guest::lookup(stage, SOURCE, VM).await?;
     let result = check(stage, &guest, table).await;
     // The next part boots from the same disk.
     let stopped = stage.quorate(SOURCE, &["vm", "stop", VM, "--power-off", "--wait"]).await;
     result.and(stopped.map(drop))
 }
 
-fn disk(export: &str) -> String {
+fn disk_option(export: &str) -> String {
     format!("id={export},path=/dev/disk/by-id/virtio-{export}")
 }
 
-async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
+async fn check(stage: &ScenarioContext, guest: &Guest, table: &mut ResultTable) -> Result<()> {
     let capture = Capture::start(&LabState::load(&stage.dir)?.context("the lab is not running")?.config.netns)?;
     stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string(), "--no-wait"]).await?;
     expect_two_queues(&wait_for_line(stage, guest, SOURCE, "probe: ready ").await?, &["disk_queues", "rx", "tx"])?;
@@ -75,7 +75,7 @@ async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
     plug_and_verify(stage, guest, SOURCE, "shared2").await?;
 
     stage.log_step("migrate, and wait for the announcement of the VLAN");
-    let is_silent = capture.frames.try_iter().all(|(_, frame)| frame == Frame::Rarp);
+    let is_silent = capture.frames.try_iter().all(|(_, frame)| frame == FrameKind::Rarp);
     ensure!(is_silent, "the guest used its VLAN before the migration, so an announcement would prove nothing");
     let started_ns = stage.now_ns();
     migrate_to(stage, guest, TARGET).await?;
@@ -83,17 +83,18 @@ async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
     let find_announcement = async || {
         for (t_ns, frame) in capture.frames.try_iter() {
             match frame {
-                Frame::Rarp => rarp_ns = rarp_ns.or(Some(t_ns)),
-                Frame::VlanAnnouncement => return Ok(Some(t_ns)),
-                Frame::OtherOnVlan => {}
+                FrameKind::Rarp => rarp_ns = rarp_ns.or(Some(t_ns)),
+                FrameKind::VlanAnnouncement => return Ok(Some(t_ns)),
+                FrameKind::OtherOnVlan => {}
             }
         }
         Ok(None)
     };
-    let announced_ns = stage.until("the guest announces its VLAN address", ANNOUNCE_TIMEOUT, find_announcement).await?;
+    let announced_ns =
+        stage.wait_until("the guest announces its VLAN address", ANNOUNCE_TIMEOUT, find_announcement).await?;
     for (event, t_ns) in [("vm migrate", Some(started_ns)), ("the target's first RARP", rarp_ns)] {
         if let Some(t_ns) = t_ns {
-            table.seconds(
+            table.add_duration(
                 &format!("{event} -> gratuitous ARP on the VLAN"),
                 announced_ns.saturating_sub(t_ns) as f64 / 1e9,
             );
@@ -104,8 +105,8 @@ async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
     guest.measure_vmm_overhead(stage, TARGET).await.map(drop)
 }
 
-async fn plug_and_verify(stage: &Stage, guest: &Guest, host: HostId, export: &str) -> Result<()> {
-    stage.quorate(SOURCE, &["vm", "hotplug", VM, "--disk", &disk(export), "--wait"]).await?;
+async fn plug_and_verify(stage: &ScenarioContext, guest: &Guest, host: HostId, export: &str) -> Result<()> {
+    stage.quorate(SOURCE, &["vm", "hotplug", VM, "--disk", &disk_option(export), "--wait"]).await?;
     expect_two_queues(
         &wait_for_line(stage, guest, host, &format!("probe: verified {export} ")).await?,
         &["disk_queues"],
@@ -114,18 +115,18 @@ async fn plug_and_verify(stage: &Stage, guest: &Guest, host: HostId, export: &st
 
 fn expect_two_queues(line: &str, names: &[&str]) -> Result<()> {
     ensure!(
-        names.iter().all(|name| value_of(line, name) == Some("2")),
+        names.iter().all(|name| field_value(line, name) == Some("2")),
         "expected 2 queues, but the guest reports {line:?}"
     );
     Ok(())
 }
 
-async fn wait_for_line(stage: &Stage, guest: &Guest, host: HostId, text: &str) -> Result<String> {
+async fn wait_for_line(stage: &ScenarioContext, guest: &Guest, host: HostId, text: &str) -> Result<String> {
     let find = async || {
-        let mut lines = stage.console(host)?.into_iter().filter(|line| line.vm == guest.id).map(|line| line.line);
+        let mut lines = stage.console_lines(host)?.into_iter().filter(|line| line.vm == guest.id).map(|line| line.line);
         Ok(lines.find(|line| line.contains(text) || line.contains("probe: failed")))
     };
-    let line = stage.until(&format!("the guest prints {text:?}"), launch::TIMEOUT, find).await?;
+    let line = stage.wait_until(&format!("the guest prints {text:?}"), launch::TIMEOUT, find).await?;
     if !line.contains(text) {
         bail!("the guest reports {line:?}: see {}", stage.dir.console_event_log(host).display());
     }
@@ -134,7 +135,7 @@ async fn wait_for_line(stage: &Stage, guest: &Guest, host: HostId, text: &str) -
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Frame {
+enum FrameKind {
     /// The VMM's own announcement of a NIC.
     Rarp,
     VlanAnnouncement,
@@ -142,28 +143,28 @@ enum Frame {
 }
 
 /// Linux removes the VLAN tag before a packet socket sees the frame, so the source address identifies the VLAN.
-fn classify(frame: &[u8]) -> Option<Frame> {
+fn classify(frame: &[u8]) -> Option<FrameKind> {
     let has_bytes_at = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
     let is_gratuitous_arp = has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_ARP.to_be_bytes())
         && has_bytes_at(ARP_SENDER_IP_OFFSET, &VLAN_ADDRESS)
         && has_bytes_at(ARP_TARGET_IP_OFFSET, &VLAN_ADDRESS);
     match has_bytes_at(SOURCE_MAC_OFFSET, &VLAN_MAC) {
-        true if is_gratuitous_arp => Some(Frame::VlanAnnouncement),
-        true => Some(Frame::OtherOnVlan),
-        false => has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_RARP.to_be_bytes()).then_some(Frame::Rarp),
+        true if is_gratuitous_arp => Some(FrameKind::VlanAnnouncement),
+        true => Some(FrameKind::OtherOnVlan),
+        false => has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_RARP.to_be_bytes()).then_some(FrameKind::Rarp),
     }
 }
 
 /// Records broadcast frames on the lab's bridge until it is dropped.
 struct Capture {
-    frames: Receiver<(u64, Frame)>,
+    frames: Receiver<(u64, FrameKind)>,
     _running: Arc<()>,
 }
 
 impl Capture {
     fn start(netns: &str) -> Result<Self> {
         // Binding to the bridge excludes the migration stream between the hosts, which would overflow the socket.
-        let socket = net::open_inside(netns, || net::packet_socket(net::BRIDGE))?;
+        let socket = net::open_in_netns(netns, || net::packet_socket(net::BRIDGE))?;
         let ((sender, frames), running) = (mpsc::channel(), Arc::new(()));
         let owner = Arc::downgrade(&running);
         std::thread::spawn(move || {
@@ -191,8 +192,8 @@ mod tests {
                 &[&[0xff; 6], source, &[8, 6, 0, 1, 8, 0, 6, 4, 0, 1], source, &VLAN_ADDRESS, &[0; 6], target].concat(),
             )
         };
-        assert_eq!(arp(&VLAN_MAC, &VLAN_ADDRESS), Some(Frame::VlanAnnouncement));
-        assert_eq!(arp(&VLAN_MAC, &[10, 78, 0, 1]), Some(Frame::OtherOnVlan));
+        assert_eq!(arp(&VLAN_MAC, &VLAN_ADDRESS), Some(FrameKind::VlanAnnouncement));
+        assert_eq!(arp(&VLAN_MAC, &[10, 78, 0, 1]), Some(FrameKind::OtherOnVlan));
         assert_eq!(arp(&[2; 6], &VLAN_ADDRESS), None);
         assert_eq!(classify(&[]), None);
     }

@@ -69,7 +69,7 @@ impl Limits {
         created: Option<Created>,
     ) -> Checked {
         let storage_command = if let Command::Storage(it) = command { Some(&**it) } else { None };
-        if let (Some(StorageCommand::PoolTake { .. }), Some(Created::Vm(vm))) = (storage_command, created) {
+        if let (Some(StorageCommand::PoolAllocateVm { .. }), Some(Created::Vm(vm))) = (storage_command, created) {
             let covers_pool = matches!(self.scope, Scope::Site | Scope::Pool(_))
                 || self.scope == Scope::Cluster(self.default_cluster);
             require(covers_pool && self.role >= UserRole::Operator, "pool", "a VM was taken without a role")?;
@@ -102,7 +102,7 @@ impl Limits {
     }
 
     fn has_on_template(&self, role: UserRole, template: &Template) -> bool {
-        self.role >= role && self.scope == Scope::Template(TemplateKey::of(&template.name))
+        self.role >= role && self.scope == Scope::Template(TemplateKey::from_name(&template.name))
     }
 
     /// Without a role on the cluster, a new VM is a clone of `spare` on that template's domain.
@@ -181,15 +181,15 @@ impl Limits {
         require(is_separate, "other cluster", "a VM has a disk of the default cluster")?;
         let is_cluster_admin = self.is_admin_of(self.default_cluster) || self.is_admin_of(self.other_cluster);
         for (id, disk) in before.disks.iter().filter(|(id, _)| size(before, **id) != size(after, **id)) {
-            let is_deleted_with_vm = before.vms_with(*id).any(|(vm, _)| !after.vms.contains(&vm));
+            let is_deleted_with_vm = before.vms_using_disk(*id).any(|(vm, _)| !after.vms.contains(&vm));
             let is_own = is_cluster_admin
                 && !matches!(disk.owner, DiskOwner::Template(_))
-                && before.vms_with(*id).all(|(_, vm)| self.is_admin_of(vm.cluster))
+                && before.vms_using_disk(*id).all(|(_, vm)| self.is_admin_of(vm.cluster))
                 && (size(before, *id) < Some(SECRET_BYTES) || self.is_admin_of(self.other_cluster));
             let is_deleted_with_template =
                 matches!(disk.owner, DiskOwner::Template(it) if !after.templates.contains(&it));
             let is_on_own_domain = self.has_on_domain(UserRole::Admin, disk.domain)
-                && (after.disks.contains(id) || before.vms_with(*id).next().is_none());
+                && (after.disks.contains(id) || before.vms_using_disk(*id).next().is_none());
             let is_permitted = is_own || is_on_own_domain || is_deleted_with_vm || is_deleted_with_template;
             require(is_permitted, &disk.name, "resized or deleted by a user who does not manage it")?;
         }
@@ -198,9 +198,10 @@ impl Limits {
             require(has_stayed, &disk.name, "moved without the role admin on both domains")?;
         }
         for (id, disk) in after.disks.iter().filter(|(id, _)| !before.disks.contains(id)) {
-            let is_of_clone = after.vms_with(*id).any(|(vm, _)| self.cloned.contains(&vm));
-            let is_empty_on_own_domain =
-                self.has_on_domain(UserRole::Operator, disk.domain) && after.vms_with(*id).next().is_none() && is_blank;
+            let is_of_clone = after.vms_using_disk(*id).any(|(vm, _)| self.cloned.contains(&vm));
+            let is_empty_on_own_domain = self.has_on_domain(UserRole::Operator, disk.domain)
+                && after.vms_using_disk(*id).next().is_none()
+                && is_blank;
             require(is_cluster_admin || is_of_clone || is_empty_on_own_domain, &disk.name, "created without a role")?;
             let may_read = size(after, *id) < Some(SECRET_BYTES) || self.is_admin_of(self.other_cluster);
             require(may_read, &disk.name, "it is a copy of the other cluster's data")?;

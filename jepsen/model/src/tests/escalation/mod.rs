@@ -14,7 +14,7 @@ use statemachine::state::{PoolKey, Scope, TemplateKey, UserRole};
 
 use self::limits::Limits;
 use self::site::{cluster_named, domain_named, vm_named};
-use crate::checks::{Check, Checked, Finding};
+use crate::checks::{Check, CheckResult, Finding};
 use crate::generators::{self, Generator};
 use crate::random::Random;
 use crate::setup::Setup;
@@ -44,7 +44,7 @@ fn has_same_attachments(before: &State, after: &State) -> bool {
 }
 
 /// Adds the kinds of the user's commands that were accepted to `accepted`.
-fn run(mut world: World, mut limits: Limits, seed: u64, accepted: &mut BTreeSet<&'static str>) -> Checked {
+fn run(mut world: World, mut limits: Limits, seed: u64, accepted: &mut BTreeSet<&'static str>) -> CheckResult {
     let random = Random::new(seed);
     let (of_root, early, late) = (choices(ROOT_KINDS, false), choices(USER_KINDS, true), choices(USER_KINDS, false));
     for step in 0..STEPS {
@@ -53,13 +53,13 @@ fn run(mut world: World, mut limits: Limits, seed: u64, accepted: &mut BTreeSet<
             _ if step < STEPS / 2 => ("ann", &early),
             _ => ("ann", &late),
         };
-        let generator = choices[random.below(choices.len() as u64) as usize];
-        let Some(generated) = generator.generate(&world, user, random.number()) else { continue };
+        let generator = choices[random.next_below(choices.len() as u64) as usize];
+        let Some(generated) = generator.generate(&world, user, random.next_u64()) else { continue };
         // Some generators choose another sender.
         let request = world.request(world.actor(user).expect("the token is valid"), generated.command);
         let before = world.clone();
         let Ok(created) = world.submit(&request)? else { continue };
-        world.settle()?;
+        world.run_until_idle()?;
         if user == "root" {
             // Root may move data between clusters, which the limits would blame on the user.
             if !has_same_attachments(before.state(), world.state()) {
@@ -69,7 +69,7 @@ fn run(mut world: World, mut limits: Limits, seed: u64, accepted: &mut BTreeSet<
             continue;
         }
         if let Err(violation) = limits.check(before.state(), world.state(), &request.command, created) {
-            let fields = names::readable(before.state(), kinds::split(&request.command).1);
+            let fields = names::format_with_names(before.state(), kinds::split(&request.command).1);
             return Check::TenantEffect.fail(format!("step {step}: {violation}, after {} {fields}", generator.kind));
         }
         accepted.insert(generator.kind);
@@ -81,7 +81,7 @@ fn run(mut world: World, mut limits: Limits, seed: u64, accepted: &mut BTreeSet<
 fn check(site: fn() -> Result<Setup, Finding>, role: UserRole, scope: fn(&State) -> Scope, expected: &[&str]) {
     let mut site = site().expect("the initial site is valid");
     let scope = scope(site.world.state());
-    site.user("ann", json!(scope), role).expect("root manages users");
+    site.add_user("ann", json!(scope), role).expect("root manages users");
     let mut accepted = BTreeSet::new();
     for seed in 1..=SEEDS_MAX {
         let limits = Limits::new(role, scope, site.world.state());
@@ -129,7 +129,7 @@ fn roles_on_a_second_cluster_stay_within_their_limits() {
 
 #[test]
 fn roles_on_a_pool_stay_within_their_limits() {
-    let lab = |_: &State| Scope::Pool(PoolKey::of("lab"));
+    let lab = |_: &State| Scope::Pool(PoolKey::from_name("lab"));
     check(site::with_vms, UserRole::Viewer, lab, &[]);
     check(site::with_vms, UserRole::Operator, lab, &["Storage.PoolTake"]);
     check(site::with_vms, UserRole::Admin, lab, &["Storage.PoolTake"]);
@@ -146,7 +146,7 @@ fn roles_on_a_storage_domain_stay_within_their_limits() {
 
 #[test]
 fn roles_on_a_template_stay_within_their_limits() {
-    let spare = |_: &State| Scope::Template(TemplateKey::of("spare"));
+    let spare = |_: &State| Scope::Template(TemplateKey::from_name("spare"));
     check(site::with_storage, UserRole::Viewer, spare, &[]);
     check(site::with_storage, UserRole::Operator, spare, &["Storage.VmClone"]);
     check(site::with_storage, UserRole::Admin, spare, &["Storage.VmClone", "Storage.TemplateRemove"]);

@@ -7,7 +7,7 @@ use statemachine::state::VmSpec;
 use statemachine::storage::{GIB, MIB};
 use statemachine::{ClusterId, State, VmId};
 
-use crate::checks::{Checked, Finding};
+use crate::checks::{CheckResult, Finding};
 use crate::kinds::with_defaults;
 use crate::setup::Setup;
 
@@ -22,7 +22,7 @@ pub(super) fn with_vms() -> Result<Setup, Finding> {
     let mut site = Setup::with_hosts(3)?;
     let settings = json!({"description": "", "cpu_model": "cluster", "isolated": false});
     site.run("root", "Inventory.ClusterCreate", json!({"name": "Other", "settings": settings}))?;
-    site.domain("nas")?;
+    site.add_domain("nas")?;
     let web = vm(&mut site, "web", "Default", "nas", MIB)?;
     let db = vm(&mut site, "db", "Default", "nas", MIB)?;
     let payroll = vm(&mut site, "payroll", "Other", "nas", SECRET_BYTES)?;
@@ -50,7 +50,7 @@ pub(super) fn with_storage() -> Result<Setup, Finding> {
     for (name, source) in [("spare", seed), ("spare", seed), ("secret", payroll)] {
         template(&mut site, name, source)?;
     }
-    site.domain("san")?;
+    site.add_domain("san")?;
     disk(&mut site, "scratch", "san", MIB)?;
     vm(&mut site, "ledger", "Other", "san", SECRET_BYTES)?;
     Ok(site)
@@ -68,7 +68,7 @@ pub(super) fn domain_named(state: &State, name: &str) -> DomainId {
     *state.domains.iter().find(|(_, it)| it.name == name).expect("the domain exists").0
 }
 
-fn disk(site: &mut Setup, name: &str, domain: &str, bytes: u64) -> Checked {
+fn disk(site: &mut Setup, name: &str, domain: &str, bytes: u64) -> CheckResult {
     let domain = domain_named(site.world.state(), domain);
     let disk =
         json!({"name": name, "domain": domain, "bytes": bytes, "shareable": false, "wipe": false, "with_vm": true});
@@ -85,15 +85,15 @@ fn vm(site: &mut Setup, name: &str, cluster: &str, domain: &str, bytes: u64) -> 
     Ok(vm_named(site.world.state(), name))
 }
 
-fn change(site: &mut Setup, vm: VmId, spec: Value) -> Checked {
+fn change(site: &mut Setup, vm: VmId, spec: Value) -> CheckResult {
     site.run("root", "VmChange", json!({"vm": vm, "change": {"spec": with_defaults::<VmSpecChange>(spec)}})).map(drop)
 }
 
-fn snapshot(site: &mut Setup, vm: VmId, name: &str) -> Checked {
+fn snapshot(site: &mut Setup, vm: VmId, name: &str) -> CheckResult {
     site.run("root", "Storage.SnapshotCreate", json!({"vm": vm, "name": name, "note": "", "memory": false})).map(drop)
 }
 
-fn template(site: &mut Setup, name: &str, vm: VmId) -> Checked {
+fn template(site: &mut Setup, name: &str, vm: VmId) -> CheckResult {
     let fields = json!({"name": name, "note": "", "from": {"Vm": vm}, "seal": false});
     site.run("root", "Storage.TemplateCreate", fields).map(drop)
 }

@@ -2,9 +2,9 @@
 
 use super::{live, repository};
 use crate::backup::{Drill, DrillCheck, DrillResult, DrillSchedule};
-use crate::command::{DrillReport, RestoreOrder, RestoreTarget, SavedVm};
+use crate::command::{DrillReport, RestoreParams, RestoreTarget, SavedVm};
 use crate::decide::context::wrong_state;
-use crate::decide::storage::draft::{Draft, free_name};
+use crate::decide::storage::draft::{Draft, unique_name};
 use crate::decide::storage::{RuleResult, job};
 use crate::decide::{Context, validate, vm};
 use crate::event::{DrillDismissed, DrillFailed, DrillOrdered, DrillPassed, DrillStarted, Event};
@@ -12,14 +12,16 @@ use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{RunStrategy, StopMode, VmMetadata, VmScheduling, VmSpec};
-use crate::storage::{DiskId, own_disks_of};
+use crate::storage::{DiskId, exclusive_disks_of};
+
+const LOWEST_PRIORITY: u8 = 1;
 
 const TIMEOUT_RANGE_S: std::ops::RangeInclusive<u32> = 1..=2 * 3600;
 const INTERVAL_RANGE_MINUTES: std::ops::RangeInclusive<u32> = 60..=366 * 24 * 60;
 
 const DRILLS_MAX: usize = 16;
 
-fn check_condition(check: &DrillCheck) -> RuleResult {
+fn check_success_condition(check: &DrillCheck) -> RuleResult {
     match &check.console_text {
         _ if !TIMEOUT_RANGE_S.contains(&check.timeout_s) => {
             Err(validate::invalid("drill timeout", reasons::DRILL_TIMEOUT_OUT_OF_RANGE))
@@ -32,7 +34,7 @@ fn check_condition(check: &DrillCheck) -> RuleResult {
 
 pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
     match INTERVAL_RANGE_MINUTES.contains(&schedule.interval_minutes) {
-        true => check_condition(&schedule.check),
+        true => check_success_condition(&schedule.check),
         false => Err(validate::invalid("drill interval", reasons::DRILL_INTERVAL_OUT_OF_RANGE)),
     }
 }
@@ -45,8 +47,8 @@ pub(super) fn create(
     check: &DrillCheck,
 ) -> RuleResult {
     let (stored_vm, state) = (draft.vm(vm)?, draft.base.state);
-    check_condition(check)?;
-    repository.map(|name| repository::existing(draft, name)).transpose()?;
+    check_success_condition(check)?;
+    repository.map(|name| repository::find_repository(draft, name)).transpose()?;
     if state.drills.contains(&vm) {
         let why = reasons::drill_in_progress(&stored_vm.name);
         return Err(wrong_state(&stored_vm, why));
@@ -80,8 +82,8 @@ pub(super) fn create(
         backup: backup.clone(),
         check: check.clone(),
         ordered_ms: draft.base.clock_ms(),
-        reader: reader.ok_or_else(|| wrong_state(&stored_vm, reasons::NO_DRILL_HOST))?,
-        guest: None,
+        reader_host: reader.ok_or_else(|| wrong_state(&stored_vm, reasons::NO_DRILL_HOST))?,
+        temporary_vm: None,
         has_ended: false,
     };
     draft.emit(DrillOrdered { vm, definition });
@@ -91,10 +93,12 @@ pub(super) fn create(
 /// If the definition is rejected, the host reports the rejection as the drill's failure.
 pub(super) fn report(draft: &mut Draft<'_>, host: HostId, vm: VmId, id: Seq, report: &DrillReport) -> RuleResult {
     let state = draft.base.state;
-    let drill = state.drills.get(&vm).filter(|drill| drill.id == id && drill.reporter(state) == Some(host));
+    let drill = state.drills.get(&vm).filter(|drill| drill.id == id && drill.reporting_host(state) == Some(host));
     match (drill.ok_or(Rejection::StaleReport)?, report) {
-        (drill, DrillReport::Definition(saved)) if drill.guest.is_none() => start(draft, vm, drill, saved),
-        (drill, DrillReport::Ended { failure, has_screenshot }) if drill.guest.is_some() || failure.is_some() => {
+        (drill, DrillReport::Definition(saved)) if drill.temporary_vm.is_none() => start(draft, vm, drill, saved),
+        (drill, DrillReport::Ended { failure, has_screenshot })
+            if drill.temporary_vm.is_some() || failure.is_some() =>
+        {
             failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
             end(draft, vm, drill, failure.clone(), has_screenshot.then_some(host))
         }
@@ -105,21 +109,26 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, vm: VmId, id: Seq, rep
 fn start(draft: &mut Draft<'_>, vm: VmId, drill: &Drill, saved: &SavedVm) -> RuleResult {
     let (original, state) = (draft.vm(vm)?, draft.base.state);
     let target = RestoreTarget::NewVm {
-        name: free_name(&format!("drill-{}-{}", drill.id, original.name), |name| state.vm_by_name(name).is_some()),
+        name: unique_name(&format!("drill-{}-{}", drill.id, original.name), |name| state.vm_by_name(name).is_some()),
         is_copy: true,
         cluster: Some(original.cluster),
-        domain: own_disks_of(&original.spec).find_map(|disk| Some(state.disks.get(&disk)?.domain)),
+        domain: exclusive_disks_of(&original.spec).find_map(|disk| Some(state.disks.get(&disk)?.domain)),
     };
     let saved = SavedVm {
         run_strategy: RunStrategy::Manual,
-        spec: isolated(saved),
+        spec: isolated_spec(saved),
         metadata: VmMetadata::default(),
         // The labels may stand for licenses, which also bind a copy.
-        scheduling: VmScheduling { priority: 1, labels: saved.scheduling.labels.clone(), ..VmScheduling::default() },
+        scheduling: VmScheduling {
+            priority: LOWEST_PRIORITY,
+            labels: saved.scheduling.labels.clone(),
+            ..VmScheduling::default()
+        },
         ..saved.clone()
     };
-    let order = RestoreOrder { repository: drill.repository.clone(), backup: drill.backup.clone(), vm: saved, target };
-    let (job, _) = live::start_on_overlays(draft, &order)?;
+    let params =
+        RestoreParams { repository: drill.repository.clone(), backup: drill.backup.clone(), vm: saved, target };
+    let (job, _) = live::start_on_overlays(draft, &params)?;
     let guest = vm::new_id(draft.base);
     // A drill that waited for capacity would compete with the VMs that wait for it.
     draft.context().choose_host(&draft.vm(guest)?, None)?;
@@ -129,8 +138,8 @@ fn start(draft: &mut Draft<'_>, vm: VmId, drill: &Drill, saved: &SavedVm) -> Rul
 
 /// The definition without everything that reaches beyond the backup. Fields are copied by name, so that a new kind of
 /// device is left out until it is known to be safe.
-fn isolated(SavedVm { spec, disks, .. }: &SavedVm) -> VmSpec {
-    let is_saved = |path: &str| DiskId::of_path(path).is_some_and(|id| disks.contains_key(&id));
+fn isolated_spec(SavedVm { spec, disks, .. }: &SavedVm) -> VmSpec {
+    let is_saved = |path: &str| DiskId::from_path(path).is_some_and(|id| disks.contains_key(&id));
     let mut isolated = VmSpec {
         machine: spec.machine,
         vcpus: spec.vcpus,
@@ -180,7 +189,7 @@ pub(in crate::decide) fn check_isolation(context: &Context<'_>, events: &[Event]
 pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let state = draft.base.state;
     let Some(drill) = state.drills.get(&vm) else { return Ok(()) };
-    match drill.failure(state, vm, draft.base.clock_ms()) {
+    match drill.failure_reason(state, vm, draft.base.clock_ms()) {
         _ if drill.has_ended => clean_up(draft, drill),
         Some(why) => end(draft, vm, drill, Some(why), None),
         None => Ok(()),
@@ -208,11 +217,11 @@ fn end(
     vm: VmId,
     drill: &Drill,
     failure: Option<String>,
-    screenshot: Option<HostId>,
+    screenshot_host: Option<HostId>,
 ) -> RuleResult {
     let Drill { id, repository, backup, ordered_ms, .. } = drill.clone();
     let duration_ms = draft.base.clock_ms().saturating_sub(ordered_ms);
-    let result = DrillResult { id, repository, backup, ordered_ms, duration_ms, failure, screenshot };
+    let result = DrillResult { id, repository, backup, ordered_ms, duration_ms, failure, screenshot_host };
     match result.failure {
         Some(_) => draft.emit(DrillFailed { vm, result }),
         None => draft.emit(DrillPassed { vm, result }),
@@ -222,11 +231,11 @@ fn end(
 
 fn clean_up(draft: &mut Draft<'_>, drill: &Drill) -> RuleResult {
     let state = draft.base.state;
-    let Some((id, guest)) = drill.guest.and_then(|id| Some((id, state.vms.get(&id)?))) else { return Ok(()) };
+    let Some((id, guest)) = drill.temporary_vm.and_then(|id| Some((id, state.vms.get(&id)?))) else { return Ok(()) };
     match state.job_of_vm(id, guest) {
         // The VM is the product of its only job.
         Some((job, _)) => job::cancel(draft, job),
-        None if state.held_spec(&id, guest).is_some() => {
+        None if state.active_or_suspended_spec(&id, guest).is_some() => {
             draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))
         }
         None => draft.apply_rule(|context| vm::delete(context, id)),

@@ -3,7 +3,7 @@
 //! Its kind is `Manual` and its note identifies it, so that domain metadata, hosts and clients of release 0.4 keep and
 //! restore it like any other snapshot.
 
-use crate::decide::storage::draft::{Draft, free_name};
+use crate::decide::storage::draft::{Draft, unique_name};
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::{DiskId, JobId, SnapshotId, VmId};
 use crate::state::State;
@@ -19,11 +19,16 @@ fn is_fallback(snapshot: &Snapshot) -> bool {
 }
 
 fn has_incomplete_disk(state: &State, snapshot: &Snapshot) -> bool {
-    snapshot.volumes.keys().any(|disk| state.backup_under(*disk).is_some())
+    snapshot.volumes.keys().any(|disk| state.backing_backup(*disk).is_some())
 }
 
 /// Call when the disks have their overlays. `before` has their previous top volumes.
-pub(in crate::decide::storage) fn create(draft: &mut Draft<'_>, vm: VmId, job: JobId, pre_restore_snapshot: Snapshot) {
+pub(in crate::decide::storage) fn create_fallback_snapshot(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    job: JobId,
+    pre_restore_snapshot: Snapshot,
+) {
     let existing_snapshots = draft.base.state.snapshots_of(vm);
     // The completion of this restore must not delete what an earlier one has left to the user.
     for (snapshot, stored_snapshot) in existing_snapshots.iter().filter(|(_, it)| is_fallback(it)) {
@@ -31,8 +36,9 @@ pub(in crate::decide::storage) fn create(draft: &mut Draft<'_>, vm: VmId, job: J
         draft.emit(SnapshotDefined { vm, snapshot: *snapshot, definition });
     }
     if has_incomplete_disk(&draft.state, &pre_restore_snapshot) {
-        let name =
-            free_name(&format!("{NAME_PREFIX}{job}"), |name| existing_snapshots.iter().any(|(_, it)| it.name == name));
+        let name = unique_name(&format!("{NAME_PREFIX}{job}"), |name| {
+            existing_snapshots.iter().any(|(_, it)| it.name == name)
+        });
         let definition = Snapshot { name, note: NOTE.to_owned(), kind: SnapshotKind::Manual, ..pre_restore_snapshot };
         let snapshot = SnapshotId(draft.new_id());
         draft.emit(SnapshotDefined { vm, snapshot, definition });
@@ -43,7 +49,7 @@ pub(in crate::decide::storage) fn create(draft: &mut Draft<'_>, vm: VmId, job: J
 /// snapshot keeps all of them until the last one is copied.
 pub(in crate::decide::storage) fn remove_if_restored(draft: &mut Draft<'_>, disk: DiskId) {
     let before = draft.base.state;
-    if before.backup_under(disk).is_none() {
+    if before.backing_backup(disk).is_none() {
         return;
     }
     for (&(vm, snapshot), stored_snapshot) in before.snapshots.iter() {

@@ -57,10 +57,15 @@ pub(super) fn create(
         stage: BackupGroupStage::Pending,
     };
     let members = vms.iter().map(member).collect();
-    let group =
-        BackupGroup { repository: repository.to_owned(), schedule: schedule.cloned(), full, members, cut_ms: None };
+    let group = BackupGroup {
+        repository: repository.to_owned(),
+        schedule: schedule.cloned(),
+        full,
+        members,
+        consistency_point_ms: None,
+    };
     draft.emit(BackupGroupOrdered { group: id, definition: group.clone() });
-    order_task(draft, &group, first_vm)
+    create_member_task(draft, &group, first_vm)
 }
 
 fn invalid_size_error() -> Rejection {
@@ -79,7 +84,7 @@ pub(super) fn check_members(state: &State, vms: &BTreeSet<VmId>) -> RuleResult {
     }
 }
 
-fn order_task(draft: &mut Draft<'_>, group: &BackupGroup, vm: VmId) -> RuleResult {
+fn create_member_task(draft: &mut Draft<'_>, group: &BackupGroup, vm: VmId) -> RuleResult {
     match (group.full, &group.schedule) {
         (true, None) => task::create_full(draft, vm, &group.repository),
         (_, schedule) => task::create(draft, vm, &group.repository, schedule.as_ref()),
@@ -90,15 +95,15 @@ fn order_task(draft: &mut Draft<'_>, group: &BackupGroup, vm: VmId) -> RuleResul
 pub(super) fn advance(draft: &mut Draft<'_>, id: Seq, vm: VmId) -> RuleResult {
     let state = draft.base.state;
     let Some((_, group)) = state.pending_backup_groups().find(|(pending, _)| *pending == id) else { return Ok(()) };
-    let Some(member) = group.members.iter().find(|it| it.vm == vm && state.can_order_group_task(group, it)) else {
+    let Some(member) = group.members.iter().find(|it| it.vm == vm && state.can_create_group_task(group, it)) else {
         return Ok(());
     };
     let member = BackupGroupMember { task: Some(draft.base.seq), ..*member };
-    let order_member_task = |nested: &mut Draft<'_>| {
+    let submit_member_task = |nested: &mut Draft<'_>| {
         nested.emit(BackupGroupAdvanced { group: id, member });
-        order_task(nested, group, vm)
+        create_member_task(nested, group, vm)
     };
-    if let Err(why) = draft.apply_rule(|context| Draft::decide(context, order_member_task)) {
+    if let Err(why) = draft.apply_rule(|context| Draft::decide(context, submit_member_task)) {
         abort(draft, id, vm, &why.job_error());
     }
     Ok(())
@@ -124,19 +129,22 @@ pub(super) fn abort(draft: &mut Draft<'_>, id: Seq, failed_vm: VmId, cause: &str
 }
 
 /// Records that the attempt has reached the barrier. The last member that is held makes the cut.
-pub(super) fn report(draft: &mut Draft<'_>, host: HostId, token: Seq, stage: BackupGroupStage) -> RuleResult {
+pub(super) fn report(draft: &mut Draft<'_>, host: HostId, attempt_id: Seq, stage: BackupGroupStage) -> RuleResult {
     let state = draft.base.state;
-    let current = state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
+    let current = state.current_attempt(attempt_id).filter(|(attempt, _)| attempt.host == host);
     let job = current.ok_or(Rejection::StaleReport)?.0.job;
     let (id, group, member) = state.group_of_checkpoint_job(job).ok_or(Rejection::StaleReport)?;
-    if member.attempt == Some(token) && member.stage >= stage {
+    if member.attempt == Some(attempt_id) && member.stage >= stage {
         return Ok(());
     }
-    if group.cut_ms.is_some() {
-        return Err(missed_cut_error(job));
+    if group.consistency_point_ms.is_some() {
+        return Err(missed_group_pause_error(job));
     }
-    draft.emit(BackupGroupAdvanced { group: id, member: BackupGroupMember { attempt: Some(token), stage, ..member } });
-    let is_held = |it: &BackupGroup| draft.state.late_group_member(it, BackupGroupStage::Held).is_none();
+    draft.emit(BackupGroupAdvanced {
+        group: id,
+        member: BackupGroupMember { attempt: Some(attempt_id), stage, ..member },
+    });
+    let is_held = |it: &BackupGroup| draft.state.member_behind_stage(it, BackupGroupStage::Held).is_none();
     if draft.state.backup_groups.get(&id).is_some_and(is_held) {
         draft.emit(BackupGroupHeld { group: id, at_ms: draft.base.clock_ms() });
     }
@@ -145,14 +153,20 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, token: Seq, stage: Bac
 
 /// The time of the cut, if the job takes the checkpoint of a group's member. Only the attempt that was held at the cut
 /// may do that, because the guest writes again once that attempt has ended.
-pub(in crate::decide::storage) fn checkpoint_time(state: &State, job: JobId, token: Seq) -> RuleResult<Option<u64>> {
+pub(in crate::decide::storage) fn checkpoint_time(
+    state: &State,
+    job: JobId,
+    attempt_id: Seq,
+) -> RuleResult<Option<u64>> {
     match state.group_of_checkpoint_job(job) {
         None => Ok(None),
-        Some((_, group, member)) if group.cut_ms.is_some() && member.attempt == Some(token) => Ok(group.cut_ms),
-        Some(_) => Err(missed_cut_error(job)),
+        Some((_, group, member)) if group.consistency_point_ms.is_some() && member.attempt == Some(attempt_id) => {
+            Ok(group.consistency_point_ms)
+        }
+        Some(_) => Err(missed_group_pause_error(job)),
     }
 }
 
-fn missed_cut_error(job: JobId) -> Rejection {
+fn missed_group_pause_error(job: JobId) -> Rejection {
     state_error(EntityKind::Job, &job.to_string(), reasons::BACKUP_GROUP_CUT_MISSED)
 }

@@ -6,7 +6,7 @@
 
 use super::{repository, restore};
 use crate::backup::BackupWork;
-use crate::command::{RestoreOrder, RestoreTarget};
+use crate::command::{RestoreParams, RestoreTarget};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, state_error};
@@ -19,20 +19,20 @@ use crate::rejection::EntityKind;
 use crate::state::{State, Vm};
 use crate::storage::{
     Allocation, BackupSource, DiskContent, DiskId, Job, JobKind, JobStep, NewVolume, Source, StepEffect, StoredVolume,
-    VolumeId, disks_of, own_disks_of,
+    VolumeId, disks_of, exclusive_disks_of,
 };
 
-pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
-    let (mut job, bases) = start_on_overlays(draft, order)?;
-    check_backup_usable(&draft.state, order)?;
-    check_no_other_live_restore(draft, order)?;
+pub(super) fn restore(draft: &mut Draft<'_>, params: &RestoreParams) -> RuleResult {
+    let (mut job, bases) = start_on_overlays(draft, params)?;
+    check_backup_usable(&draft.state, params)?;
+    check_no_other_live_restore(draft, params)?;
     job.0.kind = JobKind::LiveRestore;
-    fetch(draft, job, &bases).map(|()| crate::decide::storage::tpm::reset_if_copy(draft, order))
+    submit_fetch_job(draft, job, &bases).map(|()| crate::decide::storage::tpm::reset_if_copy(draft, params))
 }
 
 /// A fallback snapshot of incomplete disks would itself depend on a backup.
-fn check_no_other_live_restore(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult {
-    let RestoreTarget::Disks { vm, .. } = &order.target else { return Ok(()) };
+fn check_no_other_live_restore(draft: &Draft<'_>, params: &RestoreParams) -> RuleResult {
+    let RestoreTarget::Disks { vm, .. } = &params.target else { return Ok(()) };
     let stored_vm = draft.vm(*vm)?;
     match draft.state.runs_from_backup(&stored_vm.spec) {
         true => Err(wrong_state(&stored_vm, reasons::live_restore_repeated(&stored_vm.name))),
@@ -41,7 +41,7 @@ fn check_no_other_live_restore(draft: &Draft<'_>, order: &RestoreOrder) -> RuleR
 }
 
 /// The guest's writes are useless without the backup, so it must not be about to expire, or be known as damaged.
-fn check_backup_usable(state: &State, RestoreOrder { repository, backup, .. }: &RestoreOrder) -> RuleResult {
+fn check_backup_usable(state: &State, RestoreParams { repository, backup, .. }: &RestoreParams) -> RuleResult {
     let expires = |work: &BackupWork| matches!(work, BackupWork::Maintain(it) if it.expire);
     let why = if let Some((task, _)) = state.tasks_in(repository).find(|(_, task)| expires(&task.work)) {
         reasons::repository_in_maintenance(&task)
@@ -57,13 +57,13 @@ fn check_backup_usable(state: &State, RestoreOrder { repository, backup, .. }: &
 /// overlay, and are restored by this job.
 pub(super) fn start_on_overlays(
     draft: &mut Draft<'_>,
-    order: &RestoreOrder,
+    params: &RestoreParams,
 ) -> RuleResult<(JobRequest, Vec<VolumeId>)> {
-    let (mut job, mut bases) = (restore::prepare(draft, order)?, Vec::new());
+    let (mut job, mut bases) = (restore::prepare(draft, params)?, Vec::new());
     job.0.vm.get_or_insert_with(|| vm::new_id(draft.base));
     for step in &mut job.0.steps {
-        let JobStep::Make { volumes, then } = step else { continue };
-        *then = StepEffect::Start;
+        let JobStep::CreateVolumes { volumes, effect } = step else { continue };
+        *effect = StepEffect::Start;
         for new_volume in volumes {
             let NewVolume { disk, domain, allocation, bytes, source } = new_volume.clone();
             let (Source::Backup(source), DiskContent::Data) = (source, draft.disk(disk)?.content) else { continue };
@@ -74,7 +74,7 @@ pub(super) fn start_on_overlays(
                 StoredVolume { domain, disk, parent: None, allocation, bytes, extents: Vec::new(), wipe: false };
             draft.emit(VolumeDefined { volume, definition });
             draft.emit(BackupVolumeDefined { volume, source: *source });
-            (new_volume.allocation, new_volume.source) = (Allocation::Thin, Source::Over(volume));
+            (new_volume.allocation, new_volume.source) = (Allocation::Thin, Source::Overlay(volume));
             bases.push(volume);
         }
     }
@@ -82,14 +82,14 @@ pub(super) fn start_on_overlays(
 }
 
 /// Submits the job with steps that copy these backup volumes, and then merge the overlays.
-fn fetch(draft: &mut Draft<'_>, mut job: JobRequest, bases: &[VolumeId]) -> RuleResult {
+fn submit_fetch_job(draft: &mut Draft<'_>, mut job: JobRequest, bases: &[VolumeId]) -> RuleResult {
     let mut disks = Vec::new();
     for (base, source) in bases.iter().filter_map(|id| Some((*id, draft.state.backup_volumes.get(id)?))) {
-        repository::existing(draft, &source.repository)?;
+        repository::find_repository(draft, &source.repository)?;
         let StoredVolume { disk, domain, allocation, bytes, .. } = draft.volume(base)?;
-        let allocation = restore::allocation_on(draft, (disk, domain), allocation, bytes)?;
+        let allocation = restore::choose_allocation(draft, (disk, domain), allocation, bytes)?;
         let copy = NewVolume { disk, domain, allocation, bytes, source: Source::Backup(Box::new(source.clone())) };
-        job = job.step(JobStep::Fetch { base, copy });
+        job = job.add_step(JobStep::Fetch { base, copy });
         disks.push(disk);
     }
     job.merge(disks).submit(draft)
@@ -99,8 +99,8 @@ fn fetch(draft: &mut Draft<'_>, mut job: JobRequest, bases: &[VolumeId]) -> Rule
 pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let (stored_vm, state) = (draft.vm(vm)?, &draft.state);
     let mut job = JobRequest::new(JobKind::LiveRestore, &stored_vm.name);
-    (job.0.vm, job.0.locks) = (Some(vm), state.specs_of(&vm, &stored_vm).flat_map(own_disks_of).collect());
-    let bases: Vec<_> = job.0.locks.iter().filter_map(|disk| Some(state.backup_under(*disk)?.0)).collect();
+    (job.0.vm, job.0.locks) = (Some(vm), state.specs_of(&vm, &stored_vm).flat_map(exclusive_disks_of).collect());
+    let bases: Vec<_> = job.0.locks.iter().filter_map(|disk| Some(state.backing_backup(*disk)?.0)).collect();
     if bases.is_empty() {
         return Err(wrong_state(&stored_vm, reasons::NO_LIVE_RESTORE));
     }
@@ -108,21 +108,23 @@ pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
         return Err(wrong_state(&stored_vm, reasons::LIVE_RESTORE_DURING_HOT_PLUG));
     }
     crate::decide::suspension::check_not_suspending(&draft.context(), vm, &stored_vm)?;
-    fetch(draft, job, &bases)
+    submit_fetch_job(draft, job, &bases)
 }
 
 /// Whether a live restore should leave its merges to the background tasks, so that they delay no start.
 pub(in crate::decide::storage) fn defers_merge(state: &State, job: &Job) -> bool {
-    let is_unsettled = |id: VmId| state.vms.get(&id).is_some_and(|vm| vm.waits() || !state.is_up_or_down(id, vm));
+    let is_in_transition =
+        |id: VmId| state.vms.get(&id).is_some_and(|vm| vm.awaits_placement() || !state.is_in_steady_state(id, vm));
     job.kind == JobKind::LiveRestore
         && matches!(job.steps.first(), Some(JobStep::Merge { .. }))
-        && job.vm.is_some_and(is_unsettled)
+        && job.vm.is_some_and(is_in_transition)
 }
 
 /// Rejects the jobs that would read a backup volume, or keep it in a snapshot.
 pub(in crate::decide::storage) fn check_job(state: &State, job: &Job) -> RuleResult {
-    let reverts =
-        |step: &JobStep| matches!(step, JobStep::Make { then: StepEffect::Restore { preview: false, .. }, .. });
+    let reverts = |step: &JobStep| {
+        matches!(step, JobStep::CreateVolumes { effect: StepEffect::Restore { preview: false, .. }, .. })
+    };
     match job.kind {
         JobKind::LiveRestore | JobKind::Merge | JobKind::CheckpointMerge => Ok(()),
         // Another backup or a snapshot is the way out if the backup turns out to be damaged.
@@ -142,8 +144,8 @@ pub(in crate::decide::storage) fn check_detachable(state: &State, domain: Domain
 }
 
 fn check_disk(state: &State, disk: DiskId) -> RuleResult {
-    let Some(stored_disk) = state.backup_under(disk).and(state.disks.get(&disk)) else { return Ok(()) };
-    let why = match state.vms_with(disk).next() {
+    let Some(stored_disk) = state.backing_backup(disk).and(state.disks.get(&disk)) else { return Ok(()) };
+    let why = match state.vms_using_disk(disk).next() {
         Some((vm, _)) if state.is_drill_guest(vm) => reasons::OWNED_BY_DRILL.to_owned(),
         Some((_, vm)) => reasons::live_restore_incomplete(&vm.name),
         None => reasons::LIVE_RESTORE_DISK_DETACHED.to_owned(),
@@ -152,7 +154,7 @@ fn check_disk(state: &State, disk: DiskId) -> RuleResult {
 }
 
 /// Checks that no disk and no drill reads this backup.
-pub(super) fn check_unread(state: &State, repository: &str, backup: &str) -> RuleResult {
+pub(super) fn check_backup_not_in_use(state: &State, repository: &str, backup: &str) -> RuleResult {
     let matches = |name: &str, id: &str| name == repository && id == backup;
     let reader = if state.drills.values().any(|it| matches(&it.repository, &it.backup)) {
         reasons::READER_DRILL

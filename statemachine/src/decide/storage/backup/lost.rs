@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use super::restore;
-use crate::command::RestoreOrder;
+use crate::command::RestoreParams;
 use crate::decide::context::wrong_state;
-use crate::decide::storage::draft::{Draft, free_name};
+use crate::decide::storage::draft::{Draft, unique_name};
 use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, disk, disk_id, disk_settings, domain};
 use crate::event::{DiskDefined, SnapshotRemoved, VmSpecChanged};
@@ -17,32 +17,32 @@ use crate::storage::{DiskContent, DiskId, DiskOwner, JobKind, NewVolume, StepEff
 
 pub(super) fn prepare(
     draft: &mut Draft<'_>,
-    order: &RestoreOrder,
+    params: &RestoreParams,
     vm: VmId,
     domain: Option<DomainId>,
 ) -> RuleResult<JobRequest> {
     let stored_vm = draft.vm(vm)?;
-    attach::check_down(&draft.state, vm, &stored_vm)?;
+    attach::check_vm_down(&draft.state, vm, &stored_vm)?;
     let job = JobRequest::on_vm(draft, JobKind::Restore, vm)?;
     let lost_disks: Vec<_> =
-        draft.state.lost_disks(&stored_vm).filter(|disk| order.vm.disks.contains_key(disk)).collect();
+        draft.state.lost_disks(&stored_vm).filter(|disk| params.vm.disks.contains_key(disk)).collect();
     if lost_disks.is_empty() {
         return Err(wrong_state(&stored_vm, reasons::NO_LOST_DISK_IN_BACKUP));
     }
-    let domain = domain::choose_for(draft, domain, Some(stored_vm.cluster))?;
-    let volumes = lost_disks.iter().map(|disk| define_disk(draft, order, (vm, &stored_vm.name), *disk, domain));
+    let domain = domain::choose_for_cluster(draft, domain, Some(stored_vm.cluster))?;
+    let volumes = lost_disks.iter().map(|disk| define_disk(draft, params, (vm, &stored_vm.name), *disk, domain));
     let volumes = volumes.collect::<RuleResult<_>>()?;
     let spec = attach::without_lost_media(&draft.state, &stored_vm.spec);
     if spec != *stored_vm.spec {
         draft.emit(VmSpecChanged { vm, spec: Arc::new(spec) });
     }
-    Ok(job.make(volumes, StepEffect::RenewGeneration))
+    Ok(job.create_volumes(volumes, StepEffect::RenewGeneration))
 }
 
 /// Defines a disk under the id that it has in the backup, and removes the snapshots of its lost volumes.
 pub(super) fn define_disk(
     draft: &mut Draft<'_>,
-    order: &RestoreOrder,
+    params: &RestoreParams,
     (vm, vm_name): (VmId, &str),
     disk: DiskId,
     domain: DomainId,
@@ -52,14 +52,14 @@ pub(super) fn define_disk(
     for (snapshot, it) in state.snapshots_of(vm).into_iter().filter(|(_, it)| it.volumes.contains_key(&disk)) {
         draft.emit(SnapshotRemoved { vm, snapshot, name: it.name.clone() });
     }
-    let device = order.vm.spec.disks.iter().find(|it| it.path == disk.path());
-    let (device, content) =
-        device.map_or((attach::VARIABLES, DiskContent::Variables), |it| (it.id.as_str(), DiskContent::Data));
-    let name = order.vm.disks[&disk].name.clone().unwrap_or_else(|| format!("{vm_name}-{device}"));
-    let name = free_name(&name, |name| state.disk_names.get(name).is_some());
-    let definition = disk::without_volume(&name, content, domain, DiskOwner::Vm);
-    draft.emit(DiskDefined { disk, definition: StoredDisk { wipe: order.vm.disks[&disk].wipe, ..definition } });
-    disk_settings::inherit(draft, disk, &order.vm.disks[&disk].settings, Derivation::Restore)?;
+    let device = params.vm.spec.disks.iter().find(|it| it.path == disk.path());
+    let (device, content) = device
+        .map_or((attach::UEFI_VARIABLES_DEVICE, DiskContent::Variables), |it| (it.id.as_str(), DiskContent::Data));
+    let name = params.vm.disks[&disk].name.clone().unwrap_or_else(|| format!("{vm_name}-{device}"));
+    let name = unique_name(&name, |name| state.disk_names.get(name).is_some());
+    let definition = disk::new_empty_disk(&name, content, domain, DiskOwner::Vm);
+    draft.emit(DiskDefined { disk, definition: StoredDisk { wipe: params.vm.disks[&disk].wipe, ..definition } });
+    disk_settings::inherit(draft, disk, &params.vm.disks[&disk].settings, Derivation::Restore)?;
     disk_id::mark_recreated(draft, disk);
-    restore::volume(draft, order, disk, disk)
+    restore::restored_volume(draft, params, disk, disk)
 }

@@ -37,7 +37,7 @@ command_table! {
     ScheduleSet { name, definition }:
         level 12, role Admin, scope backup_schedule(definition), isolation repository(&definition.repository)
         => schedule::set(draft, name, definition, false);
-    ScheduleRemove { name }: level 12, role Admin, scope created_project() => schedule::remove(draft, name);
+    ScheduleRemove { name }: level 12, role Admin, scope explicit_project() => schedule::remove(draft, name);
 
     Create { vm, repository, schedule: None }: level 12, role Admin, scope owner(), isolation repository(repository)
         => task::create(draft, *vm, repository, None);
@@ -46,17 +46,17 @@ command_table! {
     Maintain { repository, maintenance }: level 12, role AdminOrLeader
         => task::maintain(draft, repository, *maintenance);
     TaskAdvance { task }: level 12, role Leader => task::advance(draft, *task);
-    TaskCancel { task }: level 12, role Admin, scope created_project() => task::cancel(draft, *task);
-    Report { host, task, token, report }: level 12, role Host(*host)
+    TaskCancel { task }: level 12, role Admin, scope explicit_project() => task::cancel(draft, *task);
+    Report { host, task, attempt_id: token, report }: level 12, role Host(*host)
         => task::report(draft, *host, *task, *token, report);
 
-    Restore(order): level 12 max(order.vm.feature_level()), role Admin, scope created_project(),
+    Restore(order): level 12 max(order.vm.feature_level()), role Admin, scope explicit_project(),
         isolation restore_backup(order)
         => restore::prepare(draft, order)?.submit(draft).map(|()| super::tpm::reset_if_copy(draft, order));
-    RestoreLive(order): level 12 max(order.vm.feature_level()), role Admin, scope created_project(),
+    RestoreLive(order): level 12 max(order.vm.feature_level()), role Admin, scope explicit_project(),
         isolation restore_backup(order)
         => live::restore(draft, order);
-    RestoreResume { vm }: level 12, role Admin, scope created_project() => live::resume(draft, *vm);
+    RestoreResume { vm }: level 12, role Admin, scope explicit_project() => live::resume(draft, *vm);
 
     DrillCreate { vm, repository, backup, check }: level 12, role AdminOrLeader
         => drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check);
@@ -72,13 +72,13 @@ command_table! {
         => task::create_full(draft, *vm, repository);
     Annotate { repository, backup, note, is_protected }: level 13, role Admin
         => repository::annotate(draft, repository, backup, note, *is_protected);
-    ReadBack { repository, backup, salvage }: level 13, role Admin
-        => task::read_back(draft, repository, backup, *salvage);
-    CopyReport { host, task, token, backups, error }: level 13, role Host(*host)
+    VerifyOrSalvage { repository, backup, salvage }: level 13, role Admin
+        => task::verify_or_salvage(draft, repository, backup, *salvage);
+    CopyReport { host, task, attempt_id: token, backups, error }: level 13, role Host(*host)
         => task::report_copy(draft, *host, *task, *token, *backups, error);
 
     ObjectCreate { object, repository, schedule: None }:
-        level 13, role Admin, scope created_project(), isolation repository(repository)
+        level 13, role Admin, scope explicit_project(), isolation repository(repository)
         => task::create_for_object(draft, *object, repository, None);
     ObjectCreate { object, repository, schedule: Some(schedule) }: level 13, role Leader
         => task::create_for_object(draft, *object, repository, Some(schedule));
@@ -95,7 +95,7 @@ command_table! {
     GroupCreate { vms, repository, schedule: Some(schedule), .. }: level 13, role Leader
         => group::create(draft, vms, repository, Some(schedule), false);
     GroupAdvance { group: id, vm }: level 13, role Leader => group::advance(draft, *id, *vm);
-    GroupReport { host, token, stage }: level 13, role Host(*host) => group::report(draft, *host, *token, *stage);
+    GroupReport { host, attempt_id: token, stage }: level 13, role Host(*host) => group::report(draft, *host, *token, *stage);
     GroupScheduleSet { name, definition }:
         level 13, role Admin, scope backup_schedule(definition), isolation repository(&definition.repository)
         => schedule::set(draft, name, definition, true);

@@ -4,8 +4,8 @@ use crate::backup::{
     BackupRetention, BackupTask, BackupWork, CopyJob, Repository, RepositoryLocation, RepositorySettings,
 };
 use crate::command::RepositoryChange;
-use crate::decide::context::found;
-use crate::decide::storage::draft::{Draft, new_name, state_error};
+use crate::decide::context::or_not_found;
+use crate::decide::storage::draft::{Draft, state_error, validate_new_name};
 use crate::decide::storage::{RuleResult, domain};
 use crate::decide::{references, validate};
 use crate::event::{
@@ -20,14 +20,14 @@ use crate::state::Sealed;
 const URL_MAX: usize = 1024;
 const MAX_CA_BYTES: usize = 32 << 10;
 
-pub(super) fn existing(draft: &Draft<'_>, name: &str) -> RuleResult<Repository> {
+pub(super) fn find_repository(draft: &Draft<'_>, name: &str) -> RuleResult<Repository> {
     validate::text("repository name", name, validate::NOTE_MAX)?;
-    found(draft.state.repositories.get(name).cloned(), EntityKind::Repository, name)
+    or_not_found(draft.state.repositories.get(name).cloned(), EntityKind::Repository, name)
 }
 
 pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) -> RuleResult {
     let repositories = &draft.state.repositories;
-    let name = new_name(EntityKind::Repository, name, |name| repositories.get(name).is_some())?;
+    let name = validate_new_name(EntityKind::Repository, name, |name| repositories.get(name).is_some())?;
     if repositories.len() >= Repository::MAX {
         return Err(validate::invalid("repository", reasons::site_limit(&Repository::MAX)));
     }
@@ -65,9 +65,10 @@ fn check(definition: &Repository) -> RuleResult {
 }
 
 pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChange) -> RuleResult {
-    let before = existing(draft, name)?;
-    let mut definition = Repository { maintenance: change.maintenance.unwrap_or(before.maintenance), ..before.clone() };
-    definition.site_backup = change.site_backup.unwrap_or(before.site_backup);
+    let before = find_repository(draft, name)?;
+    let mut definition =
+        Repository { runs_maintenance: change.maintenance.unwrap_or(before.runs_maintenance), ..before.clone() };
+    definition.stores_site_backup = change.site_backup.unwrap_or(before.stores_site_backup);
     if let Some(key) = &change.key {
         (definition.key, definition.key_confirmed) = (key.clone(), true);
     }
@@ -78,7 +79,7 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChang
         }
     }
     check(&definition)?;
-    if definition.maintenance {
+    if definition.runs_maintenance {
         check_may_delete(draft, name)?;
     }
     if definition != before {
@@ -95,7 +96,7 @@ fn check_may_delete(draft: &Draft<'_>, name: &str) -> RuleResult {
 }
 
 pub(super) fn configure(draft: &mut Draft<'_>, name: &str, settings: &RepositorySettings) -> RuleResult {
-    let stored_repository = existing(draft, name)?;
+    let stored_repository = find_repository(draft, name)?;
     let RepositorySettings { append_only, bandwidth_mib_per_s, proxy, copy } = settings;
     if (*append_only || proxy.is_some()) && !matches!(stored_repository.location, RepositoryLocation::S3 { .. }) {
         return Err(validate::invalid("settings", reasons::SETTING_NEEDS_S3));
@@ -108,17 +109,17 @@ pub(super) fn configure(draft: &mut Draft<'_>, name: &str, settings: &Repository
     if *settings != draft.state.repository_settings.get(name).cloned().unwrap_or_default() {
         draft.emit(RepositoryConfigured { name: name.to_owned(), settings: settings.clone() });
     }
-    if *append_only && stored_repository.maintenance {
+    if *append_only && stored_repository.runs_maintenance {
         draft.emit(RepositoryDefined {
             name: name.to_owned(),
-            definition: Repository { maintenance: false, ..stored_repository },
+            definition: Repository { runs_maintenance: false, ..stored_repository },
         });
     }
     Ok(())
 }
 
 fn check_copy_job(draft: &Draft<'_>, target: &str, job: &CopyJob) -> RuleResult {
-    existing(draft, &job.source)?;
+    find_repository(draft, &job.source)?;
     validate::text("time zone", &job.zone, validate::NOTE_MAX)?;
     let source_of = |name: &&str| draft.state.copy_job(name).map(|it| it.source.as_str());
     if std::iter::successors(Some(job.source.as_str()), source_of).take(Repository::MAX).any(|name| name == target) {
@@ -143,7 +144,7 @@ pub(super) fn record_readability(draft: &mut Draft<'_>, task: &BackupTask, is_re
 }
 
 pub(super) fn replace_key(draft: &mut Draft<'_>, name: &str, key: &Sealed) -> RuleResult {
-    let definition = Repository { key: key.clone(), key_confirmed: false, ..existing(draft, name)? };
+    let definition = Repository { key: key.clone(), key_confirmed: false, ..find_repository(draft, name)? };
     draft.emit(RepositoryDefined { name: name.to_owned(), definition });
     Ok(())
 }
@@ -155,7 +156,7 @@ pub(super) fn annotate(
     note: &Option<String>,
     protected: Option<bool>,
 ) -> RuleResult {
-    existing(draft, repository)?;
+    find_repository(draft, repository)?;
     super::check_backup_id(backup)?;
     note.iter().try_for_each(|note| validate::text("note", note, validate::NOTE_MAX))?;
     let (repository, backup) = (repository.to_owned(), backup.to_owned());
@@ -164,7 +165,7 @@ pub(super) fn annotate(
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
-    let (stored_repository, state) = (existing(draft, name)?, &draft.state);
+    let (stored_repository, state) = (find_repository(draft, name)?, &draft.state);
     let name = name.to_owned();
     if !stored_repository.key_confirmed && state.has_backups_in(&name) {
         // Confirming the key does not help while the repository is in use.
@@ -176,10 +177,10 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 }
 
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
-    existing(draft, repository)?;
+    find_repository(draft, repository)?;
     super::check_backup_id(backup)?;
     check_may_delete(draft, repository)?;
-    super::live::check_unread(&draft.state, repository, backup)?;
+    super::live::check_backup_not_in_use(&draft.state, repository, backup)?;
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {
         let why = reasons::backup_used_by_job(&job);

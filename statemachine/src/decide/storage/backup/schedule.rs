@@ -2,9 +2,9 @@
 
 use super::{group, repository};
 use crate::backup::{BackupRetention, BackupSchedule, BackupTiming};
-use crate::decide::context::found;
+use crate::decide::context::or_not_found;
 use crate::decide::storage::RuleResult;
-use crate::decide::storage::draft::{Draft, new_name};
+use crate::decide::storage::draft::{Draft, validate_new_name};
 use crate::decide::{metadata, validate};
 use crate::event::{BackupScheduleDefined, BackupScheduleGroupingChanged, BackupScheduleRemoved};
 use crate::reasons;
@@ -14,12 +14,12 @@ const INTERVAL_RANGE_MINUTES: std::ops::RangeInclusive<u32> = 5..=366 * 24 * 60;
 const NAMED_VMS_MAX: usize = 1000;
 
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule, is_group: bool) -> RuleResult {
-    let name = new_name(EntityKind::BackupSchedule, name, |_| false)?;
+    let name = validate_new_name(EntityKind::BackupSchedule, name, |_| false)?;
     let before = draft.state.backup_schedules.get(&name);
     if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
         return Err(validate::invalid("schedule", reasons::site_limit(&BackupSchedule::MAX)));
     }
-    repository::existing(draft, &definition.repository)?;
+    repository::find_repository(draft, &definition.repository)?;
     check_selection(draft, definition)?;
     if is_group && definition.all {
         return Err(validate::invalid("VMs", reasons::BACKUP_GROUP_OF_ALL));
@@ -30,7 +30,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
     definition.drill.iter().try_for_each(super::drill::check_schedule)?;
     let before_in_same_repository = before.filter(|before| before.repository == definition.repository);
     let definition = BackupSchedule {
-        tags: metadata::normalized(&definition.tags)?,
+        tags: metadata::normalized_tags(&definition.tags)?,
         since_ms: before_in_same_repository.map_or(draft.base.clock_ms(), |before| before.since_ms),
         ..definition.clone()
     };
@@ -80,7 +80,7 @@ fn check_times(schedule: &BackupSchedule) -> RuleResult {
 /// The schedule's backups stay in the repository until a user deletes them.
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     validate::text("schedule name", name, validate::NOTE_MAX)?;
-    found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
+    or_not_found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     draft.emit(BackupScheduleRemoved { name: name.to_owned() });
     Ok(())
 }

@@ -22,7 +22,7 @@ command_table! {
 
 fn request(draft: &mut Draft<'_>) -> RuleResult {
     let state = draft.base.state;
-    if state.is_on_hold() {
+    if state.is_paused_after_restore() {
         return Err(validate::invalid("site backup", reasons::SITE_ON_HOLD));
     }
     if state.site_backup_repositories().next().is_none() {
@@ -30,21 +30,21 @@ fn request(draft: &mut Draft<'_>) -> RuleResult {
         return Err(validate::invalid("site backup", why));
     }
     for name in state.site_backup_repositories() {
-        let status = SiteBackup { requested: Some(draft.base.seq), ..status_of(state, name) };
+        let status = SiteBackup { requested_seq: Some(draft.base.seq), ..status_of(state, name) };
         draft.emit(SiteBackupChanged { repository: name.clone(), status });
     }
     Ok(())
 }
 
 fn report(draft: &mut Draft<'_>, repository: &str, head: Seq, error: Option<String>) -> RuleResult {
-    if !repository::existing(draft, repository)?.site_backup {
+    if !repository::find_repository(draft, repository)?.stores_site_backup {
         return Ok(());
     }
     error.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
     let mut status = SiteBackup { error, ..status_of(draft.base.state, repository) };
-    status.requested = status.requested.filter(|requested| *requested > head);
+    status.requested_seq = status.requested_seq.filter(|requested| *requested > head);
     if status.error.is_none() {
-        (status.stored, status.stored_ms) = (head, Some(draft.base.clock_ms()));
+        (status.stored_seq, status.stored_ms) = (head, Some(draft.base.clock_ms()));
     }
     draft.emit(SiteBackupChanged { repository: repository.to_owned(), status });
     Ok(())
@@ -52,7 +52,7 @@ fn report(draft: &mut Draft<'_>, repository: &str, head: Seq, error: Option<Stri
 
 fn resume(draft: &mut Draft<'_>) -> RuleResult {
     let state = draft.base.state;
-    if state.is_on_hold() {
+    if state.is_paused_after_restore() {
         draft.emit(SiteResumed { site: state.site_id() });
     }
     Ok(())

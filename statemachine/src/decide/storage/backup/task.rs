@@ -6,7 +6,7 @@ use crate::backup::{
     BackupWork, Maintenance, RepositoryHealth, checkpoint_name,
 };
 use crate::command::BackupReport;
-use crate::decide::context::{found, wrong_state};
+use crate::decide::context::{or_not_found, wrong_state};
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::{RuleResult, snapshot};
 use crate::decide::validate;
@@ -24,7 +24,7 @@ use crate::view::is_up;
 const MAX_INTERRUPTIONS: u8 = 5;
 
 pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule: Option<&String>) -> RuleResult {
-    let (id, task) = order_backup(draft, vm, repository, schedule)?;
+    let (id, task) = submit_backup(draft, vm, repository, schedule)?;
     match snapshot::backed_up_disks(&draft.vm(vm)?).and_then(|_| take_checkpoint(draft, id, vm)) {
         // No user waits for a scheduled backup, so the log must record why it is missing.
         Err(why) if schedule.is_some() => fail(draft, id, &task, why.job_error()),
@@ -41,21 +41,21 @@ pub(super) fn create_failed(
     schedule: Option<&String>,
     why: &Rejection,
 ) -> RuleResult {
-    let (id, task) = order_backup(draft, vm, repository, schedule)?;
+    let (id, task) = submit_backup(draft, vm, repository, schedule)?;
     fail(draft, id, &task, why.job_error());
     Ok(())
 }
 
-fn order_backup(
+fn submit_backup(
     draft: &mut Draft<'_>,
     vm: VmId,
     repository: &str,
     schedule: Option<&String>,
 ) -> RuleResult<(Seq, BackupTask)> {
     let stored_vm = draft.vm(vm)?;
-    repository::existing(draft, repository)?;
+    repository::find_repository(draft, repository)?;
     if let Some(name) = schedule {
-        found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
+        or_not_found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     }
     if let Some(task) = draft.state.backup_task_of(vm, repository) {
         let why = reasons::backup_in_progress(&repository, &task);
@@ -63,7 +63,7 @@ fn order_backup(
     }
     crate::decide::vm_import::check_not_held(&draft.state, vm)?;
     let work = BackupWork::Backup { vm, vm_name: stored_vm.name.clone(), schedule: schedule.cloned() };
-    order(draft, repository, work, BackupPhase::Waiting)
+    submit_task(draft, repository, work, BackupPhase::Waiting)
 }
 
 pub(super) fn create_for_object(
@@ -74,16 +74,18 @@ pub(super) fn create_for_object(
 ) -> RuleResult {
     let (state, task) = (draft.base.state, draft.base.seq);
     let (kind, name) = match object {
-        BackupObject::Disk(id) => (EntityKind::Disk, found(object.name(state), EntityKind::Disk, id)?),
-        BackupObject::Template(id) => (EntityKind::Template, found(object.name(state), EntityKind::Template, id)?),
+        BackupObject::Disk(id) => (EntityKind::Disk, or_not_found(object.name(state), EntityKind::Disk, id)?),
+        BackupObject::Template(id) => {
+            (EntityKind::Template, or_not_found(object.name(state), EntityKind::Template, id)?)
+        }
     };
-    repository::existing(draft, repository)?;
+    repository::find_repository(draft, repository)?;
     if let Some(name) = schedule {
-        found(state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
+        or_not_found(state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     }
     let active = state.tasks_in(repository).find(|(id, _)| state.object_of_task(*id) == Some(object));
     let in_progress = active.map(|(id, _)| reasons::backup_in_progress(&repository, &id));
-    if let Some(why) = in_progress.or_else(|| BackupObjectIndex::of(state).obstacle(object)) {
+    if let Some(why) = in_progress.or_else(|| BackupObjectIndex::new(state).backup_blocker(object)) {
         return Err(state_error(kind, &name, why));
     }
     let work = BackupWork::ObjectBackup { name, schedule: schedule.cloned() };
@@ -93,17 +95,18 @@ pub(super) fn create_for_object(
 }
 
 pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult {
-    let id = order_maintenance(draft, repository, maintenance)?;
+    let id = submit_maintenance(draft, repository, maintenance)?;
     advance(draft, id)
 }
 
-fn order_maintenance(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult<Seq> {
-    repository::existing(draft, repository)?;
+fn submit_maintenance(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult<Seq> {
+    repository::find_repository(draft, repository)?;
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.is_maintenance()) {
         let why = reasons::repository_maintenance_running(&task);
         return Err(state_error(EntityKind::Repository, repository, why));
     }
-    order(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 }).map(|it| it.0)
+    submit_task(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 })
+        .map(|it| it.0)
 }
 
 pub(super) fn create_full(draft: &mut Draft<'_>, vm: VmId, repository: &str) -> RuleResult {
@@ -112,19 +115,19 @@ pub(super) fn create_full(draft: &mut Draft<'_>, vm: VmId, repository: &str) -> 
     Ok(())
 }
 
-pub(super) fn read_back(draft: &mut Draft<'_>, repository: &str, backup: &str, salvage: bool) -> RuleResult {
+pub(super) fn verify_or_salvage(draft: &mut Draft<'_>, repository: &str, backup: &str, salvage: bool) -> RuleResult {
     super::check_backup_id(backup)?;
     let (task, backup) = (draft.base.seq, backup.to_owned());
     let option = match salvage {
         true => BackupTaskOption::SalvageBackup { backup },
         false => BackupTaskOption::VerifyBackup { backup },
     };
-    order_maintenance(draft, repository, Maintenance { verify: None, expire: false, prune: false })?;
+    submit_maintenance(draft, repository, Maintenance { verify: None, expire: false, prune: false })?;
     draft.emit(BackupTaskOptionSet { task, option });
     advance(draft, task)
 }
 
-fn order(
+fn submit_task(
     draft: &mut Draft<'_>,
     repository: &str,
     work: BackupWork,
@@ -140,14 +143,14 @@ fn new_task(draft: &Draft<'_>, repository: &str, work: BackupWork, phase: Backup
         let why = reasons::too_many_backup_tasks(&BackupTask::MAX);
         return Err(validate::invalid("backup task", why));
     }
-    Ok(BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase })
+    Ok(BackupTask { repository: repository.to_owned(), work, requested_ms: draft.base.clock_ms(), phase })
 }
 
 /// Does nothing while the VM, or another one of its group, is busy.
 fn take_checkpoint(draft: &mut Draft<'_>, task: Seq, vm: VmId) -> RuleResult {
     draft.vm(vm)?;
     if draft.state.is_ready_for_job(vm) && draft.state.busy_group_member(task).is_none() {
-        snapshot::checkpoint(draft, vm, checkpoint_name(task))?;
+        snapshot::create_checkpoint(draft, vm, checkpoint_name(task))?;
         draft.emit(BackupTaskAdvanced { task, phase: BackupPhase::Checkpoint { job: JobId(draft.base.seq.0) } });
     }
     Ok(())
@@ -175,14 +178,14 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
                 Some(why) if draft.state.checkpoint_of(id, vm).is_none() => {
                     fail(draft, id, &task, reasons::checkpoint_failed(&why));
                 }
-                _ => assign(draft, id, &task, 0),
+                _ => assign_host(draft, id, &task, 0),
             }
         }
-        (BackupPhase::Queued { interruptions }, _) => assign(draft, id, &task, *interruptions),
+        (BackupPhase::Queued { interruptions }, _) => assign_host(draft, id, &task, *interruptions),
         (BackupPhase::Running(attempt), _) if !is_up(&draft.state, attempt.host) => {
             interrupt(draft, id, &task, attempt, reasons::TASK_HOST_LOST);
         }
-        (BackupPhase::Running(attempt), _) if draft.state.valid_backup_attempt(id, attempt.token).is_none() => {
+        (BackupPhase::Running(attempt), _) if draft.state.valid_backup_attempt(id, attempt.attempt_id).is_none() => {
             interrupt(draft, id, &task, attempt, reasons::TASK_DISKS_CHANGED);
         }
         _ => {}
@@ -191,9 +194,10 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
 }
 
 /// Chooses the least busy host, and avoids those in maintenance. The task stays queued while no host has a free slot.
-fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
+fn assign_host(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
     let state = &draft.state;
-    if let Some(why) = state.object_of_task(id).and_then(|object| BackupObjectIndex::of(state).obstacle(object)) {
+    if let Some(why) = state.object_of_task(id).and_then(|object| BackupObjectIndex::new(state).backup_blocker(object))
+    {
         return fail(draft, id, task, why);
     }
     let Some(volumes) = state.volumes_of_task(id, task) else {
@@ -203,25 +207,25 @@ fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) 
     if hosts.is_empty() {
         return fail(draft, id, task, reasons::NO_HOST_REACHES_DISKS.to_owned());
     }
-    let is_object_backup = task.work.is_of_object();
-    let slots = if is_object_backup { BackupTask::OBJECTS_PER_HOST } else { BackupTask::PER_HOST };
+    let is_object_backup = task.work.is_object_backup();
+    let slots = if is_object_backup { BackupTask::MAX_OBJECTS_PER_HOST } else { BackupTask::MAX_PER_HOST };
     let load = |host: HostId| {
         let same_kind_tasks =
-            state.tasks_in(&task.repository).filter(|(_, it)| it.work.is_of_object() == is_object_backup);
+            state.tasks_in(&task.repository).filter(|(_, it)| it.work.is_object_backup() == is_object_backup);
         same_kind_tasks.filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
     };
-    if interruptions > 0 && hosts.iter().any(|host| state.takes_guests(*host)) {
-        hosts.retain(|host| state.takes_guests(*host));
+    if interruptions > 0 && hosts.iter().any(|host| state.accepts_guests(*host)) {
+        hosts.retain(|host| state.accepts_guests(*host));
     }
     let start_index = (id.0 as usize + usize::from(interruptions)) % hosts.len();
     hosts.rotate_left(start_index);
     // A host that lacks the repository fails at once, and so is always the least busy. Retries therefore take turns.
     hosts.truncate(if interruptions > 0 { 1 } else { hosts.len() });
     let hosts_with_slot = hosts.into_iter().filter(|host| load(*host) < slots);
-    let phase = match hosts_with_slot.min_by_key(|host| (!state.takes_guests(*host), load(*host))) {
+    let phase = match hosts_with_slot.min_by_key(|host| (!state.accepts_guests(*host), load(*host))) {
         Some(host) => {
-            let (token, progress) = (draft.base.seq, Progress::default());
-            BackupPhase::Running(BackupAttempt { host, token, interruptions, volumes, progress })
+            let (attempt_id, progress) = (draft.base.seq, Progress::default());
+            BackupPhase::Running(BackupAttempt { host, attempt_id, interruptions, volumes, progress })
         }
         None => BackupPhase::Queued { interruptions },
     };
@@ -242,10 +246,13 @@ fn interrupt(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, attempt: &Backup
 
 /// Before its cut, a group fails as a whole. After that, the other backups are still consistent with each other.
 fn fail(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, why: String) {
-    let uncut_group =
-        draft.state.backup_group_of(id).filter(|(_, it)| it.cut_ms.is_none()).map(|(uncut_group, _)| uncut_group);
-    if let Some((uncut_group, vm)) = uncut_group.zip(task.work.vm()) {
-        return group::abort(draft, uncut_group, vm, &why);
+    let unpaused_group = draft
+        .state
+        .backup_group_of(id)
+        .filter(|(_, it)| it.consistency_point_ms.is_none())
+        .map(|(unpaused_group, _)| unpaused_group);
+    if let Some((unpaused_group, vm)) = unpaused_group.zip(task.work.vm()) {
+        return group::abort(draft, unpaused_group, vm, &why);
     }
     let repository = task.repository.clone();
     match object_of(draft, id, task) {
@@ -263,7 +270,7 @@ fn object_of(draft: &Draft<'_>, id: Seq, task: &BackupTask) -> Option<(BackupObj
 /// A checkpoint that is still being created is removed later, like every unused one.
 pub(super) fn cancel(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     if !draft.state.ended_backup_tasks.contains(&id) {
-        let task = found(draft.state.backup_tasks.get(&id).cloned(), EntityKind::BackupTask, id)?;
+        let task = or_not_found(draft.state.backup_tasks.get(&id).cloned(), EntityKind::BackupTask, id)?;
         fail(draft, id, &task, "it was canceled".to_owned());
     }
     Ok(())
@@ -273,13 +280,13 @@ pub(super) fn report_copy(
     draft: &mut Draft<'_>,
     host: HostId,
     id: Seq,
-    token: Seq,
+    attempt_id: Seq,
     backups: u32,
     error: &Option<String>,
 ) -> RuleResult {
     let is_current = |task: &&BackupTask| {
         matches!(task.work, BackupWork::Maintain(it) if it.expire)
-            && task.attempt().is_some_and(|it| (it.host, it.token) == (host, token))
+            && task.attempt().is_some_and(|it| (it.host, it.attempt_id) == (host, attempt_id))
     };
     let repository =
         draft.state.backup_tasks.get(&id).filter(is_current).ok_or(Rejection::StaleReport)?.repository.clone();
@@ -288,9 +295,16 @@ pub(super) fn report_copy(
     Ok(())
 }
 
-pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, report: &BackupReport) -> RuleResult {
+pub(super) fn report(
+    draft: &mut Draft<'_>,
+    host: HostId,
+    id: Seq,
+    attempt_id: Seq,
+    report: &BackupReport,
+) -> RuleResult {
     let task = draft.state.backup_tasks.get(&id).cloned().ok_or(Rejection::StaleReport)?;
-    let attempt = task.attempt().filter(|it| (it.host, it.token) == (host, token)).ok_or(Rejection::StaleReport)?;
+    let attempt =
+        task.attempt().filter(|it| (it.host, it.attempt_id) == (host, attempt_id)).ok_or(Rejection::StaleReport)?;
     let repository = task.repository.clone();
     match (report, &task.work) {
         (BackupReport::Progress(progress), _) => {
@@ -298,7 +312,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
             draft.emit(BackupTaskAdvanced { task: id, phase });
         }
         (BackupReport::ReadComplete, _) => {
-            draft.state.valid_backup_attempt(id, token).ok_or(Rejection::StaleReport)?;
+            draft.state.valid_backup_attempt(id, attempt_id).ok_or(Rejection::StaleReport)?;
         }
         (BackupReport::Interrupted(why), _) => {
             validate::text("failure", why, validate::DETAIL_MAX)?;
@@ -318,7 +332,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
                 draft.emit(BackupCompleted { task: id, repository, vm, backup });
             } else {
                 let (object, name) = object_of(draft, id, &task).ok_or(Rejection::StaleReport)?;
-                let is_current = draft.state.valid_backup_attempt(id, token).is_some();
+                let is_current = draft.state.valid_backup_attempt(id, attempt_id).is_some();
                 draft.emit(ObjectBackupCompleted { task: id, repository, object, name, backup, is_current });
             }
         }

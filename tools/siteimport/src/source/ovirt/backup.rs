@@ -73,7 +73,7 @@ pub(super) async fn begin(
     Ok(Capture {
         handle: id.to_string(),
         checkpoint: Some(backup.text("to_checkpoint_id").to_owned()).filter(|id| !id.is_empty()),
-        incremental: incremental.map(id_of).collect::<Result<_>>()?,
+        incremental_disks: incremental.map(id_of).collect::<Result<_>>()?,
     })
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct Connection {
     password: SecretText,
     token: RefCell<SecretText>,
     /// Held during a sign-in, so that parallel requests renew an expired session once.
-    signing_in: tokio::sync::Mutex<()>,
+    sign_in_lock: tokio::sync::Mutex<()>,
 }
 
 pub(super) fn origin(url: &str) -> Result<String> {
@@ -73,10 +73,10 @@ fn http_client(ca: Option<&str>) -> Result<reqwest::Client> {
     // A redirect could take the password or the session elsewhere.
     let builder = builder.redirect(Policy::none()).https_only(true).connect_timeout(CONNECT_TIMEOUT);
     let client = builder.user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION"))).build();
-    client.map_err(|error| Error::failed(format!("cannot use the engine's CA: {}", cause(&error))))
+    client.map_err(|error| Error::failed(format!("cannot use the engine's CA: {}", root_cause(&error))))
 }
 
-fn cause(error: &reqwest::Error) -> String {
+fn root_cause(error: &reqwest::Error) -> String {
     let innermost = std::iter::successors(error.source(), |error| (*error).source()).last();
     innermost.map_or("the request failed".to_owned(), ToString::to_string)
 }
@@ -84,7 +84,7 @@ fn cause(error: &reqwest::Error) -> String {
 /// Names only the server, because the path of a transfer is a secret.
 pub(super) fn transport_error(error: &reqwest::Error) -> Error {
     let server = error.url().map_or("the source".to_owned(), |url| url.origin().ascii_serialization());
-    let cause = if error.is_timeout() { "the request timed out".to_owned() } else { cause(error) };
+    let cause = if error.is_timeout() { "the request timed out".to_owned() } else { root_cause(error) };
     if !cause.contains("certificate") {
         return Error::Source {
             status: STATUS_NO_RESPONSE,
@@ -108,12 +108,12 @@ pub(super) async fn bounded_body(mut response: Response, limit: usize) -> Result
     Ok(body)
 }
 
-pub(super) async fn exchange(request: RequestBuilder) -> Result<(u16, Vec<u8>)> {
+pub(super) async fn send_request(request: RequestBuilder) -> Result<(u16, Vec<u8>)> {
     let response = request.send().await.map_err(|error| transport_error(&error))?;
     Ok((response.status().as_u16(), bounded_body(response, RESPONSE_MAX_BYTES).await?))
 }
 
-pub(super) fn shortened(text: &str) -> String {
+pub(super) fn truncate_detail(text: &str) -> String {
     text.trim().chars().take(DETAIL_MAX_CHARS).collect()
 }
 
@@ -121,7 +121,7 @@ pub(super) fn shortened(text: &str) -> String {
 pub(crate) fn fault_detail(tree: &Value) -> String {
     let texts = ["detail", "fault/detail", "reason", "fault/reason"].map(|path| tree.text(path));
     let text = texts.into_iter().find(|text| !text.is_empty()).unwrap_or("no reason was given");
-    shortened(text.strip_circumfix('[', ']').unwrap_or(text).trim_end_matches('.'))
+    truncate_detail(text.strip_circumfix('[', ']').unwrap_or(text).trim_end_matches('.'))
 }
 
 pub(super) fn is_transient(error: &Error) -> bool {
@@ -144,7 +144,7 @@ impl Connection {
             user: login.user,
             password: login.password,
             token: RefCell::new(SecretText::new("")),
-            signing_in: tokio::sync::Mutex::default(),
+            sign_in_lock: tokio::sync::Mutex::default(),
         };
         connection.sign_in().await.map(|()| connection)
     }
@@ -157,7 +157,7 @@ impl Connection {
     async fn sign_in(&self) -> Result {
         let form =
             [OAUTH_SCOPE, ("grant_type", "password"), ("username", &self.user), ("password", self.password.expose())];
-        let (status, body) = exchange(self.post_form("sso/oauth/token", &form)).await?;
+        let (status, body) = send_request(self.post_form("sso/oauth/token", &form)).await?;
         let response: Value = serde_json::from_slice(&body).unwrap_or_default();
         if let Some(token) = response["access_token"].as_str().filter(|token| !token.is_empty()) {
             self.token.replace(SecretText::new(token));
@@ -168,7 +168,7 @@ impl Connection {
             Some(why) if status < 500 => Error::failed(format!(
                 "{origin} has rejected the sign-in of {user}: {}; check the password, and that the user name has its \
                  profile, such as admin@internal or admin@ovirt@internalsso",
-                shortened(why).trim_end_matches('.')
+                truncate_detail(why).trim_end_matches('.')
             )),
             _ => Error::Source {
                 status: if status < 500 { 400 } else { 503 },
@@ -183,7 +183,7 @@ impl Connection {
     pub(super) async fn sign_out(&self) {
         let token = self.token.borrow().clone();
         let request = self.post_form("services/sso-logout", &[OAUTH_SCOPE, ("token", token.expose())]);
-        let _ = exchange(request.timeout(CONNECT_TIMEOUT)).await;
+        let _ = send_request(request.timeout(CONNECT_TIMEOUT)).await;
     }
 
     /// `path` is below the root of the API, and may have a query. A list is the tree of its root element.
@@ -217,15 +217,15 @@ impl Connection {
             }
         };
         let used_token = self.token.borrow().clone();
-        let (mut status, mut body) = exchange(request(&used_token)).await?;
+        let (mut status, mut body) = send_request(request(&used_token)).await?;
         if status == 401 {
-            let guard = self.signing_in.lock().await;
+            let guard = self.sign_in_lock.lock().await;
             if self.token.borrow().expose() == used_token.expose() {
                 self.sign_in().await?;
             }
             drop(guard);
             let renewed_token = self.token.borrow().clone();
-            (status, body) = exchange(request(&renewed_token)).await?;
+            (status, body) = send_request(request(&renewed_token)).await?;
         }
         match (status, ovirt::parse_response(&body)) {
             (200..300, Ok(tree)) => Ok(tree),

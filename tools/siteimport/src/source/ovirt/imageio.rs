@@ -13,7 +13,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::connection::{Connection, RETRY_DELAY, RETRY_TIMEOUT, bounded_body, exchange, shortened, transport_error};
+use super::connection::{
+    Connection, RETRY_DELAY, RETRY_TIMEOUT, bounded_body, send_request, transport_error, truncate_detail,
+};
 use super::poll;
 use crate::error::if_found;
 use crate::source::{DiskReader, Extent};
@@ -31,13 +33,13 @@ const ERROR_MAX_BYTES: usize = 64 << 10;
 pub struct Download<'a> {
     connection: &'a Connection,
     /// The body that creates a transfer.
-    request: String,
+    request_xml: String,
     id: Cell<Uuid>,
     /// The disk's size by the engine, which the transfer must cover.
     provisioned_bytes: u64,
     url: RefCell<String>,
     /// Held while the URL is looked up again, so that parallel reads replace an ended transfer once.
-    locating: tokio::sync::Mutex<()>,
+    reconnect_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Deserialize)]
@@ -83,15 +85,15 @@ impl<'a> Download<'a> {
              <inactivity_timeout>{INACTIVITY_TIMEOUT_S}</inactivity_timeout><timeout_policy>cancel</timeout_policy>\
              </image_transfer>"
         );
-        let (request, (id, url, locating)) = (body, Default::default());
-        let download = Download { connection, request, id, provisioned_bytes, url, locating };
+        let (request_xml, (id, url, reconnect_lock)) = (body, Default::default());
+        let download = Download { connection, request_xml, id, provisioned_bytes, url, reconnect_lock };
         download.create().await.map(|()| download)
     }
 
     async fn create(&self) -> Result {
-        let id = super::id_of(&self.connection.send(Method::POST, "imagetransfers", &self.request).await?)?;
+        let id = super::id_of(&self.connection.send(Method::POST, "imagetransfers", &self.request_xml).await?)?;
         self.id.set(id);
-        let error = match self.resolve_url().await {
+        let error = match self.try_resolve_url().await {
             Ok(true) => return Ok(()),
             Ok(false) => Error::failed(format!("image transfer {id} has not started; see the engine's events")),
             Err(error) => error,
@@ -102,8 +104,8 @@ impl<'a> Download<'a> {
 
     /// The engine ends a download that is idle, or that has read as many bytes as the disk has.
     async fn reconnect(&self) -> Result {
-        let _guard = self.locating.lock().await;
-        if self.resolve_url().await? {
+        let _guard = self.reconnect_lock.lock().await;
+        if self.try_resolve_url().await? {
             return Ok(());
         }
         self.close().await?;
@@ -111,7 +113,7 @@ impl<'a> Download<'a> {
     }
 
     /// Prefers the host to the engine's proxy, through which all data would pass. Returns whether the transfer is open.
-    async fn resolve_url(&self) -> Result<bool> {
+    async fn try_resolve_url(&self) -> Result<bool> {
         let id = self.id.get();
         let transfer: Value = poll(PHASE_TIMEOUT, &format!("the start of image transfer {id}"), async || {
             let transfer = if_found(self.connection.get(&format!("imagetransfers/{id}")).await)?.unwrap_or_default();
@@ -128,7 +130,7 @@ impl<'a> Download<'a> {
         let mut failure = None;
         for url in ["transfer_url", "proxy_url"].map(|name| transfer.text(name)).into_iter().filter(|it| !it.is_empty())
         {
-            match exchange(self.connection.http.request(Method::OPTIONS, url).timeout(READ_TIMEOUT)).await {
+            match send_request(self.connection.http.request(Method::OPTIONS, url).timeout(READ_TIMEOUT)).await {
                 Ok(_) => {
                     self.url.replace(url.to_owned());
                     return Ok(true);
@@ -157,19 +159,19 @@ impl<'a> Download<'a> {
         }
     }
 
-    fn rejection(&self, status: u16, body: &[u8]) -> Error {
+    fn transfer_error(&self, status: u16, body: &[u8]) -> Error {
         let url = self.url.borrow();
         let ticket = url.rsplit('/').next().unwrap_or(&url);
-        let why = shortened(&String::from_utf8_lossy(body).replace(ticket, "TICKET"));
+        let why = truncate_detail(&String::from_utf8_lossy(body).replace(ticket, "TICKET"));
         Error::Source { status, detail: format!("image transfer {} has failed ({status}): {why}", self.id.get()) }
     }
 
     async fn get_json<T: DeserializeOwned>(&self, resource: &str, timeout: Option<Duration>) -> Result<T> {
         let body = self.with_retries(async |url| {
             let request = self.connection.http.get(format!("{url}/{resource}"));
-            match exchange(timeout.into_iter().fold(request, reqwest::RequestBuilder::timeout)).await? {
+            match send_request(timeout.into_iter().fold(request, reqwest::RequestBuilder::timeout)).await? {
                 (200, body) => Ok(body),
-                (status, body) => Err(self.rejection(status, &body)),
+                (status, body) => Err(self.transfer_error(status, &body)),
             }
         });
         serde_json::from_slice(&body.await?).map_err(|error| {
@@ -225,15 +227,17 @@ impl DiskReader for Download<'_> {
             let response = request.timeout(READ_TIMEOUT).send().await.map_err(|error| transport_error(&error))?;
             let status = response.status().as_u16();
             if status >= 300 {
-                return Err(self.rejection(status, &bounded_body(response, ERROR_MAX_BYTES).await.unwrap_or_default()));
+                return Err(
+                    self.transfer_error(status, &bounded_body(response, ERROR_MAX_BYTES).await.unwrap_or_default())
+                );
             }
             let content_range = response.headers().get(header::CONTENT_RANGE).and_then(|it| it.to_str().ok());
             if !content_range.is_some_and(|it| it.starts_with(&format!("bytes {bounds}/"))) {
-                return Err(self.rejection(status, b"it has returned another range than the requested one"));
+                return Err(self.transfer_error(status, b"it has returned another range than the requested one"));
             }
             match bounded_body(response, length).await? {
                 data if data.len() == length => Ok(data.into()),
-                _ => Err(self.rejection(502, b"it has returned only a part of the range")),
+                _ => Err(self.transfer_error(502, b"it has returned only a part of the range")),
             }
         })
         .await

@@ -51,22 +51,22 @@ pub(super) async fn read(connection: &Connection, reporter: &Reporter) -> Result
     }
     let mut inventory = reader.inventory;
     for name in ["vms", "templates"] {
-        let detailed = futures::stream::iter(inventory.list(name)).map(|it| details(connection, name, it));
+        let detailed = futures::stream::iter(inventory.list(name)).map(|it| fetch_details(connection, name, it));
         let detailed: Vec<_> = detailed.buffered(PARALLEL_REQUESTS).try_collect().await?;
         if inventory.is_read(name) {
             inventory.insert(name.to_owned(), detailed.into_iter().flatten().collect());
         }
     }
     let definitions = inventory.list("vms").iter().map(|vm| {
-        let children = |name| inventory.below("vms", vm.id(), name);
-        (vm.id().to_owned(), super::definition(vm, children("diskattachments"), children("nics")))
+        let children = |name| inventory.subcollection("vms", vm.id(), name);
+        (vm.id().to_owned(), super::definition_digest(vm, children("diskattachments"), children("nics")))
     });
-    inventory.definitions = definitions.collect();
+    inventory.definition_digests = definitions.collect();
     Ok(inventory)
 }
 
 /// Lists omit the TPM, the console and other devices. `None` if the object has been deleted meanwhile.
-async fn details(connection: &Connection, collection: &str, list_entry: &Value) -> Result<Option<Value>> {
+async fn fetch_details(connection: &Connection, collection: &str, list_entry: &Value) -> Result<Option<Value>> {
     // A cutover restarts the VM, which applies its pending changes.
     let next_run = if list_entry["next_run_configuration_exists"] == "true" { "&next_run=true" } else { "" };
     let path = format!("{collection}/{}?all_content=true{next_run}", list_entry.id());
@@ -102,7 +102,7 @@ impl Reader<'_> {
         let mut responses = requests.buffered(PARALLEL_REQUESTS);
         while let Some((response, path)) = responses.next().await {
             if done % RESPONSES_PER_PROGRESS_REPORT == 0 {
-                self.reporter.activity(ACTIVITY, &format!("reading {pattern}"), done, total);
+                self.reporter.report_activity(ACTIVITY, &format!("reading {pattern}"), done, total);
             }
             done += 1;
             let error = match response.map(items) {
@@ -123,7 +123,7 @@ impl Reader<'_> {
                 404 | 405 | 501 => "the source does not have it",
                 _ => return Err(error),
             };
-            self.inventory.unread.entry(pattern.clone()).or_insert(why.to_owned());
+            self.inventory.read_errors.entry(pattern.clone()).or_insert(why.to_owned());
             // The rest would fail too.
             if error.status() == 501 {
                 break;

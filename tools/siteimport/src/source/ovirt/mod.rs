@@ -16,7 +16,7 @@ use uuid::Uuid;
 use self::connection::Connection;
 pub use self::connection::EngineLogin;
 pub(crate) use self::connection::fault_detail;
-use super::{Capture, Connections, Power, PowerAction, Source, SourceDisk, SourceVm, Tracking};
+use super::{Capture, ChangeTracking, Connections, PowerAction, PowerState, Source, SourceDisk, SourceVm};
 use crate::inventory::Inventory;
 use crate::{Error, Reporter, Result};
 
@@ -24,15 +24,17 @@ const POLL_INTERVALS: std::ops::Range<Duration> = Duration::from_millis(50)..Dur
 /// The elements of a VM that `apply` must have seen.
 const HARDWARE_PATHS: [&str; 6] = ["name", "memory", "cpu/topology", "bios/type", "os/boot", "cluster/id"];
 
-pub struct Engine(Connection);
+pub struct Engine {
+    connection: Connection,
+}
 
 impl Engine {
     pub async fn sign_in(login: EngineLogin) -> Result<Engine> {
-        Connection::open(login).await.map(Engine)
+        Connection::open(login).await.map(|connection| Engine { connection })
     }
 
     pub async fn sign_out(self) {
-        self.0.sign_out().await;
+        self.connection.sign_out().await;
     }
 
     /// The [`Source::name`] of the engine at `url`.
@@ -42,14 +44,14 @@ impl Engine {
 }
 
 /// `what` completes "timed out waiting for".
-async fn poll<T>(timeout: Duration, what: &str, mut check: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
+async fn poll<T>(timeout: Duration, operation: &str, mut check: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
     let (start, mut interval) = (Instant::now(), POLL_INTERVALS.start);
     loop {
         if let Some(value) = check().await? {
             return Ok(value);
         }
         if start.elapsed() > timeout {
-            return Err(Error::failed(format!("timed out waiting for {what}; see the engine's events")));
+            return Err(Error::failed(format!("timed out waiting for {operation}; see the engine's events")));
         }
         tokio::time::sleep(interval).await;
         interval = POLL_INTERVALS.end.min(interval * 2);
@@ -61,8 +63,8 @@ fn id_of(object: &Value) -> Result<Uuid> {
     object.id().parse().map_err(|_| Error::failed("the engine has returned an object without a valid id"))
 }
 
-/// The [`SourceVm::definition`].
-fn definition(vm: &Value, attachments: &[Value], nics: &[Value]) -> String {
+/// The [`SourceVm::definition_digest`].
+fn definition_digest(vm: &Value, attachments: &[Value], nics: &[Value]) -> String {
     let disks = attachments.iter().map(|it| json!([it.id(), it["interface"], it["read_only"]]));
     let nics = nics.iter().map(|it| json!([it.id(), it["interface"], it.at("mac/address"), it.at("vnic_profile/id")]));
     let mut devices: Vec<_> = disks.chain(nics).map(|it| it.to_string()).collect();
@@ -70,18 +72,18 @@ fn definition(vm: &Value, attachments: &[Value], nics: &[Value]) -> String {
     crate::plan::digest(&json!([HARDWARE_PATHS.map(|path| vm.at(path)), devices]).to_string())
 }
 
-pub(crate) fn tracking(vm: &Value, attachment: &Value, disk: &Value) -> Tracking {
+pub(crate) fn change_tracking(vm: &Value, attachment: &Value, disk: &Value) -> ChangeTracking {
     // The engine makes no backup of it while it runs, and its shutdown discards the changes.
     if vm["stateless"] == "true" {
-        return Tracking::Unsupported;
+        return ChangeTracking::Unsupported;
     }
     // A backup covers only the disks that the guest has to itself.
     let is_private_disk =
         attachment["active"] != "false" && attachment["read_only"] != "true" && disk["shareable"] != "true";
     match (disk.text("backup"), disk.text("format")) {
-        ("incremental", _) if is_private_disk => Tracking::On,
-        ("none", "cow") if is_private_disk => Tracking::Off,
-        _ => Tracking::Unsupported,
+        ("incremental", _) if is_private_disk => ChangeTracking::On,
+        ("none", "cow") if is_private_disk => ChangeTracking::Off,
+        _ => ChangeTracking::Unsupported,
     }
 }
 
@@ -89,14 +91,14 @@ impl Source for Engine {
     type Reader<'a> = imageio::Download<'a>;
 
     fn name(&self) -> &str {
-        &self.0.origin
+        &self.connection.origin
     }
 
     async fn inventory(&self, reporter: &Reporter) -> Result<Inventory> {
-        inventory::read(&self.0, reporter).await
+        inventory::read(&self.connection, reporter).await
     }
 
-    fn changes(&self, enables_tracking: bool) -> Vec<String> {
+    fn describe_changes(&self, enables_tracking: bool) -> Vec<String> {
         let tracking = enables_tracking.then_some("sync, cutover: turn on incremental backup for its thin disks");
         let common_changes = [
             "sync, cutover: make backups and downloads; each backup leaves a checkpoint",
@@ -109,21 +111,24 @@ impl Source for Engine {
 
     async fn vm(&self, id: Uuid) -> Result<SourceVm> {
         let paths = ["", "/diskattachments", "/nics"].map(|part| format!("vms/{id}{part}"));
-        let (vm, attachments, nics) =
-            futures::try_join!(self.0.get(&paths[0]), self.0.get(&paths[1]), self.0.get(&paths[2]))?;
+        let (vm, attachments, nics) = futures::try_join!(
+            self.connection.get(&paths[0]),
+            self.connection.get(&paths[1]),
+            self.connection.get(&paths[2])
+        )?;
         let mut connections =
-            Connections { restarts: vm.text("high_availability/enabled") == "true", ..Default::default() };
+            Connections { is_highly_available: vm.text("high_availability/enabled") == "true", ..Default::default() };
         let mut disks = Vec::new();
         for attachment in attachments["disk_attachment"].elements() {
             let id = id_of(attachment)?;
-            let disk = self.0.get(&format!("disks/{id}")).await?;
+            let disk = self.connection.get(&format!("disks/{id}")).await?;
             connections.disks.extend((attachment["active"] != "false").then_some(id));
             // A direct LUN has no data that the engine could transfer.
             if disk["lun_storage"].is_null() {
                 disks.push(SourceDisk {
                     id,
                     name: disk.text("name").to_owned(),
-                    tracking: tracking(&vm, attachment, &disk),
+                    tracking: change_tracking(&vm, attachment, &disk),
                 });
             }
         }
@@ -133,50 +138,51 @@ impl Source for Engine {
         }
         // The shutdown applies pending changes, and must not change the definition.
         let next_run = match vm["next_run_configuration_exists"] == "true" {
-            true => self.0.get(&format!("vms/{id}?next_run=true")).await?,
+            true => self.connection.get(&format!("vms/{id}?next_run=true")).await?,
             false => vm.clone(),
         };
-        let definition = definition(&next_run, attachments["disk_attachment"].elements(), nics["nic"].elements());
+        let definition =
+            definition_digest(&next_run, attachments["disk_attachment"].elements(), nics["nic"].elements());
         let power = match vm.text("status") {
-            "up" => Power::Running,
-            "down" => Power::Down,
-            "suspended" | "saving_state" => Power::Suspended,
-            other => Power::Other(other.to_owned()),
+            "up" => PowerState::Running,
+            "down" => PowerState::Down,
+            "suspended" | "saving_state" => PowerState::Suspended,
+            other => PowerState::Other(other.to_owned()),
         };
         let attachments = attachments["disk_attachment"].elements().iter().map(id_of).collect::<Result<_>>()?;
-        let last_run = vm.text("stop_time").to_owned();
-        Ok(SourceVm { id, power, last_run, definition, disks, attachments, connections })
+        let last_run_marker = vm.text("stop_time").to_owned();
+        Ok(SourceVm { id, power, last_run_marker, definition_digest: definition, disks, attachments, connections })
     }
 
     async fn enable_tracking(&self, vm: Uuid, disk: Uuid) -> Result {
         let body = "<disk_attachment><disk><backup>incremental</backup></disk></disk_attachment>";
-        self.0.send(Method::PUT, &format!("vms/{vm}/diskattachments/{disk}"), body).await.map(drop)
+        self.connection.send(Method::PUT, &format!("vms/{vm}/diskattachments/{disk}"), body).await.map(drop)
     }
 
     async fn begin_capture(&self, vm: Uuid, id: Uuid, disks: &[Uuid], since: Option<&str>) -> Result<Capture> {
-        backup::begin(&self.0, vm, id, disks, since).await
+        backup::begin(&self.connection, vm, id, disks, since).await
     }
 
     async fn end_capture(&self, vm: Uuid, id: Uuid) -> Result {
-        backup::end(&self.0, vm, id).await
+        backup::end(&self.connection, vm, id).await
     }
 
-    async fn open(&self, disk: Uuid, capture: Option<&Capture>) -> Result<imageio::Download<'_>> {
-        imageio::Download::open(&self.0, disk, capture.map(|it| &*it.handle)).await
+    async fn open_disk(&self, disk: Uuid, capture: Option<&Capture>) -> Result<imageio::Download<'_>> {
+        imageio::Download::open(&self.connection, disk, capture.map(|it| &*it.handle)).await
     }
 
-    async fn close(&self, handle: &str) -> Result {
-        imageio::finalize(&self.0, &id_of(&json!({"id": handle}))?.to_string()).await
+    async fn close_reader(&self, handle: &str) -> Result {
+        imageio::finalize(&self.connection, &id_of(&json!({"id": handle}))?.to_string()).await
     }
 
     async fn check_cutover(&self, vm: Uuid) -> Result {
-        let snapshots = self.0.get(&format!("vms/{vm}/snapshots")).await?;
+        let snapshots = self.connection.get(&format!("vms/{vm}/snapshots")).await?;
         let is_preview = |it: &Value| it["snapshot_type"] == "preview" || it["snapshot_status"] == "in_preview";
         if snapshots["snapshot"].elements().iter().any(is_preview) {
             return Err(Error::failed("it previews a snapshot on the source; commit or undo that first"));
         }
-        let Ok(pool) = id_of(&self.0.get(&format!("vms/{vm}")).await?["vm_pool"]) else { return Ok(()) };
-        match self.0.get(&format!("vmpools/{pool}")).await?.text("prestarted_vms") {
+        let Ok(pool) = id_of(&self.connection.get(&format!("vms/{vm}")).await?["vm_pool"]) else { return Ok(()) };
+        match self.connection.get(&format!("vmpools/{pool}")).await?.text("prestarted_vms") {
             "" | "0" => Ok(()),
             _ => Err(Error::failed("its pool would start it again on the source; set its prestarted VMs to 0 there")),
         }
@@ -188,11 +194,11 @@ impl Source for Engine {
             PowerAction::Shutdown => "shutdown",
             PowerAction::PowerOff => "stop",
         };
-        let Err(error) = self.0.send(Method::POST, &format!("vms/{vm}/{name}"), "<action/>").await else {
+        let Err(error) = self.connection.send(Method::POST, &format!("vms/{vm}/{name}"), "<action/>").await else {
             return Ok(());
         };
         // The engine rejects an action that has already taken effect.
-        let is_done = match self.0.get(&format!("vms/{vm}")).await?.text("status") {
+        let is_done = match self.connection.get(&format!("vms/{vm}")).await?.text("status") {
             "down" => action != PowerAction::Start,
             "powering_down" => action == PowerAction::Shutdown,
             "wait_for_launch" | "powering_up" | "up" => action == PowerAction::Start,
@@ -203,18 +209,20 @@ impl Source for Engine {
 
     async fn set_connections(&self, vm: &SourceVm, desired: &Connections) -> Result {
         let (path, current) = (format!("vms/{}", vm.id), &vm.connections);
-        if current.restarts != desired.restarts {
-            let body =
-                format!("<vm><high_availability><enabled>{}</enabled></high_availability></vm>", desired.restarts);
-            self.0.send(Method::PUT, &path, &body).await?;
+        if current.is_highly_available != desired.is_highly_available {
+            let body = format!(
+                "<vm><high_availability><enabled>{}</enabled></high_availability></vm>",
+                desired.is_highly_available
+            );
+            self.connection.send(Method::PUT, &path, &body).await?;
         }
         for nic in current.nics.symmetric_difference(&desired.nics) {
             let body = format!("<nic><plugged>{}</plugged></nic>", desired.nics.contains(nic));
-            self.0.send(Method::PUT, &format!("{path}/nics/{nic}"), &body).await?;
+            self.connection.send(Method::PUT, &format!("{path}/nics/{nic}"), &body).await?;
         }
         for disk in current.disks.symmetric_difference(&desired.disks) {
             let body = format!("<disk_attachment><active>{}</active></disk_attachment>", desired.disks.contains(disk));
-            self.0.send(Method::PUT, &format!("{path}/diskattachments/{disk}"), &body).await?;
+            self.connection.send(Method::PUT, &format!("{path}/diskattachments/{disk}"), &body).await?;
         }
         Ok(())
     }

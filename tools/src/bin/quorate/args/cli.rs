@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 use hostd_api::read::At;
 use hostd_client::connection::Connection;
 
-use super::values::{Format, parse_when};
+use super::values::{Format, parse_seq_or_time};
 use crate::commands::affinity::AffinityCommand;
 use crate::commands::backup::args::BackupCommand;
 use crate::commands::cluster::args::ClusterCommand;
@@ -78,7 +78,7 @@ pub(crate) struct Cli {
     #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     pub dry_run: bool,
     /// Show past state: a log seq, a time, or a duration ago
-    #[arg(long, global = true, value_name = "WHEN", value_parser = parse_when, help_heading = GLOBAL_HEADING)]
+    #[arg(long, global = true, value_name = "WHEN", value_parser = parse_seq_or_time, help_heading = GLOBAL_HEADING)]
     pub at: Option<At>,
     #[command(subcommand)]
     pub command: Command,

@@ -69,10 +69,10 @@ fn durations_accept_common_units() {
 
 #[test]
 fn when_accepts_a_seq_time_or_duration() {
-    assert_eq!(parse_when("812"), Ok(At::Seq(Seq(812))));
-    assert_eq!(parse_when("2026-12-01T08:30:00Z"), Ok(At::Time("2026-12-01T08:30:00Z".parse().unwrap())));
+    assert_eq!(parse_seq_or_time("812"), Ok(At::Seq(Seq(812))));
+    assert_eq!(parse_seq_or_time("2026-12-01T08:30:00Z"), Ok(At::Time("2026-12-01T08:30:00Z".parse().unwrap())));
     let now = ZonedDateTime::now();
-    let here = |text: &str| match parse_when(text) {
+    let here = |text: &str| match parse_seq_or_time(text) {
         Ok(At::Time(time)) => time.to_zoned_datetime(now.time_zone().clone()),
         other => panic!("{text}: {other:?}"),
     };
@@ -84,7 +84,7 @@ fn when_accepts_a_seq_time_or_duration() {
     let ago = now.timestamp().as_second() - here("90m").timestamp().as_second();
     assert!((5395..=5400).contains(&ago), "{ago}");
     for text in ["", "yesterday", "-5", "2026-13-01", "08:30 pm"] {
-        assert!(parse_when(text).is_err(), "{text:?}");
+        assert!(parse_seq_or_time(text).is_err(), "{text:?}");
     }
 }
 

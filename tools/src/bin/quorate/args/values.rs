@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 use hostd_api::event::StartFrom;
 use hostd_api::read::At;
-use hostd_client::duration::moment;
+use hostd_client::duration::parse_timestamp;
 use statemachine::Seq;
 use statemachine::state::{
     CpuPolicy, MemoryPages, OnPanic, OnWatchdog, OsKind, ReleaseClass, RunStrategy, TokenPurpose,
@@ -213,11 +213,11 @@ impl From<StreamStart> for StartFrom {
 pub(crate) use hostd_client::duration::parse_duration;
 
 /// Parses a seq, a duration ago, or a time. The time zone defaults to the local one and the date to today.
-pub(crate) fn parse_when(text: &str) -> Result<At, String> {
+pub(crate) fn parse_seq_or_time(text: &str) -> Result<At, String> {
     if let Ok(seq) = text.trim().parse() {
         return Ok(At::Seq(Seq(seq)));
     }
-    moment(text).map(At::Time).map_err(|error| format!("{error}; or a seq like 812"))
+    parse_timestamp(text).map(At::Time).map_err(|error| format!("{error}; or a seq like 812"))
 }
 
 /// A size as for disks, which must be a whole number of MiB.
@@ -234,31 +234,30 @@ pub(crate) fn parse_clock_offset(text: &str) -> Result<i32, String> {
         None => (1, text.strip_prefix('+').unwrap_or(text)),
     };
     let (hours, minutes) = time.split_once(':').unwrap_or((time, "0"));
-    let parse_bounded =
-        |text: &str, max: i32| text.parse::<u8>().ok().map(i32::from).filter(|parse_bounded| *parse_bounded <= max);
+    let parse_bounded = |text: &str, max: i32| text.parse::<u8>().ok().map(i32::from).filter(|value| *value <= max);
     let hours = parse_bounded(hours, 24).ok_or_else(invalid)?;
     Ok(sign * (hours * 60 + parse_bounded(minutes, 59).ok_or_else(invalid)?))
 }
 
 /// The new value of an optional setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setting<T> {
+pub(crate) enum ClearableValue<T> {
     /// Clears the setting.
     None,
     Some(T),
 }
 
-impl<T> Setting<T> {
+impl<T> ClearableValue<T> {
     pub(crate) fn value(self) -> Option<T> {
         match self {
-            Setting::None => None,
-            Setting::Some(value) => Some(value),
+            ClearableValue::None => None,
+            ClearableValue::Some(value) => Some(value),
         }
     }
 
     /// Returns `given` if it was specified, else `present`.
-    pub(crate) fn over(setting: Option<Setting<T>>, current: Option<T>) -> Option<T> {
-        setting.map_or(current, Setting::value)
+    pub(crate) fn merge(setting: Option<ClearableValue<T>>, current: Option<T>) -> Option<T> {
+        setting.map_or(current, ClearableValue::value)
     }
 }
 
@@ -281,10 +280,13 @@ pub(crate) fn unique_pairs(option: &str, pairs: Vec<(String, String)>) -> Result
 }
 
 /// A whole number, or `none`.
-pub(crate) fn parse_count(text: &str) -> Result<Setting<u32>, String> {
+pub(crate) fn parse_count(text: &str) -> Result<ClearableValue<u32>, String> {
     match text {
-        "none" => Ok(Setting::None),
-        _ => text.parse().map(Setting::Some).map_err(|_| format!("expected a whole number or `none`, got {text:?}")),
+        "none" => Ok(ClearableValue::None),
+        _ => text
+            .parse()
+            .map(ClearableValue::Some)
+            .map_err(|_| format!("expected a whole number or `none`, got {text:?}")),
     }
 }
 
@@ -303,7 +305,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
 }
 
 /// Returns kbit/s, and 0 for no limit. The unit is required, because other products default to different ones.
-pub(crate) fn parse_rate(text: &str) -> Result<u32, String> {
+pub(crate) fn parse_rate_kbps(text: &str) -> Result<u32, String> {
     let text = text.trim();
     if ["none", "0"].contains(&text) {
         return Ok(0);
@@ -335,9 +337,9 @@ mod tests {
     #[test]
     fn a_rate_needs_its_unit() {
         let rates = ["100Mbit", "100 mbit/s", "100Mbps", "12.5MB/s", "0.1Gbit", "100000kbit"];
-        assert_eq!(rates.map(parse_rate), [const { Ok(100_000) }; 6]);
+        assert_eq!(rates.map(parse_rate_kbps), [const { Ok(100_000) }; 6]);
         for invalid in ["100", "100M", "100MB", "1,5Gbit", "-1Mbit", "0.1kbit", "9000Gbit", "Mbit", "", "1é"] {
-            assert!(parse_rate(invalid).is_err(), "{invalid}");
+            assert!(parse_rate_kbps(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -10,7 +10,7 @@ use statemachine::state::Affinity;
 use super::Context;
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, Tabular, name, or_dash};
+use crate::output::{self, Show, Table, Tabular, or_dash, serialized_name};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Rule {
@@ -122,7 +122,7 @@ pub(crate) async fn run(context: &Context, command: AffinityCommand) -> Result<(
                 hosts: host,
             };
             let response = client.call(routes::affinity_groups_create(&body)).await?;
-            output::done(
+            output::print_result(
                 context.format,
                 &response,
                 &format!("affinity group {} created (seq {})", body.name, response.seq),
@@ -144,15 +144,19 @@ pub(crate) async fn run(context: &Context, command: AffinityCommand) -> Result<(
                 return Err(Failure::Usage(why.to_owned()));
             }
             let response = client.call(routes::affinity_groups_change(&group, &patch)).await?;
-            output::done(context.format, &response, &format!("affinity group {group} updated (seq {})", response.seq))
+            output::print_result(
+                context.format,
+                &response,
+                &format!("affinity group {group} updated (seq {})", response.seq),
+            )
         }
         AffinityCommand::Show { name } => listed::show::<AffinityGroupView>(context, &name).await,
         AffinityCommand::List => output::show(context.format, &client.call(routes::affinity_groups_list()).await?),
         AffinityCommand::Violations => {
             let groups = client.call(routes::affinity_groups_list()).await?;
-            let (applied_seq, status) = (groups.applied_seq, AffinityStatus::of(groups));
+            let (applied_seq, status) = (groups.applied_seq, AffinityStatus::from_groups(groups));
             let list = List { applied_seq, items: Vec::from_iter(&status.0) };
-            output::done(context.format, &list, status.table().trim_end())?;
+            output::print_result(context.format, &list, status.table().trim_end())?;
             match status.0.is_empty() {
                 true => Ok(()),
                 false => Err(Failure::OperationFailed(
@@ -162,7 +166,11 @@ pub(crate) async fn run(context: &Context, command: AffinityCommand) -> Result<(
         }
         AffinityCommand::Delete { group } => {
             let response = client.call(routes::affinity_groups_remove(&group)).await?;
-            output::done(context.format, &response, &format!("affinity group {group} deleted (seq {})", response.seq))
+            output::print_result(
+                context.format,
+                &response,
+                &format!("affinity group {group} deleted (seq {})", response.seq),
+            )
         }
     }
 }
@@ -171,13 +179,13 @@ impl Tabular for List<AffinityGroupView> {
     fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "CLUSTER", "PRIORITY", "VM RULE", "HOST RULE", "VMS", "HOSTS"]);
         for group in &self.items {
-            let name_list = |name_list: &[String]| or_dash((!name_list.is_empty()).then(|| name_list.join(", ")));
+            let name_list = |names: &[String]| or_dash((!names.is_empty()).then(|| names.join(", ")));
             table.row(vec![
                 group.name.clone(),
                 group.cluster_name.clone(),
                 group.priority.to_string(),
-                name(&group.among_vms),
-                name(&group.with_hosts),
+                serialized_name(&group.among_vms),
+                serialized_name(&group.with_hosts),
                 name_list(&group.vms),
                 name_list(&group.hosts),
             ]);
@@ -188,19 +196,19 @@ impl Tabular for List<AffinityGroupView> {
 
 /// Violated affinity rules, each with its group.
 #[derive(Debug, Serialize)]
-pub(crate) struct AffinityStatus(pub Vec<BrokenRule>);
+pub(crate) struct AffinityStatus(pub Vec<GroupViolation>);
 
 #[derive(Debug, Serialize)]
-pub(crate) struct BrokenRule {
+pub(crate) struct GroupViolation {
     pub group: String,
     #[serde(flatten)]
     pub breach: AffinityViolationView,
 }
 
 impl AffinityStatus {
-    pub(crate) fn of(groups: List<AffinityGroupView>) -> AffinityStatus {
+    pub(crate) fn from_groups(groups: List<AffinityGroupView>) -> AffinityStatus {
         let violations = groups.items.into_iter().flat_map(|AffinityGroupView { name, broken: violations, .. }| {
-            violations.into_iter().map(move |violation| BrokenRule { group: name.clone(), breach: violation })
+            violations.into_iter().map(move |violation| GroupViolation { group: name.clone(), breach: violation })
         });
         AffinityStatus(violations.collect())
     }
@@ -212,9 +220,9 @@ impl Show for AffinityStatus {
             return "no affinity rule is violated\n".to_owned();
         }
         let mut table = Table::with_header(&["GROUP", "VM", "HOST", "RULE", "VIOLATION"]);
-        for BrokenRule { group, breach: violation } in &self.0 {
+        for GroupViolation { group, breach: violation } in &self.0 {
             let AffinityViolationView { vm, host, rule, why } = violation;
-            table.row(vec![group.clone(), vm.clone(), host.clone(), name(rule), why.clone()]);
+            table.row(vec![group.clone(), vm.clone(), host.clone(), serialized_name(rule), why.clone()]);
         }
         table.render()
     }

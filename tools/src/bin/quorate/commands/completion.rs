@@ -69,7 +69,7 @@ pub(crate) async fn complete(words: &[OsString]) -> Result<(), Failure> {
     let completions = match candidates(&syntax::command(), &preceding_words, current) {
         Candidates::Words(words) => words,
         Candidates::Names { collection, connection } => {
-            tokio::time::timeout(NAME_LOOKUP_TIMEOUT, names(collection, connection))
+            tokio::time::timeout(NAME_LOOKUP_TIMEOUT, fetch_names(collection, connection))
                 .await
                 .ok()
                 .flatten()
@@ -96,7 +96,7 @@ struct NamedObject {
     name: String,
 }
 
-async fn names(collection: Collection, mut line: Vec<OsString>) -> Option<Vec<String>> {
+async fn fetch_names(collection: Collection, mut line: Vec<OsString>) -> Option<Vec<String>> {
     // The global options parse only with a command.
     line.push("status".into());
     let (mut cli, matches) = syntax::parse(&mut syntax::command(), &line).ok()?;

@@ -8,7 +8,7 @@ use statemachine::ClusterId;
 use statemachine::storage::DomainStatus;
 
 use super::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::output::{self, Table, Tabular, or_dash};
@@ -61,7 +61,7 @@ pub(crate) async fn default_storage(context: &Context, cluster: ClusterId) -> Re
     let domains = client.call(routes::storage_list()).await?.items.into_iter();
     let usable = domains.filter(|it| {
         it.status == DomainStatus::Active
-            && it.place.only_host().is_none()
+            && it.place.local_host().is_none()
             && data_center.is_some_and(|data_center| data_center.storage.contains(&it.name))
     });
     Ok(usable.max_by_key(|it| it.space.map(|space| space.free_bytes)).map(|it| it.name))
@@ -74,14 +74,14 @@ pub(crate) async fn run(context: &Context, command: DataCenterCommand) -> Result
         DataCenterCommand::List => output::show(*format, &client.call(routes::data_centers_list()).await?),
         DataCenterCommand::Create { name } => {
             let response = client.call(routes::data_centers_create(&DataCenterBody { name: name.clone() })).await?;
-            confirm(context, &response, &format!("data center {name} created"))?;
+            print_success(context, &response, &format!("data center {name} created"))?;
             output::advise(*format, &format!("add a cluster with `quorate cluster create NAME --data-center {name}`"));
             Ok(())
         }
         DataCenterCommand::Set { data_center, add_storage: Some(domain), .. } => {
             let choice = DataCenterChoice { data_center: data_center.clone() };
             let response = client.call(routes::storage_data_center_move_domain(&domain, &choice)).await?;
-            confirm(context, &response, &format!("storage domain {domain} moved to data center {data_center}"))?;
+            print_success(context, &response, &format!("storage domain {domain} moved to data center {data_center}"))?;
             let advice = format!(
                 "run `quorate storage activate {domain}`, and move its VMs with `quorate vm set VM --cluster NAME`"
             );
@@ -91,11 +91,11 @@ pub(crate) async fn run(context: &Context, command: DataCenterCommand) -> Result
         DataCenterCommand::Set { data_center, rename, .. } => {
             let body = DataCenterBody { name: rename.unwrap_or_default() };
             let response = client.call(routes::data_centers_rename(&data_center, &body)).await?;
-            confirm(context, &response, &format!("data center {data_center} renamed to {}", body.name))
+            print_success(context, &response, &format!("data center {data_center} renamed to {}", body.name))
         }
         DataCenterCommand::Delete { data_center } => {
             let response = client.call(routes::data_centers_remove(&data_center)).await?;
-            confirm(context, &response, &format!("data center {data_center} deleted"))
+            print_success(context, &response, &format!("data center {data_center} deleted"))
         }
     }
 }

@@ -10,7 +10,7 @@ use hostd_api::spec::VmSpecBody;
 use statemachine::state::{DeviceSelector, HostDeviceRequest};
 
 use super::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::commands::vm::args::devices::{parse_slot, reject_duplicates};
 use crate::common::listed;
 use crate::exit::Failure;
@@ -155,7 +155,7 @@ pub(crate) async fn list(context: &Context, host: &str) -> Result<(), Failure> {
 pub(crate) async fn set_vfs(context: &Context, host: &str, address: &str, count: u16) -> Result<(), Failure> {
     let body = VfCountBody { address: full_pci_address(address), count };
     let response = context.client.call(routes::hosts_vfs_set(host, &body)).await?;
-    confirm(context, &response, &format!("number of VFs of {address} on host {host} set to {count}"))?;
+    print_success(context, &response, &format!("number of VFs of {address} on host {host} set to {count}"))?;
     output::advise(context.format, &format!("`quorate host devices {host}` shows when the host has applied it"));
     Ok(())
 }
@@ -173,7 +173,7 @@ pub(crate) async fn run(context: &Context, command: DeviceMappingCommand) -> Res
         DeviceMappingCommand::Create { name, device, grant, description } => {
             let body = DeviceMappingBody { description, add_devices: device, grant, ..Default::default() };
             let response = client.call(routes::device_mappings_create(&name, &body)).await?;
-            confirm(context, &response, &format!("device mapping {name} created"))
+            print_success(context, &response, &format!("device mapping {name} created"))
         }
         DeviceMappingCommand::Set { name, add_device, remove_device, grant, revoke, description } => {
             let body = DeviceMappingBody {
@@ -184,16 +184,16 @@ pub(crate) async fn run(context: &Context, command: DeviceMappingCommand) -> Res
                 revoke,
             };
             let response = client.call(routes::device_mappings_change(&name, &body)).await?;
-            confirm(context, &response, &format!("device mapping {name} updated"))
+            print_success(context, &response, &format!("device mapping {name} updated"))
         }
         DeviceMappingCommand::Delete { name } => {
             let response = client.call(routes::device_mappings_remove(&name)).await?;
-            confirm(context, &response, &format!("device mapping {name} deleted"))
+            print_success(context, &response, &format!("device mapping {name} deleted"))
         }
     }
 }
 
-fn cell(text: &str) -> String {
+fn text_or_dash(text: &str) -> String {
     or_dash(Some(text).filter(|text| !text.is_empty()))
 }
 
@@ -216,31 +216,31 @@ impl Tabular for Item<HostDevicesView> {
                 format!("pci={}", view.device.address),
                 view.device.hardware_id.to_string(),
                 or_dash(view.device.iommu_group),
-                cell(&view.device.description),
+                text_or_dash(&view.device.description),
                 or_dash(sriov_summary(view)),
-                cell(&view.vms.join(", ")),
+                text_or_dash(&view.vms.join(", ")),
                 or_dash(view.unavailable.as_ref()),
             ]);
         }
         for view in &self.item.mdev_types {
             table.row(vec![
                 format!("mdev={}/{}", view.device.parent, view.device.name),
-                cell(""),
-                cell(""),
-                cell(&view.device.description),
+                text_or_dash(""),
+                text_or_dash(""),
+                text_or_dash(&view.device.description),
                 format!("capacity {}", view.device.capacity),
-                cell(&view.vms.join(", ")),
-                cell(""),
+                text_or_dash(&view.vms.join(", ")),
+                text_or_dash(""),
             ]);
         }
         for view in &self.item.usb {
             table.row(vec![
                 format!("usb-port={}", view.device.port),
                 view.device.hardware_id.to_string(),
-                cell(""),
-                cell(&view.device.description),
+                text_or_dash(""),
+                text_or_dash(&view.device.description),
                 or_dash(view.device.controller.as_ref().map(|address| format!("on {address}"))),
-                cell(&view.vms.join(", ")),
+                text_or_dash(&view.vms.join(", ")),
                 or_dash(view.unavailable.as_ref()),
             ]);
         }
@@ -255,9 +255,9 @@ fn mapping_table(mappings: &[DeviceMappingView]) -> Table {
             mapping.name.clone(),
             mapping.bus.as_str().to_owned(),
             mapping.free.to_string(),
-            cell(&mapping.projects.join(", ")),
-            cell(&mapping.profiles.join(", ")),
-            cell(&mapping.description),
+            text_or_dash(&mapping.projects.join(", ")),
+            text_or_dash(&mapping.profiles.join(", ")),
+            text_or_dash(&mapping.description),
         ]);
     }
     table.sorted()
@@ -278,7 +278,7 @@ impl Show for Item<DeviceMappingView> {
                 entry.host_name.clone(),
                 entry.selector.to_string(),
                 format!("{} of {}", entry.free, entry.total),
-                cell(&entry.vms.join(", ")),
+                text_or_dash(&entry.vms.join(", ")),
                 or_dash(entry.unavailable.as_ref()),
             ]);
         }

@@ -145,7 +145,11 @@ pub(crate) async fn run(context: &Context, command: DirectoryCommand) -> Result<
         DirectoryCommand::SetFilters { name, user_filter, group_filter, .. } => {
             let filters = LdapFilters { user_filter, group_filter };
             let result = context.client.call(routes::directories_filters_set(name.as_str(), &filters)).await?;
-            output::done(context.format, &result, &format!("filters of directory {name} updated (seq {})", result.seq))
+            output::print_result(
+                context.format,
+                &result,
+                &format!("filters of directory {name} updated (seq {})", result.seq),
+            )
         }
         DirectoryCommand::Test { user } => {
             let Some((name, directory)) = user.rsplit_once('@').filter(|(name, _)| !name.is_empty()) else {
@@ -175,7 +179,7 @@ pub(crate) async fn run(context: &Context, command: DirectoryCommand) -> Result<
         }
         DirectoryCommand::Delete { name } => {
             let result = context.client.call(routes::directories_remove(&name)).await?;
-            output::done(context.format, &result, &format!("directory {name} deleted (seq {})", result.seq))
+            output::print_result(context.format, &result, &format!("directory {name} deleted (seq {})", result.seq))
         }
     }
 }
@@ -186,7 +190,11 @@ async fn set(context: &Context, args: DirectoryArgs, protocol: DirectoryProtocol
     let ca = ca_file.as_deref().map(read_certificates).transpose()?.unwrap_or_default();
     let result = context.client.call(routes::directories_set(&name, &DirectoryBody { protocol, ca, secret })).await?;
     let advice = format!("its users need a role to sign in: `quorate role grant viewer --group NAME@{name}`");
-    output::done(context.format, &result, &format!("directory {name} tested and saved (seq {}); {advice}", result.seq))
+    output::print_result(
+        context.format,
+        &result,
+        &format!("directory {name} tested and saved (seq {}); {advice}", result.seq),
+    )
 }
 
 /// Reads PEM or DER certificates and returns them as PEM.
@@ -203,7 +211,7 @@ fn read_certificates(path: &Path) -> Result<String, Failure> {
 
 impl Show for DirectoryUserReport {
     fn table(&self) -> String {
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field("user", &self.user);
         table.field("dn", &self.dn);
         table.field("full name", &self.full_name);

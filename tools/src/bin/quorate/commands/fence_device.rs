@@ -15,7 +15,7 @@ use crate::args::{parse_pair, unique_pairs};
 use crate::commands::job;
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, Tabular, name, or_dash};
+use crate::output::{self, Show, Table, Tabular, or_dash, serialized_name};
 use crate::password;
 use crate::wait::{self, PollResult};
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(context: &Context, command: FenceDeviceCommand) -> Resul
         FenceDeviceCommand::Create(device) => add(context, device).await,
         FenceDeviceCommand::Delete { host, name } => {
             let response = context.client.call(routes::hosts_fence_devices_remove_device(&host, &name)).await?;
-            job::confirm(context, &response, &format!("host {host}: fence device {name} deleted"))
+            job::print_success(context, &response, &format!("host {host}: fence device {name} deleted"))
         }
         FenceDeviceCommand::Test { host } => test(context, &host).await,
     }
@@ -123,8 +123,8 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
     let existing_devices =
         context.client.call(routes::hosts_show(&host)).await.map(|host| host.item.fence_devices).unwrap_or_default();
     let response = context.client.call(routes::hosts_fence_devices_set_device(&host, &body)).await;
-    // A dry run ends with `Tried`.
-    if matches!(response, Ok(_) | Err(ClientError::Tried(_))) {
+    // A dry run ends with `DryRunResult`.
+    if matches!(response, Ok(_) | Err(ClientError::DryRunResult(_))) {
         let previous_secrets =
             existing_devices.iter().filter(|device| device.name == name).flat_map(|device| &device.secrets);
         let is_still_set = |secret: &str| body.secrets.contains_key(secret) || body.options.contains_key(secret);
@@ -141,7 +141,7 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
         "host {host} has fence device {name} (seq {}); verify it with `quorate fence-device test {host}`",
         response.seq
     );
-    output::done(context.format, &response, &message)
+    output::print_result(context.format, &response, &message)
 }
 
 async fn test(context: &Context, host: &str) -> Result<(), Failure> {
@@ -161,15 +161,15 @@ async fn test(context: &Context, host: &str) -> Result<(), Failure> {
 }
 
 /// `quorate host power`.
-pub(crate) async fn power(context: &Context, host: &str, action: PowerAction) -> Result<(), Failure> {
+pub(crate) async fn set_power(context: &Context, host: &str, action: PowerAction) -> Result<(), Failure> {
     let client = &context.client;
     let response = client.call(routes::hosts_power_switch(host, &PowerRequest { action })).await?;
     let state = match action {
         PowerAction::Off => "off",
         PowerAction::On => "on",
     };
-    if context.waiting.no_wait {
-        return output::done(
+    if context.wait_options.no_wait {
+        return output::print_result(
             context.format,
             &response,
             &format!("host {host} is being powered {state} (seq {})", response.seq),
@@ -177,11 +177,11 @@ pub(crate) async fn power(context: &Context, host: &str, action: PowerAction) ->
     }
     let seq = response.seq;
     let check = || async move {
-        let power_order = client.call(routes::hosts_show(host).min_seq(seq)).await?.item.power_order;
-        let is_superseded = power_order.as_ref().is_some_and(|power_order| power_order.seq > seq);
-        Ok(match power_order.filter(|power_order| power_order.seq == seq) {
-            Some(power_order) => match power_order.outcome {
-                None => PollResult::Pending(format!("{} is powering it {state}", power_order.by)),
+        let power_operation = client.call(routes::hosts_show(host).min_seq(seq)).await?.item.power_order;
+        let is_superseded = power_operation.as_ref().is_some_and(|power_operation| power_operation.seq > seq);
+        Ok(match power_operation.filter(|power_operation| power_operation.seq == seq) {
+            Some(power_operation) => match power_operation.outcome {
+                None => PollResult::Pending(format!("{} is powering it {state}", power_operation.by)),
                 Some(PowerOutcome::Done) => PollResult::Done(()),
                 Some(PowerOutcome::Failed(why)) => {
                     PollResult::Failed(format!("host {host} was not powered {state}: {why}"))
@@ -197,8 +197,8 @@ pub(crate) async fn power(context: &Context, host: &str, action: PowerAction) ->
             )),
         })
     };
-    wait::until(context.format, context.waiting.timeout, &format!("host {host}"), check).await?;
-    output::done(context.format, &response, &format!("host {host} is powered {state} (seq {seq})"))
+    wait::until(context.format, context.wait_options.timeout, &format!("host {host}"), check).await?;
+    output::print_result(context.format, &response, &format!("host {host} is powered {state} (seq {seq})"))
 }
 
 #[derive(serde::Serialize)]
@@ -226,7 +226,7 @@ impl Show for Vec<FenceDeviceTestResult> {
         for result in self {
             // Only `fence_kdump` returns neither a status nor an error.
             let kdump = result.error.is_none().then(|| "not checked (kdump agent is installed)".to_owned());
-            let power = result.power.as_ref().map(name).or(kdump);
+            let power = result.power.as_ref().map(serialized_name).or(kdump);
             table.row(vec![result.device.clone(), or_dash(power), or_dash(result.error.as_ref())]);
         }
         table.render()

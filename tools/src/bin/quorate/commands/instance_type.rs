@@ -10,7 +10,7 @@ use statemachine::storage::{MIB, format_size};
 
 use super::Context;
 use crate::args::parse_memory_mib;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::commands::vm::args::machine::MachineArgs;
 use crate::common::listed;
 use crate::exit::Failure;
@@ -56,9 +56,9 @@ async fn list(context: &Context) -> Result<List<InstanceTypeView>, Failure> {
 }
 
 /// Fills in the sizes that the options do not give. A built-in type needs no request.
-pub(crate) async fn apply(context: &Context, machine: &mut MachineArgs) -> Result<(), Failure> {
+pub(crate) async fn apply_instance_type(context: &Context, machine: &mut MachineArgs) -> Result<(), Failure> {
     let Some(requested_name) = machine.instance_type.take() else { return Ok(()) };
-    let name = names::normal(&requested_name.to_lowercase());
+    let name = names::to_nfc(&requested_name.to_lowercase());
     let size = match InstanceType::built_in().find(|(built_in, _)| *built_in == name) {
         Some((_, it)) => Some((it.vcpus, it.memory_mib)),
         None => list(context).await?.items.iter().find(|it| it.name == name).map(|it| (it.vcpus, it.memory_mib)),
@@ -84,15 +84,15 @@ pub(crate) async fn run(context: &Context, command: InstanceTypeCommand) -> Resu
         InstanceTypeCommand::List => output::show(context.format, &list(context).await?),
         InstanceTypeCommand::Create(args) => {
             let response = client.call(routes::instance_types_create(&args.name, &body(&args))).await?;
-            confirm(context, &response, &format!("instance type {} created", args.name))
+            print_success(context, &response, &format!("instance type {} created", args.name))
         }
         InstanceTypeCommand::Set(args) => {
             let response = client.call(routes::instance_types_change(&args.name, &body(&args))).await?;
-            confirm(context, &response, &format!("instance type {} updated", args.name))
+            print_success(context, &response, &format!("instance type {} updated", args.name))
         }
         InstanceTypeCommand::Delete { name } => {
             let response = client.call(routes::instance_types_remove(&name)).await?;
-            confirm(context, &response, &format!("instance type {name} deleted"))
+            print_success(context, &response, &format!("instance type {name} deleted"))
         }
     }
 }

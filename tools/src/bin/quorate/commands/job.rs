@@ -17,8 +17,8 @@ use super::Context;
 use crate::commands::task::parse_job_id;
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::output::{self, Table, Tabular, moment, name, or_dash, rows};
-use crate::wait::{PollResult, spinner, until_ended};
+use crate::output::{self, Table, Tabular, format_local_time, or_dash, rows, serialized_name};
+use crate::wait::{PollResult, spinner, until_without_retry};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
@@ -51,15 +51,15 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<(), Fa
         JobCommand::Show { job } => show(context, &job).await,
         JobCommand::List { all } => {
             let mut jobs = context.client.call(routes::jobs_list()).await?;
-            jobs.items.retain(|job| all || !job.is_over());
+            jobs.items.retain(|job| all || !job.has_ended());
             output::show(context.format, &jobs)
         }
         JobCommand::Wait { job } => {
             let finished_job = follow(context, &routes::jobs_show(&job.to_string()), None, summarize_job).await?;
-            output::done(context.format, &finished_job, &format!("job {job} is done"))
+            output::print_result(context.format, &finished_job, &format!("job {job} is done"))
         }
         JobCommand::Cancel { job } => {
-            output::done(context.format, &cancel(context, job).await?, &format!("job {job} has ended"))
+            output::print_result(context.format, &cancel(context, job).await?, &format!("job {job} has ended"))
         }
     }
 }
@@ -67,7 +67,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<(), Fa
 async fn show(context: &Context, job: &str) -> Result<(), Failure> {
     let item = match (listed::find::<JobView>(context, job).await, job.trim_start_matches("job-").parse::<u64>()) {
         (Err(not_found @ Failure::NotFound(_)), Ok(id)) => {
-            read_queued(context, &routes::jobs_show(&id.to_string()), None)
+            read_with_linearizable_retry(context, &routes::jobs_show(&id.to_string()), None)
                 .await
                 .map_err(|error| if error.is_not_found() { not_found } else { error.into() })
         }
@@ -80,7 +80,7 @@ pub(crate) async fn cancel(context: &Context, job: u64) -> Result<WriteResponse,
     Ok(context.client.call(routes::jobs_cancel(&job.to_string())).await?)
 }
 
-pub(crate) fn bar(context: &Context, label: String, bytes: u64) -> ProgressBar {
+pub(crate) fn progress_bar(context: &Context, label: String, bytes: u64) -> ProgressBar {
     output::progress(context.format, ProgressBar::new(bytes).with_message(label).with_style(bar_style()))
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct JobSummary {
 
 /// Reads a job or a task. A host that lags, or has just restarted, may not have applied the write that queued it, so
 /// without `min_seq` only a linearizable read can show that it does not exist.
-pub(crate) async fn read_queued<T: DeserializeOwned>(
+pub(crate) async fn read_with_linearizable_retry<T: DeserializeOwned>(
     context: &Context,
     request: &Request<Item<T>, ReadQuery>,
     min_seq: Option<Seq>,
@@ -123,7 +123,7 @@ pub(crate) async fn follow<T: DeserializeOwned>(
     let bar = &output::progress(context.format, spinner("waiting"));
     let (summarize, previous_detail) = (&summarize, &Cell::new(None::<String>));
     let poll = || async move {
-        let Item { item, .. } = read_queued(context, request, min_seq).await?;
+        let Item { item, .. } = read_with_linearizable_retry(context, request, min_seq).await?;
         let JobSummary { title, status, progress, detail } = summarize(&item);
         let last_detail = previous_detail.replace(detail.clone());
         match (status, detail.as_deref()) {
@@ -143,7 +143,7 @@ pub(crate) async fn follow<T: DeserializeOwned>(
         }
         Ok(PollResult::Pending(title))
     };
-    until_ended(bar, "the task", context.waiting.timeout, poll).await
+    until_without_retry(bar, "the task", context.wait_options.timeout, poll).await
 }
 
 fn summarize_job(job: &JobView) -> JobSummary {
@@ -181,7 +181,7 @@ pub(crate) async fn call_after_merges<T: DeserializeOwned>(
     loop {
         let result = context.client.call(request.clone()).await;
         let blocker = result.as_ref().err().and_then(blocking_merge);
-        match blocker.filter(|job| awaited_job != Some(*job) && !context.waiting.no_wait) {
+        match blocker.filter(|job| awaited_job != Some(*job) && !context.wait_options.no_wait) {
             Some(job) => wait(context, *awaited_job.insert(job)).await?,
             None => return Ok(result?),
         }
@@ -205,32 +205,33 @@ pub(crate) async fn find(context: &Context, seq: Seq) -> Result<Option<JobView>,
 }
 
 /// Completes a command that queued a job: waits unless `--no-wait` is given, then prints the result.
-pub(crate) async fn finish(context: &Context, response: &WriteResponse, message: &str) -> Result<(), Failure> {
-    if context.waiting.no_wait {
-        return output::done(
+pub(crate) async fn wait_and_report(context: &Context, response: &WriteResponse, message: &str) -> Result<(), Failure> {
+    if context.wait_options.no_wait {
+        return output::print_result(
             context.format,
             response,
             &format!("job {0} queued; follow it with `quorate job wait {0}`", response.seq),
         );
     }
     wait(context, response.seq).await?;
-    confirm(context, response, message)
+    print_success(context, response, message)
 }
 
 /// Prints the confirmation of a completed write, with its seq.
-pub(crate) fn confirm(context: &Context, response: &WriteResponse, message: &str) -> Result<(), Failure> {
-    output::done(context.format, response, &format!("{message} (seq {})", response.seq))
+pub(crate) fn print_success(context: &Context, response: &WriteResponse, message: &str) -> Result<(), Failure> {
+    output::print_result(context.format, response, &format!("{message} (seq {})", response.seq))
 }
 
 impl Tabular for List<JobView> {
     fn to_table(&self) -> Table {
         rows(&["JOB", "CREATED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
             let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
-            let status = name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
+            let status =
+                serialized_name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
             let description = format!("{} {}", it.kind.name(), it.subject);
             vec![
                 it.id.to_string(),
-                moment(it.ordered),
+                format_local_time(it.ordered),
                 description,
                 status,
                 or_dash(it.host.as_ref()),

@@ -82,7 +82,7 @@ pub(crate) fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Optio
         }
         _ if is_explicit || is_local_only_command(&cli.command) => return Ok(None),
         Some(name) => name.clone(),
-        None => Contexts::of_user().map_or_else(|| Ok(LOCAL.to_owned()), |contexts| contexts.current())?,
+        None => Contexts::for_current_user().map_or_else(|| Ok(LOCAL.to_owned()), |contexts| contexts.current())?,
     };
     if name == LOCAL {
         return Ok(None);
@@ -141,15 +141,15 @@ pub(crate) async fn login(format: Format, connection: Connection, args: &LoginAr
         ApiToken::from_text(token.expose()).map_err(|error| Failure::Local(format!("cannot log in: {error}")))?;
     let ca = connection.ca.as_deref().map(read).transpose()?;
     let ca = ca.as_deref().map(str::as_bytes);
-    let (draft, connection) = contexts.draft(&connection.server, ca, token.to_text().expose())?;
+    let (draft, connection) = contexts.write_draft(&connection.server, ca, token.to_text().expose())?;
     let client = Client::new(&connection.options().map_err(Failure::Usage)?)?;
     let session = client.call(routes::session_show()).await?;
     contexts.save(name, draft)?;
     contexts.select(name)?;
     let expiry_note =
-        session.expires.map(|at| format!(" until {}", hostd_api::display::moment(at))).unwrap_or_default();
+        session.expires.map(|at| format!(" until {}", hostd_api::display::format_local_time(at))).unwrap_or_default();
     let user = hostd_api::display::printable(&session.name);
-    output::done(format, &session, &format!("logged in as {user}{expiry_note}; the current context is {name}"))
+    output::print_result(format, &session, &format!("logged in as {user}{expiry_note}; the current context is {name}"))
 }
 
 /// Returns the token of a new session. Prompts for a code if the user needs one.
@@ -183,7 +183,11 @@ pub(crate) async fn logout(context: &Context, name: Option<&str>) -> Result<(), 
     };
     let contexts = Contexts::required()?;
     contexts.delete(name)?;
-    output::done(context.format, &ContextList::of(&contexts)?, &format!("context {name} deleted; {outcome}"))
+    output::print_result(
+        context.format,
+        &ContextList::from_contexts(&contexts)?,
+        &format!("context {name} deleted; {outcome}"),
+    )
 }
 
 /// `-` is standard input.
@@ -205,7 +209,7 @@ struct ContextItem {
 }
 
 impl ContextList {
-    fn of(contexts: &Contexts) -> Result<ContextList, Failure> {
+    fn from_contexts(contexts: &Contexts) -> Result<ContextList, Failure> {
         let mut items = vec![ContextItem { name: LOCAL.to_owned(), servers: Vec::new() }];
         for name in contexts.names()? {
             // A damaged context is still listed, so that it can be deleted.
@@ -231,13 +235,13 @@ impl Show for ContextList {
     }
 }
 
-pub(crate) fn context(format: Format, command: &ContextCommand) -> Result<(), Failure> {
+pub(crate) fn run_context(format: Format, command: &ContextCommand) -> Result<(), Failure> {
     let contexts = Contexts::required()?;
     match command {
-        ContextCommand::List => return output::show(format, &ContextList::of(&contexts)?),
+        ContextCommand::List => return output::show(format, &ContextList::from_contexts(&contexts)?),
         ContextCommand::Use { name } => contexts.select(name)?,
         ContextCommand::Delete { name } => contexts.delete(name)?,
     }
-    let list = ContextList::of(&contexts)?;
-    output::done(format, &list, &format!("the current context is {}", list.current))
+    let list = ContextList::from_contexts(&contexts)?;
+    output::print_result(format, &list, &format!("the current context is {}", list.current))
 }

@@ -93,7 +93,7 @@ pub(crate) async fn run(context: &Context, command: LunCommand) -> Result<(), Fa
                 name: name.clone(),
                 description: description.unwrap_or_default(),
                 wwid,
-                iscsi: iscsi(&connection, None)?,
+                iscsi: merge_iscsi_args(&connection, None)?,
                 password: connection.password_file.as_deref().map(password::read).transpose()?,
             };
             (client.call(routes::luns_create(&body)).await?, name, "registered")
@@ -102,7 +102,7 @@ pub(crate) async fn run(context: &Context, command: LunCommand) -> Result<(), Fa
             let patch = LunPatch {
                 name,
                 description,
-                iscsi: iscsi(&connection, get(context, &lun).await?.item.iscsi)?,
+                iscsi: merge_iscsi_args(&connection, get(context, &lun).await?.item.iscsi)?,
                 remove_iscsi: no_iscsi,
                 password: connection.password_file.as_deref().map(password::read).transpose()?,
             };
@@ -115,7 +115,7 @@ pub(crate) async fn run(context: &Context, command: LunCommand) -> Result<(), Fa
             (client.call(routes::luns_remove(&lun)).await?, lun, "deleted; its data is unchanged")
         }
     };
-    output::done(format, &response, &format!("LUN {name} {outcome} (seq {})", response.seq))
+    output::print_result(format, &response, &format!("LUN {name} {outcome} (seq {})", response.seq))
 }
 
 async fn get(context: &Context, lun: &str) -> Result<Item<LunView>, Failure> {
@@ -123,7 +123,7 @@ async fn get(context: &Context, lun: &str) -> Result<Item<LunView>, Failure> {
 }
 
 /// The connection that the options make of `current`, or `None` if they do not change it.
-fn iscsi(args: &LunConnectionArgs, current: Option<Iscsi>) -> Result<Option<Iscsi>, Failure> {
+fn merge_iscsi_args(args: &LunConnectionArgs, current: Option<Iscsi>) -> Result<Option<Iscsi>, Failure> {
     if args.iscsi.is_empty() && args.target.is_none() && args.user.is_none() {
         return Ok(None);
     }

@@ -79,10 +79,10 @@ pub(crate) struct Context {
     /// True with --at.
     pub reads_history: bool,
     /// False with --yes.
-    pub prompts: bool,
+    pub should_prompt: bool,
     /// The project of --project.
     pub project: Option<ProjectView>,
-    pub waiting: WaitOptions,
+    pub wait_options: WaitOptions,
 }
 
 pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), 
         args.all_other_hosts_are_off &= !cli.dry_run;
         return site::restore::run(cli.output, *args, cli.at).await;
     }
-    if cli.at.is_none() && backup::repository::direct::handles(&cli.command) {
+    if cli.at.is_none() && backup::repository::direct::is_direct_command(&cli.command) {
         return backup::repository::direct::run(cli.output, cli.command, cli.dry_run);
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
@@ -115,11 +115,11 @@ pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), 
              QUORATE_SERVER";
         return Err(Failure::Usage(why.to_owned()));
     }
-    project::check_option(&mut cli, matches)?;
+    project::check_project_option(&mut cli, matches)?;
     match &cli.command {
         Command::Login(args) if !cli.dry_run => return login::login(cli.output, cli.connection, args).await,
         Command::Report { words } if !cli.dry_run => return report::run(words).await,
-        Command::Context(command) if !cli.dry_run => return login::context(cli.output, command),
+        Command::Context(command) if !cli.dry_run => return login::run_context(cli.output, command),
         _ => {}
     }
     let saved_context = login::apply_context(&mut cli, matches)?;
@@ -127,9 +127,9 @@ pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), 
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
     let reads_history = cli.at.is_some();
     let client = Client::new(&options)?;
-    let client = if !reads_history && quorum::is_required(matches) { client.up_to_date() } else { client };
-    let project = project::selected(&client, cli.project.as_deref()).await?;
-    let client = client.reading_at(cli.at).in_project(cli.project.as_deref());
+    let client = if !reads_history && quorum::is_required(matches) { client.with_consistent_reads() } else { client };
+    let project = project::fetch_selected(&client, cli.project.as_deref()).await?;
+    let client = client.with_reads_at(cli.at).in_project(cli.project.as_deref());
     if !cli.dry_run {
         if !cli.yes {
             confirmation::prompt(&cli.command, saved_context.as_deref())?;
@@ -141,9 +141,9 @@ pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), 
             socket: cli.connection.socket.clone(),
             is_dry_run: false,
             reads_history,
-            prompts: !cli.yes,
+            should_prompt: !cli.yes,
             project,
-            waiting: WaitOptions::of(matches),
+            wait_options: WaitOptions::from_matches(matches),
         };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
@@ -157,18 +157,18 @@ pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), 
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context {
-        client: client.trying(),
+        client: client.with_dry_run(),
         format: cli.output,
         is_local,
         socket: cli.connection.socket,
         is_dry_run: true,
         reads_history,
-        prompts: false,
+        should_prompt: false,
         project,
-        waiting: WaitOptions::of(matches),
+        wait_options: WaitOptions::from_matches(matches),
     };
     match dispatch(&context, cli.command).await {
-        Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
+        Err(Failure::Client(ClientError::DryRunResult(response))) => events::print_dry_run(&context, &response).await,
         result => suggestion::add_to(&context, result).await,
     }
 }

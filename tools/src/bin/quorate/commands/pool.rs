@@ -11,7 +11,7 @@ use statemachine::state::DiskBus;
 use super::Context;
 use crate::args::parse_size;
 use crate::commands::disk::args::{Checksum, FileFormat};
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::commands::vm::args::devices::parse_bus;
 use crate::common::{listed, owners};
 use crate::exit::Failure;
@@ -109,7 +109,7 @@ pub(crate) struct OriginArgs {
 pub(crate) async fn run(context: &Context, command: PoolCommand) -> Result<(), Failure> {
     let client = &context.client;
     if let PoolCommand::Create(args) = &command {
-        listed::check_unused::<PoolView>(context, &args.pool).await?;
+        listed::check_name_unused::<PoolView>(context, &args.pool).await?;
     }
     match command {
         PoolCommand::Show { name } => listed::show::<PoolView>(context, &name).await,
@@ -126,15 +126,19 @@ pub(crate) async fn run(context: &Context, command: PoolCommand) -> Result<(), F
             let PoolArgs { pool, template, size, prestarted, stateless, keep_tpm } = args;
             let body = PoolBody { template, size, prestarted, stateless, keep_tpm };
             let response = client.call(routes::pools_set_pool(&pool, &body)).await?;
-            confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))
+            print_success(
+                context,
+                &response,
+                &format!("pool {pool} saved; follow its progress with `quorate pool list`"),
+            )
         }
         PoolCommand::Take { pool } => {
             let response = client.call(routes::pools_take(&pool)).await?;
             let vm =
                 client.call(routes::vms_show(response.id.as_deref().unwrap_or_default()).min_seq(response.seq)).await?;
-            output::done(context.format, &response, &vm.item.name)
+            output::print_result(context.format, &response, &vm.item.name)
         }
-        PoolCommand::Delete { pool } => confirm(
+        PoolCommand::Delete { pool } => print_success(
             context,
             &client.call(routes::pools_remove_pool(&pool)).await?,
             &format!("pool {pool} deleted; its VMs are kept"),

@@ -11,13 +11,13 @@ use hostd_api::update::QuotaPatch;
 use hostd_client::client::Client;
 
 use super::Context;
-use crate::args::{Cli, Command, Setting, parse_count, parse_memory_mib, parse_size};
-use crate::commands::job::confirm;
+use crate::args::{ClearableValue, Cli, Command, parse_count, parse_memory_mib, parse_size};
+use crate::commands::job::print_success;
 use crate::commands::login;
-use crate::commands::quota::{limit, usage_cells};
-use crate::commands::role::tables::holder_and_object;
+use crate::commands::quota::{parse_limit, usage_cells};
+use crate::commands::role::tables::principal_and_object;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, name, or_dash, printable};
+use crate::output::{self, Show, Table, or_dash, printable, serialized_name};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProjectCommand {
@@ -76,13 +76,13 @@ pub(crate) struct ProjectArgs {
     repository: Vec<String>,
     /// Limit on the vCPUs of all VMs, or `none`
     #[arg(long, value_name = "N", value_parser = parse_count)]
-    vcpus: Option<Setting<u32>>,
+    vcpus: Option<ClearableValue<u32>>,
     /// Limit on the memory of all VMs, or `none`
-    #[arg(long, value_name = "SIZE", value_parser = |text: &str| limit(text, parse_memory_mib))]
-    memory: Option<Setting<u64>>,
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_limit(text, parse_memory_mib))]
+    memory: Option<ClearableValue<u64>>,
     /// Limit on the virtual size of all disks and snapshots, or `none`
-    #[arg(long, value_name = "SIZE", value_parser = |text: &str| limit(text, parse_size))]
-    storage: Option<Setting<u64>>,
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| parse_limit(text, parse_size))]
+    storage: Option<ClearableValue<u64>>,
 }
 
 impl ProjectArgs {
@@ -94,8 +94,8 @@ impl ProjectArgs {
         };
         let limits = QuotaPatch {
             vcpus: self.vcpus.map(|setting| setting.value().map(u64::from)),
-            memory_mib: self.memory.map(Setting::value),
-            storage_bytes: self.storage.map(Setting::value),
+            memory_mib: self.memory.map(ClearableValue::value),
+            storage_bytes: self.storage.map(ClearableValue::value),
         };
         ProjectBody {
             name,
@@ -132,7 +132,7 @@ pub(crate) async fn run(context: &Context, command: ProjectCommand) -> Result<()
         ProjectCommand::Show { name } => output::show(*format, &client.call(routes::projects_show(&name)).await?),
         ProjectCommand::Create { name, settings } => {
             let response = client.call(routes::projects_create(&settings.into_body(Some(name.clone())))).await?;
-            confirm(context, &response, &format!("project {name} created"))?;
+            print_success(context, &response, &format!("project {name} created"))?;
             output::advise(
                 *format,
                 &format!("add members with `quorate role grant admin --user USER --project {name}`"),
@@ -144,18 +144,20 @@ pub(crate) async fn run(context: &Context, command: ProjectCommand) -> Result<()
             if body == ProjectBody::default() {
                 return Err(Failure::Usage("no change specified; see `quorate project set --help`".to_owned()));
             }
-            confirm(
+            print_success(
                 context,
                 &client.call(routes::projects_change(&name, &body)).await?,
                 &format!("project {name} updated"),
             )
         }
-        ProjectCommand::Delete { name } => {
-            confirm(context, &client.call(routes::projects_remove(&name)).await?, &format!("project {name} deleted"))
-        }
+        ProjectCommand::Delete { name } => print_success(
+            context,
+            &client.call(routes::projects_remove(&name)).await?,
+            &format!("project {name} deleted"),
+        ),
         ProjectCommand::Assign(ProjectObjectsArgs { name, objects }) => {
             let response = client.call(routes::projects_objects_assign(&name, &assignment(objects))).await?;
-            confirm(
+            print_success(
                 context,
                 &response,
                 &format!("objects moved to project {name}; existing roles and backups are unchanged"),
@@ -163,7 +165,7 @@ pub(crate) async fn run(context: &Context, command: ProjectCommand) -> Result<()
         }
         ProjectCommand::Release(ProjectObjectsArgs { name, objects }) => {
             let response = client.call(routes::projects_objects_release(&name, &assignment(objects))).await?;
-            confirm(context, &response, &format!("objects released from project {name}"))
+            print_success(context, &response, &format!("objects released from project {name}"))
         }
     }
 }
@@ -179,7 +181,7 @@ pub(crate) async fn list(client: &Client) -> Result<List<ProjectView>, Failure> 
 }
 
 /// Clears `QUORATE_PROJECT` for a command that no project applies to, and rejects the option there.
-pub(crate) fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn check_project_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> {
     let is_unscoped = login::is_local_only_command(&cli.command)
         || matches!(
             cli.command,
@@ -193,7 +195,7 @@ pub(crate) fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Fa
 }
 
 /// Reads the project of `--project`.
-pub(crate) async fn selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
+pub(crate) async fn fetch_selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
     let Some(name) = name else { return Ok(None) };
     Ok(Some(client.call(routes::projects_show(name)).await?.item))
 }
@@ -215,7 +217,7 @@ impl Show for List<ProjectView> {
 
 impl Show for Item<ProjectView> {
     fn table(&self) -> String {
-        let (project, mut fields) = (&self.item, Table::bare());
+        let (project, mut fields) = (&self.item, Table::without_header());
         let [vcpus, memory, storage] = usage_cells(&project.usage, &project.limits);
         fields.field("name", &project.name);
         fields.field("id", project.id);
@@ -228,11 +230,14 @@ impl Show for Item<ProjectView> {
         fields.field("networks", dash_if_empty(&project.networks.join(", ")));
         fields.field("repositories", dash_if_empty(&project.repositories.join(", ")));
         for member in &project.members {
-            let [holder, _] = holder_and_object(member);
+            let [holder, _] = principal_and_object(member);
             fields.field("member", format!("{holder} ({})", or_dash(member.role.as_ref())));
         }
         let mut objects = Table::with_header(&["KIND", "NAME"]);
-        project.objects.iter().for_each(|it| objects.row(vec![name(&it.kind).replace('_', "-"), it.name.clone()]));
+        project
+            .objects
+            .iter()
+            .for_each(|it| objects.row(vec![serialized_name(&it.kind).replace('_', "-"), it.name.clone()]));
         if project.objects.is_empty() { fields.render() } else { format!("{}\n{}", fields.render(), objects.render()) }
     }
 }
@@ -240,7 +245,7 @@ impl Show for Item<ProjectView> {
 /// Extends a rendered list. The column comes last, so that scripts find the others in their places.
 pub(crate) fn with_project_column<'a>(list: &str, owners: impl Iterator<Item = Option<&'a String>>) -> String {
     let mut cells = std::iter::once("PROJECT".to_owned()).chain(owners.map(or_dash));
-    let mut table = Table::bare();
+    let mut table = Table::without_header();
     list.lines().for_each(|line| table.row(vec![line.to_owned(), cells.next().unwrap_or_default()]));
     table.render()
 }

@@ -10,9 +10,9 @@ use statemachine::quota::{Quota, QuotaUsage};
 use statemachine::storage::{MIB, format_size};
 
 use super::Context;
-use crate::args::{Setting, parse_count, parse_memory_mib, parse_size};
+use crate::args::{ClearableValue, parse_count, parse_memory_mib, parse_size};
 use crate::commands::cluster;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::output::{self, Table, Tabular};
@@ -32,24 +32,24 @@ pub(crate) enum QuotaCommand {
         cluster: String,
         /// vCPUs of all VMs, whether they run or not
         #[arg(long, group = "limits", value_name = "N", value_parser = parse_count)]
-        vcpus: Option<Setting<u32>>,
+        vcpus: Option<ClearableValue<u32>>,
         /// Memory of all VMs, whether they run or not
-        #[arg(long, group = "limits", value_name = "SIZE", value_parser = |text: &str| limit(text, parse_memory_mib))]
-        memory: Option<Setting<u64>>,
+        #[arg(long, group = "limits", value_name = "SIZE", value_parser = |text: &str| parse_limit(text, parse_memory_mib))]
+        memory: Option<ClearableValue<u64>>,
         /// Virtual size of all disks and snapshots
-        #[arg(long, group = "limits", value_name = "SIZE", value_parser = |text: &str| limit(text, parse_size))]
-        storage: Option<Setting<u64>>,
+        #[arg(long, group = "limits", value_name = "SIZE", value_parser = |text: &str| parse_limit(text, parse_size))]
+        storage: Option<ClearableValue<u64>>,
     },
     /// Remove all limits of a cluster
     #[command(after_help = "Example:\n  quorate quota delete lab")]
     Delete { cluster: String },
 }
 
-pub(crate) fn limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<Setting<u64>, String> {
+pub(crate) fn parse_limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<ClearableValue<u64>, String> {
     match text {
-        "none" => Ok(Setting::None),
-        "0" => Ok(Setting::Some(0)),
-        _ => parse(text).map(Setting::Some),
+        "none" => Ok(ClearableValue::None),
+        "0" => Ok(ClearableValue::Some(0)),
+        _ => parse(text).map(ClearableValue::Some),
     }
 }
 
@@ -65,11 +65,11 @@ pub(crate) async fn run(context: &Context, command: QuotaCommand) -> Result<(), 
             let (previous_limits, usage) = view.map(|view| (view.limits, view.usage)).unwrap_or_default();
             let patch = QuotaPatch {
                 vcpus: vcpus.map(|setting| setting.value().map(u64::from)),
-                memory_mib: memory.map(Setting::value),
-                storage_bytes: storage.map(Setting::value),
+                memory_mib: memory.map(ClearableValue::value),
+                storage_bytes: storage.map(ClearableValue::value),
             };
             let response = client.call(routes::clusters_quota_change(&cluster, &patch)).await?;
-            let quota = QuotaChange::from(patch).over(previous_limits);
+            let quota = QuotaChange::from(patch).applied_to(previous_limits);
             let limits_and_usage = [
                 (quota.vcpus, usage.vcpus),
                 (quota.memory_mib, usage.memory_mib),
@@ -79,11 +79,11 @@ pub(crate) async fn run(context: &Context, command: QuotaCommand) -> Result<(), 
                 let note = "the cluster already uses more than that; its VMs keep running, but cannot grow";
                 output::advise(context.format, note);
             }
-            confirm(context, &response, &format!("quota of cluster {cluster} updated"))
+            print_success(context, &response, &format!("quota of cluster {cluster} updated"))
         }
         QuotaCommand::Delete { cluster } => {
             let response = client.call(routes::clusters_quota_set_quota(&cluster, &Quota::default())).await?;
-            confirm(context, &response, &format!("quota of cluster {cluster} deleted"))
+            print_success(context, &response, &format!("quota of cluster {cluster} deleted"))
         }
     }
 }
@@ -101,13 +101,13 @@ impl Tabular for List<QuotaView> {
 
 pub(crate) fn usage_cells(usage: &QuotaUsage, limits: &Quota) -> [String; 3] {
     [
-        cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
-        cell(usage.memory_mib, limits.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
-        cell(usage.storage_bytes, limits.storage_bytes, format_size),
+        usage_cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
+        usage_cell(usage.memory_mib, limits.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
+        usage_cell(usage.storage_bytes, limits.storage_bytes, format_size),
     ]
 }
 
-fn cell(used: u64, limit: Option<u64>, format: fn(u64) -> String) -> String {
+fn usage_cell(used: u64, limit: Option<u64>, format: fn(u64) -> String) -> String {
     match limit {
         None => format!("{} (no limit)", format(used)),
         Some(limit) if used > limit => format!("{} of {} (exceeded)", format(used), format(limit)),

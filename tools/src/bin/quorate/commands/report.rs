@@ -49,10 +49,10 @@ enum ReportFormat {
 }
 
 /// `words` is the end of the command line. clap leaves it unparsed, because its `-o` also accepts `csv`.
-pub(crate) async fn run(words: &[OsString]) -> Result<(), Failure> {
-    let (connection_options, report_options) = split_options(words);
+pub(crate) async fn run(arguments: &[OsString]) -> Result<(), Failure> {
+    let (connection_options, report_options) = split_options(arguments);
     let mut command_line: Vec<OsString> = std::env::args_os().collect();
-    command_line.truncate(command_line.len() - words.len());
+    command_line.truncate(command_line.len() - arguments.len());
     command_line.splice(1..1, connection_options);
     let (mut cli, matches) = syntax::parse(&mut syntax::command(), &command_line).unwrap_or_else(|error| error.exit());
     let ReportOptions { args, output: format, database } = ReportOptions::parse_from(report_options);
@@ -63,7 +63,7 @@ pub(crate) async fn run(words: &[OsString]) -> Result<(), Failure> {
     });
 
     let is_on_command_line = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-    if cli.project.is_some() && !ReportKind::named(&args.about).is_some_and(ReportKind::supports_projects) {
+    if cli.project.is_some() && !ReportKind::from_name(&args.about).is_some_and(ReportKind::supports_projects) {
         let why = format!("report {} covers the whole site", args.about);
         if is_on_command_line("project") {
             return Err(Failure::Usage(format!("{why}; omit --project, or run `quorate report projects`")));
@@ -118,10 +118,10 @@ async fn report_from_api(client: &Client, args: &ReportArgs, format: ReportForma
         output::warn(note);
     }
     Ok(match format {
-        ReportFormat::Table => table(&report),
+        ReportFormat::Table => render_table(&report),
         ReportFormat::Csv => report.csv(),
-        ReportFormat::Json => output::document(Format::Json, &report.rows)?,
-        ReportFormat::Yaml => output::document(Format::Yaml, &report.rows)?,
+        ReportFormat::Json => output::serialize(Format::Json, &report.rows)?,
+        ReportFormat::Yaml => output::serialize(Format::Yaml, &report.rows)?,
     })
 }
 
@@ -130,22 +130,22 @@ fn option_name(word: &OsString) -> &str {
 }
 
 /// The [`CONNECTION_OPTIONS`] with their values, and the other words.
-fn split_options(words: &[OsString]) -> (Vec<OsString>, Vec<OsString>) {
-    let (mut connection, mut report_options, mut words) = (Vec::new(), Vec::new(), words.iter());
-    while let Some(word) = words.next() {
+fn split_options(arguments: &[OsString]) -> (Vec<OsString>, Vec<OsString>) {
+    let (mut connection, mut report_options, mut arguments) = (Vec::new(), Vec::new(), arguments.iter());
+    while let Some(word) = arguments.next() {
         if !CONNECTION_OPTIONS.contains(&option_name(word)) {
             report_options.push(word.clone());
             continue;
         }
         connection.push(word.clone());
         if word == option_name(word) {
-            connection.extend(words.next().cloned());
+            connection.extend(arguments.next().cloned());
         }
     }
     (connection, report_options)
 }
 
-fn table(report: &ReportView) -> String {
+fn render_table(report: &ReportView) -> String {
     let titles: Vec<String> = report.columns.iter().map(|column| column.replace('_', " ").to_uppercase()).collect();
     let mut table = Table::with_header(&titles.iter().map(String::as_str).collect::<Vec<_>>());
     table_rows(report).for_each(|cells| table.row(cells));
@@ -186,5 +186,5 @@ fn report_from_dwhd(
     }
     let rows: serde_json::Value = serde_json::from_slice(&result.stdout)
         .map_err(|error| Failure::Local(format!("dwhd printed invalid JSON: {error}")))?;
-    output::document(Format::Yaml, &rows)
+    output::serialize(Format::Yaml, &rows)
 }

@@ -32,10 +32,10 @@ pub(crate) async fn run(context: &Context, command: SimulateCommand) -> Result<(
     let scenario = match command {
         SimulateCommand::HostFailure { hosts } => Scenario::HostLoss(hosts),
         SimulateCommand::Maintenance { host } => Scenario::Maintenance(host),
-        SimulateCommand::SiteFailure => return standby::rehearse(context).await,
+        SimulateCommand::SiteFailure => return standby::simulate_failover(context).await,
         SimulateCommand::Start { vm } => Scenario::Start(vm),
     };
-    let view = context.client.rehearse(&scenario).await?;
+    let view = context.client.simulate(&scenario).await?;
     output::show(context.format, &Simulation { view, is_start: matches!(scenario, Scenario::Start(_)) })
 }
 

@@ -11,10 +11,12 @@ use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
 
 use super::Context;
 use crate::args::parse_duration;
-use crate::commands::job::{self, confirm, finish};
+use crate::commands::job::{self, print_success, wait_and_report};
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, Tabular, comma_list, interval, moment, name, rows, yes_no};
+use crate::output::{
+    self, Show, Table, Tabular, comma_list, format_interval, format_local_time, rows, serialized_name, yes_no,
+};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -84,7 +86,7 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
         SnapshotCommand::List { vm } => output::show(context.format, &SnapshotList::from(list(context, &vm).await?)),
         SnapshotCommand::Show { vm, snapshot } => {
             let (Item { applied_seq, item }, name) =
-                (list(context, &vm).await?, statemachine::names::normal(&snapshot));
+                (list(context, &vm).await?, statemachine::names::to_nfc(&snapshot));
             let matching = item.snapshots.into_iter().find(|it| it.name == name || it.id.to_string() == name);
             let not_found_message = format!("snapshot {snapshot} does not exist; see `quorate snapshot list {vm}`");
             listed::show_item(
@@ -95,8 +97,8 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
         SnapshotCommand::Create { vm, name, note, memory, disks } => {
             let body = SnapshotCreate { name, note, memory, disks: Some(disks).filter(|it| !it.is_empty()) };
             let response = context.client.call(routes::vms_snapshots_create(&vm, &body)).await?;
-            if context.waiting.no_wait {
-                return finish(context, &response, "").await;
+            if context.wait_options.no_wait {
+                return wait_and_report(context, &response, "").await;
             }
             job::wait(context, response.seq).await?;
             let created = list(context, &vm).await?.item.snapshots.pop();
@@ -109,7 +111,7 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
                 }
                 Some(Consistency::Stopped) | None => "",
             };
-            confirm(
+            print_success(
                 context,
                 &response,
                 &format!(
@@ -126,11 +128,15 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
         }
         SnapshotCommand::Commit { vm } => {
             let response = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
-            finish(context, &response, &format!("preview of VM {vm} committed")).await
+            wait_and_report(context, &response, &format!("preview of VM {vm} committed")).await
         }
         SnapshotCommand::Delete { vm, snapshot } => {
-            finish(context, &delete(context, &vm, &snapshot).await?, &format!("snapshot {snapshot} of VM {vm} deleted"))
-                .await
+            wait_and_report(
+                context,
+                &delete(context, &vm, &snapshot).await?,
+                &format!("snapshot {snapshot} of VM {vm} deleted"),
+            )
+            .await
         }
         SnapshotCommand::Schedule { vm, every: period, keep, .. } => {
             match period.map(|period| u32::try_from(period.as_secs() / 60).unwrap_or(u32::MAX)) {
@@ -139,13 +145,16 @@ pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(
                         .client
                         .call(routes::vms_snapshot_schedule_schedule(&vm, &SnapshotSchedule { every_minutes, keep }))
                         .await?;
-                    confirm(
+                    print_success(
                         context,
                         &response,
-                        &format!("VM {vm} gets a snapshot every {}, and keeps {keep}", output::interval(every_minutes)),
+                        &format!(
+                            "VM {vm} gets a snapshot every {}, and keeps {keep}",
+                            output::format_interval(every_minutes)
+                        ),
                     )
                 }
-                None => confirm(
+                None => print_success(
                     context,
                     &context.client.call(routes::vms_snapshot_schedule_unschedule(&vm)).await?,
                     &format!("snapshot schedule of VM {vm} removed"),
@@ -178,7 +187,7 @@ async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<
     } else {
         String::new()
     };
-    finish(context, &response, &format!("VM {vm} restored to snapshot {snapshot}{preview_note}")).await
+    wait_and_report(context, &response, &format!("VM {vm} restored to snapshot {snapshot}{preview_note}")).await
 }
 
 impl Tabular for List<SnapshotView> {
@@ -186,8 +195,8 @@ impl Tabular for List<SnapshotView> {
         rows(&["NAME", "TAKEN", "CONSISTENCY", "MEMORY", "DISKS", "NOTE"], &self.items, |it| {
             vec![
                 it.name.clone(),
-                moment(it.at),
-                name(&it.consistency),
+                format_local_time(it.at),
+                serialized_name(&it.consistency),
                 yes_no(it.memory).to_owned(),
                 comma_list(&it.disks),
                 it.note.clone(),
@@ -211,8 +220,9 @@ impl From<Item<VmSnapshots>> for SnapshotList {
 
 impl Show for SnapshotList {
     fn table(&self) -> String {
-        let schedule =
-            self.schedule.map(|it| format!("schedule: every {}, keeping {}\n", interval(it.every_minutes), it.keep));
+        let schedule = self
+            .schedule
+            .map(|it| format!("schedule: every {}, keeping {}\n", format_interval(it.every_minutes), it.keep));
         self.list.table() + &schedule.unwrap_or_default()
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
-use hostd_api::display::{moment, printable};
+use hostd_api::display::{format_local_time, printable};
 use hostd_api::read::List;
 use hostd_api::routes;
 use hostd_api::write::WriteResponse;
@@ -15,10 +15,10 @@ use super::Context;
 use crate::args::{parse_duration, parse_pair, unique_pairs};
 use crate::commands::backup::args::InRepository;
 use crate::commands::backup::ledger;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::confirmation;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, interval, name, or_dash};
+use crate::output::{self, Show, Table, format_interval, or_dash, serialized_name};
 
 #[derive(Debug, Args)]
 pub struct VmSelection {
@@ -115,25 +115,29 @@ pub(crate) async fn run(context: &Context, command: StandbyCommand) -> Result<()
         }
         StandbyCommand::Unblock { .. } => {
             let response = client.call(routes::standbys_unblock_unblock_standbys()).await?;
-            confirm(context, &response, "the replicated VMs of this site may start")
+            print_success(context, &response, "the replicated VMs of this site may start")
         }
         StandbyCommand::Disable(selection) => {
             let response =
                 client.call(routes::standbys_disable_disable_standbys(&StandbySelection::from(selection))).await?;
-            confirm(context, &response, "replication disabled; delete the standby VMs on the other site")
+            print_success(context, &response, "replication disabled; delete the standby VMs on the other site")
         }
-        StandbyCommand::Enable { selection, place } => {
-            let body = StandbyAdd { selection: selection.into(), repository: place.repository, ..Default::default() };
+        StandbyCommand::Enable { selection, place: repository_option } => {
+            let body = StandbyAdd {
+                selection: selection.into(),
+                repository: repository_option.repository,
+                ..Default::default()
+            };
             let response = client.call(routes::standbys_enable_enable_standbys(&body)).await?;
-            follow(context, &response, &body.selection, |it| {
-                StandbyProgress::of(it, it.is_published || it.is_following())
+            wait_for_standbys(context, &response, &body.selection, |it| {
+                StandbyProgress::from_view(it, it.is_published || it.is_following())
             })
             .await
         }
         StandbyCommand::Cancel(selection) => {
             let selection = StandbySelection::from(selection);
             let response = client.call(routes::standbys_cancel_cancel_failover(&selection)).await?;
-            follow(context, &response, &selection, |_| StandbyProgress::Done).await
+            wait_for_standbys(context, &response, &selection, |_| StandbyProgress::Done).await
         }
     }
 }
@@ -143,14 +147,14 @@ async fn list(context: &Context, min_seq: Option<Seq>) -> Result<List<StandbyVie
 }
 
 fn is_selected(selection: &StandbySelection, vm: &StandbyView) -> bool {
-    selection.all || selection.vms.iter().any(|text| names::normal(text) == vm.name || text.parse() == Ok(vm.id.0))
+    selection.all || selection.vms.iter().any(|text| names::to_nfc(text) == vm.name || text.parse() == Ok(vm.id.0))
 }
 
 async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
-    let StandbyAddArgs { selection, place, storage, cluster, network, rpo } = args;
+    let StandbyAddArgs { selection, place: repository_option, storage, cluster, network, rpo } = args;
     let body = StandbyAdd {
         selection: selection.into(),
-        repository: place.repository,
+        repository: repository_option.repository,
         cluster,
         storage,
         networks: unique_pairs("--network", network).map_err(Failure::Usage)?,
@@ -158,12 +162,14 @@ async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
     };
     let response = context.client.call(routes::standbys_add_standbys(&body)).await?;
     let progress_of = |it: &StandbyView| {
-        StandbyProgress::of(
+        StandbyProgress::from_view(
             it,
-            context.waiting.no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none(),
+            context.wait_options.no_wait
+                || !it.is_following()
+                || it.state != StandbyState::Copying && it.error.is_none(),
         )
     };
-    follow(context, &response, &body.selection, progress_of).await?;
+    wait_for_standbys(context, &response, &body.selection, progress_of).await?;
     warn_if_all_are_primary(context, &body.selection).await.map(drop)
 }
 
@@ -179,16 +185,16 @@ async fn warn_if_all_are_primary(context: &Context, selection: &StandbySelection
 }
 
 async fn failover(context: &Context, body: StandbyFailover) -> Result<(), Failure> {
-    let no_wait = context.waiting.no_wait;
+    let no_wait = context.wait_options.no_wait;
     let are_primary = warn_if_all_are_primary(context, &body.selection).await?;
     if body.source_is_off {
-        let mut rehearsal = rehearsal(context).await?;
-        rehearsal.items.retain(|it| is_selected(&body.selection, &it.standby));
-        if !rehearsal.items.is_empty() {
-            output::advise(context.format, &rehearsal.table());
+        let mut predictions = fetch_predictions(context).await?;
+        predictions.items.retain(|it| is_selected(&body.selection, &it.standby));
+        if !predictions.items.is_empty() {
+            output::advise(context.format, &predictions.table());
             // The repository may have been lost with the other site.
-            let _ = tokio::time::timeout(LIST_TIMEOUT, warn_of_newer_backups(context, &rehearsal.items)).await;
-            if context.prompts {
+            let _ = tokio::time::timeout(LIST_TIMEOUT, warn_of_newer_backups(context, &predictions.items)).await;
+            if context.should_prompt {
                 confirmation::confirm("Take these VMs over without their last changes", None)?;
             }
         }
@@ -198,11 +204,11 @@ async fn failover(context: &Context, body: StandbyFailover) -> Result<(), Failur
         output::advise(context.format, "the failover continues without this command; `quorate standby cancel` ends it");
     }
     let progress_of = |it: &StandbyView| match it.state {
-        StandbyState::TakingOver => StandbyProgress::of(it, no_wait),
+        StandbyState::TakingOver => StandbyProgress::from_view(it, no_wait),
         _ if !it.is_following() || it.has_ended && body.selection.all => StandbyProgress::Done,
         _ => StandbyProgress::Failed,
     };
-    follow(context, &response, &body.selection, progress_of).await
+    wait_for_standbys(context, &response, &body.selection, progress_of).await
 }
 
 async fn warn_of_newer_backups(context: &Context, predictions: &[FailoverPrediction]) {
@@ -212,7 +218,7 @@ async fn warn_of_newer_backups(context: &Context, predictions: &[FailoverPredict
         let newest =
             backups.iter().rfind(|it| it.vm_id == id && it.site == holder && it.repository == standby.repository);
         if let Some(newer) = newest.filter(|it| Some(it.at) > standby.recovery_point) {
-            let (name, at) = (printable(&standby.name), moment(newer.at));
+            let (name, at) = (printable(&standby.name), format_local_time(newer.at));
             output::warn(&format!(
                 "warning: VM {name} has a newer backup, of {at}; to keep that data, first wait until it is applied"
             ));
@@ -220,17 +226,17 @@ async fn warn_of_newer_backups(context: &Context, predictions: &[FailoverPredict
     }
 }
 
-async fn rehearsal(context: &Context) -> Result<List<FailoverPrediction>, Failure> {
+async fn fetch_predictions(context: &Context) -> Result<List<FailoverPrediction>, Failure> {
     Ok(context.client.call(routes::standbys_rehearsal_rehearse_failover()).await?)
 }
 
 /// `quorate simulate site-failure`.
-pub(crate) async fn rehearse(context: &Context) -> Result<(), Failure> {
-    let rehearsal = rehearsal(context).await?;
-    if rehearsal.items.is_empty() {
+pub(crate) async fn simulate_failover(context: &Context) -> Result<(), Failure> {
+    let predictions = fetch_predictions(context).await?;
+    if predictions.items.is_empty() {
         return Err(Failure::NotFound("this site has no standby VMs; run the command on the second site".to_owned()));
     }
-    output::show(context.format, &rehearsal)
+    output::show(context.format, &predictions)
 }
 
 #[derive(PartialEq)]
@@ -241,7 +247,7 @@ enum StandbyProgress {
 }
 
 impl StandbyProgress {
-    fn of(vm: &StandbyView, is_done: bool) -> StandbyProgress {
+    fn from_view(vm: &StandbyView, is_done: bool) -> StandbyProgress {
         match (is_done, &vm.error) {
             (true, _) => StandbyProgress::Done,
             (false, None) => StandbyProgress::Waiting,
@@ -251,7 +257,7 @@ impl StandbyProgress {
 }
 
 /// Reports the steps of the selected VMs until each is done or has failed, and then prints their rows.
-async fn follow(
+async fn wait_for_standbys(
     context: &Context,
     response: &WriteResponse,
     selection: &StandbySelection,
@@ -277,7 +283,7 @@ async fn follow(
             };
             return Err(Failure::OperationFailed(printable(&format!("VM {}: {why}{advice}", vm.name))));
         }
-        if let Some(timeout) = context.waiting.timeout.filter(|timeout| started.elapsed() > *timeout) {
+        if let Some(timeout) = context.wait_options.timeout.filter(|timeout| started.elapsed() > *timeout) {
             let (vm, status) = (&waiting[0].name, printable(&standby_detail(waiting[0])));
             return Err(crate::wait::timed_out(&format!("VM {vm}"), timeout, &status));
         }
@@ -303,10 +309,10 @@ impl Show for List<StandbyView> {
         for it in &self.items {
             table.row(vec![
                 it.name.clone(),
-                name(&it.state),
+                serialized_name(&it.state),
                 it.repository.clone(),
-                or_dash(it.recovery_point.map(moment)),
-                or_dash(it.is_following().then(|| interval(it.rpo_minutes))),
+                or_dash(it.recovery_point.map(format_local_time)),
+                or_dash(it.is_following().then(|| format_interval(it.rpo_minutes))),
                 standby_detail(it),
             ]);
         }
@@ -325,7 +331,7 @@ impl Show for List<FailoverPrediction> {
                 (.., None) => "stays stopped, with the data that it last had on this site".to_owned(),
             };
             let update = standby.job.map(|job| format!("; job {job}, which applies a newer backup, is canceled"));
-            let point = or_dash(standby.recovery_point.map(moment));
+            let point = or_dash(standby.recovery_point.map(format_local_time));
             table.row(vec![standby.name.clone(), point, result + &update.unwrap_or_default()]);
         }
         table.sorted().render()

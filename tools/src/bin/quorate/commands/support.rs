@@ -52,7 +52,7 @@ pub(crate) async fn run(context: &Context, command: SupportCommand) -> Result<()
 struct Archive {
     tar: tar::Builder<GzEncoder<File>>,
     root: String,
-    now: u64,
+    mtime_s: u64,
     /// The items that could not be collected, with the reason.
     missing: Vec<String>,
 }
@@ -62,7 +62,7 @@ impl Archive {
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes.len() as u64);
         header.set_mode(0o600);
-        header.set_mtime(self.now);
+        header.set_mtime(self.mtime_s);
         self.tar.append_data(&mut header, format!("{}/{name}", self.root), bytes)
     }
 
@@ -91,7 +91,7 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     let write_error = |error: std::io::Error| Failure::Local(format!("cannot write {}: {error}", path.display()));
     let archive_file = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(write_error)?;
     let tar = tar::Builder::new(GzEncoder::new(archive_file, Compression::default()));
-    let mut archive = Archive { tar, root, now: now.as_second().unsigned_abs(), missing: Vec::new() };
+    let mut archive = Archive { tar, root, mtime_s: now.as_second().unsigned_abs(), missing: Vec::new() };
     archive.add_response("status.json", Ok::<_, Failure>(&status)).map_err(write_error)?;
     let hosts = client.call(routes::hosts_list()).await;
     let host_names: Vec<String> = hosts.iter().flat_map(|hosts| &hosts.items).map(|host| host.name.clone()).collect();
@@ -102,7 +102,7 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
         .map(|vms| vms.items.into_iter().map(without_user_data).collect::<Vec<_>>());
     archive.add_response("vms.json", vms).map_err(write_error)?;
     archive.add_response("clusters.json", client.call(routes::clusters_list()).await).map_err(write_error)?;
-    let events = events(context, now, events_since).await;
+    let events = collect_events(context, now, events_since).await;
     match events {
         Ok(lines) => archive.add("events.jsonl", &lines).map_err(write_error)?,
         Err(error) => archive.missing.push(format!("events.jsonl: {error}")),
@@ -134,12 +134,12 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     for missing in missing.lines() {
         output::advise(context.format, &format!("not collected: {missing}"));
     }
-    let sentence =
+    let message =
         format!("support bundle written to {}; it contains names and addresses, but no secrets", path.display());
-    output::done(
+    output::print_result(
         context.format,
         &serde_json::json!({"file": path, "missing": missing.lines().collect::<Vec<_>>()}),
-        &sentence,
+        &message,
     )
 }
 
@@ -164,7 +164,7 @@ fn without_user_data(vm: VmView) -> serde_json::Value {
 }
 
 /// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings and unattend files.
-async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Vec<u8>, Failure> {
+async fn collect_events(context: &Context, now: Timestamp, since: Duration) -> Result<Vec<u8>, Failure> {
     let query = EventsQuery { from: Some(StartFrom::Oldest), follow: Some(false), ..EventsQuery::default() };
     let begin = now.checked_sub(since).unwrap_or(Timestamp::MIN);
     let (mut stream, mut lines) = (context.client.events(query).await?, Vec::new());

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::Context;
 use crate::args::Format;
 use crate::commands::events;
-use crate::commands::job::{confirm, read_queued};
+use crate::commands::job::{print_success, read_with_linearizable_retry};
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, moment, name, or_dash, yes_no};
+use crate::output::{self, Show, Table, format_local_time, or_dash, serialized_name, yes_no};
 use crate::wait::{self, PollResult};
 
 #[derive(Debug, Subcommand)]
@@ -68,32 +68,33 @@ pub(crate) async fn run(context: &Context, command: TaskCommand) -> Result<(), F
         TaskCommand::Wait { task } => wait_for(context, task).await,
         TaskCommand::Cancel { task } => {
             let response = client.call(routes::tasks_cancel(&task.to_string())).await?;
-            confirm(context, &response, &format!("cancellation of task {task} accepted"))
+            print_success(context, &response, &format!("cancellation of task {task} accepted"))
         }
     }
 }
 
 async fn show(context: &Context, id: TaskId) -> Result<(), Failure> {
-    let mut task = read_queued(context, &routes::tasks_show(&id.to_string()), None).await?;
+    let mut task = read_with_linearizable_retry(context, &routes::tasks_show(&id.to_string()), None).await?;
     if context.format == Format::Table {
         let names = events::host_names(context).await;
-        task.item.actor = task.item.actor.map(|actor| names.actor(&actor));
+        task.item.actor = task.item.actor.map(|actor| names.display_actor(&actor));
     }
     output::show(context.format, &task)
 }
 
 async fn wait_for(context: &Context, id: TaskId) -> Result<(), Failure> {
-    let timeout = context.waiting.timeout;
+    let timeout = context.wait_options.timeout;
     // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
     let subject = format!("task {id}");
     let request = &routes::tasks_show(&id.to_string());
-    let first_read = read_queued(context, request, None);
-    let seq = wait::before_timeout(&subject, timeout.unwrap_or(Duration::MAX), Instant::now(), first_read)
-        .await??
-        .applied_seq;
-    let poll = || async move { read_queued(context, request, Some(seq)).await.map(|task| poll_result(task.item)) };
+    let first_read = read_with_linearizable_retry(context, request, None);
+    let seq =
+        wait::with_timeout(&subject, timeout.unwrap_or(Duration::MAX), Instant::now(), first_read).await??.applied_seq;
+    let poll = || async move {
+        read_with_linearizable_retry(context, request, Some(seq)).await.map(|task| poll_result(task.item))
+    };
     let task = wait::until(context.format, timeout, &subject, poll).await?;
-    output::done(context.format, &task, &format!("task {id} is completed"))
+    output::print_result(context.format, &task, &format!("task {id} is completed"))
 }
 
 fn poll_result(task: TaskView) -> PollResult<TaskView> {
@@ -122,7 +123,7 @@ pub(crate) fn task_title(task: &TaskView) -> String {
         None => task.kind.name().replace('_', " "),
     };
     let subject = task.subject.clone().or_else(|| task.vm.map(|_| "of a deleted VM".to_owned()));
-    let parts = [Some(operation), task.power_action.map(|action| name(&action)), subject];
+    let parts = [Some(operation), task.power_action.map(|action| serialized_name(&action)), subject];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
@@ -130,7 +131,8 @@ impl Show for List<TaskView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["TASK", "STARTED", "WHAT", "STATE", "DETAIL"]);
         for task in &self.items {
-            let (started, detail) = (or_dash(task.started.map(moment)), task.detail.clone().unwrap_or_default());
+            let (started, detail) =
+                (or_dash(task.started.map(format_local_time)), task.detail.clone().unwrap_or_default());
             table.row(vec![task.id.to_string(), started, task_title(task), task_state(task), detail]);
         }
         table.render()
@@ -139,14 +141,14 @@ impl Show for List<TaskView> {
 
 impl Show for Item<TaskView> {
     fn table(&self) -> String {
-        let (task, mut table) = (&self.item, Table::bare());
+        let (task, mut table) = (&self.item, Table::without_header());
         table.field("task", task.id);
         table.field("what", task_title(task));
         table.field("state", task_state(task));
         table.field("detail", or_dash(task.detail.as_ref()));
-        table.field("started", or_dash(task.started.map(moment)));
+        table.field("started", or_dash(task.started.map(format_local_time)));
         table.field("started by", or_dash(task.actor.as_ref()));
-        table.field("ended", or_dash(task.ended.map(moment)));
+        table.field("ended", or_dash(task.ended.map(format_local_time)));
         table.field("cancelable", yes_no(task.is_cancelable));
         table.render()
     }

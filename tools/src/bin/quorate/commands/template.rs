@@ -8,11 +8,11 @@ use hostd_api::storage::{OriginalBody, TemplateCreate, TemplateView, VmClone};
 use hostd_api::write::WriteResponse;
 
 use super::Context;
-use crate::commands::job::{confirm, finish};
+use crate::commands::job::{print_success, wait_and_report};
 use crate::commands::vm::tpm;
 use crate::common::{listed, owners};
 use crate::exit::Failure;
-use crate::output::{Table, Tabular, comma_list, memory, rows, yes_no};
+use crate::output::{Table, Tabular, comma_list, format_mib, rows, yes_no};
 
 /// Arguments of commands that copy a VM's disks.
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(crate) struct DuplicateArgs {
 }
 
 impl DuplicateArgs {
-    pub(crate) fn original(&self) -> OriginalBody {
+    pub(crate) fn clone_source(&self) -> OriginalBody {
         match self.snapshot.clone() {
             Some(snapshot) => OriginalBody::Snapshot { vm: self.vm.clone(), snapshot },
             None => OriginalBody::Vm(self.vm.clone()),
@@ -72,7 +72,7 @@ pub(crate) async fn run(context: &Context, command: TemplateCommand) -> Result<(
         TemplateCommand::List => owners::list(context, &client.call(routes::templates_list()).await?).await,
         TemplateCommand::Create { from: source, note, seal } => {
             let body = TemplateCreate {
-                from: source.original(),
+                from: source.clone_source(),
                 name: source.name,
                 note,
                 storage: source.storage,
@@ -85,9 +85,9 @@ pub(crate) async fn run(context: &Context, command: TemplateCommand) -> Result<(
             if !source.keep_tpm {
                 tpm::warn_of_keys(context, &source.vm, response.seq).await;
             }
-            finish(context, &response, &message).await
+            wait_and_report(context, &response, &message).await
         }
-        TemplateCommand::Delete { template } => confirm(
+        TemplateCommand::Delete { template } => print_success(
             context,
             &client.call(routes::templates_remove(&template)).await?,
             &format!("template {template} deleted"),
@@ -105,7 +105,7 @@ pub(crate) fn clone_request(cluster: Option<&str>, body: &VmClone) -> Request<Wr
 
 pub(crate) async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>) -> Result<(), Failure> {
     let body = VmClone {
-        from: args.original(),
+        from: args.clone_source(),
         name: args.name,
         full: true,
         storage: args.storage,
@@ -117,7 +117,7 @@ pub(crate) async fn clone(context: &Context, args: DuplicateArgs, cluster: Optio
     if !args.keep_tpm {
         tpm::warn_of_keys(context, &body.name, response.seq).await;
     }
-    finish(context, &response, &format!("VM {} created", body.name)).await
+    wait_and_report(context, &response, &format!("VM {} created", body.name)).await
 }
 
 impl Tabular for List<TemplateView> {
@@ -129,7 +129,7 @@ impl Tabular for List<TemplateView> {
                 version,
                 ready,
                 it.vcpus.to_string(),
-                memory(it.memory_mib),
+                format_mib(it.memory_mib),
                 comma_list(&it.disks),
                 it.note.clone(),
             ]

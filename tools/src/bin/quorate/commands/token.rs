@@ -15,7 +15,7 @@ use super::Context;
 use crate::args::{Purpose, parse_duration};
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, Tabular, moment, name, or_dash, relative_time};
+use crate::output::{self, Show, Table, Tabular, format_local_time, or_dash, relative_time, serialized_name};
 use crate::wait::format_duration;
 
 #[derive(Debug, Subcommand)]
@@ -94,7 +94,7 @@ pub(crate) async fn run(context: &Context, command: TokenCommand) -> Result<(), 
         }
         TokenCommand::Delete { id } => {
             let response = context.client.call(routes::tokens_revoke(&id.to_string())).await?;
-            output::done(context.format, &response, &format!("token {id} revoked (seq {})", response.seq))
+            output::print_result(context.format, &response, &format!("token {id} revoked (seq {})", response.seq))
         }
     }
 }
@@ -114,7 +114,7 @@ impl Show for SignInLink {
 
 impl Tabular for List<TokenDetails> {
     fn to_table(&self) -> Table {
-        tokens(&self.items, Timestamp::now())
+        token_table(&self.items, Timestamp::now())
     }
 }
 
@@ -123,24 +123,24 @@ fn limit_status(limit: &TokenLimit) -> String {
     match limit.to {
         None => format!("suspended: exceeds the roles of {users}"),
         Some(statemachine::state::TokenPurpose::User) => format!("limited to the roles of {users}"),
-        Some(purpose) => format!("limited to {} by the roles of {users}", name(&purpose)),
+        Some(purpose) => format!("limited to {} by the roles of {users}", serialized_name(&purpose)),
     }
 }
 
-pub(crate) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> Table {
+pub(crate) fn token_table(tokens: &[TokenDetails], now: Timestamp) -> Table {
     let mut table = Table::with_header(&["ID", "PURPOSE", "STATUS", "EXPIRES", "CREATED", "CREATOR", "NOTE"]);
     for TokenDetails { token, created_by, limited } in tokens {
         let status = match (token.status, token.used_by) {
             (TokenState::Used, Some(host)) => format!("used by host {host}"),
-            (status, _) => limited.as_ref().map_or_else(|| name(&status), limit_status),
+            (status, _) => limited.as_ref().map_or_else(|| serialized_name(&status), limit_status),
         };
         table.row(vec![
             token.id.to_string(),
-            token.user.as_ref().map_or_else(|| name(&token.purpose), |user| format!("user {user}"))
+            token.user.as_ref().map_or_else(|| serialized_name(&token.purpose), |user| format!("user {user}"))
                 + if token.signed_in_by.is_some() { ", session" } else { "" },
             status,
             relative_time(token.expires, now),
-            moment(token.created),
+            format_local_time(token.created),
             or_dash(created_by.as_ref()),
             token.note.clone(),
         ]);

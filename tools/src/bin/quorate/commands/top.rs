@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hostd_api::routes;
 use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample, SamplesQuery};
-use hostd_api::usage::Span;
+use hostd_api::usage::SampleInterval;
 use jiff::Timestamp;
 use serde::Serialize;
 use statemachine::VmId;
@@ -32,7 +32,7 @@ pub(crate) async fn run(context: &Context, count: usize, once: bool) -> Result<(
         if once {
             return output::show(context.format, &load);
         }
-        output::print(&format!("{CLEAR_SCREEN}{}", output::text_of(context.format, &load)?))?;
+        output::print(&format!("{CLEAR_SCREEN}{}", output::render(context.format, &load)?))?;
         tokio::select! {
             () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),
@@ -53,8 +53,11 @@ async fn fetch_load(context: &Context, count: usize) -> Result<Load, Failure> {
             .await
             .map(|page| page.samples)
             .unwrap_or_default();
-        let span = samples.len().checked_sub(2).and_then(|index| Span::between(&samples[index], &samples[index + 1]));
-        let usage = span.map(|span| span.host());
+        let interval = samples
+            .len()
+            .checked_sub(2)
+            .and_then(|index| SampleInterval::between(&samples[index], &samples[index + 1]));
+        let usage = interval.map(|interval| interval.host());
         load.hosts.push(HostLoad {
             name: host.name.clone(),
             status: host.status,
@@ -63,7 +66,7 @@ async fn fetch_load(context: &Context, count: usize) -> Result<Load, Failure> {
             memory_percent: usage.map(|usage| usage.memory_percent),
             load_1min: usage.map(|usage| usage.load_1min),
         });
-        for (id, usage) in span.iter().flat_map(Span::vms) {
+        for (id, usage) in interval.iter().flat_map(SampleInterval::vms) {
             let sum_disks =
                 |field: fn(&hostd_api::usage::DiskUsage) -> f64| usage.disks.values().map(field).fold(0.0, Add::add);
             let sum_nics =
@@ -115,12 +118,12 @@ pub(crate) struct VmLoad {
     pub sent_bytes_per_s: f64,
 }
 
-fn percent(value: f64) -> String {
+fn format_percent(value: f64) -> String {
     format!("{value:.1} %")
 }
 
 /// `512 B/s`, `3.4 MiB/s`.
-fn rate(bytes_per_s: f64) -> String {
+fn format_rate(bytes_per_s: f64) -> String {
     let units = ["B/s", "KiB/s", "MiB/s", "GiB/s"];
     let (mut value, mut unit) = (bytes_per_s, 0);
     while value >= 1024.0 && unit + 1 < units.len() {
@@ -138,8 +141,8 @@ impl Show for Load {
                 host.name.clone(),
                 host.status.to_string(),
                 host.vms.to_string(),
-                or_dash(host.cpu_percent.map(percent)),
-                or_dash(host.memory_percent.map(percent)),
+                or_dash(host.cpu_percent.map(format_percent)),
+                or_dash(host.memory_percent.map(format_percent)),
                 or_dash(host.load_1min.map(|load| format!("{load:.2}"))),
             ]);
         }
@@ -148,12 +151,12 @@ impl Show for Load {
             vms.row(vec![
                 vm.name.clone(),
                 vm.host.clone(),
-                percent(vm.cpu_percent),
-                or_dash(vm.memory_percent.map(percent)),
-                rate(vm.read_bytes_per_s),
-                rate(vm.written_bytes_per_s),
-                rate(vm.received_bytes_per_s),
-                rate(vm.sent_bytes_per_s),
+                format_percent(vm.cpu_percent),
+                or_dash(vm.memory_percent.map(format_percent)),
+                format_rate(vm.read_bytes_per_s),
+                format_rate(vm.written_bytes_per_s),
+                format_rate(vm.received_bytes_per_s),
+                format_rate(vm.sent_bytes_per_s),
             ]);
         }
         format!("{}\n{}", hosts.render(), vms.render())

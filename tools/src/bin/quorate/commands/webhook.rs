@@ -14,7 +14,7 @@ use serde::Serialize;
 use statemachine::Seq;
 
 use super::Context;
-use crate::args::{Format, parse_when};
+use crate::args::{Format, parse_seq_or_time};
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::output::{self, Table, Tabular, or_dash};
@@ -47,7 +47,7 @@ pub(crate) enum WebhookCommand {
     Resend {
         name: String,
         /// Resend the events after this seq
-        #[arg(long, value_name = "SEQ", value_parser = parse_when)]
+        #[arg(long, value_name = "SEQ", value_parser = parse_seq_or_time)]
         after: At,
     },
 }
@@ -83,7 +83,7 @@ struct WithSecret {
 pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failure> {
     let client = &context.client;
     if let WebhookCommand::Create(args) = &command {
-        listed::check_unused::<WebhookView>(context, &args.name).await?;
+        listed::check_name_unused::<WebhookView>(context, &args.name).await?;
     }
     match command {
         WebhookCommand::Show { name } => listed::show::<WebhookView>(context, &name).await,
@@ -92,7 +92,7 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
             let WebhookArgs { name, url, kind, cloud_events, secret_file } = args;
             let is_signed = url.starts_with("http");
             let (secret, is_generated) = match secret_file {
-                Some(path) => (read(&path)?, false),
+                Some(path) => (read_secret_file(&path)?, false),
                 None if is_signed => (URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()), true),
                 None => (String::new(), false),
             };
@@ -101,7 +101,7 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
                 WebhookBody { url: SecretText::new(url), kinds, cloud_events, secret: SecretText::new(secret.clone()) };
             let response = client.call(routes::webhooks_set(&name, &body)).await?;
             if is_generated && context.format != Format::Table {
-                return output::done(context.format, &WithSecret { response, secret }, "");
+                return output::print_result(context.format, &WithSecret { response, secret }, "");
             }
             if is_generated {
                 output::advise(
@@ -110,7 +110,7 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
                 );
                 output::print(&format!("{secret}\n"))?;
             }
-            output::done(
+            output::print_result(
                 context.format,
                 &response,
                 &format!("webhook {name} saved; it receives new events (seq {})", response.seq),
@@ -118,19 +118,23 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
         }
         WebhookCommand::Delete { name } => {
             let response = client.call(routes::webhooks_remove(&name)).await?;
-            output::done(context.format, &response, &format!("webhook {name} deleted (seq {})", response.seq))
+            output::print_result(context.format, &response, &format!("webhook {name} deleted (seq {})", response.seq))
         }
         WebhookCommand::Resend { name, after } => {
             let At::Seq(Seq(after)) = after else {
                 return Err(Failure::Usage("--after must be a log seq; see `quorate events`".to_owned()));
             };
             let response = client.call(routes::webhooks_resend(&name, &WebhookResend { after: Seq(after) })).await?;
-            output::done(context.format, &response, &format!("webhook {name}: resending the events after seq {after}"))
+            output::print_result(
+                context.format,
+                &response,
+                &format!("webhook {name}: resending the events after seq {after}"),
+            )
         }
     }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+fn read_secret_file(path: &Path) -> Result<String, Failure> {
     let text = textfile::read_text_file(path, SECRET_FILE_MAX_BYTES);
     let text = text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
     let secret = text.trim_end_matches(['\r', '\n']);
@@ -168,13 +172,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for bytes in [saved.as_bytes(), utf16.as_slice()] {
             std::fs::write(file.path(), bytes).unwrap();
-            assert_eq!(read(file.path()).unwrap(), "sixteen-bytes-or-more");
+            assert_eq!(read_secret_file(file.path()).unwrap(), "sixteen-bytes-or-more");
         }
     }
 
     #[test]
     fn an_endless_secret_file_is_rejected() {
-        let error = read(Path::new("/dev/zero")).unwrap_err().to_string();
+        let error = read_secret_file(Path::new("/dev/zero")).unwrap_err().to_string();
         assert!(error.contains("/dev/zero: it is larger than 65536 bytes"), "{error}");
     }
 }

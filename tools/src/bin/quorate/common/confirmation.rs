@@ -14,7 +14,7 @@ use crate::exit::Failure;
 
 /// `context` is the saved context that the command goes to, which is easy to forget.
 pub(crate) fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
-    effect(command).map_or(Ok(()), |effect| confirm(&effect, context))
+    destructive_effect(command).map_or(Ok(()), |effect| confirm(&effect, context))
 }
 
 pub(crate) fn confirm(effect: &str, context: Option<&str>) -> Result<(), Failure> {
@@ -39,7 +39,7 @@ fn require_yes(prompt: &str) -> Result<(), Failure> {
     }
 }
 
-fn effect(command: &Command) -> Option<String> {
+fn destructive_effect(command: &Command) -> Option<String> {
     Some(match command {
         Command::Vm(VmCommand::Delete { vms }) => match vms.as_slice() {
             [vm] => format!("Delete VM {vm} with its disks and snapshots"),

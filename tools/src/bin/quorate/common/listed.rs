@@ -84,7 +84,7 @@ listed! {
 /// A name in another case matches only if nothing matches exactly.
 pub(crate) async fn find<T: ListedObject>(context: &Context, name: &str) -> Result<Item<T>, Failure> {
     let List { applied_seq, items } = context.client.call(T::list()).await?;
-    let (exact_name, lowercase) = (names::normal(name), names::normal(&name.to_lowercase()));
+    let (exact_name, lowercase) = (names::to_nfc(name), names::to_nfc(&name.to_lowercase()));
     let ranked = items.into_iter().filter_map(|item| {
         let keys = item.keys();
         let index = keys.iter().position(|key| key.to_lowercase() == lowercase)?;
@@ -109,11 +109,11 @@ where
 {
     let list = List { applied_seq, items: vec![item] };
     let fields = list.to_table().into_fields().render();
-    output::done(context.format, &Item { applied_seq, item: &list.items[0] }, fields.trim_end())
+    output::print_result(context.format, &Item { applied_seq, item: &list.items[0] }, fields.trim_end())
 }
 
 /// For objects whose route creates or replaces, so that `create` does not overwrite one.
-pub(crate) async fn check_unused<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure> {
+pub(crate) async fn check_name_unused<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure> {
     match find::<T>(context, name).await {
         Ok(_) => Err(Failure::OperationFailed(format!(
             "{} {name} already exists; choose another name, or change it with `quorate {} set`",

@@ -43,7 +43,8 @@ pub(crate) async fn hosts(context: &Context) -> Vec<hostd_api::host::HostView> {
 #[serde(default)]
 pub(crate) struct GuestResources {
     /// By device ID.
-    pub booked_devices: BTreeMap<String, BookedDeviceView>,
+    #[serde(rename = "booked_devices")]
+    pub assigned_devices: BTreeMap<String, BookedDeviceView>,
     pub hotplug_limit: Option<HotplugLimit>,
 }
 

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+const LOCALHOST_HEX: &str = "0100007F";
+
 const UID_COLUMN: usize = 7;
 const ENDPOINT_COLUMNS: std::ops::Range<usize> = 1..3;
 
@@ -14,7 +16,7 @@ pub(crate) fn is_from_same_user(peer: SocketAddr, port: u16) -> bool {
 
 /// The UID that owns the loopback connection from port `from` to port `to`, according to `/proc/net/tcp` (`proc(5)`).
 fn connection_uid(connections: &str, source_port: u16, destination_port: u16) -> Option<u32> {
-    let endpoints = [format!("0100007F:{source_port:04X}"), format!("0100007F:{destination_port:04X}")];
+    let endpoints = [format!("{LOCALHOST_HEX}:{source_port:04X}"), format!("{LOCALHOST_HEX}:{destination_port:04X}")];
     connections.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         (fields.get(ENDPOINT_COLUMNS)? == endpoints).then(|| fields.get(UID_COLUMN)?.parse().ok())?

@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER;
 
 use crate::commands::disk::args::Checksum;
 
-pub(crate) fn hex(context: digest::Context) -> String {
+pub(crate) fn finish_hex(context: digest::Context) -> String {
     HEXLOWER.encode(context.finish().as_ref())
 }
 

@@ -54,16 +54,16 @@ pub(crate) async fn fetch(
 }
 
 async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> Result<File, String> {
-    let mut response = get(&url, url.scheme() == "https" && expected.is_none()).await?;
+    let mut response = get_following_redirects(&url, url.scheme() == "https" && expected.is_none()).await?;
     check_status(&response)?;
     let write_error = |why| unpack::temp_file_error(why).to_string();
-    let file = tempfile::tempfile_in(unpack::directory()).map_err(write_error)?;
-    let bar = job::bar(context, "download".to_owned(), response.content_length().unwrap_or(0));
+    let file = tempfile::tempfile_in(unpack::temp_directory()).map_err(write_error)?;
+    let bar = job::progress_bar(context, "download".to_owned(), response.content_length().unwrap_or(0));
     let (mut digest, mut offset) = (expected.map(|it| digest::Context::new(it.algorithm)), 0);
     loop {
         let chunk = response.chunk().await;
         let chunk =
-            chunk.map_err(|why| format!("the transfer failed after {offset} bytes: {}; try again", cause(why)))?;
+            chunk.map_err(|why| format!("the transfer failed after {offset} bytes: {}; try again", root_cause(why)))?;
         let Some(chunk) = chunk else { break };
         digest.iter_mut().for_each(|digest| digest.update(&chunk));
         for frame in Frame::split(offset, &chunk) {
@@ -79,15 +79,17 @@ async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> R
         bar.set_position(offset);
     }
     bar.finish_and_clear();
-    expected.zip(digest).map_or(Ok(()), |(expected, digest)| checksum::verify(expected, &checksum::hex(digest)))?;
+    expected
+        .zip(digest)
+        .map_or(Ok(()), |(expected, digest)| checksum::verify(expected, &checksum::finish_hex(digest)))?;
     file.set_len(offset).map(|()| file).map_err(write_error)
 }
 
 /// Downloads a small file. Nothing verifies it, so https is never redirected to http.
 pub(crate) async fn text(url: &Url) -> Result<String, String> {
-    let (mut response, mut bytes) = (get(url, url.scheme() == "https").await?, Vec::new());
+    let (mut response, mut bytes) = (get_following_redirects(url, url.scheme() == "https").await?, Vec::new());
     check_status(&response)?;
-    while let Some(chunk) = response.chunk().await.map_err(cause)? {
+    while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
         bytes.extend_from_slice(&chunk);
         if bytes.len() > TEXT_MAX_BYTES {
             return Err(format!("it is larger than {} MiB; check the URL", TEXT_MAX_BYTES >> 20));
@@ -105,10 +107,10 @@ fn check_status(response: &reqwest::Response) -> Result<(), String> {
 }
 
 /// Follows redirects itself: reqwest sends the credentials again if the second server redirects to itself.
-async fn get(initial_url: &Url, requires_tls: bool) -> Result<reqwest::Response, String> {
-    let (client, mut url) = (client().map_err(cause)?, initial_url.clone());
+async fn get_following_redirects(initial_url: &Url, requires_tls: bool) -> Result<reqwest::Response, String> {
+    let (client, mut url) = (client().map_err(root_cause)?, initial_url.clone());
     for _ in 0..=REDIRECTS_MAX {
-        let response = client.get(url.clone()).send().await.map_err(cause)?;
+        let response = client.get(url.clone()).send().await.map_err(root_cause)?;
         let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
         let Some(location) = location else { return Ok(response) };
         let next = url.join(&String::from_utf8_lossy(location.as_bytes()));
@@ -140,7 +142,7 @@ fn client() -> reqwest::Result<reqwest::Client> {
 }
 
 /// The innermost error, without the URL.
-fn cause(error: reqwest::Error) -> String {
+fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let innermost = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
     match innermost.map(ToString::to_string).unwrap_or_default() {

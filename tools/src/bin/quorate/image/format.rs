@@ -2,7 +2,13 @@
 
 use statemachine::storage::ImageFormat;
 
-const VHD_DISK_TYPE_OFFSET: usize = 63;
+const TEXT_PREFIX_BYTES: usize = 64;
+const VMDK_DESCRIPTOR_OFFSET: usize = 512;
+const BZIP2_BLOCK_MAGIC_OFFSET: usize = 4;
+const QCOW2_CRYPT_AES: &[u8] = b"\0\0\0\x01";
+const QCOW2_CRYPT_LUKS: &[u8] = b"\0\0\0\x02";
+
+const VHD_DISK_TYPE_LOW_BYTE: usize = 63;
 const VHD_TYPE_DYNAMIC: u8 = 3;
 const VHD_TYPE_FIXED: u8 = 2;
 const QCOW2_CRYPT_METHOD_OFFSET: usize = 32;
@@ -54,19 +60,20 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
         return Ok(Container::Compressed(*decompressor));
     }
     let vhd_type =
-        |footer: &[u8]| footer.get(VHD_DISK_TYPE_OFFSET).copied().filter(|_| footer.starts_with(b"conectix"));
-    let text = String::from_utf8_lossy(&header[..header.len().min(64)]).trim_start().to_ascii_lowercase();
+        |footer: &[u8]| footer.get(VHD_DISK_TYPE_LOW_BYTE).copied().filter(|_| footer.starts_with(b"conectix"));
+    let text =
+        String::from_utf8_lossy(&header[..header.len().min(TEXT_PREFIX_BYTES)]).trim_start().to_ascii_lowercase();
     match () {
         // The fourth byte is the block size, and the signature of the first block follows.
-        () if has_magic(0, b"BZh") && has_magic(4, b"1AY&SY") => {
+        () if has_magic(0, b"BZh") && has_magic(BZIP2_BLOCK_MAGIC_OFFSET, b"1AY&SY") => {
             Ok(Container::Compressed(Decompressor { program: "bzip2", package: distro::Package::Bzip2 }))
         }
         () if has_magic(0, b"QFI\xfb\0\0\0\x01") => {
             Err("it is a qcow version 1 image; run `qemu-img convert -f qcow -O qcow2 IMAGE NEW` first")
         }
         () if has_magic(0, b"QFI\xfb")
-            && (has_magic(QCOW2_CRYPT_METHOD_OFFSET, b"\0\0\0\x01")
-                || has_magic(QCOW2_CRYPT_METHOD_OFFSET, b"\0\0\0\x02")) =>
+            && (has_magic(QCOW2_CRYPT_METHOD_OFFSET, QCOW2_CRYPT_AES)
+                || has_magic(QCOW2_CRYPT_METHOD_OFFSET, QCOW2_CRYPT_LUKS)) =>
         {
             Err(
                 "it is encrypted; run `qemu-img convert --object secret,id=key,file=PASSPHRASE_FILE -O qcow2 --image-opts \
@@ -75,7 +82,9 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
         }
         () if has_magic(0, b"QFI\xfb") => Ok(Container::Image(ImageFormat::Qcow2)),
         // No embedded descriptor: VMware sets its offset to 0, and qemu-img leaves its sectors empty.
-        () if has_magic(0, b"KDMV") && (has_magic(VMDK_DESCRIPTOR_SECTOR_OFFSET, &[0; 8]) || has_magic(512, &[0])) => {
+        () if has_magic(0, b"KDMV")
+            && (has_magic(VMDK_DESCRIPTOR_SECTOR_OFFSET, &[0; 8]) || has_magic(VMDK_DESCRIPTOR_OFFSET, &[0])) =>
+        {
             Err(
                 "it is one extent of a split VMDK; run `qemu-img convert -O qcow2 DESCRIPTOR NEW` on the .vmdk without a \
              number first",
@@ -147,7 +156,7 @@ fn has_tar_checksum(start: &[u8]) -> bool {
 }
 
 /// The number of internal snapshots of a qcow2 image, which a conversion drops.
-pub(crate) fn internal_snapshots(qcow2_start: &[u8]) -> u32 {
+pub(crate) fn internal_snapshot_count(qcow2_start: &[u8]) -> u32 {
     qcow2_start
         .get(QCOW2_SNAPSHOT_COUNT_OFFSET..)
         .and_then(<[u8]>::first_chunk)

@@ -12,17 +12,20 @@ use statemachine::storage::StoredDisk;
 
 use super::format::Decompressor;
 
+const GZIP_WARNING_STATUS: i32 = 2;
+const SECTOR_BYTES: u64 = 512;
+
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// Debian keeps /tmp in memory, which is too small for a disk.
-pub(crate) fn directory() -> PathBuf {
+pub(crate) fn temp_directory() -> PathBuf {
     std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).map_or_else(|| "/var/tmp".into(), Into::into)
 }
 
 pub(crate) fn temp_file_error(why: io::Error) -> io::Error {
     io::Error::other(format!(
         "writing a temporary file in {} failed: {why}; set TMPDIR to another directory",
-        directory().display()
+        temp_directory().display()
     ))
 }
 
@@ -45,7 +48,7 @@ fn confine_if_privileged(
     confinement::confine(command, readable_paths, writable_paths).map(Some)
 }
 
-fn check(program: &str, output: &Output) -> io::Result<()> {
+fn check_exit_status(program: &str, output: &Output) -> io::Result<()> {
     let message = String::from_utf8_lossy(&output.stderr);
     // qemu-img quotes all its options before the cause.
     let cause = message.rsplit("}': ").next().unwrap_or_default().trim();
@@ -57,12 +60,12 @@ fn check(program: &str, output: &Output) -> io::Result<()> {
 /// stream header, after which the rest of the disk is missing.
 fn check_decompression(program: &str, output: &Output, is_verified: bool) -> io::Result<()> {
     let has_trailing_data = match program {
-        "gzip" => output.status.code() == Some(2),
+        "gzip" => output.status.code() == Some(GZIP_WARNING_STATUS),
         "bzip2" => output.status.success() && !output.stderr.is_empty(),
         _ => false,
     };
     match (has_trailing_data, is_verified) {
-        (false, _) => check(program, output),
+        (false, _) => check_exit_status(program, output),
         (true, true) => Ok(()),
         (true, false) => Err(io::Error::other(format!(
             "{program} found other data after a compressed stream, so the file is damaged or has a signature appended; \
@@ -73,7 +76,7 @@ fn check_decompression(program: &str, output: &Output, is_verified: bool) -> io:
 
 /// Copies `reader` into a file that has no name. Zeros become holes.
 fn spool(mut reader: impl Read) -> io::Result<File> {
-    let (file, zeros) = (tempfile::tempfile_in(directory())?, vec![0; BLOCK_BYTES]);
+    let (file, zeros) = (tempfile::tempfile_in(temp_directory())?, vec![0; BLOCK_BYTES]);
     let (mut block, mut offset) = (Vec::with_capacity(BLOCK_BYTES), 0);
     while reader.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block)? > 0 {
         if offset > StoredDisk::MAX_BYTES {
@@ -91,19 +94,19 @@ fn spool(mut reader: impl Read) -> io::Result<File> {
 /// `is_verified`: the compressed file matches its published checksum.
 pub(crate) fn decompress(
     decompressor: Decompressor,
-    pieces: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
+    chunks: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
     is_verified: bool,
 ) -> io::Result<File> {
     let mut command = Command::new(decompressor.program);
     let broker = confine_if_privileged(&mut command, &[], &[])?;
-    let file = run_decompressor(command, decompressor, pieces, is_verified);
+    let file = run_decompressor(command, decompressor, chunks, is_verified);
     broker.map_or(Ok(()), FileBroker::finish).and(file)
 }
 
 fn run_decompressor(
     mut command: Command,
     Decompressor { program, package }: Decompressor,
-    mut pieces: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
+    mut chunks: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
     is_verified: bool,
 ) -> io::Result<File> {
     // zstd rejects a window above 128 MiB by default. It allocates only what the file needs.
@@ -112,7 +115,7 @@ fn run_decompressor(
     let mut child = command.spawn().map_err(|why| spawn_error(program, package, &why))?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     std::thread::scope(|scope| {
-        let feeder = scope.spawn(move || pieces.try_for_each(|piece| stdin.write_all(&piece?)));
+        let feeder = scope.spawn(move || chunks.try_for_each(|piece| stdin.write_all(&piece?)));
         // Closing stdout after an error ends the program, and that ends the feeder.
         let spooled = spool(stdout).map_err(temp_file_error);
         let output = child.wait_with_output();
@@ -128,10 +131,9 @@ fn run_decompressor(
 /// Converts the dynamic VHD of `bytes` at `offset` in `file` to qcow2. The vpc driver opens no other file.
 pub(crate) fn vhd_to_qcow2(file: &File, offset: u64, bytes: u64) -> io::Result<File> {
     let path_of = |file: &File| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-    let target = tempfile::tempfile_in(directory()).map_err(temp_file_error)?;
+    let target = tempfile::tempfile_in(temp_directory()).map_err(temp_file_error)?;
     let file_node = serde_json::json!({ "driver": "file", "filename": path_of(file), "locking": "off" });
-    let slice_node =
-        serde_json::json!({ "driver": "raw", "offset": offset, "size": bytes - bytes % 512, "file": file_node });
+    let slice_node = serde_json::json!({ "driver": "raw", "offset": offset, "size": bytes - bytes % SECTOR_BYTES, "file": file_node });
     // By default the size may come from the CHS geometry, which is rounded down.
     let source = serde_json::json!({ "driver": "vpc", "force_size_calc": "current_size", "file": slice_node });
     let mut command = Command::new("qemu-img");
@@ -139,5 +141,6 @@ pub(crate) fn vhd_to_qcow2(file: &File, offset: u64, bytes: u64) -> io::Result<F
     let broker = confine_if_privileged(&mut command, &[path_of(file).into()], &[path_of(&target).into()])?;
     let output = command.output();
     broker.map_or(Ok(()), FileBroker::finish)?;
-    check("qemu-img", &output.map_err(|why| spawn_error("qemu-img", distro::Package::QemuImg, &why))?).map(|()| target)
+    check_exit_status("qemu-img", &output.map_err(|why| spawn_error("qemu-img", distro::Package::QemuImg, &why))?)
+        .map(|()| target)
 }

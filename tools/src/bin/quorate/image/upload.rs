@@ -25,7 +25,9 @@ use crate::exit::Failure;
 
 pub(crate) use self::identify::DeclaredDisk;
 
-const PIECE_BYTES: u64 = 1 << 20;
+const SECTOR_BYTES: u64 = 512;
+
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Maximum consecutive attempts without progress, one second apart.
 pub(crate) const MAX_RETRIES: u32 = 30;
@@ -41,19 +43,19 @@ pub(crate) struct ImageFile {
     /// It matches `--checksum`, or a manifest.
     is_verified: bool,
     file: Arc<File>,
-    /// The [`version`] of `file` when it was opened.
-    version: Option<(u64, SystemTime)>,
+    /// The [`size_and_mtime`] of `file` when it was opened.
+    size_and_mtime: Option<(u64, SystemTime)>,
     range: Range<u64>,
     pub format: ImageFormat,
 }
 
 /// The length and modification time. `None` for a device, which has neither.
-fn version(file: &File) -> Option<(u64, SystemTime)> {
+fn size_and_mtime(file: &File) -> Option<(u64, SystemTime)> {
     let metadata = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
     Some((metadata.len(), metadata.modified().ok()?))
 }
 
-fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
+fn upload_failure(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(format!("cannot upload {}: {why}", path.display()))
 }
 
@@ -73,28 +75,31 @@ impl ImageFile {
         let sized_file = opened.and_then(|mut file| Ok((file.seek(io::SeekFrom::End(0))?, file)));
         let (bytes, file) = sized_file.map_err(|why| match why.kind() {
             kind if kind == io::ErrorKind::NotSeekable || source == Path::new("-") => {
-                failed(&path, "an upload must be able to resume, and a pipe cannot; save it as a file first")
+                upload_failure(&path, "an upload must be able to resume, and a pipe cannot; save it as a file first")
             }
-            _ => failed(&path, why),
+            _ => upload_failure(&path, why),
         })?;
         let image = ImageFile { is_verified: expected.is_some(), ..ImageFile::undetected(&path, file, 0..bytes) };
         if let Some(expected) = expected.filter(|_| !is_url) {
-            let actual =
-                image.checksum(expected.algorithm, 0..bytes, job::bar(context, "checksum".to_owned(), bytes))?;
-            checksum::verify(expected, &actual).map_err(|why| failed(&path, why))?;
+            let actual = image.checksum(
+                expected.algorithm,
+                0..bytes,
+                job::progress_bar(context, "checksum".to_owned(), bytes),
+            )?;
+            checksum::verify(expected, &actual).map_err(|why| upload_failure(&path, why))?;
         }
         image.identify_file(context, format)
     }
 
     /// A member of an archive. `is_verified`: it matches the checksum in the archive's manifest.
-    pub(crate) fn part(
+    pub(crate) fn open_archive_member(
         context: &Context,
         path: &Path,
         range: Range<u64>,
         is_verified: bool,
         declared: &DeclaredDisk<'_>,
     ) -> Result<ImageFile, Failure> {
-        let file = File::open(path).map_err(|why| failed(path, why))?;
+        let file = File::open(path).map_err(|why| upload_failure(path, why))?;
         ImageFile { is_verified, ..ImageFile::undetected(path, file, range) }.identify_member(context, declared)
     }
 
@@ -103,25 +108,28 @@ impl ImageFile {
             path: path.to_owned(),
             is_decompressed: false,
             is_verified: false,
-            version: version(&file),
+            size_and_mtime: size_and_mtime(&file),
             file: Arc::new(file),
             range,
             format: ImageFormat::Raw,
         }
     }
 
-    fn start(&self) -> Result<Vec<u8>, Failure> {
-        let first = self.pieces(0, ProgressBar::hidden()).next().ok_or_else(|| failed(&self.path, "it is empty"))?;
-        first.map_err(|why| failed(&self.path, why))
+    fn first_chunk(&self) -> Result<Vec<u8>, Failure> {
+        let first = self
+            .chunks_from(0, ProgressBar::hidden())
+            .next()
+            .ok_or_else(|| upload_failure(&self.path, "it is empty"))?;
+        first.map_err(|why| upload_failure(&self.path, why))
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
 
     /// Of the unpacked image.
     pub(crate) fn sha256(&self) -> Result<String, Failure> {
-        self.checksum(&digest::SHA256, 0..self.bytes(), ProgressBar::hidden())
+        self.checksum(&digest::SHA256, 0..self.size_bytes(), ProgressBar::hidden())
     }
 
     /// Without the extension of a compressor.
@@ -130,17 +138,17 @@ impl ImageFile {
     }
 
     /// The default disk name. Only an ISO image keeps its extension, because other formats may be converted.
-    pub(crate) fn name(&self) -> String {
+    pub(crate) fn default_disk_name(&self) -> String {
         let path = self.original_name();
         let name = if self.format == ImageFormat::Iso { path.file_name() } else { path.file_stem() };
-        let name = statemachine::names::normal(&name.unwrap_or_default().to_string_lossy());
+        let name = statemachine::names::to_nfc(&name.unwrap_or_default().to_string_lossy());
         let parts: Vec<_> =
             name.split(|c: char| !c.is_alphanumeric() && !"._+".contains(c)).filter(|part| !part.is_empty()).collect();
-        parts.join("-").chars().take(statemachine::names::VM_MAX).collect()
+        parts.join("-").chars().take(statemachine::names::MAX_VM_NAME_CHARS).collect()
     }
 
-    fn pieces(&self, offset: u64, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
-        self.pieces_of(offset..self.bytes(), bar)
+    fn chunks_from(&self, offset: u64, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
+        self.chunks_in(offset..self.size_bytes(), bar)
     }
 
     fn checksum(
@@ -150,18 +158,18 @@ impl ImageFile {
         bar: ProgressBar,
     ) -> Result<String, Failure> {
         let mut digest = digest::Context::new(algorithm);
-        for piece in self.pieces_of(range, bar) {
-            digest.update(&piece.map_err(|why| failed(&self.path, why))?);
+        for chunk in self.chunks_in(range, bar) {
+            digest.update(&chunk.map_err(|why| upload_failure(&self.path, why))?);
         }
-        Ok(checksum::hex(digest))
+        Ok(checksum::finish_hex(digest))
     }
 
-    fn pieces_of(&self, range: Range<u64>, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
+    fn chunks_in(&self, range: Range<u64>, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
         let (file, start, end) = (self.file.clone(), self.range.start, self.range.start + range.end);
-        (start + range.start..end).step_by(PIECE_BYTES as usize).map(move |offset| {
+        (start + range.start..end).step_by(CHUNK_BYTES as usize).map(move |offset| {
             bar.set_position(offset - start);
-            let mut piece = vec![0; PIECE_BYTES.min(end - offset) as usize];
-            file.read_exact_at(&mut piece, offset).map(|()| piece)
+            let mut chunk = vec![0; CHUNK_BYTES.min(end - offset) as usize];
+            file.read_exact_at(&mut chunk, offset).map(|()| chunk)
         })
     }
 
@@ -172,17 +180,18 @@ impl ImageFile {
         disk: &DiskView,
         compared_bytes: u64,
     ) -> Result<bool, Failure> {
-        if disk.bytes != self.bytes().next_multiple_of(512) {
+        if disk.bytes != self.size_bytes().next_multiple_of(SECTOR_BYTES) {
             return Ok(false);
         }
         let (id, query) = (disk.id.to_string(), ContentQuery::default());
         let etag = context.client.extents(&id, &query).await?.etag;
-        let pieces = context.client.download(&id, &query, &etag, 0..compared_bytes).await?;
-        let (mut pieces, mut stored_digest) = (std::pin::pin!(pieces), digest::Context::new(&digest::SHA256));
-        while let Some(piece) = pieces.try_next().await? {
-            stored_digest.update(&piece);
+        let chunks = context.client.download(&id, &query, &etag, 0..compared_bytes).await?;
+        let (mut chunks, mut stored_digest) = (std::pin::pin!(chunks), digest::Context::new(&digest::SHA256));
+        while let Some(chunk) = chunks.try_next().await? {
+            stored_digest.update(&chunk);
         }
-        Ok(checksum::hex(stored_digest) == self.checksum(&digest::SHA256, 0..compared_bytes, ProgressBar::hidden())?)
+        Ok(checksum::finish_hex(stored_digest)
+            == self.checksum(&digest::SHA256, 0..compared_bytes, ProgressBar::hidden())?)
     }
 
     /// Checks that an existing ISO image is this one, by its size and its first MiB, which has the label and creation
@@ -193,7 +202,7 @@ impl ImageFile {
         existing: &DiskView,
         option: &str,
     ) -> Result<(), Failure> {
-        let compared_bytes = if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
+        let compared_bytes = if self.is_verified { self.size_bytes() } else { self.size_bytes().min(CHUNK_BYTES) };
         let is_same = match existing.content {
             DiskContent::Iso => self.matches(context, existing, compared_bytes).await,
             _ => Ok(false),
@@ -209,6 +218,6 @@ impl ImageFile {
             ),
             Err(failure) => return Err(failure),
         };
-        Err(failed(&self.path, why))
+        Err(upload_failure(&self.path, why))
     }
 }

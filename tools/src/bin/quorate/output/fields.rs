@@ -2,7 +2,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-pub(crate) use hostd_api::display::moment;
+pub(crate) use hostd_api::display::format_local_time;
+
+const MINUTES_PER_DAY: u32 = 24 * 60;
 
 /// Formats a relative time with at most two units: `in 2h 59m`, `5m ago`.
 pub(crate) fn relative_time(at: Timestamp, now: Timestamp) -> String {
@@ -38,8 +40,8 @@ fn format_two_units(seconds: u64) -> String {
 }
 
 /// Formats an interval without rounding: `365d`, `1d 6h 30m`.
-pub(crate) fn interval(minutes: u32) -> String {
-    let parts = [(minutes / 1440, 'd'), (minutes / 60 % 24, 'h'), (minutes % 60, 'm')];
+pub(crate) fn format_interval(minutes: u32) -> String {
+    let parts = [(minutes / MINUTES_PER_DAY, 'd'), (minutes / 60 % 24, 'h'), (minutes % 60, 'm')];
     let parts: Vec<String> =
         parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();
     if parts.is_empty() { "0m".to_owned() } else { parts.join(" ") }
@@ -51,7 +53,10 @@ mod tests {
 
     #[test]
     fn intervals_use_the_largest_units_and_are_exact() {
-        assert_eq!([525_600, 1830, 360, 1441, 5, 0].map(interval), ["365d", "1d 6h 30m", "6h", "1d 1m", "5m", "0m"]);
+        assert_eq!(
+            [525_600, 1830, 360, 1441, 5, 0].map(format_interval),
+            ["365d", "1d 6h 30m", "6h", "1d 1m", "5m", "0m"]
+        );
     }
 
     #[test]

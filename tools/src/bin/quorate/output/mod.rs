@@ -48,13 +48,13 @@ pub(crate) fn format_from_args(line: &[String], environment: Option<String>) -> 
 
 /// Prints a response in `format`.
 pub(crate) fn show<T: Show>(format: Format, value: &T) -> Result<(), Failure> {
-    print(&text_of(format, value)?)
+    print(&render(format, value)?)
 }
 
-pub(crate) fn text_of<T: Show>(format: Format, value: &T) -> Result<String, Failure> {
+pub(crate) fn render<T: Show>(format: Format, value: &T) -> Result<String, Failure> {
     match format {
         Format::Table => Ok(value.table()),
-        _ => document(format, value),
+        _ => serialize(format, value),
     }
 }
 
@@ -67,33 +67,33 @@ pub(crate) fn progress(format: Format, bar: ProgressBar) -> ProgressBar {
 }
 
 /// Prints a hint to stderr, only for table output.
-pub(crate) fn advise(format: Format, sentence: &str) {
+pub(crate) fn advise(format: Format, message: &str) {
     if format == Format::Table {
-        eprintln!("{sentence}");
+        eprintln!("{message}");
     }
 }
 
 /// Prints to standard error in every format: what was left out or removed must reach the logs of scripts too.
-pub(crate) fn warn(sentence: &str) {
-    eprintln!("{sentence}");
+pub(crate) fn warn(message: &str) {
+    eprintln!("{message}");
 }
 
 /// Prints the result of a write: `sentence` for table output, else the response body.
-pub(crate) fn done(format: Format, value: &impl Serialize, sentence: &str) -> Result<(), Failure> {
+pub(crate) fn print_result(format: Format, value: &impl Serialize, message: &str) -> Result<(), Failure> {
     match format {
-        Format::Table if table::shows_internals() => print(&format!("{sentence}\n")),
-        Format::Table => print(&format!("{}\n", without_seq(sentence))),
-        _ => print(&document(format, value)?),
+        Format::Table if table::shows_internals() => print(&format!("{message}\n")),
+        Format::Table => print(&format!("{}\n", without_seq(message))),
+        _ => print(&serialize(format, value)?),
     }
 }
 
 /// Removes the `(seq 12)` or `(seq 12, id ID)` with which a write is confirmed.
-fn without_seq(sentence: &str) -> String {
-    let parts = sentence.rsplit_once(" (seq ").and_then(|(before, rest)| Some([before, rest.split_once(')')?.1]));
-    parts.filter(|_| !sentence.contains('\n')).map_or_else(|| sentence.to_owned(), |parts| parts.concat())
+fn without_seq(message: &str) -> String {
+    let parts = message.rsplit_once(" (seq ").and_then(|(before, rest)| Some([before, rest.split_once(')')?.1]));
+    parts.filter(|_| !message.contains('\n')).map_or_else(|| message.to_owned(), |parts| parts.concat())
 }
 
-pub(crate) fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {
+pub(crate) fn serialize(format: Format, value: &impl Serialize) -> Result<String, Failure> {
     let text = match format {
         Format::Yaml => yaml::to_string(value).map_err(|error| error.to_string()),
         _ => serde_json::to_string_pretty(value).map(|text| text + "\n").map_err(|error| error.to_string()),
@@ -112,7 +112,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// The API name of an enum value.
-pub(crate) fn name(value: &impl Serialize) -> String {
+pub(crate) fn serialized_name(value: &impl Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(name)) => name,
         _ => String::from("?"),

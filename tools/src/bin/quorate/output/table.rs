@@ -34,7 +34,7 @@ impl Table {
     }
 
     /// Without a header: for `name: value` lines.
-    pub(crate) fn bare() -> Table {
+    pub(crate) fn without_header() -> Table {
         Table::with_header(&[])
     }
 
@@ -65,7 +65,7 @@ impl Table {
 
     /// Turns each cell into a `title: value` line.
     pub(crate) fn into_fields(self) -> Table {
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         for (title, cell) in self.rows.iter().flat_map(|row| self.header.iter().zip(row)) {
             fields.field(&title.to_lowercase(), or_dash(Some(cell).filter(|cell| !cell.is_empty())));
         }
@@ -118,7 +118,7 @@ pub(crate) fn pluralize(count: u64, noun: &str) -> String {
 }
 
 /// Formats MiB without rounding: `512 MiB`, `2 GiB`, `1.5 GiB`.
-pub(crate) fn memory(mib: u64) -> String {
+pub(crate) fn format_mib(mib: u64) -> String {
     match mib {
         0..1024 => format!("{mib} MiB"),
         mib if mib % 1024 == 0 => format!("{} GiB", mib / 1024),

@@ -10,7 +10,7 @@ use statemachine::state::TokenPurpose;
 use statemachine::{HostId, Seq, SiteId, TokenId};
 
 use super::*;
-use crate::commands::events::lines::{EventLines, Names};
+use crate::commands::events::lines::{EntityNames, EventFormatter};
 use crate::commands::site::tables::first_divergent_seq;
 use crate::commands::token;
 
@@ -41,7 +41,7 @@ fn usage_error_uses_the_requested_format() {
 
 #[test]
 fn a_cell_cannot_break_its_row_or_move_the_cursor() {
-    let mut table = Table::bare();
+    let mut table = Table::without_header();
     table.field("detail", "two\nlines\x1b[2J");
     assert_eq!(table.render(), "detail:  two lines [2J\n");
 }
@@ -91,7 +91,7 @@ fn tokens_show_who_used_them_and_how_long_they_last() {
         created_by: statemachine::state::Account::user("ann").ok(),
         limited: None,
     });
-    let text = token::tokens(&tokens, now).render();
+    let text = token::token_table(&tokens, now).render();
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[1].starts_with("5   join     valid            in 3h"), "{text}");
     assert!(lines[2].contains("used by host 10") && lines[2].contains("ann@local"), "{text}");
@@ -140,28 +140,29 @@ fn event(kind: &str, entity: &str, data: serde_json::Value) -> EventView {
 
 #[test]
 fn event_line_uses_names_from_earlier_events() {
-    let mut lines = EventLines::new(Format::Table, Names::default());
+    let mut lines = EventFormatter::new(Format::Table, EntityNames::default());
     let vm = "vm/00000000-0000-0000-0000-000000000001";
-    lines.event(&event("VmDefined", vm, json!({"vm": &vm[3..], "name": "web1"}))).unwrap();
-    let line = lines.event(&event("VmDesiredChanged", vm, json!({"vm": &vm[3..], "desired": "Running"}))).unwrap();
+    lines.format_event(&event("VmDefined", vm, json!({"vm": &vm[3..], "name": "web1"}))).unwrap();
+    let line =
+        lines.format_event(&event("VmDesiredChanged", vm, json!({"vm": &vm[3..], "desired": "Running"}))).unwrap();
     assert!(line.contains(" vm/web1 ") && line.ends_with("Start of VM web1 requested\n"), "{line}");
     assert!(!line.contains(&vm[3..]), "{line}");
 }
 
 #[test]
 fn a_line_names_the_actor_and_the_host() {
-    let mut names = Names::default();
-    names.learn("host/1".into(), "n1");
-    let mut lines = EventLines::new(Format::Table, names);
+    let mut names = EntityNames::default();
+    names.insert("host/1".into(), "n1");
+    let mut lines = EventFormatter::new(Format::Table, names);
     let data = json!({"host": 1, "fingerprint": "ab".repeat(32)});
-    let line = lines.event(&event("CertificateIssued", "host/1", data)).unwrap();
+    let line = lines.format_event(&event("CertificateIssued", "host/1", data)).unwrap();
     assert!(line.ends_with("Certificate issued for host n1\n") && line.contains("root@n1"), "{line}");
 }
 
 #[test]
 fn json_events_are_one_object_per_line() {
-    let mut lines = EventLines::new(Format::Json, Names::default());
-    let text = lines.event(&event("VmDeleted", "vm/1", json!({}))).unwrap();
+    let mut lines = EventFormatter::new(Format::Json, EntityNames::default());
+    let text = lines.format_event(&event("VmDeleted", "vm/1", json!({}))).unwrap();
     assert_eq!(text.matches('\n').count(), 1);
     let value: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!(value["kind"], "VmDeleted");
@@ -169,17 +170,17 @@ fn json_events_are_one_object_per_line() {
 
 #[test]
 fn a_name_that_was_typed_becomes_the_id_that_the_stream_filters_by() {
-    let mut names = Names::default();
-    names.learn("host/7".into(), "n2");
-    assert_eq!(names.entity("host/n2"), "host/7");
-    assert_eq!(names.entity("host/7"), "host/7");
-    assert_eq!(names.entity("vm/n2"), "vm/n2");
+    let mut names = EntityNames::default();
+    names.insert("host/7".into(), "n2");
+    assert_eq!(names.resolve_name("host/n2"), "host/7");
+    assert_eq!(names.resolve_name("host/7"), "host/7");
+    assert_eq!(names.resolve_name("vm/n2"), "vm/n2");
 }
 
 #[test]
 fn memory_is_shown_without_rounding() {
-    assert_eq!(memory(512), "512 MiB");
-    assert_eq!(memory(1536), "1.5 GiB");
-    assert_eq!(memory(2048), "2 GiB");
-    assert_eq!(memory(2049), "2049 MiB");
+    assert_eq!(format_mib(512), "512 MiB");
+    assert_eq!(format_mib(1536), "1.5 GiB");
+    assert_eq!(format_mib(2048), "2 GiB");
+    assert_eq!(format_mib(2049), "2049 MiB");
 }

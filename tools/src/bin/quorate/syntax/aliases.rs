@@ -106,12 +106,15 @@ const OPTION_ALIASES: &[(&str, &str, &str)] = &[
 ];
 
 /// Their `set` resets the settings that it is not given, which `edit` or `update` would not suggest.
-pub(crate) const REPLACING_NOUNS: [&str; 4] = ["backup schedule", "webhook", "network profile", "network mac-pool"];
+pub(crate) const NOUNS_WITH_REPLACING_SET: [&str; 4] =
+    ["backup schedule", "webhook", "network profile", "network mac-pool"];
 
 pub(crate) fn add(mut command: Command, path: &str) -> Command {
-    let is_replaced = REPLACING_NOUNS.contains(&path);
-    let applies = |row: &&(&str, &str, &str)| row.0 == "*" || row.0 == path;
-    for &(_, name, aliases) in COMMAND_ALIASES.iter().filter(applies).filter(|row| row.1 != "set" || !is_replaced) {
+    let set_replaces_all = NOUNS_WITH_REPLACING_SET.contains(&path);
+    let applies = |&&(command_path, ..): &&(&str, &str, &str)| command_path == "*" || command_path == path;
+    for &(_, name, aliases) in
+        COMMAND_ALIASES.iter().filter(applies).filter(|&&(_, name, _)| name != "set" || !set_replaces_all)
+    {
         let unused_aliases: Vec<&str> =
             aliases.split(' ').filter(|alias| command.find_subcommand(alias).is_none()).collect();
         if let Some(child) = command.get_subcommands_mut().find(|it| it.get_name() == name) {

@@ -146,7 +146,7 @@ fn booleans_durations_sizes_and_rates_have_one_syntax() {
 #[test]
 fn short_help_fits_one_screen() {
     assert_convention(&[], |command, path| {
-        let text = help::short(command, path);
+        let text = help::short_help(command, path);
         let fits = text.lines().count() <= SCREEN_LINES && text.lines().all(|line| line.len() <= SCREEN_COLUMNS);
         let common = COMMON_OPTIONS.iter().filter(|row| row.0 == path).flat_map(|row| row.1.split(' '));
         let mut problems: Vec<String> = common.map(|long| format!("  --{long} ")).collect();

@@ -8,6 +8,9 @@ use clap::{Arg, Command};
 use super::line::CommandLine;
 use super::{shortcuts, visible_subcommands};
 
+const ROOT_EXAMPLE_COUNT: usize = 6;
+const COMMAND_EXAMPLE_COUNT: usize = 2;
+
 pub(super) const SCREEN_LINES: usize = 30;
 pub(super) const SCREEN_COLUMNS: usize = 100;
 
@@ -36,7 +39,7 @@ pub(super) const COMMON_OPTIONS: [(&str, &str); 2] = [
 ];
 
 /// The text to print in place of `error`, if that is a request for help that this module renders.
-pub(crate) fn replacement(root: &Command, error: &clap::Error, raw_args: &[OsString]) -> Option<String> {
+pub(crate) fn custom_help(root: &Command, error: &clap::Error, raw_args: &[OsString]) -> Option<String> {
     let is_short = match error.kind() {
         ErrorKind::DisplayHelp => raw_args.iter().any(|word| word == "-h"),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
@@ -47,16 +50,16 @@ pub(crate) fn replacement(root: &Command, error: &clap::Error, raw_args: &[OsStr
     let line = CommandLine::new(root, &words);
     let path = line.path.join(" ");
     match is_short {
-        true => Some(short(line.command, &path)),
-        false => topics(&path).next().map(|_| long_with_topics(line.command, &path)),
+        true => Some(short_help(line.command, &path)),
+        false => topics(&path).next().map(|_| long_help_with_topics(line.command, &path)),
     }
 }
 
 fn topics(path: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
-    TOPICS.into_iter().filter(move |row| row.0 == path).map(|(_, topic, names)| (topic, names))
+    TOPICS.into_iter().filter(move |&(command_path, ..)| command_path == path).map(|(_, topic, names)| (topic, names))
 }
 
-fn long_with_topics(command: &Command, path: &str) -> String {
+fn long_help_with_topics(command: &Command, path: &str) -> String {
     let mut listing = String::new();
     for (topic, names) in topics(path) {
         let children = names.split(' ').filter_map(|name| command.find_subcommand(name));
@@ -68,20 +71,23 @@ fn long_with_topics(command: &Command, path: &str) -> String {
     command.clone().mut_subcommands(|child| child.hide(true)).help_template(template).render_long_help().to_string()
 }
 
-pub(super) fn short(command: &Command, path: &str) -> String {
+pub(super) fn short_help(command: &Command, path: &str) -> String {
     let name = full_name(path);
     let mut command = command.clone().bin_name(name.clone());
     let usage = command.render_usage().to_string();
     let usage: String = usage.lines().map(|line| wrap("Usage: ", line.trim_start_matches("Usage:"))).collect();
     let head = format!("{}\n{usage}{}", wrap("", &about(&command)), section("Commands", &subcommands(&command, path)));
-    let examples = section("Examples", &examples(&command, if path.is_empty() { 6 } else { 2 }));
+    let examples = section(
+        "Examples",
+        &examples(&command, if path.is_empty() { ROOT_EXAMPLE_COUNT } else { COMMAND_EXAMPLE_COUNT }),
+    );
 
     let is_shown = |it: &&Arg| !it.is_hide_set() && !it.is_global_set() && it.get_id() != "help";
     let mut arguments: Vec<&Arg> = command.get_arguments().filter(is_shown).collect();
     arguments.retain(|it| !it.is_positional() || it.get_help().is_some());
     arguments.sort_by_key(|it| !it.is_positional());
     let total = arguments.len();
-    if let Some((_, common_options)) = COMMON_OPTIONS.into_iter().find(|row| row.0 == path) {
+    if let Some((_, common_options)) = COMMON_OPTIONS.into_iter().find(|&(command_path, _)| command_path == path) {
         arguments.retain(|it| it.get_long().is_none_or(|long| common_options.split(' ').any(|name| name == long)));
     }
     let render = |count: usize, is_brief: bool| {

@@ -56,7 +56,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// The same program and global options, with another command.
-    pub(crate) fn with(&self, path: &[&str], rest: &[OsString]) -> Vec<OsString> {
+    pub(crate) fn rebuild(&self, path: &[&str], rest: &[OsString]) -> Vec<OsString> {
         self.prefix.iter().cloned().chain(path.iter().map(OsString::from)).chain(rest.iter().cloned()).collect()
     }
 

@@ -36,8 +36,8 @@ pub(crate) fn parse(root: &mut clap::Command, raw_args: &[OsString]) -> Result<(
 
 /// Like [`parse`], without the time to build the whole tree. `None` for a line that needs it: one with an error, a
 /// request for help or a shortcut.
-pub(crate) fn parse_plain(raw_args: &[OsString]) -> Option<(Cli, ArgMatches)> {
-    let root = tree::partial(raw_args);
+pub(crate) fn parse_without_shortcuts(raw_args: &[OsString]) -> Option<(Cli, ArgMatches)> {
+    let root = tree::partial_command(raw_args);
     let is_plain = shortcuts::expand(&root, raw_args) == raw_args
         && shortcuts::list_without_name(&line::CommandLine::new(&root, raw_args)).is_none();
     let matches = is_plain.then(|| root.try_get_matches_from(raw_args))?.ok()?;

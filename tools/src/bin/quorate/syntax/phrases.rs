@@ -4,6 +4,8 @@ use std::ffi::OsString;
 
 use super::line::{CommandLine, is_value};
 
+const MIN_TYPO_VERB_LENGTH: usize = 4;
+
 /// What is typed, and what it stands for. A word in capitals takes an argument, and `|` separates alternatives. Further
 /// arguments are appended. The first match wins.
 const PHRASES: &[(&str, &str)] = &[
@@ -110,9 +112,12 @@ pub(crate) fn rewrite(line: &CommandLine) -> Option<Vec<OsString>> {
 }
 
 /// The meaning of the most general phrase that continues `command` with `word`, for a line that lacks its arguments.
-pub(crate) fn meaning(command: &str, word: &str) -> Option<&'static str> {
+pub(crate) fn find_replacement(command: &str, word: &str) -> Option<&'static str> {
     let is_next = |rest: &str| rest.split_whitespace().next().is_some_and(|it| it.split('|').any(|it| it == word));
-    PHRASES.iter().rfind(|row| row.0.strip_prefix(command).is_some_and(is_next)).map(|row| row.1)
+    PHRASES
+        .iter()
+        .rfind(|&&(phrase, _)| phrase.strip_prefix(command).is_some_and(is_next))
+        .map(|&(_, replacement)| replacement)
 }
 
 /// `typed` and `meant` have the syntax of [`PHRASES`].
@@ -149,18 +154,18 @@ fn lacks_verb(line: &CommandLine) -> bool {
         verbs.push(child.get_name());
         verbs.extend(child.get_all_aliases());
     }
-    let is_verb = |word: &OsString| verbs.iter().any(|verb| resembles(&word.to_string_lossy().to_lowercase(), verb));
+    let is_verb = |word: &OsString| verbs.iter().any(|verb| is_typo_of(&word.to_string_lossy().to_lowercase(), verb));
     let is_noun = line.path.len() == 1 && line.command.is_subcommand_required_set();
     is_noun && is_value(first) && first != "help" && !following.iter().any(is_verb)
 }
 
 /// Equal, or for a longer verb, one typing error apart.
-fn resembles(word: &str, verb: &str) -> bool {
+fn is_typo_of(word: &str, verb: &str) -> bool {
     let prefix_length =
         word.bytes().zip(verb.bytes()).take_while(|(word_rest, verb_rest)| word_rest == verb_rest).count();
     match (&word.as_bytes()[prefix_length..], &verb.as_bytes()[prefix_length..]) {
         ([], []) => true,
-        _ if verb.len() < 4 || word.ends_with(char::is_numeric) => false,
+        _ if verb.len() < MIN_TYPO_VERB_LENGTH || word.ends_with(char::is_numeric) => false,
         ([a, b, word_rest @ ..], [c, d, verb_rest @ ..]) if a == d && b == c && word_rest == verb_rest => true,
         (word_rest, verb_rest) => {
             word_rest.get(1..) == verb_rest.get(1..)

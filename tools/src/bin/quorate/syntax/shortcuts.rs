@@ -51,9 +51,9 @@ pub(crate) fn expand(root: &Command, raw_args: &[OsString]) -> Vec<OsString> {
         rewrite_noun_and_verb,
         phrases::rewrite,
         phrases::rewrite,
-        rename,
-        flags,
-        devices,
+        rewrite_rename,
+        rewrite_flags,
+        rewrite_devices,
         rewrite_none_values,
         rewrite_named_positionals,
     ];
@@ -68,7 +68,7 @@ pub(crate) fn list_without_name(line: &CommandLine) -> Option<Vec<OsString>> {
     let [noun, "show"] = line.path[..] else { return None };
     line.root.find_subcommand(noun)?.find_subcommand("list")?;
     let is_bare = line.arguments().iter().all(|it| it.definition.is_some_and(clap::Arg::is_global_set));
-    (is_bare && ["get", "status", "info"].contains(&line.typed_name)).then(|| line.with(&[noun, "list"], line.rest))
+    (is_bare && ["get", "status", "info"].contains(&line.typed_name)).then(|| line.rebuild(&[noun, "list"], line.rest))
 }
 
 /// `describe vm` of kubectl, `vm.info` of govc and `net-list` of virsh.
@@ -82,11 +82,11 @@ fn rewrite_noun_and_verb(line: &CommandLine) -> Option<Vec<OsString>> {
         None => return None,
     };
     let command = line.root.find_subcommand(noun)?;
-    (command.find_subcommand(verb).is_some() || noun == "events").then(|| line.with(&[noun, verb], rest))
+    (command.find_subcommand(verb).is_some() || noun == "events").then(|| line.rebuild(&[noun, verb], rest))
 }
 
 /// `NOUN rename OLD NEW`.
-fn rename(line: &CommandLine) -> Option<Vec<OsString>> {
+fn rewrite_rename(line: &CommandLine) -> Option<Vec<OsString>> {
     find_option(line.command.find_subcommand("set")?, "--rename")?;
     let noun = line.path.join(" ");
     ["OLD NEW", "OLD --to|--name|--new-name NEW"].into_iter().find_map(|arguments| {
@@ -94,13 +94,14 @@ fn rename(line: &CommandLine) -> Option<Vec<OsString>> {
     })
 }
 
-fn flags(line: &CommandLine) -> Option<Vec<OsString>> {
+fn rewrite_flags(line: &CommandLine) -> Option<Vec<OsString>> {
     // `report` has a parser of its own.
     let path = Some(line.path.join(" ")).filter(|path| path != "report")?;
     let mut rest: Vec<OsString> = Vec::new();
     for argument in line.arguments() {
-        let mut rows = FLAG_REWRITES.into_iter().filter(|row| row.0 == "*" || row.0 == path);
-        let row = rows.find(|row| row.1.split(' ').any(|flag| argument.words[0] == flag));
+        let mut rows =
+            FLAG_REWRITES.into_iter().filter(|&(command_path, ..)| command_path == "*" || command_path == path);
+        let row = rows.find(|&(_, flags, _)| flags.split(' ').any(|flag| argument.words[0] == flag));
         let value = argument.value.as_ref().and_then(|value| value.to_str());
         match (argument.definition, row, value) {
             (None, Some((_, _, replacement)), _) => {
@@ -113,11 +114,11 @@ fn flags(line: &CommandLine) -> Option<Vec<OsString>> {
             _ => rest.extend_from_slice(argument.words),
         }
     }
-    (rest != line.rest).then(|| line.with(&line.path, &rest))
+    (rest != line.rest).then(|| line.rebuild(&line.path, &rest))
 }
 
 /// `--disk 20G` and `--network lan`. `vm set` rejects `--size`, and its `--nic` would replace all NICs.
-fn devices(line: &CommandLine) -> Option<Vec<OsString>> {
+fn rewrite_devices(line: &CommandLine) -> Option<Vec<OsString>> {
     let ["vm", verb @ ("create" | "set")] = line.path[..] else { return None };
     let (mut rest, mut nic_count) = (Vec::<OsString>::new(), 0);
     for argument in line.arguments() {
@@ -135,7 +136,7 @@ fn devices(line: &CommandLine) -> Option<Vec<OsString>> {
             _ => rest.extend_from_slice(argument.words),
         }
     }
-    (rest != line.rest).then(|| line.with(&line.path, &rest))
+    (rest != line.rest).then(|| line.rebuild(&line.path, &rest))
 }
 
 fn rewrite_none_values(line: &CommandLine) -> Option<Vec<OsString>> {
@@ -147,7 +148,7 @@ fn rewrite_none_values(line: &CommandLine) -> Option<Vec<OsString>> {
             _ => rest.extend_from_slice(argument.words),
         }
     }
-    (rest != line.rest).then(|| line.with(&line.path, &rest))
+    (rest != line.rest).then(|| line.rebuild(&line.path, &rest))
 }
 
 /// A positional argument that is written as an option: `disk resize data1 --size 2GiB`.
@@ -155,9 +156,9 @@ fn rewrite_named_positionals(line: &CommandLine) -> Option<Vec<OsString>> {
     let positional_ids: Vec<&str> = line.command.get_positionals().map(|it| it.get_id().as_str()).collect();
     let position = |argument: &Argument| {
         let name = argument.option.filter(|_| argument.definition.is_none())?.strip_prefix("--")?;
-        positional_ids
-            .iter()
-            .position(|id| *id == name || POSITIONAL_SYNONYMS.iter().any(|it| it.0 == name && it.1 == *id))
+        positional_ids.iter().position(|id| {
+            *id == name || POSITIONAL_SYNONYMS.iter().any(|&(synonym, positional)| synonym == name && positional == *id)
+        })
     };
     let (mut named_values, mut values, mut options) = (Vec::new(), Vec::<OsString>::new(), Vec::<OsString>::new());
     for argument in line.arguments() {
@@ -178,5 +179,5 @@ fn rewrite_named_positionals(line: &CommandLine) -> Option<Vec<OsString>> {
     for (index, value) in named_values {
         values.insert(index, value);
     }
-    Some(line.with(&line.path, &[values, options].concat()))
+    Some(line.rebuild(&line.path, &[values, options].concat()))
 }

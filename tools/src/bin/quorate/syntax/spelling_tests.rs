@@ -6,7 +6,7 @@ use clap::Command;
 use clap::error::ErrorKind;
 
 use super::completion::{Candidates, candidates};
-use super::{command, parse, parse_plain, shortcuts};
+use super::{command, parse, parse_without_shortcuts, shortcuts};
 
 fn words(line: &str) -> Vec<OsString> {
     ["quorate"].into_iter().chain(line.split_whitespace()).map(OsString::from).collect()
@@ -14,7 +14,7 @@ fn words(line: &str) -> Vec<OsString> {
 
 fn meaning(root: &mut Command, line: &str) -> String {
     let meaning = format!("{:?}", parse(root, &words(line)).unwrap_or_else(|error| panic!("{line}: {error}")).0);
-    if let Some((cli, _)) = parse_plain(&words(line)) {
+    if let Some((cli, _)) = parse_without_shortcuts(&words(line)) {
         assert_eq!(format!("{cli:?}"), meaning, "{line}");
     }
     meaning
@@ -23,10 +23,10 @@ fn meaning(root: &mut Command, line: &str) -> String {
 #[test]
 fn only_a_plain_line_is_parsed_without_the_whole_tree() {
     for line in ["-o json status", "vms ls", "vm stop a --force --wait --timeout 5", "vm set a --ha on"] {
-        assert!(parse_plain(&words(line)).is_some(), "{line}");
+        assert!(parse_without_shortcuts(&words(line)).is_some(), "{line}");
     }
     for line in ["vm set a --initrd none", "vm get", "vm list --wrong", "vm -h", "--version"] {
-        assert!(parse_plain(&words(line)).is_none(), "{line}");
+        assert!(parse_without_shortcuts(&words(line)).is_none(), "{line}");
     }
 }
 
@@ -95,7 +95,7 @@ fn a_guess_works_or_its_error_names_the_command() {
     let (mut root, mut failures) = (command(), Vec::new());
     for row in include_str!("guesses.txt").lines().filter(|row| !row.is_empty() && !row.starts_with('#')) {
         let (guess, expected) = row.split_once(" => ").or_else(|| row.split_once(" !! ")).unwrap();
-        match parse_plain(&words(guess)).map_or_else(|| parse(&mut root, &words(guess)), Ok) {
+        match parse_without_shortcuts(&words(guess)).map_or_else(|| parse(&mut root, &words(guess)), Ok) {
             Ok((cli, _)) if row.contains(" => ") && format!("{cli:?}") == meaning(&mut root, expected) => {}
             Ok((cli, _)) => failures.push(format!("{row}\n{:?}", cli.command)),
             Err(error) if row.contains(" !! ") && error.use_stderr() && error.to_string().contains(expected) => {}

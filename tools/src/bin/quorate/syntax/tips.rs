@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::aliases::REPLACING_NOUNS;
+use super::aliases::NOUNS_WITH_REPLACING_SET;
 use super::line::{CommandLine, find_option};
 use super::{phrases, visible_subcommands};
 
@@ -84,7 +84,7 @@ fn tip(command: &str, unknown_word: &str) -> Option<String> {
         ("" | "vm", "rollback" | "revert" | "snapshot-revert") => "use 'quorate snapshot restore VM SNAPSHOT'",
         ("host", "create") => "use 'quorate host add USER@HOST', or run 'quorate join TOKEN' on the new host",
         ("directory", "create" | "add" | "set") => "use 'quorate directory set-ldap' or 'quorate directory set-oidc'",
-        (_, "change" | "edit" | "modify" | "update") if REPLACING_NOUNS.contains(&command) => {
+        (_, "change" | "edit" | "modify" | "update") if NOUNS_WITH_REPLACING_SET.contains(&command) => {
             return Some(format!("use 'quorate {command} set', which replaces all settings; repeat those to keep"));
         }
         ("disk upload" | "disk download" | "vm export" | "import" | "backup extract", "--wait" | "--no-wait") => {
@@ -146,7 +146,10 @@ fn tip(command: &str, unknown_word: &str) -> Option<String> {
         ("", "group" | "groups") => "a group exists once it has a member: 'quorate user set USER --group GROUP'",
         ("project", "use" | "switch") => "add '--project NAME' to each command, or set QUORATE_PROJECT",
         ("project", "quota") => "use 'quorate project set NAME --vcpus N --memory SIZE --storage SIZE'",
-        _ => return phrases::meaning(command, unknown_word).map(|replacement| format!("use 'quorate {replacement}'")),
+        _ => {
+            return phrases::find_replacement(command, unknown_word)
+                .map(|replacement| format!("use 'quorate {replacement}'"));
+        }
     };
     Some(tip.to_owned())
 }

@@ -14,7 +14,7 @@ pub(crate) fn command() -> Command {
 }
 
 /// A tree that is complete only for the commands whose names or aliases are among `words`.
-pub(crate) fn partial(words: &[OsString]) -> Command {
+pub(crate) fn partial_command(words: &[OsString]) -> Command {
     with_conventions(Cli::command(), "", &|name| words.iter().any(|word| word == name))
 }
 
@@ -23,7 +23,8 @@ pub(crate) fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Co
 }
 
 fn with_conventions(command: Command, path: &str, is_needed: &dyn Fn(&str) -> bool) -> Command {
-    let command = waiting::add_options(command.mut_args(with_boolean_syntax), path).mut_args(waiting::with_seconds);
+    let command =
+        waiting::add_options(command.mut_args(with_boolean_syntax), path).mut_args(waiting::accept_bare_seconds);
     aliases::add(command, path).mut_subcommands(|child| {
         if !is_needed(child.get_name()) && !child.get_all_aliases().any(is_needed) {
             return child;

@@ -85,7 +85,10 @@ const NO_WAIT_ARG_ID: &str = "no_wait";
 const TIMEOUT_ARG_ID: &str = "wait_timeout";
 
 pub(crate) fn add_options(command: Command, path: &str) -> Command {
-    let Some(&(_, kind, default_timeout)) = WAITING_COMMANDS.iter().find(|row| row.0 == path) else { return command };
+    let Some(&(_, kind, default_timeout)) = WAITING_COMMANDS.iter().find(|&&(command_path, ..)| command_path == path)
+    else {
+        return command;
+    };
     let has_own_timeout = find_option(&command, "--timeout").is_some();
     let timeout_id = if has_own_timeout { "timeout" } else { TIMEOUT_ARG_ID };
     let timeout = Arg::new(TIMEOUT_ARG_ID)
@@ -109,7 +112,7 @@ pub(crate) fn add_options(command: Command, path: &str) -> Command {
 }
 
 /// A timeout without a unit is in seconds, as in `qm`, `virsh` and `timeout`. Other durations have no customary unit.
-pub(crate) fn with_seconds(option: Arg) -> Arg {
+pub(crate) fn accept_bare_seconds(option: Arg) -> Arg {
     if !matches!(option.get_long(), Some("timeout" | "boot-timeout")) {
         return option;
     }
@@ -128,9 +131,9 @@ pub(crate) struct WaitOptions {
 }
 
 impl WaitOptions {
-    pub(crate) fn of(matches: &ArgMatches) -> WaitOptions {
+    pub(crate) fn from_matches(matches: &ArgMatches) -> WaitOptions {
         match matches.subcommand() {
-            Some((_, child)) => WaitOptions::of(child),
+            Some((_, child)) => WaitOptions::from_matches(child),
             None => WaitOptions {
                 no_wait: matches!(matches.try_get_one::<bool>(NO_WAIT_ARG_ID), Ok(Some(true))),
                 timeout: matches.try_get_one::<Duration>(TIMEOUT_ARG_ID).ok().flatten().copied(),
@@ -150,7 +153,7 @@ mod tests {
     fn options(line: &str) -> (bool, Option<u64>) {
         let words: Vec<OsString> = format!("quorate {line}").split(' ').map(OsString::from).collect();
         let (_, matches) = syntax::parse(&mut syntax::command(), &words).unwrap();
-        let WaitOptions { no_wait, timeout } = WaitOptions::of(&matches);
+        let WaitOptions { no_wait, timeout } = WaitOptions::from_matches(&matches);
         (no_wait, timeout.map(|timeout| timeout.as_secs()))
     }
 

@@ -9,7 +9,7 @@ impl Engine {
     /// Processes the control queue. Returns false while it must wait; no new request is accepted then, so that the wait
     /// ends.
     pub(super) fn serve_task_management(&mut self) -> Result<bool, QueueError> {
-        let is_busy = self.free.len() < self.slots.len();
+        let is_busy = self.free_slots.len() < self.slots.len();
         if is_busy && let Some(queue) = self.control.as_mut() {
             self.is_task_management_waiting = queue.enable_doorbell()?;
             return Ok(!self.is_task_management_waiting);
@@ -21,7 +21,7 @@ impl Engine {
             let Some(queue) = self.control.as_mut() else {
                 return Ok(true);
             };
-            let written = control::answer(&chain, queue.memory())
+            let written = control::handle_request(&chain, queue.memory())
                 .map_err(|source| QueueError::Chain { index: queue.index(), source })?;
             queue.complete(chain.head, written)?;
             has_completed = true;
@@ -43,7 +43,7 @@ impl Engine {
                 let Some(chain) = queue.ring.pop_or_wait()? else { break };
                 let index = queue.ring.index();
                 let response = request::reset_response(chain).map_err(|source| QueueError::Chain { index, source })?;
-                self.response(queue_number, &response)?;
+                self.send_response(queue_number, &response)?;
             }
         }
         Ok(())

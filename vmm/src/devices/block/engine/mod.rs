@@ -26,16 +26,16 @@ use std::time::Duration;
 use vmm_control::{DiskFault, OnError};
 
 pub use self::drain::Drain;
-use self::drain::{DRAIN_FLUSH, Expiry};
-use self::passthrough::Forwarder;
+use self::drain::{DRAIN_FLUSH, LeaseExpiry};
+use self::passthrough::ScsiForwarder;
 use self::queues::RequestQueues;
 pub use self::saved::QueueSnapshot;
 pub(super) use self::saved::QueueState;
-use super::backend::{Backend, Completion, Io, Token};
+use super::backend::{Backend, Completion, Io, RequestId};
 use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE, ScsiIdentity};
 use super::limit::Limiter;
 use super::metrics::BlockMetrics;
-use super::pending::{Charge, Pending, Prepared, RequestProgress};
+use super::pending::{PendingRequest, Prepared, RateLimitCharge, RequestProgress};
 use super::profile::DiskProfile;
 use super::request::{Operation, Request, Status};
 use super::sata::Controller;
@@ -61,15 +61,15 @@ pub(super) struct Virtqueues {
 struct OpenBackend {
     backend: Box<dyn Backend>,
     /// Alignment of O_DIRECT, if it is in use.
-    direct: Option<usize>,
+    direct_alignment: Option<usize>,
 }
 
 /// The device side of a disk.
 pub struct Engine {
     name: String,
-    disk: Geometry,
+    geometry: Geometry,
     scsi_identity: ScsiIdentity,
-    forwarder: Forwarder,
+    forwarder: ScsiForwarder,
     on_error: OnError,
     limiter: Option<Limiter>,
     gate: Arc<DiskGate>,
@@ -86,26 +86,26 @@ pub struct Engine {
     sata: Option<Arc<Controller>>,
     /// The driver does not flush, so each write must be durable at completion.
     write_through: bool,
-    slots: Vec<Option<Box<Pending>>>,
-    free: Vec<usize>,
-    parked: VecDeque<usize>,
-    held: VecDeque<usize>,
+    slots: Vec<Option<Box<PendingRequest>>>,
+    free_slots: Vec<usize>,
+    parked_slots: VecDeque<usize>,
+    failed_slots: VecDeque<usize>,
     /// The fault that must pause the guest, until the thread collects it.
     fault: Option<DiskFault>,
     in_flight: usize,
     /// The requests in flight that a reset has canceled.
-    orphans: usize,
+    orphan_count: usize,
     /// A virtio-scsi task management request waits for the requests in progress.
     is_task_management_waiting: bool,
     bounce_bytes: u64,
     /// The data buffers of all requests that have a slot.
     pending_buffers: usize,
     /// A write has left data in the page cache, or metadata in the backend, since the last drain.
-    dirty: bool,
+    has_unflushed_writes: bool,
     /// A write began after the last flush of a drain did, which happens if the guest resumes before that flush ends.
     written_since_flush: bool,
     draining: Option<Drain>,
-    expiry: Expiry,
+    lease_expiry: LeaseExpiry,
     /// The time of the last call to `serve` or `reap`.
     now: Duration,
     /// The guest has sent a request that needs version 3 of the [saved state](super::state). A device reset does not
@@ -125,13 +125,13 @@ pub enum ServeOutcome {
 }
 
 impl Engine {
-    pub fn new(config: &BlockConfig, disk: Geometry, gate: Arc<DiskGate>, metrics: Arc<BlockMetrics>) -> Self {
+    pub fn new(config: &BlockConfig, geometry: Geometry, gate: Arc<DiskGate>, metrics: Arc<BlockMetrics>) -> Self {
         let size = usize::from(QUEUE_SIZE);
         Self {
             name: config.name.clone(),
-            disk,
+            geometry,
             scsi_identity: ScsiIdentity::default(),
-            forwarder: Forwarder::default(),
+            forwarder: ScsiForwarder::default(),
             on_error: config.on_error,
             limiter: config.rate_limit.as_ref().and_then(Limiter::new),
             gate,
@@ -145,19 +145,19 @@ impl Engine {
             sata: None,
             write_through: false,
             slots: (0..size).map(|_| None).collect(),
-            free: (0..size).rev().collect(),
-            parked: VecDeque::new(),
-            held: VecDeque::new(),
+            free_slots: (0..size).rev().collect(),
+            parked_slots: VecDeque::new(),
+            failed_slots: VecDeque::new(),
             fault: None,
             in_flight: 0,
-            orphans: 0,
+            orphan_count: 0,
             is_task_management_waiting: false,
             bounce_bytes: 0,
             pending_buffers: 0,
-            dirty: false,
+            has_unflushed_writes: false,
             written_since_flush: false,
             draining: None,
-            expiry: Expiry::None,
+            lease_expiry: LeaseExpiry::None,
             now: Duration::ZERO,
             has_large_requests: Arc::default(),
         }
@@ -173,10 +173,10 @@ impl Engine {
     }
 
     /// Sends all further I/O to `backend`.
-    pub fn open(&mut self, backend: Box<dyn Backend>, direct: Option<usize>) {
+    pub fn open(&mut self, backend: Box<dyn Backend>, direct_alignment: Option<usize>) {
         self.draining = None;
-        self.expiry = Expiry::None;
-        self.open = Some(OpenBackend { backend, direct });
+        self.lease_expiry = LeaseExpiry::None;
+        self.open = Some(OpenBackend { backend, direct_alignment });
         // Waiting requests were prepared for the old file's alignment.
         for slot in self.waiting_slots() {
             self.drop_bounce(slot);
@@ -184,7 +184,7 @@ impl Engine {
     }
 
     /// Closes the file, unless the kernel has requests or the disk is frozen.
-    pub fn close(&mut self) -> bool {
+    pub fn try_close(&mut self) -> bool {
         if self.in_flight == 0 && !self.is_frozen() {
             self.open = None;
         }
@@ -210,11 +210,11 @@ impl Engine {
     pub fn reset(&mut self) {
         self.stop_serving();
         for pending in self.slots.iter_mut().flatten() {
-            self.orphans += usize::from(!pending.orphan);
-            pending.orphan = true;
+            self.orphan_count += usize::from(!pending.is_orphan);
+            pending.is_orphan = true;
         }
         self.cancel();
-        self.publish();
+        self.publish_gauges();
     }
 
     /// Stops serving after a protocol violation. Requests in flight continue, but get no response.
@@ -228,10 +228,10 @@ impl Engine {
         for slot in self.waiting_slots() {
             self.release(slot);
         }
-        self.parked.clear();
+        self.parked_slots.clear();
         self.forwarder.conflicts.clear();
-        self.held.clear();
-        self.publish();
+        self.failed_slots.clear();
+        self.publish_gauges();
     }
 
     pub fn in_flight(&self) -> usize {
@@ -241,14 +241,14 @@ impl Engine {
     /// Whether the guest must be paused: see [`DiskFaults::set_reset_waiting`](super::DiskFaults::set_reset_waiting).
     pub(super) fn is_reset_waiting(&self) -> bool {
         // The guest cannot observe the requests of an unplugged SATA disk, because they use bounce buffers.
-        (self.orphans > 0 && self.sata.as_ref().is_none_or(|controller| controller.is_attached()))
+        (self.orphan_count > 0 && self.sata.as_ref().is_none_or(|controller| controller.is_attached()))
             || (self.is_task_management_waiting && self.in_flight > 0)
     }
 
     /// The slots of the requests that are not in flight.
     fn waiting_slots(&self) -> Vec<usize> {
         let conflicts = self.forwarder.conflicts.iter().map(|conflict| &conflict.slot);
-        self.parked.iter().chain(&self.held).chain(conflicts).copied().collect()
+        self.parked_slots.iter().chain(&self.failed_slots).chain(conflicts).copied().collect()
     }
 
     /// Submits parked requests and those in the rings, as far as the gate, the rate limit and memory allow. `now` is
@@ -256,30 +256,30 @@ impl Engine {
     pub fn serve(&mut self, now: Duration) -> Result<ServeOutcome, QueueError> {
         self.now = now;
         self.cancel_for_sata();
-        let has_work = self.queues.count() > 0 || self.sata.is_some() || !self.parked.is_empty();
+        let has_work = self.queues.count() > 0 || self.sata.is_some() || !self.parked_slots.is_empty();
         // After a storage error, submit nothing until a retry is requested.
-        if !has_work || !self.held.is_empty() {
+        if !has_work || !self.failed_slots.is_empty() {
             return Ok(ServeOutcome::Idle);
         }
         let gate = Arc::clone(&self.gate);
         // Held for the whole batch, so that closing the gate waits until the batch is submitted.
-        let Some(_pass) = gate.try_enter().filter(|_| self.open.is_some()) else {
+        let Some(_guard) = gate.try_enter().filter(|_| self.open.is_some()) else {
             return Ok(ServeOutcome::Stalled);
         };
         // The gate is open again, so any drain is over.
         self.draining = None;
         self.retry_conflicts();
         let mut outcome = Ok(None);
-        while let Some(slot) = self.parked.pop_front() {
+        while let Some(slot) = self.parked_slots.pop_front() {
             outcome = Ok(self.start(slot, now));
             if let Ok(Some(_)) = outcome {
-                self.parked.push_front(slot);
+                self.parked_slots.push_front(slot);
                 break;
             }
         }
-        if let Some(controller) = self.sata.clone().filter(|_| self.parked.is_empty()) {
+        if let Some(controller) = self.sata.clone().filter(|_| self.parked_slots.is_empty()) {
             outcome = Ok(self.take_from_sata(&controller, now));
-        } else if self.parked.is_empty() {
+        } else if self.parked_slots.is_empty() {
             outcome = match self.send_event().and_then(|()| self.serve_task_management()) {
                 Ok(true) => self.take_from_rings(now),
                 Ok(false) => Ok(None),
@@ -290,7 +290,7 @@ impl Engine {
         }
         self.send_forwarded();
         self.submit_queued();
-        self.publish();
+        self.publish_gauges();
         let notified = self.queues.notify();
         let outcome = outcome.and_then(|wait_reason| notified.map(|()| wait_reason));
         outcome.map(|wait_reason| {
@@ -302,16 +302,16 @@ impl Engine {
 
     /// Assigns a slot to a request, and starts or parks it.
     fn accept(&mut self, queue: u16, request: Request, memory: GuestMemory, now: Duration) -> Option<ServeOutcome> {
-        let slot = self.free.pop()?;
+        let slot = self.free_slots.pop()?;
         if request.data.len() > VERSION_2_TRANSFER_BYTES {
             self.has_large_requests.store(true, Ordering::SeqCst);
         }
         self.pending_buffers += request.data.count();
-        let pending = Pending::new(queue, request, memory, self.write_through);
-        self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
+        let pending = PendingRequest::new(queue, request, memory, self.write_through);
+        self.slots[slot] = Some(Box::new(PendingRequest { received_at: Some(now), ..pending }));
         let wait_reason = self.start(slot, now);
         if wait_reason.is_some() {
-            self.parked.push_back(slot);
+            self.parked_slots.push_back(slot);
         }
         wait_reason
     }
@@ -320,28 +320,28 @@ impl Engine {
     fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<ServeOutcome> {
         let limiter = self.limiter.as_mut()?;
         let pending = self.slots[slot].as_mut()?;
-        let bytes = match (pending.charge, pending.request.operation) {
+        let bytes = match (pending.rate_limit_charge, pending.request.operation) {
             // A flush is free: the guest does not choose its size, and the writes that it waits for were charged.
-            (Charge::Charged, _) | (_, Operation::Flush) => return None,
+            (RateLimitCharge::Charged, _) | (_, Operation::Flush) => return None,
             (_, Operation::Discard { .. }) => 0,
             (_, Operation::Read { .. } | Operation::Write { .. } | Operation::Zero { .. }) => {
                 let part = pending.next_part();
                 part.end - part.start
             }
         };
-        match (limiter.pay(now, bytes), pending.charge) {
+        match (limiter.try_consume(now, bytes), pending.rate_limit_charge) {
             (Ok(()), charge) => {
-                if let Charge::ThrottledSince(since) = charge {
+                if let RateLimitCharge::ThrottledSince(since) = charge {
                     let throttled_us = now.saturating_sub(since).as_micros();
                     self.metrics.throttled_us.add(u64::try_from(throttled_us).unwrap_or(u64::MAX));
                 }
-                pending.charge = Charge::Charged;
+                pending.rate_limit_charge = RateLimitCharge::Charged;
                 None
             }
             (Err(wait), charge) => {
-                if charge == Charge::Uncharged {
+                if charge == RateLimitCharge::Uncharged {
                     self.metrics.throttled.add(1);
-                    pending.charge = Charge::ThrottledSince(now);
+                    pending.rate_limit_charge = RateLimitCharge::ThrottledSince(now);
                 }
                 Some(ServeOutcome::Throttled(wait))
             }
@@ -361,10 +361,10 @@ impl Engine {
         let bounce_budget = MAX_BOUNCE_BYTES.saturating_sub(self.bounce_bytes);
         // A function level reset ends after 100 ms even if storage stalls (PCI Express Base 6.6.2), and the guest then
         // reuses its buffers. So the kernel never gets those of a SATA disk.
-        match pending.prepare(open.direct, self.sata.is_some(), bounce_budget) {
-            Prepared::Ready { bounced } => {
-                self.bounce_bytes += bounced;
-                if bounced > 0 {
+        match pending.prepare(open.direct_alignment, self.sata.is_some(), bounce_budget) {
+            Prepared::Ready { bounced_bytes } => {
+                self.bounce_bytes += bounced_bytes;
+                if bounced_bytes > 0 {
                     self.metrics.bounced.add(1);
                 }
             }
@@ -379,18 +379,19 @@ impl Engine {
         let pending = self.slots[slot].as_mut()?;
         let is_write = !matches!(pending.request.operation, Operation::Read { .. } | Operation::Flush);
         // SAFETY: the slot keeps list, bounce buffer and guest memory until its completion was reaped, and the
-        // engine's owner does not drop it before (see `Engine::abandon`).
-        match unsafe { open.backend.start(slot as Token, pending.io()) } {
+        // engine's owner does not drop it before (see `Engine::drop_or_leak`).
+        match unsafe { open.backend.start(slot as RequestId, pending.io()) } {
             Ok(()) => {
                 pending.in_flight = true;
                 self.in_flight += 1;
-                self.dirty |= is_write && (open.direct.is_none() || open.backend.caches_metadata());
+                self.has_unflushed_writes |=
+                    is_write && (open.direct_alignment.is_none() || open.backend.caches_metadata());
                 self.written_since_flush |= is_write;
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(ServeOutcome::Stalled),
             Err(error) => {
                 tracing::warn!(%error, "cannot queue a disk request for the kernel");
-                let result = self.failed(slot, libc::EIO);
+                let result = self.handle_failure(slot, libc::EIO);
                 self.log_lost_response(result);
             }
         }
@@ -429,7 +430,7 @@ impl Engine {
         let notified = self.queues.notify();
         first_error = first_error.and(notified);
         self.advance_drain();
-        self.publish();
+        self.publish_gauges();
         first_error
     }
 
@@ -441,9 +442,9 @@ impl Engine {
                 drain.flush_failed = completion.result < 0;
             }
             if completion.result < 0 {
-                self.freeze_if_unsettled();
+                self.freeze_if_unflushed();
             } else {
-                self.dirty &= self.written_since_flush;
+                self.has_unflushed_writes &= self.written_since_flush;
             }
             return Ok(());
         }
@@ -458,12 +459,12 @@ impl Engine {
         // Mark the pages first, regardless of the result: a failed, canceled or orphaned read may have written some
         // data, and migration copies only marked pages.
         let is_mapped = pending.mark_written();
-        if pending.orphan {
+        if pending.is_orphan {
             self.release(slot);
             return Ok(());
         }
         match pending.advance(completion.result) {
-            RequestProgress::Failed(errno) => self.failed(slot, errno),
+            RequestProgress::Failed(errno) => self.handle_failure(slot, errno),
             RequestProgress::End(Status::Ok) if !is_mapped => self.finish(slot, Status::IoError),
             RequestProgress::Park => {
                 self.park(slot);
@@ -474,7 +475,7 @@ impl Engine {
             }
             RequestProgress::Resubmit => {
                 if pending.is_part_complete() {
-                    if !pending.deliver(self.sata.as_deref()) {
+                    if !pending.copy_bounce_to_guest(self.sata.as_deref()) {
                         return self.finish(slot, Status::IoError);
                     }
                     self.drop_bounce(slot);
@@ -496,9 +497,9 @@ impl Engine {
     /// later ones, and may be waiting for that memory.
     fn park(&mut self, slot: usize) {
         if self.slots[slot].as_ref().is_some_and(|pending| pending.buffers.bounce.is_some()) {
-            self.parked.push_front(slot);
+            self.parked_slots.push_front(slot);
         } else {
-            self.parked.push_back(slot);
+            self.parked_slots.push_back(slot);
         }
     }
 
@@ -508,17 +509,17 @@ impl Engine {
         }
     }
 
-    fn release(&mut self, slot: usize) -> Option<Box<Pending>> {
+    fn release(&mut self, slot: usize) -> Option<Box<PendingRequest>> {
         self.drop_bounce(slot);
         let pending = self.slots[slot].take()?;
-        self.orphans -= usize::from(pending.orphan);
+        self.orphan_count -= usize::from(pending.is_orphan);
         self.pending_buffers -= pending.request.data.count();
-        self.free.push(slot);
+        self.free_slots.push(slot);
         Some(pending)
     }
 
     /// Called when the thread exits. Memory that the kernel may still write must stay mapped until the process exits.
-    pub fn abandon(self) {
+    pub fn drop_or_leak(self) {
         if self.in_flight > 0 {
             std::mem::forget(self);
         }

@@ -32,7 +32,7 @@ pub(super) struct ConflictedRequest {
 type QueuedCommand = (u16, ForwardedCommand);
 
 #[derive(Default)]
-pub(super) struct Forwarder {
+pub(super) struct ScsiForwarder {
     /// Non-blocking. A `File`, because the disk thread may call only `read` and `write`.
     socket: Option<File>,
     waiting: VecDeque<QueuedCommand>,
@@ -43,7 +43,7 @@ pub(super) struct Forwarder {
     pub(super) conflicts: Vec<ConflictedRequest>,
 }
 
-impl Forwarder {
+impl ScsiForwarder {
     pub(super) fn is_idle(&self) -> bool {
         self.sent.is_none() && self.waiting.is_empty() && self.conflicts.is_empty()
     }
@@ -79,12 +79,12 @@ impl Engine {
     fn disconnect(&mut self) -> Result<(), QueueError> {
         (self.forwarder.socket, self.forwarder.is_busy) = (None, false);
         let Some((queue_number, command)) = self.forwarder.sent.take() else { return Ok(()) };
-        self.response(queue_number, &command.fail(Outcome::Check(Sense::COMMUNICATION_FAILURE)))
+        self.send_response(queue_number, &command.fail(Outcome::CheckCondition(Sense::COMMUNICATION_FAILURE)))
     }
 
     pub(super) fn forward(&mut self, queue_number: u16, command: ForwardedCommand) -> Result<(), QueueError> {
         if self.forwarder.waiting.len() >= usize::from(QUEUE_SIZE) {
-            return self.response(queue_number, &command.fail(Outcome::Reset));
+            return self.send_response(queue_number, &command.fail(Outcome::Reset));
         }
         self.forwarder.waiting.push_back((queue_number, command));
         Ok(())
@@ -92,7 +92,7 @@ impl Engine {
 
     /// The caller holds the gate, so that a guest whose lease has expired changes no reservation.
     pub(super) fn send_forwarded(&mut self) {
-        let Forwarder { socket: Some(socket), waiting, conflicts, is_busy: false, .. } = &mut self.forwarder else {
+        let ScsiForwarder { socket: Some(socket), waiting, conflicts, is_busy: false, .. } = &mut self.forwarder else {
             return;
         };
         // Commands go first, so that the writes of a fenced guest cannot starve its REGISTER.
@@ -124,20 +124,20 @@ impl Engine {
         let Some((queue_number, command)) = self.forwarder.sent.take() else { return Ok(()) };
         let Some(queue) = self.queues.get_mut(queue_number) else { return Ok(()) };
         let response = command.complete(result, queue.ring.memory());
-        self.response(queue_number, &response)
+        self.send_response(queue_number, &response)
     }
 
     /// Task management does not wait for hostd, which may be stopped.
     pub(super) fn abort_forwarded(&mut self) -> Result<(), QueueError> {
         let mut aborted = self.forwarder.take_all().into_iter();
-        aborted.try_for_each(|(queue_number, command)| self.response(queue_number, &command.fail(Outcome::Reset)))
+        aborted.try_for_each(|(queue_number, command)| self.send_response(queue_number, &command.fail(Outcome::Reset)))
     }
 
     /// The request may have taken a path that is not registered yet, and dm-multipath does not try another one.
-    pub(super) fn handle_conflict(&mut self, slot: usize) -> Result<(), QueueError> {
+    pub(super) fn handle_reservation_conflict(&mut self, slot: usize) -> Result<(), QueueError> {
         let Some(pending) = self.slots[slot].as_mut() else { return Ok(()) };
-        if std::mem::replace(&mut pending.has_conflicted, true) {
-            return self.report_conflict(slot);
+        if std::mem::replace(&mut pending.had_reservation_conflict, true) {
+            return self.report_reservation_conflict(slot);
         }
         let deadline = self.now + PATH_SYNC_TIMEOUT;
         self.forwarder.conflicts.push(ConflictedRequest { slot, deadline, is_sync_sent: false });
@@ -162,11 +162,14 @@ impl Engine {
     }
 
     /// A conflict is how a guest learns that its cluster has fenced it, so the error policy does not apply.
-    fn report_conflict(&mut self, slot: usize) -> Result<(), QueueError> {
+    fn report_reservation_conflict(&mut self, slot: usize) -> Result<(), QueueError> {
         let Some(pending) = self.release(slot) else { return Ok(()) };
         let Request { head, data, reply, .. } = pending.request;
-        let Reply::Response { at, residual } = reply else { return Ok(()) };
-        let words = reservation_conflict(residual.saturating_add(data.len() as u32));
-        self.response(pending.queue, &DriverResponse { head, status: Status::Unsupported, at, words, written: 0 })
+        let Reply::ScsiResponse { segments, residual } = reply else { return Ok(()) };
+        let bytes = reservation_conflict(residual.saturating_add(data.len() as u32));
+        self.send_response(
+            pending.queue,
+            &DriverResponse { head, status: Status::Unsupported, segments, bytes, written_bytes: 0 },
+        )
     }
 }

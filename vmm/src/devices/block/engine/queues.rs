@@ -73,8 +73,8 @@ impl RequestQueues {
     /// Pops from the next queue that has a request. After `None`, the doorbells of all queues are enabled.
     fn pop(&mut self) -> Result<Option<PoppedChain>, QueueError> {
         let (first, count) = (self.next, self.count());
-        for number in (first..count).chain(0..first) {
-            let Some(queue) = self.get_mut(number).filter(|queue| !queue.is_exhausted) else {
+        for request_queue_number in (first..count).chain(0..first) {
+            let Some(queue) = self.get_mut(request_queue_number).filter(|queue| !queue.is_exhausted) else {
                 continue;
             };
             queue.ring.disable_doorbell()?;
@@ -82,8 +82,13 @@ impl RequestQueues {
                 queue.is_exhausted = true;
                 continue;
             };
-            let popped = PoppedChain { number, index: queue.ring.index(), memory: queue.ring.memory().clone(), chain };
-            self.next = (number + 1) % count;
+            let popped = PoppedChain {
+                request_queue_number,
+                virtqueue_index: queue.ring.index(),
+                memory: queue.ring.memory().clone(),
+                chain,
+            };
+            self.next = (request_queue_number + 1) % count;
             return Ok(Some(popped));
         }
         Ok(None)
@@ -92,8 +97,8 @@ impl RequestQueues {
 
 struct PoppedChain {
     /// The number of the request queue, and its virtqueue index.
-    number: u16,
-    index: u16,
+    request_queue_number: u16,
+    virtqueue_index: u16,
     memory: GuestMemory,
     chain: Chain,
 }
@@ -107,12 +112,14 @@ impl Engine {
             if popped_count > 0 && popped_count % SUBMIT_BATCH_SIZE == 0 {
                 self.submit_queued();
             }
-            let is_full = self.free.is_empty() || self.pending_buffers >= self.profile.max_pending_buffers;
+            let is_full = self.free_slots.is_empty() || self.pending_buffers >= self.profile.max_pending_buffers;
             // A policy may have stopped the disk within this loop.
-            if is_full || !self.held.is_empty() {
+            if is_full || !self.failed_slots.is_empty() {
                 return Ok(None);
             }
-            let Some(PoppedChain { number: queue_number, index, memory, chain }) = self.queues.pop()? else {
+            let Some(PoppedChain { request_queue_number: queue_number, virtqueue_index, memory, chain }) =
+                self.queues.pop()?
+            else {
                 return Ok(None);
             };
             if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
@@ -124,15 +131,21 @@ impl Engine {
                 self.forward(queue_number, command)?;
                 continue;
             }
-            let parsed = match self.disk.bus {
-                DiskBus::Virtio => request::parse(chain, &memory, &self.disk),
+            let parsed = match self.geometry.bus {
+                DiskBus::Virtio => request::parse(chain, &memory, &self.geometry),
                 DiskBus::Scsi | DiskBus::Sata => {
                     let attention = &mut self.capacity_change.unit_attention;
-                    virtio_scsi::request::parse_as(chain, &memory, &self.disk, &self.scsi_identity, attention)
+                    virtio_scsi::request::parse_with_identity(
+                        chain,
+                        &memory,
+                        &self.geometry,
+                        &self.scsi_identity,
+                        attention,
+                    )
                 }
             };
-            match parsed.map_err(|source| QueueError::Chain { index, source })? {
-                ParsedRequest::Now(response) => self.response(queue_number, &response)?,
+            match parsed.map_err(|source| QueueError::Chain { index: virtqueue_index, source })? {
+                ParsedRequest::Immediate(response) => self.send_response(queue_number, &response)?,
                 ParsedRequest::Disk(request) => {
                     let wait_reason = self.accept(queue_number, request, memory, now);
                     if wait_reason.is_some() {

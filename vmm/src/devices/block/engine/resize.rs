@@ -10,10 +10,10 @@ use crate::virtio::QueueError;
 impl Engine {
     /// Returns whether the size changed.
     pub fn resize(&mut self, sectors: u64) -> bool {
-        let has_changed = std::mem::replace(&mut self.disk.capacity_sectors, sectors) != sectors;
+        let has_changed = std::mem::replace(&mut self.geometry.capacity_sectors, sectors) != sectors;
         // A driver that starts later reads the new capacity anyway.
         let has_driver = self.queues.count() > 0;
-        if has_changed && has_driver && self.disk.bus == DiskBus::Scsi && self.profile.reports_capacity_change {
+        if has_changed && has_driver && self.geometry.bus == DiskBus::Scsi && self.profile.reports_capacity_change {
             self.capacity_change = CapacityChange { unit_attention: true, event: self.events.is_some() };
         }
         has_changed

@@ -16,10 +16,10 @@ impl Engine {
         let Some(controller) = self.sata.clone().filter(|controller| controller.is_canceling()) else {
             return;
         };
-        if self.slots.iter().flatten().any(|pending| !pending.orphan) {
+        if self.slots.iter().flatten().any(|pending| !pending.is_orphan) {
             self.reset();
         }
-        if self.free.len() == self.slots.len() {
+        if self.free_slots.len() == self.slots.len() {
             controller.finish_cancellation();
         }
     }
@@ -27,10 +27,10 @@ impl Engine {
     /// Returns the reason for stopping, if any. A waiting request blocks later ones, as in a virtqueue.
     pub(super) fn take_from_sata(&mut self, controller: &Controller, now: Duration) -> Option<ServeOutcome> {
         for _ in 0..=SLOTS {
-            if self.pending_buffers >= self.profile.max_pending_buffers || !self.held.is_empty() {
+            if self.pending_buffers >= self.profile.max_pending_buffers || !self.failed_slots.is_empty() {
                 return None;
             }
-            let request = controller.next_request(&self.disk)?;
+            let request = controller.next_request(&self.geometry)?;
             let wait_reason = self.accept(0, request, controller.memory(), now);
             if wait_reason.is_some() {
                 return wait_reason;

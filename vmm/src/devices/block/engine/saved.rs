@@ -1,6 +1,6 @@
 //! Saves and restores the requests that were popped from the ring but not completed.
 
-use super::{Engine, Pending};
+use super::{Engine, PendingRequest};
 use crate::devices::block::request::Request;
 use crate::devices::block::state::{CapacityChange, UnfinishedWork};
 use crate::virtio::DeviceQueue;
@@ -31,7 +31,7 @@ impl Engine {
         if self.in_flight > 0 || !self.forwarder.is_idle() {
             return None;
         }
-        let waiting = self.held.iter().chain(&self.parked).filter_map(|slot| self.slots[*slot].as_ref());
+        let waiting = self.failed_slots.iter().chain(&self.parked_slots).filter_map(|slot| self.slots[*slot].as_ref());
         let requests = waiting.map(|pending| (pending.queue, pending.request.clone())).collect();
         let rings = self.queues.rings().chain(&self.control).chain(&self.events);
         Some(QueueState {
@@ -41,7 +41,7 @@ impl Engine {
     }
 
     /// Returns the state of a disk with one request queue, or `None` while requests are in flight.
-    pub fn standing(&self) -> Option<QueueSnapshot> {
+    pub fn queue_snapshot(&self) -> Option<QueueSnapshot> {
         let pending = self.queue_state()?.unfinished.requests.into_iter().map(|(_, request)| request).collect();
         let position = self.queues.rings().next().map(DeviceQueue::position);
         Some(QueueSnapshot { position, control: self.control.as_ref().map(DeviceQueue::position), pending })
@@ -54,16 +54,16 @@ impl Engine {
             let Some(queue) = self.queues.get_mut(queue_number) else {
                 continue;
             };
-            let Some(slot) = self.free.pop() else {
+            let Some(slot) = self.free_slots.pop() else {
                 break;
             };
-            queue.ring.adopt(1);
+            queue.ring.add_restored_chains(1);
             self.pending_buffers += request.data.count();
             let memory = queue.ring.memory().clone();
-            self.slots[slot] = Some(Box::new(Pending::new(queue_number, request, memory, self.write_through)));
-            self.parked.push_back(slot);
+            self.slots[slot] = Some(Box::new(PendingRequest::new(queue_number, request, memory, self.write_through)));
+            self.parked_slots.push_back(slot);
         }
-        self.publish();
+        self.publish_gauges();
     }
 
     /// Restores the requests of a disk with one request queue after activation. The caller has validated them.

@@ -21,6 +21,21 @@ use crate::devices::block::virtio_scsi::REQUEST_QUEUE;
 use crate::devices::block::virtio_scsi::response::RESPONSE_BYTES;
 use crate::virtio::testing::{Descriptor, FakeDriver, INDIRECT, MEMORY_BYTES, NEXT, WRITE};
 
+const READ_10: u8 = 0x28;
+const READ_16: u8 = 0x88;
+const WRITE_10: u8 = 0x2a;
+const WRITE_16: u8 = 0x8a;
+const WRITE_SAME_10: u8 = 0x41;
+const WRITE_SAME_16: u8 = 0x93;
+const UNMAP: u8 = 0x42;
+const SYNCHRONIZE_CACHE_10: u8 = 0x35;
+const SYNCHRONIZE_CACHE_16: u8 = 0x91;
+const SCSI_HEADER_BYTES: usize = 51;
+const CDB_OFFSET: usize = 19;
+const CHECK_CONDITION: u8 = 2;
+const ILLEGAL_REQUEST: u8 = 5;
+const INVALID_OPCODE: u8 = 0x20;
+
 /// Guest memory above the rings.
 const BUFFER_REGION: Range<usize> = 2 << 20..MEMORY_BYTES;
 /// The data of all requests in flight. The rest of `BUFFER_REGION` is for headers and gaps.
@@ -224,26 +239,27 @@ fn encode_scsi(request: &Request, block_bytes: usize) -> (Vec<u8>, Vec<u8>, usiz
         }
     };
     let (cdb, payload) = match request.kind {
-        Kind::Read => (command([0x28, 0x88], false), Vec::new()),
-        Kind::Write { fua } => (command([0x2a, 0x8a], fua), request.data()),
-        Kind::Zero { unmap } => (command([0x41, 0x93], unmap), vec![0; block_bytes]),
+        Kind::Read => (command([READ_10, READ_16], false), Vec::new()),
+        Kind::Write { fua } => (command([WRITE_10, WRITE_16], fua), request.data()),
+        Kind::Zero { unmap } => (command([WRITE_SAME_10, WRITE_SAME_16], unmap), vec![0; block_bytes]),
         Kind::Discard => {
             let list = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &lba.to_be_bytes(), &blocks.to_be_bytes(), &[0; 4]].concat();
-            (vec![0x42, 0, 0, 0, 0, 0, 0, 0, 24], list)
+            (vec![UNMAP, 0, 0, 0, 0, 0, 0, 0, 24], list)
         }
-        Kind::Flush => (command([0x35, 0x91], false), Vec::new()),
+        Kind::Flush => (command([SYNCHRONIZE_CACHE_10, SYNCHRONIZE_CACHE_16], false), Vec::new()),
     };
-    let mut header = vec![0; 51];
+    let mut header = vec![0; SCSI_HEADER_BYTES];
     header[..4].copy_from_slice(&[1, 0, 0x40, 0]);
-    header[19..][..cdb.len()].copy_from_slice(&cdb);
+    header[CDB_OFFSET..][..cdb.len()].copy_from_slice(&cdb);
     (header, payload, RESPONSE_BYTES)
 }
 
 fn decode_scsi(written: Vec<u8>) -> Response {
     // The virtio response, the SCSI status, the sense key and the additional sense code.
-    match (written[11], written[10], written[14], written[24]) {
+    let (response, status, sense_key, sense_code) = (written[11], written[10], written[14], written[24]);
+    match (response, status, sense_key, sense_code) {
         (0, 0, ..) if written[4..8] == [0; 4] => Response::Ok(written[RESPONSE_BYTES..].to_vec()),
-        (0, 2, 5, 0x20) => Response::Unsupported,
+        (0, CHECK_CONDITION, ILLEGAL_REQUEST, INVALID_OPCODE) => Response::Unsupported,
         _ => Response::Failed(written[..25].to_vec()),
     }
 }

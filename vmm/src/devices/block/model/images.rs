@@ -8,6 +8,9 @@ use storage::merge::Merge;
 use tempfile::TempDir;
 use vmm_control::{BackingImage, DiskConfig, DiskFormat};
 
+const CLUSTER_BITS_LOW_BYTE: usize = 23;
+const REFCOUNT_ORDER_LOW_BYTE: usize = 99;
+
 /// The exit code of `qemu-img check` for leaked clusters without any error.
 const EXIT_LEAKS_ONLY: i32 = 3;
 
@@ -30,7 +33,7 @@ pub(super) struct Chain {
     dir: TempDir,
     /// The top comes first.
     layers: Vec<Layer>,
-    created: usize,
+    overlays_created: usize,
 }
 
 impl Chain {
@@ -42,7 +45,7 @@ impl Chain {
         let format = if qcow2_arguments.is_some() { DiskFormat::Qcow2 } else { DiskFormat::Raw };
         let base = Layer { name: "base".to_owned(), format, checksum: None, may_leak: false };
         let arguments = format!("convert -f raw -O {} {} expected base", base.driver(), qcow2_arguments.unwrap_or(""));
-        let chain = Self { dir, layers: vec![base], created: 0 };
+        let chain = Self { dir, layers: vec![base], overlays_created: 0 };
         chain.qemu_img(&arguments);
         chain
     }
@@ -92,8 +95,8 @@ impl Chain {
 
     /// Adds an empty overlay. The old top must not change from now on.
     pub(super) fn push(&mut self, options: &str, bytes: usize) {
-        self.created += 1;
-        let (name, parent) = (format!("overlay{}", self.created), &self.layers[0]);
+        self.overlays_created += 1;
+        let (name, parent) = (format!("overlay{}", self.overlays_created), &self.layers[0]);
         self.qemu_img(&format!(
             "create -f qcow2 -o {options} -b {} -F {} {name} {bytes}",
             parent.name,
@@ -131,7 +134,7 @@ impl Chain {
     pub(super) fn begin_merge(&mut self, child: usize) -> PendingMerge {
         self.assert_lower_layers_unchanged();
         // The last byte of the header field. A raw parent is never checked for leaks.
-        let cluster_bits = |index: usize| fs::read(self.path(index)).unwrap()[23];
+        let cluster_bits = |index: usize| fs::read(self.path(index)).unwrap()[CLUSTER_BITS_LOW_BYTE];
         let may_pin = cluster_bits(child) < cluster_bits(child + 1).max(16);
         let parent = &mut self.layers[child + 1];
         (parent.checksum, parent.may_leak) = (None, parent.may_leak || may_pin);
@@ -186,15 +189,15 @@ pub(super) struct PendingMerge {
 
 impl PendingMerge {
     /// The steps of `Work::commit`, interrupted beyond the progress `stop_at`. Returns whether the merge is complete.
-    pub(super) fn run(&self, stop_at: f64) -> bool {
+    pub(super) fn try_complete(&self, stop_at: f64) -> bool {
         let on_progress = |progress| if progress > stop_at { Err(storage::Error::Interrupted) } else { Ok(()) };
         let merged = Merge::plan(&self.chain).and_then(|merge| {
             merge.run(&on_progress)?;
             if self.is_top { merge.release_pinned(&on_progress) } else { Ok(()) }
         });
-        let has_narrow_refcounts = || fs::read(&self.chain[1].path).unwrap()[99] < 4;
+        let has_narrow_refcounts = || fs::read(&self.chain[1].path).unwrap()[REFCOUNT_ORDER_LOW_BYTE] < 4;
         match merged {
-            Err(storage::Error::Refused(why)) if why.contains("too narrow") && has_narrow_refcounts() => false,
+            Err(storage::Error::Rejected(why)) if why.contains("too narrow") && has_narrow_refcounts() => false,
             Ok(()) => true,
             Err(storage::Error::Interrupted) => false,
             Err(error) => panic!("the merge failed: {error}"),

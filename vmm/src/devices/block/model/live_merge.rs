@@ -6,7 +6,7 @@ use vmm_control::{Discard, DiskBus};
 use super::content::{Content, pattern};
 use super::driver::Kind;
 use super::images::Chain;
-use super::vm::{Hardware, Host, Log, Vm};
+use super::vm::{Hardware, HostIo, Log, Vm};
 use crate::devices::block::profile::DiskProfile;
 
 fn start(content: Vec<u8>, base: &str) -> Vm {
@@ -16,7 +16,7 @@ fn start(content: Vec<u8>, base: &str) -> Vm {
         block_bytes: 512,
         discard,
         write_through: false,
-        host: Host::Probed,
+        host: HostIo::Probed,
         profile: DiskProfile::VERSION_1,
     };
     Vm::start(hardware, Chain::new(&content, Some(base)), Content::new(content), Log::default(), 0)
@@ -35,9 +35,9 @@ fn merge_under_a_reader(content: Vec<u8>, base: &str, overlay: &str, stride: usi
     }
     vm.snapshot("cluster_size=64k", bytes);
     vm.read_all();
-    assert!(vm.chain.begin_merge(1).run(1.0));
+    assert!(vm.chain.begin_merge(1).try_complete(1.0));
     vm.read_all();
-    vm.switch(|chain| chain.finish_merge(1));
+    vm.switch_chain(|chain| chain.finish_merge(1));
     vm.verify();
 }
 
@@ -77,8 +77,8 @@ fn merging_the_top_frees_the_pinned_clusters() {
         vm.submit(Kind::Write { fua: false }, start..start + 512);
         vm.complete_all();
     }
-    assert!(vm.chain.begin_merge(1).run(1.0));
-    vm.switch(|chain| chain.finish_merge(1));
+    assert!(vm.chain.begin_merge(1).try_complete(1.0));
+    vm.switch_chain(|chain| chain.finish_merge(1));
     vm.merge_top(1.0);
     vm.chain.forbid_leaks();
     vm.verify();
@@ -90,7 +90,7 @@ fn a_merge_that_cannot_pin_compressed_clusters_changes_nothing() {
     chain.push("cluster_size=64k", 1 << 20);
     chain.qemu_io(&["write -q 0 512".to_owned()]);
     let original_parent = std::fs::read(chain.path(1)).unwrap();
-    assert!(!chain.begin_merge(0).run(1.0));
+    assert!(!chain.begin_merge(0).try_complete(1.0));
     assert!(std::fs::read(chain.path(1)).unwrap() == original_parent, "the parent has changed");
 }
 
@@ -103,7 +103,7 @@ fn into_a_raw_file_that_starts_with_a_hole_and_ends_within_a_block() {
     chain.push("cluster_size=64k", content.len());
     chain.qemu_io(&["write -q -P 7 1M 512".to_owned()]);
     content[1 << 20..].fill(7);
-    assert!(chain.begin_merge(0).run(1.0));
+    assert!(chain.begin_merge(0).try_complete(1.0));
     chain.finish_merge(0);
     chain.assert_content(&content);
 }

@@ -10,8 +10,10 @@ use vmm_control::{Discard, DiskBus};
 use super::content::{Content, pattern};
 use super::driver::{Kind, MAX_BYTES_IN_FLIGHT, MAX_REQUESTS_IN_FLIGHT};
 use super::images::Chain;
-use super::vm::{Hardware, Host, Log, Vm};
+use super::vm::{Hardware, HostIo, Log, Vm};
 use crate::devices::block::profile::DiskProfile;
+
+const REFTABLE_CLUSTERS_LOW_BYTE: usize = 59;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -97,20 +99,20 @@ impl Scenario {
             clusters.push(cluster_bytes);
         }
         let mut vm = Vm::start(hardware, chain, content, log, seed);
-        vm.has_version_2 = base == Base::Version2;
+        vm.has_qcow2_v2_base = base == Base::Version2;
         Self { rng, vm, clusters, cursor: 0 }
     }
 
     /// A disk of 512-byte blocks and clusters on 4 KiB sectors, after random requests have filled its refcount table.
     pub(super) fn with_grown_refcount_table(io_uring: bool) -> Self {
         let seed = u64::from(io_uring);
-        let (mut rng, host) = (StdRng::seed_from_u64(seed), Host::Imitated { direct: Some(4096), io_uring });
+        let (mut rng, host) = (StdRng::seed_from_u64(seed), HostIo::Simulated { direct: Some(4096), io_uring });
         let hardware = Hardware { host, block_bytes: 512, ..random_hardware(&mut rng, seed) };
         // The first table counts 2 MiB, and the snapshot makes every write allocate.
         let initial = pattern(0, 0..1950 * KIB + 512);
         let chain = Chain::new(&initial, Some("-o cluster_size=512,refcount_bits=64"));
         chain.qemu_img("snapshot -c internal base");
-        let table_clusters = |chain: &Chain| std::fs::read(chain.path(0)).unwrap()[59];
+        let table_clusters = |chain: &Chain| std::fs::read(chain.path(0)).unwrap()[REFTABLE_CLUSTERS_LOW_BYTE];
         assert_eq!(table_clusters(&chain), 1);
         let vm = Vm::start(hardware, chain, Content::new(initial), Log::default(), seed);
         let mut scenario = Self { rng, vm, clusters: vec![512, 4 * KIB], cursor: 0 };
@@ -149,7 +151,7 @@ impl Scenario {
         // Without a flush by the driver: closing the disk must write everything.
         let expected = self.vm.content.bytes().to_vec();
         self.vm.log.add("close, qemu-img compare and check");
-        self.vm.switch(|chain| chain.assert_content(&expected));
+        self.vm.switch_chain(|chain| chain.assert_content(&expected));
     }
 
     /// Each kind of request must survive a close by itself, without another that causes a flush.
@@ -160,7 +162,7 @@ impl Scenario {
             self.vm.submit(kind, range.start..range.end.min(range.start + MAX_BYTES_IN_FLIGHT));
             self.vm.complete_all();
             self.vm.log.add("close and reopen");
-            self.vm.switch(|_| {});
+            self.vm.switch_chain(|_| {});
         }
     }
 
@@ -183,7 +185,7 @@ impl Scenario {
         self.vm.log.add(format!("merge layer {child} in the background, up to the progress {stop_at}"));
         let merge = self.vm.chain.begin_merge(child);
         let is_done = std::thread::scope(|scope| {
-            let merging = scope.spawn(|| merge.run(stop_at));
+            let merging = scope.spawn(|| merge.try_complete(stop_at));
             self.run_batches();
             merging.join().unwrap()
         });
@@ -193,7 +195,7 @@ impl Scenario {
         match is_done && stop_at >= 1.0 {
             true => {
                 self.vm.log.add("switch to the merged chain");
-                self.vm.switch(|chain| chain.finish_merge(child));
+                self.vm.switch_chain(|chain| chain.finish_merge(child));
             }
             false => self.vm.chain.abandon_merge(child),
         }
@@ -261,9 +263,9 @@ impl Scenario {
 fn random_hardware(rng: &mut StdRng, seed: u64) -> Hardware {
     let bus = if seed.is_multiple_of(2) { DiskBus::Virtio } else { DiskBus::Scsi };
     let host = match seed % 3 {
-        0 => Host::Probed,
-        1 => Host::Imitated { direct: None, io_uring: rng.random() },
-        _ => Host::Imitated { direct: Some(*[512, 4096, 4096].choose(rng).unwrap()), io_uring: rng.random() },
+        0 => HostIo::Probed,
+        1 => HostIo::Simulated { direct: None, io_uring: rng.random() },
+        _ => HostIo::Simulated { direct: Some(*[512, 4096, 4096].choose(rng).unwrap()), io_uring: rng.random() },
     };
     // Each bus has one queue in a quarter of the seeds. The fake driver has memory for 16 virtqueues.
     let profile = match seed / 2 % 4 {

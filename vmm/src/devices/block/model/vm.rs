@@ -16,7 +16,7 @@ use super::driver::{Driver, Kind, MAX_BYTES_IN_FLIGHT, Request, Response};
 use super::images::Chain;
 use crate::devices::block::backend::Backend;
 use crate::devices::block::profile::DiskProfile;
-use crate::devices::block::qcow2::chain::{Checked, Layer};
+use crate::devices::block::qcow2::chain::{CheckedChain, Layer};
 use crate::devices::block::qcow2::driver::{self, IoEngine};
 use crate::devices::block::tests::Faults;
 use crate::devices::block::thread::Command;
@@ -31,10 +31,10 @@ use crate::virtio::testing::attach;
 
 /// The VMM probes its host for the cache mode and the I/O engine. The test imitates the hosts that it does not run on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Host {
+pub(super) enum HostIo {
     Probed,
     /// With the alignment of O_DIRECT, or through the page cache.
-    Imitated {
+    Simulated {
         direct: Option<usize>,
         io_uring: bool,
     },
@@ -47,7 +47,7 @@ pub(super) struct Hardware {
     pub(super) discard: Discard,
     /// The driver does not negotiate VIRTIO_BLK_F_FLUSH.
     pub(super) write_through: bool,
-    pub(super) host: Host,
+    pub(super) host: HostIo,
     pub(super) profile: DiskProfile,
 }
 
@@ -82,11 +82,11 @@ pub(super) struct Vm {
     pub(super) content: Content,
     pub(super) log: Log,
     /// qcow2 version 2 has no zero clusters, so a disk with such an image may reject zeroing and discards.
-    pub(super) has_version_2: bool,
+    pub(super) has_qcow2_v2_base: bool,
     /// The disk has grown since the last unit attention.
     has_grown: bool,
     /// The requests with lower numbers were submitted before the chain last changed.
-    last_switch: usize,
+    last_switch_request: usize,
     driver: Driver,
     handle: Arc<BlockHandle>,
     gate: Arc<DiskGate>,
@@ -95,7 +95,7 @@ pub(super) struct Vm {
 impl Vm {
     pub(super) fn start(hardware: Hardware, chain: Chain, content: Content, log: Log, seed: u64) -> Self {
         let (config, gate) = (hardware.config(&chain), DiskGate::new());
-        let files = DiskFiles::handed(&config, open_files(&chain), Arc::new(|_| {})).unwrap();
+        let files = DiskFiles::passed(&config, open_files(&chain), Arc::new(|_| {})).unwrap();
         let faults = Arc::new(Faults::default());
         let (_, handle) = Block::open(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
         let mut transport = attach(Block::with_profile(&handle, hardware.profile));
@@ -106,44 +106,45 @@ impl Vm {
             chain,
             content,
             log,
-            has_version_2: false,
+            has_qcow2_v2_base: false,
             has_grown: false,
-            last_switch: 0,
+            last_switch_request: 0,
             driver,
             handle,
             gate,
         };
-        vm.imitate_host();
+        vm.simulate_host();
         vm
     }
 
     /// Replaces the backend of a disk that has just been opened and has served no request.
-    fn imitate_host(&self) {
-        let Host::Imitated { direct, io_uring } = self.hardware.host else { return };
+    fn simulate_host(&self) {
+        let HostIo::Simulated { direct: direct_alignment, io_uring } = self.hardware.host else { return };
         let config = self.chain.config();
-        let (backend, direct): (Box<dyn Backend>, _) = if config.format == DiskFormat::Raw {
-            let direct = direct.filter(|alignment| *alignment <= self.hardware.block_bytes);
-            let file = open_file(&config.path, direct);
+        let (backend, direct_alignment): (Box<dyn Backend>, _) = if config.format == DiskFormat::Raw {
+            let direct_alignment = direct_alignment.filter(|alignment| *alignment <= self.hardware.block_bytes);
+            let file = open_file(&config.path, direct_alignment);
             // A kernel may lack io_uring, and then the VMM uses threads too.
             match if io_uring { Uring::new(file).map_err(|(file, _)| file) } else { Err(file) } {
-                Ok(uring) => (Box::new(uring), direct),
-                Err(file) => (Box::new(Workers::new(file).unwrap()), direct),
+                Ok(uring) => (Box::new(uring), direct_alignment),
+                Err(file) => (Box::new(Workers::new(file).unwrap()), direct_alignment),
             }
         } else {
             let backing = config.backing.into_iter().map(|image| (image.path, image.format));
             let layers = [(config.path, config.format)].into_iter().chain(backing);
-            let layers =
-                layers.map(|(path, format)| Layer::new(path.clone(), format, open_file(&path, direct), direct));
-            let chain = Checked::new(layers.collect(), false).unwrap();
-            (driver::open(chain, if io_uring { IoEngine::Uring } else { IoEngine::Threads }).unwrap(), direct)
+            let layers = layers.map(|(path, format)| {
+                Layer::new(path.clone(), format, open_file(&path, direct_alignment), direct_alignment)
+            });
+            let chain = CheckedChain::new(layers.collect(), false).unwrap();
+            (driver::open(chain, if io_uring { IoEngine::Uring } else { IoEngine::Threads }).unwrap(), direct_alignment)
         };
         let (done, opened) = std::sync::mpsc::channel();
-        self.handle.link.send(Command::Open { backend, direct, done }).unwrap();
+        self.handle.link.send(Command::Open { backend, direct_alignment, done }).unwrap();
         opened.recv_timeout(TIMEOUT).unwrap();
     }
 
     pub(super) fn offers_discard(&self) -> bool {
-        self.handle.link.geometry().discard_bytes.is_some()
+        self.handle.link.geometry().discard_granularity_bytes.is_some()
     }
 
     /// The caller ensures that no request in flight conflicts with this one.
@@ -166,9 +167,9 @@ impl Vm {
                 (Kind::Zero { .. }, Response::Ok(_)) => self.content.write(offset, &vec![0; len]),
                 (Kind::Discard, Response::Ok(_)) => self.content.discard(request.range),
                 (Kind::Flush, Response::Ok(_)) => {}
-                (Kind::Discard, Response::Unsupported) if self.has_version_2 => {
+                (Kind::Discard, Response::Unsupported) if self.has_qcow2_v2_base => {
                     // A drain may have interrupted the request on a version 3 top, which was then merged.
-                    if request.number < self.last_switch {
+                    if request.number < self.last_switch_request {
                         self.content.discard(request.range);
                     }
                 }
@@ -214,24 +215,24 @@ impl Vm {
 
     /// Closes the disk, changes its chain and opens it again, with the calls of `DeviceManager::close_disks` and
     /// `open_staged`.
-    pub(super) fn switch(&mut self, change: impl FnOnce(&mut Chain)) {
-        self.last_switch = self.log.0.len();
-        self.gate.begin_switch();
+    pub(super) fn switch_chain(&mut self, change: impl FnOnce(&mut Chain)) {
+        self.last_switch_request = self.log.0.len();
+        self.gate.begin_file_switch();
         self.drain_and_close();
-        self.handle.files().take_back();
+        self.handle.files().revoke();
         change(&mut self.chain);
         let config = self.hardware.config(&self.chain);
         self.handle.files().replace(&config, open_files(&self.chain)).unwrap();
         self.handle.open_as(&config).unwrap();
-        self.imitate_host();
-        self.gate.end_switch();
+        self.simulate_host();
+        self.gate.end_file_switch();
         self.handle.kick();
     }
 
     /// Adds an overlay of `bytes`, which may grow the disk.
     pub(super) fn snapshot(&mut self, options: &str, bytes: usize) {
         self.log.add(format!("snapshot: {options}, {bytes:#x} bytes"));
-        self.switch(|chain| chain.push(options, bytes));
+        self.switch_chain(|chain| chain.push(options, bytes));
         self.has_grown |= bytes > self.content.len();
         self.content.grow(bytes);
     }
@@ -239,7 +240,7 @@ impl Vm {
     /// Merges the top while the disk is closed, as hostd does.
     pub(super) fn merge_top(&mut self, stop_at: f64) {
         self.log.add(format!("merge the top, up to the progress {stop_at}"));
-        self.switch(|chain| match chain.begin_merge(0).run(stop_at) && stop_at >= 1.0 {
+        self.switch_chain(|chain| match chain.begin_merge(0).try_complete(stop_at) && stop_at >= 1.0 {
             true => chain.finish_merge(0),
             false => chain.abandon_merge(0),
         });
@@ -249,22 +250,22 @@ impl Vm {
     pub(super) fn save_and_restore(&mut self) {
         self.log.add("save and restore");
         let (config, gate) = (self.hardware.config(&self.chain), DiskGate::new());
-        gate.hold();
-        let files = DiskFiles::handed(&config, open_files(&self.chain), Arc::new(|_| {})).unwrap();
+        gate.hold_for_save();
+        let files = DiskFiles::passed(&config, open_files(&self.chain), Arc::new(|_| {})).unwrap();
         let faults = Arc::new(Faults::default());
         let (_, handle) = Block::closed(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
         let block = Block::with_profile(&handle, self.hardware.profile);
         let memory = self.driver.transport.memory.clone();
         let function = VirtioPci::new(block, memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
-        self.gate.hold();
+        self.gate.hold_for_save();
         self.drain_and_close();
         function.restore(self.driver.transport.function.save().unwrap()).unwrap();
-        handle.want_file();
-        handle.files().hand(open_files(&self.chain)).unwrap();
+        handle.request_file();
+        handle.files().provide(open_files(&self.chain)).unwrap();
         handle.reopen().unwrap();
         (self.driver.transport.function, self.handle, self.gate) = (function, handle, gate);
-        self.imitate_host();
-        self.gate.release();
+        self.simulate_host();
+        self.gate.release_save_hold();
         self.handle.kick();
     }
 }

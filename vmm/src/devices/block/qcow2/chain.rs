@@ -20,14 +20,14 @@ pub struct Layer {
     pub format: DiskFormat,
     pub file: Arc<ImageFile>,
     /// Device and inode, to detect one file under two names.
-    pub identity: Option<(u64, u64)>,
+    pub device_and_inode: Option<(u64, u64)>,
 }
 
 impl Layer {
     pub fn new(path: PathBuf, format: DiskFormat, file: std::fs::File, align: Option<usize>) -> Self {
-        let identity = file.metadata().ok().map(|m| (m.dev(), m.ino()));
+        let device_and_inode = file.metadata().ok().map(|m| (m.dev(), m.ino()));
         let file = ImageFile::new(file, align);
-        Self { path, format, file, identity }
+        Self { path, format, file, device_and_inode }
     }
 
     fn check(self) -> Result<CheckedLayer, ImageError> {
@@ -58,14 +58,14 @@ pub(super) struct CheckedLayer {
 }
 
 /// A chain whose images and links are valid. The first layer is the disk.
-pub(in crate::devices::block) struct Checked {
+pub(in crate::devices::block) struct CheckedChain {
     pub(super) layers: Vec<CheckedLayer>,
     pub(super) is_read_only: bool,
     /// See [`open_without_backing`].
     pub(super) is_top_only: bool,
 }
 
-impl Checked {
+impl CheckedChain {
     /// Also repairs the refcounts of a top that will be written.
     pub(crate) fn new(layers: Vec<Layer>, is_read_only: bool) -> Result<Self, ImageError> {
         Self::check(layers, is_read_only, false)
@@ -79,8 +79,8 @@ impl Checked {
         let mut identities = std::collections::BTreeSet::new();
         let (mut unchecked, mut layers) = (layers.into_iter().peekable(), Vec::new());
         while let Some(layer) = unchecked.next() {
-            if layer.identity.is_some_and(|identity| !identities.insert(identity)) {
-                return Err(ImageError::Twice { path: layer.path });
+            if layer.device_and_inode.is_some_and(|identity| !identities.insert(identity)) {
+                return Err(ImageError::DuplicateImage { path: layer.path });
             }
             let layer = layer.check()?;
             if let Some(Metadata { header, .. }) = &layer.metadata
@@ -96,7 +96,7 @@ impl Checked {
         }
         let chain = Self { layers, is_read_only, is_top_only };
         let (top, Metadata { header, tables }) = (&chain.layers[0], chain.top());
-        if !is_read_only && !tables.uncounted.is_empty() {
+        if !is_read_only && !tables.clusters_without_refcount.is_empty() {
             repair(&top.path, header, tables, &*top.file)?;
         }
         Ok(chain)
@@ -118,11 +118,11 @@ impl Checked {
 
 /// Opens a chain for blocking I/O. The first layer is the disk, and may be written unless `read_only`.
 pub fn open(layers: Vec<Layer>, read_only: bool) -> Result<Image, ImageError> {
-    Image::new(Checked::new(layers, read_only)?, IoEngine::Inline)
+    Image::new(CheckedChain::new(layers, read_only)?, IoEngine::Inline)
 }
 
 /// Opens an overlay whose backing image is unavailable, to fill it with whole clusters of data or zeros. A write of
 /// part of a new cluster zeroes the rest, and zeroing part of one does nothing. The file grows only as far as needed.
 pub fn open_without_backing(top: Layer) -> Result<Image, ImageError> {
-    Image::new(Checked::check(vec![top], false, true)?, IoEngine::Inline)
+    Image::new(CheckedChain::check(vec![top], false, true)?, IoEngine::Inline)
 }

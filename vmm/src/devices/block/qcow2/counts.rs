@@ -6,7 +6,7 @@ use super::tables::ReadAt;
 
 /// The layout of the refcount blocks.
 #[derive(Debug, Clone, Copy)]
-pub struct Counts<'a> {
+pub struct RefcountTable<'a> {
     pub cluster_bits: u32,
     pub refcount_order: u32,
     /// Offsets of the refcount blocks; zero for none.
@@ -19,20 +19,20 @@ pub trait WriteAt: ReadAt {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 }
 
-impl Counts<'_> {
+impl RefcountTable<'_> {
     fn refcounts_per_block(&self) -> u64 {
         (8 << self.cluster_bits) >> self.refcount_order
     }
 
     /// Returns the offset of a cluster's refcount block and its index in that block.
-    pub fn place(&self, cluster: u64) -> Option<(u64, u64)> {
+    pub fn locate(&self, cluster: u64) -> Option<(u64, u64)> {
         let block = *self.blocks.get(usize::try_from(cluster / self.refcounts_per_block()).ok()?)?;
         (block != 0).then_some((block, cluster % self.refcounts_per_block()))
     }
 
     /// Sets a cluster's refcount to 1 if it is 0. Returns false if no refcount block covers the cluster.
-    pub fn ensure(&self, file: &impl WriteAt, cluster: u64) -> io::Result<bool> {
-        let Some((block, index)) = self.place(cluster) else {
+    pub fn ensure_referenced(&self, file: &impl WriteAt, cluster: u64) -> io::Result<bool> {
+        let Some((block, index)) = self.locate(cluster) else {
             return Ok(false);
         };
         let bits = 1u64 << self.refcount_order;
@@ -41,7 +41,7 @@ impl Counts<'_> {
         let offset = block.saturating_add(offset);
         let mut bytes = file.read_at(offset, len as usize)?;
         let index_in_byte = index * bits % 8 / bits;
-        if !is_set(&bytes, index_in_byte, self.refcount_order) {
+        if !has_nonzero_refcount(&bytes, index_in_byte, self.refcount_order) {
             set_to_one(&mut bytes, index_in_byte, self.refcount_order);
             file.write_at(offset, &bytes)?;
         }
@@ -50,7 +50,7 @@ impl Counts<'_> {
 }
 
 /// Whether the count at `index` of a refcount block is not zero.
-pub fn is_set(block: &[u8], index: u64, order: u32) -> bool {
+pub fn has_nonzero_refcount(block: &[u8], index: u64, order: u32) -> bool {
     let bits = 1u64 << order;
     let first_bit = index * bits;
     let Ok(byte_index) = usize::try_from(first_bit / 8) else {
@@ -88,7 +88,7 @@ mod tests {
                 let mut block = [0u8; 512];
                 set_to_one(&mut block, index, order);
                 for other in 0..32u64 {
-                    assert_eq!(is_set(&block, other, order), other == index, "{order} {index} {other}");
+                    assert_eq!(has_nonzero_refcount(&block, other, order), other == index, "{order} {index} {other}");
                 }
             }
         }

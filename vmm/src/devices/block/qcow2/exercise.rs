@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use vmm_control::DiskFormat;
 
-use super::chain::{Checked, Layer};
+use super::chain::{CheckedChain, Layer};
 use super::driver::IoEngine;
 use super::{Image, ImageError};
 
@@ -29,13 +29,13 @@ pub fn open_bytes(bytes: &[u8]) -> Result<Image, ImageError> {
     Image::new(check_bytes(bytes, None)?, IoEngine::Inline)
 }
 
-pub(super) fn check_bytes(bytes: &[u8], alignment: Option<usize>) -> Result<Checked, ImageError> {
+pub(super) fn check_bytes(bytes: &[u8], alignment: Option<usize>) -> Result<CheckedChain, ImageError> {
     let read_error = |source: std::io::Error| ImageError::Read { path: PathBuf::from("memory"), source };
     let flags = rustix::fs::MemfdFlags::CLOEXEC;
     let memfd = rustix::fs::memfd_create("image", flags).map_err(|e| read_error(e.into()))?;
     let mut file = File::from(memfd);
     file.write_all(bytes).map_err(read_error)?;
-    Checked::new(vec![Layer::new("/memory".into(), DiskFormat::Qcow2, file, alignment)], false)
+    CheckedChain::new(vec![Layer::new("/memory".into(), DiskFormat::Qcow2, file, alignment)], false)
 }
 
 /// Executes `steps` on two copies of the image, of which one has 4 KiB sectors. Returns how many succeeded on the copy

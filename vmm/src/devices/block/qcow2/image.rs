@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use nix::poll::{PollTimeout, poll};
 
 use super::super::backend::{Backend, Io};
-use super::super::worker::{Medium, Work};
+use super::super::worker::{BlockingIo, Work};
 use super::ImageError;
-use super::chain::Checked;
+use super::chain::CheckedChain;
 use super::driver::{self, IoEngine};
 use super::storage::ImageFile;
 use crate::event_notifier::readable;
@@ -23,7 +23,7 @@ pub struct Image {
 }
 
 impl Image {
-    pub(super) fn new(chain: Checked, engine: IoEngine) -> Result<Self, ImageError> {
+    pub(super) fn new(chain: CheckedChain, engine: IoEngine) -> Result<Self, ImageError> {
         let (bytes, can_discard) = (chain.header().size, chain.header().version > 2);
         let file = Arc::clone(&chain.layers[0].file);
         Ok(Self { driver: Mutex::new(driver::open(chain, engine)?), file, bytes, can_discard })
@@ -63,8 +63,8 @@ impl Image {
     }
 
     /// A flush after which no write of this process can still reach the file.
-    pub fn settle(&self) -> io::Result<()> {
-        self.execute(Io::Settle).map(drop)
+    pub fn drain(&self) -> io::Result<()> {
+        self.execute(Io::Drain).map(drop)
     }
 
     /// Zeroes a range and keeps its clusters allocated.
@@ -104,7 +104,7 @@ impl Image {
     }
 }
 
-impl Medium for Image {
+impl BlockingIo for Image {
     fn name(&self) -> &'static str {
         "qcow2 on worker threads"
     }
@@ -113,12 +113,12 @@ impl Medium for Image {
         self.file.is_direct()
     }
 
-    fn carry_out(&self, work: &Work) -> i64 {
+    fn perform(&self, work: &Work) -> i64 {
         let io = match *work {
             Work::Read { offset, ref buffers } => Io::Read { offset, buffers: &buffers.0 },
             Work::Write { offset, ref buffers, durable } => Io::Write { offset, buffers: &buffers.0, durable },
             Work::Flush => Io::Flush,
-            Work::Settle => Io::Settle,
+            Work::Drain => Io::Drain,
             Work::Discard { offset, len } => Io::Discard { offset, len },
             Work::Zero { offset, len, unmap } => Io::Zero { offset, len, unmap },
         };

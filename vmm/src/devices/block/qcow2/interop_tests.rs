@@ -8,7 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 use vmm_control::DiskFormat;
 
-use super::chain::{self, Checked, Layer};
+use super::chain::{self, CheckedChain, Layer};
 use super::driver::IoEngine;
 use super::{Image, ImageError};
 
@@ -72,7 +72,7 @@ impl Images {
             let file = File::options().read(true).write(at == 0).custom_flags(flags).open(&path).unwrap();
             Layer::new(path, *format, file, align)
         });
-        Image::new(Checked::new(layers.collect(), false)?, engine)
+        Image::new(CheckedChain::new(layers.collect(), false)?, engine)
     }
 
     /// Internal snapshots fill the file almost to [`FIRST_TABLE_SPAN`], and make every write allocate.
@@ -241,7 +241,7 @@ fn one_file_by_two_names_is_found() {
     fs::hard_link(images.path("top.qcow2"), images.path("again.qcow2")).unwrap();
     images.qemu_img(&["rebase", "-u", "-f", "qcow2", "-b", "again.qcow2", "-F", "qcow2", "top.qcow2"]);
     let chain = [("top.qcow2", DiskFormat::Qcow2), ("again.qcow2", DiskFormat::Qcow2)];
-    assert!(matches!(images.open(&chain).err(), Some(ImageError::Twice { .. })));
+    assert!(matches!(images.open(&chain).err(), Some(ImageError::DuplicateImage { .. })));
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn zeros_hide_a_backing_image_that_is_not_open() {
     image.write(MIB, &data).unwrap();
     model[2 << 20..][..64 << 10].fill(0);
     model[1 << 20..][..data.len()].copy_from_slice(&data);
-    image.settle().unwrap();
+    image.drain().unwrap();
     images.assert_consistent("top.qcow2", &model);
     assert_eq!(image.file().bytes().unwrap(), (5 + 17) << 16, "clusters of metadata and of data");
 }
@@ -359,7 +359,7 @@ fn zeros_hide_a_backing_image_that_is_attached_later() {
     let file = File::options().read(true).write(true).open(&path).unwrap();
     let image = chain::open_without_backing(Layer::new(path, DiskFormat::Qcow2, file, None)).unwrap();
     image.write_zeros(MIB, MIB).unwrap();
-    image.settle().unwrap();
+    image.drain().unwrap();
     images.qemu_img(&["rebase", "-u", "-f", "qcow2", "-b", "base.raw", "-F", "raw", "top.qcow2"]);
     model[1 << 20..].fill(0);
     images.assert_consistent("top.qcow2", &model);

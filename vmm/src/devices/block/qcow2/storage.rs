@@ -20,8 +20,8 @@ pub struct ImageFile {
     fenced: AtomicBool,
     failures: AtomicU64,
     /// The highest end offset of any write, updated before the write is attempted.
-    written: OnceLock<Arc<AtomicU64>>,
-    dirty: OnceLock<Arc<DirtyLog>>,
+    written_end: OnceLock<Arc<AtomicU64>>,
+    dirty_log: OnceLock<Arc<DirtyLog>>,
     #[cfg(test)]
     pub(super) journal: super::crash_tests::Journal,
 }
@@ -33,8 +33,8 @@ impl ImageFile {
             align: align.unwrap_or(1),
             fenced: AtomicBool::new(false),
             failures: AtomicU64::new(0),
-            written: OnceLock::new(),
-            dirty: OnceLock::new(),
+            written_end: OnceLock::new(),
+            dirty_log: OnceLock::new(),
             #[cfg(test)]
             journal: super::crash_tests::Journal::default(),
         })
@@ -63,24 +63,24 @@ impl ImageFile {
     }
 
     pub fn track_written_end(&self, end: Arc<AtomicU64>) {
-        let _ = self.written.set(end);
+        let _ = self.written_end.set(end);
     }
 
     pub(crate) fn set_dirty_log(&self, log: Arc<DirtyLog>) {
-        let _ = self.dirty.set(log);
+        let _ = self.dirty_log.set(log);
     }
 
     pub(super) fn mark_dirty(&self, offset: u64, len: u64) {
-        if let Some(log) = self.dirty.get() {
+        if let Some(log) = self.dirty_log.get() {
             log.mark(offset, len);
         }
     }
 
     pub(super) fn prepare_write(&self, end: u64) -> io::Result<()> {
-        if let Some(written) = self.written.get() {
+        if let Some(written) = self.written_end.get() {
             written.fetch_max(end, Ordering::Relaxed);
         }
-        self.may_write()
+        self.check_not_fenced()
     }
 
     /// The number of I/O errors that the methods of this type have returned.
@@ -114,7 +114,7 @@ impl ImageFile {
         error
     }
 
-    pub(super) fn may_write(&self) -> io::Result<()> {
+    pub(super) fn check_not_fenced(&self) -> io::Result<()> {
         if self.fenced.load(Ordering::SeqCst) {
             return Err(self.count_failure(io::Error::from_raw_os_error(libc::EIO)));
         }
@@ -184,7 +184,7 @@ impl ReadAt for ImageFile {
 
 impl WriteAt for ImageFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.may_write()?;
+        self.check_not_fenced()?;
         let align = self.align as u64;
         let start = offset / align * align;
         let skip = (offset - start) as usize;

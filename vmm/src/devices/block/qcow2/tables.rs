@@ -9,8 +9,10 @@ use std::io;
 use std::path::Path;
 
 use super::ImageError;
-use super::counts::{Counts, is_set};
+use super::counts::{RefcountTable, has_nonzero_refcount};
 use super::header::Header;
+
+const REFTABLE_RESERVED_MASK: u64 = 0x1ff;
 
 /// Positioned reads that return zeros beyond the end of the file.
 pub trait ReadAt {
@@ -27,7 +29,7 @@ pub struct Tables {
     /// The clusters of the refcount blocks, by table index; zero for none.
     pub refblocks: Vec<u64>,
     /// Header and table clusters whose refcount is zero, in ascending order.
-    pub uncounted: Vec<u64>,
+    pub clusters_without_refcount: Vec<u64>,
 }
 
 /// Validates the tables that the header references. `file_bytes` is the length of the file.
@@ -36,8 +38,8 @@ pub fn check(path: &Path, header: &Header, file: &dyn ReadAt, file_bytes: u64) -
     let l1 = reader.entries(header.l1_offset, header.l1_entries)?;
     let l2_tables = reader.l2_tables(&l1)?;
     let refblocks = reader.refblocks()?;
-    let uncounted = reader.uncounted_clusters(&l2_tables, &refblocks)?;
-    Ok(Tables { l1, l2_tables, refblocks, uncounted })
+    let clusters_without_refcount = reader.uncounted_clusters(&l2_tables, &refblocks)?;
+    Ok(Tables { l1, l2_tables, refblocks, clusters_without_refcount })
 }
 
 struct Reader<'a> {
@@ -48,8 +50,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn damaged(&self, what: impl Into<String>) -> ImageError {
-        ImageError::Damaged { path: self.path.to_owned(), what: what.into() }
+    fn damaged(&self, reason: impl Into<String>) -> ImageError {
+        ImageError::Damaged { path: self.path.to_owned(), reason: reason.into() }
     }
 
     fn read(&self, offset: u64, len: u64) -> Result<Vec<u8>, ImageError> {
@@ -65,13 +67,13 @@ impl Reader<'_> {
     }
 
     /// Validates a table offset and returns its cluster number.
-    fn cluster(&self, what: &str, offset: u64) -> Result<u64, ImageError> {
+    fn cluster(&self, table_name: &str, offset: u64) -> Result<u64, ImageError> {
         if !offset.is_multiple_of(self.header.cluster_bytes()) {
-            return Err(self.damaged(format!("{what} at {offset} is not cluster-aligned")));
+            return Err(self.damaged(format!("{table_name} at {offset} is not cluster-aligned")));
         }
         // A table is written whole, so the file does not end within one.
         if offset.checked_add(self.header.cluster_bytes()).is_none_or(|end| end > self.file_bytes) {
-            return Err(self.damaged(format!("{what} at {offset} extends beyond the end of the file")));
+            return Err(self.damaged(format!("{table_name} at {offset} extends beyond the end of the file")));
         }
         Ok(offset >> self.header.cluster_bits)
     }
@@ -98,7 +100,7 @@ impl Reader<'_> {
         let mut seen_clusters = BTreeSet::new();
         let mut blocks = Vec::new();
         for entry in self.entries(self.header.reftable_offset, count)? {
-            if entry & 0x1ff != 0 {
+            if entry & REFTABLE_RESERVED_MASK != 0 {
                 return Err(self.damaged(format!("refcount table entry {entry:#x} has reserved bits set")));
             }
             let cluster = if entry == 0 { 0 } else { self.cluster("a refcount block", entry)? };
@@ -130,19 +132,19 @@ impl Reader<'_> {
         }
         let blocks: Vec<u64> = refblocks.iter().map(|cluster| cluster << header.cluster_bits).collect();
         let counts =
-            Counts { cluster_bits: header.cluster_bits, refcount_order: header.refcount_order, blocks: &blocks };
+            RefcountTable { cluster_bits: header.cluster_bits, refcount_order: header.refcount_order, blocks: &blocks };
         let mut cached_block: Option<(u64, Vec<u8>)> = None;
         let mut uncounted = Vec::new();
         // In ascending order, so that each block is read once.
         for cluster in metadata_clusters {
-            let Some((block, index)) = counts.place(cluster) else {
+            let Some((block, index)) = counts.locate(cluster) else {
                 return Err(self.damaged(format!("cluster {cluster} holds a table but has no refcount block")));
             };
             if cached_block.as_ref().is_none_or(|(cached_offset, _)| *cached_offset != block) {
                 cached_block = Some((block, self.read(block, header.cluster_bytes())?));
             }
             let bytes = cached_block.as_ref().map(|(_, bytes)| &bytes[..]).unwrap_or_default();
-            if !is_set(bytes, index, header.refcount_order) {
+            if !has_nonzero_refcount(bytes, index, header.refcount_order) {
                 uncounted.push(cluster);
             }
         }

@@ -3,6 +3,11 @@
 use super::drive::Drive;
 use crate::devices::ahci::request::{CommandFis, FisKind};
 
+const LBA_28_LOW_MASK: u64 = 0xff_ffff;
+const DEVICE_LBA_MASK: u8 = 0xf;
+const NCQ_TAG_SHIFT: u32 = 3;
+const TRIM_LBA_BITS: u32 = 48;
+
 const FIS_COUNT: usize = 12;
 const FIS_COUNT_HIGH: usize = 13;
 const FIS_FEATURES: usize = 3;
@@ -122,7 +127,7 @@ impl CommandFis {
         if device & IS_LBA == 0 {
             return Err(error::ABORTED);
         }
-        let lba = self.lba() & 0xff_ffff | u64::from(device & 0xf) << 24;
+        let lba = self.lba() & LBA_28_LOW_MASK | u64::from(device & DEVICE_LBA_MASK) << 24;
         drive.extent(lba, u64::from(self.0[FIS_COUNT].wrapping_sub(1)) + 1)
     }
 
@@ -144,7 +149,7 @@ impl CommandFis {
             FisKind::Unknown => return Err(error::ABORTED),
         };
         // AHCI requires the tag to equal the slot.
-        if self.is_queued() && self.0[FIS_COUNT] >> 3 != slot {
+        if self.is_queued() && self.0[FIS_COUNT] >> NCQ_TAG_SHIFT != slot {
             return Err(error::ABORTED);
         }
         let action = match code {
@@ -206,5 +211,8 @@ fn set_features(subcommand: u8) -> Result<Action, u8> {
 /// Decodes the range list of a TRIM command. Each entry has a 48-bit LBA and a 16-bit count; empty ones are padding.
 pub(crate) fn trim_extents(list: &[u8], drive: &Drive) -> Result<Vec<Extent>, u8> {
     let entries = list.as_chunks::<8>().0.iter().map(|entry| u64::from_le_bytes(*entry));
-    entries.filter(|entry| entry >> 48 != 0).map(|entry| drive.extent(entry & ((1 << 48) - 1), entry >> 48)).collect()
+    entries
+        .filter(|entry| entry >> TRIM_LBA_BITS != 0)
+        .map(|entry| drive.extent(entry & ((1 << TRIM_LBA_BITS) - 1), entry >> TRIM_LBA_BITS))
+        .collect()
 }

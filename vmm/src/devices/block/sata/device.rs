@@ -8,7 +8,7 @@ use super::execution::AtaDisk;
 use super::saved::SavedSata;
 use crate::devices::ahci::function::{AhciFunction, GuestResources, config_space};
 use crate::devices::block::config::Geometry;
-use crate::devices::block::thread::{BlockHandle, Command, Link};
+use crate::devices::block::thread::{BlockHandle, Command, ThreadLink};
 use crate::interrupt::MsiSink;
 use crate::memory::GuestMemory;
 use crate::pci::intx::Pin;
@@ -22,13 +22,13 @@ pub(super) trait Disk: Send + Sync {
     fn wake(&self);
 }
 
-impl Disk for Link {
+impl Disk for ThreadLink {
     fn geometry(&self) -> Geometry {
-        Link::geometry(self)
+        ThreadLink::geometry(self)
     }
 
     fn wake(&self) {
-        Link::wake(self);
+        ThreadLink::wake(self);
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Sata {
     disk: Arc<dyn Disk>,
     qemu_identity: bool,
     /// The offset of the PCI Express capability.
-    express: u16,
+    pcie_capability_offset: u16,
 }
 
 impl Sata {
@@ -52,7 +52,7 @@ impl Sata {
     ) -> Result<Self, PciError> {
         let function = Self::new(disk.link.clone(), qemu_identity, memory, sink, pin)?;
         disk.link.send(Command::AttachSata(Arc::clone(&function.controller))).map_err(|error| {
-            PciError::Refused(format!("cannot attach disk {} to its SATA controller: {error}", disk.name()))
+            PciError::Rejected(format!("cannot attach disk {} to its SATA controller: {error}", disk.name()))
         })?;
         Ok(function)
     }
@@ -69,10 +69,10 @@ impl Sata {
             MsiError::Interrupt(error) => PciError::Interrupt(error),
         })?;
         // The capabilities must end below 0x90, where drivers write the ICH9's port control registers.
-        let express = express::add_endpoint(&mut space)?;
+        let pcie_capability_offset = express::add_endpoint(&mut space)?;
         let drive = Drive::new(&disk.geometry(), qemu_identity);
         let controller = Arc::new(Controller::new(space, drive, GuestResources { memory, msi, pin }));
-        Ok(Self { controller, disk, qemu_identity, express })
+        Ok(Self { controller, disk, qemu_identity, pcie_capability_offset })
     }
 
     /// The drive in its power-on state, with the disk's current capacity.
@@ -82,7 +82,8 @@ impl Sata {
 
     /// Modifies the state, and wakes the disk thread if that gave it work.
     fn update<R>(&self, change: impl FnOnce(&mut AhciFunction<AtaDisk>) -> R) -> R {
-        let (result, has_work) = self.controller.update(|function| (change(function), function.port().needs_engine()));
+        let (result, has_work) =
+            self.controller.update(|function| (change(function), function.port().needs_disk_thread()));
         if has_work {
             self.disk.wake();
         }
@@ -91,7 +92,7 @@ impl Sata {
 
     /// Whether a configuration space write initiates a function level reset.
     fn is_function_reset(&self, register: u16, data: &[u8]) -> bool {
-        let high_byte_index = (self.express + express::offset::DEVICE_CONTROL + 1).checked_sub(register);
+        let high_byte_index = (self.pcie_capability_offset + express::offset::DEVICE_CONTROL + 1).checked_sub(register);
         let written_byte = high_byte_index.and_then(|index| data.get(usize::from(index)));
         written_byte.is_some_and(|byte| u16::from(*byte) << 8 & express::INITIATE_FUNCTION_RESET != 0)
     }
@@ -110,7 +111,7 @@ impl PciFunction for Sata {
             function.port().has_requests()
         });
         // Transactions Pending is not stored in the configuration space, so that it is never part of a saved state.
-        let status_index = (self.express + express::offset::DEVICE_STATUS).checked_sub(register);
+        let status_index = (self.pcie_capability_offset + express::offset::DEVICE_STATUS).checked_sub(register);
         if has_requests && let Some(byte) = status_index.and_then(|index| data.get_mut(usize::from(index))) {
             *byte |= express::TRANSACTIONS_PENDING;
         }
@@ -123,8 +124,8 @@ impl PciFunction for Sata {
         self.update(|function| function.config_write(register, data));
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        self.controller.read(|function| function.space.decoded())
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        self.controller.read(|function| function.space.decoded_bars())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {

@@ -6,7 +6,33 @@ use super::SLOTS;
 use super::ata::{Extent, MAX_MULTIPLE_SECTORS, MAX_TRIM_PAGES, PAGE_BYTES, error};
 use crate::devices::ahci::fis::FIS_BYTES;
 use crate::devices::block::config::{Geometry, SECTOR_BYTES};
-use crate::devices::scsi::identity::text;
+use crate::devices::scsi::identity::padded_ascii;
+
+const WORD_GENERAL_CONFIGURATION: usize = 0;
+const WORD_CYLINDERS: usize = 1;
+const WORD_HEADS: usize = 3;
+const WORD_SECTORS_PER_TRACK: usize = 6;
+const WORD_MAX_MULTIPLE: usize = 47;
+const WORD_CAPABILITIES_1: usize = 49;
+const WORD_CAPABILITIES_2: usize = 50;
+const WORD_FIELD_VALIDITY: usize = 53;
+const WORD_MULTIWORD_DMA_MODES: usize = 63;
+const WORD_PIO_MODES: usize = 64;
+const WORD_MIN_DMA_CYCLE_NS: usize = 65;
+const WORD_RECOMMENDED_DMA_CYCLE_NS: usize = 66;
+const WORD_MIN_PIO_CYCLE_NS: usize = 67;
+const WORD_MIN_IORDY_CYCLE_NS: usize = 68;
+const WORD_QUEUE_DEPTH: usize = 75;
+const WORD_SATA_CAPABILITIES: usize = 76;
+const WORD_MAJOR_VERSION: usize = 80;
+const WORD_SUPPORTED_1: usize = 82;
+const WORD_SUPPORTED_2: usize = 83;
+const WORD_SUPPORTED_3: usize = 84;
+const WORD_ENABLED_2: usize = 86;
+const WORD_ENABLED_3: usize = 87;
+const WORD_ULTRA_DMA_MODES: usize = 88;
+const WORD_MAX_TRIM_PAGES: usize = 105;
+const MULTIPLE_IS_VALID: u16 = 0x0100;
 
 const WORD_LBA28_SECTORS: usize = 60;
 const WORD_LBA48_SECTORS: usize = 100;
@@ -32,38 +58,38 @@ const SECTORS_PER_TRACK: u16 = 63;
 /// The constant words of the IDENTIFY DEVICE data (ATA8-ACS, 7.16), by index.
 const FIXED_IDENTIFY_WORDS: [(usize, u16); 23] = [
     // A fixed disk.
-    (0, 0x0040),
-    (3, HEADS),
-    (6, SECTORS_PER_TRACK),
-    (47, 0x8000 | MAX_MULTIPLE_SECTORS as u16),
+    (WORD_GENERAL_CONFIGURATION, 0x0040),
+    (WORD_HEADS, HEADS),
+    (WORD_SECTORS_PER_TRACK, SECTORS_PER_TRACK),
+    (WORD_MAX_MULTIPLE, 0x8000 | MAX_MULTIPLE_SECTORS as u16),
     // DMA, LBA, flow control.
-    (49, 0x0b00),
-    (50, WORD_VALID),
+    (WORD_CAPABILITIES_1, 0x0b00),
+    (WORD_CAPABILITIES_2, WORD_VALID),
     // Words 64 to 70 and 88 are valid.
-    (53, 0x0006),
+    (WORD_FIELD_VALIDITY, 0x0006),
     // Multiword DMA 0 to 2, PIO 3 and 4, and their cycle times in nanoseconds. The mode does not affect the speed.
-    (63, 0x0007),
-    (64, 0x0003),
-    (65, 120),
-    (66, 120),
-    (67, 120),
-    (68, 120),
-    (75, SLOTS as u16 - 1),
+    (WORD_MULTIWORD_DMA_MODES, 0x0007),
+    (WORD_PIO_MODES, 0x0003),
+    (WORD_MIN_DMA_CYCLE_NS, 120),
+    (WORD_RECOMMENDED_DMA_CYCLE_NS, 120),
+    (WORD_MIN_PIO_CYCLE_NS, 120),
+    (WORD_MIN_IORDY_CYCLE_NS, 120),
+    (WORD_QUEUE_DEPTH, SLOTS as u16 - 1),
     // NCQ, and first-generation Serial ATA.
-    (76, 0x0102),
+    (WORD_SATA_CAPABILITIES, 0x0102),
     // ATA/ATAPI-4 to ATA8-ACS.
-    (80, 0x01f0),
+    (WORD_MAJOR_VERSION, 0x01f0),
     // Supported: the write cache and power management.
-    (82, 0x0028),
+    (WORD_SUPPORTED_1, 0x0028),
     // Supported, and in word 86 enabled: FLUSH CACHE, FLUSH CACHE EXT and LBA48.
-    (83, WORD_VALID | 0x3400),
-    (86, 0x3400),
+    (WORD_SUPPORTED_2, WORD_VALID | 0x3400),
+    (WORD_ENABLED_2, 0x3400),
     // Supported, and in word 87 enabled: FUA and READ LOG EXT.
-    (84, WORD_VALID | 0x0060),
-    (87, WORD_VALID | 0x0060),
+    (WORD_SUPPORTED_3, WORD_VALID | 0x0060),
+    (WORD_ENABLED_3, WORD_VALID | 0x0060),
     // Ultra DMA 0 to 5, of which 5 is in use.
-    (88, 0x203f),
-    (105, MAX_TRIM_PAGES),
+    (WORD_ULTRA_DMA_MODES, 0x203f),
+    (WORD_MAX_TRIM_PAGES, MAX_TRIM_PAGES),
 ];
 
 /// The properties that must be the same wherever the guest resumes.
@@ -86,7 +112,8 @@ pub struct Drive {
     sectors: u64,
     pub has_write_cache: bool,
     /// The setting of SET MULTIPLE MODE. It is only reported, because AHCI hides the data blocks from the driver.
-    pub multiple: u8,
+    #[serde(rename = "multiple")]
+    pub sectors_per_drq_block: u8,
     /// The start of the NCQ error log, until the driver reads it.
     pub ncq_error: Option<[u8; FIS_BYTES]>,
 }
@@ -98,7 +125,7 @@ impl Drive {
             identity: Identity { serial, is_qemu, sector_bytes: disk.block_bytes, read_only: disk.read_only },
             sectors: disk.capacity_sectors * SECTOR_BYTES / u64::from(disk.block_bytes),
             has_write_cache: true,
-            multiple: MAX_MULTIPLE_SECTORS,
+            sectors_per_drq_block: MAX_MULTIPLE_SECTORS,
             ncq_error: None,
         }
     }
@@ -132,8 +159,8 @@ impl Drive {
         let mut put = |word: usize, bytes: &[u8]| page[word * 2..][..bytes.len()].copy_from_slice(bytes);
         let has_long_sectors = u64::from(*sector_bytes) > SECTOR_BYTES;
         let variable_words = [
-            (1, (self.sectors / u64::from(HEADS * SECTORS_PER_TRACK)).clamp(2, MAX_CYLINDERS) as u16),
-            (WORD_MULTIPLE, 0x0100 | u16::from(self.multiple)),
+            (WORD_CYLINDERS, (self.sectors / u64::from(HEADS * SECTORS_PER_TRACK)).clamp(2, MAX_CYLINDERS) as u16),
+            (WORD_MULTIPLE, MULTIPLE_IS_VALID | u16::from(self.sectors_per_drq_block)),
             (WORD_ENABLED_FEATURES, POWER_MANAGEMENT | if self.has_write_cache { WRITE_CACHE } else { 0 }),
             (WORD_SECTOR_LAYOUT, WORD_VALID | if has_long_sectors { LONG_SECTORS } else { 0 }),
             (WORD_TRIM, u16::from(has_trim)),
@@ -151,7 +178,7 @@ impl Drive {
             [(WORD_SERIAL, serial.as_str(), 20), (WORD_FIRMWARE, revision, 8), (WORD_MODEL, model, 40)]
         {
             // The first character is in the upper half of its word.
-            let mut field = text(value, len);
+            let mut field = padded_ascii(value, len);
             field.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.reverse());
             put(word, &field);
         }

@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use super::ata::{Action, PAGE_BYTES, error, trim_extents};
 use super::drive::Drive;
 use crate::devices::ahci::drive_type::DriveType;
-use crate::devices::ahci::fis::{self, DIAGNOSTIC_PASSED, FIS_BYTES, Fields, place, status};
+use crate::devices::ahci::fis::{self, DIAGNOSTIC_PASSED, FIS_BYTES, TaskFileFields, place, status};
 use crate::devices::ahci::port::{Port, interrupt};
 use crate::devices::ahci::request::{BusFault, CommandFis, CommandTable};
 use crate::devices::block::config::Geometry;
 use crate::devices::block::request::{self, Operation, Reply, Request, Status};
 use crate::memory::GuestMemory;
 use crate::virtio::Segments;
+
+const FIS_LBA_AND_DEVICE: std::ops::Range<usize> = 4..11;
+const FIS_SECTOR_COUNT: std::ops::Range<usize> = 12..14;
 
 /// The Set Device Bits FIS, which completes NCQ commands: its type, its offset in the received FIS area, and its
 /// interrupt status bit.
@@ -35,7 +38,7 @@ impl AtaDisk {
 }
 
 impl DriveType for AtaDisk {
-    const SIGNATURE: Fields = Fields { count: 1, lba: [1, 0, 0] };
+    const SIGNATURE: TaskFileFields = TaskFileFields { count: 1, lba: [1, 0, 0] };
     const HAS_NCQ: bool = true;
     const HAS_MULTI_BLOCK_PIO: bool = true;
     const NEEDS_BUS_MASTER: bool = true;
@@ -44,7 +47,7 @@ impl DriveType for AtaDisk {
     const COMRESET_ENDS_ONLY_AT_ZERO: bool = false;
     const SIGNATURE_HAS_CURRENT_STATUS: bool = false;
 
-    fn cancel(&mut self) -> bool {
+    fn begin_cancel(&mut self) -> bool {
         !std::mem::take(&mut self.commands).is_idle()
     }
 
@@ -94,20 +97,20 @@ const ABORTED: Failure = Failure::Drive(error::ABORTED);
 
 /// The engine returns the status by slot, so the request has no buffer for it.
 fn request_for(slot: u8, operation: Operation, data: Segments) -> Request {
-    Request { head: slot.into(), operation, data, reply: Reply::Status(Segments::default()) }
+    Request { head: slot.into(), operation, data, reply: Reply::BlkStatus(Segments::default()) }
 }
 
 /// Builds a register FIS with the LBA, device and count fields of the command.
 fn response_fis(command: &CommandFis, status: u8, error: u8) -> [u8; FIS_BYTES] {
     let mut fis = fis::registers(status, error, AtaDisk::SIGNATURE);
-    fis[4..11].copy_from_slice(&command.0[4..11]);
-    fis[12..14].copy_from_slice(&command.0[12..14]);
+    fis[FIS_LBA_AND_DEVICE].copy_from_slice(&command.0[FIS_LBA_AND_DEVICE]);
+    fis[FIS_SECTOR_COUNT].copy_from_slice(&command.0[FIS_SECTOR_COUNT]);
     fis
 }
 
 impl Port<AtaDisk> {
     /// Whether the disk thread must run.
-    pub(super) fn needs_engine(&self) -> bool {
+    pub(super) fn needs_disk_thread(&self) -> bool {
         self.is_canceling() || self.next_slot().is_some()
     }
 
@@ -118,7 +121,7 @@ impl Port<AtaDisk> {
 
     /// The slot whose command is next: a queued one that must start again, or else an issued one in round-robin order.
     fn next_slot(&self) -> Option<u8> {
-        let queued = self.queued;
+        let queued = self.accepted_ncq_slots;
         let running_mask: u32 = self.device.commands.running.keys().map(|slot| 1 << slot).sum();
         if self.device.commands.failure.is_some() || running_mask & !queued != 0 {
             return None;
@@ -152,7 +155,7 @@ impl Port<AtaDisk> {
     }
 
     fn is_queued(&self, slot: u8) -> bool {
-        self.queued & 1 << slot != 0
+        self.accepted_ncq_slots & 1 << slot != 0
     }
 
     /// Returns the command's first request, or `None` if it has completed without one.
@@ -183,9 +186,9 @@ impl Port<AtaDisk> {
     /// Accepts an NCQ command, which clears its bit in `PxCI` without an interrupt.
     fn enqueue(&mut self, memory: &GuestMemory, slot: u8, command: &CommandFis) {
         let mut fis = response_fis(command, status::IDLE, 0);
-        fis[1] &= !fis::INTERRUPTS;
-        self.receive(memory, place::REGISTERS, &fis);
-        self.queued |= 1 << slot;
+        fis[1] &= !fis::INTERRUPT_BIT;
+        self.post_fis(memory, place::REGISTERS, &fis);
+        self.accepted_ncq_slots |= 1 << slot;
         self.retire(slot);
         self.set_task_file(status::IDLE, 0);
     }
@@ -220,7 +223,7 @@ impl Port<AtaDisk> {
                 let extents = trim_extents(&range_list, &self.device.drive).map_err(Failure::Drive)?;
                 extents.iter().filter_map(|extent| request::discard(disk, extent.offset, extent.len).ok()).collect()
             }
-            Action::Identify => send_page(self.device.drive.identify(disk.discard_bytes.is_some()))?,
+            Action::Identify => send_page(self.device.drive.identify(disk.discard_granularity_bytes.is_some()))?,
             Action::ReadLog { address } => send_page(self.device.drive.read_log(address).ok_or(ABORTED)?)?,
             Action::SetWriteCache { is_enabled } => {
                 self.device.drive.has_write_cache = is_enabled;
@@ -228,7 +231,7 @@ impl Port<AtaDisk> {
                 if is_enabled { Vec::new() } else { vec![Operation::Flush] }
             }
             Action::SetMultiple { sectors } => {
-                self.device.drive.multiple = sectors;
+                self.device.drive.sectors_per_drq_block = sectors;
                 Vec::new()
             }
             Action::CheckPowerMode | Action::Diagnose | Action::SoftReset { .. } | Action::Nothing => Vec::new(),
@@ -259,8 +262,8 @@ impl Port<AtaDisk> {
 
     fn succeed(&mut self, memory: &GuestMemory, slot: u8, table: &CommandTable, action: Action) {
         if self.is_queued(slot) {
-            self.queued &= !(1 << slot);
-            self.active &= !(1 << slot);
+            self.accepted_ncq_slots &= !(1 << slot);
+            self.sata_active &= !(1 << slot);
             return self.send_device_bits(memory, status::IDLE, 0, 1 << slot);
         }
         let (bytes, is_pio_read) = match action {
@@ -271,7 +274,7 @@ impl Port<AtaDisk> {
             _ => (0, false),
         };
         // The header was read from this address, so it is guest memory.
-        let _ = table.report(memory, bytes);
+        let _ = table.write_transfer_count(memory, bytes);
         self.retire(slot);
         let fis = match action {
             // A control FIS has no response.
@@ -279,17 +282,17 @@ impl Port<AtaDisk> {
             Action::SoftReset { is_asserted: false } => return self.finish_reset(memory),
             _ if is_pio_read => return self.send_pio_setup(memory, PAGE_BYTES as u16),
             Action::Diagnose => fis::registers(status::IDLE, DIAGNOSTIC_PASSED, AtaDisk::SIGNATURE),
-            Action::CheckPowerMode => fis::registers(status::IDLE, 0, Fields::POWER_MODE_ACTIVE),
+            Action::CheckPowerMode => fis::registers(status::IDLE, 0, TaskFileFields::POWER_MODE_ACTIVE),
             _ => response_fis(&table.fis, status::IDLE, 0),
         };
         self.send_registers(memory, fis);
     }
 
     fn send_device_bits(&mut self, memory: &GuestMemory, status: u8, error: u8, completed: u32) {
-        let fis = [[DEVICE_BITS_FIS, fis::INTERRUPTS, status, error], completed.to_le_bytes()];
-        self.receive(memory, DEVICE_BITS_OFFSET, fis.as_flattened());
+        let fis = [[DEVICE_BITS_FIS, fis::INTERRUPT_BIT, status, error], completed.to_le_bytes()];
+        self.post_fis(memory, DEVICE_BITS_OFFSET, fis.as_flattened());
         self.set_task_file(status, error);
-        self.interrupt(DEVICE_BITS_INTERRUPT);
+        self.raise_interrupt(DEVICE_BITS_INTERRUPT);
     }
 
     /// Only the first failure is reported. Later ones keep their bit in `PxSACT`, so the driver retries them.

@@ -33,7 +33,7 @@ pub fn exercise_sata(input: &[u8]) {
     }
     guest.driver.write(GHC, 1);
     guest.gate.open();
-    guest.settle();
+    guest.run_until_idle();
     locked(&guest.storage).failures = 0;
     guest.driver.start();
     assert_eq!(guest.run(command(0x25, 0, 0, 1), &[(BUFFER, 4096)]), 0x50, "a read fails after a reset");
@@ -64,7 +64,7 @@ fn apply_action(guest: &mut Guest, [kind, a, b, c, d, e, f, g, value @ ..]: [u8;
         21 => locked(&guest.storage).failures = a % 3,
         22 if a % 4 == 0 => guest.gate.close(),
         22 => guest.gate.open(),
-        23 => guest.engine.retry(),
+        23 => guest.engine.retry_failed(),
         24 => guest.migrate(),
         25 => driver.write(PX_CMD, 0),
         _ => guest.step(),

@@ -14,10 +14,10 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::device::{Disk, Sata};
 use crate::devices::block::BlockConfig;
-use crate::devices::block::backend::{Backend, Completion, Io, Token};
+use crate::devices::block::backend::{Backend, Completion, Io, RequestId};
 use crate::devices::block::config::Geometry;
 use crate::devices::block::engine::Engine;
-use crate::devices::block::worker::{Buffers, Medium, Work};
+use crate::devices::block::worker::{BlockingIo, Buffers, Work};
 use crate::interrupt::fake::FakeMsi;
 use crate::lease::quiesce::DiskGate;
 use crate::memory::GuestMemory;
@@ -128,7 +128,7 @@ pub(crate) struct Storage {
     pub failures: u8,
     /// The kinds of the executed requests.
     pub log: Vec<&'static str>,
-    in_flight: Vec<(Token, &'static str, Work)>,
+    in_flight: Vec<(RequestId, &'static str, Work)>,
 }
 
 struct StorageBackend(Arc<Mutex<Storage>>, EventFd);
@@ -146,7 +146,7 @@ impl Backend for StorageBackend {
         &self.1
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let assert_in_bounds = |offset: u64, len: u64| assert!(offset + len <= DISK_BYTES, "{io:?} leaves the disk");
         let checked_buffers = |offset: u64, list: &[libc::iovec]| {
             assert_in_bounds(offset, list.iter().map(|buffer| buffer.iov_len as u64).sum());
@@ -158,7 +158,7 @@ impl Backend for StorageBackend {
                 let kind = if durable { "durable write" } else { "write" };
                 (kind, Work::Write { offset, buffers: checked_buffers(offset, buffers), durable })
             }
-            Io::Flush | Io::Settle => ("flush", Work::Flush),
+            Io::Flush | Io::Drain => ("flush", Work::Flush),
             Io::Discard { offset, len } | Io::Zero { offset, len, .. } => {
                 assert_in_bounds(offset, len);
                 ("discard", Work::Discard { offset, len })
@@ -172,7 +172,7 @@ impl Backend for StorageBackend {
         Ok(())
     }
 
-    fn cancel(&mut self, _tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, _tokens: &[RequestId]) -> io::Result<()> {
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl Backend for StorageBackend {
             return;
         }
         for (token, kind, work) in std::mem::take(&mut storage.in_flight) {
-            let result = if storage.failures > 0 { -i64::from(libc::EIO) } else { storage.file.carry_out(&work) };
+            let result = if storage.failures > 0 { -i64::from(libc::EIO) } else { storage.file.perform(&work) };
             storage.failures = storage.failures.saturating_sub(1);
             storage.log.push(kind);
             ended.push(Completion { token, result });
@@ -217,12 +217,12 @@ impl Guest {
         file.write_all_at(&content, 0).expect("the memfd is writable");
         let storage = Storage { file, is_hung: false, failures: 0, log: Vec::new(), in_flight: Vec::new() };
         let config = serde_json::from_value(settings).expect("the settings are valid");
-        let guest = Self::on(config, memory(), Arc::new(Mutex::new(storage)));
+        let guest = Self::with_storage(config, memory(), Arc::new(Mutex::new(storage)));
         guest.driver.start();
         guest
     }
 
-    fn on(config: BlockConfig, memory: GuestMemory, storage: Arc<Mutex<Storage>>) -> Self {
+    fn with_storage(config: BlockConfig, memory: GuestMemory, storage: Arc<Mutex<Storage>>) -> Self {
         let (geometry, gate) = (Geometry::new(&config, DISK_BYTES), DiskGate::new());
         let mut engine = Engine::new(&config, geometry.clone(), Arc::clone(&gate), Arc::default());
         engine.open(backend(&storage), Some(512));
@@ -238,7 +238,7 @@ impl Guest {
     }
 
     /// Runs until no request is in flight.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         locked(&self.storage).is_hung = false;
         self.step();
         while self.engine.in_flight() > 0 {
@@ -248,10 +248,10 @@ impl Guest {
 
     /// Drains the disk, and continues on a new controller and engine.
     pub(crate) fn migrate(&mut self) {
-        self.gate.hold();
-        self.settle();
+        self.gate.hold_for_save();
+        self.run_until_idle();
         let saved = self.driver.sata.save().expect("the state is JSON");
-        *self = Self::on(self.config.clone(), self.driver.memory.clone(), Arc::clone(&self.storage));
+        *self = Self::with_storage(self.config.clone(), self.driver.memory.clone(), Arc::clone(&self.storage));
         self.driver.sata.restore(saved.clone()).expect("the disk is the same");
         assert_eq!(self.driver.sata.save().expect("the state is JSON"), saved);
     }
@@ -259,7 +259,7 @@ impl Guest {
     /// Executes a command in slot 0, and returns the status and error registers.
     pub(crate) fn run(&mut self, fis: [u8; 16], buffers: &[(u64, u32)]) -> u32 {
         self.driver.issue(0, fis, buffers);
-        self.settle();
+        self.run_until_idle();
         self.driver.read(PX_TFD)
     }
 

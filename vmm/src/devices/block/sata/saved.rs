@@ -51,13 +51,13 @@ impl SavedSata {
             command: port.registers.command,
             sata_control: port.registers.sata_control,
             issued: port.registers.issued,
-            active: port.active,
-            queued: port.queued,
+            active: port.sata_active,
+            queued: port.accepted_ncq_slots,
             slot: port.registers.slot,
             status: port.registers.status,
             error: port.registers.error,
             is_halted: port.registers.is_halted,
-            is_signature_pending: port.registers.owes_signature,
+            is_signature_pending: port.registers.is_signature_pending,
         };
         Self { version: Version, config: function.space.save(), registers, drive: port.device.drive.clone() }
     }
@@ -67,7 +67,7 @@ impl SavedSata {
         function.restore(&config, saved.is_interrupt_enabled)?;
         let port = function.port_mut();
         // These come first, because restoring a stopped port clears its NCQ slots.
-        (port.device.drive, port.active, port.queued) = (drive, saved.active, saved.queued);
+        (port.device.drive, port.sata_active, port.accepted_ncq_slots) = (drive, saved.active, saved.queued);
         port.restore(Registers {
             command_list: saved.command_list,
             received_fis: saved.received_fis,
@@ -80,7 +80,7 @@ impl SavedSata {
             status: saved.status,
             error: saved.error,
             is_halted: saved.is_halted,
-            owes_signature: saved.is_signature_pending,
+            is_signature_pending: saved.is_signature_pending,
         });
         Ok(())
     }

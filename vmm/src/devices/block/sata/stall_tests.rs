@@ -7,11 +7,11 @@ use super::Sata;
 use super::fixture::*;
 use crate::cpu::gate::RunGate;
 use crate::devices::ahci::driver_profiles::{AhciProfile, PortDriver};
-use crate::devices::block::disk::FileFacts;
+use crate::devices::block::disk::FileInfo;
 use crate::devices::block::tests::pattern;
 use crate::devices::block::{Block, BlockHandle};
 use crate::interrupt::fake::FakeMsi;
-use crate::io_stop::IoStop;
+use crate::io_stop::IoErrorPause;
 use crate::lease::quiesce::DiskGate;
 use crate::sync::locked;
 
@@ -27,9 +27,9 @@ impl StalledDisk {
     /// A disk on which a queued write to sector 7 hangs.
     fn new() -> (Self, Driver) {
         let Guest { storage, config, .. } = Guest::new(serde_json::json!({}));
-        let (run_gate, facts, memory) = (RunGate::new(), FileFacts::plain(DISK_BYTES), memory());
-        let faults = IoStop::new(Arc::clone(&run_gate), Box::new(|| ()));
-        let (_, handle) = Block::on_backend(config, facts, DiskGate::new(), backend(&storage), faults);
+        let (run_gate, facts, memory) = (RunGate::new(), FileInfo::plain(DISK_BYTES), memory());
+        let faults = IoErrorPause::new(Arc::clone(&run_gate), Box::new(|| ()));
+        let (_, handle) = Block::with_backend(config, facts, DiskGate::new(), backend(&storage), faults);
         let sata = Sata::attach(&handle, false, memory.clone(), &*FakeMsi::new(), None).unwrap();
         let (disk, driver) = (Self { handle, storage, run_gate }, Driver { sata, memory });
         locked(&disk.storage).is_hung = true;

@@ -15,9 +15,9 @@ use crate::devices::block::{BlockHandle, DiskFiles};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::machine::build::StartMode;
-use crate::machine::open_device::Host;
+use crate::machine::open_device::DeviceOpener;
 use crate::pci::PciFunction;
-use crate::pci::intx::Lines;
+use crate::pci::intx::IntxLines;
 use crate::sync::locked;
 use crate::virtio::testing::TEST_TIMEOUT;
 
@@ -172,13 +172,13 @@ fn all_32_tags_run_concurrently_and_a_failure_is_logged() {
     (0..32).for_each(|tag| guest.driver.issue(tag, queued(0x60, tag, 100 + u64::from(tag), 1), &[(buffer(tag), 512)]));
     guest.step();
     assert_eq!((guest.engine.in_flight(), guest.driver.read(PX_CI), guest.driver.read(PX_IS)), (32, 0, 0));
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!((guest.driver.read(PX_SACT), guest.driver.read(PX_IS)), (0, 8));
     assert_eq!(guest.driver.get(BUFFER, 32 * 512), guest.image(100 * 512, 32 * 512));
 
     locked(&guest.storage).failures = 1;
     [5, 6].into_iter().for_each(|tag| guest.driver.issue(tag, queued(0x60, tag, 0x123, 1), PAGE));
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!([PX_SACT, PX_IS, PX_TFD].map(|at| guest.driver.read(at)), [1 << 5, TFES | 8, UNCORRECTABLE]);
     guest.driver.start();
     assert_eq!(guest.run(command(0x2f, 0, 0, 1), PAGE), OK);
@@ -200,7 +200,7 @@ fn a_stop_or_reset_ends_only_after_the_requests_in_flight() {
         writes.iter().for_each(|(register, value)| guest.driver.write(*register, *value));
         guest.step();
         assert_eq!(guest.driver.read(register) & bit, bit);
-        guest.settle();
+        guest.run_until_idle();
         assert_eq!([guest.driver.read(register) & bit, guest.driver.read(PX_SACT), guest.driver.read(PX_IS)], [0; 3]);
     }
 }
@@ -233,7 +233,7 @@ fn transactions_are_pending_until_a_read_ends_even_across_a_function_level_reset
         guest.step();
         assert_eq!((guest.engine.in_flight(), device_status(&guest)), (1, 0x20));
     }
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!((guest.engine.in_flight(), device_status(&guest)), (0, 0));
 }
 
@@ -247,7 +247,7 @@ fn a_read_that_ends_after_a_reset_does_not_write_guest_memory() {
     guest.step();
     assert_eq!(guest.engine.in_flight(), 1);
     guest.driver.sata.reset();
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!((guest.engine.in_flight(), guest.driver.get(BUFFER, 512)), (0, vec![0xee; 512]));
 }
 
@@ -272,10 +272,10 @@ fn nothing_runs_while_the_gate_is_closed_or_bus_mastering_is_off() {
     assert_eq!((guest.driver.read(PX_CI), locked(&guest.storage).log.len()), (1, 0));
     guest.driver.sata.config_write(4, &[2, 0]);
     guest.gate.open();
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!((guest.driver.read(PX_CI), locked(&guest.storage).log.len()), (1, 0));
     guest.driver.sata.config_write(4, &[6, 0]);
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!((guest.driver.read(PX_CI), guest.driver.get(BUFFER, 512)), (0, guest.image(512, 512)));
 }
 
@@ -289,16 +289,16 @@ fn a_failed_write_pauses_the_guest_and_completes_after_a_retry_or_a_migration() 
         guest.driver.put(BUFFER, &pattern(512, 9));
         locked(&guest.storage).failures = 1;
         guest.run(fis, PAGE);
-        assert!(guest.engine.take_fault().unwrap().what.starts_with("write of 512 bytes at 3584"));
+        assert!(guest.engine.take_fault().unwrap().message.starts_with("write of 512 bytes at 3584"));
         // This one has not been fetched when the guest is saved.
         guest.driver.issue(9, queued(0x61, 9, 8, 1), PAGE);
         assert_eq!((pending(&guest), guest.driver.read(PX_IS)), (1 << 9 | 1, 0));
         if migrates {
             guest.migrate()
         } else {
-            guest.engine.retry()
+            guest.engine.retry_failed()
         }
-        guest.settle();
+        guest.run_until_idle();
         assert_eq!((pending(&guest), guest.driver.read(PX_TFD)), (0, OK));
         assert_eq!(guest.image(7 * 512, 1024), pattern(512, 9).repeat(2));
     }
@@ -342,9 +342,9 @@ fn the_disk_thread_serves_a_file_across_a_lease_expiry_and_a_resize() {
     std::fs::write(&path, [0; 8192]).unwrap();
     let config = serde_json::from_value(json!({"id": "sda", "path": path, "bus": "sata"})).unwrap();
     let (gate, msi, line) = (DiskGate::new(), FakeMsi::new(), Arc::new(FakeLine::default()));
-    let open = Host::disk_opener(gate.clone(), Arc::new(Faults::default()));
+    let open = DeviceOpener::disk_opener(gate.clone(), Arc::new(Faults::default()));
     let (_, disk) = open(&config, DiskFiles::by_path(), StartMode::Boot).unwrap();
-    let (memory, pin) = (memory(), Lines::new(|_| line.clone()).pin(3));
+    let (memory, pin) = (memory(), IntxLines::new(|_| line.clone()).pin(3));
     let driver = Driver { sata: Sata::attach(&disk, true, memory.clone(), &*msi, Some(pin)).unwrap(), memory };
     let identify = || {
         run_threaded(&driver, command(0xec, 0, 0, 0), PAGE);
@@ -401,11 +401,11 @@ fn a_disk_port_keeps_its_released_register_behavior() {
     guest.driver.issue(2, idle, &[]);
     guest.driver.write(PX_CMD, 0x19);
     assert_eq!(guest.driver.read(PX_TFD) & 0x80, 0x80, "command list override does not clear BSY");
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!(current_slot(&guest), 3);
     guest.driver.issue(1, unsupported, &[]);
     guest.driver.issue(4, unsupported, &[]);
-    guest.settle();
+    guest.run_until_idle();
     assert_eq!(current_slot(&guest), 4, "slots run in round-robin order");
 
     for (register, value) in [(PX_CMD, 1), (0x12c, 1), (0x12c, 4)] {

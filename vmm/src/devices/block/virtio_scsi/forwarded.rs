@@ -5,7 +5,7 @@ use virtio_bindings::virtio_scsi::VIRTIO_SCSI_S_OK;
 use vmm_control::scsi::{CDB_BYTES, MAX_PARAMETER_BYTES, ScsiResponse};
 
 use super::addresses_disk;
-use super::request::{COMMAND, HEADER_BYTES};
+use super::request::{CDB_OFFSET, HEADER_BYTES};
 use super::response::{Outcome, RESPONSE_BYTES, Response, encode};
 use crate::devices::block::request::{DriverResponse, Status};
 use crate::devices::scsi::Command;
@@ -23,7 +23,7 @@ pub(in crate::devices::block) struct ForwardedCommand {
     /// The request for hostd.
     pub(in crate::devices::block) message: Vec<u8>,
     head: u16,
-    response_at: Segments,
+    response_segments: Segments,
     data_in: Segments,
     /// The bytes of data-out that are not part of the message.
     unused_bytes: u64,
@@ -42,19 +42,19 @@ impl ForwardedCommand {
     pub(in crate::devices::block) fn parse(chain: &Chain, memory: &GuestMemory) -> Option<Self> {
         let mut header = [0; HEADER_BYTES];
         let has_header = chain.readable.len() >= HEADER_BYTES as u64 && chain.readable.read(memory, &mut header);
-        if !has_header || !addresses_disk(&header) || !is_forwarded(Command(&header[COMMAND..])) {
+        if !has_header || !addresses_disk(&header) || !is_forwarded(Command(&header[CDB_OFFSET..])) {
             return None;
         }
         let Chain { head, readable: mut data_out, writable: mut data_in } = chain.clone();
         data_out.take_front(HEADER_BYTES as u64)?;
-        let response_at = data_in.take_front(RESPONSE_BYTES as u64)?;
+        let response_segments = data_in.take_front(RESPONSE_BYTES as u64)?;
         if !data_out.is_empty() && !data_in.is_empty() {
             return None;
         }
         let mut parameters = vec![0; data_out.len().min(MAX_PARAMETER_BYTES as u64) as usize];
         data_out.take_front(parameters.len() as u64)?.read(memory, &mut parameters).then_some(())?;
-        let message = [&header[COMMAND..][..CDB_BYTES], &parameters[..]].concat();
-        Some(Self { message, head, response_at, data_in, unused_bytes: data_out.len() })
+        let message = [&header[CDB_OFFSET..][..CDB_BYTES], &parameters[..]].concat();
+        Some(Self { message, head, response_segments, data_in, unused_bytes: data_out.len() })
     }
 
     /// Copies the LUN's data to the guest.
@@ -66,8 +66,14 @@ impl ForwardedCommand {
             return self.fail(Outcome::Failure);
         }
         let response_bytes = encode(VIRTIO_SCSI_S_OK, result.status, result.sense, self.residual());
-        let written = result.data.len() as u32;
-        DriverResponse { head: self.head, status: Status::Ok, at: self.response_at, words: response_bytes, written }
+        let written_bytes = result.data.len() as u32;
+        DriverResponse {
+            head: self.head,
+            status: Status::Ok,
+            segments: self.response_segments,
+            bytes: response_bytes,
+            written_bytes,
+        }
     }
 
     pub(in crate::devices::block) fn fail(self, outcome: Outcome) -> DriverResponse {
@@ -75,9 +81,9 @@ impl ForwardedCommand {
         DriverResponse {
             head: self.head,
             status: Status::Unsupported,
-            at: self.response_at,
-            words: response_bytes,
-            written: 0,
+            segments: self.response_segments,
+            bytes: response_bytes,
+            written_bytes: 0,
         }
     }
 

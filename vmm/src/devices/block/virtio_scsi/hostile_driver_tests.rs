@@ -82,12 +82,12 @@ proptest! {
             writable: segments(&[(0x10_0000, 60), (0x10_003c, RESPONSE_BYTES as u32 - 60 + back)]),
         };
         match parse(chain, &memory, &disk).unwrap() {
-            ParsedRequest::Now(response) => {
-                prop_assert_eq!((response.at.len(), response.words.len()), (RESPONSE_BYTES as u64, RESPONSE_BYTES));
-                prop_assert!(response.written <= back);
+            ParsedRequest::Immediate(response) => {
+                prop_assert_eq!((response.segments.len(), response.bytes.len()), (RESPONSE_BYTES as u64, RESPONSE_BYTES));
+                prop_assert!(response.written_bytes <= back);
             }
             ParsedRequest::Disk(request) => {
-                prop_assert!(request.fits(&disk, &memory), "{request:?}");
+                prop_assert!(request.is_valid_for(&disk, &memory), "{request:?}");
                 let buffer_len = if matches!(request.operation, Operation::Read { .. }) { back } else { out };
                 prop_assert!(request.data.len() <= u64::from(buffer_len));
             }
@@ -109,7 +109,7 @@ proptest! {
             guest = guest.on_version_2(queues as u16 - 2);
         }
         for offer in &offers {
-            offer.make(&mut guest.driver);
+            offer.submit(&mut guest.driver);
         }
         guest.driver.reset();
         guest.driver.start();

@@ -78,11 +78,11 @@ fn scsi_disk(disk: &Geometry) -> Disk<'_> {
         blocks: disk.capacity_sectors / u64::from(sectors_per_block),
         block_bytes: disk.block_bytes,
         read_only: disk.read_only,
-        unmap_granularity: disk.discard_bytes.map(|bytes| bytes / disk.block_bytes),
-        most: BlockLimits {
-            transfer: (MAX_REQUEST_BYTES / u64::from(disk.block_bytes)) as u32,
-            unmap: MAX_DISCARD_SECTORS / sectors_per_block,
-            zero: MAX_ZERO_SECTORS / sectors_per_block,
+        unmap_granularity: disk.discard_granularity_bytes.map(|bytes| bytes / disk.block_bytes),
+        limits: BlockLimits {
+            max_transfer_blocks: (MAX_REQUEST_BYTES / u64::from(disk.block_bytes)) as u32,
+            max_unmap_blocks: MAX_DISCARD_SECTORS / sectors_per_block,
+            max_zero_blocks: MAX_ZERO_SECTORS / sectors_per_block,
         },
     }
 }

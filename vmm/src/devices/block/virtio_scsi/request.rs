@@ -12,24 +12,24 @@ use super::response::{Outcome, RESPONSE_BYTES, Response};
 use super::{addresses_disk, scsi_disk};
 use crate::devices::block::config::{Geometry, ScsiIdentity};
 use crate::devices::block::request::{DriverResponse, Operation, ParsedRequest, Reply, Request, Status, discard};
-use crate::devices::scsi::disk::{Disk, Task, report_unit_attention};
+use crate::devices::scsi::disk::{Disk, DiskAction, report_unit_attention};
 use crate::devices::scsi::identity::Vendor;
 use crate::devices::scsi::{self, Blocks, Command, Sense};
 use crate::memory::GuestMemory;
 use crate::virtio::chain::ChainError;
 use crate::virtio::{Chain, Segments};
 
-pub(super) const COMMAND: usize = 19;
-pub(super) const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
+pub(super) const CDB_OFFSET: usize = 19;
+pub(super) const HEADER_BYTES: usize = CDB_OFFSET + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
 /// Parses one virtio-scsi chain.
 pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<ParsedRequest, ChainError> {
-    parse_as(chain, memory, disk, &ScsiIdentity::default(), &mut false)
+    parse_with_identity(chain, memory, disk, &ScsiIdentity::default(), &mut false)
 }
 
 /// Like [`parse`], for a disk that reports `identity`. `capacity_changed` is a pending unit attention, which is cleared
 /// by the command that reports it.
-pub(crate) fn parse_as(
+pub(crate) fn parse_with_identity(
     mut chain: Chain,
     memory: &GuestMemory,
     disk: &Geometry,
@@ -46,7 +46,7 @@ pub(crate) fn parse_as(
     }
     let mut buffers = Buffers { to_device: chain.readable, to_driver: chain.writable };
     let data_in_bytes = buffers.to_driver.len();
-    let (lun, command) = (&header[..8], Command(&header[COMMAND..]));
+    let (lun, command) = (&header[..8], Command(&header[CDB_OFFSET..]));
     let outcome = match addresses_disk(lun) {
         true => execute(command, &mut buffers, memory, disk, identity, capacity_changed),
         false => Err(Outcome::BadTarget),
@@ -57,17 +57,17 @@ pub(crate) fn parse_as(
             head,
             operation,
             data,
-            reply: Reply::Response { at: response_segments, residual },
+            reply: Reply::ScsiResponse { segments: response_segments, residual },
         }),
         Err(outcome) => {
             let status = if outcome == Outcome::Good { Status::Ok } else { Status::Unsupported };
-            let written = (data_in_bytes - buffers.to_driver.len()) as u32;
-            ParsedRequest::Now(DriverResponse {
+            let written_bytes = (data_in_bytes - buffers.to_driver.len()) as u32;
+            ParsedRequest::Immediate(DriverResponse {
                 head,
                 status,
-                at: response_segments,
-                words: Response { outcome, residual }.bytes(),
-                written,
+                segments: response_segments,
+                bytes: Response { outcome, residual }.bytes(),
+                written_bytes,
             })
         }
     })
@@ -79,7 +79,13 @@ pub fn reset_response(mut chain: Chain) -> Result<DriverResponse, ChainError> {
     let response_segments = chain.writable.take_front(RESPONSE_BYTES as u64);
     let response_segments = response_segments.ok_or(ChainError::TooShort { head, what: "no response" })?;
     let response = Response { outcome: Outcome::Reset, residual: 0 }.bytes();
-    Ok(DriverResponse { head, status: Status::Unsupported, at: response_segments, words: response, written: 0 })
+    Ok(DriverResponse {
+        head,
+        status: Status::Unsupported,
+        segments: response_segments,
+        bytes: response,
+        written_bytes: 0,
+    })
 }
 
 /// The data-out and data-in buffers. A command removes the part that it uses.
@@ -126,32 +132,32 @@ fn execute(
     let parameters = buffers.take_parameters(target.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;
     let attention = capacity_changed.then(|| report_unit_attention(Sense::CAPACITY_CHANGED, command)).flatten();
     *capacity_changed &= attention.is_none();
-    match attention.map_or_else(|| target.execute_as(vendor, command, &parameters), Task::Answer) {
-        Task::Answer(scsi::CommandResponse::Data(data)) => {
+    match attention.map_or_else(|| target.execute_as(vendor, command, &parameters), DiskAction::Respond) {
+        DiskAction::Respond(scsi::CommandResponse::Data(data)) => {
             let place = buffers.to_driver.take_front(data.len() as u64).ok_or(Outcome::Overrun)?;
             Err(if place.write(memory, &data) { Outcome::Good } else { Outcome::Failure })
         }
-        Task::Answer(scsi::CommandResponse::Sense(sense)) => Err(Outcome::Check(sense)),
-        Task::Answer(scsi::CommandResponse::Read(blocks)) => {
+        DiskAction::Respond(scsi::CommandResponse::Sense(sense)) => Err(Outcome::CheckCondition(sense)),
+        DiskAction::Respond(scsi::CommandResponse::Read(blocks)) => {
             let (offset, len) = place(blocks);
             let data = buffers.to_driver.take_front(len).ok_or(Outcome::Overrun)?;
             Ok((Operation::Read { offset }, data))
         }
-        Task::Write { blocks, durable } => {
+        DiskAction::Write { blocks, durable } => {
             let (offset, len) = place(blocks);
             let data = buffers.to_device.take_front(len).ok_or(Outcome::Overrun)?;
             Ok((Operation::Write { offset, durable }, data))
         }
-        Task::Flush => Ok((Operation::Flush, Segments::default())),
-        Task::Unmap(blocks) => {
+        DiskAction::Flush => Ok((Operation::Flush, Segments::default())),
+        DiskAction::Unmap(blocks) => {
             let (offset, len) = place(blocks);
             match discard(disk, offset, len) {
                 Ok(operation) => Ok((operation, Segments::default())),
                 Err(Status::Ok) => Err(Outcome::Good),
-                Err(_) => Err(Outcome::Check(Sense::UNKNOWN_COMMAND)),
+                Err(_) => Err(Outcome::CheckCondition(Sense::UNKNOWN_COMMAND)),
             }
         }
-        Task::Zero { blocks, unmap } => {
+        DiskAction::Zero { blocks, unmap } => {
             let (offset, len) = place(blocks);
             Ok((Operation::Zero { offset, len, unmap }, Segments::default()))
         }

@@ -26,7 +26,7 @@ pub enum Outcome {
     /// The command succeeded.
     Good,
     /// The command failed, with this sense data.
-    Check(Sense),
+    CheckCondition(Sense),
     /// The command transfers more data than the driver's buffers hold.
     Overrun,
     /// The command was not started before a reset. The driver resubmits it.
@@ -46,13 +46,13 @@ pub struct Response {
 
 impl Response {
     /// The response to a request that reached the storage.
-    pub fn ended(operation: Operation, status: Status, residual: u32) -> Self {
+    pub fn from_status(operation: Operation, status: Status, residual: u32) -> Self {
         let outcome = match (status, operation) {
             (Status::Ok, _) => Outcome::Good,
-            (Status::IoError, Operation::Read { .. }) => Outcome::Check(Sense::UNREADABLE),
-            (Status::IoError, _) => Outcome::Check(Sense::UNWRITABLE),
+            (Status::IoError, Operation::Read { .. }) => Outcome::CheckCondition(Sense::UNREADABLE),
+            (Status::IoError, _) => Outcome::CheckCondition(Sense::UNWRITABLE),
             // The driver stops using this command.
-            (Status::Unsupported, _) => Outcome::Check(Sense::UNKNOWN_COMMAND),
+            (Status::Unsupported, _) => Outcome::CheckCondition(Sense::UNKNOWN_COMMAND),
         };
         Self { outcome, residual }
     }
@@ -60,7 +60,7 @@ impl Response {
     pub fn bytes(self) -> Vec<u8> {
         let (response, sense) = match self.outcome {
             Outcome::Good => (VIRTIO_SCSI_S_OK, None),
-            Outcome::Check(sense) => (VIRTIO_SCSI_S_OK, Some(sense)),
+            Outcome::CheckCondition(sense) => (VIRTIO_SCSI_S_OK, Some(sense)),
             Outcome::Overrun => (VIRTIO_SCSI_S_OVERRUN, None),
             Outcome::Reset => (VIRTIO_SCSI_S_RESET, None),
             Outcome::BadTarget => (VIRTIO_SCSI_S_BAD_TARGET, None),

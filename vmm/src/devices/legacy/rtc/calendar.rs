@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+const DAYS_PER_400_YEARS: i64 = 146_097;
+const DAYS_FROM_MARCH_OF_YEAR_0_TO_UNIX_EPOCH: i64 = 719_468;
+const UNIX_EPOCH_WEEKDAY: i64 = 4;
+
 /// A date and a time of day.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -25,15 +29,15 @@ fn days_from_date(year: i64, month: u8, day: u8) -> i64 {
     let year_of_era = year.rem_euclid(400);
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + i64::from(day) - 1;
     let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
+    era * DAYS_PER_400_YEARS + day_of_era - DAYS_FROM_MARCH_OF_YEAR_0_TO_UNIX_EPOCH
 }
 
 impl DateTime {
     pub(crate) fn from_unix(seconds: i64) -> Self {
-        let days = seconds.div_euclid(SECONDS_PER_DAY) + 719_468;
+        let days = seconds.div_euclid(SECONDS_PER_DAY) + DAYS_FROM_MARCH_OF_YEAR_0_TO_UNIX_EPOCH;
         let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
-        let era = days.div_euclid(146_097);
-        let day_of_era = days.rem_euclid(146_097);
+        let era = days.div_euclid(DAYS_PER_400_YEARS);
+        let day_of_era = days.rem_euclid(DAYS_PER_400_YEARS);
         let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let shifted_month = (5 * day_of_year + 2) / 153;
@@ -68,7 +72,7 @@ impl DateTime {
     /// 1 is Sunday.
     pub(crate) fn weekday(self) -> u8 {
         let days = days_from_date(self.year, self.month, self.day);
-        ((days + 4).rem_euclid(7) + 1) as u8
+        ((days + UNIX_EPOCH_WEEKDAY).rem_euclid(7) + 1) as u8
     }
 }
 

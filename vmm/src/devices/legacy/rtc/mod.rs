@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use self::calendar::{DateTime, SECONDS_PER_DAY};
-use self::events::{CRYSTAL_HZ, EVENTS, EventSettings, Events, RtcInstant};
+use self::events::{CRYSTAL_HZ, EVENT_FLAGS, EventSettings, Events, RtcInstant};
 use crate::bus::PioDevice;
 use crate::event_notifier::EventNotifier;
 use crate::interrupt::IrqLine;
@@ -54,7 +54,7 @@ const B_BINARY: u8 = 1 << 2;
 const B_SET: u8 = 1 << 7;
 /// The battery is good.
 const D_VALID: u8 = 1 << 7;
-const PM: u8 = 1 << 7;
+const HOUR_PM_BIT: u8 = 1 << 7;
 const INDEX_MASK: u8 = 0x7f;
 /// Alarm values from this one up match any hour, minute or second.
 const ALARM_WILDCARD: u8 = 0xc0;
@@ -73,7 +73,8 @@ pub struct SavedRealTimeClock {
     /// How far the guest's clock is ahead of the host's.
     offset_seconds: i64,
     /// The time while the clock is stopped (status B, SET).
-    held: Option<DateTime>,
+    #[serde(rename = "held")]
+    frozen_time: Option<DateTime>,
     index: u8,
     status_a: u8,
     status_b: u8,
@@ -81,7 +82,8 @@ pub struct SavedRealTimeClock {
     memory: Vec<u8>,
     /// The unread events of register C. Omitted if zero, so that an older VMM can read the state.
     #[serde(default, skip_serializing_if = "is_zero")]
-    happened: u8,
+    #[serde(rename = "happened")]
+    pending_flags: u8,
 }
 
 fn is_zero(value: &u8) -> bool {
@@ -108,19 +110,19 @@ pub struct RealTimeClock {
 struct Interrupts {
     line: Arc<dyn IrqLine>,
     /// Set from an interrupt until the guest reads register C.
-    line_is_up: bool,
+    is_asserted: bool,
     events: Events,
 }
 
 impl Default for RealTimeClock {
     fn default() -> Self {
-        Self::ahead_by(0)
+        Self::with_offset(0)
     }
 }
 
 impl RealTimeClock {
     /// Creates a clock that is `offset_seconds` ahead of UTC.
-    pub fn ahead_by(offset_seconds: i64) -> Self {
+    pub fn with_offset(offset_seconds: i64) -> Self {
         let host_time = || {
             let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
             match SystemTime::now().duration_since(UNIX_EPOCH) {
@@ -134,12 +136,12 @@ impl RealTimeClock {
     fn with_host_time(host_time: HostTime, offset_seconds: i64) -> Self {
         let state = SavedRealTimeClock {
             offset_seconds,
-            held: None,
+            frozen_time: None,
             index: 0,
             status_a: A_DEFAULT,
             status_b: B_24_HOURS,
             memory: vec![0; MEMORY_BYTES],
-            happened: 0,
+            pending_flags: 0,
         };
         Self { host_time, state, interrupts: None, timer: None }
     }
@@ -147,11 +149,18 @@ impl RealTimeClock {
     /// Resets the clock, keeping its time and memory. `line` is the new machine's interrupt line.
     pub fn reset(&mut self, line: Option<Arc<dyn IrqLine>>) {
         let SavedRealTimeClock { offset_seconds, memory, .. } = self.state.clone();
-        let (held, index, status_a, status_b, event_flags) = (None, 0, A_DEFAULT, B_24_HOURS, 0);
-        self.state =
-            SavedRealTimeClock { offset_seconds, held, index, status_a, status_b, memory, happened: event_flags };
+        let (frozen_time, index, status_a, status_b, event_flags) = (None, 0, A_DEFAULT, B_24_HOURS, 0);
+        self.state = SavedRealTimeClock {
+            offset_seconds,
+            frozen_time,
+            index,
+            status_a,
+            status_b,
+            memory,
+            pending_flags: event_flags,
+        };
         let events = Events::new(self.current_instant(), 0);
-        self.interrupts = line.map(|line| Interrupts { line, line_is_up: false, events });
+        self.interrupts = line.map(|line| Interrupts { line, is_asserted: false, events });
     }
 
     /// Stores the end of RAM below 4 GiB for firmware, as a BIOS did. UEFI's SMRAM driver reads it only from here.
@@ -162,50 +171,50 @@ impl RealTimeClock {
 
     pub fn save(&self) -> SavedRealTimeClock {
         let event_flags =
-            self.interrupts.as_ref().map_or(self.state.happened, |interrupts| interrupts.events.happened());
-        SavedRealTimeClock { happened: event_flags, ..self.state.clone() }
+            self.interrupts.as_ref().map_or(self.state.pending_flags, |interrupts| interrupts.events.pending_flags());
+        SavedRealTimeClock { pending_flags: event_flags, ..self.state.clone() }
     }
 
     pub fn restore(&mut self, saved: SavedRealTimeClock) -> Result<(), InvalidRtcState> {
         if saved.offset_seconds.unsigned_abs() > MAX_OFFSET_SECONDS {
             return Err(InvalidRtcState("the offset from the host's time exceeds 10,000 years"));
         }
-        if saved.held.is_some_and(|time| !time.is_valid()) {
+        if saved.frozen_time.is_some_and(|time| !time.is_valid()) {
             return Err(InvalidRtcState("the date is invalid"));
         }
         if saved.memory.len() != MEMORY_BYTES {
             return Err(InvalidRtcState("the CMOS memory has the wrong size"));
         }
-        let event_flags = saved.happened & EVENTS;
-        self.state = SavedRealTimeClock { index: saved.index & INDEX_MASK, happened: event_flags, ..saved };
+        let event_flags = saved.pending_flags & EVENT_FLAGS;
+        self.state = SavedRealTimeClock { index: saved.index & INDEX_MASK, pending_flags: event_flags, ..saved };
         let events = Events::new(self.current_instant(), event_flags);
         if let Some(interrupts) = &mut self.interrupts {
-            (interrupts.events, interrupts.line_is_up) = (events, false);
+            (interrupts.events, interrupts.is_asserted) = (events, false);
         }
         // A pending interrupt is raised again.
-        self.interrupt();
+        self.update_interrupt();
         Ok(())
     }
 
     /// Raises the interrupt if an enabled event has occurred. Returns the time until the next possible one, or `None`
     /// if there can be none before the guest accesses the clock.
-    fn interrupt(&mut self) -> Option<Duration> {
+    fn update_interrupt(&mut self) -> Option<Duration> {
         let (now, settings) = (self.current_instant(), self.settings());
-        let Interrupts { line, line_is_up, events } = self.interrupts.as_mut()?;
+        let Interrupts { line, is_asserted, events } = self.interrupts.as_mut()?;
         events.advance(now, &settings);
-        let was_up = std::mem::replace(line_is_up, events.interrupt(&settings));
-        if *line_is_up
-            && !was_up
+        let was_asserted = std::mem::replace(is_asserted, events.is_interrupting(&settings));
+        if *is_asserted
+            && !was_asserted
             && let Err(error) = line.trigger()
         {
             tracing::error!(%error, "cannot raise the CMOS clock interrupt");
         }
-        events.next(now, &settings)
+        events.next_delay(now, &settings)
     }
 
     /// Raises the interrupt if it is due, and wakes the timer thread for the next one.
     fn rearm(&mut self) {
-        if self.interrupt().is_some()
+        if self.update_interrupt().is_some()
             && let Some(timer) = &self.timer
         {
             timer.notify();
@@ -215,18 +224,18 @@ impl RealTimeClock {
     fn current_instant(&self) -> RtcInstant {
         let cycle = i128::from((self.host_time)()) * i128::from(CRYSTAL_HZ) / 1_000_000_000;
         let cycle = i64::try_from(cycle).unwrap_or(i64::MAX);
-        let second = match self.state.held {
+        let second = match self.state.frozen_time {
             Some(time) => time.to_unix(),
             None => cycle.div_euclid(CRYSTAL_HZ) + self.state.offset_seconds,
         };
-        RtcInstant { beat: cycle, second }
+        RtcInstant { cycle, second }
     }
 
     fn settings(&self) -> EventSettings {
         let alarm = |index: u8| Some(self.state.memory[usize::from(index)]).filter(|value| *value < ALARM_WILDCARD);
         EventSettings {
             status_a: self.state.status_a,
-            interrupting: self.state.status_b & EVENTS,
+            enabled_interrupts: self.state.status_b & EVENT_FLAGS,
             alarm: [
                 alarm(HOURS_ALARM).map(|hour| self.decode_hour(hour)),
                 alarm(MINUTES_ALARM).map(|minute| self.decode(minute)),
@@ -237,8 +246,8 @@ impl RealTimeClock {
 
     /// Whether to report an update in progress, at the end of each second. Only a clock with interrupts does.
     fn is_updating(&self) -> bool {
-        let remaining_cycles = CRYSTAL_HZ - self.current_instant().beat.rem_euclid(CRYSTAL_HZ);
-        self.interrupts.is_some() && self.state.held.is_none() && remaining_cycles <= UPDATE_CYCLES
+        let remaining_cycles = CRYSTAL_HZ - self.current_instant().cycle.rem_euclid(CRYSTAL_HZ);
+        self.interrupts.is_some() && self.state.frozen_time.is_none() && remaining_cycles <= UPDATE_CYCLES
     }
 
     fn host_seconds(&self) -> i64 {
@@ -246,7 +255,7 @@ impl RealTimeClock {
     }
 
     fn now(&self) -> DateTime {
-        self.state.held.unwrap_or_else(|| DateTime::from_unix(self.host_seconds() + self.state.offset_seconds))
+        self.state.frozen_time.unwrap_or_else(|| DateTime::from_unix(self.host_seconds() + self.state.offset_seconds))
     }
 
     /// Encodes a number as BCD, unless the guest selected binary.
@@ -267,15 +276,15 @@ impl RealTimeClock {
             return self.encode(hour);
         }
         let hour_12 = if hour.is_multiple_of(12) { 12 } else { hour % 12 };
-        self.encode(hour_12) | if hour >= 12 { PM } else { 0 }
+        self.encode(hour_12) | if hour >= 12 { HOUR_PM_BIT } else { 0 }
     }
 
     fn decode_hour(&self, value: u8) -> u8 {
         if self.state.status_b & B_24_HOURS != 0 {
             return self.decode(value);
         }
-        let hour_12 = self.decode(value & !PM) % 12;
-        if value & PM != 0 { hour_12 + 12 } else { hour_12 }
+        let hour_12 = self.decode(value & !HOUR_PM_BIT) % 12;
+        if value & HOUR_PM_BIT != 0 { hour_12 + 12 } else { hour_12 }
     }
 
     fn read_register(&mut self, index: u8) -> u8 {
@@ -300,10 +309,10 @@ impl RealTimeClock {
 
     /// Reads and clears register C, which allows the next interrupt.
     fn take_events(&mut self) -> u8 {
-        self.interrupt();
+        self.update_interrupt();
         let settings = self.settings();
         let Some(interrupts) = &mut self.interrupts else { return 0 };
-        interrupts.line_is_up = false;
+        interrupts.is_asserted = false;
         let event_flags = interrupts.events.take(&settings);
         self.rearm();
         event_flags
@@ -311,7 +320,7 @@ impl RealTimeClock {
 
     fn write_register(&mut self, index: u8, value: u8) {
         // Process the events so far with the old settings.
-        self.interrupt();
+        self.update_interrupt();
         self.change_register(index, value);
         let now = self.current_instant();
         if let Some(interrupts) = &mut self.interrupts {
@@ -348,8 +357,8 @@ impl RealTimeClock {
     }
 
     fn set(&mut self, time: DateTime) {
-        if self.state.held.is_some() {
-            self.state.held = Some(time);
+        if self.state.frozen_time.is_some() {
+            self.state.frozen_time = Some(time);
         } else {
             self.state.offset_seconds = time.to_unix() - self.host_seconds();
         }
@@ -357,11 +366,11 @@ impl RealTimeClock {
 
     fn write_status_b(&mut self, value: u8) {
         let is_stopped = value & B_SET != 0;
-        if is_stopped && self.state.held.is_none() {
-            self.state.held = Some(self.now());
+        if is_stopped && self.state.frozen_time.is_none() {
+            self.state.frozen_time = Some(self.now());
         }
         self.state.status_b = value;
-        if !is_stopped && let Some(time) = self.state.held.take() {
+        if !is_stopped && let Some(time) = self.state.frozen_time.take() {
             self.set(time);
         }
     }

@@ -47,7 +47,7 @@ fn hours_follow_the_mode_that_the_guest_chose() {
     let (mut clock, time) = clock();
     time.fetch_add(12 * 3600 * SECOND, Ordering::Relaxed);
     write(&mut clock, STATUS_B, B_BINARY);
-    assert_eq!(read(&mut clock, HOURS), 9 | PM);
+    assert_eq!(read(&mut clock, HOURS), 9 | HOUR_PM_BIT);
     write(&mut clock, HOURS, 12);
     write(&mut clock, STATUS_B, B_BINARY | B_24_HOURS);
     assert_eq!(read(&mut clock, HOURS), 0);
@@ -113,8 +113,8 @@ fn an_invalid_saved_clock_is_rejected() {
     for bad in [
         SavedRealTimeClock { offset_seconds: i64::MIN, ..good.clone() },
         SavedRealTimeClock { offset_seconds: i64::MAX, ..good.clone() },
-        SavedRealTimeClock { held: Some(DateTime { month: 13, ..midnight }), ..good.clone() },
-        SavedRealTimeClock { held: Some(DateTime { year: i64::MAX, ..midnight }), ..good.clone() },
+        SavedRealTimeClock { frozen_time: Some(DateTime { month: 13, ..midnight }), ..good.clone() },
+        SavedRealTimeClock { frozen_time: Some(DateTime { year: i64::MAX, ..midnight }), ..good.clone() },
         SavedRealTimeClock { memory: vec![0; 127], ..good.clone() },
     ] {
         clock.restore(bad).unwrap_err();
@@ -141,15 +141,15 @@ fn interrupting() -> (RealTimeClock, Arc<AtomicI64>, Arc<FakeLine>) {
 #[test]
 fn one_interrupt_is_raised_until_register_c_is_read() {
     let (mut clock, time, line) = interrupting();
-    write(&mut clock, STATUS_B, B_24_HOURS | events::SECOND);
+    write(&mut clock, STATUS_B, B_24_HOURS | events::UPDATE_FLAG);
     for _ in 0..3 {
         time.fetch_add(SECOND, Ordering::Relaxed);
-        clock.interrupt();
+        clock.update_interrupt();
     }
     assert_eq!(line.pulses(), 1);
     assert_eq!([read(&mut clock, STATUS_C), read(&mut clock, STATUS_C)], [0xd0, 0], "a tick and a second, and bit 7");
     time.fetch_add(SECOND, Ordering::Relaxed);
-    clock.interrupt();
+    clock.update_interrupt();
     assert_eq!(line.pulses(), 2);
 }
 
@@ -162,15 +162,15 @@ fn an_alarm_is_read_in_the_form_that_the_guest_writes() {
         (B_24_HOURS, [0xff, 0xc0, 0x10]),
     ] {
         let (mut clock, time, line) = interrupting();
-        write(&mut clock, STATUS_B, mode | events::ALARM);
+        write(&mut clock, STATUS_B, mode | events::ALARM_FLAG);
         for (register, value) in [(HOURS_ALARM, hour), (MINUTES_ALARM, minute), (SECONDS_ALARM, second)] {
             write(&mut clock, register, value);
         }
         time.fetch_add(10 * SECOND, Ordering::Relaxed);
-        clock.interrupt();
+        clock.update_interrupt();
         assert_eq!(line.pulses(), 0, "{mode:#x}");
         time.fetch_add(SECOND, Ordering::Relaxed);
-        clock.interrupt();
+        clock.update_interrupt();
         assert_eq!(line.pulses(), 1, "{mode:#x}");
     }
 }
@@ -179,7 +179,7 @@ fn an_alarm_is_read_in_the_form_that_the_guest_writes() {
 fn setting_the_clock_past_an_alarm_does_not_ring_it() {
     let (mut clock, _, line) = interrupting();
     write(&mut clock, HOURS_ALARM, 0x10);
-    write(&mut clock, STATUS_B, B_24_HOURS | events::ALARM);
+    write(&mut clock, STATUS_B, B_24_HOURS | events::ALARM_FLAG);
     write(&mut clock, HOURS, 0x11);
     assert_eq!((line.pulses(), read(&mut clock, STATUS_C)), (0, 0));
 }
@@ -198,9 +198,9 @@ fn update_in_progress_is_set_before_the_time_changes() {
 fn a_pending_interrupt_migrates_with_the_guest() {
     let (mut old, time, line) = interrupting();
     assert!(!serde_json::to_string(&old.save()).unwrap().contains("happened"), "an older VMM can read the state");
-    write(&mut old, STATUS_B, B_24_HOURS | events::SECOND);
+    write(&mut old, STATUS_B, B_24_HOURS | events::UPDATE_FLAG);
     time.fetch_add(SECOND, Ordering::Relaxed);
-    old.interrupt();
+    old.update_interrupt();
     assert_eq!(line.pulses(), 1);
     let (mut new, _, line) = interrupting();
     new.restore(old.save()).unwrap();
@@ -211,7 +211,7 @@ fn a_pending_interrupt_migrates_with_the_guest() {
 #[test]
 fn a_directly_booted_kernel_gets_no_events() {
     let (mut clock, time) = clock();
-    write(&mut clock, STATUS_B, B_24_HOURS | EVENTS);
+    write(&mut clock, STATUS_B, B_24_HOURS | EVENT_FLAGS);
     time.fetch_add(100 * SECOND - 1, Ordering::Relaxed);
     assert_eq!((read(&mut clock, STATUS_C), read(&mut clock, STATUS_A) & A_UPDATING), (0, 0));
 }
@@ -227,7 +227,7 @@ proptest! {
             for register in 0..128 {
                 read(&mut clock, register);
             }
-            clock.interrupt();
+            clock.update_interrupt();
             // At most one interrupt that was due, and one after register C was read.
             prop_assert!(line.pulses() - before <= 2);
         }

@@ -4,10 +4,15 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 
 use super::interrupts::{Interrupts, LSC, MDAC, OTHER};
-use super::offload::{Context, ContextsByKind};
+use super::offload::{ContextsByKind, OffloadContext};
 use super::phy::{self, Phy};
 use super::registers::*;
 use super::{nvm, statistics};
+
+const MDIC_REGISTER_SHIFT: u32 = 16;
+const MDIC_PHY_SHIFT: u32 = 21;
+const MDIC_OPCODE_SHIFT: u32 = 26;
+const PBA_RECEIVE_MASK: u32 = 0x3f;
 
 /// Full duplex at 1000 Mb/s, both as set and as detected.
 const STATUS_SPEED_AND_DUPLEX: u32 = 0x0281;
@@ -58,11 +63,11 @@ pub(crate) struct Controller {
     pub registers: Registers,
     pub interrupts: Interrupts,
     /// The latest offload context of each transmit queue.
-    pub contexts: [Context; 2],
+    pub contexts: [OffloadContext; 2],
     #[serde(default, skip_serializing_if = "has_no_context")]
     pub contexts_by_kind: [ContextsByKind; 2],
     #[serde(skip)]
-    pub is_version_3: bool,
+    pub is_machine_version_3: bool,
     /// The address in the NVM.
     pub mac: MacAddr,
     /// The link state that the driver sees.
@@ -77,7 +82,7 @@ fn has_no_context(queues: &[ContextsByKind; 2]) -> bool {
 }
 
 impl Controller {
-    pub(crate) fn new(mac: MacAddr, is_version_3: bool, link_up: bool) -> Self {
+    pub(crate) fn new(mac: MacAddr, is_machine_version_3: bool, link_up: bool) -> Self {
         let mut registers = Registers::default();
         for (offset, value) in REGISTER_DEFAULTS {
             registers.set(offset, value);
@@ -86,7 +91,17 @@ impl Controller {
         registers.set(RAL, u32::from_le_bytes([a, b, c, d]));
         registers.set(RAH, u32::from_le_bytes([e, f, 0, 0]) | RAH_AV);
         let (interrupts, contexts, contexts_by_kind, phy) = Default::default();
-        Self { registers, interrupts, contexts, contexts_by_kind, is_version_3, mac, link_up, phy, renegotiated: false }
+        Self {
+            registers,
+            interrupts,
+            contexts,
+            contexts_by_kind,
+            is_machine_version_3,
+            mac,
+            link_up,
+            phy,
+            renegotiated: false,
+        }
     }
 
     pub(crate) fn set_link(&mut self, up: bool) {
@@ -111,7 +126,7 @@ impl Controller {
             ICS => self.interrupts.peek(is_msix),
             IMS => self.interrupts.enabled(),
             PBA => {
-                let receive_kib = stored & 0x3f;
+                let receive_kib = stored & PBA_RECEIVE_MASK;
                 receive_kib | PACKET_BUFFER_KIB.saturating_sub(receive_kib) << 16
             }
             SWSM => {
@@ -154,20 +169,24 @@ impl Controller {
             return self.registers.set(CTRL, value & !CTRL_PHY_RST);
         }
         // A software reset keeps the PHY and the division of the packet buffer.
-        let old = std::mem::replace(self, Self::new(self.mac, self.is_version_3, self.link_up));
+        let old = std::mem::replace(self, Self::new(self.mac, self.is_machine_version_3, self.link_up));
         self.registers.set(PBA, old.registers.get(PBA));
         (self.phy, self.renegotiated) = (old.phy, old.renegotiated);
     }
 
     fn read_nvm(&mut self, request: u32) {
         let address = request & EERD_ADDRESS;
-        let word = u32::from(nvm::word(self.mac, self.is_version_3, address as usize >> 2));
+        let word = u32::from(nvm::word(self.mac, self.is_machine_version_3, address as usize >> 2));
         let result = if request & EERD_START != 0 { word << 16 | EERD_DONE } else { 0 };
         self.registers.set(EERD, address | result);
     }
 
     fn access_phy(&mut self, request: u32) {
-        let (register, address, operation) = ((request >> 16 & 0x1f) as usize, request >> 21 & 0x1f, request >> 26 & 3);
+        let (register, address, operation) = (
+            (request >> MDIC_REGISTER_SHIFT & 0x1f) as usize,
+            request >> MDIC_PHY_SHIFT & 0x1f,
+            request >> MDIC_OPCODE_SHIFT & 3,
+        );
         let request = request & !MDIC_ERROR;
         let response = match (address, operation) {
             (phy::ADDRESS, MDIC_READ) => request & !MDIC_DATA | u32::from(self.phy.read(register, self.link_up)),

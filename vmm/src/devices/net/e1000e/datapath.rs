@@ -27,13 +27,13 @@ pub(crate) struct Datapath {
     memory: GuestMemory,
     outgoing: Vec<u8>,
     /// The header of `outgoing`, until the tap has accepted the frame.
-    unsent: Option<FrameHeader>,
+    pending_tx_header: Option<FrameHeader>,
     /// The transmit queue that is tried first. The queues alternate, so that neither starves.
     next_queue: usize,
     /// One byte more than the longest frame, so that a truncated frame is too long.
     incoming: Vec<u8>,
     /// The length of the frame in `incoming`, until the ring has accepted it.
-    unstored: Option<usize>,
+    pending_rx_len: Option<usize>,
 }
 
 impl EmulatedNic for Datapath {
@@ -48,7 +48,7 @@ impl EmulatedNic for Datapath {
             Some(tap) if waits.tap_error.is_none() => {
                 waits.tap_error = self.receive(&function, tap, metrics, &mut waits).err();
             }
-            _ => self.unstored = None,
+            _ => self.pending_rx_len = None,
         }
         locked(&function).deliver_interrupts();
         waits
@@ -58,7 +58,15 @@ impl EmulatedNic for Datapath {
 impl Datapath {
     pub(crate) fn new(function: Weak<Mutex<Function>>, memory: GuestMemory) -> Self {
         let incoming = vec![0; MAX_JUMBO_FRAME_BYTES + 1];
-        Self { function, memory, outgoing: Vec::new(), unsent: None, next_queue: 0, incoming, unstored: None }
+        Self {
+            function,
+            memory,
+            outgoing: Vec::new(),
+            pending_tx_header: None,
+            next_queue: 0,
+            incoming,
+            pending_rx_len: None,
+        }
     }
 
     /// Sends a bounded number of frames; without a tap they are dropped. An error means that the tap is gone.
@@ -70,7 +78,10 @@ impl Datapath {
         waits: &mut WaitConditions,
     ) -> io::Result<()> {
         for _ in 0..FRAMES_PER_PASS {
-            let item = self.unsent.take().map_or_else(|| self.take(function, metrics), TransmitItem::Frame);
+            let item = self
+                .pending_tx_header
+                .take()
+                .map_or_else(|| self.take_transmit_item(function, metrics), TransmitItem::Frame);
             let (header, tap) = match (item, tap) {
                 (TransmitItem::Nothing, _) => return Ok(()),
                 (TransmitItem::Context, _) => continue,
@@ -87,7 +98,7 @@ impl Datapath {
                     metrics.tx_bytes.add(self.outgoing.len() as u64);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.unsent = Some(header);
+                    self.pending_tx_header = Some(header);
                     waits.tap_writable = true;
                     return Ok(());
                 }
@@ -95,11 +106,11 @@ impl Datapath {
                 Err(_) => metrics.tx_refused.add(1),
             }
         }
-        waits.more = true;
+        waits.has_more_work = true;
         Ok(())
     }
 
-    fn take(&mut self, function: &Mutex<Function>, metrics: &NetMetrics) -> TransmitItem {
+    fn take_transmit_item(&mut self, function: &Mutex<Function>, metrics: &NetMetrics) -> TransmitItem {
         let mut function = locked(function);
         if !function.allows_dma() {
             return TransmitItem::Nothing;
@@ -107,7 +118,7 @@ impl Datapath {
         for _ in TX_RINGS {
             let queue = self.next_queue;
             self.next_queue = (queue + 1) % TX_RINGS.len();
-            match transmit::take(&mut function.controller, &self.memory, queue, &mut self.outgoing) {
+            match transmit::take_next_item(&mut function.controller, &self.memory, queue, &mut self.outgoing) {
                 Ok(TransmitItem::Nothing) => {}
                 Ok(item) => return item,
                 // The queue stalls until the driver corrects its ring.
@@ -126,33 +137,36 @@ impl Datapath {
         waits: &mut WaitConditions,
     ) -> io::Result<()> {
         for _ in 0..FRAMES_PER_PASS {
-            let frame_len =
-                match self.unstored.take().map_or_else(|| self.read(tap, metrics), |frame_len| Ok(Some(frame_len))) {
-                    Ok(Some(frame_len)) => frame_len,
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        waits.tap_readable = true;
-                        return Ok(());
-                    }
-                    Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
-                    Ok(None) | Err(_) => continue,
-                };
+            let frame_len = match self
+                .pending_rx_len
+                .take()
+                .map_or_else(|| self.read(tap, metrics), |frame_len| Ok(Some(frame_len)))
+            {
+                Ok(Some(frame_len)) => frame_len,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    waits.tap_readable = true;
+                    return Ok(());
+                }
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                Ok(None) | Err(_) => continue,
+            };
             let mut function = locked(function);
             let outcome = if function.allows_dma() {
                 receive::receive(&mut function.controller, &self.memory, &self.incoming[..frame_len])
             } else if function.controller.registers.has(RCTL, RCTL_EN) {
                 Ok(ReceiveOutcome::AwaitsBuffers)
             } else {
-                Ok(ReceiveOutcome::Unwanted)
+                Ok(ReceiveOutcome::Filtered)
             };
             match outcome {
                 Ok(ReceiveOutcome::Stored) => {
                     metrics.rx_frames.add(1);
                     metrics.rx_bytes.add(frame_len as u64);
                 }
-                Ok(ReceiveOutcome::Unwanted) => {}
+                Ok(ReceiveOutcome::Filtered) => {}
                 Ok(ReceiveOutcome::TooLong) => metrics.rx_dropped.add(1),
                 Ok(ReceiveOutcome::AwaitsBuffers) => {
-                    self.unstored = Some(frame_len);
+                    self.pending_rx_len = Some(frame_len);
                     return Ok(());
                 }
                 Err(DmaError) => {
@@ -161,7 +175,7 @@ impl Datapath {
                 }
             }
         }
-        waits.more = true;
+        waits.has_more_work = true;
         Ok(())
     }
 
@@ -171,7 +185,8 @@ impl Datapath {
         // SAFETY: both buffers live until the call has returned.
         let read_len = unsafe { tap.read_frame(&[iovec(&mut header), iovec(&mut self.incoming)]) }?;
         let frame_len = read_len.saturating_sub(HEADER_BYTES).min(self.incoming.len());
-        if frame_len < MIN_FRAME_BYTES || FrameHeader::decode(&header).toward_guest(Offloads::NONE, frame_len).is_err()
+        if frame_len < MIN_FRAME_BYTES
+            || FrameHeader::decode(&header).validate_for_guest(Offloads::NONE, frame_len).is_err()
         {
             metrics.rx_dropped.add(1);
             return Ok(None);

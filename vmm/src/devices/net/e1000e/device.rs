@@ -10,7 +10,7 @@ use super::function::{Function, REGISTER_BAR, SavedFunction};
 use super::registers::{CTRL, RCTL, RING_TAIL, RX_RING, TCTL, TX_RINGS};
 use crate::cpu::gate::RunGate;
 use crate::devices::net::state::SavedNet;
-use crate::devices::net::thread::{self, Command, Link};
+use crate::devices::net::thread::{self, Command, ThreadLink};
 use crate::devices::net::{NetConfig, NetError, NetHandle, Tap};
 use crate::error::chain;
 use crate::interrupt::MsiSink;
@@ -27,14 +27,14 @@ const DOORBELL_REGISTERS: [u32; 6] =
 /// A NIC whose thread runs, before it is connected to a machine.
 pub(crate) struct UnconnectedE1000e {
     config: NetConfig,
-    link: Arc<Link>,
+    link: Arc<ThreadLink>,
 }
 
 pub(crate) struct E1000e {
     config: NetConfig,
     function: Arc<Mutex<Function>>,
     /// `None` if a test runs the datapath on its own thread.
-    link: Option<Arc<Link>>,
+    link: Option<Arc<ThreadLink>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl UnconnectedE1000e {
         pin: Option<Pin>,
     ) -> Result<Arc<E1000e>, PciError> {
         let (nic, datapath) = E1000e::without_thread(self.config, is_version_3, memory, sink, pin)?;
-        self.link.send(Command::Attach(Box::new(datapath))).map_err(|error| PciError::Refused(chain(&error)))?;
+        self.link.send(Command::Attach(Box::new(datapath))).map_err(|error| PciError::Rejected(chain(&error)))?;
         Ok(Arc::new(E1000e { link: Some(self.link), ..nic }))
     }
 }
@@ -102,8 +102,8 @@ impl PciFunction for E1000e {
         self.wake_thread();
     }
 
-    fn decoded(&self) -> Vec<BarRange> {
-        locked(&self.function).space.decoded()
+    fn decoded_bars(&self) -> Vec<BarRange> {
+        locked(&self.function).space.decoded_bars()
     }
 
     fn bar_read(&self, bar: u8, offset: u64, data: &mut [u8]) {
@@ -131,13 +131,13 @@ impl PciFunction for E1000e {
             }
             None => true,
         };
-        let (nic, e1000e) = (SavedNet::of(&self.config, link_up), locked(&self.function).save());
+        let (nic, e1000e) = (SavedNet::new(&self.config, link_up), locked(&self.function).save());
         serde_json::to_value(SavedE1000e { version: Version, nic, e1000e })
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
         if saved.get("e1000e").is_none() {
-            return Err(PciError::Refused(format!(
+            return Err(PciError::Rejected(format!(
                 "cannot restore NIC {}: its model is e1000e, but the guest was saved with another model; set the \
                  NIC's previous model",
                 self.config.name

@@ -1,7 +1,9 @@
 //! Runs an arbitrary driver against the NIC, for the fuzz target and the hostile driver test. Must return without a
 //! panic, pass only valid headers to the tap, and leave a NIC that works after a reset.
 
-use super::testing::{Bench, RCTL, RX_RING, TX_BUFFER, TX_RING, context, data, frame};
+use super::testing::{
+    NicFixture, RCTL, RX_RING, TX_BUFFER, TX_RING, context_descriptor, data_descriptor_fields, frame,
+};
 use crate::devices::net::config::{MAX_FRAME_BYTES, Offloads};
 
 /// The steps, and the fields of their bodies. A register write: offset, value.
@@ -29,13 +31,13 @@ const ALL_OFFLOADS: Offloads = Offloads { checksum: true, tso4: true, tso6: true
 
 /// Runs steps, each a tag and a body.
 pub fn exercise<'a>(steps: impl IntoIterator<Item = (u8, &'a [u8])>) {
-    let mut bench = Bench::opened();
+    let mut bench = NicFixture::opened();
     bench.driver.enable_msix();
     for (tag, body) in steps {
         step(&mut bench, tag % STEP_KIND_COUNT, body);
         for (header, frame) in bench.sent() {
             assert!((14..=MAX_FRAME_BYTES + 4).contains(&frame.len()));
-            assert_eq!(header.toward_host(ALL_OFFLOADS, frame.len()), Ok(header));
+            assert_eq!(header.validate_from_guest(ALL_OFFLOADS, frame.len()), Ok(header));
         }
     }
     // Migration discards the frames that are queued on the host.
@@ -45,7 +47,7 @@ pub fn exercise<'a>(steps: impl IntoIterator<Item = (u8, &'a [u8])>) {
     bench.driver.open();
     bench.driver.send(&frame(99), 0);
     assert_eq!(bench.sent(), [(Default::default(), frame(99))]);
-    bench.arrive(&frame(98));
+    bench.inject_frame(&frame(98));
     assert_eq!(bench.driver.receive(), Some((3, 0, frame(98))));
 }
 
@@ -54,7 +56,7 @@ fn split_padded<const N: usize>(bytes: &[u8]) -> ([u8; N], &[u8]) {
     (std::array::from_fn(|n| bytes.get(n).copied().unwrap_or(0)), bytes.get(N..).unwrap_or_default())
 }
 
-fn step(bench: &mut Bench, tag: u8, body: &[u8]) {
+fn step(bench: &mut NicFixture, tag: u8, body: &[u8]) {
     let (operand, rest) = split_padded(body);
     let operand = u16::from_le_bytes(operand);
     let frame_with = |prefix: &[u8]| {
@@ -74,7 +76,7 @@ fn step(bench: &mut Bench, tag: u8, body: &[u8]) {
             let (fields, prefix) = split_padded(rest);
             driver.send(&frame_with(prefix), u64::from_le_bytes(fields));
         }
-        ARRIVE => drop(bench.arrive(&frame_with(rest))),
+        ARRIVE => drop(bench.inject_frame(&frame_with(rest))),
         TOGGLE_LINK => bench.link_up = !bench.link_up,
         TOGGLE_FULL_TAP => bench.tap.is_full.set(!bench.tap.is_full.get()),
         _ => *bench = bench.migrate(),
@@ -93,14 +95,14 @@ pub fn sample() -> Vec<(u8, Vec<u8>)> {
     (ipv4[46], ipv6[66]) = (0x50, 0x50);
     vec![
         write(0x0000, 1 << 30),
-        (DESCRIPTOR, context(34, 16, 7, 1000).to_vec()),
-        send(9000, data(0x44, 3, 5), &ipv4),
-        send(200, data(0, 3, 0), &ipv4),
-        (DESCRIPTOR, context(54, 16, 5, 1000).to_vec()),
-        send(5000, data(4, 2, 0), &ipv6),
+        (DESCRIPTOR, context_descriptor(34, 16, 7, 1000).to_vec()),
+        send(9000, data_descriptor_fields(0x44, 3, 5), &ipv4),
+        send(200, data_descriptor_fields(0, 3, 0), &ipv4),
+        (DESCRIPTOR, context_descriptor(54, 16, 5, 1000).to_vec()),
+        send(5000, data_descriptor_fields(4, 2, 0), &ipv6),
         send(20, 0x0e00_0410_0000, &[]),
-        send(14, data(0x40, 0, 5), &[]),
-        send(11, data(0x40, 0, 5), &[]),
+        send(14, data_descriptor_fields(0x40, 0, 5), &[]),
+        send(11, data_descriptor_fields(0x40, 0, 5), &[]),
         make_step(ARRIVE, 40, &[]),
         write(0x0100, RCTL | 0x0004_0420),
         write(0x2170, 0x0004_0401),

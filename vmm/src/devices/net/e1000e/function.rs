@@ -68,7 +68,7 @@ impl Function {
             space.hide_interrupt_line();
         }
         let power_control = space.add_capability(POWER_CAPABILITY_ID, &POWER_CAPABILITY)? + POWER_CONTROL;
-        space.allow_u16(power_control, POWER_STATE);
+        space.set_writable_u16(power_control, POWER_STATE);
         let msi = Msi::new(&mut space, sink, "an e1000e NIC").map_err(|error| match error {
             MsiError::Config(error) => PciError::Config(error),
             MsiError::Interrupt(error) => PciError::Interrupt(error),
@@ -98,7 +98,7 @@ impl Function {
     }
 
     pub(crate) fn config_read(&self, register: u16, data: &mut [u8]) {
-        match register.checked_sub(CONFIG_BYTES as u16).filter(|_| self.controller.is_version_3) {
+        match register.checked_sub(CONFIG_BYTES as u16).filter(|_| self.controller.is_machine_version_3) {
             // Windows identifies the adapter, and so its static addresses, by this serial number.
             Some(offset) => {
                 let [a, b, c, d, e, f] = self.controller.mac.octets();
@@ -116,7 +116,7 @@ impl Function {
             return self.reset();
         }
         self.space.write(register, data);
-        self.msi.follow(&self.space);
+        self.msi.sync_with_config(&self.space);
         self.msix.set_control(self.space.u16(self.msix_control));
         self.deliver_interrupts();
     }
@@ -174,20 +174,21 @@ impl Function {
         };
         let is_pending = !self.msix.enabled() && !self.msi.is_enabled() && self.controller.interrupts.is_asserted();
         self.space.set_interrupt_status(is_pending);
-        pin.hold(is_pending && self.space.u16(register::COMMAND) & command::INTX_DISABLE == 0);
+        pin.set_asserted(is_pending && self.space.u16(register::COMMAND) & command::INTX_DISABLE == 0);
     }
 
     pub(crate) fn reset(&mut self) {
         self.space.reset();
-        self.msi.follow(&self.space);
+        self.msi.sync_with_config(&self.space);
         self.msix.reset();
-        self.controller = Controller::new(self.controller.mac, self.controller.is_version_3, self.controller.link_up);
+        self.controller =
+            Controller::new(self.controller.mac, self.controller.is_machine_version_3, self.controller.link_up);
         self.update_line();
     }
 
     pub(crate) fn save(&self) -> SavedFunction {
         let mut controller = self.controller.clone();
-        if !controller.is_version_3 {
+        if !controller.is_machine_version_3 {
             // Released VMMs, to which such a guest may migrate, reject this field.
             controller.contexts_by_kind = Default::default();
         }
@@ -199,9 +200,9 @@ impl Function {
             return Err(PciError::Device(format!("an e1000e NIC has no register at offset {offset:#x}")));
         }
         self.space.restore(&saved.config)?;
-        self.msi.follow(&self.space);
+        self.msi.sync_with_config(&self.space);
         self.msix.restore(&saved.msix)?;
-        saved.controller.is_version_3 = self.controller.is_version_3;
+        saved.controller.is_machine_version_3 = self.controller.is_machine_version_3;
         self.controller = saved.controller;
         self.must_resend = true;
         self.update_line();

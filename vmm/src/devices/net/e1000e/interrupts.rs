@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::registers::*;
 
+const RECEIVER_OVERRUN: u32 = 1 << 6;
+const SMALL_PACKET_ACK_AND_MANAGEMENT: u32 = 0b111 << 16;
+const IVAR_VECTOR_MASK: u32 = 7;
+
 pub(crate) const TXDW: u32 = 1 << 0;
 pub(crate) const TXQE: u32 = 1 << 1;
 pub(crate) const LSC: u32 = 1 << 2;
@@ -16,7 +20,7 @@ pub(crate) const OTHER: u32 = 1 << 24;
 const INT_ASSERTED: u32 = 1 << 31;
 
 /// The causes that [`OTHER`] summarizes: LSC, RXO, MDAC, SRPD, ACK and MNG.
-const OTHER_CAUSES: u32 = LSC | 1 << 6 | MDAC | 0b111 << 16;
+const OTHER_CAUSES: u32 = LSC | RECEIVER_OVERRUN | MDAC | SMALL_PACKET_ACK_AND_MANAGEMENT;
 /// The four queues and [`OTHER`], in the order of their IVAR entries. They exist only with MSI-X.
 const MSIX_CAUSES: u32 = 0b11111 * RXQ0;
 pub(crate) const MSIX_VECTORS: u16 = 5;
@@ -115,5 +119,5 @@ impl Interrupts {
 /// The bitmap of MSI-X vectors to which IVAR assigns any of `causes`.
 pub(crate) fn vectors_of(causes: u32, registers: &Registers) -> u8 {
     let entries = (0..MSIX_VECTORS).filter(|n| causes & (RXQ0 << n) != 0).map(|n| registers.get(IVAR) >> (4 * n));
-    entries.filter(|entry| entry & IVAR_VALID != 0).fold(0, |vectors, entry| vectors | 1 << (entry & 7))
+    entries.filter(|entry| entry & IVAR_VALID != 0).fold(0, |vectors, entry| vectors | 1 << (entry & IVAR_VECTOR_MASK))
 }

@@ -35,7 +35,7 @@ const TUCMD_TCP: u8 = 1 << 0;
 /// The fields of a context descriptor that cannot be derived from the frame. Offsets are from the start of the frame.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Context {
+pub(crate) struct OffloadContext {
     ip_start: u8,
     transport_start: u8,
     transport_checksum: u8,
@@ -49,11 +49,11 @@ pub(crate) struct Context {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ContextsByKind {
-    pub checksum: Option<Context>,
-    pub segmentation: Option<Context>,
+    pub checksum: Option<OffloadContext>,
+    pub segmentation: Option<OffloadContext>,
 }
 
-impl Context {
+impl OffloadContext {
     /// Whether the frame has a TCP header exactly where this context expects one.
     pub(crate) fn matches_tcp(&self, frame: &[u8]) -> bool {
         let Some((ethertype, ip_start)) = network_header(frame) else { return false };
@@ -112,7 +112,7 @@ impl Context {
             }
             _ => return None,
         };
-        let pseudo_header_checksum = fold_carries(u64::from(get(tcp, TCP_CHECKSUM)?) + tcp.len() as u64);
+        let pseudo_header_checksum = fold_carries(u64::from(read_be16(tcp, TCP_CHECKSUM)?) + tcp.len() as u64);
         write_be16(tcp, TCP_CHECKSUM, pseudo_header_checksum)?;
         let ecn = if tcp[TCP_FLAGS] & TCP_FLAG_CWR != 0 { VIRTIO_NET_HDR_GSO_ECN } else { 0 };
         Some(FrameHeader {
@@ -122,7 +122,7 @@ impl Context {
             gso_size: self.mss,
             checksum_start: tcp_start as u16,
             checksum_offset: TCP_CHECKSUM as u16,
-            buffers: 0,
+            num_buffers: 0,
         })
     }
 }
@@ -145,8 +145,9 @@ fn insert_ipv4_checksum(packet: &mut [u8]) -> Option<()> {
 
 /// The EtherType after up to two VLAN tags, and the offset of the header that it announces.
 fn network_header(frame: &[u8]) -> Option<(u16, usize)> {
-    let mut types =
-        (0..3).map(|tags| TYPE_OFFSET + tags * TAG_BYTES).map_while(|offset| Some((get(frame, offset)?, offset + 2)));
+    let mut types = (0..3)
+        .map(|tags| TYPE_OFFSET + tags * TAG_BYTES)
+        .map_while(|offset| Some((read_be16(frame, offset)?, offset + 2)));
     types.find(|(ethertype, _)| !ETHERTYPES_VLAN.contains(ethertype))
 }
 
@@ -164,7 +165,7 @@ fn fold_carries(mut total: u64) -> u16 {
     total as u16
 }
 
-fn get(bytes: &[u8], offset: usize) -> Option<u16> {
+fn read_be16(bytes: &[u8], offset: usize) -> Option<u16> {
     bytes.get(offset..)?.first_chunk().copied().map(u16::from_be_bytes)
 }
 

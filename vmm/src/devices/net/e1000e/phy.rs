@@ -2,6 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
+const STATUS_ABILITIES: u16 = 0x7949;
+const STATUS_LINK_NEGOTIATED: u16 = 0x0024;
+const CONTROL_AUTONEGOTIATE_GIGABIT_FULL: u16 = 0x1140;
+const ADVERTISE_10_100_AND_PAUSE: u16 = 0x0de1;
+const ADVERTISE_GIGABIT: u16 = 0x0300;
+const PARTNER_10_100: u16 = 0x41e1;
+const PARTNER_GIGABIT_AND_RECEIVERS_OK: u16 = 0x3c00;
+const SUPPORTS_1000BASE_T: u16 = 0x3000;
+const COPPER_GIGABIT_FULL_LINK_UP: u16 = 0xac08;
+
 /// The PHY's address on the MDIO bus.
 pub(crate) const ADDRESS: u32 = 1;
 
@@ -33,10 +43,10 @@ impl Default for Phy {
     fn default() -> Self {
         let mut registers = [0; 32];
         // Auto-negotiation, full duplex, 1000 Mb/s.
-        registers[CONTROL] = 0x1140;
+        registers[CONTROL] = CONTROL_AUTONEGOTIATE_GIGABIT_FULL;
         // All speeds and both kinds of pause.
-        registers[ADVERTISEMENT] = 0x0de1;
-        registers[GIGABIT_CONTROL] = 0x0300;
+        registers[ADVERTISEMENT] = ADVERTISE_10_100_AND_PAUSE;
+        registers[GIGABIT_CONTROL] = ADVERTISE_GIGABIT;
         // Automatic crossover and downshift.
         registers[COPPER_CONTROL] = 0x3360;
         Self(registers)
@@ -50,17 +60,17 @@ impl Phy {
         match register {
             _ if self.is_on_other_page(register) => 0,
             // The abilities; with a link, also "link up" and "negotiation complete".
-            STATUS => 0x7949 | with_link(0x0024),
+            STATUS => STATUS_ABILITIES | with_link(STATUS_LINK_NEGOTIATED),
             ID_HIGH => 0x0141,
             ID_LOW => 0x0cb1,
             // All speeds, no pause frames.
-            PARTNER_ABILITY => with_link(0x41e1),
+            PARTNER_ABILITY => with_link(PARTNER_10_100),
             EXPANSION => 0x0004 | with_link(0x0001),
             // Both receivers work, and the partner supports 1000 Mb/s.
-            GIGABIT_STATUS => with_link(0x3c00),
-            EXTENDED_STATUS => 0x3000,
+            GIGABIT_STATUS => with_link(PARTNER_GIGABIT_AND_RECEIVERS_OK),
+            EXTENDED_STATUS => SUPPORTS_1000BASE_T,
             // 1000 Mb/s, full duplex, resolved, link up.
-            COPPER_STATUS => with_link(0xac08),
+            COPPER_STATUS => with_link(COPPER_GIGABIT_FULL_LINK_UP),
             _ => self.0[register],
         }
     }

@@ -11,6 +11,13 @@ use super::ring::{DmaError, ENTRY_BYTES, Ring, addresses};
 use super::statistics;
 use crate::memory::GuestMemory;
 
+const RCTL_FLXBUF_SHIFT: u32 = 27;
+const RCTL_BSIZE_SHIFT: u32 = 16;
+const RCTL_RDMTS_SHIFT: u32 = 8;
+const LEGACY_LENGTH_OFFSET: usize = 8;
+const LEGACY_STATUS_OFFSET: usize = 12;
+const EXTENDED_STATUS_OFFSET: usize = 8;
+
 /// Frame size limits without the CRC, with and without RCTL.LPE. Linux's buffers are no larger than the standard limit,
 /// although it declares 2048 bytes.
 pub(crate) const MAX_JUMBO_FRAME_BYTES: usize = 16380;
@@ -24,7 +31,7 @@ const STATUS_VP: u8 = 1 << 3;
 pub(crate) enum ReceiveOutcome {
     Stored,
     /// The receiver is disabled, or its filters reject the frame.
-    Unwanted,
+    Filtered,
     /// The frame is too long for the driver's settings.
     TooLong,
     /// The frame can be stored when the driver adds buffers.
@@ -40,7 +47,7 @@ enum DescriptorFormat {
 }
 
 impl DescriptorFormat {
-    fn of(registers: &Registers) -> Self {
+    fn from_registers(registers: &Registers) -> Self {
         if registers.has(RCTL, RCTL_DTYP_SPLIT) {
             Self::Split
         } else if registers.has(RFCTL, RFCTL_EXSTEN) {
@@ -62,7 +69,7 @@ impl DescriptorFormat {
             return [(first & 0x7f) << 7, (a & 0x3f) << 10, (b & 0x3f) << 10, (c & 0x3f) << 10];
         }
         let control = registers.get(RCTL);
-        let size = match (control >> 27 & 0xf, control >> 16 & 3) {
+        let size = match (control >> RCTL_FLXBUF_SHIFT & 0xf, control >> RCTL_BSIZE_SHIFT & 3) {
             (0, code @ 1..) if control & RCTL_BSEX != 0 => 32768 >> code,
             (0, code) => 2048 >> code,
             (flexible_kib, _) => (flexible_kib as usize) << 10,
@@ -79,14 +86,14 @@ pub(crate) fn receive(
 ) -> Result<ReceiveOutcome, DmaError> {
     let registers = &mut controller.registers;
     if !registers.has(RCTL, RCTL_EN) || !filter::accepts(registers, frame) {
-        return Ok(ReceiveOutcome::Unwanted);
+        return Ok(ReceiveOutcome::Filtered);
     }
     if frame.len() > if registers.has(RCTL, RCTL_LPE) { MAX_JUMBO_FRAME_BYTES } else { MAX_STANDARD_BYTES } {
         statistics::count_oversize(registers);
         return Ok(ReceiveOutcome::TooLong);
     }
     let (bytes, tag) = prepare_frame(registers, frame);
-    let (format, mut ring) = (DescriptorFormat::of(registers), Ring::new(registers, RX_RING));
+    let (format, mut ring) = (DescriptorFormat::from_registers(registers), Ring::new(registers, RX_RING));
     let buffer_sizes = format.buffer_sizes(registers);
     let capacity: usize = buffer_sizes.iter().sum();
     if capacity == 0 || ring.available() == 0 {
@@ -113,7 +120,7 @@ pub(crate) fn receive(
     }
     statistics::RECEIVED.count(registers, frame, 1, frame.len().max(MIN_PADDED_FRAME_BYTES));
     // RCTL.RDMTS selects a half, a quarter or an eighth of the ring.
-    let is_below_threshold = ring.available() <= ring.entries() >> (1 + (registers.get(RCTL) >> 8 & 3));
+    let is_below_threshold = ring.available() <= ring.entries() >> (1 + (registers.get(RCTL) >> RCTL_RDMTS_SHIFT & 3));
     controller.interrupts.raise(RXT0 | RXQ0 | if is_below_threshold { RXDMT0 } else { 0 });
     Ok(ReceiveOutcome::Stored)
 }
@@ -170,12 +177,12 @@ fn write_back(
     let encode = |words: [u16; ENTRY_BYTES / 2]| words.map(u16::to_le_bytes);
     if format == DescriptorFormat::Legacy {
         // The buffer address in the first half stays, and drivers reuse it.
-        ring.write(memory, 0, 8, [length, 0, 0, tag].map(u16::to_le_bytes).as_flattened())?;
-        return ring.complete(memory, 0, 12, status);
+        ring.write(memory, 0, LEGACY_LENGTH_OFFSET, [length, 0, 0, tag].map(u16::to_le_bytes).as_flattened())?;
+        return ring.complete(memory, 0, LEGACY_STATUS_OFFSET, status);
     }
     if format == DescriptorFormat::Split {
         ring.write(memory, 1, 0, encode([0, a, b, c, 0, 0, 0, 0]).as_flattened())?;
     }
     ring.write(memory, 0, 0, encode([0, 0, 0, 0, 0, 0, length, tag]).as_flattened())?;
-    ring.complete(memory, 0, 8, status)
+    ring.complete(memory, 0, EXTENDED_STATUS_OFFSET, status)
 }

@@ -7,6 +7,10 @@ use vm_memory::{Bytes, GuestAddress};
 use super::registers::*;
 use crate::memory::GuestMemory;
 
+const BASE_RESERVED_BITS: u32 = 0xf;
+const LENGTH_MASK: u32 = 0xf_ff80;
+const INDEX_MASK: u32 = 0xffff;
+
 /// Head and tail count entries of this size. A packet split descriptor takes two.
 pub(crate) const ENTRY_BYTES: usize = 16;
 pub(crate) type Entry = [u8; ENTRY_BYTES];
@@ -29,10 +33,10 @@ impl Ring {
         let read_register = |offset| registers.get(first_register + offset);
         Self {
             first_register,
-            base: u64::from(read_register(0) & !0xf) | u64::from(read_register(RING_BASE_HIGH)) << 32,
-            entries: (read_register(RING_LEN) & 0xf_ff80) / ENTRY_BYTES as u32,
-            head: read_register(RING_HEAD) & 0xffff,
-            tail: read_register(RING_TAIL) & 0xffff,
+            base: u64::from(read_register(0) & !BASE_RESERVED_BITS) | u64::from(read_register(RING_BASE_HIGH)) << 32,
+            entries: (read_register(RING_LEN) & LENGTH_MASK) / ENTRY_BYTES as u32,
+            head: read_register(RING_HEAD) & INDEX_MASK,
+            tail: read_register(RING_TAIL) & INDEX_MASK,
         }
     }
 

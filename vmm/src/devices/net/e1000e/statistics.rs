@@ -2,12 +2,25 @@
 
 use super::registers::Registers;
 
+const GOOD_FRAMES_RX: u32 = 0x4074;
+const TOTAL_FRAMES_RX: u32 = 0x40d0;
+const GOOD_OCTETS_RX: u32 = 0x4088;
+const TOTAL_OCTETS_RX: u32 = 0x40c0;
+const BROADCASTS_RX: u32 = 0x4078;
+const MULTICASTS_RX: u32 = 0x407c;
+const GOOD_FRAMES_TX: u32 = 0x4080;
+const TOTAL_FRAMES_TX: u32 = 0x40d4;
+const GOOD_OCTETS_TX: u32 = 0x4090;
+const TOTAL_OCTETS_TX: u32 = 0x40c8;
+const BROADCASTS_TX: u32 = 0x40f4;
+const MULTICASTS_TX: u32 = 0x40f0;
+
 const ROC: u32 = 0x40ac;
 const TSCTC: u32 = 0x40f8;
 const CRC_BYTES: usize = 4;
 
 /// The counters of one direction. No frame is ever damaged, so the good and the total counters are equal.
-pub(crate) struct Direction {
+pub(crate) struct CounterRegisters {
     frames: [u32; 2],
     /// Low halves of 64-bit counters.
     octets: [u32; 2],
@@ -16,13 +29,21 @@ pub(crate) struct Direction {
 }
 
 /// GPRC and TPR, GORC and TOR, BPRC, MPRC.
-pub(crate) const RECEIVED: Direction =
-    Direction { frames: [0x4074, 0x40d0], octets: [0x4088, 0x40c0], broadcasts: 0x4078, multicasts: 0x407c };
+pub(crate) const RECEIVED: CounterRegisters = CounterRegisters {
+    frames: [GOOD_FRAMES_RX, TOTAL_FRAMES_RX],
+    octets: [GOOD_OCTETS_RX, TOTAL_OCTETS_RX],
+    broadcasts: BROADCASTS_RX,
+    multicasts: MULTICASTS_RX,
+};
 /// GPTC and TPT, GOTC and TOT, BPTC, MPTC.
-pub(crate) const TRANSMITTED: Direction =
-    Direction { frames: [0x4080, 0x40d4], octets: [0x4090, 0x40c8], broadcasts: 0x40f4, multicasts: 0x40f0 };
+pub(crate) const TRANSMITTED: CounterRegisters = CounterRegisters {
+    frames: [GOOD_FRAMES_TX, TOTAL_FRAMES_TX],
+    octets: [GOOD_OCTETS_TX, TOTAL_OCTETS_TX],
+    broadcasts: BROADCASTS_TX,
+    multicasts: MULTICASTS_TX,
+};
 
-impl Direction {
+impl CounterRegisters {
     /// Counts `frames` frames to the destination of `frame`, with a total of `bytes` without their CRCs.
     pub(crate) fn count(&self, registers: &mut Registers, frame: &[u8], frame_count: usize, bytes: usize) {
         for counter in self.frames {

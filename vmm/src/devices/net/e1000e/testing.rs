@@ -20,7 +20,7 @@ use crate::devices::net::{NetConfig, NetMetrics, Tap};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::memory::GuestMemory;
 use crate::pci::SharedFunction;
-use crate::pci::intx::Lines;
+use crate::pci::intx::IntxLines;
 
 pub(crate) const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
 pub(crate) const ENTRIES: u32 = 64;
@@ -47,13 +47,13 @@ pub(crate) fn frame(bytes: usize) -> Vec<u8> {
 }
 
 /// A context descriptor for IP after the Ethernet header. `command` is TUCMD without DEXT.
-pub(crate) fn context(transport_start: u8, checksum_offset: u8, command: u8, mss: u16) -> [u8; 16] {
+pub(crate) fn context_descriptor(transport_start: u8, checksum_offset: u8, command: u8, mss: u16) -> [u8; 16] {
     let ([low, high], field) = (mss.to_le_bytes(), transport_start + checksum_offset);
     [14, 24, 33, 0, transport_start, field, 0, 0, 0, 0, 0, 0x20 | command, 0, transport_start + 20, low, high]
 }
 
 /// The second half of a data descriptor, without length, EOP and RS.
-pub(crate) fn data(command: u8, options: u8, tag: u16) -> u64 {
+pub(crate) fn data_descriptor_fields(command: u8, options: u8, tag: u16) -> u64 {
     0x2210_0000 | u64::from(command) << 24 | u64::from(options) << 40 | u64::from(tag) << 48
 }
 
@@ -227,7 +227,7 @@ impl Tap for MemoryTap {
 }
 
 /// A NIC without a thread, with its driver and its host.
-pub(crate) struct Bench {
+pub(crate) struct NicFixture {
     pub driver: Driver,
     pub tap: MemoryTap,
     pub link_up: bool,
@@ -239,7 +239,7 @@ pub(crate) struct Bench {
     is_version_3: bool,
 }
 
-impl Bench {
+impl NicFixture {
     pub(crate) fn new(memory: GuestMemory) -> Self {
         Self::with(memory, MAC, false)
     }
@@ -247,7 +247,7 @@ impl Bench {
     pub(crate) fn with(memory: GuestMemory, mac: MacAddr, is_version_3: bool) -> Self {
         let config = NetConfig { mac, ..config() };
         let (msi, line) = (FakeMsi::new(), Arc::new(FakeLine::default()));
-        let pin = Lines::new(|_| line.clone()).pin(3);
+        let pin = IntxLines::new(|_| line.clone()).pin(3);
         let (nic, datapath) = E1000e::without_thread(config, is_version_3, memory.clone(), &*msi, Some(pin)).unwrap();
         let (tap, metrics) = Default::default();
         let driver = Driver::new(Arc::new(nic), memory);
@@ -260,19 +260,19 @@ impl Bench {
         bench
     }
 
-    pub(crate) fn pass(&mut self) -> WaitConditions {
+    pub(crate) fn run_pass(&mut self) -> WaitConditions {
         self.datapath.serve(self.link_up.then_some(&self.tap as &dyn Tap), &self.metrics)
     }
 
     /// Passes a frame from the network to the NIC.
-    pub(crate) fn arrive(&mut self, frame: &[u8]) -> WaitConditions {
+    pub(crate) fn inject_frame(&mut self, frame: &[u8]) -> WaitConditions {
         self.tap.to_guest.get_mut().push_back(frame.to_vec());
-        self.pass()
+        self.run_pass()
     }
 
     /// Runs a pass and returns all frames that the guest has sent.
     pub(crate) fn sent(&mut self) -> Vec<(FrameHeader, Vec<u8>)> {
-        self.pass();
+        self.run_pass();
         self.tap.from_guest.take()
     }
 

@@ -7,7 +7,7 @@ use vm_memory::{Bytes, GuestAddress};
 use super::controller::Controller;
 use super::filter::{TAG_BYTES, TYPE_OFFSET};
 use super::interrupts::{TXDW, TXQ, TXQE};
-use super::offload::{self, Context, ContextsByKind, MIN_PADDED_FRAME_BYTES};
+use super::offload::{self, ContextsByKind, MIN_PADDED_FRAME_BYTES, OffloadContext};
 use super::registers::*;
 use super::ring::{DmaError, Entry, Ring, addresses};
 use super::statistics;
@@ -68,7 +68,7 @@ impl Descriptor {
 }
 
 /// Copies the next frame of `queue` to `frame` and completes its descriptors.
-pub(crate) fn take(
+pub(crate) fn take_next_item(
     controller: &mut Controller,
     memory: &GuestMemory,
     queue: usize,
@@ -82,7 +82,7 @@ pub(crate) fn take(
     }
     let (latest_context, by_kind) = (&mut contexts[queue], &mut contexts_by_kind[queue]);
     for descriptor in descriptors.iter().filter(|descriptor| descriptor.is_context()) {
-        *latest_context = Context::decode(&descriptor.0);
+        *latest_context = OffloadContext::decode(&descriptor.0);
         let kind_context =
             if descriptor.has(COMMAND_IC_OR_TSE) { &mut by_kind.segmentation } else { &mut by_kind.checksum };
         *kind_context = Some(*latest_context);
@@ -127,7 +127,7 @@ fn next_descriptors(ring: &Ring, memory: &GuestMemory) -> Result<Vec<Descriptor>
 /// Gathers a frame and applies its offloads. Returns `None` if it is invalid.
 fn assemble_frame(
     registers: &Registers,
-    latest_context: Context,
+    latest_context: OffloadContext,
     by_kind: &ContextsByKind,
     memory: &GuestMemory,
     data_descriptors: &[&Descriptor],

@@ -3,7 +3,7 @@
 use super::*;
 use crate::cpu::gate::StopReason;
 use crate::devices::net::e1000e::UnconnectedE1000e;
-use crate::devices::net::e1000e::testing::{Driver, config, context, data, guest_memory};
+use crate::devices::net::e1000e::testing::{Driver, config, context_descriptor, data_descriptor_fields, guest_memory};
 use crate::interrupt::fake::FakeMsi;
 
 const SIOCBRADDBR: c_ulong = 0x89a0;
@@ -67,13 +67,13 @@ fn the_host_accepts_inserted_checksums() {
     let (mut driver, _handle) = open(tap_in_new_namespace(TAP_MODE), RunGate::new());
     let (host, socket) = (Host::up(), host_socket());
     let port = socket.local_addr().unwrap().port();
-    driver.enqueue(context(34, 6, 2, 0));
+    driver.enqueue(context_descriptor(34, 6, 2, 0));
     // The host drops the frames that lack either checksum.
     for (options, text) in [(1, b"no UDP sum"), (2, b"no IP sum."), (3, b"both sums.")] {
         let datagram = udp((9, port), pseudo_header_checksum(GUEST_IP, HOST_IP, UDP, 8 + text.len()), text);
         let mut frame = packet((host.mac, HOST_IP), (GUEST_MAC, GUEST_IP), UDP, &datagram);
         frame[24..26].fill(0);
-        send(&driver, &frame, data(0, options, 0));
+        send(&driver, &frame, data_descriptor_fields(0, options, 0));
     }
     let mut received = [0; 16];
     let len = socket.recv(&mut received).unwrap();
@@ -81,7 +81,7 @@ fn the_host_accepts_inserted_checksums() {
     socket.send_to(&payload(601), (GUEST_IP, 9)).unwrap();
     let (_, frame) = receive(&mut driver);
     assert_eq!(frame[42..], payload(601));
-    assert_eq!(total(&frame[34..], pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 609)), 0xffff);
+    assert_eq!(ones_complement_sum(&frame[34..], pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 609)), 0xffff);
 }
 
 #[test]
@@ -97,19 +97,26 @@ fn the_host_segments_tso_frames_into_valid_packets() {
             true => (vec![8, 0, 0x45, 0, 0, 0, 0, 1, 0x40, 0, 64, TCP, 0, 0], vec![10, 88, 0, 2, 10, 88, 0, 3]),
             false => (vec![0x86, 0xdd, 0x60, 0, 0, 0, 0, 0, TCP, 64], [[0xfd; 16], [0xfc; 16]].concat()),
         };
-        let (pseudo_header_sum, tcp_start) = (total(&addresses, TCP.into()), 12 + ip.len() + addresses.len());
+        let (pseudo_header_sum, tcp_start) =
+            (ones_complement_sum(&addresses, TCP.into()), 12 + ip.len() + addresses.len());
         let mut segment = tcp(GUEST_IP, HOST_IP, &payload(30_001));
         segment[16..18].copy_from_slice(&pseudo_header_sum.to_be_bytes());
-        sender.enqueue(context(tcp_start as u8, 16, if is_ipv4 { 7 } else { 5 }, 1400));
-        let fields = data(if tag == 0 { 4 } else { 0x44 }, 2 | u8::from(is_ipv4), tag);
+        sender.enqueue(context_descriptor(tcp_start as u8, 16, if is_ipv4 { 7 } else { 5 }, 1400));
+        let fields = data_descriptor_fields(if tag == 0 { 4 } else { 0x44 }, 2 | u8::from(is_ipv4), tag);
         send(&sender, &[&macs[..], &ip, &addresses, &segment].concat(), fields);
         for (n, expected) in (0u32..).zip(payload(30_001).chunks(1400)) {
             let (received_tag, frame) = receive(&mut receiver);
             let (ip, tcp) = (&frame[14..tcp_start], &frame[tcp_start..]);
             assert_eq!((received_tag, &tcp[4..8], &tcp[20..]), (tag, &(n * 1400).to_be_bytes()[..], expected));
-            assert_eq!(total(tcp, total(&(tcp.len() as u16).to_be_bytes(), pseudo_header_sum)), 0xffff);
+            assert_eq!(
+                ones_complement_sum(tcp, ones_complement_sum(&(tcp.len() as u16).to_be_bytes(), pseudo_header_sum)),
+                0xffff
+            );
             if is_ipv4 {
-                assert_eq!((total(ip, 0), &ip[2..4]), (0xffff, &(20 + tcp.len() as u16).to_be_bytes()[..]));
+                assert_eq!(
+                    (ones_complement_sum(ip, 0), &ip[2..4]),
+                    (0xffff, &(20 + tcp.len() as u16).to_be_bytes()[..])
+                );
             } else {
                 assert_eq!(ip[4..6], (tcp.len() as u16).to_be_bytes());
             }
@@ -124,7 +131,7 @@ fn a_paused_guest_sees_frames_and_link_changes_only_after_it_resumes() {
     let (mut driver, handle) = open(tap_in_new_namespace(TAP_MODE), Arc::clone(&gate));
     let host = Host::up();
     let pause = || {
-        gate.shut(StopReason::Requested);
+        gate.close(StopReason::Requested);
         assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     };
     // A save waits for the thread, so after two of them it has had the chance to run a pass.
@@ -144,7 +151,7 @@ fn a_paused_guest_sees_frames_and_link_changes_only_after_it_resumes() {
     wait_for_link(0);
     handle.set_link(true).unwrap();
     wait_for_link(2);
-    host.delete();
+    host.delete_tap();
     wait_for_link(0);
     handle.stop().unwrap();
 }

@@ -119,7 +119,7 @@ impl Nic {
     }
 
     fn pause(&self) {
-        self.gate.shut(StopReason::Requested);
+        self.gate.close(StopReason::Requested);
         assert!(self.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     }
 }
@@ -304,7 +304,7 @@ fn a_pair_thread_reports_a_deleted_tap() {
     let mut nic = Nic::with_all_pairs();
     // Only this pair has a buffer, so the main thread does not poll the tap.
     nic.offer(3);
-    nic.host.delete();
+    nic.host.delete_tap();
     nic.driver.wait("the link", |_| !nic.handle.is_link_up());
     nic.submit(1);
     nic.driver.used(3);
@@ -331,5 +331,5 @@ fn descriptors_that_do_not_fit_the_nic_are_rejected() {
     assert!(matches!(error, TapError::QueueCount { queues: 9, .. }), "{error}");
     let single = tap_in_new_namespace(TAP_MODE);
     let error = KernelTap::adopt_queues("lan", vec![single.try_clone().unwrap(), single]).unwrap_err();
-    assert!(matches!(error, TapError::NotOneTap { .. }), "{error}");
+    assert!(matches!(error, TapError::MixedTaps { .. }), "{error}");
 }

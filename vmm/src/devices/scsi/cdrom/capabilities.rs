@@ -4,6 +4,12 @@ use super::super::{Command, CommandResponse, mode};
 use super::SECTOR_BYTES;
 use super::disc::is_dvd;
 
+const READS_CD_R_CD_RW_AND_DVD: u8 = 0x0b;
+const READS_MODE_2_AND_MULTISESSION: u8 = 0x70;
+const TRAY_WITH_LOCK_AND_EJECT: u8 = 0x29;
+const INTERFACE_SERIAL_ATAPI: u8 = 7;
+const ALLOCATION_LENGTH_OFFSET: usize = 7;
+
 const MEDIUM_TYPE_DATA_CD: u8 = 0x01;
 const MEDIUM_TYPE_NO_DISC: u8 = 0x70;
 const FEATURE_PROFILE_LIST: u16 = 0x0000;
@@ -36,11 +42,11 @@ fn capabilities(is_locked: bool) -> Vec<u8> {
     let mut page = vec![0; 22];
     (page[0], page[1]) = (CAPABILITIES, 20);
     // Reads CD-R, CD-RW and DVD-ROM, and writes nothing.
-    page[2] = 0x0b;
+    page[2] = READS_CD_R_CD_RW_AND_DVD;
     // Both forms of mode 2, multisession; no audio.
-    page[4] = 0x70;
+    page[4] = READS_MODE_2_AND_MULTISESSION;
     // A tray that can be locked and ejects.
-    page[6] = 0x29 | u8::from(is_locked) << 1;
+    page[6] = TRAY_WITH_LOCK_AND_EJECT | u8::from(is_locked) << 1;
     page[8..10].copy_from_slice(&SPEED_KB_PER_SECOND);
     page[14..16].copy_from_slice(&SPEED_KB_PER_SECOND);
     page
@@ -57,11 +63,11 @@ fn features(is_cd: bool, is_dvd: bool) -> [Feature; 7] {
     [
         (FEATURE_PROFILE_LIST, 0, true, true, profiles),
         // Core: on serial ATA.
-        (FEATURE_CORE, 2, true, true, vec![0, 0, 0, 7, 0, 0, 0, 0]),
+        (FEATURE_CORE, 2, true, true, vec![0, 0, 0, INTERFACE_SERIAL_ATAPI, 0, 0, 0, 0]),
         // Morphing: events are available by polling.
         (FEATURE_MORPHING, 1, true, true, vec![0; 4]),
         // Removable medium: a tray that can be locked and ejects.
-        (FEATURE_REMOVABLE_MEDIUM, 0, true, true, vec![0x29, 0, 0, 0]),
+        (FEATURE_REMOVABLE_MEDIUM, 0, true, true, vec![TRAY_WITH_LOCK_AND_EJECT, 0, 0, 0]),
         // Random readable: one sector at a time.
         (FEATURE_RANDOM_READABLE, 0, false, is_cd || is_dvd, vec![0, 0, size_high, size_low, 0, 1, 0, 0]),
         // CD read, DVD read.
@@ -101,7 +107,7 @@ pub fn configuration(command: Command, sectors: Option<u32>) -> CommandResponse 
     }
     let data_length = data.len() as u32 - 4;
     data[..4].copy_from_slice(&data_length.to_be_bytes());
-    CommandResponse::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(ALLOCATION_LENGTH_OFFSET).into())
 }
 
 /// Idle, and no changer.

@@ -3,6 +3,17 @@
 use super::super::{Command, CommandResponse, Sense};
 use super::SECTOR_BYTES;
 
+const POINT_FIRST_TRACK: u8 = 0xa0;
+const POINT_LAST_TRACK: u8 = 0xa1;
+const POINT_LEAD_OUT: u8 = 0xa2;
+const FORMAT_TOC: u8 = 0;
+const FORMAT_SESSION_INFO: u8 = 1;
+const FORMAT_RAW_TOC: u8 = 2;
+const DISC_AND_SESSION_COMPLETE: u8 = 0x0e;
+const UNRESTRICTED_USE: u8 = 0x20;
+const ALLOCATION_LENGTH_OFFSET: usize = 7;
+const DVD_FORMAT_OFFSET: usize = 7;
+
 const FRAMES_PER_SECOND: u32 = 75;
 
 /// A medium larger than an 80-minute CD is a DVD.
@@ -54,22 +65,22 @@ pub fn table_of_contents(command: Command, sectors: u32) -> CommandResponse {
     };
     let from_track = command.u8(6);
     let body = match (format, from_track) {
-        (0, 0 | 1) => [track_descriptor(1, 0), track_descriptor(LEAD_OUT, sectors)].concat(),
-        (0, LEAD_OUT) => track_descriptor(LEAD_OUT, sectors),
+        (FORMAT_TOC, 0 | 1) => [track_descriptor(1, 0), track_descriptor(LEAD_OUT, sectors)].concat(),
+        (FORMAT_TOC, LEAD_OUT) => track_descriptor(LEAD_OUT, sectors),
         // The first track of the last session.
-        (1, _) => track_descriptor(1, 0),
-        (2, _) => raw_entries(sectors),
+        (FORMAT_SESSION_INFO, _) => track_descriptor(1, 0),
+        (FORMAT_RAW_TOC, _) => raw_entries(sectors),
         _ => return CommandResponse::Sense(Sense::INVALID_FIELD),
     };
     // The first and the last track, or session.
     let mut data = vec![0, body.len() as u8 + 2, 1, 1];
     data.extend(body);
-    CommandResponse::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(ALLOCATION_LENGTH_OFFSET).into())
 }
 
 /// The raw lead-in entries: first track, last track, start of the lead-out, and start of the track.
 fn raw_entries(sectors: u32) -> Vec<u8> {
-    [(0xa0, [1, 0, 0]), (0xa1, [1, 0, 0]), (0xa2, to_msf(sectors)), (1, to_msf(0))]
+    [(POINT_FIRST_TRACK, [1, 0, 0]), (POINT_LAST_TRACK, [1, 0, 0]), (POINT_LEAD_OUT, to_msf(sectors)), (1, to_msf(0))]
         .into_iter()
         .flat_map(|(point, [minute, second, frame])| [1, DATA_TRACK, 0, point, 0, 0, 0, 0, minute, second, frame])
         .collect()
@@ -82,12 +93,12 @@ pub fn disc_information(command: Command) -> CommandResponse {
     let mut data = vec![0; 34];
     data[1] = 32;
     // The disc and its last session are complete.
-    data[2] = 0x0e;
+    data[2] = DISC_AND_SESSION_COMPLETE;
     // First track, sessions, first and last track of the last session.
     data[3..7].fill(1);
     // Unrestricted use.
-    data[7] = 0x20;
-    CommandResponse::data(data, command.u16(7).into())
+    data[7] = UNRESTRICTED_USE;
+    CommandResponse::data(data, command.u16(ALLOCATION_LENGTH_OFFSET).into())
 }
 
 pub fn track_information(command: Command, sectors: u32) -> CommandResponse {
@@ -110,7 +121,7 @@ pub fn track_information(command: Command, sectors: u32) -> CommandResponse {
     // Data, in sectors of mode 1.
     (data[5], data[6]) = (DATA_TRACK & 0xf, 1);
     data[24..28].copy_from_slice(&sectors.to_be_bytes());
-    CommandResponse::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(ALLOCATION_LENGTH_OFFSET).into())
 }
 
 pub fn dvd_structure(command: Command, sectors: u32) -> CommandResponse {
@@ -122,13 +133,13 @@ pub fn dvd_structure(command: Command, sectors: u32) -> CommandResponse {
     if !is_dvd(sectors) {
         return CommandResponse::Sense(Sense::WRONG_FORMAT);
     }
-    let mut body = match command.u8(7) {
+    let mut body = match command.u8(DVD_FORMAT_OFFSET) {
         PHYSICAL | MANUFACTURER => vec![0; 2048],
         // Neither protected nor bound to a region.
         COPYRIGHT => vec![0; 4],
         _ => return CommandResponse::Sense(Sense::INVALID_FIELD),
     };
-    if command.u8(7) == PHYSICAL {
+    if command.u8(DVD_FORMAT_OFFSET) == PHYSICAL {
         // A 120 mm DVD-ROM, unspecified speed, one read-only layer.
         body[..3].copy_from_slice(&[0x01, 0x0f, 0x01]);
         body[4..8].copy_from_slice(&FIRST_SECTOR.to_be_bytes());

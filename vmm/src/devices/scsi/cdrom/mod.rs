@@ -51,19 +51,22 @@ const MEDIUM_REQUIRED_OPCODES: [u8; 10] = [
 /// How much of the last media change the guest has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Change {
+enum MediumChange {
     /// The guest has seen the whole change.
-    Known,
+    #[serde(rename = "known")]
+    Reported,
     /// The guest still assumes the previous medium.
-    Missed,
+    #[serde(rename = "missed")]
+    Unreported,
     /// The guest has seen the drive empty.
-    SawEmpty,
+    #[serde(rename = "saw_empty")]
+    EmptyReported,
 }
 
 /// The pending media event, reported once. A newer event replaces an older one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Event {
+enum MediaEvent {
     None,
     EjectRequested,
     NewMedium,
@@ -78,8 +81,8 @@ pub struct SavedCdrom {
     /// The size of the medium, if any.
     sectors: Option<u32>,
     is_locked: bool,
-    change: Change,
-    event: Event,
+    change: MediumChange,
+    event: MediaEvent,
     /// The sense data of the last command.
     sense: Sense,
 }
@@ -106,13 +109,7 @@ impl Cdrom {
     /// Creates an empty drive.
     pub fn new(serial: String) -> Self {
         let (is_removable, has_command_queue) = (true, false);
-        let identity = Identity {
-            device_type: DEVICE_TYPE,
-            is_removable,
-            takes_many: has_command_queue,
-            product: PRODUCT,
-            serial,
-        };
+        let identity = Identity { device_type: DEVICE_TYPE, is_removable, has_command_queue, product: PRODUCT, serial };
         Self { identity, state: after_power_on(None) }
     }
 
@@ -132,25 +129,25 @@ impl Cdrom {
     }
 
     pub fn request_eject(&mut self) {
-        self.state.event = Event::EjectRequested;
+        self.state.event = MediaEvent::EjectRequested;
     }
 
     pub fn remove_medium(&mut self) {
         self.state.sectors = None;
-        (self.state.change, self.state.event) = (Change::Missed, Event::MediumRemoved);
+        (self.state.change, self.state.event) = (MediumChange::Unreported, MediaEvent::MediumRemoved);
     }
 
     /// The drive must be empty, and the medium must have at least one sector.
     pub fn insert_medium(&mut self, sectors: u32) {
         self.state.sectors = Some(sectors);
-        self.state.event = Event::NewMedium;
-        if self.state.change == Change::Known {
-            self.state.change = Change::Missed;
+        self.state.event = MediaEvent::NewMedium;
+        if self.state.change == MediumChange::Reported {
+            self.state.change = MediumChange::Unreported;
         }
     }
 
     /// Stores the sense data of a failed read for REQUEST SENSE.
-    pub fn note(&mut self, sense: Sense) {
+    pub fn set_sense(&mut self, sense: Sense) {
         self.state.sense = sense;
     }
 
@@ -183,9 +180,9 @@ impl Cdrom {
             return None;
         }
         let (sense, change) = match (self.state.sectors, self.state.change) {
-            (None, _) if MEDIUM_REQUIRED_OPCODES.contains(&opcode) => (Sense::NO_MEDIUM, Change::SawEmpty),
-            (Some(_), Change::Missed) => (Sense::NO_MEDIUM, Change::SawEmpty),
-            (Some(_), Change::SawEmpty) => (Sense::MEDIUM_MAY_HAVE_CHANGED, Change::Known),
+            (None, _) if MEDIUM_REQUIRED_OPCODES.contains(&opcode) => (Sense::NO_MEDIUM, MediumChange::EmptyReported),
+            (Some(_), MediumChange::Unreported) => (Sense::NO_MEDIUM, MediumChange::EmptyReported),
+            (Some(_), MediumChange::EmptyReported) => (Sense::MEDIUM_MAY_HAVE_CHANGED, MediumChange::Reported),
             _ => return None,
         };
         self.state.change = change;
@@ -253,14 +250,14 @@ impl Cdrom {
             return CommandResponse::data(vec![0, 2, NO_EVENTS, 1 << MEDIA], allocation_length);
         }
         let code = match self.state.event {
-            Event::None => 0,
-            Event::EjectRequested => 1,
-            Event::NewMedium => 2,
-            Event::MediumRemoved => 3,
+            MediaEvent::None => 0,
+            MediaEvent::EjectRequested => 1,
+            MediaEvent::NewMedium => 2,
+            MediaEvent::MediumRemoved => 3,
         };
         // Keep the event if the driver requested only the header.
         if allocation_length > 4 {
-            self.state.event = Event::None;
+            self.state.event = MediaEvent::None;
         }
         let media_present = u8::from(self.has_medium()) << 1;
         CommandResponse::data(vec![0, 6, MEDIA, 1 << MEDIA, code, media_present, 0, 0], allocation_length)
@@ -272,8 +269,8 @@ fn after_power_on(sectors: Option<u32>) -> SavedCdrom {
         version: Version,
         sectors,
         is_locked: false,
-        change: Change::Known,
-        event: Event::None,
+        change: MediumChange::Reported,
+        event: MediaEvent::None,
         sense: Sense::NONE,
     }
 }

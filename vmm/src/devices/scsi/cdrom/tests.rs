@@ -166,7 +166,7 @@ fn mode_pages_come_behind_the_header_of_their_command() {
     assert_eq!((usize::from(short[0]), short[3]), (short.len() - 1, 0));
     assert_eq!((usize::from(long[1]), &long[8..]), (long.len() - 2, &short[4..]));
     assert_eq!(drive.data(&[0x5a, 0, 0x3f, 0, 0, 0, 0, 0, 128, 0]).len(), 8 + 12 + 22);
-    assert_eq!(drive.run(&[0x5a, 0, 0xea, 0, 0, 0, 0, 0, 128, 0]), CommandResponse::Sense(Sense::NOTHING_IS_SAVED));
+    assert_eq!(drive.run(&[0x5a, 0, 0xea, 0, 0, 0, 0, 0, 128, 0]), CommandResponse::Sense(Sense::SAVING_NOT_SUPPORTED));
     assert_eq!(drive.run(&[0x5a, 0, 0x08, 0, 0, 0, 0, 0, 128, 0]), CommandResponse::Sense(Sense::INVALID_FIELD));
 }
 

@@ -4,6 +4,12 @@ use super::super::identity::{Identity, Vendor};
 use super::super::{Command, CommandResponse, mode};
 use super::Disk;
 
+const MAX_TRANSFER_OFFSET: usize = 4;
+const MAX_UNMAP_BLOCKS_OFFSET: usize = 16;
+const MAX_UNMAP_DESCRIPTORS_OFFSET: usize = 20;
+const UNMAP_GRANULARITY_OFFSET: usize = 24;
+const MAX_WRITE_SAME_LOW_OFFSET: usize = 36;
+
 const DEVICE_TYPE: u8 = 0;
 
 /// Pages of vital product data that only disks have (SBC-3, 6.5).
@@ -20,7 +26,8 @@ impl Disk<'_> {
             Vendor::Quorate => "DISK",
             Vendor::Qemu => "QEMU HARDDISK",
         };
-        let identity = Identity { device_type: DEVICE_TYPE, is_removable: false, takes_many: true, product, serial };
+        let identity =
+            Identity { device_type: DEVICE_TYPE, is_removable: false, has_command_queue: true, product, serial };
         let pages = [
             (BLOCK_LIMITS, self.block_limits()),
             (BLOCK_CHARACTERISTICS, block_characteristics()),
@@ -34,15 +41,15 @@ impl Disk<'_> {
         const WRITE_SAME_NON_ZERO: u8 = 1;
         let mut page = vec![0; 60];
         let mut put = |offset: usize, value: u32| page[offset..offset + 4].copy_from_slice(&value.to_be_bytes());
-        put(4, self.most.transfer);
+        put(MAX_TRANSFER_OFFSET, self.limits.max_transfer_blocks);
         if let Some(granularity) = self.unmap_granularity {
-            put(16, self.most.unmap);
+            put(MAX_UNMAP_BLOCKS_OFFSET, self.limits.max_unmap_blocks);
             // The maximum number of ranges per UNMAP.
-            put(20, 1);
-            put(24, granularity);
+            put(MAX_UNMAP_DESCRIPTORS_OFFSET, 1);
+            put(UNMAP_GRANULARITY_OFFSET, granularity);
         }
         if !self.read_only {
-            put(36, self.most.zero);
+            put(MAX_WRITE_SAME_LOW_OFFSET, self.limits.max_zero_blocks);
         }
         page[0] = WRITE_SAME_NON_ZERO;
         page

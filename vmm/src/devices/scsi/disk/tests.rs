@@ -7,33 +7,26 @@ use super::*;
 const BLOCKS: u64 = 10_000;
 
 fn disk() -> Disk<'static> {
-    let limits = BlockLimits { transfer: 1000, unmap: 4000, zero: 2000 };
-    Disk {
-        serial: b"root",
-        blocks: BLOCKS,
-        block_bytes: 512,
-        read_only: false,
-        unmap_granularity: Some(8),
-        most: limits,
-    }
+    let limits = BlockLimits { max_transfer_blocks: 1000, max_unmap_blocks: 4000, max_zero_blocks: 2000 };
+    Disk { serial: b"root", blocks: BLOCKS, block_bytes: 512, read_only: false, unmap_granularity: Some(8), limits }
 }
 
 impl Disk<'_> {
-    fn run(&self, command: &[u8]) -> Task {
+    fn run(&self, command: &[u8]) -> DiskAction {
         self.execute(Command(command), &[])
     }
 
     #[track_caller]
     fn data(&self, command: &[u8]) -> Vec<u8> {
         match self.run(command) {
-            Task::Answer(CommandResponse::Data(data)) => data,
+            DiskAction::Respond(CommandResponse::Data(data)) => data,
             other => panic!("{command:x?} gives {other:?}"),
         }
     }
 }
 
-fn failed(sense: Sense) -> Task {
-    Task::Answer(CommandResponse::Sense(sense))
+fn failed(sense: Sense) -> DiskAction {
+    DiskAction::Respond(CommandResponse::Sense(sense))
 }
 
 fn blocks(first: u64, count: u32) -> Blocks {
@@ -44,7 +37,7 @@ fn blocks(first: u64, count: u32) -> Blocks {
 fn a_disk_is_ready_and_reports_its_identity() {
     let disk = disk();
     for command in [[0; 6], [0x1b, 0, 0, 0, 1, 0]] {
-        assert_eq!(disk.run(&command), Task::DONE);
+        assert_eq!(disk.run(&command), DiskAction::DONE);
     }
     let inquiry = disk.data(&[0x12, 0, 0, 0, 36, 0]);
     assert_eq!((inquiry[0], inquiry[1], inquiry[7], &inquiry[8..20]), (0, 0, 2, &b"Quorate DISK"[..]));
@@ -70,8 +63,8 @@ fn a_disk_reports_its_capacity() {
 #[test]
 fn reads_and_writes_of_all_lengths_reach_their_blocks() {
     let disk = disk();
-    let read = |first, count| Task::Answer(CommandResponse::Read(blocks(first, count)));
-    let write = |first, count, durable| Task::Write { blocks: blocks(first, count), durable };
+    let read = |first, count| DiskAction::Respond(CommandResponse::Read(blocks(first, count)));
+    let write = |first, count, durable| DiskAction::Write { blocks: blocks(first, count), durable };
     assert_eq!(disk.run(&[0x08, 0, 0, 7, 0, 0]), read(7, 256));
     assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 9, 0]), read(7, 9));
     assert_eq!(disk.run(&[0xa8, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), read(7, 9));
@@ -86,11 +79,11 @@ fn reads_and_writes_of_all_lengths_reach_their_blocks() {
     assert_eq!(disk.run(&[0x2a, 8, 0, 0, 0, 7, 0, 0, 9, 0]), write(7, 9, true));
     assert_eq!(disk.run(&[0xaa, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, false));
     assert_eq!(disk.run(&[0x8a, 8, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, true));
-    assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 0, 0]), Task::DONE);
+    assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 0, 0]), DiskAction::DONE);
     for flush in [&[0x35, 0, 0, 0, 0, 0, 0, 0, 0, 0][..], &[0x91, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]] {
-        assert_eq!(disk.run(flush), Task::Flush);
+        assert_eq!(disk.run(flush), DiskAction::Flush);
     }
-    assert_eq!(disk.run(&[0x2f, 0, 0, 0, 0, 7, 0, 0, 9, 0]), Task::DONE);
+    assert_eq!(disk.run(&[0x2f, 0, 0, 0, 0, 7, 0, 0, 9, 0]), DiskAction::DONE);
 }
 
 #[test]
@@ -140,8 +133,8 @@ fn unmap_follows_the_configuration() {
         assert_eq!(disk.parameter_bytes(Command(&unmap)), 24);
         disk.execute(Command(&unmap), list)
     };
-    assert_eq!(run(&disk(), &list(16, 64)), Task::Unmap(blocks(16, 64)));
-    assert_eq!(run(&disk(), &list(16, 0)), Task::DONE);
+    assert_eq!(run(&disk(), &list(16, 64)), DiskAction::Unmap(blocks(16, 64)));
+    assert_eq!(run(&disk(), &list(16, 0)), DiskAction::DONE);
     assert_eq!(run(&disk(), &list(BLOCKS, 1)), failed(Sense::OUT_OF_RANGE));
     assert_eq!(run(&disk(), &list(0, 4001)), failed(Sense::INVALID_PARAMETER));
     assert_eq!(run(&disk(), &list(0, 1)[..20]), failed(Sense::INVALID_PARAMETER));
@@ -158,7 +151,7 @@ fn unmap_follows_the_configuration() {
 #[test]
 fn zeros_are_written_without_being_sent() {
     let disk = disk();
-    let zero = |first, count, unmap| Task::Zero { blocks: blocks(first, count), unmap };
+    let zero = |first, count, unmap| DiskAction::Zero { blocks: blocks(first, count), unmap };
     let same = |flags, count| [0x41, flags, 0, 0, 0, 7, 0, 0, count, 0];
     assert_eq!(disk.parameter_bytes(Command(&same(0, 9))), 512);
     assert_eq!(disk.execute(Command(&same(0, 9)), &[0; 512]), zero(7, 9, false));
@@ -207,19 +200,19 @@ proptest! {
         prop_assert!(wanted <= 512);
         parameters.resize(wanted, 0);
         let (touched, limit, writes) = match disk.execute(Command(&command), &parameters) {
-            Task::Answer(CommandResponse::Read(blocks)) => (blocks, disk.most.transfer, false),
-            Task::Write { blocks, .. } => (blocks, disk.most.transfer, true),
-            Task::Unmap(blocks) => (blocks, disk.most.unmap, true),
-            Task::Zero { blocks, .. } => (blocks, disk.most.zero, true),
-            Task::Answer(CommandResponse::Data(data)) => {
+            DiskAction::Respond(CommandResponse::Read(blocks)) => (blocks, disk.limits.max_transfer_blocks, false),
+            DiskAction::Write { blocks, .. } => (blocks, disk.limits.max_transfer_blocks, true),
+            DiskAction::Unmap(blocks) => (blocks, disk.limits.max_unmap_blocks, true),
+            DiskAction::Zero { blocks, .. } => (blocks, disk.limits.max_zero_blocks, true),
+            DiskAction::Respond(CommandResponse::Data(data)) => {
                 prop_assert!(data.len() <= 64);
                 return Ok(());
             }
-            Task::Answer(CommandResponse::Sense(sense)) => {
+            DiskAction::Respond(CommandResponse::Sense(sense)) => {
                 prop_assert!(sense != Sense::NONE);
                 return Ok(());
             }
-            Task::Flush => return Ok(()),
+            DiskAction::Flush => return Ok(()),
         };
         prop_assert!(touched.count > 0 && touched.count <= limit && touched.first + u64::from(touched.count) <= BLOCKS);
         prop_assert!(!(writes && read_only));

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::{HostDevice, Speed, StateChange, Transfer, TransferResult, TransferStatus};
+use super::{PassthroughDevice, Speed, StateChange, Transfer, TransferResult, TransferStatus};
 use crate::event_notifier::EventNotifier;
 use crate::sync::locked;
 
@@ -65,7 +65,7 @@ impl FakeDevice {
     }
 }
 
-impl HostDevice for FakeDevice {
+impl PassthroughDevice for FakeDevice {
     fn claim(&mut self) -> io::Result<Speed> {
         self.state().record(DeviceCall::Claim).map(|()| self.speed)
     }
@@ -90,7 +90,7 @@ impl HostDevice for FakeDevice {
         Ok(state.results.pop_front())
     }
 
-    fn change(&mut self, change: StateChange) -> io::Result<TransferStatus> {
+    fn change_state(&mut self, change: StateChange) -> io::Result<TransferStatus> {
         self.state().record(DeviceCall::Change(change)).map(|()| TransferStatus::Completed)
     }
 

@@ -25,7 +25,7 @@ enum PipeState {
 struct ActiveTransfer {
     needs_discard: bool,
     /// Nothing waits for the result.
-    is_abandoned: bool,
+    drops_result: bool,
     is_write: bool,
 }
 
@@ -52,11 +52,11 @@ impl LinkState {
         self.pipes.values().filter(|state| matches!(state, PipeState::Active(active) if active.is_write)).count()
     }
 
-    fn abandon(&mut self, is_selected: impl Fn(u8) -> bool) {
+    fn cancel_and_drop_results(&mut self, is_selected: impl Fn(u8) -> bool) {
         self.pipes.retain(|pipe, state| match state {
             _ if !is_selected(*pipe) => true,
             PipeState::Active(active) => {
-                (active.needs_discard, active.is_abandoned) = (true, true);
+                (active.needs_discard, active.drops_result) = (true, true);
                 true
             }
             PipeState::Queued(_) | PipeState::Done(_) => false,
@@ -140,15 +140,15 @@ impl DeviceLink {
     }
 
     /// Ends the transfers of the selected pipes without results.
-    pub(crate) fn abandon(&self, is_selected: impl Fn(u8) -> bool) {
-        locked(&self.state).abandon(is_selected);
+    pub(crate) fn cancel_and_drop_results(&self, is_selected: impl Fn(u8) -> bool) {
+        locked(&self.state).cancel_and_drop_results(is_selected);
         self.wake.notify();
     }
 
     /// Abandons all transfers, and resets the device before the next one.
     pub(crate) fn reset(&self) {
         let mut state = locked(&self.state);
-        state.abandon(|_| true);
+        state.cancel_and_drop_results(|_| true);
         state.needs_reset = true;
         self.wake.notify();
     }
@@ -185,10 +185,10 @@ impl DeviceLink {
 
     pub(super) fn complete(&self, result: TransferResult) {
         if result.status != TransferStatus::Completed {
-            tracing::debug!(endpoint = result.transfer.address, status = ?result.status, "a USB transfer ended early");
+            tracing::debug!(endpoint = result.transfer.endpoint_address, status = ?result.status, "a USB transfer ended early");
         }
         let (mut state, pipe) = (locked(&self.state), result.transfer.pipe);
-        if let Some(PipeState::Active(ActiveTransfer { is_abandoned: false, .. })) = state.pipes.remove(&pipe) {
+        if let Some(PipeState::Active(ActiveTransfer { drops_result: false, .. })) = state.pipes.remove(&pipe) {
             state.pipes.insert(pipe, PipeState::Done(result));
         }
         drop(state);
@@ -201,7 +201,7 @@ impl DeviceLink {
     pub(super) fn close(&self) {
         let mut state = locked(&self.state);
         state.is_closed = true;
-        state.abandon(|_| true);
+        state.cancel_and_drop_results(|_| true);
         drop(state);
         self.wake.notify();
         self.notify_controller();

@@ -38,7 +38,7 @@ pub(crate) struct Transfer {
     /// The endpoint's context index. A pipe has one transfer at a time.
     pub pipe: u8,
     /// The endpoint's number, with the direction of the data.
-    pub address: u8,
+    pub endpoint_address: u8,
     /// Set for a control transfer.
     pub setup: Option<[u8; 8]>,
     pub buffer: Vec<u8>,
@@ -46,7 +46,7 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     pub(crate) fn is_in(&self) -> bool {
-        self.address & DIRECTION_IN != 0
+        self.endpoint_address & DIRECTION_IN != 0
     }
 
     pub(crate) fn finish(self, status: TransferStatus, length: usize) -> TransferResult {
@@ -81,7 +81,7 @@ pub(crate) enum StateChange {
 }
 
 /// A physical device. Every method may block. An error means that the device is lost.
-pub(crate) trait HostDevice: Send + 'static {
+pub(crate) trait PassthroughDevice: Send + 'static {
     /// Takes the device from the host's drivers.
     fn claim(&mut self) -> io::Result<Speed>;
 
@@ -93,7 +93,7 @@ pub(crate) trait HostDevice: Send + 'static {
 
     fn reap(&mut self) -> io::Result<Option<TransferResult>>;
 
-    fn change(&mut self, change: StateChange) -> io::Result<TransferStatus>;
+    fn change_state(&mut self, change: StateChange) -> io::Result<TransferStatus>;
 
     fn reset(&mut self) -> io::Result<()>;
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use vmm_control::config::USB_PORTS;
 use vmm_control::{ErrorCode, Fault, UsbDeviceStatus};
 
-use super::HostDevice;
+use super::PassthroughDevice;
 use super::link::{ControllerNotifier, DeviceLink};
 use super::session::DeviceSession;
 use crate::event_notifier::EventNotifier;
 use crate::lease::quiesce::{DrainResult, Quiesce, QuiesceError};
-use crate::sandbox::Role;
+use crate::sandbox::ThreadRole;
 use crate::sync::locked;
 
 /// How long an attach and the exit of the process wait for detached devices to return to the host.
@@ -66,7 +66,7 @@ impl UsbPorts {
         &self,
         port: u8,
         name: &str,
-        device: &mut Option<impl HostDevice>,
+        device: &mut Option<impl PassthroughDevice>,
         has_lease: impl FnOnce() -> bool,
     ) -> Result<(), Fault> {
         let fault = |code, cause: &str| Fault { code, message: format!("cannot attach USB device {name}: {cause}") };
@@ -74,7 +74,7 @@ impl UsbPorts {
         check_port(port)?;
         let mut table = locked(&self.table);
         if !has_lease() {
-            return Err(fault(ErrorCode::NotNow, "the guest's lease has expired; renew it first"));
+            return Err(fault(ErrorCode::InvalidState, "the guest's lease has expired; renew it first"));
         }
         if let Some(existing) = table.ports.get(&port).filter(|attached| attached.name == name) {
             if !existing.link.is_closed() {
@@ -86,7 +86,10 @@ impl UsbPorts {
         }
         table.links.retain(|link| !link.wait_released(Instant::now()));
         if table.links.len() >= MAX_THREADS {
-            return Err(fault(ErrorCode::NotNow, "detached USB devices do not respond; unplug them from the host"));
+            return Err(fault(
+                ErrorCode::InvalidState,
+                "detached USB devices do not respond; unplug them from the host",
+            ));
         }
         let link = DeviceLink::new(Arc::clone(&self.controller)).map_err(io_fault)?;
         let Some(device) = device.take() else {
@@ -96,7 +99,7 @@ impl UsbPorts {
         // One of these may be the same physical device.
         let closing_links: Vec<_> = table.links.iter().filter(|link| link.is_closed()).cloned().collect();
         let (mut session, device_name) = (DeviceSession::new(device, Arc::clone(&link)), name.to_owned());
-        let thread = Role::PlugOpen.spawn(&format!("-usb{port}"), move || {
+        let thread = ThreadRole::PlugOpen.spawn(&format!("-usb{port}"), move || {
             wait_released(closing_links);
             match session.serve() {
                 Ok(()) => tracing::info!(port, device = device_name, "USB device detached"),
@@ -111,7 +114,11 @@ impl UsbPorts {
 
     /// Attaches a device whose session the caller steps.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub(crate) fn attach_without_thread<D: HostDevice>(&self, port: u8, device: D) -> io::Result<DeviceSession<D>> {
+    pub(crate) fn attach_without_thread<D: PassthroughDevice>(
+        &self,
+        port: u8,
+        device: D,
+    ) -> io::Result<DeviceSession<D>> {
         let link = DeviceLink::new(Arc::clone(&self.controller))?;
         locked(&self.table).replace(port, "fake", Arc::clone(&link));
         let mut session = DeviceSession::new(device, link);
@@ -181,7 +188,7 @@ impl Quiesce for UsbPorts {
         true
     }
 
-    fn want_file(&self) {}
+    fn request_file(&self) {}
 
     fn reopen(&self) -> Result<(), QuiesceError> {
         Ok(())

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::link::{DeviceAction, DeviceLink};
-use super::{HostDevice, StateChange, Transfer, TransferResult, TransferStatus};
+use super::{PassthroughDevice, StateChange, Transfer, TransferResult, TransferStatus};
 use crate::devices::usb::Setup;
 use crate::devices::usb::control::receiver::{FROM_DEVICE, TO_DEVICE, TO_ENDPOINT, TO_INTERFACE};
 use crate::devices::usb::control::request::{CLEAR_FEATURE, GET_DESCRIPTOR, SET_CONFIGURATION, SET_INTERFACE};
@@ -75,12 +75,12 @@ pub(crate) struct DeviceSession<D> {
     link: Arc<DeviceLink>,
     /// The guest has done more than read descriptors since the last reset. Other resets are skipped: enumeration has
     /// several, and each takes longer than firmware waits.
-    is_used: bool,
+    is_modified_by_guest: bool,
 }
 
-impl<D: HostDevice> DeviceSession<D> {
+impl<D: PassthroughDevice> DeviceSession<D> {
     pub(super) fn new(device: D, link: Arc<DeviceLink>) -> Self {
-        Self { device, link, is_used: false }
+        Self { device, link, is_modified_by_guest: false }
     }
 
     /// Serves the guest until the link is closed or the device is lost.
@@ -110,7 +110,7 @@ impl<D: HostDevice> DeviceSession<D> {
         }
         match self.link.next_action() {
             Some(DeviceAction::Discard(pipe)) => self.device.discard(pipe),
-            Some(DeviceAction::Reset) => self.reset_if_used()?,
+            Some(DeviceAction::Reset) => self.reset_if_modified()?,
             Some(DeviceAction::Start(transfer)) => {
                 if let Some(result) = self.start(transfer)? {
                     self.link.complete(result);
@@ -124,12 +124,12 @@ impl<D: HostDevice> DeviceSession<D> {
     fn start(&mut self, transfer: Transfer) -> io::Result<Option<TransferResult>> {
         let status = match transfer.setup.map(Setup::from).map_or(RequestRoute::Device, route) {
             RequestRoute::Device => {
-                self.is_used |= !matches!(transfer.setup, Some([FROM_DEVICE, ..]));
+                self.is_modified_by_guest |= !matches!(transfer.setup, Some([FROM_DEVICE, ..]));
                 return self.device.submit(transfer);
             }
             RequestRoute::Kernel(change) => {
-                self.is_used = true;
-                self.device.change(change)?
+                self.is_modified_by_guest = true;
+                self.device.change_state(change)?
             }
             RequestRoute::Local(status) => status,
         };
@@ -137,8 +137,8 @@ impl<D: HostDevice> DeviceSession<D> {
         Ok(Some(transfer.finish(status, length)))
     }
 
-    fn reset_if_used(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.is_used) { self.device.reset() } else { Ok(()) }
+    fn reset_if_modified(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.is_modified_by_guest) { self.device.reset() } else { Ok(()) }
     }
 
     /// Discards all transfers and returns the device to the host.
@@ -149,7 +149,7 @@ impl<D: HostDevice> DeviceSession<D> {
         }
         self.link.set_drained();
         // The next user must not inherit half a command or an unlocked smart card.
-        if let Err(error) = self.reset_if_used()
+        if let Err(error) = self.reset_if_modified()
             && error.raw_os_error() != Some(libc::ENODEV)
         {
             tracing::warn!(%error, "cannot reset a detached USB device; unplug it if it does not work");

@@ -26,7 +26,7 @@ fn attach(ports: &UsbPorts, port: u8, name: &str, device: &FakeDevice) -> Result
 }
 
 fn write(pipe: u8) -> Transfer {
-    Transfer { pipe, address: pipe / 2, setup: None, buffer: vec![0; 512] }
+    Transfer { pipe, endpoint_address: pipe / 2, setup: None, buffer: vec![0; 512] }
 }
 
 /// A device on port 1 with a pending transfer.
@@ -69,7 +69,7 @@ fn a_hung_device_delays_a_drain_only_with_data_of_the_guest() {
     let control =
         |request_type: u8, request: u8| Transfer { setup: Some([request_type, request, 0, 0, 1, 0, 0, 0]), ..write(1) };
     let (set_interface, clear_halt, vendor_request) = (control(1, 11), control(2, 1), control(0x40, 11));
-    let read = Transfer { address: 0x81, ..write(3) };
+    let read = Transfer { endpoint_address: 0x81, ..write(3) };
     for (transfer, left) in [(set_interface, 0), (clear_halt, 0), (read, 0), (vendor_request, 1), (write(2), 1)] {
         let ports = UsbPorts::default();
         let _hung_session = ports.attach_without_thread(1, FakeDevice::new(Speed::High)).unwrap();
@@ -102,7 +102,7 @@ fn a_rejected_attach_keeps_the_current_device() {
         (attach(&ports, 0, "other", &device), ErrorCode::BadRequest),
         (attach(&ports, 5, "other", &device), ErrorCode::BadRequest),
         (ports.attach(1, "other", &mut null, || true), ErrorCode::BadRequest),
-        (ports.attach(1, "other", &mut Some(device), || false), ErrorCode::NotNow),
+        (ports.attach(1, "other", &mut Some(device), || false), ErrorCode::InvalidState),
     ] {
         assert_eq!(result.unwrap_err().code, code);
     }

@@ -12,7 +12,7 @@ use libc::{_IO, _IOR, _IOW, _IOWR};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::{HostDevice, Speed, StateChange, Transfer, TransferResult, TransferStatus};
+use super::{PassthroughDevice, Speed, StateChange, Transfer, TransferResult, TransferStatus};
 use crate::devices::usb::control::{receiver, request};
 use crate::event_notifier::{EventNotifier, readable};
 
@@ -98,7 +98,7 @@ impl SubmittedUrb {
         }
         let urb = Urb {
             kind: if transfer.setup.is_some() { URB_TYPE_CONTROL } else { URB_TYPE_BULK },
-            endpoint: transfer.address,
+            endpoint: transfer.endpoint_address,
             buffer: transfer.buffer.as_mut_ptr().expose_provenance(),
             buffer_length: transfer.buffer.len() as u32,
             ..Urb::default()
@@ -160,7 +160,7 @@ impl UsbfsDevice {
     }
 
     /// Makes a request whose argument is at most two integers.
-    fn call(&self, request: u32, first: u32, second: u32) -> Result<i32, Errno> {
+    fn simple_ioctl(&self, request: u32, first: u32, second: u32) -> Result<i32, Errno> {
         let mut argument = [first, second];
         // SAFETY: these requests read no more than the array, and keep no pointer.
         unsafe { ioctl(&self.file, request, &raw mut argument) }
@@ -187,7 +187,7 @@ impl UsbfsDevice {
     fn release_interfaces(&self) {
         for interface in &self.interfaces {
             // Fails only if the claim is already gone.
-            let _ = self.call(USBDEVFS_RELEASEINTERFACE, *interface, 0);
+            let _ = self.simple_ioctl(USBDEVFS_RELEASEINTERFACE, *interface, 0);
         }
     }
 
@@ -201,7 +201,7 @@ impl UsbfsDevice {
     }
 }
 
-impl HostDevice for UsbfsDevice {
+impl PassthroughDevice for UsbfsDevice {
     fn claim(&mut self) -> io::Result<Speed> {
         let mut descriptor = [0; 18];
         self.file.read_exact_at(&mut descriptor, 0)?;
@@ -210,7 +210,7 @@ impl HostDevice for UsbfsDevice {
             return Err(io::Error::other("it is a hub; attach the devices behind it instead"));
         }
         // The values of `enum usb_device_speed`.
-        let speed = match self.call(USBDEVFS_GET_SPEED, 0, 0)? {
+        let speed = match self.simple_ioctl(USBDEVFS_GET_SPEED, 0, 0)? {
             USB_SPEED_LOW => Speed::Low,
             USB_SPEED_FULL => Speed::Full,
             USB_SPEED_HIGH => Speed::High,
@@ -271,20 +271,20 @@ impl HostDevice for UsbfsDevice {
         Ok(Some(submitted.finish(status)))
     }
 
-    fn change(&mut self, change: StateChange) -> io::Result<TransferStatus> {
+    fn change_state(&mut self, change: StateChange) -> io::Result<TransferStatus> {
         let result = match change {
             StateChange::Configuration(value) => {
                 // The kernel rejects the request while an interface is claimed.
                 self.release_interfaces();
                 self.guest_configuration = Some(value);
-                let result = self.call(USBDEVFS_SETCONFIGURATION, value.into(), 0);
+                let result = self.simple_ioctl(USBDEVFS_SETCONFIGURATION, value.into(), 0);
                 self.claim_interfaces()?;
                 result
             }
             StateChange::Interface { number, alternate } => {
-                self.call(USBDEVFS_SETINTERFACE, number.into(), alternate.into())
+                self.simple_ioctl(USBDEVFS_SETINTERFACE, number.into(), alternate.into())
             }
-            StateChange::ClearHalt(endpoint) => self.call(USBDEVFS_CLEAR_HALT, endpoint.into(), 0),
+            StateChange::ClearHalt(endpoint) => self.simple_ioctl(USBDEVFS_CLEAR_HALT, endpoint.into(), 0),
         };
         result.map(|_| TransferStatus::Completed).or_else(rejection_status)
     }
@@ -292,7 +292,7 @@ impl HostDevice for UsbfsDevice {
     fn reset(&mut self) -> io::Result<()> {
         // The kernel gives an interface that is claimed during a reset to the host's drivers.
         self.release_interfaces();
-        self.call(USBDEVFS_RESET, 0, 0)?;
+        self.simple_ioctl(USBDEVFS_RESET, 0, 0)?;
         self.claim_interfaces()
     }
 
@@ -316,7 +316,7 @@ impl HostDevice for UsbfsDevice {
         if let (Some(host_value), Some(guest_value)) = (self.host_configuration, self.guest_configuration)
             && host_value != guest_value
         {
-            log_failure(self.call(USBDEVFS_SETCONFIGURATION, host_value.into(), 0));
+            log_failure(self.simple_ioctl(USBDEVFS_SETCONFIGURATION, host_value.into(), 0));
         }
         for interface in &self.interfaces {
             let mut connect = DriverRequest { interface: *interface, code: USBDEVFS_CONNECT, data: null_mut() };

@@ -7,27 +7,30 @@ use ipnet::Ipv6Net;
 use super::options::{
     self, CLIENT_ID, IA_ADDRESS, IA_NA, IA_PD, IA_PREFIX, IA_TA, PREFERENCE, RAPID_COMMIT, SERVER_ID, Status,
 };
-use super::request::{Association, Kind, Request};
+use super::request::{IdentityAssociation, MessageKind, Request};
 use crate::dhcp::{LEASE_SECONDS, REBINDING_SECONDS, RENEWAL_SECONDS};
+
+const NO_TIMERS: [u32; 2] = [0, 0];
+const ZERO_LIFETIMES: [u8; 8] = [0; 8];
 
 const ADVERTISE: u8 = 2;
 const REPLY: u8 = 7;
 
 /// Returns `None` if the request gets no reply.
 pub(super) fn encode(request: &Request<'_>, server_id: &[u8], assigned: Ipv6Addr, subnet: Ipv6Net) -> Option<Vec<u8>> {
-    let is_advertise = request.kind == Kind::Solicit && !request.rapid_commit;
+    let is_advertise = request.kind == MessageKind::Solicit && !request.rapid_commit;
     let mut reply = vec![if is_advertise { ADVERTISE } else { REPLY }];
     reply.extend(request.transaction_id);
     reply.extend(options::encode(SERVER_ID, &[server_id]));
     reply.extend(request.client_id.into_iter().flat_map(|id| options::encode(CLIENT_ID, &[id])));
     match request.kind {
         _ if request.is_unicast => return Some([reply, Status::UseMulticast.encode()].concat()),
-        Kind::Confirm => return Some([reply, confirm_status(request, assigned)?.encode()].concat()),
+        MessageKind::Confirm => return Some([reply, confirm_status(request, assigned)?.encode()].concat()),
         // With the highest preference, the client does not wait for other servers.
-        Kind::Solicit if is_advertise => reply.extend(options::encode(PREFERENCE, &[&[u8::MAX]])),
-        Kind::Solicit => reply.extend(options::encode(RAPID_COMMIT, &[])),
-        Kind::Release | Kind::Decline => reply.extend(Status::Success.encode()),
-        Kind::Request | Kind::Renew | Kind::Rebind | Kind::InformationRequest => {}
+        MessageKind::Solicit if is_advertise => reply.extend(options::encode(PREFERENCE, &[&[u8::MAX]])),
+        MessageKind::Solicit => reply.extend(options::encode(RAPID_COMMIT, &[])),
+        MessageKind::Release | MessageKind::Decline => reply.extend(Status::Success.encode()),
+        MessageKind::Request | MessageKind::Renew | MessageKind::Rebind | MessageKind::InformationRequest => {}
     }
 
     // The address stays in the IA_NA that has it, and otherwise goes to the first one.
@@ -37,12 +40,14 @@ pub(super) fn encode(request: &Request<'_>, server_id: &[u8], assigned: Ipv6Addr
     for (position, ia) in request.associations.iter().enumerate() {
         let address = (assigned_ia_index == Some(position)).then_some(assigned);
         reply.extend(match request.kind {
-            Kind::Release | Kind::Decline if address.is_some() => continue,
-            Kind::Release | Kind::Decline => encode_association(ia, [0, 0], &[&Status::NoBinding.encode()]),
-            Kind::Request if !ia.addresses.iter().all(|address| subnet.contains(address)) => {
-                encode_association(ia, [0, 0], &[&Status::NotOnLink.encode()])
+            MessageKind::Release | MessageKind::Decline if address.is_some() => continue,
+            MessageKind::Release | MessageKind::Decline => {
+                encode_association(ia, NO_TIMERS, &[&Status::NoBinding.encode()])
             }
-            Kind::Renew | Kind::Rebind => encode_assignment(ia, address, &revoked_leases(ia, address)),
+            MessageKind::Request if !ia.addresses.iter().all(|address| subnet.contains(address)) => {
+                encode_association(ia, NO_TIMERS, &[&Status::NotOnLink.encode()])
+            }
+            MessageKind::Renew | MessageKind::Rebind => encode_assignment(ia, address, &revoked_leases(ia, address)),
             _ => encode_assignment(ia, address, &[]),
         });
     }
@@ -58,19 +63,20 @@ fn confirm_status(request: &Request<'_>, assigned: Ipv6Addr) -> Option<Status> {
 }
 
 /// Encodes `ia` with `address`, or with the status that no lease is available.
-fn encode_assignment(ia: &Association, address: Option<Ipv6Addr>, revoked: &[u8]) -> Vec<u8> {
+fn encode_assignment(ia: &IdentityAssociation, address: Option<Ipv6Addr>, revoked: &[u8]) -> Vec<u8> {
     let Some(address) = address else {
         let status = if ia.code == IA_PD { Status::NoPrefixAvail } else { Status::NoAddrsAvail };
-        return encode_association(ia, [0, 0], &[revoked, &status.encode()]);
+        return encode_association(ia, NO_TIMERS, &[revoked, &status.encode()]);
     };
     encode_association(ia, [RENEWAL_SECONDS, REBINDING_SECONDS], &[&address_option(address, LEASE_SECONDS), revoked])
 }
 
 /// Encodes all leases of `ia` except `kept` with lifetimes of 0.
-fn revoked_leases(ia: &Association, retained_address: Option<Ipv6Addr>) -> Vec<u8> {
+fn revoked_leases(ia: &IdentityAssociation, retained_address: Option<Ipv6Addr>) -> Vec<u8> {
     let addresses = ia.addresses.iter().filter(|&&address| Some(address) != retained_address);
-    let prefix_option =
-        |prefix: &Ipv6Net| options::encode(IA_PREFIX, &[&[0; 8], &[prefix.prefix_len()], &prefix.addr().octets()]);
+    let prefix_option = |prefix: &Ipv6Net| {
+        options::encode(IA_PREFIX, &[&ZERO_LIFETIMES, &[prefix.prefix_len()], &prefix.addr().octets()])
+    };
     addresses
         .flat_map(|&address| address_option(address, 0))
         .chain(ia.prefixes.iter().flat_map(prefix_option))
@@ -82,7 +88,7 @@ fn address_option(address: Ipv6Addr, lifetime: u32) -> Vec<u8> {
 }
 
 /// `timers` are T1 and T2, which IA_TA does not have.
-fn encode_association(ia: &Association, timers: [u32; 2], content: &[&[u8]]) -> Vec<u8> {
+fn encode_association(ia: &IdentityAssociation, timers: [u32; 2], content: &[&[u8]]) -> Vec<u8> {
     let timers = timers.map(u32::to_be_bytes);
     let timers = if ia.code == IA_TA { &[] } else { timers.as_flattened() };
     options::encode(ia.code, &[&ia.id, timers, &content.concat()])

@@ -16,7 +16,7 @@ const PREFIX_OFFSET: usize = 9;
 const DUID_BYTES: RangeInclusive<usize> = 3..=130;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MessageKind {
     Solicit,
     Request,
     Confirm,
@@ -28,17 +28,17 @@ pub(super) enum Kind {
 }
 
 pub(super) struct Request<'a> {
-    pub(super) kind: Kind,
+    pub(super) kind: MessageKind,
     pub(super) transaction_id: [u8; 3],
     pub(super) is_unicast: bool,
     pub(super) client_id: Option<&'a [u8]>,
     server_id: Option<&'a [u8]>,
     pub(super) rapid_commit: bool,
-    pub(super) associations: Vec<Association>,
+    pub(super) associations: Vec<IdentityAssociation>,
 }
 
 /// An identity association (IA) with the leases that the client has or wants.
-pub(super) struct Association {
+pub(super) struct IdentityAssociation {
     /// `IA_NA`, `IA_TA` or `IA_PD`.
     pub(super) code: u16,
     pub(super) id: [u8; 4],
@@ -51,14 +51,14 @@ impl<'a> Request<'a> {
     pub(super) fn decode(bytes: &'a [u8], is_unicast: bool) -> Option<Self> {
         let (&[kind, transaction_id @ ..], rest) = bytes.split_first_chunk::<4>()?;
         let kind = match kind {
-            1 => Kind::Solicit,
-            3 => Kind::Request,
-            4 => Kind::Confirm,
-            5 => Kind::Renew,
-            6 => Kind::Rebind,
-            8 => Kind::Release,
-            9 => Kind::Decline,
-            11 => Kind::InformationRequest,
+            1 => MessageKind::Solicit,
+            3 => MessageKind::Request,
+            4 => MessageKind::Confirm,
+            5 => MessageKind::Renew,
+            6 => MessageKind::Rebind,
+            8 => MessageKind::Release,
+            9 => MessageKind::Decline,
+            11 => MessageKind::InformationRequest,
             _ => return None,
         };
         let (mut client_id, mut server_id, mut rapid_commit, mut associations) = (None, None, false, Vec::new());
@@ -68,7 +68,7 @@ impl<'a> Request<'a> {
                 CLIENT_ID => client_id = Some(data),
                 SERVER_ID => server_id = Some(data),
                 RAPID_COMMIT => rapid_commit = true,
-                IA_NA | IA_TA | IA_PD => associations.push(Association::decode(code, data)?),
+                IA_NA | IA_TA | IA_PD => associations.push(IdentityAssociation::decode(code, data)?),
                 _ => {}
             }
         }
@@ -78,20 +78,20 @@ impl<'a> Request<'a> {
     /// Implements RFC 8415, section 16.
     pub(super) fn is_valid_for(&self, server_id: &[u8]) -> bool {
         match self.kind {
-            Kind::Solicit | Kind::Confirm | Kind::Rebind => {
+            MessageKind::Solicit | MessageKind::Confirm | MessageKind::Rebind => {
                 !self.is_unicast && self.client_id.is_some() && self.server_id.is_none()
             }
-            Kind::Request | Kind::Renew | Kind::Release | Kind::Decline => {
+            MessageKind::Request | MessageKind::Renew | MessageKind::Release | MessageKind::Decline => {
                 self.client_id.is_some() && self.server_id == Some(server_id)
             }
-            Kind::InformationRequest => {
+            MessageKind::InformationRequest => {
                 !self.is_unicast && self.associations.is_empty() && self.server_id.is_none_or(|id| id == server_id)
             }
         }
     }
 }
 
-impl Association {
+impl IdentityAssociation {
     fn decode(code: u16, data: &[u8]) -> Option<Self> {
         let mut association = Self { code, id: *data.first_chunk()?, addresses: Vec::new(), prefixes: Vec::new() };
         // IA_TA has no T1 and T2.

@@ -24,10 +24,10 @@ const SETTINGS: [(&str, &str); 10] = [
     ("CustomSerialNumber", "serial_number/value"),
 ];
 /// The same for sizes, which OVF has in MiB.
-const SIZES: [(&str, &str); 2] =
+const MEMORY_SETTINGS: [(&str, &str); 2] =
     [("MinAllocatedMem", "memory_policy/guaranteed"), ("MaxMemorySizeMb", "memory_policy/max")];
 /// The same for choices, which OVF has as an index.
-const CHOICES: [(&str, &str, &[&str]); 4] = [
+const ENUM_SETTINGS: [(&str, &str, &[&str]); 4] = [
     ("BiosType", "bios/type", &["i440fx_sea_bios", "q35_sea_bios", "q35_ovmf", "q35_secure_boot"]),
     ("VmType", "type", &["desktop", "server", "high_performance"]),
     ("SerialNumberPolicy", "serial_number/policy", &["host", "vm", "custom", "none"]),
@@ -53,7 +53,7 @@ const NIC_INTERFACES: [&str; 7] =
     ["rtl8139_virtio", "rtl8139", "e1000", "virtio", "spapr_vlan", "pci_passthrough", "e1000e"];
 
 /// Values of `ResourceType`.
-const CPU: &str = "3";
-const MEMORY: &str = "4";
-const NIC: &str = "10";
-const DISK: &str = "17";
+const RESOURCE_TYPE_CPU: &str = "3";
+const RESOURCE_TYPE_MEMORY: &str = "4";
+const RESOURCE_TYPE_NIC: &str = "10";
+const RESOURCE_TYPE_DISK: &str = "17";

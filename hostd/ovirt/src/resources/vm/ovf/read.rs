@@ -4,8 +4,8 @@ use roxmltree::{Document, Node, ParsingOptions};
 use serde_json::{Value, json};
 
 use super::{
-    BOOT_DEVICES, BOOT_SEQUENCES, CHOICES, CPU, DISK, DISK_INTERFACES, MEMORY, NIC, NIC_INTERFACES, SETTINGS, SIZES,
-    TOPOLOGY,
+    BOOT_DEVICES, BOOT_SEQUENCES, DISK_INTERFACES, ENUM_SETTINGS, MEMORY_SETTINGS, NIC_INTERFACES, RESOURCE_TYPE_CPU,
+    RESOURCE_TYPE_DISK, RESOURCE_TYPE_MEMORY, RESOURCE_TYPE_NIC, SETTINGS, TOPOLOGY,
 };
 use crate::call::Call;
 use crate::fault::shortened;
@@ -72,8 +72,10 @@ fn parse(envelope: &str) -> std::result::Result<Definition, String> {
     let system = section("VirtualSystem").ok_or("it has no virtual system")?;
     let items: Vec<_> = system.descendants().filter(|it| it.tag_name().name() == "Item").collect();
     let items_of_kind = |kind| items.iter().copied().filter(move |it| text(*it, "ResourceType") == Some(kind));
-    let (cpu, memory) =
-        items_of_kind(CPU).zip(items_of_kind(MEMORY)).next().ok_or("it lacks the vCPUs or the memory")?;
+    let (cpu, memory) = items_of_kind(RESOURCE_TYPE_CPU)
+        .zip(items_of_kind(RESOURCE_TYPE_MEMORY))
+        .next()
+        .ok_or("it lacks the vCPUs or the memory")?;
     if text(cpu, "num_of_sockets").is_none() || text(memory, "AllocationUnits").is_some_and(|it| it != "MegaBytes") {
         return Err("it is not in oVirt's dialect; use `quorate import`".to_owned());
     }
@@ -88,10 +90,10 @@ fn parse(envelope: &str) -> std::result::Result<Definition, String> {
     });
     SETTINGS.iter().for_each(|(name, path)| vm.set(path, text(system, name)));
     TOPOLOGY.iter().for_each(|(name, path)| vm.set(path, text(cpu, name)));
-    for (name, path) in SIZES {
+    for (name, path) in MEMORY_SETTINGS {
         vm.set(path, bytes(system, name)?);
     }
-    for (name, path, options) in CHOICES {
+    for (name, path, options) in ENUM_SETTINGS {
         vm.set(path, option_by_index(system, name, options)?);
     }
     if let Some(sequence) = option_by_index(system, "default_boot_sequence", &BOOT_SEQUENCES)? {
@@ -99,8 +101,10 @@ fn parse(envelope: &str) -> std::result::Result<Definition, String> {
         vm.set("os/boot/devices/device", sequence.chars().filter_map(device).collect::<Vec<_>>());
     }
     let layers = section("DiskSection").into_iter().flat_map(|it| it.children());
-    let disks =
-        attachments(layers.filter(|it| it.tag_name().name() == "Disk"), &items_of_kind(DISK).collect::<Vec<_>>())?;
+    let disks = parse_disk_attachments(
+        layers.filter(|it| it.tag_name().name() == "Disk"),
+        &items_of_kind(RESOURCE_TYPE_DISK).collect::<Vec<_>>(),
+    )?;
     let nic = |item| {
         Ok(json!({
             "name": text(item, "Name"), "mac": {"address": text(item, "MACAddress")}, "linked": text(item, "Linked"),
@@ -108,11 +112,15 @@ fn parse(envelope: &str) -> std::result::Result<Definition, String> {
             "_network": text(item, "Connection"), "_profile": text(item, "OtherResourceType"),
         }))
     };
-    Ok(Definition { vm, disks, nics: items_of_kind(NIC).map(nic).collect::<std::result::Result<_, String>>()? })
+    Ok(Definition {
+        vm,
+        disks,
+        nics: items_of_kind(RESOURCE_TYPE_NIC).map(nic).collect::<std::result::Result<_, String>>()?,
+    })
 }
 
 /// Each layer of a disk has an element, and all of them have the disk's settings.
-fn attachments<'a, 'x: 'a>(
+fn parse_disk_attachments<'a, 'x: 'a>(
     layers: impl Iterator<Item = Node<'a, 'x>>,
     items: &[Node<'_, '_>],
 ) -> std::result::Result<Vec<Value>, String> {
@@ -140,7 +148,7 @@ fn attachments<'a, 'x: 'a>(
 
 /// Returns the id of the new object.
 pub(super) async fn post(call: &Call, path: &str, body: Value) -> Result<String> {
-    call.finish_input()?;
+    call.reject_unread_input()?;
     let body = crate::call::without_nulls(body).to_string().into_bytes();
     let (method, accept) = ("POST".to_owned(), "application/json".to_owned());
     let reply =
@@ -159,27 +167,27 @@ async fn with_profile(call: &Call, nic: Value, is_copy: bool) -> Result<Value> {
     let mut profile = None;
     if let Some(name) = nic["_network"].as_str() {
         let profile_name = nic["_profile"].as_str().unwrap_or(name);
-        let networks = call.all_where("networks", |it| it["name"] == name).await?;
+        let networks = call.items_where("networks", |it| it["name"] == name).await?;
         let is_match =
             |it: &Value| it["name"] == profile_name && networks.iter().any(|network| it["_network"] == network.key());
-        let why = format!(
+        let reason = format!(
             "names the network {:?} with the profile {:?}; create them",
             shortened(name),
             shortened(profile_name)
         );
-        let matching_profile = call.all_where("vnicprofiles", is_match).await?.pop();
-        profile = Some(json!({"id": matching_profile.ok_or_else(|| call.input.invalid(OVF_DATA_PATH, &why))?.id()}));
+        let matching_profile = call.items_where("vnicprofiles", is_match).await?.pop();
+        profile = Some(json!({"id": matching_profile.ok_or_else(|| call.input.invalid(OVF_DATA_PATH, &reason))?.id()}));
     }
     let mac = if is_copy { Value::Null } else { nic["mac"].clone() };
     Ok(nic.merged(json!({"vnic_profile": profile, "mac": mac, "_network": null, "_profile": null})))
 }
 
 /// Consumes the OVF. Also returns whether the request is for a copy, which has no id.
-pub(super) fn definition(call: &Call) -> Result<(Definition, bool)> {
+pub(super) fn read_definition_and_copy_flag(call: &Call) -> Result<(Definition, bool)> {
     let input = &call.input;
     input.choice("initialization/configuration/type", &[("ovf", ()), ("ova", ())])?;
     let mut parsed = parse(&input.required(OVF_DATA_PATH)?)
-        .map_err(|why| input.invalid(OVF_DATA_PATH, &format!("is invalid: {why}")))?;
+        .map_err(|reason| input.invalid(OVF_DATA_PATH, &format!("is invalid: {reason}")))?;
     let is_copy = input.is_set("initialization/regenerate_ids")? | input.is_set("?clone")?;
     if is_copy {
         parsed.vm["id"].take();
@@ -189,7 +197,7 @@ pub(super) fn definition(call: &Call) -> Result<(Definition, bool)> {
 
 /// The elements of the request override those of the OVF.
 pub(in crate::resources) async fn add(call: Call) -> Result<String> {
-    let (definition, is_copy) = definition(&call)?;
+    let (definition, is_copy) = read_definition_and_copy_flag(&call)?;
     create(&call, definition, is_copy, crate::call::without_nulls(call.input.take_all())).await
 }
 

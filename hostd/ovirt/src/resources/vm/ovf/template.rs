@@ -3,15 +3,15 @@
 use hostd_api::storage::TemplateView;
 use serde_json::{Value, json};
 
-use super::read::{create, definition, post};
-use crate::call::{Call, LONG_WAIT, without_nulls};
+use super::read::{create, post, read_definition_and_copy_flag};
+use crate::call::{Call, JOB_FINISH_TIMEOUT, without_nulls};
 use crate::site::if_visible;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
 /// The elements of the request override those of the OVF. After a failure the disks stay, so it can be repeated.
 pub(in crate::resources) async fn add_template(call: Call) -> Result<String> {
-    let (mut definition, _) = definition(&call)?;
+    let (mut definition, _) = read_definition_and_copy_flag(&call)?;
     let mut disks = Vec::new();
     for id in definition.disks.iter().map(|it| it["disk"].id()) {
         // Unlike a VM, a template cannot get a disk later.
@@ -47,12 +47,12 @@ pub(in crate::resources) async fn add_template(call: Call) -> Result<String> {
 
 /// Returns when the template no longer needs the disks of its VM.
 async fn create_template_and_wait(call: &Call, body: Value) -> Result<String> {
-    let (shown_id, mut remaining_wait) = (post(call, "templates", body).await?, LONG_WAIT);
-    let id = call.aliases().await?.native("template", &shown_id).to_owned();
+    let (shown_id, mut remaining_wait) = (post(call, "templates", body).await?, JOB_FINISH_TIMEOUT);
+    let id = call.aliases().await?.native_id("template", &shown_id).to_owned();
     loop {
         match call.read_list::<TemplateView>("templates").await?.iter().find(|it| it.id.to_string() == id) {
             Some(template) if template.ready => return Ok(id),
-            Some(_) if call.wait(&mut remaining_wait).await => {}
+            Some(_) if call.sleep_if_time_remains(&mut remaining_wait).await => {}
             Some(_) => {
                 return Err(Fault::new(504, format!("template {shown_id} is still locked; see `quorate job list`")));
             }

@@ -6,18 +6,19 @@ use serde_json::{Value, json};
 use statemachine::state::{CpuModel, Disk, Nic, NicModel, VmSpec};
 use statemachine::storage::DISK_PREFIX;
 
-use super::super::settings::FIRMWARE;
+use super::super::settings::BIOS_TYPES;
 use super::super::{Vm, attachments, boot, nics};
 use super::{
-    BOOT_DEVICES, BOOT_SEQUENCES, CHOICES, CPU, DISK, DISK_INTERFACES, MEMORY, NIC, NIC_INTERFACES, SETTINGS, SIZES,
-    TOPOLOGY,
+    BOOT_DEVICES, BOOT_SEQUENCES, DISK_INTERFACES, ENUM_SETTINGS, MEMORY_SETTINGS, NIC_INTERFACES, RESOURCE_TYPE_CPU,
+    RESOURCE_TYPE_DISK, RESOURCE_TYPE_MEMORY, RESOURCE_TYPE_NIC, SETTINGS, TOPOLOGY,
 };
 use crate::Result;
 use crate::call::Call;
-use crate::resources::{MIB, disk_snapshots, name_in};
-use crate::site::{id_of, if_visible};
+use crate::resources::{MIB, disk_snapshots, option_name};
+use crate::site::{if_visible, uuid_from_name};
 use crate::wire::Tree;
 
+const RESOURCE_TYPE_OTHER: &str = "0";
 const NAMESPACES: &str = r#"xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1/" xmlns:rasd="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData" xmlns:vssd="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_VirtualSystemSettingData" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance""#;
 
 /// Adds what `all_content` requests to an item of any collection.
@@ -27,24 +28,25 @@ pub(crate) async fn with_configuration(call: &Call, mut item: Value) -> Result<V
         "vms/*/snapshots" => (Value::clone(&call.parent), Some(item.id())),
         _ => return Ok(item),
     };
-    if let Some(text) = if_visible(envelope(call, vm, snapshot).await)?.flatten() {
+    if let Some(text) = if_visible(render_envelope(call, vm, snapshot).await)?.flatten() {
         item.set("initialization/configuration", json!({"type": "ovf", "data": text}));
     }
     Ok(item)
 }
 
 /// `None` if the caller cannot see all disks, because a restore from a partial OVF would look complete.
-async fn envelope(call: &Call, mut item: Value, snapshot: Option<&str>) -> Result<Option<String>> {
-    let (vm, all_disks) = (Vm::load(call, item.id()).await?, call.all("disks").await?);
+async fn render_envelope(call: &Call, mut item: Value, snapshot: Option<&str>) -> Result<Option<String>> {
+    let (vm, all_disks) = (Vm::load(call, item.id()).await?, call.items_by_id("disks").await?);
     let (mut spec, mut saved_disks) = (vm.spec.clone(), Vec::new());
     if let Some(id) = snapshot
         && let Some(snapshot_details) =
-            disk_snapshots::details(call, item.id()).await?.iter().find(|it| it.id.to_string() == id)
+            disk_snapshots::load_snapshot_details(call, item.id()).await?.iter().find(|it| it.id.to_string() == id)
     {
-        (spec, saved_disks) = (snapshot_details.spec.clone(), disk_snapshots::disks_of(call, snapshot_details).await?);
-        item = item.merged(hardware(&spec));
+        (spec, saved_disks) =
+            (snapshot_details.spec.clone(), disk_snapshots::disks_in_snapshot(call, snapshot_details).await?);
+        item = item.merged(hardware_elements(&spec));
     }
-    let active_snapshot_id = id_of(format!("vm/{}/snapshot/active", vm.id));
+    let active_snapshot_id = uuid_from_name(format!("vm/{}/snapshot/active", vm.id));
     let (mut files, mut disks, mut items) = (String::new(), String::new(), String::new());
     for device in &spec.disks {
         let Some(id) = device.path.strip_prefix(DISK_PREFIX) else { continue };
@@ -54,19 +56,22 @@ async fn envelope(call: &Call, mut item: Value, snapshot: Option<&str>) -> Resul
         disks += &disk_element(&vm, device, disk, &file, snapshot.unwrap_or(&active_snapshot_id));
         let rasd_elements =
             [("Caption", disk.text("alias")), ("InstanceId", disk.text("image_id")), ("HostResource", &file)];
-        items += &hardware_item(DISK, &rasd_elements, &element("IsReadOnly", &device.read_only.to_string()));
+        items +=
+            &hardware_item(RESOURCE_TYPE_DISK, &rasd_elements, &element("IsReadOnly", &device.read_only.to_string()));
     }
     for nic in &spec.nics {
         items += &nic_item(call, &vm, nic).await?;
     }
     let topology = TOPOLOGY.map(|(name, path)| (name, item.at(path).scalar().unwrap_or_default()));
-    items += &hardware_item(CPU, &topology.each_ref().map(|(name, count)| (*name, count.as_str())), "");
+    items += &hardware_item(RESOURCE_TYPE_CPU, &topology.each_ref().map(|(name, count)| (*name, count.as_str())), "");
     let memory = spec.memory_mib.to_string();
-    items += &hardware_item(MEMORY, &[("AllocationUnits", "MegaBytes"), ("VirtualQuantity", &memory)], "");
+    items +=
+        &hardware_item(RESOURCE_TYPE_MEMORY, &[("AllocationUnits", "MegaBytes"), ("VirtualQuantity", &memory)], "");
     if spec.tpm {
-        items += &hardware_item("0", &[], &element("Type", "tpm"));
+        items += &hardware_item(RESOURCE_TYPE_OTHER, &[], &element("Type", "tpm"));
     }
-    let (id, settings, os_description) = (vm.id, settings(&item, &spec), element("Description", item.text("os/type")));
+    let (id, settings, os_description) =
+        (vm.id, render_settings(&item, &spec), element("Description", item.text("os/type")));
     Ok(Some(format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<ovf:Envelope {NAMESPACES} ovf:version=\"4.5.0.0\">\n\
          <References>{files}</References>\n\
@@ -80,12 +85,12 @@ async fn envelope(call: &Call, mut item: Value, snapshot: Option<&str>) -> Resul
 }
 
 /// The elements in which a snapshot can differ from its VM.
-fn hardware(spec: &VmSpec) -> Value {
+fn hardware_elements(spec: &VmSpec) -> Value {
     let serial = Some(&spec.smbios.serial).filter(|serial| !serial.is_empty());
     let guaranteed = if spec.guaranteed_memory_mib == 0 { spec.memory_mib } else { spec.guaranteed_memory_mib };
     json!({
         "cpu": {"topology": spec.topology()}, "high_availability": {"enabled": spec.highly_available},
-        "bios": {"type": name_in(FIRMWARE, (spec.machine.has_variables(), spec.secure_boot))},
+        "bios": {"type": option_name(BIOS_TYPES, (spec.machine.has_uefi_variables(), spec.secure_boot))},
         "memory_policy": {"guaranteed": guaranteed * MIB, "max": spec.effective_max_memory_mib() * MIB},
         "serial_number": {"policy": serial.map_or("vm", |_| "custom"), "value": serial},
     })
@@ -108,10 +113,11 @@ fn hardware_item(kind: &str, rasd_elements: &[(&str, &str)], extra_xml: &str) ->
     format!("<Item>{}{rasd_elements}{extra_xml}</Item>\n", element("rasd:ResourceType", kind))
 }
 
-fn settings(item: &Value, spec: &VmSpec) -> String {
+fn render_settings(item: &Value, spec: &VmSpec) -> String {
     let texts = SETTINGS.map(|(name, path)| (name, item.at(path).scalar()));
-    let sizes = SIZES.map(|(name, path)| (name, item.at(path).as_u64().map(|bytes| (bytes / MIB).to_string())));
-    let choices = CHOICES.map(|(name, path, options)| {
+    let sizes =
+        MEMORY_SETTINGS.map(|(name, path)| (name, item.at(path).as_u64().map(|bytes| (bytes / MIB).to_string())));
+    let choices = ENUM_SETTINGS.map(|(name, path, options)| {
         (name, options.iter().position(|it| item.at(path) == it).map(|index| index.to_string()))
     });
     let letter = |device: &Value| BOOT_DEVICES.iter().find(|(_, name)| device == name).map(|(letter, _)| *letter);
@@ -126,7 +132,7 @@ fn settings(item: &Value, spec: &VmSpec) -> String {
 
 fn disk_element(vm: &Vm, device: &Disk, disk: &Value, file: &str, snapshot: &str) -> String {
     let gib = |name: &str| disk[name].as_u64().unwrap_or(0).div_ceil(1 << 30).to_string();
-    let (interface, is_cow) = (attachments::interface(vm, device), disk["format"] == "cow");
+    let (interface, is_cow) = (attachments::interface_name(vm, device), disk["format"] == "cow");
     let format = match is_cow {
         true => "http://www.gnome.org/~markmc/qcow-image-format.html",
         false => "http://www.vmware.com/specifications/vmdk.html#sparse",
@@ -156,9 +162,9 @@ fn disk_element(vm: &Vm, device: &Disk, disk: &Value, file: &str, snapshot: &str
 }
 
 async fn nic_item(call: &Call, vm: &Vm, nic: &Nic) -> Result<String> {
-    let profiles = call.all("vnicprofiles").await?;
+    let profiles = call.items_by_id("vnicprofiles").await?;
     let profile = profiles.values().find(|it| it["_network"] == nic.network && it["_profile"] == nic.profile_name());
-    let networks = call.all("networks").await?;
+    let networks = call.items_by_id("networks").await?;
     let network = networks.values().find(|it| it.key() == nic.network).map_or(nic.attachment(), |it| it.text("name"));
     let model = if nic.model == NicModel::E1000e { "e1000e" } else { "virtio" };
     let model = NIC_INTERFACES.iter().position(|it| *it == model).unwrap_or_default().to_string();
@@ -168,7 +174,7 @@ async fn nic_item(call: &Call, vm: &Vm, nic: &Nic) -> Result<String> {
         ("ResourceSubType", &model),
         ("Connection", network),
         ("Linked", if nic.link_down { "false" } else { "true" }),
-        ("MACAddress", &nic.mac_of(vm.id).to_string()),
+        ("MACAddress", &nic.effective_mac(vm.id).to_string()),
     ];
-    Ok(hardware_item(NIC, &rasd_elements, ""))
+    Ok(hardware_item(RESOURCE_TYPE_NIC, &rasd_elements, ""))
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{SERVER, script, vmm_processes, watchdog_log};
+use super::{SERVER, run_script, vmm_processes, watchdog_log};
 use crate::control::LinkChange;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 /// A reset is due 27 s after the cut.
@@ -19,13 +19,13 @@ const MULTIPATH_HOST: HostId = HostId(3);
 const GUESTS: [(&str, HostId, &str); 2] =
     [("single", HostId(2), "setting recovery_tmo"), ("mapped", MULTIPATH_HOST, "failing the queued requests")];
 
-pub(super) async fn run(stage: &Stage) -> Result<()> {
+pub(super) async fn run(stage: &ScenarioContext) -> Result<()> {
     let sectors = start_guests(stage).await?;
-    let (boots, processes) = (stage.boots().await?, vmm_processes(stage).await?);
+    let (boots, processes) = (stage.boot_ids().await?, vmm_processes(stage).await?);
     let since = stage.sh(SERVER, "date +%s").await?;
     stage.log_step(&format!("all links are down for {} s", OUTAGE.as_secs()));
     for host in stage.hosts() {
-        stage.link(host, LinkChange::Cut).await?;
+        stage.change_link(host, LinkChange::Cut).await?;
     }
     // Without this voter, a host that reaches only the storage server gets no grant.
     tokio::try_join!(stage.sh(SERVER, "systemctl stop hostd"), async {
@@ -36,30 +36,30 @@ pub(super) async fn run(stage: &Stage) -> Result<()> {
     for (_, host, _) in GUESTS {
         logs.push(watchdog_log(stage, host, &since).await?);
     }
-    ensure!(stage.boots().await? == boots, "the outage reset a host");
+    ensure!(stage.boot_ids().await? == boots, "the outage reset a host");
 
     let checksums_while_paused = checksums(stage, &sectors).await?;
-    stage.link(SERVER, LinkChange::Heal).await?;
+    stage.change_link(SERVER, LinkChange::Heal).await?;
     for (name, host, _) in GUESTS {
-        stage.link(host, LinkChange::Heal).await?;
-        script(stage, host, &format!("outage-iscsi reconnect {name}")).await?;
-        stage.link(host, LinkChange::Cut).await?;
+        stage.change_link(host, LinkChange::Heal).await?;
+        run_script(stage, host, &format!("outage-iscsi reconnect {name}")).await?;
+        stage.change_link(host, LinkChange::Cut).await?;
     }
     let late_writes = count_changed(&checksums_while_paused, &checksums(stage, &sectors).await?);
 
     stage.log_step("all links are up");
     for (_, host, _) in GUESTS {
-        stage.link(host, LinkChange::Heal).await?;
+        stage.change_link(host, LinkChange::Heal).await?;
     }
     stage.sh(SERVER, "systemctl start hostd").await?;
     stage.wait_until_hosts_up().await?;
     for_each_guest(stage, "verify").await?;
     let changed_volumes = count_changed(&checksums_while_paused, &checksums(stage, &sectors).await?);
-    let (boots_after, processes_after) = (stage.boots().await?, vmm_processes(stage).await?);
+    let (boots_after, processes_after) = (stage.boot_ids().await?, vmm_processes(stage).await?);
     let resets = boots.iter().filter(|(host, boot)| boots_after.get(host) != Some(boot)).count();
     let lost_guests = processes.iter().filter(|(name, process)| processes_after.get(*name) != Some(process)).count();
 
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     table.row("iSCSI: hosts reset", resets.to_string(), "0");
     table.row("iSCSI: guests lost", format!("{lost_guests} of {}", processes.len()), "0");
     table.row("iSCSI: volumes with a late write", format!("{late_writes} of {}", GUESTS.len()), "0");
@@ -76,14 +76,14 @@ pub(super) async fn run(stage: &Stage) -> Result<()> {
 }
 
 /// Returns the first sector of each guest's volume on the LUN.
-async fn start_guests(stage: &Stage) -> Result<Vec<u64>> {
+async fn start_guests(stage: &ScenarioContext) -> Result<Vec<u64>> {
     stage.quorate(SERVER, &["fencing", "arm"]).await?;
-    script(stage, SERVER, "multipath serve").await?;
-    script(stage, HostId(2), "outage-iscsi add").await?;
+    run_script(stage, SERVER, "multipath serve").await?;
+    run_script(stage, HostId(2), "outage-iscsi add").await?;
     for_each_guest(stage, "start").await?;
-    script(stage, HostId(2), "outage-iscsi add-portal").await?;
-    script(stage, MULTIPATH_HOST, "multipath start-multipathd").await?;
-    script(stage, MULTIPATH_HOST, "outage-iscsi use-map mapped").await?;
+    run_script(stage, HostId(2), "outage-iscsi add-portal").await?;
+    run_script(stage, MULTIPATH_HOST, "multipath start-multipathd").await?;
+    run_script(stage, MULTIPATH_HOST, "outage-iscsi use-map mapped").await?;
     for_each_guest(stage, "verify").await?;
     let mut sectors = Vec::new();
     for (name, host, _) in GUESTS {
@@ -93,15 +93,15 @@ async fn start_guests(stage: &Stage) -> Result<Vec<u64>> {
     Ok(sectors)
 }
 
-async fn for_each_guest(stage: &Stage, step: &str) -> Result<()> {
+async fn for_each_guest(stage: &ScenarioContext, step: &str) -> Result<()> {
     for (name, host, _) in GUESTS {
-        script(stage, host, &format!("outage-iscsi {step} {name}")).await?;
+        run_script(stage, host, &format!("outage-iscsi {step} {name}")).await?;
     }
     Ok(())
 }
 
 /// Reads the start of each volume from the target's backing file.
-async fn checksums(stage: &Stage, sectors: &[u64]) -> Result<Vec<String>> {
+async fn checksums(stage: &ScenarioContext, sectors: &[u64]) -> Result<Vec<String>> {
     let mut checksums = Vec::new();
     for sector in sectors {
         let read = format!("dd if=/srv/nas/paths1 iflag=skip_bytes skip={} bs=1M count=32 status=none", sector * 512);

@@ -9,12 +9,12 @@ mod routing;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
-use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, check_lease, faults, start_with};
+use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, check_dhcp_lease, faults, start_guest_with_options};
 use crate::image::network_tools;
 use crate::scenario::guest::{AGENT_INITRD, KERNEL};
 use crate::scenario::install::transfer;
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const SERVER_INITRD: &str = "/usr/share/quorate/images/guest-server-initrd";
@@ -31,9 +31,9 @@ pub(crate) enum Part {
     Removal,
 }
 
-pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
+pub(crate) async fn run(stage: &mut ScenarioContext, parts: &[Part]) -> Result<()> {
     let is_selected = |part| parts.is_empty() || parts.contains(&part);
-    let mut table = Table::default();
+    let mut table = ResultTable::default();
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;
     let stage = &*stage;
@@ -48,7 +48,7 @@ pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
     let guest2 = boot(stage, HostId(2), SERVER_INITRD, networks[1]).await?;
     let guest3 = boot(stage, HostId(3), AGENT_INITRD, networks[2]).await?;
     for guest in [&guest3, &guest2, &guest1] {
-        check_lease(stage, guest, &mut table).await?;
+        check_dhcp_lease(stage, guest, &mut table).await?;
         serve_hostname(stage, guest).await?;
     }
     faults::wait_until_healthy(stage).await?;
@@ -74,28 +74,28 @@ pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
 
 /// The guest has `eth0` on the network `default`, and a further NIC on each of `networks`. Linux numbers them in the
 /// order of their slots, which by default descend.
-async fn boot(stage: &Stage, host: HostId, initrd: &str, networks: &[&str]) -> Result<NetworkGuest> {
+async fn boot(stage: &ScenarioContext, host: HostId, initrd: &str, networks: &[&str]) -> Result<NetworkGuest> {
     let nics = ["default"].iter().chain(networks).enumerate();
     let nics: Vec<String> =
         nics.map(|(index, network)| format!("--nic=id=net{index},network={network},slot={}", 10 + index)).collect();
     let options: Vec<&str> = nics.iter().map(String::as_str).chain(["--memory", "256MiB"]).collect();
-    start_with(stage, &format!("guest{}", host.0), host, KERNEL, initrd, &options).await
+    start_guest_with_options(stage, &format!("guest{}", host.0), host, KERNEL, initrd, &options).await
 }
 
 /// Runs a command line whose arguments contain no spaces.
-async fn quorate(stage: &Stage, line: &str) -> Result<String> {
+async fn quorate(stage: &ScenarioContext, line: &str) -> Result<String> {
     stage.quorate(CLIENT_HOST, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Serves `/srv` by HTTP, with a file that identifies the guest.
-async fn serve_hostname(stage: &Stage, guest: &NetworkGuest) -> Result<()> {
+async fn serve_hostname(stage: &ScenarioContext, guest: &NetworkGuest) -> Result<()> {
     guest.sh(stage, "mkdir -p /srv && hostname >/srv/hostname && httpd -h /srv </dev/null >/dev/null 2>&1").await?;
     Ok(())
 }
 
 /// Waits until `client` gets the hostname of `server` from `address`.
 async fn wait_for_responder(
-    stage: &Stage,
+    stage: &ScenarioContext,
     client: &NetworkGuest,
     address: &str,
     server: &NetworkGuest,
@@ -105,5 +105,5 @@ async fn wait_for_responder(
         ensure!(hostname.trim() == server.vm.name, "the responder is {}", hostname.trim());
         Ok(Some(hostname.trim().to_owned()))
     };
-    stage.until(&format!("{} reaches {} at {address}", client.vm.name, server.vm.name), TIMEOUT, responds).await
+    stage.wait_until(&format!("{} reaches {} at {address}", client.vm.name, server.vm.name), TIMEOUT, responds).await
 }

@@ -4,11 +4,11 @@
 use anyhow::{Result, ensure};
 
 use super::quorate;
-use crate::scenario::guest::{BOOT_LIMIT, COMMAND_LINE};
-use crate::scenario::migrate::value_of;
+use crate::scenario::guest::{COMMAND_LINE, GUEST_BOOT_TIMEOUT};
+use crate::scenario::migrate::field_value;
 use crate::scenario::network::NetworkGuest;
-use crate::scenario::stage::{Stage, without_control_sequences};
-use crate::scenario::table::Table;
+use crate::scenario::stage::{ScenarioContext, without_control_sequences};
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const HOST: HostId = HostId(3);
@@ -21,7 +21,7 @@ pub(crate) struct Installation {
     started_ns: u64,
 }
 
-pub(crate) async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Installation> {
+pub(crate) async fn start(stage: &ScenarioContext, server: &NetworkGuest) -> Result<Installation> {
     stage.log_step("a VM with an empty disk boots from the network");
     let url = format!("http://{}", server.ip);
     let boot_script =
@@ -41,7 +41,7 @@ pub(crate) async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Instal
 }
 
 impl Installation {
-    pub(crate) async fn check(self, stage: &Stage, table: &mut Table) -> Result<()> {
+    pub(crate) async fn check(self, stage: &ScenarioContext, table: &mut ResultTable) -> Result<()> {
         stage.log_step("the installer writes the disk, and the VM boots from it");
         let mut last_line = String::new();
         let mut since_ns = self.started_ns;
@@ -51,14 +51,14 @@ impl Installation {
             "quorate-installer finished",
             "quorate-guest installed",
         ] {
-            let console_line = stage.wait_for_console(HOST, text, since_ns, BOOT_LIMIT).await?;
+            let console_line = stage.wait_for_console(HOST, text, since_ns, GUEST_BOOT_TIMEOUT).await?;
             (last_line, since_ns) = (without_control_sequences(&console_line.line), console_line.t_ns);
             println!("  {VM} after {:.0} s | {}", (since_ns - self.started_ns) as f64 / 1e9, last_line.trim());
         }
         for (what, name, expected) in
             [("PXE: installed hostname", "hostname", HOSTNAME), ("  root", "root", "/dev/vda1")]
         {
-            let actual = value_of(&last_line, name).unwrap_or_default();
+            let actual = field_value(&last_line, name).unwrap_or_default();
             ensure!(actual == expected, "the installed system has the {name} {actual}, expected {expected}");
             table.row(what, actual, expected);
         }

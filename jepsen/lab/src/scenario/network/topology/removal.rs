@@ -5,8 +5,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::quorate;
 use crate::scenario::network::{NetworkGuest, TIMEOUT, WIREGUARD_PORT, install_tools};
-use crate::scenario::stage::Stage;
-use crate::scenario::table::Table;
+use crate::scenario::stage::ScenarioContext;
+use crate::scenario::table::ResultTable;
 use crate::state::HostId;
 
 const IN_UNDERLAY: &str = "nsenter -n/run/quorate/netns/underlay";
@@ -28,11 +28,11 @@ struct PacketCounts {
 
 /// `sender` runs on the host that is removed, and pings `target`, which pings `peer` on the third host.
 pub(crate) async fn run(
-    stage: &Stage,
+    stage: &ScenarioContext,
     sender: &NetworkGuest,
     target: &NetworkGuest,
     peer: &NetworkGuest,
-    table: &mut Table,
+    table: &mut ResultTable,
 ) -> Result<()> {
     let host = sender.first_host;
     stage.log_step(&format!("hostd stops on {host}, whose guest keeps sending; the host is fenced but still a member"));
@@ -42,9 +42,9 @@ pub(crate) async fn run(
     stage.sh(host, "service hostd stop").await?;
     copy_traffic(stage, target.first_host, peer.first_host, host).await?;
     let fence = async || quorate(stage, &format!("host fence {host} --confirm-off")).await.map(Some);
-    stage.until(&format!("{host} is fenced"), TIMEOUT, fence).await?;
+    stage.wait_until(&format!("{host} is fenced"), TIMEOUT, fence).await?;
     quorate(stage, &format!("host maintenance {host} --no-wait")).await?;
-    let counts_as_member = observe(stage, host, target, peer).await?;
+    let counts_as_member = measure_traffic(stage, host, target, peer).await?;
     ensure!(
         counts_as_member.delivered > 0 && counts_as_member.decrypted > 0,
         "{host} is excluded before its removal: {counts_as_member:?}"
@@ -59,10 +59,10 @@ pub(crate) async fn run(
             Ok((!peers.contains(key.trim())).then_some(()))
         };
         stage
-            .until(&format!("{remaining_host} has deleted the WireGuard key of {host}"), TIMEOUT, is_key_deleted)
+            .wait_until(&format!("{remaining_host} has deleted the WireGuard key of {host}"), TIMEOUT, is_key_deleted)
             .await?;
     }
-    let counts_after_removal = observe(stage, host, target, peer).await?;
+    let counts_after_removal = measure_traffic(stage, host, target, peer).await?;
     ensure!(
         counts_after_removal.copies > 0,
         "{host} has received no packet that it could decrypt: {counts_after_removal:?}"
@@ -85,7 +85,7 @@ pub(crate) async fn run(
 }
 
 /// Delivers a copy of each WireGuard packet from `from` to `to` to the WireGuard socket of `host`, like a mirror port.
-async fn copy_traffic(stage: &Stage, from: HostId, to: HostId, host: HostId) -> Result<()> {
+async fn copy_traffic(stage: &ScenarioContext, from: HostId, to: HostId, host: HostId) -> Result<()> {
     let (source, destination, host_address) = (from.address(), to.address(), host.address());
     let wireguard = format!("udp dport {WIREGUARD_PORT}");
     let receive_rules = format!(
@@ -110,19 +110,24 @@ async fn copy_traffic(stage: &Stage, from: HostId, to: HostId, host: HostId) -> 
 }
 
 /// Returns what changes while the other guests exchange pings, and the target's host pings `host` inside the tunnel.
-async fn observe(stage: &Stage, host: HostId, target: &NetworkGuest, peer: &NetworkGuest) -> Result<PacketCounts> {
+async fn measure_traffic(
+    stage: &ScenarioContext,
+    host: HostId,
+    target: &NetworkGuest,
+    peer: &NetworkGuest,
+) -> Result<PacketCounts> {
     let tunnel_address =
         stage.sh(host, &format!("{IN_UNDERLAY} ip -o -4 address show qwg | sed 's/.*inet //; s,/.*,,'")).await?;
-    let before = count(stage, host, target).await?;
+    let before = read_packet_counts(stage, host, target).await?;
     target.ping(stage, &peer.ip).await?;
     stage
         .sh(target.first_host, &format!("{IN_UNDERLAY} ping -c 3 -i 0.2 -W 1 {}; true", tunnel_address.trim()))
         .await?;
     let has_sent = async || {
-        let after = count(stage, host, target).await?;
+        let after = read_packet_counts(stage, host, target).await?;
         Ok((after.sent >= before.sent + SENT_PACKETS).then_some(after))
     };
-    let after = stage.until(&format!("{host} has sent {SENT_PACKETS} packets"), TIMEOUT, has_sent).await?;
+    let after = stage.wait_until(&format!("{host} has sent {SENT_PACKETS} packets"), TIMEOUT, has_sent).await?;
     Ok(PacketCounts {
         sent: after.sent - before.sent,
         delivered: after.delivered - before.delivered,
@@ -131,7 +136,7 @@ async fn observe(stage: &Stage, host: HostId, target: &NetworkGuest, peer: &Netw
     })
 }
 
-async fn count(stage: &Stage, host: HostId, target: &NetworkGuest) -> Result<PacketCounts> {
+async fn read_packet_counts(stage: &ScenarioContext, host: HostId, target: &NetworkGuest) -> Result<PacketCounts> {
     let script = format!(
         "nft list table ip lab | sed -n 's/.*packets //p' | cut -d' ' -f1
          {IN_UNDERLAY} awk '/qwg:/ {{ print $3 }}' /proc/net/dev"

@@ -1,7 +1,7 @@
 //! The changes of a replica's role. A site enters each claim in its log before it writes that claim to the repository,
 //! so it has given up a VM before any other site can read that it has.
 
-use super::{existing, reject, save, unblock_without_primaries};
+use super::{find_replica, save_replica, unblock_without_primaries, vm_state_error};
 use crate::backup::{
     BackupOutcome, Claim, FailoverKind, FailoverPoint, Handover, ObservedClaims, RecoveryPoint, Replica, ReplicaRole,
 };
@@ -14,32 +14,34 @@ use crate::ids::{Seq, SiteId, VmId};
 use crate::reasons;
 use crate::state::{Desired, RunStrategy, StopMode};
 
+const FORCED_CLAIM_INCREMENT: u64 = 2;
+
 /// Compares the code, because the stored text may have an earlier wording.
 fn is_declined(why: &str) -> bool {
     reasons::params(why).get("why.code").is_some_and(|code| code == "handover-declined")
 }
 
 pub(super) fn request(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
-    let (replica, local_site) = (existing(draft, vm)?, draft.state.site_id());
+    let (replica, local_site) = (find_replica(draft, vm)?, draft.state.site_id());
     let why = match replica.role {
         ReplicaRole::Primary => return Ok(()),
         ReplicaRole::HandingOver { .. } => Some(reasons::HANDOVER_IN_PROGRESS),
-        _ if draft.state.is_on_hold() => Some(reasons::SITE_ON_HOLD),
+        _ if draft.state.is_paused_after_restore() => Some(reasons::SITE_ON_HOLD),
         ReplicaRole::TakingOver => None,
         _ if replica.has_unused_handover(local_site) => None,
-        _ if replica.claim.site == local_site || replica.has_ended => Some(reasons::NO_HANDOVER_SITE),
-        _ if !draft.state.has_copy_of(vm) => Some(reasons::STANDBY_COPY_INCOMPLETE),
+        _ if replica.claim.site == local_site || replica.has_replication_ended => Some(reasons::NO_HANDOVER_SITE),
+        _ if !draft.state.has_complete_copy_of(vm) => Some(reasons::STANDBY_COPY_INCOMPLETE),
         _ => replica.error.as_ref().filter(|why| !is_declined(why)).and(Some(reasons::FAILOVER_AFTER_FAILED_UPDATE)),
     };
-    why.map_or(Ok(()), |why| Err(reject(&draft.state, vm, why)))?;
-    save(draft, vm, Replica { role: ReplicaRole::TakingOver, error: None, ..replica });
+    why.map_or(Ok(()), |why| Err(vm_state_error(&draft.state, vm, why)))?;
+    save_replica(draft, vm, Replica { role: ReplicaRole::TakingOver, error: None, ..replica });
     Ok(())
 }
 
 /// Needs no repository, because that may have been lost with the other site.
 pub(super) fn force(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
-    let mut replica = existing(draft, vm)?;
-    if !replica.is_following() {
+    let mut replica = find_replica(draft, vm)?;
+    if !replica.is_standby_side() {
         return cancel(draft, vm);
     }
     // The other site has finished its part, so the planned failover completes without loss.
@@ -49,36 +51,36 @@ pub(super) fn force(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     if let Some(update) = replica.update.take() {
         job::end(draft, update.job, Some(reasons::CANCELED_BY_FAILOVER.to_owned()));
     }
-    if !draft.state.has_copy_of(vm) {
-        return Err(reject(&draft.state, vm, reasons::STANDBY_COPY_INCOMPLETE));
+    if !draft.state.has_complete_copy_of(vm) {
+        return Err(vm_state_error(&draft.state, vm, reasons::STANDBY_COPY_INCOMPLETE));
     }
     // The time makes the latest decision win over claims that this site could not read.
-    let number = replica.claim.number.saturating_add(2).max(draft.base.clock_ms());
+    let number = replica.claim.number.saturating_add(FORCED_CLAIM_INCREMENT).max(draft.base.clock_ms());
     let claim = Claim { number, site: draft.state.site_id(), handover: None };
     let was_running = replica.applied.as_ref().is_some_and(|it| it.was_running);
     generation::renew(draft, vm);
     unblock_without_primaries(draft, &replica.settings.repository);
     record_failover(draft, vm, &replica, FailoverKind::Unplanned);
     if let Some(applied) = &replica.applied {
-        let (backup, backup_claim) = (applied.backup.clone(), applied.claim);
-        let point = FailoverPoint { vm, claim: number, site: claim.site, backup, backup_claim };
+        let (backup, backup_claim_number) = (applied.backup.clone(), applied.claim_number);
+        let point = FailoverPoint { vm, claim_number: number, site: claim.site, backup, backup_claim_number };
         draft.emit(FailoverPointRecorded { vm, repository: replica.settings.repository.clone(), point });
     }
-    become_primary(draft, vm, Replica { claim, is_published: false, error: None, ..replica }, was_running)
+    become_primary(draft, vm, Replica { claim, is_claim_published: false, error: None, ..replica }, was_running)
 }
 
 pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
-    let replica = existing(draft, vm)?;
+    let replica = find_replica(draft, vm)?;
     match replica.role {
-        ReplicaRole::HandingOver { was_running, .. } => return decline(draft, vm, replica, was_running, None),
-        ReplicaRole::TakingOver => save(draft, vm, Replica { role: ReplicaRole::Standby, ..replica }),
+        ReplicaRole::HandingOver { was_running, .. } => return abort_handover(draft, vm, replica, was_running, None),
+        ReplicaRole::TakingOver => save_replica(draft, vm, Replica { role: ReplicaRole::Standby, ..replica }),
         ReplicaRole::Primary | ReplicaRole::Standby => {}
     }
     Ok(())
 }
 
 /// Keeps the VM under a new claim, which ends all requests for the old one.
-pub(super) fn decline(
+pub(super) fn abort_handover(
     draft: &mut Draft<'_>,
     vm: VmId,
     replica: Replica,
@@ -87,15 +89,21 @@ pub(super) fn decline(
 ) -> RuleResult {
     let claim = Claim { number: replica.claim.number.saturating_add(1), site: draft.state.site_id(), handover: None };
     let error = why.map(|why| reasons::handover_failed(&why));
-    become_primary(draft, vm, Replica { claim, is_published: false, error, ..replica }, should_start)
+    become_primary(draft, vm, Replica { claim, is_claim_published: false, error, ..replica }, should_start)
 }
 
 /// The leader then places the VMs in the order of their priority.
 fn become_primary(draft: &mut Draft<'_>, vm: VmId, replica: Replica, should_start: bool) -> RuleResult {
-    save(
+    save_replica(
         draft,
         vm,
-        Replica { role: ReplicaRole::Primary, applied: None, has_ended: false, is_recovered: false, ..replica },
+        Replica {
+            role: ReplicaRole::Primary,
+            applied: None,
+            has_replication_ended: false,
+            was_log_recovered: false,
+            ..replica
+        },
     );
     if should_start {
         if draft.vm(vm)?.run_strategy == RunStrategy::Halted {
@@ -115,7 +123,7 @@ fn record_failover(draft: &mut Draft<'_>, vm: VmId, replica: &Replica, kind: Fai
     draft.emit(VmFailedOver { vm, repository, kind, point });
 }
 
-pub(super) fn observe(draft: &mut Draft<'_>, id: VmId, claims: &ObservedClaims) -> RuleResult {
+pub(super) fn apply_observed_claims(draft: &mut Draft<'_>, id: VmId, claims: &ObservedClaims) -> RuleResult {
     let Some(mut replica) = draft.state.replicas.get(&id).cloned() else { return Ok(()) };
     if let Some(higher_claim) = claims.highest.as_ref().filter(|it| **it > replica.claim) {
         replica.claim = higher_claim.clone();
@@ -123,23 +131,25 @@ pub(super) fn observe(draft: &mut Draft<'_>, id: VmId, claims: &ObservedClaims) 
             lose_claim(draft, id, &mut replica)?;
         }
     }
-    replica.is_published = claims.highest.as_ref() == Some(&replica.claim);
-    replica.has_ended = replica.is_published && claims.has_ended;
+    replica.is_claim_published = claims.highest.as_ref() == Some(&replica.claim);
+    replica.has_replication_ended = replica.is_claim_published && claims.has_ended;
     match (replica.role, claims.requests.first()) {
-        _ if !replica.is_published || draft.state.is_on_hold() => {}
+        _ if !replica.is_claim_published || draft.state.is_paused_after_restore() => {}
         // A restored log has brought the replica back.
-        (ReplicaRole::Primary, _) if replica.has_ended => return decline(draft, id, replica, false, None),
-        (ReplicaRole::TakingOver, _) if replica.has_ended => lose_claim(draft, id, &mut replica)?,
+        (ReplicaRole::Primary, _) if replica.has_replication_ended => {
+            return abort_handover(draft, id, replica, false, None);
+        }
+        (ReplicaRole::TakingOver, _) if replica.has_replication_ended => lose_claim(draft, id, &mut replica)?,
         (_, Some(&site)) if replica.has_unused_handover(draft.state.site_id()) => {
             replica.claim = Claim { number: replica.claim.number.saturating_add(1), site, ..replica.claim };
-            replica.is_published = false;
+            replica.is_claim_published = false;
         }
         (ReplicaRole::Primary, Some(&target_site)) if draft.state.vms.contains(&id) => {
             let was_running = draft.vm(id)?.desired == Desired::Running || draft.state.reboots.contains(&id);
-            let obstacle = draft.state.replication_obstacle(id);
+            let blocker = draft.state.replication_blocker(id);
             let mut stop = || draft.apply_rule(|context| vm::stop(context, id, StopMode::Shutdown));
-            if let Some(why) = obstacle.or_else(|| stop().err().map(|why| why.job_error())) {
-                return decline(draft, id, replica, false, Some(why));
+            if let Some(why) = blocker.or_else(|| stop().err().map(|why| why.job_error())) {
+                return abort_handover(draft, id, replica, false, Some(why));
             }
             (replica.role, replica.error) =
                 (ReplicaRole::HandingOver { to: target_site, was_running, task: None }, None);
@@ -147,11 +157,11 @@ pub(super) fn observe(draft: &mut Draft<'_>, id: VmId, claims: &ObservedClaims) 
         (ReplicaRole::HandingOver { to: target_site, was_running, .. }, _)
             if !claims.requests.contains(&target_site) =>
         {
-            return decline(draft, id, replica, was_running, None);
+            return abort_handover(draft, id, replica, was_running, None);
         }
         _ => {}
     }
-    save(draft, id, replica);
+    save_replica(draft, id, replica);
     Ok(())
 }
 
@@ -182,7 +192,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
         (ReplicaRole::HandingOver { to, was_running, task: None }, _) => {
             let create = |nested: &mut Draft<'_>| task::create(nested, vm, &replica.settings.repository, None);
             if let Err(why) = draft.apply_rule(|context| Draft::decide(context, create)) {
-                return decline(draft, vm, replica, was_running, Some(why.job_error()));
+                return abort_handover(draft, vm, replica, was_running, Some(why.job_error()));
             }
             replica.role = ReplicaRole::HandingOver { to, was_running, task: Some(draft.base.seq) };
         }
@@ -195,7 +205,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
             return become_primary(draft, vm, Replica { error: None, ..replica }, was_running);
         }
     }
-    save(draft, vm, replica);
+    save_replica(draft, vm, replica);
     Ok(())
 }
 
@@ -209,22 +219,30 @@ fn hand_over(
 ) -> RuleResult {
     let backup = match draft.state.ended_backup_tasks.get(&task).map(|it| it.outcome.clone()) {
         Some(BackupOutcome::Stored(stored)) => stored.id,
-        Some(BackupOutcome::Failed(why)) => return decline(draft, vm, replica, was_running, Some(why)),
-        _ => return decline(draft, vm, replica, was_running, Some(reasons::LAST_BACKUP_WITHOUT_RESULT.to_owned())),
+        Some(BackupOutcome::Failed(why)) => return abort_handover(draft, vm, replica, was_running, Some(why)),
+        _ => {
+            return abort_handover(
+                draft,
+                vm,
+                replica,
+                was_running,
+                Some(reasons::LAST_BACKUP_WITHOUT_RESULT.to_owned()),
+            );
+        }
     };
     let (number, at_ms) = (replica.claim.number, draft.base.clock_ms());
     let replica = Replica {
         role: ReplicaRole::Standby,
-        applied: Some(RecoveryPoint { backup: backup.clone(), claim: number, at_ms, was_running }),
+        applied: Some(RecoveryPoint { backup: backup.clone(), claim_number: number, at_ms, was_running }),
         claim: Claim {
             number: number.saturating_add(1),
             site: target_site,
             handover: Some(Handover { backup, was_running }),
         },
-        is_published: false,
+        is_claim_published: false,
         ..replica
     };
     record_failover(draft, vm, &replica, FailoverKind::HandedOver);
-    save(draft, vm, replica);
+    save_replica(draft, vm, replica);
     Ok(())
 }

@@ -39,16 +39,16 @@ command_table! {
         => vms.iter().try_for_each(|vm| failover::force(draft, *vm));
     Cancel { vms }: level 12, role Admin => vms.iter().try_for_each(|vm| failover::cancel(draft, *vm));
     Unblock: level 12, role Admin => unblock_all(draft);
-    Observe { vm, claims }: level 12, role Leader => failover::observe(draft, *vm, claims);
+    Observe { vm, claims }: level 12, role Leader => failover::apply_observed_claims(draft, *vm, claims);
     Checked { repository, boots, error }: level 12, role Leader => record_check(draft, repository, boots, error);
     Update { vm, name, point, saved }: level 12 max(saved.feature_level()), role Leader
-        => update::order(draft, *vm, name, point, saved);
+        => update::start_replica_update(draft, *vm, name, point, saved);
     UpdateFailed { vm, why }: level 12, role Leader => record_update_failure(draft, *vm, why);
     Advance { vm }: level 12, role Leader => failover::advance(draft, *vm);
 }
 
 fn unblock_all(draft: &mut Draft<'_>) -> RuleResult {
-    draft.base.state.replicas.values().for_each(|it| unblock(draft, &it.settings.repository));
+    draft.base.state.replicas.values().for_each(|it| mark_claims_checked(draft, &it.settings.repository));
     Ok(())
 }
 
@@ -58,9 +58,9 @@ fn record_check(
     boots: &Option<BTreeSet<BootId>>,
     error: &Option<String>,
 ) -> RuleResult {
-    repository::existing(draft, repository)?;
+    repository::find_repository(draft, repository)?;
     error.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
-    let current_boots = draft.state.boots();
+    let current_boots = draft.state.host_boot_ids();
     update_claim_check(draft, repository, |check| {
         check.boots.extend(boots.iter().flatten());
         check.boots.retain(|boot| current_boots.contains(boot));
@@ -71,24 +71,24 @@ fn record_check(
 
 fn record_update_failure(draft: &mut Draft<'_>, vm: VmId, why: &str) -> RuleResult {
     validate::text("failure", why, validate::DETAIL_MAX)?;
-    let replica = existing(draft, vm)?;
-    if replica.is_following() {
-        save(draft, vm, Replica { error: Some(why.to_owned()), ..replica });
+    let replica = find_replica(draft, vm)?;
+    if replica.is_standby_side() {
+        save_replica(draft, vm, Replica { error: Some(why.to_owned()), ..replica });
     }
     Ok(())
 }
 
-fn reject(state: &State, vm: VmId, why: impl Into<String>) -> Rejection {
+fn vm_state_error(state: &State, vm: VmId, why: impl Into<String>) -> Rejection {
     let name = state.vms.get(&vm).map(|it| &it.name).or(state.replicas.get(&vm).map(|it| &it.name));
     Rejection::VmState { name: name.map_or_else(|| vm.to_string(), String::clone), why: why.into() }
 }
 
-fn existing(draft: &Draft<'_>, vm: VmId) -> RuleResult<Replica> {
-    let missing = || reject(&draft.state, vm, reasons::VM_NOT_REPLICATED);
+fn find_replica(draft: &Draft<'_>, vm: VmId) -> RuleResult<Replica> {
+    let missing = || vm_state_error(&draft.state, vm, reasons::VM_NOT_REPLICATED);
     draft.state.replicas.get(&vm).cloned().ok_or_else(missing)
 }
 
-fn save(draft: &mut Draft<'_>, vm: VmId, replica: Replica) {
+fn save_replica(draft: &mut Draft<'_>, vm: VmId, replica: Replica) {
     if draft.state.replicas.get(&vm) != Some(&replica) {
         draft.emit(ReplicaChanged { vm, replica: Box::new(replica) });
     }
@@ -102,22 +102,22 @@ fn update_claim_check(draft: &mut Draft<'_>, repository: &str, change: impl FnOn
     }
 }
 
-fn unblock(draft: &mut Draft<'_>, repository: &str) {
-    let boots = draft.state.boots();
+fn mark_claims_checked(draft: &mut Draft<'_>, repository: &str) {
+    let boots = draft.state.host_boot_ids();
     update_claim_check(draft, repository, |check| check.boots = boots);
 }
 
 /// Lets hosts start a VM whose claim has just been decided, unless that would release other VMs too.
 fn unblock_without_primaries(draft: &mut Draft<'_>, repository: &str) {
-    if draft.state.replicas_in(repository).all(|(_, it)| it.is_following()) {
-        unblock(draft, repository);
+    if draft.state.replicas_in(repository).all(|(_, it)| it.is_standby_side()) {
+        mark_claims_checked(draft, repository);
     }
 }
 
 /// Returns true if the VM was replicated already, and has only got new settings.
-fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> RuleResult<bool> {
-    let settings = change.over(draft.state.replicas.get(&vm).map(|it| &it.settings));
-    repository::existing(draft, &settings.repository)?;
+fn update_if_replicated(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> RuleResult<bool> {
+    let settings = change.applied_to(draft.state.replicas.get(&vm).map(|it| &it.settings));
+    repository::find_repository(draft, &settings.repository)?;
     change.cluster.iter().try_for_each(|id| draft.context().cluster(*id).map(drop))?;
     change.domain.iter().try_for_each(|id| draft.domain(*id).map(drop))?;
     if settings.rpo_minutes < MIN_RPO_MINUTES {
@@ -135,10 +135,10 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
     match draft.state.replicas.get(&vm).cloned() {
         Some(stored_replica) if stored_replica.settings.repository != settings.repository => {
             let why = reasons::standby_other_repository(&stored_replica.settings.repository);
-            Err(reject(&draft.state, vm, why))
+            Err(vm_state_error(&draft.state, vm, why))
         }
         Some(stored_replica) => {
-            save(draft, vm, Replica { settings, error: None, ..stored_replica });
+            save_replica(draft, vm, Replica { settings, error: None, ..stored_replica });
             Ok(true)
         }
         None if draft.state.replicas.len() >= Replica::MAX => {
@@ -149,15 +149,15 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
 }
 
 fn new_replica(name: String, change: &StandbyChange, role: ReplicaRole, claim: Claim) -> Replica {
-    let is_published = role == ReplicaRole::Standby;
+    let is_claim_published = role == ReplicaRole::Standby;
     Replica {
         name,
-        settings: change.over(None),
+        settings: change.applied_to(None),
         role,
         claim,
-        is_published,
-        has_ended: false,
-        is_recovered: false,
+        is_claim_published,
+        has_replication_ended: false,
+        was_log_recovered: false,
         applied: None,
         update: None,
         error: None,
@@ -167,10 +167,10 @@ fn new_replica(name: String, change: &StandbyChange, role: ReplicaRole, claim: C
 fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &StandbyChange) -> RuleResult {
     let (stored_vm, site, highest_claim) = (draft.vm(vm)?, draft.state.site_id(), claims.highest.as_ref());
     check_primary(&draft.state, vm)?;
-    if change_settings(draft, vm, change)? {
+    if update_if_replicated(draft, vm, change)? {
         return Ok(());
     }
-    let why = match (draft.state.replication_obstacle(vm), highest_claim) {
+    let why = match (draft.state.replication_blocker(vm), highest_claim) {
         (Some(why), _) => why,
         (_, Some(claim)) if claim.site != site && !claims.has_ended => {
             reasons::claimed_by_other_site(&claim.site, &stored_vm.name)
@@ -180,7 +180,7 @@ fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &Sta
             let claim =
                 Claim { number: highest_claim.map_or(0, |it| it.number).saturating_add(1), site, handover: None };
             unblock_without_primaries(draft, &change.repository);
-            save(draft, vm, new_replica(stored_vm.name, change, ReplicaRole::Primary, claim));
+            save_replica(draft, vm, new_replica(stored_vm.name, change, ReplicaRole::Primary, claim));
             return Ok(());
         }
     };
@@ -189,7 +189,7 @@ fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &Sta
 
 fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &StandbyChange) -> RuleResult {
     let name = validate::vm_name(draft.base, name)?;
-    if change_settings(draft, id, change)? {
+    if update_if_replicated(draft, id, change)? {
         return Ok(());
     }
     let vm_error = |why: &str| Err(Rejection::VmState { name: name.clone(), why: why.to_owned() });
@@ -198,7 +198,7 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
     }
     match draft.vm(id) {
         Ok(stored_vm) => {
-            attach::check_down(&draft.state, id, &stored_vm)?;
+            attach::check_vm_down(&draft.state, id, &stored_vm)?;
             draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))?;
         }
         Err(_) if draft.state.vm_by_name(&name).is_some() => {
@@ -207,17 +207,19 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
         Err(_) => {}
     }
     // The leader, which orders the copy, could not choose a local domain of the host that has got this request.
-    let change =
-        StandbyChange { domain: Some(domain::choose_for(draft, change.domain, change.cluster)?), ..change.clone() };
-    save(draft, id, new_replica(name, &change, ReplicaRole::Standby, claim.clone()));
+    let change = StandbyChange {
+        domain: Some(domain::choose_for_cluster(draft, change.domain, change.cluster)?),
+        ..change.clone()
+    };
+    save_replica(draft, id, new_replica(name, &change, ReplicaRole::Standby, claim.clone()));
     Ok(())
 }
 
 fn disable(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
-    let replica = existing(draft, vm)?;
+    let replica = find_replica(draft, vm)?;
     if replica.role == ReplicaRole::Standby && draft.state.vms.contains(&vm) {
         let why = reasons::STANDBY_NEEDS_DELETE;
-        return Err(reject(&draft.state, vm, why));
+        return Err(vm_state_error(&draft.state, vm, why));
     }
     check_no_failover(&draft.state, vm)?;
     draft.emit(ReplicaRemoved { vm });
@@ -227,7 +229,7 @@ fn disable(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 fn check_no_failover(state: &State, vm: VmId) -> RuleResult {
     match state.replicas.get(&vm).map(|it| it.role) {
         Some(ReplicaRole::HandingOver { .. } | ReplicaRole::TakingOver) => {
-            Err(reject(state, vm, reasons::FAILOVER_IN_PROGRESS))
+            Err(vm_state_error(state, vm, reasons::FAILOVER_IN_PROGRESS))
         }
         _ => Ok(()),
     }
@@ -236,15 +238,15 @@ fn check_no_failover(state: &State, vm: VmId) -> RuleResult {
 pub(in crate::decide) fn check_primary(state: &State, vm: VmId) -> RuleResult {
     check_no_failover(state, vm)?;
     let why = reasons::VM_IS_STANDBY;
-    if state.may_run_here(vm) { Ok(()) } else { Err(reject(state, vm, why)) }
+    if state.may_run_here(vm) { Ok(()) } else { Err(vm_state_error(state, vm, why)) }
 }
 
 /// Ends the planned failover, if any, that waits for this VM's guest to shut down.
 pub(in crate::decide) fn decline_handover(context: &Context<'_>, vm: VmId, why: &str) -> RuleResult<Decided> {
     match context.state.replicas.get(&vm).filter(|it| matches!(it.role, ReplicaRole::HandingOver { .. })) {
-        Some(replica) => {
-            Draft::decide(context, |draft| failover::decline(draft, vm, replica.clone(), false, Some(why.to_owned())))
-        }
+        Some(replica) => Draft::decide(context, |draft| {
+            failover::abort_handover(draft, vm, replica.clone(), false, Some(why.to_owned()))
+        }),
         None => Ok(Decided::nothing()),
     }
 }
@@ -259,7 +261,8 @@ pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -
     let (state, request) = (context.state, context.request);
     let is_standby_command =
         matches!(&request.command, Command::Backup(it) if matches!(**it, BackupCommand::Standby(_)));
-    if state.replicas.is_empty() || is_standby_command || matches!(request.actor, Actor::Host(_) | Actor::Duty(_)) {
+    if state.replicas.is_empty() || is_standby_command || matches!(request.actor, Actor::Host(_) | Actor::LeaderTask(_))
+    {
         return Ok(());
     }
     // No other site updates a standby whose claim this one holds, so a user may restore the disks that it has lost.

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{existing, save};
+use super::{find_replica, save_replica};
 use crate::backup::{PendingUpdate, RecoveryPoint, Replica};
-use crate::command::{RestoreOrder, RestoreTarget, SavedVm, VmMetadataChange};
+use crate::command::{RestoreParams, RestoreTarget, SavedVm, VmMetadataChange};
 use crate::decide::chosen_id::ChosenId;
 use crate::decide::network::policies::add_required_groups;
 use crate::decide::storage::backup::{lost, restore};
@@ -24,33 +24,39 @@ use crate::settings::Derivation;
 use crate::state::{Nic, RunStrategy, State, VmSpec};
 use crate::storage::{
     Allocation, BackupChanges, Consistency, DiskContent, DiskId, JobId, JobKind, NewVolume, Snapshot, SnapshotId,
-    SnapshotKind, Source, StepEffect, disks_of, own_disks_of,
+    SnapshotKind, Source, StepEffect, disks_of, exclusive_disks_of,
 };
 
-pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &RecoveryPoint, saved: &SavedVm) -> RuleResult {
-    let replica = existing(draft, id)?;
-    if !draft.state.is_ready_for_update(id) || !is_newer(&draft.state, id, &replica, point) {
+pub(super) fn start_replica_update(
+    draft: &mut Draft<'_>,
+    id: VmId,
+    name: &str,
+    point: &RecoveryPoint,
+    saved: &SavedVm,
+) -> RuleResult {
+    let replica = find_replica(draft, id)?;
+    if !draft.state.is_ready_for_standby_update(id) || !is_newer(&draft.state, id, &replica, point) {
         return Ok(());
     }
-    let order = RestoreOrder {
+    let params = RestoreParams {
         repository: replica.settings.repository.clone(),
         backup: point.backup.clone(),
         vm: saved.clone(),
         target: RestoreTarget::LostDisks { vm: id, domain: replica.settings.domain },
     };
-    restore::check_order(draft, &order)?;
+    restore::check_params(draft, &params)?;
     if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
         validate::text("disk id", &disk.id, validate::DISK_ID_MAX)?;
         let why = reasons::standby_lacks_disk(&disk.id);
         return Err(validate::invalid("backup", why));
     }
     let name = validate::vm_name(draft.base, name)?;
-    let volumes = saved.disks.keys().map(|disk| volume(draft, &order, (id, &name), &replica, *disk));
+    let volumes = saved.disks.keys().map(|disk| update_volume(draft, &params, (id, &name), &replica, *disk));
     let volumes = volumes.collect::<RuleResult<_>>()?;
     let spec = apply_definition(draft, id, &name, &replica, saved)?;
-    JobRequest::on_vm(draft, JobKind::Restore, id)?.make(volumes, StepEffect::UpdateStandby).submit(draft)?;
+    JobRequest::on_vm(draft, JobKind::Restore, id)?.create_volumes(volumes, StepEffect::UpdateStandby).submit(draft)?;
     let update = PendingUpdate { job: JobId(draft.base.seq.0), point: point.clone(), spec };
-    save(draft, id, Replica { update: Some(update), ..replica });
+    save_replica(draft, id, Replica { update: Some(update), ..replica });
     Ok(())
 }
 
@@ -59,27 +65,28 @@ fn is_newer(state: &State, id: VmId, replica: &Replica, point: &RecoveryPoint) -
     match (replica.handover_to(state.site_id()), &replica.applied) {
         _ if replica.has_applied(&point.backup) => false,
         (Some(handover), _) => handover.backup == point.backup,
-        (None, Some(applied)) => (point.claim, point.at_ms) > (applied.claim, applied.at_ms),
+        (None, Some(applied)) => (point.claim_number, point.at_ms) > (applied.claim_number, applied.at_ms),
         (None, None) => {
             let has_data =
-                state.vms.get(&id).is_some_and(|vm| own_disks_of(&vm.spec).any(|it| state.disks.contains(&it)));
-            !has_data || point.claim >= replica.claim.number
+                state.vms.get(&id).is_some_and(|vm| exclusive_disks_of(&vm.spec).any(|it| state.disks.contains(&it)));
+            !has_data || point.claim_number >= replica.claim.number
         }
     }
 }
 
-fn volume(
+fn update_volume(
     draft: &mut Draft<'_>,
-    order: &RestoreOrder,
+    params: &RestoreParams,
     (id, name): (VmId, &str),
     replica: &Replica,
     disk: DiskId,
 ) -> RuleResult<NewVolume> {
-    let own_disks: Vec<_> = draft.state.vms.get(&id).map(|vm| own_disks_of(&vm.spec).collect()).unwrap_or_default();
+    let own_disks: Vec<_> =
+        draft.state.vms.get(&id).map(|vm| exclusive_disks_of(&vm.spec).collect()).unwrap_or_default();
     // A detached disk equals no known backup, and may hold data that exists nowhere else.
     if !own_disks.contains(&disk) {
-        job::check_free(&draft.state, disk)?;
-        if !disk_id::release(draft, disk) {
+        job::check_unlocked(&draft.state, disk)?;
+        if !disk_id::try_free_disk_id(draft, disk) {
             let why = reasons::standby_disk_id_conflict(&name);
             return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
@@ -90,16 +97,17 @@ fn volume(
             draft,
             replica.settings.domain.filter(|it| draft.state.domains.contains(it)).or(sibling_domain),
         )?;
-        return lost::define_disk(draft, order, (id, name), disk, domain);
+        return lost::define_disk(draft, params, (id, name), disk, domain);
     };
-    disk_settings::inherit(draft, disk, &order.vm.disks[&disk].settings, Derivation::Restore)?;
+    disk_settings::inherit(draft, disk, &params.vm.disks[&disk].settings, Derivation::Restore)?;
     disk_id::mark_recreated(draft, disk);
-    let (full_restore, (top_id, top)) = (restore::volume(draft, order, disk, disk)?, draft.top(disk)?);
+    let (full_restore, (top_id, top)) = (restore::restored_volume(draft, params, disk, disk)?, draft.top_volume(disk)?);
     Ok(match (&replica.applied, &full_restore.source) {
         (Some(base), Source::Backup(target_backup))
             if stored_disk.content == DiskContent::Data && full_restore.bytes >= top.bytes =>
         {
-            let changes = BackupChanges { over: top_id, base: base.backup.clone(), to: (**target_backup).clone() };
+            let changes =
+                BackupChanges { backing_volume: top_id, base: base.backup.clone(), to: (**target_backup).clone() };
             NewVolume { allocation: Allocation::Thin, source: Source::Changes(Box::new(changes)), ..full_restore }
         }
         _ => full_restore,
@@ -174,13 +182,19 @@ fn map_network(nic: &mut Nic, local_nics: &[Nic], replica: &Replica, saved: &Sav
 }
 
 /// The disks have their new top volumes. `before` describes the old ones.
-pub(in crate::decide::storage) fn completed(draft: &mut Draft<'_>, vm: VmId, mut before: Snapshot) -> RuleResult {
-    let mut replica = existing(draft, vm)?;
+pub(in crate::decide::storage) fn complete_replica_update(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    mut before: Snapshot,
+) -> RuleResult {
+    let mut replica = find_replica(draft, vm)?;
     let PendingUpdate { job, point, spec } = replica.update.take().ok_or(Rejection::StaleReport)?;
     let mut detached = Vec::new();
     if let Some(spec) = spec {
-        detached.extend(own_disks_of(&before.spec).filter(|old| disks_of(&spec).all(|it| it != *old)));
-        attach::disown_removed(&draft.state, &before.spec, &spec).into_iter().for_each(|event| draft.emit(event));
+        detached.extend(exclusive_disks_of(&before.spec).filter(|old| disks_of(&spec).all(|it| it != *old)));
+        attach::clear_owner_of_removed(&draft.state, &before.spec, &spec)
+            .into_iter()
+            .for_each(|event| draft.emit(event));
         draft.emit(VmSpecChanged { vm, spec });
     }
     if replica.applied.is_none() && !before.volumes.is_empty() {
@@ -192,8 +206,8 @@ pub(in crate::decide::storage) fn completed(draft: &mut Draft<'_>, vm: VmId, mut
     }
     // The other site may attach these disks again after a user here has given them to another VM.
     for disk in detached {
-        disk_id::release(draft, disk);
+        disk_id::try_free_disk_id(draft, disk);
     }
-    save(draft, vm, Replica { applied: Some(point), is_recovered: false, error: None, ..replica });
+    save_replica(draft, vm, Replica { applied: Some(point), was_log_recovered: false, error: None, ..replica });
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use hostd_api::backup::BackupKind;
-use hostd_client::duration::moment;
+use hostd_client::duration::parse_timestamp;
 use jiff::Timestamp;
 use statemachine::backup::{BackupRetention, BackupTiming};
 
@@ -181,7 +181,7 @@ pub(crate) struct BackupRestoreArgs {
     #[arg(long, value_name = "ID", conflicts_with = "before")]
     pub backup: Option<String>,
     /// Use the newest backup up to this time, or this long ago
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_timestamp)]
     pub before: Option<Timestamp>,
     /// Use the VM's backup in this group, all of whose backups must be intact
     #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "before", "kind", "salvage"])]
@@ -340,7 +340,7 @@ pub(crate) struct RestoreLostArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["all", "before"])]
     pub backup: Option<String>,
     /// Use the newest backups up to this time, or this long ago
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_timestamp)]
     pub before: Option<Timestamp>,
     /// Only consider the backups in this repository
     #[arg(long, value_name = "NAME")]

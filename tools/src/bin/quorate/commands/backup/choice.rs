@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
-use hostd_api::display::{moment, printable};
+use hostd_api::display::{format_local_time, printable};
 use hostd_api::project::ProjectObjectKind;
 use statemachine::names;
 
@@ -56,8 +56,8 @@ fn filter_by_vms(backups: &[BackupView], vms: &BTreeSet<String>, overwritten_vm_
 }
 
 /// For a backup that has only the name of the existing VM. Returns a warning, unless the restore would overwrite that VM.
-pub(crate) fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure> {
-    let vm = names::normal(&args.vm);
+pub(crate) fn other_vm_warning(args: &BackupRestoreArgs) -> Result<String, Failure> {
+    let vm = names::to_nfc(&args.vm);
     let scope = args.group.map(|group| format!(" in group {group}")).unwrap_or_default();
     let message = format!("all backups named {vm}{scope} are of another VM, or of this one before it was restored");
     match args.overwrite {
@@ -67,13 +67,13 @@ pub(crate) fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure>
 }
 
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
-/// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest`] must confirm.
-pub(crate) fn choose(
+/// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest_backup`] must confirm.
+pub(crate) fn choose_backup(
     mut backups: Vec<BackupView>,
     existing_vm_id: Option<&str>,
     args: &BackupRestoreArgs,
 ) -> Result<(BackupView, Vec<String>), Failure> {
-    let (vm, mut warnings) = (names::normal(&args.vm), Vec::new());
+    let (vm, mut warnings) = (names::to_nfc(&args.vm), Vec::new());
     let hint = format!("see `quorate backup list {vm}`");
     if backups.is_empty() {
         let why =
@@ -81,14 +81,14 @@ pub(crate) fn choose(
         return Err(Failure::NotFound(why));
     }
     if let Some(prefix) = &args.backup {
-        return Ok((by_prefix(backups, &vm, prefix)?, warnings));
+        return Ok((find_by_prefix(backups, &vm, prefix)?, warnings));
     }
     let backed_up_id = existing_vm_id.filter(|id| backups.iter().any(|it| it.vm_id == *id));
     let latest_id_with_name = backups.iter().rfind(|it| it.vm == vm || it.vm_id == vm).map(|it| it.vm_id.as_str());
     let id = backed_up_id.or(latest_id_with_name).unwrap_or_default().to_owned();
     match existing_vm_id {
         Some(_) if backed_up_id.is_some() => {}
-        Some(_) => warnings.push(check_foreign(args)?),
+        Some(_) => warnings.push(other_vm_warning(args)?),
         None if backups.iter().any(|it| it.vm_id != id) => {
             warnings.push(format!("several VMs had the name {vm}, and the latest one is restored; {hint}"));
         }
@@ -96,7 +96,7 @@ pub(crate) fn choose(
     }
     backups.retain(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time));
     let no_backup_message =
-        || format!("VM {vm} has no backup up to {}; {hint}", args.before.map(moment).unwrap_or_default());
+        || format!("VM {vm} has no backup up to {}; {hint}", args.before.map(format_local_time).unwrap_or_default());
     let chosen = backups.pop().ok_or_else(|| Failure::NotFound(no_backup_message()))?;
     if existing_vm_id.is_none() && chosen.vm != vm && chosen.vm_id != vm {
         warnings.push(format!("the VM was renamed, and has the name {} in this backup", chosen.vm));
@@ -104,7 +104,7 @@ pub(crate) fn choose(
     Ok((chosen, warnings))
 }
 
-pub(crate) fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result<BackupView, Failure> {
+pub(crate) fn find_by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result<BackupView, Failure> {
     let hint = format!("see `quorate backup list {vm}`");
     backups.retain(|it| it.id.starts_with(&prefix.to_lowercase()));
     match (backups.pop(), backups.is_empty()) {
@@ -116,7 +116,7 @@ pub(crate) fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) ->
 
 /// The backup with the VM's real state at the time of `last`. Never falls back from a damaged
 /// backup to an older one, because that would silently lose more data.
-pub(crate) async fn newest(
+pub(crate) async fn newest_backup(
     context: &Context,
     last: &BackupView,
     repository: Option<String>,
@@ -174,7 +174,7 @@ mod tests {
         let cli = Cli::parse_from(format!("quorate backup restore {line}").split(' '));
         let Command::Backup(BackupCommand::Restore(args)) = cli.command else { panic!("{line}") };
         let is_listed = |it: &BackupView| args.vm == "web" || it.vm_id == "1";
-        let result = choose(backups().into_iter().filter(is_listed).collect(), existing, &args);
+        let result = choose_backup(backups().into_iter().filter(is_listed).collect(), existing, &args);
         result.map(|(backup, warnings)| (backup.id, warnings.len())).map_err(|error| error.to_string())
     }
 

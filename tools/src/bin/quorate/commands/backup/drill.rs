@@ -17,10 +17,10 @@ use statemachine::backup::{DrillCheck, DrillSchedule};
 use super::tables::short_backup_id;
 use crate::args::parse_duration;
 use crate::commands::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{PollResult, spinner, until_ended};
+use crate::wait::{PollResult, spinner, until_without_retry};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("existing").args(["last", "cancel", "dismiss"])
@@ -88,19 +88,19 @@ pub(crate) async fn run(context: &Context, args: DrillArgs) -> Result<(), Failur
     let (client, vm) = (&context.client, args.vm.as_str());
     if args.cancel {
         let response = client.call(routes::drills_cancel(vm)).await?;
-        return confirm(context, &response, &format!("the drill of VM {vm} has ended"));
+        return print_success(context, &response, &format!("the drill of VM {vm} has ended"));
     }
     if args.dismiss {
         let response = client.call(routes::drills_dismiss(vm)).await?;
-        return confirm(context, &response, &format!("the last drill of VM {vm} is dismissed"));
+        return print_success(context, &response, &format!("the last drill of VM {vm} is dismissed"));
     }
     let mut request_seq = None;
     if !args.last {
         let check = drill_check(args.console_text, args.boot_timeout);
         let body = DrillCreate { repository: args.repository, backup: args.backup, check };
         let response = client.call(routes::drills_create(vm, &body)).await?;
-        if context.waiting.no_wait {
-            return confirm(
+        if context.wait_options.no_wait {
+            return print_success(
                 context,
                 &response,
                 &format!("drill queued; follow it with `quorate backup drill {vm} --last`"),
@@ -117,7 +117,7 @@ pub(crate) async fn run(context: &Context, args: DrillArgs) -> Result<(), Failur
     let subject = format!("the drill of backup {} of VM {vm}", short_backup_id(&result.backup));
     match &result.failure {
         Some(why) => Err(Failure::OperationFailed(printable(&format!("{subject} failed: {why}")))),
-        None => output::done(
+        None => output::print_result(
             context.format,
             &result,
             &format!("{subject} passed in {} s", result.duration_ms.div_ceil(1000)),
@@ -144,14 +144,14 @@ async fn wait(context: &Context, vm: &str, request_seq: Option<Seq>) -> Result<D
             .phase
             .is_none_or(|phase| phase == DrillPhase::Cleanup && phase_changed_at.get().elapsed() > CLEANUP_TIMEOUT);
         Ok(match (item.last, request_seq) {
-            _ if !has_ended => PollResult::Pending(format!("its phase is {}", output::name(&item.phase))),
+            _ if !has_ended => PollResult::Pending(format!("its phase is {}", output::serialized_name(&item.phase))),
             (Some(last), Some(seq)) if last.id != seq.0 => PollResult::Failed(format!(
                 "the last result of VM {vm} is that of another drill; see `quorate task show drill-{seq}`"
             )),
             (last, _) => PollResult::Done(last),
         })
     };
-    let result = until_ended(bar, "the drill", context.waiting.timeout, poll).await?;
+    let result = until_without_retry(bar, "the drill", context.wait_options.timeout, poll).await?;
     result.ok_or_else(|| Failure::NotFound(format!("VM {vm} has no drill result; run `quorate backup drill {vm}`")))
 }
 

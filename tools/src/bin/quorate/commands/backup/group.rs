@@ -19,9 +19,9 @@ pub(crate) async fn create(context: &Context, body: BackupGroupCreate) -> Result
         super::warn_of_excluded_disks(context, vm).await?;
     }
     let (id, min_seq) = (response.seq.to_string(), Some(response.seq));
-    if context.waiting.no_wait {
+    if context.wait_options.no_wait {
         let queued = format!("backup group {id} queued; follow it with `quorate backup tasks`");
-        return output::done(context.format, &response, &queued);
+        return output::print_result(context.format, &response, &queued);
     }
     // The first task has the id of the group. Once it has succeeded, all the others exist.
     super::wait(context, response.seq.0, min_seq).await?;
@@ -32,7 +32,7 @@ pub(crate) async fn create(context: &Context, body: BackupGroupCreate) -> Result
     }
     let mut lines: Vec<_> = tasks.items.iter().map(describe_backup_result).collect();
     lines.push(format!("backup group {id} is complete; restore each VM with `quorate backup restore VM --group {id}`"));
-    output::done(context.format, &tasks, &lines.join("\n"))
+    output::print_result(context.format, &tasks, &lines.join("\n"))
 }
 
 pub(crate) fn is_in_group(entry: &LedgerEntryView, group: u64) -> bool {
@@ -47,7 +47,7 @@ pub(crate) fn choose<'a>(
     vm: &str,
     existing_vm_id: Option<&str>,
 ) -> Result<&'a LedgerEntryView, Failure> {
-    let (vm, hint) = (names::normal(vm), format!("see `quorate backup list --group {group}`"));
+    let (vm, hint) = (names::to_nfc(vm), format!("see `quorate backup list --group {group}`"));
     let usable = || entries.iter().filter(|it| is_in_group(it, group) && it.salvaged_from.is_none());
     let has_id = |it: &LedgerEntryView| existing_vm_id == Some(it.backup.vm_id.as_str()) || it.backup.vm_id == vm;
     // The name may have belonged to another member at the time of the backup.

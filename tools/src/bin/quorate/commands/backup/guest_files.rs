@@ -14,15 +14,18 @@ use crate::commands::{Context, job};
 use crate::exit::Failure;
 use crate::output;
 
-async fn resolve(context: &Context, args: BackupFileArgs) -> Result<(String, String, BackupFileQuery), Failure> {
-    let BackupFileArgs { backup, path, filesystem, place } = args;
-    let repository = super::repository_of(context, place).await?;
+async fn resolve_file_query(
+    context: &Context,
+    args: BackupFileArgs,
+) -> Result<(String, String, BackupFileQuery), Failure> {
+    let BackupFileArgs { backup, path, filesystem, place: repository_option } = args;
+    let repository = super::resolve_repository(context, repository_option).await?;
     output::advise(context.format, "opening the disks of the backup");
     Ok((repository, backup, BackupFileQuery { path, filesystem }))
 }
 
 pub(crate) async fn list(context: &Context, args: BackupFileArgs) -> Result<(), Failure> {
-    let (repository, backup, query) = resolve(context, args).await?;
+    let (repository, backup, query) = resolve_file_query(context, args).await?;
     let directory = context.client.backup_files(&repository, &backup, &query).await?;
     let filesystems = directory.filesystems.join(", ");
     if directory.entries.is_none() {
@@ -44,9 +47,9 @@ pub(crate) async fn extract(context: &Context, args: BackupFileArgs, target: &Pa
     let directory = target.parent().unwrap_or(Path::new("."));
     let temp_file = (target != Path::new("-")).then(|| tempfile::NamedTempFile::new_in(directory));
     let mut temp_file = temp_file.transpose().map_err(write_error)?;
-    let (repository, backup, query) = resolve(context, args).await?;
+    let (repository, backup, query) = resolve_file_query(context, args).await?;
     let (bytes, is_archive, content) = context.client.backup_file(&repository, &backup, &query).await?;
-    let (bar, mut content) = (job::bar(context, printable(&query.path), bytes), std::pin::pin!(content));
+    let (bar, mut content) = (job::progress_bar(context, printable(&query.path), bytes), std::pin::pin!(content));
     while let Some(chunk) = content.try_next().await? {
         match &mut temp_file {
             Some(file) => file.write_all(&chunk).map_err(write_error)?,
@@ -60,5 +63,5 @@ pub(crate) async fn extract(context: &Context, args: BackupFileArgs, target: &Pa
     temp_file.persist_noclobber(target).map_err(|error| write_error(error.error))?;
     let archive_note = if is_archive { ", as a tar archive" } else { "" };
     let message = format!("{} saved to {}{archive_note} ({})", query.path, target.display(), format_size(bytes));
-    output::done(context.format, &json!({ "bytes": bytes, "is_archive": is_archive }), &printable(&message))
+    output::print_result(context.format, &json!({ "bytes": bytes, "is_archive": is_archive }), &printable(&message))
 }

@@ -13,11 +13,11 @@ use statemachine::Seq;
 use statemachine::backup::BackupRetention;
 use statemachine::storage::format_size;
 
-use super::tables::{joined, retention, short_backup_id};
+use super::tables::{format_retention, join_or_dash, short_backup_id};
 use super::{group, object};
 use crate::commands::Context;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, moment, or_dash, pluralize, yes_no};
+use crate::output::{self, Show, Table, format_local_time, or_dash, pluralize, yes_no};
 
 const SHORT_SITE_ID_CHARS: usize = 8;
 
@@ -83,7 +83,7 @@ pub(crate) async fn list_readable(context: &Context) -> Result<Vec<BackupView>, 
 }
 
 /// Ignores --project, because a backup may be that of a deleted project, or predate the assignment of its VM.
-fn unscoped(context: &Context) -> Context {
+fn without_project(context: &Context) -> Context {
     Context { client: context.client.without_project(), project: None, socket: context.socket.clone(), ..*context }
 }
 
@@ -95,7 +95,7 @@ pub(crate) async fn list_restorable(
     by_id: bool,
 ) -> Result<List<BackupView>, Failure> {
     let (List { applied_seq, items }, failure) =
-        read_all(&unscoped(context), repository, &LedgerQuery { vm, removed: None }).await?;
+        read_all(&without_project(context), repository, &LedgerQuery { vm, removed: None }).await?;
     let usable =
         items.into_iter().filter(|entry| entry.kind == BackupKind::Vm && (by_id || entry.salvaged_from.is_none()));
     failure.map_or(Ok(List { applied_seq, items: usable.map(|entry| entry.backup).collect() }), Err)
@@ -103,25 +103,25 @@ pub(crate) async fn list_restorable(
 
 /// The backups of all VMs, templates and disks, whatever --project is.
 pub(crate) async fn list_all(context: &Context, repository: Option<String>) -> Result<Vec<LedgerEntryView>, Failure> {
-    let (entries, failure) = read_all(&unscoped(context), repository, &LedgerQuery::default()).await?;
+    let (entries, failure) = read_all(&without_project(context), repository, &LedgerQuery::default()).await?;
     failure.map_or(Ok(entries.items), Err)
 }
 
 /// The backups of templates and disks. --project applies only with `in_project`.
-pub(crate) async fn list_of_objects(
+pub(crate) async fn list_disks_and_templates(
     context: &Context,
     name: Option<String>,
     repository: Option<String>,
     in_project: bool,
 ) -> Result<Vec<LedgerEntryView>, Failure> {
-    let (site_context, query) = (unscoped(context), LedgerQuery { vm: name, removed: None });
+    let (site_context, query) = (without_project(context), LedgerQuery { vm: name, removed: None });
     let (mut entries, failure) = read_all(if in_project { context } else { &site_context }, repository, &query).await?;
     entries.items.retain(|entry| entry.kind != BackupKind::Vm);
     failure.map_or(Ok(entries.items), Err)
 }
 
 #[derive(Serialize)]
-struct ShownBackup {
+struct BackupOutput {
     #[serde(flatten)]
     details: BackupDetails,
     ledger: Option<LedgerEntryView>,
@@ -130,7 +130,7 @@ struct ShownBackup {
 
 /// A missing or removed backup, of which only the ledger entry is left.
 #[derive(Serialize)]
-struct ShownEntry<'a> {
+struct LedgerEntryOutput<'a> {
     backup: &'a BackupView,
     ledger: &'a LedgerEntryView,
 }
@@ -138,12 +138,14 @@ struct ShownEntry<'a> {
 /// Fails with `not_found` unless the ledger has exactly one such backup.
 async fn show_entry(context: &Context, repository: &str, prefix: &str, not_found: ClientError) -> Result<(), Failure> {
     let query = LedgerQuery { vm: None, removed: Some(true) };
-    let Ok(mut entries) = read(&unscoped(context), repository, &query).await else { return Err(not_found.into()) };
+    let Ok(mut entries) = read(&without_project(context), repository, &query).await else {
+        return Err(not_found.into());
+    };
     entries.items.retain(|entry| entry.backup.id.starts_with(prefix) && (entry.missing || entry.removed.is_some()));
     let [entry] = &entries.items[..] else { return Err(not_found.into()) };
     let text = format!("{}{}", entries.table(), ledger_details(entry, &[]));
-    let item = ShownEntry { backup: &entry.backup, ledger: entry };
-    output::done(context.format, &Item { applied_seq: entries.applied_seq, item }, text.trim_end())
+    let item = LedgerEntryOutput { backup: &entry.backup, ledger: entry };
+    output::print_result(context.format, &Item { applied_seq: entries.applied_seq, item }, text.trim_end())
 }
 
 pub(crate) async fn show(context: &Context, repository: &str, backup: &str) -> Result<(), Failure> {
@@ -152,15 +154,16 @@ pub(crate) async fn show(context: &Context, repository: &str, backup: &str) -> R
         details => details?,
     };
     let BackupView { id, vm_id, .. } = &details.item.backup;
-    let entries = read(&unscoped(context), repository, &LedgerQuery { vm: Some(vm_id.clone()), removed: None }).await?;
+    let entries =
+        read(&without_project(context), repository, &LedgerQuery { vm: Some(vm_id.clone()), removed: None }).await?;
     let (ledger, mut gaps) = (entries.items.into_iter().find(|entry| entry.backup.id == *id), Vec::new());
     if ledger.as_ref().is_some_and(|entry| entry.salvaged_from.is_some()) {
         gaps = context.client.call(routes::repositories_backups_gaps_list_gaps(repository, id)).await?.items;
     }
     let text =
         format!("{}{}", details.table(), ledger.as_ref().map(|it| ledger_details(it, &gaps)).unwrap_or_default());
-    let item = ShownBackup { details: details.item, ledger, gaps };
-    output::done(context.format, &Item { applied_seq: details.applied_seq, item }, text.trim_end())
+    let item = BackupOutput { details: details.item, ledger, gaps };
+    output::print_result(context.format, &Item { applied_seq: details.applied_seq, item }, text.trim_end())
 }
 
 pub(crate) async fn preview(context: &Context, schedule: &str, keep: Option<BackupRetention>) -> Result<(), Failure> {
@@ -183,7 +186,7 @@ pub(crate) async fn preview(context: &Context, schedule: &str, keep: Option<Back
 
 /// Returns the new backup that has the readable data of `damaged`.
 pub(crate) async fn salvage(context: &Context, damaged: &BackupView) -> Result<BackupView, Failure> {
-    let (context, query) = (&unscoped(context), LedgerQuery { vm: Some(damaged.vm_id.clone()), removed: None });
+    let (context, query) = (&without_project(context), LedgerQuery { vm: Some(damaged.vm_id.clone()), removed: None });
     let earlier_entries = read(context, &damaged.repository, &query).await?.items;
     let response = context
         .client
@@ -207,7 +210,7 @@ fn row(backup: &BackupView, status: Option<&str>) -> Vec<String> {
         short_backup_id(&backup.id).to_owned(),
         backup.vm.clone(),
         backup.vm_id.clone(),
-        moment(backup.at),
+        format_local_time(backup.at),
         backup.repository.clone(),
         or_dash(backup.schedule.as_ref()),
         backup.consistency.clone(),
@@ -238,13 +241,15 @@ impl Show for List<LedgerEntryView> {
                 _ => (it.salvaged_from.is_some() && !it.backup.damaged).then_some("salvaged"),
             };
             let notes = [
-                it.removed.as_ref().map(|removal| format!("removed {} by {}", moment(removal.at), removal.by)),
+                it.removed
+                    .as_ref()
+                    .map(|removal| format!("removed {} by {}", format_local_time(removal.at), removal.by)),
                 it.protected.then(|| "protected".to_owned()),
                 it.group.map(|group| format!("group {}", group.id)),
                 Some(it.note.clone()).filter(|note| !note.is_empty()),
             ];
             let notes: Vec<_> = notes.into_iter().flatten().collect();
-            table.row([row(&it.backup, status), vec![joined(&notes)]].concat());
+            table.row([row(&it.backup, status), vec![join_or_dash(&notes)]].concat());
         }
         table.render()
     }
@@ -252,15 +257,15 @@ impl Show for List<LedgerEntryView> {
 
 /// Follows the disks in `backup show`.
 pub(crate) fn ledger_details(entry: &LedgerEntryView, gaps: &[BackupGap]) -> String {
-    let mut fields = Table::bare();
+    let mut fields = Table::without_header();
     fields.field("Note", or_dash(Some(&entry.note).filter(|note| !note.is_empty())));
     fields.field("Protected", yes_no(entry.protected));
-    fields.field("In use by sites", joined(&entry.held_by));
+    fields.field("In use by sites", join_or_dash(&entry.held_by));
     if let Some(group) = entry.group {
         fields.field("Group", format!("{}, of {}", group.id, pluralize(group.size.into(), "VM")));
     }
     if let Some(provenance) = &entry.provenance {
-        fields.field("Retention", or_dash(provenance.keep.map(retention)));
+        fields.field("Retention", or_dash(provenance.keep.map(format_retention)));
         fields.field("Position", format!("seq {} in generation {}", provenance.seq, provenance.generation));
         let claim = (provenance.claim > 0).then(|| provenance.claim.to_string());
         fields.field("Failover claim", or_dash(provenance.standby.then(|| "none, as a standby".to_owned()).or(claim)));
@@ -283,8 +288,8 @@ fn copy_cells(repository: &RepositorySettingsView) -> Vec<String> {
     let job = repository.settings.copy.as_ref();
     vec![
         or_dash(job.map(|job| &job.source)),
-        or_dash(job.map(|job| retention(job.keep))),
-        or_dash(repository.copied.map(moment)),
+        or_dash(job.map(|job| format_retention(job.keep))),
+        or_dash(repository.copied.map(format_local_time)),
         or_dash(repository.copy_error.as_ref()),
     ]
 }

@@ -17,7 +17,7 @@ use hostd_api::backup::{
     BackupCreate, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
     BackupTaskView, RestoreMode, RestoreResponse,
 };
-use hostd_api::display::{moment, printable};
+use hostd_api::display::{format_local_time, printable};
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::routes;
 use hostd_api::write::WriteResponse;
@@ -27,11 +27,11 @@ use statemachine::backup::BackupTiming;
 use self::args::{BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, InRepository};
 use self::ledger::copy_jobs_table;
 use self::tables::{
-    backup_objects_table, backup_timing, describe_backup_result, describe_backup_work, short_backup_id,
+    backup_objects_table, describe_backup_result, describe_backup_work, format_timing, short_backup_id,
 };
 use super::Context;
 use crate::args::unique_pairs;
-use crate::commands::job::{self, JobSummary, confirm};
+use crate::commands::job::{self, JobSummary, print_success};
 use crate::commands::vm::tpm;
 use crate::common::listed;
 use crate::exit::Failure;
@@ -46,55 +46,65 @@ pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<(),
             let copies = repository::list_settings(context).await.map(|it| copy_jobs_table(&it.items));
             let objects = backup_objects_table(&object::status(context).await?);
             let text = format!("{}{objects}{}", status.table(), copies.unwrap_or_default());
-            output::done(format, &status, text.trim_end())
+            output::print_result(format, &status, text.trim_end())
         }
-        BackupCommand::Create { vm, others: other_vms, group: true, place, full, .. } => {
-            let body = BackupGroupCreate { vms: [vec![vm], other_vms].concat(), repository: place.repository, full };
+        BackupCommand::Create { vm, others: other_vms, group: true, place: repository_option, full, .. } => {
+            let body = BackupGroupCreate {
+                vms: [vec![vm], other_vms].concat(),
+                repository: repository_option.repository,
+                full,
+            };
             group::create(context, body).await
         }
-        BackupCommand::Create { vm, kind, place, .. } if kind != BackupKind::Vm => {
-            let response = object::create(context, kind, &vm, place.repository).await?;
-            finish(context, &response).await
+        BackupCommand::Create { vm, kind, place: repository_option, .. } if kind != BackupKind::Vm => {
+            let response = object::create(context, kind, &vm, repository_option.repository).await?;
+            wait_and_report(context, &response).await
         }
-        BackupCommand::Create { vm, place, full, .. } => {
-            let body = BackupCreate { repository: place.repository, full };
+        BackupCommand::Create { vm, place: repository_option, full, .. } => {
+            let body = BackupCreate { repository: repository_option.repository, full };
             let response = client.call(routes::vms_backups_create(&vm, &body)).await?;
             warn_of_excluded_disks(context, &vm).await?;
-            finish(context, &response).await
+            wait_and_report(context, &response).await
         }
         BackupCommand::List { vm, repository, removed, group } => {
             ledger::list(context, vm, repository, removed, group).await
         }
-        BackupCommand::Show { backup, place } => {
-            ledger::show(context, &repository_of(context, place).await?, &backup).await
+        BackupCommand::Show { backup, place: repository_option } => {
+            ledger::show(context, &resolve_repository(context, repository_option).await?, &backup).await
         }
-        BackupCommand::Set { backup, place, protected, note } => {
+        BackupCommand::Set { backup, place: repository_option, protected, note } => {
             let response = client
                 .call(routes::repositories_backups_change_backup(
-                    &repository_of(context, place).await?,
+                    &resolve_repository(context, repository_option).await?,
                     &backup,
                     &BackupPatch { note, protected },
                 ))
                 .await?;
-            confirm(context, &response, &format!("backup {backup} updated"))
+            print_success(context, &response, &format!("backup {backup} updated"))
         }
-        BackupCommand::Verify { backup, place } => {
+        BackupCommand::Verify { backup, place: repository_option } => {
             let response = client
-                .call(routes::repositories_backups_verify_verify_backup(&repository_of(context, place).await?, &backup))
+                .call(routes::repositories_backups_verify_verify_backup(
+                    &resolve_repository(context, repository_option).await?,
+                    &backup,
+                ))
                 .await?;
-            finish_with_message(context, &response, Some(&format!("backup {backup} verified, no damage"))).await
+            wait_and_report_message(context, &response, Some(&format!("backup {backup} verified, no damage"))).await
         }
         BackupCommand::Restore(args) if args.kind != BackupKind::Vm => object::restore(context, args).await,
         BackupCommand::Restore(args) => restore(context, args).await,
         BackupCommand::Resume { vm } => {
             let response = client.call(routes::vms_resume_restore(&vm)).await?;
-            job::finish(context, &response, &format!("the live restore of VM {vm} is complete")).await
+            job::wait_and_report(context, &response, &format!("the live restore of VM {vm} is complete")).await
         }
         BackupCommand::Repository(command) => repository::run(context, command).await,
         BackupCommand::Drill(args) => drill::run(context, args).await,
-        BackupCommand::Delete { backup, place } => {
-            let request = routes::repositories_backups_remove_backup(&repository_of(context, place).await?, &backup);
-            confirm(context, &client.call(request).await?, &format!("backup {backup} deleted"))
+        BackupCommand::Delete { backup, place: repository_option } => {
+            let request = routes::repositories_backups_remove_backup(
+                &resolve_repository(context, repository_option).await?,
+                &backup,
+            );
+            print_success(context, &client.call(request).await?, &format!("backup {backup} deleted"))
         }
         BackupCommand::Schedule(BackupScheduleCommand::Show { name }) => {
             listed::show::<BackupScheduleView>(context, &name).await
@@ -103,7 +113,7 @@ pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<(),
             output::show(format, &client.call(routes::backup_schedules_list_schedules()).await?)
         }
         BackupCommand::Schedule(BackupScheduleCommand::Create(args)) => {
-            listed::check_unused::<BackupScheduleView>(context, &args.name).await?;
+            listed::check_name_unused::<BackupScheduleView>(context, &args.name).await?;
             set_schedule(context, *args).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,
@@ -112,25 +122,25 @@ pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<(),
         }
         BackupCommand::Schedule(BackupScheduleCommand::Delete { schedule }) => {
             let response = client.call(routes::backup_schedules_remove_schedule(&schedule)).await?;
-            confirm(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
+            print_success(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
         }
         BackupCommand::RestoreLost(args) => restore_lost::restore_lost(context, args).await,
         BackupCommand::Files(args) => guest_files::list(context, args).await,
         BackupCommand::Extract { source, file } => guest_files::extract(context, source, &file).await,
         BackupCommand::Tasks { all } => {
             let mut tasks = client.call(routes::backup_tasks_list_tasks()).await?;
-            tasks.items.retain(|task| all || !task.is_over());
+            tasks.items.retain(|task| all || !task.has_ended());
             output::show(format, &tasks)
         }
         BackupCommand::Wait { task } => {
             let task = wait(context, task, None).await?;
-            output::done(format, &task, &describe_backup_result(&task))
+            output::print_result(format, &task, &describe_backup_result(&task))
         }
         BackupCommand::Cancel { task } => {
             let current = client.call(routes::backup_tasks_show_task(&task.to_string())).await?;
-            let result = if current.item.is_over() { "had already ended" } else { "is canceled" };
+            let result = if current.item.has_ended() { "had already ended" } else { "is canceled" };
             let response = client.call(routes::backup_tasks_cancel_cancel_task(&task.to_string())).await?;
-            confirm(context, &response, &format!("backup task {task} {result}"))
+            print_success(context, &response, &format!("backup task {task} {result}"))
         }
     }
 }
@@ -157,8 +167,8 @@ pub(crate) async fn repository_names(context: &Context, chosen: Option<String>) 
     }
 }
 
-pub(crate) async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
-    match &repository_names(context, place.repository).await?[..] {
+pub(crate) async fn resolve_repository(context: &Context, repository_option: InRepository) -> Result<String, Failure> {
+    match &repository_names(context, repository_option.repository).await?[..] {
         [only] => Ok(only.clone()),
         several => Err(Failure::Usage(format!("choose one of {} with --repository", several.join(", ")))),
     }
@@ -180,16 +190,16 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
             let entries = ledger::list_all(context, args.repository.clone()).await?;
             let chosen = group::choose(&entries, group, &args.vm, existing_vm_id.as_deref())?.backup.clone();
             let is_of_another_vm = existing_vm_id.as_ref().is_some_and(|id| *id != chosen.vm_id);
-            let warning = is_of_another_vm.then(|| choice::check_foreign(&args)).transpose()?;
+            let warning = is_of_another_vm.then(|| choice::other_vm_warning(&args)).transpose()?;
             (chosen, Vec::from_iter(warning))
         }
         None => {
             let candidates = choice::candidates(context, &backups.items, existing_vm_id.as_deref(), &args).await?;
-            choice::choose(candidates, existing_vm_id.as_deref(), &args)?
+            choice::choose_backup(candidates, existing_vm_id.as_deref(), &args)?
         }
     };
     if args.backup.is_none() && args.group.is_none() {
-        backup = choice::newest(context, &backup, args.repository.clone()).await?;
+        backup = choice::newest_backup(context, &backup, args.repository.clone()).await?;
         choice::check_project(context, &backup).await?;
     }
     if args.salvage {
@@ -214,7 +224,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         tpm::warn_of_keys(context, &name, write.seq).await;
     }
     warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
-    let (id, at) = (short_backup_id(&backup.id), moment(backup.at));
+    let (id, at) = (short_backup_id(&backup.id), format_local_time(backup.at));
     if live {
         output::advise(context.format, &printable(&format!("VM {name} starts now, while its data is copied")));
     }
@@ -227,15 +237,29 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         output::advise(context.format, &printable(&advice));
     }
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
-    job::finish(context, &write, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}"))).await
+    job::wait_and_report(context, &write, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
+        .await
 }
 
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
-    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo, group, drills } =
-        args;
+    let BackupScheduleArgs {
+        name,
+        place: repository_option,
+        all,
+        vm,
+        tag,
+        exclude,
+        daily,
+        interval,
+        zone,
+        keep,
+        rpo,
+        group,
+        drills,
+    } = args;
     let minutes = |duration: Duration| u32::try_from(duration.as_secs() / 60).unwrap_or(u32::MAX);
     let body = BackupScheduleBody {
-        repository: repository_of(context, place).await?,
+        repository: resolve_repository(context, repository_option).await?,
         all,
         vms: vm,
         tags: tag.into_iter().collect(),
@@ -250,39 +274,43 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
     let response = context.client.call(routes::backup_schedules_set_schedule(&name, &body)).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     let schedules = context.client.call(routes::backup_schedules_list_schedules().query(&query)).await?;
-    let saved = schedules.items.iter().find(|it| it.name == statemachine::names::normal(&name));
-    let details = saved.map(|it| format!(": {} {}", output::pluralize(it.selected as u64, "VM"), backup_timing(it)));
-    confirm(context, &response, &format!("backup schedule {name} saved{}", details.unwrap_or_default()))
+    let saved = schedules.items.iter().find(|it| it.name == statemachine::names::to_nfc(&name));
+    let details = saved.map(|it| format!(": {} {}", output::pluralize(it.selected as u64, "VM"), format_timing(it)));
+    print_success(context, &response, &format!("backup schedule {name} saved{}", details.unwrap_or_default()))
 }
 
 /// Completes a command that ordered a task.
-pub(crate) async fn finish(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
-    finish_with_message(context, response, None).await
+pub(crate) async fn wait_and_report(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
+    wait_and_report_message(context, response, None).await
 }
 
-/// `done` replaces the description of the task's result.
-pub(crate) async fn finish_with_message(
+/// `print_result` replaces the description of the task's result.
+pub(crate) async fn wait_and_report_message(
     context: &Context,
     response: &WriteResponse,
     done_message: Option<&str>,
 ) -> Result<(), Failure> {
-    if context.waiting.no_wait {
+    if context.wait_options.no_wait {
         let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
-        return output::done(context.format, response, &queued);
+        return output::print_result(context.format, response, &queued);
     }
     let task = wait(context, response.seq.0, Some(response.seq)).await?;
-    output::done(context.format, &task, &done_message.map_or_else(|| describe_backup_result(&task), printable))
+    output::print_result(context.format, &task, &done_message.map_or_else(|| describe_backup_result(&task), printable))
 }
 
 /// A copy is the first step of its repository's retention task, whose description does not mention it.
-pub(crate) async fn finish_copy(context: &Context, response: &WriteResponse, repository: &str) -> Result<(), Failure> {
-    if context.waiting.no_wait {
-        return finish(context, response).await;
+pub(crate) async fn wait_and_report_copy(
+    context: &Context,
+    response: &WriteResponse,
+    repository: &str,
+) -> Result<(), Failure> {
+    if context.wait_options.no_wait {
+        return wait_and_report(context, response).await;
     }
     let task =
         wait_with_title(context, response.seq.0, Some(response.seq), |it| format!("copy to {}", it.repository)).await?;
     let message = format!("repository {repository} has all copies that its retention keeps");
-    output::done(context.format, &task, &printable(&message))
+    output::print_result(context.format, &task, &printable(&message))
 }
 
 /// Polls the task until it ends.

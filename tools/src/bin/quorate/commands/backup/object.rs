@@ -4,7 +4,7 @@ use hostd_api::backup::{
     BackupCreate, BackupKind, BackupRestore, BackupView, LedgerEntryView, NewestBackupQuery, ObjectBackupStatus,
     RestoreMode, RestoreResponse,
 };
-use hostd_api::display::{moment, printable};
+use hostd_api::display::{format_local_time, printable};
 use hostd_api::routes;
 use hostd_api::write::WriteResponse;
 use jiff::Timestamp;
@@ -44,17 +44,17 @@ pub(crate) async fn restore(context: &Context, args: BackupRestoreArgs) -> Resul
     }
     // A name alone must not hand another tenant's data to the selected project.
     let (name, in_project) = (Some(args.vm.clone()), args.backup.is_none());
-    let mut entries = ledger::list_of_objects(context, name, args.repository.clone(), in_project).await?;
+    let mut entries = ledger::list_disks_and_templates(context, name, args.repository.clone(), in_project).await?;
     entries.retain(|it| it.kind == args.kind);
     let subject = format!("{} {}", args.kind.noun(), printable(&args.vm));
-    let name = names::normal(&args.vm);
+    let name = names::to_nfc(&args.vm);
     let existing_id = find(context, args.kind, &name).await?.map(|object| object.to_string());
     let existing_id = existing_id.or_else(|| renamed_lost_disk(&entries, &name));
     let mut backup = match &args.backup {
-        Some(prefix) => by_prefix(entries, &subject, prefix)?,
+        Some(prefix) => find_by_prefix(entries, &subject, prefix)?,
         None => {
             let warning = retain_one_object(&mut entries, args.kind, &name, existing_id.as_deref())?;
-            let chosen = newest(context, &entries, &subject, args.repository.clone(), args.before).await?;
+            let chosen = newest_backup(context, &entries, &subject, args.repository.clone(), args.before).await?;
             let not_found = || Failure::NotFound(format!("{subject} has no such backup; see `quorate backup list`"));
             let chosen = chosen.ok_or_else(not_found)?;
             if let Some(warning) = warning {
@@ -71,7 +71,7 @@ pub(crate) async fn restore(context: &Context, args: BackupRestoreArgs) -> Resul
     let subject = format!("{} {restored_name}", args.kind.noun());
     let mode = if args.copy.is_some() { RestoreMode::Copy } else { RestoreMode::Recreate };
     let body = BackupRestore { mode, name: args.copy, storage: args.storage, ..BackupRestore::default() };
-    submit(context, &subject, &backup, &body).await
+    submit_restore(context, &subject, &backup, &body).await
 }
 
 /// The object that has the name now, even if it is lost. The name of a template alone means its newest version.
@@ -152,23 +152,29 @@ pub(crate) async fn restore_lost(
 ) -> Result<(), Failure> {
     let id = lost.to_string();
     let object_entries: Vec<_> = entries.iter().filter(|it| it.backup.vm_id == id).cloned().collect();
-    let Some(backup) = newest(context, &object_entries, subject, args.repository.clone(), args.before).await? else {
+    let Some(backup) = newest_backup(context, &object_entries, subject, args.repository.clone(), args.before).await?
+    else {
         output::warn(&printable(&format!("warning: {subject} has no backup, and is not restored")));
         return Ok(());
     };
     let body = BackupRestore { mode: RestoreMode::Lost, storage: args.storage.clone(), ..BackupRestore::default() };
-    submit(context, subject, &backup, &body).await
+    submit_restore(context, subject, &backup, &body).await
 }
 
-async fn submit(context: &Context, subject: &str, backup: &BackupView, body: &BackupRestore) -> Result<(), Failure> {
+async fn submit_restore(
+    context: &Context,
+    subject: &str,
+    backup: &BackupView,
+    body: &BackupRestore,
+) -> Result<(), Failure> {
     let request = routes::repositories_backups_restore_restore_backup(&backup.repository, &backup.id, body);
     let RestoreResponse { write, warnings } = job::call_after_merges(context, request).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: {subject}: {warning}"))));
-    let (id, at) = (short_backup_id(&backup.id), moment(backup.at));
-    job::finish(context, &write, &printable(&format!("{subject} restored from backup {id} of {at}"))).await
+    let (id, at) = (short_backup_id(&backup.id), format_local_time(backup.at));
+    job::wait_and_report(context, &write, &printable(&format!("{subject} restored from backup {id} of {at}"))).await
 }
 
-fn by_prefix(mut entries: Vec<LedgerEntryView>, subject: &str, prefix: &str) -> Result<BackupView, Failure> {
+fn find_by_prefix(mut entries: Vec<LedgerEntryView>, subject: &str, prefix: &str) -> Result<BackupView, Failure> {
     entries.retain(|it| it.backup.id.starts_with(&prefix.to_lowercase()));
     match (entries.pop(), entries.is_empty()) {
         (Some(chosen), true) => Ok(chosen.backup),
@@ -178,7 +184,7 @@ fn by_prefix(mut entries: Vec<LedgerEntryView>, subject: &str, prefix: &str) -> 
 }
 
 /// The backup that the host selects for the one object of `entries`. Never falls back to an older one.
-async fn newest(
+async fn newest_backup(
     context: &Context,
     entries: &[LedgerEntryView],
     subject: &str,

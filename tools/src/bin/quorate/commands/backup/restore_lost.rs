@@ -1,13 +1,13 @@
 //! `quorate backup restore-lost`.
 
 use hostd_api::backup::{BackupRestore, BackupView, LedgerEntryView, RestoreMode, RestoreResponse, VmBackupStatus};
-use hostd_api::display::{moment, printable};
+use hostd_api::display::{format_local_time, printable};
 use hostd_api::read::Item;
 use hostd_api::routes;
 use hostd_client::client::ClientError;
 use statemachine::backup::BackupObject;
 use statemachine::reasons;
-use statemachine::storage::{DiskId, own_disks_of};
+use statemachine::storage::{DiskId, exclusive_disks_of};
 
 use super::args::RestoreLostArgs;
 use super::tables::short_backup_id;
@@ -35,7 +35,7 @@ pub(crate) async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Re
     }
     let backups = ledger::list_restorable(context, None, args.repository.clone(), args.backup.is_some()).await?;
     let mut results = RestoreResults::default();
-    let entries = ledger::list_of_objects(context, None, args.repository.clone(), false).await?;
+    let entries = ledger::list_disks_and_templates(context, None, args.repository.clone(), false).await?;
     for lost in objects {
         let subject = object::describe(&lost);
         let result = object::restore_lost(context, lost.object, &subject, &entries, &args).await;
@@ -67,7 +67,9 @@ impl RestoreResults {
         result: Result<(), Failure>,
     ) -> Result<(), Failure> {
         match result {
-            Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
+            Err(Failure::Client(ClientError::DryRunResult(response))) => {
+                events::print_dry_run(context, &response).await?
+            }
             Err(timeout_error @ Failure::WaitTimeout(_)) => self.timeout = Some(timeout_error),
             Err(failure) => {
                 output::warn(&printable(&format!("cannot restore {subject}: {failure}")));
@@ -98,7 +100,9 @@ async fn restore_lost_vm(
         let subject = format!("disk {} of VM {name}", disk_backup.vm);
         match object::restore_lost(context, BackupObject::Disk(*disk), &subject, entries, args).await {
             Ok(()) => {}
-            Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
+            Err(Failure::Client(ClientError::DryRunResult(response))) => {
+                events::print_dry_run(context, &response).await?
+            }
             Err(timeout_error @ Failure::WaitTimeout(_)) => timeout = Some(timeout_error),
             Err(failure) => {
                 let copy_hint =
@@ -130,7 +134,7 @@ async fn separately_backed_up_disks<'a>(
         unsalvaged.rfind(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time))
     };
     let Item { item, .. } = context.client.call(routes::vms_show(vm)).await?;
-    let disks: Vec<DiskId> = own_disks_of(&item.spec).collect();
+    let disks: Vec<DiskId> = exclusive_disks_of(&item.spec).collect();
     let (mut disk_backups, mut needs_vm_backup) = (Vec::new(), false);
     if disks.iter().all(|disk| latest_disk_backup(*disk).is_none()) {
         return Ok((disk_backups, true));
@@ -169,12 +173,12 @@ async fn choose_backup(
     args: &RestoreLostArgs,
 ) -> Result<BackupView, Failure> {
     Ok(match &args.backup {
-        Some(prefix) => choice::by_prefix(backups, name, prefix)?,
+        Some(prefix) => choice::find_by_prefix(backups, name, prefix)?,
         None => {
-            let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
+            let until = args.before.map(|time| format!(" up to {}", format_local_time(time))).unwrap_or_default();
             let last = backups.iter().rfind(|it| args.before.is_none_or(|time| it.at <= time));
             let last = last.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
-            let newest = choice::newest(context, last, args.repository.clone()).await?;
+            let newest = choice::newest_backup(context, last, args.repository.clone()).await?;
             choice::check_project(context, &newest).await?;
             newest
         }
@@ -192,7 +196,7 @@ async fn restore_from_vm_backup(
     let request = routes::repositories_backups_restore_restore_backup(&backup.repository, &backup.id, &body);
     let RestoreResponse { write, warnings } = job::call_after_merges(context, request).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
-    let (id, at) = (short_backup_id(&backup.id), moment(backup.at));
+    let (id, at) = (short_backup_id(&backup.id), format_local_time(backup.at));
     let message = format!("the disks of VM {name} are restored from backup {id} of {at}");
-    job::finish(context, &write, &printable(&message)).await
+    job::wait_and_report(context, &write, &printable(&message)).await
 }

@@ -8,7 +8,9 @@ use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupObject, BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
 use statemachine::storage::{MIB, format_size};
 
-use crate::output::{Show, Table, Tabular, interval, moment, name, or_dash, pluralize, printable, yes_no};
+use crate::output::{
+    Show, Table, Tabular, format_interval, format_local_time, or_dash, pluralize, printable, serialized_name, yes_no,
+};
 
 const SHORT_ID_CHARS: usize = 8;
 
@@ -20,7 +22,7 @@ pub(crate) fn short_backup_id(id: &str) -> &str {
     id.get(..SHORT_ID_CHARS).unwrap_or(id)
 }
 
-pub(crate) fn joined(names: &[String]) -> String {
+pub(crate) fn join_or_dash(names: &[String]) -> String {
     or_dash((!names.is_empty()).then(|| names.join(", ")))
 }
 
@@ -35,7 +37,7 @@ impl Tabular for List<RepositoryView> {
                 yes_no(it.key_confirmed).to_owned(),
                 if it.maintenance { "daily" } else { "off" }.to_owned(),
                 or_dash(it.stored_bytes.map(format_size)),
-                or_dash(it.verified.map(moment)),
+                or_dash(it.verified.map(format_local_time)),
                 it.damaged_backups.to_string(),
                 or_dash(it.error.as_ref().or(it.problems.first())),
             ]);
@@ -100,7 +102,7 @@ The file /README in each backup has the commands that restore a disk.
 impl Show for Item<BackupDetails> {
     fn table(&self) -> String {
         let BackupDetails { backup, cluster, vcpus, memory_mib, disks, networks } = &self.item;
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         fields.field("ID", &backup.id);
         fields.field("Repository", &backup.repository);
         let (is_disk, is_template) = (backup.vm_id.starts_with("disk:"), backup.vm_id.starts_with("template:"));
@@ -111,7 +113,7 @@ impl Show for Item<BackupDetails> {
         };
         fields.field(subject, format!("{} ({})", backup.vm, backup.vm_id));
         fields.field("Site", &backup.site);
-        fields.field("Time", moment(backup.at));
+        fields.field("Time", format_local_time(backup.at));
         fields.field("Consistency", &backup.consistency);
         fields.field("Schedule", or_dash(backup.schedule.as_ref()));
         fields.field("Damaged", yes_no(backup.damaged));
@@ -121,7 +123,7 @@ impl Show for Item<BackupDetails> {
         if !is_disk {
             fields.field("vCPUs", vcpus);
             fields.field("Memory", format_size(memory_mib.saturating_mul(MIB)));
-            fields.field("Networks", joined(networks));
+            fields.field("Networks", join_or_dash(networks));
         }
         let mut table = Table::with_header(&["DEVICE", "DISK", "SIZE", "PATH IN THE BACKUP"]);
         for disk in disks {
@@ -132,15 +134,15 @@ impl Show for Item<BackupDetails> {
 }
 
 /// In the syntax of `--keep`.
-pub(crate) fn retention(BackupRetention { last, daily, weekly, monthly, yearly }: BackupRetention) -> String {
+pub(crate) fn format_retention(BackupRetention { last, daily, weekly, monthly, yearly }: BackupRetention) -> String {
     let counts = [(last, ""), (daily, "d"), (weekly, "w"), (monthly, "m"), (yearly, "y")];
     let parts: Vec<_> = counts.iter().filter(|(count, _)| *count > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
     parts.join(",")
 }
 
-pub(crate) fn backup_timing(schedule: &BackupScheduleView) -> String {
+pub(crate) fn format_timing(schedule: &BackupScheduleView) -> String {
     match schedule.timing {
-        BackupTiming::Every { minutes } => format!("every {}", interval(minutes)),
+        BackupTiming::Every { minutes } => format!("every {}", format_interval(minutes)),
         BackupTiming::Daily { hour, minute } => format!("daily at {hour:02}:{minute:02} {}", schedule.zone),
     }
 }
@@ -156,13 +158,13 @@ impl Tabular for List<BackupScheduleView> {
             table.row(vec![
                 it.name.clone(),
                 it.repository.clone(),
-                format!("{}{}", joined(&selection), if it.group { " (as a group)" } else { "" }),
-                joined(&it.excluded),
+                format!("{}{}", join_or_dash(&selection), if it.group { " (as a group)" } else { "" }),
+                join_or_dash(&it.excluded),
                 it.selected.to_string(),
-                backup_timing(it),
-                retention(it.keep),
-                interval(it.rpo_minutes),
-                or_dash(it.drill.as_ref().map(|drill| interval(drill.interval_minutes))),
+                format_timing(it),
+                format_retention(it.keep),
+                format_interval(it.rpo_minutes),
+                or_dash(it.drill.as_ref().map(|drill| format_interval(drill.interval_minutes))),
             ]);
         }
         table.sorted()
@@ -171,10 +173,10 @@ impl Tabular for List<BackupScheduleView> {
 
 fn last_drill_cell(drill: &DrillStatus) -> String {
     let last = drill.last.as_ref().map(|last| match last.failure {
-        Some(_) => format!("FAILED {}", moment(last.ordered)),
-        None => format!("passed {} ({} s)", moment(last.ordered), last.duration_ms.div_ceil(1000)),
+        Some(_) => format!("FAILED {}", format_local_time(last.ordered)),
+        None => format!("passed {} ({} s)", format_local_time(last.ordered), last.duration_ms.div_ceil(1000)),
     });
-    or_dash(drill.phase.as_ref().map(name).or(last))
+    or_dash(drill.phase.as_ref().map(serialized_name).or(last))
 }
 
 impl Show for Item<BackupStatus> {
@@ -184,7 +186,7 @@ impl Show for Item<BackupStatus> {
             Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "LAST DRILL", "DETAIL"]);
         for vm in vms {
             let excluded =
-                (!vm.excluded_disks.is_empty()).then(|| format!("not backed up: {}", joined(&vm.excluded_disks)));
+                (!vm.excluded_disks.is_empty()).then(|| format!("not backed up: {}", join_or_dash(&vm.excluded_disks)));
             let drill = vm.drill.last.as_ref().and_then(|last| Some(format!("drill: {}", last.failure.as_ref()?)));
             let restore = vm.live_restore.map(|status| match status {
                 LiveRestoreStatus::Copying => "live restore in progress: see `quorate job list`".to_owned(),
@@ -194,10 +196,10 @@ impl Show for Item<BackupStatus> {
             });
             table.row(vec![
                 vm.name.clone(),
-                name(&vm.coverage),
-                joined(&vm.schedules),
-                or_dash(vm.last.as_ref().map(|last| moment(last.at))),
-                or_dash(vm.last.as_ref().map(|last| name(&last.consistency))),
+                serialized_name(&vm.coverage),
+                join_or_dash(&vm.schedules),
+                or_dash(vm.last.as_ref().map(|last| format_local_time(last.at))),
+                or_dash(vm.last.as_ref().map(|last| serialized_name(&last.consistency))),
                 last_drill_cell(&vm.drill),
                 vm.error.iter().cloned().chain(restore).chain(drill).chain(excluded).collect::<Vec<_>>().join("; "),
             ]);
@@ -205,7 +207,7 @@ impl Show for Item<BackupStatus> {
         let mut text = format!("{}\n{}", table.sorted().render(), site_backup_table(site));
         for (what, names) in [("Templates", &Vec::from_iter(templates.clone())), ("Other disks", other_disks)] {
             if !names.is_empty() {
-                text += &format!("\n{what} that are in no backup: {}\n", printable(&joined(names)));
+                text += &format!("\n{what} that are in no backup: {}\n", printable(&join_or_dash(names)));
             }
         }
         text
@@ -226,8 +228,8 @@ pub(crate) fn backup_objects_table(objects: &[ObjectBackupStatus]) -> String {
             status.name.clone(),
             if matches!(status.object, BackupObject::Disk(_)) { "disk" } else { "template" }.to_owned(),
             backup.to_owned(),
-            joined(&status.schedules),
-            or_dash(status.last.as_ref().map(|last| moment(last.at))),
+            join_or_dash(&status.schedules),
+            or_dash(status.last.as_ref().map(|last| format_local_time(last.at))),
             status.error.clone().unwrap_or_default(),
         ]);
     }
@@ -288,9 +290,9 @@ impl Show for List<BackupTaskView> {
             let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
             table.row(vec![
                 it.id.to_string(),
-                moment(it.ordered),
+                format_local_time(it.ordered),
                 describe_backup_work(it),
-                name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default(),
+                serialized_name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default(),
                 or_dash(it.host.as_ref()),
                 it.detail.clone().unwrap_or_else(|| describe_backup_result(it)),
             ]);
@@ -316,7 +318,7 @@ pub(crate) fn site_backup_table(status: &SiteBackupStatus) -> String {
         table.row(vec![
             repository.repository.clone(),
             state.to_owned(),
-            or_dash(repository.verified.map(moment)),
+            or_dash(repository.verified.map(format_local_time)),
             detail.to_owned(),
         ]);
     }
@@ -328,7 +330,7 @@ impl Show for BackupDirectory {
         let mut table = Table::with_header(&["NAME", "TYPE", "SIZE", "MODIFIED"]);
         for it in self.entries.iter().flatten() {
             let size = or_dash((it.kind == "file").then(|| format_size(it.size_bytes)));
-            table.row(vec![it.name.clone(), it.kind.clone(), size, moment(it.modified)]);
+            table.row(vec![it.name.clone(), it.kind.clone(), size, format_local_time(it.modified)]);
         }
         table.render()
     }

@@ -11,7 +11,7 @@ use statemachine::{ClusterId, names};
 
 use self::args::ClusterCommand;
 use super::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::output;
@@ -22,7 +22,7 @@ pub(crate) async fn resolve(context: &Context, name_or_id: &str) -> Result<Clust
         return Ok(ClusterId(id));
     }
     let (clusters, name) =
-        (context.client.call(routes::clusters_list()).await?.items, names::normal(&name_or_id.to_lowercase()));
+        (context.client.call(routes::clusters_list()).await?.items, names::to_nfc(&name_or_id.to_lowercase()));
     clusters.iter().find(|cluster| cluster.name.to_lowercase() == name).map(|cluster| cluster.id).ok_or_else(|| {
         Failure::NotFound(format!(
             "cannot find cluster {name_or_id}: it does not exist, or you have no role on it; see `quorate cluster list`"
@@ -38,7 +38,7 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<()
         ClusterCommand::Create { name, data_center, settings } => {
             let body = ClusterBody { data_center, ..settings.into_body(Some(name.clone())) };
             let response = client.call(routes::clusters_create(&body)).await?;
-            confirm(context, &response, &format!("cluster {name} created"))?;
+            print_success(context, &response, &format!("cluster {name} created"))?;
             output::advise(context.format, &format!("add hosts with `quorate host set HOST --cluster {name}`"));
             Ok(())
         }
@@ -56,9 +56,9 @@ pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<()
                 return Err(Failure::Usage("no change specified; see `quorate cluster set --help`".to_owned()));
             }
             let response = client.call(routes::clusters_update(&cluster, &update)).await?;
-            confirm(context, &response, &format!("cluster {cluster} updated"))
+            print_success(context, &response, &format!("cluster {cluster} updated"))
         }
-        ClusterCommand::Delete { cluster } => confirm(
+        ClusterCommand::Delete { cluster } => print_success(
             context,
             &client.call(routes::clusters_remove(&cluster)).await?,
             &format!("cluster {cluster} deleted"),

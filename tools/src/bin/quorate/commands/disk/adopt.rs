@@ -17,29 +17,33 @@ pub(crate) async fn run(context: &Context, vm: &str, storage: Option<String>) ->
     let vm_before = context.client.call(routes::vms_show(vm)).await?.item;
     let warning = missing_variables_warning(&vm_before, context.is_local);
     let result = context.client.call(routes::vms_adopt(vm, &DiskAdopt { storage })).await;
-    // A dry run ends with `Tried`.
-    if matches!(result, Ok(_) | Err(ClientError::Tried(_)))
+    // A dry run ends with `DryRunResult`.
+    if matches!(result, Ok(_) | Err(ClientError::DryRunResult(_)))
         && let Some(warning) = warning
     {
         output::warn(&warning);
     }
     let response = result?;
     let keep_advice = format!("keep every file that `quorate vm show {vm}` still lists, and those of other VMs");
-    if context.waiting.no_wait {
+    if context.wait_options.no_wait {
         output::advise(context.format, &format!("when the job is done, {keep_advice}"));
-        return job::finish(context, &response, "").await;
+        return job::wait_and_report(context, &response, "").await;
     }
     job::wait(context, response.seq).await?;
     // The job is done, so a failed read does not fail the command.
     let vms = context.client.call(routes::vms_list()).await.map(|list| list.items).unwrap_or_default();
     let Some(vm_after) = vms.iter().find(|other| other.id == vm_before.id) else {
-        return job::confirm(context, &response, &format!("VM {vm} adopted, but cannot list its files; {keep_advice}"));
+        return job::print_success(
+            context,
+            &response,
+            &format!("VM {vm} adopted, but cannot list its files; {keep_advice}"),
+        );
     };
     let summary = match vm_after.spec == vm_before.spec {
         true => format!("VM {vm} has no files to adopt"),
         false => format!("files of VM {vm} adopted as managed disks (seq {})", response.seq),
     };
-    output::done(context.format, &response, &(summary + &file_usage_report(&vm_before.spec, &vms)))
+    output::print_result(context.format, &response, &(summary + &file_usage_report(&vm_before.spec, &vms)))
 }
 
 /// Warns that the job creates an empty variable store, which it does if the file of a VM that has never run is missing.
@@ -47,7 +51,7 @@ pub(crate) async fn run(context: &Context, vm: &str, storage: Option<String>) ->
 fn missing_variables_warning(vm: &VmView, is_local: bool) -> Option<String> {
     let path = vm.spec.uefi_variables.as_ref().filter(|path| !path.starts_with(DISK_PREFIX))?;
     let has_run = vm.last_exit.as_ref().is_some_and(|exit| exit.reason != ExitReason::StartFailed);
-    if has_run || !vm.spec.machine.has_variables() {
+    if has_run || !vm.spec.machine.has_uefi_variables() {
         return None;
     }
     let cause = match is_local.then(|| Path::new(path).try_exists()) {

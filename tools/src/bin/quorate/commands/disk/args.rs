@@ -17,13 +17,13 @@ const SHA512_HEX_DIGITS: usize = 128;
 /// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NewSize {
-    To(u64),
-    By(u64),
+    Absolute(u64),
+    Increment(u64),
 }
 
 impl NewSize {
     fn parse(text: &str) -> Result<NewSize, String> {
-        parse_size(text).map(if text.trim_start().starts_with('+') { NewSize::By } else { NewSize::To })
+        parse_size(text).map(if text.trim_start().starts_with('+') { NewSize::Increment } else { NewSize::Absolute })
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct NewDiskArgs {
 }
 
 impl NewDiskArgs {
-    pub(crate) fn named(self, name: String) -> DiskCreate {
+    pub(crate) fn into_request(self, name: String) -> DiskCreate {
         let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe, encrypted } = self;
         let allocation = preallocated.then_some(Allocation::Preallocated);
         DiskCreate { name, storage, bytes, allocation, shareable, wipe, encrypted, ..DiskCreate::default() }

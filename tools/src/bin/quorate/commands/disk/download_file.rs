@@ -29,7 +29,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 /// One state of a disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Version {
+pub(crate) struct DiskVersion {
     pub disk: DiskId,
     pub disk_name: String,
     pub snapshot: Option<String>,
@@ -39,8 +39,9 @@ pub(crate) struct Version {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Update {
-    pub to: Version,
+pub(crate) struct IncrementalUpdate {
+    #[serde(rename = "to")]
+    pub new_version: DiskVersion,
     pub zeros: Vec<Range<u64>>,
     /// The ranges that are in the part file.
     pub data: Vec<Range<u64>>,
@@ -50,11 +51,12 @@ pub(crate) struct Update {
 #[serde(tag = "state", rename_all = "snake_case")]
 enum Manifest {
     Complete {
-        holds: Version,
+        #[serde(rename = "holds")]
+        version: DiskVersion,
         modified: SystemTime,
     },
     Updating {
-        update: Update,
+        update: IncrementalUpdate,
         inode: u64,
     },
     /// Not a base for updates. It only keeps an upload from trusting a signature that the guest has written.
@@ -63,8 +65,8 @@ enum Manifest {
     },
 }
 
-impl Version {
-    pub(crate) fn is(&self, other: &Version) -> bool {
+impl DiskVersion {
+    pub(crate) fn has_same_content(&self, other: &DiskVersion) -> bool {
         (self.disk, &self.etag) == (other.disk, &other.etag)
     }
 }
@@ -83,7 +85,7 @@ fn manifest_path(path: &Path) -> PathBuf {
 pub(crate) fn is_download(path: &Path, bytes: u64) -> bool {
     let manifest = fs::read(manifest_path(path)).ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
     match manifest {
-        Some(Manifest::Complete { holds: version, .. }) => version.bytes == bytes,
+        Some(Manifest::Complete { version, .. }) => version.bytes == bytes,
         Some(Manifest::Raw { bytes: downloaded }) => downloaded == bytes,
         Some(Manifest::Updating { .. }) | None => false,
     }
@@ -143,16 +145,13 @@ impl PartFile {
     }
 
     /// Makes a full download the backup.
-    pub(crate) fn persist(mut self, path: &Path, version: Version) -> io::Result<()> {
+    pub(crate) fn persist(mut self, path: &Path, version: DiskVersion) -> io::Result<()> {
         self.file.sync_all()?;
         check_absent(path)?;
         fs::rename(PartFile::path_for(path), path)?;
         self.path = None;
         if version.snapshot.is_some() {
-            return write_manifest(
-                path,
-                &Manifest::Complete { holds: version, modified: self.file.metadata()?.modified()? },
-            );
+            return write_manifest(path, &Manifest::Complete { version, modified: self.file.metadata()?.modified()? });
         }
         let bytes = self.file.metadata()?.len();
         if has_format_signature(&self.file, bytes)? {
@@ -203,18 +202,19 @@ impl BackupFile {
     }
 
     /// `None` if the file has no manifest, or was modified after that was written.
-    pub(crate) fn holds(&self) -> Option<Version> {
-        let (Manifest::Complete { holds, modified }, metadata) = (self.manifest()?, self.file.metadata().ok()?) else {
+    pub(crate) fn stored_version(&self) -> Option<DiskVersion> {
+        let (Manifest::Complete { version, modified }, metadata) = (self.manifest()?, self.file.metadata().ok()?)
+        else {
             return None;
         };
-        (metadata.len() == holds.bytes && metadata.modified().ok()? == modified).then_some(holds)
+        (metadata.len() == version.bytes && metadata.modified().ok()? == modified).then_some(version)
     }
 
-    pub(crate) fn bytes(&self) -> io::Result<u64> {
+    pub(crate) fn size_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
-    pub(crate) fn has(&self, offset: u64, expected: &[u8]) -> io::Result<bool> {
+    pub(crate) fn matches_at(&self, offset: u64, expected: &[u8]) -> io::Result<bool> {
         let mut actual = vec![0; expected.len()];
         self.file.read_exact_at(&mut actual, offset).map(|()| actual == expected)
     }
@@ -227,14 +227,14 @@ impl BackupFile {
                 next_data => next_data.unwrap_or(offset),
             };
             let Some((_, len)) = chunks(&(offset..range.end)).next() else { return Ok(true) };
-            if !self.has(offset, &zeros[..len])? {
+            if !self.matches_at(offset, &zeros[..len])? {
                 return Ok(false);
             }
             offset += len as u64;
         }
     }
 
-    pub(crate) fn apply(&self, mut part: PartFile, update: Update) -> io::Result<()> {
+    pub(crate) fn apply(&self, mut part: PartFile, update: IncrementalUpdate) -> io::Result<()> {
         part.file.sync_all()?;
         // A full file system should fail the run before the first byte changes.
         for range in &update.data {
@@ -249,10 +249,14 @@ impl BackupFile {
         self.replay_update(&part.file, update)
     }
 
-    fn replay_update(&self, part: &File, Update { to: new_version, zeros, data }: Update) -> io::Result<()> {
+    fn replay_update(
+        &self,
+        part: &File,
+        IncrementalUpdate { new_version, zeros, data }: IncrementalUpdate,
+    ) -> io::Result<()> {
         let write = || {
             self.file.set_len(new_version.bytes)?;
-            zeros.iter().try_for_each(|range| self.clear(range))?;
+            zeros.iter().try_for_each(|range| self.zero_range(range))?;
             let mut buffer = vec![0; CHUNK_BYTES as usize];
             for (offset, len) in data.iter().flat_map(chunks) {
                 part.read_exact_at(&mut buffer[..len], offset)?;
@@ -261,7 +265,7 @@ impl BackupFile {
             self.file.sync_all()?;
             write_manifest(
                 &self.path,
-                &Manifest::Complete { holds: new_version, modified: self.file.metadata()?.modified()? },
+                &Manifest::Complete { version: new_version, modified: self.file.metadata()?.modified()? },
             )
         };
         write().map_err(|why| {
@@ -271,7 +275,7 @@ impl BackupFile {
         fs::remove_file(PartFile::path_for(&self.path))
     }
 
-    fn clear(&self, range: &Range<u64>) -> io::Result<()> {
+    fn zero_range(&self, range: &Range<u64>) -> io::Result<()> {
         let punch_hole_flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         fallocate(&self.file, punch_hole_flags, range.start, range.end - range.start)
             .or_else(|_| chunks(range).try_for_each(|(offset, len)| self.file.write_all_at(&vec![0; len], offset)))
@@ -284,8 +288,8 @@ mod tests {
 
     fn interrupt_update(path: &Path) {
         let (disk_name, etag) = ("db".to_owned(), "new".to_owned());
-        let to = Version { disk: DiskId::default(), disk_name, snapshot: None, etag, bytes: 10 };
-        let update = Update { to, zeros: vec![2..3, 4..6], data: vec![0..2, 8..10] };
+        let new_version = DiskVersion { disk: DiskId::default(), disk_name, snapshot: None, etag, bytes: 10 };
+        let update = IncrementalUpdate { new_version, zeros: vec![2..3, 4..6], data: vec![0..2, 8..10] };
         write_manifest(path, &Manifest::Updating { update, inode: path.metadata().unwrap().ino() }).unwrap();
     }
 
@@ -298,7 +302,7 @@ mod tests {
         fs::write(PartFile::path_for(&path), b"NN------NN").unwrap();
         interrupt_update(&path);
 
-        assert_eq!(BackupFile::open(&path).unwrap().holds().unwrap().etag, "new");
+        assert_eq!(BackupFile::open(&path).unwrap().stored_version().unwrap().etag, "new");
         assert_eq!(fs::read(&path).unwrap(), b"NN\0o\0\0ooNN");
         assert!(!PartFile::path_for(&path).exists());
     }
@@ -313,7 +317,7 @@ mod tests {
         // The next download is killed before any data arrives.
         fs::write(PartFile::path_for(&path), [0; 10]).unwrap();
 
-        assert!(BackupFile::open(&path).unwrap().holds().is_none());
+        assert!(BackupFile::open(&path).unwrap().stored_version().is_none());
         assert_eq!(fs::read(&path).unwrap(), b"oooooooo");
     }
 }

@@ -23,7 +23,7 @@ use statemachine::storage::{Allocation, DiskContent, ImageFormat, JobKind, Store
 
 use self::args::{DiskCommand, NewSize};
 use super::Context;
-use crate::commands::job::{self, confirm, finish};
+use crate::commands::job::{self, print_success, wait_and_report};
 use crate::commands::storage;
 use crate::commands::vm::hotplug;
 use crate::common::owners;
@@ -40,56 +40,60 @@ pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), F
             owners::show(context, &details, &details.item.disk).await
         }
         DiskCommand::Create { name, id, disk } => {
-            let response =
-                context.client.call(routes::disks_create(&DiskCreate { id, ..disk.named(name.clone()) })).await?;
-            finish(context, &response, &format!("disk {name} created")).await
+            let response = context
+                .client
+                .call(routes::disks_create(&DiskCreate { id, ..disk.into_request(name.clone()) }))
+                .await?;
+            wait_and_report(context, &response, &format!("disk {name} created")).await
         }
         DiskCommand::Copy { original, name, disk } => {
-            let response = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
-            finish(context, &response, &format!("disk {name} created")).await
+            let response =
+                create(context, &DiskCreate { copy_of: Some(original), ..disk.into_request(name.clone()) }).await?;
+            wait_and_report(context, &response, &format!("disk {name} created")).await
         }
         DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
             let image = ImageFile::open(context, &file, format.map(Into::into), checksum.as_ref()).await?;
-            let name = name.unwrap_or_else(|| image.name());
-            let mut new_disk = disk.named(name.clone());
+            let name = name.unwrap_or_else(|| image.default_disk_name());
+            let mut new_disk = disk.into_request(name.clone());
             if thin {
                 new_disk.allocation = Some(Allocation::Thin);
             } else if stays_raw(context, &image, &new_disk).await? {
                 new_disk.allocation = Some(Allocation::Sparse);
             }
-            let response = image.announce(context, new_disk).await?;
+            let response = image.begin_upload(context, new_disk).await?;
             image.send(context, &response).await?;
-            confirm(context, &response, &format!("disk {name} uploaded"))
+            print_success(context, &response, &format!("disk {name} uploaded"))
         }
         DiskCommand::Download { disk, file, snapshot, since } => {
-            let fetched_bytes = download::into(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
+            let fetched_bytes =
+                download::download_to_file(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
             let sentence =
                 format!("{} now contains disk {disk}; {} downloaded", file.display(), format_size(fetched_bytes));
-            output::done(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
+            output::print_result(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
         }
         DiskCommand::Move { disk, domain } => {
             let response =
                 client.call(routes::disks_move_relocate(&disk, &DiskMove { storage: domain.clone() })).await?;
             if unchanged_disk(context, &response, JobKind::Move, &disk).await.is_some_and(|it| it.storage == domain) {
-                return output::done(context.format, &response, &format!("disk {disk} is already on {domain}"));
+                return output::print_result(context.format, &response, &format!("disk {disk} is already on {domain}"));
             }
-            finish(context, &response, &format!("disk {disk} moved to {domain}")).await
+            wait_and_report(context, &response, &format!("disk {disk} moved to {domain}")).await
         }
         DiskCommand::Resize { disk, size } => {
             let size = match size {
-                NewSize::To(bytes) => bytes,
-                NewSize::By(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
+                NewSize::Absolute(bytes) => bytes,
+                NewSize::Increment(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
             };
             let response = client.call(routes::disks_resize(&disk, &DiskResize { bytes: size })).await?;
             if unchanged_disk(context, &response, JobKind::Resize, &disk).await.is_some_and(|it| it.bytes == size) {
                 let message = format!("disk {disk} is already {}", format_size(size));
-                return output::done(context.format, &response, &message);
+                return output::print_result(context.format, &response, &message);
             }
-            finish(context, &response, &format!("disk {disk} resized to {}", format_size(size))).await
+            wait_and_report(context, &response, &format!("disk {disk} resized to {}", format_size(size))).await
         }
         DiskCommand::Sparsify { disk } => {
             let response = client.call(routes::disks_sparsify(&disk)).await?;
-            finish(context, &response, &format!("disk {disk} sparsified")).await
+            wait_and_report(context, &response, &format!("disk {disk} sparsified")).await
         }
         DiskCommand::Attach { disk, vm, read_only, bus } => {
             attach(context, show(context, &disk).await?.item, &vm, read_only, bus).await
@@ -102,7 +106,7 @@ pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), F
         DiskCommand::Set { rename: None, wipe: None, ref settings, backup: None, .. } if settings.0.is_empty() => {
             Err(Failure::Usage("no change specified; see `quorate disk set --help`".to_owned()))
         }
-        DiskCommand::Set { disk, rename, wipe, settings, backup: None } => confirm(
+        DiskCommand::Set { disk, rename, wipe, settings, backup: None } => print_success(
             context,
             &client.call(routes::disks_change(&disk, &DiskPatch { name: rename, wipe, settings: settings.0 })).await?,
             &format!("disk {disk} updated"),
@@ -110,10 +114,10 @@ pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), F
         DiskCommand::Paths { disk } => {
             let timeout = hostd_client::client::storage::STORAGE_TIMEOUT;
             let disk_paths = client.call_read_only(routes::disks_paths(&disk).timeout(timeout)).await?;
-            output::done(context.format, &disk_paths, &disk_paths.paths.join("\n"))
+            output::print_result(context.format, &disk_paths, &disk_paths.paths.join("\n"))
         }
         DiskCommand::Delete { disk } => {
-            confirm(context, &client.call(routes::disks_remove(&disk)).await?, &format!("disk {disk} deleted"))
+            print_success(context, &client.call(routes::disks_remove(&disk)).await?, &format!("disk {disk} deleted"))
         }
     }
 }
@@ -134,7 +138,7 @@ async fn stays_raw(context: &Context, image: &ImageFile, new_disk: &DiskCreate) 
         return Ok(false);
     }
     // These may be UEFI variables, which have to be raw on any domain.
-    if image.bytes() == StoredDisk::VARIABLES_BYTES {
+    if image.size_bytes() == StoredDisk::VARIABLES_BYTES {
         return Ok(true);
     }
     if new_disk.encrypted {
@@ -146,7 +150,7 @@ async fn stays_raw(context: &Context, image: &ImageFile, new_disk: &DiskCreate) 
     };
     for domain in domains.iter().find(is_named).map_or(&domains[..], std::slice::from_ref) {
         // A tenant may not read this setting. The disk is then correct, but not thin.
-        let encrypts = storage::encryption(context, &domain.name).await.is_ok_and(|it| it.item.by_default);
+        let encrypts = storage::fetch_encryption(context, &domain.name).await.is_ok_and(|it| it.item.by_default);
         if domain.place.is_block() || encrypts {
             return Ok(false);
         }
@@ -199,7 +203,7 @@ async fn attach(
             .await;
     }
     // The ID becomes the disk's serial number in the guest.
-    let is_usable_as_id = names::device(&disk.name).is_ok()
+    let is_usable_as_id = names::check_device(&disk.name).is_ok()
         && disk.name.len() <= Disk::SHORT_SERIAL_BYTES
         && !spec.has_device(&disk.name);
     let id =
@@ -236,7 +240,7 @@ async fn set_backup(context: &Context, disk: DiskView, is_included: bool) -> Res
     for vm in &disk.vms {
         let response = context.client.call(routes::vms_disks_backup_include_disk(vm, &device, &body)).await?;
         let result = if is_included { "is backed up" } else { "is excluded from backups" };
-        confirm(context, &response, &format!("disk {} of VM {vm} {result}", disk.name))?;
+        print_success(context, &response, &format!("disk {} of VM {vm} {result}", disk.name))?;
     }
     Ok(())
 }
@@ -244,5 +248,5 @@ async fn set_backup(context: &Context, disk: DiskView, is_included: bool) -> Res
 async fn set_media(context: &Context, vm: &str, cdroms: Vec<String>, message: &str) -> Result<(), Failure> {
     let patch =
         VmPatch { spec: Some(VmSpecBody { cdroms: Some(cdroms), ..VmSpecBody::default() }), ..VmPatch::default() };
-    confirm(context, &context.client.call(routes::vms_change(vm, &patch)).await?, message)
+    print_success(context, &context.client.call(routes::vms_change(vm, &patch)).await?, message)
 }

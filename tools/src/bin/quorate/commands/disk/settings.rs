@@ -44,7 +44,7 @@ impl FromArgMatches for SettingFlags {
     }
 }
 
-pub(super) fn show(table: &mut Table, settings: &DiskSettings) {
+pub(super) fn add_fields(table: &mut Table, settings: &DiskSettings) {
     let values = json!(settings);
     for setting in DiskSettings::INFO {
         let value = match &values[setting.key] {

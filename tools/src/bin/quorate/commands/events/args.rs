@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use hostd_client::duration::moment;
+use hostd_client::duration::parse_timestamp;
 use jiff::Timestamp;
 
 use crate::args::StreamStart;
@@ -38,7 +38,7 @@ pub(crate) struct EventsArgs {
     #[arg(long, value_enum)]
     pub from: Option<StreamStart>,
     /// Start at a time such as "2026-12-01 08:30", or a duration ago such as 1h
-    #[arg(long, value_name = "WHEN", value_parser = moment, conflicts_with_all = ["after", "from"])]
+    #[arg(long, value_name = "WHEN", value_parser = parse_timestamp, conflicts_with_all = ["after", "from"])]
     pub since: Option<Timestamp>,
     /// Stream new events until interrupted
     ///

@@ -16,11 +16,11 @@ use hostd_api::support::LogQuery;
 use hostd_api::write::WriteResponse;
 use hostd_client::client::events::StreamItem;
 use statemachine::Seq;
-use statemachine::batch::{Head, MAX_BATCH_LEN, SealedBatch};
+use statemachine::batch::{EncodedBatch, Head, MAX_BATCH_LEN};
 use statemachine::codec::{self, CodecError, RecordKind};
 
 use self::args::{EventsArgs, EventsCommand};
-use self::lines::{EventLines, Names};
+use self::lines::{EntityNames, EventFormatter};
 use super::Context;
 use crate::args::Format;
 use crate::commands::project;
@@ -35,18 +35,18 @@ pub(crate) async fn run(context: &Context, mut args: EventsArgs) -> Result<(), F
     }
     let has_names = !args.entity.is_empty() || !args.actor.is_empty();
     let names = match context.format {
-        Format::Table => names(context).await?,
-        _ if !has_names => Names::default(),
-        _ => names(context).await?,
+        Format::Table => fetch_names(context).await?,
+        _ if !has_names => EntityNames::default(),
+        _ => fetch_names(context).await?,
     };
-    args.entity = filter::resolve(&context.client, &names, &args.entity).await;
-    args.actor = filter::resolve(&context.client, &names, &args.actor).await;
-    let mut query = query(&args);
+    args.entity = filter::resolve_terms(&context.client, &names, &args.entity).await;
+    args.actor = filter::resolve_terms(&context.client, &names, &args.actor).await;
+    let mut query = build_query(&args);
     if let Some(time) = args.since {
         query.after = since::cursor_before(&context.client, time).await?.map(|cursor| cursor.to_string());
         query.from = query.after.is_none().then_some(StartFrom::Oldest);
     }
-    let mut lines = EventLines::new(context.format, names);
+    let mut formatter = EventFormatter::new(context.format, names);
     let mut stream = match context.format {
         Format::Table => context.client.described_events(query).await?,
         _ => context.client.events(query).await?,
@@ -59,8 +59,8 @@ pub(crate) async fn run(context: &Context, mut args: EventsArgs) -> Result<(), F
         };
         match item {
             Some(StreamItem::Event(event)) if args.since.is_some_and(|since| event.at < since) => continue,
-            Some(StreamItem::Event(event)) => output::print(&lines.event(&event)?)?,
-            Some(StreamItem::State(state)) => output::print(&lines.state(&state)?)?,
+            Some(StreamItem::Event(event)) => output::print(&formatter.format_event(&event)?)?,
+            Some(StreamItem::State(state)) => output::print(&formatter.format_state(&state)?)?,
             Some(StreamItem::Synced(_) | StreamItem::Bookmark(_)) => continue,
             Some(StreamItem::End(_)) | None => break,
         }
@@ -82,9 +82,10 @@ async fn export(context: &Context, path: &Path) -> Result<(), Failure> {
     let (mut last_seq, mut count) = (Seq::ZERO, 0);
     loop {
         let page = context.client.call_for_bytes(routes::log().query(&LogQuery { after: last_seq.0 })).await?;
-        let mut chain = Chain::default();
-        let consumed_bytes =
-            chain.take(&page).map_err(|why| Failure::Local(format!("the host sent a corrupt log: {why}")))?;
+        let mut chain = ChainVerifier::default();
+        let consumed_bytes = chain
+            .consume_batches(&page)
+            .map_err(|why| Failure::Local(format!("the host sent a corrupt log: {why}")))?;
         if consumed_bytes == 0 {
             break;
         }
@@ -92,44 +93,44 @@ async fn export(context: &Context, path: &Path) -> Result<(), Failure> {
         last_seq = chain.head.seq;
         count += chain.count;
     }
-    let sentence = format!(
+    let message = format!(
         "exported {count} batches up to seq {last_seq} to {}; check the file offline with `quorate events verify`",
         path.display()
     );
-    output::done(context.format, &serde_json::json!({"batches": count, "seq": last_seq}), &sentence)
+    output::print_result(context.format, &serde_json::json!({"batches": count, "seq": last_seq}), &message)
 }
 
 /// Verifies the hash chain. Each batch contains the hash of its predecessor, so a modified, missing or inserted batch
 /// breaks it.
 fn verify(context: &Context, path: &Path) -> Result<(), Failure> {
-    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-    let Chain { first, head, count } = read_chain(file, path)?;
+    let file = File::open(path).map_err(|error| read_error(path, &error))?;
+    let ChainVerifier { first, head, count } = read_chain(file, path)?;
     let range_start = match first {
         Seq(1) => "from the start of the log".to_owned(),
         first => format!("from seq {first} (earlier batches are not included)"),
     };
-    let sentence = format!(
+    let message = format!(
         "the hash chain of {count} batches is intact, {range_start} to seq {} with hash {}",
         head.seq, head.hash
     );
-    output::done(
+    output::print_result(
         context.format,
         &serde_json::json!({"batches": count, "first": first, "seq": head.seq, "hash": head.hash.to_string()}),
-        &sentence,
+        &message,
     )
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> Failure {
+fn read_error(path: &Path, error: &io::Error) -> Failure {
     Failure::Local(format!("cannot read {}: {error}", path.display()))
 }
 
 /// Reads in chunks, because an export has no size limit.
-fn read_chain(mut export: impl Read, path: &Path) -> Result<Chain, Failure> {
+fn read_chain(mut export: impl Read, path: &Path) -> Result<ChainVerifier, Failure> {
     const CHUNK_BYTES: u64 = 1 << 20;
     let corrupt = |why: String| Failure::OperationFailed(format!("{}: {why}", path.display()));
-    let (mut chain, mut pending) = (Chain::default(), Vec::new());
-    while export.by_ref().take(CHUNK_BYTES).read_to_end(&mut pending).map_err(|error| unreadable(path, &error))? > 0 {
-        let consumed_bytes = chain.take(&pending).map_err(corrupt)?;
+    let (mut chain, mut pending) = (ChainVerifier::default(), Vec::new());
+    while export.by_ref().take(CHUNK_BYTES).read_to_end(&mut pending).map_err(|error| read_error(path, &error))? > 0 {
+        let consumed_bytes = chain.consume_batches(&pending).map_err(corrupt)?;
         pending.drain(..consumed_bytes);
     }
     match pending.is_empty() && chain.count > 0 {
@@ -140,24 +141,24 @@ fn read_chain(mut export: impl Read, path: &Path) -> Result<Chain, Failure> {
 
 /// A verified run of consecutive batches.
 #[derive(Debug, Default)]
-struct Chain {
+struct ChainVerifier {
     first: Seq,
     head: Head,
     count: u64,
 }
 
-impl Chain {
+impl ChainVerifier {
     /// Consumes complete batches from the start of `bytes` and returns their total length.
-    fn take(&mut self, bytes: &[u8]) -> Result<usize, String> {
+    fn consume_batches(&mut self, bytes: &[u8]) -> Result<usize, String> {
         let mut consumed_bytes = 0;
         while consumed_bytes < bytes.len() {
-            let length = match codec::open_prefix(RecordKind::Batch, &bytes[consumed_bytes..], MAX_BATCH_LEN) {
+            let length = match codec::unframe_prefix(RecordKind::Batch, &bytes[consumed_bytes..], MAX_BATCH_LEN) {
                 Ok((_, length)) => length,
                 Err(CodecError::Truncated { .. }) => break,
                 Err(error) => return Err(format!("after seq {}: {error}", self.head.seq)),
             };
-            let batch = SealedBatch::from_bytes(bytes[consumed_bytes..consumed_bytes + length].to_vec());
-            let previous = batch.previous().map_err(|error| format!("after seq {}: {error}", self.head.seq))?;
+            let batch = EncodedBatch::from_bytes(bytes[consumed_bytes..consumed_bytes + length].to_vec());
+            let previous = batch.previous_head().map_err(|error| format!("after seq {}: {error}", self.head.seq))?;
             if self.count == 0 {
                 self.first = previous.seq.next();
             } else if previous != self.head {
@@ -179,20 +180,20 @@ impl Chain {
 pub(crate) async fn print_dry_run(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
     let events = response.events.as_deref().unwrap_or_default();
     if context.format != Format::Table {
-        return output::done(context.format, response, "");
+        return output::print_result(context.format, response, "");
     }
-    let mut lines = EventLines::new(context.format, names(context).await?);
+    let mut formatter = EventFormatter::new(context.format, fetch_names(context).await?);
     output::print(match events.is_empty() {
         true => "nothing would change\n",
         false => "dry run; these events would be recorded:\n",
     })?;
-    lines.learn_from(events);
-    events.iter().try_for_each(|event| output::print(&lines.event(event)?))
+    formatter.record_events(events);
+    events.iter().try_for_each(|event| output::print(&formatter.format_event(event)?))
 }
 
-fn query(args: &EventsArgs) -> EventsQuery {
-    let begin = match (args.from, &args.after) {
-        (Some(begin), _) => Some(begin.into()),
+fn build_query(args: &EventsArgs) -> EventsQuery {
+    let start = match (args.from, &args.after) {
+        (Some(start), _) => Some(start.into()),
         (None, Some(_)) => None,
         (None, None) if args.follow => Some(StartFrom::Now),
         (None, None) => Some(StartFrom::Oldest),
@@ -201,7 +202,7 @@ fn query(args: &EventsArgs) -> EventsQuery {
     EventsQuery {
         after: args.after.clone(),
         after_seq: None,
-        from: begin,
+        from: start,
         kind: list(args.kind.iter().map(String::as_str).collect()),
         entity: list(args.entity.iter().map(String::as_str).collect()),
         actor: list(args.actor.iter().map(String::as_str).collect()),
@@ -209,30 +210,30 @@ fn query(args: &EventsArgs) -> EventsQuery {
     }
 }
 
-pub(crate) async fn host_names(context: &Context) -> Names {
-    let mut names = Names::default();
+pub(crate) async fn host_names(context: &Context) -> EntityNames {
+    let mut names = EntityNames::default();
     // A user with roles on only some VMs may not list hosts.
     for host in context.client.call(routes::hosts_list()).await.map(|hosts| hosts.items).unwrap_or_default() {
-        names.learn(format!("host/{}", host.id), &host.name);
+        names.insert(format!("host/{}", host.id), &host.name);
     }
     names
 }
 
 /// The names of the site, and of current hosts, clusters, projects and VMs.
-async fn names(context: &Context) -> Result<Names, Failure> {
+async fn fetch_names(context: &Context) -> Result<EntityNames, Failure> {
     let mut names = host_names(context).await;
     if let Some(member) = context.client.call(routes::status()).await.ok().and_then(|status| status.member) {
-        names.learn(format!("site/{}", member.site), &member.site_name);
+        names.insert(format!("site/{}", member.site), &member.site_name);
     }
     let clusters = context.client.call(routes::clusters_list()).await;
     for cluster in clusters.map(|clusters| clusters.items).unwrap_or_default() {
-        names.learn(format!("cluster/{}", cluster.id), &cluster.name);
+        names.insert(format!("cluster/{}", cluster.id), &cluster.name);
     }
     for project in project::list(&context.client).await.map(|projects| projects.items).unwrap_or_default() {
-        names.learn(format!("project/{}", project.id), &project.name);
+        names.insert(format!("project/{}", project.id), &project.name);
     }
     for vm in context.client.call(routes::vms_list()).await?.items {
-        names.learn(format!("vm/{}", vm.id), &vm.name);
+        names.insert(format!("vm/{}", vm.id), &vm.name);
     }
     Ok(names)
 }
@@ -246,7 +247,7 @@ mod tests {
 
     fn parse_query(line: &str) -> EventsQuery {
         let Command::Events(args) = Cli::try_parse_from(line.split(' ')).unwrap().command else { panic!() };
-        query(&args)
+        build_query(&args)
     }
 
     #[test]

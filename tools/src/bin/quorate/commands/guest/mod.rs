@@ -36,20 +36,20 @@ pub(crate) async fn run(context: &Context, command: GuestCommand) -> Result<(), 
             let request = routes::vms_agent_freeze(&vm, &Freeze { seconds: Some(seconds(limit)) });
             let response = client.call_once(request.timeout(GUEST_AGENT_TIMEOUT)).await?;
             let count = output::pluralize(response.filesystems, "file system");
-            let sentence = format!("{count} of VM {vm} frozen for at most {} s", seconds(limit));
-            output::done(format, &response, &sentence)
+            let message = format!("{count} of VM {vm} frozen for at most {} s", seconds(limit));
+            output::print_result(format, &response, &message)
         }
         GuestCommand::Thaw { vm } => {
             let response = client.call_once(routes::vms_agent_thaw(&vm).timeout(GUEST_AGENT_TIMEOUT)).await?;
-            output::done(format, &response, &format!("file systems of VM {vm} thawed"))
+            output::print_result(format, &response, &format!("file systems of VM {vm} thawed"))
         }
         GuestCommand::SetTime { vm } => {
             let response = client.call_once(routes::vms_agent_set_time(&vm).timeout(GUEST_AGENT_TIMEOUT)).await?;
-            output::done(format, &response, &format!("clock of VM {vm} set to the host's time"))
+            output::print_result(format, &response, &format!("clock of VM {vm} set to the host's time"))
         }
         GuestCommand::Reboot { vm } => {
             let response = client.call_once(routes::vms_agent_reboot(&vm).timeout(GUEST_AGENT_TIMEOUT)).await?;
-            output::done(format, &response, &format!("VM {vm} is rebooting"))
+            output::print_result(format, &response, &format!("VM {vm} is rebooting"))
         }
         GuestCommand::SetPassword { vm, user, password_file } => {
             let password = match password_file {
@@ -59,7 +59,7 @@ pub(crate) async fn run(context: &Context, command: GuestCommand) -> Result<(), 
             };
             let body = GuestPasswordBody { user, password };
             let response = call_agent(context, routes::vms_agent_set_password(&vm, &body)).await?;
-            output::done(format, &response, &format!("password of user {} in VM {vm} set", body.user))
+            output::print_result(format, &response, &format!("password of user {} in VM {vm} set", body.user))
         }
         GuestCommand::ListSshKeys { vm, user } => {
             let keys = call_agent(context, routes::vms_agent_list_ssh_keys(&vm, &GuestUserBody { user })).await?;
@@ -83,13 +83,13 @@ async fn change_ssh_keys(
     let mut keys = Vec::new();
     for key in &args.keys {
         // hostd parses the keys too, but a private key must not leave this machine.
-        let parsed = seed::authorized_keys::parse(&definition::ssh_key(key)?);
+        let parsed = seed::authorized_keys::parse(&definition::read_ssh_key(key)?);
         keys.extend(parsed.map_err(|why| Failure::Local(format!("invalid SSH key: {why}")))?);
     }
     let body = GuestSshKeysBody { user: args.user, keys };
     let response = call_agent(context, route(&args.vm, &body)).await?;
     let count = output::pluralize(response.keys.len() as u64, "SSH key");
-    output::done(context.format, &response, &format!("user {} in VM {} now has {count}", body.user, args.vm))
+    output::print_result(context.format, &response, &format!("user {} in VM {} now has {count}", body.user, args.vm))
 }
 
 async fn trim(context: &Context, vm: &str) -> Result<(), Failure> {
@@ -118,7 +118,7 @@ async fn exec(context: &Context, args: ExecArgs) -> Result<(), Failure> {
     let response = context.client.guest_exec(&args.vm, &request).await?;
     match context.format {
         Format::Table => forward_output(&response)?,
-        format => output::done(format, &response, "")?,
+        format => output::print_result(format, &response, "")?,
     }
     match (response.ended, response.code) {
         (true, Some(0)) => Ok(()),

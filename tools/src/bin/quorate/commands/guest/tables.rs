@@ -7,7 +7,7 @@ use crate::output::{Show, Table, or_dash, printable, yes_no};
 
 impl Show for AgentView {
     fn table(&self) -> String {
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         let health = match self.health {
             AgentHealth::Absent => "absent: install qemu-guest-agent in the guest",
             AgentHealth::Up => "up",

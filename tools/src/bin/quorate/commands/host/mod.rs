@@ -67,7 +67,7 @@ pub(crate) async fn run(context: &Context, command: HostCommand) -> Result<(), F
                 return Err(Failure::Usage("no change specified; see `quorate host set --help`".to_owned()));
             }
             let response = client.call(routes::hosts_update(&host, &HostUpdate { settings, cluster })).await?;
-            job::confirm(context, &response, &format!("host {host} updated"))
+            job::print_success(context, &response, &format!("host {host} updated"))
         }
         HostCommand::Maintenance { host } => {
             let response = client.call(routes::hosts_maintenance(&host)).await?;
@@ -85,9 +85,9 @@ pub(crate) async fn run(context: &Context, command: HostCommand) -> Result<(), F
         HostCommand::Fence { host, is_off } => {
             let response = client.call(routes::hosts_fence(&host, &HostFence { is_off })).await?;
             let message = format!("host {host} is fenced; its VMs can restart on other hosts (seq {})", response.seq);
-            output::done(context.format, &response, &message)
+            output::print_result(context.format, &response, &message)
         }
-        HostCommand::Power { host, action } => fence_device::power(context, &host, action.into()).await,
+        HostCommand::Power { host, action } => fence_device::set_power(context, &host, action.into()).await,
         HostCommand::Network(command) => network::run(context, command).await,
         HostCommand::Store(command) => store::run(context, &command),
         HostCommand::Drain => drain(context).await,
@@ -100,7 +100,7 @@ pub(crate) async fn run(context: &Context, command: HostCommand) -> Result<(), F
                 client.call(routes::hosts_log_level(&host, &LogLevel { level, seconds: time.as_secs() })).await?;
             let message =
                 format!("log level of host {host} changed for {} s; see `quorate host log {host}`", time.as_secs());
-            output::done(context.format, &log_level_response, &message)
+            output::print_result(context.format, &log_level_response, &message)
         }
         HostCommand::Delete { host } => {
             let response = client.call(routes::hosts_remove(&host)).await?;
@@ -113,7 +113,7 @@ pub(crate) async fn run(context: &Context, command: HostCommand) -> Result<(), F
                     "two members remain and only one votes, so the site does not survive the loss of that host";
                 output::advise(context.format, warning);
             }
-            output::done(context.format, &response, &format!("host {host} removed (seq {})", response.seq))
+            output::print_result(context.format, &response, &format!("host {host} removed (seq {})", response.seq))
         }
     }
 }
@@ -171,7 +171,7 @@ async fn warn_of_quorum(context: &Context, host: &str) {
     if hosts.items.len() == 1 || 2 * remaining_voters > member.voters.len() {
         return;
     }
-    let warning = match context.waiting.no_wait && member.voters.len() < 3 && other_hosts.len() == 1 {
+    let warning = match context.wait_options.no_wait && member.voters.len() < 3 && other_hosts.len() == 1 {
         true => format!("host {host} still votes; repeat this without --no-wait before you power it off"),
         false => {
             format!("the site has no quorum while host {host} is down; see `quorate host list` before you power it off")
@@ -202,12 +202,12 @@ async fn drain(context: &Context) -> Result<(), Failure> {
             false => PollResult::Pending(remaining_guests.iter().map(describe).collect::<Vec<_>>().join(", ")),
         })
     };
-    let drained = wait::until(context.format, context.waiting.timeout, "this host", poll).await?;
+    let drained = wait::until(context.format, context.wait_options.timeout, "this host", poll).await?;
     // The shutdown continues in any case, so the vote gets only a short time.
     if let Err(failure) = wait_for_vote_transfer(context, None, Some(VOTE_TRANSFER_TIMEOUT)).await {
         output::advise(context.format, &format!("the site has no quorum while this host is down: {failure}"));
     }
-    output::done(context.format, &drained, "host drained; it is safe to shut down")
+    output::print_result(context.format, &drained, "host drained; it is safe to shut down")
 }
 
 async fn finish_transition(
@@ -217,17 +217,21 @@ async fn finish_transition(
     status: HostStatus,
     outcome: &str,
 ) -> Result<(), Failure> {
-    if context.waiting.no_wait {
-        return output::done(context.format, &response, &format!("host {host} {outcome} (seq {})", response.seq));
+    if context.wait_options.no_wait {
+        return output::print_result(
+            context.format,
+            &response,
+            &format!("host {host} {outcome} (seq {})", response.seq),
+        );
     }
-    wait_for(context, host, Some(response.seq), status).await?;
+    wait_for_status(context, host, Some(response.seq), status).await?;
     if status == HostStatus::Maintenance {
-        wait_for_vote_transfer(context, Some(host), context.waiting.timeout).await?;
+        wait_for_vote_transfer(context, Some(host), context.wait_options.timeout).await?;
     }
-    output::done(context.format, &response, &format!("host {host} is {status} (seq {})", response.seq))
+    output::print_result(context.format, &response, &format!("host {host} is {status} (seq {})", response.seq))
 }
 
-pub(crate) async fn wait_for(
+pub(crate) async fn wait_for_status(
     context: &Context,
     host: &str,
     min_seq: Option<Seq>,
@@ -247,5 +251,5 @@ pub(crate) async fn wait_for(
             false => PollResult::Pending(format!("status is {}", view.status)),
         })
     };
-    wait::until(context.format, context.waiting.timeout, &format!("host {host}"), poll).await
+    wait::until(context.format, context.wait_options.timeout, &format!("host {host}"), poll).await
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use consensus::store::check::{Finding, Inspection};
+use consensus::store::check::{Inspection, PartReport};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -58,14 +58,16 @@ struct PartView {
     part: &'static str,
     files: usize,
     bytes: u64,
-    holds: String,
+    #[serde(rename = "holds")]
+    contents: String,
     damage: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
 struct CheckView {
     parts: Vec<PartView>,
-    sound: bool,
+    #[serde(rename = "sound")]
+    is_intact: bool,
 }
 
 impl Show for CheckView {
@@ -77,7 +79,7 @@ impl Show for CheckView {
                 part.part.to_owned(),
                 part.files.to_string(),
                 part.bytes.to_string(),
-                part.holds.clone(),
+                part.contents.clone(),
                 verdict,
             ]);
         }
@@ -87,39 +89,40 @@ impl Show for CheckView {
 
 /// The completed actions, one sentence each.
 #[derive(Debug, Serialize)]
-struct DoneView {
-    done: Vec<String>,
+struct CompletedActions {
+    #[serde(rename = "done")]
+    actions: Vec<String>,
 }
 
-impl Show for DoneView {
+impl Show for CompletedActions {
     fn table(&self) -> String {
-        self.done.iter().flat_map(|action| [action.as_str(), "\n"]).collect()
+        self.actions.iter().flat_map(|action| [action.as_str(), "\n"]).collect()
     }
 }
 
 pub(crate) fn run(context: &Context, command: &StoreCommand) -> Result<(), Failure> {
     match command {
-        StoreCommand::Check { data_dir } => check(context, &begin(data_dir)?),
+        StoreCommand::Check { data_dir } => check(context, &open_inspection(data_dir)?),
         StoreCommand::Adopt { data_dir } => {
             // Fails without changing anything if a running hostd has locked the store.
-            begin(data_dir)?;
-            consensus::machine::adopt(data_dir).map_err(failed)?;
-            done(context, vec!["this machine now owns the host state".to_owned()])
+            open_inspection(data_dir)?;
+            consensus::machine::adopt(data_dir).map_err(local_failure)?;
+            print_actions(context, vec!["this machine now owns the host state".to_owned()])
         }
-        StoreCommand::Rebuild { data_dir } => rebuild(context, &begin(data_dir)?),
+        StoreCommand::Rebuild { data_dir } => rebuild(context, &open_inspection(data_dir)?),
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Failure {
+fn local_failure(error: impl std::fmt::Display) -> Failure {
     Failure::Local(error.to_string())
 }
 
-fn begin(data_dir: &Path) -> Result<Inspection, Failure> {
-    Inspection::begin(&data_dir.join(RAFT_DIRECTORY)).map_err(failed)
+fn open_inspection(data_dir: &Path) -> Result<Inspection, Failure> {
+    Inspection::begin(&data_dir.join(RAFT_DIRECTORY)).map_err(local_failure)
 }
 
 /// A progress bar for the bytes of events read.
-fn bar(format: Format) -> ProgressBar {
+fn progress_bar(format: Format) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {bar:30} {bytes} of {total_bytes}");
     let bar = output::progress(format, ProgressBar::new(0)).with_message("reading events");
     match style {
@@ -129,49 +132,49 @@ fn bar(format: Format) -> ProgressBar {
 }
 
 fn check(context: &Context, inspection: &Inspection) -> Result<(), Failure> {
-    let bar = bar(context.format);
+    let bar = progress_bar(context.format);
     let findings = inspection.check(&mut |read_bytes, total_bytes| {
         bar.set_length(total_bytes);
         bar.set_position(read_bytes);
     });
     bar.finish_and_clear();
-    let findings = findings.map_err(failed)?;
+    let findings = findings.map_err(local_failure)?;
     let is_intact = findings.iter().all(|finding| finding.damage.is_none());
-    output::show(context.format, &CheckView { parts: findings.iter().map(view).collect(), sound: is_intact })?;
-    let damaged: Vec<&Finding> = findings.iter().filter(|finding| finding.damage.is_some()).collect();
+    output::show(context.format, &CheckView { parts: findings.iter().map(part_view).collect(), is_intact })?;
+    let damaged: Vec<&PartReport> = findings.iter().filter(|finding| finding.damage.is_some()).collect();
     match (damaged.is_empty(), damaged.iter().all(|finding| finding.can_be_rebuilt)) {
         (true, _) => Ok(()),
         (false, true) => {
-            Err(failed("the store is damaged; rebuild it from the events with `quorate host store rebuild`"))
+            Err(local_failure("the store is damaged; rebuild it from the events with `quorate host store rebuild`"))
         }
         (false, false) => {
-            Err(failed(format!("the store is damaged beyond rebuilding. {}", consensus::store::REJOIN_ADVICE)))
+            Err(local_failure(format!("the store is damaged beyond rebuilding. {}", consensus::store::REJOIN_ADVICE)))
         }
     }
 }
 
-fn view(finding: &Finding) -> PartView {
+fn part_view(finding: &PartReport) -> PartView {
     PartView {
         part: finding.part.name(),
         files: finding.files,
         bytes: finding.bytes,
-        holds: finding.holds.clone(),
+        contents: finding.summary.clone(),
         damage: finding.damage.clone(),
     }
 }
 
 fn rebuild(context: &Context, inspection: &Inspection) -> Result<(), Failure> {
-    let bar = bar(context.format);
+    let bar = progress_bar(context.format);
     let rebuilt = inspection.rebuild(&mut |read_bytes, total_bytes| {
         bar.set_length(total_bytes);
         bar.set_position(read_bytes);
     });
     bar.finish_and_clear();
-    done(context, rebuilt.map_err(failed)?)
+    print_actions(context, rebuilt.map_err(local_failure)?)
 }
 
-fn done(context: &Context, actions: Vec<String>) -> Result<(), Failure> {
-    output::show(context.format, &DoneView { done: actions })?;
+fn print_actions(context: &Context, actions: Vec<String>) -> Result<(), Failure> {
+    output::show(context.format, &CompletedActions { actions })?;
     output::advise(context.format, "start hostd again: `systemctl start hostd`");
     Ok(())
 }

@@ -7,7 +7,7 @@ use hostd_api::read::{Item, List};
 use jiff::Timestamp;
 use statemachine::state::{Capacity, HostMachine, MemoryPages, PowerOutcome, UpgradeStep};
 
-use crate::output::{Show, Table, memory, name, or_dash, relative_time, yes_no};
+use crate::output::{Show, Table, format_mib, or_dash, relative_time, serialized_name, yes_no};
 
 impl Show for List<HostView> {
     fn table(&self) -> String {
@@ -20,7 +20,7 @@ impl Show for List<HostView> {
         for host in &self.items {
             let memory_use = match host.capacity == Capacity::WITNESS {
                 true => "witness".to_owned(),
-                false => format!("{} of {}", memory(host.usage.memory_mib), memory(host.capacity.memory_mib)),
+                false => format!("{} of {}", format_mib(host.usage.memory_mib), format_mib(host.capacity.memory_mib)),
             };
             let mut row = vec![
                 host.name.clone(),
@@ -34,7 +34,9 @@ impl Show for List<HostView> {
                 host.version.clone(),
             ];
             row.extend(has_clusters.then(|| host.cluster_name.clone()));
-            row.extend(has_power_saving.then(|| or_dash(host.power_saving.as_ref().map(|it| name(&it.phase)))));
+            row.extend(
+                has_power_saving.then(|| or_dash(host.power_saving.as_ref().map(|it| serialized_name(&it.phase)))),
+            );
             table.row(row);
         }
         table.internal_column("ID").sorted().render()
@@ -51,7 +53,7 @@ pub(crate) struct HostDetails<'a> {
 
 impl Show for HostDetails<'_> {
     fn table(&self) -> String {
-        host(&self.host.item, &self.capabilities, Timestamp::now())
+        render_host(&self.host.item, &self.capabilities, Timestamp::now())
     }
 }
 
@@ -62,15 +64,18 @@ fn numa_node_line(node: &NumaNodeView) -> String {
         (cpus, dedicated) => format!("CPUs {cpus} (dedicated: {dedicated})"),
     };
     let pools = node.memory.iter().map(|pool| {
-        let pages =
-            if pool.pages == MemoryPages::Any { String::new() } else { format!(" in {} pages", name(&pool.pages)) };
-        format!("{} of {}{pages} booked", memory(pool.booked_mib), memory(pool.total_mib))
+        let pages = if pool.pages == MemoryPages::Any {
+            String::new()
+        } else {
+            format!(" in {} pages", serialized_name(&pool.pages))
+        };
+        format!("{} of {}{pages} booked", format_mib(pool.booked_mib), format_mib(pool.total_mib))
     });
     std::iter::once(cpus).chain(pools).collect::<Vec<_>>().join("; ")
 }
 
-fn host(host: &HostView, capabilities: &[CapabilityView], now: Timestamp) -> String {
-    let mut table = Table::bare();
+fn render_host(host: &HostView, capabilities: &[CapabilityView], now: Timestamp) -> String {
+    let mut table = Table::without_header();
     table.field("name", &host.name);
     table.field("id", host.id);
     table.field("status", host.status);
@@ -79,9 +84,12 @@ fn host(host: &HostView, capabilities: &[CapabilityView], now: Timestamp) -> Str
     }
     table.field("address", &host.address);
     table.field("cluster", &host.cluster_name);
-    table.field("guests", format!("{}, {} vCPUs, {}", host.usage.vms, host.usage.vcpus, memory(host.usage.memory_mib)));
+    table.field(
+        "guests",
+        format!("{}, {} vCPUs, {}", host.usage.vms, host.usage.vcpus, format_mib(host.usage.memory_mib)),
+    );
     let capacity = &host.capacity;
-    table.field("capacity", format!("{} CPU threads, {}", capacity.cpu_threads, memory(capacity.memory_mib)));
+    table.field("capacity", format!("{} CPU threads, {}", capacity.cpu_threads, format_mib(capacity.memory_mib)));
     table.field("SPM", format!("{}, priority {}", yes_no(host.spm), host.spm_priority));
     table.field("failure domain", or_dash(Some(&host.failure_domain).filter(|domain| !domain.is_empty())));
     if !host.labels.is_empty() {
@@ -147,12 +155,12 @@ fn host(host: &HostView, capabilities: &[CapabilityView], now: Timestamp) -> Str
             Some(PowerOutcome::Done) => "done".to_owned(),
             Some(PowerOutcome::Failed(why)) => format!("failed: {why}"),
         };
-        table.field("power", format!("{} by {}: {outcome}", name(&power_order.action), power_order.by));
+        table.field("power", format!("{} by {}: {outcome}", serialized_name(&power_order.action), power_order.by));
     }
     if let Some(step) = &host.upgrade {
         let text = match step {
-            UpgradeStep::Waits => "queued".to_owned(),
-            UpgradeStep::UnderWay { order: power_order, .. } => format!("in progress since seq {power_order}"),
+            UpgradeStep::Queued => "queued".to_owned(),
+            UpgradeStep::InProgress { started_seq, .. } => format!("in progress since seq {started_seq}"),
             UpgradeStep::Done => "done".to_owned(),
             UpgradeStep::Failed(why) => format!("failed: {why}"),
         };

@@ -15,10 +15,10 @@ use hostd_api::write::WriteResponse;
 
 use self::args::{ImageSourceCommand, ImageUrlArgs};
 use super::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
-use crate::wait::{PollResult, spinner, until_ended};
+use crate::wait::{PollResult, spinner, until_without_retry};
 use crate::{output, password};
 
 pub(crate) async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), Failure> {
@@ -40,7 +40,7 @@ pub(crate) async fn run(context: &Context, command: ImageSourceCommand) -> Resul
             }
             let every_minutes = minutes(interval);
             let body = ImageSourceCreate { name: name.clone(), url, checksum_url, storage, every_minutes, keep };
-            finish(context, &client.call(routes::image_sources_create_source(&body)).await?, &name).await
+            wait_for_refresh(context, &client.call(routes::image_sources_create_source(&body)).await?, &name).await
         }
         ImageSourceCommand::Set { source, urls, interval, keep, storage } => {
             let patch = ImageSourcePatch { storage, every_minutes: interval.map(minutes), keep, ..read_urls(urls)? };
@@ -48,15 +48,15 @@ pub(crate) async fn run(context: &Context, command: ImageSourceCommand) -> Resul
                 return Err(Failure::Usage("no change specified; see `quorate image-source set --help`".to_owned()));
             }
             let response = client.call(routes::image_sources_change_source(&source, &patch)).await?;
-            confirm(context, &response, &format!("image source {source} updated"))
+            print_success(context, &response, &format!("image source {source} updated"))
         }
         ImageSourceCommand::Refresh { source } => {
             let response = client.call(routes::image_sources_refresh_refresh_source(&source)).await?;
-            finish(context, &response, &source).await
+            wait_for_refresh(context, &response, &source).await
         }
         ImageSourceCommand::Delete { source } => {
             let response = client.call(routes::image_sources_remove_source(&source)).await?;
-            confirm(context, &response, &format!("image source {source} deleted; its disks stay"))
+            print_success(context, &response, &format!("image source {source} deleted; its disks stay"))
         }
         ImageSourceCommand::Fetch { directory } => refresh::run(context, &directory).await,
     }
@@ -81,9 +81,9 @@ fn read_urls(args: ImageUrlArgs) -> Result<ImageSourcePatch, Failure> {
 }
 
 /// Waits for the refresh that `response` has requested.
-async fn finish(context: &Context, response: &WriteResponse, name: &str) -> Result<(), Failure> {
-    if context.waiting.no_wait {
-        return confirm(context, response, &format!("refresh of image {name} queued"));
+async fn wait_for_refresh(context: &Context, response: &WriteResponse, name: &str) -> Result<(), Failure> {
+    if context.wait_options.no_wait {
+        return print_success(context, response, &format!("refresh of image {name} queued"));
     }
     let query = &ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     let poll = || async move {
@@ -95,6 +95,6 @@ async fn finish(context: &Context, response: &WriteResponse, name: &str) -> Resu
         })
     };
     let bar = output::progress(context.format, spinner("waiting"));
-    let version_number = until_ended(&bar, "the refresh", context.waiting.timeout, poll).await?;
-    confirm(context, response, &format!("image {name} is up to date, at version {version_number}"))
+    let version_number = until_without_retry(&bar, "the refresh", context.wait_options.timeout, poll).await?;
+    print_success(context, response, &format!("image {name} is up to date, at version {version_number}"))
 }

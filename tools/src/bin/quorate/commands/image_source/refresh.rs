@@ -16,39 +16,39 @@ use crate::image::upload::ImageFile;
 
 pub(crate) async fn run(context: &Context, directory: &Path) -> Result<(), Failure> {
     let directory_error = |why: std::io::Error| Failure::Local(format!("cannot use {}: {why}", directory.display()));
-    let fetch_order = std::fs::read(directory.join(ImageFetchOrder::FILE)).map_err(directory_error)?;
-    let fetch_order = serde_json::from_slice(&fetch_order).map_err(|why| directory_error(why.into()))?;
+    let fetch_request = std::fs::read(directory.join(ImageFetchOrder::FILE)).map_err(directory_error)?;
+    let fetch_request = serde_json::from_slice(&fetch_request).map_err(|why| directory_error(why.into()))?;
     let outcome =
-        serde_json::to_vec(&refresh(context, &fetch_order).await?).map_err(|why| directory_error(why.into()))?;
+        serde_json::to_vec(&refresh(context, &fetch_request).await?).map_err(|why| directory_error(why.into()))?;
     std::fs::write(directory.join(ImageFetchOrder::OUTCOME_FILE), outcome).map_err(directory_error)
 }
 
-async fn refresh(context: &Context, fetch_order: &ImageFetchOrder) -> Result<ImageRefreshOutcome, Failure> {
-    let published = match &fetch_order.checksum_url {
-        Some(list) => Some(published_checksum(list.expose(), fetch_order.url.expose()).await?),
+async fn refresh(context: &Context, fetch_request: &ImageFetchOrder) -> Result<ImageRefreshOutcome, Failure> {
+    let published = match &fetch_request.checksum_url {
+        Some(list) => Some(published_checksum(list.expose(), fetch_request.url.expose()).await?),
         None => None,
     };
     let checksum = published.as_ref().map(|it| format!("{}:{}", it.name, it.hex));
-    if checksum.is_some() && checksum == fetch_order.known_checksum {
+    if checksum.is_some() && checksum == fetch_request.known_checksum {
         return Ok(ImageRefreshOutcome::Unchanged);
     }
-    let file = ImageFile::open(context, Path::new(fetch_order.url.expose()), None, published.as_ref()).await?;
+    let file = ImageFile::open(context, Path::new(fetch_request.url.expose()), None, published.as_ref()).await?;
     // Any response passes for a raw image, and would displace a good version.
     if published.is_none() && file.format == ImageFormat::Raw && !file.has_whole_sectors() {
         return Err(Failure::Local(format!(
             "the download has {} bytes, which are no whole sectors, so it is truncated or not an image; check the URL",
-            file.bytes()
+            file.size_bytes()
         )));
     }
     let checksum = checksum.map_or_else(|| file.sha256().map(|hex| format!("sha256:{hex}")), Ok)?;
-    if fetch_order.known_checksum.as_ref() == Some(&checksum) {
+    if fetch_request.known_checksum.as_ref() == Some(&checksum) {
         return Ok(ImageRefreshOutcome::Unchanged);
     }
     let body = DiskCreate {
-        id: Some(ChosenId(fetch_order.disk.0)),
-        name: format!("refresh-{}", fetch_order.disk),
-        storage: Some(fetch_order.domain.to_string()),
-        upload: Some(Image { format: file.format, bytes: file.bytes(), sha256: None }),
+        id: Some(ChosenId(fetch_request.disk.0)),
+        name: format!("refresh-{}", fetch_request.disk),
+        storage: Some(fetch_request.domain.to_string()),
+        upload: Some(Image { format: file.format, bytes: file.size_bytes(), sha256: None }),
         ..DiskCreate::default()
     };
     let created = context.client.call(routes::disks_create(&body)).await?;

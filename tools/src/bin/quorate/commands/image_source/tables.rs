@@ -4,7 +4,7 @@ use hostd_api::read::List;
 use hostd_api::storage::ImageSourceView;
 use jiff::Timestamp;
 
-use crate::output::{Table, Tabular, interval, or_dash, relative_time};
+use crate::output::{Table, Tabular, format_interval, or_dash, relative_time};
 
 impl Tabular for List<ImageSourceView> {
     fn to_table(&self) -> Table {
@@ -21,7 +21,7 @@ impl Tabular for List<ImageSourceView> {
                 source.name.clone(),
                 or_dash((!versions.is_empty()).then(|| versions.join(", "))),
                 or_dash(source.checked.map(|at| relative_time(at, Timestamp::now()))),
-                interval(source.every_minutes),
+                format_interval(source.every_minutes),
                 source.keep.to_string(),
                 source.storage.clone(),
                 source.url.clone(),

@@ -16,7 +16,7 @@ use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
 use serde::Serialize;
 use vmdef::{Image, Location, Selection};
-use vmtransfer::import::{self, ImportOptions, Imported, quoted, site};
+use vmtransfer::import::{self, ImportOptions, ImportedVm, shell_quoted, site};
 
 use self::args::ImportArgs;
 use super::Context;
@@ -45,13 +45,13 @@ struct Report<'a, T> {
 }
 
 impl<'a, T> Report<'a, T> {
-    fn new(result: &'a T, imported: &'a Imported) -> Report<'a, T> {
-        let Imported { not_imported, copy_commands, next_steps, .. } = imported;
+    fn new(result: &'a T, imported: &'a ImportedVm) -> Report<'a, T> {
+        let ImportedVm { not_imported, copy_commands, next_steps, .. } = imported;
         Report { result, not_imported, copy_commands, next_steps }
     }
 }
 
-fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
+fn import_failure(file: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(printable(&format!("cannot import {}: {why}", file.display())))
 }
 
@@ -69,11 +69,11 @@ pub(crate) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
         args.network.iter().map(|(old, new)| (old.clone(), format!("{}{new}", vmdef::NETWORK_PREFIX)));
     let mappings = args.bridge.iter().cloned().chain(network_mappings).collect();
     // `--show` needs no site, and an error in the file is reported first.
-    let networks = network::for_new_vm(context).await;
+    let networks = network::list_for_new_vm(context).await;
     let device_mappings = if networks.is_ok() { list_device_mappings(context).await } else { Ok(Vec::new()) };
     let options = ImportOptions {
         name: args.name.clone(),
-        images: args.images.clone(),
+        image_directory: args.images.clone(),
         source_directory: directory.display().to_string(),
         upload: args.upload,
         conversion: vmdef::Options {
@@ -90,10 +90,13 @@ pub(crate) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
             ..vmdef::Options::default()
         },
     };
-    let mut imported = read(context, &args, &options).map_err(|why| failure(&args.file, why))?;
+    let mut imported = read(context, &args, &options).map_err(|why| import_failure(&args.file, why))?;
     let relative_images = args.images.as_ref().filter(|images| !images.starts_with('/'));
     if let Some(images) = relative_images.filter(|_| !args.show && !imported.images.is_empty()) {
-        return Err(failure(&args.file, format!("--images must be an absolute path on the hosts, not {images:?}")));
+        return Err(import_failure(
+            &args.file,
+            format!("--images must be an absolute path on the hosts, not {images:?}"),
+        ));
     }
     check_outside_files(&args, &mut imported)?;
     if args.unique {
@@ -108,24 +111,28 @@ pub(crate) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
         imported.next_steps += &format!(
             "\nan import with --upload needs no copy commands, and creates managed disks. To repeat an import, first \
              run:\n  quorate vm delete {}",
-            quoted(&imported.definition.name)
+            shell_quoted(&imported.definition.name)
         );
     }
     if ovf_package::is_ova(&args.file) && !imported.copy_commands.is_empty() {
-        let (archive, directory) = (quoted(&args.file.display().to_string()), quoted(&options.source_directory));
+        let (archive, directory) =
+            (shell_quoted(&args.file.display().to_string()), shell_quoted(&options.source_directory));
         imported.copy_commands.insert(0, format!("tar -xf {archive} -C {directory}"));
     }
     // A terminal would show another command than the one that the shell runs.
     if let Some(command) = imported.copy_commands.iter().find(|command| command.contains(char::is_control)) {
-        return Err(failure(&args.file, format!("a name in {command:?} has a control character; rename that file")));
+        return Err(import_failure(
+            &args.file,
+            format!("a name in {command:?} has a control character; rename that file"),
+        ));
     }
-    let mapping = |network: &String| format!("--bridge {}", quoted(&format!("{network}=BRIDGE")));
+    let mapping = |network: &String| format!("--bridge {}", shell_quoted(&format!("{network}=BRIDGE")));
     let mappings: Vec<_> = imported.invalid_bridges.iter().map(mapping).collect();
     if !mappings.is_empty() {
         let why = format!("a network name is not a valid bridge name; add {}", mappings.join(" "));
         match args.show {
             true => imported.not_imported.push(why),
-            false => return Err(failure(&args.file, why)),
+            false => return Err(import_failure(&args.file, why)),
         }
     }
     if !args.show {
@@ -137,8 +144,8 @@ pub(crate) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
         true => show(context, &imported),
         false => create(context, &args, &mut imported).await,
     };
-    // A dry run ends with `Tried`.
-    if matches!(result, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
+    // A dry run ends with `DryRunResult`.
+    if matches!(result, Ok(()) | Err(Failure::Client(ClientError::DryRunResult(_)))) {
         if !args.upload {
             warn_list(NOT_IMPORTED_TITLE, &imported.not_imported);
         }
@@ -163,7 +170,7 @@ fn warn_list(title: &str, lines: &[String]) {
     }
 }
 
-fn can_upload(file: &Path, imported: &Imported) -> bool {
+fn can_upload(file: &Path, imported: &ImportedVm) -> bool {
     let is_package = ovf_package::is_ova(file) || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("ovf"));
     let is_member = |image: &Image| matches!(image.location, Location::File { .. } | Location::Empty { .. });
     is_package && !imported.images.is_empty() && imported.images.iter().all(is_member)
@@ -171,14 +178,17 @@ fn can_upload(file: &Path, imported: &Imported) -> bool {
 
 /// A definition may come from anywhere, and must not give its guest a file of this machine unnoticed. An archive has all
 /// its files, but a loose definition may share a disk with its neighbors. An upload rejects both when it opens the file.
-fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
+fn check_outside_files(args: &ImportArgs, imported: &mut ImportedVm) -> Result<(), Failure> {
     for image in imported.images.iter().chain(&imported.uefi_variables) {
         let Location::File { name, .. } = &image.location else { continue };
         if args.upload || name.split('/').all(|part| part != "..") {
             continue;
         }
         if ovf_package::is_ova(&args.file) {
-            return Err(failure(&args.file, format!("its file {name:?} is outside the archive; export the VM again")));
+            return Err(import_failure(
+                &args.file,
+                format!("its file {name:?} is outside the archive; export the VM again"),
+            ));
         }
         imported.not_imported.push(format!(
             "its file {name:?} is outside its directory: make sure that it belongs to this VM before you copy it"
@@ -187,36 +197,42 @@ fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(),
     Ok(())
 }
 
-fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
+fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<ImportedVm, String> {
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
-    let imported = import::read_keeping(ovf_package::definition(&args.file)?, &stem, &selection, options, &args.keep);
+    let imported = import::read_with_kept_settings(
+        ovf_package::read_definition(&args.file)?,
+        &stem,
+        &selection,
+        options,
+        &args.keep,
+    );
     if args.upload && imported.as_ref().is_ok_and(|imported| imported.is_native) {
         ovf_package::verify_envelope(context, &args.file)?;
     }
     imported
 }
 
-fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {
+fn show(context: &Context, imported: &ImportedVm) -> Result<(), Failure> {
     if context.format == Format::Json {
-        return output::done(context.format, &Report::new(&imported.definition, imported), "");
+        return output::print_result(context.format, &Report::new(&imported.definition, imported), "");
     }
-    output::done(Format::Yaml, &imported.definition, "")
+    output::print_result(Format::Yaml, &imported.definition, "")
 }
 
-async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
+async fn create(context: &Context, args: &ImportArgs, imported: &mut ImportedVm) -> Result<(), Failure> {
     if let Some(cluster_name) = &args.cluster {
         imported.definition.cluster = Some(cluster::resolve(context, cluster_name).await?);
     }
     // If the user may not read these, hostd still rejects what the site cannot accept.
     let vms = context.client.call(routes::vms_list()).await.ok();
     let vms = vms.as_ref().map_or(&[][..], |vms| &vms.items[..]);
-    site::check_macs(imported, vms).map_err(|why| failure(&args.file, why))?;
+    site::check_macs(imported, vms).map_err(|why| import_failure(&args.file, why))?;
     // An upload replaces the paths with new managed disks.
     if !args.upload {
-        site::check_paths(imported, vms).map_err(|why| failure(&args.file, why))?;
+        site::check_paths(imported, vms).map_err(|why| import_failure(&args.file, why))?;
         if context.is_local {
-            check_hard_links(&imported.copy_targets).map_err(|why| failure(&args.file, why))?;
+            check_hard_links(&imported.copy_targets).map_err(|why| import_failure(&args.file, why))?;
         }
     }
     site::remove_used_uuid(imported, vms);
@@ -224,28 +240,28 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
         true => upload(context, args, imported).await,
         false => context.client.call(routes::vms_create(&imported.definition)).await.map_err(Failure::from),
     };
-    let response = device_notes::annotate(context, &imported.definition.spec, created).await?;
-    let sentence = format!("VM {} created (seq {})", imported.definition.name, response.seq);
-    output::done(context.format, &Report::new(&response, imported), &sentence)
+    let response = device_notes::add_device_notes(context, &imported.definition.spec, created).await?;
+    let message = format!("VM {} created (seq {})", imported.definition.name, response.seq);
+    output::print_result(context.format, &Report::new(&response, imported), &message)
 }
 
-async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Result<WriteResponse, Failure> {
+async fn upload(context: &Context, args: &ImportArgs, imported: &ImportedVm) -> Result<WriteResponse, Failure> {
     let no_package = || {
-        failure(
+        import_failure(
             &args.file,
             "only an OVF package contains its disks; import without --upload, then run `quorate disk adopt`",
         )
     };
     let body = DiskCreate { storage: args.storage.clone(), ..DiskCreate::default() };
     // A pipe can be read only once.
-    let envelope = args.file.is_file().then(|| ovf_package::definition(&args.file));
-    let envelope = envelope.transpose().map_err(|why| failure(&args.file, why))?.unwrap_or_default();
+    let envelope = args.file.is_file().then(|| ovf_package::read_definition(&args.file));
+    let envelope = envelope.transpose().map_err(|why| import_failure(&args.file, why))?.unwrap_or_default();
     let capacities = import::disk_capacities(envelope, &Selection { vm: args.vm.clone(), configuration: None });
     let open = |image: &Image| match &image.location {
         Location::File { name, gzip, chunked } => {
             let (format, capacity) = (image.format.as_deref(), capacities.get(name).copied());
             let declared = DeclaredDisk { name, format, is_gzip: *gzip, capacity };
-            let file = ovf_package::image(context, &args.file, &declared, *chunked)?;
+            let file = ovf_package::open_image(context, &args.file, &declared, *chunked)?;
             Ok(NewDisk { body: body.clone(), file: Some(file) })
         }
         Location::Empty { bytes } => Ok(NewDisk {
@@ -261,7 +277,7 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
     warn_list(NOT_IMPORTED_TITLE, &imported.not_imported);
     let disks = imported.images.iter().map(open).collect::<Result<_, _>>()?;
     let variables = imported.uefi_variables.as_ref().map(open).transpose()?;
-    provision::with_disks(context, imported.definition.clone(), disks, variables).await
+    provision::create_with_disks(context, imported.definition.clone(), disks, variables).await
 }
 
 /// `disk adopt` leaves its source files as hard links to the managed disks, which a copy would overwrite in place.

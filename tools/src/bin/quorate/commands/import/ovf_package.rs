@@ -23,14 +23,14 @@ const MANIFEST_MAX_BYTES: usize = 1 << 20;
 const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A file, or a part of the archive.
-struct Member {
+struct PackageMember {
     path: PathBuf,
     range: Range<u64>,
 }
 
-impl Member {
-    fn whole(path: PathBuf) -> io::Result<Member> {
-        Ok(Member { range: 0..path.metadata()?.len(), path })
+impl PackageMember {
+    fn whole_file(path: PathBuf) -> io::Result<PackageMember> {
+        Ok(PackageMember { range: 0..path.metadata()?.len(), path })
     }
 
     fn reader(&self) -> io::Result<io::Take<File>> {
@@ -64,7 +64,7 @@ fn is_apple_double(path: &Path) -> bool {
 }
 
 /// The content of a definition file, or of the first .ovf in an OVA.
-pub(crate) fn definition(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_definition(path: &Path) -> Result<Vec<u8>, String> {
     if let Ok(Container::Compressed(decompressor)) = image::format::detect(&first_block(path), &[]) {
         let program = decompressor.program;
         return Err(format!(
@@ -89,7 +89,7 @@ pub(crate) fn definition(path: &Path) -> Result<Vec<u8>, String> {
 
 /// The disk that the envelope declares, verified against the package's manifest if it has one. A `chunked` disk is
 /// stored as `NAME.000000000`, `NAME.000000001` and so on.
-pub(crate) fn image(
+pub(crate) fn open_image(
     context: &Context,
     envelope: &Path,
     declared: &DeclaredDisk<'_>,
@@ -99,12 +99,12 @@ pub(crate) fn image(
     let disk_error = |name: &str, why: String| {
         Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()))
     };
-    let manifest = manifest(envelope)
+    let manifest = read_manifest(envelope)
         .map_err(|why| disk_error(name, format!("cannot be verified: the manifest is unreadable: {why}")))?;
     let is_listed = |name: &str| checksums(&manifest, name).next().is_some();
-    let check = |member: &Member, name: &str| {
+    let check = |member: &PackageMember, name: &str| {
         let verified = checksums(&manifest, name)
-            .try_for_each(|(algorithm, expected)| verify(context, member, algorithm, expected));
+            .try_for_each(|(algorithm, expected)| verify_checksum(context, member, algorithm, expected));
         verified.map_err(|why| disk_error(name, why))
     };
     let mut is_verified = is_listed(name);
@@ -112,10 +112,10 @@ pub(crate) fn image(
     let member = if chunked {
         let join_error =
             |why: io::Error| disk_error(name, format!("cannot be joined: {}", unpack::temp_file_error(why)));
-        let file = joined_file.insert(tempfile::NamedTempFile::new_in(unpack::directory()).map_err(join_error)?);
+        let file = joined_file.insert(tempfile::NamedTempFile::new_in(unpack::temp_directory()).map_err(join_error)?);
         let mut are_chunks_verified = true;
         for (index, chunk) in (0..u32::MAX).map(|index| (index, format!("{name}.{index:09}"))) {
-            let member = match disk(envelope, &chunk) {
+            let member = match find_disk(envelope, &chunk) {
                 Ok(member) => member,
                 Err(why) if index == 0 || is_listed(&chunk) => return Err(disk_error(&chunk, why)),
                 Err(_) => break,
@@ -125,15 +125,15 @@ pub(crate) fn image(
             member.reader().and_then(|mut reader| io::copy(&mut reader, file)).map_err(join_error)?;
         }
         is_verified |= are_chunks_verified;
-        Member::whole(file.path().to_owned()).map_err(join_error)?
+        PackageMember::whole_file(file.path().to_owned()).map_err(join_error)?
     } else {
-        disk(envelope, name).map_err(|why| disk_error(name, why))?
+        find_disk(envelope, name).map_err(|why| disk_error(name, why))?
     };
     if !is_verified && !manifest.trim().is_empty() {
         crate::output::warn(&format!("{name:?} is not verified: the manifest has no line `SHA256({name})= CHECKSUM`"));
     }
     check(&member, name)?;
-    ImageFile::part(context, &member.path, member.range, is_verified, declared)
+    ImageFile::open_archive_member(context, &member.path, member.range, is_verified, declared)
 }
 
 /// For a package of `vm export`, whose envelope holds the VM's whole definition.
@@ -141,17 +141,17 @@ pub(crate) fn verify_envelope(context: &Context, package: &Path) -> Result<(), S
     const NAME: &str = "vm.ovf";
     let member = match is_ova(package) {
         true => find_in_archive(package, |path| path.ends_with(NAME)),
-        false => Member::whole(package.to_owned()).map(Some),
+        false => PackageMember::whole_file(package.to_owned()).map(Some),
     };
     let member_and_manifest =
-        member.and_then(|member| Ok((member, manifest(package)?))).map_err(|why| why.to_string())?;
+        member.and_then(|member| Ok((member, read_manifest(package)?))).map_err(|why| why.to_string())?;
     let (Some(member), manifest) = member_and_manifest else { return Ok(()) };
-    let verified =
-        checksums(&manifest, NAME).try_for_each(|(algorithm, expected)| verify(context, &member, algorithm, expected));
+    let verified = checksums(&manifest, NAME)
+        .try_for_each(|(algorithm, expected)| verify_checksum(context, &member, algorithm, expected));
     verified.map_err(|why| format!("its {NAME} {why}, or unpack it and delete the .mf if you have edited it"))
 }
 
-fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
+fn find_disk(envelope: &Path, name: &str) -> Result<PackageMember, String> {
     let read_error = |error: io::Error| format!("cannot be read: {error}");
     if is_ova(envelope) {
         let member =
@@ -161,22 +161,22 @@ fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
     }
     let directory = envelope.canonicalize().map_err(read_error)?.with_file_name("");
     match directory.join(name).canonicalize().map_err(read_error)? {
-        path if path.starts_with(directory) => Member::whole(path).map_err(read_error),
+        path if path.starts_with(directory) => PackageMember::whole_file(path).map_err(read_error),
         _ => Err("is outside its directory".to_owned()),
     }
 }
 
-fn find_in_archive(ova: &Path, is_wanted: impl Fn(&Path) -> bool) -> io::Result<Option<Member>> {
+fn find_in_archive(ova: &Path, is_wanted: impl Fn(&Path) -> bool) -> io::Result<Option<PackageMember>> {
     let file = File::open(ova)?;
     let range = find_member(&file, file.metadata()?.len(), is_wanted)?;
-    Ok(range.map(|range| Member { path: ova.to_owned(), range }))
+    Ok(range.map(|range| PackageMember { path: ova.to_owned(), range }))
 }
 
 /// Empty if the package has none.
-fn manifest(envelope: &Path) -> io::Result<String> {
+fn read_manifest(envelope: &Path) -> io::Result<String> {
     let member = match is_ova(envelope) {
         true => find_in_archive(envelope, |path| has_extension(path, "mf") && !is_apple_double(path))?,
-        false => Member::whole(envelope.with_extension("mf")).ok(),
+        false => PackageMember::whole_file(envelope.with_extension("mf")).ok(),
     };
     let Some(member) = member else { return Ok(String::new()) };
     let text = textfile::read_text(member.reader()?, MANIFEST_MAX_BYTES)?;
@@ -186,7 +186,7 @@ fn manifest(envelope: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -> Result<(), String> {
+fn verify_checksum(context: &Context, member: &PackageMember, algorithm: &str, expected: &str) -> Result<(), String> {
     let mut checksum = digest::Context::new(match algorithm.to_ascii_uppercase().as_str() {
         "SHA1" => &digest::SHA1_FOR_LEGACY_USE_ONLY,
         // OpenSSL 3 prints the second name.
@@ -198,7 +198,7 @@ fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -
             ));
         }
     });
-    let bar = job::bar(context, "manifest".to_owned(), member.range.end - member.range.start);
+    let bar = job::progress_bar(context, "manifest".to_owned(), member.range.end - member.range.start);
     let mut read = || {
         let (mut reader, mut buffer) = (bar.wrap_read(member.reader()?), vec![0; READ_BUFFER_BYTES]);
         while let len @ 1.. = reader.read(&mut buffer)? {
@@ -207,7 +207,7 @@ fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -
         Ok(())
     };
     read().map_err(|error: io::Error| format!("cannot be read: {error}"))?;
-    let actual = checksum::hex(checksum);
+    let actual = checksum::finish_hex(checksum);
     let mismatch =
         || format!("has the {algorithm} {actual}, but the manifest has {expected:?}; copy the package again");
     actual.eq_ignore_ascii_case(expected).ok_or_else(mismatch)

@@ -132,7 +132,7 @@ Examples:
         name: String,
         /// `mac`: only the NIC's MAC address and the trunk's VLAN tags; `vlan`: any MAC address; `none`: all frames
         /// [default: mac]
-        #[arg(long, value_parser = PossibleValuesParser::new(["mac", "vlan", "none"]).map(filter))]
+        #[arg(long, value_parser = PossibleValuesParser::new(["mac", "vlan", "none"]).map(parse_filter))]
         filter: Option<NicFilter>,
         /// VLANs whose tagged frames pass, such as 10,20-29, or `none`; only on an untagged network
         #[arg(long, value_name = "VLANS", value_parser = parse_trunk)]
@@ -236,7 +236,7 @@ fn parse_outbound_addresses(text: &str) -> Result<OutboundAddresses, String> {
     Ok(OutboundAddresses(range.map(|(first, last)| AddressRange { first, last })))
 }
 
-fn filter(name: String) -> NicFilter {
+fn parse_filter(name: String) -> NicFilter {
     [NicFilter::Vlan, NicFilter::None].into_iter().find(|filter| filter.as_str() == name).unwrap_or_default()
 }
 

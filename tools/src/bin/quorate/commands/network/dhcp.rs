@@ -71,7 +71,7 @@ pub(crate) async fn run(context: &Context, command: DhcpCommand) -> Result<(), F
         .client
         .call(routes::networks_dhcp_set_dhcp_options(network, &changed_options(current.item, options)?))
         .await?;
-    output::done(
+    output::print_result(
         context.format,
         &response,
         &format!("DHCP options of network {network} updated (seq {})", response.seq),
@@ -85,17 +85,26 @@ fn changed_options(current: DhcpOptions, args: &DhcpArgs) -> Result<DhcpOptions,
     let override_file = |argument: &Option<String>, current| {
         argument.as_ref().map_or(current, |it| (it != NONE_KEYWORD).then(|| it.clone()))
     };
-    let boot_servers =
-        list("--boot-server", args.boot_server.as_slice(), Vec::from_iter(current.boot_server), parse_address)?;
+    let boot_servers = parse_list_option(
+        "--boot-server",
+        args.boot_server.as_slice(),
+        Vec::from_iter(current.boot_server),
+        parse_address,
+    )?;
     if boot_servers.len() > 1 {
         return Err(Failure::Usage("--boot-server takes one address".to_owned()));
     }
     Ok(DhcpOptions {
-        dns_servers: list("--dns", &args.dns, current.dns_servers, parse_address)?,
-        search_domains: list("--search", &args.search, current.search_domains, |text| Ok(text.to_owned()))?,
-        ntp_servers: list("--ntp", &args.ntp, current.ntp_servers, parse_address)?,
+        dns_servers: parse_list_option("--dns", &args.dns, current.dns_servers, parse_address)?,
+        search_domains: parse_list_option(
+            "--search",
+            &args.search,
+            current.search_domains,
+            |text| Ok(text.to_owned()),
+        )?,
+        ntp_servers: parse_list_option("--ntp", &args.ntp, current.ntp_servers, parse_address)?,
         default_route: args.default_route.unwrap_or(current.default_route),
-        routes: list("--route", &args.route, current.routes, parse_range)?,
+        routes: parse_list_option("--route", &args.route, current.routes, parse_range)?,
         boot_server: boot_servers.first().copied(),
         boot_file: override_file(&args.boot_file, current.boot_file),
         uefi_boot_file: override_file(&args.uefi_boot_file, current.uefi_boot_file),
@@ -103,7 +112,7 @@ fn changed_options(current: DhcpOptions, args: &DhcpArgs) -> Result<DhcpOptions,
 }
 
 /// The items are separated by commas or spaces, and the option is repeatable.
-fn list<T>(
+fn parse_list_option<T>(
     option: &str,
     arguments: &[String],
     current: Vec<T>,

@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, command: NetworkCommand) -> Result<()
             return group.map_or(Ok(()), |group| output::print(&format!("\nrequired security group: {group}\n")));
         }
         NetworkCommand::Create { name, layer2, settings } => {
-            let settings = patch(settings)?;
+            let settings = build_patch(settings)?;
             let needs_check = settings.has_segment();
             let body = NetworkCreate { layer2, ..NetworkCreate::new(name.clone(), settings) };
             let response = client.call(routes::networks_create(&body)).await?;
@@ -64,13 +64,13 @@ pub(crate) async fn run(context: &Context, command: NetworkCommand) -> Result<()
         NetworkCommand::Dhcp(command) => return dhcp::run(context, command).await,
         NetworkCommand::Adopt { bridge, name } => return physical::adopt(context, bridge, name).await,
         NetworkCommand::Explain(args) => return security_group::explain(context, args).await,
-        NetworkCommand::Role(command) => return host::network::role(context, command).await,
-        NetworkCommand::Forward(command) => return inbound::forward(context, command).await,
-        NetworkCommand::Floating(command) => return inbound::floating(context, command).await,
-        NetworkCommand::MacPool(command) => return physical::mac_pool(context, command).await,
-        NetworkCommand::Profile(command) => return physical::profile(context, command).await,
+        NetworkCommand::Role(command) => return host::network::run_role(context, command).await,
+        NetworkCommand::Forward(command) => return inbound::run_forward(context, command).await,
+        NetworkCommand::Floating(command) => return inbound::run_floating(context, command).await,
+        NetworkCommand::MacPool(command) => return physical::run_mac_pool(context, command).await,
+        NetworkCommand::Profile(command) => return physical::run_profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow, require_group: Some(group) } => {
-            if no_allow || patch(settings)? != NetworkPatch::default() {
+            if no_allow || build_patch(settings)? != NetworkPatch::default() {
                 return Err(Failure::Usage(
                     "--require-group conflicts with other options; run two commands".to_owned(),
                 ));
@@ -80,13 +80,13 @@ pub(crate) async fn run(context: &Context, command: NetworkCommand) -> Result<()
             (name, response, "updated", false)
         }
         NetworkCommand::Set { name, settings, no_allow, require_group: None } => {
-            let mut patch = patch(settings)?;
+            let mut patch = build_patch(settings)?;
             patch.allow = patch.allow.or(no_allow.then(Vec::new));
             if patch == NetworkPatch::default() {
                 return Err(Failure::Usage("no change specified; see `quorate network set --help`".to_owned()));
             }
             // If the network cannot be read, the write reports why.
-            let current = show(context, &name).await.ok().map(|details| details.item.network);
+            let current = fetch_network(context, &name).await.ok().map(|details| details.item.network);
             let is_physical = current.as_ref().and_then(NetworkView::physical).is_some();
             let previous_allowed = current
                 .as_ref()
@@ -113,14 +113,14 @@ pub(crate) async fn run(context: &Context, command: NetworkCommand) -> Result<()
             (name, response, "deleted", false)
         }
     };
-    output::done(format, &response, &format!("network {name} {outcome} (seq {})", response.seq))?;
+    output::print_result(format, &response, &format!("network {name} {outcome} (seq {})", response.seq))?;
     if needs_check {
         physical::warn_of_problems(context, &name).await;
     }
     Ok(())
 }
 
-fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
+fn build_patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
     let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, ipv6, vlan, uplink, required, .. } = args;
     let allow = (!allow.is_empty()).then_some(allow);
     let mut patch = NetworkPatch {
@@ -154,7 +154,7 @@ pub(crate) async fn list(context: &Context) -> Result<List<NetworkView>, ClientE
     context.client.call(routes::networks_list()).await
 }
 
-pub(crate) async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
+pub(crate) async fn fetch_network(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
     context.client.call(routes::networks_show(name)).await
 }
 
@@ -168,7 +168,7 @@ pub(crate) async fn create_default(context: &Context, site: &Membership) {
         }
         let body = NetworkCreate::new(Network::DEFAULT.to_owned(), NetworkPatch::default());
         context.client.call(routes::networks_create(&body)).await?;
-        Ok::<_, ClientError>(show(context, Network::DEFAULT).await?.item.network.overlay().cloned())
+        Ok::<_, ClientError>(fetch_network(context, Network::DEFAULT).await?.item.network.overlay().cloned())
     };
     match create.await {
         Ok(None) => {}
@@ -180,7 +180,7 @@ pub(crate) async fn create_default(context: &Context, site: &Membership) {
 }
 
 /// The networks that a new VM can have. A user who may not list them may not create a VM either.
-pub(crate) async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
+pub(crate) async fn list_for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
     match list(context).await {
         Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(Vec::new()),
         response => Ok(response?.items),
@@ -189,7 +189,7 @@ pub(crate) async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, Cl
 
 /// Gives a new VM a NIC on the network `default`, if the site has that network.
 pub(crate) async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(), Failure> {
-    if for_new_vm(context).await?.iter().any(|network| network.name == Network::DEFAULT) {
+    if list_for_new_vm(context).await?.iter().any(|network| network.name == Network::DEFAULT) {
         body.spec.nics = Some(vec![Nic::on_network("net0", Network::DEFAULT)]);
     }
     Ok(())
@@ -200,7 +200,7 @@ pub(crate) async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Resul
     let nics = body.spec.nics.as_deref().unwrap_or_default();
     let is_used =
         |network: &NetworkView| network.overlay().is_some() && nics.iter().any(|it| it.network == network.name);
-    Ok(nics.iter().any(Nic::is_on_network) && for_new_vm(context).await?.iter().any(is_used))
+    Ok(nics.iter().any(Nic::is_on_network) && list_for_new_vm(context).await?.iter().any(is_used))
 }
 
 /// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own
@@ -209,7 +209,7 @@ pub(crate) fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<Strin
     if body.spec.first_boot.is_some() || body.spec.sysprep.is_some() || body.spec.os == Some(OsKind::Windows) {
         return Ok(None);
     }
-    let Some(host_name) = names::guest_host(&body.name) else {
+    let Some(host_name) = names::guest_hostname(&body.name) else {
         return Ok(Some(format!(
             "a cloud image needs cloud-init for its network; run `quorate vm set {} --hostname NAME`",
             body.name
@@ -218,7 +218,8 @@ pub(crate) fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<Strin
     let directory = std::env::var_os("HOME").map(|home| Path::new(&home).join(".ssh"));
     let key: Option<PathBuf> = directory
         .and_then(|directory| DEFAULT_SSH_KEY_FILES.iter().map(|name| directory.join(name)).find(|key| key.is_file()));
-    let ssh_keys = key.iter().map(|key| definition::ssh_key(&key.to_string_lossy())).collect::<Result<Vec<_>, _>>()?;
+    let ssh_keys =
+        key.iter().map(|key| definition::read_ssh_key(&key.to_string_lossy())).collect::<Result<Vec<_>, _>>()?;
     let user = key.is_some().then(|| FirstUser { name: DEFAULT_USER.to_owned(), ssh_keys });
     body.spec.first_boot = Some(FirstBoot { host_name, user, ..FirstBoot::default() });
     Ok(Some(match key {

@@ -1,4 +1,4 @@
-//! `quorate network check`, `adopt` and `profile`, and `quorate network mac-pool`.
+//! `quorate network check`, `adopt` and `run_profile`, and `quorate network mac-pool`.
 
 use std::collections::BTreeSet;
 
@@ -63,12 +63,12 @@ async fn run_check(context: &Context, name: &str) -> Result<NetworkCheck, Client
 pub(crate) async fn adopt(context: &Context, bridge: String, name: Option<String>) -> Result<(), Failure> {
     let name = name.unwrap_or_else(|| bridge.to_lowercase().replace(['_', '.'], "-"));
     let body = BridgeAdopt { bridge };
-    let previous_nic_count = super::show(context, &name).await.map_or(0, |details| details.item.nics.len());
+    let previous_nic_count = super::fetch_network(context, &name).await.map_or(0, |details| details.item.nics.len());
     let response = context.client.call(routes::networks_adopt(&name, &body)).await?;
-    let nics = super::show(context, &name).await?.item.nics;
+    let nics = super::fetch_network(context, &name).await?.item.nics;
     let moved_count = nics.len().saturating_sub(previous_nic_count);
     let (bridge, seq) = (body.bridge, response.seq);
-    output::done(
+    output::print_result(
         context.format,
         &response,
         &format!("bridge {bridge} adopted as network {name}; NICs moved: {moved_count} (seq {seq})"),
@@ -80,7 +80,7 @@ pub(crate) async fn adopt(context: &Context, bridge: String, name: Option<String
     Ok(())
 }
 
-pub(crate) async fn profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
+pub(crate) async fn run_profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
     let (network, name, response, outcome): (_, _, WriteResponse, _) = match command {
         ProfileCommand::Set { network, name, vf_mapping: Some(mapping), .. } => {
             let response = context
@@ -99,14 +99,14 @@ pub(crate) async fn profile(context: &Context, command: ProfileCommand) -> Resul
             (network, name, response, "deleted")
         }
     };
-    output::done(
+    output::print_result(
         context.format,
         &response,
         &format!("profile {name} of network {network} {outcome} (seq {})", response.seq),
     )
 }
 
-pub(crate) async fn mac_pool(context: &Context, command: MacPoolCommand) -> Result<(), Failure> {
+pub(crate) async fn run_mac_pool(context: &Context, command: MacPoolCommand) -> Result<(), Failure> {
     let pools: Result<List<MacPoolView>, _> = context.client.call(routes::mac_pools()).await;
     let (cluster, ranges, outcome) = match command {
         MacPoolCommand::List => return output::show(context.format, &pools?),
@@ -124,5 +124,9 @@ pub(crate) async fn mac_pool(context: &Context, command: MacPoolCommand) -> Resu
     {
         output::advise(context.format, &format!("{old} is no longer a range of the pool; NICs keep their addresses"));
     }
-    output::done(context.format, &response, &format!("MAC pool of cluster {cluster} {outcome} (seq {})", response.seq))
+    output::print_result(
+        context.format,
+        &response,
+        &format!("MAC pool of cluster {cluster} {outcome} (seq {})", response.seq),
+    )
 }

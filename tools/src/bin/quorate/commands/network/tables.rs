@@ -24,11 +24,11 @@ impl Show for List<NetworkView> {
             };
             table.row(vec![
                 network.name.clone(),
-                kind(network).to_owned(),
+                kind_label(network).to_owned(),
                 or_dash(overlay.map(|overlay| overlay.subnet)),
-                or_dash(overlay.map(usage)),
-                or_dash(physical.map(uplink)),
-                or_dash(physical.map(vlan)),
+                or_dash(overlay.map(address_usage)),
+                or_dash(physical.map(uplink_label)),
+                or_dash(physical.map(vlan_label)),
                 network.mtu.to_string(),
                 or_dash((!network.problems.is_empty()).then_some(network.problems.len())),
             ]);
@@ -49,9 +49,9 @@ pub(crate) struct NetworkWithVfs {
 impl Show for NetworkWithVfs {
     fn table(&self) -> String {
         let NetworkDetails { network, addresses, nics, further_addresses, .. } = &self.network.item;
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         fields.field("name", &network.name);
-        fields.field("kind", kind(network));
+        fields.field("kind", kind_label(network));
         fields.field("MTU", network.mtu);
         match &network.kind {
             NetworkKind::Overlay(overlay) => {
@@ -106,16 +106,16 @@ impl Show for NetworkCheckTable {
 
 impl Show for Item<DhcpOptions> {
     fn table(&self) -> String {
-        let (options, mut fields) = (&self.item, Table::bare());
+        let (options, mut fields) = (&self.item, Table::without_header());
         let uses_gateway_dns = options.dns_servers.is_empty();
         fields.field(
             "DNS servers",
-            if uses_gateway_dns { "the gateway".to_owned() } else { joined(&options.dns_servers) },
+            if uses_gateway_dns { "the gateway".to_owned() } else { join_or_dash(&options.dns_servers) },
         );
-        fields.field("search domains", joined(&options.search_domains));
-        fields.field("NTP servers", joined(&options.ntp_servers));
+        fields.field("search domains", join_or_dash(&options.search_domains));
+        fields.field("NTP servers", join_or_dash(&options.ntp_servers));
         fields.field("default route", yes_no(options.default_route));
-        fields.field("routes", joined(&options.routes));
+        fields.field("routes", join_or_dash(&options.routes));
         fields.field("boot server", or_dash(options.boot_server));
         fields.field("boot file", or_dash(options.boot_file.as_ref()));
         fields.field("UEFI boot file", or_dash(options.uefi_boot_file.as_ref()));
@@ -144,14 +144,15 @@ impl Show for List<MacPoolView> {
         for pool in &self.items {
             let usage =
                 (!pool.ranges.is_empty()).then(|| format!("{} of {}", pool.used_addresses, pool.total_addresses));
-            table.row(vec![pool.cluster_name.clone(), joined(&pool.ranges), or_dash(usage)]);
+            table.row(vec![pool.cluster_name.clone(), join_or_dash(&pool.ranges), or_dash(usage)]);
         }
         table.sorted().render()
     }
 }
 
-fn profile(name: &str, profile: &NicProfile, options: ProfileOptions, vf_mapping: Option<&String>) -> String {
-    let trunk = if profile.trunk.is_empty() { String::new() } else { format!(", trunk {}", joined(&profile.trunk)) };
+fn describe_profile(name: &str, profile: &NicProfile, options: ProfileOptions, vf_mapping: Option<&String>) -> String {
+    let trunk =
+        if profile.trunk.is_empty() { String::new() } else { format!(", trunk {}", join_or_dash(&profile.trunk)) };
     let vfs = vf_mapping.map(|mapping| format!(", SR-IOV VFs of mapping {mapping}")).unwrap_or_default();
     let addresses = if options.address_filter { ", address filter" } else { "" };
     let isolated = if options.isolated { ", isolated" } else { "" };
@@ -163,9 +164,9 @@ fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
     fields.field("gateway and DNS", overlay.gateway);
     fields.field("IPv6 subnet", or_dash(overlay.ipv6_subnet));
     fields.field("domain", &overlay.domain);
-    fields.field("addresses", usage(overlay));
+    fields.field("addresses", address_usage(overlay));
     fields.field("NAT", yes_no(overlay.nat));
-    fields.field("allowed", joined(&overlay.allow));
+    fields.field("allowed", join_or_dash(&overlay.allow));
     fields.field("encrypted", yes_no(overlay.encrypted));
     fields.field("VNI", overlay.vni);
 }
@@ -174,7 +175,7 @@ fn routing_fields(fields: &mut Table, details: &NetworkDetails) {
     let Some(options) = &details.network.options else { return };
     if let Some(router) = &options.router {
         fields.field("router", router);
-        fields.field("routed to", joined(&details.routed_networks));
+        fields.field("routed to", join_or_dash(&details.routed_networks));
     }
     options.outbound_addresses.iter().for_each(|range| fields.field("outbound addresses", range));
     for (host, ip) in &details.host_outbound_addresses {
@@ -195,8 +196,8 @@ fn physical_fields(
     if let Some(layer2) = network.layer2 {
         fields.field("encrypted", yes_no(layer2.encrypted));
     } else {
-        fields.field("VLAN", vlan(physical));
-        fields.field("uplink", uplink(physical));
+        fields.field("VLAN", vlan_label(physical));
+        fields.field("uplink", uplink_label(physical));
     }
     for (host, uplink) in &physical.host_uplinks {
         fields.field("uplink", format!("{uplink} on host {host}"));
@@ -204,13 +205,13 @@ fn physical_fields(
     fields.field("required", yes_no(physical.required));
     for (name, it) in &physical.profiles {
         let options = network.profile_options.get(name).copied().unwrap_or_default();
-        fields.field("profile", profile(name, it, options, vf_mappings.get(name)));
+        fields.field("profile", describe_profile(name, it, options, vf_mappings.get(name)));
     }
 }
 
 fn further_address_table(nics: &[FurtherAddressesView]) -> String {
     let mut table = Table::with_header(&["VM", "NIC", "FURTHER ADDRESSES"]);
-    nics.iter().for_each(|it| table.row(vec![it.vm_name.clone(), it.nic.clone(), joined(&it.addresses)]));
+    nics.iter().for_each(|it| table.row(vec![it.vm_name.clone(), it.nic.clone(), join_or_dash(&it.addresses)]));
     table.render()
 }
 
@@ -238,7 +239,7 @@ fn nic_table(nics: &[NicView]) -> String {
     table.render()
 }
 
-fn kind(network: &NetworkView) -> &'static str {
+fn kind_label(network: &NetworkView) -> &'static str {
     match network.kind {
         NetworkKind::Overlay(_) => "overlay",
         NetworkKind::Layer2(_) => "layer 2 overlay",
@@ -248,18 +249,18 @@ fn kind(network: &NetworkView) -> &'static str {
     }
 }
 
-fn usage(network: &OverlayView) -> String {
+fn address_usage(network: &OverlayView) -> String {
     format!("{} of {}", network.used_addresses, network.total_addresses)
 }
 
-fn uplink(network: &PhysicalView) -> &str {
+fn uplink_label(network: &PhysicalView) -> &str {
     network.uplink.as_deref().unwrap_or("cluster interface")
 }
 
-fn vlan(network: &PhysicalView) -> String {
+fn vlan_label(network: &PhysicalView) -> String {
     network.vlan.map_or_else(|| "untagged".to_owned(), |vlan| vlan.to_string())
 }
 
-pub(crate) fn joined(items: &[impl ToString]) -> String {
+pub(crate) fn join_or_dash(items: &[impl ToString]) -> String {
     or_dash((!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
 }

@@ -13,10 +13,10 @@ use statemachine::names;
 use statemachine::state::UserRole;
 
 use self::args::{BindingArgs, CustomRoleArgs, CustomRoleCommand, ObjectArgs, RoleCommand};
-use self::tables::holder_and_object;
+use self::tables::principal_and_object;
 use super::Context;
 use crate::args::Format;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::output;
@@ -25,9 +25,9 @@ pub(crate) async fn run(context: &Context, command: RoleCommand) -> Result<(), F
     match command {
         RoleCommand::List { all: true, .. } => output::show(context.format, &assignments(context).await?),
         RoleCommand::List { object, .. } => list(context, scope_of(context, object)).await,
-        RoleCommand::Grant { role, binding } => assign(context, Some(role), binding, true).await,
-        RoleCommand::Revoke { role, binding } => assign(context, role, binding, false).await,
-        RoleCommand::Custom(command) => custom(context, command).await,
+        RoleCommand::Grant { role, binding } => grant_or_revoke(context, Some(role), binding, true).await,
+        RoleCommand::Revoke { role, binding } => grant_or_revoke(context, role, binding, false).await,
+        RoleCommand::Custom(command) => run_custom(context, command).await,
     }
 }
 
@@ -54,7 +54,7 @@ async fn list(context: &Context, (scope, object): (ScopeKind, Option<String>)) -
         ScopeKind::Storage => output::show(*format, &client.call(routes::storage_roles_list(name)).await?),
         ScopeKind::Template => output::show(*format, &client.call(routes::templates_roles_list(name)).await?),
         ScopeKind::DataCenter | ScopeKind::Cluster | ScopeKind::Network => {
-            let (mut roles, object_name) = (assignments(context).await?, names::normal(&name.to_lowercase()));
+            let (mut roles, object_name) = (assignments(context).await?, names::to_nfc(&name.to_lowercase()));
             roles.items.retain(|it| {
                 it.scope == scope && it.object.as_ref().is_some_and(|it| it.to_lowercase() == object_name)
             });
@@ -100,7 +100,7 @@ fn built_in_binding(assignment: &RoleAssignment) -> Option<RoleBinding> {
     }
 }
 
-async fn assign(
+async fn grant_or_revoke(
     context: &Context,
     role: Option<String>,
     binding: BindingArgs,
@@ -118,16 +118,20 @@ async fn assign(
     if let Some(warning) = &response.warning {
         output::warn(warning);
     }
-    let [holder, target] = holder_and_object(&assignment);
+    let [holder, target] = principal_and_object(&assignment);
     let role_text = match (&assignment.role, is_granted) {
         (Some(role), true) => format!("is {role}"),
         (Some(role), false) => format!("is no longer {role}"),
         (None, _) => "no longer has a role".to_owned(),
     };
-    output::done(context.format, &response, &format!("{holder} {role_text} on {target} (seq {})", response.write.seq))?;
+    output::print_result(
+        context.format,
+        &response,
+        &format!("{holder} {role_text} on {target} (seq {})", response.write.seq),
+    )?;
     if assignment.role.is_none() {
         let holder_key =
-            |it: &RoleAssignment| holder_and_object(it).map(|text| text.replace("@local", "").to_lowercase());
+            |it: &RoleAssignment| principal_and_object(it).map(|text| text.replace("@local", "").to_lowercase());
         let all_assignments =
             assignments(context).await.map(|all_assignments| all_assignments.items).unwrap_or_default();
         for role in all_assignments
@@ -141,7 +145,7 @@ async fn assign(
     Ok(())
 }
 
-async fn custom(context: &Context, command: CustomRoleCommand) -> Result<(), Failure> {
+async fn run_custom(context: &Context, command: CustomRoleCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     let body = |args: &CustomRoleArgs| CustomRoleBody {
         description: args.description.clone(),
@@ -153,14 +157,16 @@ async fn custom(context: &Context, command: CustomRoleCommand) -> Result<(), Fai
         CustomRoleCommand::Permissions => output::show(*format, &client.call(routes::permissions_list()).await?),
         CustomRoleCommand::Create(args) => {
             let response = client.call(routes::custom_roles_create(&args.name, &body(&args))).await?;
-            confirm(context, &response, &format!("role {} created", args.name))
+            print_success(context, &response, &format!("role {} created", args.name))
         }
         CustomRoleCommand::Set(args) => {
             let response = client.call(routes::custom_roles_change(&args.name, &body(&args))).await?;
-            confirm(context, &response, &format!("role {} updated", args.name))
+            print_success(context, &response, &format!("role {} updated", args.name))
         }
-        CustomRoleCommand::Delete { name } => {
-            confirm(context, &client.call(routes::custom_roles_remove(&name)).await?, &format!("role {name} deleted"))
-        }
+        CustomRoleCommand::Delete { name } => print_success(
+            context,
+            &client.call(routes::custom_roles_remove(&name)).await?,
+            &format!("role {name} deleted"),
+        ),
     }
 }

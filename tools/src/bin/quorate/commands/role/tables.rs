@@ -8,7 +8,7 @@ use hostd_api::users::{PoolRoleView, RoleBinding};
 use crate::output::{Show, Table, Tabular, or_dash};
 
 /// `user alice@corp`, `vm web1`.
-pub(crate) fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
+pub(crate) fn principal_and_object(assignment: &RoleAssignment) -> [String; 2] {
     let RoleAssignment { user, group, scope, object, .. } = assignment;
     let user = user.as_ref().map(|name| format!("user {name}"));
     let holder = user.or_else(|| group.as_ref().map(|name| format!("group {name}"))).unwrap_or_default();
@@ -30,7 +30,7 @@ impl Show for List<RoleAssignment> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
         for assignment in &self.items {
-            let [holder, object] = holder_and_object(assignment);
+            let [holder, object] = principal_and_object(assignment);
             table.row(vec![holder, or_dash(assignment.role.as_ref()), object]);
         }
         table.render()

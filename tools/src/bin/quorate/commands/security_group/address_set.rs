@@ -32,5 +32,5 @@ pub(crate) async fn run(context: &Context, command: AddressSetCommand) -> Result
         }
         AddressSetCommand::Delete { name } => (client.call(routes::address_sets_remove(&name)).await?, name, "deleted"),
     };
-    output::done(format, &response, &format!("address set {name} {outcome} (seq {})", response.seq))
+    output::print_result(format, &response, &format!("address set {name} {outcome} (seq {})", response.seq))
 }

@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context, command: SecurityGroupCommand) -> Res
             )
         }
         SecurityGroupCommand::Allow(args) => {
-            let add = rules(&args)?;
+            let add = parse_rules(&args)?;
             if add.iter().any(FilterRule::is_deny) {
                 return Err(Failure::Usage(
                     "`allow` cannot add a deny rule; use `quorate security-group deny`".to_owned(),
@@ -54,13 +54,13 @@ pub(crate) async fn run(context: &Context, command: SecurityGroupCommand) -> Res
             (change_rules(context, &args.name, FilterRulesPatch { add, remove: Vec::new() }).await?, outcome)
         }
         SecurityGroupCommand::Deny(args) => {
-            let mut add = rules(&args)?;
+            let mut add = parse_rules(&args)?;
             add.iter_mut().for_each(|rule| rule.action = RuleAction::Deny);
             let outcome = format!("{} added to security group {}", format_rules(&add), args.name);
             (change_rules(context, &args.name, FilterRulesPatch { add, remove: Vec::new() }).await?, outcome)
         }
         SecurityGroupCommand::Revoke(args) => {
-            let remove = rules(&args)?;
+            let remove = parse_rules(&args)?;
             let outcome = format!("{} revoked from security group {}", format_rules(&remove), args.name);
             (change_rules(context, &args.name, FilterRulesPatch { add: Vec::new(), remove }).await?, outcome)
         }
@@ -76,7 +76,7 @@ pub(crate) async fn run(context: &Context, command: SecurityGroupCommand) -> Res
     if affects_guests {
         warn_of_unresponsive_hosts(context, OLD_RULES_NOTE, |_| true).await;
     }
-    output::done(format, &response, &format!("{outcome} (seq {})", response.seq))
+    output::print_result(format, &response, &format!("{outcome} (seq {})", response.seq))
 }
 
 /// The change is committed, so an error here does not fail the command. A cluster admin may not list the hosts.
@@ -92,7 +92,7 @@ pub(crate) async fn warn_of_unresponsive_hosts(
     }
 }
 
-fn rules(args: &RuleArgs) -> Result<Vec<FilterRule>, Failure> {
+fn parse_rules(args: &RuleArgs) -> Result<Vec<FilterRule>, Failure> {
     let rule_text = args.rule.join(" ");
     FilterRule::parse(&rule_text).map_err(|why| {
         Failure::Usage(format!("invalid rule {rule_text:?}: {why}; an example is `in tcp 22 from 192.0.2.0/24`"))
@@ -127,7 +127,7 @@ pub(crate) async fn change_nic(context: &Context, args: NicArgs) -> Result<(), F
     let running_host = previous_vm.and_then(|vm| vm.host);
     warn_of_unresponsive_hosts(context, OLD_RULES_NOTE, |host| Some(host.id) == running_host).await;
     vm::warn_of_boot_problems(context, &vm, response.seq).await;
-    output::done(context.format, &response, &format!("NIC {nic} of VM {vm} updated (seq {})", response.seq))
+    output::print_result(context.format, &response, &format!("NIC {nic} of VM {vm} updated (seq {})", response.seq))
 }
 
 pub(crate) async fn explain(context: &Context, args: ExplainArgs) -> Result<(), Failure> {

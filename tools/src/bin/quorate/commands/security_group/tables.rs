@@ -5,7 +5,7 @@ use hostd_api::read::{Item, List};
 use jiff::Timestamp;
 use statemachine::network::{TrafficDirection, TrafficExplanation};
 
-use crate::output::{Show, Table, name, or_dash, relative_time};
+use crate::output::{Show, Table, or_dash, relative_time, serialized_name};
 
 impl Show for List<SecurityGroupView> {
     fn table(&self) -> String {
@@ -23,7 +23,7 @@ impl Show for List<SecurityGroupView> {
 impl Show for Item<SecurityGroupDetails> {
     fn table(&self) -> String {
         let SecurityGroupDetails { group, nics } = &self.item;
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         fields.field("name", &group.name);
         let rules = group.all_rules();
         rules.iter().for_each(|rule| fields.field("rule", rule));
@@ -49,7 +49,7 @@ impl Show for List<AddressSetView> {
 
 impl Show for Item<AddressSetView> {
     fn table(&self) -> String {
-        let (mut fields, set) = (Table::bare(), &self.item);
+        let (mut fields, set) = (Table::without_header(), &self.item);
         fields.field("name", &set.name);
         set.groups.iter().for_each(|group| fields.field("group", group));
         set.addresses.iter().for_each(|address| fields.field("entry", address));
@@ -68,7 +68,7 @@ impl Show for List<DroppedPackets> {
             table.row(vec![
                 relative_time(it.since, now),
                 it.nic.clone(),
-                name(&it.direction),
+                serialized_name(&it.direction),
                 it.protocol.clone(),
                 it.source.to_string(),
                 it.destination.to_string(),
@@ -83,7 +83,7 @@ impl Show for List<DroppedPackets> {
 impl Show for Item<TrafficExplanation> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["VERDICT", "STEP"]);
-        self.item.steps.iter().for_each(|step| table.row(vec![name(&step.verdict), step.text.clone()]));
-        format!("{}\nresult: {}\n", table.render(), name(&self.item.verdict))
+        self.item.steps.iter().for_each(|step| table.row(vec![serialized_name(&step.verdict), step.text.clone()]));
+        format!("{}\nresult: {}\n", table.render(), serialized_name(&self.item.verdict))
     }
 }

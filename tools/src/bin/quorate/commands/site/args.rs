@@ -9,7 +9,7 @@ use statemachine::state::FailoverProfile;
 use super::certificate::SiteCertificateCommand;
 use super::fencing::FencingCommand;
 use super::restore::args::SiteRestoreArgs;
-use crate::args::parse_when;
+use crate::args::parse_seq_or_time;
 use crate::commands::host::args::HostSettingsArgs;
 use crate::commands::network::inbound::args::SiteAddressCommand;
 
@@ -124,10 +124,10 @@ pub(crate) enum SiteCommand {
   quorate site diff 800 812                            # between two seqs of the log
   quorate site diff '2026-12-01 08:30' '2026-12-01 09:00'")]
     Diff {
-        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        #[arg(value_name = "WHEN", value_parser = parse_seq_or_time)]
         from: At,
         /// End of the range [default: now]
-        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        #[arg(value_name = "WHEN", value_parser = parse_seq_or_time)]
         to: Option<At>,
     },
     /// Inspect the replicated state

@@ -7,13 +7,13 @@ use crate::commands::backup::tables::site_backup_table;
 use crate::commands::{Context, job};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{PollResult, spinner, until_ended};
+use crate::wait::{PollResult, spinner, until_without_retry};
 
 pub(crate) async fn back_up(context: &Context) -> Result<(), Failure> {
     let response = context.client.call(routes::site_backup_back_up_site()).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
-    if context.waiting.no_wait {
-        return job::confirm(context, &response, "site backup requested; follow it with `quorate backup status`");
+    if context.wait_options.no_wait {
+        return job::print_success(context, &response, "site backup requested; follow it with `quorate backup status`");
     }
     let poll = || async {
         let status = context.client.call(routes::site_backup_show_site_backup().query(&query)).await?;
@@ -22,10 +22,14 @@ pub(crate) async fn back_up(context: &Context) -> Result<(), Failure> {
         Ok(step.map_or(PollResult::Done(status), PollResult::Pending))
     };
     let subject = "the site backup";
-    let status =
-        until_ended(&output::progress(context.format, spinner(subject)), subject, context.waiting.timeout, poll)
-            .await?;
-    output::done(context.format, &status, site_backup_table(&status.item).trim_end())?;
+    let status = until_without_retry(
+        &output::progress(context.format, spinner(subject)),
+        subject,
+        context.wait_options.timeout,
+        poll,
+    )
+    .await?;
+    output::print_result(context.format, &status, site_backup_table(&status.item).trim_end())?;
     let Some(failed) = status.item.repositories.iter().find(|it| it.error.is_some()) else { return Ok(()) };
     let why = format!("the site backup in {} has an error; see its status above", failed.repository);
     Err(Failure::OperationFailed(why))
@@ -38,5 +42,5 @@ pub(crate) async fn resume(context: &Context) -> Result<(), Failure> {
         let vms = output::pluralize(count as u64, "VM");
         output::warn(&format!("warning: the disks of {vms} are still missing; see `quorate backup status`"));
     }
-    job::confirm(context, &response, "schedules, pools, webhooks and backups are running")
+    job::print_success(context, &response, "schedules, pools, webhooks and backups are running")
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use hostd_api::SecretText;
-use hostd_api::display::moment;
+use hostd_api::display::format_local_time;
 use hostd_api::read::Item;
 use hostd_api::routes;
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
@@ -45,11 +45,11 @@ pub(crate) async fn run(context: &Context, command: SiteCertificateCommand) -> R
         SiteCertificateCommand::Set { cert, key } => {
             let body = SiteCertificateBody { certificate: read(&cert)?, key: key.as_deref().map(read).transpose()? };
             let result = client.call(routes::site_certificate_set(&body)).await?;
-            output::done(*format, &result, &format!("site certificate set (seq {})", result.seq))
+            output::print_result(*format, &result, &format!("site certificate set (seq {})", result.seq))
         }
         SiteCertificateCommand::Delete => {
             let result = client.call(routes::site_certificate_remove()).await?;
-            output::done(*format, &result, &format!("site certificate deleted (seq {})", result.seq))
+            output::print_result(*format, &result, &format!("site certificate deleted (seq {})", result.seq))
         }
     }
 }
@@ -72,11 +72,11 @@ impl Show for Item<Option<SiteCertificateView>> {
         let Some(certificate) = &self.item else {
             return "the site has no certificate of its own; set one with `quorate site certificate set`\n".to_owned();
         };
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         fields.field("DNS names", certificate.names.join(", "));
         fields.field("issuer", &certificate.issuer);
-        fields.field("valid from", moment(certificate.valid_from));
-        fields.field("expires", moment(certificate.expires));
+        fields.field("valid from", format_local_time(certificate.valid_from));
+        fields.field("expires", format_local_time(certificate.expires));
         fields.field("SHA-256", &certificate.fingerprint);
         fields.render()
     }

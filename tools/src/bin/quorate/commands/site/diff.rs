@@ -3,7 +3,7 @@
 use hostd_api::diff::{DiffView, Difference, DifferenceKind};
 use serde_json::Value;
 
-use crate::output::{Show, Table, moment};
+use crate::output::{Show, Table, format_local_time};
 
 /// Longer cells are truncated; `-o json` has the full value.
 const MAX_CELL_CHARS: usize = 60;
@@ -11,8 +11,13 @@ const MAX_CELL_CHARS: usize = 60;
 impl Show for DiffView {
     fn table(&self) -> String {
         let (from, to) = (&self.from, &self.to);
-        let range_text =
-            format!("from seq {} ({}) to seq {} ({})", from.seq, moment(from.time), to.seq, moment(to.time));
+        let range_text = format!(
+            "from seq {} ({}) to seq {} ({})",
+            from.seq,
+            format_local_time(from.time),
+            to.seq,
+            format_local_time(to.time)
+        );
         if self.items.is_empty() {
             return format!("nothing changed {range_text}\n");
         }
@@ -29,14 +34,19 @@ impl Show for DiffView {
                 table.row(vec![subject.clone(), label.to_owned(), "-".to_owned(), "-".to_owned()]);
             }
             for change in fields {
-                table.row(vec![subject.clone(), change.field.clone(), cell(&change.before), cell(&change.after)]);
+                table.row(vec![
+                    subject.clone(),
+                    change.field.clone(),
+                    truncated_cell(&change.before),
+                    truncated_cell(&change.after),
+                ]);
             }
         }
         format!("{range_text}\n\n{}", table.render())
     }
 }
 
-fn cell(value: &Value) -> String {
+fn truncated_cell(value: &Value) -> String {
     let text = match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),

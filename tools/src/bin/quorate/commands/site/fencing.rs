@@ -25,11 +25,11 @@ pub(crate) enum FencingCommand {
     Disarm,
 }
 
-pub(crate) async fn fencing(context: &Context, command: FencingCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: FencingCommand) -> Result<(), Failure> {
     set_armed(context, matches!(command, FencingCommand::Arm)).await
 }
 
-const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(15);
+const WATCHDOG_SUSPEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Warns of hosts that do not suspend their watchdogs. Fencing is disarmed either way, so the command succeeds.
 async fn wait_for_watchdogs(context: &Context) {
@@ -39,7 +39,7 @@ async fn wait_for_watchdogs(context: &Context) {
         let alarm = alarms.into_iter().find(|alarm| alarm.starts_with(WATCHDOG_ALARM_PREFIX));
         Ok(alarm.map_or(PollResult::Done(()), PollResult::Pending))
     };
-    if let Err(failure) = wait::until(context.format, Some(SUSPENSION_TIMEOUT), "the watchdogs", poll).await {
+    if let Err(failure) = wait::until(context.format, Some(WATCHDOG_SUSPEND_TIMEOUT), "the watchdogs", poll).await {
         output::warn(&failure.to_string());
     }
 }
@@ -54,5 +54,5 @@ async fn set_armed(context: &Context, armed: bool) -> Result<(), Failure> {
         true => "fencing is armed: VMs of failed hosts restart on other hosts",
         false => "fencing is disarmed: VMs of failed hosts do not restart until `quorate site fencing arm`",
     };
-    output::done(context.format, &response, &format!("{message} (seq {})", response.seq))
+    output::print_result(context.format, &response, &format!("{message} (seq {})", response.seq))
 }

@@ -44,11 +44,11 @@ pub(crate) async fn run(context: &Context, command: SiteCommand) -> Result<(), F
             let warehouses = client.call(routes::warehouses()).await?;
             output::show(context.format, &warehouses)
         }
-        SiteCommand::Fencing(command) => fencing::fencing(context, command).await,
+        SiteCommand::Fencing(command) => fencing::run(context, command).await,
         SiteCommand::Diff { from, to } => {
             output::show(context.format, &client.call(routes::diff().query(&DiffQuery { from, to })).await?)
         }
-        SiteCommand::State(StateCommand::Digest) => digest(context).await,
+        SiteCommand::State(StateCommand::Digest) => compare_digests(context).await,
         SiteCommand::Recover { data_dir, all_other_hosts_are_off } => {
             recover::run(context, &data_dir, all_other_hosts_are_off).await
         }
@@ -62,7 +62,7 @@ pub(crate) async fn run(context: &Context, command: SiteCommand) -> Result<(), F
             let response = client.call(routes::site_failover_set_failover(&body)).await?;
             let (profile, seq) = (body.profile.as_str(), response.seq);
             let message = format!("failover profile set to {profile} (seq {seq}); follow it with `quorate status`");
-            output::done(context.format, &response, &message)
+            output::print_result(context.format, &response, &message)
         }
         SiteCommand::Set { voters: None, .. } => {
             Err(Failure::Usage("no change specified; see `quorate site set --help`".to_owned()))
@@ -70,16 +70,16 @@ pub(crate) async fn run(context: &Context, command: SiteCommand) -> Result<(), F
         SiteCommand::Set { voters: Some(voters), .. } => {
             let response =
                 client.call(routes::site_change(&SitePatch { voters: Some(voters), ..SitePatch::default() })).await?;
-            output::done(
+            output::print_result(
                 context.format,
                 &response,
                 &format!("the site now has up to {voters} voters (seq {})", response.seq),
             )
         }
-        SiteCommand::Address(command) => inbound::api_address(context, command).await,
+        SiteCommand::Address(command) => inbound::run_api_address(context, command).await,
         SiteCommand::Upgrade { stop: true, .. } => {
             let response = client.call(routes::site_upgrade_stop_upgrade()).await?;
-            output::done(
+            output::print_result(
                 context.format,
                 &response,
                 &format!("upgrade stopped; no further host will be upgraded (seq {})", response.seq),
@@ -87,18 +87,18 @@ pub(crate) async fn run(context: &Context, command: SiteCommand) -> Result<(), F
         }
         SiteCommand::Upgrade { hosts, reboot, .. } => {
             let response = client.call(routes::site_upgrade(&SiteUpgrade { hosts, reboot })).await?;
-            if !context.waiting.no_wait {
-                return upgraded(context, response).await;
+            if !context.wait_options.no_wait {
+                return wait_for_upgrade(context, response).await;
             }
             let seq = response.seq;
             let message =
                 format!("rolling upgrade started (seq {seq}); follow each host with `quorate host show HOST`");
-            output::done(context.format, &response, &message)
+            output::print_result(context.format, &response, &message)
         }
     }
 }
 
-async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Failure> {
+async fn wait_for_upgrade(context: &Context, response: WriteResponse) -> Result<(), Failure> {
     let (client, total) = (&context.client, &Cell::new(0));
     let poll = || async move {
         let hosts = client.call(routes::hosts_list()).await?.items;
@@ -119,10 +119,10 @@ async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Fail
                         "the upgrade failed on host {host}, and the remaining hosts were not upgraded: {why}"
                     )));
                 }
-                UpgradeStep::UnderWay { .. } => {
+                UpgradeStep::InProgress { .. } => {
                     return Ok(PollResult::Pending(format!("upgrading {host}, {done_count} of {} done", steps.len())));
                 }
-                UpgradeStep::Waits | UpgradeStep::Done => {}
+                UpgradeStep::Queued | UpgradeStep::Done => {}
             }
         }
         Ok(match done_count == steps.len() {
@@ -136,14 +136,18 @@ async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Fail
             }
         })
     };
-    let (done_count, versions) = wait::until(context.format, context.waiting.timeout, "the upgrade", poll).await?;
+    let (done_count, versions) = wait::until(context.format, context.wait_options.timeout, "the upgrade", poll).await?;
     let hosts = output::pluralize(done_count as u64, "host");
-    output::done(context.format, &response, &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq))
+    output::print_result(
+        context.format,
+        &response,
+        &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq),
+    )
 }
 
 pub(crate) async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     // hostd applies the same rule, but only after this machine has been configured.
-    statemachine::names::host(&args.name)
+    statemachine::names::check_host(&args.name)
         .map_err(|why| Failure::Local(format!("the site name {:?} is invalid: {why}", args.name)))?;
     setup::prepare(context, &args.settings, &[]).await?;
     let membership = context.client.call(routes::init(&InitRequest { name: args.name })).await?;
@@ -161,7 +165,7 @@ pub(crate) async fn join(context: &Context, args: JoinArgs) -> Result<(), Failur
     // Catch a mistyped token locally. The site performs all other checks.
     let parsed = JoinToken::from_text(&token).map_err(|error| Failure::Local(error.to_string()))?;
     setup::prepare(context, &args.settings, &parsed.addresses).await?;
-    let request = JoinRequest { token: SecretText::new(token_text::tidied(&token)) };
+    let request = JoinRequest { token: SecretText::new(token_text::strip_quotes_and_blanks(&token)) };
     let membership = match args.witness {
         true => context.client.join_as_witness(&request).await?,
         false => context.client.join(&request).await?,
@@ -170,9 +174,9 @@ pub(crate) async fn join(context: &Context, args: JoinArgs) -> Result<(), Failur
 }
 
 async fn show_membership(context: &Context, membership: &Membership) -> Result<(), Failure> {
-    if !context.waiting.no_wait {
+    if !context.wait_options.no_wait {
         let id = membership.host.to_string();
-        host::wait_for(context, &id, None, HostStatus::Up).await?;
+        host::wait_for_status(context, &id, None, HostStatus::Up).await?;
     }
     output::show(context.format, membership)
 }
@@ -194,16 +198,16 @@ pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
 
 pub(crate) async fn leave(context: &Context) -> Result<(), Failure> {
     let response = context.client.call(routes::leave(&LeaveRequest {})).await?;
-    let sentence = match response.seq.0 {
+    let message = match response.seq.0 {
         0 => "this host abandoned its incomplete join; if the site still lists it, run `quorate host maintenance` and \
               `quorate host delete` there before it joins again"
             .to_owned(),
         seq => format!("this host left its site (seq {seq}); use `quorate join TOKEN` to join one again"),
     };
-    output::done(context.format, &response, &sentence)
+    output::print_result(context.format, &response, &message)
 }
 
-async fn digest(context: &Context) -> Result<(), Failure> {
+async fn compare_digests(context: &Context) -> Result<(), Failure> {
     let digest = context.client.call(routes::state_digest_show()).await?;
     output::show(context.format, &digest)?;
     match first_divergent_seq(&digest) {

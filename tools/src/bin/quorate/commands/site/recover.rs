@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use common::causes::in_full;
+use common::causes::error_chain;
 use consensus::recover::{self, RecoveryPreview};
 use jiff::Timestamp;
 
@@ -12,7 +12,7 @@ use crate::output::{self, Show, Table};
 
 impl Show for RecoveryPreview {
     fn table(&self) -> String {
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field("site", format!("{}, new generation {}", self.site, self.generation));
         table.field("surviving host", &self.host);
         let time = i64::try_from(self.at_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
@@ -24,7 +24,7 @@ impl Show for RecoveryPreview {
             "last log entry here",
             last_entry.unwrap_or("none: this host only replicated committed batches".to_owned()),
         );
-        for (host, vms) in &self.leave {
+        for (host, vms) in &self.removed_hosts {
             table.field("removed host", format!("{host}, with {}", output::pluralize(u64::from(*vms), "VM")));
         }
         table.render()
@@ -32,7 +32,7 @@ impl Show for RecoveryPreview {
 }
 
 pub(crate) async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bool) -> Result<(), Failure> {
-    let recover_error = |error: recover::RecoverError| Failure::Local(in_full(&error));
+    let recover_error = |error: recover::RecoverError| Failure::Local(error_chain(&error));
     if !data_dir.is_dir() {
         let path = data_dir.display();
         return Err(Failure::Local(format!(

@@ -10,7 +10,7 @@ use serde::Serialize;
 use statemachine::state::FailoverProfile;
 use statemachine::{HostId, Seq};
 
-use crate::output::{Show, Table, name, or_dash, pluralize};
+use crate::output::{Show, Table, or_dash, pluralize, serialized_name};
 
 #[derive(Serialize)]
 #[serde(transparent)]
@@ -38,7 +38,7 @@ fn failover_line(view: &SiteFailoverView) -> String {
 
 impl Show for StatusDetails {
     fn table(&self) -> String {
-        let (status, mut table) = (&self.status, Table::bare());
+        let (status, mut table) = (&self.status, Table::without_header());
         let Some(member) = &status.member else {
             table.field("host", format!("{} ({})", status.host_name, status.address));
             table.field("site", "none: create one with `quorate init`, or join one with `quorate join TOKEN`");
@@ -53,7 +53,7 @@ impl Show for StatusDetails {
         let counts = member.counts;
         table.field("site", format!("{} ({})", member.site_name, member.site));
         table.field("host", format!("{} (id {}, {})", status.host_name, member.host, status.address));
-        table.field("role", name(&member.role));
+        table.field("role", serialized_name(&member.role));
         table.field(
             "leader",
             match (&member.leader_name, member.leader) {
@@ -112,13 +112,13 @@ impl Show for StateDigest {
         }
         let verdict = match first_divergent_seq(self) {
             Some(seq) => format!("hosts DIFFER at seq {seq}: preserve their disks and report a bug"),
-            None => verdict(self),
+            None => digest_summary(self),
         };
         format!("{}{verdict}\n", table.render())
     }
 }
 
-fn verdict(digest: &StateDigest) -> String {
+fn digest_summary(digest: &StateDigest) -> String {
     let mut host_count_by_seq: BTreeMap<Seq, u64> = BTreeMap::new();
     for host_digest in digest.hosts.iter().filter_map(|host| host.digest.as_ref()) {
         *host_count_by_seq.entry(host_digest.seq).or_default() += 1;

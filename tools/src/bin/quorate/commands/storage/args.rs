@@ -31,7 +31,7 @@ fn parse_image(text: &str) -> Result<(String, String), String> {
 
 /// One line for each kind of domain. clap's own usage omits `--iscsi`, which is valid only together with `--lun`.
 fn domain_usage(verb: &str) -> String {
-    let places = [
+    let locations = [
         "--path <DIRECTORY>",
         "--shared <DIRECTORY>",
         "--nfs <SERVER:/PATH>",
@@ -40,7 +40,7 @@ fn domain_usage(verb: &str) -> String {
         "--cephfs <FS:/PATH> --monitor <ADDRESS> ...",
         "--rbd <POOL/IMAGE> --monitor <ADDRESS> ...",
     ];
-    places.map(|place| format!("quorate storage {verb} [OPTIONS] <NAME> {place}")).join("\n       ")
+    locations.map(|location| format!("quorate storage {verb} [OPTIONS] <NAME> {location}")).join("\n       ")
 }
 
 #[derive(Debug, Args)]

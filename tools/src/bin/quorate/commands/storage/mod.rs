@@ -18,7 +18,7 @@ use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, 
 
 use self::args::{DomainArgs, StorageCommand};
 use super::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::exit::Failure;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
@@ -40,51 +40,59 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             output::show(context.format, &domains)
         }
         StorageCommand::Spm => output::show(context.format, &client.call(routes::spm()).await?),
-        StorageCommand::Show { domain } => output::show(context.format, &show(context, &domain).await?),
+        StorageCommand::Show { domain } => output::show(context.format, &fetch_domain(context, &domain).await?),
         StorageCommand::Create(args) => {
-            let body = definition(context, *args).await?;
-            confirm(
+            let body = build_add_request(context, *args).await?;
+            print_success(
                 context,
                 &client.call_once(routes::storage_add(&body).timeout(STORAGE_TIMEOUT)).await?,
                 &format!("storage domain {} is active", body.name),
             )
         }
         StorageCommand::Import { domain, force } => {
-            import(context, DomainImport { domain: definition(context, *domain).await?, force }).await
+            import(context, DomainImport { domain: build_add_request(context, *domain).await?, force }).await
         }
         StorageCommand::Discover { portal } => {
             let result = client
                 .call_read_only(routes::iscsi_discoveries_discover(&IscsiDiscovery { portal }).timeout(STORAGE_TIMEOUT))
                 .await?;
             let lines: Vec<_> = result.targets.iter().map(|target| target.escape_debug().to_string()).collect();
-            output::done(context.format, &result, &lines.join("\n"))
+            output::print_result(context.format, &result, &lines.join("\n"))
         }
         StorageCommand::Extend { domain, lun } => {
             let response = client
                 .call_once(routes::storage_luns_extend(&domain, &DomainExtend { luns: lun }).timeout(STORAGE_TIMEOUT))
                 .await?;
-            confirm(context, &response, &format!("storage domain {domain} extended"))
+            print_success(context, &response, &format!("storage domain {domain} extended"))
         }
         StorageCommand::Grow { domain } => {
             let response =
                 client.call_once(routes::storage_grow(&domain, &DomainGrow {}).timeout(STORAGE_TIMEOUT)).await?;
-            confirm(context, &response, &format!("storage domain {domain} has grown"))
+            print_success(context, &response, &format!("storage domain {domain} has grown"))
         }
         StorageCommand::SetPortals { domain, portals } => {
             let body = DomainPortals { portals: portals.iter().map(ToString::to_string).collect() };
             let response = client.call(routes::storage_portals_set_portals(&domain, &body)).await?;
-            confirm(context, &response, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
+            print_success(
+                context,
+                &response,
+                &format!("storage domain {domain} has the portals {}", body.portals.join(", ")),
+            )
         }
-        StorageCommand::Reservations { domain } => output::show(context.format, &reservations(context, &domain).await?),
-        StorageCommand::Encryption { domain } => output::show(context.format, &encryption(context, &domain).await?),
+        StorageCommand::Reservations { domain } => {
+            output::show(context.format, &fetch_reservations(context, &domain).await?)
+        }
+        StorageCommand::Encryption { domain } => {
+            output::show(context.format, &fetch_encryption(context, &domain).await?)
+        }
         StorageCommand::ExportKey { domain } => {
             let result = client.call_once(routes::storage_export_key(&domain).timeout(STORAGE_TIMEOUT)).await?;
-            output::done(context.format, &result, result.key.expose())
+            output::print_result(context.format, &result, result.key.expose())
         }
         StorageCommand::ImportKey { domain, key_file } => {
             let body = DomainPassphrase { key: password::read(&key_file)? };
             let response = client.call(routes::storage_key_import_key(&domain, &body)).await?;
-            confirm(context, &response, &format!("storage domain {domain} has its key, and your copy is valid"))
+            print_success(context, &response, &format!("storage domain {domain} has its key, and your copy is valid"))
         }
         StorageCommand::Set { domain, encrypt: Some(by_default), .. } => {
             set_encryption(context, &domain, by_default).await
@@ -106,14 +114,14 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
                 Some(enabled) => set_reservations(context, &domain, enabled).await?,
                 None => client.call(routes::storage_change(&domain, &patch)).await?,
             };
-            confirm(context, &response, &format!("storage domain {domain} updated"))
+            print_success(context, &response, &format!("storage domain {domain} updated"))
         }
         StorageCommand::Maintenance { domain } => {
             enter_phase(context, &domain, DomainPhase::Maintenance, "in maintenance").await
         }
         StorageCommand::Activate { domain } => enter_phase(context, &domain, DomainPhase::Active, "active").await,
         StorageCommand::Detach { domain } => enter_phase(context, &domain, DomainPhase::Detached, "detached").await,
-        StorageCommand::Delete { domain, force } => confirm(
+        StorageCommand::Delete { domain, force } => print_success(
             context,
             &client.call(routes::storage_remove(&domain, &DomainRemove { force })).await?,
             &format!("storage domain {domain} removed from the site; its data is untouched"),
@@ -121,18 +129,18 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
     }
 }
 
-async fn show(context: &Context, domain: &str) -> Result<Item<DomainView>, ClientError> {
+async fn fetch_domain(context: &Context, domain: &str) -> Result<Item<DomainView>, ClientError> {
     context.client.call(routes::storage_show(domain)).await
 }
 
-pub(crate) async fn encryption(context: &Context, domain: &str) -> Result<Item<DomainEncryption>, ClientError> {
+pub(crate) async fn fetch_encryption(context: &Context, domain: &str) -> Result<Item<DomainEncryption>, ClientError> {
     context.client.call(routes::storage_encryption(domain)).await
 }
 
 async fn set_encryption(context: &Context, domain: &str, by_default: bool) -> Result<(), Failure> {
     let body = DomainEncryptionSet { by_default };
     let response = context.client.call(routes::storage_encryption_set_encryption(domain, &body)).await?;
-    confirm(context, &response, &format!("storage domain {domain} updated"))?;
+    print_success(context, &response, &format!("storage domain {domain} updated"))?;
     if by_default {
         let advice = format!(
             "the disks that it has now are unchanged; keep the output of `quorate storage export-key {domain}` outside the \
@@ -143,7 +151,7 @@ async fn set_encryption(context: &Context, domain: &str, by_default: bool) -> Re
     Ok(())
 }
 
-async fn reservations(context: &Context, domain: &str) -> Result<Item<DomainReservations>, ClientError> {
+async fn fetch_reservations(context: &Context, domain: &str) -> Result<Item<DomainReservations>, ClientError> {
     context.client.call(routes::storage_reservations(domain)).await
 }
 
@@ -151,11 +159,11 @@ async fn reservations(context: &Context, domain: &str) -> Result<Item<DomainRese
 async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Result<WriteResponse, Failure> {
     let body = DomainReservationsSet { enabled };
     let response = context.client.call(routes::storage_reservations_set_reservations(domain, &body)).await?;
-    if !enabled || context.waiting.no_wait || context.client.is_dry_run() {
+    if !enabled || context.wait_options.no_wait || context.client.is_dry_run() {
         return Ok(response);
     }
     let poll = || async {
-        let status = reservations(context, domain).await?;
+        let status = fetch_reservations(context, domain).await?;
         let host_error = status.item.hosts.iter().find_map(|it| Some((&it.host, it.error.as_ref()?)));
         Ok(match host_error {
             _ if status.applied_seq < response.seq => PollResult::Pending("the setting is not applied yet".to_owned()),
@@ -167,13 +175,13 @@ async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Res
             None => PollResult::Pending("the hosts are registering".to_owned()),
         })
     };
-    match wait::until(context.format, context.waiting.timeout, &format!("storage domain {domain}"), poll).await? {
+    match wait::until(context.format, context.wait_options.timeout, &format!("storage domain {domain}"), poll).await? {
         Some(why) => Err(Failure::OperationFailed(why)),
         None => Ok(response),
     }
 }
 
-async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Failure> {
+async fn build_add_request(context: &Context, args: DomainArgs) -> Result<DomainAdd, Failure> {
     // Shell completion appends a slash.
     let trim_trailing_slash =
         |path: String| if path.ends_with(":/") { path } else { path.trim_end_matches('/').to_owned() };
@@ -251,17 +259,17 @@ async fn enter_phase(context: &Context, domain: &str, phase: DomainPhase, label:
     let patch = DomainPatch { phase: Some(phase), ..DomainPatch::default() };
     let response = context.client.call(routes::storage_change(domain, &patch)).await?;
     if !is_detaching {
-        return confirm(context, &response, &format!("storage domain {domain} is {label}"));
+        return print_success(context, &response, &format!("storage domain {domain} is {label}"));
     }
-    if context.waiting.no_wait {
-        return confirm(context, &response, &format!("storage domain {domain} is being {label}"));
+    if context.wait_options.no_wait {
+        return print_success(context, &response, &format!("storage domain {domain} is being {label}"));
     }
     let poll = || async {
-        Ok(match show(context, domain).await?.item.status {
+        Ok(match fetch_domain(context, domain).await?.item.status {
             DomainStatus::Detaching => PollResult::Pending("its final metadata is not written yet".to_owned()),
             _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, context.waiting.timeout, &format!("storage domain {domain}"), poll).await?;
-    confirm(context, &response, &format!("storage domain {domain} is {label}"))
+    wait::until(context.format, context.wait_options.timeout, &format!("storage domain {domain}"), poll).await?;
+    print_success(context, &response, &format!("storage domain {domain} is {label}"))
 }

@@ -5,11 +5,13 @@ use hostd_api::read::{Item, List};
 use hostd_api::storage::{DomainEncryption, DomainFound, DomainReservations, DomainView};
 use statemachine::storage::{DomainPlace, SpaceLevel, format_size};
 
-use crate::output::{Show, Table, Tabular, comma_list, name, or_dash, rows, yes_no};
+use crate::output::{Show, Table, Tabular, comma_list, or_dash, rows, serialized_name, yes_no};
 
-fn free(domain: &DomainView) -> String {
-    let level =
-        domain.space_level.filter(|level| *level != SpaceLevel::Enough).map(|level| format!(" ({})", name(&level)));
+fn free_space_cell(domain: &DomainView) -> String {
+    let level = domain
+        .space_level
+        .filter(|level| *level != SpaceLevel::Enough)
+        .map(|level| format!(" ({})", serialized_name(&level)));
     or_dash(domain.space.map(|space| format_size(space.free_bytes) + &level.unwrap_or_default()))
 }
 
@@ -20,9 +22,9 @@ impl Tabular for List<DomainView> {
             vec![
                 it.name.clone(),
                 it.kind.clone(),
-                name(&it.status),
+                serialized_name(&it.status),
                 size,
-                free(it),
+                free_space_cell(it),
                 it.disks.to_string(),
                 it.location.clone(),
             ]
@@ -33,10 +35,10 @@ impl Tabular for List<DomainView> {
 
 impl Show for Item<DomainView> {
     fn table(&self) -> String {
-        let (domain, mut table) = (&self.item, Table::bare());
+        let (domain, mut table) = (&self.item, Table::without_header());
         table.field("name", &domain.name);
         table.field("id", domain.id);
-        table.field("status", name(&domain.status));
+        table.field("status", serialized_name(&domain.status));
         table.field(&domain.kind, &domain.location);
         if let DomainPlace::Block { iscsi: Some(iscsi), .. } = &domain.place {
             table.field("portals", iscsi.portals().collect::<Vec<_>>().join(" "));
@@ -46,7 +48,7 @@ impl Show for Item<DomainView> {
             table.field("client", &ceph.client);
         }
         table.field("size", or_dash(domain.space.map(|space| format_size(space.total_bytes))));
-        table.field("free", free(domain));
+        table.field("free", free_space_cell(domain));
         table.field("warning below", format!("{} %", domain.warning_percent));
         table.field("critical below", or_dash(domain.critical_bytes.map(format_size)));
         table.field("disks", domain.disks);
@@ -60,7 +62,7 @@ impl Show for Item<DomainView> {
 
 impl Show for Item<DomainReservations> {
     fn table(&self) -> String {
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field("enabled", yes_no(self.item.enabled));
         table.field("reserved", yes_no(self.item.reserved));
         for host in &self.item.hosts {
@@ -78,7 +80,7 @@ impl Show for Item<DomainReservations> {
 
 impl Show for Item<DomainEncryption> {
     fn table(&self) -> String {
-        let (encryption, mut table) = (&self.item, Table::bare());
+        let (encryption, mut table) = (&self.item, Table::without_header());
         table.field("encrypts new disks", yes_no(encryption.by_default));
         let missing_key_note = if encryption.is_key_missing { ", missing on this site" } else { "" };
         table.field(
@@ -98,7 +100,7 @@ impl Show for Item<DomainEncryption> {
 
 impl Show for DomainFound {
     fn table(&self) -> String {
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field(
             "domain",
             format!("{} ({}), of {}", self.name, self.id, if self.of_ovirt { "oVirt" } else { "Quorate" }),

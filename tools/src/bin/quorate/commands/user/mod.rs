@@ -96,7 +96,7 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
         UserCommand::Create(args) => {
             let (user, patch) = user_patch(args)?;
             let result = client.call(routes::users_add(user.as_str(), &patch)).await?;
-            output::done(*format, &result, &format!("user {user} created (seq {})", result.seq))
+            output::print_result(*format, &result, &format!("user {user} created (seq {})", result.seq))
         }
         UserCommand::Set(args) => {
             let (user, patch) = user_patch(args)?;
@@ -106,7 +106,7 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
             let Some(created) = Account::user(&user).ok().filter(|name| !existing_accounts.contains(name)) else {
                 // Without options this is no error, because scripts use it to create a missing user.
                 let outcome = if patch == UserPatch::default() { "exists, and is unchanged" } else { "updated" };
-                return output::done(*format, &result, &format!("user {user} {outcome} (seq {})", result.seq));
+                return output::print_result(*format, &result, &format!("user {user} {outcome} (seq {})", result.seq));
             };
             if let Some(similar) = most_similar(&created, &existing_accounts) {
                 output::warn(&format!(
@@ -114,7 +114,7 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
                     created.shell_quoted()
                 ));
             }
-            output::done(*format, &result, &format!("user {created} created (seq {})", result.seq))
+            output::print_result(*format, &result, &format!("user {created} created (seq {})", result.seq))
         }
         UserCommand::Token { user, ttl, note } => {
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
@@ -130,7 +130,7 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
         UserCommand::Totp(command) => totp::run(context, command).await,
         UserCommand::Delete { user } => {
             let result = client.call(routes::users_remove(&user)).await?;
-            output::done(*format, &result, &format!("user {user} deleted (seq {})", result.seq))
+            output::print_result(*format, &result, &format!("user {user} deleted (seq {})", result.seq))
         }
     }
 }

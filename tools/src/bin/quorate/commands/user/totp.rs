@@ -50,17 +50,21 @@ pub(crate) async fn run(context: &Context, command: TotpCommand) -> Result<(), F
         TotpCommand::Show => output::show(*format, &status(context).await?),
         TotpCommand::Reset { user } => {
             let result = client.call(routes::users_totp_reset(user.as_str())).await?;
-            output::done(*format, &result, &format!("two-factor authentication of {user} reset (seq {})", result.seq))
+            output::print_result(
+                *format,
+                &result,
+                &format!("two-factor authentication of {user} reset (seq {})", result.seq),
+            )
         }
         _ if context.is_dry_run => Err(Failure::Usage("this command does not support --dry-run".to_owned())),
         TotpCommand::Enable { password_file } => enable(context, password_file.as_deref()).await,
         TotpCommand::Disable(args) => {
-            let body = confirmation(context, args).await?;
+            let body = read_confirmation(context, args).await?;
             let request = routes::session_totp_disable(&body).timeout(CREDENTIALS_TIMEOUT);
             output::show(*format, &client.call_once(request).await?)
         }
         TotpCommand::RecoveryCodes(args) => {
-            let body = confirmation(context, args).await?;
+            let body = read_confirmation(context, args).await?;
             let request = routes::session_totp_recovery_codes(&body).timeout(CREDENTIALS_TIMEOUT);
             show_codes(context, &client.call_once(request).await?)
         }
@@ -84,7 +88,7 @@ async fn enable(context: &Context, password_file: Option<&Path>) -> Result<(), F
     show_codes(context, &client.call_once(request).await?)
 }
 
-async fn confirmation(context: &Context, args: CredentialArgs) -> Result<TotpConfirmation, Failure> {
+async fn read_confirmation(context: &Context, args: CredentialArgs) -> Result<TotpConfirmation, Failure> {
     if !status(context).await?.enabled {
         return Err(Failure::Local("two-factor authentication is not enabled; nothing was changed".to_owned()));
     }

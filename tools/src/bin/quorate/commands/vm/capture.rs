@@ -56,7 +56,7 @@ const OPTION_END_TIME: u32 = 3;
 const OPTION_DROPPED_BY_OS: u32 = 7;
 
 #[derive(Default)]
-struct Summary {
+struct CaptureSummary {
     packets: u64,
     dropped: u64,
     has_ended: bool,
@@ -100,8 +100,8 @@ pub(crate) async fn run(context: &Context, args: CaptureArgs) -> Result<(), Fail
     } else {
         ProgressBar::hidden()
     };
-    let mut summary = Summary::default();
-    let result = copy(stream, |block| {
+    let mut summary = CaptureSummary::default();
+    let result = copy_blocks(stream, |block| {
         summary.add(block);
         progress.set_message(output::pluralize(summary.packets, "packet"));
         file.write_all(block).and_then(|()| file.flush()).map(|()| summary.has_ended).map_err(cannot_write)
@@ -110,7 +110,11 @@ pub(crate) async fn run(context: &Context, args: CaptureArgs) -> Result<(), Fail
     progress.finish_and_clear();
     output::advise(context.format, &format!("{} captured", output::pluralize(summary.packets, "packet")));
     if path.is_some() && context.format != Format::Table {
-        output::done(context.format, &serde_json::json!({"packets": summary.packets, "dropped": summary.dropped}), "")?;
+        output::print_result(
+            context.format,
+            &serde_json::json!({"packets": summary.packets, "dropped": summary.dropped}),
+            "",
+        )?;
     }
     if summary.dropped > 0 {
         let dropped = summary.dropped;
@@ -132,9 +136,9 @@ async fn only_nic(context: &Context, vm: &str) -> Result<String, Failure> {
 }
 
 /// Passes each complete block to `write`, until that returns true or the user interrupts.
-async fn copy(
+async fn copy_blocks(
     stream: impl Stream<Item = Result<Bytes, ClientError>>,
-    mut write: impl FnMut(&[u8]) -> Result<bool, Failure>,
+    mut write_and_check_end: impl FnMut(&[u8]) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let (mut stream, mut interrupt) = (pin!(stream), pin!(tokio::signal::ctrl_c()));
     let mut buffer = Vec::new();
@@ -153,7 +157,7 @@ async fn copy(
         while let Some((block, remainder)) = read_le_u32(rest, BLOCK_LENGTH_OFFSET)
             .and_then(|length| rest.split_at_checked(length.max(BLOCK_HEADER_BYTES) as usize))
         {
-            if write(block)? {
+            if write_and_check_end(block)? {
                 return Ok(());
             }
             rest = remainder;
@@ -166,7 +170,7 @@ fn read_le_u32(bytes: &[u8], offset: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
-impl Summary {
+impl CaptureSummary {
     fn add(&mut self, block: &[u8]) {
         self.packets += u64::from(read_le_u32(block, 0) == Some(ENHANCED_PACKET_BLOCK));
         let mut offset =

@@ -29,7 +29,7 @@ enum SessionEnd {
 
 /// Runs until Ctrl-], guest exit or the end of `--for`. Output continues after piped input ends.
 pub(crate) async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) -> Result<(), Failure> {
-    let console = context.client.console(vm).await?;
+    let console = context.client.open_console(vm).await?;
     let terminal_error = |source: io::Error| Failure::Local(format!("cannot use the terminal: {source}"));
     let mut hangup = signal(SignalKind::hangup()).map_err(terminal_error)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(terminal_error)?;
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, vm: &str, for_duration: Option<Durati
             },
             keys = stdin_chunks.recv(), if input_open => match keys {
                 Some(keys) => {
-                    let (keys, escaped) = terminal::before_escape(&keys, is_terminal);
+                    let (keys, escaped) = terminal::split_at_escape(&keys, is_terminal);
                     if let Err(error) = input.write_all(keys).await {
                         break Err(connection_broken(vm, &error));
                     }
@@ -81,5 +81,5 @@ pub(crate) async fn run(context: &Context, vm: &str, for_duration: Option<Durati
 }
 
 fn connection_broken(vm: &str, error: &io::Error) -> Failure {
-    ClientError::Broken { whom: format!("the console of VM {vm}"), why: error.to_string() }.into()
+    ClientError::ConnectionLost { server: format!("the console of VM {vm}"), reason: error.to_string() }.into()
 }

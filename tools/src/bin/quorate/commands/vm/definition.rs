@@ -11,17 +11,17 @@ use vmdef::yaml;
 
 use super::args::first_boot::{FirstBootArgs, FirstBootFiles};
 use crate::exit::Failure;
-use crate::typed::Lenient;
+use crate::typed::LenientDeserializer;
 
 /// Reads a definition from `path`, or from standard input for `-`. `given` is the name to use if the file has none.
 pub(crate) fn from_file(path: &Path, default_name: Option<&str>) -> Result<VmCreate, Failure> {
     let read_error = |why: String| Failure::Local(format!("cannot read a definition from {}: {why}", path.display()));
     let text =
         textfile::read_text_file_or_stdin(path, MAX_BODY_BYTES).map_err(|error| read_error(error.to_string()))?;
-    definition(&text, default_name).map_err(read_error)
+    parse_definition(&text, default_name).map_err(read_error)
 }
 
-fn definition(text: &str, default_name: Option<&str>) -> Result<VmCreate, String> {
+fn parse_definition(text: &str, default_name: Option<&str>) -> Result<VmCreate, String> {
     // JSON is YAML.
     let mut value: Value = yaml::from_str(text).map_err(|error| error.to_string())?;
     let Some(body) = value.as_mapping_mut() else {
@@ -34,7 +34,7 @@ fn definition(text: &str, default_name: Option<&str>) -> Result<VmCreate, String
     {
         body.insert("name".into(), name.into());
     }
-    serde_path_to_error::deserialize(Lenient(value)).map_err(|error| match error.path().to_string() {
+    serde_path_to_error::deserialize(LenientDeserializer(value)).map_err(|error| match error.path().to_string() {
         path if path == "." => error.inner().to_string(),
         path if ["first_boot", "password", "product_key"].iter().any(|name| path.contains(name)) => {
             format!("{path}: {}", redact_invalid_value(&error.inner().to_string()))
@@ -53,13 +53,13 @@ fn redact_invalid_value(message: &str) -> String {
 
 /// Reads the files named by the cloud-init options.
 pub(crate) fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure> {
-    let ssh_keys = args.ssh_key.iter().map(|key| ssh_key(key)).collect::<Result<_, _>>()?;
-    let user_data = args.user_data.as_deref().map(user_data).transpose()?;
+    let ssh_keys = args.ssh_key.iter().map(|key| read_ssh_key(key)).collect::<Result<_, _>>()?;
+    let user_data = args.user_data.as_deref().map(read_user_data).transpose()?;
     Ok(FirstBootFiles { ssh_keys, user_data })
 }
 
 /// Text with whitespace is a key, unless a file of that name exists.
-pub(crate) fn ssh_key(text: &str) -> Result<String, Failure> {
+pub(crate) fn read_ssh_key(text: &str) -> Result<String, Failure> {
     let path = Path::new(text);
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
         return Ok(text.to_owned());
@@ -76,11 +76,11 @@ pub(crate) fn ssh_key(text: &str) -> Result<String, Failure> {
     Ok(keys)
 }
 
-fn user_data(path: &Path) -> Result<String, Failure> {
+fn read_user_data(path: &Path) -> Result<String, Failure> {
     let read_error = |why: String| Failure::Local(format!("cannot read user data from {}: {why}", path.display()));
     let max_bytes = FirstBoot::MAX_USER_DATA_BYTES;
     let bytes = File::open(path).and_then(|file| textfile::read(file, max_bytes));
-    let bytes = bytes.and_then(|bytes| textfile::unpacked(bytes, max_bytes));
+    let bytes = bytes.and_then(|bytes| textfile::decompress_if_gzip(bytes, max_bytes));
     let text = textfile::decode(&bytes.map_err(|error| read_error(error.to_string()))?);
     let text = text.map_err(|error| read_error(error.to_string()))?;
     // cloud-init reports a syntax error only in the guest's log, so check it here. The content is not validated.
@@ -93,7 +93,7 @@ fn user_data(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads a Windows unattend file. hostd validates the XML and its size.
-pub(crate) fn unattend(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read_unattend(path: &Path) -> Result<String, Failure> {
     let read_error = |why: String| Failure::Local(format!("cannot read the unattend file {}: {why}", path.display()));
     let text = textfile::read_text_file(path, MAX_BODY_BYTES).map_err(|error| read_error(error.to_string()))?;
     // An empty text would remove the file from the definition.

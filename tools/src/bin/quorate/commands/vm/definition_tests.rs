@@ -83,9 +83,9 @@ fn misplaced_user_data_is_not_quoted() {
 fn keys_are_lines_or_files_with_them() {
     let key = "ssh-ed25519 AAAA jürgen@büro";
     let saved = file(format!("\u{feff}{key}\r\n").as_bytes());
-    assert_eq!(ssh_key(key).unwrap(), key);
-    assert_eq!(ssh_key(saved.path().to_str().unwrap()).unwrap().trim(), key);
-    let error = ssh_key("/no/such/id.pub").unwrap_err().to_string();
+    assert_eq!(read_ssh_key(key).unwrap(), key);
+    assert_eq!(read_ssh_key(saved.path().to_str().unwrap()).unwrap().trim(), key);
+    let error = read_ssh_key("/no/such/id.pub").unwrap_err().to_string();
     assert!(error.contains("ssh-ed25519 AAAA") && error.contains("No such file"), "{error}");
 }
 
@@ -99,24 +99,24 @@ fn user_data_is_decompressed_and_cloud_config_is_validated() {
         .unwrap();
     packed.stdin.take().unwrap().write_all(b"#cloud-config\na: 1\n").unwrap();
     let packed = packed.wait_with_output().unwrap().stdout;
-    assert_eq!(user_data(file(&packed).path()).unwrap(), "#cloud-config\na: 1\n");
+    assert_eq!(read_user_data(file(&packed).path()).unwrap(), "#cloud-config\na: 1\n");
     for good in [
         "#cloud-config\na: !x [1, {b: c}]\na: 2\n",
         "#!/bin/sh\n\techo: a: b\n",
         "## template: jinja\n#cloud-config\na: {{ b }}\n",
     ] {
-        assert_eq!(user_data(file(good.as_bytes()).path()).unwrap(), good);
+        assert_eq!(read_user_data(file(good.as_bytes()).path()).unwrap(), good);
     }
     for (wrong, expected) in
         [("#cloud-config\na:\n\tb: 1\n", "line 3 column 1"), ("#cloud-config\na: b: c\n", "line 2")]
     {
-        let error = user_data(file(wrong.as_bytes()).path()).unwrap_err().to_string();
+        let error = read_user_data(file(wrong.as_bytes()).path()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn an_empty_ssh_key_file_is_rejected() {
-    let error = ssh_key("/dev/null").unwrap_err().to_string();
+    let error = read_ssh_key("/dev/null").unwrap_err().to_string();
     assert!(error.contains("/dev/null is empty"), "{error}");
 }

@@ -7,16 +7,20 @@ use statemachine::command::VmSpecChange;
 use statemachine::state::{BlockSize, Discard, Disk, DiskBus, DiskFormat, FirstBoot, Nic, NicModel, OnError, VmSpec};
 use statemachine::storage::DISK_PREFIX;
 
-use crate::output::name;
+use crate::output::serialized_name;
 
 /// Adds the MAC addresses, serial numbers and slots that `change` omits for devices that keep their IDs, because guests
 /// identify devices by them. `stored_paths` are the paths of the disks in `change`, in the form that `before` has.
 /// Returns the definition after the change.
-pub(crate) fn keep_identity(old_spec: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec<String>) -> VmSpec {
-    let mut new_spec = VmSpecChange::from(change.clone()).over(old_spec);
-    let last_slot = new_spec.machine.slots();
+pub(crate) fn preserve_device_identity(
+    old_spec: &VmSpec,
+    change: &mut VmSpecBody,
+    stored_paths: Vec<String>,
+) -> VmSpec {
+    let mut new_spec = VmSpecChange::from(change.clone()).applied_to(old_spec);
+    let last_slot = new_spec.machine.slot_count();
     let cloud_init_slot = new_spec.first_boot.as_ref().map(|_| FirstBoot::SLOT);
-    let used_slots: BTreeSet<u8> = new_spec.named_slots().chain(cloud_init_slot).collect();
+    let used_slots: BTreeSet<u8> = new_spec.assigned_slots().chain(cloud_init_slot).collect();
     let if_free = |slot: Option<u8>| slot.filter(|slot| *slot <= last_slot && !used_slots.contains(slot));
 
     for ((body, disk), path) in change.disks.iter_mut().flatten().zip(&mut new_spec.disks).zip(stored_paths) {
@@ -46,7 +50,7 @@ pub(crate) fn keep_identity(old_spec: &VmSpec, change: &mut VmSpecBody, stored_p
 }
 
 /// Describes the options that are reset or removed with their device, and a changed boot order.
-pub(crate) fn losses(vm: &str, old_spec: &VmSpec, new_spec: &VmSpec, is_dry_run: bool) -> Vec<String> {
+pub(crate) fn dropped_option_notes(vm: &str, old_spec: &VmSpec, new_spec: &VmSpec, is_dry_run: bool) -> Vec<String> {
     let mut notes = Vec::new();
     let mut compare = |device: String, mut old: Vec<String>, new: Option<Vec<String>>| {
         old.retain(|option| new.iter().flatten().all(|other| option_name(other) != option_name(option)));
@@ -101,11 +105,11 @@ fn disk_options(disk: &Disk) -> Vec<String> {
     let options = [
         disk.read_only.then(|| "ro".to_owned()),
         (is_file && disk.shareable).then(|| "shareable".to_owned()),
-        (is_file && disk.format != DiskFormat::default()).then(|| format!("format={}", name(&disk.format))),
-        (disk.bus != DiskBus::default()).then(|| format!("bus={}", name(&disk.bus))),
-        (disk.on_error != OnError::default()).then(|| format!("on-error={}", name(&disk.on_error))),
-        (disk.discard != Discard::default()).then(|| format!("discard={}", name(&disk.discard))),
-        (disk.block_size != BlockSize::default()).then(|| format!("block-size={}", name(&disk.block_size))),
+        (is_file && disk.format != DiskFormat::default()).then(|| format!("format={}", serialized_name(&disk.format))),
+        (disk.bus != DiskBus::default()).then(|| format!("bus={}", serialized_name(&disk.bus))),
+        (disk.on_error != OnError::default()).then(|| format!("on-error={}", serialized_name(&disk.on_error))),
+        (disk.discard != Discard::default()).then(|| format!("discard={}", serialized_name(&disk.discard))),
+        (disk.block_size != BlockSize::default()).then(|| format!("block-size={}", serialized_name(&disk.block_size))),
         limit.iops.map(|iops| format!("iops={iops}")),
         limit.bytes_per_second.map(|bytes| format!("mib-per-second={}", bytes as f64 / f64::from(1_u32 << 20))),
         // Only the API can set the burst limits, so they have its field names.
@@ -114,7 +118,7 @@ fn disk_options(disk: &Disk) -> Vec<String> {
         disk.serial.as_ref().map(|serial| format!("serial={serial}")),
         disk.slot.map(|slot| format!("slot={slot}")),
     ];
-    let backing = disk.backing.iter().map(|image| format!("backing={}:{}", image.path, name(&image.format)));
+    let backing = disk.backing.iter().map(|image| format!("backing={}:{}", image.path, serialized_name(&image.format)));
     options.into_iter().flatten().chain(backing).collect()
 }
 

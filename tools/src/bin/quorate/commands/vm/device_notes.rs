@@ -15,16 +15,16 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Prints the warnings about the devices in `spec` if the request succeeded, or adds a hint to its rejection.
-pub(crate) async fn annotate(
+pub(crate) async fn add_device_notes(
     context: &Context,
     spec: &VmSpecBody,
     mut result: Result<WriteResponse, Failure>,
 ) -> Result<WriteResponse, Failure> {
     let disks = spec.disks.as_deref().unwrap_or_default();
     match &mut result {
-        // A dry run ends with `Tried`.
-        Ok(_) | Err(Failure::Client(ClientError::Tried(_))) => {
-            disks.iter().filter_map(truncated_serial).for_each(|note| output::advise(context.format, &note));
+        // A dry run ends with `DryRunResult`.
+        Ok(_) | Err(Failure::Client(ClientError::DryRunResult(_))) => {
+            disks.iter().filter_map(truncated_serial_note).for_each(|note| output::advise(context.format, &note));
             warn_of_missing_bridges(context, spec.nics.as_deref().unwrap_or_default()).await;
         }
         Err(Failure::Client(ClientError::Problem(problem)))
@@ -46,7 +46,7 @@ pub(crate) async fn annotate(
     result
 }
 
-fn truncated_serial(disk: &DiskBody) -> Option<String> {
+fn truncated_serial_note(disk: &DiskBody) -> Option<String> {
     let limit = Disk::SHORT_SERIAL_BYTES;
     let serial = disk.serial.as_ref().filter(|it| disk.bus != DiskBus::Scsi && it.len() > limit)?;
     let bus = if disk.bus == DiskBus::Sata { "SATA" } else { "virtio-blk" };
@@ -89,7 +89,7 @@ async fn warn_of_missing_bridges(context: &Context, nics: &[Nic]) {
 }
 
 /// Describes the devices and media of `before` that the lists in `change` omit.
-pub(crate) async fn detached(context: &Context, old_spec: &VmSpec, change: &VmSpecBody) -> Vec<String> {
+pub(crate) async fn detached_devices(context: &Context, old_spec: &VmSpec, change: &VmSpecBody) -> Vec<String> {
     let mut detached = Vec::new();
     if let Some(disks) = &change.disks {
         let kept_paths = stored_paths(context, disks.iter().map(|disk| &disk.path)).await;
@@ -107,7 +107,7 @@ pub(crate) async fn detached(context: &Context, old_spec: &VmSpec, change: &VmSp
         for image in old_spec.cdroms.iter().filter(|image| !image.is_empty() && !kept_paths.contains(image)) {
             detached.push(format!("ISO image {}", display_path(context, image).await));
         }
-        detached.extend(old_spec.drives().skip(images.len()).map(|(id, _)| format!("CD-ROM drive {id}")));
+        detached.extend(old_spec.cdrom_drives().skip(images.len()).map(|(id, _)| format!("CD-ROM drive {id}")));
     }
     detached
 }

@@ -34,7 +34,7 @@ pub(crate) async fn serial_log(context: &Context, vm: &str) -> Result<(), Failur
     Ok(())
 }
 
-pub(crate) async fn rdp(context: &Context, vm: &str, path: Option<&Path>) -> Result<(), Failure> {
+pub(crate) async fn save_rdp_file(context: &Context, vm: &str, path: Option<&Path>) -> Result<(), Failure> {
     let rdp = context.client.call_once(routes::vms_rdp(vm)).await?;
     if rdp.internal {
         output::warn(&format!(
@@ -45,12 +45,16 @@ pub(crate) async fn rdp(context: &Context, vm: &str, path: Option<&Path>) -> Res
     }
     match path {
         None if context.format == Format::Table => output::print(&rdp.content),
-        None => output::done(context.format, &rdp, ""),
+        None => output::print_result(context.format, &rdp, ""),
         Some(path) => {
             let mut file = create_temporary(path)?;
             file.write_all(rdp.content.as_bytes()).map_err(|error| write_failed(path, error))?;
-            publish(file, path)?;
-            output::done(context.format, &rdp, &format!("connection to {} saved in {}", rdp.address, path.display()))
+            persist(file, path)?;
+            output::print_result(
+                context.format,
+                &rdp,
+                &format!("connection to {} saved in {}", rdp.address, path.display()),
+            )
         }
     }
 }
@@ -71,8 +75,12 @@ pub(crate) async fn dump(context: &Context, vm: &str, path: &Path) -> Result<(),
         _ = terminated.recv() => None,
     };
     let size_bytes = result.ok_or_else(|| Failure::Local("the dump was canceled; nothing was saved".to_owned()))?;
-    let sentence = format!("memory of VM {vm} saved in {} ({} MiB)", path.display(), size_bytes >> 20);
-    output::done(context.format, &serde_json::json!({"file": path.to_string_lossy(), "bytes": size_bytes}), &sentence)
+    let message = format!("memory of VM {vm} saved in {} ({} MiB)", path.display(), size_bytes >> 20);
+    output::print_result(
+        context.format,
+        &serde_json::json!({"file": path.to_string_lossy(), "bytes": size_bytes}),
+        &message,
+    )
 }
 
 async fn receive<E: Display>(
@@ -99,7 +107,7 @@ async fn receive<E: Display>(
         received += chunk.len() as u64;
         bar.set_position(received);
     }
-    publish(file, path)
+    persist(file, path)
 }
 
 /// A file with mode 0600 next to `path`, which must not exist.
@@ -110,7 +118,7 @@ fn create_temporary(path: &Path) -> Result<NamedTempFile, Failure> {
     NamedTempFile::with_prefix_in("quorate-partial-", directory_of(path)).map_err(|error| write_failed(path, error))
 }
 
-fn publish(file: NamedTempFile, path: &Path) -> Result<(), Failure> {
+fn persist(file: NamedTempFile, path: &Path) -> Result<(), Failure> {
     file.as_file().sync_all().map_err(|error| write_failed(path, error))?;
     file.persist_noclobber(path).map(drop).map_err(|persist_error| write_failed(path, persist_error.error))
 }

@@ -12,7 +12,7 @@ use aws_lc_rs::digest;
 use hostd_api::routes;
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
 use statemachine::storage::StoredDisk;
-use vmtransfer::export::{Contents, DiskSizes, VARIABLES_FILE};
+use vmtransfer::export::{DiskSizes, OvaContents, VARIABLES_FILE};
 
 use crate::commands::disk::download;
 use crate::commands::{Context, job, snapshot};
@@ -29,7 +29,7 @@ pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<()
     if path.exists() {
         return Err(export_error(io::Error::other("the file already exists; delete it, or choose another name")));
     }
-    qemu_img(Command::new("qemu-img").arg("--version")).map_err(export_error)?;
+    run_qemu_img(Command::new("qemu-img").arg("--version")).map_err(export_error)?;
     let (private, parent_directory) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));
     let directory = tempfile::Builder::new().permissions(private).tempdir_in(parent_directory).map_err(|why| {
         let parent_directory = if parent_directory.as_os_str().is_empty() { Path::new(".") } else { parent_directory };
@@ -74,15 +74,15 @@ pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<()
     .await?;
     let (query, raw_path, mut sizes) =
         (ContentQuery { snapshot: Some(snapshot_name.clone()), since: None }, directory.path().join("raw"), Vec::new());
-    let contents = Contents::of(&vm);
+    let contents = OvaContents::new(&vm);
     let fetched = async {
         // The snapshot may have other disks than the definition that was read before it.
         if context.client.call(routes::vms_show(name)).await?.item.spec != vm.spec {
             return Err(export_error(io::Error::other("the VM was changed during its snapshot; export it again")));
         }
-        if let Some(id) = contents.variables {
+        if let Some(id) = contents.uefi_variables {
             let file = directory.path().join(VARIABLES_FILE);
-            download::into(context, &id.to_string(), &query, &file).await?;
+            download::download_to_file(context, &id.to_string(), &query, &file).await?;
             // Variables that were adopted from a larger device use only its start.
             File::options()
                 .write(true)
@@ -91,7 +91,7 @@ pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<()
                 .map_err(export_error)?;
         }
         for disk in &contents.disks {
-            download::into(context, &disk.id.to_string(), &query, &raw_path).await?;
+            download::download_to_file(context, &disk.id.to_string(), &query, &raw_path).await?;
             output::advise(context.format, &format!("compressing disk {}", sizes.len() + 1));
             sizes.push(convert_to_vmdk(&raw_path, &disk.file).map_err(export_error)?);
         }
@@ -100,7 +100,7 @@ pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<()
     let fetched = fetched.await;
     let deleted = snapshot::delete(context, name, &snapshot_name).await;
     fetched?;
-    archive(directory.path(), &contents, &sizes)
+    write_ova(directory.path(), &contents, &sizes)
         .and_then(|ova_path| fs::rename(ova_path, path))
         .map_err(export_error)?;
     job::wait(context, deleted?.seq).await?;
@@ -108,14 +108,14 @@ pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<()
     if !omitted.is_empty() {
         output::warn(&format!("not in the OVA:\n  {}", omitted.join("\n  ")));
     }
-    output::done(
+    output::print_result(
         context.format,
         &serde_json::json!({ "file": path.display().to_string() }),
         &format!("{} now contains VM {}", path.display(), vm.name),
     )
 }
 
-fn qemu_img(command: &mut Command) -> io::Result<()> {
+fn run_qemu_img(command: &mut Command) -> io::Result<()> {
     let output = command
         .output()
         .map_err(|why| io::Error::other(format!("qemu-img: {why}; {}", distro::Package::QemuImg.install_hint())))?;
@@ -128,12 +128,12 @@ fn qemu_img(command: &mut Command) -> io::Result<()> {
 
 fn convert_to_vmdk(raw: &Path, file: &str) -> io::Result<DiskSizes> {
     let vmdk = raw.with_file_name(file);
-    qemu_img(
+    run_qemu_img(
         Command::new("qemu-img")
             .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
             .args([raw, &vmdk]),
     )?;
-    let sizes = DiskSizes { capacity: raw.metadata()?.len(), file: Some(vmdk.metadata()?.len()) };
+    let sizes = DiskSizes { capacity_bytes: raw.metadata()?.len(), file_bytes: Some(vmdk.metadata()?.len()) };
     fs::remove_file(raw).map(|()| sizes)
 }
 
@@ -143,11 +143,11 @@ fn manifest_line(directory: &Path, name: &str) -> io::Result<String> {
     while let len @ 1.. = file.read(&mut buffer)? {
         digest.update(&buffer[..len]);
     }
-    Ok(format!("SHA256({name})= {}\n", checksum::hex(digest)))
+    Ok(format!("SHA256({name})= {}\n", checksum::finish_hex(digest)))
 }
 
 /// The standard requires this order: envelope, manifest, and the files as the envelope lists them.
-fn archive(directory: &Path, contents: &Contents<'_>, sizes: &[DiskSizes]) -> io::Result<std::path::PathBuf> {
+fn write_ova(directory: &Path, contents: &OvaContents<'_>, sizes: &[DiskSizes]) -> io::Result<std::path::PathBuf> {
     fs::write(directory.join("vm.ovf"), contents.envelope(sizes)?)?;
     let files: Vec<_> = contents.disks.iter().map(|disk| &*disk.file).chain(contents.variables_file()).collect();
     let manifest = ["vm.ovf"].iter().chain(&files).map(|name| manifest_line(directory, name));

@@ -8,7 +8,7 @@ use crate::commands::{Context, disk};
 use crate::exit::Failure;
 use crate::output;
 
-pub(crate) async fn warn(context: &Context, old_vm: &VmView) -> Result<(), Failure> {
+pub(crate) async fn warn_of_side_effects(context: &Context, old_vm: &VmView) -> Result<(), Failure> {
     let VmView { name, spec: new_spec, .. } = context.client.call(routes::vms_show(&old_vm.id.to_string())).await?.item;
     if old_vm.spec.virtio_transitional && !new_spec.machine.is_bios() {
         output::warn(&format!(
@@ -28,7 +28,7 @@ pub(crate) async fn warn(context: &Context, old_vm: &VmView) -> Result<(), Failu
             "{variables_location} has the former UEFI variables and any TPM state of VM {name}, and is not deleted with the VM; \
              delete it, or use it again with `--uefi-variables {variables_location}`"
         ));
-    } else if old_vm.spec.machine.has_variables() && !new_spec.machine.has_variables() {
+    } else if old_vm.spec.machine.has_uefi_variables() && !new_spec.machine.has_uefi_variables() {
         let options = [(old_vm.spec.tpm, " --tpm true"), (old_vm.spec.secure_boot, " --secure-boot true")];
         let options: String = options.into_iter().filter_map(|(was_set, option)| was_set.then_some(option)).collect();
         output::warn(&format!(

@@ -33,7 +33,9 @@ pub(crate) async fn for_each_vm(
             let _ = output::print("---\n");
         }
         let result = match action(vm).await {
-            Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await,
+            Err(Failure::Client(ClientError::DryRunResult(response))) => {
+                events::print_dry_run(context, &response).await
+            }
             other => other,
         };
         match result {

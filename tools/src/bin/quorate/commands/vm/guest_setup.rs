@@ -15,9 +15,9 @@ pub(crate) fn apply(args: &GuestSetupArgs, spec: &mut VmSpecBody) -> Result<(), 
     if files.iter().filter(|path| path.as_ref().is_some_and(|path| path.as_os_str() == "-")).count() > 1 {
         return Err(Failure::Usage("only one option can read standard input; use files for the others".to_owned()));
     }
-    read(&args.password_file, &mut spec.password)?;
-    read(&args.product_key_file, &mut spec.product_key)?;
-    read(&args.domain_password_file, &mut spec.domain_password)?;
+    read_secret(&args.password_file, &mut spec.password)?;
+    read_secret(&args.product_key_file, &mut spec.product_key)?;
+    read_secret(&args.domain_password_file, &mut spec.domain_password)?;
     if args.password {
         if !std::io::stdin().is_terminal() {
             return Err(Failure::Usage("the prompt needs a terminal; use --password-file -".to_owned()));
@@ -41,7 +41,7 @@ pub(crate) fn apply(args: &GuestSetupArgs, spec: &mut VmSpecBody) -> Result<(), 
     Ok(())
 }
 
-fn read(path: &Option<PathBuf>, secret: &mut Option<SecretText>) -> Result<(), Failure> {
+fn read_secret(path: &Option<PathBuf>, secret: &mut Option<SecretText>) -> Result<(), Failure> {
     if let Some(path) = path {
         *secret = Some(password::read(path)?);
     }

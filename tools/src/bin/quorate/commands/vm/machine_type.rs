@@ -55,7 +55,7 @@ pub(crate) async fn for_new_vm(
             };
             for level in VERSION_LEVELS {
                 clone.spec.machine = Some(with_firmware(firmware, level));
-                if context.client.check(routes::clones_clone(&clone)).await.is_ok() {
+                if context.client.validate_with_dry_run(routes::clones_clone(&clone)).await.is_ok() {
                     return clone.spec.machine;
                 }
             }

@@ -10,7 +10,7 @@ use statemachine::state::AbortReason;
 use crate::commands::Context;
 
 #[derive(Deserialize)]
-struct Aborted {
+struct AbortEventData {
     reason: AbortReason,
     detail: String,
 }
@@ -25,7 +25,7 @@ pub(crate) async fn reason(context: &Context, vm: &str, since: Seq) -> Option<St
         ..EventsQuery::default()
     };
     let mut stream = context.client.events(query).await.ok()?;
-    let Aborted { reason, detail } = loop {
+    let AbortEventData { reason, detail } = loop {
         if let StreamItem::Event(event) = stream.next().await.ok()?? {
             break serde_json::from_value(event.data).ok()?;
         }

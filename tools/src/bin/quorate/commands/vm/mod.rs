@@ -39,7 +39,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::state::{FirstBoot, Nic, ReleaseClass, RunStrategy};
-use statemachine::storage::{DISK_PREFIX, format_size, places_of};
+use statemachine::storage::{DISK_PREFIX, disk_paths_mut, format_size};
 use statemachine::view::VmStatus;
 
 use self::args::VmCommand;
@@ -48,10 +48,10 @@ use self::args::machine::MachineArgs;
 use self::args::set::ChangeArgs;
 use self::definition::first_boot_files;
 use self::for_each::for_each_vm;
-use self::tables::{VmDetails, exit_line, pending_release};
+use self::tables::{VmDetails, exit_line, pending_release_note};
 use super::{Context, search_query};
 use crate::args::Format;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::commands::network::{self, inbound};
 use crate::commands::{cluster, disk, instance_type, template};
 use crate::common::{lookup, owners};
@@ -65,14 +65,16 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
         VmCommand::Create(create_args) => create(context, *create_args).await,
         VmCommand::Set(change_args) => change(context, *change_args).await,
         VmCommand::List { search, filters } => {
-            let vms = client.call(routes::vms_list().query(&search_query(&filters.narrow(search)))).await?;
+            let vms = client.call(routes::vms_list().query(&search_query(&filters.apply_to_search(search)))).await?;
             owners::list(context, &vms).await
         }
-        VmCommand::Why { vm } => start_blockers::why(context, &vm).await,
+        VmCommand::Why { vm } => start_blockers::explain_placement(context, &vm).await,
         VmCommand::Show { vm } => show(context, &vm).await,
         VmCommand::Start { vms, host, boot_order, cdrom } if boot_order.is_empty() && cdrom.is_empty() => {
-            for_each_vm(context, &vms, async |vm| start(context, vm, host.clone(), context.waiting.timeout, None).await)
-                .await
+            for_each_vm(context, &vms, async |vm| {
+                start(context, vm, host.clone(), context.wait_options.timeout, None).await
+            })
+            .await
         }
         VmCommand::Start { vms, host, boot_order, cdrom } => {
             let non_empty = |list: Vec<String>| (!list.is_empty()).then_some(list);
@@ -85,7 +87,9 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
             };
             for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone()).await).await
         }
-        VmCommand::Stop { power_off: true, shutdown, .. } if context.waiting.no_wait && shutdown.timeout.is_some() => {
+        VmCommand::Stop { power_off: true, shutdown, .. }
+            if context.wait_options.no_wait && shutdown.timeout.is_some() =>
+        {
             Err(Failure::Usage("a power-off with --no-wait has nothing to time out; omit --timeout".to_owned()))
         }
         VmCommand::Stop { vms, power_off, shutdown } => {
@@ -95,9 +99,9 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
             for_each_vm(context, &vms, async |vm| stop::reboot(context, vm, shutdown).await).await
         }
         VmCommand::Action(action) => {
-            let (vms, route, outcome) = action.parts();
+            let (vms, route, outcome) = action.vms_route_and_message();
             for_each_vm(context, vms, async |vm| {
-                confirm(context, &client.call(route(vm)).await?, &format!("VM {vm} {outcome}"))
+                print_success(context, &client.call(route(vm)).await?, &format!("VM {vm} {outcome}"))
             })
             .await
         }
@@ -107,18 +111,18 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
         VmCommand::Rebind { vm, host } => {
             let summary = format!("VM {vm} uses the files of host {host}");
             let response = context.client.call(routes::vms_rebind(&vm, &VmRebind { host })).await?;
-            output::done(context.format, &response, &summary)
+            output::print_result(context.format, &response, &summary)
         }
         VmCommand::Suspend { vms } => for_each_vm(context, &vms, async |vm| suspend(context, vm).await).await,
         VmCommand::Hotplug { vm, disk, nic } => hotplug::plug(context, &vm, PlugBody { disks: disk, nics: nic }).await,
         VmCommand::Hotunplug { vm, devices } => hotplug::unplug(context, &vm, devices).await,
-        VmCommand::Link { vm, nic, state } => hotplug::link(context, &vm, &nic, &state).await,
+        VmCommand::Link { vm, nic, state } => hotplug::set_link(context, &vm, &nic, &state).await,
         VmCommand::Nic(args) => nic::change(context, args).await,
         VmCommand::Capture(args) => capture::run(context, args).await,
         VmCommand::SerialLog { vm } => downloads::serial_log(context, &vm).await,
         VmCommand::Dump { vm, file } => downloads::dump(context, &vm, &file).await,
-        VmCommand::Rdp { vm, file } => downloads::rdp(context, &vm, file.as_deref()).await,
-        VmCommand::Memory { vm, memory } => hotplug::memory(context, &vm, memory).await,
+        VmCommand::Rdp { vm, file } => downloads::save_rdp_file(context, &vm, file.as_deref()).await,
+        VmCommand::Memory { vm, memory } => hotplug::set_balloon_target(context, &vm, memory).await,
         VmCommand::Vnc { vm, picture } => vnc::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
         VmCommand::Connect { vm, port } => ssh::connect(context, &vm, port).await,
@@ -128,7 +132,7 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
         VmCommand::Export { vm, file } => export::run(context, &vm, &file).await,
         VmCommand::Delete { vms } => {
             for_each_vm(context, &vms, async |vm| {
-                confirm(context, &client.call(routes::vms_delete(vm)).await?, &format!("VM {vm} deleted"))
+                print_success(context, &client.call(routes::vms_delete(vm)).await?, &format!("VM {vm} deleted"))
             })
             .await
         }
@@ -136,7 +140,7 @@ pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Fai
 }
 
 async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> {
-    instance_type::apply(context, &mut args.machine).await?;
+    instance_type::apply_instance_type(context, &mut args.machine).await?;
     let (should_start, start_timeout, origin) = (args.start, args.timeout, args.origin.clone());
     let is_from_template = origin.template.is_some();
     let cluster = args.cluster.clone();
@@ -146,7 +150,7 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
     // A file and a template are complete definitions.
     let wants_default_nic = args.machine.nic.is_empty() && !args.no_nics && args.file.is_none() && !is_from_template;
     let may_add_cloud_init = !args.no_cloud_init && args.machine.kernel.is_none() && args.file.is_none();
-    let mut body = definition(args)?;
+    let mut body = build_create_request(args)?;
     if wants_default_nic {
         network::add_default_nic(context, &mut body).await?;
     }
@@ -156,7 +160,7 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
         body.cluster = Some(cluster::resolve(context, &cluster_name).await?);
     }
     let created = provision::create(context, body.clone(), origin, adds_cloud_init).await;
-    let response = device_notes::annotate(context, &body.spec, created).await?;
+    let response = device_notes::add_device_notes(context, &body.spec, created).await?;
     // Use the ID, so that a concurrent rename cannot make the next requests reach another VM.
     let id = response.id.clone().unwrap_or_else(|| body.name.clone());
     if metadata != VmMetadataPatch::default() {
@@ -177,7 +181,11 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
         warn_of_boot_problems(context, &body.name, response.seq).await;
     }
     let id = response.id.as_deref().unwrap_or("-");
-    output::done(context.format, &response, &format!("VM {} created (seq {}, id {id})", body.name, response.seq))
+    output::print_result(
+        context.format,
+        &response,
+        &format!("VM {} created (seq {}, id {id})", body.name, response.seq),
+    )
 }
 
 /// Metadata is a request of its own, whose rejection would leave the command half done.
@@ -190,7 +198,7 @@ async fn set_metadata(context: &Context, vm: &str, patch: &VmMetadataPatch) -> R
     Ok(context.client.call(routes::vms_metadata_change_metadata(vm, patch)).await?)
 }
 
-fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
+fn build_create_request(args: CreateArgs) -> Result<VmCreate, Failure> {
     let mut body = match &args.file {
         Some(path) => definition::from_file(path, args.name.as_deref())?,
         None => VmCreate {
@@ -211,7 +219,7 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     }
     let files = first_boot_files(&args.machine.first_boot)?;
     if let Some(path) = &args.machine.unattend {
-        body.spec.unattend = Some(definition::unattend(path)?);
+        body.spec.unattend = Some(definition::read_unattend(path)?);
     }
     guest_setup::apply(&args.machine.guest_setup, &mut body.spec)?;
     args.machine.apply(&body.name, files, &mut body.spec);
@@ -235,7 +243,7 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
 }
 
 async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> {
-    instance_type::apply(context, &mut args.machine).await?;
+    instance_type::apply_instance_type(context, &mut args.machine).await?;
     let machine = &args.machine;
     machine_type::check_options(machine)?;
     let (mut base_spec, mut name) = (VmSpecBody::default(), args.vm.clone());
@@ -252,7 +260,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         base_spec.machine = machine.firmware.map(|firmware| machine_type::with_firmware(firmware, level));
         name = vm.name;
     }
-    let patch = patch(&args, &name, base_spec)?;
+    let patch = build_patch(&args, &name, base_spec)?;
     let (add_tags, remove_tags) = (args.add_tag.iter().cloned().collect(), args.remove_tag.iter().cloned().collect());
     let metadata = VmMetadataPatch { add_tags, remove_tags, ..args.metadata.clone().into_patch() };
     check_metadata(&metadata)?;
@@ -282,7 +290,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         output::warn(&format!("removed from VM {vm} the tags {tags}; --add-tag keeps the other tags"));
     }
     if let Some(old_vm) = old_vm.filter(|_| response.events.is_none()) {
-        firmware_change::warn(context, &old_vm).await?;
+        firmware_change::warn_of_side_effects(context, &old_vm).await?;
     }
     if let Some(spec) = &patch.spec {
         start_blockers::warn_of_paths(context, vm, spec).await;
@@ -291,7 +299,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         warn_of_boot_problems(context, vm, response.seq).await;
     }
     warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;
-    output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
+    output::print_result(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
 }
 
 /// The tags that `--tag` replaces. They may select the VM for backups.
@@ -314,20 +322,22 @@ async fn send_change(
     let mut spec = patch.spec.clone().unwrap_or_default();
     if spec.disks.is_none() && spec.nics.is_none() && spec.cdroms.is_none() {
         let result = send_patch(context, vm, patch.clone(), other_changes).await;
-        return device_notes::annotate(context, &spec, result.map_err(Failure::from)).await;
+        return device_notes::add_device_notes(context, &spec, result.map_err(Failure::from)).await;
     }
     let old_spec = context.client.call(routes::vms_show(vm)).await?.item.spec;
-    let detached = device_notes::detached(context, &old_spec, &spec).await;
+    let detached = device_notes::detached_devices(context, &old_spec, &spec).await;
     let paths = device_notes::stored_paths(context, spec.disks.iter().flatten().map(|disk| &disk.path)).await;
-    let new_spec = device_changes::keep_identity(&old_spec, &mut spec, paths);
+    let new_spec = device_changes::preserve_device_identity(&old_spec, &mut spec, paths);
     let result = send_patch(context, vm, VmPatch { spec: Some(spec.clone()), ..patch.clone() }, other_changes).await;
-    // A dry run ends with `Tried`.
-    if matches!(result, Ok(_) | Err(ClientError::Tried(_))) {
+    // A dry run ends with `DryRunResult`.
+    if matches!(result, Ok(_) | Err(ClientError::DryRunResult(_))) {
         let verb = if result.is_ok() { "detached" } else { "would detach" };
         detached.iter().for_each(|device| output::warn(&format!("{verb} {device} from VM {vm}")));
-        device_changes::losses(vm, &old_spec, &new_spec, result.is_err()).iter().for_each(|note| output::warn(note));
+        device_changes::dropped_option_notes(vm, &old_spec, &new_spec, result.is_err())
+            .iter()
+            .for_each(|note| output::warn(note));
     }
-    device_notes::annotate(context, &spec, result.map_err(Failure::from)).await
+    device_notes::add_device_notes(context, &spec, result.map_err(Failure::from)).await
 }
 
 /// `rest` has the other parts of the VM that change together with its definition.
@@ -344,13 +354,13 @@ async fn send_patch(
 /// The change is committed, so a failed read does not fail the command.
 async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, seq: Seq) {
     let Some(changed) = current_view(context, vm, seq).await else { return };
-    if let Some(note) = pending_release(&changed) {
+    if let Some(note) = pending_release_note(&changed) {
         output::advise(context.format, &note);
     }
     if patch.spec.as_ref().is_some_and(|spec| spec.vcpus.is_some() || spec.memory_mib.is_some()) {
         resize::note_incomplete_hotplugs(context, &changed);
     }
-    let can_restart = patch.spec.is_none() || resize::explain_pending(context, &changed, seq).await;
+    let can_restart = patch.spec.is_none() || resize::explain_and_check_restartable(context, &changed, seq).await;
     // HA settings count as pending for a moment, until the running guest has taken them over.
     let without_ha = patch.spec.clone().map(|spec| VmSpecBody { highly_available: None, release: None, ..spec });
     if can_restart && changed.spec_pending && without_ha.is_some_and(|spec| spec != VmSpecBody::default()) {
@@ -361,11 +371,11 @@ async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, s
 }
 
 /// `name` is the VM's name, because `args` may have its ID. `spec` has the current values of the groups being changed.
-fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch, Failure> {
+fn build_patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch, Failure> {
     let machine = &args.machine;
     machine.clone().apply(name, first_boot_files(&machine.first_boot)?, &mut spec);
     if let Some(path) = &machine.unattend {
-        spec.unattend = Some(definition::unattend(path)?);
+        spec.unattend = Some(definition::read_unattend(path)?);
     }
     guest_setup::apply(&machine.guest_setup, &mut spec)?;
     if args.no_sysprep {
@@ -445,7 +455,7 @@ async fn start(
 ) -> Result<(), Failure> {
     let response =
         WriteResponse { id: created_id, ..context.client.call(routes::vms_start(vm, &VmStart { host })).await? };
-    report_start(context, vm, response, timeout, runs).await
+    report_start(context, vm, response, timeout, poll_running).await
 }
 
 async fn run_once(context: &Context, vm: &str, body: VmRunOnceBody) -> Result<(), Failure> {
@@ -454,7 +464,7 @@ async fn run_once(context: &Context, vm: &str, body: VmRunOnceBody) -> Result<()
         let advice = "the VM uses its usual boot order; if the image does not come first in it, also use --boot-order";
         output::advise(context.format, advice);
     }
-    report_start(context, vm, response, context.waiting.timeout, poll_running_once).await
+    report_start(context, vm, response, context.wait_options.timeout, poll_running_once).await
 }
 
 async fn report_start(
@@ -472,19 +482,23 @@ async fn report_start(
     match view {
         Some(view) if view.status == VmStatus::Up => outcome = "is Up",
         Some(view) if view.host.is_none() => {
-            for note in start_blockers::describe(context, &view, Some(response.seq)).await {
+            for note in start_blockers::describe_blocking_jobs(context, &view, Some(response.seq)).await {
                 output::advise(context.format, &note);
                 outcome = "starts when its storage jobs end";
             }
         }
         _ => {}
     }
-    if context.waiting.no_wait {
-        return output::done(context.format, &response, &format!("VM {name} {outcome} (seq {})", response.seq));
+    if context.wait_options.no_wait {
+        return output::print_result(context.format, &response, &format!("VM {name} {outcome} (seq {})", response.seq));
     }
     let running = wait_for(context, vm, &response, timeout, check).await?;
     let host = running.host_name.as_deref().unwrap_or("-");
-    output::done(context.format, &response, &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq))
+    output::print_result(
+        context.format,
+        &response,
+        &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq),
+    )
 }
 
 /// The VM after the write at `seq`, for table output only. The write is committed, so a failed read is ignored.
@@ -497,10 +511,14 @@ pub(crate) async fn current_view(context: &Context, vm: &str, seq: Seq) -> Optio
 
 async fn migrate(context: &Context, vm: &str, host: Option<String>) -> Result<(), Failure> {
     let response = context.client.call(routes::vms_migrate(vm, &VmMigrate { host })).await?;
-    if context.waiting.no_wait {
-        return output::done(context.format, &response, &format!("VM {vm} is being migrated (seq {})", response.seq));
+    if context.wait_options.no_wait {
+        return output::print_result(
+            context.format,
+            &response,
+            &format!("VM {vm} is being migrated (seq {})", response.seq),
+        );
     }
-    let migrated = match wait_for(context, vm, &response, context.waiting.timeout, poll_migrated).await {
+    let migrated = match wait_for(context, vm, &response, context.wait_options.timeout, poll_migrated).await {
         Err(Failure::OperationFailed(why)) => {
             let reason = migration_abort::reason(context, vm, response.seq).await;
             return Err(Failure::OperationFailed(reason.map_or(why.clone(), |reason| format!("{reason}; {why}"))));
@@ -508,7 +526,7 @@ async fn migrate(context: &Context, vm: &str, host: Option<String>) -> Result<()
         result => result?,
     };
     let host = migrated.host_name.as_deref().unwrap_or("-");
-    output::done(
+    output::print_result(
         context.format,
         &response,
         &format!("VM {} is {} on host {host} (seq {})", migrated.name, migrated.status, response.seq),
@@ -529,13 +547,13 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     let is_waiting = context.format == Format::Table && response.item.status == VmStatus::WaitForLaunch;
     // This needs the disk IDs, which the next step replaces.
     let blockers = match is_waiting && response.item.host.is_none() {
-        true => start_blockers::describe(context, &response.item, None).await,
+        true => start_blockers::describe_blocking_jobs(context, &response.item, None).await,
         false => Vec::new(),
     };
     // Show managed disks by name if the user may read them.
     let run_once_media = response.item.run_once.iter_mut().flat_map(|settings| settings.cdroms.iter_mut().flatten());
     let paths =
-        places_of(std::sync::Arc::make_mut(&mut response.item.spec)).map(|(path, _)| path).chain(run_once_media);
+        disk_paths_mut(std::sync::Arc::make_mut(&mut response.item.spec)).map(|(path, _)| path).chain(run_once_media);
     for path in paths.filter(|_| context.format == Format::Table) {
         if let Some(id) = path.strip_prefix(DISK_PREFIX)
             && let Ok(Item { item, .. }) = disk::show(context, id).await
@@ -547,23 +565,25 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         Some(exit) => (lookup::host_names(context).await.remove(&exit.host), lookup::time_of(context, exit.at).await),
         None => (None, None),
     };
-    let lookup::GuestResources { booked_devices, hotplug_limit } = lookup::guest_resources(context, &response).await;
+    let lookup::GuestResources { assigned_devices, hotplug_limit } = lookup::guest_resources(context, &response).await;
     let has_network = response.item.spec.nics.iter().any(Nic::is_on_network);
     let further_addresses = if has_network { nic::further_addresses(context, vm).await } else { Default::default() };
     let details =
-        VmDetails { vm: response.clone(), exit_host, exit_time, booked_devices, hotplug_limit, further_addresses };
+        VmDetails { vm: response.clone(), exit_host, exit_time, assigned_devices, hotplug_limit, further_addresses };
     owners::show(context, &details, &response.item).await?;
-    resize::explain_pending(context, &response.item, response.applied_seq).await;
+    resize::explain_and_check_restartable(context, &response.item, response.applied_seq).await;
     let spec = &response.item.spec;
     let has_storage_release = [spec.release, Some(response.item.release)].contains(&Some(ReleaseClass::Storage));
-    let hold = start_blockers::import_hold(context, &response).await;
+    let import_lock = start_blockers::import_lock_note(context, &response).await;
     // The disks of a VM that is being imported are incomplete.
-    if hold.is_none() && (spec.machine.has_firmware() || spec.highly_available || has_storage_release || has_network) {
+    if import_lock.is_none()
+        && (spec.machine.has_firmware() || spec.highly_available || has_storage_release || has_network)
+    {
         warn_of_boot_problems(context, vm, response.applied_seq).await;
     }
     let has_overlay = context.format == Format::Table && !response.item.addresses.is_empty();
     let inbound = if has_overlay { inbound::inbound_notes_for_vm(context, response.item.id).await } else { Vec::new() };
-    inbound.iter().chain(&blockers).chain(&hold).for_each(|note| output::advise(context.format, note));
+    inbound.iter().chain(&blockers).chain(&import_lock).for_each(|note| output::advise(context.format, note));
     // This query reaches the hosts, so it is skipped for JSON and YAML output, which scripts poll.
     if is_waiting && let Some(waiting) = context.client.call(routes::vms_why(vm)).await?.item.waiting {
         output::advise(context.format, &format!("no host can run it now: {}", waiting.message()));
@@ -573,14 +593,18 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
 
 async fn suspend(context: &Context, vm: &str) -> Result<(), Failure> {
     let response = context.client.call(routes::vms_suspend(vm)).await?;
-    if context.waiting.no_wait {
-        return output::done(context.format, &response, &format!("VM {vm} is being suspended (seq {})", response.seq));
+    if context.wait_options.no_wait {
+        return output::print_result(
+            context.format,
+            &response,
+            &format!("VM {vm} is being suspended (seq {})", response.seq),
+        );
     }
-    let suspended = wait_for(context, vm, &response, context.waiting.timeout, poll_suspended).await?;
+    let suspended = wait_for(context, vm, &response, context.wait_options.timeout, poll_suspended).await?;
     let file =
         suspended.suspension.map(|it| format!(", {} MiB on host {}", it.bytes.unwrap_or_default() >> 20, it.host_name));
     let message = format!("VM {} is Suspended{} (seq {})", suspended.name, file.unwrap_or_default(), response.seq);
-    output::done(context.format, &response, &message)
+    output::print_result(context.format, &response, &message)
 }
 
 pub(crate) async fn wait_for(
@@ -610,7 +634,7 @@ pub(crate) async fn wait_for(
 }
 
 /// Whether the VM is running after the start request at `since`.
-fn runs(vm: &VmView, since: Seq) -> PollResult<()> {
+fn poll_running(vm: &VmView, since: Seq) -> PollResult<()> {
     let recent_exit = vm.last_exit.as_ref().filter(|exit| exit.at > since);
     match (vm.status, recent_exit) {
         (VmStatus::Up, _) => PollResult::Done(()),
@@ -629,7 +653,7 @@ fn runs(vm: &VmView, since: Seq) -> PollResult<()> {
     }
 }
 
-/// Like [`runs`], but an automatic restart is a failure, because it uses the definition.
+/// Like [`poll_running`], but an automatic restart is a failure, because it uses the definition.
 fn poll_running_once(vm: &VmView, since: Seq) -> PollResult<()> {
     match vm.last_exit.as_ref().filter(|exit| exit.at > since && vm.desired == DesiredView::Running) {
         Some(exit) => PollResult::Failed(format!(
@@ -637,7 +661,7 @@ fn poll_running_once(vm: &VmView, since: Seq) -> PollResult<()> {
             vm.name,
             exit_line(exit)
         )),
-        None => runs(vm, since),
+        None => poll_running(vm, since),
     }
 }
 

@@ -8,7 +8,7 @@ use hostd_api::network::{NicAddressesBody, NicNetworkBody};
 use hostd_api::routes;
 use ipnet::Ipv4Net;
 
-use crate::args::parse_rate;
+use crate::args::parse_rate_kbps;
 use crate::commands::network::args::parse_range;
 use crate::commands::{Context, security_group};
 use crate::common::lookup;
@@ -24,10 +24,10 @@ pub(crate) struct NicArgs {
     #[arg(long, value_name = "GROUP,...", value_parser = parse_groups)]
     pub groups: Option<BTreeSet<String>>,
     /// Limit of the traffic to the guest, such as 100Mbit or 12.5MB/s, or `none`
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    #[arg(long, value_name = "RATE", value_parser = parse_rate_kbps)]
     pub rate_in: Option<u32>,
     /// Limit of the traffic from the guest
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    #[arg(long, value_name = "RATE", value_parser = parse_rate_kbps)]
     pub rate_out: Option<u32>,
     /// Receive a copy of the network's frames on this VM's host, in place of the NIC's own traffic
     #[arg(long)]
@@ -96,7 +96,7 @@ pub(crate) async fn change(context: &Context, args: NicArgs) -> Result<(), Failu
         output::warn(&format!("{range} is no longer among the further addresses of NIC {nic} of VM {vm}"));
     }
     super::warn_of_boot_problems(context, vm, response.seq).await;
-    output::done(context.format, &response, &format!("NIC {nic} of VM {vm} {outcome} (seq {})", response.seq))
+    output::print_result(context.format, &response, &format!("NIC {nic} of VM {vm} {outcome} (seq {})", response.seq))
 }
 
 /// By NIC ID. Empty for JSON and YAML output.

@@ -141,7 +141,7 @@ pub(crate) async fn create(
         return Ok(context.client.call(routes::vms_create(&body)).await?);
     }
     let note = if is_cloud_image && has_image { network::add_default_cloud_init(&mut body)? } else { None };
-    let response = with_disks(context, body, vec![root_disk], None).await?;
+    let response = create_with_disks(context, body, vec![root_disk], None).await?;
     note.iter().for_each(|note| crate::output::advise(context.format, note));
     Ok(response)
 }
@@ -160,7 +160,7 @@ async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Fail
     let failure =
         |why: String| Failure::Local(format!("cannot create VM {} with these scheduling options: {why}", body.name));
     let scheduling = VmScheduling {
-        priority: requested.priority.unwrap_or(VmScheduling::MEDIUM),
+        priority: requested.priority.unwrap_or(VmScheduling::MEDIUM_PRIORITY),
         labels: requested.labels.unwrap_or_default(),
         eviction: requested.eviction.unwrap_or_default(),
         probes: requested.probes.unwrap_or_default(),
@@ -169,7 +169,7 @@ async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Fail
     // These options need the same role as defining a VM in the cluster. hostd checks the role before the definition, so
     // any other rejection of this empty one is irrelevant.
     let probe_request = VmCreate { spec: VmSpecBody::default(), id: None, ..body.clone() };
-    match context.client.check(routes::vms_create(&probe_request)).await {
+    match context.client.validate_with_dry_run(routes::vms_create(&probe_request)).await {
         Err(ClientError::Problem(problem)) if problem.status == 403 => Err(failure(problem.detail)),
         Ok(()) | Err(ClientError::Problem(_)) => Ok(()),
         Err(error) => Err(error.into()),
@@ -206,25 +206,30 @@ async fn ensure_iso(
     storage: Option<String>,
     option: &str,
 ) -> Result<String, Failure> {
-    if let Some(existing_iso) = disk::find(context, &iso.name()).await?.filter(|disk| disk.upload.is_none()) {
+    if let Some(existing_iso) =
+        disk::find(context, &iso.default_disk_name()).await?.filter(|disk| disk.upload.is_none())
+    {
         iso.check_matches_existing(context, &existing_iso, option).await?;
         crate::output::advise(context.format, &format!("using the existing ISO image {}", existing_iso.name));
         return Ok(existing_iso.id.to_string());
     }
-    let announced = iso.announce(context, DiskCreate { name: iso.name(), storage, ..DiskCreate::default() }).await?;
+    let announced = iso
+        .begin_upload(context, DiskCreate { name: iso.default_disk_name(), storage, ..DiskCreate::default() })
+        .await?;
     iso.send(context, &announced).await.map(|()| announced.id.unwrap_or_default())
 }
 
 /// `disks` are for the first disks of the definition. `variables` are saved UEFI variables, with the TPM's state.
-pub(crate) async fn with_disks(
+pub(crate) async fn create_with_disks(
     context: &Context,
     mut body: VmCreate,
     disks: Vec<NewDisk>,
     variables: Option<NewDisk>,
 ) -> Result<WriteResponse, Failure> {
-    let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("invalid VM name: {why}")))?;
-    let disk_name =
-        |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
+    let name = names::normalize_vm(&body.name).map_err(|why| Failure::Local(format!("invalid VM name: {why}")))?;
+    let disk_name = |device: &str| {
+        format!("{}-{device}", name.chars().take(names::MAX_VM_NAME_CHARS - 1 - device.len()).collect::<String>())
+    };
     if let Ok(existing) = context.client.call(routes::vms_show(&name)).await {
         let named_disks = body.spec.disks.iter().flatten().map(|device| disk_name(&device.id)).zip(&disks);
         let named_disks =
@@ -246,7 +251,7 @@ pub(crate) async fn with_disks(
             let id = match find_previous_upload(context, &create.name, &file).await? {
                 Some(id) => id,
                 None => {
-                    let response = file.announce(context, create).await?;
+                    let response = file.begin_upload(context, create).await?;
                     created_disks.push(response.clone());
                     file.send(context, &response).await?;
                     response.id.unwrap_or_default()
@@ -275,11 +280,11 @@ pub(crate) async fn with_disks(
 
 /// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
 async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
-    let stem: String = body.name.chars().take(names::VM_MAX - NAME_SUFFIX_MAX_CHARS).collect();
+    let stem: String = body.name.chars().take(names::MAX_VM_NAME_CHARS - NAME_SUFFIX_MAX_CHARS).collect();
     let (mut body, mut numbers) = (body, NAME_SUFFIX_NUMBERS);
     loop {
         let result = match file {
-            Some(file) => file.announce(context, body.clone()).await,
+            Some(file) => file.begin_upload(context, body.clone()).await,
             None => disk::create(context, &body).await,
         };
         let is_taken = matches!(&result, Err(Failure::Client(ClientError::Problem(it))) if it.code() == "name-taken");
@@ -300,7 +305,7 @@ async fn find_previous_upload(context: &Context, name: &str, file: &ImageFile) -
         job::wait(context, Seq(job.0)).await?;
     }
     let disk = disk::show(context, name).await?.item;
-    Ok(file.matches(context, &disk, file.bytes()).await?.then(|| disk.id.to_string()))
+    Ok(file.matches(context, &disk, file.size_bytes()).await?.then(|| disk.id.to_string()))
 }
 
 /// Best-effort rollback. Errors are ignored so that the original failure is reported.

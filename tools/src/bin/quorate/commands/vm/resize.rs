@@ -18,12 +18,13 @@ struct PendingResize {
     #[serde(default)]
     pending_reasons: BTreeMap<String, String>,
     #[serde(default)]
-    exceeds_hosts: bool,
+    #[serde(rename = "exceeds_hosts")]
+    exceeds_all_hosts: bool,
 }
 
 /// Prints why the guest differs from its definition, and returns false if it could not start again. A failed read does
 /// not fail the command.
-pub(crate) async fn explain_pending(context: &Context, vm: &VmView, seq: Seq) -> bool {
+pub(crate) async fn explain_and_check_restartable(context: &Context, vm: &VmView, seq: Seq) -> bool {
     if context.format != Format::Table || !vm.spec_pending && vm.suspension.is_none() {
         return true;
     }
@@ -39,17 +40,17 @@ pub(crate) async fn explain_pending(context: &Context, vm: &VmView, seq: Seq) ->
         };
         output::advise(context.format, &format!("the {resource} change of VM {} is pending: {why}", vm.name));
     }
-    if pending.exceeds_hosts {
+    if pending.exceeds_all_hosts {
         let note =
             format!("VM {} is too large to start on any host of its cluster; reduce it before it stops", vm.name);
         output::advise(context.format, &note);
     }
-    !pending.exceeds_hosts
+    !pending.exceeds_all_hosts
 }
 
 /// The log has only booked a hot plug; the host reports its result later.
 pub(crate) fn note_incomplete_hotplugs(context: &Context, vm: &VmView) {
-    let is_drive = |id: &str| vm.spec.drives().any(|(drive, _)| drive == id);
+    let is_drive = |id: &str| vm.spec.cdrom_drives().any(|(drive, _)| drive == id);
     for device in vm.devices.iter().filter(|it| matches!(&*it.state, "plugging" | "not_plugged") && !is_drive(&it.id)) {
         let state = device.why.as_ref().map_or("is in progress".to_owned(), |why| format!("failed: {why}"));
         output::advise(

@@ -20,7 +20,7 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Joins standard input and output to a port of the guest, until the guest closes the connection.
 pub(crate) async fn connect(context: &Context, vm: &str, port: u16) -> Result<(), Failure> {
-    let (mut from_guest, mut to_guest) = tokio::io::split(context.client.port(vm, port).await?);
+    let (mut from_guest, mut to_guest) = tokio::io::split(context.client.connect_port(vm, port).await?);
     let send = async {
         let mut input = terminal::stdin_channel();
         while let Some(bytes) = input.recv().await {
@@ -41,9 +41,9 @@ pub(crate) async fn connect(context: &Context, vm: &str, port: u16) -> Result<()
                 Ok(0) => return Ok(()),
                 Ok(length) => output::print_bytes(&buffer[..length])?,
                 Err(error) => {
-                    return Err(ClientError::Broken {
-                        whom: format!("port {port} of VM {vm}"),
-                        why: error.to_string(),
+                    return Err(ClientError::ConnectionLost {
+                        server: format!("port {port} of VM {vm}"),
+                        reason: error.to_string(),
                     }
                     .into());
                 }
@@ -65,12 +65,16 @@ pub(crate) async fn run(context: &Context, connection: Connection, args: SshArgs
     let program =
         std::env::current_exe().map_err(|error| Failure::Local(format!("cannot find this program: {error}")))?;
     let mut ssh = Command::new("ssh");
-    ssh.arg("-o").arg(format!("ProxyCommand={} vm connect {} %p", quoted(&program.to_string_lossy()), vm.id));
+    ssh.arg("-o").arg(format!(
+        "ProxyCommand={} vm connect {} %p",
+        quote_proxy_argument(&program.to_string_lossy()),
+        vm.id
+    ));
     // Names and addresses are reused, and the ID is not, so a new VM causes no warning about a changed host key.
     ssh.arg("-o").arg(format!("HostKeyAlias={}", vm.id));
     ssh.args(user.into_iter().flat_map(|user| ["-l", user]));
     // A valid host name never starts with a hyphen, and lets `Host` sections of ssh_config apply.
-    ssh.arg(names::guest_host(&vm.name).unwrap_or_else(|| vm.id.to_string())).args(args.arguments);
+    ssh.arg(names::guest_hostname(&vm.name).unwrap_or_else(|| vm.id.to_string())).args(args.arguments);
     let Connection { socket, server, ca, token_file } = connection;
     let server = (!server.is_empty()).then(|| OsString::from(server.join(",")));
     let variables = [
@@ -86,6 +90,6 @@ pub(crate) async fn run(context: &Context, connection: Connection, args: SshArgs
 }
 
 /// ssh expands `%`, then passes the command to a shell.
-fn quoted(text: &str) -> String {
+fn quote_proxy_argument(text: &str) -> String {
     format!("'{}'", text.replace('%', "%%").replace('\'', r"'\''"))
 }

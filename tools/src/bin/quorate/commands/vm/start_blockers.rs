@@ -18,17 +18,17 @@ use crate::exit::Failure;
 use crate::output;
 
 /// `quorate vm why`.
-pub(crate) async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
+pub(crate) async fn explain_placement(context: &Context, vm: &str) -> Result<(), Failure> {
     let why = context.client.call(routes::vms_why(vm)).await?;
     output::show(context.format, &why)?;
     if context.format == Format::Table
         && why.item.host_name.is_none()
         && let Ok(response) = context.client.call(routes::vms_show(vm)).await
     {
-        for note in describe(context, &response.item, None).await {
+        for note in describe_blocking_jobs(context, &response.item, None).await {
             output::print(&format!("\n{note}\n"))?;
         }
-        if let Some(hold) = import_hold(context, &response).await {
+        if let Some(hold) = import_lock_note(context, &response).await {
             output::print(&format!("\nNow: {hold}\n"))?;
         } else if matches!(response.item.status, VmStatus::Down | VmStatus::Suspended)
             && !context.reads_history
@@ -41,7 +41,7 @@ pub(crate) async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
 }
 
 /// Why the VM's import keeps it from starting.
-pub(crate) async fn import_hold(context: &Context, vm: &Item<VmView>) -> Option<String> {
+pub(crate) async fn import_lock_note(context: &Context, vm: &Item<VmView>) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct Details {
         import_hold: Option<String>,
@@ -59,7 +59,7 @@ pub(crate) async fn import_hold(context: &Context, vm: &Item<VmView>) -> Option<
 /// Why the VM would not start now. `None` also for a user without a role on the site, who may not simulate.
 async fn simulate_start(context: &Context, vm: &str) -> Option<String> {
     context.client.call(routes::status()).await.ok()?;
-    context.client.rehearse(&Scenario::Start(vm.to_owned())).await.ok()?.vms.pop()?.why
+    context.client.simulate(&Scenario::Start(vm.to_owned())).await.ok()?.vms.pop()?.why
 }
 
 /// Warns if no host can use a path that `typed` has. That is no error, because the file may be copied later.
@@ -76,13 +76,13 @@ pub(crate) async fn warn_of_paths(context: &Context, vm: &str, spec: &VmSpecBody
 }
 
 /// One line for each unfinished job on the VM or its disks. Jobs that cannot be read are omitted.
-pub(crate) async fn describe(context: &Context, vm: &VmView, min_seq: Option<Seq>) -> Vec<String> {
+pub(crate) async fn describe_blocking_jobs(context: &Context, vm: &VmView, min_seq: Option<Seq>) -> Vec<String> {
     let query = ReadQuery { min_seq, ..ReadQuery::default() };
     // A job of any project can lock the VM.
     let client = context.client.without_project();
     let jobs = client.call(routes::jobs_list().query(&query)).await;
     let mut jobs = jobs.map(|list| list.items).unwrap_or_default();
-    jobs.retain(|job| !job.is_over());
+    jobs.retain(|job| !job.has_ended());
     if jobs.is_empty() {
         return Vec::new();
     }
@@ -90,10 +90,10 @@ pub(crate) async fn describe(context: &Context, vm: &VmView, min_seq: Option<Seq
     let mut disks = disks.map(|list| list.items).unwrap_or_default();
     disks.retain(|disk| disks_of(&vm.spec).any(|id| id == disk.id));
     jobs.retain(|job| job.vm == Some(vm.id) || disks.iter().any(|disk| disk.job == Some(job.id)));
-    jobs.iter().map(|job| note(&vm.name, job)).collect()
+    jobs.iter().map(|job| blocking_job_note(&vm.name, job)).collect()
 }
 
-fn note(vm: &str, job: &JobView) -> String {
+fn blocking_job_note(vm: &str, job: &JobView) -> String {
     let next_step = match &job.detail {
         Some(detail) => format!(": {detail}"),
         None => format!("; follow it with `quorate job wait {}`", job.id),

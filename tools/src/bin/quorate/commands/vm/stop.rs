@@ -15,7 +15,7 @@ use super::args::ShutdownArgs;
 use super::tables::exit_line;
 use super::{current_view, wait_for};
 use crate::commands::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{PollResult, format_duration};
@@ -35,10 +35,14 @@ pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: 
         true => context.client.call(request).await?,
         false => request_shutdown(context, vm, options, request).await?,
     };
-    if context.waiting.no_wait {
+    if context.wait_options.no_wait {
         let view = current_view(context, vm, response.seq).await;
         let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
-        return output::done(context.format, &response, &format!("VM {vm} is {outcome} (seq {})", response.seq));
+        return output::print_result(
+            context.format,
+            &response,
+            &format!("VM {vm} is {outcome} (seq {})", response.seq),
+        );
     }
     let stopped = match power_off {
         true => wait_for(context, vm, &response, wait_timeout(options, Duration::ZERO), poll_down).await?,
@@ -52,14 +56,14 @@ pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: 
         .await
         .map_err(|failure| with_power_off_advice(failure, vm))?,
     };
-    output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
+    output::print_result(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
 pub(crate) async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -> Result<(), Failure> {
     let query = shutdown_query(options);
     let response = request_shutdown(context, vm, options, routes::vms_reboot(vm).query(&query)).await?;
-    if context.waiting.no_wait {
-        return confirm(context, &response, &format!("VM {vm} is being rebooted"));
+    if context.wait_options.no_wait {
+        return print_success(context, &response, &format!("VM {vm} is being rebooted"));
     }
     let running = wait_for(
         context,
@@ -71,7 +75,7 @@ pub(crate) async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -
     .await;
     let running = running.map_err(|failure| with_power_off_advice(failure, vm))?;
     let host = running.host_name.as_deref().unwrap_or("-");
-    confirm(context, &response, &format!("VM {} is Up on host {host}", running.name))
+    print_success(context, &response, &format!("VM {} is Up on host {host}", running.name))
 }
 
 /// Sends `request`, unless the VM's host would cut the guest's power before the timeout.
@@ -177,11 +181,11 @@ pub(crate) fn poll_down(vm: &VmView, _since: Seq) -> PollResult<()> {
         status if vm.desired == DesiredView::Running => {
             PollResult::Failed(format!("VM {} was started by another command and is {status}", vm.name))
         }
-        _ => pending(vm),
+        _ => pending_status(vm),
     }
 }
 
-fn pending(vm: &VmView) -> PollResult<()> {
+fn pending_status(vm: &VmView) -> PollResult<()> {
     PollResult::Pending(match &vm.host_name {
         Some(host) if vm.status == VmStatus::Unknown => format!("its host {host} does not respond"),
         _ => format!("status is {}", vm.status),
@@ -203,7 +207,7 @@ fn poll_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
     }
     match vm.status == VmStatus::Up && vm.epoch.is_some_and(|epoch| Seq::from(epoch) > since) {
         true => PollResult::Done(()),
-        false => pending(vm),
+        false => pending_status(vm),
     }
 }
 

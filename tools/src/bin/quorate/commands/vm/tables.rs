@@ -15,9 +15,10 @@ use statemachine::state::{
 };
 use statemachine::storage::DISK_PREFIX;
 
-use crate::commands::network::tables::joined;
+use crate::commands::network::tables::join_or_dash;
 use crate::output::{
-    Show, Table, clock_offset, memory, moment, name, or_dash, pluralize, relative_time, shows_internals, yes_no,
+    Show, Table, clock_offset, format_local_time, format_mib, or_dash, pluralize, relative_time, serialized_name,
+    shows_internals, yes_no,
 };
 
 impl Show for List<VmView> {
@@ -40,8 +41,8 @@ impl Show for List<VmView> {
                         .or_else(|| vm.guest.as_deref().and_then(first_address)),
                 ),
                 vm.spec.vcpus.to_string(),
-                memory(vm.spec.memory_mib),
-                name(&vm.run_strategy),
+                format_mib(vm.spec.memory_mib),
+                serialized_name(&vm.run_strategy),
                 yes_no(vm.spec.highly_available).to_owned(),
                 vm.id.to_string(),
             ];
@@ -56,7 +57,7 @@ impl Show for List<VmView> {
 }
 
 /// The NIC's bridge, or its network with its address or profile; then its link if that is down, and its policy.
-fn attachment(vm: &VmView, nic: &Nic) -> String {
+fn describe_attachment(vm: &VmView, nic: &Nic) -> String {
     let options = nic.link_down.then(|| "link down".to_owned()).into_iter().chain(nic.policy().options());
     let options: String = options.map(|option| format!(", {option}")).collect();
     if !nic.is_on_network() {
@@ -81,14 +82,14 @@ fn attachment(vm: &VmView, nic: &Nic) -> String {
 }
 
 /// Describes a changed release class that the running guest cannot take over.
-pub(crate) fn pending_release(vm: &VmView) -> Option<String> {
+pub(crate) fn pending_release_note(vm: &VmView) -> Option<String> {
     let defined = vm.spec.release_class();
     let pause = match vm.release {
         ReleaseClass::Lease => "; until then the VM still pauses when its host is isolated",
         _ => "",
     };
     (defined != vm.release && !Permit::is_live_change(vm.release, defined))
-        .then(|| format!("release class {} applies at the next start{pause}", name(&defined)))
+        .then(|| format!("release class {} applies at the next start{pause}", serialized_name(&defined)))
 }
 
 #[derive(serde::Serialize)]
@@ -101,7 +102,7 @@ pub(crate) struct VmDetails {
     #[serde(skip)]
     pub exit_time: Option<Timestamp>,
     #[serde(skip)]
-    pub booked_devices: BTreeMap<String, BookedDeviceView>,
+    pub assigned_devices: BTreeMap<String, BookedDeviceView>,
     #[serde(skip)]
     pub hotplug_limit: Option<HotplugLimit>,
     /// By NIC ID.
@@ -125,7 +126,7 @@ fn show_metadata(table: &mut Table, vm: &VmView) {
     }
     for (name, time) in [("created", vm.created), ("last start", vm.started)] {
         if let Some(time) = time {
-            table.field(name, moment(time));
+            table.field(name, format_local_time(time));
         }
     }
 }
@@ -134,7 +135,7 @@ impl Show for VmDetails {
     fn table(&self) -> String {
         let vm = &self.vm.item;
         let spec = &vm.spec;
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field("name", &vm.name);
         table.field("id", vm.id);
         table.field("status", format!("{}{}", vm.status, if vm.rebooting { " (rebooting)" } else { "" }));
@@ -143,30 +144,33 @@ impl Show for VmDetails {
             table.field("run once", run_once_line(settings));
         }
         match shows_internals() {
-            true => table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy))),
-            false => table.field("run strategy", name(&vm.run_strategy)),
+            true => table.field(
+                "desired",
+                format!("{} (run strategy {})", desired_label(vm), serialized_name(&vm.run_strategy)),
+            ),
+            false => table.field("run strategy", serialized_name(&vm.run_strategy)),
         }
         table.field("host", or_dash(vm.host_name.as_ref()));
         table.internal_field("epoch", or_dash(vm.epoch));
-        table.internal_field("observed", or_dash(vm.observed.map(|status| name(&status))));
-        let release_note = pending_release(vm).map(|note| format!(" ({note})")).unwrap_or_default();
-        table.field("release class", format!("{}{release_note}", name(&vm.release)));
+        table.internal_field("observed", or_dash(vm.observed.map(|status| serialized_name(&status))));
+        let release_note = pending_release_note(vm).map(|note| format!(" ({note})")).unwrap_or_default();
+        table.field("release class", format!("{}{release_note}", serialized_name(&vm.release)));
         table.field("highly available", yes_no(spec.highly_available));
         table.field("priority", vm.scheduling.priority);
         if !vm.scheduling.labels.is_empty() {
             table.field("required labels", vm.scheduling.labels.iter().cloned().collect::<Vec<_>>().join(", "));
         }
         if vm.scheduling.eviction != Eviction::default() {
-            table.field("eviction", name(&vm.scheduling.eviction).replace('-', " "));
+            table.field("eviction", serialized_name(&vm.scheduling.eviction).replace('-', " "));
         }
         for probe in &vm.scheduling.probes {
             table.field("probe", probe);
         }
         table.field("cluster", &vm.cluster_name);
         let pending = if vm.spec_pending { " (changes pending until the next start)" } else { "" };
-        table.field("machine", format!("{}{pending}", name(&spec.machine)));
+        table.field("machine", format!("{}{pending}", serialized_name(&spec.machine)));
         if spec.os != OsKind::Other {
-            table.field("os", name(&spec.os));
+            table.field("os", serialized_name(&spec.os));
         }
         if spec.clock_offset_minutes != 0 {
             table.field("clock offset", format!("UTC{}", clock_offset(spec.clock_offset_minutes)));
@@ -174,20 +178,21 @@ impl Show for VmDetails {
         table.field("vcpus", spec.vcpus);
         show_cpu(&mut table, &spec.cpu);
         show_pinning(&mut table, vm);
-        table.field("memory", memory(spec.memory_mib));
+        table.field("memory", format_mib(spec.memory_mib));
         if let Some(limit) = self.hotplug_limit {
-            table.field("hot plug limit", format!("{} vCPUs, {} now", limit.vcpus, memory(limit.memory_mib)));
+            table.field("hot plug limit", format!("{} vCPUs, {} now", limit.vcpus, format_mib(limit.memory_mib)));
         }
         if spec.machine.is_version_3() {
             // A running guest keeps the limits with which it started.
-            let limits = format!("{} vCPUs, {}", spec.effective_max_vcpus(), memory(spec.effective_max_memory_mib()));
+            let limits =
+                format!("{} vCPUs, {}", spec.effective_max_vcpus(), format_mib(spec.effective_max_memory_mib()));
             table.field("hot plug limit", format!("{limits} at the next start"));
         }
         if spec.guaranteed_memory_mib != 0 {
-            table.field("guaranteed memory", memory(spec.guaranteed_memory_mib));
+            table.field("guaranteed memory", format_mib(spec.guaranteed_memory_mib));
         }
         if spec.pages != MemoryPages::default() {
-            table.field("huge pages", name(&spec.pages));
+            table.field("huge pages", serialized_name(&spec.pages));
         }
         match spec.machine {
             MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3 => table.field("firmware", "UEFI"),
@@ -201,7 +206,7 @@ impl Show for VmDetails {
         if !spec.boot_order.is_empty() {
             table.field("boot order", spec.boot_order.join(", "));
         }
-        if let Some(variables) = spec.uefi_variables.as_ref().filter(|_| !spec.machine.has_variables()) {
+        if let Some(variables) = spec.uefi_variables.as_ref().filter(|_| !spec.machine.has_uefi_variables()) {
             table.field(
                 "uefi variables",
                 format!("{variables}, unused; kept with any TPM state for a switch back to UEFI"),
@@ -209,7 +214,7 @@ impl Show for VmDetails {
         } else if let Some(variables) = &spec.uefi_variables {
             table.field("uefi variables", variables);
         }
-        if spec.machine.has_variables() || spec.tpm || spec.secure_boot {
+        if spec.machine.has_uefi_variables() || spec.tpm || spec.secure_boot {
             table.field("tpm", yes_no(spec.tpm));
             table.field("secure boot", yes_no(spec.secure_boot));
         }
@@ -217,10 +222,10 @@ impl Show for VmDetails {
             table.field("virtio", "transitional");
         }
         if spec.on_watchdog != OnWatchdog::default() {
-            table.field("on watchdog", name(&spec.on_watchdog).replace('_', "-"));
+            table.field("on watchdog", serialized_name(&spec.on_watchdog).replace('_', "-"));
         }
         if spec.on_panic != OnPanic::default() {
-            table.field("on panic", name(&spec.on_panic).replace('_', "-"));
+            table.field("on panic", serialized_name(&spec.on_panic).replace('_', "-"));
         }
         show_migration_policy(&mut table, &spec.migration);
         if let Some(cloud_init) = &spec.first_boot {
@@ -247,7 +252,7 @@ impl Show for VmDetails {
             }
         }
         // These also cover VF NICs, and devices that only the running guest still has.
-        for (id, device) in &self.booked_devices {
+        for (id, device) in &self.assigned_devices {
             let note = if device.present { "" } else { " (unplugged from the host)" };
             table.field(&format!("host address of {id}"), format!("{}{note}", device.address));
         }
@@ -272,7 +277,7 @@ impl Show for VmDetails {
         for disk in &spec.disks {
             table.field(&format!("disk {}", disk.id), disk_line(disk));
         }
-        for (number, (id, image)) in (1..).zip(spec.drives()) {
+        for (number, (id, image)) in (1..).zip(spec.cdrom_drives()) {
             let reported = vm.devices.iter().find(|device| device.id == id);
             table.field(&format!("cd-rom {number}"), drive_line(image, reported));
         }
@@ -281,18 +286,18 @@ impl Show for VmDetails {
             let model = if nic.model == NicModel::Virtio { String::new() } else { format!(", {}", nic.model.as_str()) };
             table.field(
                 &format!("nic {}", nic.id),
-                format!("{} on {}{model}{slot}", nic.mac_of(vm.id), attachment(vm, nic)),
+                format!("{} on {}{model}{slot}", nic.effective_mac(vm.id), describe_attachment(vm, nic)),
             );
             if let Some(ranges) = self.further_addresses.get(&nic.id) {
-                table.field(&format!("addresses of {}", nic.id), joined(ranges));
+                table.field(&format!("addresses of {}", nic.id), join_or_dash(ranges));
             }
         }
-        for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
+        for device in vm.devices.iter().filter(|device| spec.cdrom_drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             table.field(&format!("device {}", device.id), format!("{}{why}", device.state.replace('_', " ")));
         }
         if let Some(mib) = vm.memory_target_mib {
-            table.field("balloon target", memory(mib));
+            table.field("balloon target", format_mib(mib));
         }
         if let Some(migration) = &vm.migration {
             let progress_text =
@@ -315,30 +320,33 @@ impl Show for VmDetails {
         }
         if let Some(failed) = &vm.failed_shutdown {
             let timeout = crate::wait::format_duration(std::time::Duration::from_millis(failed.timeout_ms));
-            table.field("last shutdown", format!("failed at {}: still running after {timeout}", moment(failed.time)));
+            table.field(
+                "last shutdown",
+                format!("failed at {}: still running after {timeout}", format_local_time(failed.time)),
+            );
         }
         if let Some(fault) = &vm.disk_fault {
             let cause = if fault.no_space { ", no space left" } else { "" };
             table.field(
                 "I/O error",
-                format!("disk {}{cause}: {}; paused until the error is fixed", fault.disk, fault.what),
+                format!("disk {}{cause}: {}; paused until the error is fixed", fault.disk, fault.message),
             );
         }
         if let Some(guest) = &vm.guest {
             show_guest(&mut table, guest);
         }
         if let Some(exit) = &vm.last_exit {
-            table.field("last exit", last_exit(exit, self.exit_host.as_deref(), self.exit_time));
+            table.field("last exit", last_exit_line(exit, self.exit_host.as_deref(), self.exit_time));
         }
         if let Some(backoff) = &vm.setback {
-            table.field("next start", next_start(backoff, Timestamp::now()));
+            table.field("next start", next_start_line(backoff, Timestamp::now()));
         }
         table.render()
     }
 }
 
 /// Adds the fields that have a value.
-fn optional_fields<const N: usize>(table: &mut Table, fields: [(&str, Option<String>); N]) {
+fn add_optional_fields<const N: usize>(table: &mut Table, fields: [(&str, Option<String>); N]) {
     for (label, value) in fields {
         if let Some(value) = value {
             table.field(label, value);
@@ -355,19 +363,19 @@ fn show_cpu(table: &mut Table, cpu: &Cpu) {
         ("cpu weight", weight.map(|weight| weight.to_string())),
         ("cpu cap", cap_percent.map(|percent| format!("{percent} % of one thread"))),
     ];
-    optional_fields(table, fields);
+    add_optional_fields(table, fields);
 }
 
 fn show_pinning(table: &mut Table, vm: &VmView) {
     let (policy, nodes, pinning) = (vm.spec.cpu_policy, vm.spec.numa_nodes, vm.pinning.clone().unwrap_or_default());
     let list = |ids: &[u16]| (!ids.is_empty()).then(|| ids.iter().map(u16::to_string).collect::<Vec<_>>().join(", "));
     let fields = [
-        ("cpu policy", (policy != CpuPolicy::Shared).then(|| name(&policy).replace('_', "-"))),
+        ("cpu policy", (policy != CpuPolicy::Shared).then(|| serialized_name(&policy).replace('_', "-"))),
         ("host cpus", list(&pinning.cpus)),
         ("numa nodes", (nodes != 0).then(|| nodes.to_string())),
         ("host numa nodes", list(&pinning.host_nodes)),
     ];
-    optional_fields(table, fields);
+    add_optional_fields(table, fields);
 }
 
 fn show_migration_policy(table: &mut Table, policy: &MigrationPolicy) {
@@ -378,7 +386,7 @@ fn show_migration_policy(table: &mut Table, policy: &MigrationPolicy) {
         ("migrate bandwidth", mib_per_second.map(|mib| format!("{mib} MiB/s"))),
         ("migrate timeout", seconds_per_gib.map(|seconds| format!("{seconds} s per GiB"))),
     ];
-    optional_fields(table, fields);
+    add_optional_fields(table, fields);
 }
 
 /// User data may contain secrets, so only its presence is shown.
@@ -391,7 +399,7 @@ fn show_cloud_init(table: &mut Table, settings: &FirstBoot) {
         ("cloud-init dns", (!dns.is_empty()).then(|| dns.join(", "))),
         ("cloud-init user data", user_data.as_ref().map(|_| "yes".to_owned())),
     ];
-    optional_fields(table, fields);
+    add_optional_fields(table, fields);
     for interface in interfaces {
         let addresses = if interface.addresses.is_empty() { "DHCP".to_owned() } else { interface.addresses.join(", ") };
         let gateway = interface.gateway.as_ref().map(|gateway| format!(", gateway {gateway}")).unwrap_or_default();
@@ -429,11 +437,11 @@ fn first_address(guest: &GuestFacts) -> Option<IpAddr> {
 }
 
 /// The stop mode is shown only while the VM is stopping.
-fn desired(vm: &VmView) -> String {
+fn desired_label(vm: &VmView) -> String {
     match (vm.desired, vm.epoch) {
         (DesiredView::Running, _) => "running".to_owned(),
         (_, None) => "stopped".to_owned(),
-        (mode, Some(_)) => format!("stopped, by {}", name(&mode)),
+        (mode, Some(_)) => format!("stopped, by {}", serialized_name(&mode)),
     }
 }
 
@@ -441,13 +449,17 @@ fn disk_line(disk: &Disk) -> String {
     let read_only = if disk.read_only { ", read only" } else { "" };
     let shareable = if disk.shareable { ", shareable" } else { "" };
     // A managed disk has a format per volume, so none is shown.
-    let format = if disk.path.starts_with(DISK_PREFIX) { String::new() } else { format!(" ({})", name(&disk.format)) };
-    let mut line = format!("{}{format}{read_only}{shareable}, on error {}", disk.path, name(&disk.on_error));
+    let format = if disk.path.starts_with(DISK_PREFIX) {
+        String::new()
+    } else {
+        format!(" ({})", serialized_name(&disk.format))
+    };
+    let mut line = format!("{}{format}{read_only}{shareable}, on error {}", disk.path, serialized_name(&disk.on_error));
     for image in &disk.backing {
-        line.push_str(&format!(", backed by {} ({})", image.path, name(&image.format)));
+        line.push_str(&format!(", backed by {} ({})", image.path, serialized_name(&image.format)));
     }
     if disk.block_size != BlockSize::default() {
-        line.push_str(&format!(", block size {}", name(&disk.block_size)));
+        line.push_str(&format!(", block size {}", serialized_name(&disk.block_size)));
     }
     line.push_str(match disk.bus {
         DiskBus::Virtio => "",
@@ -500,7 +512,7 @@ fn drive_line(image: &str, reported: Option<&DeviceView>) -> String {
 }
 
 /// `in 1m 4s, after 8 failures in a row`.
-fn next_start(backoff: &RestartBackoffView, now: Timestamp) -> String {
+fn next_start_line(backoff: &RestartBackoffView, now: Timestamp) -> String {
     let at = i64::try_from(backoff.next_start_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let when = at.filter(|at| *at > now).map_or_else(|| "immediately".to_owned(), |at| relative_time(at, now));
     let failures = pluralize(u64::from(backoff.count), "failure");
@@ -509,14 +521,14 @@ fn next_start(backoff: &RestartBackoffView, now: Timestamp) -> String {
 
 /// `start_failed: detail`.
 pub(crate) fn exit_line(exit: &ExitView) -> String {
-    format!("{}{}", name(&exit.reason), exit_detail(exit))
+    format!("{}{}", serialized_name(&exit.reason), exit_detail(exit))
 }
 
 /// `start_failed on host n2 at 2026-12-01 08:25:02: detail`. An ID or seq replaces what is not known.
-fn last_exit(exit: &ExitView, host: Option<&str>, time: Option<Timestamp>) -> String {
+fn last_exit_line(exit: &ExitView, host: Option<&str>, time: Option<Timestamp>) -> String {
     let host = host.map_or_else(|| format!("id {}", exit.host), str::to_owned);
-    let time = time.map_or_else(|| format!("seq {}", exit.at), moment);
-    format!("{} on host {host} at {time}{}", name(&exit.reason), exit_detail(exit))
+    let time = time.map_or_else(|| format!("seq {}", exit.at), format_local_time);
+    format!("{} on host {host} at {time}{}", serialized_name(&exit.reason), exit_detail(exit))
 }
 
 fn exit_detail(exit: &ExitView) -> String {
@@ -549,7 +561,7 @@ mod tests {
     fn next_start_shows_delay_and_failure_count() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
         let after = |seconds: u64, count| {
-            next_start(&RestartBackoffView { count, next_start_ms: (1_000_000_000 + seconds) * 1000 }, now)
+            next_start_line(&RestartBackoffView { count, next_start_ms: (1_000_000_000 + seconds) * 1000 }, now)
         };
         assert_eq!(after(64, 7), "in 1m 4s, after 7 failures in a row");
         assert_eq!(after(0, 1), "immediately, after 1 failure in a row");

@@ -58,17 +58,17 @@ fn exit_at(seq: u64) -> Option<ExitView> {
 #[test]
 fn start_wait_fails_with_the_exit_reason() {
     let failed = VmView { last_exit: exit_at(12), ..vm(VmStatus::Down, DesiredView::PowerOff) };
-    let PollResult::Failed(why) = runs(&failed, Seq(10)) else { panic!("expected a failure") };
+    let PollResult::Failed(why) = poll_running(&failed, Seq(10)) else { panic!("expected a failure") };
     assert!(why.contains("start_failed") && why.contains("no such kernel"), "{why}");
 }
 
 #[test]
 fn failed_resume_and_failed_suspend_are_reported() {
     let failed = VmView { last_exit: exit_at(12), ..vm(VmStatus::Suspended, DesiredView::Shutdown) };
-    let PollResult::Failed(why) = runs(&failed, Seq(10)) else { panic!("expected a failure") };
+    let PollResult::Failed(why) = poll_running(&failed, Seq(10)) else { panic!("expected a failure") };
     assert!(why.contains("did not resume") && why.contains("no such kernel"), "{why}");
     let suspended = VmView { last_exit: exit_at(5), ..failed };
-    assert!(matches!(runs(&suspended, Seq(10)), PollResult::Pending(_)), "the permit is not issued yet");
+    assert!(matches!(poll_running(&suspended, Seq(10)), PollResult::Pending(_)), "the permit is not issued yet");
     assert!(matches!(poll_suspended(&suspended, Seq(10)), PollResult::Done(())));
     let gave_up = vm(VmStatus::Up, DesiredView::Running);
     let PollResult::Failed(why) = poll_suspended(&gave_up, Seq(10)) else { panic!("expected a failure") };
@@ -78,8 +78,8 @@ fn failed_resume_and_failed_suspend_are_reported() {
 #[test]
 fn exit_before_the_start_is_ignored() {
     let starting = VmView { last_exit: exit_at(5), ..vm(VmStatus::PoweringUp, DesiredView::Running) };
-    assert!(matches!(runs(&starting, Seq(10)), PollResult::Pending(_)));
-    assert!(matches!(runs(&VmView { status: VmStatus::Up, ..starting }, Seq(10)), PollResult::Done(())));
+    assert!(matches!(poll_running(&starting, Seq(10)), PollResult::Pending(_)));
+    assert!(matches!(poll_running(&VmView { status: VmStatus::Up, ..starting }, Seq(10)), PollResult::Done(())));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn options_override_a_json_or_yaml_definition() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(text.as_bytes()).unwrap();
         let path = file.path().to_str().unwrap();
-        let body = definition(create_args(&["db2", "--file", path, "--vcpus", "2"])).unwrap();
+        let body = build_create_request(create_args(&["db2", "--file", path, "--vcpus", "2"])).unwrap();
         assert_eq!((body.name.as_str(), body.run_strategy), ("db2", RunStrategy::Always));
         assert_eq!((body.spec.kernel.as_deref(), body.spec.vcpus), (Some("/k"), Some(2)));
     }
@@ -150,16 +150,16 @@ fn options_override_a_json_or_yaml_definition() {
 fn unknown_field_and_missing_boot_source_are_rejected() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(b"name: db1\nspec: {kernel: /k, cpus: 2}\n").unwrap();
-    let error = definition(create_args(&["--file", file.path().to_str().unwrap()])).unwrap_err();
+    let error = build_create_request(create_args(&["--file", file.path().to_str().unwrap()])).unwrap_err();
     assert!(error.to_string().contains("cpus"), "{error}");
-    assert_eq!(definition(create_args(&["db1"])).unwrap_err().code(), 2);
+    assert_eq!(build_create_request(create_args(&["db1"])).unwrap_err().code(), 2);
 }
 
 #[test]
 fn patch_contains_only_the_specified_fields() {
     let argv = ["quorate", "vm", "set", "web1", "--memory", "2GiB", "--no-disks"];
     let Command::Vm(VmCommand::Set(args)) = Cli::try_parse_from(argv).unwrap().command else { panic!() };
-    let json = serde_json::to_value(patch(&args, "web1", VmSpecBody::default()).unwrap()).unwrap();
+    let json = serde_json::to_value(build_patch(&args, "web1", VmSpecBody::default()).unwrap()).unwrap();
     assert_eq!(json, serde_json::json!({"spec": {"memory_mib": 2048, "disks": []}}));
 }
 
@@ -234,13 +234,13 @@ fn show_has_every_setting_that_is_not_the_default() {
             "gpu": {"address": "0000:03:00.0", "present": true},
             "key": {"address": "1-4", "present": false},
         });
-        let booked_devices = from_value(booked).unwrap();
+        let assigned_devices = from_value(booked).unwrap();
         let hotplug_limit = from_value(json!({"vcpus": 4, "memory_mib": 2048})).unwrap();
         let shown = VmDetails {
             vm,
             exit_host: None,
             exit_time: None,
-            booked_devices,
+            assigned_devices,
             hotplug_limit,
             further_addresses: Default::default(),
         }

@@ -28,21 +28,21 @@ const PNG_TRAILER: &[u8] = b"\0\0\0\0IEND\xaeB\x60\x82";
 pub(crate) async fn run(context: &Context, vm: &str, screenshot: Option<&Path>) -> Result<(), Failure> {
     match screenshot {
         Some(file) => save_screenshot(context, vm, file).await,
-        None => show(context, vm).await,
+        None => serve_viewer(context, vm).await,
     }
 }
 
 async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {
     let mut screenshot = Vec::new();
-    let stream = context.client.picture(vm).await?;
+    let stream = context.client.screenshot(vm).await?;
     stream
         .take(MAX_SCREENSHOT_BYTES)
         .read_to_end(&mut screenshot)
         .await
         .map_err(|error| connection_broken(vm, &error))?;
     if !screenshot.ends_with(PNG_TRAILER) {
-        let why = "the connection closed before the screenshot was complete; try again".to_owned();
-        return Err(ClientError::Broken { whom: format!("the graphical console of VM {vm}"), why }.into());
+        let reason = "the connection closed before the screenshot was complete; try again".to_owned();
+        return Err(ClientError::ConnectionLost { server: format!("the graphical console of VM {vm}"), reason }.into());
     }
     let failed = |error| Failure::Local(format!("cannot write {}: {error}", file.display()));
     std::fs::write(file, screenshot).map_err(failed)?;
@@ -50,9 +50,9 @@ async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(),
     Ok(())
 }
 
-async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
+async fn serve_viewer(context: &Context, vm: &str) -> Result<(), Failure> {
     // Connect once first, so that an error is reported before a window opens.
-    drop(context.client.screen(vm).await?);
+    drop(context.client.open_vnc(vm).await?);
     let failed = |error: io::Error| Failure::Local(format!("cannot listen for a VNC viewer: {error}"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
     let port = listener.local_addr().map_err(failed)?.port();
@@ -82,8 +82,8 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
             accepted = listener.accept() => {
                 let (stream, from) = accepted.map_err(failed)?;
                 if loopback::is_from_same_user(from, port) {
-                    let console = context.client.screen(vm).await?;
-                    tokio::spawn(join(stream, console));
+                    let console = context.client.open_vnc(vm).await?;
+                    tokio::spawn(relay(stream, console));
                 } else {
                     eprintln!("rejected a VNC connection of another local user; run `quorate vm vnc {vm}` as that user");
                 }
@@ -103,9 +103,9 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     }
 }
 
-async fn join(mut viewer: TcpStream, mut screen: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
+async fn relay(mut viewer: TcpStream, mut console: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
     // The viewer reports a closed connection in its own window.
-    let _ = copy_bidirectional(&mut viewer, &mut screen).await;
+    let _ = copy_bidirectional(&mut viewer, &mut console).await;
 }
 
 /// The contents of a virt-viewer `.vv` connection file.
@@ -114,5 +114,6 @@ fn viewer_file(vm: &str, port: u16) -> String {
 }
 
 fn connection_broken(vm: &str, error: &io::Error) -> Failure {
-    ClientError::Broken { whom: format!("the graphical console of VM {vm}"), why: error.to_string() }.into()
+    ClientError::ConnectionLost { server: format!("the graphical console of VM {vm}"), reason: error.to_string() }
+        .into()
 }

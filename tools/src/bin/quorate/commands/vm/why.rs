@@ -5,7 +5,7 @@ use hostd_api::vm::PlacementExplanationView;
 use statemachine::scheduler::Explanation;
 use statemachine::view::VmStatus;
 
-use crate::output::{Show, Table, name, pluralize};
+use crate::output::{Show, Table, pluralize, serialized_name};
 
 impl Show for Item<PlacementExplanationView> {
     fn table(&self) -> String {
@@ -16,13 +16,13 @@ impl Show for Item<PlacementExplanationView> {
         };
         if let Some(waiting) = &view.waiting {
             text.push_str(&format!("\nNow: no host fits. {}\n", considered_hosts_line(waiting)));
-            text.push_str(&explanation(waiting));
+            text.push_str(&render_explanation(waiting));
         }
         match &view.placement {
             Some(placement) => {
                 let note = if view.host_name.is_none() { " (from an earlier run)" } else { "" };
                 text.push_str(&format!("\nLast placement{note}: {}\n", considered_hosts_line(placement)));
-                text.push_str(&explanation(placement));
+                text.push_str(&render_explanation(placement));
             }
             None if view.host_name.is_some() => {
                 text.push_str("No placement is stored for this host, for example after an aborted migration.\n");
@@ -48,10 +48,10 @@ impl Show for Item<PlacementExplanationView> {
 
 fn considered_hosts_line(explanation: &Explanation) -> String {
     let hosts = pluralize(u64::from(explanation.considered), "host");
-    format!("{hosts} considered by policy {}.", name(&explanation.policy))
+    format!("{hosts} considered by policy {}.", serialized_name(&explanation.policy))
 }
 
-fn explanation(explanation: &Explanation) -> String {
+fn render_explanation(explanation: &Explanation) -> String {
     let mut text = String::new();
     if !explanation.filtered.is_empty() {
         let mut table = Table::with_header(&["FILTER", "EXCLUDED", "REASONS"]);

@@ -40,7 +40,7 @@ const PORT: u16 = 7480;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The page reconnects after 8 s of silence. The host is marked unreachable before that, so that another one is used.
-const SUSPECT_TIMEOUT: Duration = Duration::from_secs(7);
+const ENDPOINT_FAILURE_TIMEOUT: Duration = Duration::from_secs(7);
 const EVENT_STREAM: &str = "text/event-stream";
 
 /// The headers of a WebSocket upgrade request and response.
@@ -128,7 +128,7 @@ async fn handle(
     }
     let browser_upgrade = hyper::upgrade::on(&mut request);
     let (parts, body) = request.into_parts();
-    let with_token = match check_origin(proxy.port, &parts.method, &parts.headers) {
+    let with_token = match check_origin_allows_token(proxy.port, &parts.method, &parts.headers) {
         Ok(with_token) => with_token,
         Err(problem) => return problem_response(&problem),
     };
@@ -163,12 +163,12 @@ async fn handle(
 
 /// Returns whether to attach the user's token, which only the portal's own page gets. Other origins may send
 /// unauthenticated GET requests, such as the initial page load.
-fn check_origin(port: u16, method: &Method, headers: &HeaderMap) -> Result<bool, Box<Problem>> {
+fn check_origin_allows_token(port: u16, method: &Method, headers: &HeaderMap) -> Result<bool, Box<Problem>> {
     let header_text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     // Any other host name could be DNS rebinding.
     let portal_hosts = [format!("127.0.0.1:{port}"), format!("localhost:{port}")];
     if !header_text("host")
-        .is_some_and(|host| portal_hosts.iter().any(|portal_hosts| host.eq_ignore_ascii_case(portal_hosts)))
+        .is_some_and(|host| portal_hosts.iter().any(|portal_host| host.eq_ignore_ascii_case(portal_host)))
     {
         let problem = Problem::new(Code::CrossSite, "this is not the portal's address");
         return Err(problem.action(format!("open http://{}/", portal_hosts[0])).into());
@@ -199,13 +199,18 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
     forwarded.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn forward_response(proxy: Arc<Proxy>, ForwardedResponse { response, by: server }: ForwardedResponse) -> Response {
+fn forward_response(
+    proxy: Arc<Proxy>,
+    ForwardedResponse { response, endpoint_index: server }: ForwardedResponse,
+) -> Response {
     let (status, headers) = (response.status(), forwarded_headers(response.headers()));
     let is_stream =
         headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()));
     let chunks = response.bytes_stream();
     let body = match is_stream {
-        true => Body::from_stream(with_idle_timeout(chunks.boxed(), move || proxy.forwarder.lost(server))),
+        true => {
+            Body::from_stream(with_idle_timeout(chunks.boxed(), move || proxy.forwarder.mark_endpoint_failed(server)))
+        }
         false => Body::from_stream(chunks),
     };
     (status, headers, body).into_response()
@@ -214,15 +219,15 @@ fn forward_response(proxy: Arc<Proxy>, ForwardedResponse { response, by: server 
 async fn upgrade_websocket(
     proxy: Arc<Proxy>,
     browser: OnUpgrade,
-    ForwardedResponse { response, by: server }: ForwardedResponse,
+    ForwardedResponse { response, endpoint_index: server }: ForwardedResponse,
 ) -> Response {
     let mut headers = forwarded_headers(response.headers());
     headers.extend(WEBSOCKET_HEADERS);
     match response.upgrade().await {
         Ok(host) => {
-            tokio::spawn(
-                async move { tunnel::proxy(browser, host, IDLE_TIMEOUT, || proxy.forwarder.lost(server)).await },
-            );
+            tokio::spawn(async move {
+                tunnel::proxy(browser, host, IDLE_TIMEOUT, || proxy.forwarder.mark_endpoint_failed(server)).await
+            });
             (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
         }
         Err(error) => problem_response(&Problem::new(Code::HostUnreachable, error.to_string())),
@@ -232,17 +237,17 @@ async fn upgrade_websocket(
 /// Ends the stream after an idle timeout, so that the client reconnects to a reachable host.
 fn with_idle_timeout<E>(
     chunks: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    report_lost: impl Fn(),
+    mark_endpoint_failed: impl Fn(),
 ) -> impl Stream<Item = Result<Bytes, E>> {
-    futures::stream::unfold((chunks, report_lost), async |(mut chunks, report_lost)| {
-        let next = match tokio::time::timeout(SUSPECT_TIMEOUT, chunks.next()).await {
+    futures::stream::unfold((chunks, mark_endpoint_failed), async |(mut chunks, mark_endpoint_failed)| {
+        let next = match tokio::time::timeout(ENDPOINT_FAILURE_TIMEOUT, chunks.next()).await {
             Ok(next) => next,
             Err(_) => {
-                report_lost();
-                tokio::time::timeout(IDLE_TIMEOUT - SUSPECT_TIMEOUT, chunks.next()).await.ok()?
+                mark_endpoint_failed();
+                tokio::time::timeout(IDLE_TIMEOUT - ENDPOINT_FAILURE_TIMEOUT, chunks.next()).await.ok()?
             }
         };
-        next.map(|chunk| (chunk, (chunks, report_lost)))
+        next.map(|chunk| (chunk, (chunks, mark_endpoint_failed)))
     })
 }
 

@@ -13,7 +13,7 @@ fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
 #[test]
 fn token_is_attached_only_for_the_portal_page() {
     let request = |host, site, method: Method| {
-        check_origin(PORT, &method, &headers(&[("host", host), ("sec-fetch-site", site)]))
+        check_origin_allows_token(PORT, &method, &headers(&[("host", host), ("sec-fetch-site", site)]))
             .map_err(|problem| problem.status)
     };
     for own in ["127.0.0.1:7480", "localhost:7480"] {
@@ -28,7 +28,7 @@ fn token_is_attached_only_for_the_portal_page() {
         assert_eq!(request(other, "same-origin", Method::GET), Err(403), "{other}");
     }
     assert_eq!(
-        check_origin(PORT, &Method::POST, &headers(&[("host", "localhost:7480")])).map_err(|it| it.status),
+        check_origin_allows_token(PORT, &Method::POST, &headers(&[("host", "localhost:7480")])).map_err(|it| it.status),
         Err(403)
     );
 }
@@ -38,7 +38,8 @@ fn websocket_gets_the_token_only_from_the_same_origin() {
     let request = |host, origin, site: Option<&'static str>| {
         let fetch_site = site.map(|site| ("sec-fetch-site", site));
         let sent = [("host", host), ("origin", origin), ("upgrade", "WebSocket")].into_iter().chain(fetch_site);
-        check_origin(PORT, &Method::GET, &headers(&sent.collect::<Vec<_>>())).map_err(|problem| problem.status)
+        check_origin_allows_token(PORT, &Method::GET, &headers(&sent.collect::<Vec<_>>()))
+            .map_err(|problem| problem.status)
     };
     let own = "127.0.0.1:7480";
     assert_eq!(request(own, "http://127.0.0.1:7480", None), Ok(true), "a browser without Sec-Fetch-Site");

@@ -14,19 +14,19 @@ pub(crate) async fn proxy(
     browser: OnUpgrade,
     host: impl AsyncRead + AsyncWrite + Unpin,
     idle_timeout: Duration,
-    report_lost: impl Fn(),
+    mark_endpoint_failed: impl Fn(),
 ) {
     match browser.await {
-        Ok(browser) => join(TokioIo::new(browser), host, idle_timeout, report_lost).await,
+        Ok(browser) => relay(TokioIo::new(browser), host, idle_timeout, mark_endpoint_failed).await,
         Err(error) => tracing::debug!(%error, "the browser's WebSocket upgrade failed"),
     }
 }
 
-async fn join(
+async fn relay(
     browser: impl AsyncRead + AsyncWrite + Unpin,
     host: impl AsyncRead + AsyncWrite + Unpin,
     idle_timeout: Duration,
-    report_lost: impl Fn(),
+    mark_endpoint_failed: impl Fn(),
 ) {
     let (mut from_browser, mut to_browser) = tokio::io::split(browser);
     let (mut from_host, mut to_host) = tokio::io::split(host);
@@ -34,7 +34,7 @@ async fn join(
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             match timeout(idle_timeout, from_host.read(&mut buffer)).await {
-                Err(_) => return report_lost(),
+                Err(_) => return mark_endpoint_failed(),
                 Ok(Ok(0) | Err(_)) => return,
                 Ok(Ok(length)) => {
                     let sent = async {
@@ -66,7 +66,7 @@ mod tests {
         let idle_timeout = Duration::from_secs(12);
         for falls_silent in [true, false] {
             let ((near, mut page), (far, mut host)) = (tokio::io::duplex(64), tokio::io::duplex(64));
-            let report_lost = Cell::new(false);
+            let mark_endpoint_failed = Cell::new(false);
             let ends = async {
                 let mut seen = [0; 2];
                 page.write_all(b"in").await.unwrap();
@@ -79,8 +79,8 @@ mod tests {
                 assert_eq!(page.read(&mut seen).await.unwrap(), 0, "the browser sees end of stream");
                 drop(host);
             };
-            tokio::join!(join(near, far, idle_timeout, || report_lost.set(true)), ends);
-            assert_eq!(report_lost.get(), falls_silent);
+            tokio::join!(relay(near, far, idle_timeout, || mark_endpoint_failed.set(true)), ends);
+            assert_eq!(mark_endpoint_failed.get(), falls_silent);
         }
     }
 }

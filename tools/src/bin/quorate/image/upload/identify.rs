@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 use statemachine::storage::ImageFormat;
 use vmdef::DiskCapacity;
 
-use super::{ImageFile, failed, version};
+use super::{ImageFile, size_and_mtime, upload_failure};
 use crate::commands::disk::download_file;
 use crate::commands::{Context, job};
 use crate::exit::Failure;
@@ -47,7 +47,7 @@ fn has_suffix(name: &Path, suffixes: &[&str]) -> bool {
 
 impl ImageFile {
     pub(crate) fn has_whole_sectors(&self) -> bool {
-        self.bytes().is_multiple_of(SECTOR_BYTES)
+        self.size_bytes().is_multiple_of(SECTOR_BYTES)
     }
 
     /// With a `format`, the bytes are sent as they are.
@@ -57,7 +57,7 @@ impl ImageFile {
         }
         let (name, detected) = (self.original_name(), self.detect()?);
         let is_named_iso = has_suffix(&name, &[".iso"]);
-        let is_download = !is_named_iso && download_file::is_download(&name, self.bytes());
+        let is_download = !is_named_iso && download_file::is_download(&name, self.size_bytes());
         if is_download || has_suffix(&name, RAW_SUFFIXES) && self.has_whole_sectors() {
             if detected != Ok(RAW) {
                 output::warn(&format!(
@@ -69,13 +69,15 @@ impl ImageFile {
             }
             return Ok(self);
         }
-        match detected.map_err(|why| failed(&self.path, why))? {
+        match detected.map_err(|why| upload_failure(&self.path, why))? {
             Container::Compressed(decompressor) => self.decompress(context, decompressor)?.identify_file(context, None),
-            RAW if has_suffix(&name, CONTAINER_SUFFIXES) || has_suffix(&name, COMPRESSED_SUFFIXES) => Err(failed(
-                &self.path,
-                "it lacks the format that its name specifies, so it is truncated or not an image; copy it again, or \
+            RAW if has_suffix(&name, CONTAINER_SUFFIXES) || has_suffix(&name, COMPRESSED_SUFFIXES) => {
+                Err(upload_failure(
+                    &self.path,
+                    "it lacks the format that its name specifies, so it is truncated or not an image; copy it again, or \
                  add --format raw",
-            )),
+                ))
+            }
             container => {
                 if container == Container::Image(ImageFormat::Iso) && !is_named_iso {
                     output::warn(&format!(
@@ -109,21 +111,21 @@ impl ImageFile {
                     // Some products declare raw disks as VMDK, but a fixed VHD without its footer is truncated.
                     if format != "vmdk" || !self.has_whole_sectors() {
                         let why = format!("its disk {name:?} lacks the declared format {format}; copy it again");
-                        return Err(failed(&self.path, why));
+                        return Err(upload_failure(&self.path, why));
                     }
                     warn("is declared as VMDK but has no such signature, so it is uploaded as raw");
                 }
                 self
             }
             Ok(container) => self.unpack(context, container)?,
-            Err(why) => return Err(failed(&self.path, why)),
+            Err(why) => return Err(upload_failure(&self.path, why)),
         };
         if let Some((capacity, bytes)) = declared.capacity.zip(image.virtual_bytes()?) {
             let sizes = format!("has {bytes} bytes, but the OVF declares a capacity of {} bytes", capacity.bytes);
-            match (image.format == ImageFormat::Raw && bytes < capacity.bytes, capacity.allows(bytes)) {
+            match (image.format == ImageFormat::Raw && bytes < capacity.bytes, capacity.matches_size(bytes)) {
                 (true, false) => {
                     let advice = "copy it again, or correct its format or capacity in the OVF";
-                    return Err(failed(&image.path, format!("its raw disk {name:?} {sizes}; {advice}")));
+                    return Err(upload_failure(&image.path, format!("its raw disk {name:?} {sizes}; {advice}")));
                 }
                 (true, true) if capacity.is_rounded && !image.is_verified => {
                     warn(&format!("{sizes}; oVirt rounds to whole GiB, so compare the size with the original disk"));
@@ -137,17 +139,18 @@ impl ImageFile {
 
     /// The inner error describes an unsupported signature.
     fn detect(&self) -> Result<Result<Container, &'static str>, Failure> {
-        let trailer = self.pieces(self.bytes().saturating_sub(VHD_FOOTER_BYTES), ProgressBar::hidden()).next();
-        let trailer = trailer.transpose().map_err(|why| failed(&self.path, why))?;
-        Ok(crate::image::format::detect(&self.start()?, &trailer.unwrap_or_default()))
+        let trailer =
+            self.chunks_from(self.size_bytes().saturating_sub(VHD_FOOTER_BYTES), ProgressBar::hidden()).next();
+        let trailer = trailer.transpose().map_err(|why| upload_failure(&self.path, why))?;
+        Ok(crate::image::format::detect(&self.first_chunk()?, &trailer.unwrap_or_default()))
     }
 
     /// The size of the disk, if the image's header has it.
     fn virtual_bytes(&self) -> Result<Option<u64>, Failure> {
-        let header = self.start()?;
+        let header = self.first_chunk()?;
         let field = |offset: usize| header.get(offset..).and_then(|rest| rest.first_chunk::<8>().copied());
         Ok(match self.format {
-            ImageFormat::Raw | ImageFormat::Iso => Some(self.bytes()),
+            ImageFormat::Raw | ImageFormat::Iso => Some(self.size_bytes()),
             ImageFormat::Qcow2 => field(QCOW2_SIZE_OFFSET).map(u64::from_be_bytes),
             ImageFormat::Vmdk => {
                 field(VMDK_CAPACITY_OFFSET).map(|sectors| u64::from_le_bytes(sectors).saturating_mul(SECTOR_BYTES))
@@ -162,12 +165,12 @@ impl ImageFile {
         match container {
             Container::Image(format) => Ok(ImageFile { format, ..self }),
             Container::FixedVhd => {
-                let end = self.range.start + self.bytes().saturating_sub(VHD_FOOTER_BYTES);
+                let end = self.range.start + self.size_bytes().saturating_sub(VHD_FOOTER_BYTES);
                 Ok(ImageFile { range: self.range.start..end, ..self })
             }
             Container::DynamicVhd => {
                 output::advise(context.format, &format!("converting {}", self.path.display()));
-                let file = unpack::vhd_to_qcow2(&self.file, self.range.start, self.bytes());
+                let file = unpack::vhd_to_qcow2(&self.file, self.range.start, self.size_bytes());
                 ImageFile { format: ImageFormat::Qcow2, ..self }.with_content(file)
             }
             Container::Compressed(decompressor) => self.decompress(context, decompressor),
@@ -176,21 +179,21 @@ impl ImageFile {
 
     fn decompress(self, context: &Context, decompressor: Decompressor) -> Result<ImageFile, Failure> {
         if self.is_decompressed {
-            return Err(failed(&self.path, "it is compressed twice; unpack it first"));
+            return Err(upload_failure(&self.path, "it is compressed twice; unpack it first"));
         }
-        let pieces = self.pieces(0, job::bar(context, "unpack".to_owned(), self.bytes()));
+        let pieces = self.chunks_from(0, job::progress_bar(context, "unpack".to_owned(), self.size_bytes()));
         let file = unpack::decompress(decompressor, pieces, self.is_verified);
         ImageFile { is_decompressed: true, ..self }.with_content(file)
     }
 
     fn with_content(self, file: io::Result<File>) -> Result<ImageFile, Failure> {
         let measured = file.and_then(|file| Ok((file.metadata()?.len(), file)));
-        let (bytes, file) = measured.map_err(|why| failed(&self.path, why))?;
-        Ok(ImageFile { version: version(&file), file: Arc::new(file), range: 0..bytes, ..self })
+        let (bytes, file) = measured.map_err(|why| upload_failure(&self.path, why))?;
+        Ok(ImageFile { size_and_mtime: size_and_mtime(&file), file: Arc::new(file), range: 0..bytes, ..self })
     }
 
     fn report_snapshots(self) -> Result<ImageFile, Failure> {
-        let snapshots = crate::image::format::internal_snapshots(&self.start()?);
+        let snapshots = crate::image::format::internal_snapshot_count(&self.first_chunk()?);
         if self.format == ImageFormat::Qcow2 && snapshots > 0 {
             output::warn(&format!(
                 "{} has {snapshots} internal snapshots, and only its current state is uploaded; \

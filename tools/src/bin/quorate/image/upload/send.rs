@@ -18,7 +18,7 @@ use reqwest::Body;
 use statemachine::Seq;
 use statemachine::storage::Image;
 
-use super::{ImageFile, MAX_RETRIES, STALL_TIMEOUT, failed, version};
+use super::{ImageFile, MAX_RETRIES, STALL_TIMEOUT, size_and_mtime, upload_failure};
 use crate::commands::{Context, disk, job};
 use crate::exit::Failure;
 use crate::image::frame_io;
@@ -45,13 +45,13 @@ struct Transfer<'a> {
 
 impl ImageFile {
     /// Creates the disk that waits for this file, unless it exists.
-    pub(crate) async fn announce(&self, context: &Context, new_disk: DiskCreate) -> Result<WriteResponse, Failure> {
-        self.announce_with_advice(context, new_disk, None).await
+    pub(crate) async fn begin_upload(&self, context: &Context, new_disk: DiskCreate) -> Result<WriteResponse, Failure> {
+        self.begin_upload_with_advice(context, new_disk, None).await
     }
 
     /// Uploads the file and waits until the disk is ready.
-    pub(crate) async fn send(&self, context: &Context, announced: &WriteResponse) -> Result<(), Failure> {
-        self.send_with_advice(context, announced, None).await
+    pub(crate) async fn send(&self, context: &Context, upload_response: &WriteResponse) -> Result<(), Failure> {
+        self.send_with_advice(context, upload_response, None).await
     }
 
     /// Finishes the upload of a new VM's disk. `start_over` is the advice for a file that has changed.
@@ -61,12 +61,12 @@ impl ImageFile {
         new_disk: DiskCreate,
         restart_advice: &str,
     ) -> Result<WriteResponse, Failure> {
-        let announced = self.announce_with_advice(context, new_disk, Some(restart_advice)).await?;
-        self.send_with_advice(context, &announced, Some(restart_advice)).await?;
-        Ok(announced)
+        let upload_response = self.begin_upload_with_advice(context, new_disk, Some(restart_advice)).await?;
+        self.send_with_advice(context, &upload_response, Some(restart_advice)).await?;
+        Ok(upload_response)
     }
 
-    async fn announce_with_advice(
+    async fn begin_upload_with_advice(
         &self,
         context: &Context,
         new_disk: DiskCreate,
@@ -76,24 +76,28 @@ impl ImageFile {
             disk::find(context, &new_disk.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
         let pending_upload = pending_upload.filter(|_| !context.client.is_dry_run());
         // Only a checksum shows that a device was written during the upload.
-        let needs_sha256 =
-            self.version.is_none() || pending_upload.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some());
+        let needs_sha256 = self.size_and_mtime.is_none()
+            || pending_upload.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some());
         let sha256 = needs_sha256.then(|| {
-            self.checksum(&digest::SHA256, 0..self.bytes(), job::bar(context, "checksum".to_owned(), self.bytes()))
+            self.checksum(
+                &digest::SHA256,
+                0..self.size_bytes(),
+                job::progress_bar(context, "checksum".to_owned(), self.size_bytes()),
+            )
         });
-        let image = Image { format: self.format, bytes: self.bytes(), sha256: sha256.transpose()? };
+        let image = Image { format: self.format, bytes: self.size_bytes(), sha256: sha256.transpose()? };
         match pending_upload {
             Some((disk, job, upload)) if upload.image == image => {
                 output::advise(context.format, &format!("resuming after {} bytes", upload.received_bytes));
                 Ok(WriteResponse { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
             }
-            Some((_, job, _)) => Err(self.mismatch(&new_disk.name, Seq(job.0), restart_advice)),
+            Some((_, job, _)) => Err(self.mismatch_error(&new_disk.name, Seq(job.0), restart_advice)),
             None => disk::create(context, &DiskCreate { upload: Some(image), ..new_disk }).await,
         }
     }
 
     /// The error for a disk whose upload began with other content.
-    fn mismatch(&self, disk: &str, job: Seq, restart_advice: Option<&str>) -> Failure {
+    fn mismatch_error(&self, disk: &str, job: Seq, restart_advice: Option<&str>) -> Failure {
         let why = match restart_advice {
             Some(steps) => format!("{SOURCE_CHANGED_MESSAGE} of disk {disk}; {steps}"),
             None => format!(
@@ -101,21 +105,21 @@ impl ImageFile {
                  which deletes the disk, and then this command again"
             ),
         };
-        failed(&self.path, why)
+        upload_failure(&self.path, why)
     }
 
     async fn send_with_advice(
         &self,
         context: &Context,
-        announced: &WriteResponse,
+        upload_response: &WriteResponse,
         restart_advice: Option<&str>,
     ) -> Result<(), Failure> {
-        let id = announced.id.as_deref().unwrap_or_default();
+        let id = upload_response.id.as_deref().unwrap_or_default();
         let mut transfer = Transfer {
             context,
             image: self,
             disk: id,
-            bar: job::bar(context, "upload".to_owned(), self.bytes()),
+            bar: job::progress_bar(context, "upload".to_owned(), self.size_bytes()),
             has_sha256: false,
             verified_bytes: 0,
             received_bytes: 0,
@@ -123,23 +127,23 @@ impl ImageFile {
         };
         let sent = transfer.run().await;
         transfer.bar.finish_and_clear();
-        let Err(why) = sent else { return job::wait(context, announced.seq).await };
+        let Err(why) = sent else { return job::wait(context, upload_response.seq).await };
         let name = match disk::find(context, id).await {
             // The job of a disk that is gone has the reason.
-            Ok(None) => return job::wait(context, announced.seq).await,
+            Ok(None) => return job::wait(context, upload_response.seq).await,
             Ok(Some(disk)) if disk.upload.is_none() => return Err(why),
             Ok(Some(disk)) => disk.name,
             Err(_) => id.to_owned(),
         };
-        let (path, job) = (self.path.display(), announced.seq);
+        let (path, job) = (self.path.display(), upload_response.seq);
         if transfer.has_mismatch {
-            return Err(self.mismatch(&name, job, restart_advice));
+            return Err(self.mismatch_error(&name, job, restart_advice));
         }
         let why = why.to_string().replace(&format!("cannot upload {path}: "), "");
         let advice = format!(
             "what has arrived is kept: `quorate disk upload FILE --name {name}` resumes, and `quorate job cancel {job}` deletes it"
         );
-        Err(failed(&self.path, format!("{why}; {advice}")))
+        Err(upload_failure(&self.path, format!("{why}; {advice}")))
     }
 }
 
@@ -148,12 +152,12 @@ impl Transfer<'_> {
         let mut tries = 0;
         loop {
             let previous_bytes = self.received_bytes;
-            let sent = self.send_rest().await;
+            let sent = self.try_send_remaining().await;
             tries = if self.received_bytes > previous_bytes { 1 } else { tries + 1 };
             match sent {
                 Ok(true) => return Ok(()),
                 Ok(false) if tries > MAX_RETRIES => {
-                    return Err(failed(&self.image.path, "the host accepts no more data"));
+                    return Err(upload_failure(&self.image.path, "the host accepts no more data"));
                 }
                 Ok(false) => {}
                 Err(Failure::Client(why)) if tries <= MAX_RETRIES && (why.is_transient() || why.is_unreachable()) => {}
@@ -164,7 +168,7 @@ impl Transfer<'_> {
     }
 
     /// Returns whether the site has the whole file.
-    async fn send_rest(&mut self) -> Result<bool, Failure> {
+    async fn try_send_remaining(&mut self) -> Result<bool, Failure> {
         let upload = disk::find(self.context, self.disk).await?.and_then(|disk| disk.upload);
         let Some(UploadView { image, received_bytes }) = upload else { return self.check_own_upload().map(|()| true) };
         (self.received_bytes, self.has_sha256) = (received_bytes, image.sha256.is_some());
@@ -176,7 +180,7 @@ impl Transfer<'_> {
             let end = image.bytes.min(start + MAX_REQUEST_BYTES);
             self.verified_bytes = start;
             let sent = tokio::select! {
-                sent = self.request(start..end) => sent?,
+                sent = self.upload_range(start..end) => sent?,
                 () = wait_for_stall(&self.bar) => return Ok(false),
             };
             self.received_bytes = sent.received_bytes;
@@ -189,10 +193,10 @@ impl Transfer<'_> {
 
     /// After the job has ended: another client may have finished it, with another file of the same size.
     fn check_own_upload(&self) -> Result<(), Failure> {
-        let is_own_upload = self.has_sha256 || self.bar.position() == self.image.bytes();
+        let is_own_upload = self.has_sha256 || self.bar.position() == self.image.size_bytes();
         let why =
             "another command finished this upload, possibly with another file; delete the disk, and upload it again";
-        if is_own_upload { Ok(()) } else { Err(failed(&self.image.path, why)) }
+        if is_own_upload { Ok(()) } else { Err(upload_failure(&self.image.path, why)) }
     }
 
     async fn verify_received(&mut self) -> Result<(), Failure> {
@@ -209,26 +213,26 @@ impl Transfer<'_> {
             };
             if stored.sha256 != self.image.checksum(&digest::SHA256, start..start + length, self.bar.clone())? {
                 self.has_mismatch = true;
-                return Err(failed(&self.image.path, SOURCE_CHANGED_MESSAGE));
+                return Err(upload_failure(&self.image.path, SOURCE_CHANGED_MESSAGE));
             }
             self.verified_bytes += length;
         }
         Ok(())
     }
 
-    async fn request(&self, range: Range<u64>) -> Result<UploadView, Failure> {
+    async fn upload_range(&self, range: Range<u64>) -> Result<UploadView, Failure> {
         let (client, image) = (&self.context.client, self.image);
         let read_error = Arc::new(OnceLock::new());
         let body = || self.frames(range.clone(), read_error.clone());
-        let sent = client.upload_frames(self.disk, range.clone(), image.bytes(), body).await;
-        read_error.get().map_or_else(|| Ok(sent?), |why| Err(failed(&image.path, why)))
+        let sent = client.upload_frames(self.disk, range.clone(), image.size_bytes(), body).await;
+        read_error.get().map_or_else(|| Ok(sent?), |why| Err(upload_failure(&image.path, why)))
     }
 
     /// The body ends early after a `read_error`, so the upload stays incomplete.
     fn frames(&self, range: Range<u64>, read_error: Arc<OnceLock<io::Error>>) -> Body {
-        let (file, expected, bar) = (self.image.file.clone(), self.image.version, self.bar.clone());
+        let (file, expected, bar) = (self.image.file.clone(), self.image.size_and_mtime, self.bar.clone());
         let batches = frame_io::read(file.clone(), self.image.range.start, range).map_while(move |batch| {
-            let batch = match version(&file) == expected {
+            let batch = match size_and_mtime(&file) == expected {
                 true => batch,
                 false => Err(io::Error::other("it was modified during the upload; stop what writes to it")),
             };

@@ -20,7 +20,7 @@ use super::locks::{Mutex, MutexGuard};
 use super::refcounts::Refcounts;
 use super::runtime::Task;
 use crate::devices::block::pending::ERESTARTSYS;
-use crate::devices::block::qcow2::chain::Checked;
+use crate::devices::block::qcow2::chain::CheckedChain;
 
 /// The file is extended by as much as it has grown since it was opened, up to this size.
 const MAX_PREALLOCATION_BYTES: u64 = 32 << 20;
@@ -38,13 +38,13 @@ pub(super) struct Allocator {
     limits: Limits,
     refcounts: Mutex<Refcounts>,
     /// The ends of the runs of free clusters, by their starts.
-    free: RefCell<BTreeMap<u64, u64>>,
+    free_runs: RefCell<BTreeMap<u64, u64>>,
     /// The clusters of the header and of all active tables.
-    metadata: RefCell<HashSet<u64>>,
+    metadata_clusters: RefCell<HashSet<u64>>,
     /// The length of the file in clusters, when it was opened and with all that was preallocated since.
     initial_end: u64,
     end: Cell<u64>,
-    extension: Mutex<()>,
+    extend_lock: Mutex<()>,
     can_preallocate: Cell<bool>,
     /// Free clusters from this one on have never been written.
     first_unwritten: Cell<u64>,
@@ -55,7 +55,7 @@ impl Allocator {
         layout: Layout,
         refcounts: Refcounts,
         metadata: HashSet<u64>,
-        chain: &Checked,
+        chain: &CheckedChain,
         limits: Limits,
     ) -> Self {
         let top = &chain.layers[0];
@@ -64,27 +64,27 @@ impl Allocator {
             layout,
             limits,
             refcounts: Mutex::new(refcounts),
-            free: RefCell::default(),
-            metadata: RefCell::new(metadata),
+            free_runs: RefCell::default(),
+            metadata_clusters: RefCell::new(metadata),
             initial_end: end,
             end: Cell::new(end),
-            extension: Mutex::new(()),
+            extend_lock: Mutex::new(()),
             can_preallocate: Cell::new(top.file.is_regular() && !chain.is_top_only),
             first_unwritten: Cell::new(end),
         }
     }
 
     pub(crate) fn has_metadata_in(&self, mut clusters: Range<u64>) -> bool {
-        let metadata = self.metadata.borrow();
+        let metadata = self.metadata_clusters.borrow();
         clusters.any(|cluster| metadata.contains(&cluster))
     }
 
     pub(crate) fn add_metadata(&self, cluster: u64) {
-        self.metadata.borrow_mut().insert(cluster);
+        self.metadata_clusters.borrow_mut().insert(cluster);
     }
 
     pub(crate) fn remove_metadata(&self, cluster: u64) {
-        self.metadata.borrow_mut().remove(&cluster);
+        self.metadata_clusters.borrow_mut().remove(&cluster);
     }
 
     pub(crate) async fn refcounts<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, Refcounts>> {
@@ -106,7 +106,7 @@ impl Allocator {
             match self.extend_file(task, &allocation.clusters).await {
                 Ok(is_within_file) => allocation.is_zeroed = is_within_file,
                 Err(errno) => {
-                    self.give_back(allocation, errno);
+                    self.cancel_allocation(allocation, errno);
                     return Err(errno);
                 }
             }
@@ -115,7 +115,7 @@ impl Allocator {
     }
 
     /// Takes back clusters whose write has failed.
-    pub(crate) fn give_back(&self, allocation: Allocation, errno: Errno) {
+    pub(crate) fn cancel_allocation(&self, allocation: Allocation, errno: Errno) {
         // An aborted NFS write may still reach the server. These clusters stay unused until the image is reopened.
         // The loop device under an encrypted file reports it as EIO.
         if errno.raw_os_error() != ERESTARTSYS && errno != Errno::IO {
@@ -128,7 +128,7 @@ impl Allocator {
     }
 
     fn take_free(&self, count: u64) -> Option<Range<u64>> {
-        let mut free = self.free.borrow_mut();
+        let mut free = self.free_runs.borrow_mut();
         let (start, end) = free.pop_first()?;
         if start + count < end {
             free.insert(start + count, end);
@@ -137,7 +137,7 @@ impl Allocator {
     }
 
     fn add_free(&self, run: Range<u64>) {
-        let mut free = self.free.borrow_mut();
+        let mut free = self.free_runs.borrow_mut();
         let end = free.remove(&run.end).unwrap_or(run.end);
         let preceding_run = free.range(..run.start).next_back().filter(|(_, end)| **end == run.start);
         let start = preceding_run.map_or(run.start, |(start, _)| *start);
@@ -146,7 +146,7 @@ impl Allocator {
 
     async fn scan_for_free_clusters(&self, task: &Task) -> Result<()> {
         let mut refcounts = self.refcounts(task).await?;
-        if !self.free.borrow().is_empty() {
+        if !self.free_runs.borrow().is_empty() {
             return Ok(());
         }
         let index = (refcounts.scanned_end / refcounts.clusters_per_block()) as usize;
@@ -168,7 +168,7 @@ impl Allocator {
 
     async fn grow_refcount_table(&self, task: &Task, refcounts: &mut Refcounts) -> Result<()> {
         let growth = refcounts.plan_growth(self.limits.refcount_table_growth).ok_or(Errno::NOSPC)?;
-        self.metadata.borrow_mut().extend(growth.blocks.start..growth.table.end);
+        self.metadata_clusters.borrow_mut().extend(growth.blocks.start..growth.table.end);
         self.mark_written(growth.table.end);
         let old_table = refcounts.grow(task, growth).await?;
         old_table.clone().for_each(|cluster| self.remove_metadata(cluster));
@@ -182,7 +182,7 @@ impl Allocator {
         if is_within_file() || !self.can_preallocate.get() {
             return Ok(is_within_file());
         }
-        let _lock = self.extension.lock(task).await?;
+        let _lock = self.extend_lock.lock(task).await?;
         if is_within_file() || !self.can_preallocate.get() {
             return Ok(is_within_file());
         }
@@ -233,7 +233,7 @@ impl Allocator {
         }
         refcounts.write_changed(task).await?;
         if kind == CommitKind::Flush {
-            self.punch(task, &freed).await?;
+            self.punch_holes(task, &freed).await?;
         }
         let scanned_end = refcounts.scanned_end;
         for run in freed.into_iter().filter(|run| run.start < scanned_end) {
@@ -243,7 +243,7 @@ impl Allocator {
     }
 
     /// Returns space to the storage, if it can. Fails only if an aborted punch may still destroy later data.
-    async fn punch(&self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
+    async fn punch_holes(&self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
         let cluster_bits = self.layout.cluster_bits;
         let punch = |run: &Range<u64>| Operation::Punch {
             offset: run.start << cluster_bits,

@@ -54,7 +54,7 @@ impl SliceCache {
         self.slices.insert(key, CachedSlice { slice, was_used: false });
         self.clock.push_back(key);
         for _ in 0..MAX_EVICTION_STEPS {
-            if self.bytes <= self.limits.own_cache_bytes
+            if self.bytes <= self.limits.disk_cache_bytes
                 || PROCESS_CACHE_BYTES.load(Ordering::Relaxed) <= self.limits.total_cache_bytes
             {
                 break;

@@ -86,7 +86,7 @@ impl Disk {
     }
 
     /// A flush after which nothing of this image stays in the page cache.
-    pub(crate) async fn settle(&self, task: &Task) -> Result<()> {
+    pub(crate) async fn drain(&self, task: &Task) -> Result<()> {
         self.commit_coalesced(task, CommitKind::Drain).await?;
         // Syncs the refcounts that the first commit has lowered.
         self.commit_coalesced(task, CommitKind::Drain).await
@@ -107,7 +107,8 @@ impl Disk {
     pub(crate) async fn commit_if_large(&self, task: &Task) -> Result<()> {
         let is_large = {
             let Changes { slices, allocated, released, .. } = &*self.changes.borrow();
-            slices.len() > self.limits.changed_slices || allocated.len() + released.len() > self.limits.changed_runs
+            slices.len() > self.limits.max_changed_slices
+                || allocated.len() + released.len() > self.limits.max_changed_runs
         };
         if is_large { self.flush(task).await } else { Ok(()) }
     }
@@ -142,8 +143,10 @@ impl Disk {
         task.sync().await?;
         let Some((offsets, bytes)) = &mut tables else { return Ok(()) };
         let slices = offsets.iter().zip(bytes.bytes_mut().chunks_mut(self.layout.slice_bytes() as usize));
-        task.run(slices.map(|(offset, slice)| Operation::Write { offset: *offset, buffers: Buffers::of(slice) }))
-            .await?;
+        task.run(
+            slices.map(|(offset, slice)| Operation::Write { offset: *offset, buffers: Buffers::from_slice(slice) }),
+        )
+        .await?;
         task.sync().await
     }
 

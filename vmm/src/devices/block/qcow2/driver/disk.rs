@@ -14,7 +14,7 @@ use super::cache::{Key, Slice, SliceCache};
 use super::commit::Changes;
 use super::format::{self, Entry, Layout};
 use super::kernel::Operation;
-use super::locks::{Budget, Mutex, RangeLocks};
+use super::locks::{MemoryBudget, Mutex, RangeLocks};
 use super::runtime::Task;
 use crate::devices::block::disk::AlignedBuffer;
 
@@ -33,7 +33,7 @@ pub(super) struct Disk {
     /// The top comes first.
     pub layers: Vec<Layer>,
     /// Unallocated clusters read as zeros here, but not for a later reader of the whole chain.
-    pub has_closed_backing: bool,
+    pub has_unopened_backing: bool,
     /// The layout and the L1 table offset of the top.
     pub layout: Layout,
     pub l1_offset: u64,
@@ -44,8 +44,8 @@ pub(super) struct Disk {
     pub commits_started: Cell<u64>,
     /// The number of the last commit that succeeded. The lock is held for the duration of a commit.
     pub last_commit: Mutex<u64>,
-    pub copy_buffers: Budget,
-    pub inflate_buffers: Budget,
+    pub copy_buffers: MemoryBudget,
+    pub inflate_buffers: MemoryBudget,
     cache: RefCell<SliceCache>,
     loading: RefCell<HashSet<Key>>,
     zeros: OnceCell<AlignedBuffer>,
@@ -59,7 +59,7 @@ pub(super) fn new_buffer(len: u64) -> Result<AlignedBuffer> {
 impl Disk {
     pub(crate) fn new(
         layers: Vec<Layer>,
-        has_closed_backing: bool,
+        has_unopened_backing: bool,
         layout: Layout,
         l1_offset: u64,
         allocator: Allocator,
@@ -67,7 +67,7 @@ impl Disk {
     ) -> Self {
         Self {
             layers,
-            has_closed_backing,
+            has_unopened_backing,
             layout,
             l1_offset,
             limits,
@@ -76,8 +76,8 @@ impl Disk {
             changes: RefCell::default(),
             commits_started: Cell::new(0),
             last_commit: Mutex::new(0),
-            copy_buffers: Budget::new(limits.buffer_bytes),
-            inflate_buffers: Budget::new(limits.buffer_bytes),
+            copy_buffers: MemoryBudget::new(limits.buffer_bytes),
+            inflate_buffers: MemoryBudget::new(limits.buffer_bytes),
             cache: RefCell::new(SliceCache::new(limits)),
             loading: RefCell::default(),
             zeros: OnceCell::new(),
@@ -102,7 +102,13 @@ impl Disk {
 
     /// The slice that maps a guest offset in a qcow2 layer, or `None` if there is no L2 table. The caller holds a range
     /// lock, so the table is not replaced meanwhile.
-    pub(crate) async fn slice(&self, task: &Task, layer: usize, layout: Layout, offset: u64) -> Result<Option<Slice>> {
+    pub(crate) async fn l2_slice(
+        &self,
+        task: &Task,
+        layer: usize,
+        layout: Layout,
+        offset: u64,
+    ) -> Result<Option<Slice>> {
         let Some(table) = format::table_offset(self.layers[layer].l1[layout.table_index(offset)].get()) else {
             return Ok(None);
         };
@@ -126,15 +132,15 @@ impl Disk {
 
     /// Decodes the entry of a guest offset. An image is untrusted: an entry of the top that points to metadata would
     /// let the guest overwrite or free it.
-    pub(crate) fn entry(&self, layer: usize, layout: Layout, slice: &Slice, offset: u64) -> Result<Entry> {
+    pub(crate) fn l2_entry(&self, layer: usize, layout: Layout, slice: &Slice, offset: u64) -> Result<Entry> {
         let raw = slice[layout.index_in_slice(offset)].get();
         let is_safe = |entry: &Entry| layer > 0 || !self.allocator.has_metadata_in(layout.clusters_of(*entry));
-        let damage_error = || self.damaged(layer, offset, "its L2 entry is invalid or points to metadata");
+        let damage_error = || self.report_corruption(layer, offset, "its L2 entry is invalid or points to metadata");
         layout.decode(raw).filter(is_safe).ok_or_else(damage_error)
     }
 
     /// Logs only the first damage, because the guest could repeat the request without limit.
-    pub(crate) fn damaged(&self, layer: usize, offset: u64, cause: &str) -> Errno {
+    pub(crate) fn report_corruption(&self, layer: usize, offset: u64, cause: &str) -> Errno {
         if !self.has_reported_damage.replace(true) {
             tracing::error!(
                 path = %self.layers[layer].path.display(),
@@ -156,14 +162,14 @@ impl Disk {
             return Ok((Entry::Data { offset: start, is_owned: false }, range.end - start));
         };
         let end_within = |unit: u64| (start + 1).next_multiple_of(unit).min(range.end).min(image.bytes);
-        let Some(slice) = self.slice(task, layer, layout, start).await? else {
+        let Some(slice) = self.l2_slice(task, layer, layout, start).await? else {
             return Ok((Entry::Unallocated, end_within(layout.table_span()) - start));
         };
-        let first_entry = self.entry(layer, layout, &slice, start)?;
+        let first_entry = self.l2_entry(layer, layout, &slice, start)?;
         let (offset_in_cluster, limit) = (start % layout.cluster_bytes(), end_within(layout.slice_span()));
         let mut end = end_within(layout.cluster_bytes());
         while end < limit {
-            let is_contiguous = match (first_entry, self.entry(layer, layout, &slice, end)?) {
+            let is_contiguous = match (first_entry, self.l2_entry(layer, layout, &slice, end)?) {
                 (Entry::Unallocated, Entry::Unallocated) | (Entry::Zero { .. }, Entry::Zero { .. }) => true,
                 (Entry::Data { offset, is_owned }, next) => {
                     next == Entry::Data { offset: offset + offset_in_cluster + (end - start), is_owned }
@@ -202,6 +208,6 @@ impl Disk {
 
 async fn load_slice(task: &Task, layer: usize, offset: u64, layout: Layout) -> Result<Slice> {
     let mut buffer = new_buffer(layout.slice_bytes())?;
-    task.run([Operation::Read { layer, offset, buffers: Buffers::of(buffer.bytes_mut()) }]).await?;
+    task.run([Operation::Read { layer, offset, buffers: Buffers::from_slice(buffer.bytes_mut()) }]).await?;
     Ok(buffer.bytes().as_chunks::<8>().0.iter().map(|word| Cell::new(u64::from_be_bytes(*word))).collect())
 }

@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 
+const COMPRESSED_DESCRIPTOR_BITS: u32 = 62;
+
 const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// The flag that a cluster's refcount is 1, so it can be written in place. The specification calls it COPIED.
-const OWNED_FLAG: u64 = 1 << 63;
+const COPIED_FLAG: u64 = 1 << 63;
 const COMPRESSED_FLAG: u64 = 1 << 62;
-const ZERO: u64 = 1;
+const ZERO_FLAG: u64 = 1;
 const SECTOR_BYTES: u64 = 512;
 /// Offsets in table entries have 56 bits.
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 56;
@@ -54,12 +56,12 @@ impl Entry {
 
 /// An L1 or L2 entry that points to a cluster with a refcount of 1.
 pub(super) fn owned_entry(offset: u64) -> u64 {
-    OWNED_FLAG | offset
+    COPIED_FLAG | offset
 }
 
 /// An L2 entry that reads as zeros, and may keep an owned cluster.
 pub(super) fn zero_entry(kept_offset: Option<u64>) -> u64 {
-    kept_offset.map_or(0, owned_entry) | ZERO
+    kept_offset.map_or(0, owned_entry) | ZERO_FLAG
 }
 
 /// The offset of the L2 table of an L1 entry.
@@ -69,7 +71,7 @@ pub(super) fn table_offset(l1_entry: u64) -> Option<u64> {
 
 /// False if there is no L2 table, or an internal snapshot shares it.
 pub(super) fn is_table_owned(l1_entry: u64) -> bool {
-    l1_entry & OWNED_FLAG != 0 && table_offset(l1_entry).is_some()
+    l1_entry & COPIED_FLAG != 0 && table_offset(l1_entry).is_some()
 }
 
 impl Layout {
@@ -108,13 +110,13 @@ impl Layout {
     pub(crate) fn decode(self, entry: u64) -> Option<Entry> {
         if entry & COMPRESSED_FLAG != 0 {
             // The bits above the offset count the sectors after the one in which the data starts.
-            let offset_bits = 62 - (self.cluster_bits - 8);
+            let offset_bits = COMPRESSED_DESCRIPTOR_BITS - (self.cluster_bits - 8);
             let offset = entry & ((1 << offset_bits) - 1) & (MAX_FILE_BYTES - 1);
             let sectors = ((entry & (COMPRESSED_FLAG - 1)) >> offset_bits) + 1;
             return Some(Entry::Compressed { offset, len: sectors * SECTOR_BYTES - offset % SECTOR_BYTES });
         }
-        let (offset, is_owned) = (entry & OFFSET_MASK, entry & OWNED_FLAG != 0);
-        match (offset, entry & ZERO != 0) {
+        let (offset, is_owned) = (entry & OFFSET_MASK, entry & COPIED_FLAG != 0);
+        match (offset, entry & ZERO_FLAG != 0) {
             _ if !offset.is_multiple_of(self.cluster_bytes()) => None,
             (_, true) => self.has_zero_flag.then_some(Entry::Zero { offset, is_owned }),
             (0, false) => Some(Entry::Unallocated),
@@ -134,13 +136,13 @@ impl Layout {
 }
 
 /// The smallest range of whole units that contains `range`.
-pub(super) fn widen(range: &Range<u64>, unit: u64) -> Range<u64> {
+pub(super) fn align_outward(range: &Range<u64>, unit: u64) -> Range<u64> {
     range.start / unit * unit..range.end.next_multiple_of(unit)
 }
 
 /// Splits a range at the multiples of `unit`.
 pub(super) fn split(range: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
-    let starts = widen(&range, unit).step_by(unit as usize);
+    let starts = align_outward(&range, unit).step_by(unit as usize);
     starts.map(move |start| start.max(range.start)..(start + unit).min(range.end)).filter(|part| !part.is_empty())
 }
 

@@ -8,11 +8,11 @@ use rustix::fs::{FallocateFlags, fallocate};
 use vmm_sys_util::eventfd::EventFd;
 
 use super::buffers::Buffers;
-use crate::devices::block::backend::{Completion, DISCARD_MODE, Token};
+use crate::devices::block::backend::{Completion, DISCARD_MODE, RequestId};
 use crate::devices::block::pool::{Job, ThreadPool};
 use crate::devices::block::qcow2::storage::ImageFile;
 use crate::devices::block::uring::Ring;
-use crate::devices::block::worker::{self, Medium, Work};
+use crate::devices::block::worker::{self, BlockingIo, Work};
 
 /// Only reads go to a layer other than the top.
 pub(super) enum Operation<'a> {
@@ -51,7 +51,7 @@ impl Operation<'_> {
     fn record_start(&self, top: &ImageFile) -> io::Result<()> {
         match self {
             Self::Write { offset, buffers } => top.prepare_write(offset + buffers.len()),
-            Self::Preallocate { .. } | Self::Punch { .. } => top.may_write(),
+            Self::Preallocate { .. } | Self::Punch { .. } => top.check_not_fenced(),
             Self::Read { .. } | Self::Sync => Ok(()),
         }
     }
@@ -62,7 +62,7 @@ impl Operation<'_> {
         }
         #[cfg(test)]
         match self {
-            Self::Write { offset, buffers } => top.journal.wrote(buffers.list(), *offset),
+            Self::Write { offset, buffers } => top.journal.wrote(buffers.iovecs(), *offset),
             Self::Punch { offset, len } => top.journal.zeroed(*offset, *len),
             Self::Preallocate { offset, len } => top.journal.extended(offset + len),
             Self::Sync => top.journal.synced(),
@@ -73,12 +73,12 @@ impl Operation<'_> {
 
 /// A longer list results in a short transfer, which the runtime continues.
 fn capped_iovecs<'a>(buffers: &'a Buffers<'_>) -> &'a [libc::iovec] {
-    &buffers.list()[..buffers.list().len().min(libc::UIO_MAXIOV as usize)]
+    &buffers.iovecs()[..buffers.iovecs().len().min(libc::UIO_MAXIOV as usize)]
 }
 
 /// Executes operations concurrently and in any order. Tests replace it with a simulated disk. The methods have the
 /// contracts of [`Backend`](crate::devices::block::backend::Backend).
-pub(super) trait Kernel {
+pub(super) trait KernelIo {
     const NAME: &'static str;
 
     fn completions(&self) -> &EventFd;
@@ -89,25 +89,25 @@ pub(super) trait Kernel {
     /// # Safety
     ///
     /// The buffers and their list must stay valid until the completion is reaped.
-    unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()>;
+    unsafe fn start(&mut self, token: RequestId, operation: &Operation<'_>) -> io::Result<()>;
 
     fn submit(&mut self) -> io::Result<()>;
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()>;
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()>;
 
     fn reap(&mut self, ended: &mut Vec<Completion>);
 
     /// Called for each reaped completion, whatever its result.
-    fn ended(&mut self, operation: &Operation<'_>);
+    fn record_completion(&mut self, operation: &Operation<'_>);
 }
 
-pub(super) struct RingKernel {
+pub(super) struct UringIo {
     pub ring: Ring,
     /// The top comes first.
     pub files: Vec<Arc<ImageFile>>,
 }
 
-impl Kernel for RingKernel {
+impl KernelIo for UringIo {
     const NAME: &'static str = "qcow2 on io_uring";
 
     fn completions(&self) -> &EventFd {
@@ -118,16 +118,16 @@ impl Kernel for RingKernel {
         !self.files[0].is_direct()
     }
 
-    unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, operation: &Operation<'_>) -> io::Result<()> {
         let fd = |layer: usize| types::Fd(self.files[layer].descriptor());
         let iovec_count = |buffers: &Buffers<'_>| capped_iovecs(buffers).len() as u32;
         operation.record_start(&self.files[0])?;
         let entry = match operation {
             Operation::Read { layer, offset, buffers } => {
-                opcode::Readv::new(fd(*layer), buffers.list().as_ptr(), iovec_count(buffers)).offset(*offset).build()
+                opcode::Readv::new(fd(*layer), buffers.iovecs().as_ptr(), iovec_count(buffers)).offset(*offset).build()
             }
             Operation::Write { offset, buffers } => {
-                opcode::Writev::new(fd(0), buffers.list().as_ptr(), iovec_count(buffers)).offset(*offset).build()
+                opcode::Writev::new(fd(0), buffers.iovecs().as_ptr(), iovec_count(buffers)).offset(*offset).build()
             }
             Operation::Sync => opcode::Fsync::new(fd(0)).flags(types::FsyncFlags::DATASYNC).build(),
             Operation::Preallocate { offset, len } => opcode::Fallocate::new(fd(0), *len).offset(*offset).build(),
@@ -143,7 +143,7 @@ impl Kernel for RingKernel {
         self.ring.submit()
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.ring.cancel(tokens)
     }
 
@@ -151,18 +151,18 @@ impl Kernel for RingKernel {
         self.ring.reap(ended);
     }
 
-    fn ended(&mut self, operation: &Operation<'_>) {
+    fn record_completion(&mut self, operation: &Operation<'_>) {
         operation.record_end(&self.files[0]);
     }
 }
 
-pub(super) struct PoolKernel {
+pub(super) struct ThreadPoolIo {
     pub pool: ThreadPool,
     /// The top comes first.
     pub files: Vec<Arc<ImageFile>>,
 }
 
-impl PoolKernel {
+impl ThreadPoolIo {
     fn job(&self, layer: usize, call: impl Fn(&std::fs::File) -> i64 + Send + 'static) -> Job {
         let image = Arc::clone(&self.files[layer]);
         Box::new(move || {
@@ -176,7 +176,7 @@ impl PoolKernel {
     }
 }
 
-impl Kernel for PoolKernel {
+impl KernelIo for ThreadPoolIo {
     const NAME: &'static str = "qcow2 on worker threads";
 
     fn completions(&self) -> &EventFd {
@@ -187,10 +187,10 @@ impl Kernel for PoolKernel {
         !self.files[0].is_direct()
     }
 
-    unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, operation: &Operation<'_>) -> io::Result<()> {
         operation.record_start(&self.files[0])?;
         let copy_iovecs = |buffers: &Buffers<'_>| worker::Buffers(capped_iovecs(buffers).to_vec());
-        let raw_job = |layer, work: Work| self.job(layer, move |file| file.carry_out(&work));
+        let raw_job = |layer, work: Work| self.job(layer, move |file| file.perform(&work));
         let job = match *operation {
             Operation::Read { layer, offset, ref buffers } => {
                 raw_job(layer, Work::Read { offset, buffers: copy_iovecs(buffers) })
@@ -214,7 +214,7 @@ impl Kernel for PoolKernel {
         Ok(())
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.pool.cancel(tokens);
         Ok(())
     }
@@ -223,7 +223,7 @@ impl Kernel for PoolKernel {
         self.pool.reap(ended);
     }
 
-    fn ended(&mut self, operation: &Operation<'_>) {
+    fn record_completion(&mut self, operation: &Operation<'_>) {
         operation.record_end(&self.files[0]);
     }
 }

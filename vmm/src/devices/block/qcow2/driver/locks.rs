@@ -11,7 +11,7 @@ use super::runtime::Task;
 /// Locks on ranges of the guest's disk. A request that uses the mapping of a range holds it shared, and one that changes
 /// the mapping holds its clusters exclusively. So a cluster is never freed while I/O to it is in flight.
 ///
-/// A task holds one range at a time, and takes it before any other lock. [`Sectors`](super::sectors::Sectors) has a
+/// A task holds one range at a time, and takes it before any other lock. [`SectorAligner`](super::sectors::Sectors) has a
 /// second set, for ranges of the file, which is taken last.
 #[derive(Default)]
 pub(super) struct RangeLocks {
@@ -114,18 +114,18 @@ impl<T> Drop for MutexGuard<'_, T> {
 }
 
 /// Limits the memory of one kind of buffer.
-pub(super) struct Budget {
+pub(super) struct MemoryBudget {
     limit_bytes: u64,
     used_bytes: Cell<u64>,
 }
 
 pub(super) struct Reservation<'a> {
     task: &'a Task,
-    budget: &'a Budget,
+    budget: &'a MemoryBudget,
     bytes: u64,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(crate) fn new(limit_bytes: u64) -> Self {
         Self { limit_bytes, used_bytes: Cell::new(0) }
     }

@@ -33,20 +33,20 @@ use vmm_sys_util::eventfd::EventFd;
 
 use self::buffers::Buffers;
 use self::disk::Disk;
-use self::kernel::Kernel;
+use self::kernel::KernelIo;
 pub(in crate::devices::block) use self::open::{IoEngine, open};
 use self::runtime::{Runtime, Task};
-use crate::devices::block::backend::{Backend, Completion, Io, Token};
+use crate::devices::block::backend::{Backend, Completion, Io, RequestId};
 
 /// Tests change these limits.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     /// The L2 cache of a disk may always have this size, and more while all disks together have less than the total.
-    own_cache_bytes: u64,
+    disk_cache_bytes: u64,
     total_cache_bytes: u64,
     /// More changes than these are committed without a flush.
-    changed_slices: usize,
-    changed_runs: usize,
+    max_changed_slices: usize,
+    max_changed_runs: usize,
     /// For copy-on-write, and again for compressed data and for unaligned transfers.
     buffer_bytes: u64,
     /// Bounds the time and memory of a search for free clusters. A refcount block has up to 16 million entries.
@@ -56,10 +56,10 @@ struct Limits {
 }
 
 const LIMITS: Limits = Limits {
-    own_cache_bytes: 1 << 20,
+    disk_cache_bytes: 1 << 20,
     total_cache_bytes: 128 << 20,
-    changed_slices: 4096,
-    changed_runs: 65_536,
+    max_changed_slices: 4096,
+    max_changed_runs: 65_536,
     buffer_bytes: 8 << 20,
     clusters_per_scan: 32_768,
     refcount_table_growth: 2,
@@ -83,10 +83,10 @@ enum Request {
     Discard,
     Zero { unmap: bool },
     Flush,
-    Settle,
+    Drain,
 }
 
-impl<K: Kernel + Send> Backend for Qcow2<K> {
+impl<K: KernelIo + Send> Backend for Qcow2<K> {
     fn name(&self) -> &'static str {
         K::NAME
     }
@@ -103,7 +103,7 @@ impl<K: Kernel + Send> Backend for Qcow2<K> {
         self.runtime.completions()
     }
 
-    unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, io: Io<'_>) -> io::Result<()> {
         let disk = Rc::clone(&self.disk);
         // SAFETY: the caller keeps the memory valid until the completion is reaped, which follows the end of the task.
         let to_buffers = |list: &[libc::iovec]| unsafe { Buffers::from_raw(list.to_vec()) };
@@ -118,9 +118,9 @@ impl<K: Kernel + Send> Backend for Qcow2<K> {
             Io::Discard { offset, len } => (offset, len, Request::Discard),
             Io::Zero { offset, len, unmap } => (offset, len, Request::Zero { unmap }),
             Io::Flush => (0, 0, Request::Flush),
-            Io::Settle => (0, 0, Request::Settle),
+            Io::Drain => (0, 0, Request::Drain),
         };
-        if self.is_read_only && !matches!(request, Request::Read { .. } | Request::Flush | Request::Settle) {
+        if self.is_read_only && !matches!(request, Request::Read { .. } | Request::Flush | Request::Drain) {
             return Err(Errno::ROFS.into());
         }
         if offset.checked_add(len).is_none_or(|end| end > disk.layers[0].bytes) {
@@ -134,7 +134,7 @@ impl<K: Kernel + Send> Backend for Qcow2<K> {
         self.runtime.submit()
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.runtime.cancel(tokens)
     }
 
@@ -155,7 +155,7 @@ async fn execute(disk: &Disk, task: &Task, offset: u64, len: u64, request: Reque
             Ok(len)
         }
         Request::Flush => disk.flush(task).await.map(|()| 0),
-        Request::Settle => disk.settle(task).await.map(|()| 0),
+        Request::Drain => disk.drain(task).await.map(|()| 0),
         Request::Discard => disk.discard(task, offset..offset + len).await.map(|()| 0),
         Request::Zero { unmap } => disk.write_zeros(task, offset..offset + len, unmap).await.map(|()| 0),
     }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use super::allocator::Allocator;
 use super::disk::{Disk, Layer};
 use super::format::Layout;
-use super::kernel::{Kernel, PoolKernel, RingKernel};
+use super::kernel::{KernelIo, ThreadPoolIo, UringIo};
 use super::refcounts::Refcounts;
 use super::runtime::Runtime;
-use super::sectors::Sectors;
+use super::sectors::SectorAligner;
 use super::{LIMITS, Limits, Qcow2};
 use crate::devices::block::backend::Backend;
 use crate::devices::block::pool::{MAX_THREADS, ThreadPool};
 use crate::devices::block::qcow2::ImageError;
-use crate::devices::block::qcow2::chain::{Checked, Metadata};
+use crate::devices::block::qcow2::chain::{CheckedChain, Metadata};
 use crate::devices::block::qcow2::counts::WriteAt;
 use crate::devices::block::qcow2::header::Header;
 use crate::devices::block::qcow2::storage::ImageFile;
@@ -40,12 +40,12 @@ pub(in crate::devices::block) enum IoEngine {
     Inline,
 }
 
-pub(in crate::devices::block) fn open(chain: Checked, engine: IoEngine) -> Result<Box<dyn Backend>, ImageError> {
+pub(in crate::devices::block) fn open(chain: CheckedChain, engine: IoEngine) -> Result<Box<dyn Backend>, ImageError> {
     let files = chain.layers.iter().map(|layer| Arc::clone(&layer.file)).collect();
     let path = chain.layers[0].path.clone();
     let threads = match engine {
         IoEngine::Uring => match Ring::new() {
-            Ok(ring) => return Ok(Box::new(open_on(chain, RingKernel { ring, files }, LIMITS)?)),
+            Ok(ring) => return Ok(Box::new(open_on(chain, UringIo { ring, files }, LIMITS)?)),
             Err(error) => {
                 let path = path.display();
                 tracing::warn!(%path, %error, "io_uring is not available; falling back to worker threads");
@@ -56,10 +56,10 @@ pub(in crate::devices::block) fn open(chain: Checked, engine: IoEngine) -> Resul
         IoEngine::Inline => 0,
     };
     let pool = ThreadPool::new(threads).map_err(|source| ImageError::Open { path, source })?;
-    Ok(Box::new(open_on(chain, PoolKernel { pool, files }, LIMITS)?))
+    Ok(Box::new(open_on(chain, ThreadPoolIo { pool, files }, LIMITS)?))
 }
 
-pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> Result<Qcow2<K>, ImageError> {
+pub(super) fn open_on<K: KernelIo>(chain: CheckedChain, kernel: K, limits: Limits) -> Result<Qcow2<K>, ImageError> {
     let (top, Metadata { header, tables }) = (&chain.layers[0], chain.top());
     if !chain.is_read_only {
         prepare_for_writes(&top.file, header).map_err(|source| ImageError::Open { path: top.path.clone(), source })?;
@@ -80,7 +80,7 @@ pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> R
     let has_closed_backing = chain.is_top_only;
     let (is_read_only, is_direct) = (chain.is_read_only, top.file.is_direct());
     let alignments = chain.layers.iter().map(|layer| layer.file.alignment().unwrap_or(1) as u64).collect();
-    let runtime = Runtime::new(kernel, Sectors::new(alignments, limits.buffer_bytes));
+    let runtime = Runtime::new(kernel, SectorAligner::new(alignments, limits.buffer_bytes));
     let layers = chain.layers.into_iter().map(|layer| match layer.metadata {
         Some(Metadata { header, tables }) => {
             let l1 = tables.l1.into_iter().map(Cell::new).collect();

@@ -58,11 +58,15 @@ impl Disk {
         buffers: Buffers<'_>,
     ) -> Result<()> {
         let cluster_bytes = self.layers[layer].layout.unwrap_or(self.layout).cluster_bytes();
-        let pages = format::widen(&(offset..offset + len), PAGE_BYTES);
+        let pages = format::align_outward(&(offset..offset + len), PAGE_BYTES);
         let _memory = self.inflate_buffers.reserve(task, pages.end - pages.start + cluster_bytes).await?;
         let mut compressed = new_buffer(pages.end - pages.start)?;
-        task.run([Operation::Read { layer, offset: pages.start, buffers: Buffers::of(compressed.bytes_mut()) }])
-            .await?;
+        task.run([Operation::Read {
+            layer,
+            offset: pages.start,
+            buffers: Buffers::from_slice(compressed.bytes_mut()),
+        }])
+        .await?;
         let input = &compressed.bytes()[(offset - pages.start) as usize..][..len as usize];
         let mut cluster = vec![0; cluster_bytes as usize];
         let mut stream = Decompress::new(false);
@@ -75,7 +79,7 @@ impl Disk {
             }
         }
         if stream.total_out() != cluster_bytes {
-            return Err(self.damaged(layer, start, "its compressed data is invalid"));
+            return Err(self.report_corruption(layer, start, "its compressed data is invalid"));
         }
         buffers.fill_from(&cluster[(start % cluster_bytes) as usize..]);
         Ok(())

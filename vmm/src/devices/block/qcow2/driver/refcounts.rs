@@ -16,7 +16,7 @@ use crate::devices::block::qcow2::header::MAX_REFTABLE_BYTES;
 /// With 64 KiB clusters, these blocks count 32 GiB of the file.
 const MAX_CACHE_BYTES: u64 = 1 << 20;
 /// The header's `refcount_table_offset` and `refcount_table_clusters`. They share a sector, so they change atomically.
-const HEADER_FIELDS_OFFSET: u64 = 48;
+const HEADER_REFTABLE_OFFSET: u64 = 48;
 
 /// The clusters of a larger table, and directly before them those of the new blocks that count both.
 pub(super) struct TableGrowth {
@@ -77,7 +77,7 @@ impl Refcounts {
                 self.blocks.clear();
             }
             let mut bytes = new_buffer(self.layout.cluster_bytes())?;
-            let buffers = Buffers::of(bytes.bytes_mut());
+            let buffers = Buffers::from_slice(bytes.bytes_mut());
             task.run([Operation::Read { layer: 0, offset: self.table[index], buffers }]).await?;
             self.blocks.insert(index, Block { bytes, changed: None });
         }
@@ -111,8 +111,8 @@ impl Refcounts {
 
     pub(crate) async fn write_changed(&mut self, task: &Task) -> Result<()> {
         let writes = self.blocks.iter_mut().filter_map(|(index, block)| {
-            let part = format::widen(block.changed.as_ref()?, self.layout.slice_bytes());
-            let buffers = Buffers::of(&mut block.bytes.bytes_mut()[part.start as usize..part.end as usize]);
+            let part = format::align_outward(block.changed.as_ref()?, self.layout.slice_bytes());
+            let buffers = Buffers::from_slice(&mut block.bytes.bytes_mut()[part.start as usize..part.end as usize]);
             Some(Operation::Write { offset: self.table[*index] + part.start, buffers })
         });
         task.run(writes).await?;
@@ -175,7 +175,7 @@ impl Refcounts {
         format::encode_entries(entries.iter().copied(), table_bytes);
         task.run([Operation::Write {
             offset: blocks.start << cluster_bits,
-            buffers: Buffers::of(content.bytes_mut()),
+            buffers: Buffers::from_slice(content.bytes_mut()),
         }])
         .await?;
         // The header must not point to an unwritten table.
@@ -183,7 +183,8 @@ impl Refcounts {
 
         let mut fields =
             [&(table.start << cluster_bits).to_be_bytes()[..], &(table_clusters as u32).to_be_bytes()].concat();
-        task.run([Operation::Write { offset: HEADER_FIELDS_OFFSET, buffers: Buffers::of(&mut fields) }]).await?;
+        task.run([Operation::Write { offset: HEADER_REFTABLE_OFFSET, buffers: Buffers::from_slice(&mut fields) }])
+            .await?;
         // A commit that is past its own syncs may free the old table next.
         task.run([Operation::Sync]).await?;
 
@@ -199,7 +200,7 @@ impl Refcounts {
         let offset = cluster << self.layout.cluster_bits;
         let mut block = new_buffer(self.layout.cluster_bytes())?;
         format::set_refcount(block.bytes_mut(), 0, self.order, 1);
-        task.run([Operation::Write { offset, buffers: Buffers::of(block.bytes_mut()) }]).await?;
+        task.run([Operation::Write { offset, buffers: Buffers::from_slice(block.bytes_mut()) }]).await?;
         task.run([Operation::Sync]).await?;
 
         let mut slice = new_buffer(self.layout.slice_bytes())?;
@@ -207,7 +208,7 @@ impl Refcounts {
         let entries = (start..self.table.len())
             .map(|entry_index| if entry_index == index { offset } else { self.table[entry_index] });
         format::encode_entries(entries, slice.bytes_mut());
-        let buffers = Buffers::of(slice.bytes_mut());
+        let buffers = Buffers::from_slice(slice.bytes_mut());
         task.run([Operation::Write { offset: self.table_offset + start as u64 * 8, buffers }]).await?;
         self.table[index] = offset;
         Ok(())

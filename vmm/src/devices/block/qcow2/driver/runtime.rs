@@ -16,9 +16,9 @@ use rustix::io::{Errno, Result};
 use slab::Slab;
 use vmm_sys_util::eventfd::EventFd;
 
-use super::kernel::{Kernel, Operation};
-use super::sectors::Sectors;
-use crate::devices::block::backend::{Completion, Token};
+use super::kernel::{KernelIo, Operation};
+use super::sectors::SectorAligner;
+use crate::devices::block::backend::{Completion, RequestId};
 use crate::devices::block::config::QUEUE_SIZE;
 use crate::devices::block::pending::ERESTARTSYS;
 use crate::devices::block::writeback::WritebackError;
@@ -41,7 +41,7 @@ struct Scheduler {
 }
 
 struct TaskState {
-    token: Token,
+    token: RequestId,
     /// `None` while it is polled.
     future: Option<Pin<Box<dyn Future<Output = Result<u64>>>>>,
     outstanding: usize,
@@ -77,7 +77,7 @@ impl Scheduler {
 /// The handle through which a request does I/O and waits for other requests.
 pub(super) struct Task {
     id: usize,
-    sectors: Rc<Sectors>,
+    aligner: Rc<SectorAligner>,
     scheduler: Rc<RefCell<Scheduler>>,
 }
 
@@ -85,7 +85,7 @@ impl Task {
     /// Executes the operations in any order, and leaves none in flight even if one fails. Transfers are complete: a
     /// read beyond the end of its file returns zeros.
     pub(crate) async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
-        self.sectors.run(self, operations.into_iter().collect()).await
+        self.aligner.run(self, operations.into_iter().collect()).await
     }
 
     /// Like [`run`](Self::run), but passes the operations to the kernel unchanged, and all at once.
@@ -174,19 +174,19 @@ impl Task {
 pub(super) struct Runtime<K> {
     kernel: K,
     scheduler: Rc<RefCell<Scheduler>>,
-    sectors: Rc<Sectors>,
+    aligner: Rc<SectorAligner>,
     in_kernel: usize,
     writeback_error: WritebackError,
     reaped: Vec<Completion>,
     finished: Vec<Completion>,
 }
 
-impl<K: Kernel> Runtime<K> {
-    pub(crate) fn new(kernel: K, sectors: Sectors) -> Self {
+impl<K: KernelIo> Runtime<K> {
+    pub(crate) fn new(kernel: K, sectors: SectorAligner) -> Self {
         Self {
             kernel,
             scheduler: Rc::default(),
-            sectors: Rc::new(sectors),
+            aligner: Rc::new(sectors),
             in_kernel: 0,
             writeback_error: WritebackError::default(),
             reaped: Vec::new(),
@@ -201,13 +201,13 @@ impl<K: Kernel> Runtime<K> {
     /// Adds a task, which starts with the next [`submit`](Self::submit).
     pub(crate) fn spawn<F: Future<Output = Result<u64>> + 'static>(
         &mut self,
-        token: Token,
+        token: RequestId,
         body: impl FnOnce(Task) -> F,
     ) {
         let mut scheduler = self.scheduler.borrow_mut();
         let id = scheduler.tasks.vacant_key();
         let future =
-            Box::pin(body(Task { id, sectors: Rc::clone(&self.sectors), scheduler: Rc::clone(&self.scheduler) }));
+            Box::pin(body(Task { id, aligner: Rc::clone(&self.aligner), scheduler: Rc::clone(&self.scheduler) }));
         let state = TaskState { token, future: Some(future), outstanding: 0, error: None, is_canceled: false };
         scheduler.tasks.insert(state);
         scheduler.ready.push_back(id);
@@ -225,7 +225,7 @@ impl<K: Kernel> Runtime<K> {
         }
     }
 
-    pub(crate) fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    pub(crate) fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         let mut kernel_tokens = Vec::new();
         {
             let scheduler = &mut *self.scheduler.borrow_mut();
@@ -234,7 +234,7 @@ impl<K: Kernel> Runtime<K> {
             }
             for (id, queued_operation) in &scheduler.operations {
                 if queued_operation.is_in_kernel && scheduler.tasks[queued_operation.task].is_canceled {
-                    kernel_tokens.push(id as Token);
+                    kernel_tokens.push(id as RequestId);
                 }
             }
             for id in std::mem::take(&mut scheduler.queued) {
@@ -274,7 +274,7 @@ impl<K: Kernel> Runtime<K> {
         let queued_operation = &mut scheduler.operations[id];
         queued_operation.is_in_kernel = false;
         self.in_kernel -= 1;
-        self.kernel.ended(&queued_operation.operation);
+        self.kernel.record_completion(&queued_operation.operation);
         // Also after a failure, which may have changed some of the range.
         scheduler.needs_sync |= queued_operation.operation.changed_range().is_some();
         let result = match queued_operation.operation {
@@ -286,7 +286,7 @@ impl<K: Kernel> Runtime<K> {
         };
         let is_end_of_file = match queued_operation.operation {
             Operation::Read { layer, .. } => {
-                transferred_bytes == 0 || !transferred_bytes.is_multiple_of(self.sectors.alignments[layer])
+                transferred_bytes == 0 || !transferred_bytes.is_multiple_of(self.aligner.alignments[layer])
             }
             _ => false,
         };
@@ -326,7 +326,7 @@ impl<K: Kernel> Runtime<K> {
             let queued_operation = &mut scheduler.operations[id];
             // SAFETY: the operation stays in the slab until it is reaped, and its list is on the heap. For the buffers,
             // see `Task::queue`.
-            match unsafe { self.kernel.start(id as Token, &queued_operation.operation) } {
+            match unsafe { self.kernel.start(id as RequestId, &queued_operation.operation) } {
                 Ok(()) => (queued_operation.is_in_kernel, self.in_kernel) = (true, self.in_kernel + 1),
                 // The ring is full, and has signaled its eventfd for another attempt.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,

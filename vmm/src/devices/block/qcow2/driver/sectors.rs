@@ -9,26 +9,26 @@ use super::buffers::Buffers;
 use super::disk::new_buffer;
 use super::format;
 use super::kernel::Operation;
-use super::locks::{Budget, RangeLocks};
+use super::locks::{MemoryBudget, RangeLocks};
 use super::runtime::Task;
 use crate::devices::block::config::SECTOR_BYTES;
 
-pub(super) struct Sectors {
+pub(super) struct SectorAligner {
     /// By layer; 1 without O_DIRECT.
     pub alignments: Vec<u64>,
     /// On ranges of the top file. A task that holds one waits only for I/O.
     write_locks: RangeLocks,
-    bounce_buffers: Budget,
+    bounce_buffers: MemoryBudget,
     max_bounce_bytes: u64,
 }
 
-impl Sectors {
+impl SectorAligner {
     pub(crate) fn new(alignments: Vec<u64>, buffer_bytes: u64) -> Self {
         let max_bounce_bytes = (buffer_bytes / 8).next_multiple_of(format::PAGE_BYTES);
         Self {
             alignments,
             write_locks: RangeLocks::default(),
-            bounce_buffers: Budget::new(buffer_bytes),
+            bounce_buffers: MemoryBudget::new(buffer_bytes),
             max_bounce_bytes,
         }
     }
@@ -51,7 +51,7 @@ impl Sectors {
                     aligned.push(operation);
                 }
                 Operation::Preallocate { offset, len } => {
-                    let aligned_range = format::widen(&(offset..offset + len), top_alignment);
+                    let aligned_range = format::align_outward(&(offset..offset + len), top_alignment);
                     aligned.push(Operation::Preallocate {
                         offset: aligned_range.start,
                         len: aligned_range.end - aligned_range.start,
@@ -80,10 +80,10 @@ impl Sectors {
 
     async fn read_unaligned(&self, task: &Task, layer: usize, offset: u64, mut target: Buffers<'_>) -> Result<()> {
         for part in format::split(offset..offset + target.len(), self.max_bounce_bytes) {
-            let aligned_range = format::widen(&part, self.alignments[layer]);
+            let aligned_range = format::align_outward(&part, self.alignments[layer]);
             let _memory = self.bounce_buffers.reserve(task, aligned_range.end - aligned_range.start).await?;
             let mut bounce = new_buffer(aligned_range.end - aligned_range.start)?;
-            let buffers = Buffers::of(bounce.bytes_mut());
+            let buffers = Buffers::from_slice(bounce.bytes_mut());
             task.run_aligned([Operation::Read { layer, offset: aligned_range.start, buffers }]).await?;
             target
                 .take_front(part.end - part.start)
@@ -95,7 +95,7 @@ impl Sectors {
     async fn write_unaligned(&self, task: &Task, offset: u64, mut source: Buffers<'_>) -> Result<()> {
         let sector_bytes = self.alignments[0];
         for part in format::split(offset..offset + source.len(), self.max_bounce_bytes) {
-            let aligned_range = format::widen(&part, sector_bytes);
+            let aligned_range = format::align_outward(&part, sector_bytes);
             let _memory = self.bounce_buffers.reserve(task, aligned_range.end - aligned_range.start).await?;
             let mut bounce = new_buffer(aligned_range.end - aligned_range.start)?;
             let _lock = self.write_locks.exclusive(task, aligned_range.clone()).await?;
@@ -105,12 +105,12 @@ impl Sectors {
             let reads = partial_sectors.map(|(offset, sector)| Operation::Read {
                 layer: 0,
                 offset,
-                buffers: Buffers::of(sector),
+                buffers: Buffers::from_slice(sector),
             });
             task.run_aligned(reads).await?;
             let data = source.take_front(part.end - part.start);
             data.copy_to(&mut bounce.bytes_mut()[(part.start - aligned_range.start) as usize..]);
-            let buffers = Buffers::of(bounce.bytes_mut());
+            let buffers = Buffers::from_slice(bounce.bytes_mut());
             task.run_aligned([Operation::Write { offset: aligned_range.start, buffers }]).await?;
         }
         Ok(())

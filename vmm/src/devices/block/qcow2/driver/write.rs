@@ -51,7 +51,7 @@ impl Disk {
             return task.run(extents.into_iter().map(write)).await;
         }
         drop(shared_lock);
-        let _lock = self.locks.exclusive(task, format::widen(&range, self.layout.cluster_bytes())).await?;
+        let _lock = self.locks.exclusive(task, format::align_outward(&range, self.layout.cluster_bytes())).await?;
         let mut allocations = Vec::new();
         let write_result = self.write_allocating(task, &slice, range, data, &mut allocations).await;
         allocations.into_iter().for_each(|allocation| self.finish_allocation(allocation, write_result));
@@ -80,7 +80,7 @@ impl Disk {
         allocations: &mut Vec<Allocation>,
     ) -> Result<()> {
         let cluster_bytes = self.layout.cluster_bytes();
-        let aligned_range = format::widen(&range, cluster_bytes);
+        let aligned_range = format::align_outward(&range, cluster_bytes);
         let targets = self.targets(task, slice, aligned_range.clone(), allocations).await?;
         self.write_padded(task, &targets, range, data).await?;
         let mut changes = self.changes.borrow_mut();
@@ -102,7 +102,7 @@ impl Disk {
         allocations: &mut Vec<Allocation>,
     ) -> Result<Vec<TargetCluster>> {
         let starts = aligned_range.step_by(self.layout.cluster_bytes() as usize);
-        let entries = starts.map(|start| self.entry(0, self.layout, slice, start)).collect::<Result<Vec<_>>>()?;
+        let entries = starts.map(|start| self.l2_entry(0, self.layout, slice, start)).collect::<Result<Vec<_>>>()?;
         let mut targets = Vec::with_capacity(entries.len());
         while let rest @ [old, ..] = &entries[targets.len()..] {
             if let Some(offset) = old.owned_offset() {
@@ -130,7 +130,7 @@ impl Disk {
         data: Buffers<'_>,
     ) -> Result<()> {
         let cluster_bytes = self.layout.cluster_bytes();
-        let aligned_range = format::widen(&range, cluster_bytes);
+        let aligned_range = format::align_outward(&range, cluster_bytes);
         let (head_range, tail_range) = (aligned_range.start..range.start, range.end..aligned_range.end);
         let (head_len, tail_len) = (range.start - aligned_range.start, aligned_range.end - range.end);
         let head = self.padding(task, &targets[0], head_range).await?;
@@ -147,7 +147,7 @@ impl Disk {
         let (head_buffer, tail_buffer) = copy.split_at_mut(if is_one_read { copied_len } else { tail_offset } as usize);
         self.read_locked(
             task,
-            [(aligned_range.start, Buffers::of(head_buffer)), (range.end, Buffers::of(tail_buffer))],
+            [(aligned_range.start, Buffers::from_slice(head_buffer)), (range.end, Buffers::from_slice(tail_buffer))],
         )
         .await?;
 
@@ -155,14 +155,14 @@ impl Disk {
         let mut content = match head {
             Padding::Nothing => Buffers::default(),
             Padding::Zeros => self.zeros(head_len)?,
-            Padding::OldData => Buffers::of(&mut old_head[..head_len as usize]),
+            Padding::OldData => Buffers::from_slice(&mut old_head[..head_len as usize]),
         };
         let mut bytes_to_skip = head_len - content.len();
         content.append(data);
         match tail {
             Padding::Nothing => {}
             Padding::Zeros => content.append(self.zeros(tail_len)?),
-            Padding::OldData => content.append(Buffers::of(old_tail)),
+            Padding::OldData => content.append(Buffers::from_slice(old_tail)),
         }
         let runs = targets.chunk_by(|a, b| a.offset + cluster_bytes == b.offset);
         task.run(runs.map(|run| {
@@ -188,20 +188,20 @@ impl Disk {
     fn finish_allocation(&self, allocation: Allocation, write_result: Result<()>) {
         match write_result {
             Ok(()) => self.changes.borrow_mut().allocate(allocation.clusters),
-            Err(errno) => self.allocator.give_back(allocation, errno),
+            Err(errno) => self.allocator.cancel_allocation(allocation, errno),
         }
     }
 
     /// The caller has called [`ensure_table_owned`](Self::own_table) and holds a range lock.
     pub(crate) async fn top_slice(&self, task: &Task, offset: u64) -> Result<Slice> {
-        self.slice(task, 0, self.layout, offset).await?.ok_or(Errno::IO)
+        self.l2_slice(task, 0, self.layout, offset).await?.ok_or(Errno::IO)
     }
 
     /// Creates the L2 table for a guest offset, or copies one that an internal snapshot shares. The table is written
     /// now, so that a commit never needs space.
     pub(crate) async fn ensure_table_owned(&self, task: &Task, offset: u64) -> Result<()> {
         let entry = self.l1_entry(offset);
-        let span = format::widen(&(offset..offset + 1), self.layout.table_span());
+        let span = format::align_outward(&(offset..offset + 1), self.layout.table_span());
         self.locks.wait_for(task, &span, || format::is_table_owned(entry.get())).await?;
         if format::is_table_owned(entry.get()) {
             return Ok(());
@@ -229,9 +229,13 @@ impl Disk {
             Some(source) => {
                 let _memory = self.copy_buffers.reserve(task, len).await?;
                 let mut table = new_buffer(len)?;
-                task.run([Operation::Read { layer: 0, offset: source, buffers: Buffers::of(table.bytes_mut()) }])
-                    .await?;
-                task.run([Operation::Write { offset, buffers: Buffers::of(table.bytes_mut()) }]).await
+                task.run([Operation::Read {
+                    layer: 0,
+                    offset: source,
+                    buffers: Buffers::from_slice(table.bytes_mut()),
+                }])
+                .await?;
+                task.run([Operation::Write { offset, buffers: Buffers::from_slice(table.bytes_mut()) }]).await
             }
         }
     }

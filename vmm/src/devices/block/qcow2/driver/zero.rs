@@ -57,7 +57,7 @@ impl Disk {
         let mut has_released = false;
         for part in format::split(range, self.layout.slice_span()) {
             let has_table = format::table_offset(self.l1_entry(part.start).get()).is_some();
-            if !has_table && !self.has_closed_backing && self.is_already_zero(task, part.clone()).await? {
+            if !has_table && !self.has_unopened_backing && self.is_already_zero(task, part.clone()).await? {
                 continue;
             }
             self.ensure_table_owned(task, part.start).await?;
@@ -71,13 +71,13 @@ impl Disk {
 
     /// Returns whether a cluster lost its reference.
     async fn zero_in_slice(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<bool> {
-        let aligned_range = format::widen(&range, self.layout.cluster_bytes());
+        let aligned_range = format::align_outward(&range, self.layout.cluster_bytes());
         let _lock = self.locks.exclusive(task, aligned_range.clone()).await?;
         let slice = self.top_slice(task, aligned_range.start).await?;
         let (mut changes, mut has_released) = (self.changes.borrow_mut(), false);
         for start in aligned_range.step_by(self.layout.cluster_bytes() as usize) {
-            let old_entry = self.entry(0, self.layout, &slice, start)?;
-            if old_entry == Entry::Unallocated && self.layers.len() == 1 && !self.has_closed_backing {
+            let old_entry = self.l2_entry(0, self.layout, &slice, start)?;
+            if old_entry == Entry::Unallocated && self.layers.len() == 1 && !self.has_unopened_backing {
                 continue;
             }
             let kept_offset = old_entry.owned_offset().filter(|_| !unmap);

@@ -299,7 +299,7 @@ fn pending_requests_migrate_with_the_guest() {
     let at = guest.driver.buffer(&pattern(1024, 8));
     let waits = guest.send_to(DISK, &write_10(8, 512), &[Buffer::Out(at, 1024)]);
     guest.wait_stops(1);
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     injector.recover();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let saved = guest.driver.function.save().unwrap();
@@ -311,7 +311,7 @@ fn pending_requests_migrate_with_the_guest() {
     let destination = Destination::new(&guest);
     destination.function.restore(saved).unwrap();
     destination.handle.reopen().unwrap();
-    destination.gate.release();
+    destination.gate.release_save_hold();
     destination.handle.kick();
     guest.driver.function = destination.function.clone();
     guest.driver.used(REQUESTS);

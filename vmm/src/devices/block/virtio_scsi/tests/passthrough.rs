@@ -62,7 +62,7 @@ impl Guest {
     fn inject_conflicts(&self) -> FaultInjector {
         let (backend, injector) = faulty_backend();
         let (done, _opened) = std::sync::mpsc::channel();
-        self.handle.link.send(Command::Open { backend, direct: Some(1), done }).unwrap();
+        self.handle.link.send(Command::Open { backend, direct_alignment: Some(1), done }).unwrap();
         self.handle.wait_for_pass();
         injector.fail_with(libc::EBADE);
         injector
@@ -198,7 +198,7 @@ fn an_unplugged_disk_closes_its_socket_without_waiting_for_hostd() {
     guest.read_keys();
     hostd.receive();
     guest.handle.cancel_and_drain(guest.deadline()).unwrap();
-    assert!(guest.handle.end());
+    assert!(guest.handle.shut_down());
     assert!(hostd.receive().is_empty());
 }
 

@@ -17,7 +17,7 @@ fn guest() -> Guest {
 impl Guest {
     /// Reopens the disk with a new size, and leaves the gate held.
     fn resize(&self, bytes: u64) {
-        self.gate.hold();
+        self.gate.hold_for_save();
         self.handle.cancel_and_drain(self.deadline()).unwrap();
         self.handle.close();
         File::options().write(true).open(&self.path).unwrap().set_len(bytes).unwrap();
@@ -26,7 +26,7 @@ impl Guest {
     }
 
     fn release_gate(&self) {
-        self.gate.release();
+        self.gate.release_save_hold();
         self.handle.kick();
     }
 
@@ -43,7 +43,7 @@ impl Guest {
     }
 
     fn migrate(&mut self) {
-        self.gate.hold();
+        self.gate.hold_for_save();
         self.handle.cancel_and_drain(self.deadline()).unwrap();
         let saved = self.driver.function.save().unwrap();
         Destination::with_profile(self, DiskProfile::version_2(3)).resume(self, saved);
@@ -125,7 +125,7 @@ fn task_management_waits_for_and_returns_the_requests_of_every_queue() {
     injector.hang();
     let started_at = guest.send_on(REQUESTS + 2, DISK, &[0x35], &[]);
     guest.driver.wait("the flush", |_| injector.requests() == 1);
-    guest.gate.hold();
+    guest.gate.hold_for_save();
     guest.driver.wait("the end of the batch", |_| guest.gate.submitters() == 0);
     // LOGICAL UNIT RESET.
     let reset_at = guest.manage(5, DISK);

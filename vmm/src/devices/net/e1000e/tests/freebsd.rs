@@ -6,14 +6,14 @@ const TCP: u8 = 6;
 const UDP: u8 = 17;
 
 struct EmDriver {
-    bench: Bench,
+    bench: NicFixture,
     /// The protocol of the last checksum context. em_tso_setup does not invalidate it.
     cached_protocol: Option<u8>,
 }
 
 impl EmDriver {
     fn attach(is_version_3: bool) -> Self {
-        let bench = Bench::with(guest_memory(), MAC, is_version_3);
+        let bench = NicFixture::with(guest_memory(), MAC, is_version_3);
         let mut em = Self { bench, cached_protocol: None };
         em.reinitialize();
         em
@@ -37,19 +37,23 @@ impl EmDriver {
     /// em_transmit_checksum_setup. Returns the address of the status.
     fn send(&mut self, protocol: u8) -> u64 {
         if self.cached_protocol.replace(protocol) != Some(protocol) {
-            self.bench.driver.enqueue(if protocol == TCP { context(34, 16, 3, 0) } else { context(34, 6, 2, 0) });
+            self.bench.driver.enqueue(if protocol == TCP {
+                context_descriptor(34, 16, 3, 0)
+            } else {
+                context_descriptor(34, 6, 2, 0)
+            });
         }
-        self.bench.driver.send(&packet(protocol), data(0, 2, 0))
+        self.bench.driver.send(&packet(protocol), data_descriptor_fields(0, 2, 0))
     }
 
     /// em_tso_setup, and em_isc_txd_encap with its sentinel descriptor of four bytes.
     fn send_segmented(&mut self) {
         let (driver, packet) = (&self.bench.driver, packet(TCP));
         let (head, sentinel) = packet.split_at(packet.len() - 4);
-        driver.enqueue(context(34, 16, 7, 20));
+        driver.enqueue(context_descriptor(34, 16, 7, 20));
         driver.put(0x9000, head);
-        driver.enqueue((0x9000 | u128::from(data(4, 3, 0) | head.len() as u64) << 64).to_le_bytes());
-        driver.send(sentinel, data(4, 3, 0));
+        driver.enqueue((0x9000 | u128::from(data_descriptor_fields(4, 3, 0) | head.len() as u64) << 64).to_le_bytes());
+        driver.send(sentinel, data_descriptor_fields(4, 3, 0));
         let (header, frame) = self.bench.sent().remove(0);
         assert_eq!((header.gso_size, &frame[54..]), (20, &packet[54..]));
     }
@@ -92,7 +96,7 @@ fn a_small_tcp_segment_can_use_the_segmentation_context() {
     em.send(UDP);
     em.assert_sent(UDP);
     em.send_segmented();
-    em.bench.driver.send(&packet(TCP), data(0, 2, 0));
+    em.bench.driver.send(&packet(TCP), data_descriptor_fields(0, 2, 0));
     em.assert_sent(TCP);
 }
 
@@ -115,7 +119,7 @@ fn the_nic_works_after_a_watchdog_reset() {
     let mut em = EmDriver::attach(true);
     em.bench.tap.is_full.set(true);
     let stuck = [em.send(TCP), em.send(TCP), em.send(TCP)][2];
-    em.bench.pass();
+    em.bench.run_pass();
     assert_eq!(em.bench.driver.get(stuck, 1), [0], "the watchdog finds no progress");
     em.reinitialize();
     em.bench.tap.is_full.set(false);
@@ -125,7 +129,7 @@ fn the_nic_works_after_a_watchdog_reset() {
     let [received, sent, _] = msix_messages(&em.bench);
     let status = em.send(UDP);
     em.assert_sent(UDP);
-    em.bench.arrive(&frame(60));
+    em.bench.inject_frame(&frame(60));
     assert_eq!((em.bench.driver.get(status, 1), em.bench.driver.receive()), (vec![1], Some((3, 0, frame(60)))));
     assert_eq!(msix_messages(&em.bench)[..2], [received + 1, sent + 1]);
 }

@@ -16,7 +16,7 @@ fn write_phy(driver: &Driver, register: u32, value: u32) {
 
 #[test]
 fn probe_finds_an_82574_with_a_valid_nvm_and_a_gigabit_link() {
-    let Bench { driver, .. } = &Bench::new(guest_memory());
+    let NicFixture { driver, .. } = &NicFixture::new(guest_memory());
     let mut id = [0; 4];
     driver.nic.config_read(0, &mut id);
     assert_eq!(id, [0x86, 0x80, 0xd3, 0x10]);
@@ -61,7 +61,7 @@ fn probe_finds_an_82574_with_a_valid_nvm_and_a_gigabit_link() {
 
 #[test]
 fn msix_vectors_are_masked_until_their_handlers_finish() {
-    let mut bench = Bench::opened();
+    let mut bench = NicFixture::opened();
     bench.driver.enable_msix();
     // e1000e_trigger_lsc and e1000_msix_other.
     for round in 1..=2 {
@@ -70,8 +70,8 @@ fn msix_vectors_are_masked_until_their_handlers_finish() {
         bench.driver.write(0xd0, 0x0107_0244);
         assert_eq!(msix_messages(&bench), [0, 0, round]);
     }
-    bench.arrive(&frame(60));
-    bench.arrive(&frame(60));
+    bench.inject_frame(&frame(60));
+    bench.inject_frame(&frame(60));
     assert_eq!(msix_messages(&bench), [1, 0, 2]);
     // A read for another vector must not lose the second frame's interrupt. Then e1000e_poll finishes, twice.
     bench.driver.read(0xc0);
@@ -79,10 +79,10 @@ fn msix_vectors_are_masked_until_their_handlers_finish() {
     bench.driver.write(0xd0, 1 << 20);
     assert_eq!(msix_messages(&bench), [2, 0, 2]);
     let status = bench.driver.send(&frame(60), 0);
-    bench.pass();
+    bench.run_pass();
     assert_eq!((bench.driver.get(status, 1), msix_messages(&bench)), (vec![1], [2, 1, 2]));
     bench.link_up = false;
-    bench.pass();
+    bench.run_pass();
     assert_eq!(msix_messages(&bench), [2, 1, 3]);
     assert_eq!((bench.driver.read(0xc0) & 4, bench.driver.read(0x08) & 2), (4, 0));
     assert_eq!(read_phy(&bench.driver, 1) & 4, 0);
@@ -91,14 +91,14 @@ fn msix_vectors_are_masked_until_their_handlers_finish() {
 
 #[test]
 fn the_msi_test_at_open_gets_its_interrupt() {
-    let mut bench = Bench::opened();
+    let mut bench = NicFixture::opened();
     let vector = bench.msi.function(0).unwrap();
     bench.driver.nic.config_write(bench.driver.capability(5) + 2, &[1, 0]);
     // e1000_test_msi_interrupt raises RXSEQ.
     bench.driver.write(0xd0, 0x9d);
     bench.driver.write(0xc8, 8);
     assert_eq!((vector.vector(0).unwrap().delivered, bench.driver.read(0xc0)), (1, 0x8000_0008));
-    bench.arrive(&frame(60));
+    bench.inject_frame(&frame(60));
     assert_eq!(vector.vector(0).unwrap().delivered, 1, "the read masked all causes");
     bench.driver.write(0xd0, 0x9d);
     assert_eq!((vector.vector(0).unwrap().delivered, bench.driver.read(0xc0)), (2, 0x8000_0080));
@@ -107,8 +107,8 @@ fn the_msi_test_at_open_gets_its_interrupt() {
 
 #[test]
 fn intx_is_asserted_until_icr_is_read() {
-    let mut bench = Bench::opened();
-    bench.arrive(&frame(60));
+    let mut bench = NicFixture::opened();
+    bench.inject_frame(&frame(60));
     assert!(!bench.line.asserted());
     bench.driver.write(0xd0, 0x9d);
     assert!(bench.line.asserted());
@@ -123,11 +123,11 @@ fn intx_is_asserted_until_icr_is_read() {
 
 #[test]
 fn statistics_count_wire_frames_and_clear_on_read() {
-    let mut bench = Bench::opened();
-    bench.arrive(&frame(100));
-    bench.arrive(&[0xff; 42]);
+    let mut bench = NicFixture::opened();
+    bench.inject_frame(&frame(100));
+    bench.inject_frame(&[0xff; 42]);
     bench.driver.send(&frame(200), 0);
-    bench.pass();
+    bench.run_pass();
     // e1000e_update_stats: GPRC, GORCL, GORCH, BPRC, GPTC, GOTCL, GOTCH.
     let read = || [0x4074, 0x4088, 0x408c, 0x4078, 0x4080, 0x4090, 0x4094].map(|at| bench.driver.read(at));
     assert_eq!([read(), read()], [[2, 168, 0, 1, 1, 204, 0], [0; 7]]);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The device instance path. Without a Device Serial Number, its last part depends on the adapter's location.
-fn instance_path(bench: &Bench) -> String {
+fn instance_path(bench: &NicFixture) -> String {
     let read = |register: u32| {
         let mut value = [0; 4];
         bench.driver.nic.config_read(register as u16, &mut value);
@@ -25,7 +25,7 @@ fn an_imported_adapter_keeps_its_instance_path_on_version_3() {
         ("00:50:56:ab:cd:ef", true, "DEV_10D3&SUBSYS_07D015AD&REV_00/005056FFFFABCDEF00"),
         ("00:0c:29:01:02:03", true, "DEV_10D3&SUBSYS_07D015AD&REV_00/000C29FFFF01020300"),
     ] {
-        let bench = Bench::with(guest_memory(), mac.parse().unwrap(), is_version_3);
+        let bench = NicFixture::with(guest_memory(), mac.parse().unwrap(), is_version_3);
         assert_eq!(instance_path(&bench), expected);
         bench.driver.nic.reset();
         assert_eq!(instance_path(&bench.migrate()), expected);

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use hostd_client::duration::moment;
+use hostd_client::duration::parse_timestamp;
 use jiff::Timestamp;
 use statemachine::backup::BackupRetention;
 
-use crate::args::Setting;
+use crate::args::ClearableValue;
 use crate::commands::backup::args::parse_retention;
 use crate::commands::vm::args::cpu_and_migration::parse_mib_per_second;
 
@@ -109,7 +109,7 @@ pub(crate) enum RepositoryCommand {
         #[command(flatten)]
         location: Box<LocationArgs>,
         /// Undo the changes since this time, or since this long ago
-        #[arg(long, value_name = "WHEN", value_parser = moment)]
+        #[arg(long, value_name = "WHEN", value_parser = parse_timestamp)]
         since: Timestamp,
     },
     /// Read and check all data of a repository
@@ -179,7 +179,7 @@ pub(crate) struct RepositorySettingsArgs {
     pub append_only: Option<bool>,
     /// Limit for each backup, copy, verification and prune, such as 50MiB/s, or `none`
     #[arg(long, value_name = "RATE", value_parser = parse_mib_per_second)]
-    pub bandwidth: Option<Setting<u32>>,
+    pub bandwidth: Option<ClearableValue<u32>>,
     /// HTTP proxy for the S3 server, or `none`
     #[arg(long, value_name = "URL")]
     pub proxy: Option<String>,

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use backup_protocol::{Access, Hold, LONG_UPLOAD, MAINTAINED_PREFIX, Operation, Request, Response, Secret, Slice};
+use backup_protocol::{
+    Access, Hold, LAST_MAINTENANCE_PREFIX, Operation, Request, Response, Secret, Slice, UPLOAD_HOLD_SUBJECT,
+};
 use consensus::backup::Catalog;
 use hostd_api::Problem;
 use hostd_api::backup::RepositoryAddRequest;
@@ -39,7 +41,7 @@ pub(crate) struct DirectLocation {
 
 impl DirectLocation {
     pub(crate) fn read(args: LocationArgs) -> Result<DirectLocation, Failure> {
-        let invalid = |problem: Problem| Failure::Local(problem.sentence());
+        let invalid = |problem: Problem| Failure::Local(problem.detail_with_action());
         let RepositoryAddRequest { directory, nfs, s3, proxy, .. } = super::read_location(args)?;
         let secret = s3.as_ref().map(|s3| &s3.credentials.secret_access_key);
         let secret_access_key = secret.map(|it| repository_input::secret_text(it).map_err(invalid)).transpose()?;
@@ -47,9 +49,9 @@ impl DirectLocation {
         let directory = directory.map_err(|error| Failure::Local(format!("invalid directory: {error}")))?;
         Ok(DirectLocation {
             secret_access_key,
-            location: repository_input::location(directory.map(|it| it.display().to_string()), nfs, s3)
+            location: repository_input::parse_location(directory.map(|it| it.display().to_string()), nfs, s3)
                 .map_err(invalid)?,
-            proxy: proxy.as_deref().map(repository_input::proxy_url).transpose().map_err(invalid)?,
+            proxy: proxy.as_deref().map(repository_input::parse_proxy_url).transpose().map_err(invalid)?,
         })
     }
 
@@ -65,10 +67,15 @@ impl DirectLocation {
 }
 
 pub(crate) fn read_key(file: Option<&std::path::Path>) -> Result<String, Failure> {
-    repository_input::recovery_key(&super::read_or_prompt_key(file)?).map_err(|it| Failure::Local(it.sentence()))
+    repository_input::normalize_recovery_key(&super::read_or_prompt_key(file)?)
+        .map_err(|it| Failure::Local(it.detail_with_action()))
 }
 
-pub(crate) fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(Progress)) -> Result<Response, String> {
+pub(crate) fn call_worker(
+    access: &Access,
+    operation: Operation,
+    on_progress: &dyn Fn(Progress),
+) -> Result<Response, String> {
     let on_progress = &|progress| {
         on_progress(progress);
         Ok(())
@@ -77,7 +84,7 @@ pub(crate) fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(P
     backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| error.to_string())
 }
 
-pub(crate) fn handles(command: &Command) -> bool {
+pub(crate) fn is_direct_command(command: &Command) -> bool {
     matches!(
         command,
         Command::Backup(BackupCommand::Repository(RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. }))
@@ -92,11 +99,11 @@ pub(crate) fn run(format: Format, command: Command, is_dry_run: bool) -> Result<
         Command::Backup(BackupCommand::Repository(RepositoryCommand::Undelete { location, since })) if !is_dry_run => {
             let worker = Worker { format, access: DirectLocation::read(*location)?.access("") };
             let operation = Operation::Undelete { since_ms: since.as_millisecond().max(0) as u64 };
-            let Response::Undeleted { files } = worker.step("undeleting", operation)? else {
+            let Response::Undeleted { files } = worker.run_operation("undeleting", operation)? else {
                 return Err(release_mismatch());
             };
-            let sentence = format!("{} brought back; verify the repository next", pluralize(files, "file"));
-            output::done(format, &serde_json::json!({ "undeleted_files": files }), &sentence)
+            let message = format!("{} brought back; verify the repository next", pluralize(files, "file"));
+            output::print_result(format, &serde_json::json!({ "undeleted_files": files }), &message)
         }
         _ => Err(Failure::Usage("this command has no dry run".to_owned())),
     }
@@ -112,20 +119,20 @@ struct Worker {
 }
 
 impl Worker {
-    fn step(&self, activity: &str, operation: Operation) -> Result<Response, Failure> {
+    fn run_operation(&self, activity: &str, operation: Operation) -> Result<Response, Failure> {
         let bar = output::progress(self.format, spinner(activity));
         let on_progress = |Progress { done_bytes, total_bytes }| {
             if total_bytes > 0 {
                 bar.set_message(format!("{} of {}", format_size(done_bytes), format_size(total_bytes)));
             }
         };
-        let result = call(&self.access, operation, &on_progress);
+        let result = call_worker(&self.access, operation, &on_progress);
         bar.finish_and_clear();
         result.map_err(Failure::OperationFailed)
     }
 
     fn site_files(&self) -> Result<Vec<String>, Failure> {
-        match self.step("reading the repository", Operation::SiteList)? {
+        match self.run_operation("reading the repository", Operation::SiteList)? {
             Response::SiteFiles(names) => Ok(names),
             _ => Err(release_mismatch()),
         }
@@ -147,7 +154,7 @@ fn maintain(format: Format, args: MaintainArgs) -> Result<(), Failure> {
     let (location, work_dir) = (DirectLocation::read(args.location)?, tempfile::tempdir().map_err(temp_file_error)?);
     let access = location.access(&read_key(args.key_file.as_deref())?);
     let worker = Worker { format, access: Access { cache: Some(work_dir.path().join("cache")), ..access } };
-    let Response::Locked { days, .. } = worker.step("extending the locks", Operation::ExtendLocks)? else {
+    let Response::Locked { days, .. } = worker.run_operation("extending the locks", Operation::ExtendLocks)? else {
         return Err(release_mismatch());
     };
     match days {
@@ -164,31 +171,32 @@ fn maintain(format: Format, args: MaintainArgs) -> Result<(), Failure> {
         )),
         _ => {}
     }
-    worker.step("removing former keys", Operation::RetireKeys)?;
+    worker.run_operation("removing former keys", Operation::RetireKeys)?;
     if !args.delete.is_empty() {
-        delete(&worker, args.delete)?;
+        delete_backups(&worker, args.delete)?;
     }
     let now = Timestamp::now();
-    let slice_count = if args.verify_all { 1 } else { Repository::SLICES };
+    let slice_count = if args.verify_all { 1 } else { Repository::VERIFY_SLICES };
     let verified_bytes =
         verify(&worker, Slice { index: (now.as_second() / SECONDS_PER_DAY) as u32 % slice_count, count: slice_count })?;
-    let Response::Expired { backups } = worker.step("applying the retention", Operation::ApplyRecordedRetention)?
+    let Response::Expired { backups } =
+        worker.run_operation("applying the retention", Operation::ApplyRecordedRetention)?
     else {
         return Err(release_mismatch());
     };
     let mut names = worker.site_files()?;
-    if Catalog::of(&names).sites().is_empty() {
+    if Catalog::from_names(&names).site_time_ranges().is_empty() {
         output::warn("warning: the repository has the log of no site, so `quorate site restore` cannot use it");
     }
     let freed_bytes = prune(&worker, &names)?;
 
-    let marker = format!("{MAINTAINED_PREFIX}{}", now.as_millisecond());
-    names.retain(|name| name.starts_with(MAINTAINED_PREFIX) && *name != marker);
+    let marker = format!("{LAST_MAINTENANCE_PREFIX}{}", now.as_millisecond());
+    names.retain(|name| name.starts_with(LAST_MAINTENANCE_PREFIX) && *name != marker);
     std::fs::write(work_dir.path().join(&marker), "").map_err(temp_file_error)?;
     let record = Operation::SiteWrite { directory: work_dir.path().to_owned(), names: vec![marker], delete: names };
-    worker.step("recording the maintenance", record)?;
+    worker.run_operation("recording the maintenance", record)?;
 
-    let sentence = format!(
+    let message = format!(
         "{}{} verified, no damage, {} expired, {} freed",
         days.map(|days| format!("locked for {}, ", pluralize(days.into(), "day"))).unwrap_or_default(),
         format_size(verified_bytes),
@@ -196,22 +204,24 @@ fn maintain(format: Format, args: MaintainArgs) -> Result<(), Failure> {
         format_size(freed_bytes)
     );
     let summary = MaintenanceSummary { locked_days: days, verified_bytes, expired_backups: backups, freed_bytes };
-    output::done(format, &summary, &sentence)
+    output::print_result(format, &summary, &message)
 }
 
 /// Returns the size of the freed data.
 fn prune(worker: &Worker, site_files: &[String]) -> Result<u64, Failure> {
-    if let Some(hold) = site_files.iter().filter_map(|name| Hold::parse(name)).find(|it| it.backup == LONG_UPLOAD) {
+    if let Some(hold) =
+        site_files.iter().filter_map(|name| Hold::parse(name)).find(|it| it.backup == UPLOAD_HOLD_SUBJECT)
+    {
         output::warn(&format!("warning: nothing is pruned while site {} runs a long backup or copy", hold.site));
         return Ok(0);
     }
-    match worker.step("pruning", Operation::Prune)? {
+    match worker.run_operation("pruning", Operation::Prune)? {
         Response::Pruned { freed_bytes, .. } => Ok(freed_bytes),
         _ => Err(release_mismatch()),
     }
 }
 
-fn delete(worker: &Worker, backups: Vec<String>) -> Result<(), Failure> {
+fn delete_backups(worker: &Worker, backups: Vec<String>) -> Result<(), Failure> {
     let names = worker.site_files()?;
     let mut holds = names.iter().filter_map(|name| Hold::parse(name));
     if let Some(hold) = holds.find(|hold| backups.iter().any(|id| hold.backup.starts_with(id.as_str()))) {
@@ -221,15 +231,15 @@ fn delete(worker: &Worker, backups: Vec<String>) -> Result<(), Failure> {
         )));
     }
     let by = "`quorate backup repository maintain`".to_owned();
-    worker.step("deleting", Operation::Remove { backups, by }).map(drop)
+    worker.run_operation("deleting", Operation::Remove { backups, by }).map(drop)
 }
 
 /// Returns the size of the data that it has read.
 fn verify(worker: &Worker, slice: Slice) -> Result<u64, Failure> {
-    let Response::Verified(mut report) = worker.step("verifying", Operation::Verify { slice })? else {
+    let Response::Verified(mut report) = worker.run_operation("verifying", Operation::Verify { slice })? else {
         return Err(release_mismatch());
     };
-    let Response::Backups(missing) = worker.step("reading the ledger", Operation::ListMissing)? else {
+    let Response::Backups(missing) = worker.run_operation("reading the ledger", Operation::ListMissing)? else {
         return Err(release_mismatch());
     };
     report.problems.extend(missing.iter().map(|it| format!("backup {} of {} is missing", it.id, it.label.subject())));

@@ -17,9 +17,9 @@ use statemachine::backup::{CopyJob, RepositorySettings};
 
 use self::args::{LocationArgs, RepositoryArgs, RepositoryCommand, RepositorySettingsArgs, S3CredentialArgs};
 use super::tables::KEY_LABEL;
-use crate::args::Setting;
+use crate::args::ClearableValue;
 use crate::commands::Context;
-use crate::commands::job::confirm;
+use crate::commands::job::print_success;
 use crate::common::listed;
 use crate::exit::Failure;
 use crate::{output, password};
@@ -43,7 +43,11 @@ pub(crate) async fn run(context: &Context, command: RepositoryCommand) -> Result
         RepositoryCommand::Confirm { repository, key_file } => {
             let body = RepositoryPatch { key: Some(read_or_prompt_key(key_file.as_deref())?), ..Default::default() };
             let response = client.call(routes::repositories_change(&repository, &body)).await?;
-            confirm(context, &response, &format!("the recovery key opens repository {repository}, and is confirmed"))
+            print_success(
+                context,
+                &response,
+                &format!("the recovery key opens repository {repository}, and is confirmed"),
+            )
         }
         RepositoryCommand::RotateKey { repository } => {
             client.call(routes::repositories_rotate_key(&repository)).await?;
@@ -58,11 +62,11 @@ pub(crate) async fn run(context: &Context, command: RepositoryCommand) -> Result
         RepositoryCommand::Settings => output::show(context.format, &list_settings(context).await?),
         RepositoryCommand::Copy { repository } => {
             let response = client.call(routes::repositories_copy(&repository)).await?;
-            super::finish_copy(context, &response, &repository).await
+            super::wait_and_report_copy(context, &response, &repository).await
         }
         RepositoryCommand::RebuildLedger { repository } => {
             let response = client.call(routes::repositories_rebuild_ledger(&repository)).await?;
-            super::finish_with_message(context, &response, Some(&format!("the ledger of {repository} is rebuilt")))
+            super::wait_and_report_message(context, &response, Some(&format!("the ledger of {repository} is rebuilt")))
                 .await
         }
         RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. } => {
@@ -70,18 +74,18 @@ pub(crate) async fn run(context: &Context, command: RepositoryCommand) -> Result
         }
         RepositoryCommand::Verify { repository } => {
             let response = client.call(routes::repositories_verify(&repository)).await?;
-            super::finish(context, &response).await
+            super::wait_and_report(context, &response).await
         }
         RepositoryCommand::Prune { repository } => {
             let response = client.call(routes::repositories_prune(&repository)).await?;
             let advice =
                 "unused data is freed by a prune one to three days later, because a running backup may need it";
             output::advise(context.format, advice);
-            super::finish(context, &response).await
+            super::wait_and_report(context, &response).await
         }
         RepositoryCommand::Delete { repository } => {
             let response = client.call(routes::repositories_remove(&repository)).await?;
-            confirm(context, &response, &format!("repository {repository} removed from the site; its data stays"))
+            print_success(context, &response, &format!("repository {repository} removed from the site; its data stays"))
         }
     }
 }
@@ -103,7 +107,7 @@ async fn set(
         let settings = changed_settings(current.settings, args)?;
         let response = client.call(routes::repositories_settings_configure(name, &settings)).await?;
         if body == RepositoryPatch::default() {
-            return confirm(context, &response, &message);
+            return print_success(context, &response, &message);
         }
     }
     let response = client.call(routes::repositories_change(name, &body)).await?;
@@ -113,7 +117,7 @@ async fn set(
     if body.credentials.is_some() {
         warn_if_append_only(context, name).await;
     }
-    confirm(context, &response, &message)
+    print_success(context, &response, &message)
 }
 
 fn changed_settings(current: RepositorySettings, args: RepositorySettingsArgs) -> Result<RepositorySettings, Failure> {
@@ -133,7 +137,7 @@ fn changed_settings(current: RepositorySettings, args: RepositorySettingsArgs) -
     };
     Ok(RepositorySettings {
         append_only: args.append_only.unwrap_or(current.append_only),
-        bandwidth_mib_per_s: Setting::over(args.bandwidth, current.bandwidth_mib_per_s),
+        bandwidth_mib_per_s: ClearableValue::merge(args.bandwidth, current.bandwidth_mib_per_s),
         proxy: override_text(args.proxy, current.proxy),
         copy,
     })
@@ -176,7 +180,7 @@ async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -
         "if no other site maintains the repository, run `quorate backup repository set {name} --maintenance true`, \
          so that this one verifies and prunes it"
     );
-    confirm(context, &write, &format!("repository {name} imported"))?;
+    print_success(context, &write, &format!("repository {name} imported"))?;
     if !is_append_only {
         output::advise(context.format, &advice);
     }
@@ -198,9 +202,9 @@ fn read_credentials(args: S3CredentialArgs) -> Result<Option<S3Credentials>, Fai
     args.access_key_id.zip(args.secret_key_file).map(read).transpose()
 }
 
-fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
+fn read_text(description: &str, path: &Path) -> Result<String, Failure> {
     textfile::read_text_file_or_stdin(path, FILE_MAX_BYTES)
-        .map_err(|error| Failure::Local(format!("cannot read the {what} from {}: {error}", path.display())))
+        .map_err(|error| Failure::Local(format!("cannot read the {description} from {}: {error}", path.display())))
 }
 
 /// An empty CA in a request selects the CAs of each host, which the user meant to replace.

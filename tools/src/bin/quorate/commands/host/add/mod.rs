@@ -51,7 +51,7 @@ struct AddedHost {
 
 impl AddedHost {
     fn planned(plan: &HostPlan) -> AddedHost {
-        let (name, address) = plan.in_site.clone();
+        let (name, address) = plan.name_and_address.clone();
         AddedHost { name, address, status: None, changes: Vec::new() }
     }
 }
@@ -147,7 +147,7 @@ async fn check_all<'a>(
     for mut target in connected {
         match target.check(&site, packages).await {
             Ok(plan) => {
-                let (name, address) = plan.in_site.clone();
+                let (name, address) = plan.name_and_address.clone();
                 site.hosts.push(KnownHost { id: None, name, address });
                 checked.push((target, plan));
             }
@@ -196,7 +196,7 @@ async fn add_all(context: &Context, targets: &mut [(TargetHost<'_>, HostPlan)]) 
         target.report("waiting for its heartbeat");
         let status = wait_for_heartbeat(context, id, plan).await?;
         // A heartbeat proves only that the UDP port is open.
-        let (name, address) = &plan.in_site;
+        let (name, address) = &plan.name_and_address;
         if let Err(error) = context.client.call(routes::hosts_support_show(name)).await {
             target.warn(&[format!("warning: migrations and consoles need TCP connections to {address}: {error}")]);
         }
@@ -217,7 +217,7 @@ async fn wait_for_heartbeat(context: &Context, id: HostId, plan: &HostPlan) -> R
             Some(status) => PollResult::Done(status),
         })
     };
-    let (name, _) = &plan.in_site;
+    let (name, _) = &plan.name_and_address;
     wait::until(context.format, Some(HEARTBEAT_TIMEOUT), &format!("host {name}"), poll).await
 }
 

@@ -40,7 +40,11 @@ pub(crate) enum JoinPlan {
     AlreadyMember(HostId),
 }
 
-pub(crate) fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArgs) -> Result<JoinPlan, String> {
+pub(crate) fn plan_join(
+    site: &SiteSummary,
+    host: &Inspection,
+    requested: &HostSettingsArgs,
+) -> Result<JoinPlan, String> {
     let (name, address) = (&host.settings.name, host.settings.address.to_string());
     if let Some((site_id, id)) = host.membership {
         if site_id != site.id {
@@ -136,7 +140,7 @@ struct CheckResult {
 
 impl CheckReport {
     /// Returns the warnings, or an error with the failed checks that are not `ignored`.
-    pub(crate) fn evaluate(self, ignored: &[String]) -> Result<Vec<String>, String> {
+    pub(crate) fn into_warnings(self, ignored: &[String]) -> Result<Vec<String>, String> {
         // Only the host's own release knows its checks.
         let names = BTreeSet::from_iter(self.checks.iter().map(|check| check.name.as_str()));
         if let Some(unknown) = ignored.iter().find(|name| !names.contains(name.as_str())) {
@@ -199,7 +203,7 @@ mod tests {
             (Inspection { has_interrupted_join: true, ..host("n1", 1) }, JoinPlan::Resume),
             (member(SiteId::default(), 1), JoinPlan::AlreadyMember(HostId(1))),
         ] {
-            assert_eq!(decide(&site(), &host, &HostSettingsArgs::default()), Ok(expected));
+            assert_eq!(plan_join(&site(), &host, &HostSettingsArgs::default()), Ok(expected));
         }
     }
 
@@ -218,7 +222,7 @@ mod tests {
             (host("n3", 1), "taken by host n1"),
             (host("n3", 2), "new host n2 also has the address"),
         ] {
-            let error = decide(&site(), &host, &requested).unwrap_err();
+            let error = plan_join(&site(), &host, &requested).unwrap_err();
             assert!(error.contains(cause), "{error}");
         }
     }
@@ -231,7 +235,7 @@ mod tests {
                 {"name": "tsc", "status": "warning", "detail": "b"},
                 {"name": "kvm", "status": "failed", "detail": "c", "fix": "d"},
             ]});
-            serde_json::from_value::<CheckReport>(report).unwrap().evaluate(&[ignored.to_owned()])
+            serde_json::from_value::<CheckReport>(report).unwrap().into_warnings(&[ignored.to_owned()])
         };
         assert_eq!(
             evaluate("tsc").unwrap_err(),

@@ -40,7 +40,7 @@ impl RemoteOutput {
         }
     }
 
-    pub(crate) fn checked(self) -> Result<String, String> {
+    pub(crate) fn into_result(self) -> Result<String, String> {
         if self.status == 0 { Ok(self.stdout) } else { Err(self.cause()) }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
     match request {
         StepRequest::Inspect { requested, site_addresses } => {
             let settings = match membership {
-                Some(_) => HostSettings::of(&config),
+                Some(_) => HostSettings::from_config(&config),
                 None => setup::inspect(&config, &requested, &site_addresses).await.map_err(Failure::Local)?,
             };
             respond(&Inspection {
@@ -71,7 +71,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
 }
 
 fn respond(response: &impl Serialize) -> Result<(), Failure> {
-    output::print(&output::document(Format::Json, response)?)
+    output::print(&output::serialize(Format::Json, response)?)
 }
 
 /// If the site has admitted the host but its response is lost, only the same token can complete the join.

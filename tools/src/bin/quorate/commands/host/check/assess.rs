@@ -5,7 +5,7 @@ use statemachine::state::{CapabilityStatus, HostCapability};
 use vmm_control::probe::{DiskProbe, HostProbe, KvmProbe};
 use vmm_control::{CpuModel, HostProcessor};
 
-use super::facts::{Facts, GuestResult, StorageResult, WatchdogDevice, WatchdogFacts};
+use super::facts::{HostCheckFacts, ProbeGuestResult, StorageResult, WatchdogDevice, WatchdogFacts};
 use super::report::{Check, Report};
 use super::services;
 
@@ -18,20 +18,32 @@ const NO_FAILOVER: &str = "highly available VMs on this host fail over only if i
 const SOFTDOG: &str = "Software Watchdog";
 const SECTOR_BYTES: usize = 512;
 
-pub(crate) fn assess(facts: &Facts) -> Report {
-    let mut checks = vec![kvm(&facts.vmm), cpu(facts), clock(facts), tsc(facts), watchdog(&facts.watchdog)];
+pub(crate) fn assess(facts: &HostCheckFacts) -> Report {
+    let mut checks = vec![
+        check_kvm(&facts.vmm),
+        check_cpu(facts),
+        check_clock(facts),
+        check_tsc(facts),
+        check_watchdog(&facts.watchdog),
+    ];
     checks.extend(facts.firmware.checks(usable_kvm_probe(&facts.vmm)));
     checks.push(Check::ok("system", &facts.system));
     match &facts.capabilities {
-        Ok(capabilities) => checks.extend(capabilities.iter().map(|probed| capability(probed.clone(), &facts.vmm))),
+        Ok(capabilities) => {
+            checks.extend(capabilities.iter().map(|probed| check_capability(probed.clone(), &facts.vmm)))
+        }
         Err(error) => checks.push(Check::not_checked("capabilities", error)),
     }
-    checks.extend([tun(facts.tun_error.as_deref()), facts.network.nftables(), facts.network.firewalld(&facts.units)]);
-    checks.push(facts.network.ufw());
+    checks.extend([
+        check_tun(facts.tun_error.as_deref()),
+        facts.network.check_nftables(),
+        facts.network.check_firewalld(&facts.units),
+    ]);
+    checks.push(facts.network.check_ufw());
     checks.extend(services::checks(&facts.units));
     checks.push(facts.qemu_img.check());
-    checks.extend(facts.storage.iter().map(|(path, result)| storage(result).for_directory(path)));
-    checks.extend(facts.guests.iter().map(|(path, result)| guest(result).for_directory(path)));
+    checks.extend(facts.storage.iter().map(|(path, result)| check_storage(result).for_directory(path)));
+    checks.extend(facts.guests.iter().map(|(path, result)| check_probe_guest(result).for_directory(path)));
     Report { checks }
 }
 
@@ -40,7 +52,7 @@ pub(crate) fn usable_kvm_probe(vmm: &Result<HostProbe, String>) -> Option<&HostP
     vmm.as_ref().ok().filter(|probe| !matches!(probe.kvm, KvmProbe::Unusable { .. }))
 }
 
-fn kvm(vmm: &Result<HostProbe, String>) -> Check {
+fn check_kvm(vmm: &Result<HostProbe, String>) -> Check {
     const NAME: &str = "kvm";
     const UNRELIABLE_GUESTS: &str = "operating systems may crash or fail to boot";
     match vmm.as_ref().map(|probe| &probe.kvm) {
@@ -74,12 +86,12 @@ fn kvm(vmm: &Result<HostProbe, String>) -> Check {
     }
 }
 
-fn cpu(facts: &Facts) -> Check {
+fn check_cpu(facts: &HostCheckFacts) -> Check {
     const NAME: &str = "cpu";
     if usable_kvm_probe(&facts.vmm).is_none() {
         return Check::not_checked(NAME, NEEDS_KVM);
     }
-    let HostProcessor { model_name, models, missing, .. } = match &facts.cpu {
+    let HostProcessor { model_name, models, missing_features, .. } = match &facts.cpu {
         Ok(cpu) => cpu,
         Err(error) => {
             let consequence = "the host cannot report its CPU models to the cluster";
@@ -89,7 +101,7 @@ fn cpu(facts: &Facts) -> Check {
     let names: Vec<&str> = models.iter().map(|model| model.as_str()).collect();
     let detail = format!("{model_name}; models: {}", names.join(", "));
     let baseline = CpuModel::X86_64V2;
-    match missing.get(&baseline) {
+    match missing_features.get(&baseline) {
         None => Check::ok(NAME, detail),
         Some(features) => Check::warning(
             NAME,
@@ -100,7 +112,7 @@ fn cpu(facts: &Facts) -> Check {
     }
 }
 
-fn clock(facts: &Facts) -> Check {
+fn check_clock(facts: &HostCheckFacts) -> Check {
     const NAME: &str = "clock";
     let clock = &facts.clock;
     let machine = if clock.is_bare_metal { "a physical machine" } else { "a virtual machine" };
@@ -123,7 +135,7 @@ fn clock(facts: &Facts) -> Check {
     Check::warning(NAME, detail, NO_FAILOVER, fix)
 }
 
-fn tsc(facts: &Facts) -> Check {
+fn check_tsc(facts: &HostCheckFacts) -> Check {
     const NAME: &str = "tsc";
     if !facts.clock.has_invariant_tsc {
         return Check::warning(
@@ -134,7 +146,7 @@ fn tsc(facts: &Facts) -> Check {
         );
     }
     let Ok(cpu) = &facts.cpu else { return Check::ok(NAME, "invariant") };
-    let scaling = match cpu.scales_tsc {
+    let scaling = match cpu.has_tsc_scaling {
         true => "with TSC scaling",
         false => "no TSC scaling, so guests can migrate here only from hosts with the same frequency",
     };
@@ -142,7 +154,7 @@ fn tsc(facts: &Facts) -> Check {
 }
 
 /// Predicts the choice of `quorate-watchdog`: the configured device, or else the first usable one, or else `softdog`.
-fn watchdog(facts: &WatchdogFacts) -> Check {
+fn check_watchdog(facts: &WatchdogFacts) -> Check {
     const NAME: &str = "watchdog";
     const LOAD_DRIVER_FIX: &str = "enable the server's watchdog in its firmware setup and load the driver (iTCO_wdt, \
         sp5100_tco, hpwdt), or add a fence device";
@@ -201,7 +213,7 @@ fn watchdog(facts: &WatchdogFacts) -> Check {
     }
 }
 
-fn capability(mut probed: HostCapability, vmm: &Result<HostProbe, String>) -> Check {
+fn check_capability(mut probed: HostCapability, vmm: &Result<HostProbe, String>) -> Check {
     let name = NAMES.into_iter().find(|name| *name == probed.name).unwrap_or("capabilities");
     // The VMM also restricts its ring, and a security policy can treat it differently.
     if name == IO_URING && probed.status == CapabilityStatus::Available {
@@ -218,7 +230,7 @@ fn capability(mut probed: HostCapability, vmm: &Result<HostProbe, String>) -> Ch
     }
 }
 
-fn tun(error: Option<&str>) -> Check {
+fn check_tun(error: Option<&str>) -> Check {
     const NAME: &str = "tun";
     match error {
         None => Check::ok(NAME, "available"),
@@ -226,7 +238,7 @@ fn tun(error: Option<&str>) -> Check {
     }
 }
 
-fn storage(result: &StorageResult) -> Check {
+fn check_storage(result: &StorageResult) -> Check {
     const NAME: &str = "storage";
     const NO_DISKS: &str = "the directory cannot hold disks";
     let DiskProbe { direct_alignment_bytes, can_discard } = match result {
@@ -265,12 +277,12 @@ fn storage(result: &StorageResult) -> Check {
     }
 }
 
-fn guest(result: &GuestResult) -> Check {
+fn check_probe_guest(result: &ProbeGuestResult) -> Check {
     const NAME: &str = "probe-guest";
     match result {
-        GuestResult::Passed => Check::ok(NAME, "booted with SeaBIOS, wrote to its virtio disk and powered off"),
-        GuestResult::NotRun(reason) => Check::not_checked(NAME, *reason),
-        GuestResult::Failed(error) => Check::failed(
+        ProbeGuestResult::Passed => Check::ok(NAME, "booted with SeaBIOS, wrote to its virtio disk and powered off"),
+        ProbeGuestResult::NotRun(reason) => Check::not_checked(NAME, *reason),
+        ProbeGuestResult::Failed(error) => Check::failed(
             NAME,
             error,
             "real guests are likely to fail in the same way",

@@ -41,8 +41,8 @@ fn units(unit: &str, active: &str, file: &str) -> UnitStates {
     UnitStates(format!("{other}\nActiveState={active}\nId={unit}\nUnitFileState={file}\n"))
 }
 
-fn healthy() -> Facts {
-    Facts {
+fn healthy() -> HostCheckFacts {
+    HostCheckFacts {
         vmm: Ok(HostProbe { kvm: hardware(&[]), has_smm: true, io_uring_error: None }),
         cpu: Ok(HostProcessor {
             vendor: "AuthenticAMD".into(),
@@ -50,36 +50,40 @@ fn healthy() -> Facts {
             models: vec![CpuModel::Host, CpuModel::X86_64V2],
             fingerprint: "aa".into(),
             tsc_khz: 2_450_000,
-            scales_tsc: true,
-            missing: BTreeMap::from([(CpuModel::X86_64V3, vec!["avx2".into()])]),
+            has_tsc_scaling: true,
+            missing_features: BTreeMap::from([(CpuModel::X86_64V3, vec!["avx2".into()])]),
             huge_pages: BTreeMap::new(),
         }),
         clock: ClockFacts { source: Some("tsc".into()), is_bare_metal: true, has_invariant_tsc: true },
         trust_clock: false,
         watchdog: WatchdogFacts { devices: vec![device(0, "iTCO_wdt")], configured: None, can_load_softdog: true },
-        firmware: FirmwareFacts::complete(),
+        firmware: FirmwareFacts::all_present(),
         tun_error: None,
         system: "Oracle Linux Server 9.6, Linux 6.12.0".into(),
         capabilities: Ok(capabilities(CapabilityStatus::Available)),
-        network: NetworkFacts { unsupported: Ok(Vec::new()), blocked: Ok(None), missing_ufw_rules: Ok(None) },
+        network: NetworkFacts {
+            unsupported_features: Ok(Vec::new()),
+            firewalld_problems: Ok(None),
+            missing_ufw_rules: Ok(None),
+        },
         units: Ok(units("vdsmd.service", "inactive", "")),
         qemu_img: QemuImgResult::Passed,
         storage: vec![("/srv".into(), disk(Some(512)))],
-        guests: vec![("/srv".into(), GuestResult::Passed)],
+        guests: vec![("/srv".into(), ProbeGuestResult::Passed)],
     }
 }
 
-fn probe(facts: &mut Facts) -> &mut HostProbe {
+fn probe(facts: &mut HostCheckFacts) -> &mut HostProbe {
     facts.vmm.as_mut().unwrap()
 }
 
-fn configure(facts: &mut Facts, path: &str, exists: bool) {
+fn configure(facts: &mut HostCheckFacts, path: &str, exists: bool) {
     facts.watchdog.configured = Some(ConfiguredWatchdog { path: path.into(), exists });
 }
 
 /// `expected` has the name and status of each check that is not `ok`, and a part of its text.
 #[track_caller]
-fn case(change: impl FnOnce(&mut Facts), expected: &[(&str, Status, &str)]) {
+fn case(change: impl FnOnce(&mut HostCheckFacts), expected: &[(&str, Status, &str)]) {
     let mut facts = healthy();
     change(&mut facts);
     let problems: Vec<Check> = assess(&facts).checks.into_iter().filter(|check| check.status != Status::Ok).collect();
@@ -133,8 +137,8 @@ fn a_broken_kvm_fails_once_and_its_dependents_are_not_checked() {
 
 #[test]
 fn missing_cpu_and_kernel_features_are_named() {
-    let without_popcnt = |f: &mut Facts| {
-        f.cpu.as_mut().unwrap().missing.insert(CpuModel::X86_64V2, vec!["popcnt".into()]);
+    let without_popcnt = |f: &mut HostCheckFacts| {
+        f.cpu.as_mut().unwrap().missing_features.insert(CpuModel::X86_64V2, vec!["popcnt".into()]);
     };
     case(without_popcnt, &[("cpu", Warning, "x86-64-v2 needs popcnt")]);
     case(|f| f.cpu = Err("cannot create a vCPU".into()), &[("cpu", Failed, "cannot create a vCPU")]);
@@ -172,10 +176,13 @@ fn a_leftover_service_is_reported_if_it_runs_or_is_enabled() {
 
 #[test]
 fn rejected_rules_and_closed_ports_are_reported() {
-    case(|f| f.network.unsupported = Ok(vec!["mirror ports".into()]), &[("nftables", Warning, "mirror ports")]);
-    case(|f| f.network.unsupported = Err("needs root".into()), &[("nftables", NotChecked, "root")]);
-    case(|f| f.network.blocked = Ok(Some(Vec::new())), &[]);
-    case(|f| f.network.blocked = Ok(Some(vec!["7443/udp".into()])), &[("firewalld", Warning, "7443/udp")]);
+    case(
+        |f| f.network.unsupported_features = Ok(vec!["mirror ports".into()]),
+        &[("nftables", Warning, "mirror ports")],
+    );
+    case(|f| f.network.unsupported_features = Err("needs root".into()), &[("nftables", NotChecked, "root")]);
+    case(|f| f.network.firewalld_problems = Ok(Some(Vec::new())), &[]);
+    case(|f| f.network.firewalld_problems = Ok(Some(vec!["7443/udp".into()])), &[("firewalld", Warning, "7443/udp")]);
     case(|f| f.units = Ok(units("firewalld.service", "active", "enabled")), &[("firewalld", NotChecked, "running")]);
     case(|f| f.network.missing_ufw_rules = Ok(Some(Vec::new())), &[]);
     case(|f| f.network.missing_ufw_rules = Ok(Some(vec!["allow 1".into()])), &[("ufw", Warning, "`ufw allow 1`")]);
@@ -218,7 +225,7 @@ fn a_configured_watchdog_has_no_fallback() {
     case(|f| configure(f, "/dev/watchdog0", true), &[]);
     case(|f| configure(f, "/dev/watchdog1", false), &[("watchdog", Failed, "/dev/watchdog1")]);
     case(|f| configure(f, "/dev/watchdog", true), &[("watchdog", NotChecked, "sysfs")]);
-    let busy = |f: &mut Facts| {
+    let busy = |f: &mut HostCheckFacts| {
         f.watchdog.devices.push(WatchdogDevice { is_used_by_systemd: true, ..device(1, "hpwdt") });
         configure(f, "/dev/watchdog1", true);
     };
@@ -243,8 +250,8 @@ fn storage_and_guest_results_are_evaluated() {
     ] {
         case(|f| f.storage.push(("/mnt".into(), result)), &[("storage", status, part)]);
     }
-    case(|f| f.guests[0].1 = GuestResult::NotRun("needs SeaBIOS"), &[("probe-guest", NotChecked, "SeaBIOS")]);
-    case(|f| f.guests[0].1 = GuestResult::Failed("timed out".into()), &[("probe-guest", Failed, "timed out")]);
+    case(|f| f.guests[0].1 = ProbeGuestResult::NotRun("needs SeaBIOS"), &[("probe-guest", NotChecked, "SeaBIOS")]);
+    case(|f| f.guests[0].1 = ProbeGuestResult::Failed("timed out".into()), &[("probe-guest", Failed, "timed out")]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::network::NetworkFacts;
 use super::qemu_img::QemuImgResult;
 use super::services::UnitStates;
 
-pub(crate) struct Facts {
+pub(crate) struct HostCheckFacts {
     /// The error is that of running the VMM.
     pub vmm: Result<HostProbe, String>,
     pub cpu: Result<HostProcessor, String>,
@@ -31,7 +31,7 @@ pub(crate) struct Facts {
     pub qemu_img: QemuImgResult,
     pub storage: Vec<(PathBuf, StorageResult)>,
     /// By the directory of the guest's disk.
-    pub guests: Vec<(PathBuf, GuestResult)>,
+    pub guests: Vec<(PathBuf, ProbeGuestResult)>,
 }
 
 pub(crate) struct WatchdogFacts {
@@ -71,7 +71,7 @@ pub(crate) enum StorageResult {
     Failed(String),
 }
 
-pub(crate) enum GuestResult {
+pub(crate) enum ProbeGuestResult {
     Passed,
     /// The missing prerequisite.
     NotRun(&'static str),

@@ -27,7 +27,7 @@ pub(crate) struct FirmwareFacts {
 impl FirmwareFacts {
     pub(crate) fn gather(overrides: &FirmwareOverrides) -> Self {
         let is_executable = Path::new(SWTPM).metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
-        Self::find(FirmwareLookup::of_host(overrides), is_executable)
+        Self::find(FirmwareLookup::for_host(overrides), is_executable)
     }
 
     fn find(mut lookup: FirmwareLookup, has_swtpm: bool) -> Self {
@@ -45,11 +45,16 @@ impl FirmwareFacts {
     /// `kvm` is `None` if KVM is unusable.
     pub(crate) fn checks(&self, kvm: Option<&HostProbe>) -> Vec<Check> {
         let mut checks = vec![
-            self.seabios(),
-            check("ipxe", FirmwareKind::NetworkBoot, &self.network_boot, "BIOS guests cannot boot from the network"),
-            check("ovmf", FirmwareKind::Uefi, &self.uefi, "UEFI guests cannot start"),
+            self.check_seabios(),
+            check_lookup(
+                "ipxe",
+                FirmwareKind::NetworkBoot,
+                &self.network_boot,
+                "BIOS guests cannot boot from the network",
+            ),
+            check_lookup("ovmf", FirmwareKind::Uefi, &self.uefi, "UEFI guests cannot start"),
             self.secure_boot(kvm),
-            self.swtpm(),
+            self.check_swtpm(),
         ];
         checks.extend(self.skipped.iter().map(|file| {
             let fix =
@@ -59,11 +64,11 @@ impl FirmwareFacts {
         checks
     }
 
-    fn seabios(&self) -> Check {
+    fn check_seabios(&self) -> Check {
         const NO_TEXT: &str = "BIOS guests show no text on the graphical console";
         match (&self.bios, &self.vga_bios) {
-            (Ok(_), Err(_)) => check("seabios", FirmwareKind::VgaBios, &self.vga_bios, NO_TEXT),
-            _ => check("seabios", FirmwareKind::Bios, &self.bios, "BIOS guests cannot start"),
+            (Ok(_), Err(_)) => check_lookup("seabios", FirmwareKind::VgaBios, &self.vga_bios, NO_TEXT),
+            _ => check_lookup("seabios", FirmwareKind::Bios, &self.bios, "BIOS guests cannot start"),
         }
     }
 
@@ -76,11 +81,11 @@ impl FirmwareFacts {
                 let fix = "use a kernel with CONFIG_KVM_SMM, on a machine with VT-x or AMD-V";
                 Check::warning(NAME, "KVM has no system management mode (SMM)", CONSEQUENCE, fix)
             }
-            Some(_) => check(NAME, FirmwareKind::SecureBoot, &self.secure_boot, CONSEQUENCE),
+            Some(_) => check_lookup(NAME, FirmwareKind::SecureBoot, &self.secure_boot, CONSEQUENCE),
         }
     }
 
-    fn swtpm(&self) -> Check {
+    fn check_swtpm(&self) -> Check {
         if self.has_swtpm {
             return Check::ok("swtpm", SWTPM);
         }
@@ -89,14 +94,14 @@ impl FirmwareFacts {
     }
 
     #[cfg(test)]
-    pub(crate) fn complete() -> Self {
+    pub(crate) fn all_present() -> Self {
         let [bios, vga_bios, network_boot, uefi, secure_boot] =
             std::array::from_fn(|_| Ok(FirmwareFiles { code: "/firmware".into(), variables: None }));
         Self { bios, vga_bios, network_boot, uefi, secure_boot, skipped: Vec::new(), has_swtpm: true }
     }
 }
 
-fn check(name: &'static str, kind: FirmwareKind, result: &LookupResult, consequence: &'static str) -> Check {
+fn check_lookup(name: &'static str, kind: FirmwareKind, result: &LookupResult, consequence: &'static str) -> Check {
     match result {
         Ok(files) => Check::ok(name, files.code.display().to_string()),
         Err(LookupError { rejected, is_override, fix }) => {
@@ -127,7 +132,7 @@ mod tests {
         let overrides = serde_json::from_value(json!({"network_boot": "/own.rom"})).unwrap();
         let facts = FirmwareFacts::find(FirmwareLookup::new(root.path(), overrides), false);
         let checks = facts.checks(None);
-        let no_vga = FirmwareFacts { vga_bios: facts.vga_bios, ..FirmwareFacts::complete() }.checks(None);
+        let no_vga = FirmwareFacts { vga_bios: facts.vga_bios, ..FirmwareFacts::all_present() }.checks(None);
         for (checks, name, status, part, fix) in [
             (&checks, "seabios", Warning, "BIOS guests cannot start", Package::Seabios.install_hint()),
             (&no_vga, "seabios", Warning, "no text", Package::VgaBios.install_hint()),

@@ -62,7 +62,11 @@ fn load_config(path: &Path) -> Result<Config, ConfigError> {
         }
         loaded => {
             let config = loaded?;
-            config.firmware.check().map_err(|(key, why)| ConfigError::Value { path: path.to_owned(), key, why })?;
+            config.firmware.check().map_err(|(key, reason)| ConfigError::Value {
+                path: path.to_owned(),
+                key,
+                reason,
+            })?;
             Ok(config)
         }
     }

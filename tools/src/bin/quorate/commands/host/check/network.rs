@@ -24,9 +24,9 @@ const BLOCKED_CONSEQUENCE: &str =
 /// An error is the reason why a probe did not run.
 pub(crate) struct NetworkFacts {
     /// Each unsupported feature, with the cause.
-    pub unsupported: Result<Vec<String>, String>,
+    pub unsupported_features: Result<Vec<String>, String>,
     /// What firewalld blocks, or `None` if it has no nftables rules.
-    pub blocked: Result<Option<Vec<String>>, String>,
+    pub firewalld_problems: Result<Option<Vec<String>>, String>,
     /// `None` if ufw is not active.
     pub missing_ufw_rules: Result<Option<Vec<String>>, String>,
 }
@@ -35,27 +35,27 @@ impl NetworkFacts {
     pub(crate) async fn gather(address: SocketAddr) -> NetworkFacts {
         if !rustix::process::geteuid().is_root() {
             return NetworkFacts {
-                unsupported: Err("needs root".to_owned()),
-                blocked: Err("needs root".to_owned()),
+                unsupported_features: Err("needs root".to_owned()),
+                firewalld_problems: Err("needs root".to_owned()),
                 missing_ufw_rules: Err("needs root".to_owned()),
             };
         }
-        let blocked = subprocess::blocking(move || match overlay::firewalld::problems(address) {
+        let blocked = subprocess::run_blocking(move || match overlay::firewalld::problems(address) {
             Err(overlay::Error::NotReady(_)) if address.ip().is_unspecified() => {
                 Err(io::Error::other("it is running, but its zone is unknown until hostd.toml has an address"))
             }
             result => result.map_err(io::Error::other),
         });
         NetworkFacts {
-            unsupported: unsupported_features().await.map_err(|error| error.to_string()),
-            blocked: blocked.await.map_err(|error| error.to_string()),
+            unsupported_features: unsupported_features().await.map_err(|error| error.to_string()),
+            firewalld_problems: blocked.await.map_err(|error| error.to_string()),
             missing_ufw_rules: ufw::missing_rules(address).await,
         }
     }
 
-    pub(crate) fn nftables(&self) -> Check {
+    pub(crate) fn check_nftables(&self) -> Check {
         const NAME: &str = "nftables";
-        match &self.unsupported {
+        match &self.unsupported_features {
             Err(reason) => Check::not_checked(NAME, reason),
             Ok(features) if features.is_empty() => Check::ok(NAME, "accepts the rules of guest networks"),
             Ok(features) => Check::warning(
@@ -67,11 +67,11 @@ impl NetworkFacts {
         }
     }
 
-    pub(crate) fn firewalld(&self, units: &Result<UnitStates, String>) -> Check {
+    pub(crate) fn check_firewalld(&self, units: &Result<UnitStates, String>) -> Check {
         const NAME: &str = "firewalld";
-        match &self.blocked {
+        match &self.firewalld_problems {
             Err(reason) => Check::not_checked(NAME, reason),
-            Ok(None) => match units.as_ref().ok().and_then(|units| units.usage(FIREWALLD)) {
+            Ok(None) => match units.as_ref().ok().and_then(|units| units.active_or_enabled(FIREWALLD)) {
                 Some(usage) => Check::not_checked(NAME, format!("it is {usage}, but has no nftables rules")),
                 None => Check::ok(NAME, "has no nftables rules"),
             },
@@ -83,7 +83,7 @@ impl NetworkFacts {
         }
     }
 
-    pub(crate) fn ufw(&self) -> Check {
+    pub(crate) fn check_ufw(&self) -> Check {
         const NAME: &str = "ufw";
         match &self.missing_ufw_rules {
             Err(reason) => Check::not_checked(NAME, reason),
@@ -100,7 +100,7 @@ impl NetworkFacts {
 }
 
 async fn unsupported_features() -> io::Result<Vec<String>> {
-    match subprocess::blocking(|| Ok(overlay::check_support(false))).await? {
+    match subprocess::run_blocking(|| Ok(overlay::check_support(false))).await? {
         Ok(()) => {}
         Err(error @ overlay::Error::System { .. }) => return Err(io::Error::other(error)),
         Err(error) => return Ok(vec![format!("networks: {error}")]),

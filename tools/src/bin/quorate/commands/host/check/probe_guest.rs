@@ -64,7 +64,7 @@ fn boot_sector() -> [u8; SECTOR_BYTES] {
 /// Creates the guest's disk as an unlinked file in `directory`.
 pub(crate) async fn create_disk(directory: &Path) -> io::Result<File> {
     let directory = directory.to_owned();
-    subprocess::blocking(move || {
+    subprocess::run_blocking(move || {
         if !fs::metadata(&directory)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
@@ -139,7 +139,7 @@ fn config(bios: &Path, run_dir: &Path) -> Value {
 }
 
 async fn verify_write(disk: File) -> Result<(), String> {
-    let read = subprocess::blocking(move || {
+    let read = subprocess::run_blocking(move || {
         let mut sector = [0; SECTOR_BYTES];
         disk.read_exact_at(&mut sector, SECTOR_BYTES as u64).map(|()| sector)
     });

@@ -25,7 +25,7 @@ impl QemuImgResult {
         if !rustix::process::geteuid().is_root() {
             return Self::NotRoot;
         }
-        subprocess::blocking(run_confined).await.unwrap_or_else(|error| Self::Failed(error.to_string()))
+        subprocess::run_blocking(run_confined).await.unwrap_or_else(|error| Self::Failed(error.to_string()))
     }
 
     pub(crate) fn check(&self) -> Check {

@@ -7,7 +7,7 @@ use super::subprocess;
 
 pub(crate) const FIREWALLD: &str = "firewalld.service";
 
-struct Conflict {
+struct ConflictingService {
     name: &'static str,
     units: &'static [&'static str],
     status: Status,
@@ -16,8 +16,8 @@ struct Conflict {
     first_step: &'static str,
 }
 
-const CONFLICTS: [Conflict; 3] = [
-    Conflict {
+const CONFLICTING_SERVICES: [ConflictingService; 3] = [
+    ConflictingService {
         name: "vdsm",
         units: &["vdsmd.service", "supervdsmd.service", "vdsm-network.service", "ovirt-ha-agent.service"],
         status: Status::Failed,
@@ -25,14 +25,14 @@ const CONFLICTS: [Conflict; 3] = [
         first_step: "remove the host from oVirt",
     },
     // Only a warning: libguestfs can install libvirt, and an import from it may be in progress.
-    Conflict {
+    ConflictingService {
         name: "libvirt",
         units: &["libvirtd.service", "libvirtd.socket", "virtqemud.service", "virtqemud.socket"],
         status: Status::Warning,
         consequence: "libvirt's guests use memory and devices that Quorate counts as free",
         first_step: "import or stop libvirt's guests",
     },
-    Conflict {
+    ConflictingService {
         name: "sanlock",
         units: &["sanlock.service", "wdmd.service"],
         status: Status::Failed,
@@ -48,7 +48,7 @@ impl UnitStates {
     pub(crate) async fn query() -> Result<UnitStates, String> {
         let mut command = Command::new("systemctl");
         command.args(["show", "--property=Id,ActiveState,UnitFileState", FIREWALLD]);
-        command.args(CONFLICTS.iter().flat_map(|conflict| conflict.units));
+        command.args(CONFLICTING_SERVICES.iter().flat_map(|conflict| conflict.units));
         let output = subprocess::run(&mut command, None).await;
         let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
         // In a chroot, systemctl succeeds without output.
@@ -59,7 +59,7 @@ impl UnitStates {
     }
 
     /// "running" or "enabled", if the unit is either.
-    pub(crate) fn usage(&self, unit: &str) -> Option<&'static str> {
+    pub(crate) fn active_or_enabled(&self, unit: &str) -> Option<&'static str> {
         let paragraph =
             self.0.split("\n\n").find(|it| it.lines().any(|line| line.strip_prefix("Id=") == Some(unit)))?;
         let has_property = |property: &str| paragraph.lines().any(|line| line.starts_with(property));
@@ -71,13 +71,15 @@ impl UnitStates {
 }
 
 pub(crate) fn checks(states: &Result<UnitStates, String>) -> [Check; 3] {
-    CONFLICTS.map(|Conflict { name, units, status, consequence, first_step }| {
+    CONFLICTING_SERVICES.map(|ConflictingService { name, units, status, consequence, first_step }| {
         let states = match states {
             Ok(states) => states,
             Err(error) => return Check::not_checked(name, error),
         };
-        let (conflicting_units, details): (Vec<&str>, Vec<String>) =
-            units.iter().filter_map(|unit| Some((*unit, format!("{unit} is {}", states.usage(unit)?)))).unzip();
+        let (conflicting_units, details): (Vec<&str>, Vec<String>) = units
+            .iter()
+            .filter_map(|unit| Some((*unit, format!("{unit} is {}", states.active_or_enabled(unit)?))))
+            .unzip();
         if conflicting_units.is_empty() {
             return Check::ok(name, "neither running nor enabled");
         }

@@ -23,7 +23,11 @@ pub(crate) async fn run(command: &mut Command, disk: Option<&File>) -> io::Resul
 }
 
 /// Runs a subcommand of the VMM, and parses its JSON output.
-pub(crate) async fn query<T: DeserializeOwned>(vmm: &Path, args: &[&str], disk: Option<&File>) -> Result<T, String> {
+pub(crate) async fn query_vmm<T: DeserializeOwned>(
+    vmm: &Path,
+    args: &[&str],
+    disk: Option<&File>,
+) -> Result<T, String> {
     let name = format!("`{} {}`", vmm.display(), args.join(" "));
     let output = run(Command::new(vmm).args(args), disk).await;
     let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
@@ -38,7 +42,7 @@ pub(crate) fn first_error(output: &Output) -> String {
 }
 
 /// Runs `operation` on a detached thread. With `spawn_blocking`, a hung operation would block the exit of the runtime.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     operation: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();

@@ -10,7 +10,7 @@ use statemachine::network::{
     BondOptions, BondingMode, HostInterface, InterfaceKind, InterfaceOptions, NetworkRole, RouteMetric, StaticRoute,
 };
 
-use super::bond::set_bond_option;
+use super::bond::try_set_bond_option;
 use crate::args::parse_duration;
 
 /// The value of `--interface`.
@@ -186,7 +186,7 @@ fn parse_interface(text: &str) -> Result<InterfaceDefinition, String> {
             ("vlan", _) => set_once(&mut vlan)?,
             ("parent", _) => set_once(&mut parent)?,
             ("mtu", _) => set_once(&mut mtu)?,
-            _ if set_bond_option(&mut options.bond, key, value)? => {}
+            _ if try_set_bond_option(&mut options.bond, key, value)? => {}
             _ => return Err(format!("unknown option {option:?}; see `quorate host network set --help`")),
         }
     }
@@ -197,7 +197,7 @@ fn parse_interface(text: &str) -> Result<InterfaceDefinition, String> {
     let implied_vlan = name.rsplit_once('.').filter(|(_, id)| id.parse::<u16>().is_ok());
     interface.kind = match (bond, bridge, vlan.or(parent).is_some()) {
         (Some(members), None, false) => {
-            let mode = options.bond.mode.unwrap_or(BondingMode::ActiveBackup).base();
+            let mode = options.bond.mode.unwrap_or(BondingMode::ActiveBackup).base_mode();
             // The interface stores a base mode itself. As an option too, it would make equal definitions differ.
             options.bond.mode.take_if(|it| *it == mode.into());
             InterfaceKind::Bond { mode, members: members.split('+').map(|member| member.trim().to_owned()).collect() }

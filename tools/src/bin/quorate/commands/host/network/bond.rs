@@ -3,7 +3,7 @@
 use statemachine::network::{ArpValidate, BondHashPolicy, BondOptions, BondingMode, LacpRate, PrimaryReselect};
 
 /// Returns whether `key` is a bond option. ifupdown writes these names with hyphens.
-pub(crate) fn set_bond_option(bond: &mut BondOptions, key: &str, value: &str) -> Result<bool, String> {
+pub(crate) fn try_set_bond_option(bond: &mut BondOptions, key: &str, value: &str) -> Result<bool, String> {
     let number = || value.parse::<u32>().map_err(|_| format!("{key}={value} is not a whole number; omit any unit"));
     let was_set = match key.replace('-', "_").as_str() {
         "mode" => bond.mode.replace(parse_mode(value)?).is_some(),

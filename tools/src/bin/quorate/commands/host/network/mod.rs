@@ -28,23 +28,23 @@ use crate::output;
 use crate::wait::{self, PollResult};
 
 /// For the switches to the new configuration and back, besides the trial's timeout.
-const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
+const RECONFIGURE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), Failure> {
     match command {
         HostNetworkCommand::Show { host } => {
-            let Item { applied_seq, item: details } = show(context, &host, None).await?;
-            let item = HostNetworkReport { details, neighbors: neighbors(context, &host).await };
+            let Item { applied_seq, item: details } = fetch_network(context, &host, None).await?;
+            let item = HostNetworkReport { details, neighbors: fetch_lldp_neighbors(context, &host).await };
             output::show(context.format, &Item { applied_seq, item })
         }
         HostNetworkCommand::Set { host, interface, remove, trial } => {
-            let current = show(context, &host, None).await?.item;
+            let current = fetch_network(context, &host, None).await?.item;
             if interface.is_empty() && remove.is_empty() && current.config.interfaces.is_empty() {
                 return Err(Failure::Usage("no change specified; see `quorate host network set --help`".to_owned()));
             }
             let options = merge_options(&current.options, &interface, &remove);
             let config = merge(&current.config, interface, &remove).map_err(Failure::Usage)?;
-            let mut dropped_items = dropped(&current.config, &config, &remove);
+            let mut dropped_items = dropped_settings(&current.config, &config, &remove);
             dropped_items.extend(dropped_options(&current.options, &config, &options));
             if !dropped_items.is_empty() && !trial.discard {
                 return Err(Failure::Local(format!(
@@ -53,28 +53,31 @@ pub(crate) async fn run(context: &Context, command: HostNetworkCommand) -> Resul
                     dropped_items.join(", ")
                 )));
             }
-            change(context, &host, config, options, current, &trial).await
+            submit_change(context, &host, config, options, current, &trial).await
         }
         HostNetworkCommand::Release { host, trial } => {
-            let current = show(context, &host, None).await?.item;
-            change(context, &host, HostNetworkConfig::default(), HostNetworkOptions::default(), current, &trial).await
+            let current = fetch_network(context, &host, None).await?.item;
+            submit_change(context, &host, HostNetworkConfig::default(), HostNetworkOptions::default(), current, &trial)
+                .await
         }
         HostNetworkCommand::Confirm { host } => {
-            let (response, change_seq) = end(context, &host, routes::hosts_network_confirm(&host)).await?;
-            finish(context, &host, &response, change_seq, SWITCH_TIMEOUT).await
+            let (response, change_seq) = end_trial(context, &host, routes::hosts_network_confirm(&host)).await?;
+            wait_and_report(context, &host, &response, change_seq, RECONFIGURE_TIMEOUT).await
         }
         HostNetworkCommand::Cancel { host } => {
-            let (response, change_seq) = end(context, &host, routes::hosts_network_cancel(&host)).await?;
+            let (response, change_seq) = end_trial(context, &host, routes::hosts_network_cancel(&host)).await?;
             let status = context.client.call(routes::hosts_show(&host)).await?.item.status;
             if matches!(status, HostStatus::Connecting | HostStatus::NonResponsive) {
                 let text =
                     format!("network change cancelled; host {host} does not respond, and rolls back at its timeout");
-                return output::done(context.format, &response, &text);
+                return output::print_result(context.format, &response, &text);
             }
-            match outcome(context, &host, change_seq, SWITCH_TIMEOUT).await? {
-                Some(why) => {
-                    output::done(context.format, &response, &format!("network change of host {host} ended: {why}"))
-                }
+            match wait_for_outcome(context, &host, change_seq, RECONFIGURE_TIMEOUT).await? {
+                Some(why) => output::print_result(
+                    context.format,
+                    &response,
+                    &format!("network change of host {host} ended: {why}"),
+                ),
                 None => Err(Failure::OperationFailed(format!("host {host} had already kept its network change"))),
             }
         }
@@ -116,7 +119,7 @@ fn merge_options(
 }
 
 /// `None` if they are unknown, which must not hide the configuration of a host that is cut off.
-async fn neighbors(context: &Context, host: &str) -> Option<Vec<LldpNeighbor>> {
+async fn fetch_lldp_neighbors(context: &Context, host: &str) -> Option<Vec<LldpNeighbor>> {
     if context.reads_history {
         return None;
     }
@@ -126,11 +129,15 @@ async fn neighbors(context: &Context, host: &str) -> Option<Vec<LldpNeighbor>> {
         .map(|it| it.items)
 }
 
-async fn show(context: &Context, host: &str, min_seq: Option<Seq>) -> Result<Item<HostNetworkView>, ClientError> {
+async fn fetch_network(
+    context: &Context,
+    host: &str,
+    min_seq: Option<Seq>,
+) -> Result<Item<HostNetworkView>, ClientError> {
     context.client.call(routes::hosts_network_show(host).min_seq(min_seq)).await
 }
 
-async fn change(
+async fn submit_change(
     context: &Context,
     host: &str,
     config: HostNetworkConfig,
@@ -149,11 +156,11 @@ async fn change(
         skip_checks,
     };
     let response = context.client.call(routes::hosts_network_change(host, &body)).await;
-    if let Err(ClientError::Tried(_)) = response {
+    if let Err(ClientError::DryRunResult(_)) = response {
         for (name, interface) in &body.config.interfaces {
             output::advise(
                 context.format,
-                &format!("definition: {}", format_interface(name, interface, &options.of(name))),
+                &format!("definition: {}", format_interface(name, interface, &options.for_interface(name))),
             );
         }
     }
@@ -163,12 +170,12 @@ async fn change(
         wait::format_duration(timeout)
     );
     output::advise(context.format, &notice);
-    finish(context, host, &response, response.seq, timeout + SWITCH_TIMEOUT).await
+    wait_and_report(context, host, &response, response.seq, timeout + RECONFIGURE_TIMEOUT).await
 }
 
 /// What the new definitions lack, without the settings of those that are removed on purpose. A definition replaces the
 /// former one as a whole, which is easily taken for a change of some options.
-fn dropped(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[String]) -> Vec<String> {
+fn dropped_settings(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[String]) -> Vec<String> {
     let settings = |it: &HostInterface| {
         let addresses = it.addresses.iter().map(|address| format!("the address {address}"));
         let routes = it.routes.iter().map(|route| format!("the route to {}", route.to));
@@ -212,7 +219,7 @@ fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, afte
     let mut dropped_items = Vec::new();
     for (name, old) in &before.interfaces {
         let Some(interface) = config.interfaces.get(name) else { continue };
-        let new = after.of(name);
+        let new = after.for_interface(name);
         let is_lacp = matches!(interface.kind, InterfaceKind::Bond { mode: BondMode::Lacp, .. });
         let is_kept =
             |option: &str| option == "mode" && is_lacp || new.bond.settings().iter().any(|(key, _)| *key == option);
@@ -222,7 +229,7 @@ fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, afte
             after
                 .interfaces
                 .iter()
-                .any(|(other, it)| it.metric == Some(*metric) && before.of(other).metric != it.metric)
+                .any(|(other, it)| it.metric == Some(*metric) && before.for_interface(other).metric != it.metric)
         };
         let metric = old.metric.filter(|metric| new.metric.is_none() && !is_moved(metric));
         dropped_items.extend(metric.map(|metric| format!("the metric {metric} of {name}")));
@@ -234,36 +241,49 @@ fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, afte
 }
 
 /// Confirms or cancels the pending change, and returns its order.
-async fn end(context: &Context, host: &str, request: Request<WriteResponse>) -> Result<(WriteResponse, Seq), Failure> {
+async fn end_trial(
+    context: &Context,
+    host: &str,
+    request: Request<WriteResponse>,
+) -> Result<(WriteResponse, Seq), Failure> {
     let response = context.client.call(request).await?;
-    let view = show(context, host, Some(response.seq)).await?.item;
-    let change_seq = view.pending.map(|pending| pending.order).or(view.last.map(|last| last.order));
+    let view = fetch_network(context, host, Some(response.seq)).await?.item;
+    let change_seq = view.pending.map(|pending| pending.request_seq).or(view.last.map(|last| last.request_seq));
     Ok((response.clone(), change_seq.unwrap_or(response.seq)))
 }
 
-async fn finish(
+async fn wait_and_report(
     context: &Context,
     host: &str,
     response: &WriteResponse,
     change_seq: Seq,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    match outcome(context, host, change_seq, timeout).await? {
-        None => output::done(context.format, response, &format!("network of host {host} changed (seq {change_seq})")),
+    match wait_for_outcome(context, host, change_seq, timeout).await? {
+        None => output::print_result(
+            context.format,
+            response,
+            &format!("network of host {host} changed (seq {change_seq})"),
+        ),
         Some(why) => Err(Failure::OperationFailed(format!("host {host} keeps its former network: {why}"))),
     }
 }
 
 /// Waits for the end of a change, and returns why it failed.
-async fn outcome(context: &Context, host: &str, change_seq: Seq, timeout: Duration) -> Result<Option<String>, Failure> {
+async fn wait_for_outcome(
+    context: &Context,
+    host: &str,
+    change_seq: Seq,
+    timeout: Duration,
+) -> Result<Option<String>, Failure> {
     let has_prompted = &Cell::new(false);
     let poll = || async move {
-        let view = show(context, host, Some(change_seq)).await?.item;
+        let view = fetch_network(context, host, Some(change_seq)).await?.item;
         Ok(match (view.pending, view.last) {
-            (_, Some(ChangeOutcome { order: ended_seq, failure })) if ended_seq == change_seq => {
+            (_, Some(ChangeOutcome { request_seq: ended_seq, failure })) if ended_seq == change_seq => {
                 PollResult::Done(failure)
             }
-            (Some(PendingChange { order: pending, step, .. }), _) if pending == change_seq => {
+            (Some(PendingChange { request_seq: pending, step, .. }), _) if pending == change_seq => {
                 if step == ChangeStep::AwaitsConfirmation && !has_prompted.replace(true) {
                     output::warn(&format!(
                         "no other host can test the change; open a new session to host {host}, and run `quorate host \
@@ -278,7 +298,7 @@ async fn outcome(context: &Context, host: &str, change_seq: Seq, timeout: Durati
     wait::until(context.format, Some(timeout), &format!("the network of host {host}"), poll).await
 }
 
-pub(crate) async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), Failure> {
+pub(crate) async fn run_role(context: &Context, command: NetworkRoleCommand) -> Result<(), Failure> {
     let client = &context.client;
     let list = async |min_seq: Option<Seq>| client.call(routes::network_roles_roles().min_seq(min_seq)).await;
     let (role, subnet, cluster) = match command {
@@ -314,7 +334,7 @@ pub(crate) async fn role(context: &Context, command: NetworkRoleCommand) -> Resu
             view.hosts_without_address.join(", ")
         ));
     }
-    output::done(
+    output::print_result(
         context.format,
         &response,
         &format!("{role} network of cluster {cluster} {outcome} (seq {})", response.seq),

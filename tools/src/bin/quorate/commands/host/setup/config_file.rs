@@ -21,7 +21,7 @@ pub(crate) fn load() -> Result<Config, String> {
 /// The validated content with `settings`, or `None` if the file has them already.
 pub(crate) fn updated_text(settings: &HostSettings) -> Result<Option<String>, String> {
     let path = Path::new(DEFAULT_PATH);
-    if HostSettings::of(&load()?) == *settings {
+    if HostSettings::from_config(&load()?) == *settings {
         return Config::load(path).map(|_| None).map_err(|error| error.to_string());
     }
     if !path.exists() {
@@ -46,7 +46,7 @@ pub(crate) fn write(text: &str) -> Result<(), String> {
 fn edit(text: &str, settings: &HostSettings) -> Result<String, String> {
     let edited = set_key(&set_key(text, "address", &settings.address.to_string()), "name", &settings.name);
     let config = Config::parse(Path::new(DEFAULT_PATH), &edited).map_err(|error| error.to_string())?;
-    match HostSettings::of(&config) == *settings {
+    match HostSettings::from_config(&config) == *settings {
         true => Ok(edited),
         false => Err(format!("cannot locate `name` and `address` in {DEFAULT_PATH}; set them with an editor")),
     }

@@ -20,7 +20,7 @@ const SERVICE_FILE: &str = "/usr/lib/firewalld/services/quorate.xml";
 const ZONE_FILE: &str = "/usr/lib/firewalld/zones/quorate.xml";
 
 /// Returns a description of each change.
-pub(crate) async fn open(config: &Config) -> Result<Vec<String>, String> {
+pub(crate) async fn open_ports(config: &Config) -> Result<Vec<String>, String> {
     let (listen, port) = (config.listen().ip(), config.listen().port());
     let address = if listen.is_unspecified() { config.address.ip() } else { listen };
     if address.is_loopback() || address.is_unspecified() {
@@ -67,17 +67,17 @@ fn source_zone(active_zones: &str, address: IpAddr) -> Option<&str> {
 
 /// The zone of connections from the neighbors of this address. A source takes precedence over an interface.
 async fn zone_of(address: IpAddr) -> Result<String, String> {
-    if let Some(zone) = source_zone(&program::checked(FIREWALL_CMD, &["--get-active-zones"]).await?, address) {
+    if let Some(zone) = source_zone(&program::run_checked(FIREWALL_CMD, &["--get-active-zones"]).await?, address) {
         return Ok(zone.to_owned());
     }
     // The query fails for an interface without a zone, to which the default zone applies.
     if let Some((interface, _)) =
         network::addresses()?.into_iter().find(|(_, interface_address)| *interface_address == address)
-        && let Ok(zone) = program::checked(FIREWALL_CMD, &[&format!("--get-zone-of-interface={interface}")]).await
+        && let Ok(zone) = program::run_checked(FIREWALL_CMD, &[&format!("--get-zone-of-interface={interface}")]).await
     {
         return Ok(zone);
     }
-    program::checked(FIREWALL_CMD, &["--get-default-zone"]).await
+    program::run_checked(FIREWALL_CMD, &["--get-default-zone"]).await
 }
 
 async fn open_firewalld(address: IpAddr, port: u16) -> Result<Vec<String>, String> {
@@ -87,7 +87,7 @@ async fn open_firewalld(address: IpAddr, port: u16) -> Result<Vec<String>, Strin
     let lacks_zone = Path::new(ZONE_FILE).exists() && !firewall_cmd_succeeds(&["--info-zone=quorate"]).await?;
     let mut changes = Vec::new();
     if lacks_service || lacks_zone {
-        program::checked(FIREWALL_CMD, &["--reload"]).await?;
+        program::run_checked(FIREWALL_CMD, &["--reload"]).await?;
         changes.push("reloaded firewalld, which discards runtime-only rules".to_owned());
     }
     let (kind, entries) = if uses_service { ("service", vec!["quorate".to_owned()]) } else { ("port", ports(port)) };
@@ -100,7 +100,7 @@ async fn open_firewalld(address: IpAddr, port: u16) -> Result<Vec<String>, Strin
             let [query, add] = [&query, &add]
                 .map(|action| Vec::from_iter(scope.into_iter().chain([zone_option.as_str(), action.as_str()])));
             if !firewall_cmd_succeeds(&query).await? {
-                program::checked(FIREWALL_CMD, &add).await?;
+                program::run_checked(FIREWALL_CMD, &add).await?;
                 is_changed = true;
             }
         }
@@ -118,7 +118,7 @@ async fn open_ufw(port: u16) -> Result<Vec<String>, String> {
     let routes = ["in", "out"].map(|direction| format!("route allow {direction} on {UPLINK_PREFIX}+"));
     for rule in ports(port).into_iter().map(|entry| format!("allow {entry}")).chain(routes) {
         // There is one line for each IP version.
-        let output = program::checked("ufw", &Vec::from_iter(rule.split(' '))).await?;
+        let output = program::run_checked("ufw", &Vec::from_iter(rule.split(' '))).await?;
         if output.lines().any(|line| !line.starts_with("Skipping")) {
             added.push(format!("added the ufw rule `{rule}`"));
         }

@@ -61,7 +61,7 @@ pub(crate) async fn prepare(
     if !Path::new("/run/systemd/system").exists() {
         return skip("systemd is not running");
     }
-    if program::checked("systemctl", &["cat", HOSTD_UNIT]).await.is_err() {
+    if program::run_checked("systemctl", &["cat", HOSTD_UNIT]).await.is_err() {
         return skip(&format!("systemd has no {HOSTD_UNIT}"));
     }
     if is_running && requested.is_empty() {
@@ -108,15 +108,15 @@ pub(crate) async fn inspect(
     let machine = MachineFacts {
         hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         addresses: network::addresses()?,
-        source_to_site: network::source_to_site(site_addresses, None).await?,
+        site_facing_ip: network::site_facing_ip(site_addresses, None).await?,
     };
     let settings = settings::select(requested, config, &machine)?;
     config_file::updated_text(&settings)?;
     network::check_bind(config.listen.unwrap_or(settings.address))?;
     // With `listen`, the address may be that of a NAT gateway.
     let ip = settings.address.ip();
-    if config.listen.is_none() && machine.source_to_site.is_some_and(|source| source != ip) {
-        network::source_to_site(site_addresses, Some(ip)).await?;
+    if config.listen.is_none() && machine.site_facing_ip.is_some_and(|source| source != ip) {
+        network::site_facing_ip(site_addresses, Some(ip)).await?;
     }
     Ok(settings)
 }
@@ -130,9 +130,9 @@ pub(crate) async fn apply(settings: &HostSettings) -> Result<Vec<String>, String
         changes.push(format!("set name {} and address {} in {DEFAULT_PATH}", settings.name, settings.address));
     }
     let config = load_config()?;
-    changes.extend(firewall::open(&config).await?);
-    if program::checked("systemctl", &["is-enabled", HOSTD_UNIT]).await.is_err() {
-        program::checked("systemctl", &["enable", HOSTD_UNIT]).await?;
+    changes.extend(firewall::open_ports(&config).await?);
+    if program::run_checked("systemctl", &["is-enabled", HOSTD_UNIT]).await.is_err() {
+        program::run_checked("systemctl", &["enable", HOSTD_UNIT]).await?;
         changes.push("enabled hostd".to_owned());
     }
     let is_current = client(&config)?.call(routes::status()).await.is_ok_and(|status| match has_identity(&config) {
@@ -141,7 +141,7 @@ pub(crate) async fn apply(settings: &HostSettings) -> Result<Vec<String>, String
     });
     if !is_current {
         // The unit has Type=notify, so this returns when the socket is served.
-        program::checked("systemctl", &["restart", HOSTD_UNIT]).await?;
+        program::run_checked("systemctl", &["restart", HOSTD_UNIT]).await?;
         changes.push("started hostd".to_owned());
     }
     Ok(changes)

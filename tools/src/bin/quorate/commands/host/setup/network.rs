@@ -26,7 +26,7 @@ pub(crate) fn addresses() -> Result<Vec<(String, IpAddr)>, String> {
 
 /// The local address of a connection to the first of `site_addresses` that accepts one. `None` if the list is empty.
 /// A connection `from` a given address also shows that the site has a route back to it.
-pub(crate) async fn source_to_site(
+pub(crate) async fn site_facing_ip(
     site_addresses: &[String],
     source: Option<IpAddr>,
 ) -> Result<Option<IpAddr>, String> {

@@ -24,7 +24,7 @@ pub(crate) async fn run(program: &str, args: &[&str]) -> Result<Option<Output>, 
 }
 
 /// Returns the standard output of a program that must succeed.
-pub(crate) async fn checked(program: &str, args: &[&str]) -> Result<String, String> {
+pub(crate) async fn run_checked(program: &str, args: &[&str]) -> Result<String, String> {
     let output = run(program, args).await?.ok_or_else(|| format!("{program} is not installed"))?;
     if !output.status.success() {
         let cause = String::from_utf8_lossy(&output.stderr);

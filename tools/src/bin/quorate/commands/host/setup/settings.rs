@@ -8,11 +8,13 @@ use statemachine::names;
 
 use crate::commands::host::args::HostSettingsArgs;
 
+const OVERLAY_PORT_COUNT: u16 = 2;
+
 /// Name prefixes of the NAT bridges of libvirt and container engines, which no other host can reach.
 const PRIVATE_BRIDGE_PREFIXES: [&str; 6] = ["virbr", "docker", "podman", "cni", "lxcbr", "lxdbr"];
 
 /// Guest networks use the two ports after the host's.
-const MAX_PORT: u16 = u16::MAX - 2;
+const MAX_PORT: u16 = u16::MAX - OVERLAY_PORT_COUNT;
 
 /// The required keys of `hostd.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +24,7 @@ pub(crate) struct HostSettings {
 }
 
 impl HostSettings {
-    pub(crate) fn of(config: &Config) -> HostSettings {
+    pub(crate) fn from_config(config: &Config) -> HostSettings {
         HostSettings { name: config.name.clone(), address: config.address }
     }
 }
@@ -30,7 +32,7 @@ impl HostSettings {
 pub(crate) struct MachineFacts {
     pub hostname: String,
     pub addresses: Vec<(String, IpAddr)>,
-    pub source_to_site: Option<IpAddr>,
+    pub site_facing_ip: Option<IpAddr>,
 }
 
 /// An option takes precedence over `hostd.toml`, and that over detection.
@@ -47,7 +49,8 @@ pub(crate) fn select(
         }
         None => &machine.hostname,
     };
-    names::host(name).map_err(|why| format!("the host name {name:?} is invalid: {why}; set it with --host-name"))?;
+    names::check_host(name)
+        .map_err(|why| format!("the host name {name:?} is invalid: {why}; set it with --host-name"))?;
     let address = match requested.address {
         Some(address) => address,
         None if !config.address.ip().is_unspecified() => config.address,
@@ -62,7 +65,7 @@ pub(crate) fn select(
             "port {port} is invalid; specify 1 to {MAX_PORT} with --address, because networks use the next two ports"
         ));
     }
-    if ip.is_loopback() && machine.source_to_site.is_some_and(|source| !source.is_loopback()) {
+    if ip.is_loopback() && machine.site_facing_ip.is_some_and(|source| !source.is_loopback()) {
         return Err(format!("the site cannot reach the loopback address {address}; specify another with --address"));
     }
     Ok(HostSettings { name: name.clone(), address })
@@ -70,11 +73,11 @@ pub(crate) fn select(
 
 fn detect_address(machine: &MachineFacts) -> Result<IpAddr, String> {
     // An IPv6 source may be a temporary address, so it selects only the IP version.
-    if let Some(source) = machine.source_to_site.filter(IpAddr::is_ipv4) {
+    if let Some(source) = machine.site_facing_ip.filter(IpAddr::is_ipv4) {
         return Ok(source);
     }
     let mut candidates = Vec::from_iter(machine.addresses.iter().filter(|(name, ip)| is_reachable(name, *ip)));
-    let uses_ipv4 = machine.source_to_site.is_none() && candidates.iter().any(|(_, ip)| ip.is_ipv4());
+    let uses_ipv4 = machine.site_facing_ip.is_none() && candidates.iter().any(|(_, ip)| ip.is_ipv4());
     candidates.retain(|(_, ip)| ip.is_ipv4() == uses_ipv4);
     match candidates.as_slice() {
         [] => Err("the host has no address that other hosts can reach; configure one, or specify --address".to_owned()),
@@ -103,7 +106,7 @@ mod tests {
     fn machine(hostname: &str, addresses: &str, source: &str) -> MachineFacts {
         let pairs = addresses.split(' ').map(|pair| pair.split_once('=').unwrap());
         let addresses = pairs.map(|(name, ip)| (name.to_owned(), ip.parse().unwrap())).collect();
-        MachineFacts { hostname: hostname.to_owned(), addresses, source_to_site: source.parse().ok() }
+        MachineFacts { hostname: hostname.to_owned(), addresses, site_facing_ip: source.parse().ok() }
     }
 
     fn selected(requested: &HostSettingsArgs, config: &str, machine: &MachineFacts) -> Result<String, String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::args::{Setting, parse_duration};
+use crate::args::{ClearableValue, parse_duration};
 use crate::commands::vm::args::cpu_and_migration::parse_mib_per_second;
 
 #[derive(Debug, Subcommand)]
@@ -72,7 +72,7 @@ pub(crate) struct OvirtImportArgs {
     pub plan: Option<PathBuf>,
     /// Limit for all copies of running VMs together, such as 100MiB/s
     #[arg(long, value_name = "RATE", value_parser = parse_mib_per_second)]
-    pub bandwidth: Option<Setting<u32>>,
+    pub bandwidth: Option<ClearableValue<u32>>,
     /// How many VMs are worked on at once [default: 4]
     #[arg(long, value_name = "N")]
     pub parallel: Option<NonZeroUsize>,

@@ -14,7 +14,7 @@ use statemachine::storage::format_size;
 
 use crate::args::Format;
 use crate::exit::Failure;
-use crate::output::{self, Show, Table, Tabular, advise, done, pluralize, printable, show};
+use crate::output::{self, Show, Table, Tabular, advise, pluralize, print_result, printable, show};
 
 const SPINNER_TICK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -53,7 +53,7 @@ impl ImportDisplay {
 
     pub(crate) fn show(&self, message: ImportMessage) -> Result<(), Failure> {
         match &message {
-            ImportMessage::Activity(activity) if !self.advance(activity) => return Ok(()),
+            ImportMessage::Activity(activity) if !self.update_and_check_print_due(activity) => return Ok(()),
             ImportMessage::Outcome(outcome) => self.remove_bar(self.activities.borrow_mut().remove(&outcome.name)),
             _ => {}
         }
@@ -84,7 +84,7 @@ impl ImportDisplay {
     }
 
     /// Updates the activity's bar. Returns whether a line is due.
-    fn advance(&self, activity: &ImportActivity) -> bool {
+    fn update_and_check_print_due(&self, activity: &ImportActivity) -> bool {
         let (mut activities, now) = (self.activities.borrow_mut(), Instant::now());
         let shown = activities.entry(activity.name.clone()).or_insert_with(|| {
             let bar = self.bars.as_ref().map(|bars| bars.add(ProgressBar::new(0)));
@@ -129,7 +129,7 @@ impl ImportDisplay {
         if self.format == Format::Table || self.prints_json_lines || !has_outcomes {
             return Ok(());
         }
-        done(self.format, &serde_json::json!({"items": self.outcomes.take()}), "")
+        print_result(self.format, &serde_json::json!({"items": self.outcomes.take()}), "")
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use self::args::ImportStep::{self, Apply, Cutover, Finish, Plan, Rollback, Status, Sync};
 use self::args::{OvirtImportArgs, SiteImportCommand};
 use self::display::ImportDisplay;
-use crate::args::Setting;
+use crate::args::ClearableValue;
 use crate::commands::Context;
 use crate::common::confirmation;
 use crate::exit::Failure;
@@ -50,7 +50,7 @@ pub(crate) async fn run(context: &Context, SiteImportCommand::Ovirt(args): SiteI
         imports.items.retain(|it| it.source == source);
         return output::show(context.format, &imports);
     }
-    if let Some(effect) = effect(&args).filter(|_| context.prompts) {
+    if let Some(effect) = confirmation_text(&args).filter(|_| context.should_prompt) {
         confirmation::confirm_reversible(&effect)?;
     }
     let display = Rc::new(ImportDisplay::new(context.format, args.json_lines));
@@ -71,7 +71,7 @@ pub(crate) async fn run(context: &Context, SiteImportCommand::Ovirt(args): SiteI
     };
     display.finish(args.step != Plan)?;
     result?;
-    match reporter.failures() {
+    match reporter.failure_count() {
         0 => Ok(()),
         count => Err(Failure::Partial {
             why: format!("the step failed for {}", output::pluralize(count as u64, "object")),
@@ -94,7 +94,7 @@ async fn run_engine_step(
     if args.step == Apply && saved_plan.is_none() {
         return Err(Failure::Local(format!("{} does not exist; run the step `plan` first", path.display())));
     }
-    let engine = Engine::sign_in(login(args)?).await?;
+    let engine = Engine::sign_in(engine_login(args)?).await?;
     let step = async {
         match (args.step, &saved_plan) {
             (Sync, _) => Ok(siteimport::sync(&engine, target, options, reporter).await?),
@@ -119,16 +119,16 @@ async fn run_engine_step(
         }
     };
     // The steps that change the engine clean up after the first signal.
-    let cleans_up = !matches!(args.step, Plan | Apply);
+    let needs_cleanup = !matches!(args.step, Plan | Apply);
     let result = tokio::select! {
         result = step => result,
-        failure = wait_for_signals(cleans_up, interrupt) => Err(failure),
+        failure = wait_for_signals(needs_cleanup, interrupt) => Err(failure),
     };
     engine.sign_out().await;
     result
 }
 
-async fn wait_for_signals(cleans_up: bool, interrupt: &watch::Sender<bool>) -> Failure {
+async fn wait_for_signals(needs_cleanup: bool, interrupt: &watch::Sender<bool>) -> Failure {
     let (Ok(mut sigint), Ok(mut sigterm)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) else {
         return std::future::pending().await;
     };
@@ -137,7 +137,7 @@ async fn wait_for_signals(cleans_up: bool, interrupt: &watch::Sender<bool>) -> F
             _ = sigint.recv() => {}
             _ = sigterm.recv() => {}
         }
-        if interrupt.send_replace(true) || !cleans_up {
+        if interrupt.send_replace(true) || !needs_cleanup {
             return Failure::Local("the step was interrupted; repeat the command to continue".to_owned());
         }
         output::warn("finalizing the backups on the engine; interrupt again to leave that to the next run");
@@ -184,7 +184,7 @@ fn selection(args: &OvirtImportArgs) -> Selection {
     }
 }
 
-fn effect(args: &OvirtImportArgs) -> Option<String> {
+fn confirmation_text(args: &OvirtImportArgs) -> Option<String> {
     let vms = match selection(args) {
         Selection::All => "all VMs of the import".to_owned(),
         Selection::Named(names) => names.join(", "),
@@ -199,7 +199,7 @@ fn effect(args: &OvirtImportArgs) -> Option<String> {
 }
 
 fn options(args: &OvirtImportArgs, interrupted: watch::Receiver<bool>) -> Options {
-    let mib_per_second = if let Some(Setting::Some(rate)) = args.bandwidth { rate } else { 0 };
+    let mib_per_second = if let Some(ClearableValue::Some(rate)) = args.bandwidth { rate } else { 0 };
     Options {
         selection: selection(args),
         parallel: args.parallel.unwrap_or(DEFAULT_PARALLEL),
@@ -215,20 +215,20 @@ fn options(args: &OvirtImportArgs, interrupted: watch::Receiver<bool>) -> Option
     }
 }
 
-fn unreadable(path: &Path, why: impl std::fmt::Display) -> Failure {
+fn read_error(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(printable(&format!("cannot read {}: {why}", path.display())))
 }
 
 fn read_plan(path: &Path) -> Result<Option<SiteImportPlan>, Failure> {
     match textfile::read_file(path, PLAN_MAX_BYTES) {
-        Ok(bytes) => siteimport::read_plan(&bytes).map(Some).map_err(|error| unreadable(path, error)),
+        Ok(bytes) => siteimport::read_plan(&bytes).map(Some).map_err(|error| read_error(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(unreadable(path, error)),
+        Err(error) => Err(read_error(path, error)),
     }
 }
 
-fn login(args: &OvirtImportArgs) -> Result<EngineLogin, Failure> {
-    let read_ca = |path: &Path| textfile::read_text_file(path, CA_MAX_BYTES).map_err(|error| unreadable(path, error));
+fn engine_login(args: &OvirtImportArgs) -> Result<EngineLogin, Failure> {
+    let read_ca = |path: &Path| textfile::read_text_file(path, CA_MAX_BYTES).map_err(|error| read_error(path, error));
     let ca = args.engine_ca.as_deref().map(read_ca).transpose()?;
     let no_terminal_message = "the password prompt needs a terminal; use --engine-password-file";
     let password = match &args.engine_password_file {

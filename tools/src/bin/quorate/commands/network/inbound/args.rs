@@ -137,22 +137,22 @@ pub(crate) struct HostPorts {
 
 impl HostPorts {
     /// As many ports as these, from `first` on: `80` or `80-90`.
-    pub(crate) fn numbers_from(&self, first: u16) -> String {
+    pub(crate) fn format_range_from(&self, first: u16) -> String {
         match self.last.saturating_sub(self.first) {
             0 => first.to_string(),
             span => format!("{first}-{}", first.saturating_add(span)),
         }
     }
 
-    /// Like [`HostPorts::numbers_from`], with the noun: `port 80` or `ports 80-90`.
-    pub(crate) fn describe_from(&self, first: u16) -> String {
-        format!("{} {}", if self.first == self.last { "port" } else { "ports" }, self.numbers_from(first))
+    /// Like [`HostPorts::format_range_from`], with the noun: `port 80` or `ports 80-90`.
+    pub(crate) fn describe_range_from(&self, first: u16) -> String {
+        format!("{} {}", if self.first == self.last { "port" } else { "ports" }, self.format_range_from(first))
     }
 }
 
 impl fmt::Display for HostPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.protocol, self.numbers_from(self.first))
+        write!(f, "{}/{}", self.protocol, self.format_range_from(self.first))
     }
 }
 

@@ -27,35 +27,35 @@ use crate::wait::{self, PollResult};
 const PROBE_NOTE: &str =
     "the guest's host first probes for the address; `quorate network floating list` shows if another machine has it";
 
-pub(crate) async fn forward(context: &Context, command: ForwardCommand) -> Result<(), Failure> {
+pub(crate) async fn run_forward(context: &Context, command: ForwardCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         ForwardCommand::List => output::show(context.format, &client.call(routes::port_forwards()).await?),
         ForwardCommand::Create { port, target: (NicName { vm, nic }, target_port) } => {
-            let targets = port.describe_from(target_port.unwrap_or(port.first));
+            let targets = port.describe_range_from(target_port.unwrap_or(port.first));
             let text = format!("{port} of every host now leads to {targets} of {vm}");
             let last_port = (port.last != port.first).then_some(port.last);
             let body = PortForwardCreate { protocol: port.protocol, port: port.first, vm, nic, target_port, last_port };
-            done(context, &client.call(routes::port_forwards_create_port_forward(&body)).await?, &text)
+            print_success(context, &client.call(routes::port_forwards_create_port_forward(&body)).await?, &text)
         }
         ForwardCommand::Delete { port } => {
             let response = client
                 .call(routes::port_forwards_remove_port_forward(
                     &port.protocol.to_string(),
-                    &port.numbers_from(port.first),
+                    &port.format_range_from(port.first),
                 ))
                 .await?;
             warn_of_unresponsive_hosts(context, "it may still forward the port", |_| true).await;
-            done(context, &response, &format!("port forward {port} deleted"))
+            print_success(context, &response, &format!("port forward {port} deleted"))
         }
     }
 }
 
-pub(crate) async fn floating(context: &Context, command: FloatingCommand) -> Result<(), Failure> {
+pub(crate) async fn run_floating(context: &Context, command: FloatingCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         FloatingCommand::List => owners::list(context, &floating_ips(context, None).await?).await,
-        FloatingCommand::Range(command) => range(context, command).await,
+        FloatingCommand::Range(command) => run_floating_range(context, command).await,
         FloatingCommand::Create { target, ip, network } => {
             let (vm, nic) = target.map_or((None, None), |target| (Some(target.vm), target.nic));
             let response = client
@@ -66,7 +66,7 @@ pub(crate) async fn floating(context: &Context, command: FloatingCommand) -> Res
             let created = created.ok_or_else(|| Failure::OperationFailed("the new address was deleted".to_owned()))?;
             let target = created.vm_name.as_ref().map(|vm| format!(" for {vm}")).unwrap_or_default();
             let text = format!("floating address {} created{target} (seq {})", created.ip, response.seq);
-            output::done(context.format, &Item { applied_seq: response.seq, item: &created }, &text)?;
+            output::print_result(context.format, &Item { applied_seq: response.seq, item: &created }, &text)?;
             created.vm.iter().for_each(|_| output::advise(context.format, PROBE_NOTE));
             Ok(())
         }
@@ -74,46 +74,48 @@ pub(crate) async fn floating(context: &Context, command: FloatingCommand) -> Res
             let text = format!("floating address {ip} attached to {vm}");
             let request =
                 routes::floating_ips_attachment_attach_floating_ip(&ip.to_string(), &FloatingAttachment { vm, nic });
-            done(context, &client.call(request).await?, &text)?;
+            print_success(context, &client.call(request).await?, &text)?;
             output::advise(context.format, PROBE_NOTE);
             Ok(())
         }
         FloatingCommand::Detach { ip } => {
             let response = client.call(routes::floating_ips_attachment_detach_floating_ip(&ip.to_string())).await?;
-            done(context, &response, &format!("floating address {ip} detached"))
+            print_success(context, &response, &format!("floating address {ip} detached"))
         }
         FloatingCommand::Delete { ip } => {
             let response = client.call(routes::floating_ips_remove_floating_ip(&ip.to_string())).await?;
-            done(context, &response, &format!("floating address {ip} deleted"))
+            print_success(context, &response, &format!("floating address {ip} deleted"))
         }
     }
 }
 
-async fn range(context: &Context, command: FloatingRangeCommand) -> Result<(), Failure> {
+async fn run_floating_range(context: &Context, command: FloatingRangeCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         FloatingRangeCommand::List => output::show(context.format, &client.call(routes::floating_ranges()).await?),
         FloatingRangeCommand::Set { network, range: (first, last), subnet, gateway } => {
             let range = FloatingRange { subnet, gateway: gateway.0, first, last };
             let response = client.call(routes::networks_floating_range_set_floating_range(&network, &range)).await?;
-            done(context, &response, &format!("network {network} has the floating range {first}-{last}"))
+            print_success(context, &response, &format!("network {network} has the floating range {first}-{last}"))
         }
         FloatingRangeCommand::Delete { network } => {
             let response = client.call(routes::networks_floating_range_remove_floating_range(&network)).await?;
-            done(context, &response, &format!("network {network} has no floating range"))
+            print_success(context, &response, &format!("network {network} has no floating range"))
         }
     }
 }
 
-pub(crate) async fn api_address(context: &Context, command: SiteAddressCommand) -> Result<(), Failure> {
+pub(crate) async fn run_api_address(context: &Context, command: SiteAddressCommand) -> Result<(), Failure> {
     let client = &context.client;
     let read_address =
         async |min_seq: Option<Seq>| client.call(routes::site_address_api_address().min_seq(min_seq)).await;
     match command {
         SiteAddressCommand::Show => output::show(context.format, &read_address(None).await?),
-        SiteAddressCommand::Delete => {
-            done(context, &client.call(routes::site_address_remove_api_address()).await?, "the site has no API address")
-        }
+        SiteAddressCommand::Delete => print_success(
+            context,
+            &client.call(routes::site_address_remove_api_address()).await?,
+            "the site has no API address",
+        ),
         SiteAddressCommand::Set { address: (ip, port) } => {
             let previous_address =
                 read_address(None).await?.item.filter(|it| it.ip != ip || port.unwrap_or(PORT) != it.port);
@@ -121,23 +123,27 @@ pub(crate) async fn api_address(context: &Context, command: SiteAddressCommand) 
             // A remote client may be connected through the former address, also by a DNS name.
             if let Some(previous_address) = previous_address.filter(|_| !context.is_local) {
                 let text = format!("{} ends, and a host serves {ip} within ten seconds", previous_address.url);
-                return done(context, &response, &text);
+                return print_success(context, &response, &text);
             }
-            if context.waiting.no_wait {
-                return done(context, &response, "the API address is set; follow it with `quorate site address show`");
+            if context.wait_options.no_wait {
+                return print_success(
+                    context,
+                    &response,
+                    "the API address is set; follow it with `quorate site address show`",
+                );
             }
-            let poll = || async { Ok(progress(read_address(Some(response.seq)).await?.item)) };
-            let api = wait::until(context.format, context.waiting.timeout, "the API address", poll).await?;
+            let poll = || async { Ok(api_address_poll_result(read_address(Some(response.seq)).await?.item)) };
+            let api = wait::until(context.format, context.wait_options.timeout, "the API address", poll).await?;
             let host = api.host_name.unwrap_or_default();
             if api.eligible_hosts.len() == 1 {
                 output::warn(&format!("only host {host} is in the subnet of {ip}, so no other can take it over"));
             }
-            done(context, &response, &format!("the API and the portal are at {}, on host {host}", api.url))
+            print_success(context, &response, &format!("the API and the portal are at {}, on host {host}", api.url))
         }
     }
 }
 
-fn progress(api: Option<ApiAddressView>) -> PollResult<ApiAddressView> {
+fn api_address_poll_result(api: Option<ApiAddressView>) -> PollResult<ApiAddressView> {
     match api {
         None => PollResult::Failed("the API address was deleted in the meantime".to_owned()),
         Some(ApiAddressView { problem: Some(why), ip, .. }) => PollResult::Failed(format!(
@@ -153,7 +159,7 @@ pub(crate) async fn inbound_notes_for_vm(context: &Context, vm: VmId) -> Vec<Str
     let forwards = context.client.call(routes::port_forwards()).await.map(|list| list.items);
     let forwards = forwards.unwrap_or_default();
     let forwards = forward_ranges(&forwards).into_iter().filter(|(_, it)| it.vm == vm).map(|(ports, it)| {
-        format!("{ports} of every host leads to {} of NIC {}", ports.describe_from(it.target_port), it.nic)
+        format!("{ports} of every host leads to {} of NIC {}", ports.describe_range_from(it.target_port), it.nic)
     });
     let floating = floating_ips(context, None).await.into_iter().flat_map(|list| list.items);
     let floating = floating.filter(|it| it.vm == Some(vm));
@@ -166,6 +172,6 @@ async fn floating_ips(context: &Context, min_seq: Option<Seq>) -> Result<List<Fl
     context.client.call(routes::floating_ips().min_seq(min_seq)).await
 }
 
-fn done(context: &Context, response: &WriteResponse, text: &str) -> Result<(), Failure> {
-    output::done(context.format, response, &format!("{text} (seq {})", response.seq))
+fn print_success(context: &Context, response: &WriteResponse, text: &str) -> Result<(), Failure> {
+    output::print_result(context.format, response, &format!("{text} (seq {})", response.seq))
 }

@@ -4,7 +4,7 @@ use hostd_api::network::{ApiAddressView, FloatingIpView, FloatingRangeView, Port
 use hostd_api::read::{Item, List};
 
 use super::args::HostPorts;
-use crate::output::{Show, Table, name, or_dash};
+use crate::output::{Show, Table, or_dash, serialized_name};
 
 /// Joins the forwards of consecutive ports that differ in nothing else. Each range comes with its first forward.
 pub(crate) fn forward_ranges(forwards: &[PortForwardView]) -> Vec<(HostPorts, &PortForwardView)> {
@@ -26,8 +26,10 @@ impl Show for List<PortForwardView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["PORT", "VM", "NIC", "TARGET", "NETWORK", "PROBLEMS"]);
         for (ports, view) in forward_ranges(&self.items) {
-            let (port, target) =
-                (ports.to_string(), format!("{}:{}", or_dash(view.target_ip), ports.numbers_from(view.target_port)));
+            let (port, target) = (
+                ports.to_string(),
+                format!("{}:{}", or_dash(view.target_ip), ports.format_range_from(view.target_port)),
+            );
             let network = or_dash(view.network.as_ref());
             table.row(vec![
                 port,
@@ -35,7 +37,7 @@ impl Show for List<PortForwardView> {
                 view.nic.clone(),
                 target,
                 network,
-                joined(&view.problems, "; "),
+                join_or_dash(&view.problems, "; "),
             ]);
         }
         table.render()
@@ -47,7 +49,7 @@ impl Show for List<FloatingIpView> {
         let mut table = Table::with_header(&["ADDRESS", "NETWORK", "VM", "NIC", "TARGET", "HOST", "PROBLEMS"]);
         for view in &self.items {
             let [vm, nic, host] = [&view.vm_name, &view.nic, &view.host_name].map(|name| or_dash(name.as_ref()));
-            let (target, problems) = (or_dash(view.target_ip), joined(&view.problems, "; "));
+            let (target, problems) = (or_dash(view.target_ip), join_or_dash(&view.problems, "; "));
             table.row(vec![view.ip.to_string(), view.network.clone(), vm, nic, target, host, problems]);
         }
         table.render()
@@ -73,16 +75,16 @@ impl Show for Item<Option<ApiAddressView>> {
         let Some(api) = &self.item else {
             return "the site has no API address; `quorate site address set` gives it one\n".to_owned();
         };
-        let mut fields = Table::bare();
+        let mut fields = Table::without_header();
         fields.field("URL", &api.url);
-        fields.field("status", name(&api.status));
+        fields.field("status", serialized_name(&api.status));
         fields.field("host", or_dash(api.host_name.as_ref()));
-        fields.field("eligible hosts", joined(&api.eligible_hosts, ", "));
+        fields.field("eligible hosts", join_or_dash(&api.eligible_hosts, ", "));
         api.problem.iter().for_each(|problem| fields.field("problem", problem));
         fields.render()
     }
 }
 
-fn joined(items: &[String], separator: &str) -> String {
+fn join_or_dash(items: &[String], separator: &str) -> String {
     or_dash((!items.is_empty()).then(|| items.join(separator)))
 }

@@ -7,10 +7,10 @@ use std::fs::File;
 use std::path::Path;
 
 use backup_protocol::{Access, Operation, Response};
-use common::causes::in_full;
-use consensus::backup::{Catalog, History, NewSite, Replay, RestorePoint};
+use common::causes::error_chain;
+use consensus::backup::{Catalog, NewSite, Replay, RestorePoint, Timeline};
 use consensus::recover::IDENTITY_NEXT;
-use hostd_api::display::moment;
+use hostd_api::display::format_local_time;
 use hostd_api::read::At;
 use hostd_api::time;
 use hostd_node::config::Config;
@@ -39,7 +39,7 @@ struct StoredLog {
     /// The site at the restore point.
     replay: Replay,
     /// Its newest state, unless that is the same.
-    later: Option<Replay>,
+    newest_replay: Option<Replay>,
     oldest_ms: u64,
     /// The highest of all histories, which the restored site must exceed to supersede them.
     generation: u32,
@@ -49,12 +49,12 @@ struct StoredLog {
     is_partial: bool,
 }
 
-fn failed(why: impl std::fmt::Display) -> Failure {
+fn restore_failure(why: impl std::fmt::Display) -> Failure {
     Failure::Local(format!("cannot restore the site: {why}"))
 }
 
 fn restore_failure_from(error: impl std::error::Error + 'static) -> Failure {
-    failed(in_full(&error))
+    restore_failure(error_chain(&error))
 }
 
 pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Result<(), Failure> {
@@ -68,10 +68,10 @@ pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -
     let staging = tempfile::TempDir::with_prefix_in("site-restore-", staging_parent).map_err(restore_failure_from)?;
 
     output::advise(format, &format!("reading the log from {location}"));
-    let StoredLog { mut replay, later: newest_replay, oldest_ms, generation, end_ms, is_partial } =
-        read(&access, args.site.as_deref(), args.history.as_deref(), at, staging.path())?;
+    let StoredLog { mut replay, newest_replay, oldest_ms, generation, end_ms, is_partial } =
+        read_stored_log(&access, args.site.as_deref(), args.history.as_deref(), at, staging.path())?;
     let newest = newest_replay.as_ref().unwrap_or(&replay);
-    let summary = RestoredSite::of(&replay.fold, oldest_ms, newest.fold.stamp.at_ms);
+    let summary = RestoredSite::from_fold(&replay.fold, oldest_ms, newest.fold.stamp.at_ms);
     if newest_replay.is_some() {
         output::advise(format, "users, roles and tokens that were removed after the restore point stay removed");
     }
@@ -96,32 +96,32 @@ pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -
 
     let now_ms = jiff::Timestamp::now().as_millisecond().max(0) as u64;
     let restore_point_state = replay.fold.state.clone();
-    let keeps_all = !restore_point_state.backup_schedules.is_empty()
+    let keeps_all_backups = !restore_point_state.backup_schedules.is_empty()
         && (is_partial || may_have_later_backups(&access, &newest.fold));
     let (site, mut newest) =
         (NewSite::new([&replay, newest], now_ms).map_err(restore_failure_from)?, newest.fold.state.clone());
     if let Some(site) = &mut newest.site {
         site.generation = site.generation.max(generation);
     }
-    for (name, _) in restore_point_state.backup_schedules.iter().filter(|_| keeps_all) {
+    for (name, _) in restore_point_state.backup_schedules.iter().filter(|_| keeps_all_backups) {
         newest.backup_schedules.update(name, |schedule| schedule.keep.last = KEEP_ALL_COUNT);
     }
-    let (secret_keys, name) = (SecretKeys::of_authority(&site.ca_key_file), replay.repository.clone());
+    let (secret_keys, name) = (SecretKeys::from_ca_key(&site.ca_key_file), replay.repository.clone());
     let definition = Repository {
         location,
-        key: secret_keys.named(REPOSITORY_KEY, &name, &key),
-        secret_access_key: credentials.map(|secret| secret_keys.named(REPOSITORY_CREDENTIALS, &name, &secret)),
+        key: secret_keys.encrypt_named(REPOSITORY_KEY, &name, &key),
+        secret_access_key: credentials.map(|secret| secret_keys.encrypt_named(REPOSITORY_CREDENTIALS, &name, &secret)),
         key_confirmed: true,
-        site_backup: true,
-        maintenance: newest.repositories.get(&name).is_some_and(|it| it.maintenance),
+        stores_site_backup: true,
+        runs_maintenance: newest.repositories.get(&name).is_some_and(|it| it.runs_maintenance),
     };
     // The location may differ from the former one, and so may the way to it.
     let stored_settings = newest.repository_settings.get(&name).cloned().unwrap_or_default();
-    let append_only = match call(&access, Operation::ProbeDeletion).map_err(failed)? {
+    let append_only = match run_worker_operation(&access, Operation::ProbeDeletion).map_err(restore_failure)? {
         Response::Deletion { is_allowed } => !is_allowed,
         _ => stored_settings.append_only,
     };
-    let definition = Repository { maintenance: definition.maintenance && !append_only, ..definition };
+    let definition = Repository { runs_maintenance: definition.runs_maintenance && !append_only, ..definition };
     let settings = RepositorySettings { proxy, append_only, ..stored_settings.clone() };
     if settings != stored_settings {
         newest.repository_settings.insert(name.clone(), settings);
@@ -129,13 +129,14 @@ pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -
     let host = HostCandidate {
         name: config.name.clone(),
         address: config.address.to_string(),
-        public_key: site.host_key(),
+        public_key: site.host_key_fingerprint(),
         facts: facts::collect(&config, None).map_err(restore_failure_from)?,
     };
     let now_ms = now_ms.max(end_ms);
-    let restore = SiteRestore { newest: &newest, host, ca: site.ca(), repository: (name, definition), now_ms };
-    let (host, added) = restore.apply(&mut replay.fold).map_err(failed)?;
-    warn_of_changed_schedules(&restore_point_state, &replay.fold.state, &newest, keeps_all);
+    let restore =
+        SiteRestore { newest_state: &newest, host, ca: site.ca_fingerprint(), repository: (name, definition), now_ms };
+    let (host, added) = restore.apply(&mut replay.fold).map_err(restore_failure)?;
+    warn_of_changed_schedules(&restore_point_state, &replay.fold.state, &newest, keeps_all_backups);
     warn_of_revoked_access(&restore_point_state, &replay.fold.state, &newest);
     site.install((replay, added), (host, config.address), staging.path(), &config.data_dir)
         .await
@@ -154,12 +155,12 @@ pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -
 
 /// A backup from after the end of the log may have been made under a longer retention than the log has.
 fn may_have_later_backups(access: &Access, newest: &Fold) -> bool {
-    let Ok(Response::Backups(backups)) = call(access, Operation::List) else { return true };
+    let Ok(Response::Backups(backups)) = run_worker_operation(access, Operation::List) else { return true };
     let site = newest.state.site_id().to_string();
     backups.iter().any(|it| it.label.site == site && it.label.at_ms > newest.stamp.at_ms)
 }
 
-fn warn_of_changed_schedules(restore_point_state: &State, restored: &State, newest: &State, keeps_all: bool) {
+fn warn_of_changed_schedules(restore_point_state: &State, restored: &State, newest: &State, keeps_all_backups: bool) {
     for (name, _) in newest.backup_schedules.iter().filter(|(name, _)| !restored.backup_schedules.contains(*name)) {
         output::warn(&format!(
             "warning: backup schedule {name} is newer than the restore point; create it again to continue its backups"
@@ -168,7 +169,7 @@ fn warn_of_changed_schedules(restore_point_state: &State, restored: &State, newe
     for name in restore_point_state.backup_schedules.changed(&restored.backup_schedules) {
         let change = match restored.backup_schedules.contains(name) {
             false => "was deleted after the restore point, and stays deleted so that its backups are kept",
-            true if keeps_all => {
+            true if keeps_all_backups => {
                 "keeps all backups until you set --keep again, because the log may lack its latest retention"
             }
             true => "has its latest settings, so that its former retention removes no newer backup",
@@ -253,39 +254,43 @@ fn lock_empty_host(path: &Path) -> Result<(Config, File), Failure> {
     let data_dir = config.data_dir.display();
     let lock =
         std::fs::create_dir_all(&config.data_dir).and_then(|()| File::create(config.data_dir.join("hostd.lock")));
-    let lock = lock.map_err(|error| failed(format!("cannot write to {data_dir}: {error}; run the command as root")))?;
-    if consensus::recover::begun(&config.identity_dir()).is_ok_and(|begun| begun.is_some()) {
-        return Err(failed("this host has the state of a site that is already restored; run `systemctl start hostd`"));
+    let lock =
+        lock.map_err(|error| restore_failure(format!("cannot write to {data_dir}: {error}; run the command as root")))?;
+    if consensus::recover::read_started_recovery(&config.identity_dir()).is_ok_and(|recovery| recovery.is_some()) {
+        return Err(restore_failure(
+            "this host has the state of a site that is already restored; run `systemctl start hostd`",
+        ));
     }
     if [config.identity_dir(), config.raft_dir(), config.data_dir.join(IDENTITY_NEXT)].iter().any(|it| it.exists()) {
-        return Err(failed(format!(
+        return Err(restore_failure(format!(
             "this host has the state of a site, which may be newer than the backup; use `quorate site recover`, or \
              stop its guests and hostd, and move `identity`, `{IDENTITY_NEXT}`, `raft` and `marks` out of {data_dir}"
         )));
     }
-    lock.try_lock().map_err(|_| failed("hostd is running; stop it with `systemctl stop hostd`"))?;
+    lock.try_lock().map_err(|_| restore_failure("hostd is running; stop it with `systemctl stop hostd`"))?;
     Ok((config, lock))
 }
 
-fn call(access: &Access, operation: Operation) -> Result<Response, String> {
-    direct::call(access, operation, &|_| {})
+fn run_worker_operation(access: &Access, operation: Operation) -> Result<Response, String> {
+    direct::call_worker(access, operation, &|_| {})
 }
 
 fn site_files(access: &Access, operation: Operation) -> Result<Vec<String>, String> {
-    match call(access, operation)? {
+    match run_worker_operation(access, operation)? {
         Response::SiteFiles(names) => Ok(names),
         _ => Err("the backup worker is of another release; reinstall the package".to_owned()),
     }
 }
 
-fn read(
+fn read_stored_log(
     access: &Access,
     site: Option<&str>,
     history: Option<&str>,
     at: Option<At>,
     staging: &Path,
 ) -> Result<StoredLog, Failure> {
-    let list = || site_files(access, Operation::SiteList).map(|names| Catalog::of(&names)).map_err(failed);
+    let list =
+        || site_files(access, Operation::SiteList).map(|names| Catalog::from_names(&names)).map_err(restore_failure);
     let fetch =
         |directory: &Path, names| site_files(access, Operation::SiteRead { directory: directory.into(), names });
     let point = match at {
@@ -295,12 +300,16 @@ fn read(
     };
     let (mut catalog, mut retries) = (list()?, 0..MAX_REPLAY_RETRIES);
     let (site, oldest_ms) = choose_site(&catalog, site)?;
-    let (histories, open_histories) = (catalog.histories(site), catalog.open_histories(site));
+    let (histories, open_histories) = (catalog.timelines(site), catalog.open_timelines(site));
     let chosen_history = choose_history(&histories, &open_histories, history)?;
     let replay_to = |catalog: &Catalog, point| {
-        let catalog = chosen_history.map_or_else(|| catalog.clone(), |id| catalog.clone().only(id));
-        Replay::of(&catalog, site, point, staging, &fetch).map_err(|error| {
-            failed(format!("{}; its files begin at {}", in_full(&error), moment(time::of_ms(oldest_ms))))
+        let catalog = chosen_history.map_or_else(|| catalog.clone(), |id| catalog.clone().retain_timeline(id));
+        Replay::load(&catalog, site, point, staging, &fetch).map_err(|error| {
+            restore_failure(format!(
+                "{}; its files begin at {}",
+                error_chain(&error),
+                format_local_time(time::of_ms(oldest_ms))
+            ))
         })
     };
     let replay = loop {
@@ -313,8 +322,8 @@ fn read(
     };
     let newest_replay = at.map(|_| replay_to(&catalog, RestorePoint::Newest)).transpose()?;
     let (restored, newest) = (&replay.fold.state, &newest_replay.as_ref().unwrap_or(&replay).fold.state);
-    if restored.histories.iter().any(|(first, id)| newest.histories.get(first) != Some(id)) {
-        return Err(failed(
+    if restored.timelines.iter().any(|(first, id)| newest.timelines.get(first) != Some(id)) {
+        return Err(restore_failure(
             "the restore point is in a history that a later restore has abandoned; choose one with --history",
         ));
     }
@@ -324,54 +333,55 @@ fn read(
     }
     if let Some(newest_replay) = newest_replay.as_ref().filter(|it| it.check_complete(RestorePoint::Newest).is_err()) {
         is_partial = true;
-        let end = moment(time::of_ms(newest_replay.fold.stamp.at_ms));
+        let end = format_local_time(time::of_ms(newest_replay.fold.stamp.at_ms));
         output::warn(&format!("warning: the log after {end} cannot be read; revoke again what was revoked since then"));
     }
     let generation = histories.last().map_or(0, |it| it.generation);
     let end_ms = histories.iter().map(|it| it.end_ms).max().unwrap_or(0);
-    Ok(StoredLog { replay, later: newest_replay, oldest_ms, generation, end_ms, is_partial })
+    Ok(StoredLog { replay, newest_replay, oldest_ms, generation, end_ms, is_partial })
 }
 
 /// Returns `None` for the newest history with its predecessors.
 fn choose_history(
-    histories: &[History],
-    open_histories: &[History],
+    histories: &[Timeline],
+    open_histories: &[Timeline],
     prefix: Option<&str>,
 ) -> Result<Option<SiteId>, Failure> {
     if histories.len() > 1 || prefix.is_some() {
         output::warn("the repository has these histories of the site, of which --history selects one:");
         for it in histories {
-            let [start, end] = [it.start_ms, it.end_ms].map(|ms| moment(time::of_ms(ms)));
+            let [start, end] = [it.start_ms, it.end_ms].map(|ms| format_local_time(time::of_ms(ms)));
             let note = if open_histories.contains(it) { "" } else { ", superseded" };
             output::warn(&format!(
                 "  {}: generation {}, {start} to {end}, up to seq {}{note}",
-                it.id, it.generation, it.last
+                it.id, it.generation, it.last_seq
             ));
         }
     }
     let Some(prefix) = prefix.map(|it| it.trim().to_lowercase()) else {
         let why =
             "it kept running after a copy of it was restored, so their histories conflict; choose one with --history";
-        return if open_histories.len() > 1 { Err(failed(why)) } else { Ok(None) };
+        return if open_histories.len() > 1 { Err(restore_failure(why)) } else { Ok(None) };
     };
     match histories.iter().filter(|it| it.id.to_string().starts_with(&prefix)).collect::<Vec<_>>()[..] {
         [only] => Ok(Some(only.id)),
-        _ => Err(failed("--history must match exactly one history; give one of the listed IDs")),
+        _ => Err(restore_failure("--history must match exactly one history; give one of the listed IDs")),
     }
 }
 
 fn choose_site(catalog: &Catalog, prefix: Option<&str>) -> Result<(SiteId, u64), Failure> {
-    let (sites, prefix) = (catalog.sites(), prefix.unwrap_or_default().trim().to_lowercase());
+    let (sites, prefix) = (catalog.site_time_ranges(), prefix.unwrap_or_default().trim().to_lowercase());
     match sites.iter().filter(|(id, _)| id.to_string().starts_with(&prefix)).collect::<Vec<_>>()[..] {
         [(id, (oldest_ms, _))] => Ok((*id, *oldest_ms)),
-        _ if sites.is_empty() => Err(failed(
+        _ if sites.is_empty() => Err(restore_failure(
             "the repository has no backup of a site; create a new site, and restore its VMs after \
              `quorate backup repository import`",
         )),
         _ => {
-            let site_labels =
-                sites.iter().map(|(id, (_, last_ms))| format!("{id} (until {})", moment(time::of_ms(*last_ms))));
-            Err(failed(format!(
+            let site_labels = sites
+                .iter()
+                .map(|(id, (_, last_ms))| format!("{id} (until {})", format_local_time(time::of_ms(*last_ms))));
+            Err(restore_failure(format!(
                 "choose one with --site; the repository has {}",
                 site_labels.collect::<Vec<_>>().join(", ")
             )))

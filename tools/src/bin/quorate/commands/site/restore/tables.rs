@@ -9,7 +9,7 @@ use statemachine::state::Desired;
 use statemachine::storage::DomainPlace;
 use statemachine::{Fold, Seq, SiteId};
 
-use crate::output::{Show, Table, moment, or_dash};
+use crate::output::{Show, Table, format_local_time, or_dash};
 
 /// The site as it was at the restore point.
 #[derive(Serialize)]
@@ -29,7 +29,7 @@ pub(crate) struct RestoredSite {
 }
 
 impl RestoredSite {
-    pub(crate) fn of(Fold { state, head, stamp }: &Fold, oldest_ms: u64, newest_ms: u64) -> RestoredSite {
+    pub(crate) fn from_fold(Fold { state, head, stamp }: &Fold, oldest_ms: u64, newest_ms: u64) -> RestoredSite {
         let running = state.vms.values().filter(|vm| vm.desired == Desired::Running);
         RestoredSite {
             site: state.site_id(),
@@ -43,7 +43,7 @@ impl RestoredSite {
             vms: state.vms.len(),
             running_vms: running.map(|vm| vm.name.clone()).collect(),
             hosts: state.hosts.values().map(|host| host.name.clone()).collect(),
-            domains: state.domains.values().map(|domain| (domain.name.clone(), domain.place.clone())).collect(),
+            domains: state.domains.values().map(|domain| (domain.name.clone(), domain.location.clone())).collect(),
         }
     }
 }
@@ -74,11 +74,11 @@ impl Show for RestoredSite {
     fn table(&self) -> String {
         let joined =
             |names: &BTreeSet<String>| or_dash((!names.is_empty()).then(|| Vec::from_iter(names.clone()).join(" ")));
-        let mut table = Table::bare();
+        let mut table = Table::without_header();
         table.field("site", format!("{} ({})", self.name, self.site));
-        table.field("restore point", format!("seq {}, at {}", self.seq, moment(self.at)));
+        table.field("restore point", format!("seq {}, at {}", self.seq, format_local_time(self.at)));
         table.field("digest", &self.digest);
-        table.field("available", format!("{} to {}", moment(self.oldest), moment(self.newest)));
+        table.field("available", format!("{} to {}", format_local_time(self.oldest), format_local_time(self.newest)));
         table.field("users", self.users);
         table.field("VMs", self.vms);
         table.field("running then", joined(&self.running_vms));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use statemachine::state::{Cpu, CpuModel, MigrationPolicy, Topology};
 
-use crate::args::{Setting, parse_count, parse_duration, parse_rate};
+use crate::args::{ClearableValue, parse_count, parse_duration, parse_rate_kbps};
 
 const BYTES_PER_KILOBIT: u64 = 125;
 
@@ -25,13 +25,13 @@ pub(crate) struct CpuArgs {
     /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one core per vCPU in one
     /// socket per NUMA node]
     #[arg(long, value_name = "SxCxT", value_parser = parse_topology)]
-    pub topology: Option<Setting<Topology>>,
+    pub topology: Option<ClearableValue<Topology>>,
     /// CPU share relative to other guests on a busy host, 1 to 10000 [default: 100]
     #[arg(long, value_name = "N", value_parser = parse_count)]
-    pub cpu_weight: Option<Setting<u32>>,
+    pub cpu_weight: Option<ClearableValue<u32>>,
     /// CPU limit in percent of one CPU thread [default: none]
     #[arg(long, value_name = "PERCENT", value_parser = parse_count)]
-    pub cpu_cap: Option<Setting<u32>>,
+    pub cpu_cap: Option<ClearableValue<u32>>,
 }
 
 impl CpuArgs {
@@ -45,9 +45,9 @@ impl CpuArgs {
         }
         let cpu = cpu.get_or_insert_default();
         cpu.model = self.cpu.unwrap_or(cpu.model);
-        cpu.topology = Setting::over(self.topology, cpu.topology);
-        cpu.weight = Setting::over(self.cpu_weight, cpu.weight);
-        cpu.cap_percent = Setting::over(self.cpu_cap, cpu.cap_percent);
+        cpu.topology = ClearableValue::merge(self.topology, cpu.topology);
+        cpu.weight = ClearableValue::merge(self.cpu_weight, cpu.weight);
+        cpu.cap_percent = ClearableValue::merge(self.cpu_cap, cpu.cap_percent);
     }
 }
 
@@ -58,14 +58,14 @@ pub(crate) fn parse_model(text: &str) -> Result<CpuModel, String> {
         .ok_or_else(|| format!("invalid CPU model {text:?}; use one of {}", models.map(CpuModel::name).join(", ")))
 }
 
-fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
+fn parse_topology(text: &str) -> Result<ClearableValue<Topology>, String> {
     if text == "none" {
-        return Ok(Setting::None);
+        return Ok(ClearableValue::None);
     }
     let numbers: Option<Vec<u32>> = text.split('x').map(|number| number.parse().ok()).collect();
     match numbers.as_deref() {
         Some([sockets, cores, threads]) => {
-            Ok(Setting::Some(Topology { sockets: *sockets, cores: *cores, threads: *threads }))
+            Ok(ClearableValue::Some(Topology { sockets: *sockets, cores: *cores, threads: *threads }))
         }
         _ => Err(format!("invalid topology {text:?}; use SOCKETSxCORESxTHREADS, such as 1x2x2, or `none`")),
     }
@@ -79,36 +79,38 @@ pub(crate) struct MigrationArgs {
     #[arg(long)]
     pub migrate_automatically: Option<bool>,
     /// Maximum downtime [default: 300ms]
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_count_of(text, Duration::from_millis(1)))]
-    pub migrate_downtime: Option<Setting<u32>>,
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_in_units(text, Duration::from_millis(1)))]
+    pub migrate_downtime: Option<ClearableValue<u32>>,
     /// Bandwidth limit, such as 200MiB/s or 1Gbit, rounded down to whole MiB/s [default: none]
     #[arg(long, value_name = "RATE", value_parser = parse_mib_per_second)]
-    pub migrate_bandwidth: Option<Setting<u32>>,
+    pub migrate_bandwidth: Option<ClearableValue<u32>>,
     /// Timeout per GiB of memory [default: 800s]
     ///
     /// A migration that takes longer is canceled.
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_count_of(text, Duration::from_secs(1)))]
-    pub migrate_timeout: Option<Setting<u32>>,
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_duration_in_units(text, Duration::from_secs(1)))]
+    pub migrate_timeout: Option<ClearableValue<u32>>,
 }
 
 /// A duration in multiples of `unit`, or `none`.
-fn parse_count_of(text: &str, unit: Duration) -> Result<Setting<u32>, String> {
+fn parse_duration_in_units(text: &str, unit: Duration) -> Result<ClearableValue<u32>, String> {
     if text == "none" {
-        return Ok(Setting::None);
+        return Ok(ClearableValue::None);
     }
     let duration = parse_duration(text)?;
     let count = u32::try_from(duration.as_nanos() / unit.as_nanos()).map_err(|_| format!("{text:?} is too long"))?;
-    (unit * count == duration).then_some(Setting::Some(count)).ok_or_else(|| format!("use a multiple of {unit:?}"))
+    (unit * count == duration)
+        .then_some(ClearableValue::Some(count))
+        .ok_or_else(|| format!("use a multiple of {unit:?}"))
 }
 
-pub(crate) fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
+pub(crate) fn parse_mib_per_second(text: &str) -> Result<ClearableValue<u32>, String> {
     if text == "none" {
-        return Ok(Setting::None);
+        return Ok(ClearableValue::None);
     }
     // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
-    match ((u64::from(parse_rate(text)?) + 1) * BYTES_PER_KILOBIT) >> 20 {
+    match ((u64::from(parse_rate_kbps(text)?) + 1) * BYTES_PER_KILOBIT) >> 20 {
         0 => Err("the minimum is 1MiB/s".to_owned()),
-        mib => Ok(Setting::Some(mib as u32)),
+        mib => Ok(ClearableValue::Some(mib as u32)),
     }
 }
 
@@ -123,15 +125,15 @@ impl MigrationArgs {
         }
         let policy = policy.get_or_insert_default();
         policy.automatic = self.migrate_automatically.or(policy.automatic);
-        policy.downtime_ms = Setting::over(self.migrate_downtime, policy.downtime_ms);
-        policy.mib_per_second = Setting::over(self.migrate_bandwidth, policy.mib_per_second);
-        policy.seconds_per_gib = Setting::over(self.migrate_timeout, policy.seconds_per_gib);
+        policy.downtime_ms = ClearableValue::merge(self.migrate_downtime, policy.downtime_ms);
+        policy.mib_per_second = ClearableValue::merge(self.migrate_bandwidth, policy.mib_per_second);
+        policy.seconds_per_gib = ClearableValue::merge(self.migrate_timeout, policy.seconds_per_gib);
     }
 
     /// Replaces `none` with the built-in default, because a cluster has no parent to inherit from.
     pub(crate) fn with_defaults(self) -> MigrationArgs {
-        let or_default = |setting: Option<Setting<u32>>, default| {
-            setting.map(|setting| Setting::Some(setting.value().unwrap_or(default)))
+        let or_default = |setting: Option<ClearableValue<u32>>, default| {
+            setting.map(|setting| ClearableValue::Some(setting.value().unwrap_or(default)))
         };
         let MigrationPolicy { downtime_ms, .. } = MigrationPolicy::DEFAULT;
         MigrationArgs {
@@ -152,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_topology_has_three_numbers() {
-        assert_eq!(parse_topology("2x4x1"), Ok(Setting::Some(Topology { sockets: 2, cores: 4, threads: 1 })));
+        assert_eq!(parse_topology("2x4x1"), Ok(ClearableValue::Some(Topology { sockets: 2, cores: 4, threads: 1 })));
         for wrong in ["", "2x4", "2x4x1x1", "2xax1", "-1x2x3"] {
             assert!(parse_topology(wrong).is_err(), "{wrong}");
         }
@@ -164,18 +166,19 @@ mod tests {
 
     #[test]
     fn none_resets_the_migration_timeout_of_a_cluster_to_its_default() {
-        let args = MigrationArgs { migrate_timeout: Some(Setting::None), ..MigrationArgs::default() };
-        assert_eq!(args.with_defaults().migrate_timeout, Some(Setting::Some(800)));
+        let args = MigrationArgs { migrate_timeout: Some(ClearableValue::None), ..MigrationArgs::default() };
+        assert_eq!(args.with_defaults().migrate_timeout, Some(ClearableValue::Some(800)));
     }
 
     #[test]
     fn given_options_override_existing_values() {
         let mut cpu = Some(Cpu { weight: Some(7), ..Cpu::default() });
         CpuArgs::default().apply(&mut cpu);
-        CpuArgs { cpu: Some(CpuModel::Host), cpu_cap: Some(Setting::Some(50)), ..CpuArgs::default() }.apply(&mut cpu);
+        CpuArgs { cpu: Some(CpuModel::Host), cpu_cap: Some(ClearableValue::Some(50)), ..CpuArgs::default() }
+            .apply(&mut cpu);
         let expected = Cpu { model: CpuModel::Host, weight: Some(7), cap_percent: Some(50), topology: None };
         assert_eq!(cpu, Some(expected));
-        CpuArgs { cpu_weight: Some(Setting::None), ..CpuArgs::default() }.apply(&mut cpu);
+        CpuArgs { cpu_weight: Some(ClearableValue::None), ..CpuArgs::default() }.apply(&mut cpu);
         assert_eq!(cpu.map(|cpu| (cpu.weight, cpu.cap_percent)), Some((None, Some(50))), "`none` clears one setting");
         let mut none = None;
         CpuArgs::default().apply(&mut none);

@@ -3,7 +3,7 @@
 use hostd_api::spec::DiskBody;
 use statemachine::state::{BackingImage, BlockSize, Discard, DiskBus, DiskFormat, Nic, NicModel, OnError, RateLimit};
 
-use crate::args::parse_rate;
+use crate::args::parse_rate_kbps;
 
 /// `id=root,path=/srv/vm/root.qcow2,format=qcow2,backing=/srv/base.raw:raw,on-error=enospc,iops=500,ro,shareable`.
 pub(crate) fn parse_disk(text: &str) -> Result<DiskBody, String> {
@@ -140,10 +140,10 @@ pub(crate) fn parse_nic(text: &str) -> Result<Nic, String> {
             }
             Some(("group", value)) => drop(policy.security_groups.insert(value.to_owned())),
             Some(("rate-in", value)) => {
-                policy.rate_in_kbps = parse_rate(value).map_err(|why| format!("rate-in: {why}"))?
+                policy.rate_in_kbps = parse_rate_kbps(value).map_err(|why| format!("rate-in: {why}"))?
             }
             Some(("rate-out", value)) => {
-                policy.rate_out_kbps = parse_rate(value).map_err(|why| format!("rate-out: {why}"))?
+                policy.rate_out_kbps = parse_rate_kbps(value).map_err(|why| format!("rate-out: {why}"))?
             }
             Some(("mirror", value @ ("true" | "false" | "on" | "off"))) => {
                 policy.mirror = matches!(value, "true" | "on")

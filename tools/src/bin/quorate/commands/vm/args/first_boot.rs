@@ -67,7 +67,7 @@ impl FirstBootArgs {
         }
         if boot.host_name.is_empty() {
             // If no hostname can be derived, the server rejects the empty one.
-            boot.host_name = names::guest_host(vm).unwrap_or_default();
+            boot.host_name = names::guest_hostname(vm).unwrap_or_default();
         }
         if let Some(name) = self.user {
             let existing_user = boot.user.take().filter(|user| user.name == name && files.ssh_keys.is_empty());
@@ -83,12 +83,12 @@ impl FirstBootArgs {
             let values_for_nic = |pairs: &[(String, String)]| -> Vec<String> {
                 pairs.iter().filter(|(pair_nic, _)| pair_nic == nic).map(|(_, value)| value.clone()).collect()
             };
-            let mut config = NicConfig::of(nic, &boot.interfaces);
+            let mut config = NicConfig::from_interfaces(nic, &boot.interfaces);
             config.change(values_for_nic(&self.address), values_for_nic(&self.gateway));
             let insert_index =
                 boot.interfaces.iter().position(|interface| interface.nic == *nic).unwrap_or(boot.interfaces.len());
             boot.interfaces.retain(|interface| interface.nic != *nic);
-            let entries = config.entries(nic);
+            let entries = config.into_interfaces(nic);
             boot.interfaces.splice(insert_index..insert_index, entries);
         }
         if !self.dns.is_empty() {
@@ -103,16 +103,16 @@ impl FirstBootArgs {
 /// The IP configuration of one NIC.
 #[derive(Default)]
 struct NicConfig {
-    by_dhcp: bool,
+    uses_dhcp: bool,
     addresses: Vec<String>,
     gateways: Vec<String>,
 }
 
 impl NicConfig {
-    fn of(nic: &str, interfaces: &[Interface]) -> NicConfig {
+    fn from_interfaces(nic: &str, interfaces: &[Interface]) -> NicConfig {
         let mut config = NicConfig::default();
         for interface in interfaces.iter().filter(|interface| interface.nic == nic) {
-            config.by_dhcp |= interface.addresses.is_empty();
+            config.uses_dhcp |= interface.addresses.is_empty();
             config.addresses.extend(interface.addresses.iter().cloned());
             config.gateways.extend(interface.gateway.clone());
         }
@@ -123,7 +123,7 @@ impl NicConfig {
         if !addresses.is_empty() {
             let (dhcp, static_addresses): (Vec<_>, Vec<_>) =
                 addresses.into_iter().partition(|address| address.eq_ignore_ascii_case("dhcp"));
-            (self.by_dhcp, self.addresses) = (!dhcp.is_empty(), static_addresses);
+            (self.uses_dhcp, self.addresses) = (!dhcp.is_empty(), static_addresses);
             if self.addresses.is_empty() {
                 // DHCP provides the gateway.
                 self.gateways.clear();
@@ -135,7 +135,7 @@ impl NicConfig {
     }
 
     /// Each entry has at most one gateway. An entry without addresses means DHCP.
-    fn entries(self, nic: &str) -> Vec<Interface> {
+    fn into_interfaces(self, nic: &str) -> Vec<Interface> {
         let entry = |addresses, gateway| Interface { nic: nic.to_owned(), addresses, gateway };
         let is_v6 = |text: &String| text.contains(':');
         let mut entries = Vec::new();
@@ -147,7 +147,7 @@ impl NicConfig {
                 entry(same_family.cloned().collect(), Some(gateway.clone()))
             })),
         }
-        if self.by_dhcp || entries.is_empty() {
+        if self.uses_dhcp || entries.is_empty() {
             let gateway = self.gateways.first().filter(|_| entries.is_empty()).cloned();
             entries.push(entry(Vec::new(), gateway));
         }

@@ -394,7 +394,7 @@ type ActionRoute = fn(&str) -> Request<WriteResponse>;
 
 impl VmAction {
     /// The VMs, the route, and the text that follows `vm NAME` in the confirmation.
-    pub(crate) fn parts(&self) -> (&[String], ActionRoute, &'static str) {
+    pub(crate) fn vms_route_and_message(&self) -> (&[String], ActionRoute, &'static str) {
         match self {
             VmAction::Reset(names) => (&names.vms, routes::vms_reset, "is being reset"),
             VmAction::Pause(names) => (&names.vms, routes::vms_pause, "is being paused"),
@@ -435,7 +435,7 @@ pub(crate) struct VmFilters {
 
 impl VmFilters {
     /// The words of a search that also requires the filters.
-    pub(crate) fn narrow(self, search: Vec<String>) -> Vec<String> {
+    pub(crate) fn apply_to_search(self, search: Vec<String>) -> Vec<String> {
         // The names that `virsh` and `qm` print.
         let status = self.status.map(|status| match status.as_str() {
             "running" => "up".to_owned(),

@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use hostd_api::vm::VmSchedulingBody;
 use statemachine::state::{Eviction, Probe, VmScheduling};
 
-use crate::args::Setting;
+use crate::args::ClearableValue;
 
 /// Scheduling options of a VM.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -20,19 +20,19 @@ pub(crate) struct SchedulingArgs {
     pub label: Vec<String>,
     /// Eviction strategy when the host enters maintenance [default: migrate]
     #[arg(long, value_enum)]
-    pub eviction: Option<Evict>,
+    pub eviction: Option<EvictionArg>,
     /// Liveness probe that resets the VM on failure: agent, tcp://192.0.2.5:22, http://192.0.2.5/healthz; repeatable,
     /// replaces all probes. `none` clears them
     ///
     /// A VM has up to 4 probes.
     #[arg(long, value_name = "PROBE", value_parser = parse_probe)]
-    pub probe: Vec<Setting<Probe>>,
+    pub probe: Vec<ClearableValue<Probe>>,
 }
 
-fn parse_probe(text: &str) -> Result<Setting<Probe>, String> {
+fn parse_probe(text: &str) -> Result<ClearableValue<Probe>, String> {
     match text {
-        "none" => Ok(Setting::None),
-        text => text.parse().map(Setting::Some),
+        "none" => Ok(ClearableValue::None),
+        text => text.parse().map(ClearableValue::Some),
     }
 }
 
@@ -48,13 +48,13 @@ impl SchedulingArgs {
             scheduling.labels = Some(labels(self.label));
         }
         if !self.probe.is_empty() {
-            scheduling.probes = Some(self.probe.into_iter().filter_map(Setting::value).collect());
+            scheduling.probes = Some(self.probe.into_iter().filter_map(ClearableValue::value).collect());
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Evict {
+pub enum EvictionArg {
     /// Live-migrate; if that is impossible, maintenance waits for an operator
     Migrate,
     /// Live-migrate if possible, else shut down and restart on another host
@@ -63,12 +63,12 @@ pub enum Evict {
     Restart,
 }
 
-impl From<Evict> for Eviction {
-    fn from(evict: Evict) -> Eviction {
+impl From<EvictionArg> for Eviction {
+    fn from(evict: EvictionArg) -> Eviction {
         match evict {
-            Evict::Migrate => Eviction::Migrate,
-            Evict::MigrateOrRestart => Eviction::MigrateOrRestart,
-            Evict::Restart => Eviction::Restart,
+            EvictionArg::Migrate => Eviction::Migrate,
+            EvictionArg::MigrateOrRestart => Eviction::MigrateOrRestart,
+            EvictionArg::Restart => Eviction::Restart,
         }
     }
 }
@@ -80,9 +80,9 @@ pub(crate) fn labels(arguments: Vec<String>) -> std::collections::BTreeSet<Strin
 
 fn parse_priority(text: &str) -> Result<u8, String> {
     match text {
-        "low" => Ok(VmScheduling::LOW),
-        "medium" => Ok(VmScheduling::MEDIUM),
-        "high" => Ok(VmScheduling::HIGH),
+        "low" => Ok(VmScheduling::LOW_PRIORITY),
+        "medium" => Ok(VmScheduling::MEDIUM_PRIORITY),
+        "high" => Ok(VmScheduling::HIGH_PRIORITY),
         _ => text.parse().map_err(|_| format!("{text:?} is not low, medium, high, or 1 to 100")),
     }
 }

@@ -10,7 +10,7 @@ impl SmbiosOptions {
     /// Sets the specified fields, and keeps the others.
     pub(crate) fn apply(&self, smbios: &mut Smbios) {
         for (name, value) in &self.0 {
-            set(smbios, name, value).expect("`parse_smbios` has validated the option");
+            set_smbios_field(smbios, name, value).expect("`parse_smbios` has validated the option");
         }
     }
 }
@@ -22,7 +22,7 @@ pub(crate) fn parse_smbios(text: &str) -> Result<SmbiosOptions, String> {
     for part in text.replace(",,", "\0").split(',').map(|part| part.replace('\0', ",")) {
         let not_an_option = || format!("{part:?} is not NAME=VALUE; write a comma in a value as two commas");
         let (name, value) = part.split_once('=').ok_or_else(not_an_option)?;
-        set(&mut Smbios::default(), name, value)?;
+        set_smbios_field(&mut Smbios::default(), name, value)?;
         if options.iter().any(|(other, _)| other == name) {
             return Err(format!("{name:?} is specified twice"));
         }
@@ -31,7 +31,7 @@ pub(crate) fn parse_smbios(text: &str) -> Result<SmbiosOptions, String> {
     Ok(SmbiosOptions(options))
 }
 
-fn set(smbios: &mut Smbios, name: &str, value: &str) -> Result<(), String> {
+fn set_smbios_field(smbios: &mut Smbios, name: &str, value: &str) -> Result<(), String> {
     let field = match name {
         "uuid" => {
             let uuid = (!value.is_empty()).then(|| value.parse()).transpose();

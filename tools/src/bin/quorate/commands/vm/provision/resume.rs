@@ -8,7 +8,7 @@ use hostd_api::vm::VmView;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::storage::ImageFormat;
-use vmtransfer::import::quoted;
+use vmtransfer::import::shell_quoted;
 
 use super::NewDisk;
 use crate::commands::{Context, disk, job};
@@ -58,7 +58,7 @@ pub(super) async fn run(
         }
         output::advise(context.format, &format!("comparing disk {} with its source file", finished.name));
         let stored = disk::show(context, &finished.name).await?.item;
-        if !file.matches(context, &stored, file.bytes()).await? {
+        if !file.matches(context, &stored, file.size_bytes()).await? {
             return Err(reject(format!(
                 "the finished disk {} differs from its source file, which has changed",
                 finished.name
@@ -84,6 +84,6 @@ fn start_over_advice(vm: &str, unfinished: &[&DiskView]) -> String {
     format!(
         "to start over, delete the VM and its disks with these commands, and run this command again:{cancel}\n  \
          quorate vm delete {}",
-        quoted(vm)
+        shell_quoted(vm)
     )
 }

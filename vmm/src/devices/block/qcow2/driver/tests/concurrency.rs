@@ -182,7 +182,7 @@ fn the_cache_holds_all_tables_unless_the_process_is_at_its_limit() {
     for (total_cache_bytes, expected) in [(LIMITS.total_cache_bytes, 80), (0, 2 * 80)] {
         let images = Images::new();
         qemu_img(&images, &format!("create -f qcow2 -o cluster_size=512,preallocation=metadata {TOP} 2560k"));
-        let limits = Limits { own_cache_bytes: 50 * 512, total_cache_bytes, ..LIMITS };
+        let limits = Limits { disk_cache_bytes: 50 * 512, total_cache_bytes, ..LIMITS };
         let mut guest = Guest::open(images, &[], None, limits);
         for table in (0..80).chain(0..80) {
             guest.execute(Request::Read, table * SPAN..table * SPAN + 512);

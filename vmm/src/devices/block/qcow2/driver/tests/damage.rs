@@ -12,7 +12,7 @@ use crate::devices::block::qcow2::hostile_tests::image;
 use crate::devices::block::qcow2::interop_tests::Images;
 use crate::devices::block::qcow2::storage::ImageFile;
 use crate::devices::block::qcow2::tables::ReadAt;
-use crate::devices::block::worker::{Buffers, Medium, Work};
+use crate::devices::block::worker::{BlockingIo, Buffers, Work};
 use crate::devices::block::{BlockConfig, DiskFiles};
 
 const CLUSTER: usize = 512;
@@ -36,7 +36,7 @@ impl Opened {
     }
 
     fn run(&self, work: Work) -> i64 {
-        self.image.carry_out(&work)
+        self.image.perform(&work)
     }
 
     /// Reads a sector into `bytes`, or writes it.
@@ -51,7 +51,7 @@ impl Opened {
 
     /// Every request to the second cluster must fail and change nothing.
     fn assert_entry_is_rejected(&self) {
-        assert_eq!(self.run(Work::Settle), 0);
+        assert_eq!(self.run(Work::Drain), 0);
         let content = |file: &ImageFile| file.read_at(0, file.bytes().unwrap() as usize).unwrap();
         let before = content(self.image.file());
         let results = [
@@ -59,7 +59,7 @@ impl Opened {
             self.transfer(512, &mut [0; 512], false),
             self.run(Work::Discard { offset: 512, len: 512 }),
             self.run(Work::Zero { offset: 512, len: 512, unmap: false }),
-            self.run(Work::Settle),
+            self.run(Work::Drain),
         ];
         assert_eq!(results, [EIO, EIO, EIO, EIO, 0]);
         assert!(content(self.image.file()) == before, "the image was modified");

@@ -7,14 +7,14 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 use vmm_control::{DiskConfig, DiskFormat};
 
 use super::super::IoEngine;
-use crate::devices::block::disk::{FileFacts, OpenDisk, ReopenError, reopen};
+use crate::devices::block::disk::{FileInfo, OpenDisk, ReopenError, reopen};
 use crate::devices::block::pool::{MAX_THREADS, ThreadPool};
 use crate::devices::block::qcow2::Image;
 use crate::devices::block::qcow2::exercise::check_bytes;
 use crate::devices::block::qcow2::hostile_tests::image;
 use crate::devices::block::qcow2::interop_tests::Images;
 use crate::devices::block::{BlockConfig, DiskFiles};
-use crate::sandbox::{Role, filter_this_thread};
+use crate::sandbox::{ThreadRole, filter_this_thread};
 
 #[test]
 fn worker_threads_keep_64_blocking_calls_in_flight() {
@@ -30,13 +30,13 @@ fn worker_threads_keep_64_blocking_calls_in_flight() {
     }
     // The pool grows on the disk thread, where a forbidden call kills the process.
     let submit = move || {
-        filter_this_thread(Role::Disk);
+        filter_this_thread(ThreadRole::Disk);
         pool.submit();
         pool
     };
     // See `the_seccomp_filters_allow_every_operation`.
     drop(vec![vec![1u8; 64 << 10]; 64]);
-    let _pool = Role::Disk.spawn("", submit).unwrap().join().unwrap();
+    let _pool = ThreadRole::Disk.spawn("", submit).unwrap().join().unwrap();
     (0..64).for_each(|_| starts.recv_timeout(Duration::from_secs(120)).expect("a call waits for another"));
 }
 
@@ -45,16 +45,18 @@ fn worker_threads_keep_64_blocking_calls_in_flight() {
 fn the_seccomp_filters_allow_every_operation() {
     // glibc reads a file in /proc when it first shrinks a secondary arena, which only a test process has.
     drop(vec![vec![1u8; 64 << 10]; 64]);
-    for (role, engine) in
-        [(Role::Disk, IoEngine::Uring), (Role::Disk, IoEngine::Threads), (Role::DiskWorker, IoEngine::Inline)]
-    {
+    for (role, engine) in [
+        (ThreadRole::Disk, IoEngine::Uring),
+        (ThreadRole::Disk, IoEngine::Threads),
+        (ThreadRole::DiskWorker, IoEngine::Inline),
+    ] {
         let image = Image::new(check_bytes(&image(), Some(4096)).unwrap(), engine).unwrap();
         let requests = move || {
             filter_this_thread(role);
             let mut found = [0; 512];
             image.write(512, &[7; 12 << 10]).unwrap();
             image.discard(1024, 12 << 10).unwrap();
-            image.settle().unwrap();
+            image.drain().unwrap();
             image.read(512, &mut found).unwrap();
             found
         };
@@ -91,7 +93,7 @@ fn a_disk_falls_back_to_worker_threads_if_io_uring_is_disabled() {
 #[test]
 fn a_failure_to_start_worker_threads_is_not_reported_as_a_changed_disk() {
     with_denied_calls(&[libc::SYS_io_uring_setup, libc::SYS_clone, libc::SYS_clone3], |config| {
-        let facts = FileFacts { bytes: 1 << 20, is_device: false, block_bytes: 512, can_discard: true };
+        let facts = FileInfo { bytes: 1 << 20, is_device: false, block_bytes: 512, can_discard: true };
         let error = reopen(config, &DiskFiles::by_path(), facts).err();
         assert!(matches!(error, Some(ReopenError::Open(_))), "{error:?}");
     });

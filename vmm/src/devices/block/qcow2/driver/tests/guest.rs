@@ -11,9 +11,9 @@ use super::super::open::open_on;
 use super::super::{LIMITS, Limits, Qcow2};
 use super::history::{History, Time, Update, content};
 use super::simulated_disk::{InFlight, SECTOR, SimulatedDisk};
-use crate::devices::block::backend::{Backend, Io, Token};
+use crate::devices::block::backend::{Backend, Io, RequestId};
 use crate::devices::block::disk::AlignedBuffer;
-use crate::devices::block::qcow2::chain::{Checked, Layer};
+use crate::devices::block::qcow2::chain::{CheckedChain, Layer};
 use crate::devices::block::qcow2::interop_tests::Images;
 
 pub(crate) const TOP: &str = "top.qcow2";
@@ -42,9 +42,9 @@ pub(crate) struct Guest {
     pub disk: SimulatedDisk,
     pub backend: Qcow2<SimulatedDisk>,
     pub bytes: usize,
-    pub results: BTreeMap<Token, i64>,
+    pub results: BTreeMap<RequestId, i64>,
     history: History,
-    pending: BTreeMap<Token, Pending>,
+    pending: BTreeMap<RequestId, Pending>,
     now: Time,
     /// When the last successful flush began.
     flushed: Time,
@@ -76,7 +76,7 @@ impl Guest {
             let file = File::options().read(true).write(true).open(images.path(name)).unwrap();
             Layer::new(images.path(name), format, file, alignment)
         });
-        let chain = Checked::new(layers.collect(), false).unwrap();
+        let chain = CheckedChain::new(layers.collect(), false).unwrap();
         let disk = SimulatedDisk::new(names().map(|name| fs::read(images.path(name)).unwrap()).collect());
         disk.storage().alignment = alignment.unwrap_or(1);
         let backend = open_on(chain, disk.clone(), limits).unwrap();
@@ -84,14 +84,14 @@ impl Guest {
         Self { images, disk, backend, bytes, results, history: History::new(initial), pending, now: 0, flushed: 0 }
     }
 
-    pub(crate) fn pending(&self) -> Vec<Token> {
+    pub(crate) fn pending(&self) -> Vec<RequestId> {
         self.pending.keys().copied().collect()
     }
 
     /// Starts a request whose data is in several buffers.
-    pub(crate) fn start(&mut self, request: Request, range: Range<usize>) -> Token {
+    pub(crate) fn start(&mut self, request: Request, range: Range<usize>) -> RequestId {
         self.now += 1;
-        let (token, sectors) = (self.now as Token, range.start / SECTOR..range.end / SECTOR);
+        let (token, sectors) = (self.now as RequestId, range.start / SECTOR..range.end / SECTOR);
         let is_write = matches!(request, Request::Write | Request::DurableWrite);
         let value = if is_write { token as u32 } else { 0 };
         let mut buffer = AlignedBuffer::new(if is_write || request == Request::Read { range.len() } else { 0 });
@@ -109,7 +109,7 @@ impl Guest {
             Request::Discard => Io::Discard { offset, len },
             Request::Zero { unmap } => Io::Zero { offset, len, unmap },
             Request::Flush => Io::Flush,
-            Request::Settle => Io::Settle,
+            Request::Settle => Io::Drain,
         };
         let update = Update { value, began: self.now, ended: None, is_certain: false, is_durable };
         let changes = !matches!(request, Request::Read | Request::Flush | Request::Settle);
@@ -160,7 +160,7 @@ impl Guest {
 
     pub(crate) fn run(&mut self) {
         self.run_except(|_| false);
-        assert_eq!(self.pending(), [] as [Token; 0], "these requests are stuck");
+        assert_eq!(self.pending(), [] as [RequestId; 0], "these requests are stuck");
     }
 
     pub(crate) fn execute(&mut self, request: Request, range: Range<usize>) -> i64 {

@@ -16,10 +16,10 @@ const MAX_PENDING: usize = 12;
 /// With 64 KiB clusters, the last one is short.
 const DISK_BYTES: usize = (640 + 12) << 10;
 const SMALL_LIMITS: Limits = Limits {
-    own_cache_bytes: 1024,
+    disk_cache_bytes: 1024,
     total_cache_bytes: 0,
-    changed_slices: 3,
-    changed_runs: 12,
+    max_changed_slices: 3,
+    max_changed_runs: 12,
     buffer_bytes: 4096,
     clusters_per_scan: 7,
     refcount_table_growth: 70,

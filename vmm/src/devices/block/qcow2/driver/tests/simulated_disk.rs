@@ -1,4 +1,4 @@
-//! A [`Kernel`] on files in memory. An operation stays in flight until the test completes it, and a write is durable only
+//! A [`KernelIo`] on files in memory. An operation stays in flight until the test completes it, and a write is durable only
 //! after a sync that started later than its completion.
 
 use std::io;
@@ -8,8 +8,8 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use super::super::kernel::{Kernel, Operation};
-use crate::devices::block::backend::{Completion, Token};
+use super::super::kernel::{KernelIo, Operation};
+use crate::devices::block::backend::{Completion, RequestId};
 
 pub(crate) const SECTOR: usize = 512;
 
@@ -24,7 +24,7 @@ pub(crate) enum Kind {
 
 #[derive(Debug, Clone)]
 pub(crate) struct InFlight {
-    token: Token,
+    token: RequestId,
     pub kind: Kind,
     layer: usize,
     pub offset: usize,
@@ -168,7 +168,7 @@ impl SimulatedDisk {
     }
 }
 
-impl Kernel for SimulatedDisk {
+impl KernelIo for SimulatedDisk {
     const NAME: &'static str = "qcow2 on a simulated disk";
 
     fn completions(&self) -> &EventFd {
@@ -179,10 +179,12 @@ impl Kernel for SimulatedDisk {
         self.storage().uses_page_cache
     }
 
-    unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()> {
+    unsafe fn start(&mut self, token: RequestId, operation: &Operation<'_>) -> io::Result<()> {
         let (kind, layer, offset, len, list) = match operation {
-            Operation::Read { layer, offset, buffers } => (Kind::Read, *layer, *offset, buffers.len(), buffers.list()),
-            Operation::Write { offset, buffers } => (Kind::Write, 0, *offset, buffers.len(), buffers.list()),
+            Operation::Read { layer, offset, buffers } => {
+                (Kind::Read, *layer, *offset, buffers.len(), buffers.iovecs())
+            }
+            Operation::Write { offset, buffers } => (Kind::Write, 0, *offset, buffers.len(), buffers.iovecs()),
             Operation::Sync => (Kind::Sync, 0, 0, 0, &[][..]),
             Operation::Preallocate { offset, len } => (Kind::Preallocate, 0, *offset, *len, &[][..]),
             Operation::Punch { offset, len } => (Kind::Punch, 0, *offset, *len, &[][..]),
@@ -204,7 +206,7 @@ impl Kernel for SimulatedDisk {
         Ok(())
     }
 
-    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    fn cancel(&mut self, tokens: &[RequestId]) -> io::Result<()> {
         self.storage()
             .in_flight
             .iter_mut()
@@ -216,5 +218,5 @@ impl Kernel for SimulatedDisk {
         ended.append(&mut self.storage().completed);
     }
 
-    fn ended(&mut self, _operation: &Operation<'_>) {}
+    fn record_completion(&mut self, _operation: &Operation<'_>) {}
 }
